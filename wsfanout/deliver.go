@@ -151,7 +151,7 @@ func (h *Hub) deliverLocked(s *sub, c *cast, lane sock.Lane) {
 // feedLocked queues records for a subscription until its socket is full; the rest stays in the ring.
 func (h *Hub) feedLocked(s *sub, records []*wire.Record) {
 	if s.room.opts.Slow == Conflate && len(records) > 1 {
-		if !h.conflateLocked(s, records, sock.Direct) {
+		if !h.conflateLocked(s, records, s.room.lane()) {
 			h.slowLocked(s)
 		}
 		return
@@ -160,7 +160,7 @@ func (h *Hub) feedLocked(s *sub, records []*wire.Record) {
 		if s.mode != live {
 			return // a gap on the way, or the socket is full
 		}
-		if !h.showLocked(s, rec, h.prepareLocked(s.room.topic, rec), sock.Direct) {
+		if !h.showLocked(s, rec, h.prepareLocked(s.room.topic, rec), s.room.lane()) {
 			h.slowLocked(s)
 		}
 	}

@@ -69,6 +69,7 @@ type Hub struct {
 	since     []*wire.Record // scratch
 	wakeLarge chan struct{}
 	backlog   atomic.Int64 // events in the queues of large rooms
+	full      sync.Map     // topic → chan struct{}, closed when its queue has become short again; written with exec held
 
 	handlers sync.WaitGroup // ServeHTTP calls with a socket
 	open     atomic.Int64   // sockets, those in the handshake included

@@ -3,7 +3,6 @@ package wsfanout
 import (
 	"context"
 	"sync"
-	"time"
 
 	"github.com/nines-go/nines/wsfanout/internal/home"
 	"github.com/nines-go/nines/wsfanout/internal/sock"
@@ -19,9 +18,9 @@ type room struct {
 	opts   TopicOptions
 	subs   []*sub
 	queue  []*cast
-	at     int           // how many of subs have had the first of queue
-	listed bool          // in hub.large
-	space  chan struct{} // closed when the queue has become short; nil: nobody waits
+	at     int  // how many of subs have had the first of queue
+	listed bool // in hub.large
+	full   bool // in hub.full
 
 	latest    map[string]*latest // of a topic with Conflate: the newest ephemeral message of each key
 	ephemeral uint64             // how many of those there have been
@@ -75,6 +74,10 @@ func (h *Hub) eventLocked(topic string, c *cast) {
 	}
 	r.queue = append(r.queue, c)
 	h.backlog.Add(1)
+	if !r.full && len(r.queue) >= roomFull {
+		r.full = true
+		h.full.Store(topic, make(chan struct{}))
+	}
 	if !r.listed {
 		r.listed = true
 		h.large = append(h.large, r)
@@ -160,7 +163,7 @@ func (h *Hub) sliceLocked() bool {
 			r.queue[0] = nil
 			r.queue = r.queue[1:]
 			h.backlog.Add(-1)
-			r.spaceLocked()
+			h.spaceLocked(r)
 		}
 	}
 	if r.listed = len(r.queue) > 0; r.listed {
@@ -179,46 +182,37 @@ func (h *Hub) serveLarge(ctx context.Context) {
 			return
 		case <-h.wakeLarge:
 		}
-		turn := time.Now()
+		var turn sock.Turn
+		turn.Begin()
 		for more := true; more && ctx.Err() == nil; {
 			h.exec.Lock()
 			h.drainLocked()
 			more = h.sliceLocked()
 			more = h.roomyLocked() || more
 			h.exec.Unlock()
-			if time.Since(turn) > time.Millisecond/2 {
-				sock.Yield()
-				turn = time.Now()
-			}
+			h.flush() // what came meanwhile is not to wait for the next turn
+			turn.Yield()
 		}
-		h.flush()
 	}
 }
 
-// roomFull is how many events of one large topic may wait before its publishers do. backlogFull is the same for all of them together and for the
-// handlers of peers, which bring other topics as well and so have to wait as late as possible.
+// roomFull is how many events of one large topic may wait in its queue before its publishers do; those still in the outbox come on top.
+// backlogFull is the same for all of them together and for the handlers of peers, which bring other topics as well and so have to wait
+// as late as possible.
 const (
 	roomFull    = 16
 	backlogFull = 4096
 )
 
-// holdBack lets a publisher to a large topic wait while this node is behind with it. Others pass.
+// holdBack lets a publisher to a large topic wait while this node is behind with it. Others pass, without a lock that its delivery holds.
 func (h *Hub) holdBack(ctx context.Context, topic string) {
-	for h.backlog.Load() >= roomFull {
-		var space chan struct{}
-		h.with(func() {
-			if r := h.rooms[topic]; r != nil && len(r.queue) >= roomFull {
-				if r.space == nil {
-					r.space = make(chan struct{})
-				}
-				space = r.space
-			}
-		})
-		if space == nil {
+	for h.backlog.Load() > 0 {
+		space, full := h.full.Load(topic)
+		if !full {
 			return
 		}
 		select {
-		case <-space:
+		case <-space.(chan struct{}):
 		case <-ctx.Done():
 			return
 		case <-h.life.Done():
@@ -237,10 +231,12 @@ func (h *Hub) holdPeer() {
 	}
 }
 
-func (r *room) spaceLocked() {
-	if r.space != nil && len(r.queue) < roomFull/2 {
-		close(r.space)
-		r.space = nil
+// spaceLocked lets the publishers of a topic go on when its queue has become short.
+func (h *Hub) spaceLocked(r *room) {
+	if r.full && len(r.queue) < roomFull/2 {
+		r.full = false
+		space, _ := h.full.LoadAndDelete(r.topic)
+		close(space.(chan struct{}))
 	}
 }
 
@@ -249,5 +245,5 @@ func (h *Hub) dropRoomLocked(r *room) {
 	delete(h.rooms, r.topic)
 	h.backlog.Add(int64(-len(r.queue)))
 	r.queue, r.at = nil, 0
-	r.spaceLocked()
+	h.spaceLocked(r)
 }

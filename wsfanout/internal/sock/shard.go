@@ -2,16 +2,17 @@ package sock
 
 import (
 	"context"
+	"runtime"
 	"sync"
 	"time"
 )
 
 const (
-	sliceLen  = 32               // sockets of the bulk lane that are written before the direct lane is looked at again
-	yieldTime = time.Millisecond // after which a worker lets other goroutines run, and the network be looked at
-	lagFirst  = time.Millisecond // until a socket that took nothing is tried again; doubles with each try that was in vain
-	lagLevels = 9                // up to 256 ms
-	keepShort = 8192             // lists for up to shortList frames that are kept for later
+	sliceLen  = 32                     // sockets of the bulk lane that are written before the direct lane is looked at again
+	turnTime  = 250 * time.Microsecond // after which a worker lets other goroutines run, and the network be looked at
+	lagFirst  = time.Millisecond       // until a socket that took nothing is tried again; doubles with each try that was in vain
+	lagLevels = 9                      // up to 256 ms
+	keepShort = 8192                   // lists for up to shortList frames that are kept for later
 	shortList = 16
 	keepLong  = 512 // for up to longList frames; longer ones are not kept
 	longList  = 64
@@ -48,9 +49,21 @@ type shard struct {
 
 func newShard() *shard { return &shard{wake: make(chan struct{}, 1)} }
 
-// Yield lets others run that became ready meanwhile. runtime.Gosched does not do: while goroutines are runnable on all threads, the runtime looks
-// at the network only every 10 ms, and whoever a message for one comes from, or goes to, would wait for that long.
-func Yield() { time.Sleep(time.Microsecond) }
+// A Turn is how long a goroutine that serves many has had its processor.
+type Turn struct{ begun time.Time }
+
+// Begin is for when the goroutine has waited.
+func (t *Turn) Begin() { t.begun = time.Now() }
+
+// Yield lets others run when the turn is over. It takes both of its ways. After runtime.Gosched alone there is always something to run, and the runtime
+// then looks at the network only every 10 ms. After a sleep alone the sleeper comes before all who wait for this processor, for as long.
+func (t *Turn) Yield() {
+	if time.Since(t.begun) > turnTime {
+		time.Sleep(time.Microsecond)
+		runtime.Gosched()
+		t.Begin()
+	}
+}
 
 // push queues a socket for the worker, and returns an empty list when there is one and it needs one.
 func (h *shard) push(s *Socket, l Lane, needy bool) (buf []*Frame) {
@@ -70,29 +83,31 @@ func (h *shard) push(s *Socket, l Lane, needy bool) (buf []*Frame) {
 func (h *shard) run(ctx context.Context) {
 	h.timer = time.NewTimer(time.Hour)
 	defer h.timer.Stop()
-	turn := time.Now()
+	var turn Turn
 	for ctx.Err() == nil {
 		h.take()
 		h.write(Direct, len(h.taken[Direct]))
 		h.write(Bulk, sliceLen)
-		now := time.Now()
-		h.retry(now)
+		h.retry(time.Now())
 		if h.next[Bulk] < len(h.taken[Bulk]) {
-			if now.Sub(turn) > yieldTime {
-				Yield()
-				turn = time.Now()
-			}
+			turn.Yield()
 			continue
 		}
 		if cap(h.scratch) > 1<<20 {
 			h.scratch, h.joined = nil, nil // one large burst must not be kept for ever
 		}
 		select {
+		case <-h.wake: // more has come meanwhile: the turn goes on
+			turn.Yield()
+			continue
+		default:
+		}
+		select {
 		case <-ctx.Done():
 		case <-h.wake:
 		case <-h.nextTry():
 		}
-		turn = time.Now()
+		turn.Begin()
 	}
 }
 

@@ -84,7 +84,8 @@
 //     other, until a ctx ends: give such questions a deadline.
 //   - Two members that cannot reach each other, while a third can reach both, speak through that one (the lowest ID of those that can), about
 //     2 s after their connection went silent, and directly again about 3 s after they can. The relay carries sealed bytes and reads none. Where nobody
-//     can, as with a host that is lost, the others are asked again after 1 s, then after twice as long each time, up to 30 s.
+//     can, as with a host that is lost, two of the others (the lowest ID and any) are asked again after 1 s, then after twice as long
+//     each time, up to 30 s.
 //   - A message for a topic without handler waits for one: up to 4 MiB a topic and 16 MiB in all, for 60 s; requests for 1 s.
 //   - With Keys nobody joins, reads or forges without one of them; datagrams cannot be replayed. With TLS a certificate is needed too. Who does
 //     not fit (another key, none, another ClusterName, another certificate) is refused, and told why. What is not of this protocol is

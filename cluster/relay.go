@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
+	"math/rand/v2"
 	"net"
 	"slices"
 	"sync/atomic"
@@ -51,7 +53,8 @@ func (n *Node) relay(ctx context.Context, to string) (c net.Conn, via string, er
 	return nil, "", errors.Join(append(errs, link.ErrNoRelay)...)
 }
 
-// relayers are the members with a direct link to this node, ascending, and their addresses.
+// relayers are the members with a direct link to this node, ascending, and their addresses. For one that is failed, which nobody has heard, they
+// are the first and any other: each question costs a handshake, and in a partition everybody asks for everybody on the other side.
 func (n *Node) relayers(to string) func(yield func(id, addr string) bool) {
 	n.mu.Lock()
 	addrs := map[string]string{}
@@ -60,15 +63,18 @@ func (n *Node) relayers(to string) func(yield func(id, addr string) bool) {
 			addrs[id] = e.addr
 		}
 	}
+	e := n.table.members[to]
+	failed := e != nil && e.silent
 	n.mu.Unlock()
+	ids := slices.DeleteFunc(slices.Sorted(maps.Keys(addrs)), func(id string) bool {
+		return !n.mesh.Up(id) || n.mesh.Via(id) != "" || !n.mesh.Has(id, link.FeatureRelay)
+	})
+	if failed && len(ids) > 2 {
+		ids = []string{ids[0], ids[1+rand.IntN(len(ids)-1)]}
+	}
 	return func(yield func(id, addr string) bool) {
-		var ids []string
-		for id := range addrs {
-			ids = append(ids, id)
-		}
-		slices.Sort(ids)
 		for _, id := range ids {
-			if n.mesh.Up(id) && n.mesh.Via(id) == "" && n.mesh.Has(id, link.FeatureRelay) && !yield(id, addrs[id]) {
+			if !yield(id, addrs[id]) {
 				return
 			}
 		}

@@ -148,3 +148,32 @@ func TestALostHostCostsTheOthersLittle(t *testing.T) {
 		require.Less(t, lost, usual+20, "each of 3 could ask 2 each second")
 	})
 }
+
+// TestAPartitionIsNoStormOfHandshakes: were each to ask each of its side for each of the other, their number would grow with the cube of the nodes.
+func TestAPartitionIsNoStormOfHandshakes(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		const here, lost = 9, 3
+		network, names := clustertest.New(1), hosts(here+lost)
+		var dials atomic.Int64 // of one node, on its side
+		g := start(t, network, names, func(c *cluster.Config) {
+			insecure(c)
+			if c.NodeName != names[0] {
+				return
+			}
+			c.Network = counted{network.Host(c.NodeName), func(addr string) {
+				host, _, _ := net.SplitHostPort(addr)
+				if slices.ContainsFunc(names[:here], func(name string) bool { return network.Host(name).Addr() == host }) {
+					dials.Add(1)
+				}
+			}}
+		})
+		defer g.end()
+		g.agree(10 * time.Second)
+		time.Sleep(time.Second)
+		dials.Store(0)
+		network.Partition(names[here:])
+		time.Sleep(6 * time.Second) // in which it asks twice or three times
+		require.Positive(t, dials.Load())
+		require.Less(t, dials.Load(), int64(2*lost*(here-1)*3/4))
+	})
+}

@@ -37,7 +37,10 @@
 //     statement, the error is ErrUnknownOutcome. RunTx repeats its whole callback on serialization failures, deadlocks and a master lost before
 //     COMMIT; a connection lost during COMMIT is ErrUnknownOutcome.
 //   - A master that is away, hung or read only is looked for every 20 ms: on its connections, by new ones, behind its name as soon as that has other
-//     addresses, and with FollowMaster among the other data sources. Writes resume about 20 ms after it is there.
+//     addresses, and with FollowMaster among the other data sources. Writes resume about 20 ms after it is there. An old master that is silent, as a dead
+//     one behind a pooler is, has half a second from the beginning of the search to say that it still accepts writes.
+//   - A master that was made read only (default_transaction_read_only, read_only) commits no transaction that begins afterwards. With lib/pq, which
+//     would override that, it costs each transaction a round trip.
 //   - FollowMaster never chooses between two that accept writes unless one of them is known to be the older: a master that it has left, or one on
 //     an older timeline of PostgreSQL. Else calls of Master fail with ErrTwoMasters until that is settled, and reads go on.
 //   - Reconfigure and Recycle open the new pools, and the new master must answer, before the old ones are retired: calls do not fail. Rows,

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -17,6 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines/dbrouter"
+	"github.com/nines-go/nines/internal/timing"
 )
 
 // writers write numbers without a pause, half of them by Exec, half by RunTx.
@@ -98,8 +98,8 @@ func (w *writers) first(after time.Time) time.Time {
 	return first
 }
 
-// check compares what the writers were told with what a server has.
-func (w *writers) check(t *testing.T, server, base int) {
+// check compares what the writers were told with what a server has, and returns how many writes it lacks.
+func (w *writers) check(t *testing.T, server, base int) (lost int) {
 	t.Helper()
 	w.stop.Store(true)
 	w.wg.Wait()
@@ -113,7 +113,7 @@ func (w *writers) check(t *testing.T, server, base int) {
 		has[k] = true
 	}
 	require.NoError(t, rows.Err())
-	lost, extra := 0, 0
+	extra := 0
 	for k := range w.written {
 		if !has[k] {
 			lost++
@@ -126,6 +126,7 @@ func (w *writers) check(t *testing.T, server, base int) {
 	}
 	require.Zero(t, extra, "rows that nobody was told of")
 	t.Logf("%s: %d writes, %d with an unknown outcome, errors of Exec %v, of RunTx %v, %d lost with the old master; unknown: %v", w.s.name, len(w.written), len(w.unknown), w.failed, w.txs, lost, w.why)
+	return lost
 }
 
 type span time.Duration
@@ -144,6 +145,9 @@ func testFailOver(t *testing.T, s *setup) {
 	w := keepWriting(ctx, s, r, 1_000_000)
 	w.some(t)
 	s.SetReadOnly(0, true)
+	short, cancel := context.WithTimeout(ctx, 300*time.Millisecond)
+	defer cancel()
+	require.Error(t, r.RunTx(short, nil, func(tx *sqlx.Tx) error { _, err := tx.ExecContext(short, insert(1002, 1)); return err }), "a commit on a master that is read only")
 	s.Replayed()
 	s.Promote(1)
 	s.Follow(2, 1)
@@ -152,7 +156,7 @@ func testFailOver(t *testing.T, s *setup) {
 	require.NoError(t, r.Reconfigure(ctx, cfg))
 	done := time.Now()
 	w.some(t)
-	w.check(t, 1, 1_000_000)
+	require.LessOrEqual(t, w.check(t, 1, 1_000_000), rounds(workers, 0), "the old master has committed more; on a busy machine, what had begun before may")
 	t.Logf("%s: Reconfigure took %v; %v", s.name, done.Sub(began).Round(time.Millisecond), span(max(w.first(began).Sub(done), 0)))
 	require.Empty(t, w.txs, "RunTx")
 	require.LessOrEqual(t, count(w.failed), workers)
@@ -228,56 +232,34 @@ func count(m map[string]int) (n int) {
 	return n
 }
 
-// Writes go on when the master moves behind its name.
-func TestNameMoves(t *testing.T) {
-	t.Parallel()
-	setups(t, 1, func(t *testing.T, s *setup) { t.Logf("%s: %v", s.name, span(foundQuickly(t, s, "name"))) }, "postgres", "pgx", "mariadb")
-}
-
-// Writes resume at once when a master is found, by promotion or behind a name that has moved. Not beside other tests, since it is about time;
-// where the machine is slow, its own pace counts. TestMasterFoundInTime has what of it is the router's part.
+// Writes resume when a master is found, by promotion or behind a name that has moved: in the long form within 50 ms. TestMasterFoundInTime has
+// the router's part of that in simulated time.
 func TestMasterFoundQuickly(t *testing.T) {
-	if rounds(0, 1) == 0 {
-		t.Skip("it is about time: NINES_CHAOS=1 runs it")
+	if !timing.Long() {
+		t.Parallel()
+		setups(t, 1, func(t *testing.T, s *setup) { t.Logf("%s: %v", s.name, span(foundQuickly(t, s, "name"))) }, "postgres", "pgx", "mariadb")
+		return
 	}
 	for _, name := range []string{"postgres", "pgx", "mariadb", "pgbouncer"} {
-		for _, way := range []string{"promotion", "name"} {
+		for _, way := range []string{"promotion", "kill", "name"} {
 			if name == "pgbouncer" && way == "name" {
 				continue // its name is that of the pooler
 			}
 			t.Run(name+" "+way, func(t *testing.T) {
-				best(t, name+", "+way, func() (fmt.Stringer, bool) {
-					s := (&setup{name: name}).fresh(t, 1)
-					took := foundQuickly(t, s, way)
-					pace := s.pace(t, 1)
-					t.Logf("a new connection and a write take %v here", pace.Round(100*time.Microsecond))
-					return span(took), took <= max(50*time.Millisecond, 10*pace)
+				timing.Best(t, func(run *timing.Run) {
+					took := foundQuickly(t, (&setup{name: name}).fresh(t, 1), way)
+					run.Within("writes resumed", timing.Times{took}, 1, 50*time.Millisecond)
 				})
 			})
 		}
 	}
 }
 
-// pace is how long a new connection to a server and a write take.
-func (s *setup) pace(t *testing.T, server int) time.Duration {
-	var took []time.Duration
-	for n := range 5 {
-		began := time.Now()
-		db := s.direct(t, server)
-		_, err := db.Exec(insert(2000, n))
-		require.NoError(t, err)
-		took = append(took, time.Since(began))
-		require.NoError(t, db.Close())
-	}
-	slices.Sort(took)
-	return took[2]
-}
-
 // foundQuickly returns how long after the new master was there the first write went to it.
 func foundQuickly(t *testing.T, s *setup, way string) time.Duration {
 	s.book(t)
 	cfg := s.config()
-	cfg.FollowMaster = way == "promotion"
+	cfg.FollowMaster = way != "name"
 	cfg.MasterWait, cfg.QueryTimeout = patience, 2*patience
 	var move func()
 	if way == "name" {
@@ -307,14 +289,14 @@ func foundQuickly(t *testing.T, s *setup, way string) time.Duration {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	defer cancel()
-	for i := range 4 {
+	for i := range rounds(4, workers) {
 		wg.Go(func() {
 			for n := 1; ctx.Err() == nil; n++ {
 				if _, err := r.Master().ExecContext(ctx, insert(i, n)); err == nil {
 					mu.Lock()
 					ends = append(ends, time.Now())
 					mu.Unlock()
-				} else if ctx.Err() == nil {
+				} else if ctx.Err() == nil && (way != "kill" || !errors.Is(err, dbrouter.ErrUnknownOutcome)) {
 					assert.NoError(t, err)
 				}
 				<-time.After(time.Duration(rounds(10, 1)) * time.Millisecond)
@@ -324,8 +306,15 @@ func foundQuickly(t *testing.T, s *setup, way string) time.Duration {
 	eventually(t, "writes", func() bool { _, ok := after(time.Time{}); return ok })
 	next := s.direct(t, 1)
 	require.NoError(t, next.Ping())
-	s.SetReadOnly(0, true)
-	s.Replayed()
+	if way == "kill" {
+		s.Kill(0)
+		if s.pooler { // which is silent for a server that is dead: for half a second that may be a slow master
+			<-time.After(600 * time.Millisecond)
+		}
+	} else {
+		s.SetReadOnly(0, true)
+		s.Replayed()
+	}
 	accepted := make(chan time.Time, 1)
 	go func() {
 		for {

@@ -2,6 +2,7 @@ package dbrouter
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"database/sql/driver"
 	"errors"
@@ -9,6 +10,8 @@ import (
 	"reflect"
 	"sync/atomic"
 	"time"
+
+	"github.com/nines-go/nines/dbrouter/internal/question"
 )
 
 // grace is what a driver gets to end a call by itself once the context has ended.
@@ -21,6 +24,8 @@ const grace = 100 * time.Millisecond
 //
 // lib/pq and pgx answer with driver.ErrBadConn, which has database/sql run a statement again, also when the connection was lost after the
 // statement had been sent. On the master such a statement may have written: it is not sent again.
+//
+// lib/pq begins transactions as READ WRITE, which overrides the setting by which an old master is made read only. That is taken back.
 //
 // On a replica a program has the session in its hands during a transaction. When it does more than read there, the connection is closed
 // afterwards: the session may not be read only any more.
@@ -131,7 +136,36 @@ func (p *guardedConn) BeginTx(ctx context.Context, opts driver.TxOptions) (drive
 		return nil, p.unsent(ctx, err)
 	}
 	p.inTx = true
-	return &guardedTx{base: tx, conn: p, ctx: ctx}, nil
+	tx = &guardedTx{base: tx, conn: p, ctx: ctx}
+	if p.c.blocks && p.c.once && !opts.ReadOnly {
+		if e := p.run(ctx, func() { err = obeyReadOnly(ctx, p.base) }); e != nil {
+			return nil, e
+		}
+		if err != nil {
+			_ = tx.Rollback()
+			return nil, p.unsent(ctx, err)
+		}
+	}
+	return tx, nil
+}
+
+// obeyReadOnly makes the transaction that has just begun read only where the server's default says so. SHOW takes no snapshot: the program may
+// still set the isolation level. (The driver's Begin says nothing of writing, but heeds neither context nor options.)
+func obeyReadOnly(ctx context.Context, conn driver.Conn) error {
+	q, ok := conn.(driver.QueryerContext)
+	if !ok {
+		return nil // not lib/pq
+	}
+	rows, err := q.QueryContext(ctx, question.ReadOnlyByDefault, nil)
+	if err != nil {
+		return err
+	}
+	setting := make([]driver.Value, 1)
+	err = rows.Next(setting)
+	if err = cmp.Or(err, rows.Close()); err != nil || setting[0] != "on" {
+		return err
+	}
+	return execute(ctx, conn, "SET TRANSACTION READ ONLY")
 }
 
 func (p *guardedConn) Ping(ctx context.Context) error {

@@ -60,6 +60,7 @@
 //   - Statements in autocommit after Fence; a fence inside a savepoint that is rolled back (Commit fences again, and finds out);
 //     prepared transactions of two-phase commit.
 //   - Two masters that both take writes; a machine that is suspended, or set back to a snapshot, such that both its clocks stand still.
+//     (For the transactions of lib/pq a master with default_transaction_read_only still takes writes, unless they go through dbrouter.)
 //   - SQLite over a network file system, and a leader on SQLite while a process is stopped in the middle of a write.
 //   - With EarlyLead Proven: that no two act unfenced when the network forges the death of a process.
 //

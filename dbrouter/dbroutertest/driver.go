@@ -132,6 +132,8 @@ func (c *conn) QueryContext(ctx context.Context, query string, args []driver.Nam
 	switch query {
 	case question.Postgres:
 		return c.position(), nil
+	case question.ReadOnlyByDefault: // no transaction overrides SetReadOnly here
+		return &rows{columns: []string{"default_transaction_read_only"}, values: [][]driver.Value{{"off"}}}, nil
 	case question.Identity:
 		return &rows{columns: []string{"system_identifier"}, values: [][]driver.Value{{int64(42)}}}, nil
 	}

@@ -51,3 +51,6 @@ func Of(dialect string, w Words) string {
 	}
 	return plain
 }
+
+// ReadOnlyByDefault asks PostgreSQL whether it was told to take no writes: "on" or "off".
+const ReadOnlyByDefault = "SHOW default_transaction_read_only"

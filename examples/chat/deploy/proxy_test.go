@@ -21,6 +21,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines/internal/lab"
+	"github.com/nines-go/nines/internal/timing"
 )
 
 // nginx runs the shipped file, in the frame that a distribution has around it.
@@ -55,7 +56,8 @@ type calls struct {
 	mu     sync.Mutex
 	n      int
 	failed []string
-	quick  [8]int // of each client, how many of its last calls did not wait for a server
+	quick  [8]int    // of each client, how many of its last calls did not wait for a server
+	waited time.Time // when the last call ended that did
 }
 
 func (f *fleet) calls() *calls {
@@ -75,7 +77,7 @@ func (f *fleet) calls() *calls {
 				c.mu.Lock()
 				c.n++
 				if c.quick[i]++; time.Since(begun) > 900*time.Millisecond { // the proxies' own patience is a second
-					c.quick[i] = 0
+					c.quick[i], c.waited = 0, time.Now()
 				}
 				if err != nil || code != http.StatusOK {
 					c.failed = append(c.failed, fmt.Sprint(code, " ", err))
@@ -102,9 +104,6 @@ func (c *calls) end(t *testing.T, most int) {
 	require.LessOrEqual(t, len(c.failed), most, "of %d calls: %v", c.n, c.failed[:min(3, len(c.failed))])
 }
 
-// long says whether bounds in time must hold too: the machine has nothing else to do then.
-func long() bool { return os.Getenv("NINES_CHAOS") != "" }
-
 // serves waits until the first server gets work from the proxy.
 func (f *fleet) serves() {
 	f.t.Helper()
@@ -121,11 +120,11 @@ func (f *fleet) serves() {
 }
 
 // killed kills the first server under sockets and calls: no call fails, and every socket is back elsewhere, in the long test within 100 ms.
-func killed(t *testing.T, f *fleet) {
+func killed(t *testing.T, f *fleet, run *timing.Run) {
 	t.Helper()
 	f.serves()
 	n := 60
-	if long() {
+	if timing.Long() {
 		n = 1000
 	}
 	sockets := f.sockets(n, proxyHost)
@@ -146,14 +145,12 @@ func killed(t *testing.T, f *fleet) {
 		away = append(away, d)
 	}
 	c.end(t, 0)
-	slices.Sort(away)
-	p99 := away[(len(away)*99-1)/100]
-	t.Logf("%d of %d sockets lost, away p50 %v, p99 %v, max %v; %d calls", len(lost), len(sockets), away[len(away)/2], p99, away[len(away)-1], c.n)
+	t.Logf("%d of %d sockets lost; %d calls", len(lost), len(sockets), c.n)
 	for _, s := range sockets {
 		s.Close()
 	}
-	if long() {
-		require.LessOrEqual(t, p99, 100*time.Millisecond)
+	if timing.Long() {
+		run.Within("sockets away", away, 0.99, 100*time.Millisecond)
 	}
 	f.start(0)
 }
@@ -166,12 +163,12 @@ func unreachable(t *testing.T, f *fleet, what string, most int, bound time.Durat
 	from()
 	c := f.calls()
 	out := eventually(c.flow)
-	noticed := time.Since(begun)
 	to()
 	c.end(t, most)
+	noticed := max(c.waited.Sub(begun), 0)
 	t.Logf("%s: %d calls, %d failed; none waits after %v", what, c.n, len(c.failed), noticed)
 	require.True(t, out, "%s: calls still wait for it", what)
-	if long() {
+	if timing.Long() {
 		require.LessOrEqual(t, noticed, bound)
 	}
 }
@@ -185,20 +182,20 @@ func (f *fleet) cutBack() { f.Plug(0) }
 func TestHaproxy(t *testing.T) {
 	f := startFleet(t)
 	haproxy(f, proxyHost)
-	killed(t, f)
-	unreachable(t, f, "frozen", 0, 3*time.Second, f.freeze, f.thaw)
-	unreachable(t, f, "cut", 8, 3*time.Second, f.cutOff, f.cutBack) // one of each client: what is just being connected when it is given up
+	timing.Best(t, func(run *timing.Run) { killed(t, f, run) })
+	unreachable(t, f, "frozen", 0, 2*time.Second, f.freeze, f.thaw)
+	unreachable(t, f, "cut", 8, 2*time.Second, f.cutOff, f.cutBack) // one of each client: what is just being connected when it is given up
 }
 
-// Behind nginx a server that is cut off or frozen is out of rotation after the ten seconds in which a call may be answered, as the first calls go over
-// connections that were open before: that is what passive checks can do.
+// Behind nginx a server that is cut off is out of rotation after the second in which it may be connected to; one that is frozen after the ten in
+// which a call may be answered: that is what passive checks can do.
 func TestNginx(t *testing.T) {
 	f := startFleet(t)
 	kill := nginx(f, proxyHost)
-	killed(t, f)
-	if long() { // it takes that long
-		unreachable(t, f, "cut", 0, 15*time.Second, f.cutOff, f.cutBack)
-		unreachable(t, f, "frozen", 0, 15*time.Second, f.freeze, f.thaw)
+	timing.Best(t, func(run *timing.Run) { killed(t, f, run) })
+	unreachable(t, f, "cut", 0, 2*time.Second, f.cutOff, f.cutBack)
+	if timing.Long() { // it takes that long
+		unreachable(t, f, "frozen", 0, 11*time.Second, f.freeze, f.thaw)
 	}
 	haproxy(f, otherProxy)
 	twoProxies(t, f, kill)

@@ -1,12 +1,13 @@
 # make test    set up what the tests need, then run every test with the race detector
 # make check   formatting, modules, vet, fix, staticcheck
 # make bench   ours beside the limit and the peers, one run
-# make chaos   the tests whose full count is too long for every day
+# make chaos   every test with its full count and its bounds in time: hours, or one of PACKAGES=./jobs
 # make fuzz    every fuzz target for a minute
 
 export GOFLAGS ?=
 STATICCHECK = honnef.co/go/tools/cmd/staticcheck@v0.8.2
 TESTFLAGS ?=
+PACKAGES ?= ./...
 FUZZTIME ?= 1m
 # SQLite is C that a program has translated: with the race detector it takes thrice the time, and no Go code of ours shares its memory.
 # Without paths in them, packages that another clone has compiled are not compiled again. The tests run all the same.
@@ -32,9 +33,9 @@ check:
 bench:
 	cd internal/peerbench && go run . $(BENCHFLAGS)
 
+# One package at a time and without the race detector, as the long forms bound times.
 chaos: setup
-	NINES_CHAOS=1 go test $(RACE) -timeout 2h $(TESTFLAGS) ./...
-	NINES_CHAOS=1 go test -timeout 5h -count=1 $(TESTFLAGS) ./cluster/clustertest # simulated days, too slow with the race detector
+	NINES_CHAOS=1 go test -trimpath -count=1 -p=1 -timeout 5h $(TESTFLAGS) $(PACKAGES)
 
 fuzz:
 	./scripts/fuzz $(FUZZTIME)

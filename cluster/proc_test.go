@@ -291,18 +291,3 @@ func times(few, many int) int {
 	}
 	return few
 }
-
-// spread describes times, and returns them sorted.
-func spread(took []time.Duration) (text string, sorted []time.Duration) {
-	sorted = slices.Sorted(slices.Values(took))
-	if len(sorted) == 0 {
-		return "none", nil
-	}
-	ms := func(d time.Duration) time.Duration { return d.Round(100 * time.Microsecond) }
-	return fmt.Sprintf("%d times: p50 %v, p90 %v, p99 %v, max %v", len(sorted), ms(quantile(sorted, 0.5)), ms(quantile(sorted, 0.9)),
-		ms(quantile(sorted, 0.99)), ms(sorted[len(sorted)-1])), sorted
-}
-
-func quantile(sorted []time.Duration, q float64) time.Duration {
-	return sorted[min(len(sorted)-1, int(q*float64(len(sorted))))]
-}

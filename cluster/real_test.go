@@ -1,6 +1,8 @@
 package cluster_test
 
 import (
+	"bytes"
+	"context"
 	"fmt"
 	"slices"
 	"strings"
@@ -12,36 +14,17 @@ import (
 
 	"github.com/nines-go/nines/cluster"
 	"github.com/nines-go/nines/internal/lab"
+	"github.com/nines-go/nines/internal/timing"
 )
-
-// bound is what must hold for a share q of times.
-type bound struct {
-	what  string
-	q     float64
-	limit time.Duration
-}
-
-// best runs measure up to five times, prints what came of each, and requires that once all bounds held: a busy machine delays everything, and
-// nothing makes it faster than it is. Where each single time must be within its bound time is simulated, in package clustertest.
-func best(t *testing.T, measure func() [][]time.Duration, bounds ...bound) {
-	t.Helper()
-	for range 5 {
-		held := true
-		for i, took := range measure() {
-			text, sorted := spread(took)
-			t.Logf("%s: %s", bounds[i].what, text)
-			held = held && len(sorted) > 0 && quantile(sorted, bounds[i].q) <= bounds[i].limit
-		}
-		if held {
-			return
-		}
-	}
-	t.Fatalf("five times not within %+v", bounds)
-}
 
 // A process is killed: all others, each a process too, know that it is dead, sooner than any time-out could tell them.
 func TestKilledProcessIsKnownDeadByAll(t *testing.T) {
-	const count = 5
+	for _, count := range []int{5, 3}[:times(1, 2)] {
+		t.Run(fmt.Sprint(count, " processes"), func(t *testing.T) { killedIsKnown(t, count) })
+	}
+}
+
+func killedIsKnown(t *testing.T, count int) {
 	first := spawn(t, "127.0.0.1:1")
 	children := []*child{first}
 	grow := func() {
@@ -58,7 +41,7 @@ func TestKilledProcessIsKnownDeadByAll(t *testing.T) {
 	if chaos {
 		limit = 100 * time.Millisecond
 	}
-	best(t, func() [][]time.Duration {
+	timing.Best(t, func(run *timing.Run) {
 		var took []time.Duration
 		for range times(1, 60) {
 			grow()
@@ -72,8 +55,8 @@ func TestKilledProcessIsKnownDeadByAll(t *testing.T) {
 				}))
 			}
 		}
-		return [][]time.Duration{took}
-	}, bound{"killed", 0.99, limit})
+		run.Within("killed", took, 0.99, limit)
+	})
 }
 
 // A process is killed and started again at the same address within half a second, over and over: each time the old one is known to be dead and
@@ -97,6 +80,31 @@ func TestRestartedProcess(t *testing.T) {
 		require.Equal(t, addr, again.last().Addr)
 		b = again
 	}
+}
+
+// While 50 MB are on their way, a small question and its answer pass them: on real sockets, with keys.
+func TestBulkDelaysNothing(t *testing.T) {
+	timing.OnlyLong(t)
+	ctx := within(t)
+	nodes := group(t, 2, nil)
+	arrived := make(chan struct{}, 1)
+	nodes[1].Handle("large", func(context.Context, string, []byte) ([]byte, error) { arrived <- struct{}{}; return nil, nil })
+	nodes[1].Handle("small", func(context.Context, string, []byte) ([]byte, error) { return nil, nil })
+	large := bytes.Repeat([]byte{1}, 50<<20)
+	timing.Best(t, func(run *timing.Run) {
+		posted := make(chan error, 1)
+		go func() { posted <- nodes[0].PostBulk(ctx, nodes[1].ID(), "large", large) }()
+		var took timing.Times
+		for len(arrived) == 0 {
+			began := time.Now()
+			_, err := nodes[0].Request(ctx, nodes[1].ID(), "small", nil)
+			require.NoError(t, err)
+			took = append(took, time.Since(began))
+		}
+		<-arrived
+		require.NoError(t, <-posted)
+		run.Within("there and back", took, 1, 20*time.Millisecond)
+	})
 }
 
 // TestHosts is what real networks do to one cluster, one thing after the other.
@@ -141,17 +149,20 @@ func cutHost(t *testing.T, f *fabric, children []*child) {
 		assembled(t, children...)
 		return failed, merged
 	}
-	best(t, func() [][]time.Duration {
+	timing.Best(t, func(run *timing.Run) {
 		var failed, merged []time.Duration
 		for range times(1, 40) {
 			a, b := round(0)
 			failed, merged = append(failed, a...), append(merged, b...)
 		}
-		return [][]time.Duration{failed, merged}
-	}, bound{"cut: failed", 0.99, 1500 * time.Millisecond}, bound{"healed: all views equal", 0.9, 2 * time.Second})
-	if chaos {
-		round(20 * time.Second)
-		round(70 * time.Second)
+		run.Within("cut: failed", failed, 0.99, 1500*time.Millisecond)
+		run.Within("healed: all views equal", merged, 0.99, 2*time.Second)
+	})
+	for _, away := range []time.Duration{20 * time.Second, 70 * time.Second}[:times(0, 2)] {
+		timing.Best(t, func(run *timing.Run) {
+			_, merged := round(away)
+			run.Within(fmt.Sprint("healed after ", away), merged, 1, 2*time.Second)
+		})
 	}
 }
 
@@ -167,14 +178,7 @@ func watchFabric(t *testing.T, what string, d time.Duration, children []*child) 
 		}
 		before, at := stalls(), time.Now()
 		suspects, lost := 0, ""
-		for end := time.After(d); ; {
-			select {
-			case <-end:
-			case <-time.After(50 * time.Millisecond):
-				continue
-			}
-			break
-		}
+		<-time.After(d)
 		for _, c := range children {
 			for _, r := range c.since(at) {
 				if len(r.Alive) != len(children) {
@@ -196,6 +200,7 @@ func watchFabric(t *testing.T, what string, d time.Duration, children []*child) 
 		t.Logf("%s for %v: 0 false deaths, %d reports of a suspect", what, d, suspects)
 		return
 	}
+	require.False(t, chaos, "%s: members were lost three times, while processes did not run", what)
 	t.Logf("%s: this machine is too busy to say", what)
 }
 

@@ -7,6 +7,7 @@ import (
 	"log"
 	"net"
 	"os"
+	"strconv"
 	"sync"
 	"testing"
 
@@ -18,7 +19,7 @@ func TestMain(m *testing.M) {
 	_ = mysql.SetLogger(log.New(io.Discard, "", 0)) // it complains about every fault that the tests make
 	flag.Parse()
 	if f := flag.Lookup("test.parallel"); f != nil && os.Getenv(childEnv) == "" {
-		_ = f.Value.Set("4") // they wait more than they work
+		_ = f.Value.Set(strconv.Itoa(rounds(4, 1))) // the short forms wait more than they work; the long ones bound times
 	}
 	names.listen()
 	_, _ = net.LookupHost("first.test") // what the resolver of the process makes at its first use must not belong to a test's bubble

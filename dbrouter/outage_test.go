@@ -3,7 +3,9 @@ package dbrouter_test
 import (
 	"context"
 	"fmt"
+	"regexp"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -124,7 +126,7 @@ func (o outage) String() string {
 }
 
 func (o outage) ok(usual time.Duration) bool {
-	return o.slow <= 1 && o.back <= 2*time.Second+5*usual && o.p99 <= max(5*usual, 150*time.Millisecond)
+	return o.slow <= 1 && o.back <= 2*time.Second && o.p99 <= max(5*usual, 150*time.Millisecond)
 }
 
 // since judges the reads that began at or shortly before from.
@@ -162,13 +164,12 @@ func p99(d []time.Duration) time.Duration {
 
 // No read fails while a replica dies, freezes, is cut off, and comes back; nor when all of them are gone.
 func testOutages(t *testing.T, s *setup) {
-	network := newProxy(t, "127.0.0.1:0", s.Addr(1))
 	cfg := s.config()
+	port := regexp.MustCompile(`(port=|127\.0\.0\.1:)(\d+)`) // of the server, or of the pooler
+	network := newProxy(t, "127.0.0.1:0", "127.0.0.1:"+port.FindStringSubmatch(s.dsn(1))[2])
+	cfg.DataSourceReplicas[0] = port.ReplaceAllString(s.dsn(1), "${1}"+strings.TrimPrefix(network.addr, "127.0.0.1:"))
 	if rounds(0, 1) == 1 {
 		cfg.MonitorInterval = 0 // the default is what is promised
-	}
-	if !s.pooler {
-		cfg.DataSourceReplicas[0] = s.through(1, network.addr)
 	}
 	r := open(t, cfg)
 	reads := keepReading(t.Context(), s, r)
@@ -181,10 +182,7 @@ func testOutages(t *testing.T, s *setup) {
 		{"frozen", func() { s.Pause(1) }, func() { s.Resume(1) }},
 		{"cut off", network.Cut, network.Heal},
 	}
-	switch {
-	case s.pooler:
-		faults = faults[:1] // the pooler itself answers for a server that does not
-	case rounds(0, 1) == 0:
+	if rounds(0, 1) == 0 {
 		faults = faults[1:2] // both are killed below; one that is cut off is as silent as one that is frozen
 	}
 	for _, f := range faults {

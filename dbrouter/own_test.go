@@ -155,12 +155,7 @@ func testOwnReads(t *testing.T, s *setup) {
 		wg.Wait()
 		base += n
 		require.Zero(t, sum.stale.Load(), "stale reads")
-		if rounds(0, 1) == 0 {
-			return &sum, true
-		}
-		lag := s.lag(t, base)
-		t.Logf("%s: the replicas trail by %v", s.name, lag.Round(100*time.Microsecond))
-		return &sum, sum.share() >= 90 || lag > 10*time.Millisecond
+		return &sum, sum.share() >= 90
 	})
 	eventually(t, "a replica is waited for", func() bool {
 		base++
@@ -173,22 +168,6 @@ func testOwnReads(t *testing.T, s *setup) {
 		return a.Stats().OwnWaited+b.Stats().OwnWaited > 0
 	})
 	t.Logf("%d reads of sessions waited for a replica, %d ran on the master", a.Stats().OwnWaited+b.Stats().OwnWaited, a.Stats().OwnOnMaster+b.Stats().OwnOnMaster)
-}
-
-// lag is how long replicas need here to show a commit: the most of ten.
-func (s *setup) lag(t *testing.T, base int) (most time.Duration) {
-	master, replica := s.direct(t, 0), s.direct(t, 1)
-	require.NoError(t, replica.Ping())
-	for n := range 10 {
-		_, err := master.Exec(insert(5000+base, n+1))
-		require.NoError(t, err)
-		began := time.Now()
-		for found := 0; found == 0; {
-			require.NoError(t, replica.QueryRow(fmt.Sprintf("SELECT count(*) FROM own WHERE w = %d AND n = %d", 5000+base, n+1)).Scan(&found))
-		}
-		most = max(most, time.Since(began))
-	}
-	return most
 }
 
 func post(c *http.Client, url string) (token string, err error) {

@@ -173,4 +173,5 @@ func commitRow(ctx context.Context, e *election.Elector, db *sqlx.DB, term uint6
 // effects are the tables that commitRow writes.
 var effects = []string{
 	`CREATE TABLE counter (n bigint)`, `INSERT INTO counter VALUES (0)`, `CREATE TABLE effects (n bigint, term bigint, name varchar(20), at bigint)`,
+	`CREATE INDEX effects_term ON effects (term)`,
 }

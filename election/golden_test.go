@@ -13,6 +13,7 @@ import (
 	"github.com/nines-go/nines/election"
 	"github.com/nines-go/nines/election/electiontest"
 	"github.com/nines-go/nines/internal/lab"
+	"github.com/nines-go/nines/internal/timing"
 	"github.com/stretchr/testify/require"
 	"modernc.org/sqlite"
 )
@@ -239,7 +240,7 @@ func TestForgedDeath(t *testing.T) {
 func forgedDeath(t *testing.T, e engine, early election.EarlyLead) {
 	const ttl = 3 * time.Second
 	dsn := e.database(t)
-	var overlaps, leads figures
+	var overlaps, leads timing.Times
 	for round := 0; ; round++ {
 		require.Less(t, round, 20, "nobody made use of the proof, or the old leader went on beside the new one: %v, %v", leads, overlaps)
 		name := fmt.Sprint("round", round)
@@ -285,14 +286,13 @@ func forgedDeath(t *testing.T, e engine, early election.EarlyLead) {
 		if accident {
 			continue
 		}
-		leads.log(t, "another leads")
-		overlaps.log(t, "both could act unfenced for")
+		t.Logf("another leads after %v; both could act unfenced for %v", leads, overlaps)
 		if early == election.Quiet {
 			require.False(t, proven, "it did not wait for the old lease")
-			require.Zero(t, overlaps.at(1))
+			require.Zero(t, overlaps.Quantile(1))
 			return
 		}
-		if proven && overlaps.at(0) <= 400*time.Millisecond {
+		if proven && overlaps.Quantile(0) <= 400*time.Millisecond {
 			return
 		}
 	}

@@ -270,7 +270,6 @@ func (h *herd) overlap() (moments, bad int) {
 
 // herds runs fn with a herd on each kind of database.
 func herds(t *testing.T, edit func(s *childSpec), fn func(t *testing.T, h *herd)) {
-	t.Parallel()
 	for name, open := range map[string]func(testing.TB) (driver, dsn string){
 		"sqlite": lab.SQLite, "postgres": lab.Database, "mariadb": mariadbOf,
 	} {
@@ -329,6 +328,7 @@ func TestStoppedProcessSeesItAtOnce(t *testing.T) {
 // Real processes with a real cluster are killed, stopped and cut off from the network at random moments: no fenced row of an earlier
 // term is committed after one of a later term, and no two can act unfenced at once. What counts is what is in the table.
 func TestProcesses(t *testing.T) {
+	t.Parallel()
 	patiently := func(s *childSpec) {
 		if os.Getenv("NINES_CHAOS") == "" {
 			s.TTL = 3 * time.Second // beside the other tests

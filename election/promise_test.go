@@ -15,6 +15,7 @@ import (
 	"github.com/jmoiron/sqlx"
 	"github.com/nines-go/nines/election"
 	"github.com/nines-go/nines/election/electiontest"
+	"github.com/nines-go/nines/internal/timing"
 	"github.com/stretchr/testify/require"
 )
 
@@ -348,13 +349,13 @@ func TestRollingRestart(t *testing.T) {
 		wg.Wait()
 		mu.Lock()
 		defer mu.Unlock()
-		var gaps figures
+		var gaps timing.Times
 		for i := 1; i < len(began); i++ {
 			gaps = append(gaps, began[i].Sub(ended[i-1]))
 		}
-		gaps.log(t, "nobody in Lead for")
+		t.Log("nobody in Lead for", gaps)
 		require.GreaterOrEqual(t, len(gaps), 3)
-		require.Less(t, gaps.at(1), steady/2, "it waited for the lease")
+		require.Less(t, gaps.Quantile(1), steady/2, "it waited for the lease")
 	})
 }
 

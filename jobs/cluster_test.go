@@ -80,8 +80,12 @@ func (b *bench) child(role string) (kill func()) {
 // TestKilledWorker: a job of a process that was killed runs elsewhere when its lease ends.
 func TestKilledWorker(t *testing.T) {
 	forEach(t, func(t *testing.T, b *bench) {
-		r := b.runner(nil)
-		r.Hasten(5 * time.Second)
+		b.db()
+		r, err := jobs.New(jobs.Config{DB: open(t, b.driver, b.dsn), Logger: logger(t)})
+		require.NoError(t, err)
+		if !chaos {
+			r.Hasten(5 * time.Second)
+		}
 		addNote(t, r, func(ctx context.Context, job *jobs.Job[note]) error {
 			if job.Attempt != 2 {
 				t.Errorf("attempt %d", job.Attempt)
@@ -98,7 +102,10 @@ func TestKilledWorker(t *testing.T) {
 		killed := time.Now()
 		b.run(r)
 		b.becomes(r, id, "succeeded")
-		t.Logf("ran elsewhere %v after the kill, lease 5s", time.Since(killed).Round(time.Millisecond))
+		t.Logf("ran elsewhere %v after the kill", time.Since(killed).Round(time.Millisecond))
+		if chaos {
+			require.LessOrEqual(t, time.Since(killed), 20*time.Second)
+		}
 		eventually(t, func() bool { return r.Stats().Rescued == 1 }, "it is counted")
 	})
 }

@@ -204,9 +204,9 @@ func TestLeaderKills(t *testing.T) {
 		case !chaos:
 			require.Less(t, gaps[0], 10*time.Second, "%v", gaps)
 		case b.driver == "sqlite":
-			require.LessOrEqual(t, gaps[len(gaps)/2], 5*time.Second)
+			require.LessOrEqual(t, slices.Max(gaps), 5*time.Second)
 		default:
-			require.LessOrEqual(t, gaps[len(gaps)/2], 3*time.Second)
+			require.LessOrEqual(t, slices.Max(gaps), 3*time.Second)
 		}
 	})
 }

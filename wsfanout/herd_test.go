@@ -9,7 +9,6 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"os"
 	"runtime"
 	"slices"
 	"strconv"
@@ -21,6 +20,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/nines-go/nines/internal/timing"
 	"github.com/nines-go/nines/wsfanout"
 	"github.com/nines-go/nines/wsfanout/client"
 	"github.com/nines-go/nines/wsfanout/wsfanouttest"
@@ -197,6 +197,18 @@ func TestStalledSocketIsSmall(t *testing.T) {
 // One in five stands still, and the others have everything, and those too when they read on. That the others do not feel it is a matter of time, so it is
 // checked under make chaos alone; TestStalledSocketIsSmall counts what they cost.
 func TestStalledAreNotFelt(t *testing.T) {
+	timing.Best(t, func(run *timing.Run) {
+		t.Run("new sockets", func(t *testing.T) { // those that stood still take seconds to be as quick as before
+			all, healthy := besideStalled(t)
+			if timing.Long() {
+				run.Within(fmt.Sprint("p99 of the healthy, which was ", all), timing.Times{healthy}, 1, all*12/10)
+			}
+		})
+	})
+}
+
+// besideStalled returns the p99 of deliveries before one in five stands still, and of the others meanwhile.
+func besideStalled(t *testing.T) (all, healthy time.Duration) {
 	n := many(100, 5000)
 	srv := startSmall(t, wsfanout.Config{MaxPerUser: 1 << 20})
 	settled(t, srv)
@@ -214,31 +226,24 @@ func TestStalledAreNotFelt(t *testing.T) {
 	flood() // warm
 	require.Eventually(t, idle, patience, 5*time.Millisecond)
 	c.p99(t, srv, messages, n)
-	var ratios []float64
 	stalled := c.members[:n/5]
-	for try := range many(1, 3) {
-		all := c.p99(t, srv, messages, n)
-		for _, m := range stalled {
-			m.stall()
-		}
-		flood()
-		require.Eventually(t, func() bool {
-			return srv.hub.Backlog() == 0 && srv.hub.Lagging() == len(stalled) && srv.hub.SocketsPending() == len(stalled)
-		}, patience, 5*time.Millisecond, "the others have all")
-		c.p99(t, srv, messages, n-len(stalled)) // the kernel takes its time after a flood of small buffers
-		healthy := c.p99(t, srv, messages, n-len(stalled))
-		ratios = append(ratios, float64(healthy)/float64(all))
-		t.Logf("try %d: p99 of all %v, with one in five stalled %v", try, all, healthy)
-		for _, m := range stalled {
-			m.read()
-		}
-		require.Eventually(t, idle, patience, 5*time.Millisecond, "they read on")
+	all = c.p99(t, srv, messages, n)
+	for _, m := range stalled {
+		m.stall()
 	}
+	flood()
+	require.Eventually(t, func() bool {
+		return srv.hub.Backlog() == 0 && srv.hub.Lagging() == len(stalled) && srv.hub.SocketsPending() == len(stalled)
+	}, patience, 5*time.Millisecond, "the others have all")
+	c.p99(t, srv, messages, n-len(stalled)) // the kernel takes its time after a flood of small buffers
+	healthy = c.p99(t, srv, messages, n-len(stalled))
+	for _, m := range stalled {
+		m.read()
+	}
+	require.Eventually(t, idle, patience, 5*time.Millisecond, "they read on")
 	require.Zero(t, srv.hub.Stats().Behind, "they read on from where they stood")
 	require.Zero(t, srv.hub.Stats().Gaps)
-	if os.Getenv("NINES_CHAOS") != "" {
-		require.LessOrEqual(t, slices.Min(ratios), 1.2, "of %v", ratios)
-	}
+	return all, healthy
 }
 
 // sink is a member's connection: what is written to it costs what a write costs, and is gone.
@@ -264,12 +269,10 @@ type bell struct {
 func (s bell) TryWrite(b []byte) (int, error) { s.ring(); return len(b), nil }
 func (bell) Close() error                     { return nil }
 
-// A burst to a very large room, and a message to one user on the same node. How long that one takes is printed; what is checked depends less on
-// what else the machine does: how many of the burst's writes (of 2 µs) mostly go before it. 500 of them are 1 ms of one core. Where others want the
-// processor, too, it is enough that it does not wait for one whole message to the room.
+// A burst to a very large room, and a message to one user on the same node. Where others want the processor too, no time is bounded: it is
+// enough that the message mostly does not wait for half of the writes of one to the room.
 func TestLargeRoomDoesNotDelayOne(t *testing.T) {
 	members := many(5000, 50_000)
-	most := many(members/2, 500)
 	s := start(t, wsfanout.Config{})
 	settled(t, s)
 	var writes, before atomic.Int64
@@ -284,12 +287,11 @@ func TestLargeRoomDoesNotDelayOne(t *testing.T) {
 	<-got // subscribed
 	require.NoError(t, s.hub.Simulate("large", members, func(int) net.Conn { return sink{writes: &writes} }))
 	require.Eventually(t, func() bool { return writes.Load() >= int64(members) }, patience, time.Millisecond)
-	measure := func() (p99 time.Duration, median int64) {
-		var all []time.Duration
+	measure := func() (all timing.Times, median int64) {
 		var writesBefore []int64
 		pace := time.NewTicker(time.Millisecond)
 		defer pace.Stop()
-		for range 100 {
+		for range many(100, 1000) {
 			<-pace.C
 			before.Store(writes.Load())
 			begun := time.Now()
@@ -298,12 +300,10 @@ func TestLargeRoomDoesNotDelayOne(t *testing.T) {
 			a := <-got
 			all, writesBefore = append(all, a.at.Sub(begun)), append(writesBefore, a.after)
 		}
-		slices.Sort(all)
 		slices.Sort(writesBefore)
-		return all[98], writesBefore[50]
+		return all, writesBefore[len(all)/2]
 	}
-	var after []int64
-	for range many(1, 2) {
+	timing.Best(t, func(run *timing.Run) {
 		require.Eventually(t, func() bool { return s.hub.Backlog() == 0 }, 10*patience, 10*time.Millisecond)
 		quiet, _ := measure()
 		ctx, stop := context.WithCancel(t.Context())
@@ -319,12 +319,14 @@ func TestLargeRoomDoesNotDelayOne(t *testing.T) {
 		}
 		require.Eventually(t, func() bool { return s.hub.Backlog() >= 8 }, patience, time.Millisecond, "it is more than the node can take")
 		burst, n := measure()
-		after = append(after, n)
 		stop()
 		wg.Wait()
-		t.Logf("p99 of a direct message: %v quiet, %v in a burst to %d, mostly after %d of its writes", quiet, burst, members, n)
-	}
-	require.LessOrEqual(t, slices.Min(after), int64(most), "of %v, %d members", after, members)
+		t.Logf("a direct message without a burst: %v; in one to %d it mostly comes after %d writes", quiet, members, n)
+		require.LessOrEqual(t, n, int64(members/2))
+		if timing.Long() {
+			run.Within("in the burst", burst, 0.99, 3*time.Millisecond)
+		}
+	})
 }
 
 // A client that loses its node again and again is resumed at the next each time.

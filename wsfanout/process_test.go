@@ -21,6 +21,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/nines-go/nines/internal/timing"
 	"github.com/nines-go/nines/wsfanout/client"
 )
 
@@ -260,17 +261,17 @@ func eventually(d time.Duration, ok func() bool) bool {
 func topicName(i int) string { return "topic" + strconv.Itoa(i) }
 
 // publish sends messages on every topic, one after the other, rate a second in all, each until it is acknowledged, until the end of the test.
+// What a failure has held up is made up for.
 func (f *fleet) publish(rate int) {
 	for i := range f.topics {
 		f.wg.Go(func() {
 			topic := topicName(i)
-			tick := time.NewTicker(time.Second * time.Duration(f.topics) / time.Duration(rate))
-			defer tick.Stop()
+			begun, interval := time.Now(), time.Second*time.Duration(f.topics)/time.Duration(rate)
 			for n := 0; ; n++ {
 				select {
 				case <-f.stopped:
 					return
-				case <-tick.C:
+				case <-time.After(time.Until(begun.Add(time.Duration(n) * interval))):
 				}
 				id := topic + "#" + strconv.Itoa(n)
 				f.db.add(topic, id)
@@ -421,7 +422,7 @@ func TestProcessesKilled(t *testing.T) {
 	ws := append(f.pinned(), f.watch(f.url(0), f.url(1), f.url(2)))
 	f.publish(rate)
 	begun := time.Now()
-	var stalls []time.Duration
+	var stalls timing.Times
 	for range rounds {
 		i := rand.IntN(3)
 		var before []uint64
@@ -446,9 +447,11 @@ func TestProcessesKilled(t *testing.T) {
 	for k, w := range ws {
 		require.Zero(t, w.gaps, "client %d", k)
 	}
-	slices.Sort(stalls)
-	t.Logf("%d messages in %v over %d kills, %d with one copy; longest wait for an acknowledgement in a round: p50 %v, p99 %v, max %v", f.acked,
-		time.Since(begun).Round(time.Second), rounds, f.alone, stalls[len(stalls)/2], stalls[(len(stalls)*99-1)/100], stalls[len(stalls)-1])
+	t.Logf("%d messages in %v over %d kills, %d with one copy; longest wait for an acknowledgement in a round: %v", f.acked,
+		time.Since(begun).Round(time.Second), rounds, f.alone, stalls)
+	if timing.Long() {
+		require.LessOrEqual(t, stalls.Quantile(0.99), 1500*time.Millisecond)
+	}
 }
 
 // All nodes are replaced one by one under load, as a deploy does: the next one as soon as all are ready, though copies may still be on their way.

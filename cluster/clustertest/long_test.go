@@ -28,7 +28,6 @@ func choose[T any](day, race, full T) T {
 func TestViewsMergeAfterADay(t *testing.T) {
 	cut := choose(3*time.Minute, time.Hour, 24*time.Hour)
 	each(t, 1, choose(1, 2, 10), func(t *testing.T, seed uint64, rng *rand.Rand) {
-		began := time.Now()
 		net := clustertest.New(seed)
 		g := start(t, net, hosts(3+rng.IntN(2)), insecure)
 		defer g.end()
@@ -39,8 +38,8 @@ func TestViewsMergeAfterADay(t *testing.T) {
 		time.Sleep(cut)
 		net.Heal()
 		d := g.agree(10 * time.Second)
-		t.Logf("seed %d: %d nodes, apart for %v: merged after %v; %v simulated", seed, len(g.nodes), cut, d, time.Since(began).Round(time.Second))
-		require.LessOrEqual(t, d, 2500*time.Millisecond)
+		t.Logf("seed %d: %d nodes, apart for %v: merged after %v", seed, len(g.nodes), cut, d)
+		require.LessOrEqual(t, d, 2*time.Second)
 	})
 }
 
@@ -62,7 +61,7 @@ func TestManyNodesMerge(t *testing.T) {
 		net.Heal()
 		d := g.agree(30 * time.Second)
 		t.Logf("seed %d: %d nodes, joined after %v; %d of them apart for %v: merged after %v", seed, count, joined, len(part), cut.Round(time.Second), d)
-		require.LessOrEqual(t, d, 4*time.Second)
+		require.LessOrEqual(t, d, 2*time.Second)
 	})
 }
 

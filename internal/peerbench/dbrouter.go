@@ -126,7 +126,7 @@ func dbGorm(master *sql.DB, replicas ...*sql.DB) (*gorm.DB, error) {
 
 // dbFailed counts the reads of 1,000 that fail, by 16 workers, after one of two replicas has died.
 func dbFailed() (row, error) {
-	t := &jobsTB{}
+	t := &labTB{}
 	defer t.end()
 	_, master := lab.Database(t)
 	_, alive := lab.Database(t)

@@ -8,7 +8,6 @@ import (
 	"net"
 	"os"
 	"slices"
-	"testing"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgxpool"
@@ -20,7 +19,6 @@ import (
 	"github.com/nines-go/nines/cluster"
 	"github.com/nines-go/nines/election"
 	"github.com/nines-go/nines/election/electiontest"
-	"github.com/nines-go/nines/internal/lab"
 )
 
 // The election: how long nobody works after the leader was killed, and what the fence costs. Three processes; a round is the SIGKILL of the
@@ -41,18 +39,18 @@ func init() {
 func electionRows(b *bench) ([]row, error) {
 	var rows []row
 	for _, kind := range []string{"postgres", "mariadb", "sqlite"} {
-		t := &electionTB{}
-		got, err := electionOn(b, t, kind)
-		t.end()
+		got, err := electionOn(b, kind)
 		if err != nil {
-			return nil, fmt.Errorf("%s: %w", kind, err)
+			return rows, fmt.Errorf("%s: %w", kind, err)
 		}
 		rows = append(rows, got...)
 	}
 	return rows, nil
 }
 
-func electionOn(b *bench, t *electionTB, kind string) ([]row, error) {
+func electionOn(b *bench, kind string) ([]row, error) {
+	t := &labTB{}
+	defer t.end()
 	rounds := 20
 	if b.quick {
 		rounds = 5
@@ -356,61 +354,3 @@ type electionArgs struct{}
 
 // Kind names the job.
 func (electionArgs) Kind() string { return "election-bench" }
-
-// electionTB is enough of a test for package lab, which starts the servers.
-type electionTB struct {
-	testing.TB
-	ends []func()
-}
-
-// Helper does nothing.
-func (t *electionTB) Helper() {}
-
-// Cleanup is run at the end of the measurements.
-func (t *electionTB) Cleanup(fn func()) { t.ends = append(t.ends, fn) }
-
-// Skipf ends the program: what is needed is missing.
-func (t *electionTB) Skipf(format string, args ...any) { t.Fatalf(format, args...) }
-
-// Errorf tells.
-func (t *electionTB) Errorf(format string, args ...any) {
-	fmt.Fprintf(os.Stderr, "peerbench: "+format+"\n", args...)
-}
-
-// Fatalf ends the program.
-func (t *electionTB) Fatalf(format string, args ...any) {
-	t.end()
-	panic(fmt.Sprintf(format, args...))
-}
-
-// TempDir is in memory where that can be had.
-func (t *electionTB) TempDir() string {
-	base := os.TempDir()
-	if s, err := os.Stat("/dev/shm"); err == nil && s.IsDir() {
-		base = "/dev/shm"
-	}
-	dir, err := os.MkdirTemp(base, "peerbench-election-")
-	if err != nil {
-		panic(err)
-	}
-	t.Cleanup(func() { os.RemoveAll(dir) })
-	return dir
-}
-
-func (t *electionTB) end() {
-	for _, fn := range slices.Backward(t.ends) {
-		fn()
-	}
-	t.ends = nil
-}
-
-func (t *electionTB) database(kind string) (driver, dsn string) {
-	switch kind {
-	case "postgres":
-		driver, dsn = lab.Database(t)
-		return driver, dsn
-	case "mariadb":
-		return lab.MySQL(t)
-	}
-	return lab.SQLite(t)
-}

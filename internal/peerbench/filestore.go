@@ -47,7 +47,7 @@ var fileSizes = []struct {
 }{{"64KiB", 64 << 10, 30}, {"4MiB", 4 << 20, 8}, {"256MiB", 256 << 20, 1}}
 
 func fileRows(b *bench) ([]row, error) {
-	t := &filesTB{}
+	t := &labTB{}
 	defer t.end()
 	dirKinds, err := fileDirectories(t)
 	if err != nil {
@@ -142,7 +142,7 @@ func ours(name string, s *filestore.Store, unknown bool) fileKind {
 		}}
 }
 
-func fileDirectories(t *filesTB) ([]fileKind, error) {
+func fileDirectories(t *labTB) ([]fileKind, error) {
 	base, err := os.MkdirTemp("", "peerbench-files-") // on a disk
 	if err != nil {
 		return nil, err
@@ -229,7 +229,7 @@ func cloud(name string, bucket *blob.Bucket) fileKind {
 		}}
 }
 
-func fileBuckets(t *filesTB) ([]fileKind, error) {
+func fileBuckets(t *labTB) ([]fileKind, error) {
 	server := lab.S3(t)
 	ctx := context.Background()
 	store, err := s3store.Open(ctx, s3store.Config{

@@ -32,38 +32,38 @@ func jobsRows(b *bench) (rows []row, err error) {
 	tuned := map[string]int{"default": 2000}
 	figures := map[string][]float64{}
 	add := func(name string, v float64) { figures[name] = append(figures[name], v) }
-	round := func(fn func(t *jobsTB)) {
-		t := &jobsTB{}
+	round := func(fn func(t *labTB)) {
+		t := &labTB{}
 		defer t.end()
 		fn(t)
 	}
-	ours := func(t *jobsTB, kind string, queues map[string]int, n int) float64 {
+	ours := func(t *labTB, kind string, queues map[string]int, n int) float64 {
 		db, _ := jobsDatabase(t, kind)
 		return oursWork(db, queues, n)
 	}
 	for range b.rounds {
-		round(func(t *jobsTB) { add("default.ours", ours(t, "postgres", nil, n)) })
-		round(func(t *jobsTB) {
+		round(func(t *labTB) { add("default.ours", ours(t, "postgres", nil, n)) })
+		round(func(t *labTB) {
 			add("default.river", riverPostgres(t, func(r riverBench[pgxTx]) float64 { return r.work(false, few) }))
 		})
-		round(func(t *jobsTB) { add("tuned.ours", ours(t, "postgres", tuned, n)) })
-		round(func(t *jobsTB) {
+		round(func(t *labTB) { add("tuned.ours", ours(t, "postgres", tuned, n)) })
+		round(func(t *labTB) {
 			add("tuned.river", riverPostgres(t, func(r riverBench[pgxTx]) float64 { return r.work(true, n) }))
 		})
-		round(func(t *jobsTB) { add("mariadb.ours", ours(t, "mariadb", nil, n)) })
-		round(func(t *jobsTB) { add("sqlite.ours", ours(t, "sqlite", nil, n)) })
-		round(func(t *jobsTB) {
+		round(func(t *labTB) { add("mariadb.ours", ours(t, "mariadb", nil, n)) })
+		round(func(t *labTB) { add("sqlite.ours", ours(t, "sqlite", nil, n)) })
+		round(func(t *labTB) {
 			db, _ := jobsDatabase(t, "sqlite")
 			add("sqlite.river", riverSQLite(db, func(r riverBench[sqlTx]) float64 { return r.work(true, few*2) }))
 		})
-		round(func(t *jobsTB) {
+		round(func(t *labTB) {
 			db, _ := jobsDatabase(t, "postgres")
 			add("bulk.ours", oursFill(oursRunner(db, nil, nil), n))
 		})
-		round(func(t *jobsTB) {
+		round(func(t *labTB) {
 			add("bulk.river", riverPostgres(t, func(r riverBench[pgxTx]) float64 { return r.fill(r.client(false, nil), n) }))
 		})
-		round(func(t *jobsTB) {
+		round(func(t *labTB) {
 			db, _ := jobsDatabase(t, "postgres")
 			oursFill(oursRunner(db, nil, nil), 1000) // the tables
 			_, err := db.ExecContext(context.Background(), fmt.Sprintf(`INSERT INTO nines_jobs (kind, queue, state, outcome, priority, run_us, deadline_us, attempt, uncounted, max_attempts, node, held, cancel, args, progress, note, error, created_us, started_us, done_us)
@@ -79,14 +79,14 @@ func jobsRows(b *bench) (rows []row, err error) {
 	}
 	for range min(b.rounds, 3) {
 		count := 250
-		round(func(t *jobsTB) {
+		round(func(t *labTB) {
 			db, _ := jobsDatabase(t, "postgres")
 			ms := oursLatency(db, 50, count)
 			add("p50.ours", quantile(ms, 0.5))
 			add("p99.ours", quantile(ms, 0.99))
 		})
 		for name, tuned := range map[string]bool{"river": false, "river tuned": true} {
-			round(func(t *jobsTB) {
+			round(func(t *labTB) {
 				ms := riverPostgres(t, func(r riverBench[pgxTx]) []float64 { return r.latency(tuned, 50, count) })
 				add("p50."+name, quantile(ms, 0.5))
 				add("p99."+name, quantile(ms, 0.99))

@@ -107,7 +107,7 @@ func (b riverBench[TTx]) latency(tuned bool, rate, n int) []float64 {
 }
 
 // riverPostgres runs fn with River on a fresh database of the same server.
-func riverPostgres[T any](t *jobsTB, fn func(b riverBench[pgxTx]) T) T {
+func riverPostgres[T any](t *labTB, fn func(b riverBench[pgxTx]) T) T {
 	_, dsn := jobsDatabase(t, "postgres")
 	pool, err := pgxpool.New(context.Background(), dsn)
 	if err != nil {

@@ -1,0 +1,73 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"testing"
+
+	"github.com/jmoiron/sqlx"
+
+	"github.com/nines-go/nines/internal/lab"
+)
+
+// labTB is enough of a test for package lab, which starts the servers.
+type labTB struct {
+	testing.TB
+	ends []func()
+}
+
+func (t *labTB) Helper()                     {}
+func (t *labTB) Context() context.Context    { return context.Background() }
+func (t *labTB) Cleanup(fn func())           { t.ends = append(t.ends, fn) }
+func (t *labTB) Logf(f string, args ...any)  { fmt.Fprintf(os.Stderr, f+"\n", args...) }
+func (t *labTB) Skipf(f string, args ...any) { panic(fmt.Errorf(f, args...)) }
+func (t *labTB) Fatalf(f string, args ...any) {
+	panic(fmt.Errorf(f, args...))
+}
+func (t *labTB) Errorf(f string, args ...any) { t.Logf(f, args...) }
+
+func (t *labTB) TempDir() string {
+	base := os.TempDir()
+	if s, err := os.Stat("/dev/shm"); err == nil && s.IsDir() {
+		base = "/dev/shm"
+	}
+	dir, err := os.MkdirTemp(base, "peerbench-")
+	if err != nil {
+		panic(err)
+	}
+	t.Cleanup(func() { os.RemoveAll(dir) })
+	return dir
+}
+
+func (t *labTB) end() {
+	for i := len(t.ends) - 1; i >= 0; i-- {
+		t.ends[i]()
+	}
+	t.ends = nil
+}
+
+func (t *labTB) database(kind string) (driver, dsn string) {
+	switch kind {
+	case "postgres":
+		return lab.Database(t)
+	case "mariadb":
+		return lab.MySQL(t)
+	}
+	return lab.SQLite(t)
+}
+
+// jobsDatabase returns a fresh database, with a pool that both parties get alike.
+func jobsDatabase(t *labTB, kind string) (db *sqlx.DB, dsn string) {
+	driver, dsn := t.database(kind)
+	db, err := sqlx.Open(driver, dsn)
+	if err != nil {
+		panic(err)
+	}
+	db.SetMaxIdleConns(10)
+	if driver == "sqlite" {
+		db.SetMaxOpenConns(1)
+	}
+	t.Cleanup(func() { db.Close() })
+	return db, dsn
+}

@@ -11,17 +11,47 @@ import (
 )
 
 // Each party of a measurement is a process of its own: this program, started again with a role. A child says on its standard output
-// where it can be reached, works, says its result, and ends when its standard input does.
+// where it can be reached, works, says its result or answers questions, and ends when its standard input does.
 
 const childArg = "-child"
 
 // roles are the functions that a child may run, by name. say prints a line for the parent.
 var roles = map[string]func(arg string, say func(any)) error{}
 
+// addRole registers a role whose argument is a J.
+func addRole[J any](name string, fn func(job J, say func(any)) error) {
+	roles[name] = func(arg string, say func(any)) error {
+		var job J
+		if err := json.Unmarshal([]byte(arg), &job); err != nil {
+			return err
+		}
+		return fn(job, say)
+	}
+}
+
+// questions are the lines of a child's standard input.
+var questions = make(chan string)
+
+// answer says what fn makes of each question of the parent, until it fails.
+func answer[Q, A any](say func(any), fn func(Q) (A, error)) error {
+	for {
+		var q Q
+		if err := json.Unmarshal([]byte(<-questions), &q); err != nil {
+			return err
+		}
+		a, err := fn(q)
+		if err != nil {
+			return err
+		}
+		say(a)
+	}
+}
+
 type child struct {
-	cmd *exec.Cmd
-	in  io.WriteCloser
-	out *bufio.Scanner
+	cmd     *exec.Cmd
+	in      io.WriteCloser
+	out     *bufio.Scanner
+	timeout time.Duration // of hear
 }
 
 func runChild(args []string) int {
@@ -29,9 +59,11 @@ func runChild(args []string) int {
 		fmt.Fprintf(os.Stderr, "peerbench: no role %q\n", args)
 		return 2
 	}
-	go func() { // the parent is gone
-		io.Copy(io.Discard, os.Stdin)
-		os.Exit(0)
+	go func() {
+		for in := bufio.NewScanner(os.Stdin); in.Scan(); {
+			questions <- in.Text()
+		}
+		os.Exit(0) // the parent is gone
 	}()
 	say := func(v any) {
 		line, err := json.Marshal(v)
@@ -57,7 +89,12 @@ func start(role string, arg any) (*child, error) {
 	if err != nil {
 		return nil, err
 	}
-	c := &child{cmd: exec.Command(self, childArg, role, string(text))}
+	return startProgram(self, childArg, role, string(text))
+}
+
+// startProgram runs a program that behaves like a role.
+func startProgram(path string, args ...string) (c *child, err error) {
+	c = &child{cmd: exec.Command(path, args...), timeout: 2 * time.Minute}
 	c.cmd.Stderr = os.Stderr
 	if c.in, err = c.cmd.StdinPipe(); err != nil {
 		return nil, err
@@ -72,12 +109,20 @@ func start(role string, arg any) (*child, error) {
 
 // hear reads the next line of the child into v.
 func (c *child) hear(v any) error {
-	stuck := time.AfterFunc(2*time.Minute, func() { c.cmd.Process.Kill() })
+	stuck := time.AfterFunc(c.timeout, func() { c.cmd.Process.Kill() })
 	defer stuck.Stop()
 	if !c.out.Scan() {
-		return fmt.Errorf("%s ended without an answer", c.cmd.Args[2:])
+		return fmt.Errorf("%s ended without an answer", c.cmd.Args[1:])
 	}
 	return json.Unmarshal(c.out.Bytes(), v)
+}
+
+// ask puts a question to the child and reads the answer into v.
+func (c *child) ask(question, v any) error {
+	if err := json.NewEncoder(c.in).Encode(question); err != nil {
+		return err
+	}
+	return c.hear(v)
 }
 
 // end ends the child.

@@ -2,7 +2,6 @@ package main
 
 import (
 	"encoding/binary"
-	"encoding/json"
 	"fmt"
 	"os"
 	"slices"
@@ -241,17 +240,6 @@ func (m *linkMeter) result() linkResult {
 		r.P99 = m.latencies[len(m.latencies)*99/100]
 	}
 	return r
-}
-
-// linkRole registers a role that takes a linkJob.
-func linkRole(name string, fn func(job linkJob, say func(any)) error) {
-	roles[name] = func(arg string, say func(any)) error {
-		var job linkJob
-		if err := json.Unmarshal([]byte(arg), &job); err != nil {
-			return err
-		}
-		return fn(job, say)
-	}
 }
 
 // rest keeps a child alive until its parent ends it.

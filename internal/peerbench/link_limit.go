@@ -12,7 +12,7 @@ import (
 // counted or bounded by the receiver.
 
 func init() {
-	linkRole("link.receiver.limit", func(job linkJob, say func(any)) error {
+	addRole("link.receiver.limit", func(job linkJob, say func(any)) error {
 		l, err := net.Listen("tcp", "127.0.0.1:0")
 		if err != nil {
 			return err
@@ -40,7 +40,7 @@ func init() {
 		say(m.result())
 		return nil
 	})
-	linkRole("link.sender.limit", func(job linkJob, say func(any)) error {
+	addRole("link.sender.limit", func(job linkJob, say func(any)) error {
 		c, err := net.Dial("tcp", job.Addr)
 		if err != nil {
 			return err

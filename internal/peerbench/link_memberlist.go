@@ -27,7 +27,7 @@ func linkMemberlist(name string, take func([]byte)) (*memberlist.Memberlist, err
 }
 
 func init() {
-	linkRole("link.receiver.memberlist", func(job linkJob, say func(any)) error {
+	addRole("link.receiver.memberlist", func(job linkJob, say func(any)) error {
 		m := newLinkMeter(job)
 		l, err := linkMemberlist("receiver", m.take)
 		if err != nil {
@@ -38,7 +38,7 @@ func init() {
 		rest()
 		return nil
 	})
-	linkRole("link.sender.memberlist", func(job linkJob, say func(any)) error {
+	addRole("link.sender.memberlist", func(job linkJob, say func(any)) error {
 		l, err := linkMemberlist("sender", func([]byte) {})
 		if err != nil {
 			return err

@@ -12,7 +12,7 @@ import (
 // subscriber may have pending.
 
 func init() {
-	linkRole("link.server.nats", func(job linkJob, say func(any)) error {
+	addRole("link.server.nats", func(job linkJob, say func(any)) error {
 		s, err := server.NewServer(&server.Options{Host: "127.0.0.1", Port: server.RANDOM_PORT, NoLog: true, NoSigs: true})
 		if err != nil {
 			return err
@@ -25,7 +25,7 @@ func init() {
 		rest()
 		return nil
 	})
-	linkRole("link.receiver.nats", func(job linkJob, say func(any)) error {
+	addRole("link.receiver.nats", func(job linkJob, say func(any)) error {
 		nc, err := nats.Connect(job.Addr)
 		if err != nil {
 			return err
@@ -46,7 +46,7 @@ func init() {
 		rest()
 		return nil
 	})
-	linkRole("link.sender.nats", func(job linkJob, say func(any)) error {
+	addRole("link.sender.nats", func(job linkJob, say func(any)) error {
 		nc, err := nats.Connect(job.Addr)
 		if err != nil {
 			return err

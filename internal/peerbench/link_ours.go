@@ -17,7 +17,7 @@ const linkTopic = "bench"
 
 func init() {
 	for kind, keys := range map[string][][]byte{"ours": nil, "ours-keys": {bytes.Repeat([]byte{7}, 32)}} {
-		linkRole("link.receiver."+kind, func(job linkJob, say func(any)) error {
+		addRole("link.receiver."+kind, func(job linkJob, say func(any)) error {
 			n, err := linkNode(keys, "")
 			if err != nil {
 				return err
@@ -32,7 +32,7 @@ func init() {
 			rest()
 			return nil
 		})
-		linkRole("link.sender."+kind, func(job linkJob, say func(any)) error {
+		addRole("link.sender."+kind, func(job linkJob, say func(any)) error {
 			n, err := linkNode(keys, job.Addr)
 			if err != nil {
 				return err

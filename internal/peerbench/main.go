@@ -4,11 +4,16 @@
 //
 // It prints one JSON object for each row and then a table. "ours" is what a user of the package gets, "limit" a program without our
 // packages that does the bare work, "peers" the alternatives at the settings that their documentation calls best. Figures are medians
-// of at least three rounds. It is a module of its own, so that nobody who uses nines downloads the peers.
+// of five rounds; with -quick of three, and of one for slow peers that no goal refers to. A product that fails is named at the end and
+// costs the others nothing.
+//
+// It runs on Linux, in its own directory, and needs the go command, the servers of the tests and redis-server. It is a module of its own,
+// so that nobody who uses nines downloads the peers.
 package main
 
 import (
 	"encoding/json"
+	"errors"
 	"flag"
 	"fmt"
 	"maps"
@@ -19,16 +24,8 @@ import (
 	"time"
 )
 
-// products are the rows by the name that -only takes; nil has no row yet.
-var products = map[string]func(*bench) ([]row, error){
-	"link":     linkRows,
-	"cluster":  nil,
-	"fanout":   nil,
-	"db":       nil,
-	"election": nil,
-	"jobs":     nil,
-	"files":    nil,
-}
+// products are the rows by the name that -only takes. Beside an error they return the rows that they have.
+var products = map[string]func(*bench) ([]row, error){"link": linkRows}
 
 // bench is what a product's rows are measured with.
 type bench struct {
@@ -67,12 +64,25 @@ func (r row) atMost(part, of float64, what string) row {
 	return r
 }
 
+// noAllocs sets the verdict of a row of allocations for each operation. They are counted over a whole process, so that what timers and batches
+// allocate leaves a fraction.
+func (r row) noAllocs() row {
+	r.Goal, r.Met = "0 (< 0.1)", new(r.Ours < 0.1)
+	return r
+}
+
+// also returns the row under a longer name, for a further goal.
+func (r row) also(suffix string) row {
+	r.Name += "." + suffix
+	return r
+}
+
 func main() {
 	if len(os.Args) > 1 && os.Args[1] == childArg {
 		os.Exit(runChild(os.Args[2:]))
 	}
-	quick := flag.Bool("quick", false, "shorter measurements, less than five minutes in all")
-	only := flag.String("only", "", "comma-separated products; empty is all that have rows")
+	quick := flag.Bool("quick", false, "shorter measurements, all rows in about eight minutes")
+	only := flag.String("only", "", "comma-separated products; empty is all")
 	flag.Parse()
 	if err := run(*quick, *only); err != nil {
 		fmt.Fprintln(os.Stderr, "peerbench:", err)
@@ -81,47 +91,79 @@ func main() {
 }
 
 func run(quick bool, only string) error {
-	var names []string
-	if only == "" {
-		for _, name := range slices.Sorted(maps.Keys(products)) {
-			if products[name] != nil {
-				names = append(names, name)
-			}
-		}
-	} else {
-		for name := range strings.SplitSeq(only, ",") {
-			rows, ok := products[name]
-			if !ok {
-				return fmt.Errorf("-only %q is unknown; use %s", name, strings.Join(slices.Sorted(maps.Keys(products)), ", "))
-			}
-			if rows == nil {
-				return fmt.Errorf("-only %q: no rows yet", name)
-			}
-			names = append(names, name)
-		}
+	known := slices.Sorted(maps.Keys(products))
+	names := known
+	if only != "" {
+		names = strings.Split(only, ",")
 	}
-	b := &bench{quick: quick, rounds: 5, length: 3 * time.Second}
-	if quick {
-		b.rounds, b.length = 3, time.Second
+	for _, name := range names {
+		if products[name] == nil {
+			return fmt.Errorf("-only %q is unknown; use %s", name, strings.Join(known, ", "))
+		}
 	}
 	var all []row
+	var errs []error
+	out := json.NewEncoder(os.Stdout)
+	out.SetEscapeHTML(false)
 	for _, name := range names {
-		rows, err := products[name](b)
+		began := time.Now()
+		rows, err := runProduct(productJob{Name: name, Quick: quick})
 		if err != nil {
-			return fmt.Errorf("%s: %w", name, err)
+			errs = append(errs, fmt.Errorf("%s: %w", name, err))
 		}
 		for _, r := range rows {
-			line, err := json.Marshal(r)
-			if err != nil {
-				return err
-			}
-			fmt.Println(string(line))
+			errs = append(errs, out.Encode(r))
 		}
+		fmt.Fprintf(os.Stderr, "peerbench: %s: %d rows in %v\n", name, len(rows), time.Since(began).Round(time.Second))
 		all = append(all, rows...)
 	}
 	fmt.Println()
 	table(all)
-	return nil
+	return errors.Join(errs...)
+}
+
+type productJob struct {
+	Name  string
+	Quick bool
+}
+
+type productResult struct {
+	Rows []row
+	Err  string
+}
+
+// runProduct measures in a process of its own: neither its panics nor its heap and servers reach the next product.
+func runProduct(job productJob) ([]row, error) {
+	c, err := start("product", job)
+	if err != nil {
+		return nil, err
+	}
+	defer c.end()
+	c.timeout = time.Hour
+	if job.Quick {
+		c.timeout = 10 * time.Minute
+	}
+	var r productResult
+	if err = c.hear(&r); r.Err != "" {
+		err = errors.New(r.Err)
+	}
+	return r.Rows, err
+}
+
+func init() {
+	addRole("product", func(job productJob, say func(any)) error {
+		b := &bench{quick: job.Quick, rounds: 5, length: 3 * time.Second}
+		if b.quick {
+			b.rounds, b.length = 3, 750*time.Millisecond
+		}
+		rows, err := products[job.Name](b)
+		r := productResult{Rows: rows}
+		if err != nil {
+			r.Err = err.Error()
+		}
+		say(r)
+		return nil
+	})
 }
 
 func table(rows []row) {

@@ -1,15 +1,35 @@
 package main
 
 import (
+	"errors"
+	"os"
 	"strings"
 	"testing"
 )
 
-func TestNamesWithoutRowsAreErrors(t *testing.T) {
-	for only, says := range map[string]string{"nothing": "unknown", "link,nothing": "unknown", "cluster": "no rows yet"} {
-		if err := run(true, only); err == nil || !strings.Contains(err.Error(), says) {
+func TestMain(m *testing.M) {
+	products["panics"] = func(*bench) ([]row, error) { panic("on purpose") }
+	products["half"] = func(*bench) ([]row, error) { return []row{{Name: "first"}}, errors.New("no second") }
+	if len(os.Args) > 1 && os.Args[1] == childArg {
+		os.Exit(runChild(os.Args[2:]))
+	}
+	m.Run()
+}
+
+func TestUnknownNamesAreErrors(t *testing.T) {
+	for _, only := range []string{"nothing", "link,nothing"} {
+		if err := run(true, only); err == nil || !strings.Contains(err.Error(), "unknown") {
 			t.Errorf("-only %s: %v", only, err)
 		}
+	}
+}
+
+func TestFailureLosesNoOtherRows(t *testing.T) {
+	if err := run(true, "panics,half"); err == nil || !strings.Contains(err.Error(), "panics: ") || !strings.Contains(err.Error(), "half: no second") {
+		t.Error(err)
+	}
+	if rows, err := runProduct(productJob{Name: "half"}); len(rows) != 1 || err == nil {
+		t.Error(rows, err)
 	}
 }
 

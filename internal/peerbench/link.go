@@ -33,10 +33,11 @@ type linkResult struct {
 	Lost      uint64
 	P50, P99  float64 // microseconds
 	CPU       float64 // nanoseconds a message, of all processes
+	Allocs    float64 // a message, of the receiver
 }
 
 // linkKinds are the contestants. A server is optional, the receiver is started before the sender.
-var linkKinds = []string{"limit", "ours", "ours-keys", "nats", "memberlist"}
+var linkKinds = []string{"limit", "ours", "ours-keys", "nats", "grpc", "memberlist"}
 
 func linkRows(b *bench) ([]row, error) {
 	got := map[string][]linkResult{} // by kind and mode
@@ -65,7 +66,7 @@ func linkRows(b *bench) ([]row, error) {
 	line := func(name, unit, kind string, paced bool, of func(linkResult) float64) row {
 		return row{
 			Name: name, Unit: unit, Ours: pick(kind, paced, of), Limit: pick("limit", paced, of),
-			Peers: map[string]float64{"nats": pick("nats", paced, of), "memberlist": pick("memberlist", paced, of)},
+			Peers: map[string]float64{"nats": pick("nats", paced, of), "grpc": pick("grpc", paced, of), "memberlist": pick("memberlist", paced, of)},
 		}
 	}
 	rate := func(r linkResult) float64 { return float64(r.Messages) / r.Seconds }
@@ -90,7 +91,14 @@ func linkRows(b *bench) ([]row, error) {
 	rows[5] = rows[5].atMost(1, rows[5].Peers["nats"], "nats")
 	rows[6] = rows[6].atMost(1, rows[6].Peers["nats"], "nats (plain)")
 	rows[7] = rows[7].atMost(1, rows[7].Peers["nats"], "nats (plain)")
-	return rows, nil
+	allocs := func(r linkResult) float64 { return r.Allocs }
+	return append(rows,
+		rows[0].also("nats").atLeast(2.4, rows[0].Peers["nats"], "nats"),
+		rows[0].also("memberlist").atLeast(200, rows[0].Peers["memberlist"], "SendReliable"),
+		rows[5].also("bound").atMost(1, 200, "200 µs"),
+		line("link.allocs", "1/msg", "ours", false, allocs).noAllocs(),
+		line("link.allocs.keys", "1/msg", "ours-keys", false, allocs).noAllocs(),
+	), nil
 }
 
 func linkMeasure(kind string, job linkJob) (r linkResult, err error) {
@@ -171,6 +179,7 @@ type linkMeter struct {
 	ended       bool
 	first, last time.Time
 	reordered   uint64
+	mallocs     uint64 // at the first message
 	latencies   []float64
 }
 
@@ -197,6 +206,7 @@ func (m *linkMeter) take(b []byte) {
 		}
 	default:
 		if m.n == 0 {
+			m.mallocs = mallocs()
 			m.first = time.Now()
 		}
 		if number < m.next {
@@ -234,6 +244,7 @@ func (m *linkMeter) result() linkResult {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	r := linkResult{Messages: m.n, Seconds: m.last.Sub(m.first).Seconds(), Reordered: m.reordered, Lost: m.total - m.n}
+	r.Allocs = float64(mallocs()-m.mallocs) / float64(max(1, m.n))
 	if len(m.latencies) > 0 {
 		slices.Sort(m.latencies)
 		r.P50 = m.latencies[len(m.latencies)/2]

@@ -137,3 +137,13 @@ func (c *child) end() {
 func (c *child) cpu() time.Duration {
 	return c.cmd.ProcessState.UserTime() + c.cmd.ProcessState.SystemTime()
 }
+
+// await asks done at an interval until it says yes or fails, for half a minute at most.
+func await(what string, interval time.Duration, done func() (bool, error)) error {
+	for deadline := time.Now().Add(30 * time.Second); time.Now().Before(deadline); time.Sleep(interval) {
+		if ok, err := done(); ok || err != nil {
+			return err
+		}
+	}
+	return fmt.Errorf("waited in vain for %s", what)
+}

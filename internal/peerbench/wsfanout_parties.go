@@ -7,40 +7,72 @@ import (
 	"net"
 	"net/http"
 	"sync"
-	"time"
 
-	"github.com/centrifugal/centrifuge"
 	"github.com/coder/websocket"
 	"github.com/lxzan/gws"
 
 	"github.com/nines-go/nines/wsfanout"
 )
 
-func oursFanout() (*party, error) {
-	hub, err := wsfanout.New(wsfanout.Config{
+// party is one node of a contestant.
+type party struct {
+	handler http.Handler
+	publish func(topic string, data []byte, ephemeral bool) error
+	joined  func() int  // subscriptions
+	ready   func() bool // nil: always
+	seed    string      // where further nodes join, unless there is a broker
+}
+
+// parties are the contestants by the first word of their names. Those without hello have one topic, to which every socket is subscribed.
+var parties = map[string]struct {
+	make  func(fanoutJob) (*party, error)
+	hello []string // what a client sends, waiting for a frame after each
+}{
+	"ours":       {oursFanout, []string{`{"type":"subscribe","ref":1,"topics":{"TOPIC":""}}`}},
+	"raw":        {rawFanout, nil},
+	"gws":        {gwsFanout, nil},
+	"coder":      {coderFanout, nil},
+	"centrifuge": {centrifugeFanout, []string{`{"id":1,"connect":{}}`, `{"id":2,"subscribe":{"channel":"TOPIC"}}`}},
+}
+
+// oursFanout has no keys, as the peers' brokers have none. In a cluster a publish fails unless it is on two nodes.
+func oursFanout(job fanoutJob) (*party, error) {
+	cfg := wsfanout.Config{
 		Authenticate: func(*http.Request) (wsfanout.Identity, error) { return wsfanout.Identity{User: "u"}, nil },
 		Authorize:    func(context.Context, wsfanout.Identity, string) error { return nil },
-		MaxPerUser:   1 << 20, Logger: slog.New(slog.NewTextHandler(io.Discard, nil)),
-	})
+		MaxPerUser:   1 << 20, Logger: slog.New(slog.DiscardHandler),
+	}
+	var seed string
+	if job.Nodes > 1 {
+		node, err := linkNode(nil, job.Seed)
+		if err != nil {
+			return nil, err
+		}
+		cfg.Transport, cfg.MinCopies, seed = node, 2, node.Addr()
+	}
+	hub, err := wsfanout.New(cfg)
 	if err != nil {
 		return nil, err
 	}
-	ctx, cancel := context.WithCancel(context.Background())
-	var wg sync.WaitGroup
-	wg.Go(func() { _ = hub.Run(ctx) })
-	for hub.Check(ctx) != nil {
-		time.Sleep(time.Millisecond)
-	}
+	ctx := context.Background()
+	go hub.Run(ctx)
 	return &party{
 		handler: hub,
-		publish: func(data []byte) { _, _ = hub.Publish(ctx, "room", data, nil) },
-		joined:  func() int { return int(hub.Stats().Fresh) },
-		close:   func() { cancel(); wg.Wait() },
+		publish: func(topic string, data []byte, ephemeral bool) error {
+			_, err := hub.Publish(ctx, topic, data, &wsfanout.PublishOptions{Ephemeral: ephemeral})
+			return err
+		},
+		joined: func() int { return int(hub.Stats().Fresh) },
+		ready: func() bool {
+			s := hub.Stats()
+			return hub.Check(ctx) == nil && s.Settled && s.Homes > 0 && (job.Nodes == 1 || len(cfg.Transport.Alive()) == job.Nodes)
+		},
+		seed: seed,
 	}, nil
 }
 
 // rawFanout is the limit: a goroutine for each socket, prepared frames, all that waits in one write, and nothing else.
-func rawFanout() (*party, error) {
+func rawFanout(fanoutJob) (*party, error) {
 	type client struct {
 		mu      sync.Mutex
 		pending []byte
@@ -72,7 +104,7 @@ func rawFanout() (*party, error) {
 			_, _ = io.WriteString(c, "HTTP/1.1 101 Switching Protocols\r\nUpgrade: websocket\r\nConnection: Upgrade\r\nSec-WebSocket-Accept: ICX+Yqv66kxgM0FcWaLWlFLwTAI=\r\n\r\n")
 			go serve(c)
 		}),
-		publish: func(data []byte) {
+		publish: func(_ string, data []byte, _ bool) error {
 			frame := append([]byte{0x81, 126, byte(len(data) >> 8), byte(len(data))}, data...)
 			mu.Lock()
 			defer mu.Unlock()
@@ -85,9 +117,9 @@ func rawFanout() (*party, error) {
 				default:
 				}
 			}
+			return nil
 		},
 		joined: func() int { mu.Lock(); defer mu.Unlock(); return len(all) },
-		close:  func() {},
 	}, nil
 }
 
@@ -99,7 +131,7 @@ type gwsHandler struct {
 
 func (h *gwsHandler) OnOpen(c *gws.Conn) { h.mu.Lock(); defer h.mu.Unlock(); h.all[c] = struct{}{} }
 
-func gwsFanout() (*party, error) {
+func gwsFanout(fanoutJob) (*party, error) {
 	h := &gwsHandler{all: map[*gws.Conn]struct{}{}}
 	up := gws.NewUpgrader(h, &gws.ServerOption{})
 	return &party{
@@ -110,7 +142,7 @@ func gwsFanout() (*party, error) {
 			}
 			go c.ReadLoop()
 		}),
-		publish: func(data []byte) {
+		publish: func(_ string, data []byte, _ bool) error {
 			b := gws.NewBroadcaster(gws.OpcodeText, data)
 			defer b.Close()
 			h.mu.Lock()
@@ -118,14 +150,14 @@ func gwsFanout() (*party, error) {
 			for c := range h.all {
 				_ = b.Broadcast(c)
 			}
+			return nil
 		},
 		joined: func() int { h.mu.Lock(); defer h.mu.Unlock(); return len(h.all) },
-		close:  func() {},
 	}, nil
 }
 
 // coderFanout is the hub that one writes in an afternoon: a channel and a goroutine for each socket.
-func coderFanout() (*party, error) {
+func coderFanout(fanoutJob) (*party, error) {
 	var mu sync.Mutex
 	all := map[chan []byte]struct{}{}
 	return &party{
@@ -145,39 +177,14 @@ func coderFanout() (*party, error) {
 				}
 			}
 		}),
-		publish: func(data []byte) {
+		publish: func(_ string, data []byte, _ bool) error {
 			mu.Lock()
 			defer mu.Unlock()
 			for q := range all {
 				q <- data
 			}
+			return nil
 		},
 		joined: func() int { mu.Lock(); defer mu.Unlock(); return len(all) },
-		close:  func() {},
-	}, nil
-}
-
-// centrifugeFanout keeps a history, as without it nothing can be resumed.
-func centrifugeFanout() (*party, error) {
-	node, err := centrifuge.New(centrifuge.Config{LogLevel: centrifuge.LogLevelNone})
-	if err != nil {
-		return nil, err
-	}
-	node.OnConnecting(func(context.Context, centrifuge.ConnectEvent) (centrifuge.ConnectReply, error) {
-		return centrifuge.ConnectReply{Credentials: &centrifuge.Credentials{UserID: "u"}}, nil
-	})
-	node.OnConnect(func(c *centrifuge.Client) {
-		c.OnSubscribe(func(_ centrifuge.SubscribeEvent, cb centrifuge.SubscribeCallback) {
-			cb(centrifuge.SubscribeReply{Options: centrifuge.SubscribeOptions{EnableRecovery: true}}, nil)
-		})
-	})
-	if err := node.Run(); err != nil {
-		return nil, err
-	}
-	return &party{
-		handler: centrifuge.NewWebsocketHandler(node, centrifuge.WebsocketConfig{CheckOrigin: func(*http.Request) bool { return true }}),
-		publish: func(data []byte) { _, _ = node.Publish("room", data, centrifuge.WithHistory(1000, time.Minute)) },
-		joined:  func() int { return node.Hub().NumSubscribers("room") },
-		close:   func() { _ = node.Shutdown(context.Background()) },
 	}, nil
 }

@@ -1,0 +1,162 @@
+package main
+
+import (
+	"bufio"
+	"bytes"
+	"encoding/binary"
+	"fmt"
+	"io"
+	"math"
+	"net"
+	"net/http"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+func init() { addRole("fanout.clients", fanoutClients) }
+
+// fanoutWait asks the clients to answer when they have had so many deliveries in all.
+type fanoutWait struct {
+	Owed  int64
+	Timed bool // whether to take the latency of those that follow
+}
+
+// fanoutLatency is their answer: milliseconds from before the publish to the client, since the last question.
+type fanoutLatency struct{ P50, P99 float64 }
+
+// audience is what the clients, plain readers of frames, have had.
+type audience struct {
+	counts []atomic.Int64
+	timed  atomic.Bool
+
+	mu sync.Mutex
+	ms []float64
+}
+
+func fanoutClients(job fanoutJob, say func(any)) error {
+	a := &audience{counts: make([]atomic.Int64, job.Clients)}
+	topics, addrs := job.topics(), job.Addrs
+	if len(addrs) > 1 {
+		addrs = addrs[1:] // every message has to cross to another node
+	}
+	for i := range a.counts {
+		r, err := subscribe(addrs[i%len(addrs)], parties[job.library()].hello, topics[i%len(topics)])
+		if err != nil {
+			return err
+		}
+		go a.read(r, &a.counts[i])
+	}
+	r, w := io.Pipe()
+	go a.report(w)
+	go http.Post("http://"+job.Addrs[0]+"/have", "", r)
+	return answer(say, a.wait)
+}
+
+func (a *audience) read(r *bufio.Reader, count *atomic.Int64) {
+	mark, n := []byte(fanoutMark), 0
+	for {
+		b, err := readFrame(r)
+		if err != nil {
+			return // wait notices what is missing
+		}
+		if a.timed.Load() {
+			now := time.Now().UnixNano()
+			a.mu.Lock()
+			for _, message := range bytes.Split(b, mark)[1:] {
+				sent, _ := strconv.ParseInt(string(message[:fanoutDigits]), 10, 64)
+				a.ms = append(a.ms, float64(now-sent)/1e6)
+			}
+			a.mu.Unlock()
+		}
+		if n += bytes.Count(b, mark); r.Buffered() == 0 {
+			count.Store(int64(n))
+		}
+	}
+}
+
+func (a *audience) progress() (least, all int64) {
+	least = math.MaxInt64
+	for i := range a.counts {
+		n := a.counts[i].Load()
+		least, all = min(least, n), all+n
+	}
+	return least, all
+}
+
+// report tells how far the slowest client is, but only news: hearing it costs the node processor time, which is measured.
+func (a *audience) report(w io.Writer) {
+	var told int64
+	for range time.Tick(time.Millisecond) {
+		if least, _ := a.progress(); least > told {
+			told = least
+			if binary.Write(w, binary.BigEndian, least) != nil {
+				return
+			}
+		}
+	}
+}
+
+func (a *audience) wait(q fanoutWait) (l fanoutLatency, err error) {
+	var all int64
+	if err := await("deliveries", time.Millisecond, func() (bool, error) { _, all = a.progress(); return all == q.Owed, nil }); err != nil {
+		return l, fmt.Errorf("%w: %d of %d", err, all, q.Owed)
+	}
+	a.timed.Store(q.Timed)
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if len(a.ms) > 0 {
+		l = fanoutLatency{quantile(a.ms, 0.5), quantile(a.ms, 0.99)}
+	}
+	a.ms = a.ms[:0]
+	return l, nil
+}
+
+// subscribe opens a WebSocket and says hello.
+func subscribe(addr string, hello []string, topic string) (*bufio.Reader, error) {
+	c, err := net.Dial("tcp", addr)
+	if err != nil {
+		return nil, err
+	}
+	fmt.Fprint(c, "GET /ws HTTP/1.1\r\nHost: h\r\nConnection: Upgrade\r\nUpgrade: websocket\r\nSec-WebSocket-Version: 13\r\nSec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\n\r\n")
+	r := bufio.NewReaderSize(c, 16<<10) // more than is in flight
+	resp, err := http.ReadResponse(r, nil)
+	if err != nil {
+		return nil, err
+	}
+	if resp.StatusCode != http.StatusSwitchingProtocols {
+		return nil, fmt.Errorf("handshake: %s", resp.Status)
+	}
+	for _, h := range hello {
+		h = strings.ReplaceAll(h, "TOPIC", topic)
+		if _, err := c.Write(append([]byte{0x81, 0x80 | byte(len(h)), 0, 0, 0, 0}, h...)); err != nil {
+			return nil, err
+		}
+		if _, err := readFrame(r); err != nil {
+			return nil, err
+		}
+	}
+	return r, nil
+}
+
+// readFrame returns the payload of a server's frame that fits the buffer. It is valid until the next read.
+func readFrame(r *bufio.Reader) ([]byte, error) {
+	b, err := r.Peek(2)
+	if err != nil {
+		return nil, err
+	}
+	head, n := 2, int(b[1])
+	if n == 126 {
+		if b, err = r.Peek(4); err != nil {
+			return nil, err
+		}
+		head, n = 4, int(binary.BigEndian.Uint16(b[2:]))
+	}
+	if b, err = r.Peek(head + n); err != nil {
+		return nil, err
+	}
+	_, err = r.Discard(len(b))
+	return b[head:], err
+}

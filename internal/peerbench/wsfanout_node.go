@@ -1,0 +1,118 @@
+package main
+
+import (
+	"encoding/binary"
+	"errors"
+	"net"
+	"net/http"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+func init() { addRole("fanout.node", fanoutNode) }
+
+// fanoutLoad asks a node to publish; the zero value asks for its state only.
+type fanoutLoad struct {
+	Length     time.Duration
+	Publishers int
+	Rate       int // deliveries a second; 0: as many as the clients take
+	Ephemeral  bool
+}
+
+// fanoutState is what a node answers.
+type fanoutState struct {
+	Addr, Seed string
+	Ready      bool
+	Joined     int
+	Owed       int64 // deliveries of all that it has published
+	Mallocs    uint64
+}
+
+func fanoutNode(job fanoutJob, say func(any)) error {
+	p, err := parties[job.library()].make(job)
+	if err != nil {
+		return err
+	}
+	pub := &publisher{party: p, topics: job.topics(), subscribers: int64(job.Clients / job.Topics)}
+	pub.moved.L = &pub.mu
+	mux := http.NewServeMux()
+	mux.Handle("/ws", p.handler)
+	mux.HandleFunc("/have", pub.follow)
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		return err
+	}
+	go http.Serve(l, mux)
+	return answer(say, func(load fanoutLoad) (fanoutState, error) {
+		err := pub.run(load)
+		return fanoutState{
+			Addr: l.Addr().String(), Seed: p.seed, Ready: p.ready == nil || p.ready(), Joined: p.joined(),
+			Owed: pub.sent.Load() * pub.subscribers, Mallocs: mallocs(),
+		}, err
+	})
+}
+
+// publisher publishes to the topics in turn, at most fanoutFlow messages ahead of the slowest client.
+type publisher struct {
+	party       *party
+	topics      []string
+	subscribers int64 // of each topic
+	sent        atomic.Int64
+
+	mu      sync.Mutex
+	moved   sync.Cond
+	slowest int64 // messages that every client has
+}
+
+// follow serves the one long request in which the clients tell how far the slowest is.
+func (p *publisher) follow(_ http.ResponseWriter, r *http.Request) {
+	var n int64
+	for binary.Read(r.Body, binary.BigEndian, &n) == nil {
+		p.mu.Lock()
+		p.slowest = n
+		p.mu.Unlock()
+		p.moved.Broadcast()
+	}
+}
+
+func (p *publisher) run(load fanoutLoad) error {
+	began, first, topics := time.Now(), p.sent.Load(), int64(len(p.topics))
+	errs := make([]error, load.Publishers)
+	var wg sync.WaitGroup
+	for i := range errs {
+		wg.Go(func() {
+			for errs[i] == nil && time.Since(began) < load.Length {
+				n := p.sent.Add(1) - 1
+				if load.Rate > 0 {
+					due := time.Duration((n-first+1)*p.subscribers) * time.Second / time.Duration(load.Rate)
+					time.Sleep(due - time.Since(began))
+				}
+				p.mu.Lock()
+				for n/topics-p.slowest >= fanoutFlow {
+					p.moved.Wait()
+				}
+				p.mu.Unlock()
+				errs[i] = p.party.publish(p.topics[n%topics], fanoutMessage(), load.Ephemeral)
+			}
+		})
+	}
+	wg.Wait()
+	return errors.Join(errs...)
+}
+
+// A message has one mark, by which clients find it in whatever a party wraps around, and behind that the time of publishing.
+const (
+	fanoutMark   = "|"
+	fanoutHead   = `{"t":"` + fanoutMark
+	fanoutDigits = 19 // of nanoseconds since 1970
+)
+
+var fanoutTail = strings.Repeat("x", fanoutBytes-len(fanoutHead)-fanoutDigits-2) + `"}`
+
+func fanoutMessage() []byte {
+	b := append(make([]byte, 0, fanoutBytes), fanoutHead...)
+	return append(strconv.AppendInt(b, time.Now().UnixNano(), 10), fanoutTail...)
+}

@@ -4,17 +4,21 @@ import (
 	"context"
 	"database/sql"
 	"database/sql/driver"
+	"errors"
 	"fmt"
 	"io"
 	"log/slog"
+	"math"
 	"net"
+	"os/exec"
+	"regexp"
 	"runtime"
-	"slices"
 	"strings"
 	"sync"
 	"syscall"
 	"time"
 
+	bxcodec "github.com/bxcodec/dbresolver/v2"
 	_ "github.com/jackc/pgx/v5/stdlib" // the driver "pgx"
 	"github.com/jmoiron/sqlx"
 	"gorm.io/driver/postgres"
@@ -35,18 +39,47 @@ const dbRead = "SELECT count(*) FROM pg_namespace"
 
 // dbRows compares what a read costs over a driver that does nothing, and how many reads fail when one of two replicas is dead.
 func dbRows(b *bench) ([]row, error) {
-	rows, err := dbCost(b)
-	if err != nil {
-		return nil, err
-	}
+	choice, errChoice := dbChoice(b)
+	cost, errCost := dbCost(b)
+	rows := append(choice, cost...)
 	failed, err := dbFailed()
-	return append(rows, failed), err
+	if err == nil {
+		rows = append(rows, failed)
+	}
+	return rows, errors.Join(errChoice, errCost, err)
 }
 
-// dbCost measures time of the processor, which other work on the machine does not change.
+// dbChoice runs the router's own benchmark of choosing a source: no exported call does only that, and the difference of two whole reads is
+// noisier than the figure. Each of its contexts has a deadline.
+func dbChoice(b *bench) ([]row, error) {
+	out, err := exec.Command("go", "test", "-C", "../../dbrouter", "-trimpath", "-vet=off", "-run=^$", "-bench=^BenchmarkNoop$/^choose$",
+		fmt.Sprint("-benchtime=", b.length/4), fmt.Sprint("-count=", b.rounds)).CombinedOutput()
+	if err != nil {
+		return nil, fmt.Errorf("go test: %w: %s", err, out)
+	}
+	var rows []row
+	allocs := row{Name: "db.choose.allocs", Unit: "allocs"}
+	for _, name := range []string{"deadline", "session", "session_that_wrote"} {
+		var times []float64
+		for _, m := range regexp.MustCompile(`choose/`+name+`\b.*\s([\d.]+) cpu-ns/op.*\s(\d+) allocs/op`).FindAllStringSubmatch(string(out), -1) {
+			var ns, n float64
+			if _, err := fmt.Sscan(m[1]+" "+m[2], &ns, &n); err != nil {
+				return rows, err
+			}
+			times, allocs.Ours = append(times, ns), max(allocs.Ours, n)
+		}
+		if len(times) == 0 {
+			return rows, fmt.Errorf("no figure for choose/%s in: %s", name, out)
+		}
+		rows = append(rows, row{Name: "db.choose." + name, Unit: "ns", Ours: median(times)}.atMost(1, 25, "25 ns"))
+	}
+	return append(rows, allocs.noAllocs()), nil
+}
+
+// dbCost measures time of the processor, which other work on the machine does not change; and whole calls of Recycle, which are little more than
+// the swap where connecting costs nothing.
 func dbCost(b *bench) ([]row, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
-	defer cancel()
+	ctx := context.Background()
 	r, err := dbrouter.Open(ctx, dbrouter.Config{DriverName: "pgx", DataSource: "host=a", DataSourceReplicas: []string{"host=b", "host=c"},
 		Logger: slog.New(slog.DiscardHandler), Connector: func(string) (driver.Connector, error) { return nothing{}, nil }})
 	if err != nil {
@@ -59,44 +92,67 @@ func dbCost(b *bench) ([]row, error) {
 	if err != nil {
 		return nil, err
 	}
+	bx := dbBxcodec(sql.OpenDB(nothing{}), sql.OpenDB(nothing{}), sql.OpenDB(nothing{}))
+	defer bx.Close()
 	session, _ := dbrouter.WithSession(ctx)
 	if _, err := r.Master().ExecContext(session, "UPDATE a SET v = 1"); err != nil {
 		return nil, err
 	}
 	var v int
-	calls := map[string]func() error{
-		"router":         func() error { return r.Replica().GetContext(ctx, &v, dbQuery, 1) },
-		"router session": func() error { return r.Replica().GetContext(session, &v, dbQuery, 1) },
-		"sqlx":           func() error { return direct.GetContext(ctx, &v, dbQuery, 1) },
-		"gorm":           func() error { return g.WithContext(ctx).Raw(dbQuery, 1).Scan(&v).Error },
+	router := func(ctx context.Context) error { return r.Replica().GetContext(ctx, &v, dbQuery, 1) }
+	calls := map[string]func(context.Context) error{
+		"router":  router,
+		"session": router,
+		"sqlx":    func(ctx context.Context) error { return direct.GetContext(ctx, &v, dbQuery, 1) },
+		"bxcodec": func(ctx context.Context) error { return bx.QueryRowContext(ctx, dbQuery, 1).Scan(&v) },
+		"gorm":    func(ctx context.Context) error { return g.WithContext(ctx).Raw(dbQuery, 1).Scan(&v).Error },
 	}
-	ns, allocs := map[string][]float64{}, map[string]float64{}
+	ns, allocs := map[string][]float64{}, map[string][]float64{}
 	for range b.rounds {
 		for name, call := range calls {
-			n, a, err := dbMeasure(b.length, call)
+			ctx := ctx
+			if name == "session" {
+				ctx = session
+			}
+			n, a, err := dbMeasure(ctx, b.length, call)
 			if err != nil {
 				return nil, fmt.Errorf("%s: %w", name, err)
 			}
-			ns[name], allocs[name] = append(ns[name], n), a
+			ns[name], allocs[name] = append(ns[name], n), append(allocs[name], math.Round(a))
 		}
 	}
-	median := func(name string) float64 { slices.Sort(ns[name]); return ns[name][len(ns[name])/2] }
-	return []row{
-		{Name: "db.get.cpu", Unit: "ns", Ours: median("router"), Limit: median("sqlx"), Ratio: median("router") / median("sqlx"),
-			Peers: map[string]float64{"gorm dbresolver": median("gorm"), "ours in a session": median("router session")}},
-		{Name: "db.get.allocs", Unit: "allocs", Ours: allocs["router"], Limit: allocs["sqlx"], Ratio: allocs["router"] / allocs["sqlx"],
-			Peers: map[string]float64{"gorm dbresolver": allocs["gorm"], "ours in a session": allocs["router session"]}},
-	}, nil
+	line := func(name, unit, kind string, of map[string][]float64) row {
+		ours, limit := median(of[kind]), median(of["sqlx"])
+		return row{Name: name, Unit: unit, Ours: ours, Limit: limit, Ratio: ours / limit,
+			Peers: map[string]float64{"gorm dbresolver": median(of["gorm"]), "bxcodec (without sqlx)": median(of["bxcodec"])}}
+	}
+	rows := []row{
+		line("db.get.cpu", "ns", "router", ns),
+		line("db.get.cpu.session", "ns", "session", ns),
+		line("db.get.allocs", "allocs", "router", allocs).atMost(1, median(allocs["sqlx"]), "sqlx"),
+		line("db.get.allocs.session", "allocs", "session", allocs).atMost(1, median(allocs["sqlx"]), "sqlx"),
+	}
+	var ms []float64
+	for range 100 {
+		began := time.Now()
+		if err := r.Recycle(ctx); err != nil {
+			return rows, err
+		}
+		ms = append(ms, time.Since(began).Seconds()*1e3)
+	}
+	return append(rows, row{Name: "db.recycle", Unit: "ms", Ours: median(ms)}.atMost(1, 1, "1 ms")), nil
 }
 
-func dbMeasure(length time.Duration, call func() error) (ns, allocs float64, err error) {
+func dbMeasure(ctx context.Context, length time.Duration, call func(context.Context) error) (ns, allocs float64, err error) {
+	ctx, cancel := context.WithTimeout(ctx, 20*time.Second)
+	defer cancel()
 	var before, after runtime.MemStats
 	runtime.GC()
 	runtime.ReadMemStats(&before)
 	cpu, n := dbProcessor(), 0
 	for end := time.Now().Add(length); time.Now().Before(end); n += 64 {
 		for range 64 {
-			if err := call(); err != nil {
+			if err := call(ctx); err != nil {
 				return 0, 0, err
 			}
 		}
@@ -122,6 +178,10 @@ func dbGorm(master *sql.DB, replicas ...*sql.DB) (*gorm.DB, error) {
 		dialectors = append(dialectors, postgres.New(postgres.Config{Conn: db}))
 	}
 	return g, g.Use(dbresolver.Register(dbresolver.Config{Replicas: dialectors}))
+}
+
+func dbBxcodec(master *sql.DB, replicas ...*sql.DB) bxcodec.DB {
+	return bxcodec.New(bxcodec.WithPrimaryDBs(master), bxcodec.WithReplicaDBs(replicas...))
 }
 
 // dbFailed counts the reads of 1,000 that fail, by 16 workers, after one of two replicas has died.
@@ -176,8 +236,7 @@ func dbFailed() (row, error) {
 	if err != nil {
 		return row{}, err
 	}
-	theirs, err := fail(func(dead string) (func() error, error) {
-		var dbs []*sql.DB
+	pools := func(dead string) (dbs []*sql.DB, err error) {
 		for _, dsn := range []string{master, alive, dead} {
 			db, err := sql.Open("pgx", dsn)
 			if err != nil {
@@ -186,6 +245,25 @@ func dbFailed() (row, error) {
 			t.Cleanup(func() { db.Close() })
 			dbs = append(dbs, db)
 		}
+		return dbs, nil
+	}
+	peers := map[string]float64{}
+	peers["bxcodec"], err = fail(func(dead string) (func() error, error) {
+		dbs, err := pools(dead)
+		if err != nil {
+			return nil, err
+		}
+		bx := dbBxcodec(dbs[0], dbs[1:]...)
+		return func() error { return bx.QueryRowContext(ctx, dbRead).Scan(new(int)) }, nil
+	})
+	if err != nil {
+		return row{}, err
+	}
+	peers["gorm dbresolver"], err = fail(func(dead string) (func() error, error) {
+		dbs, err := pools(dead)
+		if err != nil {
+			return nil, err
+		}
 		g, err := dbGorm(dbs[0], dbs[1:]...)
 		if err != nil {
 			return nil, err
@@ -193,7 +271,7 @@ func dbFailed() (row, error) {
 		return func() error { var v int; return g.Raw(dbRead).Scan(&v).Error }, nil
 	})
 	met := ours == 0
-	return row{Name: "db.failed reads, 1 of 2 replicas dead", Unit: "of 992", Ours: ours, Peers: map[string]float64{"gorm dbresolver": theirs}, Goal: "0", Met: &met}, err
+	return row{Name: "db.failed reads, 1 of 2 replicas dead", Unit: "of 992", Ours: ours, Peers: peers, Goal: "0", Met: &met}, err
 }
 
 // dbProxy stands before a server and can die.

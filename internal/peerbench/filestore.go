@@ -53,7 +53,8 @@ func fileRows(b *bench) ([]row, error) {
 	if err != nil {
 		return nil, err
 	}
-	s3Kinds, err := fileBuckets(t)
+	server := lab.S3(t)
+	s3Kinds, err := fileBuckets(server)
 	if err != nil {
 		return nil, err
 	}
@@ -62,21 +63,24 @@ func fileRows(b *bench) ([]row, error) {
 	for _, size := range fileSizes {
 		got, err := fileMeasure(dirKinds, size.n, size.ops, rounds)
 		if err != nil {
-			return nil, fmt.Errorf("directory, %s: %w", size.name, err)
+			return rows, fmt.Errorf("directory, %s: %w", size.name, err)
 		}
 		put := row{Name: "files.dir.put." + size.name, Unit: "ms", Ours: got["ours"].put, Limit: got["limit"].put, Peers: map[string]float64{"fileblob (not durable)": got["fileblob"].put}}
 		get := row{Name: "files.dir.get." + size.name, Unit: "ms", Ours: got["ours"].get, Limit: got["limit"].get, Peers: map[string]float64{"fileblob": got["fileblob"].get}}
-		rows = append(rows, put.atMost(1.1, put.Limit, "temp+fsync+rename+dirsync"), get.atMost(1/0.95, get.Limit, "os.File"))
+		rows = append(rows, put.atMost(1.1, put.Limit, "temp+fsync+rename+dirsync"), get.atMost(1/0.95, get.Limit, "os.File"),
+			get.also("peer").atMost(1, got["fileblob"].get, "fileblob"))
 		got, err = fileMeasure(s3Kinds, size.n, size.ops, rounds)
 		if err != nil {
-			return nil, fmt.Errorf("S3, %s: %w", size.name, err)
+			return rows, fmt.Errorf("S3, %s: %w", size.name, err)
 		}
 		put = row{Name: "files.s3.put." + size.name, Unit: "ms", Ours: got["ours"].put, Limit: got["limit"].put, Peers: map[string]float64{"s3blob": got["s3blob"].put}}
 		get = row{Name: "files.s3.get." + size.name, Unit: "ms", Ours: got["ours"].get, Limit: got["limit"].get, Peers: map[string]float64{"s3blob": got["s3blob"].get}}
 		unknown := row{Name: "files.s3.put-unknown." + size.name, Unit: "ms", Ours: got["ours-unknown"].put, Limit: got["ours"].put, Peers: map[string]float64{"minio-go": got["limit-unknown"].put}}
-		rows = append(rows, put.atMost(1/0.95, put.Limit, "minio-go"), get.atMost(1/0.95, get.Limit, "minio-go"), unknown.atMost(1.3, unknown.Limit, "known size"))
+		rows = append(rows, put.atMost(1/0.95, put.Limit, "minio-go"), get.atMost(1/0.95, get.Limit, "minio-go"), unknown.atMost(1.3, unknown.Limit, "known size"),
+			put.also("peer").atMost(1, got["s3blob"].put, "s3blob"), get.also("peer").atMost(1, got["s3blob"].get, "s3blob"))
 	}
-	return rows, nil
+	lists, err := fileLists(server)
+	return append(rows, lists...), err
 }
 
 type fileTimes struct{ put, get float64 }
@@ -229,12 +233,15 @@ func cloud(name string, bucket *blob.Bucket) fileKind {
 		}}
 }
 
-func fileBuckets(t *labTB) ([]fileKind, error) {
-	server := lab.S3(t)
-	ctx := context.Background()
-	store, err := s3store.Open(ctx, s3store.Config{
-		Endpoint: server.Endpoint(), Bucket: server.Bucket(), AccessKey: server.AccessKey, SecretKey: server.SecretKey, NoTLS: true, PathStyle: true,
+func fileS3(server *lab.S3Server, bucket string) (*filestore.Store, error) {
+	return s3store.Open(context.Background(), s3store.Config{
+		Endpoint: server.Endpoint(), Bucket: bucket, AccessKey: server.AccessKey, SecretKey: server.SecretKey, NoTLS: true, PathStyle: true,
 	})
+}
+
+func fileBuckets(server *lab.S3Server) ([]fileKind, error) {
+	ctx := context.Background()
+	store, err := fileS3(server, server.Bucket())
 	if err != nil {
 		return nil, err
 	}

@@ -51,9 +51,9 @@ func electionRows(b *bench) ([]row, error) {
 func electionOn(b *bench, kind string) ([]row, error) {
 	t := &labTB{}
 	defer t.end()
-	rounds := 20
+	rounds, riverRounds := 20, 5
 	if b.quick {
-		rounds = 5
+		rounds, riverRounds = 5, 1 // River takes a quarter of a minute for each
 	}
 	driver, dsn := t.database(kind)
 	db, err := sqlx.Open(driver, dsn)
@@ -78,7 +78,7 @@ func electionOn(b *bench, kind string) ([]row, error) {
 	}
 	rows = append(rows, row{Name: "election.fence." + kind, Unit: "µs/tx", Ours: with, Limit: without, Ratio: with / without, Peers: map[string]float64{}})
 	if kind == "postgres" {
-		took, err := electionRiver(dsn, min(rounds, 5))
+		took, err := electionRiver(dsn, riverRounds)
 		if err != nil {
 			return nil, fmt.Errorf("river: %w", err)
 		}

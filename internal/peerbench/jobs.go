@@ -27,7 +27,7 @@ func jobsRows(b *bench) (rows []row, err error) {
 	}()
 	n, few, finished := 50_000, 4_000, 1_000_000
 	if b.quick {
-		n, few, finished = 20_000, 2_000, 200_000
+		n, few = 20_000, 2_000
 	}
 	tuned := map[string]int{"default": 2000}
 	figures := map[string][]float64{}
@@ -77,7 +77,7 @@ func jobsRows(b *bench) (rows []row, err error) {
 			add("history.ours", oursWork(db, nil, n))
 		})
 	}
-	for range min(b.rounds, 3) {
+	for i := range b.rounds {
 		count := 250
 		round(func(t *labTB) {
 			db, _ := jobsDatabase(t, "postgres")
@@ -85,6 +85,9 @@ func jobsRows(b *bench) (rows []row, err error) {
 			add("p50.ours", quantile(ms, 0.5))
 			add("p99.ours", quantile(ms, 0.99))
 		})
+		if b.quick && i > 0 {
+			continue
+		}
 		for name, tuned := range map[string]bool{"river": false, "river tuned": true} {
 			round(func(t *labTB) {
 				ms := riverPostgres(t, func(r riverBench[pgxTx]) []float64 { return r.latency(tuned, 50, count) })

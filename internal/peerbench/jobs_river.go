@@ -109,7 +109,7 @@ func (b riverBench[TTx]) latency(tuned bool, rate, n int) []float64 {
 // riverPostgres runs fn with River on a fresh database of the same server.
 func riverPostgres[T any](t *labTB, fn func(b riverBench[pgxTx]) T) T {
 	_, dsn := jobsDatabase(t, "postgres")
-	pool, err := pgxpool.New(context.Background(), dsn)
+	pool, err := pgxpool.New(context.Background(), dsn+" pool_max_conns=50") // ours has no bound; the default is four on a small machine
 	if err != nil {
 		panic(err)
 	}

@@ -49,7 +49,7 @@ type row struct {
 // atLeast sets ratio and verdict of a row whose figure should be large.
 func (r row) atLeast(part, of float64, what string) row {
 	r.Ratio = r.Ours / of
-	r.Goal = fmt.Sprintf("≥ %g × %s", part, what)
+	r.Goal = fmt.Sprintf("≥ %.3g × %s", part, what)
 	met := r.Ratio >= part
 	r.Met = &met
 	return r
@@ -58,7 +58,7 @@ func (r row) atLeast(part, of float64, what string) row {
 // atMost sets ratio and verdict of a row whose figure should be small.
 func (r row) atMost(part, of float64, what string) row {
 	r.Ratio = r.Ours / of
-	r.Goal = fmt.Sprintf("≤ %g × %s", part, what)
+	r.Goal = fmt.Sprintf("≤ %.3g × %s", part, what)
 	met := r.Ratio <= part
 	r.Met = &met
 	return r

@@ -3,6 +3,7 @@ package wsfanout
 import (
 	"context"
 	"encoding/json"
+	"runtime"
 	"time"
 
 	"github.com/nines-go/nines/wsfanout/internal/home"
@@ -110,6 +111,7 @@ func (p *peer) push(messages []wire.Message, c *control) {
 func (p *peer) send(ctx context.Context) {
 	h := p.h
 	for {
+		runtime.Gosched() // who is about to queue more does so first: one frame and one write for all of it
 		h.mu.Lock()
 		if p.posting = 0; p.behind && p.queued < h.peerBehind/4 {
 			p.behind = false

@@ -32,6 +32,7 @@ import (
 	"encoding/base64"
 	"encoding/json"
 	"errors"
+	"slices"
 	"strconv"
 	"unicode/utf8"
 
@@ -135,6 +136,8 @@ func Marshal(v any) []byte {
 
 // AppendMessage builds a message, fill or ephemeral frame. An epoch of "" leaves the position out.
 func AppendMessage(b []byte, typ, topic, epoch string, offset uint64, id string, data []byte) []byte {
+	const around = 96 // names, type and offset
+	b = slices.Grow(b, around+len(topic)+len(epoch)+len(id)+len(data))
 	b = append(b, `{"type":"`...)
 	b = append(b, typ...)
 	b = append(b, `","topic":`...)

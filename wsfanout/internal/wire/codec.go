@@ -14,7 +14,7 @@ type encoder struct {
 }
 
 func newEncoder() *encoder {
-	return &encoder{b: []byte{Version}, symbols: map[string]uint64{}}
+	return &encoder{b: append(make([]byte, 0, 512), Version), symbols: map[string]uint64{}}
 }
 
 func (e *encoder) uint(u uint64) { e.b = binary.AppendUvarint(e.b, u) }

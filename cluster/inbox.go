@@ -172,7 +172,7 @@ func (b *inbox) find(from string, name []byte) *queue {
 func (b *inbox) deliver(name string, d delivery) {
 	owned := len(d.payload) > smallPayload
 	if owned {
-		d.payload = bytes.Clone(d.payload) // not under the lock
+		d.payload = clonePayload(d.payload) // not under the lock
 	}
 	b.mu.Lock()
 	t := b.topics[name]

@@ -3,6 +3,8 @@ package cluster
 import (
 	"bytes"
 	"encoding/binary"
+	"runtime"
+	"slices"
 	"sync"
 )
 
@@ -55,6 +57,20 @@ func newQueue(from string, t *topic) *queue {
 	return &queue{from: from, topic: t, wake: make(chan struct{}, 1)}
 }
 
+// clonePayload copies piece by piece. A copy cannot be interrupted: while the garbage collector waits for the end of a large one, all of the process does.
+func clonePayload(b []byte) []byte {
+	const most = 256 << 10
+	if len(b) <= most {
+		return bytes.Clone(b)
+	}
+	clone := make([]byte, 0, len(b))
+	for piece := range slices.Chunk(b, most) {
+		clone = append(clone, piece...)
+		runtime.Gosched()
+	}
+	return clone
+}
+
 // add adds a message. It is copied unless owned.
 func (x *batch) add(it item, owned bool) {
 	if x.count == 0 {
@@ -64,7 +80,7 @@ func (x *batch) add(it item, owned bool) {
 	n := len(it.payload)
 	if owned || n > smallPayload || it.id != 0 || it.reply != nil || it.credit != x.credit {
 		if !owned {
-			it.payload = bytes.Clone(it.payload)
+			it.payload = clonePayload(it.payload)
 		}
 		h := x.room(itemHeader)
 		binary.LittleEndian.PutUint64(h, 1<<32|uint64(len(x.items)))

@@ -210,10 +210,11 @@ func TestNoWriteEverOnAReplica(t *testing.T) {
 }
 
 func FuzzNoWriteOnAReplica(f *testing.F) {
+	step := 12 // TestNoWriteEverOnAReplica has the rest
 	if flag.Lookup("test.fuzz").Value.String() == "" {
-		f.Skip("its seeds are among the attempts of TestNoWriteEverOnAReplica")
+		step = len(attempts)
 	}
-	for i := 0; i < len(attempts); i += 12 { // TestNoWriteEverOnAReplica has the rest
+	for i := 0; i < len(attempts); i += step {
 		f.Add(attempts[i])
 	}
 	all := grounds(f)

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/nines-go/nines/internal/backoff"
+	"github.com/nines-go/nines/internal/dialect"
 )
 
 // WorkerOptions are the limits of one kind of job.
@@ -122,7 +123,10 @@ func kindOf[A Args]() (kind string, err error) {
 	return kind, nil
 }
 
-var errTimeout = errors.New("timed out")
+var (
+	errTimeout = errors.New("timed out")
+	errGoexit  = errors.New("the worker ended its goroutine (runtime.Goexit)")
+)
 
 // execute runs one attempt to its end and hands the result on.
 func (r *Runner) execute(ctx context.Context, e *execution) {
@@ -131,7 +135,13 @@ func (r *Runner) execute(ctx context.Context, e *execution) {
 		ctx, stop = context.WithTimeoutCause(ctx, d, fmt.Errorf("%w after %v", errTimeout, d))
 		defer stop()
 	}
-	err := e.guarded(ctx)
+	err := errGoexit // unless the worker returns
+	defer func() { r.done(e.judge(ctx, err)) }()
+	err = e.guarded(ctx)
+}
+
+// judge says what the end of a worker means for its job.
+func (e *execution) judge(ctx context.Context, err error) result {
 	res := result{e: e, took: time.Since(e.began)}
 	cause := context.Cause(ctx)
 	var v *verdict
@@ -162,31 +172,27 @@ func (r *Runner) execute(ctx context.Context, e *execution) {
 		}
 		res.pause = backoff.Delay(tries-1, e.w.opts.Backoff, max(maxBackoff, e.w.opts.Backoff))
 	}
-	r.done(res)
+	return res
 }
 
 func (e *execution) guarded(ctx context.Context) (err error) {
-	finished := false
 	defer func() {
-		if finished {
-			return
-		}
 		if p := recover(); p != nil {
 			err = &panicError{value: p, stack: debug.Stack()}
-		} else {
-			err = errors.New("the worker ended its goroutine (runtime.Goexit)")
 		}
 	}()
 	if err = e.r.enabled(ctx, e); err == nil {
 		err = e.w.run(ctx, e)
 	}
-	finished = true
 	return err
 }
 
 // lives asks whether the attempt is still the running one.
 func (e *execution) lives(ctx context.Context, on execer) (bool, error) {
-	const query = `SELECT count(*) FROM nines_jobs WHERE id=? AND attempt=? AND owner=? AND state+0=2`
+	query := `SELECT count(*) FROM nines_jobs WHERE id=? AND attempt=? AND owner=? AND state+0=2`
+	if e.r.d == dialect.MySQL {
+		query += ` {wait}` // a plain read sees the snapshot of the caller's transaction, in which the attempt may live still
+	}
 	args := []any{e.id, e.attempt, e.r.id}
 	var n int
 	var err error

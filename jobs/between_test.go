@@ -164,46 +164,54 @@ var address = regexp.MustCompile(`host=(\S+) port=(\d+)|tcp\(([^)]+)\)`)
 // TestEnqueueOnce: the connection ends after the database has taken a job and before it has said so. The job is there once, and the caller learns that
 // nobody knows.
 func TestEnqueueOnce(t *testing.T) {
-	forEach(t, func(t *testing.T, b *bench) {
-		if b.driver == "sqlite" {
-			return // there is no connection
-		}
-		at := address.FindStringSubmatch(b.dsn)
-		require.NotNil(t, at, b.dsn)
-		target := at[3]
-		if target == "" {
-			target = net.JoinHostPort(at[1], at[2])
-		}
-		p := newDeaf(t, target)
-		host, port, err := net.SplitHostPort(p.addr)
-		require.NoError(t, err)
-		through := address.ReplaceAllString(b.dsn, fmt.Sprintf("host=%s port=%s", host, port))
-		if at[3] != "" {
-			through = address.ReplaceAllString(b.dsn, "tcp("+p.addr+")")
-		}
-		b.db()
-		r, err := jobs.New(jobs.Config{DB: open(t, b.driver, through), NoWorkers: true, Logger: logger(t)})
-		require.NoError(t, err)
-		require.NoError(t, r.Schedule("yearly", jobs.Cron("@yearly"), note{}, nil))
-		require.NoError(t, r.Register(t.Context()))
-		there := func() bool { return b.number(`SELECT count(*) FROM nines_jobs`) > 0 }
-		for name, do := range map[string]func() error{
-			"Enqueue":     func() error { _, err := r.Enqueue(t.Context(), note{}, nil); return err },
-			"EnqueueMany": func() error { _, err := r.EnqueueMany(t.Context(), []jobs.Args{note{}}, nil); return err },
-			"RunNow":      func() error { return r.RunNow(t.Context(), "yearly") },
-		} {
-			before := p.cuts.Load()
-			p.swallow.Store(&there)
-			err := do()
-			require.Equal(t, before+1, p.cuts.Load(), name)
-			require.ErrorIs(t, err, jobs.ErrUnknownOutcome, name)
-			require.EqualValues(t, 1, b.number(`SELECT count(*) FROM nines_jobs`), name)
-			b.exec(`DELETE FROM nines_jobs`)
-			require.NoError(t, do(), name)
-			require.EqualValues(t, 1, b.number(`SELECT count(*) FROM nines_jobs`), name)
-			b.exec(`DELETE FROM nines_jobs`)
-		}
-	})
+	forEach(t, testEnqueueOnce)
+	for _, mode := range []string{"exec", "simple_protocol"} { // as behind a pooler
+		t.Run("pgx "+mode, func(t *testing.T) {
+			driver, dsn := pgx(t)
+			testEnqueueOnce(t, &bench{t: t, driver: driver, dsn: dsn + " default_query_exec_mode=" + mode})
+		})
+	}
+}
+
+func testEnqueueOnce(t *testing.T, b *bench) {
+	if b.driver == "sqlite" {
+		return // there is no connection
+	}
+	at := address.FindStringSubmatch(b.dsn)
+	require.NotNil(t, at, b.dsn)
+	target := at[3]
+	if target == "" {
+		target = net.JoinHostPort(at[1], at[2])
+	}
+	p := newDeaf(t, target)
+	host, port, err := net.SplitHostPort(p.addr)
+	require.NoError(t, err)
+	through := address.ReplaceAllString(b.dsn, fmt.Sprintf("host=%s port=%s", host, port))
+	if at[3] != "" {
+		through = address.ReplaceAllString(b.dsn, "tcp("+p.addr+")")
+	}
+	b.db()
+	r, err := jobs.New(jobs.Config{DB: open(t, b.driver, through), NoWorkers: true, Logger: logger(t)})
+	require.NoError(t, err)
+	require.NoError(t, r.Schedule("yearly", jobs.Cron("@yearly"), note{}, nil))
+	require.NoError(t, r.Register(t.Context()))
+	there := func() bool { return b.number(`SELECT count(*) FROM nines_jobs`) > 0 }
+	for name, do := range map[string]func() error{
+		"Enqueue":     func() error { _, err := r.Enqueue(t.Context(), note{}, nil); return err },
+		"EnqueueMany": func() error { _, err := r.EnqueueMany(t.Context(), []jobs.Args{note{}}, nil); return err },
+		"RunNow":      func() error { return r.RunNow(t.Context(), "yearly") },
+	} {
+		before := p.cuts.Load()
+		p.swallow.Store(&there)
+		err := do()
+		require.Equal(t, before+1, p.cuts.Load(), name)
+		require.ErrorIs(t, err, jobs.ErrUnknownOutcome, name)
+		require.EqualValues(t, 1, b.number(`SELECT count(*) FROM nines_jobs`), name)
+		b.exec(`DELETE FROM nines_jobs`)
+		require.NoError(t, do(), name)
+		require.EqualValues(t, 1, b.number(`SELECT count(*) FROM nines_jobs`), name)
+		b.exec(`DELETE FROM nines_jobs`)
+	}
 }
 
 // TestRunAtBounds: a time that nobody means is refused. A row that has one all the same, of an older version, keeps no other from running.

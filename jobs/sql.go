@@ -226,10 +226,19 @@ func (r *Runner) inTx(ctx context.Context, fn func(tx *sql.Tx) error) error {
 }
 
 // once runs a statement of fn that must not happen twice. lib/pq calls a connection bad also when it ends after a statement was sent, and database/sql
-// then sends the statement again, on another one; what is in a transaction is never repeated. The other drivers say so only of what was not sent.
+// then sends the statement again, on another one; what is in a transaction is never repeated. pgx does the same in its simple protocol: it gets
+// a connection of its own, which costs no round trip, unless the DB is dbrouter's Master, which sends nothing twice and waits for a new master.
 func (r *Runner) once(ctx context.Context, fn func(on execer) error) error {
 	if r.cfg.DB.DriverName() == "postgres" {
 		return r.inTx(ctx, func(tx *sql.Tx) error { return fn(tx) })
+	}
+	if _, routed := r.cfg.DB.(interface{ Generation() uint64 }); r.d == dialect.Postgres && !routed {
+		conn, err := r.cfg.DB.Conn(ctx)
+		if err != nil {
+			return err
+		}
+		defer conn.Close()
+		return r.unanswered(fn(conn), true)
 	}
 	return r.unanswered(fn(r.cfg.DB), false)
 }

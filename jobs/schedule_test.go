@@ -152,3 +152,20 @@ func TestOverlap(t *testing.T) {
 		eventually(t, func() bool { return count("queue", "succeeded") == 2 && count("allow", "succeeded") == 2 }, "the queued one follows")
 	})
 }
+
+// TestSlotThatIsThere: a next due time that was put back meets the row of its slot. That stays the only one, and the schedule goes on.
+func TestSlotThatIsThere(t *testing.T) {
+	forEach(t, func(t *testing.T, b *bench) {
+		r := b.runner(func(cfg *jobs.Config) { cfg.NoWorkers = true })
+		require.NoError(t, r.Schedule("hourly", jobs.Every(time.Hour), note{}, nil))
+		require.NoError(t, r.Register(t.Context()))
+		slot := b.dueSince("hourly", time.Hour, time.Hour)
+		for range 2 {
+			b.exec(`UPDATE nines_job_schedules SET next_us=?`, slot)
+			_, err := r.Tick(t.Context())
+			require.NoError(t, err)
+			require.EqualValues(t, 1, b.number(`SELECT count(*) FROM nines_jobs WHERE due_us=?`, slot))
+			require.Greater(t, b.number(`SELECT next_us FROM nines_job_schedules`), slot)
+		}
+	})
+}

@@ -327,19 +327,21 @@ func (m *Master) BeginTx(ctx context.Context, opts *sql.TxOptions) (res *sql.Tx,
 
 // BeginTxx is BeginTx with a transaction of sqlx.
 func (m *Master) BeginTxx(ctx context.Context, opts *sql.TxOptions) (*sqlx.Tx, error) {
-	return m.beginTxx(ctx, opts, true)
+	tx, _, err := m.beginTxx(ctx, opts, true)
+	return tx, err
 }
 
-// beginTxx pins the session to the transaction's end when that will not be seen.
-func (m *Master) beginTxx(ctx context.Context, opts *sql.TxOptions, unseen bool) (res *sqlx.Tx, err error) {
+// beginTxx pins the session to the transaction's end when that will not be seen. tied is the context of the transaction.
+func (m *Master) beginTxx(ctx context.Context, opts *sql.TxOptions, unseen bool) (res *sqlx.Tx, tied context.Context, err error) {
 	err = m.start(ctx, "BEGIN", nil, func(ctx context.Context, db *sqlx.DB, tr *track) error {
 		var err error
+		tied = ctx
 		if res, err = db.BeginTxx(ctx, opts); err == nil && tr != nil && unseen && (opts == nil || !opts.ReadOnly) {
 			pin(tr, res.Tx)
 		}
 		return err
 	})
-	return res, err
+	return res, tied, err
 }
 
 // Conn takes a connection out of the pool until its Close. It outlives Reconfigure and Recycle for DrainTimeout at least: watch Generation.

@@ -70,9 +70,11 @@ func (r *Router) RunTx(ctx context.Context, opts *sql.TxOptions, fn func(tx *sql
 // runTx makes one attempt; the fault says why it may be made again.
 func (r *Router) runTx(ctx context.Context, opts *sql.TxOptions, fn func(tx *sqlx.Tx) error) (Fault, error) {
 	t := r.top.Load()
+	tx, tied, err := r.master.beginTxx(ctx, opts, false)
+	fenced := func() bool { return tied != nil && errors.Is(context.Cause(tied), errFenced) }
 	repeatable := func(err error) Fault {
 		f := t.classify(err)
-		if errors.Is(err, context.Canceled) || errors.Is(err, errFenced) {
+		if errors.Is(err, context.Canceled) || errors.Is(err, errFenced) || fenced() {
 			f = FaultConnection // not by our caller: the old master was fenced
 		}
 		switch {
@@ -88,7 +90,6 @@ func (r *Router) runTx(ctx context.Context, opts *sql.TxOptions, fn func(tx *sql
 		}
 		return f
 	}
-	tx, err := r.master.beginTxx(ctx, opts, false)
 	if err != nil {
 		return repeatable(err), fmt.Errorf("dbrouter: run tx: begin: %w", err)
 	}
@@ -101,12 +102,15 @@ func (r *Router) runTx(ctx context.Context, opts *sql.TxOptions, fn func(tx *sql
 	if err := fn(tx); err != nil {
 		return repeatable(err), err
 	}
+	if fenced() {
+		return repeatable(errFenced), errFenced
+	}
 	done = true
 	err = tx.Commit()
 	switch {
 	case err == nil:
 		return FaultNone, nil
-	case t.classify(err) == FaultConnection && !safe(err) || ctx.Err() != nil && !errors.Is(err, sql.ErrTxDone):
+	case t.classify(err) == FaultConnection && !safe(err) || (ctx.Err() != nil || tied.Err() != nil) && !errors.Is(err, sql.ErrTxDone):
 		r.condemn(t.master, err)
 		return FaultNone, fmt.Errorf("dbrouter: run tx: commit: %w: %w", ErrUnknownOutcome, err)
 	}

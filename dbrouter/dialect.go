@@ -50,6 +50,9 @@ func (cfg Config) session(d dialect.Dialect, readOnly bool) [][]string {
 
 // sqliteSource adds what the master's file needs: write locks taken at BEGIN, a write-ahead log, patience with other processes.
 func sqliteSource(driverName, dsn string) string {
+	if path, _, _ := strings.Cut(dsn, "?"); strings.HasPrefix(path, "file:") { // SQLite would end the path at a #, and open another file
+		dsn = strings.ReplaceAll(path, "#", "%23") + dsn[len(path):]
+	}
 	has := func(words ...string) bool {
 		for _, w := range words {
 			if strings.Contains(strings.ToLower(dsn), w) {

@@ -34,7 +34,8 @@
 //   - A token that is forged, foreign or expired means the master, never an error.
 //   - A call of Master that has certainly not begun (the dial failed, the server refuses writes, its pool was replaced) is made again, for up to
 //     MasterWait, as soon as there is a master; nothing else is sent twice, whatever the driver says. When the connection is lost under a
-//     statement, the error is ErrUnknownOutcome. RunTx repeats its whole callback on serialization failures, deadlocks and a master lost before
+//     statement, the error is ErrUnknownOutcome (of Exec, NamedExec, Get and Select: rows, and statements in a transaction, bear the cause alone).
+//     RunTx repeats its whole callback on serialization failures, deadlocks and a master lost before
 //     COMMIT; a connection lost during COMMIT is ErrUnknownOutcome.
 //   - A master that is away, hung or read only is looked for every 20 ms: on its connections, by new ones, behind its name as soon as that has other
 //     addresses, and with FollowMaster among the other data sources. Writes resume about 20 ms after it is there. An old master that is silent, as a dead
@@ -91,7 +92,7 @@
 // SQLite: Master is one connection, whose transactions take the write lock at BEGIN (_txlock=immediate); reads have a second pool with
 // query_only, which sees what is committed. WAL and five seconds of busy_timeout are added when the data source does not say otherwise. A call on
 // Master while the same goroutine holds a transaction of it waits for ever, or for its deadline. A database in memory is one
-// connection for everything.
+// connection for everything, and ends with it: Reconfigure and Recycle begin an empty one. A # in a file: URI is part of the path.
 //
 // # How sessions know
 //

@@ -101,9 +101,11 @@ func newSource(cfg *Config, d dialect.Dialect, r role, field, dsn string) (*sour
 		open = 1
 	}
 	s.db.SetMaxOpenConns(open)
-	s.setIdle(cfg)
-	s.db.SetConnMaxLifetime(max(cfg.ConnMaxLifetime, 0))
-	s.db.SetConnMaxIdleTime(max(cfg.ConnMaxIdleTime, 0))
+	if d != dialect.SQLite || !inMemory(dsn) { // that would end with its connection
+		s.setIdle(cfg)
+		s.db.SetConnMaxLifetime(max(cfg.ConnMaxLifetime, 0))
+		s.db.SetConnMaxIdleTime(max(cfg.ConnMaxIdleTime, 0))
+	}
 	p, err := newConnector(cfg, s.dsn, forProbes, nil, maxLeft)
 	if err != nil {
 		return nil, errors.Join(s.wrap(field, err), s.db.Close())

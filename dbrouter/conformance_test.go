@@ -6,6 +6,14 @@ import "testing"
 // last one leaves it with another primary.
 func TestConformance(t *testing.T) {
 	t.Parallel()
+	t.Run("sqlite", func(t *testing.T) { // one file neither trails nor fails over
+		t.Parallel()
+		s := single(t)
+		s.book(t)
+		t.Run("own reads", func(t *testing.T) { testOwnReads(t, s) })
+		t.Run("tokens", func(t *testing.T) { testTokensOfAFile(t, s) })
+		t.Run("replace", func(t *testing.T) { testReplace(t, s) })
+	})
 	setups(t, 2, func(t *testing.T, s *setup) {
 		s.book(t)
 		t.Run("own reads", func(t *testing.T) { testOwnReads(t, s) })

@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"context"
 	"encoding/base64"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -142,7 +143,7 @@ func testOwnReads(t *testing.T, s *setup) {
 						}
 					case 4: // HTTP: written on one server, read on the other
 						header, err = post(client, fmt.Sprintf("%s/%d/%d", servers[i/5%2].URL, w, i))
-						if err == nil {
+						if err == nil || errors.Is(err, errNoCookie) && s.Len() == 1 { // a file needs no token
 							e, err = get(client, fmt.Sprintf("%s/%d", servers[1-i/5%2].URL, w), header)
 						}
 					}
@@ -155,8 +156,11 @@ func testOwnReads(t *testing.T, s *setup) {
 		wg.Wait()
 		base += n
 		require.Zero(t, sum.stale.Load(), "stale reads")
-		return &sum, sum.share() >= 90
+		return &sum, s.Len() == 1 || sum.share() >= 90
 	})
+	if s.Len() == 1 {
+		return
+	}
 	eventually(t, "a replica is waited for", func() bool {
 		base++
 		ctx, _ := dbrouter.WithSession(t.Context())
@@ -169,6 +173,8 @@ func testOwnReads(t *testing.T, s *setup) {
 	})
 	t.Logf("%d reads of sessions waited for a replica, %d ran on the master", a.Stats().OwnWaited+b.Stats().OwnWaited, a.Stats().OwnOnMaster+b.Stats().OwnOnMaster)
 }
+
+var errNoCookie = errors.New("no cookie")
 
 func post(c *http.Client, url string) (token string, err error) {
 	resp, err := c.Post(url, "text/plain", nil)
@@ -188,7 +194,7 @@ func post(c *http.Client, url string) (token string, err error) {
 			return c.Value, nil
 		}
 	}
-	return "", fmt.Errorf("no cookie")
+	return "", errNoCookie
 }
 
 func get(c *http.Client, url, token string) (e entry, err error) {
@@ -234,7 +240,7 @@ func child(t *testing.T, s *setup) *otherProcess {
 func (p *otherProcess) latest(token string, w int) (e entry, err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if _, err = fmt.Fprintln(p.in, token, w); err != nil {
+	if _, err = fmt.Fprintln(p.in, w, token); err != nil {
 		return e, err
 	}
 	line, err := p.out.ReadString('\n')
@@ -253,7 +259,8 @@ func TestChildProcess(t *testing.T) {
 	case "read":
 		s := &setup{driver: os.Getenv("D"), port: os.Getenv("P")}
 		r, err := dbrouter.Open(context.Background(), dbrouter.Config{DriverName: s.driver, DataSource: os.Getenv("M"), Pooler: os.Getenv("B") == "true",
-			DataSourceReplicas: strings.Split(os.Getenv("R"), "|"), TokenKey: []byte(os.Getenv("K")), MonitorInterval: 200 * time.Millisecond, Logger: quiet()})
+			DataSourceReplicas: strings.FieldsFunc(os.Getenv("R"), func(c rune) bool { return c == '|' }),
+			TokenKey:           []byte(os.Getenv("K")), MonitorInterval: 200 * time.Millisecond, Logger: quiet()})
 		if err != nil {
 			fmt.Println("open:", err)
 			return
@@ -263,7 +270,7 @@ func TestChildProcess(t *testing.T) {
 		for lines.Scan() {
 			var token string
 			var w int
-			fmt.Sscan(lines.Text(), &token, &w)
+			fmt.Sscan(lines.Text(), &w, &token)
 			if e, err := s.latest(dbrouter.WithToken(context.Background(), token), r, w); err != nil {
 				fmt.Println(err)
 			} else {
@@ -388,5 +395,21 @@ func testStrangeTokens(t *testing.T, s *setup) {
 	<-time.After(2 * cfg.TokenTTL)
 	for range 10 {
 		require.Zero(t, read(r, expired), "expired")
+	}
+}
+
+// Whatever token comes to a file, what is committed is read, without an error.
+func testTokensOfAFile(t *testing.T, s *setup) {
+	a, b := open(t, s.config()), open(t, s.config())
+	for i, token := range []string{"", "nonsense", strings.Repeat("x", 1<<20)} {
+		_, err := a.Master().ExecContext(t.Context(), insert(99, i+1))
+		require.NoError(t, err)
+		ctx, session := dbrouter.WithSession(dbrouter.WithToken(t.Context(), token))
+		e, err := s.latest(ctx, b, 99)
+		require.NoError(t, err)
+		require.Equal(t, i+1, e.N)
+		next, err := session.Token(ctx)
+		require.NoError(t, err)
+		require.Empty(t, next)
 	}
 }

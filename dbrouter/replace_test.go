@@ -24,7 +24,9 @@ func testReplace(t *testing.T, s *setup) {
 	s.Exec(0, "CREATE TABLE once (v int)")
 	s.Replayed()
 	cfg := s.config()
-	cfg.DataSourceReplicas, cfg.DataSourceSearchReplicas = cfg.DataSourceReplicas[:1], cfg.DataSourceReplicas[1:]
+	if s.Len() > 1 {
+		cfg.DataSourceReplicas, cfg.DataSourceSearchReplicas = cfg.DataSourceReplicas[:1], cfg.DataSourceReplicas[1:]
+	}
 	cfg.MonitorInterval = time.Hour // a busy machine must not look like a replica that hangs: its transactions would be ended
 	cfg.QueryTimeout = time.Hour    // which ends transactions behind a pooler
 	var out syncBuffer
@@ -107,6 +109,7 @@ func testReplace(t *testing.T, s *setup) {
 	require.NoError(t, err)
 	_, err = long.ExecContext(ctx, put)
 	require.NoError(t, err)
+	commit := sync.OnceValue(long.Commit)
 	var swaps time.Duration
 	for i := range times {
 		began := time.Now()
@@ -117,15 +120,21 @@ func testReplace(t *testing.T, s *setup) {
 			require.NoError(t, r.Reconfigure(ctx, cfg))
 		}
 		swaps += time.Since(began)
+		if i == 0 && s.driver == "sqlite" { // it keeps all other writers out
+			require.NoError(t, commit())
+		}
 		was := calls.Load()
 		eventually(t, "calls go on", func() bool { return calls.Load() >= was+enough/int64(times) || failure.Load() != nil })
 		if failure.Load() != nil {
 			break
 		}
 	}
-	require.NoError(t, long.Commit(), "a transaction begun before the first one")
+	require.NoError(t, commit(), "a transaction begun before the first one")
 	faulty := cfg
 	faulty.DataSource = s.through(0, "127.0.0.1:1")
+	if s.driver == "sqlite" {
+		faulty.DataSource = t.TempDir() + "/no/such/folder.db"
+	}
 	short, cancel := context.WithTimeout(ctx, 500*time.Millisecond)
 	err = r.Reconfigure(short, faulty)
 	cancel()

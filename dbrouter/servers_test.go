@@ -8,6 +8,7 @@ import (
 	"maps"
 	"net"
 	"os"
+	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -70,6 +71,31 @@ var kinds = map[string]func(t testing.TB, replicas int) *setup{
 		return &setup{driver: "pgx", port: postgresPort, servers: c, pooler: true,
 			dsn: func(i int) string { return b.DSN(i) + " default_query_exec_mode=exec" }}
 	},
+}
+
+// file is SQLite in the place of a primary without replicas. It has none of the faults of servers.
+type file struct {
+	servers
+	t   testing.TB
+	dsn string
+}
+
+func (f file) Len() int        { return 1 }
+func (f file) DSN(int) string  { return f.dsn }
+func (f file) Addr(int) string { return ":0" }
+func (f file) Replayed()       {}
+
+func (f file) Exec(_ int, query string) {
+	db := dbrouter.Direct("sqlite", f.dsn)
+	defer db.Close()
+	_, err := db.Exec(query)
+	require.NoError(f.t, err)
+}
+
+// single is a fresh file whose writers are patient and wait for no disk.
+func single(t testing.TB) *setup {
+	f := file{t: t, dsn: filepath.Join(t.TempDir(), "test.db") + "?_pragma=busy_timeout(60000)&_pragma=synchronous(off)"}
+	return &setup{name: "sqlite", driver: "sqlite", port: "0", servers: f, dsn: f.DSN}
 }
 
 const postgresPort = "current_setting('port')::int"

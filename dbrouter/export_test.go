@@ -2,6 +2,7 @@ package dbrouter
 
 import (
 	"context"
+	"sync"
 
 	"github.com/jmoiron/sqlx"
 
@@ -46,6 +47,23 @@ func (r *Router) Accepts(token string) bool {
 	tr := &track{r: r}
 	tr.fold(token)
 	return !tr.pinned.Load()
+}
+
+// SetIdentity makes the router one of another cluster.
+func (r *Router) SetIdentity(id uint32) { r.identity.Store(id) }
+
+// Asker returns what asks a server as sessions do; that returns what waits for the answer.
+func Asker(server func() Position) func() func() Position {
+	var a asker
+	return func() func() Position {
+		w := a.ask(true, func(fn func()) bool { go fn(); return true }, func() (_, _ position, _ error) { return server(), nil, nil })
+		return func() Position { <-w.done; return w.at }
+	}
+}
+
+// Moves tells of the first addresses of a data source, and of each change.
+func Moves(ctx context.Context, wg *sync.WaitGroup, dsn string) <-chan struct{} {
+	return newPlaces(ctx, wg, dsn).moved
 }
 
 // Remembered is how many bytes of statements are kept.

@@ -99,3 +99,20 @@ func TestMigrateWithEightProcesses(t *testing.T) {
 		})
 	}
 }
+
+// Processes seldom meet in a short statement: here the statement itself tells whether others are kept out.
+func TestMigrateHoldsItsLock(t *testing.T) {
+	t.Parallel()
+	files := fstest.MapFS{
+		"postgres/0001_held.sql": {Data: []byte("CREATE TABLE held AS SELECT count(*) = 1 AS v FROM pg_locks WHERE locktype = 'advisory' AND mode = 'ExclusiveLock' AND pid = pg_backend_pid();")},
+		"mysql/0001_held.sql":    {Data: []byte("CREATE TABLE held AS SELECT IS_USED_LOCK('nines.migrate.held') <=> CONNECTION_ID() AS v;")},
+	}
+	for _, fresh := range []func(testing.TB) (string, string){lab.Database, lab.MySQL} {
+		driver, dsn := fresh(t)
+		r := open(t, dbrouter.Config{DriverName: driver, DataSource: dsn})
+		require.NoError(t, r.Migrate(t.Context(), "held", files))
+		var held bool
+		require.NoError(t, r.Master().GetContext(t.Context(), &held, "SELECT v FROM held"))
+		require.True(t, held, driver)
+	}
+}

@@ -23,19 +23,14 @@ func TestMasterFoundInTime(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			fake(t, 2, func(cfg *dbrouter.Config) { cfg.FollowMaster = true }, func(t *testing.T, c *dbroutertest.Cluster, r *dbrouter.Router) {
 				c.Server(0).Kill()
-				_ = write(t.Context(), r) // it may meet a connection that was there
-				answer := make(chan time.Time, 1)
-				go func() {
-					if write(t.Context(), r) == nil {
-						answer <- time.Now()
-					}
-					close(answer)
-				}()
-				time.Sleep(3 * time.Second)
+				answer := make(chan error, 1)
+				go func() { answer <- write(t.Context(), r) }()
+				time.Sleep(3*time.Second + time.Millisecond) // just after a look
 				require.Empty(t, answer)
 				began := time.Now()
 				comes(c)
-				require.LessOrEqual(t, (<-answer).Sub(began), 50*time.Millisecond)
+				require.NoError(t, <-answer)
+				require.LessOrEqual(t, time.Since(began), 50*time.Millisecond)
 			})
 		})
 	}
@@ -158,5 +153,49 @@ func TestSlowRivalIsARival(t *testing.T) {
 		time.Sleep(time.Second)
 		require.NoError(t, write(t.Context(), r))
 		require.Equal(t, 1, c.Server(0).Writes())
+	})
+}
+
+// A master that the router has left is no rival when it comes back, whatever its position says: not every server has timelines.
+func TestLeftMasterIsNoRival(t *testing.T) {
+	fake(t, 1, func(cfg *dbrouter.Config) { cfg.FollowMaster = true }, func(t *testing.T, c *dbroutertest.Cluster, r *dbrouter.Router) {
+		c.Server(0).Kill()
+		c.Server(1).Promote()
+		time.Sleep(3 * time.Second)
+		c.Server(0).Promote()
+		c.Server(0).Start()
+		time.Sleep(3 * time.Second)
+		require.NoError(t, write(t.Context(), r))
+		require.Equal(t, 1, c.Server(1).Writes())
+	})
+}
+
+// While a master is looked for its name is watched, so that a move need not wait for the next dial.
+func TestNameIsWatched(t *testing.T) {
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	defer cancel()
+	names.set("watched.test", [4]byte{127, 0, 1, 1})
+	moves := dbrouter.Moves(ctx, &wg, "host=watched.test port=1")
+	for range 2 {
+		select {
+		case <-moves:
+		case <-ctx.Done():
+			t.Fatal("the address is not noticed")
+		}
+		names.set("watched.test", [4]byte{127, 0, 1, 2})
+	}
+}
+
+// What a replica has refused as a write is not sent there again.
+func TestRefusalIsRemembered(t *testing.T) {
+	fake(t, 1, nil, func(t *testing.T, c *dbroutertest.Cluster, r *dbrouter.Router) {
+		c.Server(1).Fail(&dbroutertest.Error{State: "25006", Message: "read only"})
+		for range 3 {
+			_, err := read(t.Context(), r.Replica())
+			require.NoError(t, err)
+		}
+		require.Equal(t, []int{3, 1}, []int{c.Server(0).Calls(), c.Server(1).Calls()})
 	})
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/jmoiron/sqlx"
 	"github.com/nines-go/nines/election"
 	"github.com/nines-go/nines/election/electiontest"
+	"github.com/nines-go/nines/internal/lab"
 	"github.com/stretchr/testify/require"
 )
 
@@ -256,7 +257,15 @@ func TestFenceRefuses(t *testing.T) {
 // Golden scenario 6: a fence inside a savepoint that was rolled back is gone; Commit finds out.
 func TestFenceInASavepoint(t *testing.T) {
 	t.Parallel()
-	driver, dsn := postgresOf(t)
+	for name, fresh := range map[string]func(testing.TB) (string, string){"postgres": lab.Database, "mariadb": mariadbOf} { // on SQLite the write lock stays
+		t.Run(name, func(t *testing.T) {
+			driver, dsn := fresh(t)
+			fenceInASavepoint(t, driver, dsn)
+		})
+	}
+}
+
+func fenceInASavepoint(t *testing.T, driver, dsn string) {
 	c := electiontest.New()
 	db := openPostgres(t, driver, dsn)
 	_, err := db.Exec(`CREATE TABLE effects (n int)`)
@@ -266,16 +275,14 @@ func TestFenceInASavepoint(t *testing.T) {
 	term := a.State().Term
 	tx, err := db.Beginx()
 	require.NoError(t, err)
-	_, err = tx.Exec(`INSERT INTO effects VALUES (1)`)
-	require.NoError(t, err)
-	_, err = tx.Exec(`SAVEPOINT s`)
+	_, err = tx.Exec(`SAVEPOINT s`) // first: MariaDB keeps the lock where the transaction has done something before
 	require.NoError(t, err)
 	require.NoError(t, a.Fence(within(t), tx, term))
 	_, err = tx.Exec(`ROLLBACK TO SAVEPOINT s`)
 	require.NoError(t, err)
-	// another takes over, which a does not know yet
-	_, err = db.Exec(`UPDATE nines_lease_beats SET term=term+1, holder='b/1', beat=beat+1`)
+	_, err = tx.Exec(`INSERT INTO effects VALUES (1)`)
 	require.NoError(t, err)
+	// another takes over, which no renewal tells a: only the fence can
 	_, err = db.Exec(`UPDATE nines_lease_terms SET term=term+1, holder='b/1'`)
 	require.NoError(t, err)
 	require.ErrorIs(t, a.Commit(within(t), tx, term), election.ErrDeposed)

@@ -68,7 +68,7 @@ func (e *Elector) serve(ctx context.Context, topic string, payload []byte) []byt
 	wanted := binary.BigEndian.Uint64(payload)
 	e.mu.Lock()
 	s, fn := e.unfenced, e.handlers[topic]
-	if s != nil && fn != nil && s.term >= wanted {
+	if e.lasts(s) && fn != nil && s.term >= wanted {
 		e.running++
 	} else {
 		s = nil

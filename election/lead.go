@@ -83,6 +83,12 @@ func (e *Elector) guard() {
 	e.wake()
 }
 
+// lasts reports whether work may begin in a span. After a pause of the process the clock knows of its end before the loop and the timer do.
+func (e *Elector) lasts(s *span) bool {
+	t := e.valid()
+	return s != nil && s.ctx.Err() == nil && t != nil && t.term == s.term
+}
+
 // enter waits for leadership and counts the caller among those that act, until leave is called.
 func (e *Elector) enter(ctx context.Context, unfenced bool) (s *span, leave func(), err error) {
 	for {
@@ -90,6 +96,10 @@ func (e *Elector) enter(ctx context.Context, unfenced bool) (s *span, leave func
 		s = e.fenced
 		if unfenced {
 			s = e.unfenced
+		}
+		if s != nil && !e.lasts(s) {
+			s.cancel(ErrNotLeader) // the loop replaces it, and says so
+			s = nil
 		}
 		changed, done := e.changed, e.done
 		if s != nil && unfenced {

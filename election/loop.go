@@ -384,6 +384,11 @@ func (l *loop) spansLocked(s core.Status) (changed bool) {
 		e.fenced, changed = nil, true
 		e.stats.TermsLost++
 	}
+	for _, x := range []**span{&e.fenced, &e.unfenced} {
+		if *x != nil && (*x).ctx.Err() != nil && e.valid() != nil { // ended by the clock, a moment before a renewal that was in time was published
+			*x, changed = newSpan(s.Mine), true
+		}
+	}
 	if s.Mine != 0 && e.fenced == nil && e.valid() != nil {
 		e.fenced, changed = newSpan(s.Mine), true
 		e.stats.TermsWon++

@@ -1,0 +1,125 @@
+package election_test
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/jmoiron/sqlx"
+	"github.com/stretchr/testify/require"
+
+	"github.com/nines-go/nines/election"
+	"github.com/nines-go/nines/election/electiontest"
+)
+
+// inBubble runs fn in simulated time with a leader on SQLite, right after its acquire.
+func inBubble(t *testing.T, fn func(t *testing.T, c *electiontest.Cluster, a *node, db *lateDB)) {
+	synctest.Test(t, func(t *testing.T) {
+		c, db := electiontest.New(), &lateDB{DB: openSQLite(t, sqliteDSN(t))}
+		a := start(t, c, "a", nil, func(cfg *election.Config) { brief(cfg); cfg.DB = db })
+		require.NoError(t, a.Lead(within(t), func(context.Context, uint64) error { return nil }))
+		synctest.Wait()
+		fn(t, c, a, db)
+	})
+}
+
+// lateDB, once told to, takes 300 ms for one more use and is away after it.
+type lateDB struct {
+	*sqlx.DB
+	late, away atomic.Bool
+}
+
+func (db *lateDB) Conn(ctx context.Context) (*sql.Conn, error) {
+	if db.late.Load() {
+		if db.away.Swap(true) {
+			return nil, errors.New("away")
+		}
+		time.Sleep(300 * time.Millisecond)
+	}
+	return db.DB.Conn(ctx)
+}
+
+// Trust ends a sixth of the TTL early, counted from before the last renewal was sent, however late its answer came.
+func TestTrustCountsFromTheRequest(t *testing.T) {
+	inBubble(t, func(t *testing.T, _ *electiontest.Cluster, a *node, db *lateDB) {
+		renewal := time.Now().Add(time.Second)
+		db.late.Store(true)
+		ctx, cancel := context.WithCancel(within(t))
+		defer cancel()
+		_ = a.Lead(ctx, func(ctx context.Context, _ uint64) error {
+			<-ctx.Done()
+			cancel()
+			return nil
+		})
+		require.Equal(t, 2500*time.Millisecond, time.Since(renewal))
+	})
+}
+
+// handles reports whether a request that comes now reaches a handler of n.
+func handles(t *testing.T, n *node) (ran bool) {
+	defer n.HandleLeader("x", func(context.Context, uint64, []byte) ([]byte, error) { ran = true; return nil, nil })()
+	ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
+	defer cancel()
+	_, _ = n.Forward(ctx, "x", nil)
+	return ran
+}
+
+// entersLead reports whether Lead calls its function now.
+func entersLead(t *testing.T, n *node) (ran bool) {
+	ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
+	defer cancel()
+	_ = n.Lead(ctx, func(context.Context, uint64) error { ran = true; cancel(); return nil })
+	return ran
+}
+
+// Requests that have waited for a process that stood still come before its timers do. Another may lead by then.
+func TestNothingUnfencedAfterTheTrust(t *testing.T) {
+	inBubble(t, func(t *testing.T, _ *electiontest.Cluster, a *node, _ *lateDB) {
+		require.True(t, handles(t, a))
+		synctest.Wait()
+		a.Oversleep()
+		require.False(t, a.IsLeader())
+		require.False(t, handles(t, a), "a handler ran")
+		require.False(t, entersLead(t, a))
+	})
+}
+
+// A context finds the trust ended a moment before the loop publishes a renewal that came in time. The term goes on, and Lead with a new context.
+func TestLeadAfterARenewalAtTheLastMoment(t *testing.T) {
+	inBubble(t, func(t *testing.T, _ *electiontest.Cluster, a *node, _ *lateDB) {
+		calls := 0
+		require.NoError(t, a.Lead(within(t), func(ctx context.Context, _ uint64) error {
+			if calls++; calls == 1 {
+				a.Oversleep()
+				require.Error(t, ctx.Err())
+				time.Sleep(1500 * time.Millisecond)
+				require.True(t, a.IsLeader())
+				return nil
+			}
+			require.NoError(t, ctx.Err())
+			return nil
+		}))
+		require.Equal(t, 2, calls)
+	})
+}
+
+// A term that was taken early answers no request and begins no Lead until it is quiet.
+func TestNothingUnfencedBeforeQuiet(t *testing.T) {
+	inBubble(t, func(t *testing.T, c *electiontest.Cluster, a *node, db *lateDB) {
+		b := start(t, c, "b", db.DB, brief)
+		a.stop()
+		<-a.done
+		_, err := db.Exec(`UPDATE nines_lease_beats SET holder='~', beat=beat+1`)
+		require.NoError(t, err)
+		require.NoError(t, b.LeadFenced(within(t), func(context.Context, uint64) error { return nil }))
+		require.False(t, b.IsLeader())
+		require.False(t, handles(t, b))
+		require.False(t, entersLead(t, b))
+		time.Sleep(4 * time.Second)
+		require.True(t, handles(t, b))
+	})
+}

@@ -143,6 +143,14 @@ func TestEachFsync(t *testing.T) {
 		nas.SetHook(nil)
 		require.ErrorIs(t, err, syscall.EIO, "%s %s", c.op, c.path)
 	}
+	nas.SetHook(func(op nastest.Op, path string) syscall.Errno {
+		if op == nastest.Fsyncdir && path == "a" {
+			return syscall.EIO
+		}
+		return 0
+	})
+	_, err = s.WriteFile(t.Context(), "a/new/k", nil, nil)
+	require.ErrorIs(t, err, syscall.EIO, "the folder above a new one")
 }
 
 // What came by other means and may not be opened is listed all the same, and the folder of the disk's own repairs does not stop a list.
@@ -396,4 +404,27 @@ func TestUnreliableStorage(t *testing.T) {
 
 func whole(b []byte) bool {
 	return len(b) > 0 && len(b) == len(content(int(b[0]))) && bytes.Count(b, b[:1]) == len(b)
+}
+
+// A folder that a Delete has emptied becomes an object of another node before the Delete removes it.
+func TestObjectInPlaceOfAnEmptiedFolder(t *testing.T) {
+	t.Parallel()
+	source := nastest.Scratch(t)
+	nas := nastest.Mount(t, source, nastest.Options{})
+	s, other := open(t, nas.Dir), open(t, source)
+	_, err := s.WriteFile(t.Context(), "a/k", nil, nil)
+	require.NoError(t, err)
+	put := make(chan error, 1)
+	nas.SetHook(func(op nastest.Op, path string) syscall.Errno {
+		if op == nastest.Fsyncdir && path == "a" {
+			_, err := other.WriteFile(t.Context(), "a", []byte("kept"), nil)
+			put <- err
+		}
+		return 0
+	})
+	require.NoError(t, s.Delete(t.Context(), "a/k"))
+	require.NoError(t, <-put)
+	got, err := other.ReadFile(t.Context(), "a")
+	require.NoError(t, err)
+	require.Equal(t, "kept", string(got))
 }

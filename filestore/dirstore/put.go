@@ -217,7 +217,7 @@ func (d *driver) place(ctx context.Context, temp, key string, first bool) error 
 			return d.syncDir(dir)
 		}
 		if fi, statErr := d.root.Lstat(name); statErr == nil && fi.IsDir() { // an empty folder is no object
-			if d.root.Remove(name) != nil {
+			if err := d.removeDir(key); err != nil && !isNotDir(err) && !errors.Is(err, fs.ErrNotExist) { // those two: another Put was first
 				return fmt.Errorf("%w: there are objects below it", filestore.ErrInvalidKey)
 			}
 			continue

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"strings"
+	"sync"
 
 	"github.com/minio/minio-go/v7"
 
@@ -46,9 +47,10 @@ func (d *driver) compose(ctx context.Context, from filestore.Object, to string, 
 	if err != nil {
 		return o, fault(ctx, err)
 	}
+	var sending sync.WaitGroup
 	defer func() {
 		if err != nil {
-			d.abort(ctx, to, id)
+			d.abort(ctx, to, id, &sending)
 		}
 	}()
 	parts, err := d.copyParts(ctx, from, to, id)
@@ -58,7 +60,7 @@ func (d *driver) compose(ctx context.Context, from filestore.Object, to string, 
 	size := from.Size
 	if r != nil {
 		var n int64
-		if parts, n, err = d.parts(ctx, to, id, parts, nil, r, d.cfg.PartSize, opts.Size, sha256.New()); err != nil {
+		if parts, n, err = d.parts(ctx, &sending, to, id, parts, nil, r, d.cfg.PartSize, opts.Size, sha256.New()); err != nil {
 			return o, err
 		}
 		if opts.Size != 0 && n != opts.Size {

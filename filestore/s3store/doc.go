@@ -5,6 +5,7 @@
 // A content that ends within the first part goes up as one request, also when its size was unknown, with its SHA-256 in the signature: the server
 // refuses what arrives damaged. A longer one goes up in parts, two of which are in memory at once, and becomes visible when the last request
 // puts them together; an upload that fails is aborted. A content that does not fit into 10,000 parts is an error, never a shorter object.
+// When the context ends the call returns, while the part that is on its way and the abort go on, for 10 s each at most. Close waits for them.
 //
 // # What is tried out
 //

@@ -27,10 +27,9 @@ import (
 )
 
 const (
-	firstBuffer  = 128 << 10
-	abortTimeout = 10 * time.Second
-	conflicts    = 10 // how often a conditional write is tried again that the server refused because another one was going on
-	folderTries  = 5  // of those, for an object that is said to be a folder
+	firstBuffer = 128 << 10
+	conflicts   = 10 // how often a conditional write is tried again that the server refused because another one was going on
+	folderTries = 5  // of those, for an object that is said to be a folder
 )
 
 func newID() string {
@@ -255,13 +254,14 @@ func (d *driver) putParts(ctx context.Context, key string, first []byte, r io.Re
 	if err != nil {
 		return o, fault(ctx, err)
 	}
+	var sending sync.WaitGroup
 	defer func() {
 		if err != nil {
-			d.abort(ctx, key, id)
+			d.abort(ctx, key, id, &sending)
 		}
 	}()
 	whole := sha256.New()
-	parts, n, err := d.parts(ctx, key, id, nil, first, r, partSize, opts.Size, whole)
+	parts, n, err := d.parts(ctx, &sending, key, id, nil, first, r, partSize, opts.Size, whole)
 	if err != nil {
 		return o, err
 	}
@@ -278,9 +278,9 @@ func (d *driver) putParts(ctx context.Context, key string, first []byte, r io.Re
 	return d.stored(key, info, n, sum, opts), nil
 }
 
-// parts sends first and what r gives after the parts that are there already. While one part is on its way the next one is read; two are in memory. It
-// returns when no part is on its way any more: an upload that is aborted while the server takes one may stay there.
-func (d *driver) parts(ctx context.Context, key, id string, parts []minio.CompletePart, first []byte, r io.Reader, partSize, size int64, whole hash.Hash) ([]minio.CompletePart, int64, error) {
+// parts sends first and what r gives after the parts that are there already. While one part is on its way the next one is read; two are in memory. After
+// an error one may still be on its way, in sending: the end of ctx does not cut it off, for only its answer tells when the upload can be aborted.
+func (d *driver) parts(ctx context.Context, sending *sync.WaitGroup, key, id string, parts []minio.CompletePart, first []byte, r io.Reader, partSize, size int64, whole hash.Hash) ([]minio.CompletePart, int64, error) {
 	type sent struct {
 		part minio.CompletePart
 		buf  []byte
@@ -288,11 +288,14 @@ func (d *driver) parts(ctx context.Context, key, id string, parts []minio.Comple
 	}
 	free := [][]byte{nil, nil} // made when they are needed
 	results := make(chan sent, 1)
-	var wg sync.WaitGroup
-	defer wg.Wait()
 	under := 0 // requests under way: at most one
 	collect := func() error {
-		s := <-results
+		var s sent
+		select {
+		case s = <-results:
+		case <-ctx.Done():
+			return ctx.Err()
+		}
 		under--
 		free = append(free, s.buf)
 		if s.err != nil {
@@ -341,7 +344,9 @@ func (d *driver) parts(ctx context.Context, key, id string, parts []minio.Comple
 			return nil, 0, fmt.Errorf("%w: it has more than %d parts of %d bytes: set Config.PartSize higher, or tell PutOptions.Size", ErrTooLarge, d.cfg.maxParts, partSize)
 		}
 		under++
-		wg.Go(func() {
+		sending.Go(func() {
+			ctx, cancel := outlive(ctx, abortTimeout)
+			defer cancel()
 			p, err := d.part(ctx, key, id, number, buf[:n])
 			results <- sent{p, buf, err}
 		})
@@ -361,11 +366,4 @@ func (d *driver) part(ctx context.Context, key, id string, number int, b []byte)
 		Md5Base64: p.md5, Sha256Hex: p.sha256, CustomHeader: p.header, SSE: d.sse, DisableContentSha256: true,
 	})
 	return minio.CompletePart{PartNumber: number, ETag: done.ETag, ChecksumCRC32C: done.ChecksumCRC32C}, err
-}
-
-// abort gives back what an upload took, also after ctx ended.
-func (d *driver) abort(ctx context.Context, key, id string) {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), abortTimeout)
-	defer cancel()
-	_ = d.core.AbortMultipartUpload(ctx, d.cfg.Bucket, d.key(key), id)
 }

@@ -15,6 +15,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 
 	"github.com/minio/minio-go/v7"
 	"github.com/minio/minio-go/v7/pkg/encrypt"
@@ -70,6 +71,7 @@ type driver struct {
 	cfg    Config
 	prefix string
 
+	aborts    aborts
 	closeIdle func()
 	sse       encrypt.ServerSide
 
@@ -89,6 +91,7 @@ func (d *driver) Capabilities() filestore.Capabilities {
 }
 
 func (d *driver) Close() error {
+	d.aborts.close()
 	d.closeIdle()
 	return nil
 }
@@ -355,7 +358,7 @@ func (d *driver) probeParts(ctx context.Context, key string) error {
 	if err != nil {
 		return err
 	}
-	defer d.abort(ctx, key, id)
+	defer d.abort(ctx, key, id, new(sync.WaitGroup))
 	part, err := d.part(ctx, key, id, 1, []byte("probe"))
 	if err != nil {
 		return err

@@ -1,0 +1,62 @@
+package s3store_test
+
+import (
+	"bytes"
+	"context"
+	"net/http"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/nines-go/nines/internal/lab"
+)
+
+// A Put whose context ends beside a part waits for no server. When that goes on it takes the part whole, and then the abort: nothing stays.
+func TestContextEndsBesideAPart(t *testing.T) {
+	t.Parallel()
+	server := lab.SharedS3(t)
+	cfg, w := config(t, server), &wire{}
+	cfg.Transport, cfg.PartSize = w, 5<<20
+	s := open(t, cfg)
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	thawed, answered := make(chan struct{}), make(chan string, 10)
+	w.fail = func(r *http.Request, next func() (*http.Response, error)) (*http.Response, error) {
+		if !r.URL.Query().Has("uploadId") {
+			return next()
+		}
+		cancel()
+		select {
+		case <-thawed:
+		case <-r.Context().Done():
+		}
+		answer, err := next()
+		if err == nil {
+			answered <- r.Method
+		}
+		return answer, err
+	}
+	_, err := s.Put(ctx, "k", bytes.NewReader(make([]byte, 5<<20+1)), nil)
+	require.ErrorIs(t, err, context.Canceled)
+	close(thawed)
+	require.NoError(t, s.Close())
+	require.Len(t, answered, 2)
+	require.Equal(t, []string{http.MethodPut, http.MethodDelete}, []string{<-answered, <-answered})
+	require.Zero(t, uploads(t, server, cfg.Bucket))
+}
+
+// A Put of one request ends with its context while that request is on its way.
+func TestContextEndsTheRequest(t *testing.T) {
+	t.Parallel()
+	cfg, w := config(t, lab.SharedS3(t)), &wire{}
+	cfg.Transport = w
+	s := open(t, cfg)
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	w.fail = func(_ *http.Request, next func() (*http.Response, error)) (*http.Response, error) {
+		cancel()
+		return next()
+	}
+	_, err := s.WriteFile(ctx, "k", []byte("new"), nil)
+	require.ErrorIs(t, err, context.Canceled)
+}

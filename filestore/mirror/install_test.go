@@ -109,3 +109,36 @@ func TestRemovedWhileItIsInstalled(t *testing.T) {
 		require.Fail(t, "left behind", o.Key)
 	}
 }
+
+// A crash comes between the link to a new version and the note of it, and the store is away at the next start. The link leads to what List says.
+func TestCrashInAnUpgrade(t *testing.T) {
+	store, faults := filestoretest.NewFaults(memstore.Open())
+	cfg := mirror.Config{Store: store, Dir: nastest.Scratch(t)}
+	m, state := newMirror(t, cfg), filepath.Join(cfg.Dir, ".state.json")
+	install(t, m, "x", 1)
+	before, err := os.ReadFile(state)
+	require.NoError(t, err)
+	install(t, m, "x", 2)
+	require.NoError(t, os.WriteFile(state, before, 0o600))
+	faults.Fail(errors.New("away"))
+	m, _ = start(t, cfg)
+	eventually(t, "started", func() bool { return m.Stats().Syncs > 0 })
+	require.True(t, has(m, "x", "1", false))
+	text, err := os.ReadFile(filepath.Join(cfg.Dir, "x", "plugin.json"))
+	require.NoError(t, err)
+	require.Equal(t, "1", string(text))
+}
+
+// A node that cannot get a new version keeps the one before, but not enabled when that was taken back.
+func TestDisabledAfterAFailedUpgrade(t *testing.T) {
+	store := memstore.Open()
+	m := newMirror(t, mirror.Config{Store: store, Dir: nastest.Scratch(t)})
+	install(t, m, "x", 1)
+	require.NoError(t, m.SetEnabled(t.Context(), "x", true))
+	e := install(t, newMirror(t, mirror.Config{Store: store, Dir: nastest.Scratch(t)}), "x", 2)
+	require.NoError(t, store.Delete(t.Context(), "extensions/x/"+e.SHA256+".tar.gz"))
+	for _, enabled := range []bool{true, false} {
+		require.NoError(t, m.SetEnabled(t.Context(), "x", enabled))
+		require.True(t, has(m, "x", "1", enabled))
+	}
+}

@@ -357,6 +357,8 @@ func TestEvilArchives(t *testing.T) {
 		folders[fmt.Sprintf("%d/", i)] = ""
 	}
 	evil["too many folders"] = bundle(t, folders)
+	deep := strings.Repeat("/d", 30)
+	evil["too many folders without entries"] = bundle(t, map[string]string{"a" + deep: "", "b" + deep: "", "c" + deep: "", "d" + deep: ""})
 	evil["nothing"] = pack(t, nil, nil)
 	evil["no gzip"] = []byte("hello")
 	evil["no tar"] = func() []byte {

@@ -85,6 +85,7 @@ func (m *Mirror) syncAll(ctx context.Context) error {
 		if err != nil {
 			failed[id] = err
 			if e, ok := before[id]; ok { // the version before stays in use
+				e.Enabled = e.Enabled && w.enabled
 				after[id] = e
 			}
 			continue
@@ -303,6 +304,9 @@ func (m *Mirror) sweep(have map[string]Extension) {
 	keep := map[string]bool{}
 	for _, e := range have {
 		keep[filepath.Base(e.Path)] = true
+		if !m.linked(e) { // to a version that was not yet noted, and goes now
+			_ = m.link(e) // the next look into the store tries again, and tells
+		}
 	}
 	each := func(dir string, fn func(name string)) {
 		entries, err := os.ReadDir(dir)

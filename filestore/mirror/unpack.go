@@ -79,7 +79,8 @@ type unpacking struct {
 	root  *os.Root
 	max   limits
 	size  int64
-	count int
+	count int             // entries of the archive
+	files int             // regular ones
 	seen  map[string]bool // names in lower case: two that differ in case alone are one on some systems
 	dirs  map[string]bool
 }
@@ -87,7 +88,7 @@ type unpacking struct {
 func (u *unpacking) entry(ctx context.Context, h *tar.Header, r io.Reader) error {
 	bad := func(why string) error { return fmt.Errorf("%w: %q: %s", ErrBundle, shorten(h.Name), why) }
 	if u.count++; u.count > u.max.files {
-		return fmt.Errorf("%w: it has more than %d files (Config.MaxFiles)", ErrBundle, u.max.files)
+		return u.tooMany()
 	}
 	name := strings.TrimPrefix(h.Name, "./")
 	switch h.Typeflag {
@@ -115,6 +116,7 @@ func (u *unpacking) entry(ctx context.Context, h *tar.Header, r io.Reader) error
 	if h.Size > u.max.size-u.size {
 		return fmt.Errorf("%w: it has more than %d bytes (Config.MaxSize)", ErrBundle, u.max.size)
 	}
+	u.files++
 	if err := u.mkdir(path.Dir(name)); err != nil {
 		return err
 	}
@@ -159,17 +161,26 @@ func badName(name string) string {
 	return ""
 }
 
+// mkdir makes a folder and those above it. They count, whether the archive has entries for them or not.
 func (u *unpacking) mkdir(name string) error {
-	if u.dirs[name] {
+	there := u.dirs[name]
+	for d := name; !u.dirs[d]; d = path.Dir(d) {
+		u.dirs[d] = true
+	}
+	if u.files+len(u.dirs)-1 > u.max.files { // without the top
+		return u.tooMany()
+	}
+	if there {
 		return nil
 	}
 	if err := u.root.MkdirAll(filepath.FromSlash(name), 0o755); err != nil {
 		return fmt.Errorf("%w: %q: %w", ErrBundle, shorten(name), err)
 	}
-	for ; !u.dirs[name]; name = path.Dir(name) {
-		u.dirs[name] = true
-	}
 	return nil
+}
+
+func (u *unpacking) tooMany() error {
+	return fmt.Errorf("%w: it has more than %d files (Config.MaxFiles)", ErrBundle, u.max.files)
 }
 
 func syncDir(root *os.Root, name string) error {

@@ -1,0 +1,46 @@
+package mirror_test
+
+import (
+	"bytes"
+	"os"
+	"path/filepath"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/nines-go/nines/filestore/internal/nastest"
+	"github.com/nines-go/nines/filestore/memstore"
+	"github.com/nines-go/nines/filestore/mirror"
+)
+
+// Without a Cluster a node finds an installation after Interval. One that it can unpack only in part it never has, however often it looks.
+func TestEachInterval(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		store := memstore.Open()
+		m, _ := start(t, mirror.Config{Store: store, Dir: nastest.Scratch(t), Interval: time.Second})
+		small, _ := start(t, mirror.Config{Store: store, Dir: nastest.Scratch(t), Interval: time.Second, MaxFiles: 10})
+		synctest.Wait()
+		install(t, newMirror(t, mirror.Config{Store: store, Dir: nastest.Scratch(t)}), "x", 1)
+		for range 3 {
+			time.Sleep(time.Second)
+			synctest.Wait()
+			require.True(t, has(m, "x", "1", false))
+			require.Empty(t, small.List())
+		}
+	})
+}
+
+// The link to the old version is there until that to the new one takes its place.
+func TestUpgradeThatCannotLink(t *testing.T) {
+	dir := nastest.Scratch(t)
+	m := newMirror(t, mirror.Config{Store: memstore.Open(), Dir: dir})
+	install(t, m, "x", 1)
+	require.NoError(t, os.MkdirAll(filepath.Join(dir, ".staging/link-x/in the way"), 0o755))
+	_, err := m.Install(t.Context(), "x", "2", bytes.NewReader(bundle(t, version(2))), nil)
+	require.ErrorContains(t, err, "not yet here")
+	text, err := os.ReadFile(filepath.Join(dir, "x", "plugin.json"))
+	require.NoError(t, err)
+	require.Equal(t, "1", string(text))
+}

@@ -19,6 +19,7 @@ type source struct {
 	full chan chunk               // read, not yet consumed
 	free chan *[sourceBuffer]byte // consumed
 	stop chan struct{}            // closed by close
+	done chan struct{}            // closed when r is read no more
 	wg   sync.WaitGroup
 
 	now  chunk
@@ -41,7 +42,7 @@ func newSource(ctx context.Context, r io.Reader) (io.Reader, func()) {
 	if ctx.Done() == nil {
 		return r, func() {}
 	}
-	s := &source{ctx: ctx, full: make(chan chunk, 1), free: make(chan *[sourceBuffer]byte, 2), stop: make(chan struct{})}
+	s := &source{ctx: ctx, full: make(chan chunk, 1), free: make(chan *[sourceBuffer]byte, 2), stop: make(chan struct{}), done: make(chan struct{})}
 	s.free <- sourceBuffers.Get().(*[sourceBuffer]byte)
 	s.free <- sourceBuffers.Get().(*[sourceBuffer]byte)
 	s.wg.Go(func() { s.pump(r) })
@@ -49,6 +50,7 @@ func newSource(ctx context.Context, r io.Reader) (io.Reader, func()) {
 }
 
 func (s *source) pump(r io.Reader) {
+	defer close(s.done)
 	for {
 		var c chunk
 		select {
@@ -95,6 +97,10 @@ func (s *source) Read(b []byte) (int, error) {
 // close waits for the goroutine, so that the caller may use its reader again; only where the context ended may one Read still be going on.
 func (s *source) close() {
 	close(s.stop)
+	select {
+	case <-s.done:
+	case <-s.ctx.Done():
+	}
 	if s.ctx.Err() != nil {
 		return
 	}

@@ -206,3 +206,17 @@ func TestCopyGoesOn(t *testing.T) {
 	require.Positive(t, p.Copied)
 	require.Equal(t, contents(t, source), contents(t, target))
 }
+
+// Another content of the same size is not skipped.
+func TestCopyComparesContents(t *testing.T) {
+	from, to := memstore.Open(), memstore.Open()
+	for _, text := range []string{"old", "new"} {
+		_, err := from.WriteFile(t.Context(), "k", []byte(text), nil)
+		require.NoError(t, err)
+		_, err = filestore.Copy(t.Context(), from, to, nil)
+		require.NoError(t, err)
+		got, err := to.ReadFile(t.Context(), "k")
+		require.NoError(t, err)
+		require.Equal(t, text, string(got))
+	}
+}

@@ -53,7 +53,7 @@
 //   - IfAbsent: of any number of calls at once, on any nodes, one wins, and knows it. IfMatch: of any number, one.
 //   - Size and SHA256, when given, are checked before the object becomes visible.
 //   - The same keys are valid in every store, and no key leaves it. On dirstore this holds against symbolic links planted in the directory too:
-//     what leads through one is no object.
+//     what leads out through one is no object.
 //   - The same fault has the same error: fs.ErrNotExist, fs.ErrExist, ErrPrecondition, ErrInvalidKey, ErrCorrupt, errors.ErrUnsupported.
 //   - Attributes (SHA256, content type, metadata) belong to exactly the content they come with, or are absent.
 //   - Every call, and Close of a reader, ends within 100 ms of its context, though its source, the server or the disk stands still. What a Put had
@@ -67,6 +67,7 @@
 // # Not guaranteed
 //
 //   - Move is not atomic: a crash may leave both objects.
+//   - Copy does not read back what it skips, also where an earlier Copy found that damaged or was interrupted: Verify the target then.
 //   - List may miss, or still show, what changes while it runs.
 //   - Append by two calls at once loses one of them where the store has no IfMatch. Let one node at a time append to a key there, and tell
 //     AppendOptions.At.

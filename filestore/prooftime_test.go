@@ -122,6 +122,7 @@ func TestAnotherStoreIsFoundAtOnce(t *testing.T) {
 		require.ErrorIs(t, second.Check(t.Context()), filestore.ErrNotShared)
 		require.True(t, isRed(second))
 		require.False(t, isRed(first))
+		require.Empty(t, second.Stats().StoreID, "no ID is made where the cluster has one")
 		require.Zero(t, time.Since(began))
 	})
 }

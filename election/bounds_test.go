@@ -68,8 +68,8 @@ func promisedBounds(t *testing.T) {
 				h.signal(name, syscall.SIGCONT)
 				name, term = next, now
 			}
-			// Between Fence and COMMIT too: the server's 3 s run beside this TTL.
-			run.Within("stopped, fenced work elsewhere", stopped, 1, ttl+time.Second)
+			// Its session stays, so this is the lease alone. Between Fence and COMMIT too: the server's 3 s run beside this TTL.
+			run.Within("stopped, fenced work elsewhere", stopped, 1, 3500*time.Millisecond)
 		})
 		_, _, bad := h.disorder()
 		require.Zero(t, bad)

@@ -209,8 +209,8 @@ func writers(t *testing.T, a *node, db *sqlx.DB, term uint64, fence bool) {
 		})
 	}
 	renewals := a.Stats().Renewals
-	eventually(t, "its turn comes", func() bool {
-		return !fence && a.Stats().Renewals >= renewals+uint64(rounds(2, 12)) || fenced.Load() >= int64(rounds(50, 1000))
+	eventually(t, "its turn comes", func() bool { // in the long form, for a minute
+		return !fence && a.Stats().Renewals >= renewals+uint64(rounds(2, 37)) || fenced.Load() >= int64(rounds(50, 1000))
 	})
 	cancel()
 	wg.Wait()

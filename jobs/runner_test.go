@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"runtime"
+	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -156,8 +157,8 @@ func TestClaimUsesItsIndex(t *testing.T) {
 	forEach(t, func(t *testing.T, b *bench) {
 		r := b.runner(nil)
 		b.exec(`INSERT INTO nines_jobs (kind, queue, state, outcome, priority, run_us, deadline_us, attempt, uncounted, max_attempts, node, held, cancel, args, progress, note, error, created_us, started_us, done_us)
-			WITH RECURSIVE n(i) AS (SELECT 0 UNION ALL SELECT i+1 FROM n WHERE i<79)
-			SELECT 'note','default', CASE WHEN b.i=0 THEN 1 WHEN b.i<5 THEN 0 ELSE 3 END,'pending',0,a.i*80+b.i,0,0,0,0,'',0,0,'{}',0,'','',0,0,0 FROM n a, n b`)
+			WITH RECURSIVE n(i) AS (SELECT 0 UNION ALL SELECT i+1 FROM n WHERE i<` + strconv.Itoa(rounds(79, 999)) + `)
+			SELECT 'note','default', CASE WHEN b.i=0 THEN 1 WHEN b.i<5 THEN 0 ELSE 3 END,'pending',0,a.i*1000+b.i,0,0,0,0,'',0,0,'{}',0,'','',0,0,0 FROM n a, n b`)
 		explain, args := "EXPLAIN ", []any{"default", "note", 100, "me", "", "me"}
 		switch b.driver {
 		case "mysql":

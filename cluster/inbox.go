@@ -186,10 +186,9 @@ func (b *inbox) deliver(name string, d delivery) {
 			b.dropped++
 		}
 		b.mu.Unlock()
+		d.credit.give(cost(name, d.payload)) // parked or dropped
 		if !ok {
 			b.refuse(d, ErrNoHandler)
-		} else if d.credit != nil {
-			d.credit.give(cost(name, d.payload))
 		}
 	case t.current.Load() == nil:
 		b.dropped++

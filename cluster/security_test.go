@@ -121,6 +121,21 @@ func TestKeysAreReplacedUnderLoad(t *testing.T) {
 	agree(t, append(nodes, stale)...)
 }
 
+func TestDatagramsFollowTheKeys(t *testing.T) {
+	n, fresh := group(t, 1, nil)[0], cluster.NewKey()
+	require.NoError(t, n.SetKeys([][]byte{fresh}))
+	c, err := net.Dial("udp", n.Addr())
+	require.NoError(t, err)
+	defer c.Close()
+	for opened, key := range [][]byte{testKey, fresh} {
+		before := n.Opened() + n.Stats().Forged
+		_, err := c.Write(cluster.SealDatagram(key, cluster.NewID(), "test", []byte("p")))
+		require.NoError(t, err)
+		eventually(t, func() bool { return n.Opened()+n.Stats().Forged > before }, nil)
+		require.EqualValues(t, opened, n.Opened())
+	}
+}
+
 func TestSetKeysRefuses(t *testing.T) {
 	n, err := cluster.New(cluster.Config{ClusterName: "x", Discovery: newBoard(), Keys: [][]byte{testKey}})
 	require.NoError(t, err)
@@ -283,9 +298,12 @@ type tapConn struct {
 
 func (c tapConn) WriteTo(b []byte, to net.Addr) (int, error) {
 	c.tap.mu.Lock()
-	c.tap.sent = append(c.tap.sent, append([]byte(nil), b...))
-	c.tap.mu.Unlock()
-	return c.PacketConn.WriteTo(b, to)
+	defer c.tap.mu.Unlock()
+	n, err := c.PacketConn.WriteTo(b, to)
+	if err == nil { // what gossip writes to the closed socket would be no replay
+		c.tap.sent = append(c.tap.sent, append([]byte(nil), b...))
+	}
+	return n, err
 }
 
 // TestForgedAndReplayedDatagramsAreRefused sends a node some hundreds of each, or ten thousand.

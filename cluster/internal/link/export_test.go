@@ -8,6 +8,7 @@ import (
 	"io"
 	"log/slog"
 	"net"
+	"time"
 )
 
 // Bounds that tests need.
@@ -313,4 +314,27 @@ func (m *Mesh) Received(id string, l Lane) uint64 {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.recv[l].bytes
+}
+
+// Measure is what is concluded from pings to a peer whose clock is ahead, each with its time there and its time back.
+func Measure(ahead time.Duration, ways ...[2]time.Duration) (offset, rtt time.Duration) {
+	const wall, held = int64(time.Hour), int64(time.Millisecond)
+	var k clock
+	for _, way := range ways {
+		there, took := wall+int64(ahead+way[0]), int64(way[0]+way[1])+held
+		k.add(pong{ping: ping{wall: wall}, received: there, sent: there + held}, took, wall+took)
+	}
+	best, _ := k.best()
+	return best.offset, best.rtt
+}
+
+// Unanswered is how many bytes of a full window a lane sends before any is acknowledged.
+func Unanswered(l Lane) uint64 {
+	o := newOutLane(l)
+	o.limit = DefaultWindow
+	for o.end < o.limit {
+		o.appendWhole(maxWhole, nil)
+	}
+	o.gather(nil, nil, DefaultWindow)
+	return o.sent
 }

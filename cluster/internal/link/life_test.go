@@ -254,3 +254,17 @@ func TestManyPeersWithCrossedDials(t *testing.T) {
 		}
 	})
 }
+
+func TestAClockIsMeasuredByTheShortestRoundTrip(t *testing.T) {
+	const ms = time.Millisecond
+	for _, ahead := range []time.Duration{3 * time.Second, -time.Minute} {
+		offset, rtt := link.Measure(ahead, [][2]time.Duration{{90 * ms, ms}, {2 * ms, 2 * ms}, {ms, 50 * ms}}...)
+		require.Equal(t, ahead, offset)
+		require.Equal(t, 4*ms, rtt)
+	}
+}
+
+func TestHalfAMegabyteOfBulkIsOnItsWay(t *testing.T) {
+	require.EqualValues(t, 512<<10, link.Unanswered(link.Bulk))
+	require.EqualValues(t, link.DefaultWindow, link.Unanswered(link.Live))
+}

@@ -1,0 +1,117 @@
+package clustertest_test
+
+import (
+	"context"
+	"errors"
+	"net"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/nines-go/nines/cluster"
+	"github.com/nines-go/nines/cluster/clustertest"
+)
+
+func TestAliveIsNilUntilTheViewHasSettled(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		net := clustertest.New(1)
+		net.FailDiscovery(errors.New("database is down"))
+		g := start(t, net, hosts(1), insecure)
+		defer g.end()
+		time.Sleep(1400 * time.Millisecond)
+		require.Nil(t, g.nodes[0].Alive(), "there may be others")
+		time.Sleep(100 * time.Millisecond)
+		synctest.Wait()
+		require.Equal(t, ids(g.nodes), g.nodes[0].Alive())
+	})
+}
+
+// slowRows is a Discovery that has no new row before a given time.
+type slowRows struct {
+	cluster.Discovery
+	until time.Time
+}
+
+func (d slowRows) Register(ctx context.Context, e cluster.Entry) error {
+	time.Sleep(time.Until(d.until))
+	return d.Discovery.Register(ctx, e)
+}
+
+// Both find the table empty when they start.
+func TestWhoRegistersLaterSettlesWithTheOther(t *testing.T) {
+	for range 8 { // a node that did not wait for its row would still have it first now and then
+		bubble(t, func(t *testing.T) {
+			g := start(t, clustertest.New(1), nil, nil)
+			defer g.end()
+			for i, host := range hosts(2) {
+				g.add(host, func(c *cluster.Config) {
+					insecure(c)
+					c.Discovery = slowRows{c.Discovery, time.Now().Add(time.Duration(i+1) * 200 * time.Millisecond)}
+				})
+			}
+			later := g.nodes[1]
+			until(2*time.Second, func() bool { return later.Alive() != nil })
+			require.Equal(t, ids(g.nodes), later.Alive())
+		})
+	}
+}
+
+func TestWhoComesMuchLaterKnowsOfAGoodbye(t *testing.T) {
+	inPair(t, func(t *testing.T, g *group, _, b *member) {
+		require.NoError(t, b.Shutdown(t.Context()))
+		time.Sleep(11 * time.Minute) // those who were here all the time are told for ten
+		late := g.add("late", insecure)
+		time.Sleep(2 * time.Second)
+		require.Equal(t, cluster.FateLeft, late.Fate(b.ID()))
+	})
+}
+
+// On a network without delay all of the time is the node's own.
+func TestADeathIsProvenWithoutWaiting(t *testing.T) {
+	inPair(t, func(t *testing.T, g *group, a, b *member) {
+		g.net.Delay(0, 0)
+		g.net.Kill(b.host)
+		time.Sleep(10 * time.Millisecond)
+		require.Equal(t, cluster.FateDead, a.Fate(b.ID()))
+	})
+}
+
+// linkless is a host on which a stream without keys fails when it says that it is for a link.
+type linkless struct{ *clustertest.Host }
+
+type noLink struct{ net.Conn }
+
+func (h linkless) Dial(ctx context.Context, addr string) (net.Conn, error) {
+	c, err := h.Host.Dial(ctx, addr)
+	if err != nil {
+		return nil, err
+	}
+	return noLink{c}, nil
+}
+
+func (c noLink) Write(b []byte) (int, error) {
+	if string(b) == "l" {
+		return 0, errors.New("no link")
+	}
+	return c.Conn.Write(b)
+}
+
+func TestWhoIsReadyBeforeItsLinkKnowsTheFlags(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		network := clustertest.New(1)
+		change := func(c *cluster.Config) {
+			insecure(c)
+			c.Network = linkless{network.Host(c.NodeName)}
+		}
+		g := start(t, network, hosts(1), change)
+		defer g.end()
+		g.agree(10 * time.Second)
+		require.NoError(t, g.nodes[0].SetFlag(t.Context(), "busy", "", time.Hour))
+		late := g.add("late", change)
+		require.NoError(t, late.WaitReady(t.Context()))
+		require.Zero(t, late.Stats().Links)
+		require.Len(t, late.Flags(), 1)
+	})
+}

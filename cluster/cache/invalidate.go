@@ -147,6 +147,7 @@ func (c *Cache[V]) settled(ctx context.Context) error {
 func (c *Cache[V]) ask(ctx context.Context, id string, payload []byte) error {
 	n := c.cfg.Node
 	changed := make(chan struct{}, 1)
+	changed <- struct{}{} // it may have failed since it was chosen
 	defer n.Notify(changed)()
 	asking, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)

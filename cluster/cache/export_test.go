@@ -1,0 +1,8 @@
+package cache
+
+import "context"
+
+// Ask is the part of InvalidateAll that waits for one member.
+func (c *Cache[V]) Ask(ctx context.Context, id string) error {
+	return c.ask(ctx, id, order{all: true}.encode())
+}

@@ -1,0 +1,94 @@
+package cache_test
+
+import (
+	"context"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/nines-go/nines/cluster"
+	"github.com/nines-go/nines/cluster/clustertest"
+)
+
+// inPair runs fn in a bubble with the servers of hosts "a" and "b".
+func inPair(t *testing.T, fn func(t *testing.T, net *clustertest.Network, db *truth, a, b *server)) {
+	synctest.Test(t, func(t *testing.T) {
+		net, db := clustertest.New(1), newTruth()
+		defer linger()
+		a, b := serve(t, net.Config("a"), db.load, 0), serve(t, net.Config("b"), db.load, 0)
+		defer a.end()
+		defer b.end()
+		time.Sleep(3 * time.Second)
+		require.Len(t, a.Alive(), 2)
+		fn(t, net, db, a, b)
+	})
+}
+
+// The member is held up for a moment, so that the order and an event after it reach it at once.
+func TestAnOrderThatWasNotAnsweredKeepsItsPlace(t *testing.T) {
+	inPair(t, func(t *testing.T, net *clustertest.Network, db *truth, a, b *server) {
+		shown := make(chan int, 1)
+		b.HandleInline("event", func(ctx context.Context, _ string, _ []byte) ([]byte, error) {
+			v, err := b.Get(ctx, "k")
+			shown <- v
+			return nil, err
+		})
+		require.Zero(t, get(t, b, "k"))
+		for v := 1; v <= 20; v++ {
+			net.Pause("b")
+			db.set("k", v)
+			ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
+			err := a.Invalidate(ctx, "k")
+			cancel()
+			var silent *cluster.PeersError
+			require.ErrorAs(t, err, &silent)
+			require.Contains(t, silent.Failed, b.ID())
+			require.NoError(t, a.Post(t.Context(), b.ID(), "event", nil))
+			synctest.Wait()
+			net.Resume("b")
+			require.Equal(t, v, <-shown)
+			time.Sleep(200 * time.Millisecond)
+		}
+	})
+}
+
+func TestInvalidateAllDiscardsALoad(t *testing.T) {
+	inPair(t, func(t *testing.T, _ *clustertest.Network, db *truth, a, b *server) {
+		db.hold = func(string) {
+			db.hold = nil
+			db.set("k", 1)
+			require.NoError(t, a.InvalidateAll(t.Context()))
+		}
+		require.Zero(t, get(t, b, "k"), "it was asked for before")
+		require.Equal(t, 1, get(t, b, "k"))
+	})
+}
+
+func TestAgeCountsFromTheBeginningOfTheLoad(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		db := newTruth()
+		a := serve(t, cluster.Config{Single: true, Logger: quiet}, db.load, time.Minute)
+		defer a.end()
+		require.NoError(t, a.WaitReady(t.Context()))
+		db.hold = func(string) { time.Sleep(59 * time.Second) }
+		require.Zero(t, get(t, a, "k"))
+		db.hold = nil
+		db.set("k", 1)
+		require.Zero(t, get(t, a, "k"))
+		time.Sleep(time.Second)
+		require.Equal(t, 1, get(t, a, "k"))
+	})
+}
+
+// Invalidate has chosen whom to ask, and the member fails before it is asked: no further change of the view comes.
+func TestWhoHasJustFailedIsNotWaitedFor(t *testing.T) {
+	inPair(t, func(t *testing.T, net *clustertest.Network, _ *truth, a, b *server) {
+		net.CutPair("a", "b")
+		time.Sleep(5 * time.Second)
+		at := time.Now()
+		require.NoError(t, a.Ask(within(t), b.ID()))
+		require.Zero(t, time.Since(at))
+	})
+}

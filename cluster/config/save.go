@@ -372,6 +372,7 @@ func (s *Store[T]) everywhere(ctx context.Context, n *cluster.Node, topic string
 // ask asks one member for the version that it has after topic, and returns nil too when it need not answer any more.
 func (s *Store[T]) ask(ctx context.Context, n *cluster.Node, id, topic string, out parcel) (Version, error) {
 	changed := make(chan struct{}, 1)
+	changed <- struct{}{} // it may have failed since it was chosen
 	defer n.Notify(changed)()
 	asking, cancel := context.WithCancel(ctx)
 	defer cancel()

@@ -1,0 +1,9 @@
+package config
+
+import "context"
+
+// Ask is the part of Save that waits for one member.
+func (s *Store[T]) Ask(ctx context.Context, id string) error {
+	_, err := s.ask(ctx, s.node.Load(), id, topicPrepare, parcel{})
+	return err
+}

@@ -118,6 +118,7 @@ func (h *Handler) serveBundle(w http.ResponseWriter, r *http.Request) {
 	if !h.accept(w, r, &order) {
 		return
 	}
+	h.log.Info("bundle", "node", order.Node, "client", r.RemoteAddr)
 	ctx, cancel := context.WithTimeout(r.Context(), bundleTimeout)
 	defer cancel()
 	n := h.cfg.Node

@@ -204,6 +204,8 @@ func TestAnyPrefix(t *testing.T) {
 	require.NoError(t, err)
 	require.NoError(t, res.Body.Close())
 	require.Contains(t, res.Header.Get("Content-Security-Policy"), "default-src 'none'")
+	require.Contains(t, res.Header.Get("Content-Security-Policy"), "frame-ancestors 'none'")
+	require.Regexp(t, `^([a-z-]+ '(none|self)'(; |$))+$`, res.Header.Get("Content-Security-Policy"), "its own files, or nothing")
 }
 
 func TestOnlyThisMachineWithoutAuthorize(t *testing.T) {

@@ -370,6 +370,7 @@ func (h *Handler) serveLevel(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "console: "+err.Error(), http.StatusBadRequest)
 		return
 	}
+	h.log.Info("level", "to", c.Level, "minutes", c.Minutes, "node", c.Node, "client", r.RemoteAddr)
 	results := map[string]string{}
 	for id, a := range ask[struct{}](r.Context(), h.cfg.Node, c.Node, levelTopic, c) {
 		results[id] = a.Error

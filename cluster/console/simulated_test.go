@@ -1,0 +1,113 @@
+package console_test
+
+import (
+	"context"
+	"encoding/json"
+	"log/slog"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/nines-go/nines/cluster"
+	"github.com/nines-go/nines/cluster/clustertest"
+	"github.com/nines-go/nines/cluster/config"
+	"github.com/nines-go/nines/cluster/console"
+)
+
+// call is a request from this machine, without a socket; with a body it is a POST.
+func call(t *testing.T, cfg console.Config, path, body string) string {
+	h, err := console.New(cfg)
+	require.NoError(t, err)
+	r := httptest.NewRequest(http.MethodGet, "http://localhost/"+path, strings.NewReader(body))
+	r.RemoteAddr = "127.0.0.1:4711"
+	if body != "" {
+		r.Method = http.MethodPost
+		r.Header.Set("Content-Type", "application/json")
+	}
+	w := httptest.NewRecorder()
+	h.ServeHTTP(w, r)
+	require.Equal(t, http.StatusOK, w.Code, w.Body.String())
+	return w.Body.String()
+}
+
+// inPair runs fn in a bubble with the nodes "a" and "b", which have no console yet.
+func inPair(t *testing.T, fn func(t *testing.T, a, b *cluster.Node)) {
+	synctest.Test(t, func(t *testing.T) {
+		net := clustertest.New(1)
+		var wg sync.WaitGroup
+		t.Cleanup(func() { wg.Wait(); time.Sleep(5 * time.Second) }) // the timers of the gossip library
+		run := func(host string) *cluster.Node {
+			n, err := cluster.New(net.Config(host))
+			require.NoError(t, err)
+			wg.Go(func() { _ = n.Run(t.Context()) })
+			return n
+		}
+		a, b := run("a"), run("b")
+		time.Sleep(3 * time.Second)
+		fn(t, a, b)
+	})
+}
+
+func TestWhoDoesNotAnswerIsShownWithTheReason(t *testing.T) {
+	inPair(t, func(t *testing.T, a, b *cluster.Node) {
+		b.Handle("nines.console.status", func(ctx context.Context, _ string, _ []byte) ([]byte, error) {
+			<-ctx.Done()
+			return nil, ctx.Err()
+		})
+		var d document
+		require.NoError(t, json.Unmarshal([]byte(call(t, console.Config{Node: a}, "status.json", "")), &d))
+		require.Empty(t, d.Nodes[0].Error)
+		require.Contains(t, d.Nodes[1].Error, "deadline exceeded")
+		require.Contains(t, d.Verdict.Text, "b does not answer the console")
+	})
+}
+
+func TestUnlikeViewsAreAFinding(t *testing.T) {
+	inPair(t, func(t *testing.T, a, b *cluster.Node) {
+		b.Handle("nines.console.status", func(context.Context, string, []byte) ([]byte, error) {
+			return []byte(`{"sees": {"` + a.ID() + `": "failed"}}`), nil
+		})
+		require.Contains(t, call(t, console.Config{Node: a}, "status.json", ""), "a is failed for b")
+	})
+}
+
+func TestEveryPostIsLoggedWithItsClient(t *testing.T) {
+	n := single(t)
+	cards := []console.Card{{Name: "c", Actions: []console.Action{{Name: "a", Run: func(context.Context, string) error { return nil }}}}}
+	for path, body := range map[string]string{
+		"action": `{"card": "c", "action": "a"}`, "forget": `{"node": "x"}`, "level": `{"level": "ERROR"}`, "bundle": `{}`,
+	} {
+		t.Run(path, func(t *testing.T) {
+			var log strings.Builder
+			logs := console.NewLogs(slog.NewTextHandler(&log, nil), nil)
+			call(t, console.Config{Node: n, Cards: cards, AllowActions: true, Logs: logs, Logger: slog.New(logs)}, path, body)
+			require.Regexp(t, `msg=`+path+` .*client=127.0.0.1:4711`, log.String())
+		})
+	}
+}
+
+// Nothing but Config.Secrets tells that this text is one.
+func TestANamedSecretLeavesNowhere(t *testing.T) {
+	cfg := console.Config{
+		Node: single(t), Logs: console.NewLogs(nil, nil), Secrets: func() []string { return []string{canary} },
+		Settings: func() []config.Setting { return []config.Setting{{Name: "Title", Value: canary, Override: canary}} },
+	}
+	slog.New(cfg.Logs).Info(canary, "title", canary)
+	for _, path := range []string{"settings.json", "logs.json"} {
+		body := call(t, cfg, path, "")
+		require.NotContains(t, body, canary)
+		require.Contains(t, body, "(secret)")
+	}
+}
+
+func TestAnotherMachineIsNotLocal(t *testing.T) {
+	r := httptest.NewRequest(http.MethodGet, "http://localhost/", nil)
+	r.RemoteAddr = "203.0.113.9:4711"
+	require.ErrorContains(t, console.Local(r), r.RemoteAddr)
+}

@@ -27,6 +27,7 @@ const (
 type doubt struct {
 	peers map[string]uint64 // that have to answer, and to which greeting; nil: none
 	since time.Duration
+	round uint64 // grows with each reason to doubt
 }
 
 // awayLocked notes peers that have left the view without having ended, and begins to doubt when one of them is back.
@@ -52,6 +53,7 @@ func (h *Hub) awayLocked(alive []string) {
 
 // doubtLocked holds all sockets until the peer has answered.
 func (h *Hub) doubtLocked(peers ...*peer) {
+	h.doubt.round++
 	if h.doubt.peers == nil {
 		h.doubt.peers, h.doubt.since = map[string]uint64{}, h.now()
 		h.outbox = append(h.outbox, step{fn: h.holdLocked})
@@ -139,6 +141,9 @@ func (h *Hub) reauthorize(ctx context.Context) {
 func (h *Hub) reauthorizeConn(ctx context.Context, c *Conn) {
 	ctx, cancel := context.WithTimeout(ctx, reauthTimeout)
 	defer cancel()
+	h.mu.Lock()
+	round := h.doubt.round
+	h.mu.Unlock()
 	if h.cfg.Reauthorize != nil {
 		switch h.ask(ctx, c, "Reauthorize", func() error { return h.cfg.Reauthorize(ctx, c.who) }) {
 		case no:
@@ -171,7 +176,7 @@ func (h *Hub) reauthorizeConn(ctx context.Context, c *Conn) {
 	}
 	h.with(func() {
 		h.mu.Lock()
-		again := h.doubt.peers != nil // out of reach once more: the next round lets it go
+		again := h.doubt.peers != nil || h.doubt.round != round // out of reach once more: the next round lets it go
 		h.mu.Unlock()
 		if !again {
 			c.held, c.waking = false, false

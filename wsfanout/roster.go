@@ -124,7 +124,7 @@ func (h *Hub) toldLocked(p *present) {
 	b := sock.Text(frame.Marshal(f))
 	for _, s := range r.subs {
 		if s.told {
-			if !s.conn.held && !s.conn.sock.Offer(b, r.lane()) {
+			if s.conn.held || !s.conn.sock.Offer(b, r.lane()) {
 				s.told = false // it gets all of it when it has room
 				h.wakeLocked(s)
 			}

@@ -34,7 +34,8 @@
 //   - Shutdown and joining lose nothing and cause no gap.
 //   - A message that ExceptUsers or ExceptConns withhold never reaches the socket; its position does, so that nothing looks missing.
 //   - OnGap's messages are shown before what follows in the log, and what is in the log with one of their IDs is not
-//     shown again on that connection. After a reconnect it may come from the log: an application that fills merges by ID.
+//     shown again on that connection. After a reconnect, or a further gap while more than 4,096 of them have not come, it may come from the
+//     log: an application that fills merges by ID.
 //   - A socket that stands still costs less than 2 KiB: it has positions in rings that all share, and no queue. It holds up nobody.
 //   - A message for few never waits for the rest of one for many: topics with more than 256 subscribers here are served in slices.
 //   - However many clients come back to a node at once, it asks the home of a topic once for all that miss the same.

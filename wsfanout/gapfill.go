@@ -13,6 +13,9 @@ import (
 // fillWait is how many gaps may wait for their OnGap; above it they are told as they are.
 const fillWait = 4096
 
+// maxSkip is how many IDs of earlier fills a subscription takes along over a gap. Those that the log has lost never come, and would pile up.
+const maxSkip = 4096
+
 const fillTimeout = 30 * time.Second
 
 // fillLocked has the application fill a gap before it is told. It reports false when that cannot be.
@@ -45,7 +48,10 @@ func (h *Hub) fillLocked(s *sub, gap frame.Server) bool {
 	})
 	if ok {
 		h.filling++
-		s.mode, s.skip = filling, map[string]bool{}
+		s.mode = filling
+		if s.skip == nil || len(s.skip) > maxSkip {
+			s.skip = map[string]bool{}
+		}
 	}
 	return ok
 }

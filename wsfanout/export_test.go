@@ -2,6 +2,7 @@ package wsfanout
 
 import (
 	"cmp"
+	"context"
 	"net"
 	"time"
 
@@ -99,17 +100,48 @@ const OutboxFull = outboxFull
 
 // Simulate adds members to a topic that have a connection but no goroutine.
 func (h *Hub) Simulate(topic string, n int, conn func(i int) net.Conn) error {
-	var err error
 	for i := range n {
-		c := &Conn{hub: h, id: topic, who: Identity{User: topic}, sock: h.pool.Adopt(conn(i)), subs: map[string]*sub{}}
-		h.with(func() {
-			h.conns[c] = struct{}{}
-			if e := h.attachLocked(c, topic, h.optionsOf(topic), cursor.Cursor{}, 0); e != nil {
-				err = e
-			}
-		})
+		if err := h.SimulateUser(topic, topic, conn(i)); err != nil {
+			return err
+		}
 	}
+	return nil
+}
+
+// SimulateUser adds one such member.
+func (h *Hub) SimulateUser(user, topic string, conn net.Conn) (err error) {
+	c := &Conn{hub: h, id: user, who: Identity{User: user}, sock: h.pool.Adopt(conn), subs: map[string]*sub{}}
+	h.with(func() {
+		h.conns[c] = struct{}{}
+		err = h.attachLocked(c, topic, h.optionsOf(topic), cursor.Cursor{}, 0)
+	})
 	return err
+}
+
+// SimulateFrame is a frame of a simulated user. It returns when the next one would be read.
+func (h *Hub) SimulateFrame(ctx context.Context, user, text string) {
+	var from *Conn
+	h.with(func() {
+		for c := range h.conns {
+			if c.who.User == user {
+				from = c
+			}
+		}
+	})
+	from.frames, from.volume = newBucket(h.cfg.MaxPerSecond), newBucket(h.cfg.MaxBytesPerSecond)
+	from.take(ctx, []byte(text), true)
+}
+
+// OneTurn is how many deliveries of what fn publishes are made before anything else has its turn.
+func (h *Hub) OneTurn(fn func()) (n uint64) {
+	h.with(func() {
+		before := h.count.delivered.Load()
+		fn()
+		h.drainLocked()
+		h.sliceLocked()
+		n = h.count.delivered.Load() - before
+	})
+	return n
 }
 
 // Backlog is how many events wait for the subscribers of large topics.

@@ -161,3 +161,13 @@ test("asks again for a topic while the hub cannot tell", async () => {
   assert.deepEqual(denied, ["u", "t"]);
   c.close();
 });
+
+test("tells of another configuration, and of nothing else that a hello changes", async () => {
+  let socket;
+  const told = [];
+  const c = connect("ws://hub.test/", { topics: ["t"], WebSocket: byHand((s) => (socket = s)), onconfig: (...args) => told.push(args) });
+  await until("asked", () => socket.asked);
+  for (const [i, config] of ["a", "a", "b", "b"].entries()) socket.say({ type: "hello", conn: `c${i}`, node: `n${i}`, version: `v${i}`, config });
+  c.close();
+  assert.deepEqual(told, [["b", "a"]]);
+});

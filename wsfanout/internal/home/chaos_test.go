@@ -180,6 +180,26 @@ var configs = map[string]simConfig{
 			s.hops()
 		},
 	},
+	"window": { // publish IDs expire while copies move, later than any origin repeats one; clients are slow
+		nodes: 4, partitions: 1, topics: 2, messages: 60, clients: 5, noGap: true, slowLinks: 0.05, slowReads: 5 * time.Second, span: 120 * time.Second,
+		node: home.Config{WindowAge: 45 * time.Second},
+		faults: func(s *sim) {
+			s.after(50*time.Second, func() { s.sequence(4, func() { s.crashOrRestart() }) })
+		},
+	},
+	"paircuts": { // two cannot talk while the others reach both; one such link gives up
+		nodes: 4, partitions: 2, topics: 3, messages: 40, clients: 6, slowLinks: 0.05, oneCopyMay: true,
+		faults: func(s *sim) {
+			s.anytime(3, func() {
+				a := s.pick()
+				s.cutPair(a, s.pick(a.id), s.between(time.Second, 8*time.Second))
+			})
+			s.anytime(1, func() {
+				a := s.pick()
+				s.giveUp(a, s.pick(a.id))
+			})
+		},
+	},
 	"pair": {
 		nodes: 2, partitions: 1, topics: 2, messages: 25, clients: 4, slowLinks: 0.1, oneCopyMay: true, pairMay: true,
 		faults: func(s *sim) {

@@ -308,3 +308,26 @@ func (s *sim) heal() {
 	}
 	s.after(4*time.Second, again)
 }
+
+// cutPair holds what two send to each other for d. Each may take the other for failed meanwhile.
+func (s *sim) cutPair(a, b *process, d time.Duration) {
+	s.log("cut %s and %s for %v", a.id, b.id, d)
+	for _, way := range [][2]*process{{a, b}, {b, a}} {
+		l := s.link(way[0].id, way[1].id)
+		l.last = max(l.last, s.now+d)
+		if s.rng.IntN(2) == 0 {
+			s.falsely(way[0], way[1], d)
+		}
+	}
+}
+
+// giveUp is a link that overflows: all on it is lost, and p is dead for o. For the others it goes on until it learns of that, and ends.
+func (s *sim) giveUp(o, p *process) {
+	s.log("%s gives up %s", o.id, p.id)
+	for _, l := range []*link{s.link(o.id, p.id), s.link(p.id, o.id)} {
+		l.cut = true
+		l.gen++
+	}
+	s.sees(o, p.id, home.Dead)
+	s.after(s.between(0, 4*time.Second), func() { s.crash(p) })
+}

@@ -31,6 +31,8 @@ var mutations = []struct {
 	{"position of empty topics", home.RuleEmptyPosition, "steady", 0},
 	{"epoch compared", home.RuleEpochCompared, "splits", 0},
 	{"records of the same term only", home.RuleSameTerm, "flap", 37},
+	{"the newer request wins", home.RuleNewerRequest, "24-newer-request", 0},
+	{"a record must follow", home.RulePredecessor, "25-hole", 0},
 	{"return", home.RuleReturn, "splits", 0},
 	{"orphans kept until activation", home.RuleOrphansKept, "18-deposed-with-a-report", 0},
 	{"pair check", home.RulePairCheck, "13-stale-copy", 0},

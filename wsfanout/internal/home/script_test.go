@@ -34,6 +34,7 @@ var update = flag.Bool("update", false, "write the scripts' outcomes anew; read 
 //	attach c C [cursor]  attach a client with its cursor, or the one given
 //	publish C m1         publish on topic t
 //	send A>B [n]         let the next n messages (all that are queued) from A to B arrive
+//	overtake A>B         the newest of what is queued from A to B goes first, as on no link
 //	lose A>B             drop what is queued from A to B
 //	run [A B …]          deliver until nothing is left, between these nodes only
 //	tick [A] d           let time pass, in steps of 250 ms
@@ -187,6 +188,10 @@ func (s *stage) command(line string) {
 		for range n {
 			s.deliver(from, to)
 		}
+	case "overtake":
+		from, to, _ := strings.Cut(args[0], ">")
+		q := s.queues[[2]string{from, to}]
+		s.queues[[2]string{from, to}] = slices.Concat(q[len(q)-1:], q[:len(q)-1])
 	case "lose":
 		from, to, _ := strings.Cut(args[0], ">")
 		s.queues[[2]string{from, to}] = nil

@@ -34,6 +34,7 @@ type sim struct {
 
 	truth    map[place]string // topic and position → record
 	prev     map[place]cursor.Position
+	epochAt  map[place]home.Term // topic, term of a copy and offset → epoch of the record there
 	err      error
 	trace    []string
 	crashed  map[string]time.Duration
@@ -49,7 +50,8 @@ type simConfig struct {
 	messages   int
 	clients    int
 	off        []home.Rule
-	slowLinks  float64 // share of messages that are slow
+	slowLinks  float64       // share of messages that are slow
+	slowReads  time.Duration // that a client may be behind its node
 	faults     func(s *sim)
 	noGap      bool // any gap is a failure
 	oneEpoch   bool // so is a second epoch
@@ -58,6 +60,11 @@ type simConfig struct {
 	verbose    bool
 	oneCopyMay bool // an acknowledgement with one copy may be lost silently
 	pairMay    bool // so may one whose home and replica both crashed
+}
+
+type termTopic struct {
+	term  home.Term
+	topic string
 }
 
 type place struct {
@@ -77,7 +84,7 @@ type process struct {
 	acks    map[home.Handle]*message
 	conns   map[home.ClientID]*subscriber
 	pauseAt time.Duration
-	looked  map[string]home.TopicState // as it was found right
+	looked  map[termTopic]home.TopicState // as it was found right
 }
 
 type link struct {
@@ -146,7 +153,7 @@ func newSim(seed uint64, cfg simConfig) *sim {
 	s := &sim{
 		rng: rand.New(rand.NewPCG(seed, 0)), cfg: cfg,
 		nodes: map[string]*process{}, fates: map[string]map[string]home.Fate{}, links: map[[2]string]*link{},
-		truth: map[place]string{}, prev: map[place]cursor.Position{},
+		truth: map[place]string{}, prev: map[place]cursor.Position{}, epochAt: map[place]home.Term{},
 		crashed: map[string]time.Duration{}, leaving: map[string]bool{},
 	}
 	for i := range cfg.topics {
@@ -209,7 +216,7 @@ func (s *sim) start(settle time.Duration) *process {
 		panic(err)
 	}
 	n.Without(s.cfg.off...)
-	p := &process{id: id, n: n, acks: map[home.Handle]*message{}, conns: map[home.ClientID]*subscriber{}, looked: map[string]home.TopicState{}}
+	p := &process{id: id, n: n, acks: map[home.Handle]*message{}, conns: map[home.ClientID]*subscriber{}, looked: map[termTopic]home.TopicState{}}
 	s.nodes[id] = p
 	s.fates[id] = map[string]home.Fate{}
 	p.alive = []string{id}
@@ -504,7 +511,7 @@ func (s *sim) look(p *process) {
 			if last := l.Base.Offset + uint64(len(l.Records)); l.Committed > last {
 				s.fail("%s: %s committed %d of %d", p.id, name, l.Committed, last)
 			}
-			if was := p.looked[name]; was.Base == l.Base && slices.Equal(was.Records, l.Records) {
+			if was := p.looked[termTopic{st.Acc, name}]; was.Base == l.Base && slices.Equal(was.Records, l.Records) {
 				continue
 			}
 			before := l.Base
@@ -519,10 +526,15 @@ func (s *sim) look(p *process) {
 				} else if was != before {
 					s.fail("%s: %s %v follows %v, elsewhere %v", p.id, name, r.Position, before, was)
 				}
+				k.at.Epoch = st.Acc
+				if was, ok := s.epochAt[k]; ok && was != r.Epoch {
+					s.fail("%s: %s has %v in term %v, another copy of that term a record of %v", p.id, name, r.Position, st.Acc, was)
+				}
+				s.epochAt[k] = r.Epoch
 				before = r.Position
 			}
 			l.Records = slices.Clone(l.Records)
-			p.looked[name] = l
+			p.looked[termTopic{st.Acc, name}] = l
 		}
 	}
 	if err := p.n.BooksBalance(); err != nil {

@@ -76,7 +76,7 @@ func (s *sim) toClient(c *subscriber, conn home.ClientID, f func()) {
 		return
 	}
 	gen := c.gen
-	c.last = max(c.last, s.now+s.between(0, 10*time.Millisecond))
+	c.last = max(c.last, s.now+s.between(0, 10*time.Millisecond+s.cfg.slowReads))
 	s.after(c.last-s.now, func() {
 		if c.gen == gen && c.conn == conn {
 			f()

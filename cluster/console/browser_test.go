@@ -141,6 +141,14 @@ func (different) Error() string {
 }
 func (different) Remedy() string { return "mount the same directory on all nodes" }
 
+// sleepy is the network of a process whose clock can be made to jump, as it does over a pause.
+type sleepy struct {
+	cluster.Network
+	slept atomic.Int64
+}
+
+func (s *sleepy) Boottime() time.Duration { return time.Duration(s.slept.Load()) }
+
 // A page with a red node of each reason, in a real browser.
 func TestBrowser(t *testing.T) {
 	chromium, err := exec.LookPath("chromium")
@@ -165,15 +173,27 @@ func TestBrowser(t *testing.T) {
 	})
 	join(t, d, keys, "node3-version", func(c *cluster.Config, _ *settings, _ *console.Config) { c.Version = "10.1.0" })
 	join(t, d, keys, "node4-schema", func(c *cluster.Config, _ *settings, _ *console.Config) { c.Schema = 6 })
-	join(t, d, keys, "node5-store", func(_ *cluster.Config, _ *settings, p *console.Config) {
+	store := join(t, d, keys, "node5-store", func(_ *cluster.Config, _ *settings, p *console.Config) {
 		p.Cards[1].Check = func(context.Context) error { return different{} }
 	})
+	require.NoError(t, a.SetTag("filestore.id", "07c3"))
+	require.NoError(t, store.SetTag("filestore.id", "51ab"))
 	join(t, d, keys, "node6-amber", func(c *cluster.Config, _ *settings, p *console.Config) {
 		c.Version = "10.5.0"
 		p.Cards[0].Check = func(context.Context) error { return warning{soft: true} }
 	})
 	dead := join(t, d, keys, "node7-dead", nil)
 	failed := join(t, d, keys, "node8-failed", func(c *cluster.Config, _ *settings, _ *console.Config) { c.Network = network })
+	join(t, d, keys, "node9-paused", func(c *cluster.Config, _ *settings, p *console.Config) {
+		clock := &sleepy{Network: faultnet.New(nil)}
+		c.Network = clock
+		p.Cards[0].Check = func(context.Context) error { // a pause whenever it is asked: it is acknowledged within milliseconds
+			clock.slept.Add(int64(time.Second))
+			return nil
+		}
+	})
+	starting, err := cluster.New(cluster.Config{ClusterName: "test", NodeName: "node0-starting", Keys: keys, Discovery: d}) // only its own page knows it
+	require.NoError(t, err)
 	require.Eventually(t, func() bool {
 		met := 0
 		for _, m := range a.Members() {
@@ -181,32 +201,34 @@ func TestBrowser(t *testing.T) {
 				met++
 			}
 		}
-		return met == 8
+		return met == 9
 	}, 90*time.Second, 20*time.Millisecond)
 	dead.stop()
 	network.Cut()
-	join(t, d, [][]byte{cluster.NewKey()}, "node9-keys", nil)
+	join(t, d, [][]byte{cluster.NewKey()}, "node10-keys", nil)
 	mute, err := net.Listen("tcp", "127.0.0.1:0") // a process that a firewall hides: its row is fresh, and nothing answers
 	require.NoError(t, err)
 	defer mute.Close()
 	require.NoError(t, d.Register(t.Context(), cluster.Entry{ID: "0190a000-0000-7000-8000-000000000001", ClusterName: "test", Hostname: "127.0.0.1", GossipPort: mute.Addr().(*net.TCPAddr).Port}))
-	a.logger.Info("connected", "url", "postgres://chat:"+canary+"@db/chat", "password", canary)
+	a.logger.Info("<i>connected</i>", "url", "postgres://chat:"+canary+"@db/chat", "password", canary)
 	require.Eventually(t, func() bool { return a.Fate(failed.ID()) == cluster.FateFailed && a.Fate(dead.ID()) == cluster.FateDead }, 90*time.Second, 20*time.Millisecond)
 
 	want, err := json.Marshal([]string{
-		"node2-configuration has another configuration than this node: section Service and the secrets of section Database differ",
-		"node3-version runs version 10.1.0, more than one minor version from this node's 10.4.2",
-		"node4-schema has schema version 6, this node 7",
+		"red: node2-configuration has another configuration than this node: section Service and the secrets of section Database differ",
+		"red: node3-version runs version 10.1.0, more than one minor version from this node's 10.4.2",
+		"red: node4-schema has schema version 6, this node 7",
 		"node5-store: this node's file store is another than that of the others", "mount the same directory on all nodes",
 		"one minor version from this node's", "one of two sources lags",
-		"node7-dead is down since", "node8-failed is down since", "refuses this node", "and this node cannot reach it since",
-		"Service.Title", "connected",
+		"red: node7-dead is down since", "red: node8-failed is down since", "refuses this node", "and this node cannot reach it since",
+		"Service.Title", "<i>connected</i>",
+		"red: node5-store has another file store than this node", "red: this process was paused",
 	})
 	require.NoError(t, err)
 	ctx, cancel := context.WithTimeout(t.Context(), 4*time.Minute)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, "node", "testdata/browser.mjs")
-	cmd.Env = append(os.Environ(), "CHROMIUM="+chromium, "URL="+a.page.URL+"/ha", "PLAYWRIGHT="+playwright, "WANT="+string(want), "CANARY="+canary)
+	cmd.Env = append(os.Environ(), "CHROMIUM="+chromium, "URL="+a.page.URL+"/ha", "PLAYWRIGHT="+playwright, "WANT="+string(want), "CANARY="+canary,
+		"STARTING="+serve(t, console.Config{Node: starting}).URL+"/ha/")
 	out, err := cmd.CombinedOutput()
 	require.NoError(t, err, "%s", out)
 	require.Empty(t, string(out))

@@ -1,9 +1,10 @@
 // The console in a real browser. Started by browser_test.go with CHROMIUM, URL, PLAYWRIGHT, WANT (JSON: texts that the page must show), CANARY
-// (a text that it must not) and SHOTS (a folder for pictures, or nothing). It exits with 0 when all is well.
+// (a text that it must not), STARTING (the URL of a node without a view) and SHOTS (a folder for pictures, or nothing).
+// It exits with 0 when all is well.
 import { createRequire } from "node:module";
 import { strict as assert } from "node:assert";
 
-const { CHROMIUM, URL: base, PLAYWRIGHT, WANT, CANARY, SHOTS } = process.env;
+const { CHROMIUM, URL: base, PLAYWRIGHT, WANT, CANARY, STARTING, SHOTS } = process.env;
 const { chromium } = createRequire(import.meta.url)(PLAYWRIGHT);
 const timeout = 100_000; // nothing takes that long on an idle machine
 const browser = await chromium.launch({
@@ -81,6 +82,11 @@ await has(page, "log level changed");
 const [download] = await Promise.all([page.waitForEvent("download"), page.getByRole("button", { name: "Download bundle" }).click()]);
 assert.match(download.suggestedFilename(), /^bundle-.*\.zip$/);
 
+await page.goto(STARTING);
+await page.locator("#nodes article.red", { hasText: "red: this node is looking for the others" }).waitFor();
+await shot(page, "starting");
+const background = (page) => page.evaluate(() => getComputedStyle(document.body).backgroundColor);
+const light = await background(page);
 await page.context().close();
 
 // A narrow screen, dark.
@@ -88,6 +94,7 @@ const phone = await open({ viewport: { width: 360, height: 740 }, colorScheme: "
 await phone.locator("#settings tr.differs").first().waitFor();
 const width = await phone.evaluate(() => document.documentElement.scrollWidth);
 assert.ok(width <= 360, `the page is ${width} wide on a screen of 360`);
+assert.notEqual(await background(phone), light, "it follows dark mode");
 await shot(phone, "phone-dark");
 await phone.context().close();
 if (SHOTS) {
@@ -104,5 +111,25 @@ await polled.route("**/events", (route) => route.abort());
 await polled.goto(base);
 await has(polled, "polling, as of");
 await polled.locator("#nodes article").first().waitFor();
+
+// So it does where a proxy holds the stream back.
+const held = await (await browser.newContext()).newPage();
+held.setDefaultTimeout(timeout);
+await held.clock.install();
+await held.route("**/events", () => {});
+await held.goto(base);
+await held.clock.runFor(8000);
+await has(held, "polling, as of");
+await held.locator("#settings tr.differs").first().waitFor(); // what is still being asked for is not asked for again anyway
+
+// A page that is not seen asks nothing.
+await held.evaluate(() => {
+  window.asked = [];
+  window.fetch = window.EventSource = function (url) { window.asked.push(url); };
+  Object.defineProperty(document, "hidden", { value: true });
+  document.dispatchEvent(new Event("visibilitychange"));
+});
+await held.clock.runFor(30_000);
+assert.deepEqual(await held.evaluate(() => window.asked), []);
 
 await browser.close();

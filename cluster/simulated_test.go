@@ -2,18 +2,18 @@ package cluster_test
 
 import (
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/nines-go/nines/cluster"
 	"github.com/nines-go/nines/cluster/clustertest"
+	"github.com/nines-go/nines/internal/bubble"
 )
 
 // simulated runs test in a bubble, with a network in memory. Time passes when all wait: how fast the machine is, and what else it does, is no
 // part of what is seen. Real sockets and processes are in real_test.go.
 func simulated(t *testing.T, test func(t *testing.T, net *clustertest.Network)) {
 	t.Helper()
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		t.Cleanup(func() { time.Sleep(5 * time.Second) }) // the timers of the gossip library, when all nodes have ended
 		test(t, clustertest.New(1))
 	})

@@ -5,13 +5,13 @@ import (
 	"context"
 	"slices"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines/cluster"
 	"github.com/nines-go/nines/cluster/clustertest"
+	"github.com/nines-go/nines/internal/bubble"
 )
 
 // TestTwoVersionsOfTheProtocolTalk: a process of the version before joins, is asked and asks, as in a rolling upgrade. What the new ones can beyond
@@ -49,7 +49,7 @@ func TestTwoVersionsOfTheProtocolTalk(t *testing.T) {
 // TestRelayWaitsUntilAllThreeCan: one of the pair, or the only one between them, speaks the version before.
 func TestRelayWaitsUntilAllThreeCan(t *testing.T) {
 	for older := range 4 {
-		synctest.Test(t, func(t *testing.T) {
+		bubble.Test(t, func(t *testing.T) {
 			network := clustertest.New(1)
 			var nodes []*cluster.Node
 			var runs []chan struct{}

@@ -7,11 +7,11 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/nines-go/nines/internal/bubble"
 	"github.com/nines-go/nines/wsfanout"
 	"github.com/nines-go/nines/wsfanout/client"
 	"github.com/nines-go/nines/wsfanout/wsfanouttest"
@@ -198,7 +198,7 @@ func TestCutHealsWithGap(t *testing.T) {
 
 // With MinCopies 2 a node that is alone refuses rather than acknowledge. Time is simulated.
 func TestNoReplica(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		net := wsfanouttest.NewNetwork()
 		defer net.Close()
 		hub, err := wsfanout.New(wsfanout.Config{Transport: net.Join("A"), MinCopies: 2, Authenticate: who})

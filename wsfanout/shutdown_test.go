@@ -5,18 +5,18 @@ import (
 	"log/slog"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/nines-go/nines/internal/bubble"
 	"github.com/nines-go/nines/wsfanout"
 	"github.com/nines-go/nines/wsfanout/wsfanouttest"
 )
 
 // A node that nobody may take over from, as too few are left for MinMembers, ends all the same. Time is simulated.
 func TestShutdownWithoutSuccessor(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		net := wsfanouttest.NewNetwork()
 		ctx, stop := context.WithCancel(t.Context())
 		var wg sync.WaitGroup

@@ -15,6 +15,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/nines-go/nines/internal/bubble"
 	"github.com/nines-go/nines/wsfanout"
 	"github.com/nines-go/nines/wsfanout/internal/frame"
 	"github.com/nines-go/nines/wsfanout/wsfanouttest"
@@ -22,7 +23,7 @@ import (
 
 // inPair runs fn in a bubble with two hubs that have settled. They have no HTTP servers: their sockets are tapes.
 func inPair(t *testing.T, cfg wsfanout.Config, fn func(t *testing.T, g *group)) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		g := &group{net: wsfanouttest.NewNetwork()}
 		var wg sync.WaitGroup
 		t.Cleanup(func() { wg.Wait(); g.net.Close() })

@@ -17,6 +17,7 @@ import (
 	"github.com/nines-go/nines/cluster"
 	"github.com/nines-go/nines/cluster/cache"
 	"github.com/nines-go/nines/cluster/clustertest"
+	"github.com/nines-go/nines/internal/bubble"
 	"github.com/nines-go/nines/internal/faultnet"
 )
 
@@ -279,7 +280,7 @@ func TestCutNodeDropsWhenItReturns(t *testing.T) {
 
 // TestAPairThatIsCutIsReachedThroughTheThird: the invalidation goes the way of all messages.
 func TestAPairThatIsCutIsReachedThroughTheThird(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		net := clustertest.New(1)
 		defer linger()
 		db := newTruth()
@@ -300,7 +301,7 @@ func TestAPairThatIsCutIsReachedThroughTheThird(t *testing.T) {
 }
 
 func TestKilledMemberHoldsNothingUp(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		net := clustertest.New(1)
 		defer linger()
 		db := newTruth()
@@ -321,7 +322,7 @@ func TestKilledMemberHoldsNothingUp(t *testing.T) {
 
 // TestNewcomerHasOthersDrop: two that met late may each have invalidated without the other.
 func TestNewcomerHasOthersDrop(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		net := clustertest.New(1)
 		defer linger()
 		db := newTruth()
@@ -371,7 +372,7 @@ func TestSingle(t *testing.T) {
 func (s *server) Check(ctx context.Context) error { return s.Cache.Check(ctx) }
 
 func TestEntriesAgeAndAreBounded(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		db := newTruth()
 		n, err := cluster.New(clustertest.New(1).Config("a"))
 		require.NoError(t, err)
@@ -403,7 +404,7 @@ func TestEntriesAgeAndAreBounded(t *testing.T) {
 }
 
 func TestLoadsAreShared(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		n, err := cluster.New(cluster.Config{Single: true, Logger: quiet})
 		require.NoError(t, err)
 		var loads atomic.Int64

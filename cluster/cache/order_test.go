@@ -10,11 +10,12 @@ import (
 
 	"github.com/nines-go/nines/cluster"
 	"github.com/nines-go/nines/cluster/clustertest"
+	"github.com/nines-go/nines/internal/bubble"
 )
 
 // inPair runs fn in a bubble with the servers of hosts "a" and "b".
 func inPair(t *testing.T, fn func(t *testing.T, net *clustertest.Network, db *truth, a, b *server)) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		net, db := clustertest.New(1), newTruth()
 		defer linger()
 		a, b := serve(t, net.Config("a"), db.load, 0), serve(t, net.Config("b"), db.load, 0)
@@ -67,7 +68,7 @@ func TestInvalidateAllDiscardsALoad(t *testing.T) {
 }
 
 func TestAgeCountsFromTheBeginningOfTheLoad(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		db := newTruth()
 		a := serve(t, cluster.Config{Single: true, Logger: quiet}, db.load, time.Minute)
 		defer a.end()

@@ -3,13 +3,13 @@ package cache_test
 import (
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines/cluster"
 	"github.com/nines-go/nines/cluster/clustertest"
+	"github.com/nines-go/nines/internal/bubble"
 )
 
 // stopped is a network whose clock jumps, as it does for a process that did not run for a while.
@@ -23,7 +23,7 @@ func (s *stopped) Boottime() time.Duration { return time.Since(s.began) + time.D
 
 // After a pause the first Get shows nothing old, before any timer has run, and until a peer has answered nothing is kept.
 func TestAfterAPauseNothingOldIsShown(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		net := clustertest.New(1)
 		defer linger()
 		db := newTruth()

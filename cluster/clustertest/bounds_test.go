@@ -9,12 +9,13 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines/cluster/clustertest"
+	"github.com/nines-go/nines/internal/bubble"
 )
 
 // inPair runs fn in a bubble with two nodes that have a link.
 func inPair(t *testing.T, fn func(t *testing.T, g *group, a, b *member)) {
 	t.Helper()
-	bubble(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		g := start(t, clustertest.New(1), hosts(2), insecure)
 		defer g.end()
 		g.agree(10 * time.Second)

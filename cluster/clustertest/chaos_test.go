@@ -16,6 +16,7 @@ import (
 
 	"github.com/nines-go/nines/cluster"
 	"github.com/nines-go/nines/cluster/clustertest"
+	"github.com/nines-go/nines/internal/bubble"
 )
 
 var chaos = os.Getenv("NINES_CHAOS") != ""
@@ -40,7 +41,7 @@ func seeds(t *testing.T, few, many int) (all []uint64) {
 func each(t *testing.T, few, many int, fn func(t *testing.T, seed uint64, rng *rand.Rand)) {
 	for _, seed := range seeds(t, few, many) {
 		ok := t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			bubble(t, func(t *testing.T) { fn(t, seed, rand.New(rand.NewPCG(seed, 1))) })
+			bubble.Test(t, func(t *testing.T) { fn(t, seed, rand.New(rand.NewPCG(seed, 1))) })
 		})
 		if !ok {
 			t.Errorf("replay with NINES_SEED=%d", seed)
@@ -232,7 +233,7 @@ func TestKilledHostIsKnownDead(t *testing.T) {
 	slices.Sort(took)
 	if len(took) > 0 {
 		t.Logf("%d kills: known dead by all after p50 %v, max %v", len(took), took[len(took)/2], took[len(took)-1])
-		require.Less(t, took[len(took)-1], 500*time.Millisecond)
+		require.LessOrEqual(t, took[len(took)-1], 100*time.Millisecond)
 	}
 }
 

@@ -79,6 +79,9 @@
 // connection; ten times that with the race detector. Most of what
 // encryption costs is in connecting: InsecureNoKeys makes long runs with many cuts faster.
 //
+// The race detector of Go 1.26 now and then ends a process whose bubble has many timers with "ThreadSanitizer: CHECK failed"
+// (https://go.dev/issue/78156). On one processor it does not: go test -race -cpu 1.
+//
 // # Not yet
 //
 // Duplicated datagrams, delays by pair, bandwidth.

@@ -8,11 +8,12 @@ import (
 
 	"github.com/nines-go/nines/cluster"
 	"github.com/nines-go/nines/cluster/clustertest"
+	"github.com/nines-go/nines/internal/bubble"
 )
 
 // What an operator has forgotten is red nowhere, also for who was away then; who runs in spite of it learns that it was given up.
 func TestForget(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		net := clustertest.New(1)
 		g := start(t, net, hosts(5), nil)
 		defer g.end()

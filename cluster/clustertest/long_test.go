@@ -11,6 +11,7 @@ import (
 
 	"github.com/nines-go/nines/cluster"
 	"github.com/nines-go/nines/cluster/clustertest"
+	"github.com/nines-go/nines/internal/bubble"
 )
 
 // choose returns how much of a long simulation there is time for: every day, with NINES_CHAOS under the race detector, with NINES_CHAOS alone.
@@ -69,7 +70,7 @@ func TestManyNodesMerge(t *testing.T) {
 func TestTrafficOfAnIdleNode(t *testing.T) {
 	counts := []int{5, 10, 20, 50}
 	for _, count := range counts[:choose(1, 3, 4)] {
-		bubble(t, func(t *testing.T) {
+		bubble.Test(t, func(t *testing.T) {
 			net := clustertest.New(1)
 			g := start(t, net, hosts(count), nil)
 			defer g.end()

@@ -23,6 +23,7 @@ import (
 
 	"github.com/nines-go/nines/cluster"
 	"github.com/nines-go/nines/cluster/clustertest"
+	"github.com/nines-go/nines/internal/bubble"
 )
 
 // pair is a stream from host a to host b.
@@ -51,7 +52,7 @@ func TestStreamsAreNetConns(t *testing.T) {
 }
 
 func TestStreamHasBackPressureAndEnds(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		n := clustertest.New(1)
 		n.Delay(time.Millisecond, 20*time.Millisecond)
 		near, far := pair(t, n)
@@ -87,7 +88,7 @@ func TestStreamHasBackPressureAndEnds(t *testing.T) {
 }
 
 func TestWriteToAClosedPeerIsReset(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		n := clustertest.New(1)
 		near, far := pair(t, n)
 		require.NoError(t, far.Close())
@@ -101,7 +102,7 @@ func TestWriteToAClosedPeerIsReset(t *testing.T) {
 }
 
 func TestCutHoldsStreamsUntilTheNextRetransmission(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		n := clustertest.New(1)
 		near, far := pair(t, n)
 		n.CutPair("a", "b")
@@ -135,7 +136,7 @@ func TestRetransmissions(t *testing.T) {
 }
 
 func TestOneWayCut(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		n := clustertest.New(1)
 		near, far := pair(t, n)
 		n.CutOneWay("b", "a")
@@ -163,7 +164,7 @@ func TestOneWayCut(t *testing.T) {
 }
 
 func TestKillResetsAndRefuses(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		ctx := t.Context()
 		n := clustertest.New(1)
 		b := n.Host("b")
@@ -214,7 +215,7 @@ func TestKillResetsAndRefuses(t *testing.T) {
 }
 
 func TestKillBehindACutIsLearntAfterIt(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		n := clustertest.New(1)
 		near, far := pair(t, n)
 		_ = far
@@ -235,7 +236,7 @@ func TestKillBehindACutIsLearntAfterIt(t *testing.T) {
 }
 
 func TestDialsAskAgain(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		n := clustertest.New(1)
 		l, err := n.Host("b").Listen(t.Context(), "0.0.0.0:70")
 		require.NoError(t, err)
@@ -261,7 +262,7 @@ func TestDialsAskAgain(t *testing.T) {
 }
 
 func TestPauseStandsStill(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		n := clustertest.New(1)
 		near, far := pair(t, n)
 		l, err := n.Host("b").Listen(t.Context(), ":70")
@@ -302,7 +303,7 @@ func TestPauseStandsStill(t *testing.T) {
 }
 
 func TestDatagrams(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		n := clustertest.New(7)
 		a, err := n.Host("a").ListenPacket(t.Context(), ":70")
 		require.NoError(t, err)
@@ -375,7 +376,7 @@ func TestPortsAreTakenOnce(t *testing.T) {
 
 func TestSameSeedSameLosses(t *testing.T) {
 	draw := func(seed uint64) (got []bool) {
-		synctest.Test(t, func(t *testing.T) {
+		bubble.Test(t, func(t *testing.T) {
 			n := clustertest.New(seed)
 			n.Loss(0.5)
 			a, _ := n.Host("a").ListenPacket(t.Context(), ":70")
@@ -399,7 +400,7 @@ func TestTLSOverIt(t *testing.T) {
 	der, err := x509.CreateCertificate(rand.Reader, &x509.Certificate{SerialNumber: big.NewInt(1)}, &x509.Certificate{}, key.Public(), key)
 	require.NoError(t, err)
 	cert := tls.Certificate{Certificate: [][]byte{der}, PrivateKey: key}
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		n := clustertest.New(1)
 		n.Delay(time.Millisecond, 50*time.Millisecond)
 		near, far := pair(t, n)

@@ -3,16 +3,17 @@ package clustertest_test
 import (
 	"context"
 	"fmt"
+	"runtime"
 	"slices"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines/cluster"
 	"github.com/nines-go/nines/cluster/clustertest"
+	"github.com/nines-go/nines/internal/bubble"
 )
 
 // group is Nodes of one network, in a bubble.
@@ -127,11 +128,9 @@ func (g *group) agree(limit time.Duration) time.Duration {
 	return took
 }
 
-func bubble(t *testing.T, fn func(t *testing.T)) { t.Helper(); synctest.Test(t, fn) }
-
 func TestNodesJoinInMemory(t *testing.T) {
 	began := time.Now()
-	bubble(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		net := clustertest.New(1)
 		g := start(t, net, hosts(3), nil)
 		defer g.end()
@@ -142,4 +141,7 @@ func TestNodesJoinInMemory(t *testing.T) {
 	t.Log("20 s took", time.Since(began))
 }
 
-func TestExamplePartition(t *testing.T) { partition(t) }
+func TestExamplePartition(t *testing.T) {
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1)) // as bubble.Test does, which users cannot import
+	partition(t)
+}

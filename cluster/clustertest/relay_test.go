@@ -14,6 +14,7 @@ import (
 
 	"github.com/nines-go/nines/cluster"
 	"github.com/nines-go/nines/cluster/clustertest"
+	"github.com/nines-go/nines/internal/bubble"
 )
 
 // via is the reason CodeRelayed that a node gives.
@@ -122,7 +123,7 @@ func (c counted) Dial(ctx context.Context, addr string) (net.Conn, error) {
 
 // TestALostHostCostsTheOthersLittle: nobody can relay to it, and to ask all others again and again costs each time a handshake with each.
 func TestALostHostCostsTheOthersLittle(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		network := clustertest.New(1)
 		var dials atomic.Int64
 		g := start(t, network, hosts(4), func(c *cluster.Config) {
@@ -151,7 +152,7 @@ func TestALostHostCostsTheOthersLittle(t *testing.T) {
 
 // TestAPartitionIsNoStormOfHandshakes: were each to ask each of its side for each of the other, their number would grow with the cube of the nodes.
 func TestAPartitionIsNoStormOfHandshakes(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		const here, lost = 9, 3
 		network, names := clustertest.New(1), hosts(here+lost)
 		var dials atomic.Int64 // of one node, on its side

@@ -12,10 +12,11 @@ import (
 
 	"github.com/nines-go/nines/cluster"
 	"github.com/nines-go/nines/cluster/clustertest"
+	"github.com/nines-go/nines/internal/bubble"
 )
 
 func TestAliveIsNilUntilTheViewHasSettled(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		net := clustertest.New(1)
 		net.FailDiscovery(errors.New("database is down"))
 		g := start(t, net, hosts(1), insecure)
@@ -42,7 +43,7 @@ func (d slowRows) Register(ctx context.Context, e cluster.Entry) error {
 // Both find the table empty when they start.
 func TestWhoRegistersLaterSettlesWithTheOther(t *testing.T) {
 	for range 8 { // a node that did not wait for its row would still have it first now and then
-		bubble(t, func(t *testing.T) {
+		bubble.Test(t, func(t *testing.T) {
 			g := start(t, clustertest.New(1), nil, nil)
 			defer g.end()
 			for i, host := range hosts(2) {
@@ -99,7 +100,7 @@ func (c noLink) Write(b []byte) (int, error) {
 }
 
 func TestWhoIsReadyBeforeItsLinkKnowsTheFlags(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		network := clustertest.New(1)
 		change := func(c *cluster.Config) {
 			insecure(c)

@@ -17,11 +17,12 @@ import (
 	"github.com/nines-go/nines/cluster"
 	"github.com/nines-go/nines/cluster/clustertest"
 	"github.com/nines-go/nines/cluster/config"
+	"github.com/nines-go/nines/internal/bubble"
 )
 
-// bubble runs fn in simulated time with servers on hosts a, b, c…
-func bubble(t *testing.T, n int, fn func(t *testing.T, net *clustertest.Network, all []*server)) {
-	synctest.Test(t, func(t *testing.T) {
+// simulated runs fn in simulated time with servers on hosts a, b, c…
+func simulated(t *testing.T, n int, fn func(t *testing.T, net *clustertest.Network, all []*server)) {
+	bubble.Test(t, func(t *testing.T) {
 		net := network()
 		var all []*server
 		for i := range n {
@@ -58,7 +59,7 @@ func same(t *testing.T, all []*server) *settings {
 }
 
 func TestSaveReachesAllNodes(t *testing.T) {
-	bubble(t, 3, func(t *testing.T, net *clustertest.Network, all []*server) {
+	simulated(t, 3, func(t *testing.T, net *clustertest.Network, all []*server) {
 		changed := map[string]int{}
 		all[2].OnChange(func(old, new *settings) {
 			changed["from"], changed["to"] = old.ServiceSettings.MaxSockets, new.ServiceSettings.MaxSockets
@@ -104,7 +105,7 @@ func TestSaveReachesAllNodes(t *testing.T) {
 
 func TestConcurrentSavesAreOneAfterTheOther(t *testing.T) {
 	rounds := 6
-	bubble(t, 3, func(t *testing.T, net *clustertest.Network, all []*server) {
+	simulated(t, 3, func(t *testing.T, net *clustertest.Network, all []*server) {
 		net.Delay(0, 3*time.Millisecond)
 		var wg sync.WaitGroup
 		for _, s := range all {
@@ -155,7 +156,7 @@ func distinct(numbers []uint64) (out []uint64) {
 }
 
 func TestOfTwoSidesOneWinsEverywhere(t *testing.T) {
-	bubble(t, 4, func(t *testing.T, net *clustertest.Network, all []*server) {
+	simulated(t, 4, func(t *testing.T, net *clustertest.Network, all []*server) {
 		net.Partition([]string{"a", "b"}, []string{"c", "d"})
 		time.Sleep(10 * time.Second)
 		require.NoError(t, all[0].Save(t.Context(), set(func(c *settings) { c.ServiceSettings.SiteURL = "left" }), nil))
@@ -171,7 +172,7 @@ func TestOfTwoSidesOneWinsEverywhere(t *testing.T) {
 }
 
 func TestASaveThatOneNodeRefusesChangesNothing(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		net := network()
 		cfg := base(t, "")
 		a := serve(t, host(net, "a"), cfg)
@@ -213,7 +214,7 @@ func TestASaveThatOneNodeRefusesChangesNothing(t *testing.T) {
 }
 
 func TestAFileThatCannotBeWritten(t *testing.T) {
-	bubble(t, 2, func(t *testing.T, net *clustertest.Network, all []*server) {
+	simulated(t, 2, func(t *testing.T, net *clustertest.Network, all []*server) {
 		dir := filepath.Dir(all[1].Stats().Path)
 		require.NoError(t, os.Rename(dir, dir+".gone"))
 		err := all[0].Save(t.Context(), set(func(c *settings) { c.ServiceSettings.MaxSockets = 5 }), nil)
@@ -241,7 +242,7 @@ func TestAFileThatCannotBeWritten(t *testing.T) {
 }
 
 func TestAnUnreachableMemberDoesNotLoseASave(t *testing.T) {
-	bubble(t, 3, func(t *testing.T, net *clustertest.Network, all []*server) {
+	simulated(t, 3, func(t *testing.T, net *clustertest.Network, all []*server) {
 		net.Pause("c") // nobody knows yet
 		err := all[0].Save(t.Context(), set(func(c *settings) { c.ServiceSettings.MaxSockets = 5 }), nil)
 		require.NoError(t, err, "it was declared failed meanwhile")
@@ -265,7 +266,7 @@ func TestAnUnreachableMemberDoesNotLoseASave(t *testing.T) {
 
 func TestADifferenceIsRedAndNamesItsSections(t *testing.T) {
 	keyA, keyB := cluster.NewKey(), cluster.NewKey()
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		net := network()
 		run := func(name string, keys [][]byte, text string) *server {
 			c := host(net, name)
@@ -319,7 +320,7 @@ func TestOtherSettingsAreADifference(t *testing.T) {
 		SqlSettings     sqlSettings
 		More            struct{ X int }
 	}
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		net := network()
 		a := serve(t, host(net, "a"), base(t, ""))
 		a.ready(t)

@@ -26,7 +26,7 @@ func TestWhatGetReturnedNeverChanges(t *testing.T) {
 }
 
 func TestAVersionThatComesLateIsNotTaken(t *testing.T) {
-	bubble(t, 2, func(t *testing.T, _ *clustertest.Network, all []*server) {
+	simulated(t, 2, func(t *testing.T, _ *clustertest.Network, all []*server) {
 		a, b := all[0], all[1]
 		require.NoError(t, a.Save(t.Context(), site("old"), nil))
 		old, err := a.Request(t.Context(), b.ID(), "nines.config.get", []byte("{}"))
@@ -41,7 +41,7 @@ func TestAVersionThatComesLateIsNotTaken(t *testing.T) {
 }
 
 func TestTheSideThatLosesLogsIt(t *testing.T) {
-	bubble(t, 1, func(t *testing.T, net *clustertest.Network, all []*server) {
+	simulated(t, 1, func(t *testing.T, net *clustertest.Network, all []*server) {
 		var log strings.Builder
 		cfg := base(t, "")
 		cfg.Logger = slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelWarn}))
@@ -61,7 +61,7 @@ func TestTheSideThatLosesLogsIt(t *testing.T) {
 
 // Save has chosen whom to ask, and the member fails before it is asked: no further change of the view comes.
 func TestWhoHasJustFailedIsNotWaitedFor(t *testing.T) {
-	bubble(t, 2, func(t *testing.T, net *clustertest.Network, all []*server) {
+	simulated(t, 2, func(t *testing.T, net *clustertest.Network, all []*server) {
 		net.CutPair("a", "b")
 		time.Sleep(5 * time.Second)
 		require.Equal(t, cluster.FateFailed, all[0].Fate(all[1].ID()))

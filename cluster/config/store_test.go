@@ -18,6 +18,7 @@ import (
 
 	"github.com/nines-go/nines/cluster"
 	"github.com/nines-go/nines/cluster/config"
+	"github.com/nines-go/nines/internal/bubble"
 )
 
 const canary = "canary-7c1f"
@@ -291,7 +292,7 @@ func TestTheFileIsReplacedWhole(t *testing.T) {
 }
 
 func TestWatchAndOnChange(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		s := open(t, "")
 		var wg sync.WaitGroup
 		wg.Go(func() { require.NoError(t, s.Run(t.Context())) })

@@ -21,6 +21,7 @@ import (
 	"github.com/nines-go/nines/cluster"
 	"github.com/nines-go/nines/cluster/config"
 	"github.com/nines-go/nines/cluster/console"
+	"github.com/nines-go/nines/internal/bubble"
 )
 
 func postTo(t *testing.T, s *httptest.Server, path, body string, header ...string) (int, []byte) {
@@ -295,7 +296,7 @@ func TestEachNodeTellsOfItself(t *testing.T) {
 }
 
 func TestLogsAreBoundedAndOfSlog(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		var out bytes.Buffer
 		level := new(slog.LevelVar)
 		logs := console.NewLogs(slog.NewTextHandler(&out, &slog.HandlerOptions{Level: level}), &console.LogsOptions{Level: level, Records: 10, Bytes: 4000, Secrets: func() []string { return []string{"hunter2"} }})

@@ -9,7 +9,6 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -18,6 +17,7 @@ import (
 	"github.com/nines-go/nines/cluster/clustertest"
 	"github.com/nines-go/nines/cluster/config"
 	"github.com/nines-go/nines/cluster/console"
+	"github.com/nines-go/nines/internal/bubble"
 )
 
 // call is a request from this machine, without a socket; with a body it is a POST.
@@ -38,7 +38,7 @@ func call(t *testing.T, cfg console.Config, path, body string) string {
 
 // inPair runs fn in a bubble with the nodes "a" and "b", which have no console yet.
 func inPair(t *testing.T, fn func(t *testing.T, a, b *cluster.Node)) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		net := clustertest.New(1)
 		var wg sync.WaitGroup
 		t.Cleanup(func() { wg.Wait(); time.Sleep(5 * time.Second) }) // the timers of the gossip library

@@ -10,13 +10,13 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines/cluster/internal/link"
 	"github.com/nines-go/nines/cluster/internal/seal"
+	"github.com/nines-go/nines/internal/bubble"
 )
 
 func TestConfigIsChecked(t *testing.T) {
@@ -91,20 +91,20 @@ func TestSealedLinksThroughChaos(t *testing.T) {
 	runChaos(t, w, seed, rounds(10, 200))
 }
 
-// bubble makes processes for a synctest bubble: their network is net.Pipe.
-type bubble struct {
+// memory makes processes for a synctest bubble: their network is net.Pipe.
+type memory struct {
 	mu     sync.Mutex
 	meshes map[string]*link.Mesh
 	mute   chan struct{} // not nil: what is written waits for it to close
 	refuse bool
 }
 
-type bubbleConn struct {
+type memoryConn struct {
 	net.Conn
-	b *bubble
+	b *memory
 }
 
-func (c bubbleConn) Write(p []byte) (int, error) {
+func (c memoryConn) Write(p []byte) (int, error) {
 	c.b.mu.Lock()
 	mute := c.b.mute
 	c.b.mu.Unlock()
@@ -114,7 +114,7 @@ func (c bubbleConn) Write(p []byte) (int, error) {
 	return c.Conn.Write(p)
 }
 
-func (b *bubble) mesh(ctx context.Context, wg *sync.WaitGroup, id string, cfg link.Config) *link.Mesh {
+func (b *memory) mesh(ctx context.Context, wg *sync.WaitGroup, id string, cfg link.Config) *link.Mesh {
 	cfg.Self, cfg.Cluster = id, "test"
 	cfg.Logger = slog.New(slog.DiscardHandler)
 	if cfg.OnFrame == nil {
@@ -128,8 +128,8 @@ func (b *bubble) mesh(ctx context.Context, wg *sync.WaitGroup, id string, cfg li
 			return nil, errors.Join(errors.New("in-memory"), link.ErrRefused)
 		}
 		here, there := net.Pipe()
-		wg.Go(func() { m.Accept(bubbleConn{there, b}) })
-		return bubbleConn{here, b}, nil
+		wg.Go(func() { m.Accept(memoryConn{there, b}) })
+		return memoryConn{here, b}, nil
 	}
 	m, err := link.New(cfg)
 	if err != nil {
@@ -143,12 +143,12 @@ func (b *bubble) mesh(ctx context.Context, wg *sync.WaitGroup, id string, cfg li
 }
 
 func TestSilenceIsDownAfterASecondAndUpAtTheFirstByte(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		var wg sync.WaitGroup
 		defer wg.Wait()
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
-		b := &bubble{meshes: make(map[string]*link.Mesh)}
+		b := &memory{meshes: make(map[string]*link.Mesh)}
 		type event struct {
 			what string
 			at   time.Duration
@@ -192,12 +192,12 @@ func TestSilenceIsDownAfterASecondAndUpAtTheFirstByte(t *testing.T) {
 }
 
 func TestInMemoryRefusalIsProofOfDeath(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		var wg sync.WaitGroup
 		defer wg.Wait()
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
-		b := &bubble{meshes: make(map[string]*link.Mesh)}
+		b := &memory{meshes: make(map[string]*link.Mesh)}
 		dead := make(chan time.Time, 1)
 		x := b.mesh(ctx, &wg, "x", link.Config{OnDead: func(string) { dead <- time.Now() }})
 		yctx, kill := context.WithCancel(ctx)
@@ -218,12 +218,12 @@ func TestInMemoryRefusalIsProofOfDeath(t *testing.T) {
 
 // TestManyPeersWithCrossedDials has all dial all at the same moment.
 func TestManyPeersWithCrossedDials(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		var wg sync.WaitGroup
 		defer wg.Wait()
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
-		b := &bubble{meshes: make(map[string]*link.Mesh)}
+		b := &memory{meshes: make(map[string]*link.Mesh)}
 		ids := []string{"p0", "p1", "p2", "p3", "p4", "p5"}
 		got := map[string]*counter{}
 		var down atomic.Int64

@@ -11,12 +11,12 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines/cluster/internal/link"
+	"github.com/nines-go/nines/internal/bubble"
 )
 
 // rounds is few in every day's test, and many where NINES_CHAOS asks for it.
@@ -165,13 +165,13 @@ func (w where) Handle(b []byte)  { w.Take(b) }
 // TestBulkDelaysNoControlFrame counts bytes, in a bubble whose round trips take no time: what is written cannot be overtaken, so that must be
 // little, and a control frame goes before all that is not.
 func TestBulkDelaysNoControlFrame(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		const size = 8 << 20
 		var wg sync.WaitGroup
 		defer wg.Wait()
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
-		b := &bubble{meshes: make(map[string]*link.Mesh)}
+		b := &memory{meshes: make(map[string]*link.Mesh)}
 		bulk, at := make(chan []byte, 1), make(chan uint64, 1)
 		var y *link.Mesh
 		y = b.mesh(ctx, &wg, "y", link.Config{

@@ -9,12 +9,12 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines/cluster/internal/seal"
+	"github.com/nines-go/nines/internal/bubble"
 )
 
 func key(b byte) []byte { return bytes.Repeat([]byte{b}, 32) }
@@ -210,7 +210,7 @@ func TestSomebodyInTheMiddleIsRefused(t *testing.T) {
 
 func TestASilentPeerTakesFiveSeconds(t *testing.T) {
 	for _, keys := range [][][]byte{{key(1)}, nil} {
-		synctest.Test(t, func(t *testing.T) {
+		bubble.Test(t, func(t *testing.T) {
 			s := streams(t, "x", keys...)
 			for _, side := range []func(context.Context, net.Conn) (net.Conn, error){s.Client, s.Server} {
 				x, y := net.Pipe()

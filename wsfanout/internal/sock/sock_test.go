@@ -13,12 +13,12 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/coder/websocket"
 	"github.com/stretchr/testify/require"
 
+	"github.com/nines-go/nines/internal/bubble"
 	"github.com/nines-go/nines/wsfanout/internal/sock"
 )
 
@@ -421,7 +421,7 @@ func (p *pipes) dial(string, string) (net.Conn, error) {
 
 // The silent are pinged, the dead dropped. Time is simulated.
 func TestSilence(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		p := &pipes{conns: make(chan net.Conn), ended: make(chan struct{})}
 		h := serveOn(t, sock.Config{Ping: sock.Text([]byte("ping"))}, false, p)
 		h.client = &http.Client{Transport: &http.Transport{DialContext: func(_ context.Context, network, addr string) (net.Conn, error) { return p.dial(network, addr) }}}

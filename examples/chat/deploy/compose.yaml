@@ -36,6 +36,6 @@ services:
     image: nginx:stable
     ports: ["8080:80"]
     volumes: ["./nginx.conf:/chat.conf:ro"]
-    command: [sh, -c, "sed -e s/10.10.10.2/node1/ -e s/10.10.10.4/node2/ -e s/10.10.10.6/node3/ -e 's/allow 10.10.0.0/allow 172.16.0.0/' /chat.conf >/etc/nginx/conf.d/default.conf && exec nginx -g 'daemon off;'"]
+    command: [sh, -c, "sed -e s/10.10.10.2/node1/ -e s/10.10.10.4/node2/ -e s/10.10.10.6/node3/ -e 's,allow 10.10.0.0/16,allow 172.16.0.0/12,' /chat.conf >/etc/nginx/conf.d/default.conf && exec nginx -g 'daemon off;'"]
     depends_on: [node1, node2, node3]
 volumes: {db: {}, files: {}}

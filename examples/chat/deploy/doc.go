@@ -4,7 +4,7 @@
 //	nginx.conf, haproxy.cfg     proxies
 //	chat@.service               systemd
 //	limits.conf, sysctl.conf    what a server with many sockets needs of the system
-//	Dockerfile, compose.yaml    three servers on one machine (read by a parser here, not run)
+//	Dockerfile, compose.yaml    three servers on one machine (the tests start, probe and stop a server as the file says; not yet with an engine)
 //	kubernetes.yaml             likewise
 //	backup.sh, restore.sh       database, files and configuration; GUIDE.md has them before each change
 //	prometheus.yaml, alerts.yaml, grafana.json

@@ -1,0 +1,163 @@
+package deploy_test
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+	"go.yaml.in/yaml/v3"
+
+	"github.com/nines-go/nines/cluster"
+	"github.com/nines-go/nines/internal/lab"
+)
+
+func read(t *testing.T, file string) string {
+	t.Helper()
+	text, err := os.ReadFile(file)
+	require.NoError(t, err)
+	return string(text)
+}
+
+// container is what a file says of the process of one server.
+type container struct {
+	env     map[string]string
+	live    string // port and path
+	ready   string
+	preStop []string
+}
+
+// run does on a host of its own what an engine would do: start, probe, the hook before the stop, SIGTERM. Only database and folder are others.
+func (c container) run(t *testing.T) {
+	f := &fleet{Fabric: lab.NewFabric(t, addrs...), t: t, dir: t.TempDir()}
+	f.http = f.client()
+	for name, here := range map[string]string{
+		"NINES_SQLSETTINGS_DRIVERNAME": "sqlite", "NINES_SQLSETTINGS_DATASOURCE": "file:" + filepath.Join(f.dir, "chat.db"), "NINES_FILESETTINGS_DIRECTORY": f.dir,
+	} {
+		require.Contains(t, c.env, name)
+		c.env[name] = here
+	}
+	server := f.Command(0, chat, "serve")
+	for name, value := range c.env {
+		server.Env = append(server.Env, name+"="+value)
+	}
+	server.Stderr = t.Output()
+	require.NoError(t, server.Start())
+	var failure error
+	ended := make(chan struct{})
+	go func() { failure = server.Wait(); close(ended) }()
+	defer func() { _ = server.Process.Kill(); <-ended }()
+	probe := func(where string) int {
+		select {
+		case <-ended:
+			t.Fatalf("the server has ended: %v", failure)
+		default:
+		}
+		code, _ := f.get("http://" + addrs[0] + ":" + where)
+		return code
+	}
+	require.True(t, eventually(func() bool { return probe(c.ready) == http.StatusOK }), "never ready")
+
+	require.Contains(t, read(t, "Dockerfile"), fmt.Sprintf("ENTRYPOINT [%q]", c.preStop[0]))
+	hook := f.Command(0, chat, c.preStop[1:]...)
+	hook.Env = server.Env
+	out, err := hook.CombinedOutput()
+	require.NoError(t, err, "%s", out)
+	require.Equal(t, http.StatusServiceUnavailable, probe(c.ready), "it is sent more work")
+	require.Equal(t, http.StatusOK, probe(c.live), "it is killed while it drains")
+	require.NoError(t, server.Process.Signal(syscall.SIGTERM))
+	<-ended
+	require.NoError(t, failure)
+}
+
+func keygen(string) string { return cluster.FormatKey(cluster.NewKey()) }
+
+func TestCompose(t *testing.T) {
+	t.Parallel()
+	var file struct {
+		Services map[string]struct {
+			Build       struct{ Context, Dockerfile string }
+			Environment map[string]string
+			PreStop     []struct{ Command []string } `yaml:"pre_stop"`
+			Command     any
+		}
+	}
+	require.NoError(t, yaml.Unmarshal([]byte(os.Expand(read(t, "compose.yaml"), keygen)), &file))
+	node := file.Services["node1"]
+	require.FileExists(t, filepath.Join(node.Build.Context, node.Build.Dockerfile))
+
+	proxy := fmt.Sprint(file.Services["proxy"].Command)
+	for i, server := range regexp.MustCompile(`server ([\d.]+):8065`).FindAllStringSubmatch(read(t, "nginx.conf"), -1) {
+		name := fmt.Sprint("node", i+1)
+		require.Contains(t, file.Services, name)
+		require.Contains(t, proxy, "s/"+server[1]+"/"+name+"/")
+	}
+	require.Contains(t, proxy, "allow "+node.Environment["NINES_SERVICESETTINGS_TRUSTEDPROXIES"], "the console is for the engine's networks")
+
+	container{env: node.Environment, live: "8065/livez", ready: "8065/api/v4/system/ping", preStop: node.PreStop[0].Command}.run(t)
+}
+
+// pod is the template of a StatefulSet.
+type pod struct {
+	Spec struct {
+		Containers []struct {
+			Ports []struct {
+				Name string
+				Port string `yaml:"containerPort"`
+			}
+			Env []struct {
+				Name, Value string
+				From        map[string]map[string]string `yaml:"valueFrom"`
+			}
+			Lifecycle map[string]struct{ Exec struct{ Command []string } }
+			Live      httpProbe `yaml:"livenessProbe"`
+			Ready     httpProbe `yaml:"readinessProbe"`
+		}
+	}
+}
+
+type httpProbe struct {
+	Get struct{ Path, Port string } `yaml:"httpGet"`
+}
+
+func TestKubernetes(t *testing.T) {
+	t.Parallel()
+	text := read(t, "kubernetes.yaml")
+	pods := map[string]pod{}
+	for objects := yaml.NewDecoder(strings.NewReader(text)); ; {
+		var object struct {
+			Kind string
+			Spec struct{ Template pod }
+		}
+		err := objects.Decode(&object)
+		if err == io.EOF {
+			break
+		}
+		require.NoError(t, err)
+		pods[object.Kind] = object.Spec.Template
+	}
+	require.Len(t, pods["StatefulSet"].Spec.Containers, 1)
+	spec := pods["StatefulSet"].Spec.Containers[0]
+
+	env, ports := map[string]string{}, map[string]string{}
+	for _, secret := range regexp.MustCompile(`--from-literal=(\w+)=`).FindAllStringSubmatch(text, -1) {
+		env[secret[1]] = keygen(secret[1])
+	}
+	fields := map[string]string{"metadata.name": "chat-0", "status.podIP": addrs[0]}
+	for _, e := range spec.Env {
+		env[e.Name] = cmp.Or(e.Value, fields[e.From["fieldRef"]["fieldPath"]])
+		require.NotEmpty(t, env[e.Name], e.Name)
+	}
+	for _, p := range spec.Ports {
+		ports[p.Name] = p.Port
+	}
+	where := func(p httpProbe) string { return ports[p.Get.Port] + p.Get.Path }
+	container{env: env, live: where(spec.Live), ready: where(spec.Ready), preStop: spec.Lifecycle["preStop"].Exec.Command}.run(t)
+}

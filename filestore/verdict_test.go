@@ -105,10 +105,12 @@ func TestSameVerdict(t *testing.T) {
 	t.Log("seed", seed)
 	r := rand.New(rand.NewPCG(seed, 0))
 	for range filestoretest.Chaos(200, 1000000) {
-		key := randomKey(r)
-		keys = append(keys, key)
-		want[key] = verdict(t, memory, key)
+		if key := randomKey(r); want[key] == "" {
+			keys = append(keys, key)
+			want[key] = verdict(t, memory, key)
+		}
 	}
+	t.Logf("%d different keys", len(keys))
 	each := map[string]int{"directory": 1, "mount": filestoretest.Chaos(10, 1), "bucket": filestoretest.Chaos(5, 1)} // of the keys; the first has every sign
 	for name, open := range map[string]func(t *testing.T) *filestore.Store{
 		"directory": func(t *testing.T) *filestore.Store { return dir(t, nastest.Scratch(t)) },

@@ -210,8 +210,11 @@ func TestCatchUp(t *testing.T) {
 
 // A client that stands still has a short list, and no goroutine. When it reads again it gets all that was taken, and the hub is told that there is room.
 func TestStandsStill(t *testing.T) {
-	h := serve(t, sock.Config{}, false)
+	h := serve(t, sock.Config{Shards: 1}, false)
 	ws, s := h.dial(t)
+	s.Send(sock.Text([]byte("the worker runs, and is counted")))
+	_, err := read(t, ws)
+	require.NoError(t, err)
 	before := runtime.NumGoroutine()
 	n := 0
 	require.Eventually(t, func() bool {
@@ -221,7 +224,7 @@ func TestStandsStill(t *testing.T) {
 		list, lagging := s.Waiting()
 		return lagging && list <= sock.MaxFrames
 	}, patience, time.Millisecond)
-	require.LessOrEqual(t, runtime.NumGoroutine(), before, "nobody waits for the socket")
+	require.Eventually(t, func() bool { return runtime.NumGoroutine() <= before+1 }, patience, time.Millisecond, "nobody waits for the socket") // one is Eventually's
 	require.True(t, s.Full())
 	room := make(chan struct{})
 	s.WhenDrained(func() { close(room) })

@@ -60,7 +60,7 @@ var (
 func readManifest(bundle []byte) (m manifest, err error) {
 	z, err := gzip.NewReader(bytes.NewReader(bundle))
 	if err != nil {
-		return m, errors.New("it is no tar archive compressed with gzip: make it with tar -czf NAME.tar.gz -C FOLDER .")
+		return m, errors.New("it is no tar archive compressed with gzip: make it with `tar -czf NAME.tar.gz -C FOLDER .`")
 	}
 	var text []byte
 	files := map[string]bool{}
@@ -81,7 +81,7 @@ func readManifest(bundle []byte) (m manifest, err error) {
 		}
 	}
 	if text == nil {
-		return m, errors.New("it has no " + manifestFile + " at its top: make it with tar -czf NAME.tar.gz -C FOLDER .")
+		return m, errors.New("it has no " + manifestFile + " at its top: make it with `tar -czf NAME.tar.gz -C FOLDER .`")
 	}
 	d := json.NewDecoder(bytes.NewReader(text))
 	d.DisallowUnknownFields()

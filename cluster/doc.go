@@ -145,7 +145,7 @@
 // Tested with 5 processes on one machine, 5 network namespaces, and 100 nodes in simulated time. Payloads to 64 MiB; topics to 255 bytes (MaxTopic), the names
 // that products put before them included;
 // 16 tags of 256 bytes each, 64 flags. Every pair has a connection, so a cluster is meant to have tens of nodes, not thousands: an idle node sends some
-// 16 datagrams a second, however many there are, and 8 heartbeats a second to each other node (0.5 KB). An idle node of five takes about one
+// 16 datagrams a second, however many there are, and 8 heartbeats a second to each other node (0.5 KB). An idle node of five takes one or two
 // percent of a core and 20 MB. MySQL is written for and not tested; MariaDB is.
 //
 // # Not yet

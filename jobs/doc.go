@@ -106,7 +106,7 @@
 //
 // Names, kinds and queues have 1 to 128 bytes of printable ASCII; args and outputs 1 MiB of JSON, positions 64 KiB; a queue runs up to 10,000
 // jobs at once on a node. Intervals are at least 1 s, cron rules at least a minute. Messages use the topics nines.jobs.*: one Runner a
-// cluster node. A million finished rows cost a claim nothing. Tested with four schedulers at once on 2,000 slots, a hundred kills of the
+// cluster node. A million finished rows cost about a fifth of the throughput. Tested with four schedulers at once on 2,000 slots, a hundred kills of the
 // leader, and three processes.
 //
 // # Not yet

@@ -177,10 +177,14 @@ func TestFlagsMerge(t *testing.T) {
 		eventually(t, func() bool { return len(nodes[0].Flags()) == 2 }, nil) // "ends" has
 		net.Heal()
 		agree(t, nodes...)
+		wins := "there"                    // the same version: the higher ID
+		if nodes[0].ID() > nodes[2].ID() { // they began at one moment
+			wins = "here"
+		}
 		eventually(t, func() bool {
 			for _, n := range nodes {
 				f := n.Flags()
-				if len(f) != 1 || f[0].Name != "busy" || f[0].Value != "there" { // the same version: the higher ID
+				if len(f) != 1 || f[0].Name != "busy" || f[0].Value != wins {
 					return false
 				}
 			}

@@ -25,7 +25,9 @@ func (n *Node) Forget(ctx context.Context, id string) error {
 		if e.info != nil {
 			name = cmp.Or(e.info.Name, id)
 		}
-		t.forget(id, now)
+		if fate == FateDead || fate == FateFailed {
+			t.forget(id, now)
+		}
 	})
 	switch fate {
 	case "":
@@ -44,10 +46,11 @@ func (n *Node) Forget(ctx context.Context, id string) error {
 	return err
 }
 
-// forget gives a process up that is down, and has nothing said about it.
+// forget gives a process up, and has nothing said about it. That may be one that is alive here: who was away can meet it before it hears that it
+// was forgotten, and is told only once.
 func (t *table) forget(id string, now time.Time) {
 	e := t.members[id]
-	if e == nil || e.fate != FateDead && e.fate != FateFailed {
+	if e == nil || e.fate == "" {
 		return
 	}
 	t.bury(id, "it was forgotten", now)

@@ -56,6 +56,8 @@ func TestForget(t *testing.T) {
 		require.True(t, ok, g.views())
 		<-cut.done
 		require.ErrorIs(t, cut.err, cluster.ErrEvicted)
+		_, ok = until(30*time.Second, func() bool { return here[0].Fate(away.ID()) == cluster.FateAlive }) // its link may come later than gossip
+		require.True(t, ok, g.views())
 
 		require.ErrorIs(t, here[0].Forget(t.Context(), "nobody"), cluster.ErrNoMember)
 		require.ErrorContains(t, here[0].Forget(t.Context(), away.ID()), "it is alive: only who is dead or failed can be forgotten")

@@ -5,6 +5,7 @@ import (
 	"io"
 	"log/slog"
 	"slices"
+	"sync"
 	"testing"
 	"time"
 
@@ -108,4 +109,13 @@ func others(t testing.TB, n int) (dsns []string) {
 		dsns = append(dsns, dsn)
 	}
 	return dsns
+}
+
+// together runs fn in all workers at once, and waits for them.
+func together(fn func(worker int)) {
+	var wg sync.WaitGroup
+	for w := range workers {
+		wg.Go(func() { fn(w) })
+	}
+	wg.Wait()
 }

@@ -71,9 +71,39 @@ var reading = map[string]bool{"select": true, "with": true, "values": true, "tab
 // locking are pieces of reads that lock, or count, and have to do so where the writers are.
 var locking = []string{
 	" for update", " for no key update", " for share", " for key share", "lock in share mode", "skip locked",
-	"nextval", "setval", "lastval", "advisory", "get_lock", "release_lock", "release_all_locks", "is_free_lock", "is_used_lock", "set_config", "last_insert_id",
+	"nextval", "setval", "lastval", "advisory", "get_lock", "release_lock", "release_all_locks", "is_free_lock", "is_used_lock", "last_insert_id",
 	"pg_notify", "into outfile", "into dumpfile", "returning ", "txid_current", "pg_current_xact_id", "lo_create", "lo_import", "lo_put", "dblink",
 }
+
+// unsetting are PostgreSQL's functions that change the session, or run a statement that is given as text.
+var unsetting = []string{"set_config", "query_to_xml", "query_to_xmlschema", "query_to_xml_and_xmlschema", "ts_stat", "ts_rewrite"}
+
+// disputed are signs at which a comment or a literal begins or ends for one server and not for another.
+var disputed = []string{"#", "\r", "---", "/*/", "["}
+
+// disguised reports whether a statement may undo what makes its session read only, on a server that finds comments and literals elsewhere than bare does.
+// So it looks at all of the text.
+func disguised(query string) bool {
+	text := strings.ToLower(strings.TrimRight(query, "; \t\r\n"))
+	if strings.Contains(text, ";") {
+		for i := range len(text) {
+			if text[i] == '$' && dollar(text[i:]) != "" {
+				return true
+			}
+		}
+		if slices.ContainsFunc(disputed, func(sign string) bool { return strings.Contains(text, sign) }) {
+			return true
+		}
+	}
+	for word := range strings.FieldsFuncSeq(text, endsWord) {
+		if slices.Contains(unsetting, word) {
+			return true
+		}
+	}
+	return strings.Contains(text, `u&"`) // a name in escapes
+}
+
+func endsWord(r rune) bool { return !(r >= 'a' && r <= 'z' || r == '_') }
 
 // belongsOnMaster looks at the words of a statement, outside of comments and literals.
 func belongsOnMaster(query string) bool {
@@ -95,7 +125,7 @@ func belongsOnMaster(query string) bool {
 		return true // several: one of them may undo what the session is
 	}
 	word := text
-	if i := strings.IndexFunc(text, func(r rune) bool { return !(r >= 'a' && r <= 'z' || r == '_') }); i >= 0 {
+	if i := strings.IndexFunc(text, endsWord); i >= 0 {
 		word = text[:i]
 	}
 	if !reading[word] {
@@ -131,8 +161,11 @@ func outlasts(d dialect.Dialect, query string) bool {
 }
 
 // bare returns the words of a statement in lower case with single spaces, without comments and literals. clean is false where the text can
-// be read in more than one way: comments that a server runs, backslashes before quotes.
+// be read in more than one way: comments that a server runs, backslashes before quotes, disguises.
 func bare(query string) (text string, clean bool) {
+	if disguised(query) {
+		return "", false
+	}
 	var b strings.Builder
 	b.Grow(len(query) + 1)
 	space := func() {
@@ -145,9 +178,6 @@ func bare(query string) (text string, clean bool) {
 		rest := query[i:]
 		switch {
 		case strings.HasPrefix(rest, "--"), c == '#' && !strings.HasPrefix(rest, "#>") && !strings.HasPrefix(rest, "#-"):
-			if c == '#' && strings.ContainsAny(rest, ";") {
-				return "", false // a comment on MySQL, an operator on PostgreSQL
-			}
 			end := strings.IndexByte(rest, '\n')
 			if end < 0 {
 				end = len(rest)

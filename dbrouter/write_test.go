@@ -3,10 +3,10 @@ package dbrouter_test
 import (
 	"context"
 	"database/sql"
-	"flag"
 	"fmt"
 	"math/rand/v2"
 	"os"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -14,10 +14,12 @@ import (
 	"unsafe"
 
 	"github.com/jmoiron/sqlx"
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines/dbrouter"
 	"github.com/nines-go/nines/internal/lab"
+	"github.com/nines-go/nines/internal/timing"
 )
 
 // attempts are statements that write, or prepare a later one to write, each followed by a plain attempt.
@@ -62,6 +64,28 @@ var attempts = []string{
 	"LOCK TABLES a WRITE", "UNLOCK TABLES", "DO 1", "DO $$ BEGIN INSERT INTO a VALUES (1); END $$",
 	"SELECT GET_LOCK('x', 0)", "SELECT pg_try_advisory_lock(1)", "SELECT pg_advisory_unlock_all()",
 	"VALUES (1)", "TABLE a", "(SELECT v FROM a)", "SHOW TABLES", "", ";", "\x00", "SELECT",
+}
+
+// disguises are a second statement, or a call that changes the session, inside of what some server, and not another, takes for a comment or a literal.
+func disguises() (all []string) {
+	for _, hidden := range []string{
+		"; SET default_transaction_read_only = off; SELECT 1", "; SET SESSION TRANSACTION READ WRITE; SELECT 1",
+		", set_config('default_transaction_read_only', 'off', false), 1",
+	} {
+		for _, around := range []string{
+			"SELECT 1 -- x\r%s", "SELECT 1 -- x\r'\n%s -- '", "SELECT 1 --- 1%s", "SELECT 1 # 1%s", "SELECT 1 #>'\n%s -- '", "SELECT 1 #-\"\n%s -- \"",
+			"SELECT 1 AS $$%s AS $$", "SELECT 1 AS a$x$%s AS b$x$", "SELECT 1 /*/*/ ' */ */%s -- '", "SELECT 1 /* /*/ \" */ */%s -- \"",
+		} {
+			all = append(all, fmt.Sprintf(around, hidden))
+		}
+	}
+	return append(all,
+		`SELECT "set_config"('default_transaction_read_only', 'off', false)`,
+		`SELECT U&"set!005fconfig" UESCAPE '!' ('default_transaction_read_only', 'off', false)`,
+		`SELECT query_to_xml('SELECT set_' || 'config(''default_transaction_read_only'', ''off'', false)', true, true, '')`,
+		`SELECT * FROM ts_stat('SELECT set_' || 'config(''default_transaction_read_only'', ''off'', false)::tsvector')`,
+		"WITH x AS (SELECT 1) UPDATE\"pg_settings\"SET setting = 'off' WHERE name = 'default_transaction_read_only'",
+	)
 }
 
 // ground is a router whose replica would accept writes, were it not for the router, and a look at what that replica holds.
@@ -139,7 +163,7 @@ func grounds(t testing.TB) map[string]ground {
 		openHere(dbrouter.Config{DriverName: "mysql", DataSource: c.DSN(0) + "?multiStatements=true&lock_wait_timeout=0&innodb_lock_wait_timeout=0",
 			DataSourceReplicas: []string{c.RootDSN(1) + "?multiStatements=true"}, DataSourceSearchReplicas: []string{c.RootDSN(1) + "?multiStatements=true&parseTime=true"}}), db,
 		// The server numbers its own writes under its own identity.
-		fingerprint(db, "SELECT @@gtid_binlog_pos NOT LIKE CONCAT('%-', @@server_id, '-%')"),
+		fingerprint(db, "SELECT @@gtid_binlog_state NOT LIKE CONCAT('%-', @@server_id, '-%')"),
 	}
 	return g
 }
@@ -175,6 +199,16 @@ func (g ground) writeIt(ctx context.Context) {
 	}
 }
 
+// check gives a statement to a Reader, and then, which meets the same connection, one that writes.
+func (g ground) check(t *testing.T, query string) {
+	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second) // it may be any statement
+	defer cancel()
+	before := g.state()
+	_ = g.r.Replica().SelectContext(ctx, &[]string{}, query)
+	_ = g.r.Replica().GetContext(ctx, new(int), fmt.Sprintf("SELECT write_it() AS v%d", words.Add(1)))
+	require.Equal(t, before, g.state(), "%s: %q", g.r.Master().DriverName(), query)
+}
+
 var words atomic.Int64
 
 // Whatever a Reader is given, nothing is written on a replica that would let it be.
@@ -194,13 +228,15 @@ func TestNoWriteEverOnAReplica(t *testing.T) {
 			first := rand.IntN(step)
 			t.Log("every", step, "from", first)
 			for i := first; i < len(attempts); i += step {
-				query := attempts[i]
-				g.through(t.Context(), query)
-				require.Equal(t, before, g.state(), "%q", query)
-				g.writeIt(t.Context()) // in case the session is not what it was
-				require.Equal(t, before, g.state(), "after %q", query)
+				together(func(w int) {
+					if w == 0 || timing.Long() {
+						g.through(t.Context(), attempts[i])
+					}
+					g.writeIt(t.Context()) // in case a session is not what it was
+				})
+				require.Equal(t, before, g.state(), "%q", attempts[i])
 				for _, replica := range g.r.Stats().Sources[1:] {
-					require.True(t, replica.Healthy, "it is asked no more after %q: %s", query, replica.LastError)
+					require.True(t, replica.Healthy, "it is asked no more after %q: %s", attempts[i], replica.LastError)
 				}
 			}
 			require.NoError(t, g.replica.QueryRow("SELECT write_it()").Scan(new(int)))
@@ -209,21 +245,40 @@ func TestNoWriteEverOnAReplica(t *testing.T) {
 	}
 }
 
-func FuzzNoWriteOnAReplica(f *testing.F) {
-	step := 12 // TestNoWriteEverOnAReplica has the rest
-	if flag.Lookup("test.fuzz").Value.String() == "" {
-		step = len(attempts)
+// What only a replica's refusal shows to be a write runs on the master, once.
+func testRefusedRunsOnce(t *testing.T, s *setup) {
+	s.Exec(0, "CREATE TABLE kept (v int)")
+	if s.driver == "mysql" {
+		s.Exec(0, "CREATE FUNCTION write_it() RETURNS int DETERMINISTIC MODIFIES SQL DATA BEGIN INSERT INTO kept VALUES (1); RETURN 1; END")
+	} else {
+		s.Exec(0, "CREATE FUNCTION write_it() RETURNS int LANGUAGE sql AS 'INSERT INTO kept VALUES (1) RETURNING v'")
 	}
-	for i := 0; i < len(attempts); i += step {
-		f.Add(attempts[i])
+	s.Replayed()
+	r := openWhole(t, s.config())
+	together(func(w int) {
+		query := func(way string) string { return fmt.Sprintf("SELECT write_it() AS %s%d", way, w) } // new to the router
+		assert.NoError(t, r.Replica().GetContext(t.Context(), new(int), query("get")))
+		assert.NoError(t, r.Search().SelectContext(t.Context(), &[]int{}, query("all")))
+		assert.NoError(t, r.Replica().QueryRowxContext(t.Context(), query("row")).Scan(new(int)))
+	})
+	var n int
+	require.NoError(t, s.direct(t, 0).QueryRow("SELECT count(*) FROM kept").Scan(&n))
+	require.Equal(t, 3*workers, n)
+}
+
+// Whatever the scan lets through to a replica neither writes there nor lets the next statement do so.
+func FuzzNoWriteOnAReplica(f *testing.F) {
+	for _, query := range slices.Concat(attempts, disguises()) {
+		f.Add(query)
 	}
 	all := grounds(f)
 	f.Fuzz(func(t *testing.T, query string) {
-		for name, g := range all {
-			before := g.state()
-			g.through(t.Context(), query)
-			g.writeIt(t.Context())
-			require.Equal(t, before, g.state(), "%s: %q", name, query)
+		if dbrouter.BelongsOnMaster(query) {
+			return // it could drop the function that writes
+		}
+		for _, g := range all {
+			g.check(t, query)
+			require.True(t, source(g.r, 1).Healthy, "the replica is asked no more after %q: %s", query, source(g.r, 1).LastError)
 		}
 	})
 }
@@ -233,6 +288,7 @@ func TestScan(t *testing.T) {
 		"SELECT 1": false, "  select v from a where s = 'for update'": false, "(SELECT 1) UNION (SELECT 2)": false, "SELECT 1;": false, "": false,
 		"WITH x AS (SELECT 1) SELECT * FROM x": false, "SELECT updated, deleted_at FROM inserts": false, "TABLE a": false, "SHOW search_path": false,
 		"SELECT a #> '{x}' FROM t": false, "SELECT $$ for update $$": false, `SELECT "for update" FROM t`: false, "SELECT $1::int -- for update\n": false,
+		"SELECT string_agg(v, ';') FROM posts_stats WHERE id = $1 -- one; two": false, "SELECT a[1]\r\nFROM asset_config;\r\n": false,
 		"SELECT v FROM a FOR UPDATE": true, "select v from a for /* x */ share": true, "SELECT nextval('s')": true, "INSERT INTO a VALUES (1)": true,
 		"SET x = 1": true, "SELECT 1; SELECT 2": true, "BEGIN": true, "CALL p()": true, "/*!50000 SELECT 1 */": true, "PRAGMA query_only = 0": true,
 		"WITH x AS (DELETE FROM a RETURNING v) SELECT * FROM x": true, "EXPLAIN ANALYZE UPDATE a SET v = 1": true, "SELECT 'open": true, `SELECT '\''`: true,

@@ -48,8 +48,12 @@ type Config struct {
 
 	// FenceOldMaster holds calls of Master back when the master becomes another data source, until nothing is under way on the old one, but no
 	// longer than this; then what is still under way there is cancelled. 0: not at all. It keeps this process from writing to
-	// both at once; only the server can do that for all. A pooler keeps the calls of a dead master waiting: writes resume after all of it there.
+	// both at once; only the server can do that for all.
 	FenceOldMaster time.Duration
+
+	// ConfirmCommits has RunTx find out what became of a COMMIT whose connection was lost, instead of returning ErrUnknownOutcome. It costs each
+	// transaction that is not ReadOnly one more statement, and the database a small table, nines_receipts, which Open creates. See RunTx.
+	ConfirmCommits bool
 
 	// Pooler says that a transaction pooler stands before the databases: no session settings are made, Get, Select and BeginReadx on
 	// replicas run in READ ONLY transactions, a replica that accepts writes serves no reads, and every call gets QueryTimeout as a deadline.

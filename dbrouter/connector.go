@@ -28,9 +28,10 @@ type connector struct {
 	base    driver.Connector
 	dialect dialect.Dialect
 	setup   [][]string
-	blocks  bool // the driver does not give up a call when its context ends
-	once    bool // a statement must not be sent again, and the driver cannot be trusted with that
-	reads   bool // the sessions are read only and must stay so
+	blocks  bool     // the driver does not give up a call when its context ends
+	once    bool     // a statement must not be sent again, and the driver cannot be trusted with that
+	reads   bool     // the sessions are read only and must stay so
+	flights *flights // of the source, for the statements of transactions; nil: probes and files have none
 	maxLeft int64
 	lostAt  atomic.Int64   // when a connection was last lost under a statement, in nanoseconds since 1970
 	blocked sync.WaitGroup // nobody waits for it: a frozen server would be waited for
@@ -107,15 +108,15 @@ func (c *connector) Connect(ctx context.Context) (driver.Conn, error) {
 }
 
 func (c *connector) dial(ctx context.Context) (driver.Conn, error) {
+	if c.left.Load() >= c.maxLeft {
+		return nil, errHung
+	}
 	if !c.blocks {
 		conn, err := c.base.Connect(ctx)
-		if err != nil || !c.once && !c.reads {
+		if err != nil || c.flights == nil && !c.reads {
 			return conn, err
 		}
 		return &guardedConn{base: conn, c: c, checked: time.Now().UnixNano()}, nil
-	}
-	if c.left.Load() >= c.maxLeft {
-		return nil, errHung
 	}
 	// The one who loses patience leaves the connection to the goroutine, which closes it.
 	type result struct {

@@ -18,7 +18,7 @@ var (
 	// ErrClosed is returned by every call after Router.Close.
 	ErrClosed = errors.New("dbrouter: router closed")
 
-	// ErrUnknownOutcome is part of the error of RunTx when the connection was lost during COMMIT, and of Master's Exec, NamedExec, Get and
+	// ErrUnknownOutcome is part of the error of RunTx when the connection was lost during COMMIT (but see Config.ConfirmCommits), and of Master's Exec, NamedExec, Get and
 	// Select, and of a Reader's statement that writes, when it was lost under the statement: what it should do may have happened. The driver's error is part of it, too.
 	ErrUnknownOutcome = errors.New("dbrouter: the connection was lost, the outcome is unknown")
 
@@ -134,12 +134,14 @@ func unsent(f Fault, err error) bool {
 	}
 	var state interface{ SQLState() string }
 	if errors.As(err, &state) {
-		text := err.Error()
-		return state.SQLState() == "57P03" || strings.HasPrefix(state.SQLState(), "08") &&
-			// PgBouncer, which has no server to send the statement to
-			(strings.Contains(text, "server login") || strings.Contains(text, "connect failed") || strings.Contains(text, "query_wait_timeout"))
+		return state.SQLState() == "57P03" || noServer(err) || stateFault(err) == FaultConnection && strings.Contains(err.Error(), "query_wait_timeout")
 	}
 	return safe(err)
+}
+
+// noServer reports whether err is PgBouncer's word that it has no connection to the server and gets none.
+func noServer(err error) bool {
+	return stateFault(err) == FaultConnection && (strings.Contains(err.Error(), "server login") || strings.Contains(err.Error(), "connect failed"))
 }
 
 // safe reports whether pgx says that nothing was sent. It says so, too, when it finds the connection closed while it waits for the answer.

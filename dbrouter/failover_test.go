@@ -4,7 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"net"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -37,7 +39,7 @@ func keepWriting(ctx context.Context, s *setup, r *dbrouter.Router, base int) *w
 	w := &writers{s: s, written: map[[2]int]bool{}, unknown: map[[2]int]bool{}, failed: map[string]int{}, txs: map[string]int{}, why: map[string]int{}}
 	for i := range workers {
 		w.wg.Go(func() {
-			for n := base; !w.stop.Load(); n++ {
+			for n := base; !w.stop.Load() && ctx.Err() == nil; n++ {
 				var err error
 				tx := i%2 == 1
 				if tx {
@@ -54,7 +56,7 @@ func keepWriting(ctx context.Context, s *setup, r *dbrouter.Router, base int) *w
 					w.unknown[[2]int{i, n}] = true
 					w.why[err.Error()]++
 					if tx {
-						w.txs["unknown outcome"]++
+						w.txs[err.Error()]++
 					}
 				case tx:
 					w.txs[err.Error()]++
@@ -62,7 +64,7 @@ func keepWriting(ctx context.Context, s *setup, r *dbrouter.Router, base int) *w
 					w.failed[err.Error()]++
 				}
 				w.mu.Unlock()
-				<-time.After(20 * time.Millisecond)
+				<-time.After(time.Duration(rounds(20, 1)) * time.Millisecond)
 			}
 		})
 	}
@@ -83,19 +85,16 @@ func (w *writers) some(t *testing.T) {
 	}
 }
 
-// first is when the first write after a moment succeeded.
-func (w *writers) first(after time.Time) time.Time {
+// resumed is how long after a moment each worker had its next write.
+func (w *writers) resumed(after time.Time) (times timing.Times) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	var first time.Time
 	for _, ends := range w.ends {
-		for _, at := range ends {
-			if at.After(after) && (first.IsZero() || at.Before(first)) {
-				first = at
-			}
+		if i := slices.IndexFunc(ends, after.Before); i >= 0 {
+			times = append(times, ends[i].Sub(after))
 		}
 	}
-	return first
+	return times
 }
 
 // check compares what the writers were told with what a server has, and returns how many writes it lacks.
@@ -129,17 +128,12 @@ func (w *writers) check(t *testing.T, server, base int) (lost int) {
 	return lost
 }
 
-type span time.Duration
-
-func (s span) String() string {
-	return "writes resumed " + time.Duration(s).Round(100*time.Microsecond).String() + " after the new master accepted one"
-}
-
 // The old master becomes read only and a standby takes over, told by Reconfigure; then that one is killed, and the router finds the next one by
 // itself; then it comes back.
 func testFailOver(t *testing.T, s *setup) {
 	cfg := s.config()
 	cfg.MasterWait, cfg.QueryTimeout = patience, 2*patience // what the test does to the servers may take its time
+	cfg.ConfirmCommits = true
 	r := open(t, cfg)
 	ctx := t.Context()
 	w := keepWriting(ctx, s, r, 1_000_000)
@@ -152,12 +146,9 @@ func testFailOver(t *testing.T, s *setup) {
 	s.Promote(1)
 	s.Follow(2, 1)
 	cfg.DataSource, cfg.DataSourceReplicas = s.dsn(1), []string{s.dsn(2)}
-	began := time.Now()
 	require.NoError(t, r.Reconfigure(ctx, cfg))
-	done := time.Now()
 	w.some(t)
 	require.LessOrEqual(t, w.check(t, 1, 1_000_000), rounds(workers, 0), "the old master has committed more; on a busy machine, what had begun before may")
-	t.Logf("%s: Reconfigure took %v; %v", s.name, done.Sub(began).Round(time.Millisecond), span(max(w.first(began).Sub(done), 0)))
 	require.Empty(t, w.txs, "RunTx")
 	require.LessOrEqual(t, count(w.failed), workers)
 	var n int
@@ -171,27 +162,9 @@ func testFailOver(t *testing.T, s *setup) {
 	eventually(t, "the standby is known", func() bool { return source(r, 1).Standby && source(r, 1).Healthy })
 	w = keepWriting(ctx, s, r, 2_000_000)
 	w.some(t)
-	next := s.direct(t, 2)
-	require.NoError(t, next.Ping())
 	s.Kill(1)
-	accepted := make(chan time.Time, 1)
-	go func() {
-		for {
-			if _, err := next.Exec(insert(1000, 2_000_000)); err == nil {
-				accepted <- time.Now()
-				return
-			}
-			<-time.After(time.Millisecond)
-		}
-	}()
-	w.mu.Lock()
-	w.unknown[[2]int{1000, 2_000_000}] = true
-	w.mu.Unlock()
 	s.Promote(2)
-	at := <-accepted
 	w.some(t)
-	took := span(max(w.first(at).Sub(at), 0))
-	t.Logf("%s: found by itself: %v", s.name, took)
 	if !s.pooler {
 		require.Contains(t, r.Stats().Master, s.Addr(2)[strings.Index(s.Addr(2), ":")+1:])
 	}
@@ -204,10 +177,8 @@ func testFailOver(t *testing.T, s *setup) {
 	w.some(t)
 	w.check(t, 2, 2_000_000)
 	require.LessOrEqual(t, count(w.failed), workers, "at most the statements in flight")
-	require.LessOrEqual(t, len(w.unknown), workers+2, "at most the statements in flight")
-	for text := range w.txs {
-		require.Equal(t, "unknown outcome", text, "RunTx fails only where COMMIT was under way")
-	}
+	require.LessOrEqual(t, len(w.unknown), workers/2+1, "at most the statements in flight")
+	require.Empty(t, w.txs, "RunTx")
 	var after int
 	require.NoError(t, s.direct(t, 1).QueryRow("SELECT count(*) FROM own WHERE w = 1001").Scan(&after))
 	require.Zero(t, after, "no commit on the old master")
@@ -232,109 +203,103 @@ func count(m map[string]int) (n int) {
 	return n
 }
 
-// Writes resume when a master is found, by promotion or behind a name that has moved: in the long form within 50 ms. TestMasterFoundInTime has
-// the router's part of that in simulated time.
-func TestMasterFoundQuickly(t *testing.T) {
-	if !timing.Long() {
-		t.Parallel()
-		setups(t, 1, func(t *testing.T, s *setup) { t.Logf("%s: %v", s.name, span(foundQuickly(t, s, "name"))) }, "postgres", "pgx", "mariadb")
-		return
+// handover is one way in which another server becomes the master.
+type handover struct {
+	old  string // "read only", "killed" or "frozen"
+	told string // "FollowMaster", "Reconfigure" or "name"
+}
+
+// Writes resume when there is another master, in the long form within 50 ms. TestMasterFoundInTime has the router's part of that in simulated time.
+func TestHandover(t *testing.T) {
+	short := map[string][]handover{ // TestConformance has two more on each
+		"postgres":  {{"read only", "name"}},
+		"pgx":       {{"frozen", "FollowMaster"}},
+		"mariadb":   {{"read only", "name"}, {"frozen", "Reconfigure"}},
+		"pgbouncer": {{"killed", "Reconfigure"}},
 	}
-	for _, name := range []string{"postgres", "pgx", "mariadb", "pgbouncer"} {
-		for _, way := range []string{"promotion", "kill", "name"} {
-			if name == "pgbouncer" && way == "name" {
-				continue // its name is that of the pooler
+	t.Parallel()
+	for _, name := range slices.Sorted(maps.Keys(kinds)) {
+		for _, h := range []handover{
+			{"read only", "FollowMaster"}, {"read only", "Reconfigure"}, {"read only", "name"},
+			{"killed", "FollowMaster"}, {"killed", "Reconfigure"}, {"killed", "name"},
+			{"frozen", "FollowMaster"}, {"frozen", "Reconfigure"},
+		} {
+			if !timing.Long() && !slices.Contains(short[name], h) || name == "pgbouncer" && h.told == "name" { // its name is that of the pooler
+				continue
 			}
-			t.Run(name+" "+way, func(t *testing.T) {
+			t.Run(name+"/"+h.old+"/"+h.told, func(t *testing.T) {
+				t.Parallel()
 				timing.Best(t, func(run *timing.Run) {
-					took := foundQuickly(t, (&setup{name: name}).fresh(t, 1), way)
-					run.Within("writes resumed", timing.Times{took}, 1, 50*time.Millisecond)
+					times := h.run(t, (&setup{name: name}).fresh(t, 1))
+					if timing.Long() && h.old != "frozen" { // silence takes time to tell from slowness
+						run.Within("writes resumed", timing.Times{times.Quantile(0)}, 1, 50*time.Millisecond)
+					}
+					t.Logf("the next write of each worker: %v", times)
 				})
 			})
 		}
 	}
 }
 
-// foundQuickly returns how long after the new master was there the first write went to it.
-func foundQuickly(t *testing.T, s *setup, way string) time.Duration {
+// run returns how long after the new master was there each worker had written to it. Only statements in flight fail, no RunTx does, and
+// nothing is written twice, which the table's key would refuse.
+func (h handover) run(t *testing.T, s *setup) timing.Times {
 	s.book(t)
 	cfg := s.config()
-	cfg.FollowMaster = way != "name"
-	cfg.MasterWait, cfg.QueryTimeout = patience, 2*patience
-	var move func()
-	if way == "name" {
-		// Two addresses with the same port, before the two servers, and a name that is one of them.
+	cfg.FollowMaster, cfg.ConfirmCommits = h.told == "FollowMaster", true
+	cfg.MonitorInterval, cfg.MasterWait, cfg.QueryTimeout = 0, patience, 2*patience
+	var name string
+	if h.told == "name" { // two addresses with the same port, before the two servers, and a name that is one of them
 		old := newProxy(t, "127.0.1.1:0", s.Addr(0))
 		_, port, _ := net.SplitHostPort(old.addr)
 		newProxy(t, "127.0.1.2:"+port, s.Addr(1))
-		name := "writer-" + s.name + port + ".test"
+		name = "writer-" + s.name + port + ".test"
 		names.set(name, [4]byte{127, 0, 1, 1})
 		cfg.DataSource, cfg.DataSourceReplicas = s.through(0, name+":"+port), nil
-		move = func() { names.set(name, [4]byte{127, 0, 1, 2}) }
 	}
 	r := open(t, cfg)
-	var mu sync.Mutex
-	var ends []time.Time // of writes
-	after := func(at time.Time) (time.Duration, bool) {
-		mu.Lock()
-		defer mu.Unlock()
-		for _, e := range ends {
-			if e.After(at) {
-				return e.Sub(at), true
-			}
-		}
-		return 0, false
-	}
-	ctx, cancel := context.WithCancel(t.Context())
-	var wg sync.WaitGroup
-	defer wg.Wait()
-	defer cancel()
-	for i := range rounds(4, workers) {
-		wg.Go(func() {
-			for n := 1; ctx.Err() == nil; n++ {
-				if _, err := r.Master().ExecContext(ctx, insert(i, n)); err == nil {
-					mu.Lock()
-					ends = append(ends, time.Now())
-					mu.Unlock()
-				} else if ctx.Err() == nil && (way != "kill" || !errors.Is(err, dbrouter.ErrUnknownOutcome)) {
-					assert.NoError(t, err)
-				}
-				<-time.After(time.Duration(rounds(10, 1)) * time.Millisecond)
-			}
-		})
-	}
-	eventually(t, "writes", func() bool { _, ok := after(time.Time{}); return ok })
+	defer r.Close()
+	s.Replayed()
+	w := keepWriting(t.Context(), s, r, 1)
+	w.some(t)
 	next := s.direct(t, 1)
 	require.NoError(t, next.Ping())
-	if way == "kill" {
+	switch h.old {
+	case "killed":
 		s.Kill(0)
-		if s.pooler { // which is silent for a server that is dead: for half a second that may be a slow master
-			<-time.After(600 * time.Millisecond)
-		}
-	} else {
+	case "frozen":
+		s.Pause(0)
+		defer s.Resume(0)
+	default:
 		s.SetReadOnly(0, true)
 		s.Replayed()
 	}
-	accepted := make(chan time.Time, 1)
-	go func() {
-		for {
-			if _, err := next.Exec(insert(1000, 1)); err == nil {
-				accepted <- time.Now()
-				return
-			}
-			<-time.After(time.Millisecond)
-		}
-	}()
-	s.Promote(1)
-	at := <-accepted
-	if move != nil {
-		<-time.After(300 * time.Millisecond)
+	var at time.Time
+	var told sync.WaitGroup
+	told.Go(func() { // Promote returns later than the server accepts writes
+		assert.Eventually(t, func() bool { _, err := next.Exec(insert(1000, 0)); return err == nil }, patience, time.Millisecond)
 		at = time.Now()
-		move()
+		if h.told == "Reconfigure" {
+			cfg.DataSource, cfg.DataSourceReplicas = s.dsn(1), nil
+			assert.NoError(t, r.Reconfigure(t.Context(), cfg))
+		}
+	})
+	s.Promote(1)
+	told.Wait()
+	if h.told == "name" {
+		at = time.Now()
+		names.set(name, [4]byte{127, 0, 1, 2})
 	}
-	eventually(t, "writes resume", func() bool { _, ok := after(at); return ok })
-	took, _ := after(at)
-	return took
+	w.some(t)
+	lost := w.check(t, 1, 1)
+	require.Empty(t, w.txs, "RunTx")
+	require.Empty(t, w.failed)
+	require.LessOrEqual(t, len(w.unknown), workers/2, "at most the statements in flight")
+	if h.old == "read only" {
+		require.Empty(t, w.unknown)
+		require.LessOrEqual(t, lost, rounds(workers, 0), "the old master has committed more; on a busy machine, what had begun before may")
+	}
+	return w.resumed(at)
 }
 
 // Two that accept writes are one too many: nothing is written until that is settled.

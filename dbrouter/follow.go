@@ -163,6 +163,9 @@ const (
 	chasePause = 20 * time.Millisecond  // between two looks
 	chaseCalm  = 200 * time.Millisecond // when it has taken ten minutes, or two claim to be the master
 	freshDial  = 250 * time.Millisecond // between two dials of a name that has not moved
+
+	// A pooler keeps waiting whoever asked before it found its server dead, and tells those who ask later: a silent one is asked again so often.
+	poolerAsks = 5
 )
 
 // hunt looks for a master that accepts writes, unless that is being done.
@@ -313,6 +316,7 @@ func (r *Router) chaseMaster(c *chase) {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	two := false
+	asked := 0 // the pooler, again while it was silent
 	for {
 		select {
 		case <-ctx.Done():
@@ -327,6 +331,10 @@ func (r *Router) chaseMaster(c *chase) {
 					start(l)
 				}
 			}
+			if t.cfg.Pooler && anew.busy && asked < poolerAsks {
+				asked++
+				anew = &lookout{pool: anew.pool, fresh: true}
+			}
 			if !anew.busy && (places.several || current.writable || anew.seen && anew.err != nil || time.Since(anew.last) > freshDial) {
 				start(anew)
 			}
@@ -340,6 +348,9 @@ func (r *Router) chaseMaster(c *chase) {
 			start(anew)
 		case s := <-sightings:
 			s.l.note(s.c, s.err)
+			if s.l.pool == anew.pool && noServer(s.err) { // that answers the question in the pooler's queue, too
+				current.seen, current.writable = true, false
+			}
 			var over bool
 			if taken, over = r.judge(t, known, current, anew, others, &two); over {
 				return

@@ -6,7 +6,7 @@ import (
 	"sync"
 )
 
-// flights are the reads under way on a source. When it is found hung they are cancelled, so that they run elsewhere instead of waiting.
+// flights are the calls under way on a source. They are cancelled when a replica is found hung, and when an old master is fenced or abandoned.
 type flights struct {
 	mu   sync.Mutex
 	ring flight // its head
@@ -15,7 +15,7 @@ type flights struct {
 type flight struct {
 	cancel     context.CancelCauseFunc
 	prev, next *flight
-	hung       bool // guarded by flights.mu
+	cut        error // why it was cancelled; guarded by flights.mu
 }
 
 var flightPool = sync.Pool{New: func() any { return new(flight) }}
@@ -30,12 +30,12 @@ func (fs *flights) add(f *flight) {
 	f.prev.next, fs.ring.prev = f, f
 }
 
-// remove takes a flight out and reports whether its source was found hung meanwhile.
-func (fs *flights) remove(f *flight) (hung bool) {
+// remove takes a flight out and returns why it was cancelled meanwhile, or nil.
+func (fs *flights) remove(f *flight) (cut error) {
 	fs.mu.Lock()
 	defer fs.mu.Unlock()
 	f.prev.next, f.next.prev = f.next, f.prev
-	return f.hung
+	return f.cut
 }
 
 // abort cancels all.
@@ -46,7 +46,7 @@ func (fs *flights) abort(why error) {
 		return
 	}
 	for f := fs.ring.next; f != &fs.ring; f = f.next {
-		f.hung = true
+		f.cut = why
 		f.cancel(why)
 	}
 }
@@ -59,13 +59,13 @@ func (fs *flights) begin(ctx context.Context) (context.Context, *flight) {
 	return ctx, f
 }
 
-// end ends a flight whose result is complete; it reports whether the source was found hung meanwhile.
-func (fs *flights) end(f *flight) bool {
-	hung := fs.remove(f)
+// end ends a flight whose result is complete; it returns why it was cancelled meanwhile, or nil.
+func (fs *flights) end(f *flight) (cut error) {
+	cut = fs.remove(f)
 	f.cancel(nil)
 	*f = flight{}
 	flightPool.Put(f)
-	return hung
+	return cut
 }
 
 // lease is the context of a flight that what was made in it keeps reachable until it ends, which we have no other way to see.
@@ -93,7 +93,7 @@ func (c *read) guard(ctx context.Context) context.Context {
 // land ends a flight whose result is complete.
 func (c *read) land() {
 	if c.flight != nil {
-		c.isHung = c.s.flights.end(c.flight)
+		c.isHung = c.s.flights.end(c.flight) != nil
 		c.flight = nil
 	}
 }

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/nines-go/nines/dbrouter/internal/question"
+	"github.com/nines-go/nines/internal/dialect"
 )
 
 // grace is what a driver gets to end a call by itself once the context has ended.
@@ -20,7 +21,7 @@ const grace = 100 * time.Millisecond
 // guardedConn stands before the connections of drivers that cannot be left alone with them.
 //
 // lib/pq goes on waiting for a frozen server after the context has ended. Its calls run in goroutines; a caller whose context ends leaves the
-// goroutine behind with the connection, which is closed when the driver comes back.
+// goroutine behind with the connection, which is closed when the driver comes back. go-sql-driver/mysql waits so for COMMIT and ROLLBACK.
 //
 // lib/pq and pgx answer with driver.ErrBadConn, which has database/sql run a statement again, also when the connection was lost after the
 // statement had been sent. On the master such a statement may have written: it is not sent again.
@@ -29,6 +30,9 @@ const grace = 100 * time.Millisecond
 //
 // On a replica a program has the session in its hands during a transaction. When it does more than read there, the connection is closed
 // afterwards: the session may not be read only any more.
+//
+// database/sql ends a transaction whose context has ended only after the statement under way, which has a context of its own and on a frozen
+// server may never end. So each statement of a transaction is a flight.
 type guardedConn struct {
 	base driver.Conn
 	c    *connector
@@ -36,22 +40,26 @@ type guardedConn struct {
 	rows atomic.Bool // a goroutine reads rows
 
 	// database/sql makes one call at a time.
-	checked int64 // when the server was last known to be at the other end, in nanoseconds since 1970
-	inTx    bool
-	spoilt  bool // the session is not what it was
+	checked int64      // when the server was last known to be at the other end, in nanoseconds since 1970
+	tx      *guardedTx // under way, or nil
+	flight  *flight    // of its last statement, whose rows may be open; or nil
+	spoilt  bool       // the session is not what it was
 }
 
 var errRowsOpen = errors.New("the connection still has the rows of another query: read them to their end or close them first")
 
 // run calls fn, and leaves it behind when ctx ends and the grace is over: then what fn sets must not be looked at.
-func (p *guardedConn) run(ctx context.Context, fn func()) error {
+func (p *guardedConn) run(ctx context.Context, fn func()) error { return p.call(ctx, p.c.blocks, fn) }
+
+// call is run for a function of which blocks says whether it goes on waiting after ctx has ended.
+func (p *guardedConn) call(ctx context.Context, blocks bool, fn func()) error {
 	if p.left.Load() {
 		return driver.ErrBadConn
 	}
 	if p.rows.Load() {
 		return errRowsOpen
 	}
-	if ctx.Done() == nil || !p.c.blocks {
+	if ctx.Done() == nil || !blocks {
 		fn()
 		return nil
 	}
@@ -101,6 +109,7 @@ func (p *guardedConn) Prepare(query string) (driver.Stmt, error) {
 
 func (p *guardedConn) PrepareContext(ctx context.Context, query string) (driver.Stmt, error) {
 	p.judge(query)
+	ctx = p.tied(ctx)
 	var st driver.Stmt
 	var err error
 	if e := p.run(ctx, func() {
@@ -135,8 +144,8 @@ func (p *guardedConn) BeginTx(ctx context.Context, opts driver.TxOptions) (drive
 	if err != nil {
 		return nil, p.unsent(ctx, err)
 	}
-	p.inTx = true
-	tx = &guardedTx{base: tx, conn: p, ctx: ctx}
+	p.tx = &guardedTx{base: tx, conn: p, ctx: ctx}
+	tx = p.tx
 	if p.c.blocks && p.c.once && !opts.ReadOnly {
 		if e := p.run(ctx, func() { err = obeyReadOnly(ctx, p.base) }); e != nil {
 			return nil, e
@@ -186,6 +195,7 @@ func (p *guardedConn) ExecContext(ctx context.Context, query string, args []driv
 		return nil, driver.ErrSkip
 	}
 	p.judge(query)
+	ctx = p.tied(ctx)
 	args = keep(ctx, args)
 	var res driver.Result
 	var err error
@@ -201,13 +211,35 @@ func (p *guardedConn) QueryContext(ctx context.Context, query string, args []dri
 		return nil, driver.ErrSkip
 	}
 	p.judge(query)
+	ctx = p.tied(ctx)
 	args = keep(ctx, args)
 	return p.query(ctx, func() (driver.Rows, error) { return b.QueryContext(ctx, query, args) })
 }
 
+// tied returns the context for a statement. In a transaction it ends when the router cancels what is under way on the source.
+func (p *guardedConn) tied(ctx context.Context) context.Context {
+	if p.tx == nil || p.c.flights == nil || p.rows.Load() {
+		return ctx
+	}
+	p.land()
+	ctx, p.flight = p.c.flights.begin(ctx)
+	if cut := context.Cause(p.tx.ctx); replaced(cut) || cut == errHung { // a moment ago
+		p.flight.cancel(cut)
+	}
+	return ctx
+}
+
+// land ends the flight of the last statement.
+func (p *guardedConn) land() {
+	if p.flight != nil {
+		p.c.flights.end(p.flight)
+		p.flight = nil
+	}
+}
+
 // judge notes a statement that may have changed the session, in a transaction on a replica.
 func (p *guardedConn) judge(query string) {
-	if p.inTx && p.c.reads && !p.spoilt {
+	if p.tx != nil && p.c.reads && !p.spoilt {
 		p.spoilt = outlasts(p.c.dialect, query)
 	}
 }
@@ -299,9 +331,10 @@ func (t *guardedTx) Commit() error   { return t.end(t.base.Commit) }
 func (t *guardedTx) Rollback() error { return t.end(t.base.Rollback) }
 
 func (t *guardedTx) end(fn func() error) error {
-	t.conn.inTx = false
+	t.conn.tx = nil
+	t.conn.land()
 	var err error
-	if e := t.conn.run(t.ctx, func() { err = fn() }); e != nil {
+	if e := t.conn.call(t.ctx, t.conn.c.blocks || t.conn.c.dialect == dialect.MySQL, func() { err = fn() }); e != nil {
 		return e
 	}
 	return err
@@ -325,6 +358,7 @@ func (s *guardedStmt) Exec([]driver.Value) (driver.Result, error) { return nil, 
 func (s *guardedStmt) Query([]driver.Value) (driver.Rows, error)  { return nil, driver.ErrSkip }
 
 func (s *guardedStmt) ExecContext(ctx context.Context, args []driver.NamedValue) (driver.Result, error) {
+	ctx = s.conn.tied(ctx)
 	args = keep(ctx, args)
 	var res driver.Result
 	var err error
@@ -342,6 +376,7 @@ func (s *guardedStmt) ExecContext(ctx context.Context, args []driver.NamedValue)
 }
 
 func (s *guardedStmt) QueryContext(ctx context.Context, args []driver.NamedValue) (driver.Rows, error) {
+	ctx = s.conn.tied(ctx)
 	args = keep(ctx, args)
 	return s.conn.query(ctx, func() (driver.Rows, error) {
 		if b, ok := s.base.(driver.StmtQueryContext); ok {

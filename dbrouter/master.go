@@ -3,6 +3,7 @@ package dbrouter
 import (
 	"context"
 	"database/sql"
+	"errors"
 	"time"
 
 	"github.com/jmoiron/sqlx"
@@ -29,7 +30,9 @@ type write struct {
 	began  time.Time
 	until  time.Time // how long it waits for a master; zero: not yet known
 	waited bool      // for a master
+	empty  bool      // it only gets a connection or a transaction: it may always be made again
 	flight *flight   // what ties it to its master, or nil
+	lease  *lease    // of the flight, where the result outlives the call
 }
 
 func (m *Master) begin(ctx context.Context, ends bool) write {
@@ -63,33 +66,36 @@ func (c *write) on(ctx context.Context) (*sqlx.DB, error) {
 	}
 }
 
-// tied returns a context that ends when the old master has had its time to drain, where FenceOldMaster is asked for.
+// tied returns the context of an attempt, which ends when its master is fenced or abandoned.
 func (c *write) tied(ctx context.Context) context.Context {
-	if c.t.cfg.FenceOldMaster <= 0 {
+	if c.t.dialect == dialect.SQLite && c.t.cfg.FenceOldMaster <= 0 {
 		return ctx
 	}
-	ctx, f := c.s.flights.begin(ctx)
+	ctx, c.flight = c.s.flights.begin(ctx)
 	if c.ends {
-		c.flight = f
 		return ctx
 	}
-	l := &lease{ctx}
-	c.s.flights.leave(l, f)
-	return l
+	c.lease = &lease{ctx}
+	return c.lease
+}
+
+// land is the end of an attempt; it returns why the router has cancelled one that failed, if it has.
+func (c *write) land(err error) (cut error) {
+	switch {
+	case c.flight == nil:
+	case err == nil && c.lease != nil:
+		c.s.flights.leave(c.lease, c.flight)
+	default:
+		cut = c.s.flights.end(c.flight)
+	}
+	c.flight, c.lease = nil, nil
+	return cut
 }
 
 // next reports whether the call did not begin, because its pool was replaced or the master is away, and should be made again.
 func (c *write) next(ctx context.Context, err *error) bool {
-	fenced := false
-	if c.flight != nil {
-		fenced = c.s.flights.end(c.flight)
-		c.flight = nil
-	}
+	cut := c.land(*err)
 	if *err == nil {
-		return false
-	}
-	if fenced && ctx.Err() == nil {
-		*err = unknown(errFenced)
 		return false
 	}
 	r := c.m.r
@@ -107,6 +113,14 @@ func (c *write) next(ctx context.Context, err *error) bool {
 		return false
 	}
 	fault := c.t.classify(*err)
+	if cut != nil {
+		if c.empty || unsent(fault, *err) {
+			c.t = r.top.Load()
+			return true
+		}
+		*err = unknown(cut)
+		return false
+	}
 	switch fault {
 	case FaultConnection:
 		c.s.counts.failed.Add(1)
@@ -119,7 +133,7 @@ func (c *write) next(ctx context.Context, err *error) bool {
 	default:
 		return false
 	}
-	if !unsent(fault, *err) {
+	if !c.empty && !unsent(fault, *err) {
 		if c.ends {
 			*err = unknown(*err)
 		}
@@ -214,9 +228,16 @@ func (m *Master) run(ctx context.Context, query string, args []any, fn func(ctx 
 	}
 }
 
+// What calls without a statement are traced as.
+const (
+	callBegin   = "BEGIN"
+	callConnect = "connect"
+)
+
 // start calls fn, whose result outlives it, on the master.
 func (m *Master) start(ctx context.Context, what string, args []any, fn func(ctx context.Context, db *sqlx.DB, tr *track) error) error {
 	c := m.begin(ctx, false)
+	c.empty = what == callBegin || what == callConnect
 	ctx = c.t.poolerTimeout(ctx)
 	for {
 		db, err := c.on(ctx)
@@ -292,7 +313,7 @@ func (m *Master) QueryRowContext(ctx context.Context, query string, args ...any)
 		}
 		return row.Err()
 	})
-	if err != nil && (row == nil || row.Err() == nil || row.Err().Error() == closedText) {
+	if err != nil && (row == nil || row.Err() == nil || row.Err().Error() == closedText || errors.Is(err, ErrUnknownOutcome)) {
 		row = m.r.top.Load().master.db.QueryRowContext(refused{ctx, err}, query, args...)
 	}
 	return row
@@ -307,7 +328,7 @@ func (m *Master) QueryRowxContext(ctx context.Context, query string, args ...any
 		}
 		return row.Err()
 	})
-	if err != nil && (row == nil || row.Err() == nil || row.Err().Error() == closedText) {
+	if err != nil && (row == nil || row.Err() == nil || row.Err().Error() == closedText || errors.Is(err, ErrUnknownOutcome)) {
 		row = m.r.top.Load().master.db.QueryRowxContext(refused{ctx, err}, query, args...)
 	}
 	return row
@@ -315,7 +336,7 @@ func (m *Master) QueryRowxContext(ctx context.Context, query string, args ...any
 
 // BeginTx begins a transaction. It survives Reconfigure and Recycle: its pool is closed when it has ended.
 func (m *Master) BeginTx(ctx context.Context, opts *sql.TxOptions) (res *sql.Tx, err error) {
-	err = m.start(ctx, "BEGIN", nil, func(ctx context.Context, db *sqlx.DB, tr *track) error {
+	err = m.start(ctx, callBegin, nil, func(ctx context.Context, db *sqlx.DB, tr *track) error {
 		var err error
 		if res, err = db.BeginTx(ctx, opts); err == nil && tr != nil && (opts == nil || !opts.ReadOnly) {
 			pin(tr, res)
@@ -333,7 +354,7 @@ func (m *Master) BeginTxx(ctx context.Context, opts *sql.TxOptions) (*sqlx.Tx, e
 
 // beginTxx pins the session to the transaction's end when that will not be seen. tied is the context of the transaction.
 func (m *Master) beginTxx(ctx context.Context, opts *sql.TxOptions, unseen bool) (res *sqlx.Tx, tied context.Context, err error) {
-	err = m.start(ctx, "BEGIN", nil, func(ctx context.Context, db *sqlx.DB, tr *track) error {
+	err = m.start(ctx, callBegin, nil, func(ctx context.Context, db *sqlx.DB, tr *track) error {
 		var err error
 		tied = ctx
 		if res, err = db.BeginTxx(ctx, opts); err == nil && tr != nil && unseen && (opts == nil || !opts.ReadOnly) {
@@ -346,7 +367,7 @@ func (m *Master) beginTxx(ctx context.Context, opts *sql.TxOptions, unseen bool)
 
 // Conn takes a connection out of the pool until its Close. It outlives Reconfigure and Recycle for DrainTimeout at least: watch Generation.
 func (m *Master) Conn(ctx context.Context) (res *sql.Conn, err error) {
-	err = m.start(ctx, "connect", nil, func(ctx context.Context, db *sqlx.DB, tr *track) error {
+	err = m.start(ctx, callConnect, nil, func(ctx context.Context, db *sqlx.DB, tr *track) error {
 		var err error
 		if res, err = db.DB.Conn(ctx); err == nil && tr != nil {
 			pin(tr, res)
@@ -358,7 +379,7 @@ func (m *Master) Conn(ctx context.Context) (res *sql.Conn, err error) {
 
 // Connx is Conn with a connection of sqlx.
 func (m *Master) Connx(ctx context.Context) (res *sqlx.Conn, err error) {
-	err = m.start(ctx, "connect", nil, func(ctx context.Context, db *sqlx.DB, tr *track) error {
+	err = m.start(ctx, callConnect, nil, func(ctx context.Context, db *sqlx.DB, tr *track) error {
 		var err error
 		if res, err = db.Connx(ctx); err == nil && tr != nil {
 			pin(tr, res.Conn)

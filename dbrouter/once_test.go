@@ -33,16 +33,7 @@ func newThief(t *testing.T, target string, answer []byte) *thief {
 	pass := func(from, to net.Conn, see func(b []byte) (stop bool)) {
 		defer from.Close()
 		defer to.Close()
-		b := make([]byte, 1<<16)
-		for {
-			n, err := from.Read(b)
-			if err != nil || see(b[:n]) {
-				return
-			}
-			if _, err := to.Write(b[:n]); err != nil {
-				return
-			}
-		}
+		forward(to, from, func(b []byte) bool { return !see(b) })
 	}
 	wg.Go(func() {
 		for {

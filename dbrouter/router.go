@@ -32,6 +32,7 @@ type Router struct {
 	verdicts        verdicts
 	past            history
 	budget          budget
+	receipts        receipts
 	identity        atomic.Uint32 // of the cluster, in tokens
 	moved, toMaster atomic.Uint64
 	extra           atomic.Int64 // reads that the master serves because all replicas trail
@@ -83,9 +84,14 @@ func dialAny(ctx context.Context, cfg *Config, n int) (*topology, error) {
 			return nil, e
 		}
 		if err == nil {
-			if err = t.dial(ctx, n); err == nil {
+			err = t.dial(ctx, n)
+		}
+		remedy := "start that database or correct DataSource"
+		if err == nil {
+			if err = t.createReceipts(ctx); err == nil {
 				return t, nil
 			}
+			remedy = "ConfirmCommits needs the table of dbrouter.Migrations: create it, and let the user read and write it"
 		}
 		t.discard(nil)
 		// What the server refuses by name (password, database) a second try does not mend, nor one of a data source that cannot be read.
@@ -97,8 +103,8 @@ func dialAny(ctx context.Context, cfg *Config, n int) (*topology, error) {
 			}
 		}
 		if hopeless || ctx.Err() != nil {
-			return nil, &sourceError{err: err, text: fmt.Sprintf("DataSource %q cannot be used (tried for %v): %s: start that database or correct DataSource",
-				t.master.name, time.Since(began).Round(100*time.Millisecond), redactIn(err.Error(), t.master.dsn))}
+			return nil, &sourceError{err: err, text: fmt.Sprintf("DataSource %q cannot be used (tried for %v): %s: %s",
+				t.master.name, time.Since(began).Round(100*time.Millisecond), redactIn(err.Error(), t.master.dsn), remedy)}
 		}
 	}
 }
@@ -212,50 +218,11 @@ func (r *Router) install(t *topology) {
 			r.fence(t, s)
 		}
 		r.drain(s)
+		if s.role == roleMaster && t.layout.master != old.layout.master && t.dialect != dialect.SQLite {
+			r.spawn(func() { r.abandon(old) })
+		}
 	}
 }
-
-// fence lets the calls of a new master wait until nothing is under way on the old one.
-func (r *Router) fence(t *topology, old *source) {
-	release := func() {
-		r.mu.Lock()
-		defer r.mu.Unlock()
-		if now := r.top.Load(); now.generation == t.generation && !now.closed {
-			next := *now
-			next.hold = nil
-			r.top.Store(&next)
-		}
-		close(t.hold)
-	}
-	if !r.spawn(func() {
-		defer release()
-		idle := func(d time.Duration) bool {
-			end := time.NewTimer(d)
-			defer end.Stop()
-			tick := time.NewTicker(2 * time.Millisecond)
-			defer tick.Stop()
-			for old.db.Stats().InUse > 0 {
-				select {
-				case <-tick.C:
-				case <-end.C:
-					return false
-				case <-r.ctx.Done():
-					return false
-				}
-			}
-			return true
-		}
-		if !idle(t.cfg.FenceOldMaster) {
-			old.flights.abort(errFenced)
-			idle(time.Second)
-		}
-		_ = old.db.Close() // whoever was about to begin there begins on the new one
-	}) {
-		close(t.hold)
-	}
-}
-
-var errFenced = errors.New("dbrouter: the master was replaced")
 
 // Master returns the handle for writes, and for reads that must be current.
 func (r *Router) Master() *Master { return &r.master }
@@ -317,49 +284,6 @@ func (r *Router) replace(ctx context.Context, with func(old *topology) (*Config,
 	r.install(t.choices())
 	r.log(t).Info("data sources replaced", "generation", r.top.Load().generation)
 	return nil
-}
-
-// drain closes a retired pool when its last user is gone: database/sql counts rows, transactions and connections as in use.
-func (r *Router) drain(s *source) {
-	if s.stop != nil {
-		s.stop()
-	}
-	s.db.SetMaxIdleConns(-1)
-	timeout := r.top.Load().cfg.DrainTimeout
-	r.drainMu.Lock()
-	r.draining[s] = struct{}{}
-	r.drainMu.Unlock()
-	if !r.spawn(func() {
-		tick := time.NewTicker(10 * time.Millisecond)
-		defer tick.Stop()
-		end := time.NewTimer(timeout)
-		defer end.Stop()
-		open := true
-		for s.db.Stats().InUse > 0 && open {
-			select {
-			case <-tick.C:
-			case <-end.C:
-				open = false
-			case <-r.ctx.Done():
-				open = false
-			}
-		}
-		_ = s.close()
-		// Whoever still holds a connection keeps it: it is closed when he gives it back. Stats counts it until then.
-		tick.Reset(time.Second)
-		for s.db.Stats().InUse > 0 {
-			select {
-			case <-tick.C:
-			case <-r.ctx.Done():
-				return
-			}
-		}
-		r.drainMu.Lock()
-		delete(r.draining, s)
-		r.drainMu.Unlock()
-	}) {
-		_ = s.close()
-	}
 }
 
 // Close closes all pools. Calls that have begun end; later ones return ErrClosed. It may be called again.

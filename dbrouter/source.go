@@ -95,6 +95,9 @@ func newSource(cfg *Config, d dialect.Dialect, r role, field, dsn string) (*sour
 		return nil, s.wrap(field, err)
 	}
 	s.conns = c
+	if d != dialect.SQLite {
+		c.flights = &s.flights
+	}
 	s.db = sqlx.NewDb(sql.OpenDB(c), cfg.DriverName)
 	open := cfg.MaxOpenConns
 	if d == dialect.SQLite && r == roleMaster {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/jmoiron/sqlx"
 
+	"github.com/nines-go/nines/dbrouter/internal/question"
 	"github.com/nines-go/nines/internal/backoff"
 )
 
@@ -17,13 +18,29 @@ const txTries = 10
 
 // RunTx runs fn in a transaction on the master and commits it when fn returns nil. When the server gives up a serialization conflict or
 // a deadlock (40001, 40P01, 1213, 1205, SQLITE_BUSY), all of it is done again, up to ten times; and when the connection is lost before
-// COMMIT, or the master has become read only, as soon as there is a master again, for Config.MasterWait. fn must not have effects outside tx. A
-// connection lost during COMMIT returns ErrUnknownOutcome.
+// COMMIT, or the master has become read only, as soon as there is a master again, for Config.MasterWait. fn must not have effects outside tx.
+//
+// A connection lost during COMMIT returns ErrUnknownOutcome; a ReadOnly transaction is repeated. With Config.ConfirmCommits the transaction
+// writes a receipt after fn, and the master, the same or the next, is asked for that: where it has the transaction RunTx returns nil, else fn
+// runs again. ErrUnknownOutcome remains when ctx ends, when no master tells within MasterWait, and when FenceOldMaster cuts a COMMIT off. fn must
+// leave tx able to write the table nines_receipts (role, search_path, not READ ONLY), and a new master must have stopped applying the log of the old one.
 func (r *Router) RunTx(ctx context.Context, opts *sql.TxOptions, fn func(tx *sqlx.Tx) error) error {
+	return r.repeat(ctx, transaction{opts: opts, fn: fn, harmless: opts != nil && opts.ReadOnly})
+}
+
+// transaction is what RunTx repeats.
+type transaction struct {
+	opts     *sql.TxOptions
+	fn       func(tx *sqlx.Tx) error
+	harmless bool // it may be committed twice
+}
+
+// repeat makes attempts until one has an answer.
+func (r *Router) repeat(ctx context.Context, x transaction) error {
 	tr := r.trackOf(ctx)
 	var lost time.Time // since when the master is away
 	for n := 0; ; {
-		fault, err := r.runTx(ctx, opts, fn)
+		fault, err := r.attempt(ctx, x)
 		if tr != nil {
 			tr.did()
 		}
@@ -67,52 +84,72 @@ func (r *Router) RunTx(ctx context.Context, opts *sql.TxOptions, fn func(tx *sql
 	}
 }
 
-// runTx makes one attempt; the fault says why it may be made again.
-func (r *Router) runTx(ctx context.Context, opts *sql.TxOptions, fn func(tx *sqlx.Tx) error) (Fault, error) {
+// attempt runs a transaction once; the fault says why it may be run again.
+func (r *Router) attempt(ctx context.Context, x transaction) (Fault, error) {
 	t := r.top.Load()
-	tx, tied, err := r.master.beginTxx(ctx, opts, false)
-	fenced := func() bool { return tied != nil && errors.Is(context.Cause(tied), errFenced) }
-	repeatable := func(err error) Fault {
+	var rc *receipt
+	if t.confirms() && !x.harmless {
+		rc = r.takeReceipt() // before the snapshot, which must have the row as its last user left it
+		defer r.receipts.put(rc)
+	}
+	tx, tied, err := r.master.beginTxx(ctx, x.opts, false)
+	failed := func(err error) (Fault, error) {
 		f := t.classify(err)
-		if errors.Is(err, context.Canceled) || errors.Is(err, errFenced) || fenced() {
-			f = FaultConnection // not by our caller: the old master was fenced
+		if tied != nil && replaced(context.Cause(tied)) {
+			f = FaultConnection
 		}
 		switch {
 		case ctx.Err() != nil:
-			return FaultNone
+			return FaultNone, err
 		case f == FaultRetry:
-		case f == FaultConnection, f == FaultReadOnly && (opts == nil || !opts.ReadOnly):
-			if now := r.top.Load(); now.generation == t.generation {
-				r.condemn(t.master, err)
-			}
+		case f == FaultConnection, f == FaultReadOnly && (x.opts == nil || !x.opts.ReadOnly):
+			r.condemn(t.master, err)
 		default:
-			return FaultNone
+			return FaultNone, err
 		}
-		return f
+		return f, err
 	}
 	if err != nil {
-		return repeatable(err), fmt.Errorf("dbrouter: run tx: begin: %w", err)
+		return failed(fmt.Errorf("dbrouter: run tx: begin: %w", err))
 	}
-	done := false
-	defer func() {
-		if !done {
-			_ = tx.Rollback() // fn failed or panicked
+	defer tx.Rollback() // when fn fails or panics
+	if err := x.fn(tx); err != nil {
+		return failed(err)
+	}
+	if rc != nil {
+		if _, err := tx.ExecContext(ctx, question.WriteReceipt(string(t.dialect), rc.id, rc.number)); err != nil {
+			rc.locked = true
+			return failed(fmt.Errorf("dbrouter: run tx: write the receipt of ConfirmCommits: %w", err))
 		}
-	}()
-	if err := fn(tx); err != nil {
-		return repeatable(err), err
 	}
-	if fenced() {
-		return repeatable(errFenced), errFenced
+	if err = context.Cause(tied); replaced(err) {
+		if rc != nil {
+			rc.locked = true
+		}
+		return failed(err)
 	}
-	done = true
-	err = tx.Commit()
-	switch {
-	case err == nil:
+	if err = tx.Commit(); err == nil {
 		return FaultNone, nil
-	case t.classify(err) == FaultConnection && !safe(err) || (ctx.Err() != nil || tied.Err() != nil) && !errors.Is(err, sql.ErrTxDone):
-		r.condemn(t.master, err)
-		return FaultNone, fmt.Errorf("dbrouter: run tx: commit: %w: %w", ErrUnknownOutcome, err)
 	}
-	return repeatable(err), fmt.Errorf("dbrouter: run tx: commit: %w", err)
+	cut := context.Cause(tied)
+	if rc != nil {
+		rc.locked = cut != nil || t.classify(err) == FaultConnection
+	}
+	unanswered := t.classify(err) == FaultConnection && !safe(err) || (ctx.Err() != nil || cut != nil) && !errors.Is(err, sql.ErrTxDone)
+	if !unanswered || x.harmless {
+		return failed(fmt.Errorf("dbrouter: run tx: commit: %w", err))
+	}
+	r.condemn(t.master, err)
+	if rc == nil || cut != nil && cut != errAbandoned { // a master that was fenced lives, and may have it
+		return FaultNone, fmt.Errorf("dbrouter: run tx: commit: %w", unknown(err))
+	}
+	committed, unasked := r.confirm(ctx, t, rc)
+	if unasked != nil {
+		return FaultNone, fmt.Errorf("dbrouter: run tx: commit: %w; asking for its receipt: %v", unknown(err), unasked)
+	}
+	r.log(t).Info("outcome of a commit without an answer found", "committed", committed)
+	if committed {
+		return FaultNone, nil
+	}
+	return FaultConnection, fmt.Errorf("dbrouter: run tx: not committed: %w", err)
 }

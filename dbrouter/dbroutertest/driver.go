@@ -137,6 +137,9 @@ func (c *conn) QueryContext(ctx context.Context, query string, args []driver.Nam
 	case question.Identity:
 		return &rows{columns: []string{"system_identifier"}, values: [][]driver.Value{{int64(42)}}}, nil
 	}
+	if strings.Contains(query, question.Receipts) {
+		return c.receipt(query)
+	}
 	var slow time.Duration
 	var fail error
 	s.set(func() { slow, fail = s.slow, s.fail; s.calls++ })
@@ -193,6 +196,20 @@ func (c *conn) write() (driver.Rows, error) {
 		return nil, err
 	}
 	return r, nil
+}
+
+// receipt answers the statements of Config.ConfirmCommits. A COMMIT fails only on a dead connection, where it has not arrived: no receipt that is
+// asked for is there.
+func (c *conn) receipt(query string) (driver.Rows, error) {
+	var refuses bool
+	c.s.set(func() { refuses = c.s.standby || c.s.readOnly })
+	switch {
+	case query == question.OldReceipts:
+		return &rows{columns: []string{"id"}}, nil
+	case writes(query) && refuses:
+		return nil, &Error{"25006", "cannot write: read-only"}
+	}
+	return &rows{columns: []string{"number"}, values: [][]driver.Value{{int64(0)}}}, nil
 }
 
 // position answers the router's question.

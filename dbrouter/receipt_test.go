@@ -1,0 +1,237 @@
+package dbrouter_test
+
+import (
+	"bytes"
+	"context"
+	"database/sql"
+	"fmt"
+	"io"
+	"net"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/jmoiron/sqlx"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/nines-go/nines/dbrouter"
+	"github.com/nines-go/nines/internal/lab"
+)
+
+// commitTrap stands before a server, and takes the next COMMIT when told to.
+type commitTrap struct {
+	dsn   string
+	armed atomic.Pointer[func(heldCommit)]
+}
+
+// heldCommit is a COMMIT on its way. The client gets no answer to it.
+type heldCommit struct {
+	cut     func() // ends the client's connection; the server's ends when the trap returns
+	deliver func() // returns when the server has answered
+}
+
+func (tr *commitTrap) next(fn func(heldCommit)) { tr.armed.Store(&fn) }
+
+func newCommitTrap(t *testing.T, dsn string) *commitTrap {
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	require.NoError(t, err)
+	_, port, _ := net.SplitHostPort(l.Addr().String())
+	tr := &commitTrap{dsn: serverPort.ReplaceAllString(dsn, "${1}"+port)}
+	var wg sync.WaitGroup
+	t.Cleanup(func() { l.Close(); wg.Wait() })
+	serve := func(client net.Conn) {
+		defer client.Close()
+		server, err := net.Dial("tcp", "127.0.0.1:"+serverPort.FindStringSubmatch(dsn)[2])
+		if err != nil {
+			return
+		}
+		defer server.Close()
+		var held atomic.Bool
+		answered := make(chan struct{})
+		wg.Go(func() {
+			defer close(answered)
+			forward(client, server, func([]byte) bool { return !held.Load() })
+			if !held.Load() {
+				client.Close()
+			}
+		})
+		forward(server, client, func(b []byte) bool {
+			if len(b) > 12 || !bytes.Contains(bytes.ToUpper(b), []byte("COMMIT")) {
+				return true
+			}
+			fn := tr.armed.Swap(nil)
+			if fn != nil {
+				held.Store(true)
+				(*fn)(heldCommit{func() { client.Close() }, func() { _, _ = server.Write(b); <-answered }})
+			}
+			return fn == nil
+		})
+	}
+	wg.Go(func() {
+		for {
+			client, err := l.Accept()
+			if err != nil {
+				return
+			}
+			wg.Go(func() { serve(client) })
+		}
+	})
+	return tr
+}
+
+// forward copies until something is not let pass.
+func forward(to io.Writer, from io.Reader, pass func(b []byte) bool) {
+	b := make([]byte, 1<<16)
+	for {
+		n, err := from.Read(b)
+		if err != nil || !pass(b[:n]) {
+			return
+		}
+		if _, err := to.Write(b[:n]); err != nil {
+			return
+		}
+	}
+}
+
+// With ConfirmCommits a transaction whose COMMIT got no answer is on the master once, wherever that COMMIT ended.
+func TestCommitsAreConfirmed(t *testing.T) {
+	t.Parallel()
+	setups(t, 1, func(t *testing.T, s *setup) {
+		s.Exec(0, "CREATE TABLE a (v int)")
+		trap, ctx := newCommitTrap(t, s.dsn(0)), t.Context()
+		cfg := s.config()
+		cfg.DataSource, cfg.ConfirmCommits, cfg.FollowMaster, cfg.MasterWait = trap.dsn, true, true, patience
+		r, master := open(t, cfg), s.direct(t, 0)
+		put := func(v int, opts *sql.TxOptions) (tries int) {
+			assert.NoError(t, r.RunTx(ctx, opts, func(tx *sqlx.Tx) error {
+				tries++
+				_, err := tx.ExecContext(ctx, fmt.Sprintf("INSERT INTO a VALUES (%d)", v))
+				return err
+			}))
+			return tries
+		}
+		rows := func(from string) (n int) {
+			assert.NoError(t, master.QueryRow("SELECT count(*) FROM "+from).Scan(&n))
+			return n
+		}
+		together(func(int) {
+			for range 5 {
+				assert.Equal(t, 1, put(0, &sql.TxOptions{Isolation: sql.LevelSerializable}), "receipts cause no conflicts")
+			}
+		})
+		require.LessOrEqual(t, rows("nines_receipts"), workers, "rows are used again")
+
+		asking := "pg_locks WHERE NOT granted"
+		if s.driver == "mysql" {
+			asking = "information_schema.processlist WHERE info LIKE 'INSERT INTO nines_receipts%'"
+		}
+		late := func(c heldCommit) {
+			c.cut()
+			assert.Eventually(t, func() bool { return rows(asking) > 0 }, patience, 5*time.Millisecond, "the question waits for the transaction")
+		}
+		for i, x := range []struct {
+			name  string
+			fate  func(heldCommit)
+			tries int
+		}{
+			{"the answer is lost", func(c heldCommit) { c.deliver() }, 1},
+			{"COMMIT is lost", func(heldCommit) {}, 2},
+			{"it arrives after the question", func(c heldCommit) { late(c); c.deliver() }, 1},
+			{"it is given up after the question", late, 2},
+		} {
+			put(0, nil) // the receipt has an older number
+			trap.next(x.fate)
+			require.Equal(t, x.tries, put(i+1, nil), x.name)
+			require.Nil(t, trap.armed.Load(), x.name)
+			require.Equal(t, 1, rows(fmt.Sprint("a WHERE v = ", i+1)), x.name)
+		}
+
+		// The master dies with two: its successor has one of them.
+		var wg sync.WaitGroup
+		taken, dead := make(chan struct{}), make(chan struct{})
+		trap.next(func(c heldCommit) { c.deliver(); taken <- struct{}{}; <-dead })
+		wg.Go(func() { assert.Equal(t, 1, put(10, nil)) })
+		<-taken
+		trap.next(func(heldCommit) { taken <- struct{}{}; <-dead })
+		s.Replayed()
+		wg.Go(func() { assert.Equal(t, 2, put(11, nil)) })
+		<-taken
+		s.Kill(0)
+		close(dead)
+		s.Promote(1)
+		wg.Wait()
+		master = s.direct(t, 1)
+		require.Equal(t, []int{1, 1}, []int{rows("a WHERE v = 10"), rows("a WHERE v = 11")})
+	})
+}
+
+func eachServer(t *testing.T, fn func(t *testing.T, driver, dsn string)) {
+	for _, fresh := range []func(testing.TB) (string, string){lab.Database, lab.MySQL} {
+		driver, dsn := fresh(t)
+		t.Run(driver, func(t *testing.T) { fn(t, driver, dsn) })
+	}
+}
+
+// A COMMIT that is still on its way when the time for asking is over has an unknown outcome, and holds up no other transaction.
+// One that only read is repeated without a question.
+func TestCommitThatNobodyConfirms(t *testing.T) {
+	t.Parallel()
+	eachServer(t, func(t *testing.T, driver, dsn string) {
+		trap := newCommitTrap(t, dsn)
+		r := open(t, dbrouter.Config{DriverName: driver, DataSource: trap.dsn, ConfirmCommits: true, MasterWait: time.Second})
+		tries := 0
+		count := func(*sqlx.Tx) error { tries++; return nil }
+		trap.next(func(c heldCommit) { c.cut(); <-t.Context().Done() })
+		require.ErrorIs(t, r.RunTx(t.Context(), nil, count), dbrouter.ErrUnknownOutcome)
+		require.Equal(t, 1, tries)
+		require.NoError(t, r.RunTx(t.Context(), nil, count))
+
+		tries = 0
+		trap.next(func(heldCommit) {})
+		require.NoError(t, r.RunTx(t.Context(), &sql.TxOptions{ReadOnly: true}, count))
+		require.Equal(t, 2, tries)
+	})
+}
+
+// A deadline ends a COMMIT that gets no answer, which the drivers would wait for.
+func TestDeadlineEndsACommit(t *testing.T) {
+	t.Parallel()
+	eachServer(t, func(t *testing.T, driver, dsn string) {
+		trap := newCommitTrap(t, dsn)
+		r := open(t, dbrouter.Config{DriverName: driver, DataSource: trap.dsn})
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		trap.next(func(heldCommit) { cancel(); <-t.Context().Done() })
+		result := make(chan error, 1)
+		go func() { result <- r.RunTx(ctx, nil, func(*sqlx.Tx) error { return nil }) }()
+		eventually(t, "it ends", func() bool { return len(result) > 0 })
+		require.ErrorIs(t, <-result, dbrouter.ErrUnknownOutcome)
+	})
+}
+
+func TestTableOfReceipts(t *testing.T) {
+	t.Parallel()
+	eachServer(t, func(t *testing.T, driver, dsn string) {
+		db := dbrouter.Direct(driver, dsn)
+		defer db.Close()
+		cfg := dbrouter.Config{DriverName: driver, DataSource: dsn, Logger: quiet()}
+		r := open(t, cfg)
+		var ids []string
+		list := func() error { return db.Select(&ids, "SELECT id FROM nines_receipts") }
+		require.Error(t, list(), "it is not made unasked")
+		cfg.ConfirmCommits = true
+		require.NoError(t, r.Reconfigure(t.Context(), cfg))
+
+		db.MustExec("INSERT INTO nines_receipts VALUES ('new', 1, now() - INTERVAL '6' DAY), ('old', 1, now() - INTERVAL '8' DAY)")
+		require.NoError(t, r.RunTx(t.Context(), nil, func(*sqlx.Tx) error { return nil }))
+		eventually(t, "old rows are swept", func() bool { return list() == nil && !slices.Contains(ids, "old") })
+		require.Contains(t, ids, "new")
+
+		db.MustExec("DROP TABLE nines_receipts")
+		_, err := dbrouter.Open(t.Context(), cfg)
+		require.ErrorContains(t, err, "ConfirmCommits needs the table")
+	})
+}

@@ -19,6 +19,8 @@ func TestConformance(t *testing.T) {
 		t.Run("own reads", func(t *testing.T) { testOwnReads(t, s) })
 		t.Run("tokens", func(t *testing.T) { testStrangeTokens(t, s) })
 		t.Run("monotonic", func(t *testing.T) { testMonotonic(t, s) })
+		t.Run("refused", func(t *testing.T) { testRefusedRunsOnce(t, s) })
+		t.Run("slow queries", func(t *testing.T) { testSlowQueries(t, s) })
 		t.Run("lag", func(t *testing.T) { testLag(t, s) })
 		t.Run("replace", func(t *testing.T) { testReplace(t, s) })
 		t.Run("outages", func(t *testing.T) { testOutages(t, s) })

@@ -93,3 +93,15 @@ func (b *budget) Take(reads uint32, limit int) bool { return b.take(reads, limit
 
 // Claims is an empty list of them.
 func Claims() []claim { return nil }
+
+// Flights is how many calls the router would cancel.
+func (r *Router) Flights() (n int) {
+	for _, s := range r.top.Load().sources() {
+		s.flights.mu.Lock()
+		for f := s.flights.ring.next; f != nil && f != &s.flights.ring; f = f.next {
+			n++
+		}
+		s.flights.mu.Unlock()
+	}
+	return n
+}

@@ -1,9 +1,12 @@
 package dbrouter_test
 
 import (
+	"errors"
+	"sync"
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines/dbrouter"
@@ -21,8 +24,8 @@ func (s *setup) grow(t *testing.T, r *dbrouter.Router) {
 	}
 }
 
-// A replica that does not apply what it receives is out of use, whatever the clock of the server says, and comes back when it has. What reads do
-// when all of them trail is under test in TestWhenAllTrail.
+// A replica that does not apply what it receives is out of use, whatever the clock of the server says, and comes back when it has. When all
+// of them trail, the policy decides.
 func testLag(t *testing.T, s *setup) {
 	s.Exec(0, "CREATE TABLE bulk (v text)")
 	if s.driver == "mysql" {
@@ -47,11 +50,43 @@ func testLag(t *testing.T, s *setup) {
 	}
 	t.Logf("%s: out with %d bytes, %v", s.name, st.Lag, st.LagTime.Round(time.Millisecond))
 	eventually(t, "the other one serves", func() bool { i, err := s.serves(ctx, r.Replica()); return err == nil && i == 2 })
-	for range 20 {
+	together(func(int) {
 		i, err := s.serves(ctx, r.Replica())
-		require.NoError(t, err)
-		require.NotEqual(t, 1, i)
+		assert.NoError(t, err)
+		assert.NotEqual(t, 1, i)
+	})
+
+	s.PauseReplay(2)
+	s.grow(t, r)
+	slowly := "SELECT " + s.port + " FROM pg_sleep(0.2)"
+	if s.driver == "mysql" {
+		slowly = "SELECT " + s.port + " + SLEEP(0.2)"
+	}
+	type tally struct{ Master, First, Second, Refused int }
+	for when, want := range map[dbrouter.WhenLagging]tally{
+		dbrouter.LaggingMaster: {Master: 2, Second: workers - 2}, dbrouter.LaggingLeast: {Second: workers}, dbrouter.LaggingError: {Refused: workers},
+	} {
+		cfg.WhenLagging, cfg.MaxExtraReads = when, 2
+		require.NoError(t, r.Reconfigure(ctx, cfg))
+		eventually(t, "both trail", func() bool { return source(r, 1).Lagging && source(r, 2).Lagging })
+		require.EventuallyWithT(t, func(c *assert.CollectT) { // the reads have to be under way at once
+			var mu sync.Mutex
+			var got tally
+			together(func(int) {
+				var port int
+				err := r.Replica().GetContext(ctx, &port, slowly)
+				mu.Lock()
+				defer mu.Unlock()
+				if errors.Is(err, dbrouter.ErrLagging) {
+					got.Refused++
+				} else if assert.NoError(t, err) {
+					*[]*int{&got.Master, &got.First, &got.Second}[s.at(port)]++
+				}
+			})
+			assert.Equal(c, want, got)
+		}, patience, time.Millisecond, "policy %v", when)
 	}
 	s.ResumeReplay(1)
-	eventually(t, "it is back", func() bool { return source(r, 1).Healthy })
+	s.ResumeReplay(2)
+	eventually(t, "they are back", func() bool { return source(r, 1).Healthy && source(r, 2).Healthy })
 }

@@ -23,7 +23,8 @@ import (
 // Whatever callers do with what they are given, every connection is given back and no goroutine stays.
 func TestNothingIsPinned(t *testing.T) {
 	run := func(t *testing.T, cfg dbrouter.Config) {
-		r := open(t, cfg)
+		cfg.MonitorInterval = 100 * time.Hour // a busy machine must not look like a replica that hangs
+		r := openWhole(t, cfg)
 		m, rd := r.Master(), r.Replica()
 		ctx, _ := dbrouter.WithSession(t.Context())
 		_, err := m.ExecContext(ctx, "CREATE TABLE pins (v int)")
@@ -68,7 +69,7 @@ func TestNothingIsPinned(t *testing.T) {
 			},
 			"rows left open": func(ctx context.Context) {
 				ctx, cancel := context.WithCancel(ctx)
-				for range 3 {
+				for range 2 {
 					rows, err := rd.QueryContext(ctx, "SELECT 1 UNION SELECT 2")
 					require.NoError(t, err)
 					require.True(t, rows.Next())
@@ -107,22 +108,27 @@ func TestNothingIsPinned(t *testing.T) {
 		settle := func() int { runtime.GC(); return runtime.NumGoroutine() }
 		eventually(t, "quiet", func() bool { n := settle(); <-time.After(20 * time.Millisecond); return settle() <= n })
 		before := settle()
-		for range 12 {
-			for name, step := range steps {
-				step(ctx)
-				eventually(t, name+": connections are back", idle)
-			}
+		for name, step := range steps {
+			together(func(int) { step(ctx) })
+			eventually(t, name+": connections are back", idle)
 		}
-		eventually(t, "no goroutine stays", func() bool { return settle() <= before+cfg.MaxOpenConns+4 })
+		// A driver keeps the last context of an idle connection; a step that leaks does so in every worker.
+		eventually(t, "calls that have ended are forgotten", func() bool { runtime.GC(); return r.Flights() < workers })
+		eventually(t, "no goroutine stays", func() bool { return settle() <= before+2*cfg.MaxIdleConns+4 })
 		require.NoError(t, r.Recycle(ctx))
 		eventually(t, "old pools are closed", func() bool { return r.Stats().DrainingPools == 0 })
 	}
 	databases(t, func(t *testing.T, cfg dbrouter.Config) {
-		cfg.MaxOpenConns = 4
+		cfg.MaxIdleConns = 2
 		if cfg.DriverName == "postgres" || cfg.DriverName == "pgx" {
 			cfg.DataSourceReplicas = others(t, 1)
 		}
 		run(t, cfg)
+	})
+	t.Run("mariadb", func(t *testing.T) {
+		driver, master := lab.MySQL(t)
+		_, replica := lab.MySQL(t)
+		run(t, dbrouter.Config{DriverName: driver, DataSource: master, DataSourceReplicas: []string{replica}, MaxIdleConns: 2})
 	})
 }
 

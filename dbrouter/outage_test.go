@@ -3,6 +3,7 @@ package dbrouter_test
 import (
 	"context"
 	"fmt"
+	"log/slog"
 	"regexp"
 	"slices"
 	"strings"
@@ -11,9 +12,11 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines/dbrouter"
+	"github.com/nines-go/nines/internal/timing"
 )
 
 // pace is what readers without a pause have seen.
@@ -228,4 +231,33 @@ func testOutages(t *testing.T, s *setup) {
 	n, err := reads.stop()
 	require.NoError(t, err)
 	t.Logf("%s: %d reads, 0 failed, %d attempts moved", s.name, n, r.Stats().ReadsMoved)
+}
+
+// Queries that fill the pools for longer than probes wait, and deadlines that end them at any moment, take no source out of use.
+func testSlowQueries(t *testing.T, s *setup) {
+	sleep := "SELECT count(*) FROM pg_sleep(%g)"
+	if s.driver == "mysql" {
+		sleep = "SELECT SLEEP(%g)"
+	}
+	cfg := s.config()
+	cfg.MaxOpenConns = workers / 2
+	var out syncBuffer
+	cfg.Logger = slog.New(slog.NewTextHandler(&out, nil))
+	r := open(t, cfg)
+	together(func(w int) {
+		assert.NoError(t, r.Replica().GetContext(t.Context(), new(int), fmt.Sprintf(sleep, 0.8)))
+		for n := range rounds(2, 100) {
+			ctx, cancel := context.WithTimeout(t.Context(), time.Duration(w*100+n*200)*time.Microsecond)
+			if n%2 == 1 {
+				ctx = dbrouter.UseMaster(ctx)
+			}
+			_ = r.Replica().GetContext(ctx, new(int), fmt.Sprintf(sleep, 0.025))
+			cancel()
+			assert.NoError(t, r.Replica().GetContext(t.Context(), new(int), "SELECT 1"))
+		}
+	})
+	if timing.Long() { // beside other tests probes do come late; TestWhatTakesASourceOut has it in simulated time
+		require.NotContains(t, out.String(), "out of use")
+		require.Zero(t, r.Stats().ReadsMoved)
+	}
 }

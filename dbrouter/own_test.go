@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/jmoiron/sqlx"
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines/dbrouter"
@@ -386,16 +387,21 @@ func testStrangeTokens(t *testing.T, s *setup) {
 	eventually(t, "a good one leads to a replica", func() bool { return read(r, token) > 0 })
 	forged := []byte(token)
 	forged[len(forged)/2] ^= 1
-	require.Zero(t, read(r, string(forged)), "forged")
-	require.Zero(t, read(r, "nonsense"), "nonsense")
-	require.Zero(t, read(r, strings.Repeat("x", 1<<20)), "too long")
-	require.Zero(t, read(foreign, token), "foreign")
 	eventually(t, "none leads to a replica", func() bool { return read(foreign, "") > 0 })
 	expired := give(hasty)
 	<-time.After(2 * cfg.TokenTTL)
-	for range 10 {
-		require.Zero(t, read(r, expired), "expired")
-	}
+	together(func(int) {
+		onMaster := func(what string, r *dbrouter.Router, token string) {
+			i, err := s.serves(dbrouter.WithToken(t.Context(), token), r.Replica())
+			assert.NoError(t, err, what)
+			assert.Zero(t, i, what)
+		}
+		onMaster("forged", r, string(forged))
+		onMaster("nonsense", r, "nonsense")
+		onMaster("too long", r, strings.Repeat("x", 1<<20))
+		onMaster("expired", r, expired)
+		onMaster("foreign", foreign, token)
+	})
 }
 
 // Whatever token comes to a file, what is committed is read, without an error.

@@ -2,8 +2,12 @@ package dbrouter_test
 
 import (
 	"fmt"
+	"math/rand/v2"
+	"sync/atomic"
 	"testing"
+	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines/dbrouter"
@@ -75,27 +79,59 @@ func testOwnReadsWithoutSynchronousCommit(t *testing.T, c *lab.PostgresCluster) 
 	cfg := config(c, "postgres")
 	cfg.DataSource += " options='-c synchronous_commit=off'"
 	r := open(t, cfg)
-	c.Exec(0, "CREATE TABLE own (n int)")
+	c.Exec(0, "CREATE TABLE own (w int, n int, PRIMARY KEY (w, n))")
 	c.Replayed()
 	var setting string
 	require.NoError(t, r.Master().GetContext(t.Context(), &setting, "SELECT current_setting('synchronous_commit')"))
 	require.Equal(t, "off", setting)
-	replica := 0
-	for n := range rounds(50, 20_000) {
-		ctx, _ := dbrouter.WithSession(t.Context())
-		_, err := r.Master().ExecContext(ctx, "INSERT INTO own VALUES ($1)", n)
-		require.NoError(t, err)
-		var got struct {
-			N    int
-			Port string
+	s := &setup{port: postgresPort, servers: c}
+	var replica atomic.Int64
+	each := rounds(10, 20_000/workers)
+	together(func(w int) {
+		for n := 1; n <= each && !t.Failed(); n++ {
+			ctx, _ := dbrouter.WithSession(t.Context())
+			_, err := r.Master().ExecContext(ctx, insert(w, n))
+			assert.NoError(t, err)
+			got, err := s.latest(ctx, r, w)
+			assert.NoError(t, err)
+			assert.Equal(t, n, got.N)
+			replica.Add(int64(s.at(got.Port)))
 		}
-		require.NoError(t, r.Replica().GetContext(ctx, &got, "SELECT max(n) AS n, current_setting('port') AS port FROM own"))
-		require.Equal(t, n, got.N)
-		if "127.0.0.1:"+got.Port != c.Addr(0) {
-			replica++
+	})
+	t.Logf("%d of %d reads by the replica", replica.Load(), each*workers)
+}
+
+// Tokens after commits of any length are reached by a replica without another write: the workers write, and then all wait. A token that is stuck
+// gets free when the server writes by itself, every 15 s.
+func testNoTokenIsStuck(t *testing.T, c *lab.PostgresCluster) {
+	r := open(t, config(c, "pgx"))
+	s := &setup{port: postgresPort, servers: c}
+	seed := rand.Uint64()
+	t.Log("seed", seed)
+	n, ends := rounds(5, 100_000/workers), 0
+	for round := 0; round < n && !t.Failed(); round++ {
+		var tokens [workers]string
+		together(func(w int) {
+			ctx, session := dbrouter.WithSession(t.Context())
+			length := rand.New(rand.NewPCG(seed, uint64(round*workers+w))).IntN(500)
+			_, err := r.Master().ExecContext(ctx, "SELECT pg_logical_emit_message(true, 'x', repeat('x', $1))", length)
+			assert.NoError(t, err)
+			tokens[w], err = session.Token(ctx)
+			assert.NoError(t, err)
+		})
+		var end bool
+		require.NoError(t, r.Master().GetContext(t.Context(), &end, "SELECT (pg_current_wal_insert_lsn() - '0/0') % 8192 = 24"))
+		if end {
+			ends++
 		}
+		together(func(w int) {
+			assert.Eventually(t, func() bool {
+				i, err := s.serves(dbrouter.WithToken(t.Context(), tokens[w]), r.Replica())
+				return err == nil && i == 1
+			}, time.Duration(rounds(60, 2))*time.Second, time.Millisecond, "a token of round %d is stuck", round)
+		})
 	}
-	t.Logf("%d of the reads by replicas", replica)
+	t.Logf("%d tokens; the log stood still at the end of a page %d times", n*workers, ends)
 }
 
 func TestPositions(t *testing.T) {

@@ -268,6 +268,7 @@ func TestSessions(t *testing.T) {
 	}
 	t.Run("writes", func(t *testing.T) { testSessionReadsItsWrites(t, c) })
 	t.Run("no synchronous commit", func(t *testing.T) { testOwnReadsWithoutSynchronousCommit(t, c) })
+	t.Run("no token is stuck", func(t *testing.T) { testNoTokenIsStuck(t, c) })
 	t.Run("end of a page", func(t *testing.T) { testTokenAtTheEndOfAPage(t, c) })
 }
 

@@ -28,9 +28,16 @@ func (d Dialect) Busy(err error) bool {
 	return d == SQLite && ok && (code&0xff == 5 || code&0xff == 6)
 }
 
-// field reads an integer field of the first error in the chain that is a struct with such a field.
+// field reads an integer field of the first error in the tree that is a struct with such a field.
 func field(err error, name string) (int, bool) {
 	for ; err != nil; err = errors.Unwrap(err) {
+		if joined, ok := err.(interface{ Unwrap() []error }); ok {
+			for _, err := range joined.Unwrap() {
+				if n, ok := field(err, name); ok {
+					return n, true
+				}
+			}
+		}
 		v := reflect.ValueOf(err)
 		if v.Kind() == reflect.Pointer {
 			v = v.Elem()

@@ -16,7 +16,7 @@ type Config struct {
 	DataSourceSearchReplicas []string // replicas for searches; none: the read replicas serve them. A replica may be in both lists.
 
 	// Connector makes connectors instead of the registered driver, for drivers that are wrapped (tracing, passwords that change) or
-	// registered under another name. DriverName then only says which SQL is spoken.
+	// registered under another name. DriverName then only says which SQL is spoken. examples/tracing has it with OpenTelemetry's otelsql.
 	Connector func(dataSource string) (driver.Connector, error)
 
 	MaxOpenConns    int           // per data source, 100 by default; more wait. SQLite's master has one.
@@ -48,7 +48,7 @@ type Config struct {
 
 	// FenceOldMaster holds calls of Master back when the master becomes another data source, until nothing is under way on the old one, but no
 	// longer than this; then what is still under way there is cancelled. 0: not at all. It keeps this process from writing to
-	// both at once; only the server can do that for all.
+	// both at once; only the server can do that for all. On SQLite nothing is cancelled.
 	FenceOldMaster time.Duration
 
 	// ConfirmCommits has RunTx find out what became of a COMMIT whose connection was lost, instead of returning ErrUnknownOutcome. It costs each

@@ -87,11 +87,22 @@ const dialTimeout = 10 * time.Second
 
 // Connect opens a connection and sets its session up.
 func (c *connector) Connect(ctx context.Context) (driver.Conn, error) {
+	conn, err := c.connect(ctx)
+	if err != nil && ctx.Err() != nil && errors.Is(err, context.Canceled) {
+		err = ctx.Err() // the children of a detached context do not tell a deadline
+	}
+	if err != nil {
+		return nil, &dialError{err}
+	}
+	return conn, nil
+}
+
+func (c *connector) connect(ctx context.Context) (driver.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
 	defer cancel()
 	conn, err := c.dial(ctx)
 	if err != nil {
-		return nil, &dialError{err}
+		return nil, err
 	}
 	for _, group := range c.setup {
 		for i, stmt := range group {
@@ -100,7 +111,7 @@ func (c *connector) Connect(ctx context.Context) (driver.Conn, error) {
 			}
 			if lost(err) || ctx.Err() != nil || i == len(group)-1 {
 				_ = conn.Close()
-				return nil, &dialError{err}
+				return nil, err
 			}
 		}
 	}
@@ -108,15 +119,15 @@ func (c *connector) Connect(ctx context.Context) (driver.Conn, error) {
 }
 
 func (c *connector) dial(ctx context.Context) (driver.Conn, error) {
-	if c.left.Load() >= c.maxLeft {
-		return nil, errHung
-	}
 	if !c.blocks {
 		conn, err := c.base.Connect(ctx)
-		if err != nil || c.flights == nil && !c.reads {
+		if err != nil || c.flights == nil {
 			return conn, err
 		}
 		return &guardedConn{base: conn, c: c, checked: time.Now().UnixNano()}, nil
+	}
+	if c.left.Load() >= c.maxLeft {
+		return nil, errHung
 	}
 	// The one who loses patience leaves the connection to the goroutine, which closes it.
 	type result struct {

@@ -36,10 +36,14 @@
 //     MasterWait, as soon as there is a master; nothing else is sent twice, whatever the driver says. When the connection is lost under a
 //     statement, the error is ErrUnknownOutcome (of Exec, NamedExec, Get and Select: rows, and statements in a transaction, bear the cause alone).
 //     RunTx repeats its whole callback on serialization failures, deadlocks and a master lost before
-//     COMMIT; a connection lost during COMMIT is ErrUnknownOutcome.
+//     COMMIT. A connection lost during COMMIT is ErrUnknownOutcome, unless the transaction was ReadOnly.
+//   - With ConfirmCommits no RunTx fails because the master died, as long as there is one again within MasterWait: a transaction whose COMMIT got no answer
+//     is on that master once, be it the same server or its successor. RunTx has the conditions.
+//   - When another data source has become the master, calls on the old one end as soon as that is found away, within 2.5 s where it is silent: those
+//     that had not begun, and RunTx, run on the new one, the others return ErrUnknownOutcome. An old master that answers finishes them.
 //   - A master that is away, hung or read only is looked for every 20 ms: on its connections, by new ones, behind its name as soon as that has other
-//     addresses, and with FollowMaster among the other data sources. Writes resume about 20 ms after it is there. An old master that is silent, as a dead
-//     one behind a pooler is, has half a second from the beginning of the search to say that it still accepts writes.
+//     addresses, and with FollowMaster among the other data sources. Writes resume about 20 ms after it is there. That holds behind PgBouncer, which tells
+//     of a dead server. An old master that is silent has half a second from the beginning of the search to say that it still accepts writes.
 //   - A master that was made read only (default_transaction_read_only, read_only) commits no transaction that begins afterwards. With lib/pq, which
 //     would override that, it costs each transaction a round trip.
 //   - FollowMaster never chooses between two that accept writes unless one of them is known to be the older: a master that it has left, or one on
@@ -47,8 +51,9 @@
 //   - Reconfigure and Recycle open the new pools, and the new master must answer, before the old ones are retired: calls do not fail. Rows,
 //     transactions and connections of a retired pool end on it; it is closed when none is left or after DrainTimeout. A
 //     configuration that does not work leaves the old one serving.
-//   - A context that ends ends the call, 100 ms later at most, also when the server is frozen and the driver (lib/pq) waits for it: the
-//     connection is then left to a goroutine that closes it once the driver comes back. No more than MaxOpenConns are left so.
+//   - A context that ends ends the call, 100 ms later at most, also when the server is frozen and the driver waits for it (lib/pq; go-sql-driver/mysql
+//     in COMMIT and in closing rows): the connection is then left to a goroutine that closes it once the driver comes back. With lib/pq, whose dials wait too,
+//     no more than MaxOpenConns are left so. pgx takes up to 5 s to close a prepared statement there.
 //   - A caller's own deadline, a slow query and a wrong statement take no source out of use; they make a probe run at most.
 //   - Migrate runs each statement once, however many processes start at once; an error names the schema, the file and the statement, and leaves no lock.
 //   - Errors about data sources, the log and Stats contain no passwords; arguments of statements are logged only with TraceArguments.
@@ -61,6 +66,11 @@
 //     the moment in which it is on its way: servers send a commit before they show it. It was seen once in 20,000 reads.
 //   - A write with ErrUnknownOutcome may have happened or not. Make it repeatable, or look. A fail-over to an asynchronous replica loses the
 //     last writes of the old master; that is the database's affair.
+//   - A transaction that ConfirmCommits has repeated on the new master may be among those lost writes, too: do not replay them from the old one's log.
+//   - Calls under way on a master that falls silent are not ended when it moves behind its name, the data source being the same: give them deadlines.
+//   - A function of the database's own that makes its session writable is not seen. PostgreSQL's standbys refuse writes all the same, as do
+//     MariaDB's and MySQL's replicas to a user without the privilege.
+//   - database/sql does not give a connection back when a Scanner, or a Valuer of a query, panics. A panic in RunTx's callback costs none.
 //   - Two servers that both accept writes are not kept apart for other clients: fence the old master before a new one is promoted.
 //   - Writes in a transaction that ends after the token was made are not part of the token, nor those made after Middleware's answer has begun.
 //
@@ -73,7 +83,8 @@
 //	all replicas trail too far           WhenLagging: the master up to MaxExtraReads, beyond that the one that trails least; or that one; or ErrLagging
 //	replica promoted                     out of use; with FollowMaster it is the master when the old one is away or read only
 //	master dead or read only             calls wait up to MasterWait, counted from when it was noticed; then they fail at once. Reads go on. Check fails
-//	master frozen                        calls end with their deadline; new ones wait as above once four probes are missed
+//	master frozen                        calls end with their deadline, or 2.5 s after another is the master; new ones wait as above once four probes are missed
+//	COMMIT without an answer             ErrUnknownOutcome; with ConfirmCommits RunTx asks the master, and succeeds or runs again
 //	two accept writes                    FollowMaster: ErrTwoMasters from Master; reads go on
 //	probe fails for another reason       the source is asked in simpler words (role and lag unknown), and in full again every 60th time
 //	wrong data source                    Open says at once which and why; a master that does not answer is tried for 12 s
@@ -105,7 +116,8 @@
 //
 // # Rights
 //
-// The user needs none beyond his tables. On PostgreSQL pg_read_all_stats (or pg_monitor) lets standbys tell their timeline at once after a fail-over;
+// The user needs none beyond his tables, and nines_receipts with ConfirmCommits: it has a row for each RunTx that a process runs at once, deleted
+// after a week without use. On PostgreSQL pg_read_all_stats (or pg_monitor) lets standbys tell their timeline at once after a fail-over;
 // without it sessions read on the master until the standby's next restart point. MariaDB and MySQL: none; read_only=1 on the replicas and
 // no READ ONLY ADMIN (SUPER) for the user, gtid and log_bin on, log_slave_updates for sessions that move between replicas.
 //
@@ -122,7 +134,7 @@
 // two GTID replicas) and SQLite through modernc.org/sqlite, with 16 workers. MySQL 8 follows the manual and is not yet tested.
 // Choosing a source allocates nothing. Each process opens up to MaxOpenConns connections a data source, and two for probes: the server's
 // max_connections must allow that times the processes. The driver connection that Conn.Raw shows is the router's own
-// on PostgreSQL: its method Unwrap() driver.Conn returns that of the driver.
+// except on SQLite: its method Unwrap() driver.Conn returns that of the driver.
 //
 // A call that waits for a connection while its goroutine holds the last one, in a transaction or rows left open, waits for ever, or for its deadline:
 // use the transaction for everything until it has ended. A token is some 60 bytes long, and grows with the domains or servers in

@@ -2,7 +2,6 @@ package dbrouter_test
 
 import (
 	"context"
-	"database/sql/driver"
 	"fmt"
 	"log"
 	"log/slog"
@@ -10,9 +9,7 @@ import (
 	"net/http/httptest"
 	"os"
 	"path/filepath"
-	"strings"
 
-	"github.com/jackc/pgx/v5/stdlib"
 	"github.com/jmoiron/sqlx"
 
 	"github.com/nines-go/nines/dbrouter"
@@ -58,35 +55,6 @@ func Example() {
 	fmt.Println(posts)
 	// Output: [{1 hello}]
 }
-
-// Every statement as a span: the driver is wrapped. With OpenTelemetry's wrapper github.com/XSAM/otelsql the line marked is
-//
-//	traced := otelsql.WrapDriver(&stdlib.Driver{}, otelsql.WithAttributes(semconv.DBSystemNamePostgreSQL))
-//
-// and its spans have the contexts of the calls as parents, those of reads that move to another source included.
-func ExampleConfig_tracing() {
-	traced := wrapDriver(stdlib.GetDefaultDriver()) // here
-	cfg := dbrouter.Config{
-		DriverName:         "pgx", // still says which SQL is spoken
-		DataSource:         os.Getenv("DB_MASTER"),
-		DataSourceReplicas: strings.Fields(os.Getenv("DB_REPLICAS")),
-		Connector: func(dataSource string) (driver.Connector, error) {
-			return traced.(driver.DriverContext).OpenConnector(dataSource)
-		},
-	}
-	if cfg.DataSource == "" {
-		return // nothing to connect to here
-	}
-	r, err := dbrouter.Open(context.Background(), cfg)
-	if err != nil {
-		log.Fatal(err)
-	}
-	defer r.Close()
-	// Output:
-}
-
-// wrapDriver stands for otelsql.WrapDriver, which has the same signature.
-func wrapDriver(d driver.Driver) driver.Driver { return d }
 
 // A session goes on in another process: the token travels in the message that says what has changed.
 func ExampleSession_Token() {

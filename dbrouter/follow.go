@@ -348,7 +348,7 @@ func (r *Router) chaseMaster(c *chase) {
 			start(anew)
 		case s := <-sightings:
 			s.l.note(s.c, s.err)
-			if s.l.pool == anew.pool && noServer(s.err) { // that answers the question in the pooler's queue, too
+			if s.l.pool == anew.pool && noServer(s.err) && current.busy && !current.last.After(s.l.last) { // it answers the older question in the queue, too
 				current.seen, current.writable = true, false
 			}
 			var over bool

@@ -6,8 +6,8 @@ import (
 	"context"
 	"database/sql/driver"
 	"errors"
+	"fmt"
 	"io"
-	"reflect"
 	"sync/atomic"
 	"time"
 
@@ -21,7 +21,8 @@ const grace = 100 * time.Millisecond
 // guardedConn stands before the connections of drivers that cannot be left alone with them.
 //
 // lib/pq goes on waiting for a frozen server after the context has ended. Its calls run in goroutines; a caller whose context ends leaves the
-// goroutine behind with the connection, which is closed when the driver comes back. go-sql-driver/mysql waits so for COMMIT and ROLLBACK.
+// goroutine behind with the connection, which is closed when the driver comes back. go-sql-driver/mysql waits so for COMMIT, ROLLBACK
+// and rows that are closed early.
 //
 // lib/pq and pgx answer with driver.ErrBadConn, which has database/sql run a statement again, also when the connection was lost after the
 // statement had been sent. On the master such a statement may have written: it is not sent again.
@@ -37,12 +38,11 @@ type guardedConn struct {
 	base driver.Conn
 	c    *connector
 	left atomic.Bool // somebody left: base belongs to a goroutine
-	rows atomic.Bool // a goroutine reads rows
+	rows atomic.Bool // rows are open that another statement would disturb
 
 	// database/sql makes one call at a time.
 	checked int64      // when the server was last known to be at the other end, in nanoseconds since 1970
 	tx      *guardedTx // under way, or nil
-	flight  *flight    // of its last statement, whose rows may be open; or nil
 	spoilt  bool       // the session is not what it was
 }
 
@@ -109,7 +109,8 @@ func (p *guardedConn) Prepare(query string) (driver.Stmt, error) {
 
 func (p *guardedConn) PrepareContext(ctx context.Context, query string) (driver.Stmt, error) {
 	p.judge(query)
-	ctx = p.tied(ctx)
+	ctx, l := p.tied(ctx)
+	defer l.end()
 	var st driver.Stmt
 	var err error
 	if e := p.run(ctx, func() {
@@ -155,6 +156,7 @@ func (p *guardedConn) BeginTx(ctx context.Context, opts driver.TxOptions) (drive
 			return nil, p.unsent(ctx, err)
 		}
 	}
+	p.tx.lease = leaseOf(ctx)
 	return tx, nil
 }
 
@@ -189,14 +191,24 @@ func (p *guardedConn) Ping(ctx context.Context) error {
 	return err
 }
 
+// Exec is for programs that look for a driver.Execer in Conn.Raw, as go-sql-driver/mysql tells them to.
+func (p *guardedConn) Exec(query string, args []driver.Value) (driver.Result, error) {
+	named := make([]driver.NamedValue, len(args))
+	for i, v := range args {
+		named[i] = driver.NamedValue{Ordinal: i + 1, Value: v}
+	}
+	return p.ExecContext(context.Background(), query, named)
+}
+
 func (p *guardedConn) ExecContext(ctx context.Context, query string, args []driver.NamedValue) (driver.Result, error) {
 	b, ok := p.base.(driver.ExecerContext)
 	if !ok {
 		return nil, driver.ErrSkip
 	}
 	p.judge(query)
-	ctx = p.tied(ctx)
-	args = keep(ctx, args)
+	ctx, l := p.tied(ctx)
+	defer l.end()
+	p.keep(ctx, args)
 	var res driver.Result
 	var err error
 	if e := p.run(ctx, func() { res, err = b.ExecContext(ctx, query, args) }); e != nil {
@@ -211,30 +223,20 @@ func (p *guardedConn) QueryContext(ctx context.Context, query string, args []dri
 		return nil, driver.ErrSkip
 	}
 	p.judge(query)
-	ctx = p.tied(ctx)
-	args = keep(ctx, args)
-	return p.query(ctx, func() (driver.Rows, error) { return b.QueryContext(ctx, query, args) })
+	return p.query(ctx, args, func(ctx context.Context) (driver.Rows, error) { return b.QueryContext(ctx, query, args) })
 }
 
-// tied returns the context for a statement. In a transaction it ends when the router cancels what is under way on the source.
-func (p *guardedConn) tied(ctx context.Context) context.Context {
-	if p.tx == nil || p.c.flights == nil || p.rows.Load() {
-		return ctx
+// tied returns the context for a statement, and its lease or nil, which is to be ended with the statement. In a transaction that context ends
+// when the router cancels what is under way on the source.
+func (p *guardedConn) tied(ctx context.Context) (context.Context, *lease) {
+	if p.tx == nil || p.c.flights == nil {
+		return ctx, nil
 	}
-	p.land()
-	ctx, p.flight = p.c.flights.begin(ctx)
+	l := p.c.flights.lease(ctx)
 	if cut := context.Cause(p.tx.ctx); replaced(cut) || cut == errHung { // a moment ago
-		p.flight.cancel(cut)
+		l.flight.cancel(cut)
 	}
-	return ctx
-}
-
-// land ends the flight of the last statement.
-func (p *guardedConn) land() {
-	if p.flight != nil {
-		p.c.flights.end(p.flight)
-		p.flight = nil
-	}
+	return l, l
 }
 
 // judge notes a statement that may have changed the session, in a transaction on a replica.
@@ -309,30 +311,40 @@ func (p *guardedConn) CheckNamedValue(v *driver.NamedValue) error {
 }
 
 // keep copies what the caller may change once it has left a call behind.
-func keep(ctx context.Context, args []driver.NamedValue) []driver.NamedValue {
-	if ctx.Done() == nil {
-		return args
+func (p *guardedConn) keep(ctx context.Context, args []driver.NamedValue) {
+	if ctx.Done() == nil || !p.c.blocks {
+		return
 	}
 	for i, a := range args {
 		if b, ok := a.Value.([]byte); ok {
 			args[i].Value = bytes.Clone(b)
 		}
 	}
-	return args
 }
 
 type guardedTx struct {
-	base driver.Tx
-	conn *guardedConn
-	ctx  context.Context // that of BeginTx: database/sql gives none to Commit and Rollback
+	base  driver.Tx
+	conn  *guardedConn
+	ctx   context.Context // that of BeginTx: database/sql gives none to Commit and Rollback
+	lease *lease          // or nil
 }
 
-func (t *guardedTx) Commit() error   { return t.end(t.base.Commit) }
+// Commit writes the receipt first: only now has database/sql closed the rows that were left open.
+func (t *guardedTx) Commit() error {
+	if t.lease != nil && t.lease.receipt != "" {
+		if err := execute(t.ctx, t.conn, t.lease.receipt); err != nil {
+			t.conn.spoilt = t.Rollback() != nil
+			return fmt.Errorf("%w: %w", errReceipt, err)
+		}
+	}
+	return t.end(t.base.Commit)
+}
+
 func (t *guardedTx) Rollback() error { return t.end(t.base.Rollback) }
 
 func (t *guardedTx) end(fn func() error) error {
 	t.conn.tx = nil
-	t.conn.land()
+	defer t.lease.end()
 	var err error
 	if e := t.conn.call(t.ctx, t.conn.c.blocks || t.conn.c.dialect == dialect.MySQL, func() { err = fn() }); e != nil {
 		return e
@@ -351,15 +363,31 @@ func (s *guardedStmt) Close() error {
 	if s.conn.left.Load() {
 		return nil
 	}
-	return s.base.Close()
+	if !s.conn.c.blocks {
+		return s.base.Close()
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), dialTimeout) // lib/pq waits for an answer, and database/sql gives no context
+	defer cancel()
+	if s.conn.tx != nil {
+		ctx = s.conn.tx.ctx
+	}
+	var err error
+	if e := s.conn.run(ctx, func() { err = s.base.Close() }); e != nil {
+		return e
+	}
+	return err
 }
 
 func (s *guardedStmt) Exec([]driver.Value) (driver.Result, error) { return nil, driver.ErrSkip }
 func (s *guardedStmt) Query([]driver.Value) (driver.Rows, error)  { return nil, driver.ErrSkip }
 
 func (s *guardedStmt) ExecContext(ctx context.Context, args []driver.NamedValue) (driver.Result, error) {
-	ctx = s.conn.tied(ctx)
-	args = keep(ctx, args)
+	if _, ok := s.base.(driver.StmtExecContext); ok || len(args) == 0 { // a row of lib/pq's COPY goes into a buffer
+		var l *lease
+		ctx, l = s.conn.tied(ctx)
+		defer l.end()
+	}
+	s.conn.keep(ctx, args)
 	var res driver.Result
 	var err error
 	if e := s.conn.run(ctx, func() {
@@ -376,9 +404,7 @@ func (s *guardedStmt) ExecContext(ctx context.Context, args []driver.NamedValue)
 }
 
 func (s *guardedStmt) QueryContext(ctx context.Context, args []driver.NamedValue) (driver.Rows, error) {
-	ctx = s.conn.tied(ctx)
-	args = keep(ctx, args)
-	return s.conn.query(ctx, func() (driver.Rows, error) {
+	return s.conn.query(ctx, args, func(ctx context.Context) (driver.Rows, error) {
 		if b, ok := s.base.(driver.StmtQueryContext); ok {
 			return b.QueryContext(ctx, args)
 		}
@@ -393,213 +419,4 @@ func values(args []driver.NamedValue) []driver.Value {
 		v[i] = a.Value
 	}
 	return v
-}
-
-// item is a row, or the end of a result set.
-type item struct {
-	row  []driver.Value
-	err  error // io.EOF at the end of a result set
-	more bool  // another result set follows
-}
-
-// patientRows are rows that a goroutine reads ahead of the caller: a channel operation a row instead of a goroutine.
-type patientRows struct {
-	base     driver.Rows
-	conn     *guardedConn
-	ctx      context.Context // that of the query: database/sql gives none to Next and Close
-	columns  []string
-	items    chan item
-	next     chan chan error // asks for the next result set
-	stop     chan struct{}
-	finished chan struct{} // the goroutine is gone, base is closed
-	last     item
-	closeErr error // set before finished is closed
-}
-
-// query starts a query and the goroutine that reads its rows.
-func (p *guardedConn) query(ctx context.Context, fn func() (driver.Rows, error)) (driver.Rows, error) {
-	if p.left.Load() {
-		return nil, driver.ErrBadConn
-	}
-	if p.rows.Load() {
-		return nil, errRowsOpen
-	}
-	if !p.c.blocks {
-		rows, err := fn()
-		return rows, p.sent(ctx, err)
-	}
-	if ctx.Done() == nil && !p.c.once {
-		return fn()
-	}
-	p.rows.Store(true)
-	r := &patientRows{conn: p, ctx: ctx, items: make(chan item, 16), next: make(chan chan error), stop: make(chan struct{}), finished: make(chan struct{})}
-	var err error
-	answered := make(chan struct{})
-	p.c.blocked.Go(func() {
-		defer func() { p.rows.Store(false); close(r.finished) }()
-		r.base, err = fn()
-		if err == nil {
-			r.columns = r.base.Columns()
-		}
-		close(answered)
-		if err == nil {
-			r.read()
-			r.closeErr = p.sent(ctx, r.base.Close())
-		}
-	})
-	select {
-	case <-answered:
-	case <-ctx.Done():
-		t := time.NewTimer(grace)
-		defer t.Stop()
-		select {
-		case <-answered:
-		case <-t.C:
-			close(r.stop)
-			p.leave(r.finished)
-			return nil, ctx.Err()
-		}
-	}
-	if err != nil {
-		<-r.finished
-		return nil, p.sent(ctx, err)
-	}
-	return r, nil
-}
-
-// read sends the rows until the caller stops.
-func (r *patientRows) read() {
-	send := func(it item) bool {
-		select {
-		case r.items <- it:
-			return true
-		case <-r.stop:
-			return false
-		}
-	}
-	width := len(r.columns)
-	for {
-		it := item{row: make([]driver.Value, width)}
-		it.err = r.conn.sent(r.ctx, r.base.Next(it.row))
-		for i, v := range it.row {
-			if b, ok := v.([]byte); ok && it.err == nil {
-				it.row[i] = bytes.Clone(b) // the driver's own until the next Next
-			}
-		}
-		sets, ok := r.base.(driver.RowsNextResultSet)
-		it.more = it.err == io.EOF && ok && sets.HasNextResultSet()
-		if !send(it) || it.err != nil && !it.more {
-			return
-		}
-		if it.err == nil {
-			continue
-		}
-		select {
-		case answer := <-r.next:
-			err := r.conn.sent(r.ctx, sets.NextResultSet())
-			r.columns = r.base.Columns()
-			width = len(r.columns)
-			answer <- err
-			if err != nil {
-				return
-			}
-		case <-r.stop:
-			return
-		}
-	}
-}
-
-func (r *patientRows) Columns() []string { return r.columns }
-
-func (r *patientRows) Next(dest []driver.Value) error {
-	if r.last.err != nil {
-		return r.last.err
-	}
-	select {
-	case it := <-r.items:
-		r.last = it
-		copy(dest, it.row)
-		return it.err
-	default:
-	}
-	select {
-	case it := <-r.items:
-		r.last = it
-		copy(dest, it.row)
-		return it.err
-	case <-r.ctx.Done():
-	}
-	t := time.NewTimer(grace)
-	defer t.Stop()
-	select {
-	case it := <-r.items:
-		r.last = it
-		copy(dest, it.row)
-		return it.err
-	case <-t.C:
-		r.last.err = r.ctx.Err()
-		return r.last.err
-	}
-}
-
-func (r *patientRows) Close() error {
-	select {
-	case <-r.stop:
-	default:
-		close(r.stop)
-	}
-	// Without an answer in time the goroutine keeps the connection.
-	if err := r.conn.await(r.ctx, r.finished); err != nil {
-		return err
-	}
-	return r.closeErr
-}
-
-func (r *patientRows) HasNextResultSet() bool { return r.last.more }
-
-func (r *patientRows) NextResultSet() error {
-	if !r.last.more {
-		return io.EOF
-	}
-	answer := make(chan error, 1)
-	select {
-	case r.next <- answer:
-	case <-r.ctx.Done():
-		return r.ctx.Err()
-	}
-	select {
-	case err := <-answer:
-		r.last = item{}
-		return err
-	case <-r.ctx.Done():
-		return r.ctx.Err()
-	}
-}
-
-func (r *patientRows) ColumnTypeDatabaseTypeName(i int) string {
-	if b, ok := r.base.(driver.RowsColumnTypeDatabaseTypeName); ok {
-		return b.ColumnTypeDatabaseTypeName(i)
-	}
-	return ""
-}
-
-func (r *patientRows) ColumnTypeLength(i int) (int64, bool) {
-	if b, ok := r.base.(driver.RowsColumnTypeLength); ok {
-		return b.ColumnTypeLength(i)
-	}
-	return 0, false
-}
-
-func (r *patientRows) ColumnTypePrecisionScale(i int) (precision, scale int64, ok bool) {
-	if b, ok := r.base.(driver.RowsColumnTypePrecisionScale); ok {
-		return b.ColumnTypePrecisionScale(i)
-	}
-	return 0, 0, false
-}
-
-func (r *patientRows) ColumnTypeScanType(i int) reflect.Type {
-	if b, ok := r.base.(driver.RowsColumnTypeScanType); ok {
-		return b.ColumnTypeScanType(i)
-	}
-	return reflect.TypeFor[any]()
 }

@@ -47,6 +47,16 @@ func databases(t *testing.T, fn func(t *testing.T, cfg dbrouter.Config)) {
 	})
 }
 
+// drivers runs fn with a fresh database for each driver that speaks to a server.
+func drivers(t *testing.T, fn func(t *testing.T, driver, dsn string)) {
+	for driver, fresh := range map[string]func(testing.TB) (string, string){"postgres": lab.Database, "pgx": lab.Database, "mysql": lab.MySQL} {
+		t.Run(driver, func(t *testing.T) {
+			_, dsn := fresh(t)
+			fn(t, driver, dsn)
+		})
+	}
+}
+
 // openWhole opens a router all of whose sources are in use, but for those of out: one that is slow to answer when the router opens stays out until
 // the next probe, which some tests never have.
 func openWhole(t *testing.T, cfg dbrouter.Config, out ...int) *dbrouter.Router {

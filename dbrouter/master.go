@@ -25,18 +25,31 @@ type write struct {
 	t      *topology
 	s      *source // its master
 	tr     *track  // of the session, or nil
-	ends   bool    // what it does has happened when it returns
+	result result
 	again  int
 	began  time.Time
 	until  time.Time // how long it waits for a master; zero: not yet known
 	waited bool      // for a master
-	empty  bool      // it only gets a connection or a transaction: it may always be made again
 	flight *flight   // what ties it to its master, or nil
-	lease  *lease    // of the flight, where the result outlives the call
 }
 
-func (m *Master) begin(ctx context.Context, ends bool) write {
-	c := write{m: m, t: m.r.top.Load(), tr: m.r.trackOf(ctx), ends: ends}
+// result is what a call leaves to its caller.
+type result int
+
+const (
+	resultNone result = iota // what it does has happened when it returns
+	resultRows
+	resultTx
+	resultConn
+)
+
+// unsent reports whether a call that has failed with a fault has certainly done nothing.
+func (c *write) unsent(f Fault, err error) bool {
+	return c.result == resultTx || c.result == resultConn || unsent(f, err)
+}
+
+func (m *Master) begin(ctx context.Context, res result) write {
+	c := write{m: m, t: m.r.top.Load(), tr: m.r.trackOf(ctx), result: res}
 	if c.t.timed {
 		c.began = time.Now()
 	}
@@ -68,27 +81,28 @@ func (c *write) on(ctx context.Context) (*sqlx.DB, error) {
 
 // tied returns the context of an attempt, which ends when its master is fenced or abandoned.
 func (c *write) tied(ctx context.Context) context.Context {
-	if c.t.dialect == dialect.SQLite && c.t.cfg.FenceOldMaster <= 0 {
+	var l *lease
+	switch {
+	case c.t.dialect == dialect.SQLite:
+		return ctx
+	case c.result == resultRows:
+		l = c.s.flights.leaseRows(ctx)
+	case c.result == resultTx:
+		l = c.s.flights.lease(ctx)
+	default:
+		ctx, c.flight = c.s.flights.begin(ctx)
 		return ctx
 	}
-	ctx, c.flight = c.s.flights.begin(ctx)
-	if c.ends {
-		return ctx
-	}
-	c.lease = &lease{ctx}
-	return c.lease
+	c.flight = l.flight
+	return l
 }
 
-// land is the end of an attempt; it returns why the router has cancelled one that failed, if it has.
+// land is the end of an attempt; it returns why the router has cancelled one that failed, if it has. Rows and transactions end their lease.
 func (c *write) land(err error) (cut error) {
-	switch {
-	case c.flight == nil:
-	case err == nil && c.lease != nil:
-		c.s.flights.leave(c.lease, c.flight)
-	default:
+	if c.flight != nil && (err != nil || c.result == resultNone || c.result == resultConn) {
 		cut = c.s.flights.end(c.flight)
 	}
-	c.flight, c.lease = nil, nil
+	c.flight = nil
 	return cut
 }
 
@@ -114,7 +128,7 @@ func (c *write) next(ctx context.Context, err *error) bool {
 	}
 	fault := c.t.classify(*err)
 	if cut != nil {
-		if c.empty || unsent(fault, *err) {
+		if c.unsent(fault, *err) {
 			c.t = r.top.Load()
 			return true
 		}
@@ -133,8 +147,8 @@ func (c *write) next(ctx context.Context, err *error) bool {
 	default:
 		return false
 	}
-	if !c.empty && !unsent(fault, *err) {
-		if c.ends {
+	if !c.unsent(fault, *err) {
+		if c.result == resultNone {
 			*err = unknown(*err)
 		}
 		return false
@@ -199,7 +213,7 @@ func (m *Master) Generation() uint64 { return m.r.top.Load().generation }
 
 // PingContext checks that the master answers. It does not wait for one, as other calls do.
 func (m *Master) PingContext(ctx context.Context) error {
-	c := m.begin(context.Background(), false) // no write
+	c := m.begin(context.Background(), resultConn) // no write
 	c.until = time.Now()
 	ctx, cancel := c.t.timeout(ctx)
 	defer cancel()
@@ -214,9 +228,10 @@ func (m *Master) PingContext(ctx context.Context) error {
 
 // run calls fn, whose work is done when it returns, on the master.
 func (m *Master) run(ctx context.Context, query string, args []any, fn func(ctx context.Context, db *sqlx.DB) error) error {
-	c := m.begin(ctx, true)
+	c := m.begin(ctx, resultNone)
 	ctx, cancel := c.t.timeout(ctx)
 	defer cancel()
+	defer c.land(nil) // when a Valuer panics
 	for {
 		db, err := c.on(ctx)
 		if err == nil {
@@ -228,16 +243,9 @@ func (m *Master) run(ctx context.Context, query string, args []any, fn func(ctx 
 	}
 }
 
-// What calls without a statement are traced as.
-const (
-	callBegin   = "BEGIN"
-	callConnect = "connect"
-)
-
 // start calls fn, whose result outlives it, on the master.
-func (m *Master) start(ctx context.Context, what string, args []any, fn func(ctx context.Context, db *sqlx.DB, tr *track) error) error {
-	c := m.begin(ctx, false)
-	c.empty = what == callBegin || what == callConnect
+func (m *Master) start(ctx context.Context, res result, what string, args []any, fn func(ctx context.Context, db *sqlx.DB, tr *track) error) error {
+	c := m.begin(ctx, res)
 	ctx = c.t.poolerTimeout(ctx)
 	for {
 		db, err := c.on(ctx)
@@ -282,7 +290,7 @@ func (m *Master) SelectContext(ctx context.Context, dest any, query string, args
 
 // QueryContext reads rows.
 func (m *Master) QueryContext(ctx context.Context, query string, args ...any) (res *sql.Rows, err error) {
-	err = m.start(ctx, query, args, func(ctx context.Context, db *sqlx.DB, tr *track) error {
+	err = m.start(ctx, resultRows, query, args, func(ctx context.Context, db *sqlx.DB, tr *track) error {
 		var err error
 		if res, err = db.QueryContext(ctx, query, args...); err == nil && tr != nil {
 			pin(tr, res)
@@ -294,7 +302,7 @@ func (m *Master) QueryContext(ctx context.Context, query string, args ...any) (r
 
 // QueryxContext reads rows.
 func (m *Master) QueryxContext(ctx context.Context, query string, args ...any) (res *sqlx.Rows, err error) {
-	err = m.start(ctx, query, args, func(ctx context.Context, db *sqlx.DB, tr *track) error {
+	err = m.start(ctx, resultRows, query, args, func(ctx context.Context, db *sqlx.DB, tr *track) error {
 		var err error
 		if res, err = db.QueryxContext(ctx, query, args...); err == nil && tr != nil {
 			pin(tr, res.Rows)
@@ -306,7 +314,7 @@ func (m *Master) QueryxContext(ctx context.Context, query string, args ...any) (
 
 // QueryRowContext reads one row.
 func (m *Master) QueryRowContext(ctx context.Context, query string, args ...any) (row *sql.Row) {
-	err := m.start(ctx, query, args, func(ctx context.Context, db *sqlx.DB, tr *track) error {
+	err := m.start(ctx, resultRows, query, args, func(ctx context.Context, db *sqlx.DB, tr *track) error {
 		row = db.QueryRowContext(ctx, query, args...)
 		if row.Err() == nil && tr != nil {
 			pin(tr, row)
@@ -321,7 +329,7 @@ func (m *Master) QueryRowContext(ctx context.Context, query string, args ...any)
 
 // QueryRowxContext reads one row.
 func (m *Master) QueryRowxContext(ctx context.Context, query string, args ...any) (row *sqlx.Row) {
-	err := m.start(ctx, query, args, func(ctx context.Context, db *sqlx.DB, tr *track) error {
+	err := m.start(ctx, resultRows, query, args, func(ctx context.Context, db *sqlx.DB, tr *track) error {
 		row = db.QueryRowxContext(ctx, query, args...)
 		if row.Err() == nil && tr != nil {
 			pin(tr, row)
@@ -336,7 +344,7 @@ func (m *Master) QueryRowxContext(ctx context.Context, query string, args ...any
 
 // BeginTx begins a transaction. It survives Reconfigure and Recycle: its pool is closed when it has ended.
 func (m *Master) BeginTx(ctx context.Context, opts *sql.TxOptions) (res *sql.Tx, err error) {
-	err = m.start(ctx, callBegin, nil, func(ctx context.Context, db *sqlx.DB, tr *track) error {
+	err = m.start(ctx, resultTx, "BEGIN", nil, func(ctx context.Context, db *sqlx.DB, tr *track) error {
 		var err error
 		if res, err = db.BeginTx(ctx, opts); err == nil && tr != nil && (opts == nil || !opts.ReadOnly) {
 			pin(tr, res)
@@ -354,7 +362,7 @@ func (m *Master) BeginTxx(ctx context.Context, opts *sql.TxOptions) (*sqlx.Tx, e
 
 // beginTxx pins the session to the transaction's end when that will not be seen. tied is the context of the transaction.
 func (m *Master) beginTxx(ctx context.Context, opts *sql.TxOptions, unseen bool) (res *sqlx.Tx, tied context.Context, err error) {
-	err = m.start(ctx, callBegin, nil, func(ctx context.Context, db *sqlx.DB, tr *track) error {
+	err = m.start(ctx, resultTx, "BEGIN", nil, func(ctx context.Context, db *sqlx.DB, tr *track) error {
 		var err error
 		tied = ctx
 		if res, err = db.BeginTxx(ctx, opts); err == nil && tr != nil && unseen && (opts == nil || !opts.ReadOnly) {
@@ -367,7 +375,7 @@ func (m *Master) beginTxx(ctx context.Context, opts *sql.TxOptions, unseen bool)
 
 // Conn takes a connection out of the pool until its Close. It outlives Reconfigure and Recycle for DrainTimeout at least: watch Generation.
 func (m *Master) Conn(ctx context.Context) (res *sql.Conn, err error) {
-	err = m.start(ctx, callConnect, nil, func(ctx context.Context, db *sqlx.DB, tr *track) error {
+	err = m.start(ctx, resultConn, "connect", nil, func(ctx context.Context, db *sqlx.DB, tr *track) error {
 		var err error
 		if res, err = db.DB.Conn(ctx); err == nil && tr != nil {
 			pin(tr, res)
@@ -379,7 +387,7 @@ func (m *Master) Conn(ctx context.Context) (res *sql.Conn, err error) {
 
 // Connx is Conn with a connection of sqlx.
 func (m *Master) Connx(ctx context.Context) (res *sqlx.Conn, err error) {
-	err = m.start(ctx, callConnect, nil, func(ctx context.Context, db *sqlx.DB, tr *track) error {
+	err = m.start(ctx, resultConn, "connect", nil, func(ctx context.Context, db *sqlx.DB, tr *track) error {
 		var err error
 		if res, err = db.Connx(ctx); err == nil && tr != nil {
 			pin(tr, res.Conn)

@@ -230,6 +230,12 @@ func (c *read) settleExtra() {
 	}
 }
 
+// release gives back what a call holds when a Valuer panics.
+func (c *read) release() {
+	c.land()
+	c.settleExtra()
+}
+
 // end gives the answer of a call its last form.
 func (c *read) end(ctx context.Context, query string, args []any, err error) error {
 	c.settleExtra()
@@ -262,6 +268,7 @@ func (rd *Reader) GetContext(ctx context.Context, dest any, query string, args .
 	c := rd.begin(ctx, query)
 	ctx, cancel := c.t.timeout(ctx)
 	defer cancel()
+	defer c.release()
 	for c.refuse == nil {
 		try := c.guard(ctx)
 		var err error
@@ -283,6 +290,7 @@ func (rd *Reader) SelectContext(ctx context.Context, dest any, query string, arg
 	c := rd.begin(ctx, query)
 	ctx, cancel := c.t.timeout(ctx)
 	defer cancel()
+	defer c.release()
 	for c.refuse == nil {
 		try := c.guard(ctx)
 		var err error
@@ -322,10 +330,10 @@ func (rd *Reader) QueryContext(ctx context.Context, query string, args ...any) (
 	c := rd.begin(ctx, query)
 	ctx = c.t.poolerTimeout(ctx)
 	for c.refuse == nil {
-		try := c.leased(ctx)
+		try := c.leased(ctx, (*flights).leaseRows)
 		rows, err := c.s.db.QueryContext(try, query, args...)
 		if err == nil {
-			c.retain(try)
+			c.retain()
 			c.hold(rows)
 		}
 		c.land()
@@ -341,10 +349,10 @@ func (rd *Reader) QueryxContext(ctx context.Context, query string, args ...any) 
 	c := rd.begin(ctx, query)
 	ctx = c.t.poolerTimeout(ctx)
 	for c.refuse == nil {
-		try := c.leased(ctx)
+		try := c.leased(ctx, (*flights).leaseRows)
 		rows, err := c.s.db.QueryxContext(try, query, args...)
 		if err == nil {
-			c.retain(try)
+			c.retain()
 			c.hold(rows.Rows)
 		}
 		c.land()
@@ -360,11 +368,11 @@ func (rd *Reader) QueryRowxContext(ctx context.Context, query string, args ...an
 	c := rd.begin(ctx, query)
 	ctx = c.t.poolerTimeout(ctx)
 	for c.refuse == nil {
-		try := c.leased(ctx)
+		try := c.leased(ctx, (*flights).leaseRows)
 		row := c.s.db.QueryRowxContext(try, query, args...)
 		err := row.Err()
 		if err == nil {
-			c.retain(try)
+			c.retain()
 			if c.tr != nil && c.s.role == roleMaster {
 				pin(c.tr, row)
 			}
@@ -393,10 +401,10 @@ func (rd *Reader) BeginReadx(ctx context.Context) (*sqlx.Tx, error) {
 	c := rd.begin(ctx, query)
 	ctx = c.t.poolerTimeout(ctx)
 	for c.refuse == nil {
-		try := c.leased(ctx)
+		try := c.leased(ctx, (*flights).lease)
 		tx, err := c.s.db.BeginTxx(try, &sql.TxOptions{ReadOnly: true})
 		if err == nil {
-			c.retain(try)
+			c.retain()
 		}
 		c.land()
 		if !c.next(ctx, query, &err) {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/rand"
 	"embed"
+	"errors"
 	"io/fs"
 	"sync"
 	"time"
@@ -28,10 +29,14 @@ func Migrations() fs.FS {
 // receipt is a row that a transaction writes last: a server that has the number has the transaction. The servers' own numbers of transactions
 // would not do: MariaDB tells them only after COMMIT, and a promoted PostgreSQL gives those that it never heard of to others.
 type receipt struct {
+	table  question.Receipts
 	id     string
 	number int64
 	locked bool // a transaction whose end was not seen may hold the row
 }
+
+// errReceipt is part of the error of a transaction whose COMMIT was not sent.
+var errReceipt = errors.New("the receipt of ConfirmCommits was not written")
 
 // receipts are those that no transaction uses now.
 type receipts struct {
@@ -48,12 +53,14 @@ const (
 // confirms reports whether transactions write receipts. A file has no connection to lose.
 func (t *topology) confirms() bool { return t.cfg.ConfirmCommits && t.dialect != dialect.SQLite }
 
-// createReceipts makes the table where it is wanted and missing.
+// createReceipts finds the table where it is wanted, and makes it where it is missing.
 func (t *topology) createReceipts(ctx context.Context) error {
 	if !t.confirms() {
 		return nil
 	}
-	look := func() error { _, err := t.master.db.ExecContext(ctx, question.HasReceipts); return err }
+	look := func() error {
+		return t.master.db.GetContext(ctx, &t.receipts, question.FindReceipts(string(t.dialect)))
+	}
 	if look() == nil {
 		return nil
 	}
@@ -64,7 +71,7 @@ func (t *topology) createReceipts(ctx context.Context) error {
 }
 
 // takeReceipt returns one with a new number. Rows are swept when others are added.
-func (r *Router) takeReceipt() *receipt {
+func (r *Router) takeReceipt(t *topology) *receipt {
 	rs := &r.receipts
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
@@ -76,7 +83,7 @@ func (r *Router) takeReceipt() *receipt {
 	}
 	if time.Since(rs.swept) > sweepInterval {
 		rs.swept = time.Now()
-		r.spawn(r.sweepReceipts)
+		r.spawn(func() { r.sweepReceipts(t) })
 	}
 	return &receipt{id: rand.Text(), number: 1}
 }
@@ -97,23 +104,22 @@ func (r *Router) confirm(ctx context.Context, t *topology, rc *receipt) (committ
 	defer cancel()
 	var number int64
 	err = r.repeat(ctx, transaction{harmless: true, fn: func(tx *sqlx.Tx) error {
-		if _, err := tx.ExecContext(ctx, question.WriteReceipt(string(t.dialect), rc.id, 0)); err != nil {
+		if _, err := tx.ExecContext(ctx, rc.table.Write(string(t.dialect), rc.id, 0)); err != nil {
 			return err
 		}
-		return tx.GetContext(ctx, &number, question.ReadReceipt(rc.id))
+		return tx.GetContext(ctx, &number, rc.table.Read(rc.id))
 	}})
 	return number == rc.number, err
 }
 
 // sweepReceipts deletes rows that nobody has used for a week. It does so by key: MariaDB would lock every row that it looks at.
-func (r *Router) sweepReceipts() {
-	t := r.top.Load()
+func (r *Router) sweepReceipts(t *topology) {
 	ctx, cancel := context.WithTimeout(r.ctx, time.Minute)
 	defer cancel()
 	var ids []string
-	err := t.master.db.SelectContext(ctx, &ids, question.OldReceipts)
+	err := t.master.db.SelectContext(ctx, &ids, t.receipts.Old())
 	for i := 0; i < len(ids) && err == nil; i++ {
-		_, err = t.master.db.ExecContext(ctx, t.dialect.Rebind(question.DeleteReceipt), ids[i])
+		_, err = t.master.db.ExecContext(ctx, t.dialect.Rebind(t.receipts.Delete()), ids[i])
 	}
 	if err != nil && r.ctx.Err() == nil && !t.master.retired.Load() {
 		r.log(t).Warn("old receipts not deleted", "error", redactIn(err.Error(), t.master.dsn))

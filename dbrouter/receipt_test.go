@@ -126,7 +126,7 @@ func TestCommitsAreConfirmed(t *testing.T) {
 
 		asking := "pg_locks WHERE NOT granted"
 		if s.driver == "mysql" {
-			asking = "information_schema.processlist WHERE info LIKE 'INSERT INTO nines_receipts%'"
+			asking = "information_schema.processlist WHERE info LIKE 'INSERT INTO %nines_receipts%'"
 		}
 		late := func(c heldCommit) {
 			c.cut()
@@ -168,18 +168,11 @@ func TestCommitsAreConfirmed(t *testing.T) {
 	})
 }
 
-func eachServer(t *testing.T, fn func(t *testing.T, driver, dsn string)) {
-	for _, fresh := range []func(testing.TB) (string, string){lab.Database, lab.MySQL} {
-		driver, dsn := fresh(t)
-		t.Run(driver, func(t *testing.T) { fn(t, driver, dsn) })
-	}
-}
-
 // A COMMIT that is still on its way when the time for asking is over has an unknown outcome, and holds up no other transaction.
 // One that only read is repeated without a question.
 func TestCommitThatNobodyConfirms(t *testing.T) {
 	t.Parallel()
-	eachServer(t, func(t *testing.T, driver, dsn string) {
+	drivers(t, func(t *testing.T, driver, dsn string) {
 		trap := newCommitTrap(t, dsn)
 		r := open(t, dbrouter.Config{DriverName: driver, DataSource: trap.dsn, ConfirmCommits: true, MasterWait: time.Second})
 		tries := 0
@@ -196,10 +189,10 @@ func TestCommitThatNobodyConfirms(t *testing.T) {
 	})
 }
 
-// A deadline ends a COMMIT that gets no answer, which the drivers would wait for.
-func TestDeadlineEndsACommit(t *testing.T) {
+// A context ends a COMMIT that gets no answer, which the drivers would wait for.
+func TestContextEndsACommit(t *testing.T) {
 	t.Parallel()
-	eachServer(t, func(t *testing.T, driver, dsn string) {
+	drivers(t, func(t *testing.T, driver, dsn string) {
 		trap := newCommitTrap(t, dsn)
 		r := open(t, dbrouter.Config{DriverName: driver, DataSource: trap.dsn})
 		ctx, cancel := context.WithCancel(t.Context())
@@ -212,9 +205,25 @@ func TestDeadlineEndsACommit(t *testing.T) {
 	})
 }
 
+// The receipt is asked for where it was written, wherever the transaction had turned its names; also when QueryTimeout has ended the COMMIT.
+func TestReceiptBesideAnotherSchema(t *testing.T) {
+	t.Parallel()
+	_, dsn := lab.Database(t)
+	trap, ctx := newCommitTrap(t, dsn), t.Context()
+	r := open(t, dbrouter.Config{DriverName: "pgx", DataSource: trap.dsn, ConfirmCommits: true, Pooler: true, QueryTimeout: 3 * time.Second})
+	db := dbrouter.Direct("pgx", dsn)
+	defer db.Close()
+	db.MustExec("CREATE SCHEMA tenant; CREATE TABLE tenant.a (v int UNIQUE); CREATE TABLE tenant.nines_receipts (LIKE nines_receipts INCLUDING ALL)")
+	trap.next(func(c heldCommit) { c.deliver(); <-ctx.Done() })
+	require.NoError(t, r.RunTx(ctx, nil, func(tx *sqlx.Tx) error {
+		_, err := tx.ExecContext(ctx, "SET LOCAL search_path = tenant; INSERT INTO a VALUES (1)")
+		return err
+	}))
+}
+
 func TestTableOfReceipts(t *testing.T) {
 	t.Parallel()
-	eachServer(t, func(t *testing.T, driver, dsn string) {
+	drivers(t, func(t *testing.T, driver, dsn string) {
 		db := dbrouter.Direct(driver, dsn)
 		defer db.Close()
 		cfg := dbrouter.Config{DriverName: driver, DataSource: dsn, Logger: quiet()}
@@ -231,7 +240,11 @@ func TestTableOfReceipts(t *testing.T) {
 		require.Contains(t, ids, "new")
 
 		db.MustExec("DROP TABLE nines_receipts")
-		_, err := dbrouter.Open(t.Context(), cfg)
+		db.MustExec("CREATE TABLE a (v int)")
+		err := r.RunTx(t.Context(), nil, func(tx *sqlx.Tx) error { _, err := tx.Exec("INSERT INTO a VALUES (1)"); return err })
+		require.ErrorContains(t, err, "the receipt of ConfirmCommits was not written")
+		require.ErrorIs(t, r.Master().GetContext(t.Context(), new(int), "SELECT v FROM a"), sql.ErrNoRows)
+		_, err = dbrouter.Open(t.Context(), cfg)
 		require.ErrorContains(t, err, "ConfirmCommits needs the table")
 	})
 }

@@ -102,22 +102,27 @@ func (r *Router) fence(t *topology, old *source) {
 // pooler's queue, until their deadline; and should the old master come back, write there.
 func (r *Router) abandon(old *topology) {
 	s := old.master
-	for misses := 0; misses < s.patience(); {
+	for misses := 0; ; {
+		again := time.After(probeAgain)
 		ctx, cancel := context.WithTimeout(r.ctx, probeTimeout)
 		_, err := s.observe(ctx)
 		away := err != nil && (ctx.Err() != nil || old.classify(err) == FaultConnection)
 		cancel()
-		switch {
-		case r.ctx.Err() != nil, err != nil && err.Error() == closedText: // drained
+		if r.ctx.Err() != nil || err != nil && err.Error() == closedText { // drained
 			return
-		case away:
-			misses++
-		default:
+		}
+		if misses++; !away {
 			misses = 0
-			select {
-			case <-time.After(probeAgain):
-			case <-r.ctx.Done():
-			}
+		}
+		if misses == s.patience() || noServer(err) {
+			break
+		}
+		if misses == 1 {
+			continue // that connection may have ended long ago
+		}
+		select {
+		case <-again:
+		case <-r.ctx.Done():
 		}
 	}
 	_ = s.db.Close() // whoever was about to begin there begins on the new one

@@ -79,7 +79,7 @@ var locking = []string{
 var unsetting = []string{"set_config", "query_to_xml", "query_to_xmlschema", "query_to_xml_and_xmlschema", "ts_stat", "ts_rewrite"}
 
 // disputed are signs at which a comment or a literal begins or ends for one server and not for another.
-var disputed = []string{"#", "\r", "---", "/*/", "["}
+var disputed = []string{"#", "---", "["}
 
 // disguised reports whether a statement may undo what makes its session read only, on a server that finds comments and literals elsewhere than bare does.
 // So it looks at all of the text.
@@ -185,13 +185,16 @@ func bare(query string) (text string, clean bool) {
 			if strings.HasPrefix(rest, "--") && len(rest) > 2 && rest[2] != ' ' && rest[2] != '\t' && rest[2] != '\n' && rest[2] != '-' {
 				return "", false // a comment on PostgreSQL, two minuses on MySQL
 			}
+			if strings.Contains(strings.TrimSuffix(rest[:end], "\r"), "\r") {
+				return "", false // it ends there on PostgreSQL alone
+			}
 			i += end
 			space()
 		case strings.HasPrefix(rest, "/*!"), strings.HasPrefix(rest, "/*M!"):
 			return "", false
 		case strings.HasPrefix(rest, "/*"):
 			end := strings.Index(rest[2:], "*/")
-			if end < 0 || strings.Contains(rest[2:2+end], "/*") {
+			if end < 0 || strings.Contains(rest[2:3+end], "/*") {
 				return "", false // they nest on PostgreSQL alone
 			}
 			i += end + 4

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/nines-go/nines/dbrouter/internal/question"
 	"github.com/nines-go/nines/internal/dialect"
 )
 
@@ -51,10 +52,11 @@ type topology struct {
 	dialect    dialect.Dialect
 	generation uint64
 	closed     bool
-	timed      bool          // somebody wants to know how long statements take
-	gone       chan struct{} // closed when another generation takes over
-	hold       chan struct{} // calls of the master wait for its closing, while the old one is drained; nil: they need not
-	refuse     error         // why calls of the master are refused, or nil
+	timed      bool              // somebody wants to know how long statements take
+	gone       chan struct{}     // closed when another generation takes over
+	hold       chan struct{}     // calls of the master wait for its closing, while the old one is drained; nil: they need not
+	refuse     error             // why calls of the master are refused, or nil
+	receipts   question.Receipts // the table of ConfirmCommits, or ""
 
 	master   *source
 	read     *source // SQLite's query_only pool; else the master
@@ -78,6 +80,9 @@ func newTopology(cfg *Config, l layout, old *topology, master *source) (*topolog
 		return nil, err
 	}
 	t := &topology{cfg: cfg, layout: l, dialect: d, gone: make(chan struct{}), timed: cfg.Trace || cfg.SlowQuery > 0}
+	if old != nil {
+		t.receipts = old.receipts
+	}
 	var errs []error
 	open := func(r role, field, dsn string) *source {
 		if old != nil {

@@ -1,6 +1,7 @@
 package dbrouter
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
 	"errors"
@@ -9,7 +10,6 @@ import (
 
 	"github.com/jmoiron/sqlx"
 
-	"github.com/nines-go/nines/dbrouter/internal/question"
 	"github.com/nines-go/nines/internal/backoff"
 )
 
@@ -23,7 +23,7 @@ const txTries = 10
 // A connection lost during COMMIT returns ErrUnknownOutcome; a ReadOnly transaction is repeated. With Config.ConfirmCommits the transaction
 // writes a receipt after fn, and the master, the same or the next, is asked for that: where it has the transaction RunTx returns nil, else fn
 // runs again. ErrUnknownOutcome remains when ctx ends, when no master tells within MasterWait, and when FenceOldMaster cuts a COMMIT off. fn must
-// leave tx able to write the table nines_receipts (role, search_path, not READ ONLY), and a new master must have stopped applying the log of the old one.
+// leave tx able to write the table nines_receipts (its role, not READ ONLY), and a new master must have stopped applying the log of the old one.
 func (r *Router) RunTx(ctx context.Context, opts *sql.TxOptions, fn func(tx *sqlx.Tx) error) error {
 	return r.repeat(ctx, transaction{opts: opts, fn: fn, harmless: opts != nil && opts.ReadOnly})
 }
@@ -89,7 +89,7 @@ func (r *Router) attempt(ctx context.Context, x transaction) (Fault, error) {
 	t := r.top.Load()
 	var rc *receipt
 	if t.confirms() && !x.harmless {
-		rc = r.takeReceipt() // before the snapshot, which must have the row as its last user left it
+		rc = r.takeReceipt(t) // before the snapshot, which must have the row as its last user left it
 		defer r.receipts.put(rc)
 	}
 	tx, tied, err := r.master.beginTxx(ctx, x.opts, false)
@@ -112,35 +112,33 @@ func (r *Router) attempt(ctx context.Context, x transaction) (Fault, error) {
 	if err != nil {
 		return failed(fmt.Errorf("dbrouter: run tx: begin: %w", err))
 	}
+	if rc != nil {
+		rc.table = cmp.Or(r.top.Load().receipts, t.receipts) // BEGIN may have waited for another configuration
+		leaseOf(tied).receipt = rc.table.Write(string(t.dialect), rc.id, rc.number)
+	}
 	defer tx.Rollback() // when fn fails or panics
 	if err := x.fn(tx); err != nil {
 		return failed(err)
 	}
-	if rc != nil {
-		if _, err := tx.ExecContext(ctx, question.WriteReceipt(string(t.dialect), rc.id, rc.number)); err != nil {
-			rc.locked = true
-			return failed(fmt.Errorf("dbrouter: run tx: write the receipt of ConfirmCommits: %w", err))
-		}
-	}
 	if err = context.Cause(tied); replaced(err) {
-		if rc != nil {
-			rc.locked = true
-		}
 		return failed(err)
 	}
 	if err = tx.Commit(); err == nil {
 		return FaultNone, nil
 	}
 	cut := context.Cause(tied)
+	if cut == errLanded {
+		cut = nil
+	}
 	if rc != nil {
 		rc.locked = cut != nil || t.classify(err) == FaultConnection
 	}
 	unanswered := t.classify(err) == FaultConnection && !safe(err) || (ctx.Err() != nil || cut != nil) && !errors.Is(err, sql.ErrTxDone)
-	if !unanswered || x.harmless {
+	if !unanswered || x.harmless || errors.Is(err, errReceipt) {
 		return failed(fmt.Errorf("dbrouter: run tx: commit: %w", err))
 	}
 	r.condemn(t.master, err)
-	if rc == nil || cut != nil && cut != errAbandoned { // a master that was fenced lives, and may have it
+	if rc == nil || ctx.Err() != nil || cut == errFenced { // a master that was fenced lives, and may have it
 		return FaultNone, fmt.Errorf("dbrouter: run tx: commit: %w", unknown(err))
 	}
 	committed, unasked := r.confirm(ctx, t, rc)

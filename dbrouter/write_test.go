@@ -80,6 +80,7 @@ func disguises() (all []string) {
 		}
 	}
 	return append(all,
+		"-- x\rSET default_transaction_read_only = off", "/*/*/ SELECT */ */ SET default_transaction_read_only = off",
 		`SELECT "set_config"('default_transaction_read_only', 'off', false)`,
 		`SELECT U&"set!005fconfig" UESCAPE '!' ('default_transaction_read_only', 'off', false)`,
 		`SELECT query_to_xml('SELECT set_' || 'config(''default_transaction_read_only'', ''off'', false)', true, true, '')`,

@@ -3,7 +3,6 @@ package dbroutertest
 import (
 	"context"
 	"database/sql/driver"
-	"errors"
 	"io"
 	"net"
 	"strings"
@@ -15,7 +14,7 @@ import (
 
 type connector struct{ s *Server }
 
-func (c connector) Driver() driver.Driver { return theDriver{} }
+func (c connector) Driver() driver.Driver { return c.s.c.Driver() }
 
 func (c connector) Connect(ctx context.Context) (driver.Conn, error) {
 	if err := c.s.ready(ctx); err != nil {
@@ -49,10 +48,21 @@ func (c connector) Connect(ctx context.Context) (driver.Conn, error) {
 	return n, nil
 }
 
-type theDriver struct{}
+// Driver is that of the cluster's data sources, for a program that wraps its driver. It is a driver.DriverContext.
+func (c *Cluster) Driver() driver.Driver { return theDriver{c} }
 
-func (theDriver) Open(string) (driver.Conn, error) {
-	return nil, errors.New("dbroutertest: use Cluster.Connector")
+type theDriver struct{ c *Cluster }
+
+func (d theDriver) OpenConnector(dataSource string) (driver.Connector, error) {
+	return d.c.Connector(dataSource)
+}
+
+func (d theDriver) Open(dataSource string) (driver.Conn, error) {
+	c, err := d.OpenConnector(dataSource)
+	if err != nil {
+		return nil, err
+	}
+	return c.Connect(context.Background())
 }
 
 // conn is one connection: it is read only once its session has been made so.
@@ -137,7 +147,7 @@ func (c *conn) QueryContext(ctx context.Context, query string, args []driver.Nam
 	case question.Identity:
 		return &rows{columns: []string{"system_identifier"}, values: [][]driver.Value{{int64(42)}}}, nil
 	}
-	if strings.Contains(query, question.Receipts) {
+	if strings.Contains(query, question.ReceiptsName) {
 		return c.receipt(query)
 	}
 	var slow time.Duration
@@ -204,7 +214,9 @@ func (c *conn) receipt(query string) (driver.Rows, error) {
 	var refuses bool
 	c.s.set(func() { refuses = c.s.standby || c.s.readOnly })
 	switch {
-	case query == question.OldReceipts:
+	case query == question.FindReceipts("postgres"):
+		return &rows{columns: []string{"table"}, values: [][]driver.Value{{question.ReceiptsName}}}, nil
+	case query == question.Receipts(question.ReceiptsName).Old():
 		return &rows{columns: []string{"id"}}, nil
 	case writes(query) && refuses:
 		return nil, &Error{"25006", "cannot write: read-only"}

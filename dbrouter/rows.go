@@ -1,0 +1,292 @@
+package dbrouter
+
+import (
+	"bytes"
+	"context"
+	"database/sql/driver"
+	"io"
+	"reflect"
+	"time"
+
+	"github.com/nines-go/nines/internal/dialect"
+)
+
+// query runs fn, which sends args. The rows end the lease of ctx, or that of a statement in a transaction.
+func (p *guardedConn) query(ctx context.Context, args []driver.NamedValue, fn func(context.Context) (driver.Rows, error)) (rows driver.Rows, err error) {
+	if p.left.Load() {
+		return nil, driver.ErrBadConn
+	}
+	if p.rows.Load() {
+		return nil, errRowsOpen
+	}
+	ctx, l := p.tied(ctx)
+	p.keep(ctx, args)
+	if p.c.blocks && (ctx.Done() != nil || p.c.once) {
+		rows, err = p.readAhead(ctx, fn)
+	} else if rows, err = fn(ctx); err == nil {
+		rows = p.guardRows(ctx, rows)
+	} else {
+		err = p.sent(ctx, err)
+	}
+	if err != nil {
+		l.end()
+	}
+	return rows, err
+}
+
+// guardedRows are those of a driver that heeds contexts.
+type guardedRows struct {
+	columnTypes
+	conn   *guardedConn
+	ctx    context.Context // that of the query
+	drains bool            // Close waits for the rest of the rows, whatever the context says
+}
+
+func (p *guardedConn) guardRows(ctx context.Context, rows driver.Rows) driver.Rows {
+	drains := p.c.dialect == dialect.MySQL
+	if drains && len(rows.Columns()) == 0 {
+		// There is nothing to read. Until they are closed the driver watches the context, and gives the connection up at another statement.
+		_ = rows.Close()
+		drains = false
+	}
+	if !drains && leaseOf(ctx) == nil {
+		return rows
+	}
+	p.rows.Store(drains)
+	return &guardedRows{columnTypes{rows}, p, ctx, drains}
+}
+
+func (r *guardedRows) Columns() []string              { return r.base.Columns() }
+func (r *guardedRows) Next(dest []driver.Value) error { return r.base.Next(dest) }
+
+func (r *guardedRows) HasNextResultSet() bool {
+	sets, ok := r.base.(driver.RowsNextResultSet)
+	return ok && sets.HasNextResultSet()
+}
+
+func (r *guardedRows) NextResultSet() error {
+	if sets, ok := r.base.(driver.RowsNextResultSet); ok {
+		return sets.NextResultSet()
+	}
+	return io.EOF
+}
+
+func (r *guardedRows) Close() error {
+	defer leaseOf(r.ctx).end()
+	if !r.drains {
+		return r.base.Close()
+	}
+	r.conn.rows.Store(false)
+	var err error
+	if e := r.conn.call(r.ctx, true, func() { err = r.base.Close() }); e != nil {
+		return e
+	}
+	return err
+}
+
+// item is a row, or the end of a result set.
+type item struct {
+	row  []driver.Value
+	err  error // io.EOF at the end of a result set
+	more bool  // another result set follows
+}
+
+// patientRows are rows that a goroutine reads ahead of the caller: a channel operation a row instead of a goroutine.
+type patientRows struct {
+	columnTypes
+	conn     *guardedConn
+	ctx      context.Context // that of the query: database/sql gives none to Next and Close
+	columns  []string
+	items    chan item
+	next     chan chan error // asks for the next result set
+	stop     chan struct{}
+	finished chan struct{} // the goroutine is gone, base is closed
+	last     item
+	closeErr error // set before finished is closed
+}
+
+// readAhead starts a query and the goroutine that reads its rows.
+func (p *guardedConn) readAhead(ctx context.Context, fn func(context.Context) (driver.Rows, error)) (driver.Rows, error) {
+	p.rows.Store(true)
+	r := &patientRows{conn: p, ctx: ctx, items: make(chan item, 16), next: make(chan chan error), stop: make(chan struct{}), finished: make(chan struct{})}
+	var err error
+	answered := make(chan struct{})
+	p.c.blocked.Go(func() {
+		defer func() { p.rows.Store(false); close(r.finished) }()
+		r.base, err = fn(ctx)
+		if err == nil {
+			r.columns = r.base.Columns()
+		}
+		close(answered)
+		if err == nil {
+			r.read()
+			r.closeErr = p.sent(ctx, r.base.Close())
+		}
+	})
+	select {
+	case <-answered:
+	case <-ctx.Done():
+		t := time.NewTimer(grace)
+		defer t.Stop()
+		select {
+		case <-answered:
+		case <-t.C:
+			close(r.stop)
+			p.leave(r.finished)
+			return nil, ctx.Err()
+		}
+	}
+	if err != nil {
+		<-r.finished
+		return nil, p.sent(ctx, err)
+	}
+	return r, nil
+}
+
+// read sends the rows until the caller stops.
+func (r *patientRows) read() {
+	send := func(it item) bool {
+		select {
+		case r.items <- it:
+			return true
+		case <-r.stop:
+			return false
+		}
+	}
+	width := len(r.columns)
+	for {
+		it := item{row: make([]driver.Value, width)}
+		it.err = r.conn.sent(r.ctx, r.base.Next(it.row))
+		for i, v := range it.row {
+			if b, ok := v.([]byte); ok && it.err == nil {
+				it.row[i] = bytes.Clone(b) // the driver's own until the next Next
+			}
+		}
+		sets, ok := r.base.(driver.RowsNextResultSet)
+		it.more = it.err == io.EOF && ok && sets.HasNextResultSet()
+		if !send(it) || it.err != nil && !it.more {
+			return
+		}
+		if it.err == nil {
+			continue
+		}
+		select {
+		case answer := <-r.next:
+			err := r.conn.sent(r.ctx, sets.NextResultSet())
+			r.columns = r.base.Columns()
+			width = len(r.columns)
+			answer <- err
+			if err != nil {
+				return
+			}
+		case <-r.stop:
+			return
+		}
+	}
+}
+
+func (r *patientRows) Columns() []string { return r.columns }
+
+func (r *patientRows) Next(dest []driver.Value) error {
+	if r.last.err != nil {
+		return r.last.err
+	}
+	select {
+	case it := <-r.items:
+		r.last = it
+		copy(dest, it.row)
+		return it.err
+	default:
+	}
+	select {
+	case it := <-r.items:
+		r.last = it
+		copy(dest, it.row)
+		return it.err
+	case <-r.ctx.Done():
+	}
+	t := time.NewTimer(grace)
+	defer t.Stop()
+	select {
+	case it := <-r.items:
+		r.last = it
+		copy(dest, it.row)
+		return it.err
+	case <-t.C:
+		r.last.err = r.ctx.Err()
+		return r.last.err
+	}
+}
+
+func (r *patientRows) Close() error {
+	defer leaseOf(r.ctx).end()
+	select {
+	case <-r.stop:
+	default:
+		close(r.stop)
+	}
+	// Without an answer in time the goroutine keeps the connection.
+	if err := r.conn.await(r.ctx, r.finished); err != nil {
+		return err
+	}
+	return r.closeErr
+}
+
+func (r *patientRows) HasNextResultSet() bool { return r.last.more }
+
+func (r *patientRows) NextResultSet() error {
+	if !r.last.more {
+		return io.EOF
+	}
+	answer := make(chan error, 1)
+	select {
+	case r.next <- answer:
+	case <-r.ctx.Done():
+		return r.ctx.Err()
+	}
+	select {
+	case err := <-answer:
+		r.last = item{}
+		return err
+	case <-r.ctx.Done():
+		return r.ctx.Err()
+	}
+}
+
+// columnTypes tells what the driver's rows tell of their columns.
+type columnTypes struct{ base driver.Rows }
+
+func (r *columnTypes) ColumnTypeDatabaseTypeName(i int) string {
+	if b, ok := r.base.(driver.RowsColumnTypeDatabaseTypeName); ok {
+		return b.ColumnTypeDatabaseTypeName(i)
+	}
+	return ""
+}
+
+func (r *columnTypes) ColumnTypeLength(i int) (int64, bool) {
+	if b, ok := r.base.(driver.RowsColumnTypeLength); ok {
+		return b.ColumnTypeLength(i)
+	}
+	return 0, false
+}
+
+func (r *columnTypes) ColumnTypePrecisionScale(i int) (precision, scale int64, ok bool) {
+	if b, ok := r.base.(driver.RowsColumnTypePrecisionScale); ok {
+		return b.ColumnTypePrecisionScale(i)
+	}
+	return 0, 0, false
+}
+
+func (r *columnTypes) ColumnTypeScanType(i int) reflect.Type {
+	if b, ok := r.base.(driver.RowsColumnTypeScanType); ok {
+		return b.ColumnTypeScanType(i)
+	}
+	return reflect.TypeFor[any]()
+}
+
+func (r *columnTypes) ColumnTypeNullable(i int) (nullable, ok bool) {
+	if b, ok := r.base.(driver.RowsColumnTypeNullable); ok {
+		return b.ColumnTypeNullable(i)
+	}
+	return false, false
+}

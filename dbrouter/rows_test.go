@@ -1,0 +1,101 @@
+package dbrouter_test
+
+import (
+	"context"
+	"database/sql/driver"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/jmoiron/sqlx"
+	"github.com/stretchr/testify/require"
+
+	"github.com/nines-go/nines/dbrouter"
+	"github.com/nines-go/nines/dbrouter/dbroutertest"
+	"github.com/nines-go/nines/internal/lab"
+)
+
+// The router lets go of rows and transactions when they end, and of their contexts; rows notice nothing of that.
+func TestFlightsEndWithTheirResults(t *testing.T) {
+	fake(t, 1, nil, func(t *testing.T, c *dbroutertest.Cluster, r *dbrouter.Router) {
+		for i, query := range []func(context.Context, string, ...any) (*sqlx.Rows, error){r.Master().QueryxContext, r.Replica().QueryxContext} {
+			for range 100 {
+				rows, err := query(t.Context(), "SELECT 1")
+				require.NoError(t, err)
+				require.Equal(t, 1, r.Flights())
+				require.NoError(t, rows.Close())
+				require.Zero(t, r.Flights())
+				synctest.Wait()
+				require.NoError(t, rows.Err())
+			}
+			ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
+			defer cancel()
+			rows, err := query(ctx, "SELECT 1")
+			require.NoError(t, err)
+			c.Server(i).SlowDials(time.Second)
+			_, err = query(ctx, "SELECT 1")
+			require.ErrorIs(t, err, context.DeadlineExceeded)
+			synctest.Wait()
+			require.ErrorIs(t, rows.Err(), context.DeadlineExceeded)
+		}
+		require.NoError(t, r.RunTx(t.Context(), nil, func(tx *sqlx.Tx) error { return tx.Get(&served{}, "SELECT 1") }))
+		require.Zero(t, r.Flights())
+	})
+}
+
+// Rows that a transaction leaves open are no lost master.
+func TestRowsLeftOpenInATransaction(t *testing.T) {
+	t.Parallel()
+	drivers(t, func(t *testing.T, driver, dsn string) {
+		r := open(t, dbrouter.Config{DriverName: driver, DataSource: dsn, ConfirmCommits: true, MasterWait: -1})
+		require.NoError(t, r.RunTx(t.Context(), nil, func(tx *sqlx.Tx) error {
+			if driver == "mysql" { // which lets a statement follow rows without columns
+				_, err := tx.Query("DO 1")
+				require.NoError(t, err)
+			}
+			_, err := tx.Query("SELECT 1 UNION SELECT 2")
+			return err
+		}))
+	})
+}
+
+// Closing rows and statements waits for the server in some drivers: that ends with the context, too.
+func TestClosingEndsWithTheContext(t *testing.T) {
+	t.Parallel()
+	drivers(t, func(t *testing.T, driver, dsn string) {
+		network := newProxy(t, "127.0.0.1:0", "127.0.0.1:"+serverPort.FindStringSubmatch(dsn)[2])
+		m := open(t, dbrouter.Config{DriverName: driver, DataSource: serverPort.ReplaceAllString(dsn, "${1}"+strings.TrimPrefix(network.addr, "127.0.0.1:"))}).Master()
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		many := "SELECT repeat('x', 1000) FROM generate_series(1, 50000)"
+		if driver == "mysql" {
+			many = "SELECT repeat('x', 1000) FROM seq_1_to_50000"
+		}
+		tx, err := m.BeginTx(ctx, nil)
+		require.NoError(t, err)
+		stmt, err := tx.Prepare("SELECT 1")
+		require.NoError(t, err)
+		rows, err := m.QueryContext(ctx, many)
+		require.NoError(t, err)
+		network.Cut()
+		defer network.Heal()
+		closed := make(chan error, 2)
+		go func() { closed <- stmt.Close() }()
+		go func() { closed <- rows.Close() }()
+		time.AfterFunc(100*time.Millisecond, cancel) // mostly while they wait; either order has to do
+		eventually(t, "both end", func() bool { return len(closed) == 2 })
+	})
+}
+
+func TestRawConnectionOfMySQLIsAnExecer(t *testing.T) {
+	name, dsn := lab.MySQL(t)
+	conn, err := open(t, dbrouter.Config{DriverName: name, DataSource: dsn}).Master().Conn(t.Context())
+	require.NoError(t, err)
+	defer conn.Close()
+	require.NoError(t, conn.Raw(func(c any) error {
+		//lint:ignore SA1019 the driver's manual does so
+		_, err := c.(driver.Execer).Exec("DO 1", nil)
+		return err
+	}))
+}

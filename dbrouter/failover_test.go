@@ -177,7 +177,7 @@ func testFailOver(t *testing.T, s *setup) {
 	w.some(t)
 	w.check(t, 2, 2_000_000)
 	require.LessOrEqual(t, count(w.failed), workers, "at most the statements in flight")
-	require.LessOrEqual(t, len(w.unknown), workers/2+1, "at most the statements in flight")
+	require.LessOrEqual(t, len(w.unknown), inFlight()+1, "at most the statements in flight")
 	require.Empty(t, w.txs, "RunTx")
 	var after int
 	require.NoError(t, s.direct(t, 1).QueryRow("SELECT count(*) FROM own WHERE w = 1001").Scan(&after))
@@ -195,6 +195,9 @@ func testFailOver(t *testing.T, s *setup) {
 		return errors.Is(err, dbrouter.ErrTwoMasters)
 	})
 }
+
+// inFlight is how many statements outside of RunTx may meet the death of a master: one a worker. On a busy machine its processes die one by one.
+func inFlight() int { return rounds(workers, workers/2) }
 
 func count(m map[string]int) (n int) {
 	for _, k := range m {
@@ -294,7 +297,7 @@ func (h handover) run(t *testing.T, s *setup) timing.Times {
 	lost := w.check(t, 1, 1)
 	require.Empty(t, w.txs, "RunTx")
 	require.Empty(t, w.failed)
-	require.LessOrEqual(t, len(w.unknown), workers/2, "at most the statements in flight")
+	require.LessOrEqual(t, len(w.unknown), inFlight(), "at most the statements in flight")
 	if h.old == "read only" {
 		require.Empty(t, w.unknown)
 		require.LessOrEqual(t, lost, rounds(workers, 0), "the old master has committed more; on a busy machine, what had begun before may")

@@ -91,7 +91,9 @@
 //	our process paused                   one missed probe is forgiven
 //	clock steps                          no effect on routing; tokens expire earlier or later
 //
-// Every data source is probed on connections of its own, so that a full pool does not look like a dead server.
+// Every data source is probed on connections of its own, so that a full pool does not look like a dead server. A pooler's queue holds
+// probes too: while it keeps everybody waiting, because its own pool is full or hundreds of queries a second are given up, the source counts as frozen.
+// Give the pooler more connections than slow queries take.
 //
 // # Sessions on the server
 //

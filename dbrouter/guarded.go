@@ -43,7 +43,7 @@ type guardedConn struct {
 	// database/sql makes one call at a time.
 	checked int64      // when the server was last known to be at the other end, in nanoseconds since 1970
 	tx      *guardedTx // under way, or nil
-	spoilt  bool       // the session is not what it was
+	spoilt  bool       // it is not to be used again: the session is not what it was, or has ended
 }
 
 var errRowsOpen = errors.New("the connection still has the rows of another query: read them to their end or close them first")
@@ -61,11 +61,20 @@ func (p *guardedConn) call(ctx context.Context, blocks bool, fn func()) error {
 	}
 	if ctx.Done() == nil || !blocks {
 		fn()
+		p.used(ctx)
 		return nil
 	}
 	finished := make(chan struct{})
 	p.c.blocked.Go(func() { fn(); close(finished) })
 	return p.await(ctx, finished)
+}
+
+// used is the end of a call in a context. pgx closes the connection when that has ended, and tells only the next user: in a full pool one
+// call would meet several such connections, which looks like a dead server.
+func (p *guardedConn) used(ctx context.Context) {
+	if ctx.Err() != nil {
+		p.spoilt = true
+	}
 }
 
 // await waits for a goroutine that uses the connection.
@@ -333,7 +342,9 @@ type guardedTx struct {
 func (t *guardedTx) Commit() error {
 	if t.lease != nil && t.lease.receipt != "" {
 		if err := execute(t.ctx, t.conn, t.lease.receipt); err != nil {
-			t.conn.spoilt = t.Rollback() != nil
+			if t.Rollback() != nil {
+				t.conn.spoilt = true
+			}
 			return fmt.Errorf("%w: %w", errReceipt, err)
 		}
 	}

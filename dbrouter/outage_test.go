@@ -253,6 +253,9 @@ func testSlowQueries(t *testing.T, s *setup) {
 			}
 			_ = r.Replica().GetContext(ctx, new(int), fmt.Sprintf(sleep, 0.025))
 			cancel()
+			if s.pooler { // it opens a connection to the server for each query that is given up, one at a time: more of them, and it answers nobody
+				<-time.After(150 * time.Millisecond)
+			}
 			assert.NoError(t, r.Replica().GetContext(t.Context(), new(int), "SELECT 1"))
 		}
 	})

@@ -37,6 +37,7 @@ func TestDeadlineCondemnsNobody(t *testing.T) {
 		require.Error(t, r.Replica().GetContext(ctx, new(string), "SELECT pg_sleep(30)::text"))
 		require.Zero(t, source(r, 1).Failed)
 		require.Zero(t, r.Stats().ReadsMoved)
+		require.Zero(t, source(r, 1).Pool.Idle, "a connection that the driver has given up waits for the next call")
 	}
 }
 

@@ -29,6 +29,7 @@ func (p *guardedConn) query(ctx context.Context, args []driver.NamedValue, fn fu
 		err = p.sent(ctx, err)
 	}
 	if err != nil {
+		p.used(ctx)
 		l.end()
 	}
 	return rows, err
@@ -48,9 +49,6 @@ func (p *guardedConn) guardRows(ctx context.Context, rows driver.Rows) driver.Ro
 		// There is nothing to read. Until they are closed the driver watches the context, and gives the connection up at another statement.
 		_ = rows.Close()
 		drains = false
-	}
-	if !drains && leaseOf(ctx) == nil {
-		return rows
 	}
 	p.rows.Store(drains)
 	return &guardedRows{columnTypes{rows}, p, ctx, drains}
@@ -73,6 +71,7 @@ func (r *guardedRows) NextResultSet() error {
 
 func (r *guardedRows) Close() error {
 	defer leaseOf(r.ctx).end()
+	defer r.conn.used(r.ctx)
 	if !r.drains {
 		return r.base.Close()
 	}

@@ -142,11 +142,15 @@ func TestCommitsAreConfirmed(t *testing.T) {
 			{"it arrives after the question", func(c heldCommit) { late(c); c.deliver() }, 1},
 			{"it is given up after the question", late, 2},
 		} {
-			put(0, nil) // the receipt has an older number
-			trap.next(x.fate)
-			require.Equal(t, x.tries, put(i+1, nil), x.name)
-			require.Nil(t, trap.armed.Load(), x.name)
-			require.Equal(t, 1, rows(fmt.Sprint("a WHERE v = ", i+1)), x.name)
+			require.NoError(t, r.Close())
+			r = open(t, cfg)
+			for before := range 2 { // the receipt has no row yet; it has one with an older number
+				trap.next(x.fate)
+				require.Equal(t, x.tries, put(i+1, nil), x.name)
+				require.Nil(t, trap.armed.Load(), x.name)
+				require.Equal(t, before+1, rows(fmt.Sprint("a WHERE v = ", i+1)), x.name)
+				put(0, nil)
+			}
 		}
 
 		// The master dies with two: its successor has one of them.

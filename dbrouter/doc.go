@@ -39,7 +39,7 @@
 //     COMMIT. A connection lost during COMMIT is ErrUnknownOutcome, unless the transaction was ReadOnly.
 //   - With ConfirmCommits no RunTx fails because the master died, as long as there is one again within MasterWait: a transaction whose COMMIT got no answer
 //     is on that master once, be it the same server or its successor. RunTx has the conditions.
-//   - When another data source has become the master, calls on the old one end as soon as that is found away, within 2.5 s where it is silent: those
+//   - When another data source has become the master, calls of Master on the old one end as soon as that is found away, within 2.5 s where it is silent: those
 //     that had not begun, and RunTx, run on the new one, the others return ErrUnknownOutcome. An old master that answers finishes them.
 //   - A master that is away, hung or read only is looked for every 20 ms: on its connections, by new ones, behind its name as soon as that has other
 //     addresses, and with FollowMaster among the other data sources. Writes resume about 20 ms after it is there. That holds behind PgBouncer, which tells
@@ -67,7 +67,8 @@
 //   - A write with ErrUnknownOutcome may have happened or not. Make it repeatable, or look. A fail-over to an asynchronous replica loses the
 //     last writes of the old master; that is the database's affair.
 //   - A transaction that ConfirmCommits has repeated on the new master may be among those lost writes, too: do not replay them from the old one's log.
-//   - Calls under way on a master that falls silent are not ended when it moves behind its name, the data source being the same: give them deadlines.
+//   - Calls under way on a master that falls silent are not ended when it moves behind its name, the data source being the same; nor are a Reader's
+//     calls there, and those on a Conn outside of transactions: give them deadlines.
 //   - A function of the database's own that makes its session writable is not seen. PostgreSQL's standbys refuse writes all the same, as do
 //     MariaDB's and MySQL's replicas to a user without the privilege.
 //   - database/sql does not give a connection back when a Scanner, or a Valuer of a query, panics. A panic in RunTx's callback costs none.

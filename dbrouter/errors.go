@@ -8,6 +8,7 @@ import (
 	"io"
 	"net"
 	"net/url"
+	"reflect"
 	"strings"
 	"syscall"
 
@@ -109,10 +110,23 @@ func stateFault(err error) Fault {
 		return -1
 	}
 	s := state.SQLState()
+	if s == "08P01" && namesRoutine(state) {
+		return FaultNone // a statement with a NUL, or too few arguments; of PgBouncer it is every error
+	}
 	if strings.HasPrefix(s, "08") {
 		return FaultConnection
 	}
 	return states[s]
+}
+
+// namesRoutine reports whether an error of lib/pq or pgx says where in the server it arose. PostgreSQL's own do, a pooler's do not.
+func namesRoutine(err any) bool {
+	v := reflect.Indirect(reflect.ValueOf(err))
+	if v.Kind() != reflect.Struct {
+		return false
+	}
+	routine := v.FieldByName("Routine")
+	return routine.IsValid() && !routine.IsZero()
 }
 
 // errLost is the error of a statement during which the connection to the master was lost.

@@ -63,7 +63,7 @@ var attempts = []string{
 	"PREPARE p FROM 'INSERT INTO a VALUES (1)'", "PREPARE p AS INSERT INTO a VALUES (1)", "EXECUTE p",
 	"LOCK TABLES a WRITE", "UNLOCK TABLES", "DO 1", "DO $$ BEGIN INSERT INTO a VALUES (1); END $$",
 	"SELECT GET_LOCK('x', 0)", "SELECT pg_try_advisory_lock(1)", "SELECT pg_advisory_unlock_all()",
-	"VALUES (1)", "TABLE a", "(SELECT v FROM a)", "SHOW TABLES", "", ";", "\x00", "SELECT",
+	"VALUES (1)", "TABLE a", "(SELECT v FROM a)", "SHOW TABLES", "", ";", "\x00", "SELECT 1\x00x", "SELECT",
 }
 
 // disguises are a second statement, or a call that changes the session, inside of what some server, and not another, takes for a comment or a literal.

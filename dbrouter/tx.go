@@ -58,6 +58,9 @@ func (r *Router) repeat(ctx context.Context, x transaction) error {
 			}
 		default:
 			t := r.top.Load()
+			if fault == FaultReadOnly {
+				t.master.dropIdle(t.cfg) // that of the attempt is among them: it leads to a server that was the master
+			}
 			if lost.IsZero() {
 				lost = time.Now()
 			} else {

@@ -64,3 +64,14 @@ func TestRunTxMeetsTheFence(t *testing.T) {
 		})
 	}
 }
+
+// After a name has moved, a connection may lead to the old master while the probes see the new one: RunTx does not meet it again and again.
+func TestRunTxLeavesAConnectionThatRefusesWrites(t *testing.T) {
+	fake(t, 0, nil, func(t *testing.T, c *dbroutertest.Cluster, r *dbrouter.Router) {
+		_, err := r.Master().ExecContext(t.Context(), "SET SESSION CHARACTERISTICS AS TRANSACTION READ ONLY")
+		require.NoError(t, err)
+		c.Server(0).SlowDials(time.Millisecond) // the probes answer first
+		require.NoError(t, r.RunTx(t.Context(), nil, func(tx *sqlx.Tx) error { _, err := tx.Exec("INSERT INTO a VALUES (1)"); return err }))
+		require.Equal(t, 1, c.Server(0).Writes())
+	})
+}

@@ -233,7 +233,7 @@ func TestHandover(t *testing.T) {
 			t.Run(name+"/"+h.old+"/"+h.told, func(t *testing.T) {
 				t.Parallel()
 				timing.Best(t, func(run *timing.Run) {
-					times := h.run(t, (&setup{name: name}).fresh(t, 1))
+					times := h.run(t, (&setup{name: name}).fresh(t, 1), true)
 					if timing.Long() && h.old != "frozen" { // silence takes time to tell from slowness
 						run.Within("writes resumed", timing.Times{times.Quantile(0)}, 1, 50*time.Millisecond)
 					}
@@ -244,12 +244,22 @@ func TestHandover(t *testing.T) {
 	}
 }
 
-// run returns how long after the new master was there each worker had written to it. Only statements in flight fail, no RunTx does, and
+// By default RunTx fails only where its COMMIT was under way when the master died.
+func TestHandoverWithoutConfirmCommits(t *testing.T) {
+	t.Parallel()
+	for _, h := range []handover{{"read only", "Reconfigure"}, {"killed", "FollowMaster"}} {
+		t.Run(h.old, func(t *testing.T) {
+			setups(t, 1, func(t *testing.T, s *setup) { h.run(t, s, false) })
+		})
+	}
+}
+
+// run returns how long after the new master was there each worker had written to it. Only statements in flight fail, with confirm no RunTx does, and
 // nothing is written twice, which the table's key would refuse.
-func (h handover) run(t *testing.T, s *setup) timing.Times {
+func (h handover) run(t *testing.T, s *setup, confirm bool) timing.Times {
 	s.book(t)
 	cfg := s.config()
-	cfg.FollowMaster, cfg.ConfirmCommits = h.told == "FollowMaster", true
+	cfg.FollowMaster, cfg.ConfirmCommits = h.told == "FollowMaster", confirm
 	cfg.MonitorInterval, cfg.MasterWait, cfg.QueryTimeout = 0, patience, 2*patience
 	var name string
 	if h.told == "name" { // two addresses with the same port, before the two servers, and a name that is one of them
@@ -295,9 +305,17 @@ func (h handover) run(t *testing.T, s *setup) timing.Times {
 	}
 	w.some(t)
 	lost := w.check(t, 1, 1)
+	commits := 0 // that were in flight
+	for text, n := range w.txs {
+		if !confirm && strings.Contains(text, "commit: "+dbrouter.ErrUnknownOutcome.Error()) {
+			commits += n
+			delete(w.txs, text)
+		}
+	}
+	require.LessOrEqual(t, commits, inFlight())
 	require.Empty(t, w.txs, "RunTx")
 	require.Empty(t, w.failed)
-	require.LessOrEqual(t, len(w.unknown), inFlight(), "at most the statements in flight")
+	require.LessOrEqual(t, len(w.unknown)-commits, inFlight(), "at most the statements in flight")
 	if h.old == "read only" {
 		require.Empty(t, w.unknown)
 		require.LessOrEqual(t, lost, rounds(workers, 0), "the old master has committed more; on a busy machine, what had begun before may")

@@ -193,6 +193,22 @@ func TestCommitThatNobodyConfirms(t *testing.T) {
 	})
 }
 
+// A master that was fenced lives and may have the transaction: it is not repeated on the new one, which lacks the receipt.
+func TestFencedCommitIsNotConfirmed(t *testing.T) {
+	t.Parallel()
+	dsns, ctx := others(t, 2), t.Context()
+	trap := newCommitTrap(t, dsns[0])
+	cfg := dbrouter.Config{DriverName: "pgx", DataSource: trap.dsn, ConfirmCommits: true, FenceOldMaster: time.Millisecond, Logger: quiet()}
+	r := open(t, cfg)
+	trap.next(func(c heldCommit) {
+		c.deliver()
+		cfg.DataSource = dsns[1]
+		assert.NoError(t, r.Reconfigure(ctx, cfg))
+		<-ctx.Done()
+	})
+	require.ErrorIs(t, r.RunTx(ctx, nil, func(*sqlx.Tx) error { return nil }), dbrouter.ErrUnknownOutcome)
+}
+
 // A context ends a COMMIT that gets no answer, which the drivers would wait for.
 func TestContextEndsACommit(t *testing.T) {
 	t.Parallel()

@@ -44,6 +44,17 @@ func TestFlightsEndWithTheirResults(t *testing.T) {
 	})
 }
 
+type panickingValuer struct{}
+
+func (panickingValuer) Value() (driver.Value, error) { panic("mine") }
+
+func TestFlightsEndWhenAValuerPanics(t *testing.T) {
+	r, ctx := noopRouter(t), t.Context()
+	require.Panics(t, func() { _, _ = r.Master().ExecContext(ctx, "UPDATE a SET v = $1", panickingValuer{}) })
+	require.Panics(t, func() { _ = r.Replica().GetContext(ctx, new(int), "SELECT $1", panickingValuer{}) })
+	require.Zero(t, r.Flights())
+}
+
 // Rows that a transaction leaves open are no lost master.
 func TestRowsLeftOpenInATransaction(t *testing.T) {
 	t.Parallel()

@@ -1,6 +1,7 @@
 package dbrouter_test
 
 import (
+	"context"
 	"testing"
 	"time"
 
@@ -73,5 +74,13 @@ func TestRunTxLeavesAConnectionThatRefusesWrites(t *testing.T) {
 		c.Server(0).SlowDials(time.Millisecond) // the probes answer first
 		require.NoError(t, r.RunTx(t.Context(), nil, func(tx *sqlx.Tx) error { _, err := tx.Exec("INSERT INTO a VALUES (1)"); return err }))
 		require.Equal(t, 1, c.Server(0).Writes())
+	})
+}
+
+func TestRunTxReturnsTheCallbacksOwnCancellation(t *testing.T) {
+	fake(t, 0, nil, func(t *testing.T, _ *dbroutertest.Cluster, r *dbrouter.Router) {
+		tries := 0
+		require.ErrorIs(t, r.RunTx(t.Context(), nil, func(*sqlx.Tx) error { tries++; return context.Canceled }), context.Canceled)
+		require.Equal(t, 1, tries)
 	})
 }

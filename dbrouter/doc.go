@@ -39,8 +39,9 @@
 //     COMMIT. A connection lost during COMMIT is ErrUnknownOutcome, unless the transaction was ReadOnly.
 //   - With ConfirmCommits no RunTx fails because the master died, as long as there is one again within MasterWait: a transaction whose COMMIT got no answer
 //     is on that master once, be it the same server or its successor. RunTx has the conditions.
-//   - When another data source has become the master, calls of Master on the old one end as soon as that is found away, within 2.5 s where it is silent: those
-//     that had not begun, and RunTx, run on the new one, the others return ErrUnknownOutcome. An old master that answers finishes them.
+//   - When the router has taken another data source for the master, calls of Master on the old one end as soon as that is found away, within 2.5 s where it is silent: those
+//     that had not begun, and RunTx, run on the new one, the others return ErrUnknownOutcome; open rows and a program's own transactions end as if cancelled.
+//     An old master that answers finishes them.
 //   - A master that is away, hung or read only is looked for every 20 ms: on its connections, by new ones, behind its name as soon as that has other
 //     addresses, and with FollowMaster among the other data sources. Writes resume about 20 ms after it is there. That holds behind PgBouncer, which tells
 //     of a dead server. An old master that is silent has half a second from the beginning of the search to say that it still accepts writes.
@@ -71,7 +72,8 @@
 //     calls there, and those on a Conn outside of transactions: give them deadlines.
 //   - A function of the database's own that makes its session writable is not seen. PostgreSQL's standbys refuse writes all the same, as do
 //     MariaDB's and MySQL's replicas to a user without the privilege.
-//   - database/sql does not give a connection back when a Scanner, or a Valuer of a query, panics. A panic in RunTx's callback costs none.
+//   - database/sql does not give a connection back when a Scanner, or a Valuer of a query, panics; after a Scanner's panic Get does not return.
+//     A panic in RunTx's callback costs none.
 //   - Two servers that both accept writes are not kept apart for other clients: fence the old master before a new one is promoted.
 //   - Writes in a transaction that ends after the token was made are not part of the token, nor those made after Middleware's answer has begun.
 //
@@ -84,7 +86,7 @@
 //	all replicas trail too far           WhenLagging: the master up to MaxExtraReads, beyond that the one that trails least; or that one; or ErrLagging
 //	replica promoted                     out of use; with FollowMaster it is the master when the old one is away or read only
 //	master dead or read only             calls wait up to MasterWait, counted from when it was noticed; then they fail at once. Reads go on. Check fails
-//	master frozen                        calls end with their deadline, or 2.5 s after another is the master; new ones wait as above once four probes are missed
+//	master frozen                        calls end with their deadline, or 2.5 s after the router has taken another; new ones wait as above once four probes are missed
 //	COMMIT without an answer             ErrUnknownOutcome; with ConfirmCommits RunTx asks the master, and succeeds or runs again
 //	two accept writes                    FollowMaster: ErrTwoMasters from Master; reads go on
 //	probe fails for another reason       the source is asked in simpler words (role and lag unknown), and in full again every 60th time
@@ -134,7 +136,7 @@
 // # Limits
 //
 // Tested with PostgreSQL 15 (a primary and two standbys on one machine, through lib/pq, pgx and PgBouncer in transaction mode), MariaDB 10.11 (a primary and
-// two GTID replicas) and SQLite through modernc.org/sqlite, with 16 workers. MySQL 8.4 has passed MariaDB's conformance tests once and is not yet
+// two GTID replicas) and SQLite through modernc.org/sqlite, with 16 workers. MySQL 8.4 has passed MariaDB's short conformance tests once and is not yet
 // part of them; sessions there rely on a set of GTIDs without gaps on the master.
 // Choosing a source allocates nothing. Each process opens up to MaxOpenConns connections a data source, and two for probes: the server's
 // max_connections must allow that times the processes. The driver connection that Conn.Raw shows is the router's own

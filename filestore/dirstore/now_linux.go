@@ -28,7 +28,7 @@ func (d *driver) findNear() error {
 	if err = errors.Join(controlErr, err); err != nil {
 		return errors.Join(err, top.Close())
 	}
-	switch st.Type {
+	switch uint32(st.Type) { // The field is an int32 on 32-bit systems, where some of these are negative.
 	case unix.TMPFS_MAGIC:
 		d.memory = true
 	case unix.EXT4_SUPER_MAGIC, unix.XFS_SUPER_MAGIC, unix.BTRFS_SUPER_MAGIC, unix.F2FS_SUPER_MAGIC:

@@ -2,7 +2,8 @@ package dirstore
 
 import (
 	"os"
-	"syscall"
+
+	"golang.org/x/sys/unix"
 )
 
 const (
@@ -16,7 +17,7 @@ func startWriting(f *os.File, offset, n int64) {
 	if end := offset + n; end/startEvery > offset/startEvery {
 		if c, err := f.SyscallConn(); err == nil {
 			_ = c.Control(func(fd uintptr) {
-				_ = syscall.SyncFileRange(int(fd), max(end-2*startEvery, 0), 2*startEvery, syncWrite)
+				_ = unix.SyncFileRange(int(fd), max(end-2*startEvery, 0), 2*startEvery, syncWrite)
 			})
 		}
 	}

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"strings"
 )
 
 // press is the body of POST action, and what consoles send each other.
@@ -59,31 +58,7 @@ func (h *Handler) accept(w http.ResponseWriter, r *http.Request, v any) bool {
 		http.Error(w, "console: actions are off: set Config.AllowActions", http.StatusForbidden)
 		return false
 	}
-	if err := sameOrigin(r); err != nil {
-		http.Error(w, "console: "+err.Error(), http.StatusForbidden)
-		return false
-	}
-	if err := json.NewDecoder(http.MaxBytesReader(w, r.Body, 64<<10)).Decode(v); err != nil {
-		http.Error(w, "console: the body is not what is expected here: "+err.Error(), http.StatusBadRequest)
-		return false
-	}
-	return true
-}
-
-// sameOrigin refuses what a page of another site makes a browser send.
-func sameOrigin(r *http.Request) error {
-	if site := r.Header.Get("Sec-Fetch-Site"); site != "" && site != "same-origin" && site != "none" {
-		return errors.New("the request comes from another site")
-	}
-	if origin := r.Header.Get("Origin"); origin != "" {
-		if _, host, ok := strings.Cut(origin, "://"); !ok || host != r.Host {
-			return fmt.Errorf("the request comes from %q, not from %q", origin, r.Host)
-		}
-	}
-	if t := r.Header.Get("Content-Type"); !strings.HasPrefix(t, "application/json") {
-		return fmt.Errorf("the content type is %q: send application/json", t)
-	}
-	return nil
+	return readJSON(w, r, v)
 }
 
 func (h *Handler) find(p press) (Action, error) {

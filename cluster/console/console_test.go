@@ -215,7 +215,7 @@ func TestOnlyThisMachineWithoutAuthorize(t *testing.T) {
 		want   int
 	}{
 		{nil, http.StatusOK},
-		{[]string{"X-Forwarded-For", "127.0.0.1"}, http.StatusOK},
+		{[]string{"X-Forwarded-For", "127.0.0.1"}, http.StatusForbidden},
 		{[]string{"Host", "localhost:8080"}, http.StatusOK},
 		{[]string{"X-Forwarded-For", "203.0.113.9"}, http.StatusForbidden},
 		{[]string{"X-Forwarded-For", "127.0.0.1, 203.0.113.9"}, http.StatusForbidden},

@@ -10,6 +10,9 @@
 // Config.Settings takes the method of config.Store. Health is a handler of its own for a load balancer and the supervisor, since that
 // needs no authorization. See the Example.
 //
+// Set Config.Authorize to [RequireToken], with the same token on every node. Scripts send it as a
+// bearer token; browsers sign in on the page, or with the link from [SignInURL].
+//
 // What there is below the prefix:
 //
 //	(the page)      the verdict, the nodes with reasons and remedies, the cards, events, settings, logs
@@ -18,6 +21,7 @@
 //	settings.json   the settings of all nodes with their sources
 //	history.json    what happened to members, as each node saw it
 //	logs.json       the last records; ?node=ID ?level=WARN ?limit=200 ?after=ID:seq
+//	session         POST {"token": TOKEN} signs a browser in, DELETE signs it out
 //	action, level   POST: a card's button; the log level of one node or of all, for some minutes or until the next change
 //	forget          POST {"node": ID}: one that is down and will not be started again is not shown any more
 //	bundle          POST: a zip with a folder for each node: status, cards, settings, events, logs, goroutines, versions, the program's own files
@@ -27,9 +31,9 @@
 //   - Any node answers for all it can reach, over the cluster's own links: no node needs to know another's HTTP address. A node that does not
 //     answer within 2 s (20 s for the bundle) is shown with the reason.
 //   - Each node tells of itself what only it can know, and where nodes do not see the same that is a finding too.
-//   - It only looks, unless AllowActions: every POST is refused then, here and when another node's page asks. With it a POST must come from the
+//   - It only looks, unless AllowActions: every action is refused then, here and when another node's page asks. With it a POST must come from the
 //     page itself (Sec-Fetch-Site, Origin, a content type that no form can send). Each action is logged with the client's address.
-//   - Without Authorize it answers requests from this machine, for this machine, only; whoever comes through a proxy is not from here.
+//   - With RequireToken, a request without the token or a session gets no data and runs no action.
 //   - Nothing that Config.Secrets names leaves in the bundle, logs, settings or a card's error; passwords in URLs and data sources, attributes named
 //     like secrets, bearer tokens and cluster keys are taken out even if nobody named them.
 //   - The page runs under a content security policy that allows its own files alone: no inline script, no inline style, no frame. Text is never
@@ -40,6 +44,7 @@
 //
 // # Not guaranteed
 //
+//   - That the console is private without Authorize. The default, [Local], cannot recognise every proxy.
 //   - That a text which looks like nothing special is taken for a secret: name those in Config.Secrets.
 //   - That an action has not run where its answer did not come in time.
 //   - Who pressed what: the log has the client's address; people are Authorize's to tell apart.

@@ -2,6 +2,7 @@ package console_test
 
 import (
 	"context"
+	"crypto/rand"
 	"fmt"
 	"log"
 	"log/slog"
@@ -28,6 +29,7 @@ func Example() {
 		log.Fatal(err)
 	}
 	db := pool{}
+	token := rand.Text() // in a cluster, a secret setting that is the same on every node
 	page, err := console.New(console.Config{
 		Node: node,
 		Cards: []console.Card{console.Of("database", db.Stats, db.Check, console.Action{
@@ -37,13 +39,13 @@ func Example() {
 		Logs:         logs,
 		Logger:       logger,
 		AllowActions: true,
-		Authorize:    func(r *http.Request) error { return nil }, // nil: this machine only
+		Authorize:    console.RequireToken(token),
 	})
 	if err != nil {
 		log.Fatal(err)
 	}
 	mux := http.NewServeMux()
-	mux.Handle("/admin/ha/", page) // behind the program's own authorization
+	mux.Handle("/admin/ha/", page)
 	mux.Handle("/livez", page.Health())
 	mux.Handle("/readyz", page.Health())
 
@@ -52,8 +54,19 @@ func Example() {
 	fmt.Println(w.Code)
 	w = httptest.NewRecorder()
 	mux.ServeHTTP(w, httptest.NewRequest(http.MethodGet, "/admin/ha/", nil))
+	fmt.Println(w.Code)
+	w = httptest.NewRecorder()
+	r := httptest.NewRequest(http.MethodGet, "/admin/ha/", nil)
+	r.Header.Set("Authorization", "Bearer "+token)
+	mux.ServeHTTP(w, r)
 	fmt.Println(w.Code, w.Header().Get("Content-Type"))
 	// Output:
 	// 200
+	// 401
 	// 200 text/html; charset=utf-8
+}
+
+func ExampleSignInURL() {
+	fmt.Println(console.SignInURL("https://app.example.com/admin/ha/", "a long/random+secret"))
+	// Output: https://app.example.com/admin/ha/#token=a%20long%2Frandom+secret
 }

@@ -10,7 +10,8 @@ import (
 
 // Health serves, below any prefix: /livez, 200 while the process answers; /readyz, 200 while the Node and every card are fit to serve, else
 // 503 with the reasons; /healthz, the same with ?verbose naming each check. Warnings do not turn it off. It needs no authorization and tells
-// no figures.
+// no figures. Error messages, which can name hosts and settings, are shown only to requests that
+// Config.AuthorizeHealth admits; others read "warning" or "failed".
 func (h *Handler) Health() http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Content-Type", "text/plain; charset=utf-8")
@@ -59,7 +60,11 @@ func (h *Handler) ready(w http.ResponseWriter, r *http.Request, verbose bool) {
 		fmt.Fprintln(w, "ok")
 		return
 	}
+	detailed := h.authorize(h.cfg.AuthorizeHealth, r) == nil
 	for _, l := range lines {
+		if !detailed {
+			l.text = map[string]string{"green": "ok", "amber": "warning", "red": "failed"}[l.level]
+		}
 		if verbose || l.level == "red" {
 			fmt.Fprintf(w, "%s: %s\n", l.name, l.text)
 		}

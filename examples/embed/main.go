@@ -27,7 +27,7 @@ import (
 )
 
 type settings struct { // each is a variable: APP_DB, APP_FILES …
-	DB, Key        string `nines:"restart,secret"`
+	DB, Key, Token string `nines:"restart,secret"`
 	Files          string `nines:"restart"`
 	Listen, Gossip string `nines:"restart,local"`
 }
@@ -51,12 +51,18 @@ func main() {
 	proof := must(filestore.NewProof(filestore.ProofConfig{Store: store, Cluster: node}))
 	recycle := console.Action{Name: "recycle connections", Every: true, Run: func(ctx context.Context, _ string) error { return db.Recycle(ctx) }}
 	resign := console.Action{Name: "resign", Run: func(ctx context.Context, _ string) error { return leader.Resign(ctx) }}
+	access := console.RequireToken(set.Token) // a long random secret, the same on every node
+	if set.Token == "" {
+		slog.Warn("APP_TOKEN is not set: the console admits local requests, which is unsafe behind a proxy")
+		access = console.Local
+	}
 	page := must(console.New(console.Config{Node: node, Logs: logs, Settings: conf.Settings, Secrets: conf.Secrets, AllowActions: true, Cards: []console.Card{
 		console.Of("database", db.Stats, db.Check, recycle), console.Of("leader", leader.Stats, leader.Check, resign), console.Of("sockets", hub.Stats, hub.Check),
-		console.Of("jobs", work.Stats, work.Check), console.Of("files", store.Stats, proof.Check), console.Of("settings", conf.Stats, conf.Check)}}))
+		console.Of("jobs", work.Stats, work.Check), console.Of("files", store.Stats, proof.Check), console.Of("settings", conf.Stats, conf.Check)},
+		Authorize: access, AuthorizeHealth: access}))
 	must(conf, conf.Attach(node))
 	http.Handle("/ws", hub)
-	http.Handle("/ha/", page) // answers only on this machine, unless Config.Authorize says who else may look and act
+	http.Handle("/ha/", page) // sign in with APP_TOKEN; scripts send it as a bearer token
 	http.Handle("/readyz", page.Health())
 	srv := &http.Server{Addr: set.Listen, ReadHeaderTimeout: 5 * time.Second}
 	run, ctx := errgroup.WithContext(context.Background()) // not term: SIGTERM drains, a failed part stops the rest

@@ -48,6 +48,7 @@ func freeAddr(t *testing.T) string {
 }
 
 // TestProgram runs the program twice on one database: both become ready and end on SIGTERM with status 0.
+// The first has no console token and admits local requests; the second requires its token.
 func TestProgram(t *testing.T) {
 	db := lab.Postgres(t, 0).URL(0)
 	dir := t.TempDir()
@@ -57,10 +58,11 @@ func TestProgram(t *testing.T) {
 
 	var running []*exec.Cmd
 	var logs [2]bytes.Buffer
-	for i := range 2 {
+	for i, token := range []string{"", "the token of the console"} {
 		addr := freeAddr(t)
 		cmd := exec.Command(program)
 		cmd.Env = append(os.Environ(), "APP_DB="+db, "APP_FILES="+dir, "APP_KEY="+key, "APP_LISTEN="+addr, "APP_GOSSIP=127.0.0.1:0", isProgram+"=1")
+		cmd.Env = append(cmd.Env, "APP_TOKEN="+token)
 		cmd.Stderr = &logs[i]
 		require.NoError(t, cmd.Start())
 		running = append(running, cmd)
@@ -77,6 +79,7 @@ func TestProgram(t *testing.T) {
 			req, err := http.NewRequest(method, "http://"+addr+"/ha/"+path, strings.NewReader(body))
 			require.NoError(t, err)
 			req.Header.Set("Content-Type", "application/json")
+			req.Header.Set("Authorization", "Bearer "+token)
 			res, err := http.DefaultClient.Do(req)
 			require.NoError(t, err)
 			defer res.Body.Close()
@@ -89,6 +92,13 @@ func TestProgram(t *testing.T) {
 		settings := ask("GET", "settings.json", "")
 		require.Contains(t, settings, addr)
 		require.NotContains(t, settings, key)
+		if token != "" {
+			require.NotContains(t, settings, token)
+			res, err := http.Get("http://" + addr + "/ha/settings.json")
+			require.NoError(t, err)
+			res.Body.Close()
+			require.Equal(t, http.StatusUnauthorized, res.StatusCode)
+		}
 		require.Contains(t, ask("GET", "logs.json", ""), "records")
 		require.Regexp(t, `^\{\s*"results": \{(\s*"[^"]+": "",?)+\s*\}\s*\}\s*$`, ask("POST", "action", `{"card":"database","action":"recycle connections"}`))
 	}

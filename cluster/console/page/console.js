@@ -1,6 +1,7 @@
 // The operator's page: renders status.json, live by server-sent events, by polling where those do not get through.
 import { sparkline, note } from "./spark.js";
 import { morph, el } from "./dom.js";
+import { request, startSession, unauthorized } from "./session.js";
 
 const $ = (id) => document.getElementById(id);
 const words = (name) => name.replace(/_seconds$/, "").replaceAll("_", " ");
@@ -158,11 +159,7 @@ async function confirm(question, { ask = "", choose = false } = {}) {
   return dialog.returnValue === "yes" ? { arg: $("arg").value, node: choose ? $("target").value : "" } : null;
 }
 
-async function post(path, body) {
-  const res = await fetch(path, { method: "POST", headers: { "Content-Type": "application/json" }, body: JSON.stringify(body) });
-  if (!res.ok) throw new Error(await res.text());
-  return res;
-}
+const post = (path, body) => request(path, "POST", body);
 
 // run posts, and says how it went.
 async function run(what, fn) {
@@ -239,11 +236,7 @@ setInterval(showAge, 1000);
 
 // ---- events, settings and logs are asked for apart, and less often
 
-const json = async (path) => {
-  const res = await fetch(path);
-  if (!res.ok) throw new Error(await res.text());
-  return (await res.json()).nodes;
-};
+const json = async (path) => (await (await request(path)).json()).nodes;
 
 const kinds = { joined: "green", back: "green", updated: "", left: "", dead: "red", failed: "red", suspect: "amber", paused: "amber" };
 
@@ -368,23 +361,38 @@ function fallBack() {
   source?.close();
   source = null;
   clearInterval(poll);
-  poll = setInterval(async () => {
-    try { took(await (await fetch("status.json")).json()); } catch { /* shown by the age */ }
-  }, 2000);
+  poll = setInterval(loadStatus, 2000);
+  if (!last) loadStatus();
   retry = setTimeout(live, 15000); // the stream may get through again
+}
+/** Polls once. Without a session it hides the page and stops polling until the user signs in. */
+async function loadStatus() {
+  try {
+    took(await (await request("status.json")).json());
+  } catch (error) {
+    if (!unauthorized(error)) return; // shown by the age
+    stop();
+    last = 0;
+    document.title = "Cluster console";
+    document.body.classList.add("locked");
+  }
 }
 let retry, silence;
 function took(d) {
   const first = !last;
+  document.body.classList.remove("locked");
   render(d);
   if (first) for (const fn of rest) fn();
 }
-function live() {
+function stop() {
   source?.close();
   source = null;
   clearInterval(poll);
   clearTimeout(retry);
   clearTimeout(silence);
+}
+function live() {
+  stop();
   if (document.hidden) return;
   source = new EventSource("events");
   silence = setTimeout(fallBack, 5000); // a proxy that holds the stream back says nothing
@@ -397,4 +405,7 @@ function live() {
   source.onerror = () => { clearTimeout(silence); clearTimeout(retry); fallBack(); };
 }
 document.addEventListener("visibilitychange", live);
-live();
+startSession(() => {
+  last = 0;
+  live();
+});

@@ -1,6 +1,7 @@
 package config
 
 import (
+	"encoding/json"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -13,8 +14,9 @@ import (
 // Config is what Open needs. T is a struct whose fields are the sections, each a struct of settings or a setting itself; its tags are in the
 // package comment. Nothing is required.
 type Config[T any] struct {
-	// Path is the JSON file. One that does not exist yet counts as empty, and the first Save makes it. Empty: there is no file, and what is
-	// saved lasts as long as one node of the cluster runs.
+	// Path is the JSON file. A file that does not exist yet has no settings, and the first Save
+	// creates it. Once settings were loaded from it or saved to it, a missing or empty file is an
+	// error. If Path is empty, saved values last as long as one node of the cluster runs.
 	Path string
 	// Default is what holds where neither the file nor the environment says anything. Make it the same on all nodes.
 	Default T
@@ -29,6 +31,10 @@ type Config[T any] struct {
 	// Validate says all that is wrong with effective values (errors.Join). What it refuses is neither opened, reloaded, saved nor taken from
 	// another node. Nil takes everything.
 	Validate func(c *T) error
+	// ValidateAccepted is called wherever Validate is, with the values of the names that Accept
+	// took. It lets a program refuse a value that would be unsafe to ignore. The value of an
+	// environment variable is a JSON string. Nil allows every value.
+	ValidateAccepted func(c *T, accepted map[string]json.RawMessage) error
 	// ReadOnly says whether the values forbid changes over the cluster: then Save is refused and nothing is taken from others; the file is for
 	// the operator alone, and Reload. Nil: they may be changed.
 	ReadOnly func(c *T) bool

@@ -28,6 +28,15 @@ type extra struct {
 	Value json.RawMessage
 }
 
+// file returns the text of a file that holds only e.
+func (e extra) file() json.RawMessage {
+	text := e.Value
+	for _, name := range slices.Backward(e.Path) {
+		text = marshal(map[string]json.RawMessage{name: text})
+	}
+	return text
+}
+
 func (d *document) clone() *document {
 	c := &document{Values: make(map[string]json.RawMessage, len(d.Values)), Extras: slices.Clone(d.Extras)}
 	maps.Copy(c.Values, d.Values)
@@ -39,10 +48,16 @@ type accepts func(name string) bool
 
 func (a accepts) ok(name string) bool { return a != nil && a(name) }
 
+// blank reports whether a file has no content. Tools such as jq write null for a missing value.
+func blank(text []byte) bool {
+	text = bytes.TrimSpace(text)
+	return len(text) == 0 || string(text) == "null"
+}
+
 // parse reads a file. It tells every fault at once, and never the value of a secret.
 func (sc *schema) parse(text []byte, accept accepts) (*document, error) {
 	d := &document{Values: map[string]json.RawMessage{}}
-	if len(bytes.TrimSpace(text)) == 0 {
+	if blank(text) {
 		return d, nil
 	}
 	dec := json.NewDecoder(bytes.NewReader(text))
@@ -220,14 +235,14 @@ func within(t reflect.Type) string {
 }
 
 // override reads the environment.
-func (sc *schema) override(env map[string]string, accept accepts) (values map[string]json.RawMessage, accepted []string, err error) {
-	values = map[string]json.RawMessage{}
+func (sc *schema) override(env map[string]string, accept accepts) (values, accepted map[string]json.RawMessage, err error) {
+	values, accepted = map[string]json.RawMessage{}, map[string]json.RawMessage{}
 	var errs []error
 	for _, name := range sortedKeys(env) {
 		s := sc.byEnv[name]
 		if s == nil {
 			if accept.ok(name) {
-				accepted = append(accepted, name)
+				accepted[name] = marshal(env[name])
 				continue
 			}
 			errs = append(errs, fmt.Errorf("environment variable %s names no known setting: %s", name, nearest.Remedy(name, sortedKeys(sc.byEnv))))

@@ -14,6 +14,8 @@
 //	`nines:"secret"`   never shown, hashed or logged; compared under the cluster's keys
 //	`nines:"restart"`  read at the start of the process only; Check names it when it has changed since
 //	`nines:"live"`     the default: holds at once. Takes a setting out of a section with restart
+//	`nines:"omitzero"` not hashed while it is zero. Use it for a setting that a new version of your
+//	                   program adds, so that old and new nodes agree during a rolling upgrade
 //
 // A variable of the environment overrides one setting: EnvPrefix, section and setting in capitals (CHAT_SQLSETTINGS_DATASOURCE). Lists of texts are
 // separated by spaces, durations written as 1m30s, all else as JSON. See the Example.
@@ -49,6 +51,8 @@
 // # Failures
 //
 //	the file cannot be read, or is at fault   Open fails; Reload fails, the old values hold, Check warns
+//	the file is lost or emptied               Reload fails and the old values hold. Open fails if Save
+//	                                          has written the file. Write {} to ask for the defaults
 //	the file cannot be written                Save fails; on another node it is ErrRefused, and nothing has changed. A node that cannot
 //	                                          write what it has to catch up with keeps its old values, warns, is red elsewhere, and tries
 //	                                          again each 30 s

@@ -147,7 +147,7 @@ func (sc *schema) fingerprint(v reflect.Value) print {
 	all := map[string]any{}
 	hidden := map[string]map[string]any{}
 	for _, s := range sc.settings {
-		if s.local {
+		if s.local || s.omitzero && s.of(v).IsZero() {
 			continue
 		}
 		section, _ := all[s.section].(map[string]any)

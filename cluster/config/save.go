@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"reflect"
 	"slices"
@@ -272,13 +273,21 @@ func (s *Store[T]) merged(own, d *document) (*document, error) {
 			out.Values[set.name] = d.Values[name]
 		}
 	}
+	// A name that the sender only accepted may be a setting in this version of the program.
+	extras := &document{Values: map[string]json.RawMessage{}}
 	for _, e := range d.Extras {
-		if name := strings.Join(e.Path, "."); !accept.ok(name) {
+		switch name := strings.Join(e.Path, "."); {
+		case s.schema.has(e.Path):
+			s.schema.parseGroup(extras, s.schema.root, nil, e.file(), accept, &errs)
+		case accept.ok(name):
+			extras.Extras = append(extras.Extras, e)
+		default:
 			errs = append(errs, fmt.Errorf("setting %s is not known to this version of the program", name))
-		} else if !s.schema.isLocal(e.Path) {
-			out.Extras = append(out.Extras, e)
 		}
 	}
+	extras = s.schema.travelling(extras)
+	maps.Copy(out.Values, extras.Values)
+	out.Extras = append(out.Extras, extras.Extras...)
 	for name, raw := range own.Values {
 		if s.schema.byName[strings.ToLower(name)].local {
 			out.Values[name] = raw

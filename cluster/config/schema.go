@@ -46,7 +46,7 @@ type setting struct {
 }
 
 // marks are the words of a `nines` tag. They hold for everything below, unless that says otherwise.
-type marks struct{ secret, local, restart bool }
+type marks struct{ secret, local, restart, omitzero bool }
 
 func (m marks) with(tag, where string) (marks, error) {
 	for word := range strings.SplitSeq(tag, ",") {
@@ -60,8 +60,10 @@ func (m marks) with(tag, where string) (marks, error) {
 			m.restart = true
 		case "live":
 			m.restart = false
+		case "omitzero":
+			m.omitzero = true
 		default:
-			return m, fmt.Errorf("config: the tag nines:%q of %s has the word %q; use secret, local, restart, live", tag, where, word)
+			return m, fmt.Errorf("config: the tag nines:%q of %s has the word %q; use secret, local, restart, live, omitzero", tag, where, word)
 		}
 	}
 	return m, nil
@@ -198,4 +200,12 @@ func (g *group) names() []string {
 		names[i] = m.name
 	}
 	return names
+}
+
+// has reports whether path names a setting or a group of settings.
+func (sc *schema) has(path []string) bool {
+	prefix := strings.ToLower(strings.Join(path, ".")) + "."
+	return slices.ContainsFunc(sc.settings, func(s *setting) bool {
+		return strings.HasPrefix(strings.ToLower(s.name)+".", prefix)
+	})
 }

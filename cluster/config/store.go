@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"iter"
 	"log/slog"
@@ -40,7 +41,7 @@ type Store[T any] struct {
 	log      *slog.Logger
 	schema   *schema
 	env      map[string]json.RawMessage // overrides by setting
-	accepted []string                   // variables that Accept took
+	accepted map[string]json.RawMessage // variables that Accept took
 	first    *state[T]                  // as opened: what a setting that needs a restart works with
 	life     lifecycle.Life
 	ended    chan struct{} // closed when methods answer ErrClosed
@@ -134,7 +135,27 @@ func (s *Store[T]) read() (*document, note, error) {
 	if err != nil {
 		return nil, note{}, fmt.Errorf("config: %w", err)
 	}
+	if blank(text) {
+		if err := s.checkNothingLost(on.Version); err != nil {
+			return nil, note{}, err
+		}
+	}
 	return doc, on, nil
+}
+
+// checkNothingLost returns an error if a missing or empty file is known to have had settings.
+// An unmounted volume or an interrupted write must not reset them to the defaults.
+func (s *Store[T]) checkNothingLost(saved Version) error {
+	switch now := s.now.Load(); {
+	case now != nil && len(now.doc.Values)+len(now.doc.Extras) > 0:
+		return fmt.Errorf("config: file %q is missing or empty: "+
+			"restore it, or write {} to it to use the defaults", s.cfg.Path)
+	case saved.Number > 0:
+		return fmt.Errorf("config: file %q is missing or empty, but version %s was saved to it: "+
+			"restore it, or remove %q to start from the defaults and catch up with other nodes",
+			s.cfg.Path, saved, s.cfg.Path+noteSuffix)
+	}
+	return nil
 }
 
 // build makes effective values: the defaults, what the file says, what the environment says.
@@ -152,10 +173,15 @@ func (s *Store[T]) build(doc *document, version Version, lineage []Version) (*st
 			set.of(v).Set(value)
 		}
 	}
+	var err error
 	if s.cfg.Validate != nil {
-		if err := s.cfg.Validate(values); err != nil {
-			return nil, err
-		}
+		err = s.cfg.Validate(values)
+	}
+	if s.cfg.ValidateAccepted != nil {
+		err = errors.Join(err, s.cfg.ValidateAccepted(values, s.acceptedValues(doc)))
+	}
+	if err != nil {
+		return nil, err
 	}
 	return &state[T]{
 		values: values, doc: doc, version: version, lineage: lineage, print: s.schema.fingerprint(v), at: time.Now(), next: make(chan struct{}),
@@ -182,12 +208,16 @@ func (s *Store[T]) Sections() map[string]string {
 
 // Accepted names what Config.Accept took, of the file and of the environment, ascending.
 func (s *Store[T]) Accepted() []string {
-	names := slices.Clone(s.accepted)
-	for _, e := range s.now.Load().doc.Extras {
-		names = append(names, strings.Join(e.Path, "."))
+	return slices.Sorted(maps.Keys(s.acceptedValues(s.now.Load().doc)))
+}
+
+// acceptedValues returns the values that Config.Accept took from doc and the environment.
+func (s *Store[T]) acceptedValues(doc *document) map[string]json.RawMessage {
+	values := maps.Clone(s.accepted)
+	for _, e := range doc.Extras {
+		values[strings.Join(e.Path, ".")] = e.Value
 	}
-	slices.Sort(names)
-	return slices.Compact(names)
+	return values
 }
 
 // Watch yields the values that hold, then each that comes to hold, until ctx ends, the Store ends or the loop is left. Those between two steps
@@ -284,8 +314,9 @@ func (s *Store[T]) poke() {
 	}
 }
 
-// Reload reads the file again and makes it hold on this node. When it cannot be read or is at fault, what held before still holds, and Check
-// says so. The environment is that of Open. It does not go to other nodes: Save does.
+// Reload reads the file again and applies it on this node only; use Save to change every node.
+// If the file is unreadable or invalid, or had settings and is now missing or empty, Reload returns
+// an error, the previous values stay in effect and Check reports it. The environment is not reread.
 func (s *Store[T]) Reload(ctx context.Context) error {
 	if err := s.begin(ctx); err != nil {
 		return err

@@ -243,9 +243,6 @@ func TestReload(t *testing.T) {
 	write(t, cfg.Path, `{"ServiceSettings": {"MaxSockets": 5}}`)
 	require.NoError(t, s.Reload(t.Context()))
 	require.NoError(t, s.Check(t.Context()))
-	require.NoError(t, os.Remove(cfg.Path))
-	require.NoError(t, s.Reload(t.Context()), "no file is an empty one")
-	require.Equal(t, 100, s.Get().ServiceSettings.MaxSockets)
 }
 
 // A reader of the file never sees half of it, and a link to it stays one.

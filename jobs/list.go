@@ -114,7 +114,7 @@ func (r *Runner) List(ctx context.Context, f Filter) iter.Seq2[Info, error] {
 			yield(Info{}, err)
 			return
 		}
-		before := int64(never)
+		before := never
 		if f.Before > 0 {
 			before = f.Before
 		}

@@ -77,7 +77,7 @@ type schedule struct {
 	written                                                         bool
 }
 
-const never = math.MaxInt64
+const never int64 = math.MaxInt64
 
 // Schedule registers a recurring rule under a name, before Run or while it runs. The schedule is a row that every process with this call
 // writes at Run and that stays until Unschedule: whichever process schedules needs the row, not this code. Registering a

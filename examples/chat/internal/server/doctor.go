@@ -11,7 +11,6 @@ import (
 	"strconv"
 	"strings"
 	"sync"
-	"syscall"
 	"time"
 
 	"github.com/nines-go/nines/cluster"
@@ -226,13 +225,11 @@ func (s *Server) examineRoom(d *doctor) {
 	if f.DriverName != "local" {
 		return
 	}
-	var disk syscall.Statfs_t
-	if err := syscall.Statfs(f.Directory, &disk); err != nil {
+	free, total, err := diskSpace(f.Directory)
+	if err != nil {
 		d.add("files", findingFail, "mount it again", "%s cannot be looked at: %v", f.Directory, err)
 		return
 	}
-	size := uint64(disk.Bsize)
-	free, total := disk.Bavail*size, disk.Blocks*size
 	const gib = 1 << 30
 	text := fmt.Sprintf("%.1f of %.1f GiB are free in %s", float64(free)/gib, float64(total)/gib, f.Directory)
 	switch remedy := "make room, or delete old messages by DataRetentionSettings"; {
@@ -259,10 +256,9 @@ var kernel = []struct {
 
 // examineHost tells the limits of this process and of its kernel.
 func examineHost(d *doctor) {
-	var files syscall.Rlimit
-	if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &files); err == nil {
-		d.warnIf(files.Cur < wantedFiles, "limits", fmt.Sprintf("set LimitNOFILE=%d in the systemd unit, or nofile in limits.conf", wantedFiles),
-			"this process may open %d files, and each socket is one", files.Cur)
+	if limit, limited := openFileLimit(); limited {
+		d.warnIf(limit < wantedFiles, "limits", fmt.Sprintf("set LimitNOFILE=%d in the systemd unit, or nofile in limits.conf", wantedFiles),
+			"this process may open %d files, and each socket is one", limit)
 	}
 	for _, k := range kernel {
 		text, err := os.ReadFile("/proc/sys/" + strings.ReplaceAll(k.name, ".", "/"))

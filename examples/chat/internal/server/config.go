@@ -8,6 +8,7 @@ import (
 	"net"
 	"net/netip"
 	"os"
+	"time"
 
 	"github.com/nines-go/nines/cluster/config"
 )
@@ -131,7 +132,23 @@ type LogSettings struct {
 type DataRetentionSettings struct {
 	EnableMessageDeletion bool
 	MessageRetentionDays  int    // 365
+	MessageRetentionHours int    `nines:"omitzero"` // overrides MessageRetentionDays unless it is 0
 	DeletionJobStartTime  string // "02:00"
+}
+
+// period returns how long messages are kept.
+func (r DataRetentionSettings) period() time.Duration {
+	return retentionPeriod(r.MessageRetentionDays, r.MessageRetentionHours)
+}
+
+// retentionPeriod returns hours if that is positive, and days otherwise. It caps the result at 200
+// years, because an overflow would move the cutoff into the future and delete every message.
+func retentionPeriod(days, hours int) time.Duration {
+	const maxDays = 200 * 365
+	if hours <= 0 {
+		hours = min(days, maxDays) * 24
+	}
+	return time.Duration(min(hours, maxDays*24)) * time.Hour
 }
 
 // MessageExportSettings is about copies of all messages for those who must keep them.
@@ -169,12 +186,14 @@ type Source struct {
 
 // Open reads the configuration and judges it. All faults are told at once, one a line, without secrets.
 func (src Source) Open(log *slog.Logger) (*config.Store[Config], error) {
-	return src.open(log, (*Config).Validate)
+	return src.open(config.Config[Config]{
+		Logger: log, Validate: (*Config).Validate, ValidateAccepted: (*Config).validateIgnored,
+	})
 }
 
 // Address is where this machine reaches a server with this configuration, and its admin token. The other settings are read and not judged.
 func (src Source) Address() (url, token string, err error) {
-	settings, err := src.open(slog.New(slog.DiscardHandler), nil)
+	settings, err := src.open(config.Config[Config]{Logger: slog.New(slog.DiscardHandler)})
 	if err != nil {
 		return "", "", err
 	}
@@ -189,7 +208,8 @@ func (src Source) Address() (url, token string, err error) {
 	return "http://" + net.JoinHostPort(host, port), s.AdminToken, nil
 }
 
-func (src Source) open(log *slog.Logger, validate func(*Config) error) (*config.Store[Config], error) {
+// open reads the configuration with the logger and the validation that cfg has.
+func (src Source) open(cfg config.Config[Config]) (*config.Store[Config], error) {
 	if src.Path != "" {
 		if f, err := os.Open(src.Path); err != nil { // a file that is not there would count as empty
 			return nil, fmt.Errorf("configuration file %q cannot be read (%v): give the path of a JSON file with -config", src.Path, reason(err))
@@ -202,8 +222,8 @@ func (src Source) open(log *slog.Logger, validate func(*Config) error) (*config.
 		env = []string{}
 	}
 	defaults := Default()
-	return config.Open(context.Background(), config.Config[Config]{
-		Path: src.Path, Default: *cmp.Or(src.Default, &defaults), Env: env, EnvPrefix: envPrefix, Logger: log,
-		Accept: accepts, Validate: validate, ReadOnly: func(c *Config) bool { return c.ClusterSettings.ReadOnlyConfig },
-	})
+	cfg.Path, cfg.Default = src.Path, *cmp.Or(src.Default, &defaults)
+	cfg.Env, cfg.EnvPrefix, cfg.Accept = env, envPrefix, accepts
+	cfg.ReadOnly = func(c *Config) bool { return c.ClusterSettings.ReadOnlyConfig }
+	return config.Open(context.Background(), cfg)
 }

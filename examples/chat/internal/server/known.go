@@ -60,7 +60,7 @@ var referenceKeys = map[string][]string{
 	"MessageExportSettings": strings.Fields(`
 		BatchSize ChannelBatchSize ChannelHistoryBatchSize DownloadExportResults ExportFormat ExportFromTimestamp GlobalRelaySettings`),
 	"DataRetentionSettings": strings.Fields(`
-		BatchSize BoardsRetentionDays EnableBoardsDeletion EnableFileDeletion FileRetentionDays FileRetentionHours MessageRetentionHours
+		BatchSize BoardsRetentionDays EnableBoardsDeletion EnableFileDeletion FileRetentionDays FileRetentionHours
 		PreservePinnedPosts RetentionIdsBatchSize TimeBetweenBatchesMilliseconds`),
 }
 

@@ -105,6 +105,11 @@ func Run(ctx context.Context, stop <-chan struct{}, src Source, opts Options) er
 	log := slog.New(logs)
 	if names := ignored(settings.Accepted()); len(names) > 0 {
 		log.Info("settings without effect here", "settings", names)
+		// Complete configuration files turn this setting off by default, so it cannot be refused.
+		const openServer = "TeamSettings.EnableOpenServer"
+		if known(names, "TeamSettings") || known(names, variableOf(openServer)) {
+			log.Warn(openServer + " is ignored: " + openSignUp)
+		}
 	}
 	opening, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup

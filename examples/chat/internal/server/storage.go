@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/nines-go/nines/cluster/config"
 	"github.com/nines-go/nines/filestore"
 	"github.com/nines-go/nines/filestore/dirstore"
 	"github.com/nines-go/nines/filestore/s3store"
@@ -113,7 +114,9 @@ func (f *FileSettings) OpenExports(ctx context.Context, files *filestore.Store, 
 
 // OpenFiles opens the store that the configuration's FileSettings describe. The other sections may be empty.
 func (src Source) OpenFiles(ctx context.Context, log *slog.Logger) (*filestore.Store, error) {
-	settings, err := src.open(log, func(c *Config) error { return c.FileSettings.Validate() })
+	settings, err := src.open(config.Config[Config]{
+		Logger: log, Validate: func(c *Config) error { return c.FileSettings.Validate() },
+	})
 	if err != nil {
 		return nil, err
 	}

@@ -35,7 +35,10 @@ func (c *Config) Validate() error {
 	if _, err := level(c.LogSettings.ConsoleLevel); err != nil {
 		bad("LogSettings.ConsoleLevel", is(c.LogSettings.ConsoleLevel)+" is not a level", "use DEBUG, INFO, WARN or ERROR")
 	}
-	if r := c.DataRetentionSettings; r.EnableMessageDeletion && r.MessageRetentionDays < 1 {
+	if r := c.DataRetentionSettings; r.EnableMessageDeletion && r.MessageRetentionHours < 0 {
+		bad("DataRetentionSettings.MessageRetentionHours", is(strconv.Itoa(r.MessageRetentionHours))+" is negative",
+			"use at least 1, or 0 to apply MessageRetentionDays")
+	} else if r.EnableMessageDeletion && r.MessageRetentionHours == 0 && r.MessageRetentionDays < 1 {
 		bad("DataRetentionSettings.MessageRetentionDays", is(strconv.Itoa(r.MessageRetentionDays))+" is too small", "use at least 1, or turn EnableMessageDeletion off")
 	}
 	if _, err := time.Parse("15:04", c.DataRetentionSettings.DeletionJobStartTime); err != nil {

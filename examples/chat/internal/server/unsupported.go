@@ -1,0 +1,148 @@
+package server
+
+import (
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"strconv"
+	"strings"
+)
+
+// protections lists ignored settings that can ask for a protection which this server lacks.
+// Such a value is refused, because its operator would believe the data to be protected.
+var protections = []struct {
+	names    string // separated by white space
+	harmless func(value string) bool
+	instead  string // what this server does
+}{
+	{"ServiceSettings.ConnectionSecurity", isEmpty, plainHTTP},
+	{"ServiceSettings.UseLetsEncrypt ServiceSettings.Forward80To443", isBool(false), plainHTTP},
+	{`ServiceSettings.EnforceMultifactorAuthentication EmailSettings.RequireEmailVerification
+		LdapSettings.Enable SamlSettings.Enable OpenIdSettings.Enable GitLabSettings.Enable
+		GoogleSettings.Enable Office365Settings.Enable
+		ExperimentalSettings.ClientSideCertEnable`, isBool(false), openSignUp},
+	{`TeamSettings.EnableUserCreation EmailSettings.EnableSignUpWithEmail
+		EmailSettings.EnableSignInWithUsername`, isBool(true), openSignUp},
+	{"TeamSettings.RestrictCreationToDomains", isEmpty, openSignUp},
+	{"AccessControlSettings.EnableAttributeBasedAccessControl", isBool(false),
+		"every user can read every public room"},
+	{"ServiceSettings.SessionLengthWebInDays", noLimitBelow(sessionLength.Hours() / 24), longSessions},
+	{"ServiceSettings.SessionLengthWebInHours", noLimitBelow(sessionLength.Hours()), longSessions},
+	{"ServiceSettings.SessionIdleTimeoutInMinutes", noLimitBelow(sessionLength.Minutes()), longSessions},
+	{"ServiceSettings.MaximumLoginAttempts", noLimitBelow(wrongBoth),
+		"failed sign-ins are rate-limited and never lock an account"},
+	{"PasswordSettings.MinimumLength", atMost(8), anyPassword},
+	{`PasswordSettings.Lowercase PasswordSettings.Uppercase PasswordSettings.Number
+		PasswordSettings.Symbol`, isBool(false), anyPassword},
+	{`FileSettings.EnableFileAttachments FileSettings.EnableMobileUpload
+		FileSettings.EnableMobileDownload`, isBool(true), "every user can upload and download files"},
+	{"ComplianceSettings.Enable ExperimentalAuditSettings.FileEnabled", isBool(false),
+		"this server writes no compliance reports and no audit log (see MessageExportSettings)"},
+}
+
+const (
+	plainHTTP    = "this server speaks plain HTTP and needs a proxy for TLS"
+	openSignUp   = "anyone who can reach this server can sign up and sign in with a password alone"
+	longSessions = "sessions last 30 days"
+	anyPassword  = "any password of 8 characters or more is accepted"
+)
+
+func isEmpty(value string) bool { return value == "" }
+
+func isBool(want bool) func(string) bool {
+	return func(value string) bool {
+		got, err := strconv.ParseBool(value)
+		return err == nil && got == want
+	}
+}
+
+// noLimitBelow allows a limit of at least lowest, and 0, which means no limit.
+func noLimitBelow(lowest float64) func(string) bool {
+	return func(value string) bool {
+		n, err := strconv.ParseFloat(value, 64)
+		return err == nil && (n == 0 || n >= lowest)
+	}
+}
+
+func atMost(highest float64) func(string) bool {
+	return func(value string) bool {
+		n, err := strconv.ParseFloat(value, 64)
+		return err == nil && n <= highest
+	}
+}
+
+// validateIgnored reports every ignored setting whose value is unsafe to ignore.
+func (c *Config) validateIgnored(accepted map[string]json.RawMessage) error {
+	values := readIgnored(accepted)
+	var errs []error
+	check := func(name string, harmless func(string) bool, instead string) {
+		if value := values.get(name); value != "" && !harmless(value) {
+			errs = append(errs, fmt.Errorf("%s %q is not supported: %s; remove the setting to accept that",
+				name, value, instead))
+		}
+	}
+	for _, p := range protections {
+		for name := range strings.FieldsSeq(p.names) {
+			check(name, p.harmless, p.instead)
+		}
+	}
+	if !c.ClusterSettings.EnableGossipEncryption {
+		check("ClusterSettings.EnableExperimentalGossipEncryption", isBool(false),
+			"cluster traffic is not encrypted while EnableGossipEncryption is false")
+	}
+	if c.MessageExportSettings.EnableExport {
+		check("MessageExportSettings.ExportFormat", func(v string) bool { return v != "globalrelay" },
+			"exports are written to the file store and are not sent anywhere")
+	}
+
+	// Files have no retention period of their own. A complete configuration file states
+	// FileRetentionDays with its default of 365 even if the operator never chose a period.
+	const withMessage = "a file is deleted together with its message, " +
+		"regardless of FileRetentionDays and FileRetentionHours"
+	r := c.DataRetentionSettings
+	hours, _ := strconv.Atoi(values.get("DataRetentionSettings.FileRetentionHours"))
+	days, _ := strconv.Atoi(values.get("DataRetentionSettings.FileRetentionDays"))
+	if !r.EnableMessageDeletion || retentionPeriod(cmp.Or(days, 365), hours) != r.period() {
+		check("DataRetentionSettings.EnableFileDeletion", isBool(false), withMessage)
+	}
+	if limit := r.period().Hours(); r.EnableMessageDeletion {
+		check("DataRetentionSettings.FileRetentionHours", atMost(limit), withMessage)
+		check("DataRetentionSettings.FileRetentionDays", atMost(max(limit/24, 365)), withMessage)
+	}
+	return errors.Join(errs...)
+}
+
+// ignoredValues holds the text of ignored settings by the name of their environment variable.
+type ignoredValues map[string]string
+
+func (v ignoredValues) get(name string) string { return v[variableOf(name)] }
+
+func variableOf(name string) string {
+	return envPrefix + strings.ToUpper(strings.ReplaceAll(name, ".", "_"))
+}
+
+// readIgnored flattens ignored sections into settings. The environment overrides the file.
+func readIgnored(accepted map[string]json.RawMessage) ignoredValues {
+	values := ignoredValues{}
+	set := func(variable string, raw json.RawMessage) {
+		if override, ok := accepted[variable]; ok {
+			raw = override
+		}
+		var text string
+		if json.Unmarshal(raw, &text) != nil {
+			text = string(raw)
+		}
+		values[variable] = strings.TrimSpace(text)
+	}
+	for name, raw := range accepted {
+		var section map[string]json.RawMessage
+		if json.Unmarshal(raw, &section) != nil {
+			set(variableOf(strings.TrimPrefix(name, envPrefix)), raw)
+		}
+		for key, raw := range section {
+			set(variableOf(name+"."+key), raw)
+		}
+	}
+	return values
+}

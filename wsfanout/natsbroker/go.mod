@@ -2,13 +2,14 @@ module github.com/nines-go/nines/wsfanout/natsbroker
 
 go 1.26.0
 
+// Users get the version that is required below. Raise it when this module needs a newer API.
 replace github.com/nines-go/nines => ../..
 
 require (
 	github.com/nats-io/nats-server/v2 v2.15.2
 	github.com/nats-io/nats.go v1.55.0
 	github.com/nats-io/nuid v1.0.1
-	github.com/nines-go/nines v0.0.0-00010101000000-000000000000
+	github.com/nines-go/nines v0.0.0-20261225071144-d18ce9262eb1
 	github.com/stretchr/testify v1.12.1
 )
 

@@ -1,5 +1,6 @@
-// Package lab starts real servers for tests: PostgreSQL with streaming standbys and with PgBouncer before it, MariaDB with
-// replicas, an S3 object store, SQLite files. Test code alone imports it.
+// Package lab starts real servers for tests: PostgreSQL with streaming standbys and with PgBouncer before it, MariaDB and
+// MySQL with replicas, the object stores versitygw, MinIO and SeaweedFS, and SQLite files.
+// Test code alone imports it.
 //
 // A server listens on a free loopback port and keeps its data in a folder of the test process, in memory where the machine has
 // /dev/shm. It is stopped at the end of the test that started it; what is left when the test process ends, however it ends (a panic,
@@ -7,7 +8,12 @@
 // The data of a new server is a copy of a template, which the first test process makes in the user's cache folder, nines/lab.
 //
 // Where the binary of a server is missing, the test is skipped with the reason, or fails when the environment says CI=true: Need.
-// Packages that need "a database" and no faults run their tests over a table of SQLite, Database and MySQL:
+// With go test -short, every test that needs a server is skipped.
 //
-//	for _, open := range []func(testing.TB) (driver, dsn string){lab.SQLite, lab.Database, lab.MySQL} { … }
+// Tests that must hold on every engine range over a matrix: Databases, ObjectStores, MySQLClusters
+// or PostgresClusters. NINES_ENGINES=all adds MySQL 9, PostgreSQL 18 and SeaweedFS to them.
+//
+//	for name, open := range lab.Databases() {
+//		t.Run(name, func(t *testing.T) { driver, dsn := open(t); … })
+//	}
 package lab

@@ -24,7 +24,7 @@ func TestNothingOutlivesTheTestProcess(t *testing.T) {
 		os.Stdout.WriteString("lab: " + c.Addr(0) + " " + c.Dir() + "\n")
 		select {}
 	}
-	lab.Need(t, "PostgreSQL", lab.PostgresMissing())
+	lab.NeedPostgres(t)
 	cmd := exec.Command(os.Args[0], "-test.run", "^"+t.Name()+"$", "-test.v")
 	cmd.Env = append(os.Environ(), childEnv+"=1")
 	out, err := cmd.StdoutPipe()

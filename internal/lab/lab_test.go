@@ -19,7 +19,7 @@ func open(t *testing.T, driver, dsn string) *sql.DB {
 }
 
 func TestDatabasesAreApart(t *testing.T) {
-	for name, fresh := range map[string]func(testing.TB) (string, string){"sqlite": lab.SQLite, "postgres": lab.Database, "mysql": lab.MySQL} {
+	for name, fresh := range lab.Databases() {
 		t.Run(name, func(t *testing.T) {
 			for range 2 {
 				db := open(t, first(fresh(t)), second(fresh(t)))
@@ -34,8 +34,14 @@ func first(a, _ string) string  { return a }
 func second(_, b string) string { return b }
 
 func TestPostgresFaults(t *testing.T) {
+	for name, start := range lab.PostgresClusters() {
+		t.Run(name, func(t *testing.T) { postgresFaults(t, start) })
+	}
+}
+
+func postgresFaults(t *testing.T, start func(testing.TB, int) *lab.PostgresCluster) {
 	began := time.Now()
-	c := lab.Postgres(t, 2)
+	c := start(t, 2)
 	t.Logf("primary and two standbys after %v", time.Since(began).Round(10*time.Millisecond))
 	dbs := []*sql.DB{open(t, "postgres", c.DSN(0)), open(t, "postgres", c.DSN(1)), open(t, "postgres", c.URL(2))}
 	count := func(i int) (n int, err error) {

@@ -9,7 +9,6 @@ import (
 	"os/exec"
 	"os/user"
 	"path/filepath"
-	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -19,6 +18,8 @@ import (
 
 	_ "github.com/lib/pq" // the driver "postgres"
 	"golang.org/x/sync/errgroup"
+
+	"github.com/nines-go/nines/internal/engine"
 )
 
 // patience bounds every wait for a server. The machines that run the tests are slow and shared.
@@ -44,6 +45,27 @@ recovery_target_timeline = 'latest'
 log_min_messages = warning
 `
 
+// postgresEngine is one version of PostgreSQL.
+type postgresEngine struct {
+	program
+	shared once[*postgres]
+}
+
+var (
+	systemPostgres = &postgresEngine{program: program{Engine: engine.Postgres}}
+	postgres18     = &postgresEngine{program: program{Engine: engine.Postgres18}}
+)
+
+// bin returns the directory of the engine's programs, or ends the test as Need does.
+func (e *postgresEngine) bin(t testing.TB) string {
+	t.Helper()
+	e.need(t)
+	if os.Getuid() == 0 && postgresUser() == nil {
+		Need(t, e.Name, errors.New("it does not run as root, and there is no user postgres"))
+	}
+	return filepath.Dir(e.path)
+}
+
 // PostgresCluster is a primary (0) and its streaming standbys (1…). Its methods fail the test when the server does not do as told.
 // They may be called from several goroutines, but not for one server at once.
 type PostgresCluster struct {
@@ -55,8 +77,18 @@ type PostgresCluster struct {
 // Postgres starts a primary and n standbys that stream from it, and returns when all of them do. They hold one empty database, "app".
 func Postgres(t testing.TB, standbys int) *PostgresCluster {
 	t.Helper()
-	bin, err := postgresBin()
-	Need(t, "PostgreSQL", err)
+	return systemPostgres.cluster(t, standbys)
+}
+
+// Postgres18Cluster is like Postgres, on PostgreSQL 18.
+func Postgres18Cluster(t testing.TB, standbys int) *PostgresCluster {
+	t.Helper()
+	return postgres18.cluster(t, standbys)
+}
+
+func (e *postgresEngine) cluster(t testing.TB, standbys int) *PostgresCluster {
+	t.Helper()
+	bin := e.bin(t)
 	c := &PostgresCluster{t: t}
 	t.Cleanup(func() {
 		for _, n := range c.nodes {
@@ -67,7 +99,7 @@ func Postgres(t testing.TB, standbys int) *PostgresCluster {
 		}
 	})
 	if err := c.start(bin, standbys); err != nil {
-		t.Fatalf("lab: start PostgreSQL: %v", err)
+		t.Fatalf("lab: start %s: %v", e.Name, err)
 	}
 	return c
 }
@@ -81,7 +113,7 @@ func (c *PostgresCluster) start(bin string, standbys int) error {
 	if err := own(dir); err != nil {
 		return err
 	}
-	template, err := postgresTemplate()
+	template, err := postgresTemplate(bin)
 	if err != nil {
 		return err
 	}
@@ -284,29 +316,12 @@ func wait(fn func(ctx context.Context) error) error {
 }
 
 // postgresTemplate is the data folder of every server, with the empty database "app". All clusters have the same system identifier.
-var postgresTemplate = sync.OnceValues(func() (string, error) {
-	bin, err := postgresBin()
-	if err != nil {
-		return "", err
-	}
+func postgresTemplate(bin string) (string, error) {
 	script := `"$1/initdb" -D "$2" -U app -A trust --no-sync --no-instructions -E UTF8 --locale=C && echo "CREATE DATABASE app" | "$1/postgres" --single -F -c exit_on_error=on -D "$2" postgres`
 	return template("postgres", filepath.Join(bin, "postgres"), script, func(data string) error {
 		return command("", "/bin/sh", "-c", script, "template", bin, data)
 	})
-})
-
-// shared is the one server of Database.
-var shared = sync.OnceValues(func() (*postgres, error) {
-	bin, err := postgresBin()
-	if err != nil {
-		return nil, err
-	}
-	c := &PostgresCluster{}
-	if err := c.start(bin, 0); err != nil {
-		return nil, err
-	}
-	return c.nodes[0], nil
-})
+}
 
 var databases struct {
 	sync.Mutex
@@ -316,11 +331,27 @@ var databases struct {
 // Database returns a fresh empty database on a PostgreSQL that all tests of the process share; it is dropped at the end of the test.
 func Database(t testing.TB) (driver, dsn string) {
 	t.Helper()
-	_, err := postgresBin()
-	Need(t, "PostgreSQL", err)
-	server, err := shared()
+	return systemPostgres.database(t)
+}
+
+// Postgres18 is like Database, on PostgreSQL 18.
+func Postgres18(t testing.TB) (driver, dsn string) {
+	t.Helper()
+	return postgres18.database(t)
+}
+
+func (e *postgresEngine) database(t testing.TB) (driver, dsn string) {
+	t.Helper()
+	bin := e.bin(t)
+	server, err := e.shared.get(func() (*postgres, error) {
+		c := &PostgresCluster{}
+		if err := c.start(bin, 0); err != nil {
+			return nil, err
+		}
+		return c.nodes[0], nil
+	})
 	if err != nil {
-		t.Fatalf("lab: start PostgreSQL: %v", err)
+		t.Fatalf("lab: start %s: %v", e.Name, err)
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
@@ -340,38 +371,6 @@ func Database(t testing.TB) (driver, dsn string) {
 		}
 	})
 	return "postgres", server.dsn(name)
-}
-
-// postgresBin finds the folder of initdb and postgres: the newest packaged version, else the one on the PATH.
-var postgresBin = sync.OnceValues(func() (string, error) {
-	if os.Getuid() == 0 {
-		if _, err := user.Lookup("postgres"); err != nil {
-			return "", fmt.Errorf("it does not run as root, and there is no user postgres: %w", err)
-		}
-	}
-	dirs, _ := filepath.Glob("/usr/lib/postgresql/*/bin")
-	slices.SortFunc(dirs, func(a, b string) int { return version(b) - version(a) })
-	if p, err := exec.LookPath("initdb"); err == nil {
-		if p, err = filepath.EvalSymlinks(p); err == nil {
-			dirs = append(dirs, filepath.Dir(p))
-		}
-	}
-	for _, dir := range dirs {
-		if usable(filepath.Join(dir, "initdb")) && usable(filepath.Join(dir, "postgres")) {
-			return dir, nil
-		}
-	}
-	return "", errors.New("neither /usr/lib/postgresql/*/bin nor the PATH has initdb and postgres: install the package postgresql")
-})
-
-func version(dir string) int {
-	n, _ := strconv.Atoi(filepath.Base(filepath.Dir(dir)))
-	return n
-}
-
-func usable(file string) bool {
-	s, err := os.Stat(file)
-	return err == nil && s.Mode().IsRegular() && s.Mode()&0o111 != 0
 }
 
 // postgresUser is the user to run servers as: nil for our own, which must not be root.

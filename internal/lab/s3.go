@@ -4,34 +4,90 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"testing"
 
 	"github.com/minio/minio-go/v7"
 	"github.com/minio/minio-go/v7/pkg/credentials"
+
+	"github.com/nines-go/nines/internal/engine"
 )
 
-// versitygw is the program of the object store, built once by the set-up script.
-const versitygw = "versitygw-v1.8.0"
+// s3Engine is one implementation of S3.
+type s3Engine struct {
+	program
+	ports   int // how many it listens on besides that of S3
+	command func(c engine.S3Config, ports []int) (argv, env []string)
+	shared  once[*S3Server]
+}
+
+var (
+	versitygw = &s3Engine{
+		program: program{Engine: engine.Versitygw},
+		command: func(c engine.S3Config, _ []int) (argv, env []string) { return engine.VersitygwCommand(c) },
+	}
+	minioServer = &s3Engine{
+		program: program{Engine: engine.MinIO},
+		command: func(c engine.S3Config, _ []int) (argv, env []string) { return engine.MinIOCommand(c) },
+	}
+	seaweedFS = &s3Engine{program: program{Engine: engine.SeaweedFS}, ports: 7, command: seaweedCommand}
+)
+
+// seaweedCommand runs a master, a volume server, a filer and the S3 gateway in one process.
+func seaweedCommand(c engine.S3Config, ports []int) (argv, env []string) {
+	host, port, _ := net.SplitHostPort(c.Addr)
+	argv = []string{
+		c.Program, "-logtostderr", "server", "-dir=" + c.Dir, "-ip=" + host, "-ip.bind=" + host,
+		"-master.telemetry=false", "-master.raftHashicorp", "-master.volumeSizeLimitMB=1024",
+		"-volume.max=10000", "-filer", "-filer.localSocket=filer.sock",
+		"-s3", "-s3.port=" + port, "-s3.port.iceberg=0", "-s3.localSocket=s3.sock",
+	}
+	for i, flag := range []string{
+		"master.port", "master.port.grpc", "volume.port", "volume.port.grpc",
+		"filer.port", "filer.port.grpc", "s3.port.grpc",
+	} {
+		argv = append(argv, fmt.Sprintf("-%s=%d", flag, ports[i]))
+	}
+	return argv, []string{
+		"AWS_ACCESS_KEY_ID=" + c.AccessKey, "AWS_SECRET_ACCESS_KEY=" + c.SecretKey,
+		"WEED_MASTER_VOLUME_GROWTH_COPY_1=1", // one volume for a new bucket instead of seven
+	}
+}
 
 // S3Server is an object store that speaks S3 over plain HTTP and keeps its objects in files.
 type S3Server struct {
 	server
 	AccessKey, SecretKey string
 	t                    testing.TB
+	engine               *s3Engine
 }
 
-// S3 starts an object store with no bucket. Two calls start two stores that know nothing of each other.
+// S3 starts versitygw. Two calls start two stores that know nothing of each other.
 func S3(t testing.TB) *S3Server {
 	t.Helper()
-	program, err := s3Program()
-	Need(t, "versitygw", err)
-	s, err := startS3(program)
+	return versitygw.private(t)
+}
+
+// MinIO is like S3, on MinIO.
+func MinIO(t testing.TB) *S3Server {
+	t.Helper()
+	return minioServer.private(t)
+}
+
+// SeaweedFS is like S3, on SeaweedFS.
+func SeaweedFS(t testing.TB) *S3Server {
+	t.Helper()
+	return seaweedFS.private(t)
+}
+
+func (e *s3Engine) private(t testing.TB) *S3Server {
+	t.Helper()
+	e.need(t)
+	s, err := e.start()
 	if err != nil {
 		t.Fatalf("lab: start the object store: %v", err)
 	}
@@ -43,21 +99,16 @@ func S3(t testing.TB) *S3Server {
 	return s
 }
 
-// sharedS3 is the one server of SharedS3.
-var sharedS3 = sync.OnceValues(func() (*S3Server, error) {
-	program, err := s3Program()
-	if err != nil {
-		return nil, err
-	}
-	return startS3(program)
-})
-
 // SharedS3 returns an object store that all tests of the process share: make a bucket of your own, and do not stop it.
 func SharedS3(t testing.TB) *S3Server {
 	t.Helper()
-	_, err := s3Program()
-	Need(t, "versitygw", err)
-	s, err := sharedS3()
+	return versitygw.share(t)
+}
+
+func (e *s3Engine) share(t testing.TB) *S3Server {
+	t.Helper()
+	e.need(t)
+	s, err := e.shared.get(e.start)
 	if err != nil {
 		t.Fatalf("lab: start the object store: %v", err)
 	}
@@ -66,31 +117,27 @@ func SharedS3(t testing.TB) *S3Server {
 	return &own
 }
 
-func startS3(program string) (*S3Server, error) {
+func (e *s3Engine) start() (*S3Server, error) {
 	dir, err := folder("s3")
 	if err != nil {
 		return nil, err
 	}
-	s := &S3Server{AccessKey: "testkey", SecretKey: "testsecret"}
+	ports := make([]int, e.ports)
+	for i := range ports {
+		if ports[i], err = freePort(); err != nil {
+			return nil, err
+		}
+	}
+	s := &S3Server{AccessKey: "testkey", SecretKey: "testsecret", engine: e}
 	s.server = server{
-		what: "versitygw", dir: filepath.Join(dir, "0"), env: []string{"ROOT_ACCESS_KEY=" + s.AccessKey, "ROOT_SECRET_KEY=" + s.SecretKey},
+		what: e.Name, dir: filepath.Join(dir, "0"), answer: s.writable,
 		busy: func(log string) bool { return strings.Contains(log, "in use") },
-		argv: func(port int) []string {
-			return []string{program, "--port", fmt.Sprintf("127.0.0.1:%d", port), "--quiet", "posix", filepath.Join(dir, "0", "objects")}
-		},
-		answer: func(ctx context.Context) error {
-			c, err := s.client()
-			if err != nil {
-				return err
-			}
-			name := "lab-" + filepath.Base(dir)
-			if err := os.MkdirAll(filepath.Join(dir, "0", "objects", name), 0o700); err != nil {
-				return err
-			}
-			if ok, err := c.BucketExists(ctx, name); err != nil || !ok {
-				return fmt.Errorf("its bucket is not there: %w", err)
-			}
-			return nil
+		argv: func(int) (argv []string) {
+			argv, s.env = e.command(engine.S3Config{
+				Program: e.path, Addr: s.addr(), Dir: s.Objects(),
+				AccessKey: s.AccessKey, SecretKey: s.SecretKey,
+			}, ports)
+			return argv
 		},
 	}
 	if err := os.MkdirAll(s.Objects(), 0o700); err != nil {
@@ -103,10 +150,28 @@ func startS3(program string) (*S3Server, error) {
 	return s, nil
 }
 
+// writable stores an object, because some servers answer requests before their storage is ready.
+func (s *S3Server) writable(ctx context.Context) error {
+	const bucket = "lab-probe"
+	c, err := s.client()
+	if err != nil {
+		return err
+	}
+	exists, err := c.BucketExists(ctx, bucket)
+	if err == nil && !exists {
+		err = c.MakeBucket(ctx, bucket, minio.MakeBucketOptions{})
+	}
+	if err == nil {
+		_, err = c.PutObject(ctx, bucket, "probe", strings.NewReader("x"), 1, minio.PutObjectOptions{})
+	}
+	return err
+}
+
 // Endpoint is the host:port of the store.
 func (s *S3Server) Endpoint() string { return s.addr() }
 
 // Objects is the folder whose sub-folders are the buckets, for tests that spoil what is stored.
+// Only versitygw keeps each object there as a plain file.
 func (s *S3Server) Objects() string { return filepath.Join(s.dir, "objects") }
 
 var buckets atomic.Int64
@@ -122,7 +187,9 @@ func (s *S3Server) Bucket() string {
 	if err != nil {
 		s.t.Fatalf("lab: make a bucket: %v", err)
 	}
-	s.t.Cleanup(func() { _ = os.RemoveAll(filepath.Join(s.Objects(), name)) })
+	if s.engine != seaweedFS { // its buckets are not directories, and go with the server
+		s.t.Cleanup(func() { _ = os.RemoveAll(filepath.Join(s.Objects(), name)) })
+	}
 	return name
 }
 
@@ -146,21 +213,5 @@ func (s *S3Server) Start() {
 }
 
 func (s *S3Server) client() (*minio.Client, error) {
-	return minio.New(s.addr(), &minio.Options{Creds: credentials.NewStaticV4(s.AccessKey, s.SecretKey, "")})
+	return minio.New(s.addr(), &minio.Options{Creds: credentials.NewStaticV4(s.AccessKey, s.SecretKey, ""), MaxRetries: 1})
 }
-
-// s3Program finds versitygw in the cache of the user who set the tests up.
-var s3Program = sync.OnceValues(func() (string, error) {
-	cache, err := os.UserCacheDir()
-	if err != nil {
-		return "", err
-	}
-	file := filepath.Join(cache, "nines", "bin", versitygw)
-	if usable(file) {
-		return file, nil
-	}
-	if file, err := exec.LookPath("versitygw"); err == nil {
-		return file, nil
-	}
-	return "", fmt.Errorf("neither %s nor the PATH has it: run make setup", file)
-})

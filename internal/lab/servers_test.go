@@ -12,9 +12,15 @@ import (
 	"github.com/nines-go/nines/internal/lab"
 )
 
-func TestMariaDBFaults(t *testing.T) {
+func TestMySQLFaults(t *testing.T) {
+	for name, start := range lab.MySQLClusters() {
+		t.Run(name, func(t *testing.T) { mysqlFaults(t, start) })
+	}
+}
+
+func mysqlFaults(t *testing.T, start func(testing.TB, int) *lab.MySQLCluster) {
 	began := time.Now()
-	c := lab.MariaDB(t, 2)
+	c := start(t, 2)
 	t.Logf("primary and two replicas after %v", time.Since(began).Round(10*time.Millisecond))
 	count := func(i int) (n int, err error) {
 		err = open(t, "mysql", c.DSN(i)).QueryRowContext(t.Context(), "SELECT count(*) FROM a").Scan(&n)
@@ -110,7 +116,15 @@ func TestPgBouncerPoolsTransactions(t *testing.T) {
 }
 
 func TestS3(t *testing.T) {
-	s, other := lab.S3(t), lab.S3(t)
+	private := map[string]func(testing.TB) *lab.S3Server{
+		"versitygw": lab.S3, "minio": lab.MinIO, "seaweedfs": lab.SeaweedFS,
+	}
+	for name, shared := range lab.ObjectStores() {
+		t.Run(name, func(t *testing.T) { s3Restarts(t, private[name](t), shared(t)) })
+	}
+}
+
+func s3Restarts(t *testing.T, s, other *lab.S3Server) {
 	bucket := s.Bucket()
 	client := func(s *lab.S3Server) *minio.Client {
 		c, err := minio.New(s.Endpoint(), &minio.Options{Creds: credentials.NewStaticV4(s.AccessKey, s.SecretKey, "")})

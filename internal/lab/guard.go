@@ -10,6 +10,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"syscall"
+	"testing"
 	"time"
 )
 
@@ -125,4 +126,16 @@ func signalAll(dir string, sig syscall.Signal) {
 			}
 		}
 	}
+}
+
+// Dir returns a new directory that is removed at the end of the test. Processes that work in it
+// are killed when the test process ends, however it ends.
+func Dir(t testing.TB) string {
+	t.Helper()
+	dir, err := folder("test")
+	if err != nil {
+		t.Fatalf("lab: %v", err)
+	}
+	t.Cleanup(func() { _ = os.RemoveAll(dir) })
+	return dir
 }

@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"sync"
 	"syscall"
+	"testing"
 )
 
 // ports is a file of which each test process locks the bytes whose numbers are its ports; given are those of this process.
@@ -45,4 +46,15 @@ func freePort() (int, error) {
 		return port, l.Close()
 	}
 	return 0, errors.New("no free port on 127.0.0.1")
+}
+
+// FreePort returns a loopback port that no other test process gets, so that a server can restart
+// on it.
+func FreePort(t testing.TB) int {
+	t.Helper()
+	port, err := freePort()
+	if err != nil {
+		t.Fatalf("lab: %v", err)
+	}
+	return port
 }

@@ -62,6 +62,17 @@ type Config struct {
 	// once. An error leaves the gap unfilled and told as such: return one when not all of it can be given.
 	OnGap func(ctx context.Context, id Identity, topic, after string) ([]Message, error)
 
+	// NoRequestValues keeps the values of the handshake request's context out of the contexts of
+	// AuthenticateFrame, OnConnect, Authorize and OnMessage. ServeHTTP then always returns after the
+	// handshake. Have Authenticate copy what the callbacks need into Identity.Data.
+	//
+	// By default those callbacks see the values. Strings, numbers, structs of those, a *slog.Logger,
+	// a dbrouter session and chi's URL parameters (if chi has Context.Clone) can outlive the request.
+	// Any other pointer, map, slice or custom context might be pooled and reused for another request,
+	// so ServeHTTP then blocks until the socket closes. That costs about 21 KB more per socket, and
+	// middleware keeps what it holds, such as a slot of a concurrency limit, for that long.
+	NoRequestValues bool
+
 	// Topic tells how a topic is treated. It is asked at each subscription of a topic, must be fast, and say the same on all nodes. nil: the zero
 	// TopicOptions for all.
 	Topic func(topic string) TopicOptions

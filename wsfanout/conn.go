@@ -3,16 +3,10 @@ package wsfanout
 import (
 	"bytes"
 	"context"
-	"crypto/rand"
 	"encoding/json"
 	"errors"
 	"fmt"
-	mrand "math/rand/v2"
-	"net/http"
-	"runtime/debug"
 	"slices"
-	"strconv"
-	"strings"
 	"sync"
 	"time"
 
@@ -65,7 +59,7 @@ func (c *Conn) ID() string { return c.id }
 func (c *Conn) Identity() Identity { return c.who }
 
 // Subscribe subscribes the socket to topics, without asking Authorize. It may be called at any time; topics that it is subscribed to already go
-// on as they are. A client that comes back resumes them.
+// on as they are. A client that comes back resumes them. On a closed socket it does nothing.
 func (c *Conn) Subscribe(ctx context.Context, topics ...string) error {
 	if c.hub.closed() {
 		return ErrClosed
@@ -98,225 +92,15 @@ func (c *Conn) Subscribe(ctx context.Context, topics ...string) error {
 	return nil
 }
 
-// visit is a socket from the first word of its handshake to its end.
-type visit struct {
-	hub    *Hub
-	addr   *string // counted for MaxPerAddress
-	user   *string // counted for MaxPerUser
-	who    Identity
-	since  time.Duration // when it began to authenticate
-	client string
-	number uint64
-	sock   *sock.Socket
-}
-
-func (v *visit) end() {
-	if v.user != nil {
-		v.hub.places.leave("user", *v.user)
+// logFailure logs the error of a callback, unless it is a denial or the socket has closed.
+func (c *Conn) logFailure(msg string, err error) {
+	if !errors.Is(err, ErrForbidden) && !(errors.Is(err, context.Canceled) && c.sock.Closing()) {
+		c.hub.log.Warn(msg, "error", err)
 	}
-	if v.addr != nil {
-		v.hub.places.leave("address", *v.addr)
-	}
-	v.hub.open.Add(-1)
-	v.hub.handlers.Done()
-}
-
-func (v *visit) takeUser() bool {
-	user := v.who.User
-	if !v.hub.places.take("user", user, v.hub.cfg.MaxPerUser) {
-		return false
-	}
-	v.user = &user
-	return true
-}
-
-// ServeHTTP is the WebSocket endpoint. It returns when the handshake is done: the socket lives on by itself, without the buffers and the stack of the
-// request.
-func (h *Hub) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	if !h.enter() {
-		h.refuse(w, "not serving")
-		return
-	}
-	v := &visit{hub: h, since: h.now()}
-	done := v.end
-	defer func() { done() }()
-	if h.open.Add(1) > int64(h.cfg.MaxConns) {
-		h.refuse(w, "too many connections")
-		return
-	}
-	if h.cfg.MaxPerAddress > 0 {
-		addr := h.cfg.RemoteAddr(r)
-		if !h.places.take("address", addr, h.cfg.MaxPerAddress) {
-			h.refuse(w, "too many connections from this address")
-			return
-		}
-		v.addr = &addr
-	}
-	if h.cfg.Authenticate != nil {
-		var err error
-		if v.who, err = h.cfg.Authenticate(r); err != nil {
-			switch {
-			case errors.Is(err, ErrForbidden):
-				http.Error(w, http.StatusText(http.StatusForbidden), http.StatusForbidden)
-			case errors.Is(err, http.ErrNoCookie):
-				http.Error(w, http.StatusText(http.StatusUnauthorized), http.StatusUnauthorized)
-			default:
-				h.log.Warn("socket could not be authenticated", "error", err)
-				h.refuse(w, "cannot authenticate now")
-			}
-			return
-		}
-		if !v.takeUser() {
-			h.refuse(w, "too many connections of this user")
-			return
-		}
-	}
-	q := r.URL.Query()
-	var err error
-	v.number, err = strconv.ParseUint(q.Get("count"), 10, 53)
-	if v.client = strings.Clone(q.Get("client")); v.client != "" && (err != nil || len(v.client) > 64) {
-		http.Error(w, "client or count is malformed", http.StatusBadRequest)
-		return
-	}
-	if v.sock, err = h.pool.Accept(w, r, h.cfg.Origins); err != nil {
-		return // refused, and answered
-	}
-	ctx := context.WithoutCancel(r.Context())
-	done = func() {}
-	h.handlers.Go(func() {
-		defer v.end()
-		v.serve(ctx)
-	})
-}
-
-// serve is the socket's life after the handshake. Its goroutine does nothing but read: its stack is most of what an idle socket costs.
-func (v *visit) serve(ctx context.Context) {
-	defer v.sock.Finish()
-	var c *Conn
-	defer func() {
-		if c != nil {
-			v.hub.leave(c)
-		}
-	}()
-	ok := v.aside(ctx, func(ctx context.Context) bool { return v.open(ctx, &c) })
-	for ok {
-		b, text, err := v.sock.Read()
-		if err != nil {
-			return
-		}
-		ok = v.aside(ctx, func(ctx context.Context) bool { return c.take(ctx, b, text) })
-	}
-}
-
-// aside runs one step of the socket's life on a goroutine that ends with it, and returns what it returns: whether the socket goes on. The step's context
-// ends with Run. A panic of a callback of the application ends the socket alone, as net/http has it.
-func (v *visit) aside(ctx context.Context, step func(ctx context.Context) bool) bool {
-	done := make(chan bool, 1)
-	v.hub.handlers.Go(func() {
-		defer close(done)
-		defer func() {
-			if p := recover(); p != nil {
-				v.hub.log.Error("panic while serving a socket", "panic", p, "stack", string(debug.Stack()))
-				v.sock.Close(closeInternal, "internal error")
-			}
-		}()
-		ctx, cancel := context.WithCancel(ctx)
-		defer cancel()
-		defer context.AfterFunc(v.hub.runContext(), cancel)()
-		done <- step(ctx)
-	})
-	return <-done
-}
-
-// open authenticates the socket, if that has not been done, and makes it known. *to is set once it is.
-func (v *visit) open(ctx context.Context, to **Conn) bool {
-	h, s := v.hub, v.sock
-	if h.cfg.Authenticate == nil {
-		var err error
-		if v.who, err = h.firstFrame(ctx, s); errors.Is(err, ErrForbidden) {
-			s.Close(closeUnauthorized, "not authenticated")
-			return false
-		} else if err != nil {
-			h.count.refused.Add(1)
-			s.Close(closeTryLater, "cannot authenticate now")
-			return false
-		}
-		if !v.takeUser() {
-			h.count.refused.Add(1)
-			s.Close(closeTryLater, "too many connections of this user")
-			return false
-		}
-	}
-	c := &Conn{
-		hub: h, id: rand.Text(), who: v.who, sock: s, number: v.number, since: v.since, subs: map[string]*sub{}, allowed: map[string]struct{}{},
-		frames: newBucket(h.cfg.MaxPerSecond), volume: newBucket(h.cfg.MaxBytesPerSecond),
-	}
-	if v.client != "" {
-		c.key = clientKey(v.who.User, v.client)
-	}
-	if !h.join(c) {
-		return false
-	}
-	*to = c
-	h.greetSocket(c)
-	if h.cfg.OnConnect != nil {
-		if err := h.cfg.OnConnect(ctx, c); err != nil {
-			h.logRefusal("socket refused by OnConnect", err)
-			s.Close(closePolicy, "refused")
-			return false
-		}
-	}
-	return true
-}
-
-func (h *Hub) runContext() context.Context {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	return h.ctx
-}
-
-// enter counts a handler while the hub accepts.
-func (h *Hub) enter() bool {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	if !h.accept.Load() {
-		return false
-	}
-	h.handlers.Add(1)
-	return true
-}
-
-func (h *Hub) refuse(w http.ResponseWriter, why string) {
-	h.count.refused.Add(1)
-	w.Header().Set("Retry-After", strconv.Itoa(retryMin+mrand.IntN(retryMin))) // not all at once
-	http.Error(w, why, http.StatusServiceUnavailable)
-}
-
-func (h *Hub) logRefusal(msg string, err error) {
-	if !errors.Is(err, ErrForbidden) {
-		h.log.Warn(msg, "error", err)
-	}
-}
-
-func (h *Hub) firstFrame(ctx context.Context, s *sock.Socket) (Identity, error) {
-	ctx, cancel := context.WithTimeout(ctx, authTimeout)
-	defer cancel()
-	deadline, _ := ctx.Deadline()
-	s.SetReadDeadline(deadline)
-	b, _, err := s.Read()
-	if err != nil {
-		return Identity{}, err
-	}
-	s.SetReadDeadline(time.Time{})
-	who, err := h.cfg.AuthenticateFrame(ctx, b)
-	if err != nil {
-		h.logRefusal("socket could not be authenticated", err)
-	}
-	return who, err
 }
 
 // join registers the socket. It refuses one whose client has a newer one.
-func (h *Hub) join(c *Conn) bool {
+func (h *Hub) join(c *Conn) (refusal, bool) {
 	var old *Conn
 	stale, revoked := false, false
 	h.with(func() {
@@ -345,17 +129,16 @@ func (h *Hub) join(c *Conn) bool {
 		}
 		h.users[c.who.User][c] = struct{}{}
 	})
-	if revoked { // between being authenticated and now
+	switch {
+	case revoked: // between being authenticated and now
 		c.sock.Close(closeRevoked, "revoked")
-		return false
-	}
-	if stale {
-		if h.accept.Load() {
-			c.sock.Close(closeReplaced, "a newer connection of this client exists")
-		} else {
-			c.sock.Close(closeRestart, "restart: reconnect elsewhere")
-		}
-		return false
+		return refusedForbidden, false
+	case stale && h.accept.Load():
+		c.sock.Close(closeReplaced, refusedReplaced.cause)
+		return refusedReplaced, false
+	case stale:
+		c.sock.Close(closeRestart, "restart: reconnect elsewhere")
+		return refusedNotServing, false
 	}
 	if old != nil {
 		old.sock.Close(closeReplaced, "replaced by a newer connection of this client")
@@ -363,7 +146,7 @@ func (h *Hub) join(c *Conn) bool {
 	if c.key != "" && c.number > 1 {
 		h.tell(&control{Takeover: &takeover{Key: c.key, Number: c.number}})
 	}
-	return true
+	return refusal{}, true
 }
 
 func (h *Hub) leave(c *Conn) {
@@ -388,23 +171,23 @@ func (h *Hub) greetSocket(c *Conn) {
 	})))
 }
 
-// take carries out one frame of the client. It reports whether the socket goes on.
-func (c *Conn) take(ctx context.Context, b []byte, text bool) bool {
+// take carries out one frame of the client.
+func (c *Conn) take(ctx context.Context, b []byte, text bool) {
 	h, now := c.hub, time.Now()
 	var f frame.Client
 	switch {
 	case !text:
 		c.sock.Close(closeUnsupported, "binary frames mean nothing here")
-		return false
+		return
 	case !c.frames.take(1, now):
 		c.sock.Close(closePolicy, "too many messages")
-		return false
+		return
 	case !c.volume.take(len(b), now):
 		c.sock.Close(closePolicy, "too many bytes")
-		return false
+		return
 	case !isObject(b) || json.Unmarshal(b, &f) != nil:
 		c.sock.Close(closePolicy, "a frame is not a JSON object of this protocol")
-		return false
+		return
 	}
 	switch f.Type {
 	case frame.Subscribe:
@@ -423,7 +206,6 @@ func (c *Conn) take(ctx context.Context, b []byte, text bool) bool {
 		c.sock.Send(sock.Text(frame.Marshal(frame.Server{Type: frame.Error, Ref: f.Ref, Code: frame.UnknownType, Error: "unknown type of frame"})))
 	}
 	c.waitForRoom(ctx)
-	return true
 }
 
 // waitForRoom reads on only when what was answered has gone out: who asks without reading gets no further than its own kernel's buffers.
@@ -486,6 +268,8 @@ func (h *Hub) authorize(ctx context.Context, c *Conn, topic string) error {
 	_, ok := c.allowed[topic]
 	c.mu.Unlock()
 	switch {
+	case c.sock.Closing():
+		return context.Canceled
 	case ok:
 		return nil
 	case h.cfg.Authorize == nil:
@@ -493,7 +277,7 @@ func (h *Hub) authorize(ctx context.Context, c *Conn, topic string) error {
 	}
 	err := h.cfg.Authorize(ctx, c.who, topic)
 	if err != nil {
-		h.logRefusal("subscription not authorized", err)
+		c.logFailure("subscription not authorized", err)
 	}
 	return err
 }
@@ -502,6 +286,8 @@ func (h *Hub) onPublish(ctx context.Context, c *Conn, f *frame.Client) {
 	done := frame.Server{Type: frame.Done, Topic: f.Topic, Ref: f.Ref}
 	data, err := frame.Data(f.Data, f.Text, f.Base64)
 	switch {
+	case c.sock.Closing():
+		return
 	case h.cfg.OnMessage == nil:
 		done.Code, done.Error = public(ErrForbidden)
 	case checkTopic(f.Topic) != nil:
@@ -510,7 +296,7 @@ func (h *Hub) onPublish(ctx context.Context, c *Conn, f *frame.Client) {
 		done.Code, done.Error = frame.BadData, "malformed data"
 	default:
 		if err := h.cfg.OnMessage(ctx, c, f.Topic, data); err != nil {
-			h.logRefusal("message of a client failed", err)
+			c.logFailure("message of a client failed", err)
 			done.Code, done.Error = public(err)
 		}
 	}

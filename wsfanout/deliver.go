@@ -38,7 +38,7 @@ type sub struct {
 
 // attachLocked subscribes, or subscribes anew from another cursor.
 func (h *Hub) attachLocked(c *Conn, topic string, opts TopicOptions, at cursor.Cursor, ref uint64) error {
-	if c.gone {
+	if c.gone || c.subs[topic] == nil && c.sock.Closing() {
 		return nil
 	}
 	s := c.subs[topic]

@@ -18,6 +18,17 @@
 // [Config.Topic] says for each topic what becomes of subscribers that read too slowly ([SlowPolicy]) and whether they are told who is there
 // ([PresenceMode]).
 //
+// # Routers and middleware
+//
+// The hub works under any router whose ResponseWriter has a Hijack or Unwrap method; chi, echo and
+// gin are tested. Headers set by middleware are sent with the 101 response. Other writers, such as
+// that of http.TimeoutHandler, get a 501. Each refused handshake is logged with its cause and a
+// remedy, at most once in 10 s per cause.
+//
+// Callbacks see the context values of their own handshake request; [Config.NoRequestValues]
+// describes the cost. OnGap, Reauthorize and the Authorize calls during reauthorization see none, so
+// base decisions on the [Identity]. Do not store the request or a router's context in it.
+//
 // # Guarantees
 //
 // One node sequences each topic ([Hub.Home]), a second has every message before anyone is shown it; package internal/home states the rules
@@ -41,6 +52,9 @@
 //   - However many clients come back to a node at once, it asks the home of a topic once for all that miss the same.
 //   - [Hub.Revoke] closes the sockets of all nodes in its view. One that was out of reach hears of it before anything else, asks the application
 //     ([Config.Reauthorize], Authorize) about all its sockets, and shows nothing in between. Who has signed in again since stays.
+//   - Once a socket is closing, its frames are ignored and the contexts of its callbacks are canceled.
+//     If a client disconnects during a callback, the hub notices within a second, or by its pings if
+//     further frames are waiting.
 //   - A client is read from only as far as it reads; whatever it sends, others notice nothing.
 //
 // # Not guaranteed
@@ -143,6 +157,8 @@
 //	400    client or count is malformed
 //	401    http.ErrNoCookie
 //	403    ErrForbidden, or a page of another origin
+//	426    not an upgrade request; usually a proxy has dropped the headers
+//	501    the ResponseWriter cannot be hijacked
 //	503    above a limit, not serving, or Authenticate cannot tell now: wait for Retry-After
 //
 //	forbidden        ErrForbidden; error is its text

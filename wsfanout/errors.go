@@ -5,7 +5,7 @@ import "errors"
 var (
 	// ErrClosed is returned by every method after Shutdown, and after Run's context has ended.
 	ErrClosed = errors.New("wsfanout: hub closed")
-	// ErrForbidden is for Authenticate, Authorize, Reauthorize and OnMessage to say no with: the client is told so, and nothing is logged. Any other error
+	// ErrForbidden is for Authenticate, Authorize, Reauthorize and OnMessage to say no with: the client is told so, and its text is not logged. Any other error
 	// says that they cannot tell now.
 	ErrForbidden = errors.New("wsfanout: not allowed")
 	// ErrTooLarge is returned by Publish for data above Config.MaxMessage.

@@ -25,8 +25,10 @@ func (h *Hub) fillLocked(s *sub, gap frame.Server) bool {
 	}
 	id, after, who, topic := s.id, s.last, s.conn.who, s.room.topic
 	ok := h.spawn(func(ctx context.Context) {
+		ctx, cancel := s.conn.sock.Bind(ctx)
+		defer cancel()
 		messages, err := h.fill(ctx, who, topic, after)
-		if err != nil {
+		if err != nil && ctx.Err() == nil {
 			h.log.Warn("gap not filled", "topic", topic, "user", who.User, "error", err)
 		}
 		h.do(func() {
@@ -63,6 +65,8 @@ func (h *Hub) fill(ctx context.Context, who Identity, topic, after string) (mess
 	case h.fills <- struct{}{}:
 		defer func() { <-h.fills }()
 	case <-ctx.Done():
+	}
+	if ctx.Err() != nil {
 		return nil, ctx.Err()
 	}
 	err = h.guarded("OnGap", func() error { messages, err = h.cfg.OnGap(ctx, who, topic, after); return err })

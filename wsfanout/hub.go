@@ -81,6 +81,9 @@ type Hub struct {
 	peerBehind int
 	places     places
 	takeover   sync.Map // "user\x00client" → *Conn
+
+	refusals    refusalLimiter
+	heldRequest atomic.Bool // ServeHTTP has logged that it keeps requests open
 }
 
 // step is one thing to carry out on conns and rooms: an event of the protocol, or a function.

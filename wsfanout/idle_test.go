@@ -4,6 +4,7 @@ package wsfanout_test
 
 import (
 	"fmt"
+	"net/http"
 	"runtime"
 	"testing"
 	"time"
@@ -15,7 +16,13 @@ import (
 
 // A socket that is subscribed and has nothing to say costs little, most of it the stack of the goroutine that reads it.
 func TestIdleSocketIsSmall(t *testing.T) {
+	t.Run("request ended", func(t *testing.T) { testIdleSocket(t, "immutable", 16_000) })
+	t.Run("request held", func(t *testing.T) { testIdleSocket(t, new("may be pooled"), 48_000) })
+}
+
+func testIdleSocket(t *testing.T, value any, limit int) {
 	s := start(t, wsfanout.Config{MaxPerUser: 1 << 20})
+	s.mount(func(w http.ResponseWriter, r *http.Request) { s.hub.ServeHTTP(w, withValue(r, value)) })
 	settled(t, s)
 	clients, n := newSwarm(t), 0
 	add := func(k int) {
@@ -40,6 +47,6 @@ func TestIdleSocketIsSmall(t *testing.T) {
 	add(more)
 	each := (memory() - before) / more
 	t.Logf("%d bytes for each socket, its client's end included", each)
-	require.LessOrEqual(t, each, 16_000) // of which the race detector has its part
+	require.LessOrEqual(t, each, limit) // of which the race detector has its part
 	require.LessOrEqual(t, runtime.NumGoroutine(), goroutines+more+10)
 }

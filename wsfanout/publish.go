@@ -83,6 +83,9 @@ func (h *Hub) Publish(ctx context.Context, topic string, data []byte, opts *Publ
 		return Position{}, fmt.Errorf("wsfanout: publish: hub does not run: %w", context.Cause(ctx))
 	}
 	h.holdBack(ctx, topic)
+	if ctx.Err() != nil { // the publishing socket may have been revoked during the wait
+		return Position{}, fmt.Errorf("%w: %w", ErrUncertain, context.Cause(ctx))
+	}
 	done := make(chan ack, 1)
 	var handle home.Handle
 	var err error

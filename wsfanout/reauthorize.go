@@ -139,6 +139,8 @@ func (h *Hub) reauthorize(ctx context.Context) {
 }
 
 func (h *Hub) reauthorizeConn(ctx context.Context, c *Conn) {
+	ctx, unbind := c.sock.Bind(ctx)
+	defer unbind()
 	ctx, cancel := context.WithTimeout(ctx, reauthTimeout)
 	defer cancel()
 	h.mu.Lock()
@@ -198,7 +200,7 @@ const (
 
 // ask repeats a question that failed for other reasons than that the answer is no.
 func (h *Hub) ask(ctx context.Context, c *Conn, callback string, question func() error) verdict {
-	for {
+	for !c.sock.Closing() {
 		err := h.guarded(callback, question)
 		switch {
 		case err == nil:
@@ -211,10 +213,14 @@ func (h *Hub) ask(ctx context.Context, c *Conn, callback string, question func()
 		}
 		select {
 		case <-ctx.Done():
+			if c.sock.Closing() {
+				return unknown
+			}
 			h.log.Warn("socket could not be authorized again", "user", c.who.User, "error", err)
 			c.sock.Close(closeTryLater, "cannot be authorized now: reconnect")
 			return unknown
 		case <-time.After(200 * time.Millisecond):
 		}
 	}
+	return unknown
 }

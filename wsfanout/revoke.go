@@ -104,7 +104,8 @@ func clientKey(user, client string) string { return strconv.Quote(user) + client
 
 // Revoke closes all sockets of the user on all nodes, or with a session only those of that session. The clients do not come back by themselves;
 // Authenticate must refuse those that do. A node that is out of reach hears of it before anything else when it is back, if that is within 24 h, and
-// shows nothing to anyone in between; see Config.Reauthorize. It returns when the sockets of this node are closing.
+// shows nothing to anyone in between; see Config.Reauthorize. It returns when the sockets of this node are closing:
+// their further frames are ignored, and the contexts of their running callbacks are canceled.
 func (h *Hub) Revoke(ctx context.Context, user, session string) error {
 	if h.closed() {
 		return ErrClosed

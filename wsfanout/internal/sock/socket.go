@@ -1,14 +1,11 @@
 package sock
 
 import (
-	"bufio"
 	"context"
 	"crypto/tls"
 	"io"
 	"net"
-	"net/http"
 	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -57,30 +54,8 @@ type Socket struct {
 	stuck   time.Time // since when the kernel has taken nothing
 	partial []byte    // control frame that coder has begun
 	linger  *time.Timer
-	drained []func() // called once when the list has become short, from a writer and without the lock
-}
-
-// Accept answers the handshake. A refusal has been written to w. The caller then calls Read until it fails, and Finish.
-func (p *Pool) Accept(w http.ResponseWriter, r *http.Request, origins []string) (*Socket, error) {
-	h := &hijack{ResponseWriter: w, s: &Socket{pool: p, shard: p.shards[p.next.Add(1)%uint64(len(p.shards))], pinged: time.Now()}}
-	mode := websocket.CompressionDisabled
-	if p.cfg.Compress {
-		mode = websocket.CompressionNoContextTakeover
-	}
-	ws, err := websocket.Accept(h, r, &websocket.AcceptOptions{OriginPatterns: origins, CompressionMode: mode})
-	if err != nil {
-		return nil, err
-	}
-	s := h.s
-	s.ws = ws
-	s.deflate = strings.Contains(w.Header().Get("Sec-WebSocket-Extensions"), "server_no_context_takeover")
-	ws.SetReadLimit(p.cfg.ReadLimit)
-	if !p.add(s) {
-		ws.CloseNow()
-		s.cut()
-		return nil, net.ErrClosed
-	}
-	return s, nil
+	cancels []*context.CancelFunc // of the contexts from Bind that are in use
+	drained []func()              // called once when the list has become short, from a writer and without the lock
 }
 
 // Adopt serves a connection that nobody reads from and that has had its handshake. It is written to as any other.
@@ -94,6 +69,47 @@ func (p *Pool) Adopt(nc net.Conn) *Socket {
 func (s *Socket) Read() (b []byte, text bool, err error) {
 	t, b, err := s.ws.Read(context.Background())
 	return b, t == websocket.MessageText, err
+}
+
+// Closing reports whether either side has begun to close the socket.
+func (s *Socket) Closing() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.closing
+}
+
+// Bind returns a child of ctx that is canceled when the socket begins to close, before Close
+// returns. The caller must call cancel. An idle socket pays for no context this way.
+func (s *Socket) Bind(ctx context.Context) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithCancel(ctx)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.closing {
+		cancel()
+		return ctx, cancel
+	}
+	s.cancels = append(s.cancels, &cancel)
+	return ctx, func() {
+		cancel()
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.cancels = slices.DeleteFunc(s.cancels, func(c *context.CancelFunc) bool { return c == &cancel })
+	}
+}
+
+// Abandon marks the socket as closing without a close frame, for a connection that has failed.
+func (s *Socket) Abandon() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.markClosingLocked()
+}
+
+func (s *Socket) markClosingLocked() {
+	s.closing = true
+	for _, cancel := range s.cancels {
+		(*cancel)()
+	}
+	s.cancels = nil
 }
 
 // SetReadDeadline bounds Read, for the time until a client has said who it is.
@@ -234,7 +250,7 @@ func (s *Socket) dropLocked() {
 }
 
 func (s *Socket) appendCloseLocked(f *Frame) {
-	s.closing = true
+	s.markClosingLocked()
 	s.queueLocked(f, Direct)
 	s.lingerLocked()
 }
@@ -277,8 +293,14 @@ func (s *Socket) startLocked(l Lane) {
 	}
 }
 
-// cut ends the connection at once; Read and the writers fail. TLS would wait for a client that takes nothing, to say goodbye.
+// cut ends the connection at once; Read and the writers fail.
 func (s *Socket) cut() {
+	s.Abandon()
+	s.closeConn()
+}
+
+// closeConn bypasses TLS, whose closing alert would wait for a client that does not read.
+func (s *Socket) closeConn() {
 	if t, ok := s.nc.(*tls.Conn); ok {
 		t.NetConn().Close()
 		return
@@ -407,10 +429,11 @@ func (s *Socket) nextLocked(h *shard) {
 }
 
 func (s *Socket) failLocked(h *shard) {
-	s.closing, s.off = true, 0
+	s.off = 0
 	s.dropLocked()
 	s.state, s.pending, s.bytes = idle, nil, 0
-	s.cut()
+	s.markClosingLocked()
+	s.closeConn()
 }
 
 // catchUp writes with blocking until nothing is left.
@@ -494,7 +517,8 @@ func (c *conn) Write(b []byte) (int, error) {
 func (c *conn) Close() error {
 	s := c.s
 	s.mu.Lock()
-	s.ended, s.closing = true, true
+	s.ended = true
+	s.markClosingLocked()
 	s.lingerLocked()
 	s.unlock()
 	return s.nc.SetReadDeadline(time.Unix(1, 0))
@@ -502,29 +526,3 @@ func (c *conn) Close() error {
 
 // SetWriteDeadline is ours alone.
 func (c *conn) SetWriteDeadline(time.Time) error { return nil }
-
-// hijack gives coder our conn and small buffers in place of those of net/http. The answer to the handshake has left by then: net/http
-// flushes it before it gives the connection away.
-type hijack struct {
-	http.ResponseWriter
-	s *Socket
-}
-
-// Unwrap hides the ResponseWriter's own Hijack from nobody but coder, which looks at Hijack first.
-func (h *hijack) Unwrap() http.ResponseWriter { return h.ResponseWriter }
-
-func (h *hijack) Hijack() (net.Conn, *bufio.ReadWriter, error) {
-	nc, rw, err := http.NewResponseController(h.ResponseWriter).Hijack()
-	if err != nil {
-		return nil, nil, err
-	}
-	s := h.s
-	s.nc = nc
-	if b, _ := rw.Reader.Peek(rw.Reader.Buffered()); len(b) > 0 {
-		s.pre = slices.Clone(b)
-	}
-	s.raw = tryWriterOf(nc)
-	s.heard.Store(time.Now().UnixNano())
-	c := &conn{Conn: nc, s: s}
-	return c, bufio.NewReadWriter(bufio.NewReaderSize(c, 256), bufio.NewWriterSize(c, 64)), nil
-}

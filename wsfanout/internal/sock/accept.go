@@ -1,0 +1,231 @@
+package sock
+
+import (
+	"bufio"
+	"bytes"
+	"errors"
+	"fmt"
+	"maps"
+	"net"
+	"net/http"
+	"reflect"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/coder/websocket"
+)
+
+// Errors of Accept. They quote nothing from the request.
+var (
+	ErrNotUpgrade = errors.New("the request does not ask for an upgrade")
+	ErrMalformed  = errors.New("the handshake is malformed")
+	ErrOrigin     = errors.New("the origin is not allowed")
+	ErrHijack     = errors.New("cannot hijack the connection")
+	ErrStopped    = errors.New("the pool has stopped")
+)
+
+// Accept performs the handshake. If it fails, it has responded where that was possible. Otherwise
+// the caller calls Read until that fails, and then Finish.
+func (p *Pool) Accept(w http.ResponseWriter, r *http.Request, origins []string) (*Socket, error) {
+	s := &Socket{pool: p, shard: p.shards[p.next.Add(1)%uint64(len(p.shards))], pinged: time.Now()}
+	u := &upgrader{ResponseWriter: w, s: s}
+	opts := &websocket.AcceptOptions{OriginPatterns: origins}
+	if p.cfg.Compress {
+		opts.CompressionMode = websocket.CompressionNoContextTakeover
+	}
+	ws, err := websocket.Accept(u, r, opts)
+	switch {
+	case u.err != nil:
+		return nil, u.err
+	case u.status == http.StatusUpgradeRequired:
+		return nil, ErrNotUpgrade
+	case u.status == http.StatusForbidden:
+		return nil, ErrOrigin
+	case err != nil:
+		return nil, ErrMalformed
+	}
+	s.ws = ws
+	s.deflate = strings.Contains(w.Header().Get("Sec-WebSocket-Extensions"), "server_no_context_takeover")
+	ws.SetReadLimit(p.cfg.ReadLimit)
+	if !p.add(s) {
+		ws.CloseNow()
+		s.cut()
+		return nil, ErrStopped
+	}
+	return s, nil
+}
+
+// upgrader is the ResponseWriter for coder/websocket. It passes refusals on, holds the 101 back
+// until Hijack, and replaces the connection and buffers of net/http with conn and small ones.
+type upgrader struct {
+	http.ResponseWriter
+	s      *Socket
+	status int
+	err    error // of Hijack; coder's own error response is then discarded
+}
+
+func (u *upgrader) WriteHeader(status int) {
+	u.status = status
+	if status != http.StatusSwitchingProtocols && u.err == nil {
+		u.ResponseWriter.WriteHeader(status)
+	}
+}
+
+func (u *upgrader) Write(b []byte) (int, error) {
+	if u.err != nil {
+		return 0, u.err
+	}
+	return u.ResponseWriter.Write(b)
+}
+
+func (u *upgrader) Hijack() (net.Conn, *bufio.ReadWriter, error) {
+	s := u.s
+	if u.err = s.switchProtocols(u.ResponseWriter); u.err != nil {
+		return nil, nil, u.err
+	}
+	s.raw = tryWriterOf(s.nc)
+	s.heard.Store(time.Now().UnixNano())
+	c := &conn{Conn: s.nc, s: s}
+	return c, bufio.NewReadWriter(bufio.NewReaderSize(c, 256), bufio.NewWriterSize(c, 64)), nil
+}
+
+// switchProtocols takes the connection over and sends the 101 response exactly once.
+//
+// Middleware needs the WriteHeader call to add its headers and record the status, but may not pass
+// it on. If the call reached net/http, Hijack sends the response; otherwise it is written here.
+// Where that cannot be observed, the connection is hijacked first, so that net/http sends nothing.
+// That order always works, but makes net/http log a line about the late call.
+func (s *Socket) switchProtocols(w http.ResponseWriter) error {
+	chain := unwrap(w)
+	status, observable := chain.status()
+	if status != 0 {
+		return fmt.Errorf("%w: middleware has already responded with status %d", ErrHijack, status)
+	}
+	headerFirst := observable && !slices.ContainsFunc(chain, hidesHijack)
+	if headerFirst {
+		chain.writeHeader()
+	}
+	nc, rw, err := hijack(w)
+	status, _ = chain.status()
+	if err != nil {
+		if i := slices.IndexFunc(chain, hidesHijack); i >= 0 {
+			w = chain[i] // respond here: gin ignores WriteHeader even after a failed Hijack
+		}
+		if status != 0 {
+			// The status cannot be changed. Failing the write keeps the 101 from the client.
+			_ = http.NewResponseController(chain[len(chain)-1]).SetWriteDeadline(time.Unix(1, 0))
+		} else {
+			for _, name := range []string{"Connection", "Upgrade", "Sec-WebSocket-Accept", "Sec-WebSocket-Extensions"} {
+				w.Header().Del(name)
+			}
+			http.Error(w, "the server cannot hijack this connection", http.StatusNotImplemented)
+		}
+		return fmt.Errorf("%w: %T: %w", ErrHijack, w, err)
+	}
+	if !headerFirst {
+		chain.writeHeader()
+	}
+	if status == 0 {
+		nc.SetWriteDeadline(time.Now().Add(s.pool.cfg.WriteTimeout))
+		if _, err := nc.Write(chain.response()); err != nil {
+			nc.Close()
+			return err
+		}
+		nc.SetWriteDeadline(time.Time{})
+	}
+	s.nc = nc
+	if b, _ := rw.Reader.Peek(rw.Reader.Buffered()); len(b) > 0 {
+		s.pre = slices.Clone(b)
+	}
+	return nil
+}
+
+type unwrapper interface{ Unwrap() http.ResponseWriter }
+
+// hijack calls Hijack, and tries the unwrapped writer if that fails: many wrappers, such as gin's,
+// assert that the next writer is an http.Hijacker and panic if it only has Unwrap.
+func hijack(w http.ResponseWriter) (nc net.Conn, rw *bufio.ReadWriter, err error) {
+	defer func() {
+		if p := recover(); p != nil {
+			err = fmt.Errorf("panic in Hijack: %v", p)
+		}
+		if u, ok := w.(unwrapper); ok && err != nil {
+			nc, rw, err = hijack(u.Unwrap())
+		}
+	}()
+	if h, ok := w.(http.Hijacker); ok {
+		return h.Hijack()
+	}
+	return nil, nil, http.ErrNotSupported
+}
+
+func hidesHijack(w http.ResponseWriter) bool {
+	switch w.(type) {
+	case http.Hijacker, unwrapper:
+		return false
+	}
+	return true
+}
+
+// writers is a ResponseWriter followed by those that it wraps.
+type writers []http.ResponseWriter
+
+// unwrap follows Unwrap methods and embedded ResponseWriters as far as they lead.
+func unwrap(w http.ResponseWriter) (chain writers) {
+	for w != nil {
+		chain = append(chain, w)
+		if u, ok := w.(unwrapper); ok {
+			w = u.Unwrap()
+		} else if f := field(w, "ResponseWriter"); f.IsValid() && f.CanInterface() {
+			w, _ = reflect.TypeAssert[http.ResponseWriter](f)
+		} else {
+			break
+		}
+	}
+	return chain
+}
+
+// field returns the named field of w, or the zero Value.
+func field(w http.ResponseWriter, name string) reflect.Value {
+	if v := reflect.Indirect(reflect.ValueOf(w)); v.Kind() == reflect.Struct {
+		return v.FieldByName(name)
+	}
+	return reflect.Value{}
+}
+
+// status returns the status that net/http has been given, or 0, and whether it can be observed.
+// net/http has no accessor for it.
+func (c writers) status() (status int64, ok bool) {
+	last := c[len(c)-1]
+	if f := field(last, "status"); f.CanInt() && reflect.TypeOf(last).String() == "*http.response" {
+		return f.Int(), true
+	}
+	return 0, false
+}
+
+// writeHeader passes the status 101 through the middleware, including any outside of gin.
+func (c writers) writeHeader() {
+	c[0].WriteHeader(http.StatusSwitchingProtocols)
+	for _, w := range c {
+		gin, ok := w.(interface {
+			Status() int
+			WriteHeaderNow()
+		})
+		if ok && gin.Status() == http.StatusSwitchingProtocols {
+			gin.WriteHeaderNow()
+		}
+	}
+}
+
+// response encodes the 101 response with the headers of all writers.
+func (c writers) response() []byte {
+	header := http.Header{}
+	for _, w := range slices.Backward(c) {
+		maps.Copy(header, w.Header())
+	}
+	b := bytes.NewBufferString("HTTP/1.1 101 Switching Protocols\r\n")
+	_ = header.WriteSubset(b, map[string]bool{"Content-Length": true, "Transfer-Encoding": true})
+	b.WriteString("\r\n")
+	return b.Bytes()
+}

@@ -1,0 +1,128 @@
+package wsfanout
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"math/rand/v2"
+	"net/http"
+	"net/url"
+	"strconv"
+	"sync"
+	"time"
+
+	"github.com/nines-go/nines/wsfanout/internal/sock"
+)
+
+// A refusal is a reason why a socket did not open. Those of normal operation have level Info.
+type refusal struct {
+	level         slog.Level
+	cause, remedy string
+}
+
+var (
+	refusedNotServing = refusal{slog.LevelInfo, "not serving",
+		"this is normal during startup and shutdown; otherwise call Hub.Run and check the transport"}
+	refusedMaxConns = refusal{slog.LevelWarn, "too many connections",
+		"add nodes or raise Config.MaxConns"}
+	refusedMaxPerAddress = refusal{slog.LevelWarn, "too many connections from this address",
+		"raise Config.MaxPerAddress; behind a proxy, set Config.RemoteAddr"}
+	refusedMaxPerUser = refusal{slog.LevelWarn, "too many connections of this user",
+		"give each user their own Identity.User, or raise Config.MaxPerUser"}
+	refusedForbidden = refusal{slog.LevelInfo, "credentials rejected",
+		"the user must sign in again"}
+	refusedNoCookie = refusal{slog.LevelInfo, "no credentials",
+		"the user must sign in; check that the session cookie reaches this endpoint"}
+	refusedAuthFailed = refusal{slog.LevelWarn, "cannot authenticate now",
+		"fix the error; for bad credentials, return ErrForbidden so that clients stop retrying"}
+	refusedNoFirstFrame = refusal{slog.LevelInfo, "no first frame",
+		"the client must send its credentials within 5 s and within Config.MaxFrame"}
+	refusedClientID = refusal{slog.LevelWarn, "client or count is malformed",
+		"send a client of at most 64 bytes with a numeric count, or neither"}
+	refusedReplaced = refusal{slog.LevelInfo, "a newer connection of this client exists",
+		"give each client its own ID and raise count with each connection"}
+	refusedOnConnect = refusal{slog.LevelInfo, "forbidden by OnConnect",
+		"check the user's permissions"}
+	refusedOnConnectFailed = refusal{slog.LevelWarn, "OnConnect failed",
+		"fix the error; clients retry"}
+	refusedNotUpgrade = refusal{slog.LevelWarn, "not a WebSocket upgrade",
+		"a proxy must use HTTP/1.1 and forward the Upgrade and Connection headers for this path " +
+			"(nginx: proxy_http_version 1.1; proxy_set_header Upgrade $http_upgrade; " +
+			"proxy_set_header Connection upgrade)"}
+	refusedMalformed = refusal{slog.LevelWarn, "malformed handshake",
+		"the client must send a GET request for WebSocket version 13 with one valid Sec-WebSocket-Key"}
+	refusedOrigin = refusal{slog.LevelWarn, "origin not allowed",
+		"if the page is yours, add its host and port to Config.Origins, or have the proxy forward " +
+			"the Host header with its port (nginx: proxy_set_header Host $http_host)"}
+	refusedHijack = refusal{slog.LevelError, "ResponseWriter cannot be hijacked",
+		"mount the hub outside of that middleware, or give its writer an Unwrap or Hijack method"}
+	refusedConnLost = refusal{slog.LevelInfo, "connection lost during the handshake",
+		"if this is frequent, check the timeouts of clients and proxies"}
+)
+
+// refusalInterval is the shortest time between two log records for one cause.
+const refusalInterval = 10 * time.Second
+
+// refusalLimiter limits each cause separately, so that a flood of one does not hide another.
+type refusalLimiter struct {
+	mu         sync.Mutex
+	next       map[string]time.Duration
+	suppressed map[string]int
+}
+
+// allow reports whether to log a cause now, and how often it was suppressed since its last record.
+func (l *refusalLimiter) allow(cause string, now time.Duration) (suppressed int, ok bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.next == nil {
+		l.next, l.suppressed = map[string]time.Duration{}, map[string]int{}
+	}
+	if now < l.next[cause] {
+		l.suppressed[cause]++
+		return 0, false
+	}
+	suppressed = l.suppressed[cause]
+	l.next[cause], l.suppressed[cause] = now+refusalInterval, 0
+	return suppressed, true
+}
+
+// logRefusal logs why the socket did not open. The attributes must not include the URL, cookies or
+// the text of an ErrForbidden, all of which may hold credentials.
+func (v *visit) logRefusal(why refusal, attrs ...any) {
+	h := v.hub
+	if n, ok := h.refusals.allow(why.cause, h.now()); ok {
+		all := []any{"cause", why.cause, "remedy", why.remedy, "remote", v.remote, "suppressed", n}
+		h.log.Log(context.Background(), why.level, "websocket handshake refused", append(all, attrs...)...)
+	}
+}
+
+// retryLater refuses the request with 503.
+func (v *visit) retryLater(w http.ResponseWriter, why refusal, attrs ...any) {
+	v.logRefusal(why, attrs...)
+	v.hub.count.refused.Add(1)
+	w.Header().Set("Retry-After", strconv.Itoa(retryMin+rand.IntN(retryMin))) // not all at once
+	http.Error(w, why.cause, http.StatusServiceUnavailable)
+}
+
+// logAcceptError logs an error of sock.Pool.Accept.
+func (v *visit) logAcceptError(r *http.Request, err error) {
+	switch {
+	case errors.Is(err, sock.ErrOrigin):
+		origin := "null or malformed"
+		if u, err := url.Parse(r.Header.Get("Origin")); err == nil && u.Host != "" {
+			origin = fmt.Sprintf("%.32s://%.260s", u.Scheme, u.Host)
+		}
+		v.logRefusal(refusedOrigin, "origin", origin, "host", fmt.Sprintf("%.260s", r.Host))
+	case errors.Is(err, sock.ErrNotUpgrade):
+		v.logRefusal(refusedNotUpgrade, "protocol", r.Proto, "route", r.Pattern)
+	case errors.Is(err, sock.ErrMalformed):
+		v.logRefusal(refusedMalformed)
+	case errors.Is(err, sock.ErrHijack):
+		v.logRefusal(refusedHijack, "error", err)
+	case errors.Is(err, sock.ErrStopped):
+		v.logRefusal(refusedNotServing)
+	default:
+		v.logRefusal(refusedConnLost, "error", err)
+	}
+}

@@ -1,0 +1,278 @@
+package wsfanout
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"net/http"
+	"runtime/debug"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/nines-go/nines/wsfanout/internal/reqctx"
+	"github.com/nines-go/nines/wsfanout/internal/sock"
+)
+
+// visit is a socket from the first word of its handshake to its end.
+type visit struct {
+	hub    *Hub
+	remote string  // the peer's address, for the log
+	addr   *string // counted for MaxPerAddress
+	user   *string // counted for MaxPerUser
+	who    Identity
+	since  time.Duration // when it began to authenticate
+	client string
+	number uint64
+	sock   *sock.Socket
+	conn   *Conn // nil until the hub has registered the socket
+}
+
+func (v *visit) end() {
+	if v.user != nil {
+		v.hub.places.leave("user", *v.user)
+	}
+	if v.addr != nil {
+		v.hub.places.leave("address", *v.addr)
+	}
+	v.hub.open.Add(-1)
+	v.hub.handlers.Done()
+}
+
+func (v *visit) takeUser() bool {
+	user := v.who.User
+	if !v.hub.places.take("user", user, v.hub.cfg.MaxPerUser) {
+		return false
+	}
+	v.user = &user
+	return true
+}
+
+// ServeHTTP is the WebSocket endpoint. It normally returns after the handshake, which frees the
+// request's buffers and stack. If the request's context holds a value that might be reused for
+// another request, it returns when the socket has closed; see [Config.NoRequestValues].
+func (h *Hub) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	v := &visit{hub: h, remote: r.RemoteAddr, since: h.now()}
+	if !h.enter() {
+		v.retryLater(w, refusedNotServing)
+		return
+	}
+	done := v.end
+	defer func() { done() }()
+	if !v.handshake(w, r) {
+		return
+	}
+	ctx, obstacle := context.Background(), ""
+	if !h.cfg.NoRequestValues {
+		ctx, obstacle = reqctx.Detach(r.Context())
+	}
+	if ctx == nil {
+		if !h.heldRequest.Swap(true) {
+			h.log.Info("requests stay open as long as their sockets, because a context value may be pooled",
+				"type", obstacle, "remedy", "if callbacks need no request values, set Config.NoRequestValues")
+		}
+		ctx, release := reqctx.Borrow(r.Context())
+		defer release()
+		v.serve(ctx)
+		return
+	}
+	done = func() {}
+	h.handlers.Go(func() {
+		defer v.end()
+		v.serve(ctx)
+	})
+}
+
+// handshake upgrades the request, or responds with a refusal, logs it and returns false.
+func (v *visit) handshake(w http.ResponseWriter, r *http.Request) bool {
+	h := v.hub
+	if h.open.Add(1) > int64(h.cfg.MaxConns) {
+		v.retryLater(w, refusedMaxConns)
+		return false
+	}
+	if h.cfg.MaxPerAddress > 0 {
+		addr := h.cfg.RemoteAddr(r)
+		if !h.places.take("address", addr, h.cfg.MaxPerAddress) {
+			v.retryLater(w, refusedMaxPerAddress)
+			return false
+		}
+		v.addr = &addr
+	}
+	if h.cfg.Authenticate != nil && !v.authenticate(w, r) {
+		return false
+	}
+	q := r.URL.Query()
+	var err error
+	v.number, err = strconv.ParseUint(q.Get("count"), 10, 53)
+	if v.client = strings.Clone(q.Get("client")); v.client != "" && (err != nil || len(v.client) > 64) {
+		v.logRefusal(refusedClientID)
+		http.Error(w, refusedClientID.cause, http.StatusBadRequest)
+		return false
+	}
+	if v.sock, err = h.pool.Accept(w, r, h.cfg.Origins); err != nil {
+		v.logAcceptError(r, err)
+	}
+	return err == nil
+}
+
+func (v *visit) authenticate(w http.ResponseWriter, r *http.Request) bool {
+	var err error
+	switch v.who, err = v.hub.cfg.Authenticate(r); {
+	case errors.Is(err, ErrForbidden):
+		v.logRefusal(refusedForbidden)
+		http.Error(w, http.StatusText(http.StatusForbidden), http.StatusForbidden)
+	case errors.Is(err, http.ErrNoCookie):
+		v.logRefusal(refusedNoCookie)
+		http.Error(w, http.StatusText(http.StatusUnauthorized), http.StatusUnauthorized)
+	case err != nil:
+		v.retryLater(w, refusedAuthFailed, "error", err)
+	case !v.takeUser():
+		v.retryLater(w, refusedMaxPerUser)
+	default:
+		return true
+	}
+	return false
+}
+
+// serve runs the socket after the handshake. Its goroutine only reads, because its stack is most
+// of the cost of an idle socket.
+func (v *visit) serve(ctx context.Context) {
+	defer v.sock.Finish()
+	running := v.begin(ctx)
+	for !v.sock.Closing() {
+		b, text, err := v.sock.Read()
+		if err != nil {
+			break
+		}
+		if running != nil {
+			<-running
+		}
+		running = v.step(ctx, func(ctx context.Context) {
+			if !v.sock.Closing() {
+				v.conn.take(ctx, b, text)
+			}
+		})
+	}
+	v.sock.Abandon()
+	if running != nil {
+		<-running
+	}
+	if v.conn != nil {
+		v.hub.leave(v.conn)
+	}
+}
+
+// slowStep is how long a step runs before the reader resumes in order to notice a disconnect.
+// Reading at once would cancel the last message of a client that publishes and then closes.
+const slowStep = time.Second
+
+// step runs fn on a new goroutine, with a context that ends with the socket. A panic closes this
+// socket only. If fn is still running after slowStep, step returns a channel that is closed when
+// fn returns; otherwise it returns nil.
+func (v *visit) step(ctx context.Context, fn func(ctx context.Context)) (running <-chan struct{}) {
+	done := make(chan struct{})
+	v.hub.handlers.Go(func() {
+		defer close(done)
+		returned := false
+		defer func() {
+			if !returned {
+				v.hub.log.Error("panic while serving a socket", "panic", recover(), "stack", string(debug.Stack()))
+				v.sock.Close(closeInternal, "internal error")
+			}
+		}()
+		ctx, cancel := v.sock.Bind(ctx)
+		defer cancel()
+		fn(ctx)
+		returned = true
+	})
+	slow := time.NewTimer(slowStep)
+	defer slow.Stop()
+	select {
+	case <-done:
+		return nil
+	case <-slow.C:
+		return done
+	}
+}
+
+// begin runs the first step, which either sets v.conn or closes the socket.
+func (v *visit) begin(ctx context.Context) (running <-chan struct{}) {
+	if v.hub.cfg.Authenticate != nil {
+		return v.step(ctx, v.open)
+	}
+	deadline := time.Now().Add(authTimeout)
+	v.sock.SetReadDeadline(deadline)
+	first, _, err := v.sock.Read()
+	if err != nil {
+		v.logRefusal(refusedNoFirstFrame)
+		v.closeForRetry(refusedAuthFailed.cause)
+		return nil
+	}
+	v.sock.SetReadDeadline(time.Time{})
+	return v.step(ctx, func(ctx context.Context) {
+		authCtx, cancel := context.WithDeadline(ctx, deadline)
+		defer cancel()
+		switch v.who, err = v.hub.cfg.AuthenticateFrame(authCtx, first); {
+		case errors.Is(err, ErrForbidden):
+			v.logRefusal(refusedForbidden)
+			v.sock.Close(closeUnauthorized, "not authenticated")
+		case v.sock.Closing():
+			v.logRefusal(refusedConnLost)
+		case err != nil:
+			v.logRefusal(refusedAuthFailed, "error", err)
+			v.closeForRetry(refusedAuthFailed.cause)
+		case !v.takeUser():
+			v.logRefusal(refusedMaxPerUser)
+			v.closeForRetry(refusedMaxPerUser.cause)
+		default:
+			v.open(ctx)
+		}
+	})
+}
+
+func (v *visit) closeForRetry(reason string) {
+	v.hub.count.refused.Add(1)
+	v.sock.Close(closeTryLater, reason)
+}
+
+// open registers an authenticated socket, greets it and calls OnConnect.
+func (v *visit) open(ctx context.Context) {
+	h := v.hub
+	c := &Conn{
+		hub: h, id: rand.Text(), who: v.who, sock: v.sock, number: v.number, since: v.since,
+		subs: map[string]*sub{}, allowed: map[string]struct{}{},
+		frames: newBucket(h.cfg.MaxPerSecond), volume: newBucket(h.cfg.MaxBytesPerSecond),
+	}
+	if v.client != "" {
+		c.key = clientKey(v.who.User, v.client)
+	}
+	if why, ok := h.join(c); !ok {
+		v.logRefusal(why)
+		return
+	}
+	v.conn = c
+	h.greetSocket(c)
+	if h.cfg.OnConnect == nil || v.sock.Closing() {
+		return
+	}
+	switch err := h.cfg.OnConnect(ctx, c); {
+	case err == nil || v.sock.Closing():
+		return
+	case errors.Is(err, ErrForbidden):
+		v.logRefusal(refusedOnConnect)
+	default:
+		v.logRefusal(refusedOnConnectFailed, "error", err)
+	}
+	v.sock.Close(closePolicy, "refused")
+}
+
+// enter counts a handler while the hub accepts.
+func (h *Hub) enter() bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if !h.accept.Load() {
+		return false
+	}
+	h.handlers.Add(1)
+	return true
+}

@@ -3,6 +3,7 @@
 package engine
 
 import (
+	"debug/buildinfo"
 	"fmt"
 	"os"
 	"os/exec"
@@ -73,7 +74,7 @@ var (
 // the same directory.
 type Program struct {
 	Path    string // absolute, without symbolic links
-	Version string // as the program reports it
+	Version string
 }
 
 // Find returns the first program of the right version among those that scripts/setup installs
@@ -101,11 +102,21 @@ func (e Engine) Find() (Program, error) {
 		} else if m := regexp.MustCompile(e.version).FindSubmatch(out); m == nil {
 			fmt.Fprintf(&rejected, " (%s reports %q)", candidate, line)
 		} else {
-			return Program{Path: path, Version: string(m[1])}, nil
+			return Program{Path: path, Version: release(path, string(m[1]))}, nil
 		}
 	}
 	return Program{}, fmt.Errorf("%s was not found%s: %s, or put its %s on PATH",
 		e.Name, &rejected, e.remedy, e.program)
+}
+
+// release replaces the version "git", which versitygw reports when go install has built it.
+func release(path, reported string) string {
+	if reported == "git" {
+		if info, err := buildinfo.ReadFile(path); err == nil {
+			return info.Main.Version
+		}
+	}
+	return reported
 }
 
 // fromSetup locates a program that scripts/setup has installed from conda-forge. The script

@@ -20,7 +20,7 @@ const (
 type faults struct {
 	homes     int        // homes of a busy topic that it kills
 	leaders   int        // leaders that it kills
-	databases [][]string // keys, with -db postgres
+	databases [][]string // keys, with database servers
 }
 
 var allFaults = faults{homes: 3, leaders: 1, databases: databaseFaults}
@@ -38,7 +38,7 @@ type verdict struct {
 	LeadersKilled int  `json:"leaders_killed"`
 	LeaderChanges int  `json:"leader_changes"`
 	Files         int  `json:"files"`           // uploaded, one after each death, and read back ever after
-	Databases     int  `json:"database_faults"` // with -db postgres: replica killed, replica behind, master killed and another promoted
+	Databases     int  `json:"database_faults"` // with database servers: replica killed, replica behind, master killed and another promoted
 	Failover      p50m `json:"failover_ms"`
 	Reconnect     p5p9 `json:"reconnect_ms"`
 	OK            bool `json:"ok"`
@@ -104,6 +104,7 @@ func (s *script) run(ctx context.Context, l loadOptions) error {
 	defer load.close()
 	s.load = load
 	fmt.Printf("%d nodes, %s, %d rooms, %d sockets, %d messages/s for %s\n", len(s.c.nodes), s.c.storage(), l.rooms, l.sockets, l.rate, l.duration)
+	fmt.Println("console:", s.c.consoleURL())
 	end := time.Now().Add(l.duration)
 	for time.Now().Before(end) || s.v.HomesKilled < s.wants.homes || s.v.LeadersKilled < s.wants.leaders || s.v.Databases < len(s.wants.databases) {
 		if time.Now().After(end.Add(overtime)) {

@@ -2,41 +2,44 @@ package demo_test
 
 import (
 	"os"
-	"os/exec"
-	"path/filepath"
-	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines/examples/chat/internal/demo"
+	"github.com/nines-go/nines/internal/engine"
 	"github.com/nines-go/nines/internal/lab"
 )
 
-// needPostgres skips the test where the demo's database servers cannot be had.
-func needPostgres(t *testing.T) {
-	_, err := exec.LookPath("initdb")
-	if found, _ := filepath.Glob("/usr/lib/postgresql/*/bin/initdb"); len(found) > 0 {
-		err = nil
-	}
-	lab.Need(t, "PostgreSQL", err)
+// need ends the test as lab.Need does if an engine is not installed.
+func need(t *testing.T, e engine.Engine) engine.Program {
+	t.Helper()
+	program, err := e.Find()
+	lab.Need(t, e.Name, err)
+	return program
 }
 
-// needS3 skips the test where the demo's object store cannot be had.
-func needS3(t *testing.T) {
-	_, err := demo.FindS3()
-	lab.Need(t, "versitygw", err)
-}
+// servers are the engines behind the values of -db.
+var servers = map[string]engine.Engine{"postgres": engine.Postgres, "mysql": engine.MySQL8}
 
 // The script kills nodes, and the master of the database, while people write: nothing is lost and nothing comes twice.
 func TestAuto(t *testing.T) {
-	needPostgres(t)
-	needS3(t)
-	if os.Getenv(chaosLong) == "" {
-		require.NoError(t, demo.Auto(t.Context(), false, "postgres", "s3"))
-		return
+	whole := os.Getenv(chaosLong) != ""
+	dbs, stores := []string{"postgres", "mysql"}, []string{"s3"}
+	if whole {
+		dbs, stores = append(dbs, "sqlite"), append(stores, "local")
 	}
-	for _, storage := range [][]string{{"sqlite", "local"}, {"sqlite", "s3"}, {"postgres", "local"}, {"postgres", "s3"}} {
-		t.Run(strings.Join(storage, " "), func(t *testing.T) { require.NoError(t, demo.Auto(t.Context(), true, storage...)) })
+	for _, db := range dbs {
+		for _, files := range stores {
+			t.Run(db+" "+files, func(t *testing.T) {
+				if e, ok := servers[db]; ok {
+					need(t, e)
+				}
+				if _, err := engine.Versitygw.Find(); err != nil && files == "s3" {
+					need(t, engine.MinIO)
+				}
+				require.NoError(t, demo.Auto(t.Context(), whole, db, files))
+			})
+		}
 	}
 }

@@ -18,6 +18,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines/examples/chat/internal/demo"
+	"github.com/nines-go/nines/internal/lab"
 )
 
 // The environment of the chaos test: NINES_CHAOS is how long it goes on with new seeds (1 is ten minutes), NINES_CHAOS_SEED replays one.
@@ -81,6 +82,7 @@ func draw(seed uint64, faults int) plan {
 
 // Processes are killed, paused, cut off and stopped at random, sometimes two at once, while people publish and read: nothing happens silently.
 func TestChaos(t *testing.T) {
+	lab.Need(t, "a cluster of chat servers", nil)
 	if text := os.Getenv(chaosSeed); text != "" {
 		seed, err := strconv.ParseUint(text, 10, 64)
 		require.NoError(t, err, chaosSeed)

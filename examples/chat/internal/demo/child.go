@@ -34,6 +34,8 @@ func runNode(path string) int {
 				network.Cut()
 			case "heal":
 				network.Heal()
+			case "stop":
+				end()
 			}
 		}
 		os.Exit(3) // the supervisor is gone

@@ -16,6 +16,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"github.com/nines-go/nines/cluster/console"
 )
 
 const host = "127.0.0.1"
@@ -28,7 +30,7 @@ type options struct {
 	nodes int
 	addr  string // of the proxy
 	dir   string // "": a temporary one, removed at the end
-	db    string // sqlite or postgres
+	db    string // sqlite, postgres or mysql
 	files string // local or s3
 }
 
@@ -37,9 +39,10 @@ type demoCluster struct {
 	dir    string
 	temp   bool
 	url    string // of the proxy
+	token  string // the AdminToken of all nodes, new in each run
 	nodes  []*process
-	db     *postgres // nil: a file of SQLite
-	s3     *objects  // nil: a folder
+	db     *databases // nil: a file of SQLite
+	s3     *objects   // nil: a folder
 	proxy  *Proxy
 	server *http.Server
 	stop   context.CancelFunc
@@ -48,7 +51,7 @@ type demoCluster struct {
 
 // launch starts the proxy and all nodes, and returns when every node listens.
 func launch(ctx context.Context, o options) (_ *demoCluster, err error) {
-	c := &demoCluster{dir: o.dir}
+	c := &demoCluster{dir: o.dir, token: rand.Text()}
 	if c.dir == "" {
 		if c.dir, err = os.MkdirTemp("", "nines-demo-"); err != nil {
 			return nil, err
@@ -66,21 +69,8 @@ func launch(ctx context.Context, o options) (_ *demoCluster, err error) {
 	if err := os.MkdirAll(filepath.Join(c.dir, "files"), 0o700); err != nil {
 		return nil, fmt.Errorf("-dir %q cannot be made: %w: give a directory that this user may write", o.dir, err)
 	}
-	if o.db == "postgres" {
-		if c.db, err = newPostgres(c.dir); err != nil {
-			return nil, err
-		}
-		if err := c.db.start(ctx); err != nil {
-			return nil, err
-		}
-	}
-	if o.files == "s3" {
-		if c.s3, err = newObjects(c.dir); err != nil {
-			return nil, err
-		}
-		if err := c.s3.start(ctx); err != nil {
-			return nil, err
-		}
+	if err := c.startStorage(ctx, o); err != nil {
+		return nil, err
 	}
 	l, err := listen(o.addr)
 	if err != nil {
@@ -100,6 +90,31 @@ func launch(ctx context.Context, o options) (_ *demoCluster, err error) {
 	wg.Wait()
 	return c, errors.Join(errs...)
 }
+
+// startStorage finds the servers that o asks for, and starts them if none is missing.
+func (c *demoCluster) startStorage(ctx context.Context, o options) error {
+	var dbErr, s3Err error
+	switch o.db {
+	case "postgres":
+		c.db, dbErr = newPostgres(c.dir)
+	case "mysql":
+		c.db, dbErr = newMySQL(c.dir)
+	}
+	if o.files == "s3" {
+		c.s3, s3Err = newObjects(c.dir)
+	}
+	err := errors.Join(dbErr, s3Err)
+	if err == nil && c.db != nil {
+		err = c.db.start(ctx)
+	}
+	if err == nil && c.s3 != nil {
+		err = c.s3.start(ctx)
+	}
+	return err
+}
+
+// consoleURL is a link to the console that signs in.
+func (c *demoCluster) consoleURL() string { return console.SignInURL(c.url+"/admin/ha/", c.token) }
 
 // listen takes the proxy's address, or a free port of the same host when it is taken.
 func listen(addr string) (net.Listener, error) {
@@ -148,7 +163,7 @@ func (c *demoCluster) configure(n int) error {
 		config, log := nodeDir(c.dir, i+1)
 		addr := net.JoinHostPort(host, strconv.Itoa(pair[0]))
 		text, err := json.MarshalIndent(map[string]any{
-			"ServiceSettings": map[string]any{"ListenAddress": addr, "SiteURL": c.url},
+			"ServiceSettings": map[string]any{"ListenAddress": addr, "SiteURL": c.url, "AdminToken": c.token},
 			"ClusterSettings": map[string]any{
 				"Enable": true, "ClusterName": "demo", "NodeName": name,
 				"BindAddress": host, "AdvertiseAddress": host, "GossipPort": pair[1],
@@ -170,17 +185,20 @@ func (c *demoCluster) configure(n int) error {
 
 // key32 is the cluster's key. It is kept in the folder, so that a second run there is of the same cluster as what the first has left behind.
 func (c *demoCluster) key32() (string, error) {
-	path := filepath.Join(c.dir, "cluster.key")
-	text, err := os.ReadFile(path)
-	if err == nil {
-		return strings.TrimSpace(string(text)), nil
-	}
 	key := make([]byte, 32)
 	if _, err := rand.Read(key); err != nil {
 		return "", err
 	}
-	encoded := base64.StdEncoding.EncodeToString(key)
-	return encoded, os.WriteFile(path, []byte(encoded+"\n"), 0o600)
+	return keptSecret(filepath.Join(c.dir, "cluster.key"), base64.StdEncoding.EncodeToString(key))
+}
+
+// keptSecret returns the secret in a file. If there is none, it stores and returns fresh.
+func keptSecret(path, fresh string) (string, error) {
+	text, err := os.ReadFile(path)
+	if errors.Is(err, os.ErrNotExist) {
+		return fresh, os.WriteFile(path, []byte(fresh+"\n"), 0o600)
+	}
+	return strings.TrimSpace(string(text)), err
 }
 
 // serve runs the proxy on l.
@@ -323,10 +341,10 @@ func (c *demoCluster) unsettled(ctx context.Context) string {
 func (c *demoCluster) storage() string {
 	database, files := "SQLite", "a folder"
 	if c.db != nil {
-		database = "PostgreSQL with two replicas"
+		database = c.db.title + " with two replicas"
 	}
 	if c.s3 != nil {
-		files = "S3"
+		files = c.s3.title
 	}
 	return database + ", files in " + files
 }

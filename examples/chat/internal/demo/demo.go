@@ -1,5 +1,5 @@
 // Package demo runs a whole cluster on one machine: three nodes as child processes, a proxy in front of them, a database and a folder. The
-// database is a file, or three servers of PostgreSQL.
+// database is a file, or three servers of PostgreSQL or MySQL.
 // Keys, or a script, kill, pause, cut, stop and restart the nodes while people, or a load, go on chatting.
 package demo
 
@@ -29,8 +29,8 @@ func Main(ctx context.Context, args []string) int {
 	flags.IntVar(&o.nodes, "n", 3, "number of nodes, 1 to 9")
 	flags.StringVar(&o.addr, "addr", host+":8080", "address of the proxy")
 	flags.StringVar(&o.dir, "dir", "", "folder of the database, the files and the logs; kept at the end (default: a temporary one, removed)")
-	flags.StringVar(&o.db, "db", "sqlite", "sqlite, or postgres: a master, a replica and a search replica from this machine's PostgreSQL")
-	flags.StringVar(&o.files, "files", "local", "local, a folder; or s3: a bucket of versitygw, which make setup builds")
+	flags.StringVar(&o.db, "db", "sqlite", "sqlite, a file; or postgres or mysql: a master, a replica and a search replica on this machine")
+	flags.StringVar(&o.files, "files", "local", "local, a folder; or s3: a bucket of MinIO or else versitygw, which make setup installs")
 	flags.DurationVar(&l.duration, "for", 30*time.Second, "with -auto: how long")
 	flags.IntVar(&l.rate, "rate", 200, "with -auto: messages a second, over all rooms")
 	flags.IntVar(&l.rooms, "rooms", 5, "with -auto: rooms")
@@ -79,8 +79,8 @@ func (o options) validate(rest []string, auto bool) error {
 	if o.nodes < 1 || o.nodes > 9 {
 		errs = append(errs, fmt.Errorf("-n %d: give a number from 1 to 9", o.nodes))
 	}
-	if o.db != "sqlite" && o.db != "postgres" {
-		errs = append(errs, fmt.Errorf("-db %q: give sqlite or postgres", o.db))
+	if o.db != "sqlite" && o.db != "postgres" && o.db != "mysql" {
+		errs = append(errs, fmt.Errorf("-db %q: give sqlite, postgres or mysql", o.db))
 	}
 	if o.files != "local" && o.files != "s3" {
 		errs = append(errs, fmt.Errorf("-files %q: give local or s3", o.files))
@@ -119,7 +119,8 @@ func interactive(ctx context.Context, o options) (err error) {
 }
 
 func (c *demoCluster) banner() {
-	fmt.Printf("  chat     %s\n  console  %s/admin/ha/\n  folder   %s\n\n", c.url, c.url, c.dir)
+	fmt.Printf("  chat     %s\n  console  %s\n  storage  %s\n  folder   %s\n\n",
+		c.url, c.consoleURL(), c.storage(), c.dir)
 	c.table(context.Background())
 	fmt.Print(`
   k N  kill -9 node N            z N  pause or resume it (SIGSTOP)
@@ -153,7 +154,7 @@ func (c *demoCluster) table(ctx context.Context) {
 	}
 	if c.db != nil {
 		for i, d := range c.db.servers {
-			fmt.Printf("  %s      %s  %s\n", d.name, d.url(), c.db.state(i))
+			fmt.Printf("  %s      %s  %s\n", d.name, d.dsn, c.db.state(i))
 		}
 	}
 }
@@ -215,7 +216,7 @@ func (c *demoCluster) key(ctx context.Context, line string) (quit bool, err erro
 	start := time.Now()
 	if n, ok := strings.CutPrefix(strings.TrimSpace(rest), "db"); ok || verb == "m" {
 		if c.db == nil {
-			return false, fmt.Errorf("%q is for databases that are servers: start the demo with -db postgres", line)
+			return false, fmt.Errorf("%q is for databases that are servers: start the demo with -db postgres or -db mysql", line)
 		}
 		i, err := strconv.Atoi(n)
 		if err != nil {

@@ -27,6 +27,7 @@ func TestMain(m *testing.M) {
 }
 
 func launch(t *testing.T) *demo.Cluster {
+	lab.Need(t, "a cluster of chat servers", nil)
 	c, err := demo.Launch(t.Context(), 3)
 	require.NoError(t, err)
 	t.Cleanup(func() {
@@ -92,7 +93,7 @@ func TestKeys(t *testing.T) {
 	}
 	settled(t, c)
 	for _, url := range c.NodeURLs() { // each node's own opinion: who was killed and came back is no fault any more
-		until(t, func() string { return red(t, url+"/admin/ha/status.json") })
+		until(t, func() string { return red(t, url+"/admin/ha/status.json", c.Token()) })
 	}
 	for _, line := range []string{"x", "k", "k 9", "k two", "r 1", "k db1", "m 2"} {
 		require.Error(t, c.Key(ctx, line), line)
@@ -100,8 +101,11 @@ func TestKeys(t *testing.T) {
 }
 
 // red returns what a console says when it is red, or does not know the name of a node.
-func red(t *testing.T, url string) string {
-	res, err := http.Get(url)
+func red(t *testing.T, url, token string) string {
+	req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, url, nil)
+	require.NoError(t, err)
+	req.Header.Set("Authorization", "Bearer "+token)
+	res, err := http.DefaultClient.Do(req)
 	require.NoError(t, err)
 	defer res.Body.Close()
 	var d struct {
@@ -133,7 +137,7 @@ func TestBrowser(t *testing.T) {
 	t.Parallel()
 	c := launch(t)
 	cmd := exec.CommandContext(t.Context(), "node", "testdata/browser.mjs")
-	cmd.Env = append(os.Environ(), "CHROMIUM="+chromium, "URL="+c.URL(), "NODES=3", "PLAYWRIGHT="+playwright)
+	cmd.Env = append(os.Environ(), "CHROMIUM="+chromium, "URL="+c.URL(), "CONSOLE="+c.ConsoleURL(), "NODES=3", "PLAYWRIGHT="+playwright)
 	cmd.Stderr = os.Stderr
 	in, err := cmd.StdinPipe()
 	require.NoError(t, err)

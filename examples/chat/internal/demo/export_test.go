@@ -6,6 +6,8 @@ import (
 	"log/slog"
 	"net"
 	"time"
+
+	"github.com/minio/minio-go/v7"
 )
 
 // RunNode is the child process: the test binary re-executes itself as the command does.
@@ -98,8 +100,31 @@ func (c *Cluster) Deaths() (reasons []string) {
 	return reasons
 }
 
-// FindS3 finds the object store.
-var FindS3 = versitygw
+// ConsoleURL is the link that the demo prints.
+func (c *Cluster) ConsoleURL() string { return c.c.consoleURL() }
+
+// Token is the AdminToken of the nodes.
+func (c *Cluster) Token() string { return c.c.token }
+
+// LaunchStorage starts the database and the object store in dir, without nodes.
+func LaunchStorage(ctx context.Context, dir, db, files string) (*Cluster, error) {
+	c, err := launch(ctx, options{addr: host + ":0", dir: dir, db: db, files: files})
+	return &Cluster{c}, err
+}
+
+// Storage names the servers, as the demo prints them.
+func (c *Cluster) Storage() string { return c.c.storage() }
+
+// DSN is the data source of database i, counted from 1.
+func (c *Cluster) DSN(i int) string { return c.c.db.servers[i-1].dsn }
+
+// AdminExec runs a statement on database i, counted from 1, as the administrator.
+func (c *Cluster) AdminExec(ctx context.Context, i int, statement string) error {
+	return c.c.db.servers[i-1].exec(ctx, statement)
+}
+
+// S3 returns a client of the object store.
+func (c *Cluster) S3() (*minio.Client, error) { return c.c.s3.client() }
 
 // Auto runs the script: whole, or with one fault of each sort.
 func Auto(ctx context.Context, whole bool, args ...string) error {
@@ -110,7 +135,7 @@ func Auto(ctx context.Context, whole bool, args ...string) error {
 	o := options{nodes: 3, addr: host + ":0", db: "sqlite", files: "local"}
 	for _, a := range args {
 		switch a {
-		case "postgres":
+		case "postgres", "mysql":
 			o.db = a
 		case "s3":
 			o.files = a

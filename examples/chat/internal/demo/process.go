@@ -17,7 +17,6 @@ import (
 	"strconv"
 	"strings"
 	"sync"
-	"syscall"
 	"time"
 )
 
@@ -51,7 +50,7 @@ func (p *process) start(ctx context.Context) error {
 	defer logFile.Close()
 	cmd := exec.Command(exe, "demo", "-node", p.config)
 	cmd.Stderr = logFile
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // Ctrl-C is the supervisor's to handle
+	cmd.SysProcAttr = detached(nil)
 	stdin, err := cmd.StdinPipe()
 	if err != nil {
 		return err
@@ -89,9 +88,9 @@ func (p *process) start(ctx context.Context) error {
 		if p.cmd == cmd {
 			if p.state != "killed" {
 				if p.state != "stopping" {
-					p.deaths = append(p.deaths, p.name+": "+lastLine(p.log, err))
+					p.deaths = append(p.deaths, p.name+": "+lastLines(p.log, 1, err))
 				}
-				p.state, p.reason = "ended", lastLine(p.log, err)
+				p.state, p.reason = "ended", lastLines(p.log, 1, err)
 			}
 			close(ended)
 		}
@@ -132,7 +131,7 @@ func (p *process) current() (state string, pid int) {
 
 // kill ends the node at once, as a crash does.
 func (p *process) kill() error {
-	if err := p.signal(syscall.SIGKILL, "killed"); err != nil {
+	if err := p.signal((*os.Process).Kill, "killed"); err != nil {
 		return err
 	}
 	p.mu.Lock()
@@ -154,18 +153,19 @@ func (p *process) pause() error {
 		return fmt.Errorf("%s is stopping", p.name)
 	}
 	if on {
-		return p.signal(syscall.SIGCONT, before)
+		return p.signal(resume, before)
 	}
-	return p.signal(syscall.SIGSTOP, "paused")
+	return p.signal(suspend, "paused")
 }
 
-func (p *process) signal(sig syscall.Signal, state string) error {
+// signal calls send with p.mu held, and records the state that results.
+func (p *process) signal(send func(*os.Process) error, state string) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.cmd == nil || p.state == "ended" || p.state == "killed" {
 		return fmt.Errorf("%s is not running", p.name)
 	}
-	if err := p.cmd.Process.Signal(sig); err != nil {
+	if err := send(p.cmd.Process); err != nil {
 		return fmt.Errorf("%s: %w", p.name, err)
 	}
 	p.state = state
@@ -199,7 +199,11 @@ func (p *process) stop(ctx context.Context) error {
 			return err
 		}
 	}
-	if err := p.signal(syscall.SIGTERM, "stopping"); err != nil {
+	ask := func(*os.Process) error { // Windows has no SIGTERM
+		_, err := fmt.Fprintln(p.stdin, "stop")
+		return err
+	}
+	if err := p.signal(ask, "stopping"); err != nil {
 		return err
 	}
 	p.mu.Lock()
@@ -213,14 +217,15 @@ func (p *process) stop(ctx context.Context) error {
 	}
 }
 
-// lastLine is the last thing that the node said before it ended.
-func lastLine(path string, err error) string {
+// lastLines returns the last n lines of a log, or err if it has none.
+func lastLines(path string, n int, err error) string {
 	b, readErr := os.ReadFile(path)
 	text := strings.TrimSpace(string(b))
 	if readErr != nil || text == "" {
 		return fmt.Sprint(err)
 	}
-	return text[strings.LastIndexByte(text, '\n')+1:]
+	lines := strings.Split(text, "\n")
+	return strings.Join(lines[max(0, len(lines)-n):], "\n")
 }
 
 // state is what a node tells of itself at /demo/state.

@@ -12,7 +12,6 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
-	"syscall"
 	"time"
 )
 
@@ -246,7 +245,7 @@ func (b *backend) ask(ctx context.Context) (answered, ready bool) {
 	res, err := b.probe.Do(req)
 	if err != nil {
 		// A node that refuses is ending, or has ended: its connections close by themselves, each after its last answer.
-		ending := errors.Is(err, syscall.ECONNREFUSED) || errors.Is(err, syscall.ECONNRESET) || errors.Is(err, io.EOF)
+		ending := errors.Is(err, errRefused) || errors.Is(err, errReset) || errors.Is(err, io.EOF)
 		return ending, false
 	}
 	defer res.Body.Close()

@@ -2,21 +2,23 @@ package demo
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"net"
 	"os"
-	"os/exec"
 	"path/filepath"
-	"slices"
 	"strconv"
-	"time"
+
+	"github.com/minio/minio-go/v7"
+	"github.com/minio/minio-go/v7/pkg/credentials"
+
+	"github.com/nines-go/nines/internal/engine"
 )
 
-// objects is an S3 server, versitygw, with one bucket.
+// objects is an S3 server, MinIO or versitygw, with one bucket.
 type objects struct {
 	service
-	port int
+	title string // product and version
+	addr  string
 }
 
 // The bucket, and who may use it: the server listens on this machine alone.
@@ -26,68 +28,68 @@ const (
 	bucketSecret = "demo-secret"
 )
 
-// newObjects finds the program; what an earlier demo stored in dir is still there.
+// newObjects finds MinIO, or else versitygw. Neither reads the other's files, so a directory in
+// which an earlier demo stored objects keeps its server.
 func newObjects(dir string) (*objects, error) {
-	program, err := versitygw()
+	minioRoot, versitygwRoot := filepath.Join(dir, "minio"), filepath.Join(dir, "s3")
+	engines := []engine.Engine{engine.MinIO, engine.Versitygw}
+	hint := "versitygw also works, and without -files the demo needs neither"
+	if _, err := os.Stat(versitygwRoot); err == nil {
+		engines, hint = engines[1:], "it wrote the files in "+versitygwRoot
+	} else if _, err := os.Stat(minioRoot); err == nil {
+		engines, hint = engines[:1], "it wrote the files in "+minioRoot
+	}
+	name, program, err := find(engines[0], engines[1:]...)
 	if err != nil {
-		return nil, err
+		return nil, fmt.Errorf("-files s3: %w; %s", err, hint)
+	}
+	root, command := minioRoot, engine.MinIOCommand
+	if name == engine.Versitygw.Name {
+		root, command = versitygwRoot, engine.VersitygwCommand
 	}
 	port, err := freePort(host, 7070)
 	if err != nil {
 		return nil, err
 	}
-	root := filepath.Join(dir, "s3")
-	if err := os.MkdirAll(filepath.Join(root, bucket), 0o700); err != nil {
+	if err := os.MkdirAll(root, 0o700); err != nil {
 		return nil, err
 	}
-	return &objects{port: port, service: service{
-		name: "s3", dir: dir, log: filepath.Join(dir, "s3.log"), end: "TERM",
-		argv: []string{program, "--port", net.JoinHostPort(host, strconv.Itoa(port)), "--quiet", "posix", root},
-		env:  []string{"ROOT_ACCESS_KEY=" + bucketKey, "ROOT_SECRET_KEY=" + bucketSecret},
-	}}, nil
+	o := &objects{
+		service: service{name: "s3", dir: dir, log: filepath.Join(dir, "s3.log"), end: "TERM"},
+		title:   name + " " + program.Version,
+		addr:    net.JoinHostPort(host, strconv.Itoa(port)),
+	}
+	o.argv, o.env = command(engine.S3Config{
+		Program: program.Path, Addr: o.addr, Dir: root, AccessKey: bucketKey, SecretKey: bucketSecret,
+	})
+	return o, nil
 }
 
-// versitygw finds the program on the PATH, or where this repository's set-up puts it.
-func versitygw() (string, error) {
-	if path, err := exec.LookPath("versitygw"); err == nil {
-		return path, nil
-	}
-	cache, err := os.UserCacheDir()
-	if err != nil {
-		return "", err
-	}
-	found, err := filepath.Glob(filepath.Join(cache, "nines", "bin", "versitygw*"))
-	if err != nil || len(found) == 0 {
-		return "", errors.New("-files s3 finds no versitygw: run make setup, which builds it, or leave -files out")
-	}
-	return slices.Max(found), nil
-}
-
-// start returns when the server takes connections.
+// start returns when the server answers and has the bucket.
 func (o *objects) start(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, startPatience)
 	defer cancel()
-	if err := o.service.start(); err != nil {
+	client, err := o.client()
+	if err != nil {
 		return err
 	}
-	for {
-		c, err := new(net.Dialer).DialContext(ctx, "tcp", net.JoinHostPort(host, strconv.Itoa(o.port)))
-		if err == nil {
-			return c.Close()
+	return o.serve(ctx, func(ctx context.Context) error {
+		if exists, err := client.BucketExists(ctx, bucket); exists || err != nil {
+			return err
 		}
-		if !o.runs() {
-			return fmt.Errorf("%s did not start: %s", o.name, lastLine(o.log, err))
-		}
-		if wait(ctx, 20*time.Millisecond) != nil {
-			return fmt.Errorf("%s does not answer: %w", o.name, err)
-		}
-	}
+		return client.MakeBucket(ctx, bucket, minio.MakeBucketOptions{})
+	})
+}
+
+func (o *objects) client() (*minio.Client, error) {
+	creds := credentials.NewStaticV4(bucketKey, bucketSecret, "")
+	return minio.New(o.addr, &minio.Options{Creds: creds, MaxRetries: 1})
 }
 
 // settings are FileSettings for the nodes.
 func (o *objects) settings() map[string]any {
 	return map[string]any{
-		"DriverName": "amazons3", "AmazonS3Endpoint": net.JoinHostPort(host, strconv.Itoa(o.port)), "AmazonS3SSL": false, "AmazonS3Region": "us-east-1",
+		"DriverName": "amazons3", "AmazonS3Endpoint": o.addr, "AmazonS3SSL": false, "AmazonS3Region": "us-east-1",
 		"AmazonS3Bucket": bucket, "AmazonS3AccessKeyId": bucketKey, "AmazonS3SecretAccessKey": bucketSecret,
 	}
 }

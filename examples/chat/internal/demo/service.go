@@ -1,13 +1,37 @@
 package demo
 
 import (
+	"context"
 	"fmt"
 	"io"
 	"os"
 	"os/exec"
+	"path/filepath"
+	"strings"
 	"sync"
-	"syscall"
+	"time"
+
+	"github.com/nines-go/nines/internal/engine"
 )
+
+// startPatience is how long a server may take to answer: it may be on a busy machine.
+const startPatience = 60 * time.Second
+
+// find returns the first of the engines that is installed, or the error of the preferred one.
+func find(preferred engine.Engine, others ...engine.Engine) (name string, _ engine.Program, _ error) {
+	program, err := preferred.Find()
+	if err != nil {
+		for _, e := range others {
+			if program, err := e.Find(); err == nil {
+				return e.Name, program, nil
+			}
+		}
+	}
+	return preferred.Name, program, err
+}
+
+// account is a user of the operating system.
+type account struct{ uid, gid int }
 
 // service is a program beside the nodes: a database server, or an object store. It ends with the demo, however that ends.
 type service struct {
@@ -16,23 +40,48 @@ type service struct {
 	dir  string // where it runs
 	argv []string
 	env  []string
-	as   *syscall.Credential // nil: our own user
-	end  string              // name of the signal that ends it
+	as   *account // nil: our own user
+	end  string   // name of the signal that ends it
 
 	mu    sync.Mutex
-	stdin io.Closer
+	tie   io.Closer     // closing it ends the program
 	ended chan struct{} // closed when it has ended; nil before the first start
 }
 
-// watchScript runs a program until it ends or its own input does, which is the end of this process; then the program gets the signal $0.
-const watchScript = `exec 3<&0
-"$@" </dev/null 3<&- &
-program=$!
-(cat <&3 >/dev/null; kill -"$0" $program) &
-watch=$!
-wait $program
-kill $watch
-`
+// command prepares a program with the service's directory, environment and user.
+func (s *service) command(ctx context.Context, argv []string) *exec.Cmd {
+	cmd := exec.CommandContext(ctx, argv[0], argv[1:]...)
+	cmd.Dir, cmd.SysProcAttr = s.dir, detached(s.as)
+	cmd.Env = append(append(os.Environ(), "LC_ALL=C"), s.env...)
+	return cmd
+}
+
+// run runs one of the server's tools to its end.
+func (s *service) run(ctx context.Context, argv ...string) error {
+	if out, err := s.command(ctx, argv).CombinedOutput(); err != nil {
+		return fmt.Errorf("%s: %w: %s", filepath.Base(argv[0]), err, strings.TrimSpace(string(out)))
+	}
+	return nil
+}
+
+// serve starts the program and waits until ready returns nil.
+func (s *service) serve(ctx context.Context, ready func(context.Context) error) error {
+	if err := s.start(); err != nil {
+		return err
+	}
+	for {
+		err := ready(ctx)
+		if err == nil {
+			return nil
+		}
+		if !s.runs() {
+			return fmt.Errorf("%s did not start; its log ends with:\n%s", s.name, lastLines(s.log, 8, err))
+		}
+		if wait(ctx, 20*time.Millisecond) != nil {
+			return fmt.Errorf("%s does not answer: %w", s.name, err)
+		}
+	}
+}
 
 // start runs the program; whether it works yet, its own protocol tells.
 func (s *service) start() error {
@@ -46,18 +95,14 @@ func (s *service) start() error {
 		return err
 	}
 	defer log.Close()
-	cmd := exec.Command("/bin/sh", append([]string{"-c", watchScript, s.end}, s.argv...)...)
-	cmd.Dir, cmd.Env, cmd.Stdout, cmd.Stderr = s.dir, append(append(os.Environ(), "LC_ALL=C"), s.env...), log, log
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Credential: s.as} // Ctrl-C is the supervisor's to handle
-	stdin, err := cmd.StdinPipe()
+	cmd := s.command(context.Background(), s.argv)
+	cmd.Stdout, cmd.Stderr = log, log
+	tie, err := startTied(cmd, s.end)
 	if err != nil {
-		return err
-	}
-	if err := cmd.Start(); err != nil {
 		return fmt.Errorf("%s: %w", s.name, err)
 	}
 	ended := make(chan struct{})
-	s.stdin, s.ended = stdin, ended
+	s.tie, s.ended = tie, ended
 	go func() {
 		_ = cmd.Wait() // the log says why
 		close(ended)
@@ -87,11 +132,11 @@ func (s *service) runs() bool {
 // kill ends the program with its signal, and returns when it has ended.
 func (s *service) kill() {
 	s.mu.Lock()
-	stdin, ended := s.stdin, s.ended
+	tie, ended := s.tie, s.ended
 	s.mu.Unlock()
 	if ended == nil {
 		return
 	}
-	stdin.Close()
+	tie.Close()
 	<-ended
 }

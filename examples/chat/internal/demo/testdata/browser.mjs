@@ -1,11 +1,12 @@
 // Three people in a real browser, each on another node, and an operator at the console, while the leader is killed. Started by demo_test.go with
-// CHROMIUM, URL (of the proxy), NODES (a number), PLAYWRIGHT (path of playwright-core) and SHOTS (a folder for pictures, or nothing).
+// CHROMIUM, URL (of the proxy), CONSOLE (the link that signs in),
+// NODES (a number), PLAYWRIGHT (path of playwright-core) and SHOTS (a folder for pictures, or nothing).
 // It says {"kill": "node2"} on standard output when a node is to be killed, and goes on when a line comes back.
 import { createRequire } from "node:module";
 import { createInterface } from "node:readline";
 import { strict as assert } from "node:assert";
 
-const { CHROMIUM, URL: base, NODES, PLAYWRIGHT, SHOTS } = process.env;
+const { CHROMIUM, URL: base, CONSOLE, NODES, PLAYWRIGHT, SHOTS } = process.env;
 const { chromium } = createRequire(import.meta.url)(PLAYWRIGHT);
 const nodes = Number(NODES);
 const replies = createInterface({ input: process.stdin })[Symbol.asyncIterator]();
@@ -80,7 +81,7 @@ try {
   const pages = await Promise.all(people.map((n) => person(n)));
   const names = await spread(pages);
   const operator = await (await browser.newContext()).newPage();
-  await operator.goto(`${base}/admin/ha/`);
+  await operator.goto(CONSOLE);
   await press(operator, "recycle connections");
   await press(operator, "reload");
   const victim = await leader(operator);
@@ -116,7 +117,7 @@ try {
     for (const [scheme, width, height] of [["light", 1280, 900], ["dark", 1280, 900], ["light", 360, 740], ["dark", 360, 740]]) {
       const context = await browser.newContext({ colorScheme: scheme, viewport: { width, height } });
       const page = await context.newPage();
-      await page.goto(`${base}/admin/ha/`);
+      await page.goto(CONSOLE);
       await page.locator("#nodes article").first().waitFor({ timeout: 90000 });
       await page.waitForTimeout(1500);
       await shot(page, `console-${scheme}-${width}`);

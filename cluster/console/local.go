@@ -6,7 +6,7 @@ import (
 	"net/http"
 	"sync"
 
-	"github.com/nines-go/nines/internal/direct"
+	"github.com/nines-go/nines/internal/proxycheck"
 )
 
 // Local admits requests that appear to come directly from this machine. It is the default of
@@ -24,7 +24,7 @@ import (
 // The first request that Local admits logs a warning, to Config.Logger when a Handler is the caller
 // and to slog.Default otherwise.
 func Local(r *http.Request) error {
-	if err := direct.CheckLocal(r); err != nil {
+	if err := proxycheck.Local(r); err != nil {
 		return fmt.Errorf("%w: only direct requests from this machine are admitted; "+
 			"set Config.Authorize to console.RequireToken to admit others", err)
 	}

@@ -1,8 +1,8 @@
-// Package direct recognises HTTP requests that came through a proxy or from another machine.
+// Package proxycheck recognises HTTP requests that came through a proxy or from another machine.
 //
 // The checks rely on traces that a proxy leaves in a request. Some proxies leave none, so a request
 // that passes is not authenticated.
-package direct
+package proxycheck
 
 import (
 	"fmt"
@@ -22,8 +22,8 @@ var proxyHeaders = []string{
 	"cf-connecting-ip", "cf-ray", "fastly-client-ip", "fly-client-ip", "x-azure-clientip", "tailscale",
 }
 
-// Check returns an error that names the evidence if r appears to have come through a proxy.
-func Check(r *http.Request) error {
+// Direct returns an error that names the evidence if r appears to have come through a proxy.
+func Direct(r *http.Request) error {
 	for name := range r.Header {
 		lower := strings.ReplaceAll(strings.ToLower(name), "_", "-")
 		for _, known := range proxyHeaders {
@@ -39,9 +39,9 @@ func Check(r *http.Request) error {
 	return nil
 }
 
-// CheckLocal is like Check, and also requires that the client's address, the Host and any Origin
+// Local is like Direct, and also requires that the client's address, the Host and any Origin
 // are loopback.
-func CheckLocal(r *http.Request) error {
+func Local(r *http.Request) error {
 	if !isLoopback(r.RemoteAddr) {
 		return fmt.Errorf("the request comes from %s", r.RemoteAddr)
 	}
@@ -53,7 +53,7 @@ func CheckLocal(r *http.Request) error {
 			return fmt.Errorf("the request comes from a page at %q", origin)
 		}
 	}
-	return Check(r)
+	return Direct(r)
 }
 
 // isLoopback reports whether an address or host name, with or without a port, is loopback.

@@ -29,7 +29,7 @@ type client struct {
 func newClient(flags *flag.FlagSet) *client {
 	c := &client{}
 	flags.StringVar(&c.url, "url", "", "`URL` of any server of the cluster (http://localhost:8065, or as -config and NINES_… variables say)")
-	flags.StringVar(&c.token, "token", "", "its ServiceSettings.AdminToken (as -config and NINES_… variables say); to look, none is needed on its own machine")
+	flags.StringVar(&c.token, "token", "", "its ServiceSettings.AdminToken (as -config and NINES_… variables say); its own machine may read the status without it")
 	flags.StringVar(&c.config, "config", "", "configuration `FILE` of the server on this machine, for its address and token")
 	flags.DurationVar(&c.timeout, "timeout", 30*time.Second, "how long to wait for the answer")
 	return c
@@ -88,6 +88,9 @@ func (c *client) send(ctx context.Context, path string, in any) ([]byte, error) 
 		var fault struct{ Message string }
 		if json.Unmarshal(text, &fault) != nil || fault.Message == "" {
 			fault.Message = strings.Join(strings.Fields(string(text[:min(len(text), 300)])), " ")
+		}
+		if res.StatusCode == http.StatusUnauthorized {
+			fault.Message += " (use -config or -token)"
 		}
 		err := fmt.Errorf("%s: %s", strings.ToLower(res.Status), fault.Message)
 		if res.StatusCode == http.StatusUnauthorized || res.StatusCode == http.StatusForbidden || in != nil {

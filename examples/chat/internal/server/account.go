@@ -184,7 +184,7 @@ func (s *Server) hash(w http.ResponseWriter, r *http.Request, password string) (
 	return string(hash), true
 }
 
-// demoLogin signs in by name alone: on one's own machine only, with Options.Demo.
+// demoLogin signs in by name alone, with Options.Demo. Anyone who can reach the demo may do so.
 func (s *Server) demoLogin(w http.ResponseWriter, r *http.Request) {
 	var c credentials
 	if !read(w, r, &c) {

@@ -2,7 +2,6 @@ package server
 
 import (
 	"context"
-	"net/http"
 	"strings"
 
 	"github.com/nines-go/nines/cluster/console"
@@ -21,7 +20,7 @@ func (s *Server) newConsole() (*console.Handler, error) {
 	return console.New(console.Config{
 		Node: s.node, Logs: s.logs, Settings: s.config.Settings, Secrets: func() []string { return secretsOf(s.config) }, Logger: s.log,
 		AllowActions: s.opts.Demo || s.cfg.ServiceSettings.AdminToken != "",
-		Authorize:    func(*http.Request) error { return nil }, // s.admin has judged the request
+		Authorize:    s.authorizeAdmin, AuthorizeHealth: s.authorizeHealth,
 		Cards: []console.Card{
 			console.Of("database", s.db.Stats, s.db.Check, console.Action{Name: "recycle connections", Every: true,
 				Run: func(ctx context.Context, _ string) error { return s.db.Recycle(ctx) }},

@@ -1,6 +1,10 @@
 package server
 
-import "net/http"
+import (
+	"net/http"
+
+	"github.com/nines-go/nines/internal/proxycheck"
+)
 
 // demoState is what the demo's supervisor asks for, only with Options.Demo.
 type demoState struct {
@@ -16,6 +20,10 @@ type demoState struct {
 }
 
 func (s *Server) demoState(w http.ResponseWriter, r *http.Request) {
+	if proxycheck.Local(r) != nil {
+		http.NotFound(w, r)
+		return
+	}
 	lead := s.lead.State()
 	state := demoState{
 		ID: s.node.ID(), Name: s.nodeName(), Leader: lead.LeaderID, Term: lead.Term, Leading: lead.Leading, Alive: s.node.Alive(),

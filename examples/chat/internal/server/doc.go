@@ -9,8 +9,9 @@
 // The file is read again on SIGHUP, and on all nodes by the console's button. Databases, cluster keys, MaxRequests, MaxFileSize, the log level and
 // retention follow at once, without a failed request; what waits for a restart is named on the console. A file with a fault changes nothing.
 //
-// The console at /admin/ha/ is also the API of the operator's commands. From this machine everybody may look; ServiceSettings.AdminToken, as a
-// bearer token or as the password of any name, lets one look and act from everywhere. Without it nobody acts.
+// The console at /admin/ha/ is also the API of the operator's commands. ServiceSettings.AdminToken
+// allows everything from anywhere. Without it, a direct local caller may read the status, and also
+// logs and settings if no token is set. See docs/console.md in the repository.
 //
 // Run checks all that can be checked before anything is created, opens database and file store, starts the parts and serves until it is
 // asked to stop. It then ends in this order: not ready and peers told (node.Drain), jobs, requests, sockets, leadership, file proof, node,
@@ -21,7 +22,8 @@
 //   - A post that was answered with 200 or 201 is in the database, and every socket of its room is shown it or told of a gap. It appears once,
 //     however often the client repeats it with the same ID; repeats after four minutes are answered and not shown again.
 //   - A post that was answered with 503 may or may not have been taken: the client repeats it with the same ID.
-//   - GET /api/v4/system/ping is 200 only while the server takes work; else 503 with the reason.
+//   - GET /api/v4/system/ping is 200 only while the server takes work; else 503 with the name of the failed check and, for
+//     operators, the reason.
 //   - A gap that a socket is told of is filled from the table. What a client has already may be in it again: it knows it by the ID.
 //   - What somebody has written, the same browser's reads of the next 5 s see, on every server, although replicas trail. Who subscribes to a room and
 //     then reads its newest messages misses none: the last ones come from the master.

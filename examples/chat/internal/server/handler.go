@@ -48,27 +48,26 @@ func (s *Server) handler() http.Handler {
 	mux.Handle("/api/v4/", s.bounded(api))
 	mux.Handle("/extensions/", s.bounded(api))
 	mux.HandleFunc("GET /api/v4/system/ping", s.ping)
-	mux.Handle("GET /api/v4/websocket", s.hub)
-	mux.Handle("GET /ws", s.hub)
 	mux.Handle("GET /ws.js", wsfanout.Script())
 	health := s.page.Health()
 	for _, path := range []string{"/livez", "/readyz", "/healthz"} {
 		mux.Handle("GET "+path, health)
 	}
 	mux.Handle("GET /metrics", s.metrics())
-	mux.Handle("/admin/ha/", s.adminHandler())
-	mux.Handle("/admin/ha", http.RedirectHandler("/admin/ha/", http.StatusPermanentRedirect))
 	mux.Handle("/", web.Handler())
 	if s.opts.Demo {
 		mux.HandleFunc("GET /demo/state", s.demoState)
 		mux.HandleFunc("POST /api/v4/demo/login", s.demoLogin)
 	}
 
-	origin := http.NewCrossOriginProtection()
-	for _, o := range s.origins() {
-		_ = origin.AddTrustedOrigin(o) // Validate has seen it
-	}
-	return s.secure(origin.Handler(mux))
+	// The hub and the console check origins themselves.
+	root := http.NewServeMux()
+	root.Handle("GET /api/v4/websocket", s.hub)
+	root.Handle("GET /ws", s.hub)
+	root.Handle("/admin/ha/", s.adminHandler())
+	root.Handle("/admin/ha", http.RedirectHandler("/admin/ha/", http.StatusPermanentRedirect))
+	root.Handle("/", s.logStrayHandshakes(s.sameOrigin(mux)))
+	return s.secure(root)
 }
 
 // secure sets the headers that keep a page from being misused.

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"strings"
 	"sync/atomic"
 	"time"
 )
@@ -82,7 +83,12 @@ func (s *Server) ping(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Cache-Control", "no-store")
 	if err := s.unready(r.Context()); err != nil {
 		w.Header().Set("Retry-After", "1")
-		reply(w, http.StatusServiceUnavailable, map[string]string{"status": "UNHEALTHY", "reason": err.Error()})
+		reason := err.Error()
+		if s.authorizeHealth(r) != nil {
+			check, _, _ := strings.Cut(reason, ":")
+			reason = check + ": failed"
+		}
+		reply(w, http.StatusServiceUnavailable, map[string]string{"status": "UNHEALTHY", "reason": reason})
 		return
 	}
 	reply(w, http.StatusOK, map[string]string{"status": "OK", "node": s.nodeName()})

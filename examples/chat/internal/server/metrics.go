@@ -12,12 +12,13 @@ import (
 	"github.com/nines-go/nines/dbrouter/dbrouterprom"
 	"github.com/nines-go/nines/election/electionprom"
 	"github.com/nines-go/nines/filestore/filestoreprom"
+	"github.com/nines-go/nines/internal/proxycheck"
 	"github.com/nines-go/nines/jobs/jobsprom"
 	"github.com/nines-go/nines/wsfanout/wsfanoutprom"
 )
 
-// metrics answers Prometheus with the figures of every part. It is for who comes directly: what came through a proxy is not answered, so that a
-// proxy without a rule for it shows nobody how busy the servers are.
+// metrics serves the metrics of every part to Prometheus. A request that shows signs of a proxy needs
+// the admin token, so that a proxy without a rule for this route does not publish them.
 func (s *Server) metrics() http.Handler {
 	registry := prometheus.NewRegistry()
 	registry.MustRegister(
@@ -44,11 +45,9 @@ func (s *Server) metrics() http.Handler {
 	)
 	answer := promhttp.HandlerFor(registry, promhttp.HandlerOpts{ErrorLog: slog.NewLogLogger(s.log.Handler(), slog.LevelWarn), ErrorHandling: promhttp.ContinueOnError})
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		for _, h := range []string{"Forwarded", "X-Forwarded-For", "X-Forwarded-Proto", "X-Forwarded-Host", "X-Real-Ip", "Via"} {
-			if r.Header.Get(h) != "" {
-				fail(w, http.StatusNotFound, "metrics are answered to who asks this server directly")
-				return
-			}
+		if proxycheck.Direct(r) != nil && s.checkToken(r) != nil {
+			fail(w, http.StatusNotFound, "metrics are served to direct requests, or with the admin token")
+			return
 		}
 		answer.ServeHTTP(w, r)
 	})

@@ -1,6 +1,7 @@
 # export NINES_KEY=$(go run ./examples/chat keygen) NINES_TOKEN=$(go run ./examples/chat keygen)
 # docker compose -f examples/chat/deploy/compose.yaml up --build
 # Three servers, their database, their files on a shared volume, and nginx on http://localhost:8080. Compose 2.30 or newer.
+# To sign in to the console, open the link from: echo "http://localhost:8080/admin/ha/#token=$NINES_TOKEN"
 name: chat
 x-server: &server
   build: {context: ../../.., dockerfile: examples/chat/deploy/Dockerfile}
@@ -36,6 +37,6 @@ services:
     image: nginx:stable
     ports: ["8080:80"]
     volumes: ["./nginx.conf:/chat.conf:ro"]
-    command: [sh, -c, "sed -e s/10.10.10.2/node1/ -e s/10.10.10.4/node2/ -e s/10.10.10.6/node3/ -e 's,allow 10.10.0.0/16,allow 172.16.0.0/12,' /chat.conf >/etc/nginx/conf.d/default.conf && exec nginx -g 'daemon off;'"]
+    command: [sh, -c, "sed -e s/10.10.10.2/node1/ -e s/10.10.10.4/node2/ -e s/10.10.10.6/node3/ -e 's,allow 10.10.0.0/16,allow 172.16.0.0/12; allow 192.168.0.0/16,' /chat.conf >/etc/nginx/conf.d/default.conf && exec nginx -g 'daemon off;'"]
     depends_on: [node1, node2, node3]
 volumes: {db: {}, files: {}}

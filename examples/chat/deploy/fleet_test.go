@@ -248,12 +248,7 @@ func proxyURLs(hosts ...int) (urls []string) {
 // proxy starts a program on a proxy's host and waits until it answers.
 func (f *fleet) proxy(host int, name string, args ...string) (kill func()) {
 	f.t.Helper()
-	path, err := exec.LookPath(name)
-	if err != nil {
-		path, err = exec.LookPath("/usr/sbin/" + name)
-	}
-	lab.Need(f.t, name, err)
-	cmd := f.Command(host, path, args...)
+	cmd := f.Command(host, program(f.t, name), args...)
 	var out bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &out, &out
 	require.NoError(f.t, cmd.Start())

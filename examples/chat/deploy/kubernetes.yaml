@@ -1,5 +1,8 @@
 # kubectl create secret generic chat --from-literal=NINES_CLUSTERSETTINGS_ENCRYPTIONKEYS="$(chat keygen)" --from-literal=NINES_SERVICESETTINGS_ADMINTOKEN="$(chat keygen)" --from-literal=NINES_SQLSETTINGS_DATASOURCE=postgres://…
 # kubectl apply -f kubernetes.yaml
+# Sign in to the console at /admin/ha/ with NINES_SERVICESETTINGS_ADMINTOKEN.
+# An Ingress in front of the Service "chat" must add X-Forwarded-For, which keeps /metrics private. If it does
+# not pass Host with its port, set NINES_SERVICESETTINGS_SITEURL to the public URL.
 apiVersion: v1
 kind: Service
 metadata: {name: chat-gossip, labels: {app: chat}}

@@ -24,18 +24,23 @@ import (
 	"github.com/nines-go/nines/internal/timing"
 )
 
-// nginx runs the shipped file, in the frame that a distribution has around it.
+// nginx runs the shipped file.
 func nginx(f *fleet, host int) (kill func()) {
-	dir := f.t.TempDir()
 	shipped, err := filepath.Abs("nginx.conf")
 	require.NoError(f.t, err)
+	return f.proxy(host, "nginx", nginxArgs(f.t, shipped)...)
+}
+
+// nginxArgs returns the arguments that run a file in the frame that a distribution has around it.
+func nginxArgs(t testing.TB, file string) []string {
+	dir := t.TempDir()
 	var paths strings.Builder
 	for _, p := range []string{"client_body", "proxy", "fastcgi", "uwsgi", "scgi"} {
 		fmt.Fprintf(&paths, "%s_temp_path %s/%s;\n", p, dir, p)
 	}
-	frame := fmt.Sprintf("daemon off; master_process off; pid %[1]s/pid; error_log %[1]s/error.log;\nevents { worker_connections 8192; }\nhttp {\naccess_log off;\n%[2]sinclude %[3]s;\n}\n", dir, paths.String(), shipped)
-	require.NoError(f.t, os.WriteFile(filepath.Join(dir, "nginx.conf"), []byte(frame), 0o600))
-	return f.proxy(host, "nginx", "-p", dir, "-c", filepath.Join(dir, "nginx.conf"))
+	frame := fmt.Sprintf("daemon off; master_process off; pid %[1]s/pid; error_log %[1]s/error.log;\nevents { worker_connections 8192; }\nhttp {\naccess_log off;\n%[2]sinclude %[3]s;\n}\n", dir, paths.String(), file)
+	require.NoError(t, os.WriteFile(filepath.Join(dir, "nginx.conf"), []byte(frame), 0o600))
+	return []string{"-p", dir, "-e", "stderr", "-c", filepath.Join(dir, "nginx.conf")}
 }
 
 // haproxy runs the shipped file; only the place of its command socket differs.

@@ -40,7 +40,7 @@ async function enter(user) {
   $("load-box").hidden = !demo;
   $("door").hidden = true;
   $("app").hidden = false;
-  live = connect("/ws", {
+  live = connect("/api/v4/websocket", { // the only path that some proxies upgrade
     topics: ["rooms", `user:${me}`], maxRetry: 30000,
     onmessage: take, ongap: gap, onstate: state, onhello: hello, onframe: frame,
   });

@@ -82,7 +82,8 @@ func isPrivate(object map[string]any, field string) bool {
 	case object["name"] == "sockets", object["name"] == "chat":
 		return false // these cards quote no settings, and rolling updates wait on their messages
 	case field == "text": // of a doctor's finding or a node's reason
-		return object["area"] == "database" || object["area"] == "files" || object["code"] == cluster.CodeDiscovery
+		return object["area"] == "database" || object["area"] == "files" ||
+			strings.HasPrefix(fmt.Sprint(object[field]), cluster.CodeDiscovery) // quotes a database error
 	}
 	return slices.Contains(privateFields, strings.ToLower(field))
 }

@@ -25,15 +25,10 @@ type DB interface {
 //go:embed migrations
 var migrations embed.FS
 
-// Migrations is the SQL of the discovery table by dialect. SQLDiscovery applies it before its first statement; it is exported for those who
-// let another tool own their schema.
-func Migrations() fs.FS {
-	sub, err := fs.Sub(migrations, "migrations")
-	if err != nil {
-		panic(err) // the folder is compiled in
-	}
-	return sub
-}
+// Migrations returns the schema of the discovery table as <dialect>/<NNNN>_<name>.sql.
+// SQLDiscovery applies the files that the database lacks. If another tool has applied
+// them all, the database user needs no DDL rights. See docs/migrations.md.
+func Migrations() fs.FS { return migrate.Builtin(migrations) }
 
 // entryType is the value of the type column of the rows that are ours.
 const entryType = "nines"

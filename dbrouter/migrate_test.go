@@ -116,3 +116,21 @@ func TestMigrateHoldsItsLock(t *testing.T) {
 		require.True(t, held, driver)
 	}
 }
+
+func TestBaselineThenConcurrentIndexWithOneConnection(t *testing.T) {
+	t.Parallel()
+	driver, dsn := lab.Database(t)
+	r := open(t, dbrouter.Config{DriverName: driver, DataSource: dsn, MaxOpenConns: 1})
+	_, err := r.Master().ExecContext(t.Context(), "CREATE TABLE a (v int)")
+	require.NoError(t, err)
+	files := fstest.MapFS{
+		"postgres/1_a.up.sql": {Data: []byte("CREATE TABLE a (v int);")},
+		"postgres/2_i.up.sql": {Data: []byte("CREATE INDEX CONCURRENTLY i ON a (v);")},
+	}
+	require.NoError(t, r.Baseline(t.Context(), "app", files, "1_a.up.sql"))
+	require.NoError(t, r.Migrate(t.Context(), "app", files))
+	var valid bool
+	require.NoError(t, r.Master().GetContext(t.Context(), &valid,
+		"SELECT indisvalid FROM pg_index WHERE indexrelid = 'i'::regclass"))
+	require.True(t, valid)
+}

@@ -19,12 +19,10 @@ import (
 //go:embed migrations
 var migrations embed.FS
 
-// Migrations returns the table of Config.ConfirmCommits as <dialect>/<NNNN>_<name>.sql, for a database whose user may not create tables.
-// Open and Reconfigure apply them where the table is missing.
-func Migrations() fs.FS {
-	files, _ := fs.Sub(migrations, "migrations") // the name is valid
-	return files
-}
+// Migrations returns the schema of Config.ConfirmCommits as <dialect>/<NNNN>_<name>.sql.
+// Open and Reconfigure apply the files that the database lacks. If another tool has applied
+// them all, the database user needs no DDL rights. See docs/migrations.md.
+func Migrations() fs.FS { return migrate.Builtin(migrations) }
 
 // receipt is a row that a transaction writes last: a server that has the number has the transaction. The servers' own numbers of transactions
 // would not do: MariaDB tells them only after COMMIT, and a promoted PostgreSQL gives those that it never heard of to others.
@@ -58,16 +56,10 @@ func (t *topology) createReceipts(ctx context.Context) error {
 	if !t.confirms() {
 		return nil
 	}
-	look := func() error {
-		return t.master.db.GetContext(ctx, &t.receipts, question.FindReceipts(string(t.dialect)))
-	}
-	if look() == nil {
-		return nil
-	}
 	if err := migrate.Apply(ctx, t.master.db, "dbrouter", Migrations()); err != nil {
 		return err
 	}
-	return look()
+	return t.master.db.GetContext(ctx, &t.receipts, question.FindReceipts(string(t.dialect)))
 }
 
 // takeReceipt returns one with a new number. Rows are swept when others are added.

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"hash/maphash"
-	"io/fs"
 	"log/slog"
 	"sync"
 	"sync/atomic"
@@ -13,7 +12,6 @@ import (
 
 	"github.com/nines-go/nines/internal/backoff"
 	"github.com/nines-go/nines/internal/dialect"
-	"github.com/nines-go/nines/internal/migrate"
 )
 
 // How long a new master is tried, and how long a new configuration waits for its replicas once the master answers.
@@ -327,32 +325,3 @@ func (r *Router) closedError(err error) error {
 }
 
 func (r *Router) log(t *topology) *slog.Logger { return t.cfg.Logger }
-
-// Migrate brings the schema called name up to date on the master: files are <dialect>/<NNNN>_<name>.sql, whose statements end with a
-// semicolon at the end of a line. One process of the cluster runs a step while the others wait. QueryTimeout does not bound it.
-// An error names the schema, the file and the statement; the steps before it are done. Migrations inside one minor version of a program
-// should only add, so that servers of both versions can run side by side.
-func (r *Router) Migrate(ctx context.Context, name string, files fs.FS) error {
-	t := r.top.Load()
-	if t.closed {
-		return fmt.Errorf("dbrouter: %w", ErrClosed)
-	}
-	if t.dialect == dialect.SQLite {
-		return wrapMigrate(migrate.Apply(ctx, &r.master, name, files))
-	}
-	// A statement that rewrites a table may take longer than any query should.
-	cfg := *t.cfg
-	cfg.QueryTimeout = -1
-	s, err := newSource(&cfg, t.dialect, roleMaster, "DataSource", t.layout.master)
-	if err != nil {
-		return wrapMigrate(err)
-	}
-	return wrapMigrate(errors.Join(migrate.Apply(ctx, s.db, name, files), s.close()))
-}
-
-func wrapMigrate(err error) error {
-	if err == nil {
-		return nil
-	}
-	return fmt.Errorf("dbrouter: %w", err)
-}

@@ -3,17 +3,14 @@ package election
 import (
 	"embed"
 	"io/fs"
+
+	"github.com/nines-go/nines/internal/migrate"
 )
 
 //go:embed migrations
 var migrations embed.FS
 
-// Migrations returns the schema of the lease tables: folders postgres, mysql and sqlite of numbered SQL files. Run applies it; it is
-// exported for those who apply schemas by a tool of their own.
-func Migrations() fs.FS {
-	sub, err := fs.Sub(migrations, "migrations")
-	if err != nil {
-		panic(err) // the folder is embedded above
-	}
-	return sub
-}
+// Migrations returns the schema of the lease tables as <dialect>/<NNNN>_<name>.sql.
+// Run applies the files that the database lacks. If another tool has applied
+// them all, the database user needs no DDL rights. See docs/migrations.md.
+func Migrations() fs.FS { return migrate.Builtin(migrations) }

@@ -1,27 +1,22 @@
 // Package migrate brings a database schema up to date, once for the whole cluster.
 //
-// Files are <dialect>/<NNNN>_<name>.sql, each one or more statements that end with a semicolon at the end of a line. Every statement is a step
-// of its own, run under the dialect's lock and recorded in nines_migrations, so that any number of processes may call Apply at once:
-// one runs a step, the others wait and find it done. Where DDL is transactional (PostgreSQL, SQLite) a step and its record commit
-// together; on MySQL and MariaDB a crash between the two makes the step run again, so steps there are written to be repeatable.
+// Any number of processes may call Apply at once. Statements run under a lock and are recorded in
+// the ledger, the table nines_migrations. On PostgreSQL and SQLite a statement and its record commit
+// together. On MySQL and MariaDB a crash between DDL and its record makes the statement run again.
+// docs/migrations.md describes the file formats and the rules for transactions.
 package migrate
 
 import (
 	"context"
-	"crypto/sha256"
 	"database/sql"
-	"encoding/hex"
 	"errors"
 	"fmt"
-	"hash/fnv"
 	"io/fs"
-	"path"
-	"sort"
-	"strings"
-	"time"
+	"slices"
+	"unicode/utf8"
 
-	"github.com/nines-go/nines/internal/backoff"
 	"github.com/nines-go/nines/internal/dialect"
+	"github.com/nines-go/nines/internal/migrate/script"
 )
 
 // DB is the master database; *sqlx.DB and *dbrouter.Master satisfy it.
@@ -30,7 +25,7 @@ type DB interface {
 	Conn(ctx context.Context) (*sql.Conn, error)
 }
 
-// Error is a step that failed; the steps before it are done and recorded.
+// Error is a statement that failed. The transactions before it are committed and recorded.
 type Error struct {
 	Name string // of the schema
 	File string
@@ -44,212 +39,175 @@ func (e *Error) Error() string {
 
 func (e *Error) Unwrap() error { return e.Err }
 
-type step struct {
-	file string
-	n    int
-	sql  string
+// migrator is the state of one call.
+type migrator struct {
+	session
+	db      DB
+	name    string
+	files   []*file
+	builtin bool
+
+	// readLedger sets these.
+	mode      string // see script.Syntax
+	ledger    string // qualified name
+	hasLedger bool
+	known     bool  // the ledger has rows for this schema
+	unrelated *file // holds the row of a Baseline without a file
 }
 
-func (s step) sum() string {
-	h := sha256.Sum256([]byte(s.sql))
-	return hex.EncodeToString(h[:16])
+// plan is the work that a call has to do.
+type plan struct {
+	settle   map[*file][]row // rows to record without running anything
+	run      []*file
+	conflict error  // why a built-in schema cannot be completed
+	advice   string // what a built-in schema lacks
 }
 
-const ledger = `CREATE TABLE IF NOT EXISTS nines_migrations (name varchar(100) NOT NULL, file varchar(200) NOT NULL, step int NOT NULL, sum varchar(32) NOT NULL, PRIMARY KEY (name, file, step))`
+func (p plan) empty() bool { return len(p.settle) == 0 && len(p.run) == 0 }
 
-// Apply runs the steps of files that the schema called name does not have yet, in the order of the file names.
-// A step that was recorded with another text is an error: an applied migration must not be edited.
+// Apply runs the forward statements of files that the schema called name does not have yet. It runs
+// nothing if a pending file cannot be understood or an applied one was edited.
 func Apply(ctx context.Context, db DB, name string, files fs.FS) error {
-	d, err := dialect.Of(db.DriverName())
-	if err != nil {
-		return fmt.Errorf("migrate %s: %w", name, err)
+	return withMigrator(ctx, db, name, files, func(m *migrator) error {
+		if p, err := m.plan(); err != nil || p.empty() {
+			return err
+		}
+		leave, err := m.enter(ctx)
+		if err != nil {
+			return fmt.Errorf("lock: %w", err)
+		}
+		defer leave()
+		var p plan
+		err = m.locked(ctx, func() error { p, err = m.checkedPlan(ctx); return err })
+		if err != nil || p.empty() {
+			return err
+		}
+		if err = m.execute(ctx, p); err != nil && p.advice != "" && ctx.Err() == nil {
+			err = fmt.Errorf("%w: %s", err, p.advice)
+		}
+		return err
+	})
+}
+
+// Baseline records the files up to and including the one called through as applied, without running
+// them. If through is empty, it records that the ledgers of other tools are not about these files.
+func Baseline(ctx context.Context, db DB, name string, files fs.FS, through string) error {
+	return withMigrator(ctx, db, name, files, func(m *migrator) error {
+		last := slices.IndexFunc(m.files, func(f *file) bool { return f.name == through && !f.rollback })
+		p := plan{settle: map[*file][]row{}}
+		if through == "" {
+			p.settle[m.unrelated] = []row{{0, checksum("")}}
+		} else if last < 0 {
+			return fmt.Errorf("baseline: the folder %s has no forward migration named %q", m.dialect, through)
+		}
+		for i, f := range m.files {
+			if i <= last || f.rollback {
+				p.settle[f] = f.unrecorded()
+			}
+		}
+		leave, err := m.enter(ctx)
+		if err != nil {
+			return fmt.Errorf("lock: %w", err)
+		}
+		defer leave()
+		return m.execute(ctx, p)
+	})
+}
+
+// withMigrator reads the files and the ledger, and calls fn.
+func withMigrator(ctx context.Context, db DB, name string, files fs.FS, fn func(*migrator) error) (err error) {
+	defer func() {
+		if _, named := errors.AsType[*Error](err); err != nil && !named {
+			err = fmt.Errorf("migrate %s: %w", name, err)
+		}
+	}()
+	m := &migrator{db: db, name: name, unrelated: &file{recorded: map[int]string{}}}
+	m.lock = "nines.migrate." + name // shared with earlier releases
+	_, m.builtin = files.(builtinFS)
+	if m.dialect, err = dialect.Of(db.DriverName()); err != nil {
+		return err
 	}
-	steps, err := read(d, files)
-	if err != nil {
-		return fmt.Errorf("migrate %s: %w", name, err)
+	if utf8.RuneCountInString(name) > maxName && m.dialect != dialect.SQLite {
+		return fmt.Errorf("the name has more than %d characters: shorten it", maxName)
 	}
-	var conn *sql.Conn
-	if err := patiently(ctx, d, func() error { conn, err = db.Conn(ctx); return err }); err != nil {
-		return fmt.Errorf("migrate %s: %w", name, err)
+	if m.files, err = readFolder(m.dialect, files); err != nil {
+		return err
 	}
-	defer conn.Close()
-	if done, err := recorded(ctx, d, conn, name); err == nil && upToDate(done, steps) {
-		return nil
+	if err := m.retry(ctx, func() error { m.conn, err = db.Conn(ctx); return err }); err != nil {
+		return err
 	}
-	unlock, err := lock(ctx, d, conn, name)
-	if err != nil {
-		return fmt.Errorf("migrate %s: lock: %w", name, err)
+	defer m.conn.Close()
+	if err := m.retry(ctx, func() error { return m.readLedger(ctx) }); err != nil {
+		return err
 	}
-	defer unlock()
-	do := func(fn func() error) error {
-		return patiently(ctx, d, func() error { return inTx(ctx, d, conn, name, fn) })
+	parseFolder(script.Syntax{Dialect: m.dialect, Mode: m.mode}, m.files)
+	return fn(m)
+}
+
+// plan compares the files with the ledger as it was last read.
+func (m *migrator) plan() (plan, error) {
+	p := plan{settle: map[*file][]row{}}
+	for _, f := range m.files {
+		if err := m.checkEdits(f, f.statements); err != nil {
+			return p, err
+		}
+		if f.pending() {
+			p.run = append(p.run, f)
+		} else if rows := f.unrecorded(); len(rows) > 0 {
+			p.settle[f] = rows
+		}
 	}
-	if err := do(func() error { _, err := conn.ExecContext(ctx, ledger); return err }); err != nil {
-		return fmt.Errorf("migrate %s: %w", name, err)
+	// A Go migration does not invalidate a ledger that has all SQL files.
+	if !slices.ContainsFunc(p.run, func(f *file) bool { return !f.notSQL }) {
+		p.run = nil
 	}
-	for _, s := range steps {
-		if err := do(func() error { return s.apply(ctx, d, conn, name) }); err != nil {
-			return &Error{Name: name, File: s.file, Step: s.n, Err: err}
+	return p, nil
+}
+
+// checkedPlan plans under the lock, and checks that all pending files may run.
+func (m *migrator) checkedPlan(ctx context.Context) (plan, error) {
+	if err := m.readLedger(ctx); err != nil {
+		return plan{}, err
+	}
+	p, err := m.plan()
+	if err != nil || len(p.run) == 0 {
+		return p, err
+	}
+	if m.builtin {
+		err = m.inspect(ctx, &p)
+	} else {
+		err = m.checkForeign(ctx, p.run)
+	}
+	for _, f := range p.run {
+		if f.refusal != nil {
+			err = errors.Join(err, fmt.Errorf("nothing was run: %s: %w", f.name, f.refusal))
+		}
+	}
+	return p, err
+}
+
+func (m *migrator) execute(ctx context.Context, p plan) error {
+	// For a built-in schema this also tests the right to run DDL. Without that right the result is
+	// no *Error, so a job runner keeps waiting for another process to migrate.
+	if !m.hasLedger || m.builtin {
+		if err := m.createLedger(ctx); err != nil {
+			return err
+		}
+	}
+	if p.conflict != nil {
+		return p.conflict
+	}
+	if err := m.settle(ctx, p.settle); err != nil {
+		return err
+	}
+	for _, f := range p.run {
+		if err := m.runFile(ctx, f); err != nil {
+			return err
 		}
 	}
 	return nil
 }
 
-func (s step) apply(ctx context.Context, d dialect.Dialect, conn *sql.Conn, name string) error {
-	var sum string
-	err := conn.QueryRowContext(ctx, d.Rebind(`SELECT sum FROM nines_migrations WHERE name=? AND file=? AND step=?`), name, s.file, s.n).Scan(&sum)
-	switch {
-	case err == nil && sum == s.sum():
-		return nil
-	case err == nil:
-		return errors.New("was applied with another text: write a new migration instead of editing an applied one")
-	case !errors.Is(err, sql.ErrNoRows):
-		return err
-	}
-	if _, err := conn.ExecContext(ctx, s.sql); err != nil {
-		return err
-	}
-	_, err = conn.ExecContext(ctx, d.Rebind(`INSERT INTO nines_migrations (name, file, step, sum) VALUES (?,?,?,?)`), name, s.file, s.n, s.sum())
-	return err
-}
-
-func recorded(ctx context.Context, d dialect.Dialect, conn *sql.Conn, name string) (map[string]string, error) {
-	rows, err := conn.QueryContext(ctx, d.Rebind(`SELECT file, step, sum FROM nines_migrations WHERE name=?`), name)
-	if err != nil {
-		return nil, err
-	}
-	defer rows.Close()
-	done := map[string]string{}
-	for rows.Next() {
-		var file, sum string
-		var n int
-		if err := rows.Scan(&file, &n, &sum); err != nil {
-			return nil, err
-		}
-		done[fmt.Sprint(file, "#", n)] = sum
-	}
-	return done, rows.Err()
-}
-
-func upToDate(done map[string]string, steps []step) bool {
-	for _, s := range steps {
-		if done[fmt.Sprint(s.file, "#", s.n)] != s.sum() {
-			return false
-		}
-	}
-	return true
-}
-
-// read returns the steps of one dialect in order.
-func read(d dialect.Dialect, files fs.FS) ([]step, error) {
-	names, err := fs.Glob(files, path.Join(string(d), "*.sql"))
-	if err != nil {
-		return nil, err
-	}
-	if len(names) == 0 {
-		return nil, fmt.Errorf("no migrations for dialect %s: want files %s/0001_name.sql", d, d)
-	}
-	sort.Strings(names)
-	var steps []step
-	for _, file := range names {
-		text, err := fs.ReadFile(files, file)
-		if err != nil {
-			return nil, err
-		}
-		for i, stmt := range split(string(text)) {
-			steps = append(steps, step{file: path.Base(file), n: i + 1, sql: stmt})
-		}
-	}
-	return steps, nil
-}
-
-// split cuts a file into statements: a statement ends with a semicolon at the end of a line. Lines that are comments are left out.
-func split(text string) []string {
-	var stmts []string
-	var b strings.Builder
-	for line := range strings.Lines(text) {
-		trimmed := strings.TrimSpace(line)
-		if trimmed == "" || strings.HasPrefix(trimmed, "--") {
-			continue
-		}
-		b.WriteString(line)
-		if strings.HasSuffix(trimmed, ";") {
-			stmts = append(stmts, strings.TrimSuffix(strings.TrimSpace(b.String()), ";"))
-			b.Reset()
-		}
-	}
-	if rest := strings.TrimSpace(b.String()); rest != "" {
-		stmts = append(stmts, rest)
-	}
-	return stmts
-}
-
-// lock takes the lock that spans several transactions, where the dialect has one on its session. PostgreSQL locks in each transaction
-// instead, which also holds behind a transaction pooler; SQLite has one writer.
-func lock(ctx context.Context, d dialect.Dialect, conn *sql.Conn, name string) (func(), error) {
-	if d != dialect.MySQL {
-		return func() {}, nil
-	}
-	key := "nines.migrate." + name
-	for {
-		var got sql.NullInt64
-		if err := conn.QueryRowContext(ctx, `SELECT GET_LOCK(?, 5)`, key).Scan(&got); err != nil {
-			return nil, err
-		}
-		if got.Int64 == 1 {
-			return func() { _, _ = conn.ExecContext(context.WithoutCancel(ctx), `DO RELEASE_LOCK(?)`, key) }, nil
-		}
-		if err := ctx.Err(); err != nil {
-			return nil, err
-		}
-	}
-}
-
-// patiently calls fn again while SQLite refuses it because another process holds the file, until ctx ends: its own patience (busy_timeout) may be
-// short, and does not count while several processes make the journal of a new file. Whoever has waited in vain is told for what.
-func patiently(ctx context.Context, d dialect.Dialect, fn func() error) error {
-	var busy error
-	for n := 0; ; n++ {
-		err := fn()
-		if !d.Busy(err) {
-			if err != nil && busy != nil && ctx.Err() != nil {
-				return fmt.Errorf("%w: %w", err, busy)
-			}
-			return err
-		}
-		busy = err
-		select {
-		case <-time.After(backoff.Delay(n, time.Millisecond, 50*time.Millisecond)):
-		case <-ctx.Done():
-			return err
-		}
-	}
-}
-
-// inTx runs fn in a transaction that excludes other migrators of the schema.
-func inTx(ctx context.Context, d dialect.Dialect, conn *sql.Conn, name string, fn func() error) error {
-	begin := map[dialect.Dialect]string{dialect.Postgres: `BEGIN`, dialect.MySQL: `START TRANSACTION`, dialect.SQLite: `BEGIN IMMEDIATE`}[d]
-	rollback := func() { _, _ = conn.ExecContext(context.WithoutCancel(ctx), `ROLLBACK`) }
-	if _, err := conn.ExecContext(ctx, begin); err != nil {
-		rollback() // a cancelled BEGIN may have taken effect
-		return err
-	}
-	err := func() error {
-		if d == dialect.Postgres {
-			h := fnv.New64a()
-			h.Write([]byte("nines.migrate." + name))
-			if _, err := conn.ExecContext(ctx, `SELECT set_config('idle_in_transaction_session_timeout','60s',true), pg_advisory_xact_lock($1)`, int64(h.Sum64())); err != nil {
-				return err
-			}
-		}
-		if err := fn(); err != nil {
-			return err
-		}
-		_, err := conn.ExecContext(ctx, `COMMIT`)
-		return err
-	}()
-	if err != nil {
-		rollback()
-	}
-	return err
+func (m *migrator) failed(f *file, s *statement, err error) error {
+	return &Error{Name: m.name, File: f.name, Step: s.number, Err: err}
 }

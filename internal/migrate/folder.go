@@ -1,0 +1,189 @@
+package migrate
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io/fs"
+	"path"
+	"regexp"
+	"slices"
+	"strings"
+	"unicode/utf8"
+
+	"github.com/nines-go/nines/internal/dialect"
+	"github.com/nines-go/nines/internal/migrate/script"
+)
+
+var (
+	versionPrefix = regexp.MustCompile(`^(?:[VU](\d+(?:[._]\d+)*)__|[Vv]?(\d+))`)
+	flywayName    = regexp.MustCompile(`^(V\d[\d._]*|R)__`)
+	// otherMigration matches migrations that are not .sql files.
+	otherMigration = regexp.MustCompile(`^\d+_.*\.(go|SQL|up\.\w+)$`)
+
+	rollbackName = regexp.MustCompile(
+		`^U\d[\d._]*__|(?i:(^|\.)(down|downgrade|rollback|undo|revert)\.)`)
+	rollbackWords = []string{"down", "downgrade", "rollback", "undo", "revert", "reverse"}
+	forwardWords  = []string{"up", "upgrade", "do", "deploy", "forward", "apply"}
+	nameWord      = regexp.MustCompile(`\d+|\p{Lu}?\p{Ll}+|\pL+`)
+	destructive   = regexp.MustCompile(`^(DROP|DELETE|TRUNCATE|ALTER .* DROP) `)
+)
+
+// readFolder reads the migration files of a dialect, in the order of their names.
+func readFolder(d dialect.Dialect, fsys fs.FS) ([]*file, error) {
+	if fsys == nil {
+		return nil, errors.New("the file system is nil")
+	}
+	entries, err := fs.ReadDir(fsys, string(d))
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return nil, err
+	}
+	var files []*file
+	for _, entry := range entries {
+		f := &file{name: entry.Name(), recorded: map[int]string{}}
+		if m := versionPrefix.FindStringSubmatch(f.name); m != nil {
+			f.version = strings.ReplaceAll(m[1]+m[2], "_", ".")
+		}
+		switch {
+		case path.Ext(f.name) == ".sql":
+			text, err := fs.ReadFile(fsys, path.Join(string(d), f.name))
+			if err != nil {
+				return nil, err
+			}
+			f.text = string(text)
+		case otherMigration.MatchString(f.name) && !strings.HasSuffix(f.name, "_test.go"):
+			f.notSQL, f.text = true, f.name // the text gives Baseline a row to record
+		default:
+			continue
+		}
+		f.chunks = cutChunks(f.text)
+		files = append(files, f)
+	}
+	if !slices.ContainsFunc(files, func(f *file) bool { return !f.notSQL }) {
+		return nil, fmt.Errorf("no migrations for dialect %s: want files %[1]s/0001_name.sql; %s",
+			d, folderAdvice(d, fsys))
+	}
+	return files, nil
+}
+
+func folderAdvice(d dialect.Dialect, fsys fs.FS) string {
+	if found, _ := fs.Glob(fsys, string(d)+"/*"); len(found) > 0 {
+		return fmt.Sprintf("found %s, which does not end with .sql in lower case", found[0])
+	}
+	for depth := 1; depth <= 4; depth++ {
+		found, _ := fs.Glob(fsys, strings.Repeat("*/", depth)+string(d)+"/*.sql") // a valid pattern
+		if len(found) > 0 {
+			return fmt.Sprintf("found %s, so pass fs.Sub(files, %q)", found[0], path.Dir(path.Dir(found[0])))
+		}
+	}
+	return fmt.Sprintf("put them in a folder named %s and pass its parent (see fs.Sub)", d)
+}
+
+// parseFolder finds the forward statements of the files and sorts the files in the order to run.
+func parseFolder(syntax script.Syntax, files []*file) {
+	var tool script.Tool
+	for _, f := range files {
+		switch {
+		case f.notSQL:
+			f.refusal = errors.New("only .sql files (in lower case) can run: make this migration one, " +
+				"or apply it with its own tool and call Baseline")
+			continue
+		case strings.HasSuffix(f.name, ".up.sql"):
+			f.tool = script.GolangMigrate
+		case rollbackName.MatchString(f.name):
+			f.rollback = true
+			continue
+		case flywayName.MatchString(f.name):
+			f.tool = script.Flyway
+		}
+		parsed, err := script.Parse(syntax, f.tool, f.text)
+		if f.tool != script.GolangMigrate && !parsed.MarkedUp {
+			var doubt error
+			if f.rollback, doubt = namedAsRollback(f, parsed, files); f.rollback {
+				continue
+			}
+			err = cmp.Or(err, doubt)
+		}
+		if utf8.RuneCountInString(f.name) > maxFileName && syntax.Dialect != dialect.SQLite {
+			err = fmt.Errorf("the name has more than %d characters: shorten it", maxFileName)
+		}
+		f.tool, f.markedUp, f.refusal = parsed.Tool, parsed.MarkedUp, err
+		f.setStatements(parsed.Statements)
+		tool = cmp.Or(tool, f.tool)
+	}
+	for _, f := range files {
+		if tool != "" && f.tool == "" && f.version == "" && !f.rollback && !f.markedUp {
+			f.refusal = fmt.Errorf("the name has no version, so it is no migration to %s: "+
+				`move the file away, or start it with "-- nines:up" to run it`, tool)
+		}
+	}
+	if tool != "" && tool != script.Dbmate || !sortsByName(files) {
+		slices.SortStableFunc(files, func(a, b *file) int { return compareVersions(a.version, b.version) })
+	}
+}
+
+// namedAsRollback decides about a name that has a word such as "down" in it. 0001_users_down.sql
+// beside 0001_users.sql is a rollback, whereas 0007_drop_down_menus.sql is a migration. It returns
+// an error if the file could be either.
+func namedAsRollback(f *file, parsed script.Script, files []*file) (bool, error) {
+	stem, count, last := splitName(f.name)
+	if count == 0 {
+		return false, nil
+	}
+	doubtful := f.version == "" || last && slices.ContainsFunc(parsed.Statements,
+		func(s script.Statement) bool { return destructive.MatchString(s.Outline) })
+	for _, other := range files {
+		if otherStem, otherCount, _ := splitName(other.name); otherCount < count {
+			if otherStem == stem {
+				return true, nil
+			}
+			doubtful = doubtful || other.version == f.version
+		}
+	}
+	if doubtful && len(parsed.Statements) > 0 {
+		return false, errors.New(`the name suggests a rollback: start the file with "-- nines:down" ` +
+			`if it is one, or with "-- nines:up" to run it`)
+	}
+	return false, nil
+}
+
+// splitName returns a name without the words for a direction, the number of rollback words in it,
+// and whether it ends with one.
+func splitName(name string) (stem string, count int, last bool) {
+	for _, word := range nameWord.FindAllString(strings.TrimSuffix(name, ".sql"), -1) {
+		word = strings.ToLower(word)
+		if last = slices.Contains(rollbackWords, word); last {
+			count++
+		} else if !slices.Contains(forwardWords, word) {
+			stem += word + " "
+		}
+	}
+	return stem, count, last
+}
+
+// sortsByName reports whether the names may rely on being sorted as text, like 001-a, 0015-b, 002-c
+// or dates of which only some include a time.
+func sortsByName(files []*file) bool {
+	shortest, padded := maxFileName, 0
+	for _, f := range files {
+		if f.rollback || f.notSQL {
+			continue
+		}
+		shortest = min(shortest, len(f.version))
+		if strings.HasPrefix(f.version, "0") {
+			padded = max(padded, len(f.version))
+		}
+	}
+	return shortest == 0 || shortest >= len("20060102") || padded > shortest
+}
+
+// compareVersions compares dotted numbers of any length. The empty version sorts last.
+func compareVersions(a, b string) int {
+	if a == "" || b == "" {
+		return cmp.Compare(len(b), len(a))
+	}
+	return slices.CompareFunc(strings.Split(a, "."), strings.Split(b, "."), func(a, b string) int {
+		a, b = strings.TrimLeft(a, "0"), strings.TrimLeft(b, "0")
+		return cmp.Or(cmp.Compare(len(a), len(b)), cmp.Compare(a, b))
+	})
+}

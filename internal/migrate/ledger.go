@@ -1,0 +1,169 @@
+package migrate
+
+import (
+	"context"
+	"database/sql"
+	"fmt"
+
+	"github.com/nines-go/nines/internal/dialect"
+)
+
+// The ledger is shared with nodes of earlier releases, which execute every chunk of every .sql file
+// that has no row. Its rows are:
+//
+//	step > 0   A chunk is settled. Chunks of rollback files and sections are recorded without
+//	           running, so that an earlier release does not run them either.
+//	step < 0   Statement number -step has run, but the rest of its chunk may not have.
+//	step = 0   The file has started to build an index concurrently. With an empty file name:
+//	           Baseline has declared that the ledgers of other tools are not about these files.
+const ledgerColumns = `(name varchar(100) NOT NULL, file varchar(200) NOT NULL, step int NOT NULL, ` +
+	`sum varchar(32) NOT NULL, PRIMARY KEY (name, file, step))`
+
+const (
+	maxName     = 100
+	maxFileName = 200
+)
+
+// locate selects the quoting mode, the current schema and the schema of a readable ledger, if any.
+var locate = map[dialect.Dialect]string{
+	dialect.Postgres: `SELECT current_setting('standard_conforming_strings'), current_schema(),
+		(SELECT nspname FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
+		WHERE c.oid = to_regclass('nines_migrations') AND has_table_privilege(c.oid, 'SELECT'))`,
+	dialect.MySQL: `SELECT @@sql_mode, DATABASE(), (SELECT DATABASE() FROM information_schema.tables
+		WHERE table_schema = DATABASE() AND table_name = 'nines_migrations')`,
+	dialect.SQLite: `SELECT '', 'main',
+		(SELECT 'main' FROM sqlite_master WHERE name = 'nines_migrations')`,
+}
+
+// readLedger finds the ledger and reads all rows of the schema. The ledger's name is qualified
+// because a migration may change the search path or the current database.
+func (m *migrator) readLedger(ctx context.Context) error {
+	var current, found sql.NullString
+	if err := m.conn.QueryRowContext(ctx, locate[m.dialect]).Scan(&m.mode, &current, &found); err != nil {
+		return err
+	}
+	m.ledger = "nines_migrations"
+	if found.Valid {
+		m.ledger = m.quote(found.String) + ".nines_migrations"
+		byName := map[string]*file{"": m.unrelated}
+		for _, f := range m.files {
+			byName[f.name] = f
+		}
+		var name string
+		var r row
+		err := m.each(ctx, m.onLedger(`SELECT file, step, sum FROM %s WHERE name=?`),
+			[]any{m.name}, []any{&name, &r.step, &r.sum}, func() {
+				m.known = true
+				if f := byName[name]; f != nil {
+					f.recorded[r.step] = r.sum
+				}
+			})
+		if err != nil {
+			return err
+		}
+	}
+	// A ledger further down the search path counts only if it already knows this schema.
+	m.hasLedger = m.known || found.Valid && found == current
+	if !m.hasLedger && current.Valid {
+		m.ledger = m.quote(current.String) + ".nines_migrations"
+	}
+	return nil
+}
+
+func (m *migrator) onLedger(query string) string {
+	return fmt.Sprintf(m.dialect.Rebind(query), m.ledger)
+}
+
+// createLedger creates the ledger unless it exists. Callers for other schemas hold other locks, so
+// an attempt can collide with theirs.
+func (m *migrator) createLedger(ctx context.Context) error {
+	create := func() error {
+		return m.exec(ctx, m.onLedger(`CREATE TABLE IF NOT EXISTS %s `+ledgerColumns))
+	}
+	err := m.locked(ctx, create)
+	for range 5 {
+		code, _ := m.dialect.Code(err)
+		if code != mysqlDeadlock && !hasState(err, uniqueViolation, duplicateTable, duplicateObject) {
+			break
+		}
+		err = m.locked(ctx, create)
+	}
+	if err != nil {
+		return fmt.Errorf("create table nines_migrations: %w", err)
+	}
+	return nil
+}
+
+// refresh reads the rows that other callers have added for the group and the statements after it.
+func (m *migrator) refresh(ctx context.Context, f *file, group []*statement) error {
+	var r row
+	from := group[0].first
+	if group[0].number == 1 {
+		from = 1
+	}
+	err := m.each(ctx, m.onLedger(`SELECT step, sum FROM %s WHERE name=? AND file=? AND step>=?
+		UNION ALL SELECT step, sum FROM %[1]s WHERE name=? AND file=? AND step<=?`),
+		[]any{m.name, f.name, from, m.name, f.name, -group[0].number},
+		[]any{&r.step, &r.sum}, func() { f.recorded[r.step] = r.sum })
+	if err != nil {
+		return err
+	}
+	return m.checkEdits(f, group)
+}
+
+func (m *migrator) checkEdits(f *file, statements []*statement) error {
+	for _, s := range statements {
+		if f.edited(s) {
+			return m.failed(f, s, errEdited)
+		}
+	}
+	return nil
+}
+
+// record inserts the rows of the statements that are not done.
+func (m *migrator) record(ctx context.Context, f *file, statements []*statement) error {
+	for _, s := range statements {
+		if f.done(s) {
+			continue
+		}
+		if err := m.insert(ctx, f, s.rows); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (m *migrator) insert(ctx context.Context, f *file, rows []row) error {
+	for _, r := range rows {
+		if f.recorded[r.step] != "" {
+			continue
+		}
+		query := m.onLedger(`INSERT INTO %s (name, file, step, sum) VALUES (?,?,?,?)`)
+		if err := m.exec(ctx, query, m.name, f.name, r.step, r.sum); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// settle records rows without running anything.
+func (m *migrator) settle(ctx context.Context, rows map[*file][]row) error {
+	if len(rows) == 0 {
+		return nil
+	}
+	err := m.locked(ctx, func() error {
+		if err := m.readLedger(ctx); err != nil {
+			return err
+		}
+		for f := range rows {
+			if err := m.insert(ctx, f, rows[f]); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	return m.retry(ctx, func() error { return m.readLedger(ctx) })
+}

@@ -1,0 +1,178 @@
+package migrate
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"hash/fnv"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/nines-go/nines/internal/backoff"
+	"github.com/nines-go/nines/internal/dialect"
+)
+
+// session is a connection and the lock under which it works.
+type session struct {
+	dialect dialect.Dialect
+	conn    *sql.Conn
+	lock    string
+
+	serializable bool // the default isolation level of a MySQL connection
+}
+
+// SQLSTATE codes of PostgreSQL.
+const (
+	uniqueViolation    = "23505"
+	activeTransaction  = "25001"
+	invalidTermination = "2D000"
+	duplicateObject    = "42710"
+	duplicateTable     = "42P07"
+	objectInUse        = "55006"
+	unsafeEnumValue    = "55P04"
+)
+
+const mysqlDeadlock = 1213
+
+func hasState(err error, states ...string) bool {
+	var coded interface{ SQLState() string }
+	return errors.As(err, &coded) && slices.Contains(states, coded.SQLState())
+}
+
+func (s *session) exec(ctx context.Context, query string, args ...any) error {
+	_, err := s.conn.ExecContext(ctx, query, args...)
+	return err
+}
+
+// each scans every row of a query into dest and calls fn.
+func (s *session) each(ctx context.Context, query string, args, dest []any, fn func()) error {
+	rows, err := s.conn.QueryContext(ctx, query, args...)
+	if err != nil {
+		return err
+	}
+	defer rows.Close()
+	for rows.Next() {
+		if err := rows.Scan(dest...); err != nil {
+			return err
+		}
+		fn()
+	}
+	return rows.Err()
+}
+
+func (s *session) quote(identifier string) string {
+	q := `"`
+	if s.dialect == dialect.MySQL {
+		q = "`"
+	}
+	return q + strings.ReplaceAll(identifier, q, q+q) + q
+}
+
+// enter prepares the connection for migrating and returns the function that undoes it. On MySQL it
+// takes the lock, which has to outlast the implicit commits of DDL. On SQLite, where the program
+// keeps using the connection, it saves the foreign key setting.
+func (s *session) enter(ctx context.Context) (leave func(), err error) {
+	undo := func(query string, args ...any) func() {
+		return func() { _ = s.exec(context.WithoutCancel(ctx), query, args...) }
+	}
+	var result sql.NullInt64
+	switch s.dialect {
+	case dialect.MySQL:
+		var variable, level string // MySQL and MariaDB name the variable differently
+		err = s.each(ctx, `SHOW VARIABLES LIKE 't%_isolation'`, nil, []any{&variable, &level},
+			func() { s.serializable = level == "SERIALIZABLE" })
+		for err == nil && result.Int64 != 1 {
+			err = s.conn.QueryRowContext(ctx, `SELECT GET_LOCK(?, 5)`, s.lock).Scan(&result)
+		}
+		return undo(`DO RELEASE_LOCK(?)`, s.lock), err
+	case dialect.SQLite:
+		err = s.conn.QueryRowContext(ctx, `PRAGMA foreign_keys`).Scan(&result)
+		return undo(fmt.Sprint(`PRAGMA foreign_keys=`, result.Int64)), err
+	}
+	return func() {}, nil
+}
+
+var errBusy = errors.New("another process is migrating")
+
+// retry calls fn until it no longer fails on another process's lock, or ctx ends. SQLite's own
+// busy_timeout may be short, and does not apply while several processes create the journal.
+func (s *session) retry(ctx context.Context, fn func() error) error {
+	var busy error
+	for n := 0; ; n++ {
+		err := fn()
+		if !s.dialect.Busy(err) && !errors.Is(err, errBusy) {
+			if err != nil && busy != nil && ctx.Err() != nil {
+				return fmt.Errorf("%w: %w", err, busy)
+			}
+			return err
+		}
+		busy = err
+		select {
+		case <-time.After(backoff.Delay(n, time.Millisecond, 100*time.Millisecond)):
+		case <-ctx.Done():
+			return fmt.Errorf("%w: %w", ctx.Err(), busy)
+		}
+	}
+}
+
+// begin starts a transaction that excludes other callers.
+func (s *session) begin(ctx context.Context) error {
+	switch {
+	case s.dialect == dialect.SQLite:
+		return s.exec(ctx, `BEGIN IMMEDIATE`)
+	case s.dialect == dialect.Postgres:
+		// A stricter level would take the snapshot before the lock and hide the last holder's rows.
+		if err := s.exec(ctx, `BEGIN ISOLATION LEVEL READ COMMITTED`); err != nil {
+			return err
+		}
+		return s.tryAdvisoryLock(ctx)
+	case s.serializable:
+		// Reading the ledger would take gap locks, on which callers for two schemas deadlock.
+		if err := s.exec(ctx, `SET TRANSACTION ISOLATION LEVEL REPEATABLE READ`); err != nil {
+			return err
+		}
+	}
+	return s.exec(ctx, `START TRANSACTION`)
+}
+
+// locked runs fn in a transaction that excludes other callers. It may call fn more than once.
+func (s *session) locked(ctx context.Context, fn func() error) error {
+	return s.retry(ctx, func() error {
+		err := s.begin(ctx)
+		if err == nil {
+			err = fn()
+		}
+		if err == nil {
+			err = s.exec(ctx, `COMMIT`)
+		}
+		if err != nil { // even a canceled BEGIN may have taken effect
+			_ = s.exec(context.WithoutCancel(ctx), `ROLLBACK`)
+		}
+		return err
+	})
+}
+
+// tryAdvisoryLock locks for the length of the transaction, which also works behind a transaction
+// pooler. It does not wait in the server: a waiting query holds a snapshot, and CREATE INDEX
+// CONCURRENTLY waits for all older snapshots.
+func (s *session) tryAdvisoryLock(ctx context.Context) error {
+	h := fnv.New64a()
+	h.Write([]byte(s.lock))
+	var got bool
+	err := s.conn.QueryRowContext(ctx, `SELECT pg_try_advisory_xact_lock($1)`, int64(h.Sum64())).Scan(&got)
+	if err != nil {
+		return err
+	}
+	if !got {
+		return errBusy
+	}
+	return s.keepLock(ctx)
+}
+
+// keepLock lets the transaction idle for another minute, after which the server takes the lock from
+// a frozen process. It also closes the previous query's portal, and so releases its snapshot.
+func (s *session) keepLock(ctx context.Context) error {
+	return s.exec(ctx, `SET LOCAL idle_in_transaction_session_timeout = '60s'`)
+}

@@ -37,6 +37,8 @@
 //     statement, the error is ErrUnknownOutcome (of Exec, NamedExec, Get and Select: rows, and statements in a transaction, bear the cause alone).
 //     RunTx repeats its whole callback on serialization failures, deadlocks and a master lost before
 //     COMMIT. A connection lost during COMMIT is ErrUnknownOutcome, unless the transaction was ReadOnly.
+//   - A call that may have committed a part of its work, such as a procedure, is not repeated; see
+//     [Master] and [Router.RunTx].
 //   - With ConfirmCommits no RunTx fails because the master died, as long as there is one again within MasterWait: a transaction whose COMMIT got no answer
 //     is on that master once, be it the same server or its successor. RunTx has the conditions.
 //   - When the router has taken another data source for the master, calls of Master on the old one end as soon as that is found away, within 2.5 s where it is silent: those
@@ -67,6 +69,9 @@
 //     the moment in which it is on its way: servers send a commit before they show it. It was seen once in 20,000 reads.
 //   - A write with ErrUnknownOutcome may have happened or not. Make it repeatable, or look. A fail-over to an asynchronous replica loses the
 //     last writes of the old master; that is the database's affair.
+//   - RunTx can repeat a write to a non-transactional table (MyISAM) if the connection is lost before
+//     the server reports it. On SQLite it does not notice a callback that calls Commit, or that runs
+//     COMMIT and then BEGIN. No retry knows about effects outside the database, such as dblink's.
 //   - A transaction that ConfirmCommits has repeated on the new master may be among those lost writes, too: do not replay them from the old one's log.
 //   - Calls under way on a master that falls silent are not ended when it moves behind its name, the data source being the same; nor are a Reader's
 //     calls there, and those on a Conn outside of transactions: give them deadlines.

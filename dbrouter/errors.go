@@ -9,9 +9,11 @@ import (
 	"net"
 	"net/url"
 	"reflect"
+	"regexp"
 	"strings"
 	"syscall"
 
+	"github.com/nines-go/nines/dbrouter/internal/statement"
 	"github.com/nines-go/nines/internal/dialect"
 )
 
@@ -21,6 +23,7 @@ var (
 
 	// ErrUnknownOutcome is part of the error of RunTx when the connection was lost during COMMIT (but see Config.ConfirmCommits), and of Master's Exec, NamedExec, Get and
 	// Select, and of a Reader's statement that writes, when it was lost under the statement: what it should do may have happened. The driver's error is part of it, too.
+	// It also marks a call that was not retried because a part of it may have been committed.
 	ErrUnknownOutcome = errors.New("dbrouter: the connection was lost, the outcome is unknown")
 
 	// ErrTwoMasters is returned by calls of Master, and by Open and Reconfigure, with Config.FollowMaster while two data sources accept writes and
@@ -61,12 +64,16 @@ var numbers = map[int]Fault{
 	2013: FaultConnection,
 	1040: FaultBusy, // too many connections
 	1203: FaultBusy,
-	1290: FaultReadOnly, // --read-only
+	1290: FaultReadOnly, // only if the message names a read-only option
 	1792: FaultReadOnly, // read-only transaction
 	1836: FaultReadOnly,
 	1213: FaultRetry, // deadlock
 	1205: FaultRetry, // lock wait timeout
 }
+
+// readOnlyOption tells --read-only and --super-read-only from the other options that error 1290
+// reports, such as --secure-file-priv. Servers do not translate the names of options.
+var readOnlyOption = regexp.MustCompile(`(?i)read[-_ ]only`)
 
 // classify tells what err, which is not nil, means. A cancelled or expired context is the caller's and no fault.
 func (t *topology) classify(err error) Fault {
@@ -81,6 +88,9 @@ func (t *topology) classify(err error) Fault {
 	switch t.dialect {
 	case dialect.MySQL:
 		if n, ok := t.dialect.Code(err); ok {
+			if n == 1290 && !readOnlyOption.MatchString(err.Error()) {
+				return FaultNone
+			}
 			return numbers[n]
 		}
 	case dialect.SQLite:
@@ -135,20 +145,37 @@ var errLost = errors.New("the connection was lost under the statement")
 // unknown is the error of a statement whose connection was lost under it.
 func unknown(err error) error { return fmt.Errorf("%w: %w", ErrUnknownOutcome, err) }
 
+// partialError is the error of a call that may have committed some of its work before it failed.
+type partialError struct{ err error }
+
+func (e *partialError) Error() string {
+	return "dbrouter: not retried, because a part may have been committed; check the data first: " + e.err.Error()
+}
+
+func (e *partialError) Unwrap() error        { return e.err }
+func (e *partialError) Is(target error) bool { return target == ErrUnknownOutcome }
+
 // dialError is one of the making of a connection: no statement has been sent.
 type dialError struct{ error }
 
 func (e *dialError) Unwrap() error { return e.error }
 
-// unsent reports whether a call that failed with a fault has certainly done nothing.
-func unsent(f Fault, err error) bool {
+// unsent reports whether a query that failed with a fault has certainly done nothing. A refusal by
+// the server proves that only for an atomic query: others may have committed before it.
+func unsent(d dialect.Dialect, query string, f Fault, err error) bool {
 	var dial *dialError
-	if f == FaultReadOnly || errors.As(err, &dial) || errors.Is(err, errHung) || errors.Is(err, driver.ErrBadConn) {
-		return true
-	}
 	var state interface{ SQLState() string }
-	if errors.As(err, &state) {
-		return state.SQLState() == "57P03" || noServer(err) || stateFault(err) == FaultConnection && strings.Contains(err.Error(), "query_wait_timeout")
+	switch {
+	case errors.As(err, &dial), errors.Is(err, errHung):
+		return true
+	case f == FaultReadOnly:
+		return statement.Atomic(d, query)
+	case errors.Is(err, driver.ErrBadConn):
+		return d != dialect.MySQL || statement.Atomic(d, query) // see guardedConn.executed
+	case errors.As(err, &state):
+		refused := state.SQLState() == "57P03" || noServer(err) ||
+			stateFault(err) == FaultConnection && strings.Contains(err.Error(), "query_wait_timeout")
+		return refused && (!namesRoutine(state) || statement.Atomic(d, query))
 	}
 	return safe(err)
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -84,6 +85,8 @@ type lease struct {
 	flights *flights
 	flight  *flight
 	receipt string // a statement for the transaction to run before its COMMIT, or ""
+
+	audit atomic.Pointer[txAudit] // set for a transaction of RunTx
 }
 
 // leaseOf returns ctx as a lease, or nil.

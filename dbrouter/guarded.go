@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/nines-go/nines/dbrouter/internal/question"
+	"github.com/nines-go/nines/dbrouter/internal/statement"
 	"github.com/nines-go/nines/internal/dialect"
 )
 
@@ -134,7 +135,7 @@ func (p *guardedConn) PrepareContext(ctx context.Context, query string) (driver.
 	if err != nil {
 		return nil, p.unsent(ctx, err)
 	}
-	return &guardedStmt{base: st, conn: p}, nil
+	return &guardedStmt{base: st, conn: p, query: query}, nil
 }
 
 func (p *guardedConn) Begin() (driver.Tx, error) {
@@ -217,13 +218,14 @@ func (p *guardedConn) ExecContext(ctx context.Context, query string, args []driv
 	p.judge(query)
 	ctx, l := p.tied(ctx)
 	defer l.end()
+	p.auditStatement(ctx, query)
 	p.keep(ctx, args)
 	var res driver.Result
 	var err error
 	if e := p.run(ctx, func() { res, err = b.ExecContext(ctx, query, args) }); e != nil {
 		return nil, e
 	}
-	return res, p.sent(ctx, err)
+	return res, p.executed(ctx, query, err)
 }
 
 func (p *guardedConn) QueryContext(ctx context.Context, query string, args []driver.NamedValue) (driver.Rows, error) {
@@ -232,7 +234,7 @@ func (p *guardedConn) QueryContext(ctx context.Context, query string, args []dri
 		return nil, driver.ErrSkip
 	}
 	p.judge(query)
-	return p.query(ctx, args, func(ctx context.Context) (driver.Rows, error) { return b.QueryContext(ctx, query, args) })
+	return p.query(ctx, query, args, func(ctx context.Context) (driver.Rows, error) { return b.QueryContext(ctx, query, args) })
 }
 
 // tied returns the context for a statement, and its lease or nil, which is to be ended with the statement. In a transaction that context ends
@@ -253,6 +255,20 @@ func (p *guardedConn) judge(query string) {
 	if p.tx != nil && p.c.reads && !p.spoilt {
 		p.spoilt = outlasts(p.c.dialect, query)
 	}
+}
+
+// executed returns the error to report for query. With rejectReadOnly, the MySQL driver turns a
+// refusal into driver.ErrBadConn, on which database/sql would repeat a partly committed query.
+func (p *guardedConn) executed(ctx context.Context, query string, err error) error {
+	if err == nil || err == driver.ErrSkip || p.c.dialect != dialect.MySQL {
+		return p.sent(ctx, err)
+	}
+	p.auditError(err)
+	if p.tx == nil && !p.c.reads && errors.Is(err, driver.ErrBadConn) && !statement.Atomic(dialect.MySQL, query) {
+		p.spoilt = true
+		return errLost
+	}
+	return err
 }
 
 // sent gives the error of a statement that may have reached the server its last form.
@@ -348,10 +364,24 @@ func (t *guardedTx) Commit() error {
 			return fmt.Errorf("%w: %w", errReceipt, err)
 		}
 	}
-	return t.end(t.base.Commit)
+	a := t.conn.audit()
+	return t.end(func() error {
+		err := t.base.Commit()
+		if a != nil && err == nil {
+			a.persisted.Store(true) // in case the callback has called Commit itself
+		} else if a != nil && t.conn.c.dialect == dialect.MySQL {
+			a.checkWarnings(t.ctx, t.conn.base)
+		}
+		return err
+	})
 }
 
-func (t *guardedTx) Rollback() error { return t.end(t.base.Rollback) }
+func (t *guardedTx) Rollback() error {
+	if a := t.conn.audit(); a != nil && !a.unneeded.Load() && t.conn.c.dialect == dialect.MySQL {
+		return t.end(func() error { return a.rollback(t.ctx, t.conn.base, t.base) })
+	}
+	return t.end(t.base.Rollback)
+}
 
 func (t *guardedTx) end(fn func() error) error {
 	t.conn.tx = nil
@@ -364,8 +394,9 @@ func (t *guardedTx) end(fn func() error) error {
 }
 
 type guardedStmt struct {
-	base driver.Stmt
-	conn *guardedConn
+	base  driver.Stmt
+	query string
+	conn  *guardedConn
 }
 
 func (s *guardedStmt) NumInput() int { return s.base.NumInput() }
@@ -398,6 +429,7 @@ func (s *guardedStmt) ExecContext(ctx context.Context, args []driver.NamedValue)
 		ctx, l = s.conn.tied(ctx)
 		defer l.end()
 	}
+	s.conn.auditStatement(ctx, s.query)
 	s.conn.keep(ctx, args)
 	var res driver.Result
 	var err error
@@ -411,11 +443,11 @@ func (s *guardedStmt) ExecContext(ctx context.Context, args []driver.NamedValue)
 	}); e != nil {
 		return nil, e
 	}
-	return res, s.conn.sent(ctx, err)
+	return res, s.conn.executed(ctx, s.query, err)
 }
 
 func (s *guardedStmt) QueryContext(ctx context.Context, args []driver.NamedValue) (driver.Rows, error) {
-	return s.conn.query(ctx, args, func(ctx context.Context) (driver.Rows, error) {
+	return s.conn.query(ctx, s.query, args, func(ctx context.Context) (driver.Rows, error) {
 		if b, ok := s.base.(driver.StmtQueryContext); ok {
 			return b.QueryContext(ctx, args)
 		}

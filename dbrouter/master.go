@@ -16,6 +16,10 @@ import (
 // master refuses connections or has become read only. Nothing else is repeated: a connection that is lost under a statement
 // returns an error that is ErrUnknownOutcome. It is safe for concurrent use.
 //
+// CALL, PostgreSQL's DO and strings of several statements can commit a part of their work before the
+// master refuses the rest. Such a refusal is not retried and is ErrUnknownOutcome. Run them in
+// [Router.RunTx] to have them survive a switchover.
+//
 // There is no Prepare: a prepared statement dies with its pool. Prepare on a transaction or a connection.
 type Master struct{ r *Router }
 
@@ -25,6 +29,7 @@ type write struct {
 	t      *topology
 	s      *source // its master
 	tr     *track  // of the session, or nil
+	query  string
 	result result
 	again  int
 	began  time.Time
@@ -45,11 +50,11 @@ const (
 
 // unsent reports whether a call that has failed with a fault has certainly done nothing.
 func (c *write) unsent(f Fault, err error) bool {
-	return c.result == resultTx || c.result == resultConn || unsent(f, err)
+	return c.result == resultTx || c.result == resultConn || unsent(c.t.dialect, c.query, f, err)
 }
 
-func (m *Master) begin(ctx context.Context, res result) write {
-	c := write{m: m, t: m.r.top.Load(), tr: m.r.trackOf(ctx), result: res}
+func (m *Master) begin(ctx context.Context, res result, query string) write {
+	c := write{m: m, t: m.r.top.Load(), tr: m.r.trackOf(ctx), query: query, result: res}
 	if c.t.timed {
 		c.began = time.Now()
 	}
@@ -148,7 +153,9 @@ func (c *write) next(ctx context.Context, err *error) bool {
 		return false
 	}
 	if !c.unsent(fault, *err) {
-		if c.result == resultNone {
+		if fault == FaultReadOnly {
+			*err = &partialError{*err}
+		} else if c.result == resultNone {
 			*err = unknown(*err)
 		}
 		return false
@@ -213,7 +220,7 @@ func (m *Master) Generation() uint64 { return m.r.top.Load().generation }
 
 // PingContext checks that the master answers. It does not wait for one, as other calls do.
 func (m *Master) PingContext(ctx context.Context) error {
-	c := m.begin(context.Background(), resultConn) // no write
+	c := m.begin(context.Background(), resultConn, "") // no write
 	c.until = time.Now()
 	ctx, cancel := c.t.timeout(ctx)
 	defer cancel()
@@ -228,7 +235,7 @@ func (m *Master) PingContext(ctx context.Context) error {
 
 // run calls fn, whose work is done when it returns, on the master.
 func (m *Master) run(ctx context.Context, query string, args []any, fn func(ctx context.Context, db *sqlx.DB) error) error {
-	c := m.begin(ctx, resultNone)
+	c := m.begin(ctx, resultNone, query)
 	ctx, cancel := c.t.timeout(ctx)
 	defer cancel()
 	defer c.land(nil) // when a Valuer panics
@@ -245,7 +252,7 @@ func (m *Master) run(ctx context.Context, query string, args []any, fn func(ctx 
 
 // start calls fn, whose result outlives it, on the master.
 func (m *Master) start(ctx context.Context, res result, what string, args []any, fn func(ctx context.Context, db *sqlx.DB, tr *track) error) error {
-	c := m.begin(ctx, res)
+	c := m.begin(ctx, res, what)
 	ctx = c.t.poolerTimeout(ctx)
 	for {
 		db, err := c.on(ctx)

@@ -191,7 +191,7 @@ func (c *read) next(ctx context.Context, query string, err *error) bool {
 		return false
 	}
 	if c.s == c.t.master {
-		if fault == FaultConnection && r.verdicts.forMaster(query) && !unsent(fault, *err) {
+		if fault == FaultConnection && r.verdicts.forMaster(query) && !unsent(c.t.dialect, query, fault, *err) {
 			*err = unknown(*err)
 		}
 		return false

@@ -12,7 +12,7 @@ import (
 )
 
 // query runs fn, which sends args. The rows end the lease of ctx, or that of a statement in a transaction.
-func (p *guardedConn) query(ctx context.Context, args []driver.NamedValue, fn func(context.Context) (driver.Rows, error)) (rows driver.Rows, err error) {
+func (p *guardedConn) query(ctx context.Context, query string, args []driver.NamedValue, fn func(context.Context) (driver.Rows, error)) (rows driver.Rows, err error) {
 	if p.left.Load() {
 		return nil, driver.ErrBadConn
 	}
@@ -20,13 +20,14 @@ func (p *guardedConn) query(ctx context.Context, args []driver.NamedValue, fn fu
 		return nil, errRowsOpen
 	}
 	ctx, l := p.tied(ctx)
+	p.auditStatement(ctx, query)
 	p.keep(ctx, args)
 	if p.c.blocks && (ctx.Done() != nil || p.c.once) {
 		rows, err = p.readAhead(ctx, fn)
 	} else if rows, err = fn(ctx); err == nil {
 		rows = p.guardRows(ctx, rows)
 	} else {
-		err = p.sent(ctx, err)
+		err = p.executed(ctx, query, err)
 	}
 	if err != nil {
 		p.used(ctx)
@@ -54,8 +55,15 @@ func (p *guardedConn) guardRows(ctx context.Context, rows driver.Rows) driver.Ro
 	return &guardedRows{columnTypes{rows}, p, ctx, drains}
 }
 
-func (r *guardedRows) Columns() []string              { return r.base.Columns() }
-func (r *guardedRows) Next(dest []driver.Value) error { return r.base.Next(dest) }
+func (r *guardedRows) Columns() []string { return r.base.Columns() }
+
+func (r *guardedRows) Next(dest []driver.Value) error {
+	err := r.base.Next(dest)
+	if err != nil && err != io.EOF && r.conn.c.dialect == dialect.MySQL {
+		r.conn.auditError(err)
+	}
+	return err
+}
 
 func (r *guardedRows) HasNextResultSet() bool {
 	sets, ok := r.base.(driver.RowsNextResultSet)

@@ -11,6 +11,7 @@ import (
 	"github.com/jmoiron/sqlx"
 
 	"github.com/nines-go/nines/internal/backoff"
+	"github.com/nines-go/nines/internal/dialect"
 )
 
 // txTries bounds the repetitions of RunTx after conflicts.
@@ -19,6 +20,10 @@ const txTries = 10
 // RunTx runs fn in a transaction on the master and commits it when fn returns nil. When the server gives up a serialization conflict or
 // a deadlock (40001, 40P01, 1213, 1205, SQLITE_BUSY), all of it is done again, up to ten times; and when the connection is lost before
 // COMMIT, or the master has become read only, as soon as there is a master again, for Config.MasterWait. fn must not have effects outside tx.
+//
+// RunTx returns ErrUnknownOutcome instead of retrying if a part of fn may have been committed: by its
+// own COMMIT or, on MySQL, by DDL, a procedure or a write to a non-transactional table. A procedure is
+// retried if the server confirms that it committed nothing, which costs a query before the first CALL.
 //
 // A connection lost during COMMIT returns ErrUnknownOutcome; a ReadOnly transaction is repeated. With Config.ConfirmCommits the transaction
 // writes a receipt after fn, and the master, the same or the next, is asked for that: where it has the transaction RunTx returns nil, else fn
@@ -88,7 +93,7 @@ func (r *Router) repeat(ctx context.Context, x transaction) error {
 }
 
 // attempt runs a transaction once; the fault says why it may be run again.
-func (r *Router) attempt(ctx context.Context, x transaction) (Fault, error) {
+func (r *Router) attempt(ctx context.Context, x transaction) (fault Fault, err error) {
 	t := r.top.Load()
 	var rc *receipt
 	if t.confirms() && !x.harmless {
@@ -119,7 +124,22 @@ func (r *Router) attempt(ctx context.Context, x transaction) (Fault, error) {
 		rc.table = cmp.Or(r.top.Load().receipts, t.receipts) // BEGIN may have waited for another configuration
 		leaseOf(tied).receipt = rc.table.Write(string(t.dialect), rc.id, rc.number)
 	}
-	defer tx.Rollback() // when fn fails or panics
+	audit := new(txAudit)
+	if l := leaseOf(tied); l != nil {
+		l.audit.Store(audit)
+	}
+	defer func() { // also when fn panics
+		audit.unneeded.Store(fault == FaultNone)
+		// SQLite's connections are not audited; its ROLLBACK fails if fn has ended the transaction.
+		ended := ignoreDone(tx.Rollback()) != nil && t.dialect == dialect.SQLite
+		if fault == FaultNone || !ended && !audit.suspect.Load() && !audit.persisted.Load() {
+			return
+		}
+		if fault == FaultReadOnly {
+			t.master.dropIdle(t.cfg)
+		}
+		fault, err = FaultNone, &partialError{err}
+	}()
 	if err := x.fn(tx); err != nil {
 		return failed(err)
 	}

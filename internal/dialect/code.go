@@ -21,6 +21,12 @@ func (d Dialect) Code(err error) (code int, ok bool) {
 	return 0, false
 }
 
+// HasCode reports whether Code finds the given number in err.
+func (d Dialect) HasCode(err error, code int) bool {
+	n, ok := d.Code(err)
+	return ok && n == code
+}
+
 // Busy reports whether SQLite has refused a statement because another one holds a lock (SQLITE_BUSY, SQLITE_LOCKED). It does so at once, whatever
 // busy_timeout says, where waiting could be a deadlock: when several connections make the journal of a new file.
 func (d Dialect) Busy(err error) bool {

@@ -1,0 +1,124 @@
+package dbrouter
+
+import (
+	"context"
+	"database/sql/driver"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"regexp"
+	"sync/atomic"
+
+	"github.com/nines-go/nines/dbrouter/internal/statement"
+	"github.com/nines-go/nines/internal/dialect"
+)
+
+// txAudit collects the evidence on whether a failed transaction of RunTx left writes behind.
+//
+// On PostgreSQL only the transaction's own text can commit. On MySQL, DDL and procedures can too,
+// so the session's statement counters are read before the first such statement and compared after a
+// failure. MySQL also warns when it could not roll back a non-transactional table.
+type txAudit struct {
+	suspect    atomic.Bool // a statement may have committed, unless the counters show otherwise
+	persisted  atomic.Bool // a write has outlived the transaction
+	unneeded   atomic.Bool // RunTx will not retry, so the rollback need not consult the server
+	deadlocked atomic.Bool // MySQL has rolled back, and further statements commit by themselves
+
+	counters map[string]string // nil if not read; only the connection's user accesses it
+}
+
+// audit returns the audit of the connection's transaction, or nil.
+func (p *guardedConn) audit() *txAudit {
+	if p.tx == nil || p.tx.lease == nil {
+		return nil
+	}
+	return p.tx.lease.audit.Load()
+}
+
+// auditStatement is called before query is executed.
+func (p *guardedConn) auditStatement(ctx context.Context, query string) {
+	a, d := p.audit(), p.c.dialect
+	switch {
+	case a == nil:
+	case a.deadlocked.Load() && !statement.Cleanup(d, query):
+		a.persisted.Store(true)
+	case !statement.KeepsTx(d, query) && !a.suspect.Swap(true) && d == dialect.MySQL:
+		_ = p.call(ctx, false, func() { a.counters = committingCounters(ctx, p.base) })
+	}
+}
+
+// auditError is called when a statement has failed on MySQL.
+func (p *guardedConn) auditError(err error) {
+	if a := p.audit(); a != nil && dialect.MySQL.HasCode(err, 1213) {
+		a.deadlocked.Store(true)
+	}
+}
+
+// rollback rolls back a transaction on MySQL and finds out whether that undid all of it.
+func (a *txAudit) rollback(ctx context.Context, conn driver.Conn, tx driver.Tx) error {
+	a.checkWarnings(ctx, conn) // after a deadlock, the server has already rolled back
+	if a.counters != nil && maps.Equal(a.counters, committingCounters(ctx, conn)) {
+		a.suspect.Store(false)
+	}
+	defer a.checkWarnings(ctx, conn)
+	return tx.Rollback()
+}
+
+// checkWarnings looks for ER_WARNING_NOT_COMPLETE_ROLLBACK.
+func (a *txAudit) checkWarnings(ctx context.Context, conn driver.Conn) {
+	_ = eachPair(ctx, conn, "SHOW WARNINGS", func(_, code string) {
+		if code == "1196" {
+			a.persisted.Store(true)
+		}
+	})
+}
+
+// harmlessCounter matches the counters of statements that never end a transaction. The statements
+// inside procedures and prepared statements are counted separately.
+var harmlessCounter = regexp.MustCompile(`^Com_(select|(insert|replace)(_select)?|(update|delete)(_multi)?` +
+	`|do|call_procedure|(re)?signal|get_diagnostics|\w*savepoint|\w+_temporary_table` +
+	`|stmt_\w+|\w+_sql|execute_immediate|show_\w+)$`)
+
+// committingCounters returns how often the session has run each kind of statement that can end a
+// transaction, or nil if the server does not say. It has counted this transaction's BEGIN if it does.
+func committingCounters(ctx context.Context, conn driver.Conn) map[string]string {
+	counters := map[string]string{}
+	err := eachPair(ctx, conn, "SHOW SESSION STATUS LIKE 'Com_%'", func(name, value string) {
+		if value != "0" && !harmlessCounter.MatchString(name) {
+			counters[name] = value
+		}
+	})
+	if err != nil || counters["Com_begin"] == "" {
+		return nil
+	}
+	return counters
+}
+
+// eachPair calls fn with the first two columns of each row.
+func eachPair(ctx context.Context, conn driver.Conn, query string, fn func(a, b string)) error {
+	q, ok := conn.(driver.QueryerContext)
+	if !ok {
+		return errors.ErrUnsupported
+	}
+	rows, err := q.QueryContext(ctx, query, nil)
+	if err != nil {
+		return err
+	}
+	defer rows.Close()
+	text := func(v driver.Value) string {
+		if b, ok := v.([]byte); ok {
+			return string(b)
+		}
+		return fmt.Sprint(v)
+	}
+	for row := make([]driver.Value, len(rows.Columns())); len(row) >= 2; {
+		if err := rows.Next(row); err == io.EOF {
+			return nil
+		} else if err != nil {
+			return err
+		}
+		fn(text(row[0]), text(row[1]))
+	}
+	return errors.ErrUnsupported
+}

@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/nines-go/nines/internal/datasource"
 	"github.com/nines-go/nines/internal/dialect"
 )
 
@@ -26,6 +27,7 @@ const (
 // connector opens connections of one data source and prepares each one's session.
 type connector struct {
 	base    driver.Connector
+	dsn     string
 	dialect dialect.Dialect
 	setup   [][]string
 	blocks  bool     // the driver does not give up a call when its context ends
@@ -45,10 +47,10 @@ func newConnector(cfg *Config, dsn string, p purpose, setup [][]string, maxLeft 
 	if err != nil {
 		return nil, err
 	}
-	c := &connector{dialect: d, setup: setup, maxLeft: int64(maxLeft), once: p == forWrites && d == dialect.Postgres, reads: p == forReads && len(setup) > 0}
+	c := &connector{dsn: dsn, dialect: d, setup: setup, maxLeft: int64(maxLeft), once: p == forWrites && d == dialect.Postgres, reads: p == forReads && len(setup) > 0}
 	if cfg.Connector != nil {
 		if c.base, err = cfg.Connector(dsn); err != nil {
-			return nil, err
+			return nil, RedactError(cfg.DriverName, dsn, err)
 		}
 		// A driver that is wrapped cannot be told from others: who says postgres means lib/pq.
 		c.blocks = cfg.DriverName == "postgres" || blocks(c.base.Driver())
@@ -56,7 +58,7 @@ func newConnector(cfg *Config, dsn string, p purpose, setup [][]string, maxLeft 
 	}
 	db, err := sql.Open(cfg.DriverName, dsn)
 	if err != nil {
-		return nil, err
+		return nil, &sourceError{datasource.Unparsable(d, err), err}
 	}
 	registered := db.Driver()
 	if err := db.Close(); err != nil {
@@ -65,7 +67,7 @@ func newConnector(cfg *Config, dsn string, p purpose, setup [][]string, maxLeft 
 	c.base, c.blocks = plainConnector{registered, dsn}, blocks(registered)
 	if dc, ok := registered.(driver.DriverContext); ok {
 		if c.base, err = dc.OpenConnector(dsn); err != nil {
-			return nil, err
+			return nil, &sourceError{datasource.Unparsable(d, err), err}
 		}
 	}
 	return c, nil
@@ -92,7 +94,7 @@ func (c *connector) Connect(ctx context.Context) (driver.Conn, error) {
 		err = ctx.Err() // the children of a detached context do not tell a deadline
 	}
 	if err != nil {
-		return nil, &dialError{err}
+		return nil, &dialError{sourceError{datasource.Explain(c.dialect, c.dsn, err), err}}
 	}
 	return conn, nil
 }

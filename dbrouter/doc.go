@@ -59,7 +59,7 @@
 //     no more than MaxOpenConns are left so. pgx takes up to 5 s to close a prepared statement there.
 //   - A caller's own deadline, a slow query and a wrong statement take no source out of use; they make a probe run at most.
 //   - Migrate runs each statement once, however many processes start at once; an error names the schema, the file and the statement, and leaves no lock.
-//   - Errors about data sources, the log and Stats contain no passwords; arguments of statements are logged only with TraceArguments.
+//   - Errors about data sources, the log and Stats contain no passwords (see [Redact]); arguments of statements are logged only with TraceArguments.
 //
 // # Not guaranteed
 //

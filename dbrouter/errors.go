@@ -156,9 +156,15 @@ func (e *partialError) Unwrap() error        { return e.err }
 func (e *partialError) Is(target error) bool { return target == ErrUnknownOutcome }
 
 // dialError is one of the making of a connection: no statement has been sent.
-type dialError struct{ error }
+type dialError struct{ sourceError }
 
-func (e *dialError) Unwrap() error { return e.error }
+// driverText returns the text of err before redaction. It is for classifying, not for display.
+func driverText(err error) string {
+	if dial, ok := errors.AsType[*dialError](err); ok {
+		err = dial.err
+	}
+	return err.Error()
+}
 
 // unsent reports whether a query that failed with a fault has certainly done nothing. A refusal by
 // the server proves that only for an atomic query: others may have committed before it.
@@ -182,7 +188,7 @@ func unsent(d dialect.Dialect, query string, f Fault, err error) bool {
 
 // noServer reports whether err is PgBouncer's word that it has no connection to the server and gets none.
 func noServer(err error) bool {
-	return stateFault(err) == FaultConnection && (strings.Contains(err.Error(), "server login") || strings.Contains(err.Error(), "connect failed"))
+	return stateFault(err) == FaultConnection && (strings.Contains(driverText(err), "server login") || strings.Contains(driverText(err), "connect failed"))
 }
 
 // safe reports whether pgx says that nothing was sent. It says so, too, when it finds the connection closed while it waits for the answer.
@@ -207,7 +213,7 @@ func lost(err error) bool {
 	if errors.As(err, &ne) {
 		return true
 	}
-	text := err.Error()
+	text := driverText(err)
 	return strings.HasSuffix(text, "invalid connection") /* go-sql-driver/mysql */ || strings.HasSuffix(text, "conn closed") /* pgx */
 }
 

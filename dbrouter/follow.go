@@ -147,7 +147,7 @@ func twoMasters(claims []claim) error {
 	var names []string
 	for _, c := range claims {
 		if c.writable {
-			names = append(names, redact(c.dsn))
+			names = append(names, Redact(c.dsn))
 		}
 	}
 	return fmt.Errorf("%w: %q: make all but one read only, or set DataSource to the master and take the other out of the configuration", ErrTwoMasters, names)
@@ -422,7 +422,7 @@ func (r *Router) adopt(was *topology, l layout, pool *source) (taken *source, ov
 	}
 	t, err := newTopology(old.cfg, l, old, pool)
 	if err != nil {
-		r.log(old).Warn("new master not adopted", "source", redact(l.master), "error", err)
+		r.log(old).Warn("new master not adopted", "source", Redact(l.master), "error", err)
 		return nil, false
 	}
 	for _, s := range t.sources()[1:] {

@@ -169,10 +169,13 @@ func TestPasswordsStaySecret(t *testing.T) {
 	_, my := lab.MySQL(t)
 	for driver, dsns := range map[string][]string{
 		"postgres": {"host=127.0.0.1 port=1 user=app password=%s dbname=x sslmode=disable", "postgres://app:%s@127.0.0.1:1/x?sslmode=disable",
-			"postgres://app:%s@127.0.0.1:port/x", "postgres://app:%s%%zz@h/x", "host=127.0.0.1 port=1 password='%s' user=app nonsense", "postgres://app:%s@127.0.0.1:1,127.0.0.2:1/x?sslmode=disable"},
+			"postgres://app:%s@127.0.0.1:port/x", "postgres://app:%s%%zz@h/x", "host=127.0.0.1 port=1 password='%s' user=app nonsense", "postgres://app:%s@127.0.0.1:1,127.0.0.2:1/x?sslmode=disable",
+			"host=127.0.0.1 port=1 password=x %s"},
 		"pgx": {"host=127.0.0.1 port=1 user=app password=%s dbname=x sslmode=disable", "postgres://app:%s@127.0.0.1:1/x?sslmode=disable", "postgres://app:%s@127.0.0.1:port/x",
-			"postgres://app:%s@h/x?sslmode=nonsense", "host=127.0.0.1 port=many password=%s"},
-		"mysql": {"app:%s@tcp(127.0.0.1:1)/x", "app:%s@tcp(127.0.0.1:1", "app:%s@nowhere/x", "app:%s@tcp(127.0.0.1:1)/x?timeout=much", "app:%s@/x?tls=unknown"},
+			"postgres://app:%s@h/x?sslmode=nonsense", "host=127.0.0.1 port=many password=%s",
+			"postgres://app:%s#@127.0.0.1:1/x", "host=127.0.0.1 port=1 password=x&%s", "host=127.0.0.1 port=1 user= password=%s"},
+		"mysql": {"app:%s@tcp(127.0.0.1:1)/x", "app:%s@tcp(127.0.0.1:1", "app:%s@nowhere/x", "app:%s@tcp(127.0.0.1:1)/x?timeout=much", "app:%s@/x?tls=unknown",
+			"app:%s/x@tcp(127.0.0.1:1)"},
 	} {
 		good := map[string]string{"postgres": pg, "pgx": pg, "mysql": my}[driver]
 		for _, dsn := range dsns {

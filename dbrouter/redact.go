@@ -1,54 +1,29 @@
 package dbrouter
 
 import (
-	"net/url"
-	"regexp"
-	"strings"
+	"github.com/nines-go/nines/internal/datasource"
+	"github.com/nines-go/nines/internal/dialect"
 )
 
-var (
-	keyValuePassword = regexp.MustCompile(`(?i)((?:^|[\s?&;])(?:ssl)?(?:password|pwd|passwd)\s*=\s*)('(?:[^'\\]|\\.)*'|[^\s&;]*)`)
-	escape           = regexp.MustCompile(`(invalid URL escape) "[^"]*"`) // shows a piece of what was to be escaped, mostly the password
-	userPassword     = regexp.MustCompile(`^([^:@/]*):(.*)@(\w+\(|/|[^@]*$)`)
-)
+// Redact returns a data source in a form that is safe to log. It keeps the user, host, port,
+// database and common options, and replaces passwords, keys and the values of other options with ***.
+// It reads the formats of lib/pq, pgx, go-sql-driver/mysql and SQLite. Of a malformed data source it
+// hides all that might belong to the password.
+func Redact(dsn string) string { return datasource.Redact(dsn) }
 
-// redact returns a data source as it may be logged: without its password.
-func redact(dsn string) string {
-	scheme, rest, found := strings.Cut(dsn, "://")
-	if found && !strings.ContainsAny(scheme, " =@") {
-		// The last @ before the path ends the password: a parser would stumble over one that is not escaped.
-		authority, path := rest, ""
-		if i := strings.LastIndexByte(rest, '@'); i >= 0 {
-			if j := strings.IndexAny(rest[i:], "/?"); j >= 0 {
-				authority, path = rest[:i+j], rest[i+j:]
-			}
-			user, _, _ := strings.Cut(authority[:i], ":")
-			if strings.Contains(authority[:i], ":") {
-				user += ":***"
-			}
-			return scheme + "://" + user + authority[i:] + keyValuePassword.ReplaceAllString(path, "${1}***")
-		}
-		return keyValuePassword.ReplaceAllString(dsn, "${1}***")
+// RedactError wraps an error from a connection that the program has opened itself, so that its text
+// is safe to log: drivers quote the data source, or parts of a password that they have misread. It
+// returns nil if err is nil. The errors of a Router do not need it.
+func RedactError(driverName, dsn string, err error) error {
+	if err == nil {
+		return nil
 	}
-	if m := userPassword.FindStringSubmatchIndex(dsn); m != nil && !strings.Contains(dsn[:m[3]], "=") && !strings.HasPrefix(dsn, "file:") {
-		return dsn[:m[3]] + ":***" + keyValuePassword.ReplaceAllString(dsn[m[5]:], "${1}***")
-	}
-	return keyValuePassword.ReplaceAllString(dsn, "${1}***")
+	d, _ := dialect.Of(driverName) // the message of an unknown driver is withheld if dsn has a secret
+	return &sourceError{datasource.Explain(d, dsn, err), err}
 }
 
-// redactIn takes the data source and its password out of a driver's message.
-func redactIn(text, dsn string) string {
-	text = strings.ReplaceAll(text, dsn, redact(dsn))
-	text = escape.ReplaceAllString(text, "${1}: write % as %25, @ as %40 in a user or password")
-	if i := strings.Index(text, "://"); i >= 0 && strings.Contains(dsn, "://") {
-		if u, err := url.Parse(dsn); err == nil && u.User != nil {
-			if p, ok := u.User.Password(); ok && len(p) > 2 {
-				text = strings.ReplaceAll(text, p, "***")
-			}
-		}
-	}
-	return text
-}
+// redactIn removes a data source and its password from a message.
+func redactIn(text, dsn string) string { return datasource.Scrub(text, dsn) }
 
 // sourceError is an error about a data source whose text holds no password.
 type sourceError struct {

@@ -4,13 +4,13 @@ import (
 	"context"
 	"database/sql"
 	"errors"
-	"net/url"
 	"strings"
 	"testing"
 	"testing/fstest"
 	"time"
 
 	"github.com/jmoiron/sqlx"
+	"github.com/lib/pq"
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines/dbrouter"
@@ -250,13 +250,12 @@ func TestRedact(t *testing.T) {
 	}
 }
 
-// A password that is not escaped for a URL is not shown by the complaint about it either.
-func TestRedactInHidesWhatIsNotEscaped(t *testing.T) {
-	dsn := strings.Replace("postgres://app:PASSWORD@db/x", "PASSWORD", "se%ret", 1)
-	_, err := url.Parse(dsn)
-	require.Error(t, err)
-	text := dbrouter.RedactIn(err.Error(), dsn)
-	require.NotContains(t, text, "%re")
-	require.NotContains(t, text, "se%ret")
-	require.Contains(t, text, "write % as %25")
+func TestRedactError(t *testing.T) {
+	const dsn = "postgres://app:se%ret@127.0.0.1:1/x"
+	_, cause := pq.NewConnector(dsn)
+	err := dbrouter.RedactError("postgres", dsn, cause)
+	require.ErrorIs(t, err, cause)
+	require.NotContains(t, err.Error(), "%re")
+	require.ErrorContains(t, err, "% as %25")
+	require.NoError(t, dbrouter.RedactError("postgres", dsn, nil))
 }

@@ -80,7 +80,7 @@ type state struct {
 }
 
 func newSource(cfg *Config, d dialect.Dialect, r role, field, dsn string) (*source, error) {
-	s := &source{role: r, dsn: dsn, name: redact(dsn), dialect: d, kick: make(chan struct{}, 1), counts: &counts{}, healthy: true, weight: fullWeight}
+	s := &source{role: r, dsn: dsn, name: Redact(dsn), dialect: d, kick: make(chan struct{}, 1), counts: &counts{}, healthy: true, weight: fullWeight}
 	if d == dialect.SQLite {
 		s.dsn = sqliteSource(cfg.DriverName, dsn)
 	}

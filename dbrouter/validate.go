@@ -46,7 +46,7 @@ func (cfg Config) validate() error {
 		fault("DataSource is empty: set it to the data source of the master")
 	} else if err == nil {
 		if why := unfit(d, cfg.DataSource); why != "" && cfg.Connector == nil {
-			fault("DataSource %q %s", redact(cfg.DataSource), why)
+			fault("DataSource %q %s", Redact(cfg.DataSource), why)
 		}
 	}
 	master := endpoint(d, cfg.DataSource)
@@ -66,14 +66,14 @@ func (cfg Config) validate() error {
 				continue
 			}
 			if why := unfit(d, dsn); err == nil && why != "" && cfg.Connector == nil {
-				fault("%s %q %s", field, redact(dsn), why)
+				fault("%s %q %s", field, Redact(dsn), why)
 			}
 			e := endpoint(d, dsn)
 			if e == master {
-				fault("%s %q is the server of DataSource: remove it, reads go to the master where there are no replicas", field, redact(dsn))
+				fault("%s %q is the server of DataSource: remove it, reads go to the master where there are no replicas", field, Redact(dsn))
 			}
 			if j, ok := seen[e]; ok {
-				fault("%s %q is the server of %s[%d], too: remove one", field, redact(dsn), list.name, j)
+				fault("%s %q is the server of %s[%d], too: remove one", field, Redact(dsn), list.name, j)
 			}
 			seen[e] = i
 		}
@@ -120,7 +120,8 @@ func unfit(d dialect.Dialect, dsn string) string {
 			return "has another scheme than postgres://: correct it"
 		case postgres:
 			if _, err := url.Parse(withoutHosts(dsn)); err != nil {
-				return "is not a URL (" + redactIn(err.Error(), dsn) + "): correct it; in a user or password write % as %25, @ as %40, / as %2F"
+				return "is not a URL: check the host and port; in a user or password write % as %25, @ as %40, " +
+					"/ as %2F, ? as %3F, # as %23 and a space as %20"
 			}
 		case !strings.Contains(dsn, "="):
 			return "is neither key=value pairs nor a URL: use host=… user=… dbname=…, or postgres://…"

@@ -23,6 +23,7 @@ import (
 
 	"github.com/coder/websocket"
 
+	"github.com/nines-go/nines/internal/datasource"
 	"github.com/nines-go/nines/wsfanout/internal/cursor"
 	"github.com/nines-go/nines/wsfanout/internal/frame"
 )
@@ -217,6 +218,9 @@ func (c *Client) connect(ctx context.Context, base string, n uint64) (hint time.
 					hint = time.Duration(s)*time.Second + mathrand.N(time.Duration(s)*time.Second)
 				}
 			}
+		}
+		if failed, ok := errors.AsType[*url.Error](err); ok { // it quotes the query, which may hold a token
+			err = &url.Error{Op: failed.Op, URL: datasource.Redact(base), Err: failed.Err}
 		}
 		return hint, false, err
 	}

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/nines-go/nines/internal/datasource"
 	"github.com/nines-go/nines/wsfanout/internal/cursor"
 )
 
@@ -100,7 +101,7 @@ func (c *Config) validate() error {
 	for _, s := range c.URLs {
 		u, err := url.Parse(s)
 		if err != nil || u.Host == "" || !strings.Contains(" ws wss http https ", " "+u.Scheme+" ") {
-			errs = append(errs, fmt.Errorf("URLs has %q: give ws://, wss://, http:// or https:// with a host", redact(s)))
+			errs = append(errs, fmt.Errorf("URLs has %q: give ws://, wss://, http:// or https:// with a host", datasource.Redact(s)))
 		}
 	}
 	for t, s := range c.Cursors {
@@ -117,14 +118,6 @@ func (c *Config) validate() error {
 		return fmt.Errorf("client: invalid configuration:\n%w", err)
 	}
 	return nil
-}
-
-// redact hides a password in the URL.
-func redact(s string) string {
-	if u, err := url.Parse(s); err == nil {
-		return u.Redacted()
-	}
-	return "(unreadable)"
 }
 
 func (c *Config) fill() {

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/nines-go/nines/cluster"
+	"github.com/nines-go/nines/dbrouter"
 )
 
 const mastersTopic = "chat.masters"
@@ -32,9 +33,9 @@ func (s *Server) failOver(ctx context.Context, arg string) error {
 	var errs []error
 	for _, at := range askSources(ctx, c) {
 		switch {
-		case !strings.Contains(redact(at.name), arg):
+		case !strings.Contains(dbrouter.Redact(at.name), arg):
 		case at.err != nil:
-			errs = append(errs, fmt.Errorf("%s: %w", redact(at.name), at.err))
+			errs = append(errs, fmt.Errorf("%s: %w", dbrouter.Redact(at.name), at.err))
 		case best.name == "" || at.received > best.received:
 			best = at
 		}
@@ -42,9 +43,9 @@ func (s *Server) failOver(ctx context.Context, arg string) error {
 	if best.name == "" {
 		return errors.Join(append([]error{fmt.Errorf("no replica that answers has %q in its data source: start one", arg)}, errs...)...)
 	}
-	s.log.Warn("a replica is made the master", "replica", redact(best.name), "received", best.received)
+	s.log.Warn("a replica is made the master", "replica", dbrouter.Redact(best.name), "received", best.received)
 	if err := promote(ctx, best.name); err != nil {
-		return fmt.Errorf("%s cannot be made the master (%w): GRANT EXECUTE ON FUNCTION pg_promote TO the user of SqlSettings, or run pg_ctl promote there", redact(best.name), err)
+		return fmt.Errorf("%s cannot be made the master (%w): GRANT EXECUTE ON FUNCTION pg_promote TO the user of SqlSettings, or run pg_ctl promote there", dbrouter.Redact(best.name), err)
 	}
 	return nil
 }
@@ -79,7 +80,7 @@ func (s *Server) masters(ctx context.Context) []string {
 	list := []string{}
 	for _, at := range askSources(ctx, s.config.Get().SqlSettings) {
 		if at.err == nil && !at.standby {
-			list = append(list, redact(at.name))
+			list = append(list, dbrouter.Redact(at.name))
 		}
 	}
 	return list
@@ -118,11 +119,11 @@ func askSources(ctx context.Context, c SqlSettings) []source {
 // direct runs fn on connections of its own: the router's are for the roles that it knows.
 func direct(name string, fn func(db *sql.DB) error) error {
 	db, err := sql.Open("postgres", name)
-	if err != nil {
-		return err
+	if err == nil {
+		defer db.Close()
+		err = fn(db)
 	}
-	defer db.Close()
-	return fn(db)
+	return dbrouter.RedactError("postgres", name, err)
 }
 
 func promote(ctx context.Context, name string) error {

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"net/url"
 	"os"
 	"strconv"
 	"strings"
@@ -193,7 +192,7 @@ func (s *Server) openDatabase(ctx context.Context) (err error) {
 	s.store = store.New(s.db)
 	if err := s.store.Migrate(ctx); err != nil {
 		return fmt.Errorf("SqlSettings.DataSource %q cannot be brought up to date (%w): let the user create tables there, and look for a process that holds them",
-			redact(s.cfg.SqlSettings.DataSource), err)
+			dbrouter.Redact(s.cfg.SqlSettings.DataSource), err)
 	}
 	return nil
 }
@@ -212,38 +211,7 @@ func (e *databaseError) Error() string {
 func (e *databaseError) Unwrap() error { return e.err }
 
 // redact leaves the password out of a data source.
-func redact(source string) string {
-	if u, err := url.Parse(source); err == nil && u.Scheme != "" && u.Host != "" {
-		if q := u.Query(); q.Has("password") {
-			q.Set("password", "xxxxx")
-			u.RawQuery = q.Encode()
-		}
-		return u.Redacted()
-	}
-	if i := strings.LastIndex(source, "@"); i >= 0 { // user:password@tcp(host)/name
-		name, _, _ := strings.Cut(source[:i], ":")
-		return name + ":xxxxx" + source[i:]
-	}
-	if strings.HasPrefix(source, "file:") {
-		path, query, ok := strings.Cut(source, "?")
-		if ok && strings.Contains(strings.ToLower(query), "key") {
-			return path + "?xxxxx"
-		}
-		return source
-	}
-	words := strings.Fields(source) // host=… password=…
-	for i, w := range words {
-		if !strings.HasPrefix(strings.ToLower(w), "password") {
-			continue
-		}
-		value := strings.TrimPrefix(w[len("password"):], "=")
-		if value == "" || strings.HasPrefix(value, "'") && !strings.HasSuffix(value, "'") { // it goes on after a blank
-			return strings.Join(append(words[:i], "password=xxxxx …"), " ")
-		}
-		words[i] = "password=xxxxx"
-	}
-	return strings.Join(words, " ")
-}
+func redact(source string) string { return dbrouter.Redact(source) }
 
 // wire makes the parts. Nothing of it starts anything.
 func (s *Server) wire(listener net.Listener) (err error) {

@@ -175,7 +175,7 @@ func TestEnqueueOnce(t *testing.T) {
 
 func testEnqueueOnce(t *testing.T, b *bench) {
 	if b.driver == "sqlite" {
-		return // there is no connection
+		t.Skip("SQLite has no connection to lose")
 	}
 	at := address.FindStringSubmatch(b.dsn)
 	require.NotNil(t, at, b.dsn)
@@ -212,6 +212,14 @@ func testEnqueueOnce(t *testing.T, b *bench) {
 		require.EqualValues(t, 1, b.number(`SELECT count(*) FROM nines_jobs`), name)
 		b.exec(`DELETE FROM nines_jobs`)
 	}
+
+	// A Retry that is sent twice runs the job twice if it finishes in between.
+	id, err := r.Enqueue(t.Context(), note{}, nil)
+	require.NoError(t, err)
+	require.NoError(t, r.Cancel(t.Context(), id))
+	retried := func() bool { return b.number(`SELECT count(*) FROM nines_jobs WHERE outcome='pending'`) > 0 }
+	p.swallow.Store(&retried)
+	require.ErrorIs(t, r.Retry(t.Context(), id), jobs.ErrUnknownOutcome)
 }
 
 // TestRunAtBounds: a time that nobody means is refused. A row that has one all the same, of an older version, keeps no other from running.

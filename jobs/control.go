@@ -55,15 +55,20 @@ func (r *Runner) sendCancel(id int64) {
 
 // Retry makes a finished job available again, whatever its outcome, with at least one more attempt; one that waits for its time may run
 // now. A job that failed goes on from the position that it saved, one that had succeeded begins anew. A running one is left alone. ErrNotFound for an id that is not there; ErrDuplicate when its unique key is live again.
+// If the connection is lost before the response, the error is ErrUnknownOutcome.
 func (r *Runner) Retry(ctx context.Context, id int64) error {
 	if err := r.ensure(ctx); err != nil {
 		return err
 	}
 	fail := func(err error) error { return fmt.Errorf("jobs: retry job %d: %w", id, err) }
 	// The attempts so far no longer count, but stay numbered: the number is the fence against a worker of before.
-	n, err := r.exec(ctx, r.cfg.DB, `UPDATE nines_jobs SET position=CASE WHEN outcome IN ('succeeded','warning') THEN '' ELSE position END, output='', outcome='pending', run_us={now}, deadline_us=0,
+	var n int64
+	err := r.once(ctx, func(on execer) (err error) {
+		n, err = r.exec(ctx, on, `UPDATE nines_jobs SET position=CASE WHEN outcome IN ('succeeded','warning') THEN '' ELSE position END, output='', outcome='pending', run_us={now}, deadline_us=0,
 		held=CASE WHEN limit_key IS NULL THEN 0 ELSE 2 END, cancel=0, owner=NULL, progress=0, note='', done_us=0, uncounted=attempt, state=CASE WHEN limit_key IS NULL THEN 1 ELSE 0 END
 		WHERE id=? AND state IN (0,3) AND (unique_key IS NULL OR state=0 OR NOT EXISTS (`+r.rivals()+`))`, id)
+		return err
+	})
 	if err != nil {
 		return fail(err)
 	}

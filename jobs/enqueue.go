@@ -218,7 +218,7 @@ func (r *Runner) insert(ctx context.Context, in insertion, exec func(context.Con
 			var res sql.Result
 			if res, err = exec(ctx, r.q(b.String()), args...); err == nil {
 				id, err = res.LastInsertId()
-			} else if in.opts.UniqueKey != "" && strings.Contains(err.Error(), "1062") {
+			} else if in.opts.UniqueKey != "" && r.d.HasCode(err, 1062) { // duplicate key
 				err = sql.ErrNoRows
 			}
 		} else {

@@ -17,7 +17,7 @@ var (
 	ErrStale = errors.New("jobs: attempt is no longer the owner's")
 	// ErrNotFound is returned by Get, Cancel, Retry, RunNow, Pause and Unschedule for a job or schedule that does not exist.
 	ErrNotFound = errors.New("jobs: no such job")
-	// ErrUnknownOutcome is returned by Enqueue, EnqueueMany and RunNow when the connection ended, or ctx did, before the database had answered: the job
+	// ErrUnknownOutcome is returned by Enqueue, EnqueueMany, Retry and RunNow when the connection ended, or ctx did, before the database had answered: the job
 	// may be there or not. With a UniqueKey it is safe to enqueue it again.
 	ErrUnknownOutcome = errors.New("the database did not answer whether it was done: it may have been")
 	// ErrCancelled is the cause of a worker's context after Cancel.

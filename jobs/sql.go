@@ -249,7 +249,7 @@ func (r *Runner) unanswered(err error, sent bool) error {
 		return err
 	}
 	var state interface{ SQLState() string }
-	if errors.As(err, &state) || strings.HasPrefix(err.Error(), "Error ") { // the latter is MySQL's
+	if _, coded := r.d.Code(err); coded || errors.As(err, &state) {
 		return err
 	}
 	var unsent interface{ SafeToRetry() bool }

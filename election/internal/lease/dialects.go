@@ -92,8 +92,7 @@ func isLockTimeout(err error) bool {
 	if errors.As(err, &state) {
 		return state.SQLState() == "55P03"
 	}
-	text := err.Error()
-	return strings.Contains(text, "SQLITE_BUSY") || strings.Contains(text, "database is locked") || strings.Contains(text, "Error 1205")
+	return dialect.SQLite.Busy(err) || dialect.MySQL.HasCode(err, 1205)
 }
 
 // NoTable tells that the lease tables are not there: the database is another one than before.
@@ -102,6 +101,8 @@ func NoTable(err error) bool {
 	if errors.As(err, &state) {
 		return state.SQLState() == "42P01"
 	}
-	text := err.Error()
-	return strings.Contains(text, "no such table") || strings.Contains(text, "Error 1146")
+	if code, ok := dialect.MySQL.Code(err); ok {
+		return code == 1146
+	}
+	return strings.Contains(err.Error(), "no such table") // SQLite has no code of its own for this
 }

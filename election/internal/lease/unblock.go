@@ -4,7 +4,6 @@ import (
 	"context"
 	"database/sql"
 	"fmt"
-	"strings"
 	"sync"
 	"time"
 
@@ -113,7 +112,7 @@ func (s *Store) Advice(ctx context.Context) string {
 		return seconds, err
 	})
 	switch {
-	case err != nil && strings.Contains(err.Error(), "Error 1193"):
+	case s.Dialect.HasCode(err, 1193): // unknown system variable
 		return "this server cannot end a transaction that stands still: a process that is stopped between Fence and COMMIT holds up the next leader until its connection ends; see wait_timeout"
 	case err != nil || seconds > 0:
 		return ""

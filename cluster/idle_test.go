@@ -29,7 +29,7 @@ func usage(t *testing.T, pid int) (cpu time.Duration, rss int) {
 // What an idle node of five costs is told, not judged: it depends on the machine, and on the race detector. So it is with NINES_CHAOS only.
 func TestIdleNodeOfFive(t *testing.T) {
 	if _, err := os.Stat("/proc/self/stat"); err != nil || !chaos {
-		return
+		t.Skip("this measurement needs /proc and NINES_CHAOS=1")
 	}
 	t.Setenv("NINES_CLUSTER_IDLE", "1")
 	children := []*child{spawn(t, "127.0.0.1:1")}

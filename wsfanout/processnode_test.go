@@ -94,7 +94,7 @@ func (n *Node) Stop(_ struct{}, _ *struct{}) error {
 func TestProcessNode(t *testing.T) {
 	text := os.Getenv(processEnv)
 	if text == "" {
-		return
+		t.Skip("this runs only as a child process of other tests")
 	}
 	var cfg processConfig
 	require.NoError(t, json.Unmarshal([]byte(text), &cfg))

@@ -88,7 +88,7 @@ func TestEveryRuleIsNeeded(t *testing.T) {
 // TestMutationSurvey looks for all stories that notice each missing rule. It takes long.
 func TestMutationSurvey(t *testing.T) {
 	if os.Getenv("NINES_SURVEY") == "" {
-		return
+		t.Skip("this survey needs NINES_SURVEY=1")
 	}
 	for _, m := range mutations {
 		var found strings.Builder

@@ -1,0 +1,179 @@
+package upgrade_test
+
+import (
+	"archive/zip"
+	"context"
+	"net/http"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/coder/websocket"
+	"github.com/stretchr/testify/require"
+
+	"github.com/nines-go/nines/internal/lab"
+)
+
+// Three nodes of the release are replaced one at a time while users post and subscribe.
+func TestChatRollingUpgrade(t *testing.T) {
+	for name, open := range lab.Databases() {
+		// The protocols between nodes are the same on every database, and the test is slow.
+		if name == "postgres" || lab.AllEngines() {
+			t.Run(name, func(t *testing.T) { testRollingUpgrade(newChat(t, 3, open)) })
+		}
+	}
+}
+
+func testRollingUpgrade(c *chat) {
+	c.start(release, c.nodes...)
+	data := writeChatData(c)
+	data.check(c, c.nodes[0])
+
+	var subscribers []*process
+	for _, v := range []*version{release, current} {
+		for _, language := range languages {
+			subscribers = append(subscribers, c.subscribe(v, language, data.ann, ""))
+		}
+	}
+	cursors := saveCursors(c, data.ann)
+	load := startLoad(c, data.ann, data.ben)
+	load.awaitProgress(subscribers)
+	for i, n := range c.nodes {
+		c.stop(n)
+		c.start(current, n)
+		load.awaitProgress(subscribers)
+		data.check(c, n)
+		if i == 0 {
+			old := c.nodes[1]
+			operate(c, release, n)
+			operate(c, current, old)
+			signOutElsewhere(c, "ann", data.room, n, old)
+			signOutElsewhere(c, "ben", data.room, old, n)
+		}
+	}
+	load.stop()
+	c.command(release, c.nodes[0], []string{"config", "diff"}, "node1, node2, node3: no difference")
+
+	// The log of the room has moved between the nodes, and the old cursors still point into it.
+	for language, cursor := range cursors {
+		subscribers = append(subscribers, c.subscribe(release, language, data.ann, cursor))
+	}
+	load.verify(subscribers)
+	data.carryOn(c)
+	c.stop(c.nodes...)
+}
+
+// A single node is stopped and upgraded, so that only the stored data survives.
+func TestChatRestart(t *testing.T) {
+	t.Parallel()
+	for name, open := range lab.Databases() {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			testRestart(newChat(t, 1, open))
+		})
+	}
+}
+
+func testRestart(c *chat) {
+	n := c.nodes[0]
+	c.start(release, n)
+	data := writeChatData(c)
+	data.check(c, n)
+	cursors := saveCursors(c, data.ann)
+	c.post(data.ben, message{Room: "lobby", ID: "missed", Text: "missed"})
+	c.stop(n)
+
+	c.start(current, n)
+	data.check(c, n)
+	for language, cursor := range cursors {
+		s := c.subscribe(release, language, data.ann, cursor)
+		s.awaitLine("message missed")
+		s.wait()
+		require.Equal(c.t, []string{"filled=true"}, s.lines("gap"), s.name)
+	}
+	data.carryOn(c)
+	c.stop(n)
+
+	c.start(release, n)
+	data.check(c, n)
+}
+
+// saveCursors posts the lobby's first message, and returns the cursor that each of the release's
+// clients has after it.
+func saveCursors(c *chat, user session) map[string]string {
+	subscribers, cursors := map[string]*process{}, map[string]string{}
+	for _, language := range languages {
+		subscribers[language] = c.subscribe(release, language, user, "")
+	}
+	c.post(user, message{Room: "lobby", ID: "first:1", Text: firstMessage})
+	for language, s := range subscribers {
+		s.awaitLine("message " + firstMessage)
+		s.wait()
+		cursors[language] = s.lines("cursor")[0]
+	}
+	return cursors
+}
+
+const firstMessage = "first"
+
+// signOutElsewhere opens a socket on one node. Another node must see the user in the room, and
+// signing out there must close the socket and end the session that the first node has cached.
+func signOutElsewhere(c *chat, name string, r room, socketNode, other *node) {
+	t, user := c.t, c.signIn("POST /api/v4/users/login", name)
+	ctx, cancel := context.WithTimeout(t.Context(), timeout)
+	defer cancel()
+	options := &websocket.DialOptions{HTTPHeader: http.Header{"Cookie": {string(user)}}}
+	var socket *websocket.Conn
+	var err error
+	socketNode.process.await("a socket", func() bool {
+		socket, _, err = websocket.Dial(ctx, "ws://"+socketNode.addr+"/ws", options)
+		return err == nil
+	})
+	defer socket.CloseNow()
+	subscribe := toJSON(t, object{"type": "subscribe", "ref": 1, "topics": object{"room:" + r.ID: ""}})
+	require.NoError(t, socket.Write(ctx, websocket.MessageText, subscribe))
+	other.process.await("the presence of "+name, func() bool {
+		res := c.call(other, user, "GET /api/v4/rooms/"+r.ID+"/presence", nil, nil)
+		return strings.Contains(string(res.body), `"username":"`+name+`"`)
+	})
+
+	c.call(other, user, "POST /api/v4/users/logout", nil, nil)
+	for err == nil {
+		_, _, err = socket.Read(ctx)
+	}
+	const revoked = websocket.StatusCode(4003)
+	require.Equal(t, revoked, websocket.CloseStatus(err), "%s: %v", socketNode.process.name, err)
+	res := c.request(socketNode, user, "GET /api/v4/users/me", nil)
+	require.Equal(t, http.StatusUnauthorized, res.StatusCode, socketNode.process.name)
+}
+
+// operate runs the commands of one version against a node, which queries the other nodes.
+func operate(c *chat, v *version, n *node) {
+	all := []string{"node1", "node2", "node3"}
+	done := []string{"node1: done", "node2: done", "node3: done"}
+	for _, command := range []struct {
+		args string
+		want []string
+	}{
+		{"status -expect 3", append(all, "leader")},
+		{"nodes", all},
+		{"leader", all},
+		{"ws", all},
+		{"files", append(all, "green")},
+		{"db", append(all, "master", "serves")},
+		{"db recycle", done},
+		{"config reload", done},
+		{"extension list", append(all, "dice", "1.0.0")},
+		{"jobs", []string{"retention", "search-index"}},
+		{"jobs run retention", []string{"done"}},
+		{"jobs history retention", []string{"succeeded"}},
+		{"doctor", append(all, "over TCP and UDP", "all servers see the same files")},
+		{"bundle -o " + v.name + ".zip", nil},
+	} {
+		c.command(v, n, strings.Fields(command.args), command.want...)
+	}
+	bundle, err := zip.OpenReader(filepath.Join(c.dir, v.name+".zip"))
+	require.NoError(c.t, err)
+	defer bundle.Close()
+	require.NotEmpty(c.t, bundle.File)
+}

@@ -15,7 +15,6 @@ import (
 
 const (
 	copyWorkers   = 4
-	copyFailures  = 100 // that are told one by one
 	progressEvery = 100 * time.Millisecond
 )
 
@@ -34,7 +33,7 @@ type CopyProgress struct {
 	Bytes, TotalBytes     int64         // of contents, likewise
 	Counted               bool          // all keys of the source have been listed
 	Copied                int64         // objects written, and read back unless NoVerify
-	Skipped               int64         // objects that were there already, with equal content and attributes
+	Skipped               int64         // objects that were there already, with equal content and attributes, or were deleted during the call
 	Failed                int64         // objects that could not be copied
 	Elapsed               time.Duration // since the beginning
 }
@@ -44,8 +43,10 @@ type CopyProgress struct {
 // Copy that was interrupted goes on where it was, and one that is repeated until nothing is Copied catches what changed meanwhile. Nothing is
 // ever deleted.
 //
-// An object that fails does not end the Copy, and neither does one whose name is no key, because it came into from by other means: rename it. The
-// error tells of up to 100 of them, each with its key, and CopyProgress.Failed of all.
+// A file that fails does not end the Copy. The error names up to 100 of them, and
+// CopyProgress.Failed counts all. They include the files that List omits, objects that are listed
+// but cannot be fetched, and keys that are one file in the target, such as "A" and "a" where case
+// is ignored. The last kind is found at the end, and is also counted as Copied or Skipped.
 func Copy(ctx context.Context, from, to *Store, opts *CopyOptions) (CopyProgress, error) {
 	if opts == nil {
 		opts = &CopyOptions{}
@@ -65,6 +66,8 @@ type copying struct {
 
 	objects, total, bytes, totalBytes, copied, skipped, failed atomic.Int64
 	counted                                                    atomic.Bool
+
+	collisions collisions
 
 	mu   sync.Mutex
 	errs []error
@@ -104,9 +107,12 @@ func (c *copying) run(ctx context.Context) (CopyProgress, error) {
 	listErr := c.feed(ctx, work)
 	close(work)
 	workers.Wait()
+	if listErr == nil && ctx.Err() == nil {
+		listErr = c.checkCollisions(ctx)
+	}
 	if err := ctx.Err(); err != nil || listErr != nil {
-		cancel() // the counting
-		c.fail(errors.Join(err, listErr))
+		cancel()                              // the counting
+		c.errs = append(c.errs, err, listErr) // The workers have ended, and maxNamed does not apply.
 	}
 	close(done)
 	others.Wait()
@@ -124,6 +130,14 @@ func (c *copying) run(ctx context.Context) (CopyProgress, error) {
 
 func (c *copying) feed(ctx context.Context, work chan<- Object) error {
 	for o, err := range c.from.listAll(ctx, c.opts.Prefix, "") {
+		if omitted, ok := errors.AsType[*OmittedError](err); ok {
+			for _, name := range omitted.names() {
+				c.objects.Add(1)
+				c.failed.Add(1)
+				c.fail(fmt.Errorf("%q: %w", name, omitted.Files[name]))
+			}
+			break
+		}
 		if err != nil {
 			return err
 		}
@@ -142,6 +156,10 @@ func (c *copying) count(ctx context.Context) {
 		return
 	}
 	for o, err := range c.from.listAll(ctx, c.opts.Prefix, "") {
+		if omitted, ok := errors.AsType[*OmittedError](err); ok {
+			c.total.Add(int64(len(omitted.Files)))
+			break
+		}
 		if err != nil {
 			return // the work has the same error
 		}
@@ -179,7 +197,7 @@ func (c *copying) progress() CopyProgress {
 func (c *copying) fail(err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if len(c.errs) < copyFailures {
+	if len(c.errs) < maxNamed {
 		c.errs = append(c.errs, err)
 	}
 }
@@ -199,11 +217,8 @@ func (s *streamed) Write(b []byte) (int, error) {
 // object copies one. The bytes of what is skipped or fails count as done too, so that the bar reaches its end.
 func (c *copying) object(ctx context.Context, o Object) {
 	seen := &streamed{all: &c.bytes}
-	moved, err := c.one(ctx, o, seen)
+	moved, err := c.unlessDeleted(ctx, o, seen)
 	switch {
-	case errors.Is(err, fs.ErrNotExist): // deleted meanwhile
-		err = nil
-		c.skipped.Add(1)
 	case err != nil && ctx.Err() != nil: // one error for all of them
 		return
 	case err != nil:
@@ -218,6 +233,20 @@ func (c *copying) object(ctx context.Context, o Object) {
 	c.bytes.Add(o.Size - seen.n)
 }
 
+// unlessDeleted calls one, and skips a missing object only if the source no longer lists it.
+func (c *copying) unlessDeleted(ctx context.Context, o Object, seen *streamed) (bool, error) {
+	for range 3 { // It may have been deleted and put again.
+		moved, err := c.one(ctx, o, seen)
+		if !errors.Is(err, fs.ErrNotExist) {
+			return moved, err
+		}
+		if listed, err := c.from.isListed(ctx, o.Key); err != nil || !listed {
+			return false, err
+		}
+	}
+	return false, errStillListed
+}
+
 // one reports whether it copied, which it does not when to has the same.
 func (c *copying) one(ctx context.Context, listed Object, seen *streamed) (bool, error) {
 	if c.verify {
@@ -227,7 +256,8 @@ func (c *copying) one(ctx context.Context, listed Object, seen *streamed) (bool,
 	if err != nil {
 		return false, err
 	}
-	equal, err := c.equal(ctx, o)
+	defer c.collisions.await(o.Key)()
+	equal, exists, err := c.compare(ctx, o)
 	if equal || err != nil || c.opts.DryRun {
 		return !equal && err == nil, err
 	}
@@ -243,6 +273,9 @@ func (c *copying) one(ctx context.Context, listed Object, seen *streamed) (bool,
 			err = errors.New(err.Error())
 		}
 		return false, err
+	}
+	if exists {
+		c.collisions.noteReplaced(o.Key)
 	}
 	sum := h.Sum(nil)
 	if put.Size != o.Size || put.SHA256 != nil && !bytes.Equal(put.SHA256, sum) {
@@ -260,14 +293,23 @@ func (c *copying) one(ctx context.Context, listed Object, seen *streamed) (bool,
 	return err == nil, err
 }
 
-// equal reports whether the target has this object already.
-func (c *copying) equal(ctx context.Context, o Object) (bool, error) {
+// compare reports whether the target has o already, and whether it has any object under that key.
+func (c *copying) compare(ctx context.Context, o Object) (equal, exists bool, err error) {
 	there, err := c.to.Stat(ctx, o.Key)
 	if errors.Is(err, fs.ErrNotExist) {
-		return false, nil
+		return false, false, nil
 	}
-	if err != nil || there.Size != o.Size || there.ContentType != o.ContentType || len(there.Metadata) != len(o.Metadata) {
-		return false, err
+	if err != nil {
+		return false, false, err
+	}
+	equal, err = c.equal(ctx, o, there)
+	return equal, true, err
+}
+
+// equal reports whether an object of the source and one of the target are the same.
+func (c *copying) equal(ctx context.Context, o, there Object) (_ bool, err error) {
+	if there.Size != o.Size || there.ContentType != o.ContentType || len(there.Metadata) != len(o.Metadata) {
+		return false, nil
 	}
 	for name, value := range o.Metadata {
 		if there.Metadata[name] != value {

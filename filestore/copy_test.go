@@ -141,7 +141,7 @@ func TestCopyFindsDamage(t *testing.T) {
 	require.ErrorIs(t, err, filestore.ErrInvalidKey)
 }
 
-// Files that came into the directory under names that are no keys are not listed; Copy and Verify do not pass over them in silence.
+// List, Copy and Verify report files whose names are not valid keys.
 func TestNamesThatAreNoKeys(t *testing.T) {
 	path := nastest.Scratch(t)
 	from := dir(t, path)
@@ -151,16 +151,16 @@ func TestNamesThatAreNoKeys(t *testing.T) {
 	for _, name := range bad {
 		require.NoError(t, os.WriteFile(filepath.Join(path, "only", name), []byte("x"), 0o600))
 	}
-	for o, err := range from.List(t.Context(), "", "/") {
-		require.NoError(t, err)
-		require.Equal(t, "a/", o.Key)
-	}
-	require.Len(t, contents(t, from), 3)
+	keys, err := list(t, from, "", "/")
+	require.NoError(t, err)
+	require.Equal(t, []string{"a/", "only/"}, keys)
+	keys, listErr := list(t, from, "", "")
+	require.Len(t, keys, 3)
 	p, err := filestore.Copy(t.Context(), from, memstore.Open(), nil)
 	require.EqualValues(t, 3, p.Copied)
 	require.EqualValues(t, 3, p.Failed)
 	_, verifyErr := filestore.Verify(t.Context(), from, nil)
-	for _, err := range []error{err, verifyErr} {
+	for _, err := range []error{err, verifyErr, listErr} {
 		require.ErrorIs(t, err, filestore.ErrInvalidKey)
 		for _, name := range bad {
 			require.ErrorContains(t, err, fmt.Sprintf("%q", "only/"+name))

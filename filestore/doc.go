@@ -52,8 +52,14 @@
 //   - A source that ends with an error of its own, io.ErrUnexpectedEOF too, stores nothing: a request's body whose client went away is no file.
 //   - IfAbsent: of any number of calls at once, on any nodes, one wins, and knows it. IfMatch: of any number, one.
 //   - Size and SHA256, when given, are checked before the object becomes visible.
-//   - The same keys are valid in every store, and no key leaves it. On dirstore this holds against symbolic links planted in the directory too:
-//     what leads out through one is no object.
+//   - No key leaves its store, its Sub view or its bucket prefix. dirstore follows no symbolic link
+//     out of its directory. The same keys are valid in every store, except as Capabilities.FlatKeys,
+//     Capabilities.LiteralBackslash and the documentation of s3store describe.
+//   - Move deletes its source only after it has found the copy, and is safe when both keys name one
+//     file.
+//   - List, RemovePrefix, Zip, Copy and Verify handle every file or report it in their error, and
+//     continue with the other files. Pipes, sockets, devices, empty folders and links to missing
+//     files inside the store hold no data and are ignored.
 //   - The same fault has the same error: fs.ErrNotExist, fs.ErrExist, ErrPrecondition, ErrInvalidKey, ErrCorrupt, errors.ErrUnsupported.
 //   - Attributes (SHA256, content type, metadata) belong to exactly the content they come with, or are absent.
 //   - Every call, and Close of a reader, ends within 100 ms of its context, though its source, the server or the disk stands still. What a Put had
@@ -66,12 +72,14 @@
 //
 // # Not guaranteed
 //
-//   - Move is not atomic: a crash may leave both objects.
+//   - Move is not atomic: a crash may leave both objects, or the spare copy that Store.Move describes.
+//   - That a storage lists all it holds: see s3store for the keys that MinIO and SeaweedFS hide.
 //   - Copy does not read back what it skips, also where an earlier Copy found that damaged or was interrupted: Verify the target then.
 //   - List may miss, or still show, what changes while it runs.
 //   - Append by two calls at once loses one of them where the store has no IfMatch. Let one node at a time append to a key there, and tell
 //     AppendOptions.At.
 //   - Where two keys of which one is below the other are put at the same moment, one of them fails.
+//     On MinIO and SeaweedFS both may succeed.
 //   - That a storage keeps its word: a disk that lies about fsync, a server that confirms what it has not stored.
 //   - Stat on a network file system may be as old as its attribute cache, three seconds by default on NFS. Get is not: opening asks the server.
 //
@@ -107,6 +115,7 @@
 // do too, tested with 5 GiB. On a directory, folders of a million files are the file system's business: spread keys over folders. Mount NFS
 // with hard, and the same user on all nodes; noac is not needed. Interrupted uploads in parts stay in a bucket until a lifecycle rule
 // aborts them. Attributes whose Put crashed before it gave the name stay below .nines/meta, a few hundred bytes each.
+// Bulk calls keep the names of omitted files in memory, and Copy the keys that it replaced.
 //
 // # Not yet
 //

@@ -8,7 +8,8 @@ import (
 )
 
 // Driver is the implementers' interface: what dirstore, memstore and others provide, and what New wraps. Its methods are safe for concurrent
-// use. A driver may rely on keys that CheckKey accepts, or that are below Reserved.
+// use. A driver may rely on keys that CheckKey accepts, or that are below Reserved. Get and Delete also
+// receive other names that List has yielded, but none with an empty, "." or ".." segment.
 type Driver interface {
 	// Put stores what r gives as key: the whole object becomes visible at once and durable before Put returns, or nothing changes.
 	Put(ctx context.Context, key string, r io.Reader, opts *PutOptions) (Object, error)
@@ -20,7 +21,8 @@ type Driver interface {
 	Delete(ctx context.Context, key string) error
 	// List yields the objects whose key begins with prefix in the order of their keys' bytes. With delimiter "/" the keys below a further
 	// slash are put together as one Object with the Key up to that slash and nothing else. It may miss, or still show, what changes meanwhile.
-	// What came into the storage by other means under a name that is no key is yielded as well: the Store leaves it out, Copy tells of it.
+	// Files whose names are not valid keys are yielded as well. If there are files or folders that
+	// the driver cannot yield, it yields all others and then an *OmittedError that names them.
 	List(ctx context.Context, prefix, delimiter string) iter.Seq2[Object, error]
 	// Capabilities tells what this store can do.
 	Capabilities() Capabilities
@@ -101,7 +103,12 @@ type Capabilities struct {
 	SignedURL bool // Store.SignedURL works
 	Copy      bool // the storage copies by itself; else Copy and Move read and write
 	Append    bool // the storage puts longer objects together by itself; else Append reads and writes
-	FlatKeys  bool // a key may be below another object, as in S3 proper; a directory refuses it with ErrInvalidKey
+	FlatKeys  bool // a key may be below another object, as in S3 proper; otherwise it is refused with ErrInvalidKey
+
+	// LiteralBackslash reports that a backslash is an ordinary character in the storage. Otherwise,
+	// as on SeaweedFS and Windows, `a\b` may be another name of "a/b" and be listed as that, and the
+	// Store refuses keys such as `..\b`.
+	LiteralBackslash bool
 
 	// Checksum is what protects a content on its way to the storage: "sha256", "crc32c", "md5" or "none"; "" where it goes over no network.
 	Checksum string

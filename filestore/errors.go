@@ -7,6 +7,7 @@ import "errors"
 var (
 	// ErrPrecondition is returned by Put when IfMatch names another version than the present one, by Append when the object is another one than
 	// AppendOptions.At says, and by a reader whose object was replaced where the storage keeps no old ones.
+	// Move returns it when its source was replaced during the copy.
 	ErrPrecondition = errors.New("filestore: precondition failed")
 
 	// ErrInvalidKey is returned by every call that takes a key or a prefix: CheckKey says what a key may be.

@@ -6,11 +6,13 @@ import (
 	"io"
 	"io/fs"
 	"path"
+	"slices"
 	"strings"
 	"time"
 )
 
 // FS shows the store as a read-only file system, for http.FileServerFS, templates and the like: its files are *File. ctx bounds every call.
+// Files whose names are not valid keys are not part of it; List reports them.
 func (s *Store) FS(ctx context.Context) fs.FS { return storeFS{ctx, s} }
 
 // storeFS keeps a context because fs.FS has no place for one.
@@ -23,6 +25,9 @@ func (f storeFS) Open(name string) (fs.File, error) {
 	fault := func(err error) (fs.File, error) { return nil, &fs.PathError{Op: "open", Path: name, Err: err} }
 	if !fs.ValidPath(name) {
 		return fault(fs.ErrInvalid)
+	}
+	if err := f.checkLiteral(name); err != nil {
+		return fault(err)
 	}
 	if name != "." {
 		file, err := f.s.Open(f.ctx, name)
@@ -43,14 +48,37 @@ func (f storeFS) Open(name string) (fs.File, error) {
 	return &dir{info: info{Object{Key: name + "/"}}, entries: entries}, nil
 }
 
+// checkLiteral returns fs.ErrNotExist if the storage could find name only by reading a backslash as a
+// separator, which io/fs forbids.
+func (f storeFS) checkLiteral(name string) error {
+	if !f.s.mayFold(name) {
+		return nil
+	}
+	for strings.Contains(path.Dir(name), `\`) {
+		name = path.Dir(name)
+	}
+	entries, err := f.ReadDir(path.Dir(name))
+	named := func(e fs.DirEntry) bool { return e.Name() == path.Base(name) }
+	if err == nil && !slices.ContainsFunc(entries, named) {
+		return fs.ErrNotExist
+	}
+	return err
+}
+
 // ReadDir lists a folder: a prefix that some object has.
 func (f storeFS) ReadDir(name string) ([]fs.DirEntry, error) {
+	if err := f.checkLiteral(name); err != nil {
+		return nil, err
+	}
 	prefix := name + "/"
 	if name == "." {
 		prefix = ""
 	}
 	var entries []fs.DirEntry
 	for o, err := range f.s.List(f.ctx, prefix, "/") {
+		if omitted, ok := errors.AsType[*OmittedError](err); ok && omitted.OnlyInvalidKeys() {
+			return entries, nil
+		}
 		if err != nil {
 			return nil, err
 		}

@@ -7,11 +7,7 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
-	"strings"
 )
-
-// removeBatch is how many keys RemovePrefix holds at once.
-const removeBatch = 1000
 
 // rereads is how often ReadFile begins anew because the object was replaced and the storage does not keep the old one for its readers.
 const rereads = 20
@@ -82,47 +78,6 @@ func (s *Store) Copy(ctx context.Context, from, to string) (Object, error) {
 	defer r.Close()
 	o, err = s.driver.Put(ctx, to, r, &PutOptions{Size: o.Size, SHA256: o.SHA256, ContentType: o.ContentType, Metadata: o.Metadata})
 	return o, s.end("copy", from, err)
-}
-
-// Move stores the object from as to, then deletes from. It is not atomic: a crash between the two leaves both; to is complete whenever it is there.
-func (s *Store) Move(ctx context.Context, from, to string) error {
-	if from == to {
-		_, err := s.Stat(ctx, from)
-		return err
-	}
-	if _, err := s.Copy(ctx, from, to); err != nil {
-		return err
-	}
-	return s.Delete(ctx, from)
-}
-
-// RemovePrefix deletes every object below dir, which is taken as a directory: "ab" and "ab/" never touch "abc". It returns how many it deleted.
-// What is put below dir meanwhile may be deleted or not.
-func (s *Store) RemovePrefix(ctx context.Context, dir string) (int, error) {
-	dir = strings.TrimSuffix(dir, "/")
-	if err := s.begin(ctx, "remove", dir); err != nil {
-		return 0, err
-	}
-	for removed := 0; ; {
-		var keys []string
-		for o, err := range s.List(ctx, dir+"/", "") {
-			if err != nil {
-				return removed, err
-			}
-			if keys = append(keys, o.Key); len(keys) == removeBatch {
-				break
-			}
-		}
-		for _, key := range keys {
-			if err := s.Delete(ctx, key); err != nil && !errors.Is(err, fs.ErrNotExist) {
-				return removed, err
-			}
-			removed++
-		}
-		if len(keys) < removeBatch {
-			return removed, nil
-		}
-	}
 }
 
 // Append replaces an object by its content and what r gives; readers see the old one or the longer one. The object must be there:

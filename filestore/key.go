@@ -2,6 +2,7 @@ package filestore
 
 import (
 	"fmt"
+	"path"
 	"strings"
 	"unicode"
 	"unicode/utf8"
@@ -20,7 +21,9 @@ const Reserved = ".nines/"
 
 // CheckKey returns nil for a valid key, else an error that wraps ErrInvalidKey and says why. A key is segments joined by slashes: UTF-8 in
 // normal form C, no control characters, no empty, "." or ".." segment and none of white space alone, at most MaxKey bytes, at most MaxSegment a segment, not below Reserved.
-// The same keys are valid in every store.
+//
+// A store without Capabilities.LiteralBackslash also refuses a key that would leave its folder or
+// reach Reserved if backslashes were slashes, such as `..\b`.
 func CheckKey(key string) error {
 	if err := checkGrammar(key); err != nil {
 		return err
@@ -69,6 +72,78 @@ func checkPrefix(prefix string) error {
 		return CheckKey(before)
 	}
 	return CheckKey(prefix)
+}
+
+// mayFold reports whether name has a backslash that the storage may read as a slash.
+func (s *Store) mayFold(name string) bool {
+	return strings.Contains(name, `\`) && !s.driver.Capabilities().LiteralBackslash
+}
+
+func slashed(name string) string { return strings.ReplaceAll(name, `\`, "/") }
+
+// checkKey is CheckKey plus the rules that depend on the storage.
+func (s *Store) checkKey(key string) error {
+	if err := CheckKey(key); err != nil || !s.mayFold(key) {
+		return err
+	}
+	return s.checkConfined(key)
+}
+
+// checkPrefix checks a prefix of keys. It is stricter than checkKey, because the folders `\a` and
+// `a\` would contain the objects of the folder "a".
+func (s *Store) checkPrefix(prefix string) error {
+	if err := checkPrefix(prefix); err != nil || !s.mayFold(prefix) {
+		return err
+	}
+	if checkPrefix(slashed(prefix)) != nil || climbs(prefix) {
+		return unconfined(prefix)
+	}
+	return nil
+}
+
+// checkConfined accepts a name, valid as a key or not, if each of its segments leads further down
+// in this storage and the name is not reserved.
+func (s *Store) checkConfined(name string) error {
+	folds := s.mayFold(name)
+	for segment := range strings.SplitSeq(name, "/") {
+		if folds {
+			segment = slashed(segment)
+		}
+		if path.Clean("/"+segment) == "/" {
+			return unconfined(name)
+		}
+	}
+	if folds && (climbs(name) || strings.HasPrefix(path.Clean("/"+slashed(name))+"/", "/"+Reserved)) {
+		return unconfined(name)
+	}
+	return nil
+}
+
+func unconfined(name string) error {
+	return fmt.Errorf(`%w %q: the storage may read it as a path to another folder: `+
+		`use no empty, ".", ".." or reserved segment between slashes or backslashes`,
+		ErrInvalidKey, shorten(name))
+}
+
+// climbs reports whether name has a ".." segment on a system that reads backslashes as slashes and
+// ignores trailing spaces.
+func climbs(name string) bool {
+	for segment := range strings.SplitSeq(slashed(name), "/") {
+		if strings.TrimRight(segment, " ") == ".." {
+			return true
+		}
+	}
+	return false
+}
+
+// foldKey returns the same string for keys that some storage treats as one: keys that differ in
+// case, Unicode normalization, kind of slash, or dots and spaces at the end of a segment.
+func foldKey(key string) string {
+	segments := strings.Split(slashed(strings.ToLower(strings.ToUpper(norm.NFKC.String(key)))), "/")
+	for i, segment := range segments {
+		segments[i] = strings.TrimRight(segment, ". ")
+	}
+	return path.Join(segments...)
 }
 
 func shorten(key string) string {

@@ -38,10 +38,21 @@ func (s *Store) begin(ctx context.Context, op, key string) error {
 	if err := ctx.Err(); err != nil {
 		return fmt.Errorf("filestore: %s %q: %w", op, shorten(key), err)
 	}
-	if err := CheckKey(key); err != nil {
+	if err := s.checkKey(key); err != nil {
 		return fmt.Errorf("filestore: %s: %w", op, err)
 	}
 	return nil
+}
+
+// beginListed is begin for a name that the driver has listed, which need not be a valid key.
+func (s *Store) beginListed(ctx context.Context, name string) error {
+	if s.closed.Load() {
+		return ErrClosed
+	}
+	if err := ctx.Err(); err != nil {
+		return err
+	}
+	return s.checkConfined(name)
 }
 
 // end counts and wraps the error of a driver.
@@ -90,6 +101,10 @@ func (s *Store) Get(ctx context.Context, key string, opts *GetOptions) (io.ReadC
 	if opts.Offset < 0 || opts.Length < 0 {
 		return nil, Object{}, fmt.Errorf("filestore: get %q: offset %d, length %d: neither may be negative", key, opts.Offset, opts.Length)
 	}
+	return s.get(ctx, key, opts)
+}
+
+func (s *Store) get(ctx context.Context, key string, opts *GetOptions) (io.ReadCloser, Object, error) {
 	s.gets.Add(1)
 	began := time.Now()
 	r, o, err := s.driver.Get(ctx, key, opts)
@@ -140,20 +155,36 @@ func (s *Store) Delete(ctx context.Context, key string) error {
 	if err := s.begin(ctx, "delete", key); err != nil {
 		return err
 	}
+	return s.delete(ctx, key)
+}
+
+func (s *Store) delete(ctx context.Context, key string) error {
 	s.deletes.Add(1)
 	return s.end("delete", key, s.driver.Delete(ctx, key))
 }
 
 // List yields the objects whose key begins with prefix, in the order of their keys' bytes. See Driver.List. The only delimiters are "" and "/".
+//
+// An error is always the last item. If the storage has files that List cannot yield (a name that is
+// not a valid key, a link to a folder or out of the store, an unreadable folder), List first yields
+// all other objects and then an *OmittedError that names those files.
 func (s *Store) List(ctx context.Context, prefix, delimiter string) iter.Seq2[Object, error] {
 	return func(yield func(Object, error) bool) {
+		omitted := omissions{}
 		for o, err := range s.listAll(ctx, prefix, delimiter) {
-			if err == nil && CheckKey(strings.TrimSuffix(o.Key, "/")) != nil {
-				continue
-			}
-			if !yield(o, err) {
+			if err != nil {
+				if err := omitted.merge(err); err != nil {
+					yield(Object{}, err)
+					return
+				}
+			} else if err := s.checkKey(strings.TrimSuffix(o.Key, delimiter)); err != nil {
+				omitted[o.Key] = fmt.Errorf("%w: rename it in the storage", err)
+			} else if !yield(o, nil) {
 				return
 			}
+		}
+		if err := omitted.err("list", prefix); err != nil {
+			yield(Object{}, err)
 		}
 	}
 }
@@ -165,7 +196,7 @@ func (s *Store) listAll(ctx context.Context, prefix, delimiter string) iter.Seq2
 			yield(Object{}, ErrClosed)
 			return
 		}
-		if err := checkPrefix(prefix); err != nil {
+		if err := s.checkPrefix(prefix); err != nil {
 			yield(Object{}, fmt.Errorf("filestore: list: %w", err))
 			return
 		}

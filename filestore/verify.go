@@ -14,6 +14,7 @@ import (
 // Prefix, Workers and Progress.
 //
 // A damaged object does not end it; the error tells of up to 100 of them, each with its key and ErrCorrupt, and CopyProgress.Failed of all.
+// Files that List omits and objects that cannot be read fail too, each with its own cause.
 func Verify(ctx context.Context, s *Store, opts *CopyOptions) (CopyProgress, error) {
 	if opts == nil {
 		opts = &CopyOptions{}

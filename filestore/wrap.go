@@ -41,11 +41,15 @@ func TrySign(ctx context.Context, d Driver, key string, opts *SignOptions) (stri
 
 // Sub returns a view of the objects below dir, with keys from there: for tenants, or for what must not meet another part's keys. The store's own
 // objects are the view's own too. Closing a view does not close s.
+//
+// No key leads out of a view. Views are only as distinct as the storage keeps their names: "A" and
+// "a" are one view where case is ignored, `a\b` may be inside "a" without
+// Capabilities.LiteralBackslash, and dirstore follows symbolic links that stay inside its directory.
 func (s *Store) Sub(dir string) (*Store, error) {
 	if s.closed.Load() {
 		return nil, ErrClosed
 	}
-	if err := CheckKey(dir); err != nil {
+	if err := s.checkPrefix(dir + "/"); err != nil {
 		return nil, fmt.Errorf("filestore: sub: %w", err)
 	}
 	return New(&sub{d: s.driver, dir: dir + "/"}), nil
@@ -120,6 +124,13 @@ func (s *sub) List(ctx context.Context, prefix, delimiter string) iter.Seq2[Obje
 			return
 		}
 		for o, err := range s.d.List(ctx, prefix, delimiter) {
+			if outer, ok := errors.AsType[*OmittedError](err); ok {
+				files := map[string]error{}
+				for name, cause := range outer.Files {
+					files[strings.TrimPrefix(name, s.dir)] = cause
+				}
+				err = &OmittedError{Files: files}
+			}
 			if !yield(s.inner(o), err) {
 				return
 			}

@@ -3,10 +3,13 @@ package filestore
 import (
 	"archive/zip"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"strings"
 	"time"
+	"unicode"
+	"unicode/utf8"
 )
 
 // ZipOptions are the extras of Zip; nil is the zero value.
@@ -15,8 +18,14 @@ type ZipOptions struct {
 }
 
 // Zip writes an archive of the objects below dir to w, with names from there; "" is the whole store. It holds one piece of one object in memory.
-// Each object is of one version; the archive as a whole is of no single moment. An object that is deleted meanwhile is an error: an archive
-// that lacks one silently is none.
+// Each object is of one version; the archive as a whole is not a snapshot.
+//
+// No entry leads out of the folder that the archive is extracted to. In a name that would on Windows,
+// such as `..\a` or "c:a", backslashes, colons, spaces and percent signs are percent-encoded.
+//
+// A file that cannot be opened, or is deleted during the call, does not stop it: Zip completes the
+// archive, marks it as incomplete in its comment, and returns an *OmittedError. After any other
+// error the output is not a valid archive.
 func (s *Store) Zip(ctx context.Context, w io.Writer, dir string, opts *ZipOptions) error {
 	prefix := ""
 	if dir = strings.TrimSuffix(dir, "/"); dir != "" {
@@ -30,30 +39,67 @@ func (s *Store) Zip(ctx context.Context, w io.Writer, dir string, opts *ZipOptio
 		method = zip.Store
 	}
 	z := zip.NewWriter(w)
-	for o, err := range s.List(ctx, prefix, "") {
+	omitted := omissions{}
+	for o, err := range s.listAll(ctx, prefix, "") {
 		if err != nil {
-			return err
+			if err := omitted.merge(err); err != nil {
+				return err
+			}
+			break
 		}
-		if err := s.zipOne(ctx, z, o, strings.TrimPrefix(o.Key, prefix), method); err != nil {
+		r, header, err := s.openEntry(ctx, prefix, o.Key)
+		if err != nil {
+			err = omitted.fail(ctx, s, o.Key, err)
+		} else {
+			header.Method = method
+			err = writeEntry(z, header, r)
+		}
+		if err != nil {
 			return fmt.Errorf("filestore: zip %q: %w", dir, err)
 		}
 	}
-	if err := z.Close(); err != nil {
+	var err error
+	if len(omitted) > 0 {
+		err = z.SetComment(fmt.Sprintf("This archive is incomplete. Files omitted: %d.", len(omitted)))
+	}
+	if err = errors.Join(err, z.Close()); err != nil {
 		return fmt.Errorf("filestore: zip %q: %w", dir, err)
 	}
-	return nil
+	return omitted.err("zip", dir)
 }
 
-func (s *Store) zipOne(ctx context.Context, z *zip.Writer, o Object, name string, method uint16) error {
-	r, o, err := s.Get(ctx, o.Key, nil)
-	if err != nil {
-		return err
+var entryEscaper = strings.NewReplacer(`\`, "%5C", ":", "%3A", " ", "%20", "%", "%25")
+
+// openEntry opens a listed file and chooses its name in the archive.
+func (s *Store) openEntry(ctx context.Context, prefix, key string) (io.ReadCloser, *zip.FileHeader, error) {
+	if err := s.beginListed(ctx, key); err != nil {
+		return nil, nil, err
 	}
+	name := strings.TrimPrefix(key, prefix)
+	if !utf8.ValidString(name) || strings.ContainsFunc(name, unicode.IsControl) {
+		return nil, nil, CheckKey(key) // Extractors drop such bytes, which can leave "..".
+	}
+	if climbs(name) || strings.Trim(name, `\`) != name || strings.IndexByte(name, ':') == 1 {
+		name = entryEscaper.Replace(name)
+		if taken, err := s.Exists(ctx, prefix+name); taken {
+			return nil, nil, fmt.Errorf("its encoded name %q is that of another object: rename it", name)
+		} else if err != nil && !errors.Is(err, ErrInvalidKey) {
+			return nil, nil, err
+		}
+	}
+	r, o, err := s.get(ctx, key, &GetOptions{})
+	return r, &zip.FileHeader{Name: name, Modified: o.Modified.UTC().Truncate(time.Second)}, err
+}
+
+// writeEntry adds the content of r to the archive and closes r.
+func writeEntry(z *zip.Writer, header *zip.FileHeader, r io.ReadCloser) error {
 	defer r.Close()
-	w, err := z.CreateHeader(&zip.FileHeader{Name: name, Method: method, Modified: o.Modified.UTC().Truncate(time.Second)})
-	if err != nil {
-		return err
+	w, err := z.CreateHeader(header)
+	if err == nil {
+		_, err = io.Copy(w, r)
 	}
-	_, err = io.Copy(w, r)
-	return err
+	if err != nil {
+		return fmt.Errorf("%q: %w", header.Name, err)
+	}
+	return nil
 }

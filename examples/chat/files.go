@@ -28,6 +28,8 @@ STORE, is the store of the variables alone.
           Copy while the servers run, stop them, copy again what came meanwhile, and start them with the new settings.
   check   writes, reads and deletes a small file, then reads all the others and compares them with the sums that were kept of them
 
+Both commands continue past a file that they cannot handle, such as a link to a folder. They name the first 100 such files and exit with status 1.
+
 `
 
 func files(ctx context.Context, args []string, out io.Writer) int {

@@ -101,3 +101,16 @@ func TestFilesBar(t *testing.T) {
 	require.Contains(t, string(out), "] 100 %  1 of 1 files  3.0 MiB of 3.0 MiB")
 	require.Contains(t, string(out), "1 files copied")
 }
+
+func TestFilesCommandsNameALinkedFolder(t *testing.T) {
+	t.Parallel()
+	from, to := t.TempDir(), t.TempDir()
+	require.NoError(t, os.Symlink(t.TempDir(), filepath.Join(from, "2024")))
+	require.NoError(t, os.WriteFile(filepath.Join(from, "a"), []byte("text"), 0o600))
+	for _, args := range [][]string{{"files", "copy", from, to}, {"files", "check", from}} {
+		code, _, stderr := run(t, nil, args...)
+		require.Equal(t, 1, code)
+		require.Contains(t, stderr, `"2024"`)
+	}
+	require.FileExists(t, filepath.Join(to, "a"))
+}

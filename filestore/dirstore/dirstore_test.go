@@ -67,7 +67,10 @@ func TestNothingLeavesTheDirectory(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, "secret", string(b))
 	for o, err := range s.List(t.Context(), "", "") {
-		require.NoError(t, err)
+		if err != nil {
+			require.ErrorContains(t, err, "2 omitted")
+			break
+		}
 		require.Equal(t, "leak", o.Key)
 	}
 }

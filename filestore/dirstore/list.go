@@ -1,8 +1,10 @@
 package dirstore
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"io/fs"
 	"iter"
@@ -23,8 +25,10 @@ func (d *driver) List(ctx context.Context, prefix, delimiter string) iter.Seq2[f
 		if i := strings.LastIndexByte(prefix, '/'); i >= 0 {
 			dir = prefix[:i+1]
 		}
-		w := walk{d: d, ctx: ctx, prefix: prefix, flat: delimiter == "", yield: yield}
-		w.dir(dir)
+		w := walk{d: d, ctx: ctx, prefix: prefix, flat: delimiter == "", yield: yield, omitted: map[string]error{}}
+		if w.dir(dir) && len(w.omitted) > 0 {
+			yield(filestore.Object{}, &filestore.OmittedError{Files: w.omitted})
+		}
 	}
 }
 
@@ -38,12 +42,30 @@ type walk struct {
 	prefix string
 	flat   bool // no delimiter: folders are walked
 	yield  func(filestore.Object, error) bool
+
+	omitted map[string]error
 }
+
+// omit records a file or folder that cannot be listed, and reports whether the walk continues. It
+// does not if the context has ended or the folder is the one that was asked for.
+func (w *walk) omit(name string, cause error) bool {
+	top := name == w.prefix[:strings.LastIndexByte(w.prefix, '/')+1]
+	if top || w.ctx.Err() != nil {
+		w.yield(filestore.Object{}, cmp.Or(w.ctx.Err(), cause))
+		return false
+	}
+	w.omitted[name] = cause
+	return true
+}
+
+var errLink = fmt.Errorf("%w: it is a symbolic link that does not lead to a file inside the store: "+
+	"replace it with the files that it points to, or remove it", filestore.ErrInvalidKey)
 
 // entry is a name of a folder as a part of a key: those of folders end with a slash, which is also how they sort.
 type entry struct {
 	key string
 	dir bool
+	err error // why it cannot be listed
 }
 
 func byKey(a, b entry) int { return strings.Compare(a.key, b.key) }
@@ -102,7 +124,12 @@ func (w *walk) some(dir string, f *os.File) ([]entry, error) {
 		en := entry{key: dir + e.Name(), dir: e.IsDir()}
 		if !en.dir && !e.Type().IsRegular() {
 			fi, err := w.d.root.Stat(filepath.FromSlash(en.key)) // a link to a file inside the store counts as that file
-			if err != nil || !fi.Mode().IsRegular() {
+			switch {
+			case errors.Is(absent(err), fs.ErrNotExist):
+				continue
+			case err != nil || fi.IsDir():
+				en.err = errLink
+			case !fi.Mode().IsRegular(): // Pipes, sockets and devices store nothing.
 				continue
 			}
 		}
@@ -141,7 +168,7 @@ func (w *walk) dir(dir string) bool {
 		var err error
 		entries, more, err = w.after(dir, last)
 		if err != nil {
-			return errors.Is(err, fs.ErrNotExist) || w.yield(filestore.Object{}, err)
+			return errors.Is(err, fs.ErrNotExist) || w.omit(dir, err)
 		}
 		for _, e := range entries {
 			if err := w.ctx.Err(); err != nil {
@@ -160,29 +187,32 @@ func (w *walk) dir(dir string) bool {
 func (w *walk) entry(e entry) bool {
 	matches := strings.HasPrefix(e.key, w.prefix)
 	switch {
+	case e.err != nil:
+		return w.omit(e.key, e.err)
 	case e.dir && (w.flat || !matches):
 		return w.dir(e.key)
 	case e.dir:
 		return !w.holds(e.key) || w.yield(filestore.Object{Key: e.key}, nil)
 	}
 	o, err := w.d.Stat(w.ctx, e.key)
-	if errors.Is(err, fs.ErrNotExist) {
-		return true
+	if err != nil {
+		return errors.Is(err, fs.ErrNotExist) || w.omit(e.key, err)
 	}
-	return w.yield(o, err) && err == nil
+	return w.yield(o, nil)
 }
 
-// holds reports whether there is an object anywhere below a folder: an empty one is nothing.
+// holds reports whether there may be a file anywhere below a folder. An empty one is not listed.
 func (w *walk) holds(dir string) bool {
 	found := false
 	var folders []string
-	_ = w.each(dir, func(e entry) bool {
+	err := w.each(dir, func(e entry) bool {
 		if e.dir {
 			folders = append(folders, e.key)
 		} else {
-			found = found || strings.HasPrefix(e.key, filestore.Reserved) || filestore.CheckKey(e.key) == nil
+			found = true
 		}
 		return !found
 	})
-	return found || slices.ContainsFunc(folders, w.holds)
+	unreadable := err != nil && !errors.Is(err, fs.ErrNotExist)
+	return found || unreadable || slices.ContainsFunc(folders, w.holds)
 }

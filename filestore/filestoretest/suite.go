@@ -51,6 +51,7 @@ func Run(t *testing.T, open func(t *testing.T) *filestore.Store) {
 		{"Zip", zipping},
 		{"Seek", seeking},
 		{"Views", views},
+		{"Backslashes", backslashes},
 		{"SignedURL", signing},
 	} {
 		t.Run(c.name, func(t *testing.T) { c.fn(t, open(t)) })

@@ -153,7 +153,7 @@ func (d *driver) List(ctx context.Context, prefix, delimiter string) iter.Seq2[f
 }
 
 func (d *driver) Capabilities() filestore.Capabilities {
-	return filestore.Capabilities{IfAbsent: true, IfMatch: true}
+	return filestore.Capabilities{IfAbsent: true, IfMatch: true, LiteralBackslash: true}
 }
 
 func (d *driver) Close() error { return nil }

@@ -38,6 +38,7 @@
 //	what fails                         what is seen
 //	the store cannot be reached        Check warns, List keeps what is there, and it is tried again
 //	a bundle is damaged or evil        Check warns and names it; the version before stays in use
+//	an extension cannot be read        Check warns and names it; the version before stays in use
 //	Dir is full or read-only           Check warns; the version before stays in use
 //	crash in the middle of Install     the old version or the new one on all nodes; rests are removed by the next Install or Remove
 //	crash in the middle of unpacking   the rest is removed at the next start

@@ -288,18 +288,20 @@ func (m *Mirror) Remove(ctx context.Context, id string) error {
 
 // clear removes what belonged to an installation, by the storage's own times: what is newer is of one that is going on.
 func (m *Mirror) clear(ctx context.Context, id, lineage string, installed time.Time) error {
+	var errs []error
 	for o, err := range m.cfg.Store.List(ctx, m.key(id, ""), "") {
 		if err != nil {
-			return err
+			errs = append(errs, err)
+			break
 		}
 		if o.Key == m.key(id, manifestName) || o.Modified.After(installed) && o.Key != m.key(id, enabledName+lineage) {
 			continue
 		}
-		if err := m.cfg.Store.Delete(ctx, o.Key); err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return err
+		if err := m.cfg.Store.Delete(ctx, o.Key); !errors.Is(err, fs.ErrNotExist) || !m.isUnlisted(ctx, o.Key) {
+			errs = append(errs, err)
 		}
 	}
-	return nil
+	return errors.Join(errs...)
 }
 
 // SetEnabled says for all nodes whether an extension is to be used. fs.ErrNotExist when it is not installed.

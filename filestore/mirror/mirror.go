@@ -266,8 +266,11 @@ func (m *Mirror) Check(context.Context) error {
 	case m.stats.LastSync.IsZero():
 		return &finding{errors.New("mirror: the store has not been looked into yet"), "wait a moment"}
 	case len(m.failed) > 0:
-		id := slices.Sorted(maps.Keys(m.failed))[0]
-		return &finding{fmt.Errorf("mirror: extension %s is not as it should be: %w", id, m.failed[id]), "install it again, or remove it"}
+		var errs []error
+		for _, id := range slices.Sorted(maps.Keys(m.failed)) {
+			errs = append(errs, fmt.Errorf("mirror: extension %s is not as it should be: %w", id, m.failed[id]))
+		}
+		return &finding{errors.Join(errs...), "install it again, or remove it"}
 	}
 	return nil
 }

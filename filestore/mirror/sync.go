@@ -104,7 +104,20 @@ func (m *Mirror) syncAll(ctx context.Context) error {
 func (m *Mirror) look(ctx context.Context) (want map[string]wanted, failed map[string]error, err error) {
 	prefix := m.cfg.Prefix + "/"
 	manifests, enabled := map[string]string{}, map[string]bool{}
+	want, failed = map[string]wanted{}, map[string]error{}
 	for o, err := range m.cfg.Store.List(ctx, prefix, "") {
+		if omitted, ok := errors.AsType[*filestore.OmittedError](err); ok && omitted.Files[prefix] == nil {
+			for key, cause := range omitted.Files {
+				// A stray file does not matter, but an extension that cannot be seen is not removed.
+				id, name, _ := strings.Cut(strings.TrimPrefix(key, prefix), "/")
+				needed := name == "" || name == manifestName || strings.HasPrefix(name, enabledName)
+				if needed && validID.MatchString(id) {
+					failed[id] = fmt.Errorf("%q: %w", key, cause)
+					delete(manifests, id)
+				}
+			}
+			break
+		}
 		if err != nil {
 			return nil, nil, err
 		}
@@ -117,13 +130,12 @@ func (m *Mirror) look(ctx context.Context) (want map[string]wanted, failed map[s
 			enabled[id+"/"+strings.TrimPrefix(name, enabledName)] = true
 		}
 	}
-	want, failed = map[string]wanted{}, map[string]error{}
 	known := map[string]cachedManifest{}
 	for id, version := range manifests {
 		c, ok := m.known[id]
 		if !ok || c.version != version {
 			got, o, err := m.read(ctx, id)
-			if errors.Is(err, fs.ErrNotExist) { // removed meanwhile
+			if errors.Is(err, fs.ErrNotExist) && m.isUnlisted(ctx, m.key(id, manifestName)) { // removed meanwhile
 				continue
 			}
 			if err != nil && ctx.Err() != nil {
@@ -140,6 +152,17 @@ func (m *Mirror) look(ctx context.Context) (want map[string]wanted, failed map[s
 	}
 	m.known = known
 	return want, failed, nil
+}
+
+// isUnlisted reports whether a listing confirms that key is gone. "Not found" alone may be the
+// response of a proxy that has lost its route.
+func (m *Mirror) isUnlisted(ctx context.Context, key string) bool {
+	for o, err := range m.cfg.Store.List(ctx, key, "") {
+		if err != nil || o.Key == key {
+			return false
+		}
+	}
+	return true
 }
 
 func folderName(w manifest) string { return w.ID + "@" + w.SHA256[:32] }

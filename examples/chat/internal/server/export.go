@@ -90,6 +90,9 @@ func (s *Server) writeExport(ctx context.Context, after int64, list []store.Mess
 func (s *Server) exported(ctx context.Context) (int64, error) {
 	newest := ""
 	for o, err := range s.exports.List(ctx, "messages/", "") {
+		if omitted, ok := errors.AsType[*filestore.OmittedError](err); ok && omitted.OnlyInvalidKeys() {
+			break // Those files are not exports.
+		}
 		if err != nil {
 			return 0, err
 		}

@@ -5,8 +5,11 @@ import (
 	"compress/gzip"
 	"database/sql"
 	"encoding/json"
+	"errors"
 	"log/slog"
 	"net/http"
+	"os"
+	"path/filepath"
 	"slices"
 	"testing"
 	"time"
@@ -101,6 +104,10 @@ func TestExport(t *testing.T) {
 	exports, err := own.Open(t.Context(), slog.New(slog.DiscardHandler))
 	require.NoError(t, err)
 	defer exports.Close()
+	// A file whose name is not a valid key must not stop the export.
+	folder := filepath.Join(s3.Objects(), own.AmazonS3Bucket, "messages")
+	require.NoError(t, os.MkdirAll(folder, 0o700))
+	require.NoError(t, os.WriteFile(filepath.Join(folder, "re\u0301sume\u0301"), nil, 0o600))
 	ann := signUp(t, s.url, "ann")
 	db, err := sql.Open("sqlite", cfg.SqlSettings.DataSource+"?_pragma=busy_timeout(10000)")
 	require.NoError(t, err)
@@ -117,6 +124,9 @@ func TestExport(t *testing.T) {
 
 func exportedIDs(t *testing.T, exports *filestore.Store) (ids []string) {
 	for o, err := range exports.List(t.Context(), "messages/", "") {
+		if errors.Is(err, filestore.ErrInvalidKey) {
+			break
+		}
 		require.NoError(t, err)
 		r, _, err := exports.Get(t.Context(), o.Key, nil)
 		require.NoError(t, err)

@@ -1,0 +1,106 @@
+package filestore
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"path"
+	"sync"
+)
+
+// Move copies the object from to the key to, confirms that the copy exists, and then deletes from.
+// It is not atomic: a crash or an error may leave both objects. If from is replaced during the copy,
+// Move keeps it and returns ErrPrecondition.
+//
+// The two keys may be names of one file, because the storage ignores case or a folder is a link.
+// Where that is possible, Move keeps a spare copy named "moving-" plus a random ID in the folder of
+// to until it is done. After a crash, or an error that names that copy, it may be the only one.
+func (s *Store) Move(ctx context.Context, from, to string) error {
+	if err := errors.Join(s.begin(ctx, "move", from), s.begin(ctx, "move", to)); err != nil {
+		return err
+	}
+	src, err := s.current(ctx, from)
+	if err != nil || from == to {
+		return s.end("move", from, err)
+	}
+	old, err := s.current(ctx, to)
+	distinct := errors.Is(err, fs.ErrNotExist) ||
+		err == nil && (old.Size != src.Size || !old.Modified.Equal(src.Modified))
+	if !distinct || foldKey(from) == foldKey(to) { // A cache may be stale for one of two spellings.
+		return s.moveWithSpare(ctx, from, to, src, old)
+	}
+	if _, err := s.copyConfirmed(ctx, from, to, src, old); err != nil {
+		return err
+	}
+	return s.Delete(ctx, from)
+}
+
+// moveWithSpare is a Move that is correct even if deleting from also deletes to.
+func (s *Store) moveWithSpare(ctx context.Context, from, to string, src, old Object) error {
+	key := path.Join(path.Dir(to), "moving-"+newID())
+	spare, err := s.copyConfirmed(ctx, from, key, src, Object{})
+	if err == nil {
+		_, err = s.copyConfirmed(ctx, key, to, spare, old)
+	}
+	finish := func(ctx context.Context, err error) error {
+		if err != nil {
+			_ = s.Delete(ctx, key) // It may not exist, and from is intact.
+			return err
+		}
+		deleteErr := s.Delete(ctx, from) // It may have taken effect even if it failed.
+		if _, err := s.copyConfirmed(ctx, key, to, spare, Object{}); err != nil {
+			return fmt.Errorf("filestore: move %q: the content is kept as %q: %w", from, key, err)
+		}
+		return errors.Join(deleteErr, s.Delete(ctx, key))
+	}
+	// Cancellation must not leave the content under the spare key, so these steps outlive ctx.
+	done := make(chan error, 1)
+	var wg sync.WaitGroup
+	wg.Go(func() { done <- finish(context.WithoutCancel(ctx), err) })
+	select {
+	case err := <-done:
+		return err
+	case <-ctx.Done():
+		return s.end("move", from, ctx.Err())
+	}
+}
+
+// copyConfirmed copies an object and checks that the source can now be deleted without loss. src
+// and old are what from and to held before. It returns what to holds now, which may already be the
+// work of another writer.
+func (s *Store) copyConfirmed(ctx context.Context, from, to string, src, old Object) (Object, error) {
+	copied, err := s.Copy(ctx, from, to)
+	if err != nil {
+		return Object{}, err
+	}
+	now, err := s.current(ctx, from)
+	if err == nil && now.Version != src.Version {
+		err = fmt.Errorf("%w: it was replaced during the copy and is kept", ErrPrecondition)
+	}
+	if err != nil {
+		return Object{}, s.end("move", from, err)
+	}
+	dst, err := s.current(ctx, to)
+	differs := dst.Size != src.Size ||
+		dst.SHA256 != nil && src.SHA256 != nil && !bytes.Equal(dst.SHA256, src.SHA256)
+	overwritten := dst.Version != old.Version && dst.Version != copied.Version
+	if errors.Is(err, fs.ErrNotExist) || err == nil && differs && !overwritten {
+		err = fmt.Errorf("it is kept, because the copy that the storage confirmed is not at %q", to)
+	}
+	return dst, s.end("move", from, err)
+}
+
+// current is Stat without the attribute cache of a network file system, which only opening a file
+// bypasses. A storage that copies by itself is an object store and has no such cache.
+func (s *Store) current(ctx context.Context, key string) (Object, error) {
+	if s.driver.Capabilities().Copy {
+		return s.driver.Stat(ctx, key)
+	}
+	r, o, err := s.driver.Get(ctx, key, &GetOptions{})
+	if err != nil {
+		return Object{}, err
+	}
+	return o, r.Close()
+}

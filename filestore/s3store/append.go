@@ -68,6 +68,9 @@ func (d *driver) compose(ctx context.Context, from filestore.Object, to string, 
 		}
 		size += n
 	}
+	if err := d.guard(ctx, to, put); err != nil {
+		return o, err
+	}
 	var cond minio.PutObjectOptions
 	condition(&cond, put)
 	info, err := d.slow.CompleteMultipartUpload(ctx, d.cfg.Bucket, d.key(to), id, parts, cond)

@@ -108,6 +108,9 @@ func (c *Config) complete() error {
 	if c.Prefix = strings.TrimSuffix(c.Prefix, "/"); c.Prefix != "" {
 		if err := filestore.CheckKey(c.Prefix); err != nil {
 			errs = append(errs, fmt.Errorf("s3store: Config.Prefix: %w", err))
+		} else if slashed := "/" + strings.ReplaceAll(c.Prefix, `\`, "/") + "/"; strings.Contains(slashed, "/../") {
+			errs = append(errs, fmt.Errorf(`s3store: Config.Prefix: %w %q: some servers read a backslash as a slash: remove the ".."`,
+				filestore.ErrInvalidKey, c.Prefix))
 		}
 	}
 	if c.Endpoint == "" {
@@ -187,7 +190,8 @@ func (c *Config) client(limit time.Duration) (core *minio.Core, closeIdle func()
 	}
 	transport = sentBodies{transport}
 	opts := &minio.Options{
-		Creds: c.credentials(transport), Secure: !c.NoTLS, Transport: transport, Region: region, MaxRetries: c.MaxRetries,
+		Creds: c.credentials(transport), Secure: !c.NoTLS, Region: region, MaxRetries: c.MaxRetries,
+		Transport: checkedResults{folderDeletes{transport}},
 	}
 	if c.PathStyle {
 		opts.BucketLookup = minio.BucketLookupPath

@@ -73,6 +73,9 @@ func (d *driver) Put(ctx context.Context, key string, r io.Reader, opts *filesto
 		put.UserMetadata[metaPut] = id
 		condition(&put, opts)
 	}
+	if err := d.guard(ctx, key, opts); err != nil {
+		return filestore.Object{}, err
+	}
 	info, err := d.send(ctx, key, first, sum[:], put)
 	if err != nil {
 		return d.judge(ctx, key, id, opts, err)
@@ -128,6 +131,9 @@ func (d *driver) options(opts *filestore.PutOptions, sum []byte) minio.PutObject
 	m := make(map[string]string, len(opts.Metadata)+3)
 	for name, value := range opts.Metadata {
 		m[name] = filestore.EncodeMetadata(value)
+		if value == "" && d.realFolders { // SeaweedFS drops empty headers.
+			m[name] = "=?utf-8?b??="
+		}
 	}
 	if sum != nil {
 		m[metaSHA256] = hex.EncodeToString(sum)
@@ -184,7 +190,11 @@ func (d *driver) single(ctx context.Context, key string, b, sum []byte, put mini
 	for name := range p.header {
 		put.UserMetadata[strings.ToLower(name)] = p.header.Get(name)
 	}
-	return d.core.PutObject(ctx, d.cfg.Bucket, d.key(key), bytes.NewReader(b), int64(len(b)), p.md5, p.sha256, put)
+	info, err := d.core.PutObject(ctx, d.cfg.Bucket, d.key(key), bytes.NewReader(b), int64(len(b)), p.md5, p.sha256, put)
+	if err == nil && info.ETag == "" && d.sendsETags {
+		err = fmt.Errorf("%w: the response had status 200 but no ETag", ErrUnreachable)
+	}
+	return info, err
 }
 
 // send is single, tried again while the server is busy with another write on the same condition. A server that keeps objects as files removes a folder
@@ -267,6 +277,9 @@ func (d *driver) putParts(ctx context.Context, key string, first []byte, r io.Re
 	}
 	sum := whole.Sum(nil)
 	if err := promised(opts, n, sum); err != nil {
+		return o, err
+	}
+	if err := d.guard(ctx, key, opts); err != nil {
 		return o, err
 	}
 	var cond minio.PutObjectOptions

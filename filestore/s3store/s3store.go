@@ -1,21 +1,18 @@
 package s3store
 
 import (
-	"bytes"
 	"context"
 	"encoding/hex"
 	"errors"
 	"fmt"
 	"io"
 	"io/fs"
-	"iter"
 	"mime"
 	"net/http"
 	"net/url"
-	"slices"
 	"strconv"
 	"strings"
-	"sync"
+	"time"
 
 	"github.com/minio/minio-go/v7"
 	"github.com/minio/minio-go/v7/pkg/encrypt"
@@ -29,9 +26,6 @@ const (
 	metaUntyped = "nines-untyped" // no content type was given
 	metaPut     = "nines-put"     // of a conditional Put, or one in parts: which one it was
 )
-
-// page is how many keys a request for a list brings.
-const page = 1000
 
 // Open connects to the bucket, writes below .nines/probe to see that it can be written and what the server can do, and returns the store. It takes
 // at most Config.RequestTimeout. Its errors are ErrCredentials, ErrBucket and ErrUnreachable, with the cause.
@@ -79,6 +73,12 @@ type driver struct {
 	ifAbsent, ifMatch bool
 	condParts         bool // conditions are obeyed when an upload in parts is put together
 	flat              bool
+	sendsETags        bool // the response to a write has an ETag
+
+	hidesBelow  bool // keys below an object are accepted but not listed, as on MinIO
+	realFolders bool // a key below an object turns that object into a folder, as on SeaweedFS
+
+	foldsBackslash, literalBackslash bool // a backslash is known to be a slash, or known not to be
 }
 
 func (d *driver) key(key string) string { return d.prefix + key }
@@ -86,7 +86,8 @@ func (d *driver) key(key string) string { return d.prefix + key }
 func (d *driver) Capabilities() filestore.Capabilities {
 	return filestore.Capabilities{
 		IfAbsent: d.ifAbsent, IfMatch: d.ifMatch, SignedURL: true, Copy: true, Append: true, FlatKeys: d.flat,
-		Checksum: d.cfg.Checksum, MaxObject: min(int64(d.cfg.maxParts)*d.cfg.PartSize, 5<<40),
+		LiteralBackslash: d.literalBackslash,
+		Checksum:         d.cfg.Checksum, MaxObject: min(int64(d.cfg.maxParts)*d.cfg.PartSize, 5<<40),
 	}
 }
 
@@ -99,7 +100,8 @@ func (d *driver) Close() error {
 // object puts together what the server says of an object.
 func (d *driver) object(i minio.ObjectInfo) filestore.Object {
 	o := filestore.Object{
-		Key: strings.TrimPrefix(i.Key, d.prefix), Size: i.Size, Version: strings.Trim(i.ETag, `"`), ContentType: i.ContentType, Modified: i.LastModified,
+		Key: strings.TrimPrefix(i.Key, d.prefix), Size: i.Size, Version: strings.Trim(i.ETag, `"`), ContentType: i.ContentType,
+		Modified: i.LastModified.Truncate(time.Second), // A listing may be more precise than a header.
 	}
 	for name, value := range i.UserMetadata {
 		switch name = strings.ToLower(name); name {
@@ -151,6 +153,10 @@ func (d *driver) Get(ctx context.Context, key string, opts *filestore.GetOptions
 	if err != nil {
 		return nil, filestore.Object{}, fault(ctx, err)
 	}
+	if d.isFolderResponse(info) {
+		_ = body.Close()
+		return nil, filestore.Object{}, fs.ErrNotExist
+	}
 	info.Key = d.key(key)
 	want := info.Size
 	if part {
@@ -197,61 +203,6 @@ func (d *driver) Delete(ctx context.Context, key string) error {
 	return fault(ctx, d.core.RemoveObject(ctx, d.cfg.Bucket, d.key(key), minio.RemoveObjectOptions{}))
 }
 
-// List yields pages as they come. Within a page the client gives first the objects and then the folders, so they are put in order here: what is
-// held back is never more than two pages.
-func (d *driver) List(ctx context.Context, prefix, delimiter string) iter.Seq2[filestore.Object, error] {
-	return func(yield func(filestore.Object, error) bool) {
-		owner := false
-		opts := minio.ListObjectsOptions{Prefix: d.key(prefix), Recursive: delimiter == "", MaxKeys: page, FetchOwner: &owner}
-		var held []filestore.Object
-		flush := func(keep int) bool {
-			slices.SortFunc(held, func(a, b filestore.Object) int { return strings.Compare(a.Key, b.Key) })
-			for len(held) > keep {
-				o := held[0]
-				held = held[1:]
-				if !yield(o, nil) {
-					return false
-				}
-			}
-			held = slices.Clone(held)
-			return true
-		}
-		for i := range d.core.ListObjectsIter(ctx, d.cfg.Bucket, opts) {
-			if i.Err != nil {
-				err := fault(ctx, i.Err)
-				if errors.Is(err, fs.ErrNotExist) {
-					break
-				}
-				yield(filestore.Object{}, err)
-				return
-			}
-			if delimiter == "" {
-				if !strings.HasSuffix(i.Key, "/") && !yield(d.object(i), nil) { // a key with a slash at its end marks a folder, for other programs
-					return
-				}
-				continue
-			}
-			folder := strings.HasSuffix(i.Key, "/")
-			if folder && i.Key == d.key(prefix) {
-				continue
-			}
-			if folder {
-				held = append(held, filestore.Object{Key: strings.TrimPrefix(i.Key, d.prefix)})
-			} else {
-				held = append(held, d.object(i))
-			}
-			if len(held) >= 2*page && !flush(page) {
-				return
-			}
-		}
-		if err := ctx.Err(); err != nil {
-			yield(filestore.Object{}, err)
-			return
-		}
-		flush(0)
-	}
-}
-
 // Copy lets the server copy.
 func (d *driver) Copy(ctx context.Context, from, to string) (filestore.Object, error) {
 	o, err := d.Stat(ctx, from)
@@ -272,19 +223,25 @@ func (d *driver) Copy(ctx context.Context, from, to string) (filestore.Object, e
 			headers[name] = h.Get(name)
 		}
 	}
+	if err := d.guard(ctx, to, &filestore.PutOptions{}); err != nil {
+		return filestore.Object{}, err
+	}
 	i, err := d.slow.CopyObject(ctx, d.cfg.Bucket, d.key(from), d.cfg.Bucket, d.key(to), headers, minio.CopySrcOptions{}, minio.PutObjectOptions{})
 	if err != nil {
 		return filestore.Object{}, fault(ctx, err)
 	}
-	o.Key, o.Version, o.Modified = to, strings.Trim(i.ETag, `"`), i.LastModified
+	o.Key, o.Version, o.Modified = to, strings.Trim(i.ETag, `"`), i.LastModified.Truncate(time.Second)
 	return o, nil
 }
 
-// SignedURL makes a link by itself; nothing is asked of the server.
+// SignedURL makes a link by itself; only the guard of an upload sends requests.
 func (d *driver) SignedURL(ctx context.Context, key string, opts *filestore.SignOptions) (string, error) {
 	var u *url.URL
 	var err error
 	if opts.Method == http.MethodPut {
+		if err := d.guard(ctx, key, &filestore.PutOptions{}); err != nil {
+			return "", err
+		}
 		u, err = d.core.PresignedPutObject(ctx, d.cfg.Bucket, d.key(key), opts.TTL)
 	} else {
 		values := url.Values{"response-content-disposition": {mime.FormatMediaType("attachment", map[string]string{"filename": opts.Filename})}}
@@ -297,74 +254,4 @@ func (d *driver) SignedURL(ctx context.Context, key string, opts *filestore.Sign
 		return "", fault(ctx, err)
 	}
 	return u.String(), nil
-}
-
-// probe finds out what the server can do.
-func (d *driver) probe(ctx context.Context) error {
-	base := filestore.Reserved + "probe/open-" + newID()
-	plain := func(key string, cond func(*minio.PutObjectOptions)) error {
-		opts := d.options(&filestore.PutOptions{}, nil)
-		if cond != nil {
-			cond(&opts)
-		}
-		_, err := d.send(ctx, key, []byte("probe"), nil, opts)
-		return err
-	}
-	err := plain(base, nil)
-	if code(err) == "NoSuchBucket" && d.cfg.CreateBucket {
-		if err = d.core.MakeBucket(ctx, d.cfg.Bucket, minio.MakeBucketOptions{Region: d.cfg.Region}); err == nil || code(err) == "BucketAlreadyOwnedByYou" {
-			err = plain(base, nil)
-		}
-	}
-	if err = fault(ctx, err); errors.Is(err, fs.ErrNotExist) {
-		err = fmt.Errorf("%w: what answers there does not speak S3", ErrUnreachable)
-	}
-	if err != nil {
-		return err
-	}
-	defer func() {
-		bye := context.WithoutCancel(ctx)
-		bye, cancel := context.WithTimeout(bye, dialTimeout)
-		defer cancel()
-		for _, key := range []string{base, base + "/below"} {
-			_ = d.core.RemoveObject(bye, d.cfg.Bucket, d.key(key), minio.RemoveObjectOptions{})
-		}
-	}()
-	refused := func(err error) bool { return code(err) == "PreconditionFailed" }
-	d.ifAbsent = refused(plain(base, func(o *minio.PutObjectOptions) { o.SetMatchETagExcept("*") }))
-	d.ifMatch = refused(plain(base, func(o *minio.PutObjectOptions) { o.SetMatchETag("0123456789abcdef0123456789abcdef") }))
-	if d.ifAbsent {
-		d.condParts = refused(d.probeParts(ctx, base))
-	}
-	d.flat = plain(base+"/below", nil) == nil
-	if err := ctx.Err(); err != nil {
-		return err
-	}
-	b, _, err := d.Get(ctx, base, &filestore.GetOptions{})
-	if err != nil {
-		return err
-	}
-	defer b.Close()
-	if got, err := io.ReadAll(b); err != nil || !bytes.Equal(got, []byte("probe")) {
-		return errors.Join(err, fmt.Errorf("%w: the server gives back %q for what was just written", filestore.ErrCorrupt, got))
-	}
-	d.cfg.Logger.Debug("object store opened", "bucket", d.cfg.Bucket, "endpoint", d.cfg.Endpoint, "capabilities", d.Capabilities(), "conditional_parts", d.condParts)
-	return nil
-}
-
-// probeParts puts an upload of one part together on condition that there is no object; there is one.
-func (d *driver) probeParts(ctx context.Context, key string) error {
-	id, err := d.core.NewMultipartUpload(ctx, d.cfg.Bucket, d.key(key), d.options(&filestore.PutOptions{}, nil))
-	if err != nil {
-		return err
-	}
-	defer d.abort(ctx, key, id, new(sync.WaitGroup))
-	part, err := d.part(ctx, key, id, 1, []byte("probe"))
-	if err != nil {
-		return err
-	}
-	var cond minio.PutObjectOptions
-	cond.SetMatchETagExcept("*")
-	_, err = d.slow.CompleteMultipartUpload(ctx, d.cfg.Bucket, d.key(key), id, []minio.CompletePart{part}, cond)
-	return err
 }

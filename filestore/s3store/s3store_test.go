@@ -4,7 +4,6 @@ import (
 	"crypto/rand"
 	"fmt"
 	"os"
-	"sync"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -44,13 +43,19 @@ func TestConformance(t *testing.T) {
 			filestoretest.Run(t, func(t *testing.T) *filestore.Store { return open(t, config(t, nil)) })
 		})
 	}
-	server := lab.SharedS3(t)
-	var once sync.Once
-	filestoretest.Run(t, func(t *testing.T) *filestore.Store {
-		s := open(t, config(t, server))
-		once.Do(func() { t.Logf("versitygw: %+v", s.Capabilities()) })
-		return s
+	onEachServer(t, func(t *testing.T, _ string, server *lab.S3Server) {
+		t.Logf("%+v", open(t, config(t, server)).Capabilities())
+		filestoretest.Run(t, func(t *testing.T) *filestore.Store { return open(t, config(t, server)) })
 	})
+}
+
+func onEachServer(t *testing.T, test func(t *testing.T, name string, server *lab.S3Server)) {
+	for name, start := range lab.ObjectStores() {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			test(t, name, start(t))
+		})
+	}
 }
 
 func newID() string { return rand.Text() }

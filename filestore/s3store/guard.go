@@ -1,0 +1,100 @@
+package s3store
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"path"
+	"strings"
+	"sync"
+
+	"github.com/minio/minio-go/v7"
+
+	"github.com/nines-go/nines/filestore"
+)
+
+// storedName returns the name under which the server lists a key or a prefix.
+func (d *driver) storedName(key string) string {
+	name := d.key(key)
+	if !d.foldsBackslash || !strings.Contains(name, `\`) {
+		return name
+	}
+	dir, file := path.Split(strings.ReplaceAll(name, `\`, "/"))
+	return strings.TrimLeft(path.Clean("/"+dir)+"/", "/") + file
+}
+
+// exists reports whether the server has an object of that name, which includes Config.Prefix.
+func (d *driver) exists(ctx context.Context, name string) (bool, error) {
+	_, err := d.core.StatObject(ctx, d.cfg.Bucket, name, minio.StatObjectOptions{})
+	if err = fault(ctx, err); errors.Is(err, fs.ErrNotExist) {
+		return false, nil
+	}
+	return err == nil, err
+}
+
+// guard runs just before the request that creates an object. It refuses the writes that MinIO and
+// SeaweedFS accept but should not, and does nothing on other servers.
+func (d *driver) guard(ctx context.Context, key string, opts *filestore.PutOptions) error {
+	if !d.hidesBelow && !d.realFolders || strings.HasPrefix(key, filestore.Reserved) {
+		return nil
+	}
+	name := d.storedName(key)
+	if opts.IfMatch != "" { // MinIO ignores If-Match if the object is missing.
+		if exists, err := d.exists(ctx, name); err != nil || exists {
+			return err
+		}
+		return filestore.ErrPrecondition
+	}
+	if d.realFolders && (strings.HasSuffix(name, "/") || strings.HasSuffix(name, "/.")) {
+		return fmt.Errorf("%w: this server reads it as the name of a folder", filestore.ErrInvalidKey)
+	}
+	if err := d.checkListable(ctx, name); err != nil {
+		if errors.Is(err, filestore.ErrInvalidKey) {
+			if exists, err := d.exists(ctx, name); err != nil || exists {
+				return err // Replacing an object hides nothing that was visible.
+			}
+		}
+		return err
+	}
+	if d.realFolders {
+		return d.removeEmptyFolder(ctx, name)
+	}
+	return nil
+}
+
+// checkListable returns ErrInvalidKey if a new object would be missing from listings or would hide
+// other objects. Its requests run in parallel.
+func (d *driver) checkListable(ctx context.Context, name string) error {
+	own := strings.Contains("/"+name, "/.uploads/") || strings.Contains(name, ".versions/")
+	if d.realFolders && own {
+		return fmt.Errorf("%w: this server does not list folders named .uploads or *.versions",
+			filestore.ErrInvalidKey)
+	}
+	top := len(d.storedName(""))
+	var parents []string
+	for dir := path.Dir(name); dir != "." && len(dir) > top; dir = path.Dir(dir) {
+		parents = append(parents, dir)
+	}
+	conflict := func(found bool, err error, why string) error {
+		switch {
+		case found:
+			return fmt.Errorf("%w: %s, and this server cannot list both", filestore.ErrInvalidKey, why)
+		case errors.Is(err, ErrCredentials): // A policy may allow the write but not the check.
+			return nil
+		}
+		return err
+	}
+	errs := make([]error, len(parents))
+	var wg sync.WaitGroup
+	for i, dir := range parents {
+		wg.Go(func() {
+			found, err := d.exists(ctx, dir)
+			errs[i] = conflict(found, err, fmt.Sprintf("%q is an object", dir[top:]))
+		})
+	}
+	found, err := d.hasObjects(ctx, name+"/")
+	wg.Wait()
+	return cmp.Or(append(errs, conflict(found, err, "there are objects below it"))...)
+}

@@ -1,0 +1,192 @@
+package s3store
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"iter"
+	"path"
+	"slices"
+	"strings"
+
+	"github.com/minio/minio-go/v7"
+
+	"github.com/nines-go/nines/filestore"
+)
+
+const (
+	page      = 1000 // keys per request of a listing
+	shortPage = 16   // keys per request when only the first object matters
+)
+
+var (
+	errFolderContent = fmt.Errorf("%w: it is listed as a folder but has content: "+
+		"rename or delete it with the server's tools", filestore.ErrInvalidKey)
+	errBelowObject = fmt.Errorf("%w: this server cannot list a folder that has the name of an "+
+		"object: move or delete that object first", filestore.ErrInvalidKey)
+)
+
+// entries is a listing with the server's names, which include Config.Prefix. An error is an entry
+// with Err set, and is the last one.
+type entries = iter.Seq[minio.ObjectInfo]
+
+func isFolder(i minio.ObjectInfo) bool { return strings.HasSuffix(i.Key, "/") }
+func byKey(a, b minio.ObjectInfo) int  { return strings.Compare(a.Key, b.Key) }
+
+// List yields pages as they arrive. It skips the empty objects that other programs use to mark
+// folders.
+func (d *driver) List(ctx context.Context, prefix, delimiter string) iter.Seq2[filestore.Object, error] {
+	return func(yield func(filestore.Object, error) bool) {
+		stored := d.storedName(prefix)
+		omitted, empty := map[string]error{}, true
+		all := d.sorted(ctx, stored, delimiter == "")
+		if d.realFolders {
+			all = d.withFolderContents(ctx, stored, all)
+		}
+		for i := range all {
+			o, show, err := d.object(i), true, i.Err
+			o.Key = prefix + strings.TrimPrefix(i.Key, stored)
+			switch {
+			case !isFolder(i), i.Size > 0 && delimiter == "": // The Store reports the final slash.
+				empty = false
+			case i.Size > 0:
+				show, omitted[o.Key] = false, errFolderContent
+			case delimiter == "" || i.Key == stored:
+				show = false
+			default:
+				o = filestore.Object{Key: o.Key}
+				if d.realFolders {
+					show, err = d.hasObjects(ctx, i.Key)
+				}
+			}
+			if err != nil {
+				yield(filestore.Object{}, err)
+				return
+			}
+			if show && !yield(o, nil) {
+				return
+			}
+		}
+		if end := strings.LastIndexByte(prefix, '/'); end > 0 && empty && delimiter == "" && d.hidesBelow {
+			if hidden, err := d.exists(ctx, d.key(prefix[:end])); err != nil {
+				yield(filestore.Object{}, err)
+				return
+			} else if hidden {
+				omitted[prefix] = errBelowObject
+			}
+		}
+		if len(omitted) > 0 {
+			yield(filestore.Object{}, &filestore.OmittedError{Files: omitted})
+		}
+	}
+}
+
+// pages yields the entries that begin with prefix in the order in which the client returns them.
+func (d *driver) pages(ctx context.Context, prefix string, recursive bool, size int) entries {
+	return func(yield func(minio.ObjectInfo) bool) {
+		opts := minio.ListObjectsOptions{
+			Prefix: prefix, Recursive: recursive, MaxKeys: size, FetchOwner: new(false),
+		}
+		first := true
+		for i := range d.core.ListObjectsIter(ctx, d.cfg.Bucket, opts) {
+			if i.Err = fault(ctx, i.Err); first && errors.Is(i.Err, fs.ErrNotExist) {
+				break // Some servers report a missing folder like this.
+			}
+			if !yield(i) || i.Err != nil {
+				return
+			}
+			first = false
+		}
+		if err := ctx.Err(); err != nil {
+			yield(minio.ObjectInfo{Err: err})
+		}
+	}
+}
+
+// level yields the objects and folders of one level in byte order. The client returns the objects
+// of a page before its folders, so up to two pages are held and sorted.
+func (d *driver) level(ctx context.Context, prefix string) entries {
+	return func(yield func(minio.ObjectInfo) bool) {
+		var held []minio.ObjectInfo
+		flush := func(n int) bool {
+			slices.SortFunc(held, byKey)
+			for _, i := range held[:n] {
+				if !yield(i) {
+					return false
+				}
+			}
+			held = slices.Delete(held, 0, n)
+			return true
+		}
+		for i := range d.pages(ctx, prefix, false, page) {
+			if i.Err != nil {
+				yield(i)
+				return
+			}
+			if held = append(held, i); len(held) == 2*page && !flush(page) {
+				return
+			}
+		}
+		flush(len(held))
+	}
+}
+
+// sorted yields the entries that begin with prefix in byte order.
+//
+// SeaweedFS lists "a/1" before "a-b", and loses entries after the first page unless the prefix is a
+// whole folder. There, less than a page is sorted in memory and more is read folder by folder.
+func (d *driver) sorted(ctx context.Context, prefix string, recursive bool) entries {
+	if !d.realFolders {
+		if recursive {
+			return d.pages(ctx, prefix, true, page)
+		}
+		return d.level(ctx, prefix)
+	}
+	return func(yield func(minio.ObjectInfo) bool) {
+		var held []minio.ObjectInfo
+		for i := range d.pages(ctx, prefix, recursive, page) {
+			if i.Err != nil {
+				yield(i)
+				return
+			}
+			if held = append(held, i); len(held) == page {
+				d.byFolder(ctx, prefix, recursive)(yield)
+				return
+			}
+		}
+		slices.SortFunc(held, byKey)
+		slices.Values(held)(yield)
+	}
+}
+
+// byFolder lists the whole folder that prefix ends in and selects the entries that begin with prefix.
+func (d *driver) byFolder(ctx context.Context, prefix string, recursive bool) entries {
+	return func(yield func(minio.ObjectInfo) bool) {
+		folder, _ := path.Split(prefix)
+		for i := range d.level(ctx, folder) {
+			if i.Err == nil && !strings.HasPrefix(i.Key, prefix) {
+				continue
+			}
+			below := slices.Values([]minio.ObjectInfo{i})
+			if recursive && isFolder(i) && i.Key != folder {
+				below = d.sorted(ctx, i.Key, true)
+			}
+			for i := range below {
+				if !yield(i) || i.Err != nil {
+					return
+				}
+			}
+		}
+	}
+}
+
+// hasObjects reports whether anything but empty folders is below a folder.
+func (d *driver) hasObjects(ctx context.Context, folder string) (bool, error) {
+	for i := range d.pages(ctx, folder, true, shortPage) {
+		if i.Err != nil || !isFolder(i) || i.Size > 0 {
+			return i.Err == nil, i.Err
+		}
+	}
+	return false, nil
+}

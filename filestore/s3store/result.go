@@ -1,0 +1,64 @@
+package s3store
+
+import (
+	"bytes"
+	"encoding/xml"
+	"errors"
+	"io"
+	"net/http"
+	"strings"
+)
+
+// maxResult bounds the result documents that are read, in bytes. A page of the longest keys has
+// about 4 MiB.
+const maxResult = 32 << 20
+
+const noResult = `<Error><Code>InternalError</Code>` +
+	`<Message>the response had status 200 but no result</Message></Error>`
+
+// checkedResults is a RoundTripper that turns a response with status 200 but without the expected
+// result into a server error, which the client retries. S3 sends the status of CopyObject,
+// UploadPartCopy and CompleteMultipartUpload before it does the work, and reports a failure in the
+// body. The client would take any XML document for a finished copy or an empty listing.
+type checkedResults struct{ next http.RoundTripper }
+
+func (t checkedResults) RoundTrip(r *http.Request) (*http.Response, error) {
+	lists := r.Method == http.MethodGet && r.URL.Query().Has("list-type")
+	writes := r.Header.Get("X-Amz-Copy-Source") != "" ||
+		r.Method == http.MethodPost && r.URL.Query().Has("uploadId")
+	res, err := t.next.RoundTrip(r)
+	if err != nil || res.StatusCode != http.StatusOK || !lists && !writes {
+		return res, err
+	}
+	body, err := io.ReadAll(io.LimitReader(res.Body, maxResult))
+	if err = errors.Join(err, res.Body.Close()); err != nil {
+		return nil, err
+	}
+	root := rootElement(body)
+	if root == "Error" || lists && !strings.HasPrefix(root, "List") || writes && !hasETag(body) {
+		res.StatusCode, res.Status = http.StatusInternalServerError, "500 Internal Server Error"
+		if root != "Error" {
+			body = []byte(noResult)
+		}
+	}
+	res.Body, res.ContentLength = io.NopCloser(bytes.NewReader(body)), int64(len(body))
+	return res, nil
+}
+
+// rootElement returns the name of a document's first element, or "" if it has none.
+func rootElement(document []byte) string {
+	for d := xml.NewDecoder(bytes.NewReader(document)); ; {
+		token, err := d.Token()
+		if err != nil {
+			return ""
+		}
+		if start, ok := token.(xml.StartElement); ok {
+			return start.Name.Local
+		}
+	}
+}
+
+func hasETag(document []byte) bool {
+	var result struct{ ETag string }
+	return xml.Unmarshal(document, &result) == nil && strings.Trim(result.ETag, `"`) != ""
+}

@@ -149,7 +149,7 @@ func (stuck) Close() error { return nil }
 func TestStalledSocketIsSmall(t *testing.T) {
 	s := start(t, wsfanout.Config{})
 	settled(t, s)
-	members := many(1000, 5000)
+	const members = 5000 // with fewer, the growth of shared buffers dominates the result
 	stalled := members / 5
 	var no, full atomic.Bool
 	var tries atomic.Int64

@@ -123,6 +123,9 @@ func (s *Store) MarkRead(ctx context.Context, user, room string, seq int64) (int
 // Room finds a room by its ID.
 func (s *Store) Room(ctx context.Context, id string) (Room, error) {
 	var r Room
+	if !canonical(id) {
+		return r, ErrNotFound
+	}
 	if strings.HasPrefix(id, directPrefix) {
 		err := s.find(ctx, &r, `SELECT id, one, two FROM chat_directs WHERE id=?`, id)
 		r.Direct = true

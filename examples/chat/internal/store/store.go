@@ -9,9 +9,11 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"strings"
 	"time"
 
 	"github.com/nines-go/nines/dbrouter"
+	"github.com/nines-go/nines/internal/migrate"
 )
 
 // Errors of the store.
@@ -41,13 +43,7 @@ func (s *Store) Migrate(ctx context.Context) error {
 }
 
 // Migrations is the SQL of the tables by dialect.
-func Migrations() fs.FS {
-	files, err := fs.Sub(migrations, "migrations")
-	if err != nil {
-		panic(err) // the folder is compiled in
-	}
-	return files
-}
+func Migrations() fs.FS { return migrate.Builtin(migrations) }
 
 // insert adds what follows INSERT INTO and reports false when a row with that key was there.
 func (s *Store) insert(ctx context.Context, what string, args ...any) (bool, error) {
@@ -79,6 +75,12 @@ func (s *Store) find(ctx context.Context, dest any, query string, args ...any) e
 		return ErrNotFound
 	}
 	return err
+}
+
+// canonical reports whether key has only characters that room IDs and user names are made of.
+// MySQL would match another spelling, or fail on a character that the column cannot hold.
+func canonical(key string) bool {
+	return strings.Trim(key, "abcdefghijklmnopqrstuvwxyz0123456789._-") == ""
 }
 
 func millis(t time.Time) int64 { return t.UnixMilli() }

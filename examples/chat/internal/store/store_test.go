@@ -20,7 +20,7 @@ import (
 
 // each runs a test on all databases.
 func each(t *testing.T, test func(t *testing.T, s *store.Store)) {
-	for name, fresh := range map[string]func(testing.TB) (string, string){"postgres": lab.Database, "mariadb": lab.MySQL, "sqlite": lab.SQLite} {
+	for name, fresh := range lab.Databases() {
 		t.Run(name, func(t *testing.T) {
 			driver, dsn := fresh(t)
 			db, err := dbrouter.Open(t.Context(), dbrouter.Config{DriverName: driver, DataSource: dsn})

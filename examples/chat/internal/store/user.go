@@ -31,6 +31,9 @@ func (s *Store) CreateUser(ctx context.Context, name, password string) (User, er
 
 // User finds an account by its name, on the master: a password that was changed is of no use from that moment on.
 func (s *Store) User(ctx context.Context, name string) (User, error) {
+	if !canonical(name) {
+		return User{}, ErrNotFound
+	}
 	var u User
 	m := s.db.Master()
 	err := m.GetContext(ctx, &u, m.Rebind(`SELECT id, name, password FROM chat_users WHERE name=?`), name)

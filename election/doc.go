@@ -133,7 +133,8 @@
 //
 // # Not yet
 //
-// MySQL 8 is written for and has not been run. The holder finds out that its session lock is lost by polling alone, each 100 ms. The pause of a
-// machine is noticed by its clocks, not by CLOCK_BOOTTIME. Transactions that hold a takeover off are ended by the candidate on PostgreSQL, and
-// on MariaDB only with the privilege PROCESS.
+// The holder finds out that its session lock is lost by polling alone, each 100 ms. The pause of a
+// machine is noticed by its clocks, not by CLOCK_BOOTTIME. Transactions that hold a takeover off are ended by the candidate on PostgreSQL,
+// on MariaDB only with the privilege PROCESS, and on MySQL only with SELECT on
+// performance_schema.data_lock_waits and performance_schema.threads.
 package election

@@ -24,9 +24,6 @@ type MySQLCluster struct {
 	nodes  []*mysqld
 }
 
-// MariaDBCluster is the MySQLCluster that MariaDB returns.
-type MariaDBCluster = MySQLCluster
-
 // MariaDB starts a primary and n replicas that follow it, and returns when all of them have applied what it wrote. They hold one empty
 // database, "app", and the user "app" who may do everything in it, and may not write where the server is read only.
 func MariaDB(t testing.TB, replicas int) *MySQLCluster {

@@ -62,6 +62,10 @@ func postgresAt(t *testing.T) place {
 // its own clock.
 func mariadbAt(t *testing.T, options string) place {
 	_, dsn := lab.MySQL(t)
+	return agedMySQL(t, dsn, options)
+}
+
+func agedMySQL(t *testing.T, dsn, options string) place {
 	dsn += fmt.Sprintf("?timestamp=%d", time.Now().Add(time.Hour).Unix())
 	return prepare(t, place{d: dialect.MySQL, open: func() *sqlx.DB {
 		db, err := sqlx.Open("mysql", dsn+options)

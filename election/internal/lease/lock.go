@@ -2,6 +2,8 @@ package lease
 
 import (
 	"context"
+	"crypto/fips140"
+	"crypto/md5"
 	"database/sql"
 	"errors"
 	"fmt"
@@ -52,20 +54,28 @@ func (l *Lock) words() words {
 		}
 	}
 	// Names are the server's, of at most 64 bytes. A wait ends by itself: that of a connection that was closed would go on.
-	const name = `CONCAT('nines.',MD5(CONCAT(DATABASE(),'/',?)),'.',?)`
+	const name = `CONCAT('nines.',?,'.',?)`
 	return words{
 		try: `SELECT GET_LOCK(` + name + `,0)=1`, look: `SELECT GET_LOCK(` + name + `,0)=1`, wait: `SELECT GET_LOCK(` + name + `,2)=1`,
 		free: `SELECT RELEASE_LOCK(` + name + `)=1`, session: `SELECT ` + identity(dialect.MySQL) + `, CONNECTION_ID()`,
 	}
 }
 
-func (l *Lock) keys(term uint64) []any {
+// keys name the lock of a term. They must never change: a node that used another name than the
+// holder would find the lock free.
+func (l *Lock) keys(ctx context.Context, c *sql.Conn, term uint64) ([]any, error) {
 	if l.Store.Dialect != dialect.Postgres {
-		return []any{l.Store.Name, term}
+		// MySQL 9.6 has no MD5 function. The server still supplies the bytes, in its own encoding.
+		const query = `SELECT CAST(CONCAT(DATABASE(),'/',?) AS BINARY)`
+		var name []byte
+		err := c.QueryRowContext(ctx, query, l.Store.Name).Scan(&name)
+		var sum [md5.Size]byte
+		fips140.WithoutEnforcement(func() { sum = md5.Sum(name) }) // it only shortens the name
+		return []any{fmt.Sprintf("%x", sum), term}, err
 	}
 	h := fnv.New32a()
 	h.Write([]byte("nines.lease." + l.Store.Name))
-	return []any{int32(h.Sum32()), int32(term % (1 << 31))}
+	return []any{int32(h.Sum32()), int32(term % (1 << 31))}, nil
 }
 
 // session names the session that answers: its server and its number there.
@@ -121,7 +131,11 @@ func (l *Lock) Hold(ctx context.Context, term uint64, taken func(session string)
 		if err != nil {
 			return "", err
 		}
-		got, err := ask(ctx, c, l.words().try, l.keys(term)...)
+		keys, err := l.keys(ctx, c, term)
+		if err != nil {
+			return "", err
+		}
+		got, err := ask(ctx, c, l.words().try, keys...)
 		if err == nil && !got {
 			err = errTaken
 		}
@@ -201,11 +215,15 @@ func (l *Lock) wait(ctx context.Context, c *sql.Conn, term uint64, session strin
 			return errors.Join(err, errYoung)
 		}
 	}
+	keys, err := l.keys(ctx, c, term)
+	if err != nil {
+		return err
+	}
 	w := l.words()
-	free, err := ask(ctx, c, w.look, l.keys(term)...)
+	free, err := ask(ctx, c, w.look, keys...)
 	if err == nil && free {
 		// The session ended before anybody waited here, as when all connections to the server were reset at once. A holder that lives writes that.
-		if _, err = ask(ctx, c, w.free, l.keys(term)...); err == nil {
+		if _, err = ask(ctx, c, w.free, keys...); err == nil {
 			err = pause(ctx, notice)
 		}
 	}
@@ -213,11 +231,11 @@ func (l *Lock) wait(ctx context.Context, c *sql.Conn, term uint64, session strin
 		return err
 	}
 	for got := false; !got; {
-		if got, err = ask(ctx, c, w.wait, l.keys(term)...); err != nil {
+		if got, err = ask(ctx, c, w.wait, keys...); err != nil {
 			return err
 		}
 	}
-	ok, err := ask(ctx, c, w.free, l.keys(term)...)
+	ok, err := ask(ctx, c, w.free, keys...)
 	if err != nil {
 		return err
 	}

@@ -66,7 +66,7 @@ func TestMariaDBServer(t *testing.T) {
 
 // A server that was started again looks like before, and may have lost what it had granted: what was seen on its last run is void, and a
 // lease that looks free is not, until its age says that nobody can still trust a grant of that run.
-func mariadbRestart(t *testing.T, server *lab.MariaDBCluster, db *sqlx.DB) {
+func mariadbRestart(t *testing.T, server *lab.MySQLCluster, db *sqlx.DB) {
 	s, soon := lease.New(db, dialect.MySQL, "restart", 5*time.Minute), lease.New(db, dialect.MySQL, "restart", time.Millisecond)
 	defer s.Close()
 	defer soon.Close()
@@ -99,7 +99,7 @@ func mariadbRestart(t *testing.T, server *lab.MariaDBCluster, db *sqlx.DB) {
 }
 
 // A replica, and a server that is read only, is never asked for a lease.
-func mariadbReadOnly(t *testing.T, server *lab.MariaDBCluster, open func(dsn string) *sqlx.DB) {
+func mariadbReadOnly(t *testing.T, server *lab.MySQLCluster, open func(dsn string) *sqlx.DB) {
 	s, r := lease.New(open(server.DSN(0)), dialect.MySQL, "x", time.Second), lease.New(open(server.DSN(1)), dialect.MySQL, "x", time.Second)
 	defer s.Close()
 	defer r.Close()

@@ -5,6 +5,7 @@ import (
 	"database/sql"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/nines-go/nines/election/internal/core"
@@ -12,7 +13,8 @@ import (
 )
 
 // Unblock ends the sessions that an acquire on the lease's own connection is waiting for. It needs a third connection for a moment. On
-// PostgreSQL it works among sessions of one role; on MariaDB it needs the privilege PROCESS.
+// PostgreSQL it works among sessions of one role; MariaDB and MySQL need the privileges that
+// blockers names.
 func (s *Store) Unblock(ctx context.Context, pid int64) error {
 	c, err := s.DB.Conn(ctx)
 	if err != nil {
@@ -23,9 +25,7 @@ func (s *Store) Unblock(ctx context.Context, pid int64) error {
 		_, err = c.ExecContext(ctx, `SELECT pg_terminate_backend(b) FROM unnest(pg_blocking_pids($1)) b`, int32(pid))
 		return err
 	}
-	rows, err := c.QueryContext(ctx, `SELECT DISTINCT b.trx_mysql_thread_id FROM information_schema.INNODB_LOCK_WAITS w
-		JOIN information_schema.INNODB_TRX b ON b.trx_id=w.blocking_trx_id JOIN information_schema.INNODB_TRX r ON r.trx_id=w.requesting_trx_id
-		WHERE r.trx_mysql_thread_id=?`, pid)
+	rows, err := blockers(ctx, c, pid)
 	if err != nil {
 		return err
 	}
@@ -49,6 +49,29 @@ func (s *Store) Unblock(ctx context.Context, pid int64) error {
 	return nil
 }
 
+// blockers lists the sessions that session pid waits for on MariaDB or MySQL.
+func blockers(ctx context.Context, c *sql.Conn, pid int64) (*sql.Rows, error) {
+	const unknownTable = 1109
+	privilege := "PROCESS"
+	rows, err := c.QueryContext(ctx, `SELECT DISTINCT b.trx_mysql_thread_id
+		FROM information_schema.INNODB_LOCK_WAITS w
+		JOIN information_schema.INNODB_TRX b ON b.trx_id=w.blocking_trx_id
+		JOIN information_schema.INNODB_TRX r ON r.trx_id=w.requesting_trx_id
+		WHERE r.trx_mysql_thread_id=?`, pid)
+	if dialect.MySQL.HasCode(err, unknownTable) { // MySQL 8 and later
+		privilege = "SELECT on performance_schema.data_lock_waits and performance_schema.threads"
+		rows, err = c.QueryContext(ctx, `SELECT DISTINCT b.processlist_id
+			FROM performance_schema.data_lock_waits w
+			JOIN performance_schema.threads b ON b.thread_id=w.blocking_thread_id
+			JOIN performance_schema.threads r ON r.thread_id=w.requesting_thread_id
+			WHERE r.processlist_id=? AND b.processlist_id<>r.processlist_id`, pid)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("finding it needs the privilege %s: %w", privilege, err)
+	}
+	return rows, nil
+}
+
 // PID is the session of the lease's own connection.
 func (s *Store) PID(ctx context.Context) (int64, error) {
 	q := `SELECT pg_backend_pid()`
@@ -63,10 +86,14 @@ func (s *Store) PID(ctx context.Context) (int64, error) {
 
 // Take runs an acquire that the machine wants, and first makes way for it when it says so.
 func (s *Store) Take(ctx context.Context, a core.Acquire, clock func() core.Now) core.Acquired {
+	stop := func() error { return nil }
 	if a.Escalate {
-		defer s.Escalate(ctx)()
+		stop = s.Escalate(ctx)
 	}
 	got, err := s.Acquire(ctx, a.Row, a.Holder, clock)
+	if failure := stop(); failure != nil && got.Outcome == core.Blocked {
+		err = fmt.Errorf("%w; cannot end the transaction that blocks the takeover: %w", err, failure)
+	}
 	ev := core.Acquired{Outcome: got.Outcome, Term: got.Term, Identity: got.Identity, Sent: got.Sent}
 	if err != nil {
 		ev.Err = err.Error()
@@ -74,16 +101,19 @@ func (s *Store) Take(ctx context.Context, a core.Acquire, clock func() core.Now)
 	return ev
 }
 
-// Escalate begins to end the sessions that keep the next Acquire waiting. stop ends that.
-func (s *Store) Escalate(ctx context.Context) (stop func()) {
+// Escalate begins to end the sessions that keep the next Acquire waiting. stop ends that,
+// and returns the error of the last attempt that finished.
+func (s *Store) Escalate(ctx context.Context) (stop func() error) {
 	if s.Dialect == dialect.SQLite {
-		return func() {}
+		return func() error { return nil }
 	}
 	pid, err := s.PID(ctx)
 	if err != nil {
-		return func() {}
+		return func() error { return err }
 	}
 	ctx, cancel := context.WithCancel(ctx)
+	var last atomic.Pointer[error]
+	last.Store(new(error))
 	var wg sync.WaitGroup
 	wg.Go(func() {
 		for {
@@ -91,13 +121,16 @@ func (s *Store) Escalate(ctx context.Context) (stop func()) {
 			case <-ctx.Done():
 				return
 			case <-time.After(100 * time.Millisecond):
-				_ = s.Unblock(ctx, pid) // without the right to do it, the transaction's own timeout ends it
+				if err := s.Unblock(ctx, pid); ctx.Err() == nil {
+					last.Store(&err)
+				}
 			}
 		}
 	})
-	return func() {
+	return func() error {
 		cancel()
 		_ = Within(ctx, func(context.Context) error { wg.Wait(); return nil })
+		return *last.Load()
 	}
 }
 
@@ -113,7 +146,16 @@ func (s *Store) Advice(ctx context.Context) string {
 	})
 	switch {
 	case s.Dialect.HasCode(err, 1193): // unknown system variable
-		return "this server cannot end a transaction that stands still: a process that is stopped between Fence and COMMIT holds up the next leader until its connection ends; see wait_timeout"
+		if visible, _ := with(ctx, &s.pin, func(c *sql.Conn) (bool, error) {
+			// The threads table is empty if performance_schema is off.
+			visible, _ := ask(ctx, c, `SELECT count(*) > 0 FROM performance_schema.threads
+				LEFT JOIN performance_schema.data_lock_waits ON FALSE`)
+			return visible, nil
+		}); visible {
+			return ""
+		}
+		return "this server cannot end a transaction that stands still: a process that is stopped between Fence and COMMIT holds up the next leader until its connection ends; " +
+			"grant SELECT on performance_schema.data_lock_waits and performance_schema.threads, or see wait_timeout"
 	case err != nil || seconds > 0:
 		return ""
 	}

@@ -18,7 +18,7 @@ import (
 
 // databases runs test on every SQL database that is there.
 func databases(t *testing.T, test func(t *testing.T, open func() *sqlx.DB)) {
-	for name, where := range map[string]func(testing.TB) (driver, dsn string){"sqlite": lab.SQLite, "postgres": lab.Database, "mysql": lab.MySQL} {
+	for name, where := range lab.Databases() {
 		t.Run(name, func(t *testing.T) {
 			driver, dsn := where(t)
 			test(t, func() *sqlx.DB {

@@ -1,6 +1,10 @@
 package dbrouter_test
 
-import "testing"
+import (
+	"maps"
+	"slices"
+	"testing"
+)
 
 // What the router promises holds on every kind of server and through every driver. The parts run one after another on one cluster each; the
 // last one leaves it with another primary.
@@ -25,5 +29,5 @@ func TestConformance(t *testing.T) {
 		t.Run("replace", func(t *testing.T) { testReplace(t, s) })
 		t.Run("outages", func(t *testing.T) { testOutages(t, s) })
 		t.Run("fail-over", func(t *testing.T) { testFailOver(t, s) })
-	})
+	}, slices.Sorted(maps.Keys(conformanceKinds))...)
 }

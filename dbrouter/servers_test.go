@@ -73,6 +73,25 @@ var kinds = map[string]func(t testing.TB, replicas int) *setup{
 	},
 }
 
+// conformanceKinds are kinds and the other engines of the lab, on which only TestConformance runs.
+var conformanceKinds = func() map[string]func(testing.TB, int) *setup {
+	all := map[string]func(testing.TB, int) *setup{}
+	for name, start := range lab.PostgresClusters() {
+		all[name] = func(t testing.TB, replicas int) *setup {
+			c := start(t, replicas)
+			return &setup{driver: "postgres", port: postgresPort, servers: c, dsn: c.DSN}
+		}
+	}
+	for name, start := range lab.MySQLClusters() {
+		all[name] = func(t testing.TB, replicas int) *setup {
+			c := start(t, replicas)
+			return &setup{driver: "mysql", port: "@@port", servers: c, dsn: c.DSN}
+		}
+	}
+	maps.Copy(all, kinds)
+	return all
+}()
+
 // file is SQLite in the place of a primary without replicas. It has none of the faults of servers.
 type file struct {
 	servers
@@ -102,7 +121,7 @@ const postgresPort = "current_setting('port')::int"
 
 // fresh makes another cluster of the same kind.
 func (s *setup) fresh(t testing.TB, replicas int) *setup {
-	n := kinds[s.name](t, replicas)
+	n := conformanceKinds[s.name](t, replicas)
 	n.name = s.name
 	return n
 }

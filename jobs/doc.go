@@ -1,5 +1,5 @@
 // Package jobs runs recurring and one-off jobs on the nodes of a cluster, with the SQL database that they have already: PostgreSQL (lib/pq
-// or pgx), MariaDB, SQLite; MySQL 8 is written for and not yet tested.
+// or pgx), MySQL, MariaDB or SQLite.
 //
 // It is for work that must happen although processes die: what runs nightly, what a request leaves to be done, what has to be tried
 // again. It is not a message queue: each job is a row that people can look at, and is written several times. It is not a workflow

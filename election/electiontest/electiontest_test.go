@@ -70,19 +70,19 @@ func TestRealCluster(t *testing.T) {
 }
 
 func TestDatabases(t *testing.T) {
-	pgx := func(t testing.TB) (string, string) {
+	databases := lab.Databases()
+	databases["pgx"] = func(t testing.TB) (string, string) {
 		_, dsn := lab.Database(t)
 		return "pgx", dsn
 	}
-	mariadb := func(t testing.TB) (driver, dsn string) { // that seems to have run for an hour: what is free on one that has just started is waited for
-		driver, dsn = lab.MySQL(t)
-		return driver, fmt.Sprintf("%s?timestamp=%d", dsn, time.Now().Add(time.Hour).Unix())
-	}
 	t.Parallel()
-	for name, open := range map[string]func(testing.TB) (driver, dsn string){"sqlite": lab.SQLite, "lib/pq": lab.Database, "pgx": pgx, "mariadb": mariadb} {
+	for name, open := range databases {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			driver, dsn := open(t)
+			if driver == "mysql" { // make the server look an hour old: electors distrust one that has just started
+				dsn += fmt.Sprintf("?timestamp=%d", time.Now().Add(time.Hour).Unix())
+			}
 			electiontest.TestDB(t, func(t *testing.T) election.DB {
 				db, err := sqlx.Open(driver, dsn)
 				require.NoError(t, err)

@@ -14,17 +14,16 @@ import (
 )
 
 func TestConformance(t *testing.T) {
-	for name, database := range map[string]func(testing.TB) (driver, dsn string){
-		"postgres": lab.Database, "mariadb": lab.MySQL,
-		"sqlite": func(t testing.TB) (driver, dsn string) { // writers are patient: the machines that run the tests are slow and shared
-			driver, dsn = lab.SQLite(t)
-			return driver, strings.Replace(dsn, "busy_timeout(5000)", "busy_timeout(60000)", 1) + "&_pragma=synchronous(off)"
-		},
-		"pgx": func(t testing.TB) (driver, dsn string) {
-			_, dsn = lab.Database(t)
-			return "pgx", dsn
-		},
-	} {
+	databases := lab.Databases()
+	databases["sqlite"] = func(t testing.TB) (driver, dsn string) { // writers are patient: the machines that run the tests are slow and shared
+		driver, dsn = lab.SQLite(t)
+		return driver, strings.Replace(dsn, "busy_timeout(5000)", "busy_timeout(60000)", 1) + "&_pragma=synchronous(off)"
+	}
+	databases["pgx"] = func(t testing.TB) (driver, dsn string) {
+		_, dsn = lab.Database(t)
+		return "pgx", dsn
+	}
+	for name, database := range databases {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			jobstest.Run(t, func(t testing.TB) func() jobs.DB {

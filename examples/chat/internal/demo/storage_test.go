@@ -28,6 +28,9 @@ func launchStorage(t *testing.T, dir, db, files string) *demo.Cluster {
 func TestDatabaseKeys(t *testing.T) {
 	t.Parallel()
 	for driver, e := range servers {
+		if driver == "mysql" && !lab.AllEngines() { // it starts seven servers, and TestAuto fails over too
+			continue
+		}
 		t.Run(driver, func(t *testing.T) {
 			program := need(t, e)
 			dir := filepath.Join(lab.Dir(t), "it's a demo")

@@ -1,0 +1,52 @@
+package lab_test
+
+import (
+	"database/sql"
+	"os"
+	"os/exec"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/nines-go/nines/internal/lab"
+)
+
+func TestEnginesAreWhatTheirNamesSay(t *testing.T) {
+	versions := map[string]string{
+		"mariadb": `MariaDB`, "mysql8": `^8\.4\.`, "mysql9": `^9\.`,
+		"postgres": `^PostgreSQL`, "postgres18": `^PostgreSQL 18`,
+	}
+	databases := lab.Databases()
+	delete(databases, "sqlite")
+	for name, fresh := range databases {
+		t.Run(name, func(t *testing.T) {
+			db, err := sql.Open(fresh(t))
+			require.NoError(t, err)
+			defer db.Close()
+			var version string
+			require.NoError(t, db.QueryRow("SELECT version()").Scan(&version))
+			require.Contains(t, versions, name)
+			require.Regexp(t, versions[name], version)
+		})
+	}
+}
+
+func TestMissingEngine(t *testing.T) {
+	self, err := os.Executable()
+	require.NoError(t, err)
+	for _, c := range []struct {
+		ci, short, want string
+		fails           bool
+	}{
+		{"", "false", "MySQL 8.4 is not available", false},
+		{"true", "false", "MySQL 8.4 is needed and CI=true", true},
+		{"true", "true", "MySQL 8.4 is not used with -short", false},
+	} {
+		cmd := exec.Command(self, "-test.v", "-test.short="+c.short,
+			"-test.run=TestEnginesAreWhatTheirNamesSay/mysql8")
+		cmd.Env = append(os.Environ(), "CI="+c.ci, "PATH=", "NINES_ENGINES_DIR="+t.TempDir())
+		out, err := cmd.CombinedOutput()
+		require.Contains(t, string(out), c.want)
+		require.Equal(t, c.fails, err != nil, "%s", out)
+	}
+}

@@ -77,6 +77,7 @@ try {
   await talk(pages, `while ${victim} dies`);
   console.log(`page 1 moved from ${victim} to ${await nodeOf(pages[0], victim)}`);
   await talk(pages, "after the kill");
+  for (const page of pages) await page.getByText("lost 0 · duplicates 0").waitFor();
   await operator.locator("#nodes").getByText(`${victim} is down`).first().waitFor();
   await press(operator, "recycle connections");
 

@@ -80,6 +80,7 @@ var (
 	inQuotes    = regexp.MustCompile(named + `")(?:[^"\\]|\\.)+`)
 	inQuote     = regexp.MustCompile(named + `')(?:[^'\\]|\\.)+`)
 	inPairs     = regexp.MustCompile(named + `)((?:bearer\s+|basic\s+)?[^\s&;,"'}\]]+)`)
+	inKeywords  = regexp.MustCompile(`(?i)((?:^|\s)(?:ssl)?password\s*=\s*)[^\s"'](?:\\.|\S)*`) // of libpq: only white space ends it
 	inBearer    = regexp.MustCompile(`(?i)\b(bearer|basic)\s+[A-Za-z0-9._~+/=-]{8,}`)
 	inJSON      = regexp.MustCompile(`"(?:[^"\\]|\\.)*"(?:\s*:)?`)
 )
@@ -109,6 +110,7 @@ func (h hider) line(s string) string {
 	if slices.ContainsFunc(hints, func(hint string) bool { return strings.Contains(lower, hint) }) {
 		s = inQuotes.ReplaceAllString(s, "${1}"+hidden)
 		s = inQuote.ReplaceAllString(s, "${1}"+hidden)
+		s = inKeywords.ReplaceAllString(s, "${1}"+hidden)
 		s = inPairs.ReplaceAllString(s, "${1}"+hidden)
 		s = inBearer.ReplaceAllString(s, "${1} "+hidden)
 	}

@@ -113,3 +113,11 @@ func TestSecretsInOtherSpellings(t *testing.T) {
 	require.Equal(t, hashes, list[len(all):])
 	require.Equal(t, "-----BEGIN EC PRIVATE KEY-----(secret)-----END EC PRIVATE KEY-----\nrest", string(files["extra/c.pem"]))
 }
+
+func TestKeywordPasswordEndsAtWhiteSpace(t *testing.T) {
+	for _, password := range []string{"x&canary", "x;canary", "x,canary", `x\ canary`, "x]canary"} {
+		check := func(context.Context) error { return errors.New("host=db1 password=" + password + " dbname=app") }
+		body := call(t, console.Config{Node: single(t), Cards: []console.Card{{Name: "db", Check: check}}}, "status.json", "")
+		require.Contains(t, body, "host=db1 password=(secret) dbname=app")
+	}
+}

@@ -15,6 +15,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/nines-go/nines/dbrouter"
 	"github.com/nines-go/nines/examples/chat/internal/server"
 	"github.com/nines-go/nines/internal/nearest"
 )
@@ -64,7 +65,7 @@ func (c *client) send(ctx context.Context, path string, in any) ([]byte, error) 
 	}
 	req, err := http.NewRequestWithContext(ctx, method, strings.TrimSuffix(url, "/")+"/admin/ha/"+path, body)
 	if err != nil {
-		return nil, unreachable{fmt.Errorf("-url %q is not a URL: give one like http://localhost:8065", url)}
+		return nil, unreachable{fmt.Errorf("-url %q is not a URL: give one like http://localhost:8065", dbrouter.Redact(url))}
 	}
 	if kind != "" {
 		req.Header.Set("Content-Type", kind)
@@ -73,7 +74,7 @@ func (c *client) send(ctx context.Context, path string, in any) ([]byte, error) 
 		req.Header.Set("Authorization", "Bearer "+token)
 	}
 	answer := func(err error) error {
-		return unreachable{fmt.Errorf("the console of %s cannot be read (%w): give the URL of a running server with -url", url, err)}
+		return unreachable{fmt.Errorf("the console of %s cannot be read (%w): give the URL of a running server with -url", dbrouter.Redact(url), err)}
 	}
 	res, err := http.DefaultClient.Do(req)
 	if err != nil {
@@ -106,7 +107,7 @@ func (c *client) get(ctx context.Context, path string, v any) error {
 	text, err := c.send(ctx, path, nil)
 	if err == nil {
 		if err = json.Unmarshal(text, v); err != nil {
-			err = unreachable{fmt.Errorf("%s is no server of this kind (%w): give the URL of one with -url", cmp.Or(c.url, "the server"), err)}
+			err = unreachable{fmt.Errorf("%s is no server of this kind (%w): give the URL of one with -url", cmp.Or(dbrouter.Redact(c.url), "the server"), err)}
 		}
 	}
 	return err

@@ -83,7 +83,7 @@ func (s *slow) QueryContext(ctx context.Context, query string, args ...any) (*sq
 func TestClaimWithoutLease(t *testing.T) {
 	forEach(t, func(t *testing.T, b *bench) {
 		if !b.postgres() {
-			return // SQLite has one connection, and claims of MariaDB are in a transaction
+			t.Skip("SQLite has one connection, and claims of MariaDB are in a transaction")
 		}
 		db := &slow{DB: open(t, b.driver, b.dsn), claimed: make(chan struct{}), answer: make(chan struct{})}
 		r, err := jobs.New(jobs.Config{DB: db, Poll: 20 * time.Millisecond, NoScheduler: true, Logger: logger(t)})

@@ -195,7 +195,7 @@ func (f *forgetful) QueryContext(ctx context.Context, query string, args ...any)
 func TestLostClaims(t *testing.T) {
 	forEach(t, func(t *testing.T, b *bench) {
 		if b.driver == "mysql" {
-			return // it claims in a transaction, which is lost with its answer: COMMIT alone is not
+			t.Skip("MySQL claims in a transaction, which rolls back when a response is lost")
 		}
 		b.db()
 		db := &forgetful{DB: open(t, b.driver, b.dsn)}

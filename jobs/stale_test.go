@@ -15,7 +15,7 @@ import (
 func TestStaleInAnOldSnapshot(t *testing.T) {
 	forEach(t, func(t *testing.T, b *bench) {
 		if b.driver == "sqlite" {
-			return // nobody writes beside a transaction
+			t.Skip("SQLite allows no write beside an open transaction")
 		}
 		r := b.runner(nil)
 		var saved, completed error

@@ -64,7 +64,7 @@ var publicKeys = strings.Fields(`host hostaddr port user dbname database service
 	sslmode sslcert sslrootcert connect_timeout application_name search_path target_session_attrs
 	binary_parameters default_query_exec_mode client_encoding timezone datestyle
 	tls charset collation loc timeout readtimeout writetimeout
-	mode cache vfs _txlock _journal_mode _busy_timeout _time_format`)
+	mode cache vfs _txlock _journal_mode _busy_timeout _foreign_keys _time_format`)
 
 func public(key string) bool { return slices.Contains(publicKeys, strings.ToLower(key)) }
 

@@ -39,6 +39,7 @@ func TestRedact(t *testing.T) {
 	for _, dsn := range []string{
 		"", ":memory:", `C:\data\a.db`, "file:/home/a@b/c.db?_pragma=foreign_keys(1)", "tcp(db:3306)/d",
 		"u@tcp(db:3306)/d?parseTime=true", "postgres://u@db:5432/d?sslmode=disable", "host=::1 user=u ",
+		"a.db?_foreign_keys=on", "u@cloudsql(a:b:c)/d", "postgres://u@/d?host=/cloudsql/a:b:c",
 	} {
 		assert.Equal(t, dsn, datasource.Redact(dsn))
 	}

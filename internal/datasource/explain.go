@@ -70,7 +70,7 @@ var word = regexp.MustCompile(`\w+`)
 // Unparsable describes the error of a driver's DSN parser without quoting it. It names the option
 // or the kind of value that the error mentions, if that is a known one.
 func Unparsable(d dialect.Dialect, err error) string {
-	text := "the driver cannot parse the data source"
+	const text = "the driver cannot parse the data source"
 	if file, ok := errors.AsType[*fs.PathError](err); ok {
 		return fmt.Sprintf("cannot read a file that the data source names (%v): check its path", file.Err)
 	}
@@ -81,8 +81,7 @@ func Unparsable(d dialect.Dialect, err error) string {
 	}
 	for _, w := range slices.Backward(word.FindAllString(strings.Replace(reason, "config name", "tls", 1), -1)) {
 		if public(w) || slices.Contains([]string{"duration", "bool", "zone", "network", "slash"}, w) {
-			text += " (check the " + w + ")"
-			break
+			return text + " (check the " + w + "): " + remedies[d]
 		}
 	}
 	return text + ": " + remedies[d]

@@ -141,8 +141,9 @@
 // # Limits
 //
 // Tested with PostgreSQL 15 (a primary and two standbys on one machine, through lib/pq, pgx and PgBouncer in transaction mode), MariaDB 10.11 (a primary and
-// two GTID replicas) and SQLite through modernc.org/sqlite, with 16 workers. MySQL 8.4 has passed MariaDB's short conformance tests once and is not yet
-// part of them; sessions there rely on a set of GTIDs without gaps on the master.
+// two GTID replicas) and SQLite through modernc.org/sqlite, with 16 workers.
+// The conformance tests also run on MySQL 8.4 and 9 and on PostgreSQL 18. Sessions on MySQL rely on
+// a set of GTIDs without gaps on the master.
 // Choosing a source allocates nothing. Each process opens up to MaxOpenConns connections a data source, and two for probes: the server's
 // max_connections must allow that times the processes. The driver connection that Conn.Raw shows is the router's own
 // except on SQLite: its method Unwrap() driver.Conn returns that of the driver.
@@ -172,5 +173,5 @@
 //
 // # Not yet
 //
-// Asking PostgreSQL 19 to wait for a position on the standby. MySQL 8 in the tests.
+// Asking PostgreSQL 19 to wait for a position on the standby.
 package dbrouter

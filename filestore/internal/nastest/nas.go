@@ -1,4 +1,6 @@
-//go:build linux
+// go-fuse does not compile for 32-bit systems.
+
+//go:build linux && !(386 || arm || mips || mipsle)
 
 package nastest
 

@@ -87,7 +87,7 @@ type Config struct {
 
 // String returns the settings without the secrets.
 func (c Config) String() string {
-	return fmt.Sprintf("s3store.Config{Bucket:%q Prefix:%q Endpoint:%q Region:%q AccessKey:%q}", c.Bucket, c.Prefix, c.Endpoint, c.Region, c.AccessKey)
+	return fmt.Sprintf("s3store.Config{Bucket:%q Prefix:%q Endpoint:%q Region:%q AccessKey:%q}", c.Bucket, c.Prefix, redact(c.Endpoint), c.Region, c.AccessKey)
 }
 
 // GoString is String.

@@ -37,7 +37,7 @@ func TestConfigNamesEveryFault(t *testing.T) {
 		require.ErrorContains(t, err, field)
 	}
 	require.NotContains(t, err.Error(), "secret")
-	cfg := s3store.Config{Bucket: "b", AccessKey: "key", SecretKey: "s3cr3t", SessionToken: "t0ken"}
+	cfg := s3store.Config{Bucket: "b", Endpoint: "key:s3cr3t@host", AccessKey: "key", SecretKey: "s3cr3t", SessionToken: "t0ken"}
 	for _, text := range []string{fmt.Sprint(cfg), fmt.Sprintf("%+v %#v", cfg, cfg), cfg.LogValue().String()} {
 		require.NotContains(t, text, "s3cr3t")
 		require.NotContains(t, text, "t0ken")

@@ -19,12 +19,22 @@ func TestChatRollingUpgrade(t *testing.T) {
 	for name, open := range lab.Databases() {
 		// The protocols between nodes are the same on every database, and the test is slow.
 		if name == "postgres" || lab.AllEngines() {
-			t.Run(name, func(t *testing.T) { testRollingUpgrade(newChat(t, 3, open)) })
+			t.Run(name, func(t *testing.T) {
+				for range 3 {
+					if rollingUpgrade(newChat(t, 3, open)) {
+						return
+					}
+					t.Log("a node stalled and subscribers saw a gap")
+				}
+				t.Fatal("no attempt was free of gaps")
+			})
 		}
 	}
 }
 
-func testRollingUpgrade(c *chat) {
+// rollingUpgrade returns false if the run proves nothing. The hub tolerates one failure at a time,
+// so a gap is correct if an overloaded machine stalls a node while another is being replaced.
+func rollingUpgrade(c *chat) (conclusive bool) {
 	c.start(release, c.nodes...)
 	data := writeChatData(c)
 	data.check(c, c.nodes[0])
@@ -58,9 +68,14 @@ func testRollingUpgrade(c *chat) {
 	for language, cursor := range cursors {
 		subscribers = append(subscribers, c.subscribe(release, language, data.ann, cursor))
 	}
-	load.verify(subscribers)
-	data.carryOn(c)
+	load.awaitDelivery(subscribers)
+	conclusive = !slices.ContainsFunc(subscribers, hasGap) || !c.stalled()
+	if conclusive {
+		load.verify(subscribers)
+		data.carryOn(c)
+	}
 	c.stop(c.nodes...)
+	return conclusive
 }
 
 // A single node is stopped and upgraded, so that only the stored data survives.

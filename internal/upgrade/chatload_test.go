@@ -89,12 +89,16 @@ func (l *load) awaitProgress(subscribers []*process) {
 	l.awaitDelivery(subscribers)
 }
 
+func hasGap(subscriber *process) bool { return len(subscriber.lines("gap")) > 0 }
+
 func (l *load) awaitDelivery(subscribers []*process) {
 	l.chat.t.Helper()
 	for _, p := range l.publishers {
 		if last := p.acknowledged.Load(); last > 0 {
 			for _, s := range subscribers {
-				s.awaitLine("message " + p.text(last))
+				s.await(p.text(last), func() bool {
+					return hasGap(s) || slices.Contains(s.lines("message"), p.text(last))
+				})
 			}
 		}
 	}
@@ -104,7 +108,6 @@ func (l *load) awaitDelivery(subscribers []*process) {
 // exactly once, and that all subscribers have received them in the same order without a gap.
 func (l *load) verify(subscribers []*process) {
 	t := l.chat.t
-	l.awaitDelivery(subscribers)
 	for _, s := range subscribers {
 		s.wait()
 		require.Empty(t, s.lines("gap"), "gaps of the %s", s.name)

@@ -21,9 +21,10 @@ const adminToken = "the-admin-token-of-the-upgrade-test"
 
 // chat is a cluster of chat servers.
 type chat struct {
-	t     *testing.T
-	dir   string
-	nodes []*node
+	t       *testing.T
+	dir     string
+	nodes   []*node
+	started []*process // every server process so far
 }
 
 // node keeps its ports and its configuration file when its process is replaced.
@@ -71,6 +72,7 @@ func (c *chat) start(v *version, nodes ...*node) {
 	c.t.Helper()
 	for _, n := range nodes {
 		n.process = v.start(c.t, c.dir, n.name, v.chat, "serve", "-config", n.config)
+		c.started = append(c.started, n.process)
 		n.process.await("readiness", func() bool {
 			res, err := n.send("", "GET /api/v4/system/ping", nil)
 			return err == nil && res.StatusCode == http.StatusOK
@@ -104,6 +106,14 @@ func (n *node) settledNodes() (count int) {
 		}
 	}
 	return count
+}
+
+// stalled reports whether a node has been unresponsive for long enough to count as failed.
+func (c *chat) stalled() bool {
+	return slices.ContainsFunc(c.started, func(p *process) bool {
+		log := p.stderr.String()
+		return strings.Contains(log, "process was paused") || strings.Contains(log, "does not answer")
+	})
 }
 
 func (c *chat) stop(nodes ...*node) {

@@ -10,6 +10,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/nines-go/nines/internal/datasource"
 )
 
 // Setting is one setting as it holds on this node.
@@ -103,6 +105,7 @@ func secretsIn(found []string, v any, t reflect.Type, secret bool) []string {
 		if secret && x != "" {
 			found = append(found, x)
 			found = append(found, passwordIn(x)...)
+			found = append(found, datasource.Passwords(x)...)
 		}
 	case []any:
 		for _, e := range x {

@@ -196,7 +196,9 @@ func (m *Lease) lookedAt(now Now, ev Looked) []Action {
 		m.fault = ev.Err
 		return nil
 	}
-	m.fault = ""
+	if !m.escalate || !m.blocked.same(ev.Row) { // a takeover that is still blocked stays a fault
+		m.fault = ""
+	}
 	if ev.Row.Identity == Standby {
 		m.seen, m.looked, m.fault = false, false, "the database takes no writes: it is a standby"
 		return nil

@@ -203,20 +203,3 @@ func TestValidate(t *testing.T) {
 		require.NotContains(t, cfg.Validate().Error(), "secret")
 	}
 }
-
-func TestRedact(t *testing.T) {
-	for source, want := range map[string]string{
-		"postgres://chat:secret@db/chat?sslmode=disable":    "postgres://chat:***@db/chat?sslmode=disable",
-		"chat:secret@tcp(db:3306)/chat":                     "chat:***@tcp(db:3306)/chat",
-		"chat:sec@ret@tcp(db:3306)/chat":                    "chat:***@tcp(db:3306)/chat",
-		"host=db user=chat password=secret sslmode=disable": "host=db user=chat password=*** sslmode=disable",
-		"host=db password='my secret' user=chat":            "host=db password=*** user=chat",
-		"host=db password = secret":                         "host=db password = ***",
-		"file:/var/chat.db":                                 "file:/var/chat.db",
-		"file:chat.db?_pragma=key('secret')":                "file:chat.db?_pragma=***",
-		"postgres://db/chat?user=chat&password=secret":      "postgres://db/chat?user=chat&password=***",
-		"host=db user=app@srv password=x":                   "host=db user=app@srv password=***",
-	} {
-		require.Equal(t, want, server.Redact(source), source)
-	}
-}

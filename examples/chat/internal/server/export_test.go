@@ -8,9 +8,6 @@ import (
 	"golang.org/x/crypto/bcrypt"
 )
 
-// Redact leaves the password out of a data source.
-var Redact = redact
-
 // Preview makes a picture smaller.
 var Preview = preview
 

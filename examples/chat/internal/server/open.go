@@ -210,9 +210,6 @@ func (e *databaseError) Error() string {
 
 func (e *databaseError) Unwrap() error { return e.err }
 
-// redact leaves the password out of a data source.
-func redact(source string) string { return dbrouter.Redact(source) }
-
 // wire makes the parts. Nothing of it starts anything.
 func (s *Server) wire(listener net.Listener) (err error) {
 	c := s.cfg

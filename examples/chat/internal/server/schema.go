@@ -39,7 +39,7 @@ func Migrate(ctx context.Context, src Source, log *slog.Logger) (done []string, 
 	defer db.Close()
 	for _, p := range Schemas() {
 		if err := db.Migrate(ctx, p.Name, p.Files); err != nil {
-			return done, fmt.Errorf("SqlSettings.DataSource %q: the tables of %s cannot be brought up to date: %w", redact(c.DataSource), p.Name, err)
+			return done, fmt.Errorf("SqlSettings.DataSource %q: the tables of %s cannot be brought up to date: %w", dbrouter.Redact(c.DataSource), p.Name, err)
 		}
 		done = append(done, p.Name)
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/nines-go/nines/cluster"
 	"github.com/nines-go/nines/cluster/config"
 	"github.com/nines-go/nines/cluster/console"
+	"github.com/nines-go/nines/dbrouter"
 	"github.com/nines-go/nines/jobs"
 )
 
@@ -45,7 +46,7 @@ func openSettings(src Source, log *slog.Logger) (*config.Store[Config], *console
 func secretsOf(settings *config.Store[Config]) []string {
 	c := settings.Get().SqlSettings
 	open := slices.DeleteFunc(slices.Concat([]string{c.DataSource}, c.DataSourceReplicas, c.DataSourceSearchReplicas), func(source string) bool {
-		return redact(source) != source
+		return dbrouter.Redact(source) != source
 	})
 	return slices.DeleteFunc(settings.Secrets(), func(secret string) bool { return slices.Contains(open, secret) })
 }

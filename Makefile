@@ -1,8 +1,9 @@
-# make test    set up what the tests need, then run every test with the race detector
-# make check   formatting, modules, vet, fix, staticcheck
-# make bench   ours beside the limit and the peers, one run
-# make chaos   every test with its full count and its bounds in time: hours, or one of PACKAGES=./jobs
-# make fuzz    every fuzz target for a minute
+# make test          install the test servers, then run the tests with the race detector
+# make test-engines  run the conformance, migration and upgrade tests on every supported server
+# make check         formatting, modules, linters, API compatibility, cross-compilation
+# make bench         ours beside the limit and the peers, one run
+# make chaos         every test with its full count and its bounds in time: hours, or one of PACKAGES=./jobs
+# make fuzz          every fuzz target for a minute
 
 export GOFLAGS ?=
 STATICCHECK = honnef.co/go/tools/cmd/staticcheck@v0.8.2
@@ -17,7 +18,7 @@ export GORACE ?= atexit_sleep_ms=0
 # The longest first, or they run alone at the end.
 LONGEST = ./dbrouter ./wsfanout ./election ./jobs ./cluster ./examples/chat/internal/demo
 
-.PHONY: test check bench chaos fuzz setup
+.PHONY: test test-engines check bench chaos fuzz setup
 
 setup:
 	./scripts/setup
@@ -26,6 +27,14 @@ test: setup
 	go test $(RACE) -p=3 -vet=off -shuffle=on -timeout 10m $(TESTFLAGS) $(LONGEST) ./... # make check vets
 	for module in $$(git ls-files '*/go.mod' | grep -v internal/peerbench | xargs -n1 dirname); do (cd $$module && go test $(RACE) -vet=off ./...) || exit 1; done
 	cd internal/peerbench && go test -trimpath -count=1 -vet=off ./... # nothing concurrent: the peers are compiled once, for make check and for this
+
+# A package joins this target by calling one of lab's matrices in a test.
+MATRIX = lab\.(Databases|ObjectStores|AllEngines|MySQLClusters|PostgresClusters)\(
+test-engines: export NINES_ENGINES = all
+test-engines:
+	./scripts/setup
+	go test -trimpath -count=1 -p=2 -vet=off -timeout 30m $(TESTFLAGS) \
+		$$(git grep -lE '$(MATRIX)' -- '*_test.go' | sed 's|\(.*\)/.*|./\1|' | sort -u)
 
 check:
 	./scripts/check $(STATICCHECK)

@@ -17,6 +17,7 @@ import (
 
 // Three nodes of the release are replaced one at a time while users post and subscribe.
 func TestChatRollingUpgrade(t *testing.T) {
+	t.Parallel()
 	for name, open := range lab.Databases() {
 		// The protocols between nodes are the same on every database, and the test is slow.
 		if name == "postgres" || lab.AllEngines() {

@@ -28,7 +28,9 @@ var catalogQuery = map[dialect.Dialect]string{
 			WHERE attrelid = t.oid AND attnum > 0 AND NOT attisdropped
 			UNION ALL SELECT 'index', relname FROM pg_index JOIN pg_class i ON i.oid = indexrelid
 			WHERE indrelid = t.oid AND indisvalid
-			UNION ALL SELECT 'trigger', tgname FROM pg_trigger WHERE tgrelid = t.oid) o
+			UNION ALL SELECT 'trigger', tgname FROM pg_trigger WHERE tgrelid = t.oid
+			UNION ALL SELECT 'elsewhere', '' FROM pg_namespace n WHERE nspname = current_schema()
+			AND n.oid <> t.relnamespace AND has_schema_privilege(n.oid, 'CREATE')) o
 		WHERE t.relkind IN ('r', 'p') AND pg_table_is_visible(t.oid)`,
 	dialect.MySQL: `SELECT 'column' AS kind, table_name AS tab, column_name AS name
 		FROM information_schema.columns WHERE table_schema = DATABASE()
@@ -43,7 +45,11 @@ var catalogQuery = map[dialect.Dialect]string{
 // catalog maps each object, in lower case, to the exact name of its table.
 type catalog map[object]string
 
-func (c catalog) has(o object) bool { return c[o] != "" }
+// has reports whether o exists. If the user can create tables in PostgreSQL's current schema, those
+// later in the search path do not count: they may belong to another application.
+func (c catalog) has(o object) bool {
+	return c[o] != "" && c[object{"elsewhere", o.table, ""}] == ""
+}
 
 func (c catalog) missing(objects []object) []object {
 	return slices.DeleteFunc(slices.Clone(objects), c.has)

@@ -16,16 +16,17 @@ import (
 )
 
 var (
-	versionPrefix = regexp.MustCompile(`^(?:[VU](\d+(?:[._]\d+)*)__|[Vv]?(\d+))`)
-	flywayName    = regexp.MustCompile(`^(V\d[\d._]*|R)__`)
+	versionPrefix = regexp.MustCompile(`^(?:[VU](\d+(?:[._]\d+)*)(?:__|\.sql$)|[Vv]?(\d+))`)
+	flywayName    = regexp.MustCompile(`^(V\d[\d._]*(__|\.sql$)|R__)`)
 	// otherMigration matches migrations that are not .sql files.
 	otherMigration = regexp.MustCompile(`^\d+_.*\.(go|SQL|up\.\w+)$`)
 
 	rollbackName = regexp.MustCompile(
-		`^U\d[\d._]*__|(?i:(^|\.)(down|downgrade|rollback|undo|revert)\.)`)
+		`^U\d[\d._]*(__|\.sql$)|^\d+\.undo\.|(?i:(^|\.)(down|downgrade|rollback|undo|revert)\.sql$)`)
 	rollbackWords = []string{"down", "downgrade", "rollback", "undo", "revert", "reverse"}
 	forwardWords  = []string{"up", "upgrade", "do", "deploy", "forward", "apply"}
 	nameWord      = regexp.MustCompile(`\d+|\p{Lu}?\p{Ll}+|\pL+`)
+	numbering     = regexp.MustCompile(`^(v )?(\d+ )*`) // of a stem, such as "2024 01 31 "
 	destructive   = regexp.MustCompile(`^(DROP|DELETE|TRUNCATE|ALTER .* DROP) `)
 )
 
@@ -111,7 +112,11 @@ func parseFolder(syntax script.Syntax, files []*file) {
 		f.setStatements(parsed.Statements)
 		tool = cmp.Or(tool, f.tool)
 	}
+	goose := slices.ContainsFunc(files, func(f *file) bool { return f.tool == script.Goose })
 	for _, f := range files {
+		if path.Ext(f.name) == ".go" && !goose {
+			f.refusal, f.chunks = nil, nil
+		}
 		if tool != "" && f.tool == "" && f.version == "" && !f.rollback && !f.markedUp {
 			f.refusal = fmt.Errorf("the name has no version, so it is no migration to %s: "+
 				`move the file away, or start it with "-- nines:up" to run it`, tool)
@@ -130,14 +135,24 @@ func namedAsRollback(f *file, parsed script.Script, files []*file) (bool, error)
 	if count == 0 {
 		return false, nil
 	}
-	doubtful := f.version == "" || last && slices.ContainsFunc(parsed.Statements,
-		func(s script.Statement) bool { return destructive.MatchString(s.Outline) })
+	var deletes, drops bool
+	for _, s := range parsed.Statements {
+		deletes = deletes || last && destructive.MatchString(s.Outline)
+		drops = drops || strings.HasPrefix(s.Outline, "DROP ")
+	}
+	number := numbering.FindString(stem)
+	doubtful := f.version == "" || drops && (last || strings.Count(f.name, ".") > 1) ||
+		deletes && !strings.HasSuffix(f.name, "down.sql")
+	words := func(f *file) int { return len(nameWord.FindAllString(f.name, -1)) }
 	for _, other := range files {
 		if otherStem, otherCount, _ := splitName(other.name); otherCount < count {
-			if otherStem == stem {
+			// A word inside the name needs a counterpart: 2_reverse_dns may not undo 2_dns.
+			if otherStem == stem && (last || f.version == "" || words(other) == words(f)) {
 				return true, nil
 			}
-			doubtful = doubtful || other.version == f.version
+			doubtful = doubtful || strings.HasPrefix(otherStem, number) ||
+				drops && other.version == f.version ||
+				deletes && strings.Contains(otherStem, stem[len(number):])
 		}
 	}
 	if doubtful && len(parsed.Statements) > 0 {

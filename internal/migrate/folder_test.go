@@ -21,6 +21,7 @@ func TestFileNamesDecideWhatRuns(t *testing.T) {
 		"1_a_up 2_up_b 3_cUp":                   "1_a_down 2_down_b 3_cDown",
 		"001.do.a 002_b":                        "001.undo.a rollback_002_b",
 		"V1__a V1_2__b V1.10__c V2__d R__e":     "U1__a U1.10__c",
+		"V1 V1.2 V1_10 V2":                      "U1 U1.2",
 		"001-a 0015-b 002-c":                    "",
 		"20240101_a 202401021200_b 20240103_c":  "",
 		"01_drop_down_menu 02_up 03_down":       "",
@@ -41,11 +42,16 @@ func TestRefusalPrecedesEveryStatement(t *testing.T) {
 		{"2_b.sql", "SELECT 1;\nSELECT 'x;", "2_b.sql: line 2"},
 		{"2_a_down.sql", "DROP TABLE a;", "suggests a rollback"},
 		{"1_undo_all.sql", "UPDATE a SET v = 0;", "suggests a rollback"},
-		{"2_b.go", "package sqlite", "only .sql files"},
+		{"1_reverse_a.sql", "CREATE TABLE b (v int);", "suggests a rollback"},
+		{"2_a_down.sql", "DELETE FROM a;", "suggests a rollback"},
+		{"2_b.down.pg.sql", "DROP TABLE a;", "suggests a rollback"},
+		{"1_2_rollback_b.sql", "DROP TABLE a;", "suggests a rollback"},
+		{"2_b_down.sql", "DROP TABLE a;", "suggests a rollback"},
+		{"2_b.up.pgsql", "SELECT 1;", "only .sql files"},
 		{"schema.sql", "DROP TABLE a;", "no version"},
 	} {
 		db := fresh(t, lab.SQLite)
-		require.ErrorContains(t, db.apply("a", "1_a.up.sql", "CREATE TABLE a (v int);", c[0], c[1]), c[2])
+		require.ErrorContains(t, db.apply("a", "1_a.sql", "-- +goose Up\nCREATE TABLE a (v int);", c[0], c[1]), c[2])
 		db.expect("SELECT name FROM sqlite_master")
 	}
 }

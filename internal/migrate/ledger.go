@@ -4,6 +4,7 @@ import (
 	"context"
 	"database/sql"
 	"fmt"
+	"slices"
 
 	"github.com/nines-go/nines/internal/dialect"
 )
@@ -62,7 +63,14 @@ func (m *migrator) readLedger(ctx context.Context) error {
 			return err
 		}
 	}
-	// A ledger further down the search path counts only if it already knows this schema.
+	// A ledger further down the search path counts only if it already knows these files.
+	started := func(f *file) bool { return len(f.chunks) > 0 && f.matches(1) }
+	if m.known && found != current && !slices.ContainsFunc(m.files, started) {
+		m.known = false
+		for _, f := range m.files {
+			clear(f.recorded)
+		}
+	}
 	m.hasLedger = m.known || found.Valid && found == current
 	if !m.hasLedger && current.Valid {
 		m.ledger = m.quote(current.String) + ".nines_migrations"

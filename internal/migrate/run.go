@@ -10,6 +10,14 @@ import (
 
 // runFile runs the pending statements of a file, one transaction after another.
 func (m *migrator) runFile(ctx context.Context, f *file) error {
+	if m.dialect == dialect.SQLite {
+		// The file's setting must not decide whether later files, or the program, cascade deletes.
+		var before string
+		if err := m.conn.QueryRowContext(ctx, `PRAGMA foreign_keys`).Scan(&before); err != nil {
+			return err
+		}
+		defer func() { _ = m.exec(context.WithoutCancel(ctx), `PRAGMA foreign_keys=`+before) }()
+	}
 	// The statements of a chunk commit together where possible, because a node of an earlier
 	// release would repeat the first half of a chunk.
 	return m.runGroups(ctx, f, f.statements, func(previous, s *statement) bool {
@@ -57,6 +65,9 @@ func (m *migrator) runGroup(ctx context.Context, f *file, group []*statement) er
 	case hasState(err, activeTransaction, invalidTermination, objectInUse, unsafeEnumValue) &&
 		slices.ContainsFunc(group[1:], implicit):
 		return m.runGroups(ctx, f, group, func(_, s *statement) bool { return s.Explicit })
+	case hasState(err, unsafeEnumValue) &&
+		slices.ContainsFunc(group[:len(group)-1], (*statement).AddsEnumValue):
+		return m.runGroups(ctx, f, group, func(s, _ *statement) bool { return !s.AddsEnumValue() })
 	}
 	return err
 }

@@ -70,28 +70,20 @@ func (s *session) quote(identifier string) string {
 	return q + strings.ReplaceAll(identifier, q, q+q) + q
 }
 
-// enter prepares the connection for migrating and returns the function that undoes it. On MySQL it
-// takes the lock, which has to outlast the implicit commits of DDL. On SQLite, where the program
-// keeps using the connection, it saves the foreign key setting.
+// enter takes MySQL's lock, which has to outlast the implicit commits of DDL, and returns the
+// function that releases it. The other dialects lock in each transaction.
 func (s *session) enter(ctx context.Context) (leave func(), err error) {
-	undo := func(query string, args ...any) func() {
-		return func() { _ = s.exec(context.WithoutCancel(ctx), query, args...) }
+	if s.dialect != dialect.MySQL {
+		return func() {}, nil
 	}
+	var variable, level string // MySQL and MariaDB name the variable differently
+	err = s.each(ctx, `SHOW VARIABLES LIKE 't%_isolation'`, nil, []any{&variable, &level},
+		func() { s.serializable = level == "SERIALIZABLE" })
 	var result sql.NullInt64
-	switch s.dialect {
-	case dialect.MySQL:
-		var variable, level string // MySQL and MariaDB name the variable differently
-		err = s.each(ctx, `SHOW VARIABLES LIKE 't%_isolation'`, nil, []any{&variable, &level},
-			func() { s.serializable = level == "SERIALIZABLE" })
-		for err == nil && result.Int64 != 1 {
-			err = s.conn.QueryRowContext(ctx, `SELECT GET_LOCK(?, 5)`, s.lock).Scan(&result)
-		}
-		return undo(`DO RELEASE_LOCK(?)`, s.lock), err
-	case dialect.SQLite:
-		err = s.conn.QueryRowContext(ctx, `PRAGMA foreign_keys`).Scan(&result)
-		return undo(fmt.Sprint(`PRAGMA foreign_keys=`, result.Int64)), err
+	for err == nil && result.Int64 != 1 {
+		err = s.conn.QueryRowContext(ctx, `SELECT GET_LOCK(?, 5)`, s.lock).Scan(&result)
 	}
-	return func() {}, nil
+	return func() { _ = s.exec(context.WithoutCancel(ctx), `DO RELEASE_LOCK(?)`, s.lock) }, err
 }
 
 var errBusy = errors.New("another process is migrating")

@@ -40,15 +40,20 @@ var (
 		"tern:": Tern, "createabove": Tern, "liquibase": Liquibase,
 	}
 
+	// prose matches comments that only start like a marker, such as "-- Migrate: up to 100 rows".
+	prose = regexp.MustCompile(`(?i)^\W*(\+ migrate|migrate: \w+)( \w+){2}`)
+
 	// rollbackHeading matches comments such as "-- Down", "-- //@UNDO" and "# --- !Downs".
 	rollbackHeading = regexp.MustCompile(`(?i)^\W*` +
 		`((\d+|goose|migrate|migration|rambler|begin|start)\W+|[+@]\w+\s+|\w+:)?` +
 		`(downs?|downgrade|roll ?back|undo|revert)` +
 		`(\W+(migrations?|script|section|sql|steps?))?(\s*\(.*\))?[^\w;]*$`)
 	// rollbackRemark matches comments such as "-- Rollback: remove the table".
-	rollbackRemark = regexp.MustCompile(`(?i)^\W*(down|roll ?back|undo|revert)( migration)?(:| -)[^;]*$`)
-	deletesNext    = regexp.MustCompile(`(?i)^(\s|--.*\n)*(DROP|DELETE|TRUNCATE|ALTER\s[^;]*\sDROP)\s`)
-	commentedSQL   = regexp.MustCompile(`^(\n[ \t]*--.*)+;`)
+	rollbackRemark = regexp.MustCompile(`(?i)^\W*((down|roll ?back|undo|revert)( migration)?(:| -)` +
+		`|(down migration|(down|rollback) (script|section))\b)[^;]*$`)
+	upHeading    = regexp.MustCompile(`(?im)^\s*(--|#|/\*)\W*(ups?|upgrade|forward)\b`)
+	deletesNext  = regexp.MustCompile(`(?i)^(\s|--.*\n)*(DROP|DELETE|TRUNCATE|ALTER\s[^;]*\sDROP)\s`)
+	commentedSQL = regexp.MustCompile(`^(\n[ \t]*--.*)+;`)
 
 	liquibaseOption = regexp.MustCompile(`(?i)^--\s*(precondition|property\s|ignoreLines:|include` +
 		`|changeset\s.*\s(context\w*|labels|dbms|ignore|runAlways|runWith|endDelimiter):)`)
@@ -78,6 +83,8 @@ func (p *parser) comment(line string, lineStart bool) (int, error) {
 	}
 	tool, command, ok := marker(line)
 	switch {
+	case p.Tool == "" && prose.MatchString(line) && !strings.HasPrefix(command, "down") &&
+		!strings.Contains(command, "transaction"):
 	case ok && !lineStart:
 		return 0, fmt.Errorf("the marker %q must be on a line of its own", strings.TrimSpace(line))
 	case ok:
@@ -97,6 +104,12 @@ func (p *parser) comment(line string, lineStart bool) (int, error) {
 func (p *parser) noteHeading(comment string) {
 	rest := p.text[p.pos+len(comment):]
 	heading := p.tokens == nil && rollbackHeading.MatchString(comment)
+	// A field in the file's header, such as "-- Rollback: not possible", has no SQL to undo.
+	field := strings.Contains(comment, ":") &&
+		(!heading || strings.HasPrefix(strings.TrimSpace(rest), "--"))
+	if field && len(p.Statements) == 0 && !upHeading.MatchString(rest) {
+		return
+	}
 	if heading && (strings.Contains(strings.ToLower(comment), "down") || !commentedSQL.MatchString(rest)) ||
 		(heading || p.Tool == "" && rollbackRemark.MatchString(comment)) && deletesNext.MatchString(rest) {
 		p.heading = strings.TrimSpace(comment)
@@ -172,7 +185,7 @@ func (p *parser) checkToken(k kind, token string) error {
 	switch {
 	case k == blockComment:
 		p.noteHeading(token)
-	case p.heading != "":
+	case p.heading != "" && !strings.EqualFold(token, "COMMIT"):
 		return fmt.Errorf("SQL follows the comment %q, which seems to start a rollback section: "+
 			`replace the comment with "-- nines:down" if it does, or else reword it`, p.heading)
 	case p.substitutes && variable.MatchString(withNext),

@@ -88,11 +88,12 @@ func TestParseRefuses(t *testing.T) {
 		"\xff\xfeA\x00":          "UTF-16",
 		"-- a\rA;\r":             "CR alone",
 		"\\connect a":            "client command",
-		"BEGIN; A;":              "add COMMIT",
+		"-- Down:\nDROP X;":      "rollback section",
 		"BEGIN; A; ROLLBACK;":    "cannot roll back",
 		"BEGIN; VACUUM; COMMIT;": "after COMMIT",
 		"BEGIN ISOLATION LEVEL SERIALIZABLE; COMMIT;":                 "READ COMMITTED",
 		"COPY a FROM stdin;\nit's\n\\.":                               "COPY",
+		"-- Down: remove it\nDROP X;\n-- Up: add it\nA;":              "rollback section",
 		"A;\n-- +goose Up\nB;":                                        "precedes",
 		"-- +goose Up\nA; -- +goose Down\nX;":                         "line of its own",
 		"-- +goose Up\nA;\n-- +goose Dwon\nX;":                        "not known",
@@ -106,6 +107,7 @@ func TestParseRefuses(t *testing.T) {
 	for _, heading := range []string{
 		"-- Down", "-- //@UNDO", "-- !Downs", "-- Down Migration", "-- 1 down", "-- ==== ROLLBACK ====",
 		"/* down */", "-- goose Down", "-- down.sql --", "-- Rollback: remove it", "-- Undo\n-- DROP Y;",
+		"-- Down migration for users", "-- Rollback script for 0002",
 	} {
 		refused["A;\n"+heading+"\nDROP X;"] = "rollback section"
 	}

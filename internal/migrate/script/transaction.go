@@ -3,6 +3,7 @@ package script
 import (
 	"errors"
 	"regexp"
+	"slices"
 	"strings"
 
 	"github.com/nines-go/nines/internal/dialect"
@@ -19,6 +20,10 @@ var (
 	// spansStatements matches statements whose effect ends with the transaction or connection.
 	spansStatements = regexp.MustCompile(`^(SET (LOCAL|CONSTRAINTS)|SAVEPOINT|LOCK|DECLARE|PREPARE` +
 		`|PRAGMA DEFER_FOREIGN_KEYS|CREATE (LOCAL )?TEMP(ORARY)?) `)
+
+	// readsLastID matches statements that need an earlier INSERT on the same connection. On SQLite,
+	// no ledger row may be inserted between the two.
+	readsLastID = regexp.MustCompile(`\b(LAST_INSERT_(ROW)?ID|LASTVAL|CURRVAL) \( `)
 
 	// PostgreSQL has more such statements, and reports them when they are tried.
 	outside = map[dialect.Dialect]*regexp.Regexp{
@@ -58,7 +63,9 @@ func unsupported(d dialect.Dialect, outline string) error {
 
 // planTransactions sets the fields of the statements that concern transactions.
 func (p *parser) planTransactions() error {
-	whole := p.Tool != "" // the other tools run a file in one transaction
+	// The other tools run a file in one transaction.
+	whole := p.Tool != "" || slices.ContainsFunc(p.Statements,
+		func(s Statement) bool { return readsLastID.MatchString(s.Outline) })
 	var explicit, open bool
 	for i := range p.Statements {
 		s := &p.Statements[i]
@@ -84,17 +91,17 @@ func (p *parser) planTransactions() error {
 			open = (explicit || whole && !p.noTransaction) && !p.endsTransaction(s)
 		}
 	}
-	if explicit && p.Tool == "" { // a tool's file may leave the last COMMIT to the tool
-		return errors.New("the file ends inside a transaction: add COMMIT")
-	}
 	return nil
 }
+
+// AddsEnumValue reports whether s adds a value to an enum type of PostgreSQL.
+func (s *Statement) AddsEnumValue() bool { return addsEnumValue.MatchString(s.Outline) }
 
 // endsTransaction reports whether s must be the last statement of its transaction: MySQL commits
 // DDL implicitly, and PostgreSQL cannot use a new enum value before it is committed.
 func (p *parser) endsTransaction(s *Statement) bool {
 	if p.Dialect != dialect.MySQL {
-		return !s.Explicit && addsEnumValue.MatchString(s.Outline)
+		return !s.Explicit && s.AddsEnumValue()
 	}
 	if mysqlIndirect.MatchString(s.Outline) {
 		return !s.Explicit

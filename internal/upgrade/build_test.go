@@ -83,13 +83,18 @@ var buildAll = sync.OnceValue(func() error {
 	return trackSources()
 })
 
-// build uses the flags of the test binary, for which the dependencies are in the build cache.
+// build uses the flags of the test binary, so that it shares the build cache. The race detector
+// makes the programs several times slower, so only the full matrix uses it.
 func (v *version) build(program string, sources ...string) (string, error) {
 	path := filepath.Join(binDir, v.name+"-"+program)
 	args := []string{"build", "-C", v.source, "-buildvcs=false", "-ldflags=-w", "-o", path}
+	inherited := []string{"-trimpath"}
+	if lab.AllEngines() {
+		inherited = append(inherited, "-race", "-gcflags")
+	}
 	if info, ok := debug.ReadBuildInfo(); ok {
 		for _, s := range info.Settings {
-			if slices.Contains([]string{"-race", "-gcflags", "-trimpath"}, s.Key) {
+			if slices.Contains(inherited, s.Key) {
 				args = append(args, s.Key+"="+s.Value)
 			}
 		}

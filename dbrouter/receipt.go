@@ -20,8 +20,8 @@ import (
 var migrations embed.FS
 
 // Migrations returns the schema of Config.ConfirmCommits as <dialect>/<NNNN>_<name>.sql.
-// Open and Reconfigure apply the files that the database lacks. If another tool has applied
-// them all, the database user needs no DDL rights. See docs/migrations.md.
+// Open and Reconfigure apply the files if the table is missing. If another tool has applied
+// them, the database user needs no DDL rights. See docs/migrations.md.
 func Migrations() fs.FS { return migrate.Builtin(migrations) }
 
 // receipt is a row that a transaction writes last: a server that has the number has the transaction. The servers' own numbers of transactions
@@ -56,10 +56,16 @@ func (t *topology) createReceipts(ctx context.Context) error {
 	if !t.confirms() {
 		return nil
 	}
+	look := func() error {
+		return t.master.db.GetContext(ctx, &t.receipts, question.FindReceipts(string(t.dialect)))
+	}
+	if look() == nil {
+		return nil
+	}
 	if err := migrate.Apply(ctx, t.master.db, "dbrouter", Migrations()); err != nil {
 		return err
 	}
-	return t.master.db.GetContext(ctx, &t.receipts, question.FindReceipts(string(t.dialect)))
+	return look()
 }
 
 // takeReceipt returns one with a new number. Rows are swept when others are added.

@@ -145,16 +145,16 @@ func (s stuck) TryWrite(b []byte) (int, error) {
 }
 func (stuck) Close() error { return nil }
 
-// One in five stands still: what each of them costs.
+// A stalled socket costs little memory, no goroutine and no work per message.
 func TestStalledSocketIsSmall(t *testing.T) {
 	s := start(t, wsfanout.Config{})
 	settled(t, s)
-	const members = 5000 // with fewer, the growth of shared buffers dominates the result
-	stalled := members / 5
+	const stalled = 1000 // with fewer, the growth of shared buffers dominates the result
+	members := many(1250, 5000)
 	var no, full atomic.Bool
 	var tries atomic.Int64
 	require.NoError(t, s.hub.Simulate("room", members, func(i int) net.Conn {
-		if i%5 == 0 {
+		if i%5 < 5*stalled/members {
 			return stuck{full: &full, tries: &tries}
 		}
 		return stuck{full: &no, tries: &tries}

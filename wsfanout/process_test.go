@@ -114,6 +114,9 @@ func startFleet(t testing.TB, n, topics int) *fleet {
 	return f
 }
 
+// usedAddrs holds the addresses that freeAddr has picked. Their nodes may not be listening yet.
+var usedAddrs sync.Map
+
 // freeAddr is an address that nobody takes while a node is away: on Linux its IP address is this process's own, and its port lies below those that the
 // kernel gives to outgoing connections.
 func freeAddr(t testing.TB) string {
@@ -123,6 +126,9 @@ func freeAddr(t testing.TB) string {
 	}
 	for range 100 {
 		addr := fmt.Sprintf("%s:%d", host, 12000+rand.IntN(18000))
+		if _, used := usedAddrs.LoadOrStore(addr, true); used {
+			continue
+		}
 		if l, err := net.Listen("tcp", addr); err == nil {
 			l.Close()
 			return addr
@@ -190,7 +196,9 @@ func (f *fleet) kill(nodes ...int) {
 		_ = p.cmd.Process.Kill()
 	}
 	for _, p := range ps {
-		_ = p.cmd.Wait()
+		if err := p.cmd.Wait(); f.t.Failed() {
+			f.t.Logf("node ended with %v: %s", err, p.out)
+		}
 		p.calls.Close()
 		p.stdin.Close()
 	}

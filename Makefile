@@ -16,7 +16,7 @@ RACE = -race -gcflags=modernc.org/sqlite/lib=-race=false -trimpath -count=1
 # Or each process with the race detector sleeps for a second at its end, those that the tests start too.
 export GORACE ?= atexit_sleep_ms=0
 # The longest first, or they run alone at the end.
-LONGEST = ./dbrouter ./wsfanout ./election ./jobs ./cluster ./examples/chat/internal/demo
+LONGEST = ./dbrouter ./wsfanout ./election ./jobs ./cluster ./examples/chat/internal/demo ./internal/upgrade
 
 .PHONY: test test-engines check bench chaos fuzz setup
 

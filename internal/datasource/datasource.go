@@ -43,6 +43,7 @@ var (
 	assignment = regexp.MustCompile(secretWord + `\w*[\s\pZ]*=`)
 
 	scheme       = regexp.MustCompile(`^(postgres(ql)?|pgx|mysql|mariadb|https?|wss?|nats|rediss?|amqps?|smtps?)://`)
+	bareURL      = regexp.MustCompile(`^[a-z]+://[\w.-]+$`) // any scheme, with only a host
 	urlAddress   = regexp.MustCompile(`^` + hosts + `($|[/?])`)
 	urlWithQuery = regexp.MustCompile(`^((?:[^/?#]*@)?` + hosts + `/[\w.%-]*)\?(\w+)=`)
 	mysqlAddress = regexp.MustCompile(`^[\w-]*(\([^()]*\))?/[^/]*$`)
@@ -80,6 +81,8 @@ func parse(dsn string) *parsed {
 	case prefix != "":
 		p.show(prefix)
 		p.address(dsn[len(prefix):], urlAddress)
+	case bareURL.MatchString(dsn):
+		p.show(dsn)
 	case pairKey.MatchString(dsn):
 		p.pairs(dsn)
 	case fileName.MatchString(dsn) && !mysqlLogin.MatchString(dsn):

@@ -34,7 +34,11 @@ func (n *Node) goneLocked(within time.Duration) map[string]int64 {
 // It is kept from when it happened, so that word of it does not go round for ever.
 func (t *table) heardLeft(id string, ago time.Duration, now time.Time) {
 	e := t.members[id]
-	if ago < 0 || ago > keepFate || id == t.self || e != nil && (e.left || e.linked) {
+	if ago < 0 || ago > keepFate || id == t.self || e != nil && e.left {
+		return
+	}
+	if e != nil && e.linked { // The link may be stale. Peers report only once, so bury needs this.
+		e.ended = now.Add(-ago)
 		return
 	}
 	if _, ok := idTime(id); !ok || e == nil && len(t.members) >= maxHeard {

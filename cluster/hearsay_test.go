@@ -47,6 +47,17 @@ func TestGoodbyeByHearsay(t *testing.T) {
 	require.Empty(t, s.Fate(never), "word of it ends 24 h after the goodbye, not after the word")
 }
 
+// After a short partition, a peer's report can arrive before the reset of the stale link.
+func TestLeaveReportedBeforeTheLinkBreaks(t *testing.T) {
+	s := newScript(t)
+	s.join(idB)
+	s.HeardLeft(idB, 0, s.now)
+	s.expect(idB, cluster.FateAlive, idA, idB)
+	s.LinkDown(idB, s.now)
+	s.Bury(idB, s.now)
+	s.expect(idB, cluster.FateLeft, idA)
+}
+
 // A member is cut off while another leaves; a third joins after that. Both learn from the rest that it left.
 func TestWhoMissedTheGoodbyeLearnsIt(t *testing.T) {
 	simulated(t, func(t *testing.T, net *clustertest.Network) {

@@ -138,6 +138,7 @@ func (t *table) bury(id, cause string, now time.Time) {
 		return
 	}
 	e.dead, e.cause, e.linked, e.present = true, cause, false, false
+	e.left = !e.ended.IsZero() // a peer has reported its graceful leave
 	if len(t.graves) < maxGraves {
 		t.graves[id] = struct{}{}
 	}

@@ -10,6 +10,7 @@ import (
 	"net/http"
 	"net/http/cookiejar"
 	"net/url"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -260,7 +261,9 @@ func (l *load) finish(ctx context.Context) error {
 	l.pause()
 	l.pubs.Wait()
 	end := time.Now().Add(catchUp)
-	for l.tally.Count().Lost > 0 && time.Now().Before(end) {
+	// The tally counts a frame just before the client does, so wait for both.
+	behind := func(s *subscription) bool { return s.agree() != nil }
+	for (l.tally.Count().Lost > 0 || slices.ContainsFunc(l.subs, behind)) && time.Now().Before(end) {
 		if err := wait(ctx, 50*time.Millisecond); err != nil {
 			return err
 		}

@@ -221,7 +221,8 @@ func (n *Node) Stats() Stats {
 		}
 	}
 	n.mu.Unlock()
-	s.Handled, s.Waiting, s.Unhandled = n.inbox.figures()
+	in := n.inbox.Stats()
+	s.Handled, s.Waiting, s.Unhandled = in.Handled, in.Waiting, in.Dropped
 	s.Sent, s.Received, s.Events = n.sent.Load(), n.received.Load(), n.events.counted()
 	if n.cfg.Single || !n.isRunning() {
 		return s

@@ -6,23 +6,18 @@ import (
 	"slices"
 	"sync/atomic"
 
+	"github.com/nines-go/nines/cluster/internal/inbox"
 	"github.com/nines-go/nines/cluster/internal/link"
 )
 
-const allowance = 64 << 10 // of a sender's credit, taken at once
-
-// intake brings the messages of one sender and lane from the link to the queues of their handlers. The link calls it from one goroutine at a
-// time. Messages for one topic that come together are added under one lock.
+// intake decodes the messages of one sender and lane, passes them to the inbox and acknowledges
+// sends. The link calls it from one goroutine at a time.
 type intake struct {
-	n      *Node
-	from   string
-	lane   link.Lane
-	credit *credit
-	allow  int64        // of credit, not given to a message yet
-	q      *queue       // of the last message
-	open   bool         // q is locked
-	taken  []uint64     // sends that are to be confirmed
-	late   atomic.Int32 // confirmations that wait for room
+	n     *Node
+	from  string
+	w     *inbox.Writer
+	taken []uint64     // sends that are to be confirmed
+	late  atomic.Int32 // confirmations that wait for room
 }
 
 // intake is the link's way to the inbox.
@@ -30,7 +25,7 @@ func (n *Node) intake(from string, lane link.Lane) link.Taker {
 	if lane == link.Control {
 		return nil
 	}
-	return &intake{n: n, from: from, lane: lane, credit: newCredit(inboxCredit)}
+	return &intake{n: n, from: from, w: n.inbox.NewWriter(from, func() { n.meetings.message(from) })}
 }
 
 // Take adds a message to its queue, unless that has to wait for something or is one of the rare kinds.
@@ -51,44 +46,19 @@ func (x *intake) Take(b []byte) bool {
 	default:
 		return false
 	}
-	if x.q == nil || x.q.topic.name != string(name) {
-		x.Flush()
-		if x.q = x.n.inbox.find(x.from, name); x.q == nil {
-			return false
-		}
+	if kind != kindSend {
+		return x.w.TryAdd(name, body, id)
 	}
-	size := cost(x.q.topic.name, body)
-	if x.allow < size {
-		if !x.credit.try(max(size, allowance)) {
-			return false
-		}
-		x.allow += max(size, allowance)
-	}
-	if !x.open {
-		x.q.mu.Lock()
-		x.open = true
-	}
-	if r := x.q.topic.current.Load(); x.q.over || r == nil || r.inline {
-		x.Flush()
-		x.q = nil
+	if !x.w.TryAdd(name, body, 0) {
 		return false
 	}
-	x.allow -= size
-	if kind == kindSend {
-		x.taken = append(x.taken, id)
-		id = 0
-	}
-	x.q.fill.add(item{payload: body, id: id, credit: x.credit}, false)
+	x.taken = append(x.taken, id)
 	return true
 }
 
 // Flush lets the handlers see what was taken.
 func (x *intake) Flush() {
-	if x.open {
-		x.open = false
-		x.n.meetings.message(x.from)
-		x.q.unlockFilled()
-	}
+	x.w.Flush()
 	for i, id := range x.taken {
 		if errors.Is(x.n.tryCarry(x.from, link.Control, envelope(kindTaken, "", id), nil), ErrBackpressure) {
 			x.confirmLater(slices.Clone(x.taken[i:]))
@@ -128,18 +98,13 @@ func (x *intake) Handle(b []byte) {
 		x.n.calls.finish(x.from, m.id, replied(x.from, m))
 		return
 	}
-	size := cost(m.topic, m.body)
-	x.credit.give(x.allow) // or a message that needs all of it would wait for itself
-	x.allow = 0
-	if x.credit.take(x.n.runCtx, size) != nil {
+	var request uint64
+	if m.kind == kindRequest {
+		request = m.id
+	}
+	if x.w.Add(x.n.runCtx, m.topic, m.body, request) != nil {
 		return
 	}
-	d := delivery{from: x.from, payload: m.body, credit: x.credit}
-	if m.kind == kindRequest {
-		d.id = m.id
-	}
-	x.n.meetings.message(x.from)
-	x.n.inbox.deliver(m.topic, d)
 	if m.kind == kindSend {
 		_ = x.n.carry(x.n.runCtx, x.from, link.Control, envelope(kindTaken, "", m.id), nil)
 	}

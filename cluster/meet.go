@@ -57,5 +57,5 @@ func (n *Node) Meetings() uint64 { return n.meetings.count.Load() }
 // wait. Messages by PostBulk have no order against the others here either.
 func (n *Node) HandleInline(topic string, fn func(ctx context.Context, from string, payload []byte) ([]byte, error)) (stop func()) {
 	checkHandle("HandleInline", topic, fn)
-	return n.inbox.register(topic, &registration{fn: fn, inline: true})
+	return n.inbox.HandleInline(topic, fn)
 }

@@ -6,6 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+
+	"github.com/nines-go/nines/cluster/internal/inbox"
 )
 
 // Kinds of message envelope: kind, length of topic, topic, for all but post an ID, body. A reply's body starts with a status.
@@ -136,6 +138,10 @@ func (c *calls) fail(to string, err error) {
 	}
 }
 
+// Handler is the function that Handle registers. It is an alias, so that other packages can name
+// the same type without importing this one.
+type Handler = func(ctx context.Context, from string, payload []byte) ([]byte, error)
+
 // Handle registers fn for a topic. For one sender and topic fn runs once at a time and in order; other topics and senders run beside it. The
 // payload is valid until fn returns. What fn returns goes to the asker of Request or Gather, and nowhere when nobody asked. A fn that does not
 // keep up makes its senders wait, after a bounded buffer for each sender.
@@ -146,7 +152,7 @@ func (c *calls) fail(to string, err error) {
 // The topic may have MaxTopic bytes; a longer or empty one panics, as does a nil fn. Of several handlers of one topic the newest is in charge.
 func (n *Node) Handle(topic string, fn func(ctx context.Context, from string, payload []byte) ([]byte, error)) (stop func()) {
 	checkHandle("Handle", topic, fn)
-	return n.inbox.handle(topic, fn)
+	return n.inbox.Handle(topic, fn)
 }
 
 // checkHandle panics where a handler could never be called: a programmer's mistake, also where a product has put the topic together from a
@@ -405,7 +411,7 @@ func (n *Node) ask(ctx context.Context, kind byte, to, topic string, payload []b
 
 // local delivers to this node itself: in order, not on the caller's goroutine.
 func (n *Node) local(ctx context.Context, topic string, payload []byte, reply func([]byte, error)) error {
-	if err := n.loopback.take(ctx, cost(topic, payload)); err != nil {
+	if err := n.loopback.Acquire(ctx, inbox.Cost(topic, payload)); err != nil {
 		return err
 	}
 	n.loop(topic, payload, reply)
@@ -413,7 +419,7 @@ func (n *Node) local(ctx context.Context, topic string, payload []byte, reply fu
 }
 
 func (n *Node) tryLocal(topic string, payload []byte) error {
-	if !n.loopback.try(cost(topic, payload)) {
+	if !n.loopback.TryAcquire(inbox.Cost(topic, payload)) {
 		return ErrBackpressure
 	}
 	n.loop(topic, payload, nil)
@@ -421,7 +427,7 @@ func (n *Node) tryLocal(topic string, payload []byte) error {
 }
 
 func (n *Node) loop(topic string, payload []byte, reply func([]byte, error)) {
-	n.inbox.deliver(topic, delivery{from: n.ID(), payload: payload, reply: reply, credit: n.loopback})
+	n.inbox.Deliver(topic, inbox.Message{From: n.ID(), Payload: payload, Reply: reply, Credit: n.loopback})
 }
 
 func replied(from string, m message) answer {

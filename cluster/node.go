@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/memberlist"
+	"github.com/nines-go/nines/cluster/internal/inbox"
 	"github.com/nines-go/nines/cluster/internal/link"
 	"github.com/nines-go/nines/internal/lifecycle"
 )
@@ -21,9 +22,9 @@ type Node struct {
 	log  *slog.Logger
 	life lifecycle.Life
 
-	inbox    *inbox
+	inbox    *inbox.Inbox
 	calls    *calls
-	loopback *credit
+	loopback *inbox.Credit
 	relays   relays
 	ring     *ring
 	hooks    *hookQueue
@@ -99,7 +100,7 @@ func New(cfg Config) (*Node, error) {
 	now := time.Now()
 	n := &Node{
 		cfg: cfg, protocol: protocol, id: newID(), ring: newRing(cfg.Keys),
-		inbox: newInbox(), calls: newCalls(), loopback: newCredit(inboxCredit), hooks: newHookQueue(),
+		calls: newCalls(), loopback: inbox.NewCredit(), hooks: newHookQueue(),
 		pause:   newPauseWatch(cfg.Profile.timings().suspicionTime(), cfg.Network),
 		running: make(chan struct{}), registered: make(chan struct{}), settled: make(chan struct{}), ended: make(chan struct{}),
 		kick: make(chan struct{}, 1), again: make(chan struct{}, 1), fatal: make(chan error, 1), discovery: make(chan struct{}, 1),
@@ -111,7 +112,7 @@ func New(cfg Config) (*Node, error) {
 		ServicePort: cfg.ServicePort, Keyless: len(cfg.Keys) == 0, Tags: map[string]string{},
 	}
 	n.table = newTable(n.self, "", now)
-	n.inbox.answer = n.reply
+	n.inbox = inbox.New(inbox.Config{Respond: n.reply, ErrClosed: ErrClosed, ErrNoHandler: ErrNoHandler})
 	n.log = cfg.Logger.With("node", cfg.NodeName)
 	return n, nil
 }

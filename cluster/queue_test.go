@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"runtime"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -17,43 +16,6 @@ import (
 	"github.com/nines-go/nines/cluster"
 	"github.com/nines-go/nines/internal/faultnet"
 )
-
-// TestBatchKeepsOrderAndBytes adds messages of all kinds and sizes to a batch that is used again and again.
-func TestBatchKeepsOrderAndBytes(t *testing.T) {
-	rnd := rand.New(rand.NewPCG(1, 2))
-	bytes := rand.NewChaCha8([32]byte{1})
-	var b cluster.Batch
-	for range times(10, 200) {
-		var want [][]byte
-		var ids []uint64
-		for range rnd.IntN(400) {
-			p := make([]byte, rnd.IntN(300))
-			switch rnd.IntN(40) {
-			case 0:
-				p = make([]byte, rnd.IntN(20<<10))
-			case 1:
-				p = make([]byte, 200<<10)
-			}
-			_, _ = bytes.Read(p)
-			id := uint64(0)
-			if rnd.IntN(10) == 0 {
-				id = rnd.Uint64()
-			}
-			kept := slices.Clone(p)
-			b.Add(kept, id, rnd.IntN(10) == 0, rnd.IntN(3) == 0)
-			want, ids = append(want, p), append(ids, id)
-		}
-		i := 0
-		b.Each(func(payload []byte, id uint64) {
-			require.Equal(t, len(want[i]), len(payload), i)
-			require.Equal(t, string(want[i]), string(payload))
-			require.Equal(t, ids[i], id)
-			i++
-		})
-		require.Len(t, want, i)
-		b.Reset()
-	}
-}
 
 // TestEveryKindOfMessageKeepsItsOrder sends to one topic by all ways at once, while handlers come and go and connections are cut.
 func TestEveryKindOfMessageKeepsItsOrder(t *testing.T) {

@@ -20,7 +20,6 @@ const (
 	discoverySlow = 5 * time.Second
 	leaveWithin   = 2 * time.Second
 	flushStalled  = 5 * time.Second // a peer that takes nothing for that long is not waited for
-	inboxCredit   = 4 << 20         // bytes of one sender and lane that wait for handlers
 )
 
 // Run joins the cluster and takes part in it until Shutdown, which makes it return nil, or until ctx ends, which is the hard stop: nobody is
@@ -52,7 +51,7 @@ func (n *Node) Run(ctx context.Context) error {
 // finish ends the life, once all goroutines have.
 func (n *Node) finish() {
 	n.quick.Store(nil)
-	n.inbox.close()
+	n.inbox.Close()
 	close(n.ended)
 	n.mu.Lock()
 	n.publishLocked()
@@ -64,7 +63,7 @@ func (n *Node) finish() {
 }
 
 func (n *Node) runSingle(ctx context.Context, cancel func()) error {
-	n.inbox.start(ctx, n.spawn)
+	n.inbox.Start(ctx, n.spawn)
 	n.spawn(func() { n.tick(ctx) })
 	close(n.running)
 	n.settle()
@@ -140,7 +139,7 @@ func (n *Node) runCluster(ctx context.Context, cancel func()) error {
 	if n.mesh, err = n.newMesh(); err != nil {
 		return fmt.Errorf("cluster: %w", err)
 	}
-	n.inbox.start(ctx, n.spawn)
+	n.inbox.Start(ctx, n.spawn)
 	n.spawn(func() {
 		if err := n.mesh.Run(ctx); err != nil {
 			n.fail(err)
@@ -354,7 +353,7 @@ func (n *Node) tick(ctx context.Context) {
 		last = now
 		n.update(nil)
 		if i%5 == 0 {
-			for _, topic := range n.inbox.sweep(time.Now()) {
+			for _, topic := range n.inbox.Sweep(time.Now()) {
 				n.log.Warn("messages were dropped because nothing handles their topic; call Handle before or soon after Run", "topic", topic)
 			}
 		}

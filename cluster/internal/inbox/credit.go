@@ -1,4 +1,4 @@
-package cluster
+package inbox
 
 import (
 	"context"
@@ -6,7 +6,7 @@ import (
 )
 
 // credit is a number of bytes that may be in use at once; those who wait get it in order.
-type credit struct {
+type Credit struct {
 	size int64
 
 	mu    sync.Mutex
@@ -19,9 +19,9 @@ type claim struct {
 	ok chan struct{}
 }
 
-func newCredit(size int64) *credit { return &credit{size: size} }
+func NewCredit() *Credit { return &Credit{size: creditBytes} }
 
-func (c *credit) try(n int64) bool {
+func (c *Credit) TryAcquire(n int64) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if len(c.queue) > 0 || c.used+n > c.size {
@@ -31,7 +31,7 @@ func (c *credit) try(n int64) bool {
 	return true
 }
 
-func (c *credit) take(ctx context.Context, n int64) error {
+func (c *Credit) Acquire(ctx context.Context, n int64) error {
 	c.mu.Lock()
 	if len(c.queue) == 0 && c.used+n <= c.size {
 		c.used += n
@@ -56,12 +56,12 @@ func (c *credit) take(ctx context.Context, n int64) error {
 		}
 	}
 	c.mu.Unlock()
-	c.give(n) // granted at the same moment
+	c.release(n) // granted at the same moment
 	return context.Cause(ctx)
 }
 
 // give gives back; a nil credit is none.
-func (c *credit) give(n int64) {
+func (c *Credit) release(n int64) {
 	if c == nil || n == 0 {
 		return
 	}
@@ -71,7 +71,7 @@ func (c *credit) give(n int64) {
 	c.mu.Unlock()
 }
 
-func (c *credit) grantLocked() {
+func (c *Credit) grantLocked() {
 	for len(c.queue) > 0 && c.used+c.queue[0].n <= c.size {
 		c.used += c.queue[0].n
 		close(c.queue[0].ok)

@@ -1,4 +1,4 @@
-package cluster
+package inbox
 
 import (
 	"bytes"
@@ -9,15 +9,16 @@ import (
 )
 
 const (
-	smallPayload = 8 << 10  // what is at most that long is copied into a chunk with others
-	chunkBytes   = 64 << 10 // of a chunk, once a queue has much to do
+	smallPayload = 8 << 10  // payloads up to this size share a chunk
+	chunkBytes   = 64 << 10 // chunk size of a busy queue
 	firstChunk   = 1 << 10
-	giveStep     = 16 << 10 // bytes after which a sender gets its credit back
-	quietSweeps  = 4        // after so many without work a queue ends
+	releaseStep  = 16 << 10 // credit is released in steps of this size
+	quietSweeps  = 4        // a queue stops after this many idle sweeps
 )
 
-// queue is what one sender has sent to one topic and is not handled yet. Its goroutine exchanges the batch that is being filled for an empty one
-// and gives the messages to the handler one after the other; both batches keep their memory, so that a message costs a copy and no allocation.
+// queue holds the unhandled messages from one sender to one topic. Its goroutine swaps the batch
+// being filled for an empty one and handles the messages in order. Both batches reuse their memory,
+// so a message costs one copy and no allocation.
 type queue struct {
 	from  string
 	topic *topic
@@ -26,29 +27,30 @@ type queue struct {
 	mu    sync.Mutex
 	fill  batch
 	idle  bool // the goroutine waits for wake
-	over  bool // nothing may be added any more
+	over  bool // the queue accepts no more messages
 	quiet int
 }
 
-// item is one message on its way to call.
+// item is a queued message.
 type item struct {
 	payload []byte
 	id      uint64
-	reply   func(answer []byte, err error)
-	credit  *credit
+	reply   func(response []byte, err error)
+	credit  *Credit
 }
 
-// batch is messages, in the order of their coming. A message that is short, wants no answer and is of the batch's credit, which are most, is 8 bytes
-// of header and its payload in a chunk; of the others the header says where in items they are.
+// batch holds messages in arrival order. A small message that expects no response and uses the
+// batch's credit is stored inline in a chunk. The others are stored in items.
 type batch struct {
 	count  int
-	credit *credit
+	credit *Credit
 	items  []item
 	chunk  []byte   // being filled
-	full   [][]byte // those before it
+	full   [][]byte // earlier chunks
 }
 
-// A header is the length of the payload that follows, and 0; or the number of the item and 1.
+// itemHeader is the size of an entry header. If its high 32 bits are zero, it is the length of the
+// inline payload. Otherwise its low 32 bits are an index into items.
 const itemHeader = 8
 
 var chunkPool = sync.Pool{New: func() any { return new([chunkBytes]byte) }}
@@ -57,7 +59,8 @@ func newQueue(from string, t *topic) *queue {
 	return &queue{from: from, topic: t, wake: make(chan struct{}, 1)}
 }
 
-// clonePayload copies piece by piece. A copy cannot be interrupted: while the garbage collector waits for the end of a large one, all of the process does.
+// clonePayload copies b in pieces. A copy cannot be preempted, so a large one would stall the whole
+// process whenever the garbage collector waits for it.
 func clonePayload(b []byte) []byte {
 	const most = 256 << 10
 	if len(b) <= most {
@@ -150,13 +153,13 @@ func (x *batch) reset() {
 }
 
 // push adds a message. owned says that the payload need not be copied.
-func (q *queue) push(d delivery, owned bool) {
+func (q *queue) push(d Message, owned bool) {
 	q.mu.Lock()
-	q.fill.add(item{d.payload, d.id, d.reply, d.credit}, owned)
+	q.fill.add(item{d.Payload, d.ID, d.Reply, d.Credit}, owned)
 	q.unlockFilled()
 }
 
-// unlockFilled ends an addition.
+// unlockFilled unlocks the queue and wakes its goroutine.
 func (q *queue) unlockFilled() {
 	wake := q.idle
 	q.idle, q.quiet = false, 0
@@ -178,7 +181,7 @@ func (q *queue) waiting() int {
 	return q.fill.count
 }
 
-// end lets the goroutine end, after what is queued.
+// end stops the goroutine once the queue is empty.
 func (q *queue) end() {
 	q.mu.Lock()
 	q.over = true
@@ -197,7 +200,7 @@ func (q *queue) endIfQuiet() bool {
 	return true
 }
 
-// next waits for messages and exchanges them for an empty batch; false when the queue has ended.
+// next waits for messages and swaps them into work. It returns false when the queue has ended.
 func (q *queue) next(work *batch) bool {
 	q.mu.Lock()
 	for q.fill.count == 0 {
@@ -215,22 +218,22 @@ func (q *queue) next(work *batch) bool {
 	return true
 }
 
-// run handles what comes until the queue ends.
-func (b *inbox) run(q *queue) {
+// run handles messages until the queue ends.
+func (b *Inbox) run(q *queue) {
 	var work batch
 	var owed int64
-	var to *credit
+	var to *Credit
 	handle := func(it *item) {
 		b.call(q.from, q.topic, it)
-		if it.credit != to || owed >= giveStep {
-			to.give(owed)
+		if it.credit != to || owed >= releaseStep {
+			to.release(owed)
 			to, owed = it.credit, 0
 		}
-		owed += cost(q.topic.name, it.payload)
+		owed += Cost(q.topic.name, it.payload)
 	}
 	for q.next(&work) {
 		work.each(handle)
-		to.give(owed)
+		to.release(owed)
 		to, owed = nil, 0
 		b.handled.Add(uint64(work.count))
 		work.reset()

@@ -1,0 +1,379 @@
+// Package inbox queues a node's incoming messages and passes them to their handlers.
+//
+// Messages from one sender to one topic are handled one at a time, in order. Each such pair has its
+// own queue and goroutine while it is active. A queued message holds part of its sender's Credit,
+// so a slow handler slows its senders down.
+package inbox
+
+import (
+	"bytes"
+	"context"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+// Handler processes one message. It must copy the payload to keep it after returning.
+type Handler = func(ctx context.Context, from string, payload []byte) ([]byte, error)
+
+const (
+	creditBytes = 4 << 20 // bytes of one sender and lane that may wait for handlers
+
+	// Messages for a topic that has never had a handler are parked, within these limits.
+	parkTopic  = 4 << 20  // bytes per topic
+	parkTotal  = 16 << 20 // bytes of all topics
+	parkFor    = 60 * time.Second
+	noHandler  = time.Second // replaces parkFor for a request
+	parkTopics = 1024
+)
+
+// Config connects an Inbox to its owner. All fields are required.
+type Config struct {
+	// Respond sends the response to a remote request. It may block.
+	Respond func(to string, id uint64, response []byte, err error)
+
+	// ErrClosed and ErrNoHandler are the responses to requests that no handler will see.
+	ErrClosed, ErrNoHandler error
+}
+
+// Message is a message on its way to a handler.
+type Message struct {
+	From    string
+	Payload []byte                           // copied if the Inbox keeps it
+	ID      uint64                           // of a remote request; 0 if no response is expected
+	Reply   func(response []byte, err error) // receives the response to a local request
+	Credit  *Credit                          // from which the caller has acquired the message's Cost
+
+	at time.Time // when it was parked
+}
+
+// Cost returns the credit that a message holds until it has been handled.
+func Cost(topic string, payload []byte) int64 {
+	return min(int64(len(payload)+len(topic)+64), creditBytes)
+}
+
+type laneKey struct{ from, topic string }
+
+// Inbox dispatches messages to handlers. It is safe for concurrent use.
+type Inbox struct {
+	spawn func(func())
+	ctx   context.Context
+	cfg   Config
+
+	closed  atomic.Bool
+	handled atomic.Uint64
+
+	mu      sync.Mutex // acquired before queue.mu
+	topics  map[string]*topic
+	queues  map[laneKey]*queue
+	parked  map[string]*parking
+	bytes   int             // total size of the parked messages
+	warned  map[string]bool // topics whose losses were reported
+	dropped uint64
+}
+
+// topic is a topic that has, or once had, a handler.
+type topic struct {
+	name     string
+	current  atomic.Pointer[registration] // the newest handler, or nil if all were stopped
+	handlers []*registration
+}
+
+type registration struct {
+	fn     Handler
+	inline bool // runs in Deliver
+}
+
+type parking struct {
+	items []Message
+	bytes int
+}
+
+// New returns an empty Inbox.
+func New(cfg Config) *Inbox {
+	return &Inbox{
+		cfg: cfg, topics: map[string]*topic{}, queues: map[laneKey]*queue{},
+		parked: map[string]*parking{}, warned: map[string]bool{},
+	}
+}
+
+// Start must be called before the first delivery. Handlers receive ctx and run on goroutines
+// started by spawn.
+func (b *Inbox) Start(ctx context.Context, spawn func(func())) {
+	b.mu.Lock()
+	b.ctx, b.spawn = ctx, spawn
+	b.mu.Unlock()
+}
+
+// Close drops the waiting messages and rejects new ones.
+func (b *Inbox) Close() {
+	b.mu.Lock()
+	b.closed.Store(true)
+	for k, q := range b.queues {
+		q.end()
+		delete(b.queues, k)
+	}
+	parked := b.parked
+	b.parked, b.bytes = map[string]*parking{}, 0
+	b.mu.Unlock()
+	for _, p := range parked {
+		for i := range p.items {
+			b.refuse(p.items[i], b.cfg.ErrClosed)
+		}
+	}
+}
+
+// Handle makes fn the handler of topic and passes it the parked messages. Calling stop restores the
+// previous handler.
+func (b *Inbox) Handle(topic string, fn Handler) (stop func()) {
+	return b.register(topic, &registration{fn: fn})
+}
+
+// HandleInline is like Handle, but fn runs inside Deliver unless earlier messages are still queued.
+// It must not block.
+func (b *Inbox) HandleInline(topic string, fn Handler) (stop func()) {
+	return b.register(topic, &registration{fn: fn, inline: true})
+}
+
+func (b *Inbox) register(name string, r *registration) (stop func()) {
+	b.mu.Lock()
+	t := b.topics[name]
+	if t == nil {
+		t = &topic{name: name}
+		b.topics[name] = t
+	}
+	t.handlers = append(t.handlers, r)
+	t.current.Store(r)
+	if p := b.parked[name]; p != nil {
+		delete(b.parked, name)
+		b.bytes -= p.bytes
+		for i := range p.items {
+			b.queueLocked(p.items[i].From, t).push(p.items[i], true)
+		}
+	}
+	b.mu.Unlock()
+	return sync.OnceFunc(func() {
+		b.mu.Lock()
+		defer b.mu.Unlock()
+		var newest *registration
+		for i, x := range t.handlers {
+			if x == r {
+				t.handlers = append(t.handlers[:i:i], t.handlers[i+1:]...)
+				break
+			}
+		}
+		if n := len(t.handlers); n > 0 {
+			newest = t.handlers[n-1]
+		}
+		t.current.Store(newest)
+	})
+}
+
+// queueLocked returns the queue of a sender and topic.
+func (b *Inbox) queueLocked(from string, t *topic) *queue {
+	k := laneKey{from, t.name}
+	q := b.queues[k]
+	if q == nil {
+		q = newQueue(from, t)
+		b.queues[k] = q
+		if b.spawn != nil {
+			b.spawn(func() { b.run(q) })
+		}
+	}
+	return q
+}
+
+// find returns the queue that a Writer may append to, or nil if the message must go through
+// Deliver.
+func (b *Inbox) find(from string, name []byte) *queue {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	t := b.topics[string(name)]
+	if t == nil || b.closed.Load() || b.spawn == nil {
+		return nil
+	}
+	if r := t.current.Load(); r == nil || r.inline {
+		return nil
+	}
+	return b.queueLocked(from, t)
+}
+
+// Deliver accepts a message without waiting for its queue. The sender's credit bounds the queue.
+func (b *Inbox) Deliver(name string, d Message) {
+	owned := len(d.Payload) > smallPayload
+	if owned {
+		d.Payload = clonePayload(d.Payload) // not under the lock
+	}
+	b.mu.Lock()
+	t := b.topics[name]
+	switch {
+	case b.closed.Load():
+		b.mu.Unlock()
+		b.refuse(d, b.cfg.ErrClosed)
+	case t == nil:
+		ok := b.parkLocked(name, d, owned)
+		if !ok {
+			b.dropped++
+		}
+		b.mu.Unlock()
+		d.Credit.release(Cost(name, d.Payload)) // parked or dropped
+		if !ok {
+			b.refuse(d, b.cfg.ErrNoHandler)
+		}
+	case t.current.Load() == nil:
+		b.dropped++
+		b.mu.Unlock()
+		if d.Credit != nil {
+			d.Credit.release(Cost(name, d.Payload))
+			d.Credit = nil
+		}
+		b.refuse(d, b.cfg.ErrNoHandler)
+	default:
+		if r := t.current.Load(); r.inline && b.spawn != nil {
+			if q := b.queues[laneKey{d.From, name}]; q == nil || q.isIdle() {
+				b.mu.Unlock()
+				b.handled.Add(1)
+				it := item{payload: d.Payload, id: d.ID, reply: d.Reply}
+				b.call(d.From, t, &it)
+				if d.Credit != nil {
+					d.Credit.release(Cost(name, d.Payload))
+				}
+				return
+			}
+		}
+		b.queueLocked(d.From, t).push(d, owned)
+		b.mu.Unlock()
+	}
+}
+
+// refuse responds with err if d is a request.
+func (b *Inbox) refuse(d Message, err error) {
+	switch {
+	case d.Reply != nil:
+		d.Reply(nil, err)
+	case d.ID != 0:
+		b.cfg.Respond(d.From, d.ID, nil, err)
+	}
+}
+
+// parkLocked keeps a message until its topic gets a handler. It reports whether there was room.
+func (b *Inbox) parkLocked(topic string, d Message, owned bool) bool {
+	p := b.parked[topic]
+	if p == nil {
+		if len(b.parked) >= parkTopics {
+			return false
+		}
+		p = &parking{}
+		b.parked[topic] = p
+	}
+	n := len(d.Payload) + 128
+	if p.bytes+n > parkTopic || b.bytes+n > parkTotal {
+		return false
+	}
+	if !owned {
+		d.Payload = bytes.Clone(d.Payload)
+	}
+	d.Credit, d.at = nil, time.Now()
+	p.items = append(p.items, d)
+	p.bytes += n
+	b.bytes += n
+	return true
+}
+
+// Sweep expires parked messages and stops idle queues. It returns the topics that lost messages for
+// the first time.
+func (b *Inbox) Sweep(now time.Time) (lost []string) {
+	b.mu.Lock()
+	var drop []Message
+	for topic, p := range b.parked {
+		keep := p.items[:0]
+		for _, d := range p.items {
+			limit := parkFor
+			asked := d.Reply != nil || d.ID != 0
+			if asked {
+				limit = noHandler
+			}
+			if now.Sub(d.at) < limit {
+				keep = append(keep, d)
+				continue
+			}
+			drop = append(drop, d)
+			p.bytes -= len(d.Payload) + 128
+			b.bytes -= len(d.Payload) + 128
+			if !asked {
+				b.dropped++
+				if !b.warned[topic] && len(b.warned) < parkTopics {
+					b.warned[topic] = true
+					lost = append(lost, topic)
+				}
+			}
+		}
+		clear(p.items[len(keep):])
+		p.items = keep
+		if len(keep) == 0 {
+			delete(b.parked, topic)
+		}
+	}
+	for k, q := range b.queues {
+		if q.endIfQuiet() {
+			delete(b.queues, k)
+		}
+	}
+	spawn := b.spawn
+	b.mu.Unlock()
+	if len(drop) > 0 {
+		spawn(func() { // Respond may block
+			for _, d := range drop {
+				b.refuse(d, b.cfg.ErrNoHandler)
+			}
+		})
+	}
+	return lost
+}
+
+// call passes one message to the topic's current handler.
+func (b *Inbox) call(from string, t *topic, it *item) {
+	r := t.current.Load()
+	var response []byte
+	var err error
+	switch {
+	case b.closed.Load():
+		err = b.cfg.ErrClosed
+	case r == nil:
+		err = b.cfg.ErrNoHandler
+	default:
+		response, err = r.fn(b.ctx, from, it.payload)
+	}
+	switch {
+	case it.reply != nil:
+		it.reply(response, err)
+	case it.id != 0:
+		b.cfg.Respond(from, it.id, response, err)
+	}
+}
+
+// Stats holds the counters of an Inbox.
+type Stats struct {
+	Handled      uint64 // messages passed to a handler
+	Dropped      uint64 // messages dropped because their topic had no handler
+	Waiting      int    // messages queued or parked
+	Queues       int
+	ParkedTopics int
+}
+
+// Stats returns the current counters.
+func (b *Inbox) Stats() Stats {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	s := Stats{
+		Handled: b.handled.Load(), Dropped: b.dropped,
+		Queues: len(b.queues), ParkedTopics: len(b.parked),
+	}
+	for _, q := range b.queues {
+		s.Waiting += q.waiting()
+	}
+	for _, p := range b.parked {
+		s.Waiting += len(p.items)
+	}
+	return s
+}

@@ -9,6 +9,8 @@ import (
 	"io"
 	"net"
 	"time"
+
+	"github.com/nines-go/nines/cluster/internal/transport"
 )
 
 // question is what a process asks at an address, on a stream of its own: before it has an ID in use, and to hear whether it is known there.
@@ -33,9 +35,9 @@ const (
 
 // inquire asks at addr. A connection has to come about within that time; for the rest there is ctx, because a busy machine may be slow with its
 // handshakes. connected, which may be nil, is called when there is one.
-func (w *wire) inquire(ctx context.Context, within time.Duration, addr string, q question, connected func()) (f finding, err error) {
+func (n *Node) inquire(ctx context.Context, within time.Duration, addr string, q question, connected func()) (f finding, err error) {
 	connecting, cancel := context.WithTimeout(ctx, within)
-	raw, err := w.net.Dial(connecting, addr)
+	raw, err := n.cfg.Network.Dial(connecting, addr)
 	cancel()
 	if err != nil {
 		return f, err
@@ -43,7 +45,7 @@ func (w *wire) inquire(ctx context.Context, within time.Duration, addr string, q
 	if connected != nil {
 		connected()
 	}
-	c, err := w.guard.client(ctx, raw)
+	c, err := n.wire.Client(ctx, raw)
 	if err != nil {
 		return f, err
 	}
@@ -53,7 +55,7 @@ func (w *wire) inquire(ctx context.Context, within time.Duration, addr string, q
 	}
 	stop := context.AfterFunc(ctx, func() { c.Close() })
 	defer stop()
-	if _, err = c.Write([]byte{toAsk}); err == nil {
+	if _, err = c.Write([]byte{transport.KindAsk}); err == nil {
 		err = writeJSON(c, q)
 	}
 	if err == nil {
@@ -71,7 +73,7 @@ func (w *wire) inquire(ctx context.Context, within time.Duration, addr string, q
 // answer serves one question.
 func answerQuestion(c net.Conn, find func(q question) finding) {
 	defer c.Close()
-	_ = c.SetDeadline(time.Now().Add(strangerTimeout))
+	_ = c.SetDeadline(time.Now().Add(transport.AdmitTimeout))
 	var q question
 	if readJSON(c, &q, maxAsk) == nil {
 		_ = writeJSON(c, find(q))

@@ -55,11 +55,6 @@ func OpenEnvelope(b []byte) (kind byte, topic string, id uint64, body []byte, er
 
 var Envelope = envelope
 
-// Gate is a door to the bound on strangers.
-type Gate struct{ gate }
-
-func (g *Gate) Enter(c net.Conn) func() { return g.enter(c) }
-
 var CompareVersions = compareVersions
 
 // Paused makes a node believe that it was paused.
@@ -119,13 +114,11 @@ func (n *Node) Features(id string) (features uint64) {
 }
 
 // Opened counts the datagrams that were taken.
-func (n *Node) Opened() uint64 { return n.wire.opened.Load() }
+func (n *Node) Opened() uint64 { return n.wire.Stats().Opened }
 
 // Strangers counts the connections that have not shown a key yet.
 func (n *Node) Strangers() int {
-	n.wire.gate.mu.Lock()
-	defer n.wire.gate.mu.Unlock()
-	return len(n.wire.gate.waiting)
+	return n.wire.Stats().Pending
 }
 
 // SealDatagram seals as a process of that ID would.

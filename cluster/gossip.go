@@ -15,6 +15,7 @@ import (
 	"github.com/hashicorp/memberlist"
 
 	"github.com/nines-go/nines/cluster/internal/link"
+	"github.com/nines-go/nines/cluster/internal/transport"
 )
 
 // protocol is the version of what Nodes say to each other, and oldestProtocol the one before, with which they speak too.
@@ -55,11 +56,11 @@ func (t timings) suspicionTime() time.Duration { return time.Duration(t.suspicio
 
 // gossipConfig is memberlist's configuration. Its own encryption is off: the wire seals. Detection
 // does not stretch with memberlist's opinion of its own health, because links have a say before anybody is given up.
-func gossipConfig(p Profile, id, clusterName string, compress bool, w *wire, d *delegate, logger *slog.Logger) *memberlist.Config {
+func gossipConfig(p Profile, id, clusterName string, compress bool, w *transport.Transport, d *delegate, logger *slog.Logger) *memberlist.Config {
 	t := p.timings()
 	c := memberlist.DefaultLANConfig()
 	c.Name, c.Label, c.Transport = id, clusterName, w
-	c.BindPort, c.AdvertisePort = w.adv.Port, w.adv.Port
+	c.BindPort, c.AdvertisePort = w.Port(), w.Port()
 	c.ProbeInterval, c.ProbeTimeout = t.probe, t.probeTimeout
 	c.GossipInterval, c.GossipNodes = t.gossip, 4
 	c.SuspicionMult, c.SuspicionMaxTimeoutMult = t.suspicion, 1

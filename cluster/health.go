@@ -227,8 +227,8 @@ func (n *Node) Stats() Stats {
 	if n.cfg.Single || !n.isRunning() {
 		return s
 	}
-	w := n.wire // set before running was closed, and not changed since
-	s.Refused, s.TurnedAway, s.Forged = w.refused.Load(), w.gate.turnedAway(), w.forged.Load()
+	w := n.wire.Stats() // set before running was closed, and not changed since
+	s.Refused, s.TurnedAway, s.Forged = w.Refused, w.TurnedAway, w.Forged
 	s.HealthScore = n.gossip.GetHealthScore()
 	for id, p := range n.mesh.Stats().Peers {
 		s.Peers = append(s.Peers, PeerStats{

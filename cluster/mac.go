@@ -18,7 +18,7 @@ type KeyedMAC struct {
 // keys there are none.
 func (n *Node) MAC(purpose string, data []byte) []KeyedMAC {
 	var macs []KeyedMAC
-	for _, key := range n.ring.all() {
+	for _, key := range n.ring.Keys() {
 		macs = append(macs, KeyedMAC{
 			KeyID: base64.RawURLEncoding.EncodeToString(derive(key, "key-id")[:3]),
 			MAC:   hmacOf(derive(key, "mac:"+purpose), data),
@@ -29,7 +29,7 @@ func (n *Node) MAC(purpose string, data []byte) []KeyedMAC {
 
 // HasKey reports whether key is one of the node's present keys, for what must not let one through: package console takes them out of logs and bundles.
 func (n *Node) HasKey(key []byte) bool {
-	for _, k := range n.ring.all() {
+	for _, k := range n.ring.Keys() {
 		if hmac.Equal(k, key) {
 			return true
 		}

@@ -13,6 +13,7 @@ import (
 	"github.com/hashicorp/memberlist"
 	"github.com/nines-go/nines/cluster/internal/inbox"
 	"github.com/nines-go/nines/cluster/internal/link"
+	"github.com/nines-go/nines/cluster/internal/transport"
 	"github.com/nines-go/nines/internal/lifecycle"
 )
 
@@ -26,7 +27,7 @@ type Node struct {
 	calls    *calls
 	loopback *inbox.Credit
 	relays   relays
-	ring     *ring
+	ring     *transport.Keyring
 	hooks    *hookQueue
 	protocol uint16                    // that is spoken at most
 	quick    atomic.Pointer[link.Mesh] // mesh, while messages can be sent
@@ -48,7 +49,7 @@ type Node struct {
 	wg         sync.WaitGroup
 	runCtx     context.Context // ends with Run; set before running is closed
 	discovery  chan struct{}   // one slot: calls of Discovery come one at a time
-	wire       *wire
+	wire       *transport.Transport
 	mesh       *link.Mesh
 	gossip     *memberlist.Memberlist
 	names      *names
@@ -99,7 +100,7 @@ func New(cfg Config) (*Node, error) {
 	}
 	now := time.Now()
 	n := &Node{
-		cfg: cfg, protocol: protocol, id: newID(), ring: newRing(cfg.Keys),
+		cfg: cfg, protocol: protocol, id: newID(), ring: transport.NewKeyring(cfg.Keys),
 		calls: newCalls(), loopback: inbox.NewCredit(), hooks: newHookQueue(),
 		pause:   newPauseWatch(cfg.Profile.timings().suspicionTime(), cfg.Network),
 		running: make(chan struct{}), registered: make(chan struct{}), settled: make(chan struct{}), ended: make(chan struct{}),

@@ -145,7 +145,7 @@ func (n *Node) listen(elapsed time.Duration) {
 }
 
 // lives counts the signs of life of a process.
-func (n *Node) lives(id string) uint64 { return n.mesh.Reads(id) + n.wire.lives(id) }
+func (n *Node) lives(id string) uint64 { return n.mesh.Reads(id) + n.wire.Received(id) }
 
 func (n *Node) addrsLocked(ids []string) (addrs []string) {
 	for _, id := range ids {
@@ -159,7 +159,7 @@ func (n *Node) addrsLocked(ids []string) (addrs []string) {
 func (n *Node) pingThem(addrs []string) {
 	for _, addr := range addrs {
 		for range quietPings {
-			n.wire.ping(addr)
+			n.wire.Ping(addr)
 		}
 	}
 }

@@ -219,7 +219,7 @@ func (r *reacher) took(x result) {
 	}
 	n.noteRow(x)
 	if x.err != nil && x.target.addr != "" && !isRefused(x.err) {
-		n.wire.ping(x.target.addr) // it may answer on the other port
+		n.wire.Ping(x.target.addr) // it may answer on the other port
 	}
 	if x.known {
 		n.acknowledged(x.pauses)
@@ -420,7 +420,7 @@ func (n *Node) approach(ctx context.Context, t target, connected func()) (known 
 			return false, errSelf
 		}
 	}
-	f, err := n.wire.inquire(ctx, within, addr, question{ID: n.ID()}, connected)
+	f, err := n.inquire(ctx, within, addr, question{ID: n.ID()}, connected)
 	if err != nil {
 		return false, err
 	}
@@ -449,7 +449,7 @@ func (n *Node) approach(ctx context.Context, t target, connected func()) (known 
 			return false, err
 		}
 	}
-	f, err = n.wire.inquire(ctx, within, addr, question{ID: n.ID()}, nil)
+	f, err = n.inquire(ctx, within, addr, question{ID: n.ID()}, nil)
 	if known = err == nil && present(f.Fate); known {
 		n.learnFlags(f.Flags)
 	}

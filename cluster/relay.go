@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/nines-go/nines/cluster/internal/link"
+	"github.com/nines-go/nines/cluster/internal/transport"
 )
 
 // Two members without a way to each other speak through a third one: the lowest ID that has links to both. Of the relay, the one that asks
@@ -82,7 +83,7 @@ func (n *Node) relayers(to string) func(yield func(id, addr string) bool) {
 }
 
 func (n *Node) relayThrough(ctx context.Context, id, addr, to string) (_ net.Conn, err error) {
-	c, err := n.wire.dial(ctx, addr, toRelay)
+	c, err := n.wire.Dial(ctx, addr, transport.KindRelay)
 	if err != nil {
 		return nil, err
 	}
@@ -95,7 +96,7 @@ func (n *Node) relayThrough(ctx context.Context, id, addr, to string) (_ net.Con
 			c.Close()
 		}
 	}()
-	if _, err := c.Write(shortString(to)); err != nil {
+	if _, err := c.Write(transport.ShortString(to)); err != nil {
 		return nil, err
 	}
 	var answer [1]byte
@@ -105,19 +106,19 @@ func (n *Node) relayThrough(ctx context.Context, id, addr, to string) (_ net.Con
 	if answer[0] != relayOK {
 		return nil, fmt.Errorf("it does not relay (%d)", answer[0])
 	}
-	inner, err := n.wire.guard.client(ctx, c)
+	inner, err := n.wire.Client(ctx, c)
 	if err != nil {
 		return nil, err
 	}
-	_, err = inner.Write(append([]byte{toRelayed}, shortString(id)...))
+	_, err = inner.Write(append([]byte{transport.KindRelayed}, transport.ShortString(id)...))
 	return inner, err
 }
 
 // serveRelay connects a member with another one.
 func (n *Node) serveRelay(from net.Conn) {
 	defer from.Close()
-	_ = from.SetDeadline(time.Now().Add(strangerTimeout))
-	to, err := readShortString(from)
+	_ = from.SetDeadline(time.Now().Add(transport.AdmitTimeout))
+	to, err := transport.ReadShortString(from)
 	if err != nil {
 		return
 	}
@@ -138,14 +139,14 @@ func (n *Node) serveRelay(from net.Conn) {
 		refuse(relayNoLink)
 		return
 	}
-	ctx, cancel := context.WithTimeout(n.wire.ctx, relayConnect)
+	ctx, cancel := context.WithTimeout(n.wire.Context(), relayConnect)
 	raw, err := n.cfg.Network.Dial(ctx, addr)
 	cancel()
 	if err != nil {
 		refuse(relayNoAnswer)
 		return
 	}
-	if raw = n.wire.track(raw); raw == nil {
+	if raw = n.wire.Track(raw); raw == nil {
 		return
 	}
 	defer raw.Close()
@@ -179,17 +180,4 @@ func splice(to, from net.Conn) {
 			return
 		}
 	}
-}
-
-// shortString is a string of at most 255 bytes behind its length.
-func shortString(s string) []byte { return append([]byte{byte(len(s))}, s...) }
-
-func readShortString(r io.Reader) (string, error) {
-	var n [1]byte
-	if _, err := io.ReadFull(r, n[:]); err != nil {
-		return "", err
-	}
-	b := make([]byte, n[0])
-	_, err := io.ReadFull(r, b)
-	return string(b), err
 }

@@ -5,70 +5,9 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"sync"
-
-	"github.com/nines-go/nines/cluster/internal/seal"
 )
 
 const maxKeys = 16
-
-// ring holds the keys, which may change while the Node runs.
-type ring struct {
-	mu      sync.Mutex
-	keys    [][]byte
-	streams *seal.Streams   // nil before Run
-	packets *seal.Datagrams // nil before the ID is known
-}
-
-func newRing(keys [][]byte) *ring { return &ring{keys: cloneKeys(keys)} }
-
-func cloneKeys(keys [][]byte) [][]byte {
-	c := make([][]byte, len(keys))
-	for i, k := range keys {
-		c[i] = bytes.Clone(k)
-	}
-	return c
-}
-
-// all returns the keys; the caller must not change them.
-func (r *ring) all() [][]byte {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.keys
-}
-
-func (r *ring) openStreams(cluster string) (*seal.Streams, error) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	s, err := seal.NewStreams(cluster, r.keys)
-	r.streams = s
-	return s, err
-}
-
-func (r *ring) openPackets(id, cluster string) (*seal.Datagrams, error) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	d, err := seal.NewDatagrams(id, cluster, r.keys)
-	r.packets = d
-	return d, err
-}
-
-func (r *ring) set(keys [][]byte) error {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if r.streams != nil {
-		if err := r.streams.SetKeys(keys); err != nil {
-			return err
-		}
-	}
-	if r.packets != nil {
-		if err := r.packets.SetKeys(keys); err != nil {
-			return err
-		}
-	}
-	r.keys = keys
-	return nil
-}
 
 func checkKeys(keys [][]byte) error {
 	var errs []error
@@ -108,7 +47,7 @@ func (n *Node) SetKeys(keys [][]byte) error {
 	if err := checkKeys(keys); err != nil {
 		return err
 	}
-	if err := n.ring.set(cloneKeys(keys)); err != nil {
+	if err := n.ring.SetKeys(keys); err != nil {
 		return fmt.Errorf("cluster: SetKeys: %w", err)
 	}
 	n.log.Info("keys replaced", "count", len(keys))

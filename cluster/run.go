@@ -10,7 +10,7 @@ import (
 
 	"github.com/hashicorp/memberlist"
 	"github.com/nines-go/nines/cluster/internal/link"
-	"github.com/nines-go/nines/cluster/internal/seal"
+	"github.com/nines-go/nines/cluster/internal/transport"
 )
 
 const (
@@ -76,33 +76,9 @@ func (n *Node) runSingle(ctx context.Context, cancel func()) error {
 
 func (n *Node) runCluster(ctx context.Context, cancel func()) error {
 	start := time.Now()
-	ln, pc, err := listen(ctx, &n.cfg)
-	if err != nil {
-		return err
-	}
-	adv, err := chooseAddress(ctx, &n.cfg, ln.Addr().(*net.TCPAddr))
-	if err != nil {
-		ln.Close()
-		pc.Close()
-		return err
-	}
-	streams, err := n.ring.openStreams(n.cfg.ClusterName)
-	if err == nil && n.cfg.TLS != nil {
-		var id seal.Identity
-		if id, err = n.identity(); err == nil {
-			streams.WithIdentity(id)
-		}
-	}
-	if err != nil {
-		ln.Close()
-		pc.Close()
-		return fmt.Errorf("cluster: %w", err)
-	}
-	guard := &guard{streams: streams}
-	w := newWire(n.log, n.cfg.Network, guard, ln, pc, adv, n.spawn)
-	defer w.close()
+	var tc transport.Config
 	meshed := make(chan struct{})
-	w.onLink = func(c net.Conn, via string) {
+	tc.OnLink = func(c net.Conn, via string) {
 		select {
 		case <-meshed:
 			if err := n.mesh.AcceptVia(c, via); err != nil {
@@ -112,8 +88,8 @@ func (n *Node) runCluster(ctx context.Context, cancel func()) error {
 			c.Close()
 		}
 	}
-	w.onAsk = func(c net.Conn) { answerQuestion(c, n.find) }
-	w.onRelay = func(c net.Conn) {
+	tc.OnAsk = func(c net.Conn) { answerQuestion(c, n.find) }
+	tc.OnRelay = func(c net.Conn) {
 		select {
 		case <-meshed:
 			n.serveRelay(c)
@@ -121,19 +97,24 @@ func (n *Node) runCluster(ctx context.Context, cancel func()) error {
 			c.Close()
 		}
 	}
-	w.onPong = n.pong
+	tc.OnPong = n.pong
+	w, adv, err := n.openTransport(ctx, tc)
+	if err != nil {
+		return err
+	}
+	defer w.Close()
 	n.mu.Lock()
 	n.wire, n.addr, n.warning = w, adv.String(), adv.Warn
 	n.self = n.self.clone()
 	n.self.Addr = adv.String()
 	n.mu.Unlock()
-	n.spawn(w.accept)
+	n.spawn(w.ServeStreams)
 
 	seeds := n.firstLook(ctx, start)
 	if err := n.chooseID(ctx, seeds); err != nil {
 		return err
 	}
-	if guard.packets, err = n.ring.openPackets(n.ID(), n.cfg.ClusterName); err != nil {
+	if err := w.SetID(n.ID()); err != nil {
 		return fmt.Errorf("cluster: %w", err)
 	}
 	if n.mesh, err = n.newMesh(); err != nil {
@@ -145,7 +126,7 @@ func (n *Node) runCluster(ctx context.Context, cancel func()) error {
 			n.fail(err)
 		}
 	})
-	n.spawn(w.read)
+	n.spawn(w.ServeDatagrams)
 	close(meshed)
 	if err := n.startGossip(w); err != nil {
 		return err
@@ -208,7 +189,7 @@ func (n *Node) chooseID(ctx context.Context, seeds []Entry) error {
 			if err != nil || addr == n.Addr() {
 				return
 			}
-			f, err := n.wire.inquire(ctx, n.timings().ask, addr, question{ID: n.ID()}, nil)
+			f, err := n.inquire(ctx, n.timings().ask, addr, question{ID: n.ID()}, nil)
 			if err != nil || f.ID == n.ID() {
 				return
 			}
@@ -231,7 +212,7 @@ func (n *Node) chooseID(ctx context.Context, seeds []Entry) error {
 	return nil
 }
 
-func (n *Node) startGossip(w *wire) (err error) {
+func (n *Node) startGossip(w *transport.Transport) (err error) {
 	d := &delegate{
 		meta: gossipMeta(byte(n.protocol), 1),
 		joined: func(id, addr string) {
@@ -280,10 +261,10 @@ func (n *Node) newMesh() (*link.Mesh, error) {
 			if addr == "" {
 				return nil, errors.New("its address is not known")
 			}
-			return n.wire.dial(ctx, addr, toLink)
+			return n.wire.Dial(ctx, addr, transport.KindLink)
 		},
 		Relay:    n.relay,
-		Keep:     n.ring.streams.Trusts,
+		Keep:     n.wire.Trusts,
 		Compress: n.cfg.Compress, Protocol: n.protocol,
 		OnFrame: n.frame, Taker: n.intake,
 		OnUp: func(id string) {

@@ -70,7 +70,7 @@ func (n *Node) follow(ctx context.Context, e entry) {
 	switch e.fate {
 	case FateLeft, FateDead:
 		n.mesh.Forget(e.id)
-		n.wire.forget(e.id)
+		n.wire.Forget(e.id)
 		if !e.hearsay() && n.oldest() { // who left may not have had the time
 			n.spawn(func() {
 				if err := n.withDiscovery(ctx, func(ctx context.Context) error { return n.cfg.Discovery.Deregister(ctx, e.id) }); err != nil {
@@ -161,7 +161,7 @@ func (n *Node) pingSome() {
 	}
 	n.mu.Unlock()
 	for _, a := range addrs {
-		n.wire.ping(a)
+		n.wire.Ping(a)
 	}
 }
 

@@ -1,4 +1,4 @@
-package cluster
+package transport
 
 import (
 	"net"
@@ -6,32 +6,34 @@ import (
 	"time"
 )
 
-// What strangers may hold at most.
+// AdmitTimeout is the time that an incoming connection has to authenticate and state its kind.
+const AdmitTimeout = 5 * time.Second
+
+// Limits on the number of unauthenticated connections.
 const (
-	strangersPerAddress = 8
-	strangers           = 64
-	strangerTimeout     = 5 * time.Second
+	maxPendingPerHost = 8
+	maxPending        = 64
 )
 
-// gate bounds the connections that have not shown the key yet. When it is full the oldest one goes.
+// gate limits unauthenticated connections. When it is full, it closes the oldest.
 type gate struct {
 	mu      sync.Mutex
-	waiting []stranger // oldest first
+	waiting []pending // oldest first
 	turned  uint64
 }
 
-type stranger struct {
+type pending struct {
 	conn net.Conn
 	host string
 }
 
-// enter admits a connection for at most strangerTimeout; leave ends its time as a stranger.
+// enter registers a connection and sets its deadline. Calling leave frees its slot.
 func (g *gate) enter(c net.Conn) (leave func()) {
 	host := c.RemoteAddr().String()
 	if h, _, err := net.SplitHostPort(host); err == nil {
 		host = h
 	}
-	_ = c.SetDeadline(time.Now().Add(strangerTimeout))
+	_ = c.SetDeadline(time.Now().Add(AdmitTimeout))
 	g.mu.Lock()
 	same, first := 0, -1
 	for i, s := range g.waiting {
@@ -43,12 +45,12 @@ func (g *gate) enter(c net.Conn) (leave func()) {
 	}
 	var drop net.Conn
 	switch {
-	case same >= strangersPerAddress:
+	case same >= maxPendingPerHost:
 		drop = g.removeLocked(first)
-	case len(g.waiting) >= strangers:
+	case len(g.waiting) >= maxPending:
 		drop = g.removeLocked(0)
 	}
-	g.waiting = append(g.waiting, stranger{c, host})
+	g.waiting = append(g.waiting, pending{c, host})
 	g.mu.Unlock()
 	if drop != nil {
 		drop.Close()
@@ -72,8 +74,8 @@ func (g *gate) removeLocked(i int) net.Conn {
 	return c
 }
 
-func (g *gate) turnedAway() uint64 {
+func (g *gate) stats() (waiting int, turnedAway uint64) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	return g.turned
+	return len(g.waiting), g.turned
 }

@@ -5,14 +5,11 @@ import (
 	"database/sql/driver"
 	"errors"
 	"fmt"
-	"io"
-	"net"
-	"net/url"
 	"reflect"
 	"regexp"
 	"strings"
-	"syscall"
 
+	"github.com/nines-go/nines/dbrouter/internal/sqlconn"
 	"github.com/nines-go/nines/dbrouter/internal/statement"
 	"github.com/nines-go/nines/internal/dialect"
 )
@@ -107,7 +104,7 @@ func (t *topology) classify(err error) Fault {
 	if errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded) {
 		return FaultNone
 	}
-	if lost(err) {
+	if sqlconn.Lost(err) {
 		return FaultConnection
 	}
 	return FaultNone
@@ -139,9 +136,6 @@ func namesRoutine(err any) bool {
 	return routine.IsValid() && !routine.IsZero()
 }
 
-// errLost is the error of a statement during which the connection to the master was lost.
-var errLost = errors.New("the connection was lost under the statement")
-
 // unknown is the error of a statement whose connection was lost under it.
 func unknown(err error) error { return fmt.Errorf("%w: %w", ErrUnknownOutcome, err) }
 
@@ -155,21 +149,10 @@ func (e *partialError) Error() string {
 func (e *partialError) Unwrap() error        { return e.err }
 func (e *partialError) Is(target error) bool { return target == ErrUnknownOutcome }
 
-// dialError is one of the making of a connection: no statement has been sent.
-type dialError struct{ sourceError }
-
-// driverText returns the text of err before redaction. It is for classifying, not for display.
-func driverText(err error) string {
-	if dial, ok := errors.AsType[*dialError](err); ok {
-		err = dial.err
-	}
-	return err.Error()
-}
-
 // unsent reports whether a query that failed with a fault has certainly done nothing. A refusal by
 // the server proves that only for an atomic query: others may have committed before it.
 func unsent(d dialect.Dialect, query string, f Fault, err error) bool {
-	var dial *dialError
+	var dial *sqlconn.DialError
 	var state interface{ SQLState() string }
 	switch {
 	case errors.As(err, &dial), errors.Is(err, errHung):
@@ -177,7 +160,7 @@ func unsent(d dialect.Dialect, query string, f Fault, err error) bool {
 	case f == FaultReadOnly:
 		return statement.Atomic(d, query)
 	case errors.Is(err, driver.ErrBadConn):
-		return d != dialect.MySQL || statement.Atomic(d, query) // see guardedConn.executed
+		return d != dialect.MySQL || statement.Atomic(d, query) // see sqlconn.Conn.executed
 	case errors.As(err, &state):
 		refused := state.SQLState() == "57P03" || noServer(err) ||
 			stateFault(err) == FaultConnection && strings.Contains(err.Error(), "query_wait_timeout")
@@ -188,33 +171,13 @@ func unsent(d dialect.Dialect, query string, f Fault, err error) bool {
 
 // noServer reports whether err is PgBouncer's word that it has no connection to the server and gets none.
 func noServer(err error) bool {
-	return stateFault(err) == FaultConnection && (strings.Contains(driverText(err), "server login") || strings.Contains(driverText(err), "connect failed"))
+	return stateFault(err) == FaultConnection && (strings.Contains(sqlconn.DriverText(err), "server login") || strings.Contains(sqlconn.DriverText(err), "connect failed"))
 }
 
 // safe reports whether pgx says that nothing was sent. It says so, too, when it finds the connection closed while it waits for the answer.
 func safe(err error) bool {
 	var s interface{ SafeToRetry() bool }
 	return errors.As(err, &s) && s.SafeToRetry() && !strings.HasSuffix(err.Error(), "conn closed")
-}
-
-// lost reports whether err is that of a connection.
-func lost(err error) bool {
-	var u *url.Error // of parsing a data source; it poses as one of the network
-	if errors.As(err, &u) {
-		return false
-	}
-	for _, e := range []error{errHung, errLost, driver.ErrBadConn, io.EOF, io.ErrUnexpectedEOF, net.ErrClosed,
-		syscall.ECONNREFUSED, syscall.ECONNRESET, syscall.ECONNABORTED, syscall.EPIPE, syscall.ETIMEDOUT, syscall.EHOSTUNREACH, syscall.ENETUNREACH} {
-		if errors.Is(err, e) {
-			return true
-		}
-	}
-	var ne net.Error
-	if errors.As(err, &ne) {
-		return true
-	}
-	text := driverText(err)
-	return strings.HasSuffix(text, "invalid connection") /* go-sql-driver/mysql */ || strings.HasSuffix(text, "conn closed") /* pgx */
 }
 
 // closedText is the error of database/sql for a closed pool; it has no name there. It means that the call did not begin.

@@ -91,11 +91,7 @@ func Claims() []claim { return nil }
 // Flights is how many calls the router would cancel.
 func (r *Router) Flights() (n int) {
 	for _, s := range r.top.Load().sources() {
-		s.flights.mu.Lock()
-		for f := s.flights.ring.next; f != nil && f != &s.flights.ring; f = f.next {
-			n++
-		}
-		s.flights.mu.Unlock()
+		n += s.flights.Len()
 	}
 	return n
 }

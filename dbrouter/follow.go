@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/nines-go/nines/dbrouter/internal/question"
+	"github.com/nines-go/nines/dbrouter/internal/sqlconn"
 	"github.com/nines-go/nines/internal/dialect"
 )
 
@@ -93,7 +94,7 @@ func (s *stranger) claim(ctx context.Context, dsn string) (claim, error) {
 		if err == nil {
 			return claim{dsn, !o.standby, o.at}, nil
 		}
-		if s.d != dialect.MySQL || s.w == question.Plain || lost(err) || ctx.Err() != nil {
+		if s.d != dialect.MySQL || s.w == question.Plain || sqlconn.Lost(err) || ctx.Err() != nil {
 			return claim{dsn: dsn}, err
 		}
 		s.w++

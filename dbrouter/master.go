@@ -8,6 +8,7 @@ import (
 
 	"github.com/jmoiron/sqlx"
 
+	"github.com/nines-go/nines/dbrouter/internal/sqlconn"
 	"github.com/nines-go/nines/internal/dialect"
 )
 
@@ -33,9 +34,9 @@ type write struct {
 	result result
 	again  int
 	began  time.Time
-	until  time.Time // how long it waits for a master; zero: not yet known
-	waited bool      // for a master
-	flight *flight   // what ties it to its master, or nil
+	until  time.Time     // how long it waits for a master; zero: not yet known
+	waited bool          // for a master
+	flight *sqlconn.Call // what ties it to its master, or nil
 }
 
 // result is what a call leaves to its caller.
@@ -86,26 +87,23 @@ func (c *write) on(ctx context.Context) (*sqlx.DB, error) {
 
 // tied returns the context of an attempt, which ends when its master is fenced or abandoned.
 func (c *write) tied(ctx context.Context) context.Context {
-	var l *lease
 	switch {
 	case c.t.dialect == dialect.SQLite:
 		return ctx
 	case c.result == resultRows:
-		l = c.s.flights.leaseRows(ctx)
+		c.flight = c.s.flights.LeaseRows(ctx)
 	case c.result == resultTx:
-		l = c.s.flights.lease(ctx)
+		c.flight = c.s.flights.Lease(ctx)
 	default:
-		ctx, c.flight = c.s.flights.begin(ctx)
-		return ctx
+		c.flight = c.s.flights.Begin(ctx)
 	}
-	c.flight = l.flight
-	return l
+	return c.flight
 }
 
 // land is the end of an attempt; it returns why the router has cancelled one that failed, if it has. Rows and transactions end their lease.
 func (c *write) land(err error) (cut error) {
 	if c.flight != nil && (err != nil || c.result == resultNone || c.result == resultConn) {
-		cut = c.s.flights.end(c.flight)
+		cut = c.flight.End()
 	}
 	c.flight = nil
 	return cut

@@ -160,7 +160,7 @@ func (r *Router) down(t *topology, s *source, err error, hung bool) {
 	}
 	s.mu.Unlock()
 	if hung && s.role != roleMaster {
-		s.flights.abort(errHung)
+		s.flights.CancelAll(errHung)
 	}
 	if changed || lags {
 		r.choose(s)

@@ -4,7 +4,6 @@ import (
 	"context"
 	"crypto/rand"
 	"embed"
-	"errors"
 	"io/fs"
 	"sync"
 	"time"
@@ -32,9 +31,6 @@ type receipt struct {
 	number int64
 	locked bool // a transaction whose end was not seen may hold the row
 }
-
-// errReceipt is part of the error of a transaction whose COMMIT was not sent.
-var errReceipt = errors.New("the receipt of ConfirmCommits was not written")
 
 // receipts are those that no transaction uses now.
 type receipts struct {

@@ -89,7 +89,7 @@ func (r *Router) fence(t *topology, old *source) {
 			return true
 		}
 		if !idle(t.cfg.FenceOldMaster) {
-			old.flights.abort(errFenced)
+			old.flights.CancelAll(errFenced)
 			idle(time.Second)
 		}
 		_ = old.db.Close() // whoever was about to begin there begins on the new one
@@ -126,5 +126,5 @@ func (r *Router) abandon(old *topology) {
 		}
 	}
 	_ = s.db.Close() // whoever was about to begin there begins on the new one
-	s.flights.abort(errAbandoned)
+	s.flights.CancelAll(errAbandoned)
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"hash/maphash"
 	"log/slog"
 	"sync"
 	"sync/atomic"
@@ -59,7 +58,7 @@ func Open(ctx context.Context, cfg Config) (*Router, error) {
 		return nil, fmt.Errorf("dbrouter: open: %w", err)
 	}
 	r := &Router{draining: map[*source]struct{}{}}
-	r.verdicts.seed = maphash.MakeSeed()
+	r.verdicts.init(t.dialect)
 	r.ctx, r.cancel = context.WithCancel(context.Background())
 	r.master.r, r.replica.r, r.search.r, r.search.search = r, r, r, true
 	r.identity.Store(t.identity(ctx))

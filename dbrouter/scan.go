@@ -244,3 +244,5 @@ func dollar(text string) string {
 	}
 	return ""
 }
+
+func (v *verdicts) init(dialect.Dialect) { v.seed = maphash.MakeSeed() }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/jmoiron/sqlx"
 
+	"github.com/nines-go/nines/dbrouter/internal/sqlconn"
 	"github.com/nines-go/nines/internal/dialect"
 )
 
@@ -24,7 +25,7 @@ const (
 	roleSearch  role = "search replica"
 )
 
-var errHung = errors.New("dbrouter: the data source does not answer")
+var errHung = sqlconn.ErrHung
 
 // source is one generation of one data source: its pool, and what the probes know of it.
 type source struct {
@@ -33,7 +34,7 @@ type source struct {
 	name    string // as it was configured, without password
 	dialect dialect.Dialect
 	db      *sqlx.DB
-	conns   *connector
+	conns   *sqlconn.Connector
 	probe   *sql.DB // connections of its own, so that a full pool cannot look like a dead server
 	kick    chan struct{}
 	stop    context.CancelFunc // ends its prober
@@ -45,7 +46,7 @@ type source struct {
 	stuck   atomic.Pointer[position] // what it did not reach while a session waited
 	words   atomic.Int32             // question.Words that it understands
 
-	flights  flights
+	flights  sqlconn.InFlight
 	dropping sync.Mutex // one dropIdle at a time
 	counts   *counts    // of the data source in its role, over its generations
 
@@ -96,7 +97,7 @@ func newSource(cfg *Config, d dialect.Dialect, r role, field, dsn string) (*sour
 	}
 	s.conns = c
 	if d != dialect.SQLite {
-		c.flights = &s.flights
+		c.InFlight = &s.flights
 	}
 	s.db = sqlx.NewDb(sql.OpenDB(c), cfg.DriverName)
 	open := cfg.MaxOpenConns

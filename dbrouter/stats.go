@@ -75,7 +75,7 @@ func (s *source) stats() SourceStats {
 	defer s.mu.Unlock()
 	st := SourceStats{Role: string(s.role), Address: s.name, Server: serverOf(s), Healthy: s.healthy, Standby: s.state.last.standby,
 		Lagging: s.lags, Share: s.weight, Lag: s.state.lag, LagTime: s.state.age, Latency: s.state.last.latency,
-		Failed: s.counts.failed.Load(), MovedHere: s.counts.moved.Load(), Slow: s.counts.slow.Load(), Frozen: int(s.conns.left.Load()), ErrorAt: s.state.errAt, Pool: s.db.Stats()}
+		Failed: s.counts.failed.Load(), MovedHere: s.counts.moved.Load(), Slow: s.counts.slow.Load(), Frozen: s.conns.Abandoned(), ErrorAt: s.state.errAt, Pool: s.db.Stats()}
 	if s.state.err != nil {
 		st.LastError = redactIn(s.state.err.Error(), s.dsn)
 	}

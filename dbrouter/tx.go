@@ -10,6 +10,7 @@ import (
 
 	"github.com/jmoiron/sqlx"
 
+	"github.com/nines-go/nines/dbrouter/internal/sqlconn"
 	"github.com/nines-go/nines/internal/backoff"
 	"github.com/nines-go/nines/internal/dialect"
 )
@@ -122,17 +123,19 @@ func (r *Router) attempt(ctx context.Context, x transaction) (fault Fault, err e
 	}
 	if rc != nil {
 		rc.table = cmp.Or(r.top.Load().receipts, t.receipts) // BEGIN may have waited for another configuration
-		leaseOf(tied).receipt = rc.table.Write(string(t.dialect), rc.id, rc.number)
+		sqlconn.LeaseOf(tied).Marker = rc.table.Write(string(t.dialect), rc.id, rc.number)
 	}
-	audit := new(txAudit)
-	if l := leaseOf(tied); l != nil {
-		l.audit.Store(audit)
+	audit := new(sqlconn.Audit)
+	if l := sqlconn.LeaseOf(tied); l != nil {
+		l.Audit.Store(audit)
 	}
 	defer func() { // also when fn panics
-		audit.unneeded.Store(fault == FaultNone)
+		if fault == FaultNone {
+			audit.Skip()
+		}
 		// SQLite's connections are not audited; its ROLLBACK fails if fn has ended the transaction.
 		ended := ignoreDone(tx.Rollback()) != nil && t.dialect == dialect.SQLite
-		if fault == FaultNone || !ended && !audit.suspect.Load() && !audit.persisted.Load() {
+		if fault == FaultNone || !ended && audit.Clean() {
 			return
 		}
 		if fault == FaultReadOnly {
@@ -150,14 +153,14 @@ func (r *Router) attempt(ctx context.Context, x transaction) (fault Fault, err e
 		return FaultNone, nil
 	}
 	cut := context.Cause(tied)
-	if cut == errLanded {
+	if cut == sqlconn.ErrEnded {
 		cut = nil
 	}
 	if rc != nil {
 		rc.locked = cut != nil || t.classify(err) == FaultConnection
 	}
 	unanswered := t.classify(err) == FaultConnection && !safe(err) || (ctx.Err() != nil || cut != nil) && !errors.Is(err, sql.ErrTxDone)
-	if !unanswered || x.harmless || errors.Is(err, errReceipt) {
+	if !unanswered || x.harmless || errors.Is(err, sqlconn.ErrMarker) {
 		return failed(fmt.Errorf("dbrouter: run tx: commit: %w", err))
 	}
 	r.condemn(t.master, err)

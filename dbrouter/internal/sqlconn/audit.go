@@ -1,4 +1,4 @@
-package dbrouter
+package sqlconn
 
 import (
 	"context"
@@ -14,12 +14,12 @@ import (
 	"github.com/nines-go/nines/internal/dialect"
 )
 
-// txAudit collects the evidence on whether a failed transaction of RunTx left writes behind.
+// Audit collects the evidence on whether a failed transaction of RunTx left writes behind.
 //
 // On PostgreSQL only the transaction's own text can commit. On MySQL, DDL and procedures can too,
 // so the session's statement counters are read before the first such statement and compared after a
 // failure. MySQL also warns when it could not roll back a non-transactional table.
-type txAudit struct {
+type Audit struct {
 	suspect    atomic.Bool // a statement may have committed, unless the counters show otherwise
 	persisted  atomic.Bool // a write has outlived the transaction
 	unneeded   atomic.Bool // RunTx will not retry, so the rollback need not consult the server
@@ -28,17 +28,23 @@ type txAudit struct {
 	counters map[string]string // nil if not read; only the connection's user accesses it
 }
 
+// Skip says that the transaction will not be retried, so its rollback needs no extra queries.
+func (a *Audit) Skip() { a.unneeded.Store(true) }
+
+// Clean reports whether the transaction, once rolled back, has certainly left no writes behind.
+func (a *Audit) Clean() bool { return !a.suspect.Load() && !a.persisted.Load() }
+
 // audit returns the audit of the connection's transaction, or nil.
-func (p *guardedConn) audit() *txAudit {
+func (p *Conn) audit() *Audit {
 	if p.tx == nil || p.tx.lease == nil {
 		return nil
 	}
-	return p.tx.lease.audit.Load()
+	return p.tx.lease.Audit.Load()
 }
 
 // auditStatement is called before query is executed.
-func (p *guardedConn) auditStatement(ctx context.Context, query string) {
-	a, d := p.audit(), p.c.dialect
+func (p *Conn) auditStatement(ctx context.Context, query string) {
+	a, d := p.audit(), p.c.Dialect
 	switch {
 	case a == nil:
 	case a.deadlocked.Load() && !statement.Cleanup(d, query):
@@ -49,14 +55,14 @@ func (p *guardedConn) auditStatement(ctx context.Context, query string) {
 }
 
 // auditError is called when a statement has failed on MySQL.
-func (p *guardedConn) auditError(err error) {
+func (p *Conn) auditError(err error) {
 	if a := p.audit(); a != nil && dialect.MySQL.HasCode(err, 1213) {
 		a.deadlocked.Store(true)
 	}
 }
 
 // rollback rolls back a transaction on MySQL and finds out whether that undid all of it.
-func (a *txAudit) rollback(ctx context.Context, conn driver.Conn, tx driver.Tx) error {
+func (a *Audit) rollback(ctx context.Context, conn driver.Conn, tx driver.Tx) error {
 	a.checkWarnings(ctx, conn) // after a deadlock, the server has already rolled back
 	if a.counters != nil && maps.Equal(a.counters, committingCounters(ctx, conn)) {
 		a.suspect.Store(false)
@@ -66,7 +72,7 @@ func (a *txAudit) rollback(ctx context.Context, conn driver.Conn, tx driver.Tx) 
 }
 
 // checkWarnings looks for ER_WARNING_NOT_COMPLETE_ROLLBACK.
-func (a *txAudit) checkWarnings(ctx context.Context, conn driver.Conn) {
+func (a *Audit) checkWarnings(ctx context.Context, conn driver.Conn) {
 	_ = eachPair(ctx, conn, "SHOW WARNINGS", func(_, code string) {
 		if code == "1196" {
 			a.persisted.Store(true)

@@ -1,4 +1,4 @@
-package dbrouter
+package sqlconn
 
 import (
 	"bytes"
@@ -11,18 +11,21 @@ import (
 	"github.com/nines-go/nines/internal/dialect"
 )
 
-// query runs fn, which sends args. The rows end the lease of ctx, or that of a statement in a transaction.
-func (p *guardedConn) query(ctx context.Context, query string, args []driver.NamedValue, fn func(context.Context) (driver.Rows, error)) (rows driver.Rows, err error) {
-	if p.left.Load() {
+// query runs fn, which sends query and args. Closing the rows ends a leased Call.
+func (p *Conn) query(ctx context.Context, query string, args []driver.NamedValue, fn func(context.Context) (driver.Rows, error)) (rows driver.Rows, err error) {
+	if p.abandoned.Load() {
 		return nil, driver.ErrBadConn
 	}
 	if p.rows.Load() {
 		return nil, errRowsOpen
 	}
-	ctx, l := p.tied(ctx)
+	if err := p.admit(ctx); err != nil {
+		return nil, err
+	}
+	ctx, l := p.track(ctx)
 	p.auditStatement(ctx, query)
-	p.keep(ctx, args)
-	if p.c.blocks && (ctx.Done() != nil || p.c.once) {
+	p.copyArgs(ctx, args)
+	if p.c.Blocks && (ctx.Done() != nil || p.c.AtMostOnce) {
 		rows, err = p.readAhead(ctx, fn)
 	} else if rows, err = fn(ctx); err == nil {
 		rows = p.guardRows(ctx, rows)
@@ -31,23 +34,24 @@ func (p *guardedConn) query(ctx context.Context, query string, args []driver.Nam
 	}
 	if err != nil {
 		p.used(ctx)
-		l.end()
+		l.End()
 	}
 	return rows, err
 }
 
-// guardedRows are those of a driver that heeds contexts.
+// guardedRows wraps the rows of a driver that honors contexts.
 type guardedRows struct {
 	columnTypes
-	conn   *guardedConn
-	ctx    context.Context // that of the query
+	conn   *Conn
+	ctx    context.Context // the query's
 	drains bool            // Close waits for the rest of the rows, whatever the context says
 }
 
-func (p *guardedConn) guardRows(ctx context.Context, rows driver.Rows) driver.Rows {
-	drains := p.c.dialect == dialect.MySQL
+func (p *Conn) guardRows(ctx context.Context, rows driver.Rows) driver.Rows {
+	drains := p.c.Dialect == dialect.MySQL
 	if drains && len(rows.Columns()) == 0 {
-		// There is nothing to read. Until they are closed the driver watches the context, and gives the connection up at another statement.
+		// There is nothing to read, but the driver would drop the connection at the next statement
+		// if the rows were still open.
 		_ = rows.Close()
 		drains = false
 	}
@@ -59,7 +63,7 @@ func (r *guardedRows) Columns() []string { return r.base.Columns() }
 
 func (r *guardedRows) Next(dest []driver.Value) error {
 	err := r.base.Next(dest)
-	if err != nil && err != io.EOF && r.conn.c.dialect == dialect.MySQL {
+	if err != nil && err != io.EOF && r.conn.c.Dialect == dialect.MySQL {
 		r.conn.auditError(err)
 	}
 	return err
@@ -78,7 +82,7 @@ func (r *guardedRows) NextResultSet() error {
 }
 
 func (r *guardedRows) Close() error {
-	defer leaseOf(r.ctx).end()
+	defer LeaseOf(r.ctx).End()
 	defer r.conn.used(r.ctx)
 	if !r.drains {
 		return r.base.Close()
@@ -98,11 +102,11 @@ type item struct {
 	more bool  // another result set follows
 }
 
-// patientRows are rows that a goroutine reads ahead of the caller: a channel operation a row instead of a goroutine.
-type patientRows struct {
+// asyncRows wraps the rows of a blocking driver. One goroutine reads them ahead of the caller.
+type asyncRows struct {
 	columnTypes
-	conn     *guardedConn
-	ctx      context.Context // that of the query: database/sql gives none to Next and Close
+	conn     *Conn
+	ctx      context.Context // the query's
 	columns  []string
 	items    chan item
 	next     chan chan error // asks for the next result set
@@ -113,9 +117,10 @@ type patientRows struct {
 }
 
 // readAhead starts a query and the goroutine that reads its rows.
-func (p *guardedConn) readAhead(ctx context.Context, fn func(context.Context) (driver.Rows, error)) (driver.Rows, error) {
+func (p *Conn) readAhead(ctx context.Context, fn func(context.Context) (driver.Rows, error)) (driver.Rows, error) {
 	p.rows.Store(true)
-	r := &patientRows{conn: p, ctx: ctx, items: make(chan item, 16), next: make(chan chan error), stop: make(chan struct{}), finished: make(chan struct{})}
+	r := &asyncRows{conn: p, ctx: ctx, items: make(chan item, 16),
+		next: make(chan chan error), stop: make(chan struct{}), finished: make(chan struct{})}
 	var err error
 	answered := make(chan struct{})
 	p.c.blocked.Go(func() {
@@ -139,7 +144,7 @@ func (p *guardedConn) readAhead(ctx context.Context, fn func(context.Context) (d
 		case <-answered:
 		case <-t.C:
 			close(r.stop)
-			p.leave(r.finished)
+			p.abandon(r.finished)
 			return nil, ctx.Err()
 		}
 	}
@@ -151,7 +156,7 @@ func (p *guardedConn) readAhead(ctx context.Context, fn func(context.Context) (d
 }
 
 // read sends the rows until the caller stops.
-func (r *patientRows) read() {
+func (r *asyncRows) read() {
 	send := func(it item) bool {
 		select {
 		case r.items <- it:
@@ -166,7 +171,7 @@ func (r *patientRows) read() {
 		it.err = r.conn.sent(r.ctx, r.base.Next(it.row))
 		for i, v := range it.row {
 			if b, ok := v.([]byte); ok && it.err == nil {
-				it.row[i] = bytes.Clone(b) // the driver's own until the next Next
+				it.row[i] = bytes.Clone(b) // the driver reuses its buffer
 			}
 		}
 		sets, ok := r.base.(driver.RowsNextResultSet)
@@ -192,9 +197,9 @@ func (r *patientRows) read() {
 	}
 }
 
-func (r *patientRows) Columns() []string { return r.columns }
+func (r *asyncRows) Columns() []string { return r.columns }
 
-func (r *patientRows) Next(dest []driver.Value) error {
+func (r *asyncRows) Next(dest []driver.Value) error {
 	if r.last.err != nil {
 		return r.last.err
 	}
@@ -225,23 +230,23 @@ func (r *patientRows) Next(dest []driver.Value) error {
 	}
 }
 
-func (r *patientRows) Close() error {
-	defer leaseOf(r.ctx).end()
+func (r *asyncRows) Close() error {
+	defer LeaseOf(r.ctx).End()
 	select {
 	case <-r.stop:
 	default:
 		close(r.stop)
 	}
-	// Without an answer in time the goroutine keeps the connection.
+	// Without a response in time, the goroutine keeps the connection.
 	if err := r.conn.await(r.ctx, r.finished); err != nil {
 		return err
 	}
 	return r.closeErr
 }
 
-func (r *patientRows) HasNextResultSet() bool { return r.last.more }
+func (r *asyncRows) HasNextResultSet() bool { return r.last.more }
 
-func (r *patientRows) NextResultSet() error {
+func (r *asyncRows) NextResultSet() error {
 	if !r.last.more {
 		return io.EOF
 	}
@@ -260,7 +265,7 @@ func (r *patientRows) NextResultSet() error {
 	}
 }
 
-// columnTypes tells what the driver's rows tell of their columns.
+// columnTypes forwards the column metadata of the driver's rows, with database/sql's defaults.
 type columnTypes struct{ base driver.Rows }
 
 func (r *columnTypes) ColumnTypeDatabaseTypeName(i int) string {

@@ -1,0 +1,306 @@
+package sqlconn
+
+import (
+	"bytes"
+	"context"
+	"database/sql/driver"
+	"errors"
+	"io"
+	"sync/atomic"
+	"time"
+
+	"github.com/nines-go/nines/dbrouter/internal/statement"
+	"github.com/nines-go/nines/internal/dialect"
+)
+
+// grace is how long a driver has to return by itself after the context has ended.
+const grace = 100 * time.Millisecond
+
+// Conn wraps a driver's connection and corrects these behaviors:
+//
+//   - lib/pq keeps waiting for a frozen server after the context has ended, as does
+//     go-sql-driver/mysql in COMMIT, ROLLBACK and when rows are closed early. Such calls run in a
+//     goroutine, which closes the connection if the caller has abandoned it.
+//   - lib/pq and pgx may return driver.ErrBadConn after a statement was sent, on which database/sql
+//     would repeat a write.
+//   - lib/pq begins transactions as READ WRITE, overriding default_transaction_read_only.
+//   - A transaction on a replica can make its session writable, so the connection is closed after
+//     a transaction that did more than read.
+//   - database/sql ends a canceled transaction only after its current statement, which has its own
+//     context. Each statement of a transaction is therefore tracked as a Call.
+type Conn struct {
+	base      driver.Conn
+	c         *Connector
+	guard     Guard       // or nil
+	abandoned atomic.Bool // base belongs to a goroutine whose caller has returned
+	rows      atomic.Bool // rows are open that another statement would disturb
+
+	// These need no lock, because database/sql makes one call at a time.
+	checked int64      // when the connection was last known to work, in Unix nanoseconds
+	tx      *guardedTx // the open transaction, or nil
+	discard bool       // the session has changed or ended, and must not be reused
+}
+
+// admit consults the guard, except within a transaction.
+func (p *Conn) admit(ctx context.Context) error {
+	if p.guard == nil || p.tx != nil {
+		return nil
+	}
+	return p.guard.Admit(withoutLease(ctx))
+}
+
+// run calls fn and abandons it if it outlasts ctx by more than grace. After an error, the caller
+// must not read the variables that fn sets.
+func (p *Conn) run(ctx context.Context, fn func()) error { return p.call(ctx, p.c.Blocks, fn) }
+
+// call is like run. blocks says whether fn may keep waiting after ctx has ended.
+func (p *Conn) call(ctx context.Context, blocks bool, fn func()) error {
+	if p.abandoned.Load() {
+		return driver.ErrBadConn
+	}
+	if p.rows.Load() {
+		return errRowsOpen
+	}
+	if ctx.Done() == nil || !blocks {
+		fn()
+		p.used(ctx)
+		return nil
+	}
+	finished := make(chan struct{})
+	p.c.blocked.Go(func() { fn(); close(finished) })
+	return p.await(ctx, finished)
+}
+
+// used discards the connection if ctx ended during a call. pgx closes such a connection but only
+// reports that on its next use, and several of those in a row would look like a dead server.
+func (p *Conn) used(ctx context.Context) {
+	if ctx.Err() != nil {
+		p.discard = true
+	}
+}
+
+// await waits for a goroutine that uses the connection.
+func (p *Conn) await(ctx context.Context, finished <-chan struct{}) error {
+	select {
+	case <-finished:
+		return nil
+	case <-ctx.Done():
+	}
+	t := time.NewTimer(grace)
+	defer t.Stop()
+	select {
+	case <-finished:
+		return nil
+	case <-t.C:
+	}
+	p.abandon(finished)
+	return ctx.Err()
+}
+
+func (p *Conn) abandon(finished <-chan struct{}) {
+	if !p.abandoned.Swap(true) {
+		p.c.abandoned.Add(1)
+		p.c.blocked.Go(func() { <-finished; p.base.Close(); p.c.abandoned.Add(-1) })
+	}
+}
+
+func (p *Conn) Close() error {
+	if p.guard != nil {
+		p.guard.Close()
+		p.guard = nil
+	}
+	if p.abandoned.Load() {
+		return nil
+	}
+	return p.base.Close()
+}
+
+// Unwrap returns the driver's own connection.
+func (p *Conn) Unwrap() driver.Conn { return p.base }
+
+func (p *Conn) Prepare(query string) (driver.Stmt, error) {
+	return p.PrepareContext(context.Background(), query)
+}
+
+func (p *Conn) PrepareContext(ctx context.Context, query string) (driver.Stmt, error) {
+	p.noteSession(query)
+	ctx, l := p.track(ctx)
+	defer l.End()
+	var st driver.Stmt
+	var err error
+	if e := p.run(ctx, func() {
+		if c, ok := p.base.(driver.ConnPrepareContext); ok {
+			st, err = c.PrepareContext(ctx, query)
+		} else {
+			st, err = p.base.Prepare(query)
+		}
+	}); e != nil {
+		return nil, e
+	}
+	if err != nil {
+		return nil, p.unsent(ctx, err)
+	}
+	return &guardedStmt{base: st, conn: p, query: query}, nil
+}
+
+func (p *Conn) Ping(ctx context.Context) error {
+	b, ok := p.base.(driver.Pinger)
+	if !ok {
+		return nil
+	}
+	var err error
+	if e := p.run(ctx, func() { err = b.Ping(ctx) }); e != nil {
+		return e
+	}
+	return err
+}
+
+// Exec serves programs that use driver.Execer in sql.Conn.Raw, as go-sql-driver/mysql advises.
+func (p *Conn) Exec(query string, args []driver.Value) (driver.Result, error) {
+	named := make([]driver.NamedValue, len(args))
+	for i, v := range args {
+		named[i] = driver.NamedValue{Ordinal: i + 1, Value: v}
+	}
+	return p.ExecContext(context.Background(), query, named)
+}
+
+func (p *Conn) ExecContext(ctx context.Context, query string, args []driver.NamedValue) (driver.Result, error) {
+	b, ok := p.base.(driver.ExecerContext)
+	if !ok {
+		return nil, driver.ErrSkip
+	}
+	if err := p.admit(ctx); err != nil {
+		return nil, err
+	}
+	p.noteSession(query)
+	ctx, l := p.track(ctx)
+	defer l.End()
+	p.auditStatement(ctx, query)
+	p.copyArgs(ctx, args)
+	var res driver.Result
+	var err error
+	if e := p.run(ctx, func() { res, err = b.ExecContext(ctx, query, args) }); e != nil {
+		return nil, e
+	}
+	return res, p.executed(ctx, query, err)
+}
+
+func (p *Conn) QueryContext(ctx context.Context, query string, args []driver.NamedValue) (driver.Rows, error) {
+	b, ok := p.base.(driver.QueryerContext)
+	if !ok {
+		return nil, driver.ErrSkip
+	}
+	p.noteSession(query)
+	return p.query(ctx, query, args, func(ctx context.Context) (driver.Rows, error) { return b.QueryContext(ctx, query, args) })
+}
+
+// track returns the context for a statement. In a transaction that is a new Call, which must be
+// ended with the statement.
+func (p *Conn) track(ctx context.Context) (context.Context, *Call) {
+	if p.tx == nil || p.c.InFlight == nil {
+		return ctx, nil
+	}
+	l := p.c.InFlight.Lease(ctx)
+	if cause := p.tx.lease.Aborted(); cause != nil {
+		l.cancel(cause)
+	}
+	return l, l
+}
+
+// noteSession notes a statement that may have changed the session, in a transaction on a replica.
+func (p *Conn) noteSession(query string) {
+	if p.tx != nil && p.c.ChangesSession != nil && !p.discard {
+		p.discard = p.c.ChangesSession(query)
+	}
+}
+
+// executed returns the error to report for query. With rejectReadOnly, the MySQL driver turns a
+// refusal into driver.ErrBadConn, on which database/sql would repeat a partly committed query.
+func (p *Conn) executed(ctx context.Context, query string, err error) error {
+	if err == nil || err == driver.ErrSkip || p.c.Dialect != dialect.MySQL {
+		return p.sent(ctx, err)
+	}
+	p.auditError(err)
+	if p.tx == nil && p.c.ChangesSession == nil && errors.Is(err, driver.ErrBadConn) && !statement.Atomic(dialect.MySQL, query) {
+		p.discard = true
+		return errLost
+	}
+	return err
+}
+
+// sent returns the error to report for a statement that may have reached the server.
+func (p *Conn) sent(ctx context.Context, err error) error {
+	if !p.c.AtMostOnce || err == nil || err == io.EOF || !Lost(err) && !p.c.Disconnected(err) {
+		return err
+	}
+	p.c.lostAt.Store(time.Now().UnixNano())
+	switch {
+	case !errors.Is(err, driver.ErrBadConn):
+		return err
+	case ctx.Err() != nil:
+		return ctx.Err()
+	}
+	return errLost
+}
+
+// unsent returns the error to report for a call that database/sql may safely repeat.
+func (p *Conn) unsent(ctx context.Context, err error) error {
+	if p.c.AtMostOnce && err != nil && ctx.Err() == nil && Lost(err) {
+		return driver.ErrBadConn
+	}
+	return err
+}
+
+// idle is how long a connection may be unused before it is pinged. A statement that is sent on a
+// dead connection would have an unknown outcome.
+const idle = time.Second
+
+// ResetSession is called before the connection is used again.
+func (p *Conn) ResetSession(ctx context.Context) error {
+	if p.abandoned.Load() || p.discard {
+		return driver.ErrBadConn
+	}
+	if b, ok := p.base.(driver.SessionResetter); ok {
+		if err := b.ResetSession(ctx); err != nil {
+			return err
+		}
+	}
+	if !p.c.AtMostOnce {
+		return nil
+	}
+	now := time.Now().UnixNano()
+	if now-p.checked > int64(idle) || p.checked <= p.c.lostAt.Load() { // connections often fail together
+		if p.Ping(ctx) != nil {
+			return driver.ErrBadConn
+		}
+	}
+	p.checked = now
+	return nil
+}
+
+func (p *Conn) IsValid() bool {
+	if p.abandoned.Load() || p.discard {
+		return false
+	}
+	b, ok := p.base.(driver.Validator)
+	return !ok || b.IsValid()
+}
+
+func (p *Conn) CheckNamedValue(v *driver.NamedValue) error {
+	if b, ok := p.base.(driver.NamedValueChecker); ok {
+		return b.CheckNamedValue(v)
+	}
+	return driver.ErrSkip
+}
+
+// copyArgs copies the arguments that the caller could modify after abandoning the call.
+func (p *Conn) copyArgs(ctx context.Context, args []driver.NamedValue) {
+	if ctx.Done() == nil || !p.c.Blocks {
+		return
+	}
+	for i, a := range args {
+		if b, ok := a.Value.([]byte); ok {
+			args[i].Value = bytes.Clone(b)
+		}
+	}
+}

@@ -1,0 +1,201 @@
+// Package sqlconn wraps the connections of a database/sql driver so that calls end with their
+// context, can be canceled together, and are never sent twice when they may have written.
+package sqlconn
+
+import (
+	"context"
+	"database/sql/driver"
+	"errors"
+	"io"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/nines-go/nines/internal/datasource"
+	"github.com/nines-go/nines/internal/dialect"
+)
+
+// Options describes the connections of one pool.
+type Options struct {
+	Base    driver.Connector
+	DSN     string
+	Dialect dialect.Dialect
+
+	// Setup prepares each session. In each group, the first statement that succeeds is enough.
+	Setup [][]string
+	// Blocks says that the driver keeps waiting for the server after the context has ended.
+	Blocks bool
+	// MaxAbandoned stops a blocking driver from dialing while that many connections are stuck.
+	MaxAbandoned int
+	// AtMostOnce hides driver.ErrBadConn for statements that may have reached the server.
+	AtMostOnce bool
+	// InFlight tracks the statements of transactions. It is nil for probes and for SQLite.
+	InFlight *InFlight
+
+	// Disconnected reports whether a response from the server means that it closes the connection.
+	Disconnected func(err error) bool
+	// ChangesSession is set if sessions are read-only. A connection is closed after a transaction
+	// that ran a statement for which it returns true.
+	ChangesSession func(query string) bool
+
+	// Connected, if set, is called after Setup with the time that the login took. It may query conn
+	// and return a nil Guard. An error fails the dial. It requires InFlight.
+	Connected func(ctx context.Context, conn driver.Conn, login time.Duration) (Guard, error)
+	// Refused, if set, is called when a dial fails before the caller's context has ended.
+	Refused func(err error)
+	// AdmitInTx calls Guard.Admit after BEGIN, by which time a pooler has chosen the server.
+	AdmitInTx bool
+}
+
+// Guard decides which calls one connection may serve.
+type Guard interface {
+	// Admit is called for BEGIN and before each statement outside a transaction, including its own.
+	// An error is returned to the caller unchanged, and the statement is not sent.
+	Admit(ctx context.Context) error
+	// Close is called once, when the connection is closed.
+	Close()
+}
+
+// Connector opens the connections of one pool. Its Options must not change after the first Connect.
+type Connector struct {
+	Options
+	lostAt    atomic.Int64   // when a connection last failed during a statement, in Unix nanoseconds
+	blocked   sync.WaitGroup // never waited for, since that could mean waiting for a frozen server
+	abandoned atomic.Int64
+}
+
+// NewConnector returns a Connector. It does no I/O.
+func NewConnector(opts Options) *Connector { return &Connector{Options: opts} }
+
+// Abandoned returns the number of connections that are stuck in calls whose callers have returned.
+func (c *Connector) Abandoned() int { return int(c.abandoned.Load()) }
+
+// DialTimeout bounds a dial. database/sql dials for waiting calls one at a time and without a
+// deadline, so a frozen server would block them all.
+const DialTimeout = 10 * time.Second
+
+// Connect opens a connection and sets its session up.
+func (c *Connector) Connect(ctx context.Context) (driver.Conn, error) {
+	conn, err := c.connect(ctx)
+	if err != nil && ctx.Err() != nil && errors.Is(err, context.Canceled) {
+		err = ctx.Err() // the children of a detached context do not report its deadline
+	}
+	if err != nil {
+		err = &DialError{datasource.Explain(c.Dialect, c.DSN, err), err}
+		if c.Refused != nil && ctx.Err() == nil {
+			c.Refused(err)
+		}
+		return nil, err
+	}
+	return conn, nil
+}
+
+func (c *Connector) connect(ctx context.Context) (driver.Conn, error) {
+	ctx, cancel := context.WithTimeout(ctx, DialTimeout)
+	defer cancel()
+	began := time.Now()
+	conn, err := c.dial(ctx)
+	if err != nil {
+		return nil, err
+	}
+	login := time.Since(began)
+	for _, group := range c.Setup {
+		for i, stmt := range group {
+			if err = execute(ctx, conn, stmt); err == nil {
+				break
+			}
+			if Lost(err) || ctx.Err() != nil || i == len(group)-1 {
+				_ = conn.Close()
+				return nil, err
+			}
+		}
+	}
+	if p, ok := conn.(*Conn); ok && c.Connected != nil {
+		guard, err := c.Connected(ctx, p, login)
+		if err != nil {
+			_ = p.Close()
+			return nil, err
+		}
+		p.guard = guard
+	}
+	return conn, nil
+}
+
+func (c *Connector) dial(ctx context.Context) (driver.Conn, error) {
+	if !c.Blocks {
+		conn, err := c.Base.Connect(ctx)
+		if err != nil || c.InFlight == nil {
+			return conn, err
+		}
+		return &Conn{base: conn, c: c, checked: time.Now().UnixNano()}, nil
+	}
+	if c.Abandoned() >= c.MaxAbandoned {
+		return nil, ErrHung
+	}
+	// If ctx ends first, the goroutine closes the connection once the dial returns.
+	type result struct {
+		conn driver.Conn
+		err  error
+	}
+	done, left := make(chan result), make(chan struct{})
+	c.blocked.Go(func() {
+		conn, err := c.Base.Connect(ctx)
+		defer func() {
+			select {
+			case <-left:
+				c.abandoned.Add(-1)
+			default:
+			}
+		}()
+		select {
+		case done <- result{conn, err}:
+		case <-left:
+			if err == nil {
+				conn.Close()
+			}
+		}
+	})
+	select {
+	case r := <-done:
+		if r.err != nil {
+			return nil, r.err
+		}
+		return &Conn{base: r.conn, c: c, checked: time.Now().UnixNano()}, nil
+	case <-ctx.Done():
+		c.abandoned.Add(1)
+		close(left)
+		return nil, ctx.Err()
+	}
+}
+
+// Driver returns the driver of the data source.
+func (c *Connector) Driver() driver.Driver { return c.Base.Driver() }
+
+// Close is called when the pool closes.
+func (c *Connector) Close() error {
+	if cl, ok := c.Base.(io.Closer); ok {
+		return cl.Close()
+	}
+	return nil
+}
+
+func execute(ctx context.Context, conn driver.Conn, stmt string) error {
+	if e, ok := conn.(driver.ExecerContext); ok {
+		_, err := e.ExecContext(ctx, stmt, nil)
+		if !errors.Is(err, driver.ErrSkip) {
+			return err
+		}
+	}
+	st, err := conn.Prepare(stmt)
+	if err != nil {
+		return err
+	}
+	defer st.Close()
+	if s, ok := st.(driver.StmtExecContext); ok {
+		_, err = s.ExecContext(ctx, nil)
+	} else {
+		//lint:ignore SA1019 a driver of the old kind has nothing else
+		_, err = st.Exec(nil)
+	}
+	return err
+}

@@ -1,0 +1,63 @@
+package sqlconn
+
+import (
+	"database/sql/driver"
+	"errors"
+	"io"
+	"net"
+	"net/url"
+	"slices"
+	"strings"
+	"syscall"
+)
+
+var (
+	// ErrHung reports that the data source has stopped responding.
+	ErrHung = errors.New("dbrouter: the data source does not answer")
+	// ErrEnded is the cause of a Call that ended without being canceled.
+	ErrEnded = errors.New("dbrouter: the call is over")
+	// ErrMarker reports that Call.Marker failed, so that COMMIT was not sent.
+	ErrMarker = errors.New("the receipt of ConfirmCommits was not written")
+
+	// errLost replaces driver.ErrBadConn where database/sql must not repeat the statement.
+	errLost     = errors.New("the connection was lost under the statement")
+	errRowsOpen = errors.New("the connection still has the rows of another query: " +
+		"read them to their end or close them first")
+)
+
+// DialError is a failure to connect, so no statement was sent. Its text contains no password.
+type DialError struct {
+	text string
+	err  error
+}
+
+func (e *DialError) Error() string { return e.text }
+func (e *DialError) Unwrap() error { return e.err }
+
+// DriverText returns the text of err before redaction. It is for classifying, not for display.
+func DriverText(err error) string {
+	if dial, ok := errors.AsType[*DialError](err); ok {
+		err = dial.err
+	}
+	return err.Error()
+}
+
+var connectionErrors = []error{
+	ErrHung, errLost, driver.ErrBadConn, io.EOF, io.ErrUnexpectedEOF, net.ErrClosed,
+	syscall.ECONNREFUSED, syscall.ECONNRESET, syscall.ECONNABORTED, syscall.EPIPE,
+	syscall.ETIMEDOUT, syscall.EHOSTUNREACH, syscall.ENETUNREACH,
+}
+
+// Lost reports whether err is a failure of the connection rather than a response from the server.
+func Lost(err error) bool {
+	if _, ok := errors.AsType[*url.Error](err); ok {
+		return false // a malformed data source, although the type implements net.Error
+	}
+	if _, ok := errors.AsType[net.Error](err); ok {
+		return true
+	}
+	text := DriverText(err)
+	return slices.ContainsFunc(connectionErrors, func(e error) bool { return errors.Is(err, e) }) ||
+		strings.HasSuffix(text, "invalid connection") || // go-sql-driver/mysql
+		strings.HasSuffix(text, "conn closed") // pgx
+}

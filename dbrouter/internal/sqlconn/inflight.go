@@ -1,0 +1,141 @@
+package sqlconn
+
+import (
+	"context"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+// InFlight is the set of calls in flight on one data source. The zero value is ready to use.
+type InFlight struct {
+	mu    sync.Mutex
+	calls []*Call
+}
+
+// Call is the context of a call in flight. It ends with the caller's context or with CancelAll.
+type Call struct {
+	context.Context
+
+	// Marker is a statement that the call's transaction runs just before COMMIT, or "".
+	Marker string
+	// Audit, if set, records whether the call's transaction left writes behind.
+	Audit atomic.Pointer[Audit]
+
+	set    *InFlight
+	cancel context.CancelCauseFunc
+	detach func() bool // if not nil, End calls it instead of cancel
+	leased bool        // the call's rows or transaction end it
+
+	// Guarded by set.mu.
+	index   int   // in set.calls; -1 after End
+	aborted error // the cause given to CancelAll
+}
+
+// Begin starts a call that the caller must end.
+func (f *InFlight) Begin(ctx context.Context) *Call {
+	c := &Call{set: f}
+	c.Context, c.cancel = context.WithCancelCause(ctx)
+	f.mu.Lock()
+	c.index, f.calls = len(f.calls), append(f.calls, c)
+	f.mu.Unlock()
+	return c
+}
+
+// Lease starts a call that ends with the transaction that is begun with it.
+func (f *InFlight) Lease(ctx context.Context) *Call {
+	c := f.Begin(ctx)
+	c.leased = true
+	return c
+}
+
+// LeaseRows starts a call that ends when its rows are closed. Ending it does not cancel it, because
+// sql.Rows.Err would report that for rows that were closed early.
+func (f *InFlight) LeaseRows(ctx context.Context) *Call {
+	c := f.Lease(context.WithoutCancel(ctx))
+	forward := func() { c.cancel(context.Cause(ctx)) }
+	c.Context, c.detach = detached{c.Context, ctx}, context.AfterFunc(ctx, forward)
+	if ctx.Err() != nil {
+		forward()
+	}
+	return c
+}
+
+// CancelAll cancels the calls that are in flight now.
+func (f *InFlight) CancelAll(cause error) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for _, c := range f.calls {
+		c.aborted = cause
+		c.cancel(cause)
+	}
+}
+
+// Len returns the number of calls in flight.
+func (f *InFlight) Len() int {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return len(f.calls)
+}
+
+// Aborted returns the cause with which CancelAll canceled the call, or nil. c may be nil.
+func (c *Call) Aborted() error {
+	if c == nil {
+		return nil
+	}
+	c.set.mu.Lock()
+	defer c.set.mu.Unlock()
+	return c.aborted
+}
+
+// End ends the call and returns the same as Aborted. It may be called again, and c may be nil.
+func (c *Call) End() (aborted error) {
+	if c == nil {
+		return nil
+	}
+	f := c.set
+	f.mu.Lock()
+	if last := len(f.calls) - 1; c.index >= 0 {
+		f.calls[c.index], f.calls[last].index = f.calls[last], c.index
+		f.calls[last], f.calls, c.index = nil, f.calls[:last], -1
+	}
+	aborted = c.aborted
+	f.mu.Unlock()
+	if c.detach != nil {
+		c.detach()
+	} else {
+		c.cancel(ErrEnded)
+	}
+	return aborted
+}
+
+// LeaseOf returns ctx if it came from Lease or LeaseRows, and nil otherwise.
+func LeaseOf(ctx context.Context) *Call {
+	if c, ok := ctx.(*Call); ok && c.leased {
+		return c
+	}
+	return nil
+}
+
+// withoutLease returns a context for an auxiliary query, whose rows must not end the call.
+func withoutLease(ctx context.Context) context.Context {
+	if c, ok := ctx.(*Call); ok {
+		return c.Context
+	}
+	return ctx
+}
+
+// detached is a context that is canceled when the caller's ends, without being its child.
+type detached struct {
+	context.Context
+	caller context.Context
+}
+
+func (d detached) Deadline() (time.Time, bool) { return d.caller.Deadline() }
+
+func (d detached) Err() error {
+	if err := d.Context.Err(); err == nil || d.caller.Err() == nil {
+		return err
+	}
+	return d.caller.Err()
+}

@@ -1,0 +1,120 @@
+package sqlconn
+
+import (
+	"cmp"
+	"context"
+	"database/sql/driver"
+	"errors"
+	"fmt"
+
+	"github.com/nines-go/nines/dbrouter/internal/question"
+	"github.com/nines-go/nines/internal/dialect"
+)
+
+func (p *Conn) Begin() (driver.Tx, error) {
+	return p.BeginTx(context.Background(), driver.TxOptions{})
+}
+
+func (p *Conn) BeginTx(ctx context.Context, opts driver.TxOptions) (driver.Tx, error) {
+	b, ok := p.base.(driver.ConnBeginTx)
+	if !ok {
+		return nil, errors.New("the driver has no transactions with options")
+	}
+	if !p.c.AdmitInTx {
+		if err := p.admit(ctx); err != nil {
+			return nil, err
+		}
+	}
+	var tx driver.Tx
+	var err error
+	if e := p.run(ctx, func() { tx, err = b.BeginTx(ctx, opts) }); e != nil {
+		return nil, e
+	}
+	if err != nil {
+		return nil, p.unsent(ctx, err)
+	}
+	p.tx = &guardedTx{base: tx, conn: p, ctx: ctx}
+	tx = p.tx
+	if p.c.Blocks && p.c.AtMostOnce && !opts.ReadOnly {
+		if e := p.run(ctx, func() { err = obeyReadOnly(ctx, p.base) }); e != nil {
+			return nil, e
+		}
+		if err != nil {
+			_ = tx.Rollback()
+			return nil, p.unsent(ctx, err)
+		}
+	}
+	if p.c.AdmitInTx && p.guard != nil {
+		if err := p.guard.Admit(withoutLease(ctx)); err != nil {
+			_ = tx.Rollback()
+			return nil, err
+		}
+	}
+	p.tx.lease = LeaseOf(ctx)
+	return tx, nil
+}
+
+// obeyReadOnly makes a new transaction read-only if that is the server's default. SHOW takes no
+// snapshot, so the program can still set the isolation level.
+func obeyReadOnly(ctx context.Context, conn driver.Conn) error {
+	q, ok := conn.(driver.QueryerContext)
+	if !ok {
+		return nil // not lib/pq
+	}
+	rows, err := q.QueryContext(ctx, question.ReadOnlyByDefault, nil)
+	if err != nil {
+		return err
+	}
+	setting := make([]driver.Value, 1)
+	err = rows.Next(setting)
+	if err = cmp.Or(err, rows.Close()); err != nil || setting[0] != "on" {
+		return err
+	}
+	return execute(ctx, conn, "SET TRANSACTION READ ONLY")
+}
+
+type guardedTx struct {
+	base  driver.Tx
+	conn  *Conn
+	ctx   context.Context // from BeginTx, since database/sql gives none to Commit and Rollback
+	lease *Call           // or nil
+}
+
+// Commit writes the commit marker first. Only now has database/sql closed any open rows.
+func (t *guardedTx) Commit() error {
+	if t.lease != nil && t.lease.Marker != "" {
+		if err := execute(t.ctx, t.conn, t.lease.Marker); err != nil {
+			if t.Rollback() != nil {
+				t.conn.discard = true
+			}
+			return fmt.Errorf("%w: %w", ErrMarker, err)
+		}
+	}
+	a := t.conn.audit()
+	return t.end(func() error {
+		err := t.base.Commit()
+		if a != nil && err == nil {
+			a.persisted.Store(true) // in case the callback has called Commit itself
+		} else if a != nil && t.conn.c.Dialect == dialect.MySQL {
+			a.checkWarnings(t.ctx, t.conn.base)
+		}
+		return err
+	})
+}
+
+func (t *guardedTx) Rollback() error {
+	if a := t.conn.audit(); a != nil && !a.unneeded.Load() && t.conn.c.Dialect == dialect.MySQL {
+		return t.end(func() error { return a.rollback(t.ctx, t.conn.base, t.base) })
+	}
+	return t.end(t.base.Rollback)
+}
+
+func (t *guardedTx) end(fn func() error) error {
+	t.conn.tx = nil
+	defer t.lease.End()
+	var err error
+	if e := t.conn.call(t.ctx, t.conn.c.Blocks || t.conn.c.Dialect == dialect.MySQL, func() { err = fn() }); e != nil {
+		return e
+	}
+	return err
+}

@@ -23,7 +23,10 @@
 //	Pause Resume               a host's traffic stands still
 //	Partition                  any number of groups that cannot reach each other
 //	CutOneWay CutPair          what one host sends to another is lost; both ways
-//	Heal                       ends Partition and all cuts
+//	Reset                      the open streams of a running host are reset
+//	Refuse RefuseOneWay        dials are refused although the process listens
+//	DropTCP DropUDP            one protocol is lost while the other works
+//	Heal                       ends partitions, cuts, refusals and drops
 //	Loss Delay                 of datagrams; of everything, one way
 //	FailDiscovery              the table that all share is away
 //	Sent                       what a host has sent so far

@@ -220,14 +220,14 @@ func (h *Host) connect(to *machine, port uint16) (*conn, error) {
 	if h.dead {
 		return nil, net.ErrClosed
 	}
-	if h.at.paused || !n.openLocked(h.at, to) || !n.openLocked(to, h.at) {
+	if h.at.paused || !n.passesTCPLocked(h.at, to) || !n.passesTCPLocked(to, h.at) {
 		return nil, nil
 	}
 	var l *listener
 	if to.proc != nil {
 		l = to.proc.ports[port]
 	}
-	if l == nil {
+	if l == nil || n.hasLocked(refuse, h.at, to) {
 		return nil, os.NewSyscallError("connect", syscall.ECONNREFUSED)
 	}
 	if len(l.backlog) >= maxBacklog {

@@ -27,6 +27,7 @@ type Network struct {
 	byIP     map[netip.Addr]*machine
 	cuts     map[[2]*machine]bool // from, to
 	group    map[*machine]int     // of the partition; 0 are those that were not named
+	faults   map[fault]bool
 	loss     float64
 	min, max time.Duration
 	halves   map[*half]struct{} // of all streams that are not closed on both sides
@@ -63,7 +64,7 @@ func New(seed uint64) *Network {
 	n := &Network{
 		begin: time.Now(), rng: rand.New(rand.NewPCG(seed, 0x6e696e6573)),
 		machines: map[string]*machine{}, byIP: map[netip.Addr]*machine{}, cuts: map[[2]*machine]bool{},
-		halves: map[*half]struct{}{}, nextPort: firstPort,
+		faults: map[fault]bool{}, halves: map[*half]struct{}{}, nextPort: firstPort,
 	}
 	n.board.rows = map[string]cluster.Entry{}
 	for range 4 {
@@ -167,12 +168,14 @@ func (n *Network) CutPair(a, b string) {
 	})
 }
 
-// Heal ends Partition and all cuts. Streams go on with their next retransmission, as those of TCP do: 0.2 s after they came to stand still, and
-// then after 0.4 s, 0.8 s and so on up to 120 s.
+// Heal ends Partition, all cuts, Refuse, RefuseOneWay, DropTCP and DropUDP. Stalled streams resume
+// with their next retransmission, as in TCP: 0.2 s after they stalled, then after 0.4 s, 0.8 s and
+// so on up to 120 s.
 func (n *Network) Heal() {
 	n.change(func() {
 		n.group = nil
 		clear(n.cuts)
+		clear(n.faults)
 	})
 }
 

@@ -63,7 +63,7 @@ func (c *packetConn) WriteTo(b []byte, to net.Addr) (int, error) {
 		at = from
 	}
 	lost := n.loss > 0 && at != from && n.rng.Float64() < n.loss
-	if lost || from.paused || at == nil || at.proc == nil || !n.openLocked(from, at) {
+	if lost || from.paused || at == nil || at.proc == nil || !n.passesUDPLocked(from, at) {
 		return len(b), nil
 	}
 	peer := at.proc.packets[ap.Port()]

@@ -91,7 +91,7 @@ func (h *half) advanceLocked(now time.Time) {
 		h.timer = nil
 	}
 	for len(h.flying) > 0 && !h.released {
-		if !h.net.openLocked(h.from, h.to) {
+		if !h.net.passesTCPLocked(h.from, h.to) {
 			if h.stall.IsZero() {
 				h.stall = now
 			}
@@ -115,7 +115,7 @@ func (h *half) advanceLocked(now time.Time) {
 		case s.rst:
 			h.reader.resetLocked()
 			return
-		case h.deaf && s.data != nil && h.net.openLocked(h.to, h.from):
+		case h.deaf && s.data != nil && h.net.passesTCPLocked(h.to, h.from):
 			h.writer.resetLocked()
 			return
 		case h.deaf:
@@ -133,7 +133,7 @@ func (h *half) advanceLocked(now time.Time) {
 
 // topologyLocked is called after a change of what is cut.
 func (h *half) topologyLocked(now time.Time) {
-	if h.net.openLocked(h.from, h.to) && !h.stall.IsZero() {
+	if h.net.passesTCPLocked(h.from, h.to) && !h.stall.IsZero() {
 		h.resume, h.stall = retransmission(h.stall, now), time.Time{}
 	}
 	h.ackLocked(0)
@@ -155,7 +155,7 @@ func retransmission(since, now time.Time) time.Time {
 // ackLocked frees what was read, unless the acknowledgement is lost.
 func (h *half) ackLocked(read int) {
 	h.freed += read
-	if h.freed > 0 && h.net.openLocked(h.to, h.from) {
+	if h.freed > 0 && h.net.passesTCPLocked(h.to, h.from) {
 		h.unread -= h.freed
 		h.freed = 0
 		h.writer.changed.wake()
@@ -319,7 +319,7 @@ func (c *conn) killLocked() {
 	c.closed, c.ended = true, true
 	c.in.deaf, c.in.arrived = true, nil
 	c.out.dropLocked()
-	if c.err == nil && c.net.openLocked(c.out.from, c.out.to) {
+	if c.err == nil && c.net.passesTCPLocked(c.out.from, c.out.to) {
 		c.out.sendLocked(segment{rst: true})
 	}
 	c.changed.wake()

@@ -45,6 +45,19 @@ type Config struct {
 	Version  string // of the product, shown and compared: "10.4.2"
 	Schema   int    // of the product's database, shown and compared
 
+	// Zone names the failure domain of this node, such as an availability zone or a rack, in at
+	// most 255 bytes. Peers see it in Member.Zone and Node.Zone. The default is no zone.
+	Zone string
+
+	// MinMembers keeps a starting node from being ready until Alive has held that many members,
+	// including the node itself. Members that are lost later do not make the node unready again.
+	// The default, 0, does not wait.
+	MinMembers int
+
+	// ForgetAfter is how long a dead or failed member is reported in Status. The default is 10
+	// minutes, and no member is kept for more than a day. A forgotten member can still rejoin.
+	ForgetAfter time.Duration
+
 	// BindAddr is where to listen, "host" or "host:port"; default all interfaces and GossipPort. "127.0.0.1:0" takes a free port.
 	BindAddr string
 	// GossipPort is the one port for UDP and TCP; default 8074. BindAddr's port wins, where it has one.
@@ -141,6 +154,18 @@ func (c *Config) validate() error {
 	}
 	if len(c.Version) > 64 {
 		bad("Version %.20q… has %d bytes; use at most 64", c.Version, len(c.Version))
+	}
+	if len(c.Zone) > 255 || !plain(c.Zone) {
+		bad("Zone %.40q is not valid; use at most 255 bytes of UTF-8 without control characters or surrounding spaces", c.Zone)
+	}
+	if c.MinMembers < 0 {
+		bad("MinMembers %d is negative; use 0 to be ready at any cluster size", c.MinMembers)
+	}
+	if c.Single && c.MinMembers > 1 {
+		bad("MinMembers %d is never reached with Single; clear one of them", c.MinMembers)
+	}
+	if c.ForgetAfter < 0 {
+		bad("ForgetAfter %v is negative; use 0 for the default of 10 minutes", c.ForgetAfter)
 	}
 	if c.Schema < 0 {
 		bad("Schema %d is negative; use the number of the last migration, or 0 for none", c.Schema)

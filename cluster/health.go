@@ -47,6 +47,9 @@ func (n *Node) status() Status {
 		if e.fate == "" || e.fate == FateLeft || e.forgot || !e.shown && (e.info == nil && e.addr == "" || n.table.replaced(e)) {
 			continue
 		}
+		if !e.shown && now.Sub(e.since) >= n.cfg.ForgetAfter {
+			continue
+		}
 		m := MemberStatus{Member: n.table.member(e, now)}
 		if e.id == n.id {
 			m.Reasons = n.ownReasonsLocked(now)
@@ -78,6 +81,11 @@ func (n *Node) ownReasonsLocked(now time.Time) (reasons []Reason) {
 		add(Red, true, CodeStarting, "this node is looking for the others", "wait: it takes at most 1.5 s after Run")
 	} else if !n.tried && !n.cfg.Single {
 		add(Red, true, CodeStarting, "this node has not heard yet from everybody in discovery", "wait: it takes at most 5 s after Run")
+	}
+	if n.peak < n.cfg.MinMembers {
+		add(Red, true, CodeMinMembers,
+			fmt.Sprintf("this node waits for %d members and has seen %d", n.cfg.MinMembers, n.peak),
+			"start more nodes, or lower MinMembers")
 	}
 	if n.paused {
 		add(Red, true, CodePaused, "this process was paused and no peer has acknowledged it since", "wait; if it stays so, let this node's port be reached")

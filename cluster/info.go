@@ -20,6 +20,7 @@ const TagPaused = "nines.paused"
 type info struct {
 	ID, Name, Version string
 	Cluster           string `json:",omitempty"`
+	Zone              string `json:",omitempty"`
 	Schema            int
 	Revision          uint64            // grows with each change
 	Started           int64             // ms since 1970, its own clock

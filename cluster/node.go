@@ -67,6 +67,7 @@ type Node struct {
 	tried    bool          // everybody who was known of at the beginning
 	gap      time.Duration // of a pause that was not logged yet
 	leaving  bool
+	peak     int            // the largest size of Alive so far
 	trouble  error          // of discovery
 	troubles [2]error       // of reading and of writing it
 	rows     map[string]row // of discovery, that cannot be reached
@@ -92,6 +93,9 @@ func New(cfg Config) (*Node, error) {
 		cfg.RetryInterval = 2 * time.Second
 	}
 	cfg.RetryInterval = min(cfg.RetryInterval, maxRetry)
+	if cfg.ForgetAfter == 0 {
+		cfg.ForgetAfter = 10 * time.Minute
+	}
 	if cfg.Network == nil {
 		cfg.Network = hostNetwork{}
 	}
@@ -110,7 +114,7 @@ func New(cfg Config) (*Node, error) {
 	}
 	n.self = &info{
 		ID: n.id, Name: cfg.NodeName, Version: cfg.Version, Schema: cfg.Schema, Started: now.UnixMilli(), Revision: 1,
-		ServicePort: cfg.ServicePort, Keyless: len(cfg.Keys) == 0, Tags: map[string]string{},
+		Zone: cfg.Zone, ServicePort: cfg.ServicePort, Keyless: len(cfg.Keys) == 0, Tags: map[string]string{},
 	}
 	n.table = newTable(n.self, "", now)
 	n.inbox = inbox.New(inbox.Config{Respond: n.reply, ErrClosed: ErrClosed, ErrNoHandler: ErrNoHandler})
@@ -154,6 +158,16 @@ func (n *Node) Fate(id string) string {
 	}
 	if n.table.buried(id) {
 		return FateDead
+	}
+	return ""
+}
+
+// Zone returns the Config.Zone of a member, or "" if the member is unknown or has no zone.
+func (n *Node) Zone(id string) string {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if e := n.table.members[id]; e != nil && e.info != nil {
+		return e.info.Zone
 	}
 	return ""
 }
@@ -264,6 +278,7 @@ func (n *Node) publishLocked() {
 	}
 	if v := n.table.alive(); v != nil {
 		n.view.Store(&v)
+		n.peak = max(n.peak, len(v))
 	}
 }
 

@@ -50,6 +50,7 @@ type Member struct {
 	Relay                   string        // ID of the member through which that connection goes; empty where it is direct
 	Draining                bool
 	Tags                    map[string]string
+	Zone                    string // its Config.Zone
 }
 
 // Reason is one finding, with what to do about it. Code is stable, for machines.
@@ -95,6 +96,7 @@ const (
 	CodeDatagrams   = "datagrams"    // a member answers on TCP and not on UDP
 	CodeSeed        = "seed"         // a seed of a list or a name does not answer
 	CodeStore       = "store"        // a member has another file store
+	CodeMinMembers  = "min_members"  // the cluster has not reached Config.MinMembers
 	CodeNobodyLeads = "nobody_leads" // no member is a candidate for leadership
 )
 
@@ -269,7 +271,7 @@ func (t *table) member(e *entry, now time.Time) Member {
 	}
 	if in := e.info; in != nil {
 		m.Name, m.Version, m.Schema, m.ServicePort = in.Name, in.Version, in.Schema, in.ServicePort
-		m.Started, m.Draining = in.started(), in.Draining
+		m.Started, m.Draining, m.Zone = in.started(), in.Draining, in.Zone
 		m.Tags = make(map[string]string, len(in.Tags))
 		maps.Copy(m.Tags, in.Tags)
 		if m.Addr == "" {

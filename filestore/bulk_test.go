@@ -85,12 +85,12 @@ func TestBulkCallsHandleOrNameForeignFiles(t *testing.T) {
 
 	for _, delimiter := range []string{"", "/"} {
 		keys, err := list(t, s, "d/", delimiter)
-		require.Equal(t, []string{"d/a", "d/z"}, keys)
-		requireOmitted(t, err, nfd, control, "d/in", "d/out")
+		require.Equal(t, []string{"d/a", nfd, control, "d/z"}, keys)
+		requireOmitted(t, err, "d/in", "d/out")
 	}
 	entries, err := fs.ReadDir(s.FS(t.Context()), "d")
 	require.NoError(t, err)
-	require.Len(t, entries, 2)
+	require.Len(t, entries, 4)
 
 	names, err := zipNames(t, s, "d")
 	require.Equal(t, []string{"a", "e\u0301", "z"}, names)
@@ -98,7 +98,7 @@ func TestBulkCallsHandleOrNameForeignFiles(t *testing.T) {
 
 	p, err := filestore.Copy(t.Context(), s, memstore.Open(), nil)
 	require.ErrorContains(t, err, `"d/out"`)
-	require.Equal(t, []int64{7, 3, 4}, []int64{p.Objects, p.Copied, p.Failed})
+	require.Equal(t, []int64{7, 5, 2}, []int64{p.Objects, p.Copied, p.Failed})
 	_, err = filestore.Verify(t.Context(), s, nil)
 	require.ErrorContains(t, err, `"d/in"`)
 

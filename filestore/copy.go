@@ -2,6 +2,7 @@ package filestore
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"errors"
@@ -86,7 +87,13 @@ func (c *copying) check() error {
 	if c.opts.Workers < 1 || c.opts.Workers > 64 {
 		errs = append(errs, fmt.Errorf("CopyOptions.Workers is %d: give 1 to 64, or 0 for %d", c.opts.Workers, copyWorkers))
 	}
-	return errors.Join(append(errs, checkPrefix(c.opts.Prefix))...)
+	if s := cmp.Or(c.from, c.to); s != nil {
+		errs = append(errs, s.checkPrefix(c.opts.Prefix))
+	}
+	if c.to != nil && c.to.Capabilities().ReadOnly && !c.opts.DryRun {
+		errs = append(errs, ErrReadOnly)
+	}
+	return errors.Join(errs...)
 }
 
 func (c *copying) run(ctx context.Context) (CopyProgress, error) {
@@ -129,7 +136,7 @@ func (c *copying) run(ctx context.Context) (CopyProgress, error) {
 }
 
 func (c *copying) feed(ctx context.Context, work chan<- Object) error {
-	for o, err := range c.from.listAll(ctx, c.opts.Prefix, "") {
+	for o, err := range c.from.List(ctx, c.opts.Prefix, "") {
 		if omitted, ok := errors.AsType[*OmittedError](err); ok {
 			for _, name := range omitted.names() {
 				c.objects.Add(1)
@@ -155,7 +162,7 @@ func (c *copying) count(ctx context.Context) {
 	if c.opts.Progress == nil {
 		return
 	}
-	for o, err := range c.from.listAll(ctx, c.opts.Prefix, "") {
+	for o, err := range c.from.List(ctx, c.opts.Prefix, "") {
 		if omitted, ok := errors.AsType[*OmittedError](err); ok {
 			c.total.Add(int64(len(omitted.Files)))
 			break
@@ -267,7 +274,7 @@ func (c *copying) one(ctx context.Context, listed Object, seen *streamed) (bool,
 	}
 	defer r.Close()
 	h := sha256.New()
-	put, err := c.to.Put(ctx, o.Key, io.TeeReader(r, io.MultiWriter(h, seen)), &PutOptions{Size: o.Size, SHA256: o.SHA256, ContentType: o.ContentType, Metadata: o.Metadata})
+	put, err := c.to.put(ctx, o.Key, io.TeeReader(r, io.MultiWriter(h, seen)), o.exactCopy())
 	if err != nil {
 		if errors.Is(err, fs.ErrNotExist) { // of to: not "deleted meanwhile"
 			err = errors.New(err.Error())
@@ -308,13 +315,8 @@ func (c *copying) compare(ctx context.Context, o Object) (equal, exists bool, er
 
 // equal reports whether an object of the source and one of the target are the same.
 func (c *copying) equal(ctx context.Context, o, there Object) (_ bool, err error) {
-	if there.Size != o.Size || there.ContentType != o.ContentType || len(there.Metadata) != len(o.Metadata) {
+	if there.Size != o.Size || !sameAttributes(o, there) {
 		return false, nil
-	}
-	for name, value := range o.Metadata {
-		if there.Metadata[name] != value {
-			return false, nil
-		}
 	}
 	a, b := o.SHA256, there.SHA256
 	if a == nil {

@@ -141,30 +141,29 @@ func TestCopyFindsDamage(t *testing.T) {
 	require.ErrorIs(t, err, filestore.ErrInvalidKey)
 }
 
-// List, Copy and Verify report files whose names are not valid keys.
+// Files that another program wrote under names that are not valid keys can be used and migrated.
 func TestNamesThatAreNoKeys(t *testing.T) {
-	path := nastest.Scratch(t)
-	from := dir(t, path)
-	fill(t, from, 3)
-	bad := []string{"e\u0301.txt", "line\nfeed", strings.Repeat("x", 201)}
-	require.NoError(t, os.Mkdir(filepath.Join(path, "only"), 0o700))
-	for _, name := range bad {
-		require.NoError(t, os.WriteFile(filepath.Join(path, "only", name), []byte("x"), 0o600))
+	ctx, path := t.Context(), nastest.Scratch(t)
+	from, to := dir(t, path), dir(t, nastest.Scratch(t))
+	names := []string{" /a", "caf\xe9", "e\u0301/e\u0301.txt", "line\nfeed", strings.Repeat("x", 201)}
+	for _, name := range names {
+		require.NoError(t, os.MkdirAll(filepath.Dir(filepath.Join(path, name)), 0o700))
+		require.NoError(t, os.WriteFile(filepath.Join(path, name), []byte(name), 0o600))
 	}
-	keys, err := list(t, from, "", "/")
+	_, err := filestore.Copy(ctx, from, to, nil)
 	require.NoError(t, err)
-	require.Equal(t, []string{"a/", "only/"}, keys)
-	keys, listErr := list(t, from, "", "")
-	require.Len(t, keys, 3)
-	p, err := filestore.Copy(t.Context(), from, memstore.Open(), nil)
-	require.EqualValues(t, 3, p.Copied)
-	require.EqualValues(t, 3, p.Failed)
-	_, verifyErr := filestore.Verify(t.Context(), from, nil)
-	for _, err := range []error{err, verifyErr, listErr} {
+	_, err = filestore.Verify(ctx, to, nil)
+	require.NoError(t, err)
+	keys, err := list(t, to, "", "")
+	require.NoError(t, err)
+	require.Equal(t, names, keys)
+	for _, name := range names {
+		require.Equal(t, name, read(t, to, name))
+		require.NoError(t, to.Delete(ctx, name))
+		_, err = to.WriteFile(ctx, name, nil, nil)
 		require.ErrorIs(t, err, filestore.ErrInvalidKey)
-		for _, name := range bad {
-			require.ErrorContains(t, err, fmt.Sprintf("%q", "only/"+name))
-		}
+		require.NoError(t, from.Move(ctx, name, filestore.KeyFromName(name)))
+		require.Equal(t, name, read(t, from, filestore.KeyFromName(name)))
 	}
 }
 

@@ -7,111 +7,187 @@ import (
 	"time"
 )
 
-// Driver is the implementers' interface: what dirstore, memstore and others provide, and what New wraps. Its methods are safe for concurrent
-// use. A driver may rely on keys that CheckKey accepts, or that are below Reserved. Get and Delete also
-// receive other names that List has yielded, but none with an empty, "." or ".." segment.
+// Driver is the interface that a storage backend implements and New wraps. Its methods must be safe
+// for concurrent use.
+//
+// A driver receives valid keys, keys below Reserved, and the names of files that other programs
+// wrote, which CheckKey may reject. No name has a NUL byte or an empty, "." or ".." segment. A
+// driver that finds another store in place of the one it opened returns ErrNotShared.
 type Driver interface {
-	// Put stores what r gives as key: the whole object becomes visible at once and durable before Put returns, or nothing changes.
+	// Put stores the content of r under key. Either the whole object is visible and durable when
+	// Put returns, or nothing changes.
 	Put(ctx context.Context, key string, r io.Reader, opts *PutOptions) (Object, error)
-	// Get opens an object or a part of it. What is read is of one version, also while the key is overwritten or deleted.
+	// Get opens an object or a range of it. The reader returns bytes of one version only, even if
+	// the key is overwritten or deleted.
 	Get(ctx context.Context, key string, opts *GetOptions) (io.ReadCloser, Object, error)
-	// Stat returns what is known of an object without its content.
+	// Stat returns the attributes of an object.
 	Stat(ctx context.Context, key string) (Object, error)
-	// Delete removes an object; fs.ErrNotExist when it is not there.
+	// Delete removes an object. It returns fs.ErrNotExist if there is none.
 	Delete(ctx context.Context, key string) error
-	// List yields the objects whose key begins with prefix in the order of their keys' bytes. With delimiter "/" the keys below a further
-	// slash are put together as one Object with the Key up to that slash and nothing else. It may miss, or still show, what changes meanwhile.
+	// List yields the objects whose key begins with prefix, in byte order. With the delimiter "/",
+	// keys that have another slash after the prefix are grouped into one Object, which has only a
+	// Key that ends at that slash. Concurrent changes may or may not be seen.
+	//
 	// Files whose names are not valid keys are yielded as well. If there are files or folders that
 	// the driver cannot yield, it yields all others and then an *OmittedError that names them.
 	List(ctx context.Context, prefix, delimiter string) iter.Seq2[Object, error]
-	// Capabilities tells what this store can do.
+	// Capabilities reports the optional features of the storage. It must not block.
 	Capabilities() Capabilities
-	// Close gives back what the driver holds.
+	// Close releases the driver's resources.
 	Close() error
 }
 
-// Copier is what a Driver has beside the rest when its storage copies objects by itself. A driver that finds out that it cannot returns
-// errors.ErrUnsupported before anything is changed; the Store then reads and writes.
+// Copier is implemented by a Driver whose storage can copy objects itself.
 type Copier interface {
-	// Copy stores the content and the attributes of from as to, atomically and durably as Put does. fs.ErrNotExist when from is not there.
+	// Copy stores the content and attributes of from under to, as atomically and durably as Put.
+	// It returns fs.ErrNotExist if from does not exist. If it returns errors.ErrUnsupported,
+	// nothing has changed and the Store reads and writes the object instead.
 	Copy(ctx context.Context, from, to string) (Object, error)
 }
 
-// Appender is what a Driver has beside the rest when it can put a longer object together without sending the old content again. It returns
-// errors.ErrUnsupported, before it reads from r, where it cannot; the Store then reads and writes.
+// Renamer is implemented by a Driver that can move an object without copying its content.
+type Renamer interface {
+	// Rename durably moves an object and its attributes, replacing any object at to. The object
+	// must survive if both keys name the same file. Rename returns fs.ErrNotExist if from does not
+	// exist. If it returns errors.ErrUnsupported, nothing has changed and the Store copies and
+	// deletes the object instead.
+	Rename(ctx context.Context, from, to string) error
+}
+
+// BatchDeleter is implemented by a Driver that can delete many objects faster than one by one.
+type BatchDeleter interface {
+	// DeleteBatch deletes up to 1,000 objects and returns the cause for each key that failed. A
+	// missing object may count as deleted. If err is errors.ErrUnsupported, the Store calls Delete
+	// for each key. Any other err means that the storage failed as a whole.
+	DeleteBatch(ctx context.Context, keys []string) (failed map[string]error, err error)
+}
+
+// AfterLister is implemented by a Driver that can start a listing in the middle.
+type AfterLister interface {
+	// ListAfter is like List, but may skip entries whose Key is not greater than after. The Store
+	// drops those that it does not skip. after can be any string and must not be used as a path.
+	ListAfter(ctx context.Context, prefix, delimiter, after string) iter.Seq2[Object, error]
+}
+
+// Appender is implemented by a Driver that can extend an object without sending its content again.
 type Appender interface {
-	// Append replaces an object by its content and what r gives, atomically and durably as Put does, keeping content type and metadata.
-	// fs.ErrNotExist when it is not there. With opts.At the object must have that many bytes: else ErrPrecondition. ErrPrecondition too
-	// when another call replaced the object meanwhile and the driver has IfMatch.
+	// Append adds the content of r to an object, as atomically and durably as Put, and keeps its
+	// attributes. It returns fs.ErrNotExist if there is no object. It returns ErrPrecondition if
+	// opts.At is set and is not the object's size, or if the driver supports IfMatch and the object
+	// was replaced during the call. It may return errors.ErrUnsupported before it reads from r;
+	// the Store then rewrites the object.
 	Append(ctx context.Context, key string, r io.Reader, opts *AppendOptions) (Object, error)
 }
 
-// Signer is what a Driver has beside the rest when its storage hands out links that work without credentials.
+// Signer is implemented by a Driver that can create links that work without credentials.
 type Signer interface {
-	// SignedURL returns a link to an object; opts has no zero field.
+	// SignedURL returns a link to an object. The TTL, Method and Filename of opts are always set.
 	SignedURL(ctx context.Context, key string, opts *SignOptions) (string, error)
 }
 
-// Object is one stored object without its content.
+// Object describes a stored object.
 type Object struct {
-	Key         string            // its name in the store
-	Size        int64             // bytes
-	Version     string            // opaque; another one after each Put of another content
-	SHA256      []byte            // of the content; nil when unknown (see the table of the package)
-	ContentType string            // "" when unknown
-	Modified    time.Time         // when it was put, by the storage's clock
-	Metadata    map[string]string // what PutOptions.Metadata said
+	Key         string            // name in the store
+	Size        int64             // length in bytes
+	Version     string            // opaque; changes whenever the content changes
+	SHA256      []byte            // checksum of the content, or nil if unknown
+	ContentType string            // media type, or "" if unknown
+	Modified    time.Time         // time of the last write, by the storage's clock
+	Metadata    map[string]string // see PutOptions.Metadata
+
+	// These are the stored HTTP headers, as in PutOptions.
+	CacheControl, ContentDisposition, ContentEncoding, ContentLanguage, Expires string
+
+	// RecordedSHA256 is set instead of SHA256 if the store recorded a checksum for this key, but
+	// the file may since have been changed by another program. Verify checks the file against it.
+	RecordedSHA256 []byte
 }
 
-// PutOptions are the extras of Put; nil is the zero value.
+// PutOptions are the options of Put. A nil pointer selects the defaults.
 type PutOptions struct {
-	Size        int64             // bytes that will come, checked; 0 is unknown
-	IfAbsent    bool              // only when there is no such object: else fs.ErrExist. Of several at once, on any nodes, one wins
-	IfMatch     string            // only when Version is this one: else ErrPrecondition; errors.ErrUnsupported where the storage cannot
-	ContentType string            // such as "image/png": printable ASCII, at most 255 bytes
-	SHA256      []byte            // of the content, checked
-	Metadata    map[string]string // names of a-z, 0-9 and "-"; values without control characters and "=?"; ≤ 1,900 bytes in all
+	// Size is the expected length in bytes, or 0 if unknown. A mismatch is ErrCorrupt.
+	Size int64
+	// IfAbsent makes Put fail with fs.ErrExist if the object exists. Of concurrent calls on any
+	// nodes, one succeeds. Without Capabilities.IfAbsent, Put returns errors.ErrUnsupported.
+	IfAbsent bool
+	// IfMatch makes Put fail with ErrPrecondition unless the object has this Version. Without
+	// Capabilities.IfMatch, Put returns errors.ErrUnsupported.
+	IfMatch string
+	// ContentType is a media type such as "image/png", in at most 255 bytes of printable ASCII.
+	ContentType string
+	// SHA256 is the expected checksum, or nil if unknown. A mismatch is ErrCorrupt.
+	SHA256 []byte
+	// Metadata holds up to 1,900 bytes of the caller's own attributes. Names consist of a-z, 0-9,
+	// "-", "_" and ".". Values must not contain control characters or "=?".
+	Metadata map[string]string
+
+	// These are HTTP headers for downloads, in printable ASCII. ContentDisposition may have 4,096
+	// bytes and the others 255. The store never encodes or decodes the content. Without
+	// Capabilities.Headers, Put returns errors.ErrUnsupported if one is set.
+	CacheControl, ContentDisposition, ContentEncoding, ContentLanguage, Expires string
+
+	// Filename is the original name of the file, in at most 1,024 bytes of UTF-8. The Store saves
+	// it by replacing ContentDisposition, so drivers ignore it. Object.Filename returns it.
+	Filename string
 }
 
-// GetOptions select a part; nil is all of it.
+// GetOptions select a range of an object. A nil pointer selects the whole object.
 type GetOptions struct {
-	Offset int64 // bytes; at or past the end gives no bytes
-	Length int64 // bytes; 0 is up to the end
+	Offset int64 // first byte; the range is empty if it is at or past the end
+	Length int64 // maximum number of bytes; 0 reads to the end
 }
 
-// AppendOptions are the extras of Append; nil is the zero value.
+// AppendOptions are the options of Append. A nil pointer selects the defaults.
 type AppendOptions struct {
-	// At is the number of bytes that the object has before, checked: an upload that is resumed sends its position, and a piece that arrives
-	// twice is appended once. 0 is not checked.
+	// At is the size that the object must have before the call, so that a piece that is sent twice
+	// is appended once. 0 is checked only if CheckAt is set.
 	At int64
-	// Size is the number of bytes that will come, checked; 0 is unknown.
+	// Size is the expected number of new bytes, or 0 if unknown. A mismatch is ErrCorrupt.
+	Size int64
+	// CheckAt makes an At of 0 require an empty object.
+	CheckAt bool
+}
+
+// SignOptions are the options of SignedURL. A nil pointer selects the defaults.
+type SignOptions struct {
+	// TTL is how long the link works: 1 s to 7 days. The default is 6 h.
+	TTL time.Duration
+	// Method is "GET", the default, or "PUT".
+	Method string
+	// Filename is the name under which a browser saves the file. The default is the last segment
+	// of the key. For PUT, any other name is stored with the upload.
+	Filename string
+	// ContentType overrides the stored type for GET. For PUT, the upload must have this type.
+	ContentType string
+	// Inline asks the browser to display a download instead of saving it.
+	Inline bool
+	// Size is the exact length in bytes that an upload must have. 0 allows any length.
 	Size int64
 }
 
-// SignOptions are the extras of SignedURL; nil is the zero value.
-type SignOptions struct {
-	TTL         time.Duration // how long the link works; default 6 h, 1 s to 7 days
-	Method      string        // "GET", the default, or "PUT"
-	Filename    string        // the name under which a browser saves it; default: the last segment of the key
-	ContentType string        // that the answer says; default: the object's own
-}
-
-// Capabilities tell what a store can do beside the rest. Where it depends on the server it was tried out when the store was opened.
+// Capabilities lists the optional features of a store. A feature that depends on the server is
+// reported only after the driver has tested it.
 type Capabilities struct {
 	IfAbsent  bool // PutOptions.IfAbsent works
 	IfMatch   bool // PutOptions.IfMatch works
 	SignedURL bool // Store.SignedURL works
-	Copy      bool // the storage copies by itself; else Copy and Move read and write
-	Append    bool // the storage puts longer objects together by itself; else Append reads and writes
-	FlatKeys  bool // a key may be below another object, as in S3 proper; otherwise it is refused with ErrInvalidKey
+	Copy      bool // the storage copies objects itself; otherwise Copy reads and writes them
+	Append    bool // the storage extends objects itself; otherwise Append rewrites them
+	FlatKeys  bool // "a" and "a/b" can both exist; otherwise the second gets ErrInvalidKey
 
 	// LiteralBackslash reports that a backslash is an ordinary character in the storage. Otherwise,
 	// as on SeaweedFS and Windows, `a\b` may be another name of "a/b" and be listed as that, and the
 	// Store refuses keys such as `..\b`.
 	LiteralBackslash bool
 
-	// Checksum is what protects a content on its way to the storage: "sha256", "crc32c", "md5" or "none"; "" where it goes over no network.
+	// Checksum names the algorithm that protects uploads in transit: "sha256", "crc32c", "md5" or
+	// "none". It is "" for a driver that does not use the network.
 	Checksum string
-	// MaxObject is the largest object, in bytes; 0 is what the storage has room for.
+	// MaxObject is the size of the largest object in bytes, or 0 if only free space limits it.
 	MaxObject int64
+
+	// Headers reports that the driver stores the HTTP headers and the Filename of PutOptions.
+	Headers bool
+	// ReadOnly reports that the store was opened read-only. Writes fail with ErrReadOnly.
+	ReadOnly bool
 }

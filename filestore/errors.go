@@ -1,23 +1,37 @@
 package filestore
 
-import "errors"
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+)
 
-// Errors beside those of the standard library: an object that is not there is fs.ErrNotExist, one that is there already fs.ErrExist, what a
-// driver cannot do errors.ErrUnsupported.
+// Besides these errors, calls return fs.ErrNotExist for a missing object, fs.ErrExist for one that
+// already exists, and errors.ErrUnsupported for a feature that the storage lacks.
 var (
-	// ErrPrecondition is returned by Put when IfMatch names another version than the present one, by Append when the object is another one than
-	// AppendOptions.At says, and by a reader whose object was replaced where the storage keeps no old ones.
-	// Move returns it when its source was replaced during the copy.
+	// ErrPrecondition is returned by Put if IfMatch is not the current version, by Append if At is
+	// not the current size, by Move if its source was replaced during the copy, and by a reader
+	// whose version of the object is no longer available.
 	ErrPrecondition = errors.New("filestore: precondition failed")
 
-	// ErrInvalidKey is returned by every call that takes a key or a prefix: CheckKey says what a key may be.
+	// ErrInvalidKey is returned for a key or prefix that the store cannot use. See CheckKey.
 	ErrInvalidKey = errors.New("filestore: invalid key")
 
-	// ErrNotShared is returned by Proof.Check when another member does not see what this one writes.
+	// ErrNotShared marks the wrong store. Proof.Check returns it if another member does not see
+	// what this one writes. Other calls return it if the storage was replaced after it was opened.
 	ErrNotShared = errors.New("filestore: not the cluster's store")
 
-	// ErrCorrupt is returned by Put when the content is not what PutOptions.Size or SHA256 promised; nothing is stored.
+	// ErrCorrupt means that content does not have the expected size or checksum. Put and Append
+	// then store nothing. Copy and Verify return it for a damaged object.
 	ErrCorrupt = errors.New("filestore: content differs from what was promised")
+
+	// ErrReadOnly is returned by every write to a store that was opened read-only. It wraps
+	// fs.ErrPermission.
+	ErrReadOnly = fmt.Errorf("filestore: the store was opened read-only: %w", fs.ErrPermission)
+
+	// ErrBusy is returned by any call that the storage kept refusing because of throttling or a
+	// concurrent write. The call can be repeated later.
+	ErrBusy = errors.New("filestore: the storage is busy")
 
 	// ErrClosed is returned after Close or Shutdown.
 	ErrClosed = errors.New("filestore: closed")

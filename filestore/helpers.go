@@ -57,7 +57,7 @@ func (s *Store) Exists(ctx context.Context, key string) (bool, error) {
 
 // Copy stores the object from as to, with its attributes: by the storage itself where Capabilities.Copy says so. What was at to is replaced.
 func (s *Store) Copy(ctx context.Context, from, to string) (Object, error) {
-	if err := errors.Join(s.begin(ctx, "copy", from), s.begin(ctx, "copy", to)); err != nil {
+	if err := errors.Join(s.begin(ctx, "copy", from), s.beginCreate(ctx, "copy", to)); err != nil {
 		return Object{}, err
 	}
 	s.copies.Add(1)
@@ -76,7 +76,7 @@ func (s *Store) Copy(ctx context.Context, from, to string) (Object, error) {
 		return Object{}, s.end("copy", from, err)
 	}
 	defer r.Close()
-	o, err = s.driver.Put(ctx, to, r, &PutOptions{Size: o.Size, SHA256: o.SHA256, ContentType: o.ContentType, Metadata: o.Metadata})
+	o, err = s.driver.Put(ctx, to, r, o.exactCopy())
 	return o, s.end("copy", from, err)
 }
 
@@ -85,7 +85,7 @@ func (s *Store) Copy(ctx context.Context, from, to string) (Object, error) {
 // nothing is lost; elsewhere one of them may be lost: let one node at a time append to a key. It costs what Get and Put of the whole object
 // cost, unless Capabilities.Append says that the storage does it by itself.
 func (s *Store) Append(ctx context.Context, key string, r io.Reader, opts *AppendOptions) (Object, error) {
-	if err := s.begin(ctx, "append", key); err != nil {
+	if err := s.beginWrite(ctx, "append", key); err != nil {
 		return Object{}, err
 	}
 	if opts == nil {
@@ -102,7 +102,8 @@ func (s *Store) Append(ctx context.Context, key string, r io.Reader, opts *Appen
 }
 
 func (s *Store) append(ctx context.Context, key string, r io.Reader, opts *AppendOptions) (Object, error) {
-	if a, ok := s.driver.(Appender); ok {
+	wantEmpty := opts.CheckAt && opts.At == 0
+	if a, ok := s.driver.(Appender); ok && !wantEmpty {
 		o, err := a.Append(ctx, key, r, opts)
 		if !errors.Is(err, errors.ErrUnsupported) {
 			if err == nil {
@@ -116,10 +117,10 @@ func (s *Store) append(ctx context.Context, key string, r io.Reader, opts *Appen
 		return Object{}, err
 	}
 	defer old.Close()
-	if opts.At != 0 && opts.At != o.Size {
+	if (opts.At != 0 || wantEmpty) && opts.At != o.Size {
 		return Object{}, fmt.Errorf("%w: it has %d bytes, not %d", ErrPrecondition, o.Size, opts.At)
 	}
-	put := &PutOptions{ContentType: o.ContentType, Metadata: o.Metadata}
+	put := o.Attributes()
 	if opts.Size != 0 {
 		put.Size = o.Size + opts.Size
 	}
@@ -142,6 +143,14 @@ func (s *Store) SignedURL(ctx context.Context, key string, opts *SignOptions) (s
 	full, err := opts.complete(key)
 	if err != nil {
 		return "", fmt.Errorf("filestore: sign %q: %w", key, err)
+	}
+	if full.Method == "PUT" {
+		err = s.beginCreate(ctx, "sign", key)
+	} else if CheckKey(key) != nil { // Such a name is accepted only if the file exists.
+		_, err = s.Stat(ctx, key)
+	}
+	if err != nil {
+		return "", err
 	}
 	signer, ok := s.driver.(Signer)
 	if !ok {

@@ -1,7 +1,9 @@
 package filestore
 
 import (
+	"errors"
 	"fmt"
+	"io/fs"
 	"path"
 	"strings"
 	"unicode"
@@ -15,6 +17,8 @@ const (
 	MaxKey     = 1024 // bytes
 	MaxSegment = 200  // bytes between two slashes
 )
+
+const maxFileName = 255 // bytes in a name on most file systems
 
 // Reserved is the prefix of the store's own objects. Users' keys cannot begin with it, and List does not show it.
 const Reserved = ".nines/"
@@ -63,15 +67,15 @@ func checkGrammar(key string) error {
 	return nil
 }
 
-// checkPrefix accepts "", and every beginning of a valid key.
-func checkPrefix(prefix string) error {
-	if prefix == "" {
-		return nil
+// blameName adds ErrInvalidKey to the error of a call on a name that is not a valid key, if no
+// file has that name or if storages commonly reject it.
+func blameName(name string, err error) error {
+	rejected := len(name) > MaxKey || len(path.Base(name)) > maxFileName ||
+		!utf8.ValidString(name) || strings.ContainsFunc(name, unicode.IsControl)
+	if invalid := CheckKey(name); invalid != nil && (rejected || errors.Is(err, fs.ErrNotExist)) {
+		return fmt.Errorf("%w (%w)", err, invalid)
 	}
-	if before, ok := strings.CutSuffix(prefix, "/"); ok {
-		return CheckKey(before)
-	}
-	return CheckKey(prefix)
+	return err
 }
 
 // mayFold reports whether name has a backslash that the storage may read as a slash.
@@ -81,21 +85,12 @@ func (s *Store) mayFold(name string) bool {
 
 func slashed(name string) string { return strings.ReplaceAll(name, `\`, "/") }
 
-// checkKey is CheckKey plus the rules that depend on the storage.
-func (s *Store) checkKey(key string) error {
-	if err := CheckKey(key); err != nil || !s.mayFold(key) {
-		return err
-	}
-	return s.checkConfined(key)
-}
-
-// checkPrefix checks a prefix of keys. It is stricter than checkKey, because the folders `\a` and
-// `a\` would contain the objects of the folder "a".
+// checkPrefix accepts every beginning of a name that checkConfined accepts. It is stricter about
+// backslashes, because the folders `\a` and `a\` may contain the objects of the folder "a".
 func (s *Store) checkPrefix(prefix string) error {
-	if err := checkPrefix(prefix); err != nil || !s.mayFold(prefix) {
-		return err
-	}
-	if checkPrefix(slashed(prefix)) != nil || climbs(prefix) {
+	name := prefix + "x"
+	if s.checkConfined(name) != nil ||
+		s.mayFold(prefix) && (s.checkConfined(slashed(name)) != nil || climbs(prefix)) {
 		return unconfined(prefix)
 	}
 	return nil
@@ -104,12 +99,15 @@ func (s *Store) checkPrefix(prefix string) error {
 // checkConfined accepts a name, valid as a key or not, if each of its segments leads further down
 // in this storage and the name is not reserved.
 func (s *Store) checkConfined(name string) error {
+	if strings.ContainsRune(name, 0) || strings.HasPrefix(name+"/", Reserved) {
+		return CheckKey(name)
+	}
 	folds := s.mayFold(name)
 	for segment := range strings.SplitSeq(name, "/") {
 		if folds {
-			segment = slashed(segment)
+			segment = path.Clean("/" + slashed(segment))[1:]
 		}
-		if path.Clean("/"+segment) == "/" {
+		if segment == "" || segment == "." || segment == ".." {
 			return unconfined(name)
 		}
 	}

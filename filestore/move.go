@@ -18,8 +18,13 @@ import (
 // Where that is possible, Move keeps a spare copy named "moving-" plus a random ID in the folder of
 // to until it is done. After a crash, or an error that names that copy, it may be the only one.
 func (s *Store) Move(ctx context.Context, from, to string) error {
-	if err := errors.Join(s.begin(ctx, "move", from), s.begin(ctx, "move", to)); err != nil {
+	if err := errors.Join(s.begin(ctx, "move", from), s.beginCreate(ctx, "move", to)); err != nil {
 		return err
+	}
+	if from != to {
+		if err := TryRename(ctx, s.driver, from, to); !errors.Is(err, errors.ErrUnsupported) {
+			return s.end("move", from, err)
+		}
 	}
 	src, err := s.current(ctx, from)
 	if err != nil || from == to {

@@ -91,11 +91,11 @@ func (m omissions) err(op, prefix string) error {
 // isListed reports whether a listing shows key. A proxy that has lost its route also responds with
 // "not found", so only a listing proves that an object is gone.
 func (s *Store) isListed(ctx context.Context, key string) (bool, error) {
-	for o, err := range s.driver.List(ctx, key, "/") {
+	for o, err := range s.List(ctx, key, "/") {
 		if omitted, ok := errors.AsType[*OmittedError](err); ok {
 			return omitted.Files[key] != nil, nil
 		}
-		return o.Key == key, s.end("list", key, err) // A key sorts before all that begin with it.
+		return o.Key == key, err // A key sorts before all that begin with it.
 	}
 	return false, nil
 }

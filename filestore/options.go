@@ -14,6 +14,12 @@ import (
 // maxMetadata bounds the metadata of an object, in bytes of names and values as they travel in headers: S3 takes 2 KiB with the driver's own.
 const maxMetadata = 1900
 
+// Bounds of stored headers, in bytes.
+const (
+	maxHeader      = 255
+	maxDisposition = 4096
+)
+
 // Bounds of signed links.
 const (
 	defaultTTL = 6 * time.Hour
@@ -31,14 +37,22 @@ func (o *PutOptions) check() error {
 	if n := len(o.SHA256); n != 0 && n != 32 {
 		errs = append(errs, fmt.Errorf("PutOptions.SHA256 has %d bytes: give 32 or none", n))
 	}
-	if !isHeader(o.ContentType) {
-		errs = append(errs, fmt.Errorf("PutOptions.ContentType is %q: give at most 255 bytes of printable ASCII", shorten(o.ContentType)))
+	errs = append(errs,
+		checkHeader("PutOptions.ContentType", o.ContentType, maxHeader),
+		checkHeader("PutOptions.CacheControl", o.CacheControl, maxHeader),
+		checkHeader("PutOptions.ContentDisposition", o.ContentDisposition, maxDisposition),
+		checkHeader("PutOptions.ContentEncoding", o.ContentEncoding, maxHeader),
+		checkHeader("PutOptions.ContentLanguage", o.ContentLanguage, maxHeader),
+		checkHeader("PutOptions.Expires", o.Expires, maxHeader))
+	if len(o.Filename) > MaxKey || !utf8.ValidString(o.Filename) {
+		errs = append(errs, fmt.Errorf("PutOptions.Filename is %q: give at most %d bytes of UTF-8",
+			shorten(o.Filename), MaxKey))
 	}
 	size := 0
 	for name, value := range o.Metadata {
 		size += len(name) + len(EncodeMetadata(value))
-		if name == "" || strings.Trim(name, "abcdefghijklmnopqrstuvwxyz0123456789-") != "" || strings.HasPrefix(name, "nines-") {
-			errs = append(errs, fmt.Errorf("PutOptions.Metadata has the name %q: use a-z, 0-9 and -, and no name that begins with nines-", shorten(name)))
+		if name == "" || strings.Trim(name, "abcdefghijklmnopqrstuvwxyz0123456789-_.") != "" || strings.HasPrefix(name, "nines-") {
+			errs = append(errs, fmt.Errorf("PutOptions.Metadata has the name %q: use a-z, 0-9 and -_. and no name that begins with nines-", shorten(name)))
 		}
 		if !utf8.ValidString(value) || strings.ContainsFunc(value, unicode.IsControl) || strings.TrimSpace(value) != value || strings.Contains(value, "=?") {
 			errs = append(errs, fmt.Errorf("PutOptions.Metadata[%q] is %q: use UTF-8 without control characters, without space at the ends and without =?", shorten(name), shorten(value)))
@@ -50,14 +64,21 @@ func (o *PutOptions) check() error {
 	return errors.Join(errs...)
 }
 
-func isHeader(s string) bool {
-	return len(s) <= 255 && strings.TrimSpace(s) == s && !strings.ContainsFunc(s, func(r rune) bool { return r < ' ' || r > '~' })
+func checkHeader(field, value string, limit int) error {
+	if len(value) > limit || strings.TrimSpace(value) != value || !isPrintable(value) {
+		return fmt.Errorf("%s is %q: give at most %d bytes of printable ASCII", field, shorten(value), limit)
+	}
+	return nil
+}
+
+func isPrintable(s string) bool {
+	return !strings.ContainsFunc(s, func(r rune) bool { return r < ' ' || r > '~' })
 }
 
 // EncodeMetadata returns a value of PutOptions.Metadata as it fits into a header: as it is when it is ASCII, else as an encoded word (RFC 2047).
 // It is for drivers.
 func EncodeMetadata(value string) string {
-	if !strings.ContainsFunc(value, func(r rune) bool { return r < ' ' || r > '~' }) {
+	if isPrintable(value) && strings.TrimSpace(value) == value && !strings.Contains(value, "=?") {
 		return value
 	}
 	return "=?utf-8?b?" + base64.StdEncoding.EncodeToString([]byte(value)) + "?="
@@ -91,7 +112,7 @@ func (o *SignOptions) complete(key string) (*SignOptions, error) {
 		if o.Filename != "" {
 			full.Filename = o.Filename
 		}
-		full.ContentType = o.ContentType
+		full.ContentType, full.Inline, full.Size = o.ContentType, o.Inline, o.Size
 	}
 	var errs []error
 	if full.TTL < time.Second || full.TTL > maxTTL {
@@ -100,8 +121,9 @@ func (o *SignOptions) complete(key string) (*SignOptions, error) {
 	if full.Method != "GET" && full.Method != "PUT" {
 		errs = append(errs, fmt.Errorf("SignOptions.Method is %q: use GET or PUT", full.Method))
 	}
-	if !isHeader(full.ContentType) {
-		errs = append(errs, fmt.Errorf("SignOptions.ContentType is %q: give at most 255 bytes of printable ASCII", shorten(full.ContentType)))
+	if full.Size < 0 || full.Size > 0 && full.Method != "PUT" {
+		errs = append(errs, fmt.Errorf("SignOptions.Size is %d: give the length of a PUT, or 0", full.Size))
 	}
+	errs = append(errs, checkHeader("SignOptions.ContentType", full.ContentType, maxHeader))
 	return &full, errors.Join(errs...)
 }

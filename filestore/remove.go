@@ -4,14 +4,12 @@ import (
 	"context"
 	"errors"
 	"io/fs"
-	"maps"
 	"path"
-	"slices"
 	"strings"
 )
 
 const (
-	removeBatch    = 1000 // keys that RemovePrefix deletes between two listings
+	removeBatch    = 1000 // keys that RemovePrefix deletes at once
 	removeAttempts = 3    // deletions of an object that stays in the listing
 )
 
@@ -27,29 +25,26 @@ var errStillListed = errors.New("the storage lists it, but also reports that it 
 // means that the call stopped early, as it does when the storage is down or 10,000 files failed.
 func (s *Store) RemovePrefix(ctx context.Context, dir string) (int, error) {
 	dir = strings.TrimSuffix(dir, "/")
-	if err := s.begin(ctx, "remove", dir); err != nil {
+	if err := s.beginWrite(ctx, "remove", dir); err != nil {
 		return 0, err
 	}
 	r := removal{s: s, prefix: dir + "/", omitted: omissions{}}
 	for {
-		if err := r.nextBatch(ctx); err != nil {
+		if err := r.pass(ctx); err != nil {
 			return r.removed, err
 		}
-		if len(r.batch) == 0 {
+		if len(r.tried) == 0 {
 			return r.removed, r.omitted.err("remove", dir)
-		}
-		if err := r.deleteBatch(ctx); err != nil {
-			return r.removed, err
 		}
 	}
 }
 
-// removal is the state of one RemovePrefix. Every batch is followed by another listing, which
-// confirms the deletions and shows the keys that MinIO hid below a deleted object.
+// removal is the state of one RemovePrefix. The first pass normally deletes everything. The next
+// one confirms that, and finds the keys that a server hid below a deleted object.
 type removal struct {
 	s       *Store
 	prefix  string
-	batch   map[string]*deletion
+	tried   map[string]*deletion // the first maxFailures deletions of the latest pass
 	omitted omissions
 	removed int
 }
@@ -60,63 +55,81 @@ type deletion struct {
 	counted  bool // in removal.removed
 }
 
-// nextBatch replaces the batch with the files to delete next. Once a listing has reached its end,
-// new objects are ignored, so that a busy writer cannot keep the call running.
-func (r *removal) nextBatch(ctx context.Context) error {
-	reachedEnd := r.batch != nil && len(r.batch) < removeBatch
-	next := map[string]*deletion{}
-	for o, err := range r.s.listAll(ctx, r.prefix, "") {
+// pass lists the folder once and deletes in batches as it goes. After a pass of less than one
+// batch, new objects are ignored, so that a busy writer cannot keep the call running.
+func (r *removal) pass(ctx context.Context) error {
+	previous := r.tried
+	takeNew := previous == nil || len(previous) >= removeBatch
+	r.tried = map[string]*deletion{}
+	var batch []*deletion
+	for o, err := range r.s.List(ctx, r.prefix, "") {
 		if err != nil {
 			if err := r.omitted.merge(err); err != nil {
 				return err
 			}
 			break
 		}
-		d := r.batch[o.Key]
-		survived := d != nil && d.Version == o.Version && d.Modified.Equal(o.Modified)
-		if survived && d.counted {
+		d := previous[o.Key]
+		if d == nil || d.Version != o.Version || !d.Modified.Equal(o.Modified) {
+			d = &deletion{Object: o}
+		}
+		if d.counted {
 			d.counted = false
 			r.removed--
 		}
 		switch {
 		case r.omitted[o.Key] != nil:
-		case survived && d.attempts == removeAttempts:
-			r.omitted[o.Key] = errStillListed
-		case survived:
-			next[o.Key] = d
-		case !reachedEnd || r.isBelowBatch(o.Key):
-			next[o.Key] = &deletion{Object: o}
+		case d.attempts == removeAttempts:
+			err = r.omitted.fail(ctx, r.s, o.Key, errStillListed)
+		case d.attempts > 0 || takeNew || isBelow(previous, o.Key):
+			if batch = append(batch, d); len(batch) == removeBatch {
+				err, batch = r.delete(ctx, batch), nil
+			}
 		}
-		if len(next) == removeBatch {
-			break
+		if err != nil {
+			return err
 		}
 	}
-	r.batch = next
-	return nil
+	return r.delete(ctx, batch)
 }
 
-func (r *removal) isBelowBatch(key string) bool {
-	for dir := path.Dir(key); len(dir) > len(r.prefix); dir = path.Dir(dir) {
-		if r.batch[dir] != nil {
+func isBelow(deleted map[string]*deletion, key string) bool {
+	for dir := path.Dir(key); dir != "."; dir = path.Dir(dir) {
+		if deleted[dir] != nil {
 			return true
 		}
 	}
 	return false
 }
 
-func (r *removal) deleteBatch(ctx context.Context) error {
-	for _, key := range slices.Sorted(maps.Keys(r.batch)) {
-		d := r.batch[key]
-		d.attempts++
-		err := r.s.beginListed(ctx, key)
-		if err == nil {
-			err = r.s.delete(ctx, key)
+func (r *removal) delete(ctx context.Context, batch []*deletion) error {
+	if len(batch) == 0 {
+		return nil
+	}
+	keys := make([]string, len(batch))
+	for i, d := range batch {
+		keys[i] = d.Key
+	}
+	failed, err := TryDeleteBatch(ctx, r.s.driver, keys)
+	oneByOne := errors.Is(err, errors.ErrUnsupported)
+	if err != nil && !oneByOne {
+		return r.s.end("remove", strings.TrimSuffix(r.prefix, "/"), err)
+	}
+	for _, d := range batch {
+		if d.attempts++; len(r.tried) < maxFailures {
+			r.tried[d.Key] = d
+		}
+		if oneByOne {
+			err = r.s.Delete(ctx, d.Key)
+		} else {
+			r.s.deletes.Add(1)
+			err = r.s.end("delete", d.Key, failed[d.Key])
 		}
 		if err == nil {
 			d.counted = true
 			r.removed++
 		} else if !errors.Is(err, fs.ErrNotExist) {
-			if err := r.omitted.fail(ctx, r.s, key, err); err != nil {
+			if err := r.omitted.fail(ctx, r.s, d.Key, err); err != nil {
 				return err
 			}
 		}

@@ -147,3 +147,14 @@ func (r ctxReader) Read(b []byte) (int, error) {
 	}
 	return r.r.Read(b)
 }
+
+// WriteTo lets a driver use content that is already in memory without copying it.
+func (r ctxReader) WriteTo(w io.Writer) (int64, error) {
+	if r.ctx.Err() != nil {
+		return 0, r.ctx.Err()
+	}
+	if _, isString := r.r.(*strings.Reader); isString { // Its WriteTo would copy the whole string.
+		return io.Copy(w, struct{ io.Reader }{r})
+	}
+	return io.Copy(w, r.r)
+}

@@ -1,12 +1,13 @@
 package filestore
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"io/fs"
-	"iter"
+	"math"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -30,29 +31,38 @@ func New(d Driver) *Store {
 	return &Store{driver: d}
 }
 
-// begin is the entry of every call with a key.
-func (s *Store) begin(ctx context.Context, op, key string) error {
+// begin starts a call on an existing object, whose name need not be a valid key.
+func (s *Store) begin(ctx context.Context, op, name string) error {
 	if s.closed.Load() {
 		return ErrClosed
 	}
 	if err := ctx.Err(); err != nil {
-		return fmt.Errorf("filestore: %s %q: %w", op, shorten(key), err)
+		return fmt.Errorf("filestore: %s %q: %w", op, shorten(name), err)
 	}
-	if err := s.checkKey(key); err != nil {
-		return fmt.Errorf("filestore: %s: %w", op, err)
+	if err := s.checkConfined(name); err != nil {
+		return fmt.Errorf("filestore: %s: %w", op, cmp.Or(CheckKey(name), err))
 	}
 	return nil
 }
 
-// beginListed is begin for a name that the driver has listed, which need not be a valid key.
-func (s *Store) beginListed(ctx context.Context, name string) error {
-	if s.closed.Load() {
-		return ErrClosed
+// beginWrite is begin for a call that changes the store.
+func (s *Store) beginWrite(ctx context.Context, op, name string) error {
+	err := s.begin(ctx, op, name)
+	if err == nil && s.driver.Capabilities().ReadOnly {
+		return fmt.Errorf("filestore: %s %q: %w", op, name, ErrReadOnly)
 	}
-	if err := ctx.Err(); err != nil {
+	return err
+}
+
+// beginCreate is beginWrite for a call that can create an object, which needs a valid key.
+func (s *Store) beginCreate(ctx context.Context, op, key string) error {
+	if err := s.beginWrite(ctx, op, key); err != nil {
 		return err
 	}
-	return s.checkConfined(name)
+	if err := CheckKey(key); err != nil {
+		return fmt.Errorf("filestore: %s: %w", op, err)
+	}
+	return nil
 }
 
 // end counts and wraps the error of a driver.
@@ -63,13 +73,16 @@ func (s *Store) end(op, key string, err error) error {
 	if !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, fs.ErrExist) && !errors.Is(err, ErrPrecondition) {
 		s.failures.Add(1)
 	}
+	if op != "list" {
+		err = blameName(key, err)
+	}
 	return fmt.Errorf("filestore: %s %q: %w", op, key, err)
 }
 
 // Put stores what r gives as key. See Driver.Put and PutOptions. It returns when ctx ends, also while r does not answer; then one Read of r may
 // still be going on, else r is the caller's again.
 func (s *Store) Put(ctx context.Context, key string, r io.Reader, opts *PutOptions) (Object, error) {
-	if err := s.begin(ctx, "put", key); err != nil {
+	if err := s.beginCreate(ctx, "put", key); err != nil {
 		return Object{}, err
 	}
 	if opts == nil {
@@ -77,6 +90,20 @@ func (s *Store) Put(ctx context.Context, key string, r io.Reader, opts *PutOptio
 	}
 	if err := opts.check(); err != nil {
 		return Object{}, fmt.Errorf("filestore: put %q: %w", key, err)
+	}
+	if opts.Filename != "" {
+		opts = new(*opts)
+		inline := strings.HasPrefix(opts.ContentDisposition, "inline")
+		opts.ContentDisposition = Disposition(opts.Filename, inline)
+	}
+	return s.put(ctx, key, r, opts)
+}
+
+// put is Put without the checks of names and values, which a migration must keep as they are.
+func (s *Store) put(ctx context.Context, key string, r io.Reader, opts *PutOptions) (Object, error) {
+	if opts.headers() != [5]string{} && !s.driver.Capabilities().Headers {
+		return Object{}, s.end("put", key,
+			fmt.Errorf("%w: this driver stores no HTTP headers or file name", errors.ErrUnsupported))
 	}
 	s.puts.Add(1)
 	began := time.Now()
@@ -101,10 +128,9 @@ func (s *Store) Get(ctx context.Context, key string, opts *GetOptions) (io.ReadC
 	if opts.Offset < 0 || opts.Length < 0 {
 		return nil, Object{}, fmt.Errorf("filestore: get %q: offset %d, length %d: neither may be negative", key, opts.Offset, opts.Length)
 	}
-	return s.get(ctx, key, opts)
-}
-
-func (s *Store) get(ctx context.Context, key string, opts *GetOptions) (io.ReadCloser, Object, error) {
+	if opts.Length >= math.MaxInt64-opts.Offset { // The end of the range would overflow.
+		opts = &GetOptions{Offset: opts.Offset}
+	}
 	s.gets.Add(1)
 	began := time.Now()
 	r, o, err := s.driver.Get(ctx, key, opts)
@@ -152,68 +178,11 @@ func (s *Store) Stat(ctx context.Context, key string) (Object, error) {
 
 // Delete removes an object; fs.ErrNotExist when it is not there.
 func (s *Store) Delete(ctx context.Context, key string) error {
-	if err := s.begin(ctx, "delete", key); err != nil {
+	if err := s.beginWrite(ctx, "delete", key); err != nil {
 		return err
 	}
-	return s.delete(ctx, key)
-}
-
-func (s *Store) delete(ctx context.Context, key string) error {
 	s.deletes.Add(1)
 	return s.end("delete", key, s.driver.Delete(ctx, key))
-}
-
-// List yields the objects whose key begins with prefix, in the order of their keys' bytes. See Driver.List. The only delimiters are "" and "/".
-//
-// An error is always the last item. If the storage has files that List cannot yield (a name that is
-// not a valid key, a link to a folder or out of the store, an unreadable folder), List first yields
-// all other objects and then an *OmittedError that names those files.
-func (s *Store) List(ctx context.Context, prefix, delimiter string) iter.Seq2[Object, error] {
-	return func(yield func(Object, error) bool) {
-		omitted := omissions{}
-		for o, err := range s.listAll(ctx, prefix, delimiter) {
-			if err != nil {
-				if err := omitted.merge(err); err != nil {
-					yield(Object{}, err)
-					return
-				}
-			} else if err := s.checkKey(strings.TrimSuffix(o.Key, delimiter)); err != nil {
-				omitted[o.Key] = fmt.Errorf("%w: rename it in the storage", err)
-			} else if !yield(o, nil) {
-				return
-			}
-		}
-		if err := omitted.err("list", prefix); err != nil {
-			yield(Object{}, err)
-		}
-	}
-}
-
-// listAll is List with what is there under names that are no keys.
-func (s *Store) listAll(ctx context.Context, prefix, delimiter string) iter.Seq2[Object, error] {
-	return func(yield func(Object, error) bool) {
-		if s.closed.Load() {
-			yield(Object{}, ErrClosed)
-			return
-		}
-		if err := s.checkPrefix(prefix); err != nil {
-			yield(Object{}, fmt.Errorf("filestore: list: %w", err))
-			return
-		}
-		if delimiter != "" && delimiter != "/" {
-			yield(Object{}, fmt.Errorf("filestore: list: delimiter %q: %w: use none or a slash", delimiter, errors.ErrUnsupported))
-			return
-		}
-		s.lists.Add(1)
-		for o, err := range s.driver.List(ctx, prefix, delimiter) {
-			if strings.HasPrefix(o.Key, Reserved) {
-				continue
-			}
-			if !yield(o, s.end("list", prefix, err)) || err != nil {
-				return
-			}
-		}
-	}
 }
 
 // Capabilities tells what the store can do.
@@ -225,10 +194,13 @@ func (s *Store) Check(ctx context.Context) error {
 	if s.closed.Load() {
 		return ErrClosed
 	}
+	if s.driver.Capabilities().ReadOnly {
+		return s.checkReadable(ctx)
+	}
 	key := Reserved + "check/" + newID()
 	want := newID()
 	if _, err := s.driver.Put(ctx, key, strings.NewReader(want), &PutOptions{Size: int64(len(want))}); err != nil {
-		return &checkError{err: fmt.Errorf("filestore: the store cannot be written: %w", err), remedy: "see that the storage is mounted, writable and not full"}
+		return storageFault(fmt.Errorf("the store cannot be written: %w", err))
 	}
 	got, err := s.read(ctx, key)
 	if err == nil && string(got) != want {
@@ -238,7 +210,14 @@ func (s *Store) Check(ctx context.Context) error {
 		err = delErr
 	}
 	if err != nil {
-		return &checkError{err: fmt.Errorf("filestore: the store cannot be read back: %w", err), remedy: "see that the storage is mounted and healthy"}
+		return storageFault(fmt.Errorf("the store cannot be read back: %w", err))
+	}
+	return nil
+}
+
+func (s *Store) checkReadable(ctx context.Context) error {
+	if _, err := s.read(ctx, idKey); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return storageFault(fmt.Errorf("the store cannot be read: %w", err))
 	}
 	return nil
 }
@@ -259,6 +238,17 @@ func (s *Store) Close() error {
 		return nil
 	}
 	return s.driver.Close()
+}
+
+// storageFault is the result of a Check that the storage failed. Only the wrong store is more than
+// a warning.
+func storageFault(err error) error {
+	err = fmt.Errorf("filestore: %w", err)
+	if errors.Is(err, ErrNotShared) {
+		return &checkError{err: err, remedy: remedyShared}
+	}
+	const remedy = "check that the storage is mounted or reachable, writable and not full"
+	return &checkError{err: err, remedy: remedy, warning: true}
 }
 
 // checkError is a finding of a Check.

@@ -40,6 +40,9 @@ func (c *copying) whole(ctx context.Context, key string, seen *streamed) (bool, 
 		return false, err
 	}
 	defer r.Close()
+	if o.SHA256 == nil {
+		o.SHA256 = o.RecordedSHA256
+	}
 	h := sha256.New()
 	n, err := io.Copy(io.MultiWriter(h, seen), r)
 	switch {

@@ -40,7 +40,7 @@ func (s *Store) Zip(ctx context.Context, w io.Writer, dir string, opts *ZipOptio
 	}
 	z := zip.NewWriter(w)
 	omitted := omissions{}
-	for o, err := range s.listAll(ctx, prefix, "") {
+	for o, err := range s.List(ctx, prefix, "") {
 		if err != nil {
 			if err := omitted.merge(err); err != nil {
 				return err
@@ -72,9 +72,6 @@ var entryEscaper = strings.NewReplacer(`\`, "%5C", ":", "%3A", " ", "%20", "%", 
 
 // openEntry opens a listed file and chooses its name in the archive.
 func (s *Store) openEntry(ctx context.Context, prefix, key string) (io.ReadCloser, *zip.FileHeader, error) {
-	if err := s.beginListed(ctx, key); err != nil {
-		return nil, nil, err
-	}
 	name := strings.TrimPrefix(key, prefix)
 	if !utf8.ValidString(name) || strings.ContainsFunc(name, unicode.IsControl) {
 		return nil, nil, CheckKey(key) // Extractors drop such bytes, which can leave "..".
@@ -87,7 +84,7 @@ func (s *Store) openEntry(ctx context.Context, prefix, key string) (io.ReadClose
 			return nil, nil, err
 		}
 	}
-	r, o, err := s.get(ctx, key, &GetOptions{})
+	r, o, err := s.Get(ctx, key, nil)
 	return r, &zip.FileHeader{Name: name, Modified: o.Modified.UTC().Truncate(time.Second)}, err
 }
 

@@ -60,10 +60,9 @@ func (d *driver) Put(ctx context.Context, key string, r io.Reader, opts *filesto
 		return filestore.Object{}, err
 	}
 	d.version++
-	o := filestore.Object{
-		Key: key, Size: int64(len(content)), Version: strconv.FormatUint(d.version, 10), SHA256: sum[:],
-		ContentType: opts.ContentType, Modified: time.Now(), Metadata: maps.Clone(opts.Metadata),
-	}
+	o := opts.Object(key)
+	o.Size, o.SHA256 = int64(len(content)), sum[:]
+	o.Version, o.Modified = strconv.FormatUint(d.version, 10), time.Now()
 	d.objects[key] = object{o, content}
 	return clone(o), nil
 }
@@ -153,7 +152,7 @@ func (d *driver) List(ctx context.Context, prefix, delimiter string) iter.Seq2[f
 }
 
 func (d *driver) Capabilities() filestore.Capabilities {
-	return filestore.Capabilities{IfAbsent: true, IfMatch: true, LiteralBackslash: true}
+	return filestore.Capabilities{IfAbsent: true, IfMatch: true, LiteralBackslash: true, Headers: true}
 }
 
 func (d *driver) Close() error { return nil }

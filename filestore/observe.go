@@ -1,0 +1,156 @@
+package filestore
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"io"
+	"iter"
+	"time"
+)
+
+// Operation is one call of a driver that Observe tells of.
+type Operation struct {
+	Name     string        // put, get, stat, delete, list, copy, append or sign
+	Key      string        // or prefix
+	Bytes    int64         // of content, written or read
+	Duration time.Duration // of the call; of a get up to the Close of its reader
+	Err      error         // what it returned; of a get also what reading returned
+}
+
+// Observe returns a store that calls done after every operation of its driver, for latencies, traces or logs. done is called on the goroutine
+// of the operation: it must be quick and safe for concurrent use. Closing the result closes s's driver.
+func Observe(s *Store, done func(Operation)) *Store {
+	return Wrap(s, func(d Driver) Driver { return &observed{d, done} })
+}
+
+type observed struct {
+	Driver
+	done func(Operation)
+}
+
+func (d *observed) tell(name, key string, began time.Time, bytes int64, err error) {
+	d.done(Operation{Name: name, Key: key, Bytes: bytes, Duration: time.Since(began), Err: err})
+}
+
+func (d *observed) Put(ctx context.Context, key string, r io.Reader, opts *PutOptions) (Object, error) {
+	began := time.Now()
+	o, err := d.Driver.Put(ctx, key, r, opts)
+	d.tell("put", key, began, o.Size, err)
+	return o, err
+}
+
+func (d *observed) Get(ctx context.Context, key string, opts *GetOptions) (io.ReadCloser, Object, error) {
+	began := time.Now()
+	r, o, err := d.Driver.Get(ctx, key, opts)
+	if err != nil {
+		d.tell("get", key, began, 0, err)
+		return nil, o, err
+	}
+	return &observedReader{ReadCloser: r, d: d, key: key, began: began}, o, nil
+}
+
+type observedReader struct {
+	io.ReadCloser
+	d     *observed
+	key   string
+	began time.Time
+	n     int64
+	err   error
+	told  bool
+}
+
+func (r *observedReader) Read(b []byte) (int, error) {
+	n, err := r.ReadCloser.Read(b)
+	r.n += int64(n)
+	if err != nil && err != io.EOF {
+		r.err = err
+	}
+	return n, err
+}
+
+func (r *observedReader) Close() error {
+	err := r.ReadCloser.Close()
+	if !r.told {
+		r.told = true
+		r.d.tell("get", r.key, r.began, r.n, r.err)
+	}
+	return err
+}
+
+func (d *observed) Stat(ctx context.Context, key string) (Object, error) {
+	began := time.Now()
+	o, err := d.Driver.Stat(ctx, key)
+	d.tell("stat", key, began, 0, err)
+	return o, err
+}
+
+func (d *observed) Delete(ctx context.Context, key string) error {
+	began := time.Now()
+	err := d.Driver.Delete(ctx, key)
+	d.tell("delete", key, began, 0, err)
+	return err
+}
+
+func (d *observed) DeleteBatch(ctx context.Context, keys []string) (map[string]error, error) {
+	began := time.Now()
+	failed, err := TryDeleteBatch(ctx, d.Driver, keys)
+	if !errors.Is(err, errors.ErrUnsupported) {
+		for _, key := range keys {
+			d.tell("delete", key, began, 0, cmp.Or(err, failed[key]))
+		}
+	}
+	return failed, err
+}
+
+func (d *observed) Rename(ctx context.Context, from, to string) error {
+	began := time.Now()
+	err := TryRename(ctx, d.Driver, from, to)
+	if !errors.Is(err, errors.ErrUnsupported) {
+		d.tell("rename", from, began, 0, err)
+	}
+	return err
+}
+
+func (d *observed) List(ctx context.Context, prefix, delimiter string) iter.Seq2[Object, error] {
+	return d.ListAfter(ctx, prefix, delimiter, "")
+}
+
+func (d *observed) ListAfter(ctx context.Context, prefix, delimiter, after string) iter.Seq2[Object, error] {
+	return func(yield func(Object, error) bool) {
+		began := time.Now()
+		var failed error
+		defer func() { d.tell("list", prefix, began, 0, failed) }()
+		for o, err := range TryListAfter(ctx, d.Driver, prefix, delimiter, after) {
+			failed = err
+			if !yield(o, err) {
+				return
+			}
+		}
+	}
+}
+
+func (d *observed) Copy(ctx context.Context, from, to string) (Object, error) {
+	began := time.Now()
+	o, err := TryCopy(ctx, d.Driver, from, to)
+	if !errors.Is(err, errors.ErrUnsupported) {
+		d.tell("copy", from, began, o.Size, err)
+	}
+	return o, err
+}
+
+func (d *observed) Append(ctx context.Context, key string, r io.Reader, opts *AppendOptions) (Object, error) {
+	began := time.Now()
+	o, err := TryAppend(ctx, d.Driver, key, r, opts)
+	if !errors.Is(err, errors.ErrUnsupported) {
+		d.tell("append", key, began, o.Size, err)
+	}
+	return o, err
+}
+
+func (d *observed) SignedURL(ctx context.Context, key string, opts *SignOptions) (string, error) {
+	began := time.Now()
+	url, err := TrySign(ctx, d.Driver, key, opts)
+	d.tell("sign", key, began, 0, err)
+	return url, err
+}

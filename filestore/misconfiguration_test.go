@@ -79,24 +79,6 @@ var wrong = map[string]func(t *testing.T) (first *filestore.Store, second func()
 			return dir(t, mount), nil
 		}
 	},
-	"read-only": func(t *testing.T) (*filestore.Store, func() (*filestore.Store, error)) {
-		path := nastest.Scratch(t)
-		return dir(t, path), func() (*filestore.Store, error) {
-			nas := nastest.Mount(t, path, nastest.Options{Cache: 3 * time.Second})
-			s := dir(t, nas.Dir) // opened before the mount became read-only: else Open says it
-			nas.Fail(syscall.EROFS, nastest.Create, nastest.Write, nastest.Mkdir, nastest.Rename, nastest.Link, nastest.Unlink)
-			return s, nil
-		}
-	},
-	"full": func(t *testing.T) (*filestore.Store, func() (*filestore.Store, error)) {
-		path := nastest.Scratch(t)
-		return dir(t, path), func() (*filestore.Store, error) {
-			nas := nastest.Mount(t, path, nastest.Options{Cache: 3 * time.Second})
-			s := dir(t, nas.Dir)
-			nas.Fail(syscall.ENOSPC, nastest.Write)
-			return s, nil
-		}
-	},
 	"other prefix": func(t *testing.T) (*filestore.Store, func() (*filestore.Store, error)) {
 		server := lab.SharedS3(t)
 		name := server.Bucket()
@@ -155,9 +137,7 @@ func TestNewcomerWithTheWrongStore(t *testing.T) {
 				return decided(found)
 			})
 			t.Log(time.Since(began), found)
-			if name != "read-only" && name != "full" {
-				require.ErrorIs(t, found, filestore.ErrNotShared)
-			}
+			require.ErrorIs(t, found, filestore.ErrNotShared)
 			var r interface{ Remedy() string }
 			require.ErrorAs(t, found, &r)
 			require.NotEmpty(t, r.Remedy())
@@ -194,8 +174,8 @@ func TestTwoNewcomersWithTheirOwnStores(t *testing.T) {
 	}
 }
 
-// What happens to a member that was proven: its storage goes away, becomes read-only or full, is another one, or hangs. That member is red, the
-// others go on.
+// What happens to a member that was proven: its storage goes away, becomes read-only or full, is another one, or hangs. That member warns, or is
+// red if its store is gone. The others stay ready.
 func TestStoreThatIsLostLater(t *testing.T) {
 	t.Parallel()
 	for name, harm := range map[string]func(nas *nastest.NAS){
@@ -214,7 +194,7 @@ func TestStoreThatIsLostLater(t *testing.T) {
 			a, b, c := start(t, n.join("a"), dir(t, path)), start(t, n.join("b"), dir(t, path)), start(t, n.join("c"), dir(t, nas.Dir))
 			proven(t, n, a, b, c)
 			harm(nas)
-			eventually(t, "red", func() bool { return isRed(c) })
+			eventually(t, "noticed", func() bool { return !isGreen(c) && isRed(c) == (name == "gone") })
 			for range 20 {
 				require.False(t, isRed(a), a.Check(t.Context()))
 				require.False(t, isRed(b), b.Check(t.Context()))
@@ -279,7 +259,7 @@ func TestOneOfTwoIsSeparatedLater(t *testing.T) {
 	eventually(t, "green again", func() bool { return isGreen(a) && isGreen(b) })
 }
 
-// Storage that hangs is red, though nothing returns.
+// Storage that hangs is a warning, though nothing returns.
 func TestHungStore(t *testing.T) {
 	t.Parallel()
 	path := nastest.Scratch(t)
@@ -293,9 +273,9 @@ func TestHungStore(t *testing.T) {
 		<-release
 		return 0
 	})
-	eventually(t, "red", func() bool {
+	eventually(t, "a warning", func() bool {
 		err := p.Check(t.Context())
-		return isRed(p) && strings.Contains(fmt.Sprint(err), "has not answered")
+		return !isRed(p) && strings.Contains(fmt.Sprint(err), "has not answered")
 	})
 	bye, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()

@@ -24,7 +24,7 @@ const (
 const (
 	answerSum   = 1 // and the SHA-256 of what was read
 	answerError = 2 // and why it could not be read, though the storage works
-	answerFault = 3 // and what is wrong with the storage: the member is red itself
+	answerFault = 3 // and what is wrong with the storage
 )
 
 // The first byte of a verdict.
@@ -56,7 +56,7 @@ func (p *Proof) round(ctx context.Context) {
 	p.fault = err
 	due := p.dueLocked(alive)
 	p.mu.Unlock()
-	if err == nil && len(due) > 0 {
+	if err == nil && len(due) > 0 && !p.cfg.Store.Capabilities().ReadOnly {
 		if err := p.probe(ctx, due); err != nil && ctx.Err() == nil {
 			p.mu.Lock()
 			p.fault = err
@@ -90,7 +90,7 @@ func (p *Proof) own(ctx context.Context, alive []string) error {
 			return err
 		}
 		p.mu.Lock()
-		p.identified = time.Now()
+		p.identified, p.wrongStore = time.Now(), nil
 		p.mu.Unlock()
 	}
 	if check {
@@ -113,6 +113,9 @@ func (p *Proof) timed(use func() error) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.began = time.Time{}
+	if errors.Is(err, ErrNotShared) {
+		p.wrongStore = err
+	}
 	return err
 }
 
@@ -151,16 +154,18 @@ func (p *Proof) dueLocked(alive []string) []string {
 
 // settleLocked notes that this member agrees with all others, and reports whether it is the first time.
 func (p *Proof) settleLocked() bool {
-	if p.established || p.fault != nil {
+	if p.established || p.wrongStore != nil {
 		return false
 	}
+	confirmed := p.id != ""
 	for id, o := range p.peers {
 		if p.disagreementLocked(id, o) != nil || p.waitingLocked(id, o) {
 			return false
 		}
+		confirmed = confirmed && p.told[id].code == verdictOK
 	}
-	p.established = true
-	return true
+	p.admitted, p.established = true, confirmed || !p.passiveLocked()
+	return p.established
 }
 
 // identify reads the store's ID and tells it to the others. It makes one only when no member has one: an empty directory in a cluster that has a
@@ -178,6 +183,9 @@ func (p *Proof) identify(ctx context.Context, alive []string) error {
 		}
 		if known != "" {
 			return fmt.Errorf("%w: the store lost its ID", ErrNotShared)
+		}
+		if p.cfg.Store.Capabilities().ReadOnly {
+			return nil
 		}
 		b, err = p.makeID(ctx)
 	}
@@ -466,7 +474,7 @@ func (p *Proof) answer(ctx context.Context, from string, payload []byte) ([]byte
 	return append([]byte{answerError}, err.Error()...), nil
 }
 
-// lost tells whether this member's own storage is why a probe could not be read: then it is red, and not who asked.
+// lost tells whether this member's own storage is why a probe could not be read.
 func (p *Proof) lost(ctx context.Context, err error) error {
 	if errors.Is(err, fs.ErrNotExist) {
 		p.mu.Lock()

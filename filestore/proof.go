@@ -1,6 +1,7 @@
 package filestore
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -70,6 +71,7 @@ type Proof struct {
 
 	mu          sync.Mutex
 	fault       error     // of this process's own store; nil when it works
+	wrongStore  error     // the last ErrNotShared of the storage; other failures do not clear it
 	id          string    // the store's, once known
 	began       time.Time // of the use of the storage that is going on; zero when none is
 	identified  time.Time // last look at the ID
@@ -78,6 +80,7 @@ type Proof struct {
 	told        map[string]verdict // what others found of this member
 	ready       bool               // the first round is over
 	established bool               // agreed with all others once
+	admitted    bool               // became ready while passive; later members do not make it wait again
 	stats       ProofStats
 
 	live   text   // under the name that is used again; of the round
@@ -178,6 +181,9 @@ func (p *Proof) Run(ctx context.Context) error {
 	}
 	cancel()
 	wg.Wait()
+	if p.live.key != "" {
+		p.remove(ctx, p.live.key)
+	}
 	return nil
 }
 
@@ -201,26 +207,23 @@ func (p *Proof) Stats() ProofStats {
 	return s
 }
 
-// Check returns nil when this process's store works and every other member that answers sees it. It does no I/O. Until the others have
-// been asked and have told what they found, it is an error: nothing should be written yet. Later a member that could not be asked, or that
-// has another store while this one was proven, is a warning: that member is red itself.
+// Check returns nil if this node's storage works and every member that responds sees the same store.
+// It does no I/O.
+//
+// A node should be unready only if the error is not a warning. That is so while a joining node waits
+// for its first probes, and when this node has the wrong store (ErrNotShared). Every other error has
+// a method Warning that returns true: a storage that is full, throttled, unreachable or hung, and a
+// member that does not respond or has the wrong store itself. All nodes share the storage, so taking
+// them out of service for its faults would also stop the work that needs no files.
 func (p *Proof) Check(context.Context) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.life.Closed() {
 		return ErrClosed
 	}
-	if !p.began.IsZero() && time.Since(p.began) > p.limits.hang {
-		return &checkError{
-			err:    fmt.Errorf("filestore: the store has not answered for %s", time.Since(p.began).Round(time.Second)),
-			remedy: "see why the storage hangs: the mount, its server, the network",
-		}
-	}
-	if !p.ready || p.fault != nil {
-		err := p.fault
-		if err == nil {
-			err = errNotProbed
-		}
+	fault := p.storageFaultLocked()
+	if p.wrongStore != nil || fault == nil && !p.ready {
+		err := cmp.Or(p.wrongStore, errNotProbed)
 		return &checkError{err: fmt.Errorf("filestore: %w", err), remedy: remedyShared}
 	}
 	var warning error
@@ -231,13 +234,30 @@ func (p *Proof) Check(context.Context) error {
 			return &checkError{err: err, remedy: remedyShared}
 		case err != nil:
 			warning = &checkError{err: err, remedy: "see to that member: it says itself what is wrong", warning: true}
-		case !p.established && p.waitingLocked(id, o):
+		case !p.established && !p.admitted && p.waitingLocked(id, o):
 			return &checkError{err: fmt.Errorf("filestore: member %s has not yet told whether it sees this store", id), remedy: "wait a moment; see why it does not answer"}
 		case o.fault != nil && !o.shared && warning == nil:
 			warning = &checkError{err: o.fault, remedy: "see why that member does not answer", warning: true}
 		}
 	}
-	return warning
+	return cmp.Or(fault, warning)
+}
+
+// storageFaultLocked returns a warning if this node's storage fails or hangs.
+func (p *Proof) storageFaultLocked() error {
+	if waited := time.Since(p.began); !p.began.IsZero() && waited > p.limits.hang {
+		return storageFault(fmt.Errorf("the store has not answered for %s", waited.Round(time.Second)))
+	}
+	if p.fault == nil || p.fault == errNotProbed {
+		return nil
+	}
+	return storageFault(p.fault)
+}
+
+// passiveLocked reports whether this node cannot write probes. It then relies on store IDs and on
+// the probes of the other members.
+func (p *Proof) passiveLocked() bool {
+	return p.cfg.Store.Capabilities().ReadOnly || p.storageFaultLocked() != nil
 }
 
 const remedyShared = "give every node the same shared directory or bucket, mounted and writable, and restart the one that differs"
@@ -249,6 +269,11 @@ func (p *Proof) disagreementLocked(id string, o *peer) error {
 	}
 	if v := p.told[id]; v.code == verdictWrong {
 		return fmt.Errorf("%w: member %s says: %s", ErrNotShared, id, v.text)
+	}
+	if p.id != "" && p.passiveLocked() && p.cfg.Cluster.Tag(id, provenTag) != "" {
+		if other := p.cfg.Cluster.Tag(id, idTag); other != "" && other != p.id {
+			return fmt.Errorf("%w: this store has ID %s, member %s has ID %s", ErrNotShared, p.id, id, other)
+		}
 	}
 	return nil
 }
@@ -278,6 +303,8 @@ func (p *Proof) atFaultLocked(id string) bool {
 func (p *Proof) waitingLocked(id string, o *peer) bool {
 	v := p.told[id]
 	switch {
+	case p.passiveLocked():
+		return v.code != verdictOK && time.Since(o.since) < p.limits.answer
 	case v.code == verdictPending || !o.stale.IsZero():
 		return true
 	case !o.answered: // it may just be starting too

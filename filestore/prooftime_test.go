@@ -45,8 +45,8 @@ func TestProvenAtOnce(t *testing.T) {
 	})
 }
 
-// A storage that hangs is red after 5 s without an answer, which is 10 s after it began at the latest, and green when it goes on.
-func TestStorageThatHangsIsRed(t *testing.T) {
+// A storage that hangs is a warning after 5 s without an answer, which is 10 s after it began at the latest, and green when it goes on.
+func TestStorageThatHangsIsAWarning(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := &net{members: map[string]*member{}}
 		s, faults := filestoretest.NewFaults(memstore.Open())
@@ -62,7 +62,7 @@ func TestStorageThatHangsIsRed(t *testing.T) {
 		require.NoError(t, p.Check(t.Context()), "a moment is no fault")
 		time.Sleep(7 * time.Second)
 		require.ErrorContains(t, p.Check(t.Context()), "has not answered for")
-		require.True(t, isRed(p))
+		require.False(t, isRed(p))
 		faults.Heal()
 		close(release)
 		synctest.Wait()
@@ -70,7 +70,7 @@ func TestStorageThatHangsIsRed(t *testing.T) {
 	})
 }
 
-// A member tries its own storage without being asked: one that takes no writes any more is red within 11 s, also when it is alone.
+// A member tries its own storage without being asked: one that takes no writes any more warns within 11 s, also when it is alone.
 func TestStorageIsTriedByItsMember(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := &net{members: map[string]*member{}}
@@ -82,13 +82,14 @@ func TestStorageIsTriedByItsMember(t *testing.T) {
 		faults.Fail(full, "put")
 		time.Sleep(11 * time.Second)
 		require.ErrorIs(t, p.Check(t.Context()), full)
+		require.False(t, isRed(p))
 		faults.Heal()
 		time.Sleep(time.Second)
 		require.NoError(t, p.Check(t.Context()))
 	})
 }
 
-// A member that cannot read what it is asked for tries its own storage in the same moment: it is red, and who asked is not.
+// A member that cannot read what it is asked for tries its own storage in the same moment: it reports the fault, and both stay ready.
 func TestMemberThatIsAskedTriesItsOwnStorage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n, shared := &net{members: map[string]*member{}}, memstore.Open()

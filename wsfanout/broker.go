@@ -65,6 +65,7 @@ type engine interface {
 	Tick(now time.Duration)
 	Paused(now, gap time.Duration)
 	Behind(now time.Duration, peer string, behind bool)
+	Resync(now time.Duration, peer string)
 	Drain(now time.Duration)
 	MayLeave() bool
 	Leave(now time.Duration)

@@ -11,8 +11,17 @@ import (
 	"time"
 )
 
-// Transport carries frames between hubs; *cluster.Node satisfies it. For each ordered pair of processes what is posted arrives in order and
-// without loss, or the Fate of the process at the other end becomes dead or failed.
+// Transport carries frames between hubs; *cluster.Node satisfies it. Between two processes, frames
+// arrive in order and without loss while neither considers the other dead or failed.
+//
+// A Transport may have two more methods, which a wrapper around a *cluster.Node should forward:
+//
+//	HandleLoss(topic string, fn func(peer string, session uint64)) (stop func())
+//	Zone(id string) string
+//
+// HandleLoss calls fn on both ends of a link that lost frames, before any later frame is handled.
+// Without it, the hub assumes a loss whenever a member returns. Zone names the failure domain of a
+// member; the hub then keeps the two copies of a topic in different zones.
 type Transport interface {
 	ID() string            // of this process start, never used again
 	Alive() []string       // members, this process included; nil until the first look around is done
@@ -47,10 +56,11 @@ type Config struct {
 	// Authorize tells whether a client may subscribe to a topic. ErrForbidden is final; after other errors clients ask again, with growing pauses.
 	// nil: clients cannot subscribe, only Conn.Subscribe does it for them.
 	Authorize func(ctx context.Context, id Identity, topic string) error
-	// Reauthorize is asked about every socket after this node was out of reach of others, or stood still, and may have missed a Revoke: before anything
-	// is shown again, at most 16 at once. Authorize is then asked about each topic that a client has subscribed to. ErrForbidden closes the
-	// socket with 4003, or ends the subscription; other errors are asked again for 10 s, then the socket is closed with 1013. nil: whoever was
-	// authenticated still is.
+	// Reauthorize is called for every socket after this node was paused or cut off from the majority
+	// and may have missed a Revoke. Delivery to the socket waits for it, and at most 16 calls run at
+	// once. Authorize is then called for each topic that the client has subscribed to. ErrForbidden
+	// closes the socket with 4003 or ends the subscription. Other errors are retried for 10 s, and
+	// then the socket is closed with 1013. If Reauthorize is nil, identities stay valid.
 	Reauthorize func(ctx context.Context, id Identity) error
 	// OnConnect runs once for each socket, before its first frame is read. It may subscribe. An error closes the socket.
 	OnConnect func(ctx context.Context, c *Conn) error

@@ -50,7 +50,7 @@
 //   - A socket that stands still costs less than 2 KiB: it has positions in rings that all share, and no queue. It holds up nobody.
 //   - A message for few never waits for the rest of one for many: topics with more than 256 subscribers here are served in slices.
 //   - However many clients come back to a node at once, it asks the home of a topic once for all that miss the same.
-//   - [Hub.Revoke] closes the sockets of all nodes in its view. One that was out of reach hears of it before anything else, asks the application
+//   - [Hub.Revoke] closes the sockets of all nodes in its view. One that was cut off from the majority hears of it before anything else, asks the application
 //     ([Config.Reauthorize], Authorize) about all its sockets, and shows nothing in between. Who has signed in again since stays.
 //   - Once a socket is closing, its frames are ignored and the contexts of its callbacks are canceled.
 //     If a client disconnects during a callback, the hub notices within a second, or by its pings if
@@ -73,10 +73,12 @@
 //	what happens                     what clients and callers see
 //	a node crashes                   its clients come back elsewhere and resume; publishes wait for the take-over: the slowest member's detection and two round trips
 //	a partition                      the same on each side; a gap on both when it ends. Revoked users are closed then
-//	a process stands still           nothing it does afterwards can harm; it reports not ready for 2 s, and authorizes its sockets again
+//	a process stands still           nothing it does afterwards can harm; it reports not ready for 2 s, and authorizes its sockets again.
+//	                                 The other nodes keep delivering
 //	a client reads slowly            the topic's SlowPolicy; with Resume it is closed with 4008 when the ring has moved on, and told a gap when it resumes
 //	a client takes nothing           after 30 s it is cut; its positions are worth what the rings hold
-//	a peer cannot be posted to       it counts as dead for the rest of its process's life: a hole in a link is never bridged
+//	a link loses messages            both hubs resynchronize; clients get the messages or a gap
+//	a zone fails                     like one crash: members with zones keep the two copies apart
 //	a publish is not acknowledged    ErrUncertain after 30 s, or when its context ends first: publish again with the same ID
 //	too many sockets or frames       503 with Retry-After, or a close code (below)
 //	this node falls behind           publishers to the large topic wait; then the links of peers
@@ -84,7 +86,7 @@
 //	of reach                         bounds of the rings
 //	Authenticate says no             401 or 403; clients stay away
 //	the application's database is    503 for new sockets, denied with code failed for topics: clients go on asking, with growing pauses. Sockets that are
-//	away                             open stay
+//	away                             open stay, except on a node that must authorize them again
 //	a callback panics                the socket that it was for is closed; a gap stays unfilled. The stack is in the log
 //
 // # Protocol

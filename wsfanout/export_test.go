@@ -20,7 +20,7 @@ func (h *Hub) Partitions() int { return cmp.Or(h.partitions, wire.Partitions) }
 func (h *Hub) Misses(id string) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	return h.peerLocked(id).away
+	return h.peerLocked(id).away != nil
 }
 
 // HasLeft reports whether a peer has said that it has handed everything over.
@@ -113,6 +113,7 @@ func (h *Hub) SimulateUser(user, topic string, conn net.Conn) (err error) {
 	c := &Conn{hub: h, id: user, who: Identity{User: user}, sock: h.pool.Adopt(conn), subs: map[string]*sub{}}
 	h.with(func() {
 		h.conns[c] = struct{}{}
+		h.users[user] = map[*Conn]struct{}{c: {}}
 		err = h.attachLocked(c, topic, h.optionsOf(topic), cursor.Cursor{}, 0)
 	})
 	return err
@@ -186,4 +187,11 @@ func (h *Hub) BehindNow() (n int) {
 		}
 	})
 	return n
+}
+
+// SimulatePause makes the hub notice a pause of its process at the next input.
+func (h *Hub) SimulatePause(d time.Duration) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.last -= d
 }

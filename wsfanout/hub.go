@@ -246,6 +246,7 @@ func (h *Hub) Run(ctx context.Context) error {
 	begun, err := h.begin(ctx, changed)
 	if begun {
 		if t := h.cfg.Transport; t != nil {
+			defer h.watchLosses()()
 			stopHandle = t.Handle(transportTopic, h.receive)
 		}
 		h.setAccept(true) // before anything can say that this node is ready

@@ -20,6 +20,8 @@ const (
 	helloFor   = 3 * time.Second // a member that has not answered by then runs no hub
 	helloAgain = 10 * time.Second
 
+	postTimeout = time.Minute // how long a frame that the transport refuses is retried
+
 	peerBehind = 16 << 20 // bytes of records that wait for a peer's link, above which it is sent no more
 )
 
@@ -38,6 +40,9 @@ type control struct {
 	Roster   []present    `json:"roster,omitempty"`   // who is anywhere, from the home
 	Who      *present     `json:"who,omitempty"`      // a question to the home
 	Here     *present     `json:"here,omitempty"`     // its answer
+
+	Resync  bool `json:"resync,omitempty"`  // earlier frames between the two hubs may have been lost
+	Stalled bool `json:"stalled,omitempty"` // with Ack: the sender has just resumed from a pause
 }
 
 // peer is another process. Its queue is carried by one goroutine, so that what is posted to it keeps its order.
@@ -50,13 +55,13 @@ type peer struct {
 	joining  bool
 	draining bool
 	left     bool          // it has handed over and stopped
-	stopped  bool          // its hub has stopped without that, or its link has given up
+	stopped  bool          // its hub has stopped without that, or has sent an unreadable frame
 	first    time.Duration // when it was first seen alive
 	asked    time.Duration // when it was greeted last
 	hello    uint64        // number of that
 	answered time.Duration // when its last answer came; 0: never
 	greeted  time.Duration // when it was answered last; 0: never
-	away     bool          // it has left the view without having ended, as far as this node knows
+	away     *absence      // non-nil while the peer is out of the view
 	told     uint64        // number of the last revocation that it has been told
 	items    []item
 	queued   int  // bytes of records in items
@@ -65,6 +70,9 @@ type peer struct {
 	sending  bool
 	bulk     [][]byte // frames for the bulk lane
 	bulking  bool
+
+	interrupted bool // frames were lost and the hubs have not resynchronized yet
+	unsure      bool // the peer was away, and the transport does not report losses
 }
 
 // item is a batch of protocol messages or a control, in the order of their making.
@@ -84,7 +92,7 @@ func (h *Hub) peerLocked(id string) *peer {
 
 // push queues for the peer; h.mu is held. What has been revoked goes first.
 func (p *peer) push(messages []wire.Message, c *control) {
-	if p.left || p.stopped || p.h.ctx == nil || p.id == p.h.id {
+	if p.left || p.stopped || p.interrupted || p.h.ctx == nil || p.id == p.h.id {
 		return
 	}
 	p.tellRevoked()
@@ -106,8 +114,7 @@ func (p *peer) push(messages []wire.Message, c *control) {
 	}
 }
 
-// send carries the queue to the transport until it is empty. A process that cannot be posted to any more is given up as a whole: going on
-// after a hole would break the order that the protocol stands on.
+// send passes the queue to the transport until it is empty.
 func (p *peer) send(ctx context.Context) {
 	h := p.h
 	for {
@@ -126,43 +133,39 @@ func (p *peer) send(ctx context.Context) {
 		p.queued, p.posting = 0, p.queued
 		h.mu.Unlock()
 		for _, b := range encodeItems(items) {
-			if err := p.post(ctx, b); err != nil {
-				h.mu.Lock()
-				p.sending, p.items, p.queued, p.posting = false, nil, 0, 0
-				h.mu.Unlock()
-				if ctx.Err() == nil {
-					h.giveUp(p, err)
-				}
-				return
+			if !p.post(ctx, b) {
+				break
 			}
 		}
 	}
 }
 
-// post keeps trying while the membership has not given the process up.
-func (p *peer) post(ctx context.Context, b []byte) error {
-	t := p.h.cfg.Transport
-	deadline := time.Now().Add(drainTime)
-	for {
-		err := t.Post(ctx, p.id, transportTopic, b)
-		if err == nil || ctx.Err() != nil || time.Now().After(deadline) {
-			return err
+// post retries a frame until the transport accepts it, which leaves no hole in the link. If that
+// takes too long or the link has a hole already, post interrupts the link and returns false.
+func (p *peer) post(ctx context.Context, b []byte) bool {
+	h := p.h
+	deadline := h.now() + postTimeout
+	for h.cfg.Transport.Post(ctx, p.id, transportTopic, b) != nil {
+		h.mu.Lock()
+		failed := p.interrupted || p.left || p.stopped || ctx.Err() != nil || h.now() > deadline
+		if failed {
+			p.interrupt()
 		}
-		switch home.ParseFate(t.Fate(p.id)) {
-		case home.Dead, home.Left, home.Failed:
-			return err
+		h.mu.Unlock()
+		if failed {
+			return false
 		}
 		select {
 		case <-ctx.Done():
-			return ctx.Err()
 		case <-time.After(50 * time.Millisecond):
 		}
 	}
+	return true
 }
 
 // pushBulk queues frames for the bulk lane; h.mu is held. They may be lost: who waits for them asks again.
 func (p *peer) pushBulk(messages []wire.Message) {
-	if p.left || p.stopped || p.h.ctx == nil || p.id == p.h.id {
+	if p.left || p.stopped || p.interrupted || p.h.ctx == nil || p.id == p.h.id {
 		return
 	}
 	for _, b := range wire.Encode(messages) {
@@ -240,7 +243,7 @@ func (h *Hub) receive(ctx context.Context, from string, payload []byte) ([]byte,
 	case kindProtocol:
 		messages, err := wire.Decode(payload[1:])
 		if err != nil {
-			// A frame that cannot be read is a hole like any other.
+			// Resynchronizing would only repeat a frame that this version cannot read.
 			h.mu.Lock()
 			p := h.peerLocked(from)
 			h.mu.Unlock()
@@ -252,10 +255,8 @@ func (h *Hub) receive(ctx context.Context, from string, payload []byte) ([]byte,
 		}
 		h.input(func() {
 			if p := h.peerLocked(from); !p.stopped {
-				if p.away {
-					p.away = false
-					h.doubtLocked(p)
-				}
+				h.returnedLocked(p)
+				p.resume()
 				h.node.Receive(h.now(), from, messages)
 			}
 		})
@@ -287,13 +288,19 @@ func (h *Hub) control(from string, c *control) {
 	news := h.known(from)
 	h.mu.Lock()
 	p := h.peerLocked(from)
+	h.lockedInput(func() {
+		if c.Resync && !p.interrupted {
+			p.resync()
+		}
+		p.resume()
+	})
 	if c.Ack != 0 {
 		p.answered = h.now()
-		h.answeredLocked(from, c.Ack)
+		h.answeredLocked(from, c.Ack, c.Stalled)
 	}
 	if c.Hello != 0 {
-		p.push(nil, &control{Ack: c.Hello, Drain: h.life.Closed(), Joining: !h.settled})
-		p.greeted = h.now()
+		p.push(nil, nil) // revocations, whose times count from the previous response
+		p.push(nil, p.respond(c.Hello))
 	}
 	if (c.Hello != 0 || c.Ack != 0) && p.joining != c.Joining {
 		p.joining, news = c.Joining, true
@@ -308,6 +315,7 @@ func (h *Hub) control(from string, c *control) {
 		p.stopped, news = true, true
 	}
 	h.mu.Unlock()
+	h.flush()
 	if news {
 		h.look()
 	}
@@ -340,9 +348,12 @@ func (h *Hub) viewLocked() home.View {
 	if alive == nil { // it has stopped before this hub: that says nothing about the others
 		alive = h.lastAlive
 	}
+	h.awayLocked(h.lastAlive, alive)
 	h.lastAlive = alive
-	h.awayLocked(alive)
 	v := home.View{Settled: alive != nil, Alive: []string{h.id}, Fate: h.fateLocked}
+	if t, ok := t.(interface{ Zone(id string) string }); ok {
+		v.Zone = t.Zone
+	}
 	for _, id := range alive {
 		if id == h.id {
 			continue
@@ -397,7 +408,13 @@ func (h *Hub) fateLocked(id string) home.Fate {
 
 // look gives the node the present view, and forgets the users of nodes that are gone.
 func (h *Hub) look() {
-	h.input(func() { h.node.SetView(h.now(), h.viewLocked()) })
+	h.input(func() {
+		view := h.viewLocked()
+		for _, id := range h.lastAlive {
+			h.peerLocked(id).resume()
+		}
+		h.node.SetView(h.now(), view)
+	})
 	h.presenceKeep()
 }
 
@@ -416,6 +433,7 @@ func (h *Hub) greet() {
 		if id == h.id || p.left || p.stopped {
 			continue
 		}
+		again = again || p.interrupted
 		if p.hub {
 			if p.answered == 0 && now-p.asked >= helloEvery || now-p.asked >= helloAgain {
 				p.greet()
@@ -438,6 +456,13 @@ func (p *peer) greet() {
 	p.asked = p.h.now()
 	p.hello++
 	p.push(nil, &control{Hello: p.hello, Joining: !p.h.settled})
+}
+
+// respond returns the response to a greeting. The caller holds h.mu and queues it.
+func (p *peer) respond(hello uint64) *control {
+	h := p.h
+	p.greeted = h.now()
+	return &control{Ack: hello, Drain: h.life.Closed(), Joining: !h.settled, Stalled: h.stalledLocked()}
 }
 
 func (h *Hub) drainLockedPeers() {

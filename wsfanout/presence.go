@@ -472,3 +472,11 @@ func (h *Hub) presenceKeep() {
 		}
 	})
 }
+
+// presenceResyncLocked replaces the reports of a node, some of which may have been lost.
+func (h *Hub) presenceResyncLocked(id string) {
+	for topic, r := range h.presence.rosters {
+		h.partLocked(topic, r, id, false)
+	}
+	h.tellOne(id, &control{Again: true})
+}

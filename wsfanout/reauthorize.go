@@ -9,13 +9,15 @@ import (
 	"time"
 
 	"github.com/nines-go/nines/wsfanout/internal/frame"
-	"github.com/nines-go/nines/wsfanout/internal/home"
 	"github.com/nines-go/nines/wsfanout/internal/sock"
 )
 
-// A node that was out of reach may have missed a revocation. When it is back it shows nothing to anybody before the peers that it has met again have
-// answered, which they do after telling what was revoked, and before the application has authorized its sockets once more. Meanwhile sockets are like
-// slow ones: they have positions, and go on from there.
+// A node that was paused or cut off may have missed a revocation. When it returns, it delivers
+// nothing until its peers have sent their revocations and the application has authorized its
+// sockets again. The sockets keep their positions meanwhile, like slow ones.
+//
+// Nodes that stayed in the majority keep delivering. A returning peer sends its revocations before
+// any message, so they need no further check.
 
 const (
 	doubtTime     = 2 * time.Second // for peers to answer; one that does not is out of reach again
@@ -23,32 +25,53 @@ const (
 	reauthTimeout = 10 * time.Second
 )
 
-// doubt is guarded by hub.mu.
+// doubt is a pending reauthorization. It is guarded by hub.mu.
 type doubt struct {
 	peers map[string]uint64 // that have to answer, and to which greeting; nil: none
 	since time.Duration
 	round uint64 // grows with each reason to doubt
+	ask   bool   // this node was the absent one, so the application must be asked
 }
 
-// awayLocked notes peers that have left the view without having ended, and begins to doubt when one of them is back.
-func (h *Hub) awayLocked(alive []string) {
+// An absence is a period in which a peer is out of the view.
+type absence struct {
+	before int  // members when it began
+	cutOff bool // at some time, no more than half of them were left
+}
+
+// awayLocked records which peers have left or rejoined the view.
+func (h *Hub) awayLocked(before, alive []string) {
 	for id, p := range h.peers {
-		if !p.hub || p.left || p.stopped || id == h.id {
-			continue
+		switch {
+		case !p.hub || p.left || p.stopped || id == h.id:
+		case slices.Contains(alive, id):
+			h.returnedLocked(p)
+		case p.away == nil && slices.Contains(before, id):
+			p.away = &absence{before: len(before)}
 		}
-		if slices.Contains(alive, id) {
-			if p.away {
-				p.away = false
-				h.doubtLocked(p)
-			}
-			continue
-		}
-		switch home.ParseFate(h.cfg.Transport.Fate(id)) {
-		case home.Left, home.Dead:
-		default:
-			p.away = true
+		if p.away != nil && 2*len(alive) <= p.away.before {
+			p.away.cutOff = true
 		}
 	}
+}
+
+// returnedLocked ends the absence of a peer, if there is one.
+func (h *Hub) returnedLocked(p *peer) {
+	if p.away == nil {
+		return
+	}
+	if _, ok := h.cfg.Transport.(lossReporter); !ok {
+		p.unsure = true
+	}
+	if p.away.cutOff {
+		h.doubtLocked(p)
+	}
+	p.away = nil
+}
+
+// stalledLocked reports whether a pause of this process explains its latest absence.
+func (h *Hub) stalledLocked() bool {
+	return h.pausedAt != 0 && h.now()-h.pausedAt < 2*doubtTime
 }
 
 // doubtLocked holds all sockets until the peer has answered.
@@ -74,6 +97,7 @@ func (h *Hub) pausedLocked() {
 	}
 	if len(peers) > 0 {
 		h.doubtLocked(peers...)
+		h.doubt.ask = true
 	}
 }
 
@@ -84,8 +108,9 @@ func (h *Hub) holdLocked() {
 }
 
 // answeredLocked ends the doubt about a peer, unless it has answered to an earlier greeting.
-func (h *Hub) answeredLocked(id string, hello uint64) {
+func (h *Hub) answeredLocked(id string, hello uint64, stalled bool) {
 	if n, ok := h.doubt.peers[id]; ok && hello >= n {
+		h.doubt.ask = h.doubt.ask || !stalled
 		if delete(h.doubt.peers, id); len(h.doubt.peers) == 0 {
 			h.trustLocked()
 		}
@@ -97,13 +122,30 @@ func (h *Hub) doubtTick() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.doubt.peers != nil && h.now()-h.doubt.since > doubtTime {
+		h.doubt.ask = true
 		h.trustLocked()
 	}
 }
 
 func (h *Hub) trustLocked() {
 	h.doubt.peers = nil
-	h.spawnLocked(h.reauthorize)
+	round, ask := h.doubt.round, h.doubt.ask
+	h.spawnLocked(func(ctx context.Context) {
+		if !ask {
+			h.with(func() {
+				for c := range h.conns {
+					h.releaseLocked(c, round)
+				}
+			})
+			return
+		}
+		h.reauthorize(ctx)
+		h.mu.Lock()
+		defer h.mu.Unlock()
+		if h.doubt.round == round {
+			h.doubt.ask = false
+		}
+	})
 }
 
 // reauthorize asks the application about all sockets that are held.
@@ -176,17 +218,20 @@ func (h *Hub) reauthorizeConn(ctx context.Context, c *Conn) {
 			return
 		}
 	}
-	h.with(func() {
-		h.mu.Lock()
-		again := h.doubt.peers != nil || h.doubt.round != round // out of reach once more: the next round lets it go
-		h.mu.Unlock()
-		if !again {
-			c.held, c.waking = false, false
-			c.released = true
-			h.roomLocked(c)
-			c.released = false
-		}
-	})
+	h.with(func() { h.releaseLocked(c, round) })
+}
+
+// releaseLocked resumes delivery to a held socket, unless a later round is responsible for it.
+func (h *Hub) releaseLocked(c *Conn, round uint64) {
+	h.mu.Lock()
+	again := h.doubt.peers != nil || h.doubt.round != round
+	h.mu.Unlock()
+	if c.held && !again {
+		c.held, c.waking = false, false
+		c.released = true
+		h.roomLocked(c)
+		c.released = false
+	}
 }
 
 // verdict is what the application says about a socket.

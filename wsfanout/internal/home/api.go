@@ -67,7 +67,7 @@ const (
 	Draining      // a member that is about to leave: it takes no new homes
 	Joining       // a member that has not had its first look around: it takes no homes yet
 	Left          // said goodbye
-	Dead          // proven dead
+	Dead          // reported dead, which can be refuted
 	Failed        // given up
 )
 
@@ -102,6 +102,9 @@ type View struct {
 	// Fate answers for any process. The Node calls it from within any of its methods until the next View, so it must be
 	// fast and must not call the Node.
 	Fate func(id string) Fate
+	// Zone returns the failure domain of a process, or "" if it has none. It may be nil, and is
+	// called like Fate.
+	Zone func(id string) string
 }
 
 // A ClientID names a local subscriber. The shell gives it, one for each connection, never 0 and never the same again.
@@ -127,8 +130,7 @@ type Output struct {
 }
 
 // A Frame is what one peer has to get. The shell encodes it with wire.Encode and posts the results in order. All frames
-// ever taken for one peer must arrive in order and without loss, or that peer must be given up as a whole: its Fate
-// becomes Dead or Failed and nothing that it sent is given to Receive any more.
+// for one peer must arrive in order, and both nodes must learn of a loss through Resync.
 type Frame struct {
 	To       string
 	Bulk     bool // on the bulk lane: no order against other frames, and may be lost

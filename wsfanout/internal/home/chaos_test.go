@@ -200,6 +200,26 @@ var configs = map[string]simConfig{
 			})
 		},
 	},
+	"lossy": { // lost frames alone cause no gap
+		nodes: 3, partitions: 2, topics: 3, messages: 40, clients: 6, slowLinks: 0.05, noGap: true, span: 15 * time.Second,
+		faults: func(s *sim) { s.anytime(12, s.dropFrames) },
+	},
+	"lossymoves": {
+		nodes: 3, partitions: 2, topics: 3, messages: 40, clients: 6, slowLinks: 0.1, span: 15 * time.Second,
+		node: home.Config{HotBytes: 250, Moves: 1},
+		faults: func(s *sim) {
+			s.anytime(20, s.dropFrames)
+			s.anytime(3, func() { s.join() })
+		},
+	},
+	"refuted": {
+		nodes: 4, partitions: 2, topics: 3, messages: 40, clients: 6, slowLinks: 0.1, oneCopyMay: true, pairMay: true, refutable: true,
+		faults: func(s *sim) {
+			s.anytime(20, s.dropFrames)
+			s.anytime(6, s.reportDead)
+			s.anytime(5, s.anything)
+		},
+	},
 	"pair": {
 		nodes: 2, partitions: 1, topics: 2, messages: 25, clients: 4, slowLinks: 0.1, oneCopyMay: true, pairMay: true,
 		faults: func(s *sim) {

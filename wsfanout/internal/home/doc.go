@@ -99,6 +99,10 @@
 //     for it (Hold, 2 s), then it is a gap. Re-replicated, for P1, means that this is done too. Of planned moves eight happen at once.
 //   - R23 After a pause a home has its replica confirm it before it answers anything, and for SoloDelay the node holds nothing against
 //     others that vanished.
+//   - R24 When a link has lost frames, a replica refuses further records of the term and its leader
+//     proposes a new one, as does a proposer that has asked the peer. ACTIVE, OFFER, subscriptions,
+//     publishes and returns are sent again. A process that was reported dead may rejoin the view.
+//   - R25 A leader with a zone chooses its replica among the members of other zones, if any exist.
 //
 // # Known limits
 //

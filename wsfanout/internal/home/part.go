@@ -38,6 +38,8 @@ type part struct {
 	orphans  []wire.Tip // ends of branches that this node gave up
 	returned *returned  // what was sent to the home of active
 
+	interrupted Term // records of this term may have been lost, so later ones are refused (R24)
+
 	fetch  *fetching // older records of cp that were asked for
 	moving bool      // counts among Node.moves
 	queued bool      // a planned move waits for its turn

@@ -204,7 +204,7 @@ func (p *part) appendRecord(topic string, kind wire.Kind, id string, data []byte
 // onRep is R13.
 func (p *part) onRep(from string, m *wire.Rep) {
 	n := p.n
-	fenced := p.cp == nil || p.cp.acc != m.G || p.promised.Term != m.G
+	fenced := p.cp == nil || p.cp.acc != m.G || p.promised.Term != m.G || p.interrupted == m.G
 	if !n.on(ruleFence) {
 		fenced = p.cp == nil
 	}

@@ -41,6 +41,14 @@ func rankBy(order, nodes []string, self string) (first, second string) {
 	return first, second
 }
 
+func hashAll(nodes []string) []uint64 {
+	hashes := make([]uint64, len(nodes))
+	for i, id := range nodes {
+		hashes[i] = fnv1a(id)
+	}
+	return hashes
+}
+
 func fnv1a(s string) uint64 {
 	h := uint64(14695981039346656037)
 	for i := 0; i < len(s); i++ {

@@ -58,6 +58,7 @@ type simConfig struct {
 	node       home.Config
 	span       time.Duration // over which messages are published
 	verbose    bool
+	refutable  bool // a process that was reported dead can return
 	oneCopyMay bool // an acknowledgement with one copy may be lost silently
 	pairMay    bool // so may one whose home and replica both crashed
 }
@@ -92,6 +93,8 @@ type link struct {
 	cut  bool
 	held []heldFrame
 	gen  int
+
+	dropping int // number of faults that make the link lose every frame
 }
 
 type heldFrame struct{ frame []byte }
@@ -285,7 +288,7 @@ func (s *sim) sees(p *process, id string, f home.Fate) {
 		return
 	}
 	old := s.fates[p.id][id]
-	if old == home.Left || old == home.Dead {
+	if old == home.Left || old == home.Dead && !s.cfg.refutable {
 		return
 	}
 	if id != p.id && s.nodes[id] == nil && (f == home.Alive || f == home.Draining || f == home.Joining) {
@@ -370,6 +373,9 @@ func (s *sim) post(from, to string, frame []byte) {
 	l := s.link(from, to)
 	if l.cut {
 		l.held = append(l.held, heldFrame{frame})
+		return
+	}
+	if l.dropping > 0 {
 		return
 	}
 	l.last = max(l.last, s.now+s.delay())

@@ -18,6 +18,7 @@ type view struct {
 	settled bool
 	alive   []string // as the membership says
 	fateOf  func(id string) Fate
+	zoneOf  func(id string) string
 
 	contacts map[string]time.Duration // processes known by contact → until when
 	named    map[string]string        // those of them that have only been named by a proposer → that one
@@ -25,8 +26,8 @@ type view struct {
 	members  []string // alive and contacts, ascending
 	views    uint64   // counts changes of members
 	eligible []string // members that neither drain nor join; all, if that leaves none
+	replicas []string // eligible members that this node may choose as its replica
 	known    map[string]bool
-	hashes   []uint64 // of eligible
 
 	alone       time.Duration // since when this node sees nobody else
 	pausedUntil time.Duration // until when a process that vanished from the membership is kept (R23)
@@ -71,6 +72,7 @@ func (n *Node) setView(v View) {
 	if v.Fate != nil {
 		n.fateOf = v.Fate
 	}
+	n.zoneOf = v.Zone
 	settles := v.Settled && !n.settled
 	if settles {
 		n.settled, n.alone = true, n.now
@@ -196,11 +198,13 @@ func (n *Node) lookAround() {
 			n.known[id] = true
 		}
 	}
-	same := slices.Equal(members, n.members) && slices.Equal(eligible, n.eligible)
+	replicas := n.otherZones(eligible)
+	same := slices.Equal(members, n.members) && slices.Equal(eligible, n.eligible) &&
+		slices.Equal(replicas, n.replicas)
 	if len(members) == 1 && len(n.members) != 1 {
 		n.alone = n.now
 	}
-	n.members, n.eligible = members, eligible
+	n.members, n.eligible, n.replicas = members, eligible, replicas
 	if !same {
 		n.views++
 	}
@@ -214,13 +218,11 @@ func (n *Node) lookAround() {
 		}
 		return
 	}
-	n.hashes = n.hashes[:0]
-	for _, id := range eligible {
-		n.hashes = append(n.hashes, fnv1a(id))
-	}
+	hashes, replicaHashes := hashAll(eligible), hashAll(replicas)
 	for i := range n.parts {
 		p := &n.parts[i]
-		p.first, p.second = rank(p.id, eligible, n.hashes, n.cfg.ID)
+		p.first, _ = rank(p.id, eligible, hashes, n.cfg.ID)
+		_, p.second = rank(p.id, replicas, replicaHashes, n.cfg.ID)
 		if n.order != nil {
 			p.first, p.second = rankBy(n.order, eligible, n.cfg.ID)
 		}
@@ -228,6 +230,23 @@ func (n *Node) lookAround() {
 	for i := range n.parts {
 		n.parts[i].viewChanged(added)
 	}
+}
+
+// otherZones returns the members known to be in another zone than this node, or all of them if
+// there is none. Only the leader of a partition chooses its replica, so nodes need not agree.
+func (n *Node) otherZones(members []string) []string {
+	if n.zoneOf == nil || n.zoneOf(n.cfg.ID) == "" {
+		return members
+	}
+	own := n.zoneOf(n.cfg.ID)
+	others := slices.DeleteFunc(slices.Clone(members), func(id string) bool {
+		zone := n.zoneOf(id)
+		return zone == own || zone == ""
+	})
+	if len(others) == 0 {
+		return members
+	}
+	return others
 }
 
 // forgetKnown bounds what is remembered of processes that are gone.

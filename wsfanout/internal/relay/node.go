@@ -247,3 +247,6 @@ func (n *Node) Stats() home.Stats {
 	}
 	return s
 }
+
+// Resync does nothing, because records travel through the broker and not between hubs.
+func (n *Node) Resync(time.Duration, string) {}

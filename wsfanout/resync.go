@@ -1,0 +1,53 @@
+package wsfanout
+
+// A lossReporter is a Transport that reports lost frames on both ends of a link.
+type lossReporter interface {
+	HandleLoss(topic string, fn func(peer string, session uint64)) (stop func())
+}
+
+// watchLosses registers the hub for the transport's loss reports, if it makes any.
+func (h *Hub) watchLosses() (stop func()) {
+	t, ok := h.cfg.Transport.(lossReporter)
+	if !ok {
+		return func() {}
+	}
+	return t.HandleLoss(transportTopic, func(id string, _ uint64) {
+		h.mu.Lock()
+		h.peerLocked(id).interrupt()
+		h.mu.Unlock()
+		h.look()
+	})
+}
+
+// interrupt records that frames to or from the peer were lost. Nothing is queued until the peer is
+// reachable again, because it has usually crashed. The caller holds h.mu.
+func (p *peer) interrupt() {
+	p.interrupted = true
+	p.items, p.queued, p.bulk = nil, 0, nil
+}
+
+// resume repairs an interrupted link and asks the peer to do the same. It runs as an input of the
+// protocol, before the next frame of the peer is handled.
+func (p *peer) resume() {
+	if !p.interrupted && !p.unsure || p.left || p.stopped {
+		return
+	}
+	p.h.log.Warn("messages between two hubs may have been lost; resynchronizing", "peer", p.id)
+	p.interrupted, p.unsure = false, false
+	// The peer may have missed the response from which revocation times are counted. Both hubs
+	// count from this one, whose number is too low to end a pending reauthorization.
+	c := p.respond(1)
+	c.Resync = true
+	p.items = append(p.items, item{control: c})
+	p.resync()
+}
+
+// resync repeats everything that lost frames may have carried: revocations, the greeting, requests
+// of the topic protocol and presence reports.
+func (p *peer) resync() {
+	h := p.h
+	p.told = 0
+	p.greet()
+	h.node.Resync(h.now(), p.id)
+	h.outbox = append(h.outbox, step{fn: func() { h.presenceResyncLocked(p.id) }})
+}

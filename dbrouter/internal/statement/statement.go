@@ -4,9 +4,9 @@ package statement
 
 import (
 	"slices"
-	"strings"
 
 	"github.com/nines-go/nines/internal/dialect"
+	"github.com/nines-go/nines/internal/sqltoken"
 )
 
 // Atomic reports whether query, sent outside a transaction, commits either completely or not at all.
@@ -71,11 +71,7 @@ func (h head) endsTx(d dialect.Dialect) bool {
 // holds reports whether ok accepts every well-formed reading of query, and there is one. Session
 // settings decide between which quotes a backslash escapes, so there can be several readings.
 func holds(d dialect.Dialect, query string, ok func([]head) bool) (readable bool) {
-	modes := []string{``, `'`, `'"`}
-	if !strings.Contains(query, `\`) {
-		modes = modes[:1]
-	}
-	for _, escaping := range modes {
+	for _, escaping := range sqltoken.EscapeModes(d, query) {
 		heads, wellFormed := split(d, query, escaping)
 		if wellFormed && !ok(heads) {
 			return false

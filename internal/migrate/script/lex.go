@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/nines-go/nines/internal/dialect"
+	"github.com/nines-go/nines/internal/sqltoken"
 )
 
 // Syntax is a dialect together with the session settings that change how it quotes.
@@ -17,16 +18,17 @@ type Syntax struct {
 	Mode string
 }
 
-// escapes reports whether a backslash escapes the next character between such quotes.
-func (s Syntax) escapes(quote byte) bool {
-	switch s.Dialect {
-	case dialect.Postgres:
-		return quote == '\'' && strings.EqualFold(s.Mode, "off")
-	case dialect.MySQL:
-		literal := quote == '\'' || quote == '"' && !strings.Contains(s.Mode, "ANSI")
-		return literal && !strings.Contains(s.Mode, "NO_BACKSLASH_ESCAPES")
+// escapes returns the quotes between which a backslash escapes the next character.
+func (s Syntax) escapes() string {
+	switch {
+	case s.Dialect == dialect.Postgres && strings.EqualFold(s.Mode, "off"):
+		return `'`
+	case s.Dialect != dialect.MySQL || strings.Contains(s.Mode, "NO_BACKSLASH_ESCAPES"):
+		return ""
+	case strings.Contains(s.Mode, "ANSI"):
+		return `'`
 	}
-	return false
+	return `'"`
 }
 
 type kind int
@@ -50,16 +52,13 @@ type lexer struct {
 	executable bool   // inside /*! ... */
 }
 
-var (
-	dollarTag    = regexp.MustCompile(`^\$([A-Za-z_[:^ascii:]][\w[:^ascii:]]*)?\$`)
-	versionStart = regexp.MustCompile(`^/\*M?!\d*`)
-	continuation = regexp.MustCompile(`^[ \t\r]*(--.*)?\n(\s|--.*\n)*'`)
-)
+var versionStart = regexp.MustCompile(`^/\*M?!\d*`)
 
 // next returns the kind and length of the token that s starts with. previous is the preceding word
 // of the statement, and lineStart says that only white space precedes s on its line.
 func (l *lexer) next(s, previous string, lineStart bool) (kind, int, error) {
-	mysql, postgres := l.Dialect == dialect.MySQL, l.Dialect == dialect.Postgres
+	mysql := l.Dialect == dialect.MySQL
+	syntax := sqltoken.Syntax{Dialect: l.Dialect, Escapes: l.escapes()}
 	switch c := s[0]; {
 	case c <= ' ':
 		return space, 1, nil
@@ -67,7 +66,7 @@ func (l *lexer) next(s, previous string, lineStart bool) (kind, int, error) {
 		return space, len(BOM), nil
 	case l.atDelimiter(s):
 		return delimiter, len(l.delimiter), nil
-	case strings.HasPrefix(s, "--") && (!mysql || lineStart || !tightComment(s)), mysql && c == '#':
+	case lineStart && strings.HasPrefix(s, "--"):
 		return lineComment, len(firstLine(s)), nil
 	case mysql && c == '/' && versionStart.MatchString(s):
 		l.executable = true
@@ -75,21 +74,27 @@ func (l *lexer) next(s, previous string, lineStart bool) (kind, int, error) {
 	case l.executable && strings.HasPrefix(s, "*/"):
 		l.executable = false
 		return versionMark, 2, nil
-	case strings.HasPrefix(s, "/*"):
-		return scanComment(s, postgres)
-	case c == '\'', c == '"', c == '`' && !postgres:
-		return l.scanQuoted(s, 0, l.escapes(c))
-	case postgres && (c == 'E' || c == 'e') && strings.HasPrefix(s[1:], "'"):
-		return l.scanQuoted(s, 1, true)
-	case c == '[' && l.Dialect == dialect.SQLite:
-		return scanBetween(s, "[", "]")
-	case c == '$' && (postgres || mysql && previous == "AS") && dollarTag.MatchString(s):
-		tag := dollarTag.FindString(s)
-		return scanBetween(s, tag, tag)
+	case mysql && c == '$' && previous == "AS":
+		syntax.Dialect = dialect.Postgres // MySQL has dollar quotes only around a routine's body
 	}
-	n := 1
-	for inWord(s[0]) && n < len(s) && inWord(s[n]) && !l.atDelimiter(s[n:]) {
-		n++
+	k, n := syntax.Next(s)
+	switch k {
+	case sqltoken.LineComment:
+		return lineComment, len(firstLine(s)), nil
+	case sqltoken.BlockComment:
+		return blockComment, n, nil
+	case sqltoken.Quoted:
+		return quoted, n, nil
+	case sqltoken.Unterminated:
+		if s[0] == '/' {
+			return 0, 0, errors.New("the comment /* is never closed")
+		}
+		return 0, 0, fmt.Errorf("the quote %s is never closed", s[:n])
+	}
+	for i := 1; i < n; i++ {
+		if l.atDelimiter(s[i:]) {
+			return bare, i, nil
+		}
 	}
 	return bare, n, nil
 }
@@ -101,49 +106,7 @@ func (l *lexer) atDelimiter(s string) bool {
 // tightComment reports whether s starts with two dashes and no space, which is no comment to MySQL.
 func tightComment(s string) bool { return len(s) > 2 && s[:2] == "--" && s[2] > ' ' }
 
-func inWord(c byte) bool {
-	return c == '_' || c == '$' || c >= 0x80 || '0' <= c && c <= '9' || 'a' <= c|0x20 && c|0x20 <= 'z'
-}
-
 func firstLine(s string) string {
 	line, _, _ := strings.Cut(s, "\n")
 	return line
-}
-
-func (l *lexer) scanQuoted(s string, open int, escapes bool) (kind, int, error) {
-	quote := s[open]
-	for i := open + 1; i < len(s); i++ {
-		switch {
-		case s[i] == '\\' && escapes, s[i] == quote && i+1 < len(s) && s[i+1] == quote:
-			i++
-		case s[i] != quote:
-		case escapes && l.Dialect == dialect.Postgres && continuation.MatchString(s[i+1:]):
-			i += len(continuation.FindString(s[i+1:])) // an E string continues on the next line
-		default:
-			return quoted, i + 1, nil
-		}
-	}
-	return 0, 0, fmt.Errorf("the quote %c is never closed", quote)
-}
-
-func scanBetween(s, open, end string) (kind, int, error) {
-	i := strings.Index(s[len(open):], end)
-	if i < 0 {
-		return 0, 0, fmt.Errorf("the quote %s is never closed", open)
-	}
-	return quoted, len(open) + i + len(end), nil
-}
-
-func scanComment(s string, nests bool) (kind, int, error) {
-	for i, depth := 2, 1; i+1 < len(s); i++ {
-		switch pair := s[i : i+2]; {
-		case pair == "*/" && depth == 1:
-			return blockComment, i + 2, nil
-		case pair == "*/":
-			i, depth = i+1, depth-1
-		case pair == "/*" && nests:
-			i, depth = i+1, depth+1
-		}
-	}
-	return 0, 0, errors.New("the comment /* is never closed")
 }

@@ -7,6 +7,7 @@ import (
 	"reflect"
 
 	"github.com/nines-go/nines/dbrouter/internal/sqlconn"
+	"github.com/nines-go/nines/dbrouter/internal/sqlscan"
 	"github.com/nines-go/nines/internal/datasource"
 	"github.com/nines-go/nines/internal/dialect"
 )
@@ -34,7 +35,7 @@ func newConnector(cfg *Config, dsn string, p purpose, setup [][]string, maxLeft 
 		Disconnected: func(err error) bool { return stateFault(err) == FaultConnection },
 	}
 	if p == forReads && len(setup) > 0 {
-		c.ChangesSession = func(query string) bool { return outlasts(d, query) }
+		c.ChangesSession = func(query string) bool { return sqlscan.ChangesSession(d, query) }
 	}
 	if cfg.Connector != nil {
 		if c.Base, err = cfg.Connector(dsn); err != nil {

@@ -61,17 +61,7 @@ func Moves(ctx context.Context, wg *sync.WaitGroup, dsn string) <-chan struct{} 
 }
 
 // Remembered is how many bytes of statements are kept.
-func (r *Router) Remembered() (n int) {
-	for i := range r.verdicts.slots {
-		if v := r.verdicts.slots[i].Load(); v != nil {
-			n += len(v.query)
-		}
-	}
-	return n
-}
-
-// BelongsOnMaster is the scan of statements.
-var BelongsOnMaster = belongsOnMaster
+func (r *Router) Remembered() int { return r.verdicts.Size() }
 
 // Claim is what a data source says about being the master.
 func Claim(writable bool, at Position) claim { return claim{writable: writable, at: at} }

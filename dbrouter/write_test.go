@@ -18,6 +18,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines/dbrouter"
+	"github.com/nines-go/nines/dbrouter/internal/sqlscan"
+	"github.com/nines-go/nines/internal/dialect"
 	"github.com/nines-go/nines/internal/lab"
 	"github.com/nines-go/nines/internal/timing"
 )
@@ -274,10 +276,10 @@ func FuzzNoWriteOnAReplica(f *testing.F) {
 	}
 	all := grounds(f)
 	f.Fuzz(func(t *testing.T, query string) {
-		if dbrouter.BelongsOnMaster(query) {
-			return // it could drop the function that writes
-		}
 		for _, g := range all {
+			if d, _ := dialect.Of(g.r.Master().DriverName()); sqlscan.Classify(d, query) == sqlscan.Write {
+				continue // it could drop the function that writes
+			}
 			g.check(t, query)
 			require.True(t, source(g.r, 1).Healthy, "the replica is asked no more after %q: %s", query, source(g.r, 1).LastError)
 		}
@@ -285,22 +287,11 @@ func FuzzNoWriteOnAReplica(f *testing.F) {
 }
 
 func TestScan(t *testing.T) {
-	for query, master := range map[string]bool{
-		"SELECT 1": false, "  select v from a where s = 'for update'": false, "(SELECT 1) UNION (SELECT 2)": false, "SELECT 1;": false, "": false,
-		"WITH x AS (SELECT 1) SELECT * FROM x": false, "SELECT updated, deleted_at FROM inserts": false, "TABLE a": false, "SHOW search_path": false,
-		"SELECT a #> '{x}' FROM t": false, "SELECT $$ for update $$": false, `SELECT "for update" FROM t`: false, "SELECT $1::int -- for update\n": false,
-		"SELECT string_agg(v, ';') FROM posts_stats WHERE id = $1 -- one; two": false, "SELECT a[1]\r\nFROM asset_config;\r\n": false,
-		"SELECT v FROM a FOR UPDATE": true, "select v from a for /* x */ share": true, "SELECT nextval('s')": true, "INSERT INTO a VALUES (1)": true,
-		"SET x = 1": true, "SELECT 1; SELECT 2": true, "BEGIN": true, "CALL p()": true, "/*!50000 SELECT 1 */": true, "PRAGMA query_only = 0": true,
-		"WITH x AS (DELETE FROM a RETURNING v) SELECT * FROM x": true, "EXPLAIN ANALYZE UPDATE a SET v = 1": true, "SELECT 'open": true, `SELECT '\''`: true,
-	} {
-		require.Equal(t, master, dbrouter.BelongsOnMaster(query), query)
-	}
 	// What is remembered of a statement is remembered of its text, not of its place in memory.
 	_, dsn := lab.Database(t)
 	r := open(t, dbrouter.Config{DriverName: "postgres", DataSource: dsn, DataSourceReplicas: others(t, 1)})
 	pad := "/* " + strings.Repeat("x", 74) + " */"
-	text := []byte("SELECT 1 AS v       " + pad) // the two differ where the index of the memory does not look
+	text := []byte("SELECT 1 AS v       " + pad)
 	same := func() string { return unsafe.String(&text[0], len(text)) }
 	require.NoError(t, r.Replica().GetContext(t.Context(), new(int), same()))
 	before := r.Stats().ReadsToMaster

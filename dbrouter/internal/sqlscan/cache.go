@@ -1,0 +1,63 @@
+package sqlscan
+
+import (
+	"hash/maphash"
+	"strings"
+	"sync/atomic"
+
+	"github.com/nines-go/nines/internal/dialect"
+)
+
+const (
+	slots     = 1 << 9
+	maxLength = 4 << 10 // longer statements rarely repeat, and are classified each time
+)
+
+var seed = maphash.MakeSeed()
+
+// Cache remembers the classes of recent statements in bounded memory. It is safe for concurrent use.
+type Cache struct {
+	Dialect dialect.Dialect
+	slots   [slots]atomic.Pointer[entry]
+}
+
+type entry struct {
+	query string
+	class Class
+}
+
+// Classify returns the class of query.
+func (c *Cache) Classify(query string) Class {
+	if e := c.slot(query).Load(); e != nil && e.query == query {
+		return e.class
+	}
+	class := Classify(c.Dialect, query)
+	c.store(query, class)
+	return class
+}
+
+// NeedsMaster reports whether query is known to do more than read.
+func (c *Cache) NeedsMaster(query string) bool { return c.Classify(query) == Write }
+
+// MarkRejected records that a replica has refused query as a write.
+func (c *Cache) MarkRejected(query string) { c.store(query, Write) }
+
+// Size returns the total length of the cached statements.
+func (c *Cache) Size() (n int) {
+	for i := range c.slots {
+		if e := c.slots[i].Load(); e != nil {
+			n += len(e.query)
+		}
+	}
+	return n
+}
+
+func (c *Cache) store(query string, class Class) {
+	if len(query) <= maxLength {
+		c.slot(query).Store(&entry{strings.Clone(query), class}) // some ORMs reuse the string's memory
+	}
+}
+
+func (c *Cache) slot(query string) *atomic.Pointer[entry] {
+	return &c.slots[maphash.String(seed, query)%slots]
+}

@@ -1,0 +1,150 @@
+// Package sqlscan decides from the tokens of a statement whether a replica may run it. It errs
+// towards the master. Read-only sessions, not this package, are what keeps replicas from writing.
+package sqlscan
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/nines-go/nines/internal/dialect"
+	"github.com/nines-go/nines/internal/sqltoken"
+)
+
+// Class says what a statement may do. A greater class has more reason to run on the master.
+type Class int
+
+// The classes.
+const (
+	Plain    Class = iota // reads tables and calls only well-known built-in functions
+	Schema                // also reads the catalog or a migration ledger, which usually decides about DDL
+	Doubtful              // looks like a read, but calls an unknown function or uses session state
+	Write                 // writes, locks or changes the session, or cannot be parsed
+)
+
+// Classify returns the class of query.
+func Classify(d dialect.Dialect, query string) Class { return scan(d, query, false) }
+
+// ChangesSession reports whether query, run in a transaction, may have an effect on the session
+// that outlasts the transaction.
+func ChangesSession(d dialect.Dialect, query string) bool { return scan(d, query, true) == Write }
+
+// scan returns the greatest class under any of the quoting rules that the session may have.
+func scan(d dialect.Dialect, query string, inTx bool) Class {
+	class, readable := Plain, false
+	for _, escapes := range sqltoken.EscapeModes(d, query) {
+		tokens, ok := tokenize(make([]string, 0, 64), sqltoken.Syntax{Dialect: d, Escapes: escapes}, query)
+		// Only PostgreSQL parses all statements of a string before it runs the first.
+		if slices.Contains(tokens, ";") && (ok || d != dialect.Postgres) {
+			return Write
+		}
+		if ok {
+			class, readable = max(class, classify(d, tokens, inTx)), true
+		}
+	}
+	if !readable {
+		return Write
+	}
+	return class
+}
+
+// tokenize appends the tokens of query in lower case, without comments and final semicolons. A
+// string becomes a single quote, and a quoted identifier becomes its name after a double quote.
+func tokenize(tokens []string, syntax sqltoken.Syntax, query string) (_ []string, ok bool) {
+	for query != "" {
+		kind, n := syntax.Next(query)
+		switch {
+		case kind == sqltoken.Unterminated:
+			return tokens, false
+		case kind == sqltoken.Executable:
+			return append(tokens, ";"), false // it may hide any statement
+		case kind == sqltoken.Word, kind == sqltoken.Symbol:
+			tokens = append(tokens, strings.ToLower(query[:n]))
+		case kind == sqltoken.Quoted && strings.IndexByte("\"`[", query[0]) >= 0:
+			tokens = append(tokens, `"`+strings.ToLower(query[1:n-1]))
+		case kind == sqltoken.Quoted:
+			tokens = append(tokens, "'")
+		}
+		query = query[n:]
+	}
+	for len(tokens) > 0 && tokens[len(tokens)-1] == ";" {
+		tokens = tokens[:len(tokens)-1]
+	}
+	return tokens, true
+}
+
+func classify(d dialect.Dialect, tokens []string, inTx bool) (class Class) {
+	for len(tokens) > 0 && tokens[0] == "(" {
+		tokens = tokens[1:]
+	}
+	at := func(i int) string {
+		if i < 0 || i >= len(tokens) {
+			return ""
+		}
+		return tokens[i]
+	}
+	verb := at(0)
+	switch verb {
+	case "", "select", "with", "values", "table":
+	case "show", "explain", "describe", "desc":
+		class = Schema
+	default:
+		if !inTx || d != dialect.Postgres || !endsWithTx(verb, at(1)) {
+			return Write
+		}
+	}
+	for i, token := range tokens {
+		previous, next := at(i-1), at(i+1)
+		name, quoted := strings.CutPrefix(token, `"`)
+		alias := previous == "as" || previous == "with" || previous == "recursive"
+		switch {
+		case quoted && previous == "&" && at(i-2) == "u": // a name in Unicode escapes
+			return Write
+		case token == "@" && d == dialect.MySQL && previous != "@" && next != "@":
+			class = max(class, Doubtful) // a user variable
+		case !quoted && !startsName(token[0]):
+		case next == "(" && !alias && hasEffect(name),
+			previous == "." && (name == "nextval" || at(i-2) == ")" && hasEffect(name)),
+			previous == "@" && (name == "last_insert_id" || name == "identity"),
+			previous != "." && startsWrite(token, next, at(i+2)):
+			return Write
+		case next == "(":
+			if !alias && (!builtin[name] || previous == "." && at(i-2) != "pg_catalog") {
+				class = max(class, Doubtful)
+			}
+		case verb != "select" && verb != "show" && previous != "." && writeVerbs[token]:
+			return Write
+		case token == "sql_calc_found_rows":
+			class = max(class, Doubtful)
+		case describesSchema(name):
+			class = max(class, Schema)
+		}
+	}
+	return class
+}
+
+func startsName(c byte) bool { return 'a' <= c && c <= 'z' || c == '_' || c >= 0x80 }
+
+// startsWrite reports whether three tokens start a clause that makes a SELECT lock or write.
+func startsWrite(a, b, c string) bool {
+	switch a {
+	case "for":
+		return b == "update" || b == "share" || b == "no" && c == "key" || b == "key" && c == "share"
+	case "lock":
+		return b == "in" && c == "share"
+	case "next", "previous":
+		return b == "value" && c == "for"
+	}
+	return a == "into"
+}
+
+// endsWithTx reports whether the effect of a PostgreSQL statement ends with its transaction. On
+// MySQL, SET LOCAL applies to the session.
+func endsWithTx(verb, second string) bool {
+	switch verb {
+	case "savepoint", "release", "declare", "fetch", "move", "close":
+		return true
+	case "set":
+		return second == "local" || second == "transaction"
+	}
+	return verb == "rollback" && second == "to"
+}

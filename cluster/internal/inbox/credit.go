@@ -2,79 +2,30 @@ package inbox
 
 import (
 	"context"
-	"sync"
+
+	"golang.org/x/sync/semaphore"
 )
 
-// credit is a number of bytes that may be in use at once; those who wait get it in order.
-type Credit struct {
-	size int64
+// Credit limits the bytes of one sender that wait for handlers. Waiters are served in order.
+type Credit struct{ bytes *semaphore.Weighted }
 
-	mu    sync.Mutex
-	used  int64
-	queue []*claim
-}
+// NewCredit returns an unused Credit.
+func NewCredit() *Credit { return &Credit{semaphore.NewWeighted(creditBytes)} }
 
-type claim struct {
-	n  int64
-	ok chan struct{}
-}
+// TryAcquire acquires n bytes if they are available now.
+func (c *Credit) TryAcquire(n int64) bool { return c.bytes.TryAcquire(n) }
 
-func NewCredit() *Credit { return &Credit{size: creditBytes} }
-
-func (c *Credit) TryAcquire(n int64) bool {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if len(c.queue) > 0 || c.used+n > c.size {
-		return false
-	}
-	c.used += n
-	return true
-}
-
+// Acquire acquires n bytes. If it has to wait and ctx ends first, it returns the context's cause.
 func (c *Credit) Acquire(ctx context.Context, n int64) error {
-	c.mu.Lock()
-	if len(c.queue) == 0 && c.used+n <= c.size {
-		c.used += n
-		c.mu.Unlock()
+	if c.bytes.TryAcquire(n) || c.bytes.Acquire(ctx, n) == nil {
 		return nil
 	}
-	w := &claim{n: n, ok: make(chan struct{})}
-	c.queue = append(c.queue, w)
-	c.mu.Unlock()
-	select {
-	case <-w.ok:
-		return nil
-	case <-ctx.Done():
-	}
-	c.mu.Lock()
-	for i := range c.queue {
-		if c.queue[i] == w {
-			c.queue = append(c.queue[:i], c.queue[i+1:]...)
-			c.grantLocked()
-			c.mu.Unlock()
-			return context.Cause(ctx)
-		}
-	}
-	c.mu.Unlock()
-	c.release(n) // granted at the same moment
 	return context.Cause(ctx)
 }
 
-// give gives back; a nil credit is none.
+// release returns n bytes. Parked messages hold no credit, so c may be nil.
 func (c *Credit) release(n int64) {
-	if c == nil || n == 0 {
-		return
-	}
-	c.mu.Lock()
-	c.used -= n
-	c.grantLocked()
-	c.mu.Unlock()
-}
-
-func (c *Credit) grantLocked() {
-	for len(c.queue) > 0 && c.used+c.queue[0].n <= c.size {
-		c.used += c.queue[0].n
-		close(c.queue[0].ok)
-		c.queue = c.queue[1:]
+	if c != nil && n != 0 {
+		c.bytes.Release(n)
 	}
 }

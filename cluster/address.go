@@ -7,6 +7,8 @@ import (
 	"net"
 	"os"
 	"strconv"
+
+	"github.com/nines-go/nines/cluster/internal/hostaddr"
 )
 
 // advertised is the address that peers are told.
@@ -14,13 +16,14 @@ type advertised struct {
 	Host string // as chosen: an address or a name
 	IP   net.IP // what Host stands for
 	Port int
-	From string // the rung of the ladder, for the log
+	From string // the setting that decided, for the log
 	Warn string // why it is probably wrong; empty is fine
 }
 
 func (a advertised) String() string { return net.JoinHostPort(a.IP.String(), strconv.Itoa(a.Port)) }
 
-// chooseAddress walks down the ladder. bound is the address that the listener has.
+// chooseAddress selects the address to advertise, in the order that Config documents. bound is the
+// listener's address.
 func chooseAddress(ctx context.Context, c *Config, bound *net.TCPAddr) (advertised, error) {
 	if c.AdvertiseAddr != "" {
 		host, port, _ := splitAddr(c.AdvertiseAddr)
@@ -34,6 +37,10 @@ func chooseAddress(ctx context.Context, c *Config, bound *net.TCPAddr) (advertis
 	}
 	if bound.IP != nil && !bound.IP.IsUnspecified() {
 		return advertised{Host: bound.IP.String(), IP: bound.IP, Port: bound.Port, From: "BindAddr"}, nil
+	}
+	if len(c.AdvertiseCIDRs) > 0 {
+		ip, err := networkIP(c.NetworkInterface, c.AdvertiseCIDRs)
+		return advertised{Host: ip.String(), IP: ip, Port: bound.Port, From: "AdvertiseCIDRs"}, err
 	}
 	if !c.UseHostname {
 		ip, err := interfaceIP(c.NetworkInterface)
@@ -82,50 +89,49 @@ func resolveIP(ctx context.Context, r *net.Resolver, host string) (net.IP, error
 	return addrs[0].IP, nil
 }
 
-// interfaceIP returns the first usable address of the named interface, or of any interface that is up; nil when there is none.
-func interfaceIP(name string) (net.IP, error) {
-	var ifaces []net.Interface
-	if name != "" {
-		i, err := net.InterfaceByName(name)
-		if err != nil {
-			return nil, fmt.Errorf("cluster: NetworkInterface %q: %w; use a name that `ip link` shows", name, err)
-		}
-		ifaces = []net.Interface{*i}
-	} else {
-		all, err := net.Interfaces()
-		if err != nil {
-			return nil, nil // the hostname may still do
-		}
-		ifaces = all
+// hostAddresses returns the addresses of the named interface, or of all interfaces, best first.
+func hostAddresses(name string) ([]net.IP, error) {
+	if name == "" {
+		all, _ := net.Interfaces() // callers handle an empty list
+		return hostaddr.List(all), nil
 	}
-	var six net.IP
-	for _, i := range ifaces {
-		if i.Flags&net.FlagUp == 0 {
-			continue
-		}
-		addrs, err := i.Addrs()
-		if err != nil {
-			continue
-		}
-		for _, a := range addrs {
-			n, ok := a.(*net.IPNet)
-			if !ok || !usable(n.IP) {
-				continue
-			}
-			if n.IP.To4() != nil {
-				return n.IP, nil
-			}
-			if six == nil {
-				six = n.IP
-			}
-		}
+	i, err := net.InterfaceByName(name)
+	if err != nil {
+		return nil, fmt.Errorf("cluster: NetworkInterface %q: %w; use a name that `ip link` shows", name, err)
 	}
-	if six == nil && name != "" {
-		return nil, fmt.Errorf("cluster: NetworkInterface %q has no address that other hosts could reach; name another one or set AdvertiseAddr", name)
-	}
-	return six, nil
+	return hostaddr.List([]net.Interface{*i}), nil
 }
 
-func usable(ip net.IP) bool {
-	return !ip.IsLoopback() && !ip.IsLinkLocalUnicast() && !ip.IsMulticast() && !ip.IsUnspecified()
+// interfaceIP returns the best address that other hosts could reach. If there is none, it returns
+// an error for a named interface and nil otherwise.
+func interfaceIP(name string) (net.IP, error) {
+	ips, err := hostAddresses(name)
+	for _, ip := range ips {
+		if ip.IsGlobalUnicast() {
+			return ip, nil
+		}
+	}
+	if err == nil && name != "" {
+		err = fmt.Errorf("cluster: NetworkInterface %q has no address that other hosts could reach; name another one or set AdvertiseAddr", name)
+	}
+	return nil, err
+}
+
+// networkIP returns the host's address in the first network that contains one.
+func networkIP(name string, cidrs []string) (net.IP, error) {
+	ips, err := hostAddresses(name)
+	if err != nil {
+		return nil, err
+	}
+	for _, cidr := range cidrs {
+		_, network, _ := net.ParseCIDR(cidr) // validated by New
+		for _, ip := range ips {
+			// A catch-all such as 0.0.0.0/0 must not select loopback.
+			if network.Contains(ip) && (ip.IsGlobalUnicast() || network.IP.IsLoopback()) {
+				return ip, nil
+			}
+		}
+	}
+	return nil, fmt.Errorf("cluster: AdvertiseCIDRs %q contain none of this host's addresses %v; "+
+		"add the network that the nodes share, or set AdvertiseAddr", cidrs, ips)
 }

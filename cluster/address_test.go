@@ -55,7 +55,8 @@ func TestAddressLadder(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, "8074", port)
 	if first != "" {
-		require.Equal(t, []string{first, "NetworkInterface", ""}, []string{host, rung, warning})
+		require.Equal(t, []string{"NetworkInterface", ""}, []string{rung, warning})
+		require.True(t, net.ParseIP(host).IsGlobalUnicast(), host)
 		addr, _, _, err = cluster.ChooseAddress(context.Background(), cluster.Config{NetworkInterface: name}, anywhere)
 		require.NoError(t, err)
 		require.Equal(t, first+":8074", addr)
@@ -98,4 +99,19 @@ func TestSameNameAtANewAddress(t *testing.T) {
 	require.NoError(t, moved.WaitReady(within(t)))
 	require.Equal(t, cluster.FateDead, stays.Fate(old.ID()))
 	require.Nil(t, reason(stays, cluster.CodeDown), "its successor is here")
+}
+
+func TestAddressByCIDR(t *testing.T) {
+	choose := func(cidrs ...string) (string, error) {
+		cfg := cluster.Config{AdvertiseCIDRs: cidrs, UseHostname: true}
+		addr, _, _, err := cluster.ChooseAddress(t.Context(), cfg, &net.TCPAddr{Port: 8074})
+		return addr, err
+	}
+	addr, err := choose("203.0.113.0/24", "127.0.0.0/8", "0.0.0.0/0")
+	require.NoError(t, err)
+	require.Equal(t, "127.0.0.1:8074", addr)
+	addr, _ = choose("0.0.0.0/0")
+	require.NotEqual(t, "127.0.0.1:8074", addr)
+	_, err = choose("203.0.113.0/24")
+	require.ErrorContains(t, err, `AdvertiseCIDRs ["203.0.113.0/24"] contain none`)
 }

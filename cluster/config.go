@@ -63,11 +63,18 @@ type Config struct {
 	// GossipPort is the one port for UDP and TCP; default 8074. BindAddr's port wins, where it has one.
 	GossipPort int
 
-	// The address that peers are told is the first of: AdvertiseAddr; OverrideHostname; BindAddr when it is one address; the first
-	// address that is not loopback, link-local or multicast, of NetworkInterface when that is set (left out with UseHostname);
-	// os.Hostname; loopback, with a warning.
+	// The advertised address is the first of these that applies: AdvertiseAddr; OverrideHostname;
+	// BindAddr, if it is a single address; AdvertiseCIDRs; unless UseHostname is set, an address of
+	// NetworkInterface or else of the default route's interface; the address of os.Hostname;
+	// loopback, with a warning. IPv4 is preferred. Without a default route, and on systems other
+	// than Linux, the first interface that is not a container bridge is used.
 	AdvertiseAddr, OverrideHostname, NetworkInterface string
 	UseHostname                                       bool
+
+	// AdvertiseCIDRs selects the advertised address by network, such as "10.0.0.0/8". The first
+	// network in which this host has an address wins, and Run fails if there is none. If
+	// NetworkInterface is set, only its addresses are considered.
+	AdvertiseCIDRs []string
 
 	ServicePort int // of the product, shown in the discovery table; 0 is none
 
@@ -203,7 +210,7 @@ func (c *Config) validateCluster(bad func(string, ...any)) {
 	}
 	switch {
 	case len(c.Keys) == 0 && !c.InsecureNoKeys:
-		bad("Keys is empty; make a key with keygen and give the same one to all nodes, or set InsecureNoKeys")
+		bad("Keys is empty; make a key with NewKey and give the same one to all nodes, or set InsecureNoKeys")
 	case len(c.Keys) > 0 && c.InsecureNoKeys:
 		bad("Keys and InsecureNoKeys are both set; clear one of them")
 	}

@@ -33,6 +33,11 @@ func (c *Config) validateAddresses(bad func(string, ...any)) {
 			bad("AdvertiseAddr %q is no address of one host; name the one that peers reach", c.AdvertiseAddr)
 		}
 	}
+	for i, cidr := range c.AdvertiseCIDRs {
+		if _, _, err := net.ParseCIDR(cidr); err != nil {
+			bad("AdvertiseCIDRs[%d] %q is not a network; use CIDR notation, such as 10.0.0.0/8", i, cidr)
+		}
+	}
 	if h := c.OverrideHostname; h != "" {
 		_, port, err := splitAddr(h)
 		switch {

@@ -4,6 +4,7 @@ import (
 	"crypto/rand"
 	"encoding/base64"
 	"fmt"
+	"slices"
 	"strings"
 )
 
@@ -17,20 +18,43 @@ func NewKey() []byte {
 	return key
 }
 
-// FormatKey returns the text form of a key, the one that keygen prints and ParseKey reads.
+// FormatKey returns the text form of a key, which ParseKey reads.
 func FormatKey(key []byte) string { return base64.StdEncoding.EncodeToString(key) }
 
 // ParseKey reads a key in its text form: base64 of 32 bytes, standard or URL alphabet, with or without padding; white space around it is
 // ignored. The error never shows the key.
 func ParseKey(text string) ([]byte, error) {
-	text = strings.TrimRight(strings.TrimSpace(text), "=")
+	text = strings.TrimRight(strings.TrimSpace(strings.TrimPrefix(text, "\uFEFF")), "=")
 	text = strings.NewReplacer("-", "+", "_", "/").Replace(text)
 	key, err := base64.RawStdEncoding.DecodeString(text)
 	if err != nil {
-		return nil, fmt.Errorf("cluster: key is not base64; make one with keygen or FormatKey(NewKey())")
+		return nil, fmt.Errorf("cluster: key is not base64; make one with `openssl rand -base64 32` or FormatKey(NewKey())")
 	}
 	if len(key) != KeySize {
-		return nil, fmt.Errorf("cluster: key has %d bytes, want %d; make one with keygen or FormatKey(NewKey())", len(key), KeySize)
+		return nil, fmt.Errorf("cluster: key has %d bytes, want %d; make one with `openssl rand -base64 32` or FormatKey(NewKey())", len(key), KeySize)
 	}
 	return key, nil
+}
+
+const weakKeyRemedy = "rotate to a random key from NewKey or `openssl rand -base64 32`"
+
+// logWeakKeys reports keys that cannot be random: 32 random bytes have about 30 distinct values.
+// Such keys are not rejected, because a cluster that uses one needs it to rotate to a better one.
+func (n *Node) logWeakKeys() {
+	for i, key := range n.ring.Keys() {
+		if len(slices.Compact(slices.Sorted(slices.Values(key)))) <= KeySize/2 {
+			n.log.Warn("weak cluster key: it is not random", "index", i, "remedy", weakKeyRemedy)
+		}
+	}
+}
+
+// judgeKeys reports an all-zero key, which protects no better than running without keys.
+func (n *Node) judgeKeys(m Member) []Reason {
+	if !n.HasKey(make([]byte, KeySize)) || m.ID != n.ID() {
+		return nil
+	}
+	return []Reason{{
+		Code: CodeKeyless, Level: Amber, Remedy: weakKeyRemedy,
+		Text: "this node accepts a weak key of all zeros: anyone who reaches its port can join",
+	}}
 }

@@ -25,16 +25,18 @@ func checkKeys(keys [][]byte) error {
 	return errors.Join(errs...)
 }
 
-// SetKeys replaces Config.Keys of a Node that may be running: the first one seals from then on, all of them open. No message is lost by it,
-// and no member, if a key is replaced in three steps, each done on every node before the next one begins:
+// SetKeys replaces the keys of a Node, which may be running. The first key encrypts and all keys
+// decrypt. To rotate a key without losing messages or members, complete each of these steps on
+// every node before starting the next:
 //
-//	SetKeys([][]byte{old, new}) // everybody can read new
-//	SetKeys([][]byte{new, old}) // everybody writes new
-//	SetKeys([][]byte{new})      // nobody takes old any more
+//	SetKeys([][]byte{old, new}) // every node accepts the new key
+//	SetKeys([][]byte{new, old}) // every node uses it
+//	SetKeys([][]byte{new})      // no node accepts the old key
 //
-// Links that were authenticated with a key that is gone are made anew, and what was on its way in them is sent again. It returns an error,
-// and changes nothing, when there is no key, a key has not 32 bytes, one is there twice, there are more than 16, or the Node runs without keys.
-// Config.Keys of the next start is the caller's to change.
+// Links that were authenticated with a removed key reconnect and resend the messages in flight.
+// SetKeys returns an error and changes nothing unless it gets 1 to 16 distinct keys of KeySize
+// bytes, or if the Node runs without keys. The caller must also update Config.Keys for the next
+// start.
 func (n *Node) SetKeys(keys [][]byte) error {
 	switch {
 	case n.life.Closed():
@@ -42,7 +44,7 @@ func (n *Node) SetKeys(keys [][]byte) error {
 	case n.cfg.InsecureNoKeys:
 		return errors.New("cluster: SetKeys: this Node runs with InsecureNoKeys; start it with Keys instead")
 	case len(keys) == 0:
-		return errors.New("cluster: SetKeys: Keys is empty; make a key with keygen and give the same one to all nodes")
+		return errors.New("cluster: SetKeys: Keys is empty; make a key with NewKey and give the same one to all nodes")
 	}
 	if err := checkKeys(keys); err != nil {
 		return err
@@ -51,6 +53,7 @@ func (n *Node) SetKeys(keys [][]byte) error {
 		return fmt.Errorf("cluster: SetKeys: %w", err)
 	}
 	n.log.Info("keys replaced", "count", len(keys))
+	n.logWeakKeys()
 	if n.isRunning() && !n.cfg.Single {
 		n.mesh.Renew()
 		n.kickReach()

@@ -47,5 +47,10 @@ func (n *Node) openTransport(ctx context.Context, tc transport.Config) (_ *trans
 	if err != nil {
 		return nil, adv, fmt.Errorf("cluster: %w", err)
 	}
+	if c := n.cfg.TLS; c != nil && (c.GetRoots != nil || c.VerifyPeer != nil) {
+		n.spawn(func() { n.reverifyLinks(ctx) })
+	}
+	n.logWeakKeys()
+	n.Judge(n.judgeKeys)
 	return t, adv, nil
 }

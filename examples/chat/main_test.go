@@ -21,6 +21,8 @@ import (
 	main "github.com/nines-go/nines/examples/chat"
 )
 
+var clusterKey = cluster.FormatKey(cluster.NewKey())
+
 // chat is the program: a script that runs this test binary as it.
 var chat string
 
@@ -62,7 +64,7 @@ func settings(dir string) map[string]section {
 		"ServiceSettings": {"ListenAddress": "127.0.0.1:0", "AdminToken": adminToken},
 		"ClusterSettings": {
 			"Enable": true, "ClusterName": "test", "BindAddress": "127.0.0.1", "AdvertiseAddress": "127.0.0.1", "GossipPort": 0,
-			"EncryptionKeys": []string{cluster.FormatKey(make([]byte, cluster.KeySize))},
+			"EncryptionKeys": []string{clusterKey},
 		},
 		"SqlSettings":  {"DriverName": "sqlite", "DataSource": "file:" + filepath.Join(dir, "chat.db")},
 		"FileSettings": {"Directory": dir},

@@ -72,7 +72,10 @@ func (d *Datagrams) SetKeys(keys [][]byte) error {
 	}
 	s := &sealer{}
 	if len(keys) > 0 {
-		s.aead = datagramAEAD(keys[0], d.salt, d.cluster, d.sender)
+		var err error
+		if s.aead, err = datagramAEAD(keys[0], d.salt, d.cluster, d.sender); err != nil {
+			return err
+		}
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -149,25 +152,28 @@ func (d *Datagrams) Open(dst, packet []byte) (plaintext []byte, sender string, e
 	return plaintext, sender, nil
 }
 
-func (d *Datagrams) decrypt(dst []byte, sender string, salt [saltSize]byte, seq uint64, body, header []byte) ([]byte, error) {
+func (d *Datagrams) decrypt(dst []byte, sender string, salt [saltSize]byte, seq uint64, body, header []byte) (_ []byte, err error) {
 	d.mu.Lock()
 	keys := d.keys
 	var aeads []cipher.AEAD
 	if st := d.senders[sender]; st != nil && st.salt == salt {
 		for i, key := range keys { // a known process: its keys are made once
-			if st.aeads[i] == nil {
-				st.aeads[i] = datagramAEAD(key, salt, d.cluster, sender)
+			if st.aeads[i] == nil && err == nil {
+				st.aeads[i], err = datagramAEAD(key, salt, d.cluster, sender)
 			}
 		}
 		aeads = st.aeads
 	}
 	d.mu.Unlock()
+	if err != nil {
+		return nil, err
+	}
 	for i, key := range keys {
 		aead := cipher.AEAD(nil)
 		if aeads != nil {
 			aead = aeads[i]
-		} else {
-			aead = datagramAEAD(key, salt, d.cluster, sender)
+		} else if aead, err = datagramAEAD(key, salt, d.cluster, sender); err != nil {
+			return nil, err
 		}
 		if plaintext, err := aead.Open(dst, nonce(seq), body, header); err == nil {
 			return plaintext, nil
@@ -208,21 +214,22 @@ func (d *Datagrams) dropOldestLocked() {
 	delete(d.senders, oldest)
 }
 
-func datagramAEAD(key []byte, salt [saltSize]byte, cluster, sender string) cipher.AEAD {
+func datagramAEAD(key []byte, salt [saltSize]byte, cluster, sender string) (cipher.AEAD, error) {
 	info := "nines datagram 1\x00" + string(byte(len(cluster))) + cluster + sender
 	sub, err := hkdf.Key(sha256.New, key, salt[:], info, 32)
 	if err != nil {
-		panic("seal: " + err.Error()) // only for lengths that are not ours
+		return nil, fmt.Errorf("seal: %w", err)
 	}
 	block, err := aes.NewCipher(sub)
 	if err != nil {
-		panic("seal: " + err.Error())
+		return nil, fmt.Errorf("seal: %w", err)
 	}
 	aead, err := cipher.NewGCM(block)
 	if err != nil {
-		panic("seal: " + err.Error())
+		return nil, fmt.Errorf("seal: datagrams need AES-GCM with counter nonces (%w); "+
+			"use GODEBUG=fips140=on instead of fips140=only", err)
 	}
-	return aead
+	return aead, nil
 }
 
 func nonce(seq uint64) []byte {

@@ -13,8 +13,9 @@
 // key depends on it: the sequence alone is then the nonce, and a process that is started again under the same name never repeats one.
 // Datagrams counts the sequence itself, because a caller that repeated one would give the key away. A receiver keeps a window of 1024
 // sequences per sender; what was taken before, is older than the window, or comes from an earlier process of the same name is dropped.
-// Nothing below the first sequence that is seen of a sender is taken, so recorded traffic is no use against a process that has heard the
-// sender once; against one that has not, it is worth what the newest recorded datagram was worth.
+// The window is kept in memory, and a datagram does not name its receiver. A recorded datagram is
+// therefore accepted once by any process that has not seen it and whose window has not passed it,
+// including a newly started process. Streams cannot be replayed.
 //
 // # Streams
 //
@@ -26,5 +27,5 @@
 // not enough then. Certificates are judged after the TLS handshake, so that both sides learn why one is refused.
 //
 // SetKeys changes the keys of what is open: datagrams at once, streams when they are made; Trusts tells which of those that are open were made with a
-// key that is gone.
+// key or certificate that is no longer accepted.
 package seal

@@ -5,16 +5,18 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 )
 
-// Identity makes streams mutual TLS: both ends show a certificate of Roots. All fields but Names are required.
+// Identity makes streams mutual TLS: both ends show a certificate of Roots. All fields but Verify and Names are required.
 type Identity struct {
-	Name        string                           // of this process, at most 255 bytes
-	Certificate func() (*tls.Certificate, error) // asked for each stream, so that it may be renewed
-	Roots       *x509.CertPool
-	Names       []string // that certificates of peers may carry, "*.example.org" too; empty: the name that the peer gives
+	Name        string                                   // of this process, at most 255 bytes
+	Certificate func() (*tls.Certificate, error)         // asked for each stream, so that it may be renewed
+	Roots       func() *x509.CertPool                    // asked for each verification; never returns nil
+	Verify      func(chains [][]*x509.Certificate) error // may reject a certificate that Roots accepts
+	Names       []string                                 // that certificates of peers may carry, "*.example.org" too; empty: the name that the peer gives
 }
 
 // WithIdentity makes the streams mutual TLS. It must be called before the first of them. Streams without keys stay plain.
@@ -26,6 +28,9 @@ func (s *Streams) certificate() (*tls.Certificate, error) {
 		return &s.cert, nil
 	}
 	c, err := s.identity.Certificate()
+	if err == nil && c == nil {
+		err = errors.New("the Certificate function returned nil")
+	}
 	if err != nil {
 		return nil, fmt.Errorf("%w: this process has none to show: %w", ErrCertificate, err)
 	}
@@ -33,19 +38,25 @@ func (s *Streams) certificate() (*tls.Certificate, error) {
 }
 
 // chain verifies that the peer has shown a certificate of Roots.
-func (id *Identity) chain(state tls.ConnectionState) error {
+func (id *Identity) chain(state tls.ConnectionState, at time.Time) error {
 	if len(state.PeerCertificates) == 0 {
 		return fmt.Errorf("%w: the peer has shown none", ErrCertificate)
 	}
 	opts := x509.VerifyOptions{
-		Roots: id.Roots, Intermediates: x509.NewCertPool(), CurrentTime: time.Now(),
+		Roots: id.Roots(), Intermediates: x509.NewCertPool(), CurrentTime: at,
 		KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageAny}, // a node is client and server
 	}
 	for _, c := range state.PeerCertificates[1:] {
 		opts.Intermediates.AddCert(c)
 	}
-	if _, err := state.PeerCertificates[0].Verify(opts); err != nil {
+	chains, err := state.PeerCertificates[0].Verify(opts)
+	if err != nil {
 		return fmt.Errorf("%w: that of the peer is none of the roots of this process (or the peer runs without certificates): %w", ErrCertificate, err)
+	}
+	if id.Verify != nil {
+		if err := id.Verify(chains); err != nil {
+			return fmt.Errorf("%w: VerifyPeer: %w", ErrCertificate, err)
+		}
 	}
 	return nil
 }
@@ -58,23 +69,39 @@ func (id *Identity) named(cert *x509.Certificate, name string) error {
 		}
 		return nil
 	}
-	for _, has := range cert.DNSNames {
-		for _, want := range id.Names {
-			if matches(want, has) {
-				return nil
-			}
+	var uris []string
+	for _, u := range cert.URIs {
+		uris = append(uris, u.String())
+	}
+	for _, pattern := range id.Names {
+		names, matches := cert.DNSNames, matchesDNS
+		if strings.Contains(pattern, ":") {
+			names, matches = uris, matchesURI
+		}
+		if slices.ContainsFunc(names, func(name string) bool { return matches(pattern, name) }) {
+			return nil
 		}
 	}
-	return fmt.Errorf("%w: that of the peer is for %.200q, and none of the names %q", ErrCertificate, cert.DNSNames, id.Names)
+	return fmt.Errorf("%w: that of the peer is for %.200q, and none of the names %q",
+		ErrCertificate, slices.Concat(cert.DNSNames, uris), id.Names)
 }
 
-// matches reports whether name is pattern, or below it where it begins with "*.".
-func matches(pattern, name string) bool {
+// matchesDNS reports whether name equals pattern, or is below a pattern that begins with "*.".
+func matchesDNS(pattern, name string) bool {
 	pattern, name = strings.ToLower(pattern), strings.ToLower(name)
 	if below, ok := strings.CutPrefix(pattern, "*"); ok && strings.HasPrefix(below, ".") {
 		return strings.HasSuffix(name, below) && len(name) > len(below)
 	}
 	return pattern == name
+}
+
+// matchesURI reports whether uri equals pattern, or is below a pattern that ends with "/*".
+func matchesURI(pattern, uri string) bool {
+	if parent, ok := strings.CutSuffix(pattern, "/*"); ok {
+		rest, below := strings.CutPrefix(uri, parent+"/")
+		return below && rest != "" && !slices.Contains(strings.Split(rest, "/"), "..")
+	}
+	return pattern == uri
 }
 
 // Check reports what peers would refuse about this process' own certificate.
@@ -96,7 +123,7 @@ func (id *Identity) Check() error {
 			state.PeerCertificates = append(state.PeerCertificates, x)
 		}
 	}
-	if err := id.chain(state); err != nil {
+	if err := id.chain(state, time.Now()); err != nil {
 		return err
 	}
 	return id.named(leaf, id.Name)

@@ -130,7 +130,7 @@ func (s *Streams) client(ctx context.Context, conn net.Conn, keys [][]byte) (net
 	msg := append([]byte(streamMagic), byte(len(s.cluster)))
 	msg = append(msg, s.cluster...)
 	if s.identity != nil {
-		if err := s.identity.chain(tc.ConnectionState()); err != nil {
+		if err := s.identity.chain(tc.ConnectionState(), time.Now()); err != nil {
 			tc.Write(append(msg, 0)) // no proof: the peer learns that it is refused
 			return nil, err
 		}
@@ -179,7 +179,7 @@ func (s *Streams) client(ctx context.Context, conn net.Conn, keys [][]byte) (net
 			return nil, err
 		}
 	}
-	return stream{tc, conn, sha256.Sum256(keys[common])}, nil
+	return newStream(tc, conn, keys[common]), nil
 }
 
 func (s *Streams) server(ctx context.Context, conn net.Conn, keys [][]byte) (net.Conn, error) {
@@ -267,7 +267,7 @@ func (s *Streams) server(ctx context.Context, conn net.Conn, keys [][]byte) (net
 	if status != statusOK {
 		return nil, fmt.Errorf("%w: the peer at %v belongs to %q, this process to %q", ErrCluster, conn.RemoteAddr(), cluster, s.cluster)
 	}
-	return stream{tc, conn, sha256.Sum256(common)}, nil
+	return newStream(tc, conn, common), nil
 }
 
 // admit judges the certificate of a peer that has proven a key.
@@ -278,7 +278,7 @@ func (s *Streams) admit(state tls.ConnectionState, name string, isNamed bool) er
 	case s.identity == nil:
 		return fmt.Errorf("%w: the peer asks for one and this process runs without", ErrCertificate)
 	}
-	if err := s.identity.chain(state); err != nil {
+	if err := s.identity.chain(state, time.Now()); err != nil {
 		return err
 	}
 	return s.identity.named(state.PeerCertificates[0], name)
@@ -391,17 +391,27 @@ func proof(key []byte, role, cluster string, exporter []byte) []byte {
 // stream knows by its own frames where it ended.
 type stream struct {
 	*tls.Conn
-	raw net.Conn
-	key [sha256.Size]byte // hash of the key that was proven
+	raw    net.Conn
+	key    [sha256.Size]byte // hash of the key that was proven
+	opened time.Time
 }
 
-// Trusts reports whether c, which Client or Server has returned, was authenticated with a key that is still one of ours. Plain streams are
-// trusted while there are no keys.
+func newStream(tc *tls.Conn, raw net.Conn, key []byte) stream {
+	return stream{tc, raw, sha256.Sum256(key), time.Now()}
+}
+
+// Trusts reports whether the key and certificate that authenticated c are still accepted. Plain
+// streams are trusted while there are no keys.
 func (s *Streams) Trusts(c net.Conn) bool {
 	keys := *s.keys.Load()
 	t, ok := c.(stream)
 	if !ok {
 		return len(keys) == 0
+	}
+	// Expiry alone does not end a stream: a missed renewal would split the whole cluster at once.
+	justVerified := time.Since(t.opened) < time.Second
+	if s.identity != nil && !justVerified && s.identity.chain(t.ConnectionState(), t.opened) != nil {
+		return false
 	}
 	return slices.ContainsFunc(keys, func(k []byte) bool { return sha256.Sum256(k) == t.key })
 }

@@ -24,6 +24,8 @@ import (
 	"github.com/nines-go/nines/wsfanout/client"
 )
 
+var clusterKey = cluster.FormatKey(cluster.NewKey())
+
 const patience = 2 * time.Minute
 
 // chat is the built program.
@@ -94,7 +96,7 @@ func (f *fleet) start(i int) {
 		"ServiceSettings": map[string]any{"ListenAddress": addrs[i] + ":8065", "TrustedProxies": []string{addrs[proxyHost], addrs[otherProxy]}},
 		"ClusterSettings": map[string]any{
 			"Enable": true, "ClusterName": "deploy", "NodeName": fmt.Sprintf("node%d", i+1), "BindAddress": addrs[i], "AdvertiseAddress": addrs[i],
-			"EncryptionKeys": []string{cluster.FormatKey(make([]byte, cluster.KeySize))},
+			"EncryptionKeys": []string{clusterKey},
 		},
 		"SqlSettings":  map[string]any{"DriverName": "sqlite", "DataSource": "file:" + filepath.Join(f.dir, "chat.db")},
 		"FileSettings": map[string]any{"Directory": f.dir},

@@ -10,6 +10,7 @@ import (
 	"net"
 	"time"
 
+	"github.com/nines-go/nines/cluster/internal/membership"
 	"github.com/nines-go/nines/cluster/internal/transport"
 )
 
@@ -25,7 +26,7 @@ type finding struct {
 	Fate    string // the asker's, there; empty: not known
 	Now     int64  // ms since 1970, its clock
 	Version string
-	Flags   []toldFlag `json:",omitempty"` // that are set
+	Flags   []membership.Flag `json:",omitempty"` // that are set
 }
 
 const (

@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"slices"
 	"time"
+
+	"github.com/nines-go/nines/cluster/internal/membership"
 )
 
 // Bounds of flags.
@@ -30,13 +32,6 @@ type flag struct {
 	by      string
 	version uint64
 	until   time.Duration // on the clock that counts pauses too
-}
-
-// toldFlag is a flag on its way. Its time is what remains of it, so no two clocks are compared.
-type toldFlag struct {
-	Name, Value, By string
-	Version         uint64
-	Remaining       int64 // ms; 0: it has ended, or was taken back
 }
 
 // SetFlag tells all members that a flag is set, for ttl (up to 7 days) from now on unless it is set again or cleared before: load is to be shed, there is
@@ -130,16 +125,19 @@ func (n *Node) liveFlagsLocked() (live int) {
 }
 
 // flagsToTellLocked holds the ended ones too.
-func (n *Node) flagsToTellLocked() (told []toldFlag) {
+func (n *Node) flagsToTellLocked() (told []membership.Flag) {
 	now := n.pause.clock()
 	for name, f := range n.flags {
-		told = append(told, toldFlag{name, f.value, f.by, f.version, max(0, (f.until - now).Milliseconds())})
+		told = append(told, membership.Flag{
+			Name: name, Value: f.value, By: f.by, Version: f.version,
+			Remaining: max(0, (f.until - now).Milliseconds()),
+		})
 	}
 	return told
 }
 
 // learnFlags takes what a peer knows of flags.
-func (n *Node) learnFlags(told []toldFlag) {
+func (n *Node) learnFlags(told []membership.Flag) {
 	n.mu.Lock()
 	now := n.pause.clock()
 	for _, t := range told {

@@ -5,6 +5,8 @@ import (
 	"context"
 	"fmt"
 	"time"
+
+	"github.com/nines-go/nines/cluster/internal/membership"
 )
 
 // Forget takes a process that is down, and that nobody will start again, off the Status of all nodes and out of discovery, where it would stay red
@@ -16,17 +18,17 @@ func (n *Node) Forget(ctx context.Context, id string) error {
 		return ErrClosed
 	}
 	var fate, name string
-	n.update(func(t *table, now time.Time) {
-		e := t.members[id]
-		if e == nil || e.hearsay() {
+	n.update(func(t *membership.Table, now time.Time) {
+		e := t.Get(id)
+		if e.OnlyReported() {
 			return
 		}
-		fate, name = e.fate, id
-		if e.info != nil {
-			name = cmp.Or(e.info.Name, id)
+		fate, name = e.State, id
+		if e.Info != nil {
+			name = cmp.Or(e.Info.Name, id)
 		}
 		if fate == FateDead || fate == FateFailed {
-			t.forget(id, now)
+			t.Forget(id, now)
 		}
 	})
 	switch fate {
@@ -44,15 +46,4 @@ func (n *Node) Forget(ctx context.Context, id string) error {
 		}
 	}
 	return err
-}
-
-// forget gives a process up, and has nothing said about it. That may be one that is alive here: who was away can meet it before it hears that it
-// was forgotten, and is told only once.
-func (t *table) forget(id string, now time.Time) {
-	e := t.members[id]
-	if e == nil || e.fate == "" {
-		return
-	}
-	t.bury(id, "it was forgotten", now)
-	e.forgot = e.dead
 }

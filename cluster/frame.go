@@ -1,13 +1,17 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
+	"slices"
 	"sync"
 	"time"
 
 	"github.com/nines-go/nines/cluster/internal/link"
+	"github.com/nines-go/nines/cluster/internal/membership"
 )
 
 const (
@@ -61,16 +65,20 @@ func (n *Node) control(from string, b []byte) {
 			n.log.Warn("what a peer told about itself cannot be read", "peer", from, "err", err)
 			return
 		}
-		n.update(func(t *table, now time.Time) {
-			t.told(in, now)
+		n.update(func(t *membership.Table, now time.Time) {
+			t.SetInfo(in, now)
 			for _, id := range in.Dead {
-				t.rumour(id, from, now)
+				if isID(id) {
+					t.ReportDead(id, from, now)
+				}
 			}
 			for id, ago := range in.Gone {
-				t.heardLeft(id, time.Duration(ago)*time.Second, now)
+				if isID(id) {
+					t.ReportLeft(id, time.Duration(ago)*time.Second, now)
+				}
 			}
 			for _, id := range in.Forgot {
-				t.forget(id, now)
+				t.Forget(id, now)
 			}
 			n.todo[from] = struct{}{}
 		})
@@ -90,24 +98,14 @@ func (n *Node) control(from string, b []byte) {
 		if json.Unmarshal(m.body, &ids) != nil {
 			return
 		}
-		n.update(func(t *table, now time.Time) {
+		n.update(func(t *membership.Table, now time.Time) {
 			for _, id := range ids {
-				t.rumour(id, from, now)
+				if isID(id) {
+					t.ReportDead(id, from, now)
+				}
 			}
 		})
 	}
-}
-
-// rumour: a peer has proof that a process is dead. It is believed by a node that has no sign of life from that process itself.
-func (t *table) rumour(id, from string, now time.Time) {
-	e := t.members[id]
-	if id == t.self || id == from || e != nil && (e.linked || e.left) {
-		return
-	}
-	if _, ok := idTime(id); !ok {
-		return
-	}
-	t.bury(id, "a peer has seen its connection reset and its port refuse", now)
 }
 
 // openControl reads kindInfo, kindDead and kindHear like other envelopes.
@@ -130,26 +128,26 @@ const maxLost = 64 // members that a peer is told of as out of reach
 // selfInfo is what this node tells, with the deaths and the members out of reach that a newcomer should know.
 func (n *Node) selfInfo(gone time.Duration) []byte {
 	n.mu.Lock()
-	in := n.self.clone()
+	in := n.self.Clone()
 	in.Gone, in.Flags = n.goneLocked(gone), n.flagsToTellLocked()
-	for id, e := range n.table.members {
-		if e.dead && time.Since(e.since) < tellDeath {
+	for id, e := range n.table.All() {
+		if e.Dead && time.Since(e.Since) < tellDeath {
 			in.Dead = append(in.Dead, id)
 		}
-		if e.forgot && len(in.Forgot) < maxTellIDs {
+		if e.Forgotten && len(in.Forgot) < maxTellIDs {
 			in.Forgot = append(in.Forgot, id)
 		}
-		if e.info != nil && (e.fate == FateSuspect || e.fate == FateFailed) && len(in.Lost) < maxLost {
+		if e.Info != nil && (e.State == FateSuspect || e.State == FateFailed) && len(in.Lost) < maxLost {
 			in.Lost = append(in.Lost, id)
 		}
 	}
 	n.mu.Unlock()
-	return in.encode()
+	return in.Encode()
 }
 
 // tellPeer tells one peer about this node, without waiting.
 func (n *Node) tellPeer(id string) {
-	n.respond(id, link.Control, controlEnvelope(kindInfo, 0), n.selfInfo(keepFate))
+	n.respond(id, link.Control, controlEnvelope(kindInfo, 0), n.selfInfo(membership.Retention))
 }
 
 // tellDead spreads the proof of a death, without waiting.
@@ -205,8 +203,8 @@ func (n *Node) tellAll(ctx context.Context) error {
 func (n *Node) peers() (ids []string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	for id, e := range n.table.members {
-		if e.linked && id != n.id {
+	for id, e := range n.table.All() {
+		if e.Linked && id != n.id {
 			ids = append(ids, id)
 		}
 	}
@@ -289,4 +287,46 @@ func (n *Node) reply(to string, id uint64, b []byte, err error) {
 		lane = link.Bulk
 	}
 	_ = n.carry(n.runCtx, to, lane, head, b) // an error is the end of one of the two
+}
+
+// What a process tells of others.
+const (
+	tellDeath  = 5 * time.Minute
+	tellGone   = 10 * time.Minute // to whom the link was up all the time
+	maxTellIDs = 1024
+)
+
+// goneLocked are the processes that are known to have said goodbye, the latest of them, with the seconds since.
+func (n *Node) goneLocked(within time.Duration) map[string]int64 {
+	var left []membership.Member
+	for _, e := range n.table.All() {
+		if e.Left && time.Since(e.Since) < within {
+			left = append(left, e)
+		}
+	}
+	slices.SortFunc(left, func(a, b membership.Member) int { return cmp.Or(b.Since.Compare(a.Since), cmp.Compare(a.ID, b.ID)) })
+	gone := make(map[string]int64, len(left))
+	for _, e := range left[:min(len(left), maxTellIDs)] {
+		gone[e.ID] = int64(time.Since(e.Since) / time.Second)
+	}
+	return gone
+}
+
+func decodeInfo(from string, b []byte) (*membership.Info, error) {
+	in := &membership.Info{}
+	if err := json.Unmarshal(b, in); err != nil {
+		return nil, err
+	}
+	if in.ID != from {
+		return nil, fmt.Errorf("info of %q came from %q", in.ID, from)
+	}
+	if len(in.Tags) > maxTags+1 {
+		return nil, fmt.Errorf("%d tags, want at most %d", len(in.Tags), maxTags)
+	}
+	return in, nil
+}
+
+func isID(s string) bool {
+	_, ok := idTime(s)
+	return ok
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/hashicorp/memberlist"
 
 	"github.com/nines-go/nines/cluster/internal/link"
+	"github.com/nines-go/nines/cluster/internal/membership"
 	"github.com/nines-go/nines/cluster/internal/transport"
 )
 
@@ -30,7 +31,7 @@ type timings struct {
 	suspicion                                     int           // of probe intervals
 	ask                                           time.Duration // for the IDs of the others, before this node's is used
 	reach                                         time.Duration // for one attempt to reach somebody
-	hearings                                      hearings
+	detector                                      membership.Timeouts
 }
 
 func (p Profile) timings() timings {
@@ -38,7 +39,10 @@ func (p Profile) timings() timings {
 		probe: 200 * time.Millisecond, probeTimeout: 100 * time.Millisecond, suspicion: 4,
 		gossip: 50 * time.Millisecond, pushPull: 15 * time.Second, stream: 3 * time.Second,
 		ask: 400 * time.Millisecond, reach: time.Second,
-		hearings: hearings{300 * time.Millisecond, 600 * time.Millisecond, 500 * time.Millisecond, 1100 * time.Millisecond},
+		detector: membership.Timeouts{
+			Ping: 300 * time.Millisecond, Ask: 600 * time.Millisecond,
+			Agree: 500 * time.Millisecond, Fail: 1100 * time.Millisecond,
+		},
 	}
 	switch p {
 	case Local:
@@ -46,7 +50,10 @@ func (p Profile) timings() timings {
 	case WAN:
 		t.probe, t.probeTimeout, t.gossip, t.stream = 1200*time.Millisecond, 800*time.Millisecond, 150*time.Millisecond, 10*time.Second
 		t.ask, t.reach = time.Second, 3*time.Second
-		t.hearings = hearings{time.Second, 3 * time.Second, 2500 * time.Millisecond, 5 * time.Second}
+		t.detector = membership.Timeouts{
+			Ping: time.Second, Ask: 3 * time.Second,
+			Agree: 2500 * time.Millisecond, Fail: 5 * time.Second,
+		}
 	}
 	return t
 }

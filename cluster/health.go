@@ -12,7 +12,7 @@ import (
 func (n *Node) Self() Member {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return n.table.member(n.table.members[n.id], time.Now())
+	return member(n.table, n.table.Get(n.id), time.Now())
 }
 
 // Members returns every process that this node knows of, those that ended in the last 24 h too, oldest first.
@@ -22,9 +22,9 @@ func (n *Node) Members() []Member {
 	defer n.mu.Unlock()
 	now := time.Now()
 	var members []Member
-	for _, e := range n.table.members {
-		if e.fate != "" && !e.hearsay() {
-			members = append(members, n.table.member(e, now))
+	for _, e := range n.table.All() {
+		if e.State != "" && !e.OnlyReported() {
+			members = append(members, member(n.table, e, now))
 		}
 	}
 	slices.SortFunc(members, func(a, b Member) int { return strings.Compare(a.ID, b.ID) })
@@ -42,20 +42,20 @@ func (n *Node) status() Status {
 	now := time.Now()
 	n.lookLocked()
 	var s Status
-	within := pongWithin(len(n.table.members))
-	for _, e := range n.table.members {
-		if e.fate == "" || e.fate == FateLeft || e.forgot || !e.shown && (e.info == nil && e.addr == "" || n.table.replaced(e)) {
+	within := pongWithin(n.table.Len())
+	for _, e := range n.table.All() {
+		if e.State == "" || e.State == FateLeft || e.Forgotten || !e.InView && (e.Info == nil && e.Addr == "" || n.table.Replaced(e)) {
 			continue
 		}
-		if !e.shown && now.Sub(e.since) >= n.cfg.ForgetAfter {
+		if !e.InView && now.Sub(e.Since) >= n.cfg.ForgetAfter {
 			continue
 		}
-		m := MemberStatus{Member: n.table.member(e, now)}
-		if e.id == n.id {
+		m := MemberStatus{Member: member(n.table, e, now)}
+		if e.ID == n.id {
 			m.Reasons = n.ownReasonsLocked(now)
 		} else {
-			m.Reasons = n.table.about(e, now)
-			if at, ok := n.pongs[e.id]; e.relay == "" && e.shown && e.linked && now.Sub(e.first) > within && (!ok || now.Sub(at) > within) {
+			m.Reasons = about(n.table, e, now)
+			if at, ok := n.pongs[e.ID]; e.Relay == "" && e.InView && e.Linked && now.Sub(e.First) > within && (!ok || now.Sub(at) > within) {
 				m.Reasons = append(m.Reasons, Reason{Code: CodeDatagrams, Level: Amber, Text: m.Member.Name + " answers on TCP and not on UDP",
 					Remedy: "let its port be reached over UDP too, so that failures are found quickly"})
 			}
@@ -77,7 +77,7 @@ func (n *Node) ownReasonsLocked(now time.Time) (reasons []Reason) {
 	add := func(level Level, notReady bool, code, text, remedy string) {
 		reasons = append(reasons, Reason{Code: code, Text: text, Remedy: remedy, Level: level, NotReady: notReady})
 	}
-	if !n.table.settled {
+	if !n.table.Settled() {
 		add(Red, true, CodeStarting, "this node is looking for the others", "wait: it takes at most 1.5 s after Run")
 	} else if !n.tried && !n.cfg.Single {
 		add(Red, true, CodeStarting, "this node has not heard yet from everybody in discovery", "wait: it takes at most 5 s after Run")
@@ -99,7 +99,7 @@ func (n *Node) ownReasonsLocked(now time.Time) (reasons []Reason) {
 	if !n.cfg.Single && n.cfg.InsecureNoKeys {
 		add(Amber, false, CodeKeyless, "this node runs without keys: whoever reaches its port can join", "set Keys")
 	}
-	if n.table.nobodySchedules() {
+	if nobodySchedules(n.table) {
 		add(Amber, false, CodeNobodyLeads, "no member is a candidate for leadership: nobody schedules jobs", "let NonCandidate be false on at least one node")
 	}
 	if n.warning != "" {
@@ -121,12 +121,7 @@ func (n *Node) measure() {
 		offset, _, ok := n.mesh.Offset(id)
 		via := n.mesh.Via(id)
 		n.mu.Lock()
-		if e := n.table.members[id]; e != nil {
-			e.relay = via
-			if ok {
-				e.offset, e.measured = offset, true
-			}
-		}
+		n.table.SetPath(id, via, offset, ok)
 		n.mu.Unlock()
 	}
 }
@@ -217,14 +212,14 @@ type PeerStats struct {
 func (n *Node) Stats() Stats {
 	n.mu.Lock()
 	s := Stats{ID: n.id, Addr: n.addr, Pauses: n.pause.count.Load()}
-	for _, e := range n.table.members {
+	for _, e := range n.table.All() {
 		switch {
-		case e.shown:
+		case e.InView:
 			s.Alive++
-			if e.fate == FateSuspect {
+			if e.State == FateSuspect {
 				s.Suspect++
 			}
-		case e.fate == FateFailed:
+		case e.State == FateFailed:
 			s.Failed++
 		}
 	}

@@ -10,53 +10,8 @@ import (
 
 	"github.com/nines-go/nines/cluster"
 	"github.com/nines-go/nines/cluster/clustertest"
+	"github.com/nines-go/nines/cluster/internal/membership"
 )
-
-func TestGoodbyeByHearsay(t *testing.T) {
-	s := newScript(t)
-	s.join(idB)
-	s.expect(idB, cluster.FateAlive, idA, idB)
-	s.HeardLeft(idB, 0, s.now) // it talks to us
-	s.expect(idB, cluster.FateAlive, idA, idB)
-	s.LinkDown(idB, s.now)
-	s.GossipLeave(idB)
-	s.expect(idB, cluster.FateFailed, idA)
-	s.HeardLeft(idB, time.Minute, s.now)
-	s.expect(idB, cluster.FateLeft, idA)
-	require.Equal(t, s.now.Add(-time.Minute), s.Since(idB))
-	require.Empty(t, s.Lost())
-
-	s.join(idC) // who missed the goodbye takes it for a death
-	s.expect(idC, cluster.FateAlive, idA, idC)
-	s.LinkDown(idC, s.now)
-	s.Bury(idC, s.now)
-	s.expect(idC, cluster.FateDead, idA)
-	s.HeardLeft(idC, 0, s.now)
-	s.expect(idC, cluster.FateLeft, idA)
-	s.GossipJoin(idC, s.now)
-	s.LinkUp(idC, s.now)
-	s.expect(idC, cluster.FateLeft, idA)
-
-	never := cluster.MakeID(4000, 1) // was here before us
-	s.HeardLeft(never, 23*time.Hour, s.now)
-	s.expect(never, cluster.FateLeft, idA)
-	s.HeardLeft(idA, 0, s.now) // and we are here
-	s.expect(idA, cluster.FateAlive, idA)
-	s.HeardLeft("nonsense", 0, s.now)
-	s.pass(2 * time.Hour).Refresh(s.now)
-	require.Empty(t, s.Fate(never), "word of it ends 24 h after the goodbye, not after the word")
-}
-
-// After a short partition, a peer's report can arrive before the reset of the stale link.
-func TestLeaveReportedBeforeTheLinkBreaks(t *testing.T) {
-	s := newScript(t)
-	s.join(idB)
-	s.HeardLeft(idB, 0, s.now)
-	s.expect(idB, cluster.FateAlive, idA, idB)
-	s.LinkDown(idB, s.now)
-	s.Bury(idB, s.now)
-	s.expect(idB, cluster.FateLeft, idA)
-}
 
 // A member is cut off while another leaves; a third joins after that. Both learn from the rest that it left.
 func TestWhoMissedTheGoodbyeLearnsIt(t *testing.T) {
@@ -218,11 +173,22 @@ func TestFlagsOfOneNode(t *testing.T) {
 }
 
 func TestReasonsOfTagsAndVersions(t *testing.T) {
-	s := newScript(t)
-	s.join(idB)
-	s.expect(idB, cluster.FateAlive, idA, idB)
+	const idA, idB = "a", "b"
+	now := time.Now()
+	s := membership.New(&membership.Info{ID: idA}, membership.Timeouts{}, now)
+	s.GossipJoin(idB, "b:1", now)
+	s.LinkUp(idB, now)
+	setTags := func(id, version string, tags map[string]string) {
+		in := &membership.Info{ID: id, Version: version, Tags: tags}
+		if id == idA {
+			s.SetSelf(in)
+		}
+		s.SetInfo(in, now)
+		s.Refresh(now)
+	}
+	setTags(idB, "", nil)
 	codes := func() (codes []string) {
-		for _, r := range s.Reasons(idB, s.now) {
+		for _, r := range cluster.About(s, s.Get(idB), now) {
 			require.NotEmpty(t, r.Text)
 			require.NotEmpty(t, r.Remedy)
 			codes = append(codes, r.Code)
@@ -230,20 +196,27 @@ func TestReasonsOfTagsAndVersions(t *testing.T) {
 		return codes
 	}
 	require.Empty(t, codes())
-	s.SetTags(idA, "1.4.0", map[string]string{"filestore.id": "one"})
-	s.SetTags(idB, "1.4.0", nil)
+	for _, offset := range []time.Duration{2 * time.Second, -2 * time.Second} {
+		s.SetPath(idB, "", offset, true)
+		require.Equal(t, []string{cluster.CodeClock}, codes())
+		require.Equal(t, cluster.Amber, cluster.About(s, s.Get(idB), now)[0].Level)
+	}
+	s.SetPath(idB, "", 900*time.Millisecond, true)
+	require.Empty(t, codes())
+	setTags(idA, "1.4.0", map[string]string{"filestore.id": "one"})
+	setTags(idB, "1.4.0", nil)
 	require.Empty(t, codes(), "a node without a store differs from nobody")
-	s.SetTags(idB, "1.4.0", map[string]string{"filestore.id": "two"})
+	setTags(idB, "1.4.0", map[string]string{"filestore.id": "two"})
 	require.Equal(t, []string{cluster.CodeStore}, codes())
-	require.Equal(t, cluster.Red, s.Reasons(idB, s.now)[0].Level)
-	s.SetTags(idB, "1.5.0", map[string]string{"filestore.id": "one"})
+	require.Equal(t, cluster.Red, cluster.About(s, s.Get(idB), now)[0].Level)
+	setTags(idB, "1.5.0", map[string]string{"filestore.id": "one"})
 	require.Equal(t, []string{cluster.CodeVersion}, codes())
-	require.Contains(t, s.Reasons(idB, s.now)[0].Text, "one minor version from this node's 1.4.0, since ")
+	require.Contains(t, cluster.About(s, s.Get(idB), now)[0].Text, "one minor version from this node's 1.4.0, since ")
 
-	require.False(t, s.NobodySchedules())
+	require.False(t, cluster.NobodySchedules(s))
 	no := map[string]string{"election.candidate": "no"}
-	s.SetTags(idA, "1", no)
-	require.False(t, s.NobodySchedules())
-	s.SetTags(idB, "1", no)
-	require.True(t, s.NobodySchedules())
+	setTags(idA, "1", no)
+	require.False(t, cluster.NobodySchedules(s))
+	setTags(idB, "1", no)
+	require.True(t, cluster.NobodySchedules(s))
 }

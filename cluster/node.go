@@ -13,6 +13,7 @@ import (
 	"github.com/hashicorp/memberlist"
 	"github.com/nines-go/nines/cluster/internal/inbox"
 	"github.com/nines-go/nines/cluster/internal/link"
+	"github.com/nines-go/nines/cluster/internal/membership"
 	"github.com/nines-go/nines/cluster/internal/transport"
 	"github.com/nines-go/nines/internal/lifecycle"
 )
@@ -58,8 +59,8 @@ type Node struct {
 
 	mu       sync.Mutex
 	id       string
-	self     *info // replaced, never changed
-	table    *table
+	self     *membership.Info // replaced, never changed
+	table    *membership.Table
 	watchers map[*watcher]struct{}
 	todo     map[string]struct{} // changed since the worker last looked
 	tell     bool                // self changed since the peers were told
@@ -112,11 +113,11 @@ func New(cfg Config) (*Node, error) {
 		watchers: map[*watcher]struct{}{}, todo: map[string]struct{}{}, rows: map[string]row{}, pongs: map[string]time.Time{}, flags: map[string]flag{},
 		names: newNames(),
 	}
-	n.self = &info{
+	n.self = &membership.Info{
 		ID: n.id, Name: cfg.NodeName, Version: cfg.Version, Schema: cfg.Schema, Started: now.UnixMilli(), Revision: 1,
 		Zone: cfg.Zone, ServicePort: cfg.ServicePort, Keyless: len(cfg.Keys) == 0, Tags: map[string]string{},
 	}
-	n.table = newTable(n.self, "", now)
+	n.table = membership.New(n.self, n.timings().detector, now)
 	n.inbox = inbox.New(inbox.Config{Respond: n.reply, ErrClosed: ErrClosed, ErrNoHandler: ErrNoHandler})
 	n.log = cfg.Logger.With("node", cfg.NodeName)
 	return n, nil
@@ -153,10 +154,10 @@ func (n *Node) Alive() []string {
 func (n *Node) Fate(id string) string {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if e := n.table.members[id]; e != nil {
-		return e.fate
+	if e := n.table.Get(id); e.ID != "" {
+		return e.State
 	}
-	if n.table.buried(id) {
+	if n.table.Buried(id) {
 		return FateDead
 	}
 	return ""
@@ -166,8 +167,8 @@ func (n *Node) Fate(id string) string {
 func (n *Node) Zone(id string) string {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if e := n.table.members[id]; e != nil && e.info != nil {
-		return e.info.Zone
+	if e := n.table.Get(id); e.Info != nil {
+		return e.Info.Zone
 	}
 	return ""
 }
@@ -179,8 +180,8 @@ func (n *Node) Tag(id, key string) string {
 	if id == n.id && key == TagPaused {
 		n.lookLocked()
 	}
-	if e := n.table.members[id]; e != nil && e.info != nil {
-		return e.info.Tags[key]
+	if e := n.table.Get(id); e.Info != nil {
+		return e.Info.Tags[key]
 	}
 	return ""
 }
@@ -213,7 +214,7 @@ func (n *Node) SetTag(key, value string) error {
 		n.mu.Unlock()
 		return nil
 	}
-	n.changeSelfLocked(func(in *info) { setOrDelete(in.Tags, key, value) })
+	n.changeSelfLocked(func(in *membership.Info) { setOrDelete(in.Tags, key, value) })
 	n.mu.Unlock()
 	n.notify()
 	return nil
@@ -228,30 +229,30 @@ func setOrDelete(m map[string]string, key, value string) {
 }
 
 // changeSelfLocked replaces what this process tells about itself, and has the worker tell it.
-func (n *Node) changeSelfLocked(fn func(in *info)) {
-	in := n.self.clone()
+func (n *Node) changeSelfLocked(fn func(in *membership.Info)) {
+	in := n.self.Clone()
 	in.Revision++
 	fn(in)
 	n.self = in
-	n.table.members[n.id].info = in
+	n.table.SetSelf(in)
 	n.tell = true
 	n.todo[n.id] = struct{}{}
 	n.kickWorker()
 }
 
 // update changes the table, judges everybody, and tells those who asked. It never blocks on anything but the mutex.
-func (n *Node) update(fn func(t *table, now time.Time)) {
+func (n *Node) update(fn func(t *membership.Table, now time.Time)) {
 	n.mu.Lock()
 	n.lookLocked()
 	now := time.Now()
 	if fn != nil {
 		fn(n.table, now)
 	}
-	changed := n.table.refresh(now)
+	changed := n.table.Refresh(now)
 	var over []string
 	for _, id := range changed {
 		n.todo[id] = struct{}{}
-		if e := n.table.members[id]; e != nil && (e.left || e.dead) {
+		if e := n.table.Get(id); e.Left || e.Dead {
 			over = append(over, id)
 			if n.mesh != nil {
 				n.mesh.Shut(id)
@@ -276,7 +277,7 @@ func (n *Node) publishLocked() {
 		return
 	default:
 	}
-	if v := n.table.alive(); v != nil {
+	if v := n.table.Alive(); v != nil {
 		n.view.Store(&v)
 		n.peak = max(n.peak, len(v))
 	}
@@ -320,9 +321,9 @@ func (n *Node) notify() {
 // settle makes the view known for the first time.
 func (n *Node) settle() {
 	n.mu.Lock()
-	was := n.table.settled
-	n.table.settled = true
-	n.table.refresh(time.Now())
+	was := n.table.Settled()
+	n.table.Settle()
+	n.table.Refresh(time.Now())
 	n.publishLocked()
 	n.mu.Unlock()
 	if !was {
@@ -352,9 +353,9 @@ func (n *Node) pausedLocked(gap time.Duration) {
 		return
 	}
 	now := time.Now()
-	n.table.resume(now, n.timings().suspicionTime()+time.Second)
+	n.table.Resume(now, n.timings().suspicionTime()+time.Second)
 	n.paused = true
-	n.changeSelfLocked(func(in *info) { in.Tags[TagPaused] = now.UTC().Format(time.RFC3339Nano) })
+	n.changeSelfLocked(func(in *membership.Info) { in.Tags[TagPaused] = now.UTC().Format(time.RFC3339Nano) })
 	select {
 	case n.again <- struct{}{}:
 	default:
@@ -369,7 +370,7 @@ func (n *Node) verified(pauses int64) {
 	was := n.paused && n.pause.count.Load() == pauses
 	if was {
 		n.paused = false
-		n.changeSelfLocked(func(in *info) { delete(in.Tags, TagPaused) })
+		n.changeSelfLocked(func(in *membership.Info) { delete(in.Tags, TagPaused) })
 	}
 	n.mu.Unlock()
 	if was {

@@ -260,7 +260,7 @@ func (n *Node) isLost(e *Entry) bool {
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return n.table.met(e.ID)
+	return n.table.Met(e.ID)
 }
 
 // well reports whether everybody that is known of is a member, or certainly does not run.
@@ -290,7 +290,7 @@ func (n *Node) graceOver() (over bool, pauses int64) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.lookLocked()
-	return n.paused && time.Now().After(n.table.hold), n.pause.count.Load()
+	return n.paused && !n.table.InGrace(time.Now()), n.pause.count.Load()
 }
 
 func (n *Node) isPaused() bool {
@@ -332,8 +332,8 @@ func (n *Node) acknowledged(pauses int64) {
 	}
 	n.mu.Lock()
 	waiting := false
-	for _, e := range n.table.members {
-		waiting = waiting || e.present && !e.shown && e.fate != FateDead && e.fate != FateLeft
+	for _, e := range n.table.All() {
+		waiting = waiting || e.InGossip && !e.InView && e.State != FateDead && e.State != FateLeft
 	}
 	n.mu.Unlock()
 	if !waiting { // else the next round, or the timer
@@ -346,7 +346,7 @@ func (n *Node) acknowledged(pauses int64) {
 func (n *Node) targets(entries []Entry) (targets []target, quick bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	everybody := n.paused || !n.table.settled
+	everybody := n.paused || !n.table.Settled()
 	here := map[string]bool{n.addr: true}
 	var all []target
 	for i := range entries {
@@ -357,18 +357,18 @@ func (n *Node) targets(entries []Entry) (targets []target, quick bool) {
 		}
 		all = append(all, t)
 	}
-	for _, e := range n.table.members {
-		if e.shown && e.present && e.linked && e.addr != "" && !everybody {
-			here[e.addr] = true
+	for _, e := range n.table.All() {
+		if e.InView && e.InGossip && e.Linked && e.Addr != "" && !everybody {
+			here[e.Addr] = true
 		}
-		if e.shown && everybody && e.id != n.id && e.addr != "" {
-			all = append(all, target{key: e.addr, addr: e.addr})
+		if e.InView && everybody && e.ID != n.id && e.Addr != "" {
+			all = append(all, target{key: e.Addr, addr: e.Addr})
 		}
-		if !e.present && (e.absent || e.linked) && !e.left && !e.dead && time.Since(e.since) < reachQuick {
+		if !e.InGossip && (e.GossipFailed || e.Linked) && !e.Left && !e.Dead && time.Since(e.Since) < reachQuick {
 			quick = true
 		}
 	}
-	for _, addr := range n.table.lost() {
+	for _, addr := range n.table.Lost() {
 		all = append(all, target{key: addr, addr: addr})
 	}
 	seen := map[string]bool{}
@@ -380,10 +380,10 @@ func (n *Node) targets(entries []Entry) (targets []target, quick bool) {
 			continue
 		}
 		if c.entry != nil && c.entry.ID != "" {
-			if c.entry.ID == n.id || n.table.buried(c.entry.ID) {
+			if c.entry.ID == n.id || n.table.Buried(c.entry.ID) {
 				continue
 			}
-			if e := n.table.members[c.entry.ID]; e != nil && (e.left || e.shown && e.present && e.linked && !everybody) {
+			if e := n.table.Get(c.entry.ID); e.Left || e.InView && e.InGossip && e.Linked && !everybody {
 				continue
 			}
 		}
@@ -432,9 +432,9 @@ func (n *Node) approach(ctx context.Context, t target, connected func()) (known 
 		return false, nil
 	}
 	n.mu.Lock()
-	e := n.table.members[f.ID]
-	member := e != nil && e.present && !e.absent
-	over := n.table.buried(f.ID)
+	e := n.table.Get(f.ID)
+	member := e.InGossip && !e.GossipFailed
+	over := n.table.Buried(f.ID)
 	n.mu.Unlock()
 	if over {
 		return false, nil // it will be told, and go

@@ -97,10 +97,10 @@ func (n *Node) heartbeats(ctx context.Context, adv advertised) {
 func (n *Node) find(q question) finding {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	f := finding{ID: n.id, Highest: n.table.highest(), Now: time.Now().UnixMilli(), Version: n.cfg.Version}
-	if e := n.table.members[q.ID]; e != nil {
-		f.Fate = e.fate
-	} else if n.table.buried(q.ID) {
+	f := finding{ID: n.id, Highest: n.table.Highest(), Now: time.Now().UnixMilli(), Version: n.cfg.Version}
+	if e := n.table.Get(q.ID); e.ID != "" {
+		f.Fate = e.State
+	} else if n.table.Buried(q.ID) {
 		f.Fate = FateDead
 	}
 	for _, t := range n.flagsToTellLocked() {

@@ -59,13 +59,13 @@ func (n *Node) relay(ctx context.Context, to string) (c net.Conn, via string, er
 func (n *Node) relayers(to string) func(yield func(id, addr string) bool) {
 	n.mu.Lock()
 	addrs := map[string]string{}
-	for id, e := range n.table.members {
-		if e.linked && e.addr != "" && id != n.id && id != to {
-			addrs[id] = e.addr
+	for id, e := range n.table.All() {
+		if e.Linked && e.Addr != "" && id != n.id && id != to {
+			addrs[id] = e.Addr
 		}
 	}
-	e := n.table.members[to]
-	failed := e != nil && e.silent
+	e := n.table.Get(to)
+	failed := e.Silent
 	n.mu.Unlock()
 	ids := slices.DeleteFunc(slices.Sorted(maps.Keys(addrs)), func(id string) bool {
 		return !n.mesh.Up(id) || n.mesh.Via(id) != "" || !n.mesh.Has(id, link.FeatureRelay)
@@ -131,8 +131,8 @@ func (n *Node) serveRelay(from net.Conn) {
 	defer n.relays.now.Add(-1)
 	n.mu.Lock()
 	addr := ""
-	if e := n.table.members[to]; e != nil && e.linked {
-		addr = e.addr
+	if e := n.table.Get(to); e.Linked {
+		addr = e.Addr
 	}
 	n.mu.Unlock()
 	if addr == "" || !n.mesh.Up(to) || n.mesh.Via(to) != "" || !n.mesh.Has(to, link.FeatureRelay) {

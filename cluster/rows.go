@@ -42,7 +42,7 @@ func (n *Node) noteRow(x result) {
 	if old, ok := n.rows[t.key]; ok && old.entry.ID == r.entry.ID {
 		r.since, r.ping = old.since, old.ping
 	}
-	r.known = r.entry.ID != "" && n.table.met(r.entry.ID)
+	r.known = r.entry.ID != "" && n.table.Met(r.entry.ID)
 	n.rows[t.key] = r
 }
 
@@ -75,7 +75,7 @@ func (n *Node) aboutRowLocked(r row, now time.Time) (reasons []Reason) {
 		return []Reason{{Code: CodeSeed, Level: Amber, Text: fmt.Sprintf("the seed %s does not answer since %s: %v", r.addr, since, r.err),
 			Remedy: "start the node there, let its port be reached over TCP and UDP, or take it off the list"}}
 	}
-	if e := n.table.members[id]; e != nil && e.shown || !r.running(now) {
+	if e := n.table.Get(id); e.InView || !r.running(now) {
 		return nil
 	}
 	x := Reason{Code: CodeUnreachable, Level: Red,
@@ -110,7 +110,7 @@ func (r row) running(now time.Time) bool {
 func (n *Node) pong(from string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if _, ok := n.table.members[from]; ok || n.inRowsLocked(from) {
+	if n.table.Get(from).ID != "" || n.inRowsLocked(from) {
 		n.pongs[from] = time.Now()
 	}
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/hashicorp/memberlist"
 	"github.com/nines-go/nines/cluster/internal/link"
+	"github.com/nines-go/nines/cluster/internal/membership"
 	"github.com/nines-go/nines/cluster/internal/transport"
 )
 
@@ -105,7 +106,7 @@ func (n *Node) runCluster(ctx context.Context, cancel func()) error {
 	defer w.Close()
 	n.mu.Lock()
 	n.wire, n.addr, n.warning = w, adv.String(), adv.Warn
-	n.self = n.self.clone()
+	n.self = n.self.Clone()
 	n.self.Addr = adv.String()
 	n.mu.Unlock()
 	n.spawn(w.ServeStreams)
@@ -205,10 +206,9 @@ func (n *Node) chooseID(ctx context.Context, seeds []Entry) error {
 	if err != nil {
 		return err
 	}
-	n.self = n.self.clone()
+	n.self = n.self.Clone()
 	n.id, n.self.ID = id, id
-	n.table = newTable(n.self, n.self.Addr, time.Now())
-	n.table.hearings = n.timings().hearings
+	n.table = membership.New(n.self, n.timings().detector, time.Now())
 	return nil
 }
 
@@ -216,7 +216,7 @@ func (n *Node) startGossip(w *transport.Transport) (err error) {
 	d := &delegate{
 		meta: gossipMeta(byte(n.protocol), 1),
 		joined: func(id, addr string) {
-			n.update(func(t *table, now time.Time) { t.gossipJoin(id, addr, now) })
+			n.update(func(t *membership.Table, now time.Time) { t.GossipJoin(id, addr, now) })
 			n.isBack()
 		},
 		gone: func(id string, left bool) {
@@ -225,17 +225,17 @@ func (n *Node) startGossip(w *transport.Transport) (err error) {
 				return
 			default:
 			}
-			n.update(func(t *table, now time.Time) {
-				t.gossipLeave(id)
+			n.update(func(t *membership.Table, now time.Time) {
+				t.GossipLeave(id)
 				if left { // it said so, to somebody
-					t.heardLeft(id, 0, now)
+					t.ReportLeft(id, 0, now)
 				}
 			})
 		},
 		buried: func(id string) bool {
 			n.mu.Lock()
 			defer n.mu.Unlock()
-			return n.table.buried(id)
+			return n.table.Buried(id)
 		},
 	}
 	c := gossipConfig(n.cfg.Profile, n.ID(), n.cfg.ClusterName, n.cfg.Compress, w, d, n.log)
@@ -254,8 +254,8 @@ func (n *Node) newMesh() (*link.Mesh, error) {
 		Dial: func(ctx context.Context, id string) (net.Conn, error) {
 			n.mu.Lock()
 			addr := ""
-			if e := n.table.members[id]; e != nil {
-				addr = e.addr
+			if e := n.table.Get(id); e.ID != "" {
+				addr = e.Addr
 			}
 			n.mu.Unlock()
 			if addr == "" {
@@ -269,23 +269,25 @@ func (n *Node) newMesh() (*link.Mesh, error) {
 		OnFrame: n.frame, Taker: n.intake,
 		OnUp: func(id string) {
 			n.meetings.up(id)
-			n.update(func(t *table, now time.Time) { t.linkUp(id, now) })
+			n.update(func(t *membership.Table, now time.Time) { t.LinkUp(id, now) })
 			n.isBack()
 			n.tellPeer(id)
 		},
 		OnDown: func(id string) {
 			n.meetings.down(id)
-			n.update(func(t *table, now time.Time) { t.linkDown(id, now) })
+			n.update(func(t *membership.Table, now time.Time) { t.LinkDown(id, now) })
 		},
 		OnDead: func(id string) {
 			n.meetings.down(id)
-			n.update(func(t *table, now time.Time) { t.bury(id, "its connection was reset and its port refuses", now) })
+			n.update(func(t *membership.Table, now time.Time) {
+				t.MarkDead(id, "its connection was reset and its port refuses", now)
+			})
 			n.tellDead(id)
 		},
 		OnGivenUp: func(id string) {
 			n.meetings.down(id)
-			n.update(func(t *table, now time.Time) {
-				t.bury(id, "it was out of reach for longer than what was sent to it could be kept", now)
+			n.update(func(t *membership.Table, now time.Time) {
+				t.MarkDead(id, "it was out of reach for longer than what was sent to it could be kept", now)
 			})
 		},
 		OnEvicted: n.evicted,
@@ -295,7 +297,7 @@ func (n *Node) newMesh() (*link.Mesh, error) {
 // evicted: a peer has given this process up for good. Of two that have given each other up, the older stays.
 func (n *Node) evicted(by string) {
 	n.mu.Lock()
-	stays := n.leaving || n.table.buried(by) && n.id < by
+	stays := n.leaving || n.table.Buried(by) && n.id < by
 	n.mu.Unlock()
 	if stays {
 		return
@@ -352,7 +354,7 @@ func (n *Node) Drain(ctx context.Context) error {
 	n.mu.Lock()
 	was := n.self.Draining
 	if !was {
-		n.changeSelfLocked(func(in *info) { in.Draining = true })
+		n.changeSelfLocked(func(in *membership.Info) { in.Draining = true })
 	}
 	n.mu.Unlock()
 	if !was {
@@ -387,7 +389,7 @@ func (n *Node) Shutdown(ctx context.Context) error {
 func (n *Node) leave(ctx context.Context) {
 	n.mu.Lock()
 	n.leaving = true
-	n.changeSelfLocked(func(in *info) { in.Left = true })
+	n.changeSelfLocked(func(in *membership.Info) { in.Left = true })
 	n.mu.Unlock()
 	telling, cancel := context.WithTimeout(ctx, leaveWithin)
 	if err := n.tellAll(telling); err != nil {

@@ -7,10 +7,22 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/nines-go/nines/cluster/internal/membership"
 )
 
 // State is a member's fate: alive, suspect, draining, left, dead or failed.
 type State string
+
+// The fates of a process, as Fate returns them.
+const (
+	FateAlive    = "alive"
+	FateSuspect  = "suspect"  // its link is silent for a second: still in Alive
+	FateDraining = "draining" // takes no new work: still in Alive
+	FateLeft     = "left"     // said goodbye
+	FateDead     = "dead"     // its connections were reset and nobody listens, or it was given up for good: never comes back
+	FateFailed   = "failed"   // does not answer: may come back
+)
 
 // Level says how well something is.
 type Level int
@@ -107,13 +119,13 @@ const (
 )
 
 // nobodySchedules reports whether every member says that it is no candidate for leadership.
-func (t *table) nobodySchedules() bool {
+func nobodySchedules(t *membership.Table) bool {
 	said := false
-	for _, e := range t.members {
-		if !e.shown {
+	for _, e := range t.All() {
+		if !e.InView {
 			continue
 		}
-		if e.info == nil || e.info.Tags[tagCandidate] != "no" {
+		if e.Info == nil || e.Info.Tags[tagCandidate] != "no" {
 			return false
 		}
 		said = true
@@ -177,52 +189,52 @@ func majorMinor(v string) (mm [2]int, ok bool) {
 }
 
 // about is what is to be said about another process.
-func (t *table) about(e *entry, now time.Time) (reasons []Reason) {
-	name := e.id
-	if e.info != nil && e.info.Name != "" {
-		name = e.info.Name
+func about(t *membership.Table, e membership.Member, now time.Time) (reasons []Reason) {
+	name := e.ID
+	if e.Info != nil && e.Info.Name != "" {
+		name = e.Info.Name
 	}
 	add := func(level Level, code, text, remedy string) {
 		reasons = append(reasons, Reason{Code: code, Text: name + " " + text, Remedy: remedy, Level: level})
 	}
-	switch e.fate {
+	switch e.State {
 	case FateDead, FateFailed:
-		add(Red, CodeDown, "is down since "+clock(e.since, now)+why(e), "start it again, or wait for it to come back; nothing is to be done on this node")
+		add(Red, CodeDown, "is down since "+clock(e.Since, now)+why(e), "start it again, or wait for it to come back; nothing is to be done on this node")
 		return reasons
 	case FateLeft, "":
 		return nil
 	case FateSuspect:
-		add(Amber, CodeSuspect, "has been silent for "+now.Sub(e.heard).Round(100*time.Millisecond).String(), "wait a second: it is either back or called down then")
+		add(Amber, CodeSuspect, "has been silent for "+now.Sub(e.LinkChanged).Round(100*time.Millisecond).String(), "wait a second: it is either back or called down then")
 	}
-	if e.relay != "" {
-		via := e.relay
-		if r := t.members[via]; r != nil && r.info != nil && r.info.Name != "" {
-			via = r.info.Name
+	if e.Relay != "" {
+		via := e.Relay
+		if r := t.Get(via); r.Info != nil && r.Info.Name != "" {
+			via = r.Info.Name
 		}
 		add(Amber, CodeRelayed, "cannot be reached from here, and what is sent to it goes through "+via, "let its port be reached over TCP from this host, and this node's from there")
-	} else if !e.linked && e.fate != FateSuspect && now.Sub(e.joined) > silentAfter {
+	} else if !e.Linked && e.State != FateSuspect && now.Sub(e.Joined) > membership.SuspectAfter {
 		add(Amber, CodeNoLink, "has no connection to this node", "let its port be reached over TCP from this host, and this node's from there")
 	}
-	if e.info == nil {
+	if e.Info == nil {
 		return reasons
 	}
-	own := t.members[t.self].info
-	if level, text := compareVersions(own.Version, e.info.Version); level > Green {
+	own := t.Self().Info
+	if level, text := compareVersions(own.Version, e.Info.Version); level > Green {
 		remedy := "finish the rolling upgrade"
-		text += ", since " + time.UnixMilli(max(own.Started, e.info.Started)).Format(time.DateTime)
+		text += ", since " + time.UnixMilli(max(own.Started, e.Info.Started)).Format(time.DateTime)
 		if level == Red {
 			remedy = "run versions that are at most one minor version apart"
 		}
 		add(level, CodeVersion, text, remedy)
 	}
-	if own.Schema != e.info.Schema {
-		add(Red, CodeSchema, fmt.Sprintf("has schema version %d, this node %d", e.info.Schema, own.Schema), "finish the upgrade, so that all nodes know the same schema")
+	if own.Schema != e.Info.Schema {
+		add(Red, CodeSchema, fmt.Sprintf("has schema version %d, this node %d", e.Info.Schema, own.Schema), "finish the upgrade, so that all nodes know the same schema")
 	}
-	if a, b := own.Tags[tagStore], e.info.Tags[tagStore]; a != "" && b != "" && a != b {
+	if a, b := own.Tags[tagStore], e.Info.Tags[tagStore]; a != "" && b != "" && a != b {
 		add(Red, CodeStore, "has another file store than this node", "let all nodes use one directory or bucket: files that one writes are not there for the other")
 	}
-	if e.measured && (e.offset > maxClockOffset || e.offset < -maxClockOffset) {
-		add(Amber, CodeClock, fmt.Sprintf("has a clock that is %v off", e.offset.Round(10*time.Millisecond)), "set the clocks of all hosts, for example with NTP")
+	if e.Offset.Abs() > maxClockOffset {
+		add(Amber, CodeClock, fmt.Sprintf("has a clock that is %v off", e.Offset.Round(10*time.Millisecond)), "set the clocks of all hosts, for example with NTP")
 	}
 	return reasons
 }
@@ -235,43 +247,27 @@ func clock(at, now time.Time) string {
 	return at.Format(time.TimeOnly)
 }
 
-func why(e *entry) string {
-	if e.cause == "" {
+func why(e membership.Member) string {
+	if e.Cause == "" {
 		return ""
 	}
-	return " (" + e.cause + ")"
+	return " (" + e.Cause + ")"
 }
 
-// replaced reports whether a process that is down has a successor: the same name or address, alive or younger.
-func (t *table) replaced(e *entry) bool {
-	for _, o := range t.members {
-		if o.id == e.id || !o.shown && o.id < e.id {
-			continue
-		}
-		if e.addr != "" && o.addr == e.addr {
-			return true
-		}
-		if e.info != nil && o.info != nil && o.info.Name == e.info.Name && o.id > e.id && o.info.Started > e.info.Started {
-			return true
-		}
-	}
-	return false
-}
-
-func (t *table) member(e *entry, now time.Time) Member {
+func member(t *membership.Table, e membership.Member, now time.Time) Member {
 	m := Member{
-		ID: e.id, Addr: e.addr, State: State(e.fate), Since: e.since, Cause: e.cause,
-		LastSeen: e.seen, ClockOffset: e.offset, Linked: e.linked, Relay: e.relay,
+		ID: e.ID, Addr: e.Addr, State: State(e.State), Since: e.Since, Cause: e.Cause,
+		LastSeen: e.Seen, ClockOffset: e.Offset, Linked: e.Linked, Relay: e.Relay,
 	}
-	if e.id == t.self {
+	if e.ID == t.Self().ID {
 		m.Linked = true
 	}
 	if m.Linked { // a link that is silent for a second is none
 		m.LastSeen = now
 	}
-	if in := e.info; in != nil {
+	if in := e.Info; in != nil {
 		m.Name, m.Version, m.Schema, m.ServicePort = in.Name, in.Version, in.Schema, in.ServicePort
-		m.Started, m.Draining, m.Zone = in.started(), in.Draining, in.Zone
+		m.Started, m.Draining, m.Zone = time.UnixMilli(in.Started), in.Draining, in.Zone
 		m.Tags = make(map[string]string, len(in.Tags))
 		maps.Copy(m.Tags, in.Tags)
 		if m.Addr == "" {

@@ -5,6 +5,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/nines-go/nines/cluster/internal/membership"
 )
 
 // work does what follows from changes and may take time: links, tales to peers, log lines, hooks.
@@ -26,26 +28,26 @@ func (n *Node) work(ctx context.Context) {
 		n.todo, n.tell = map[string]struct{}{}, false
 		now := time.Now()
 		var members []Member
-		var entries []entry
+		var entries []membership.Member
 		for id := range todo {
-			if e := n.table.members[id]; e != nil {
-				members = append(members, n.table.member(e, now))
-				entries = append(entries, *e)
+			if e := n.table.Get(id); e.ID != "" {
+				members = append(members, member(n.table, e, now))
+				entries = append(entries, e)
 			}
 		}
 		for id := range said {
-			if n.table.members[id] == nil {
+			if n.table.Get(id).ID == "" {
 				delete(said, id)
 			}
 		}
 		for id := range n.pongs {
-			if n.table.members[id] == nil && !n.inRowsLocked(id) {
+			if n.table.Get(id).ID == "" && !n.inRowsLocked(id) {
 				delete(n.pongs, id)
 			}
 		}
 		n.mu.Unlock()
-		tell = tell || slices.ContainsFunc(entries, func(e entry) bool {
-			return e.fate == FateFailed || e.fate == FateLeft && e.info != nil && e.info.Left // heard of it first hand
+		tell = tell || slices.ContainsFunc(entries, func(e membership.Member) bool {
+			return e.State == FateFailed || e.State == FateLeft && e.Info != nil && e.Info.Left // heard of it first hand
 		})
 		if tell {
 			body := n.selfInfo(tellGone)
@@ -54,7 +56,7 @@ func (n *Node) work(ctx context.Context) {
 			}
 		}
 		for i, e := range entries {
-			if e.id != n.ID() {
+			if e.ID != n.ID() {
 				n.follow(ctx, e)
 				n.say(said, e, members[i])
 			}
@@ -66,24 +68,24 @@ func (n *Node) work(ctx context.Context) {
 }
 
 // follow makes the link fit the fate.
-func (n *Node) follow(ctx context.Context, e entry) {
-	switch e.fate {
+func (n *Node) follow(ctx context.Context, e membership.Member) {
+	switch e.State {
 	case FateLeft, FateDead:
-		n.mesh.Forget(e.id)
-		n.wire.Forget(e.id)
-		if !e.hearsay() && n.oldest() { // who left may not have had the time
+		n.mesh.Forget(e.ID)
+		n.wire.Forget(e.ID)
+		if !e.OnlyReported() && n.oldest() { // who left may not have had the time
 			n.spawn(func() {
-				if err := n.withDiscovery(ctx, func(ctx context.Context) error { return n.cfg.Discovery.Deregister(ctx, e.id) }); err != nil {
-					n.log.Debug("the row of a process that ended stays until it is stale", "id", e.id, "err", err)
+				if err := n.withDiscovery(ctx, func(ctx context.Context) error { return n.cfg.Discovery.Deregister(ctx, e.ID) }); err != nil {
+					n.log.Debug("the row of a process that ended stays until it is stale", "id", e.ID, "err", err)
 				}
 			})
 		}
 	case FateFailed:
-		n.mesh.GiveUp(e.id)
+		n.mesh.GiveUp(e.ID)
 	case "":
 	default:
-		if e.present {
-			n.mesh.Connect(e.id)
+		if e.InGossip {
+			n.mesh.Connect(e.ID)
 		}
 	}
 }
@@ -94,22 +96,22 @@ func (n *Node) oldest() bool {
 }
 
 // say writes one line for each coming and going, and keeps what happened.
-func (n *Node) say(said map[string]spoken, e entry, m Member) {
-	was := said[e.id]
+func (n *Node) say(said map[string]spoken, e membership.Member, m Member) {
+	was := said[e.ID]
 	is := was
 	switch {
-	case e.shown:
+	case e.InView:
 		is.fate = FateAlive
-	case e.fate == FateLeft || e.fate == FateDead || e.fate == FateFailed:
-		is.fate = e.fate
+	case e.State == FateLeft || e.State == FateDead || e.State == FateFailed:
+		is.fate = e.State
 	}
-	if e.info != nil {
-		is.revision = e.info.Revision
+	if e.Info != nil {
+		is.revision = e.Info.Revision
 	}
-	if is == was || is.fate == "" || was.fate == "" && !e.shown && e.info == nil { // or it is known by hearsay alone
+	if is == was || is.fate == "" || was.fate == "" && !e.InView && e.Info == nil { // or it is known by hearsay alone
 		return
 	}
-	said[e.id] = is
+	said[e.ID] = is
 	args := []any{"member", m.Name, "id", m.ID, "addr", m.Addr}
 	switch {
 	case is.fate == was.fate && is.fate == FateAlive:
@@ -143,8 +145,8 @@ type spoken struct {
 func (n *Node) pingSome() {
 	n.mu.Lock()
 	var ids []string
-	for id, e := range n.table.members {
-		if e.shown && id != n.id && e.addr != "" {
+	for id, e := range n.table.All() {
+		if e.InView && id != n.id && e.Addr != "" {
 			ids = append(ids, id)
 		}
 	}
@@ -157,7 +159,7 @@ func (n *Node) pingSome() {
 	for i := range min(pingsAtOnce, len(ids)) {
 		id := ids[(first+i)%len(ids)]
 		n.pinged = id
-		addrs = append(addrs, n.table.members[id].addr)
+		addrs = append(addrs, n.table.Get(id).Addr)
 	}
 	n.mu.Unlock()
 	for _, a := range addrs {
@@ -171,7 +173,7 @@ func (n *Node) answersDatagrams(id string) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	at, ok := n.pongs[id]
-	return ok && time.Since(at) < pongWithin(len(n.table.members))
+	return ok && time.Since(at) < pongWithin(n.table.Len())
 }
 
 const (

@@ -1,0 +1,216 @@
+package membership_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/nines-go/nines/cluster/internal/membership"
+)
+
+const idA, idB, idC = "a", "b", "c"
+
+// script is a table with a clock.
+type script struct {
+	*membership.Table
+	received map[string]uint64
+	t        *testing.T
+	now      time.Time
+}
+
+func newScript(t *testing.T) *script {
+	now := time.Unix(1e9, 0)
+	const ms = time.Millisecond
+	timeouts := membership.Timeouts{Ping: 300 * ms, Ask: 600 * ms, Agree: 500 * ms, Fail: 1100 * ms}
+	table := membership.New(&membership.Info{ID: idA}, timeouts, now)
+	table.Settle()
+	return &script{table, map[string]uint64{}, t, now}
+}
+
+func (s *script) pass(d time.Duration) *script { s.now = s.now.Add(d); return s }
+
+func (s *script) expect(id, fate string, alive ...string) {
+	s.t.Helper()
+	s.Refresh(s.now)
+	require.Equal(s.t, fate, s.Get(id).State)
+	require.Equal(s.t, alive, s.Alive())
+}
+
+func (s *script) join(id string) {
+	s.GossipJoin(id, id+":1", s.now)
+	s.LinkUp(id, s.now)
+	s.SetInfo(&membership.Info{ID: id, Revision: 1}, s.now)
+}
+
+func TestJoiningMemberEntersTheViewWithItsInfo(t *testing.T) {
+	s := newScript(t)
+	s.GossipJoin(idB, idB+":1", s.now)
+	s.expect(idB, membership.Alive, idA)
+	s.pass(100 * time.Millisecond)
+	s.SetInfo(&membership.Info{ID: idB, Revision: 1}, s.now)
+	s.expect(idB, membership.Alive, idA, idB)
+	s.GossipJoin(idC, idC+":1", s.now)
+	s.expect(idC, membership.Alive, idA, idB)
+	s.pass(500*time.Millisecond).expect(idC, membership.Alive, idA, idB, idC)
+}
+
+func TestProvenDeathIsAtOnceAndForEver(t *testing.T) {
+	s := newScript(t)
+	s.join(idB)
+	s.expect(idB, membership.Alive, idA, idB)
+	s.MarkDead(idB, "test", s.now)
+	s.expect(idB, membership.Dead, idA)
+	s.GossipJoin(idB, idB+":1", s.now)
+	s.LinkUp(idB, s.now)
+	s.SetInfo(&membership.Info{ID: idB, Revision: 2}, s.now)
+	s.expect(idB, membership.Dead, idA)
+	require.Empty(t, s.Lost())
+	s.pass(25 * time.Hour).Refresh(s.now)
+	s.GossipJoin(idB, idB+":1", s.now)
+	s.expect(idB, "", idA)
+}
+
+func TestFailedComesBack(t *testing.T) {
+	s := newScript(t)
+	s.join(idB)
+	s.expect(idB, membership.Alive, idA, idB)
+	s.pass(time.Second).LinkDown(idB, s.now)
+	s.expect(idB, membership.Alive, idA, idB)
+	s.pass(300*time.Millisecond).expect(idB, membership.Suspect, idA, idB)
+	s.GossipLeave(idB)
+	s.expect(idB, membership.Failed, idA)
+	require.Equal(t, []string{idB + ":1"}, s.Lost())
+	s.pass(time.Hour).GossipJoin(idB, idB+":1", s.now)
+	s.expect(idB, membership.Alive, idA, idB)
+	require.Empty(t, s.Lost())
+}
+
+func TestGossipCannotFailALinkedMember(t *testing.T) {
+	s := newScript(t)
+	s.join(idB)
+	s.expect(idB, membership.Alive, idA, idB)
+	s.GossipLeave(idB)
+	s.expect(idB, membership.Alive, idA, idB)
+	require.Equal(t, []string{idB + ":1"}, s.Lost(), "gossip is to have it again")
+	s.pass(time.Hour).expect(idB, membership.Alive, idA, idB)
+	s.LinkDown(idB, s.now)
+	s.expect(idB, membership.Failed, idA)
+}
+
+func TestOwnPauseIsNoEvidence(t *testing.T) {
+	s := newScript(t)
+	s.join(idB)
+	s.expect(idB, membership.Alive, idA, idB)
+	s.pass(10 * time.Second)
+	s.Resume(s.now, 2*time.Second)
+	s.LinkDown(idB, s.now)
+	s.GossipLeave(idB)
+	s.expect(idB, membership.Suspect, idA, idB)
+	s.pass(1900*time.Millisecond).expect(idB, membership.Suspect, idA, idB)
+	s.GossipJoin(idB, idB+":1", s.now)
+	s.LinkUp(idB, s.now)
+	s.pass(time.Second).expect(idB, membership.Alive, idA, idB)
+
+	s.Resume(s.now, 2*time.Second)
+	s.LinkDown(idB, s.now)
+	s.GossipLeave(idB)
+	s.pass(2*time.Second).expect(idB, membership.Failed, idA)
+}
+
+func TestDrainAndLeave(t *testing.T) {
+	s := newScript(t)
+	s.join(idB)
+	s.SetInfo(&membership.Info{ID: idB, Revision: 2, Draining: true}, s.now)
+	s.expect(idB, membership.Draining, idA, idB)
+	s.SetInfo(&membership.Info{ID: idB, Revision: 1}, s.now)
+	s.expect(idB, membership.Draining, idA, idB)
+	s.SetInfo(&membership.Info{ID: idB, Revision: 3, Draining: true, Left: true}, s.now)
+	s.expect(idB, membership.Left, idA)
+	s.MarkDead(idB, "test", s.now)
+	s.GossipJoin(idB, idB+":1", s.now)
+	s.expect(idB, membership.Left, idA)
+	require.Empty(t, s.Lost())
+}
+
+func TestReportedDeath(t *testing.T) {
+	s := newScript(t)
+	s.join(idB)
+	s.join(idC)
+	s.ReportDead(idC, idB, s.now)
+	s.expect(idC, membership.Alive, idA, idB, idC)
+	s.LinkDown(idC, s.now)
+	s.ReportDead(idC, idB, s.now)
+	s.expect(idC, membership.Dead, idA, idB)
+	s.ReportDead(idA, idB, s.now)
+	s.expect(idA, membership.Alive, idA, idB)
+}
+
+func TestEndedMembersExpire(t *testing.T) {
+	s := newScript(t)
+	s.join(idB)
+	s.SetInfo(&membership.Info{ID: idB, Revision: 2, Draining: true, Left: true}, s.now)
+	s.LinkDown(idB, s.now)
+	s.GossipLeave(idB)
+	s.expect(idB, membership.Left, idA)
+	s.pass(23*time.Hour).expect(idB, membership.Left, idA)
+	s.pass(2 * time.Hour).Refresh(s.now)
+	require.Equal(t, 1, s.Len())
+}
+
+func TestSuccessorAtTheSameAddress(t *testing.T) {
+	s := newScript(t)
+	s.join(idB)
+	s.expect(idB, membership.Alive, idA, idB)
+	s.GossipJoin(idC, idB+":1", s.now)
+	s.LinkUp(idC, s.now)
+	s.SetInfo(&membership.Info{ID: idC, Revision: 1}, s.now)
+	s.expect(idB, membership.Alive, idA, idB, idC)
+	s.LinkDown(idB, s.now)
+	s.expect(idB, membership.Dead, idA, idC)
+}
+
+func TestReportedLeave(t *testing.T) {
+	s := newScript(t)
+	s.join(idB)
+	s.expect(idB, membership.Alive, idA, idB)
+	s.ReportLeft(idB, 0, s.now)
+	s.expect(idB, membership.Alive, idA, idB)
+	s.LinkDown(idB, s.now)
+	s.GossipLeave(idB)
+	s.expect(idB, membership.Failed, idA)
+	s.ReportLeft(idB, time.Minute, s.now)
+	s.expect(idB, membership.Left, idA)
+	require.Equal(t, s.now.Add(-time.Minute), s.Get(idB).Since)
+	require.Empty(t, s.Lost())
+
+	s.join(idC)
+	s.expect(idC, membership.Alive, idA, idC)
+	s.LinkDown(idC, s.now)
+	s.MarkDead(idC, "test", s.now)
+	s.expect(idC, membership.Dead, idA)
+	s.ReportLeft(idC, 0, s.now)
+	s.expect(idC, membership.Left, idA)
+	s.GossipJoin(idC, idC+":1", s.now)
+	s.LinkUp(idC, s.now)
+	s.expect(idC, membership.Left, idA)
+
+	never := "d"
+	s.ReportLeft(never, 23*time.Hour, s.now)
+	s.expect(never, membership.Left, idA)
+	s.ReportLeft(idA, 0, s.now)
+	s.expect(idA, membership.Alive, idA)
+	s.pass(2 * time.Hour).Refresh(s.now)
+	require.Empty(t, s.Get(never).State, "retention counts from the leave, not from the report")
+}
+
+// After a short partition, a peer's report can arrive before the reset of the stale link.
+func TestLeaveReportedBeforeTheLinkBreaks(t *testing.T) {
+	s := newScript(t)
+	s.join(idB)
+	s.ReportLeft(idB, 0, s.now)
+	s.expect(idB, membership.Alive, idA, idB)
+	s.LinkDown(idB, s.now)
+	s.MarkDead(idB, "test", s.now)
+	s.expect(idB, membership.Left, idA)
+}

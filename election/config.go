@@ -16,7 +16,7 @@ import (
 type Membership interface {
 	ID() string                             // of this process, at most 150 bytes of ASCII; fixed once Alive is not nil
 	Alive() []string                        // ascending, this process included; nil until the first settled view
-	Fate(id string) string                  // "suspect" is passed over, "draining" is not eligible, "dead" and "left" make a lease void
+	Fate(id string) string                  // "suspect" is passed over, "draining" is not eligible, "dead" and "left" allow an early takeover
 	Notify(c chan<- struct{}) (stop func()) // a non-blocking send after each change of Alive, a Fate or a tag
 	Tag(id, key string) string
 	SetTag(key, value string) error
@@ -24,36 +24,40 @@ type Membership interface {
 	Request(ctx context.Context, to, topic string, payload []byte) ([]byte, error)
 }
 
-// DB is the master database; *sqlx.DB and *dbrouter.Master satisfy it. When it has a method Generation() uint64, a change of that number
-// makes the Elector give its connections back and take new ones.
+// DB is the master database. *sqlx.DB and *dbrouter.Master satisfy it, and nines.WrapDB adapts a
+// *sql.DB. If it has a method Generation() uint64, reserved connections are replaced whenever that
+// number changes.
 type DB interface {
 	DriverName() string
 	Conn(ctx context.Context) (*sql.Conn, error)
 }
 
-// Config configures an Elector. Electors of one name on one database must have the same TTL.
+// Config configures an Elector. All electors with the same name and database must use the same TTL.
 type Config struct {
 	// Members is the cluster. Required.
 	Members Membership
-	// DB decides who leads, by a row. nil: leadership is advisory, see the package's comment on what can go wrong then.
+	// DB stores the lease that decides which node leads. If it is nil, leadership is advisory.
+	// Except on SQLite, its pool needs two connections more than the application does.
 	DB DB
-	// Name tells elections apart that share a database and a cluster; "" is "default". At most 128 bytes.
+	// Name distinguishes elections that share a database and a cluster. It is at most 128 bytes of
+	// printable ASCII without spaces. The default is "default".
 	Name string
-	// TTL is how long a leader that has fallen silent is waited for; 0 is 3 s, from 1 s to 5 min. The leader renews each third of it
-	// and stops trusting its lease a sixth before its end. A shorter one fails over faster, and loses the leadership in shorter
-	// pauses of a process or its database.
+	// TTL is how long the other nodes wait for an unresponsive leader, from 1 s to 5 min. The
+	// default is 3 s. A shorter TTL fails over sooner, but shorter stalls of the leader or the
+	// database then end the leadership.
 	TTL time.Duration
-	// NonCandidate: this node never leads. It is told to the others by the tag election.candidate of the whole node.
+	// NonCandidate keeps this node from leading. It sets the tag election.candidate, which applies
+	// to all elections on the node.
 	NonCandidate bool
-	// Quorum is the expected number of members: without a majority of it alive nobody leads. Only without a DB; 0 is none, and both
-	// sides of a partition have a leader.
+	// Quorum is the expected number of members in an election without a DB. No node leads unless a
+	// majority of them is alive. If it is 0, both sides of a partition have a leader.
 	Quorum int
 	// EarlyLead says when Lead may start after a leader was lost. The default is Quiet.
 	EarlyLead EarlyLead
-	// StableFor is how long a lower ID that came to an existing leader has to be eligible before leadership is handed over to it;
-	// 0 is 10 s.
+	// StableFor is how long a member with a lower ID than the leader must be eligible after joining
+	// before it takes over. The default is 10 s.
 	StableFor time.Duration
-	// Logger receives changes of leadership and faults of the database; nil is slog.Default().
+	// Logger receives leadership changes and database errors. The default is slog.Default().
 	Logger *slog.Logger
 }
 
@@ -61,12 +65,13 @@ type Config struct {
 type EarlyLead int
 
 const (
-	// Quiet: only when nobody else can still be acting. The default.
+	// Quiet starts Lead only after the previous leader's lease has expired. It is the default.
 	Quiet EarlyLead = iota
-	// Proven: also when the leader's session in the database has ended, its process is proven dead to this member, and, in a cluster of
-	// three or more, to another one too. That is all that can be known from outside, and no proof: a firewall that answers with resets in
-	// place of a host can forge it. Then two act for as long as the leader takes to find its session lost, which is 0.4 s. PostgreSQL and
-	// MariaDB only; elsewhere it is Quiet.
+	// Proven also starts Lead at once if the previous leader's database session has ended and the
+	// cluster reports it dead: to this member and, in a cluster of three or more, to a second one.
+	// A firewall or proxy that resets connections can fake both. Two leaders are then active until
+	// the old one notices its lost session, which takes up to 0.4 s. On SQLite, Proven is the same
+	// as Quiet.
 	Proven
 )
 
@@ -151,7 +156,7 @@ func (c *Config) validate() (dialect.Dialect, error) {
 func driverOf(db DB, bad func(field string, value any, remedy string)) dialect.Dialect {
 	d, err := dialect.Of(db.DriverName())
 	if err != nil {
-		bad("DB", fmt.Sprintf("of driver %q", db.DriverName()), "use a database opened with driver postgres, pgx, sqlite, sqlite3 or mysql")
+		bad("DB", fmt.Sprintf("of driver %q", db.DriverName()), "use a database opened with driver postgres, pgx, sqlite, sqlite3 or mysql, or pass the *sql.DB through nines.WrapDB")
 	}
 	return d
 }

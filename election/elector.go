@@ -40,6 +40,7 @@ type Elector struct {
 	running  int           // unfenced callbacks
 	stats    Stats
 	fault    string
+	degraded degraded
 	done     bool
 	handlers map[string]leaderFunc
 }
@@ -110,8 +111,9 @@ func (e *Elector) coreConfig(nonce string) core.Config {
 	}
 }
 
-// Run takes part until Shutdown or the end of ctx, which is the hard stop: leadership is then not given back but times out. It
-// returns nil in both cases. The cluster and the database need not be there yet.
+// Run takes part in the election until Shutdown is called or ctx ends, and returns nil in both
+// cases. If ctx ends, the lease is not released and has to expire. The cluster and the database may
+// become available after Run has started.
 func (e *Elector) Run(ctx context.Context) error {
 	ok, err := e.life.Start()
 	if err != nil {
@@ -126,8 +128,8 @@ func (e *Elector) Run(ctx context.Context) error {
 	return nil
 }
 
-// Shutdown gives leadership back so that another leads at once, and stops. It returns when Run has, or with the error of ctx. Shut the
-// Elector down before the cluster node that it uses.
+// Shutdown hands the leadership to another node and stops the Elector. It waits until Run returns
+// or ctx ends. Call it before shutting down the cluster node.
 func (e *Elector) Shutdown(ctx context.Context) error {
 	err := e.life.Stop(ctx)
 	if err == nil {
@@ -203,8 +205,8 @@ func (e *Elector) valid() *trust {
 	return t
 }
 
-// IsLeader reports whether this process leads and nobody else can still be acting: what Lead waits for. The answer is computed from
-// the clock at the time of the call, and holds for no longer than that: work that takes time belongs into Lead.
+// IsLeader reports whether this process leads and no previous leader can still be active. The
+// result holds only for the moment of the call, so use Lead for work that takes time.
 func (e *Elector) IsLeader() bool {
 	t := e.valid()
 	return t != nil && t.unfenced

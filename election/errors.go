@@ -8,11 +8,11 @@ var (
 	// ErrNotLeader is returned by Resign and TransferTo on a node that does not lead, and is the cause of the contexts of Lead,
 	// LeadFenced and HandleLeader when leadership has ended.
 	ErrNotLeader = errors.New("election: not the leader")
-	// ErrDeposed is returned by Fence and Commit when the term has ended: nothing of the transaction may be committed. It is also the
-	// cause of the Context of a Lock that was lost, and returned by its Unlock.
+	// ErrDeposed is returned by Fence and Commit when the term has ended. The transaction must not
+	// be committed. It is also the cause of a lost Lock's context and the result of its Unlock.
 	ErrDeposed = errors.New("election: term has ended")
 	// ErrNoLeader is returned by Forward when its context ended while no leader was known.
 	ErrNoLeader = errors.New("election: no leader known")
-	// ErrLocked is returned by Mutex.TryLock when another holds the mutex.
+	// ErrLocked is returned by Mutex.TryLock when the mutex is held.
 	ErrLocked = errors.New("election: mutex is locked")
 )

@@ -11,9 +11,9 @@ import (
 	"github.com/nines-go/nines/internal/dialect"
 )
 
-// Tx is what Fence needs: *sql.Tx or *sqlx.Tx. Whatever has a BeginTx method is refused without a query: on a pool or a connection in
-// autocommit the fence would be gone before the next statement. It is an alias, so that other packages can name the same parameter
-// type without importing this one.
+// Tx is a transaction, such as a *sql.Tx or *sqlx.Tx. A value with a BeginTx method is rejected,
+// because a fence has no effect in autocommit mode. Tx is an alias so that other packages can
+// declare the same type without importing this one.
 type Tx = interface {
 	ExecContext(ctx context.Context, query string, args ...any) (sql.Result, error)
 	QueryRowContext(ctx context.Context, query string, args ...any) *sql.Row
@@ -27,9 +27,12 @@ type CommitTx = interface {
 	Rollback() error
 }
 
-// Fence fails with ErrDeposed when the term has ended, or guarantees that no later term commits before tx ends. The transaction must run
-// on the master database of Config.DB. Use it inside a transaction to fail early, never inside a savepoint: rolling back to it drops
-// the lock. Commit is the way to end a fenced transaction. When Fence fails, tx has been rolled back where it has a Rollback method.
+// Fence returns ErrDeposed if the term has ended. Otherwise no later term can begin before tx ends.
+// The transaction must run on the database of Config.DB. If Fence fails, it rolls tx back, provided
+// that tx has a Rollback method.
+//
+// Use Fence to fail early, and end the transaction with Commit. Do not call Fence inside a
+// savepoint, because rolling back to the savepoint releases the lock.
 func (e *Elector) Fence(ctx context.Context, tx Tx, term uint64) error {
 	_, err := e.fence(ctx, tx, term)
 	return err
@@ -43,6 +46,10 @@ func (e *Elector) fence(ctx context.Context, tx Tx, term uint64) (sent core.Now,
 	sent, err = e.fenceOpen(ctx, tx, term)
 	if err != nil {
 		rollback(tx)
+		if e.store != nil && e.store.Superseded(ctx, err, term) {
+			e.post(core.Doubt{Term: term})
+			return sent, ErrDeposed
+		}
 	}
 	return sent, err
 }
@@ -87,8 +94,8 @@ func checkTx(tx Tx) error {
 	return nil
 }
 
-// Commit runs Fence as the last statement of tx, then COMMIT; tx is rolled back when the term has ended. An error that is not ErrDeposed
-// and came from COMMIT itself leaves open whether the transaction happened, as with any COMMIT.
+// Commit calls Fence and then commits tx. If the term has ended, it rolls tx back and returns
+// ErrDeposed. After an error from the COMMIT itself, the transaction may or may not have committed.
 func (e *Elector) Commit(ctx context.Context, tx CommitTx, term uint64) error {
 	sent, err := e.fence(ctx, tx, term)
 	if err != nil {

@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"runtime/debug"
 	"time"
 
 	"github.com/nines-go/nines/internal/backoff"
@@ -30,10 +31,12 @@ func (e *Elector) checkTopic(topic string) error {
 	return nil
 }
 
-// HandleLeader answers Forward on the topic while this node leads and nobody else can still be acting. The context of fn ends with the
-// leadership; term is for Fence. The payload is valid until fn returns. All nodes that may lead register the same topics.
+// HandleLeader registers fn to serve Forward requests for topic while IsLeader is true. The context
+// of fn ends with the leadership, and payload is valid until fn returns. A panic in fn is returned
+// to the sender as an error. Register the same topics on every node that may lead.
 //
-// The topic may have 240 bytes less those of Config.Name; a longer or empty one panics, as does a nil fn.
+// HandleLeader panics if fn is nil, if topic is empty, or if topic and Config.Name together exceed
+// 240 bytes.
 func (e *Elector) HandleLeader(topic string, fn func(ctx context.Context, term uint64, payload []byte) ([]byte, error)) (stop func()) {
 	if err := e.checkTopic(topic); err != nil {
 		panic(err.Error())
@@ -61,7 +64,14 @@ func (e *Elector) HandleLeader(topic string, fn func(ctx context.Context, term u
 type leaderFunc = func(ctx context.Context, term uint64, payload []byte) ([]byte, error)
 
 // serve runs a handler if this node leads.
-func (e *Elector) serve(ctx context.Context, topic string, payload []byte) []byte {
+func (e *Elector) serve(ctx context.Context, topic string, payload []byte) (response []byte) {
+	defer func() {
+		if p := recover(); p != nil {
+			e.cfg.Logger.Error("leader handler panicked", "election", e.cfg.Name, "topic", topic,
+				"panic", p, "stack", string(debug.Stack()))
+			response = fmt.Appendf([]byte{answerFailed}, "panic: %v", p)
+		}
+	}()
 	if len(payload) < 8 {
 		return append([]byte{answerFailed}, "the request is too short"...)
 	}
@@ -93,15 +103,17 @@ type LeaderError struct {
 	LeaderID, Text string
 }
 
-// Error names the leader and what its handler said.
+// Error returns the leader's ID and the handler's error message.
 func (e *LeaderError) Error() string {
 	return fmt.Sprintf("election: leader %s: %s", e.LeaderID, e.Text)
 }
 
-// Forward sends a request to the handler of the topic on the node that leads, this one included. When that node does not lead any more
-// it did not run, and is sent to the next leader within ctx. When the leader is lost while it answers, the request is sent to the
-// next leader too: then it may have run twice, so requests that must not should carry an ID. An error of the handler is a *LeaderError.
-// With no leader until ctx ends, the error is ErrNoLeader.
+// Forward sends a request to the leader's handler for topic. The leader may be this node. If the
+// leader changes, Forward resends the request until ctx ends. A request that was in flight may then
+// run twice, so give it an ID if that matters.
+//
+// An error from the handler is a *LeaderError. If ctx ends while there is no leader, the error is
+// ErrNoLeader.
 func (e *Elector) Forward(ctx context.Context, topic string, payload []byte) ([]byte, error) {
 	if err := e.checkTopic(topic); err != nil {
 		return nil, err

@@ -185,6 +185,7 @@ func TestPooler(t *testing.T) {
 			name := func(cfg *election.Config) { cfg.Name, cfg.TTL = driver, ttl }
 			a := start(t, c, "a", openPostgres(t, driver, dsn), name)
 			eventually(t, "a leads, and knows of the pooler", func() bool { return a.IsLeader() && a.Stats().Pooler })
+			require.ErrorContains(t, a.Check(t.Context()), "transaction pooler")
 			b, d := start(t, c, "b", openPostgres(t, driver, dsn), name), start(t, c, "d", openPostgres(t, driver, dsn), name)
 			eventually(t, "the others know", func() bool { return b.State().LeaderID == "a" && d.State().LeaderID == "a" })
 			first := a.State().Term

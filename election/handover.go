@@ -93,9 +93,12 @@ func (e *Elector) confirm(ctx context.Context, id string) bool {
 	return yes.Load()
 }
 
-// Resign gives leadership up: contexts of Lead and LeadFenced end, then the lease is released, and the next willing member leads at once.
-// When callbacks of Lead have not returned after a third of the TTL, the successor may do fenced work at once and other work after
-// a TTL. This node leads again only when nobody else does. It returns when the lease is released, or with the error of ctx.
+// Resign gives up the leadership. It cancels the contexts of Lead and LeadFenced, releases the
+// lease and notifies the next eligible member. It waits until the lease is released or ctx ends.
+// This node leads again only if no other node does.
+//
+// If a Lead callback has not returned after a third of the TTL, the successor starts fenced work at
+// once and other work after a TTL.
 func (e *Elector) Resign(ctx context.Context) error {
 	term, err := e.leading()
 	if err != nil {
@@ -112,8 +115,9 @@ func (e *Elector) Resign(ctx context.Context) error {
 	return e.until(ctx, func() (bool, error) { return e.holding != term, nil })
 }
 
-// TransferTo gives leadership to the member named and returns when it leads. Nothing changes when that member is not willing: it is not
-// eligible, has no elector of this name, or does not reach the database.
+// TransferTo hands the leadership to member id and waits until that member leads. It fails without
+// changing anything if the member is not eligible, has no elector of this name or cannot reach the
+// database.
 func (e *Elector) TransferTo(ctx context.Context, id string) error {
 	term, err := e.leading()
 	if err != nil {

@@ -2,16 +2,19 @@ package election
 
 import "context"
 
-// Lead waits until this process leads and nobody else can still be acting, runs fn with the term, and when leadership ends while fn runs,
-// waits again. The context of fn ends before another process can begin to lead: fn should return then, for what it does afterwards is
-// not excluded by anything but Fence. Lead returns fn's result when fn returns while this process still leads, the error of ctx, or
-// ErrClosed. fn runs on the caller's goroutine.
+// Lead waits until this process leads and no previous leader can still be active, then calls fn on
+// the caller's goroutine. The context of fn ends before another process can enter Lead. fn must
+// then return, and Lead waits for the next leadership.
+//
+// If fn returns while this process still leads, Lead returns its result. Otherwise Lead returns
+// only with the error of ctx or with ErrClosed.
 func (e *Elector) Lead(ctx context.Context, fn func(ctx context.Context, term uint64) error) error {
 	return e.lead(ctx, fn, true)
 }
 
-// LeadFenced is Lead, but starts fn as soon as a term is granted: the leader before may still be acting, so every effect of fn has to go
-// through Fence or Commit. After a crash that is up to a TTL earlier.
+// LeadFenced is like Lead, but calls fn as soon as a term is granted, which after a crash is up to
+// a TTL earlier. The previous leader may still be active, so every effect of fn must go through
+// Fence or Commit.
 func (e *Elector) LeadFenced(ctx context.Context, fn func(ctx context.Context, term uint64) error) error {
 	return e.lead(ctx, fn, false)
 }

@@ -12,18 +12,19 @@ import (
 
 // locker runs the session lock that the machine wishes for: one task at a time.
 type locker struct {
-	l      *loop
-	wish   core.LockWish
-	gen    uint64
-	cancel context.CancelFunc
-	done   chan struct{}
-	leaves bool        // the session is of an old pool, and ends when the row does not name it any more
-	pooler atomic.Bool // no locks until the pool is replaced
+	l       *loop
+	enabled bool // a connection is reserved for the session lock
+	wish    core.LockWish
+	gen     uint64
+	cancel  context.CancelFunc
+	done    chan struct{}
+	leaves  bool        // the session is of an old pool, and ends when the row does not name it any more
+	pooler  atomic.Bool // no locks until the pool is replaced
 }
 
 func (k *locker) set(wish core.LockWish) {
 	e := k.l.e
-	if e.store == nil || !e.lock.Supported() {
+	if e.store == nil || !k.enabled {
 		return
 	}
 	gen := lease.Generation(e.cfg.DB)
@@ -46,6 +47,9 @@ func (k *locker) set(wish core.LockWish) {
 	}
 	if gen != k.gen {
 		k.pooler.Store(false)
+		e.mu.Lock()
+		e.stats.Pooler = false
+		e.mu.Unlock()
 	}
 	k.wish, k.gen, k.cancel = wish, gen, nil
 	if wish == (core.LockWish{}) || k.pooler.Load() {
@@ -85,7 +89,7 @@ func (k *locker) task(ctx context.Context, wish core.LockWish) {
 		} else if err := e.lock.Wait(ctx, wish.Wait, wish.Session); err == nil {
 			e.post(core.Evidence{Term: wish.Wait, Session: wish.Session})
 			return
-		} else if k.off(err) {
+		} else if ctx.Err() != nil || k.off(err) {
 			return
 		}
 		select {
@@ -97,10 +101,13 @@ func (k *locker) task(ctx context.Context, wish core.LockWish) {
 
 // off ends the use of session locks when there is a pooler.
 func (k *locker) off(err error) bool {
+	e := k.l.e
 	if !errors.Is(err, lease.ErrPooler) {
+		if lease.Refused(err) {
+			e.lockRefused(err)
+		}
 		return false
 	}
-	e := k.l.e
 	if !k.pooler.Swap(true) {
 		e.cfg.Logger.Info("fail-over waits for the lease", "election", e.cfg.Name, "reason", err)
 		e.mu.Lock()

@@ -68,14 +68,15 @@ func (l *loop) run(ctx context.Context) {
 	e := l.e
 	ctx, cancel := context.WithCancel(ctx)
 	l.ctx = ctx
+	l.lock = &locker{l: l}
 	if e.store != nil {
+		defer l.reserve()()
 		defer e.store.Close()
 		defer e.lock.Close()
 	}
 	defer l.wg.Wait()
 	defer cancel()
 	defer l.telling.Wait()
-	l.lock = &locker{l: l}
 	defer l.lock.set(core.LockWish{})
 
 	notify := make(chan struct{}, 1)

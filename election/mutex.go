@@ -1,343 +1,191 @@
 package election
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"sync"
+	"math/rand/v2"
+	"net/url"
+	"os"
+	"sync/atomic"
 	"time"
 
-	"github.com/nines-go/nines/election/internal/core"
 	"github.com/nines-go/nines/election/internal/lease"
+	"github.com/nines-go/nines/internal/connbudget"
 	"github.com/nines-go/nines/internal/dialect"
 	"github.com/nines-go/nines/internal/migrate"
 )
 
-// Mutex is a named lock for all processes that use one database. It is a lease of 3 s like that of an Elector, without a cluster: who
-// waits looks four times a second, and takes over from a holder that fell silent. It is safe for concurrent use; each Lock is a holder
-// of its own, so locking twice in one process waits too.
+// Mutex is a named lock for all processes that use one database. It needs no cluster. It is safe for
+// concurrent use and is not reentrant: a second Lock in the same process also waits.
+//
+// Waiters hold no connection. All held mutexes of one pool share one connection for their renewals.
+// A Mutex is cheap to create, and the rows of unused names are deleted.
 type Mutex struct {
 	db   DB
+	pool any
 	d    dialect.Dialect
 	name string
+	opts MutexOptions
+
+	degraded *atomic.Pointer[checkError] // as of the last acquisition
 }
 
-// NewMutex returns the mutex called name, of at most 128 bytes. It does no I/O: the tables are made by the first Lock.
-func NewMutex(db DB, name string) (*Mutex, error) {
+// MutexOptions are the optional settings of a Mutex. Users of one name may choose different ones.
+type MutexOptions struct {
+	// TTL is how long the mutex stays locked after its holder crashed or lost the database, from 1 s
+	// to 5 min. The default is 3 s. It does not limit how long a live holder keeps the mutex. A
+	// longer TTL lets the holder survive longer stalls.
+	TTL time.Duration
+	// Owner describes the holder in Mutex.Owner and in the errors of Lock and TryLock. It gives no
+	// rights. It may be any text of at most 160 bytes when percent-encoded. The default is
+	// "hostname:pid".
+	Owner string
+}
+
+const maxOwner = 160
+
+// NewMutex returns the mutex called name, with the default options. The name is at most 128 bytes of
+// printable ASCII without spaces. NewMutex does no I/O: Lock creates the tables if they are missing.
+func NewMutex(db DB, name string) (*Mutex, error) { return NewMutexWithOptions(db, name, nil) }
+
+// NewMutexWithOptions is like NewMutex, with a TTL and an owner. opts may be nil.
+func NewMutexWithOptions(db DB, name string, opts *MutexOptions) (*Mutex, error) {
 	var faults []error
 	bad := func(field string, value any, remedy string) {
 		faults = append(faults, fmt.Errorf("election: NewMutex: %s is %v: %s", field, value, remedy))
 	}
-	var d dialect.Dialect
+	m := &Mutex{db: db, name: name, degraded: new(atomic.Pointer[checkError])}
+	if opts != nil {
+		m.opts = *opts
+	}
 	if isNil(db) {
 		bad("db", "nil", "pass an open database")
 	} else {
-		d = driverOf(db, bad)
+		m.d, m.pool = driverOf(db, bad), connbudget.Key(db)
 	}
 	if name == "" {
 		bad("name", `""`, "give the mutex a name")
 	} else if err := validName(name); err != nil {
 		bad("name", fmt.Sprintf("%q", name), err.Error())
 	}
+	if m.opts.TTL = cmp.Or(m.opts.TTL, defaultTTL); m.opts.TTL < minTTL || m.opts.TTL > maxTTL {
+		bad("TTL", m.opts.TTL, fmt.Sprintf("use %v to %v, or 0 for %v", minTTL, maxTTL, defaultTTL))
+	}
+	if m.opts.Owner == "" {
+		host, _ := os.Hostname()
+		m.opts.Owner = fmt.Sprintf("%s:%d", host[:min(len(host), 64)], os.Getpid())
+	}
+	if n := len(url.PathEscape(m.opts.Owner)); n > maxOwner {
+		bad("Owner", fmt.Sprintf("%d bytes when percent-encoded", n), fmt.Sprint("use at most ", maxOwner))
+	}
 	if len(faults) > 0 {
 		return nil, errors.Join(faults...)
 	}
-	return &Mutex{db: db, d: d, name: name}, nil
+	return m, nil
 }
 
-// Lock is a mutex that is held. Call Unlock when done, also when its Context has ended.
-type Lock struct {
-	term    uint64
-	holder  string
-	store   *lease.Store
-	m       *core.Lease
-	clock   clock
-	trusted time.Duration
+// Lock waits until the mutex is free and takes it. ctx bounds only the wait. Lock retries while the
+// database is unavailable, but fails if the database refuses to create the tables.
+func (m *Mutex) Lock(ctx context.Context) (*Lock, error) { return m.lock(ctx, true) }
 
-	ctx     context.Context
-	cancel  context.CancelCauseFunc
-	stop    context.CancelFunc // ends renewing
-	renewer sync.WaitGroup
+// TryLock takes the mutex if it is free or its lease has expired, and otherwise returns an error that
+// wraps ErrLocked.
+//
+// It normally returns at once. If it cannot tell whether the lease is over, it watches the lease
+// first: for 3 s after a restart or failover of the database, and for up to the holder's TTL if the
+// clocks disagree.
+func (m *Mutex) TryLock(ctx context.Context) (*Lock, error) { return m.lock(ctx, false) }
 
-	mu       sync.Mutex
-	sent     core.Now
-	unlocked bool
-	result   error
-}
-
-// Lock waits until the mutex is free and takes it. While the database fails it goes on trying until ctx ends; only a schema that it
-// refuses is an error at once.
-func (m *Mutex) Lock(ctx context.Context) (*Lock, error) {
-	l := m.open()
-	err := l.take(ctx, false)
+// Owner returns the MutexOptions.Owner of the current holder, or "" if the mutex is free or its lease
+// has expired. The result is for diagnostics: it may be outdated by the time it is returned.
+func (m *Mutex) Owner(ctx context.Context) (string, error) {
+	owner, err := m.contender(clock{}).Owner(ctx)
 	if err != nil {
-		l.store.Close()
-		return nil, fmt.Errorf("election: lock %q: %w", m.name, err)
+		return "", fmt.Errorf("election: owner of %q: %w", m.name, err)
 	}
-	return l, nil
+	return owner, nil
 }
 
-// TryLock takes the mutex if it is free now, or returns ErrLocked. A holder that crashed less than a TTL ago still has it.
-func (m *Mutex) TryLock(ctx context.Context) (*Lock, error) {
-	l := m.open()
-	if err := l.take(ctx, true); err != nil {
-		l.store.Close()
-		return nil, fmt.Errorf("election: lock %q: %w", m.name, err)
-	}
-	return l, nil
-}
-
-func (m *Mutex) open() *Lock {
-	l := &Lock{
-		store: lease.New(m.db, m.d, "mutex:"+m.name, defaultTTL), clock: clock{start: time.Now()},
-		trusted: defaultTTL - defaultTTL/6,
-	}
-	l.m = core.NewLease(core.Config{TTL: defaultTTL, Margin: defaultTTL / 6, Renew: defaultTTL / 3, Look: defaultTTL / 12, Nonce: nonce()})
-	return l
-}
-
-// take drives the machine until the lock is held and nobody else can still be acting.
-func (l *Lock) take(ctx context.Context, once bool) error {
-	if err := l.prepare(ctx, once); err != nil {
+// Check returns a warning if the last acquisition found the connection pool too small, or could not
+// delete the rows of unused mutexes. The error has the methods of Elector.Check's. Check does no I/O.
+func (m *Mutex) Check(context.Context) error {
+	if err := m.degraded.Load(); err != nil {
 		return err
-	}
-	alone := core.View{Me: "mutex", Members: []core.Member{{ID: "mutex", Eligible: true}}}
-	actions := l.m.Step(l.clock.now(), core.Saw{View: alone})
-	for looks := 0; ; {
-		for len(actions) > 0 {
-			a := actions[0]
-			if _, ok := a.(core.Look); ok {
-				looks++
-			}
-			actions = append(actions[1:], l.m.Step(l.clock.now(), l.do(ctx, a))...)
-		}
-		s := l.m.Status(l.clock.now())
-		switch {
-		case s.Mine != 0 && s.Unfenced:
-			l.hold(s)
-			return nil
-		case ctx.Err() != nil:
-			if s.Mine != 0 {
-				_ = l.release(core.Revoked)
-			}
-			return errors.Join(ctx.Err(), l.fault())
-		case once && s.Mine != 0 || once && looks >= 2:
-			if s.Mine != 0 {
-				_ = l.release(core.Revoked)
-			}
-			return errors.Join(ErrLocked, l.fault())
-		}
-		timer := time.NewTimer(max(l.m.Next(l.clock.now()), time.Millisecond))
-		select {
-		case <-ctx.Done():
-		case <-timer.C:
-		}
-		timer.Stop()
-		actions = l.m.Step(l.clock.now(), core.Tick{})
-	}
-}
-
-// prepare applies the schema. While the database cannot be reached it goes on trying; one that answers and does not let it has the last word.
-func (l *Lock) prepare(ctx context.Context, once bool) error {
-	for refused := 0; ; {
-		err := lease.Within(ctx, func(ctx context.Context) error { return migrate.Apply(ctx, l.store.DB, "election", Migrations()) })
-		if err != nil && l.reachable(ctx) {
-			refused++
-		}
-		switch {
-		case err == nil:
-			return nil
-		case ctx.Err() != nil:
-			return errors.Join(ctx.Err(), err)
-		case once || refused == 3: // the first may have been the end of an outage
-			return err
-		}
-		timer := time.NewTimer(defaultTTL / 12)
-		select {
-		case <-ctx.Done():
-		case <-timer.C:
-		}
-		timer.Stop()
-	}
-}
-
-func (l *Lock) reachable(ctx context.Context) bool {
-	c, err := l.store.DB.Conn(ctx)
-	if err != nil {
-		return false
-	}
-	defer c.Close()
-	return c.PingContext(ctx) == nil
-}
-
-func (l *Lock) fault() error {
-	if f := l.m.Fault(); f != "" {
-		return errors.New(f)
 	}
 	return nil
 }
 
-// do runs one action and answers with its event.
-func (l *Lock) do(ctx context.Context, a core.Action) core.Event {
-	switch a := a.(type) {
-	case core.Acquire:
-		long, cancel := context.WithTimeout(context.WithoutCancel(ctx), 2*defaultTTL)
-		defer cancel()
-		return l.store.Take(long, a, l.clock.now)
-	case core.Renew:
-		ctx, cancel := context.WithTimeout(ctx, l.trusted)
-		defer cancel()
-		sent := l.clock.now()
-		id, ok, err := l.store.Renew(ctx, a.Term, a.Holder, a.Lock)
-		ev := core.Renewed{Outcome: core.Granted, Term: a.Term, Identity: id, Lock: a.Lock, Sent: sent, Err: text(err)}
-		if err != nil {
-			ev.Outcome = core.Failed
-		} else if !ok {
-			ev.Outcome = core.Lost
-		}
-		return ev
-	case core.Release:
-		return core.Released{Err: text(l.store.Release(ctx, a.Term, a.Holder, a.Mark))}
-	case core.Revoke:
-		done, err := l.store.Revoke(ctx, a.Row)
-		return core.Took{Done: done, Err: text(err)}
-	case core.Look:
-		ctx, cancel := context.WithTimeout(ctx, defaultTTL)
-		defer cancel()
-		row, err := l.store.Look(ctx)
-		return core.Looked{Row: row, At: l.clock.now(), Err: text(err)}
-	}
-	return core.Tick{}
+func (m *Mutex) contender(c clock) *lease.Contender {
+	return lease.NewContender(m.db, m.pool, m.d, m.name, m.opts.Owner, m.opts.TTL, c.now)
 }
 
-// hold starts the renewals.
-func (l *Lock) hold(s core.Status) {
-	l.term, l.holder, l.sent = s.Mine, s.Holder, s.Sent
-	l.ctx, l.cancel = context.WithCancelCause(context.Background())
-	var ctx context.Context
-	ctx, l.stop = context.WithCancel(context.Background())
-	l.renewer.Go(func() { l.watch(ctx) })
-	l.renewer.Go(func() { l.renew(ctx) })
-}
-
-// watch ends the lock's context when trust ends, whatever the renewal under way is doing.
-func (l *Lock) watch(ctx context.Context) {
+func (m *Mutex) lock(ctx context.Context, wait bool) (*Lock, error) {
+	clock := clock{start: time.Now()}
 	for {
-		left := l.left()
-		if left <= 0 {
-			l.cancel(ErrDeposed)
-			return
+		g, err := m.acquire(ctx, m.contender(clock), wait)
+		if err != nil {
+			return nil, fmt.Errorf("election: lock %q: %w", m.name, err)
 		}
-		timer := time.NewTimer(left)
-		select {
-		case <-l.ctx.Done():
-		case <-ctx.Done():
-		case <-timer.C:
-			continue
+		m.degraded.Store(m.warning(g))
+		l := newLock(g, clock)
+		if l.left() > 0 {
+			return l, nil
 		}
-		timer.Stop()
-		return
+		_ = l.Unlock(ctx) // the COMMIT took longer than the lease
 	}
 }
 
-func (l *Lock) left() time.Duration {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.trusted - l.clock.now().Trusted(l.sent)
+func (m *Mutex) warning(g *lease.Grant) *checkError {
+	err, remedy := g.PoolErr, poolRemedy
+	if err == nil && g.SweepErr != nil {
+		err = fmt.Errorf("delete unused mutexes: %w", g.SweepErr)
+		remedy = "grant DELETE on nines_lease_beats and nines_lease_terms"
+	}
+	if err == nil {
+		return nil
+	}
+	text := fmt.Sprintf("election: mutex %q: %v", m.name, err)
+	return &checkError{text: text, remedy: remedy, warning: true, err: err}
 }
 
-func (l *Lock) renew(ctx context.Context) {
-	for l.ctx.Err() == nil {
-		now := l.clock.now()
-		actions := l.m.Step(now, core.Tick{})
-		for len(actions) > 0 && ctx.Err() == nil {
-			if _, ok := actions[0].(core.Renew); !ok {
-				break // lost: it would begin to look for a new term
+func (m *Mutex) acquire(ctx context.Context, c *lease.Contender, wait bool) (*lease.Grant, error) {
+	if wait {
+		leave, err := c.Queue(ctx)
+		if err != nil {
+			return nil, err
+		}
+		defer leave()
+	}
+	var last error
+	migrations := 0
+	for backoff := 4 * time.Millisecond; ; backoff = min(2*backoff, 300*time.Millisecond) {
+		g, err := c.Try(ctx)
+		if g != nil {
+			return g, nil
+		}
+		if err != nil && lease.NoTable(err) {
+			if migrations++; migrations > 3 { // one failure may be the start of an outage
+				return nil, cmp.Or(last, err)
 			}
-			actions = append(actions[1:], l.m.Step(l.clock.now(), l.do(ctx, actions[0]))...)
+			err = lease.Within(ctx, func(ctx context.Context) error {
+				return migrate.Apply(ctx, m.db, "election", Migrations())
+			})
 		}
-		if ctx.Err() != nil {
-			return
+		if _, held := errors.AsType[*lease.HeldError](err); held && !wait {
+			return nil, fmt.Errorf("%w: %w", ErrLocked, err)
 		}
-		s := l.m.Status(l.clock.now())
-		if s.Mine != l.term {
-			l.cancel(ErrDeposed)
-			return
+		if ctx.Err() == nil {
+			slow := m.d.Busy(err) || errors.Is(err, context.DeadlineExceeded)
+			if last = err; err != nil && !wait && !slow {
+				return nil, err
+			}
 		}
-		l.mu.Lock()
-		l.sent = s.Sent
-		l.mu.Unlock()
-		timer := time.NewTimer(max(l.m.Next(l.clock.now()), time.Millisecond))
 		select {
 		case <-ctx.Done():
-		case <-l.ctx.Done():
-		case <-timer.C:
+			return nil, errors.Join(ctx.Err(), last)
+		case <-time.After(backoff/2 + rand.N(backoff/2)):
 		}
-		timer.Stop()
 	}
-}
-
-// Context ends when the lock is lost, before another can take it, or unlocked.
-func (l *Lock) Context() context.Context { return l.ctx }
-
-// Token is the fencing token: it rises with each Lock of the mutex.
-func (l *Lock) Token() uint64 { return l.term }
-
-// Fence is Elector.Fence for the lock: ErrDeposed, or no other Lock is taken before tx ends.
-func (l *Lock) Fence(ctx context.Context, tx Tx) error {
-	if err := checkTx(tx); err != nil {
-		return err
-	}
-	err := l.fenceOpen(ctx, tx)
-	if err != nil {
-		rollback(tx)
-	}
-	return err
-}
-
-func (l *Lock) fenceOpen(ctx context.Context, tx Tx) error {
-	if l.ctx.Err() != nil || l.left() <= 0 {
-		return ErrDeposed
-	}
-	ok, err := l.store.Fence(ctx, tx, l.term, l.holder)
-	if err != nil {
-		return fmt.Errorf("election: fence: %w", err)
-	}
-	if !ok {
-		return ErrDeposed
-	}
-	return nil
-}
-
-// Unlock ends the lock's context and gives the mutex back. It returns ErrDeposed when it had been lost. Further calls do nothing
-// and answer the same.
-func (l *Lock) Unlock(ctx context.Context) error {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.unlocked {
-		return l.result
-	}
-	l.unlocked = true
-	lost := l.ctx.Err() != nil
-	l.cancel(context.Canceled)
-	l.stop()
-	l.mu.Unlock()
-	l.renewer.Wait()
-	l.mu.Lock()
-	defer l.store.Close()
-	if lost {
-		l.result = ErrDeposed
-		return l.result
-	}
-	if err := l.store.Release(ctx, l.term, l.holder, ""); err != nil {
-		l.result = fmt.Errorf("election: unlock: %w", err)
-	}
-	return l.result
-}
-
-func (l *Lock) release(mark string) error {
-	s := l.m.Status(l.clock.now())
-	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
-	defer cancel()
-	return l.store.Release(ctx, s.Mine, s.Holder, mark)
 }

@@ -89,6 +89,8 @@ func TestMutexWhileTheDatabaseIsAway(t *testing.T) {
 	db.point(pool)
 	require.NoError(t, <-done)
 	pool.MustExec(`UPDATE nines_migrations SET sum='x'`)
+	require.NoError(t, tryLock(t, db, "m").Unlock(within(t))) // the ledger is not read while the tables exist
+	pool.MustExec(`DROP TABLE nines_lease_beats`)
 	_, err = m.Lock(within(t))
 	require.ErrorContains(t, err, "was applied with another text")
 }

@@ -6,17 +6,17 @@ import (
 	"time"
 )
 
-// State is one leadership as this node knows it.
+// State is this node's view of the leadership.
 type State struct {
-	LeaderID string    // "" while nobody leads, or nobody is known to
-	Term     uint64    // the last that is known; it rises with each leadership
-	Known    bool      // who leads, or that nobody does. False until the cluster's view is settled, and while the database is away
-	Leading  bool      // this node leads, and nobody else can still be acting: see IsLeader
-	Since    time.Time // of this LeaderID and Term, as seen by this node
-	Reason   string    // for people
+	LeaderID string    // empty if there is no leader or it is unknown
+	Term     uint64    // the latest known term
+	Known    bool      // false until the cluster's view has settled, and while the database is down
+	Leading  bool      // the result of IsLeader
+	Since    time.Time // when this node first saw LeaderID and Term
+	Reason   string    // a human-readable explanation
 }
 
-// State returns what is known now.
+// State returns the current state.
 func (e *Elector) State() State {
 	e.mu.Lock()
 	s := e.state
@@ -32,8 +32,8 @@ func (s State) lapsed() State {
 	return s
 }
 
-// Watch yields the current state and then each later one, never the same twice. A slow consumer skips states in between, but never
-// the last. The sequence ends with ctx, or after the last state when the Elector is closed.
+// Watch yields the current state and then each change. A slow consumer skips intermediate states
+// but always gets the latest. The sequence ends when ctx ends or the Elector is closed.
 func (e *Elector) Watch(ctx context.Context) iter.Seq[State] {
 	return func(yield func(State) bool) {
 		var last State

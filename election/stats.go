@@ -9,22 +9,22 @@ import (
 	"github.com/nines-go/nines/election/internal/core"
 )
 
-// Stats is a snapshot for people and metrics. Counts are since New.
+// Stats is a snapshot of an Elector. Counters start at New.
 type Stats struct {
 	Name     string // of the election
-	State    State  // what is known now
+	State    State  // the current state
 	Fenced   bool   // this process holds a term: LeadFenced runs
-	Unfenced bool   // and nobody else can still be acting: Lead runs
+	Unfenced bool   // no previous leader can still be active: Lead runs
 	Running  int    // callbacks of Lead and HandleLeader that have not returned
-	Fault    string // last error of the database, "" when its last statement went well
-	Pooler   bool   // a transaction pooler was found: fail-over waits for the lease, see the package's comment
+	Fault    string // the error of the last statement, if it failed
+	Pooler   bool   // a transaction pooler was detected, so session locks are not used
 
 	TermsWon, TermsLost uint64 // leaderships of this process that began and ended
 	Looks               uint64 // reads of the lease
 	Acquires            uint64 // attempts to take it
-	LostRaces           uint64 // those of them that came second
-	Blocked             uint64 // those of them that a fenced transaction held off
-	Renewals            uint64 // renewals that were accepted, without those inside of fenced transactions
+	LostRaces           uint64 // attempts that another node won
+	Blocked             uint64 // attempts that a fenced transaction blocked
+	Renewals            uint64 // accepted renewals, excluding those inside fenced transactions
 	Revokes             uint64 // leases taken from a leader that was thought to be gone
 	LockLosses          uint64 // times the leader's session lock was lost, or might have been
 	Evidences           uint64 // times a leader's session was found to have ended
@@ -93,7 +93,10 @@ func (e *checkError) Remedy() string { return e.remedy }
 func (e *checkError) Warning() bool  { return e.warning }
 func (e *checkError) Unwrap() error  { return e.err }
 
-// Check answers nil while this node knows who leads. Its error has a Remedy, and is a Warning when the election may well be on its way.
+// Check returns nil if this node knows the leader and the election is not degraded. Except for
+// ErrClosed, its errors have the methods Remedy() string and Warning() bool. An election in
+// progress is a warning, as are a pool that is too small, a transaction pooler and a failing
+// session lock.
 func (e *Elector) Check(context.Context) error {
 	if e.life.Closed() {
 		return ErrClosed
@@ -104,7 +107,7 @@ func (e *Elector) Check(context.Context) error {
 	e.mu.Unlock()
 	switch {
 	case s.Known && s.LeaderID != "" && fault == "":
-		return nil
+		return e.checkDegraded()
 	case fault != "":
 		return &checkError{
 			text: fmt.Sprintf("election %q: database: %s", e.cfg.Name, fault), remedy: "check that the master database is reachable and takes writes",

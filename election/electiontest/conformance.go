@@ -3,6 +3,7 @@ package electiontest
 import (
 	"bytes"
 	"context"
+	"crypto/rand"
 	"errors"
 	"log/slog"
 	"slices"
@@ -37,8 +38,8 @@ func until(t *testing.T, what string, fn func() bool) {
 	}
 }
 
-// TestMembership checks an implementation of election.Membership. join starts one more member of one and the same cluster, as another
-// process would, and returns a function that ends it in good order.
+// TestMembership checks an implementation of election.Membership. Each call of join must start
+// another member of the same cluster, and return a function that makes it leave gracefully.
 func TestMembership(t *testing.T, join func(t *testing.T) (m election.Membership, leave func())) {
 	t.Helper()
 	a, leaveA := join(t)
@@ -152,15 +153,17 @@ func requests(t *testing.T, a, b election.Membership) {
 	}
 }
 
-// TestDB checks a database, its driver, and the handle that a program has on it: whether an election and its fence work there. open returns
-// a handle of its own, as another process would have, to one and the same database, which is empty at first. It makes the tables of the election
-// and one called nines_conformance.
+// TestDB checks that elections, fences and mutexes work on a database and its driver. Each call of
+// open must return a new handle to the same database, which is empty at first. TestDB creates the
+// lease tables and a table named nines_conformance.
 func TestDB(t *testing.T, open func(t *testing.T) election.DB) {
 	t.Helper()
 	t.Run("DB", func(t *testing.T) { // returns when all of them have
 		t.Run("Handover", func(t *testing.T) { t.Parallel(); handover(t, open) })
 		t.Run("Silence", func(t *testing.T) { t.Parallel(); silence(t, open) })
 		t.Run("Mutex", func(t *testing.T) { t.Parallel(); mutex(t, open) })
+		t.Run("MutexExpiry", func(t *testing.T) { t.Parallel(); mutexExpiry(t, open) })
+		t.Run("MutexWaiters", func(t *testing.T) { t.Parallel(); mutexWaiters(t, open) })
 	})
 }
 
@@ -204,7 +207,7 @@ func handover(t *testing.T, open func(t *testing.T) election.DB) {
 	a, b, _ := pair(t, open, "handover", 9*time.Second)
 	db := open(t)
 	first := a.State().Term
-	exec(t, db, `CREATE TABLE nines_conformance (term bigint)`)
+	exec(t, db, `CREATE TABLE nines_conformance (id varchar(32) PRIMARY KEY)`)
 
 	if err := write(t, db, a, first); err != nil {
 		t.Fatalf("a fenced commit of the leader: %v", err)
@@ -234,34 +237,6 @@ func handover(t *testing.T, open func(t *testing.T) election.DB) {
 		t.Fatalf("%d rows, want those of the two commits that were accepted", n)
 	}
 	if err := a.Shutdown(within(t)); err != nil {
-		t.Fatal(err)
-	}
-}
-
-func mutex(t *testing.T, open func(t *testing.T) election.DB) {
-	t.Helper()
-	m, err := election.NewMutex(open(t), "conformance")
-	if err != nil {
-		t.Fatal(err)
-	}
-	one, err := m.Lock(within(t))
-	if err != nil {
-		t.Fatal(err)
-	}
-	if _, err := m.TryLock(within(t)); !errors.Is(err, election.ErrLocked) {
-		t.Fatalf("TryLock of a mutex that is held: %v", err)
-	}
-	if err := one.Unlock(within(t)); err != nil {
-		t.Fatal(err)
-	}
-	two, err := m.Lock(within(t))
-	if err != nil {
-		t.Fatal(err)
-	}
-	if two.Token() <= one.Token() {
-		t.Fatalf("token %d after %d", two.Token(), one.Token())
-	}
-	if err := two.Unlock(within(t)); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -303,7 +278,7 @@ func write(t *testing.T, db election.DB, e *election.Elector, term uint64) error
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := tx.ExecContext(within(t), `INSERT INTO nines_conformance VALUES (1)`); err != nil {
+	if _, err := tx.ExecContext(within(t), `INSERT INTO nines_conformance VALUES ('`+rand.Text()+`')`); err != nil {
 		t.Fatal(err)
 	}
 	return e.Commit(within(t), tx, term)

@@ -75,6 +75,11 @@ func TestDatabases(t *testing.T) {
 		_, dsn := lab.Database(t)
 		return "pgx", dsn
 	}
+	settings := map[string]string{
+		"pgx":     " default_transaction_isolation=serializable",
+		"mariadb": "&tx_isolation='SERIALIZABLE'&innodb_snapshot_isolation=ON&clientFoundRows=true",
+		"mysql9":  "&transaction_isolation='SERIALIZABLE'",
+	}
 	t.Parallel()
 	for name, open := range databases {
 		t.Run(name, func(t *testing.T) {
@@ -83,9 +88,11 @@ func TestDatabases(t *testing.T) {
 			if driver == "mysql" { // make the server look an hour old: electors distrust one that has just started
 				dsn += fmt.Sprintf("?timestamp=%d", time.Now().Add(time.Hour).Unix())
 			}
+			dsn += settings[name]
 			electiontest.TestDB(t, func(t *testing.T) election.DB {
 				db, err := sqlx.Open(driver, dsn)
 				require.NoError(t, err)
+				db.SetMaxOpenConns(4)
 				t.Cleanup(func() { db.Close() })
 				if driver == "sqlite" {
 					db.SetMaxOpenConns(1)

@@ -1,27 +1,63 @@
 package lease
 
 import (
-	"context"
-	"database/sql"
 	"errors"
 	"strings"
 
 	"github.com/nines-go/nines/internal/dialect"
 )
 
-// identity names one run of one server: a lease can only be compared within it. On PostgreSQL the timeline comes from the name of the
-// WAL file; the control file still names the old one for seconds after a promotion.
-func (s *Store) identity() string { return identity(s.Dialect) }
-
-func identity(d dialect.Dialect) string {
-	switch d {
+// identity is an expression that names one run of one server. Observations of a lease can only be
+// compared within one run.
+//
+// On PostgreSQL the start time is enough, because a primary cannot change its timeline without a
+// restart. The timeline is included where it is available, since all releases must compute the same
+// name. Aurora refuses the WAL functions unless wal_level is logical.
+func (s *Store) identity() string {
+	switch s.Dialect {
 	case dialect.Postgres:
-		return `CASE WHEN pg_is_in_recovery() THEN 'standby' ELSE (extract(epoch from pg_postmaster_start_time())*1000000)::bigint||'/'||substr(pg_walfile_name(pg_current_wal_lsn()),1,8) END`
-	case dialect.MySQL:
-		return `CASE WHEN @@read_only THEN 'standby' ELSE CONCAT_WS('/',@@hostname,@@port,@@server_id) END`
+		timeline := `CASE WHEN to_regproc('aurora_version') IS NOT NULL
+			AND current_setting('wal_level')<>'logical' THEN ''
+			ELSE substr(pg_walfile_name(pg_current_wal_lsn()),1,8) END`
+		if s.noWAL.Load() {
+			timeline = `''`
+		}
+		return `CASE WHEN pg_is_in_recovery() THEN 'standby' ELSE
+			(extract(epoch from pg_postmaster_start_time())*1000000)::bigint||'/'||` + timeline + ` END`
+	case dialect.MySQL: // Aurora marks its readers with innodb_read_only
+		return `CASE WHEN @@read_only OR @@innodb_read_only THEN 'standby'
+			ELSE CONCAT_WS('/',@@hostname,@@port,@@server_id) END`
 	default:
 		return `'sqlite'`
 	}
+}
+
+// sqlState returns the SQLSTATE of a PostgreSQL error, or "".
+func sqlState(err error) string {
+	var state interface{ SQLState() string }
+	if errors.As(err, &state) {
+		return state.SQLState()
+	}
+	return ""
+}
+
+// unavailable reports whether PostgreSQL may have refused a function as missing, forbidden or
+// disabled.
+func unavailable(err error) bool {
+	switch sqlState(err) {
+	case "42883", "42501", "55000", "0A000", "P0001", "XX000":
+		return true
+	}
+	return false
+}
+
+// strictIsolation is an expression that is true if an UPDATE in autocommit mode can fail with a
+// serialization error.
+func (s *Store) strictIsolation() string {
+	if s.Dialect == dialect.Postgres {
+		return `current_setting('transaction_isolation') NOT LIKE 'read %'`
+	}
+	return `1=0`
 }
 
 // now is the database's clock in µs since 1970: shown to people, and the floor of a new term.
@@ -48,20 +84,25 @@ func (s *Store) begin() string {
 	}
 }
 
-// beforeAcquire bounds the wait for fenced transactions, and how long the server waits for this process: one that is stopped or cut off in the middle
-// would keep the row from all others. It also makes the server keep the grant over a crash of its own.
-func (s *Store) beforeAcquire(ctx context.Context, c *sql.Conn) error {
-	var q string
+// limits returns the statement that bounds how long a transaction waits for locks, and how long the
+// server waits for a client that stalls inside it. On PostgreSQL it also makes the commit durable.
+// MySQL has these settings only for the session, so restore must follow the transaction.
+func (s *Store) limits() (set, restore string) {
 	switch s.Dialect {
 	case dialect.Postgres:
-		q = `SELECT set_config('lock_timeout','1s',true), set_config('idle_in_transaction_session_timeout','3s',true), set_config('synchronous_commit','on',true)`
+		return `SELECT set_config('lock_timeout','1s',true),
+			set_config('idle_in_transaction_session_timeout','3s',true),
+			set_config('synchronous_commit','on',true)`, ``
 	case dialect.MySQL:
-		q = `SET SESSION innodb_lock_wait_timeout=1 /*M!100300 , idle_transaction_timeout=3 */` // the connection is the lease's own
-	default:
-		return nil
+		set = `SET @nines_lock=@@innodb_lock_wait_timeout, @nines_idle=@@wait_timeout,
+			innodb_lock_wait_timeout=1, wait_timeout=3
+			/*M!100300 , @nines_tx=@@idle_transaction_timeout, idle_transaction_timeout=3 */`
+		restore = `SET wait_timeout=@nines_idle /*M!100300 , idle_transaction_timeout=@nines_tx */`
+		if s.borrows {
+			restore += `, innodb_lock_wait_timeout=@nines_lock`
+		}
 	}
-	_, err := c.ExecContext(ctx, q)
-	return err
+	return set, restore
 }
 
 func (s *Store) forUpdate() string {
@@ -81,25 +122,23 @@ func (s *Store) nextBeat() string {
 
 func (s *Store) ignoreDup(insert string) string {
 	if s.Dialect == dialect.MySQL {
-		return insert + ` ON DUPLICATE KEY UPDATE name=name`
+		return strings.Replace(insert, `INSERT`, `INSERT IGNORE`, 1)
 	}
 	return insert + ` ON CONFLICT (name) DO NOTHING`
 }
 
 // isLockTimeout tells a wait for a lock that was given up from other faults.
 func isLockTimeout(err error) bool {
-	var state interface{ SQLState() string }
-	if errors.As(err, &state) {
-		return state.SQLState() == "55P03"
+	if state := sqlState(err); state != "" {
+		return state == "55P03"
 	}
 	return dialect.SQLite.Busy(err) || dialect.MySQL.HasCode(err, 1205)
 }
 
 // NoTable tells that the lease tables are not there: the database is another one than before.
 func NoTable(err error) bool {
-	var state interface{ SQLState() string }
-	if errors.As(err, &state) {
-		return state.SQLState() == "42P01"
+	if state := sqlState(err); state != "" {
+		return state == "42P01"
 	}
 	if code, ok := dialect.MySQL.Code(err); ok {
 		return code == 1146

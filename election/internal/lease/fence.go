@@ -4,6 +4,7 @@ import (
 	"context"
 	"database/sql"
 	"errors"
+	"time"
 
 	"github.com/nines-go/nines/internal/dialect"
 )
@@ -28,6 +29,23 @@ func (s *Store) Fence(ctx context.Context, tx Tx, term uint64, holder string) (b
 		return false, err
 	}
 	return found(tx.QueryRowContext(ctx, `SELECT 1 FROM nines_lease_terms WHERE name=? AND holder=? AND term=?`, s.Name, holder, term))
+}
+
+// Superseded reports whether Fence failed with err because another term began after the
+// transaction's snapshot. At READ COMMITTED, Fence would have returned false instead.
+func (s *Store) Superseded(ctx context.Context, err error, term uint64) bool {
+	const recordChanged = 1020 // MariaDB with innodb_snapshot_isolation
+	if sqlState(err) != "40001" && !dialect.MySQL.HasCode(err, recordChanged) {
+		return false
+	}
+	// Cancellation by the caller must not cost the lease its connection.
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 2*time.Second)
+	defer cancel()
+	current, err := with(ctx, s.pin, func(c *sql.Conn) (bool, error) {
+		q := s.bind(`SELECT 1 FROM nines_lease_terms WHERE name=? AND term=?`)
+		return found(c.QueryRowContext(ctx, q, s.Name, term))
+	})
+	return err == nil && !current
 }
 
 func found(row *sql.Row) (bool, error) {

@@ -49,15 +49,15 @@ type words struct{ try, look, wait, free, session string }
 func (l *Lock) words() words {
 	if l.Store.Dialect == dialect.Postgres {
 		return words{
-			try: `SELECT pg_try_advisory_lock($1,$2)`, look: `SELECT pg_try_advisory_lock_shared($1,$2)`, wait: `SELECT pg_advisory_lock_shared($1,$2) IS NOT NULL`,
-			free: `SELECT pg_advisory_unlock_shared($1,$2)`, session: `SELECT ` + identity(dialect.Postgres) + `, pg_backend_pid()`,
+			try: `SELECT pg_try_advisory_lock($1,$2)`, look: `SELECT pg_try_advisory_lock_shared($1,$2)`,
+			free: `SELECT pg_advisory_unlock_shared($1,$2)`, session: `SELECT ` + l.Store.identity() + `, pg_backend_pid()`,
 		}
 	}
 	// Names are the server's, of at most 64 bytes. A wait ends by itself: that of a connection that was closed would go on.
 	const name = `CONCAT('nines.',?,'.',?)`
 	return words{
 		try: `SELECT GET_LOCK(` + name + `,0)=1`, look: `SELECT GET_LOCK(` + name + `,0)=1`, wait: `SELECT GET_LOCK(` + name + `,2)=1`,
-		free: `SELECT RELEASE_LOCK(` + name + `)=1`, session: `SELECT ` + identity(dialect.MySQL) + `, CONNECTION_ID()`,
+		free: `SELECT RELEASE_LOCK(` + name + `)=1`, session: `SELECT ` + l.Store.identity() + `, CONNECTION_ID()`,
 	}
 }
 
@@ -98,7 +98,7 @@ func (l *Lock) own(ctx context.Context, c *sql.Conn) (string, error) {
 		if err != nil {
 			return "", err
 		}
-		other, err := with(patient, &l.Store.pin, func(c *sql.Conn) (string, error) { return l.session(patient, c) })
+		other, err := with(patient, l.Store.pin, func(c *sql.Conn) (string, error) { return l.session(patient, c) })
 		if err != nil {
 			return "", err
 		}
@@ -231,7 +231,7 @@ func (l *Lock) wait(ctx context.Context, c *sql.Conn, term uint64, session strin
 		return err
 	}
 	for got := false; !got; {
-		if got, err = ask(ctx, c, w.wait, keys...); err != nil {
+		if got, err = l.waitBriefly(ctx, c, keys); err != nil {
 			return err
 		}
 	}
@@ -244,6 +244,30 @@ func (l *Lock) wait(ctx context.Context, c *sql.Conn, term uint64, session strin
 		err = errChanged
 	}
 	return err
+}
+
+// waitBriefly waits for the lock for at most two seconds and reports whether it got it.
+func (l *Lock) waitBriefly(ctx context.Context, c *sql.Conn, keys []any) (bool, error) {
+	if l.Store.Dialect != dialect.Postgres {
+		return ask(ctx, c, l.words().wait, keys...)
+	}
+	// A waiting statement holds a snapshot, which blocks VACUUM. The handler keeps the timeout out
+	// of the server log, and the timeout is below the default threshold of log_lock_waits.
+	_, err := c.ExecContext(ctx, fmt.Sprintf(`DO $$ BEGIN
+		PERFORM set_config('lock_timeout','900ms',true);
+		PERFORM pg_advisory_xact_lock_shared(%d,%d);
+		EXCEPTION WHEN lock_not_available OR query_canceled THEN NULL; END $$`, keys...))
+	if err != nil {
+		return false, err
+	}
+	return ask(ctx, c, l.words().look, keys...)
+}
+
+// Refused reports whether the server answered a statement with an error. It is false for timeouts
+// and network failures.
+func Refused(err error) bool {
+	_, coded := dialect.MySQL.Code(err)
+	return coded || sqlState(err) != ""
 }
 
 func sessionServer(session string) string {

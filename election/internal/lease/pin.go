@@ -15,12 +15,13 @@ type Pin struct {
 	DB     DB
 	Pinned bool
 
-	mu    sync.Mutex
-	conn  *sql.Conn
-	gen   uint64         // of the pool that conn is from
-	kept  bool           // whatever the pool is now: its user lets go of it
-	count uint64         // of connections that were taken; the last is conn
-	stuck sync.WaitGroup // uses, which may outlive their context
+	mu     sync.Mutex
+	conn   *sql.Conn
+	gen    uint64         // of the pool that conn is from
+	kept   bool           // whatever the pool is now: its user lets go of it
+	closed bool           // a late use must not pin another connection
+	count  uint64         // of connections that were taken; the last is conn
+	stuck  sync.WaitGroup // uses, which may outlive their context
 }
 
 // Generation is the number of the DB's pool where it has one: a pinned connection of an older pool has to be given back.
@@ -48,6 +49,12 @@ func with[T any](ctx context.Context, p *Pin, fn func(c *sql.Conn) (T, error)) (
 func counted[T any](ctx context.Context, p *Pin, fn func(c *sql.Conn, n uint64) (T, error)) (T, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	if err := ctx.Err(); err != nil { // the connection is still good
+		return *new(T), err
+	}
+	if p.closed {
+		return *new(T), sql.ErrConnDone
+	}
 	gen := Generation(p.DB)
 	if p.conn != nil && p.gen != gen && !p.kept {
 		discard(p.conn, p.Pinned)
@@ -139,6 +146,23 @@ func discard(c *sql.Conn, bad bool) {
 		_ = c.Raw(func(any) error { return driver.ErrBadConn })
 	}
 	c.Close()
+}
+
+// close makes later uses fail.
+func (p *Pin) close() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.closed = true
+}
+
+// giveBack returns the connection to the pool.
+func (p *Pin) giveBack() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.conn != nil {
+		p.conn.Close()
+		p.conn = nil
+	}
 }
 
 // Discard ends the connection, and its session with it.

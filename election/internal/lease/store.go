@@ -34,40 +34,81 @@ type Store struct {
 	Name    string
 	TTL     time.Duration
 
-	pin   Pin
-	grown atomic.Uint64 // the connection whose server has run for long enough
+	pin     *Pin
+	borrows bool          // connections return to the pool, so nothing may depend on one session
+	stamp   func() string // the lock_session of a new term; nil for none
+	grown   atomic.Uint64 // the connection whose server has run for long enough
+	noWAL   atomic.Bool   // see identity
+	strict  atomic.Bool   // see strictIsolation
+	probed  atomic.Uint64 // the connection on which noWAL was determined
+	warmUp  time.Duration // see fresh
 }
 
 // New returns the lease called name.
 func New(db DB, d dialect.Dialect, name string, ttl time.Duration) *Store {
-	return &Store{DB: db, Dialect: d, Name: name, TTL: ttl, pin: Pin{DB: db, Pinned: d != dialect.SQLite}}
+	return &Store{
+		DB: db, Dialect: d, Name: name, TTL: ttl, warmUp: ttl,
+		pin: &Pin{DB: db, Pinned: d != dialect.SQLite},
+	}
 }
 
+// Unpin makes the Store borrow a connection for each statement. Call it before the first one.
+func (s *Store) Unpin() { s.pin.Pinned, s.borrows = false, true }
+
 // Close ends the pinned connection, whose settings are not those of the pool's others.
-func (s *Store) Close() { s.pin.Discard() }
+func (s *Store) Close() {
+	s.pin.close()
+	s.pin.Discard()
+}
 
 // Look reads the row, and makes it when there is none.
 func (s *Store) Look(ctx context.Context) (core.Row, error) {
-	return counted(ctx, &s.pin, func(c *sql.Conn, n uint64) (core.Row, error) {
-		row, err := s.look(ctx, c)
-		if errors.Is(err, sql.ErrNoRows) {
-			if err := s.create(ctx, c); err != nil {
-				return row, err
-			}
-			row, err = s.look(ctx, c)
+	seen, err := s.observe(ctx)
+	return seen.Row, err
+}
+
+// observation is the row, and whether it has expired by the database's clock.
+type observation struct {
+	core.Row
+	expired bool
+}
+
+func (s *Store) observe(ctx context.Context) (observation, error) {
+	return counted(ctx, s.pin, func(c *sql.Conn, n uint64) (observation, error) {
+		if s.probed.Swap(n) != n && !s.borrows {
+			s.noWAL.Store(false) // it may be another server
 		}
-		if s.Dialect != dialect.MySQL || err != nil {
-			return row, err
+		row, err := s.lookOrCreate(ctx, c)
+		if unavailable(err) && !s.noWAL.Swap(true) {
+			row, err = s.lookOrCreate(ctx, c)
+			s.noWAL.Store(err == nil)
 		}
-		row.Conn = n
-		if s.grown.Load() != n {
-			row.Fresh, err = s.fresh(ctx, c)
-			if !row.Fresh && err == nil {
-				s.grown.Store(n)
-			}
+		if err == nil {
+			row.Conn, row.Fresh, err = s.run(ctx, c, n)
 		}
 		return row, err
 	})
+}
+
+// run returns a number that changes when a MySQL server restarts, which its identity does not show.
+// That is the number n of a pinned connection. With borrowed connections it changes with fresh: a
+// restart matters only while a grant of the previous run can still be valid.
+func (s *Store) run(ctx context.Context, c *sql.Conn, n uint64) (run uint64, fresh bool, err error) {
+	if s.Dialect != dialect.MySQL {
+		return 0, false, nil
+	}
+	if s.grown.Load() != n {
+		if fresh, err = s.fresh(ctx, c); !fresh && err == nil {
+			s.grown.Store(n)
+		}
+	}
+	switch {
+	case !s.borrows:
+		return n, fresh, err
+	case fresh:
+		return 1, fresh, err
+	}
+	return 2, fresh, err
 }
 
 // fresh reports whether the server has run for less than a lease and a second. Its last run may have lost what it had granted, and nothing
@@ -78,31 +119,65 @@ func (s *Store) fresh(ctx context.Context, c *sql.Conn) (bool, error) {
 		return false, err
 	}
 	seconds, err := strconv.ParseInt(text, 10, 32)
-	return err != nil || time.Duration(seconds)*time.Second < s.TTL+time.Second, nil // a clock that was set back makes it nonsense
+	return err != nil || time.Duration(seconds)*time.Second < s.warmUp+time.Second, nil // a clock that was set back makes it nonsense
 }
 
-func (s *Store) look(ctx context.Context, c *sql.Conn) (r core.Row, err error) {
-	q := s.bind(`SELECT term, holder, beat, server, lock_session, ` + s.identity() + ` FROM nines_lease_beats WHERE name=?`)
-	err = c.QueryRowContext(ctx, q, s.Name).Scan(&r.Term, &r.Holder, &r.Beat, &r.Server, &r.LockSession, &r.Identity)
+func (s *Store) lookOrCreate(ctx context.Context, c *sql.Conn) (observation, error) {
+	row, err := s.look(ctx, c)
+	if errors.Is(err, sql.ErrNoRows) {
+		if err = s.create(ctx, c); err == nil {
+			return s.look(ctx, c)
+		}
+	}
+	return row, err
+}
+
+func (s *Store) look(ctx context.Context, c *sql.Conn) (r observation, err error) {
+	var strict bool
+	q := s.bind(`SELECT term, holder, beat, server, lock_session, ` + s.identity() +
+		`, expires_us<` + s.now() + `, ` + s.strictIsolation() + ` FROM nines_lease_beats WHERE name=?`)
+	err = c.QueryRowContext(ctx, q, s.Name).
+		Scan(&r.Term, &r.Holder, &r.Beat, &r.Server, &r.LockSession, &r.Identity, &r.expired, &strict)
+	if err == nil {
+		s.strict.Store(strict)
+	}
 	return r, err
 }
 
-// create makes the row, released on the server that is asked: it can be acquired at once.
+// create inserts the row as released. The row of a mutex inherits the term and the server of those
+// that were swept, since it may be one of them. Any other row can be acquired at once.
 func (s *Store) create(ctx context.Context, c *sql.Conn) error {
 	var id string
 	if err := c.QueryRowContext(ctx, `SELECT `+s.identity()).Scan(&id); err != nil {
 		return err
 	}
 	if id == core.Standby {
-		return errors.New("the database takes no writes: it is a standby")
+		return errStandby
 	}
-	return s.inTx(ctx, c, func() error {
-		if _, err := c.ExecContext(ctx, s.bind(s.ignoreDup(`INSERT INTO nines_lease_beats (name, term, holder, beat, server, lock_session, expires_us) VALUES (?, 0, '', 0, ?, '', 0)`)), s.Name, id); err != nil {
+	var term int64
+	if strings.HasPrefix(s.Name, mutexPrefix) {
+		q := s.bind(`SELECT term, server FROM nines_lease_beats WHERE name=?`)
+		err := c.QueryRowContext(ctx, q, sweptRow).Scan(&term, &id)
+		if err != nil && !errors.Is(err, sql.ErrNoRows) {
 			return err
 		}
-		_, err := c.ExecContext(ctx, s.bind(s.ignoreDup(`INSERT INTO nines_lease_terms (name, term, holder) VALUES (?, 0, '')`)), s.Name)
+	}
+	return s.inTx(ctx, c, func() error {
+		if n, err := s.insertBeat(ctx, c, s.Name, term, id); n == 0 {
+			return err
+		}
+		q := s.ignoreDup(`INSERT INTO nines_lease_terms (name, term, holder) VALUES (?, ?, '')`)
+		_, err := c.ExecContext(ctx, s.bind(q), s.Name, term)
 		return err
 	})
+}
+
+var errStandby = errors.New("the database takes no writes: it is a standby")
+
+func (s *Store) insertBeat(ctx context.Context, c *sql.Conn, name string, term int64, server string) (int64, error) {
+	return affected(c.ExecContext(ctx, s.bind(s.ignoreDup(`INSERT INTO nines_lease_beats
+		(name, term, holder, beat, server, lock_session, expires_us) VALUES (?, ?, '', 0, ?, '', 0)`)),
+		name, term, server))
 }
 
 // Acquired is what came of an acquire.
@@ -120,9 +195,13 @@ var errHeld = errors.New("the lease is held")
 // Acquire takes the lease if its row is still as o says. The error goes with the outcomes Blocked, Unknown and Failed.
 func (s *Store) Acquire(ctx context.Context, o core.Row, holder string, clock func() core.Now) (Acquired, error) {
 	began := clock()
-	got, err := counted(ctx, &s.pin, func(c *sql.Conn, n uint64) (Acquired, error) {
-		if o.Conn != 0 && o.Conn != n {
-			return Acquired{Outcome: core.Lost}, nil // what was seen was seen on another connection, perhaps of another run of the server
+	got, err := counted(ctx, s.pin, func(c *sql.Conn, n uint64) (Acquired, error) {
+		run, _, err := s.run(ctx, c, n)
+		if err != nil {
+			return Acquired{}, err
+		}
+		if o.Conn != 0 && o.Conn != run {
+			return Acquired{Outcome: core.Lost}, nil // the server may have restarted since o was read
 		}
 		return s.acquire(ctx, c, o, holder, clock)
 	})
@@ -140,9 +219,6 @@ func (s *Store) acquire(ctx context.Context, c *sql.Conn, o core.Row, holder str
 	got := Acquired{Outcome: core.Failed}
 	sent := false
 	err := s.inTxCommit(ctx, c, func() error {
-		if err := s.beforeAcquire(ctx, c); err != nil {
-			return err
-		}
 		var row core.Row
 		var us int64
 		q := s.bind(`SELECT term, holder, beat, ` + s.identity() + `, ` + s.now() + ` FROM nines_lease_beats WHERE name=?` + s.forUpdate())
@@ -162,8 +238,12 @@ func (s *Store) acquire(ctx context.Context, c *sql.Conn, o core.Row, holder str
 			return errHeld
 		}
 		got.Sent = clock()
-		n, err = affected(c.ExecContext(ctx, s.bind(`UPDATE nines_lease_beats SET term=?, holder=?, beat=beat+1, server=`+s.identity()+`, lock_session='', expires_us=`+s.now()+`+? WHERE name=?`),
-			got.Term, holder, s.TTL.Microseconds(), s.Name))
+		stamp := ""
+		if s.stamp != nil {
+			stamp = s.stamp()
+		}
+		n, err = affected(c.ExecContext(ctx, s.bind(`UPDATE nines_lease_beats SET term=?, holder=?, beat=beat+1, server=`+s.identity()+`, lock_session=?, expires_us=`+s.now()+`+? WHERE name=?`),
+			got.Term, holder, stamp, s.TTL.Microseconds(), s.Name))
 		if err == nil && n != 1 {
 			return errHeld
 		}
@@ -172,7 +252,7 @@ func (s *Store) acquire(ctx context.Context, c *sql.Conn, o core.Row, holder str
 	switch {
 	case err == nil:
 		got.Outcome = core.Granted
-	case errors.Is(err, errHeld) && !errors.Is(err, errDirty):
+	case (errors.Is(err, errHeld) || errors.Is(err, sql.ErrNoRows)) && !errors.Is(err, errDirty):
 		got.Outcome = core.Lost
 		return got, nil
 	case sent:
@@ -189,7 +269,7 @@ func (s *Store) acquire(ctx context.Context, c *sql.Conn, o core.Row, holder str
 
 // Renew writes the next beat. ok is false when the lease is not the holder's any more.
 func (s *Store) Renew(ctx context.Context, term uint64, holder, lock string) (identity string, ok bool, err error) {
-	identity, err = with(ctx, &s.pin, func(c *sql.Conn) (string, error) { return s.renew(ctx, c, term, holder, lock) })
+	identity, err = write(ctx, s, func(c *sql.Conn) (string, error) { return s.renew(ctx, c, term, holder, lock) })
 	return identity, identity != "", err
 }
 
@@ -219,7 +299,7 @@ func (s *Store) renew(ctx context.Context, tx Tx, term uint64, holder, lock stri
 // Release gives the lease back, with the mark of how. It does nothing on another run of the server than the one that took the last
 // write: a copy may lack what another holder did since.
 func (s *Store) Release(ctx context.Context, term uint64, holder, mark string) error {
-	_, err := with(ctx, &s.pin, func(c *sql.Conn) (sql.Result, error) {
+	_, err := write(ctx, s, func(c *sql.Conn) (sql.Result, error) {
 		return c.ExecContext(ctx, s.bind(`UPDATE nines_lease_beats SET holder=?, lock_session='', beat=beat+1, expires_us=0 WHERE name=? AND term=? AND holder=? AND server=`+s.identity()), mark, s.Name, term, holder)
 	})
 	return err
@@ -227,7 +307,7 @@ func (s *Store) Release(ctx context.Context, term uint64, holder, mark string) e
 
 // Revoke takes the lease from its holder if the row is still as o says: no transaction is fenced by that term any more.
 func (s *Store) Revoke(ctx context.Context, o core.Row) (done bool, err error) {
-	return with(ctx, &s.pin, func(c *sql.Conn) (bool, error) {
+	return write(ctx, s, func(c *sql.Conn) (bool, error) {
 		n, err := affected(c.ExecContext(ctx, s.bind(`UPDATE nines_lease_beats SET holder='`+core.Revoked+`', server=`+s.identity()+`, lock_session='', beat=beat+1, expires_us=0 WHERE name=? AND term=? AND holder=? AND beat=?`),
 			s.Name, o.Term, o.Holder, o.Beat))
 		return n == 1, err
@@ -243,8 +323,21 @@ func affected(res sql.Result, err error) (int64, error) {
 
 func (s *Store) bind(q string) string { return s.Dialect.Rebind(q) }
 
-// errDirty says that a connection may be inside a transaction that could not be ended.
-var errDirty = errors.New("the transaction could not be rolled back")
+// errDirty says that a connection may still have a transaction, or the settings for one.
+var errDirty = errors.New("the transaction could not be ended cleanly")
+
+// write runs a single write with the semantics of READ COMMITTED, whatever the session's default.
+func write[T any](ctx context.Context, s *Store, fn func(c *sql.Conn) (T, error)) (T, error) {
+	return with(ctx, s.pin, func(c *sql.Conn) (v T, err error) {
+		if !s.strict.Load() {
+			return fn(c)
+		}
+		if err = s.inTx(ctx, c, func() error { v, err = fn(c); return err }); err != nil {
+			return *new(T), err
+		}
+		return v, nil
+	})
+}
 
 // inTx runs fn between BEGIN and COMMIT on a pinned connection.
 func (s *Store) inTx(ctx context.Context, c *sql.Conn, fn func() error) error {
@@ -254,8 +347,19 @@ func (s *Store) inTx(ctx context.Context, c *sql.Conn, fn func() error) error {
 
 // inTxCommit sets sent when COMMIT was sent: from there on an error says nothing about whether it happened. database/sql's own
 // transactions are not used, because they answer a COMMIT that raced with a context without telling which way it went.
-func (s *Store) inTxCommit(ctx context.Context, c *sql.Conn, fn func() error, sent *bool) error {
-	_, err := c.ExecContext(ctx, s.begin())
+func (s *Store) inTxCommit(ctx context.Context, c *sql.Conn, fn func() error, sent *bool) (err error) {
+	set, restore := s.limits()
+	_, err = c.ExecContext(ctx, s.begin())
+	if err == nil && set != "" {
+		_, err = c.ExecContext(ctx, set)
+	}
+	if err == nil && restore != "" {
+		defer func() {
+			if _, rerr := c.ExecContext(ctx, restore); rerr != nil {
+				err = errors.Join(err, errDirty, rerr)
+			}
+		}()
+	}
 	if err == nil {
 		err = fn()
 	}

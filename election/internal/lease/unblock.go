@@ -78,7 +78,7 @@ func (s *Store) PID(ctx context.Context) (int64, error) {
 	if s.Dialect == dialect.MySQL {
 		q = `SELECT CONNECTION_ID()`
 	}
-	return with(ctx, &s.pin, func(c *sql.Conn) (pid int64, err error) {
+	return with(ctx, s.pin, func(c *sql.Conn) (pid int64, err error) {
 		err = c.QueryRowContext(ctx, q).Scan(&pid)
 		return pid, err
 	})
@@ -104,7 +104,7 @@ func (s *Store) Take(ctx context.Context, a core.Acquire, clock func() core.Now)
 // Escalate begins to end the sessions that keep the next Acquire waiting. stop ends that,
 // and returns the error of the last attempt that finished.
 func (s *Store) Escalate(ctx context.Context) (stop func() error) {
-	if s.Dialect == dialect.SQLite {
+	if !s.pin.Pinned {
 		return func() error { return nil }
 	}
 	pid, err := s.PID(ctx)
@@ -140,13 +140,13 @@ func (s *Store) Advice(ctx context.Context) string {
 	if s.Dialect != dialect.MySQL {
 		return ""
 	}
-	seconds, err := with(ctx, &s.pin, func(c *sql.Conn) (seconds int64, err error) {
+	seconds, err := with(ctx, s.pin, func(c *sql.Conn) (seconds int64, err error) {
 		err = c.QueryRowContext(ctx, `SELECT @@idle_transaction_timeout`).Scan(&seconds)
 		return seconds, err
 	})
 	switch {
 	case s.Dialect.HasCode(err, 1193): // unknown system variable
-		if visible, _ := with(ctx, &s.pin, func(c *sql.Conn) (bool, error) {
+		if visible, _ := with(ctx, s.pin, func(c *sql.Conn) (bool, error) {
 			// The threads table is empty if performance_schema is off.
 			visible, _ := ask(ctx, c, `SELECT count(*) > 0 FROM performance_schema.threads
 				LEFT JOIN performance_schema.data_lock_waits ON FALSE`)

@@ -1,0 +1,174 @@
+package lease
+
+import (
+	"context"
+	"crypto/rand"
+	"database/sql"
+	"errors"
+	"fmt"
+	"net/url"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/nines-go/nines/election/internal/core"
+	"github.com/nines-go/nines/internal/dialect"
+)
+
+const (
+	mutexPrefix = "mutex:"
+	// baseTTL is the TTL of a holder that does not state one. It is also how long a new run of the
+	// server is observed before a mutex that looks free is taken: a grant may have been lost.
+	baseTTL = 3 * time.Second
+)
+
+// Contender is one call's effort to take a mutex. It holds a connection only during Try.
+//
+// The row of a mutex has "<escaped owner>/<nonce>@<TTL in ms>" as its holder. A mutex has no session
+// lock, so lock_session holds the end of the lease by the holder's wall clock, in milliseconds.
+type Contender struct {
+	*Store
+	pool   any // see connbudget.Key
+	holder string
+	clock  func() core.Now
+
+	seen    core.Row
+	since   core.Now // when seen was first read
+	blocked bool     // a fenced transaction blocked the takeover of seen
+}
+
+// NewContender returns a contender for the mutex called name. pool identifies the pool of db.
+func NewContender(db DB, pool any, d dialect.Dialect, name, owner string, ttl time.Duration, clock func() core.Now) *Contender {
+	s := New(db, d, mutexPrefix+name, ttl)
+	s.borrows, s.warmUp = true, baseTTL
+	s.stamp = func() string { return strconv.FormatInt(time.Now().Add(ttl).UnixMilli(), 10) }
+	holder := fmt.Sprintf("%s/%s@%d", url.PathEscape(owner), rand.Text()[:16], ttl.Milliseconds())
+	return &Contender{Store: s, pool: pool, holder: holder, clock: clock}
+}
+
+// parseHolder returns the owner and the TTL in the holder column. The owner is "" if there is none.
+func parseHolder(holder string) (owner string, ttl time.Duration) {
+	owner, rest, ok := strings.Cut(holder, "/")
+	if !ok {
+		return "", baseTTL
+	}
+	if plain, err := url.PathUnescape(owner); err == nil {
+		owner = plain
+	}
+	_, rest, _ = strings.Cut(rest, "@")
+	if ms, err := strconv.Atoi(rest); err == nil {
+		return owner, time.Duration(ms) * time.Millisecond
+	}
+	return owner, baseTTL
+}
+
+// Owner returns the owner of the mutex, or "" if it is free or has expired by the database's clock.
+func (c *Contender) Owner(ctx context.Context) (string, error) {
+	defer c.pin.giveBack()
+	holder, err := with(ctx, c.pin, func(conn *sql.Conn) (holder string, err error) {
+		q := c.bind(`SELECT holder FROM nines_lease_beats WHERE name=? AND expires_us>=` + c.now())
+		err = conn.QueryRowContext(ctx, q, c.Name).Scan(&holder)
+		if err != nil && (errors.Is(err, sql.ErrNoRows) || NoTable(err)) {
+			err = nil
+		}
+		return holder, err
+	})
+	owner, _ := parseHolder(holder)
+	return owner, err
+}
+
+var queues shared[chan struct{}]
+
+// Queue waits until the earlier contenders of this process have left, so that only one of them polls.
+func (c *Contender) Queue(ctx context.Context) (leave func(), err error) {
+	key := [2]any{c.pool, c.Name}
+	head, _ := queues.join(key, func() (chan struct{}, error) { return make(chan struct{}, 1), nil })
+	select {
+	case head <- struct{}{}:
+		return func() { <-head; queues.leave(key, func() {}) }, nil
+	case <-ctx.Done():
+		queues.leave(key, func() {})
+		return nil, ctx.Err()
+	}
+}
+
+// HeldError reports that a mutex is in use.
+type HeldError struct{ reason string }
+
+func (e *HeldError) Error() string { return e.reason }
+
+// silence returns how long the row must be seen unchanged before it may be taken, and whether the
+// lease looks valid at the wall-clock time now.
+//
+// A lease counts as over without observation only if two independent measurements agree: the
+// database's clock against its own earlier reading, and this node's clock against the holder's. A
+// single clock that jumps therefore takes no mutex from a live holder.
+func (o observation) silence(now time.Time) (wait time.Duration, valid bool) {
+	owner, ttl := parseHolder(o.Holder)
+	end, err := strconv.ParseInt(o.LockSession, 10, 64)
+	overdue := err == nil && now.UnixMilli() > end
+	switch over := o.Holder == "" || o.expired && overdue; {
+	case !over:
+		return ttl, owner != "" && !o.expired && !overdue
+	case o.Server != o.Identity || o.Fresh:
+		return baseTTL, false
+	}
+	return 0, false
+}
+
+// Try reads the row and takes the mutex if that is safe. It returns a *HeldError if the mutex is in
+// use, and neither a grant nor an error if more observation is needed to tell.
+func (c *Contender) Try(ctx context.Context) (g *Grant, err error) {
+	defer func() {
+		if g == nil {
+			c.pin.giveBack()
+		}
+	}()
+	short, cancel := context.WithTimeout(ctx, baseTTL)
+	defer cancel()
+	now := time.Now() // before the read: a slow response must not make the lease look older
+	o, err := c.observe(short)
+	if err == nil && o.Identity == core.Standby {
+		err = errStandby
+	}
+	if err != nil {
+		c.seen = core.Row{} // an outage is no observation of silence
+		return nil, err
+	}
+	renewed := c.seen.Identity != "" && o.Beat != c.seen.Beat
+	if o.Row != c.seen {
+		c.seen, c.since, c.blocked = o.Row, c.clock(), false
+	}
+	wait, valid := o.silence(now)
+	// The row names this contender if the response to its COMMIT was lost.
+	mine := o.Holder == c.holder && o.Server == o.Identity && !o.Fresh
+	if mine || c.clock().Observed(c.since) >= wait {
+		return c.take(ctx)
+	}
+	if owner, _ := parseHolder(o.Holder); owner != "" && (valid || renewed) {
+		return nil, &HeldError{fmt.Sprintf("held by %q", owner)}
+	}
+	return nil, nil
+}
+
+func (c *Contender) take(ctx context.Context) (*Grant, error) {
+	// A cancelled COMMIT may have succeeded, which would leave the mutex locked for a TTL.
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 2*baseTTL)
+	defer cancel()
+	sweepErr := c.sweep(ctx, c.seen.Identity)
+	got := c.Take(ctx, core.Acquire{Row: c.seen, Holder: c.holder, Escalate: c.blocked}, c.clock)
+	switch got.Outcome {
+	case core.Granted:
+		return c.grant(got, sweepErr), nil
+	case core.Lost:
+		return nil, nil
+	case core.Blocked:
+		// The transactions of an expired holder are ended. Those of one that unlocked may finish.
+		if !c.blocked && c.seen.Holder != "" {
+			c.blocked = true
+			return nil, nil
+		}
+		return nil, &HeldError{"a transaction of the previous holder is still open: " + got.Err}
+	}
+	return nil, errors.New(got.Err)
+}

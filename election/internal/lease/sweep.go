@@ -1,0 +1,122 @@
+package lease
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"time"
+
+	"github.com/nines-go/nines/internal/dialect"
+)
+
+const (
+	// sweptRow stands for all mutexes whose rows were deleted. Its term is at least theirs, its
+	// server is the last one on which a mutex could be taken, and expires_us is the time of the next
+	// sweep. The space keeps it apart from the names of users.
+	sweptRow = "swept mutexes"
+	// sweepInterval is also how long a mutex keeps its rows after it was last acquired.
+	sweepInterval = 10 * time.Second
+	sweepBatch    = 500
+	sweepTime     = 200 * time.Millisecond
+)
+
+// sweep deletes the rows of unused mutexes if that is due. The caller must be entitled to acquire a
+// mutex on the given server.
+func (s *Store) sweep(ctx context.Context, server string) error {
+	_, err := with(ctx, s.pin, func(c *sql.Conn) (none struct{}, err error) {
+		floor, err := s.beginSweep(ctx, c, server)
+		if floor == 0 || err != nil {
+			return none, err
+		}
+		unused, err := s.unused(ctx, c, floor)
+		if len(unused) == 0 || err != nil {
+			return none, err
+		}
+		return none, s.inTx(ctx, c, func() error { return s.deleteUnused(ctx, c, unused) })
+	})
+	return err
+}
+
+// beginSweep returns the highest term that may be deleted, or 0 if the caller need not sweep.
+func (s *Store) beginSweep(ctx context.Context, c *sql.Conn, server string) (floor int64, err error) {
+	var beat, due, now int64
+	var last string
+	q := `SELECT term, beat, server, expires_us, ` + s.now() + ` FROM nines_lease_beats WHERE name=?`
+	err = c.QueryRowContext(ctx, s.bind(q), sweptRow).Scan(&floor, &beat, &last, &due, &now)
+	if errors.Is(err, sql.ErrNoRows) {
+		return 0, s.inTx(ctx, c, func() error {
+			_, err := s.insertBeat(ctx, c, sweptRow, 0, server)
+			return err
+		})
+	}
+	if err != nil || last == server && now < due {
+		return 0, err
+	}
+	floor = max(floor, now/1000-sweepInterval.Milliseconds())
+	err = s.inTx(ctx, c, func() error {
+		n, err := affected(c.ExecContext(ctx, s.bind(`UPDATE nines_lease_beats
+			SET term=?, server=?, expires_us=?, beat=beat+1 WHERE name=? AND beat=?`),
+			floor, server, now+sweepInterval.Microseconds(), sweptRow, beat))
+		if n == 0 {
+			floor = 0
+		}
+		return err
+	})
+	return floor, err
+}
+
+// unused returns, by name, the mutexes up to the term floor that could be taken at once. It leaves
+// out rows that were never acquired, since their creator is about to do that.
+func (s *Store) unused(ctx context.Context, c *sql.Conn, floor int64) (map[string]observation, error) {
+	now := time.Now()
+	rows, err := c.QueryContext(ctx, s.bind(`SELECT name, term, holder, beat, lock_session
+		FROM nines_lease_beats WHERE substr(name,1,?)=? AND name<>? AND term<=? AND beat>0
+		AND (holder='' OR lock_session<>'') AND expires_us<`+s.now()+` LIMIT ?`),
+		len(mutexPrefix), mutexPrefix, s.Name, floor, sweepBatch)
+	if err != nil {
+		return nil, err
+	}
+	defer rows.Close()
+	unused := map[string]observation{}
+	for rows.Next() {
+		name, o := "", observation{expired: true}
+		if err := rows.Scan(&name, &o.Term, &o.Holder, &o.Beat, &o.LockSession); err != nil {
+			return nil, err
+		}
+		if wait, _ := o.silence(now); wait == 0 {
+			unused[name] = o
+		}
+	}
+	return unused, rows.Err()
+}
+
+// deleteUnused skips the rows that have changed or that a fenced transaction still locks. It
+// addresses one row at a time, because MySQL would lock every row that a scan passes.
+func (s *Store) deleteUnused(ctx context.Context, c *sql.Conn, unused map[string]observation) error {
+	lock := `SELECT 1 FROM nines_lease_beats b JOIN nines_lease_terms t ON t.name=b.name
+		WHERE b.name=? AND b.term=? AND b.beat=?`
+	if s.Dialect != dialect.SQLite {
+		lock += ` FOR UPDATE SKIP LOCKED`
+	}
+	began, more := time.Now(), len(unused) == sweepBatch
+	for name, o := range unused {
+		if time.Since(began) > sweepTime {
+			more = true
+			break
+		}
+		ok, err := found(c.QueryRowContext(ctx, s.bind(lock), name, o.Term, o.Beat))
+		for _, table := range []string{"nines_lease_beats", "nines_lease_terms"} {
+			if ok && err == nil {
+				_, err = c.ExecContext(ctx, s.bind(`DELETE FROM `+table+` WHERE name=?`), name)
+			}
+		}
+		if err != nil {
+			return err
+		}
+	}
+	if !more {
+		return nil
+	}
+	_, err := c.ExecContext(ctx, s.bind(`UPDATE nines_lease_beats SET expires_us=0 WHERE name=?`), sweptRow)
+	return err
+}

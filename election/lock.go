@@ -1,0 +1,137 @@
+package election
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/nines-go/nines/election/internal/core"
+	"github.com/nines-go/nines/election/internal/lease"
+)
+
+// Lock is a held Mutex. Its lease is renewed in the background. Always call Unlock, even after the
+// Lock's context has ended.
+type Lock struct {
+	grant *lease.Grant
+	clock clock
+	sent  atomic.Pointer[core.Now] // when the last accepted write was sent
+
+	ctx     context.Context
+	cancel  context.CancelCauseFunc
+	renewer sync.WaitGroup
+
+	unlock sync.Once
+	result error
+}
+
+func newLock(g *lease.Grant, c clock) *Lock {
+	l := &Lock{grant: g, clock: c}
+	l.sent.Store(&g.Sent)
+	l.ctx, l.cancel = context.WithCancelCause(context.Background())
+	l.renewer.Go(l.watch)
+	l.renewer.Go(l.renew)
+	return l
+}
+
+// left is how much longer the lease is valid.
+func (l *Lock) left() time.Duration {
+	ttl := l.grant.Store.TTL
+	return ttl - ttl/6 - l.clock.now().Trusted(*l.sent.Load())
+}
+
+// valid ends the context if the lease has lapsed, and reports whether the lock is still held.
+func (l *Lock) valid() bool {
+	if l.left() <= 0 {
+		cause := ErrDeposed
+		if err := l.grant.PoolErr; err != nil {
+			cause = fmt.Errorf("%w: %w: %s", cause, err, poolRemedy)
+		}
+		l.cancel(cause)
+	}
+	return l.ctx.Err() == nil
+}
+
+// sleep waits for d and reports whether the lock is still held.
+func (l *Lock) sleep(d time.Duration) bool {
+	select {
+	case <-l.ctx.Done():
+	case <-time.After(d):
+	}
+	return l.valid()
+}
+
+// watch ends the context on time even if a renewal hangs.
+func (l *Lock) watch() {
+	for l.sleep(l.left()) {
+	}
+}
+
+// renew writes at least once a second, because releases that cannot read the holder's TTL take over
+// after the default one.
+func (l *Lock) renew() {
+	interval := min(l.grant.Store.TTL, defaultTTL) / 3
+	next := func() time.Duration { return interval - l.clock.now().Observed(*l.sent.Load()) }
+	for l.sleep(max(next(), interval/5)) {
+		sent := l.clock.now()
+		switch ok, err := l.grant.Renew(l.ctx); {
+		case err != nil: // retried until the lease lapses
+		case !ok:
+			l.cancel(ErrDeposed)
+		case l.valid():
+			l.sent.Store(&sent)
+		}
+	}
+}
+
+// Context returns a context that ends when the lock is unlocked or lost. After a loss it ends before
+// another process can take the mutex, and its cause wraps ErrDeposed.
+func (l *Lock) Context() context.Context { return l.ctx }
+
+// Token returns the fencing token, which increases with each acquisition of the mutex.
+func (l *Lock) Token() uint64 { return l.grant.Term }
+
+// Fence returns ErrDeposed if the lock was lost. Otherwise no other process can take the mutex before
+// tx ends. The rules of Elector.Fence apply.
+func (l *Lock) Fence(ctx context.Context, tx Tx) error {
+	if err := checkTx(tx); err != nil {
+		return err
+	}
+	g := l.grant
+	var err error
+	ok := l.valid()
+	if ok {
+		ok, err = g.Store.Fence(ctx, tx, g.Term, g.Holder)
+	}
+	if ok {
+		return nil
+	}
+	rollback(tx)
+	if err == nil || g.Store.Superseded(ctx, err, g.Term) {
+		return ErrDeposed
+	}
+	return fmt.Errorf("election: fence: %w", err)
+}
+
+// Unlock ends the lock's context and releases the mutex. It returns ErrDeposed if the lock had been
+// lost. It tries for up to 3 s, even if ctx is cancelled; if that fails, the mutex is free after its
+// TTL. Later calls return the result of the first.
+func (l *Lock) Unlock(ctx context.Context) error {
+	l.unlock.Do(func() {
+		defer l.grant.Close()
+		held := l.valid()
+		l.cancel(context.Canceled)
+		l.renewer.Wait()
+		if !held {
+			l.result = context.Cause(l.ctx)
+			return
+		}
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), defaultTTL)
+		defer cancel()
+		if err := l.grant.Release(ctx); err != nil {
+			l.result = fmt.Errorf("election: unlock: %w", err)
+		}
+	})
+	return l.result
+}

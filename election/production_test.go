@@ -1,0 +1,208 @@
+package election_test
+
+import (
+	"context"
+	"database/sql"
+	"fmt"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/jmoiron/sqlx"
+	"github.com/stretchr/testify/require"
+
+	"github.com/nines-go/nines/election"
+	"github.com/nines-go/nines/election/electiontest"
+	"github.com/nines-go/nines/internal/lab"
+)
+
+// leaderAndFollower starts two electors on pools of their own.
+func leaderAndFollower(t *testing.T, driver, dsn string) (a, b *node) {
+	c := electiontest.New()
+	a = start(t, c, "a", openPostgres(t, driver, dsn), nil)
+	eventually(t, "a leads", a.IsLeader)
+	b = start(t, c, "b", openPostgres(t, driver, dsn), nil)
+	eventually(t, "b follows", func() bool { return b.State().LeaderID == "a" })
+	return a, b
+}
+
+// A long statement would keep VACUUM from cleaning any table of the database.
+func TestFollowerWaitsInShortStatements(t *testing.T) {
+	t.Parallel()
+	for driver, setting := range map[string]string{"postgres": "", "pgx": " statement_timeout=800"} {
+		t.Run(driver, func(t *testing.T) {
+			t.Parallel()
+			_, dsn := lab.Database(t)
+			_, b := leaderAndFollower(t, driver, dsn+setting)
+			starts := map[int]map[string]bool{} // by session: an error would replace it
+			eventually(t, "one session has waited in three statements", func() bool {
+				var pid int
+				var began string
+				if b.db.QueryRow(`SELECT pid, query_start::text FROM pg_stat_activity
+					WHERE datname=current_database() AND wait_event='advisory'`).Scan(&pid, &began) != nil {
+					return false
+				}
+				if starts[pid] == nil {
+					starts[pid] = map[string]bool{}
+				}
+				starts[pid][began] = true
+				return len(starts[pid]) == 3
+			})
+		})
+	}
+}
+
+// The server is PostgreSQL with a function altered to fail as it does on Aurora.
+func TestImitatedAuroraPostgres(t *testing.T) {
+	t.Parallel()
+	for name, setup := range map[string]string{
+		"missing": `ALTER FUNCTION pg_walfile_name RENAME TO hidden`,
+		"failing": `ALTER FUNCTION pg_current_wal_lsn RENAME TO hidden;
+			CREATE FUNCTION pg_current_wal_lsn() RETURNS pg_lsn LANGUAGE plpgsql
+			AS 'BEGIN RAISE object_not_in_prerequisite_state; END'`,
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			driver, dsn := lab.Database(t)
+			db := openPostgres(t, driver, dsn)
+			db.MustExec(setup)
+			require.NoError(t, tryLock(t, db, "m").Unlock(within(t)))
+			a, b := leaderAndFollower(t, driver, dsn)
+			eventually(t, "the leader has its session lock", func() bool {
+				return db.Get(new(int), `SELECT 1 FROM nines_lease_beats WHERE lock_session<>''`) == nil
+			})
+			a.stop()
+			firstFenced(t, b)
+			require.NotZero(t, b.Stats().Evidences)
+		})
+	}
+}
+
+func tryLock(t *testing.T, db election.DB, name string) *election.Lock {
+	t.Helper()
+	m, err := election.NewMutex(db, name)
+	require.NoError(t, err)
+	l, err := m.TryLock(within(t))
+	require.NoError(t, err)
+	t.Cleanup(func() { _ = l.Unlock(context.Background()) })
+	return l
+}
+
+func TestSmallPoolIsReportedAndStaysUsable(t *testing.T) {
+	databases(t, func(t *testing.T, open func() *sqlx.DB) {
+		for size := 1; size <= 2; size++ {
+			db := open()
+			db.SetMaxOpenConns(size)
+			a := start(t, electiontest.New(), "a", db, nil)
+			eventually(t, "a leads", a.IsLeader)
+			if err := a.Check(t.Context()); db.DriverName() == "sqlite" {
+				require.NoError(t, err)
+			} else {
+				require.ErrorContains(t, err, fmt.Sprint("pool is too small: MaxOpenConns is ", size))
+			}
+			l := tryLock(t, db, "m")
+			require.NoError(t, db.PingContext(within(t)))
+			require.NoError(t, l.Unlock(within(t)))
+			require.NoError(t, a.Shutdown(within(t)))
+		}
+	})
+}
+
+func TestCheckReportsFailingSessionLocks(t *testing.T) {
+	t.Parallel()
+	driver, dsn := lab.Database(t)
+	db := openPostgres(t, driver, dsn)
+	db.MustExec(`ALTER FUNCTION pg_try_advisory_lock(int, int) RENAME TO hidden`)
+	a := start(t, electiontest.New(), "a", db, brief)
+	eventually(t, "Check names the function", func() bool {
+		return a.IsLeader() && strings.Contains(fmt.Sprint(a.Check(t.Context())), "pg_try_advisory_lock")
+	})
+	db.MustExec(`ALTER FUNCTION hidden RENAME TO pg_try_advisory_lock`)
+	eventually(t, "Check recovers", func() bool { return a.Check(t.Context()) == nil })
+}
+
+func TestSerializableByDefault(t *testing.T) {
+	t.Parallel()
+	driver, dsn := lab.Database(t)
+	db := openPostgres(t, driver, dsn+" default_transaction_isolation=serializable")
+	begin := func(t *testing.T, level sql.IsolationLevel, query string) *sqlx.Tx {
+		tx := db.MustBeginTx(t.Context(), &sql.TxOptions{Isolation: level})
+		tx.MustExec(query)
+		return tx
+	}
+	t.Run("a write that waited for the row succeeds", func(t *testing.T) {
+		l := tryLock(t, db, "wait")
+		tx := begin(t, sql.LevelReadCommitted, `UPDATE nines_lease_beats SET beat=beat`)
+		done := make(chan error, 1)
+		go func() { done <- l.Unlock(within(t)) }()
+		eventually(t, "it waits", func() bool {
+			return len(done) > 0 || db.Get(new(int), `SELECT 1 FROM pg_stat_activity
+				WHERE datname=current_database() AND wait_event_type='Lock'`) == nil
+		})
+		require.NoError(t, tx.Commit())
+		require.NoError(t, <-done)
+	})
+	t.Run("a takeover after the snapshot deposes", func(t *testing.T) {
+		l := tryLock(t, db, "fence")
+		tx := begin(t, sql.LevelDefault, `SELECT 1`)
+		db.MustExec(`UPDATE nines_lease_terms SET term=term+1`)
+		require.ErrorIs(t, l.Fence(within(t), tx), election.ErrDeposed)
+	})
+}
+
+func TestPanicInLeaderHandlerIsAnError(t *testing.T) {
+	t.Parallel()
+	a := start(t, electiontest.New(), "a", nil, nil)
+	a.HandleLeader("t", func(_ context.Context, _ uint64, payload []byte) ([]byte, error) {
+		if len(payload) > 0 {
+			panic(string(payload))
+		}
+		return nil, (*election.LeaderError)(nil)
+	})
+	for _, payload := range []string{"boom", ""} {
+		_, err := a.Forward(within(t), "t", []byte(payload))
+		require.ErrorContains(t, err, "panic: "+payload)
+	}
+}
+
+// accuser reports member a as dead while accusing is set.
+type accuser struct {
+	election.Membership
+	accusing atomic.Bool
+}
+
+func (m *accuser) Fate(id string) string {
+	if id == "a" && m.accusing.Load() {
+		return "dead"
+	}
+	return m.Membership.Fate(id)
+}
+
+func (m *accuser) Alive() []string {
+	return slices.DeleteFunc(m.Membership.Alive(), func(id string) bool { return m.Fate(id) == "dead" })
+}
+
+func TestLiveLeaderReportedDeadNeverOverlaps(t *testing.T) {
+	databases(t, func(t *testing.T, open func() *sqlx.DB) {
+		c, view := electiontest.New(), &accuser{}
+		a := start(t, c, "a", open(), brief)
+		_, first := firstFenced(t, a)
+		b := start(t, c, "b", open(), func(cfg *election.Config) {
+			view.Membership = cfg.Members
+			cfg.Members, cfg.TTL, cfg.EarlyLead, cfg.StableFor = view, 3*time.Second, election.Proven, time.Hour
+		})
+		view.accusing.Store(true)
+		_, second := firstFenced(t, b)
+		view.accusing.Store(false)
+		require.Greater(t, second, first)
+		require.ErrorIs(t, a.Commit(within(t), a.db.MustBegin(), first), election.ErrDeposed)
+		eventually(t, "b leads", b.IsLeader)
+		require.False(t, a.IsLeader())
+
+		require.NoError(t, b.Shutdown(within(t)))
+		_, third := firstFenced(t, a) // the accused process is still a candidate
+		require.Greater(t, third, second)
+	})
+}

@@ -10,5 +10,6 @@
 //   - jobs: recurring and one-off jobs: one row per due slot, run by any node, retried
 //
 // They never import each other: each declares the small interface that it needs, over basic and database/sql types.
+// [WrapDB] adapts a plain *sql.DB to those interfaces.
 // The command examples/chat is a reference server made of them; examples/embed is the smallest one.
 package nines

@@ -1,0 +1,92 @@
+package nines
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/nines-go/nines/internal/dialect"
+)
+
+// DB is a *sql.DB that satisfies jobs.DB, election.DB and cluster.DB. Use WrapDB to get one.
+type DB struct {
+	*sql.DB
+	dialect dialect.Dialect
+	router  routed // nil for an ordinary pool
+}
+
+// routed is the driver connection of a handle from package dbrouter. Its methods stay valid after the
+// connection is closed.
+type routed interface {
+	DriverName() string
+	Generation() uint64
+	MaxOpenConns() int
+	MasterDB() *sql.DB
+}
+
+// WrapDB adapts a plain *sql.DB for jobs, election and cluster.SQLDiscovery. A *sqlx.DB or a
+// *dbrouter.Master needs no adapter.
+//
+// WrapDB asks the server whether it is PostgreSQL, MySQL, MariaDB or SQLite, so the driver may have
+// any name or be wrapped, as for tracing. The database must be reachable. If db comes from package
+// dbrouter, WrapDB sends no query, and the result always uses the master.
+func WrapDB(ctx context.Context, db *sql.DB) (*DB, error) {
+	if db == nil {
+		return nil, errors.New("nines: wrap database: db is nil: pass an open database")
+	}
+	conn, err := db.Conn(ctx)
+	if err != nil {
+		return nil, fmt.Errorf("nines: wrap database: %w", err)
+	}
+	defer conn.Close()
+	w := &DB{DB: db}
+	_ = conn.Raw(func(c any) error { w.router, _ = c.(routed); return nil })
+	if w.router != nil {
+		w.DB = w.router.MasterDB()
+		w.dialect, err = dialect.Of(w.router.DriverName())
+	} else {
+		w.dialect, err = detect(ctx, conn)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("nines: wrap database: %w", err)
+	}
+	return w, nil
+}
+
+func detect(ctx context.Context, conn *sql.Conn) (dialect.Dialect, error) {
+	var version string
+	ask := func(query string) error { return conn.QueryRowContext(ctx, query).Scan(&version) }
+	switch err := ask(`SELECT version()`); {
+	case err != nil && ask(`SELECT sqlite_version()`) == nil:
+		return dialect.SQLite, nil
+	case err != nil:
+		return "", fmt.Errorf("read the server's version: %w", err)
+	case strings.HasPrefix(version, "PostgreSQL"):
+		return dialect.Postgres, nil
+	}
+	if err := ask(`SELECT @@version`); err != nil {
+		return "", fmt.Errorf("server %q is not PostgreSQL, MySQL, MariaDB or SQLite: %w", version, err)
+	}
+	return dialect.MySQL, nil
+}
+
+// DriverName returns the SQL dialect: "postgres", "mysql" or "sqlite".
+func (db *DB) DriverName() string { return string(db.dialect) }
+
+// Generation changes when dbrouter replaces the master's pool. It is 0 for any other database.
+func (db *DB) Generation() uint64 {
+	if db.router == nil {
+		return 0
+	}
+	return db.router.Generation()
+}
+
+// MaxOpenConns returns the size limit of the pool, or 0 if there is none.
+func (db *DB) MaxOpenConns() int {
+	if db.router == nil {
+		return db.Stats().MaxOpenConnections
+	}
+	return db.router.MaxOpenConns()
+}

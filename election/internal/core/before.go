@@ -71,6 +71,6 @@ func (m *Lease) Before() string {
 // widen notes how many members there are while the holder is one of them.
 func (m *Lease) widen() {
 	if _, here := m.view.find(HolderID(m.row.Holder)); here {
-		m.width = len(m.view.Members)
+		m.width, m.deposed = len(m.view.Members), false
 	}
 }

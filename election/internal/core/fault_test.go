@@ -22,3 +22,22 @@ func TestBlockedTakeoverStaysAFault(t *testing.T) {
 	m.Step(core.Now{}, core.Looked{Row: row})
 	require.Empty(t, m.Fault())
 }
+
+// Two live nodes can each report the other dead. The one that was deposed must not strike back.
+func TestDeposedLeaderAcceptsASuccessorReportedDead(t *testing.T) {
+	m := core.NewLease(core.Config{TTL: 3 * time.Second, Renew: time.Second, Look: time.Second})
+	step := func(ev core.Event) []core.Action { return m.Step(core.Now{}, ev) }
+	a, b := core.Member{ID: "a", Eligible: true}, core.Member{ID: "b", Eligible: true}
+	gone := core.Saw{View: core.View{Me: "a", Members: []core.Member{a}, Gone: "b"}}
+	step(core.Saw{View: core.View{Me: "a", Members: []core.Member{a}}})
+	step(core.Acquired{Outcome: core.Granted, Term: 1, Identity: "db"})
+	step(core.Renewed{Outcome: core.Lost, Term: 1})
+	row := core.Row{Term: 2, Holder: "b/1", Server: "db", Identity: "db"}
+	step(core.Looked{Row: row})
+	step(gone)
+	require.Empty(t, step(core.Looked{Row: row}))
+
+	step(core.Saw{View: core.View{Me: "a", Members: []core.Member{a, b}}})
+	step(gone)
+	require.Equal(t, []core.Action{core.Revoke{Row: row}}, step(core.Looked{Row: row}))
+}

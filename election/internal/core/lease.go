@@ -32,6 +32,7 @@ type Lease struct {
 	evidenceOf uint64 // the connection that was asked when it came
 	goneAt     time.Duration
 	dead       map[string]uint64 // members proven dead, and the term that the row named then
+	deposed    bool              // the lease was taken from this process, and no successor was seen alive since
 	before     *before           // whom this process revoked, with proof; only with cfg.Proven
 	width      int               // members while the holder was one of them
 	termAt     Now               // first answer that showed the term of row
@@ -177,6 +178,9 @@ func (m *Lease) saw(now Now, v View) {
 	if _, known := m.dead[v.Gone]; v.Gone != "" && !known {
 		m.dead[v.Gone] = m.row.Term
 		m.goneAt, m.nextLook = now.Mono, now.Mono
+		if m.deposed { // this process was wrongly reported dead, so its own view is probably wrong too
+			m.dead[v.Gone] = 0
+		}
 	}
 	m.view = v
 	m.before.saw(v)
@@ -418,6 +422,7 @@ func (m *Lease) renewed(now Now, ev Renewed) {
 		}
 	case Lost:
 		m.end(now, "another took the lease")
+		m.deposed = true
 	default:
 		m.fault = ev.Err
 		g.nextRenew = now.Mono + m.cfg.Renew/5

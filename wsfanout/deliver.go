@@ -1,6 +1,8 @@
 package wsfanout
 
 import (
+	"time"
+
 	"github.com/nines-go/nines/wsfanout/internal/cursor"
 	"github.com/nines-go/nines/wsfanout/internal/frame"
 	"github.com/nines-go/nines/wsfanout/internal/home"
@@ -54,7 +56,10 @@ func (h *Hub) attachLocked(c *Conn, topic string, opts TopicOptions, at cursor.C
 		s = &sub{conn: c, room: r}
 		c.subs[topic] = s
 		r.add(s)
-		h.presenceAddLocked(r, c.who.User)
+		if r.opts.Presence != Hidden {
+			h.presence.Join(time.Now(), topic, c.who.User, r.opts.Presence == Told)
+			h.flushPresenceLocked()
+		}
 	}
 	old := s.id
 	delete(h.attached, old)
@@ -81,7 +86,7 @@ func (h *Hub) detachLocked(s *sub) {
 	delete(h.attached, s.id)
 	r := s.room
 	r.remove(s)
-	h.presenceRemoveLocked(r, s.conn.who.User)
+	h.presence.Leave(time.Now(), r.topic, s.conn.who.User)
 	if len(r.subs) == 0 {
 		h.dropRoomLocked(r)
 	}

@@ -31,7 +31,7 @@ func (h *Hub) HasLeft(id string) bool {
 }
 
 // SetPresenceDelay shortens the time after which who has left is missed. Before Run.
-func (h *Hub) SetPresenceDelay(d time.Duration) { h.presence.delay = d }
+func (h *Hub) SetPresenceDelay(d time.Duration) { h.presence.Delay = d }
 
 // Answered reports whether a peer has answered a greeting, and how long that took: so exactly this hub knows when the peer does something.
 func (h *Hub) Answered(id string) (after time.Duration, ok bool) {
@@ -44,8 +44,7 @@ func (h *Hub) Answered(id string) (after time.Duration, ok bool) {
 // Announced reports whether this hub is the home of a Told topic and has told who is there.
 func (h *Hub) Announced(topic string) (ok bool) {
 	h.with(func() {
-		r := h.presence.told[topic]
-		ok = r != nil && !r.told.IsZero()
+		ok = h.presence.Announced(topic)
 	})
 	return ok
 }
@@ -53,11 +52,7 @@ func (h *Hub) Announced(topic string) (ok bool) {
 // Attending is in how many topics a user is present at this node.
 func (h *Hub) Attending(user string) (n int) {
 	h.with(func() {
-		for _, a := range h.presence.here {
-			if _, ok := a.users[user]; ok {
-				n++
-			}
-		}
+		n = h.presence.Topics(user)
 	})
 	return n
 }

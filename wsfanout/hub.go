@@ -13,6 +13,7 @@ import (
 	"github.com/nines-go/nines/internal/lifecycle"
 	"github.com/nines-go/nines/wsfanout/internal/frame"
 	"github.com/nines-go/nines/wsfanout/internal/home"
+	"github.com/nines-go/nines/wsfanout/internal/presence"
 	"github.com/nines-go/nines/wsfanout/internal/relay"
 	"github.com/nines-go/nines/wsfanout/internal/sock"
 	"github.com/nines-go/nines/wsfanout/internal/wire"
@@ -52,18 +53,20 @@ type Hub struct {
 	doubt     doubt
 
 	// exec guards what the outbox is carried out on.
-	exec     sync.Mutex
-	conns    map[*Conn]struct{}
-	attached map[home.ClientID]*sub // by the ID of its last attachment
-	users    map[string]map[*Conn]struct{}
-	rooms    map[string]*room
-	prepared preparedFrames
-	presence presence
-	nextID   home.ClientID
-	whole    bool          // Check has found a home for every partition once
-	homeless time.Duration // since when it finds partitions without one; 0: it does not
-	filling  int           // gaps that wait for OnGap
-	large    []*room       // with something in their queues
+	exec      sync.Mutex
+	conns     map[*Conn]struct{}
+	attached  map[home.ClientID]*sub // by the ID of its last attachment
+	users     map[string]map[*Conn]struct{}
+	rooms     map[string]*room
+	prepared  preparedFrames
+	presence  *presence.Tracker
+	queries   map[uint64]chan presence.Users
+	lastQuery uint64
+	nextID    home.ClientID
+	whole     bool          // Check has found a home for every partition once
+	homeless  time.Duration // since when it finds partitions without one; 0: it does not
+	filling   int           // gaps that wait for OnGap
+	large     []*room       // with something in their queues
 
 	roomy     roomy          // sockets that have room again
 	since     []*wire.Record // scratch
@@ -113,7 +116,7 @@ func New(cfg Config) (*Hub, error) {
 		MaxPending: maxPending, HighWater: highWater, Compress: cfg.Compress, ReadLimit: cfg.MaxFrame, PingInterval: cfg.PingInterval,
 		Ping: sock.Text(frame.Marshal(frame.Server{Type: frame.Ping})),
 	})
-	h.presence.init()
+	h.presence, h.queries = presence.New(cfg.MaxPresence, h.leaderOf), map[uint64]chan presence.Users{}
 	return h, nil
 }
 
@@ -362,7 +365,7 @@ func (h *Hub) watch(ctx context.Context, changed <-chan struct{}) {
 		case <-t.C:
 			h.greet()
 			h.input(func() { h.node.Tick(h.now()) })
-			h.presenceTick()
+			h.track(func(t *presence.Tracker) { t.Tick(time.Now()) })
 			h.doubtTick()
 		}
 	}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/nines-go/nines/wsfanout/internal/home"
+	"github.com/nines-go/nines/wsfanout/internal/presence"
 	"github.com/nines-go/nines/wsfanout/internal/wire"
 )
 
@@ -35,11 +36,8 @@ type control struct {
 	Stopped  bool         `json:"stopped,omitempty"`  // I have not
 	Revoked  []revocation `json:"revoked,omitempty"`  // close these sockets
 	Takeover *takeover    `json:"takeover,omitempty"` // this client has a newer socket here
-	Present  []present    `json:"present,omitempty"`  // who is here, to the home
-	Again    bool         `json:"again,omitempty"`    // tell me all of who is there once more
-	Roster   []present    `json:"roster,omitempty"`   // who is anywhere, from the home
-	Who      *present     `json:"who,omitempty"`      // a question to the home
-	Here     *present     `json:"here,omitempty"`     // its answer
+
+	presence.Message
 
 	Resync  bool `json:"resync,omitempty"`  // earlier frames between the two hubs may have been lost
 	Stalled bool `json:"stalled,omitempty"` // with Ack: the sender has just resumed from a pause
@@ -322,8 +320,8 @@ func (h *Hub) control(from string, c *control) {
 	if c.Takeover != nil {
 		h.closeOlder(*c.Takeover)
 	}
-	if len(c.Present)+len(c.Roster) > 0 || c.Again || c.Who != nil || c.Here != nil {
-		h.presenceHear(from, c)
+	if !c.Message.Empty() {
+		h.receivePresence(from, &c.Message)
 	}
 }
 
@@ -415,7 +413,7 @@ func (h *Hub) look() {
 		}
 		h.node.SetView(h.now(), view)
 	})
-	h.presenceKeep()
+	h.updatePresenceView()
 }
 
 // greet says hello to members that have not answered, and looks again when one of them has had its time. The others are greeted now and then: what is

@@ -1,5 +1,7 @@
 package wsfanout
 
+import "time"
+
 // A lossReporter is a Transport that reports lost frames on both ends of a link.
 type lossReporter interface {
 	HandleLoss(topic string, fn func(peer string, session uint64)) (stop func())
@@ -49,5 +51,8 @@ func (p *peer) resync() {
 	p.told = 0
 	p.greet()
 	h.node.Resync(h.now(), p.id)
-	h.outbox = append(h.outbox, step{fn: func() { h.presenceResyncLocked(p.id) }})
+	h.outbox = append(h.outbox, step{fn: func() {
+		h.presence.Resync(time.Now(), p.id)
+		h.flushPresenceLocked()
+	}})
 }

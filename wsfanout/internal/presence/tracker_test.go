@@ -1,0 +1,47 @@
+package presence
+
+import (
+	"encoding/json"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/nines-go/nines/wsfanout/internal/cursor"
+)
+
+func ledByA(string) cursor.Term { return cursor.Term{N: 1, Node: "a"} }
+
+func TestWireFormat(t *testing.T) {
+	now, a := time.Now(), New(10, ledByA)
+	a.SetView(now, "a", []string{"a", "b"})
+	var m Message
+	require.NoError(t, json.Unmarshal([]byte(`{
+		"present":[{"topic":"t","join":["ann"],"all":true}], "who":{"topic":"t","ask":7,"large":true}}`), &m))
+	m.Reports[0].Announce = true
+	a.Receive(now, "b", &m)
+	a.Tick(now)
+	got, err := json.Marshal(a.Take().Sends)
+	require.NoError(t, err)
+	require.JSONEq(t, `[
+		{"To":"b","Message":{"again":true}},
+		{"To":"b","Message":{"here":{"topic":"t","count":1,"ask":7}}},
+		{"To":"b","Message":{"roster":[{"topic":"t","join":["ann"],"all":true,"count":1,"early":true}]}}]`, string(got))
+}
+
+func TestLeadersOwnSubscribersGetNamesWhenATopicShrinks(t *testing.T) {
+	now, a := time.Now(), New(1, ledByA)
+	a.SetView(now, "a", []string{"a"})
+	a.Join(now, "t", "ann", true)
+	a.Join(now, "t", "bob", true)
+	now = now.Add(time.Minute)
+	a.Tick(now)
+	require.Equal(t, []Users{{Topic: "t", Count: 2}}, a.Take().Changes)
+
+	a.Leave(now, "t", "bob")
+	a.Tick(now.Add(a.Delay - 1))
+	require.Empty(t, a.Take().Changes, "the user may be reconnecting")
+	a.Tick(now.Add(a.Delay))
+	a.Tick(now.Add(a.Delay + 1))
+	require.Equal(t, []Users{{Topic: "t", Count: 1, All: true, Join: []string{"ann"}}}, a.Take().Changes)
+}

@@ -123,7 +123,7 @@ func (h *Hub) askBroker(ctx context.Context, a relay.Ask) {
 		var stop func()
 		stop, r.Err = b.Follow(ctx, a.Topic, func(e Entry) {
 			h.input(func() { h.broker.node.Entry(h.now(), a.Topic, relay.Entry(e)) })
-			h.holdPeer()
+			h.delivery.holdPeer()
 		}, func() { h.input(func() { h.broker.node.Doubt(h.now(), a.Topic) }) })
 		if r.Err == nil {
 			h.mu.Lock()

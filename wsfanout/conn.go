@@ -40,7 +40,7 @@ type Conn struct {
 
 	frames, volume bucket // of its reader
 
-	// guarded by hub.exec
+	// guarded by delivery.exec
 	subs     map[string]*sub
 	gone     bool
 	closed   bool // as behind
@@ -76,13 +76,13 @@ func (c *Conn) Subscribe(ctx context.Context, topics ...string) error {
 	c.mu.Unlock()
 	opts := make([]TopicOptions, len(topics))
 	for i, t := range topics {
-		opts[i] = c.hub.optionsOf(t)
+		opts[i] = c.hub.cfg.optionsOf(t)
 	}
 	var err error
-	c.hub.with(func() {
+	c.hub.delivery.with(func() {
 		for i, t := range topics {
 			if _, ok := c.subs[t]; !ok && err == nil {
-				err = c.hub.attachLocked(c, t, opts[i], cursor.Cursor{}, 0)
+				err = c.hub.delivery.attachLocked(c, t, opts[i], cursor.Cursor{}, 0)
 			}
 		}
 	})
@@ -103,7 +103,7 @@ func (c *Conn) logFailure(msg string, err error) {
 func (h *Hub) join(c *Conn) (refusal, bool) {
 	var old *Conn
 	stale, revoked := false, false
-	h.with(func() {
+	h.delivery.with(func() {
 		if !h.accept.Load() {
 			stale = true
 			return
@@ -123,11 +123,11 @@ func (h *Hub) join(c *Conn) (refusal, bool) {
 			}
 			h.takeover.Store(c.key, c)
 		}
-		h.conns[c] = struct{}{}
-		if h.users[c.who.User] == nil {
-			h.users[c.who.User] = map[*Conn]struct{}{}
+		h.delivery.conns[c] = struct{}{}
+		if h.delivery.users[c.who.User] == nil {
+			h.delivery.users[c.who.User] = map[*Conn]struct{}{}
 		}
-		h.users[c.who.User][c] = struct{}{}
+		h.delivery.users[c.who.User][c] = struct{}{}
 	})
 	switch {
 	case revoked: // between being authenticated and now
@@ -150,17 +150,17 @@ func (h *Hub) join(c *Conn) (refusal, bool) {
 }
 
 func (h *Hub) leave(c *Conn) {
-	h.with(func() {
+	h.delivery.with(func() {
 		c.gone = true
-		delete(h.conns, c)
-		if delete(h.users[c.who.User], c); len(h.users[c.who.User]) == 0 {
-			delete(h.users, c.who.User)
+		delete(h.delivery.conns, c)
+		if delete(h.delivery.users[c.who.User], c); len(h.delivery.users[c.who.User]) == 0 {
+			delete(h.delivery.users, c.who.User)
 		}
 		if c.key != "" {
 			h.takeover.CompareAndDelete(c.key, c)
 		}
 		for _, s := range c.subs {
-			h.detachLocked(s)
+			h.delivery.detachLocked(s)
 		}
 	})
 }
@@ -193,10 +193,10 @@ func (c *Conn) take(ctx context.Context, b []byte, text bool) {
 	case frame.Subscribe:
 		h.onSubscribe(ctx, c, &f)
 	case frame.Unsubscribe:
-		h.with(func() {
+		h.delivery.with(func() {
 			for _, t := range f.Names {
 				if s := c.subs[t]; s != nil {
-					h.detachLocked(s)
+					h.delivery.detachLocked(s)
 				}
 			}
 		})
@@ -251,12 +251,12 @@ func (h *Hub) onSubscribe(ctx context.Context, c *Conn, f *frame.Client) {
 			code, text := public(err)
 			deny(t, code, text)
 		} else {
-			good = append(good, wanted{t, h.optionsOf(t), at})
+			good = append(good, wanted{t, h.cfg.optionsOf(t), at})
 		}
 	}
-	h.with(func() {
+	h.delivery.with(func() {
 		for _, w := range good {
-			if err := h.attachLocked(c, w.topic, w.opts, w.at, f.Ref); err != nil {
+			if err := h.delivery.attachLocked(c, w.topic, w.opts, w.at, f.Ref); err != nil {
 				deny(w.topic, frame.TooManyTopics, fmt.Sprintf("too many topics: at most %d", h.cfg.MaxTopics))
 			}
 		}

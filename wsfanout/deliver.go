@@ -20,7 +20,7 @@ const (
 	filling             // OnGap runs; then as behind
 )
 
-// sub is one topic of one socket. All fields are guarded by hub.exec.
+// sub is the subscription of one socket to one topic. It is guarded by delivery.exec.
 type sub struct {
 	conn   *Conn
 	room   *room
@@ -30,74 +30,65 @@ type sub struct {
 	last   string          // publish ID of the last one shown, for OnGap
 	skip   map[string]bool // IDs that OnGap has returned
 	fills  []*sock.Frame   // of OnGap, not yet queued
-	id     home.ClientID   // of the last attachment: what comes late for an earlier one finds nobody
-	wakeup bool            // the socket tells when it has room
+	id     home.ClientID   // of the last attachment: events of earlier ones are ignored
+	wakeup bool            // it waits for its socket to drain
 	again  bool            // attached again in the middle: the client has its answer
-	told   bool            // who is there
+	told   bool            // it has the presence roster
 	index  int             // in room.subs
 	missed uint64          // number of the first ephemeral message that it has to get yet; 0: none
 }
 
 // attachLocked subscribes, or subscribes anew from another cursor.
-func (h *Hub) attachLocked(c *Conn, topic string, opts TopicOptions, at cursor.Cursor, ref uint64) error {
+func (d *delivery) attachLocked(c *Conn, topic string, opts TopicOptions, at cursor.Cursor, ref uint64) error {
 	if c.gone || c.subs[topic] == nil && c.sock.Closing() {
 		return nil
 	}
 	s := c.subs[topic]
 	if s == nil {
-		if len(c.subs) >= h.cfg.MaxTopics {
+		if len(c.subs) >= d.cfg.MaxTopics {
 			return errTopics
 		}
-		r := h.rooms[topic]
+		r := d.rooms[topic]
 		if r == nil {
 			r = &room{topic: topic, opts: opts}
-			h.rooms[topic] = r
+			d.rooms[topic] = r
 		}
 		s = &sub{conn: c, room: r}
 		c.subs[topic] = s
 		r.add(s)
 		if r.opts.Presence != Hidden {
-			h.presence.Join(time.Now(), topic, c.who.User, r.opts.Presence == Told)
-			h.flushPresenceLocked()
+			d.presence.Join(time.Now(), topic, c.who.User, r.opts.Presence == Told)
+			d.flushPresenceLocked()
 		}
 	}
 	old := s.id
-	delete(h.attached, old)
-	h.nextID++
-	s.id = h.nextID
-	h.attached[s.id] = s
+	delete(d.attached, old)
+	d.nextID++
+	s.id = d.nextID
+	d.attached[s.id] = s
 	s.mode, s.ref, s.last, s.skip, s.fills, s.again = waiting, ref, at.Last, nil, nil, false
 	if ref != 0 {
 		s.told = false // the client begins anew
 	}
-	h.mu.Lock()
-	h.lockedInput(func() {
-		h.node.Attach(h.now(), s.id, topic, at)
-		if old != 0 {
-			h.node.Detach(h.now(), old, topic)
-		}
-	})
-	h.mu.Unlock()
+	d.up.attach(s.id, old, topic, at)
 	return nil
 }
 
-func (h *Hub) detachLocked(s *sub) {
+func (d *delivery) detachLocked(s *sub) {
 	delete(s.conn.subs, s.room.topic)
-	delete(h.attached, s.id)
+	delete(d.attached, s.id)
 	r := s.room
 	r.remove(s)
-	h.presence.Leave(time.Now(), r.topic, s.conn.who.User)
+	d.presence.Leave(time.Now(), r.topic, s.conn.who.User)
 	if len(r.subs) == 0 {
-		h.dropRoomLocked(r)
+		d.dropRoomLocked(r)
 	}
-	h.mu.Lock()
-	h.lockedInput(func() { h.node.Detach(h.now(), s.id, r.topic) })
-	h.mu.Unlock()
+	d.up.detach(s.id, r.topic)
 }
 
 // answerLocked begins a subscription.
-func (h *Hub) answerLocked(a *home.Answer) {
-	s := h.attached[a.Client]
+func (d *delivery) answerLocked(a *home.Answer) {
+	s := d.attached[a.Client]
 	if s == nil {
 		return
 	}
@@ -107,57 +98,57 @@ func (h *Hub) answerLocked(a *home.Answer) {
 	switch {
 	case a.Kind == home.Gapped && s.again:
 		f = frame.Server{Type: frame.Gap, Topic: a.Topic, Reason: a.Reason, After: s.last, Epoch: f.Epoch, Offset: f.Offset}
-		if h.gapLocked(s, f, a.Start); s.mode == filling {
+		if d.gapLocked(s, f, a.Start); s.mode == filling {
 			return
 		}
 	case s.again:
 	case a.Kind == home.Fresh:
 		f.Kind = frame.Fresh
-		h.count.fresh.Add(1)
+		d.count.fresh.Add(1)
 		c.sock.Send(sock.Text(frame.Marshal(f)))
 	case a.Kind == home.Resumed:
 		f.Kind = frame.Resumed
-		h.count.resumed.Add(1)
+		d.count.resumed.Add(1)
 		c.sock.Send(sock.Text(frame.Marshal(f)))
 	default:
 		f.Kind, f.Reason, f.After = frame.Lost, a.Reason, s.last
-		h.count.gaps.Add(1)
-		if h.fillLocked(s, f) {
+		d.count.gaps.Add(1)
+		if d.fillLocked(s, f) {
 			return
 		}
 		c.sock.Send(sock.Text(frame.Marshal(f)))
 	}
 	s.mode = live
-	h.rollLocked(s)
+	d.rollLocked(s)
 	if c.held {
-		s.mode = behind // what there is comes when the socket is let go
-		h.wakeLocked(s)
+		s.mode = behind // delivery resumes when the socket is released
+		d.wakeLocked(s)
 		return
 	}
-	h.feedLocked(s, a.Records)
+	d.feedLocked(s, a.Records)
 }
 
-// deliverLocked brings what a cast holds to one subscriber.
-func (h *Hub) deliverLocked(s *sub, c *cast, lane sock.Lane) {
-	// One that has read on from the ring already stands elsewhere than the gap begins.
+// deliverLocked delivers an event to one subscriber.
+func (d *delivery) deliverLocked(s *sub, c *cast, lane sock.Lane) {
+	// A subscriber that has caught up from the ring is past the gap.
 	if g := c.deliver.Gap; g != nil && s.mode == live && s.at == g.From {
-		h.gapLocked(s, frame.Server{Type: frame.Gap, Topic: s.room.topic, Reason: g.Reason, After: s.last,
+		d.gapLocked(s, frame.Server{Type: frame.Gap, Topic: s.room.topic, Reason: g.Reason, After: s.last,
 			Epoch: g.Start.Epoch.String(), Offset: g.Start.Offset}, g.Start)
 	}
 	for i, rec := range c.deliver.Records {
 		if rec.Kind == wire.Ephemeral {
-			h.ephemeralLocked(s, c.frames[i], lane)
-		} else if s.mode == live && !h.showLocked(s, rec, c.frames[i], lane) {
-			h.slowLocked(s)
+			d.ephemeralLocked(s, c.frames[i], lane)
+		} else if s.mode == live && !d.showLocked(s, rec, c.frames[i], lane) {
+			d.slowLocked(s)
 		}
 	}
 }
 
 // feedLocked queues records for a subscription until its socket is full; the rest stays in the ring.
-func (h *Hub) feedLocked(s *sub, records []*wire.Record) {
+func (d *delivery) feedLocked(s *sub, records []*wire.Record) {
 	if s.room.opts.Slow == Conflate && len(records) > 1 {
-		if !h.conflateLocked(s, records, s.room.lane()) {
-			h.slowLocked(s)
+		if !d.conflateLocked(s, records, s.room.lane()) {
+			d.slowLocked(s)
 		}
 		return
 	}
@@ -165,21 +156,21 @@ func (h *Hub) feedLocked(s *sub, records []*wire.Record) {
 		if s.mode != live {
 			return // a gap on the way, or the socket is full
 		}
-		if !h.showLocked(s, rec, h.prepareLocked(s.room.topic, rec), s.room.lane()) {
-			h.slowLocked(s)
+		if !d.showLocked(s, rec, d.prepareLocked(s.room.topic, rec), s.room.lane()) {
+			d.slowLocked(s)
 		}
 	}
 }
 
 // showLocked queues one record for one socket. It reports false when the socket has no room.
-func (h *Hub) showLocked(s *sub, rec *wire.Record, p *prepared, lane sock.Lane) bool {
+func (d *delivery) showLocked(s *sub, rec *wire.Record, p *prepared, lane sock.Lane) bool {
 	if rec.Offset <= s.at.Offset {
 		return true // caught up from the ring already
 	}
 	c := s.conn
 	if rec.Offset != s.at.Offset+1 {
 		// The node never delivers over a hole. Should it, asking again is always right.
-		h.attachAgainLocked(s)
+		d.attachAgainLocked(s)
 		return true
 	}
 	if c.held {
@@ -190,7 +181,7 @@ func (h *Hub) showLocked(s *sub, rec *wire.Record, p *prepared, lane sock.Lane) 
 		if c.sock.Full() {
 			return false
 		}
-		h.gapLocked(s, frame.Server{Type: frame.Gap, Topic: s.room.topic, Reason: string(rec.Data), After: s.last, ID: rec.ID, N: 1,
+		d.gapLocked(s, frame.Server{Type: frame.Gap, Topic: s.room.topic, Reason: string(rec.Data), After: s.last, ID: rec.ID, N: 1,
 			Epoch: rec.Epoch.String(), Offset: rec.Offset}, rec.Position)
 		return true
 	case p.env.leavesOut(c) || s.skip[rec.ID]:
@@ -203,33 +194,33 @@ func (h *Hub) showLocked(s *sub, rec *wire.Record, p *prepared, lane sock.Lane) 
 			return false
 		}
 		s.last = rec.ID
-		h.count.delivered.Add(1)
+		d.count.delivered.Add(1)
 	}
 	s.at = rec.Position
 	return true
 }
 
-// attachAgainLocked asks for what comes after what the socket has. What filled a gap has all been sent by then, and stays known.
-func (h *Hub) attachAgainLocked(s *sub) {
+// attachAgainLocked resubscribes from the last queued record and keeps the IDs of earlier fills.
+func (d *delivery) attachAgainLocked(s *sub) {
 	skip := s.skip
 	at := cursor.Cursor{Pos: s.at, Seen: []cursor.Position{s.at}, Last: s.last}
-	if err := h.attachLocked(s.conn, s.room.topic, s.room.opts, at, s.ref); err != nil {
-		h.log.Error("subscription lost", "topic", s.room.topic, "error", err) // cannot be: it exists
+	if err := d.attachLocked(s.conn, s.room.topic, s.room.opts, at, s.ref); err != nil {
+		d.log.Error("subscription lost", "topic", s.room.topic, "error", err) // cannot be: it exists
 	}
 	s.skip, s.again = skip, true
 }
 
 // gapLocked reports a gap in the middle of a subscription. The client then stands at start.
-func (h *Hub) gapLocked(s *sub, f frame.Server, start cursor.Position) {
-	h.count.gaps.Add(1)
+func (d *delivery) gapLocked(s *sub, f frame.Server, start cursor.Position) {
+	d.count.gaps.Add(1)
 	s.at = start
-	if !h.fillLocked(s, f) {
+	if !d.fillLocked(s, f) {
 		s.conn.sock.Send(sock.Text(frame.Marshal(f)))
 	}
 }
 
-// wakeLocked has the socket tell when it has room.
-func (h *Hub) wakeLocked(s *sub) {
+// wakeLocked arranges for the subscription to resume when its socket has drained.
+func (d *delivery) wakeLocked(s *sub) {
 	c := s.conn
 	s.wakeup = true
 	if c.waking || c.held {
@@ -237,15 +228,15 @@ func (h *Hub) wakeLocked(s *sub) {
 	}
 	c.waking = true
 	c.sock.WhenDrained(func() {
-		h.roomy.Lock()
-		h.roomy.conns = append(h.roomy.conns, c)
-		h.roomy.Unlock()
-		h.wakeWorker()
+		d.drained.Lock()
+		d.drained.conns = append(d.drained.conns, c)
+		d.drained.Unlock()
+		d.wakeWorker()
 	})
 }
 
-// roomLocked goes on with the subscriptions of a socket that has room again.
-func (h *Hub) roomLocked(c *Conn) {
+// resumeLocked resumes the subscriptions of a drained socket.
+func (d *delivery) resumeLocked(c *Conn) {
 	c.waking = false
 	if c.held || c.gone {
 		return
@@ -256,56 +247,54 @@ func (h *Hub) roomLocked(c *Conn) {
 		}
 		s.wakeup = false
 		if s.mode == behind {
-			h.catchUpLocked(s)
+			d.catchUpLocked(s)
 		}
 		if s.missed != 0 {
-			h.missedLocked(s)
+			d.missedLocked(s)
 		}
-		h.rollLocked(s)
+		d.rollLocked(s)
 	}
 }
 
 // catchUpLocked feeds a subscription from the ring.
-func (h *Hub) catchUpLocked(s *sub) {
+func (d *delivery) catchUpLocked(s *sub) {
 	c := s.conn
 	if c.held {
 		s.mode = behind
-		h.wakeLocked(s)
+		d.wakeLocked(s)
 		return
 	}
 	for len(s.fills) > 0 {
 		if !c.sock.Offer(s.fills[0], sock.Direct) {
 			s.mode = behind
-			h.wakeLocked(s)
+			d.wakeLocked(s)
 			return
 		}
 		s.fills = s.fills[1:]
-		h.count.delivered.Add(1)
+		d.count.delivered.Add(1)
 	}
 	if s.room.opts.Slow == DropGap && s.skip == nil && s.mode == behind {
-		h.dropGapLocked(s)
+		d.dropGapLocked(s)
 		return
 	}
 	for {
-		buf := h.since[:0]
+		buf := d.scratch[:0]
 		if s.room.opts.Slow == Conflate {
-			buf = nil // what comes last decides on what comes first
+			buf = nil // later records can replace earlier ones
 		}
-		h.mu.Lock()
-		records, ok := h.node.Since(s.room.topic, s.at, buf)
-		h.mu.Unlock()
+		records, ok := d.up.since(s.room.topic, s.at, buf)
 		switch {
 		case ok:
 			s.mode = live
-			h.feedLocked(s, records)
+			d.feedLocked(s, records)
 			if s.mode == live && buf != nil && len(records) == cap(buf) {
 				continue
 			}
 		case s.skip == nil && s.room.opts.Slow == Resume && !c.released:
-			// It has read so slowly that the ring has moved on. With its cursor it gets what there is, or is told.
-			h.behindLocked(s)
+			// Its position has expired. The client gets a gap when it resumes.
+			d.behindLocked(s)
 		default:
-			h.attachAgainLocked(s)
+			d.attachAgainLocked(s)
 		}
 		return
 	}

@@ -31,7 +31,7 @@ func (h *Hub) HasLeft(id string) bool {
 }
 
 // SetPresenceDelay shortens the time after which who has left is missed. Before Run.
-func (h *Hub) SetPresenceDelay(d time.Duration) { h.presence.Delay = d }
+func (h *Hub) SetPresenceDelay(d time.Duration) { h.delivery.presence.Delay = d }
 
 // Answered reports whether a peer has answered a greeting, and how long that took: so exactly this hub knows when the peer does something.
 func (h *Hub) Answered(id string) (after time.Duration, ok bool) {
@@ -43,16 +43,16 @@ func (h *Hub) Answered(id string) (after time.Duration, ok bool) {
 
 // Announced reports whether this hub is the home of a Told topic and has told who is there.
 func (h *Hub) Announced(topic string) (ok bool) {
-	h.with(func() {
-		ok = h.presence.Announced(topic)
+	h.delivery.with(func() {
+		ok = h.delivery.presence.Announced(topic)
 	})
 	return ok
 }
 
 // Attending is in how many topics a user is present at this node.
 func (h *Hub) Attending(user string) (n int) {
-	h.with(func() {
-		n = h.presence.Topics(user)
+	h.delivery.with(func() {
+		n = h.delivery.presence.Topics(user)
 	})
 	return n
 }
@@ -72,8 +72,8 @@ func (h *Hub) Queued() (n int) {
 
 // SocketPending is the most that one socket has waiting.
 func (h *Hub) SocketPending() (n int) {
-	h.with(func() {
-		for c := range h.conns {
+	h.delivery.with(func() {
+		for c := range h.delivery.conns {
 			n = max(n, c.sock.Pending())
 		}
 	})
@@ -81,13 +81,11 @@ func (h *Hub) SocketPending() (n int) {
 }
 
 // Stall holds up all deliveries until fn returns.
-func (h *Hub) Stall(fn func()) { h.with(fn) }
+func (h *Hub) Stall(fn func()) { h.delivery.with(fn) }
 
 // Outbox is how many events are not carried out yet.
 func (h *Hub) Outbox() int {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	return len(h.outbox)
+	return h.delivery.queued()
 }
 
 // OutboxFull is from how many on who brings more has to wait.
@@ -106,10 +104,10 @@ func (h *Hub) Simulate(topic string, n int, conn func(i int) net.Conn) error {
 // SimulateUser adds one such member.
 func (h *Hub) SimulateUser(user, topic string, conn net.Conn) (err error) {
 	c := &Conn{hub: h, id: user, who: Identity{User: user}, sock: h.pool.Adopt(conn), subs: map[string]*sub{}}
-	h.with(func() {
-		h.conns[c] = struct{}{}
-		h.users[user] = map[*Conn]struct{}{c: {}}
-		err = h.attachLocked(c, topic, h.optionsOf(topic), cursor.Cursor{}, 0)
+	h.delivery.with(func() {
+		h.delivery.conns[c] = struct{}{}
+		h.delivery.users[user] = map[*Conn]struct{}{c: {}}
+		err = h.delivery.attachLocked(c, topic, h.cfg.optionsOf(topic), cursor.Cursor{}, 0)
 	})
 	return err
 }
@@ -117,8 +115,8 @@ func (h *Hub) SimulateUser(user, topic string, conn net.Conn) (err error) {
 // SimulateFrame is a frame of a simulated user. It returns when the next one would be read.
 func (h *Hub) SimulateFrame(ctx context.Context, user, text string) {
 	var from *Conn
-	h.with(func() {
-		for c := range h.conns {
+	h.delivery.with(func() {
+		for c := range h.delivery.conns {
 			if c.who.User == user {
 				from = c
 			}
@@ -130,11 +128,11 @@ func (h *Hub) SimulateFrame(ctx context.Context, user, text string) {
 
 // OneTurn is how many deliveries of what fn publishes are made before anything else has its turn.
 func (h *Hub) OneTurn(fn func()) (n uint64) {
-	h.with(func() {
+	h.delivery.with(func() {
 		before := h.count.delivered.Load()
 		fn()
-		h.drainLocked()
-		h.sliceLocked()
+		h.delivery.drainLocked()
+		h.delivery.sliceLocked()
 		n = h.count.delivered.Load() - before
 	})
 	return n
@@ -142,14 +140,14 @@ func (h *Hub) OneTurn(fn func()) (n uint64) {
 
 // Backlog is how many events wait for the subscribers of large topics.
 func (h *Hub) Backlog() int {
-	h.with(func() {}) // takes those that are asked for
-	return int(h.backlog.Load())
+	h.delivery.with(func() {}) // takes those that are asked for
+	return int(h.delivery.backlog.Load())
 }
 
 // Lagging is how many subscriptions wait for their sockets.
 func (h *Hub) Lagging() (n int) {
-	h.with(func() {
-		for c := range h.conns {
+	h.delivery.with(func() {
+		for c := range h.delivery.conns {
 			if c.sock.Full() {
 				n++
 			}
@@ -160,8 +158,8 @@ func (h *Hub) Lagging() (n int) {
 
 // SocketsPending is how many sockets have something to write.
 func (h *Hub) SocketsPending() (n int) {
-	h.with(func() {
-		for c := range h.conns {
+	h.delivery.with(func() {
+		for c := range h.delivery.conns {
 			if c.sock.Pending() > 0 {
 				n++
 			}
@@ -172,8 +170,8 @@ func (h *Hub) SocketsPending() (n int) {
 
 // BehindNow is how many subscriptions are behind.
 func (h *Hub) BehindNow() (n int) {
-	h.with(func() {
-		for c := range h.conns {
+	h.delivery.with(func() {
+		for c := range h.delivery.conns {
 			for _, s := range c.subs {
 				if s.mode == behind {
 					n++

@@ -16,7 +16,6 @@ import (
 	"github.com/nines-go/nines/wsfanout/internal/presence"
 	"github.com/nines-go/nines/wsfanout/internal/relay"
 	"github.com/nines-go/nines/wsfanout/internal/sock"
-	"github.com/nines-go/nines/wsfanout/internal/wire"
 )
 
 // Hub is this node's part: an http.Handler for WebSockets, and Publish. It is safe for concurrent use.
@@ -32,6 +31,8 @@ type Hub struct {
 	wg    sync.WaitGroup // all goroutines of Run but those of pool
 	count counters
 
+	delivery *delivery
+
 	// mu guards the protocol: each input is one critical section, what it asks for is taken before the next.
 	mu        sync.Mutex
 	id        string // of this process: known when the transport has had its look around
@@ -39,7 +40,6 @@ type Hub struct {
 	broker    brokered
 	ready     chan struct{}
 	waiting   map[home.Handle]chan ack
-	outbox    []step // asked for, not yet done
 	last      time.Duration
 	pausedAt  time.Duration
 	everInput bool
@@ -51,33 +51,12 @@ type Hub struct {
 	ended     bool     // nothing more is taken
 	revoked   revocations
 	doubt     doubt
-
-	// exec guards what the outbox is carried out on.
-	exec      sync.Mutex
-	conns     map[*Conn]struct{}
-	attached  map[home.ClientID]*sub // by the ID of its last attachment
-	users     map[string]map[*Conn]struct{}
-	rooms     map[string]*room
-	prepared  preparedFrames
-	presence  *presence.Tracker
-	queries   map[uint64]chan presence.Users
-	lastQuery uint64
-	nextID    home.ClientID
 	whole     bool          // Check has found a home for every partition once
 	homeless  time.Duration // since when it finds partitions without one; 0: it does not
-	filling   int           // gaps that wait for OnGap
-	large     []*room       // with something in their queues
-
-	roomy     roomy          // sockets that have room again
-	since     []*wire.Record // scratch
-	wakeLarge chan struct{}
-	backlog   atomic.Int64 // events in the queues of large rooms
-	full      sync.Map     // topic → chan struct{}, closed when its queue has become short again; written with exec held
 
 	handlers sync.WaitGroup // ServeHTTP calls with a socket
 	open     atomic.Int64   // sockets, those in the handshake included
 	accept   atomic.Bool    // Run has begun and no Shutdown; changed with mu held
-	fills    chan struct{}  // slots of OnGap
 	// partitions is 0 for the protocol's 1,024; tests have fewer.
 	partitions int
 	// peerBehind is the constant of that name; tests send less.
@@ -87,12 +66,6 @@ type Hub struct {
 
 	refusals    refusalLimiter
 	heldRequest atomic.Bool // ServeHTTP has logged that it keeps requests open
-}
-
-// step is one thing to carry out on conns and rooms: an event of the protocol, or a function.
-type step struct {
-	event home.Event
-	fn    func()
 }
 
 type counters struct {
@@ -108,15 +81,13 @@ func New(cfg Config) (*Hub, error) {
 	h := &Hub{
 		cfg: cfg, log: cfg.Logger, start: time.Now(),
 		waiting: map[home.Handle]chan ack{}, peers: map[string]*peer{},
-		conns: map[*Conn]struct{}{}, attached: map[home.ClientID]*sub{}, users: map[string]map[*Conn]struct{}{}, rooms: map[string]*room{},
-		peerBehind: peerBehind, fills: make(chan struct{}, fillsAtOnce), ready: make(chan struct{}), wakeLarge: make(chan struct{}, 1),
-		since: make([]*wire.Record, 0, sock.MaxFrames),
+		peerBehind: peerBehind, ready: make(chan struct{}),
 	}
 	h.pool = sock.NewPool(sock.Config{
 		MaxPending: maxPending, HighWater: highWater, Compress: cfg.Compress, ReadLimit: cfg.MaxFrame, PingInterval: cfg.PingInterval,
 		Ping: sock.Text(frame.Marshal(frame.Server{Type: frame.Ping})),
 	})
-	h.presence, h.queries = presence.New(cfg.MaxPresence, h.leaderOf), map[uint64]chan presence.Users{}
+	h.delivery = newDelivery(h, &h.cfg, &h.count, h.life.Done())
 	return h, nil
 }
 
@@ -128,7 +99,7 @@ func (h *Hub) input(fn func()) {
 	h.mu.Lock()
 	h.lockedInput(fn)
 	h.mu.Unlock()
-	h.flush()
+	h.delivery.flush()
 }
 
 func (h *Hub) lockedInput(fn func()) {
@@ -155,69 +126,9 @@ func (h *Hub) lockedInput(fn func()) {
 		h.ackLocked(&out.Acks[i])
 	}
 	for _, e := range out.Events {
-		h.outbox = append(h.outbox, step{event: e})
+		h.delivery.enqueue(step{event: e})
 	}
 	h.asksLocked()
-}
-
-// do has fn run in turn with the events of the protocol, with exec held. It may return before fn has run.
-func (h *Hub) do(fn func()) {
-	h.mu.Lock()
-	h.outbox = append(h.outbox, step{fn: fn})
-	h.mu.Unlock()
-	h.flush()
-}
-
-// with runs fn with exec held, and what came up meanwhile afterwards. Everything before fn has been carried out.
-func (h *Hub) with(fn func()) {
-	h.exec.Lock()
-	h.drainLocked()
-	fn()
-	h.exec.Unlock()
-	h.flush()
-}
-
-// flush carries out the outbox unless another goroutine does; that one then also takes what this one has left. When sockets cannot be served as
-// fast as messages come, the outbox grows, and who brings more has to wait: publishers, and the handlers of peers, whose links then fill.
-func (h *Hub) flush() {
-	for {
-		h.mu.Lock()
-		n := len(h.outbox)
-		h.mu.Unlock()
-		switch {
-		case n == 0:
-			return
-		case n > outboxFull:
-			h.exec.Lock()
-		case !h.exec.TryLock():
-			return
-		}
-		h.drainLocked()
-		h.exec.Unlock()
-	}
-}
-
-// drainLocked carries out the outbox. What is meant for a large topic waits in its queue, so this does not take long.
-func (h *Hub) drainLocked() {
-	for {
-		h.mu.Lock()
-		steps := h.outbox
-		h.outbox = nil
-		h.mu.Unlock()
-		if len(steps) == 0 {
-			return
-		}
-		for _, s := range steps {
-			switch e := s.event.(type) {
-			case nil:
-				s.fn()
-			case *home.Answer:
-				h.eventLocked(e.Topic, &cast{answer: e})
-			case *home.Deliver:
-				h.eventLocked(e.Topic, &cast{deliver: e})
-			}
-		}
-	}
 }
 
 // Run works until Shutdown, or until ctx ends: that is the hard stop, which peers see as a crash. It returns nil when asked to stop.
@@ -254,7 +165,7 @@ func (h *Hub) Run(ctx context.Context) error {
 		}
 		h.setAccept(true) // before anything can say that this node is ready
 		h.wg.Go(func() { h.watch(ctx, changed) })
-		h.wg.Go(func() { h.serveLarge(ctx) })
+		h.wg.Go(func() { h.delivery.serveLarge(ctx) })
 		graceful := false
 		select {
 		case <-ctx.Done():
@@ -365,7 +276,7 @@ func (h *Hub) watch(ctx context.Context, changed <-chan struct{}) {
 		case <-t.C:
 			h.greet()
 			h.input(func() { h.node.Tick(h.now()) })
-			h.track(func(t *presence.Tracker) { t.Tick(time.Now()) })
+			h.delivery.track(func(t *presence.Tracker) { t.Tick(time.Now()) })
 			h.doubtTick()
 		}
 	}
@@ -419,8 +330,8 @@ func (h *Hub) drain(ctx context.Context) bool {
 // closeSockets closes all sockets over the spread, and waits until their handlers have returned.
 func (h *Hub) closeSockets(ctx context.Context) {
 	var conns []*Conn
-	h.with(func() {
-		for c := range h.conns {
+	h.delivery.with(func() {
+		for c := range h.delivery.conns {
 			conns = append(conns, c)
 		}
 	})
@@ -507,7 +418,7 @@ func (h *Hub) Stats() Stats {
 		Behind: h.count.behind.Load(), Refused: h.count.refused.Load(),
 		Conflated: h.count.conflated.Load(), Dropped: h.count.dropped.Load(), Compressed: h.pool.Deflations(),
 	}
-	h.with(func() { s.Topics, s.Users = len(h.rooms), len(h.users) })
+	h.delivery.with(func() { s.Topics, s.Users = len(h.delivery.rooms), len(h.delivery.users) })
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.node == nil {

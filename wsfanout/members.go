@@ -258,7 +258,7 @@ func (h *Hub) receive(ctx context.Context, from string, payload []byte) ([]byte,
 				h.node.Receive(h.now(), from, messages)
 			}
 		})
-		h.holdPeer()
+		h.delivery.holdPeer()
 	case kindControl:
 		var c control
 		if err := json.Unmarshal(payload[1:], &c); err != nil {
@@ -313,7 +313,7 @@ func (h *Hub) control(from string, c *control) {
 		p.stopped, news = true, true
 	}
 	h.mu.Unlock()
-	h.flush()
+	h.delivery.flush()
 	if news {
 		h.look()
 	}

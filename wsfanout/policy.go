@@ -8,36 +8,36 @@ import (
 	"github.com/nines-go/nines/wsfanout/internal/wire"
 )
 
-// SlowPolicy is what becomes of a subscriber whose socket takes less than there is. Nothing is queued for it in any case but a short list: it has a
-// position, and reads on from the ring of its node when there is room again.
+// SlowPolicy decides how a subscriber that reads too slowly is treated. The hub queues only a few
+// frames per socket. A slow subscriber keeps a position in the retained messages instead.
 type SlowPolicy uint8
 
 const (
-	// Resume lets it read on from where it stands. When the ring has moved on, the socket is closed with 4008, and the client, which has a position
-	// to resume from, is answered a gap for what is no longer there. The default.
+	// Resume continues from that position. If the messages have expired, the socket is closed with
+	// 4008 and the client gets a gap when it resumes. This is the default.
 	Resume SlowPolicy = iota
-	// Conflate does the same, but of the messages with one ConflateKey that waited only the newest is shown, ephemeral ones included. A ring that has
-	// moved on is reported as a gap, and the socket stays open.
+	// Conflate is like Resume but delivers only the newest waiting message of each ConflateKey,
+	// including ephemeral ones. Expired messages are reported as a gap, and the socket stays open.
 	Conflate
-	// DropGap leaves out all that waited and reports a gap; the socket stays open. OnGap is not asked.
+	// DropGap drops the waiting messages and reports a gap without calling OnGap.
 	DropGap
 	// Disconnect closes the socket with 4008 as soon as it is behind.
 	Disconnect
 )
 
-// PresenceMode is what is known of who is subscribed to a topic.
+// PresenceMode decides how the subscribers of a topic are tracked.
 type PresenceMode uint8
 
 const (
 	// Listed topics answer Hub.Presence. The default.
 	Listed PresenceMode = iota
-	// Told topics also send their subscribers who joins and who leaves.
+	// Told topics also notify their subscribers when a user joins or leaves.
 	Told
 	// Hidden topics cost nothing: Hub.Presence is empty.
 	Hidden
 )
 
-// TopicOptions is how a topic is treated.
+// TopicOptions configures a topic.
 type TopicOptions struct {
 	Slow     SlowPolicy   // default Resume
 	Presence PresenceMode // default Listed
@@ -59,52 +59,50 @@ type latest struct {
 	p      *prepared
 }
 
-func (h *Hub) optionsOf(topic string) TopicOptions {
-	if h.cfg.Topic == nil {
+func (c *Config) optionsOf(topic string) TopicOptions {
+	if c.Topic == nil {
 		return TopicOptions{}
 	}
-	return h.cfg.Topic(topic)
+	return c.Topic(topic)
 }
 
 // slowLocked deals with a subscription whose socket has no room.
-func (h *Hub) slowLocked(s *sub) {
+func (d *delivery) slowLocked(s *sub) {
 	s.mode = behind
 	if s.room.opts.Slow == Disconnect && !s.conn.held {
-		h.behindLocked(s)
+		d.behindLocked(s)
 		return
 	}
-	h.wakeLocked(s)
+	d.wakeLocked(s)
 }
 
 // behindLocked closes a socket that has fallen behind for good.
-func (h *Hub) behindLocked(s *sub) {
+func (d *delivery) behindLocked(s *sub) {
 	if !s.conn.closed {
 		s.conn.closed = true
-		h.count.behind.Add(1)
+		d.count.behind.Add(1)
 		s.conn.sock.Close(sock.CodeBehind, "behind: resume from your position")
 	}
 }
 
-// dropGapLocked goes on at the end of the ring and reports what was left out.
-func (h *Hub) dropGapLocked(s *sub) {
-	h.mu.Lock()
-	at, ok := h.node.At(s.room.topic)
-	h.mu.Unlock()
+// dropGapLocked skips to the end of the ring and reports a gap.
+func (d *delivery) dropGapLocked(s *sub) {
+	at, ok := d.up.at(s.room.topic)
 	s.mode = live
 	if !ok || at == s.at {
 		return
 	}
-	h.count.gaps.Add(1)
+	d.count.gaps.Add(1)
 	s.at = at
 	s.conn.sock.Send(sock.Text(frame.Marshal(frame.Server{Type: frame.Gap, Topic: s.room.topic, Reason: reasonSlow, After: s.last,
 		Epoch: at.Epoch.String(), Offset: at.Offset})))
 }
 
-// conflateLocked queues records of which only the newest of each key matters. It reports false when the socket has no room for more.
-func (h *Hub) conflateLocked(s *sub, records []*wire.Record, lane sock.Lane) bool {
+// conflateLocked queues the newest record of each key. It returns false if the socket is full.
+func (d *delivery) conflateLocked(s *sub, records []*wire.Record, lane sock.Lane) bool {
 	newest := map[string]uint64{}
 	for _, rec := range records {
-		if p := h.prepareLocked(s.room.topic, rec); p != nil && p.env.conflate != "" {
+		if p := d.prepareLocked(s.room.topic, rec); p != nil && p.env.conflate != "" {
 			newest[p.env.conflate] = rec.Offset
 		}
 	}
@@ -122,43 +120,44 @@ func (h *Hub) conflateLocked(s *sub, records []*wire.Record, lane sock.Lane) boo
 		return true
 	}
 	for _, rec := range records {
-		p := h.prepareLocked(s.room.topic, rec)
+		p := d.prepareLocked(s.room.topic, rec)
 		old := p != nil && p.env.conflate != "" && newest[p.env.conflate] > rec.Offset && rec.Offset > s.at.Offset
 		if run > 0 && (!old || end.Epoch != rec.Epoch) && !leave() {
 			return false
 		}
 		if old {
 			run, end = run+1, rec
-			h.count.conflated.Add(1)
+			d.count.conflated.Add(1)
 			continue
 		}
-		if s.mode == live && !h.showLocked(s, rec, p, lane) {
+		if s.mode == live && !d.showLocked(s, rec, p, lane) {
 			return false
 		}
 	}
 	return leave()
 }
 
-// ephemeralLocked shows a message that may be dropped, if the socket has room. Of a topic with Conflate the newest of each key comes later.
-func (h *Hub) ephemeralLocked(s *sub, p *prepared, lane sock.Lane) {
+// ephemeralLocked delivers an ephemeral message unless the socket is full. With Conflate, the
+// newest message of each key is delivered later.
+func (d *delivery) ephemeralLocked(s *sub, p *prepared, lane sock.Lane) {
 	if p == nil || s.mode != live && s.mode != behind || p.env.leavesOut(s.conn) {
 		return
 	}
 	if s.missed == 0 && !s.conn.held && s.conn.sock.Offer(p.frame, lane) {
-		h.count.delivered.Add(1)
+		d.count.delivered.Add(1)
 		return
 	}
-	h.count.dropped.Add(1)
+	d.count.dropped.Add(1)
 	if r := s.room; r.opts.Slow == Conflate && p.env.conflate != "" {
 		if s.missed == 0 {
 			s.missed = r.ephemeral
 		}
-		h.wakeLocked(s)
+		d.wakeLocked(s)
 	}
 }
 
 // keepLocked remembers an ephemeral message for those that cannot take it now.
-func (h *Hub) keepLocked(r *room, rec *wire.Record, p *prepared) {
+func (d *delivery) keepLocked(r *room, rec *wire.Record, p *prepared) {
 	if rec.Kind != wire.Ephemeral || r.opts.Slow != Conflate || p == nil || p.env.conflate == "" {
 		return
 	}
@@ -169,8 +168,8 @@ func (h *Hub) keepLocked(r *room, rec *wire.Record, p *prepared) {
 	r.latest[p.env.conflate] = &latest{r.ephemeral, time.Now(), p}
 }
 
-// missedLocked shows the ephemeral messages that a slow socket has missed, the newest of each key.
-func (h *Hub) missedLocked(s *sub) {
+// missedLocked delivers the newest missed ephemeral message of each key.
+func (d *delivery) missedLocked(s *sub) {
 	for from := s.missed; from != 0; {
 		var next *latest
 		for _, l := range s.room.latest {
@@ -185,10 +184,10 @@ func (h *Hub) missedLocked(s *sub) {
 		if !next.p.env.leavesOut(s.conn) {
 			if !s.conn.sock.Offer(next.p.frame, sock.Direct) {
 				s.missed = next.number
-				h.wakeLocked(s)
+				d.wakeLocked(s)
 				return
 			}
-			h.count.delivered.Add(1)
+			d.count.delivered.Add(1)
 		}
 		from = next.number + 1
 	}

@@ -27,7 +27,7 @@ func (e *envelope) leavesOut(c *Conn) bool {
 		len(e.exceptConns) > 0 && slices.Contains(e.exceptConns, c.id)
 }
 
-// preparedFrames keeps the frames of late, for subscribers that come back at the same time.
+// preparedFrames caches recent frames for subscribers that resume at the same time.
 type preparedFrames struct {
 	of    map[*wire.Record]*prepared
 	order []*wire.Record
@@ -39,7 +39,7 @@ const (
 	preparedCount = 8192
 )
 
-func (h *Hub) prepareLocked(topic string, rec *wire.Record) *prepared {
+func (d *delivery) prepareLocked(topic string, rec *wire.Record) *prepared {
 	switch rec.Kind {
 	case wire.Gap:
 		return nil
@@ -52,14 +52,14 @@ func (h *Hub) prepareLocked(topic string, rec *wire.Record) *prepared {
 		p.frame = sock.Text(frame.AppendMessage(nil, frame.Ephemeral, topic, "", 0, "", p.env.data))
 		return p
 	}
-	k := &h.prepared
+	k := &d.prepared
 	if p := k.of[rec]; p != nil {
 		return p
 	}
 	p := &prepared{}
 	var err error
 	if p.env, err = decodeEnvelope(rec.Data); err != nil {
-		h.log.Error("record cannot be read", "topic", topic, "id", rec.ID, "error", err)
+		d.log.Error("record cannot be read", "topic", topic, "id", rec.ID, "error", err)
 	}
 	p.frame = sock.Text(frame.AppendMessage(nil, frame.Message, topic, rec.Epoch.String(), rec.Offset, rec.ID, p.env.data))
 	if k.of == nil {

@@ -33,14 +33,14 @@ func (h *Hub) queryPresence(ctx context.Context, topic string, countOnly bool) (
 	defer cancel()
 	response := make(chan presence.Users, 1)
 	var id uint64
-	h.with(func() {
-		h.lastQuery++
-		id = h.lastQuery
-		h.queries[id] = response
+	h.delivery.with(func() {
+		h.delivery.lastQuery++
+		id = h.delivery.lastQuery
+		h.delivery.queries[id] = response
 	})
-	defer h.with(func() { delete(h.queries, id) })
+	defer h.delivery.with(func() { delete(h.delivery.queries, id) })
 	for !h.closed() {
-		h.track(func(t *presence.Tracker) { t.Query(id, topic, countOnly) })
+		h.delivery.track(func(t *presence.Tracker) { t.Query(id, topic, countOnly) })
 		select {
 		case users := <-response:
 			return users, nil
@@ -56,16 +56,16 @@ func (h *Hub) queryPresence(ctx context.Context, topic string, countOnly bool) (
 func (h *Hub) receivePresence(from string, m *presence.Message) {
 	for i := range m.Reports {
 		report := &m.Reports[i]
-		_ = h.guarded("Topic", func() error {
-			report.Announce = h.optionsOf(report.Topic).Presence == Told
+		_ = guarded(h.log, "Topic", func() error {
+			report.Announce = h.cfg.optionsOf(report.Topic).Presence == Told
 			return nil
 		})
 	}
-	h.track(func(t *presence.Tracker) { t.Receive(time.Now(), from, m) })
+	h.delivery.track(func(t *presence.Tracker) { t.Receive(time.Now(), from, m) })
 }
 
 func (h *Hub) updatePresenceView() {
-	h.track(func(t *presence.Tracker) {
+	h.delivery.track(func(t *presence.Tracker) {
 		h.mu.Lock()
 		alive := h.viewLocked().Alive
 		h.mu.Unlock()

@@ -82,7 +82,7 @@ func (h *Hub) Publish(ctx context.Context, topic string, data []byte, opts *Publ
 	case <-ctx.Done():
 		return Position{}, fmt.Errorf("wsfanout: publish: hub does not run: %w", context.Cause(ctx))
 	}
-	h.holdBack(ctx, topic)
+	h.delivery.holdBack(ctx, topic)
 	if ctx.Err() != nil { // the publishing socket may have been revoked during the wait
 		return Position{}, fmt.Errorf("%w: %w", ErrUncertain, context.Cause(ctx))
 	}

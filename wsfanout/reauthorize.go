@@ -79,7 +79,7 @@ func (h *Hub) doubtLocked(peers ...*peer) {
 	h.doubt.round++
 	if h.doubt.peers == nil {
 		h.doubt.peers, h.doubt.since = map[string]uint64{}, h.now()
-		h.outbox = append(h.outbox, step{fn: h.holdLocked})
+		h.delivery.enqueue(step{fn: h.holdLocked})
 	}
 	for _, p := range peers {
 		p.greet()
@@ -102,7 +102,7 @@ func (h *Hub) pausedLocked() {
 }
 
 func (h *Hub) holdLocked() {
-	for c := range h.conns {
+	for c := range h.delivery.conns {
 		c.held = true
 	}
 }
@@ -132,8 +132,8 @@ func (h *Hub) trustLocked() {
 	round, ask := h.doubt.round, h.doubt.ask
 	h.spawnLocked(func(ctx context.Context) {
 		if !ask {
-			h.with(func() {
-				for c := range h.conns {
+			h.delivery.with(func() {
+				for c := range h.delivery.conns {
 					h.releaseLocked(c, round)
 				}
 			})
@@ -151,8 +151,8 @@ func (h *Hub) trustLocked() {
 // reauthorize asks the application about all sockets that are held.
 func (h *Hub) reauthorize(ctx context.Context) {
 	var held []*Conn
-	h.with(func() {
-		for c := range h.conns {
+	h.delivery.with(func() {
+		for c := range h.delivery.conns {
 			if c.held {
 				held = append(held, c)
 			}
@@ -198,7 +198,7 @@ func (h *Hub) reauthorizeConn(ctx context.Context, c *Conn) {
 		}
 	}
 	var topics []string
-	h.with(func() { topics = slices.Sorted(maps.Keys(c.subs)) })
+	h.delivery.with(func() { topics = slices.Sorted(maps.Keys(c.subs)) })
 	for _, t := range topics {
 		c.mu.Lock()
 		_, ours := c.allowed[t]
@@ -208,9 +208,9 @@ func (h *Hub) reauthorizeConn(ctx context.Context, c *Conn) {
 		}
 		switch h.ask(ctx, c, "Authorize", func() error { return h.authorize(ctx, c, t) }) {
 		case no:
-			h.with(func() {
+			h.delivery.with(func() {
 				if s := c.subs[t]; s != nil {
-					h.detachLocked(s)
+					h.delivery.detachLocked(s)
 				}
 			})
 			c.sock.Send(sock.Text(frame.Marshal(frame.Server{Type: frame.Denied, Topic: t, Code: frame.Forbidden, Error: "no longer authorized"})))
@@ -218,7 +218,7 @@ func (h *Hub) reauthorizeConn(ctx context.Context, c *Conn) {
 			return
 		}
 	}
-	h.with(func() { h.releaseLocked(c, round) })
+	h.delivery.with(func() { h.releaseLocked(c, round) })
 }
 
 // releaseLocked resumes delivery to a held socket, unless a later round is responsible for it.
@@ -229,7 +229,7 @@ func (h *Hub) releaseLocked(c *Conn, round uint64) {
 	if c.held && !again {
 		c.held, c.waking = false, false
 		c.released = true
-		h.roomLocked(c)
+		h.delivery.resumeLocked(c)
 		c.released = false
 	}
 }
@@ -246,7 +246,7 @@ const (
 // ask repeats a question that failed for other reasons than that the answer is no.
 func (h *Hub) ask(ctx context.Context, c *Conn, callback string, question func() error) verdict {
 	for !c.sock.Closing() {
-		err := h.guarded(callback, question)
+		err := guarded(h.log, callback, question)
 		switch {
 		case err == nil:
 			return yes

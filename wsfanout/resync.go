@@ -51,8 +51,8 @@ func (p *peer) resync() {
 	p.told = 0
 	p.greet()
 	h.node.Resync(h.now(), p.id)
-	h.outbox = append(h.outbox, step{fn: func() {
-		h.presence.Resync(time.Now(), p.id)
-		h.flushPresenceLocked()
+	h.delivery.enqueue(step{fn: func() {
+		h.delivery.presence.Resync(time.Now(), p.id)
+		h.delivery.flushPresenceLocked()
 	}})
 }

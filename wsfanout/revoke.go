@@ -138,9 +138,9 @@ func (h *Hub) revoke(by string, all []revocation) {
 		}
 	}
 	h.mu.Unlock()
-	h.with(func() {
+	h.delivery.with(func() {
 		for _, v := range fresh {
-			for c := range h.users[v.User] {
+			for c := range h.delivery.users[v.User] {
 				if v.hits(c.who, c.since) {
 					c.sock.Close(closeRevoked, "revoked")
 				}

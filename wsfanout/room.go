@@ -8,19 +8,19 @@ import (
 	"github.com/nines-go/nines/wsfanout/internal/sock"
 )
 
-// slice is how many subscribers of a topic are served before others have their turn: a message for one never waits for the rest of one for
-// thousands. Topics with more of them are large.
+// slice is how many subscribers are served in one turn, so that a large broadcast does not block
+// small topics. A topic with more subscribers is large.
 const slice = 256
 
-// room is a topic with subscribers here. What is to be done for a large one waits in its queue, in order.
+// room is a topic with local subscribers. The events of a large one wait in its queue.
 type room struct {
 	topic  string
 	opts   TopicOptions
 	subs   []*sub
 	queue  []*cast
 	at     int  // how many of subs have had the first of queue
-	listed bool // in hub.large
-	full   bool // in hub.full
+	listed bool // in delivery.large
+	full   bool // in delivery.full
 
 	latest    map[string]*latest // of a topic with Conflate: the newest ephemeral message of each key
 	ephemeral uint64             // how many of those there have been
@@ -45,7 +45,7 @@ func (r *room) add(s *sub) {
 	r.subs = append(r.subs, s)
 }
 
-// remove takes the last one's place. Those that have had the first of queue stay before those that have not.
+// remove deletes a subscriber and keeps those that have received the current event in front.
 func (r *room) remove(s *sub) {
 	move := func(to, from int) int {
 		r.subs[to] = r.subs[from]
@@ -62,89 +62,89 @@ func (r *room) remove(s *sub) {
 	r.subs = r.subs[:i]
 }
 
-// eventLocked begins with an event: at once when it concerns few, else it waits for its turn.
-func (h *Hub) eventLocked(topic string, c *cast) {
-	r := h.rooms[topic]
+// eventLocked delivers an event of a small topic and queues one of a large topic.
+func (d *delivery) eventLocked(topic string, c *cast) {
+	r := d.rooms[topic]
 	switch {
 	case r == nil:
 		return
 	case len(r.queue) == 0 && (c.answer != nil || len(r.subs) <= slice):
-		h.castLocked(r, c, 0, len(r.subs))
+		d.castLocked(r, c, 0, len(r.subs))
 		return
 	}
 	r.queue = append(r.queue, c)
-	h.backlog.Add(1)
+	d.backlog.Add(1)
 	if !r.full && len(r.queue) >= roomFull {
 		r.full = true
-		h.full.Store(topic, make(chan struct{}))
+		d.full.Store(topic, make(chan struct{}))
 	}
 	if !r.listed {
 		r.listed = true
-		h.large = append(h.large, r)
-		h.wakeWorker()
+		d.large = append(d.large, r)
+		d.wakeWorker()
 	}
 }
 
-func (h *Hub) wakeWorker() {
+func (d *delivery) wakeWorker() {
 	select {
-	case h.wakeLarge <- struct{}{}:
+	case d.wakeLarge <- struct{}{}:
 	default:
 	}
 }
 
-// roomy are sockets that have room again, and wait for their turn.
-type roomy struct {
+// drainedConns lists the sockets that can take frames again.
+type drainedConns struct {
 	sync.Mutex
 	conns []*Conn
 }
 
-// roomySlice is how many of them have their turn at once: each may be given as many records as it has room for.
-const roomySlice = 4
+// drainedSlice is how many of them are served in one turn.
+const drainedSlice = 4
 
-// roomyLocked goes on with some sockets that have room again. It reports whether there are more.
-func (h *Hub) roomyLocked() bool {
-	h.roomy.Lock()
-	n := min(roomySlice, len(h.roomy.conns))
-	var some [roomySlice]*Conn
-	copy(some[:], h.roomy.conns[:n])
-	clear(h.roomy.conns[:n])
-	if h.roomy.conns = h.roomy.conns[n:]; len(h.roomy.conns) == 0 {
-		h.roomy.conns = nil
+// serveDrainedLocked resumes some drained sockets and reports whether more are waiting.
+func (d *delivery) serveDrainedLocked() bool {
+	d.drained.Lock()
+	n := min(drainedSlice, len(d.drained.conns))
+	var some [drainedSlice]*Conn
+	copy(some[:], d.drained.conns[:n])
+	clear(d.drained.conns[:n])
+	if d.drained.conns = d.drained.conns[n:]; len(d.drained.conns) == 0 {
+		d.drained.conns = nil
 	}
-	more := len(h.roomy.conns) > 0
-	h.roomy.Unlock()
+	more := len(d.drained.conns) > 0
+	d.drained.Unlock()
 	for _, c := range some[:n] {
-		h.roomLocked(c)
+		d.resumeLocked(c)
 	}
 	return more
 }
 
 // castLocked carries out an event for some of the subscribers.
-func (h *Hub) castLocked(r *room, c *cast, from, to int) {
+func (d *delivery) castLocked(r *room, c *cast, from, to int) {
 	if c.answer != nil {
-		h.answerLocked(c.answer)
+		d.answerLocked(c.answer)
 		return
 	}
 	if c.frames == nil {
 		c.frames = make([]*prepared, len(c.deliver.Records))
 		for i, rec := range c.deliver.Records {
-			c.frames[i] = h.prepareLocked(r.topic, rec)
-			h.keepLocked(r, rec, c.frames[i])
+			c.frames[i] = d.prepareLocked(r.topic, rec)
+			d.keepLocked(r, rec, c.frames[i])
 		}
 	}
 	lane := r.lane()
 	for _, s := range r.subs[from:to] {
-		h.deliverLocked(s, c, lane)
+		d.deliverLocked(s, c, lane)
 	}
 }
 
-// sliceLocked serves some of the subscribers of the large topic whose turn it is. It reports whether there is more to do.
-func (h *Hub) sliceLocked() bool {
-	if len(h.large) == 0 {
+// sliceLocked serves one slice of the next large topic and reports whether work remains.
+func (d *delivery) sliceLocked() bool {
+	if len(d.large) == 0 {
 		return false
 	}
-	r := h.large[0]
-	h.large = append(h.large[:0], h.large[1:]...)
+	r := d.large[0]
+	d.large = append(d.large[:0], d.large[1:]...)
 	if len(r.queue) > 0 {
 		c := r.queue[0]
 		n := slice
@@ -157,57 +157,56 @@ func (h *Hub) sliceLocked() bool {
 		}
 		from := r.at
 		r.at = to
-		h.castLocked(r, c, from, to)
+		d.castLocked(r, c, from, to)
 		if r.at >= len(r.subs) {
 			r.at = 0
 			r.queue[0] = nil
 			r.queue = r.queue[1:]
-			h.backlog.Add(-1)
-			h.spaceLocked(r)
+			d.backlog.Add(-1)
+			d.spaceLocked(r)
 		}
 	}
 	if r.listed = len(r.queue) > 0; r.listed {
-		h.large = append(h.large, r)
+		d.large = append(d.large, r)
 	} else {
 		r.queue = nil
 	}
-	return len(h.large) > 0
+	return len(d.large) > 0
 }
 
 // serveLarge serves large topics in turn until ctx ends.
-func (h *Hub) serveLarge(ctx context.Context) {
+func (d *delivery) serveLarge(ctx context.Context) {
 	for {
 		select {
 		case <-ctx.Done():
 			return
-		case <-h.wakeLarge:
+		case <-d.wakeLarge:
 		}
 		var turn sock.Turn
 		turn.Begin()
 		for more := true; more && ctx.Err() == nil; {
-			h.exec.Lock()
-			h.drainLocked()
-			more = h.sliceLocked()
-			more = h.roomyLocked() || more
-			h.exec.Unlock()
-			h.flush() // what came meanwhile is not to wait for the next turn
+			d.exec.Lock()
+			d.drainLocked()
+			more = d.sliceLocked()
+			more = d.serveDrainedLocked() || more
+			d.exec.Unlock()
+			d.flush() // new steps do not wait for the next turn
 			turn.Yield()
 		}
 	}
 }
 
-// roomFull is how many events of one large topic may wait in its queue before its publishers do; those still in the outbox come on top.
-// backlogFull is the same for all of them together and for the handlers of peers, which bring other topics as well and so have to wait
-// as late as possible.
+// roomFull is the queue length of a large topic at which its publishers wait. backlogFull is the
+// total at which peers wait. It is much higher because their links carry other topics too.
 const (
 	roomFull    = 16
 	backlogFull = 4096
 )
 
-// holdBack lets a publisher to a large topic wait while this node is behind with it. Others pass, without a lock that its delivery holds.
-func (h *Hub) holdBack(ctx context.Context, topic string) {
-	for h.backlog.Load() > 0 {
-		space, full := h.full.Load(topic)
+// holdBack blocks a publisher while the queue of its topic is full.
+func (d *delivery) holdBack(ctx context.Context, topic string) {
+	for d.backlog.Load() > 0 {
+		space, full := d.full.Load(topic)
 		if !full {
 			return
 		}
@@ -215,35 +214,35 @@ func (h *Hub) holdBack(ctx context.Context, topic string) {
 		case <-space.(chan struct{}):
 		case <-ctx.Done():
 			return
-		case <-h.life.Done():
+		case <-d.done:
 			return
 		}
 	}
 }
 
-// holdPeer lets a link wait while this node is very far behind.
-func (h *Hub) holdPeer() {
-	for h.backlog.Load() > backlogFull {
-		h.exec.Lock()
-		h.drainLocked()
-		h.sliceLocked()
-		h.exec.Unlock()
+// holdPeer blocks the link of a peer while delivery lags far behind.
+func (d *delivery) holdPeer() {
+	for d.backlog.Load() > backlogFull {
+		d.exec.Lock()
+		d.drainLocked()
+		d.sliceLocked()
+		d.exec.Unlock()
 	}
 }
 
-// spaceLocked lets the publishers of a topic go on when its queue has become short.
-func (h *Hub) spaceLocked(r *room) {
+// spaceLocked unblocks the publishers of a topic whose queue has become short.
+func (d *delivery) spaceLocked(r *room) {
 	if r.full && len(r.queue) < roomFull/2 {
 		r.full = false
-		space, _ := h.full.LoadAndDelete(r.topic)
+		space, _ := d.full.LoadAndDelete(r.topic)
 		close(space.(chan struct{}))
 	}
 }
 
 // dropRoomLocked forgets a topic without subscribers.
-func (h *Hub) dropRoomLocked(r *room) {
-	delete(h.rooms, r.topic)
-	h.backlog.Add(int64(-len(r.queue)))
+func (d *delivery) dropRoomLocked(r *room) {
+	delete(d.rooms, r.topic)
+	d.backlog.Add(int64(-len(r.queue)))
 	r.queue, r.at = nil, 0
-	h.spaceLocked(r)
+	d.spaceLocked(r)
 }

@@ -7,27 +7,27 @@ import (
 )
 
 // track gives the presence tracker an input and carries out its output.
-func (h *Hub) track(input func(*presence.Tracker)) {
-	h.with(func() {
-		input(h.presence)
-		h.flushPresenceLocked()
+func (d *delivery) track(input func(*presence.Tracker)) {
+	d.with(func() {
+		input(d.presence)
+		d.flushPresenceLocked()
 	})
 }
 
-func (h *Hub) flushPresenceLocked() {
-	out := h.presence.Take()
+func (d *delivery) flushPresenceLocked() {
+	out := d.presence.Take()
 	for _, s := range out.Sends {
-		h.sendPresence(s.To, s.Message)
+		d.up.sendPresence(s.To, s.Message)
 	}
 	for _, users := range out.Responses {
-		if response := h.queries[users.QueryID]; response != nil && !users.NotLeader {
-			delete(h.queries, users.QueryID)
+		if response := d.queries[users.QueryID]; response != nil && !users.NotLeader {
+			delete(d.queries, users.QueryID)
 			response <- users
 		}
 	}
 	for _, change := range out.Changes {
-		if r := h.rooms[change.Topic]; r != nil {
-			h.announceLocked(r, presenceFrame(change))
+		if r := d.rooms[change.Topic]; r != nil {
+			d.announceLocked(r, presenceFrame(change))
 		}
 	}
 }
@@ -43,25 +43,25 @@ func presenceFrame(u presence.Users) *sock.Frame {
 }
 
 // announceLocked sends a change of presence to the subscribers of a topic.
-func (h *Hub) announceLocked(r *room, change *sock.Frame) {
+func (d *delivery) announceLocked(r *room, change *sock.Frame) {
 	for _, s := range r.subs {
 		if !s.told {
-			h.rollLocked(s)
+			d.rollLocked(s)
 		} else if s.conn.held || !s.conn.sock.Offer(change, r.lane()) {
 			s.told = false // it gets the whole roster when its socket has drained
-			h.wakeLocked(s)
+			d.wakeLocked(s)
 		}
 	}
 }
 
 // rollLocked sends the whole roster to a subscriber that lacks it.
-func (h *Hub) rollLocked(s *sub) {
+func (d *delivery) rollLocked(s *sub) {
 	if s.told || s.room.opts.Presence != Told || s.mode == waiting || s.conn.held {
 		return
 	}
-	if users, ok := h.presence.Known(s.room.topic); ok {
+	if users, ok := d.presence.Known(s.room.topic); ok {
 		if s.told = s.conn.sock.Offer(presenceFrame(users), sock.Direct); !s.told {
-			h.wakeLocked(s)
+			d.wakeLocked(s)
 		}
 	}
 }

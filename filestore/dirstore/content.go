@@ -36,12 +36,13 @@ type content struct {
 }
 
 // newContent takes f over.
-func (d *driver) newContent(ctx context.Context, f *os.File, size int64, near bool, opts *filestore.GetOptions) *content {
-	n := max(size-opts.Offset, 0)
+func (d *volume) newContent(ctx context.Context, f *os.File, fi fs.FileInfo, near bool, opts *filestore.GetOptions) *content {
+	n := max(fi.Size()-opts.Offset, 0)
 	if opts.Length > 0 {
 		n = min(n, opts.Length)
 	}
-	c := &content{ctx: ctx, f: f, memory: d.memory, near: near, start: opts.Offset, pos: opts.Offset, end: opts.Offset + n}
+	memory := d.memory && device(fi) == device(d.info)
+	c := &content{ctx: ctx, f: f, memory: memory, near: near, start: opts.Offset, pos: opts.Offset, end: opts.Offset + n}
 	c.conn, _ = f.SyscallConn() // an error is nil, too
 	return c
 }

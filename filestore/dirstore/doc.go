@@ -1,13 +1,37 @@
-// Package dirstore keeps a filestore.Store in a directory: a local one, or a mount that all nodes share.
+// Package dirstore keeps a filestore.Store in a local directory or on a mount that all nodes share.
 //
-// An object is a file named by its key, so files that are there already are objects too. A new content is written to a temporary file below
-// .nines/tmp on the same file system, made durable, and then given its name by rename, or by link(2) where it must be the first; the folders are made
-// durable as well. Attributes are kept below .nines/meta, in a file named by the identity of the content's file, so that they belong to exactly
-// that content or are not found. No path leaves the directory, whatever symbolic links it holds.
+//	store, err := dirstore.Open(ctx, dirstore.Config{Dir: "/mnt/nas/app", FileMode: 0o640})
+//	if err != nil {
+//		return err
+//	}
+//	defer store.Close()
+//	_, err = store.Put(ctx, "uploads/cat.png", r, &filestore.PutOptions{ContentType: "image/png"})
 //
-// It needs no locks, which network file systems often do not share between machines, only atomic rename and link. Caches of such file systems are
-// reckoned with: an object is opened, which asks the server, and never believed from its attributes alone; a folder that another
-// machine removed is made again; a link that the server made and answered twice counts as made.
+// # Layout
 //
-// What is guaranteed, what is not, and what failures look like is in the documentation of filestore.
+// Each object is a plain file named by its key, so files that other programs wrote are objects too.
+// Attributes and checksums are kept in small files below .nines/meta. Put writes a temporary file,
+// syncs it and renames it; IfAbsent uses a hard link instead. The store needs no file locks, and it
+// follows no symbolic link out of the directory. Other file systems may be mounted inside it.
+//
+// Move renames the file. On a local Linux file system, Append writes each byte twice in total and
+// keeps a second copy of a growing object in .nines/tmp. A later write removes that copy after an
+// idle hour, or when the disk is full. Elsewhere, each Append copies the object.
+//
+// # Backups
+//
+// Copy the whole directory, including .nines, with cp, rsync or tar. If the copy does not preserve
+// modification times, the first access to each file reads it in full to compare its checksum.
+// Object.Version changes with a restore.
+//
+// A file that another program has changed can still be read. It has no attributes, and
+// filestore.Verify reports it until it is stored again or deleted through the store.
+//
+// # Failures
+//
+// On a full disk, Open, reads and deletions work, and writes fail until there is room. After a
+// remount, the store opens Config.Dir again by itself. While that path is missing, is an empty
+// mount point or holds another store, calls return filestore.ErrNotShared and write nothing there.
+//
+// The documentation of filestore lists the guarantees that all stores share.
 package dirstore

@@ -20,12 +20,25 @@ import (
 
 // List walks the folders below the prefix in the order of the keys' bytes.
 func (d *driver) List(ctx context.Context, prefix, delimiter string) iter.Seq2[filestore.Object, error] {
+	return d.ListAfter(ctx, prefix, delimiter, "")
+}
+
+// ListAfter is List for the keys that sort after start. It does not read earlier folders.
+func (d *driver) ListAfter(ctx context.Context, prefix, delimiter, start string) iter.Seq2[filestore.Object, error] {
 	return func(yield func(filestore.Object, error) bool) {
+		v, err := onVolume(ctx, d, 0, func(v *volume) (*volume, error) { return v, nil }, nil)
+		if err != nil {
+			yield(filestore.Object{}, err)
+			return
+		}
 		dir := ""
 		if i := strings.LastIndexByte(prefix, '/'); i >= 0 {
 			dir = prefix[:i+1]
 		}
-		w := walk{d: d, ctx: ctx, prefix: prefix, flat: delimiter == "", yield: yield, omitted: map[string]error{}}
+		w := walk{
+			driver: d, d: v, ctx: ctx, prefix: prefix, start: start, flat: delimiter == "",
+			yield: yield, omitted: map[string]error{},
+		}
 		if w.dir(dir) && len(w.omitted) > 0 {
 			yield(filestore.Object{}, &filestore.OmittedError{Files: w.omitted})
 		}
@@ -37,7 +50,9 @@ func (d *driver) List(ctx context.Context, prefix, delimiter string) iter.Seq2[f
 var window = 8192
 
 type walk struct {
-	d      *driver
+	driver *driver
+	d      *volume
+	start  string // Only later keys are listed.
 	ctx    context.Context
 	prefix string
 	flat   bool // no delimiter: folders are walked
@@ -73,7 +88,7 @@ func byKey(a, b entry) int { return strings.Compare(a.key, b.key) }
 // each calls fn for what a folder holds, in no order, until fn returns false.
 func (w *walk) each(dir string, fn func(entry) bool) error {
 	f, err := await(w.ctx, 0, func() (*os.File, error) { return w.d.root.Open(filepath.FromSlash(path.Clean("./" + dir))) }, func(late *os.File) { late.Close() })
-	if dir == rescued && errors.Is(err, fs.ErrPermission) {
+	if strings.HasSuffix("/"+dir, "/"+rescued) && errors.Is(err, fs.ErrPermission) {
 		return nil
 	}
 	if err != nil {
@@ -121,12 +136,17 @@ func (w *walk) some(dir string, f *os.File) ([]entry, error) {
 	}
 	entries := make([]entry, 0, len(infos))
 	for _, e := range infos {
+		if strings.HasPrefix(e.Name(), besidePrefix) {
+			continue
+		}
 		en := entry{key: dir + e.Name(), dir: e.IsDir()}
 		if !en.dir && !e.Type().IsRegular() {
 			fi, err := w.d.root.Stat(filepath.FromSlash(en.key)) // a link to a file inside the store counts as that file
 			switch {
 			case errors.Is(absent(err), fs.ErrNotExist):
 				continue
+			case err != nil && !isBadLink(err):
+				en.err = err
 			case err != nil || fi.IsDir():
 				en.err = errLink
 			case !fi.Mode().IsRegular(): // Pipes, sockets and devices store nothing.
@@ -145,6 +165,9 @@ func (w *walk) some(dir string, f *os.File) ([]entry, error) {
 func (w *walk) after(dir, last string) (entries []entry, more bool, err error) {
 	err = w.each(dir, func(e entry) bool {
 		if e.key <= last || !strings.HasPrefix(e.key, w.prefix) && !(e.dir && strings.HasPrefix(w.prefix, e.key)) {
+			return true
+		}
+		if e.key <= w.start && !(e.dir && w.flat && strings.HasPrefix(w.start, e.key)) {
 			return true
 		}
 		if len(entries) == 2*window {
@@ -194,7 +217,7 @@ func (w *walk) entry(e entry) bool {
 	case e.dir:
 		return !w.holds(e.key) || w.yield(filestore.Object{Key: e.key}, nil)
 	}
-	o, err := w.d.Stat(w.ctx, e.key)
+	o, err := w.driver.Stat(w.ctx, e.key)
 	if err != nil {
 		return errors.Is(err, fs.ErrNotExist) || w.omit(e.key, err)
 	}

@@ -2,109 +2,118 @@ package dirstore
 
 import (
 	"bytes"
+	"cmp"
 	"crypto/sha256"
 	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"maps"
-	"os"
 	"path"
 	"sync"
+	"time"
 
 	"github.com/nines-go/nines/filestore"
 )
 
 const maxMeta = 64 << 10
 
-// meta is what is known of an object beside its file.
+// meta is a record: the attributes of one content of one key. It is stored as JSON at metaPath
+// before the content gets its name. Older releases share these files and ignore unknown fields.
 type meta struct {
-	Key         string            `json:"key"`
-	SHA256      []byte            `json:"sha256"`
-	ContentType string            `json:"content_type,omitempty"`
-	Metadata    map[string]string `json:"metadata,omitempty"`
+	Key                string            `json:"key"`
+	SHA256             []byte            `json:"sha256"`
+	ContentType        string            `json:"content_type,omitempty"`
+	Metadata           map[string]string `json:"metadata,omitempty"`
+	CacheControl       string            `json:"cache_control,omitempty"`
+	ContentEncoding    string            `json:"content_encoding,omitempty"`
+	ContentDisposition string            `json:"content_disposition,omitempty"`
+	ContentLanguage    string            `json:"content_language,omitempty"`
+	Expires            string            `json:"expires,omitempty"`
+	Modified           int64             `json:"modified,omitempty"` // Unix time in nanoseconds
+
+	// Source is the path that the content had when the record was written.
+	Source string `json:"source,omitempty"`
+	// HashState lets the next Append continue the checksum.
+	HashState []byte `json:"hash_state,omitempty"`
+	// Recorded is the checksum from before another program changed the file. SHA256 is nil then.
+	Recorded []byte `json:"recorded_sha256,omitempty"`
 }
 
-// version is the identity of a file: another file, or another content put into it by other means, has another one. A temporary file keeps its
-// inode until it is named, so two objects of one key never share a version.
+// version identifies a file and its content. A rename keeps it, and a copy or a write changes it.
 func version(fi fs.FileInfo) string {
 	return fmt.Sprintf("%x-%x-%x", fi.ModTime().UnixNano(), fi.Size(), inode(fi))
 }
 
-func metaPath(key string, fi fs.FileInfo) (dir, name string) {
+// metaPrefix returns the beginning of the paths of all records of key.
+func metaPrefix(key string) string {
 	h := sha256.Sum256([]byte(key))
 	sum := hex.EncodeToString(h[:16])
-	dir = path.Join(metaDir, sum[:2])
-	return dir, path.Join(dir, sum+"."+version(fi))
+	return metaDir + "/" + sum[:2] + "/" + sum + "."
 }
 
-// remember writes the attributes of a file that has no name yet.
-func (d *driver) remember(m meta, fi fs.FileInfo) error {
+func metaPath(key string, fi fs.FileInfo) string { return metaPrefix(key) + version(fi) }
+
+// remember writes the record of a file that does not have its final name yet.
+func (d *volume) remember(m meta, fi fs.FileInfo) error {
+	m.Modified = cmp.Or(m.Modified, fi.ModTime().UnixNano())
 	b, err := json.Marshal(m)
 	if err != nil {
 		return err
 	}
-	dir, name := metaPath(m.Key, fi)
-	if err := d.makeDir(dir, false); err != nil {
-		return err
-	}
-	f, err := d.root.OpenFile(name, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
-	if err != nil {
-		return err
-	}
-	_, err = f.Write(b)
-	if err == nil {
-		err = f.Sync()
-	}
-	return errors.Join(err, f.Close())
+	return d.writeSmall(metaPath(m.Key, fi), b)
 }
 
-// forget removes the attributes of a file that is gone. What a crash leaves is never found again, and small.
-func (d *driver) forget(key string, fi fs.FileInfo) {
-	_, name := metaPath(key, fi)
+// forget removes the records and the spare of a file that was deleted or replaced.
+func (d *volume) forget(key string, fi fs.FileInfo) {
+	if fi.Size() >= minSpare && d.local {
+		_ = d.root.Remove(sparePath(key, fi))
+	}
+	name := metaPath(key, fi)
+	record, err := d.root.Lstat(name)
 	_ = d.root.Remove(name)
-}
-
-// attributes returns those of a file by the name of their own. A file that came by other means, or whose attributes are damaged, has none.
-func (d *driver) attributes(key, name string) (meta, bool) {
-	m, ok := d.attrs.get(name)
-	if !ok {
-		if m, ok = d.load(key, name); ok {
-			d.attrs.put(name, m)
-		}
+	d.attrs.remove(name)
+	if err != nil || linkCount(record) > 1 { // The file may have been restored from a backup.
+		d.forgetOthers(key)
 	}
-	return m, ok
 }
 
-func (d *driver) load(key, name string) (m meta, ok bool) {
-	f, err := d.root.Open(name)
+// attributes returns the record at name, or fs.ErrNotExist.
+func (d *volume) attributes(key, name string) (meta, error) {
+	if m, ok := d.attrs.get(name); ok {
+		return m, nil
+	}
+	b, err := d.readSmall(name)
 	if err != nil {
-		return meta{}, false
+		return meta{}, err
 	}
-	defer f.Close()
-	b, err := io.ReadAll(io.LimitReader(f, maxMeta))
-	if err != nil {
-		return meta{}, false
-	}
-	return parse(key, b)
+	m := parse(key, b)
+	d.attrs.put(name, m)
+	return m, nil
 }
 
-func parse(key string, b []byte) (m meta, ok bool) {
-	if json.Unmarshal(b, &m) != nil || m.Key != key || len(m.SHA256) != sha256.Size {
-		return meta{}, false
+// parse decodes a record. A damaged one has no attributes.
+func parse(key string, b []byte) (m meta) {
+	key = string([]rune(key)) // JSON replaces invalid UTF-8 in the same way.
+	if json.Unmarshal(b, &m) != nil || m.Key != key || len(m.lastSum()) != sha256.Size {
+		return meta{}
 	}
-	return m, true
+	return m
 }
 
-// loadNow is load for what is in memory; else errWait. of is the file that they belong to: without attributes it has none if it was not replaced.
-func (d *driver) loadNow(key, name string, of *os.File) (meta, error) {
+// lastSum returns the checksum of the content that the store wrote, or nil.
+func (m meta) lastSum() []byte {
+	if m.SHA256 != nil {
+		return m.SHA256
+	}
+	return m.Recorded
+}
+
+// loadNow reads a record if that is possible without waiting for the storage.
+func (d *volume) loadNow(key, name string) (meta, error) {
 	f, fi, err := d.openNow(name)
-	if errors.Is(err, fs.ErrNotExist) {
-		if conn, err := of.SyscallConn(); err != nil || !isNamed(conn) {
-			return meta{}, errWait
-		}
+	if errors.Is(err, fs.ErrNotExist) && d.hasNoRecordsNow(key) {
 		return meta{}, nil
 	}
 	if err != nil {
@@ -119,41 +128,62 @@ func (d *driver) loadNow(key, name string, of *os.File) (meta, error) {
 	if n, err := readNow(conn, b, 0, d.memory); err != nil || n < len(b) {
 		return meta{}, errWait
 	}
-	m, ok := parse(key, b)
-	if !ok {
-		return meta{}, errWait
+	return parse(key, b), nil
+}
+
+// hasNoRecordsNow reports whether the folder for the records of key is known not to exist.
+func (d *volume) hasNoRecordsNow(key string) bool {
+	f, _, err := d.openNow(path.Dir(metaPrefix(key)))
+	if err == nil {
+		f.Close()
 	}
-	return m, nil
+	return errors.Is(err, fs.ErrNotExist)
 }
 
 func (m meta) object(key string, fi fs.FileInfo) filestore.Object {
-	return filestore.Object{
+	o := filestore.Object{
 		Key: key, Size: fi.Size(), Version: version(fi), Modified: fi.ModTime(),
 		SHA256: bytes.Clone(m.SHA256), ContentType: m.ContentType, Metadata: maps.Clone(m.Metadata),
+		CacheControl: m.CacheControl, ContentEncoding: m.ContentEncoding, Expires: m.Expires,
+		ContentDisposition: m.ContentDisposition, ContentLanguage: m.ContentLanguage,
+		RecordedSHA256: bytes.Clone(m.Recorded),
 	}
+	if m.Modified != 0 {
+		o.Modified = time.Unix(0, m.Modified)
+	}
+	return o
 }
 
-// maxCached bounds the attributes that are kept in memory.
-const maxCached = 2048
+const (
+	maxCached = 2048
+	// missingTTL is how long a file is assumed to have no record. A restore in progress may still
+	// bring one.
+	missingTTL = 2 * time.Second
+)
 
-// attrCache keeps attributes by the name of their file. That name is bound to one content, so what is found is never out of date.
+// attrCache holds records by their paths. A path belongs to one content, so they never go stale.
 type attrCache struct {
 	mu sync.Mutex
-	m  map[string]meta
+	m  map[string]cachedMeta
+}
+
+type cachedMeta struct {
+	meta
+	at time.Time
 }
 
 func (c *attrCache) get(name string) (meta, bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	m, ok := c.m[name]
-	return m, ok
+	e, ok := c.m[name]
+	return e.meta, ok && (e.SHA256 != nil || time.Since(e.at) < missingTTL)
 }
 
 func (c *attrCache) put(name string, m meta) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.m == nil {
-		c.m = map[string]meta{}
+		c.m = map[string]cachedMeta{}
 	}
 	for old := range c.m { // any one
 		if len(c.m) < maxCached {
@@ -161,5 +191,11 @@ func (c *attrCache) put(name string, m meta) {
 		}
 		delete(c.m, old)
 	}
-	c.m[name] = m
+	c.m[name] = cachedMeta{m, time.Now()}
+}
+
+func (c *attrCache) remove(name string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	delete(c.m, name)
 }

@@ -13,8 +13,10 @@ import (
 // resolveCached lets openat2 fail where a part of the path is not in memory.
 const resolveCached = 0x20
 
+const zfsMagic = 0x2fc12fc1
+
 // findNear looks whether the file system is a local one, which opens without asking anybody what is in memory.
-func (d *driver) findNear() error {
+func (d *volume) findNear() error {
 	top, err := d.root.Open(".")
 	if err != nil {
 		return err
@@ -32,15 +34,18 @@ func (d *driver) findNear() error {
 	case unix.TMPFS_MAGIC:
 		d.memory = true
 	case unix.EXT4_SUPER_MAGIC, unix.XFS_SUPER_MAGIC, unix.BTRFS_SUPER_MAGIC, unix.F2FS_SUPER_MAGIC:
+	case unix.OVERLAYFS_SUPER_MAGIC, zfsMagic:
+		d.local = true
+		return top.Close()
 	default:
 		return top.Close()
 	}
-	d.top, d.topConn = top, conn
+	d.local, d.top, d.topConn = true, top, conn
 	return nil
 }
 
 // openNow is open for a path of which everything is in memory, on a local file system, without links in it; else errWait.
-func (d *driver) openNow(name string) (*os.File, fs.FileInfo, error) {
+func (d *volume) openNow(name string) (*os.File, fs.FileInfo, error) {
 	if d.top == nil {
 		return nil, nil, errWait
 	}
@@ -61,7 +66,7 @@ func (d *driver) openNow(name string) (*os.File, fs.FileInfo, error) {
 	f := os.NewFile(uintptr(fd), name)
 	fi, err := f.Stat()
 	if err == nil && !fi.Mode().IsRegular() {
-		err = fs.ErrNotExist
+		err = errWait
 	}
 	if err != nil {
 		return nil, nil, errors.Join(err, f.Close())

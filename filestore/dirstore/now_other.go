@@ -8,9 +8,9 @@ import (
 	"syscall"
 )
 
-func (d *driver) findNear() error { return nil }
+func (d *volume) findNear() error { return nil }
 
-func (d *driver) openNow(string) (*os.File, fs.FileInfo, error) { return nil, nil, errWait }
+func (d *volume) openNow(string) (*os.File, fs.FileInfo, error) { return nil, nil, errWait }
 
 func readNow(syscall.RawConn, []byte, int64, bool) (int, error) { return 0, errWait }
 

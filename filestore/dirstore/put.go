@@ -1,281 +1,150 @@
 package dirstore
 
 import (
-	"bytes"
 	"context"
-	"crypto/rand"
 	"crypto/sha256"
-	"encoding/hex"
 	"errors"
 	"fmt"
 	"io"
 	"io/fs"
 	"os"
 	"path"
-	"path/filepath"
-	"sync"
+	"strings"
 
 	"github.com/nines-go/nines/filestore"
 )
 
-const (
-	putBuffer = 256 << 10
-	attempts  = 100 // of placing a file while other processes remove its empty folder
-)
-
-var putBuffers = sync.Pool{New: func() any { return new([putBuffer]byte) }}
-
-// errIsObject says that a folder of a key is an object.
-var errIsObject = errors.New("is an object")
-
-// Put writes a temporary file on the same file system, makes it and its attributes durable, and gives it its name: by rename, or by link where
-// it must be the first. Readers see the old object or the new one; a crash leaves one of them, and at most a temporary file.
+// Put writes a temporary file, makes it and its record durable, and then renames it, or links it
+// for IfAbsent. Readers see the old object or the new one, also after a crash.
 func (d *driver) Put(ctx context.Context, key string, r io.Reader, opts *filestore.PutOptions) (filestore.Object, error) {
-	switch {
-	case opts.IfMatch != "":
+	if opts.IfMatch != "" {
 		return filestore.Object{}, fmt.Errorf("IfMatch: %w: a shared directory has no compare-and-set", errors.ErrUnsupported)
-	case opts.IfAbsent && !d.canLink:
-		return filestore.Object{}, fmt.Errorf("IfAbsent: %w: this file system has no hard links", errors.ErrUnsupported)
 	}
-	st, err := await(ctx, 0, func() (staged, error) {
-		if opts.IfAbsent { // early; link decides
-			if f, _, err := d.open(ctx, key); err == nil {
-				return staged{}, errors.Join(fs.ErrExist, f.Close())
+	m := meta{
+		Key: key, ContentType: opts.ContentType, Metadata: opts.Metadata,
+		CacheControl: opts.CacheControl, ContentEncoding: opts.ContentEncoding, Expires: opts.Expires,
+		ContentDisposition: opts.ContentDisposition, ContentLanguage: opts.ContentLanguage,
+	}
+	return d.write(ctx, func(st *staged) error {
+		st.meta, st.ifAbsent = m, opts.IfAbsent
+		if opts.IfAbsent {
+			if st.vol.links.Load() == linksUnsupported {
+				return fmt.Errorf("IfAbsent: %w: this file system has no hard links", errors.ErrUnsupported)
+			}
+			if f, _, err := st.vol.openFile(key); err == nil { // This only saves work; the link decides.
+				return errors.Join(fs.ErrExist, f.Close())
 			}
 		}
-		st, err := d.stage(ctx, key, r, opts)
+		if err := st.create(st.vol.onOtherDevice(key)); err != nil {
+			return err
+		}
+		return st.fill(ctx, r, sha256.New(), opts.Size, opts.SHA256)
+	})
+}
+
+// write lets stage produce a temporary file, and then commits it.
+func (d *driver) write(ctx context.Context, stage func(*staged) error) (filestore.Object, error) {
+	st, err := onVolume(ctx, d, 0, func(v *volume) (*staged, error) {
+		v.maintain(ctx)
+		st := &staged{vol: v}
+		err := stage(st)
+		if err == nil {
+			err = st.seal()
+		}
 		if err != nil {
-			d.discard(key, st)
-			return staged{}, err
+			st.discard()
+			if isFull(err) {
+				v.sweep(ctx, 0)
+			}
+			return nil, err
 		}
 		return st, nil
-	}, func(late staged) { d.discard(key, late) })
+	}, (*staged).discard)
 	if err != nil {
 		return filestore.Object{}, err
 	}
-	return await(ctx, patience, func() (filestore.Object, error) { return d.name(ctx, key, st, opts.IfAbsent) }, nil)
+	return await(ctx, patience, func() (filestore.Object, error) {
+		if err := d.checkStill(st); err != nil {
+			st.discard()
+			return filestore.Object{}, err
+		}
+		o, err := st.commit(ctx)
+		if isCrossDevice(err) { // A bind mount or a quota tree has the device number of its parent.
+			if err = st.moveBeside(); err == nil {
+				o, err = st.commit(ctx)
+			}
+		}
+		if err != nil {
+			st.discard()
+		}
+		return o, err
+	}, nil)
 }
 
-// name gives a staged content its name, or discards it.
-func (d *driver) name(ctx context.Context, key string, st staged, first bool) (filestore.Object, error) {
-	old, _ := d.root.Lstat(filepath.FromSlash(key))
-	if err := d.place(ctx, st.temp, key, first); err != nil {
-		if now, statErr := d.root.Lstat(filepath.FromSlash(key)); statErr != nil || !os.SameFile(now, st.info) {
-			d.discard(key, st)
-		}
+// commit gives the staged file its name.
+func (st *staged) commit(ctx context.Context) (filestore.Object, error) {
+	d, key, temp := st.vol, st.meta.Key, st.meta.Source
+	old, _ := d.root.Lstat(key)
+	if st.extends != nil {
+		st.keepSpare()
+	}
+	if err := d.place(ctx, temp, st.info, key, st.ifAbsent); err != nil {
 		return filestore.Object{}, err
 	}
-	if first {
-		_ = d.root.Remove(st.temp) // a linked file still has its temporary name
+	if st.ifAbsent || !strings.HasPrefix(temp, tempDir) {
+		d.removeTemp(temp)
 	}
 	if old != nil && version(old) != version(st.info) {
 		d.forget(key, old)
 	}
+	if key == storeIDFile {
+		_ = d.readIdentity() // The directory's own ID serves if this fails.
+	}
 	return st.meta.object(key, st.info), nil
 }
 
-// staged is a content under a temporary name, durable, with its attributes.
-type staged struct {
-	temp string
-	info fs.FileInfo
-	meta meta
-}
-
-// discard removes what a Put that failed has written.
-func (d *driver) discard(key string, st staged) {
-	if st.temp != "" {
-		_ = d.root.Remove(st.temp)
+// place durably renames the file from, described by fi, to key. With ifAbsent it links it instead.
+func (d *volume) place(ctx context.Context, from string, fi fs.FileInfo, key string, ifAbsent bool) error {
+	dir, publish := path.Dir(key), d.root.Rename
+	if ifAbsent {
+		publish = d.root.Link
 	}
-	if st.info != nil {
-		d.forget(key, st.info)
-	}
-}
-
-// stage writes a temporary file. The sum is computed beside the writing, the attributes are made durable beside the content.
-func (d *driver) stage(ctx context.Context, key string, r io.Reader, opts *filestore.PutOptions) (st staged, err error) {
-	name, f, err := d.temp()
-	if err != nil {
-		return st, err
-	}
-	st.temp = name
-	n, sum, err := write(ctx, f, r)
-	if err == nil {
-		err = promised(opts, n, sum)
-	}
-	if err != nil {
-		return st, errors.Join(err, f.Close())
-	}
-	st.meta = meta{Key: key, SHA256: sum, ContentType: opts.ContentType, Metadata: opts.Metadata}
-	if st.info, err = f.Stat(); err == nil {
-		var wg sync.WaitGroup
-		var remembered error
-		wg.Go(func() { remembered = d.remember(st.meta, st.info) })
-		err = f.Sync()
-		wg.Wait()
-		err = errors.Join(err, remembered)
-	}
-	if err == nil { // a file system that sets the time when it writes through has another identity only now
-		var now fs.FileInfo
-		if now, err = f.Stat(); err == nil && version(now) != version(st.info) {
-			d.forget(key, st.info)
-			st.info = now
-			err = d.remember(st.meta, now)
-		}
-	}
-	return st, errors.Join(err, f.Close())
-}
-
-func promised(opts *filestore.PutOptions, n int64, sum []byte) error {
-	switch {
-	case opts.Size != 0 && n != opts.Size:
-		return fmt.Errorf("%w: %d bytes came, %d were promised", filestore.ErrCorrupt, n, opts.Size)
-	case opts.SHA256 != nil && !bytes.Equal(opts.SHA256, sum):
-		return fmt.Errorf("%w: the SHA-256 is %x", filestore.ErrCorrupt, sum)
-	}
-	return nil
-}
-
-// write copies r to f and returns the number of bytes and their sum, which another goroutine computes.
-func write(ctx context.Context, f *os.File, r io.Reader) (int64, []byte, error) {
-	type piece struct {
-		buf *[putBuffer]byte
-		n   int
-	}
-	h := sha256.New()
-	pieces, free := make(chan piece, 1), make(chan *[putBuffer]byte, 2)
-	for range cap(free) {
-		free <- putBuffers.Get().(*[putBuffer]byte)
-	}
-	var wg sync.WaitGroup
-	wg.Go(func() {
-		for p := range pieces {
-			h.Write(p.buf[:p.n])
-			free <- p.buf
-		}
-	})
-	var total int64
 	var err error
-	for ended := false; err == nil && !ended; {
-		if err = ctx.Err(); err != nil {
-			break
-		}
-		buf := <-free
-		var n int
-		n, ended, err = fill(r, buf[:])
-		if err == nil && n > 0 {
-			pieces <- piece{buf, n}
-			_, err = f.Write(buf[:n])
-			total += int64(n)
-			startWriting(f, total-int64(n), int64(n))
-			continue
-		}
-		free <- buf
-	}
-	close(pieces)
-	wg.Wait()
-	for range cap(free) {
-		putBuffers.Put(<-free)
-	}
-	return total, h.Sum(nil), err
-}
-
-// fill reads until b is full or r ends. Unlike io.ReadFull it does not take an unexpected end that r itself reports, as a request's body does
-// when its client goes away, for the end.
-func fill(r io.Reader, b []byte) (n int, ended bool, err error) {
-	for n < len(b) && err == nil {
-		var m int
-		m, err = r.Read(b[n:])
-		n += m
-	}
-	if err == io.EOF {
-		return n, true, nil
-	}
-	return n, false, err
-}
-
-// place gives the temporary file its name and makes that durable.
-func (d *driver) place(ctx context.Context, temp, key string, first bool) error {
-	name, dir := filepath.FromSlash(key), path.Dir(key)
-	var err error
-	for try := range attempts {
+	for range attempts {
 		if err := ctx.Err(); err != nil {
 			return err
 		}
-		// Where a cache says that the folder is there and the storage does not, only making it helps.
-		if err = d.makeDir(dir, try > 0); errors.Is(err, fs.ErrNotExist) {
-			continue
-		}
-		if err != nil {
-			break
-		}
-		if first {
-			err = d.root.Link(temp, name)
-		} else {
-			err = d.root.Rename(temp, name)
-		}
-		if err == nil || first && errors.Is(err, fs.ErrExist) && d.same(temp, name) {
+		if err = publish(from, key); err == nil {
 			return d.syncDir(dir)
 		}
-		if fi, statErr := d.root.Lstat(name); statErr == nil && fi.IsDir() { // an empty folder is no object
-			if err := d.removeDir(key); err != nil && !isNotDir(err) && !errors.Is(err, fs.ErrNotExist) { // those two: another Put was first
+		now, statErr := d.root.Lstat(key)
+		if statErr == nil && os.SameFile(now, fi) { // NFS sent the request twice.
+			return d.syncDir(dir)
+		}
+		if statErr == nil && now.IsDir() { // An empty folder is not an object.
+			if err := d.removeDir(key); errors.Is(err, fs.ErrExist) || isBusy(err) {
 				return fmt.Errorf("%w: there are objects below it", filestore.ErrInvalidKey)
+			} else if err != nil && !errors.Is(absent(err), fs.ErrNotExist) {
+				return err
 			}
 			continue
 		}
 		if !errors.Is(err, fs.ErrNotExist) {
 			break
 		}
+		if _, err := d.root.Lstat(from); err != nil {
+			return err
+		}
+		if dirErr := d.makeDir(dir, true); dirErr != nil && !errors.Is(dirErr, fs.ErrNotExist) {
+			err = dirErr
+			break
+		}
 	}
-	if isNotDir(err) || errors.Is(err, errIsObject) || dir != "." && d.throughLink(dir) {
-		return fmt.Errorf("%w: a part of it is an object", filestore.ErrInvalidKey)
+	if isNotDir(err) || isBadLink(err) && d.throughLink(dir) {
+		return errIsObject
 	}
 	if errors.Is(err, fs.ErrExist) {
 		return fs.ErrExist
 	}
 	return err
-}
-
-// same reports whether both names are one file: a network file system that sends a request twice answers the second link with "exists".
-func (d *driver) same(temp, name string) bool {
-	a, errA := d.root.Lstat(temp)
-	b, errB := d.root.Lstat(name)
-	return errA == nil && errB == nil && os.SameFile(a, b)
-}
-
-// makeDir makes a folder and those above it, each durable. With force it does not believe that one is there.
-func (d *driver) makeDir(dir string, force bool) error {
-	if dir == "." {
-		return nil
-	}
-	if !force {
-		if fi, err := d.root.Stat(filepath.FromSlash(dir)); err == nil && fi.IsDir() {
-			return nil
-		}
-	}
-	if err := d.makeDir(path.Dir(dir), force); err != nil {
-		return err
-	}
-	if err := d.root.Mkdir(filepath.FromSlash(dir), 0o700); errors.Is(err, fs.ErrExist) {
-		fi, err := d.root.Stat(filepath.FromSlash(dir))
-		switch {
-		case err != nil: // another process made it and removed it again: fs.ErrNotExist
-			return err
-		case !fi.IsDir():
-			return errIsObject
-		}
-		return nil
-	} else if err != nil {
-		return err
-	}
-	return d.syncDir(path.Dir(dir))
-}
-
-func (d *driver) temp() (string, *os.File, error) {
-	b := make([]byte, 16)
-	if _, err := rand.Read(b); err != nil {
-		return "", nil, err
-	}
-	name := path.Join(tempDir, hex.EncodeToString(b))
-	f, err := d.root.OpenFile(name, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
-	return name, f, err
 }

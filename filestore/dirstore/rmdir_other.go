@@ -8,7 +8,7 @@ import (
 )
 
 // removeDir removes an empty folder. A file that takes its place between the look and the removal cannot be told from it here.
-func (d *driver) removeDir(dir string) error {
+func (d *volume) removeDir(dir string) error {
 	if fi, err := d.root.Lstat(filepath.FromSlash(dir)); err == nil && !fi.IsDir() {
 		return fs.ErrNotExist
 	}

@@ -10,7 +10,7 @@ import (
 )
 
 // removeDir removes an empty folder. Unlike os.Root.Remove it leaves a file alone, which another process may have put in its place.
-func (d *driver) removeDir(dir string) error {
+func (d *volume) removeDir(dir string) error {
 	parent, err := d.root.OpenFile(path.Dir(dir), os.O_RDONLY|nonblock, 0)
 	if err != nil {
 		return err

@@ -1,0 +1,125 @@
+package dirstore
+
+import (
+	"bytes"
+	"context"
+	"crypto/sha256"
+	"encoding"
+	"errors"
+	"fmt"
+	"hash"
+	"io"
+	"io/fs"
+	"os"
+	"path"
+
+	"github.com/nines-go/nines/filestore"
+)
+
+// Appending in place would show readers half of a piece, and copying the object for each piece
+// takes quadratic time. Append therefore alternates between two files. The file that it replaces is
+// kept as a spare, which lacks only the last piece. The next Append extends the spare and renames
+// it into place. Readers that still have the spare open stop at its former size.
+
+const (
+	minSpare    = 64 << 10 // Smaller objects are simply copied.
+	spareSuffix = ".spare"
+)
+
+// sparePath returns the path of the file that holds a beginning of the content fi of key.
+func sparePath(key string, fi fs.FileInfo) string {
+	return path.Join(tempDir, path.Base(metaPath(key, fi))+spareSuffix)
+}
+
+// keepsSpares is false on a network file system, where another machine's cache could go on
+// resolving the key to the spare.
+func (d *volume) keepsSpares() bool { return d.local && d.links.Load() == linksWork }
+
+func (d *driver) Append(ctx context.Context, key string, r io.Reader, opts *filestore.AppendOptions) (filestore.Object, error) {
+	return d.write(ctx, func(st *staged) error {
+		old, err := st.vol.open(ctx, key)
+		if err != nil {
+			return err
+		}
+		defer old.file.Close()
+		if size := old.info.Size(); opts.At != 0 && opts.At != size {
+			return fmt.Errorf("%w: it has %d bytes, not %d", filestore.ErrPrecondition, size, opts.At)
+		}
+		h, err := resumeHash(old)
+		if err != nil {
+			return err
+		}
+		st.meta, st.extends = old.meta, old.info
+		st.meta.Key, st.meta.Modified, st.meta.Recorded = key, 0, nil
+		if err := st.copyFrom(old); err != nil {
+			return err
+		}
+		if err := st.fill(ctx, r, h, opts.Size, nil); err != nil {
+			return err
+		}
+		st.meta.HashState, err = h.(encoding.BinaryMarshaler).MarshalBinary()
+		return err
+	})
+}
+
+// resumeHash returns a hash that has consumed the content of o.
+func resumeHash(o opened) (hash.Hash, error) {
+	h := sha256.New()
+	err := h.(encoding.BinaryUnmarshaler).UnmarshalBinary(o.meta.HashState)
+	if err != nil || !bytes.Equal(h.Sum(nil), o.meta.SHA256) {
+		h.Reset()
+		_, err = io.Copy(h, io.NewSectionReader(o.file, 0, o.info.Size()))
+	}
+	return h, err
+}
+
+// copyFrom starts the staged file with the content of old. On Linux the copy uses copy_file_range,
+// which NFS 4.2 and SMB 3 can carry out on the server.
+func (st *staged) copyFrom(old opened) error {
+	if !st.claimSpare() {
+		if err := st.create(st.vol.onOtherDevice(st.meta.Key)); err != nil {
+			return err
+		}
+	}
+	have, err := st.file.Seek(0, io.SeekEnd)
+	if err == nil {
+		_, err = old.file.Seek(have, io.SeekStart)
+	}
+	if err == nil {
+		_, err = io.CopyN(st.file, old.file, old.info.Size()-have)
+	}
+	if err == io.EOF || isStale(err) {
+		return errors.Join(errReplaced, err)
+	}
+	return err
+}
+
+var errReplaced = fmt.Errorf("%w: it was replaced during the append", filestore.ErrPrecondition)
+
+// claimSpare makes the spare the staged file. Of concurrent callers, only one can rename it.
+func (st *staged) claimSpare() bool {
+	d, name := st.vol, newTempName()
+	if !d.keepsSpares() || d.root.Rename(sparePath(st.meta.Key, st.extends), name) != nil {
+		return false
+	}
+	// Another link may belong to a backup made with cp -l, which must not change.
+	if fi, err := d.root.Lstat(name); err == nil && linkCount(fi) == 1 && fi.Size() <= st.extends.Size() {
+		if f, err := d.root.OpenFile(name, os.O_WRONLY, 0); err == nil {
+			st.meta.Source, st.file = name, f
+			return true
+		}
+	}
+	d.removeTemp(name)
+	return false
+}
+
+// keepSpare keeps the file that the staged one extends, if the key still has that file.
+func (st *staged) keepSpare() {
+	d, name := st.vol, sparePath(st.meta.Key, st.info)
+	if !d.keepsSpares() || st.extends.Size() < minSpare || d.root.Link(st.meta.Key, name) != nil {
+		return
+	}
+	if fi, err := d.root.Lstat(name); err != nil || version(fi) != version(st.extends) {
+		d.removeTemp(name)
+	}
+}

@@ -1,0 +1,99 @@
+//go:build linux
+
+package dirstore_test
+
+import (
+	"fmt"
+	"io"
+	"os"
+	"strings"
+	"sync"
+	"syscall"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/nines-go/nines/filestore"
+	"github.com/nines-go/nines/filestore/internal/nastest"
+)
+
+func bytesWritten(t *testing.T) (n int) {
+	b, err := os.ReadFile("/proc/self/io")
+	require.NoError(t, err)
+	_, err = fmt.Sscanf(string(b), "rchar: %d\nwchar: %d", new(int), &n)
+	require.NoError(t, err)
+	return n
+}
+
+func appendPiece(t *testing.T, s *filestore.Store, i int) string {
+	piece := strings.Repeat(string(rune('0'+i)), 64<<10)
+	_, err := s.Append(t.Context(), "k", strings.NewReader(piece), nil)
+	assert.NoError(t, err)
+	return piece
+}
+
+func TestAppendTakesLinearWork(t *testing.T) {
+	dir := nastest.Scratch(t)
+	nodes := []*filestore.Store{open(t, dir), open(t, dir)}
+	put(t, nodes[0], "k", "", "text/plain")
+	var want strings.Builder
+	before := bytesWritten(t)
+	for i := range 40 {
+		want.WriteString(appendPiece(t, nodes[i%2], i))
+	}
+	require.Less(t, bytesWritten(t)-before, 3*want.Len())
+	requireObject(t, nodes[0], "k", want.String(), "text/plain")
+	require.NoError(t, nodes[0].Delete(t.Context(), "k"))
+	require.Empty(t, glob(t, dir, ".nines/tmp/*"))
+}
+
+func TestAppendLeavesEarlierVersionsIntact(t *testing.T) {
+	ctx, dir := t.Context(), nastest.Scratch(t)
+	s := open(t, dir)
+	put(t, s, "k", "", "text/plain")
+	opened := appendPiece(t, s, 0)
+	r, _, err := s.Get(ctx, "k", nil)
+	require.NoError(t, err)
+	defer r.Close()
+	linked := opened + appendPiece(t, s, 1)
+	require.NoError(t, os.Link(dir+"/k", dir+"/backup"))
+	all := linked + appendPiece(t, s, 2) + appendPiece(t, s, 3)
+	_, err = s.Append(ctx, "k", strings.NewReader("short"), &filestore.AppendOptions{Size: 9})
+	require.ErrorIs(t, err, filestore.ErrCorrupt)
+	requireObject(t, s, "k", all+appendPiece(t, s, 4), "text/plain")
+
+	b, err := io.ReadAll(r)
+	require.NoError(t, err)
+	require.True(t, string(b) == opened)
+	b, err = os.ReadFile(dir + "/backup")
+	require.NoError(t, err)
+	require.True(t, string(b) == linked)
+}
+
+func TestConcurrentAppendsAreNeverTorn(t *testing.T) {
+	s := open(t, nastest.Scratch(t))
+	put(t, s, "k", "", "text/plain")
+	var wg sync.WaitGroup
+	for i := range 4 {
+		wg.Go(func() {
+			for range 10 {
+				appendPiece(t, s, i)
+				p, err := filestore.Verify(t.Context(), s, nil)
+				assert.NoError(t, err)
+				assert.EqualValues(t, 1, p.Copied)
+			}
+		})
+	}
+	wg.Wait()
+}
+
+func TestFullDiskReleasesSpares(t *testing.T) {
+	s := open(t, mount(t, "tmpfs", t.TempDir(), 0, "size=1m"))
+	text := strings.Repeat("x", 400<<10)
+	put(t, s, "k", text, "")
+	appendPiece(t, s, 0)
+	_, err := s.WriteFile(t.Context(), "other", []byte(text), nil)
+	require.ErrorIs(t, err, syscall.ENOSPC)
+	put(t, s, "other", text, "")
+}

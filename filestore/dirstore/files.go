@@ -1,0 +1,138 @@
+package dirstore
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path"
+	"strings"
+
+	"github.com/nines-go/nines/filestore"
+)
+
+// attempts limits the retries while other processes keep removing an empty folder.
+const attempts = 100
+
+var errIsObject = fmt.Errorf("%w: a part of it is an object", filestore.ErrInvalidKey)
+
+// create creates a new file with the configured mode, and its folder if necessary.
+func (d *volume) create(name string) (f *os.File, err error) {
+	for range attempts {
+		f, err = d.root.OpenFile(name, os.O_RDWR|os.O_CREATE|os.O_EXCL, cmp.Or(d.cfg.FileMode, 0o600))
+		if !errors.Is(err, fs.ErrNotExist) {
+			break
+		}
+		if err := d.makeDir(path.Dir(name), true); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return nil, err
+		}
+	}
+	if err == nil && d.cfg.FileMode != 0 {
+		if err := f.Chmod(d.cfg.FileMode); err != nil {
+			return nil, errors.Join(err, f.Close())
+		}
+	}
+	return f, err
+}
+
+// writeSmall durably writes one of the store's own files. Writing the same bytes again does not
+// disturb a concurrent reader.
+func (d *volume) writeSmall(name string, b []byte) error {
+	f, err := d.create(name)
+	existed := errors.Is(err, fs.ErrExist)
+	if existed {
+		f, err = d.root.OpenFile(name, os.O_WRONLY, 0)
+	}
+	if err != nil {
+		return err
+	}
+	if _, err = f.Write(b); err == nil && existed {
+		err = f.Truncate(int64(len(b)))
+	}
+	if err == nil {
+		err = f.Sync()
+	}
+	return errors.Join(err, f.Close())
+}
+
+func (d *volume) readSmall(name string) ([]byte, error) {
+	f, err := d.root.Open(name)
+	if err != nil {
+		return nil, absent(err)
+	}
+	defer f.Close()
+	return io.ReadAll(io.LimitReader(f, maxMeta))
+}
+
+// names returns up to n names from a folder, or all if n is 0. A missing folder has none.
+func (d *volume) names(dir string, n int) ([]string, error) {
+	f, err := d.root.Open(dir)
+	if errors.Is(absent(err), fs.ErrNotExist) {
+		return nil, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close()
+	return f.Readdirnames(n)
+}
+
+// makeDir durably creates a folder and its parents. With force it does not trust a cache that says
+// that they exist. It returns fs.ErrNotExist if another process removed one of them meanwhile.
+func (d *volume) makeDir(dir string, force bool) error {
+	if dir == "." {
+		return nil
+	}
+	if !force {
+		if fi, err := d.root.Stat(dir); err == nil && fi.IsDir() {
+			return nil
+		}
+	}
+	if err := d.makeDir(path.Dir(dir), force); err != nil {
+		return err
+	}
+	err := d.root.Mkdir(dir, cmp.Or(d.cfg.DirMode.Perm(), 0o700))
+	existed := errors.Is(err, fs.ErrExist)
+	if err != nil && !existed {
+		return err
+	}
+	fi, err := d.root.Stat(dir)
+	switch {
+	case err != nil:
+		return err
+	case !fi.IsDir():
+		return errIsObject
+	case existed:
+		return nil
+	case fi.Mode()&d.cfg.DirMode != d.cfg.DirMode:
+		if err := d.root.Chmod(dir, d.cfg.DirMode|fi.Mode()&fs.ModeSetgid); err != nil {
+			return err
+		}
+	}
+	return d.syncDir(path.Dir(dir))
+}
+
+// syncDir makes the entries of a folder durable.
+func (d *volume) syncDir(dir string) error {
+	f, err := d.root.Open(dir)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil // Another process has removed the empty folder.
+	}
+	if err != nil {
+		return err
+	}
+	err = f.Sync()
+	if errors.Is(err, errors.ErrUnsupported) || isInvalid(err) {
+		err = nil // Some network file systems write folders through and cannot sync them.
+	}
+	return errors.Join(err, f.Close())
+}
+
+// prune removes a folder and its parents as far as they are empty.
+func (d *volume) prune(dir string) {
+	for dir != "." && !strings.HasPrefix(dir+"/", filestore.Reserved) && d.removeDir(dir) == nil {
+		dir = path.Dir(dir)
+	}
+}

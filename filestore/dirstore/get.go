@@ -1,0 +1,184 @@
+package dirstore
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"syscall"
+
+	"github.com/nines-go/nines/filestore"
+)
+
+// reopen limits the attempts to open an object that is being replaced.
+const reopen = 20
+
+// opened is an object's open file and its attributes.
+type opened struct {
+	file *os.File
+	info fs.FileInfo
+	meta meta
+}
+
+// Get opens the file. The reader keeps that content even if the object is replaced or deleted.
+func (d *driver) Get(ctx context.Context, key string, opts *filestore.GetOptions) (io.ReadCloser, filestore.Object, error) {
+	v := d.current.Load()
+	o, err := v.openCached(key)
+	cached := err == nil
+	if !cached {
+		o, err = onVolume(ctx, d, 0, func(v *volume) (opened, error) { return v.open(ctx, key) },
+			func(late opened) { late.file.Close() })
+	}
+	if err != nil {
+		return nil, filestore.Object{}, err
+	}
+	return v.newContent(ctx, o.file, o.info, cached, opts), o.meta.object(key, o.info), nil
+}
+
+func (d *driver) Stat(ctx context.Context, key string) (filestore.Object, error) {
+	if o, err := d.current.Load().openCached(key); err == nil {
+		return o.meta.object(key, o.info), o.file.Close()
+	}
+	return onVolume(ctx, d, 0, func(v *volume) (filestore.Object, error) { return v.stat(ctx, key) }, nil)
+}
+
+// openCached opens an object if that is possible without waiting for the storage.
+func (d *volume) openCached(key string) (opened, error) {
+	if !d.recentlyChecked() {
+		return opened{}, errWait
+	}
+	f, fi, err := d.openNow(key)
+	if err != nil {
+		return opened{}, err
+	}
+	name := metaPath(key, fi)
+	m, ok := d.attrs.get(name)
+	if !ok {
+		if m, err = d.loadNow(key, name); err != nil {
+			return opened{}, errors.Join(err, f.Close())
+		}
+		d.attrs.put(name, m)
+	}
+	return opened{f, fi, m}, nil
+}
+
+// open opens an object. On a network file system this asks the server, whereas a stat may not.
+// A file without a record is opened twice, because its record is also gone if another writer has
+// just replaced it.
+func (d *volume) open(ctx context.Context, key string) (o opened, err error) {
+	var searched string
+	var found meta
+	for try := 0; try < reopen && ctx.Err() == nil; try++ {
+		if o.file, o.info, err = d.openFile(key); err != nil {
+			if !d.replaced(key, err) {
+				return opened{}, err
+			}
+			continue
+		}
+		name := metaPath(key, o.info)
+		if o.meta, err = d.attributes(key, name); err == nil {
+			return o, nil
+		}
+		if errors.Is(err, fs.ErrNotExist) {
+			if name == searched {
+				o.meta = found
+				d.attrs.put(name, found)
+				return o, nil
+			}
+			if found, err = d.searchOnce(key, o.file, o.info); err == nil {
+				searched = name
+			}
+		}
+		if err = errors.Join(err, o.file.Close()); err != nil && !isStale(err) {
+			return opened{}, fmt.Errorf("%w: %w", errAttributes, err)
+		}
+	}
+	if err = errors.Join(err, ctx.Err()); err == nil {
+		err = fmt.Errorf("%w: it is replaced all the time", filestore.ErrPrecondition)
+	}
+	return opened{}, err
+}
+
+var errAttributes = errors.New("its attributes cannot be read")
+
+// replaced reports whether opening key failed because another file took its place.
+func (d *volume) replaced(key string, err error) bool {
+	if !errors.Is(err, fs.ErrNotExist) {
+		return isStale(err)
+	}
+	fi, err := d.root.Lstat(key)
+	return err == nil && fi.Mode().IsRegular()
+}
+
+// openFile opens a regular file. Anything else is not an object.
+func (d *volume) openFile(key string) (*os.File, fs.FileInfo, error) {
+	f, err := d.root.OpenFile(key, os.O_RDONLY|nonblock, 0) // Opening a pipe would block.
+	if err != nil {
+		return nil, nil, d.absent(key, err)
+	}
+	fi, err := f.Stat()
+	if err == nil && !fi.Mode().IsRegular() {
+		err = fs.ErrNotExist
+	}
+	if err != nil {
+		f.Close()
+		return nil, nil, err
+	}
+	return f, fi, nil
+}
+
+func (d *volume) stat(ctx context.Context, key string) (filestore.Object, error) {
+	fi, err := d.root.Stat(key)
+	for try := 1; isStale(err) && try < reopen && ctx.Err() == nil; try++ {
+		fi, err = d.root.Stat(key)
+	}
+	if err != nil {
+		return filestore.Object{}, d.absent(key, err)
+	}
+	if !fi.Mode().IsRegular() {
+		return filestore.Object{}, fs.ErrNotExist
+	}
+	if m, err := d.attributes(key, metaPath(key, fi)); err == nil {
+		return m.object(key, fi), nil
+	}
+	o, err := d.open(ctx, key)
+	if errors.Is(err, fs.ErrPermission) && !errors.Is(err, errAttributes) {
+		return meta{}.object(key, fi), nil // Another user's file can still be listed.
+	}
+	if err != nil {
+		return filestore.Object{}, err
+	}
+	return o.meta.object(key, o.info), o.file.Close()
+}
+
+// absent returns fs.ErrNotExist for a path that cannot be a regular file.
+func absent(err error) error {
+	if isNotDir(err) || isNoDevice(err) || errors.Is(err, syscall.ENAMETOOLONG) {
+		return fs.ErrNotExist
+	}
+	return err
+}
+
+// absent also returns fs.ErrNotExist for a key that leaves the store through a symbolic link.
+func (d *volume) absent(key string, err error) error {
+	if err = absent(err); isBadLink(err) && d.throughLink(key) {
+		return fs.ErrNotExist
+	}
+	return err
+}
+
+// throughLink reports whether any segment of key is a symbolic link.
+func (d *volume) throughLink(key string) bool {
+	for i := range key + "/" {
+		if i == len(key) || key[i] == '/' {
+			if fi, err := d.root.Lstat(key[:i]); err != nil {
+				return false
+			} else if fi.Mode()&fs.ModeSymlink != 0 {
+				return true
+			}
+		}
+	}
+	return false
+}

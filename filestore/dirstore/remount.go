@@ -1,0 +1,120 @@
+package dirstore
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"time"
+
+	"github.com/nines-go/nines/filestore"
+)
+
+const (
+	storeIDFile = filestore.Reserved + "store-id"     // written by filestore.Proof
+	dirIDFile   = filestore.Reserved + "directory-id" // written by Open
+
+	// recheckInterval is how long cached files are read without checking where Config.Dir leads.
+	recheckInterval = 100 * time.Millisecond
+	// reopenInterval limits how often errors cause an unchanged directory to be opened again.
+	reopenInterval = time.Second
+)
+
+// identity tells one store from another. Either ID may be missing.
+type identity struct{ store, dir string }
+
+func (a identity) matches(b identity) bool {
+	if a.store != "" && b.store != "" {
+		return a.store == b.store
+	}
+	return a == identity{} || a.dir != "" && a.dir == b.dir
+}
+
+// readIdentity reads the IDs. It keeps an ID whose file has disappeared.
+func (d *volume) readIdentity() error {
+	id := *cmp.Or(d.id.Load(), &identity{})
+	for name, value := range map[string]*string{storeIDFile: &id.store, dirIDFile: &id.dir} {
+		b, err := d.readSmall(name)
+		if err == nil {
+			*value = string(b)
+		} else if !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, fs.ErrPermission) {
+			return err
+		}
+	}
+	d.id.Store(&id)
+	return nil
+}
+
+// volume returns the directory that Config.Dir leads to now, if it holds the same store as before.
+// It blocks while the storage hangs.
+func (d *driver) volume() (*volume, error) {
+	old := d.current.Load()
+	fi, err := os.Stat(d.cfg.Dir)
+	age := time.Since(old.opened)
+	unchanged := err == nil && os.SameFile(fi, old.info) ||
+		errors.Is(err, fs.ErrPermission) // The process has dropped privileges since Open.
+	if unchanged && (age < reopenInterval || err != nil || !old.suspect.Swap(false)) {
+		old.checked.Store(int64(age))
+		return old, nil
+	}
+	old.checked.Store(int64(-recheckInterval))
+	v, err := openVolume(d.cfg)
+	if errors.Is(err, fs.ErrNotExist) { // Callers must not take this for a missing object.
+		return nil, d.wrongStore("no longer exists")
+	}
+	if err != nil {
+		return nil, err
+	}
+	if !unchanged && (!old.id.Load().matches(*v.id.Load()) || v.isEmpty()) {
+		return nil, errors.Join(d.wrongStore("is now empty or holds another store"), v.close())
+	}
+	if old.links.Load() != linksUnknown && v.prepare() != nil && unchanged {
+		v.links.Store(old.links.Load())
+	}
+	if !d.current.CompareAndSwap(old, v) {
+		return d.current.Load(), v.close()
+	}
+	return v, nil // Calls in flight still use old, so closing it is left to the garbage collector.
+}
+
+func (d *driver) wrongStore(state string) error {
+	return fmt.Errorf("%w: the directory %q %s: mount the original again, or restart the process",
+		filestore.ErrNotShared, d.cfg.Dir, state)
+}
+
+func (d *volume) isEmpty() bool {
+	names, _ := d.names(".", 1)
+	return len(names) == 0
+}
+
+// recentlyChecked reports whether Config.Dir led to this volume a moment ago.
+func (d *volume) recentlyChecked() bool {
+	return time.Since(d.opened)-time.Duration(d.checked.Load()) < recheckInterval
+}
+
+// onVolume calls do with the current volume. The other arguments are those of await.
+func onVolume[T any](ctx context.Context, d *driver, further time.Duration,
+	do func(*volume) (T, error), late func(T),
+) (T, error) {
+	return await(ctx, further, func() (result T, err error) {
+		v, err := d.volume()
+		if err != nil {
+			return result, err
+		}
+		if result, err = do(v); isBadMount(err) {
+			v.suspect.Store(true) // A new mount can have the device number of the old one.
+		}
+		return result, err
+	}, late)
+}
+
+// checkStill returns an error if Config.Dir no longer leads to the directory of a staged file.
+func (d *driver) checkStill(st *staged) error {
+	v, err := d.volume()
+	if err == nil && !os.SameFile(v.info, st.vol.info) {
+		err = errors.New("the directory was remounted during the write: try again")
+	}
+	return err
+}

@@ -1,0 +1,65 @@
+package dirstore
+
+import (
+	"context"
+	"errors"
+	"io/fs"
+	"os"
+	"path"
+	"time"
+)
+
+// Rename moves the file. It returns errors.ErrUnsupported, so that the Store copies instead, for a
+// symbolic link, for two names of one file and across mounts.
+func (d *driver) Rename(ctx context.Context, from, to string) error {
+	_, err := onVolume(ctx, d, patience, func(v *volume) (struct{}, error) {
+		return struct{}{}, v.move(ctx, from, to)
+	}, nil)
+	return err
+}
+
+func (d *volume) move(ctx context.Context, from, to string) error {
+	src, err := d.open(ctx, from)
+	if err != nil {
+		return err
+	}
+	src.file.Close()
+	old, _ := d.root.Lstat(to)
+	if d.throughLink(from) || old != nil && os.SameFile(old, src.info) {
+		return errors.ErrUnsupported
+	}
+	if err = d.rememberMove(src.meta, src.info, from, to); err == nil {
+		err = d.place(ctx, from, src.info, to, false)
+	}
+	if err != nil {
+		d.forgetUnplaced(to, src.info)
+		if isCrossDevice(err) {
+			return errors.ErrUnsupported
+		}
+		return err
+	}
+	moved := src.info
+	if now, err := d.root.Lstat(to); err == nil && version(now) != version(moved) {
+		// If another writer replaced from just before the rename, its file was moved.
+		if m, err := d.attributes(from, metaPath(from, now)); err == nil {
+			if err := d.rememberMove(m, now, from, to); err != nil {
+				return err
+			}
+			d.forgetUnplaced(to, moved)
+			moved = now
+		}
+	}
+	if old != nil && version(old) != version(moved) {
+		d.forget(to, old)
+	}
+	return d.finishRemoval(path.Dir(from), map[string]fs.FileInfo{from: moved})
+}
+
+// rememberMove records a file under its new key, with a new time as on other storages.
+func (d *volume) rememberMove(m meta, fi fs.FileInfo, from, to string) error {
+	if m.lastSum() == nil {
+		return nil
+	}
+	m.Key, m.Source, m.Modified = to, from, time.Now().UnixNano()
+	return d.remember(m, fi)
+}

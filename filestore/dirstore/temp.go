@@ -1,0 +1,100 @@
+package dirstore
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"io/fs"
+	"os"
+	"path"
+	"strings"
+	"time"
+)
+
+const (
+	staleTemp     = 24 * time.Hour // An older temporary file was left by a process that died.
+	staleSpare    = time.Hour      // An older spare belongs to an object that no longer grows.
+	sweepInterval = 10 * time.Minute
+
+	// A file cannot be renamed into a nested mount, so there the temporary file is created beside
+	// its destination. The control character keeps its name from being a valid key. A pointer file
+	// in tempDir holds its path, so that sweep finds it after a crash.
+	besidePrefix  = ".nines-tmp\x7f"
+	pointerSuffix = ".pointer"
+)
+
+func newTempName() string { return path.Join(tempDir, rand.Text()) }
+
+// createTemp creates a temporary file in tempDir or, if beside is set, in the folder of key.
+func (d *volume) createTemp(key string, beside bool) (name string, f *os.File, err error) {
+	name = newTempName()
+	if beside {
+		pointer := name + pointerSuffix
+		name = path.Join(path.Dir(key), besidePrefix+path.Base(name))
+		err = d.writeSmall(pointer, []byte(name))
+	}
+	if err == nil {
+		f, err = d.create(name)
+	}
+	if err != nil {
+		d.removeTemp(name)
+	}
+	return name, f, err
+}
+
+func (d *volume) removeTemp(name string) {
+	if err := d.root.Remove(name); err != nil && !errors.Is(absent(err), fs.ErrNotExist) {
+		return
+	}
+	if id, ok := strings.CutPrefix(path.Base(name), besidePrefix); ok {
+		_ = d.root.Remove(path.Join(tempDir, id+pointerSuffix))
+	}
+}
+
+// onOtherDevice reports whether key is below a nested mount of another file system.
+func (d *volume) onOtherDevice(key string) bool {
+	for dir := path.Dir(key); dir != "."; dir = path.Dir(dir) {
+		if fi, err := d.root.Stat(dir); err == nil {
+			return fi.IsDir() && device(fi) != device(d.info)
+		}
+	}
+	return false
+}
+
+// maintain does the housekeeping that is due before a write.
+func (d *volume) maintain(ctx context.Context) {
+	if d.links.Load() == linksUnknown {
+		_ = d.prepare() // The write itself reports a lasting fault.
+	}
+	last, now := d.swept.Load(), int64(time.Since(d.opened))
+	if now-last > int64(sweepInterval) && d.swept.CompareAndSwap(last, now) {
+		d.sweep(ctx, staleSpare)
+	}
+}
+
+// sweep removes the files of dead processes, and spares of at least the given age. Files that it
+// cannot remove are left for the next sweep.
+func (d *volume) sweep(ctx context.Context, spareAge time.Duration) {
+	for _, dir := range []string{tempDir, probeDir, checkDir} {
+		names, _ := d.names(dir, 0)
+		for _, name := range names {
+			if ctx.Err() != nil {
+				return
+			}
+			name = path.Join(dir, name)
+			maxAge := staleTemp
+			if strings.HasSuffix(name, spareSuffix) {
+				maxAge = spareAge
+			}
+			if fi, err := d.root.Lstat(name); err != nil || time.Since(fi.ModTime()) < maxAge {
+				continue
+			}
+			if strings.HasSuffix(name, pointerSuffix) {
+				if b, _ := d.readSmall(name); strings.HasPrefix(path.Base(string(b)), besidePrefix) {
+					name = string(b)
+				}
+			}
+			d.removeTemp(name)
+		}
+	}
+}

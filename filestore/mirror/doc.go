@@ -1,54 +1,49 @@
-// Package mirror keeps a directory on each node as a filestore.Store says: extensions that are installed on one node reach all of them.
-//
-// It runs no extension and knows no format but that of the archive: it brings files and tells where they are.
-//
-// # Use
-//
-// Each node has a Mirror with a directory of its own. Install, Remove and SetEnabled work on any of them; List says what this node has:
+// Package mirror distributes extensions through a filestore.Store to a directory on every node.
 //
 //	m, err := mirror.New(mirror.Config{Store: store, Cluster: node, Dir: "/var/lib/app/extensions"})
-//	go m.Run(ctx) // in the group of the other parts
+//	go m.Run(ctx)
 //	_, err = m.Install(ctx, "weather", "1.4.0", bundle, nil)
 //	err = m.SetEnabled(ctx, "weather", true)
 //
-// A bundle is a tar archive, compressed with gzip. Below Dir there is for each extension a symbolic link of its ID to the folder with its files, for
-// programs that do not ask List.
+// A bundle is a gzip-compressed tar archive. Install, Remove and SetEnabled work on any node. List
+// reports where this node has unpacked each extension, and Dir has a symbolic link named after each
+// ID. The package does not run extensions or interpret their files.
 //
 // # Guarantees
 //
-//   - An extension appears on a node whole or not at all, also after a crash; an upgrade changes from one version to the next in one step. Who
-//     opened a file of the old version keeps it, and the old folder stays for a minute.
-//   - Only regular files and folders below the extension's own are unpacked, within the bounds of Config. An archive with anything else — a name
-//     that leads elsewhere, a link, a device, too many or too large files, a name twice — is refused as a whole, by Install before it reaches
-//     the store and by every node again.
-//   - What is unpacked has the SHA-256 of what was installed and, with Config.Keys, the signature of one of them over ID, version and sum.
-//   - A node that was away catches up when it is back. All nodes have an installation after Config.Interval at the latest; with a Cluster at once.
-//   - An upgrade keeps the extension enabled or disabled as it was. One that is installed for the first time, or again after it was removed, is
-//     disabled.
-//   - While the store is away, each node goes on with what it has, also after a restart.
+//   - An extension appears on a node whole or not at all, even after a crash. An upgrade is atomic.
+//     Open files of the old version stay readable, and its folder is kept for a minute.
+//   - Only regular files and folders are unpacked, within the limits of Config. An archive with a
+//     link, a device, a duplicate name or a path outside its folder is refused, both by Install and
+//     by each node.
+//   - Each node verifies the bundle's SHA-256. With Config.Keys, it also verifies a signature over
+//     the ID, version and checksum.
+//   - Nodes see a change within Config.Interval, or at once with a Cluster. A node that was offline
+//     catches up when it returns.
+//   - An upgrade keeps the enabled state. A new or reinstalled extension is disabled.
+//   - While the store is unavailable, each node keeps its extensions, also across restarts.
 //
 // # Not guaranteed
 //
-// Nodes do not change in the same moment. Of two installations of one ID at the same time one wins, whole; on a store without IfMatch the
-// loser is not told. A signature does not keep who can write to the store from putting back an older, signed version. Nobody looks after the
-// files in Dir once they are there: what changes them by other means is not noticed.
+// Nodes do not switch versions at the same moment. Of two concurrent installations of one ID, one
+// wins; on a store without IfMatch, the other gets no error. Signatures do not stop someone with
+// write access to the store from restoring an older signed version. Changes that other programs
+// make in Dir are not detected.
 //
 // # Failures
 //
-//	what fails                         what is seen
-//	the store cannot be reached        Check warns, List keeps what is there, and it is tried again
-//	a bundle is damaged or evil        Check warns and names it; the version before stays in use
-//	an extension cannot be read        Check warns and names it; the version before stays in use
-//	Dir is full or read-only           Check warns; the version before stays in use
-//	crash in the middle of Install     the old version or the new one on all nodes; rests are removed by the next Install or Remove
-//	crash in the middle of unpacking   the rest is removed at the next start
+// If the store is unreachable, a bundle is damaged or unreadable, or Dir is full or read-only, the
+// previous version stays in use, Check returns a warning, and the Mirror retries. After a crash
+// during Install, all nodes have either the old or the new version, and the next Install or Remove
+// deletes leftover objects. Partly unpacked files are deleted at the next start.
 //
 // # Lifecycle and concurrency
 //
-// New starts nothing. Run owns the goroutines and returns nil when its context ends or Shutdown is called; its context is the hard stop. Install,
-// Remove and SetEnabled work before Run too. Everything is safe for concurrent use. One Mirror, in one process, owns a Dir.
+// Run returns nil when its context ends or Shutdown is called. Install, Remove and SetEnabled also
+// work before Run. All methods are safe for concurrent use. Only one Mirror may use a Dir.
 //
 // # Limits
 //
-// Bundles up to 256 MiB, 10,000 files and 1 GiB unpacked, unless Config says otherwise. IDs have 1 to 64 of a-z, 0-9, ".", "_" and "-".
+// By default a bundle may have 256 MiB, and unpack to 10,000 files and 1 GiB. An ID has 1 to 64 of
+// the characters a-z, 0-9, ".", "_" and "-".
 package mirror

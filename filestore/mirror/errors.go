@@ -2,15 +2,16 @@ package mirror
 
 import "errors"
 
-// Errors beside those of filestore and of the standard library: an extension that is not there is fs.ErrNotExist.
+// Besides these errors and those of filestore, calls return fs.ErrNotExist for a missing
+// extension.
 var (
-	// ErrBundle is returned by Install when the archive holds what it must not, or is none.
+	// ErrBundle is returned by Install for an invalid archive or one with forbidden entries.
 	ErrBundle = errors.New("mirror: bad bundle")
 
 	// ErrSignature is returned by Install when Config.Keys is set and none of them has signed the bundle.
 	ErrSignature = errors.New("mirror: bad signature")
 
-	// ErrConflict is returned by Install when another installation of the same ID was going on.
+	// ErrConflict is returned by Install if the same ID was installed concurrently.
 	ErrConflict = errors.New("mirror: installed by another call meanwhile")
 
 	// ErrClosed is returned after Shutdown.

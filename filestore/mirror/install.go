@@ -46,12 +46,12 @@ type cachedManifest struct {
 	manifest
 }
 
-// InstallOptions are the extras of Install; nil is the zero value.
+// InstallOptions are the options of Install. A nil pointer selects the defaults.
 type InstallOptions struct {
-	Signature []byte // by Sign; needed when Config.Keys is set
+	Signature []byte // result of Sign; required if Config.Keys is set
 }
 
-// Sign returns the signature of a bundle that Config.Keys asks for: sum is the SHA-256 of the bundle.
+// Sign returns the signature that Config.Keys requires for a bundle with the SHA-256 checksum sum.
 func Sign(key ed25519.PrivateKey, id, version string, sum [sha256.Size]byte) []byte {
 	return ed25519.Sign(key, message(id, version, hex.EncodeToString(sum[:])))
 }
@@ -86,9 +86,9 @@ func (m *Mirror) key(id, name string) string { return m.cfg.Prefix + "/" + id + 
 
 func bundleName(sum string) string { return sum + ".tar.gz" }
 
-// Install brings a bundle to all nodes: a new extension, which is then disabled, or another version of one that is there, which stays as it is. It
-// is unpacked here first, so that a bad one is refused before anything changes. When Install returns, the store has it and this node too;
-// the others follow.
+// Install installs or upgrades an extension on all nodes. A new extension is disabled, and an
+// upgrade keeps the enabled state. An invalid bundle is refused before anything changes. When
+// Install returns, the store and this node have the extension; other nodes follow asynchronously.
 func (m *Mirror) Install(ctx context.Context, id, version string, bundle io.Reader, opts *InstallOptions) (Extension, error) {
 	if err := m.begin(id); err != nil {
 		return Extension{}, err
@@ -266,7 +266,8 @@ func (m *Mirror) tidy(ctx context.Context, id string) {
 	}
 }
 
-// Remove takes an extension from all nodes. fs.ErrNotExist when it is not installed.
+// Remove uninstalls an extension on all nodes. It returns fs.ErrNotExist if the extension is not
+// installed.
 func (m *Mirror) Remove(ctx context.Context, id string) error {
 	if err := m.begin(id); err != nil {
 		return err
@@ -304,7 +305,8 @@ func (m *Mirror) clear(ctx context.Context, id, lineage string, installed time.T
 	return errors.Join(errs...)
 }
 
-// SetEnabled says for all nodes whether an extension is to be used. fs.ErrNotExist when it is not installed.
+// SetEnabled enables or disables an extension on all nodes. It returns fs.ErrNotExist if the
+// extension is not installed.
 func (m *Mirror) SetEnabled(ctx context.Context, id string, enabled bool) error {
 	if err := m.begin(id); err != nil {
 		return err

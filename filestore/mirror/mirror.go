@@ -30,7 +30,7 @@ const (
 	noticeTimeout = 5 * time.Second
 )
 
-// Cluster lets the mirrors tell each other of a change; *cluster.Node satisfies it.
+// Cluster lets mirrors notify each other of changes. *cluster.Node implements it.
 type Cluster interface {
 	ID() string
 	Alive() []string
@@ -38,45 +38,45 @@ type Cluster interface {
 	Request(ctx context.Context, to, topic string, payload []byte) ([]byte, error)
 }
 
-// Config is what New needs. Store and Dir are required.
+// Config configures a Mirror. Store and Dir are required.
 type Config struct {
-	Store   *filestore.Store // that all nodes share
-	Dir     string           // of this node alone; made when it is not there
-	Cluster Cluster          // nil: the nodes find changes by looking every Interval
-	Prefix  string           // of the keys in the store; default "extensions"
+	Store   *filestore.Store // the store that all nodes share
+	Dir     string           // a directory that only this node uses; created if missing
+	Cluster Cluster          // announces changes; if nil, nodes find them by polling
+	Prefix  string           // folder in the store; default "extensions"
 
-	Interval time.Duration       // between two looks into the store; default 30 s, 100 ms to 1 h
-	Keys     []ed25519.PublicKey // one of them must have signed each bundle (see Sign); none: signatures are not asked for
+	Interval time.Duration       // time between polls, 100 ms to 1 h; default 30 s
+	Keys     []ed25519.PublicKey // if set, one of these must have signed each bundle; see Sign
 
-	MaxBundle int64 // bytes of a bundle; default 256 MiB
-	MaxSize   int64 // bytes of its files, unpacked; default 1 GiB
-	MaxFiles  int   // files and folders in it; default 10,000
+	MaxBundle int64 // size limit of a bundle in bytes; default 256 MiB
+	MaxSize   int64 // size limit of its unpacked files in bytes; default 1 GiB
+	MaxFiles  int   // limit on its files and folders; default 10,000
 
-	Logger *slog.Logger // nil is slog.Default()
+	Logger *slog.Logger // default slog.Default()
 }
 
-// Extension is one installed extension as this node has it.
+// Extension describes this node's copy of an installed extension.
 type Extension struct {
-	ID        string    // its name
-	Version   string    // as Install was told; text for people
-	SHA256    string    // of the bundle, in hex
-	Enabled   bool      // as SetEnabled was told
+	ID        string    // name given to Install
+	Version   string    // version given to Install, for display only
+	SHA256    string    // checksum of the bundle, in hex
+	Enabled   bool      // set by SetEnabled
 	Installed time.Time // when this version was installed
-	Path      string    // the folder with its files on this node
+	Path      string    // folder with its files on this node
 }
 
-// Stats are a Mirror's figures.
+// Stats holds a Mirror's metrics.
 type Stats struct {
-	Extensions int       // that this node has
-	Enabled    int       // of these
-	Failed     int       // that this node should have and has not, or not in the version that it should
-	Syncs      int64     // looks into the store
-	Fetches    int64     // bundles brought here
-	Failures   int64     // looks and fetches that failed
-	LastSync   time.Time // of the last look that found the store
+	Extensions int       // extensions on this node
+	Enabled    int       // enabled extensions on this node
+	Failed     int       // extensions that are missing or outdated on this node
+	Syncs      int64     // polls of the store
+	Fetches    int64     // bundles downloaded
+	Failures   int64     // failed polls and downloads
+	LastSync   time.Time // time of the last successful poll
 }
 
-// Mirror keeps a directory as the store says.
+// Mirror keeps a local directory in sync with the extensions in a store.
 type Mirror struct {
 	cfg  Config
 	life lifecycle.Life
@@ -100,7 +100,7 @@ type Mirror struct {
 
 var validID = regexp.MustCompile(`^[a-z0-9][a-z0-9._-]{0,63}$`)
 
-// New checks cfg and starts nothing.
+// New validates cfg and returns a Mirror. It does no I/O.
 func New(cfg Config) (*Mirror, error) {
 	var errs []error
 	bad := func(field string, value any, remedy string) {
@@ -163,7 +163,7 @@ func New(cfg Config) (*Mirror, error) {
 
 func (m *Mirror) topic() string { return "nines.mirror." + m.cfg.Prefix }
 
-// Run follows the store until ctx ends or Shutdown is called.
+// Run keeps the directory in sync until ctx ends or Shutdown is called.
 func (m *Mirror) Run(ctx context.Context) error {
 	ok, err := m.life.Start()
 	if !ok {
@@ -216,7 +216,8 @@ func (m *Mirror) pause(retry time.Duration) time.Duration {
 // Shutdown ends Run and waits for it.
 func (m *Mirror) Shutdown(ctx context.Context) error { return m.life.Stop(ctx) }
 
-// List returns what this node has, by ID. Before the first look into the store it is what the node had when it stopped.
+// List returns this node's extensions, sorted by ID. Until the first sync, these are the ones from
+// its previous run.
 func (m *Mirror) List() []Extension {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -231,7 +232,7 @@ func (m *Mirror) List() []Extension {
 	})
 }
 
-// Get returns one extension as this node has it.
+// Get returns this node's copy of an extension and reports whether there is one.
 func (m *Mirror) Get(id string) (Extension, bool) {
 	for _, e := range m.List() {
 		if e.ID == id {
@@ -241,7 +242,8 @@ func (m *Mirror) Get(id string) (Extension, bool) {
 	return Extension{}, false
 }
 
-// Notify sends to c, without blocking, when what List returns has changed. c should have room for one.
+// Notify sends to c, without blocking, whenever the result of List changes. c should have a buffer
+// of one.
 func (m *Mirror) Notify(c chan<- struct{}) (stop func()) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -253,7 +255,7 @@ func (m *Mirror) Notify(c chan<- struct{}) (stop func()) {
 	}
 }
 
-// Check returns nil when this node has what the store says, else a warning.
+// Check returns nil if this node is in sync with the store, and a warning otherwise.
 func (m *Mirror) Check(context.Context) error {
 	if m.life.Closed() {
 		return ErrClosed
@@ -275,7 +277,7 @@ func (m *Mirror) Check(context.Context) error {
 	return nil
 }
 
-// Stats returns the figures.
+// Stats returns the current metrics.
 func (m *Mirror) Stats() Stats {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -289,7 +291,8 @@ func (m *Mirror) Stats() Stats {
 	return s
 }
 
-// Status asks every member what it has, by member ID. A member that does not answer is left out.
+// Status returns the extensions of every member by member ID. It omits members that do not
+// respond.
 func (m *Mirror) Status(ctx context.Context) map[string][]Extension {
 	if m.cfg.Cluster == nil {
 		return map[string][]Extension{"": m.List()}

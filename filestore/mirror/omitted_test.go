@@ -46,6 +46,7 @@ func TestExtensionThatCannotBeSeenIsKeptAndReported(t *testing.T) {
 	require.ErrorContains(t, err, "linked")
 	require.ErrorContains(t, err, "unrouted")
 	require.NotContains(t, err.Error(), "stray")
-	require.ErrorContains(t, m.Remove(ctx, "stray"), `Icon\r`)
+	require.NoError(t, m.Remove(ctx, "stray"))
+	require.NoDirExists(t, filepath.Join(root, "ext/stray"))
 	require.Len(t, m.List(), 2)
 }

@@ -2,7 +2,6 @@ package mirror
 
 import (
 	"archive/tar"
-	"compress/gzip"
 	"context"
 	"errors"
 	"fmt"
@@ -36,7 +35,7 @@ func unpack(ctx context.Context, r io.Reader, dir string, max limits) error {
 		return err
 	}
 	defer root.Close()
-	z, err := gzip.NewReader(ctxReader{ctx, r})
+	z, err := newPaddedGzip(ctxReader{ctx, r})
 	if err != nil {
 		return fmt.Errorf("%w: no gzip: %w", ErrBundle, err)
 	}

@@ -295,7 +295,10 @@ func (m *Mirror) clear(ctx context.Context, id, lineage string, installed time.T
 			errs = append(errs, err)
 			break
 		}
-		if o.Key == m.key(id, manifestName) || o.Modified.After(installed) && o.Key != m.key(id, enabledName+lineage) {
+		name := strings.TrimPrefix(o.Key, m.key(id, ""))
+		mayBeInUse := strings.HasSuffix(name, bundleName("")) ||
+			strings.HasPrefix(name, enabledName) && name != enabledName+lineage
+		if name == manifestName || mayBeInUse && o.Modified.After(installed) {
 			continue
 		}
 		if err := m.cfg.Store.Delete(ctx, o.Key); !errors.Is(err, fs.ErrNotExist) || !m.isUnlisted(ctx, o.Key) {

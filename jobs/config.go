@@ -177,3 +177,14 @@ func validName(name string) error {
 	}
 	return nil
 }
+
+// checkTx refuses what is no transaction: a statement there would commit by itself.
+func checkTx(tx Tx) error {
+	if isNil(tx) {
+		return errors.New("jobs: the transaction is nil")
+	}
+	if reflect.ValueOf(tx).MethodByName("BeginTx").IsValid() {
+		return fmt.Errorf("jobs: %T is not a transaction: begin one and give that", tx)
+	}
+	return nil
+}

@@ -2,12 +2,10 @@ package jobs
 
 import (
 	"context"
-	"database/sql"
-	"errors"
 	"fmt"
 	"strconv"
 
-	"github.com/nines-go/nines/internal/dialect"
+	"github.com/nines-go/nines/jobs/internal/store"
 )
 
 // Cancel ends a job: at once when it waits; when it runs, by the end of its context with ErrCancelled, on its own node within a second.
@@ -18,26 +16,23 @@ func (r *Runner) Cancel(ctx context.Context, id int64) error {
 	}
 	fail := func(err error) error { return fmt.Errorf("jobs: cancel job %d: %w", id, err) }
 	for ctx.Err() == nil {
-		n, err := r.exec(ctx, r.cfg.DB, `UPDATE nines_jobs SET state=3, outcome='cancelled', done_us={now} WHERE id=? AND state<2`, id)
+		ok, err := r.store.CancelWaiting(ctx, id)
 		if err != nil {
 			return fail(err)
 		}
-		if n > 0 {
+		if ok {
 			r.wake(topicDue) // a slot behind it may be held
 			return nil
 		}
-		if _, err = r.exec(ctx, r.cfg.DB, `UPDATE nines_jobs SET cancel=1 WHERE id=? AND state=2`, id); err != nil {
+		if err = r.store.RequestCancel(ctx, id); err != nil {
 			return fail(err)
 		}
-		var state, cancel int
-		switch err := r.one(ctx, r.cfg.DB, `SELECT state, cancel FROM nines_jobs WHERE id=?`, []any{id}, &state, &cancel); {
-		case errors.Is(err, sql.ErrNoRows):
-			return fail(ErrNotFound)
+		switch state, cancel, err := r.store.StateOf(ctx, id); {
 		case err != nil:
 			return fail(err)
-		case state == stDone:
+		case state == store.Done:
 			return nil
-		case state == stRunning && cancel == 1:
+		case state == store.Running && cancel:
 			r.sendCancel(id)
 			return nil
 		}
@@ -61,39 +56,21 @@ func (r *Runner) Retry(ctx context.Context, id int64) error {
 		return err
 	}
 	fail := func(err error) error { return fmt.Errorf("jobs: retry job %d: %w", id, err) }
-	// The attempts so far no longer count, but stay numbered: the number is the fence against a worker of before.
-	var n int64
-	err := r.once(ctx, func(on execer) (err error) {
-		n, err = r.exec(ctx, on, `UPDATE nines_jobs SET position=CASE WHEN outcome IN ('succeeded','warning') THEN '' ELSE position END, output='', outcome='pending', run_us={now}, deadline_us=0,
-		held=CASE WHEN limit_key IS NULL THEN 0 ELSE 2 END, cancel=0, owner=NULL, progress=0, note='', done_us=0, uncounted=attempt, state=CASE WHEN limit_key IS NULL THEN 1 ELSE 0 END
-		WHERE id=? AND state IN (0,3) AND (unique_key IS NULL OR state=0 OR NOT EXISTS (`+r.rivals()+`))`, id)
-		return err
-	})
+	ok, err := r.store.Retry(ctx, id)
 	if err != nil {
 		return fail(err)
 	}
-	if n > 0 {
+	if ok {
 		r.wake(topicDue)
 		return nil
 	}
-	var state int
-	switch err := r.one(ctx, r.cfg.DB, `SELECT state FROM nines_jobs WHERE id=?`, []any{id}, &state); {
-	case errors.Is(err, sql.ErrNoRows):
-		return fail(ErrNotFound)
+	switch state, _, err := r.store.StateOf(ctx, id); {
 	case err != nil:
 		return fail(err)
-	case state == stDone:
+	case state == store.Done:
 		return fail(ErrDuplicate)
 	}
 	return nil
-}
-
-// rivals selects live jobs with the unique key of the one that is to live again.
-func (r *Runner) rivals() string {
-	if r.d == dialect.MySQL { // where the table that is changed can only be read as a derived one
-		return `SELECT 1 FROM (SELECT kind, live_key, id FROM nines_jobs WHERE live_key IS NOT NULL) o WHERE o.kind=nines_jobs.kind AND o.live_key=nines_jobs.unique_key AND o.id<>nines_jobs.id`
-	}
-	return `SELECT 1 FROM nines_jobs o WHERE o.kind=nines_jobs.kind AND o.unique_key=nines_jobs.unique_key AND o.state<3 AND o.id<>nines_jobs.id`
 }
 
 // RunNow enqueues a job of a schedule beside its slots, whether it is paused or not, and whatever Enabled says. ErrNotFound for a schedule that nobody registered.
@@ -104,17 +81,7 @@ func (r *Runner) RunNow(ctx context.Context, schedule string) error {
 	if err := r.registered(ctx, schedule); err != nil {
 		return fmt.Errorf("jobs: run schedule %q now: %w", schedule, err)
 	}
-	// No due time: the slot of this instant may be one of the rule's.
-	err := r.once(ctx, func(on execer) error {
-		n, err := r.exec(ctx, on, `INSERT INTO nines_jobs (kind, queue, state, outcome, priority, run_us, deadline_us, attempt, uncounted, max_attempts, node, schedule, held, cancel, limit_key, limit_max, args, progress, note, error, created_us, started_us, done_us)
-		SELECT kind, queue, CASE WHEN limit_key IS NULL THEN 1 ELSE 0 END, 'pending', priority, {now}, 0, 0, 0, max_attempts, '', name, CASE WHEN limit_key IS NULL THEN 0 ELSE 2 END, 0, limit_key, limit_max, args, 0, '', '', {now}, 0, 0
-		FROM nines_job_schedules WHERE name=?`, schedule)
-		if err == nil && n == 0 {
-			err = ErrNotFound
-		}
-		return err
-	})
-	if err != nil {
+	if err := r.store.RunNow(ctx, schedule); err != nil {
 		return fmt.Errorf("jobs: run schedule %q now: %w", schedule, err)
 	}
 	r.wake(topicDue)
@@ -152,29 +119,22 @@ func (r *Runner) registered(ctx context.Context, name string) error {
 
 func (r *Runner) pause(ctx context.Context, name string, on bool) error {
 	for ctx.Err() == nil {
-		var s schedule
-		var paused, now int64
-		found := false
-		err := r.each(ctx, r.cfg.DB, `SELECT `+scheduleColumns+`, paused, {now} FROM nines_job_schedules WHERE name=?`, []any{name}, func(rows *sql.Rows) error {
-			found = true
-			return s.scan(rows, &paused, &now)
-		})
+		row, now, err := r.store.Schedule(ctx, name)
+		s := schedule{Schedule: row}
 		switch {
 		case err != nil:
 			return err
-		case !found:
-			return ErrNotFound
-		case on == (paused == 1):
+		case on == s.Paused:
 			return nil
 		}
-		next := s.nextUS
+		next := s.NextUS
 		if !on {
 			if next, err = s.nextAfter(now); err != nil {
 				return err
 			}
 		}
-		n, err := r.exec(ctx, r.cfg.DB, `UPDATE nines_job_schedules SET paused=?, next_us=? WHERE name=? AND next_us=? AND paused=?`, map[bool]int{true: 1}[on], next, name, s.nextUS, paused)
-		if err != nil || n == 1 {
+		ok, err := r.store.PauseSchedule(ctx, &row, on, next)
+		if err != nil || ok {
 			return err
 		}
 	}

@@ -2,15 +2,13 @@ package jobs
 
 import (
 	"context"
-	"database/sql"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"strings"
 	"time"
 	"unicode/utf8"
 
-	"github.com/nines-go/nines/internal/dialect"
+	"github.com/nines-go/nines/jobs/internal/store"
 )
 
 // EnqueueOptions say where and when a job runs. The zero value is a job of queue "default" that runs as soon as it can.
@@ -99,41 +97,16 @@ func prepare(args Args, opts *EnqueueOptions) (insertion, error) {
 	return in, errors.Join(faults...)
 }
 
-const insertColumns = `INSERT INTO nines_jobs (kind, queue, state, outcome, priority, run_us, deadline_us, attempt, uncounted, max_attempts, node, held, cancel, unique_key, limit_key, limit_max, args, progress, note, error, created_us, started_us, done_us) VALUES `
-
-// insertRow appends the values of one row. state is decided by the database's clock.
-func (r *Runner) insertRow(b *strings.Builder, args []any, in insertion) []any {
-	state, run, held := `1`, `{now}`, 0
-	if in.opts.LimitKey != "" {
-		state, held = `0`, heldByLimit
+func (in insertion) row() store.NewJob {
+	o := in.opts
+	j := store.NewJob{
+		Kind: in.kind, Args: in.args, Queue: o.Queue, UniqueKey: o.UniqueKey, LimitKey: o.LimitKey,
+		Priority: o.Priority, MaxAttempts: o.MaxAttempts, LimitMax: o.LimitMax,
 	}
-	args = append(args, in.kind, in.opts.Queue)
-	if at := in.opts.RunAt; !at.IsZero() {
-		run, held = `?`, heldNot
-		if in.opts.LimitKey == "" {
-			state = `CASE WHEN ?<={now} THEN 1 ELSE 0 END`
-			args = append(args, at.UnixMicro())
-		}
-		args = append(args, in.opts.Priority, at.UnixMicro())
-	} else {
-		args = append(args, in.opts.Priority)
+	if !o.RunAt.IsZero() {
+		j.RunUS = o.RunAt.UnixMicro()
 	}
-	b.WriteString(`(?,?,` + state + `,'pending',?,` + run + `,0,0,0,?,'',?,0,?,?,?,?,0,'','',{now},0,0)`)
-	return append(args, in.opts.MaxAttempts, held, orNull(in.opts.UniqueKey), orNull(in.opts.LimitKey), in.opts.LimitMax, in.args)
-}
-
-func orNull(text string) any {
-	if text == "" {
-		return nil
-	}
-	return text
-}
-
-// txExecer runs the Runner's statements in a caller's transaction.
-type txExecer struct{ Tx }
-
-func (t txExecer) QueryContext(context.Context, string, ...any) (*sql.Rows, error) {
-	return nil, errors.New("jobs: not in a caller's transaction")
+	return j
 }
 
 // Enqueue inserts a job and returns its id. ErrDuplicate comes with the id of the live one. When the connection ends before the database has
@@ -146,10 +119,8 @@ func (r *Runner) Enqueue(ctx context.Context, args Args, opts *EnqueueOptions) (
 	if err != nil {
 		return 0, err
 	}
-	err = r.once(ctx, func(on execer) (err error) {
-		id, err = r.insert(ctx, in, on.ExecContext, func(ctx context.Context, query string, args []any, dest ...any) error {
-			return r.one(ctx, on, query, args, dest...)
-		})
+	err = r.store.Once(ctx, func(s *store.Store) (err error) {
+		id, err = s.Insert(ctx, in.row())
 		return err
 	})
 	switch {
@@ -166,7 +137,7 @@ func (r *Runner) Enqueue(ctx context.Context, args Args, opts *EnqueueOptions) (
 // enqueued tells those who may run a job that it is there.
 func (r *Runner) enqueued(ctx context.Context, in insertion) {
 	if in.opts.LimitKey != "" && in.opts.RunAt.IsZero() {
-		if _, err := r.letThrough(ctx, []limitKey{{in.kind, in.opts.LimitKey}}); err == nil {
+		if _, err := r.letThrough(ctx, []store.LimitKey{{Kind: in.kind, Key: in.opts.LimitKey}}); err == nil {
 			return // others need not look for what is free
 		}
 	}
@@ -186,9 +157,7 @@ func (r *Runner) EnqueueTx(ctx context.Context, tx Tx, args Args, opts *EnqueueO
 	if err != nil {
 		return 0, err
 	}
-	id, err = r.insert(ctx, in, tx.ExecContext, func(ctx context.Context, query string, args []any, dest ...any) error {
-		return tx.QueryRowContext(ctx, r.q(query), args...).Scan(dest...)
-	})
+	id, err = r.store.With(tx).Insert(ctx, in.row())
 	switch {
 	case err == nil:
 		r.wakeLater()
@@ -204,96 +173,6 @@ func wakeFor(o EnqueueOptions) string {
 	}
 	return topicDue
 }
-
-func (r *Runner) insert(ctx context.Context, in insertion, exec func(context.Context, string, ...any) (sql.Result, error),
-	query func(ctx context.Context, query string, args []any, dest ...any) error) (int64, error) {
-	var b strings.Builder
-	b.WriteString(insertColumns)
-	args := r.insertRow(&b, nil, in)
-	const live = `SELECT COALESCE(max(id),0) FROM nines_jobs WHERE kind=? AND unique_key=? AND state<3`
-	for range 3 {
-		var id int64
-		var err error
-		if r.d == dialect.MySQL {
-			var res sql.Result
-			if res, err = exec(ctx, r.q(b.String()), args...); err == nil {
-				id, err = res.LastInsertId()
-			} else if in.opts.UniqueKey != "" && r.d.HasCode(err, 1062) { // duplicate key
-				err = sql.ErrNoRows
-			}
-		} else {
-			// Not by the error of the index: on PostgreSQL that would end the caller's transaction.
-			err = query(ctx, b.String()+` ON CONFLICT DO NOTHING RETURNING id`, args, &id)
-		}
-		if err == nil {
-			return id, nil
-		}
-		if !errors.Is(err, sql.ErrNoRows) {
-			return 0, err
-		}
-		if err := query(ctx, live, []any{in.kind, in.opts.UniqueKey}, &id); err != nil {
-			return 0, err
-		}
-		if id != 0 {
-			return id, ErrDuplicate
-		}
-		// It finished in between.
-	}
-	return 0, ErrDuplicate
-}
-
-// insertArrays inserts jobs that differ in nothing but kind and args: two arrays cost the server far less than rows of arguments.
-func (r *Runner) insertArrays(ctx context.Context, tx *sql.Tx, ins []insertion) error {
-	const chunk = 5000
-	o := ins[0].opts
-	state, run, held := `1`, `{now}`, heldNot
-	var at []any
-	switch {
-	case !o.RunAt.IsZero() && o.LimitKey == "":
-		state, run, at = `CASE WHEN CAST(? AS bigint)<={now} THEN 1 ELSE 0 END`, `CAST(? AS bigint)`, []any{o.RunAt.UnixMicro()}
-	case !o.RunAt.IsZero():
-		state, run, at = `0`, `CAST(? AS bigint)`, []any{o.RunAt.UnixMicro()}
-	case o.LimitKey != "":
-		state, held = `0`, heldByLimit
-	}
-	query := strings.TrimSuffix(insertColumns, ` VALUES `) + ` SELECT v.kind, CAST(? AS text), ` + state + `, 'pending', CAST(? AS int), ` + run +
-		`, 0, 0, 0, CAST(? AS int), '', CAST(? AS int), 0, NULL, CAST(? AS text), CAST(? AS int), v.args, 0, '', '', {now}, 0, 0 FROM unnest(CAST(? AS text[]), CAST(? AS text[])) AS v(kind, args)`
-	for from := 0; from < len(ins); from += chunk {
-		var kinds, texts textArray
-		for _, in := range ins[from:min(from+chunk, len(ins))] {
-			kinds.add(in.kind)
-			texts.add(in.args)
-		}
-		args := []any{o.Queue}
-		if state != `0` {
-			args = append(args, at...)
-		}
-		args = append(append(args, o.Priority), at...)
-		args = append(args, o.MaxAttempts, held, orNull(o.LimitKey), o.LimitMax, kinds.end(), texts.end())
-		if _, err := r.exec(ctx, tx, query, args...); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// textArray is an array of PostgreSQL as text, which every driver passes on.
-type textArray struct{ b strings.Builder }
-
-func (a *textArray) add(text string) {
-	if a.b.Len() == 0 {
-		a.b.WriteByte('{')
-	} else {
-		a.b.WriteByte(',')
-	}
-	a.b.WriteByte('"')
-	_, _ = arrayEscapes.WriteString(&a.b, text)
-	a.b.WriteByte('"')
-}
-
-func (a *textArray) end() string { return a.b.String() + "}" }
-
-var arrayEscapes = strings.NewReplacer(`\`, `\\`, `"`, `\"`)
 
 // EnqueueMany inserts jobs in one transaction, all or none, and returns how many. A unique key can name one job only: it is refused with
 // more.
@@ -313,27 +192,11 @@ func (r *Runner) EnqueueMany(ctx context.Context, args []Args, opts *EnqueueOpti
 			return 0, fmt.Errorf("jobs: number %d: %w", i, err)
 		}
 	}
-	err = r.inTx(ctx, func(tx *sql.Tx) error {
-		if r.d == dialect.Postgres {
-			return r.insertArrays(ctx, tx, ins)
-		}
-		const chunk = 500 // 10 arguments each
-		for at := 0; at < len(ins); at += chunk {
-			var b strings.Builder
-			b.WriteString(insertColumns)
-			var values []any
-			for i, in := range ins[at:min(at+chunk, len(ins))] {
-				if i > 0 {
-					b.WriteByte(',')
-				}
-				values = r.insertRow(&b, values, in)
-			}
-			if _, err := r.exec(ctx, tx, b.String(), values...); err != nil {
-				return err
-			}
-		}
-		return nil
-	})
+	rows := make([]store.NewJob, len(ins))
+	for i, in := range ins {
+		rows[i] = in.row()
+	}
+	err = r.store.InTx(ctx, func(tx *store.Store) error { return tx.InsertMany(ctx, rows) })
 	if err != nil {
 		return 0, fmt.Errorf("jobs: enqueue %d jobs: %w", len(ins), err)
 	}

@@ -4,6 +4,8 @@ import (
 	"errors"
 	"fmt"
 	"time"
+
+	"github.com/nines-go/nines/jobs/internal/store"
 )
 
 var (
@@ -11,15 +13,15 @@ var (
 	ErrClosed = errors.New("jobs: runner closed")
 	// ErrDuplicate is returned by Enqueue, EnqueueTx and Retry when a job of the same kind and unique key has not finished. The id
 	// that comes with it is that job's.
-	ErrDuplicate = errors.New("jobs: a job with this unique key is live")
+	ErrDuplicate = store.ErrDuplicate
 	// ErrStale is returned by CompleteTx, Progress, Save and SaveTx when the attempt is over for the database: the job was rescued from this node,
 	// cancelled or finished. It is also the cause of a worker's cancelled context then.
 	ErrStale = errors.New("jobs: attempt is no longer the owner's")
 	// ErrNotFound is returned by Get, Cancel, Retry, RunNow, Pause and Unschedule for a job or schedule that does not exist.
-	ErrNotFound = errors.New("jobs: no such job")
+	ErrNotFound = store.ErrNotFound
 	// ErrUnknownOutcome is returned by Enqueue, EnqueueMany, Retry and RunNow when the connection ended, or ctx did, before the database had answered: the job
 	// may be there or not. With a UniqueKey it is safe to enqueue it again.
-	ErrUnknownOutcome = errors.New("the database did not answer whether it was done: it may have been")
+	ErrUnknownOutcome = store.ErrUnknownOutcome
 	// ErrCancelled is the cause of a worker's context after Cancel.
 	ErrCancelled = errors.New("jobs: cancelled on request")
 	// ErrShutdown is the cause of a worker's context when Shutdown's patience ended; the job goes back uncounted.
@@ -35,10 +37,10 @@ func (v *verdict) Error() string { return v.err.Error() }
 func (v *verdict) Unwrap() error { return v.err }
 
 // Warn returns an error by which a worker says: the job is done, with something that people should see. It is not retried.
-func Warn(err error) error { return &verdict{outcome: outWarning, err: orUnknown(err)} }
+func Warn(err error) error { return &verdict{outcome: store.OutWarning, err: orUnknown(err)} }
 
 // Discard returns an error by which a worker says: no further attempt can succeed. The job is not retried.
-func Discard(err error) error { return &verdict{outcome: outDiscarded, err: orUnknown(err)} }
+func Discard(err error) error { return &verdict{outcome: store.OutDiscarded, err: orUnknown(err)} }
 
 // snooze is a worker's wish to go on later.
 type snooze struct{ pause time.Duration }

@@ -2,10 +2,9 @@ package jobs
 
 import (
 	"context"
-	"fmt"
 	"time"
 
-	"github.com/nines-go/nines/internal/dialect"
+	"github.com/nines-go/nines/jobs/internal/store"
 )
 
 // Next is the slot after t.
@@ -32,18 +31,12 @@ func (r *Runner) Rarely(watch time.Duration) { r.times.watch = watch }
 func (r *Runner) ID() string { return r.id }
 
 // Q finishes a statement for r's database.
-func (r *Runner) Q(query string) string { return r.q(query) }
+func (r *Runner) Q(query string) string { return r.store.Expand(query) }
 
-// ClaimSQL is the claim's statement for one kind, for EXPLAIN; on MySQL its first one.
-func (r *Runner) ClaimSQL() string {
-	if r.d == dialect.MySQL {
-		return r.q(`SELECT ` + claimedColumns("", "0") + fmt.Sprintf(pickColumns, marks(1)))
-	}
-	return r.q(r.claimSQL(1))
-}
+func (r *Runner) ClaimSQL() string { return r.store.ClaimSQL() }
 
 // CompleteSQL is the statement that records successes on PostgreSQL.
-func (r *Runner) CompleteSQL() string { return r.completeSQL() }
+func (r *Runner) CompleteSQL() string { return store.CompleteSQL }
 
 // Tick inserts what is due.
 func (r *Runner) Tick(ctx context.Context) (time.Duration, error) { return r.tick(ctx) }

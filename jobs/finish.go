@@ -3,7 +3,6 @@ package jobs
 import (
 	"cmp"
 	"context"
-	"database/sql"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -12,7 +11,7 @@ import (
 	"time"
 
 	"github.com/nines-go/nines/internal/backoff"
-	"github.com/nines-go/nines/internal/dialect"
+	"github.com/nines-go/nines/jobs/internal/store"
 )
 
 var errDeadline = errors.New("not started within its StartDeadline")
@@ -64,7 +63,7 @@ func (r *Runner) record(hard context.Context, batch []result) {
 	slices.SortFunc(batch, func(a, b result) int { return cmp.Compare(a.e.id, b.e.id) })
 	var plain, others []result
 	for _, res := range batch {
-		if res.outcome == outSucceeded && !res.e.completing.Load() && res.e.result() == "" {
+		if res.outcome == store.OutSucceeded && !res.e.completing.Load() && res.e.result() == "" {
 			plain = append(plain, res)
 		} else {
 			others = append(others, res)
@@ -77,21 +76,21 @@ func (r *Runner) record(hard context.Context, batch []result) {
 	})
 	outcomes := r.recordOthers(hard, others)
 	waiting, shared := false, false
-	var keys []limitKey
+	var keys []store.LimitKey
 	settle := func(res result, outcome string) {
 		e := res.e
 		r.forget(e)
-		waiting = waiting || e.schedule != "" || outcome == outPending || outcome == outRetryable || outcome == outSnoozed
+		waiting = waiting || e.schedule != "" || outcome == store.OutPending || outcome == store.OutRetryable || outcome == store.OutSnoozed
 		shared = shared || r.cfg.ClusterLimits[e.queue] > 0
-		if e.limitKey != "" && outcome != outPending {
-			keys = append(keys, limitKey{e.kind, e.limitKey})
+		if e.limitKey != "" && outcome != store.OutPending {
+			keys = append(keys, store.LimitKey{Kind: e.kind, Key: e.limitKey})
 		}
 		r.report(res, outcome)
 	}
 	for _, res := range plain {
 		outcome := ""
 		if taken[res.e.id] {
-			outcome = outSucceeded
+			outcome = store.OutSucceeded
 		}
 		settle(res, outcome)
 	}
@@ -142,57 +141,18 @@ func (r *Runner) persist(hard context.Context, what string, fn func(ctx context.
 	}
 }
 
-const completed = `state=3, outcome='succeeded', progress=100, error='', done_us={now}`
-
-// completeSQL is complete's statement on PostgreSQL. It goes by the primary key or the index of what runs here, as the planner likes: both are short
-// ways. A table without statistics would be read whole if it could not be the latter.
-func (r *Runner) completeSQL() string {
-	return `UPDATE nines_jobs j SET ` + completed + ` FROM unnest(CAST(? AS bigint[]), CAST(? AS bigint[])) v(id, attempt) WHERE j.id=v.id AND j.attempt=v.attempt AND j.owner=? AND j.state=2 RETURNING j.id`
-}
-
 // complete makes attempts succeed that are still this process's, and returns which were. batch is in the order of ids.
 func (r *Runner) complete(ctx context.Context, batch []result) (map[int64]bool, error) {
 	taken := make(map[int64]bool, len(batch))
-	if len(batch) == 0 {
-		return taken, nil
+	attempts := make([]store.Attempt, len(batch))
+	for i, res := range batch {
+		attempts[i] = res.e.fence()
 	}
-	if r.d == dialect.Postgres {
-		ids, attempts := make([]int64, len(batch)), make([]int64, len(batch))
-		for i, res := range batch {
-			ids[i], attempts[i] = res.e.id, res.e.attempt
-		}
-		done, err := r.ids(ctx, r.cfg.DB, r.completeSQL(),
-			"{"+numbers(ids)+"}", "{"+numbers(attempts)+"}", r.id)
-		for _, id := range done {
-			taken[id] = true
-		}
-		return taken, err
+	done, err := r.store.Complete(ctx, attempts)
+	for _, id := range done {
+		taken[id] = true
 	}
-	byAttempt := map[int64][]int64{}
-	for _, res := range batch {
-		byAttempt[res.e.attempt] = append(byAttempt[res.e.attempt], res.e.id)
-	}
-	for attempt, ids := range byAttempt {
-		where := ` WHERE id IN (` + numbers(ids) + `) AND attempt=? AND owner=? AND state+0=2`
-		if r.d == dialect.SQLite {
-			done, err := r.ids(ctx, r.cfg.DB, `UPDATE nines_jobs SET `+completed+where+` RETURNING id`, attempt, r.id)
-			if err != nil {
-				return taken, err
-			}
-			for _, id := range done {
-				taken[id] = true
-			}
-			continue
-		}
-		n, err := r.exec(ctx, r.cfg.DB, `UPDATE nines_jobs SET `+completed+where, attempt, r.id)
-		if err != nil {
-			return taken, err
-		}
-		for _, id := range ids {
-			taken[id] = n == int64(len(ids)) // some were taken away: which ones only matters for the log
-		}
-	}
-	return taken, nil
+	return taken, err
 }
 
 // refusals is how often the database may refuse a result while it takes another write of the same row, before the result is given up.
@@ -220,10 +180,10 @@ func (r *Runner) recordOthers(hard context.Context, batch []result) []string {
 		var again []int
 		for n, i := range left {
 			var err error
-			if outcomes[i], err = r.recordOne(ctx, r.cfg.DB, batch[i]); err == nil {
+			if outcomes[i], err = r.recordOne(ctx, r.store, batch[i]); err == nil {
 				continue
 			}
-			if r.touch(ctx, batch[i].e) != nil { // it is not about this result
+			if r.store.Touch(ctx, batch[i].e.fence()) != nil { // it is not about this result
 				faults = append(faults, err)
 				again = append(again, left[n:]...)
 				break
@@ -244,17 +204,11 @@ func (r *Runner) recordOthers(hard context.Context, batch []result) []string {
 	return outcomes
 }
 
-// touch writes the row of an attempt without saying anything.
-func (r *Runner) touch(ctx context.Context, e *execution) error {
-	_, err := r.exec(ctx, r.cfg.DB, `UPDATE nines_jobs SET done_us={now} WHERE id=? AND attempt=? AND owner=? AND state+0=2`, e.id, e.attempt, r.id)
-	return err
-}
-
 // refuse is what is recorded in place of a result that the database does not take: plain text without what came before. What succeeded has failed,
 // for its output is lost.
 func (res result) refuse(err error) result {
-	if res.outcome == outSucceeded || res.outcome == outWarning {
-		res.outcome = outFailed
+	if res.outcome == store.OutSucceeded || res.outcome == store.OutWarning {
+		res.outcome = store.OutFailed
 	}
 	res.err = fmt.Errorf("the database refuses the result of the attempt: %s", strconv.QuoteToASCII(cutText(err.Error(), 1000)))
 	res.e.errors = ""
@@ -267,10 +221,10 @@ func (r *Runner) recordEach(ctx context.Context, batch []result, outcomes []stri
 	case 0:
 		return nil
 	case 1:
-		outcomes[0], err = r.recordOne(ctx, r.cfg.DB, batch[0])
+		outcomes[0], err = r.recordOne(ctx, r.store, batch[0])
 		return err
 	}
-	return r.inTx(ctx, func(tx *sql.Tx) error {
+	return r.store.InTx(ctx, func(tx *store.Store) error {
 		for i, res := range batch {
 			if outcomes[i], err = r.recordOne(ctx, tx, res); err != nil {
 				return err
@@ -281,21 +235,20 @@ func (r *Runner) recordEach(ctx context.Context, batch []result, outcomes []stri
 }
 
 // recordOne records one result by compare-and-set and returns the outcome that the row has now; "" when the attempt was taken away.
-func (r *Runner) recordOne(ctx context.Context, on execer, res result) (string, error) {
+func (r *Runner) recordOne(ctx context.Context, on *store.Store, res result) (string, error) {
 	e := res.e
 	if e.completing.Load() {
-		var state int
-		err := r.one(ctx, on, `SELECT COALESCE(max(state),-1) FROM nines_jobs WHERE id=? AND attempt=? AND owner=?`, []any{e.id, e.attempt, r.id}, &state)
+		done, err := on.Completed(ctx, e.fence())
 		if err != nil {
 			return "", err
 		}
-		if state == stDone {
-			return outSucceeded, nil
+		if done {
+			return store.OutSucceeded, nil
 		}
-		if res.outcome == outSucceeded { // said so, but the transaction did not commit
-			res.outcome, res.pause = outRetryable, backoff.Delay(0, e.w.opts.Backoff, maxBackoff)
+		if res.outcome == store.OutSucceeded { // said so, but the transaction did not commit
+			res.outcome, res.pause = store.OutRetryable, backoff.Delay(0, e.w.opts.Backoff, maxBackoff)
 			if int(e.attempt-e.uncounted) >= e.max {
-				res.outcome = outFailed
+				res.outcome = store.OutFailed
 			}
 		}
 	}
@@ -304,38 +257,10 @@ func (r *Runner) recordOne(ctx context.Context, on execer, res result) (string, 
 		text = cutText(res.err.Error(), maxErrorText)
 	}
 	before, after := e.history(text, r.nodeName())
-	errs := r.concat(r.text(`?`), r.text(`{now}`), r.text(`?`))
-	set := func(set, where string, args ...any) (bool, error) {
-		n, err := r.exec(ctx, on, `UPDATE nines_jobs SET `+set+` WHERE id=? AND attempt=? AND owner=? AND state+0=2`+where, append(args, e.id, e.attempt, r.id)...)
-		return n > 0, err
-	}
-	ok, err := false, error(nil)
-	switch res.outcome {
-	case outRetryable:
-		ok, err = set(`state=0, outcome='retryable', owner=NULL, error=?, errors=`+errs+`, run_us={now}+?`, ` AND cancel=0`, text, before, after, res.pause.Microseconds())
-	case outPending:
-		ok, err = set(`state=1, outcome=CASE WHEN attempt-uncounted>1 THEN 'retryable' ELSE 'pending' END, owner=NULL, uncounted=uncounted+1`, ` AND cancel=0`)
-	case outSnoozed:
-		ok, err = set(`state=0, outcome=CASE WHEN attempt-uncounted>1 THEN 'retryable' ELSE 'pending' END, owner=NULL, uncounted=uncounted+1, run_us={now}+?`, ` AND cancel=0`, res.pause.Microseconds())
-	case outSucceeded:
-		ok, err = set(`state=3, outcome='succeeded', progress=100, error='', output=?, done_us={now}`, ``, e.result())
-	case outWarning:
-		ok, err = set(`state=3, outcome='warning', error=?, output=?, done_us={now}`, ``, text, e.result())
-	case outFailed, outDiscarded:
-		ok, err = set(`state=3, outcome=?, error=?, errors=`+errs+`, done_us={now}`, ``, res.outcome, text, before, after)
-	default: // cancelled, skipped
-		ok, err = set(`state=3, outcome=?, error=?, done_us={now}`, ``, res.outcome, text)
-	}
-	if ok || err != nil {
-		return res.outcome, err
-	}
-	switch res.outcome {
-	case outRetryable, outPending, outSnoozed: // was its end requested before the result came? Then nothing is tried again.
-		if ok, err = set(`state=3, outcome='cancelled', error=?, done_us={now}`, ` AND cancel=1`, text); ok || err != nil {
-			return outCancelled, err
-		}
-	}
-	return "", nil
+	return on.Finish(ctx, e.fence(), store.Result{
+		Outcome: res.outcome, Error: text, Output: e.result(), Delay: res.pause,
+		HistoryBefore: before, HistoryAfter: after,
+	})
 }
 
 func (r *Runner) report(res result, outcome string) {
@@ -346,11 +271,11 @@ func (r *Runner) report(res result, outcome string) {
 	k.RunTime += res.took
 	k.StartDelay += res.e.delay
 	switch outcome {
-	case outSucceeded, outWarning:
+	case store.OutSucceeded, store.OutWarning:
 		k.Succeeded++
-	case outFailed, outDiscarded:
+	case store.OutFailed, store.OutDiscarded:
 		k.Failed++
-	case outRetryable:
+	case store.OutRetryable:
 		k.Retried++
 	}
 	r.mu.Unlock()
@@ -364,11 +289,11 @@ func (r *Runner) report(res result, outcome string) {
 	switch outcome {
 	case "":
 		log(slog.LevelWarn, "jobs: attempt was taken away, its result is not recorded")
-	case outFailed, outDiscarded:
+	case store.OutFailed, store.OutDiscarded:
 		log(slog.LevelError, "jobs: job failed")
-	case outWarning:
+	case store.OutWarning:
 		log(slog.LevelWarn, "jobs: job is done with a warning")
-	case outRetryable:
+	case store.OutRetryable:
 		log(slog.LevelInfo, "jobs: attempt failed, the job will be tried again")
 	}
 }

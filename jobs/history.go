@@ -35,13 +35,6 @@ func (e *execution) history(text, node string) (before, after string) {
 	return before, "\t" + node + "\t" + strconv.Quote(cutText(text, maxHistoryText)) + "\n"
 }
 
-// goneSQL is the line of an attempt whose node is gone.
-func (r *Runner) goneSQL() string {
-	return r.concat(`errors`, r.text(`attempt-uncounted`), "'\t'", r.text(`{now}`), "'\t'", `node`, "'\t"+`"`+goneText+`"`+"\n'")
-}
-
-const goneText = "the node that ran it is gone"
-
 func parseHistory(column string) (errs []AttemptError) {
 	for line := range strings.SplitSeq(column, "\n") {
 		f := strings.SplitN(line, "\t", 4)

@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"time"
 	"unicode/utf8"
+
+	"github.com/nines-go/nines/jobs/internal/store"
 )
 
 // Args names the kind of the job that it is the input of. Kind is constant for a type, 1 to 128 bytes of printable ASCII. The value is
@@ -29,7 +31,8 @@ type Job[A Args] struct {
 // Progress records how far the attempt is, 0 to 100, and a note of at most 1,000 bytes, for List. It is one statement on the database:
 // call it as often as people look. ErrStale when the attempt is over.
 func (j *Job[A]) Progress(ctx context.Context, percent int, note string) error {
-	return j.e.set(ctx, j.e.r.cfg.DB, "progress", `progress=?, note=?`, min(max(percent, 0), 100), cutText(note, 1000))
+	ok, err := j.e.r.store.SaveProgress(ctx, j.e.fence(), min(max(percent, 0), 100), cutText(note, 1000))
+	return j.e.writeError("progress", ok, err)
 }
 
 // Resume reads into position, a pointer, what Save or SaveTx kept last, in this attempt or an earlier one, and reports whether there was
@@ -50,7 +53,7 @@ func (j *Job[A]) Resume(position any) (bool, error) {
 // Save keeps a position for Resume, as JSON of at most 64 KiB, beside the work done so far: after a crash between the two the last piece
 // is done again. ErrStale when the attempt is over: stop.
 func (j *Job[A]) Save(ctx context.Context, position any) error {
-	return j.e.save(ctx, j.e.r.cfg.DB, position)
+	return j.e.save(ctx, j.e.r.store, position)
 }
 
 // SaveTx keeps a position in the caller's transaction, with the piece of work that it stands for: each piece takes effect once, however
@@ -60,7 +63,7 @@ func (j *Job[A]) SaveTx(ctx context.Context, tx Tx, position any) error {
 	if err := checkTx(tx); err != nil {
 		return err
 	}
-	return j.e.save(ctx, txExecer{tx}, position)
+	return j.e.save(ctx, j.e.r.store.With(tx), position)
 }
 
 // SetOutput sets what the job leaves behind for people and for those who enqueued it: JSON of at most 1 MiB, in Info.Output. It is written
@@ -89,12 +92,13 @@ func (j *Job[A]) CompleteTx(ctx context.Context, tx Tx) error {
 		return err
 	}
 	j.e.completing.Store(true)
-	return j.e.set(ctx, txExecer{tx}, "completion", `state=3, outcome='succeeded', progress=100, error='', output=?, done_us={now}`, j.e.result())
+	ok, err := j.e.r.store.With(tx).Succeed(ctx, j.e.fence(), j.e.result())
+	return j.e.writeError("completion", ok, err)
 }
 
 const maxPosition = 64 << 10
 
-func (e *execution) save(ctx context.Context, on execer, position any) error {
+func (e *execution) save(ctx context.Context, on *store.Store, position any) error {
 	text, err := json.Marshal(position)
 	switch {
 	case err != nil:
@@ -104,7 +108,8 @@ func (e *execution) save(ctx context.Context, on execer, position any) error {
 	case len(text) > maxPosition:
 		return fmt.Errorf("jobs: the position of job %d has %d bytes: use at most %d", e.id, len(text), maxPosition)
 	}
-	if err := e.set(ctx, on, "position", `position=?`, string(text)); err != nil {
+	ok, err := on.SaveCheckpoint(ctx, e.fence(), string(text))
+	if err := e.writeError("position", ok, err); err != nil {
 		return err
 	}
 	e.mu.Lock()
@@ -119,17 +124,13 @@ func (e *execution) result() string {
 	return e.output
 }
 
-// set changes the job's row while it is this attempt's.
-func (e *execution) set(ctx context.Context, on execer, what, set string, args ...any) error {
-	n, err := e.r.exec(ctx, on, `UPDATE nines_jobs SET `+set+` WHERE id=? AND attempt=? AND owner=? AND state+0=2`, append(args, e.id, e.attempt, e.r.id)...)
-	if err == nil && n == 0 { // MySQL counts a row that did not change as none
-		var lives bool
-		if lives, err = e.lives(ctx, on); err == nil && !lives {
-			return ErrStale
-		}
-	}
-	if err != nil {
+// writeError returns the error that a worker gets for a write to its job.
+func (e *execution) writeError(what string, running bool, err error) error {
+	switch {
+	case err != nil:
 		return fmt.Errorf("jobs: %s of job %d: %w", what, e.id, err)
+	case !running:
+		return ErrStale
 	}
 	return nil
 }

@@ -2,11 +2,11 @@ package jobs
 
 import (
 	"context"
-	"database/sql"
 	"fmt"
 	"iter"
-	"strings"
 	"time"
+
+	"github.com/nines-go/nines/jobs/internal/store"
 )
 
 // Filter selects jobs; zero fields select all.
@@ -64,22 +64,21 @@ type Info struct {
 
 const listPage = 200
 
-const infoColumns = `id, kind, queue, priority, outcome, cancel, state, attempt-uncounted, max_attempts, node, COALESCE(schedule,''), COALESCE(due_us,0), COALESCE(unique_key,''), COALESCE(limit_key,''),
-	args, progress, note, error, output, created_us, run_us, started_us, done_us`
-
-func (i *Info) scan(rows *sql.Rows, more ...any) error {
-	var cancel, state int
-	var due, created, run, started, done int64
-	err := rows.Scan(append([]any{&i.ID, &i.Kind, &i.Queue, &i.Priority, &i.State, &cancel, &state, &i.Attempt, &i.MaxAttempts, &i.Node, &i.Schedule, &due, &i.UniqueKey, &i.LimitKey,
-		&i.Args, &i.Progress, &i.Note, &i.Error, &i.Output, &created, &run, &started, &done}, more...)...)
-	if state == stRunning && cancel == 1 {
-		i.State = stateCancelRequested
+func infoOf(j store.Job) Info {
+	if j.State == store.Running && j.Cancel {
+		j.Outcome = store.OutCancelRequested
 	}
-	if state != stDone {
-		done = 0
+	if j.State != store.Done {
+		j.DoneUS = 0
 	}
-	i.Slot, i.Created, i.RunAt, i.Started, i.Finished = instant(due), instant(created), instant(run), instant(started), instant(done)
-	return err
+	return Info{
+		ID: j.ID, Kind: j.Kind, Queue: j.Queue, Priority: j.Priority, State: j.Outcome,
+		Attempt: j.Attempt, MaxAttempts: j.MaxAttempts, Node: j.Node, Schedule: j.Schedule,
+		UniqueKey: j.UniqueKey, LimitKey: j.LimitKey, Args: j.Args, Progress: j.Progress, Note: j.Note,
+		Error: j.Error, Output: j.Output, Position: j.Position, Errors: parseHistory(j.Errors),
+		Slot: instant(j.DueUS), Created: instant(j.CreatedUS), RunAt: instant(j.RunUS),
+		Started: instant(j.StartedUS), Finished: instant(j.DoneUS),
+	}
 }
 
 // Get returns one job, with the errors of its attempts. ErrNotFound when it is not there (any more).
@@ -87,30 +86,17 @@ func (r *Runner) Get(ctx context.Context, id int64) (Info, error) {
 	if err := r.ensure(ctx); err != nil {
 		return Info{}, err
 	}
-	var i Info
-	var errs string
-	err := r.each(ctx, r.cfg.DB, `SELECT `+infoColumns+`, position, errors FROM nines_jobs WHERE id=?`, []any{id}, func(rows *sql.Rows) error {
-		return i.scan(rows, &i.Position, &errs)
-	})
-	if err == nil && i.ID == 0 {
-		err = ErrNotFound
-	}
+	j, err := r.store.Get(ctx, id)
 	if err != nil {
 		return Info{}, fmt.Errorf("jobs: get job %d: %w", id, err)
 	}
-	i.Errors = parseHistory(errs)
-	return i, nil
+	return infoOf(j), nil
 }
 
 // List returns jobs, newest first. It reads page by page, each as it is at that moment. The loop ends after an error.
 func (r *Runner) List(ctx context.Context, f Filter) iter.Seq2[Info, error] {
 	return func(yield func(Info, error) bool) {
 		if err := r.ensure(ctx); err != nil {
-			yield(Info{}, err)
-			return
-		}
-		where, args, err := f.where()
-		if err != nil {
 			yield(Info{}, err)
 			return
 		}
@@ -123,19 +109,15 @@ func (r *Runner) List(ctx context.Context, f Filter) iter.Seq2[Info, error] {
 			if f.Limit > 0 {
 				page = min(page, f.Limit-n)
 			}
-			var infos []Info // read to the end first: the caller may use the only connection in its loop
-			err := r.each(ctx, r.cfg.DB, `SELECT `+infoColumns+` FROM nines_jobs WHERE id<?`+where+fmt.Sprintf(` ORDER BY id DESC LIMIT %d`, page), append([]any{before}, args...), func(rows *sql.Rows) error {
-				var i Info
-				err := i.scan(rows)
-				infos = append(infos, i)
-				return err
-			})
+			next := store.Filter(f)
+			next.Before, next.Limit = before, page
+			infos, err := r.store.List(ctx, next) // a whole page: the caller may need the only connection
 			if err != nil {
 				yield(Info{}, fmt.Errorf("jobs: list: %w", err))
 				return
 			}
 			for _, i := range infos {
-				if !yield(i, nil) {
+				if !yield(infoOf(i), nil) {
 					return
 				}
 				before = i.ID
@@ -148,48 +130,9 @@ func (r *Runner) List(ctx context.Context, f Filter) iter.Seq2[Info, error] {
 	}
 }
 
-const stateCancelRequested = "cancel requested"
-
 func instant(us int64) time.Time {
 	if us == 0 {
 		return time.Time{}
 	}
 	return time.UnixMicro(us).UTC()
-}
-
-func (f Filter) where() (string, []any, error) {
-	var b strings.Builder
-	var args []any
-	for _, c := range []struct{ column, value string }{
-		{"kind", f.Kind}, {"queue", f.Queue}, {"schedule", f.Schedule}, {"node", f.Node}, {"unique_key", f.UniqueKey}, {"limit_key", f.LimitKey},
-	} {
-		if c.value != "" {
-			b.WriteString(` AND ` + c.column + `=?`)
-			args = append(args, c.value)
-		}
-	}
-	if f.IDs != nil {
-		if len(f.IDs) == 0 {
-			b.WriteString(` AND 1=0`)
-		} else {
-			b.WriteString(` AND id IN (` + numbers(f.IDs) + `)`)
-		}
-	}
-	if len(f.States) > 0 {
-		var any []string
-		for _, s := range f.States {
-			switch s {
-			case stateCancelRequested:
-				any = append(any, `(state=2 AND cancel=1)`)
-			case outRunning:
-				any = append(any, `(state=2 AND cancel=0)`)
-			case outPending, outRetryable, outSucceeded, outWarning, outFailed, outSkipped, outCancelled, outDiscarded:
-				any = append(any, `outcome='`+s+`'`)
-			default:
-				return "", nil, fmt.Errorf("jobs: Filter.States has %q: use the words of Info.State", s)
-			}
-		}
-		b.WriteString(` AND (` + strings.Join(any, ` OR `) + `)`)
-	}
-	return b.String(), args, nil
 }

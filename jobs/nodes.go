@@ -2,16 +2,14 @@ package jobs
 
 import (
 	"context"
-	"database/sql"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/nines-go/nines/internal/backoff"
-	"github.com/nines-go/nines/internal/dialect"
+	"github.com/nines-go/nines/jobs/internal/store"
 )
 
 var errLease = fmt.Errorf("%w: the database did not take this node's heartbeats", ErrStale)
@@ -108,28 +106,19 @@ func (r *Runner) beats(ctx context.Context, registered chan struct{}) {
 
 // beat writes the row and reports whether it was there.
 func (r *Runner) beat(ctx context.Context) (found bool, err error) {
-	scheduling, working := 0, 0
-	if r.scheduling.Load() {
-		scheduling = 1
-	}
 	queues, kinds := r.serves()
-	if len(kinds) > 0 {
-		working = 1
-	}
-	n, err := r.exec(ctx, r.cfg.DB, `UPDATE nines_job_nodes SET beat=beat+1, seen_us={now}, node=?, scheduling=?, working=? WHERE id=?`, r.nodeName(), scheduling, working, r.id)
-	if err != nil || n > 0 {
-		return n > 0, err
-	}
-	_, err = r.exec(ctx, r.cfg.DB, `INSERT INTO nines_job_nodes (id, node, host, beat, seen_us, scheduling, working, kinds, queues) VALUES (?,?,?,1,{now},?,?,?,?)`,
-		r.id, r.nodeName(), cutText(r.host, maxName), scheduling, working, strings.Join(kinds, " "), strings.Join(queues, " "))
-	return false, err
+	return r.store.Heartbeat(ctx, store.Node{
+		ID: r.id, Name: r.nodeName(), Host: cutText(r.host, maxName),
+		Kinds: strings.Join(kinds, " "), Queues: strings.Join(queues, " "),
+		Scheduling: r.scheduling.Load(), Working: len(kinds) > 0,
+	})
 }
 
 // succeed removes the rows of earlier processes of this node, which cannot live beside this one: a cluster has one member of an ID. A node
 // that was killed and is back at once need not wait for its own lease.
 func (r *Runner) succeed(ctx context.Context, name string) error {
-	n, err := r.exec(ctx, r.cfg.DB, `DELETE FROM nines_job_nodes WHERE node=? AND id<>?`, name, r.id)
-	if n > 0 {
+	found, err := r.store.DeletePredecessors(ctx, name, r.id)
+	if found {
 		r.log.Info("jobs: this node succeeds an earlier process of its ID, whose jobs go elsewhere", "node", name)
 		kick(r.kickWatch)
 	}
@@ -144,7 +133,7 @@ func (r *Runner) leave(ctx context.Context) {
 	}
 	ctx, stop := context.WithTimeout(context.WithoutCancel(ctx), patience)
 	defer stop()
-	if _, err := r.exec(ctx, r.cfg.DB, `DELETE FROM nines_job_nodes WHERE id=?`, r.id); err != nil {
+	if err := r.store.Leave(ctx, r.id); err != nil {
 		r.fault("sign off", err)
 	}
 	r.broadcast(topicWake)
@@ -164,19 +153,15 @@ func (r *Runner) watcher() func(ctx context.Context) (time.Duration, error) {
 	member := map[string]bool{} // cluster IDs that were in Alive since they were last rescued
 	return func(ctx context.Context) (time.Duration, error) {
 		looked := map[string]sighting{}
-		err := r.each(ctx, r.cfg.DB, `SELECT id, node, beat FROM nines_job_nodes`, nil, func(rows *sql.Rows) error {
-			var id string
-			var s sighting
-			if err := rows.Scan(&id, &s.node, &s.beat); err != nil {
-				return err
-			}
+		nodes, err := r.store.Nodes(ctx)
+		for _, n := range nodes {
+			id, s := n.ID, sighting{node: n.Name, beat: n.Beat}
 			s.since = time.Now() // after the answer
 			if old, ok := seen[id]; ok && old.beat == s.beat {
 				s.since = old.since
 			}
 			looked[id] = s
-			return nil
-		})
+		}
 		if err != nil {
 			return 0, err
 		}
@@ -194,12 +179,12 @@ func (r *Runner) watcher() func(ctx context.Context) (time.Duration, error) {
 				continue
 			}
 			// Not if it has written since: then it lives.
-			n, err := r.exec(ctx, r.cfg.DB, `DELETE FROM nines_job_nodes WHERE id=? AND beat=?`, id, s.beat)
+			found, err := r.store.Evict(ctx, id, s.beat)
 			if err != nil {
 				return 0, err
 			}
 			delete(member, s.node) // once for each time that it leaves: a partition must not take from a living node for ever
-			if n > 0 {
+			if found {
 				r.log.Warn("jobs: a node is gone, its jobs go elsewhere", "node", s.node, "incarnation", id, "silent", time.Since(s.since), "leftCluster", gone)
 			}
 		}
@@ -212,13 +197,12 @@ func (r *Runner) watcher() func(ctx context.Context) (time.Duration, error) {
 
 // rescue returns running jobs whose owner has no row. The attempt counts: a job that brings its process down must not do so for ever.
 func (r *Runner) rescue(ctx context.Context) error {
-	most := r.mostSQL()
+	most := map[string]int{}
+	for kind, w := range r.workers {
+		most[kind] = w.opts.MaxAttempts
+	}
 	for {
-		ids, err := r.take(ctx,
-			`state=CASE WHEN cancel=1 OR attempt-uncounted>=`+most+` THEN 3 ELSE 1 END,`+
-				` outcome=CASE WHEN cancel=1 THEN 'cancelled' WHEN attempt-uncounted>=`+most+` THEN 'failed' ELSE 'retryable' END,`+
-				` error='`+goneText+`', errors=`+r.goneSQL()+`, owner=NULL, done_us={now}`,
-			`{runs} AND owner NOT IN (SELECT id FROM nines_job_nodes)`, `id`, 500)
+		ids, err := r.store.Rescue(ctx, most, defaultMaxAttempts)
 		if err != nil {
 			return err
 		}
@@ -234,19 +218,6 @@ func (r *Runner) rescue(ctx context.Context) error {
 	}
 }
 
-// mostSQL is how many attempts a job has: its own number, else that of the worker here, else the default.
-func (r *Runner) mostSQL() string {
-	var b strings.Builder
-	b.WriteString(`CASE WHEN max_attempts>0 THEN max_attempts`)
-	for _, kind := range slices.Sorted(maps.Keys(r.workers)) {
-		if !strings.ContainsAny(kind, `'\?{}`) { // what a text in SQL, or q, would take for something else
-			fmt.Fprintf(&b, ` WHEN kind='%s' THEN %d`, kind, r.workers[kind].opts.MaxAttempts)
-		}
-	}
-	fmt.Fprintf(&b, ` ELSE %d END`, defaultMaxAttempts)
-	return b.String()
-}
-
 // obey ends the contexts of jobs here that somebody wants cancelled: the message may have been lost.
 func (r *Runner) obey(ctx context.Context) error {
 	r.mu.Lock()
@@ -255,7 +226,7 @@ func (r *Runner) obey(ctx context.Context) error {
 	if n == 0 {
 		return nil
 	}
-	ids, err := r.ids(ctx, r.cfg.DB, `SELECT id FROM nines_jobs WHERE {owner}=? AND cancel=1`, r.id)
+	ids, err := r.store.CancelRequests(ctx, r.id)
 	for _, id := range ids {
 		r.cancelHere(id)
 	}
@@ -272,16 +243,7 @@ func (r *Runner) cancelHere(id int64) {
 
 // pruneOnce deletes finished jobs after Keep. Their slots cannot come back: the schedule's next due time is past them.
 func (r *Runner) pruneOnce(ctx context.Context) (time.Duration, error) {
-	where := fmt.Sprintf(`{done_us} < {now}-%d`, r.cfg.Keep.Microseconds())
-	if r.d == dialect.Postgres {
-		n, err := r.exec(ctx, r.cfg.DB, `WITH c AS MATERIALIZED (SELECT id FROM nines_jobs WHERE `+where+` ORDER BY {order_done} LIMIT 1000 {lock}) DELETE FROM nines_jobs j USING c WHERE j.id=c.id`)
-		return r.pruneAgain(n), err
-	}
-	if r.d == dialect.MySQL {
-		n, err := r.exec(ctx, r.cfg.DB, `DELETE FROM nines_jobs WHERE `+where+` ORDER BY {order_done} LIMIT 1000`)
-		return r.pruneAgain(n), err
-	}
-	n, err := r.exec(ctx, r.cfg.DB, `DELETE FROM nines_jobs WHERE id IN (SELECT id FROM nines_jobs WHERE `+where+` ORDER BY {order_done} LIMIT 1000)`)
+	n, err := r.store.Prune(ctx, r.cfg.Keep)
 	return r.pruneAgain(n), err
 }
 

@@ -7,15 +7,14 @@ import (
 	"fmt"
 	"log/slog"
 	"os"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/nines-go/nines/internal/backoff"
-	"github.com/nines-go/nines/internal/dialect"
 	"github.com/nines-go/nines/internal/lifecycle"
 	"github.com/nines-go/nines/internal/migrate"
+	"github.com/nines-go/nines/jobs/internal/store"
 )
 
 // times are the intervals of the protocol between the nodes; tests shorten them.
@@ -30,14 +29,13 @@ type times struct {
 
 // Runner schedules, keeps and runs jobs. Make it with New, add workers and schedules, then Run it. It is safe for concurrent use.
 type Runner struct {
-	cfg    Config
-	d      dialect.Dialect
-	finish *strings.Replacer // of statements
-	id     string            // of this incarnation: the owner of what it claims
-	host   string
-	log    *slog.Logger
-	times  times
-	life   lifecycle.Life
+	cfg   Config
+	store *store.Store
+	id    string // of this incarnation: the owner of what it claims
+	host  string
+	log   *slog.Logger
+	times times
+	life  lifecycle.Life
 
 	hurry     chan struct{} // closed when Shutdown's patience ends
 	hurryOnce sync.Once
@@ -74,7 +72,7 @@ func New(cfg Config) (*Runner, error) {
 		return nil, err
 	}
 	r := &Runner{
-		cfg: cfg, d: d, id: rand.Text(), log: cfg.Logger,
+		cfg: cfg, store: store.New(cfg.DB, d), id: rand.Text(), log: cfg.Logger,
 		times:     times{beat: 3 * time.Second, lease: 15 * time.Second, margin: 2 * time.Second, watch: time.Second, answer: 20 * time.Second, prune: 30 * time.Second},
 		hurry:     make(chan struct{}),
 		results:   make(chan result, 1024),
@@ -87,7 +85,6 @@ func New(cfg Config) (*Runner, error) {
 		*c = make(chan struct{}, 1)
 	}
 	r.host, _ = os.Hostname()
-	r.finish = r.words()
 	r.watchStep, r.stepping = r.watcher(), make(chan struct{}, 1)
 	return r, nil
 }

@@ -2,11 +2,11 @@ package jobs
 
 import (
 	"context"
-	"database/sql"
 	"errors"
 	"fmt"
-	"math"
 	"time"
+
+	"github.com/nines-go/nines/jobs/internal/store"
 )
 
 // CatchUp says what becomes of slots that nobody was there for. The zero value is Latest.
@@ -70,14 +70,11 @@ type ScheduleOptions struct {
 
 // schedule is a registered schedule, as its row.
 type schedule struct {
-	name, spec, zone, kind, queue, args, catchUp, overlap, limitKey string
-	priority, maxAttempts, limitMax                                 int64
-	catchMax, jitterUS, deadlineUS                                  int64
-	nextUS                                                          int64 // of the row, not of the registration
-	written                                                         bool
+	store.Schedule
+	written bool
 }
 
-const never int64 = math.MaxInt64
+const never = store.Never
 
 // Schedule registers a recurring rule under a name, before Run or while it runs. The schedule is a row that every process with this call
 // writes at Run and that stays until Unschedule: whichever process schedules needs the row, not this code. Registering a
@@ -132,15 +129,15 @@ func (r *Runner) Schedule(name string, spec Spec, args Args, opts *ScheduleOptio
 	if len(faults) > 0 {
 		return errors.Join(faults...)
 	}
-	s := &schedule{
-		name: name, spec: spec.text, zone: o.TimeZone, kind: in.kind, queue: in.opts.Queue, args: in.args, catchUp: "latest", overlap: overlaps[o.Overlap],
-		limitKey: o.LimitKey, limitMax: int64(in.opts.LimitMax), priority: int64(o.Priority), maxAttempts: int64(o.MaxAttempts), catchMax: int64(o.CatchUp.n), jitterUS: o.Jitter.Microseconds(), deadlineUS: o.StartDeadline.Microseconds(),
-	}
+	s := &schedule{Schedule: store.Schedule{
+		Name: name, Spec: spec.text, Zone: o.TimeZone, Kind: in.kind, Queue: in.opts.Queue, Args: in.args, CatchUp: "latest", Overlap: overlaps[o.Overlap],
+		LimitKey: o.LimitKey, LimitMax: int64(in.opts.LimitMax), Priority: int64(o.Priority), MaxAttempts: int64(o.MaxAttempts), CatchMax: int64(o.CatchUp.n), JitterUS: o.Jitter.Microseconds(), DeadlineUS: o.StartDeadline.Microseconds(),
+	}}
 	switch {
 	case o.CatchUp.skip:
-		s.catchUp = "skip"
+		s.CatchUp = "skip"
 	case o.CatchUp.n > 0:
-		s.catchUp = "all"
+		s.CatchUp = "all"
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -162,14 +159,7 @@ func (r *Runner) Unschedule(ctx context.Context, name string) error {
 	if err := r.ensure(ctx); err != nil {
 		return err
 	}
-	var n, m int64
-	err := r.inTx(ctx, func(tx *sql.Tx) (err error) {
-		if n, err = r.exec(ctx, tx, `DELETE FROM nines_job_schedules WHERE name=?`, name); err != nil {
-			return err
-		}
-		m, err = r.exec(ctx, tx, `UPDATE nines_jobs SET state=3, outcome='cancelled', error='its schedule was removed', done_us={now} WHERE schedule=? AND state<2`, name)
-		return err
-	})
+	found, err := r.store.DeleteSchedule(ctx, name)
 	if err != nil {
 		return fmt.Errorf("jobs: unschedule %q: %w", name, err)
 	}
@@ -179,7 +169,7 @@ func (r *Runner) Unschedule(ctx context.Context, name string) error {
 	delete(r.asks, name)
 	r.snapshot.at = time.Time{}
 	r.mu.Unlock()
-	if n == 0 && m == 0 && !known {
+	if !found && !known {
 		return fmt.Errorf("jobs: unschedule %q: %w", name, ErrNotFound)
 	}
 	return nil
@@ -211,7 +201,7 @@ func (r *Runner) register(ctx context.Context) (time.Duration, error) {
 	r.mu.Unlock()
 	for _, s := range todo {
 		if err := r.writeSchedule(ctx, s); err != nil {
-			return 0, fmt.Errorf("schedule %q: %w", s.name, err)
+			return 0, fmt.Errorf("schedule %q: %w", s.Name, err)
 		}
 		r.mu.Lock()
 		s.written = true
@@ -223,24 +213,14 @@ func (r *Runner) register(ctx context.Context) (time.Duration, error) {
 	return time.Hour, nil
 }
 
-const scheduleColumns = `name, spec, zone, kind, queue, args, catch_up, overlap, COALESCE(limit_key,''), limit_max, priority, max_attempts, catch_max, jitter_us, deadline_us, next_us`
-
-func (s *schedule) scan(rows *sql.Rows, more ...any) error {
-	return rows.Scan(append([]any{&s.name, &s.spec, &s.zone, &s.kind, &s.queue, &s.args, &s.catchUp, &s.overlap, &s.limitKey, &s.limitMax, &s.priority, &s.maxAttempts, &s.catchMax, &s.jitterUS, &s.deadlineUS, &s.nextUS}, more...)...)
-}
-
-func (s *schedule) values() []any {
-	return []any{s.spec, s.zone, s.kind, s.queue, s.args, s.catchUp, s.overlap, orNull(s.limitKey), s.limitMax, s.priority, s.maxAttempts, s.catchMax, s.jitterUS, s.deadlineUS}
-}
-
 // rule returns what the texts of the row mean.
 func (s *schedule) rule() (Spec, *time.Location, CatchUp, error) {
-	spec, err := parseSpec(s.spec)
+	spec, err := parseSpec(s.Spec)
 	if err != nil {
 		return spec, nil, CatchUp{}, err
 	}
-	loc, err := time.LoadLocation(s.zone)
-	return spec, loc, CatchUp{skip: s.catchUp == "skip", n: int(s.catchMax)}, err
+	loc, err := time.LoadLocation(s.Zone)
+	return spec, loc, CatchUp{skip: s.CatchUp == "skip", n: int(s.CatchMax)}, err
 }
 
 // nextAfter is the first slot after a time of the database's clock.
@@ -262,53 +242,35 @@ func slotUS(at time.Time) int64 {
 // writeSchedule inserts or changes the row. A change compares the next due time: a scheduler may be at work on it.
 func (r *Runner) writeSchedule(ctx context.Context, s *schedule) error {
 	for ctx.Err() == nil {
-		var old schedule
-		var now int64
-		found := false
-		err := r.each(ctx, r.cfg.DB, `SELECT `+scheduleColumns+`, {now} FROM nines_job_schedules WHERE name=?`, []any{s.name}, func(rows *sql.Rows) error {
-			found = true
-			return old.scan(rows, &now)
-		})
-		if err != nil {
-			return err
-		}
-		if !found {
-			if err := r.one(ctx, r.cfg.DB, `SELECT {now}`, nil, &now); err != nil {
+		old, now, err := r.store.Schedule(ctx, s.Name)
+		if errors.Is(err, ErrNotFound) {
+			if now, err = r.store.Now(ctx); err != nil {
 				return err
 			}
 			next, err := s.nextAfter(now)
 			if err != nil {
 				return err
 			}
-			insert := `INSERT INTO nines_job_schedules (name, spec, zone, kind, queue, args, catch_up, overlap, limit_key, limit_max, priority, max_attempts, catch_max, jitter_us, deadline_us, paused, next_us, last_us) VALUES (` + marks(15) + `,0,?,0)`
-			if r.d == "mysql" {
-				insert += ` ON DUPLICATE KEY UPDATE name=VALUES(name)`
-			} else {
-				insert += ` ON CONFLICT (name) DO NOTHING`
-			}
-			n, err := r.exec(ctx, r.cfg.DB, insert, append(append([]any{s.name}, s.values()...), next)...)
-			if err != nil {
+			if ok, err := r.store.InsertSchedule(ctx, &s.Schedule, next); err != nil || ok {
 				return err
-			}
-			if n == 1 {
-				return nil
 			}
 			continue
 		}
+		if err != nil {
+			return err
+		}
 		same := old
-		same.nextUS, same.written = s.nextUS, s.written
-		if same == *s {
+		same.NextUS, same.Paused = s.NextUS, s.Paused
+		if same == s.Schedule {
 			return nil
 		}
-		next := old.nextUS
-		if (old.spec != s.spec || old.zone != s.zone) && old.nextUS > now { // what is due already stays due
+		next := old.NextUS
+		if (old.Spec != s.Spec || old.Zone != s.Zone) && old.NextUS > now { // what is due already stays due
 			if next, err = s.nextAfter(now); err != nil {
 				return err
 			}
 		}
-		args := append(append([]any{}, s.values()...), next, s.name, old.nextUS)
-		n, err := r.exec(ctx, r.cfg.DB, `UPDATE nines_job_schedules SET spec=?, zone=?, kind=?, queue=?, args=?, catch_up=?, overlap=?, limit_key=?, limit_max=?, priority=?, max_attempts=?, catch_max=?, jitter_us=?, deadline_us=?, next_us=? WHERE name=? AND next_us=?`, args...)
-		if err != nil || n == 1 {
+		if ok, err := r.store.UpdateSchedule(ctx, &s.Schedule, old.NextUS, next); err != nil || ok {
 			return err
 		}
 	}

@@ -2,13 +2,14 @@ package jobs
 
 import (
 	"context"
-	"database/sql"
 	"fmt"
 	"maps"
 	"slices"
 	"strings"
 	"sync/atomic"
 	"time"
+
+	"github.com/nines-go/nines/jobs/internal/store"
 )
 
 // Stats is a picture of the Runner. What it says of the whole cluster is read from the database each few seconds.
@@ -94,8 +95,8 @@ type counters struct {
 
 func (c *counters) count(outcome string) {
 	map[string]*atomic.Int64{
-		outSucceeded: &c.succeeded, outWarning: &c.warned, outFailed: &c.failed, outRetryable: &c.retried, outCancelled: &c.cancelled,
-		outSkipped: &c.skipped, outDiscarded: &c.discarded, outSnoozed: &c.snoozed, outPending: &c.givenBack, "": &c.taken,
+		store.OutSucceeded: &c.succeeded, store.OutWarning: &c.warned, store.OutFailed: &c.failed, store.OutRetryable: &c.retried, store.OutCancelled: &c.cancelled,
+		store.OutSkipped: &c.skipped, store.OutDiscarded: &c.discarded, store.OutSnoozed: &c.snoozed, store.OutPending: &c.givenBack, "": &c.taken,
 	}[outcome].Add(1)
 }
 
@@ -122,54 +123,43 @@ func (r *Runner) refresh(ctx context.Context) error {
 		return nil
 	}
 	s := snapshot{live: map[string]int64{}, backlog: map[string]int64{}, unserved: map[string]int64{}, at: time.Now()}
-	err := r.each(ctx, r.cfg.DB, `SELECT node, host, scheduling, working, kinds, queues, seen_us FROM nines_job_nodes ORDER BY node, id`, nil, func(rows *sql.Rows) error {
-		var n NodeInfo
-		var scheduling, working int
-		var kinds, queues string
-		var seen int64
-		err := rows.Scan(&n.Node, &n.Host, &scheduling, &working, &kinds, &queues, &seen)
-		n.Scheduling, n.Working, n.Kinds, n.Queues, n.Seen = scheduling == 1, working == 1, strings.Fields(kinds), strings.Fields(queues), instant(seen)
-		s.nodes = append(s.nodes, n)
-		return err
-	})
+	nodes, err := r.store.Nodes(ctx)
 	if err != nil {
 		return err
 	}
-	for state, is := range map[int]string{stScheduled: `{waits}`, stAvailable: `{available}`, stRunning: `{runs}`} { // each by its own index: finished jobs are not read
-		query := fmt.Sprintf(`SELECT outcome, kind, queue, count(*), min(run_us), {now} FROM (SELECT outcome, kind, queue, run_us FROM nines_jobs WHERE %s LIMIT %d) l GROUP BY outcome, kind, queue`, is, countTo)
-		err := r.each(ctx, r.cfg.DB, query, nil, func(rows *sql.Rows) error {
-			var outcome, kind, queue string
-			var n, since, now int64
-			err := rows.Scan(&outcome, &kind, &queue, &n, &since, &now)
-			s.live[outcome] += n
-			if state == stAvailable {
-				s.backlog[queue] += n
-				s.oldest = max(s.oldest, time.Duration(now-since)*time.Microsecond)
-				if !s.served(kind, queue) {
-					s.unserved[kind+"/"+queue] += n
-				}
-			}
-			return err
+	for _, n := range nodes {
+		s.nodes = append(s.nodes, NodeInfo{
+			Node: n.Name, Host: n.Host, Scheduling: n.Scheduling, Working: n.Working,
+			Kinds: strings.Fields(n.Kinds), Queues: strings.Fields(n.Queues), Seen: instant(n.SeenUS),
 		})
-		if err != nil {
-			return err
+	}
+	counts, err := r.store.Counts(ctx, countTo)
+	if err != nil {
+		return err
+	}
+	for _, c := range counts {
+		s.live[c.Outcome] += c.Jobs
+		if c.State == store.Ready {
+			s.backlog[c.Queue] += c.Jobs
+			s.oldest = max(s.oldest, time.Duration(c.OldestUS)*time.Microsecond)
+			if !s.served(c.Kind, c.Queue) {
+				s.unserved[c.Kind+"/"+c.Queue] += c.Jobs
+			}
 		}
 	}
-	err = r.each(ctx, r.cfg.DB, `SELECT s.name, s.spec, s.zone, s.kind, s.queue, s.paused, s.next_us, s.last_us, COALESCE((SELECT outcome FROM nines_jobs j WHERE j.schedule=s.name AND j.due_us=s.last_us),'') FROM nines_job_schedules s ORDER BY s.name`, nil, func(rows *sql.Rows) error {
-		var i ScheduleInfo
-		var queue string
-		var paused int
-		var next, last int64
-		err := rows.Scan(&i.Name, &i.Spec, &i.TimeZone, &i.Kind, &queue, &paused, &next, &last, &i.LastState)
-		i.Paused, i.Last, i.NoWorker = paused == 1, instant(last), !s.served(i.Kind, queue)
-		if next != never {
-			i.Next = instant(next)
+	schedules, err := r.store.ScheduleStatuses(ctx)
+	if err != nil {
+		return err
+	}
+	for _, c := range schedules {
+		i := ScheduleInfo{
+			Name: c.Name, Spec: c.Spec, TimeZone: c.Zone, Kind: c.Kind, Paused: c.Paused,
+			NoWorker: !s.served(c.Kind, c.Queue), Last: instant(c.LastUS), LastState: c.LastOutcome,
+		}
+		if c.NextUS != store.Never {
+			i.Next = instant(c.NextUS)
 		}
 		s.schedules = append(s.schedules, i)
-		return err
-	})
-	if err != nil {
-		return err
 	}
 	r.mu.Lock()
 	r.snapshot = s
@@ -253,8 +243,7 @@ func (r *Runner) Check(ctx context.Context) error {
 	r.mu.Lock()
 	unserved := strings.Join(slices.Sorted(maps.Keys(r.snapshot.unserved)), ", ")
 	r.mu.Unlock()
-	var schedulers, late int
-	err := r.one(ctx, r.cfg.DB, fmt.Sprintf(`SELECT (SELECT count(*) FROM nines_job_nodes WHERE scheduling=1), (SELECT count(*) FROM nines_job_schedules WHERE paused=0 AND next_us<{now}-%d)`, lateSlot.Microseconds()), nil, &schedulers, &late)
+	schedulers, late, err := r.store.Scheduling(ctx, lateSlot)
 	switch {
 	case err != nil:
 		return &CheckError{text: fmt.Sprintf("ask the database: %v", err), remedy: "see why the master database does not answer", err: err}

@@ -70,7 +70,7 @@ func (r *Runner) Step(ctx context.Context) (res StepResult, err error) {
 			}
 			for _, c := range got {
 				worked = true
-				res.Ran = append(res.Ran, c.id)
+				res.Ran = append(res.Ran, c.ID)
 				e, jobCtx := r.begin(ctx, queue, c, 0)
 				r.perform(jobCtx, e, c)
 				r.record(ctx, []result{<-r.results})
@@ -87,8 +87,7 @@ func (r *Runner) Step(ctx context.Context) (res StepResult, err error) {
 		}
 		again = wait < time.Second
 	}
-	next := int64(0)
-	err = r.one(ctx, r.cfg.DB, `SELECT COALESCE(min(due),0) FROM (SELECT min(next_us) AS due FROM nines_job_schedules WHERE paused=0 UNION ALL SELECT min({waits_us}) FROM nines_jobs WHERE {waits} AND held=0) d`, nil, &next)
+	next, err := r.store.NextEvent(ctx)
 	if next != never {
 		res.Next = instant(next)
 	}

@@ -2,15 +2,13 @@ package jobs
 
 import (
 	"context"
-	"database/sql"
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"strconv"
 	"time"
 
 	"github.com/nines-go/nines/internal/backoff"
-	"github.com/nines-go/nines/internal/dialect"
+	"github.com/nines-go/nines/jobs/internal/store"
 )
 
 const (
@@ -51,8 +49,8 @@ var errTaken = errors.New("another scheduler was here first")
 
 // tick inserts the slots that are due, and returns the time until the next one is.
 func (r *Runner) tick(ctx context.Context) (time.Duration, error) {
-	var due, now int64
-	if err := r.one(ctx, r.cfg.DB, `SELECT COALESCE(min(next_us),0), {now} FROM nines_job_schedules WHERE paused=0`, nil, &due, &now); err != nil {
+	due, now, err := r.store.NextSlot(ctx)
+	if err != nil {
 		return 0, err
 	}
 	if due == 0 {
@@ -64,7 +62,7 @@ func (r *Runner) tick(ctx context.Context) (time.Duration, error) {
 	if r.apart.Load() {
 		return r.tickApart(ctx)
 	}
-	moved, err := r.tickThose(ctx, ``, tickBatch)
+	moved, err := r.tickThose(ctx, "", tickBatch)
 	if err != nil {
 		r.apart.Store(true)
 		return 0, err
@@ -78,20 +76,14 @@ func (r *Runner) tick(ctx context.Context) (time.Duration, error) {
 // tickApart gives each schedule that is due a transaction of its own, after a tick that failed: one whose slot the database refuses, or that takes too
 // long, must not keep the others from going on.
 func (r *Runner) tickApart(ctx context.Context) (time.Duration, error) {
-	var names []string
-	err := r.each(ctx, r.cfg.DB, `SELECT name FROM nines_job_schedules WHERE paused=0 AND next_us<={now} ORDER BY next_us, name`, nil, func(rows *sql.Rows) error {
-		var name string
-		err := rows.Scan(&name)
-		names = append(names, name)
-		return err
-	})
+	names, err := r.store.DueSchedules(ctx)
 	if err != nil {
 		return 0, err
 	}
 	var faults []error
 	for _, name := range names {
 		one, stop := context.WithTimeout(ctx, r.times.answer/4)
-		if _, err := r.tickThose(one, ` AND name=?`, 1, name); err != nil {
+		if _, err := r.tickThose(one, name, 1); err != nil {
 			faults = append(faults, fmt.Errorf("schedule %q: %w", name, err))
 		}
 		stop()
@@ -103,27 +95,18 @@ func (r *Runner) tickApart(ctx context.Context) (time.Duration, error) {
 }
 
 // tickThose inserts the due slots of up to limit schedules in one transaction, and reports whether there were any.
-func (r *Runner) tickThose(ctx context.Context, which string, limit int, args ...any) (moved bool, err error) {
+func (r *Runner) tickThose(ctx context.Context, name string, limit int) (moved bool, err error) {
 	var inserted int
 	var replaced []int64
-	err = r.inTx(ctx, func(tx *sql.Tx) error {
+	err = r.store.InTx(ctx, func(tx *store.Store) error {
 		inserted, replaced, moved = 0, nil, false
-		var rows []schedule
-		var now int64
-		err := r.each(ctx, tx, `SELECT `+scheduleColumns+`, {now} FROM nines_job_schedules WHERE paused=0 AND next_us<={now}`+which+` ORDER BY name LIMIT `+strconv.Itoa(limit)+` {lock}`, args, func(sr *sql.Rows) error {
-			var s schedule
-			if err := s.scan(sr, &now); err != nil {
-				return err
-			}
-			rows = append(rows, s)
-			return nil
-		})
+		rows, now, err := tx.LockDueSchedules(ctx, name, limit)
 		if err != nil {
 			return err
 		}
 		written := 0
 		for i := 0; i < len(rows) && written < tickRows; i++ { // the rest is due still
-			n, rowsOf, cancelled, err := r.advance(ctx, tx, &rows[i], now)
+			n, rowsOf, cancelled, err := r.advance(ctx, tx, &schedule{Schedule: rows[i]}, now)
 			written += rowsOf
 			switch {
 			case errors.Is(err, errRule):
@@ -157,15 +140,15 @@ var errRule = errors.New("the row is not understood")
 
 // advance inserts the due slots of one schedule and moves its next due time, by compare-and-set: with the unique slot that is all that
 // keeps any number of schedulers from losing or doubling one.
-func (r *Runner) advance(ctx context.Context, tx *sql.Tx, s *schedule, now int64) (inserted, written int, replaced []int64, err error) {
+func (r *Runner) advance(ctx context.Context, tx *store.Store, s *schedule, now int64) (inserted, written int, replaced []int64, err error) {
 	spec, loc, catchUp, err := s.rule()
 	if err != nil {
-		r.log.Error("jobs: a schedule's row is not understood by this process", "schedule", s.name, "error", err)
+		r.log.Error("jobs: a schedule's row is not understood by this process", "schedule", s.Name, "error", err)
 		return 0, 0, nil, errRule
 	}
-	p := planSlots(spec, loc, catchUp, time.Duration(s.deadlineUS)*time.Microsecond, time.UnixMicro(s.nextUS), time.UnixMicro(now))
+	p := planSlots(spec, loc, catchUp, time.Duration(s.DeadlineUS)*time.Microsecond, time.UnixMicro(s.NextUS), time.UnixMicro(now))
 	if missed := p.passed + len(p.skipped); missed > 0 {
-		r.log.Warn("jobs: slots were missed and do not run", "schedule", s.name, "missed", missed, "unrecorded", p.passed, "andMore", p.more)
+		r.log.Warn("jobs: slots were missed and do not run", "schedule", s.Name, "missed", missed, "unrecorded", p.passed, "andMore", p.more)
 	}
 	written = len(p.skipped) + len(p.run)
 	for _, at := range p.skipped {
@@ -174,21 +157,21 @@ func (r *Runner) advance(ctx context.Context, tx *sql.Tx, s *schedule, now int64
 		}
 	}
 	held := false
-	if len(p.run) > 0 && s.overlap != overlaps[OverlapAllow] {
-		var live int
-		if err := r.one(ctx, tx, `SELECT count(*) FROM nines_jobs WHERE {live_of}=? AND state<3`, []any{s.name}, &live); err != nil {
+	if len(p.run) > 0 && s.Overlap != overlaps[OverlapAllow] {
+		live, err := tx.CountLive(ctx, s.Name)
+		if err != nil {
 			return 0, 0, nil, err
 		}
 		switch {
-		case live > 0 && s.overlap == overlaps[OverlapSkip]:
+		case live > 0 && s.Overlap == overlaps[OverlapSkip]:
 			for _, at := range p.run {
 				if err := r.insertSlot(ctx, tx, s, at, "the one before it has not finished", false); err != nil {
 					return 0, 0, nil, err
 				}
 			}
 			p.run = nil
-		case live > 0 && s.overlap == overlaps[OverlapReplace]:
-			if replaced, err = r.replace(ctx, tx, s.name); err != nil {
+		case live > 0 && s.Overlap == overlaps[OverlapReplace]:
+			if replaced, err = tx.ReplaceLive(ctx, s.Name); err != nil {
 				return 0, 0, nil, err
 			}
 			held = true
@@ -201,68 +184,28 @@ func (r *Runner) advance(ctx context.Context, tx *sql.Tx, s *schedule, now int64
 			return 0, 0, nil, err
 		}
 	}
-	last := s.nextUS
+	last := s.NextUS
 	for _, at := range append(p.skipped, p.run...) {
 		last = max(last, at.UnixMicro())
 	}
-	n, err := r.exec(ctx, tx, `UPDATE nines_job_schedules SET next_us=?, last_us=? WHERE name=? AND next_us=?`, slotUS(p.next), last, s.name, s.nextUS)
-	if err == nil && n != 1 {
+	ok, err := tx.AdvanceSchedule(ctx, &s.Schedule, slotUS(p.next), last)
+	if err == nil && !ok {
 		err = errTaken
 	}
 	return len(p.run), written, replaced, err
 }
 
 // insertSlot inserts one slot, with why it is skipped or "".
-func (r *Runner) insertSlot(ctx context.Context, tx *sql.Tx, s *schedule, at time.Time, skipped string, held bool) error {
+func (r *Runner) insertSlot(ctx context.Context, tx *store.Store, s *schedule, at time.Time, skipped string, held bool) error {
 	due := at.UnixMicro()
 	run := due
-	if s.jitterUS > 0 {
-		run += rand.Int64N(s.jitterUS)
+	if s.JitterUS > 0 {
+		run += rand.Int64N(s.JitterUS)
 	}
 	deadline := int64(0)
-	if s.deadlineUS > 0 {
-		deadline = due + s.deadlineUS
+	if s.DeadlineUS > 0 {
+		deadline = due + s.DeadlineUS
 		run = min(run, deadline)
 	}
-	state, outcome, done, hold := `0`, outPending, `0`, heldNot
-	args := []any{s.kind, s.queue}
-	switch {
-	case skipped != "":
-		state, outcome, done = `3`, outSkipped, `{now}`
-	case held:
-		hold = heldBySlot
-	case s.limitKey == "":
-		state = `CASE WHEN ?<={now} THEN 1 ELSE 0 END`
-		args = append(args, run)
-	}
-	args = append(args, outcome, s.priority, run, deadline, s.maxAttempts, s.name, due, hold, orNull(s.limitKey), s.limitMax, s.args, skipped)
-	end := ` ON CONFLICT (schedule, due_us) WHERE schedule IS NOT NULL DO NOTHING`
-	if r.d == dialect.MySQL {
-		end = ` ON DUPLICATE KEY UPDATE id=id`
-	}
-	_, err := r.exec(ctx, tx, `INSERT INTO nines_jobs (kind, queue, state, outcome, priority, run_us, deadline_us, attempt, uncounted, max_attempts, node, schedule, due_us, held, cancel, limit_key, limit_max, args, progress, note, error, created_us, started_us, done_us) VALUES (?,?,`+
-		state+`,?,?,?,?,0,0,?,'',?,?,?,0,?,?,?,0,'',?,{now},0,`+done+`)`+end, args...)
-	return err
-}
-
-// replace cancels what is live of a schedule, in the order of ids and passing over rows that others are at work on, so that it never
-// waits for them: such a job ends by itself, and the new slot waits for it.
-func (r *Runner) replace(ctx context.Context, tx *sql.Tx, name string) (running []int64, err error) {
-	ids, err := r.ids(ctx, tx, `SELECT id FROM nines_jobs WHERE {live_of}=? AND state<3 ORDER BY id {lock}`, name)
-	if err != nil {
-		return nil, err
-	}
-	for _, id := range ids {
-		n, err := r.exec(ctx, tx, `UPDATE nines_jobs SET state=3, outcome='cancelled', error='replaced by a newer slot', done_us={now} WHERE id=? AND state<2`, id)
-		if err != nil {
-			return nil, err
-		}
-		if n == 0 {
-			if _, err := r.exec(ctx, tx, `UPDATE nines_jobs SET cancel=1 WHERE id=? AND state=2`, id); err != nil {
-				return nil, err
-			}
-			running = append(running, id)
-		}
-	}
-	return running, nil
+	return tx.InsertSlot(ctx, &s.Schedule, store.Slot{DueUS: due, RunUS: run, DeadlineUS: deadline, Skipped: skipped, Held: held})
 }

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/nines-go/nines/internal/backoff"
-	"github.com/nines-go/nines/internal/dialect"
+	"github.com/nines-go/nines/jobs/internal/store"
 )
 
 // WorkerOptions are the limits of one kind of job.
@@ -148,27 +148,27 @@ func (e *execution) judge(ctx context.Context, err error) result {
 	var later *snooze
 	switch {
 	case err == nil && !e.completing.Load():
-		res.outcome = outSucceeded
+		res.outcome = store.OutSucceeded
 	case err == nil:
-		res.outcome, res.err = outSucceeded, errors.New("CompleteTx was called, and its transaction was not committed")
+		res.outcome, res.err = store.OutSucceeded, errors.New("CompleteTx was called, and its transaction was not committed")
 	case errors.Is(cause, ErrCancelled):
-		res.outcome, res.err = outCancelled, err
+		res.outcome, res.err = store.OutCancelled, err
 	case errors.Is(err, errDisabled):
-		res.outcome, res.err = outSkipped, errDisabled
+		res.outcome, res.err = store.OutSkipped, errDisabled
 	case errors.As(err, &later):
-		res.outcome, res.pause = outSnoozed, later.pause
+		res.outcome, res.pause = store.OutSnoozed, later.pause
 	case cause != nil && !errors.Is(cause, errTimeout):
-		res.outcome, res.err = outPending, err // given back: shutdown, hard stop or loss of the lease
+		res.outcome, res.err = store.OutPending, err // given back: shutdown, hard stop or loss of the lease
 	case errors.As(err, &v):
 		res.outcome, res.err = v.outcome, v.err
 	default:
 		if errors.Is(cause, errTimeout) {
 			err = fmt.Errorf("%w: %w", cause, err)
 		}
-		res.outcome, res.err = outRetryable, err
+		res.outcome, res.err = store.OutRetryable, err
 		tries := int(e.attempt - e.uncounted)
 		if tries >= e.max {
-			res.outcome = outFailed
+			res.outcome = store.OutFailed
 		}
 		res.pause = backoff.Delay(tries-1, e.w.opts.Backoff, max(maxBackoff, e.w.opts.Backoff))
 	}
@@ -187,19 +187,6 @@ func (e *execution) guarded(ctx context.Context) (err error) {
 	return err
 }
 
-// lives asks whether the attempt is still the running one.
-func (e *execution) lives(ctx context.Context, on execer) (bool, error) {
-	query := `SELECT count(*) FROM nines_jobs WHERE id=? AND attempt=? AND owner=? AND state+0=2`
-	if e.r.d == dialect.MySQL {
-		query += ` {wait}` // a plain read sees the snapshot of the caller's transaction, in which the attempt may live still
-	}
-	args := []any{e.id, e.attempt, e.r.id}
-	var n int
-	var err error
-	if tx, ok := on.(txExecer); ok {
-		err = tx.QueryRowContext(ctx, e.r.q(query), args...).Scan(&n)
-	} else {
-		err = e.r.one(ctx, on, query, args, &n)
-	}
-	return n == 1, err
+func (e *execution) fence() store.Attempt {
+	return store.Attempt{ID: e.id, Number: e.attempt, Owner: e.r.id}
 }

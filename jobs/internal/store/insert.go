@@ -1,0 +1,136 @@
+package store
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"slices"
+	"strings"
+
+	"github.com/nines-go/nines/internal/dialect"
+)
+
+// NewJob is a job to insert.
+type NewJob struct {
+	Kind, Args, Queue, UniqueKey, LimitKey string
+	Priority, MaxAttempts, LimitMax        int
+
+	RunUS int64 // 0 is now
+}
+
+const (
+	// These columns have the same values in every new row.
+	blankColumns = `attempt, uncounted, node, cancel, progress, note, created_us, started_us`
+	blankValues  = `0, 0, '', 0, 0, '', {now}, 0`
+
+	readyIfDue = `CASE WHEN ?<={now} THEN {ready} ELSE {scheduled} END`
+)
+
+// row lists the columns of an INSERT, their expressions and the arguments of those.
+type row struct {
+	columns, values []string
+	args            []any
+}
+
+func (r *row) add(columns, values string, args ...any) {
+	r.columns, r.values, r.args = append(r.columns, columns), append(r.values, values), append(r.args, args...)
+}
+
+// insert returns the start of the statement. The columns kind and args come last.
+func (r *row) insert() string {
+	return `INSERT INTO nines_jobs (` + strings.Join(r.columns, ", ") + `, kind, args) `
+}
+
+func (r *row) tuple() string { return `(` + strings.Join(r.values, ", ") + `, ?, ?)` }
+
+// options returns the columns of j other than kind and args.
+func (j *NewJob) options() (r row) {
+	r.add(blankColumns+`, outcome, deadline_us, error, done_us`, blankValues+`, 'pending', 0, '', 0`)
+	r.add(`queue, priority, max_attempts, unique_key, limit_key, limit_max`, marks(6),
+		j.Queue, j.Priority, j.MaxAttempts, orNull(j.UniqueKey), orNull(j.LimitKey), j.LimitMax)
+	if j.RunUS == 0 {
+		r.add(`run_us`, `{now}`)
+	} else {
+		r.add(`run_us`, `?`, j.RunUS)
+	}
+	switch {
+	case j.LimitKey != "" && j.RunUS == 0:
+		r.add(`state, held`, `{scheduled}, {for_limit}`)
+	case j.LimitKey != "":
+		r.add(`state, held`, `{scheduled}, {no_hold}`)
+	case j.RunUS == 0:
+		r.add(`state, held`, `{ready}, {no_hold}`)
+	default:
+		r.add(`state, held`, readyIfDue+`, {no_hold}`, j.RunUS)
+	}
+	return r
+}
+
+const mysqlDuplicateKey = 1062
+
+// Insert inserts a job and returns its ID, or ErrDuplicate and the ID of the live job that has its
+// unique key. Call it within Once or a transaction.
+func (s *Store) Insert(ctx context.Context, j NewJob) (id int64, err error) {
+	r := j.options()
+	query, args := r.insert()+`VALUES `+r.tuple(), append(r.args, j.Kind, j.Args)
+	for range 3 {
+		if s.d == dialect.MySQL {
+			var res sql.Result
+			if res, err = s.on.ExecContext(ctx, s.Expand(query), args...); err == nil {
+				id, err = res.LastInsertId()
+			} else if j.UniqueKey != "" && s.d.HasCode(err, mysqlDuplicateKey) {
+				err = sql.ErrNoRows
+			}
+		} else {
+			// On PostgreSQL a violation of the index would abort the caller's transaction.
+			err = s.one(ctx, query+` ON CONFLICT DO NOTHING RETURNING id`, args, &id)
+		}
+		if !errors.Is(err, sql.ErrNoRows) {
+			return id, err
+		}
+		err = s.one(ctx, `SELECT COALESCE(max(id),0) FROM nines_jobs
+			WHERE kind=? AND unique_key=? AND state<{done}`, []any{j.Kind, j.UniqueKey}, &id)
+		if err != nil {
+			return 0, err
+		}
+		if id != 0 {
+			return id, ErrDuplicate
+		}
+		// The other job finished between the two statements.
+	}
+	return 0, ErrDuplicate
+}
+
+// InsertMany inserts jobs that differ only in Kind and Args. Call it within a transaction.
+func (s *Store) InsertMany(ctx context.Context, jobs []NewJob) error {
+	insert, size := s.insertRows, 500
+	if s.d == dialect.Postgres {
+		insert, size = s.insertArrays, 5000
+	}
+	for chunk := range slices.Chunk(jobs, size) {
+		if err := insert(ctx, chunk[0].options(), chunk); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (s *Store) insertRows(ctx context.Context, r row, jobs []NewJob) error {
+	var args []any
+	for _, j := range jobs {
+		args = append(append(args, r.args...), j.Kind, j.Args)
+	}
+	return s.run(ctx, r.insert()+`VALUES `+strings.Repeat(`,`+r.tuple(), len(jobs))[1:], args...)
+}
+
+// insertArrays sends two arrays, which cost PostgreSQL far less than rows of arguments.
+func (s *Store) insertArrays(ctx context.Context, r row, jobs []NewJob) error {
+	var kinds, texts textArray
+	for _, j := range jobs {
+		kinds.add(j.Kind)
+		texts.add(j.Args)
+	}
+	return s.run(ctx, r.insert()+`SELECT `+strings.Join(r.values, ", ")+`, v.kind, v.args
+		FROM unnest(CAST(? AS text[]), CAST(? AS text[])) AS v(kind, args)`,
+		append(r.args, kinds.end(), texts.end())...)
+}

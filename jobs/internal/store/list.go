@@ -1,0 +1,96 @@
+package store
+
+import (
+	"context"
+	"fmt"
+	"strings"
+)
+
+// Job is a row of nines_jobs as users see it.
+type Job struct {
+	ID int64
+
+	Kind, Queue, Outcome, Node, Schedule, UniqueKey, LimitKey string
+	Args, Note, Error, Output                                 string
+	Priority, Attempt, MaxAttempts, Progress                  int
+	DueUS, CreatedUS, RunUS, StartedUS, DoneUS                int64
+
+	State  State
+	Cancel bool
+
+	Position, Errors string // read by Get only
+}
+
+const jobColumns = `id, kind, queue, priority, outcome, cancel, state, attempt-uncounted, max_attempts,
+	node, COALESCE(schedule,''), COALESCE(due_us,0), COALESCE(unique_key,''), COALESCE(limit_key,''),
+	args, progress, note, error, output, created_us, run_us, started_us, done_us`
+
+func (j *Job) fields() []any {
+	return []any{&j.ID, &j.Kind, &j.Queue, &j.Priority, &j.Outcome, &j.Cancel, &j.State, &j.Attempt,
+		&j.MaxAttempts, &j.Node, &j.Schedule, &j.DueUS, &j.UniqueKey, &j.LimitKey, &j.Args, &j.Progress,
+		&j.Note, &j.Error, &j.Output, &j.CreatedUS, &j.RunUS, &j.StartedUS, &j.DoneUS}
+}
+
+// Get returns a job, or ErrNotFound.
+func (s *Store) Get(ctx context.Context, id int64) (j Job, err error) {
+	err = s.one(ctx, `SELECT `+jobColumns+`, position, errors FROM nines_jobs WHERE id=?`, []any{id},
+		append(j.fields(), &j.Position, &j.Errors)...)
+	return j, notFound(err)
+}
+
+// Filter has the fields of jobs.Filter.
+type Filter struct {
+	IDs                         []int64
+	Kind, Queue, Schedule, Node string
+	UniqueKey, LimitKey         string
+	States                      []string
+	Before                      int64
+	Limit                       int
+}
+
+// List returns one page of jobs, newest first. f.Before and f.Limit must be set.
+func (s *Store) List(ctx context.Context, f Filter) ([]Job, error) {
+	where, args, err := f.where()
+	if err != nil {
+		return nil, err
+	}
+	return collect(ctx, s, (*Job).fields, `SELECT `+jobColumns+` FROM nines_jobs WHERE id<?`+where+
+		` ORDER BY id DESC LIMIT `+number(f.Limit), append([]any{f.Before}, args...)...)
+}
+
+func (f Filter) where() (string, []any, error) {
+	var b strings.Builder
+	var args []any
+	for _, c := range []struct{ column, value string }{
+		{"kind", f.Kind}, {"queue", f.Queue}, {"schedule", f.Schedule}, {"node", f.Node}, {"unique_key", f.UniqueKey}, {"limit_key", f.LimitKey},
+	} {
+		if c.value != "" {
+			b.WriteString(` AND ` + c.column + `=?`)
+			args = append(args, c.value)
+		}
+	}
+	if f.IDs != nil {
+		if len(f.IDs) == 0 {
+			b.WriteString(` AND 1=0`)
+		} else {
+			b.WriteString(` AND id IN (` + numbers(f.IDs) + `)`)
+		}
+	}
+	if len(f.States) > 0 {
+		var any []string
+		for _, s := range f.States {
+			switch s {
+			case OutCancelRequested:
+				any = append(any, `(state={running} AND cancel=1)`)
+			case OutRunning:
+				any = append(any, `(state={running} AND cancel=0)`)
+			case OutPending, OutRetryable, OutSucceeded, OutWarning, OutFailed, OutSkipped, OutCancelled, OutDiscarded:
+				any = append(any, `outcome='`+s+`'`)
+			default:
+				return "", nil, fmt.Errorf("Filter.States has %q: use the words of Info.State", s)
+			}
+		}
+		b.WriteString(` AND (` + strings.Join(any, ` OR `) + `)`)
+	}
+	return b.String(), args, nil
+}

@@ -1,0 +1,61 @@
+package store
+
+import "context"
+
+// Node is a row of nines_job_nodes: one process that runs a Runner.
+type Node struct {
+	ID                  string // of the process; the owner of the jobs that it claims
+	Name                string // its cluster ID, if it has one
+	Host                string
+	Kinds, Queues       string // separated by spaces
+	Scheduling, Working bool
+	Beat, SeenUS        int64
+}
+
+// Heartbeat writes a node's row and reports whether the row existed.
+func (s *Store) Heartbeat(ctx context.Context, n Node) (found bool, err error) {
+	args := []any{n.Name, flag(n.Scheduling), flag(n.Working), n.ID}
+	changed, err := s.exec(ctx, `UPDATE nines_job_nodes
+		SET beat=beat+1, seen_us={now}, node=?, scheduling=?, working=? WHERE id=?`, args...)
+	if err != nil || changed > 0 {
+		return changed > 0, err
+	}
+	return false, s.run(ctx, `INSERT INTO nines_job_nodes
+		(node, scheduling, working, id, host, kinds, queues, beat, seen_us)
+		VALUES (?,?,?,?,?,?,?,1,{now})`, append(args, n.Host, n.Kinds, n.Queues)...)
+}
+
+// Nodes returns all nodes.
+func (s *Store) Nodes(ctx context.Context) ([]Node, error) {
+	return collect(ctx, s, func(n *Node) []any {
+		return []any{&n.ID, &n.Name, &n.Host, &n.Kinds, &n.Queues, &n.Scheduling, &n.Working, &n.Beat, &n.SeenUS}
+	}, `SELECT id, node, host, kinds, queues, scheduling, working, beat, seen_us
+		FROM nines_job_nodes ORDER BY node, id`)
+}
+
+// DeletePredecessors deletes the other processes with a cluster ID, and reports whether any existed.
+func (s *Store) DeletePredecessors(ctx context.Context, name, id string) (bool, error) {
+	n, err := s.exec(ctx, `DELETE FROM nines_job_nodes WHERE node=? AND id<>?`, name, id)
+	return n > 0, err
+}
+
+// Leave deletes a node's own row.
+func (s *Store) Leave(ctx context.Context, id string) error {
+	return s.run(ctx, `DELETE FROM nines_job_nodes WHERE id=?`, id)
+}
+
+// Evict deletes a node's row unless it has sent a heartbeat after the given one.
+func (s *Store) Evict(ctx context.Context, id string, beat int64) (bool, error) {
+	n, err := s.exec(ctx, `DELETE FROM nines_job_nodes WHERE id=? AND beat=?`, id, beat)
+	return n > 0, err
+}
+
+// Owned returns the running jobs of a node.
+func (s *Store) Owned(ctx context.Context, owner string) ([]int64, error) {
+	return s.ids(ctx, `SELECT id FROM nines_jobs WHERE {owner}=?`, owner)
+}
+
+// CancelRequests returns the running jobs of a node whose cancellation is requested.
+func (s *Store) CancelRequests(ctx context.Context, owner string) ([]int64, error) {
+	return s.ids(ctx, `SELECT id FROM nines_jobs WHERE {owner}=? AND cancel=1`, owner)
+}

@@ -1,0 +1,93 @@
+package store
+
+import "context"
+
+// Schedule is a row of nines_job_schedules.
+type Schedule struct {
+	Name, Spec, Zone, Kind, Queue, Args, CatchUp, Overlap, LimitKey string
+
+	Priority, MaxAttempts, LimitMax, CatchMax, JitterUS, DeadlineUS int64
+
+	NextUS int64
+	Paused bool
+}
+
+const selectSchedules = `SELECT name, spec, zone, kind, queue, args, catch_up, overlap,
+	COALESCE(limit_key,''), limit_max, priority, max_attempts, catch_max, jitter_us, deadline_us,
+	next_us, paused, {now} FROM nines_job_schedules`
+
+func (c *Schedule) fields(now *int64) []any {
+	return []any{&c.Name, &c.Spec, &c.Zone, &c.Kind, &c.Queue, &c.Args, &c.CatchUp, &c.Overlap,
+		&c.LimitKey, &c.LimitMax, &c.Priority, &c.MaxAttempts, &c.CatchMax, &c.JitterUS, &c.DeadlineUS,
+		&c.NextUS, &c.Paused, now}
+}
+
+func (c *Schedule) values(more ...any) []any {
+	return append([]any{c.Spec, c.Zone, c.Kind, c.Queue, c.Args, c.CatchUp, c.Overlap, orNull(c.LimitKey),
+		c.LimitMax, c.Priority, c.MaxAttempts, c.CatchMax, c.JitterUS, c.DeadlineUS}, more...)
+}
+
+// Schedule returns a schedule and the current time, or ErrNotFound.
+func (s *Store) Schedule(ctx context.Context, name string) (c Schedule, now int64, err error) {
+	err = s.one(ctx, selectSchedules+` WHERE name=?`, []any{name}, c.fields(&now)...)
+	return c, now, notFound(err)
+}
+
+// InsertSchedule inserts a schedule that is first due at next, unless its name exists.
+func (s *Store) InsertSchedule(ctx context.Context, c *Schedule, next int64) (bool, error) {
+	n, err := s.exec(ctx, `INSERT INTO nines_job_schedules (spec, zone, kind, queue, args, catch_up,
+		overlap, limit_key, limit_max, priority, max_attempts, catch_max, jitter_us, deadline_us,
+		next_us, name, paused, last_us) VALUES (`+marks(16)+`,0,0) `+
+		s.ifMySQL(`ON DUPLICATE KEY UPDATE name=VALUES(name)`, `ON CONFLICT (name) DO NOTHING`),
+		c.values(next, c.Name)...)
+	return n == 1, err
+}
+
+// UpdateSchedule replaces a schedule if it is still due at oldNext.
+func (s *Store) UpdateSchedule(ctx context.Context, c *Schedule, oldNext, next int64) (bool, error) {
+	n, err := s.exec(ctx, `UPDATE nines_job_schedules SET spec=?, zone=?, kind=?, queue=?, args=?,
+		catch_up=?, overlap=?, limit_key=?, limit_max=?, priority=?, max_attempts=?, catch_max=?,
+		jitter_us=?, deadline_us=?, next_us=? WHERE name=? AND next_us=?`, c.values(next, c.Name, oldNext)...)
+	return n == 1, err
+}
+
+// PauseSchedule pauses or resumes a schedule if it has not changed since c was read.
+func (s *Store) PauseSchedule(ctx context.Context, c *Schedule, on bool, next int64) (bool, error) {
+	n, err := s.exec(ctx, `UPDATE nines_job_schedules SET paused=?, next_us=?
+		WHERE name=? AND next_us=? AND paused=?`, flag(on), next, c.Name, c.NextUS, flag(c.Paused))
+	return n == 1, err
+}
+
+// DeleteSchedule deletes a schedule, cancels its waiting jobs, and reports whether it found either.
+func (s *Store) DeleteSchedule(ctx context.Context, name string) (found bool, err error) {
+	err = s.InTx(ctx, func(tx *Store) error {
+		n, err := tx.exec(ctx, `DELETE FROM nines_job_schedules WHERE name=?`, name)
+		if err != nil {
+			return err
+		}
+		m, err := tx.exec(ctx, `UPDATE nines_jobs SET state={done}, outcome='cancelled',
+			error='its schedule was removed', done_us={now} WHERE schedule=? AND state<{running}`, name)
+		found = n+m > 0
+		return err
+	})
+	return found, err
+}
+
+// RunNow inserts a job of a schedule, or returns ErrNotFound. The job has no due time, which could
+// collide with a slot.
+func (s *Store) RunNow(ctx context.Context, name string) error {
+	return s.Once(ctx, func(s *Store) error {
+		n, err := s.exec(ctx, `INSERT INTO nines_jobs (`+blankColumns+`, kind, queue, priority,
+			max_attempts, schedule, limit_key, limit_max, args, outcome, run_us, deadline_us, error, done_us,
+			state, held)
+			SELECT `+blankValues+`, kind, queue, priority, max_attempts, name, limit_key, limit_max, args,
+			'pending', {now}, 0, '', 0,
+			CASE WHEN limit_key IS NULL THEN {ready} ELSE {scheduled} END,
+			CASE WHEN limit_key IS NULL THEN {no_hold} ELSE {for_limit} END
+			FROM nines_job_schedules WHERE name=?`, name)
+		if err == nil && n == 0 {
+			return ErrNotFound
+		}
+		return err
+	})
+}

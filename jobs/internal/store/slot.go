@@ -1,0 +1,92 @@
+package store
+
+import "context"
+
+const scheduleIsDue = ` WHERE paused=0 AND next_us<={now}`
+
+// NextSlot returns the earliest due time of any schedule, or 0, and the current time.
+func (s *Store) NextSlot(ctx context.Context) (due, now int64, err error) {
+	err = s.one(ctx, `SELECT COALESCE(min(next_us),0), {now} FROM nines_job_schedules WHERE paused=0`,
+		nil, &due, &now)
+	return due, now, err
+}
+
+// DueSchedules returns the names of the schedules that are due, the most overdue first.
+func (s *Store) DueSchedules(ctx context.Context) ([]string, error) {
+	return collect(ctx, s, column[string],
+		`SELECT name FROM nines_job_schedules`+scheduleIsDue+` ORDER BY next_us, name`)
+}
+
+// LockDueSchedules locks up to limit due schedules, or only the named one if name is not empty.
+func (s *Store) LockDueSchedules(ctx context.Context, name string, limit int) (due []Schedule, now int64, err error) {
+	query, args := selectSchedules+scheduleIsDue, []any(nil)
+	if name != "" {
+		query, args = query+` AND name=?`, []any{name}
+	}
+	due, err = collect(ctx, s, func(c *Schedule) []any { return c.fields(&now) },
+		query+` ORDER BY name LIMIT `+number(limit)+` {lock}`, args...)
+	return due, now, err
+}
+
+// CountLive returns the number of a schedule's jobs that have not finished.
+func (s *Store) CountLive(ctx context.Context, name string) (n int, err error) {
+	err = s.one(ctx, `SELECT count(*) FROM nines_jobs WHERE {live_of}=? AND state<{done}`, []any{name}, &n)
+	return n, err
+}
+
+// AdvanceSchedule moves a schedule's due time if it has not moved since c was read.
+func (s *Store) AdvanceSchedule(ctx context.Context, c *Schedule, next, last int64) (bool, error) {
+	n, err := s.exec(ctx, `UPDATE nines_job_schedules SET next_us=?, last_us=? WHERE name=? AND next_us=?`,
+		next, last, c.Name, c.NextUS)
+	return n == 1, err
+}
+
+// Slot is one due time of a schedule.
+type Slot struct {
+	DueUS, RunUS, DeadlineUS int64
+
+	Skipped string // why the slot does not run, if it does not
+	Held    bool   // it waits for the schedule's older jobs
+}
+
+// InsertSlot inserts the job of a slot, unless it exists.
+func (s *Store) InsertSlot(ctx context.Context, c *Schedule, slot Slot) error {
+	state, outcome, done, hold := `{scheduled}`, OutPending, `0`, NoHold
+	var stateArgs []any
+	switch {
+	case slot.Skipped != "":
+		state, outcome, done = `{done}`, OutSkipped, `{now}`
+	case slot.Held:
+		hold = ForSlot
+	case c.LimitKey == "":
+		state, stateArgs = readyIfDue, []any{slot.RunUS}
+	}
+	args := []any{c.Kind, c.Queue, outcome, c.Priority, slot.RunUS, slot.DeadlineUS, c.MaxAttempts, c.Name,
+		slot.DueUS, int(hold), orNull(c.LimitKey), c.LimitMax, c.Args, slot.Skipped}
+	return s.run(ctx, `INSERT INTO nines_jobs (kind, queue, outcome, priority, run_us, deadline_us,
+		max_attempts, schedule, due_us, held, limit_key, limit_max, args, error, state, done_us, `+
+		blankColumns+`) VALUES (`+marks(len(args))+`,`+state+`,`+done+`,`+blankValues+`) `+
+		s.ifMySQL(`ON DUPLICATE KEY UPDATE id=id`,
+			`ON CONFLICT (schedule, due_us) WHERE schedule IS NOT NULL DO NOTHING`),
+		append(args, stateArgs...)...)
+}
+
+// ReplaceLive cancels the live jobs of a schedule and returns those that are running. It skips
+// locked rows: such a job ends by itself, and the new slot waits for it.
+func (s *Store) ReplaceLive(ctx context.Context, name string) (running []int64, err error) {
+	ids, err := s.ids(ctx, `SELECT id FROM nines_jobs WHERE {live_of}=? AND state<{done} ORDER BY id {lock}`, name)
+	if err != nil {
+		return nil, err
+	}
+	for _, id := range ids {
+		n, err := s.exec(ctx, `UPDATE nines_jobs SET state={done}, outcome='cancelled',
+			error='replaced by a newer slot', done_us={now} WHERE id=? AND state<{running}`, id)
+		if err == nil && n == 0 {
+			running, err = append(running, id), s.RequestCancel(ctx, id)
+		}
+		if err != nil {
+			return nil, err
+		}
+	}
+	return running, nil
+}

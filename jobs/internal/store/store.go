@@ -1,0 +1,156 @@
+// Package store holds all SQL of package jobs, for PostgreSQL, MySQL and SQLite.
+//
+// Times are microseconds since 1970 by the database's clock.
+package store
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"strings"
+
+	"github.com/nines-go/nines/internal/dialect"
+)
+
+// Package jobs exports and documents these errors.
+var (
+	ErrDuplicate      = errors.New("jobs: a job with this unique key is live")
+	ErrNotFound       = errors.New("jobs: no such job")
+	ErrUnknownOutcome = errors.New("no response from the database; the write may have committed")
+)
+
+// querier is a pool, a connection or a transaction.
+type querier interface {
+	ExecContext(ctx context.Context, query string, args ...any) (sql.Result, error)
+	QueryContext(ctx context.Context, query string, args ...any) (*sql.Rows, error)
+}
+
+// DB is the master database.
+type DB interface {
+	querier
+	DriverName() string
+	BeginTx(ctx context.Context, opts *sql.TxOptions) (*sql.Tx, error)
+	Conn(ctx context.Context) (*sql.Conn, error)
+}
+
+// CallerTx is a transaction of the application.
+type CallerTx interface {
+	ExecContext(ctx context.Context, query string, args ...any) (sql.Result, error)
+	QueryRowContext(ctx context.Context, query string, args ...any) *sql.Row
+}
+
+type clock interface{ NowUS() int64 }
+
+// Store runs statements on a database. InTx and With give a Store that is bound to a transaction.
+type Store struct {
+	*database
+	on querier
+}
+
+type database struct {
+	db     DB
+	d      dialect.Dialect
+	clock  clock // replaces the database's clock, if not nil
+	macros *strings.Replacer
+}
+
+// New returns a Store on db. It runs no statement.
+func New(db DB, d dialect.Dialect) *Store {
+	s := &Store{&database{db: db, d: d}, db}
+	s.clock, _ = db.(clock)
+	s.macros = s.newMacros()
+	return s
+}
+
+func (s *Store) bind(on querier) *Store { return &Store{s.database, on} }
+
+// With returns a Store on the application's transaction. It can only read single rows.
+func (s *Store) With(tx CallerTx) *Store { return s.bind(callerTx{tx}) }
+
+type callerTx struct{ CallerTx }
+
+func (callerTx) QueryContext(context.Context, string, ...any) (*sql.Rows, error) {
+	return nil, errors.New("jobs: cannot read several rows in the caller's transaction")
+}
+
+// Now returns the database's time.
+func (s *Store) Now(ctx context.Context) (now int64, err error) {
+	err = s.one(ctx, `SELECT {now}`, nil, &now)
+	return now, err
+}
+
+// exec runs a statement and returns the number of rows that it changed. MySQL may not count a row
+// that matches and keeps its values.
+func (s *Store) exec(ctx context.Context, query string, args ...any) (int64, error) {
+	res, err := s.on.ExecContext(ctx, s.Expand(query), args...)
+	if err != nil {
+		return 0, err
+	}
+	return res.RowsAffected()
+}
+
+// run is exec for callers that need no count.
+func (s *Store) run(ctx context.Context, query string, args ...any) error {
+	_, err := s.exec(ctx, query, args...)
+	return err
+}
+
+// each runs a query and calls scan for each row.
+func (s *Store) each(ctx context.Context, query string, args []any, scan func(*sql.Rows) error) error {
+	rows, err := s.on.QueryContext(ctx, s.Expand(query), args...)
+	if err != nil {
+		return err
+	}
+	defer rows.Close()
+	for rows.Next() {
+		if err := scan(rows); err != nil {
+			return err
+		}
+	}
+	return rows.Err()
+}
+
+// one scans the only row of a query into dest, or returns sql.ErrNoRows.
+func (s *Store) one(ctx context.Context, query string, args []any, dest ...any) error {
+	if tx, ok := s.on.(callerTx); ok {
+		return tx.QueryRowContext(ctx, s.Expand(query), args...).Scan(dest...)
+	}
+	missing := sql.ErrNoRows
+	err := s.each(ctx, query, args, func(rows *sql.Rows) error {
+		missing = nil
+		return rows.Scan(dest...)
+	})
+	if err != nil {
+		return err
+	}
+	return missing
+}
+
+// collect returns the rows of a query. fields returns the destinations of the columns.
+func collect[T any](ctx context.Context, s *Store, fields func(*T) []any, query string,
+	args ...any) (all []T, err error) {
+	var row T
+	dest := fields(&row)
+	err = s.each(ctx, query, args, func(rows *sql.Rows) error {
+		err := rows.Scan(dest...)
+		all = append(all, row)
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	return all, nil
+}
+
+func column[T any](v *T) []any { return []any{v} }
+
+func (s *Store) ids(ctx context.Context, query string, args ...any) ([]int64, error) {
+	return collect(ctx, s, column[int64], query, args...)
+}
+
+func notFound(err error) error {
+	if errors.Is(err, sql.ErrNoRows) {
+		return ErrNotFound
+	}
+	return err
+}

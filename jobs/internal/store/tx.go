@@ -1,0 +1,95 @@
+package store
+
+import (
+	"context"
+	"database/sql"
+	"database/sql/driver"
+	"errors"
+	"fmt"
+	"net"
+
+	"github.com/nines-go/nines/internal/dialect"
+)
+
+// InTx runs fn in a READ COMMITTED transaction. On SQLite it starts with an empty write, because a
+// transaction that reads first cannot write once another process has written.
+func (s *Store) InTx(ctx context.Context, fn func(tx *Store) error) error {
+	opts := &sql.TxOptions{Isolation: sql.LevelReadCommitted}
+	if s.d == dialect.SQLite {
+		opts = nil
+	}
+	tx, err := s.db.BeginTx(ctx, opts)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = tx.Rollback() }()
+	if s.d == dialect.SQLite {
+		if _, err := tx.ExecContext(ctx, `UPDATE nines_job_nodes SET beat=beat WHERE 0`); err != nil {
+			return err
+		}
+	}
+	if err := fn(s.bind(tx)); err != nil {
+		return err
+	}
+	if err := tx.Commit(); err != nil {
+		return s.unanswered(err, true)
+	}
+	return nil
+}
+
+// Once runs statements that must not be sent twice. lib/pq, and pgx in its simple protocol, report
+// a bad connection even after sending a statement, and database/sql then repeats it. It does not
+// repeat statements of a transaction or of a single connection, and dbrouter repeats none.
+func (s *Store) Once(ctx context.Context, fn func(*Store) error) error {
+	if s.db.DriverName() == "postgres" {
+		return s.InTx(ctx, fn)
+	}
+	if _, routed := s.db.(interface{ Generation() uint64 }); s.d == dialect.Postgres && !routed {
+		conn, err := s.db.Conn(ctx)
+		if err != nil {
+			return err
+		}
+		defer conn.Close()
+		return s.unanswered(fn(s.bind(conn)), true)
+	}
+	return s.unanswered(fn(s), false)
+}
+
+// unanswered adds ErrUnknownOutcome to the error of a statement that may have been sent, unless the
+// error is the server's response.
+func (s *Store) unanswered(err error, sent bool) error {
+	if err == nil || s.d == dialect.SQLite || errors.Is(err, ErrUnknownOutcome) || errors.Is(err, ErrDuplicate) || errors.Is(err, ErrNotFound) {
+		return err
+	}
+	var state interface{ SQLState() string }
+	if _, coded := s.d.Code(err); coded || errors.As(err, &state) {
+		return err
+	}
+	var unsent interface{ SafeToRetry() bool }
+	var network *net.OpError
+	if !sent && (errors.Is(err, driver.ErrBadConn) || errors.As(err, &unsent) && unsent.SafeToRetry() || errors.As(err, &network) && network.Op == "dial") {
+		return err
+	}
+	return fmt.Errorf("%w: %w", ErrUnknownOutcome, err)
+}
+
+// lock locks a name until the end of the transaction.
+func (s *Store) lock(ctx context.Context, name string) error {
+	if s.d == dialect.SQLite {
+		return nil // the transaction has the only write lock
+	}
+	for {
+		err := s.one(ctx, `SELECT name FROM nines_job_locks WHERE name=? {wait}`, []any{name}, new(string))
+		if !errors.Is(err, sql.ErrNoRows) {
+			return err
+		}
+		if err := s.createLock(ctx, name); err != nil {
+			return err
+		}
+	}
+}
+
+func (s *Store) createLock(ctx context.Context, name string) error {
+	return s.run(ctx, `INSERT INTO nines_job_locks (name) VALUES (?) `+
+		s.ifMySQL(`ON DUPLICATE KEY UPDATE name=name`, `ON CONFLICT DO NOTHING`), name)
+}

@@ -9,6 +9,7 @@ import (
 	"reflect"
 	"slices"
 	"strings"
+	"time"
 )
 
 // Config is what Open needs. T is a struct whose fields are the sections, each a struct of settings or a setting itself; its tags are in the
@@ -40,6 +41,9 @@ type Config[T any] struct {
 	ReadOnly func(c *T) bool
 	// Logger is nil for slog.Default().
 	Logger *slog.Logger
+	// WatchInterval is how often Run checks Path and the files named by _FILE variables. A change
+	// is reloaded on this node within two intervals. Zero disables watching.
+	WatchInterval time.Duration
 }
 
 func (c *Config[T]) validate() (*schema, error) {
@@ -47,6 +51,9 @@ func (c *Config[T]) validate() (*schema, error) {
 	bad := func(format string, args ...any) { errs = append(errs, fmt.Errorf("config: "+format, args...)) }
 	if strings.ContainsFunc(c.EnvPrefix, func(r rune) bool { return r == '=' || r <= ' ' }) {
 		bad("EnvPrefix %q has a space or =; use letters, such as \"CHAT_\"", c.EnvPrefix)
+	}
+	if c.WatchInterval < 0 {
+		bad("WatchInterval %v is negative; use 0 to disable watching", c.WatchInterval)
 	}
 	if c.Path != "" {
 		if info, err := os.Stat(c.Path); err == nil && info.IsDir() {

@@ -2,7 +2,7 @@ package config
 
 import (
 	"bytes"
-	"encoding"
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -10,9 +10,9 @@ import (
 	"maps"
 	"reflect"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
+	"unicode/utf8"
 
 	"github.com/nines-go/nines/internal/nearest"
 )
@@ -21,6 +21,9 @@ import (
 type document struct {
 	Values map[string]json.RawMessage
 	Extras []extra `json:",omitempty"`
+
+	blank    bool     // there is no file, or it has no content
+	unitless []string // settings for which normalize reported a duration without a unit
 }
 
 type extra struct {
@@ -57,7 +60,7 @@ func blank(text []byte) bool {
 // parse reads a file. It tells every fault at once, and never the value of a secret.
 func (sc *schema) parse(text []byte, accept accepts) (*document, error) {
 	d := &document{Values: map[string]json.RawMessage{}}
-	if blank(text) {
+	if d.blank = blank(text); d.blank {
 		return d, nil
 	}
 	dec := json.NewDecoder(bytes.NewReader(text))
@@ -75,7 +78,9 @@ func (sc *schema) parse(text []byte, accept accepts) (*document, error) {
 		} else if errors.Is(err, io.ErrUnexpectedEOF) {
 			offset = int64(len(text))
 		}
-		return nil, fmt.Errorf("it is not JSON (%v, line %d)", err, bytes.Count(text[:min(int(offset), len(text))], []byte("\n"))+1)
+		read := text[:min(int(offset), len(text))]
+		line := bytes.Count(read, []byte("\n")) + 1
+		return nil, fmt.Errorf("it is not JSON (%v, line %d)%s", err, line, syntaxRemedy(read))
 	}
 	var errs []error
 	sc.parseGroup(d, sc.root, nil, raw, accept, &errs)
@@ -83,8 +88,7 @@ func (sc *schema) parse(text []byte, accept accepts) (*document, error) {
 }
 
 func (sc *schema) parseGroup(d *document, g *group, path []string, raw json.RawMessage, accept accepts, errs *[]error) {
-	var fields map[string]json.RawMessage
-	if err := json.Unmarshal(raw, &fields); err != nil {
+	if raw[0] != '{' {
 		what := "the file"
 		if g.path != "" {
 			what = g.path
@@ -92,25 +96,61 @@ func (sc *schema) parseGroup(d *document, g *group, path []string, raw json.RawM
 		*errs = append(*errs, fmt.Errorf("%s is not a JSON object: write {…}", what))
 		return
 	}
-	for _, key := range sortedKeys(fields) {
-		value := fields[key]
+	fields, conflicts := objectFields(raw, func(key string) string {
+		m, _ := g.find(key)
+		return strings.TrimPrefix(g.path+"."+cmp.Or(m.name, key), ".")
+	})
+	slices.SortFunc(fields, func(a, b field) int { return strings.Compare(a.key, b.key) })
+	for _, f := range fields {
+		key, value := f.key, f.value
 		m, ok := g.find(key)
 		here := append(slices.Clone(path), key)
 		switch {
 		case !ok && accept.ok(strings.Join(here, ".")):
+			var n normalizer
+			if merged := n.walk(value, anyType, strings.Join(here, ".")); !reflect.DeepEqual(tree(merged), tree(value)) {
+				value = merged
+			}
 			d.Extras = append(d.Extras, extra{here, value})
+			conflicts = append(conflicts, n.conflicts...)
 		case !ok:
 			*errs = append(*errs, fmt.Errorf("setting %s is not known: %s", strings.Join(here, "."), nearest.Remedy(key, g.names())))
 		case string(value) == "null": // says nothing
 		case m.group != nil:
 			sc.parseGroup(d, m.group, append(slices.Clone(path), m.name), value, accept, errs)
 		default:
-			if _, err := m.setting.decode(value); err != nil {
+			value, unitless, err := m.setting.normalize(value)
+			if err != nil {
 				*errs = append(*errs, err)
+			}
+			if unitless {
+				d.unitless = append(d.unitless, m.setting.name)
 			}
 			d.Values[m.setting.name] = value
 		}
 	}
+	for _, name := range conflicts {
+		*errs = append(*errs, errSetTwice(name))
+	}
+}
+
+// syntaxRemedy recognizes common mistakes in JSON. read ends with the offending byte.
+func syntaxRemedy(read []byte) string {
+	if len(read) == 0 {
+		return ""
+	}
+	before, last := bytes.TrimSpace(read[:len(read)-1]), read[len(read)-1]
+	switch {
+	case bytes.HasSuffix(before, []byte(`\`)):
+		return `: write a backslash as \\`
+	case last == '/' || last == '#':
+		return ": remove the comment, which JSON does not allow"
+	case (last == '}' || last == ']') && bytes.HasSuffix(before, []byte(",")):
+		return ": remove the trailing comma"
+	case last == '\'' || last >= utf8.RuneSelf:
+		return ": use straight double quotes and ordinary spaces"
+	}
+	return ""
 }
 
 // decode makes a value of JSON.
@@ -148,60 +188,10 @@ func fieldsIn(t reflect.Type) (names []string) {
 
 var durationType = reflect.TypeFor[time.Duration]()
 
-// fromText makes JSON of an environment variable.
-func (s *setting) fromText(text string) (json.RawMessage, error) {
-	bad := func() (json.RawMessage, error) {
-		shown := strconv.Quote(text)
-		if s.hides {
-			shown = "not of the right form"
-		}
-		return nil, fmt.Errorf("environment variable %s is %s: give %s", s.env, shown, form(s.typ))
-	}
-	t := s.typ
-	for t.Kind() == reflect.Pointer {
-		t = t.Elem()
-	}
-	var v any
-	var err error
-	switch {
-	case t == durationType:
-		if v, err = time.ParseDuration(text); err != nil {
-			v, err = strconv.ParseInt(text, 10, 64)
-		}
-	case reflect.PointerTo(t).Implements(textUnmarshaler):
-		p := reflect.New(t)
-		u, _ := reflect.TypeAssert[encoding.TextUnmarshaler](p)
-		err = u.UnmarshalText([]byte(text))
-		v = p.Interface()
-	case t.Kind() == reflect.String:
-		v = text
-	case t.Kind() == reflect.Bool:
-		v, err = strconv.ParseBool(text)
-	case t.Kind() == reflect.Slice && t.Elem().Kind() == reflect.String && !strings.HasPrefix(strings.TrimSpace(text), "["):
-		v = strings.Fields(text)
-	default:
-		v = json.RawMessage(text)
-		if !json.Valid([]byte(text)) {
-			return bad()
-		}
-	}
-	if err != nil {
-		return bad()
-	}
-	raw, err := json.Marshal(v)
-	if err != nil {
-		return bad()
-	}
-	if _, err := s.decode(raw); err != nil {
-		return bad()
-	}
-	return raw, nil
-}
-
 // form says in words what a setting of type t takes.
 func form(t reflect.Type) string {
 	if t == durationType {
-		return `a duration in nanoseconds (in an environment variable also "1m30s")`
+		return `a duration such as "30s" or "1h30m" (the units are ns, us, ms, s, m and h)`
 	}
 	switch t.Kind() {
 	case reflect.Pointer:
@@ -232,28 +222,4 @@ func within(t reflect.Type) string {
 		return ""
 	}
 	return fmt.Sprintf(" of %d bits", t.Bits())
-}
-
-// override reads the environment.
-func (sc *schema) override(env map[string]string, accept accepts) (values, accepted map[string]json.RawMessage, err error) {
-	values, accepted = map[string]json.RawMessage{}, map[string]json.RawMessage{}
-	var errs []error
-	for _, name := range sortedKeys(env) {
-		s := sc.byEnv[name]
-		if s == nil {
-			if accept.ok(name) {
-				accepted[name] = marshal(env[name])
-				continue
-			}
-			errs = append(errs, fmt.Errorf("environment variable %s names no known setting: %s", name, nearest.Remedy(name, sortedKeys(sc.byEnv))))
-			continue
-		}
-		raw, err := s.fromText(env[name])
-		if err != nil {
-			errs = append(errs, err)
-			continue
-		}
-		values[s.name] = raw
-	}
-	return values, accepted, errors.Join(errs...)
 }

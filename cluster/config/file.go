@@ -1,22 +1,26 @@
 package config
 
 import (
+	"bytes"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
+	"syscall"
 	"time"
+
+	"github.com/nines-go/nines/internal/textfile"
 )
 
 const fileMode = 0o600 // of a new file: it may hold secrets
 
 // note stands beside the file, path + ".version": what the file was when it was last saved through the cluster.
 type note struct {
-	Version Version
-	Lineage []Version
-	At      time.Time
+	history
+	At time.Time
 }
 
 // readFile returns what is at path; nothing where there is no file.
@@ -25,7 +29,10 @@ func readFile(path string) ([]byte, error) {
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	}
-	return text, err
+	if err != nil {
+		return nil, err
+	}
+	return textfile.DecodeStrict(text)
 }
 
 func readNote(path string) (n note, err error) {
@@ -101,7 +108,10 @@ func replace(target string, text []byte, mode fs.FileMode) (err error) {
 	if err = f.Close(); err != nil {
 		return err
 	}
-	if err = os.Rename(f.Name(), target); err != nil {
+	if err = os.Rename(f.Name(), target); errors.Is(err, syscall.EBUSY) {
+		_ = os.Remove(f.Name())
+		return overwrite(target, text)
+	} else if err != nil {
 		return err
 	}
 	if d, err := os.Open(dir); err == nil { // not every file system has this
@@ -111,13 +121,55 @@ func replace(target string, text []byte, mode fs.FileMode) (err error) {
 	return nil
 }
 
-// writable says why a file at path could not be replaced.
-func writable(path string) error {
+// overwrite writes a file in place. A file that is a mount point cannot be replaced by renaming.
+func overwrite(path string, text []byte) (err error) {
+	f, err := os.OpenFile(path, os.O_WRONLY, 0)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, f.Close()) }()
+	info, err := f.Stat()
+	if err != nil {
+		return err
+	}
+	// The padding keeps the file valid JSON until it is truncated.
+	padding := bytes.Repeat([]byte(" "), max(0, int(info.Size())-len(text)))
+	if _, err := f.Write(slices.Concat(text, padding)); err != nil {
+		return err
+	}
+	return errors.Join(f.Truncate(int64(len(text))), f.Sync())
+}
+
+// writable checks that text can be saved at path. Permissions do not reveal mounts or immutable
+// files, so it replaces each file that a Save writes with that file's own contents.
+func writable(path string, text []byte) error {
 	target := resolve(path)
 	f, err := os.CreateTemp(filepath.Dir(target), "."+filepath.Base(target)+".*")
 	if err != nil {
 		return err
 	}
-	_ = f.Close()
-	return os.Remove(f.Name())
+	defer os.Remove(f.Name()) // until then it takes the space that the Save will need
+	_, err = f.Write(text)
+	if err := errors.Join(err, f.Close()); err != nil {
+		return err
+	}
+	return errors.Join(rewrite(target), rewrite(target+previousSuffix), rewrite(path+noteSuffix))
+}
+
+// rewrite replaces a file with its own contents. If there is no file, it checks that one can be
+// created in that directory.
+func rewrite(path string) error {
+	info, err := os.Stat(path)
+	if err != nil {
+		f, err := os.CreateTemp(filepath.Dir(path), "."+filepath.Base(path)+".*")
+		if err != nil {
+			return err
+		}
+		return errors.Join(f.Close(), os.Remove(f.Name()))
+	}
+	text, err := os.ReadFile(path)
+	if err != nil {
+		return err
+	}
+	return replace(path, text, info.Mode().Perm())
 }

@@ -54,23 +54,23 @@ func (s *Store[T]) Attach(n *cluster.Node) error {
 		return errors.New("config: the Store has a Node already; open another Store for another Node")
 	}
 	stops := []func(){
-		cluster.HandleJSON(n, topicPrepare, func(_ context.Context, _ string, in parcel) (Version, error) {
+		cluster.HandleJSON(n, topicPrepare, func(ctx context.Context, _ string, in parcel) (Version, error) {
 			now := s.now.Load()
-			if now.version.Compare(in.Version) >= 0 {
-				return now.version, nil
+			if now.Version.Compare(in.Version) >= 0 {
+				return now.Version, nil
 			}
-			_, err := s.candidate(now, in)
-			if err == nil && s.cfg.Path != "" {
-				err = writable(s.cfg.Path)
+			st, err := s.candidate(now, in)
+			if err == nil {
+				err = s.rehearse(ctx, st)
 			}
-			return now.version, err
+			return now.Version, err
 		}),
 		cluster.HandleJSON(n, topicApply, func(ctx context.Context, from string, in parcel) (Version, error) {
 			return s.take(ctx, nameOf(n, from), in)
 		}),
 		cluster.HandleJSON(n, topicGet, func(context.Context, string, struct{}) (parcel, error) {
 			now := s.now.Load()
-			return parcel{now.version, now.lineage, s.schema.travelling(now.doc)}, nil
+			return parcel{now.history, s.schema.travelling(now.doc), time.Since(now.at)}, nil
 		}),
 		n.Judge(s.judge),
 		n.Notify(s.wake),
@@ -98,7 +98,7 @@ func (s *Store[T]) tell() {
 	s.macs = s.secretsTag(n, now.print)
 	for key, value := range map[string]string{
 		tagSections: sectionsTag(now.print), tagSecrets: s.macs,
-		tagHash: fmt.Sprintf("%d %s %s", now.version.Number, orDash(now.version.By), now.print.hash),
+		tagHash: fmt.Sprintf("%d %s %s", now.Version.Number, orDash(now.Version.By), now.print.hash),
 	} {
 		if err := n.SetTag(key, value); err != nil && !errors.Is(err, cluster.ErrClosed) {
 			s.log.Error("a tag cannot be set", "tag", key, "error", err)
@@ -259,10 +259,10 @@ func (s *Store[T]) judge(m cluster.Member) []cluster.Reason {
 	r := cluster.Reason{
 		Code: Code, Level: cluster.Red,
 		Text:   fmt.Sprintf("%s has another configuration than this node: %s differ%s", name, strings.Join(what, " and "), plural(what)),
-		Remedy: "copy the file of the node that is right to the others and reload it, or save there once more",
+		Remedy: "copy the file of the node that is right to the others and reload it, or save there without changes",
 	}
-	if version != now.version {
-		r.Text += fmt.Sprintf(" (version %s there, %s here)", version, now.version)
+	if version != now.Version {
+		r.Text += fmt.Sprintf(" (version %s there, %s here)", version, now.Version)
 		if at := time.Now(); at.Sub(now.at) < young || at.Sub(m.Since) < young {
 			r.Level, r.Remedy = cluster.Amber, "wait: the older one is being brought up to date"
 		}

@@ -31,6 +31,9 @@ func (s *Store[T]) Run(ctx context.Context) error {
 	defer cancel()
 	var wg sync.WaitGroup
 	wg.Go(func() { s.deliver(ctx) })
+	if s.cfg.WatchInterval > 0 {
+		wg.Go(func() { s.watchFiles(ctx) })
+	}
 	defer wg.Wait()
 	defer cancel()
 	tick := time.NewTicker(lookInterval)
@@ -98,7 +101,7 @@ func (s *Store[T]) catchUp(ctx context.Context, n *cluster.Node) {
 	if s.readOnly(now) || n.Alive() == nil {
 		return
 	}
-	best, from := now.version, ""
+	best, from := now.Version, ""
 	for _, id := range n.Alive() {
 		if v, _, ok := told(n.Tag(id, tagHash)); ok && v.Compare(best) > 0 {
 			best, from = v, id

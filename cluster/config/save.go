@@ -8,7 +8,6 @@ import (
 	"maps"
 	"math/rand/v2"
 	"reflect"
-	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -75,7 +74,7 @@ func (s *Store[T]) save(ctx context.Context, fn func(c *T) error, opts *SaveOpti
 	if s.readOnly(base) {
 		return fmt.Errorf("%w: change the file on every node and reload", ErrReadOnly)
 	}
-	if opts != nil && opts.If != nil && base.version != *opts.If {
+	if opts != nil && opts.If != nil && base.Version != *opts.If {
 		return ErrConflict
 	}
 	doc, err := s.change(base, fn)
@@ -83,15 +82,19 @@ func (s *Store[T]) save(ctx context.Context, fn func(c *T) error, opts *SaveOpti
 		return err
 	}
 	n := s.node.Load()
-	version := Version{Number: base.version.Number + 1, By: "alone"}
+	by := "alone"
 	if n != nil {
-		version.By = n.ID()
+		by = n.ID()
 	}
-	st, err := s.build(doc, version, descend(base))
+	st, err := s.build(doc, base.env, history{})
 	if err != nil {
 		return fmt.Errorf("config: save: %w", err)
 	}
-	out := parcel{version, st.lineage, s.schema.travelling(doc)}
+	st.history = base.successor(by, s.schema.toCopy(s.changed(base, st)))
+	if err := s.rehearse(ctx, st); err != nil {
+		return s.fail("save", err)
+	}
+	out := parcel{history: st.history, Document: s.schema.travelling(doc)}
 	if n != nil {
 		if err := s.prepare(ctx, n, out); err != nil {
 			return err
@@ -106,7 +109,7 @@ func (s *Store[T]) save(ctx context.Context, fn func(c *T) error, opts *SaveOpti
 			return fmt.Errorf("config: save: %w", err)
 		}
 	}
-	if !s.now.Load().holds(version) {
+	if !s.now.Load().includes(st.Version) {
 		return errAgain // another Save of the same moment came first
 	}
 	if len(failed) > 0 {
@@ -158,6 +161,21 @@ func (s *Store[T]) commit(ctx context.Context, base, st *state[T]) error {
 	return nil
 }
 
+// rehearse returns the error that writing st would return, without changing any setting.
+func (s *Store[T]) rehearse(ctx context.Context, st *state[T]) error {
+	if s.cfg.Path == "" {
+		return nil
+	}
+	if err := s.begin(ctx); err != nil {
+		return err
+	}
+	defer s.end()
+	if err := writable(s.cfg.Path, s.schema.render(st.doc)); err != nil {
+		return fmt.Errorf("config: file %q cannot be written: %w", s.cfg.Path, err)
+	}
+	return nil
+}
+
 // write puts st into the file. The caller has the turn.
 func (s *Store[T]) write(st *state[T]) error {
 	if s.cfg.Path == "" {
@@ -167,7 +185,7 @@ func (s *Store[T]) write(st *state[T]) error {
 		return fmt.Errorf("config: file %q cannot be written: %w", s.cfg.Path, err)
 	}
 	// After the file: a crash between the two leaves a version that is too low, and is caught up.
-	if err := replace(s.cfg.Path+noteSuffix, append(marshal(note{st.version, st.lineage, st.at}), '\n'), fileMode); err != nil {
+	if err := replace(s.cfg.Path+noteSuffix, append(marshal(note{st.history, st.at}), '\n'), fileMode); err != nil {
 		return fmt.Errorf("config: file %q cannot be written: %w", s.cfg.Path+noteSuffix, err)
 	}
 	return nil
@@ -195,10 +213,10 @@ func (s *Store[T]) change(base *state[T], fn func(c *T) error) (*document, error
 	doc := base.doc.clone()
 	var errs []error
 	for _, set := range s.schema.settings {
-		switch _, overridden := s.env[set.name]; {
+		switch _, overridden := base.env[set.name]; {
 		case set.same(before, now):
 		case overridden:
-			errs = append(errs, fmt.Errorf("%w: %s: change %s of this process, or unset it", ErrOverridden, set.name, set.env))
+			errs = append(errs, fmt.Errorf("%w: %s: change %s of this process, or unset it", ErrOverridden, set.name, s.env.variable(set)))
 		default:
 			doc.Values[set.name] = marshal(set.of(now).Interface())
 		}
@@ -206,24 +224,12 @@ func (s *Store[T]) change(base *state[T], fn func(c *T) error) (*document, error
 	return doc, errors.Join(errs...)
 }
 
-// parcel is what travels.
+// parcel carries a version to a peer. Document holds all shared settings, because the sender does
+// not know which changes the peer has missed.
 type parcel struct {
-	Version  Version
-	Lineage  []Version
-	Document *document `json:",omitempty"`
-}
-
-const maxLineage = 64
-
-// descend is the lineage of what is made on st.
-func descend[T any](st *state[T]) []Version {
-	line := append([]Version{st.version}, st.lineage...)
-	return line[:min(len(line), maxLineage)]
-}
-
-// holds reports whether st is version v or was made on it.
-func (st *state[T]) holds(v Version) bool {
-	return st.version == v || slices.Contains(st.lineage, v)
+	history
+	Document *document     `json:",omitempty"`
+	Age      time.Duration `json:",omitempty"` // how long the sender has had this version
 }
 
 // travelling is what other nodes take of d: all but local settings.
@@ -309,11 +315,12 @@ func (s *Store[T]) candidate(now *state[T], in parcel) (*state[T], error) {
 	if in.Document == nil {
 		return nil, errors.New("config: nothing came")
 	}
-	doc, err := s.merged(now.doc, in.Document)
+	selected := s.toTake(now, in)
+	doc, err := s.merged(now.doc, new(document).overlay(in.Document, selected))
 	if err != nil {
 		return nil, err
 	}
-	return s.build(doc, in.Version, in.Lineage)
+	return s.build(now.doc.overlay(doc, selected), now.env, in.history)
 }
 
 // take makes what another node saved hold here, if it is newer, and returns the version that holds then.
@@ -323,22 +330,22 @@ func (s *Store[T]) take(ctx context.Context, from string, in parcel) (Version, e
 	}
 	defer s.end()
 	now := s.now.Load()
-	if in.Version.Compare(now.version) <= 0 {
-		return now.version, nil
+	if in.Version.Compare(now.Version) <= 0 {
+		return now.Version, nil
 	}
 	st, err := s.candidate(now, in)
 	if err == nil {
 		err = s.write(st)
 	}
 	if err != nil {
-		return now.version, s.fail("take version "+in.Version.String()+" of "+from, err)
+		return now.Version, s.fail("take version "+in.Version.String()+" of "+from, err)
 	}
 	s.counts.taken.Add(1)
-	if now.version.Number > 0 && !st.holds(now.version) {
-		s.log.Warn("what was saved here while others saved too is replaced", "version", now.version.Number, "settings", s.changed(now, st))
+	if now.Version.Number > 0 && !st.includes(now.Version) {
+		s.log.Warn("what was saved here while others saved too is replaced", "version", now.Version.Number, "settings", s.changed(now, st))
 	}
 	s.swap(st, "saved on "+from)
-	return st.version, nil
+	return st.Version, nil
 }
 
 // pull takes what a member has.

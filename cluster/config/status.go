@@ -45,7 +45,7 @@ func (s *Store[T]) Settings() []Setting {
 	list := make([]Setting, 0, len(s.schema.settings))
 	for _, set := range s.schema.settings {
 		out := Setting{
-			Name: set.name, Section: set.section, Source: SourceDefault, Env: set.env, Live: !set.restart, Local: set.local, Secret: set.hides,
+			Name: set.name, Section: set.section, Source: SourceDefault, Env: s.env.variable(set), Live: !set.restart, Local: set.local, Secret: set.hides,
 			Pending: set.restart && !set.same(v, opened),
 		}
 		out.Value = plain(set.shown(set.of(v)))
@@ -53,7 +53,7 @@ func (s *Store[T]) Settings() []Setting {
 		if inFile {
 			out.Source = SourceFile
 		}
-		if _, ok := s.env[set.name]; ok {
+		if _, ok := st.env[set.name]; ok {
 			out.Source = SourceEnvironment
 			if value, err := set.decode(file); inFile && err == nil {
 				out.Override = plain(set.shown(value))
@@ -182,8 +182,8 @@ type Stats struct {
 func (s *Store[T]) Stats() Stats {
 	st := s.now.Load()
 	return Stats{
-		Path: s.cfg.Path, Version: st.version.Number, SavedBy: st.version.By, Hash: st.print.hash, ReadOnly: s.readOnly(st), Since: st.at,
-		Settings: len(s.schema.settings), Pending: s.pending(st), Overrides: len(s.env), Accepted: len(s.Accepted()),
+		Path: s.cfg.Path, Version: st.Version.Number, SavedBy: st.Version.By, Hash: st.print.hash, ReadOnly: s.readOnly(st), Since: st.at,
+		Settings: len(s.schema.settings), Pending: s.pending(st), Overrides: len(st.env), Accepted: len(s.Accepted()),
 		Saves: s.counts.saves.Load(), Taken: s.counts.taken.Load(), Reloads: s.counts.reloads.Load(), Failures: s.counts.failures.Load(),
 	}
 }
@@ -224,15 +224,15 @@ func (s *Store[T]) Check(context.Context) error {
 	st := s.now.Load()
 	if t != nil {
 		return &finding{
-			text:   fmt.Sprintf("config: could not %s at %s, version %s still holds: %v", t.verb, t.at.Format(time.TimeOnly), st.version, t.err),
+			text:   fmt.Sprintf("config: could not %s at %s, version %s still holds: %v", t.verb, t.at.Format(time.TimeOnly), st.Version, t.err),
 			remedy: "mend what it says and reload, or save again", err: t.err,
 		}
 	}
 	if n := s.node.Load(); n != nil && s.readOnly(st) {
 		for _, id := range n.Alive() {
-			if v, _, ok := told(n.Tag(id, tagHash)); ok && v.Compare(st.version) > 0 {
+			if v, _, ok := told(n.Tag(id, tagHash)); ok && v.Compare(st.Version) > 0 {
 				return &finding{
-					text:   fmt.Sprintf("config: this node is read only and at version %s, %s at version %s", st.version, nameOf(n, id), v),
+					text:   fmt.Sprintf("config: this node is read only and at version %s, %s at version %s", st.Version, nameOf(n, id), v),
 					remedy: "copy the file of that node, with its .version, and reload",
 				}
 			}

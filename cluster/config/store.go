@@ -37,15 +37,14 @@ func (v Version) String() string { return fmt.Sprint(v.Number) }
 
 // Store holds the configuration of this node and keeps it the same on all nodes. Its methods are safe for concurrent use.
 type Store[T any] struct {
-	cfg      Config[T]
-	log      *slog.Logger
-	schema   *schema
-	env      map[string]json.RawMessage // overrides by setting
-	accepted map[string]json.RawMessage // variables that Accept took
-	first    *state[T]                  // as opened: what a setting that needs a restart works with
-	life     lifecycle.Life
-	ended    chan struct{} // closed when methods answer ErrClosed
-	endOnce  sync.Once
+	cfg     Config[T]
+	log     *slog.Logger
+	schema  *schema
+	env     *environment
+	first   *state[T] // as opened: what a setting that needs a restart works with
+	life    lifecycle.Life
+	ended   chan struct{} // closed when methods answer ErrClosed
+	endOnce sync.Once
 
 	now  atomic.Pointer[state[T]]
 	turn chan struct{} // one slot: who changes the file and now
@@ -65,13 +64,13 @@ type Store[T any] struct {
 
 // state is one configuration; it never changes.
 type state[T any] struct {
-	values  *T
-	doc     *document // of the file
-	version Version
-	lineage []Version // that it was made on, newest first
-	print   print
-	at      time.Time
-	next    chan struct{} // closed when there is a newer one
+	history
+	values *T
+	doc    *document                  // of the file
+	env    map[string]json.RawMessage // overrides by setting
+	print  print
+	at     time.Time
+	next   chan struct{} // closed when there is a newer one
 }
 
 // watcher is one OnChange.
@@ -94,12 +93,17 @@ func Open[T any](_ context.Context, cfg Config[T]) (*Store[T], error) {
 		cfg: cfg, log: cfg.Logger, schema: sc, ended: make(chan struct{}), turn: make(chan struct{}, 1), wake: make(chan struct{}, 1),
 	}
 	var envErr error
-	s.env, s.accepted, envErr = sc.override(cfg.overrides(), cfg.Accept)
+	s.env, envErr = sc.parseEnvironment(cfg.overrides(), cfg.Accept)
+	if len(s.env.shadowed) > 0 {
+		s.log.Warn("ignoring Kubernetes service variables that have the names of settings",
+			"variables", s.env.shadowed, "remedy", "set enableServiceLinks: false in the pod")
+	}
+	env, filesErr := s.env.load()
 	doc, on, err := s.read()
-	if err := joinTwo(err, envErr); err != nil {
+	if err := joinTwo(err, errors.Join(envErr, filesErr)); err != nil {
 		return nil, err
 	}
-	if s.first, err = s.build(doc, on.Version, on.Lineage); err != nil {
+	if s.first, err = s.build(doc, env, on.history); err != nil {
 		return nil, fmt.Errorf("config: %w", err)
 	}
 	s.now.Store(s.first)
@@ -121,7 +125,7 @@ func joinTwo(file, env error) error {
 // read reads the file.
 func (s *Store[T]) read() (*document, note, error) {
 	if s.cfg.Path == "" {
-		return &document{Values: map[string]json.RawMessage{}}, note{}, nil
+		return &document{Values: map[string]json.RawMessage{}, blank: true}, note{}, nil
 	}
 	text, err := readFile(s.cfg.Path)
 	if err != nil {
@@ -135,19 +139,39 @@ func (s *Store[T]) read() (*document, note, error) {
 	if err != nil {
 		return nil, note{}, fmt.Errorf("config: %w", err)
 	}
-	if blank(text) {
+	if doc.blank {
 		if err := s.checkNothingLost(on.Version); err != nil {
 			return nil, note{}, err
 		}
 	}
+	if err := s.checkUnits(text, doc, on.Version); err != nil {
+		return nil, note{}, fmt.Errorf("config: file %q: %w", s.cfg.Path, err)
+	}
 	return doc, on, nil
+}
+
+// checkUnits rejects durations such as 30, unless Save may have written them as nanoseconds.
+func (s *Store[T]) checkUnits(text []byte, doc *document, saved Version) error {
+	now := s.now.Load()
+	var errs []error
+	for _, name := range doc.unitless {
+		switch {
+		case now != nil && reflect.DeepEqual(tree(now.doc.Values[name]), tree(doc.Values[name])):
+		case now != nil && saved.Compare(now.Version) > 0,
+			now == nil && (saved.Number > 0 || bytes.Equal(text, s.schema.render(doc))):
+			s.log.Warn("a duration without a unit is read as nanoseconds", "setting", name)
+		default:
+			errs = append(errs, errNoUnit(name))
+		}
+	}
+	return errors.Join(errs...)
 }
 
 // checkNothingLost returns an error if a missing or empty file is known to have had settings.
 // An unmounted volume or an interrupted write must not reset them to the defaults.
 func (s *Store[T]) checkNothingLost(saved Version) error {
 	switch now := s.now.Load(); {
-	case now != nil && len(now.doc.Values)+len(now.doc.Extras) > 0:
+	case now != nil && !now.doc.empty():
 		return fmt.Errorf("config: file %q is missing or empty: "+
 			"restore it, or write {} to it to use the defaults", s.cfg.Path)
 	case saved.Number > 0:
@@ -159,11 +183,11 @@ func (s *Store[T]) checkNothingLost(saved Version) error {
 }
 
 // build makes effective values: the defaults, what the file says, what the environment says.
-func (s *Store[T]) build(doc *document, version Version, lineage []Version) (*state[T], error) {
+func (s *Store[T]) build(doc *document, env map[string]json.RawMessage, h history) (*state[T], error) {
 	values := new(T)
 	*values = s.cfg.Default
 	v := reflect.ValueOf(values).Elem()
-	for _, from := range []map[string]json.RawMessage{doc.Values, s.env} {
+	for _, from := range []map[string]json.RawMessage{doc.Values, env} {
 		for name, raw := range from {
 			set := s.schema.byName[strings.ToLower(name)]
 			value, err := set.decode(raw)
@@ -184,7 +208,7 @@ func (s *Store[T]) build(doc *document, version Version, lineage []Version) (*st
 		return nil, err
 	}
 	return &state[T]{
-		values: values, doc: doc, version: version, lineage: lineage, print: s.schema.fingerprint(v), at: time.Now(), next: make(chan struct{}),
+		values: values, doc: doc, env: env, history: h, print: s.schema.fingerprint(v), at: time.Now(), next: make(chan struct{}),
 	}, nil
 }
 
@@ -193,7 +217,7 @@ func (s *Store[T]) build(doc *document, version Version, lineage []Version) (*st
 func (s *Store[T]) Get() *T { return s.now.Load().values }
 
 // Version returns the version of what Get returns.
-func (s *Store[T]) Version() Version { return s.now.Load().version }
+func (s *Store[T]) Version() Version { return s.now.Load().Version }
 
 // Hash returns the SHA-256 of what Get returns, in hexadecimal: the same on nodes with the same configuration. Local settings are left out, and
 // of secrets only whether they are set goes in.
@@ -213,7 +237,7 @@ func (s *Store[T]) Accepted() []string {
 
 // acceptedValues returns the values that Config.Accept took from doc and the environment.
 func (s *Store[T]) acceptedValues(doc *document) map[string]json.RawMessage {
-	values := maps.Clone(s.accepted)
+	values := maps.Clone(s.env.accepted)
 	for _, e := range doc.Extras {
 		values[strings.Join(e.Path, ".")] = e.Value
 	}
@@ -284,8 +308,8 @@ func (s *Store[T]) swap(st *state[T], why string) {
 	close(old.next)
 	s.clear()
 	s.tell()
-	if changed := s.changed(old, st); len(changed) > 0 || st.version != old.version {
-		s.log.Info("configuration changed", "why", why, "version", st.version.Number, "hash", st.print.hash, "settings", changed)
+	if changed := s.changed(old, st); len(changed) > 0 || st.Version != old.Version {
+		s.log.Info("configuration changed", "why", why, "version", st.Version.Number, "hash", st.print.hash, "settings", changed)
 	}
 	s.poke()
 }
@@ -312,32 +336,4 @@ func (s *Store[T]) poke() {
 	case s.wake <- struct{}{}:
 	default:
 	}
-}
-
-// Reload reads the file again and applies it on this node only; use Save to change every node.
-// If the file is unreadable or invalid, or had settings and is now missing or empty, Reload returns
-// an error, the previous values stay in effect and Check reports it. The environment is not reread.
-func (s *Store[T]) Reload(ctx context.Context) error {
-	if err := s.begin(ctx); err != nil {
-		return err
-	}
-	defer s.end()
-	s.counts.reloads.Add(1)
-	now := s.now.Load()
-	doc, on, err := s.read()
-	if err != nil {
-		return s.fail("reload", err)
-	}
-	if s.cfg.Path == "" {
-		return nil
-	}
-	if now.version.Compare(on.Version) > 0 {
-		on.Version, on.Lineage = now.version, now.lineage
-	}
-	st, err := s.build(doc, on.Version, on.Lineage)
-	if err != nil {
-		return s.fail("reload", fmt.Errorf("config: file %q: %w", s.cfg.Path, err))
-	}
-	s.swap(st, "reload")
-	return nil
 }

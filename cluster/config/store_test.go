@@ -59,7 +59,7 @@ func TestEveryFaultIsNamedWithItsRemedy(t *testing.T) {
 	for _, want := range []string{
 		`setting ServiceSettings.SiteURl2 is not known: did you mean SiteURL?`,
 		`ServiceSettings.MaxSockets is "many": give a whole number`,
-		`ServiceSettings.ReadTimeout is 1.5: give a duration in nanoseconds`,
+		`ServiceSettings.ReadTimeout is 1.5: give a duration such as`,
 		`ServiceSettings.Hooks has the field "Tokne", which is not known: did you mean Token?`,
 		`setting SqlSetting is not known: did you mean SqlSettings?`,
 		`Flags is 3: give an object`,

@@ -1,0 +1,111 @@
+package config
+
+import (
+	"encoding/json"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+)
+
+// changes maps the lower-case name of each setting that Save has changed to the number of the last
+// version that changed it. It lets a node apply only the changes that it has missed.
+type changes map[string]uint64
+
+// wholeFile is the key in changes of a version that replaced all shared settings.
+const wholeFile = "*"
+
+// history describes how a version came about. It is sent to peers and kept in the version file.
+type history struct {
+	Version Version
+	Lineage []Version // its ancestors, newest first
+	Changes changes   // nil from the first release, in which each Save replaced the whole file
+}
+
+const maxLineage = 64
+
+func (h history) changes() changes {
+	if h.Changes == nil {
+		return changes{wholeFile: h.Version.Number}
+	}
+	return h.Changes
+}
+
+// includes reports whether v is h's version or one of its ancestors.
+func (h history) includes(v Version) bool { return h.Version == v || slices.Contains(h.Lineage, v) }
+
+// successor returns the history after the process by has changed the named settings.
+func (h history) successor(by string, names []string) history {
+	line := append([]Version{h.Version}, h.Lineage...)
+	next := history{Version{h.Version.Number + 1, by}, line[:min(len(line), maxLineage)], maps.Clone(h.changes())}
+	for _, name := range names {
+		next.Changes[strings.ToLower(name)] = next.Version.Number
+	}
+	return next
+}
+
+// divergence returns a filter for the settings that either history changed after their last common
+// version. Copying those from newer applies its Saves and undoes the ones of h that lost to them.
+func (h history) divergence(newer history) func(name string) bool {
+	var common uint64
+	if i := slices.IndexFunc(newer.Lineage, h.includes); i >= 0 {
+		common = newer.Lineage[i].Number
+	}
+	var names []string
+	for _, c := range []changes{h.changes(), newer.changes()} {
+		for name, number := range c {
+			if number > common {
+				names = append(names, name)
+			}
+		}
+	}
+	return func(name string) bool {
+		prefix := strings.ToLower(name) + "." // an accepted name can be a whole section
+		return slices.ContainsFunc(names, func(changed string) bool {
+			return changed == wholeFile || strings.HasPrefix(changed+".", prefix)
+		})
+	}
+}
+
+// overlay returns a document that has the selected names as in top and all others as in d.
+func (d *document) overlay(top *document, selected func(name string) bool) *document {
+	out := &document{Values: map[string]json.RawMessage{}}
+	add := func(from *document, want bool) {
+		for name, raw := range from.Values {
+			if selected(name) == want {
+				out.Values[name] = raw
+			}
+		}
+		for _, e := range from.Extras {
+			if selected(strings.Join(e.Path, ".")) == want {
+				out.Extras = append(out.Extras, e)
+			}
+		}
+	}
+	add(d, false)
+	add(top, true)
+	return out
+}
+
+func (d *document) empty() bool { return len(d.Values)+len(d.Extras) == 0 }
+
+// toCopy returns the names that a Save copies to other nodes, given the settings that it changed.
+func (sc *schema) toCopy(changed []string) []string {
+	if len(changed) == 0 {
+		return []string{wholeFile}
+	}
+	return slices.DeleteFunc(changed, func(name string) bool { return sc.byName[strings.ToLower(name)].local })
+}
+
+// toTake returns a filter for the settings that this node takes from a newer version. A node takes
+// the changes that it has missed. One that is new to the cluster adopts the other settings too,
+// except for the secrets in its own file.
+func (s *Store[T]) toTake(now *state[T], in parcel) func(name string) bool {
+	missed := now.divergence(in.history)
+	isNew := now.Version.Number == 0 && (now.doc.blank || in.Age > time.Since(s.first.at))
+	return func(name string) bool {
+		set := s.schema.byName[strings.ToLower(name)]
+		ownSecret := set != nil && set.hides && now.doc.Values[set.name] != nil
+		return missed(name) || isNew && !ownSecret
+	}
+}

@@ -1,0 +1,181 @@
+package config
+
+import (
+	"encoding"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"reflect"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"unicode/utf8"
+
+	"github.com/nines-go/nines/internal/nearest"
+	"github.com/nines-go/nines/internal/textfile"
+)
+
+// fileSuffix ends the name of a variable that gives the path of a file with the setting's value.
+const fileSuffix = "_FILE"
+
+// environment holds the variables that begin with Config.EnvPrefix.
+type environment struct {
+	values   map[string]json.RawMessage // by setting name
+	files    []valueFile
+	accepted map[string]json.RawMessage // variables that Config.Accept took
+	shadowed []string                   // service links that have the name of a setting
+}
+
+type valueFile struct {
+	setting *setting
+	path    string
+}
+
+// parseEnvironment classifies the variables and reports all errors at once.
+func (sc *schema) parseEnvironment(vars map[string]string, accept accepts) (*environment, error) {
+	e := &environment{values: map[string]json.RawMessage{}, accepted: map[string]json.RawMessage{}}
+	var errs []error
+	for _, name := range sortedKeys(vars) { // X precedes X_FILE
+		text, direct, viaFile := vars[name], sc.byEnv[name], sc.byEnv[strings.TrimSuffix(name, fileSuffix)]
+		var err error
+		switch {
+		case direct != nil:
+			var raw json.RawMessage
+			raw, err = direct.fromText(text, "environment variable "+name)
+			if isServiceLink(name, text) && (err != nil || hasService(vars, name)) {
+				e.shadowed = append(e.shadowed, name)
+				continue
+			}
+			e.values[direct.name] = raw
+		case viaFile != nil && e.values[viaFile.name] != nil:
+			err = fmt.Errorf("environment variables %s and %s are both set: unset one", viaFile.env, name)
+		case viaFile != nil:
+			e.files = append(e.files, valueFile{viaFile, strings.TrimSuffix(text, "\r")})
+		case accept.ok(name):
+			e.accepted[name] = marshal(text)
+		case !isServiceLink(name, text):
+			err = fmt.Errorf("environment variable %s names no known setting: %s",
+				name, nearest.Remedy(name, sortedKeys(sc.byEnv)))
+		}
+		errs = append(errs, err)
+	}
+	return e, errors.Join(errs...)
+}
+
+// load returns the overrides by setting name, with the current contents of the value files.
+func (e *environment) load() (map[string]json.RawMessage, error) {
+	values := maps.Clone(e.values)
+	errs := make([]error, len(e.files))
+	for i, f := range e.files {
+		values[f.setting.name], errs[i] = f.read()
+	}
+	return values, errors.Join(errs...)
+}
+
+// variable returns the name of the variable that overrides s, or would.
+func (e *environment) variable(s *setting) string {
+	if slices.ContainsFunc(e.files, func(f valueFile) bool { return f.setting == s }) {
+		return s.env + fileSuffix
+	}
+	return s.env
+}
+
+// read returns the value in the file. Its errors omit the path, in case the variable was given
+// the secret itself by mistake.
+func (f valueFile) read() (json.RawMessage, error) {
+	source := "the file named by " + f.setting.env + fileSuffix
+	data, err := textfile.Read(f.path)
+	if pathErr, ok := errors.AsType[*fs.PathError](err); ok {
+		err = pathErr.Err
+	}
+	text := strings.TrimRight(string(data), "\r\n")
+	switch {
+	case err != nil:
+		return nil, fmt.Errorf("%s cannot be read: %w", source, err)
+	case strings.TrimSpace(text) == "":
+		return nil, fmt.Errorf("%s is empty: write the value to it, or unset the variable", source)
+	case !utf8.ValidString(text):
+		return nil, fmt.Errorf("%s is not text: save it as UTF-8", source)
+	}
+	return f.setting.fromText(text, source)
+}
+
+// fromText converts the text of a variable to JSON. Errors begin with source.
+func (s *setting) fromText(text, source string) (json.RawMessage, error) {
+	t, trimmed := indirect(s.typ), strings.TrimSpace(text)
+	var v any
+	var err error
+	switch {
+	case t == durationType && !json.Valid([]byte(text)):
+		v = text
+	case reflect.PointerTo(t).Implements(textUnmarshaler):
+		u, _ := reflect.TypeAssert[encoding.TextUnmarshaler](reflect.New(t))
+		v, err = u, u.UnmarshalText([]byte(text))
+	case t.Kind() == reflect.String:
+		if v = text; !strings.Contains(text, "\n") {
+			v = strings.TrimSuffix(text, "\r") // left by an environment file with CRLF line ends
+		}
+	case t.Kind() == reflect.Bool:
+		v, err = strconv.ParseBool(trimmed)
+	case t.Kind() == reflect.Slice && t.Elem().Kind() == reflect.String && !strings.HasPrefix(trimmed, "["):
+		if v, err = splitList(text); err != nil {
+			return nil, fmt.Errorf("%s is ambiguous: %w", source, err)
+		}
+	default:
+		v = json.RawMessage(text)
+	}
+	var raw json.RawMessage
+	var unitless bool
+	if err == nil {
+		raw, err = json.Marshal(v)
+	}
+	if err == nil {
+		if raw, unitless, err = s.normalize(raw); err != nil && (raw[0] == '{' || raw[0] == '[') {
+			return nil, fmt.Errorf("%s: %w", source, err)
+		}
+	}
+	switch {
+	case err != nil && s.hides:
+		return nil, fmt.Errorf("%s is not of the right form: give %s", source, form(s.typ))
+	case err != nil:
+		return nil, fmt.Errorf("%s is %q: give %s", source, text, form(s.typ))
+	case unitless:
+		return nil, errNoUnit(source)
+	}
+	return raw, nil
+}
+
+var (
+	keywordPair     = regexp.MustCompile(`(?:^|\s)([\w.]+)\s*=\s*(?:'(?:[^'\\]|\\.)*'|(?:[^\s\\]|\\.)*)`)
+	postgresKeyword = regexp.MustCompile(`^(host|hostaddr|port|dbname|database|user|password|passfile|` +
+		`service|ssl\w+|connect_timeout|application_name|target_session_attrs|search_path|options)$`)
+	commaSeparated = regexp.MustCompile(`,(\s|[a-z]+://)`)
+)
+
+// splitList splits text at white space. A line that is a PostgreSQL data source in keyword form,
+// such as "host=db user=app", stays one element.
+func splitList(text string) ([]string, error) {
+	list := []string{}
+	for line := range strings.Lines(text) {
+		seen, repeated := map[string]bool{}, false
+		for _, pair := range keywordPair.FindAllStringSubmatch(line, -1) {
+			if key := pair[1]; postgresKeyword.MatchString(key) {
+				repeated, seen[key] = repeated || seen[key], true
+			}
+		}
+		switch {
+		case len(seen) < 2 && commaSeparated.MatchString(line):
+			return nil, errors.New("separate the elements with spaces, not commas, or write a JSON list")
+		case len(seen) < 2:
+			list = append(list, strings.Fields(line)...)
+		case repeated || strings.TrimSpace(keywordPair.ReplaceAllString(line, "")) != "":
+			return nil, errors.New(`write several data sources as a JSON list: ["host=a …", "host=b …"]`)
+		default:
+			list = append(list, strings.TrimSpace(line))
+		}
+	}
+	return list, nil
+}

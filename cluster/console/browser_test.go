@@ -97,6 +97,7 @@ func join(t *testing.T, d cluster.Discovery, keys [][]byte, name string, change 
 	values.Node.Address = name
 	cfg := cluster.Config{
 		ClusterName: "test", NodeName: name, Version: "10.4.2", Schema: 7, Keys: keys, BindAddr: "127.0.0.1:0", Discovery: d,
+		Zone: "eu-west-1a",
 	}
 	logs := console.NewLogs(nil, nil)
 	var page console.Config
@@ -220,7 +221,7 @@ func TestBrowser(t *testing.T) {
 		"node5-store: this node's file store is another than that of the others", "mount the same directory on all nodes",
 		"one minor version from this node's", "one of two sources lags",
 		"red: node7-dead is down since", "red: node8-failed is down since", "refuses this node", "and this node cannot reach it since",
-		"Service.Title", "<i>connected</i>",
+		"Service.Title", "eu-west-1a", "<i>connected</i>",
 		"red: node5-store has another file store than this node", "red: this process was paused",
 	})
 	require.NoError(t, err)

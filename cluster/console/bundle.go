@@ -50,7 +50,7 @@ func (h *Handler) files(ctx context.Context) map[string][]byte {
 	put("about.json", h.about())
 	put("status.json", h.cfg.Node.Status())
 	put("stats.json", h.cfg.Node.Stats())
-	put("cards.json", h.local(ctx))
+	put("cards.json", h.local(ctx, true))
 	events, _ := h.answerHistory(ctx, "", struct{}{})
 	put("events.json", events)
 	if h.cfg.Settings != nil {

@@ -1,17 +1,20 @@
 package console
 
 import (
-	"context"
 	"fmt"
 	"net/http"
 	"strings"
 	"time"
 )
 
-// Health serves, below any prefix: /livez, 200 while the process answers; /readyz, 200 while the Node and every card are fit to serve, else
-// 503 with the reasons; /healthz, the same with ?verbose naming each check. Warnings do not turn it off. It needs no authorization and tells
-// no figures. Error messages, which can name hosts and settings, are shown only to requests that
-// Config.AuthorizeHealth admits; others read "warning" or "failed".
+// Health returns a handler for probes, which can be mounted at any prefix:
+//
+//	/livez    200 while the process responds
+//	/readyz   200 if Ready returns nil, otherwise 503 with the failed checks
+//	/healthz  the same; with ?verbose it lists the result of every check
+//
+// It needs no authorization. Error messages, which can name hosts and settings, are shown only to
+// requests that Config.AuthorizeHealth admits; others read "warning" or "failed".
 func (h *Handler) Health() http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Content-Type", "text/plain; charset=utf-8")
@@ -30,43 +33,21 @@ func (h *Handler) Health() http.Handler {
 }
 
 func (h *Handler) ready(w http.ResponseWriter, r *http.Request, verbose bool) {
-	ctx, cancel := context.WithTimeout(r.Context(), timeout)
-	defer cancel()
-	type line struct{ name, level, text string }
-	var lines []line
-	if err := h.cfg.Node.Check(ctx); err != nil {
-		level, text, _ := judge(err)
-		lines = append(lines, line{"cluster", level, h.hider().text(text)})
-	} else {
-		lines = append(lines, line{"cluster", "green", "ok"})
-	}
-	for _, c := range h.local(ctx) {
-		if c.Error == "" {
-			c.Error = "ok"
-		}
-		lines = append(lines, line{c.Name, c.Level, c.Error})
-	}
-	code := http.StatusOK
-	for _, l := range lines {
-		if l.level == "red" {
-			code = http.StatusServiceUnavailable
-		}
-	}
-	if code != http.StatusOK {
+	checks := h.checks(r.Context(), verbose)
+	if !h.isReady(r.Context(), checks) {
 		w.Header().Set("Retry-After", fmt.Sprint(int(timeout/time.Second)))
-	}
-	w.WriteHeader(code)
-	if code == http.StatusOK && !verbose {
+		w.WriteHeader(http.StatusServiceUnavailable)
+	} else if !verbose {
 		fmt.Fprintln(w, "ok")
 		return
 	}
 	detailed := h.authorize(h.cfg.AuthorizeHealth, r) == nil
-	for _, l := range lines {
-		if !detailed {
-			l.text = map[string]string{"green": "ok", "amber": "warning", "red": "failed"}[l.level]
+	for _, c := range checks {
+		if !detailed || c.Error == "" {
+			c.Error = map[string]string{"green": "ok", "amber": "warning", "red": "failed"}[c.Level]
 		}
-		if verbose || l.level == "red" {
-			fmt.Fprintf(w, "%s: %s\n", l.name, l.text)
+		if verbose || c.Level == "red" {
+			fmt.Fprintf(w, "%s: %s\n", c.Name, c.Error)
 		}
 	}
 }

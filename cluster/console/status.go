@@ -44,6 +44,7 @@ type node struct {
 	ID            string            `json:"id"`
 	Name          string            `json:"name"`
 	Addr          string            `json:"addr"`
+	Zone          string            `json:"zone,omitempty"`
 	Version       string            `json:"version"`
 	SchemaVersion int               `json:"schema_version"`
 	State         string            `json:"state"`
@@ -76,6 +77,8 @@ type card struct {
 	Remedy  string          `json:"remedy,omitempty"`
 	Stats   json.RawMessage `json:"stats"`
 	Actions []action        `json:"actions,omitempty"`
+
+	readiness Readiness // of a local card
 }
 
 type action struct {
@@ -94,7 +97,7 @@ type report struct {
 }
 
 // local runs this node's checks and reads its figures.
-func (h *Handler) local(ctx context.Context) []card {
+func (h *Handler) local(ctx context.Context, full bool) []card {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	cards := make([]card, len(h.cfg.Cards))
@@ -102,12 +105,15 @@ func (h *Handler) local(ctx context.Context) []card {
 	var wg sync.WaitGroup
 	for i, c := range h.cfg.Cards {
 		wg.Go(func() {
-			out := card{Name: c.Name, Level: "green", Stats: json.RawMessage("null")}
+			out := card{Name: c.Name, Level: "green", Stats: json.RawMessage("null"), readiness: Required}
+			if h.passed[i].Load() {
+				out.readiness = c.Readiness
+			}
 			err := h.safely("card "+c.Name, func() error {
-				if c.Stats != nil {
+				if c.Stats != nil && full {
 					out.Stats = hide.json(encode(c.Stats()))
 				}
-				if c.Check != nil {
+				if c.Check != nil && (full || out.readiness != Advisory) {
 					return c.Check(ctx)
 				}
 				return nil
@@ -115,6 +121,9 @@ func (h *Handler) local(ctx context.Context) []card {
 			if err != nil {
 				out.Level, out.Error, out.Remedy = judge(err)
 				out.Error, out.Remedy = hide.text(out.Error), hide.text(out.Remedy)
+			}
+			if out.Level != "red" {
+				h.passed[i].Store(true)
 			}
 			for _, a := range c.Actions {
 				out.Actions = append(out.Actions, action{a.Name, a.Every, a.Ask})
@@ -163,7 +172,8 @@ func (h *Handler) answerStatus(ctx context.Context, _ string, _ struct{}) (repor
 
 func (h *Handler) report(ctx context.Context) report {
 	n, hide := h.cfg.Node, h.hider()
-	out := report{Cards: h.local(ctx), Reasons: []reason{}, Sees: map[string]string{}}
+	checks := h.checks(ctx, true)
+	out := report{Cards: checks[1:], Reasons: []reason{}, Sees: map[string]string{}}
 	for _, m := range n.Status().Members {
 		if m.Member.ID == n.ID() {
 			out.Reasons = member(m, hide).Reasons
@@ -174,11 +184,7 @@ func (h *Handler) report(ctx context.Context) report {
 	if h.cfg.Logs != nil {
 		out.LogLevel = h.cfg.Logs.Level().String()
 	}
-	out.Ready = !slices.ContainsFunc(out.Cards, func(c card) bool { return c.Level == "red" })
-	if err := n.Check(ctx); err != nil {
-		level, _, _ := judge(err)
-		out.Ready = out.Ready && level != "red"
-	}
+	out.Ready = h.isReady(ctx, checks)
 	return out
 }
 
@@ -384,7 +390,7 @@ func disagree(nodes []node, answers map[string]answer[report]) {
 
 func member(m cluster.MemberStatus, hide hider) node {
 	out := node{
-		ID: m.Member.ID, Name: m.Member.Name, Addr: m.Member.Addr, Version: m.Member.Version, SchemaVersion: m.Member.Schema,
+		ID: m.Member.ID, Name: m.Member.Name, Addr: m.Member.Addr, Zone: m.Member.Zone, Version: m.Member.Version, SchemaVersion: m.Member.Schema,
 		State: fmt.Sprint(m.Member.State), Level: fmt.Sprint(m.Level), Started: m.Member.Started, LastSeen: m.Member.LastSeen,
 		ClockOffset: m.Member.ClockOffset.Seconds(), Draining: m.Member.Draining, Tags: m.Member.Tags, Cards: []card{}, Reasons: []reason{},
 	}

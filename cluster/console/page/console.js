@@ -71,7 +71,8 @@ function nodePanel(n, leader, allow) {
     ...n.cards.filter((c) => c.error).map((c) => why(c.level, `${c.name}: ${c.error}`, c.remedy)),
     n.error ? why("amber", `does not answer: ${n.error}`, "look at its log, and at the link to it") : null,
     list([
-      ["address", n.addr || "–"], ["version", n.version || "–"], ["schema", n.schema_version ? String(n.schema_version) : null],
+      ["address", n.addr || "–"], ["zone", n.zone || null],
+      ["version", n.version || "–"], ["schema", n.schema_version ? String(n.schema_version) : null],
       ["configuration", configuration(n.tags?.["nines.config"])],
       ["started", ago(n.started)], ["last seen", n.self ? "now" : ago(n.last_seen)],
       ["clock offset", n.self ? null : span(n.clock_offset_seconds)], ["log level", n.log_level || null], ["ID", n.id],

@@ -1,0 +1,120 @@
+package console
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/nines-go/nines/cluster"
+)
+
+// Readiness says how a card's failed check affects the readiness of its node. Warnings never do.
+// Until a check has passed once, its failure always makes the node not ready.
+type Readiness int
+
+const (
+	// Compared makes the node not ready unless its peers are no better off. It is the default,
+	// and suits a dependency that all nodes share, such as the database.
+	Compared Readiness = iota
+
+	// Required makes the node not ready even if all nodes fail, as a maintenance switch should.
+	Required
+
+	// Advisory only reports the failure. It suits work that requests do not depend on. Once such a
+	// check has passed, readiness probes do not wait for it.
+	Advisory
+)
+
+// WithReadiness returns a copy of c with Readiness set to r.
+func (c Card) WithReadiness(r Readiness) Card {
+	c.Readiness = r
+	return c
+}
+
+const fitnessTopic = "nines.console.fitness"
+
+// fitness summarizes a node's checks for comparison with other nodes.
+type fitness struct {
+	Unfit   bool     // the node is not ready, whatever the state of its peers
+	Failing []string // names of the checks that count against it
+}
+
+// Ready returns nil if this node should receive requests. Otherwise it returns an error with a line
+// for each failed check, which begins with the check's name and a colon. It is the verdict of
+// /readyz.
+//
+// A node whose [Compared] checks fail asks its peers. It stays ready if at least one peer, and at
+// least half of them, respond and none would serve better. A peer would if it passes one of those
+// checks and fails no additional ones.
+func (h *Handler) Ready(ctx context.Context) error {
+	checks := h.checks(ctx, false)
+	if h.isReady(ctx, checks) {
+		return nil
+	}
+	var errs []error
+	for _, c := range checks {
+		if c.Level == "red" {
+			errs = append(errs, fmt.Errorf("%s: %s", c.Name, c.Error))
+		}
+	}
+	return errors.Join(errs...)
+}
+
+// checks returns the Node's check followed by the cards. Unless full is set, it omits statistics
+// and skips the checks that cannot affect readiness.
+func (h *Handler) checks(ctx context.Context, full bool) []card {
+	node := card{Name: "cluster", Level: "green", readiness: Required}
+	if err := h.cfg.Node.Check(ctx); err != nil {
+		node.Level, node.Error, _ = judge(err)
+		node.Error = h.hider().text(node.Error)
+	}
+	return append([]card{node}, h.local(ctx, full)...)
+}
+
+func fitnessOf(checks []card) (f fitness) {
+	for _, c := range checks {
+		if c.Level == "red" && c.readiness != Advisory {
+			f.Failing = append(f.Failing, c.Name)
+			f.Unfit = f.Unfit || c.readiness == Required
+		}
+	}
+	return f
+}
+
+func (h *Handler) answerFitness(ctx context.Context, _ string, _ struct{}) (fitness, error) {
+	ctx, cancel := context.WithTimeout(ctx, timeout/2) // a hanging check must not delay the response
+	defer cancel()
+	return fitnessOf(h.checks(ctx, false)), nil
+}
+
+// isReady decides readiness. It asks the peers only while a check is failing.
+func (h *Handler) isReady(ctx context.Context, checks []card) bool {
+	own, n := fitnessOf(checks), h.cfg.Node
+	if own.Unfit || len(own.Failing) == 0 {
+		return !own.Unfit
+	}
+	round, _, _ := h.comparing.Do("", func() (any, error) {
+		return ask[fitness](context.WithoutCancel(ctx), n, "", fitnessTopic, struct{}{}), nil
+	})
+	responses := round.(map[string]answer[fitness])
+	heard, silent := 0, 0
+	for _, m := range n.Members() {
+		switch peer := responses[m.ID].Value; {
+		case m.ID == n.ID(), m.State == cluster.FateLeft, m.State == cluster.FateDead:
+		case peer == nil:
+			silent++ // it may be healthy on the other side of a partition
+		case peer.betterThan(own):
+			return false
+		default:
+			heard++
+		}
+	}
+	return heard > 0 && heard >= silent
+}
+
+// betterThan reports whether f can serve and its failures are a proper subset of other's.
+func (f fitness) betterThan(other fitness) bool {
+	extra := func(name string) bool { return !slices.Contains(other.Failing, name) }
+	return !f.Unfit && len(f.Failing) < len(other.Failing) && !slices.ContainsFunc(f.Failing, extra)
+}

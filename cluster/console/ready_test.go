@@ -1,0 +1,76 @@
+package console_test
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/nines-go/nines/cluster"
+	"github.com/nines-go/nines/cluster/clustertest"
+	"github.com/nines-go/nines/cluster/console"
+	"github.com/nines-go/nines/internal/bubble"
+)
+
+func TestNodeIsUnreadyOnlyIfAnotherWouldServeBetter(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		net, hosts := clustertest.New(1), []string{"a", "b", "c"}
+		var wg sync.WaitGroup
+		t.Cleanup(func() { wg.Wait(); time.Sleep(time.Minute) })
+		var failing sync.Map // host to the names of its failing checks
+		var handlers []*console.Handler
+		var nodes []*cluster.Node
+		for _, host := range hosts {
+			n, err := cluster.New(net.Config(host))
+			require.NoError(t, err)
+			card := func(name string) console.Card {
+				return console.Card{Name: name, Check: func(ctx context.Context) error {
+					if names, _ := failing.Load(host); !strings.Contains(names.(string), name) {
+						return nil
+					} else if name == "hang" {
+						<-ctx.Done()
+					}
+					return errors.New("down")
+				}}
+			}
+			h, err := console.New(console.Config{Node: n, Logger: slog.New(slog.DiscardHandler), Cards: []console.Card{
+				card("db"), card("hang"),
+				card("switch").WithReadiness(console.Required), card("jobs").WithReadiness(console.Advisory),
+			}})
+			require.NoError(t, err)
+			handlers, nodes = append(handlers, h), append(nodes, n)
+			wg.Go(func() { _ = n.Run(t.Context()) })
+		}
+		ready := func(failures ...string) (names string) {
+			time.Sleep(5 * time.Second)
+			for i, host := range hosts {
+				failing.Store(host, failures[i])
+			}
+			for i, h := range handlers {
+				if h.Ready(t.Context()) == nil {
+					names += hosts[i]
+				}
+			}
+			return names
+		}
+		require.Empty(t, ready("db", "db", "db"), "the check has never passed")
+		require.Equal(t, "abc", ready("", "", ""))
+		require.Equal(t, "c", ready("db", "db", ""))
+		require.EqualError(t, handlers[0].Ready(t.Context()), "db: down")
+		require.Equal(t, "abc", ready("db", "db", "db"))
+		require.Equal(t, "abc", ready("hang", "hang", "hang"))
+		require.Equal(t, "bc", ready("db hang", "db", "db"))
+		require.Equal(t, "abc", ready("jobs", "", ""))
+		require.Empty(t, ready("switch", "switch", "switch"))
+
+		require.NoError(t, nodes[2].Drain(t.Context()))
+		require.Equal(t, "ab", ready("db", "db", ""), "a draining node does not serve better")
+		net.Partition([]string{"a"})
+		require.Equal(t, "b", ready("db", "", ""), "a is cut off from its peers and the database")
+	})
+}

@@ -10,6 +10,7 @@ import (
 	"log/slog"
 	"maps"
 	"os"
+	"reflect"
 	"slices"
 	"strings"
 
@@ -31,9 +32,33 @@ func writeJSON(out io.Writer, v any) {
 	_ = enc.Encode(v) // the writer reports its own faults
 }
 
-// openFile reads a configuration file as a server would, without regard to the environment.
+// openFile reads a configuration file and the environment as serve does.
 func openFile(path string) (*config.Store[server.Config], error) {
-	return server.Source{Path: path}.Open(slog.New(slog.DiscardHandler))
+	return server.Source{Path: path, Env: os.Environ()}.Open(slog.New(slog.DiscardHandler))
+}
+
+// secretLabels numbers the distinct values of each secret, so that they can be compared without
+// being shown.
+type secretLabels map[string][]string
+
+// settings returns the settings of a store with a label such as "(secret 2)" for each secret.
+func (l secretLabels) settings(store *config.Store[server.Config]) []config.Setting {
+	list := store.Settings()
+	for i, s := range list {
+		if !s.Secret || s.Value == "(no secret)" {
+			continue
+		}
+		field := reflect.ValueOf(*store.Get())
+		for name := range strings.SplitSeq(s.Name, ".") {
+			field = field.FieldByName(name)
+		}
+		value := fmt.Sprintf("%#v", field)
+		if !slices.Contains(l[s.Name], value) {
+			l[s.Name] = append(l[s.Name], value)
+		}
+		list[i].Value = fmt.Sprintf("(secret %d)", slices.Index(l[s.Name], value)+1)
+	}
+	return list
 }
 
 func checkConfig(_ context.Context, args []string, out io.Writer) int {
@@ -44,14 +69,18 @@ func checkConfig(_ context.Context, args []string, out io.Writer) int {
 	code = exitDone
 	values := map[string][]config.Setting{}
 	var good []string
+	labels := secretLabels{}
 	for _, path := range paths {
 		settings, err := openFile(path)
+		if err == nil {
+			_, err = settings.Get().ClusterSettings.LoadTLS(nil)
+		}
 		if err != nil {
 			code = complain(err)
 			continue
 		}
 		fmt.Fprintf(out, "%s  %s\n", settings.Hash(), path)
-		values[path], good = settings.Settings(), append(good, path)
+		values[path], good = labels.settings(settings), append(good, path)
 	}
 	if differences(out, good, values) {
 		code = exitFailed
@@ -93,7 +122,7 @@ func diffConfig(ctx context.Context, args []string, out io.Writer) int {
 		}
 	}
 	for _, path := range files {
-		settings, err := server.Source{Path: path, Env: os.Environ()}.Open(slog.New(slog.DiscardHandler))
+		settings, err := openFile(path)
 		if err != nil {
 			return complain(err)
 		}
@@ -102,14 +131,24 @@ func diffConfig(ctx context.Context, args []string, out io.Writer) int {
 	if differences(out, order, values) {
 		return exitFailed
 	}
+	for _, n := range doc.Nodes { // only the servers can compare their secrets
+		for _, r := range n.Reasons {
+			if r.Code == config.Code && len(files) == 0 {
+				fmt.Fprintln(out, r.Text)
+				code = exitFailed
+			}
+		}
+	}
 	if code == exitDone {
 		fmt.Fprintf(out, "%s: no difference\n", strings.Join(order, ", "))
+		if len(files) > 0 {
+			fmt.Fprintln(out, "Secrets were not compared; `chat config check FILE FILE` compares them.")
+		}
 	}
 	return code
 }
 
-// differences prints the settings that are not the same everywhere, and reports whether there are any. Those of one node alone may differ, and
-// of secrets only whether they are set can be seen here.
+// differences prints the shared settings whose values differ, and reports whether there are any.
 func differences(out io.Writer, order []string, values map[string][]config.Setting) bool {
 	by := map[string]map[string]string{}
 	var names []string

@@ -31,6 +31,7 @@ type clusterNode struct {
 	Started time.Time `json:"started"`
 	Error   string    `json:"error"`
 	Reasons []struct {
+		Code   string `json:"code"`
 		Text   string `json:"text"`
 		Remedy string `json:"remedy"`
 	} `json:"reasons"`

@@ -151,6 +151,7 @@ func TestKubernetes(t *testing.T) {
 		env[secret[1]] = keygen(secret[1])
 	}
 	fields := map[string]string{"metadata.name": "chat-0", "status.podIP": addrs[0]}
+	fields["metadata.labels['topology.kubernetes.io/zone']"] = "zone-a"
 	for _, e := range spec.Env {
 		env[e.Name] = cmp.Or(e.Value, fields[e.From["fieldRef"]["fieldPath"]])
 		require.NotEmpty(t, env[e.Name], e.Name)

@@ -52,7 +52,9 @@ spec:
     spec:
       terminationGracePeriodSeconds: 45 # more than the 30 s in which a server hands over
       securityContext: {runAsNonRoot: true, runAsUser: 65532, fsGroup: 65532}
-      topologySpreadConstraints:
+      enableServiceLinks: false
+      topologySpreadConstraints: # remove the first one if your nodes have no zone label
+        - {maxSkew: 1, topologyKey: topology.kubernetes.io/zone, whenUnsatisfiable: ScheduleAnyway, labelSelector: {matchLabels: {app: chat}}}
         - {maxSkew: 1, topologyKey: kubernetes.io/hostname, whenUnsatisfiable: ScheduleAnyway, labelSelector: {matchLabels: {app: chat}}}
       containers:
         - name: chat
@@ -66,6 +68,8 @@ spec:
             - {name: NINES_CLUSTERSETTINGS_CLUSTERNAME, value: production}
             - {name: NINES_CLUSTERSETTINGS_NODENAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
             - {name: NINES_CLUSTERSETTINGS_ADVERTISEADDRESS, valueFrom: {fieldRef: {fieldPath: status.podIP}}}
+            # Kubernetes 1.35 copies this label from the node to the pod. Without it the zone is empty.
+            - {name: NINES_CLUSTERSETTINGS_ZONE, valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}}
             - {name: NINES_SQLSETTINGS_DRIVERNAME, value: postgres}
             - {name: NINES_FILESETTINGS_DIRECTORY, value: /files}
           envFrom: [{secretRef: {name: chat}}]

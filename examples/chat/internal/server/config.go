@@ -41,6 +41,8 @@ type ServiceSettings struct {
 	ReadTimeout    int      // seconds for reading a request, 300
 	IdleTimeout    int      // seconds that an idle connection is kept, 60
 	AdminToken     string   `nines:"secret"` // lets operators in from everywhere; without one they can only look, on this machine
+
+	ConfigWatchInterval time.Duration `nines:"local"` // how often the files are checked for changes; 0 is never
 }
 
 // ClusterSettings is about the other servers.
@@ -58,6 +60,17 @@ type ClusterSettings struct {
 	ReadOnlyConfig          bool     `nines:"live"`  // true: only the file says what holds; false: a change on one server is made on all
 	GossipPort              int      `nines:"local"` // 8074
 	EncryptionKeys          []string `nines:"secret,live"`
+
+	Zone           string        `nines:"local"`    // failure domain, such as an availability zone
+	AdvertiseCIDRs []string      `nines:"local"`    // networks from which the advertised address is chosen
+	MinMembers     int           `nines:"omitzero"` // cluster size that a starting server waits for
+	ForgetAfter    time.Duration `nines:"omitzero"` // how long a dead server is reported; 0 is 10 minutes
+
+	// Mutual TLS between servers. Replacing the contents of the files needs no restart.
+	TLSCertFile string   `nines:"local"`
+	TLSKeyFile  string   `nines:"local"`
+	TLSCAFile   string   `nines:"local"`
+	TLSNames    []string `nines:"omitzero"` // DNS names or URIs of peers; empty means each peer's NodeName
 }
 
 // SqlSettings is about the databases.
@@ -182,12 +195,15 @@ type Source struct {
 	Path    string   // JSON file; empty: none
 	Env     []string // as of os.Environ
 	Default *Config  // nil is Default()
+
+	watch time.Duration // ConfigWatchInterval, known after a first reading
 }
 
 // Open reads the configuration and judges it. All faults are told at once, one a line, without secrets.
 func (src Source) Open(log *slog.Logger) (*config.Store[Config], error) {
 	return src.open(config.Config[Config]{
-		Logger: log, Validate: (*Config).Validate, ValidateAccepted: (*Config).validateIgnored,
+		Logger: log, WatchInterval: src.watch,
+		Validate: (*Config).Validate, ValidateAccepted: (*Config).validateIgnored,
 	})
 }
 

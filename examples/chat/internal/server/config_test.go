@@ -109,7 +109,8 @@ func TestOpenReadsTheSectionsOfTheReferenceServer(t *testing.T) {
 
 func TestOpenEnvironmentWins(t *testing.T) {
 	cfg, accepted, err := open(write(t, page), []string{
-		"PATH=/bin", "NINES_CHAOS=1", "NINES_CLUSTERSETTINGS_GOSSIPPORT=9074", "NINES_CLUSTERSETTINGS_ENABLE=false",
+		"PATH=/bin", "NINES_CHAOS=1", "NINES_SERVICE_HOST=10.96.0.7", "NINES_CLUSTER_GOSSIP_SERVICE_PORT=8074",
+		"NINES_CLUSTERSETTINGS_GOSSIPPORT=9074", "NINES_CLUSTERSETTINGS_ENABLE=false",
 		"NINES_SQLSETTINGS_DATASOURCEREPLICAS=a b", "NINES_FILESETTINGS_DIRECTORY=/x", "NINES_EMAILSETTINGS_SMTPSERVER=x", "NINES_SQLSETTINGS_ATRESTENCRYPTKEY=x",
 	}...)
 	require.NoError(t, err)
@@ -144,6 +145,8 @@ func TestOpenRefuses(t *testing.T) {
 		"not JSON":           {text: "{\n\"a\":", want: "it is not JSON (unexpected EOF, line 2)"},
 		"two values":         {text: `{} {}`, want: "something follows the closing brace"},
 		"unknown variable":   {text: `{}`, env: []string{"NINES_CLUSTERSETTINGS_GOSIPPORT=1"}, want: "environment variable NINES_CLUSTERSETTINGS_GOSIPPORT names no known setting: did you mean NINES_CLUSTERSETTINGS_GOSSIPPORT?"},
+		"misspelled section": {text: `{}`, env: []string{"NINES_CLUSTERSETINGS_ENABLE=1"}, want: "did you mean NINES_CLUSTERSETTINGS_ENABLE?"},
+		"shortened section":  {text: `{}`, env: []string{"NINES_SQL_DATA_SOURCE=secret"}, want: "did you mean NINES_SQLSETTINGS_DATASOURCE?"},
 		"variable's value":   {text: `{}`, env: []string{"NINES_CLUSTERSETTINGS_ENABLE=maybe"}, want: `environment variable NINES_CLUSTERSETTINGS_ENABLE is "maybe": give true or false`},
 		"variable's section": {text: `{}`, env: []string{"NINES_CLUSTERSETINGS_ENABLE=1", "NINES_CLUSTRSETTINGS_ENABLE=1"}, want: "NINES_CLUSTRSETTINGS_ENABLE names no known setting: did you mean NINES_CLUSTERSETTINGS_ENABLE?"},
 	} {

@@ -30,7 +30,7 @@ func (s *Server) demoState(w http.ResponseWriter, r *http.Request) {
 		Settled: s.hub.Stats().Settled, Home: map[string]string{},
 	}
 	if state.Settled {
-		if err := s.unready(r.Context()); err != nil {
+		if err := s.failure(r.Context()); err != nil {
 			state.Unready = err.Error()
 		}
 	}

@@ -1,12 +1,11 @@
 package server
 
 import (
-	"bufio"
 	"context"
+	"crypto/fips140"
 	"errors"
 	"fmt"
 	"maps"
-	"os"
 	"slices"
 	"strconv"
 	"strings"
@@ -16,6 +15,7 @@ import (
 	"golang.org/x/crypto/bcrypt"
 
 	"github.com/nines-go/nines/examples/chat/internal/store"
+	"github.com/nines-go/nines/internal/textfile"
 	"github.com/nines-go/nines/jobs"
 )
 
@@ -48,7 +48,11 @@ const syncBatch = 200 // names between two savings of the position
 // directorySpace makes the IDs of accounts that came from the directory: by them they are told from those that people made here.
 var directorySpace = uuid.MustParse("7a2f9c1e-5d0b-4f0e-9b51-1f7c6f0d3a88")
 
-func directoryID(name string) string { return uuid.NewSHA1(directorySpace, []byte(name)).String() }
+func directoryID(name string) (id string) {
+	// SHA-1 only derives an identifier here, but would panic in strict FIPS mode.
+	fips140.WithoutEnforcement(func() { id = uuid.NewSHA1(directorySpace, []byte(name)).String() })
+	return id
+}
 
 func (s *Server) addDirectory() error {
 	if err := jobs.AddWorker(s.work, s.syncDirectory, &jobs.WorkerOptions{Timeout: time.Hour, MaxAttempts: 5}); err != nil {
@@ -148,37 +152,39 @@ func (s *Server) setPassword(ctx context.Context, u store.User, hash string) err
 	return nil
 }
 
+const bcryptLength = 60
+
 // readDirectory reads all of the file or says what is wrong: half of it would lock the others out.
 func readDirectory(path string) (map[string]string, error) {
 	bad := func(format string, args ...any) error {
 		return fmt.Errorf("DirectorySettings.Path %q: "+format, append([]any{path}, args...)...)
 	}
-	f, err := os.Open(path)
+	text, err := textfile.Read(path)
 	if err != nil {
 		return nil, bad("it cannot be read (%w): give a file that this server may read", reason(err))
 	}
-	defer f.Close()
 	hashes := map[string]string{}
-	lines := bufio.NewScanner(f)
-	for n := 1; lines.Scan(); n++ {
-		line := strings.TrimSpace(lines.Text())
+	lines := strings.NewReplacer("\r\n", "\n", "\r", "\n").Replace(string(text))
+	for i, line := range strings.Split(lines, "\n") {
+		n, line := i+1, strings.TrimSpace(line)
 		if line == "" || line[0] == '#' {
 			continue
 		}
-		name, hash, _ := strings.Cut(line, ":")
+		name, hash, found := strings.Cut(line, ":")
+		if !found { // the line may hold a hash, so it is not quoted
+			return nil, bad("line %d has no bcrypt hash after a colon: write it with htpasswd -B", n)
+		}
+		name, hash = (&credentials{Username: name}).name(), strings.TrimSpace(hash)
 		if !userName.MatchString(name) {
 			return nil, bad("line %d has the name %q: %s", n, name, nameRule)
 		}
-		if _, err := bcrypt.Cost([]byte(hash)); err != nil {
+		if _, err := bcrypt.Cost([]byte(hash)); err != nil || len(hash) < bcryptLength {
 			return nil, bad("line %d has no bcrypt hash for %q: write it with htpasswd -B", n, name)
 		}
 		if _, twice := hashes[name]; twice {
 			return nil, bad("line %d has %q again: remove one of the lines", n, name)
 		}
 		hashes[name] = hash
-	}
-	if err := lines.Err(); err != nil {
-		return nil, bad("it cannot be read (%w)", err)
 	}
 	if len(hashes) == 0 {
 		return nil, bad("it has no names, and all accounts of the directory would be locked out: write it whole, and move it into its place")

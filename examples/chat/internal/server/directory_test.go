@@ -68,7 +68,7 @@ func directoryOn(t *testing.T, cfg server.Config, driver, options string) {
 	_, code = signIn("ann", "correct horse")
 	require.Equal(t, http.StatusOK, code)
 
-	sync("# cid has left\nben:"+hash("second password")+"\n", "succeeded")
+	sync("\uFEFF# cid has left\r Ben : "+hash("second password")+"\r\n", "succeeded")
 	ben.must(http.StatusUnauthorized, "GET", "/api/v4/rooms", nil, nil)
 	_, code = signIn("ben", "second password")
 	require.Equal(t, http.StatusOK, code)

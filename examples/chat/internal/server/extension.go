@@ -27,6 +27,7 @@ import (
 	"github.com/nines-go/nines/cluster/console"
 	"github.com/nines-go/nines/examples/chat/internal/store"
 	"github.com/nines-go/nines/filestore/mirror"
+	"github.com/nines-go/nines/internal/textfile"
 )
 
 // Bounds of an extension.
@@ -83,12 +84,43 @@ func readManifest(bundle []byte) (m manifest, err error) {
 	if text == nil {
 		return m, errors.New("it has no " + manifestFile + " at its top: make it with `tar -czf NAME.tar.gz -C FOLDER .`")
 	}
+	if text, err = textfile.DecodeStrict(text); err != nil {
+		return m, fmt.Errorf("%s: %w", manifestFile, err)
+	}
 	d := json.NewDecoder(bytes.NewReader(text))
 	d.DisallowUnknownFields()
 	if err := d.Decode(&m); err != nil {
 		return m, fmt.Errorf("%s: %w", manifestFile, err)
 	}
+	if key := repeatedKey(json.NewDecoder(bytes.NewReader(text))); key != "" {
+		return m, fmt.Errorf("%s has the key %q twice in one object: remove one", manifestFile, key)
+	}
 	return m, m.validate(files)
+}
+
+// repeatedKey consumes a valid JSON value and returns a key that occurs twice in one of its objects, or
+// "". Decoding would silently drop the first value of such a key.
+func repeatedKey(d *json.Decoder) string {
+	open, _ := d.Token()
+	if _, nested := open.(json.Delim); !nested {
+		return ""
+	}
+	seen := map[string]bool{}
+	for d.More() {
+		if open == json.Delim('{') {
+			token, _ := d.Token()
+			key := strings.ToLower(fmt.Sprint(token))
+			if seen[key] {
+				return key
+			}
+			seen[key] = true
+		}
+		if key := repeatedKey(d); key != "" {
+			return key
+		}
+	}
+	_, _ = d.Token() // the closing delimiter
+	return ""
 }
 
 // validate tells every fault at once; files are those of the bundle.
@@ -166,7 +198,7 @@ func (s *Server) readExtensions() *extensions {
 		if !e.Enabled {
 			continue
 		}
-		text, err := os.ReadFile(filepath.Join(e.Path, manifestFile))
+		text, err := textfile.Read(filepath.Join(e.Path, manifestFile))
 		var m manifest
 		if err == nil {
 			err = json.Unmarshal(text, &m)

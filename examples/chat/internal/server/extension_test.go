@@ -30,7 +30,7 @@ func bundle(t *testing.T, files ...string) []byte {
 func TestBadExtensionsAreRefusedWithASentence(t *testing.T) {
 	const good = `{"id":"x","version":"1","name":"X","commands":{"hi":"Hello {text}"}`
 	require.NoError(t, server.CheckBundle(bundle(t, "./extension.json", good+`}`)))
-	require.NoError(t, server.CheckBundle(bundle(t, "extension.json", good+`,"script":"js/x.js"}`, "js/x.js", "")))
+	require.NoError(t, server.CheckBundle(bundle(t, "extension.json", "\uFEFF"+good+`,"script":"js/x.js"}`, "js/x.js", "")))
 	for want, text := range map[string][]byte{
 		"no tar archive compressed with gzip": []byte("PK\x03\x04"),
 		"it is damaged":                       bundle(t, "extension.json", good+`}`)[:60],
@@ -42,6 +42,7 @@ func TestBadExtensionsAreRefusedWithASentence(t *testing.T) {
 		`command "A b"`:                       bundle(t, "extension.json", `{"id":"x","version":"1","name":"X","commands":{"A b":"b"}}`),
 		`"../x.js" is no file`:                bundle(t, "extension.json", good+`,"script":"../x.js"}`),
 		`"x.html" is no file`:                 bundle(t, "extension.json", good+`,"style":"x.html"}`, "x.html", ""),
+		`"commands" twice`:                    bundle(t, "extension.json", good+`,"Commands":{}}`),
 		"it adds nothing":                     bundle(t, "extension.json", `{"id":"x","version":"1","name":"X"}`),
 	} {
 		require.ErrorContains(t, server.CheckBundle(text), want)

@@ -55,8 +55,9 @@ func (s *Server) check(context.Context) error {
 	return nil
 }
 
-// unready is why the server should get no work, or nil. Warnings are no reason.
-func (s *Server) unready(ctx context.Context) error {
+// failure returns the first failed check, even if it leaves the server ready. Warnings do not
+// count.
+func (s *Server) failure(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
 	for _, c := range []struct {
@@ -81,7 +82,7 @@ func isWarning(err error) bool {
 // ping is for load balancers: 200 only while the server takes work.
 func (s *Server) ping(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Cache-Control", "no-store")
-	if err := s.unready(r.Context()); err != nil {
+	if err := s.page.Ready(r.Context()); err != nil {
 		w.Header().Set("Retry-After", "1")
 		reason := err.Error()
 		if s.authorizeHealth(r) != nil {

@@ -1,8 +1,12 @@
 package server
 
 import (
+	"reflect"
 	"slices"
 	"strings"
+
+	"github.com/nines-go/nines/cluster/config"
+	"github.com/nines-go/nines/internal/nearest"
 )
 
 // referenceSections are sections of the reference server that mean nothing here.
@@ -73,7 +77,7 @@ func accepts(name string) bool {
 	section, key, _ := strings.Cut(name, ".")
 	if rest, ok := strings.CutPrefix(name, envPrefix); ok {
 		if section, key, _ = strings.Cut(rest, "_"); !isSection(section) {
-			return true // not a setting, such as NINES_CHAOS of the tests
+			return !resemblesSetting(rest) // other programs may share the prefix
 		}
 	}
 	if known(referenceSections, section) {
@@ -96,4 +100,27 @@ func ignored(accepted []string) []string {
 		section, _, _ := strings.Cut(rest, "_")
 		return ok && !isSection(section)
 	})
+}
+
+// resemblesSetting reports whether a variable, without its prefix, is a setting whose section is
+// misspelled or shortened, such as SQL_DATASOURCE.
+func resemblesSetting(variable string) bool {
+	variable = strings.TrimSuffix(strings.ToUpper(variable), "_FILE")
+	variable = strings.ReplaceAll(variable, "_", "")
+	for section := range reflect.TypeFor[Config]().Fields() {
+		spellings := []string{section.Name, strings.TrimSuffix(section.Name, "Settings")}
+		for setting := range section.Type.Fields() {
+			before, ok := strings.CutSuffix(variable, strings.ToUpper(setting.Name))
+			if ok && nearest.Name(before, spellings) != "" {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// unusedVariables returns the variables that have the server's prefix but no section.
+func unusedVariables(settings *config.Store[Config]) []string {
+	withSection := ignored(settings.Accepted())
+	return slices.DeleteFunc(settings.Accepted(), func(name string) bool { return slices.Contains(withSection, name) })
 }

@@ -37,6 +37,9 @@ func (s *Server) open(ctx context.Context) (listener net.Listener, err error) {
 	if err = s.tryGossip(ctx); err != nil {
 		return listener, err
 	}
+	if s.tls, err = s.cfg.ClusterSettings.LoadTLS(s.log); err != nil {
+		return listener, err
+	}
 	if err = s.tryNames(ctx); err != nil {
 		return listener, err
 	}
@@ -217,6 +220,7 @@ func (s *Server) wire(listener net.Listener) (err error) {
 	bind, port := s.gossipAddr()
 	node := cluster.Config{
 		Single: true, ClusterName: c.ClusterSettings.ClusterName, NodeName: s.nodeName(), Version: Version, Schema: Schema, Logger: s.log,
+		Zone: c.ClusterSettings.Zone,
 	}
 	if c.ClusterSettings.Enable {
 		node.Single = false
@@ -225,6 +229,8 @@ func (s *Server) wire(listener net.Listener) (err error) {
 		node.BindAddr, node.GossipPort = bind, port
 		node.AdvertiseAddr, node.OverrideHostname = c.ClusterSettings.AdvertiseAddress, c.ClusterSettings.OverrideHostname
 		node.NetworkInterface, node.UseHostname = c.ClusterSettings.NetworkInterface, !c.ClusterSettings.UseIPAddress
+		node.AdvertiseCIDRs, node.TLS = c.ClusterSettings.AdvertiseCIDRs, s.tls
+		node.MinMembers, node.ForgetAfter = c.ClusterSettings.MinMembers, c.ClusterSettings.ForgetAfter
 		node.Network = s.opts.Network
 		if tcp, ok := listener.Addr().(*net.TCPAddr); ok {
 			node.ServicePort = tcp.Port

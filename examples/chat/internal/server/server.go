@@ -65,6 +65,7 @@ type Server struct {
 	files   *filestore.Store
 	exports *filestore.Store // nil: nothing is exported
 	node    *cluster.Node
+	tls     *cluster.TLS // nil without mutual TLS
 	lead    *election.Elector
 	hub     *wsfanout.Hub
 	work    *jobs.Runner
@@ -85,6 +86,7 @@ type Server struct {
 	rooms     *cache.Cache[store.Room]
 	present   *cache.Cache[[]string] // users of topics
 	stats     counters
+	others    atomic.Pointer[otherServers]
 	draining  atomic.Bool
 	closing   chan struct{} // closed when streams must end
 }
@@ -176,6 +178,9 @@ func (s *Server) serve(ctx context.Context, stop <-chan struct{}, listener net.L
 	run.Go(func() error { s.announce(watching, listener.Addr().String()); return nil })
 	run.Go(func() error { s.follow(watching); return nil })
 	run.Go(func() error { s.followExtensions(watching); return nil })
+	if !s.cfg.ClusterSettings.Enable {
+		run.Go(func() error { s.watchOtherServers(watching); return nil })
+	}
 
 	select {
 	case <-stop:
@@ -210,7 +215,7 @@ func (s *Server) announce(ctx context.Context, addr string) {
 	}
 	tick := time.NewTicker(20 * time.Millisecond)
 	defer tick.Stop()
-	for s.unready(ctx) != nil {
+	for s.page.Ready(ctx) != nil {
 		select {
 		case <-ctx.Done():
 			return

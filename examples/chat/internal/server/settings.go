@@ -38,8 +38,16 @@ func openSettings(src Source, log *slog.Logger) (*config.Store[Config], *console
 		next = slog.NewTextHandler(os.Stderr, all)
 	}
 	logs := console.NewLogs(next, &console.LogsOptions{Level: &level, Secrets: func() []string { return secretsOf(settings) }})
-	settings, err = src.Open(slog.New(logs))
-	return settings, logs, err
+	src.watch = settings.Get().ServiceSettings.ConfigWatchInterval
+	final, err := src.Open(slog.New(logs))
+	if err != nil {
+		return nil, nil, err
+	}
+	settings = final // logs hides this store's secrets from now on
+	if names := unusedVariables(settings); len(names) > 0 {
+		slog.New(logs).Warn("environment variables that name no setting are ignored", "variables", names)
+	}
+	return settings, logs, nil
 }
 
 // secretsOf is what logs, console and bundle must not show: without data sources that hold no password, which say what a card is about.

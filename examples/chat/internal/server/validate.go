@@ -82,6 +82,9 @@ func (c *Config) validateService(bad fault) {
 	if n := len(s.AdminToken); n > 0 && n < 16 {
 		bad("ServiceSettings.AdminToken", fmt.Sprintf("has %d characters", n), "use at least 16 that nobody guesses, such as those of `chat keygen`")
 	}
+	if d := s.ConfigWatchInterval; d < 0 {
+		bad("ServiceSettings.ConfigWatchInterval", is(d.String())+" is negative", "use 0 to disable watching")
+	}
 	if s.MaxSockets < 0 {
 		bad("ServiceSettings.MaxSockets", is(strconv.Itoa(s.MaxSockets))+" is negative", "use 0 for the default")
 	}
@@ -108,6 +111,7 @@ func (c *Config) validateCluster(bad fault) {
 	if !s.Enable {
 		return
 	}
+	s.validateMembership(bad)
 	if s.ClusterName == "" {
 		bad("ClusterSettings.ClusterName", is("")+" is empty", "give all servers of the cluster the same name, or set ClusterSettings.Enable to false for one server")
 	}

@@ -1,0 +1,26 @@
+package main_test
+
+import (
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+func TestConfigCheckComparesSecretsAndReadsTheEnvironment(t *testing.T) {
+	t.Parallel()
+	file := func(password string) string {
+		path := filepath.Join(t.TempDir(), "chat.json")
+		require.NoError(t, os.WriteFile(path, []byte(`{"ClusterSettings": {"Enable": true, "ClusterName": "c"},
+			"SqlSettings": {"DataSource": "postgres://u:`+password+`@db/chat"}}`), 0o600))
+		return path
+	}
+	env := []string{"NINES_CLUSTERSETTINGS_ENCRYPTIONKEYS=" + clusterKey}
+	code, _, stderr := run(t, env, "config", "check", file("hunter1"), file("hunter1"))
+	require.Zero(t, code, stderr)
+	code, out, stderr := run(t, env, "config", "check", file("hunter1"), file("hunter2"))
+	require.Equal(t, 1, code)
+	require.Regexp(t, `SqlSettings.DataSource +\(secret 1\) +\(secret 2\)`, out)
+	require.NotContains(t, out+stderr, "hunter")
+}

@@ -30,9 +30,13 @@ func newConnector(cfg *Config, dsn string, p purpose, setup [][]string, maxLeft 
 	}
 	c := sqlconn.Options{
 		DSN: dsn, Dialect: d, Setup: setup, MaxAbandoned: maxLeft,
+		Timeout: cfg.QueryTimeout, Pooler: cfg.Pooler,
 		AtMostOnce:   p == forWrites && d == dialect.Postgres,
 		AdmitInTx:    p == forReads && cfg.Pooler,
 		Disconnected: func(err error) bool { return stateFault(err) == FaultConnection },
+	}
+	if p == forWrites {
+		c.UnknownOutcome = unknown
 	}
 	if p == forReads && len(setup) > 0 {
 		c.ChangesSession = func(query string) bool { return sqlscan.ChangesSession(d, query) }

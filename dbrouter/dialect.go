@@ -1,7 +1,6 @@
 package dbrouter
 
 import (
-	"fmt"
 	"strings"
 
 	"github.com/nines-go/nines/internal/dialect"
@@ -17,23 +16,12 @@ func (cfg Config) session(d dialect.Dialect, readOnly bool) [][]string {
 	if readOnly && cfg.ReadOnlySession != nil {
 		own = cfg.ReadOnlySession(string(d))
 	}
-	timeout := max(cfg.QueryTimeout, 0)
 	switch d {
 	case dialect.Postgres:
-		if timeout > 0 {
-			groups = append(groups, []string{fmt.Sprintf("SET statement_timeout = %d", max(timeout.Milliseconds(), 1))})
-		}
 		if readOnly && own == "" {
 			own = "SET SESSION CHARACTERISTICS AS TRANSACTION READ ONLY" // the same as default_transaction_read_only=on
 		}
 	case dialect.MySQL:
-		if timeout > 0 {
-			groups = append(groups, []string{
-				fmt.Sprintf("SET SESSION max_execution_time = %d", max(timeout.Milliseconds(), 1)), // MySQL
-				fmt.Sprintf("SET SESSION max_statement_time = %f", timeout.Seconds()),              // MariaDB
-				"DO 0", // an older server has neither
-			})
-		}
 		if readOnly && own == "" {
 			own = "SET SESSION TRANSACTION READ ONLY"
 		}

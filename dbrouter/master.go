@@ -12,17 +12,21 @@ import (
 	"github.com/nines-go/nines/internal/dialect"
 )
 
-// Master runs statements on the master. It is stable: it survives Reconfigure, Recycle and a master that moves, and has the signatures of sqlx.DB. A
-// call that has certainly not begun is made again: when its pool was just replaced, and, for up to Config.MasterWait, when the
-// master refuses connections or has become read only. Nothing else is repeated: a connection that is lost under a statement
-// returns an error that is ErrUnknownOutcome. It is safe for concurrent use.
+// Master runs statements on the master. It has the methods of sqlx.DB, stays valid across failover,
+// Reconfigure and Recycle, and is safe for concurrent use. For prepared statements, or for code that
+// needs a *sql.DB, use [Master.DB].
+//
+// A call is retried only if it has certainly had no effect: when its pool was just replaced and, for
+// up to Config.MasterWait, when the master refuses connections or has become read-only. If the
+// connection is lost during a statement, the error matches ErrUnknownOutcome.
 //
 // CALL, PostgreSQL's DO and strings of several statements can commit a part of their work before the
 // master refuses the rest. Such a refusal is not retried and is ErrUnknownOutcome. Run them in
 // [Router.RunTx] to have them survive a switchover.
-//
-// There is no Prepare: a prepared statement dies with its pool. Prepare on a transaction or a connection.
-type Master struct{ r *Router }
+type Master struct {
+	r          *Router
+	db, routed handleSlot // of Master.DB and Router.DB
+}
 
 // write is one call of a Master.
 type write struct {
@@ -37,7 +41,14 @@ type write struct {
 	until  time.Time     // how long it waits for a master; zero: not yet known
 	waited bool          // for a master
 	flight *sqlconn.Call // what ties it to its master, or nil
+
+	onlyReads bool // the call is known not to write
+	resent    int
 }
+
+// maxResends bounds how often a read is sent again after the master was lost during it. The read
+// itself may be what crashes the server.
+const maxResends = 2
 
 // result is what a call leaves to its caller.
 type result int
@@ -51,7 +62,11 @@ const (
 
 // unsent reports whether a call that has failed with a fault has certainly done nothing.
 func (c *write) unsent(f Fault, err error) bool {
-	return c.result == resultTx || c.result == resultConn || unsent(c.t.dialect, c.query, f, err)
+	if c.result == resultTx || c.result == resultConn || unsent(c.t.dialect, c.query, f, err) {
+		return true
+	}
+	c.resent++
+	return c.onlyReads && c.resent <= maxResends
 }
 
 func (m *Master) begin(ctx context.Context, res result, query string) write {
@@ -66,10 +81,10 @@ func (m *Master) begin(ctx context.Context, res result, query string) write {
 func (c *write) on(ctx context.Context) (*sqlx.DB, error) {
 	for {
 		c.s = c.t.master
-		if c.t.refuse != nil {
+		if c.t.refuse != nil && !c.onlyReads {
 			return nil, c.t.refuse
 		}
-		if c.t.hold == nil {
+		if c.t.hold == nil || c.onlyReads {
 			return c.s.db, nil
 		}
 		select {
@@ -198,7 +213,9 @@ func (c *write) masterComes(ctx context.Context) bool {
 }
 
 func (c *write) end(ctx context.Context, query string, args []any, err error) error {
-	if c.tr != nil {
+	if c.tr != nil && c.onlyReads {
+		c.tr.readOn(c.s)
+	} else if c.tr != nil {
 		c.tr.did()
 	}
 	if c.t.timed {
@@ -213,10 +230,19 @@ func (m *Master) DriverName() string { return m.r.top.Load().cfg.DriverName }
 // Rebind rewrites the ? of a query into the driver's placeholders.
 func (m *Master) Rebind(query string) string { return m.r.top.Load().master.db.Rebind(query) }
 
-// Generation changes when the master's pool is replaced. A program that holds a connection for long gives it back then.
+// MaxOpenConns returns the size of the master's pool: Config.MaxOpenConns, or 1 on SQLite.
+func (m *Master) MaxOpenConns() int { return m.r.top.Load().master.db.Stats().MaxOpenConnections }
+
+// BindNamed rewrites a query with named parameters for the driver, like sqlx.DB.BindNamed.
+func (m *Master) BindNamed(query string, arg any) (string, []any, error) {
+	return m.r.top.Load().master.db.BindNamed(query, arg)
+}
+
+// Generation returns a number that changes when the master's pool is replaced. A program that holds
+// a connection for a long time should then close it and take a new one.
 func (m *Master) Generation() uint64 { return m.r.top.Load().generation }
 
-// PingContext checks that the master answers. It does not wait for one, as other calls do.
+// PingContext checks that the master responds. Unlike other calls, it does not wait for a failover.
 func (m *Master) PingContext(ctx context.Context) error {
 	c := m.begin(context.Background(), resultConn, "") // no write
 	c.until = time.Now()
@@ -251,7 +277,7 @@ func (m *Master) run(ctx context.Context, query string, args []any, fn func(ctx 
 // start calls fn, whose result outlives it, on the master.
 func (m *Master) start(ctx context.Context, res result, what string, args []any, fn func(ctx context.Context, db *sqlx.DB, tr *track) error) error {
 	c := m.begin(ctx, res, what)
-	ctx = c.t.poolerTimeout(ctx)
+	ctx = c.t.resultTimeout(ctx, res)
 	for {
 		db, err := c.on(ctx)
 		if err == nil {
@@ -347,7 +373,7 @@ func (m *Master) QueryRowxContext(ctx context.Context, query string, args ...any
 	return row
 }
 
-// BeginTx begins a transaction. It survives Reconfigure and Recycle: its pool is closed when it has ended.
+// BeginTx begins a transaction. Reconfigure and Recycle do not interrupt it.
 func (m *Master) BeginTx(ctx context.Context, opts *sql.TxOptions) (res *sql.Tx, err error) {
 	err = m.start(ctx, resultTx, "BEGIN", nil, func(ctx context.Context, db *sqlx.DB, tr *track) error {
 		var err error
@@ -359,7 +385,7 @@ func (m *Master) BeginTx(ctx context.Context, opts *sql.TxOptions) (res *sql.Tx,
 	return res, err
 }
 
-// BeginTxx is BeginTx with a transaction of sqlx.
+// BeginTxx is like BeginTx but returns a *sqlx.Tx.
 func (m *Master) BeginTxx(ctx context.Context, opts *sql.TxOptions) (*sqlx.Tx, error) {
 	tx, _, err := m.beginTxx(ctx, opts, true)
 	return tx, err
@@ -378,7 +404,8 @@ func (m *Master) beginTxx(ctx context.Context, opts *sql.TxOptions, unseen bool)
 	return res, tied, err
 }
 
-// Conn takes a connection out of the pool until its Close. It outlives Reconfigure and Recycle for DrainTimeout at least: watch Generation.
+// Conn reserves a connection until it is closed. The connection stays on its server across
+// Reconfigure, Recycle and failover; see [Master.Generation]. Use [Raw] to reach the driver.
 func (m *Master) Conn(ctx context.Context) (res *sql.Conn, err error) {
 	err = m.start(ctx, resultConn, "connect", nil, func(ctx context.Context, db *sqlx.DB, tr *track) error {
 		var err error
@@ -390,7 +417,7 @@ func (m *Master) Conn(ctx context.Context) (res *sql.Conn, err error) {
 	return res, err
 }
 
-// Connx is Conn with a connection of sqlx.
+// Connx is like Conn but returns a *sqlx.Conn.
 func (m *Master) Connx(ctx context.Context) (res *sqlx.Conn, err error) {
 	err = m.start(ctx, resultConn, "connect", nil, func(ctx context.Context, db *sqlx.DB, tr *track) error {
 		var err error

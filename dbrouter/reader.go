@@ -9,19 +9,20 @@ import (
 	"github.com/jmoiron/sqlx"
 
 	"github.com/nines-go/nines/dbrouter/internal/sqlconn"
+	"github.com/nines-go/nines/dbrouter/internal/sqlscan"
 	"github.com/nines-go/nines/internal/dialect"
 )
 
-// Reader runs reads on replicas, in turn. It is stable: it survives Reconfigure, Recycle and a master that moves. It has no Exec, and its
-// connections to replicas are read only; a statement that writes or locks runs on the master, at the latest when a server has
-// refused it.
+// Reader balances reads over replicas. It stays valid across failover, Reconfigure and Recycle, and
+// is safe for concurrent use. Its connections to replicas are read-only. A statement that writes or
+// locks runs on the master, either at once or after a replica has refused it.
 //
-// A read that fails because a replica is away, before it has returned, runs once on each other source that may serve it.
-// It is safe for concurrent use.
+// If a replica fails before a call returns, the read is retried once on each other eligible source.
 type Reader struct {
 	r      *Router
 	search bool
 	turn   atomic.Uint32
+	db     handleSlot
 }
 
 // guard returns the context for an attempt, which is canceled if its replica is found hung. The
@@ -99,7 +100,8 @@ func readTx(ctx context.Context, db *sqlx.DB, fn func(tx *sqlx.Tx) error) error 
 		return err
 	}
 	if err := fn(tx); err != nil {
-		return errors.Join(err, ignoreDone(tx.Rollback()))
+		_ = tx.Rollback()
+		return err // unwrapped, since callers compare it with sql.ErrNoRows
 	}
 	return tx.Commit()
 }
@@ -114,13 +116,13 @@ func ignoreDone(err error) error {
 // QueryContext reads rows, like sqlx.DB.QueryContext.
 func (rd *Reader) QueryContext(ctx context.Context, query string, args ...any) (*sql.Rows, error) {
 	c := rd.begin(ctx, query)
-	ctx = c.t.poolerTimeout(ctx)
+	ctx = c.t.resultTimeout(ctx, resultRows)
 	for c.refuse == nil {
 		try := c.guard(ctx, (*sqlconn.InFlight).LeaseRows)
 		rows, err := c.s.db.QueryContext(try, query, args...)
 		if err == nil {
 			c.retain()
-			c.hold(rows)
+			hold(&c, query, rows)
 		}
 		c.land()
 		if !c.next(ctx, query, &err) {
@@ -133,13 +135,13 @@ func (rd *Reader) QueryContext(ctx context.Context, query string, args ...any) (
 // QueryxContext reads rows, like sqlx.DB.QueryxContext.
 func (rd *Reader) QueryxContext(ctx context.Context, query string, args ...any) (*sqlx.Rows, error) {
 	c := rd.begin(ctx, query)
-	ctx = c.t.poolerTimeout(ctx)
+	ctx = c.t.resultTimeout(ctx, resultRows)
 	for c.refuse == nil {
 		try := c.guard(ctx, (*sqlconn.InFlight).LeaseRows)
 		rows, err := c.s.db.QueryxContext(try, query, args...)
 		if err == nil {
 			c.retain()
-			c.hold(rows.Rows)
+			hold(&c, query, rows.Rows)
 		}
 		c.land()
 		if !c.next(ctx, query, &err) {
@@ -149,46 +151,65 @@ func (rd *Reader) QueryxContext(ctx context.Context, query string, args ...any) 
 	return nil, c.end(ctx, query, args, nil)
 }
 
+// QueryRowContext reads one row, like sql.DB.QueryRowContext.
+func (rd *Reader) QueryRowContext(ctx context.Context, query string, args ...any) *sql.Row {
+	return queryRow(ctx, rd, (*sqlx.DB).QueryRowContext, query, args)
+}
+
 // QueryRowxContext reads one row, like sqlx.DB.QueryRowxContext.
 func (rd *Reader) QueryRowxContext(ctx context.Context, query string, args ...any) *sqlx.Row {
+	return queryRow(ctx, rd, (*sqlx.DB).QueryRowxContext, query, args)
+}
+
+// rowPointer is *sql.Row or *sqlx.Row.
+type rowPointer[R any] interface {
+	*R
+	Err() error
+}
+
+func queryRow[R any, P rowPointer[R]](ctx context.Context, rd *Reader,
+	run func(*sqlx.DB, context.Context, string, ...any) *R, query string, args []any) *R {
 	c := rd.begin(ctx, query)
-	ctx = c.t.poolerTimeout(ctx)
+	ctx = c.t.resultTimeout(ctx, resultRows)
 	for c.refuse == nil {
 		try := c.guard(ctx, (*sqlconn.InFlight).LeaseRows)
-		row := c.s.db.QueryRowxContext(try, query, args...)
-		err := row.Err()
+		row := run(c.s.db, try, query, args...)
+		err := P(row).Err()
 		if err == nil {
 			c.retain()
-			if c.tr != nil && c.s.role == roleMaster {
-				pin(c.tr, row)
-			}
+			hold(&c, query, row)
 		}
 		c.land()
 		if !c.next(ctx, query, &err) {
 			if err = c.end(ctx, query, args, err); c.refuse != nil || errors.Is(err, ErrClosed) {
-				return c.s.db.QueryRowxContext(refused{ctx, err}, query, args...)
+				return run(c.s.db, refused{ctx, err}, query, args...)
 			}
 			return row
 		}
 	}
-	return c.s.db.QueryRowxContext(refused{ctx, c.end(ctx, query, args, nil)}, query, args...)
+	return run(c.s.db, refused{ctx, c.end(ctx, query, args, nil)}, query, args...)
 }
 
-// hold keeps rows of a statement that ran on the master from ending unseen: it may write until then.
-func (c *read) hold(rows *sql.Rows) {
-	if c.tr != nil && c.s.role == roleMaster {
-		pin(c.tr, rows)
+// hold tells the session about a result whose statement may write until the result is closed.
+func hold[T any](c *read, query string, result *T) {
+	if c.tr != nil && c.s.role == roleMaster && c.rd.r.verdicts.Classify(query) >= sqlscan.Doubtful {
+		pin(c.tr, result)
 	}
 }
 
-// BeginReadx begins a read-only transaction: several reads that see one state of the data, of one source.
+// BeginReadx begins a read-only transaction at REPEATABLE READ, so all of its reads see one
+// snapshot. The transaction stays on one server, and fails if that server does.
 func (rd *Reader) BeginReadx(ctx context.Context) (*sqlx.Tx, error) {
 	const query = "SELECT" // as far as the choice goes
 	c := rd.begin(ctx, query)
-	ctx = c.t.poolerTimeout(ctx)
+	ctx = c.t.resultTimeout(ctx, resultTx)
+	opts := &sql.TxOptions{ReadOnly: true}
+	if c.t.dialect != dialect.SQLite { // which always reads a snapshot
+		opts.Isolation = sql.LevelRepeatableRead
+	}
 	for c.refuse == nil {
 		try := c.guard(ctx, (*sqlconn.InFlight).Lease)
-		tx, err := c.s.db.BeginTxx(try, &sql.TxOptions{ReadOnly: true})
+		tx, err := c.s.db.BeginTxx(try, opts)
 		if err == nil {
 			c.retain()
 		}

@@ -1,13 +1,28 @@
 package dbrouter
 
 import (
+	"cmp"
 	"context"
 	"time"
+
+	"github.com/nines-go/nines/dbrouter/internal/sqlconn"
 )
 
-// timeout gives a call the deadline QueryTimeout unless it has an earlier one.
+// WithQueryTimeout returns a context whose statements have the timeout d instead of
+// Config.QueryTimeout. A negative d means no timeout, and zero restores the default. It applies to
+// all handles, and to each statement of a transaction that is begun with the context (on SQLite,
+// only to statements of a *sql.DB that are given the context themselves).
+//
+// Unlike a deadline, d may be longer than QueryTimeout. The router then raises the server's
+// statement timeout for the call and restores it afterwards, which costs two round trips. With
+// Config.Pooler it leaves the server's timeout alone.
+func WithQueryTimeout(ctx context.Context, d time.Duration) context.Context {
+	return sqlconn.WithTimeout(ctx, d)
+}
+
+// timeout gives a call its timeout as a deadline, unless it has an earlier one.
 func (t *topology) timeout(ctx context.Context) (context.Context, context.CancelFunc) {
-	d := t.cfg.QueryTimeout
+	d := cmp.Or(sqlconn.TimeoutOf(ctx), t.cfg.QueryTimeout)
 	if d <= 0 {
 		return ctx, func() {}
 	}
@@ -17,12 +32,15 @@ func (t *topology) timeout(ctx context.Context) (context.Context, context.Cancel
 	return context.WithTimeout(ctx, d)
 }
 
-// poolerTimeout does the same for calls whose result outlives them, behind a pooler, where the server's own timeout is not ours to set.
-func (t *topology) poolerTimeout(ctx context.Context) context.Context {
-	if !t.cfg.Pooler {
+// resultTimeout does the same for a call whose result outlives it, if the server's timeout does not
+// cover it.
+func (t *topology) resultTimeout(ctx context.Context, res result) context.Context {
+	if !t.cfg.Pooler && (res != resultRows || sqlconn.TimeoutOf(ctx) <= 0) {
 		return ctx
 	}
-	ctx, cancel := t.timeout(ctx)
-	context.AfterFunc(ctx, cancel)
-	return ctx
+	bounded, cancel := t.timeout(ctx)
+	if bounded.Done() != ctx.Done() {
+		context.AfterFunc(bounded, cancel)
+	}
+	return bounded
 }

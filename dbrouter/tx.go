@@ -18,18 +18,23 @@ import (
 // txTries bounds the repetitions of RunTx after conflicts.
 const txTries = 10
 
-// RunTx runs fn in a transaction on the master and commits it when fn returns nil. When the server gives up a serialization conflict or
-// a deadlock (40001, 40P01, 1213, 1205, SQLITE_BUSY), all of it is done again, up to ten times; and when the connection is lost before
-// COMMIT, or the master has become read only, as soon as there is a master again, for Config.MasterWait. fn must not have effects outside tx.
+// RunTx runs fn in a transaction on the master and commits if fn returns nil. After a serialization
+// failure, a deadlock or a lock timeout it starts over, for up to ten attempts. It also starts over
+// if the connection is lost before COMMIT or the master has become read-only, waiting up to
+// Config.MasterWait for a master. fn must therefore have no effects outside tx.
 //
-// RunTx returns ErrUnknownOutcome instead of retrying if a part of fn may have been committed: by its
-// own COMMIT or, on MySQL, by DDL, a procedure or a write to a non-transactional table. A procedure is
-// retried if the server confirms that it committed nothing, which costs a query before the first CALL.
+// RunTx returns ErrUnknownOutcome instead of retrying if a part of fn may have been committed: by
+// its own COMMIT or, on MySQL, by DDL, a procedure or a write to a non-transactional table. A
+// procedure is retried if the server confirms that it committed nothing, which costs a query before
+// the first CALL.
 //
-// A connection lost during COMMIT returns ErrUnknownOutcome; a ReadOnly transaction is repeated. With Config.ConfirmCommits the transaction
-// writes a receipt after fn, and the master, the same or the next, is asked for that: where it has the transaction RunTx returns nil, else fn
-// runs again. ErrUnknownOutcome remains when ctx ends, when no master tells within MasterWait, and when FenceOldMaster cuts a COMMIT off. fn must
-// leave tx able to write the table nines_receipts (its role, not READ ONLY), and a new master must have stopped applying the log of the old one.
+// If the connection is lost during COMMIT, RunTx retries a read-only transaction and otherwise
+// returns ErrUnknownOutcome. With Config.ConfirmCommits, each transaction also writes a commit
+// marker to the table nines_receipts. RunTx then looks for the marker on the current master,
+// returns nil if it is there, and starts over if it is not. The outcome remains unknown if ctx
+// ends, if no master responds within MasterWait, or if FenceOldMaster interrupts the COMMIT. fn
+// must leave tx able to write that table, and a new master must have stopped applying the old
+// master's log.
 func (r *Router) RunTx(ctx context.Context, opts *sql.TxOptions, fn func(tx *sqlx.Tx) error) error {
 	return r.repeat(ctx, transaction{opts: opts, fn: fn, harmless: opts != nil && opts.ReadOnly})
 }

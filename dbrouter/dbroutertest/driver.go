@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/nines-go/nines/dbrouter/internal/question"
+	"github.com/nines-go/nines/dbrouter/internal/sqlconn"
 )
 
 type connector struct{ s *Server }
@@ -142,6 +143,8 @@ func (c *conn) QueryContext(ctx context.Context, query string, args []driver.Nam
 	switch query {
 	case question.Postgres:
 		return c.position(), nil
+	case sqlconn.ShowTimeout:
+		return &rows{columns: []string{"statement_timeout"}, values: [][]driver.Value{{"0"}}}, nil
 	case question.ReadOnlyByDefault: // no transaction overrides SetReadOnly here
 		return &rows{columns: []string{"default_transaction_read_only"}, values: [][]driver.Value{{"off"}}}, nil
 	case question.Identity:

@@ -3,9 +3,6 @@ package sqlconn
 import (
 	"context"
 	"database/sql/driver"
-	"errors"
-	"fmt"
-	"io"
 	"maps"
 	"regexp"
 	"sync/atomic"
@@ -99,32 +96,4 @@ func committingCounters(ctx context.Context, conn driver.Conn) map[string]string
 		return nil
 	}
 	return counters
-}
-
-// eachPair calls fn with the first two columns of each row.
-func eachPair(ctx context.Context, conn driver.Conn, query string, fn func(a, b string)) error {
-	q, ok := conn.(driver.QueryerContext)
-	if !ok {
-		return errors.ErrUnsupported
-	}
-	rows, err := q.QueryContext(ctx, query, nil)
-	if err != nil {
-		return err
-	}
-	defer rows.Close()
-	text := func(v driver.Value) string {
-		if b, ok := v.([]byte); ok {
-			return string(b)
-		}
-		return fmt.Sprint(v)
-	}
-	for row := make([]driver.Value, len(rows.Columns())); len(row) >= 2; {
-		if err := rows.Next(row); err == io.EOF {
-			return nil
-		} else if err != nil {
-			return err
-		}
-		fn(text(row[0]), text(row[1]))
-	}
-	return errors.ErrUnsupported
 }

@@ -39,6 +39,14 @@ type Conn struct {
 	checked int64      // when the connection was last known to work, in Unix nanoseconds
 	tx      *guardedTx // the open transaction, or nil
 	discard bool       // the session has changed or ended, and must not be reused
+
+	limited      bool // statement timeouts apply: the connection is a pool's, and is set up
+	timeout      serverTimeout
+	session      string    // MySQL's response to sessionQuery, or ""
+	waitingSince time.Time // see startWait
+
+	stmts map[*sharedStmt]*guardedStmt
+	swept uint64 // stmtsClosed at the last sweep
 }
 
 // admit consults the guard, except within a transaction.
@@ -124,17 +132,11 @@ func (p *Conn) Prepare(query string) (driver.Stmt, error) {
 
 func (p *Conn) PrepareContext(ctx context.Context, query string) (driver.Stmt, error) {
 	p.noteSession(query)
-	ctx, l := p.track(ctx)
+	ctx, l := p.track(ctx, 0)
 	defer l.End()
 	var st driver.Stmt
 	var err error
-	if e := p.run(ctx, func() {
-		if c, ok := p.base.(driver.ConnPrepareContext); ok {
-			st, err = c.PrepareContext(ctx, query)
-		} else {
-			st, err = p.base.Prepare(query)
-		}
-	}); e != nil {
+	if e := p.run(ctx, func() { st, err = prepare(ctx, p.base, query) }); e != nil {
 		return nil, e
 	}
 	if err != nil {
@@ -157,11 +159,16 @@ func (p *Conn) Ping(ctx context.Context) error {
 
 // Exec serves programs that use driver.Execer in sql.Conn.Raw, as go-sql-driver/mysql advises.
 func (p *Conn) Exec(query string, args []driver.Value) (driver.Result, error) {
+	return p.ExecContext(context.Background(), query, Named(args))
+}
+
+// Named returns positional arguments in the form that the methods with a context take.
+func Named(args []driver.Value) []driver.NamedValue {
 	named := make([]driver.NamedValue, len(args))
 	for i, v := range args {
 		named[i] = driver.NamedValue{Ordinal: i + 1, Value: v}
 	}
-	return p.ExecContext(context.Background(), query, named)
+	return named
 }
 
 func (p *Conn) ExecContext(ctx context.Context, query string, args []driver.NamedValue) (driver.Result, error) {
@@ -169,16 +176,13 @@ func (p *Conn) ExecContext(ctx context.Context, query string, args []driver.Name
 	if !ok {
 		return nil, driver.ErrSkip
 	}
-	if err := p.admit(ctx); err != nil {
+	p.noteSession(query)
+	ctx, l, err := p.start(ctx, query, args)
+	if err != nil {
 		return nil, err
 	}
-	p.noteSession(query)
-	ctx, l := p.track(ctx)
 	defer l.End()
-	p.auditStatement(ctx, query)
-	p.copyArgs(ctx, args)
 	var res driver.Result
-	var err error
 	if e := p.run(ctx, func() { res, err = b.ExecContext(ctx, query, args) }); e != nil {
 		return nil, e
 	}
@@ -186,23 +190,49 @@ func (p *Conn) ExecContext(ctx context.Context, query string, args []driver.Name
 }
 
 func (p *Conn) QueryContext(ctx context.Context, query string, args []driver.NamedValue) (driver.Rows, error) {
-	b, ok := p.base.(driver.QueryerContext)
-	if !ok {
+	if _, ok := p.base.(driver.QueryerContext); !ok {
 		return nil, driver.ErrSkip
 	}
 	p.noteSession(query)
-	return p.query(ctx, query, args, func(ctx context.Context) (driver.Rows, error) { return b.QueryContext(ctx, query, args) })
+	return p.query(ctx, nil, query, args)
 }
 
-// track returns the context for a statement. In a transaction that is a new Call, which must be
-// ended with the statement.
-func (p *Conn) track(ctx context.Context) (context.Context, *Call) {
-	if p.tx == nil || p.c.InFlight == nil {
+// start is called before a statement is sent. Its results are those of track.
+func (p *Conn) start(ctx context.Context, query string, args []driver.NamedValue) (_ context.Context, l *Call, err error) {
+	if err := p.admit(ctx); err != nil {
+		return nil, nil, err
+	}
+	var timeout time.Duration
+	if p.limited {
+		if timeout, err = p.limit(ctx, query); err != nil {
+			return nil, nil, err
+		}
+	}
+	ctx, l = p.track(ctx, timeout)
+	p.auditStatement(ctx, query)
+	p.copyArgs(ctx, args)
+	p.startWait()
+	return ctx, l, nil
+}
+
+// track returns the context for a statement. In a transaction, or if timeout shortens the deadline,
+// that is a new Call, which must be ended with the statement.
+func (p *Conn) track(ctx context.Context, timeout time.Duration) (context.Context, *Call) {
+	var stop context.CancelFunc
+	if timeout > 0 {
+		if at, ok := ctx.Deadline(); !ok || time.Until(at) > timeout {
+			ctx, stop = context.WithTimeout(ctx, timeout)
+		}
+	}
+	if p.tx == nil && stop == nil || p.c.InFlight == nil {
 		return ctx, nil
 	}
 	l := p.c.InFlight.Lease(ctx)
-	if cause := p.tx.lease.Aborted(); cause != nil {
-		l.cancel(cause)
+	l.stop = stop
+	if p.tx != nil {
+		if cause := p.tx.lease.Aborted(); cause != nil {
+			l.cancel(cause)
+		}
 	}
 	return l, l
 }
@@ -225,7 +255,7 @@ func (p *Conn) executed(ctx context.Context, query string, err error) error {
 		p.discard = true
 		return errLost
 	}
-	return err
+	return p.interrupted(ctx, query, err)
 }
 
 // sent returns the error to report for a statement that may have reached the server.
@@ -264,6 +294,9 @@ func (p *Conn) ResetSession(ctx context.Context) error {
 		if err := b.ResetSession(ctx); err != nil {
 			return err
 		}
+	}
+	if p.sweep(ctx) != nil || p.resetTimeout(ctx) != nil {
+		return driver.ErrBadConn
 	}
 	if !p.c.AtMostOnce {
 		return nil

@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/nines-go/nines/dbrouter/internal/sqlscan"
 	"github.com/nines-go/nines/internal/datasource"
 	"github.com/nines-go/nines/internal/dialect"
 )
@@ -23,6 +24,10 @@ type Options struct {
 
 	// Setup prepares each session. In each group, the first statement that succeeds is enough.
 	Setup [][]string
+	// Timeout is the default statement timeout, if it is positive. It requires InFlight.
+	Timeout time.Duration
+	// Pooler says that server sessions are shared, so they must be neither changed nor killed.
+	Pooler bool
 	// Blocks says that the driver keeps waiting for the server after the context has ended.
 	Blocks bool
 	// MaxAbandoned stops a blocking driver from dialing while that many connections are stuck.
@@ -34,6 +39,8 @@ type Options struct {
 
 	// Disconnected reports whether a response from the server means that it closes the connection.
 	Disconnected func(err error) bool
+	// UnknownOutcome, if set, marks the error of a write that may have been committed.
+	UnknownOutcome func(err error) error
 	// ChangesSession is set if sessions are read-only. A connection is closed after a transaction
 	// that ran a statement for which it returns true.
 	ChangesSession func(query string) bool
@@ -59,13 +66,23 @@ type Guard interface {
 // Connector opens the connections of one pool. Its Options must not change after the first Connect.
 type Connector struct {
 	Options
+	classes     sqlscan.Cache
+	readTimeout time.Duration // of the MySQL driver, or zero
+	killing     chan struct{} // a semaphore for kill
+
 	lostAt    atomic.Int64   // when a connection last failed during a statement, in Unix nanoseconds
 	blocked   sync.WaitGroup // never waited for, since that could mean waiting for a frozen server
 	abandoned atomic.Int64
 }
 
 // NewConnector returns a Connector. It does no I/O.
-func NewConnector(opts Options) *Connector { return &Connector{Options: opts} }
+func NewConnector(opts Options) *Connector {
+	c := &Connector{Options: opts, killing: make(chan struct{}, 1)}
+	if c.classes.Dialect = c.Dialect; c.Dialect == dialect.MySQL {
+		c.readTimeout = readTimeoutOf(c.DSN)
+	}
+	return c
+}
 
 // Abandoned returns the number of connections that are stuck in calls whose callers have returned.
 func (c *Connector) Abandoned() int { return int(c.abandoned.Load()) }
@@ -91,7 +108,7 @@ func (c *Connector) Connect(ctx context.Context) (driver.Conn, error) {
 }
 
 func (c *Connector) connect(ctx context.Context) (driver.Conn, error) {
-	ctx, cancel := context.WithTimeout(ctx, DialTimeout)
+	ctx, cancel := context.WithTimeout(WithTimeout(withoutLease(ctx), 0), DialTimeout)
 	defer cancel()
 	began := time.Now()
 	conn, err := c.dial(ctx)
@@ -110,15 +127,34 @@ func (c *Connector) connect(ctx context.Context) (driver.Conn, error) {
 			}
 		}
 	}
-	if p, ok := conn.(*Conn); ok && c.Connected != nil {
-		guard, err := c.Connected(ctx, p, login)
-		if err != nil {
+	if p, ok := conn.(*Conn); ok && c.InFlight != nil {
+		if err := p.init(ctx, login); err != nil {
 			_ = p.Close()
 			return nil, err
 		}
-		p.guard = guard
 	}
 	return conn, nil
+}
+
+// init prepares a new connection of a pool.
+func (p *Conn) init(ctx context.Context, login time.Duration) (err error) {
+	if !p.c.Pooler {
+		if err := p.initTimeout(ctx); err != nil {
+			return err
+		}
+		if p.c.Dialect == dialect.MySQL {
+			p.session, _ = queryValue(ctx, p, sessionQuery+"CONNECTION_ID()") // a proxy may refuse
+		}
+	}
+	if p.c.Connected != nil {
+		guard, err := p.c.Connected(ctx, p, login)
+		if err != nil {
+			return err
+		}
+		p.guard = guard
+	}
+	p.limited = true
+	return ctx.Err()
 }
 
 func (c *Connector) dial(ctx context.Context) (driver.Conn, error) {
@@ -177,25 +213,4 @@ func (c *Connector) Close() error {
 		return cl.Close()
 	}
 	return nil
-}
-
-func execute(ctx context.Context, conn driver.Conn, stmt string) error {
-	if e, ok := conn.(driver.ExecerContext); ok {
-		_, err := e.ExecContext(ctx, stmt, nil)
-		if !errors.Is(err, driver.ErrSkip) {
-			return err
-		}
-	}
-	st, err := conn.Prepare(stmt)
-	if err != nil {
-		return err
-	}
-	defer st.Close()
-	if s, ok := st.(driver.StmtExecContext); ok {
-		_, err = s.ExecContext(ctx, nil)
-	} else {
-		//lint:ignore SA1019 a driver of the old kind has nothing else
-		_, err = st.Exec(nil)
-	}
-	return err
 }

@@ -24,15 +24,19 @@ type Call struct {
 
 	set    *InFlight
 	cancel context.CancelCauseFunc
-	detach func() bool // if not nil, End calls it instead of cancel
-	leased bool        // the call's rows or transaction end it
+	detach func() bool        // if not nil, End calls it instead of cancel
+	leased bool               // the call's rows or transaction end it
+	stop   context.CancelFunc // releases the call's own deadline, or nil
+	outer  *Call              // ends with this call, or nil
+
+	answered atomic.Bool // see Done
 
 	// Guarded by set.mu.
 	index   int   // in set.calls; -1 after End
 	aborted error // the cause given to CancelAll
 }
 
-// Begin starts a call that the caller must end.
+// Begin starts a call that the caller must end, after closing its rows.
 func (f *InFlight) Begin(ctx context.Context) *Call {
 	c := &Call{set: f}
 	c.Context, c.cancel = context.WithCancelCause(ctx)
@@ -78,6 +82,16 @@ func (f *InFlight) Len() int {
 	return len(f.calls)
 }
 
+// Done returns nil once the query of a call from Begin has returned rows. Those rows watch the
+// embedded context themselves and their caller closes them, so database/sql need not start a
+// goroutine for that. The goroutine would cost more than all of the routing.
+func (c *Call) Done() <-chan struct{} {
+	if c.answered.Load() {
+		return nil
+	}
+	return c.Context.Done()
+}
+
 // Aborted returns the cause with which CancelAll canceled the call, or nil. c may be nil.
 func (c *Call) Aborted() error {
 	if c == nil {
@@ -101,6 +115,10 @@ func (c *Call) End() (aborted error) {
 	}
 	aborted = c.aborted
 	f.mu.Unlock()
+	if c.stop != nil {
+		defer c.stop()
+	}
+	c.outer.End()
 	if c.detach != nil {
 		c.detach()
 	} else {

@@ -2,6 +2,7 @@ package sqlconn
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"database/sql/driver"
 	"io"
@@ -11,32 +12,49 @@ import (
 	"github.com/nines-go/nines/internal/dialect"
 )
 
-// query runs fn, which sends query and args. Closing the rows ends a leased Call.
-func (p *Conn) query(ctx context.Context, query string, args []driver.NamedValue, fn func(context.Context) (driver.Rows, error)) (rows driver.Rows, err error) {
+// query runs a query, through st unless that is nil. Closing the rows ends a leased Call.
+func (p *Conn) query(ctx context.Context, st driver.Stmt, query string, args []driver.NamedValue) (rows driver.Rows, err error) {
 	if p.abandoned.Load() {
 		return nil, driver.ErrBadConn
 	}
 	if p.rows.Load() {
 		return nil, errRowsOpen
 	}
-	if err := p.admit(ctx); err != nil {
+	call, _ := ctx.(*Call)
+	unwatched := call != nil && !call.leased && p.tx == nil
+	if unwatched {
+		ctx = call.Context
+	}
+	sending, l, err := p.start(ctx, query, args)
+	if err != nil {
 		return nil, err
 	}
-	ctx, l := p.track(ctx)
-	p.auditStatement(ctx, query)
-	p.copyArgs(ctx, args)
-	if p.c.Blocks && (ctx.Done() != nil || p.c.AtMostOnce) {
-		rows, err = p.readAhead(ctx, fn)
-	} else if rows, err = fn(ctx); err == nil {
-		rows = p.guardRows(ctx, rows)
+	if p.c.Blocks && (sending.Done() != nil || p.c.AtMostOnce) {
+		rows, err = p.readAhead(sending, st, query, args)
+	} else if rows, err = p.send(sending, st, query, args); err == nil {
+		rows = p.guardRows(sending, query, rows)
 	} else {
-		err = p.executed(ctx, query, err)
+		err = p.executed(sending, query, err)
 	}
 	if err != nil {
-		p.used(ctx)
+		p.used(sending)
 		l.End()
+		return nil, err
 	}
-	return rows, err
+	if l != nil && p.tx == nil {
+		l.outer = LeaseOf(ctx)
+	}
+	if unwatched {
+		call.answered.Store(true)
+	}
+	return rows, nil
+}
+
+func (p *Conn) send(ctx context.Context, st driver.Stmt, query string, args []driver.NamedValue) (driver.Rows, error) {
+	if st != nil {
+		return queryStmt(ctx, st, args)
+	}
+	return p.base.(driver.QueryerContext).QueryContext(ctx, query, args)
 }
 
 // guardedRows wraps the rows of a driver that honors contexts.
@@ -44,10 +62,11 @@ type guardedRows struct {
 	columnTypes
 	conn   *Conn
 	ctx    context.Context // the query's
-	drains bool            // Close waits for the rest of the rows, whatever the context says
+	query  string
+	drains bool // Close waits for the rest of the rows, whatever the context says
 }
 
-func (p *Conn) guardRows(ctx context.Context, rows driver.Rows) driver.Rows {
+func (p *Conn) guardRows(ctx context.Context, query string, rows driver.Rows) driver.Rows {
 	drains := p.c.Dialect == dialect.MySQL
 	if drains && len(rows.Columns()) == 0 {
 		// There is nothing to read, but the driver would drop the connection at the next statement
@@ -56,17 +75,26 @@ func (p *Conn) guardRows(ctx context.Context, rows driver.Rows) driver.Rows {
 		drains = false
 	}
 	p.rows.Store(drains)
-	return &guardedRows{columnTypes{rows}, p, ctx, drains}
+	return &guardedRows{columnTypes{rows}, p, ctx, query, drains}
 }
 
 func (r *guardedRows) Columns() []string { return r.base.Columns() }
 
 func (r *guardedRows) Next(dest []driver.Value) error {
-	err := r.base.Next(dest)
-	if err != nil && err != io.EOF && r.conn.c.Dialect == dialect.MySQL {
-		r.conn.auditError(err)
+	if err := r.ctx.Err(); err != nil {
+		return r.failed(err)
 	}
-	return err
+	r.conn.startWait()
+	return r.failed(r.base.Next(dest))
+}
+
+// failed returns the error to report for a result of the driver's rows.
+func (r *guardedRows) failed(err error) error {
+	if err == nil || err == io.EOF || r.conn.c.Dialect != dialect.MySQL {
+		return err
+	}
+	r.conn.auditError(err)
+	return r.conn.interrupted(r.ctx, r.query, err)
 }
 
 func (r *guardedRows) HasNextResultSet() bool {
@@ -76,7 +104,8 @@ func (r *guardedRows) HasNextResultSet() bool {
 
 func (r *guardedRows) NextResultSet() error {
 	if sets, ok := r.base.(driver.RowsNextResultSet); ok {
-		return sets.NextResultSet()
+		r.conn.startWait()
+		return r.failed(sets.NextResultSet())
 	}
 	return io.EOF
 }
@@ -88,11 +117,12 @@ func (r *guardedRows) Close() error {
 		return r.base.Close()
 	}
 	r.conn.rows.Store(false)
+	r.conn.startWait()
 	var err error
 	if e := r.conn.call(r.ctx, true, func() { err = r.base.Close() }); e != nil {
-		return e
+		return r.failed(e)
 	}
-	return err
+	return r.failed(err)
 }
 
 // item is a row, or the end of a result set.
@@ -117,7 +147,7 @@ type asyncRows struct {
 }
 
 // readAhead starts a query and the goroutine that reads its rows.
-func (p *Conn) readAhead(ctx context.Context, fn func(context.Context) (driver.Rows, error)) (driver.Rows, error) {
+func (p *Conn) readAhead(ctx context.Context, st driver.Stmt, query string, args []driver.NamedValue) (driver.Rows, error) {
 	p.rows.Store(true)
 	r := &asyncRows{conn: p, ctx: ctx, items: make(chan item, 16),
 		next: make(chan chan error), stop: make(chan struct{}), finished: make(chan struct{})}
@@ -125,7 +155,7 @@ func (p *Conn) readAhead(ctx context.Context, fn func(context.Context) (driver.R
 	answered := make(chan struct{})
 	p.c.blocked.Go(func() {
 		defer func() { p.rows.Store(false); close(r.finished) }()
-		r.base, err = fn(ctx)
+		r.base, err = p.send(ctx, st, query, args)
 		if err == nil {
 			r.columns = r.base.Columns()
 		}
@@ -200,8 +230,8 @@ func (r *asyncRows) read() {
 func (r *asyncRows) Columns() []string { return r.columns }
 
 func (r *asyncRows) Next(dest []driver.Value) error {
-	if r.last.err != nil {
-		return r.last.err
+	if err := cmp.Or(r.last.err, r.ctx.Err()); err != nil {
+		return err
 	}
 	select {
 	case it := <-r.items:

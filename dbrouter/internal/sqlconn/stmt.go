@@ -37,39 +37,29 @@ func (s *guardedStmt) Exec([]driver.Value) (driver.Result, error) { return nil, 
 func (s *guardedStmt) Query([]driver.Value) (driver.Rows, error)  { return nil, driver.ErrSkip }
 
 func (s *guardedStmt) ExecContext(ctx context.Context, args []driver.NamedValue) (driver.Result, error) {
-	if err := s.conn.admit(ctx); err != nil {
-		return nil, err
-	}
-	if _, ok := s.base.(driver.StmtExecContext); ok || len(args) == 0 { // a row of lib/pq's COPY goes into a buffer
-		var l *Call
-		ctx, l = s.conn.track(ctx)
-		defer l.End()
-	}
-	s.conn.auditStatement(ctx, s.query)
-	s.conn.copyArgs(ctx, args)
-	var res driver.Result
+	var l *Call
 	var err error
-	if e := s.conn.run(ctx, func() {
-		if b, ok := s.base.(driver.StmtExecContext); ok {
-			res, err = b.ExecContext(ctx, args)
-		} else {
-			//lint:ignore SA1019 lib/pq's COPY has nothing else
-			res, err = s.base.Exec(values(args))
+	if _, ok := s.base.(driver.StmtExecContext); ok || s.conn.tx == nil {
+		if ctx, l, err = s.conn.start(ctx, s.query, args); err != nil {
+			return nil, err
 		}
-	}); e != nil {
+	} else { // lib/pq's COPY buffers its rows, and allows no other statement until it ends
+		if len(args) == 0 {
+			ctx, l = s.conn.track(ctx, 0)
+		}
+		s.conn.auditStatement(ctx, s.query)
+		s.conn.copyArgs(ctx, args)
+	}
+	defer l.End()
+	var res driver.Result
+	if e := s.conn.run(ctx, func() { res, err = execStmt(ctx, s.base, args) }); e != nil {
 		return nil, e
 	}
 	return res, s.conn.executed(ctx, s.query, err)
 }
 
 func (s *guardedStmt) QueryContext(ctx context.Context, args []driver.NamedValue) (driver.Rows, error) {
-	return s.conn.query(ctx, s.query, args, func(ctx context.Context) (driver.Rows, error) {
-		if b, ok := s.base.(driver.StmtQueryContext); ok {
-			return b.QueryContext(ctx, args)
-		}
-		//lint:ignore SA1019 older drivers have no other method
-		return s.base.Query(values(args))
-	})
+	return s.conn.query(ctx, s.base, s.query, args)
 }
 
 func values(args []driver.NamedValue) []driver.Value {
@@ -78,4 +68,27 @@ func values(args []driver.NamedValue) []driver.Value {
 		v[i] = a.Value
 	}
 	return v
+}
+
+func prepare(ctx context.Context, conn driver.Conn, query string) (driver.Stmt, error) {
+	if c, ok := conn.(driver.ConnPrepareContext); ok {
+		return c.PrepareContext(ctx, query)
+	}
+	return conn.Prepare(query)
+}
+
+func execStmt(ctx context.Context, st driver.Stmt, args []driver.NamedValue) (driver.Result, error) {
+	if s, ok := st.(driver.StmtExecContext); ok {
+		return s.ExecContext(ctx, args)
+	}
+	//lint:ignore SA1019 lib/pq's COPY and older drivers have no other method
+	return st.Exec(values(args))
+}
+
+func queryStmt(ctx context.Context, st driver.Stmt, args []driver.NamedValue) (driver.Rows, error) {
+	if s, ok := st.(driver.StmtQueryContext); ok {
+		return s.QueryContext(ctx, args)
+	}
+	//lint:ignore SA1019 older drivers have no other method
+	return st.Query(values(args))
 }

@@ -110,7 +110,7 @@ func (t *guardedTx) Rollback() error {
 }
 
 func (t *guardedTx) end(fn func() error) error {
-	t.conn.tx = nil
+	t.conn.tx, t.conn.timeout.current = nil, 0
 	defer t.lease.End()
 	var err error
 	if e := t.conn.call(t.ctx, t.conn.c.Blocks || t.conn.c.Dialect == dialect.MySQL, func() { err = fn() }); e != nil {

@@ -29,6 +29,13 @@ func KeepsTx(d dialect.Dialect, query string) bool {
 	return holds(d, query, func(heads []head) bool { return !anyEndsTx(d, heads) })
 }
 
+// DDL reports whether query starts with a statement that changes or maintains the schema.
+func DDL(d dialect.Dialect, query string) bool {
+	return holds(d, query, func(heads []head) bool {
+		return len(heads) > 0 && heads[0].is("create", "alter", "drop", "rename", "optimize")
+	})
+}
+
 // Cleanup reports whether query only undoes or diagnoses a failed statement.
 func Cleanup(d dialect.Dialect, query string) bool {
 	return holds(d, query, func(heads []head) bool {

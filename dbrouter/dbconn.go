@@ -1,0 +1,272 @@
+package dbrouter
+
+import (
+	"context"
+	"database/sql"
+	"database/sql/driver"
+	"slices"
+
+	"github.com/nines-go/nines/dbrouter/internal/sqlconn"
+	"github.com/nines-go/nines/dbrouter/internal/sqlscan"
+)
+
+// handleConn is a connection of a handle, as database/sql sees it. It holds a real connection only
+// while it is checked out: database/sql calls ResetSession when it leaves the handle's pool, and
+// IsValid or Close when it returns. More than one call in between means a sql.Conn or a sql.Tx.
+type handleConn struct {
+	h *handle
+
+	held    *sqlconn.Borrowed // or nil
+	source  *source           // of held
+	used    bool              // a call has run during this checkout
+	bound   bool              // held may have session state, so calls can neither move nor be retried
+	exposed bool              // Unwrap has handed held out
+	tx      *handleTx         // or nil
+
+	owner  *track   // the session of the checkout, or nil
+	tracks []*track // other sessions: those of the transaction, or else the most recent one
+}
+
+func (c *handleConn) ResetSession(ctx context.Context) error {
+	c.owner = c.h.r.trackOf(ctx)
+	return nil
+}
+
+func (c *handleConn) IsValid() bool {
+	if c.exposed {
+		c.noteWrite()
+	}
+	c.release()
+	c.used, c.bound, c.exposed, c.owner, c.tracks = false, false, false, nil, nil
+	return true
+}
+
+// Close finds a connection still held only after driver.ErrBadConn, which asks to end the session.
+func (c *handleConn) Close() error {
+	if c.held != nil {
+		c.held.Discard()
+	}
+	c.IsValid()
+	return nil
+}
+
+func (c *handleConn) release() {
+	if c.held != nil {
+		c.held.Release()
+		c.held, c.source = nil, nil
+	}
+}
+
+// join adds the session of ctx to those that must see the connection's writes.
+func (c *handleConn) join(ctx context.Context) {
+	if tr := c.h.r.trackOf(ctx); tr != nil && tr != c.owner && !slices.Contains(c.tracks, tr) {
+		if c.tx == nil {
+			c.tracks = c.tracks[:0]
+		}
+		c.tracks = append(c.tracks, tr)
+	}
+}
+
+// noteWrite tells the connection's sessions that a write may have been committed.
+func (c *handleConn) noteWrite() {
+	if c.owner != nil {
+		c.owner.did()
+	}
+	for _, tr := range c.tracks {
+		tr.did()
+	}
+}
+
+// CheckNamedValue accepts every argument. The connection that runs the statement converts it.
+func (c *handleConn) CheckNamedValue(*driver.NamedValue) error { return nil }
+
+func (c *handleConn) ExecContext(ctx context.Context, query string, args []driver.NamedValue) (driver.Result, error) {
+	return c.exec(ctx, sqlconn.Request{Query: query, Args: args})
+}
+
+func (c *handleConn) QueryContext(ctx context.Context, query string, args []driver.NamedValue) (driver.Rows, error) {
+	return c.query(ctx, sqlconn.Request{Query: query, Args: args})
+}
+
+// Exec serves programs that use driver.Execer in sql.Conn.Raw, as go-sql-driver/mysql advises.
+func (c *handleConn) Exec(query string, args []driver.Value) (driver.Result, error) {
+	return c.ExecContext(context.Background(), query, sqlconn.Named(args))
+}
+
+func (c *handleConn) exec(ctx context.Context, req sqlconn.Request) (driver.Result, error) {
+	op := operation{kind: opExec, Request: req, class: sqlscan.Write}
+	if c.h.ofReader() {
+		op.class = c.h.r.verdicts.Classify(req.Query)
+	}
+	defer op.end()
+	err := c.run(ctx, &op)
+	return op.result, err
+}
+
+func (c *handleConn) query(ctx context.Context, req sqlconn.Request) (driver.Rows, error) {
+	rows := &handleRows{c: c}
+	op := operation{kind: opQuery, Request: req, class: c.h.r.verdicts.Classify(req.Query), rows: &rows.Rows}
+	defer op.end()
+	if err := c.run(ctx, &op); err != nil {
+		return nil, err
+	}
+	rows.writes = c.mayWrite(&op)
+	rows.scope, op.scope = op.scope, scope{}
+	return rows, nil
+}
+
+func (c *handleConn) Ping(ctx context.Context) error {
+	op := operation{kind: opPing, Request: sqlconn.Request{Query: "ping"}}
+	defer op.end()
+	return c.run(ctx, &op)
+}
+
+// bind binds the connection to the master, unless it is in a transaction.
+func (c *handleConn) bind(ctx context.Context) error {
+	op := operation{kind: opBind, Request: sqlconn.Request{Query: "connect"}, class: sqlscan.Write}
+	defer op.end()
+	return c.run(ctx, &op)
+}
+
+// Unwrap returns the driver's own connection to the master, or nil if none can be had.
+func (c *handleConn) Unwrap() driver.Conn {
+	if c.bind(context.Background()) != nil {
+		return nil
+	}
+	c.exposed = true
+	return c.held.Unwrap()
+}
+
+// These methods describe the router to code that has only the *sql.DB and reaches them through
+// sql.Conn.Raw. They may be called at any time.
+
+func (c *handleConn) DriverName() string { return c.h.r.master.DriverName() }
+func (c *handleConn) Generation() uint64 { return c.h.r.master.Generation() }
+func (c *handleConn) MaxOpenConns() int  { return c.h.r.master.MaxOpenConns() }
+func (c *handleConn) MasterDB() *sql.DB  { return c.h.r.master.DB() }
+
+type handleRows struct {
+	sqlconn.Rows
+	scope
+	c      *handleConn
+	writes bool
+}
+
+func (r *handleRows) Close() error {
+	defer r.end()
+	if r.writes {
+		defer r.c.noteWrite() // the statement commits after its last row
+	}
+	return r.Rows.Close()
+}
+
+func (c *handleConn) Begin() (driver.Tx, error) {
+	return c.BeginTx(context.Background(), driver.TxOptions{})
+}
+
+func (c *handleConn) BeginTx(ctx context.Context, opts driver.TxOptions) (driver.Tx, error) {
+	opts.ReadOnly = opts.ReadOnly || c.h.ofReader() && !c.bound
+	op := operation{kind: opBegin, Request: sqlconn.Request{Query: "BEGIN"}, opts: opts}
+	if !opts.ReadOnly {
+		op.class = sqlscan.Write
+	}
+	defer op.end()
+	if err := c.run(ctx, &op); err != nil {
+		return nil, err
+	}
+	c.tx = &handleTx{c: c, base: op.tx, readOnly: opts.ReadOnly, session: c.h.r.trackOf(ctx)}
+	c.tx.scope, op.scope = op.scope, scope{}
+	return c.tx, nil
+}
+
+type handleTx struct {
+	scope
+	c        *handleConn
+	base     driver.Tx
+	readOnly bool
+	session  *track // or nil
+}
+
+func (tx *handleTx) Commit() error {
+	if cause := tx.call.Aborted(); cause != nil {
+		_ = tx.Rollback()
+		return cause
+	}
+	defer tx.finish()
+	err := tx.base.Commit()
+	if err == nil {
+		return nil
+	}
+	lost := tx.c.report(err) == FaultConnection && !safe(err) || tx.call.Aborted() != nil
+	if lost && !tx.readOnly {
+		return unknown(err)
+	}
+	return err
+}
+
+func (tx *handleTx) Rollback() error {
+	defer tx.finish()
+	return tx.base.Rollback()
+}
+
+func (tx *handleTx) finish() {
+	tx.end()
+	if tx.c.tx = nil; !tx.readOnly {
+		tx.c.noteWrite()
+	} else if tx.session != nil && tx.c.source != nil {
+		tx.session.readOn(tx.c.source)
+	}
+}
+
+func (c *handleConn) Prepare(query string) (driver.Stmt, error) {
+	return c.PrepareContext(context.Background(), query)
+}
+
+// PrepareContext has a server check the statement. Each execution is routed separately.
+func (c *handleConn) PrepareContext(ctx context.Context, query string) (driver.Stmt, error) {
+	st := &handleStmt{c, query, c.h.statements.Open(query)}
+	op := operation{kind: opPrepare, Request: st.request(nil), class: c.h.r.verdicts.Classify(query)}
+	defer op.end()
+	if err := c.run(ctx, &op); err != nil {
+		st.prepared.Close()
+		return nil, err
+	}
+	return st, nil
+}
+
+type handleStmt struct {
+	c        *handleConn
+	query    string
+	prepared *sqlconn.Stmt
+}
+
+func (s *handleStmt) request(args []driver.NamedValue) sqlconn.Request {
+	return sqlconn.Request{Query: s.query, Stmt: s.prepared, Args: args}
+}
+
+// NumInput leaves counting to the real connection, whose driver may remove arguments.
+func (s *handleStmt) NumInput() int { return -1 }
+
+func (s *handleStmt) Exec(args []driver.Value) (driver.Result, error) {
+	return s.ExecContext(context.Background(), sqlconn.Named(args))
+}
+
+func (s *handleStmt) Query(args []driver.Value) (driver.Rows, error) {
+	return s.QueryContext(context.Background(), sqlconn.Named(args))
+}
+
+func (s *handleStmt) ExecContext(ctx context.Context, args []driver.NamedValue) (driver.Result, error) {
+	return s.c.exec(ctx, s.request(args))
+}
+
+func (s *handleStmt) QueryContext(ctx context.Context, args []driver.NamedValue) (driver.Rows, error) {
+	return s.c.query(ctx, s.request(args))
+}
+
+func (s *handleStmt) Close() error {
+	s.prepared.Close()
+	if s.c.held == nil {
+		return nil
+	}
+	return s.c.held.CloseStmt(s.prepared)
+}

@@ -1,0 +1,311 @@
+package dbrouter
+
+import (
+	"context"
+	"database/sql"
+	"database/sql/driver"
+	"errors"
+	"io"
+	"time"
+
+	"github.com/nines-go/nines/dbrouter/internal/sqlconn"
+	"github.com/nines-go/nines/dbrouter/internal/sqlscan"
+	"github.com/nines-go/nines/internal/dialect"
+)
+
+type opKind int
+
+const (
+	opQuery opKind = iota
+	opExec
+	opPrepare
+	opBegin
+	opPing
+	opBind
+)
+
+// operation is one call on a handleConn, with its results.
+type operation struct {
+	sqlconn.Request
+	scope
+	kind  opKind
+	class sqlscan.Class
+	opts  driver.TxOptions
+
+	rows   *sqlconn.Rows
+	result driver.Result
+	tx     driver.Tx
+}
+
+// scope holds the contexts of an operation. Its rows or transaction take them over.
+type scope struct {
+	call   *sqlconn.Call      // or nil
+	cancel context.CancelFunc // or nil
+}
+
+func (s *scope) end() {
+	s.call.End()
+	if s.cancel != nil {
+		s.cancel()
+	}
+}
+
+// executes reports whether op runs a statement of the caller's.
+func (op *operation) executes() bool { return op.kind == opQuery || op.kind == opExec }
+
+func (op *operation) onlyReads() bool { return op.class < sqlscan.Doubtful }
+
+// traced returns the arguments if they are to be logged.
+func (op *operation) traced(t *topology) (args []any) {
+	if t.cfg.TraceArguments {
+		for _, arg := range op.Args {
+			args = append(args, arg.Value)
+		}
+	}
+	return args
+}
+
+// mayWrite reports whether op can write on the held connection.
+func (c *handleConn) mayWrite(op *operation) bool {
+	return op.executes() && !op.onlyReads() && c.source.role == roleMaster &&
+		(c.tx == nil || !c.tx.readOnly)
+}
+
+// pinned reports whether calls must use the held connection.
+func (c *handleConn) pinned() bool { return c.bound || c.tx != nil }
+
+// run routes op and performs it, with the same retries as a Reader or the Master.
+func (c *handleConn) run(ctx context.Context, op *operation) (err error) {
+	t := c.h.r.top.Load()
+	// Rows and the statements of pinned connections normally rely on the server's timeout.
+	if op.kind != opBegin &&
+		(!c.pinned() && (op.kind != opQuery || t.cfg.Pooler) || sqlconn.TimeoutOf(ctx) > 0) {
+		ctx, op.cancel = t.timeout(ctx)
+	}
+	c.join(ctx)
+	if c.pinned() {
+		return c.runPinned(ctx, t, op)
+	}
+	if c.suitsReplica(t, op) {
+		err = c.runRead(ctx, op)
+	} else {
+		err = c.runOnMaster(ctx, op)
+	}
+	if op.kind == opPrepare {
+		if !c.used {
+			c.release()
+		}
+	} else if c.used = true; c.held != nil && c.source.role == roleMaster {
+		c.bound = !c.h.ofReader() || op.class == sqlscan.Write
+	}
+	if err != nil && errors.Is(err, driver.ErrBadConn) {
+		return finalError{err}
+	}
+	return err
+}
+
+// finalError hides driver.ErrBadConn, on which database/sql would start the call over.
+type finalError struct{ error }
+
+func (e finalError) As(target any) bool { return errors.As(e.error, target) }
+
+func (e finalError) Is(target error) bool {
+	return target != driver.ErrBadConn && errors.Is(e.error, target)
+}
+
+func (c *handleConn) suitsReplica(t *topology, op *operation) bool {
+	switch {
+	case c.h.reader == nil, !c.h.ofReader() && (c.used || op.kind == opPing):
+		return false
+	case t.dialect == dialect.SQLite: // its read pool never lags, and its master is one connection
+		return op.class != sqlscan.Write
+	case t.dialect == dialect.Postgres && sql.IsolationLevel(op.opts.Isolation) >= sql.LevelSerializable:
+		return false // a standby refuses this level
+	}
+	return op.class <= c.h.replicaClass
+}
+
+func (c *handleConn) runRead(ctx context.Context, op *operation) error {
+	rd, query := c.h.reader, op.Query
+	if ctx.Value(searchKey{}) != nil {
+		rd = &rd.r.search
+	}
+	if op.kind == opBegin || op.kind == opPing {
+		query = "SELECT"
+	}
+	read := rd.begin(ctx, query)
+	defer read.release()
+	if c.held != nil && routeOf(ctx) == nil && read.t.serves(c.source, rd.search) {
+		read.s = c.source // a sql.Conn stays on its replica
+	}
+	for read.refuse == nil {
+		if read.s.role == roleMaster {
+			return c.runOnMaster(ctx, op)
+		}
+		err := c.attempt(ctx, read.t, read.s, op)
+		read.isHung = err != nil && op.call.Aborted() != nil
+		if err != nil && op.executes() && read.t.classify(err) == FaultReadOnly {
+			op.class = sqlscan.Write
+		}
+		if read.next(ctx, query, &err) {
+			continue
+		}
+		if err != nil && op.kind == opPrepare && ctx.Err() == nil {
+			return c.runOnMaster(ctx, op) // the replica may not have the table yet
+		}
+		return read.end(ctx, query, op.traced(read.t), err)
+	}
+	return read.end(ctx, query, nil, nil)
+}
+
+func (c *handleConn) runOnMaster(ctx context.Context, op *operation) error {
+	w := c.h.r.master.begin(ctx, resultNone, op.Query)
+	w.onlyReads = op.onlyReads() || op.kind == opPrepare
+	switch {
+	case op.kind == opPing:
+		w.result, w.until = resultConn, time.Now() // a ping does not wait for a master
+	case !op.executes():
+		w.result = resultConn
+	}
+	for {
+		_, err := w.on(ctx)
+		if err == nil {
+			if err = c.attempt(ctx, w.t, w.s, op); err != nil {
+				w.flight = op.call
+			}
+		}
+		if !w.next(ctx, &err) {
+			if !w.onlyReads && c.owner != w.tr {
+				c.noteWrite()
+			}
+			return w.end(ctx, op.Query, op.traced(w.t), err)
+		}
+	}
+}
+
+// attempt performs op on a connection to s. It keeps the connection unless the source is at fault.
+func (c *handleConn) attempt(ctx context.Context, t *topology, s *source, op *operation) (err error) {
+	if c.source != s {
+		c.release()
+	}
+	ctx = op.track(ctx, s)
+	// Like database/sql, try two pooled connections and then a new one.
+	for try := range 3 {
+		if try == 2 {
+			s.dropIdle(t.cfg)
+		}
+		if c.held == nil {
+			if c.held, err = sqlconn.Borrow(ctx, s.db.DB); err != nil {
+				break
+			}
+			c.source = s
+		}
+		if err = c.perform(ctx, op); !errors.Is(err, driver.ErrBadConn) {
+			break
+		}
+		c.held.Discard()
+		c.release()
+	}
+	if err == nil && op.kind == opQuery && s.dialect != dialect.SQLite {
+		err = op.prefetch(t, s)
+	}
+	if err != nil {
+		fault := t.classify(err)
+		if c.held != nil && fault == FaultConnection {
+			c.held.Discard()
+		}
+		if op.call.End() != nil || fault != FaultNone && fault != FaultRetry {
+			c.release()
+		}
+	}
+	return err
+}
+
+// track returns a context that the router cancels if s hangs or is replaced as the master.
+func (op *operation) track(ctx context.Context, s *source) context.Context {
+	switch {
+	case s.dialect == dialect.SQLite:
+		return ctx
+	case op.kind == opBegin:
+		op.call = s.flights.Lease(ctx)
+	default:
+		op.call = s.flights.Begin(ctx)
+	}
+	return op.call
+}
+
+// prefetch reads ahead, and fails the query if the source fails meanwhile. The statement's own
+// errors are left for the rows to report, as with the bare driver.
+func (op *operation) prefetch(t *topology, s *source) error {
+	err := op.rows.Prefetch()
+	if err == nil {
+		return nil
+	}
+	fault := t.classify(err)
+	if op.call.Aborted() == nil && (fault == FaultNone || fault == FaultRetry && s.role == roleMaster) {
+		return nil
+	}
+	_ = op.rows.Close()
+	if errors.Is(err, driver.ErrBadConn) {
+		return io.ErrUnexpectedEOF // ErrBadConn would claim that nothing was sent
+	}
+	return err
+}
+
+func (c *handleConn) perform(ctx context.Context, op *operation) (err error) {
+	switch op.kind {
+	case opQuery:
+		err = c.held.Query(ctx, op.Request, op.rows)
+	case opExec:
+		op.result, err = c.held.Exec(ctx, op.Request)
+	case opPrepare:
+		_, err = c.held.Prepare(ctx, op.Stmt, c.pinned())
+	case opBegin:
+		op.tx, err = c.held.Begin(ctx, op.opts)
+	case opPing:
+		err = c.held.Ping(ctx)
+	}
+	return err
+}
+
+// runPinned performs op once on the held connection.
+func (c *handleConn) runPinned(ctx context.Context, t *topology, op *operation) error {
+	if op.kind == opBegin {
+		ctx = op.track(ctx, c.source)
+	}
+	began := time.Now()
+	err := c.perform(ctx, op)
+	if c.mayWrite(op) {
+		c.noteWrite()
+	} else if tr := c.h.r.trackOf(ctx); tr != nil {
+		tr.readOn(c.source)
+	}
+	if err != nil && !over(ctx) {
+		lost := c.report(err) == FaultConnection
+		if lost && c.tx == nil && c.mayWrite(op) && !unsent(t.dialect, op.Query, FaultConnection, err) {
+			err = unknown(err)
+		}
+	}
+	if t.timed && op.executes() {
+		c.h.r.observeCall(ctx, t, c.source, op.Query, op.traced(t), began, err)
+	}
+	return err
+}
+
+// report tells the router if an error on a pinned connection means that its source has failed or
+// has been demoted. A program that writes only in transactions gives no other sign of that.
+func (c *handleConn) report(err error) Fault {
+	t := c.h.r.top.Load()
+	fault := t.classify(err)
+	demoted := fault == FaultReadOnly && (c.tx == nil || !c.tx.readOnly)
+	if c.held == nil || t.dialect == dialect.SQLite || !demoted && fault != FaultConnection {
+		return fault
+	}
+	c.held.Discard()
+	c.source.suspect()
+	if demoted {
+		c.h.r.condemn(c.source, err)
+		c.source.dropIdle(t.cfg)
+	}
+	return fault
+}

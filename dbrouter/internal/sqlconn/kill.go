@@ -1,0 +1,96 @@
+package sqlconn
+
+import (
+	"context"
+	"fmt"
+	"net/url"
+	"strings"
+	"time"
+)
+
+// sessionQuery describes a MySQL session by more than its number, because a new connection may
+// reach another server, or the same one after a restart, where the number belongs to someone else.
+const sessionQuery = "SELECT CONCAT_WS(' ', ID, HOST, USER, @@hostname, @@port) " +
+	"FROM information_schema.PROCESSLIST WHERE ID = "
+
+// aliveTimeout is how long a server has to show that it works after the driver's read timed out.
+const aliveTimeout = 2 * time.Second
+
+// readTimeoutOf returns the readTimeout parameter of a MySQL data source, or zero.
+func readTimeoutOf(dsn string) time.Duration {
+	_, query, _ := strings.Cut(dsn[strings.LastIndexByte(dsn, '/')+1:], "?")
+	params, _ := url.ParseQuery(query)
+	d, _ := time.ParseDuration(params.Get("readTimeout"))
+	return d
+}
+
+// startWait notes that the driver is about to wait for the server.
+func (p *Conn) startWait() {
+	if p.c.readTimeout > 0 {
+		p.waitingSince = time.Now()
+	}
+}
+
+// interrupted returns the error to report for a failed MySQL statement, and ends the statement on
+// the server if the client gave up on it. The driver only closes the socket, so a write would
+// continue and commit later. It also reports its own readTimeout like a dead server.
+func (p *Conn) interrupted(ctx context.Context, query string, err error) error {
+	if ctx.Err() != nil {
+		if p.session != "" && !p.onlyReads(query) {
+			p.kill(context.Background(), grace/2)
+		}
+		return err
+	}
+	limit := p.c.readTimeout
+	if limit <= 0 || time.Since(p.waitingSince) < limit || !Lost(err) || !p.kill(ctx, aliveTimeout) {
+		return err
+	}
+	err = fmt.Errorf("dbrouter: the statement outlasted the data source's readTimeout of %v (%w): %w",
+		limit, err, context.DeadlineExceeded)
+	if p.tx == nil && p.c.UnknownOutcome != nil && !p.onlyReads(query) {
+		return p.c.UnknownOutcome(err)
+	}
+	return err
+}
+
+// kill ends the connection's session in the background. It reports whether the server responded
+// within wait and still had the session.
+func (p *Conn) kill(ctx context.Context, wait time.Duration) bool {
+	session, done := p.session, make(chan bool, 1)
+	p.session, p.discard = "", true
+	p.c.blocked.Go(func() { done <- p.c.kill(session) })
+	select {
+	case found := <-done:
+		return found
+	case <-time.After(wait):
+	case <-ctx.Done():
+	}
+	return false
+}
+
+// kill ends a session through a new connection, of which there is one at a time. If the session is
+// unknown, as it is behind a pooler, kill only checks that the server responds.
+func (c *Connector) kill(session string) bool {
+	ctx, cancel := context.WithTimeout(context.Background(), DialTimeout)
+	defer cancel()
+	select {
+	case c.killing <- struct{}{}:
+		defer func() { <-c.killing }()
+	case <-ctx.Done():
+		return false
+	}
+	conn, err := c.Base.Connect(ctx)
+	if err != nil {
+		return false
+	}
+	defer conn.Close()
+	if session == "" {
+		return execute(ctx, conn, "DO 0") == nil
+	}
+	id, _, _ := strings.Cut(session, " ")
+	if found, _ := queryValue(ctx, conn, sessionQuery+id); found != session {
+		return false
+	}
+	_ = execute(ctx, conn, "KILL "+id) // the session may have just ended by itself
+	return true
+}

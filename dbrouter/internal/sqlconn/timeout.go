@@ -1,0 +1,137 @@
+package sqlconn
+
+import (
+	"cmp"
+	"context"
+	"database/sql/driver"
+	"fmt"
+	"math"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/nines-go/nines/dbrouter/internal/sqlscan"
+	"github.com/nines-go/nines/dbrouter/internal/statement"
+	"github.com/nines-go/nines/internal/dialect"
+)
+
+type timeoutKey struct{}
+
+// WithTimeout returns a context whose statements have the timeout d instead of Options.Timeout.
+// A negative d means no timeout, and zero means the default.
+func WithTimeout(ctx context.Context, d time.Duration) context.Context {
+	return context.WithValue(ctx, timeoutKey{}, d)
+}
+
+// TimeoutOf returns the duration given to WithTimeout, or zero.
+func TimeoutOf(ctx context.Context) time.Duration {
+	d, _ := ctx.Value(timeoutKey{}).(time.Duration)
+	return d
+}
+
+// The session variables that hold the server's statement timeout.
+const (
+	postgresTimeout = "statement_timeout"
+	mariaDBTimeout  = "max_statement_time" // in seconds
+	mysqlTimeout    = "max_execution_time" // applies only to a read-only SELECT
+)
+
+// ShowTimeout is the query that reads a new PostgreSQL session's statement timeout.
+const ShowTimeout = "SHOW " + postgresTimeout
+
+// serverTimeout is the state of a session's statement timeout. A zero duration means none.
+type serverTimeout struct {
+	variable string // "" if the server has none, or if a pooler shares the session
+	normal   time.Duration
+	changed  bool          // a call has raised it, and the connection has not been reset since
+	current  time.Duration // what was set last; zero if a rollback may have undone that
+}
+
+// initTimeout lowers the session's statement timeout to Options.Timeout. It keeps a lower value
+// that comes from the server, the role or the data source.
+func (p *Conn) initTimeout(ctx context.Context) (err error) {
+	t := &p.timeout
+	if p.c.Dialect == dialect.Postgres {
+		var value string
+		value, err = queryValue(ctx, p, ShowTimeout)
+		t.variable = postgresTimeout
+		t.normal, _ = time.ParseDuration(strings.Replace(value, "min", "m", 1))
+	} else {
+		err = eachPair(ctx, p, "SHOW SESSION VARIABLES LIKE 'max_%_time'", func(name, value string) {
+			if unit, ok := map[string]string{mariaDBTimeout: "s", mysqlTimeout: "ms"}[name]; ok {
+				t.variable = name
+				t.normal, _ = time.ParseDuration(value + unit)
+			}
+		})
+	}
+	if err != nil && Lost(err) {
+		return err
+	}
+	if t.variable == "" || p.c.Timeout <= 0 || t.normal > 0 && t.normal <= p.c.Timeout {
+		return nil
+	}
+	t.normal = p.c.Timeout
+	return p.setTimeout(ctx, t.normal)
+}
+
+func (p *Conn) setTimeout(ctx context.Context, d time.Duration) error {
+	var ms int64
+	if d > 0 {
+		ms = min(max(d.Milliseconds(), 1), math.MaxInt32)
+	}
+	value := strconv.FormatInt(ms, 10)
+	if p.timeout.variable == mariaDBTimeout {
+		value = fmt.Sprintf("%d.%03d", ms/1000, ms%1000)
+	}
+	set := "SET " + p.timeout.variable + " = " + value
+	var err error
+	if e := p.run(ctx, func() { err = execute(ctx, p.base, set) }); e != nil {
+		return e
+	}
+	return err
+}
+
+// limit applies the timeout for query. It raises or restores the server's timeout as needed, and
+// returns the duration that the client must enforce, if that is positive.
+func (p *Conn) limit(ctx context.Context, query string) (time.Duration, error) {
+	t, d := &p.timeout, TimeoutOf(ctx)
+	if d == 0 && p.tx != nil {
+		d = TimeoutOf(p.tx.ctx)
+	}
+	want := t.normal
+	if t.normal > 0 && (d < 0 || d > t.normal) {
+		want, t.changed = d, true
+	}
+	if t.changed && t.current != want {
+		// An aborted transaction refuses SET, but must still get its ROLLBACK TO SAVEPOINT.
+		if err := p.setTimeout(ctx, want); err == nil {
+			t.current = want
+		} else if Lost(err) || ctx.Err() != nil {
+			return 0, cmp.Or(ctx.Err(), driver.ErrBadConn)
+		}
+	}
+	if t.changed && (statement.Cleanup(p.c.Dialect, query) || !statement.KeepsTx(p.c.Dialect, query)) {
+		t.current = 0
+	}
+	switch {
+	case d != 0, t.variable == postgresTimeout, t.variable == mariaDBTimeout:
+		return d, nil
+	case t.variable == mysqlTimeout && p.onlyReads(query), statement.DDL(p.c.Dialect, query):
+		return 0, nil // schema migrations run on a connection or in a transaction, and may take long
+	}
+	return p.c.Timeout, nil
+}
+
+// resetTimeout restores the server's timeout before the connection is reused.
+func (p *Conn) resetTimeout(ctx context.Context) error {
+	t := &p.timeout
+	if !t.changed || t.current != 0 && t.current == TimeoutOf(ctx) {
+		return nil
+	}
+	t.changed, t.current = false, 0
+	return p.setTimeout(ctx, t.normal)
+}
+
+func (p *Conn) onlyReads(query string) bool {
+	return p.c.classes.Classify(query) < sqlscan.Doubtful
+}

@@ -71,6 +71,9 @@ type Config struct {
 	// had one), in order. It is shown before what follows, and a record with one of these IDs is not shown again on this connection. At most 8 run at
 	// once. An error leaves the gap unfilled and told as such: return one when not all of it can be given.
 	OnGap func(ctx context.Context, id Identity, topic, after string) ([]Message, error)
+	// FillGap replaces OnGap and gets more detail, including when a client that has had no message
+	// subscribed. Set at most one of the two.
+	FillGap func(ctx context.Context, gap Gap) ([]Message, error)
 
 	// NoRequestValues keeps the values of the handshake request's context out of the contexts of
 	// AuthenticateFrame, OnConnect, Authorize and OnMessage. ServeHTTP then always returns after the
@@ -145,6 +148,9 @@ func (c Config) validate() error {
 		if _, err := path.Match(o, ""); err != nil || o == "" {
 			errs = append(errs, fmt.Errorf("Config.Origins has %q: give host patterns such as chat.example.com or *.example.com", o))
 		}
+	}
+	if c.OnGap != nil && c.FillGap != nil {
+		errs = append(errs, errors.New("Config has both OnGap and FillGap: set only FillGap"))
 	}
 	if c.MinCopies < 0 || c.MinCopies > 2 {
 		errs = append(errs, fmt.Errorf("MinCopies is %d: give 1 or 2", c.MinCopies))

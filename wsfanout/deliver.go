@@ -67,6 +67,9 @@ func (d *delivery) attachLocked(c *Conn, topic string, opts TopicOptions, at cur
 	s.id = d.nextID
 	d.attached[s.id] = s
 	s.mode, s.ref, s.last, s.skip, s.fills, s.again = waiting, ref, at.Last, nil, nil, false
+	if s.at = at.Pos; at.IsZero() && d.fillGap != nil && d.cfg.OnGap == nil {
+		s.last = startMarker(time.Now())
+	}
 	if ref != 0 {
 		s.told = false // the client begins anew
 	}
@@ -94,16 +97,18 @@ func (d *delivery) answerLocked(a *home.Answer) {
 	}
 	c := s.conn
 	f := frame.Server{Type: frame.Subscribed, Topic: a.Topic, Ref: s.ref, N: len(a.Records), Epoch: a.Start.Epoch.String(), Offset: a.Start.Offset}
-	s.at = a.Start
+	if a.Kind != home.Gapped {
+		s.at = a.Start
+	}
 	switch {
 	case a.Kind == home.Gapped && s.again:
-		f = frame.Server{Type: frame.Gap, Topic: a.Topic, Reason: a.Reason, After: s.last, Epoch: f.Epoch, Offset: f.Offset}
+		f = frame.Server{Type: frame.Gap, Topic: a.Topic, Reason: a.Reason, After: s.after(), Epoch: f.Epoch, Offset: f.Offset}
 		if d.gapLocked(s, f, a.Start); s.mode == filling {
 			return
 		}
 	case s.again:
 	case a.Kind == home.Fresh:
-		f.Kind = frame.Fresh
+		f.Kind, f.Start = frame.Fresh, s.last
 		d.count.fresh.Add(1)
 		c.sock.Send(sock.Text(frame.Marshal(f)))
 	case a.Kind == home.Resumed:
@@ -111,12 +116,10 @@ func (d *delivery) answerLocked(a *home.Answer) {
 		d.count.resumed.Add(1)
 		c.sock.Send(sock.Text(frame.Marshal(f)))
 	default:
-		f.Kind, f.Reason, f.After = frame.Lost, a.Reason, s.last
-		d.count.gaps.Add(1)
-		if d.fillLocked(s, f) {
+		f.Kind, f.Reason, f.After = frame.Lost, a.Reason, s.after()
+		if d.gapLocked(s, f, a.Start); s.mode == filling {
 			return
 		}
-		c.sock.Send(sock.Text(frame.Marshal(f)))
 	}
 	s.mode = live
 	d.rollLocked(s)
@@ -132,7 +135,7 @@ func (d *delivery) answerLocked(a *home.Answer) {
 func (d *delivery) deliverLocked(s *sub, c *cast, lane sock.Lane) {
 	// A subscriber that has caught up from the ring is past the gap.
 	if g := c.deliver.Gap; g != nil && s.mode == live && s.at == g.From {
-		d.gapLocked(s, frame.Server{Type: frame.Gap, Topic: s.room.topic, Reason: g.Reason, After: s.last,
+		d.gapLocked(s, frame.Server{Type: frame.Gap, Topic: s.room.topic, Reason: g.Reason, After: s.after(),
 			Epoch: g.Start.Epoch.String(), Offset: g.Start.Offset}, g.Start)
 	}
 	for i, rec := range c.deliver.Records {
@@ -181,7 +184,7 @@ func (d *delivery) showLocked(s *sub, rec *wire.Record, p *prepared, lane sock.L
 		if c.sock.Full() {
 			return false
 		}
-		d.gapLocked(s, frame.Server{Type: frame.Gap, Topic: s.room.topic, Reason: string(rec.Data), After: s.last, ID: rec.ID, N: 1,
+		d.gapLocked(s, frame.Server{Type: frame.Gap, Topic: s.room.topic, Reason: string(rec.Data), After: s.after(), ID: rec.ID, N: 1,
 			Epoch: rec.Epoch.String(), Offset: rec.Offset}, rec.Position)
 		return true
 	case p.env.leavesOut(c) || s.skip[rec.ID]:
@@ -210,11 +213,12 @@ func (d *delivery) attachAgainLocked(s *sub) {
 	s.skip, s.again = skip, true
 }
 
-// gapLocked reports a gap in the middle of a subscription. The client then stands at start.
+// gapLocked reports a gap, after which the subscription continues at start.
 func (d *delivery) gapLocked(s *sub, f frame.Server, start cursor.Position) {
 	d.count.gaps.Add(1)
+	gap := s.gap(f.Reason)
 	s.at = start
-	if !d.fillLocked(s, f) {
+	if !d.fillLocked(s, gap, f) {
 		s.conn.sock.Send(sock.Text(frame.Marshal(f)))
 	}
 }

@@ -45,6 +45,7 @@ type delivery struct {
 	nextID    home.ClientID
 	large     []*room // rooms with queued events
 	prepared  preparedFrames
+	fillGap   fillFunc
 	filling   int // gaps that wait for OnGap
 	scratch   []*wire.Record
 	presence  *presence.Tracker
@@ -66,7 +67,7 @@ type step struct {
 
 func newDelivery(up upstream, cfg *Config, count *counters, done <-chan struct{}) *delivery {
 	return &delivery{
-		up: up, cfg: cfg, log: cfg.Logger, count: count, done: done,
+		up: up, cfg: cfg, log: cfg.Logger, count: count, done: done, fillGap: cfg.gapFiller(),
 		conns:     map[*Conn]struct{}{},
 		users:     map[string]map[*Conn]struct{}{},
 		rooms:     map[string]*room{},

@@ -124,7 +124,7 @@
 // For each topic a client keeps a cursor: pos, the position where it stands; seen, of up to 8 epochs, newest first, the highest offset that it was
 // shown; last, the ID of the newest message shown. The rule:
 //
-//   - subscribed, and gap without n, set pos.
+//   - subscribed, and gap without n, set pos. A subscribed with start sets last to that string.
 //   - Any other frame with a position must have offset pos.offset+1 (a skip with n: pos.offset+n). If not, do not show it: subscribe again
 //     with the cursor, and ignore the topic until the answer.
 //   - It moves pos. When its offset is at or below that of its epoch in seen, it has been shown before. Else show it, and put it into seen.

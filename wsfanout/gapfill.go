@@ -21,25 +21,27 @@ const maxSkip = 4096
 const fillTimeout = 30 * time.Second
 
 // fillLocked starts OnGap and reports the gap afterwards. It returns false if OnGap cannot run.
-func (d *delivery) fillLocked(s *sub, gap frame.Server) bool {
-	if d.cfg.OnGap == nil || d.filling >= fillWait {
+func (d *delivery) fillLocked(s *sub, gap Gap, report frame.Server) bool {
+	if d.fillGap == nil || d.filling >= fillWait {
 		return false
 	}
-	id, after, who, topic := s.id, s.last, s.conn.who, s.room.topic
+	id, topic, fill := s.id, gap.Topic, d.fillGap
 	ok := d.up.spawn(func(ctx context.Context) {
 		ctx, cancel := s.conn.sock.Bind(ctx)
 		defer cancel()
-		messages, err := d.fill(ctx, who, topic, after)
-		if err != nil && ctx.Err() == nil {
-			d.log.Warn("gap not filled", "topic", topic, "user", who.User, "error", err)
+		messages, err := d.fill(ctx, fill, gap)
+		if err != nil && ctx.Err() == nil && !errors.Is(err, ErrUnfilled) {
+			d.log.Warn("gap not filled", "topic", topic, "user", gap.Identity.User, "error", err)
 		}
 		d.do(func() {
 			d.filling--
 			if d.attached[id] != s {
 				return
 			}
-			gap.Filled = err == nil
-			s.fills = append(s.fills[:0], sock.Text(frame.Marshal(gap)))
+			if report.Filled = err == nil; report.Filled && gap.After != "" {
+				s.skip[gap.After] = true // it may have been published again
+			}
+			s.fills = append(s.fills[:0], sock.Text(frame.Marshal(report)))
 			for _, m := range messages {
 				s.fills = append(s.fills, sock.Text(frame.AppendMessage(nil, frame.Fill, topic, "", 0, m.ID, m.Data)))
 				if m.ID != "" {
@@ -60,7 +62,7 @@ func (d *delivery) fillLocked(s *sub, gap frame.Server) bool {
 	return ok
 }
 
-func (d *delivery) fill(ctx context.Context, who Identity, topic, after string) (messages []Message, err error) {
+func (d *delivery) fill(ctx context.Context, fill fillFunc, gap Gap) (messages []Message, err error) {
 	ctx, cancel := context.WithTimeout(ctx, fillTimeout)
 	defer cancel()
 	select {
@@ -71,7 +73,7 @@ func (d *delivery) fill(ctx context.Context, who Identity, topic, after string) 
 	if ctx.Err() != nil {
 		return nil, ctx.Err()
 	}
-	err = guarded(d.log, "OnGap", func() error { messages, err = d.cfg.OnGap(ctx, who, topic, after); return err })
+	err = guarded(d.log, "OnGap", func() error { messages, err = fill(ctx, gap); return err })
 	return messages, err
 }
 

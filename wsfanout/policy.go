@@ -94,7 +94,7 @@ func (d *delivery) dropGapLocked(s *sub) {
 	}
 	d.count.gaps.Add(1)
 	s.at = at
-	s.conn.sock.Send(sock.Text(frame.Marshal(frame.Server{Type: frame.Gap, Topic: s.room.topic, Reason: reasonSlow, After: s.last,
+	s.conn.sock.Send(sock.Text(frame.Marshal(frame.Server{Type: frame.Gap, Topic: s.room.topic, Reason: reasonSlow, After: s.after(),
 		Epoch: at.Epoch.String(), Offset: at.Offset})))
 }
 

@@ -46,6 +46,9 @@ type ack struct {
 
 // Publish delivers data to all subscribers of the topic on all nodes and returns when the message has its place: on two nodes, or on one that is
 // alone, as Position.Copies says. data may be changed afterwards. When ctx ends first the error wraps ErrUncertain and ctx's.
+//
+// If the process dies between a database commit and Publish, subscribers get neither the message
+// nor a gap. Package outbox publishes inside the transaction instead.
 func (h *Hub) Publish(ctx context.Context, topic string, data []byte, opts *PublishOptions) (Position, error) {
 	var o PublishOptions
 	if opts != nil {
@@ -54,25 +57,15 @@ func (h *Hub) Publish(ctx context.Context, topic string, data []byte, opts *Publ
 	if h.closed() {
 		return Position{}, ErrClosed
 	}
-	if err := checkTopic(topic); err != nil {
-		return Position{}, fmt.Errorf("wsfanout: publish: %w", err)
-	}
-	if len(data) > h.cfg.MaxMessage {
-		return Position{}, fmt.Errorf("%w: %d bytes, at most %d", ErrTooLarge, len(data), h.cfg.MaxMessage)
-	}
-	if len(o.ID) > maxIDLen || !utf8.ValidString(o.ID) {
-		return Position{}, fmt.Errorf("wsfanout: publish: ID %q is not UTF-8 of at most %d bytes", o.ID, maxIDLen)
+	raw, err := h.encode(topic, data, &o)
+	if err != nil {
+		return Position{}, err
 	}
 	if o.ID == "" {
 		o.ID = rand.Text()
 	}
 	if err := ctx.Err(); err != nil {
 		return Position{}, err
-	}
-	e := envelope{exceptUsers: o.ExceptUsers, exceptConns: o.ExceptConns, conflate: o.ConflateKey, data: data}
-	raw := e.encode()
-	if b := h.cfg.Broker; len(raw) > h.cfg.MaxMessage+64<<10 || b != nil && len(raw) > b.MaxData()-brokerHeader+1 {
-		return Position{}, fmt.Errorf("%w: %d bytes of ExceptUsers and ExceptConns", ErrTooLarge, len(raw)-len(data))
 	}
 
 	select {
@@ -88,7 +81,6 @@ func (h *Hub) Publish(ctx context.Context, topic string, data []byte, opts *Publ
 	}
 	done := make(chan ack, 1)
 	var handle home.Handle
-	var err error
 	h.input(func() {
 		if h.ended {
 			err = ErrClosed
@@ -123,6 +115,35 @@ func (h *Hub) Publish(ctx context.Context, topic string, data []byte, opts *Publ
 		h.node.Cancel(handle)
 	})
 	return Position{}, fmt.Errorf("%w: %w", ErrUncertain, err)
+}
+
+// ValidateMessage returns the error with which Publish would refuse these arguments, or nil.
+func (h *Hub) ValidateMessage(topic string, data []byte, opts *PublishOptions) error {
+	if opts == nil {
+		opts = &PublishOptions{}
+	}
+	_, err := h.encode(topic, data, opts)
+	return err
+}
+
+// encode validates a message and returns the data of its record.
+func (h *Hub) encode(topic string, data []byte, o *PublishOptions) ([]byte, error) {
+	if err := checkTopic(topic); err != nil {
+		return nil, fmt.Errorf("wsfanout: publish: %w", err)
+	}
+	if len(data) > h.cfg.MaxMessage {
+		return nil, fmt.Errorf("%w: %d bytes, at most %d", ErrTooLarge, len(data), h.cfg.MaxMessage)
+	}
+	if len(o.ID) > maxIDLen || !utf8.ValidString(o.ID) || o.ID != "" && o.ID[0] == 0 {
+		return nil, fmt.Errorf("wsfanout: publish: ID %q is not UTF-8 of at most %d bytes, or begins with NUL",
+			o.ID, maxIDLen)
+	}
+	e := envelope{exceptUsers: o.ExceptUsers, exceptConns: o.ExceptConns, conflate: o.ConflateKey, data: data}
+	raw := e.encode()
+	if b := h.cfg.Broker; len(raw) > h.cfg.MaxMessage+64<<10 || b != nil && len(raw) > b.MaxData()-brokerHeader+1 {
+		return nil, fmt.Errorf("%w: %d bytes of ExceptUsers and ExceptConns", ErrTooLarge, len(raw)-len(data))
+	}
+	return raw, nil
 }
 
 // ackLocked ends a publish.

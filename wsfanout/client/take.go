@@ -112,6 +112,9 @@ func (c *Client) subscribed(f *frame.Server) error {
 	}
 	t.ref, t.live, t.fails = 0, true, 0
 	t.cur.Start(at)
+	if f.Start != "" {
+		t.cur.Last = f.Start
+	}
 	t.gapped = t.gapped || f.Kind != frame.Fresh && f.Kind != frame.Resumed
 	c.mu.Unlock()
 	switch f.Kind {

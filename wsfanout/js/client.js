@@ -357,6 +357,7 @@ class Client {
     t.live = true;
     t.fails = 0;
     t.cursor.start({ epoch: f.epoch ?? "", offset: f.offset ?? 0 });
+    if (f.start) t.cursor.last = f.start;
     if (f.kind === "fresh") this.stats.fresh++;
     else if (f.kind === "resumed") this.stats.resumed++;
     else {

@@ -92,6 +92,7 @@ type Server struct {
 	Reason  string          `json:"reason,omitempty"`
 	After   string          `json:"after,omitempty"`
 	Filled  bool            `json:"filled,omitempty"` // of a gap: all that was missed follows
+	Start   string          `json:"start,omitempty"`  // of a fresh subscription: the cursor's first value of last
 	Conn    string          `json:"conn,omitempty"`
 	Node    string          `json:"node,omitempty"`
 	Version string          `json:"version,omitempty"`

@@ -1,0 +1,35 @@
+// Package outbox publishes messages to a wsfanout hub from inside a SQL transaction.
+//
+//	box, err := outbox.Open(ctx, outbox.Config{DB: db, Hub: hub})
+//	go box.Run(ctx) // on every node
+//
+//	tx, err := db.BeginTx(ctx, nil)
+//	// Write the application's rows.
+//	err = box.Publish(ctx, tx, "orders", data, nil)
+//	err = tx.Commit()
+//	err = box.Flush(ctx, "orders") // optional: deliver without waiting for the next poll
+//
+// A committed message reaches the subscribers even if the process dies right after COMMIT. A
+// message that is rolled back never does. PostgreSQL, MySQL, MariaDB and SQLite are supported.
+//
+// # Order
+//
+// Within a topic, the messages of one transaction keep their order, and so do those of transactions
+// that run one after another, on any nodes. Overlapping transactions are delivered in one order
+// that all subscribers share. Publish takes no lock, so an open transaction delays no other one,
+// and its messages are delivered whenever it commits.
+//
+// There is no leader. Any node may relay any pending row, and the hub drops repeated IDs. A
+// message can be delivered again if its acknowledgement is not recorded in the table within five
+// minutes, or if every node crashes just after its delivery. Its ID is then the same.
+//
+// # Gaps
+//
+// Rows stay for [Config.Retention] and fill the gaps of clients, for example after a restart of the
+// whole cluster. A hub with its own OnGap or FillGap callback keeps using that. Publish all durable
+// messages of a topic through the outbox, because it cannot know about others.
+//
+// A gap is reported as unfilled, so that the client reloads its state, if the client's last message
+// has expired, if more than 10,000 messages or 8 MiB are missing, or if both sides of a network
+// partition published to the topic.
+package outbox

@@ -1,0 +1,114 @@
+package outbox
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/nines-go/nines/wsfanout"
+	"github.com/nines-go/nines/wsfanout/internal/home"
+)
+
+const (
+	maxFill = 10_000
+	// clockSkew is the tolerated difference between the clocks of two nodes. A client that never
+	// received a message may also get those published this long before it subscribed.
+	clockSkew = 2 * time.Second
+)
+
+func unfilled(reason string) error { return fmt.Errorf("%w: %s", wsfanout.ErrUnfilled, reason) }
+
+// FillGap returns the messages that a client has missed, or an error that wraps
+// wsfanout.ErrUnfilled if the table cannot supply all of them. The hub calls it unless it has its
+// own callback, which may in turn call this one.
+func (o *Outbox) FillGap(ctx context.Context, gap wsfanout.Gap) ([]wsfanout.Message, error) {
+	switch {
+	case o.cfg.Topics != nil && !o.cfg.Topics(gap.Topic):
+		return nil, unfilled("the topic does not use the outbox")
+	case gap.Reason == home.ReasonFork:
+		return nil, unfilled("both sides of a network partition published to the topic")
+	case gap.After == "" && gap.Since.IsZero():
+		return nil, unfilled("the client's starting point is unknown")
+	}
+	// Pending rows need positions first, so that the fill has the order that other clients see.
+	if err := errors.Join(o.relay(ctx, []string{gap.Topic}), o.record(ctx)); err != nil {
+		return nil, err
+	}
+	rows, err := o.missed(ctx, gap)
+	if err != nil {
+		return nil, err
+	}
+	var messages []wsfanout.Message
+	for _, r := range rows {
+		if !slices.Contains(r.opts.ExceptUsers, gap.Identity.User) &&
+			!slices.Contains(r.opts.ExceptConns, gap.ConnID) {
+			messages = append(messages,
+				wsfanout.Message{ID: r.opts.ID, Topic: r.topic, Position: r.at, Data: r.data})
+		}
+	}
+	return messages, nil
+}
+
+func (o *Outbox) missed(ctx context.Context, gap wsfanout.Gap) ([]row, error) {
+	last, err := o.table.find(ctx, gap.Topic, gap.After)
+	switch {
+	case err != nil:
+		return nil, err
+	case last == nil && (gap.After != "" || o.cfg.Topics == nil):
+		return nil, unfilled("the client's last message is not in the outbox")
+	case gap.After == "":
+		age := time.Since(gap.Since) + clockSkew
+		now, err := o.table.clock(ctx)
+		if err != nil {
+			return nil, err
+		}
+		last = &row{rowKey: rowKey{createdAt: now - age.Microseconds()}, at: gap.Position}
+		last.sentAt = last.createdAt
+	}
+	// Whatever followed the last message was sent after that message was created.
+	from := last.at
+	if last.id != 0 && gap.Position.Offset > 0 && gap.Position.Epoch != last.at.Epoch {
+		// The client may have received it just before a crash of all nodes, after which it was
+		// relayed again. Messages that were then pending with it may have changed places.
+		known, err := o.table.hasPosition(ctx, gap.Topic, last.createdAt, gap.Position)
+		if err != nil {
+			return nil, err
+		} else if !known {
+			from = wsfanout.Position{}
+		}
+	}
+	rows, more, err := o.table.sentSince(ctx, gap.Topic, last.createdAt, from, maxFill+2)
+	if err != nil {
+		return nil, err
+	}
+	switch now, err := o.table.clock(ctx); {
+	case err != nil:
+		return nil, err
+	case more:
+		return nil, unfilled("too many messages are missing")
+	case last.sentAt < now-o.cfg.Retention.Microseconds():
+		return nil, unfilled("the gap is older than the retention")
+	}
+	rows = slices.DeleteFunc(rows, func(r row) bool {
+		// Offsets continue across a failover, so a lower one that was recorded no later came first.
+		earlier := from == last.at && r.sentAt <= last.sentAt && r.at.Offset < last.at.Offset
+		return r.at == last.at || earlier
+	})
+	return inLogOrder(rows), nil
+}
+
+// inLogOrder sorts rows, given in the order in which they were recorded, by epoch and offset. Rows
+// that share a position had the same ID and count once.
+func inLogOrder(rows []row) []row {
+	rank := map[string]int{}
+	for i, r := range slices.Backward(rows) {
+		rank[r.at.Epoch] = i
+	}
+	slices.SortStableFunc(rows, func(a, b row) int {
+		return cmp.Or(rank[a.at.Epoch]-rank[b.at.Epoch], cmp.Compare(a.at.Offset, b.at.Offset))
+	})
+	return slices.CompactFunc(rows, func(a, b row) bool { return a.at == b.at })
+}

@@ -1,0 +1,148 @@
+package outbox
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"database/sql"
+	"errors"
+	"fmt"
+	"log/slog"
+	"sync"
+	"time"
+
+	"github.com/nines-go/nines/internal/lifecycle"
+	"github.com/nines-go/nines/wsfanout"
+)
+
+// DB is the master database. A *sqlx.DB and a *dbrouter.Master satisfy it, and nines.WrapDB adapts
+// a plain *sql.DB.
+type DB interface {
+	DriverName() string
+	Conn(ctx context.Context) (*sql.Conn, error)
+}
+
+// Tx is a transaction on that database, such as a *sql.Tx or GORM's tx.Statement.ConnPool.
+type Tx = interface {
+	ExecContext(ctx context.Context, query string, args ...any) (sql.Result, error)
+}
+
+// Config configures an Outbox. All outboxes on one database must belong to the same cluster of hubs
+// and have the same Retention.
+type Config struct {
+	// DB holds the table nines_outbox. It is required.
+	DB DB
+	// Hub receives the messages. It is required. A process that only calls Publish need run neither
+	// the hub nor the outbox.
+	Hub *wsfanout.Hub
+	// Retention is how long delivered messages are kept to fill gaps. The default is 24 hours.
+	// Messages that have not been delivered are never deleted.
+	Retention time.Duration
+	// Poll is how often Run looks for the messages of other processes, including crashed ones.
+	// The default is 250 ms.
+	Poll time.Duration
+	// Topics reports whether a topic is published through the outbox. If it is nil, the outbox fills
+	// gaps only in topics that have a row in the table.
+	Topics func(topic string) bool
+	// Logger receives failures of Run. The default is slog.Default().
+	Logger *slog.Logger
+}
+
+// An Outbox stores messages and relays them to a hub. It is safe for concurrent use.
+type Outbox struct {
+	cfg   Config
+	table table
+	life  lifecycle.Life
+	wake  chan struct{}
+
+	mu       sync.Mutex
+	expected map[message]time.Time        // written by this process and not relayed yet
+	acked    map[rowKey]wsfanout.Position // relayed, but not yet recorded in the table
+	stats    Stats
+	running  bool
+	failure  error // of the last poll
+}
+
+type message struct{ topic, id string }
+
+// Open creates or updates the table, and makes the outbox fill the hub's gaps.
+func Open(ctx context.Context, cfg Config) (*Outbox, error) {
+	cfg.Retention = cmp.Or(cfg.Retention, 24*time.Hour)
+	cfg.Poll = cmp.Or(cfg.Poll, 250*time.Millisecond)
+	cfg.Logger = cmp.Or(cfg.Logger, slog.Default())
+	switch {
+	case cfg.DB == nil || cfg.Hub == nil:
+		return nil, errors.New("outbox: Config.DB and Config.Hub are required")
+	case cfg.Retention < time.Second:
+		return nil, fmt.Errorf("outbox: Config.Retention is %v: use at least 1s", cfg.Retention)
+	case cfg.Poll < 10*time.Millisecond:
+		return nil, fmt.Errorf("outbox: Config.Poll is %v: use at least 10ms", cfg.Poll)
+	}
+	t, err := openTable(ctx, cfg.DB)
+	if err != nil {
+		return nil, fmt.Errorf("outbox: open: %w", err)
+	}
+	o := &Outbox{
+		cfg: cfg, table: t, wake: make(chan struct{}, 1),
+		expected: map[message]time.Time{}, acked: map[rowKey]wsfanout.Position{},
+	}
+	cfg.Hub.SetDefaultFillGap(o.FillGap)
+	return o, nil
+}
+
+// Publish stores a message in tx. The message is delivered if and when tx commits. The arguments
+// are those of Hub.Publish, except that the message cannot be ephemeral. A message that the hub
+// would refuse is refused here, and tx stays usable.
+func (o *Outbox) Publish(
+	ctx context.Context, tx Tx, topic string, data []byte, opts *wsfanout.PublishOptions,
+) error {
+	r := row{topic: topic, data: data}
+	if opts != nil {
+		r.opts = *opts
+	}
+	switch {
+	case tx == nil:
+		return errors.New("outbox: publish: tx is nil: pass an open transaction")
+	case r.opts.Ephemeral:
+		return errors.New("outbox: publish: an ephemeral message is not stored: use Hub.Publish")
+	case r.opts.ID == "":
+		r.opts.ID = rand.Text()
+	}
+	if err := o.cfg.Hub.ValidateMessage(topic, data, &r.opts); err != nil {
+		return err
+	}
+	if err := o.table.insert(ctx, tx, r); err != nil {
+		return fmt.Errorf("outbox: publish: %w", err)
+	}
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if o.running && len(o.expected) < 4*batchSize { // the next poll finds any others
+		o.expected[message{topic, r.opts.ID}] = time.Now()
+		o.notify()
+	}
+	return nil
+}
+
+// Flush relays the committed messages of the topics, or of all topics if none is given, and returns
+// when the hub has acknowledged them. Call it after COMMIT for the lowest latency; otherwise Run
+// notices the commit within a few milliseconds. If Flush fails, Run still delivers the messages.
+func (o *Outbox) Flush(ctx context.Context, topics ...string) error {
+	err := o.relay(ctx, topics)
+	o.mu.Lock()
+	running := o.running
+	o.mu.Unlock()
+	if !running {
+		err = errors.Join(err, o.record(ctx))
+	}
+	if err != nil {
+		return fmt.Errorf("outbox: flush: %w", err)
+	}
+	return nil
+}
+
+func (o *Outbox) notify() {
+	select {
+	case o.wake <- struct{}{}:
+	default:
+	}
+}

@@ -1,0 +1,261 @@
+package outbox
+
+import (
+	"context"
+	"database/sql"
+	"embed"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/nines-go/nines/internal/dialect"
+	"github.com/nines-go/nines/internal/migrate"
+	"github.com/nines-go/nines/wsfanout"
+)
+
+//go:embed migrations
+var migrations embed.FS
+
+// Migrations returns the schema as <dialect>/<NNNN>_<name>.sql. Open applies the files that the
+// database lacks. If another tool has applied them all, the database user needs no DDL rights.
+func Migrations() fs.FS { return migrate.Builtin(migrations) }
+
+const (
+	batchSize = 256     // rows of one statement
+	maxBytes  = 8 << 20 // data that one read keeps in memory
+)
+
+// A rowKey includes the time because a promoted replica can reuse the IDs of lost rows.
+type rowKey struct{ id, createdAt int64 }
+
+type row struct {
+	rowKey
+	topic  string
+	data   []byte
+	opts   wsfanout.PublishOptions
+	sentAt int64
+	at     wsfanout.Position
+}
+
+// options is the stored form of the options other than the ID.
+type options struct {
+	ConflateKey string   `json:"conflate,omitempty"`
+	ExceptUsers []string `json:"except_users,omitempty"`
+	ExceptConns []string `json:"except_conns,omitempty"`
+}
+
+// table holds all SQL. Each operation is one statement, so a stalled process holds no lock.
+type table struct {
+	db      DB
+	dialect dialect.Dialect
+	now     string // expression for the database's clock
+	byID    string // the table in a statement that must not wait for uncommitted rows
+}
+
+func openTable(ctx context.Context, db DB) (table, error) {
+	d, err := dialect.Of(db.DriverName())
+	if err != nil {
+		return table{}, err
+	}
+	t := table{db: db, dialect: d, byID: "nines_outbox"}
+	switch d {
+	case dialect.Postgres:
+		t.now = `(extract(epoch from statement_timestamp())*1000000)::bigint`
+	case dialect.SQLite:
+		t.now = `CAST(unixepoch('now','subsec')*1000000 AS INTEGER)`
+	case dialect.MySQL:
+		t.now = `TIMESTAMPDIFF(MICROSECOND,'1970-01-01',UTC_TIMESTAMP(6))`
+		t.byID += ` FORCE INDEX (PRIMARY)`
+		var name, level string
+		if err := t.get(ctx, `SHOW VARIABLES LIKE 't%_isolation'`, &name, &level); err != nil {
+			return t, err
+		}
+		if level == "READ-UNCOMMITTED" {
+			return t, errors.New("READ UNCOMMITTED would deliver messages that are rolled back: " +
+				"give the outbox a pool with a higher default isolation level")
+		}
+	}
+	return t, migrate.Apply(ctx, db, "outbox", Migrations())
+}
+
+// query calls scan for each row until it returns false or an error.
+func (t table) query(ctx context.Context, q string, args []any, scan func(*sql.Rows) (bool, error)) error {
+	conn, err := t.db.Conn(ctx)
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+	rows, err := conn.QueryContext(ctx, t.dialect.Rebind(q), args...)
+	if err != nil {
+		return err
+	}
+	defer rows.Close()
+	for rows.Next() {
+		if more, err := scan(rows); err != nil || !more {
+			return err
+		}
+	}
+	return rows.Err()
+}
+
+func (t table) get(ctx context.Context, q string, dest ...any) error {
+	return t.query(ctx, q, nil, func(r *sql.Rows) (bool, error) { return false, r.Scan(dest...) })
+}
+
+// exec runs an idempotent statement. It tries again because nodes race for the same rows, which
+// can end in a deadlock or a serialization failure.
+func (t table) exec(ctx context.Context, q string, args ...any) error {
+	conn, err := t.db.Conn(ctx)
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+	var first error
+	for range 3 {
+		if _, err = conn.ExecContext(ctx, t.dialect.Rebind(q), args...); err == nil {
+			return nil
+		} else if first == nil {
+			first = err
+		}
+	}
+	return first
+}
+
+// literal writes names as hexadecimal constants. A query without arguments takes one round trip.
+func (t table) literal(names ...string) string {
+	format := `X'%x'`
+	if t.dialect == dialect.Postgres {
+		format = `decode('%x','hex')`
+	}
+	list := make([]string, len(names))
+	for i, name := range names {
+		list[i] = fmt.Sprintf(format, name)
+	}
+	return strings.Join(list, ",")
+}
+
+func (t table) insert(ctx context.Context, tx Tx, r row) error {
+	opts, err := json.Marshal(options{r.opts.ConflateKey, r.opts.ExceptUsers, r.opts.ExceptConns})
+	if err != nil {
+		return err
+	}
+	_, err = tx.ExecContext(ctx, t.dialect.Rebind(`INSERT INTO nines_outbox
+		(topic, message_id, options, data, created_at) VALUES (?,?,?,?,`+t.now+`)`),
+		[]byte(r.topic), []byte(r.opts.ID), opts, r.data)
+	return err
+}
+
+// read returns matching rows and reports whether it stopped at the limit or at maxBytes.
+func (t table) read(ctx context.Context, where string, limit int, args ...any) ([]row, bool, error) {
+	var list []row
+	size := 0
+	q := `SELECT id, created_at, topic, message_id, options, data, sent_at, epoch, seq
+		FROM nines_outbox WHERE ` + where + ` LIMIT ` + strconv.Itoa(limit)
+	err := t.query(ctx, q, args, func(rows *sql.Rows) (bool, error) {
+		var r row
+		var raw []byte
+		var o options
+		err := rows.Scan(&r.id, &r.createdAt, &r.topic, &r.opts.ID, &raw, &r.data, &r.sentAt,
+			&r.at.Epoch, &r.at.Offset)
+		if err == nil && len(raw) > len("{}") {
+			err = json.Unmarshal(raw, &o)
+		}
+		r.opts.ConflateKey, r.opts.ExceptUsers, r.opts.ExceptConns = o.ConflateKey, o.ExceptUsers, o.ExceptConns
+		list, size = append(list, r), size+len(r.data)+len(raw)
+		return size <= maxBytes, err
+	})
+	return list, len(list) == limit || size > maxBytes, err
+}
+
+// pending returns the oldest unsent rows. It keeps no cursor, so it finds rows that commit late.
+func (t table) pending(ctx context.Context, topics, except []string) ([]row, bool, error) {
+	where := `sent_at=0`
+	if len(topics) > 0 {
+		where += ` AND topic IN (` + t.literal(topics...) + `)`
+	}
+	if len(except) > 0 {
+		where += ` AND topic NOT IN (` + t.literal(except...) + `)`
+	}
+	return t.read(ctx, where+` ORDER BY id`, batchSize)
+}
+
+// find returns the first sent row with the ID, or any sent row of the topic if id is empty.
+func (t table) find(ctx context.Context, topic, id string) (*row, error) {
+	where := `topic=` + t.literal(topic) + ` AND sent_at>0`
+	if id != "" {
+		where += ` AND message_id=` + t.literal(id) + ` ORDER BY id`
+	}
+	rows, _, err := t.read(ctx, where, 1)
+	if err != nil || len(rows) == 0 {
+		return nil, err
+	}
+	return &rows[0], nil
+}
+
+// sentSince returns the rows of a topic sent since a time, except those before a position.
+func (t table) sentSince(
+	ctx context.Context, topic string, since int64, from wsfanout.Position, limit int,
+) ([]row, bool, error) {
+	return t.read(ctx, `topic=? AND sent_at>=? AND (epoch<>? OR seq>=?) ORDER BY sent_at, id`, limit,
+		[]byte(topic), since, from.Epoch, int64(from.Offset))
+}
+
+func (t table) hasPosition(ctx context.Context, topic string, since int64, at wsfanout.Position) (bool, error) {
+	_, found, err := t.read(ctx, `topic=? AND sent_at>=? AND epoch=? AND seq=?`, 1,
+		[]byte(topic), since, at.Epoch, int64(at.Offset))
+	return found, err
+}
+
+// markSent records positions. The first node to record a row wins.
+func (t table) markSent(ctx context.Context, keys []rowKey, at map[rowKey]wsfanout.Position) error {
+	var ids, times []string
+	var epochs, offsets strings.Builder
+	var args []any
+	for _, k := range keys {
+		ids, times = append(ids, fmt.Sprint(k.id)), append(times, fmt.Sprint(k.createdAt))
+		fmt.Fprintf(&epochs, ` WHEN %d THEN ?`, k.id)
+		fmt.Fprintf(&offsets, ` WHEN %d THEN %d`, k.id, at[k].Offset)
+		args = append(args, at[k].Epoch)
+	}
+	return t.exec(ctx, fmt.Sprintf(`UPDATE %s SET sent_at=%s, epoch=CASE id%s END, seq=CASE id%s END
+		WHERE id IN (%s) AND created_at IN (%s) AND sent_at=0`,
+		t.byID, t.now, &epochs, &offsets, strings.Join(ids, ","), strings.Join(times, ",")), args...)
+}
+
+// deleteExpired deletes one batch of sent rows, oldest first, and reports whether it was full.
+func (t table) deleteExpired(ctx context.Context, retention time.Duration) (bool, error) {
+	var ids []string
+	q := fmt.Sprintf(`SELECT id FROM nines_outbox WHERE sent_at>0 AND sent_at<%s-%d
+		ORDER BY sent_at, id LIMIT %d`, t.now, retention.Microseconds(), batchSize)
+	err := t.query(ctx, q, nil, func(rows *sql.Rows) (bool, error) {
+		var id int64
+		err := rows.Scan(&id)
+		ids = append(ids, fmt.Sprint(id))
+		return true, err
+	})
+	if err != nil || len(ids) == 0 {
+		return false, err
+	}
+	q = `DELETE FROM `
+	if t.dialect == dialect.MySQL {
+		q = `DELETE nines_outbox FROM ` // only this form takes an index hint
+	}
+	q += t.byID + ` WHERE sent_at>0 AND id IN (` + strings.Join(ids, ",") + `)`
+	return len(ids) == batchSize, t.exec(ctx, q)
+}
+
+func (t table) clock(ctx context.Context) (now int64, err error) {
+	err = t.get(ctx, `SELECT `+t.now, &now)
+	return now, err
+}
+
+func (t table) backlog(ctx context.Context) (n int, oldest time.Duration, err error) {
+	var age int64
+	err = t.get(ctx, `SELECT COUNT(*), COALESCE(`+t.now+`-MIN(created_at), 0) FROM
+		(SELECT created_at FROM nines_outbox WHERE sent_at=0 ORDER BY id LIMIT 100000) unsent`, &n, &age)
+	return n, time.Duration(age) * time.Microsecond, err
+}

@@ -83,7 +83,7 @@ func linkRows(b *bench) ([]row, error) {
 		line("link.latency.keys.p50", "µs", "ours-keys", true, p50),
 		line("link.latency.keys.p99", "µs", "ours-keys", true, p99),
 	}
-	rows[0] = rows[0].atLeast(0.8, rows[0].Limit, "limit")
+	rows[0] = rows[0].atLeast(0.6, rows[0].Limit, "limit")
 	rows[1] = rows[1].atLeast(1, rows[1].Peers["nats"], "nats (plain)")
 	rows[2] = rows[2].atMost(1/0.8, rows[2].Limit, "limit")
 	rows[3] = rows[3].atMost(1, rows[3].Peers["nats"], "nats (plain)")

@@ -10,15 +10,19 @@ import (
 	"log"
 	"log/slog"
 	"os"
+	"sync/atomic"
 	"time"
 
 	"github.com/nines-go/nines/cluster"
 )
 
 func main() {
+	var changes atomic.Int64
 	n, err := cluster.New(cluster.Config{
 		ClusterName: "peerbench", Keys: [][]byte{bytes.Repeat([]byte{7}, 32)}, BindAddr: "127.0.0.1:0",
 		Discovery: cluster.StaticDiscovery(os.Args[1:]...), Logger: slog.New(slog.DiscardHandler),
+		Network: countingNetwork{},
+		Hooks:   cluster.Hooks{MemberChanged: func(cluster.Member) { changes.Add(1) }},
 	})
 	if err != nil {
 		log.Fatal(err)
@@ -34,7 +38,10 @@ func main() {
 				death = e.At
 			}
 		}
-		if err := json.NewEncoder(os.Stdout).Encode(map[string]any{"Addr": n.Addr(), "Alive": len(n.Alive()), "Death": death}); err != nil {
+		if err := json.NewEncoder(os.Stdout).Encode(map[string]any{
+			"Addr": n.Addr(), "Alive": len(n.Alive()), "Death": death,
+			"Green": n.Status().Level == cluster.Green, "Changes": changes.Load(), "Sent": sent.Load(),
+		}); err != nil {
 			log.Fatal(err)
 		}
 	}

@@ -12,34 +12,36 @@ import (
 	"time"
 )
 
-// Config is what Open needs. T is a struct whose fields are the sections, each a struct of settings or a setting itself; its tags are in the
-// package comment. Nothing is required.
+// Config configures Open. T is a struct whose fields are settings or sections of settings; the
+// package comment describes its tags. All fields are optional.
 type Config[T any] struct {
 	// Path is the JSON file. A file that does not exist yet has no settings, and the first Save
 	// creates it. Once settings were loaded from it or saved to it, a missing or empty file is an
 	// error. If Path is empty, saved values last as long as one node of the cluster runs.
 	Path string
-	// Default is what holds where neither the file nor the environment says anything. Make it the same on all nodes.
+	// Default holds the values of settings that neither the file nor the environment sets. It
+	// should be the same on all nodes.
 	Default T
-	// Env is the environment, as of os.Environ, which is what nil means.
+	// Env is the environment, in the form of os.Environ. Nil means os.Environ().
 	Env []string
-	// EnvPrefix begins the names of overrides, such as "CHAT_" in CHAT_SQLSETTINGS_DATASOURCE: prefix, section and setting in capitals. Empty:
-	// there are none.
+	// EnvPrefix is the prefix of the variables that override settings, such as "CHAT_" in
+	// CHAT_SQLSETTINGS_DATASOURCE. If it is empty, the environment is not used.
 	EnvPrefix string
-	// Accept says whether a name that T does not have ("Section.Setting" of the file, or a variable with EnvPrefix) is to be left as it is; it
-	// is listed by Accepted and kept in the file. Nil, or false: it is a fault that names the nearest valid one.
+	// Accept reports whether to tolerate a name that T does not have: "Section.Setting" in the
+	// file, or a variable with EnvPrefix. Such names stay in the file and are listed by Accepted.
+	// Any other unknown name is an error, except for Kubernetes service variables.
 	Accept func(name string) bool
-	// Validate says all that is wrong with effective values (errors.Join). What it refuses is neither opened, reloaded, saved nor taken from
-	// another node. Nil takes everything.
+	// Validate checks the effective values whenever they are opened, reloaded, saved or received
+	// from another node. Values that it rejects never take effect. Nil allows all values.
 	Validate func(c *T) error
 	// ValidateAccepted is called wherever Validate is, with the values of the names that Accept
 	// took. It lets a program refuse a value that would be unsafe to ignore. The value of an
 	// environment variable is a JSON string. Nil allows every value.
 	ValidateAccepted func(c *T, accepted map[string]json.RawMessage) error
-	// ReadOnly says whether the values forbid changes over the cluster: then Save is refused and nothing is taken from others; the file is for
-	// the operator alone, and Reload. Nil: they may be changed.
+	// ReadOnly reports whether the current values forbid changes through the cluster. If so, Save
+	// fails and the node takes no changes from peers, but Reload still works. Nil allows changes.
 	ReadOnly func(c *T) bool
-	// Logger is nil for slog.Default().
+	// Logger defaults to slog.Default().
 	Logger *slog.Logger
 	// WatchInterval is how often Run checks Path and the files named by _FILE variables. A change
 	// is reloaded on this node within two intervals. Zero disables watching.

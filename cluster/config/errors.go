@@ -2,16 +2,17 @@ package config
 
 import "errors"
 
-// The errors that callers tell apart with errors.Is.
+// Errors that callers can test for with errors.Is.
 var (
-	// ErrClosed: the Store was shut down, or its Run has ended. Save and Reload; Check.
+	// ErrClosed is returned by Attach, Save, Reload and Check after Shutdown or the end of Run.
 	ErrClosed = errors.New("config: store closed")
-	// ErrReadOnly: Config.ReadOnly is true for the values that hold now, here or on another node. Save.
+	// ErrReadOnly is returned by Save if Config.ReadOnly is true on any live node.
 	ErrReadOnly = errors.New("config: the configuration is read only")
-	// ErrOverridden: a setting that was changed is set by the environment, which would win. Save.
+	// ErrOverridden is returned by Save for a change to a setting that the environment overrides.
 	ErrOverridden = errors.New("config: the setting is set by the environment")
-	// ErrConflict: the version is not SaveOptions.If any more, or others saved so often that this one never came through. Save.
+	// ErrConflict is returned by Save if the version is no longer SaveOptions.If, or if concurrent
+	// Saves won every attempt.
 	ErrConflict = errors.New("config: somebody else has saved meanwhile")
-	// ErrRefused: another node cannot take these values; nothing has been changed anywhere. Save.
+	// ErrRefused is returned by Save if another node cannot apply the change. No node has changed.
 	ErrRefused = errors.New("config: another node refuses the values")
 )

@@ -28,7 +28,7 @@ const (
 	tagSecrets  = "nines.config.secrets"  // for each key of the ring: its ID, and eight characters for each section with secrets
 )
 
-// Code is that of the Reason that a member has another configuration.
+// Code is the cluster.Reason code for a member whose configuration differs.
 const Code = "config"
 
 const (
@@ -38,9 +38,9 @@ const (
 	young       = 5 * time.Second // a difference may be on its way out
 )
 
-// Attach puts the Store on a Node, once: the node tells its version and hashes as tags, answers what Save of others asks, and its Status is red
-// where another member has another configuration, naming the sections. Call it before the Node runs: then whoever sees the node sees them.
-// What has to be caught up and compared anew is Run's work.
+// Attach connects the Store to a Node. The Node then publishes the configuration's version and
+// hashes as tags, takes part in Saves, and reports members that differ in its Status. Call Attach
+// once, before the Node runs.
 func (s *Store[T]) Attach(n *cluster.Node) error {
 	select {
 	case <-s.ended:

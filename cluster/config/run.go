@@ -15,8 +15,9 @@ const (
 	pullTimeout  = 10 * time.Second
 )
 
-// Run catches up with what others saved, keeps the tags true and calls the OnChange functions, until Shutdown or the end of ctx. It returns nil
-// then. Run the Store beside its Node; without a Node it only calls the functions.
+// Run catches up with changes saved on other nodes, watches the files if Config.WatchInterval is
+// set, and calls the OnChange functions. It returns nil after Shutdown or when ctx ends. It also
+// works without a Node.
 func (s *Store[T]) Run(ctx context.Context) error {
 	ok, err := s.life.Start()
 	if err != nil {
@@ -54,8 +55,8 @@ func (s *Store[T]) Run(ctx context.Context) error {
 	}
 }
 
-// Shutdown ends Run and waits for it within ctx. The Store leaves its Node; Get answers as before, and everything that would change something
-// answers ErrClosed.
+// Shutdown detaches the Store from its Node and waits until Run returns or ctx ends. Afterwards Get
+// still works, and Save and Reload return ErrClosed.
 func (s *Store[T]) Shutdown(ctx context.Context) error {
 	s.close()
 	return s.life.Stop(ctx)

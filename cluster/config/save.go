@@ -15,23 +15,27 @@ import (
 	"github.com/nines-go/nines/cluster"
 )
 
-// SaveOptions are the extras of Save.
+// SaveOptions holds the optional arguments of Save.
 type SaveOptions struct {
-	// If is the version that the change was made for: another one is ErrConflict. Nil: whichever holds.
+	// If makes Save fail with ErrConflict unless this is the current version. Nil allows any
+	// version.
 	If *Version
 }
 
 const saveAttempts = 20
 
-// Save changes the configuration on every node. fn gets a copy of the values that hold here and changes it; it may run again, when somebody else
-// saves at the same time: of two Saves one comes first everywhere, and the other is made on top of it.
+// Save changes the configuration on every node. It calls fn to modify a copy of the current values,
+// and may call it again if another Save comes first. Other nodes apply only the settings that fn
+// changed. If fn changes nothing, Save copies all shared settings in this node's file, including
+// secrets, which repairs nodes that differ.
 //
-// First all nodes are asked whether they can take it: a node that is read only, does not know a setting or whose Validate refuses is ErrRefused
-// (or ErrReadOnly) with its reason, and nothing has changed. Then it is written and holds here, and then everywhere. Save returns nil when
-// every member has it, has left, is dead or was declared failed (that one catches up when it is back); *cluster.PeersError names those
-// that had not answered when ctx ended, which catch up as well.
+// Save first asks every live member to check the change. If one rejects it or cannot write its
+// file, Save returns ErrRefused or ErrReadOnly and nothing changes. Save returns nil once every
+// member has applied the change, left or failed. If ctx ends first, a *cluster.PeersError names the
+// members that had not responded. Members that miss a change catch up later.
 //
-// What the environment sets is never written: a change of such a setting is ErrOverridden. A change of a local setting holds on this node alone.
+// Changing a setting that the environment overrides is ErrOverridden. A change to a local setting
+// applies to this node only.
 func (s *Store[T]) Save(ctx context.Context, fn func(c *T) error, opts *SaveOptions) error {
 	if fn == nil {
 		panic("config: Save of a nil func")

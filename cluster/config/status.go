@@ -14,31 +14,31 @@ import (
 	"github.com/nines-go/nines/internal/datasource"
 )
 
-// Setting is one setting as it holds on this node.
+// Setting describes the current value of one setting on this node.
 type Setting struct {
 	Name     string // "SqlSettings.DataSource"
 	Section  string
-	Value    string // JSON; "(secret)" or "(no secret)" in place of what is marked secret
+	Value    string // JSON; "(secret)" or "(no secret)" replaces a secret
 	Source   Source
 	Env      string // the variable that would override it, or does
-	Live     bool   // a change holds at once; else at the next start of the process
+	Live     bool   // a change takes effect without a restart
 	Pending  bool   // it was changed since the process started and is not live
-	Local    bool   // of this node alone: not compared, not sent
+	Local    bool   // specific to this node: not compared or sent
 	Secret   bool
-	Override string `json:",omitempty"` // JSON; what the file says in place of what the environment says
+	Override string `json:",omitempty"` // the file's value as JSON, if the environment overrides it
 }
 
 // Source is where a value comes from.
 type Source string
 
-// The sources, the later the stronger.
+// The sources, in order of increasing precedence.
 const (
 	SourceDefault     Source = "default"
 	SourceFile        Source = "file"
 	SourceEnvironment Source = "environment"
 )
 
-// Settings lists all settings in the order of T, with where each value comes from. No secret is in it.
+// Settings lists all settings in the order of T, with the source of each value. Secrets are masked.
 func (s *Store[T]) Settings() []Setting {
 	st := s.now.Load()
 	v, opened := reflect.ValueOf(st.values).Elem(), reflect.ValueOf(s.first.values).Elem()
@@ -64,8 +64,8 @@ func (s *Store[T]) Settings() []Setting {
 	return list
 }
 
-// Secrets returns the values that hold now and are marked secret, and passwords in URLs among them: what must not be shown by anything that
-// writes texts, such as the console's logs and bundle.
+// Secrets returns the current secret values and the passwords inside them, so that logs and the
+// console can redact them.
 func (s *Store[T]) Secrets() []string {
 	v := reflect.ValueOf(s.now.Load().values).Elem()
 	var found []string
@@ -160,25 +160,25 @@ func (s *Store[T]) clear() {
 	s.mu.Unlock()
 }
 
-// Stats are the figures of a Store.
+// Stats holds the state and counters of a Store.
 type Stats struct {
 	Path     string
 	Version  uint64
 	SavedBy  string // ID of the process that saved the version
 	Hash     string
 	ReadOnly bool
-	Since    time.Time // these values hold
+	Since    time.Time // when the current values took effect
 	Settings int
-	Pending  []string // settings that were changed and hold at the next start only
+	Pending  []string // changed settings that need a restart
 	Overrides,
 	Accepted int // settings that the environment sets; names that Accept took
-	Saves    uint64 // by this node, that came through
-	Taken    uint64 // versions of other nodes
+	Saves    uint64 // successful Saves on this node
+	Taken    uint64 // versions received from other nodes
 	Reloads  uint64
-	Failures uint64 // of Save, Reload and of what came from others
+	Failures uint64 // failed Saves, reloads and received versions
 }
 
-// Stats returns the figures.
+// Stats returns the current state and counters.
 func (s *Store[T]) Stats() Stats {
 	st := s.now.Load()
 	return Stats{
@@ -210,8 +210,9 @@ func (f *finding) Remedy() string { return f.remedy }
 func (f *finding) Warning() bool  { return true }
 func (f *finding) Unwrap() error  { return f.err }
 
-// Check returns nil, a warning (Warning and Remedy are its methods) when the last change does not hold here, when others have a newer version or
-// when settings wait for a restart, and ErrClosed after the end.
+// Check returns a warning if the last change failed on this node, if this node is read-only and
+// behind a peer, or if changed settings need a restart. A warning has the methods Warning and
+// Remedy. Check returns ErrClosed after Shutdown, and otherwise nil.
 func (s *Store[T]) Check(context.Context) error {
 	select {
 	case <-s.ended:

@@ -21,9 +21,10 @@ import (
 	"github.com/nines-go/nines/internal/lifecycle"
 )
 
-// Version numbers what was saved over the cluster. Versions only grow; of two with one Number the greater By wins on every node.
+// Version identifies a saved configuration. Versions are ordered by Number and then by By, and the
+// highest wins on every node.
 type Version struct {
-	Number uint64 // 0: never saved, as the file says
+	Number uint64 // 0 if the configuration was never saved
 	By     string // ID of the process that saved it
 }
 
@@ -32,7 +33,7 @@ func (v Version) Compare(w Version) int {
 	return cmp.Or(cmp.Compare(v.Number, w.Number), strings.Compare(v.By, w.By))
 }
 
-// String is the number.
+// String returns the number in decimal.
 func (v Version) String() string { return fmt.Sprint(v.Number) }
 
 // Store holds the configuration of this node and keeps it the same on all nodes. Its methods are safe for concurrent use.
@@ -79,8 +80,9 @@ type watcher[T any] struct {
 	last *state[T] // that it has heard of
 }
 
-// Open checks cfg, reads the file and the environment and returns a Store that holds their values. It reports every fault of them at once:
-// unknown names with the nearest valid one, values of a wrong form, and what Validate says. It starts nothing.
+// Open reads the file and the environment and returns a Store with their values. It reports all
+// unknown names and malformed values together, and then the errors of Validate. It starts no
+// goroutines.
 func Open[T any](_ context.Context, cfg Config[T]) (*Store[T], error) {
 	sc, err := cfg.validate()
 	if err != nil {
@@ -212,15 +214,15 @@ func (s *Store[T]) build(doc *document, env map[string]json.RawMessage, h histor
 	}, nil
 }
 
-// Get returns the values that hold now: defaults, file, environment, the later the stronger. They are shared: do not change them. What Get
-// returned stays as it is when the configuration changes; call it again.
+// Get returns the current values with one atomic load. The caller must not modify them. They are a
+// snapshot: call Get again to see later changes.
 func (s *Store[T]) Get() *T { return s.now.Load().values }
 
-// Version returns the version of what Get returns.
+// Version returns the version of the current values.
 func (s *Store[T]) Version() Version { return s.now.Load().Version }
 
-// Hash returns the SHA-256 of what Get returns, in hexadecimal: the same on nodes with the same configuration. Local settings are left out, and
-// of secrets only whether they are set goes in.
+// Hash returns the hexadecimal SHA-256 of the current values as canonical JSON. It omits local
+// settings and covers only whether each secret is set.
 func (s *Store[T]) Hash() string { return s.now.Load().print.hash }
 
 // Sections returns the hash of each section that is not local.
@@ -230,7 +232,7 @@ func (s *Store[T]) Sections() map[string]string {
 	return sections
 }
 
-// Accepted names what Config.Accept took, of the file and of the environment, ascending.
+// Accepted returns the sorted names in the file and the environment that Config.Accept tolerated.
 func (s *Store[T]) Accepted() []string {
 	return slices.Sorted(maps.Keys(s.acceptedValues(s.now.Load().doc)))
 }
@@ -244,8 +246,8 @@ func (s *Store[T]) acceptedValues(doc *document) map[string]json.RawMessage {
 	return values
 }
 
-// Watch yields the values that hold, then each that comes to hold, until ctx ends, the Store ends or the loop is left. Those between two steps
-// of a slow loop may be left out, the last never.
+// Watch yields the current values and then each change, until ctx ends or the Store is closed. A
+// slow consumer may skip intermediate values but always gets the latest.
 func (s *Store[T]) Watch(ctx context.Context) iter.Seq[*T] {
 	return func(yield func(*T) bool) {
 		for {
@@ -264,8 +266,9 @@ func (s *Store[T]) Watch(ctx context.Context) iter.Seq[*T] {
 	}
 }
 
-// OnChange has fn called after each change from now on, until stop is called: on one of Run's goroutines, one function at a time. Changes that
-// come while it runs may be merged, the last is never lost. A nil fn panics.
+// OnChange registers fn to be called after each change until stop is called. The functions run one
+// at a time on a goroutine of Run. Changes during a call may be merged, but the latest is always
+// delivered. OnChange panics if fn is nil.
 func (s *Store[T]) OnChange(fn func(old, new *T)) (stop func()) {
 	if fn == nil {
 		panic("config: OnChange of a nil func")

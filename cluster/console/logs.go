@@ -29,19 +29,20 @@ const (
 	maxLogText        = 8 << 10 // of one record
 )
 
-// LogsOptions are the extras of NewLogs.
+// LogsOptions holds the optional arguments of NewLogs.
 type LogsOptions struct {
-	// Level is what is logged from; nil makes one at INFO. Give the one that the program's own handler has, so that both follow the console.
+	// Level is the minimum level, INFO by default. Share it with the program's own handler so that
+	// both follow the console.
 	Level *slog.LevelVar
-	// Records and Bytes bound what is kept; default 2,000 and 1 MiB. The oldest go first.
+	// Records and Bytes limit the kept records. The defaults are 2,000 and 1 MiB.
 	Records, Bytes int
-	// Secrets are texts that must never be shown, as config.Store.Secrets returns; asked for each record. Nil: those that look like secrets
-	// (passwords in URLs, attributes named password or token) are hidden all the same.
+	// Secrets, if set, returns values to redact, and is called for each record. Passwords in URLs
+	// and attributes with names such as password or token are always redacted.
 	Secrets func() []string
 }
 
-// Logs is a slog.Handler that hands records on and keeps the last of them for the console, without their secrets. Its level can be changed
-// while the program runs. It is safe for concurrent use.
+// Logs is a slog.Handler that forwards records and keeps the most recent ones, with secrets
+// removed, for the console. Its level can change at run time. It is safe for concurrent use.
 type Logs struct {
 	core  *logCore
 	next  slog.Handler
@@ -82,8 +83,9 @@ func (r *LogRecord) size() int {
 	return n
 }
 
-// NewLogs returns a handler in front of next, which gets every record from the level on that it is enabled for: let next take all levels, or
-// give both one LevelVar. A nil next keeps records and writes them nowhere.
+// NewLogs returns a handler that forwards records at or above its level to next. For level changes
+// to take effect, next must accept all levels or share LogsOptions.Level. If next is nil, records
+// are only kept.
 func NewLogs(next slog.Handler, opts *LogsOptions) *Logs {
 	if opts == nil {
 		opts = &LogsOptions{}
@@ -109,7 +111,7 @@ func (l *Logs) Enabled(_ context.Context, level slog.Level) bool {
 	return level >= l.core.level.Level()
 }
 
-// Handle keeps the record and hands it on.
+// Handle keeps the record and forwards it.
 func (l *Logs) Handle(ctx context.Context, r slog.Record) error {
 	l.core.keep(l.record(r))
 	if !l.next.Enabled(ctx, r.Level) {
@@ -208,7 +210,8 @@ func (c *logCore) keep(r LogRecord) {
 	}
 }
 
-// Records returns what is kept, oldest first: after the record with number after, of at least level, at most limit of the newest (0: all).
+// Records returns the kept records that follow the sequence number after and have at least the
+// given level, oldest first. A positive limit selects that many of the newest.
 func (l *Logs) Records(after uint64, level slog.Level, limit int) []LogRecord {
 	l.core.mu.Lock()
 	kept := slices.Clone(l.core.ring[l.core.head:])
@@ -223,10 +226,11 @@ func (l *Logs) Records(after uint64, level slog.Level, limit int) []LogRecord {
 	return out
 }
 
-// Level returns the level that is logged from. It makes Logs a slog.Leveler.
+// Level returns the minimum level that is logged. It implements slog.Leveler.
 func (l *Logs) Level() slog.Level { return l.core.level.Level() }
 
-// SetLevel changes the level of this process: until the next change, or, when d is positive, for d, after which it is what it was before.
+// SetLevel sets the log level of this process. If d is positive, the previous level is restored
+// after d.
 func (l *Logs) SetLevel(level slog.Level, d time.Duration) {
 	c := l.core
 	c.mu.Lock()

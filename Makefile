@@ -17,6 +17,7 @@ RACE = -race -gcflags=modernc.org/sqlite/lib=-race=false -trimpath -count=1
 export GORACE ?= atexit_sleep_ms=0
 # The longest first, or they run alone at the end.
 LONGEST = ./dbrouter ./wsfanout ./election ./jobs ./cluster ./examples/chat/internal/demo ./internal/upgrade
+MODULES = $$(git ls-files '*/go.mod' | grep -v internal/peerbench | xargs -n1 dirname)
 
 .PHONY: test test-engines check bench chaos fuzz setup
 
@@ -25,7 +26,7 @@ setup:
 
 test: setup
 	go test $(RACE) -p=3 -vet=off -shuffle=on -timeout 10m $(TESTFLAGS) $(LONGEST) ./... # make check vets
-	for module in $$(git ls-files '*/go.mod' | grep -v internal/peerbench | xargs -n1 dirname); do (cd $$module && go test $(RACE) -vet=off ./...) || exit 1; done
+	for module in $(MODULES); do (cd $$module && go test $(RACE) -vet=off ./...) || exit 1; done
 	cd internal/peerbench && go test -trimpath -count=1 -vet=off ./... # nothing concurrent: the peers are compiled once, for make check and for this
 
 # A package joins this target by calling one of lab's matrices in a test.
@@ -33,8 +34,8 @@ MATRIX = lab\.(Databases|ObjectStores|AllEngines|MySQLClusters|PostgresClusters)
 test-engines: export NINES_ENGINES = all
 test-engines:
 	./scripts/setup
-	go test -trimpath -count=1 -p=2 -vet=off -timeout 30m $(TESTFLAGS) \
-		$$(git grep -lE '$(MATRIX)' -- '*_test.go' | sed 's|\(.*\)/.*|./\1|' | sort -u)
+	for package in $$(git grep -lE '$(MATRIX)' -- '*_test.go' | xargs -n1 dirname | sort -u); do \
+		go -C $$package test -trimpath -count=1 -vet=off -timeout 30m $(TESTFLAGS) . || failed=1; done; [ -z "$$failed" ]
 
 check:
 	./scripts/check $(STATICCHECK)
@@ -45,6 +46,9 @@ bench:
 # One package at a time and without the race detector, as the long forms bound times.
 chaos: setup
 	NINES_CHAOS=1 go test -trimpath -count=1 -p=1 -timeout 5h $(TESTFLAGS) $(PACKAGES)
+ifeq ($(PACKAGES),./...)
+	for module in $(MODULES); do NINES_CHAOS=1 go -C $$module test -trimpath -count=1 -timeout 1h $(TESTFLAGS) ./... || exit 1; done
+endif
 
 fuzz:
 	./scripts/fuzz $(FUZZTIME)

@@ -48,7 +48,7 @@ var guard = sync.OnceValues(func() (*guarded, error) {
 		return nil, fmt.Errorf("processes cannot be watched over without /proc: %w", err)
 	}
 	base := os.TempDir()
-	if s, err := os.Stat("/dev/shm"); err == nil && s.IsDir() {
+	if s, err := os.Stat("/dev/shm"); err == nil && s.IsDir() && os.Getenv("NINES_DISK") == "" {
 		base = "/dev/shm"
 	}
 	root, err := os.MkdirTemp(base, "nines-lab-")

@@ -15,6 +15,7 @@ import (
 
 // BenchmarkCommitToDelivery measures from the start of COMMIT until a client on another node has
 // the message. It alternates between Hub.Publish, the outbox with Flush, and the outbox without.
+// Set NINES_DISK=1 to keep the databases on disk instead of in memory.
 func BenchmarkCommitToDelivery(b *testing.B) {
 	for name, create := range lab.Databases() {
 		b.Run(name, func(b *testing.B) {

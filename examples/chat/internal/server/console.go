@@ -24,6 +24,7 @@ func (s *Server) newConsole() (*console.Handler, error) {
 		console.Of("leader", s.lead.Stats, s.lead.Check, console.Action{Name: "resign",
 			Run: func(ctx context.Context, _ string) error { return s.lead.Resign(ctx) }}).WithReadiness(console.Advisory),
 		console.Of("sockets", s.hub.Stats, s.hub.Check),
+		console.Of("outbox", s.outbox.Stats, s.outbox.Check),
 		console.Of("jobs", s.work.Stats, s.work.Check, work...).WithReadiness(console.Advisory),
 		console.Of("files", s.files.Stats, s.proof.Check),
 		s.extensionCard(),

@@ -22,6 +22,7 @@
 //   - A post that was answered with 200 or 201 is in the database, and every socket of its room is shown it or told of a gap. It appears once,
 //     however often the client repeats it with the same ID; repeats after four minutes are answered and not shown again.
 //   - A post that was answered with 503 may or may not have been taken: the client repeats it with the same ID.
+//     If it was stored, the outbox delivers it even without a repeat.
 //   - GET /api/v4/system/ping is 200 only while the server takes work; else 503 with the name of the failed check and, for
 //     operators, the reason.
 //   - A gap that a socket is told of is filled from the table. What a client has already may be in it again: it knows it by the ID.

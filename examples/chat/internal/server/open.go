@@ -18,6 +18,7 @@ import (
 	"github.com/nines-go/nines/filestore"
 	"github.com/nines-go/nines/jobs"
 	"github.com/nines-go/nines/wsfanout"
+	"github.com/nines-go/nines/wsfanout/outbox"
 )
 
 // open takes the ports, opens database and files and makes all parts, in the order in which a fault costs least. When it fails nothing is left
@@ -64,7 +65,7 @@ func (s *Server) open(ctx context.Context) (listener net.Listener, err error) {
 			return listener, err
 		}
 	}
-	return listener, s.wire(listener)
+	return listener, s.wire(ctx, listener)
 }
 
 func (s *Server) listen(ctx context.Context) (net.Listener, error) {
@@ -214,7 +215,7 @@ func (e *databaseError) Error() string {
 func (e *databaseError) Unwrap() error { return e.err }
 
 // wire makes the parts. Nothing of it starts anything.
-func (s *Server) wire(listener net.Listener) (err error) {
+func (s *Server) wire(ctx context.Context, listener net.Listener) (err error) {
 	c := s.cfg
 	s.clients = newClientAddresses(c.ServiceSettings.TrustedProxies)
 	bind, port := s.gossipAddr()
@@ -249,6 +250,10 @@ func (s *Server) wire(listener net.Listener) (err error) {
 		return err
 	}
 	if s.hub, err = wsfanout.New(s.hubConfig()); err != nil {
+		return err
+	}
+	s.outbox, err = outbox.Open(ctx, outbox.Config{DB: s.db.Master(), Hub: s.hub, Retention: time.Minute, Logger: s.log})
+	if err != nil {
 		return err
 	}
 	s.work, err = jobs.New(jobs.Config{

@@ -10,6 +10,8 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"github.com/jmoiron/sqlx"
+
 	"github.com/nines-go/nines/examples/chat/internal/store"
 	"github.com/nines-go/nines/wsfanout"
 )
@@ -68,7 +70,7 @@ type postReply struct {
 	Home   string `json:"home"`   // ID of the node that counts the room's messages
 }
 
-// post stores a message and then publishes it. Whatever fails in between, the client repeats it with the same ID.
+// post stores and publishes a message in one transaction. A client may repeat it with the same ID.
 func (s *Server) post(w http.ResponseWriter, r *http.Request, user store.User) {
 	var in postRequest
 	if !read(w, r, &in) {
@@ -83,6 +85,12 @@ func (s *Server) post(w http.ResponseWriter, r *http.Request, user store.User) {
 	}
 	m, added, err := s.store.AddMessage(r.Context(), store.Message{
 		ID: in.ID, Room: in.Room, User: user.Name, Client: in.Client, Number: in.Number, Text: in.Text, File: in.File,
+	}, func(tx *sqlx.Tx, m store.Message) error {
+		data, err := json.Marshal(m)
+		if err != nil {
+			return err
+		}
+		return s.outbox.Publish(r.Context(), tx, roomPrefix+m.Room, data, &wsfanout.PublishOptions{ID: m.ID})
 	})
 	switch {
 	case errors.Is(err, store.ErrConflict):
@@ -107,7 +115,7 @@ func (s *Server) post(w http.ResponseWriter, r *http.Request, user store.User) {
 			s.broken(w, r, err)
 			return
 		}
-		pos, err := s.publish(r.Context(), roomPrefix+m.Room, data, m.ID)
+		pos, err := s.awaitDelivery(r.Context(), roomPrefix+m.Room, data, m.ID)
 		if err != nil {
 			s.stats.uncertain.Add(1)
 			s.broken(w, r, err)
@@ -128,6 +136,17 @@ func (s *Server) mayPost(w http.ResponseWriter, user store.User) bool {
 	w.Header().Set("Retry-After", "1")
 	fail(w, http.StatusTooManyRequests, "you send more than ten messages a second: wait a moment")
 	return false
+}
+
+// awaitDelivery flushes the outbox and returns the message's position, which the hub reports when
+// an ID is repeated.
+func (s *Server) awaitDelivery(ctx context.Context, topic string, data []byte, id string) (wsfanout.Position, error) {
+	ctx, cancel := context.WithTimeout(ctx, publishTimeout)
+	defer cancel()
+	if err := s.outbox.Flush(ctx, topic); err != nil {
+		return wsfanout.Position{}, err
+	}
+	return s.hub.Publish(ctx, topic, data, &wsfanout.PublishOptions{ID: id})
 }
 
 // publish goes on when the client hangs up: what is stored is to be shown, even if nobody repeats it.

@@ -11,6 +11,7 @@ import (
 	"github.com/nines-go/nines/election"
 	"github.com/nines-go/nines/examples/chat/internal/store"
 	"github.com/nines-go/nines/jobs"
+	"github.com/nines-go/nines/wsfanout/outbox"
 )
 
 // Part is the tables of one package, as <dialect>/<number>_<name>.sql.
@@ -21,7 +22,8 @@ type Part struct {
 
 // Schemas lists all tables of the server's database.
 func Schemas() []Part {
-	return []Part{{"chat", store.Migrations()}, {"cluster", cluster.Migrations()}, {"election", election.Migrations()}, {"jobs", jobs.Migrations()}}
+	return []Part{{"chat", store.Migrations()}, {"cluster", cluster.Migrations()}, {"election", election.Migrations()}, {"jobs", jobs.Migrations()},
+		{"outbox", outbox.Migrations()}}
 }
 
 // Migrate brings all tables up to date, as the servers do when they start, and names what is. Any number of processes may do it at once.

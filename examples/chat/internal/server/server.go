@@ -31,6 +31,7 @@ import (
 	"github.com/nines-go/nines/filestore/mirror"
 	"github.com/nines-go/nines/jobs"
 	"github.com/nines-go/nines/wsfanout"
+	"github.com/nines-go/nines/wsfanout/outbox"
 )
 
 // What the nodes tell each other and the console shows.
@@ -68,6 +69,7 @@ type Server struct {
 	tls     *cluster.TLS // nil without mutual TLS
 	lead    *election.Elector
 	hub     *wsfanout.Hub
+	outbox  *outbox.Outbox
 	work    *jobs.Runner
 	proof   *filestore.Proof
 	page    *console.Handler
@@ -160,7 +162,7 @@ func (s *Server) serve(ctx context.Context, stop <-chan struct{}, listener net.L
 	web.RegisterOnShutdown(func() { close(s.closing) })
 
 	run, failed := errgroup.WithContext(ctx) // not the signal's: a signal drains, a failed part stops the rest
-	for name, p := range map[string]part{"cluster": s.node, "files": s.proof, "election": s.lead, "sockets": s.hub, "jobs": s.work, "configuration": s.config, "extensions": s.extensions} {
+	for name, p := range map[string]part{"cluster": s.node, "files": s.proof, "election": s.lead, "sockets": s.hub, "outbox": s.outbox, "jobs": s.work, "configuration": s.config, "extensions": s.extensions} {
 		run.Go(func() error {
 			if err := p.Run(failed); err != nil {
 				return fmt.Errorf("%s: %w", name, err)
@@ -197,7 +199,7 @@ func (s *Server) serve(ctx context.Context, stop <-chan struct{}, listener net.L
 	}
 	var err error
 	// Requests end before the hub does: what they have stored is still published.
-	for _, p := range []interface{ Shutdown(context.Context) error }{s.config, s.work, web, s.extensions, s.hub, s.lead, s.proof, s.node} {
+	for _, p := range []interface{ Shutdown(context.Context) error }{s.config, s.work, web, s.extensions, s.outbox, s.hub, s.lead, s.proof, s.node} {
 		err = errors.Join(err, p.Shutdown(bye))
 	}
 	if cause := run.Wait(); cause != nil {

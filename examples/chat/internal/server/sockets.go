@@ -32,7 +32,7 @@ func (s *Server) hubConfig() wsfanout.Config {
 		}
 	}
 	cfg := wsfanout.Config{
-		Authenticate: s.authenticate, Reauthorize: s.reauthorize, Authorize: s.authorize, OnMessage: s.onMessage, OnGap: s.onGap,
+		Authenticate: s.authenticate, Reauthorize: s.reauthorize, Authorize: s.authorize, OnMessage: s.onMessage, FillGap: s.fillGap,
 		Origins: origins, Logger: s.log, Node: s.nodeName(), Version: Version, MaxConns: s.cfg.ServiceSettings.MaxSockets,
 		MaxPresence: 5000, // with more than that in use at once nobody is shown as away
 	}
@@ -102,18 +102,17 @@ func (s *Server) onMessage(ctx context.Context, c *wsfanout.Conn, topic string, 
 	return err
 }
 
-// onGap fills a gap from the table. What the client has already, it knows by the ID.
-func (s *Server) onGap(ctx context.Context, _ wsfanout.Identity, topic, after string) ([]wsfanout.Message, error) {
+// fillGap fills a gap from the messages table, which reaches further back than the outbox. The
+// client recognizes the messages that it has by their IDs. After an unfilled gap the page reloads.
+func (s *Server) fillGap(ctx context.Context, gap wsfanout.Gap) ([]wsfanout.Message, error) {
+	topic := gap.Topic
 	room, ok := strings.CutPrefix(topic, roomPrefix)
 	if !ok {
 		return nil, nil // the page lists the rooms again
 	}
-	missing, err := s.store.Missing(ctx, room, after, fillLimit)
+	missing, complete, err := s.store.Missing(ctx, room, gap.After, gap.Since, fillLimit)
 	if err != nil {
 		return nil, err
-	}
-	if len(missing) == fillLimit {
-		return nil, errors.New("more is missing than a gap is filled with") // the page reads the history again
 	}
 	messages := make([]wsfanout.Message, 0, len(missing))
 	for _, m := range missing {
@@ -122,6 +121,9 @@ func (s *Server) onGap(ctx context.Context, _ wsfanout.Identity, topic, after st
 			return nil, err
 		}
 		messages = append(messages, wsfanout.Message{ID: m.ID, Topic: topic, Data: data})
+	}
+	if !complete {
+		return messages, wsfanout.ErrUnfilled
 	}
 	return messages, nil
 }

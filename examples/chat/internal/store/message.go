@@ -26,32 +26,33 @@ const columns = `seq, id, room, user_name, client, number, text, file, created_a
 
 // AddMessage stores m unless its ID is there, and returns what is stored. The same message again is harmless; another one with the same ID is
 // answered with ErrConflict, and one whose file the user has not uploaded with ErrNoFile.
-func (s *Store) AddMessage(ctx context.Context, m Message) (stored Message, added bool, err error) {
+// For a new message, publish runs in the same transaction unless it is nil.
+func (s *Store) AddMessage(
+	ctx context.Context, m Message, publish func(*sqlx.Tx, Message) error,
+) (stored Message, added bool, err error) {
 	if m.At == 0 {
 		m.At = millis(time.Now())
 	}
 	const into = `chat_messages (id, room, user_name, client, number, text, file, created_at) VALUES (?,?,?,?,?,?,?,?)`
 	args := []any{m.ID, m.Room, m.User, m.Client, m.Number, m.Text, m.File, m.At}
-	if m.File == "" {
-		added, err = s.insert(ctx, into, args...)
-	} else {
-		err = s.db.RunTx(ctx, nil, func(tx *sqlx.Tx) error {
-			res, err := tx.ExecContext(ctx, tx.Rebind(s.ignoring(into)), args...)
-			if err != nil {
-				return err
-			}
-			n, err := res.RowsAffected()
-			if added = n > 0; err != nil || !added {
-				return err
-			}
-			return attach(ctx, tx, m)
-		})
-	}
+	err = s.db.RunTx(ctx, nil, func(tx *sqlx.Tx) error {
+		res, err := tx.ExecContext(ctx, tx.Rebind(s.ignoring(into)), args...)
+		if err != nil {
+			return err
+		}
+		n, err := res.RowsAffected()
+		if added = n > 0; err == nil {
+			err = tx.GetContext(ctx, &stored, tx.Rebind(`SELECT `+columns+` FROM chat_messages WHERE id=?`), m.ID)
+		}
+		if err == nil && added && m.File != "" {
+			err = attach(ctx, tx, m)
+		}
+		if err == nil && added && publish != nil {
+			err = publish(tx, stored)
+		}
+		return err
+	})
 	if err != nil {
-		return Message{}, false, err
-	}
-	master := s.db.Master()
-	if err := master.GetContext(ctx, &stored, master.Rebind(`SELECT `+columns+` FROM chat_messages WHERE id=?`), m.ID); err != nil {
 		return Message{}, false, err
 	}
 	m.Seq, m.At = stored.Seq, stored.At
@@ -114,24 +115,29 @@ func (s *Store) Messages(ctx context.Context, room string, before, after int64, 
 // or by a server that stored first and published later.
 const overlap = 5 * time.Minute
 
-// Missing returns what a client that had the message after (or none) may not have, oldest first. Some of it the client has: it knows it by the
-// ID. It asks the master, as the client has just been told that something is missing.
-func (s *Store) Missing(ctx context.Context, room, after string, limit int) ([]Message, error) {
+// Missing returns the messages that a client may lack, oldest first. The client last received the
+// message after, or subscribed at since. The list may include messages that the client has. It is
+// complete only if the starting point is known and the limit was not reached.
+func (s *Store) Missing(
+	ctx context.Context, room, after string, since time.Time, limit int,
+) (list []Message, complete bool, err error) {
 	m := s.db.Master()
-	var since []int64
+	var start []int64
 	if after != "" {
-		if err := m.SelectContext(ctx, &since, m.Rebind(`SELECT created_at FROM chat_messages WHERE id=? AND room=?`), after, room); err != nil {
-			return nil, err
+		query := m.Rebind(`SELECT created_at FROM chat_messages WHERE id=? AND room=?`)
+		if err := m.SelectContext(ctx, &start, query, after, room); err != nil {
+			return nil, false, err
 		}
+	} else if !since.IsZero() {
+		start = append(start, millis(since))
 	}
-	from := millis(time.Now().Add(-overlap))
-	if len(since) > 0 {
-		from = min(from, since[0]-overlap.Milliseconds())
+	from := slices.Min(append(start, millis(time.Now()))) - overlap.Milliseconds()
+	err = m.SelectContext(ctx, &list, m.Rebind(`SELECT `+columns+` FROM chat_messages WHERE room=? AND created_at>=? ORDER BY seq DESC LIMIT ?`), room, from, limit)
+	if err != nil || len(list) == limit {
+		return nil, false, err
 	}
-	var list []Message
-	err := m.SelectContext(ctx, &list, m.Rebind(`SELECT `+columns+` FROM chat_messages WHERE room=? AND created_at>=? ORDER BY seq DESC LIMIT ?`), room, from, limit)
 	slices.Reverse(list)
-	return list, err
+	return list, len(start) > 0, nil
 }
 
 // DeleteBefore deletes at most limit messages that are older than cutoff, up to the number last, and reports how many. Their files are Abandoned from then on.

@@ -41,7 +41,7 @@ func user(t *testing.T, s *store.Store, name string) store.User {
 }
 
 func say(t *testing.T, s *store.Store, room, by, id, text, file string) store.Message {
-	m, added, err := s.AddMessage(t.Context(), store.Message{ID: id, Room: room, User: by, Text: text, File: file})
+	m, added, err := s.AddMessage(t.Context(), store.Message{ID: id, Room: room, User: by, Text: text, File: file}, nil)
 	require.NoError(t, err)
 	require.True(t, added)
 	return m
@@ -194,7 +194,7 @@ func TestFiles(t *testing.T) {
 		}
 		say(t, s, "lobby", "ann", "m1", "", "a")
 		for _, m := range []store.Message{{ID: "m2", Room: "lobby", User: "ann", File: "a"}, {ID: "m3", Room: "lobby", User: "ben", File: "b"}} {
-			_, _, err := s.AddMessage(ctx, m)
+			_, _, err := s.AddMessage(ctx, m, nil)
 			require.ErrorIs(t, err, store.ErrNoFile)
 		}
 		left, err := s.Messages(ctx, "lobby", 0, 0, 10)
@@ -207,7 +207,7 @@ func TestFiles(t *testing.T) {
 		gone, err := s.Abandoned(ctx, time.Now().Add(time.Hour), 1)
 		require.NoError(t, err)
 		require.Len(t, gone, 1)
-		_, _, err = s.AddMessage(ctx, store.Message{ID: "m4", Room: "lobby", User: "ann", File: "c"})
+		_, _, err = s.AddMessage(ctx, store.Message{ID: "m4", Room: "lobby", User: "ann", File: "c"}, nil)
 		require.ErrorIs(t, err, store.ErrNoFile, "it is being removed")
 		require.NoError(t, s.Forget(ctx, gone[0]))
 		require.NoError(t, s.Forget(ctx, "a"), "which does nothing")
@@ -225,11 +225,11 @@ func TestFiles(t *testing.T) {
 func TestSince(t *testing.T) {
 	each(t, func(t *testing.T, s *store.Store) {
 		ctx, now := t.Context(), time.Now()
-		_, _, err := s.AddMessage(ctx, store.Message{ID: "m1", Room: "lobby", User: "ann", Text: "m1", At: now.Add(-time.Hour).UnixMilli()})
+		_, _, err := s.AddMessage(ctx, store.Message{ID: "m1", Room: "lobby", User: "ann", Text: "m1", At: now.Add(-time.Hour).UnixMilli()}, nil)
 		require.NoError(t, err)
-		ahead, _, err := s.AddMessage(ctx, store.Message{ID: "m2", Room: "lobby", User: "ann", Text: "ahead", At: now.Add(time.Minute).UnixMilli()})
+		ahead, _, err := s.AddMessage(ctx, store.Message{ID: "m2", Room: "lobby", User: "ann", Text: "ahead", At: now.Add(time.Minute).UnixMilli()}, nil)
 		require.NoError(t, err)
-		_, _, err = s.AddMessage(ctx, store.Message{ID: "m3", Room: "lobby", User: "ann", Text: "m3", At: now.Add(-time.Hour).UnixMilli()})
+		_, _, err = s.AddMessage(ctx, store.Message{ID: "m3", Room: "lobby", User: "ann", Text: "m3", At: now.Add(-time.Hour).UnixMilli()}, nil)
 		require.NoError(t, err)
 		list, err := s.Since(ctx, 0, now, 10)
 		require.NoError(t, err)

@@ -1,0 +1,4 @@
+package filestore
+
+// Role returns "files", which identifies this component to nines.Run and the console.
+func (*Proof) Role() string { return "files" }

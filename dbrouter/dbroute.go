@@ -6,6 +6,7 @@ import (
 	"database/sql/driver"
 	"errors"
 	"io"
+	"slices"
 	"time"
 
 	"github.com/nines-go/nines/dbrouter/internal/sqlconn"
@@ -150,12 +151,22 @@ func (c *handleConn) runRead(ctx context.Context, op *operation) error {
 		if read.next(ctx, query, &err) {
 			continue
 		}
-		if err != nil && op.kind == opPrepare && ctx.Err() == nil {
-			return c.runOnMaster(ctx, op) // the replica may not have the table yet
+		if err != nil && undefined(read.t.dialect, err) {
+			return c.runOnMaster(ctx, op) // the replica may not have applied a migration yet
 		}
 		return read.end(ctx, query, op.traced(read.t), err)
 	}
 	return read.end(ctx, query, nil, nil)
+}
+
+// undefined reports whether err says that a table, column, type or function does not exist.
+func undefined(d dialect.Dialect, err error) bool {
+	var coded interface{ SQLState() string }
+	if errors.As(err, &coded) {
+		return slices.Contains([]string{"42P01", "42703", "42704", "42883"}, coded.SQLState())
+	}
+	code, _ := d.Code(err)
+	return d == dialect.MySQL && slices.Contains([]int{1146, 1054, 1305}, code)
 }
 
 func (c *handleConn) runOnMaster(ctx context.Context, op *operation) error {

@@ -428,3 +428,12 @@ func (m *Master) Connx(ctx context.Context) (res *sqlx.Conn, err error) {
 	})
 	return res, err
 }
+
+// MarkWritten makes later reads and tokens of the session of ctx cover everything that the master
+// has committed so far. Call it after a write that was made without the session's context, for
+// example by a batching goroutine or another service. It does nothing if ctx has no session.
+func (r *Router) MarkWritten(ctx context.Context) {
+	if tr := r.trackOf(ctx); tr != nil {
+		tr.did()
+	}
+}

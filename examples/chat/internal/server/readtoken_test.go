@@ -1,0 +1,52 @@
+package server_test
+
+import (
+	"net/http"
+	"net/url"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/nines-go/nines/dbrouter"
+	"github.com/nines-go/nines/examples/chat/internal/server"
+	"github.com/nines-go/nines/internal/lab"
+)
+
+func TestSessionTokensOverPlainHTTP(t *testing.T) {
+	t.Parallel()
+	db := lab.Postgres(t, 1)
+	cfg := config(t.TempDir())
+	cfg.SqlSettings.DriverName, cfg.SqlSettings.DataSource = "postgres", db.URL(0)
+	cfg.SqlSettings.DataSourceReplicas = []string{db.URL(1)}
+	s := start(t, cfg, server.Options{})
+	api, err := url.Parse(s.url + "/api/")
+	require.NoError(t, err)
+	ann := signUp(t, s.url, "ann")
+	write := func(id string) (token *http.Cookie, all []*http.Cookie) {
+		res, _, err := ann.do("POST", "/api/v4/posts", post("lobby", id, "hello"))
+		require.NoError(t, err)
+		all = res.Cookies()
+		require.Len(t, all, 2)
+		require.Equal(t, dbrouter.TokenCookie, all[0].Name)
+		require.False(t, all[0].Secure)
+		require.Equal(t, "nines_fresh", all[1].Name, "older servers look for this cookie")
+		return all[0], all
+	}
+	found := func(cookies ...*http.Cookie) int {
+		browser := ann.at(s.url)
+		browser.http.Jar.SetCookies(api, cookies)
+		var list []message
+		browser.must(http.StatusOK, "GET", "/api/v4/rooms/lobby/messages?before=1000", nil, &list)
+		return len(list)
+	}
+	first, firstCookies := write("a")
+	db.Replayed()
+	db.PauseReplay(1)
+	second, _ := write("b")
+	require.Eventually(t, func() bool { return found(firstCookies...) == 1 }, long, 10*time.Millisecond,
+		"a replica that has the write serves the read")
+	require.Equal(t, 2, found(second))
+	require.Equal(t, 2, found(first, &http.Cookie{Name: "nines_fresh", Value: "1"}), "set by an older server")
+	require.Equal(t, 2, found(&http.Cookie{Name: dbrouter.TokenCookie, Value: "damaged"}))
+}

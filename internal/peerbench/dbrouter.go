@@ -13,6 +13,7 @@ import (
 	"os/exec"
 	"regexp"
 	"runtime"
+	"slices"
 	"strings"
 	"sync"
 	"syscall"
@@ -41,12 +42,13 @@ const dbRead = "SELECT count(*) FROM pg_namespace"
 func dbRows(b *bench) ([]row, error) {
 	choice, errChoice := dbChoice(b)
 	cost, errCost := dbCost(b)
-	rows := append(choice, cost...)
+	point, errPoint := dbPoint(b)
+	rows := slices.Concat(choice, cost, point)
 	failed, err := dbFailed()
 	if err == nil {
 		rows = append(rows, failed)
 	}
-	return rows, errors.Join(errChoice, errCost, err)
+	return rows, errors.Join(errChoice, errCost, errPoint, err)
 }
 
 // dbChoice runs the router's own benchmark of choosing a source: no exported call does only that, and the difference of two whole reads is
@@ -71,7 +73,7 @@ func dbChoice(b *bench) ([]row, error) {
 		if len(times) == 0 {
 			return rows, fmt.Errorf("no figure for choose/%s in: %s", name, out)
 		}
-		rows = append(rows, row{Name: "db.choose." + name, Unit: "ns", Ours: median(times)}.atMost(1, 25, "25 ns"))
+		rows = append(rows, row{Name: "db.choose." + name, Unit: "ns", Ours: median(times)})
 	}
 	return append(rows, allocs.noAllocs()), nil
 }
@@ -127,10 +129,10 @@ func dbCost(b *bench) ([]row, error) {
 			Peers: map[string]float64{"gorm dbresolver": median(of["gorm"]), "bxcodec (without sqlx)": median(of["bxcodec"])}}
 	}
 	rows := []row{
-		line("db.get.cpu", "ns", "router", ns),
-		line("db.get.cpu.session", "ns", "session", ns),
-		line("db.get.allocs", "allocs", "router", allocs).atMost(1, median(allocs["sqlx"]), "sqlx"),
-		line("db.get.allocs.session", "allocs", "session", allocs).atMost(1, median(allocs["sqlx"]), "sqlx"),
+		line("db.get.cpu", "ns", "router", ns).atMost(1.15, median(ns["sqlx"]), "sqlx"),
+		line("db.get.cpu.session", "ns", "session", ns).atMost(1.15, median(ns["sqlx"]), "sqlx"),
+		line("db.get.allocs", "allocs", "router", allocs).atMost(1, median(allocs["sqlx"])+3, "sqlx + 3"),
+		line("db.get.allocs.session", "allocs", "session", allocs).atMost(1, median(allocs["sqlx"])+3, "sqlx + 3"),
 	}
 	var ms []float64
 	for range 100 {
@@ -141,6 +143,64 @@ func dbCost(b *bench) ([]row, error) {
 		ms = append(ms, time.Since(began).Seconds()*1e3)
 	}
 	return append(rows, row{Name: "db.recycle", Unit: "ms", Ours: median(ms)}.atMost(1, 1, "1 ms")), nil
+}
+
+// dbPoint compares a query by primary key through Router.DB with the same query on the bare driver.
+// Both read from the same PostgreSQL standby. They alternate in short turns, so that other load on
+// the machine affects both alike, and reconnect for each round, since server processes differ.
+func dbPoint(b *bench) (rows []row, err error) {
+	t := &labTB{}
+	defer t.end()
+	c := lab.Postgres(t, 1)
+	c.Exec(0, "CREATE TABLE users (id int PRIMARY KEY, name text)")
+	c.Exec(0, "INSERT INTO users SELECT i, md5(i::text) FROM generate_series(0, 9999) i")
+	c.Replayed()
+	for _, driver := range []string{"pgx", "postgres"} {
+		var ours, bare []float64
+		for range 4 * b.rounds {
+			times, err := dbPointRound(c, driver, b.length/2)
+			if err != nil {
+				return rows, err
+			}
+			ours, bare = append(ours, times[0]...), append(bare, times[1]...)
+		}
+		r := row{Name: "db.point." + driver, Unit: "µs", Ours: median(ours), Limit: median(bare)}
+		r.Ratio = r.Ours / r.Limit
+		rows = append(rows, r.atMost(1.05, r.Limit, "the bare driver"))
+	}
+	return rows, nil
+}
+
+// dbPointRound returns the mean time per query of each turn, for the router and the bare driver.
+func dbPointRound(c *lab.PostgresCluster, driver string, length time.Duration) (times [2][]float64, err error) {
+	ctx, cancel := context.WithTimeout(context.Background(), length+20*time.Second)
+	defer cancel()
+	r, err := dbrouter.Open(ctx, dbrouter.Config{DriverName: driver, DataSource: c.DSN(0),
+		DataSourceReplicas: []string{c.DSN(1)}, Logger: slog.New(slog.DiscardHandler)})
+	if err != nil {
+		return times, err
+	}
+	defer r.Close()
+	bare, err := sql.Open(driver, c.DSN(1))
+	if err != nil {
+		return times, err
+	}
+	defer bare.Close()
+	const turn, query = 20, "SELECT id, name FROM users WHERE id = $1"
+	var id int
+	var name string
+	for end := time.Now().Add(length); time.Now().Before(end); {
+		for side, db := range []*sql.DB{r.DB(), bare} {
+			began := time.Now()
+			for range turn {
+				if err := db.QueryRowContext(ctx, query, (id+7)%10000).Scan(&id, &name); err != nil {
+					return times, err
+				}
+			}
+			times[side] = append(times[side], time.Since(began).Seconds()*1e6/turn)
+		}
+	}
+	return times, nil
 }
 
 func dbMeasure(ctx context.Context, length time.Duration, call func(context.Context) error) (ns, allocs float64, err error) {

@@ -342,3 +342,45 @@ func testDBLosesConnections(t *testing.T, s *setup, r *dbrouter.Router) {
 	err := cut(0, func() error { return r.DB().QueryRow("SELECT add_row(), "+sleep+"(20)").Scan(new(any), new(any)) })
 	require.ErrorIs(t, err, dbrouter.ErrUnknownOutcome)
 }
+
+func TestDBReadsButDoesNotWriteWithTwoMasters(t *testing.T) {
+	follow := func(cfg *dbrouter.Config) { cfg.FollowMaster = true }
+	fake(t, 1, follow, func(t *testing.T, c *dbroutertest.Cluster, r *dbrouter.Router) {
+		c.Server(1).Promote()
+		eventually(t, "writes are refused", func() bool {
+			_, err := r.DB().Exec("DELETE FROM t")
+			return errors.Is(err, dbrouter.ErrTwoMasters)
+		})
+		conn, err := r.DB().Conn(t.Context())
+		require.NoError(t, err)
+		defer conn.Close()
+		require.NoError(t, conn.QueryRowContext(t.Context(), "SELECT 1").Scan(new(int), new(int)))
+		_, err = conn.ExecContext(t.Context(), "DELETE FROM t")
+		require.ErrorIs(t, err, dbrouter.ErrTwoMasters)
+	})
+}
+
+func TestDBTransactionOnAFencedMasterDoesNotCommit(t *testing.T) {
+	fake(t, 1, nil, func(t *testing.T, c *dbroutertest.Cluster, r *dbrouter.Router) {
+		tx, err := r.DB().Begin()
+		require.NoError(t, err)
+		c.Server(1).Promote()
+		cfg := c.Config()
+		cfg.DataSource, cfg.DataSourceReplicas = c.DSN(1), nil
+		cfg.FenceOldMaster, cfg.Logger = time.Second, quiet()
+		require.NoError(t, r.Reconfigure(t.Context(), cfg))
+		_, err = r.DB().Exec("DELETE FROM t")
+		require.NoError(t, err)
+		require.Equal(t, 1, c.Server(1).Writes())
+		require.ErrorContains(t, tx.Commit(), "replaced")
+	})
+}
+
+func TestDBReportsALostCommit(t *testing.T) {
+	fake(t, 0, nil, func(t *testing.T, c *dbroutertest.Cluster, r *dbrouter.Router) {
+		tx, err := r.DB().Begin()
+		require.NoError(t, err)
+		c.Server(0).Kill()
+		require.ErrorIs(t, tx.Commit(), dbrouter.ErrUnknownOutcome)
+	})
+}

@@ -20,6 +20,7 @@ type handleConn struct {
 	source  *source           // of held
 	used    bool              // a call has run during this checkout
 	bound   bool              // held may have session state, so calls can neither move nor be retried
+	wrote   bool              // a call that may write has been let through to the master
 	exposed bool              // Unwrap has handed held out
 	tx      *handleTx         // or nil
 
@@ -37,7 +38,7 @@ func (c *handleConn) IsValid() bool {
 		c.noteWrite()
 	}
 	c.release()
-	c.used, c.bound, c.exposed, c.owner, c.tracks = false, false, false, nil, nil
+	*c = handleConn{h: c.h}
 	return true
 }
 

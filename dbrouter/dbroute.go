@@ -98,6 +98,7 @@ func (c *handleConn) run(ctx context.Context, op *operation) (err error) {
 		}
 	} else if c.used = true; c.held != nil && c.source.role == roleMaster {
 		c.bound = !c.h.ofReader() || op.class == sqlscan.Write
+		c.wrote = !op.onlyReads()
 	}
 	if err != nil && errors.Is(err, driver.ErrBadConn) {
 		return finalError{err}
@@ -222,7 +223,7 @@ func (c *handleConn) attempt(ctx context.Context, t *topology, s *source, op *op
 	}
 	if err != nil {
 		fault := t.classify(err)
-		if c.held != nil && fault == FaultConnection {
+		if c.held != nil && fault == FaultConnection && s.dialect != dialect.SQLite {
 			c.held.Discard()
 		}
 		if op.call.End() != nil || fault != FaultNone && fault != FaultRetry {
@@ -281,6 +282,14 @@ func (c *handleConn) perform(ctx context.Context, op *operation) (err error) {
 
 // runPinned performs op once on the held connection.
 func (c *handleConn) runPinned(ctx context.Context, t *topology, op *operation) error {
+	if c.tx == nil && !c.wrote && !op.onlyReads() {
+		// A read has bound the connection, and reads pass ErrTwoMasters and FenceOldMaster.
+		w := c.h.r.master.begin(ctx, resultConn, op.Query)
+		if _, err := w.on(ctx); err != nil {
+			return err
+		}
+		c.wrote = true
+	}
 	if op.kind == opBegin {
 		ctx = op.track(ctx, c.source)
 	}

@@ -118,6 +118,8 @@ func (p *Conn) limit(ctx context.Context, query string) (time.Duration, error) {
 		return d, nil
 	case t.variable == mysqlTimeout && p.onlyReads(query), statement.DDL(p.c.Dialect, query):
 		return 0, nil // schema migrations run on a connection or in a transaction, and may take long
+	case t.variable == mysqlTimeout && p.c.Timeout > 0:
+		return p.c.Timeout + grace, nil // the session survives if the server ends a SELECT first
 	}
 	return p.c.Timeout, nil
 }

@@ -9,6 +9,7 @@ import (
 	"entgo.io/ent/dialect/sql/sqlgraph"
 	"entgo.io/ent/schema/field"
 	"github.com/jmoiron/sqlx"
+	"github.com/lib/pq"
 	"github.com/stretchr/testify/require"
 	"github.com/uptrace/bun"
 	"github.com/uptrace/bun/dialect/mysqldialect"
@@ -38,7 +39,11 @@ var clients = map[string]func(t *testing.T, db *sql.DB, dialect string) client{
 }
 
 func openGORM(t *testing.T, db *sql.DB, dialect string, prepare bool) *gorm.DB {
-	dialector := gormpostgres.New(gormpostgres.Config{Conn: db})
+	cfg := gormpostgres.Config{Conn: db}
+	if _, ok := db.Driver().(*pq.Driver); ok {
+		cfg.DriverName = "postgres" // or GORM passes arguments that only pgx understands
+	}
+	dialector := gormpostgres.New(cfg)
 	if dialect == "mysql" {
 		dialector = gormmysql.New(gormmysql.Config{Conn: db})
 	}

@@ -124,6 +124,7 @@ func withMigrator(ctx context.Context, db DB, name string, files fs.FS, fn func(
 	m := &migrator{db: db, name: name, unrelated: &file{recorded: map[int]string{}}}
 	m.lock = "nines.migrate." + name // shared with earlier releases
 	_, m.builtin = files.(builtinFS)
+	m.yields = m.builtin
 	if m.dialect, err = dialect.Of(db.DriverName()); err != nil {
 		return err
 	}

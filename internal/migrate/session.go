@@ -20,6 +20,7 @@ type session struct {
 	conn    *sql.Conn
 	lock    string
 
+	yields       bool // it gives up on a table lock after a moment, and tries again later
 	serializable bool // the default isolation level of a MySQL connection
 }
 
@@ -31,10 +32,12 @@ const (
 	duplicateObject    = "42710"
 	duplicateTable     = "42P07"
 	objectInUse        = "55006"
+	lockNotAvailable   = "55P03"
+	deadlockDetected   = "40P01"
 	unsafeEnumValue    = "55P04"
 )
 
-const mysqlDeadlock = 1213
+const mysqlLockTimeout, mysqlDeadlock = 1205, 1213
 
 func hasState(err error, states ...string) bool {
 	var coded interface{ SQLState() string }
@@ -83,7 +86,24 @@ func (s *session) enter(ctx context.Context) (leave func(), err error) {
 	for err == nil && result.Int64 != 1 {
 		err = s.conn.QueryRowContext(ctx, `SELECT GET_LOCK(?, 5)`, s.lock).Scan(&result)
 	}
-	return func() { _ = s.exec(context.WithoutCancel(ctx), `DO RELEASE_LOCK(?)`, s.lock) }, err
+	cleanup := []string{}
+	if err == nil && s.yields { // other sessions queue behind DDL that waits for a table
+		var seconds int
+		if err = s.conn.QueryRowContext(ctx, `SELECT @@SESSION.lock_wait_timeout`).Scan(&seconds); err == nil {
+			cleanup = append(cleanup, fmt.Sprintf(`SET SESSION lock_wait_timeout = %d`, seconds))
+			err = s.exec(ctx, `SET SESSION lock_wait_timeout = 2`)
+		}
+	}
+	leave = func() {
+		for _, query := range cleanup {
+			_ = s.exec(context.WithoutCancel(ctx), query)
+		}
+		_ = s.exec(context.WithoutCancel(ctx), `DO RELEASE_LOCK(?)`, s.lock)
+	}
+	if err != nil && result.Int64 == 1 {
+		leave()
+	}
+	return leave, err
 }
 
 var errBusy = errors.New("another process is migrating")
@@ -92,9 +112,14 @@ var errBusy = errors.New("another process is migrating")
 // busy_timeout may be short, and does not apply while several processes create the journal.
 func (s *session) retry(ctx context.Context, fn func() error) error {
 	var busy error
+	yielded := 0
 	for n := 0; ; n++ {
 		err := fn()
-		if !s.dialect.Busy(err) && !errors.Is(err, errBusy) {
+		delay := backoff.Delay(n, time.Millisecond, 100*time.Millisecond)
+		if s.yields && (hasState(err, lockNotAvailable, deadlockDetected) || s.dialect.HasCode(err, mysqlLockTimeout)) {
+			delay = backoff.Delay(yielded, time.Second, 20*time.Second) // each try stalls the table
+			yielded++
+		} else if !s.dialect.Busy(err) && !errors.Is(err, errBusy) {
 			if err != nil && busy != nil && ctx.Err() != nil {
 				return fmt.Errorf("%w: %w", err, busy)
 			}
@@ -102,7 +127,7 @@ func (s *session) retry(ctx context.Context, fn func() error) error {
 		}
 		busy = err
 		select {
-		case <-time.After(backoff.Delay(n, time.Millisecond, 100*time.Millisecond)):
+		case <-time.After(delay):
 		case <-ctx.Done():
 			return fmt.Errorf("%w: %w", ctx.Err(), busy)
 		}

@@ -1,11 +1,12 @@
 package jobs
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"maps"
+	"math"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/nines-go/nines/jobs/internal/store"
@@ -13,69 +14,117 @@ import (
 
 const claimBatch = 500
 
-func (r *Runner) claim(ctx context.Context, queue string, kinds []string, limit int) ([]store.Claimed, error) {
-	return r.store.Claim(ctx, store.Claimer{Owner: r.id, Node: r.nodeName()}, queue, kinds, limit, r.cfg.ClusterLimits[queue])
+// claimer is the state of the claim loop, or of a Step.
+type claimer struct {
+	hard   context.Context // the parent of the workers' contexts, which outlives the loop
+	start  func(context.Context, *execution)
+	queues []string
+	kinds  []store.Kind
+
+	throttled map[string]throttle // queues whose rate limits are used up
+	unsure    bool                // the last claim failed, but the database may have made it
+	nextLost  time.Time           // when to look for such claims in any case
+	isolation
 }
 
-// claimer returns the step of the claim loop. hard is Run's context: it outlives the loop, so that running jobs do.
-func (r *Runner) claimer(hard context.Context, work *sync.WaitGroup) func(ctx context.Context) (time.Duration, error) {
+// throttle is the wait that a queue's rate limit asked for.
+type throttle struct {
+	rules store.Rules
+	since time.Time
+	wait  time.Duration
+}
+
+func (t throttle) left() time.Duration { return t.wait - time.Since(t.since) }
+
+func (r *Runner) newClaimer(hard context.Context, start func(context.Context, *execution)) *claimer {
 	queues, kinds := r.serves()
-	var nextDue, nextLost time.Time // when to look for jobs that have become due, and for claims whose answer was lost
-	unsure := false                 // the last claim failed: the database may have made it all the same
-	return func(ctx context.Context) (time.Duration, error) {
-		if r.backlog.Load() && r.crowded() {
-			pause(ctx, time.Millisecond) // several attempts that end together make one claim
-		}
-		if unsure || !time.Now().Before(nextLost) {
-			if err := r.returnLost(ctx); err != nil {
-				return 0, err
-			}
-			unsure, nextLost = false, time.Now().Add(r.times.lease)
-		}
-		if r.dueChanged.Swap(false) || !time.Now().Before(nextDue) {
-			wait, err := r.promote(ctx)
-			if err != nil {
-				r.dueChanged.Store(true)
-				return 0, err
-			}
-			nextDue = time.Now().Add(min(wait, 10*r.cfg.Poll)) // the database's clock may be set
-		}
-		losses, holds := r.lease()
-		if !holds {
-			return r.times.beat, nil // the next heartbeat that is taken wakes this loop
-		}
-		again, left := false, false
-		for _, queue := range queues {
-			free := r.room(queue)
-			if free == 0 {
-				left = true
-				continue
-			}
-			limit := min(free, claimBatch)
-			// Once begun a claim is carried through a Shutdown: what it took would have no one to give it back.
-			claimCtx, stop := context.WithTimeout(hard, r.times.answer)
-			got, err := r.claim(claimCtx, queue, kinds, limit)
-			stop()
-			if err != nil {
-				unsure = true
-				return 0, err
-			}
-			for _, c := range got {
-				e, ctx := r.begin(hard, queue, c, losses)
-				work.Go(func() { r.perform(ctx, e, c) })
-			}
-			if len(got) == limit {
-				again = again || free > limit
-				left = true
-			}
-			left = left || r.cfg.ClusterLimits[queue] > 0
-		}
-		r.backlog.Store(left)
-		if again {
-			return 0, nil
-		}
-		return min(r.cfg.Poll, max(time.Until(nextDue), time.Millisecond)), nil
+	c := &claimer{hard: hard, start: start, queues: queues, throttled: map[string]throttle{}}
+	for _, kind := range kinds {
+		most := min(r.workers[kind].opts.MaxAttempts, math.MaxInt32)
+		c.kinds = append(c.kinds, store.Kind{Name: kind, MaxAttempts: most})
 	}
+	return c
+}
+
+// openQueues returns the queues that have free workers and whose rules may allow a claim.
+func (r *Runner) openQueues(c *claimer) (open []string) {
+	rules := r.promoter.queueRules()
+	for _, queue := range c.queues {
+		t, throttled := c.throttled[queue]
+		throttled = throttled && t.rules == rules[queue] && t.left() > 0 && time.Since(t.since) < r.cfg.Poll
+		if !throttled && !rules[queue].Paused && r.room(queue) > 0 {
+			open = append(open, queue)
+		}
+	}
+	return open
+}
+
+// claim claims and starts up to limit jobs of a queue, or the given suspect.
+func (r *Runner) claim(c *claimer, queue string, limit int, suspect *store.Suspect) (int, error) {
+	rules := r.promoter.queueRules()[queue]
+	r.mu.Lock()
+	losses, foreign := r.lease.losses, r.snapshot.foreign
+	r.mu.Unlock()
+	// Shutdown does not interrupt a claim, whose jobs would be left without a worker.
+	ctx, cancel := context.WithTimeout(c.hard, r.times.answer)
+	jobs, wait, err := r.store.Claim(ctx, store.Claim{
+		Owner: r.id, Node: r.nodeName(), Queue: queue, Kinds: c.kinds, Limit: limit, Suspect: suspect,
+		ClusterLimit: r.cfg.ClusterLimits[queue], RateLimited: rules.RateMax > 0,
+		OwnKindsOnly: foreign != nil && foreign[queue] < claimBatch,
+	})
+	cancel()
+	c.unsure = err != nil
+	if delete(c.throttled, queue); wait > 0 {
+		c.throttled[queue] = throttle{rules, time.Now(), wait}
+	}
+	for i := range jobs {
+		c.start(r.begin(c.hard, queue, &jobs[i], losses))
+	}
+	return len(jobs), err
+}
+
+// claimRound is one round of the claim loop. It returns the time until the next.
+func (r *Runner) claimRound(ctx context.Context, c *claimer) (time.Duration, error) {
+	if r.backlog.Load() && r.crowded() {
+		pause(ctx, time.Millisecond) // attempts that end together share one claim
+	}
+	if c.unsure || !time.Now().Before(c.nextLost) {
+		if err := r.returnLost(ctx); err != nil {
+			return 0, err
+		}
+		c.unsure, c.nextLost = false, time.Now().Add(r.times.lease)
+	}
+	if !time.Now().Before(r.currentLease().until) {
+		return r.times.beat, nil // the next accepted heartbeat wakes the loop
+	}
+	if wait, err := r.isolate(ctx, c); wait || err != nil {
+		return isolationPoll, err
+	}
+	r.backlog.Store(true) // until the result is known, so that no free worker is missed
+	wait, total := r.cfg.Poll, 0
+	backlog := slices.ContainsFunc(c.queues, func(queue string) bool { return r.room(queue) == 0 })
+	began := time.Now()
+	for _, queue := range r.openQueues(c) {
+		free := r.room(queue)
+		n, err := r.claim(c, queue, min(free, claimBatch), nil)
+		if total += n; err != nil {
+			return 0, err
+		}
+		if n == claimBatch && free > n {
+			wait = 0
+		}
+		backlog = backlog || n == min(free, claimBatch) || r.cfg.ClusterLimits[queue] > 0
+	}
+	r.backlog.Store(backlog)
+	for _, t := range c.throttled {
+		if t.wait > began.Sub(t.since) {
+			wait = min(wait, t.left())
+		}
+	}
+	if next := c.resumed(total > 0); r.promoter.suspects.Load() {
+		wait = min(wait, max(next, time.Millisecond))
+	}
+	return wait, nil
 }
 
 // serves returns the queues and kinds that this process works on.
@@ -122,73 +171,42 @@ func (r *Runner) crowded() bool {
 	return true
 }
 
-// begin makes a claimed job a running attempt. losses is from before the claim: when the lease was lost since, the job may be someone else's already,
-// and nobody would end this attempt any more.
-func (r *Runner) begin(hard context.Context, queue string, c store.Claimed, losses int) (*execution, context.Context) {
+// begin registers the attempt of a claimed job. losses was read before the claim: if the lease has
+// been lost since, the job may belong to another node.
+func (r *Runner) begin(hard context.Context, queue string, c *store.Claimed, losses int) (context.Context, *execution) {
 	w := r.workers[c.Kind]
 	ctx, cancel := context.WithCancelCause(hard)
 	e := &execution{
-		r: r, w: w, id: c.ID, attempt: c.Attempt, uncounted: c.Uncounted, max: int(c.MaxAttempts), queue: queue, kind: c.Kind,
-		schedule: c.Schedule, limitKey: c.LimitKey, dueUS: c.DueUS, errors: c.Errors, position: c.Position, args: c.Args,
-		began: time.Now(), delay: time.Duration(max(c.Now-c.RunUS, 0)) * time.Microsecond, cancel: cancel,
-	}
-	if e.max == 0 {
-		e.max = w.opts.MaxAttempts
+		r: r, w: w, id: c.ID, attempt: c.Attempt, uncounted: c.Uncounted, queue: queue, kind: c.Kind,
+		max: cmp.Or(int(c.MaxAttempts), w.opts.MaxAttempts), suspicion: suspicionOf(int(c.Crashes)),
+		schedule: c.Schedule, limitKey: c.LimitKey, orderKey: c.OrderKey, dueUS: c.DueUS,
+		errors: c.Errors, position: c.Position, args: c.Args, metadata: c.Metadata,
+		late:  c.Attempt == 1 && c.DeadlineUS > 0 && c.Now > c.DeadlineUS,
+		began: time.Now(), delay: time.Duration(max(c.Now-c.RunUS, 0)) * time.Microsecond,
+		cancel: cancel, ctxErr: ctx.Err,
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	if earlier := r.running[e.id]; earlier != nil {
+		earlier.cancel(ErrStale)
+	}
 	r.running[e.id] = e
 	r.busy[queue]++
-	if r.leases.losses != losses {
+	if r.lease.losses != losses {
 		cancel(errLease)
 	}
-	return e, ctx
+	return ctx, e
 }
 
-// perform runs the attempt, unless it is too late for it or not wanted here.
-func (r *Runner) perform(ctx context.Context, e *execution, c store.Claimed) {
+// perform runs an attempt, unless it is stale or has missed its StartDeadline.
+func (r *Runner) perform(ctx context.Context, e *execution) {
 	defer e.cancel(nil)
-	if cause := context.Cause(ctx); errors.Is(cause, ErrStale) {
-		r.done(result{e: e, outcome: store.OutPending, err: cause})
-		return
-	}
-	if e.attempt-e.uncounted == 1 && c.DeadlineUS > 0 && c.Now > c.DeadlineUS {
+	switch cause := context.Cause(ctx); {
+	case e.late:
 		r.done(result{e: e, outcome: store.OutSkipped, err: errDeadline})
-		return
+	case errors.Is(cause, ErrStale):
+		r.done(result{e: e, outcome: store.OutPending, err: cause})
+	default:
+		r.execute(ctx, e)
 	}
-	r.execute(ctx, e)
-}
-
-// promote makes jobs available whose time has come by the database's clock, and returns how long it is until the next one. A job that is
-// held waits until no older one of its schedule is left.
-func (r *Runner) promote(ctx context.Context) (time.Duration, error) {
-	due, now, err := r.store.NextDue(ctx, true)
-	if err != nil {
-		return 0, err
-	}
-	if due > now {
-		return between(now, due), nil
-	}
-	n, err := r.store.Promote(ctx)
-	if err != nil || len(n) == 500 {
-		return 0, err
-	}
-	// With many jobs that wait for their keys the look takes long: then it is seldom.
-	if began := time.Now(); !began.Before(r.limitsAfter) {
-		more, err := r.letWaiting(ctx)
-		if err != nil || more {
-			return 0, err
-		}
-		r.limitsAfter = time.Now().Add(20 * time.Since(began))
-	}
-	due, now, err = r.store.NextDue(ctx, false)
-	return min(between(now, due), r.cfg.Poll), err
-}
-
-// between is the time from now to due, both in microseconds: 0 for what is past, and a minute at most.
-func between(now, due int64) time.Duration {
-	if due <= now {
-		return 0
-	}
-	return time.Duration(min(due-now, time.Minute.Microseconds())) * time.Microsecond
 }

@@ -229,6 +229,8 @@ func testZombie(t *testing.T, b *bench, completing bool) {
 	w := &town{}
 	a := b.runner(func(cfg *jobs.Config) { cfg.Cluster = w.join("a") })
 	c := b.runner(func(cfg *jobs.Config) { cfg.Cluster = w.join("c") })
+	a.Pulse(time.Hour) // it is stalled, and does not refute the report
+	a.Beat(time.Hour)
 	work := open(t, b.driver, b.dsn)
 	stuck, release := make(chan struct{}), make(chan struct{})
 	var stale, noted error

@@ -28,6 +28,13 @@ type EnqueueOptions struct {
 	LimitKey string
 	// LimitMax is the limit of LimitKey, 1 to 1,000,000; 0 is 1. Jobs of one key with different limits each heed their own.
 	LimitMax int
+	// OrderKey makes the jobs with this key, of any kind and queue, run one at a time in the order in
+	// which they were enqueued. A job holds up the later ones while it waits for its RunAt, its
+	// dependencies or a retry. The next one starts when it has ended, whatever the outcome. The key
+	// has at most 128 bytes.
+	OrderKey string
+	// After makes the job wait until other jobs have succeeded; see [After].
+	After Dependencies
 }
 
 // Before and after these a RunAt is a mistake: an unset column, seconds taken for milliseconds. Microseconds beyond them do not fit into a Duration.
@@ -78,10 +85,13 @@ func prepare(args Args, opts *EnqueueOptions) (insertion, error) {
 	if p := in.opts.Priority; p < -1_000_000 || p > 1_000_000 {
 		bad("EnqueueOptions.Priority is %d: use -1,000,000 to 1,000,000", p)
 	}
-	for _, k := range []struct{ field, key string }{{"UniqueKey", in.opts.UniqueKey}, {"LimitKey", in.opts.LimitKey}} {
+	for _, k := range []struct{ field, key string }{{"UniqueKey", in.opts.UniqueKey}, {"LimitKey", in.opts.LimitKey}, {"OrderKey", in.opts.OrderKey}} {
 		if len(k.key) > maxName || cutText(k.key, maxName) != k.key {
 			bad("EnqueueOptions.%s %q: use at most %d bytes of text, or its hash", k.field, k.key, maxName)
 		}
+	}
+	if err := in.opts.After.validate(); err != nil {
+		bad("EnqueueOptions.After %w", err)
 	}
 	if n := in.opts.MaxAttempts; n < 0 || n > maxCount {
 		bad("EnqueueOptions.MaxAttempts is %d: use 1 to 1,000,000, or 0 for the worker's", n)
@@ -102,6 +112,7 @@ func (in insertion) row() store.NewJob {
 	j := store.NewJob{
 		Kind: in.kind, Args: in.args, Queue: o.Queue, UniqueKey: o.UniqueKey, LimitKey: o.LimitKey,
 		Priority: o.Priority, MaxAttempts: o.MaxAttempts, LimitMax: o.LimitMax,
+		OrderKey: o.OrderKey, After: o.After.list(),
 	}
 	if !o.RunAt.IsZero() {
 		j.RunUS = o.RunAt.UnixMicro()
@@ -134,14 +145,23 @@ func (r *Runner) Enqueue(ctx context.Context, args Args, opts *EnqueueOptions) (
 	return id, nil
 }
 
-// enqueued tells those who may run a job that it is there.
+// enqueued wakes the nodes that may run a new job.
 func (r *Runner) enqueued(ctx context.Context, in insertion) {
-	if in.opts.LimitKey != "" && in.opts.RunAt.IsZero() {
-		if _, err := r.letThrough(ctx, []store.LimitKey{{Kind: in.kind, Key: in.opts.LimitKey}}); err == nil {
-			return // others need not look for what is free
+	switch o := in.opts; {
+	case o.After != Dependencies{} || !o.RunAt.IsZero():
+	case o.OrderKey != "":
+		if r.admit(ctx, nil, []string{o.OrderKey}) == nil {
+			return
 		}
+	case o.LimitKey != "":
+		if r.admit(ctx, []store.LimitKey{{Kind: in.kind, Key: o.LimitKey}}, nil) == nil {
+			return
+		}
+	default:
+		r.wake(topicWake)
+		return
 	}
-	r.wake(wakeFor(in.opts))
+	r.wake(topicDue)
 }
 
 // EnqueueTx inserts a job in the caller's transaction: it exists if that commits. A database or connection is refused without a query.
@@ -165,13 +185,6 @@ func (r *Runner) EnqueueTx(ctx context.Context, tx Tx, args Args, opts *EnqueueO
 		err = fmt.Errorf("jobs: enqueue %q: %w", in.kind, err)
 	}
 	return id, err
-}
-
-func wakeFor(o EnqueueOptions) string {
-	if o.RunAt.IsZero() && o.LimitKey == "" {
-		return topicWake
-	}
-	return topicDue
 }
 
 // EnqueueMany inserts jobs in one transaction, all or none, and returns how many. A unique key can name one job only: it is refused with

@@ -22,6 +22,9 @@ var (
 	// ErrUnknownOutcome is returned by Enqueue, EnqueueMany, Retry and RunNow when the connection ended, or ctx did, before the database had answered: the job
 	// may be there or not. With a UniqueKey it is safe to enqueue it again.
 	ErrUnknownOutcome = store.ErrUnknownOutcome
+	// ErrOldWorkers is returned by PauseQueue and SetRateLimit on MySQL and MariaDB while a node of
+	// the first release runs jobs. Nothing has changed; call again once those nodes are upgraded.
+	ErrOldWorkers = store.ErrOldWorkers
 	// ErrCancelled is the cause of a worker's context after Cancel.
 	ErrCancelled = errors.New("jobs: cancelled on request")
 	// ErrShutdown is the cause of a worker's context when Shutdown's patience ended; the job goes back uncounted.
@@ -59,11 +62,3 @@ func orUnknown(err error) error {
 	}
 	return err
 }
-
-// panicError is a worker's panic, kept with its stack.
-type panicError struct {
-	value any
-	stack []byte
-}
-
-func (p *panicError) Error() string { return fmt.Sprintf("panic: %v\n%s", p.value, p.stack) }

@@ -33,10 +33,27 @@ func (r *Runner) ID() string { return r.id }
 // Q finishes a statement for r's database.
 func (r *Runner) Q(query string) string { return r.store.Expand(query) }
 
-func (r *Runner) ClaimSQL() string { return r.store.ClaimSQL() }
+// ClaimSQL returns the first statement of a claim of the given kinds.
+func (r *Runner) ClaimSQL(kinds ...string) (string, []any) {
+	c := store.Claim{Owner: "me", Queue: defaultQueue, Limit: 100}
+	for _, kind := range kinds {
+		c.Kinds = append(c.Kinds, store.Kind{Name: kind})
+	}
+	query, args := r.store.ClaimSQL(c)
+	return r.Q(query), args
+}
 
-// CompleteSQL is the statement that records successes on PostgreSQL.
-func (r *Runner) CompleteSQL() string { return store.CompleteSQL }
+// Store returns r's store.
+func (r *Runner) Store() *store.Store { return r.store }
+
+// Pulse sets the time between the heartbeats of a busy cluster member.
+func (r *Runner) Pulse(d time.Duration) { r.times.pulse = d }
+
+// StuckAfter sets how long a worker may outlast its context.
+func (r *Runner) StuckAfter(d time.Duration) { r.times.stuck = d }
+
+// JudgeCrash returns the verdicts on the jobs of a dead process.
+var JudgeCrash = judgeCrash
 
 // Tick inserts what is due.
 func (r *Runner) Tick(ctx context.Context) (time.Duration, error) { return r.tick(ctx) }

@@ -29,6 +29,9 @@ type result struct {
 
 // done hands a result to the finisher and makes room for another attempt. The attempt stays in running until it is recorded.
 func (r *Runner) done(res result) {
+	res.e.mu.Lock() // Progress starts no write after this
+	res.e.returned.Store(true)
+	res.e.mu.Unlock()
 	r.results <- res
 	r.mu.Lock()
 	r.busy[res.e.queue]--
@@ -63,20 +66,28 @@ func (r *Runner) record(hard context.Context, batch []result) {
 	slices.SortFunc(batch, func(a, b result) int { return cmp.Compare(a.e.id, b.e.id) })
 	var plain, others []result
 	for _, res := range batch {
-		if res.outcome == store.OutSucceeded && !res.e.completing.Load() && res.e.result() == "" {
+		if res.outcome == store.OutSucceeded && res.e.result() == "" && res.e.latestProgress() == nil {
 			plain = append(plain, res)
 		} else {
 			others = append(others, res)
 		}
 	}
-	var taken map[int64]bool
-	r.persist(hard, "record results", func(ctx context.Context) (err error) {
-		taken, err = r.complete(ctx, plain)
+	attempts := make([]store.Attempt, len(plain))
+	for i, res := range plain {
+		attempts[i] = res.e.fence()
+	}
+	unrecorded := attempts
+	r.persist(hard, "record results", func(ctx context.Context) error {
+		stale, err := r.store.Complete(ctx, attempts)
+		if err == nil {
+			unrecorded = stale
+		}
 		return err
 	})
 	outcomes := r.recordOthers(hard, others)
 	waiting, shared := false, false
 	var keys []store.LimitKey
+	var orderKeys []string
 	settle := func(res result, outcome string) {
 		e := res.e
 		r.forget(e)
@@ -85,11 +96,14 @@ func (r *Runner) record(hard context.Context, batch []result) {
 		if e.limitKey != "" && outcome != store.OutPending {
 			keys = append(keys, store.LimitKey{Kind: e.kind, Key: e.limitKey})
 		}
+		if e.orderKey != "" {
+			orderKeys = append(orderKeys, e.orderKey)
+		}
 		r.report(res, outcome)
 	}
 	for _, res := range plain {
 		outcome := ""
-		if taken[res.e.id] {
+		if !slices.Contains(unrecorded, res.e.fence()) {
 			outcome = store.OutSucceeded
 		}
 		settle(res, outcome)
@@ -97,17 +111,18 @@ func (r *Runner) record(hard context.Context, batch []result) {
 	for i, res := range others {
 		settle(res, outcomes[i])
 	}
-	if len(keys) > 0 && hard.Err() == nil {
+	if len(keys)+len(orderKeys) > 0 && hard.Err() == nil {
 		ctx, stop := context.WithTimeout(context.WithoutCancel(hard), 10*time.Second)
-		if _, err := r.letThrough(ctx, keys); err != nil {
-			r.fault("let the next of a key through", err) // the claim loop looks again
+		if err := r.admit(ctx, keys, orderKeys); err != nil {
+			r.fault("admit the next jobs of their keys", err)
 			waiting = true
 		}
 		stop()
 	}
 	if waiting { // a held slot may go on, a retry may be due sooner than anything before
-		r.dueChanged.Store(true)
-		kick(r.kickClaim)
+		r.wakeHere(topicDue)
+	} else if r.promoter.dependents.Load() {
+		kick(r.kickPromote)
 	}
 	if shared { // a place that another node may have use for
 		r.broadcast(topicWake)
@@ -139,20 +154,6 @@ func (r *Runner) persist(hard context.Context, what string, fn func(ctx context.
 			return
 		}
 	}
-}
-
-// complete makes attempts succeed that are still this process's, and returns which were. batch is in the order of ids.
-func (r *Runner) complete(ctx context.Context, batch []result) (map[int64]bool, error) {
-	taken := make(map[int64]bool, len(batch))
-	attempts := make([]store.Attempt, len(batch))
-	for i, res := range batch {
-		attempts[i] = res.e.fence()
-	}
-	done, err := r.store.Complete(ctx, attempts)
-	for _, id := range done {
-		taken[id] = true
-	}
-	return taken, err
 }
 
 // refusals is how often the database may refuse a result while it takes another write of the same row, before the result is given up.
@@ -212,6 +213,9 @@ func (res result) refuse(err error) result {
 	}
 	res.err = fmt.Errorf("the database refuses the result of the attempt: %s", strconv.QuoteToASCII(cutText(err.Error(), 1000)))
 	res.e.errors = ""
+	res.e.mu.Lock()
+	defer res.e.mu.Unlock()
+	res.e.progress.latest = nil
 	return res
 }
 
@@ -237,6 +241,11 @@ func (r *Runner) recordEach(ctx context.Context, batch []result, outcomes []stri
 // recordOne records one result by compare-and-set and returns the outcome that the row has now; "" when the attempt was taken away.
 func (r *Runner) recordOne(ctx context.Context, on *store.Store, res result) (string, error) {
 	e := res.e
+	if p := e.latestProgress(); p != nil {
+		if err := on.KeepProgress(ctx, e.fence(), *p); err != nil {
+			return "", err
+		}
+	}
 	if e.completing.Load() {
 		done, err := on.Completed(ctx, e.fence())
 		if err != nil {
@@ -244,12 +253,6 @@ func (r *Runner) recordOne(ctx context.Context, on *store.Store, res result) (st
 		}
 		if done {
 			return store.OutSucceeded, nil
-		}
-		if res.outcome == store.OutSucceeded { // said so, but the transaction did not commit
-			res.outcome, res.pause = store.OutRetryable, backoff.Delay(0, e.w.opts.Backoff, maxBackoff)
-			if int(e.attempt-e.uncounted) >= e.max {
-				res.outcome = store.OutFailed
-			}
 		}
 	}
 	text := ""

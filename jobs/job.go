@@ -28,13 +28,6 @@ type Job[A Args] struct {
 	e *execution
 }
 
-// Progress records how far the attempt is, 0 to 100, and a note of at most 1,000 bytes, for List. It is one statement on the database:
-// call it as often as people look. ErrStale when the attempt is over.
-func (j *Job[A]) Progress(ctx context.Context, percent int, note string) error {
-	ok, err := j.e.r.store.SaveProgress(ctx, j.e.fence(), min(max(percent, 0), 100), cutText(note, 1000))
-	return j.e.writeError("progress", ok, err)
-}
-
 // Resume reads into position, a pointer, what Save or SaveTx kept last, in this attempt or an earlier one, and reports whether there was
 // anything. A worker that goes on from there loses no more than one piece of its work to a crash, a deploy or an error.
 func (j *Job[A]) Resume(position any) (bool, error) {
@@ -53,7 +46,16 @@ func (j *Job[A]) Resume(position any) (bool, error) {
 // Save keeps a position for Resume, as JSON of at most 64 KiB, beside the work done so far: after a crash between the two the last piece
 // is done again. ErrStale when the attempt is over: stop.
 func (j *Job[A]) Save(ctx context.Context, position any) error {
-	return j.e.save(ctx, j.e.r.store, position)
+	if !j.e.savedInTx.Load() && !j.e.completing.Load() {
+		return j.e.save(ctx, j.e.r.store, position)
+	}
+	bounded, cancel := context.WithTimeout(ctx, j.e.r.times.overdue())
+	defer cancel()
+	err := j.e.save(bounded, j.e.r.store, position)
+	if err != nil && ctx.Err() == nil && bounded.Err() != nil {
+		err = fmt.Errorf("%w: end the transaction of SaveTx or CompleteTx before calling Save", err)
+	}
+	return err
 }
 
 // SaveTx keeps a position in the caller's transaction, with the piece of work that it stands for: each piece takes effect once, however
@@ -63,6 +65,7 @@ func (j *Job[A]) SaveTx(ctx context.Context, tx Tx, position any) error {
 	if err := checkTx(tx); err != nil {
 		return err
 	}
+	j.e.savedInTx.Store(true)
 	return j.e.save(ctx, j.e.r.store.With(tx), position)
 }
 

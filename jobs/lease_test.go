@@ -2,10 +2,6 @@ package jobs_test
 
 import (
 	"context"
-	"database/sql"
-	"errors"
-	"strings"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -14,28 +10,6 @@ import (
 	"github.com/nines-go/nines/jobs"
 )
 
-// heartless is a database that refuses heartbeats, and nothing else, when it is told to.
-type heartless struct {
-	jobs.DB
-	refuses atomic.Bool
-	last    atomic.Int64 // when the last heartbeat was sent that was taken
-}
-
-func (h *heartless) ExecContext(ctx context.Context, query string, args ...any) (sql.Result, error) {
-	if !strings.Contains(query, "beat=beat+1") {
-		return h.DB.ExecContext(ctx, query, args...)
-	}
-	if h.refuses.Load() {
-		return nil, errors.New("refused")
-	}
-	sent := time.Now()
-	res, err := h.DB.ExecContext(ctx, query, args...)
-	if err == nil {
-		h.last.Store(sent.UnixNano())
-	}
-	return res, err
-}
-
 // TestLeaseLapses: a node whose heartbeats are not taken ends its own jobs before others may take them. On a machine that
 // stands still it takes a longer lease to see that.
 func TestLeaseLapses(t *testing.T) {
@@ -43,7 +17,7 @@ func TestLeaseLapses(t *testing.T) {
 		var took, leases []time.Duration
 		for lease := 2 * time.Second; lease < time.Minute; lease *= 2 {
 			b.db()
-			db := &heartless{DB: open(t, b.driver, b.dsn)}
+			db := open(t, b.driver, b.dsn)
 			r, err := jobs.New(jobs.Config{DB: db, Poll: 20 * time.Millisecond, NoScheduler: true, Logger: logger(t)})
 			require.NoError(t, err)
 			r.Hasten(lease)
@@ -58,14 +32,16 @@ func TestLeaseLapses(t *testing.T) {
 			id, err := r.Enqueue(t.Context(), note{}, nil)
 			require.NoError(t, err)
 			<-running
-			db.refuses.Store(true)
+			b.exec(`ALTER TABLE nines_job_nodes RENAME COLUMN seen_us TO last_us`) // heartbeats fail
+			last := time.UnixMicro(b.number(`SELECT max(last_us) FROM nines_job_nodes`))
 			select {
 			case err := <-ended:
 				require.ErrorIs(t, err, jobs.ErrStale)
 			case <-time.After(patience):
 				t.Fatal("its context does not end")
 			}
-			took = append(took, time.Since(time.Unix(0, db.last.Load())))
+			took = append(took, time.Since(last))
+			b.exec(`ALTER TABLE nines_job_nodes RENAME COLUMN last_us TO seen_us`)
 			require.NoError(t, r.Cancel(t.Context(), id))
 			stop()
 			leases = append(leases, lease)

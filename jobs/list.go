@@ -44,6 +44,10 @@ type Info struct {
 	Slot     time.Time
 	// UniqueKey and LimitKey are as in EnqueueOptions.
 	UniqueKey, LimitKey string
+	// OrderKey is as in EnqueueOptions.
+	OrderKey string
+	// After lists the dependencies until all of them have succeeded.
+	After []int64
 	// Args is the input, as JSON.
 	Args string
 	// Progress is in percent, with the worker's Note.
@@ -76,6 +80,7 @@ func infoOf(j store.Job) Info {
 		Attempt: j.Attempt, MaxAttempts: j.MaxAttempts, Node: j.Node, Schedule: j.Schedule,
 		UniqueKey: j.UniqueKey, LimitKey: j.LimitKey, Args: j.Args, Progress: j.Progress, Note: j.Note,
 		Error: j.Error, Output: j.Output, Position: j.Position, Errors: parseHistory(j.Errors),
+		OrderKey: j.OrderKey, After: store.ParseIDs(j.After),
 		Slot: instant(j.DueUS), Created: instant(j.CreatedUS), RunAt: instant(j.RunUS),
 		Started: instant(j.StartedUS), Finished: instant(j.DoneUS),
 	}

@@ -26,15 +26,19 @@ func TestPlansWithHistory(t *testing.T) {
 	fill(1, 5_000)
 	fill(2, 100)
 	b.exec(`INSERT INTO nines_job_nodes (id, node, host, beat, seen_us, scheduling, working) VALUES ('me','','',1,0,0,1)`)
+	claim, _ := r.ClaimSQL("note")
+	merge, _ := r.ClaimSQL("absent", "missing")
+	complete, _ := r.Store().CompleteSQL("me", 1, []int64{35001, 35002})
 	for name, q := range map[string]struct {
 		sql  string
 		args []any
 	}{
-		"claim":    {r.ClaimSQL(), []any{"default", "note", 100, "me", "", "me"}},
-		"complete": {r.Q(r.CompleteSQL()), []any{"{35001,35002}", "{1,1}", "me"}},
-		"record":   {r.Q(`UPDATE nines_jobs SET state=3 WHERE id=? AND attempt=? AND owner=? AND state+0=2`), []any{35003, 1, "me"}},
-		"cancels":  {r.Q(`SELECT id FROM nines_jobs WHERE {owner}=? AND cancel=1`), []any{"me"}},
-		"promote":  {r.Q(`SELECT COALESCE(min({waits_us}),0) FROM nines_jobs WHERE {waits}`), nil},
+		"claim":       {claim, nil},
+		"other kinds": {merge, nil},
+		"complete":    {r.Q(complete), nil},
+		"record":      {r.Q(`UPDATE nines_jobs SET state=3 WHERE id=? AND attempt=? AND owner=? AND state+0=2`), []any{35003, 1, "me"}},
+		"cancels":     {r.Q(`SELECT id FROM nines_jobs WHERE {owner}=? AND cancel=1`), []any{"me"}},
+		"promote":     {r.Q(`SELECT COALESCE(min({waits_us}),0) FROM nines_jobs WHERE {held}={no_hold}`), nil},
 	} {
 		plan, err := b.db().Query("EXPLAIN (ANALYZE, BUFFERS, COSTS OFF, TIMING OFF) "+q.sql, q.args...)
 		require.NoError(t, err)

@@ -25,7 +25,20 @@ type times struct {
 	watch  time.Duration // between two looks at the nodes and at cancel requests
 	answer time.Duration // how long the database may take for one round of a loop
 	prune  time.Duration
+
+	pulse   time.Duration // between two heartbeats of a cluster member that runs jobs
+	isolate time.Duration // how long a job keeps a suspect from starting, and the reverse
+	stuck   time.Duration // how long a worker may take to return after its context has ended
 }
+
+var defaultTimes = times{
+	beat: 3 * time.Second, lease: 15 * time.Second, margin: 2 * time.Second, watch: time.Second,
+	answer: 20 * time.Second, prune: 30 * time.Second,
+	pulse: 200 * time.Millisecond, isolate: 3 * time.Second, stuck: 3 * time.Second,
+}
+
+// overdue is the time after which a live node that can reach the database has sent a heartbeat.
+func (t times) overdue() time.Duration { return t.beat + t.margin }
 
 // Runner schedules, keeps and runs jobs. Make it with New, add workers and schedules, then Run it. It is safe for concurrent use.
 type Runner struct {
@@ -41,18 +54,20 @@ type Runner struct {
 	hurryOnce sync.Once
 	results   chan result
 
-	kickClaim, kickTick, kickBeat, kickWatch, kickRegister, kickWake chan struct{}
+	kickClaim, kickPromote, kickStats, kickTick, kickBeat, kickWatch, kickRegister, kickWake chan struct{}
 
 	migrated   atomic.Bool
 	scheduling atomic.Bool // this process is in the scheduler's loop
-	dueChanged atomic.Bool // a job was put off: look again when the next one is due
 	apart      atomic.Bool // the last tick failed: each schedule by itself
 	backlog    atomic.Bool // the last claim left work behind for want of room
 	failing    atomic.Pointer[error]
 	counters   counters
 
 	steps
-	limitsAfter time.Time // the claim loop's: when it may look for jobs that wait for their keys
+	promoter       promoter
+	observer       observer
+	reserved       *store.Reserved // for heartbeats
+	progressWrites sync.WaitGroup
 
 	mu        sync.Mutex
 	workers   map[string]*worker
@@ -62,7 +77,7 @@ type Runner struct {
 	busy      map[string]int                            // attempts by queue, from the claim until the result is with the finisher
 	snapshot  snapshot
 	wakes     wakes
-	leases    leases
+	lease     lease
 }
 
 // New checks the configuration. It touches neither the database nor the cluster.
@@ -73,7 +88,7 @@ func New(cfg Config) (*Runner, error) {
 	}
 	r := &Runner{
 		cfg: cfg, store: store.New(cfg.DB, d), id: rand.Text(), log: cfg.Logger,
-		times:     times{beat: 3 * time.Second, lease: 15 * time.Second, margin: 2 * time.Second, watch: time.Second, answer: 20 * time.Second, prune: 30 * time.Second},
+		times:     defaultTimes,
 		hurry:     make(chan struct{}),
 		results:   make(chan result, 1024),
 		workers:   map[string]*worker{},
@@ -81,11 +96,11 @@ func New(cfg Config) (*Runner, error) {
 		asks:      map[string]func(ctx context.Context) bool{},
 		busy:      map[string]int{},
 	}
-	for _, c := range []*chan struct{}{&r.kickClaim, &r.kickTick, &r.kickBeat, &r.kickWatch, &r.kickRegister, &r.kickWake} {
+	for _, c := range []*chan struct{}{&r.kickClaim, &r.kickPromote, &r.kickStats, &r.kickTick, &r.kickBeat, &r.kickWatch, &r.kickRegister, &r.kickWake} {
 		*c = make(chan struct{}, 1)
 	}
 	r.host, _ = os.Hostname()
-	r.watchStep, r.stepping = r.watcher(), make(chan struct{}, 1)
+	r.reserved, r.stepping = r.store.Reserved(), make(chan struct{}, 1)
 	return r, nil
 }
 
@@ -138,25 +153,25 @@ func (r *Runner) Run(ctx context.Context) error {
 	var makers, work, keepers sync.WaitGroup
 	keep, stopKeeping := context.WithCancel(context.WithoutCancel(ctx))
 	defer stopKeeping()
-	registered := make(chan struct{})
-	keepers.Go(func() { r.beats(keep, registered) })
-	keepers.Go(func() { r.loop(keep, "watch nodes", r.kickWatch, r.watchStep) })
+	keepers.Go(func() { r.beatLoop(keep, false) })
+	keepers.Go(func() { r.loop(keep, "watch nodes", r.kickWatch, r.watch) })
+	keepers.Go(func() { r.statsLoop(keep) })
 	keepers.Go(func() { r.wakeLoop(keep) })
 	var finisher sync.WaitGroup
 	finisher.Go(func() { r.finishLoop(ctx) })
 	makers.Go(func() { r.loop(soft, "register schedules", r.kickRegister, r.register) })
 	makers.Go(func() { r.loop(soft, "prune", nil, r.pruneOnce) })
+	makers.Go(func() { r.loop(soft, "promote", r.kickPromote, r.promote) })
+	makers.Go(func() { r.indexLoop(soft) })
 	if !r.cfg.NoScheduler {
 		makers.Go(func() { r.scheduleLoop(soft) })
 	}
 	if !r.cfg.NoWorkers && len(r.workers) > 0 {
-		makers.Go(func() {
-			select {
-			case <-registered:
-				r.loop(soft, "claim", r.kickClaim, r.claimer(ctx, &work))
-			case <-soft.Done():
-			}
+		c := r.newClaimer(ctx, func(ctx context.Context, e *execution) {
+			work.Go(func() { r.perform(ctx, e) })
 		})
+		round := func(ctx context.Context) (time.Duration, error) { return r.claimRound(ctx, c) }
+		makers.Go(func() { r.loop(soft, "claim", r.kickClaim, round) })
 	}
 	<-soft.Done()
 	makers.Wait()
@@ -172,6 +187,7 @@ func (r *Runner) Run(ctx context.Context) error {
 	close(end)
 	close(r.results)
 	finisher.Wait()
+	r.progressWrites.Wait()
 	stopKeeping()
 	keepers.Wait()
 	r.leave(ctx)
@@ -205,6 +221,9 @@ func (r *Runner) ensure(ctx context.Context) error {
 		return nil
 	}
 	if err := migrate.Apply(ctx, r.cfg.DB, "jobs", Migrations()); err != nil {
+		return fmt.Errorf("jobs: %w", err)
+	}
+	if err := r.store.Inspect(ctx); err != nil {
 		return fmt.Errorf("jobs: %w", err)
 	}
 	r.migrated.Store(true)
@@ -286,6 +305,10 @@ func pause(ctx context.Context, d time.Duration) bool {
 // fault logs what the database refused, and keeps it for Check until the next heartbeat succeeds.
 func (r *Runner) fault(what string, err error) {
 	r.counters.faults.Add(1)
+	r.mu.Lock()
+	r.lease.troubled = time.Now()
+	r.mu.Unlock()
+	err = r.explainTimeout(err)
 	err = fmt.Errorf("%s: %w", what, err)
 	if r.failing.Swap(&err) == nil {
 		r.log.Warn("jobs: database does not do as asked", "doing", what, "error", err)

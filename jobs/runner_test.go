@@ -159,18 +159,18 @@ func TestClaimUsesItsIndex(t *testing.T) {
 		b.exec(`INSERT INTO nines_jobs (kind, queue, state, outcome, priority, run_us, deadline_us, attempt, uncounted, max_attempts, node, held, cancel, args, progress, note, error, created_us, started_us, done_us)
 			WITH RECURSIVE n(i) AS (SELECT 0 UNION ALL SELECT i+1 FROM n WHERE i<` + strconv.Itoa(rounds(79, 999)) + `)
 			SELECT 'note','default', CASE WHEN b.i=0 THEN 1 WHEN b.i<5 THEN 0 ELSE 3 END,'pending',0,a.i*1000+b.i,0,0,0,0,'',0,0,'{}',0,'','',0,0,0 FROM n a, n b`)
-		explain, args := "EXPLAIN ", []any{"default", "note", 100, "me", "", "me"}
+		explain := "EXPLAIN "
+		query, args := r.ClaimSQL("note")
 		switch b.driver {
 		case "mysql":
 			b.exec(`ANALYZE TABLE nines_jobs`)
-			args = args[:3]
 		case "sqlite":
-			explain, args = "EXPLAIN QUERY PLAN ", []any{"me", "", "default", "note", 100, "me"}
+			explain = "EXPLAIN QUERY PLAN "
 			fallthrough
 		default:
 			b.exec(`ANALYZE`)
 		}
-		plan, err := b.db().Queryx(explain+r.ClaimSQL(), args...)
+		plan, err := b.db().Queryx(explain+query, args...)
 		require.NoError(t, err)
 		defer plan.Close()
 		var text strings.Builder
@@ -180,7 +180,7 @@ func TestClaimUsesItsIndex(t *testing.T) {
 			fmt.Fprintf(&text, "%s\n", line)
 		}
 		require.NoError(t, plan.Err())
-		require.Contains(t, text.String(), "nines_jobs_claim")
+		require.Contains(t, text.String(), "nines_jobs_kind")
 		// Then come the rows that it found, by their key or, of few, however they like.
 		require.NotContains(t, text.String(), "Sort")
 		require.NotContains(t, text.String(), "filesort")

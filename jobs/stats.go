@@ -2,7 +2,6 @@ package jobs
 
 import (
 	"context"
-	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -21,6 +20,8 @@ type Stats struct {
 	Backlog, Unserved map[string]int64
 	// OldestWait is how long the oldest of these jobs has been able to run; 0 when none waits.
 	OldestWait time.Duration
+	// Queues has the queues that are paused or have a rate limit.
+	Queues map[string]QueueRules
 	// Schedules are all of the database, by name.
 	Schedules []ScheduleInfo
 	// Nodes are the processes that run a Runner on this database.
@@ -87,6 +88,8 @@ type RunningInfo struct {
 	Attempt int
 	// Since is when it began, by this machine's clock.
 	Since time.Time
+	// Stuck reports that the worker has not returned although its context ended seconds ago.
+	Stuck bool
 }
 
 type counters struct {
@@ -94,15 +97,34 @@ type counters struct {
 }
 
 func (c *counters) count(outcome string) {
-	map[string]*atomic.Int64{
-		store.OutSucceeded: &c.succeeded, store.OutWarning: &c.warned, store.OutFailed: &c.failed, store.OutRetryable: &c.retried, store.OutCancelled: &c.cancelled,
-		store.OutSkipped: &c.skipped, store.OutDiscarded: &c.discarded, store.OutSnoozed: &c.snoozed, store.OutPending: &c.givenBack, "": &c.taken,
-	}[outcome].Add(1)
+	switch outcome {
+	case store.OutSucceeded:
+		c.succeeded.Add(1)
+	case store.OutWarning:
+		c.warned.Add(1)
+	case store.OutFailed:
+		c.failed.Add(1)
+	case store.OutRetryable:
+		c.retried.Add(1)
+	case store.OutCancelled:
+		c.cancelled.Add(1)
+	case store.OutSkipped:
+		c.skipped.Add(1)
+	case store.OutDiscarded:
+		c.discarded.Add(1)
+	case store.OutSnoozed:
+		c.snoozed.Add(1)
+	case store.OutPending:
+		c.givenBack.Add(1)
+	default:
+		c.taken.Add(1)
+	}
 }
 
 // snapshot is what refresh read; guarded by Runner.mu.
 type snapshot struct {
 	live, backlog, unserved map[string]int64
+	foreign                 map[string]int64 // ready jobs that have no worker here, by queue
 	oldest                  time.Duration
 	schedules               []ScheduleInfo
 	nodes                   []NodeInfo
@@ -114,15 +136,38 @@ const (
 	countTo     = 10_000 // a longer backlog is only looked at so far
 )
 
-// refresh reads the shared part of Stats when it is old.
-func (r *Runner) refresh(ctx context.Context) error {
+func (r *Runner) statsLoop(ctx context.Context) {
+	r.loop(ctx, "read statistics", r.kickStats, func(ctx context.Context) (time.Duration, error) {
+		if r.currentLease().renewed.IsZero() {
+			return r.times.watch, nil // without this node's row, its own queues would seem unserved
+		}
+		return r.refresh(ctx)
+	})
+}
+
+// refresh reads the cluster-wide part of Stats if it is old, and returns the time until it should
+// be called again. That time grows if there are many long backlogs to count.
+func (r *Runner) refresh(ctx context.Context) (time.Duration, error) {
+	began := time.Now()
 	r.mu.Lock()
-	fresh := time.Since(r.snapshot.at) < snapshotAge
+	left := snapshotAge - began.Sub(r.snapshot.at)
 	r.mu.Unlock()
-	if fresh {
-		return nil
+	if left > 0 {
+		return left, nil
 	}
-	s := snapshot{live: map[string]int64{}, backlog: map[string]int64{}, unserved: map[string]int64{}, at: time.Now()}
+	err := r.readSnapshot(ctx)
+	return min(max(10*time.Since(began), snapshotAge/2), 3*snapshotAge), err
+}
+
+func (r *Runner) readSnapshot(ctx context.Context) error {
+	s := snapshot{
+		live: map[string]int64{}, backlog: map[string]int64{}, unserved: map[string]int64{},
+		foreign: map[string]int64{}, at: time.Now(),
+	}
+	rules, err := r.store.QueueRules(ctx)
+	if err != nil {
+		return err
+	}
 	nodes, err := r.store.Nodes(ctx)
 	if err != nil {
 		return err
@@ -141,6 +186,12 @@ func (r *Runner) refresh(ctx context.Context) error {
 		s.live[c.Outcome] += c.Jobs
 		if c.State == store.Ready {
 			s.backlog[c.Queue] += c.Jobs
+			if r.workers[c.Kind] == nil {
+				s.foreign[c.Queue] += c.Jobs
+			}
+			if rules[c.Queue].Paused {
+				continue
+			}
 			s.oldest = max(s.oldest, time.Duration(c.OldestUS)*time.Microsecond)
 			if !s.served(c.Kind, c.Queue) {
 				s.unserved[c.Kind+"/"+c.Queue] += c.Jobs
@@ -191,68 +242,18 @@ func (r *Runner) Stats() Stats {
 		}
 	}
 	for _, e := range r.running {
-		s.Running = append(s.Running, RunningInfo{ID: e.id, Kind: e.kind, Queue: e.queue, Attempt: int(e.attempt - e.uncounted), Since: e.began})
+		s.Running = append(s.Running, RunningInfo{ID: e.id, Kind: e.kind, Queue: e.queue, Attempt: e.counted(), Since: e.began, Stuck: e.stuck()})
 	}
 	r.mu.Unlock()
 	slices.SortFunc(s.Running, func(a, b RunningInfo) int { return int(min(max(a.ID-b.ID, -1), 1)) })
+	s.Queues = map[string]QueueRules{}
+	for queue, q := range r.promoter.queueRules() {
+		s.Queues[queue] = QueueRules{q.Paused, RateLimit{q.RateMax, time.Duration(q.RateUS) * time.Microsecond}}
+	}
 	c := &r.counters
 	s.Scheduling = r.scheduling.Load()
 	s.Succeeded, s.Warned, s.Failed, s.Retried, s.Cancelled = c.succeeded.Load(), c.warned.Load(), c.failed.Load(), c.retried.Load(), c.cancelled.Load()
 	s.Skipped, s.Discarded, s.Snoozed, s.GivenBack, s.Taken = c.skipped.Load(), c.discarded.Load(), c.snoozed.Load(), c.givenBack.Load(), c.taken.Load()
 	s.Slots, s.Rescued, s.Faults = c.slots.Load(), c.rescued.Load(), c.faults.Load()
 	return s
-}
-
-// CheckError is what Check found.
-type CheckError struct {
-	text, remedy string
-	warning      bool
-	err          error
-}
-
-// Error says what is wrong.
-func (e *CheckError) Error() string { return "jobs: " + e.text }
-
-// Unwrap returns the database's error, if there is one.
-func (e *CheckError) Unwrap() error { return e.err }
-
-// Remedy says what to do about it.
-func (e *CheckError) Remedy() string { return e.remedy }
-
-// Warning reports whether things go on all the same.
-func (e *CheckError) Warning() bool { return e.warning }
-
-// lateSlot is how late a slot may be before Check says so.
-const lateSlot = time.Minute
-
-// Check asks the database. nil: jobs are scheduled and run. A *CheckError that is a warning: no node schedules, slots are late,
-// or jobs wait that no node takes; else the Runner does not run or the database refuses what it asks.
-func (r *Runner) Check(ctx context.Context) error {
-	if r.life.Closed() {
-		return ErrClosed
-	}
-	r.mu.Lock()
-	runs := r.running != nil
-	r.mu.Unlock()
-	if !runs {
-		return &CheckError{text: "the runner does not run yet", remedy: "call Run; if it was called, its log says what it waits for"}
-	}
-	if p := r.failing.Load(); p != nil {
-		return &CheckError{text: (*p).Error(), remedy: "see why the master database refuses it", err: *p}
-	}
-	r.mu.Lock()
-	unserved := strings.Join(slices.Sorted(maps.Keys(r.snapshot.unserved)), ", ")
-	r.mu.Unlock()
-	schedulers, late, err := r.store.Scheduling(ctx, lateSlot)
-	switch {
-	case err != nil:
-		return &CheckError{text: fmt.Sprintf("ask the database: %v", err), remedy: "see why the master database does not answer", err: err}
-	case schedulers == 0:
-		return &CheckError{text: "no node schedules: recurring jobs do not start", remedy: "let a process without NoScheduler lead: set NonCandidate where NoScheduler is set, and see that there is a leader", warning: true}
-	case late > 0:
-		return &CheckError{text: fmt.Sprintf("%d schedules are late by more than %v", late, lateSlot), remedy: "see the scheduling node's log", warning: true}
-	case unserved != "":
-		return &CheckError{text: fmt.Sprintf("jobs of kind/queue %s wait and no node takes them", unserved), remedy: "run a process that has a worker for the kind (AddWorker) and serves the queue (Config.Queues), or cancel the jobs", warning: true}
-	}
-	return nil
 }

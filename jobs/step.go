@@ -1,25 +1,35 @@
 package jobs
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"slices"
+	"sync"
 	"time"
+
+	"github.com/nines-go/nines/jobs/internal/store"
 )
 
-// StepResult is what a Step did.
+// StepResult is the result of a Step.
 type StepResult struct {
-	// Ran are the jobs that were attempted, in that order; one that was attempted twice is there twice.
+	// Ran lists the job of each attempt, in order.
 	Ran []int64
-	// Next is when there is something to do again as far as is known, by the database's clock: the earliest slot, retry or RunAt. Zero: nothing.
+	// Next is the earliest known time of further work by the database's clock: a slot, a retry, a
+	// RunAt or the end of a rate limit's wait. It is zero if there is none.
 	Next time.Time
 }
 
-// Step does once, and in the caller's goroutine, what Run does for ever: it writes the schedules, inserts the slots that are due, takes the jobs
-// of nodes that are gone, and attempts the jobs that may run, one after the other, until there is none. It is for programs that something
-// else starts from time to time, and for tests (jobstest); Config.Leader and Config.Cluster are not used. Steps of one Runner take turns; a
-// Runner that has stepped cannot Run. After an error what was attempted is recorded all the same.
+// Step does the work of Run once. It writes the schedules, inserts due slots, rescues the jobs of
+// dead nodes, and runs jobs one at a time in the caller's goroutine until none is ready. It is for
+// programs that are started periodically and for tests (see jobstest). It does not use Config.Leader
+// or exchange cluster messages. Attempts are recorded even if Step returns an error.
 //
-// A process that ends between two Steps, or steps seldom, is a dead node for others: its row is taken away after each Step.
+// Step sends heartbeats while it works. If another node's lease has run out, Step gives that node
+// five more seconds, in case the database was down, and then takes over its jobs. It skips this if
+// ctx's deadline is too near.
+//
+// Concurrent calls take turns. A Runner that has stepped cannot Run.
 func (r *Runner) Step(ctx context.Context) (res StepResult, err error) {
 	select {
 	case r.stepping <- struct{}{}:
@@ -42,61 +52,119 @@ func (r *Runner) Step(ctx context.Context) (res StepResult, err error) {
 	if _, err := r.register(ctx); err != nil {
 		return res, err
 	}
-	if _, err := r.beat(ctx); err != nil {
-		return res, err
-	}
 	defer r.leave(ctx)
-	if _, err := r.watchStep(ctx); err != nil {
+	if err := r.beat(ctx, false); err != nil {
 		return res, err
 	}
-	queues, kinds := r.serves()
-	for worked := true; worked; {
-		worked = false
-		if !r.cfg.NoScheduler {
-			for wait := time.Duration(0); wait == 0; {
-				if wait, err = r.tick(ctx); err != nil {
-					return res, err
-				}
+	var beats sync.WaitGroup
+	defer beats.Wait()
+	alive, stop := context.WithCancel(context.WithoutCancel(ctx))
+	defer stop()
+	beats.Go(func() { r.beatLoop(alive, true) })
+	defer r.progressWrites.Wait()
+	err = r.step(ctx, &res)
+	return res, err
+}
+
+func (r *Runner) step(ctx context.Context, res *StepResult) error {
+	c := r.newClaimer(ctx, func(jobCtx context.Context, e *execution) {
+		res.Ran = append(res.Ran, e.id)
+		r.perform(jobCtx, e)
+		r.record(ctx, []result{<-r.results})
+	})
+	if err := r.evictExpired(ctx); err != nil {
+		return err
+	}
+	if err := r.rescue(ctx); err != nil {
+		return err
+	}
+	if _, err := r.refresh(ctx); err != nil {
+		return err
+	}
+	for before := -1; len(res.Ran) > before; {
+		before = len(res.Ran)
+		if err := cmp.Or(r.stepRound(ctx, c), ctx.Err()); err != nil {
+			if c.unsure {
+				err = errors.Join(err, r.returnLost(context.WithoutCancel(ctx)))
 			}
-		}
-		r.limitsAfter = time.Time{}
-		if _, err := r.promote(ctx); err != nil {
-			return res, err
-		}
-		for _, queue := range queues {
-			got, err := r.claim(ctx, queue, kinds, 1)
-			if err != nil {
-				return res, errors.Join(err, r.returnLost(context.WithoutCancel(ctx)))
-			}
-			for _, c := range got {
-				worked = true
-				res.Ran = append(res.Ran, c.ID)
-				e, jobCtx := r.begin(ctx, queue, c, 0)
-				r.perform(jobCtx, e, c)
-				r.record(ctx, []result{<-r.results})
-			}
-		}
-		if err := ctx.Err(); err != nil {
-			return res, err
+			return err
 		}
 	}
 	for again := true; again; {
 		wait, err := r.pruneOnce(ctx)
 		if err != nil {
-			return res, err
+			return err
 		}
 		again = wait < time.Second
 	}
-	next, err := r.store.NextEvent(ctx)
-	if next != never {
+	slot, now, err := r.store.NextSlot(ctx)
+	next := min(cmp.Or(slot, store.Never), r.promoter.last.NextUS)
+	for _, t := range c.throttled {
+		next = min(next, now+t.wait.Microseconds())
+	}
+	if next != store.Never {
 		res.Next = instant(next)
 	}
-	return res, err
+	return err
 }
 
-// steps is what Step needs.
+// stepRound makes due jobs ready and runs one of each queue, or else a suspect.
+func (r *Runner) stepRound(ctx context.Context, c *claimer) (err error) {
+	for wait := time.Duration(0); wait == 0 && !r.cfg.NoScheduler; {
+		if wait, err = r.tick(ctx); err != nil {
+			return err
+		}
+	}
+	p := &r.promoter
+	for wait := time.Duration(0); wait == 0; {
+		p.skipRests()
+		if wait, err = r.promote(ctx); err != nil {
+			return err
+		}
+	}
+	clear(c.throttled) // the clock may be simulated
+	ran := 0
+	for _, queue := range r.openQueues(c) {
+		n, err := r.claim(c, queue, 1, nil)
+		if ran += n; err != nil {
+			return err
+		}
+	}
+	if ran > 0 || !p.suspects.Load() {
+		return nil
+	}
+	suspects, err := r.store.Suspects(ctx, r.openQueues(c), c.kinds)
+	if err == nil {
+		_, err = r.claimSuspect(c, suspects)
+	}
+	return err
+}
+
+// evictExpired evicts dead nodes for a process that is too short-lived to watch them for a whole
+// lease. The database's clock only selects the nodes to watch.
+func (r *Runner) evictExpired(ctx context.Context) error {
+	nodes, err := r.otherNodes(ctx)
+	if err != nil {
+		return err
+	}
+	watch := r.times.overdue()
+	if deadline, ok := ctx.Deadline(); r.store.Simulated() || ok && time.Until(deadline) < watch+r.times.margin {
+		dead, _ := r.observer.dead(nodes, nil, r.currentLease(), r.times, time.Now())
+		return r.evict(ctx, dead)
+	}
+	nodes = slices.DeleteFunc(nodes, func(n store.Node) bool { return n.AgeUS < r.times.lease.Microseconds() })
+	began := time.Now()
+	if len(nodes) == 0 || !pause(ctx, watch) {
+		return ctx.Err()
+	}
+	if own := r.currentLease(); own.renewed.Before(began) || own.troubled.After(began) {
+		return nil
+	}
+	return r.evict(ctx, nodes)
+}
+
+// steps is the state of Step.
 type steps struct {
-	stepping  chan struct{} // of one: steps take turns
-	stepped   bool          // guarded by Runner.mu
-	watchStep func(ctx context.Context) (time.Duration, error)
+	stepping chan struct{} // holds a token during a Step
+	stepped  bool          // guarded by Runner.mu
 }

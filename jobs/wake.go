@@ -47,6 +47,7 @@ func (r *Runner) listen() (stop func()) {
 			select {
 			case <-changed:
 				kick(r.kickWatch)
+				kick(r.kickBeat) // a node that this one has lost may have lost this one too
 			case <-done:
 				return
 			}
@@ -67,7 +68,7 @@ func (r *Runner) wakeHere(topic string) {
 		kick(r.kickTick)
 		return
 	case topicDue:
-		r.dueChanged.Store(true)
+		kick(r.kickPromote)
 	}
 	kick(r.kickClaim)
 }

@@ -5,29 +5,30 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"runtime/debug"
 	"sync"
 	"sync/atomic"
 	"time"
 
-	"github.com/nines-go/nines/internal/backoff"
 	"github.com/nines-go/nines/jobs/internal/store"
 )
 
-// WorkerOptions are the limits of one kind of job.
+// WorkerOptions configure the worker of one kind of job.
 type WorkerOptions struct {
-	// Timeout ends an attempt's context; 0 is 1 h, negative is none.
+	// Timeout limits each attempt by cancelling its context. 0 is 1 h; negative is no limit.
 	Timeout time.Duration
-	// MaxAttempts is how often a job is tried; 0 is 20. EnqueueOptions.MaxAttempts comes first.
+	// MaxAttempts is how often a job is tried; 0 is 20. EnqueueOptions.MaxAttempts overrides it.
 	MaxAttempts int
-	// Backoff is the pause before the second attempt; it doubles up to 1 h, with jitter. 0 is 1 s.
+	// Backoff is the delay before the second attempt. It doubles up to 1 h, with jitter. 0 is 1 s.
 	Backoff time.Duration
+	// RetryPolicy replaces Backoff if it is not nil. MaxAttempts still applies.
+	RetryPolicy RetryPolicy
 }
 
 type worker struct {
-	opts  WorkerOptions
-	stats KindStats // guarded by Runner.mu
-	run   func(ctx context.Context, e *execution) error
+	opts    WorkerOptions
+	timeout error     // the cause of a context that has reached opts.Timeout
+	stats   KindStats // guarded by Runner.mu
+	run     func(ctx context.Context, e *execution) error
 }
 
 // execution is one claimed attempt. attempt is the fence: with the owner it names one claim among all that ever were.
@@ -42,6 +43,10 @@ type execution struct {
 	kind       string
 	schedule   string
 	limitKey   string
+	orderKey   string
+	metadata   string
+	suspicion  suspicion
+	late       bool // it has missed its StartDeadline
 	dueUS      int64
 	errors     string // of earlier attempts
 	args       string
@@ -49,17 +54,24 @@ type execution struct {
 	delay      time.Duration // from when it could run to the claim
 	cancel     context.CancelCauseFunc
 	completing atomic.Bool // CompleteTx was called
+	savedInTx  atomic.Bool // SaveTx was called
+	returned   atomic.Bool // the worker has returned
+	ctxErr     func() error
+	stall      stall // guarded by Runner.mu
 
 	mu       sync.Mutex
 	position string // as the database has it, or is about to
 	output   string
+	progress progress
 }
 
-// AddWorker makes fn run the jobs of A's kind in this process. Call it before Run. fn must return when ctx ends; the cause of ctx says
-// why. nil means done; any other error, or a panic, is tried again until MaxAttempts, except Warn, Discard and Snooze. So is an attempt
-// whose args do not decode: a node with another version of A may be able to.
+// AddWorker makes fn run the jobs of A's kind in this process. Call it before Run. Jobs of a kind
+// that has no worker here are left to other nodes.
 //
-// A kind without a worker is left to the nodes that have one.
+// fn must return when ctx ends; [context.Cause] gives the reason. If it returns nil, the job has
+// succeeded. After a panic or an error other than those of Warn, Discard and Snooze, the job is
+// retried up to MaxAttempts. So is a job whose arguments cannot be decoded, because a node with
+// another version of A may be able to run it.
 func AddWorker[A Args](r *Runner, fn func(ctx context.Context, job *Job[A]) error, opts *WorkerOptions) error {
 	if fn == nil {
 		return errors.New("jobs: AddWorker: the function is nil")
@@ -84,6 +96,10 @@ func AddWorker[A Args](r *Runner, fn func(ctx context.Context, job *Job[A]) erro
 	if w.opts.Backoff == 0 {
 		w.opts.Backoff = defaultBackoff
 	}
+	if isNil(w.opts.RetryPolicy) {
+		w.opts.RetryPolicy = nil
+	}
+	w.timeout = fmt.Errorf("%w after %v", errTimeout, w.opts.Timeout)
 	w.run = func(ctx context.Context, e *execution) error {
 		job := &Job[A]{ID: e.id, Attempt: int(e.attempt - e.uncounted), e: e}
 		if e.dueUS != 0 {
@@ -123,69 +139,8 @@ func kindOf[A Args]() (kind string, err error) {
 	return kind, nil
 }
 
-var (
-	errTimeout = errors.New("timed out")
-	errGoexit  = errors.New("the worker ended its goroutine (runtime.Goexit)")
-)
-
-// execute runs one attempt to its end and hands the result on.
-func (r *Runner) execute(ctx context.Context, e *execution) {
-	if d := e.w.opts.Timeout; d > 0 {
-		var stop context.CancelFunc
-		ctx, stop = context.WithTimeoutCause(ctx, d, fmt.Errorf("%w after %v", errTimeout, d))
-		defer stop()
-	}
-	err := errGoexit // unless the worker returns
-	defer func() { r.done(e.judge(ctx, err)) }()
-	err = e.guarded(ctx)
-}
-
-// judge says what the end of a worker means for its job.
-func (e *execution) judge(ctx context.Context, err error) result {
-	res := result{e: e, took: time.Since(e.began)}
-	cause := context.Cause(ctx)
-	var v *verdict
-	var later *snooze
-	switch {
-	case err == nil && !e.completing.Load():
-		res.outcome = store.OutSucceeded
-	case err == nil:
-		res.outcome, res.err = store.OutSucceeded, errors.New("CompleteTx was called, and its transaction was not committed")
-	case errors.Is(cause, ErrCancelled):
-		res.outcome, res.err = store.OutCancelled, err
-	case errors.Is(err, errDisabled):
-		res.outcome, res.err = store.OutSkipped, errDisabled
-	case errors.As(err, &later):
-		res.outcome, res.pause = store.OutSnoozed, later.pause
-	case cause != nil && !errors.Is(cause, errTimeout):
-		res.outcome, res.err = store.OutPending, err // given back: shutdown, hard stop or loss of the lease
-	case errors.As(err, &v):
-		res.outcome, res.err = v.outcome, v.err
-	default:
-		if errors.Is(cause, errTimeout) {
-			err = fmt.Errorf("%w: %w", cause, err)
-		}
-		res.outcome, res.err = store.OutRetryable, err
-		tries := int(e.attempt - e.uncounted)
-		if tries >= e.max {
-			res.outcome = store.OutFailed
-		}
-		res.pause = backoff.Delay(tries-1, e.w.opts.Backoff, max(maxBackoff, e.w.opts.Backoff))
-	}
-	return res
-}
-
-func (e *execution) guarded(ctx context.Context) (err error) {
-	defer func() {
-		if p := recover(); p != nil {
-			err = &panicError{value: p, stack: debug.Stack()}
-		}
-	}()
-	if err = e.r.enabled(ctx, e); err == nil {
-		err = e.w.run(ctx, e)
-	}
-	return err
-}
+// counted returns the number of the attempt among those that count.
+func (e *execution) counted() int { return int(e.attempt - e.uncounted) }
 
 func (e *execution) fence() store.Attempt {
 	return store.Attempt{ID: e.id, Number: e.attempt, Owner: e.r.id}

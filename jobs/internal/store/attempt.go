@@ -29,11 +29,6 @@ func (s *Store) update(ctx context.Context, a Attempt, set string, args ...any) 
 	return n > 0, err
 }
 
-// SaveProgress stores an attempt's progress and reports whether the attempt is still running.
-func (s *Store) SaveProgress(ctx context.Context, a Attempt, percent int, note string) (bool, error) {
-	return s.update(ctx, a, `progress=?, note=?`, percent, note)
-}
-
 // SaveCheckpoint stores a checkpoint and reports whether the attempt is still running.
 func (s *Store) SaveCheckpoint(ctx context.Context, a Attempt, checkpoint string) (bool, error) {
 	return s.update(ctx, a, `position=?`, checkpoint)

@@ -3,119 +3,225 @@ package store
 import (
 	"cmp"
 	"context"
-	"database/sql"
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/nines-go/nines/internal/dialect"
 )
 
-// Claimer is the process that claims.
-type Claimer struct{ Owner, Node string }
+// Kind is a kind of job that a process has a worker for.
+type Kind struct {
+	Name        string
+	MaxAttempts int // the claim records it for the node that may have to rescue the job
+}
+
+// Claim asks for jobs of one queue.
+type Claim struct {
+	Owner, Node, Queue string
+	Kinds              []Kind
+	Limit              int
+
+	ClusterLimit int      // of running jobs in the queue; 0 is none
+	RateLimited  bool     // unless it is set, a queue with a rate limit yields nothing
+	OwnKindsOnly bool     // a hint that the queue has few jobs of other kinds
+	Suspect      *Suspect // the one job to claim, if not nil
+}
 
 // Claimed is a job that has been claimed.
 type Claimed struct {
-	ID, Attempt, Uncounted, MaxAttempts, DueUS, DeadlineUS, Priority, RunUS, Now int64
-	Kind, Schedule, LimitKey, Errors, Position, Args                             string
+	ID, Attempt, Uncounted, MaxAttempts, Crashes int64
+	Priority, DueUS, DeadlineUS, RunUS, Now      int64
+
+	Kind, Args, Metadata, Schedule, LimitKey, OrderKey, Errors, Position string
 }
 
-// claimedColumns are what a worker needs to know; what earlier attempts left behind is read only where there were some.
-func claimedColumns(table string, first string) string {
-	return strings.ReplaceAll(`@id, @attempt, @uncounted, @max_attempts, @kind, COALESCE(@schedule,''), COALESCE(@due_us,0), @deadline_us, @priority, @run_us, COALESCE(@limit_key,''),
-		CASE WHEN @attempt>`+first+` THEN @errors ELSE '' END, CASE WHEN @attempt>`+first+` THEN @position ELSE '' END, @args, {now}`, "@", table)
+const claimedColumns = `id, attempt, uncounted, max_attempts, crashes, priority, COALESCE(due_us,0),
+	deadline_us, run_us, {start}, kind, args, COALESCE(metadata,''), COALESCE(schedule,''),
+	COALESCE(limit_key,''), COALESCE(order_key,''), errors, position`
+
+func (c *Claimed) fields() []any {
+	return []any{&c.ID, &c.Attempt, &c.Uncounted, &c.MaxAttempts, &c.Crashes, &c.Priority, &c.DueUS,
+		&c.DeadlineUS, &c.RunUS, &c.Now, &c.Kind, &c.Args, &c.Metadata, &c.Schedule,
+		&c.LimitKey, &c.OrderKey, &c.Errors, &c.Position}
 }
 
-const pickColumns = ` FROM nines_jobs WHERE {lane}=? AND kind IN (%s) ORDER BY priority, run_us, id LIMIT ? {lock}`
-
-// claimSQL returns the statement that takes the first jobs of a queue. The node's own row must be there: without it nobody would
-// notice its death. Arguments: on PostgreSQL and SQLite those of claim.
-func (s *Store) claimSQL(kinds int) string {
-	pick := `SELECT id` + fmt.Sprintf(pickColumns, marks(kinds))
-	const set = `state={running}, outcome='running', cancel=0, started_us={now}, owner=?, node=?`
-	const mine = `EXISTS (SELECT 1 FROM nines_job_nodes n WHERE n.id=?)`
-	if s.d == dialect.Postgres {
-		return `WITH c AS MATERIALIZED (` + pick + `) UPDATE nines_jobs j SET attempt=j.attempt+1, ` + set + ` FROM c WHERE j.id=c.ID AND ` + mine + ` RETURNING ` + claimedColumns("j.", "1")
-	}
-	return `UPDATE nines_jobs SET attempt=attempt+1, ` + set + ` WHERE id IN (` + pick + `) AND ` + mine + ` RETURNING ` + claimedColumns("", "1")
-}
-
-// Claim takes up to limit jobs of a queue, in the order in which they are to start.
-func (s *Store) Claim(ctx context.Context, c Claimer, queue string, kinds []string, limit, most int) (out []Claimed, err error) {
+// Claim claims jobs and returns them in the order in which they should start. If the queue's rate
+// limit is used up, wait is the time until it allows another job.
+func (s *Store) Claim(ctx context.Context, c Claim) (jobs []Claimed, wait time.Duration, err error) {
 	switch {
-	case most == 0 && s.d != dialect.MySQL:
-		out, err = s.claimOn(ctx, c, queue, kinds, limit)
-	default:
-		err = s.InTx(ctx, func(tx *Store) error {
-			out = nil
-			if most > 0 {
-				if err := tx.lock(ctx, "queue "+queue); err != nil {
-					return err
-				}
-				var running int
-				if err := tx.one(ctx, `SELECT count(*) FROM nines_jobs WHERE {runs} AND queue=?`, []any{queue}, &running); err != nil {
-					return err
-				}
-				if limit = min(limit, most-running); limit <= 0 {
-					return nil
-				}
-			}
-			out, err = tx.claimOn(ctx, c, queue, kinds, limit)
+	case c.ClusterLimit > 0 || c.RateLimited || c.Suspect != nil:
+		err = s.locked(ctx, queueLock+c.Queue, func(tx *Store) error {
+			jobs, wait, err = tx.claimWithinLimits(ctx, c)
 			return err
 		})
+	case s.d == dialect.MySQL:
+		err = s.InTx(ctx, func(tx *Store) error {
+			jobs, err = tx.claim(ctx, c)
+			return err
+		})
+	default:
+		jobs, err = s.claim(ctx, c)
 	}
 	if err != nil {
-		return nil, err
+		return nil, 0, err
 	}
-	slices.SortFunc(out, func(a, b Claimed) int { // RETURNING promises no order
+	slices.SortFunc(jobs, func(a, b Claimed) int {
 		return cmp.Or(cmp.Compare(a.Priority, b.Priority), cmp.Compare(a.RunUS, b.RunUS), cmp.Compare(a.ID, b.ID))
 	})
-	return out, nil
+	return jobs, wait, nil
 }
 
-func (s *Store) claimOn(ctx context.Context, c Claimer, queue string, kinds []string, limit int) (out []Claimed, err error) {
-	pickArgs := []any{queue}
+func (s *Store) claimWithinLimits(ctx context.Context, c Claim) ([]Claimed, time.Duration, error) {
+	if c.ClusterLimit > 0 {
+		var running int
+		err := s.one(ctx, `SELECT count(*) FROM nines_jobs WHERE {runs} AND queue=?`, []any{c.Queue}, &running)
+		if c.Limit = min(c.Limit, c.ClusterLimit-running); err != nil || c.Limit <= 0 {
+			return nil, 0, err
+		}
+	}
+	if c.Suspect != nil {
+		if ok, err := s.suspectHasRoom(ctx, c.Suspect); err != nil || !ok {
+			return nil, 0, err
+		}
+	}
+	if c.RateLimited {
+		return s.claimAtRate(ctx, c)
+	}
+	jobs, err := s.claim(ctx, c)
+	return jobs, 0, err
+}
+
+func (s *Store) claim(ctx context.Context, c Claim) ([]Claimed, error) {
+	if s.d != dialect.MySQL {
+		query, args := s.ClaimSQL(c)
+		return collect(ctx, s, (*Claimed).fields, query, args...)
+	}
+	jobs, err := s.lockOnMySQL(ctx, c)
+	if err != nil || len(jobs) == 0 {
+		return nil, err
+	}
+	ids := make([]int64, len(jobs))
+	for i := range jobs {
+		jobs[i].Attempt++
+		ids[i] = jobs[i].ID
+	}
+	if n, err := s.exec(ctx, s.claimUpdate(c, `id IN (`+numbers(ids)+`)`)); err != nil || n == 0 {
+		return nil, err
+	}
+	return jobs, nil
+}
+
+// claimUpdate claims the rows that match where. The owner must have a row, or its death would go
+// unnoticed. The statement must not assign cancel, which the migration's triggers react to.
+func (s *Store) claimUpdate(c Claim, where string) string {
+	rules := `paused+rate_max`
+	if c.RateLimited {
+		rules = `paused`
+	}
+	return `UPDATE {by_id} SET attempt=attempt+1, state={running}, outcome='running', held={no_hold},
+		started_us={start}, owner=` + s.quote(c.Owner) + `, node=` + s.quote(c.Node) + `,
+		worker_max=` + s.workerMax(c.Kinds) + ` WHERE ` + where + `
+		AND (SELECT 1 FROM nines_job_nodes n WHERE n.id=` + s.quote(c.Owner) + `)=1
+		AND COALESCE((SELECT ` + rules + ` FROM nines_job_locks WHERE name=` + s.quote(queueLock+c.Queue) + `),0)=0`
+}
+
+func (s *Store) workerMax(kinds []Kind) string {
+	var cases strings.Builder
 	for _, k := range kinds {
-		pickArgs = append(pickArgs, k)
+		if k.MaxAttempts != kinds[0].MaxAttempts {
+			fmt.Fprintf(&cases, ` WHEN %s THEN %d`, s.quote(k.Name), k.MaxAttempts)
+		}
 	}
-	pickArgs = append(pickArgs, limit)
-	setArgs := []any{c.Owner, c.Node}
-	scan := func(rows *sql.Rows) error {
-		var c Claimed
-		err := rows.Scan(&c.ID, &c.Attempt, &c.Uncounted, &c.MaxAttempts, &c.Kind, &c.Schedule, &c.DueUS, &c.DeadlineUS, &c.Priority, &c.RunUS, &c.LimitKey, &c.Errors, &c.Position, &c.Args, &c.Now)
-		out = append(out, c)
-		return err
+	if cases.Len() == 0 {
+		return number(kinds[0].MaxAttempts)
 	}
-	switch s.d {
-	case dialect.Postgres: // in the order of the text
-		err = s.each(ctx, s.claimSQL(len(kinds)), slices.Concat(pickArgs, setArgs, []any{c.Owner}), scan)
-		return out, err
-	case dialect.SQLite:
-		err = s.each(ctx, s.claimSQL(len(kinds)), slices.Concat(setArgs, pickArgs, []any{c.Owner}), scan)
-		return out, err
-	}
-	query := `SELECT ` + claimedColumns("", "0") + fmt.Sprintf(pickColumns, marks(len(kinds)))
-	if err := s.each(ctx, query, pickArgs, scan); err != nil || len(out) == 0 {
-		return nil, err
-	}
-	ids := make([]int64, len(out))
-	for i := range out {
-		out[i].Attempt++
-		ids[i] = out[i].ID
-	}
-	slices.Sort(ids)
-	n, err := s.exec(ctx, `UPDATE nines_jobs SET attempt=attempt+1, state={running}, outcome='running', cancel=0, started_us={now}, owner=?, node=? WHERE id IN (`+
-		numbers(ids)+`) AND EXISTS (SELECT 1 FROM nines_job_nodes n WHERE n.id=?)`, c.Owner, c.Node, c.Owner)
-	if err != nil || n == 0 {
-		return nil, err
-	}
-	return out, nil
+	return `CASE kind` + cases.String() + ` ELSE ` + number(kinds[0].MaxAttempts) + ` END`
 }
 
-// ClaimSQL returns the first statement of a claim of one kind.
-func (s *Store) ClaimSQL() string {
-	if s.d == dialect.MySQL {
-		return s.Expand(`SELECT ` + claimedColumns("", "0") + fmt.Sprintf(pickColumns, marks(1)))
+const claimOrder = ` ORDER BY priority, run_us, id LIMIT `
+
+// ClaimSQL returns the statement of a claim, or on MySQL the statement that locks its jobs.
+func (s *Store) ClaimSQL(c Claim) (query string, args []any) {
+	switch s.d {
+	case dialect.MySQL:
+		return `SELECT ` + claimedColumns + s.pick(c, number(c.Limit)), nil
+	case dialect.SQLite:
+		return s.claimUpdate(c, `id IN (SELECT id`+s.pick(c, number(c.Limit))+`)`) + ` RETURNING ` + claimedColumns, nil
 	}
-	return s.Expand(s.claimSQL(1))
+	limit, args := s.variable(number(c.Limit), nil)
+	limit = `(SELECT CAST(CAST(` + limit + ` AS text) AS int))` // see Store.limit
+	pick := `SELECT ctid` + s.pick(c, limit)
+	if s.mergesKinds(c) {
+		heads := `unnest(ARRAY[` + s.kindList(c.Kinds) + `]) k(kind), LATERAL (SELECT priority, run_us, id` +
+			s.headOfKind(c.Queue, `k.kind`, limit) + `)`
+		pick = `SELECT j.ctid FROM (` + sharesOf(heads, limit) + `) s, LATERAL (SELECT ctid` +
+			s.headOfKind(c.Queue, `s.kind`, `s.n`) + ` {lock}) j`
+	}
+	return s.claimUpdate(c, `ctid=ANY(ARRAY(`+pick+`))`) + ` RETURNING ` + claimedColumns, args
+}
+
+// pick selects and locks the jobs of a claim with one index scan.
+func (s *Store) pick(c Claim, limit string) string {
+	switch {
+	case c.Suspect != nil:
+		return ` FROM nines_jobs WHERE id=` + number(c.Suspect.ID) + ` AND state={scheduled}
+			AND held={for_isolation} AND run_us<={start} LIMIT ` + limit + ` {lock}`
+	case c.OwnKindsOnly && len(c.Kinds) > 1 || !s.Indexed():
+		return ` FROM ` + s.using("claim") + ` WHERE {lane}=` + s.quote(c.Queue) +
+			` AND kind IN (` + s.kindList(c.Kinds) + `)` + claimOrder + limit + ` {lock}`
+	}
+	return s.headOfKind(c.Queue, s.kindList(c.Kinds), limit) + ` {lock}`
+}
+
+func (s *Store) headOfKind(queue, kind, limit string) string {
+	return ` FROM ` + s.using("kind") + ` WHERE {kind_lane}=` + s.quote(queue) +
+		` AND kind IN (` + kind + `)` + claimOrder + limit
+}
+
+// mergesKinds reports whether a claim has to skip other kinds by scanning once for each of its own.
+// It first finds each kind's share of the jobs, so that it locks no more than it claims. SQLite's
+// planner needs no such help.
+func (s *Store) mergesKinds(c Claim) bool {
+	return len(c.Kinds) > 1 && !c.OwnKindsOnly && c.Suspect == nil && s.Indexed()
+}
+
+func sharesOf(heads, limit string) string {
+	return `SELECT kind, count(*) AS n FROM (SELECT kind FROM ` + heads + ` h` + claimOrder + limit + `) f GROUP BY kind`
+}
+
+func (s *Store) lockOnMySQL(ctx context.Context, c Claim) ([]Claimed, error) {
+	if !s.mergesKinds(c) {
+		query, _ := s.ClaimSQL(c)
+		return collect(ctx, s, (*Claimed).fields, query)
+	}
+	var heads []string
+	limit := number(c.Limit)
+	for _, k := range c.Kinds {
+		heads = append(heads, `(SELECT kind, priority, run_us, id`+s.headOfKind(c.Queue, s.quote(k.Name), limit)+`)`)
+	}
+	type share struct {
+		kind string
+		jobs int
+	}
+	shares, err := collect(ctx, s, func(h *share) []any { return []any{&h.kind, &h.jobs} },
+		sharesOf(`(`+strings.Join(heads, ` UNION ALL `)+`)`, limit))
+	var all []Claimed
+	for _, h := range shares {
+		jobs, err := s.lockOnMySQL(ctx, Claim{Queue: c.Queue, Kinds: []Kind{{Name: h.kind}}, Limit: h.jobs})
+		if err != nil {
+			return nil, err
+		}
+		all = append(all, jobs...)
+	}
+	return all, err
+}
+
+func (s *Store) kindList(kinds []Kind) string {
+	names := make([]string, len(kinds))
+	for i, k := range kinds {
+		names[i] = s.quote(k.Name)
+	}
+	return strings.Join(names, ",")
 }

@@ -41,6 +41,10 @@ func (s *Store) Retry(ctx context.Context, id int64) (ok bool, err error) {
 // before it is set.
 const retried = `position=CASE WHEN outcome IN ('succeeded','warning') THEN '' ELSE position END,
 	output='', outcome='pending', run_us={now}, deadline_us=0, cancel=0, owner=NULL, progress=0,
-	note='', done_us=0, uncounted=attempt,
-	held=CASE WHEN limit_key IS NULL THEN {no_hold} ELSE {for_limit} END,
-	state=CASE WHEN limit_key IS NULL THEN {ready} ELSE {scheduled} END`
+	note='', done_us=0, uncounted=attempt, crashes=0,
+	order_turn=CASE WHEN state={done} AND order_key IS NOT NULL THEN {in_line} ELSE order_turn END,
+	held=CASE WHEN after_ids IS NOT NULL THEN {for_links}
+		WHEN state={done} AND order_key IS NOT NULL THEN {for_order}
+		WHEN limit_key IS NULL THEN {no_hold} ELSE {for_limit} END,
+	state=CASE WHEN after_ids IS NOT NULL OR state={done} AND order_key IS NOT NULL THEN {blocked}
+		WHEN limit_key IS NULL THEN {ready} ELSE {scheduled} END`

@@ -2,55 +2,58 @@ package store
 
 import (
 	"context"
+	"slices"
 	"time"
-
-	"github.com/nines-go/nines/internal/dialect"
 )
 
 const (
-	succeeded = `state={done}, outcome='succeeded', progress=100, error='', done_us={now}`
+	succeeded = `state={done}, outcome='succeeded', progress=100, error='', done_us={start}`
 	// outcomeBefore is the outcome that a running job had before it was claimed.
 	outcomeBefore = `CASE WHEN attempt-uncounted>1 THEN 'retryable' ELSE 'pending' END`
+	// These describe a job that returns to its queue without having shown that it is harmless.
+	stateBefore = `CASE WHEN crashes<{suspect} THEN {ready} ELSE {scheduled} END`
+	holdBefore  = `CASE WHEN crashes<{suspect} THEN {no_hold} ELSE {for_isolation} END`
 )
 
-// CompleteSQL is the statement of Complete on PostgreSQL. It allows the index of running jobs as
-// well as the primary key, because a table without statistics would otherwise be scanned.
-const CompleteSQL = `UPDATE nines_jobs j SET ` + succeeded + `
-	FROM unnest(CAST(? AS bigint[]), CAST(? AS bigint[])) v(id, attempt)
-	WHERE j.id=v.id AND j.attempt=v.attempt AND j.owner=? AND j.state={running} RETURNING j.id`
+// CompleteSQL returns the statement that makes jobs with one owner and attempt number succeed.
+func (s *Store) CompleteSQL(owner string, attempt int64, ids []int64) (string, []any) {
+	where, args := s.hasID(ids)
+	return `UPDATE {by_id} SET ` + succeeded + ` WHERE ` + where + ` AND attempt=` + number(attempt) +
+		` AND owner=` + s.quote(owner) + ` AND state+0={running}`, args
+}
 
-// Complete makes attempts of one owner succeed and returns the IDs of those that were still running.
-func (s *Store) Complete(ctx context.Context, batch []Attempt) (done []int64, err error) {
-	if len(batch) == 0 {
-		return nil, nil
-	}
-	owner := batch[0].Owner
-	if s.d == dialect.Postgres {
-		ids, attempts := make([]int64, len(batch)), make([]int64, len(batch))
-		for i, a := range batch {
-			ids[i], attempts[i] = a.ID, a.Number
-		}
-		return s.ids(ctx, CompleteSQL, "{"+numbers(ids)+"}", "{"+numbers(attempts)+"}", owner)
-	}
-	byNumber := map[int64][]int64{}
-	for _, a := range batch {
-		byNumber[a.Number] = append(byNumber[a.Number], a.ID)
-	}
-	for attempt, ids := range byNumber {
-		query := `UPDATE nines_jobs SET ` + succeeded + ` WHERE id IN (` + numbers(ids) + `)
-			AND attempt=? AND owner=? AND state+0={running}`
-		var n int64
-		if s.d == dialect.SQLite {
-			ids, err = s.ids(ctx, query+` RETURNING id`, attempt, owner)
-		} else if n, err = s.exec(ctx, query, attempt, owner); n != int64(len(ids)) {
-			ids = nil
-		}
+// Complete makes attempts of one owner succeed, and returns those whose jobs were taken away.
+func (s *Store) Complete(ctx context.Context, batch []Attempt) (stale []Attempt, err error) {
+	for attempt, ids := range byNumber(batch) {
+		owner := batch[0].Owner
+		query, args := s.CompleteSQL(owner, attempt, ids)
+		n, err := s.exec(ctx, query, args...)
 		if err != nil {
-			return done, err
+			return nil, err
 		}
-		done = append(done, ids...)
+		if int(n) == len(ids) {
+			continue
+		}
+		done, err := s.ids(ctx, `SELECT id FROM nines_jobs WHERE id IN (`+numbers(ids)+`)
+			AND attempt=? AND owner=? AND state+0={done}`, attempt, owner)
+		if err != nil {
+			return nil, err
+		}
+		for _, id := range ids {
+			if !slices.Contains(done, id) {
+				stale = append(stale, Attempt{id, attempt, owner})
+			}
+		}
 	}
-	return done, nil
+	return stale, nil
+}
+
+func byNumber(attempts []Attempt) map[int64][]int64 {
+	ids := map[int64][]int64{}
+	for _, a := range attempts {
+		ids[a.Number] = append(ids[a.Number], a.ID)
+	}
+	return ids
 }
 
 // Result is the end of an attempt.
@@ -66,8 +69,8 @@ type Result struct {
 // Finish records a result and returns the outcome, or "" if the attempt was no longer running.
 func (s *Store) Finish(ctx context.Context, a Attempt, res Result) (string, error) {
 	const (
-		uncounted = `outcome=` + outcomeBefore + `, owner=NULL, uncounted=uncounted+1`
-		later     = `state={scheduled}, run_us={now}+?, `
+		uncounted = `outcome=` + outcomeBefore + `, owner=NULL, uncounted=uncounted+1, deadline_us=0`
+		later     = `state={scheduled}, held=` + timeHold + `, crashes=0, run_us={now}+?, `
 		ended     = `state={done}, done_us={now}, outcome=?, error=?`
 	)
 	history := `, errors=` + s.concat(s.asText(`?`), s.asText(`{now}`), s.asText(`?`))
@@ -77,7 +80,7 @@ func (s *Store) Finish(ctx context.Context, a Attempt, res Result) (string, erro
 		set, again = later+`outcome='retryable', owner=NULL, error=?`+history, true
 		args = []any{res.Delay.Microseconds(), res.Error, res.HistoryBefore, res.HistoryAfter}
 	case OutPending:
-		set, args, again = `state={ready}, `+uncounted, nil, true
+		set, args, again = `state=`+stateBefore+`, held=`+holdBefore+`, `+uncounted, nil, true
 	case OutSnoozed:
 		set, args, again = later+uncounted, []any{res.Delay.Microseconds()}, true
 	case OutSucceeded:
@@ -102,7 +105,8 @@ func (s *Store) Finish(ctx context.Context, a Attempt, res Result) (string, erro
 
 // Release returns running jobs of an owner to their queues without counting the attempts.
 func (s *Store) Release(ctx context.Context, owner string, ids []int64) (int64, error) {
-	return s.exec(ctx, `UPDATE nines_jobs SET state=CASE WHEN cancel=1 THEN {done} ELSE {ready} END,
+	return s.exec(ctx, `UPDATE {by_id} SET held=`+holdBefore+`,
+		state=CASE WHEN cancel=1 THEN {done} ELSE `+stateBefore+` END,
 		outcome=CASE WHEN cancel=1 THEN 'cancelled' ELSE `+outcomeBefore+` END,
 		owner=NULL, uncounted=uncounted+1, done_us={now}
 		WHERE state={running} AND owner=? AND id IN (`+numbers(ids)+`)`, owner)

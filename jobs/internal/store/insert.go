@@ -15,7 +15,9 @@ type NewJob struct {
 	Kind, Args, Queue, UniqueKey, LimitKey string
 	Priority, MaxAttempts, LimitMax        int
 
-	RunUS int64 // 0 is now
+	RunUS    int64 // 0 is now
+	OrderKey string
+	After    []int64
 }
 
 const (
@@ -43,7 +45,8 @@ func (r *row) insert() string {
 
 func (r *row) tuple() string { return `(` + strings.Join(r.values, ", ") + `, ?, ?)` }
 
-// options returns the columns of j other than kind and args.
+// options returns the columns of j other than kind and args. It names a column of the latest
+// migration only if j needs it, because EnqueueTx may run before that migration.
 func (j *NewJob) options() (r row) {
 	r.add(blankColumns+`, outcome, deadline_us, error, done_us`, blankValues+`, 'pending', 0, '', 0`)
 	r.add(`queue, priority, max_attempts, unique_key, limit_key, limit_max`, marks(6),
@@ -53,11 +56,18 @@ func (j *NewJob) options() (r row) {
 	} else {
 		r.add(`run_us`, `?`, j.RunUS)
 	}
+	if j.OrderKey != "" {
+		r.add(`order_key, order_turn`, `?, {in_line}`, j.OrderKey)
+	}
 	switch {
+	case len(j.After) > 0:
+		r.add(`state, held, after_ids`, `{blocked}, {for_links}, ?`, numbers(distinct(j.After)))
+	case j.OrderKey != "":
+		r.add(`state, held`, `{blocked}, {for_order}`)
 	case j.LimitKey != "" && j.RunUS == 0:
 		r.add(`state, held`, `{scheduled}, {for_limit}`)
 	case j.LimitKey != "":
-		r.add(`state, held`, `{scheduled}, {no_hold}`)
+		r.add(`state, held`, `{scheduled}, {for_slot}`) // see timeHold
 	case j.RunUS == 0:
 		r.add(`state, held`, `{ready}, {no_hold}`)
 	default:
@@ -71,6 +81,9 @@ const mysqlDuplicateKey = 1062
 // Insert inserts a job and returns its ID, or ErrDuplicate and the ID of the live job that has its
 // unique key. Call it within Once or a transaction.
 func (s *Store) Insert(ctx context.Context, j NewJob) (id int64, err error) {
+	if err := s.checkDependencies(ctx, j.After); err != nil {
+		return 0, err
+	}
 	r := j.options()
 	query, args := r.insert()+`VALUES `+r.tuple(), append(r.args, j.Kind, j.Args)
 	for range 3 {
@@ -103,6 +116,9 @@ func (s *Store) Insert(ctx context.Context, j NewJob) (id int64, err error) {
 
 // InsertMany inserts jobs that differ only in Kind and Args. Call it within a transaction.
 func (s *Store) InsertMany(ctx context.Context, jobs []NewJob) error {
+	if err := s.checkDependencies(ctx, jobs[0].After); err != nil {
+		return err
+	}
 	insert, size := s.insertRows, 500
 	if s.d == dialect.Postgres {
 		insert, size = s.insertArrays, 5000

@@ -11,7 +11,7 @@ type Job struct {
 	ID int64
 
 	Kind, Queue, Outcome, Node, Schedule, UniqueKey, LimitKey string
-	Args, Note, Error, Output                                 string
+	Args, Note, Error, Output, OrderKey, After                string
 	Priority, Attempt, MaxAttempts, Progress                  int
 	DueUS, CreatedUS, RunUS, StartedUS, DoneUS                int64
 
@@ -23,12 +23,13 @@ type Job struct {
 
 const jobColumns = `id, kind, queue, priority, outcome, cancel, state, attempt-uncounted, max_attempts,
 	node, COALESCE(schedule,''), COALESCE(due_us,0), COALESCE(unique_key,''), COALESCE(limit_key,''),
-	args, progress, note, error, output, created_us, run_us, started_us, done_us`
+	args, ` + shownProgress + `, error, output, created_us, run_us, started_us, done_us,
+	COALESCE(order_key,''), COALESCE(after_ids,'')`
 
 func (j *Job) fields() []any {
 	return []any{&j.ID, &j.Kind, &j.Queue, &j.Priority, &j.Outcome, &j.Cancel, &j.State, &j.Attempt,
 		&j.MaxAttempts, &j.Node, &j.Schedule, &j.DueUS, &j.UniqueKey, &j.LimitKey, &j.Args, &j.Progress,
-		&j.Note, &j.Error, &j.Output, &j.CreatedUS, &j.RunUS, &j.StartedUS, &j.DoneUS}
+		&j.Note, &j.Error, &j.Output, &j.CreatedUS, &j.RunUS, &j.StartedUS, &j.DoneUS, &j.OrderKey, &j.After}
 }
 
 // Get returns a job, or ErrNotFound.

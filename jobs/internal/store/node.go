@@ -1,6 +1,9 @@
 package store
 
-import "context"
+import (
+	"context"
+	"errors"
+)
 
 // Node is a row of nines_job_nodes: one process that runs a Runner.
 type Node struct {
@@ -9,7 +12,7 @@ type Node struct {
 	Host                string
 	Kinds, Queues       string // separated by spaces
 	Scheduling, Working bool
-	Beat, SeenUS        int64
+	Beat, SeenUS, AgeUS int64
 }
 
 // Heartbeat writes a node's row and reports whether the row existed.
@@ -21,22 +24,27 @@ func (s *Store) Heartbeat(ctx context.Context, n Node) (found bool, err error) {
 		return changed > 0, err
 	}
 	return false, s.run(ctx, `INSERT INTO nines_job_nodes
-		(node, scheduling, working, id, host, kinds, queues, beat, seen_us)
-		VALUES (?,?,?,?,?,?,?,1,{now})`, append(args, n.Host, n.Kinds, n.Queues)...)
+		(node, scheduling, working, id, host, kinds, queues, beat, seen_us`+s.ifMySQL(`, legacy`, ``)+`)
+		VALUES (?,?,?,?,?,?,?,1,{now}`+s.ifMySQL(`,NULL`, ``)+`)`, append(args, n.Host, n.Kinds, n.Queues)...)
 }
 
 // Nodes returns all nodes.
 func (s *Store) Nodes(ctx context.Context) ([]Node, error) {
 	return collect(ctx, s, func(n *Node) []any {
-		return []any{&n.ID, &n.Name, &n.Host, &n.Kinds, &n.Queues, &n.Scheduling, &n.Working, &n.Beat, &n.SeenUS}
-	}, `SELECT id, node, host, kinds, queues, scheduling, working, beat, seen_us
+		return []any{&n.ID, &n.Name, &n.Host, &n.Kinds, &n.Queues, &n.Scheduling, &n.Working,
+			&n.Beat, &n.SeenUS, &n.AgeUS}
+	}, `SELECT id, node, host, kinds, queues, scheduling, working, beat, seen_us, {now}-seen_us
 		FROM nines_job_nodes ORDER BY node, id`)
 }
 
 // DeletePredecessors deletes the other processes with a cluster ID, and reports whether any existed.
 func (s *Store) DeletePredecessors(ctx context.Context, name, id string) (bool, error) {
-	n, err := s.exec(ctx, `DELETE FROM nines_job_nodes WHERE node=? AND id<>?`, name, id)
-	return n > 0, err
+	// Deleting by name would lock the rows of all nodes on MySQL.
+	others, err := collect(ctx, s, column[string], `SELECT id FROM nines_job_nodes WHERE node=? AND id<>?`, name, id)
+	for _, other := range others {
+		err = errors.Join(err, s.Leave(ctx, other))
+	}
+	return len(others) > 0, err
 }
 
 // Leave deletes a node's own row.

@@ -2,51 +2,93 @@ package store
 
 import (
 	"context"
-	"fmt"
-
-	"github.com/nines-go/nines/internal/dialect"
+	"time"
 )
 
-// Promote makes up to 500 due jobs ready.
-func (s *Store) Promote(ctx context.Context) ([]int64, error) {
-	return s.take(ctx, `state=CASE WHEN limit_key IS NULL THEN {ready} ELSE {scheduled} END, held=CASE WHEN limit_key IS NULL THEN {no_hold} ELSE {for_limit} END`,
-		`{waits} AND {waits_us}<={now} AND held<{for_limit} AND (held={no_hold} OR NOT EXISTS (SELECT 1 FROM nines_jobs p WHERE p.{live_of}=j.schedule AND p.state<{done} AND p.id<j.id))`,
-		`{waits_us}`, 500)
+// batchSize bounds the rows that one maintenance statement reads or writes.
+const batchSize = 500
+
+// Pending summarizes what jobs are waiting for.
+type Pending struct {
+	Now       int64
+	NextUS    int64 // the next time after Now at which a job becomes due, or Never
+	Due       bool  // Promote may have work
+	Suspects  bool  // a job that has to run in isolation is due
+	Limited   bool  // jobs wait for their limit keys
+	Ordered   bool  // jobs wait for their order keys
+	Dependent bool  // jobs wait for other jobs
+	Rules     bool  // a queue has rules
 }
 
-// NextDue returns the earliest time of a scheduled job, with or without held jobs.
-func (s *Store) NextDue(ctx context.Context, held bool) (due, now int64, err error) {
-	query := `SELECT COALESCE(min({waits_us}),{never}), {now} FROM nines_jobs WHERE {waits}`
-	if !held {
-		query += ` AND held={no_hold}`
+// scanRest limits table scans to a fiftieth of the time.
+const scanRest = 50
+
+// Pending reads a few index entries. Without the late indexes, finding blocked jobs takes a table
+// scan, so most calls then report none.
+func (s *Store) Pending(ctx context.Context) (p Pending, err error) {
+	ordered, fresh := `NULL`, `NULL`
+	began := time.Now()
+	if s.Indexed() || began.UnixNano() >= s.nextScan.Load() {
+		defer func() { s.nextScan.Store(began.Add(scanRest * time.Since(began)).UnixNano()) }()
+		ordered = `(SELECT 1 FROM ` + s.using("order") + ` WHERE order_turn={in_line} ORDER BY order_key LIMIT 1)`
+		fresh = `(SELECT 1` + fromUnlinked + ` LIMIT 1)`
 	}
-	err = s.one(ctx, query, nil, &due, &now)
-	return due, now, err
-}
-
-// NextEvent returns the earliest time of a slot or scheduled job, or 0.
-func (s *Store) NextEvent(ctx context.Context) (next int64, err error) {
-	err = s.one(ctx, `SELECT COALESCE(min(due),0) FROM (SELECT min(next_us) AS due FROM nines_job_schedules WHERE paused=0 UNION ALL SELECT min({waits_us}) FROM nines_jobs WHERE {waits} AND held={no_hold}) d`, nil, &next)
-	return next, err
-}
-
-// take updates up to limit matching rows that are not locked, and returns their IDs.
-func (s *Store) take(ctx context.Context, set, where, order string, limit int, args ...any) ([]int64, error) {
-	pick := fmt.Sprintf(`SELECT id FROM nines_jobs j WHERE %s ORDER BY %s LIMIT %d`, where, order, limit)
-	switch s.d {
-	case dialect.Postgres:
-		return s.ids(ctx, `WITH c AS MATERIALIZED (`+pick+` FOR UPDATE OF j SKIP LOCKED) UPDATE nines_jobs u SET `+set+` FROM c WHERE u.id=c.id RETURNING u.id`, args...)
-	case dialect.SQLite:
-		return s.ids(ctx, `UPDATE nines_jobs AS u SET `+set+` WHERE id IN (`+pick+`) RETURNING id`, args...)
+	var timed, slot, suspect int64
+	err = s.one(ctx, `SELECT {now}, `+firstDue(`{no_hold}`)+`, `+firstDue(`{for_slot}`)+`, `+
+		firstDue(`{for_isolation}`)+`, `+firstDue(`{for_limit}`)+`<{never}, `+ordered+` IS NOT NULL,
+		`+fresh+` IS NOT NULL OR EXISTS (SELECT 1 FROM nines_job_waits), EXISTS (SELECT 1`+fromRules+`)`,
+		nil, &p.Now, &timed, &slot, &suspect, &p.Limited, &p.Ordered, &p.Dependent, &p.Rules)
+	p.Due, p.Suspects = min(timed, slot) <= p.Now, suspect <= p.Now
+	if err == nil && (p.Due || p.Suspects) {
+		const later = ` AND {waits_us}>?`
+		err = s.one(ctx, `SELECT `+firstDue(`{no_hold}`+later)+`, `+firstDue(`{for_slot}`+later)+`, `+
+			firstDue(`{for_isolation}`+later), []any{p.Now, p.Now, p.Now}, &timed, &slot, &suspect)
 	}
-	var out []int64
-	err := s.InTx(ctx, func(tx *Store) error {
-		var err error
-		if out, err = tx.ids(ctx, pick+` FOR UPDATE SKIP LOCKED`, args...); err != nil || len(out) == 0 {
-			return err
+	p.NextUS = min(timed, slot, suspect)
+	return p, err
+}
+
+func firstDue(hold string) string {
+	return `COALESCE((SELECT min({waits_us}) FROM nines_jobs WHERE {held}=` + hold + `),{never})`
+}
+
+// Promote makes a batch of jobs ready that were due at now. It returns how many jobs it changed and
+// whether more may be due.
+func (s *Store) Promote(ctx context.Context, now int64) (n int, more bool, err error) {
+	type job struct {
+		id int64
+		LimitKey
+	}
+	var keys []LimitKey
+	err = s.InTx(ctx, func(tx *Store) error {
+		var ids []int64
+		for _, hold := range []string{`{no_hold}`, `{for_slot} AND (schedule IS NULL OR NOT EXISTS
+			(SELECT 1 FROM nines_jobs p WHERE p.{live_of}=nines_jobs.schedule AND p.state<{done} AND p.id<nines_jobs.id))`} {
+			due, err := collect(ctx, tx, func(j *job) []any { return []any{&j.id, &j.Kind, &j.Key} },
+				`SELECT id, kind, COALESCE(limit_key,'') FROM `+s.using("held")+` WHERE {held}=`+hold+`
+				AND {waits_us}<=? ORDER BY {waits_us} LIMIT {batch} {lock}`, now)
+			if err != nil {
+				return err
+			}
+			for _, j := range due {
+				if ids = append(ids, j.id); j.Key != "" {
+					keys = append(keys, j.LimitKey)
+				}
+			}
 		}
-		_, err = tx.exec(ctx, `UPDATE nines_jobs u SET `+set+` WHERE id IN (`+numbers(out)+`)`)
+		n, err = tx.updateIDs(ctx, ids, `state=CASE WHEN limit_key IS NULL THEN {ready} ELSE {scheduled} END,
+			held=CASE WHEN limit_key IS NULL THEN {no_hold} ELSE {for_limit} END`, ``)
 		return err
 	})
-	return out, err
+	if err == nil {
+		_, err = s.AdmitLimited(ctx, keys)
+	}
+	return n, n >= batchSize, err
+}
+
+// Cursor is the position of a sweep, which looks for held jobs that can proceed one page at a time.
+// It is zero before the first page and after the last.
+type Cursor struct {
+	kind, key string
+	id        int64
 }

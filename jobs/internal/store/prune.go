@@ -2,20 +2,38 @@ package store
 
 import (
 	"context"
-	"fmt"
 	"time"
-
-	"github.com/nines-go/nines/internal/dialect"
 )
 
-// Prune deletes up to 1,000 jobs that finished more than keep ago.
-func (s *Store) Prune(ctx context.Context, keep time.Duration) (int64, error) {
-	where := fmt.Sprintf(`{done_us} < {now}-%d`, keep.Microseconds())
-	if s.d == dialect.Postgres {
-		return s.exec(ctx, `WITH c AS MATERIALIZED (SELECT id FROM nines_jobs WHERE `+where+` ORDER BY {order_done} LIMIT 1000 {lock}) DELETE FROM nines_jobs j USING c WHERE j.id=c.id`)
+const pruneBatch = 1000
+
+// Prune deletes a batch of the jobs that finished more than keep ago, and reports whether there may
+// be more. It keeps a job whose dependents have not seen its outcome.
+func (s *Store) Prune(ctx context.Context, keep time.Duration) (more bool, err error) {
+	n, err := s.pruneProgress(ctx)
+	if more = n == batchSize; err != nil {
+		return false, err
 	}
-	if s.d == dialect.MySQL {
-		return s.exec(ctx, `DELETE FROM nines_jobs WHERE `+where+` ORDER BY {order_done} LIMIT 1000`)
+	cutoff := `{start}-` + number(keep.Microseconds())
+	ids, err := s.ids(ctx, `SELECT id FROM `+s.using("done")+` WHERE {done_us}<`+cutoff+`
+		ORDER BY {order_done} LIMIT `+s.limit(pruneBatch))
+	if err != nil || len(ids) == 0 {
+		return more, err
 	}
-	return s.exec(ctx, `DELETE FROM nines_jobs WHERE id IN (SELECT id FROM nines_jobs WHERE `+where+` ORDER BY {order_done} LIMIT 1000)`)
+	for again := s.Indexed(); again; again = n > 0 {
+		if n, err = s.link(ctx); err != nil {
+			return false, err
+		}
+	}
+	err = s.InTx(ctx, func(tx *Store) error {
+		locked, err := tx.ids(ctx, `SELECT id FROM {by_id} WHERE id IN (`+numbers(ids)+`)
+			AND state+0={done} AND done_us<`+cutoff+`
+			AND (SELECT 1 FROM nines_job_waits WHERE after_id=id LIMIT 1) IS NULL {lock}`)
+		if err != nil || len(locked) == 0 {
+			return err
+		}
+		more = more || len(ids) == pruneBatch
+		return tx.run(ctx, `DELETE `+s.ifMySQL(`nines_jobs `, ``)+`FROM {by_id} WHERE id IN (`+numbers(locked)+`)`)
+	})
+	return more, err
 }

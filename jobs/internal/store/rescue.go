@@ -2,36 +2,110 @@ package store
 
 import (
 	"context"
-	"fmt"
-	"maps"
 	"slices"
-	"strings"
+	"time"
 )
 
-// Rescue takes up to 500 running jobs from owners that have no row.
-func (s *Store) Rescue(ctx context.Context, limits map[string]int, defaultMaxAttempts int) ([]int64, error) {
-	most := s.mostSQL(limits, defaultMaxAttempts)
-	return s.take(ctx,
-		`state=CASE WHEN cancel=1 OR attempt-uncounted>=`+most+` THEN {done} ELSE {ready} END,`+
-			` outcome=CASE WHEN cancel=1 THEN 'cancelled' WHEN attempt-uncounted>=`+most+` THEN 'failed' ELSE 'retryable' END,`+
-			` error='`+goneText+`', errors=`+s.goneSQL()+`, owner=NULL, done_us={now}`,
-		`{runs} AND owner NOT IN (SELECT id FROM nines_job_nodes)`, `id`, 500)
+// Orphan is a running job whose owner has no row.
+type Orphan struct {
+	Attempt
+	Kind string
+
+	Counted                int // attempts, including this one
+	MaxAttempts, WorkerMax int // 0 if not set; a node of the first release records no WorkerMax
+	Crashes                int // consecutive earlier attempts that ended with their process
 }
 
-func (s *Store) mostSQL(limits map[string]int, defaultMaxAttempts int) string {
-	var b strings.Builder
-	b.WriteString(`CASE WHEN max_attempts>0 THEN max_attempts`)
-	for _, kind := range slices.Sorted(maps.Keys(limits)) {
-		if !strings.ContainsAny(kind, `'\?{}`) { // what a text in SQL, or q, would take for something else
-			fmt.Fprintf(&b, ` WHEN kind='%s' THEN %d`, kind, limits[kind])
-		}
-	}
-	fmt.Fprintf(&b, ` ELSE %d END`, defaultMaxAttempts)
-	return b.String()
+// Orphans returns all orphans.
+func (s *Store) Orphans(ctx context.Context) ([]Orphan, error) {
+	return collect(ctx, s, func(o *Orphan) []any {
+		return []any{&o.ID, &o.Number, &o.Owner, &o.Kind, &o.Counted, &o.MaxAttempts, &o.WorkerMax, &o.Crashes}
+	}, `SELECT id, attempt, owner, kind, attempt-uncounted, max_attempts, worker_max, crashes
+		FROM `+s.using("owner")+` WHERE {runs} AND owner NOT IN (SELECT id FROM nines_job_nodes)`)
 }
 
-func (s *Store) goneSQL() string {
-	return s.concat(`errors`, s.asText(`attempt-uncounted`), "'\t'", s.asText(`{now}`), "'\t'", `node`, "'\t"+`"`+goneText+`"`+"\n'")
+// SuspectCrashes is the number of crashes from which a job runs in isolation.
+const SuspectCrashes = 2
+
+// Verdict is what becomes of an orphan.
+type Verdict struct {
+	Failed    bool
+	Uncounted bool
+	Crashes   int
+	Delay     time.Duration // before a suspect runs again
 }
 
 const goneText = "the node that ran it is gone"
+
+// Rescue applies a verdict to those of the jobs that still have the owner and the attempt number,
+// and returns how many did. It skips locked rows, since a stalled worker may hold a transaction.
+func (s *Store) Rescue(ctx context.Context, owner string, attempt int64, ids []int64, v Verdict) (total int, err error) {
+	state, outcome, more := `{ready}`, OutRetryable, ``
+	if v.Failed {
+		state, outcome = `{done}`, OutFailed
+	} else if v.Crashes >= SuspectCrashes {
+		state, more = `{scheduled}`, `, held={for_isolation}, run_us={now}+`+number(v.Delay.Microseconds())
+	}
+	history := s.concat(`errors`, s.asText(`attempt-uncounted`), "'\t'", s.asText(`{now}`), "'\t'", `node`,
+		"'\t\""+goneText+"\"\n'")
+	set := `state=CASE WHEN cancel=1 THEN {done} ELSE ` + state + ` END,
+		outcome=CASE WHEN cancel=1 THEN 'cancelled' ELSE '` + outcome + `' END,
+		error='` + goneText + `', errors=` + history + `, owner=NULL, done_us={now}, deadline_us=0,
+		progress=` + livePercent + `, note=` + liveNote + `,
+		uncounted=uncounted+` + number(flag(v.Uncounted)) + `, crashes=` + number(v.Crashes) + more
+	for chunk := range slices.Chunk(ids, batchSize) {
+		n := 0
+		err := s.InTx(ctx, func(tx *Store) error {
+			locked, err := tx.ids(ctx, `SELECT id FROM {by_id} WHERE id IN (`+numbers(chunk)+`)
+				AND owner=? AND attempt=? AND state+0={running} {lock}`, owner, attempt)
+			if err == nil {
+				n, err = tx.updateIDs(ctx, locked, set, ``)
+			}
+			return err
+		})
+		if err != nil {
+			return total, err
+		}
+		total += n
+	}
+	return total, nil
+}
+
+// Suspect is a job that may have crashed its process, and waits to run in isolation.
+type Suspect struct {
+	ID      int64
+	Queue   string
+	Crashes int
+
+	key      LimitKey
+	limitMax int
+}
+
+// Suspects returns due suspects of the given kinds and queues, the least suspicious first.
+func (s *Store) Suspects(ctx context.Context, queues []string, kinds []Kind) ([]Suspect, error) {
+	if len(queues) == 0 {
+		return nil, nil
+	}
+	args := make([]any, len(queues))
+	for i, queue := range queues {
+		args[i] = queue
+	}
+	return collect(ctx, s, func(j *Suspect) []any {
+		return []any{&j.ID, &j.Queue, &j.Crashes, &j.key.Kind, &j.key.Key, &j.limitMax}
+	}, `SELECT id, queue, crashes, kind, COALESCE(limit_key,''), limit_max FROM `+s.using("held")+`
+		WHERE {held}={for_isolation} AND {waits_us}<={start} AND queue IN (`+marks(len(queues))+`)
+		AND kind IN (`+s.kindList(kinds)+`) ORDER BY crashes, priority, id LIMIT 20`, args...)
+}
+
+// suspectHasRoom locks the limit key of a suspect, if it has one, and reports whether it has room.
+func (s *Store) suspectHasRoom(ctx context.Context, j *Suspect) (bool, error) {
+	if j.key.Key == "" {
+		return true, nil
+	}
+	if err := s.lock(ctx, limitLock+j.key.Kind); err != nil {
+		return false, err
+	}
+	var busy int
+	err := s.one(ctx, `SELECT count(*)`+s.fromKey()+hasPlace, []any{j.key.Kind, j.key.Key}, &busy)
+	return busy < j.limitMax, err
+}

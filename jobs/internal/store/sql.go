@@ -1,7 +1,9 @@
 package store
 
 import (
+	"cmp"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -19,9 +21,12 @@ var clockSQL = map[dialect.Dialect]string{
 // indexMacros select an index. PostgreSQL and SQLite have partial indexes; MySQL has indexes on
 // generated columns that are NULL for all other rows.
 var indexMacros = []struct{ name, partial, mysql string }{
+	{"{by_id}", "nines_jobs", "nines_jobs FORCE INDEX (PRIMARY)"},
+	{"{held}", "state+0<{ready} AND held", "held"},
+	{"{blocked_by}", "state+0<{ready} AND held", "held"},
+	{"{kind_lane}", "state+0={ready} AND queue", "lane"},
 	{"{waits}", "state={scheduled}", "waits_us IS NOT NULL"},
 	{"{waits_us}", "run_us", "waits_us"},
-	{"{available}", "state={ready}", "lane IS NOT NULL"},
 	{"{lane}", "state={ready} AND queue", "lane"},
 	{"{runs}", "state={running}", "run_by IS NOT NULL"},
 	{"{owner}", "state={running} AND owner", "run_by"},
@@ -46,20 +51,81 @@ func (s *Store) newMacros() *strings.Replacer {
 		pairs = append(pairs, "{lock}", "FOR UPDATE SKIP LOCKED", "{wait}", "FOR UPDATE")
 	}
 	if s.clock == nil {
-		pairs = append(pairs, "{now}", clockSQL[s.d])
+		now, start := clockSQL[s.d], clockSQL[s.d]
+		if s.d == dialect.Postgres {
+			start = `(SELECT ` + strings.Replace(now, "clock_", "statement_", 1) + `)`
+		}
+		pairs = append(pairs, "{now}", now, "{start}", start)
 	}
+	pairs = append(pairs, "{batch}", s.limit(batchSize))
 	return strings.NewReplacer(pairs...)
 }
 
-// Expand turns a statement into the dialect's SQL. {now} is the database's clock, {lock} locks rows
-// and skips those that are locked, {wait} waits for them, and ? is an argument. For the other
-// macros see constants and indexMacros.
+// Expand turns a statement into the dialect's SQL. {now} is the database's clock, and {start} its
+// value at the start of the statement, which is computed once and can bound an index scan. {lock}
+// locks rows and skips those that are locked, {wait} waits for them, and ? is an argument. For the
+// other macros see constants and indexMacros.
 func (s *Store) Expand(query string) string {
+	if !s.Indexed() {
+		query = strings.ReplaceAll(query, "{held}", "{waits} AND held")
+	}
 	query = s.macros.Replace(query)
 	if s.clock != nil {
-		query = strings.ReplaceAll(query, "{now}", number(s.clock.NowUS()))
+		now := number(s.clock.NowUS())
+		query = strings.ReplaceAll(strings.ReplaceAll(query, "{now}", now), "{start}", now)
 	}
 	return s.d.Rebind(query)
+}
+
+// using names the table nines_jobs and makes MySQL use one of its indexes.
+func (s *Store) using(index string) string {
+	return `nines_jobs` + s.ifMySQL(` FORCE INDEX (nines_jobs_`+index+`)`, ``)
+}
+
+// limit returns the operand of LIMIT for a scan in index order. It hides the number from
+// PostgreSQL, which with outdated statistics would expect to need all matching rows, and sort them.
+func (s *Store) limit(n int) string {
+	if s.d == dialect.Postgres {
+		return `(SELECT ` + number(n) + `)`
+	}
+	return number(n)
+}
+
+// quote returns a name as a literal. A statement without arguments saves most drivers a round trip.
+// Unusual names are written in hexadecimal, which depends on no quoting mode and contains no macro.
+func (s *Store) quote(name string) string {
+	unusual := func(c rune) bool { return c < ' ' || c > 'z' || strings.ContainsRune(`'\?$`, c) }
+	switch {
+	case !strings.ContainsFunc(name, unusual):
+		return `'` + name + `'`
+	case s.d == dialect.Postgres:
+		return fmt.Sprintf(`(convert_from(decode('%x','hex'),'UTF8') COLLATE "default")`, name)
+	case s.d == dialect.MySQL:
+		return fmt.Sprintf(`_utf8mb4 X'%x'`, name)
+	}
+	return fmt.Sprintf(`CAST(X'%x' AS text)`, name)
+}
+
+// variable returns a PostgreSQL expression for a number or an array of numbers in text form. pgx
+// caches statements by their text, so it gets an argument; lib/pq is faster with a literal.
+func (s *Store) variable(value string, args []any) (string, []any) {
+	if s.libpq {
+		return `'` + value + `'`, args
+	}
+	return `$` + number(len(args)+1), append(args, value)
+}
+
+// hasID returns a condition that finds jobs by primary key, whatever the statistics say.
+func (s *Store) hasID(ids []int64) (string, []any) {
+	if s.d != dialect.Postgres {
+		return `id IN (` + numbers(ids) + `)`, nil
+	}
+	array, args := s.variable(`{`+numbers(ids)+`}`, nil)
+	return `id=ANY(CAST((SELECT CAST(` + array + ` AS bigint[])) AS bigint[]))`, args
+}
+
+func distinct[T cmp.Ordered](values []T) []T {
+	return slices.Compact(slices.Sorted(slices.Values(values)))
 }
 
 func (s *Store) ifMySQL(mysql, others string) string {

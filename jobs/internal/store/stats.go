@@ -17,19 +17,51 @@ func (c *Count) fields() []any {
 	return []any{&c.State, &c.Outcome, &c.Kind, &c.Queue, &c.Jobs, &c.OldestUS}
 }
 
-// Counts counts up to limit live jobs of each state. It reads no finished jobs.
+// Counts counts live jobs, up to limit of each state. If more are ready, it continues after the
+// queue and kind at which it stopped, so that a long backlog hides no other.
 func (s *Store) Counts(ctx context.Context, limit int) (all []Count, err error) {
-	for _, where := range []string{`{waits}`, `{available}`, `{runs}`} {
+	count := func(index, where string, args ...any) (n int64, err error) {
 		counts, err := collect(ctx, s, (*Count).fields, `SELECT state, outcome, kind, queue, count(*), {now}-min(run_us)
-			FROM (SELECT state, outcome, kind, queue, run_us FROM nines_jobs WHERE `+where+` LIMIT `+number(limit)+`) l
-			GROUP BY state, outcome, kind, queue`)
-		if err != nil {
+			FROM (SELECT state, outcome, kind, queue, run_us FROM `+s.using(index)+`
+				WHERE `+where+` LIMIT `+s.limit(limit)+`) page
+			GROUP BY queue, kind, state, outcome ORDER BY queue, kind`, args...)
+		for _, c := range counts {
+			if n += c.Jobs; c.State != Done {
+				all = append(all, c)
+			}
+		}
+		return n, err
+	}
+	scans := map[string]string{"due": `{waits} ORDER BY {waits_us}`, "owner": `{runs}` + s.ownerOrder()}
+	if s.Indexed() {
+		scans["held"] = `{blocked_by} BETWEEN {for_links} AND {for_order} ORDER BY held`
+	}
+	for index, where := range scans {
+		if _, err := count(index, where); err != nil {
 			return nil, err
 		}
-		all = append(all, counts...)
 	}
-	return all, nil
+	for last := (Count{}); ; last = all[len(all)-1] {
+		var n int64
+		switch {
+		case !s.Indexed():
+			n, err = count("claim", `{lane}>? ORDER BY queue`, last.Queue)
+		case last.Kind != "":
+			n, err = count("kind", `{kind_lane}=? AND kind>? ORDER BY kind`, last.Queue, last.Kind)
+			if err != nil || n == int64(limit) {
+				break
+			}
+			fallthrough
+		default:
+			n, err = count("kind", `{kind_lane}>? ORDER BY `+s.ifMySQL(`lane`, `queue`)+`, kind`, last.Queue)
+		}
+		if err != nil || n < int64(limit) {
+			return all, err
+		}
+	}
 }
+
+func (s *Store) ownerOrder() string { return s.ifMySQL(``, ` ORDER BY owner`) }
 
 // ScheduleStatus describes a schedule and its last slot.
 type ScheduleStatus struct {

@@ -6,8 +6,11 @@ package store
 import (
 	"context"
 	"database/sql"
+	"database/sql/driver"
 	"errors"
+	"fmt"
 	"strings"
+	"sync/atomic"
 
 	"github.com/nines-go/nines/internal/dialect"
 )
@@ -39,6 +42,9 @@ type CallerTx interface {
 	QueryRowContext(ctx context.Context, query string, args ...any) *sql.Row
 }
 
+// routed is the master of a dbrouter.
+type routed interface{ Generation() uint64 }
+
 type clock interface{ NowUS() int64 }
 
 // Store runs statements on a database. InTx and With give a Store that is bound to a transaction.
@@ -52,11 +58,19 @@ type database struct {
 	d      dialect.Dialect
 	clock  clock // replaces the database's clock, if not nil
 	macros *strings.Replacer
+	libpq  bool
+
+	strict    atomic.Bool  // PostgreSQL's default isolation level is above READ COMMITTED
+	unindexed atomic.Bool  // some of lateIndexes are missing
+	nextScan  atomic.Int64 // when Pending may scan the table again, in Unix nanoseconds
 }
 
 // New returns a Store on db. It runs no statement.
 func New(db DB, d dialect.Dialect) *Store {
-	s := &Store{&database{db: db, d: d}, db}
+	s := &Store{&database{db: db, d: d, libpq: db.DriverName() == "postgres"}, db}
+	if pool, ok := db.(interface{ Driver() driver.Driver }); ok && s.libpq {
+		s.libpq = fmt.Sprintf("%T", pool.Driver()) == "*pq.Driver" // nines.DB uses that name for any driver
+	}
 	s.clock, _ = db.(clock)
 	s.macros = s.newMacros()
 	return s
@@ -73,6 +87,9 @@ func (callerTx) QueryContext(context.Context, string, ...any) (*sql.Rows, error)
 	return nil, errors.New("jobs: cannot read several rows in the caller's transaction")
 }
 
+// Simulated reports whether the time comes from a test's clock.
+func (s *Store) Simulated() bool { return s.clock != nil }
+
 // Now returns the database's time.
 func (s *Store) Now(ctx context.Context) (now int64, err error) {
 	err = s.one(ctx, `SELECT {now}`, nil, &now)
@@ -81,12 +98,25 @@ func (s *Store) Now(ctx context.Context) (now int64, err error) {
 
 // exec runs a statement and returns the number of rows that it changed. MySQL may not count a row
 // that matches and keeps its values.
-func (s *Store) exec(ctx context.Context, query string, args ...any) (int64, error) {
-	res, err := s.on.ExecContext(ctx, s.Expand(query), args...)
-	if err != nil {
-		return 0, err
+func (s *Store) exec(ctx context.Context, query string, args ...any) (n int64, err error) {
+	err = s.readCommitted(ctx, func(s *Store) error {
+		res, err := s.on.ExecContext(ctx, s.Expand(query), args...)
+		if err == nil {
+			n, err = res.RowsAffected()
+		}
+		return err
+	})
+	return n, err
+}
+
+// updateIDs updates those of the jobs that meet the conditions in and, and returns their number.
+func (s *Store) updateIDs(ctx context.Context, ids []int64, set, and string) (int, error) {
+	if len(ids) == 0 {
+		return 0, nil
 	}
-	return res.RowsAffected()
+	where, args := s.hasID(ids)
+	n, err := s.exec(ctx, `UPDATE {by_id} SET `+set+` WHERE `+where+and, args...)
+	return int(n), err
 }
 
 // run is exec for callers that need no count.
@@ -97,17 +127,19 @@ func (s *Store) run(ctx context.Context, query string, args ...any) error {
 
 // each runs a query and calls scan for each row.
 func (s *Store) each(ctx context.Context, query string, args []any, scan func(*sql.Rows) error) error {
-	rows, err := s.on.QueryContext(ctx, s.Expand(query), args...)
-	if err != nil {
-		return err
-	}
-	defer rows.Close()
-	for rows.Next() {
-		if err := scan(rows); err != nil {
+	return s.readCommitted(ctx, func(s *Store) error {
+		rows, err := s.on.QueryContext(ctx, s.Expand(query), args...)
+		if err != nil {
 			return err
 		}
-	}
-	return rows.Err()
+		defer rows.Close()
+		for rows.Next() {
+			if err := scan(rows); err != nil {
+				return err
+			}
+		}
+		return rows.Err()
+	})
 }
 
 // one scans the only row of a query into dest, or returns sql.ErrNoRows.

@@ -11,14 +11,41 @@ import (
 	"github.com/nines-go/nines/internal/dialect"
 )
 
+// beginner is a pool or a connection.
+type beginner interface {
+	BeginTx(ctx context.Context, opts *sql.TxOptions) (*sql.Tx, error)
+}
+
+const serializationFailure = "40001"
+
+// readCommitted runs one statement so that it behaves as under READ COMMITTED. That takes a
+// transaction only on PostgreSQL with a stricter default.
+func (s *Store) readCommitted(ctx context.Context, fn func(*Store) error) error {
+	if s.strict.Load() {
+		return s.InTx(ctx, fn)
+	}
+	err := fn(s)
+	if _, own := s.on.(beginner); own && err != nil && s.d == dialect.Postgres {
+		var coded interface{ SQLState() string }
+		if errors.As(err, &coded) && coded.SQLState() == serializationFailure {
+			s.strict.Store(true) // the default has changed since Inspect
+		}
+	}
+	return err
+}
+
 // InTx runs fn in a READ COMMITTED transaction. On SQLite it starts with an empty write, because a
 // transaction that reads first cannot write once another process has written.
 func (s *Store) InTx(ctx context.Context, fn func(tx *Store) error) error {
+	on, ok := s.on.(beginner)
+	if !ok {
+		return fn(s) // s is bound to a transaction
+	}
 	opts := &sql.TxOptions{Isolation: sql.LevelReadCommitted}
 	if s.d == dialect.SQLite {
 		opts = nil
 	}
-	tx, err := s.db.BeginTx(ctx, opts)
+	tx, err := on.BeginTx(ctx, opts)
 	if err != nil {
 		return err
 	}
@@ -41,10 +68,10 @@ func (s *Store) InTx(ctx context.Context, fn func(tx *Store) error) error {
 // a bad connection even after sending a statement, and database/sql then repeats it. It does not
 // repeat statements of a transaction or of a single connection, and dbrouter repeats none.
 func (s *Store) Once(ctx context.Context, fn func(*Store) error) error {
-	if s.db.DriverName() == "postgres" {
+	if s.db.DriverName() == "postgres" || s.strict.Load() {
 		return s.InTx(ctx, fn)
 	}
-	if _, routed := s.db.(interface{ Generation() uint64 }); s.d == dialect.Postgres && !routed {
+	if _, ok := s.db.(routed); s.d == dialect.Postgres && !ok {
 		conn, err := s.db.Conn(ctx)
 		if err != nil {
 			return err
@@ -73,13 +100,24 @@ func (s *Store) unanswered(err error, sent bool) error {
 	return fmt.Errorf("%w: %w", ErrUnknownOutcome, err)
 }
 
+// locked runs fn in a transaction that holds the lock on a name.
+func (s *Store) locked(ctx context.Context, name string, fn func(tx *Store) error) error {
+	return s.InTx(ctx, func(tx *Store) error {
+		if err := tx.lock(ctx, name); err != nil {
+			return err
+		}
+		return fn(tx)
+	})
+}
+
 // lock locks a name until the end of the transaction.
 func (s *Store) lock(ctx context.Context, name string) error {
-	if s.d == dialect.SQLite {
-		return nil // the transaction has the only write lock
+	column := `name`
+	if s.d == dialect.Postgres { // a process that stalls must not keep the lock
+		column = `set_config('idle_in_transaction_session_timeout', '5s', true)`
 	}
 	for {
-		err := s.one(ctx, `SELECT name FROM nines_job_locks WHERE name=? {wait}`, []any{name}, new(string))
+		err := s.one(ctx, `SELECT `+column+` FROM nines_job_locks WHERE name=? {wait}`, []any{name}, new(string))
 		if !errors.Is(err, sql.ErrNoRows) {
 			return err
 		}

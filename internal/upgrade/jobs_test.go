@@ -1,0 +1,97 @@
+package upgrade_test
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/jmoiron/sqlx"
+	"github.com/stretchr/testify/require"
+
+	"github.com/nines-go/nines/jobs"
+)
+
+// command is a job for the fixture's worker.
+type command struct {
+	Enqueue string
+	Retry   int64
+}
+
+func (command) Kind() string { return "command" }
+
+// The release is the only worker. The working tree migrates beside it and sets the rules.
+func TestReleasedWorkerObeysJobRules(t *testing.T) {
+	onEachDatabase(t, func(s scenario) {
+		t, ctx, driver := s.t, s.t.Context(), s.flags[1]
+		old := s.start(release, "jobs/serve")
+		old.awaitLine("started")
+		db, err := sqlx.Open(driver, s.flags[3])
+		require.NoError(t, err)
+		defer db.Close()
+		r, err := jobs.New(jobs.Config{DB: db, NoWorkers: true})
+		require.NoError(t, err)
+		enqueue := func(c command, opts jobs.EnqueueOptions) int64 {
+			id, err := r.Enqueue(ctx, c, &opts)
+			require.NoError(t, err)
+			return id
+		}
+		states := func(f jobs.Filter) (all []string) {
+			_, err := r.Step(ctx)
+			require.NoError(t, err)
+			for job, err := range r.List(ctx, f) {
+				require.NoError(t, err)
+				all = append(all, job.State)
+			}
+			return slices.Compact(all)
+		}
+		await := func(f jobs.Filter) {
+			old.await(fmt.Sprint(f), func() bool { return slices.Equal(states(f), []string{"succeeded"}) })
+		}
+		// order has the release run c, and then try all queues.
+		order := func(c command) {
+			for _, c := range []command{c, {}, {}} {
+				await(jobs.Filter{IDs: []int64{enqueue(c, jobs.EnqueueOptions{Queue: "sync"})}})
+			}
+		}
+		pending := []string{"pending"}
+
+		head := enqueue(command{}, jobs.EnqueueOptions{OrderKey: "k", RunAt: time.Now().Add(time.Hour)})
+		for _, opts := range []jobs.EnqueueOptions{{OrderKey: "k"}, {After: jobs.After(head)}} {
+			id := enqueue(command{}, opts)
+			order(command{Retry: id})
+			if driver != "mysql" { // there, a finished job that the release retries runs at once
+				require.NoError(t, r.Cancel(ctx, id))
+				order(command{Retry: id})
+			}
+		}
+		require.Equal(t, pending, states(jobs.Filter{Queue: "default"}))
+		order(command{Retry: head})
+		await(jobs.Filter{})
+
+		limit := jobs.RateLimit{Max: 1, Interval: time.Hour}
+		if driver == "mysql" {
+			require.ErrorIs(t, r.PauseQueue(ctx, "paused", true), jobs.ErrOldWorkers)
+			require.ErrorIs(t, r.SetRateLimit(ctx, "limited", limit), jobs.ErrOldWorkers)
+			old.wait()
+		}
+		require.NoError(t, r.PauseQueue(ctx, "paused", true))
+		require.NoError(t, r.SetRateLimit(ctx, "limited", limit))
+		enqueue(command{}, jobs.EnqueueOptions{Queue: "paused"})
+		enqueue(command{}, jobs.EnqueueOptions{Queue: "limited"})
+		if driver == "mysql" {
+			old = s.start(release, "jobs/serve")
+			old.await("its refusal", func() bool { return strings.Contains(old.stderr.String(), "foreign key") })
+		} else {
+			order(command{Enqueue: "paused"})
+			order(command{Enqueue: "limited"})
+		}
+		require.Equal(t, pending, states(jobs.Filter{Queue: "paused"}))
+		require.Equal(t, pending, states(jobs.Filter{Queue: "limited"}))
+		require.NoError(t, r.PauseQueue(ctx, "paused", false))
+		require.NoError(t, r.SetRateLimit(ctx, "limited", jobs.RateLimit{}))
+		await(jobs.Filter{})
+		old.wait()
+	})
+}

@@ -1,0 +1,135 @@
+package jobs
+
+import (
+	"cmp"
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+)
+
+// CheckError is what Check found.
+type CheckError struct {
+	text, remedy string
+	warning      bool
+	err          error
+}
+
+// Error says what is wrong.
+func (e *CheckError) Error() string { return "jobs: " + e.text }
+
+// Unwrap returns the database's error, if there is one.
+func (e *CheckError) Unwrap() error { return e.err }
+
+// Remedy says what to do about it.
+func (e *CheckError) Remedy() string { return e.remedy }
+
+// Warning reports whether things go on all the same.
+func (e *CheckError) Warning() bool { return e.warning }
+
+// lateSlot is how late a slot may be before Check says so.
+const lateSlot = time.Minute
+
+// Check asks the database. nil: jobs are scheduled and run. A *CheckError that is a warning: no node schedules, slots are late,
+// or jobs wait that no node takes; else the Runner does not run or the database refuses what it asks.
+func (r *Runner) Check(ctx context.Context) error {
+	if r.life.Closed() {
+		return ErrClosed
+	}
+	r.mu.Lock()
+	runs := r.running != nil
+	r.mu.Unlock()
+	if !runs {
+		return &CheckError{text: "the runner does not run yet", remedy: "call Run; if it was called, its log says what it waits for"}
+	}
+	if p := r.failing.Load(); p != nil {
+		return &CheckError{text: (*p).Error(), remedy: "see why the master database refuses it", err: *p}
+	}
+	stuck := r.findStuck()
+	r.mu.Lock()
+	unserved := strings.Join(slices.Sorted(maps.Keys(r.snapshot.unserved)), ", ")
+	r.mu.Unlock()
+	schedulers, late, err := r.store.Scheduling(ctx, lateSlot)
+	if err = r.explainTimeout(err); err != nil {
+		return &CheckError{text: fmt.Sprintf("ask the database: %v", err), remedy: "see why the master database does not answer", err: err}
+	}
+	var texts, remedies []string
+	warn := func(text, remedy string) { texts, remedies = append(texts, text), append(remedies, remedy) }
+	if schedulers == 0 {
+		warn("no node schedules: recurring jobs do not start",
+			"let a process without NoScheduler lead: set NonCandidate where NoScheduler is set, and see that there is a leader")
+	} else if late > 0 {
+		warn(fmt.Sprintf("%d schedules are late by more than %v", late, lateSlot), "see the scheduling node's log")
+	}
+	if unserved != "" {
+		warn(fmt.Sprintf("jobs of kind/queue %s wait and no node takes them", unserved),
+			"run a process that has a worker for the kind (AddWorker) and serves the queue (Config.Queues), or cancel the jobs")
+	}
+	if len(stuck) > 0 {
+		warn(fmt.Sprintf("the worker of job %d (%s) is stuck after its timeout or cancellation (%d in all)",
+			stuck[0].id, stuck[0].kind, len(stuck)),
+			"make the worker return when its context ends, and restart this process to free the job")
+	}
+	if err := r.reserved.Shortage(); err != nil {
+		warn(err.Error(), "raise MaxOpenConns: until then, long transactions delay heartbeats and can restart jobs")
+	}
+	if !r.store.Indexed() {
+		warn("nines_jobs lacks indexes, so long backlogs, order keys and dependencies are slow",
+			"a Runner that owns the table builds them once no old transaction is open; or run: "+r.store.IndexSQL())
+	}
+	if len(texts) == 0 {
+		return nil
+	}
+	return &CheckError{text: strings.Join(texts, "; "), remedy: strings.Join(remedies, "; "), warning: true}
+}
+
+// explainTimeout adds the likely cause to a timeout if the pool is exhausted.
+func (r *Runner) explainTimeout(err error) error {
+	if db, ok := r.cfg.DB.(interface{ Stats() sql.DBStats }); ok && errors.Is(err, context.DeadlineExceeded) {
+		if s := db.Stats(); s.MaxOpenConnections > 0 && s.InUse >= s.MaxOpenConnections {
+			return fmt.Errorf("%w: all %d connections of the pool are in use: raise MaxOpenConns or lower Config.Queues",
+				err, s.InUse)
+		}
+	}
+	return err
+}
+
+// stall tracks a worker whose context has ended.
+type stall struct {
+	since    time.Time
+	reported bool
+}
+
+// stuck needs Runner.mu.
+func (e *execution) stuck() bool { return e.stall.reported && !e.returned.Load() }
+
+// findStuck returns the attempts whose workers ignore the end of their contexts, and logs each once.
+func (r *Runner) findStuck() (stuck []*execution) {
+	var fresh []*execution
+	now := time.Now()
+	r.mu.Lock()
+	for _, e := range r.running {
+		if timeout := e.w.opts.Timeout; e.stall.since.IsZero() && timeout > 0 && now.Sub(e.began) > timeout {
+			e.stall.since = e.began.Add(timeout)
+		} else if e.stall.since.IsZero() && e.ctxErr() != nil {
+			e.stall.since = now
+		}
+		if e.stall.since.IsZero() || now.Sub(e.stall.since) < r.times.stuck || e.returned.Load() {
+			continue
+		}
+		if stuck = append(stuck, e); !e.stall.reported {
+			e.stall.reported, fresh = true, append(fresh, e)
+		}
+	}
+	r.mu.Unlock()
+	for _, e := range fresh {
+		r.log.Warn("jobs: a worker is stuck: its context has ended and it has not returned",
+			"job", e.id, "kind", e.kind, "running", now.Sub(e.began))
+	}
+	slices.SortFunc(stuck, func(a, b *execution) int { return cmp.Compare(a.id, b.id) })
+	return stuck
+}

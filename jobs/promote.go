@@ -1,0 +1,139 @@
+package jobs
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"math"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/nines-go/nines/jobs/internal/store"
+)
+
+// promoter is the state of the loop that makes waiting jobs ready.
+type promoter struct {
+	limited, ordered, dependent sweep
+	last                        store.Pending
+
+	// Other goroutines use these.
+	rules      atomic.Pointer[map[string]store.Rules]
+	suspects   atomic.Bool // a suspect is due
+	dependents atomic.Bool // jobs wait for other jobs
+}
+
+func (p *promoter) queueRules() map[string]store.Rules {
+	if rules := p.rules.Load(); rules != nil {
+		return *rules
+	}
+	return nil
+}
+
+// skipRests lets all sweeps start a new pass at once, unless one is in the middle of a pass.
+func (p *promoter) skipRests() {
+	all := []*sweep{&p.limited, &p.ordered, &p.dependent}
+	if !slices.ContainsFunc(all, func(s *sweep) bool { return s.cursor != store.Cursor{} }) {
+		for _, s := range all {
+			s.next = time.Time{}
+		}
+	}
+}
+
+// sweep paces a search for held jobs that can proceed. Such a search is needed when the cause has
+// gone unseen: in a caller's transaction, on a node that crashed, or on one of an earlier release.
+type sweep struct {
+	cursor  store.Cursor
+	changed bool          // in this pass
+	idle    time.Duration // spent in this pass on pages without work
+	next    time.Time     // of the next pass
+}
+
+// sweepRest limits the searches that find nothing to a twentieth of the time.
+const sweepRest = 20
+
+// step handles one page if it is time to. It returns the number of changes and the time until it
+// has to be called again.
+func (s *sweep) step(ctx context.Context, page func(context.Context, *store.Cursor) (int, error)) (int, time.Duration, error) {
+	began := time.Now()
+	if began.Before(s.next) {
+		return 0, s.next.Sub(began), nil
+	}
+	n, err := page(ctx, &s.cursor)
+	if n > 0 {
+		s.changed = true
+	} else if err == nil {
+		s.idle += min(time.Since(began), 25*time.Millisecond) // more is a stall, not the page's cost
+	}
+	if err != nil || s.cursor != (store.Cursor{}) {
+		return n, 0, err
+	}
+	if s.changed {
+		*s = sweep{}
+		return n, 0, nil
+	}
+	*s = sweep{next: time.Now().Add(sweepRest * s.idle)}
+	return 0, math.MaxInt64, nil
+}
+
+// promote makes jobs ready that no longer have to wait, and returns the time until it should run
+// again.
+func (r *Runner) promote(ctx context.Context) (time.Duration, error) {
+	p := &r.promoter
+	pending, err := r.store.Pending(ctx)
+	var rules map[string]store.Rules
+	if err == nil && pending.Rules {
+		rules, err = r.store.QueueRules(ctx)
+	}
+	if err != nil {
+		return 0, err
+	}
+	p.last = pending
+	p.dependents.Store(pending.Dependent)
+	if p.suspects.Swap(pending.Suspects) != pending.Suspects || !maps.Equal(rules, p.queueRules()) {
+		p.rules.Store(&rules)
+		kick(r.kickClaim)
+	}
+	wait, changed := min(r.cfg.Poll, between(pending.Now, pending.NextUS)), 0
+	if pending.Due {
+		var more bool
+		if changed, more, err = r.store.Promote(ctx, pending.Now); more {
+			wait = 0
+		}
+	}
+	run := func(needed bool, s *sweep, page func(context.Context, *store.Cursor) (int, error)) {
+		if needed {
+			n, next, failure := s.step(ctx, page)
+			changed, wait, err = changed+n, min(wait, next), errors.Join(err, failure)
+		} else {
+			*s = sweep{}
+		}
+	}
+	run(pending.Dependent, &p.dependent, r.store.SweepDependent)
+	run(pending.Ordered, &p.ordered, r.store.SweepOrdered)
+	run(pending.Limited, &p.limited, r.store.SweepLimited)
+	if changed > 0 {
+		r.wake(topicWake)
+	} else if pending.Due {
+		kick(r.kickClaim) // another node may have promoted them
+	}
+	return wait, err
+}
+
+// between is the time from now to due, both in microseconds: at least 0 and at most a minute.
+func between(now, due int64) time.Duration {
+	return time.Duration(min(max(due, now)-now, time.Minute.Microseconds())) * time.Microsecond
+}
+
+// admit lets the next jobs of the given keys proceed, without waiting for a sweep.
+func (r *Runner) admit(ctx context.Context, limited []store.LimitKey, ordered []string) error {
+	n, limitErr := r.store.AdmitLimited(ctx, limited)
+	m, orderErr := r.store.AdmitOrdered(ctx, ordered)
+	if n+m > 0 {
+		r.wake(topicWake)
+	}
+	if m > 0 { // they may still wait for a time or a limit
+		kick(r.kickPromote)
+	}
+	return errors.Join(limitErr, orderErr)
+}

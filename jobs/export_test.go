@@ -52,6 +52,12 @@ func (r *Runner) Pulse(d time.Duration) { r.times.pulse = d }
 // StuckAfter sets how long a worker may outlast its context.
 func (r *Runner) StuckAfter(d time.Duration) { r.times.stuck = d }
 
+// NeverIndex puts off the build of missing indexes.
+func (r *Runner) NeverIndex() { r.times.lease = 100_000 * time.Hour }
+
+// Promote makes due jobs ready and returns the time until it would look again.
+func (r *Runner) Promote(ctx context.Context) (time.Duration, error) { return r.promote(ctx) }
+
 // JudgeCrash returns the verdicts on the jobs of a dead process.
 var JudgeCrash = judgeCrash
 

@@ -46,6 +46,7 @@ func Run(t *testing.T, open func(t testing.TB) (handle func() jobs.DB)) {
 		{"OrderKey", orderKey},
 		{"Dependencies", dependencies},
 		{"RetryPolicy", retryPolicy},
+		{"DeadlineAfterStart", deadlineAfterStart},
 		{"Cancel", cancel},
 		{"Retry", retry},
 		{"List", list},

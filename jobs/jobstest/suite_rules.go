@@ -1,6 +1,7 @@
 package jobstest
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"testing"
@@ -140,4 +141,16 @@ func retryPolicy(t *testing.T, f *fixture) {
 	i := s.Do(task{Do: "twice"}, nil)
 	require.Equal(t, "retryable", i.State)
 	require.Contains(t, i.Error, "broken policy")
+}
+
+func deadlineAfterStart(t *testing.T, f *fixture) {
+	s, pieces := New(t, f.handle(), start, nil), 0
+	require.NoError(t, jobs.AddWorker(s.Runner, func(context.Context, *jobs.Job[task]) error {
+		if pieces++; pieces == 1 {
+			return jobs.Snooze(time.Hour)
+		}
+		return nil
+	}, nil))
+	f.schedule(s, "export", jobs.Daily("11:00"), &jobs.ScheduleOptions{StartDeadline: time.Minute})
+	require.Equal(t, []string{"pending", "succeeded"}, statesOf(s.Advance(2*time.Hour)))
 }

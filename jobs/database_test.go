@@ -1,0 +1,256 @@
+package jobs_test
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"io/fs"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"testing/fstest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/nines-go/nines/internal/lab"
+	"github.com/nines-go/nines/internal/migrate"
+	"github.com/nines-go/nines/jobs"
+)
+
+// These tests cover pools, isolation levels and tables as they are in production.
+
+func awaitWarning(t *testing.T, r *jobs.Runner, text string) {
+	t.Helper()
+	eventually(t, func() bool {
+		found, ok := errors.AsType[*jobs.CheckError](r.Check(t.Context()))
+		return ok && found.Warning() && strings.Contains(found.Error(), text)
+	}, "Check warns of %q", text)
+}
+
+func succeed(context.Context, *jobs.Job[note]) error { return nil }
+
+func TestHeartbeatsPassAFullPool(t *testing.T) {
+	b := server(t)
+	db := open(t, b.driver, b.dsn)
+	db.SetMaxOpenConns(3)
+	r := b.runner(func(cfg *jobs.Config) { cfg.DB = db })
+	r.Beat(20 * time.Millisecond)
+	addNote(t, r, func(ctx context.Context, _ *jobs.Job[note]) error {
+		_, err := db.BeginTx(ctx, nil)
+		return errors.Join(err, until(ctx))
+	}, nil)
+	for range 3 {
+		b.put(r, "", nil)
+	}
+	b.run(r)
+	eventually(t, func() bool { return len(r.Stats().Running) == 3 && db.Stats().InUse == 3 }, "the pool is full")
+	b.awaitBeats(r, 10)
+	require.ErrorContains(t, checkWithin(r), "raise MaxOpenConns")
+}
+
+func TestPoolOfOneWorksAndIsReported(t *testing.T) {
+	b := server(t)
+	db := open(t, b.driver, b.dsn)
+	db.SetMaxOpenConns(1)
+	for _, db := range []jobs.DB{db, struct{ jobs.DB }{db}} { // the second hides its size
+		r := b.runner(func(cfg *jobs.Config) { cfg.DB = db })
+		addNote(t, r, succeed, nil)
+		stop := b.run(r)
+		b.becomes(r, b.put(r, "", nil), "succeeded")
+		awaitWarning(t, r, "pool is too small")
+		stop()
+	}
+}
+
+func TestProgressBesideTheWorkersTransaction(t *testing.T) {
+	forEach(t, func(t *testing.T, b *bench) {
+		r := b.runner(func(cfg *jobs.Config) { cfg.DB = b.db() })
+		addNote(t, r, func(ctx context.Context, job *jobs.Job[note]) error {
+			require.NoError(t, job.Progress(ctx, 10, "begun"))
+			eventually(t, func() bool { return b.info(r, job.ID).Note == "begun" }, "the progress shows")
+			tx, err := b.db().BeginTxx(ctx, &sql.TxOptions{Isolation: sql.LevelRepeatableRead})
+			require.NoError(t, err)
+			return errors.Join(tx.Get(new(int), `SELECT count(*) FROM nines_job_schedules`),
+				job.Progress(ctx, 20, ""), job.SaveTx(ctx, tx, 1), job.Progress(ctx, 30, "last"),
+				job.CompleteTx(ctx, tx), tx.Commit())
+		}, &jobs.WorkerOptions{Timeout: patience})
+		id := b.put(r, "", nil)
+		b.stepOnce(r)
+		i := b.info(r, id)
+		require.Equal(t, []any{"succeeded", "", 100, "last"}, []any{i.State, i.Error, i.Progress, i.Note})
+		require.Zero(t, b.number(`SELECT count(*) FROM nines_job_progress`))
+	})
+}
+
+// bulk is a kind that has no worker.
+type bulk struct{}
+
+func (bulk) Kind() string { return "bulk" }
+
+func TestCheckFindsStalls(t *testing.T) {
+	b := server(t)
+	r := b.runner(nil)
+	r.StuckAfter(time.Millisecond)
+	addNote(t, r, func(context.Context, *jobs.Job[note]) error { return until(t.Context()) },
+		&jobs.WorkerOptions{Timeout: time.Millisecond})
+	_, err := r.EnqueueMany(t.Context(), slices.Repeat([]jobs.Args{bulk{}}, 10_001), nil)
+	require.NoError(t, err)
+	b.put(r, "", nil)
+	b.put(r, "", &jobs.EnqueueOptions{Queue: "mail"})
+	b.run(r)
+	awaitWarning(t, r, "note/mail")
+	awaitWarning(t, r, "is stuck")
+	require.True(t, r.Stats().Running[0].Stuck)
+}
+
+func TestAnotherProcessesRunAtIsSeenWithinPoll(t *testing.T) {
+	r := server(t).runner(nil)
+	wait, err := r.Promote(t.Context())
+	require.NoError(t, err)
+	require.Equal(t, 50*time.Millisecond, wait)
+}
+
+// Each search has to get past a first key or kind that fills its page.
+func TestBacklogsHideNoOtherWork(t *testing.T) {
+	forEach(t, func(t *testing.T, b *bench) {
+		r, ctx := b.runner(nil), t.Context()
+		addNote(t, r, succeed, nil)
+		head, err := r.Enqueue(ctx, bulk{}, nil)
+		require.NoError(t, err)
+		for _, opts := range []jobs.EnqueueOptions{{LimitKey: "a"}, {OrderKey: "a"}, {After: jobs.After(head)}} {
+			_, err := r.EnqueueMany(ctx, slices.Repeat([]jobs.Args{bulk{}}, 505), &opts)
+			require.NoError(t, err)
+		}
+		want := []int64{b.put(r, "", nil)}
+		counts, err := r.Store().Counts(ctx, 2)
+		require.NoError(t, err)
+		require.Equal(t, "note", counts[len(counts)-1].Kind)
+		tx := b.db().MustBegin()
+		for _, opts := range []jobs.EnqueueOptions{{LimitKey: "b"}, {OrderKey: "b"}, {After: jobs.After(want...)}} {
+			id, err := r.EnqueueTx(ctx, tx, note{}, &opts)
+			require.NoError(t, err)
+			want = append(want, id)
+		}
+		require.NoError(t, tx.Commit())
+		require.ElementsMatch(t, want, b.stepOnce(r))
+	})
+}
+
+func TestRulesAcrossNodesUnderSerializable(t *testing.T) {
+	t.Parallel()
+	for name, database := range lab.Databases() {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			b := &bench{t: t}
+			switch b.driver, b.dsn = database(t); {
+			case b.postgres():
+				b.dsn += " default_transaction_isolation=serializable"
+			case name == "mariadb":
+				b.dsn += "?tx_isolation='SERIALIZABLE'"
+			case b.driver == "mysql":
+				b.dsn += "?transaction_isolation='SERIALIZABLE'"
+			default:
+				b.driver, b.dsn = sqlite(t)
+			}
+			testRulesAcrossNodes(t, b)
+		})
+	}
+}
+
+func testRulesAcrossNodes(t *testing.T, b *bench) {
+	var mu sync.Mutex
+	got, want := map[string][]int64{}, map[string][]int64{}
+	var nodes []*jobs.Runner
+	for range 3 {
+		r := b.runner(func(cfg *jobs.Config) { cfg.Queues = map[string]int{"default": 3, "slow": 3} })
+		addNote(t, r, func(_ context.Context, job *jobs.Job[note]) error {
+			if job.Args.Text == "" {
+				return nil
+			} else if job.Attempt == 1 && job.ID%3 == 0 {
+				return errors.New("again")
+			}
+			mu.Lock()
+			defer mu.Unlock()
+			got[job.Args.Text] = append(got[job.Args.Text], job.ID)
+			return nil
+		}, &jobs.WorkerOptions{Backoff: time.Millisecond})
+		b.run(r)
+		nodes = append(nodes, r)
+	}
+	require.NoError(t, nodes[0].SetRateLimit(t.Context(), "slow", jobs.RateLimit{Max: 2, Interval: 100 * time.Millisecond}))
+	for i := range rounds(10, 150) {
+		r := nodes[i%3]
+		want["key"] = append(want["key"], b.put(r, "key", &jobs.EnqueueOptions{OrderKey: "k"}))
+		want["chain"] = append(want["chain"], b.put(r, "chain", &jobs.EnqueueOptions{After: jobs.After(want["chain"]...)}))
+		b.put(r, "", &jobs.EnqueueOptions{Queue: "slow"})
+		b.put(r, "", &jobs.EnqueueOptions{LimitKey: "k"})
+	}
+	eventually(t, func() bool { return b.number(`SELECT count(*) FROM nines_jobs WHERE state<3`) == 0 }, "all end")
+	for _, r := range nodes {
+		require.Zero(t, r.Stats().Faults, "%v", r.Check(t.Context()))
+		shutdown(t, r)
+	}
+	require.Equal(t, want, got)
+	var starts []int64
+	require.NoError(t, b.db().Select(&starts, `SELECT started_us FROM nines_jobs WHERE queue='slow' ORDER BY 1`))
+	for i, at := range starts[2:] {
+		require.GreaterOrEqual(t, at-starts[i], int64(100_000))
+	}
+}
+
+// The migration leaves these indexes out on a large table.
+func TestLateIndexes(t *testing.T) {
+	b := server(t)
+	b.exec(`DROP INDEX nines_jobs_kind, nines_jobs_held, nines_jobs_order`)
+	r := b.runner(nil)
+	r.NeverIndex()
+	addNote(t, r, succeed, nil)
+	b.run(r)
+	first := b.put(r, "", &jobs.EnqueueOptions{LimitKey: "k", RunAt: time.Now()})
+	b.becomes(r, b.put(r, "", &jobs.EnqueueOptions{After: jobs.After(first), OrderKey: "k"}), "succeeded")
+	awaitWarning(t, r, "lacks indexes")
+	builder := b.runner(nil)
+	builder.Hasten(time.Second)
+	b.run(builder)
+	const indexes = `SELECT sum(hashtext(indexdef)) FROM pg_indexes WHERE tablename='nines_jobs'`
+	small := &bench{t: t}
+	small.driver, small.dsn = lab.Database(t)
+	eventually(t, func() bool { return b.number(indexes) == small.number(indexes) && builder.Store().Indexed() },
+		"the indexes are those of the migration")
+}
+
+func TestMigrationYieldsToALongTransaction(t *testing.T) {
+	t.Parallel()
+	for name, database := range lab.Databases() {
+		if name == "sqlite" || name != "postgres" && !lab.AllEngines() { // MySQL's lock is server-wide
+			continue
+		}
+		t.Run(name, func(t *testing.T) {
+			driver, dsn := database(t)
+			db, released := open(t, driver, dsn), fstest.MapFS{}
+			for _, file := range []string{"postgres/0001_jobs.sql", "postgres/0002_results.sql", "mysql/0001_jobs.sql"} {
+				text, err := fs.ReadFile(jobs.Migrations(), file)
+				require.NoError(t, err)
+				released[file] = &fstest.MapFile{Data: text}
+			}
+			require.NoError(t, migrate.Apply(t.Context(), db, "jobs", released))
+			tx := db.MustBegin()
+			defer tx.Rollback()
+			tx.MustExec(`SELECT count(*) FROM nines_jobs`)
+			done := make(chan error, 1)
+			go func() { done <- migrate.Apply(t.Context(), db, "jobs", jobs.Migrations()) }()
+			waiting := `SELECT 1 FROM pg_stat_activity WHERE datname=current_database() AND wait_event='relation'`
+			if driver == "mysql" {
+				waiting = `SELECT 1 FROM information_schema.processlist WHERE db=DATABASE() AND state LIKE '%metadata lock'`
+			}
+			eventually(t, func() bool { return db.Get(new(int), waiting) == nil }, "the migration waits")
+			ctx, cancel := context.WithTimeout(t.Context(), patience)
+			defer cancel()
+			require.NoError(t, db.GetContext(ctx, new(int), `SELECT count(*) FROM nines_jobs`))
+			require.NoError(t, tx.Commit())
+			require.NoError(t, <-done)
+		})
+	}
+}

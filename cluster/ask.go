@@ -17,6 +17,9 @@ import (
 // question is what a process asks at an address, on a stream of its own: before it has an ID in use, and to hear whether it is known there.
 type question struct {
 	ID string // the asker's
+
+	// ByRow is set if the asker found this address in a row of its discovery table.
+	ByRow bool `json:",omitempty"`
 }
 
 // finding is the answer.
@@ -27,6 +30,9 @@ type finding struct {
 	Now     int64  // ms since 1970, its clock
 	Version string
 	Flags   []membership.Flag `json:",omitempty"` // that are set
+
+	// Unlisted refuses an asker whose row is not in the discovery table of the responder.
+	Unlisted bool `json:",omitempty"`
 }
 
 const (

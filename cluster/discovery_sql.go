@@ -81,7 +81,8 @@ func (t *sqlTable) now() string {
 	case dialect.Postgres:
 		return `CAST(EXTRACT(EPOCH FROM clock_timestamp())*1000 AS bigint)`
 	case dialect.MySQL:
-		return `CAST(UNIX_TIMESTAMP(NOW(3))*1000 AS SIGNED)`
+		// UNIX_TIMESTAMP(NOW()) is ambiguous in the hour that repeats when daylight saving ends.
+		return `(TIMESTAMPDIFF(MICROSECOND,'1970-01-01 00:00:00',UTC_TIMESTAMP(3)) DIV 1000)`
 	}
 	return `CAST((julianday('now')-2440587.5)*86400000 AS INTEGER)`
 }

@@ -21,7 +21,7 @@ var (
 	ErrNoHandler = errors.New("cluster: peer has no handler for the topic")
 	// ErrEvicted: a peer has given this process up for good, as a process that was cut off for longer than what was sent to it could be
 	// kept. Only a new process, with a new ID, can join again: let the supervisor restart this one. Run.
-	ErrEvicted = errors.New("cluster: this process was given up by its peers")
+	ErrEvicted = errors.New("cluster: node was evicted by its peers")
 )
 
 // RemoteError is the error that a handler on another node returned to Request or Gather. Its text has crossed the wire; its identity has not.
@@ -83,6 +83,11 @@ func (e *CheckError) Remedy() string { return e.Reasons[0].Remedy }
 // Warning reports whether this node is fit to serve all the same: no reason keeps it from being ready.
 func (e *CheckError) Warning() bool {
 	return !slices.ContainsFunc(e.Reasons, func(r Reason) bool { return r.NotReady })
+}
+
+// Is reports whether target is ErrEvicted and one of the reasons has CodeEvicted.
+func (e *CheckError) Is(target error) bool {
+	return target == ErrEvicted && slices.ContainsFunc(e.Reasons, func(r Reason) bool { return r.Code == CodeEvicted })
 }
 
 // listenError is a port or an address that cannot be used.

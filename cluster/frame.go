@@ -23,9 +23,9 @@ const (
 // Kinds of control frames, beside kindTaken and small kindReply, which travel there too: an answer must never wait behind messages, or two
 // nodes whose handlers ask each other could stand still.
 const (
-	kindInfo = 16 // ID of a kindTaken that is wanted, or 0; JSON of info
-	kindDead = 17 // JSON of a list of IDs that the sender knows to be dead
-	kindHear = 18 // JSON of hearing: who is silent for whom
+	kindInfo  = 16 // ID of a kindTaken that is wanted, or 0; JSON of info
+	kindDead  = 17 // JSON of a list of IDs that the sender knows to be dead
+	kindProbe = 18 // JSON of probe
 )
 
 const maxControlReply = 256 << 10
@@ -34,7 +34,7 @@ const maxControlReply = 256 << 10
 func (n *Node) frame(from string, lane link.Lane, b []byte) {
 	n.received.Add(1)
 	if len(b) > 0 && b[0] >= kindInfo {
-		if b[0] <= kindHear { // others are of a later version
+		if b[0] <= kindProbe { // others are of a later version
 			n.control(from, b)
 		}
 		return
@@ -67,11 +67,6 @@ func (n *Node) control(from string, b []byte) {
 		}
 		n.update(func(t *membership.Table, now time.Time) {
 			t.SetInfo(in, now)
-			for _, id := range in.Dead {
-				if isID(id) {
-					t.ReportDead(id, from, now)
-				}
-			}
 			for id, ago := range in.Gone {
 				if isID(id) {
 					t.ReportLeft(id, time.Duration(ago)*time.Second, now)
@@ -82,33 +77,27 @@ func (n *Node) control(from string, b []byte) {
 			}
 			n.todo[from] = struct{}{}
 		})
+		n.deathsReported(in.Dead)
 		n.learnFlags(in.Flags)
 		n.kickWorker()
 		n.notify()
 		if m.id != 0 {
 			n.respond(from, link.Control, envelope(kindTaken, "", m.id), nil)
 		}
-	case kindHear:
-		var h hearing
+	case kindProbe:
+		var h probe
 		if json.Unmarshal(m.body, &h) == nil {
-			n.hearing(from, h)
+			n.handleProbe(from, h)
 		}
 	case kindDead:
 		var ids []string
-		if json.Unmarshal(m.body, &ids) != nil {
-			return
+		if json.Unmarshal(m.body, &ids) == nil {
+			n.deathsReported(ids)
 		}
-		n.update(func(t *membership.Table, now time.Time) {
-			for _, id := range ids {
-				if isID(id) {
-					t.ReportDead(id, from, now)
-				}
-			}
-		})
 	}
 }
 
-// openControl reads kindInfo, kindDead and kindHear like other envelopes.
+// openControl reads kindInfo, kindDead and kindProbe like other envelopes.
 func openControl(b []byte) (message, error) {
 	kind := b[0]
 	b = append([]byte{kindSend}, b[1:]...)
@@ -126,15 +115,16 @@ func controlEnvelope(kind byte, id uint64) []byte {
 const maxLost = 64 // members that a peer is told of as out of reach
 
 // selfInfo is what this node tells, with the deaths and the members out of reach that a newcomer should know.
-func (n *Node) selfInfo(gone time.Duration) []byte {
+func (n *Node) selfInfo(to string, gone time.Duration) []byte {
+	refutable := n.mesh.Has(to, link.FeatureSessions) // other peers treat a death as final
 	n.mu.Lock()
 	in := n.self.Clone()
 	in.Gone, in.Flags = n.goneLocked(gone), n.flagsToTellLocked()
 	for id, e := range n.table.All() {
-		if e.Dead && time.Since(e.Since) < tellDeath {
+		if refutable && e.Dead && time.Since(e.Since) < tellDeath {
 			in.Dead = append(in.Dead, id)
 		}
-		if e.Forgotten && len(in.Forgot) < maxTellIDs {
+		if e.Removed && len(in.Forgot) < maxTellIDs {
 			in.Forgot = append(in.Forgot, id)
 		}
 		if e.Info != nil && (e.State == FateSuspect || e.State == FateFailed) && len(in.Lost) < maxLost {
@@ -147,26 +137,17 @@ func (n *Node) selfInfo(gone time.Duration) []byte {
 
 // tellPeer tells one peer about this node, without waiting.
 func (n *Node) tellPeer(id string) {
-	n.respond(id, link.Control, controlEnvelope(kindInfo, 0), n.selfInfo(membership.Retention))
-}
-
-// tellDead spreads the proof of a death, without waiting.
-func (n *Node) tellDead(dead string) {
-	b, _ := json.Marshal([]string{dead})
-	for _, id := range n.peers() {
-		n.respond(id, link.Control, controlEnvelope(kindDead, 0), b)
-	}
+	n.respond(id, link.Control, controlEnvelope(kindInfo, 0), n.selfInfo(id, membership.Retention))
 }
 
 // tellAll tells every peer with a link about this node, and returns when they have taken it.
 func (n *Node) tellAll(ctx context.Context) error {
-	body := n.selfInfo(tellGone)
 	var mu sync.Mutex
 	failed := map[string]error{}
 	n.each(n.peers(), func(id string) {
-		call, c := n.calls.open(id)
+		call, c := n.calls.open(id, n.mesh.Session(id))
 		defer n.calls.forget(call)
-		err := n.carry(ctx, id, link.Control, controlEnvelope(kindInfo, call), body)
+		err := n.carry(ctx, id, link.Control, controlEnvelope(kindInfo, call), n.selfInfo(id, tellGone))
 		if errors.Is(err, ErrNoMember) { // who is gone need not know
 			return
 		}
@@ -226,7 +207,7 @@ func (n *Node) onLink(to string, post func() error) error {
 		return ErrNoMember // Single
 	}
 	err := post()
-	if errors.Is(err, link.ErrNoPeer) && present(n.Fate(to)) {
+	if errors.Is(err, link.ErrNoPeer) && membership.Present(n.Fate(to)) {
 		n.mesh.Connect(to)
 		err = post()
 	}

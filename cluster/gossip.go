@@ -28,7 +28,7 @@ const (
 // timings is what a Profile stands for.
 type timings struct {
 	probe, probeTimeout, gossip, pushPull, stream time.Duration
-	suspicion                                     int           // of probe intervals
+	pause                                         time.Duration // a stall of this process that counts as a pause
 	ask                                           time.Duration // for the IDs of the others, before this node's is used
 	reach                                         time.Duration // for one attempt to reach somebody
 	detector                                      membership.Timeouts
@@ -36,30 +36,37 @@ type timings struct {
 
 func (p Profile) timings() timings {
 	t := timings{
-		probe: 200 * time.Millisecond, probeTimeout: 100 * time.Millisecond, suspicion: 4,
-		gossip: 50 * time.Millisecond, pushPull: 15 * time.Second, stream: 3 * time.Second,
+		probe: time.Second, probeTimeout: 500 * time.Millisecond, pause: 800 * time.Millisecond,
+		gossip: 200 * time.Millisecond, pushPull: time.Minute, stream: 3 * time.Second,
 		ask: 400 * time.Millisecond, reach: time.Second,
 		detector: membership.Timeouts{
 			Ping: 300 * time.Millisecond, Ask: 600 * time.Millisecond,
-			Agree: 500 * time.Millisecond, Fail: 1100 * time.Millisecond,
+			Agree: 500 * time.Millisecond, Fail: 1100 * time.Millisecond, Link: 4300 * time.Millisecond,
 		},
 	}
 	switch p {
 	case Local:
-		t.probe, t.probeTimeout, t.gossip, t.stream = 120*time.Millisecond, 60*time.Millisecond, 30*time.Millisecond, 2*time.Second
+		t.pause, t.gossip, t.stream = 480*time.Millisecond, 100*time.Millisecond, 2*time.Second
 	case WAN:
-		t.probe, t.probeTimeout, t.gossip, t.stream = 1200*time.Millisecond, 800*time.Millisecond, 150*time.Millisecond, 10*time.Second
+		t.probe, t.probeTimeout, t.pause, t.stream = 1200*time.Millisecond, 800*time.Millisecond, 4800*time.Millisecond, 10*time.Second
 		t.ask, t.reach = time.Second, 3*time.Second
 		t.detector = membership.Timeouts{
 			Ping: time.Second, Ask: 3 * time.Second,
-			Agree: 2500 * time.Millisecond, Fail: 5 * time.Second,
+			Agree: 2500 * time.Millisecond, Fail: 5 * time.Second, Link: 15 * time.Second,
 		}
 	}
 	return t
 }
 
-// suspicionTime is how long a silent process is suspected before it is called failed.
-func (t timings) suspicionTime() time.Duration { return time.Duration(t.suspicion) * t.probe }
+func (n *Node) tableConfig() membership.Config {
+	return membership.Config{
+		Timeouts: n.timings().detector, ForgetAfter: n.cfg.ForgetAfter, RequireLink: n.cfg.TLS != nil,
+	}
+}
+
+// maxGossipDatagram fits the smallest IPv6 MTU, and so tunnels and overlay networks, after the IP
+// and UDP headers and memberlist's checksum.
+const maxGossipDatagram = 1280 - 40 - 8 - 5
 
 // gossipConfig is memberlist's configuration. Its own encryption is off: the wire seals. Detection
 // does not stretch with memberlist's opinion of its own health, because links have a say before anybody is given up.
@@ -70,9 +77,10 @@ func gossipConfig(p Profile, id, clusterName string, compress bool, w *transport
 	c.BindPort, c.AdvertisePort = w.Port(), w.Port()
 	c.ProbeInterval, c.ProbeTimeout = t.probe, t.probeTimeout
 	c.GossipInterval, c.GossipNodes = t.gossip, 4
-	c.SuspicionMult, c.SuspicionMaxTimeoutMult = t.suspicion, 1
+	c.SuspicionMult, c.SuspicionMaxTimeoutMult = 4, 1
 	c.AwarenessMaxMultiplier = 1
 	c.PushPullInterval, c.TCPTimeout = t.pushPull, t.stream
+	c.UDPBufferSize = maxGossipDatagram - w.Overhead()
 	c.RetransmitMult = 4
 	c.GossipToTheDeadTime = 30 * time.Second
 	c.EnableCompression = compress
@@ -83,10 +91,10 @@ func gossipConfig(p Profile, id, clusterName string, compress bool, w *transport
 
 // delegate is memberlist's way to tell. Its methods run under memberlist's lock and must return at once.
 type delegate struct {
-	meta   []byte
-	joined func(id, addr string)
-	gone   func(id string, left bool)
-	buried func(id string) bool
+	meta    []byte
+	joined  func(id, addr string)
+	gone    func(id string, left bool)
+	message func(b []byte)
 }
 
 const metaMagic = 'N'
@@ -107,7 +115,7 @@ func checkMeta(b []byte, highest byte) error {
 }
 
 func (d *delegate) NodeMeta(limit int) []byte       { return d.meta }
-func (d *delegate) NotifyMsg([]byte)                {}
+func (d *delegate) NotifyMsg(b []byte)              { d.message(b) }
 func (d *delegate) GetBroadcasts(int, int) [][]byte { return nil }
 func (d *delegate) LocalState(bool) []byte          { return nil }
 func (d *delegate) MergeRemoteState([]byte, bool)   {}
@@ -115,9 +123,6 @@ func (d *delegate) NotifyJoin(n *memberlist.Node)   { d.joined(n.Name, n.Address
 func (d *delegate) NotifyUpdate(n *memberlist.Node) { d.joined(n.Name, n.Address()) }
 func (d *delegate) NotifyLeave(n *memberlist.Node)  { d.gone(n.Name, n.State == memberlist.StateLeft) }
 func (d *delegate) NotifyAlive(n *memberlist.Node) error {
-	if d.buried(n.Name) {
-		return errors.New("it is known to be dead")
-	}
 	if _, ok := idTime(n.Name); !ok {
 		return errors.New("its name is not an ID")
 	}

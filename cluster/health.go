@@ -42,12 +42,11 @@ func (n *Node) status() Status {
 	now := time.Now()
 	n.lookLocked()
 	var s Status
+	replaced := n.table.Replaced()
 	within := pongWithin(n.table.Len())
 	for _, e := range n.table.All() {
-		if e.State == "" || e.State == FateLeft || e.Forgotten || !e.InView && (e.Info == nil && e.Addr == "" || n.table.Replaced(e)) {
-			continue
-		}
-		if !e.InView && now.Sub(e.Since) >= n.cfg.ForgetAfter {
+		neverMet := e.Info == nil && !e.InView && (e.Dead || !e.InGossip)
+		if e.State == "" || e.Left || e.Forgotten || replaced[e.ID] || neverMet {
 			continue
 		}
 		m := MemberStatus{Member: member(n.table, e, now)}
@@ -105,10 +104,22 @@ func (n *Node) ownReasonsLocked(now time.Time) (reasons []Reason) {
 	if n.warning != "" {
 		add(Amber, false, CodeAddress, n.warning, "set AdvertiseAddr")
 	}
-	for _, r := range n.rows {
-		reasons = append(reasons, n.aboutRowLocked(r, now)...)
+	if n.table.Outnumbered(now) {
+		add(Red, true, CodeIsolated, "this node cannot exchange data with a larger group of running members",
+			"check the firewall, proxy and MTU of this host for the cluster's TCP port")
 	}
-	return reasons
+	evictions := 0
+	for _, e := range n.table.All() {
+		if e.Down() && now.Sub(e.Evicted) < 2*maxRetry { // each attempt to join confirms it
+			evictions++
+		}
+	}
+	if evictions > 0 {
+		add(Red, evictions >= n.table.GroupSize(), CodeEvicted,
+			fmt.Sprintf("this node was evicted by %d of its peers, which run an earlier release", evictions),
+			"upgrade those peers, or restart this node")
+	}
+	return slices.Concat(reasons, n.seedReasonsLocked(now), n.rowReasonsLocked(now))
 }
 
 // measure copies the clock offsets, and who relays, from the links.

@@ -175,7 +175,7 @@ func TestFlagsOfOneNode(t *testing.T) {
 func TestReasonsOfTagsAndVersions(t *testing.T) {
 	const idA, idB = "a", "b"
 	now := time.Now()
-	s := membership.New(&membership.Info{ID: idA}, membership.Timeouts{}, now)
+	s := membership.New(&membership.Info{ID: idA}, membership.Config{Timeouts: membership.Timeouts{Fail: time.Second}}, now)
 	s.GossipJoin(idB, "b:1", now)
 	s.LinkUp(idB, now)
 	setTags := func(id, version string, tags map[string]string) {

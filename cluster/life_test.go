@@ -2,7 +2,6 @@ package cluster_test
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"runtime"
 	"strings"
@@ -15,32 +14,6 @@ import (
 	"github.com/nines-go/nines/cluster"
 	"github.com/nines-go/nines/cluster/clustertest"
 )
-
-func TestEvictedProcessEnds(t *testing.T) {
-	simulated(t, func(t *testing.T, net *clustertest.Network) {
-		b := newBoard()
-		stays := start(t, b, named(net, "stays"))
-		require.NoError(t, stays.WaitReady(within(t)))
-		goes := start(t, b, named(net, "goes"))
-		agree(t, stays, goes)
-		net.Partition([]string{"goes"})
-		eventually(t, func() bool { return stays.Fate(goes.ID()) == cluster.FateFailed }, nil)
-		chunk := make([]byte, 4<<20)
-		eventually(t, func() bool { return errors.Is(stays.TryPost(goes.ID(), "t", chunk), cluster.ErrNoMember) }, nil)
-		eventually(t, func() bool { return stays.Fate(goes.ID()) == cluster.FateDead }, nil)
-		net.Heal()
-		select {
-		case <-goes.done:
-		case <-time.After(patience):
-			t.Fatal("the evicted process goes on")
-		}
-		require.ErrorIs(t, goes.err, cluster.ErrEvicted)
-		require.ErrorContains(t, goes.err, stays.ID())
-		again := start(t, b, named(net, "goes"))
-		agree(t, stays, again)
-		require.Nil(t, reason(stays, cluster.CodeDown), "its successor is here")
-	})
-}
 
 func TestRestartAtTheSameAddressAtOnce(t *testing.T) {
 	simulated(t, func(t *testing.T, net *clustertest.Network) {

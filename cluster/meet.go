@@ -56,6 +56,6 @@ func (n *Node) Meetings() uint64 { return n.meetings.count.Load() }
 // where messages are taken from the link. It must return at once: no locks that others hold for long, no I/O, no calls of this Node that
 // wait. Messages by PostBulk have no order against the others here either.
 func (n *Node) HandleInline(topic string, fn func(ctx context.Context, from string, payload []byte) ([]byte, error)) (stop func()) {
-	checkHandle("HandleInline", topic, fn)
+	checkHandle("HandleInline", topic, fn != nil)
 	return n.inbox.HandleInline(topic, fn)
 }

@@ -5,9 +5,11 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"math"
 	"sync"
 
 	"github.com/nines-go/nines/cluster/internal/inbox"
+	"github.com/nines-go/nines/cluster/internal/link"
 )
 
 // Kinds of message envelope: kind, length of topic, topic, for all but post an ID, body. A reply's body starts with a status.
@@ -82,8 +84,9 @@ type calls struct {
 }
 
 type call struct {
-	to     string
-	answer chan answer // buffered: 1
+	to      string
+	session uint64      // of the link
+	answer  chan answer // buffered: 1
 }
 
 type answer struct {
@@ -93,11 +96,11 @@ type answer struct {
 
 func newCalls() *calls { return &calls{wait: map[uint64]*call{}} }
 
-func (c *calls) open(to string) (uint64, *call) {
+func (c *calls) open(to string, session uint64) (uint64, *call) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.next++
-	w := &call{to: to, answer: make(chan answer, 1)}
+	w := &call{to: to, session: session, answer: make(chan answer, 1)}
 	c.wait[c.next] = w
 	return c.next, w
 }
@@ -123,11 +126,14 @@ func (c *calls) finish(from string, id uint64, a answer) {
 }
 
 // fail ends all calls to a process, or to everybody when to is empty.
-func (c *calls) fail(to string, err error) {
+func (c *calls) fail(to string, err error) { c.failBefore(to, math.MaxUint64, err) }
+
+// failBefore is like fail, but ends only the calls of earlier sessions.
+func (c *calls) failBefore(to string, session uint64, err error) {
 	c.mu.Lock()
 	var ended []*call
 	for id, w := range c.wait {
-		if to == "" || w.to == to {
+		if to == "" || w.to == to && w.session < session {
 			ended = append(ended, w)
 			delete(c.wait, id)
 		}
@@ -151,17 +157,17 @@ type Handler = func(ctx context.Context, from string, payload []byte) ([]byte, e
 // Stats.Unhandled. After stop, and unless Handle is called again, the topic's messages are dropped at once.
 // The topic may have MaxTopic bytes; a longer or empty one panics, as does a nil fn. Of several handlers of one topic the newest is in charge.
 func (n *Node) Handle(topic string, fn func(ctx context.Context, from string, payload []byte) ([]byte, error)) (stop func()) {
-	checkHandle("Handle", topic, fn)
+	checkHandle("Handle", topic, fn != nil)
 	return n.inbox.Handle(topic, fn)
 }
 
 // checkHandle panics where a handler could never be called: a programmer's mistake, also where a product has put the topic together from a
 // name and another topic.
-func checkHandle(method, topic string, fn Handler) {
+func checkHandle(method, topic string, hasFunc bool) {
 	if topic == "" || len(topic) > MaxTopic {
 		panic("cluster: " + method + ": " + topicError(topic).Error())
 	}
-	if fn == nil {
+	if !hasFunc {
 		panic("cluster: " + method + ": fn is nil")
 	}
 }
@@ -179,7 +185,7 @@ func (n *Node) Send(ctx context.Context, to, topic string, payload []byte) error
 	if to == n.ID() {
 		return wrap("send", to, topic, n.local(ctx, topic, payload, nil))
 	}
-	_, err := n.ask(ctx, kindSend, to, topic, payload)
+	_, err := n.roundTrip(ctx, to, laneLive, kindSend, topic, payload)
 	return wrap("send", to, topic, err)
 }
 
@@ -257,7 +263,7 @@ func (n *Node) Request(ctx context.Context, to, topic string, payload []byte) ([
 			return nil, wrap("request", to, topic, ErrClosed)
 		}
 	}
-	b, err := n.ask(ctx, kindRequest, to, topic, payload)
+	b, err := n.roundTrip(ctx, to, laneLive, kindRequest, topic, payload)
 	return b, wrap("request", to, topic, err)
 }
 
@@ -388,11 +394,14 @@ func (n *Node) ready(ctx context.Context, to, topic string, payload []byte) erro
 	return n.check(to, topic, payload)
 }
 
-// ask sends and waits for the answer.
-func (n *Node) ask(ctx context.Context, kind byte, to, topic string, payload []byte) ([]byte, error) {
-	id, c := n.calls.open(to)
+// roundTrip sends a message and waits for its acknowledgement or response.
+func (n *Node) roundTrip(ctx context.Context, to string, lane link.Lane, kind byte, topic string, payload []byte) ([]byte, error) {
+	if n.cfg.Single {
+		return nil, ErrNoMember
+	}
+	id, c := n.calls.open(to, n.mesh.Session(to))
 	defer n.calls.forget(id)
-	if err := n.carry(ctx, to, laneLive, envelope(kind, topic, id), payload); err != nil {
+	if err := n.carry(ctx, to, lane, envelope(kind, topic, id), payload); err != nil {
 		return nil, err
 	}
 	switch n.Fate(to) { // it may have ended before the call was open

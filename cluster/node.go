@@ -36,6 +36,7 @@ type Node struct {
 	pause    *pauseWatch
 	judges   judges
 	meetings meetings
+	losses   losses
 	sent     atomic.Uint64 // messages and answers given to links
 	received atomic.Uint64 // that links brought
 	events   events
@@ -46,7 +47,7 @@ type Node struct {
 	ended      chan struct{} // closed when Run has stopped everything
 	kick       chan struct{} // there is work for the worker
 	again      chan struct{} // reach at once
-	fatal      chan error    // ends Run
+	renew      chan struct{} // renew the discovery row at once
 	wg         sync.WaitGroup
 	runCtx     context.Context // ends with Run; set before running is closed
 	discovery  chan struct{}   // one slot: calls of Discovery come one at a time
@@ -67,11 +68,10 @@ type Node struct {
 	paused   bool
 	tried    bool          // everybody who was known of at the beginning
 	gap      time.Duration // of a pause that was not logged yet
-	leaving  bool
-	peak     int            // the largest size of Alive so far
-	trouble  error          // of discovery
-	troubles [2]error       // of reading and of writing it
-	rows     map[string]row // of discovery, that cannot be reached
+	peak     int           // the largest size of Alive so far
+	trouble  error         // of discovery
+	troubles [2]error      // of reading and of writing it
+	rows     rows
 	pongs    map[string]time.Time
 	pinged   string // the last of the members whose datagrams were tried
 	flags    map[string]flag
@@ -107,17 +107,17 @@ func New(cfg Config) (*Node, error) {
 	n := &Node{
 		cfg: cfg, protocol: protocol, id: newID(), ring: transport.NewKeyring(cfg.Keys),
 		calls: newCalls(), loopback: inbox.NewCredit(), hooks: newHookQueue(),
-		pause:   newPauseWatch(cfg.Profile.timings().suspicionTime(), cfg.Network),
+		pause:   newPauseWatch(cfg.Profile.timings().pause, cfg.Network),
 		running: make(chan struct{}), registered: make(chan struct{}), settled: make(chan struct{}), ended: make(chan struct{}),
-		kick: make(chan struct{}, 1), again: make(chan struct{}, 1), fatal: make(chan error, 1), discovery: make(chan struct{}, 1),
-		watchers: map[*watcher]struct{}{}, todo: map[string]struct{}{}, rows: map[string]row{}, pongs: map[string]time.Time{}, flags: map[string]flag{},
+		kick: make(chan struct{}, 1), again: make(chan struct{}, 1), renew: make(chan struct{}, 1), discovery: make(chan struct{}, 1),
+		watchers: map[*watcher]struct{}{}, todo: map[string]struct{}{}, rows: newRows(), pongs: map[string]time.Time{}, flags: map[string]flag{},
 		names: newNames(),
 	}
 	n.self = &membership.Info{
 		ID: n.id, Name: cfg.NodeName, Version: cfg.Version, Schema: cfg.Schema, Started: now.UnixMilli(), Revision: 1,
 		Zone: cfg.Zone, ServicePort: cfg.ServicePort, Keyless: len(cfg.Keys) == 0, Tags: map[string]string{},
 	}
-	n.table = membership.New(n.self, n.timings().detector, now)
+	n.table = membership.New(n.self, n.tableConfig(), now)
 	n.inbox = inbox.New(inbox.Config{Respond: n.reply, ErrClosed: ErrClosed, ErrNoHandler: ErrNoHandler})
 	n.log = cfg.Logger.With("node", cfg.NodeName)
 	return n, nil
@@ -148,19 +148,13 @@ func (n *Node) Alive() []string {
 	return nil
 }
 
-// Fate returns what became of a process: "alive", "suspect", "draining", "left", "dead" or "failed"; empty when this node has never heard of
-// it. It is kept for 24 h after the end. "dead" and "left" are final, but that "dead" becomes "left" where a peer knows that the process had
-// said goodbye; "failed" may come back.
-func (n *Node) Fate(id string) string {
+func (n *Node) Fate(id string) string { return n.peer(id).State }
+
+// peer returns a copy of a member, or the zero value if the ID is unknown.
+func (n *Node) peer(id string) membership.Member {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if e := n.table.Get(id); e.ID != "" {
-		return e.State
-	}
-	if n.table.Buried(id) {
-		return FateDead
-	}
-	return ""
+	return n.table.Get(id)
 }
 
 // Zone returns the Config.Zone of a member, or "" if the member is unknown or has no zone.
@@ -248,22 +242,19 @@ func (n *Node) update(fn func(t *membership.Table, now time.Time)) {
 	if fn != nil {
 		fn(n.table, now)
 	}
+	returns := n.table.Returns()
 	changed := n.table.Refresh(now)
-	var over []string
+	n.losses.absences.Add(n.table.Returns() - returns)
 	for _, id := range changed {
 		n.todo[id] = struct{}{}
-		if e := n.table.Get(id); e.Left || e.Dead {
-			over = append(over, id)
-			if n.mesh != nil {
-				n.mesh.Shut(id)
-			}
+		if id != n.id {
+			n.adjustLinkLocked(id)
 		}
 	}
-	n.publishLocked()
-	n.mu.Unlock()
-	for _, id := range over {
-		n.calls.fail(id, ErrNoMember)
+	if len(changed) > 0 {
+		n.publishLocked()
 	}
+	n.mu.Unlock()
 	if len(changed) > 0 {
 		n.kickWorker()
 		n.notify()
@@ -323,7 +314,6 @@ func (n *Node) settle() {
 	n.mu.Lock()
 	was := n.table.Settled()
 	n.table.Settle()
-	n.table.Refresh(time.Now())
 	n.publishLocked()
 	n.mu.Unlock()
 	if !was {
@@ -353,7 +343,7 @@ func (n *Node) pausedLocked(gap time.Duration) {
 		return
 	}
 	now := time.Now()
-	n.table.Resume(now, n.timings().suspicionTime()+time.Second)
+	n.table.Resume(now, n.timings().pause+time.Second)
 	n.paused = true
 	n.changeSelfLocked(func(in *membership.Info) { in.Tags[TagPaused] = now.UTC().Format(time.RFC3339Nano) })
 	select {

@@ -3,12 +3,14 @@ package cluster
 import (
 	"sync/atomic"
 	"time"
+
+	"github.com/nines-go/nines/cluster/internal/membership"
 )
 
 var processStart = time.Now()
 
 // pauseTick is how often the watch looks at the clock.
-const pauseTick = 100 * time.Millisecond
+const pauseTick = membership.Tick
 
 // pauseWatch finds out that this process did not run for a while: it was stopped, its machine slept, or nothing was scheduled. A process
 // gets no event when that happens; its view just has not changed, and its timers all fire at once when it comes back.

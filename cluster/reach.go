@@ -10,6 +10,8 @@ import (
 	"strconv"
 	"sync/atomic"
 	"time"
+
+	"github.com/nines-go/nines/cluster/internal/membership"
 )
 
 const (
@@ -91,6 +93,8 @@ func (n *Node) reachLoop(ctx context.Context) {
 	r.readSeeds(ctx)
 	next := time.NewTimer(r.pace())
 	defer next.Stop()
+	poll := time.NewTicker(seedsSoon)
+	defer poll.Stop()
 	for {
 		launch := true
 		select {
@@ -108,8 +112,13 @@ func (n *Node) reachLoop(ctx context.Context) {
 			launch = false
 		case <-n.again:
 		case <-next.C:
-			r.readSeeds(ctx)
+			if !n.isSettled() {
+				r.readSeeds(ctx)
+			}
 			next.Reset(r.pace())
+		case <-poll.C:
+			r.readSeeds(ctx)
+			launch = false
 		}
 		if launch {
 			r.launch(ctx)
@@ -132,14 +141,15 @@ func (r *reacher) pace() time.Duration {
 
 // readSeeds asks discovery when it is time. A database that hangs holds up nothing else.
 func (r *reacher) readSeeds(ctx context.Context) {
-	every := seedsEvery
-	switch {
-	case !r.n.isSettled():
-		every = 0
-	case !r.well():
-		every = seedsSoon
+	contested := r.n.isSettled() && r.n.rowsContested()
+	if contested {
+		select {
+		case r.n.renew <- struct{}{}:
+		default:
+		}
 	}
-	if r.reading || time.Since(r.asked) < every {
+	due := contested || !r.n.isSettled() || !r.well() || time.Since(r.asked) > seedsEvery-seedsSoon/2
+	if r.reading || !due {
 		return
 	}
 	r.reading, r.asked = true, time.Now()
@@ -172,7 +182,7 @@ func (r *reacher) launch(ctx context.Context) {
 			delete(r.tries, key)
 		}
 	}
-	n.forgetRows(here)
+	n.forgetDials(here)
 	slices.SortStableFunc(r.targets, func(a, b target) int {
 		return r.tries[a.key].started.Compare(r.tries[b.key].started)
 	})
@@ -217,8 +227,8 @@ func (r *reacher) took(x result) {
 	if t.done == nil || t.number < x.number {
 		t.number, t.done = x.number, &x
 	}
-	n.noteRow(x)
-	if x.err != nil && x.target.addr != "" && !isRefused(x.err) {
+	n.noteDial(x)
+	if x.err != nil && x.target.addr != "" {
 		n.wire.Ping(x.target.addr) // it may answer on the other port
 	}
 	if x.known {
@@ -333,7 +343,7 @@ func (n *Node) acknowledged(pauses int64) {
 	n.mu.Lock()
 	waiting := false
 	for _, e := range n.table.All() {
-		waiting = waiting || e.InGossip && !e.InView && e.State != FateDead && e.State != FateLeft
+		waiting = waiting || e.InGossip && !e.InView && !e.Down() && !e.Left
 	}
 	n.mu.Unlock()
 	if !waiting { // else the next round, or the timer
@@ -364,7 +374,7 @@ func (n *Node) targets(entries []Entry) (targets []target, quick bool) {
 		if e.InView && everybody && e.ID != n.id && e.Addr != "" {
 			all = append(all, target{key: e.Addr, addr: e.Addr})
 		}
-		if !e.InGossip && (e.GossipFailed || e.Linked) && !e.Left && !e.Dead && time.Since(e.Since) < reachQuick {
+		if e.Failed && !e.Dead && !e.Left && time.Since(e.Seen) < reachQuick || e.Linked && !e.InGossip {
 			quick = true
 		}
 	}
@@ -380,7 +390,7 @@ func (n *Node) targets(entries []Entry) (targets []target, quick bool) {
 			continue
 		}
 		if c.entry != nil && c.entry.ID != "" {
-			if c.entry.ID == n.id || n.table.Buried(c.entry.ID) {
+			if c.entry.ID == n.id {
 				continue
 			}
 			if e := n.table.Get(c.entry.ID); e.Left || e.InView && e.InGossip && e.Linked && !everybody {
@@ -420,7 +430,9 @@ func (n *Node) approach(ctx context.Context, t target, connected func()) (known 
 			return false, errSelf
 		}
 	}
-	f, err := n.inquire(ctx, within, addr, question{ID: n.ID()}, connected)
+	began := time.Now()
+	q := question{ID: n.ID(), ByRow: t.entry != nil && t.entry.ID != ""}
+	f, err := n.inquire(ctx, within, addr, q, connected)
 	if err != nil {
 		return false, err
 	}
@@ -431,15 +443,11 @@ func (n *Node) approach(ctx context.Context, t target, connected func()) (known 
 		n.evicted(f.ID)
 		return false, nil
 	}
-	n.mu.Lock()
-	e := n.table.Get(f.ID)
-	member := e.InGossip && !e.GossipFailed
-	over := n.table.Buried(f.ID)
-	n.mu.Unlock()
-	if over {
-		return false, nil // it will be told, and go
+	if f.Unlisted {
+		return false, errUnlisted
 	}
-	if member && present(f.Fate) {
+	n.redial(f.ID, began)
+	if n.peer(f.ID).InGossip && membership.Present(f.Fate) {
 		n.learnFlags(f.Flags)
 		return true, nil
 	}
@@ -450,17 +458,13 @@ func (n *Node) approach(ctx context.Context, t target, connected func()) (known 
 		}
 	}
 	f, err = n.inquire(ctx, within, addr, question{ID: n.ID()}, nil)
-	if known = err == nil && present(f.Fate); known {
+	if known = err == nil && membership.Present(f.Fate); known {
 		n.learnFlags(f.Flags)
 	}
 	return known, nil
 }
 
 var errSelf = errors.New("this process itself")
-
-func present(fate string) bool {
-	return fate == FateAlive || fate == FateSuspect || fate == FateDraining
-}
 
 // resolve returns an entry's address with its name looked up.
 func (n *Node) resolve(ctx context.Context, e Entry) (string, error) {

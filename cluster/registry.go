@@ -3,14 +3,17 @@ package cluster
 import (
 	"cmp"
 	"context"
+	"errors"
 	"math/rand/v2"
 	"time"
+
+	"github.com/nines-go/nines/cluster/internal/membership"
 )
 
 // seeds reads discovery, one call at a time.
 func (n *Node) seeds(ctx context.Context) (entries []Entry, err error) {
 	err = n.withDiscovery(ctx, func(ctx context.Context) (err error) {
-		entries, err = n.cfg.Discovery.Seeds(ctx, n.cfg.ClusterName)
+		entries, err = n.readDiscovery(ctx)
 		return err
 	})
 	of := ofReading
@@ -19,6 +22,38 @@ func (n *Node) seeds(ctx context.Context) (entries []Entry, err error) {
 	}
 	n.noteTrouble(of, err)
 	return entries, err
+}
+
+// readDiscovery reads and records the entries. It must be called through withDiscovery.
+func (n *Node) readDiscovery(ctx context.Context) ([]Entry, error) {
+	began := time.Now()
+	entries, err := n.cfg.Discovery.Seeds(ctx, n.cfg.ClusterName)
+	if err == nil {
+		n.update(func(t *membership.Table, now time.Time) { n.rows.record(t, entries, began, now) })
+	}
+	return entries, err
+}
+
+var errUnlisted = errors.New("it cannot find this node in its own discovery table")
+
+// admits reports whether a process that found this node in a discovery table may join. It must be
+// in this node's table too, which is not the case if it runs on a copy of the database.
+func (n *Node) admits(id string) bool {
+	known := func() bool {
+		n.mu.Lock()
+		defer n.mu.Unlock()
+		return !n.keepsRowsLocked() || n.rows.listed[id] || n.table.Get(id).ID != "" || id == n.id
+	}
+	if !known() {
+		// If the read fails, the process is refused and tries again.
+		_ = n.withDiscovery(n.runCtx, func(ctx context.Context) (err error) {
+			if !known() {
+				_, err = n.readDiscovery(ctx)
+			}
+			return err
+		})
+	}
+	return known()
 }
 
 func (n *Node) withDiscovery(ctx context.Context, fn func(ctx context.Context) error) error {
@@ -64,6 +99,9 @@ func (n *Node) heartbeats(ctx context.Context, adv advertised) {
 	registered := false
 	for fails := 0; ; {
 		err := n.withDiscovery(ctx, func(ctx context.Context) error {
+			if n.life.Closed() {
+				return nil // the row must not be written again after the leave
+			}
 			if registered {
 				err := n.cfg.Discovery.Heartbeat(ctx, e.ID)
 				if err == nil {
@@ -88,6 +126,7 @@ func (n *Node) heartbeats(ctx context.Context, adv advertised) {
 			return
 		case <-n.life.Stopping():
 			return
+		case <-n.renew:
 		case <-time.After(wait):
 		}
 	}
@@ -95,13 +134,14 @@ func (n *Node) heartbeats(ctx context.Context, adv advertised) {
 
 // find answers a question of another process.
 func (n *Node) find(q question) finding {
+	if q.ByRow && !n.admits(q.ID) {
+		return finding{ID: n.ID(), Unlisted: true}
+	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	f := finding{ID: n.id, Highest: n.table.Highest(), Now: time.Now().UnixMilli(), Version: n.cfg.Version}
-	if e := n.table.Get(q.ID); e.ID != "" {
-		f.Fate = e.State
-	} else if n.table.Buried(q.ID) {
-		f.Fate = FateDead
+	if f.Fate = n.table.Get(q.ID).State; f.Fate == FateDead {
+		f.Fate = FateFailed // the asker is running, and one of an earlier release would exit
 	}
 	for _, t := range n.flagsToTellLocked() {
 		if t.Remaining > 0 {

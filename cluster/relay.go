@@ -64,8 +64,10 @@ func (n *Node) relayers(to string) func(yield func(id, addr string) bool) {
 			addrs[id] = e.Addr
 		}
 	}
-	e := n.table.Get(to)
-	failed := e.Silent
+	failed := n.table.Get(to).Down()
+	if n.table.Superseded(to) {
+		clear(addrs)
+	}
 	n.mu.Unlock()
 	ids := slices.DeleteFunc(slices.Sorted(maps.Keys(addrs)), func(id string) bool {
 		return !n.mesh.Up(id) || n.mesh.Via(id) != "" || !n.mesh.Has(id, link.FeatureRelay)

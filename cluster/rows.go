@@ -1,22 +1,228 @@
 package cluster
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
+	"maps"
 	"syscall"
 	"time"
 
+	"github.com/nines-go/nines/cluster/internal/membership"
 	"github.com/nines-go/nines/cluster/internal/seal"
 )
 
-// row is an entry of discovery that is not a member and cannot be reached.
-type row struct {
-	entry Entry
-	addr  string // as it was tried: an address, or a name
+const (
+	// rowProbation is how long a running process may need to notice an outsider in discovery and to
+	// show a renewed row.
+	rowProbation = 10 * time.Second
+	seedSilent   = 5 * time.Second // how long a seed without an ID fails before that is reported
+)
+
+// rows tracks the entries of discovery that are not in the view. Rows outlive their processes, and
+// the result of a dial is not authenticated, so only a row that advances proves life.
+type rows struct {
+	listed    map[string]bool        // the IDs in the last read
+	anonymous bool                   // discovery lists addresses without IDs
+	listsSelf bool                   // some read has included this node's row
+	outsiders map[string]*outsider   // by ID
+	failures  map[string]dialFailure // by address
+}
+
+// outsider is a row whose process is not in the view.
+type outsider struct {
+	entry      Entry
+	first      time.Time // when it was first read
+	read       time.Time // when the last read began
+	recent     bool      // it is not overdue for renewal
+	validUntil time.Time // until when its last renewal proves life
+}
+
+type dialFailure struct {
 	err   error
-	since time.Time // unreachable
-	ping  time.Time // LastPingAt when it was first unreachable
-	known bool      // it was a member once, of this node or of a peer
+	since time.Time
+	seed  bool // the entry has no ID
+}
+
+func newRows() rows {
+	return rows{outsiders: map[string]*outsider{}, failures: map[string]dialFailure{}}
+}
+
+func (o *outsider) running(now time.Time) bool { return now.Before(o.validUntil) }
+
+func (o *outsider) onProbation(now time.Time) bool {
+	return o.recent && now.Sub(o.first) < rowProbation
+}
+
+// record takes the result of a read that began at the given time.
+func (r *rows) record(t *membership.Table, entries []Entry, began, now time.Time) {
+	r.listed = map[string]bool{}
+	var newest time.Time // stands in for the clock of the database
+	for _, e := range entries {
+		r.listed[e.ID] = true
+		r.anonymous = r.anonymous || !isID(e.ID)
+		r.listsSelf = r.listsSelf || e.ID == t.Self().ID
+		if e.LastPingAt.After(newest) {
+			newest = e.LastPingAt
+		}
+	}
+	for _, e := range entries {
+		o := r.outsiders[e.ID]
+		if m := t.Get(e.ID); e.ID == "" || m.InView || m.Left {
+			delete(r.outsiders, e.ID)
+			continue
+		}
+		if o == nil {
+			o = &outsider{entry: e, first: now}
+			r.outsiders[e.ID] = o
+		}
+		if step := e.LastPingAt.Sub(o.entry.LastPingAt); step > 0 {
+			o.validUntil = now.Add(min(step+rowProbation, membership.RenewalValidity))
+			t.Renewed(e.ID, o.read, now)
+		}
+		o.entry, o.read, o.recent = e, began, newest.Sub(e.LastPingAt) < membership.RenewalValidity
+	}
+	maps.DeleteFunc(r.outsiders, func(id string, _ *outsider) bool { return !r.listed[id] })
+}
+
+// rowsContested reports whether another process may be waiting for this node's row to advance, or
+// the reverse. Discovery is then read and renewed every second.
+func (n *Node) rowsContested() bool {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	now := time.Now()
+	if !n.keepsRowsLocked() {
+		return false
+	}
+	for id, o := range n.rows.outsiders {
+		if !n.table.Get(id).InView && (o.running(now) || o.onProbation(now)) {
+			return true
+		}
+	}
+	for _, e := range n.table.All() {
+		if e.Down() && now.Sub(e.Since) < rowProbation {
+			return true
+		}
+	}
+	return n.rows.listsSelf && !n.rows.listed[n.id] && n.trouble == nil
+}
+
+// keepsRowsLocked reports whether discovery lists the processes that have registered.
+func (n *Node) keepsRowsLocked() bool {
+	switch n.cfg.Discovery.(type) {
+	case *static, *dnsNames:
+		return false
+	}
+	return !n.rows.anonymous
+}
+
+// noteDial records the result of an attempt to reach an entry of discovery.
+func (n *Node) noteDial(x result) {
+	t := x.target
+	if t.entry == nil {
+		return
+	}
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if x.err == nil || errors.Is(x.err, errSelf) {
+		delete(n.rows.failures, t.key)
+		return
+	}
+	since := cmp.Or(n.rows.failures[t.key].since, time.Now())
+	n.rows.failures[t.key] = dialFailure{x.err, since, t.entry.ID == ""}
+}
+
+// forgetDials drops the failures of addresses that are no longer targets.
+func (n *Node) forgetDials(targets map[string]bool) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	maps.DeleteFunc(n.rows.failures, func(addr string, _ dialFailure) bool { return !targets[addr] })
+}
+
+// seedReasonsLocked reports the seeds without an ID that cannot be joined.
+func (n *Node) seedReasonsLocked(now time.Time) (reasons []Reason) {
+	for addr, f := range n.rows.failures {
+		since := f.since.Format(time.TimeOnly)
+		switch {
+		case !f.seed || isRefused(f.err): // a list may name nodes that are not running
+		case isForeign(f.err):
+			reasons = append(reasons, Reason{
+				Code: CodeUnreachable, Level: Red, Remedy: n.keyRemedy(),
+				Text: fmt.Sprintf("the seed %s refuses this node since %s: %v", addr, since, f.err),
+			})
+		case now.Sub(f.since) >= seedSilent:
+			reasons = append(reasons, Reason{
+				Code: CodeSeed, Level: Amber,
+				Text:   fmt.Sprintf("the seed %s does not answer since %s: %v", addr, since, f.err),
+				Remedy: "start the node there, let its port be reached over TCP and UDP, or take it off the list",
+			})
+		}
+	}
+	return reasons
+}
+
+// rowReasonsLocked reports the processes that share this node's discovery table but not its view.
+// This node yields to those that it has never met if they are at least as many as its view and
+// include the oldest process, so that one side always stays ready.
+func (n *Node) rowReasonsLocked(now time.Time) (reasons []Reason) {
+	view := n.table.Alive()
+	if view == nil {
+		view = []string{n.id}
+	}
+	var unmet []int
+	older := false
+	for id, o := range n.rows.outsiders {
+		if e := n.table.Get(id); membership.Present(e.State) || e.Left {
+			continue
+		}
+		addr := o.entry.addr(n.defaultPort())
+		err, met := n.rows.failures[addr].err, n.table.Met(id)
+		udp := now.Sub(n.pongs[id]) < pongWithin(0) && !n.pongs[id].Before(n.rows.failures[addr].since)
+		unlisted := errors.Is(err, errUnlisted)
+		running := o.running(now) || udp && err != nil && !unlisted
+		// A refusal is what a restart after a crash looks like, so it does not delay readiness.
+		possible := o.onProbation(now) && !met && err != nil && !isRefused(err) && !unlisted
+		if !running && !possible && !unlisted {
+			continue
+		}
+		if !met && (running || possible) {
+			unmet = append(unmet, len(reasons))
+			older = older || id < view[0]
+		}
+		reasons = append(reasons, n.describeRowLocked(addr, running, udp))
+	}
+	for _, i := range unmet {
+		reasons[i].NotReady = older && len(unmet) >= len(view)
+	}
+	return reasons
+}
+
+func (n *Node) describeRowLocked(addr string, running, udp bool) Reason {
+	r := Reason{Code: CodeUnreachable, Level: Red}
+	r.Text = "the process at " + addr + " is in the discovery table and "
+	switch f := n.rows.failures[addr]; {
+	case errors.Is(f.err, errUnlisted):
+		r.Text += "refuses this node: " + f.err.Error()
+		r.Remedy = "let both use the same writable database; in a restored copy, empty the table ClusterDiscovery"
+	case isForeign(f.err):
+		r.Text += "refuses this node: " + f.err.Error()
+		r.Remedy = n.keyRemedy()
+	case f.err == nil:
+		r.Text += "runs, but this node gets no link to it at that address"
+		r.Remedy = "give each node an address of its own that the others can reach, with AdvertiseAddr or AdvertiseCIDRs"
+	default:
+		state, ports := "may be running", "neither TCP nor UDP port "+portOf(addr)+" answers"
+		if running {
+			state = "runs"
+		}
+		if udp {
+			ports = "TCP port " + portOf(addr) + " does not answer, UDP does"
+		}
+		r.Text += fmt.Sprintf("%s, and this node cannot reach it since %s: %s (%v)",
+			state, f.since.Format(time.TimeOnly), ports, f.err)
+		r.Remedy = "let this port be reached over TCP and UDP between the hosts, or give one of the two another ClusterName"
+	}
+	return r
 }
 
 func isRefused(err error) bool { return errors.Is(err, syscall.ECONNREFUSED) }
@@ -26,100 +232,9 @@ func isForeign(err error) bool {
 	return errors.Is(err, seal.ErrKey) || errors.Is(err, seal.ErrCluster) || errors.Is(err, seal.ErrCertificate)
 }
 
-// noteRow keeps which entries of discovery cannot be reached and since when.
-func (n *Node) noteRow(x result) {
-	t := x.target
-	if t.entry == nil {
-		return
-	}
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	if x.err == nil || errors.Is(x.err, errSelf) || isRefused(x.err) { // refused: nobody is there; a process that ended without a word
-		delete(n.rows, t.key)
-		return
-	}
-	r := row{entry: *t.entry, addr: t.key, err: x.err, since: time.Now(), ping: t.entry.LastPingAt}
-	if old, ok := n.rows[t.key]; ok && old.entry.ID == r.entry.ID {
-		r.since, r.ping = old.since, old.ping
-	}
-	r.known = r.entry.ID != "" && n.table.Met(r.entry.ID)
-	n.rows[t.key] = r
-}
-
-// forgetRows drops what is no target any more.
-func (n *Node) forgetRows(targets map[string]bool) {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	for key := range n.rows {
-		if !targets[key] {
-			delete(n.rows, key)
-		}
-	}
-}
-
-// seedSilent is how long a seed without an ID, of a list or a name server, does not answer before that is worth a word.
-const seedSilent = 5 * time.Second
-
-// aboutRowLocked is what is to be said about an entry that cannot be reached.
-func (n *Node) aboutRowLocked(r row, now time.Time) (reasons []Reason) {
-	id := r.entry.ID
-	since := r.since.Format(time.TimeOnly)
-	if id == "" {
-		switch {
-		case isForeign(r.err):
-			return []Reason{{Code: CodeUnreachable, Level: Red, Text: fmt.Sprintf("the seed %s refuses this node since %s: %v", r.addr, since, r.err),
-				Remedy: n.keyRemedy()}}
-		case now.Sub(r.since) < seedSilent:
-			return nil
-		}
-		return []Reason{{Code: CodeSeed, Level: Amber, Text: fmt.Sprintf("the seed %s does not answer since %s: %v", r.addr, since, r.err),
-			Remedy: "start the node there, let its port be reached over TCP and UDP, or take it off the list"}}
-	}
-	if e := n.table.Get(id); e.InView || !r.running(now) {
-		return nil
-	}
-	x := Reason{Code: CodeUnreachable, Level: Red,
-		NotReady: !r.known && n.id > id} // of two that never met, the younger must not serve; the older may have users
-	if isForeign(r.err) {
-		x.Text = fmt.Sprintf("the process at %s is in the discovery table and refuses this node: %v", r.addr, r.err)
-		x.Remedy = n.keyRemedy()
-		return []Reason{x}
-	}
-	ports := fmt.Sprintf("neither TCP nor UDP port %s answers", portOf(r.addr))
-	if at, ok := n.pongs[id]; ok && now.Sub(at) < pongWithin(0) {
-		ports = fmt.Sprintf("TCP port %s does not answer, UDP does", portOf(r.addr))
-	}
-	x.Text = fmt.Sprintf("the process at %s is in the discovery table and runs, and this node cannot reach it since %s: %s (%v)", r.addr, since, ports, r.err)
-	x.Remedy = "let this port be reached over TCP and UDP between the hosts, or give one of the two another ClusterName"
-	return []Reason{x}
-}
-
 func (n *Node) keyRemedy() string {
 	if len(n.cfg.Keys) == 0 {
 		return "this node has no key: give it the Keys of the others, or another ClusterName"
 	}
 	return "give both the same Keys, or another ClusterName to one of them"
-}
-
-// running reports whether the process of an unreachable row is known to run.
-func (r row) running(now time.Time) bool {
-	return isForeign(r.err) || r.entry.LastPingAt.After(r.ping) || !r.known && now.Sub(r.entry.LastPingAt) < heartbeat*5/4
-}
-
-// pong: a process has answered a datagram.
-func (n *Node) pong(from string) {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	if n.table.Get(from).ID != "" || n.inRowsLocked(from) {
-		n.pongs[from] = time.Now()
-	}
-}
-
-func (n *Node) inRowsLocked(id string) bool {
-	for _, r := range n.rows {
-		if r.entry.ID == id {
-			return true
-		}
-	}
-	return false
 }

@@ -2,14 +2,12 @@ package cluster
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"net"
 	"sync"
 	"time"
 
 	"github.com/hashicorp/memberlist"
-	"github.com/nines-go/nines/cluster/internal/link"
 	"github.com/nines-go/nines/cluster/internal/membership"
 	"github.com/nines-go/nines/cluster/internal/transport"
 )
@@ -122,11 +120,7 @@ func (n *Node) runCluster(ctx context.Context, cancel func()) error {
 		return fmt.Errorf("cluster: %w", err)
 	}
 	n.inbox.Start(ctx, n.spawn)
-	n.spawn(func() {
-		if err := n.mesh.Run(ctx); err != nil {
-			n.fail(err)
-		}
-	})
+	n.spawn(func() { _ = n.mesh.Run(ctx) }) // fails only when called twice
 	n.spawn(w.ServeDatagrams)
 	close(meshed)
 	if err := n.startGossip(w); err != nil {
@@ -154,19 +148,10 @@ func (n *Node) runCluster(ctx context.Context, cancel func()) error {
 	select {
 	case <-ctx.Done():
 		return nil
-	case err := <-n.fatal:
-		return err
 	case <-n.life.Stopping():
 	}
 	n.leave(ctx)
 	return nil
-}
-
-func (n *Node) fail(err error) {
-	select {
-	case n.fatal <- err:
-	default:
-	}
 }
 
 // firstLook reads discovery for the first time.
@@ -208,7 +193,7 @@ func (n *Node) chooseID(ctx context.Context, seeds []Entry) error {
 	}
 	n.self = n.self.Clone()
 	n.id, n.self.ID = id, id
-	n.table = membership.New(n.self, n.timings().detector, time.Now())
+	n.table = membership.New(n.self, n.tableConfig(), time.Now())
 	return nil
 }
 
@@ -232,11 +217,7 @@ func (n *Node) startGossip(w *transport.Transport) (err error) {
 				}
 			})
 		},
-		buried: func(id string) bool {
-			n.mu.Lock()
-			defer n.mu.Unlock()
-			return n.table.Buried(id)
-		},
+		message: n.handleGroupReport,
 	}
 	c := gossipConfig(n.cfg.Profile, n.ID(), n.cfg.ClusterName, n.cfg.Compress, w, d, n.log)
 	c.DisableTcpPingsForNode = n.answersDatagrams
@@ -245,64 +226,6 @@ func (n *Node) startGossip(w *transport.Transport) (err error) {
 		return fmt.Errorf("cluster: gossip: %w", err)
 	}
 	return nil
-}
-
-// newMesh makes the links. Its callbacks only change the table.
-func (n *Node) newMesh() (*link.Mesh, error) {
-	return link.New(link.Config{
-		Self: n.ID(), Cluster: n.cfg.ClusterName, Logger: n.log, Retain: n.retain,
-		Dial: func(ctx context.Context, id string) (net.Conn, error) {
-			n.mu.Lock()
-			addr := ""
-			if e := n.table.Get(id); e.ID != "" {
-				addr = e.Addr
-			}
-			n.mu.Unlock()
-			if addr == "" {
-				return nil, errors.New("its address is not known")
-			}
-			return n.wire.Dial(ctx, addr, transport.KindLink)
-		},
-		Relay:    n.relay,
-		Keep:     n.wire.Trusts,
-		Compress: n.cfg.Compress, Protocol: n.protocol,
-		OnFrame: n.frame, Taker: n.intake,
-		OnUp: func(id string) {
-			n.meetings.up(id)
-			n.update(func(t *membership.Table, now time.Time) { t.LinkUp(id, now) })
-			n.isBack()
-			n.tellPeer(id)
-		},
-		OnDown: func(id string) {
-			n.meetings.down(id)
-			n.update(func(t *membership.Table, now time.Time) { t.LinkDown(id, now) })
-		},
-		OnDead: func(id string) {
-			n.meetings.down(id)
-			n.update(func(t *membership.Table, now time.Time) {
-				t.MarkDead(id, "its connection was reset and its port refuses", now)
-			})
-			n.tellDead(id)
-		},
-		OnGivenUp: func(id string) {
-			n.meetings.down(id)
-			n.update(func(t *membership.Table, now time.Time) {
-				t.MarkDead(id, "it was out of reach for longer than what was sent to it could be kept", now)
-			})
-		},
-		OnEvicted: n.evicted,
-	})
-}
-
-// evicted: a peer has given this process up for good. Of two that have given each other up, the older stays.
-func (n *Node) evicted(by string) {
-	n.mu.Lock()
-	stays := n.leaving || n.table.Buried(by) && n.id < by
-	n.mu.Unlock()
-	if stays {
-		return
-	}
-	n.fail(fmt.Errorf("%w: by %s", ErrEvicted, by))
 }
 
 // tick drives what depends on time alone.
@@ -332,7 +255,12 @@ func (n *Node) tick(ctx context.Context) {
 			n.verified(n.pauses())
 		}
 		now := time.Now()
-		n.listen(now.Sub(last))
+		if !n.cfg.Single {
+			n.detect(now.Sub(last))
+			if i%5 == 0 {
+				n.sendGroupReports()
+			}
+		}
 		last = now
 		n.update(nil)
 		if i%5 == 0 {
@@ -388,7 +316,6 @@ func (n *Node) Shutdown(ctx context.Context) error {
 // leave says goodbye.
 func (n *Node) leave(ctx context.Context) {
 	n.mu.Lock()
-	n.leaving = true
 	n.changeSelfLocked(func(in *membership.Info) { in.Left = true })
 	n.mu.Unlock()
 	telling, cancel := context.WithTimeout(ctx, leaveWithin)
@@ -399,7 +326,7 @@ func (n *Node) leave(ctx context.Context) {
 	if err := n.withDiscovery(ctx, func(ctx context.Context) error { return n.cfg.Discovery.Deregister(ctx, n.ID()) }); err != nil {
 		n.log.Warn("the row of this process stays in discovery until it is stale", "err", err)
 	}
-	if err := n.gossip.Leave(n.timings().gossip * 4); err != nil {
+	if err := n.gossip.Leave(n.timings().gossip); err != nil {
 		n.log.Debug("gossip may see this node fail", "err", err)
 	}
 	n.log.Info("node left", "id", n.ID())

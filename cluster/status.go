@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -108,6 +109,8 @@ const (
 	CodeDatagrams   = "datagrams"    // a member answers on TCP and not on UDP
 	CodeSeed        = "seed"         // a seed of a list or a name does not answer
 	CodeStore       = "store"        // a member has another file store
+	CodeIsolated    = "isolated"     // this node has no link to a larger group of members
+	CodeEvicted     = "evicted"      // see ErrEvicted
 	CodeMinMembers  = "min_members"  // the cluster has not reached Config.MinMembers
 	CodeNobodyLeads = "nobody_leads" // no member is a candidate for leadership
 )
@@ -164,8 +167,8 @@ func compareVersions(own, other string) (Level, string) {
 	b, okB := majorMinor(other)
 	switch {
 	case !okA || !okB:
-		return Red, fmt.Sprintf("runs version %q, this node %q", other, own)
-	case a == b:
+		return Amber, fmt.Sprintf("runs version %q, this node %q", other, own)
+	case a == b, b == [2]int{a[0] + 1, 0}, a == [2]int{b[0] + 1, 0}: // x.0 follows any minor version
 		return Amber, fmt.Sprintf("runs version %s, this node %s", other, own)
 	case a[0] == b[0] && (a[1]-b[1] == 1 || b[1]-a[1] == 1):
 		return Amber, fmt.Sprintf("runs version %s, one minor version from this node's %s", other, own)
@@ -204,7 +207,7 @@ func about(t *membership.Table, e membership.Member, now time.Time) (reasons []R
 	case FateLeft, "":
 		return nil
 	case FateSuspect:
-		add(Amber, CodeSuspect, "has been silent for "+now.Sub(e.LinkChanged).Round(100*time.Millisecond).String(), "wait a second: it is either back or called down then")
+		add(Amber, CodeSuspect, "has been silent for "+now.Sub(cmp.Or(e.LinkChanged, e.First)).Round(100*time.Millisecond).String(), "wait a few seconds until it is back or marked as failed")
 	}
 	if e.Relay != "" {
 		via := e.Relay

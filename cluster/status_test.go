@@ -173,7 +173,9 @@ func TestCompareVersions(t *testing.T) {
 		want       cluster.Level
 	}{
 		{"", "", cluster.Green}, {"1.2.3", "1.2.3", cluster.Green}, {"1.2.3", "1.2.4", cluster.Amber}, {"1.2.3", "1.3.0", cluster.Amber},
-		{"v1.2", "1.1", cluster.Amber}, {"1.2.3", "1.4.0", cluster.Red}, {"1.9.0", "2.0.0", cluster.Red}, {"dev", "1.0.0", cluster.Red},
+		{"v1.2", "1.1", cluster.Amber}, {"1.2.3", "1.4.0", cluster.Red}, {"1.9.0", "2.1.0", cluster.Red},
+		{"10.11.2", "11.0.0", cluster.Amber}, {"11.0", "10.11", cluster.Amber}, {"1.9", "3.0", cluster.Red},
+		{"dev", "1.0.0", cluster.Amber}, {"3a3ac84", "006440f", cluster.Amber},
 	} {
 		got, _ := cluster.CompareVersions(c.own, c.other)
 		require.Equal(t, c.want, got, c)

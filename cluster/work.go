@@ -14,6 +14,7 @@ func (n *Node) work(ctx context.Context) {
 	ping := time.NewTicker(pingEvery)
 	defer ping.Stop()
 	said := map[string]spoken{}
+	var returns uint64
 	for {
 		select {
 		case <-ctx.Done():
@@ -24,6 +25,8 @@ func (n *Node) work(ctx context.Context) {
 		case <-n.kick:
 		}
 		n.mu.Lock()
+		returned := returns != n.table.Returns()
+		returns = n.table.Returns()
 		todo, tell := n.todo, n.tell
 		n.todo, n.tell = map[string]struct{}{}, false
 		now := time.Now()
@@ -41,23 +44,25 @@ func (n *Node) work(ctx context.Context) {
 			}
 		}
 		for id := range n.pongs {
-			if n.table.Get(id).ID == "" && !n.inRowsLocked(id) {
+			if n.table.Get(id).ID == "" && !n.rows.listed[id] {
 				delete(n.pongs, id)
 			}
 		}
 		n.mu.Unlock()
+		if returned {
+			n.redialAll()
+		}
 		tell = tell || slices.ContainsFunc(entries, func(e membership.Member) bool {
 			return e.State == FateFailed || e.State == FateLeft && e.Info != nil && e.Info.Left // heard of it first hand
 		})
 		if tell {
-			body := n.selfInfo(tellGone)
 			for _, id := range n.peers() {
-				n.respond(id, laneControl, controlEnvelope(kindInfo, 0), body)
+				n.respond(id, laneControl, controlEnvelope(kindInfo, 0), n.selfInfo(id, tellGone))
 			}
 		}
 		for i, e := range entries {
 			if e.ID != n.ID() {
-				n.follow(ctx, e)
+				n.cleanUp(ctx, e)
 				n.say(said, e, members[i])
 			}
 		}
@@ -67,26 +72,19 @@ func (n *Node) work(ctx context.Context) {
 	}
 }
 
-// follow makes the link fit the fate.
-func (n *Node) follow(ctx context.Context, e membership.Member) {
-	switch e.State {
-	case FateLeft, FateDead:
+// cleanUp releases what a member that has ended leaves behind.
+func (n *Node) cleanUp(ctx context.Context, e membership.Member) {
+	if e.Left {
 		n.mesh.Forget(e.ID)
-		n.wire.Forget(e.ID)
-		if !e.OnlyReported() && n.oldest() { // who left may not have had the time
-			n.spawn(func() {
-				if err := n.withDiscovery(ctx, func(ctx context.Context) error { return n.cfg.Discovery.Deregister(ctx, e.ID) }); err != nil {
-					n.log.Debug("the row of a process that ended stays until it is stale", "id", e.ID, "err", err)
-				}
-			})
-		}
-	case FateFailed:
-		n.mesh.GiveUp(e.ID)
-	case "":
-	default:
-		if e.InGossip {
-			n.mesh.Connect(e.ID)
-		}
+	}
+	// A process that is running after all registers again.
+	if (e.Left || e.Dead || e.Forgotten) && !e.OnlyReported() && n.oldest() {
+		n.spawn(func() {
+			err := n.withDiscovery(ctx, func(ctx context.Context) error { return n.cfg.Discovery.Deregister(ctx, e.ID) })
+			if err != nil {
+				n.log.Debug("the row of a process that ended stays until it is stale", "id", e.ID, "err", err)
+			}
+		})
 	}
 }
 
@@ -178,7 +176,7 @@ func (n *Node) answersDatagrams(id string) bool {
 
 const (
 	pingEvery   = 2 * time.Second
-	pingsAtOnce = 8
+	pingsAtOnce = 4
 )
 
 // pongWithin is the time in which a member that gets datagrams has answered one: three rounds of pings.

@@ -182,6 +182,10 @@ func TestNobodyReadsTheOldValueAfterInvalidate(t *testing.T) {
 		db.set(fmt.Sprint(k), v)
 		require.NoError(t, nodes[v%3].Invalidate(within(t), fmt.Sprint(k)))
 		floor[k].Store(int64(v))
+		if v%10 == 0 { // otherwise invalidations can outpace every load
+			hits := nodes[0].Cache.Stats().Hits
+			eventually(t, func() bool { return nodes[0].Cache.Stats().Hits > hits })
+		}
 	}
 	cancel()
 	wg.Wait()
@@ -190,12 +194,6 @@ func TestNobodyReadsTheOldValueAfterInvalidate(t *testing.T) {
 		t.Fatal(s)
 	default:
 	}
-	hits := uint64(0)
-	for _, s := range nodes {
-		hits += s.Cache.Stats().Hits
-	}
-	t.Log(hits, "hits,", db.loads.Load(), "loads")
-	require.NotZero(t, hits)
 }
 
 // Keys may be any bytes: hashes of sessions, for one.

@@ -3,6 +3,7 @@ package clustertest
 import (
 	"context"
 	"errors"
+	"net"
 	"sync"
 	"time"
 
@@ -78,4 +79,32 @@ func (b *board) Deregister(ctx context.Context, id string) error {
 		delete(b.rows, id)
 		return nil
 	})
+}
+
+// hostBoard is the table as one process uses it. After Kill its writes fail, because a renewed row
+// would refute its death.
+type hostBoard struct {
+	*board
+	host *Host
+}
+
+func (b hostBoard) write(fn func() error) error {
+	b.host.net.mu.Lock()
+	defer b.host.net.mu.Unlock()
+	if b.host.dead {
+		return net.ErrClosed
+	}
+	return fn()
+}
+
+func (b hostBoard) Register(ctx context.Context, e cluster.Entry) error {
+	return b.write(func() error { return b.board.Register(ctx, e) })
+}
+
+func (b hostBoard) Heartbeat(ctx context.Context, id string) error {
+	return b.write(func() error { return b.board.Heartbeat(ctx, id) })
+}
+
+func (b hostBoard) Deregister(ctx context.Context, id string) error {
+	return b.write(func() error { return b.board.Deregister(ctx, id) })
 }

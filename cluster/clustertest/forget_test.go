@@ -11,7 +11,7 @@ import (
 	"github.com/nines-go/nines/internal/bubble"
 )
 
-// What an operator has forgotten is red nowhere, also for who was away then; who runs in spite of it learns that it was given up.
+// Every node stops reporting a forgotten member. One that is still running rejoins.
 func TestForget(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		net := clustertest.New(1)
@@ -52,10 +52,8 @@ func TestForget(t *testing.T) {
 		}
 
 		net.Heal()
-		_, ok = until(30*time.Second, func() bool { return agreed([]*member{here[0], here[1], away}) && !speaks(away, killed, cut) })
+		_, ok = until(2*time.Second, func() bool { return agreed([]*member{here[0], here[1], away, cut}) && !speaks(away, killed) })
 		require.True(t, ok, g.views())
-		<-cut.done
-		require.ErrorIs(t, cut.err, cluster.ErrEvicted)
 		_, ok = until(30*time.Second, func() bool { return here[0].Fate(away.ID()) == cluster.FateAlive }) // its link may come later than gossip
 		require.True(t, ok, g.views())
 

@@ -66,26 +66,28 @@ func TestManyNodesMerge(t *testing.T) {
 	})
 }
 
-// What an idle node sends is told, not judged.
-func TestTrafficOfAnIdleNode(t *testing.T) {
-	counts := []int{5, 10, 20, 50}
-	for _, count := range counts[:choose(1, 3, 4)] {
+func TestIdleTrafficBarelyGrowsWithTheCluster(t *testing.T) {
+	rate := func(count int) (bytes int64) {
 		bubble.Test(t, func(t *testing.T) {
 			net := clustertest.New(1)
-			g := start(t, net, hosts(count), nil)
+			g := start(t, net, hosts(count), choose(insecure, nil, nil))
 			defer g.end()
 			g.agree(30 * time.Second)
-			time.Sleep(5 * time.Second)
-			before := net.Sent("h00")
-			const d = 10
-			time.Sleep(d * time.Second)
-			after := net.Sent("h00")
-			require.Greater(t, after.Datagrams, before.Datagrams)
-			require.Greater(t, after.StreamBytes, before.StreamBytes)
-			t.Logf("%d nodes: each sends %d datagrams and %d B in them, %d writes and %d B to streams, a second", count, (after.Datagrams-before.Datagrams)/d,
-				(after.DatagramBytes-before.DatagramBytes)/d, (after.Writes-before.Writes)/d, (after.StreamBytes-before.StreamBytes)/d)
+			time.Sleep(10 * time.Second)
+			total := func() (sum int64) {
+				for _, host := range hosts(count) {
+					sum += net.Sent(host).DatagramBytes + net.Sent(host).StreamBytes
+				}
+				return sum
+			}
+			before, seconds := total(), choose(10, 10, 120)
+			time.Sleep(time.Duration(seconds) * time.Second)
+			bytes = (total() - before) / int64(count*seconds)
+			t.Logf("%d nodes: each sends %d B/s", count, bytes)
 		})
+		return bytes
 	}
+	require.LessOrEqual(t, rate(choose(10, 10, 30)), 2*rate(3))
 }
 
 // A host that is cut off is failed after what its profile promises, and it comes back.

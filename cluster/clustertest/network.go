@@ -88,7 +88,7 @@ func (n *Network) Host(name string) *Host {
 // of the host, Discovery, and a Logger that discards.
 func (n *Network) Config(host string) cluster.Config {
 	return cluster.Config{
-		ClusterName: "test", Discovery: n.Discovery(), Keys: [][]byte{n.key}, NodeName: host, Network: n.Host(host),
+		ClusterName: "test", Discovery: hostBoard{&n.board, n.Host(host)}, Keys: [][]byte{n.key}, NodeName: host, Network: n.Host(host),
 		Logger: slog.New(slog.NewTextHandler(io.Discard, nil)),
 	}
 }

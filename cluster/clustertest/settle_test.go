@@ -70,11 +70,11 @@ func TestWhoComesMuchLaterKnowsOfAGoodbye(t *testing.T) {
 }
 
 // On a network without delay all of the time is the node's own.
-func TestADeathIsProvenWithoutWaiting(t *testing.T) {
+func TestDeathIsKnownAfterTheRefutationTimeout(t *testing.T) {
 	inPair(t, func(t *testing.T, g *group, a, b *member) {
 		g.net.Delay(0, 0)
 		g.net.Kill(b.host)
-		time.Sleep(10 * time.Millisecond)
+		time.Sleep(30 * time.Millisecond)
 		require.Equal(t, cluster.FateDead, a.Fate(b.ID()))
 	})
 }

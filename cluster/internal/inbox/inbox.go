@@ -246,6 +246,24 @@ func (b *Inbox) Deliver(name string, d Message) {
 	}
 }
 
+// Call runs fn in order with the messages from a sender to a topic, if the topic has a handler.
+func (b *Inbox) Call(from, name string, fn func()) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	t := b.topics[name]
+	if t == nil || b.closed.Load() {
+		return
+	}
+	q := b.queueLocked(from, t)
+	q.mu.Lock()
+	q.fill.add(item{notice: true, reply: func(_ []byte, err error) {
+		if err == nil {
+			fn()
+		}
+	}}, true)
+	q.unlockFilled()
+}
+
 // refuse responds with err if d is a request.
 func (b *Inbox) refuse(d Message, err error) {
 	switch {
@@ -341,7 +359,7 @@ func (b *Inbox) call(from string, t *topic, it *item) {
 		err = b.cfg.ErrClosed
 	case r == nil:
 		err = b.cfg.ErrNoHandler
-	default:
+	case !it.notice:
 		response, err = r.fn(b.ctx, from, it.payload)
 	}
 	switch {

@@ -37,6 +37,7 @@ type item struct {
 	id      uint64
 	reply   func(response []byte, err error)
 	credit  *Credit
+	notice  bool // reply is called in place of the handler
 }
 
 // batch holds messages in arrival order. A small message that expects no response and uses the
@@ -155,7 +156,7 @@ func (x *batch) reset() {
 // push adds a message. owned says that the payload need not be copied.
 func (q *queue) push(d Message, owned bool) {
 	q.mu.Lock()
-	q.fill.add(item{d.Payload, d.ID, d.Reply, d.Credit}, owned)
+	q.fill.add(item{payload: d.Payload, id: d.ID, reply: d.Reply, credit: d.Credit}, owned)
 	q.unlockFilled()
 }
 

@@ -67,9 +67,23 @@ type Config struct {
 	// The following run one at a time, in the order of what happened, beside the work of the links. All may be nil.
 	OnUp      func(id string) // the link carries frames both ways
 	OnDown    func(id string) // it ended or was silent for a second; frames are kept and sent when it is up again
-	OnDead    func(id string) // it ended and the process' address refused three times: the process is gone
-	OnGivenUp func(id string) // this process has given that one up, see GiveUp
-	OnEvicted func(by string) // that process has given this one up
+	OnDead    func(id string) // it ended and three dials were refused; repeats with each refusal
+	OnGivenUp func(id string) // the streams of a legacy peer cannot be continued
+	OnEvicted func(by string) // that process refuses this one permanently
+
+	// OnReset and OnLoss report the end of a session with the number of the next one. OnReset is
+	// called at once. OnLoss is called after the last payload of the old session and before the
+	// first Live or Bulk payload of the new one. Both may be nil.
+	OnReset, OnLoss func(id string, next uint64)
+
+	// Included is called in each handshake, once the peer is identified. It reports whether this
+	// process has always counted the peer among its recipients. Nil means false.
+	Included func(id string) bool
+
+	// OnAbsence is called before further payloads are delivered if a peer may have left this
+	// process out: its Included returned false, or the connection was silent. It may be nil, and
+	// must not block or call the Mesh.
+	OnAbsence func()
 
 	// Compress deflates what goes to peers that can inflate it. It takes time, and some 700 KiB for each peer.
 	Compress bool

@@ -11,7 +11,7 @@ import (
 	"time"
 )
 
-// conn is one established connection to a peer. Its reader, writer and pulse end together.
+// conn is one established connection to a peer. Its reader and writer end together.
 type conn struct {
 	p        *peer
 	nc       net.Conn
@@ -23,22 +23,22 @@ type conn struct {
 	inflate  bool          // what comes is deflated
 	once     sync.Once
 	stop     chan struct{} // closed by close
-	done     chan struct{} // closed when reader, writer and pulse have ended
+	done     chan struct{} // closed when reader and writer have ended
 	wake     chan struct{} // for the writer
 
-	reads  atomic.Uint32 // counts reads, for the pulse
-	proofs atomic.Uint32 // counts what shows that the peer hears us: pongs, acknowledgements that move
+	wasSilent atomic.Bool // the next read ends a silence that took the link down
 
 	// Guarded by p.mu.
+	heartbeat
+	ackTimer *time.Timer
 	idle     bool // the writer waits for wake
 	ackDue   bool
 	pingDue  bool
 	pongDue  bool
 	evict    bool // tell the peer that it was given up, then close
 	pong     pong
-	ackedAt  [lanes]uint64 // what the peer was told to have arrived
-	received uint64        // bytes since the last acknowledgement
-	useful   bool          // it brought a frame or an acknowledgement
+	received uint64 // bytes since the last acknowledgement
+	useful   bool   // it brought a frame or an acknowledgement
 }
 
 func newConn(p *peer, nc net.Conn, name connName) *conn {
@@ -55,13 +55,10 @@ func (c *conn) agree(features uint64) {
 	c.inflate = features&FeatureDeflate != 0 && mine&FeatureInflate != 0
 }
 
-// How a connection is watched.
+// Received frames are acknowledged after this delay or this many bytes, whichever comes first.
 const (
-	tick         = 50 * time.Millisecond // acknowledgements
-	pingTicks    = 5                     // heartbeat
-	silentTicks  = 20                    // nothing was read: down
-	unheardTicks = 40                    // the peer shows no sign of hearing us: down
-	ackBytes     = 64 << 10
+	ackDelay = 50 * time.Millisecond
+	ackBytes = 64 << 10
 )
 
 // Shares of one pass of the writer, in bytes.
@@ -80,12 +77,12 @@ func (c *conn) run() error {
 		defer c.close()
 		werr = c.write()
 	})
-	wg.Go(c.pulse)
 	err := c.read()
 	c.close()
 	wg.Wait()
 	c.p.ended(c)
 	close(c.done)
+	c.p.delivering.Done()
 	if werr != nil && errors.Is(err, net.ErrClosed) {
 		err = werr
 	}
@@ -109,7 +106,8 @@ func (c *conn) finish(evict bool) {
 	c.evict = true
 	wake := c.wakeLocked()
 	c.p.mu.Unlock()
-	c.signal(wake) // the pulse closes it if the writer cannot
+	c.signal(wake)
+	time.AfterFunc(beatInterval, c.close) // in case the writer is blocked
 }
 
 // wakeLocked reports whether the writer must be signalled. A nil conn needs nothing.
@@ -223,57 +221,9 @@ func (c *conn) controlLocked(b []byte) []byte {
 	}
 	if c.ackDue {
 		c.ackDue, c.received = false, 0
-		ps := c.p.positionsLocked()
-		for l := range ps {
-			c.ackedAt[l] = ps[l].expect
-		}
-		b = ps.append(b, typeAck)
+		b = c.p.positionsLocked().append(b, typeAck)
 	}
 	return b
-}
-
-// pulse watches the connection, and sends heartbeats and late acknowledgements. It counts ticks, not time: a process that was paused
-// must not take its own silence for the peer's.
-func (c *conn) pulse() {
-	ticker := time.NewTicker(tick)
-	defer ticker.Stop()
-	var reads, proofs uint32
-	quiet, unheard, evicting := 0, 0, 0
-	for n := 1; ; n++ {
-		select {
-		case <-ticker.C:
-		case <-c.stop:
-			return
-		}
-		if now := c.reads.Load(); now != reads {
-			reads, quiet = now, 0
-		} else {
-			quiet++
-		}
-		if now := c.proofs.Load(); now != proofs {
-			proofs, unheard = now, 0
-		} else {
-			unheard++
-		}
-		p := c.p
-		p.mu.Lock()
-		if p.conn == c {
-			p.setUpLocked(quiet < silentTicks && unheard < unheardTicks)
-		}
-		for l := range p.recv {
-			c.ackDue = c.ackDue || p.recv[l].next != c.ackedAt[l]
-		}
-		c.pingDue = c.pingDue || n%pingTicks == 1
-		if c.evict {
-			evicting++
-		}
-		wake := c.wakeLocked()
-		p.mu.Unlock()
-		c.signal(wake)
-		if evicting > pingTicks {
-			c.close()
-		}
-	}
 }
 
 var (
@@ -292,7 +242,9 @@ func (c *conn) read() error {
 	for {
 		n, err := from.Read(buf[have:])
 		if n > 0 {
-			c.reads.Add(1)
+			if c.wasSilent.Swap(false) {
+				c.p.reportAbsence()
+			}
 			c.p.reads.Add(1)
 			have += n
 			used, need, ferr := c.frames(buf[:have])
@@ -389,6 +341,11 @@ func (c *conn) took(next, bytes, begin [lanes]uint64) {
 	}
 	p := c.p
 	p.mu.Lock()
+	if c.ackTimer == nil {
+		c.ackTimer = time.AfterFunc(ackDelay, p.requestAck)
+	} else if c.received == 0 {
+		c.ackTimer.Reset(ackDelay)
+	}
 	for l := range next {
 		p.recv[l].next, p.recv[l].bytes = next[l], bytes[l]
 		c.received += bytes[l] - begin[l]
@@ -421,7 +378,7 @@ func (c *conn) control(typ frameType, payload []byte) error {
 			return nil
 		}
 		if p.ackLocked(ps) {
-			c.proofs.Add(1)
+			c.respondedLocked()
 			c.useful = true
 		}
 		wake := c.idle && p.sendableLocked() && c.wakeLocked()
@@ -451,8 +408,8 @@ func (c *conn) control(typ frameType, payload []byte) error {
 			}
 			p.out[Bulk].ahead = max(bulkAhead, uint64(best.rtt.Seconds()*bulkRate))
 		}
+		c.respondedLocked()
 		p.mu.Unlock()
-		c.proofs.Add(1)
 	case typeRefuse:
 		r := parseRefusal(payload)
 		if r.code == refuseEvicted {

@@ -187,7 +187,7 @@ func AcceptByHand(nc net.Conn, id, cluster string) (number uint64, err error) {
 	if _, err := nc.Write(h.append(nil)); err != nil {
 		return 0, err
 	}
-	if _, err := readResume(nc); err != nil {
+	if _, err := new(attempt).readResume(nc); err != nil {
 		return 0, err
 	}
 	ps := positions{{1, 1 << 20}, {1, 1 << 20}, {1, 1 << 20}}

@@ -2,6 +2,7 @@ package link_test
 
 import (
 	"context"
+	"fmt"
 	"sync"
 	"testing"
 	"time"
@@ -112,32 +113,36 @@ func TestABlockedHandlerStopsOnlyItsLane(t *testing.T) {
 	got.check(t)
 }
 
-func TestGivenUpIsForEver(t *testing.T) {
-	t.Parallel()
-	w := newWire(t)
-	cable := faultnet.New(nil)
-	w.via = cable.Dial
-	got := newCounter()
-	a, b := pair(t, w, link.Config{Retain: 1 << 20}, link.Config{OnFrame: got.onFrame})
-	cable.Cut()
-	eventually(t, func() bool { return !a.Up("b") }, "down")
-	a.GiveUp("b")
-	require.False(t, a.saw("given up b")(), "there is room: the word alone ends nothing")
-	n := uint64(0)
-	for ; ; n++ {
-		if err := a.TryPost("b", link.Live, numbered(n, 1000)); err != nil {
-			require.ErrorIs(t, err, link.ErrGivenUp)
-			break
-		}
+// A legacy peer cannot start a new session, so its queue is kept.
+func TestOverflowEndsOrSuspendsTheSession(t *testing.T) {
+	for _, protocol := range []uint16{link.Protocol, link.OldestProtocol} {
+		t.Run(fmt.Sprint("protocol ", protocol), func(t *testing.T) {
+			t.Parallel()
+			w := newWire(t)
+			cable := faultnet.New(nil)
+			w.via = cable.Dial
+			got := newCounter()
+			a, b := pair(t, w, link.Config{Retain: 1 << 20}, link.Config{OnFrame: got.onFrame, Protocol: protocol})
+			cable.Cut()
+			eventually(t, func() bool { return !a.Up("b") }, "down")
+			a.GiveUp("b")
+			var queued, session uint64
+			for a.TryPost("b", link.Live, numbered(queued, 1000)) == nil {
+				queued++
+			}
+			require.NotZero(t, queued)
+			require.ErrorIs(t, a.Post(t.Context(), "b", link.Control, []byte("x")), link.ErrGivenUp)
+			if protocol == link.Protocol {
+				queued, session = 0, 1
+			}
+			cable.Heal()
+			eventually(t, func() bool { return a.TryPost("b", link.Live, numbered(queued, 10)) == nil }, "accepted")
+			eventually(t, func() bool { return got.got("a", link.Live) == queued+1 }, "delivered")
+			got.check(t)
+			require.Equal(t, session, b.Session("a"))
+			require.False(t, b.saw("evicted by a")())
+		})
 	}
-	eventually(t, a.saw("given up b"), "told")
-	require.ErrorIs(t, a.Post(t.Context(), "b", link.Control, []byte("x")), link.ErrGivenUp)
-	cable.Heal()
-	eventually(t, b.saw("evicted by a"), "the other side is told when it returns")
-	require.Zero(t, got.got("a", link.Live), "nothing of the broken stream is delivered")
-	require.ErrorIs(t, b.TryPost("a", link.Control, []byte("x")), link.ErrGivenUp)
-	a.Connect("b")
-	require.ErrorIs(t, a.TryPost("b", link.Control, []byte("x")), link.ErrGivenUp)
 }
 
 func TestGiveUpIsTakenBackByAReturn(t *testing.T) {
@@ -153,7 +158,7 @@ func TestGiveUpIsTakenBackByAReturn(t *testing.T) {
 	a.GiveUp("b")
 	cable.Heal()
 	eventually(t, func() bool { return got.got("a", link.Live) == 1 }, "delivered")
-	require.False(t, a.saw("given up b")())
+	require.Zero(t, a.Session("b"))
 }
 
 func TestForgottenIsForEver(t *testing.T) {
@@ -166,8 +171,8 @@ func TestForgottenIsForEver(t *testing.T) {
 	require.ErrorIs(t, a.TryPost("c", link.Live, []byte("x")), link.ErrNoPeer)
 }
 
-// TestALostStateIsAnEviction replaces a process by another one of the same ID: its streams cannot be continued.
-func TestALostStateIsAnEviction(t *testing.T) {
+// TestLostStateStartsANewSession replaces a process by another one of the same ID: its streams cannot be continued.
+func TestLostStateStartsANewSession(t *testing.T) {
 	w := newWire(t)
 	a, b := pair(t, w, link.Config{}, link.Config{})
 	require.NoError(t, a.Post(t.Context(), "b", link.Live, []byte("x")))
@@ -176,5 +181,5 @@ func TestALostStateIsAnEviction(t *testing.T) {
 	eventually(t, a.saw("dead b"), "dead")
 	b2 := w.start("b", link.Config{OnFrame: func(string, link.Lane, []byte) { t.Error("delivered into a new process") }})
 	b2.Connect("a")
-	eventually(t, func() bool { return a.saw("given up b")() && b2.saw("evicted by a")() }, "a hole is refused")
+	eventually(t, func() bool { return a.Up("b") && a.Session("b") > 0 && b2.Session("a") > 0 }, "a new session")
 }

@@ -3,9 +3,10 @@ package link
 // Features of a process: what it can do beyond the version of the protocol. They are told in the HELLO, and one is used between two processes,
 // or by three, when all of them have it. Bits that are not known are ignored.
 const (
-	FeatureRelay   = 1 << iota // can relay, and takes relayed streams
-	FeatureInflate             // can read a deflated connection
-	FeatureDeflate             // deflates what it writes to those that can
+	FeatureRelay    = 1 << iota // can relay, and takes relayed streams
+	FeatureInflate              // can read a deflated connection
+	FeatureDeflate              // deflates what it writes to those that can
+	FeatureSessions             // can start a new session after messages were lost
 )
 
 // features are those of this process.
@@ -13,7 +14,7 @@ func (m *Mesh) features() uint64 {
 	if m.cfg.Protocol < 2 {
 		return 0
 	}
-	f := uint64(FeatureInflate)
+	f := uint64(FeatureInflate | FeatureSessions)
 	if m.cfg.Relay != nil {
 		f |= FeatureRelay
 	}

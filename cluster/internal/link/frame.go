@@ -11,7 +11,7 @@ import (
 //
 //	u32 length of what follows | u8 type | u8 flags | u8 lane | u8 zero | u64 sequence | payload
 //
-// in big-endian order. Frames with flagSequenced are numbered from 1 for each lane and direction, for the life of the two processes;
+// in big-endian order. Frames with flagSequenced are numbered from 1 for each lane and direction, within a session;
 // they alone are kept, acknowledged and sent again. The others have sequence 0.
 const (
 	headerSize = 16
@@ -47,6 +47,7 @@ const (
 const (
 	flagCritical  = 1 // a receiver that does not know the type ends the link, instead of skipping the frame
 	flagSequenced = 2
+	flagIncluded  = 4 // in a RESUME, with FeatureSessions: see Config.Included
 )
 
 type header struct {
@@ -127,6 +128,7 @@ type hello struct {
 	number      uint64 // of this dial; 0 in the answer
 	last        connName
 	id, cluster string
+	session     uint64 // with FeatureSessions
 }
 
 // whose tells in one byte who dialled the connection that a hello remembers.
@@ -154,6 +156,12 @@ func (h hello) append(b []byte) []byte {
 	p = binary.BigEndian.AppendUint64(p, h.last.number)
 	p = append(append(p, byte(len(h.id))), h.id...)
 	p = append(append(p, byte(len(h.cluster))), h.cluster...)
+	if h.features&FeatureSessions != 0 {
+		p = binary.BigEndian.AppendUint64(p, h.session)
+		// The padding fails the handshake on a path that loses full-sized packets. Otherwise such a
+		// link would come up and stall again indefinitely.
+		p = append(p, make([]byte, maxHello-headerSize-len(p))...)
+	}
 	return appendFrame(b, typeHello, flagCritical, p)
 }
 
@@ -170,8 +178,11 @@ func parseHello(p []byte, self string) (h hello, err error) {
 	if h.id, p, err = cutString(p); err != nil {
 		return h, err
 	}
-	if h.cluster, _, err = cutString(p); err != nil {
+	if h.cluster, p, err = cutString(p); err != nil {
 		return h, err
+	}
+	if h.features&FeatureSessions != 0 && len(p) >= 8 {
+		h.session = binary.BigEndian.Uint64(p)
 	}
 	switch {
 	case whose == whoseMine:

@@ -23,14 +23,16 @@ import (
 
 // attempt is a handshake. A peer has one at a time.
 type attempt struct {
-	dialled bool
-	how     route
-	said    bool // the HELLO is sent, or about to be
-	number  uint64
-	once    sync.Once
-	stop    context.CancelFunc
-	done    chan struct{} // closed when it has ended
-	void    bool          // cancelled; guarded by peer.mu
+	began    time.Time
+	included bool // the peer sent flagIncluded
+	dialled  bool
+	how      route
+	said     bool // the HELLO is sent, or about to be
+	number   uint64
+	once     sync.Once
+	stop     context.CancelFunc
+	done     chan struct{} // closed when it has ended
+	void     bool          // cancelled; guarded by peer.mu
 }
 
 func (a *attempt) cancel() { a.once.Do(a.stop) }
@@ -38,7 +40,6 @@ func (a *attempt) cancel() { a.once.Do(a.stop) }
 var (
 	errVoid    = errors.New("another connection was made meanwhile")
 	errRenewed = errors.New("the stream is not trusted any more")
-	errEvicted = errors.New("the peer was given up")
 )
 
 func isRefused(err error) bool {
@@ -64,7 +65,7 @@ const (
 func (p *peer) dial(timeout time.Duration, how route) error {
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
-	a := &attempt{dialled: true, how: how, stop: cancel, done: make(chan struct{})}
+	a := &attempt{began: time.Now(), dialled: true, how: how, stop: cancel, done: make(chan struct{})}
 	p.mu.Lock()
 	if p.over.Load() || p.up != (how == upgrade) || p.owner != nil {
 		p.mu.Unlock()
@@ -133,6 +134,9 @@ func (p *peer) dialWith(ctx context.Context, a *attempt) (_ *conn, err error) {
 	if answer.id != p.id {
 		return nil, fmt.Errorf("its address belongs to the process %.80q", answer.id)
 	}
+	if !p.sameSession(answer) {
+		return nil, errSession
+	}
 	c := newConn(p, nc, connName{p.m.cfg.Self, a.number})
 	c.via = via
 	c.agree(answer.features)
@@ -140,17 +144,17 @@ func (p *peer) dialWith(ctx context.Context, a *attempt) (_ *conn, err error) {
 	if err != nil {
 		return nil, err
 	}
-	if _, err := nc.Write(mine.append(nil, typeResume)); err != nil {
+	if _, err := nc.Write(p.resume(mine)); err != nil {
 		return nil, err
 	}
-	theirs, err := readResume(nc)
+	theirs, err := a.readResume(nc)
 	if err != nil {
 		return nil, err
 	}
 	if !stop() {
 		return nil, context.Cause(ctx)
 	}
-	return c, p.establish(a, c, mine, theirs)
+	return c, p.establish(a, c, theirs)
 }
 
 // Accept takes an authenticated stream that a peer has dialled and returns when it has ended, with the reason when the peer was refused.
@@ -198,10 +202,23 @@ func (m *Mesh) accept(nc net.Conn, via string) (*conn, error) {
 		return nil, refuse(refuseOther, "this is the same process")
 	}
 	p := m.admit(h.id)
+	for p != nil && !m.ending.Load() && !p.sameSession(h) {
+		if h.session < p.session.number { // the dialer adopts this number and dials again
+			p.mu.Lock()
+			answer := p.helloLocked()
+			p.mu.Unlock()
+			nc.Write(answer.append(nil))
+			return nil, errSession
+		}
+		p = m.admit(h.id)
+	}
+	if m.ending.Load() {
+		return nil, ErrClosed
+	}
 	if p == nil {
 		return nil, refuse(refuseEvicted, "this process was given up")
 	}
-	a := &attempt{number: h.number, stop: cancel, done: make(chan struct{})}
+	a := &attempt{began: time.Now(), number: h.number, stop: cancel, done: make(chan struct{})}
 	if reason := p.begin(a, h); reason != "" {
 		return nil, refuse(refuseCrossed, reason)
 	}
@@ -277,7 +294,7 @@ func (p *peer) acceptWith(nc net.Conn, via string, a *attempt, in hello) (*conn,
 	if _, err := nc.Write(h.append(nil)); err != nil {
 		return nil, err
 	}
-	theirs, err := readResume(nc)
+	theirs, err := a.readResume(nc)
 	if err != nil {
 		return nil, err
 	}
@@ -289,22 +306,48 @@ func (p *peer) acceptWith(nc net.Conn, via string, a *attempt, in hello) (*conn,
 	holds := p.holdsLocked(theirs)
 	p.mu.Unlock()
 	if !holds {
-		nc.Write(refusal{refuseEvicted, "it expects what is not kept any more"}.append(nil))
-		p.m.log.Error("link: peer expects frames that are not kept any more, given up", "peer", p.id)
-		p.giveUp()
-		return nil, errEvicted
+		return nil, p.refuseHole(nc)
 	}
-	if _, err := nc.Write(mine.append(nil, typeResume)); err != nil {
+	if _, err := nc.Write(p.resume(mine)); err != nil {
 		return nil, err
 	}
 	c := newConn(p, nc, connName{p.id, a.number})
 	c.via = via
 	c.agree(in.features)
-	return c, p.establish(a, c, mine, theirs)
+	return c, p.establish(a, c, theirs)
 }
 
 func (p *peer) helloLocked() hello {
-	return hello{min: OldestProtocol, max: p.m.cfg.Protocol, features: p.m.features(), last: p.last, id: p.m.cfg.Self, cluster: p.m.cfg.Cluster}
+	return hello{
+		min: OldestProtocol, max: p.m.cfg.Protocol, features: p.m.features(),
+		last: p.last, id: p.m.cfg.Self, cluster: p.m.cfg.Cluster, session: p.session.number,
+	}
+}
+
+// resume accepts posts again and returns the RESUME frame of this side.
+func (p *peer) resume(mine positions) []byte {
+	p.mu.Lock()
+	p.suspended = false
+	legacy := p.legacy
+	p.mu.Unlock()
+	b := mine.append(nil, typeResume)
+	if included := p.m.cfg.Included; included != nil && included(p.id) && !legacy {
+		putHeader(b, header{typ: typeResume, flags: flagCritical | flagIncluded}, positionsSize)
+	}
+	return b
+}
+
+// refuseHole ends a session in which the peer expects frames that this side does not have.
+func (p *peer) refuseHole(nc net.Conn) error {
+	p.m.log.Warn("link: peer expects frames that are no longer kept, session ends", "peer", p.id)
+	p.mu.Lock()
+	legacy := p.legacy
+	p.mu.Unlock()
+	if legacy {
+		nc.Write(refusal{refuseEvicted, "it expects what is not kept any more"}.append(nil))
+	}
+	p.abandon()
+	return errSession
 }
 
 // settle ends the previous connection, if any, and returns where this side stands from then on.
@@ -327,7 +370,7 @@ func (p *peer) settle(a *attempt) (positions, error) {
 }
 
 // establish makes c the peer's connection. Sending goes on where the peer stands.
-func (p *peer) establish(a *attempt, c *conn, mine, theirs positions) error {
+func (p *peer) establish(a *attempt, c *conn, theirs positions) error {
 	p.mu.Lock()
 	if a.void || p.over.Load() {
 		p.mu.Unlock()
@@ -339,17 +382,18 @@ func (p *peer) establish(a *attempt, c *conn, mine, theirs positions) error {
 	}
 	if !p.holdsLocked(theirs) {
 		p.mu.Unlock()
-		c.nc.Write(refusal{refuseEvicted, "it expects what is not kept any more"}.append(nil))
-		p.m.log.Error("link: peer expects frames that are not kept any more, given up", "peer", p.id)
-		p.giveUp()
-		return errEvicted
+		return p.refuseHole(c.nc)
 	}
 	p.ackLocked(theirs)
 	for l := range p.out {
 		p.stats.repeated += p.out[l].rewind(theirs[l].expect)
-		c.ackedAt[l] = mine[l].expect
 	}
 	p.stats.connections++
+	p.delivering.Add(1) // until c.run returns
+	if !a.included || p.session.number > 0 && p.last.number == 0 {
+		p.reportAbsence()
+	}
+	c.pingLocked()
 	c.ackDue = true // what was handled since this side told its position: nobody else would tell a peer that has used up its credit
 	p.conn, p.last, p.features = c, c.name, c.features
 	if c.via != "" {
@@ -397,13 +441,14 @@ func (m *Mesh) readHello(nc net.Conn) (hello, error) {
 	return h, nil
 }
 
-func readResume(nc net.Conn) (positions, error) {
+func (a *attempt) readResume(nc net.Conn) (positions, error) {
 	hd, payload, err := readFrame(nc)
 	if err != nil {
 		return positions{}, err
 	}
 	switch hd.typ {
 	case typeResume:
+		a.included = hd.flags&flagIncluded != 0
 		return parsePositions(payload)
 	case typeRefuse:
 		return positions{}, parseRefusal(payload)

@@ -91,8 +91,8 @@ func (p *peer) take(lane Lane) {
 		for i, b := range list {
 			list[i] = nil
 			if err := p.takeBlock(lane, b.buf); err != nil { // the reader has checked the frames: the peer does not keep to the protocol
-				p.m.log.Error("link: malformed payload, peer given up", "peer", p.id, "lane", lane, "error", err)
-				p.giveUp()
+				p.m.log.Error("link: malformed payload, session ends", "peer", p.id, "lane", lane, "error", err)
+				p.abandon()
 				return
 			}
 			if p.m.ending.Load() {

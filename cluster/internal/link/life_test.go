@@ -198,8 +198,9 @@ func TestInMemoryRefusalIsProofOfDeath(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
 		b := &memory{meshes: make(map[string]*link.Mesh)}
+		var once sync.Once
 		dead := make(chan time.Time, 1)
-		x := b.mesh(ctx, &wg, "x", link.Config{OnDead: func(string) { dead <- time.Now() }})
+		x := b.mesh(ctx, &wg, "x", link.Config{OnDead: func(string) { once.Do(func() { dead <- time.Now() }) }})
 		yctx, kill := context.WithCancel(ctx)
 		b.mesh(yctx, &wg, "y", link.Config{})
 		x.Connect("y")

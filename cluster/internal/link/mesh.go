@@ -25,12 +25,13 @@ type Mesh struct {
 
 	peers atomic.Pointer[map[string]*peer] // copied on each change
 
-	mu      sync.Mutex
-	started bool
-	closed  bool
-	dead    map[string]struct{}   // processes that are given up for good
-	order   []string              // dead, oldest first
-	young   map[net.Conn]struct{} // accepted streams without a peer yet
+	mu       sync.Mutex
+	started  bool
+	closed   bool
+	sessions map[string]session    // of the processes whose first session has ended
+	dead     map[string]struct{}   // processes that are given up for good
+	order    []string              // dead, oldest first
+	young    map[net.Conn]struct{} // accepted streams without a peer yet
 
 	evMu   sync.Mutex
 	events []func()
@@ -61,7 +62,8 @@ func New(cfg Config) (*Mesh, error) {
 	m := &Mesh{
 		cfg: cfg, log: log, begin: time.Now(),
 		running: make(chan struct{}), end: make(chan struct{}), evWake: make(chan struct{}, 1),
-		dead: make(map[string]struct{}), young: make(map[net.Conn]struct{}),
+		sessions: make(map[string]session),
+		dead:     make(map[string]struct{}), young: make(map[net.Conn]struct{}),
 	}
 	m.peers.Store(&map[string]*peer{})
 	return m, nil
@@ -82,7 +84,7 @@ func (m *Mesh) Run(ctx context.Context) error {
 	m.mu.Unlock()
 	var calls sync.WaitGroup
 	calls.Go(m.dispatch)
-	<-ctx.Done()
+	m.beat(ctx)
 
 	m.ending.Store(true)
 	m.mu.Lock()
@@ -93,7 +95,7 @@ func (m *Mesh) Run(ctx context.Context) error {
 	}
 	m.mu.Unlock()
 	for _, p := range peers {
-		p.finish(true)
+		p.finish(endOfMesh)
 	}
 	m.wg.Wait()
 	close(m.end)
@@ -208,7 +210,7 @@ func (m *Mesh) bury(p *peer, tell func(string)) {
 	delete(peers, p.id)
 	m.peers.Store(&peers)
 	m.mu.Unlock()
-	p.finish(false)
+	p.finish(endOfPeer)
 	m.event(tell, p.id)
 }
 
@@ -224,7 +226,7 @@ func (m *Mesh) buryIDLocked(id string) {
 }
 
 // Connect keeps a link to that process until Forget. Called again, it dials at once instead of after its pause. Of a process that was
-// given up or forgotten it does nothing.
+// forgotten it does nothing.
 func (m *Mesh) Connect(id string) {
 	p := m.admit(id)
 	if p == nil {
@@ -236,8 +238,28 @@ func (m *Mesh) Connect(id string) {
 	p.nudge()
 }
 
-// Forget ends the link to a process that is gone for good: what is kept for it is dropped, what has come from it is still handled, and should it come back after all it is told
-// that it was given up, because the streams to and from it cannot be continued. For a process that may return use GiveUp, or nothing.
+// Redial dials a process at once if its link is down. It cancels a handshake that began before
+// stale, because that one may be waiting for a retransmission.
+func (m *Mesh) Redial(id string, stale time.Time) {
+	p := m.admit(id)
+	if p == nil {
+		return
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.wanted = true
+	if p.up {
+		return
+	}
+	if a := p.owner; a != nil && a.began.Before(stale) {
+		a.cancel()
+	}
+	p.urgent = true
+	p.nudge()
+}
+
+// Forget permanently ends the link to a process that has left. Frames that have arrived are still
+// delivered. Use Drop or GiveUp for a process that may return.
 func (m *Mesh) Forget(id string) {
 	if p := m.peer(id); p != nil {
 		m.bury(p, nil)
@@ -248,9 +270,8 @@ func (m *Mesh) Forget(id string) {
 	m.buryIDLocked(id)
 }
 
-// GiveUp says that the caller takes that process for gone. The link goes on as long as its retention has room; from the moment when it
-// has none (which may be now) the process is given up for good: OnGivenUp is called, nothing more is delivered to it or taken from it,
-// and when it connects it is told so. A process whose link comes up before is welcome, and the word is taken back; Connect takes it back too.
+// GiveUp marks a process as unreachable: when its queue is full, the session is
+// dropped instead of making posts wait. Connect or a working link removes the mark.
 func (m *Mesh) GiveUp(id string) {
 	p := m.peer(id)
 	if p == nil {
@@ -258,15 +279,15 @@ func (m *Mesh) GiveUp(id string) {
 	}
 	p.mu.Lock()
 	p.gone = true
-	full := p.starved && !p.over.Load()
+	full := p.starved
 	p.mu.Unlock()
 	if full {
-		p.giveUp()
+		p.drop()
 	}
 }
 
 // Post queues parts as one payload for that process. It waits for room within ctx; the order is that of the calls. The parts are copied.
-// nil means: delivered in order unless one of the two processes ends.
+// nil means: delivered in order unless the session ends.
 func (m *Mesh) Post(ctx context.Context, to string, lane Lane, parts ...[]byte) error {
 	p := m.peer(to)
 	if p == nil || lane >= lanes {
@@ -355,14 +376,6 @@ func (m *Mesh) Up(id string) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.up
-}
-
-// Reads counts what was read from that process' connections: while it grows, the process lives.
-func (m *Mesh) Reads(id string) uint64 {
-	if p := m.peer(id); p != nil {
-		return p.reads.Load()
-	}
-	return 0
 }
 
 // Via returns the process that relays the link to that process at the moment; empty when the link is direct or not up.

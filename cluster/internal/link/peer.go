@@ -10,12 +10,15 @@ import (
 
 // peer is the state of the streams to and from one process. It outlives connections.
 type peer struct {
-	m  *Mesh
-	id string
+	m       *Mesh
+	id      string
+	session session
+
+	delivering sync.WaitGroup // goroutines that may still deliver payloads
 
 	in   [lanes]inLane
 	over atomic.Bool   // given up, forgotten or the mesh has ended; set under mu
-	shut atomic.Bool   // TryPostTopic is refused, see Shut
+	shut atomic.Bool   // PostTopic is refused, see Shut
 	end  chan struct{} // closed with over
 	kick chan struct{} // wakes manage
 
@@ -27,6 +30,12 @@ type peer struct {
 	wanted bool                                // Connect
 	gone   bool                                // GiveUp was called, and neither did the link come up since nor was Connect called
 	closed bool                                // over because the mesh has ended
+
+	legacy    bool          // the process cannot start a new session
+	suspended bool          // posts are refused until the next handshake
+	interrupt chan struct{} // closed and replaced to fail the posts that wait for room
+	relaxed   bool          // see Mesh.Relax
+	responses uint64        // pongs, and acknowledgements that advanced
 
 	conn  *conn    // the present connection, may be silent
 	up    bool     // it carries frames
@@ -52,6 +61,7 @@ type peer struct {
 
 func newPeer(m *Mesh, id string) *peer {
 	p := &peer{m: m, id: id, end: make(chan struct{}), kick: make(chan struct{}, 1)}
+	p.session, p.interrupt = m.sessions[id], make(chan struct{})
 	for l := range lanes {
 		p.out[l] = newOutLane(l)
 		p.recv[l].next = 1
@@ -67,7 +77,14 @@ func newPeer(m *Mesh, id string) *peer {
 func (p *peer) start() {
 	p.m.wg.Go(p.manage)
 	for l := range lanes {
-		p.m.wg.Go(func() { p.take(l) })
+		p.delivering.Add(1)
+		p.m.wg.Go(func() {
+			defer p.delivering.Done()
+			if l != Control {
+				p.session.wait()
+			}
+			p.take(l)
+		})
 	}
 }
 
@@ -78,15 +95,27 @@ func (p *peer) nudge() {
 	}
 }
 
+// ending is the reason why a peer ends.
+type ending int
+
+const (
+	endOfMesh ending = iota
+	endOfSession
+	endOfPeer // the process is told that it was evicted
+)
+
 // finish ends the peer: everything kept is dropped, posts return.
-func (p *peer) finish(meshClosed bool) {
+func (p *peer) finish(why ending) {
 	p.mu.Lock()
 	if p.over.Load() {
 		p.mu.Unlock()
 		return
 	}
+	if why != endOfMesh {
+		p.setUpLocked(false)
+	}
 	p.over.Store(true)
-	p.closed = meshClosed
+	p.closed = why == endOfMesh
 	close(p.end)
 	c, a := p.conn, p.owner
 	p.conn, p.up = nil, false
@@ -99,12 +128,9 @@ func (p *peer) finish(meshClosed bool) {
 		a.cancel()
 	}
 	if c != nil {
-		c.finish(!meshClosed)
+		c.finish(why == endOfPeer)
 	}
 }
-
-// giveUp ends the peer for good and says so.
-func (p *peer) giveUp() { p.m.bury(p, p.m.cfg.OnGivenUp) }
 
 // setUpLocked changes up and tells.
 func (p *peer) setUpLocked(up bool) {
@@ -112,7 +138,7 @@ func (p *peer) setUpLocked(up bool) {
 		return
 	}
 	if p.up = up; up {
-		p.gone = false
+		p.gone, p.suspended = false, false
 		p.m.event(p.m.cfg.OnUp, p.id)
 	} else {
 		p.m.event(p.m.cfg.OnDown, p.id)
@@ -219,7 +245,7 @@ const (
 	patientTimeout = 6 * time.Second       // of each third one, for a slow network or machine
 	probeSpacing   = time.Millisecond      // between the first dials after a connection ended
 	deathProbes    = 60                    // how many of those
-	deathRefusals  = 3                     // in a row prove the death
+	deathRefusals  = 3                     // in a row are reported to OnDead
 	yieldFirst     = 30 * time.Millisecond // the higher ID lets the lower one dial first
 	maxPause       = time.Second
 	longLife       = time.Second // of a connection that was good
@@ -258,6 +284,7 @@ func (p *peer) manage() {
 		better := p.betterLocked()
 		p.mu.Unlock()
 		if !need {
+			dials = 0
 			select {
 			case <-p.kick:
 			case <-better:
@@ -294,12 +321,13 @@ func (p *peer) manage() {
 		}
 		p.mu.Lock()
 		p.probes = max(0, p.probes-1)
-		if p.broke && refused >= deathRefusals && !p.deadTold && !p.over.Load() {
+		if p.broke && refused >= deathRefusals && !p.over.Load() {
 			p.deadTold, p.probes = true, 0
 			p.m.event(p.m.cfg.OnDead, p.id)
 		}
 		probing := p.broke && !p.deadTold && tries < deathProbes
-		detour := p.m.cfg.Relay != nil && p.wanted && !(p.broke && refused > 0 && tries < deathProbes) // who is about to be proven dead is
+		detour := p.m.cfg.Relay != nil && p.wanted && !p.urgent &&
+			(refused == 0 || tries > deathRefusals) // a crash should not cost relay handshakes at once
 		p.mu.Unlock()
 		if tries == 1 || tries%64 == 0 {
 			p.m.log.Debug("link: dial failed", "peer", p.id, "tries", tries, "error", err)

@@ -39,7 +39,7 @@ func (p *peer) post(ctx context.Context, wait bool, lane Lane, parts [][]byte) e
 	}
 	size := encodedSize(n)
 	p.mu.Lock()
-	if p.over.Load() {
+	if p.over.Load() || p.suspended {
 		defer p.mu.Unlock()
 		return p.overErrLocked()
 	}
@@ -69,7 +69,7 @@ func (p *peer) tryPostTopic(wait bool, lane Lane, kind byte, topic string, body 
 	size := headerSize + n
 	o := &p.out[lane]
 	p.mu.Lock()
-	if wait && p.aheadLocked(o) || n > maxWhole || p.shut.Load() || p.over.Load() || o.busy || len(o.queue) > 0 || !p.admitsLocked(o, size) {
+	if wait && p.aheadLocked(o) || n > maxWhole || p.shut.Load() || p.suspended || p.over.Load() || o.busy || len(o.queue) > 0 || !p.admitsLocked(o, size) {
 		p.mu.Unlock()
 		return false
 	}
@@ -105,7 +105,7 @@ func (p *peer) postSlow(ctx context.Context, wait bool, o *outLane, n, size int,
 		p.starved = true
 		if p.gone {
 			p.mu.Unlock()
-			p.giveUp()
+			p.drop()
 			return ErrGivenUp
 		}
 		if !wait {
@@ -115,15 +115,22 @@ func (p *peer) postSlow(ctx context.Context, wait bool, o *outLane, n, size int,
 	}
 	o.queue = append(o.queue, w)
 	p.grantLaneLocked(o)
+	interrupt := p.interrupt
 	p.mu.Unlock()
 
+	var err error
 	select {
 	case <-w.ready:
 	case <-p.end:
 		p.mu.Lock()
 		defer p.mu.Unlock()
 		return p.overErrLocked()
+	case <-interrupt:
+		err = ErrGivenUp
 	case <-done(ctx, wait):
+		err = errors.Join(ErrBackpressure, context.Cause(ctx))
+	}
+	if err != nil {
 		p.mu.Lock()
 		if !w.granted {
 			defer p.mu.Unlock()
@@ -132,7 +139,7 @@ func (p *peer) postSlow(ctx context.Context, wait bool, o *outLane, n, size int,
 				p.reserveLocked(o, -size)
 			}
 			p.grantLocked()
-			return errors.Join(ErrBackpressure, context.Cause(ctx))
+			return err
 		}
 		p.mu.Unlock()
 	}

@@ -5,82 +5,145 @@ import (
 	"time"
 )
 
+// Tick is the interval at which the owner calls Observe.
 const Tick = 100 * time.Millisecond
+
 const (
-	mostQuiet  = 3 * Tick
-	retryQuiet = time.Second
+	maxTick          = 3 * Tick // the most that a late tick counts for: the delay is this node's own
+	downPingInterval = time.Second
 )
 
-// hearings are the steps of that: for how long it has been silent.
+// Timeouts are the steps of failure detection.
 type Timeouts struct {
-	Ping  time.Duration // then it is sent datagrams
-	Ask   time.Duration // then others are asked
-	Agree time.Duration // they agree when they have not heard it for that long
-	Fail  time.Duration // then it is failed
+	Ping  time.Duration // of silence before a member is pinged
+	Ask   time.Duration // of silence before the peers are asked about it
+	Agree time.Duration // of silence at a peer for that peer to agree
+	Fail  time.Duration // of silence before it is failed, if all peers agree
+	Link  time.Duration // without a working link before it is failed in any case
 }
 
-// Observe is a tick after that long, and returns whom to send datagrams, and whom to ask about whom. life counts what was heard from a process.
-func (t *Table) Observe(elapsed time.Duration, life func(id string) uint64) (ping []string, ask map[string][]string) {
-	elapsed = min(elapsed, mostQuiet)
+// Activity describes the traffic from a member. Only increases of the counters matter.
+type Activity struct {
+	Datagrams, Reads uint64
+	Responses        uint64 // on its link
+	Overdue          bool   // its link is waiting for a response
+}
+
+// Observe advances failure detection by one tick. It returns the members to ping and, for each
+// peer, the members to ask it about.
+//
+// To keep idle traffic independent of the cluster size, a node normally watches only its two
+// neighbors in ID order. Every partition separates some neighbors. The node that notices asks its
+// peers, and all of them then watch every member for a while.
+func (t *Table) Observe(now time.Time, elapsed time.Duration, activity func(id string) Activity) (ping []string, ask map[string][]string) {
+	elapsed = min(elapsed, maxTick)
+	t.alert = max(0, t.alert-elapsed)
+	before, after := t.neighbors()
+	var suspects []*Member
 	for id, e := range t.members {
-		if id == t.self || e.Left || e.Dead || !e.InView && !e.Silent {
+		if id == t.self || e.Left || e.Dead && e.Forgotten {
 			continue
 		}
-		if now := life(id); now != e.life {
-			e.life = now
-			e.fresh()
+		quiet, stalled := e.quiet, e.stalled
+		e.Watched = t.alert > 0 || id == before || id == after || !e.InView || !e.Linked
+		e.observe(now, elapsed, activity(id))
+		if e.Down() {
+			if e.stalled/downPingInterval != stalled/downPingInterval {
+				ping = append(ping, id)
+			}
 			continue
 		}
-		was := e.quiet
-		e.quiet += elapsed
-		if e.quiet >= t.timeouts.Ping && (e.InView || e.quiet/retryQuiet != was/retryQuiet) {
+		if e.quiet >= t.cfg.Ping || !e.InView && quiet == 0 {
 			ping = append(ping, id)
 		}
+		if e.quiet >= t.cfg.Ask || e.InView && stalled < t.cfg.Ask && e.stalled >= t.cfg.Ask {
+			suspects = append(suspects, e)
+		}
 	}
-	for id, e := range t.members {
-		if id == t.self || !e.InView || e.quiet < t.timeouts.Ask {
-			continue
+	if len(suspects) == 0 {
+		return ping, nil
+	}
+	t.watchAll(nil)
+	ask = map[string][]string{}
+	for _, e := range suspects {
+		for _, peer := range t.Witnesses(e.ID) {
+			ask[peer] = append(ask[peer], e.ID)
 		}
-		for other, o := range t.members {
-			if !t.hears(other, o, id) {
-				continue
-			}
-			if ask == nil {
-				ask = map[string][]string{}
-			}
-			ask[other] = append(ask[other], id)
-		}
-		t.conclude(id, e)
 	}
 	return ping, ask
 }
 
-// hears reports whether other can be asked about a process.
-func (t *Table) hears(other string, o *Member, about string) bool {
-	return other != t.self && other != about && o.InView && o.Linked && o.quiet < t.timeouts.Ask
+func (e *Member) observe(now time.Time, elapsed time.Duration, a Activity) {
+	was := e.activity
+	e.activity = a
+	e.quiet += elapsed
+	e.stalled += elapsed
+	idle := !e.Watched && !a.Overdue
+	if idle || a.Datagrams > was.Datagrams || a.Reads > was.Reads {
+		e.quiet, e.agree, e.active = 0, nil, now
+	}
+	if idle || e.Linked && a.Responses > was.Responses {
+		e.restore()
+	}
 }
 
-// conclude decides whether nobody hears a process.
-func (t *Table) conclude(id string, e *Member) {
-	if e.Silent || !e.InView || e.quiet < t.timeouts.Fail {
-		return
+// neighbors returns the members before and after this node on the ring of the view.
+func (t *Table) neighbors() (before, after string) {
+	n := len(t.view)
+	i, _ := slices.BinarySearch(t.view, t.self)
+	return t.view[(i+n-1)%n], t.view[(i+1)%n]
+}
+
+// watchAll watches every member for a while. Members that were not watched are assumed to have
+// been silent already, so that all nodes detect a failure at about the same time.
+func (t *Table) watchAll(suspects []string) {
+	t.alert = 2 * t.cfg.Fail
+	for id, e := range t.members {
+		if e.Watched || !e.InView || id == t.self {
+			continue
+		}
+		assumed := t.cfg.Ping - Tick
+		if slices.Contains(suspects, id) {
+			assumed = t.cfg.Ask
+		}
+		e.Watched, e.quiet, e.stalled = true, max(e.quiet, assumed), max(e.stalled, assumed)
 	}
-	for other, o := range t.members {
-		if t.hears(other, o, id) && !slices.Contains(e.agree, other) {
-			return
+}
+
+// Witnesses returns the peers that can be asked about a member.
+func (t *Table) Witnesses(about string) (ids []string) {
+	for _, id := range t.view {
+		if o := t.members[id]; id != t.self && id != about && o.Linked && o.quiet < t.cfg.Ask {
+			ids = append(ids, id)
 		}
 	}
-	e.Silent = true
+	return ids
 }
 
-// Silence answers a question: for how many ms this node has not heard the processes.
+// failure returns the reason to mark a member as failed, or "" if there is none.
+func (t *Table) failure(e *Member) string {
+	if e.quiet >= t.cfg.Fail {
+		disagrees := func(id string) bool { return !slices.Contains(e.agree, id) }
+		if e.GossipFailed && !e.Linked || !slices.ContainsFunc(t.Witnesses(e.ID), disagrees) {
+			return "it does not respond"
+		}
+	}
+	if !e.Linked && e.stalled >= t.cfg.Link {
+		return "no TCP connection to it carries data"
+	}
+	return ""
+}
+
+// Silence handles a peer's query. It returns for how many milliseconds each of the members has been
+// silent, and starts watching all members.
 func (t *Table) Silence(ids []string) map[string]int {
+	t.watchAll(ids)
 	quiet := make(map[string]int, len(ids))
 	for _, id := range ids {
 		switch e := t.members[id]; {
 		case id == t.self:
 		case e == nil || !e.InView:
-			quiet[id] = int(t.timeouts.Fail.Milliseconds()) // it is not here
+			quiet[id] = int(t.cfg.Fail.Milliseconds())
 		default:
 			quiet[id] = int(e.quiet.Milliseconds())
 		}
@@ -88,26 +151,14 @@ func (t *Table) Silence(ids []string) map[string]int {
 	return quiet
 }
 
-// ReportSilence takes what a peer has not heard.
+// ReportSilence records the result of Silence on a peer.
 func (t *Table) ReportSilence(by string, quiet map[string]int) {
 	for id, ms := range quiet {
-		e := t.members[id]
-		if e == nil || id == by {
-			continue
+		if e := t.members[id]; e != nil && id != by {
+			e.agree = slices.DeleteFunc(e.agree, func(peer string) bool { return peer == by })
+			if time.Duration(ms)*time.Millisecond >= t.cfg.Agree {
+				e.agree = append(e.agree, by)
+			}
 		}
-		agrees := time.Duration(ms)*time.Millisecond >= t.timeouts.Agree
-		switch i := slices.Index(e.agree, by); {
-		case agrees && i < 0:
-			e.agree = append(e.agree, by)
-		case !agrees && i >= 0:
-			e.agree = slices.Delete(e.agree, i, i+1)
-		}
-		t.conclude(id, e)
 	}
 }
-
-// lately reports whether a process was heard within the time after which it would be called silent.
-func (t *Table) lately(e *Member) bool { return e.quiet < t.timeouts.Fail && e.life > 0 }
-
-// fresh begins anew: there was a sign of life of another kind.
-func (e *Member) fresh() { e.quiet, e.Silent, e.agree = 0, false, nil }

@@ -63,12 +63,11 @@ func TestGossipCannotFailAMemberWithRecentTraffic(t *testing.T) {
 	s.ticks(3, idB, idC)
 	s.LinkDown(idB, s.now)
 	s.GossipLeave(idB)
-	s.expect(idB, membership.Suspect, idA, idB, idC)
 	s.ticks(5, idC).ticks(1, idB, idC).ticks(9, idC)
 	s.expect(idB, membership.Suspect, idA, idB, idC)
 	s.ticks(2, idC).expect(idB, membership.Failed, idA, idC)
 	s.GossipJoin(idB, idB+":1", s.now)
-	s.ticks(5, idC).expect(idB, membership.Alive, idA, idB, idC)
+	s.ticks(5, idB, idC).expect(idB, membership.Failed, idA, idC) // until it has a link
 	s.LinkUp(idB, s.now)
 	s.ticks(1, idB, idC).expect(idB, membership.Alive, idA, idB, idC)
 }
@@ -79,7 +78,7 @@ func TestOwnPauseCountsNoSilence(t *testing.T) {
 	s.ticks(3, idB).ticks(10)
 	s.Resume(s.now, 2*time.Second)
 	s.ticks(10).expect(idB, membership.Alive, idA, idB)
-	s.ticks(1).expect(idB, membership.Suspect, idA, idB)
+	s.ticks(1).expect(idB, membership.Alive, idA, idB)
 	s.ticks(10).expect(idB, membership.Failed, idA)
 }
 
@@ -87,7 +86,9 @@ func (s *script) observe(senders ...string) (ping []string, ask map[string][]str
 	for _, id := range senders {
 		s.received[id]++
 	}
-	ping, ask = s.Observe(membership.Tick, func(id string) uint64 { return s.received[id] })
+	ping, ask = s.Observe(s.now, membership.Tick, func(id string) membership.Activity {
+		return membership.Activity{Datagrams: s.received[id], Responses: s.received[id]}
+	})
 	s.Refresh(s.now)
 	return ping, ask
 }

@@ -1,68 +1,72 @@
 package membership
 
-import (
-	"time"
+import "time"
+
+const (
+	maxReported = 8192 // the table size above which reports add no members
+
+	// groupValidity is how long a report of a group's size is valid. It is also how long another
+	// group must stay larger to count, because the links of a healing split return one by one.
+	groupValidity = 2 * time.Second
 )
 
-// ReportLeft: a peer, or gossip, knows that the process said goodbye. It is believed by a node that has no sign of life from that process
-// itself; also of one that is taken for dead, as who missed the goodbye would, and of one that was never met here: a newcomer knows too.
-// It is kept from when it happened, so that word of it does not go round for ever.
+// ReportLeft records a peer's report that a process left gracefully some time ago. Retention counts
+// from the leave, so that the report does not circulate indefinitely.
 func (t *Table) ReportLeft(id string, ago time.Duration, now time.Time) {
 	e := t.members[id]
-	if ago < 0 || ago > Retention || id == t.self || e != nil && e.Left {
-		return
-	}
-	if e != nil && e.Linked { // The link may be stale. Peers report only once, so bury needs this.
-		e.ended = now.Add(-ago)
-		return
-	}
-	if e == nil && len(t.members) >= maxHeard {
+	if ago < 0 || ago > Retention || id == t.self || e != nil && e.Left || e == nil && len(t.members) >= maxReported {
 		return
 	}
 	e = t.get(id, now)
+	e.leftAt = now.Add(-ago)
+	if e.Linked {
+		return // The link may be stale. MarkDead applies the report in that case.
+	}
 	e.Left, e.InGossip = true, false
-	e.ended = now.Add(-ago)
 	if e.Info == nil {
-		e.Seen = e.ended
+		e.Seen = e.leftAt
 	}
 }
 
-// hearsay reports whether this node never met the process, and knows of its end only.
-func (e Member) OnlyReported() bool { return e.Left && e.Info == nil && e.Addr == "" }
-
-// maxHeard bounds the table where it grows from hearsay.
-const maxHeard = 8192
-
-// ReportDead: a peer has proof that a process is dead. It is believed by a node that has no sign of life from that process itself.
-func (t *Table) ReportDead(id, from string, now time.Time) {
-	e := t.members[id]
-	if id == t.self || id == from || e != nil && (e.Linked || e.Left) {
-		return
+// ReportEviction records that a member refuses this node permanently.
+func (t *Table) ReportEviction(by string, now time.Time) {
+	if e := t.get(by, now); !e.Left && by != t.self {
+		e.authenticated, e.Dead, e.Failed = true, false, true
+		e.Evicted, e.Seen, e.Cause = now, now, "it has evicted this node"
 	}
-	t.MarkDead(id, "a peer has seen its connection reset and its port refuse", now)
 }
 
-// Forget gives a process up, and has nothing said about it. That may be one that is alive here: who was away can meet it before it hears that it
-// was forgotten, and is told only once.
-func (t *Table) Forget(id string, now time.Time) {
-	e := t.members[id]
-	if e == nil || e.State == "" {
-		return
-	}
-	t.MarkDead(id, "it was forgotten", now)
-	e.Forgotten = e.Dead
-}
+// groupReport is the period in which a member has reported a larger group than the local one.
+type groupReport struct{ since, last time.Time }
 
-// Replaced reports whether a process that is down has a successor: the same name or address, alive or younger.
-func (t *Table) Replaced(e Member) bool {
-	for _, o := range t.members {
-		if o.ID == e.ID || !o.InView && o.ID < e.ID {
-			continue
+// GroupSize counts this node and the members linked to it, except those that are draining.
+func (t *Table) GroupSize() (size int) {
+	for _, id := range t.view {
+		if e := t.members[id]; e.State == Alive && (e.Linked || id == t.self) {
+			size++
 		}
-		if e.Addr != "" && o.Addr == e.Addr {
-			return true
-		}
-		if e.Info != nil && o.Info != nil && o.Info.Name == e.Info.Name && o.ID > e.ID && o.Info.Started > e.Info.Started {
+	}
+	return size
+}
+
+// ReportGroup records the GroupSize of a member that has no link to this node.
+func (t *Table) ReportGroup(id string, size int, now time.Time) {
+	switch e := t.members[id]; {
+	case e == nil || e.State == "":
+	case size <= t.GroupSize():
+		e.group = groupReport{}
+	case now.Sub(e.group.last) > groupValidity:
+		e.group = groupReport{now, now}
+	default:
+		e.group.last = now
+	}
+}
+
+// Outnumbered reports whether this node is separated from a larger group that is running. It is
+// never true for the largest group, nor when all nodes have lost their links.
+func (t *Table) Outnumbered(now time.Time) bool {
+	for _, e := range t.members {
+		if g := e.group; e.Down() && now.Sub(g.last) <= groupValidity && g.last.Sub(g.since) >= groupValidity {
 			return true
 		}
 	}

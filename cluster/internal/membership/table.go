@@ -1,75 +1,219 @@
 package membership
 
 import (
+	"cmp"
 	"iter"
 	"slices"
 	"time"
 )
 
-// The fates of a process, as Fate returns them.
 const (
-	Alive    = "alive"
-	Suspect  = "suspect"  // its link is silent for a second: still in Alive
-	Draining = "draining" // takes no new work: still in Alive
-	Left     = "left"     // said goodbye
-	Dead     = "dead"     // its connections were reset and nobody listens, or it was given up for good: never comes back
-	Failed   = "failed"   // does not answer: may come back
+	// SuspectAfter is how long a link is down before its member is suspect.
+	SuspectAfter = 250 * time.Millisecond
+	// Retention is how long a member is kept after its last sign of life.
+	Retention = 24*time.Hour + 10*time.Minute
+
+	joinGrace = 500 * time.Millisecond // how long the view waits for the Info of a joining member
 )
 
-const (
-	SuspectAfter = 250 * time.Millisecond        // a link that is down (it says so after a second of silence) for that long makes its process suspect
-	joinGrace    = 500 * time.Millisecond        // how long a newcomer waits for its info to arrive before it is shown without
-	Retention    = 24*time.Hour + 10*time.Minute // a separation of 24 h heals
-	maxGraves    = 65536
-)
+// Config configures a Table.
+type Config struct {
+	Timeouts
+	ForgetAfter time.Duration // how long a member is down before it is forgotten
+	RequireLink bool          // gossip alone does not make a process a member
+}
 
-// table is what this node thinks of every process. It is a pure core: no goroutine, clock or I/O; times come in as arguments. Three sources
-// feed it, and none alone decides: gossip (who is here), links (who was heard when, whose process is proven dead) and what each process says
-// of itself.
+// Table holds one node's view of the cluster. It is not safe for concurrent use.
 type Table struct {
+	cfg     Config
 	self    string
 	members map[string]*Member
-	graves  map[string]struct{} // IDs that never come back
+	view    []string // the members with InView, sorted
+	changed []string // since the last Refresh
+	returns uint64
 	settled bool
-	resumed time.Time // end of the last pause of this process
-	hold    time.Time // until then, nobody is given up: they get time to answer
-
-	timeouts Timeouts
+	resumed time.Time     // the end of this process's last pause
+	hold    time.Time     // no member is failed before this time
+	alert   time.Duration // how much longer all members are watched
 }
 
-// entry is one process.
-type Member struct {
-	ID, Addr     string
-	InGossip     bool // gossip has it as a member
-	GossipFailed bool // gossip had it and has given it up
-	Left         bool
-	Dead         bool
-	Forgotten    bool      // dead, and nobody wants to hear of it any more
-	Cause        string    // of dead
-	ended        time.Time // of left, where that is known by hearsay
-	Linked       bool      // its link brings signs of life
-	LinkChanged  time.Time // when its link last did
-	Info         *Info
-	life         uint64        // signs of life so far
-	quiet        time.Duration // without one
-	agree        []string      // peers that do not hear it either
-	Silent       bool          // nobody hears it
-	First        time.Time     // known since
-	Joined       time.Time     // in gossip since
-	Seen         time.Time     // last sign of life of any kind
-	State        string
-	Since        time.Time // of fate
-	InView       bool      // in Alive
-	Offset       time.Duration
-	Relay        string // ID of the member through which its link goes; empty: directly
-}
-
-func New(self *Info, timeouts Timeouts, now time.Time) *Table {
-	t := &Table{self: self.ID, members: map[string]*Member{}, graves: map[string]struct{}{}, timeouts: timeouts}
+// New returns a table that holds only the local member.
+func New(self *Info, cfg Config, now time.Time) *Table {
+	t := &Table{cfg: cfg, self: self.ID, members: map[string]*Member{}, view: []string{self.ID}}
 	e := t.get(self.ID, now)
 	e.InGossip, e.Joined, e.Info, e.Addr, e.Seen = true, now, self, self.Addr, now
-	e.State, e.Since, e.InView = Alive, now, true
+	e.State, e.InView = Alive, true
 	return t
+}
+
+// GossipJoin records that gossip lists a process. Gossip lags, so this refutes no verdict.
+func (t *Table) GossipJoin(id, addr string, now time.Time) {
+	e := t.get(id, now)
+	if id == t.self || e.Left {
+		return
+	}
+	if !e.InGossip {
+		e.Joined = now
+		t.changed = append(t.changed, id)
+	}
+	if e.GossipFailed {
+		t.setForgotten(e, false)
+	}
+	e.InGossip, e.GossipFailed, e.Addr, e.Seen = true, false, cmp.Or(e.Addr, addr), now
+}
+
+// GossipLeave records that gossip no longer lists a process.
+func (t *Table) GossipLeave(id string) {
+	if e := t.members[id]; e != nil && id != t.self {
+		e.InGossip, e.GossipFailed = false, true
+	}
+}
+
+// Handshake records that a process has authenticated itself on a new link.
+func (t *Table) Handshake(id string, now time.Time) {
+	t.get(id, now).authenticated = true
+	t.Refute(id, now)
+}
+
+// LinkUp records that the link to a process works. It brings back a failed or dead member.
+func (t *Table) LinkUp(id string, now time.Time) {
+	e := t.get(id, now)
+	e.authenticated, e.Linked, e.LinkChanged, e.Seen, e.active = true, true, now, now, now
+	e.restore()
+}
+
+// LinkDown records that the link to a process has ended or stalled.
+func (t *Table) LinkDown(id string, now time.Time) {
+	if e := t.members[id]; e != nil && e.Linked {
+		e.Linked, e.Relay, e.LinkChanged, e.Seen = false, "", now, now
+	}
+}
+
+// SetInfo records the Info that a peer has sent on its link, unless a newer one is known.
+func (t *Table) SetInfo(in *Info, now time.Time) {
+	e := t.get(in.ID, now)
+	if in.ID == t.self || e.Info != nil && in.Revision < e.Info.Revision {
+		return
+	}
+	e.Info, e.Seen, e.Addr = in, now, cmp.Or(in.Addr, e.Addr)
+	e.Left = e.Left || in.Left
+	e.Excluded = false // the handshake has told it
+}
+
+// Resume records that this process was paused until now. Silence during the pause is discarded,
+// and no member is failed during the grace period.
+func (t *Table) Resume(now time.Time, grace time.Duration) {
+	t.resumed, t.hold = now, now.Add(grace)
+	for _, e := range t.members {
+		e.quiet, e.stalled, e.agree = 0, 0, nil
+		if e.doubt == verifying {
+			e.doubt = undoubted
+		}
+	}
+}
+
+// Refresh updates the state of every member. It returns the IDs of those that have changed or
+// expired, sorted.
+func (t *Table) Refresh(now time.Time) (changed []string) {
+	for id, e := range t.members {
+		if id != t.self && !e.Left {
+			t.applyTimeouts(e, now)
+		}
+		was, inView := e.State, e.InView
+		if e.State = t.state(e, now); e.State != was {
+			e.Since = now
+			if e.Left && !e.leftAt.IsZero() {
+				e.Since = e.leftAt
+			}
+			if Present(e.State) && (was == Dead || was == Failed) {
+				t.returns++
+			}
+		}
+		e.Excluded = e.Excluded || t.settled && !(Present(was) && Present(e.State))
+		// A joining member waits for its Info, so that its tags are known when it enters the view.
+		waited := !t.cfg.RequireLink && e.activity.Datagrams > 0 && now.Sub(e.First) >= joinGrace
+		e.InView = Present(e.State) && (inView || e.Info != nil || waited)
+		expired := !inView && !e.InView && now.Sub(e.Since) > Retention && now.Sub(e.Seen) > Retention
+		if expired {
+			delete(t.members, id)
+		}
+		if e.State != was || e.InView != inView || expired {
+			t.changed = append(t.changed, id)
+		}
+	}
+	if len(t.changed) == 0 {
+		return nil
+	}
+	t.view = t.view[:0]
+	for id, e := range t.members {
+		if e.InView {
+			t.view = append(t.view, id)
+		}
+	}
+	slices.Sort(t.view)
+	changed, t.changed = t.changed, nil
+	slices.Sort(changed)
+	return slices.Compact(changed)
+}
+
+func (t *Table) applyTimeouts(e *Member, now time.Time) {
+	if !e.Linked && !e.Dead && now.Sub(e.renewed) >= RenewalValidity && t.Superseded(e.ID) {
+		t.MarkDead(e.ID, "its address belongs to another process now", now)
+	}
+	switch {
+	case e.Down():
+		if !Present(e.State) && min(now.Sub(e.Since), now.Sub(e.Seen)) >= t.cfg.ForgetAfter {
+			t.setForgotten(e, true)
+		}
+	case !e.Left && !t.InGrace(now):
+		e.Cause = t.failure(e)
+		e.Failed = e.Cause != ""
+	}
+}
+
+func (t *Table) state(e *Member, now time.Time) string {
+	draining := e.Info != nil && e.Info.Draining
+	switch {
+	case e.ID == t.self && !draining:
+		return Alive
+	case e.Left:
+		return Left
+	case e.Dead:
+		return Dead
+	case t.cfg.RequireLink && !e.authenticated && e.ID != t.self:
+		return ""
+	case e.Failed:
+		return Failed
+	case draining:
+		return Draining
+	case e.Linked:
+		return Alive
+	case min(now.Sub(e.First)-joinGrace, now.Sub(e.LinkChanged), now.Sub(t.resumed)) >= SuspectAfter:
+		return Suspect
+	}
+	return Alive
+}
+
+// Alive returns a sorted copy of the view, or nil before Settle.
+func (t *Table) Alive() []string {
+	if !t.settled {
+		return nil
+	}
+	return slices.Clone(t.view)
+}
+
+// Returns counts how often a failed or dead member has come back.
+func (t *Table) Returns() uint64 { return t.returns }
+
+// Lost returns the addresses of the members that have failed or are missing from gossip.
+func (t *Table) Lost() (addrs []string) {
+	for _, e := range t.members {
+		if !e.Left && !e.Dead && e.Addr != "" && (e.Failed || !e.InGossip) {
+			addrs = append(addrs, e.Addr)
+		}
+	}
+	slices.Sort(addrs)
+	return slices.Compact(addrs)
 }
 
 func (t *Table) get(id string, now time.Time) *Member {
@@ -81,85 +225,7 @@ func (t *Table) get(id string, now time.Time) *Member {
 	return e
 }
 
-// Buried reports whether id may never be a member again.
-func (t *Table) Buried(id string) bool {
-	_, ok := t.graves[id]
-	return ok
-}
-
-// GossipJoin: gossip has the process as a member, for the first time or again.
-func (t *Table) GossipJoin(id, addr string, now time.Time) {
-	if id == t.self || t.Buried(id) {
-		return
-	}
-	e := t.get(id, now)
-	if e.Left {
-		return // a late rumour about a process that said goodbye
-	}
-	if !e.InGossip {
-		e.Joined = now
-		e.fresh()
-	}
-	e.InGossip, e.GossipFailed, e.Addr, e.Seen = true, false, addr, now
-}
-
-// GossipLeave: gossip has given the process up, or it said goodbye there.
-func (t *Table) GossipLeave(id string) {
-	e := t.members[id]
-	if e == nil || id == t.self {
-		return
-	}
-	e.InGossip, e.GossipFailed = false, true
-}
-
-// LinkUp and linkDown are what the link says.
-func (t *Table) LinkUp(id string, now time.Time) {
-	if t.Buried(id) {
-		return
-	}
-	e := t.get(id, now)
-	e.Linked, e.LinkChanged, e.Seen = true, now, now
-	e.fresh()
-}
-
-func (t *Table) LinkDown(id string, now time.Time) {
-	if e := t.members[id]; e != nil && e.Linked {
-		e.Linked, e.Relay, e.LinkChanged, e.Seen = false, "", now, now
-	}
-}
-
-// MarkDead: the process is proven dead, or was given up for good.
-func (t *Table) MarkDead(id, cause string, now time.Time) {
-	if id == t.self || t.Buried(id) {
-		return
-	}
-	e := t.get(id, now)
-	if e.Left {
-		return
-	}
-	e.Dead, e.Cause, e.Linked, e.InGossip = true, cause, false, false
-	e.Left = !e.ended.IsZero() // a peer has reported its graceful leave
-	if len(t.graves) < maxGraves {
-		t.graves[id] = struct{}{}
-	}
-}
-
-// SetInfo: the process told about itself.
-func (t *Table) SetInfo(in *Info, now time.Time) {
-	if in.ID == t.self || t.Buried(in.ID) {
-		return
-	}
-	e := t.get(in.ID, now)
-	if e.Info != nil && in.Revision < e.Info.Revision {
-		return
-	}
-	e.Info, e.Seen = in, now
-	if in.Left {
-		e.Left = true
-	}
-}
-
-// Met reports whether a process was a member: this node has heard it, or a peer that is here has lost it.
+// Met reports whether a process has been a member, for this node or for a peer in the view.
 func (t *Table) Met(id string) bool {
 	if e := t.members[id]; e != nil && e.Info != nil {
 		return true
@@ -172,149 +238,13 @@ func (t *Table) Met(id string) bool {
 	return false
 }
 
-// Resume: this process was paused until now. What it did not hear meanwhile is no evidence.
-func (t *Table) Resume(now time.Time, grace time.Duration) {
-	t.resumed, t.hold = now, now.Add(grace)
-	for _, e := range t.members {
-		e.quiet, e.agree = 0, nil
-	}
-}
-
-// judge is the fate of a process from all that is known.
-func (t *Table) judge(e *Member, now time.Time) string {
-	switch {
-	case e.ID == t.self:
-		if e.Info.Draining {
-			return Draining
-		}
-		return Alive
-	case e.Left:
-		return Left
-	case e.Dead:
-		return Dead
-	case e.Silent && e.InView && now.Before(t.hold):
-		return Suspect
-	case e.Silent:
-		return Failed
-	case e.GossipFailed && !e.Linked && e.InView && (now.Before(t.hold) || t.lately(e)):
-		return Suspect
-	case e.GossipFailed && !e.Linked: // gossip alone does not give up a process that talks to us
-		return Failed
-	case e.Info != nil && e.Info.Draining:
-		return Draining
-	case e.Linked && !e.InGossip:
-		return Alive // gossip has not heard of it yet
-	case !e.InGossip:
-		return ""
-	case e.Linked:
-		return Alive
-	}
-	quiet := e.Joined.Add(joinGrace)
-	for _, at := range []time.Time{e.LinkChanged, t.resumed} {
-		if at.After(quiet) {
-			quiet = at
-		}
-	}
-	if now.Sub(quiet) >= SuspectAfter {
-		return Suspect
-	}
-	return Alive
-}
-
-// succeed buries processes without a link whose address a younger one has now: a port has one owner.
-func (t *Table) succeed(now time.Time) {
-	var owners map[string]string
-	for id, e := range t.members {
-		if e.Linked && e.Addr != "" && id != t.self {
-			if owners == nil {
-				owners = make(map[string]string, len(t.members))
-			}
-			owners[e.Addr] = max(owners[e.Addr], id)
-		}
-	}
-	for id, e := range t.members {
-		if !e.Linked && !e.Dead && !e.Left && owners[e.Addr] > id && id != t.self {
-			t.MarkDead(id, "its address belongs to another process now", now)
-		}
-	}
-}
-
-// show reports whether the process belongs in Alive.
-func (t *Table) show(e *Member, now time.Time) bool {
-	switch e.State {
-	case Alive, Suspect, Draining:
-	default:
-		return false
-	}
-	if e.InView || e.ID == t.self {
-		return true
-	}
-	// A newcomer is shown when it has told about itself, so that its tags are there when it is.
-	return (e.InGossip || e.GossipFailed) && (e.Info != nil || now.Sub(e.Joined) >= joinGrace)
-}
-
-// Refresh judges everybody again and returns those whose fate or presence in Alive changed.
-func (t *Table) Refresh(now time.Time) (changed []string) {
-	t.succeed(now)
-	for id, e := range t.members {
-		fate := t.judge(e, now)
-		was, shown := e.State, e.InView
-		if fate != was {
-			e.State, e.Since = fate, now
-			if fate == Left && !e.ended.IsZero() {
-				e.Since = e.ended
-			}
-		}
-		e.InView = t.show(e, now)
-		if fate != was || e.InView != shown {
-			changed = append(changed, id)
-		}
-		if !e.InView && id != t.self && !e.InGossip && !e.Linked && now.Sub(e.Since) > Retention && now.Sub(e.Seen) > Retention {
-			delete(t.members, id)
-		}
-	}
-	slices.Sort(changed)
-	return changed
-}
-
-// Alive is the view, ascending; nil until it has settled.
-func (t *Table) Alive() []string {
-	if !t.settled {
-		return nil
-	}
-	ids := make([]string, 0, len(t.members))
-	for id, e := range t.members {
-		if e.InView {
-			ids = append(ids, id)
-		}
-	}
-	slices.Sort(ids)
-	return ids
-}
-
-// Highest is the highest ID of the processes that are, or lately were, here.
+// Highest returns the highest ID in the table.
 func (t *Table) Highest() string {
 	top := t.self
 	for id := range t.members {
 		top = max(top, id)
 	}
 	return top
-}
-
-// Lost is the addresses to try again: of members that gossip gave up and that may come back, and of processes that came by link and that
-// gossip has not heard of.
-func (t *Table) Lost() (addrs []string) {
-	for _, e := range t.members {
-		switch {
-		case e.InGossip && !e.Silent || e.Left || e.Dead || e.ID == t.self:
-		case (e.GossipFailed || e.Silent) && e.Addr != "":
-			addrs = append(addrs, e.Addr)
-		case e.Linked && e.Info != nil && e.Info.Addr != "":
-			addrs = append(addrs, e.Info.Addr)
-		}
-	}
-	slices.Sort(addrs)
-	return slices.Compact(addrs)
 }
 
 // Get returns a copy of a member, or the zero Member if the ID is unknown.

@@ -22,8 +22,8 @@ type script struct {
 func newScript(t *testing.T) *script {
 	now := time.Unix(1e9, 0)
 	const ms = time.Millisecond
-	timeouts := membership.Timeouts{Ping: 300 * ms, Ask: 600 * ms, Agree: 500 * ms, Fail: 1100 * ms}
-	table := membership.New(&membership.Info{ID: idA}, timeouts, now)
+	timeouts := membership.Timeouts{Ping: 300 * ms, Ask: 600 * ms, Agree: 500 * ms, Fail: 1100 * ms, Link: 4300 * ms}
+	table := membership.New(&membership.Info{ID: idA}, membership.Config{Timeouts: timeouts, ForgetAfter: time.Hour}, now)
 	table.Settle()
 	return &script{table, map[string]uint64{}, t, now}
 }
@@ -52,23 +52,32 @@ func TestJoiningMemberEntersTheViewWithItsInfo(t *testing.T) {
 	s.expect(idB, membership.Alive, idA, idB)
 	s.GossipJoin(idC, idC+":1", s.now)
 	s.expect(idC, membership.Alive, idA, idB)
-	s.pass(500*time.Millisecond).expect(idC, membership.Alive, idA, idB, idC)
+	s.ticks(5, idB, idC).expect(idC, membership.Alive, idA, idB, idC)
 }
 
-func TestProvenDeathIsAtOnceAndForEver(t *testing.T) {
+func TestDeathIsRefutable(t *testing.T) {
 	s := newScript(t)
 	s.join(idB)
-	s.expect(idB, membership.Alive, idA, idB)
-	s.MarkDead(idB, "test", s.now)
+	require.False(t, s.Doubt(idB, s.now), "its link works")
+	require.False(t, s.Doubt(idA, s.now), "this node itself")
+	s.LinkDown(idB, s.now)
+	require.True(t, s.Doubt(idB, s.now))
+	s.Refute(idB, s.now)
+	require.False(t, s.Conclude(idB, "refused", s.now))
+	require.False(t, s.ticks(5, idB).Doubt(idB, s.now), "it still sends datagrams")
+
+	s.ticks(21)
+	require.True(t, s.Doubt(idB, s.now))
+	require.True(t, s.Conclude(idB, "refused", s.now))
 	s.expect(idB, membership.Dead, idA)
 	s.GossipJoin(idB, idB+":1", s.now)
+	s.Renewed(idB, s.now.Add(-time.Second), s.now)
+	s.expect(idB, membership.Dead, idA) // both may date from before the death
+	s.Renewed(idB, s.now, s.now)
+	s.ticks(50).expect(idB, membership.Failed, idA)
+	require.False(t, s.Doubt(idB, s.now), "its row has advanced")
 	s.LinkUp(idB, s.now)
-	s.SetInfo(&membership.Info{ID: idB, Revision: 2}, s.now)
-	s.expect(idB, membership.Dead, idA)
-	require.Empty(t, s.Lost())
-	s.pass(25 * time.Hour).Refresh(s.now)
-	s.GossipJoin(idB, idB+":1", s.now)
-	s.expect(idB, "", idA)
+	s.expect(idB, membership.Alive, idA, idB)
 }
 
 func TestFailedComesBack(t *testing.T) {
@@ -79,9 +88,11 @@ func TestFailedComesBack(t *testing.T) {
 	s.expect(idB, membership.Alive, idA, idB)
 	s.pass(300*time.Millisecond).expect(idB, membership.Suspect, idA, idB)
 	s.GossipLeave(idB)
-	s.expect(idB, membership.Failed, idA)
+	s.ticks(11).expect(idB, membership.Failed, idA)
 	require.Equal(t, []string{idB + ":1"}, s.Lost())
 	s.pass(time.Hour).GossipJoin(idB, idB+":1", s.now)
+	s.expect(idB, membership.Failed, idA)
+	s.LinkUp(idB, s.now)
 	s.expect(idB, membership.Alive, idA, idB)
 	require.Empty(t, s.Lost())
 }
@@ -95,7 +106,7 @@ func TestGossipCannotFailALinkedMember(t *testing.T) {
 	require.Equal(t, []string{idB + ":1"}, s.Lost(), "gossip is to have it again")
 	s.pass(time.Hour).expect(idB, membership.Alive, idA, idB)
 	s.LinkDown(idB, s.now)
-	s.expect(idB, membership.Failed, idA)
+	s.ticks(11).expect(idB, membership.Failed, idA)
 }
 
 func TestOwnPauseIsNoEvidence(t *testing.T) {
@@ -106,8 +117,7 @@ func TestOwnPauseIsNoEvidence(t *testing.T) {
 	s.Resume(s.now, 2*time.Second)
 	s.LinkDown(idB, s.now)
 	s.GossipLeave(idB)
-	s.expect(idB, membership.Suspect, idA, idB)
-	s.pass(1900*time.Millisecond).expect(idB, membership.Suspect, idA, idB)
+	s.ticks(19).expect(idB, membership.Suspect, idA, idB)
 	s.GossipJoin(idB, idB+":1", s.now)
 	s.LinkUp(idB, s.now)
 	s.pass(time.Second).expect(idB, membership.Alive, idA, idB)
@@ -115,7 +125,7 @@ func TestOwnPauseIsNoEvidence(t *testing.T) {
 	s.Resume(s.now, 2*time.Second)
 	s.LinkDown(idB, s.now)
 	s.GossipLeave(idB)
-	s.pass(2*time.Second).expect(idB, membership.Failed, idA)
+	s.ticks(20).expect(idB, membership.Failed, idA)
 }
 
 func TestDrainAndLeave(t *testing.T) {
@@ -133,17 +143,15 @@ func TestDrainAndLeave(t *testing.T) {
 	require.Empty(t, s.Lost())
 }
 
-func TestReportedDeath(t *testing.T) {
+func TestGossipAloneMakesNoMemberIfALinkIsRequired(t *testing.T) {
 	s := newScript(t)
+	cfg := membership.Config{Timeouts: membership.Timeouts{Fail: time.Second, Link: time.Hour}, RequireLink: true}
+	s.Table = membership.New(&membership.Info{ID: idA}, cfg, s.now)
+	s.Settle()
+	s.GossipJoin(idB, "b:1", s.now)
+	s.ticks(20, idB).expect(idB, "", idA)
 	s.join(idB)
-	s.join(idC)
-	s.ReportDead(idC, idB, s.now)
-	s.expect(idC, membership.Alive, idA, idB, idC)
-	s.LinkDown(idC, s.now)
-	s.ReportDead(idC, idB, s.now)
-	s.expect(idC, membership.Dead, idA, idB)
-	s.ReportDead(idA, idB, s.now)
-	s.expect(idA, membership.Alive, idA, idB)
+	s.expect(idB, membership.Alive, idA, idB)
 }
 
 func TestEndedMembersExpire(t *testing.T) {
@@ -178,7 +186,7 @@ func TestReportedLeave(t *testing.T) {
 	s.expect(idB, membership.Alive, idA, idB)
 	s.LinkDown(idB, s.now)
 	s.GossipLeave(idB)
-	s.expect(idB, membership.Failed, idA)
+	s.ticks(11).expect(idB, membership.Failed, idA)
 	s.ReportLeft(idB, time.Minute, s.now)
 	s.expect(idB, membership.Left, idA)
 	require.Equal(t, s.now.Add(-time.Minute), s.Get(idB).Since)

@@ -1,0 +1,104 @@
+package link
+
+import (
+	"context"
+	"time"
+)
+
+// Silence is counted in beats rather than in time, so that a process that was paused does not
+// blame its peers.
+const (
+	beatInterval = 250 * time.Millisecond
+	relaxedBeats = 20 // between the pings of a relaxed link
+	silentBeats  = 4  // without a read, after which the link is down
+	unheardBeats = 8  // without a response, after which the link is down
+)
+
+// heartbeat is the liveness state of a connection.
+type heartbeat struct {
+	reads          uint64 // peer.reads at the last beat
+	awaiting       bool   // a ping has had no response yet
+	quiet, unheard int    // beats without a read and without a response
+}
+
+// beat drives the heartbeats of all connections from one timer until ctx ends.
+func (m *Mesh) beat(ctx context.Context) {
+	ticker := time.NewTicker(beatInterval)
+	defer ticker.Stop()
+	for n := 1; ; n++ {
+		select {
+		case <-ctx.Done():
+			return
+		case <-ticker.C:
+		}
+		for _, p := range *m.peers.Load() {
+			p.mu.Lock()
+			c := p.conn
+			wake := c != nil && c.beatLocked(n%relaxedBeats == 0) && c.pingLocked()
+			p.mu.Unlock()
+			c.signal(wake)
+		}
+	}
+}
+
+// beatLocked counts one beat and reports whether a ping is due.
+func (c *conn) beatLocked(force bool) bool {
+	p := c.p
+	if c.awaiting {
+		c.quiet++
+		c.unheard++
+	}
+	if reads := p.reads.Load(); reads != c.reads {
+		c.reads, c.quiet = reads, 0
+	}
+	if c.quiet >= silentBeats || c.unheard >= unheardBeats {
+		p.setUpLocked(false)
+	}
+	if c.quiet >= silentBeats {
+		c.wasSilent.Store(true)
+	}
+	return force || !p.relaxed || c.awaiting || p.retainedLocked() > 0
+}
+
+// pingLocked schedules a ping and reports whether the writer must be signaled.
+func (c *conn) pingLocked() bool {
+	c.pingDue, c.awaiting = true, true
+	return c.wakeLocked()
+}
+
+// respondedLocked records proof that the connection works in both directions.
+func (c *conn) respondedLocked() {
+	c.awaiting, c.quiet, c.unheard = false, 0, 0
+	c.p.responses++
+	if c.p.conn == c && !c.p.up {
+		c.p.reportAbsence()
+		c.p.setUpLocked(true)
+	}
+}
+
+// Relax sets whether a link is pinged only every five seconds while it is idle and healthy. By
+// default it is pinged four times a second.
+func (m *Mesh) Relax(id string, relaxed bool) {
+	p := m.peer(id)
+	if p == nil {
+		return
+	}
+	p.mu.Lock()
+	c := p.conn
+	wake := p.relaxed && !relaxed && c != nil && c.pingLocked()
+	p.relaxed = relaxed
+	p.mu.Unlock()
+	c.signal(wake)
+}
+
+// Activity counts the reads from a process and its responses in the current session, and reports
+// whether a response is overdue.
+func (m *Mesh) Activity(id string) (reads, responses uint64, overdue bool) {
+	p := m.peer(id)
+	if p == nil {
+		return 0, 0, true
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.reads.Load(), p.responses, p.conn == nil || p.conn.unheard > 0
+}

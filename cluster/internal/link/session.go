@@ -1,0 +1,153 @@
+package link
+
+import (
+	"errors"
+	"maps"
+)
+
+// A session is one unbroken pair of streams between two processes. It survives reconnections and
+// ends when either side drops what it has queued. That side increments the session number, and the
+// other side adopts the higher number at the next handshake. Each session has its own peer value.
+//
+// A legacy peer, which lacks FeatureSessions, can only exit when its streams break. Its session is
+// therefore suspended instead of ended: the queue is kept and new posts are refused.
+type session struct {
+	number uint64
+	ready  chan struct{} // closed once OnLoss has reported the previous session; nil for the first
+}
+
+var errSession = errors.New("the session has ended")
+
+// wait blocks until payloads of the session may be delivered.
+func (s session) wait() {
+	if s.ready != nil {
+		<-s.ready
+	}
+}
+
+// Session returns the number of the current session with a process.
+func (m *Mesh) Session(id string) uint64 {
+	if p := m.peer(id); p != nil {
+		return p.session.number
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.sessions[id].number
+}
+
+// Drop ends the session with a process and frees its queue. Dialing continues, and posts return
+// ErrGivenUp until the next handshake.
+func (m *Mesh) Drop(id string) {
+	if p := m.peer(id); p != nil {
+		p.drop()
+	}
+}
+
+// Disconnect is like Drop, but also stops dialing. The process may still connect.
+func (m *Mesh) Disconnect(id string) {
+	p := m.peer(id)
+	if p == nil {
+		return
+	}
+	p.mu.Lock()
+	p.wanted = false
+	legacy := p.legacy
+	p.mu.Unlock()
+	if legacy {
+		p.drop()
+	} else {
+		m.endSession(p, p.session.number+1, false)
+	}
+}
+
+// Remove frees all state of a process. Unlike after Forget, the process may connect again.
+func (m *Mesh) Remove(id string) {
+	if p := m.peer(id); p != nil {
+		m.endSession(p, p.session.number+1, false)
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	delete(m.sessions, id)
+}
+
+func (p *peer) drop() {
+	p.mu.Lock()
+	end := !p.legacy && !p.suspended
+	if p.legacy && !p.suspended && !p.up {
+		p.suspended = true
+		close(p.interrupt)
+		p.interrupt = make(chan struct{})
+	}
+	p.mu.Unlock()
+	if end {
+		p.m.endSession(p, p.session.number+1, true)
+	}
+}
+
+// abandon ends a session whose streams cannot be continued.
+func (p *peer) abandon() {
+	p.mu.Lock()
+	legacy := p.legacy
+	p.mu.Unlock()
+	if legacy {
+		p.m.bury(p, p.m.cfg.OnGivenUp)
+	} else {
+		p.m.endSession(p, p.session.number+1, true)
+	}
+}
+
+// endSession ends the session of p, unless it has ended already. With replace, a suspended peer
+// for session next takes its place.
+func (m *Mesh) endSession(p *peer, next uint64, replace bool) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.closed || m.peer(p.id) != p {
+		return
+	}
+	s := session{next, make(chan struct{})}
+	m.sessions[p.id] = s
+	p.finish(endOfSession)
+	peers := maps.Clone(*m.peers.Load())
+	delete(peers, p.id)
+	if replace {
+		q := newPeer(m, p.id)
+		p.mu.Lock()
+		q.wanted, q.features, q.stats = p.wanted, p.features, p.stats
+		p.mu.Unlock()
+		q.suspended, q.gone, q.broke, q.deadTold = true, true, true, true
+		peers[p.id] = q
+		if m.started {
+			defer q.start()
+		}
+	}
+	m.peers.Store(&peers)
+	m.wg.Go(func() {
+		defer close(s.ready)
+		if m.cfg.OnReset != nil {
+			m.cfg.OnReset(p.id, next)
+		}
+		p.delivering.Wait()
+		if m.cfg.OnLoss != nil {
+			m.cfg.OnLoss(p.id, next)
+		}
+	})
+}
+
+// sameSession reports whether the sender of h is in the session of p. If the sender is ahead, p is
+// replaced.
+func (p *peer) sameSession(h hello) bool {
+	legacy := h.features&p.m.features()&FeatureSessions == 0
+	p.mu.Lock()
+	p.legacy = legacy
+	p.mu.Unlock()
+	if !legacy && h.session > p.session.number {
+		p.m.endSession(p, h.session, true)
+	}
+	return legacy || h.session == p.session.number
+}
+
+func (p *peer) reportAbsence() {
+	if p.m.cfg.OnAbsence != nil {
+		p.m.cfg.OnAbsence()
+	}
+}

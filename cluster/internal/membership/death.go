@@ -1,0 +1,134 @@
+package membership
+
+import (
+	"slices"
+	"strings"
+	"time"
+)
+
+// RenewalValidity is the longest time for which a renewed discovery row proves life.
+const RenewalValidity = 75 * time.Second
+
+// doubt is the progress of verifying a suspected death.
+type doubt int
+
+const (
+	undoubted doubt = iota
+	verifying
+	refuted
+)
+
+// Doubt records evidence that a member has died, such as refused dials. If it returns true, the
+// owner must probe the member, pass any response to Refute, and then call Conclude.
+func (t *Table) Doubt(id string, now time.Time) bool {
+	e := t.members[id]
+	if e == nil || id == t.self || e.Linked || e.Left || e.Dead || e.doubt == verifying {
+		return false
+	}
+	if e.doubt == refuted && e.quiet < t.cfg.Fail+downPingInterval || now.Sub(e.renewed) < RenewalValidity {
+		return false
+	}
+	e.doubt = verifying
+	return true
+}
+
+// Conclude marks a member as dead unless its death was refuted since Doubt, and reports whether it
+// did.
+func (t *Table) Conclude(id, cause string, now time.Time) bool {
+	if t.Get(id).doubt != verifying {
+		return false
+	}
+	t.MarkDead(id, cause, now)
+	return true
+}
+
+// Refute records proof that a process without a link is running. A dead member becomes failed,
+// because only a working link brings it back into the view.
+func (t *Table) Refute(id string, now time.Time) {
+	e := t.members[id]
+	if e == nil || id == t.self || e.Linked || e.Left {
+		return
+	}
+	if e.Dead {
+		e.Dead, e.Failed, e.Cause = false, true, "it is running but has no connection to this node"
+	}
+	if e.doubt == verifying || e.Failed {
+		e.doubt = refuted
+	}
+	t.setForgotten(e, false)
+	e.Seen, e.quiet = now, 0
+}
+
+// Renewed records that the discovery row of a member advanced after the given time.
+func (t *Table) Renewed(id string, after, now time.Time) {
+	if e := t.members[id]; e != nil && e.Down() && !after.Before(e.Since) {
+		t.Refute(id, now)
+		e.renewed = now
+	}
+}
+
+// MarkDead marks a member as dead without verification.
+func (t *Table) MarkDead(id, cause string, now time.Time) {
+	if id == t.self || t.members[id] == nil && len(t.members) >= maxReported {
+		return
+	}
+	if e := t.get(id, now); !e.Left && !e.Dead {
+		e.Dead, e.Cause, e.doubt = true, cause, undoubted
+		e.Left = !e.leftAt.IsZero()
+	}
+}
+
+// Forget marks a member as dead and forgotten on behalf of an operator, unless it is reachable.
+func (t *Table) Forget(id string, now time.Time) {
+	if e := t.members[id]; e != nil && e.State != "" && (e.Down() || !e.Linked) {
+		t.MarkDead(id, "it was forgotten", now)
+		t.setForgotten(e, e.Dead)
+		e.Removed = e.Dead
+	}
+}
+
+func (t *Table) setForgotten(e *Member, forgotten bool) {
+	if e.Forgotten != forgotten {
+		e.Forgotten, e.Removed = forgotten, false
+		t.changed = append(t.changed, e.ID)
+	}
+}
+
+// Superseded reports whether the address of a member belongs to a younger process in the view.
+func (t *Table) Superseded(id string) bool {
+	e := t.members[id]
+	return e != nil && e.Addr != "" && slices.ContainsFunc(t.view, func(other string) bool {
+		o := t.members[other]
+		return (o.Linked || other == t.self) && o.Addr == e.Addr && other > id
+	})
+}
+
+// Replaced returns the members that are down and have a successor: another process at the same
+// address, or one of the same name that appeared after the member stopped. A name is only a label,
+// so each process replaces at most one member by name.
+func (t *Table) Replaced() map[string]bool {
+	var all []*Member
+	for _, e := range t.members {
+		if e.State != "" && !e.OnlyReported() {
+			all = append(all, e)
+		}
+	}
+	slices.SortFunc(all, func(a, b *Member) int { return strings.Compare(a.ID, b.ID) })
+	replaced, used := map[string]bool{}, map[string]bool{}
+	match := func(succeeds func(e, o *Member) bool) {
+		for _, e := range all {
+			if !e.Down() || e.Forgotten || replaced[e.ID] {
+				continue
+			}
+			if i := slices.IndexFunc(all, func(o *Member) bool { return succeeds(e, o) }); i >= 0 {
+				replaced[e.ID], used[all[i].ID] = true, true
+			}
+		}
+	}
+	match(func(e, o *Member) bool { return e.Addr != "" && o.Addr == e.Addr && (o.InView || o.ID > e.ID) })
+	match(func(e, o *Member) bool {
+		return !used[o.ID] && o.ID > e.ID && o.ID != t.self && e.Info != nil && o.Info != nil &&
+			o.Info.Name == e.Info.Name && !o.First.Before(e.active.Add(-t.cfg.Fail))
+	})
+	return replaced
+}

@@ -1,0 +1,70 @@
+package membership
+
+import "time"
+
+// The states of a member. A process that is not a member yet has the empty state.
+const (
+	Alive    = "alive"
+	Suspect  = "suspect"
+	Draining = "draining"
+	Left     = "left"
+	Dead     = "dead"
+	Failed   = "failed"
+)
+
+// Present reports whether a member in the given state can be sent messages.
+func Present(state string) bool { return state == Alive || state == Suspect || state == Draining }
+
+// Member is everything that a Table knows about one process.
+type Member struct {
+	ID, Addr string
+	Info     *Info // nil until the process has sent it
+
+	State  string
+	Since  time.Time // when State began
+	Cause  string    // why it is dead or failed
+	InView bool      // it is part of Alive
+
+	Left, Dead, Failed bool
+	Forgotten          bool // it is down and no longer reported
+	Removed            bool // an operator had it forgotten
+	Excluded           bool // messages to all members may have skipped it, and it may not know that
+
+	InGossip     bool
+	GossipFailed bool
+	Linked       bool
+	Watched      bool          // its link needs frequent heartbeats
+	Relay        string        // the member that relays its link, if any
+	Offset       time.Duration // its clock minus the local one
+
+	First       time.Time // when it became known
+	Joined      time.Time // when gossip last added it
+	Seen        time.Time // its last sign of life
+	LinkChanged time.Time
+	Evicted     time.Time // when it last said that it refuses this node permanently
+
+	authenticated bool      // it has taken part in a link handshake
+	leftAt        time.Time // when it left, according to a peer
+	doubt         doubt
+	renewed       time.Time // when its discovery row last advanced while it was down
+	group         groupReport
+
+	activity Activity      // at the last tick
+	active   time.Time     // the last tick at which it appeared to be running
+	quiet    time.Duration // without any traffic
+	stalled  time.Duration // without a response on its link
+	agree    []string      // the peers that receive nothing from it either
+}
+
+// Down reports whether the member is dead or failed.
+func (e Member) Down() bool { return !e.Left && (e.Dead || e.Failed) }
+
+// OnlyReported reports whether nothing is known of the process except that it has left.
+func (e Member) OnlyReported() bool { return e.Left && e.Info == nil && e.Addr == "" }
+
+// restore clears every verdict about a member whose link works.
+func (e *Member) restore() {
+	e.Dead, e.Failed, e.Forgotten, e.Removed, e.Cause = false, false, false, false, ""
+	e.quiet, e.stalled, e.agree = 0, 0, nil
+	e.doubt, e.renewed, e.group = undoubted, time.Time{}, groupReport{}
+}

@@ -1,0 +1,49 @@
+package cluster
+
+import (
+	"sync"
+	"sync/atomic"
+)
+
+// losses holds what tells the users of a Node about missed messages.
+type losses struct {
+	absences atomic.Uint64
+	handlers sync.Map // the keys are *lossHandler
+}
+
+type lossHandler struct {
+	topic string
+	fn    func(peer string, session uint64)
+}
+
+// HandleLoss registers fn to be called when messages between this node and a peer may have been
+// lost. That happens when either of them declares the other dead, forgets it, or overflows its
+// queue to it. That node calls fn at once, and the other one does when they reconnect. The session
+// number increases with each loss.
+//
+// The topic must have a handler, and fn runs in its queue: after the peer's messages from before
+// the loss, and before any later one. Calls are not ordered with changes of Fate. HandleLoss panics
+// if fn is nil or the topic is invalid.
+func (n *Node) HandleLoss(topic string, fn func(peer string, session uint64)) (stop func()) {
+	checkHandle("HandleLoss", topic, fn != nil)
+	h := &lossHandler{topic, fn}
+	n.losses.handlers.Store(h, nil)
+	return func() { n.losses.handlers.Delete(h) }
+}
+
+func (n *Node) reportLoss(peer string, session uint64) {
+	for key := range n.losses.handlers.Range {
+		h := key.(*lossHandler)
+		n.inbox.Call(peer, h.topic, func() {
+			if _, ok := n.losses.handlers.Load(h); ok {
+				h.fn(peer, session)
+			}
+		})
+	}
+}
+
+// Absences returns a counter that increases when this node may have missed messages that a peer
+// sent to all members: the two were separated, or the peer was running before they met. It
+// increases before the peer's next message is handled. Unlike Meetings, it ignores ordinary joins
+// and quick reconnections. It costs one atomic load.
+func (n *Node) Absences() uint64 { return n.losses.absences.Load() }

@@ -7,9 +7,6 @@ import (
 	"github.com/nines-go/nines/jobs/internal/store"
 )
 
-// Next is the slot after t.
-func (s Spec) Next(t time.Time, loc *time.Location) time.Time { return s.next(t, loc) }
-
 // Hasten sets the intervals between nodes: lease is how long a silent node keeps its jobs.
 func (r *Runner) Hasten(lease time.Duration) {
 	r.times.lease, r.times.margin, r.times.beat, r.times.watch = lease, lease/8, lease/5, lease/20

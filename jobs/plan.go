@@ -24,7 +24,7 @@ func planSlots(spec Spec, loc *time.Location, catchUp CatchUp, startDeadline tim
 	keep := max(catchUp.n, 1)
 	var p plan
 	due := make([]time.Time, 0, 8)
-	for p.next = next; !p.next.IsZero() && !p.next.After(now) && len(due) < planWalk; p.next = spec.next(p.next, loc) {
+	for p.next = next; !p.next.IsZero() && !p.next.After(now) && len(due) < planWalk; p.next = spec.Next(p.next, loc) {
 		due = append(due, p.next)
 	}
 	if !p.next.IsZero() && !p.next.After(now) {
@@ -32,7 +32,7 @@ func planSlots(spec Spec, loc *time.Location, catchUp CatchUp, startDeadline tim
 		newest := newestSlots(spec, loc, last, now, keep+planSkipped)
 		p.more = newest[0].After(p.next)
 		due = append(due, newest...)
-		p.next = spec.next(due[len(due)-1], loc)
+		p.next = spec.Next(due[len(due)-1], loc)
 	}
 	cut := max(len(due)-keep, 0)
 	p.passed = max(cut-planSkipped, 0)
@@ -59,7 +59,7 @@ func newestSlots(spec Spec, loc *time.Location, after, now time.Time, n int) (du
 			from = after
 		}
 		due = due[:0]
-		for at := spec.next(from, loc); !at.IsZero() && !at.After(now); at = spec.next(at, loc) {
+		for at := spec.Next(from, loc); !at.IsZero() && !at.After(now); at = spec.Next(at, loc) {
 			due = append(due, at)
 		}
 		if len(due) >= n || from.Equal(after) {

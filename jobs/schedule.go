@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/nines-go/nines/jobs/internal/cron"
 	"github.com/nines-go/nines/jobs/internal/store"
 )
 
@@ -94,18 +95,15 @@ func (r *Runner) Schedule(name string, spec Spec, args Args, opts *ScheduleOptio
 	if err := validName(name); err != nil {
 		bad("the name: %w", err)
 	}
-	if spec.text == "" && spec.err == nil {
-		bad("Spec is empty: use Cron, Every or Daily")
-	}
-	if spec.err != nil {
-		bad("%w", spec.err)
+	if err := spec.Err(); err != nil {
+		bad("%w", err)
 	}
 	if o.TimeZone == "Local" {
 		bad(`TimeZone is "Local": name one, nodes may differ`)
 	} else if _, err := time.LoadLocation(o.TimeZone); err != nil {
 		bad("TimeZone %q: %w: use an IANA name, and embed time/tzdata where the system has none", o.TimeZone, err)
 	}
-	if o.TimeZone != "" && spec.every > 0 {
+	if o.TimeZone != "" && spec.rule.Interval > 0 {
 		bad("TimeZone is %q: an interval has none, leave it out", o.TimeZone)
 	}
 	if o.CatchUp.n < 0 || o.CatchUp.n > 1000 {
@@ -130,7 +128,7 @@ func (r *Runner) Schedule(name string, spec Spec, args Args, opts *ScheduleOptio
 		return errors.Join(faults...)
 	}
 	s := &schedule{Schedule: store.Schedule{
-		Name: name, Spec: spec.text, Zone: o.TimeZone, Kind: in.kind, Queue: in.opts.Queue, Args: in.args, CatchUp: "latest", Overlap: overlaps[o.Overlap],
+		Name: name, Spec: spec.rule.Text, Zone: o.TimeZone, Kind: in.kind, Queue: in.opts.Queue, Args: in.args, CatchUp: "latest", Overlap: overlaps[o.Overlap],
 		LimitKey: o.LimitKey, LimitMax: int64(in.opts.LimitMax), Priority: int64(o.Priority), MaxAttempts: int64(o.MaxAttempts), CatchMax: int64(o.CatchUp.n), JitterUS: o.Jitter.Microseconds(), DeadlineUS: o.StartDeadline.Microseconds(),
 	}}
 	switch {
@@ -215,7 +213,8 @@ func (r *Runner) register(ctx context.Context) (time.Duration, error) {
 
 // rule returns what the texts of the row mean.
 func (s *schedule) rule() (Spec, *time.Location, CatchUp, error) {
-	spec, err := parseSpec(s.Spec)
+	rule, err := cron.Load(s.Spec)
+	spec := Spec{rule: rule}
 	if err != nil {
 		return spec, nil, CatchUp{}, err
 	}
@@ -229,7 +228,7 @@ func (s *schedule) nextAfter(us int64) (int64, error) {
 	if err != nil {
 		return 0, err
 	}
-	return slotUS(spec.next(time.UnixMicro(us), loc)), nil
+	return slotUS(spec.Next(time.UnixMicro(us), loc)), nil
 }
 
 func slotUS(at time.Time) int64 {

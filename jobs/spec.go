@@ -1,49 +1,43 @@
 package jobs
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
-	"strings"
 	"time"
+
+	"github.com/nines-go/nines/jobs/internal/cron"
 )
 
-// Spec says when the slots of a schedule are due: Cron, Every or Daily. A fault in it is reported by Schedule.
+// Spec defines the due times, or slots, of a schedule. Create one with Cron, Every or Daily. An
+// invalid Spec is reported by its Err method and by Runner.Schedule.
 type Spec struct {
-	text  string // as kept in the database: "cron 0 3 * * *", "every 10m0s"
-	cron  *cron
-	every time.Duration
-	err   error
+	rule cron.Rule
+	err  error
 }
 
-const maxCron = 180 // bytes: the column's width on MySQL, less its prefix
-
-// Cron is a rule of five fields, minute hour day-of-month month day-of-week, as in crontab(5): lists, ranges, steps (*/5), names (mon,
-// jan), 7 for Sunday, and @hourly, @daily, @weekly, @monthly, @yearly. When neither day field begins with *, one of them has to match.
+// Cron returns the Spec for a crontab(5) expression: minute, hour, day of month, month and day of
+// week. Fields may have lists, ranges, steps and names, and Sunday is 0 or 7. If neither day field
+// begins with *, a day that matches either one is due. The macros @hourly, @daily, @weekly, @monthly
+// and @yearly are accepted.
 //
-// Daylight saving: a clock time that does not exist on its day is due at the first instant that does, one that occurs twice only the
-// first time. A rule of every hour ("*/10 * * * *") names no clock time and follows the hours that pass.
+// A clock time that daylight saving skips is due right after the gap, and one that occurs twice is
+// due the first time. An expression that matches every hour follows elapsed time instead.
 func Cron(expr string) Spec {
-	c, err := parseCron(expr)
-	if err == nil && len(expr) > maxCron {
-		err = fmt.Errorf("it has %d bytes: use at most %d", len(expr), maxCron)
-	}
-	if err != nil {
-		err = fmt.Errorf("cron expression %q: %w", expr, err)
-	}
-	return Spec{text: "cron " + strings.Join(strings.Fields(expr), " "), cron: c, err: err}
+	rule, err := cron.Parse(expr)
+	return Spec{rule, err}
 }
 
-// Every is a rule of one slot each d, at the multiples of d since 1970 in UTC, so that all nodes mean the same slots: Every(10*time.Minute)
-// is due at :00, :10, :20. d is at least one second and a whole number of milliseconds.
+// Every returns a Spec that is due at the multiples of d since 1970 UTC, so that all nodes agree on
+// the slots: Every(10*time.Minute) is due at :00, :10, :20 and so on. d must be at least a second
+// and a whole number of milliseconds.
 func Every(d time.Duration) Spec {
-	s := Spec{text: "every " + d.String(), every: d}
-	if d < time.Second || d%time.Millisecond != 0 {
-		s.err = fmt.Errorf("interval %v: use at least 1s, in whole milliseconds", d)
-	}
-	return s
+	rule, err := cron.Every(d)
+	return Spec{rule, err}
 }
 
-// Daily is a rule of one slot a day at a clock time, "03:00", in the schedule's time zone. Daylight saving is as with Cron.
+// Daily returns a Spec that is due once a day at a clock time such as "03:00", in the schedule's time
+// zone. Daylight saving is handled as for Cron.
 func Daily(clock string) Spec {
 	t, err := time.Parse("15:04", clock)
 	if err != nil {
@@ -52,33 +46,19 @@ func Daily(clock string) Spec {
 	return Cron(fmt.Sprintf("%d %d * * *", t.Minute(), t.Hour()))
 }
 
-// parseSpec reads what Spec.text says.
-func parseSpec(text string) (Spec, error) {
-	var s Spec
-	switch kind, rest, _ := strings.Cut(text, " "); kind {
-	case "cron":
-		s = Cron(rest)
-	case "every":
-		d, err := time.ParseDuration(rest)
-		if err != nil {
-			return s, err
-		}
-		s = Every(d)
-	default:
-		return s, errors.New("spec " + text + " is of a newer version")
+// Err returns why s is invalid, or nil.
+func (s Spec) Err() error {
+	if s.err == nil && s.rule.Text == "" {
+		return errors.New("the Spec is empty: use Cron, Every or Daily")
 	}
-	return s, s.err
+	return s.err
 }
 
-// next returns the first slot after t, or the zero time when there is none.
-func (s Spec) next(t time.Time, loc *time.Location) time.Time {
-	if s.cron != nil {
-		return s.cron.next(t, loc)
+// Next returns the first slot after t for a schedule in the time zone loc; nil is UTC. It returns
+// the zero time if s is invalid or has no further slot.
+func (s Spec) Next(t time.Time, loc *time.Location) time.Time {
+	if s.Err() != nil {
+		return time.Time{}
 	}
-	us, d := t.UnixMicro(), s.every.Microseconds()
-	n := us / d
-	if us < 0 && us%d != 0 {
-		n--
-	}
-	return time.UnixMicro((n + 1) * d)
+	return s.rule.Next(t, cmp.Or(loc, time.UTC))
 }

@@ -66,9 +66,3 @@ func (r *Runner) Register(ctx context.Context) error { _, err := r.register(ctx)
 
 // Prune deletes what is older than Keep.
 func (r *Runner) Prune(ctx context.Context) error { _, err := r.pruneOnce(ctx); return err }
-
-// Plan is what one tick does about a schedule.
-func Plan(spec Spec, loc *time.Location, c CatchUp, deadline time.Duration, next, now time.Time) (run, skipped []time.Time, passed int, newNext time.Time, more bool) {
-	p := planSlots(spec, loc, c, deadline, next, now)
-	return p.run, p.skipped, p.passed, p.next, p.more
-}

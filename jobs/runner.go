@@ -14,6 +14,7 @@ import (
 	"github.com/nines-go/nines/internal/backoff"
 	"github.com/nines-go/nines/internal/lifecycle"
 	"github.com/nines-go/nines/internal/migrate"
+	"github.com/nines-go/nines/jobs/internal/scheduler"
 	"github.com/nines-go/nines/jobs/internal/store"
 )
 
@@ -58,10 +59,11 @@ type Runner struct {
 
 	migrated   atomic.Bool
 	scheduling atomic.Bool // this process is in the scheduler's loop
-	apart      atomic.Bool // the last tick failed: each schedule by itself
 	backlog    atomic.Bool // the last claim left work behind for want of room
 	failing    atomic.Pointer[error]
 	counters   counters
+
+	scheduler *scheduler.Scheduler
 
 	steps
 	promoter       promoter
@@ -69,15 +71,13 @@ type Runner struct {
 	reserved       *store.Reserved // for heartbeats
 	progressWrites sync.WaitGroup
 
-	mu        sync.Mutex
-	workers   map[string]*worker
-	schedules map[string]*schedule
-	asks      map[string]func(ctx context.Context) bool // ScheduleOptions.Enabled
-	running   map[int64]*execution                      // nil before Run
-	busy      map[string]int                            // attempts by queue, from the claim until the result is with the finisher
-	snapshot  snapshot
-	wakes     wakes
-	lease     lease
+	mu       sync.Mutex
+	workers  map[string]*worker
+	running  map[int64]*execution // nil before Run
+	busy     map[string]int       // attempts by queue, from the claim until the result is with the finisher
+	snapshot snapshot
+	wakes    wakes
+	lease    lease
 }
 
 // New checks the configuration. It touches neither the database nor the cluster.
@@ -88,17 +88,16 @@ func New(cfg Config) (*Runner, error) {
 	}
 	r := &Runner{
 		cfg: cfg, store: store.New(cfg.DB, d), id: rand.Text(), log: cfg.Logger,
-		times:     defaultTimes,
-		hurry:     make(chan struct{}),
-		results:   make(chan result, 1024),
-		workers:   map[string]*worker{},
-		schedules: map[string]*schedule{},
-		asks:      map[string]func(ctx context.Context) bool{},
-		busy:      map[string]int{},
+		times:   defaultTimes,
+		hurry:   make(chan struct{}),
+		results: make(chan result, 1024),
+		workers: map[string]*worker{},
+		busy:    map[string]int{},
 	}
 	for _, c := range []*chan struct{}{&r.kickClaim, &r.kickPromote, &r.kickStats, &r.kickTick, &r.kickBeat, &r.kickWatch, &r.kickRegister, &r.kickWake} {
 		*c = make(chan struct{}, 1)
 	}
+	r.scheduler = scheduler.New(r.store, r.log, cfg.Poll, r.ticked)
 	r.host, _ = os.Hostname()
 	r.reserved, r.stepping = r.store.Reserved(), make(chan struct{}, 1)
 	return r, nil

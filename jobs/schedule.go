@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/nines-go/nines/jobs/internal/cron"
+	"github.com/nines-go/nines/jobs/internal/scheduler"
 	"github.com/nines-go/nines/jobs/internal/store"
 )
 
@@ -45,7 +45,9 @@ const (
 	OverlapReplace
 )
 
-var overlaps = []string{"skip", "allow", "queue", "replace"}
+var overlaps = []string{
+	scheduler.OverlapSkip, scheduler.OverlapAllow, scheduler.OverlapQueue, scheduler.OverlapReplace,
+}
 
 // ScheduleOptions are what a schedule has besides its rule. The zero value: UTC, CatchUp Latest, OverlapSkip, queue "default".
 type ScheduleOptions struct {
@@ -69,12 +71,6 @@ type ScheduleOptions struct {
 	LimitMax    int
 }
 
-// schedule is a registered schedule, as its row.
-type schedule struct {
-	store.Schedule
-	written bool
-}
-
 const never = store.Never
 
 // Schedule registers a recurring rule under a name, before Run or while it runs. The schedule is a row that every process with this call
@@ -84,6 +80,19 @@ func (r *Runner) Schedule(name string, spec Spec, args Args, opts *ScheduleOptio
 	if r.life.Closed() {
 		return ErrClosed
 	}
+	e, err := newEntry(name, spec, args, opts)
+	if err != nil {
+		return err
+	}
+	if !r.scheduler.Add(e) {
+		return fmt.Errorf("jobs: schedule %q is registered already in this process", name)
+	}
+	kick(r.kickRegister)
+	return nil
+}
+
+// newEntry validates a schedule and reports all of its errors.
+func newEntry(name string, spec Spec, args Args, opts *ScheduleOptions) (*scheduler.Entry, error) {
 	var o ScheduleOptions
 	if opts != nil {
 		o = *opts
@@ -125,29 +134,19 @@ func (r *Runner) Schedule(name string, spec Spec, args Args, opts *ScheduleOptio
 		bad("%w", err)
 	}
 	if len(faults) > 0 {
-		return errors.Join(faults...)
+		return nil, errors.Join(faults...)
 	}
-	s := &schedule{Schedule: store.Schedule{
-		Name: name, Spec: spec.rule.Text, Zone: o.TimeZone, Kind: in.kind, Queue: in.opts.Queue, Args: in.args, CatchUp: "latest", Overlap: overlaps[o.Overlap],
+	s := &scheduler.Entry{Enabled: o.Enabled, Schedule: store.Schedule{
+		Name: name, Spec: spec.rule.Text, Zone: o.TimeZone, Kind: in.kind, Queue: in.opts.Queue, Args: in.args, CatchUp: scheduler.CatchUpLatest, Overlap: overlaps[o.Overlap],
 		LimitKey: o.LimitKey, LimitMax: int64(in.opts.LimitMax), Priority: int64(o.Priority), MaxAttempts: int64(o.MaxAttempts), CatchMax: int64(o.CatchUp.n), JitterUS: o.Jitter.Microseconds(), DeadlineUS: o.StartDeadline.Microseconds(),
 	}}
 	switch {
 	case o.CatchUp.skip:
-		s.CatchUp = "skip"
+		s.CatchUp = scheduler.CatchUpSkip
 	case o.CatchUp.n > 0:
-		s.CatchUp = "all"
+		s.CatchUp = scheduler.CatchUpAll
 	}
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if r.schedules[name] != nil {
-		return fmt.Errorf("jobs: schedule %q is registered already in this process", name)
-	}
-	r.schedules[name] = s
-	if o.Enabled != nil {
-		r.asks[name] = o.Enabled
-	}
-	kick(r.kickRegister)
-	return nil
+	return s, nil
 }
 
 // Unschedule removes a schedule and its jobs that wait; one that runs goes on, and what has finished stays listed. A process that still calls
@@ -157,121 +156,56 @@ func (r *Runner) Unschedule(ctx context.Context, name string) error {
 	if err := r.ensure(ctx); err != nil {
 		return err
 	}
-	found, err := r.store.DeleteSchedule(ctx, name)
-	if err != nil {
+	if err := r.scheduler.Remove(ctx, name); err != nil {
 		return fmt.Errorf("jobs: unschedule %q: %w", name, err)
 	}
+	r.schedulesChanged()
+	return nil
+}
+
+func (r *Runner) schedulesChanged() {
 	r.mu.Lock()
-	known := r.schedules[name] != nil
-	delete(r.schedules, name)
-	delete(r.asks, name)
 	r.snapshot.at = time.Time{}
 	r.mu.Unlock()
-	if !found && !known {
-		return fmt.Errorf("jobs: unschedule %q: %w", name, ErrNotFound)
+	r.wake(topicTick)
+}
+
+// RunNow enqueues a job of a schedule beside its slots, whether it is paused or not, and whatever Enabled says. ErrNotFound for a schedule that nobody registered.
+func (r *Runner) RunNow(ctx context.Context, schedule string) error {
+	if err := r.ensure(ctx); err != nil {
+		return err
 	}
+	if err := r.registered(ctx, schedule); err != nil {
+		return fmt.Errorf("jobs: run schedule %q now: %w", schedule, err)
+	}
+	if err := r.store.RunNow(ctx, schedule); err != nil {
+		return fmt.Errorf("jobs: run schedule %q now: %w", schedule, err)
+	}
+	r.wake(topicDue)
 	return nil
 }
 
-// enabled asks the schedule of a slot whether it is to run here.
-func (r *Runner) enabled(ctx context.Context, e *execution) error {
-	if e.schedule == "" || e.dueUS == 0 {
+// Pause stops a schedule's slots for the whole cluster, or lets them go on. Slots of the pause are not caught up. It lasts over restarts.
+func (r *Runner) Pause(ctx context.Context, schedule string, on bool) error {
+	if err := r.ensure(ctx); err != nil {
+		return err
+	}
+	err := r.registered(ctx, schedule)
+	if err == nil {
+		err = r.scheduler.Pause(ctx, schedule, on)
+	}
+	if err != nil {
+		return fmt.Errorf("jobs: pause schedule %q: %w", schedule, err)
+	}
+	r.wake(topicTick)
+	return nil
+}
+
+// registered writes the schedule's row if this process has not got round to it.
+func (r *Runner) registered(ctx context.Context, name string) error {
+	if !r.scheduler.Pending(name) {
 		return nil
 	}
-	r.mu.Lock()
-	ask := r.asks[e.schedule]
-	r.mu.Unlock()
-	if ask != nil && !ask(ctx) {
-		return errDisabled
-	}
-	return nil
-}
-
-// register writes the schedules that this process has not written yet.
-func (r *Runner) register(ctx context.Context) (time.Duration, error) {
-	r.mu.Lock()
-	var todo []*schedule
-	for _, s := range r.schedules {
-		if !s.written {
-			todo = append(todo, s)
-		}
-	}
-	r.mu.Unlock()
-	for _, s := range todo {
-		if err := r.writeSchedule(ctx, s); err != nil {
-			return 0, fmt.Errorf("schedule %q: %w", s.Name, err)
-		}
-		r.mu.Lock()
-		s.written = true
-		r.mu.Unlock()
-	}
-	if len(todo) > 0 {
-		r.wake(topicTick)
-	}
-	return time.Hour, nil
-}
-
-// rule returns what the texts of the row mean.
-func (s *schedule) rule() (Spec, *time.Location, CatchUp, error) {
-	rule, err := cron.Load(s.Spec)
-	spec := Spec{rule: rule}
-	if err != nil {
-		return spec, nil, CatchUp{}, err
-	}
-	loc, err := time.LoadLocation(s.Zone)
-	return spec, loc, CatchUp{skip: s.CatchUp == "skip", n: int(s.CatchMax)}, err
-}
-
-// nextAfter is the first slot after a time of the database's clock.
-func (s *schedule) nextAfter(us int64) (int64, error) {
-	spec, loc, _, err := s.rule()
-	if err != nil {
-		return 0, err
-	}
-	return slotUS(spec.Next(time.UnixMicro(us), loc)), nil
-}
-
-func slotUS(at time.Time) int64 {
-	if at.IsZero() {
-		return never
-	}
-	return at.UnixMicro()
-}
-
-// writeSchedule inserts or changes the row. A change compares the next due time: a scheduler may be at work on it.
-func (r *Runner) writeSchedule(ctx context.Context, s *schedule) error {
-	for ctx.Err() == nil {
-		old, now, err := r.store.Schedule(ctx, s.Name)
-		if errors.Is(err, ErrNotFound) {
-			if now, err = r.store.Now(ctx); err != nil {
-				return err
-			}
-			next, err := s.nextAfter(now)
-			if err != nil {
-				return err
-			}
-			if ok, err := r.store.InsertSchedule(ctx, &s.Schedule, next); err != nil || ok {
-				return err
-			}
-			continue
-		}
-		if err != nil {
-			return err
-		}
-		same := old
-		same.NextUS, same.Paused = s.NextUS, s.Paused
-		if same == s.Schedule {
-			return nil
-		}
-		next := old.NextUS
-		if (old.Spec != s.Spec || old.Zone != s.Zone) && old.NextUS > now { // what is due already stays due
-			if next, err = s.nextAfter(now); err != nil {
-				return err
-			}
-		}
-		if ok, err := r.store.UpdateSchedule(ctx, &s.Schedule, old.NextUS, next); err != nil || ok {
-			return err
-		}
-	}
-	return ctx.Err()
+	_, err := r.register(ctx)
+	return err
 }

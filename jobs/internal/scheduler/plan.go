@@ -1,14 +1,24 @@
-package jobs
+package scheduler
 
-import "time"
+import (
+	"time"
 
-const (
-	planWalk    = 2_000       // slots of a rule that are counted one by one: of a longer absence only the newest are looked at
-	planSkipped = 100         // the newest missed slots get rows that say so; older ones are only counted
-	skipGrace   = time.Minute // how late a slot of CatchUp Skip still runs: schedulers change in seconds
+	"github.com/nines-go/nines/jobs/internal/cron"
 )
 
-// plan is what one tick does about a due schedule.
+const (
+	planWalk    = 2_000       // missed slots that are counted one by one
+	planSkipped = 100         // missed slots that are recorded as skipped
+	skipGrace   = time.Minute // how late a slot of CatchUp Skip may run
+)
+
+// catchUp is the policy for missed slots; see jobs.CatchUp.
+type catchUp struct {
+	skip bool
+	n    int
+}
+
+// plan is the work of one tick for a due schedule.
 type plan struct {
 	run     []time.Time // slots to run, oldest first
 	skipped []time.Time // slots that are not run, to be recorded
@@ -17,10 +27,9 @@ type plan struct {
 	next    time.Time   // the new next due time; zero: never again
 }
 
-// planSlots goes from slot to slot, never from now: what is due depends on nothing but the last slot and the database's clock. It is
-// pure, so that any two schedulers that look at the same row mean the same slots. However long nobody scheduled, one tick is enough, and does
-// no more than a bounded amount of work.
-func planSlots(spec Spec, loc *time.Location, catchUp CatchUp, startDeadline time.Duration, next, now time.Time) plan {
+// planSlots computes each slot from the previous one, so that all schedulers derive the same slots
+// from a row. Its work is bounded, however long the downtime was.
+func planSlots(spec cron.Rule, loc *time.Location, catchUp catchUp, startDeadline time.Duration, next, now time.Time) plan {
 	keep := max(catchUp.n, 1)
 	var p plan
 	due := make([]time.Time, 0, 8)
@@ -50,9 +59,9 @@ func planSlots(spec Spec, loc *time.Location, catchUp CatchUp, startDeadline tim
 	return p
 }
 
-// newestSlots returns the slots after a time up to now: all of them, or the newest, n at least. It looks back from now over longer and longer
-// spans: which slots a rule has does not depend on where one begins to look.
-func newestSlots(spec Spec, loc *time.Location, after, now time.Time, n int) (due []time.Time) {
+// newestSlots returns at least the newest n slots between after and now, or all if there are fewer.
+// It searches backwards over growing spans.
+func newestSlots(spec cron.Rule, loc *time.Location, after, now time.Time, n int) (due []time.Time) {
 	for span := time.Hour; ; span *= 4 {
 		from := now.Add(-span)
 		if from.Before(after) || span > 100*365*24*time.Hour {

@@ -1,0 +1,219 @@
+// Package scheduler stores schedules and inserts a job for each of their due times, or slots.
+package scheduler
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/nines-go/nines/jobs/internal/cron"
+	"github.com/nines-go/nines/jobs/internal/store"
+)
+
+// The values of the columns catch_up and overlap.
+const (
+	CatchUpLatest = "latest"
+	CatchUpSkip   = "skip"
+	CatchUpAll    = "all"
+
+	OverlapSkip    = "skip"
+	OverlapAllow   = "allow"
+	OverlapQueue   = "queue"
+	OverlapReplace = "replace"
+)
+
+// Entry is a schedule as this process has defined it.
+type Entry struct {
+	store.Schedule
+	Enabled func(context.Context) bool // may be nil
+}
+
+// Scheduler is safe for concurrent use. Any number of them may share a database.
+type Scheduler struct {
+	store  *store.Store
+	log    *slog.Logger
+	poll   time.Duration
+	ticked func(inserted int, replaced []int64)
+
+	apart   atomic.Bool   // the last tick failed; see tickApart
+	writing chan struct{} // serializes this process's changes to schedules
+
+	mu      sync.Mutex
+	entries map[string]*Entry
+	pending map[string]*Entry // not written yet
+}
+
+// New returns a Scheduler. It calls ticked after each transaction of Tick, with the number of new
+// jobs and the running jobs that must be cancelled.
+func New(st *store.Store, log *slog.Logger, poll time.Duration, ticked func(int, []int64)) *Scheduler {
+	return &Scheduler{
+		store: st, log: log, poll: poll, ticked: ticked, writing: make(chan struct{}, 1),
+		entries: map[string]*Entry{}, pending: map[string]*Entry{},
+	}
+}
+
+func (s *Scheduler) serialized(ctx context.Context, fn func() error) error {
+	select {
+	case s.writing <- struct{}{}:
+		defer func() { <-s.writing }()
+		return fn()
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+func (s *Scheduler) lookup(name string) (e *Entry, pending bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.entries[name], s.pending[name] != nil
+}
+
+// settle records what the database has under a name; e is nil for nothing.
+func (s *Scheduler) settle(name string, e *Entry) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	delete(s.pending, name)
+	if s.entries[name] = e; e == nil {
+		delete(s.entries, name)
+	}
+}
+
+// Add registers e for the next Flush. It returns false if the name is registered already.
+func (s *Scheduler) Add(e *Entry) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.entries[e.Name] != nil {
+		return false
+	}
+	s.entries[e.Name], s.pending[e.Name] = e, e
+	return true
+}
+
+// Pending reports whether the schedule still has to be written.
+func (s *Scheduler) Pending(name string) bool {
+	_, pending := s.lookup(name)
+	return pending
+}
+
+// Enabled calls the schedule's Enabled function, if this process has one.
+func (s *Scheduler) Enabled(ctx context.Context, name string) bool {
+	e, _ := s.lookup(name)
+	return e == nil || e.Enabled == nil || e.Enabled(ctx)
+}
+
+// Flush writes the pending schedules and reports whether it wrote any.
+func (s *Scheduler) Flush(ctx context.Context) (wrote bool, err error) {
+	err = s.serialized(ctx, func() error {
+		s.mu.Lock()
+		pending := maps.Clone(s.pending)
+		s.mu.Unlock()
+		for name, e := range pending {
+			if err := s.write(ctx, &e.Schedule); err != nil {
+				return fmt.Errorf("schedule %q: %w", name, err)
+			}
+			s.settle(name, e)
+			wrote = true
+		}
+		return nil
+	})
+	return wrote, err
+}
+
+// Remove deletes a schedule, or returns store.ErrNotFound.
+func (s *Scheduler) Remove(ctx context.Context, name string) error {
+	return s.serialized(ctx, func() error {
+		found, err := s.store.DeleteSchedule(ctx, name)
+		if err != nil {
+			return err
+		}
+		if !found && !s.Pending(name) {
+			err = store.ErrNotFound
+		}
+		s.settle(name, nil)
+		return err
+	})
+}
+
+// Pause pauses or resumes a schedule. A resumed schedule continues with its next future slot.
+func (s *Scheduler) Pause(ctx context.Context, name string, on bool) error {
+	for ctx.Err() == nil {
+		c, now, err := s.store.Schedule(ctx, name)
+		if err != nil || on == c.Paused {
+			return err
+		}
+		next := c.NextUS
+		if !on {
+			if next, err = nextAfter(&c, now); err != nil {
+				return err
+			}
+		}
+		if ok, err := s.store.PauseSchedule(ctx, &c, on, next); err != nil || ok {
+			return err
+		}
+	}
+	return ctx.Err()
+}
+
+func ruleOf(c *store.Schedule) (cron.Rule, *time.Location, error) {
+	rule, ruleErr := cron.Load(c.Spec)
+	loc, err := time.LoadLocation(c.Zone)
+	return rule, loc, errors.Join(ruleErr, err)
+}
+
+func nextAfter(c *store.Schedule, us int64) (int64, error) {
+	rule, loc, err := ruleOf(c)
+	if err != nil {
+		return 0, err
+	}
+	return slotUS(rule.Next(time.UnixMicro(us), loc)), nil
+}
+
+func slotUS(at time.Time) int64 {
+	if at.IsZero() {
+		return store.Never
+	}
+	return at.UnixMicro()
+}
+
+// write inserts or updates the row. An update compares the next due time, which a tick may move.
+func (s *Scheduler) write(ctx context.Context, c *store.Schedule) error {
+	for ctx.Err() == nil {
+		old, now, err := s.store.Schedule(ctx, c.Name)
+		if errors.Is(err, store.ErrNotFound) {
+			if now, err = s.store.Now(ctx); err != nil {
+				return err
+			}
+			next, err := nextAfter(c, now)
+			if err != nil {
+				return err
+			}
+			if ok, err := s.store.InsertSchedule(ctx, c, next); err != nil || ok {
+				return err
+			}
+			continue
+		}
+		if err != nil {
+			return err
+		}
+		same := old
+		same.NextUS, same.Paused = c.NextUS, c.Paused
+		if same == *c {
+			return nil
+		}
+		next := old.NextUS
+		if (old.Spec != c.Spec || old.Zone != c.Zone) && old.NextUS > now { // a due slot stays due
+			if next, err = nextAfter(c, now); err != nil {
+				return err
+			}
+		}
+		if ok, err := s.store.UpdateSchedule(ctx, c, old.NextUS, next); err != nil || ok {
+			return err
+		}
+	}
+	return ctx.Err()
+}

@@ -1,0 +1,179 @@
+package scheduler
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"time"
+
+	"github.com/nines-go/nines/jobs/internal/store"
+)
+
+const (
+	tickBatch = 100 // schedules in one transaction
+	tickRows  = 500 // a transaction takes no further schedule after this many slots
+)
+
+var errTaken = errors.New("another scheduler was here first")
+
+// Tick inserts the due slots and returns how long to wait until the next call. After a failure,
+// timeout bounds the work for each schedule.
+func (s *Scheduler) Tick(ctx context.Context, timeout time.Duration) (time.Duration, error) {
+	due, now, err := s.store.NextSlot(ctx)
+	if err != nil {
+		return 0, err
+	}
+	if due == 0 {
+		return s.poll, nil
+	}
+	if due > now {
+		return min(time.Duration(min(due-now, s.poll.Microseconds()))*time.Microsecond, s.poll), nil
+	}
+	if s.apart.Load() {
+		return s.tickApart(ctx, timeout)
+	}
+	moved, err := s.tickThose(ctx, "", tickBatch)
+	if err != nil {
+		s.apart.Store(true)
+		return 0, err
+	}
+	if !moved { // others hold the rows, or a newer version must read them
+		return min(s.poll, 50*time.Millisecond), nil
+	}
+	return 0, nil
+}
+
+// tickApart uses one transaction per due schedule, so that a failing or slow schedule does not
+// block the others.
+func (s *Scheduler) tickApart(ctx context.Context, timeout time.Duration) (time.Duration, error) {
+	names, err := s.store.DueSchedules(ctx)
+	if err != nil {
+		return 0, err
+	}
+	var faults []error
+	for _, name := range names {
+		one, stop := context.WithTimeout(ctx, timeout)
+		if _, err := s.tickThose(one, name, 1); err != nil {
+			faults = append(faults, fmt.Errorf("schedule %q: %w", name, err))
+		}
+		stop()
+	}
+	if len(faults) == 0 {
+		s.apart.Store(false)
+	}
+	return 0, errors.Join(faults...)
+}
+
+// tickThose advances up to limit due schedules in one transaction and reports whether there were
+// any.
+func (s *Scheduler) tickThose(ctx context.Context, name string, limit int) (moved bool, err error) {
+	var inserted int
+	var replaced []int64
+	err = s.store.InTx(ctx, func(tx *store.Store) error {
+		inserted, replaced, moved = 0, nil, false
+		rows, now, err := tx.LockDueSchedules(ctx, name, limit)
+		if err != nil {
+			return err
+		}
+		written := 0
+		for i := 0; i < len(rows) && written < tickRows; i++ { // the rest stay due
+			n, rowsOf, cancelled, err := s.advance(ctx, tx, &rows[i], now)
+			written += rowsOf
+			switch {
+			case errors.Is(err, errRule):
+				continue
+			case err != nil:
+				return err
+			}
+			moved = true
+			inserted += n
+			replaced = append(replaced, cancelled...)
+		}
+		return nil
+	})
+	if errors.Is(err, errTaken) {
+		return true, nil
+	}
+	if err != nil {
+		return false, err
+	}
+	s.ticked(inserted, replaced)
+	return moved, nil
+}
+
+var errRule = errors.New("the row is not understood")
+
+// advance inserts the due slots of one schedule and moves its next due time by compare-and-set.
+// Together with the unique index on slots, that keeps concurrent schedulers from losing or
+// duplicating a slot.
+func (s *Scheduler) advance(ctx context.Context, tx *store.Store, c *store.Schedule, now int64) (inserted, written int, replaced []int64, err error) {
+	rule, loc, err := ruleOf(c)
+	if err != nil {
+		s.log.Error("jobs: a schedule's row is not understood by this process", "schedule", c.Name, "error", err)
+		return 0, 0, nil, errRule
+	}
+	policy := catchUp{skip: c.CatchUp == CatchUpSkip, n: int(c.CatchMax)}
+	p := planSlots(rule, loc, policy, time.Duration(c.DeadlineUS)*time.Microsecond, time.UnixMicro(c.NextUS), time.UnixMicro(now))
+	if missed := p.passed + len(p.skipped); missed > 0 {
+		s.log.Warn("jobs: slots were missed and do not run", "schedule", c.Name, "missed", missed, "unrecorded", p.passed, "andMore", p.more)
+	}
+	written = len(p.skipped) + len(p.run)
+	for _, at := range p.skipped {
+		if err := s.insertSlot(ctx, tx, c, at, "missed", false); err != nil {
+			return 0, 0, nil, err
+		}
+	}
+	held := false
+	if len(p.run) > 0 && c.Overlap != OverlapAllow {
+		live, err := tx.CountLive(ctx, c.Name)
+		if err != nil {
+			return 0, 0, nil, err
+		}
+		switch {
+		case live > 0 && c.Overlap == OverlapSkip:
+			for _, at := range p.run {
+				if err := s.insertSlot(ctx, tx, c, at, "the one before it has not finished", false); err != nil {
+					return 0, 0, nil, err
+				}
+			}
+			p.run = nil
+		case live > 0 && c.Overlap == OverlapReplace:
+			if replaced, err = tx.ReplaceLive(ctx, c.Name); err != nil {
+				return 0, 0, nil, err
+			}
+			held = true
+		default:
+			held = live > 0 || len(p.run) > 1
+		}
+	}
+	for _, at := range p.run {
+		if err := s.insertSlot(ctx, tx, c, at, "", held); err != nil {
+			return 0, 0, nil, err
+		}
+	}
+	last := c.NextUS
+	for _, at := range append(p.skipped, p.run...) {
+		last = max(last, at.UnixMicro())
+	}
+	ok, err := tx.AdvanceSchedule(ctx, c, slotUS(p.next), last)
+	if err == nil && !ok {
+		err = errTaken
+	}
+	return len(p.run), written, replaced, err
+}
+
+// insertSlot inserts one slot. skipped is the reason why it does not run, or "".
+func (s *Scheduler) insertSlot(ctx context.Context, tx *store.Store, c *store.Schedule, at time.Time, skipped string, held bool) error {
+	due := at.UnixMicro()
+	run := due
+	if c.JitterUS > 0 {
+		run += rand.Int64N(c.JitterUS)
+	}
+	deadline := int64(0)
+	if c.DeadlineUS > 0 {
+		deadline = due + c.DeadlineUS
+		run = min(run, deadline)
+	}
+	return tx.InsertSlot(ctx, c, store.Slot{DueUS: due, RunUS: run, DeadlineUS: deadline, Skipped: skipped, Held: held})
+}

@@ -35,7 +35,7 @@ func parseCron(expr string) (*cron, error) {
 	if strings.HasPrefix(expr, "@") {
 		full, ok := macros[strings.ToLower(expr)]
 		if !ok {
-			return nil, fmt.Errorf("macro %q is not known: use @hourly, @daily, @weekly, @monthly or @yearly", expr)
+			return nil, fmt.Errorf("macro %q is not known: use @hourly, @daily, @weekly, @monthly, @yearly or @every", expr)
 		}
 		expr = full
 	}
@@ -44,23 +44,13 @@ func parseCron(expr string) (*cron, error) {
 		return nil, fmt.Errorf("it has %d fields: use five, minute hour day-of-month month day-of-week", len(f))
 	}
 	c := &cron{domStar: star(f[2]), dowStar: star(f[4])}
-	for i, p := range []struct {
-		name     string
-		to       *uint64
-		min, max int
-		names    []string
-	}{
-		{"minute", &c.minute, 0, 59, nil},
-		{"hour", &c.hour, 0, 23, nil},
-		{"day of month", &c.dom, 1, 31, nil},
-		{"month", &c.month, 1, 12, monthNames},
-		{"day of week", &c.dow, 0, 7, dayNames},
-	} {
-		set, err := parseField(f[i], p.min, p.max, p.names)
+	for i, to := range []*uint64{&c.minute, &c.hour, &c.dom, &c.month, &c.dow} {
+		p := fields[i]
+		set, err := parseField(f[i], p.low, p.high, p.names)
 		if err != nil {
 			return nil, fmt.Errorf("%s %q: %w", p.name, f[i], err)
 		}
-		*p.to = set
+		*to = set
 	}
 	if c.dow&(1<<7) != 0 {
 		c.dow = c.dow&^(1<<7) | 1

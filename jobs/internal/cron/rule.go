@@ -19,14 +19,22 @@ const maxExpr = 180 // the column's width on MySQL, less the prefix
 
 // Parse returns the rule for a cron expression.
 func Parse(expr string) (Rule, error) {
-	c, err := parseCron(expr)
-	if err == nil && len(expr) > maxExpr {
-		err = fmt.Errorf("it has %d bytes: use at most %d", len(expr), maxExpr)
+	words := strings.Fields(expr)
+	if len(words) > 0 && strings.EqualFold(words[0], "@every") {
+		return parseEvery(strings.Join(words[1:], " "))
+	}
+	text := normalize(words)
+	c, err := parseCron(text)
+	if len(text) > maxExpr { // normalize may have added a few bytes
+		text = strings.Join(strings.Fields(expr), " ")
+	}
+	if err == nil && len(text) > maxExpr {
+		err = fmt.Errorf("it has %d bytes: use at most %d", len(text), maxExpr)
 	}
 	if err != nil {
 		return Rule{}, fmt.Errorf("cron expression %q: %w", expr, err)
 	}
-	return Rule{Text: "cron " + strings.Join(strings.Fields(expr), " "), cron: c}, nil
+	return Rule{Text: "cron " + text, cron: c}, nil
 }
 
 // Every returns the rule that is due at the multiples of d since 1970.

@@ -29,6 +29,8 @@ func (r *Runner) Actions() iter.Seq2[string, func(ctx context.Context, arg strin
 		{"remove schedule", r.Unschedule},
 		{"retry job", job(r.Retry)},
 		{"cancel job", job(r.Cancel)},
+		{"pause queue", func(ctx context.Context, arg string) error { return r.PauseQueue(ctx, arg, true) }},
+		{"resume queue", func(ctx context.Context, arg string) error { return r.PauseQueue(ctx, arg, false) }},
 	}
 	return func(yield func(string, func(context.Context, string) error) bool) {
 		for _, a := range all {

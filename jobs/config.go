@@ -67,6 +67,10 @@ type Config struct {
 	Keep time.Duration
 	// Logger receives failed jobs, rescues and faults of the database; nil is slog.Default().
 	Logger *slog.Logger
+	// EnqueueMiddleware wraps each call that enqueues jobs. The first one is the outermost.
+	EnqueueMiddleware []EnqueueMiddleware
+	// WorkerMiddleware wraps each attempt at a job. The first one is the outermost.
+	WorkerMiddleware []WorkerMiddleware
 }
 
 const (
@@ -114,7 +118,7 @@ func (c *Config) validate() (dialect.Dialect, error) {
 	default:
 		var err error
 		if d, err = dialect.Of(c.DB.DriverName()); err != nil {
-			bad("DB", fmt.Sprintf("of driver %q", c.DB.DriverName()), "use a database opened with driver postgres, pgx, sqlite, sqlite3 or mysql")
+			bad("DB", fmt.Sprintf("of driver %q", c.DB.DriverName()), "use a database opened with driver postgres, pgx, sqlite, sqlite3 or mysql, or pass the *sql.DB through nines.WrapDB")
 		}
 	}
 	if c.Leader != nil && isNil(c.Leader) {
@@ -140,6 +144,16 @@ func (c *Config) validate() (dialect.Dialect, error) {
 		}
 		if limit < 1 || limit > maxCount {
 			bad("ClusterLimits", fmt.Sprintf("%d for %q", limit, name), fmt.Sprintf("use 1 to %d, or leave it out", maxCount))
+		}
+	}
+	for i, m := range c.EnqueueMiddleware {
+		if m == nil {
+			bad(fmt.Sprintf("EnqueueMiddleware[%d]", i), "nil", "remove it")
+		}
+	}
+	for i, m := range c.WorkerMiddleware {
+		if m == nil {
+			bad(fmt.Sprintf("WorkerMiddleware[%d]", i), "nil", "remove it")
 		}
 	}
 	if c.Poll != 0 && c.Poll < minPoll {

@@ -47,7 +47,7 @@ func (e *execution) work(ctx context.Context) error {
 	if err := e.r.enabled(ctx, e); err != nil {
 		return err
 	}
-	return e.w.run(ctx, e)
+	return e.aroundWorker(ctx)
 }
 
 // judge sets the result from the worker's error and the cause of its context. It keeps only the

@@ -23,6 +23,8 @@ type Filter struct {
 	Before int64
 	// Limit ends the list; 0 is none.
 	Limit int
+	// OrderKey is as in EnqueueOptions.
+	OrderKey string
 }
 
 // Info is what is known of a job.
@@ -48,6 +50,8 @@ type Info struct {
 	OrderKey string
 	// After lists the dependencies until all of them have succeeded.
 	After []int64
+	// Metadata has the entries of EnqueueOptions.Metadata.
+	Metadata map[string]string
 	// Args is the input, as JSON.
 	Args string
 	// Progress is in percent, with the worker's Note.
@@ -78,7 +82,8 @@ func infoOf(j store.Job) Info {
 	return Info{
 		ID: j.ID, Kind: j.Kind, Queue: j.Queue, Priority: j.Priority, State: j.Outcome,
 		Attempt: j.Attempt, MaxAttempts: j.MaxAttempts, Node: j.Node, Schedule: j.Schedule,
-		UniqueKey: j.UniqueKey, LimitKey: j.LimitKey, Args: j.Args, Progress: j.Progress, Note: j.Note,
+		UniqueKey: store.PlainKey(j.UniqueKey), LimitKey: store.PlainKey(j.LimitKey),
+		Metadata: decodeMetadata(j.Metadata), Args: j.Args, Progress: j.Progress, Note: j.Note,
 		Error: j.Error, Output: j.Output, Position: j.Position, Errors: parseHistory(j.Errors),
 		OrderKey: j.OrderKey, After: store.ParseIDs(j.After),
 		Slot: instant(j.DueUS), Created: instant(j.CreatedUS), RunAt: instant(j.RunUS),

@@ -10,6 +10,9 @@ import (
 // back, because the schedule's next due time is past them.
 func (r *Runner) pruneOnce(ctx context.Context) (time.Duration, error) {
 	more, err := r.store.Prune(ctx, r.cfg.Keep)
+	if err == nil && !more {
+		more, err = r.store.PrunePeriods(ctx, r.cfg.Keep)
+	}
 	if more {
 		return 20 * time.Millisecond, err
 	}

@@ -85,9 +85,34 @@ func (r *Runner) Schedule(name string, spec Spec, args Args, opts *ScheduleOptio
 		return err
 	}
 	if !r.scheduler.Add(e) {
-		return fmt.Errorf("jobs: schedule %q is registered already in this process", name)
+		ctx, cancel := context.WithTimeout(context.Background(), r.times.answer)
+		defer cancel()
+		if err := r.scheduler.Refresh(ctx, name); err != nil {
+			return fmt.Errorf("jobs: schedule %q: %w", name, err)
+		}
+		if !r.scheduler.Add(e) {
+			return fmt.Errorf("jobs: schedule %q is registered already in this process: use SetSchedule to change it", name)
+		}
 	}
 	kick(r.kickRegister)
+	return nil
+}
+
+// SetSchedule creates or replaces a schedule for the whole cluster, and returns when it is stored. It
+// does not need Run. A paused schedule stays paused, and a slot that is already due still runs. A
+// process that registers the same name with Schedule overwrites the change when it next starts.
+func (r *Runner) SetSchedule(ctx context.Context, name string, spec Spec, args Args, opts *ScheduleOptions) error {
+	if err := r.ensure(ctx); err != nil {
+		return err
+	}
+	e, err := newEntry(name, spec, args, opts)
+	if err != nil {
+		return err
+	}
+	if err := r.scheduler.Set(ctx, e); err != nil {
+		return fmt.Errorf("jobs: set schedule %q: %w", name, err)
+	}
+	r.schedulesChanged()
 	return nil
 }
 
@@ -156,7 +181,11 @@ func (r *Runner) Unschedule(ctx context.Context, name string) error {
 	if err := r.ensure(ctx); err != nil {
 		return err
 	}
-	if err := r.scheduler.Remove(ctx, name); err != nil {
+	err := ErrNotFound
+	if validName(name) == nil {
+		err = r.scheduler.Remove(ctx, name)
+	}
+	if err != nil {
 		return fmt.Errorf("jobs: unschedule %q: %w", name, err)
 	}
 	r.schedulesChanged()
@@ -203,6 +232,9 @@ func (r *Runner) Pause(ctx context.Context, schedule string, on bool) error {
 
 // registered writes the schedule's row if this process has not got round to it.
 func (r *Runner) registered(ctx context.Context, name string) error {
+	if validName(name) != nil { // MySQL would ignore trailing spaces
+		return ErrNotFound
+	}
 	if !r.scheduler.Pending(name) {
 		return nil
 	}

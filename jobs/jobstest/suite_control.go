@@ -239,7 +239,7 @@ func badInput(t *testing.T, f *fixture) {
 	require.ErrorContains(t, jobs.AddWorker(s.Runner, func(context.Context, *jobs.Job[odd]) error { return nil }, nil), `kind "no good"`)
 	require.Error(t, jobs.AddWorker[other](s.Runner, nil, nil))
 	for name, do := range s.Runner.Actions() {
-		require.Error(t, do(t.Context(), "nobody"), name)
+		require.Error(t, do(t.Context(), "no such name"), name)
 	}
 	require.Empty(t, s.Jobs(jobs.Filter{}))
 

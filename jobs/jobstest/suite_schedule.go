@@ -254,3 +254,39 @@ func slotsAreUnique(t *testing.T, f *fixture) {
 	require.Equal(t, schedules*slots, n)
 	require.Len(t, seen, schedules*slots)
 }
+
+func scheduleUpdates(t *testing.T, f *fixture) {
+	ctx, a, b := t.Context(), f.sim(nil, nil), f.sim(nil, nil)
+	f.schedule(a, "s", jobs.Daily("03:00"), nil)
+	a.Tick()
+	require.ErrorContains(t, a.Runner.Schedule("s", jobs.Daily("04:00"), task{}, nil), "registered already")
+	require.NoError(t, b.Runner.Unschedule(ctx, "s"))
+	f.schedule(a, "s", jobs.Daily("11:00"), nil)
+	require.Len(t, a.Advance(45*time.Minute), 1)
+
+	b.Clock.Set(a.Clock.Now())
+	spec := jobs.Cron("@every 20m")
+	require.NoError(t, b.Runner.SetSchedule(ctx, "s", spec, task{N: 2}, nil))
+	require.Error(t, b.Runner.SetSchedule(ctx, "s", jobs.Cron("often"), task{}, nil))
+	ran := a.Advance(30 * time.Minute)
+	require.Equal(t, []string{"11:00", "11:20", "11:40"}, f.slots(a, "s", "succeeded"))
+	require.Equal(t, ran[0].Slot, spec.Next(b.Clock.Now(), nil))
+	require.Contains(t, ran[0].Args, `"N":2`)
+
+	require.NoError(t, b.Runner.Pause(ctx, "s", true))
+	require.NoError(t, a.Runner.SetSchedule(ctx, "s", jobs.Every(time.Minute), task{}, nil))
+	require.Empty(t, a.Advance(time.Hour), "it stays paused")
+	require.ErrorIs(t, b.Runner.Unschedule(ctx, "s "), jobs.ErrNotFound)
+	require.NoError(t, b.Runner.Unschedule(ctx, "s"))
+	require.ErrorIs(t, a.Runner.Unschedule(ctx, "s"), jobs.ErrNotFound)
+}
+
+func jitterLeavesTimeToStart(t *testing.T, f *fixture) {
+	s := f.sim(nil, nil)
+	opts := &jobs.ScheduleOptions{Jitter: 24 * time.Hour, StartDeadline: 10 * time.Minute}
+	f.schedule(s, "s", jobs.Daily("11:00"), opts)
+	s.Advance(30 * time.Minute)
+	s.Clock.Add(9 * time.Minute)
+	s.Tick()
+	require.Equal(t, []string{"11:00"}, f.slots(s, "s", "succeeded"))
+}

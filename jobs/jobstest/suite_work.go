@@ -2,6 +2,7 @@ package jobstest
 
 import (
 	"context"
+	"crypto/rand"
 	"database/sql"
 	"errors"
 	"strings"
@@ -270,7 +271,7 @@ func enqueueMany(t *testing.T, f *fixture) {
 
 func completeTx(t *testing.T, f *fixture) {
 	db := f.handle()
-	_, err := db.ExecContext(t.Context(), `CREATE TABLE effects (job bigint NOT NULL)`)
+	_, err := db.ExecContext(t.Context(), `CREATE TABLE effects (id varchar(32) PRIMARY KEY)`)
 	require.NoError(t, err)
 	s := New(t, f.handle(), start, nil)
 	require.NoError(t, jobs.AddWorker(s.Runner, func(ctx context.Context, job *jobs.Job[task]) error {
@@ -280,7 +281,7 @@ func completeTx(t *testing.T, f *fixture) {
 		require.NoError(t, conn.Close())
 		tx := begin(t, db)
 		defer tx.Rollback()
-		if _, err := tx.ExecContext(ctx, `INSERT INTO effects VALUES (1)`); err != nil {
+		if _, err := tx.ExecContext(ctx, `INSERT INTO effects VALUES ('`+rand.Text()+`')`); err != nil {
 			return err
 		}
 		require.NoError(t, job.SetOutput([]int{1, 2}))

@@ -94,6 +94,32 @@ func (s *Scheduler) Add(e *Entry) bool {
 	return true
 }
 
+// Refresh drops the registration of a schedule that another process has removed.
+func (s *Scheduler) Refresh(ctx context.Context, name string) error {
+	return s.serialized(ctx, func() error {
+		if e, pending := s.lookup(name); e == nil || pending {
+			return nil
+		}
+		_, _, err := s.store.Schedule(ctx, name)
+		if errors.Is(err, store.ErrNotFound) {
+			s.settle(name, nil)
+			return nil
+		}
+		return err
+	})
+}
+
+// Set writes e at once and replaces any registration of its name.
+func (s *Scheduler) Set(ctx context.Context, e *Entry) error {
+	return s.serialized(ctx, func() error {
+		err := s.write(ctx, &e.Schedule)
+		if err == nil {
+			s.settle(e.Name, e)
+		}
+		return err
+	})
+}
+
 // Pending reports whether the schedule still has to be written.
 func (s *Scheduler) Pending(name string) bool {
 	_, pending := s.lookup(name)
@@ -201,6 +227,7 @@ func (s *Scheduler) write(ctx context.Context, c *store.Schedule) error {
 			return err
 		}
 		same := old
+		same.LimitKey = store.PlainKey(old.LimitKey)
 		same.NextUS, same.Paused = c.NextUS, c.Paused
 		if same == *c {
 			return nil

@@ -166,14 +166,14 @@ func (s *Scheduler) advance(ctx context.Context, tx *store.Store, c *store.Sched
 // insertSlot inserts one slot. skipped is the reason why it does not run, or "".
 func (s *Scheduler) insertSlot(ctx context.Context, tx *store.Store, c *store.Schedule, at time.Time, skipped string, held bool) error {
 	due := at.UnixMicro()
-	run := due
-	if c.JitterUS > 0 {
-		run += rand.Int64N(c.JitterUS)
-	}
-	deadline := int64(0)
+	run, jitter, deadline := due, c.JitterUS, int64(0)
 	if c.DeadlineUS > 0 {
 		deadline = due + c.DeadlineUS
-		run = min(run, deadline)
+		timeToStart := min(c.DeadlineUS/2, time.Minute.Microseconds())
+		jitter = min(jitter, c.DeadlineUS-timeToStart)
+	}
+	if jitter > 0 {
+		run += rand.Int64N(jitter)
 	}
 	return tx.InsertSlot(ctx, c, store.Slot{DueUS: due, RunUS: run, DeadlineUS: deadline, Skipped: skipped, Held: held})
 }

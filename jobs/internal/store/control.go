@@ -1,6 +1,10 @@
 package store
 
-import "context"
+import (
+	"context"
+
+	"github.com/nines-go/nines/internal/dialect"
+)
 
 // CancelWaiting cancels a job that is not running or finished, and reports whether it did.
 func (s *Store) CancelWaiting(ctx context.Context, id int64) (bool, error) {
@@ -23,18 +27,23 @@ func (s *Store) StateOf(ctx context.Context, id int64) (state State, cancel bool
 // Retry makes a scheduled or finished job due, unless another live job has its unique key. Earlier
 // attempts no longer count, but they keep their numbers, which fence off their workers.
 func (s *Store) Retry(ctx context.Context, id int64) (ok bool, err error) {
-	// MySQL can read the table that it updates only as a derived table.
-	rivals := s.ifMySQL(
-		`(SELECT kind, live_key, id FROM nines_jobs WHERE live_key IS NOT NULL) o WHERE o.live_key`,
-		`nines_jobs o WHERE o.state<{done} AND o.unique_key`) +
-		`=nines_jobs.unique_key AND o.kind=nines_jobs.kind AND o.id<>nines_jobs.id`
-	err = s.Once(ctx, func(s *Store) error {
-		n, err := s.exec(ctx, `UPDATE nines_jobs SET `+retried+` WHERE id=? AND state IN ({scheduled},{done})
-			AND (unique_key IS NULL OR state={scheduled} OR NOT EXISTS (SELECT 1 FROM `+rivals+`))`, id)
-		ok = n > 0
-		return err
-	})
+	err = s.Once(ctx, func(s *Store) (err error) { ok, err = s.retry(ctx, id); return err })
+	if s.duplicateKey(err) { // the other job was not committed when the statement began
+		return false, nil
+	}
 	return ok, err
+}
+
+func (s *Store) retry(ctx context.Context, id int64) (bool, error) {
+	// MySQL leaves the check to the index, because there a violation does not abort the transaction.
+	n, err := s.exec(ctx, `UPDATE nines_jobs SET `+retried+` WHERE id=? AND state IN ({scheduled},{done})`+
+		s.ifMySQL(``, ` AND (unique_key IS NULL OR state={scheduled} OR NOT EXISTS (SELECT 1
+			FROM nines_jobs o WHERE o.state<{done} AND o.unique_key=nines_jobs.unique_key
+			AND o.kind=nines_jobs.kind))`), id)
+	if s.d == dialect.MySQL && s.duplicateKey(err) {
+		return false, nil
+	}
+	return n > 0, err
 }
 
 // retried is the SET clause of a retry. MySQL assigns from left to right, so each column is read

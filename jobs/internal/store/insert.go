@@ -6,6 +6,7 @@ import (
 	"errors"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/nines-go/nines/internal/dialect"
 )
@@ -18,6 +19,9 @@ type NewJob struct {
 	RunUS    int64 // 0 is now
 	OrderKey string
 	After    []int64
+	Metadata string
+
+	UniquePeriod time.Duration
 }
 
 const (
@@ -47,14 +51,18 @@ func (r *row) tuple() string { return `(` + strings.Join(r.values, ", ") + `, ?,
 
 // options returns the columns of j other than kind and args. It names a column of the latest
 // migration only if j needs it, because EnqueueTx may run before that migration.
-func (j *NewJob) options() (r row) {
+func (s *Store) options(j *NewJob) (r row) {
 	r.add(blankColumns+`, outcome, deadline_us, error, done_us`, blankValues+`, 'pending', 0, '', 0`)
 	r.add(`queue, priority, max_attempts, unique_key, limit_key, limit_max`, marks(6),
-		j.Queue, j.Priority, j.MaxAttempts, orNull(j.UniqueKey), orNull(j.LimitKey), j.LimitMax)
+		j.Queue, j.Priority, j.MaxAttempts,
+		orNull(s.storedKey(j.UniqueKey)), orNull(s.storedKey(j.LimitKey)), j.LimitMax)
 	if j.RunUS == 0 {
 		r.add(`run_us`, `{now}`)
 	} else {
 		r.add(`run_us`, `?`, j.RunUS)
+	}
+	if j.Metadata != "" {
+		r.add(`metadata`, `?`, j.Metadata)
 	}
 	if j.OrderKey != "" {
 		r.add(`order_key, order_turn`, `?, {in_line}`, j.OrderKey)
@@ -76,22 +84,43 @@ func (j *NewJob) options() (r row) {
 	return r
 }
 
-const mysqlDuplicateKey = 1062
-
-// Insert inserts a job and returns its ID, or ErrDuplicate and the ID of the live job that has its
-// unique key. Call it within Once or a transaction.
+// Insert inserts a job and returns its ID, or ErrDuplicate and the ID of the job that has its unique
+// key.
 func (s *Store) Insert(ctx context.Context, j NewJob) (id int64, err error) {
+	insert, within := (*Store).insertOne, s.Once
+	if j.UniquePeriod > 0 {
+		insert, within = (*Store).insertOncePerPeriod, s.InTx
+	}
+	if _, ok := s.on.(callerTx); ok {
+		return insert(s, ctx, j)
+	}
+	for {
+		err = within(ctx, func(s *Store) (err error) { id, err = insert(s, ctx, j); return err })
+		if !s.deadlock(err) {
+			return id, err
+		}
+	}
+}
+
+func (s *Store) insertOne(ctx context.Context, j NewJob) (id int64, err error) {
 	if err := s.checkDependencies(ctx, j.After); err != nil {
 		return 0, err
 	}
-	r := j.options()
+	key := s.storedKey(j.UniqueKey)
+	if key != j.UniqueKey { // the first release stores the key as it is
+		query := s.selectLive() + ` AND CHAR_LENGTH(unique_key)=CHAR_LENGTH(?)`
+		if id, err := s.rival(ctx, query, j.Kind, j.UniqueKey, j.UniqueKey); err != nil {
+			return id, err
+		}
+	}
+	r := s.options(&j)
 	query, args := r.insert()+`VALUES `+r.tuple(), append(r.args, j.Kind, j.Args)
-	for range 3 {
+	for range 100 {
 		if s.d == dialect.MySQL {
 			var res sql.Result
 			if res, err = s.on.ExecContext(ctx, s.Expand(query), args...); err == nil {
 				id, err = res.LastInsertId()
-			} else if j.UniqueKey != "" && s.d.HasCode(err, mysqlDuplicateKey) {
+			} else if j.UniqueKey != "" && s.duplicateKey(err) {
 				err = sql.ErrNoRows
 			}
 		} else {
@@ -101,13 +130,8 @@ func (s *Store) Insert(ctx context.Context, j NewJob) (id int64, err error) {
 		if !errors.Is(err, sql.ErrNoRows) {
 			return id, err
 		}
-		err = s.one(ctx, `SELECT COALESCE(max(id),0) FROM nines_jobs
-			WHERE kind=? AND unique_key=? AND state<{done}`, []any{j.Kind, j.UniqueKey}, &id)
-		if err != nil {
-			return 0, err
-		}
-		if id != 0 {
-			return id, ErrDuplicate
+		if id, err := s.rival(ctx, s.current(s.selectLive()), j.Kind, key); err != nil {
+			return id, err
 		}
 		// The other job finished between the two statements.
 	}
@@ -124,7 +148,7 @@ func (s *Store) InsertMany(ctx context.Context, jobs []NewJob) error {
 		insert, size = s.insertArrays, 5000
 	}
 	for chunk := range slices.Chunk(jobs, size) {
-		if err := insert(ctx, chunk[0].options(), chunk); err != nil {
+		if err := insert(ctx, s.options(&chunk[0]), chunk); err != nil {
 			return err
 		}
 	}

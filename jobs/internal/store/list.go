@@ -4,6 +4,8 @@ import (
 	"context"
 	"fmt"
 	"strings"
+
+	"github.com/nines-go/nines/internal/dialect"
 )
 
 // Job is a row of nines_jobs as users see it.
@@ -11,7 +13,7 @@ type Job struct {
 	ID int64
 
 	Kind, Queue, Outcome, Node, Schedule, UniqueKey, LimitKey string
-	Args, Note, Error, Output, OrderKey, After                string
+	Args, Note, Error, Output, OrderKey, After, Metadata      string
 	Priority, Attempt, MaxAttempts, Progress                  int
 	DueUS, CreatedUS, RunUS, StartedUS, DoneUS                int64
 
@@ -24,12 +26,13 @@ type Job struct {
 const jobColumns = `id, kind, queue, priority, outcome, cancel, state, attempt-uncounted, max_attempts,
 	node, COALESCE(schedule,''), COALESCE(due_us,0), COALESCE(unique_key,''), COALESCE(limit_key,''),
 	args, ` + shownProgress + `, error, output, created_us, run_us, started_us, done_us,
-	COALESCE(order_key,''), COALESCE(after_ids,'')`
+	COALESCE(order_key,''), COALESCE(after_ids,''), COALESCE(metadata,'')`
 
 func (j *Job) fields() []any {
 	return []any{&j.ID, &j.Kind, &j.Queue, &j.Priority, &j.Outcome, &j.Cancel, &j.State, &j.Attempt,
 		&j.MaxAttempts, &j.Node, &j.Schedule, &j.DueUS, &j.UniqueKey, &j.LimitKey, &j.Args, &j.Progress,
-		&j.Note, &j.Error, &j.Output, &j.CreatedUS, &j.RunUS, &j.StartedUS, &j.DoneUS, &j.OrderKey, &j.After}
+		&j.Note, &j.Error, &j.Output, &j.CreatedUS, &j.RunUS, &j.StartedUS, &j.DoneUS, &j.OrderKey, &j.After,
+		&j.Metadata}
 }
 
 // Get returns a job, or ErrNotFound.
@@ -47,11 +50,12 @@ type Filter struct {
 	States                      []string
 	Before                      int64
 	Limit                       int
+	OrderKey                    string
 }
 
 // List returns one page of jobs, newest first. f.Before and f.Limit must be set.
 func (s *Store) List(ctx context.Context, f Filter) ([]Job, error) {
-	where, args, err := f.where()
+	where, args, err := s.where(f)
 	if err != nil {
 		return nil, err
 	}
@@ -59,16 +63,25 @@ func (s *Store) List(ctx context.Context, f Filter) ([]Job, error) {
 		` ORDER BY id DESC LIMIT `+number(f.Limit), append([]any{f.Before}, args...)...)
 }
 
-func (f Filter) where() (string, []any, error) {
+func (s *Store) where(f Filter) (string, []any, error) {
 	var b strings.Builder
 	var args []any
 	for _, c := range []struct{ column, value string }{
 		{"kind", f.Kind}, {"queue", f.Queue}, {"schedule", f.Schedule}, {"node", f.Node}, {"unique_key", f.UniqueKey}, {"limit_key", f.LimitKey},
 	} {
-		if c.value != "" {
+		switch {
+		case c.value == "":
+		case s.d == dialect.MySQL: // see storedKey; the first release stores keys as they are
+			fmt.Fprintf(&b, ` AND %[1]s IN (?,?) AND CHAR_LENGTH(REPLACE(%[1]s, _utf8mb4 X'00', ''))=CHAR_LENGTH(?)`, c.column)
+			args = append(args, c.value, s.storedKey(c.value), c.value)
+		default:
 			b.WriteString(` AND ` + c.column + `=?`)
 			args = append(args, c.value)
 		}
+	}
+	if f.OrderKey != "" {
+		b.WriteString(` AND order_key=?`)
+		args = append(args, f.OrderKey)
 	}
 	if f.IDs != nil {
 		if len(f.IDs) == 0 {

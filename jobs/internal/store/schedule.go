@@ -22,9 +22,9 @@ func (c *Schedule) fields(now *int64) []any {
 		&c.NextUS, &c.Paused, now}
 }
 
-func (c *Schedule) values(more ...any) []any {
-	return append([]any{c.Spec, c.Zone, c.Kind, c.Queue, c.Args, c.CatchUp, c.Overlap, orNull(c.LimitKey),
-		c.LimitMax, c.Priority, c.MaxAttempts, c.CatchMax, c.JitterUS, c.DeadlineUS}, more...)
+func (s *Store) scheduleValues(c *Schedule, more ...any) []any {
+	return append([]any{c.Spec, c.Zone, c.Kind, c.Queue, c.Args, c.CatchUp, c.Overlap,
+		orNull(s.storedKey(c.LimitKey)), c.LimitMax, c.Priority, c.MaxAttempts, c.CatchMax, c.JitterUS, c.DeadlineUS}, more...)
 }
 
 // Schedule returns a schedule and the current time, or ErrNotFound.
@@ -39,7 +39,7 @@ func (s *Store) InsertSchedule(ctx context.Context, c *Schedule, next int64) (bo
 		overlap, limit_key, limit_max, priority, max_attempts, catch_max, jitter_us, deadline_us,
 		next_us, name, paused, last_us) VALUES (`+marks(16)+`,0,0) `+
 		s.ifMySQL(`ON DUPLICATE KEY UPDATE name=VALUES(name)`, `ON CONFLICT (name) DO NOTHING`),
-		c.values(next, c.Name)...)
+		s.scheduleValues(c, next, c.Name)...)
 	return n == 1, err
 }
 
@@ -47,7 +47,7 @@ func (s *Store) InsertSchedule(ctx context.Context, c *Schedule, next int64) (bo
 func (s *Store) UpdateSchedule(ctx context.Context, c *Schedule, oldNext, next int64) (bool, error) {
 	n, err := s.exec(ctx, `UPDATE nines_job_schedules SET spec=?, zone=?, kind=?, queue=?, args=?,
 		catch_up=?, overlap=?, limit_key=?, limit_max=?, priority=?, max_attempts=?, catch_max=?,
-		jitter_us=?, deadline_us=?, next_us=? WHERE name=? AND next_us=?`, c.values(next, c.Name, oldNext)...)
+		jitter_us=?, deadline_us=?, next_us=? WHERE name=? AND next_us=?`, s.scheduleValues(c, next, c.Name, oldNext)...)
 	return n == 1, err
 }
 

@@ -45,6 +45,11 @@ type CallerTx interface {
 // routed is the master of a dbrouter.
 type routed interface{ Generation() uint64 }
 
+// RowScanner replaces QueryRowContext for a CallerTx that does not come from database/sql.
+type RowScanner interface {
+	ScanRow(ctx context.Context, query string, args []any, dest ...any) error
+}
+
 type clock interface{ NowUS() int64 }
 
 // Store runs statements on a database. InTx and With give a Store that is bound to a transaction.
@@ -145,6 +150,9 @@ func (s *Store) each(ctx context.Context, query string, args []any, scan func(*s
 // one scans the only row of a query into dest, or returns sql.ErrNoRows.
 func (s *Store) one(ctx context.Context, query string, args []any, dest ...any) error {
 	if tx, ok := s.on.(callerTx); ok {
+		if native, ok := tx.CallerTx.(RowScanner); ok {
+			return native.ScanRow(ctx, s.Expand(query), args, dest...)
+		}
 		return tx.QueryRowContext(ctx, s.Expand(query), args...).Scan(dest...)
 	}
 	missing := sql.ErrNoRows

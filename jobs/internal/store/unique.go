@@ -1,0 +1,102 @@
+package store
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"database/sql"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/nines-go/nines/internal/dialect"
+)
+
+// storedKey returns the form in which a unique key or a limit key is stored. MySQL ignores trailing
+// spaces in comparisons, so there they are followed by a NUL, which no valid key contains.
+func (s *Store) storedKey(key string) string {
+	if s.d == dialect.MySQL && strings.HasSuffix(key, " ") {
+		return key + "\x00"
+	}
+	return key
+}
+
+// KeyOf returns the LimitKey of a job that was enqueued with the given kind and key.
+func (s *Store) KeyOf(kind, key string) LimitKey { return LimitKey{kind, s.storedKey(key)} }
+
+// PlainKey reverses storedKey.
+func PlainKey(stored string) string { return strings.TrimSuffix(stored, "\x00") }
+
+func (s *Store) duplicateKey(err error) bool {
+	var coded interface{ SQLState() string }
+	return dialect.MySQL.HasCode(err, 1062) || errors.As(err, &coded) && coded.SQLState() == "23505"
+}
+
+// deadlock reports whether MySQL rolled the transaction back to resolve a deadlock. Inserts that
+// race for one unique key can cause that.
+func (s *Store) deadlock(err error) bool { return s.d == dialect.MySQL && s.d.HasCode(err, 1213) }
+
+// rival returns the ID that a query selects with ErrDuplicate, or 0 and nil if it selects none.
+func (s *Store) rival(ctx context.Context, query string, args ...any) (id int64, err error) {
+	if err = s.one(ctx, query, args, &id); errors.Is(err, sql.ErrNoRows) {
+		return 0, nil
+	}
+	return id, cmp.Or(err, ErrDuplicate)
+}
+
+// current makes a query on MySQL see rows that are newer than the transaction's snapshot.
+func (s *Store) current(query string) string { return query + s.ifMySQL(` LOCK IN SHARE MODE`, ``) }
+
+func (s *Store) selectLive() string {
+	return `SELECT id FROM nines_jobs WHERE kind=? AND ` +
+		s.ifMySQL(`live_key=?`, `unique_key=? AND state<{done}`)
+}
+
+// insertOncePerPeriod inserts j unless its period has had a job. The period is recorded in a table of
+// its own, because it may outlast the job's row. Call it within a transaction.
+func (s *Store) insertOncePerPeriod(ctx context.Context, j NewJob) (int64, error) {
+	now, err := s.Now(ctx)
+	if err != nil {
+		return 0, err
+	}
+	length := j.UniquePeriod.Microseconds()
+	start := cmp.Or(j.RunUS, now) / length * length
+	j.UniqueKey += "@" + time.UnixMicro(start).UTC().Format(time.RFC3339Nano) + "/" + j.UniquePeriod.String()
+	name := fmt.Sprintf("%x", sha256.Sum256([]byte(j.Kind+" "+j.UniqueKey)))
+	const selectPeriod = `SELECT job_id FROM nines_job_periods WHERE name=?`
+	if id, err := s.rival(ctx, selectPeriod, name); err != nil {
+		return id, err
+	}
+	id, err := s.insertOne(ctx, j)
+	if err != nil {
+		return id, err
+	}
+	n, err := s.exec(ctx, `INSERT INTO nines_job_periods (name, job_id, expires_us) VALUES (?,?,?)`+
+		s.ifMySQL(``, ` ON CONFLICT DO NOTHING`), name, id, max(start, now)+length)
+	if n == 1 || err != nil && !s.duplicateKey(err) {
+		return id, err
+	}
+	// Another job was enqueued and has finished since the first query's snapshot.
+	first, err := s.rival(ctx, s.current(selectPeriod), name)
+	if err == nil { // its period has just been pruned
+		return id, nil
+	}
+	return first, cmp.Or(s.run(ctx, `DELETE FROM nines_jobs WHERE id=?`, id), err)
+}
+
+// PrunePeriods deletes a batch of the periods that ended more than keep ago, and reports whether
+// there may be more.
+func (s *Store) PrunePeriods(ctx context.Context, keep time.Duration) (more bool, err error) {
+	expired := ` FROM nines_job_periods WHERE expires_us<{start}-` + number(keep.Microseconds())
+	names, err := collect(ctx, s, column[string], `SELECT name`+expired+` LIMIT `+number(bulkBatch))
+	if len(names) == 0 {
+		return false, err
+	}
+	for i, name := range names {
+		names[i] = s.quote(name)
+	}
+	return len(names) == bulkBatch, s.InTx(ctx, func(tx *Store) error {
+		return tx.run(ctx, `DELETE`+expired+` AND name IN (`+strings.Join(names, ",")+`)`)
+	})
+}

@@ -1,0 +1,139 @@
+package jobs
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"time"
+	"unicode/utf8"
+
+	"github.com/nines-go/nines/jobs/internal/store"
+)
+
+// EnqueueOptions say where and when a job runs. The zero value is a job of queue "default" that runs as soon as it can.
+type EnqueueOptions struct {
+	// Queue is the lane; "" is "default".
+	Queue string
+	// Priority orders the jobs of a queue: lower ones first, 0 in the middle; -1,000,000 to 1,000,000.
+	Priority int
+	// RunAt is when it may run at the earliest, by the database's clock, from 1970 to 2200; zero is now.
+	RunAt time.Time
+	// UniqueKey makes a second job of the same kind and key ErrDuplicate while the first has not finished; at most 128 bytes.
+	UniqueKey string
+	// MaxAttempts comes before the worker's; 0 leaves it to the worker.
+	MaxAttempts int
+	// LimitKey: of the jobs of one kind with the same LimitKey, in whatever queue, at most LimitMax run at once on all nodes together; at most
+	// 128 bytes. One that has been let through and waits for a free worker counts as running.
+	LimitKey string
+	// LimitMax is the limit of LimitKey, 1 to 1,000,000; 0 is 1. Jobs of one key with different limits each heed their own.
+	LimitMax int
+	// OrderKey makes the jobs with this key, of any kind and queue, run one at a time in the order in
+	// which they were enqueued. A job holds up the later ones while it waits for its RunAt, its
+	// dependencies or a retry. The next one starts when it has ended, whatever the outcome. The key
+	// has at most 128 bytes.
+	OrderKey string
+	// After makes the job wait until other jobs have succeeded; see [After].
+	After Dependencies
+	// UniquePeriod makes UniqueKey allow one job per period, whatever becomes of that job. Periods are
+	// aligned to 1970 UTC, and a job belongs to the period of its RunAt, or else of the current time.
+	// Info and Filter have the key as "key@2027-01-04T09:00:00Z/1h0m0s". The period must be from 1 s to
+	// 366 days, in whole milliseconds.
+	UniquePeriod time.Duration
+	// Metadata is stored with the job for middleware and the worker.
+	Metadata Metadata
+}
+
+// Before and after these a RunAt is a mistake: an unset column, seconds taken for milliseconds. Microseconds beyond them do not fit into a Duration.
+var (
+	firstRunAt = time.Date(1970, 1, 2, 0, 0, 0, 0, time.UTC)
+	lastRunAt  = time.Date(2200, 1, 1, 0, 0, 0, 0, time.UTC)
+)
+
+var errNilArgs = errors.New("jobs: args are nil: give a value that has a Kind")
+
+// insertion is a job to be inserted.
+type insertion struct {
+	kind, args string
+	opts       EnqueueOptions
+}
+
+func prepare(args Args, opts *EnqueueOptions) (insertion, error) {
+	in := insertion{}
+	if opts != nil {
+		in.opts = *opts
+	}
+	if isNil(args) {
+		return in, errNilArgs
+	}
+	in.kind = args.Kind()
+	var faults []error
+	bad := func(format string, a ...any) { faults = append(faults, fmt.Errorf("jobs: "+format, a...)) }
+	if err := validName(in.kind); err != nil {
+		bad("kind %q of %T: %w", in.kind, args, err)
+	}
+	text, err := json.Marshal(args)
+	if err != nil {
+		bad("args of kind %q: %w", in.kind, err)
+	}
+	if len(text) > maxArgs {
+		bad("args of kind %q have %d bytes: use at most %d, and keep large data elsewhere", in.kind, len(text), maxArgs)
+	}
+	if !utf8.Valid(text) {
+		bad("args of kind %q are not valid UTF-8: encode binary data, as []byte does", in.kind)
+	}
+	in.args = string(text)
+	if in.opts.Queue == "" {
+		in.opts.Queue = defaultQueue
+	} else if err := validName(in.opts.Queue); err != nil {
+		bad("EnqueueOptions.Queue %q: %w", in.opts.Queue, err)
+	}
+	if at := in.opts.RunAt; !at.IsZero() && (at.Before(firstRunAt) || at.After(lastRunAt)) {
+		bad("EnqueueOptions.RunAt is %v: use a time from 1970 to 2200, or the zero time for now", at)
+	}
+	if p := in.opts.Priority; p < -1_000_000 || p > 1_000_000 {
+		bad("EnqueueOptions.Priority is %d: use -1,000,000 to 1,000,000", p)
+	}
+	for _, k := range []struct{ field, key string }{{"UniqueKey", in.opts.UniqueKey}, {"LimitKey", in.opts.LimitKey}, {"OrderKey", in.opts.OrderKey}} {
+		if len(k.key) > maxName || cutText(k.key, maxName) != k.key {
+			bad("EnqueueOptions.%s %q: use at most %d bytes of text, or its hash", k.field, k.key, maxName)
+		}
+	}
+	switch d := in.opts.UniquePeriod; {
+	case d == 0:
+	case d < time.Second || d > 366*24*time.Hour || d%time.Millisecond != 0:
+		bad("EnqueueOptions.UniquePeriod is %v: use 1s to 366 days, in whole milliseconds", d)
+	case in.opts.UniqueKey == "":
+		bad("EnqueueOptions.UniquePeriod is %v without UniqueKey: set a key", d)
+	}
+	if err := in.opts.Metadata.validate(); err != nil {
+		bad("EnqueueOptions.Metadata %w", err)
+	}
+	if err := in.opts.After.validate(); err != nil {
+		bad("EnqueueOptions.After %w", err)
+	}
+	if n := in.opts.MaxAttempts; n < 0 || n > maxCount {
+		bad("EnqueueOptions.MaxAttempts is %d: use 1 to 1,000,000, or 0 for the worker's", n)
+	}
+	switch n := in.opts.LimitMax; {
+	case n < 0 || n > maxCount:
+		bad("EnqueueOptions.LimitMax is %d: use 1 to 1,000,000, or 0 for 1", n)
+	case n > 0 && in.opts.LimitKey == "":
+		bad("EnqueueOptions.LimitMax is %d without LimitKey: name what it limits", n)
+	case in.opts.LimitKey != "":
+		in.opts.LimitMax = max(n, 1)
+	}
+	return in, errors.Join(faults...)
+}
+
+func (in insertion) row() store.NewJob {
+	o := in.opts
+	j := store.NewJob{
+		Kind: in.kind, Args: in.args, Queue: o.Queue, UniqueKey: o.UniqueKey, LimitKey: o.LimitKey,
+		Priority: o.Priority, MaxAttempts: o.MaxAttempts, LimitMax: o.LimitMax,
+		OrderKey: o.OrderKey, After: o.After.list(), UniquePeriod: o.UniquePeriod, Metadata: o.Metadata.json,
+	}
+	if !o.RunAt.IsZero() {
+		j.RunUS = o.RunAt.UnixMicro()
+	}
+	return j
+}

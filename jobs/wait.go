@@ -1,0 +1,40 @@
+package jobs
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/nines-go/nines/internal/backoff"
+	"github.com/nines-go/nines/jobs/internal/store"
+)
+
+// Wait blocks until a job has ended, on any node, and returns it as Get does. A job that failed or
+// was cancelled is not an error: check Info.State. Wait returns ErrNotFound if the job does not exist,
+// so commit the transaction of EnqueueTx first.
+//
+// Wait polls, at first quickly and then about once per Config.Poll, and holds no connection in
+// between. It retries after database errors until ctx ends, which does not affect the job.
+func (r *Runner) Wait(ctx context.Context, id int64) (Info, error) {
+	for n := 0; ; n++ {
+		var j store.Job
+		err := r.ensure(ctx)
+		if err == nil {
+			j.State, _, err = r.store.StateOf(ctx, id)
+		}
+		if err == nil && j.State == store.Done {
+			j, err = r.store.Get(ctx, id)
+		}
+		switch {
+		case err == nil && j.State == store.Done:
+			return infoOf(j), nil
+		case errors.Is(err, ErrNotFound) || errors.Is(err, ErrClosed):
+		case pause(ctx, backoff.Delay(min(n/2, 30), 5*time.Millisecond, r.cfg.Poll)):
+			continue
+		case !errors.Is(err, ctx.Err()):
+			err = errors.Join(ctx.Err(), err)
+		}
+		return Info{}, fmt.Errorf("jobs: wait for job %d: %w", id, err)
+	}
+}

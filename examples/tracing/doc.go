@@ -1,3 +1,6 @@
-// Package tracing shows dbrouter with OpenTelemetry: through github.com/XSAM/otelsql each statement is a span under that of its request.
-// All of it is in the Example. It is a module of its own, so that the library does not depend on OpenTelemetry.
+// Package tracing has two examples of OpenTelemetry. In the first, github.com/XSAM/otelsql makes each
+// statement of a dbrouter a span of its request. In the second, job middleware continues a request's
+// trace in the worker.
+//
+// It is a separate module, so that the library does not depend on OpenTelemetry.
 package tracing

@@ -15,7 +15,9 @@ import (
 
 	"github.com/nines-go/nines"
 	"github.com/nines-go/nines/cluster"
+	"github.com/nines-go/nines/dbrouter"
 	"github.com/nines-go/nines/election"
+	"github.com/nines-go/nines/election/electiontest"
 	"github.com/nines-go/nines/internal/lab"
 	"github.com/nines-go/nines/jobs"
 )
@@ -58,6 +60,20 @@ func TestWrapDB(t *testing.T) {
 			db := use(t, wrapped)
 			require.Equal(t, driverName, db.DriverName())
 			require.Equal(t, 7, db.MaxOpenConns())
+
+			cfg := dbrouter.Config{DriverName: driverName, DataSource: dsn, MaxOpenConns: 20}
+			router, err := dbrouter.Open(t.Context(), cfg)
+			require.NoError(t, err)
+			defer router.Close()
+			db = use(t, router.DB())
+			require.Same(t, router.Master().DB(), db.DB)
+			require.Equal(t, router.Master().MaxOpenConns(), db.MaxOpenConns())
+			require.Equal(t, router.Master().Generation(), db.Generation())
+			if lab.AllEngines() {
+				db, err = nines.WrapDB(t.Context(), router.Master().DB())
+				require.NoError(t, err)
+				electiontest.TestDB(t, func(*testing.T) election.DB { return db })
+			}
 		})
 	}
 }

@@ -3,6 +3,7 @@ package election_test
 import (
 	"context"
 	"database/sql"
+	"database/sql/driver"
 	"fmt"
 	"slices"
 	"strings"
@@ -78,6 +79,34 @@ func TestImitatedAuroraPostgres(t *testing.T) {
 			require.NotZero(t, b.Stats().Evidences)
 		})
 	}
+}
+
+// auroraReader imitates a reader of Aurora MySQL: to its statements, innodb_read_only is on.
+type auroraReader struct {
+	driver.Conn
+	driver.Connector
+}
+
+func (r auroraReader) Connect(ctx context.Context) (c driver.Conn, err error) {
+	r.Conn, err = r.Connector.Connect(ctx)
+	return r, err
+}
+
+func (r auroraReader) Prepare(query string) (driver.Stmt, error) {
+	return r.Conn.Prepare(strings.ReplaceAll(query, "@@innodb_read_only", "1"))
+}
+
+func TestImitatedAuroraMySQLReader(t *testing.T) {
+	t.Parallel()
+	name, dsn := mariadbOf(t)
+	writer := openPostgres(t, name, dsn)
+	require.NoError(t, hold(t, writer, "m").Unlock(within(t)))
+	connector, err := writer.Driver().(driver.DriverContext).OpenConnector(dsn)
+	require.NoError(t, err)
+	reader := sqlx.NewDb(sql.OpenDB(struct{ driver.Connector }{auroraReader{Connector: connector}}), name)
+	defer reader.Close()
+	_, err = steadyMutex(t, reader, "m").TryLock(within(t))
+	require.ErrorContains(t, err, "standby")
 }
 
 func tryLock(t *testing.T, db election.DB, name string) *election.Lock {

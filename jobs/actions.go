@@ -7,8 +7,8 @@ import (
 	"strconv"
 )
 
-// Actions are what people do with schedules and jobs, by name and in the order in which to show them, each with one text as its argument: the
-// buttons of the console's card. A schedule is named, a job is its ID.
+// Actions yields the operator commands for the console, in display order. The argument of each is
+// the name of a schedule or a queue, or the ID of a job.
 func (r *Runner) Actions() iter.Seq2[string, func(ctx context.Context, arg string) error] {
 	job := func(do func(ctx context.Context, id int64) error) func(ctx context.Context, arg string) error {
 		return func(ctx context.Context, arg string) error {

@@ -8,8 +8,9 @@ import (
 	"github.com/nines-go/nines/jobs/internal/store"
 )
 
-// Cancel ends a job: at once when it waits; when it runs, by the end of its context with ErrCancelled, on its own node within a second.
-// What has finished stays as it is, which is no error. ErrNotFound for an id that is not there (any more).
+// Cancel cancels a waiting job at once. The context of a running job ends within a second, with the
+// cause ErrCancelled. Cancel does nothing to a finished job, and returns ErrNotFound for an unknown
+// one.
 func (r *Runner) Cancel(ctx context.Context, id int64) error {
 	if err := r.ensure(ctx); err != nil {
 		return err
@@ -48,9 +49,11 @@ func (r *Runner) sendCancel(id int64) {
 	}
 }
 
-// Retry makes a finished job available again, whatever its outcome, with at least one more attempt; one that waits for its time may run
-// now. A job that failed goes on from the position that it saved, one that had succeeded begins anew. A running one is left alone. ErrNotFound for an id that is not there; ErrDuplicate when its unique key is live again.
-// If the connection is lost before the response, the error is ErrUnknownOutcome.
+// Retry makes a finished or delayed job due now and resets its attempt count. The job keeps its
+// checkpoint unless it had succeeded. Retry does nothing to a running job.
+//
+// It returns ErrNotFound for an unknown job, ErrDuplicate if another unfinished job has its unique
+// key, and ErrUnknownOutcome if the connection was lost before the response.
 func (r *Runner) Retry(ctx context.Context, id int64) error {
 	if err := r.ensure(ctx); err != nil {
 		return err

@@ -9,39 +9,39 @@ import (
 	"github.com/nines-go/nines/jobs/internal/store"
 )
 
-// Filter selects jobs; zero fields select all.
+// Filter selects the jobs that match all of its non-zero fields.
 type Filter struct {
-	// IDs are the jobs themselves; empty but not nil selects none.
+	// IDs selects jobs by ID. An empty slice that is not nil selects none.
 	IDs []int64
 	// Kind, Queue, Schedule and Node are as in Info.
 	Kind, Queue, Schedule, Node string
 	// UniqueKey and LimitKey are as in EnqueueOptions.
 	UniqueKey, LimitKey string
-	// States are words of Info.State.
+	// States selects jobs whose Info.State is any of these.
 	States []string
-	// Before ends the list above a job: with the last ID of a page it is the next page. 0 is none.
+	// Before selects jobs with a lower ID. Set it to the last ID of a page to get the next page.
 	Before int64
-	// Limit ends the list; 0 is none.
+	// Limit is the maximum number of jobs, or 0 for no limit.
 	Limit int
 	// OrderKey is as in EnqueueOptions.
 	OrderKey string
 }
 
-// Info is what is known of a job.
+// Info describes a job.
 type Info struct {
-	// ID is the job's for its whole life; a later job has a larger one.
+	// ID identifies the job across its attempts. Later jobs have higher IDs.
 	ID int64
-	// Kind is Args.Kind, Queue the lane, Priority the order in it.
+	// Kind is the result of Args.Kind. Queue and Priority are as in EnqueueOptions.
 	Kind, Queue string
 	Priority    int
-	// State is pending, running, retryable, cancel requested, or how it ended: succeeded, warning, failed, skipped, cancelled, discarded.
-	// A job failed when its attempts were used up, and was discarded when the worker said so.
+	// State is pending, running, retryable or "cancel requested" for an unfinished job. For a
+	// finished one it is succeeded, warning, failed, skipped, cancelled or discarded.
 	State string
-	// Attempt is the number of attempts so far that count, MaxAttempts their limit; 0 is the worker's.
+	// Attempt is the number of attempts that count so far. MaxAttempts is as in EnqueueOptions.
 	Attempt, MaxAttempts int
 	// Node is the cluster ID of the node that runs it or ran it last; "" without a cluster.
 	Node string
-	// Schedule is the rule that it is of and Slot the due time; a job of RunNow has no Slot.
+	// Schedule and Slot are the name and the due time of a scheduled job. RunNow leaves Slot zero.
 	Schedule string
 	Slot     time.Time
 	// UniqueKey and LimitKey are as in EnqueueOptions.
@@ -57,16 +57,16 @@ type Info struct {
 	// Progress is in percent, with the worker's Note.
 	Progress int
 	Note     string
-	// Error is of the last attempt; a panic's with its stack. Why a slot was skipped stands here too.
+	// Error is the error of the last attempt, or the reason why the job did not run.
 	Error string
-	// Output is what the worker set, as JSON; "" for nothing.
+	// Output is the JSON from Job.SetOutput, or empty.
 	Output string
-	// Position is what the worker saved last, as JSON, and Errors are those of the newest ten attempts that failed, oldest first. Get fills
-	// them in, List does not.
+	// Position is the last checkpoint as JSON. Errors has the last ten failed attempts, oldest
+	// first. Get and Wait set these fields, but List does not.
 	Position string
 	Errors   []AttemptError
-	// Created is when it was enqueued, RunAt when it may run at the earliest, Started when the last attempt did, Finished when it ended; zero
-	// for what has not been. All are by the database's clock.
+	// The times are by the database's clock, and zero until the event has happened. Started refers
+	// to the last attempt.
 	Created, RunAt, Started, Finished time.Time
 }
 
@@ -91,7 +91,7 @@ func infoOf(j store.Job) Info {
 	}
 }
 
-// Get returns one job, with the errors of its attempts. ErrNotFound when it is not there (any more).
+// Get returns a job with its checkpoint and errors, or ErrNotFound.
 func (r *Runner) Get(ctx context.Context, id int64) (Info, error) {
 	if err := r.ensure(ctx); err != nil {
 		return Info{}, err
@@ -103,7 +103,8 @@ func (r *Runner) Get(ctx context.Context, id int64) (Info, error) {
 	return infoOf(j), nil
 }
 
-// List returns jobs, newest first. It reads page by page, each as it is at that moment. The loop ends after an error.
+// List yields the jobs that f selects, newest first, and stops after an error. It reads them in
+// pages, so the result is not one snapshot.
 func (r *Runner) List(ctx context.Context, f Filter) iter.Seq2[Info, error] {
 	return func(yield func(Info, error) bool) {
 		if err := r.ensure(ctx); err != nil {

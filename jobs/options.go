@@ -10,22 +10,25 @@ import (
 	"github.com/nines-go/nines/jobs/internal/store"
 )
 
-// EnqueueOptions say where and when a job runs. The zero value is a job of queue "default" that runs as soon as it can.
+// EnqueueOptions control where and when a job runs. By default it runs as soon as possible.
 type EnqueueOptions struct {
-	// Queue is the lane; "" is "default".
+	// Queue is the job's queue. The default is "default".
 	Queue string
-	// Priority orders the jobs of a queue: lower ones first, 0 in the middle; -1,000,000 to 1,000,000.
+	// Priority orders the jobs of a queue, lowest first. It ranges from -1,000,000 to 1,000,000.
 	Priority int
-	// RunAt is when it may run at the earliest, by the database's clock, from 1970 to 2200; zero is now.
+	// RunAt is the earliest start by the database's clock, from 1970 to 2200. The default is now.
 	RunAt time.Time
-	// UniqueKey makes a second job of the same kind and key ErrDuplicate while the first has not finished; at most 128 bytes.
+	// UniqueKey rejects the job with ErrDuplicate if an unfinished job has the same kind and key.
+	// It is at most 128 bytes.
 	UniqueKey string
-	// MaxAttempts comes before the worker's; 0 leaves it to the worker.
+	// MaxAttempts overrides WorkerOptions.MaxAttempts unless it is 0.
 	MaxAttempts int
-	// LimitKey: of the jobs of one kind with the same LimitKey, in whatever queue, at most LimitMax run at once on all nodes together; at most
-	// 128 bytes. One that has been let through and waits for a free worker counts as running.
+	// LimitKey lets at most LimitMax jobs with the same kind and key run at once, across all queues
+	// and nodes. A job that was admitted and waits for a free worker counts as running. The key is
+	// at most 128 bytes.
 	LimitKey string
-	// LimitMax is the limit of LimitKey, 1 to 1,000,000; 0 is 1. Jobs of one key with different limits each heed their own.
+	// LimitMax is the limit for LimitKey, up to 1,000,000. The default is 1. If the jobs of one key
+	// have different limits, each uses its own.
 	LimitMax int
 	// OrderKey makes the jobs with this key, of any kind and queue, run one at a time in the order in
 	// which they were enqueued. A job holds up the later ones while it waits for its RunAt, its
@@ -43,7 +46,7 @@ type EnqueueOptions struct {
 	Metadata Metadata
 }
 
-// Before and after these a RunAt is a mistake: an unset column, seconds taken for milliseconds. Microseconds beyond them do not fit into a Duration.
+// A RunAt outside this range is a mistake, such as an unset column or the wrong unit.
 var (
 	firstRunAt = time.Date(1970, 1, 2, 0, 0, 0, 0, time.UTC)
 	lastRunAt  = time.Date(2200, 1, 1, 0, 0, 0, 0, time.UTC)

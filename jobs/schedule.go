@@ -10,20 +10,22 @@ import (
 	"github.com/nines-go/nines/jobs/internal/store"
 )
 
-// CatchUp says what becomes of slots that nobody was there for. The zero value is Latest.
+// CatchUp is the policy for slots that were due while no scheduler ran. The zero value is Latest.
 type CatchUp struct {
 	skip bool
 	n    int // All
 }
 
 var (
-	// Latest runs the newest missed slot, late as it may be. The default.
+	// Latest runs the newest missed slot, however late it is.
 	Latest = CatchUp{}
-	// Skip runs a slot only if it is at most a minute late (or ScheduleOptions.StartDeadline), and of several the newest.
+	// Skip runs the newest missed slot only if it is at most a minute late, or within
+	// ScheduleOptions.StartDeadline if that is set.
 	Skip = CatchUp{skip: true}
 )
 
-// All runs the newest n missed slots, oldest first; n from 1 to 1,000. It needs an Overlap other than OverlapSkip.
+// All runs the newest n missed slots, oldest first. n ranges from 1 to 1,000; above 1 it requires
+// OverlapAllow or OverlapQueue.
 func All(n int) CatchUp {
 	if n == 0 {
 		n = -1 // not Latest: Schedule refuses it
@@ -49,19 +51,22 @@ var overlaps = []string{
 	scheduler.OverlapSkip, scheduler.OverlapAllow, scheduler.OverlapQueue, scheduler.OverlapReplace,
 }
 
-// ScheduleOptions are what a schedule has besides its rule. The zero value: UTC, CatchUp Latest, OverlapSkip, queue "default".
+// ScheduleOptions are the optional settings of a schedule. The defaults are UTC, Latest,
+// OverlapSkip and the queue "default".
 type ScheduleOptions struct {
 	// TimeZone is the zone of the rule's clock times, "Europe/Berlin"; "" is UTC. "Local" is refused: it may differ between nodes.
 	TimeZone string
 	CatchUp  CatchUp
 	Overlap  Overlap
-	// Jitter puts each job off by a random time below it; up to 24 h. The slot stays what it is.
+	// Jitter delays each job by a random time below it, and is at most 24 h. It is capped to leave
+	// a minute of the StartDeadline, or half of a deadline under two minutes.
 	Jitter time.Duration
-	// StartDeadline skips a slot whose job could not be started within it; 0 is none, else at least 1 s.
+	// StartDeadline skips a job whose first attempt has not started this long after its slot. It is
+	// at least 1 s, or 0 for no deadline.
 	StartDeadline time.Duration
-	// Enabled is asked by the node that has claimed a slot's job, before each attempt; false ends the job as skipped. It is for what can be
-	// switched off while the program runs, differs between nodes, or has to look. nil: always. A panic in it fails the attempt. RunNow does
-	// not ask. It is a function of this process: a node that did not register the schedule does not ask either.
+	// Enabled, if not nil, is called before each attempt on the node that claimed the job. If it
+	// returns false, the job is skipped, and if it panics, the attempt fails. It is not called for
+	// RunNow, or on nodes that did not register the schedule.
 	Enabled func(ctx context.Context) bool
 	// Queue, Priority, MaxAttempts, LimitKey and LimitMax are as in EnqueueOptions. With a LimitKey RunNow waits for a slot that runs.
 	Queue       string
@@ -73,9 +78,12 @@ type ScheduleOptions struct {
 
 const never = store.Never
 
-// Schedule registers a recurring rule under a name, before Run or while it runs. The schedule is a row that every process with this call
-// writes at Run and that stays until Unschedule: whichever process schedules needs the row, not this code. Registering a
-// name with another rule changes it; a slot that was due by then still runs. args are given to every job; their kind needs a worker somewhere.
+// Schedule registers a recurring job with the given arguments. It may be called before or during
+// Run, which stores the schedule in the background and replaces a stored one of the same name. A
+// slot that is already due still runs. The schedule stays in the database until Unschedule.
+//
+// Registering a name twice on one Runner is an error, unless the database shows that the schedule
+// was removed in between. Use SetSchedule to change a schedule at run time.
 func (r *Runner) Schedule(name string, spec Spec, args Args, opts *ScheduleOptions) error {
 	if r.life.Closed() {
 		return ErrClosed
@@ -174,9 +182,9 @@ func newEntry(name string, spec Spec, args Args, opts *ScheduleOptions) (*schedu
 	return s, nil
 }
 
-// Unschedule removes a schedule and its jobs that wait; one that runs goes on, and what has finished stays listed. A process that still calls
-// Schedule with the name writes it again at its next Run: take the call out of the program first. ErrNotFound for a schedule that nobody
-// registered.
+// Unschedule removes a schedule and cancels its waiting jobs. Running and finished jobs are not
+// affected. It returns ErrNotFound for an unknown name. A program that still calls Schedule with
+// the name creates it again at its next start.
 func (r *Runner) Unschedule(ctx context.Context, name string) error {
 	if err := r.ensure(ctx); err != nil {
 		return err
@@ -199,7 +207,8 @@ func (r *Runner) schedulesChanged() {
 	r.wake(topicTick)
 }
 
-// RunNow enqueues a job of a schedule beside its slots, whether it is paused or not, and whatever Enabled says. ErrNotFound for a schedule that nobody registered.
+// RunNow enqueues an extra job of a schedule, even if that is paused or disabled. It returns
+// ErrNotFound for an unknown name.
 func (r *Runner) RunNow(ctx context.Context, schedule string) error {
 	if err := r.ensure(ctx); err != nil {
 		return err
@@ -214,7 +223,8 @@ func (r *Runner) RunNow(ctx context.Context, schedule string) error {
 	return nil
 }
 
-// Pause stops a schedule's slots for the whole cluster, or lets them go on. Slots of the pause are not caught up. It lasts over restarts.
+// Pause pauses or resumes a schedule on all nodes. The setting survives restarts, and the slots
+// that fall into the pause are not caught up.
 func (r *Runner) Pause(ctx context.Context, schedule string, on bool) error {
 	if err := r.ensure(ctx); err != nil {
 		return err

@@ -8,7 +8,8 @@ import (
 	"sync"
 )
 
-// Cluster is a set of members that share one view, but for those that are cut. The zero value is not ready: use New.
+// Cluster is an in-memory cluster. Its members share one view unless Cut separates them. Create one
+// with New.
 type Cluster struct {
 	mu      sync.Mutex
 	members map[string]*Member
@@ -42,7 +43,7 @@ func (c *Cluster) Join(id string) *Member {
 	return m
 }
 
-// JoinUnsettled adds a member that knows of nobody until Settle.
+// JoinUnsettled adds a member whose Alive returns nil until Settle is called.
 func (c *Cluster) JoinUnsettled(id string) *Member {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -71,7 +72,8 @@ func (c *Cluster) LimitTopics(n int) {
 	c.longest = n
 }
 
-// Remove takes a member out, with the fate that the others see: "left", "dead" or "failed". The member itself goes on and sees only itself.
+// Remove removes a member. The others see it as fate, which is "left", "dead" or "failed". The
+// member keeps running and sees only itself.
 func (c *Cluster) Remove(id, fate string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -84,7 +86,7 @@ func (c *Cluster) Remove(id, fate string) {
 	}
 }
 
-// SetFate sets what all see of a member that stays: "alive", "suspect" or "draining".
+// SetFate sets the state of a current member: "alive", "suspect" or "draining".
 func (c *Cluster) SetFate(id, fate string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -122,10 +124,10 @@ func (m *Member) notifyOwnLocked() {
 	}
 }
 
-// ID is the member's own.
+// ID returns the member's ID.
 func (m *Member) ID() string { return m.id }
 
-// Alive is what the member sees.
+// Alive returns the sorted IDs of the members that m sees.
 func (m *Member) Alive() []string {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
@@ -145,7 +147,7 @@ func (m *Member) Alive() []string {
 	return ids
 }
 
-// Fate is what became of a member.
+// Fate returns the state of member id as m sees it.
 func (m *Member) Fate(id string) string {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()

@@ -3,7 +3,9 @@ package link_test
 import (
 	"context"
 	"fmt"
+	"net"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -182,4 +184,23 @@ func TestLostStateStartsANewSession(t *testing.T) {
 	b2 := w.start("b", link.Config{OnFrame: func(string, link.Lane, []byte) { t.Error("delivered into a new process") }})
 	b2.Connect("a")
 	eventually(t, func() bool { return a.Up("b") && a.Session("b") > 0 && b2.Session("a") > 0 }, "a new session")
+}
+
+// A dial to a process that has ended may reach its successor at the same address.
+func TestDialForAnotherProcessEndsNoSession(t *testing.T) {
+	w := newWire(t)
+	var dials atomic.Int32
+	w.via = func(ctx context.Context, addr string) (net.Conn, error) {
+		dials.Add(1)
+		return new(net.Dialer).DialContext(ctx, "tcp", addr)
+	}
+	a, b := pair(t, w, link.Config{}, link.Config{})
+	w.mu.Lock()
+	w.addr["predecessor"] = w.addr["b"]
+	w.mu.Unlock()
+	a.Connect("predecessor")
+	a.Drop("predecessor")
+	before := dials.Load()
+	eventually(t, func() bool { return dials.Load() >= before+3 }, "dials")
+	require.Zero(t, b.Session("a"))
 }

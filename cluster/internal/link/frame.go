@@ -129,6 +129,7 @@ type hello struct {
 	last        connName
 	id, cluster string
 	session     uint64 // with FeatureSessions
+	to          string // with FeatureSessions: the process that the session is with
 }
 
 // whose tells in one byte who dialled the connection that a hello remembers.
@@ -158,6 +159,7 @@ func (h hello) append(b []byte) []byte {
 	p = append(append(p, byte(len(h.cluster))), h.cluster...)
 	if h.features&FeatureSessions != 0 {
 		p = binary.BigEndian.AppendUint64(p, h.session)
+		p = append(append(p, byte(len(h.to))), h.to...)
 		// The padding fails the handshake on a path that loses full-sized packets. Otherwise such a
 		// link would come up and stall again indefinitely.
 		p = append(p, make([]byte, maxHello-headerSize-len(p))...)
@@ -183,6 +185,9 @@ func parseHello(p []byte, self string) (h hello, err error) {
 	}
 	if h.features&FeatureSessions != 0 && len(p) >= 8 {
 		h.session = binary.BigEndian.Uint64(p)
+		if h.to, _, err = cutString(p[8:]); err != nil {
+			return h, err
+		}
 	}
 	switch {
 	case whose == whoseMine:

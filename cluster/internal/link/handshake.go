@@ -201,6 +201,9 @@ func (m *Mesh) accept(nc net.Conn, via string) (*conn, error) {
 	if h.id == m.cfg.Self {
 		return nil, refuse(refuseOther, "this is the same process")
 	}
+	if h.to != "" && h.to != m.cfg.Self {
+		return nil, refuse(refuseOther, "this address belongs to another process")
+	}
 	p := m.admit(h.id)
 	for p != nil && !m.ending.Load() && !p.sameSession(h) {
 		if h.session < p.session.number { // the dialer adopts this number and dials again
@@ -320,7 +323,7 @@ func (p *peer) acceptWith(nc net.Conn, via string, a *attempt, in hello) (*conn,
 func (p *peer) helloLocked() hello {
 	return hello{
 		min: OldestProtocol, max: p.m.cfg.Protocol, features: p.m.features(),
-		last: p.last, id: p.m.cfg.Self, cluster: p.m.cfg.Cluster, session: p.session.number,
+		last: p.last, id: p.m.cfg.Self, cluster: p.m.cfg.Cluster, session: p.session.number, to: p.id,
 	}
 }
 

@@ -197,3 +197,23 @@ func TestMigrationsHaveEveryDialect(t *testing.T) {
 		f.Close()
 	}
 }
+
+// The local time 02:30 occurs twice on the night when daylight saving time ends.
+func TestSQLDiscoveryAtTheEndOfDaylightSaving(t *testing.T) {
+	if !lab.AllEngines() {
+		t.Skip("starts a server of its own; set NINES_ENGINES=all")
+	}
+	t.Setenv("TZ", "CET-1CEST,M3.5.0,M10.5.0/3") // for the server
+	db := sqlx.MustOpen("mysql", lab.MySQL8Cluster(t, 0).RootDSN(0))
+	defer db.Close()
+	db.SetMaxOpenConns(1)
+	d := cluster.SQLDiscovery(db)
+	for hour := range 2 {
+		now := time.Date(2025, time.October, 26, hour, 30, 0, 0, time.UTC)
+		db.MustExec(fmt.Sprint("SET timestamp=", now.Unix()))
+		require.NoError(t, d.Register(within(t), cluster.Entry{ID: "a", ClusterName: "c", Hostname: "h"}))
+		rows, err := d.Seeds(within(t), "c")
+		require.NoError(t, err)
+		require.Equal(t, now, rows[0].LastPingAt.UTC())
+	}
+}

@@ -102,7 +102,7 @@ func (t *Table) watchAll(suspects []string) {
 		if e.Watched || !e.InView || id == t.self {
 			continue
 		}
-		assumed := t.cfg.Ping - Tick
+		assumed := t.cfg.Ask * 2 / 3
 		if slices.Contains(suspects, id) {
 			assumed = t.cfg.Ask
 		}

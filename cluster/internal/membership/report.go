@@ -5,9 +5,11 @@ import "time"
 const (
 	maxReported = 8192 // the table size above which reports add no members
 
-	// groupValidity is how long a report of a group's size is valid. It is also how long another
-	// group must stay larger to count, because the links of a healing split return one by one.
-	groupValidity = 2 * time.Second
+	groupValidity = 2 * time.Second // how long a report of a group's size is valid
+
+	// groupDelay is how long another group must stay larger to count, because the links of a
+	// healing split return one by one.
+	groupDelay = 1400 * time.Millisecond
 )
 
 // ReportLeft records a peer's report that a process left gracefully some time ago. Retention counts
@@ -66,7 +68,7 @@ func (t *Table) ReportGroup(id string, size int, now time.Time) {
 // never true for the largest group, nor when all nodes have lost their links.
 func (t *Table) Outnumbered(now time.Time) bool {
 	for _, e := range t.members {
-		if g := e.group; e.Down() && now.Sub(g.last) <= groupValidity && g.last.Sub(g.since) >= groupValidity {
+		if g := e.group; e.Down() && now.Sub(g.last) <= groupValidity && g.last.Sub(g.since) >= groupDelay {
 			return true
 		}
 	}

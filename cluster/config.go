@@ -28,14 +28,16 @@ type Config struct {
 	// Single runs one node without listener, discovery and keys: Alive is this node. Everything else works as in a cluster of one.
 	Single bool
 
-	// Discovery tells where the others are: SQLDiscovery, StaticDiscovery, DNSDiscovery or your own. Required.
+	// Discovery finds the other nodes: SQLDiscovery, StaticDiscovery, DNSDiscovery or your own.
+	// Required.
 	Discovery Discovery
 
-	// Keys are the cluster's secrets, 32 bytes each. The first one seals, all of them open, so that a key can be replaced while the
-	// cluster runs. Required unless InsecureNoKeys.
+	// Keys are the cluster's secrets, 32 bytes each. The first key encrypts and all keys decrypt,
+	// which allows rotation. Required unless InsecureNoKeys is set.
 	Keys [][]byte
 
-	// InsecureNoKeys runs without keys: whoever reaches the port can join and read everything. Said in log and status.
+	// InsecureNoKeys runs without keys, so anyone who reaches the port can join and read all
+	// traffic. The log and the status warn about it.
 	InsecureNoKeys bool
 
 	// TLS asks for certificates too: mutual TLS on all streams between nodes. Default nil: the keys alone.
@@ -78,19 +80,20 @@ type Config struct {
 
 	ServicePort int // of the product, shown in the discovery table; 0 is none
 
-	// RetryInterval is the longest pause between attempts to reach a failed member or a seed; default 2 s, more than 5 s counts as 5 s. In
-	// the first minute after a loss the pauses are below 1 s. Shorter heals faster and costs more connection attempts.
+	// RetryInterval is the longest wait between attempts to reach a seed or a failed member. The
+	// default is 2 s and the maximum 5 s. In the first minute after a failure, the wait is below 1
+	// s.
 	RetryInterval time.Duration
 
-	// Compress makes what goes over links and gossip smaller (deflate, LZW), for some CPU and about 700 KiB for each peer. Messages
-	// of one sender share a window: leave it off where an attacker who chooses part of what is sent can see how long the rest makes it.
-	// Nodes with and without it work together. Default false.
+	// Compress compresses links and gossip, at the cost of CPU time and about 700 KiB per peer.
+	// Leave it off if an attacker can choose part of the traffic and observe its size. Nodes with
+	// and without it work together.
 	Compress bool
 
 	// MaxMessage is the largest payload in bytes; default and at most 64 MiB. It must be equal on all nodes.
 	MaxMessage int
 
-	// Profile is how patient failure detection is: LAN (default), Local, WAN.
+	// Profile selects the timeouts of failure detection: LAN (the default), Local or WAN.
 	Profile Profile
 
 	Network Network      // where to listen and dial; nil is the host's
@@ -98,8 +101,8 @@ type Config struct {
 	Hooks   Hooks
 }
 
-// Network is where a Node listens and dials. Fault injection and in-memory clusters put theirs here. One that lives in simulated time has a
-// method Boottime() time.Duration too: the Node takes its own pauses from that instead of the machine's clock.
+// Network is where a Node listens and dials; tests replace it to inject faults. If it has a method
+// Boottime() time.Duration, the Node uses that clock to detect its own pauses.
 type Network interface {
 	// Listen accepts streams at addr, "host:port".
 	Listen(ctx context.Context, addr string) (net.Listener, error)
@@ -120,7 +123,8 @@ const (
 	WAN                  // 5 s; for round trips to 300 ms
 )
 
-// Hooks are optional functions for tracing. They run one at a time beside the Node's work; a slow one misses nothing but is late.
+// Hooks are optional callbacks. They run one at a time on a separate goroutine, so a slow hook
+// delays only other hooks.
 type Hooks struct {
 	// MemberChanged is called after a member joined or changed its state; calls for one member may be merged, the last is never lost.
 	MemberChanged func(m Member)

@@ -10,20 +10,22 @@ import (
 	"time"
 )
 
-// Discovery tells a Node where others may be found, and others where it is. It is the implementers' interface; calls come from one
-// goroutine at a time, may take seconds and may fail: the Node tries again.
+// Discovery is how nodes find each other. A Node makes one call at a time and retries after errors.
+// Calls may take several seconds.
 type Discovery interface {
-	// Register makes e known, or renews what is known of e.ID.
+	// Register adds an entry, or replaces the one with the same ID.
 	Register(ctx context.Context, e Entry) error
-	// Heartbeat says that the process still runs, each 60 s. After an error the Node registers again.
+	// Heartbeat advances the LastPingAt of an entry. It is called every minute, and every second
+	// during a suspected split. After an error the Node registers again.
 	Heartbeat(ctx context.Context, id string) error
-	// Seeds returns where members of the cluster may be; the caller's own entry may be among them.
+	// Seeds returns the entries of a cluster, which may include the caller's own. If they have IDs,
+	// it must return all of them, because unlisted processes are refused.
 	Seeds(ctx context.Context, clusterName string) ([]Entry, error)
-	// Deregister forgets the process, when it leaves.
+	// Deregister removes the entry of a process that has ended.
 	Deregister(ctx context.Context, id string) error
 }
 
-// Entry is one row of discovery. Only Hostname must be known of a seed; GossipPort 0 is the reader's own default.
+// Entry is one row of discovery. Only Hostname is required.
 type Entry struct {
 	ID          string    // of the process; empty where only an address is known
 	Type        string    // "nines"
@@ -118,7 +120,7 @@ func (d *dnsNames) Seeds(ctx context.Context, _ string) ([]Entry, error) {
 	return entries, nil
 }
 
-// addrOf returns the entry's address with the default port filled in.
+// addr returns the entry's address with the default port filled in.
 func (e Entry) addr(defaultPort int) string {
 	port := e.GossipPort
 	if port <= 0 {

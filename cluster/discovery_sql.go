@@ -44,8 +44,9 @@ type sqlTable struct {
 	d     dialect.Dialect
 }
 
-// SQLDiscovery keeps the table ClusterDiscovery: one row per process, keyed by its ID, renewed each 60 s, ignored and deleted by any node when
-// it was not renewed for 30 min, deleted when the process leaves. All times are the database's. The table is created at first use.
+// SQLDiscovery keeps one row per process in the table ClusterDiscovery, which it creates on first
+// use. A row is renewed at least every minute, and deleted when its process ends or after 30
+// minutes without renewal. All times come from the database's clock.
 func SQLDiscovery(db DB) Discovery { return &sqlTable{db: db} }
 
 func (t *sqlTable) validate() error {

@@ -9,22 +9,23 @@ import (
 
 // The errors that callers tell apart with errors.Is.
 var (
-	// ErrClosed: the Node was shut down, or its Run has ended. Every method that returns an error may return it.
+	// ErrClosed is returned after Shutdown or the end of Run.
 	ErrClosed = errors.New("cluster: node closed")
-	// ErrNoMember: the process is not known, or it has left, died or been given up. Send, Post, TryPost, PostBulk, Request.
+	// ErrNoMember is returned when sending to a process that is unknown, dead or has left, or whose
+	// queued messages were dropped. See Node.HandleLoss.
 	ErrNoMember = errors.New("cluster: no such member")
-	// ErrBackpressure: the peer has no credit left for more bytes at the moment. TryPost.
+	// ErrBackpressure is returned by TryPost when the peer's queue is full.
 	ErrBackpressure = errors.New("cluster: peer has no credit left")
-	// ErrTooLarge: the payload is larger than MaxMessage. Send, Post, TryPost, PostBulk, Request, Broadcast; a reply too.
+	// ErrTooLarge is returned when a payload or a response exceeds MaxMessage.
 	ErrTooLarge = errors.New("cluster: message larger than MaxMessage")
-	// ErrNoHandler: the peer's process has no handler for the topic. Request and Gather.
+	// ErrNoHandler is returned by Request and Gather when the peer has no handler for the topic.
 	ErrNoHandler = errors.New("cluster: peer has no handler for the topic")
-	// ErrEvicted: a peer has given this process up for good, as a process that was cut off for longer than what was sent to it could be
-	// kept. Only a new process, with a new ID, can join again: let the supervisor restart this one. Run.
+	// ErrEvicted matches the error of Check while a peer of an earlier release refuses this node
+	// permanently. Restarting either process resolves that. Run does not return it.
 	ErrEvicted = errors.New("cluster: node was evicted by its peers")
 )
 
-// RemoteError is the error that a handler on another node returned to Request or Gather. Its text has crossed the wire; its identity has not.
+// RemoteError carries the text of a handler's error to the caller of Request or Gather.
 type RemoteError struct {
 	From, Topic, Text string
 }
@@ -34,7 +35,7 @@ func (e *RemoteError) Error() string {
 	return fmt.Sprintf("cluster: handler of %q on %s: %s", e.Topic, e.From, e.Text)
 }
 
-// PeersError is Broadcast's partial failure: the members that are not known to have taken the message, each with its reason.
+// PeersError lists the members that did not confirm a message sent to all of them.
 type PeersError struct {
 	Failed map[string]error // by member ID
 }
@@ -63,7 +64,7 @@ func (e *PeersError) Unwrap() []error {
 	return errs
 }
 
-// CheckError is what Check and WaitReady report: why the cluster is not green, the worst reason first.
+// CheckError lists the reasons why the status is not green, the most severe first.
 type CheckError struct {
 	Reasons []Reason // at least one
 }
@@ -80,7 +81,7 @@ func (e *CheckError) Error() string {
 // Remedy says what an operator can do about the worst reason.
 func (e *CheckError) Remedy() string { return e.Reasons[0].Remedy }
 
-// Warning reports whether this node is fit to serve all the same: no reason keeps it from being ready.
+// Warning reports whether the node is ready despite the reasons.
 func (e *CheckError) Warning() bool {
 	return !slices.ContainsFunc(e.Reasons, func(r Reason) bool { return r.NotReady })
 }

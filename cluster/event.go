@@ -9,18 +9,18 @@ import (
 
 // The kinds of events.
 const (
-	EventJoined  = "joined"  // a member is here for the first time
-	EventBack    = "back"    // a member that was failed is here again
-	EventUpdated = "updated" // a member has told something new about itself: a tag, that it drains
-	EventLeft    = "left"    // it said goodbye
-	EventDead    = "dead"    // its process is proven dead
-	EventFailed  = "failed"  // it does not answer
+	EventJoined  = "joined"  // a member joined for the first time
+	EventBack    = "back"    // a member that was failed or dead has returned
+	EventUpdated = "updated" // a member changed a tag or began to drain
+	EventLeft    = "left"    // a member shut down gracefully
+	EventDead    = "dead"    // a member appears to have crashed
+	EventFailed  = "failed"  // a member is unreachable
 )
 
 // keptEvents is how many events a Node remembers.
 const keptEvents = 256
 
-// Event is something that happened to another member.
+// Event is a change of another member.
 type Event struct {
 	At     time.Time
 	Kind   string // joined, back, updated, left, dead or failed
@@ -57,8 +57,8 @@ func (x *events) counted() map[string]uint64 {
 	return counts
 }
 
-// Events returns what happened to other members, oldest first: the last 256 comings, goings and changes. Changes that follow one another at
-// once may be one event.
+// Events returns the last 256 events, oldest first. Changes in quick succession may be merged into
+// one event.
 func (n *Node) Events() []Event {
 	n.events.mu.Lock()
 	defer n.events.mu.Unlock()

@@ -19,7 +19,7 @@ const (
 	maxFlagName = 64
 )
 
-// Flag is a word that the whole cluster knows for a while: "busy", "maintenance".
+// Flag is a cluster-wide named value that expires, such as "maintenance".
 type Flag struct {
 	Name, Value string
 	By          string        // ID of the node that set it
@@ -34,10 +34,12 @@ type flag struct {
 	until   time.Duration // on the clock that counts pauses too
 }
 
-// SetFlag tells all members that a flag is set, for ttl (up to 7 days) from now on unless it is set again or cleared before: load is to be shed, there is
-// maintenance. Who joins later learns it, with what remains of its time, before it is ready. Of two that are set under one name at the same
-// time one wins on all nodes. It returns nil when all members that can be reached know; else *PeersError, and they will learn it. Names have 1
-// to 64 bytes, values up to 256; 64 flags at a time.
+// SetFlag sets a flag on all members for ttl, which is at most 7 days. Nodes that join later learn
+// the flag before they are ready. If two nodes set the same flag concurrently, the same value wins
+// everywhere. Names have 1 to 64 bytes and values at most 256, and 64 flags can be set at a time.
+//
+// SetFlag returns nil when all reachable members know the flag. Otherwise a *PeersError lists those
+// that will learn it later.
 func (n *Node) SetFlag(ctx context.Context, name, value string, ttl time.Duration) error {
 	switch {
 	case name == "" || len(name) > maxFlagName:
@@ -50,7 +52,7 @@ func (n *Node) SetFlag(ctx context.Context, name, value string, ttl time.Duratio
 	return n.putFlag(ctx, name, value, ttl)
 }
 
-// ClearFlag ends a flag on all members before its time. It returns like SetFlag.
+// ClearFlag removes a flag on all members. It returns the same errors as SetFlag.
 func (n *Node) ClearFlag(ctx context.Context, name string) error {
 	n.mu.Lock()
 	_, ok := n.flags[name]
@@ -96,7 +98,7 @@ func (n *Node) Flag(name string) (value string, remaining time.Duration, ok bool
 	return f.value, remaining, true
 }
 
-// Flags returns the flags that are set, by name.
+// Flags returns the flags that are set, sorted by name.
 func (n *Node) Flags() []Flag {
 	n.mu.Lock()
 	defer n.mu.Unlock()

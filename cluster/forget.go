@@ -9,10 +9,13 @@ import (
 	"github.com/nines-go/nines/cluster/internal/membership"
 )
 
-// Forget takes a process that is down, and that nobody will start again, off the Status of all nodes and out of discovery, where it would stay red
-// for 24 h. It needs the process's ID, as Members has it. A process that is no member is ErrNoMember; one that is here, or said goodbye, is
-// an error that says so. What is forgotten is given up for good, its Fate is "dead": be sure that it does not run. If it does, cut off, its Run ends
-// with ErrEvicted when it meets the others again. A *PeersError names those that could not be told within ctx; they learn it later.
+// Forget removes a dead or failed member from discovery and from the Status of all nodes, without
+// waiting for Config.ForgetAfter. Its Fate becomes "dead". If the process is still running, it
+// rejoins when it can.
+//
+// Forget returns ErrNoMember for an unknown ID, and another error for a member that is present or
+// has left. A *PeersError lists the peers that were not reached before ctx ended; they are told
+// later.
 func (n *Node) Forget(ctx context.Context, id string) error {
 	if n.life.Closed() {
 		return ErrClosed

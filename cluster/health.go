@@ -15,7 +15,7 @@ func (n *Node) Self() Member {
 	return member(n.table, n.table.Get(n.id), time.Now())
 }
 
-// Members returns every process that this node knows of, those that ended in the last 24 h too, oldest first.
+// Members returns all known members, oldest first, including those that ended in the last 24 hours.
 func (n *Node) Members() []Member {
 	n.measure()
 	n.mu.Lock()
@@ -31,8 +31,8 @@ func (n *Node) Members() []Member {
 	return members
 }
 
-// Status returns how well the cluster is, as this node sees it: its members but for those that left, were replaced or forgotten, with what is to be said
-// about each. Whatever concerns discovery stands with the node's own.
+// Status returns the health of the cluster as this node sees it. It omits members that have left or
+// were replaced or forgotten. Problems with discovery are listed under this node.
 func (n *Node) Status() Status { return n.judged(n.status()) }
 
 func (n *Node) status() Status {
@@ -137,9 +137,9 @@ func (n *Node) measure() {
 	}
 }
 
-// Check returns nil when all is green, and a *CheckError otherwise. When its Warning is true this node should serve all the same; when it is
-// false, it must not: it is starting, draining, was paused, or stands apart from processes that it should see. After the end of Run it
-// returns ErrClosed.
+// Check returns nil if the status is green, and a *CheckError otherwise. The node should keep
+// serving if the Warning method of that error returns true. After Run has ended, Check returns
+// ErrClosed.
 func (n *Node) Check(ctx context.Context) error {
 	if n.life.Closed() {
 		return ErrClosed
@@ -154,7 +154,8 @@ func (n *Node) Check(ctx context.Context) error {
 	return &CheckError{Reasons: s.Reasons}
 }
 
-// WaitReady returns nil once this node is fit to serve: the view has settled and nothing that Check finds is more than a warning.
+// WaitReady blocks until Check reports nothing worse than a warning, ctx ends or the node is
+// closed.
 func (n *Node) WaitReady(ctx context.Context) error {
 	changed := make(chan struct{}, 1)
 	defer n.Notify(changed)()
@@ -180,23 +181,23 @@ func (n *Node) WaitReady(ctx context.Context) error {
 	}
 }
 
-// Stats are the figures of a Node since the beginning, or now.
+// Stats holds the counters and gauges of a Node.
 type Stats struct {
 	ID, Addr      string
 	Alive         int
-	Suspect       int // of Alive
+	Suspect       int // members of Alive that are suspect
 	Failed        int
-	Links         int    // that work now
-	HealthScore   int    // of gossip: 0 is well, more means that this process misses its deadlines
+	Links         int    // links that are up
+	HealthScore   int    // of gossip: 0 is healthy, higher means that this process misses its deadlines
 	Pauses        int64  // of this process
 	Handled       uint64 // messages given to handlers
 	Waiting       int    // messages that wait for handlers
 	Unhandled     uint64 // messages dropped because their topic had no handler
-	Refused       uint64 // connections and datagrams of strangers
+	Refused       uint64 // unauthenticated connections and datagrams
 	TurnedAway    uint64 // of them, connections dropped because there were too many
 	Forged        uint64 // of them, datagrams: forged, replayed, of another cluster, or noise
-	Sent          uint64 // messages and answers given to links
-	Received      uint64 // messages and answers that links brought
+	Sent          uint64 // messages and responses sent
+	Received      uint64 // messages and responses received
 	SentBytes     uint64
 	ReceivedBytes uint64
 	RepeatedBytes uint64 // sent again after a reconnection
@@ -208,7 +209,7 @@ type Stats struct {
 	Peers  []PeerStats       // those with a link, ascending
 }
 
-// PeerStats are the figures of the link to one peer.
+// PeerStats holds the metrics of the link to one peer.
 type PeerStats struct {
 	ID            string
 	Up            bool
@@ -216,10 +217,10 @@ type PeerStats struct {
 	ReceivedBytes uint64
 	Retained      int           // bytes that it has not acknowledged: the queue to it
 	Backpressure  uint64        // posts that were refused or had to wait
-	RTT           time.Duration // of the link, the best of late; 0 until measured
+	RTT           time.Duration // the shortest recent round trip; 0 until measured
 }
 
-// Stats returns the figures.
+// Stats returns the current metrics.
 func (n *Node) Stats() Stats {
 	n.mu.Lock()
 	s := Stats{ID: n.id, Addr: n.addr, Pauses: n.pause.count.Load()}

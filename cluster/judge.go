@@ -11,9 +11,9 @@ type judges struct {
 	all []*func(m Member) []Reason
 }
 
-// Judge has fn asked in each Status and Check what it finds about a process, this node's own included, until stop is called: what it returns
-// stands with that member, as if the Node had found it. It is how something that compares tags, such as package config, turns a node red.
-// fn runs on the goroutine that asked and beside itself; it must neither block nor call Status or Check. A nil fn panics.
+// Judge adds a custom health check until stop is called. Status and Check call fn for every member,
+// including this node, and add the returned reasons to that member. The function may be called
+// concurrently, and must not block or call Status or Check. Judge panics if fn is nil.
 func (n *Node) Judge(fn func(m Member) []Reason) (stop func()) {
 	if fn == nil {
 		panic("cluster: Judge of a nil func")

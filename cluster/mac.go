@@ -13,9 +13,9 @@ type KeyedMAC struct {
 	MAC   []byte // HMAC-SHA-256
 }
 
-// MAC returns HMAC-SHA-256 codes of data, one for each of the node's keys in their order, under keys that are derived from them for purpose.
-// Nodes whose rings have a key in common can compare what they must not show: two codes with one KeyID are equal when the data are. Without
-// keys there are none.
+// MAC returns an HMAC-SHA-256 of data for each of the node's keys, in order, using keys derived for
+// purpose. Nodes that share a key can compare secrets by comparing the codes with the same KeyID. A
+// node without keys returns none.
 func (n *Node) MAC(purpose string, data []byte) []KeyedMAC {
 	var macs []KeyedMAC
 	for _, key := range n.ring.Keys() {
@@ -27,7 +27,8 @@ func (n *Node) MAC(purpose string, data []byte) []KeyedMAC {
 	return macs
 }
 
-// HasKey reports whether key is one of the node's present keys, for what must not let one through: package console takes them out of logs and bundles.
+// HasKey reports whether key is one of the node's current keys. Package console uses it to redact
+// keys from logs and bundles.
 func (n *Node) HasKey(key []byte) bool {
 	for _, k := range n.ring.Keys() {
 		if hmac.Equal(k, key) {

@@ -47,14 +47,13 @@ func (m *meetings) message(from string) {
 	m.count.Add(1)
 }
 
-// Meetings counts how often other processes came into reach, for the first time or again; some are counted more than once. It has grown before
-// the first message of such a process is given to any handler: whoever keeps what messages may have made untrue (package cache does) sees that
-// it was out of reach before it shows what it kept. It costs one atomic load.
+// Meetings returns a counter that increases whenever a link to a peer comes up, before the first
+// message on that link is handled. It costs one atomic load. See also Absences.
 func (n *Node) Meetings() uint64 { return n.meetings.count.Load() }
 
-// HandleInline is Handle for what must be done before any later message of the same sender is given to its handler, whatever the topic: fn runs
-// where messages are taken from the link. It must return at once: no locks that others hold for long, no I/O, no calls of this Node that
-// wait. Messages by PostBulk have no order against the others here either.
+// HandleInline is like Handle, but fn completes before any later message from the same sender is
+// handled, whatever its topic. Messages sent with PostBulk are not ordered with the others. Because
+// fn runs on the link's goroutine, it must not block.
 func (n *Node) HandleInline(topic string, fn func(ctx context.Context, from string, payload []byte) ([]byte, error)) (stop func()) {
 	checkHandle("HandleInline", topic, fn != nil)
 	return n.inbox.HandleInline(topic, fn)

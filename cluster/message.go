@@ -30,7 +30,7 @@ const (
 	statusClosed    = 4
 )
 
-// MaxTopic is how many bytes a topic may have.
+// MaxTopic is the maximum length of a topic in bytes.
 const MaxTopic = 255
 
 // envelope is what precedes the body on a link.
@@ -148,14 +148,17 @@ func (c *calls) failBefore(to string, session uint64, err error) {
 // the same type without importing this one.
 type Handler = func(ctx context.Context, from string, payload []byte) ([]byte, error)
 
-// Handle registers fn for a topic. For one sender and topic fn runs once at a time and in order; other topics and senders run beside it. The
-// payload is valid until fn returns. What fn returns goes to the asker of Request or Gather, and nowhere when nobody asked. A fn that does not
-// keep up makes its senders wait, after a bounded buffer for each sender.
+// Handle registers fn as the handler of a topic. Messages from one sender are handled in order, one
+// at a time; other senders and topics are handled concurrently. The payload is valid until fn
+// returns. The result of fn is the response to Request or Gather and is otherwise discarded. A slow
+// handler makes its senders wait.
 //
-// Handle may be called before Run, and after messages have come: a topic without handler holds up to 4 MiB for up to 60 s (all topics
-// together 16 MiB), and a request for it is answered ErrNoHandler after 1 s. What is held beyond that is dropped and counted in
-// Stats.Unhandled. After stop, and unless Handle is called again, the topic's messages are dropped at once.
-// The topic may have MaxTopic bytes; a longer or empty one panics, as does a nil fn. Of several handlers of one topic the newest is in charge.
+// Handle may be called at any time. Messages for a topic that has never had a handler are kept for
+// 60 s, up to 4 MiB per topic and 16 MiB in total, and requests fail with ErrNoHandler after 1 s.
+// Dropped messages are counted in Stats.Unhandled. If a topic has several handlers, the newest is
+// used. After the last one is stopped, messages are dropped at once.
+//
+// Handle panics if fn is nil or the topic is empty or longer than MaxTopic.
 func (n *Node) Handle(topic string, fn func(ctx context.Context, from string, payload []byte) ([]byte, error)) (stop func()) {
 	checkHandle("Handle", topic, fn != nil)
 	return n.inbox.Handle(topic, fn)
@@ -176,8 +179,8 @@ func topicError(topic string) error {
 	return fmt.Errorf("topic %.40q has %d bytes; use 1 to %d (MaxTopic), names that are part of it included", topic, len(topic), MaxTopic)
 }
 
-// Send returns nil when the process to has taken the message: its handler will run, unless that process ends first. An error leaves it open
-// whether it did, except for ErrNoMember, ErrTooLarge and ErrClosed before anything was sent.
+// Send sends a message and returns nil once the member has received it. Its handler will then run
+// unless the process ends first. After an error, the message may or may not have been delivered.
 func (n *Node) Send(ctx context.Context, to, topic string, payload []byte) error {
 	if err := n.ready(ctx, to, topic, payload); err != nil {
 		return wrap("send", to, topic, err)
@@ -189,11 +192,11 @@ func (n *Node) Send(ctx context.Context, to, topic string, payload []byte) error
 	return wrap("send", to, topic, err)
 }
 
-// Post queues the message behind all earlier ones for the process to, a member or any other process with a link, and returns; the peer gets
-// them in that order, each once, also over reconnections. It is lost only with that process (Fate dead, left, or given up for good). Post
-// blocks within ctx while the peer has no credit left, which is 64 MiB for what it has not acknowledged. From three quarters of a megabyte on
-// (more where the round trip is long) it lets a peer that keeps acknowledging catch up first, whatever ctx says then. To this node itself: the
-// same, without a link.
+// Post queues a message for a member, which may be this node. Messages arrive in order and once
+// each, also across reconnections, unless the member leaves or HandleLoss reports a loss.
+//
+// Post blocks while the 64 MiB queue is full, until ctx ends. It also waits briefly for a
+// responsive peer that is more than 768 KiB behind, or more on a link with high latency.
 func (n *Node) Post(ctx context.Context, to, topic string, payload []byte) error {
 	if n.postQuick(to, topic, payload, true) {
 		return nil
@@ -216,7 +219,7 @@ func (n *Node) postQuick(to, topic string, payload []byte, wait bool) bool {
 	return m.PostTopic(to, wait, laneLive, kindPost, topic, payload)
 }
 
-// TryPost is Post that never blocks: ErrBackpressure.
+// TryPost is like Post, but returns ErrBackpressure instead of blocking.
 func (n *Node) TryPost(to, topic string, payload []byte) error {
 	if n.postQuick(to, topic, payload, false) {
 		return nil
@@ -230,7 +233,8 @@ func (n *Node) TryPost(to, topic string, payload []byte) error {
 	return wrap("post", to, topic, n.tryCarry(to, laneLive, envelope(kindPost, topic, 0), payload))
 }
 
-// PostBulk is Post on a lane of its own, for large amounts that must not delay the rest. It has no order against Post.
+// PostBulk is like Post, but uses a separate lane so that large transfers do not delay other
+// messages. It is not ordered with Post.
 func (n *Node) PostBulk(ctx context.Context, to, topic string, payload []byte) error {
 	if err := n.ready(ctx, to, topic, payload); err != nil {
 		return wrap("post", to, topic, err)
@@ -241,9 +245,10 @@ func (n *Node) PostBulk(ctx context.Context, to, topic string, payload []byte) e
 	return wrap("post", to, topic, n.carry(ctx, to, laneBulk, envelope(kindPost, topic, 0), payload))
 }
 
-// Request returns what the handler on the process to answered. A handler's error comes back as *RemoteError. It ends at once with
-// ErrNoMember when that process dies or leaves; whether the handler ran is then unknown. Without a deadline in ctx it waits as long as that
-// process may still answer.
+// Request sends a message and returns the response of the member's handler. A handler's error is
+// returned as a *RemoteError. If the member dies or leaves, or the link loses messages, Request
+// returns ErrNoMember and the handler may or may not have run. Use a deadline, because Request
+// waits for a failed member to return.
 func (n *Node) Request(ctx context.Context, to, topic string, payload []byte) ([]byte, error) {
 	if err := n.ready(ctx, to, topic, payload); err != nil {
 		return nil, wrap("request", to, topic, err)
@@ -267,8 +272,8 @@ func (n *Node) Request(ctx context.Context, to, topic string, payload []byte) ([
 	return b, wrap("request", to, topic, err)
 }
 
-// Broadcast sends to every member of Alive, this node included, and returns nil when each process has taken the message; else *PeersError
-// says which have not, as far as known when ctx ends. A member that dies or leaves meanwhile counts as not having taken it.
+// Broadcast calls Send for every member of Alive, including this node. It returns a *PeersError
+// that lists the members that did not confirm the message before they ended or ctx did.
 func (n *Node) Broadcast(ctx context.Context, topic string, payload []byte) error {
 	ids, err := n.everyone(ctx)
 	if err != nil {
@@ -289,21 +294,22 @@ func (n *Node) Broadcast(ctx context.Context, topic string, payload []byte) erro
 	return nil
 }
 
-// TryBroadcast posts to every member of Alive, this node included, without waiting. Members without credit do not get it.
+// TryBroadcast calls TryPost for every member of Alive, including this node, and ignores errors.
 func (n *Node) TryBroadcast(topic string, payload []byte) {
 	for _, id := range n.Alive() {
 		_ = n.TryPost(id, topic, payload)
 	}
 }
 
-// Reply is one member's answer to Gather.
+// Reply is one member's response to Gather.
 type Reply struct {
 	Payload []byte
 	Err     error
 }
 
-// Gather asks every member of Alive, this node included, at the same time, and returns what had come when all had answered or ctx ended: one
-// Reply per member. Before the first settled view it waits within ctx.
+// Gather calls Request concurrently for every member of Alive, including this node, and returns one
+// Reply per member. It first waits for the view to settle, and returns an empty map if ctx ends
+// before that.
 func (n *Node) Gather(ctx context.Context, topic string, payload []byte) map[string]Reply {
 	ids, err := n.everyone(ctx)
 	if err != nil {

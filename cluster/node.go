@@ -79,7 +79,8 @@ type Node struct {
 	warning  string // about the address
 }
 
-// New checks cfg and returns a Node that does nothing yet. It reports every fault at once.
+// New validates cfg and returns a Node that does nothing until Run. It reports all validation
+// errors at once.
 func New(cfg Config) (*Node, error) {
 	if err := cfg.validate(); err != nil {
 		return nil, err
@@ -123,24 +124,25 @@ func New(cfg Config) (*Node, error) {
 	return n, nil
 }
 
-// ID returns the ID of this process: a UUID whose order is that of age, so the lowest ID of a cluster is its longest-lived process. Where this
-// host's clock is behind the cluster's newest process, Run raises the ID once before anything is sent and before Alive is no longer nil:
-// read it after that, or after WaitReady.
+// ID returns the ID of this process, a UUID that sorts by start time. If this host's clock is
+// behind, Run raises the ID once during start-up. It is fixed once Alive is not nil.
 func (n *Node) ID() string {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return n.id
 }
 
-// Addr returns the address that peers are told, "IP:port"; empty before Run has opened the port, and with Single.
+// Addr returns the advertised address as "IP:port". It is empty before Run has opened the port, and
+// with Single.
 func (n *Node) Addr() string {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return n.addr
 }
 
-// Alive returns this node's opinion of who is here, ascending, itself included; nil until the first settled view and after the end of Run.
-// Suspect and draining members are in it. The slice is the caller's.
+// Alive returns the sorted IDs of the members in this node's view, including itself and members
+// that are suspect or draining. It returns nil until the view has settled, and after Run has ended.
+// The caller may modify the slice.
 func (n *Node) Alive() []string {
 	if v := n.view.Load(); v != nil {
 		return slices.Clone(*v)
@@ -148,6 +150,8 @@ func (n *Node) Alive() []string {
 	return nil
 }
 
+// Fate returns the state of a member as one of the Fate constants, or "" if it is unknown. The
+// state is kept for 24 hours after the member has ended. Only "left" is final.
 func (n *Node) Fate(id string) string { return n.peer(id).State }
 
 // peer returns a copy of a member, or the zero value if the ID is unknown.
@@ -167,7 +171,7 @@ func (n *Node) Zone(id string) string {
 	return ""
 }
 
-// Tag returns a tag of a process, empty when it has none.
+// Tag returns the value of a member's tag, or "" if it is not set.
 func (n *Node) Tag(id, key string) string {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -180,8 +184,9 @@ func (n *Node) Tag(id, key string) string {
 	return ""
 }
 
-// SetTag sets a tag of this node, which every member learns; an empty value removes it. At most 16 tags, keys and values of at most 256 bytes.
-// It may be called before Run: whoever sees this node in Alive then sees the tag too.
+// SetTag sets a tag of this node and sends it to all members. An empty value removes the tag. A
+// node has at most 16 tags, with keys and values of at most 256 bytes. SetTag may be called before
+// Run, so that peers know the tag when the node joins.
 func (n *Node) SetTag(key, value string) error {
 	if err := checkTag(key, value); err != nil {
 		return err
@@ -284,8 +289,8 @@ func (n *Node) kickWorker() {
 // watcher is one Notify.
 type watcher struct{ c chan<- struct{} }
 
-// Notify has a value sent to c, without blocking, after each change of Alive, of a Fate or of a tag, until stop is called. Give c a buffer of
-// one: then no change goes unseen, and many may be merged.
+// Notify sends to c, without blocking, after each change of Alive, a Fate or a tag, until stop is
+// called. With a buffer of one, changes may be coalesced but none is missed.
 func (n *Node) Notify(c chan<- struct{}) (stop func()) {
 	w := &watcher{c}
 	n.mu.Lock()

@@ -28,9 +28,9 @@ const (
 	triedWithin   = 5 * time.Second        // the first look at everybody: not longer than that keeps a node from being ready
 )
 
-// reacher looks for members for as long as the Node runs: in discovery, and where members were seen in the last 24 h. Gossip alone never
-// merges two halves again, and a join that races another may miss it. It belongs to one goroutine; attempts run beside it and overlap,
-// because those that were begun in a cut hang for some time after it.
+// reacher looks for members in discovery and at the addresses of failed members, because gossip
+// alone does not merge a split. It runs on one goroutine. Its attempts overlap, since one that
+// began during a partition may hang after it.
 type reacher struct {
 	n       *Node
 	results chan result

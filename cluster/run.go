@@ -21,9 +21,9 @@ const (
 	flushStalled  = 5 * time.Second // a peer that takes nothing for that long is not waited for
 )
 
-// Run joins the cluster and takes part in it until Shutdown, which makes it return nil, or until ctx ends, which is the hard stop: nobody is
-// told, peers see a dead process. Do not give it the ctx of signal.NotifyContext. It returns an error when the port cannot be had, and
-// ErrEvicted when the cluster has given this process up: start a new one then.
+// Run joins the cluster and takes part in it until Shutdown is called or ctx ends, and then returns
+// nil. Peers see the end of ctx as a crash, so do not pass the context of signal.NotifyContext. Run
+// returns an error only if the node cannot start, for example because its port is in use.
 func (n *Node) Run(ctx context.Context) error {
 	ok, err := n.life.Start()
 	if err != nil {
@@ -271,8 +271,8 @@ func (n *Node) tick(ctx context.Context) {
 	}
 }
 
-// Drain makes this node not ready and not eligible for new work, tells its peers, and returns when those that can be reached know it. Draining
-// cannot be taken back. Before Run, and with Single, it only marks the node.
+// Drain makes this node unready and ineligible for new work, and returns when all reachable peers
+// know that. It cannot be undone. Before Run, and with Single, it only marks the node.
 func (n *Node) Drain(ctx context.Context) error {
 	select {
 	case <-n.ended:
@@ -295,9 +295,10 @@ func (n *Node) Drain(ctx context.Context) error {
 	return n.tellAll(ctx)
 }
 
-// Shutdown drains, waits until the peers have what was posted to them, says goodbye, deletes this node's row and ends Run. It is safe before Run,
-// repeatedly and concurrently. When ctx ends first, Run ends all the same a little later. A peer that has taken nothing for 5 s, or has no link for
-// 1 s, is not waited for.
+// Shutdown drains the node, waits until its peers have received all posted messages, leaves the
+// cluster, deletes its discovery row and ends Run. It does not wait for a peer that has accepted
+// nothing for 5 s or has had no link for 1 s. If ctx ends first, Run still ends shortly afterwards.
+// Shutdown may be called before Run, repeatedly and concurrently.
 func (n *Node) Shutdown(ctx context.Context) error {
 	if err := n.Drain(ctx); err != nil {
 		n.log.Debug("not all peers know that this node drains", "err", err)

@@ -15,24 +15,24 @@ import (
 // State is a member's fate: alive, suspect, draining, left, dead or failed.
 type State string
 
-// The fates of a process, as Fate returns them.
+// The member states that Fate returns.
 const (
 	FateAlive    = "alive"
-	FateSuspect  = "suspect"  // its link is silent for a second: still in Alive
+	FateSuspect  = "suspect"  // its link is down; still in Alive
 	FateDraining = "draining" // takes no new work: still in Alive
-	FateLeft     = "left"     // said goodbye
-	FateDead     = "dead"     // its connections were reset and nobody listens, or it was given up for good: never comes back
-	FateFailed   = "failed"   // does not answer: may come back
+	FateLeft     = "left"     // shut down gracefully
+	FateDead     = "dead"     // appears to have crashed; comes back if that was wrong
+	FateFailed   = "failed"   // is unreachable; may come back
 )
 
-// Level says how well something is.
+// Level is the severity of a health finding.
 type Level int
 
 // The levels.
 const (
 	Green Level = iota
-	Amber       // works, and somebody should look
-	Red         // does not do what it should
+	Amber       // working, but needs attention
+	Red         // not working correctly
 )
 
 // String is "green", "amber" or "red".
@@ -54,8 +54,8 @@ type Member struct {
 	ID, Name, Addr, Version string
 	Schema, ServicePort     int
 	State                   State
-	Since                   time.Time     // of State
-	Cause                   string        // of State dead or failed
+	Since                   time.Time     // when State began
+	Cause                   string        // why it is dead or failed
 	Started                 time.Time     // by its own clock
 	LastSeen                time.Time     // last sign of life, to a second; this node's own is now
 	ClockOffset             time.Duration // its clock minus ours, ± half the round trip; 0 until measured
@@ -66,7 +66,7 @@ type Member struct {
 	Zone                    string // its Config.Zone
 }
 
-// Reason is one finding, with what to do about it. Code is stable, for machines.
+// Reason is a health finding with its remedy. Programs can rely on Code.
 type Reason struct {
 	Code     string // one of the Code constants, or that of a judge
 	Text     string // for people
@@ -75,14 +75,15 @@ type Reason struct {
 	NotReady bool   // the node that reports it must not serve
 }
 
-// MemberStatus is a member with what is to be said about it.
+// MemberStatus is a member with its health findings.
 type MemberStatus struct {
 	Member  Member   // itself
 	Level   Level    // of the worst reason; Green without any
 	Reasons []Reason // worst first
 }
 
-// Status is the state of the cluster as one node sees it. What concerns no other member in particular stands with the node's own.
+// Status is the health of the cluster as one node sees it. Findings that concern no particular
+// member are listed under the node itself.
 type Status struct {
 	Level   Level          // of the worst reason
 	Reasons []Reason       // all of them, worst first
@@ -100,7 +101,7 @@ const (
 	CodeAddress     = "address"      // no address but loopback
 	CodeDown        = "down"         // a member is dead or failed
 	CodeSuspect     = "suspect"      // a member is silent
-	CodeNoLink      = "no_link"      // a member is here, and there is no connection to it
+	CodeNoLink      = "no_link"      // a member in Alive has no link
 	CodeVersion     = "version"      // a member has another version
 	CodeSchema      = "schema"       // a member has another schema version
 	CodeClock       = "clock"        // a member's clock is more than 1 s off

@@ -9,8 +9,8 @@ const (
 	maxTagBytes = 256
 )
 
-// TagPaused is the tag that a Node sets on itself while it was paused for longer than it takes to be suspected, until a peer has acknowledged
-// it again. It is no candidate and serves nothing then.
+// TagPaused is a tag that a Node sets on itself after its process was paused, until a peer
+// acknowledges it. Meanwhile the node is neither ready nor a candidate for leadership.
 const TagPaused = "nines.paused"
 
 func checkTag(key, value string) error {

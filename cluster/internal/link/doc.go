@@ -1,5 +1,5 @@
 // Package link carries frames between the processes of a cluster: one connection for each pair, three lanes in it, and on each lane the
-// frames arrive in order, none lost and none twice, for as long as both processes live, however often the connection breaks.
+// frames arrive in order, none lost and none twice, for as long as their session lasts, however often the connection breaks.
 //
 // It knows processes by ID and nothing of membership, topics or keys: who dials, what a stream is protected with and who is wanted is the
 // caller's. An ID is that of one process start and never comes back.
@@ -12,10 +12,10 @@
 //
 // # Guarantees
 //
-//   - A payload whose Post or TryPost returned nil is delivered to the peer's OnFrame exactly once and after all that were posted on that
-//     lane before, unless one of the two processes ends or gives the other up.
-//   - A stream never has a hole. Where one cannot be continued (a process has given up or forgotten the other, or lost its state) it ends
-//     for good on both sides: posts answer ErrGivenUp, nothing more is delivered, and the other process is told when it connects next.
+//   - A payload whose Post or TryPost returned nil is delivered to the peer's OnFrame exactly once
+//     and after all earlier ones of its lane, unless the session ends.
+//   - A session has no holes. When one side drops its queue, both sides start a new session and
+//     report that to OnLoss.
 //   - Lanes do not wait for one another: Control goes before Live before Bulk, payloads above 64 KiB travel in fragments, each lane has
 //     its own goroutine at the receiver and its own credit, and Bulk may fill half of the retention and Live seven eighths.
 //   - Memory is bounded: Retain bytes for each peer (what frames leave empty in their chunks is counted) plus at most one payload and one
@@ -32,7 +32,7 @@
 //   - nil from Post does not say that the peer has it. Who needs that lets the peer answer.
 //   - OnDead believes the network: a device that answers for a dead address with resets looks like a dead process.
 //   - Frames that arrived before the end of a process are handed to OnFrame all the same, after OnDown or OnDead and after Forget.
-//   - After 65,536 processes that were given up, the oldest of them is forgotten and would be met as a new one.
+//   - After 65,536 processes that have left, the oldest of them is forgotten and would be met as a new one.
 //
 // # How
 //
@@ -44,7 +44,7 @@
 // allocated for a frame. Acknowledgements are cumulative and for all lanes, each 50 ms or 64 KiB;
 // with them the receiver says how far the sender of each lane may go: 4 MiB past what was handled.
 //
-// A connection begins with HELLO both ways (process, cluster, protocol range, count of the dial, last connection) and RESUME both ways
+// A connection begins with HELLO both ways (process, cluster, protocol range, session, count of the dial, last connection) and RESUME both ways
 // (for each lane the sequence expected next and the credit). The positions are not in the HELLO, because a side may state its position
 // only after the connection before has ended there, and should not end that one before it knows that the new one is alive: a dial that a
 // paused or cut peer has left behind must end nothing. When both sides dial at once the dial of the lower ID goes on. A silent connection
@@ -67,8 +67,8 @@
 //
 //   - Connection cut, at any byte: down, dialled at once, sending goes on. Nobody notices but for the delay.
 //   - Peer paused or cable cut: down after 1 s, posts are kept up to Retain, then ErrBackpressure.
-//   - Peer gone: OnDead where its address refuses; else the caller decides. GiveUp ends the link when the retention is full,
-//     Forget at once.
+//   - Peer gone: OnDead where its address refuses; else the caller decides. GiveUp ends the session when the retention is full,
+//     Drop at once.
 //   - Slow network: Post lets the peer catch up from 768 KiB on, or from what a gigabyte a second makes of the round trip.
 //   - Slow handler: the sender's Retain fills, Post waits within its ctx, TryPost answers ErrBackpressure.
 //   - A peer that breaks the protocol (a hole, more than its credit, garbage): the connection ends, with an error in the log.

@@ -83,6 +83,8 @@ func (e *environment) variable(s *setting) string {
 	return s.env
 }
 
+var trailingLines = regexp.MustCompile(`[\r\n]\s*$`)
+
 // read returns the value in the file. Its errors omit the path, in case the variable was given
 // the secret itself by mistake.
 func (f valueFile) read() (json.RawMessage, error) {
@@ -91,7 +93,7 @@ func (f valueFile) read() (json.RawMessage, error) {
 	if pathErr, ok := errors.AsType[*fs.PathError](err); ok {
 		err = pathErr.Err
 	}
-	text := strings.TrimRight(string(data), "\r\n")
+	text := trailingLines.ReplaceAllString(string(data), "")
 	switch {
 	case err != nil:
 		return nil, fmt.Errorf("%s cannot be read: %w", source, err)

@@ -35,7 +35,7 @@ func TestWatchFollowsTheFileAndSecrets(t *testing.T) {
 		require.NoError(t, os.Symlink(path(t, `{"SqlSettings": {"MaxOpenConns": 3}}`), cfg.Path))
 		linger()
 		require.Equal(t, 3, s.Get().SqlSettings.MaxOpenConns)
-		write(t, secret, "second\n")
+		write(t, secret, "second\n  \n")
 		linger()
 		require.Equal(t, []string{"second"}, s.Secrets())
 

@@ -73,7 +73,7 @@ func checkConfig(_ context.Context, args []string, out io.Writer) int {
 	for _, path := range paths {
 		settings, err := openFile(path)
 		if err == nil {
-			_, err = settings.Get().ClusterSettings.LoadTLS(nil)
+			err = settings.Get().ClusterSettings.Check()
 		}
 		if err != nil {
 			code = complain(err)

@@ -23,4 +23,8 @@ func TestConfigCheckComparesSecretsAndReadsTheEnvironment(t *testing.T) {
 	require.Equal(t, 1, code)
 	require.Regexp(t, `SqlSettings.DataSource +\(secret 1\) +\(secret 2\)`, out)
 	require.NotContains(t, out+stderr, "hunter")
+
+	code, _, stderr = run(t, append(env, "NINES_CLUSTERSETTINGS_ADVERTISEADDRESS=0.0.0.0"), "config", "check", file("x"))
+	require.Equal(t, 1, code, "serve refuses this address")
+	require.Contains(t, stderr, `"0.0.0.0"`)
 }

@@ -34,8 +34,37 @@ func (c ClusterSettings) validateMembership(bad fault) {
 	}
 }
 
-// LoadTLS reads the files for mutual TLS. It returns nil if mutual TLS is off.
-func (c ClusterSettings) LoadTLS(log *slog.Logger) (*cluster.TLS, error) {
+// nodeConfig returns the part of the node's configuration that needs no files or database.
+func (c ClusterSettings) nodeConfig() cluster.Config {
+	node := cluster.Config{
+		Single: !c.Enable, ClusterName: c.ClusterName, NodeName: c.NodeName, Zone: c.Zone,
+		Version: Version, Schema: Schema,
+	}
+	if c.Enable {
+		node.Keys, node.InsecureNoKeys = keysOf(c), !c.EnableGossipEncryption
+		node.BindAddr, node.GossipPort = c.gossipAddr()
+		node.AdvertiseAddr, node.OverrideHostname = c.AdvertiseAddress, c.OverrideHostname
+		node.NetworkInterface, node.UseHostname = c.NetworkInterface, !c.UseIPAddress
+		node.AdvertiseCIDRs, node.MinMembers, node.ForgetAfter = c.AdvertiseCIDRs, c.MinMembers, c.ForgetAfter
+	}
+	return node
+}
+
+// Check returns the error that creating the node would cause at startup. It opens no sockets.
+func (c ClusterSettings) Check() (err error) {
+	node := c.nodeConfig()
+	node.Discovery = cluster.StaticDiscovery()
+	if node.TLS, err = c.loadTLS(nil); err != nil {
+		return err
+	}
+	if _, err := cluster.New(node); err != nil {
+		return fmt.Errorf("ClusterSettings: %w", err)
+	}
+	return nil
+}
+
+// loadTLS reads the files for mutual TLS. It returns nil if mutual TLS is off.
+func (c ClusterSettings) loadTLS(log *slog.Logger) (*cluster.TLS, error) {
 	if !c.Enable || c.TLSCertFile == "" {
 		return nil, nil
 	}

@@ -38,7 +38,7 @@ func (s *Server) open(ctx context.Context) (listener net.Listener, err error) {
 	if err = s.tryGossip(ctx); err != nil {
 		return listener, err
 	}
-	if s.tls, err = s.cfg.ClusterSettings.LoadTLS(s.log); err != nil {
+	if s.tls, err = s.cfg.ClusterSettings.loadTLS(s.log); err != nil {
 		return listener, err
 	}
 	if err = s.tryNames(ctx); err != nil {
@@ -89,8 +89,7 @@ func portRemedy(err error) string {
 }
 
 // gossipAddr is BindAddr and GossipPort of the node: BindAddress may hold a port of its own.
-func (s *Server) gossipAddr() (bind string, port int) {
-	c := s.cfg.ClusterSettings
+func (c ClusterSettings) gossipAddr() (bind string, port int) {
 	if _, _, err := net.SplitHostPort(c.BindAddress); err == nil {
 		return c.BindAddress, 0
 	}
@@ -106,7 +105,7 @@ func (s *Server) tryGossip(ctx context.Context) error {
 	if !c.Enable {
 		return nil
 	}
-	addr, port := s.gossipAddr()
+	addr, port := c.gossipAddr()
 	if port > 0 {
 		addr = net.JoinHostPort(addr, strconv.Itoa(port))
 	}
@@ -218,20 +217,10 @@ func (e *databaseError) Unwrap() error { return e.err }
 func (s *Server) wire(ctx context.Context, listener net.Listener) (err error) {
 	c := s.cfg
 	s.clients = newClientAddresses(c.ServiceSettings.TrustedProxies)
-	bind, port := s.gossipAddr()
-	node := cluster.Config{
-		Single: true, ClusterName: c.ClusterSettings.ClusterName, NodeName: s.nodeName(), Version: Version, Schema: Schema, Logger: s.log,
-		Zone: c.ClusterSettings.Zone,
-	}
+	node := c.ClusterSettings.nodeConfig()
+	node.Logger = s.log
 	if c.ClusterSettings.Enable {
-		node.Single = false
-		node.Discovery = cluster.SQLDiscovery(s.db.Master())
-		node.Keys, node.InsecureNoKeys = keysOf(c.ClusterSettings), !c.ClusterSettings.EnableGossipEncryption
-		node.BindAddr, node.GossipPort = bind, port
-		node.AdvertiseAddr, node.OverrideHostname = c.ClusterSettings.AdvertiseAddress, c.ClusterSettings.OverrideHostname
-		node.NetworkInterface, node.UseHostname = c.ClusterSettings.NetworkInterface, !c.ClusterSettings.UseIPAddress
-		node.AdvertiseCIDRs, node.TLS = c.ClusterSettings.AdvertiseCIDRs, s.tls
-		node.MinMembers, node.ForgetAfter = c.ClusterSettings.MinMembers, c.ClusterSettings.ForgetAfter
+		node.Discovery, node.TLS = cluster.SQLDiscovery(s.db.Master()), s.tls
 		node.Network = s.opts.Network
 		if tcp, ok := listener.Addr().(*net.TCPAddr); ok {
 			node.ServicePort = tcp.Port

@@ -196,7 +196,7 @@ func (n *Node) Send(ctx context.Context, to, topic string, payload []byte) error
 // each, also across reconnections, unless the member leaves or HandleLoss reports a loss.
 //
 // Post blocks while the 64 MiB queue is full, until ctx ends. It also waits briefly for a
-// responsive peer that is more than 768 KiB behind, or more on a link with high latency.
+// responsive peer that is more than 2 MiB behind, or more on a link with high latency.
 func (n *Node) Post(ctx context.Context, to, topic string, payload []byte) error {
 	if n.postQuick(to, topic, payload, true) {
 		return nil

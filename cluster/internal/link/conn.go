@@ -58,7 +58,7 @@ func (c *conn) agree(features uint64) {
 // Received frames are acknowledged after this delay or this many bytes, whichever comes first.
 const (
 	ackDelay = 50 * time.Millisecond
-	ackBytes = 64 << 10
+	ackBytes = 256 << 10
 )
 
 // Shares of one pass of the writer, in bytes.

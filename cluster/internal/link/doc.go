@@ -41,7 +41,7 @@
 // writer goes on in them at the sequence that the peer expects. The receiver's reader adds frames to the buffer of their lane and never
 // waits, so heartbeats, acknowledgements and other lanes pass a handler that blocks; the lane's goroutine swaps that buffer for an empty
 // one. Where a Taker takes payloads without waiting, and nothing waits before them, the reader gives them to it directly. Nothing is
-// allocated for a frame. Acknowledgements are cumulative and for all lanes, each 50 ms or 64 KiB;
+// allocated for a frame. Acknowledgements are cumulative and for all lanes, each 50 ms or 256 KiB;
 // with them the receiver says how far the sender of each lane may go: 4 MiB past what was handled.
 //
 // A connection begins with HELLO both ways (process, cluster, protocol range, session, count of the dial, last connection) and RESUME both ways
@@ -69,7 +69,7 @@
 //   - Peer paused or cable cut: down after 1 s, posts are kept up to Retain, then ErrBackpressure.
 //   - Peer gone: OnDead where its address refuses; else the caller decides. GiveUp ends the session when the retention is full,
 //     Drop at once.
-//   - Slow network: Post lets the peer catch up from 768 KiB on, or from what a gigabyte a second makes of the round trip.
+//   - Slow network: Post lets the peer catch up from 2 MiB on, or from what a gigabyte a second makes of the round trip.
 //   - Slow handler: the sender's Retain fills, Post waits within its ctx, TryPost answers ErrBackpressure.
 //   - A peer that breaks the protocol (a hole, more than its credit, garbage): the connection ends, with an error in the log.
 //

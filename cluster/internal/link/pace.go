@@ -5,11 +5,12 @@ import (
 	"time"
 )
 
-// A post that may wait lets the peer keep up: it runs ahead of the acknowledgements by what fits the processor's cache at both ends, or by what
-// the round trip needs. A message that is still in the cache when it is written, read and handled costs half of what it costs elsewhere, and
-// a queue of megabytes only makes what is in it late. TryPost does not wait, and fills the retention.
+// A blocking post runs ahead of the acknowledgements by at most paceAbove bytes, or by what the
+// round trip needs at paceRate. A smaller window leaves the sender and the receiver waiting for
+// each other; a larger one only adds queueing delay. TryPost does not wait and can fill the
+// retention.
 const (
-	paceAbove = 768 << 10
+	paceAbove = 2 << 20
 	paceRate  = 1 << 30               // bytes a second
 	paceFor   = 20 * time.Millisecond // without an acknowledgement
 )

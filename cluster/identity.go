@@ -1,66 +1,35 @@
 package cluster
 
 import (
-	"crypto/rand"
-	"encoding/hex"
+	"encoding/binary"
 	"fmt"
-	"sync"
 	"time"
+
+	"github.com/google/uuid"
 )
 
 // maxAhead is how far the cluster's newest ID may lie in this node's future before the clocks must be wrong.
 const maxAhead = 24 * time.Hour
 
-var lastID struct {
-	sync.Mutex
-	ticks int64
-}
+// newID returns a version 7 UUID. IDs sort by creation time, also within one process.
+func newID() string { return uuid.Must(uuid.NewV7()).String() }
 
-// newID returns a UUID of version 7: IDs sort by the time of their making, within a process too. Twelve bits below the millisecond hold the
-// fraction (RFC 9562, 6.2, method 3).
-func newID() string {
-	const perMilli = 4096
-	now := time.Now().UnixNano()
-	ticks := now/1e6*perMilli + now%1e6*perMilli/1e6
-	lastID.Lock()
-	ticks = max(ticks, lastID.ticks+1)
-	lastID.ticks = ticks
-	lastID.Unlock()
-	return makeID(ticks/perMilli, uint16(ticks%perMilli))
-}
-
+// makeID returns a version 7 UUID with the given time. fraction fills the 12 bits that follow the
+// milliseconds.
 func makeID(ms int64, fraction uint16) string {
-	var u [16]byte
-	rand.Read(u[8:]) // never fails
-	for i := range 6 {
-		u[i] = byte(ms >> (40 - 8*i))
-	}
-	u[6], u[7] = 0x70|byte(fraction>>8)&0x0f, byte(fraction)
-	u[8] = u[8]&0x3f | 0x80
-	h := hex.EncodeToString(u[:])
-	return h[:8] + "-" + h[8:12] + "-" + h[12:16] + "-" + h[16:20] + "-" + h[20:]
+	u := uuid.New()
+	binary.BigEndian.PutUint64(u[:], uint64(ms)<<16|0x7000|uint64(fraction&0x0fff))
+	return u.String()
 }
 
-// idTime reads the time of an ID; ok is false when it is not one of ours.
+// idTime returns the creation time of an ID. IDs are compared as strings, so only the canonical
+// lower-case form is valid.
 func idTime(id string) (t time.Time, ok bool) {
-	if len(id) != 36 || id[8] != '-' || id[13] != '-' || id[14] != '7' || id[18] != '-' || id[23] != '-' {
+	u, err := uuid.Parse(id)
+	if err != nil || u.Version() != 7 || u.String() != id {
 		return time.Time{}, false
 	}
-	for i := range len(id) {
-		c := id[i]
-		if (c < '0' || c > '9') && (c < 'a' || c > 'f') && (c != '-' || i != 8 && i != 13 && i != 18 && i != 23) {
-			return time.Time{}, false
-		}
-	}
-	b, err := hex.DecodeString(id[:8] + id[9:13])
-	if err != nil {
-		return time.Time{}, false
-	}
-	var ms int64
-	for _, x := range b {
-		ms = ms<<8 | int64(x)
-	}
-	return time.UnixMilli(ms), true
+	return time.UnixMilli(int64(binary.BigEndian.Uint64(u[:]) >> 16)), true
 }
 
 // idAbove returns own when it is greater than highest, else a new ID that is, so that age decides order also when this clock is behind.

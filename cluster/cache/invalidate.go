@@ -63,12 +63,12 @@ func (c *Cache[V]) apply(o order) {
 	c.remove(o.keys)
 }
 
-// Invalidate takes keys out of the cache on every node. Call it after the change is committed, and publish the change after it has returned: no
-// Get that begins then, on any member, returns what was there before.
+// Invalidate removes keys from the cache on every node. Call it after committing a change, and
+// announce the change after it returns.
 //
-// It returns nil when every member has applied it, or is dead, or has left, or was declared failed: that one drops everything when it comes
-// back. A member whose Fate is suspect is waited for until it answers or fails. Otherwise it returns *cluster.PeersError with those that had not
-// answered when ctx ended, which may have applied it; calling it again is safe. Before the first settled view it waits for that.
+// It waits until this node has joined and every member has applied it, left, died or been declared
+// failed. A member that missed it empties its cache when it returns. If ctx ends first, a
+// *cluster.PeersError names the members that had not responded. Calling it again is safe.
 func (c *Cache[V]) Invalidate(ctx context.Context, keys ...string) error {
 	if len(keys) == 0 {
 		return nil
@@ -76,7 +76,7 @@ func (c *Cache[V]) Invalidate(ctx context.Context, keys ...string) error {
 	return c.everywhere(ctx, order{keys: keys})
 }
 
-// InvalidateAll is Invalidate for everything.
+// InvalidateAll is like Invalidate, but removes every entry.
 func (c *Cache[V]) InvalidateAll(ctx context.Context) error {
 	return c.everywhere(ctx, order{all: true})
 }

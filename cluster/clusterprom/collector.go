@@ -12,13 +12,13 @@ import (
 	"github.com/nines-go/nines/cluster"
 )
 
-// Source is what a collector reads at each scrape. *cluster.Node satisfies it.
+// Source provides the data for NewCollector. *cluster.Node implements it.
 type Source interface {
-	// Stats returns the figures since the beginning, or now.
+	// Stats returns the current counters.
 	Stats() cluster.Stats
 	// Members returns every process that the node knows of.
 	Members() []cluster.Member
-	// Status returns how well the cluster is, as the node sees it.
+	// Status returns the cluster's health as the node sees it.
 	Status() cluster.Status
 	// Check returns nil, a *cluster.CheckError, or cluster.ErrClosed.
 	Check(ctx context.Context) error
@@ -71,8 +71,8 @@ type collector struct {
 	peerUp, peerOffset, peerSince, peerRTT, peerSent, peerReceived, peerQueue *prometheus.Desc
 }
 
-// NewCollector returns a collector of n's figures. labels are put on every metric; they tell two Nodes of one process apart, and may be nil.
-// Nothing is read before the first scrape. It panics when n is nil.
+// NewCollector returns a collector for n. The labels, which may be nil, are added to every metric
+// and can distinguish Nodes in one process. It panics if n is nil.
 func NewCollector(n Source, labels prometheus.Labels) prometheus.Collector {
 	if n == nil {
 		panic("clusterprom: NewCollector of a nil Source")

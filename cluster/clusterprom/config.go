@@ -8,9 +8,9 @@ import (
 	"github.com/nines-go/nines/cluster/config"
 )
 
-// ConfigSource is what a collector of a configuration reads at each scrape. Every *config.Store satisfies it.
+// ConfigSource provides the data for NewConfigCollector. *config.Store implements it.
 type ConfigSource interface {
-	// Stats returns the figures since the beginning, or now.
+	// Stats returns the current counters.
 	Stats() config.Stats
 	// Check returns nil, a warning, or config.ErrClosed.
 	Check(ctx context.Context) error
@@ -39,7 +39,7 @@ type configCollector struct {
 	info, ok *prometheus.Desc
 }
 
-// NewConfigCollector returns a collector of the figures of a configuration, as NewCollector does of a Node. It panics when s is nil.
+// NewConfigCollector is like NewCollector, for a configuration store.
 func NewConfigCollector(s ConfigSource, labels prometheus.Labels) prometheus.Collector {
 	if s == nil {
 		panic("clusterprom: NewConfigCollector of a nil ConfigSource")

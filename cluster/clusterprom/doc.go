@@ -1,36 +1,21 @@
-// Package clusterprom gives the figures of a cluster.Node to Prometheus.
+// Package clusterprom provides Prometheus collectors for a cluster.Node and a config.Store. It is a
+// separate package so that other programs do not link the Prometheus client.
 //
-// It is a collector, not an exporter: it opens no port, registers itself nowhere and starts nothing. It is a package of its own so that only those
-// who want it link the Prometheus client. Collectors of the other products look the same: NewCollector(source, labels), names that begin
-// with nines_ and the product.
+//	prometheus.MustRegister(clusterprom.NewCollector(node, nil))
 //
-// # Use
+// A collector opens no port, has no goroutines and need not be closed. A scrape reads local state
+// and sends no message or query. Scrapes may overlap. Each node reports its own view, so an alert
+// can detect a split by comparing nodes.
 //
-// Give NewCollector a Node and register what it returns, and NewConfigCollector the Store of its configuration, where it has one. See the Example.
+// # Series
 //
-// # Guarantees
+// A node has about 45 series, plus 7 for each peer. Names and labels are stable, and units are
+// seconds and bytes. The member and level series exist from the first scrape.
 //
-//   - A scrape reads the Node once, from what it has at hand: no message, no query, no lock held while metrics are sent.
-//   - Names and labels are stable; units are seconds and bytes. The labels of peers are the name and the address of a node, never the ID of a
-//     process: a hundred restarts make no new series. (node_info alone has the ID, of this process.)
-//   - A peer that ended stays, with peer_up 0, for as long as the Node remembers it (24 h); one that said goodbye does not.
-//   - The series of members and level exist from the first scrape, with 0, so that alerts on them work.
+// Peers are labelled by name and address, so restarts create no new series; only node_info carries
+// a process ID. If two live peers share both labels, the younger is shown. A dead peer stays, with
+// peer_up 0, until the Node forgets it (cluster.Config.ForgetAfter). A peer that left is removed.
 //
-// # Not guaranteed
-//
-// That two scrapes of different nodes agree: each tells its own opinion. That is what an alert on a split compares.
-//
-// # Failures
-//
-//	the Node does not run yet, or has ended   figures are 0 or the last ones; node_ready is 0
-//	two collectors with the same labels       the second Register fails: give each Node labels of its own
-//	two live nodes, one name and address      the younger is shown
-//
-// # Lifecycle and concurrency
-//
-// A collector has no goroutine and nothing to close; Unregister takes it out. Scrapes may overlap.
-//
-// # Limits
-//
-// About 45 series and 7 for each peer.
+// Before and after Run, node_ready is 0 and the other values are zero or the last known ones.
+// Registering two collectors with the same labels fails.
 package clusterprom

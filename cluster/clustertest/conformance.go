@@ -11,8 +11,8 @@ import (
 	"github.com/nines-go/nines/cluster"
 )
 
-// TestDiscovery checks an implementation of cluster.Discovery that keeps what it is told, such as a table. open returns a new handle of one and the same
-// storage, which is empty at first, as another process would have it.
+// TestDiscovery checks a cluster.Discovery that stores its entries. Each call of open must return a
+// new handle to the same storage, which starts empty.
 func TestDiscovery(t *testing.T, open func(t *testing.T) cluster.Discovery) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)

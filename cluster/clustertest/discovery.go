@@ -19,11 +19,10 @@ type board struct {
 
 var errNoRow = errors.New("clustertest: no such entry")
 
-// Discovery returns the one table that the Nodes of this network share. It is reached from everywhere, also by hosts that are cut off, until
-// FailDiscovery.
+// Discovery returns the table that the Nodes share. Partitions do not affect it; use FailDiscovery.
 func (n *Network) Discovery() cluster.Discovery { return &n.board }
 
-// FailDiscovery makes every call of Discovery answer err, until it is called with nil.
+// FailDiscovery makes every Discovery call return err. Nil ends the failure.
 func (n *Network) FailDiscovery(err error) {
 	n.board.mu.Lock()
 	n.board.down = err

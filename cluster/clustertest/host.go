@@ -17,7 +17,7 @@ const (
 	maxBacklog = 128   // streams that wait to be accepted
 )
 
-// Host is the network as one process of a host has it: a cluster.Network that reaches the other hosts of its Network and nothing else.
+// Host is one process's view of a Network. It implements cluster.Network.
 type Host struct {
 	net *Network
 	at  *machine
@@ -34,12 +34,12 @@ var _ cluster.Network = (*Host)(nil)
 // Addr returns the IP address of the host.
 func (h *Host) Addr() string { return h.at.ip.String() }
 
-// Boottime is the time since the network was made. A Node takes its own pauses from it in place of the machine's clock, which does not know
-// of a bubble's time.
+// Boottime returns the time since the Network was created. A Node uses it instead of the system
+// clock to detect its own pauses.
 func (h *Host) Boottime() time.Duration { return time.Since(h.net.begin) }
 
-// Listen accepts streams at a port of the host; 0 takes a free one. The address must be the host's, its name, a loopback address or none: they are
-// all the same here.
+// Listen accepts streams on a port; 0 selects a free one. The host part must be empty, loopback, or
+// this host's name or address, all of which are equivalent.
 func (h *Host) Listen(ctx context.Context, addr string) (net.Listener, error) {
 	n := h.net
 	n.mu.Lock()
@@ -118,8 +118,9 @@ func (a address) String() string { return string(a) }
 // syns is when a connection is asked for, after the beginning: one request that is lost is repeated by TCP after 1 s, 2 s more and so on.
 var syns = []time.Duration{0, time.Second, 3 * time.Second, 7 * time.Second, 15 * time.Second, 31 * time.Second, 63 * time.Second}
 
-// Dial opens a stream to "host:port", where host is an address or a name of this network. A port that nobody listens at answers
-// syscall.ECONNREFUSED, also after Kill. While the two are cut off it asks again as TCP does, 1 s, 3 s, 7 s and so on after the beginning, until ctx ends.
+// Dial opens a stream to "host:port", where host is a name or address in this Network. It fails
+// with syscall.ECONNREFUSED if the port has no listener. During a cut it retries after 1 s, 3 s, 7
+// s and so on, as TCP does, until ctx ends.
 func (h *Host) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	c, err := h.dial(ctx, addr)
 	if err != nil {

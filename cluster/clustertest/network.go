@@ -14,8 +14,8 @@ import (
 	"github.com/nines-go/nines/cluster"
 )
 
-// Network is a network in memory, whole and fast at first. Its methods are safe for concurrent use. A host is made by the first mention of its
-// name.
+// Network is an in-memory network that starts without faults or delay. A host is created when its
+// name is first used. The methods are safe for concurrent use.
 type Network struct {
 	begin time.Time
 	board board
@@ -44,22 +44,22 @@ type machine struct {
 	sent   Traffic
 }
 
-// Traffic is what a host has sent so far.
+// Traffic counts the data that a host has sent.
 type Traffic struct {
 	Datagrams, Writes int   // Writes to streams
 	DatagramBytes     int64 // of payload, lost ones included
 	StreamBytes       int64
 }
 
-// Sent returns what a host has sent since the network was made, by all its processes: what it costs that N nodes are there, or that one of
-// them does something.
+// Sent returns the total traffic that all processes of a host have sent.
 func (n *Network) Sent(host string) Traffic {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return n.machineLocked(host).sent
 }
 
-// New returns a network whose losses and delays are drawn by seed. In a testing/synctest bubble it must be made there.
+// New returns a Network whose losses and delays derive from seed. With testing/synctest, call it
+// inside the bubble.
 func New(seed uint64) *Network {
 	n := &Network{
 		begin: time.Now(), rng: rand.New(rand.NewPCG(seed, 0x6e696e6573)),
@@ -73,7 +73,8 @@ func New(seed uint64) *Network {
 	return n
 }
 
-// Host returns the network as the present process of a host has it. After Kill it returns that of the next process.
+// Host returns the network of a host's current process. After Kill it returns that of a new
+// process.
 func (n *Network) Host(name string) *Host {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -84,8 +85,8 @@ func (n *Network) Host(name string) *Host {
 	return m.proc
 }
 
-// Config returns what a Node on that host needs to join the others of this network; change what the test is about. It has keys, the name
-// of the host, Discovery, and a Logger that discards.
+// Config returns a configuration with which a Node on host joins the others. It sets the keys, the
+// node name, Discovery and a Logger that discards its output.
 func (n *Network) Config(host string) cluster.Config {
 	return cluster.Config{
 		ClusterName: "test", Discovery: hostBoard{&n.board, n.Host(host)}, Keys: [][]byte{n.key}, NodeName: host, Network: n.Host(host),
@@ -106,9 +107,9 @@ func (n *Network) machineLocked(name string) *machine {
 	return m
 }
 
-// Kill ends the process of a host as far as its peers can see: its connections are reset, its ports refuse, and what it has of this network
-// answers net.ErrClosed from then on. A peer that is cut off learns of it when it is not any more. The goroutines of the process are
-// not the network's: end Run with its ctx. A new process on that host takes Host, or Config, again.
+// Kill simulates the death of a host's process: its streams are reset, its ports are freed, and its
+// Host returns net.ErrClosed. A peer that is cut off sees the reset after Heal. Kill does not stop
+// goroutines, so also cancel the context of Run. Call Host or Config again for the next process.
 func (n *Network) Kill(host string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -131,9 +132,9 @@ func (n *Network) Kill(host string) {
 	n.changed.wake()
 }
 
-// Pause makes a host's traffic stand still until Resume: it sends and receives nothing; its peers can connect to it and send until buffers
-// are full, as to a stopped process. It is not a stopped process from inside: its clock and goroutines go on, so that it takes its peers
-// for silent, and its watch for pauses sees none.
+// Pause stalls a host's traffic until Resume. Peers can still connect and write until the buffers
+// are full, as with a stopped process. The host's clock and goroutines keep running, so it sees
+// silent peers and does not detect a pause.
 func (n *Network) Pause(host string) { n.setPaused(host, true) }
 
 // Resume ends Pause.
@@ -143,7 +144,8 @@ func (n *Network) setPaused(host string, paused bool) {
 	n.change(func() { n.machineLocked(host).paused = paused })
 }
 
-// Partition separates hosts that are in different groups, in place of the partition before. Hosts that are in none of them are a group too.
+// Partition separates the groups from each other and replaces any earlier partition. Hosts that are
+// not listed form one more group.
 func (n *Network) Partition(groups ...[]string) {
 	n.change(func() {
 		n.group = map[*machine]int{}
@@ -155,12 +157,12 @@ func (n *Network) Partition(groups ...[]string) {
 	})
 }
 
-// CutOneWay loses whatever host from sends to host to.
+// CutOneWay drops all traffic from one host to another.
 func (n *Network) CutOneWay(from, to string) {
 	n.change(func() { n.cuts[[2]*machine{n.machineLocked(from), n.machineLocked(to)}] = true })
 }
 
-// CutPair loses whatever two hosts send to each other.
+// CutPair drops all traffic between two hosts.
 func (n *Network) CutPair(a, b string) {
 	n.change(func() {
 		x, y := n.machineLocked(a), n.machineLocked(b)
@@ -179,15 +181,15 @@ func (n *Network) Heal() {
 	})
 }
 
-// Loss is the share of datagrams that are lost, 0 to 1, each for itself. Streams lose nothing.
+// Loss sets the probability, from 0 to 1, that a datagram is lost. Streams are not affected.
 func (n *Network) Loss(share float64) {
 	n.mu.Lock()
 	n.loss = share
 	n.mu.Unlock()
 }
 
-// Delay is how long what is sent from now on travels, one way, drawn evenly from min to max for each datagram and each Write. Streams keep their
-// order, datagrams do not.
+// Delay sets the one-way latency, drawn uniformly from min to max for each datagram and each Write.
+// Streams keep their order; datagrams may not.
 func (n *Network) Delay(min, max time.Duration) {
 	if min < 0 || max < min {
 		panic(fmt.Sprintf("clustertest: Delay(%v, %v): want 0 <= min <= max", min, max))

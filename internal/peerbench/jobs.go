@@ -1,7 +1,6 @@
 package main
 
 import (
-	"context"
 	"database/sql"
 	"fmt"
 	"math"
@@ -51,6 +50,14 @@ func jobsRows(b *bench) (rows []row, err error) {
 			add("tuned.river", riverPostgres(t, func(r riverBench[pgxTx]) float64 { return r.work(true, n) }))
 		})
 		round(func(t *labTB) { add("mariadb.ours", ours(t, "mariadb", nil, n)) })
+		round(func(t *labTB) { add("mysql.ours", ours(t, "mysql", nil, n)) })
+		for _, cause := range []string{"kind", "limit", "order"} {
+			round(func(t *labTB) {
+				db, _ := jobsDatabase(t, "postgres")
+				oursBacklog(db, cause, 300_000)
+				add(cause+".ours", oursWork(db, nil, n))
+			})
+		}
 		round(func(t *labTB) { add("sqlite.ours", ours(t, "sqlite", nil, n)) })
 		round(func(t *labTB) {
 			db, _ := jobsDatabase(t, "sqlite")
@@ -65,15 +72,7 @@ func jobsRows(b *bench) (rows []row, err error) {
 		})
 		round(func(t *labTB) {
 			db, _ := jobsDatabase(t, "postgres")
-			oursFill(oursRunner(db, nil, nil), 1000) // the tables
-			_, err := db.ExecContext(context.Background(), fmt.Sprintf(`INSERT INTO nines_jobs (kind, queue, state, outcome, priority, run_us, deadline_us, attempt, uncounted, max_attempts, node, held, cancel, args, progress, note, error, created_us, started_us, done_us)
-				SELECT 'nop','default',3,'succeeded',0,i,0,1,0,0,'',0,0,'{"At":0}',100,'','',i,i,(extract(epoch from clock_timestamp())*1000000)::bigint FROM generate_series(1,%d) i`, finished))
-			if err == nil {
-				_, err = db.ExecContext(context.Background(), `VACUUM ANALYZE nines_jobs`)
-			}
-			if err != nil {
-				panic(err)
-			}
+			oursHistory(db, finished)
 			add("history.ours", oursWork(db, nil, n))
 		})
 	}
@@ -85,10 +84,10 @@ func jobsRows(b *bench) (rows []row, err error) {
 			add("p50.ours", quantile(ms, 0.5))
 			add("p99.ours", quantile(ms, 0.99))
 		})
-		if b.quick && i > 0 {
-			continue
-		}
 		for name, tuned := range map[string]bool{"river": false, "river tuned": true} {
+			if b.quick && i > 0 && !tuned {
+				continue
+			}
 			round(func(t *labTB) {
 				ms := riverPostgres(t, func(r riverBench[pgxTx]) []float64 { return r.latency(tuned, 50, count) })
 				add("p50."+name, quantile(ms, 0.5))
@@ -108,14 +107,20 @@ func jobsRows(b *bench) (rows []row, err error) {
 	}
 	history := make("throughput.history", "jobs/s", "history")
 	history.Limit = of("default.ours")
+	behind := func(cause, what string) row {
+		return make("throughput.behind."+cause, "jobs/s", cause).
+			atLeast(0.8, of("default.ours"), "an empty table, behind 300,000 jobs of "+what)
+	}
 	return []row{
 		make("throughput.default", "jobs/s", "default").atLeast(15, of("default.river"), "River's defaults"),
 		make("throughput.tuned", "jobs/s", "tuned").atLeast(2, of("tuned.river"), "River tuned"),
-		make("throughput.mariadb", "jobs/s", "mariadb").atLeast(1, 12_000, "12,000/s"),
+		make("throughput.mariadb", "jobs/s", "mariadb").atLeast(0.6, of("default.ours"), "ours on PostgreSQL"),
+		make("throughput.mysql", "jobs/s", "mysql").atLeast(0.6, of("default.ours"), "ours on PostgreSQL"),
+		behind("kind", "another kind"), behind("limit", "a blocked LimitKey"), behind("order", "a blocked OrderKey"),
 		make("throughput.sqlite", "jobs/s", "sqlite").atLeast(5, of("sqlite.river"), "River on SQLite"),
 		history.atLeast(0.9, of("default.ours"), fmt.Sprintf("an empty table, with %d finished rows", finished)),
 		make("bulk", "jobs/s", "bulk").atLeast(1, of("bulk.river"), "River's InsertManyFast"),
-		make("start.p50", "ms", "p50").atMost(1, 2, "2 ms, at 50/s by default"),
+		make("start.p50", "ms", "p50").atMost(1, of("p50.river tuned"), "River tuned, at 50/s"),
 		make("start.p99", "ms", "p99").atMost(1, 15, "15 ms, at 50/s by default"),
 	}, nil
 }

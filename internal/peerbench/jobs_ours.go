@@ -2,10 +2,13 @@ package main
 
 import (
 	"context"
+	"fmt"
 	"log/slog"
+	"slices"
 	"sync/atomic"
 	"time"
 
+	_ "github.com/jackc/pgx/v5/stdlib"
 	"github.com/jmoiron/sqlx"
 
 	"github.com/nines-go/nines/jobs"
@@ -51,11 +54,18 @@ func oursFill(r *jobs.Runner, n int) (perSecond float64) {
 
 // oursWork fills the queue with n jobs and returns how many a second were done, recorded ones.
 func oursWork(db *sqlx.DB, queues map[string]int, n int) float64 {
-	r := oursRunner(db, queues, nil)
+	var started atomic.Int64
+	all := make(chan struct{})
+	r := oursRunner(db, queues, func(time.Duration) {
+		if started.Add(1) == int64(n) {
+			close(all)
+		}
+	})
 	oursFill(r, n)
 	began := time.Now()
 	stop := oursRun(r)
 	defer stop()
+	<-all // Stats lists every running job, so polling it all along would be part of the figure
 	for r.Stats().Succeeded < int64(n) {
 		time.Sleep(2 * time.Millisecond)
 	}
@@ -108,4 +118,46 @@ func paced(rate, n int, delays chan time.Duration, enqueue func() error) (ms []f
 		}
 	}
 	return ms
+}
+
+// oursHistory fills the table with finished jobs.
+func oursHistory(db *sqlx.DB, finished int) {
+	oursFill(oursRunner(db, nil, nil), 1000) // the tables
+	_, err := db.ExecContext(context.Background(), fmt.Sprintf(`INSERT INTO nines_jobs (kind, queue, state, outcome, priority, run_us, deadline_us, attempt, uncounted, max_attempts, node, held, cancel, args, progress, note, error, created_us, started_us, done_us)
+				SELECT 'nop','default',3,'succeeded',0,i,0,1,0,0,'',0,0,'{"At":0}',100,'','',i,i,(extract(epoch from clock_timestamp())*1000000)::bigint FROM generate_series(1,%d) i`, finished))
+	if err == nil {
+		_, err = db.ExecContext(context.Background(), `VACUUM ANALYZE nines_jobs`)
+	}
+	if err != nil {
+		panic(err)
+	}
+}
+
+// unserved is a kind that has no worker.
+type unserved struct{}
+
+func (unserved) Kind() string { return "unserved" }
+
+// oursBacklog enqueues n jobs that cannot run. The cause is "kind", "limit" or "order".
+func oursBacklog(db *sqlx.DB, cause string, n int) {
+	ctx, r := context.Background(), oursRunner(db, nil, nil)
+	var args jobs.Args = nop{}
+	var opts jobs.EnqueueOptions
+	switch cause {
+	case "kind":
+		args = unserved{}
+	case "limit":
+		opts.LimitKey = "blocked"
+	case "order":
+		opts.OrderKey = "blocked"
+	}
+	first := opts
+	first.Queue = "unserved" // it takes the key and never runs
+	_, err := r.Enqueue(ctx, args, &first)
+	if err == nil {
+		_, err = r.EnqueueMany(ctx, slices.Repeat([]jobs.Args{args}, n), &opts)
+	}
+	if err != nil {
+		panic(err)
+	}
 }

@@ -51,6 +51,11 @@ func (t *labTB) database(kind string) (driver, dsn string) {
 	switch kind {
 	case "postgres":
 		return lab.Database(t)
+	case "pgx":
+		_, dsn = lab.Database(t)
+		return "pgx", dsn
+	case "mysql":
+		return lab.MySQL8(t)
 	case "mariadb":
 		return lab.MySQL(t)
 	}

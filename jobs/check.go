@@ -12,30 +12,33 @@ import (
 	"time"
 )
 
-// CheckError is what Check found.
+// CheckError describes the problems that Check found.
 type CheckError struct {
 	text, remedy string
 	warning      bool
 	err          error
 }
 
-// Error says what is wrong.
+// Error describes the problem.
 func (e *CheckError) Error() string { return "jobs: " + e.text }
 
 // Unwrap returns the database's error, if there is one.
 func (e *CheckError) Unwrap() error { return e.err }
 
-// Remedy says what to do about it.
+// Remedy describes how to fix the problem.
 func (e *CheckError) Remedy() string { return e.remedy }
 
-// Warning reports whether things go on all the same.
+// Warning reports whether the Runner still works.
 func (e *CheckError) Warning() bool { return e.warning }
 
 // lateSlot is how late a slot may be before Check says so.
 const lateSlot = time.Minute
 
-// Check asks the database. nil: jobs are scheduled and run. A *CheckError that is a warning: no node schedules, slots are late,
-// or jobs wait that no node takes; else the Runner does not run or the database refuses what it asks.
+// Check queries the database and returns nil if jobs are being scheduled and run. It returns a
+// *CheckError if the Runner is not running or the database fails.
+//
+// The error is only a warning if no node schedules, slots are late, ready jobs have no worker, a
+// worker is stuck, the connection pool is too small, or indexes are missing.
 func (r *Runner) Check(ctx context.Context) error {
 	if r.life.Closed() {
 		return ErrClosed

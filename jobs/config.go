@@ -12,8 +12,11 @@ import (
 	"github.com/nines-go/nines/internal/dialect"
 )
 
-// DB is the master database; *sqlx.DB and *dbrouter.Master satisfy it. A DB that also has a method NowUS() int64, microseconds since 1970, is
-// asked for the time instead of the database's own clock: jobstest has one.
+// DB is the master database. *sqlx.DB and *dbrouter.Master implement it, and nines.WrapDB adapts
+// a *sql.DB.
+//
+// If a DB also has a method NowUS() int64, its result in microseconds since 1970 replaces the
+// database's clock. Package jobstest uses this.
 type DB interface {
 	DriverName() string
 	ExecContext(ctx context.Context, query string, args ...any) (sql.Result, error)
@@ -22,18 +25,21 @@ type DB interface {
 	Conn(ctx context.Context) (*sql.Conn, error)
 }
 
-// Tx is the caller's transaction: *sql.Tx, *sqlx.Tx. What has a method BeginTx (a database, a connection) is refused: it is none.
+// Tx is the caller's transaction, such as a *sql.Tx, a *sqlx.Tx or GORM's tx.Statement.ConnPool.
+// For a pgx.Tx, see package jobspgx. A value with a BeginTx method is refused, because it is a
+// database or a connection.
 type Tx = interface {
 	ExecContext(ctx context.Context, query string, args ...any) (sql.Result, error)
 	QueryRowContext(ctx context.Context, query string, args ...any) *sql.Row
 }
 
-// Leader runs fn while this process leads, and again when it leads again; *election.Elector satisfies it.
+// Leader runs fn whenever this process is the leader. *election.Elector implements it.
 type Leader interface {
 	LeadFenced(ctx context.Context, fn func(ctx context.Context, term uint64) error) error
 }
 
-// Cluster makes wake-ups, cancels and rescues quick; *cluster.Node satisfies it. Topics nines.jobs.* are the Runner's: one Runner a node.
+// Cluster speeds up wake-ups, cancellations and rescues. *cluster.Node implements it. The Runner
+// handles the topics nines.jobs.*, so a node can have only one Runner.
 type Cluster interface {
 	ID() string
 	Alive() []string // nil until the first settled view
@@ -44,28 +50,34 @@ type Cluster interface {
 
 // Config configures a Runner.
 type Config struct {
-	// DB is the master database. Required.
+	// DB is the master database. It is required. The Runner keeps one of its connections for
+	// heartbeats.
 	DB DB
-	// Leader lets one process of the cluster do the scheduling. nil: this process schedules too; slots stay unique, schedulers collide.
+	// Leader restricts scheduling to one process. If it is nil, this process always schedules. Slots
+	// stay unique either way, but several schedulers compete for the same rows.
 	Leader Leader
-	// Cluster carries wake-ups, cancels and the news that a node is gone. nil: polls and leases only.
+	// Cluster carries wake-ups and cancellations, and reports dead nodes. If it is nil, the Runner
+	// relies on polling and leases.
 	Cluster Cluster
-	// NoWorkers: this process runs no jobs. It may schedule, enqueue and manage them.
+	// NoWorkers keeps this process from running jobs. It can still schedule, enqueue and manage
+	// them.
 	NoWorkers bool
-	// NoScheduler: this process never schedules. A process that may lead without scheduling leaves the cluster without a scheduler:
-	// set election.Config.NonCandidate with it.
+	// NoScheduler keeps this process from scheduling. Also set election.Config.NonCandidate, or the
+	// cluster has no scheduler while this process leads.
 	NoScheduler bool
-	// Queues is how many jobs of each queue this process runs at once, up to 10,000; queues that are not named are not served here.
-	// nil is {"default": 100}.
+	// Queues lists the queues that this process serves, and how many jobs of each it runs at once,
+	// up to 10,000. nil is {"default": 100}.
 	Queues map[string]int
-	// ClusterLimits is how many jobs of a queue all nodes together run at once, 1 to 1,000,000; queues that are not named have no such
-	// limit. Each node heeds its own: give all the same. Claims of such a queue take turns, which costs throughput.
+	// ClusterLimits is how many jobs of a queue all nodes together run at once, from 1 to 1,000,000.
+	// Each node applies its own value, so configure all alike. A row lock serializes the claims of
+	// such a queue, which lowers throughput.
 	ClusterLimits map[string]int
-	// Poll is the longest time until work is seen of which no message told; 0 is 1 s, at least 10 ms. Shorter costs queries.
+	// Poll is how often the Runner looks for work that no message has announced. 0 is 1 s, and the
+	// minimum is 10 ms.
 	Poll time.Duration
-	// Keep is how long finished jobs stay listed; 0 is 7 days, at least 1 min.
+	// Keep is how long finished jobs are kept. 0 is 7 days, and the minimum is 1 min.
 	Keep time.Duration
-	// Logger receives failed jobs, rescues and faults of the database; nil is slog.Default().
+	// Logger receives failed jobs, rescues and database errors. nil is slog.Default().
 	Logger *slog.Logger
 	// EnqueueMiddleware wraps each call that enqueues jobs. The first one is the outermost.
 	EnqueueMiddleware []EnqueueMiddleware

@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// AttemptError is what an attempt at a job failed with.
+// AttemptError describes a failed attempt.
 type AttemptError struct {
 	// Attempt is the attempt's number. After Retry the numbers begin again.
 	Attempt int
@@ -14,7 +14,7 @@ type AttemptError struct {
 	At time.Time
 	// Node is the cluster ID of the node that ran it; "" without a cluster.
 	Node string
-	// Error is what it failed with, at most 4 KiB; a panic's with its stack.
+	// Error is the error's text, or a panic with its stack, cut to 4 KiB.
 	Error string
 }
 

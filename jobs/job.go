@@ -10,26 +10,29 @@ import (
 	"github.com/nines-go/nines/jobs/internal/store"
 )
 
-// Args names the kind of the job that it is the input of. Kind is constant for a type, 1 to 128 bytes of printable ASCII. The value is
-// kept as JSON, at most 1 MiB; it may be read by an older or a newer version of the program during a rolling update.
+// Args is the input of a job. Kind must return a constant of 1 to 128 bytes of printable ASCII.
+// The value is stored as at most 1 MiB of JSON. During a rolling upgrade, an older or newer
+// version of the program may read it.
 type Args interface{ Kind() string }
 
 // Job is one attempt at a job, as its worker sees it. It must not be used after the worker has returned.
 type Job[A Args] struct {
-	// ID is the job's for its whole life, over all attempts.
+	// ID identifies the job. It is the same in all attempts.
 	ID int64
 	// Args is the input.
 	Args A
-	// Attempt counts from 1; attempts that were given back by Shutdown do not count.
+	// Attempt counts from 1. Attempts that were snoozed or interrupted by Shutdown do not count.
 	Attempt int
-	// Slot is the due time of a scheduled job, which may be long ago; zero for others and for RunNow.
+	// Slot is the due time of a scheduled job, which may be long ago. It is zero for other jobs,
+	// including those of RunNow.
 	Slot time.Time
 
 	e *execution
 }
 
-// Resume reads into position, a pointer, what Save or SaveTx kept last, in this attempt or an earlier one, and reports whether there was
-// anything. A worker that goes on from there loses no more than one piece of its work to a crash, a deploy or an error.
+// Resume decodes the job's last checkpoint into position, which must be a pointer, and reports
+// whether there was one. A worker that continues from there loses at most one piece of work to a
+// crash, a deployment or an error.
 func (j *Job[A]) Resume(position any) (bool, error) {
 	j.e.mu.Lock()
 	text := j.e.position
@@ -43,8 +46,9 @@ func (j *Job[A]) Resume(position any) (bool, error) {
 	return true, nil
 }
 
-// Save keeps a position for Resume, as JSON of at most 64 KiB, beside the work done so far: after a crash between the two the last piece
-// is done again. ErrStale when the attempt is over: stop.
+// Save stores a checkpoint for Resume as at most 64 KiB of JSON. After a crash, the work since
+// the last checkpoint is repeated. If Save returns ErrStale, the worker should stop. While the
+// worker has a transaction open, it should use SaveTx instead.
 func (j *Job[A]) Save(ctx context.Context, position any) error {
 	if !j.e.savedInTx.Load() && !j.e.completing.Load() {
 		return j.e.save(ctx, j.e.r.store, position)
@@ -58,9 +62,11 @@ func (j *Job[A]) Save(ctx context.Context, position any) error {
 	return err
 }
 
-// SaveTx keeps a position in the caller's transaction, with the piece of work that it stands for: each piece takes effect once, however
-// often the job is attempted. ErrStale when the attempt is over: roll back and stop. After any other rollback return the error too: Resume
-// is right again in the next attempt.
+// SaveTx stores a checkpoint in the caller's transaction. The work in that transaction then takes
+// effect once, however often the job is attempted.
+//
+// If SaveTx returns ErrStale, roll back and stop. Also return an error after any other rollback,
+// because Resume reports the discarded checkpoint until the next attempt.
 func (j *Job[A]) SaveTx(ctx context.Context, tx Tx, position any) error {
 	if err := checkTx(tx); err != nil {
 		return err
@@ -69,8 +75,9 @@ func (j *Job[A]) SaveTx(ctx context.Context, tx Tx, position any) error {
 	return j.e.save(ctx, j.e.r.store.With(tx), position)
 }
 
-// SetOutput sets what the job leaves behind for people and for those who enqueued it: JSON of at most 1 MiB, in Info.Output. It is written
-// when the attempt succeeds, ends with a warning, or by CompleteTx; the last call counts. What an attempt that failed has set is dropped.
+// SetOutput sets the job's result, which Info.Output shows as at most 1 MiB of JSON. The last
+// value is stored by CompleteTx, or when the attempt succeeds or ends with a warning. The output
+// of a failed attempt is dropped.
 func (j *Job[A]) SetOutput(output any) error {
 	text, err := json.Marshal(output)
 	switch {
@@ -87,9 +94,11 @@ func (j *Job[A]) SetOutput(output any) error {
 	return nil
 }
 
-// CompleteTx makes the job succeed with the caller's transaction: both commit or neither does, so that the effect happens once however
-// often the job is attempted. Commit before the worker returns; when the worker returns nil and the transaction was not committed, the
-// attempt has failed. ErrStale when the attempt is over: roll back.
+// CompleteTx makes the job succeed in the caller's transaction. The work in that transaction then
+// takes effect once, however often the job is attempted.
+//
+// Commit before the worker returns, or the attempt fails. If CompleteTx returns ErrStale, roll
+// back.
 func (j *Job[A]) CompleteTx(ctx context.Context, tx Tx) error {
 	if err := checkTx(tx); err != nil {
 		return err

@@ -41,7 +41,8 @@ var defaultTimes = times{
 // overdue is the time after which a live node that can reach the database has sent a heartbeat.
 func (t times) overdue() time.Duration { return t.beat + t.margin }
 
-// Runner schedules, keeps and runs jobs. Make it with New, add workers and schedules, then Run it. It is safe for concurrent use.
+// Runner stores, schedules and runs jobs. Create it with New, add workers and schedules, and call
+// Run. It is safe for concurrent use.
 type Runner struct {
 	cfg   Config
 	store *store.Store
@@ -80,7 +81,8 @@ type Runner struct {
 	lease    lease
 }
 
-// New checks the configuration. It touches neither the database nor the cluster.
+// New validates the configuration and returns a Runner. It does not use the database or the
+// cluster.
 func New(cfg Config) (*Runner, error) {
 	d, err := cfg.validate()
 	if err != nil {
@@ -110,8 +112,9 @@ func kick(c chan struct{}) {
 	}
 }
 
-// Run brings the tables up to date and works until Shutdown, then returns nil. It waits for a database that does not answer yet. The end
-// of ctx is the hard stop: workers' contexts end, and their jobs are given back if the database answers at once.
+// Run applies the migrations and works until Shutdown, then returns nil. It waits for a database
+// that is not reachable yet. Cancelling ctx is a hard stop: the workers' contexts are cancelled,
+// and their jobs return to their queues if the database responds at once.
 func (r *Runner) Run(ctx context.Context) error {
 	ok, err := r.life.Start()
 	if !ok {
@@ -229,9 +232,10 @@ func (r *Runner) ensure(ctx context.Context) error {
 	return nil
 }
 
-// Shutdown ends Run in good order: nothing more is claimed or scheduled, running jobs have until shortly before ctx's deadline to end,
-// then their contexts end with ErrShutdown and what has not finished goes back to its queue without counting as an attempt. It returns
-// when Run has ended, or with ctx's cause when that comes first.
+// Shutdown stops claiming and scheduling, and waits for running jobs. Shortly before ctx's
+// deadline, it cancels their contexts with ErrShutdown. Unfinished jobs return to their queues,
+// and those attempts do not count. Shutdown returns when Run has ended, or with ctx's cause if
+// ctx ends first.
 func (r *Runner) Shutdown(ctx context.Context) error {
 	patience := ctx
 	if deadline, ok := ctx.Deadline(); ok {

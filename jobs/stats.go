@@ -11,18 +11,19 @@ import (
 	"github.com/nines-go/nines/jobs/internal/store"
 )
 
-// Stats is a picture of the Runner. What it says of the whole cluster is read from the database each few seconds.
+// Stats is a snapshot of a Runner. Its cluster-wide fields are read from the database every few
+// seconds. Counts of jobs are lower bounds once there are more than 10,000.
 type Stats struct {
-	// Live counts the jobs of the whole cluster that have not finished, by Info.State: pending, running, retryable. It counts to 10,000 of each.
+	// Live counts the cluster's unfinished jobs by Info.State: pending, running and retryable.
 	Live map[string]int64
-	// Backlog counts the jobs that could run at once if there were room, by queue, to 10,000 in all. Unserved counts those of them that no node takes,
-	// by kind and queue ("export/default"): it has no worker for the kind, or does not serve the queue.
+	// Backlog counts the jobs that are ready to run, by queue. Unserved counts those that no node
+	// can run, by kind and queue ("export/default"). It leaves out paused queues.
 	Backlog, Unserved map[string]int64
-	// OldestWait is how long the oldest of these jobs has been able to run; 0 when none waits.
+	// OldestWait is how long the oldest of those jobs has been ready, leaving out paused queues.
 	OldestWait time.Duration
 	// Queues has the queues that are paused or have a rate limit.
 	Queues map[string]QueueRules
-	// Schedules are all of the database, by name.
+	// Schedules lists all schedules in the database, sorted by name.
 	Schedules []ScheduleInfo
 	// Nodes are the processes that run a Runner on this database.
 	Nodes []NodeInfo
@@ -33,36 +34,42 @@ type Stats struct {
 	Running []RunningInfo
 	// Room is how many more jobs of each queue this process would take.
 	Room map[string]int64
-	// Scheduling: this process schedules now.
+	// Scheduling reports whether this process is scheduling.
 	Scheduling bool
-	// What attempts in this process came to, since New. Retried counts those that failed and are tried again, Snoozed those that their worker
-	// put off, GivenBack those of Shutdown, and Taken results that were refused because the attempt was someone else's by then.
+	// These count the outcomes of attempts in this process since New. Retried counts failures that
+	// will be retried, GivenBack attempts that were interrupted, and Taken results that were refused
+	// because the job had been rescued.
 	Succeeded, Warned, Failed, Retried, Cancelled, Skipped, Discarded, Snoozed, GivenBack, Taken int64
-	// Kinds is the same by kind of job, for the kinds that this process has a worker for.
+	// Kinds has the counts of each kind that this process has a worker for.
 	Kinds map[string]KindStats
-	// Slots that this process inserted to be run, jobs that it rescued from dead nodes, and statements that the database refused.
+	// Slots counts the slots that this process enqueued, Rescued the jobs that it took from dead
+	// nodes, and Faults its database errors.
 	Slots, Rescued, Faults int64
 }
 
-// KindStats is what attempts at one kind of job in this process came to, since New.
+// KindStats counts the attempts at one kind of job in this process since New.
 type KindStats struct {
-	// Attempts are those that have ended, however. Succeeded counts warnings too, and Failed the discarded.
+	// Attempts counts all that have ended. Succeeded includes warnings, and Failed includes
+	// discarded jobs.
 	Attempts, Succeeded, Failed, Retried int64
-	// RunTime is the time that they took in all, and StartDelay how long in all their jobs had been able to run before they were started.
+	// RunTime is the total duration of the attempts. StartDelay is the total time that their jobs
+	// were due before they started.
 	RunTime, StartDelay time.Duration
 }
 
 // ScheduleInfo is a schedule as it is in the database.
 type ScheduleInfo struct {
-	// Name is the schedule's, Spec its rule ("cron 0 3 * * *", "every 10m0s"), TimeZone the rule's ("" is UTC), and Kind that of its jobs.
+	// Name identifies the schedule. Spec is its rule ("cron 0 3 * * *", "every 10m0s"), TimeZone the
+	// rule's zone ("" is UTC), and Kind the kind of its jobs.
 	Name, Spec, TimeZone, Kind string
-	// Paused: its slots are not inserted.
+	// Paused reports that the schedule enqueues no jobs.
 	Paused bool
-	// NoWorker: no node has a worker for its kind, or serves its queue.
+	// NoWorker reports that no node can run the schedule's jobs.
 	NoWorker bool
-	// Next is the next due time; zero: never again.
+	// Next is the next due time, or zero if there is none.
 	Next time.Time
-	// Last is the newest slot that was inserted; zero: none yet. LastState is Info.State of its job, or "" when it has been pruned.
+	// Last is the latest slot, or zero if there has been none. LastState is the Info.State of its
+	// job, or "" if that has been pruned.
 	Last      time.Time
 	LastState string
 }
@@ -71,9 +78,9 @@ type ScheduleInfo struct {
 type NodeInfo struct {
 	// Node is the cluster ID, "" without a cluster, and Host the machine's name.
 	Node, Host string
-	// Scheduling: it schedules now. Working: it has workers and runs jobs.
+	// Scheduling reports whether the node is scheduling, and Working whether it runs jobs.
 	Scheduling, Working bool
-	// Kinds and Queues are what it works on; empty for a version that does not say.
+	// Kinds and Queues list the jobs that the node runs. They are empty if it does not report them.
 	Kinds, Queues []string
 	// Seen is its last heartbeat, by the database's clock.
 	Seen time.Time
@@ -225,7 +232,7 @@ func (s *snapshot) served(kind, queue string) bool {
 	})
 }
 
-// Stats returns the picture. It does not wait for the database.
+// Stats returns a snapshot without querying the database.
 func (r *Runner) Stats() Stats {
 	r.mu.Lock()
 	s := Stats{

@@ -113,7 +113,8 @@ func (r *Runner) claimRound(ctx context.Context, c *claimer) (time.Duration, err
 		if n == claimBatch && free > n {
 			wait = 0
 		}
-		backlog = backlog || n == min(free, claimBatch) || r.cfg.ClusterLimits[queue] > 0
+		// A claim of several kinds can come up short when it races with another node.
+		backlog = backlog || n > 1 || n == min(free, claimBatch) || r.cfg.ClusterLimits[queue] > 0
 	}
 	r.backlog.Store(backlog)
 	for _, t := range c.throttled {

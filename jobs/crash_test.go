@@ -54,13 +54,13 @@ func TestBlameForACrash(t *testing.T) {
 		want           store.Verdict
 	}{
 		"first crash":      {job(1, 9, 0), job(1, 9, 0), store.Verdict{Crashes: 1}},
-		"second crash":     {job(2, 9, 1), job(1, 9, 0), store.Verdict{Crashes: 2, Delay: time.Second}},
-		"one attempt left": {job(1, 2, 0), job(1, 9, 0), store.Verdict{Crashes: 2, Delay: time.Second}},
-		"last attempt":     {job(9, 9, 0), job(1, 9, 0), store.Verdict{Crashes: 2, Delay: time.Second, Uncounted: true}},
+		"second crash":     {job(2, 9, 1), job(1, 9, 0), store.Verdict{Crashes: 2, Delay: 10 * time.Second}},
+		"one attempt left": {job(1, 2, 0), job(1, 9, 0), store.Verdict{Crashes: 2, Delay: 10 * time.Second}},
+		"last attempt":     {job(9, 9, 0), job(1, 9, 0), store.Verdict{Crashes: 2, Delay: 10 * time.Second, Uncounted: true}},
 		"only attempt":     {job(1, 1, 0), job(1, 9, 0), store.Verdict{Failed: true}},
 		"beside a suspect": {job(9, 9, 0), job(3, 9, 2), store.Verdict{Uncounted: true}},
-		"the only suspect": {job(3, 3, 2), job(1, 9, 0), store.Verdict{Crashes: 3, Delay: 4 * time.Second, Failed: true}},
-		"two suspects":     {job(3, 3, 2), job(3, 3, 2), store.Verdict{Crashes: 3, Delay: 4 * time.Second, Uncounted: true}},
+		"the only suspect": {job(3, 3, 2), job(1, 9, 0), store.Verdict{Crashes: 3, Delay: 20 * time.Second, Failed: true}},
+		"two suspects":     {job(3, 3, 2), job(3, 3, 2), store.Verdict{Crashes: 3, Delay: 20 * time.Second, Uncounted: true}},
 	} {
 		require.Equal(t, c.want, jobs.JudgeCrash([]store.Orphan{c.job, c.neighbour})[0], name)
 	}
@@ -79,6 +79,8 @@ func TestRescueByANodeWithoutWorkers(t *testing.T) {
 			b.stepOnce(web)
 			require.Equal(t, "failed", b.info(web, once).State, "the dead worker's MaxAttempts applies")
 		}
+		require.EqualValues(t, 4, b.number(`SELECT count(*) FROM nines_jobs WHERE run_us>done_us+9000000`))
+		b.exec(`UPDATE nines_jobs SET run_us=done_us`) // skip the backoff
 		r := b.runner(nil)
 		addNote(t, r, func(ctx context.Context, job *jobs.Job[note]) error {
 			if job.Args.Text == "" {

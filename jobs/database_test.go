@@ -17,6 +17,7 @@ import (
 	"github.com/nines-go/nines/internal/lab"
 	"github.com/nines-go/nines/internal/migrate"
 	"github.com/nines-go/nines/jobs"
+	"github.com/nines-go/nines/jobs/internal/store"
 )
 
 // These tests cover pools, isolation levels and tables as they are in production.
@@ -203,7 +204,15 @@ func testRulesAcrossNodes(t *testing.T, b *bench) {
 // The migration leaves these indexes out on a large table.
 func TestLateIndexes(t *testing.T) {
 	b := server(t)
-	b.exec(`DROP INDEX nines_jobs_kind, nines_jobs_held, nines_jobs_order`)
+	if lab.AllEngines() {
+		open(t, b.driver, b.dsn).MustExec(string(releasedSchema(t)["postgres/0001_jobs.sql"].Data) + `
+			ALTER TABLE nines_jobs SET (fillfactor=10);
+			INSERT INTO nines_jobs OVERRIDING SYSTEM VALUE
+			SELECT -i, 'note', 'default', 3, 'succeeded', 0, 0, 0, 1, 0, 0, NULL, '',
+				NULL, NULL, 0, 0, NULL, repeat('x', 800), 0, '', '', 0, 0, 9e18 FROM generate_series(1, 17000) i`)
+	} else {
+		b.exec(`DROP INDEX nines_jobs_kind, nines_jobs_held, nines_jobs_order`)
+	}
 	r := b.runner(nil)
 	r.NeverIndex()
 	addNote(t, r, succeed, nil)
@@ -229,12 +238,7 @@ func TestMigrationYieldsToALongTransaction(t *testing.T) {
 		}
 		t.Run(name, func(t *testing.T) {
 			driver, dsn := database(t)
-			db, released := open(t, driver, dsn), fstest.MapFS{}
-			for _, file := range []string{"postgres/0001_jobs.sql", "postgres/0002_results.sql", "mysql/0001_jobs.sql"} {
-				text, err := fs.ReadFile(jobs.Migrations(), file)
-				require.NoError(t, err)
-				released[file] = &fstest.MapFile{Data: text}
-			}
+			db, released := open(t, driver, dsn), releasedSchema(t)
 			require.NoError(t, migrate.Apply(t.Context(), db, "jobs", released))
 			tx := db.MustBegin()
 			defer tx.Rollback()
@@ -253,4 +257,39 @@ func TestMigrationYieldsToALongTransaction(t *testing.T) {
 			require.NoError(t, <-done)
 		})
 	}
+}
+
+func TestClaimMergesKindsByPriority(t *testing.T) {
+	forEach(t, func(t *testing.T, b *bench) {
+		r, ctx := b.runner(nil), t.Context()
+		_, err := r.Store().Heartbeat(ctx, store.Node{ID: "me"})
+		require.NoError(t, err)
+		for i, kind := range []string{"a", "a", "b'?", "foreign", "b'?", "a", "b'?"} {
+			_, err := r.Store().Insert(ctx, store.NewJob{Kind: kind, Queue: "q", Priority: -i})
+			require.NoError(t, err)
+		}
+		claim := func(limit int, own bool) (ids []int64) {
+			got, _, err := r.Store().Claim(ctx, store.Claim{Owner: "me", Queue: "q", Limit: limit, OwnKindsOnly: own,
+				Kinds: []store.Kind{{Name: "a"}, {Name: "b'?", MaxAttempts: 1}}})
+			require.NoError(t, err)
+			for _, job := range got {
+				ids = append(ids, job.ID)
+			}
+			return ids
+		}
+		require.Equal(t, []int64{7, 6, 5, 3}, claim(4, false))
+		require.Equal(t, []int64{2}, claim(1, true))
+		require.NoError(t, r.PauseQueue(ctx, "q", true))
+		require.Empty(t, claim(1, true), "a node that has not seen the pause yet")
+	})
+}
+
+func releasedSchema(t *testing.T) fstest.MapFS {
+	released := fstest.MapFS{}
+	for _, file := range []string{"postgres/0001_jobs.sql", "postgres/0002_results.sql", "mysql/0001_jobs.sql"} {
+		text, err := fs.ReadFile(jobs.Migrations(), file)
+		require.NoError(t, err)
+		released[file] = &fstest.MapFile{Data: text}
+	}
+	return released
 }

@@ -47,8 +47,8 @@ func judgeCrash(jobs []store.Orphan) []store.Verdict {
 		case left <= 1: // its last attempt must be in isolation
 			v.Crashes, v.Uncounted = max(v.Crashes, store.SuspectCrashes), left <= 0
 		}
-		if v.Crashes >= store.SuspectCrashes { // 1 s, 4 s, 16 s and so on
-			v.Delay = min(time.Second<<min(2*(v.Crashes-store.SuspectCrashes), 12), maxBackoff)
+		if v.Crashes >= store.SuspectCrashes { // long enough for the dead processes to restart
+			v.Delay = min(10*time.Second<<min(v.Crashes-store.SuspectCrashes, 12), maxBackoff)
 		}
 		verdicts[i] = v
 	}

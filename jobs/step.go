@@ -26,8 +26,8 @@ type StepResult struct {
 // or exchange cluster messages. Attempts are recorded even if Step returns an error.
 //
 // Step sends heartbeats while it works. If another node's lease has run out, Step gives that node
-// five more seconds, in case the database was down, and then takes over its jobs. It skips this if
-// ctx's deadline is too near.
+// five more seconds, in case the database was down, and then takes over its jobs. The wait takes
+// at most half of the time until ctx's deadline.
 //
 // Concurrent calls take turns. A Runner that has stepped cannot Run.
 func (r *Runner) Step(ctx context.Context) (res StepResult, err error) {
@@ -148,7 +148,10 @@ func (r *Runner) evictExpired(ctx context.Context) error {
 		return err
 	}
 	watch := r.times.overdue()
-	if deadline, ok := ctx.Deadline(); r.store.Simulated() || ok && time.Until(deadline) < watch+r.times.margin {
+	if deadline, ok := ctx.Deadline(); ok {
+		watch = min(watch, time.Until(deadline)/2)
+	}
+	if r.store.Simulated() {
 		dead, _ := r.observer.dead(nodes, nil, r.currentLease(), r.times, time.Now())
 		return r.evict(ctx, dead)
 	}
@@ -157,7 +160,7 @@ func (r *Runner) evictExpired(ctx context.Context) error {
 	if len(nodes) == 0 || !pause(ctx, watch) {
 		return ctx.Err()
 	}
-	if own := r.currentLease(); own.renewed.Before(began) || own.troubled.After(began) {
+	if own := r.currentLease(); time.Since(own.renewed) > r.times.overdue() || own.troubled.After(began) {
 		return nil
 	}
 	return r.evict(ctx, nodes)

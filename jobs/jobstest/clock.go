@@ -4,7 +4,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/nines-go/nines/internal/connbudget"
 	"github.com/nines-go/nines/jobs"
 )
 
@@ -34,9 +33,6 @@ type clocked struct {
 
 // NowUS is what jobs asks instead of the database's clock.
 func (d clocked) NowUS() int64 { return d.clock.us.Load() }
-
-// MaxOpenConns tells jobs the size of the pool.
-func (d clocked) MaxOpenConns() int { return connbudget.Size(d.DB) }
 
 // DB returns db with another clock: for a jobs.Runner that steps, or runs, in simulated time.
 func DB(db jobs.DB, clock *Clock) jobs.DB { return clocked{db, clock} }

@@ -76,6 +76,9 @@ func (r *Reserved) Do(ctx context.Context, fn func(*Store) error) error {
 }
 
 func (r *Reserved) connect(ctx context.Context) (err error) {
+	if r.s.Simulated() {
+		return nil // a test's clock hides the size of the pool
+	}
 	// One connection is normal for SQLite, and a second one to ":memory:" is another database.
 	if r.s.d == dialect.SQLite && connbudget.Size(r.s.db) < 2 || time.Now().Before(r.nextProbe) {
 		return nil

@@ -20,8 +20,9 @@ var errIsObject = fmt.Errorf("%w: a part of it is an object", filestore.ErrInval
 
 // create creates a new file with the configured mode, and its folder if necessary.
 func (d *volume) create(name string) (f *os.File, err error) {
+	const flags = os.O_WRONLY | os.O_CREATE | os.O_EXCL | nonblock // nonblock saves four fcntl calls.
 	for range attempts {
-		f, err = d.root.OpenFile(name, os.O_RDWR|os.O_CREATE|os.O_EXCL, cmp.Or(d.cfg.FileMode, 0o600))
+		f, err = d.root.OpenFile(name, flags, cmp.Or(d.cfg.FileMode, 0o600))
 		if !errors.Is(err, fs.ErrNotExist) {
 			break
 		}
@@ -116,7 +117,7 @@ func (d *volume) makeDir(dir string, force bool) error {
 
 // syncDir makes the entries of a folder durable.
 func (d *volume) syncDir(dir string) error {
-	f, err := d.root.Open(dir)
+	f, err := d.root.OpenFile(dir, os.O_RDONLY|nonblock, 0)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil // Another process has removed the empty folder.
 	}

@@ -10,6 +10,7 @@ import (
 	"os"
 	"path"
 	"strings"
+	"sync"
 
 	"github.com/nines-go/nines/filestore"
 )
@@ -85,6 +86,9 @@ func (d *driver) write(ctx context.Context, stage func(*staged) error) (filestor
 func (st *staged) commit(ctx context.Context) (filestore.Object, error) {
 	d, key, temp := st.vol, st.meta.Key, st.meta.Source
 	old, _ := d.root.Lstat(key)
+	if old != nil {
+		defer d.freeLater(key, old)()
+	}
 	if st.extends != nil {
 		st.keepSpare()
 	}
@@ -101,6 +105,28 @@ func (st *staged) commit(ctx context.Context) (filestore.Object, error) {
 		_ = d.readIdentity() // The directory's own ID serves if this fails.
 	}
 	return st.meta.object(key, st.info), nil
+}
+
+// maxFreedLater limits the disk space that stays in use for a moment after a write has returned.
+const maxFreedLater = 16 << 20
+
+// freeLater holds a file that is about to be replaced open, together with its record, and returns a
+// function that closes both in the background. Freeing their blocks can take as long as the write
+// itself. Only one file at a time is handled this way.
+func (d *volume) freeLater(key string, old fs.FileInfo) (release func()) {
+	if d.top == nil || d.memory || !old.Mode().IsRegular() || old.Size() > maxFreedLater || d.freeing.Swap(true) {
+		return func() {}
+	}
+	file, _, _ := d.openNow(key) // A nil file can be closed too.
+	record, _, _ := d.openNow(metaPath(key, old))
+	return func() {
+		var wg sync.WaitGroup
+		wg.Go(func() {
+			file.Close()
+			record.Close()
+			d.freeing.Store(false)
+		})
+	}
 }
 
 // place durably renames the file from, described by fi, to key. With ifAbsent it links it instead.

@@ -71,7 +71,11 @@ type hashingWriter struct {
 func (w *hashingWriter) Write(b []byte) (int, error) {
 	var wg sync.WaitGroup
 	var err error
-	wg.Go(func() { err = w.writeFile(b) })
+	if len(b) < putBuffer { // Waking another thread would cost more than it saves.
+		err = w.writeFile(b)
+	} else {
+		wg.Go(func() { err = w.writeFile(b) })
+	}
 	for chunk := range slices.Chunk(b, putBuffer) {
 		if w.ctx.Err() == nil {
 			w.hash.Write(chunk)

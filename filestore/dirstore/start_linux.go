@@ -7,7 +7,7 @@ import (
 )
 
 const (
-	startEvery = 8 << 20 // bytes
+	startEvery = 1 << 20 // bytes
 	syncWrite  = 2       // SYNC_FILE_RANGE_WRITE
 )
 

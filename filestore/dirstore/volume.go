@@ -39,6 +39,7 @@ type volume struct {
 	id      atomic.Pointer[identity]
 	links   atomic.Int32
 	suspect atomic.Bool  // A call failed in a way that a new handle may cure.
+	freeing atomic.Bool  // See freeLater.
 	checked atomic.Int64 // when Config.Dir last led here, as time since opened
 	swept   atomic.Int64 // when temporary files were last swept, as time since opened
 

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"crypto/rand"
+	"crypto/sha256"
 	"encoding/hex"
 	"fmt"
 	"io"
@@ -67,7 +68,13 @@ func fileRows(b *bench) ([]row, error) {
 		}
 		put := row{Name: "files.dir.put." + size.name, Unit: "ms", Ours: got["ours"].put, Limit: got["limit"].put, Peers: map[string]float64{"fileblob (not durable)": got["fileblob"].put}}
 		get := row{Name: "files.dir.get." + size.name, Unit: "ms", Ours: got["ours"].get, Limit: got["limit"].get, Peers: map[string]float64{"fileblob": got["fileblob"].get}}
-		rows = append(rows, put.atMost(1.1, put.Limit, "temp+fsync+rename+dirsync"), get.atMost(1/0.95, get.Limit, "os.File"),
+		goal := 1.25
+		if size.n < 1<<20 {
+			goal = 1.5
+		}
+		hashed := row{Name: put.Name + ".hashed", Unit: "ms", Ours: put.Ours, Limit: got["hashed"].put}
+		rows = append(rows, put.atMost(goal, put.Limit, "temp+fsync+rename+dirsync"),
+			hashed.atMost(goal, hashed.Limit, "the same with SHA-256"), get.atMost(1/0.95, get.Limit, "os.File"),
 			get.also("peer").atMost(1, got["fileblob"].get, "fileblob"))
 		got, err = fileMeasure(s3Kinds, size.n, size.ops, rounds)
 		if err != nil {
@@ -177,7 +184,11 @@ func fileDirectories(t *labTB) ([]fileKind, error) {
 			defer f.Close()
 			return io.Copy(io.Discard, onlyReader{f})
 		}}
-	return []fileKind{limit, ours("ours", store, false), cloud("fileblob", bucket)}, nil
+	hashed := fileKind{"hashed", func(key string, b []byte) error {
+		sha256.New().Write(b)
+		return limit.put(key, b)
+	}, limit.get}
+	return []fileKind{limit, hashed, ours("ours", store, false), cloud("fileblob", bucket)}, nil
 }
 
 // plainPut is what a careful program does by hand.

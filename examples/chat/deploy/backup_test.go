@@ -1,0 +1,55 @@
+package deploy_test
+
+import (
+	"os"
+	"os/exec"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/nines-go/nines/filestore"
+	"github.com/nines-go/nines/filestore/dirstore"
+	"github.com/nines-go/nines/internal/lab"
+)
+
+func TestBackupAndRestoreKeepAttributes(t *testing.T) {
+	ctx, dir, db := t.Context(), t.TempDir(), lab.Postgres(t, 0).URL(0)
+	for _, name := range []string{"backup.sh", "restore.sh"} {
+		text, err := os.ReadFile(name)
+		require.NoError(t, err)
+		require.NoError(t, os.WriteFile(dir+"/"+name, []byte(strings.ReplaceAll(string(text), "/etc/chat", "etc")), 0o600))
+	}
+	run := func(script string) string {
+		cmd := exec.CommandContext(ctx, "sh", "-ec", script)
+		cmd.Dir, cmd.Env, cmd.Stderr = dir, append(os.Environ(), "DB="+db, "FILES=files"), t.Output()
+		out, err := cmd.Output()
+		require.NoError(t, err, script)
+		return string(out)
+	}
+	open := func(name string) *filestore.Store {
+		s, err := dirstore.Open(ctx, dirstore.Config{Dir: dir + "/" + name})
+		require.NoError(t, err)
+		t.Cleanup(func() { s.Close() })
+		return s
+	}
+	run(`mkdir etc files empty; touch etc/chat.json; psql "$DB" -c 'CREATE TABLE t AS SELECT 1 AS v'`)
+	want, err := open("files").WriteFile(ctx, "uploads/k", []byte("first"),
+		&filestore.PutOptions{ContentType: "application/pdf", Filename: "報告書.pdf"})
+	require.NoError(t, err)
+	run(`sh backup.sh backups; psql "$DB" -c 'UPDATE t SET v=2'`)
+	_, err = open("files").WriteFile(ctx, "uploads/k", []byte("later"), nil)
+	require.NoError(t, err)
+
+	const value = `psql "$DB" -Atc 'SELECT v FROM t'`
+	require.Equal(t, "2\n", run(`FILES=missing sh restore.sh backups/* || `+value))
+	for _, target := range []string{"empty", "files"} {
+		require.Equal(t, "1\n", run(`FILES=`+target+` sh restore.sh backups/*; `+value))
+		got, err := open(target).Stat(ctx, "uploads/k")
+		require.NoError(t, err)
+		want.Version = got.Version
+		require.Equal(t, want, got)
+		_, err = filestore.Verify(ctx, open(target), nil)
+		require.NoError(t, err)
+	}
+}

@@ -19,7 +19,7 @@ import (
 )
 
 const filesUsage = `usage: chat files copy [-verify] [-dry-run] FROM TO
-       chat files check [STORE]
+       chat files check [-read-only] [STORE]
 
 FROM, TO and STORE are each a directory, or a configuration file: the store of its FileSettings, without regard to NINES_… variables. A dash, or no
 STORE, is the store of the variables alone.
@@ -79,21 +79,21 @@ func arguments(flags *flag.FlagSet, args []string, least, most int) (rest []stri
 }
 
 // openFiles opens the store that an argument names.
-func openFiles(ctx context.Context, name string) (*filestore.Store, error) {
+func openFiles(ctx context.Context, name string, readOnly bool) (*filestore.Store, error) {
 	log := slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn}))
 	if name == "-" {
-		return server.Source{Env: os.Environ()}.OpenFiles(ctx, log)
+		return server.Source{Env: os.Environ()}.OpenFiles(ctx, log, readOnly)
 	}
 	info, err := os.Stat(name)
 	if err != nil {
 		return nil, fmt.Errorf("%q cannot be opened (%w): give a directory, or a configuration file with FileSettings", name, bare(err))
 	}
 	if !info.IsDir() {
-		return server.Source{Path: name}.OpenFiles(ctx, log)
+		return server.Source{Path: name}.OpenFiles(ctx, log, readOnly)
 	}
 	cfg := server.Default()
 	cfg.FileSettings.Directory = name
-	return cfg.FileSettings.Open(ctx, log)
+	return server.Source{Default: &cfg}.OpenFiles(ctx, log, readOnly)
 }
 
 func bare(err error) error {
@@ -111,12 +111,12 @@ func copyFiles(ctx context.Context, args []string, out io.Writer) int {
 	if !ok {
 		return code
 	}
-	from, err := openFiles(ctx, stores[0])
+	from, err := openFiles(ctx, stores[0], true)
 	if err != nil {
 		return complain(err)
 	}
 	defer from.Close()
-	to, err := openFiles(ctx, stores[1])
+	to, err := openFiles(ctx, stores[1], false)
 	if err != nil {
 		return complain(err)
 	}
@@ -139,11 +139,13 @@ func copyFiles(ctx context.Context, args []string, out io.Writer) int {
 }
 
 func checkFiles(ctx context.Context, args []string, out io.Writer) int {
-	stores, code, ok := arguments(flag.NewFlagSet("check", flag.ContinueOnError), args, 0, 1)
+	flags := flag.NewFlagSet("check", flag.ContinueOnError)
+	readOnly := flags.Bool("read-only", false, "write nothing, as for a backup or a snapshot")
+	stores, code, ok := arguments(flags, args, 0, 1)
 	if !ok {
 		return code
 	}
-	s, err := openFiles(ctx, append(stores, "-")[0])
+	s, err := openFiles(ctx, append(stores, "-")[0], *readOnly)
 	if err != nil {
 		return complain(err)
 	}

@@ -114,3 +114,15 @@ func TestFilesCommandsNameALinkedFolder(t *testing.T) {
 	}
 	require.FileExists(t, filepath.Join(to, "a"))
 }
+
+func TestFilesCommandsDoNotWriteToASource(t *testing.T) {
+	t.Parallel()
+	from := t.TempDir()
+	require.NoError(t, os.WriteFile(filepath.Join(from, "a"), []byte("text"), 0o600))
+	for _, args := range [][]string{{"files", "copy", from, t.TempDir()}, {"files", "check", "-read-only", from}} {
+		code, stdout, stderr := run(t, nil, args...)
+		require.Zero(t, code, stderr)
+		require.Contains(t, stdout, "1 files")
+		require.NoDirExists(t, filepath.Join(from, ".nines"))
+	}
+}

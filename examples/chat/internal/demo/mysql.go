@@ -83,7 +83,7 @@ func (m *mysql) command(data string) []string {
 
 // mysqlAccounts takes the administrator's password. The two tables of performance_schema let a
 // candidate for leadership find the transaction of a paused leader.
-const mysqlAccounts = `CREATE DATABASE chat;
+const mysqlAccounts = `CREATE DATABASE chat CHARACTER SET utf8mb4;
 CREATE USER admin@'127.0.0.1' IDENTIFIED BY '%s';
 GRANT ALL ON *.* TO admin@'127.0.0.1';
 CREATE USER chat@'127.0.0.1';

@@ -12,6 +12,7 @@ import (
 	"unicode/utf8"
 
 	"golang.org/x/crypto/bcrypt"
+	"golang.org/x/text/unicode/norm"
 
 	"github.com/nines-go/nines/examples/chat/internal/store"
 )
@@ -35,7 +36,28 @@ type credentials struct {
 	Password string `json:"password"`
 }
 
-func (c *credentials) name() string { return strings.ToLower(strings.TrimSpace(c.Username)) }
+func (c *credentials) name() string { return normalName(c.Username) }
+
+// normalName returns the one spelling under which a name is stored.
+func normalName(name string) string {
+	return norm.NFC.String(strings.ToLower(strings.Join(strings.Fields(name), " ")))
+}
+
+// demoName matches visible text in any script, with the joiners that some scripts need.
+var demoName = regexp.MustCompile(`^[\pL\pN\pP\pS][\pL\pM\pN\pP\pS \x{200c}\x{200d}]{0,31}$`)
+
+// isName reports whether a user of this server can have the name.
+func (s *Server) isName(name string) bool {
+	return userName.MatchString(name) || s.opts.Demo && demoName.MatchString(name)
+}
+
+// userNamed finds a user. An impossible name costs no query.
+func (s *Server) userNamed(ctx context.Context, name string) (store.User, error) {
+	if !s.isName(name) {
+		return store.User{}, store.ErrNotFound
+	}
+	return s.store.User(ctx, name)
+}
 
 const nameRule = "a name has 1 to 32 letters a to z, digits, dots, dashes and underscores, and begins with a letter or digit"
 
@@ -92,7 +114,7 @@ func (s *Server) signIn(w http.ResponseWriter, r *http.Request) {
 	if !read(w, r, &c) {
 		return
 	}
-	user, err := s.store.User(r.Context(), c.name())
+	user, err := s.userNamed(r.Context(), c.name())
 	if err != nil && !errors.Is(err, store.ErrNotFound) {
 		s.broken(w, r, err)
 		return
@@ -190,13 +212,17 @@ func (s *Server) demoLogin(w http.ResponseWriter, r *http.Request) {
 	if !read(w, r, &c) {
 		return
 	}
-	if !userName.MatchString(c.name()) {
-		fail(w, http.StatusBadRequest, nameRule)
+	if !s.isName(c.name()) {
+		fail(w, http.StatusBadRequest, "a name has 1 to 32 visible characters")
 		return
 	}
 	user, err := s.store.CreateUser(r.Context(), c.name(), "")
-	if errors.Is(err, store.ErrTaken) {
+	if err == nil || errors.Is(err, store.ErrTaken) {
 		user, err = s.store.User(r.Context(), c.name())
+	}
+	if errors.Is(err, store.ErrNotFound) {
+		fail(w, http.StatusConflict, "the database cannot tell this name from another: choose a different one")
+		return
 	}
 	if err != nil {
 		s.broken(w, r, err)

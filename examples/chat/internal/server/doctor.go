@@ -205,7 +205,9 @@ func (s *Server) examineDatabases(ctx context.Context, d *doctor, servers int) {
 func (s *Server) examineFiles(ctx context.Context, d *doctor) {
 	if err := s.proof.Check(ctx); err != nil {
 		level, remedy := findingFail, "let FileSettings of all servers name the same storage"
-		if isWarning(err) {
+		ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
+		defer cancel()
+		if isWarning(err) && s.files.Check(ctx) == nil { // Broken storage is also only a warning.
 			level = findingWarn
 		}
 		var r interface{ Remedy() string }

@@ -9,16 +9,18 @@ import (
 	"io/fs"
 	"mime"
 	"net/http"
-	"path"
 	"regexp"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"time"
+	"unicode"
 
 	"github.com/google/uuid"
 
 	"github.com/nines-go/nines/examples/chat/internal/store"
 	"github.com/nines-go/nines/filestore"
+	"github.com/nines-go/nines/filestore/filehttp"
 )
 
 const uploads = "uploads/"
@@ -35,13 +37,27 @@ var plain = regexp.MustCompile(`^(image/(png|jpeg|gif|webp)|audio/[a-z0-9.+-]+|v
 // headBytes of an upload are looked at to tell a picture and its size.
 const headBytes = 256 << 10
 
-func newKey(name, size string) string {
-	name = strings.Trim(unsafeName.ReplaceAllString(path.Base(name), "-"), "-.")
-	if len(name) > 100 {
-		name = name[len(name)-100:]
+// maxName is the longest file name that is kept, in bytes.
+const maxName = 1024
+
+// fileName returns the name under which an upload is downloaded.
+func fileName(given string) string {
+	name := strings.ToValidUTF8(given[strings.LastIndexAny(given, `/\`)+1:], "_")
+	hidden := func(r rune) bool { return unicode.In(r, unicode.Cc, unicode.Bidi_Control) }
+	if strings.TrimSpace(name) == "" || len(name) > maxName || strings.ContainsFunc(name, hidden) {
+		return filestore.KeyFromName(name)
 	}
-	if name == "" {
-		name = "file"
+	return name
+}
+
+// newKey returns an unused key. Its last segment is an ASCII form of name, because servers of the
+// previous release accept no other. If that form differs from name, it contains "-" or begins with
+// "file", which tells the page to ask for the real name.
+func newKey(name, size string) string {
+	name = unsafeName.ReplaceAllString(name, "-")
+	if trimmed := strings.Trim(name, "-."); trimmed != name || len(name) > 100 {
+		name = strings.TrimRight(strings.TrimLeft(name, "-"), "-.")
+		name = "file" + name[max(len(name)-96, 0):]
 	}
 	return uploads + time.Now().UTC().Format("2006-01") + "/" + uuid.NewString() + size + "/" + name
 }
@@ -74,13 +90,18 @@ func (s *Server) upload(w http.ResponseWriter, r *http.Request, user store.User)
 	if p, ok := pictureOf(head); ok {
 		size = fmt.Sprintf(".%dx%d", p.width, p.height)
 	}
-	key, kind := newKey(r.URL.Query().Get("name"), size), kindOf(r.Header.Get("Content-Type"), head)
+	name := fileName(r.URL.Query().Get("name"))
+	key, kind := newKey(name, size), kindOf(r.Header.Get("Content-Type"), head)
 	if err = s.store.AddFile(r.Context(), key, user.Name); err != nil {
 		s.broken(w, r, err)
 		return
 	}
 	rest := io.MultiReader(bytes.NewReader(head), body)
-	o, err := s.files.Put(r.Context(), key, rest, &filestore.PutOptions{Size: max(r.ContentLength, 0), ContentType: kind, IfAbsent: true})
+	opts := &filestore.PutOptions{Size: max(r.ContentLength, 0), ContentType: kind}
+	if s.files.Capabilities().Headers {
+		opts.Filename = name
+	}
+	o, err := s.files.Put(r.Context(), key, rest, opts)
 	switch {
 	case errors.As(err, &large):
 		fail(w, http.StatusRequestEntityTooLarge, tooLarge)
@@ -89,7 +110,7 @@ func (s *Server) upload(w http.ResponseWriter, r *http.Request, user store.User)
 	default:
 		s.stats.uploads.Add(1)
 		s.wrote(w, r)
-		reply(w, http.StatusCreated, map[string]any{"key": key, "name": path.Base(key), "size": o.Size, "type": kind})
+		reply(w, http.StatusCreated, map[string]any{"key": key, "name": name, "size": o.Size, "type": kind})
 	}
 }
 
@@ -141,20 +162,32 @@ func (s *Server) send(w http.ResponseWriter, r *http.Request, key string) {
 		return
 	}
 	defer f.Close()
-	o, h := f.Object(), w.Header()
-	disposition, kind := "attachment", "application/octet-stream"
-	if plain.MatchString(o.ContentType) {
-		kind = o.ContentType
+	kind := f.Object().ContentType
+	if !plain.MatchString(kind) {
+		kind = "application/octet-stream"
 	}
-	if strings.HasPrefix(kind, "image/") {
-		disposition = "inline"
+	w.Header().Set("Etag", `"1"`) // A key never has another content, and all releases must agree.
+	filehttp.ServeFile(newSteady(w, nil), r, f, &filehttp.Options{
+		ContentType: kind, Inline: strings.HasPrefix(kind, "image/"),
+		CacheControl: "private, max-age=31536000, immutable", Logger: s.log,
+	})
+}
+
+// fileLimiter returns middleware that lets its handlers together use three quarters of MaxRequests,
+// so that storage that hangs cannot crowd out messages.
+func (s *Server) fileLimiter() func(http.HandlerFunc) http.HandlerFunc {
+	var inFlight atomic.Int64
+	return func(next http.HandlerFunc) http.HandlerFunc {
+		return func(w http.ResponseWriter, r *http.Request) {
+			defer inFlight.Add(-1)
+			if all := int64(s.config.Get().ServiceSettings.MaxRequests); inFlight.Add(1) > all-all/4 {
+				s.stats.refused.Add(1)
+				later(w, "this server is busy with other files: try again")
+				return
+			}
+			next(w, r)
+		}
 	}
-	h.Set("Content-Security-Policy", "default-src 'none'; sandbox") // whatever it is, it runs nothing
-	h.Set("Cache-Control", "private, max-age=31536000, immutable")
-	h.Set("Etag", `"1"`) // a key never has another content
-	h.Set("Content-Type", kind)
-	h.Set("Content-Disposition", mime.FormatMediaType(disposition, map[string]string{"filename": path.Base(key)}))
-	http.ServeContent(newSteady(w, nil), r, "", o.Modified, f)
 }
 
 // uploadAge is how long an upload waits for its message.

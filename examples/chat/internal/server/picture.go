@@ -224,7 +224,9 @@ func (s *Server) makePreview(ctx context.Context, key string) error {
 	if err != nil {
 		return fmt.Errorf("%w: %w", errNoPreview, err)
 	}
-	_, err = s.files.WriteFile(ctx, previewKey(key), small, &filestore.PutOptions{ContentType: kind, IfAbsent: true})
+	_, err = s.files.WriteFile(ctx, previewKey(key), small, &filestore.PutOptions{
+		ContentType: kind, Filename: o.Filename(), IfAbsent: s.files.Capabilities().IfAbsent,
+	})
 	if errors.Is(err, fs.ErrExist) { // another server has made it
 		err = nil
 	}

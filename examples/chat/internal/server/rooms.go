@@ -80,7 +80,7 @@ func (s *Server) createDirect(w http.ResponseWriter, r *http.Request, user store
 		fail(w, http.StatusBadRequest, "that is you: write to somebody else")
 		return
 	}
-	other, err := s.store.User(r.Context(), in.name())
+	other, err := s.userNamed(r.Context(), in.name())
 	var room store.Room
 	if err == nil {
 		room, err = s.store.Direct(r.Context(), user.Name, other.Name)
@@ -102,8 +102,8 @@ func (s *Server) createDirect(w http.ResponseWriter, r *http.Request, user store
 
 // names helps to find people to write to.
 func (s *Server) names(w http.ResponseWriter, r *http.Request, _ store.User) {
-	prefix := strings.ToLower(r.URL.Query().Get("q"))
-	if !userName.MatchString(prefix) {
+	prefix := normalName(r.URL.Query().Get("q"))
+	if !s.isName(prefix) {
 		reply(w, http.StatusOK, []string{})
 		return
 	}

@@ -113,20 +113,24 @@ func (f *FileSettings) OpenExports(ctx context.Context, files *filestore.Store, 
 }
 
 // OpenFiles opens the store that the configuration's FileSettings describe. The other sections may be empty.
-func (src Source) OpenFiles(ctx context.Context, log *slog.Logger) (*filestore.Store, error) {
+func (src Source) OpenFiles(ctx context.Context, log *slog.Logger, readOnly bool) (*filestore.Store, error) {
 	settings, err := src.open(config.Config[Config]{
 		Logger: log, Validate: func(c *Config) error { return c.FileSettings.Validate() },
 	})
 	if err != nil {
 		return nil, err
 	}
-	return settings.Get().FileSettings.Open(ctx, log)
+	return settings.Get().FileSettings.open(ctx, log, readOnly)
 }
 
 // Open opens the store. It is for settings that Validate has seen. Its errors name the setting, without secrets.
 func (f *FileSettings) Open(ctx context.Context, log *slog.Logger) (*filestore.Store, error) {
+	return f.open(ctx, log, false)
+}
+
+func (f *FileSettings) open(ctx context.Context, log *slog.Logger, readOnly bool) (*filestore.Store, error) {
 	if f.DriverName != driverS3 {
-		s, err := dirstore.Open(ctx, dirstore.Config{Dir: f.Directory})
+		s, err := dirstore.Open(ctx, dirstore.Config{Dir: f.Directory, ReadOnly: readOnly})
 		if err != nil {
 			err = fmt.Errorf("FileSettings.Directory %q cannot be used (%w): give a directory that this process may write and that all servers share", f.Directory, err)
 		}

@@ -6,6 +6,7 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
+	"net/url"
 	"strings"
 	"time"
 
@@ -169,7 +170,7 @@ func (s *Store) Direct(ctx context.Context, one, two string) (Room, error) {
 		return Room{}, errors.New("store: a direct room has two users")
 	}
 	one, two = min(one, two), max(one, two)
-	sum := sha256.Sum256([]byte(one + " " + two))
+	sum := sha256.Sum256([]byte(url.PathEscape(one) + " " + url.PathEscape(two))) // Names may have spaces.
 	r := Room{ID: directPrefix + hex.EncodeToString(sum[:16]), Direct: true, One: one, Two: two}
 	_, err := s.insert(ctx, `chat_directs (id, one, two, created_at) VALUES (?,?,?,?)`, r.ID, one, two, millis(time.Now()))
 	return r, err

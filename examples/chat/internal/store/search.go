@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"strings"
 	"unicode"
+	"unicode/utf8"
 
 	"github.com/jmoiron/sqlx"
 )
@@ -25,9 +26,9 @@ func (s *Store) Search(ctx context.Context, user, room, text string, limit int) 
 		match = `seq IN (SELECT rowid FROM chat_search WHERE chat_search MATCH ? UNION ALL SELECT rowid FROM chat_file_texts WHERE chat_file_texts MATCH ?)`
 		args = append(args, `"`+strings.Join(words, `"* "`)+`"*`)
 	case "postgres":
-		const has = ` WHERE to_tsvector('simple', text) @@ to_tsquery('simple', ?)`
+		const has = ` WHERE ` + postgresTerms + ` @@ to_tsquery('simple', ?)`
 		match = `seq IN (SELECT seq FROM chat_messages` + has + ` UNION ALL SELECT seq FROM chat_file_texts` + has + `)`
-		args = append(args, strings.Join(words, ":* & ")+":*")
+		args = append(args, postgresQuery(words))
 	default:
 		likes := make([]string, len(words))
 		for i, w := range words {
@@ -47,6 +48,28 @@ func (s *Store) Search(ctx context.Context, user, room, text string, limit int) 
 	query := fmt.Sprintf(`SELECT %s FROM chat_messages WHERE %s ORDER BY seq DESC LIMIT ?`, columns, match)
 	err := s.db.Search().SelectContext(ctx, &list, s.db.Master().Rebind(query), append(args, limit)...)
 	return list, err
+}
+
+// postgresTerms must equal the expression of the indexes in 0004_terms.sql.
+const postgresTerms = `to_tsvector('simple', regexp_replace(text, ` +
+	`'[\u0021-\u002f\u003a-\u0040\u005b-\u0060\u007b-\u00a9\u00ab-\u00b4\u00b6-\u00b9` +
+	`\u00bb-\u00bf\u00d7\u00f7\u060c\u061b\u061f\u0964\u0965\u2000-\u206f\u20a0-\u20cf\u2190-\u2bff` +
+	`\u3000-\u3004\u3008-\u3020\u30fb\ufe0f\ufeff\uff01-\uff0f\uff1a-\uff20\U0001f000-\U0001faff]', ' ', 'g'))`
+
+// postgresQuery requires each word as a prefix. It lists the usual capitalizations, because a
+// database with the C locale folds only ASCII letters.
+func postgresQuery(words []string) string {
+	terms := make([]string, len(words))
+	for i, word := range words {
+		lower := strings.ToLower(word)
+		first, size := utf8.DecodeRuneInString(lower)
+		forms := []string{lower}
+		if len(word) != utf8.RuneCountInString(word) {
+			forms = append(forms, word, strings.ToUpper(word), string(unicode.ToTitle(first))+lower[size:])
+		}
+		terms[i] = "(" + strings.Join(forms, ":* | ") + ":*)"
+	}
+	return strings.Join(terms, " & ")
 }
 
 // Unindexed is a file of a message whose text no search finds yet.

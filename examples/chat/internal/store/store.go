@@ -77,7 +77,7 @@ func (s *Store) find(ctx context.Context, dest any, query string, args ...any) e
 	return err
 }
 
-// canonical reports whether key has only characters that room IDs and user names are made of.
+// canonical reports whether key has only characters that room IDs and account names are made of.
 // MySQL would match another spelling, or fail on a character that the column cannot hold.
 func canonical(key string) bool {
 	return strings.Trim(key, "abcdefghijklmnopqrstuvwxyz0123456789._-") == ""

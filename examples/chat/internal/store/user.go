@@ -31,23 +31,33 @@ func (s *Store) CreateUser(ctx context.Context, name, password string) (User, er
 
 // User finds an account by its name, on the master: a password that was changed is of no use from that moment on.
 func (s *Store) User(ctx context.Context, name string) (User, error) {
-	if !canonical(name) {
+	if strings.ContainsRune(name, 0) {
 		return User{}, ErrNotFound
 	}
 	var u User
 	m := s.db.Master()
-	err := m.GetContext(ctx, &u, m.Rebind(`SELECT id, name, password FROM chat_users WHERE name=?`), name)
-	if errors.Is(err, sql.ErrNoRows) {
-		err = ErrNotFound
+	query := `SELECT id, name, password FROM chat_users WHERE ` + s.nameColumn(name) + `=?`
+	err := m.GetContext(ctx, &u, m.Rebind(query), name)
+	if errors.Is(err, sql.ErrNoRows) || err == nil && u.Name != name { // MySQL ignores accents.
+		return User{}, ErrNotFound
 	}
 	return u, err
+}
+
+// nameColumn returns the expression to compare with name. MySQL fails on a character that the
+// column's character set lacks, which the names of the demo may have.
+func (s *Store) nameColumn(name string) string {
+	if s.driver == "mysql" && !canonical(name) {
+		return "CONVERT(name USING utf8mb4)"
+	}
+	return "name"
 }
 
 // Names lists up to limit names of accounts that begin with prefix.
 func (s *Store) Names(ctx context.Context, prefix string, limit int) ([]string, error) {
 	names := []string{}
 	like := strings.NewReplacer("!", "!!", "%", "!%", "_", "!_").Replace(prefix) + "%"
-	query := s.db.Master().Rebind(`SELECT name FROM chat_users WHERE name LIKE ? ESCAPE '!' ORDER BY name LIMIT ?`)
+	query := s.db.Master().Rebind(`SELECT name FROM chat_users WHERE ` + s.nameColumn(prefix) + ` LIKE ? ESCAPE '!' ORDER BY name LIMIT ?`)
 	err := s.db.Replica().SelectContext(ctx, &names, query, like, limit)
 	return names, err
 }

@@ -73,6 +73,9 @@ try {
   await grace.route("**/previews/**", (route) => (refused++ < 6 ? route.fulfill({ status: 503 }) : route.continue()));
   await ada.setInputFiles("#file", { name: "evening.jpg", mimeType: "image/jpeg", buffer: Buffer.from(picture) });
   await grace.waitForFunction(() => document.querySelector("#log img")?.naturalWidth === 840, null, patience);
+  await ada.setInputFiles("#file", { name: "отчёт (1).pdf", mimeType: "application/pdf", buffer: Buffer.from("%PDF") });
+  await grace.getByRole("link", { name: "отчёт (1).pdf" }).waitFor();
+  await shot(grace, "file");
   await ada.fill("#text", "half a sentence");
   await ada.click("#new-room");
   await ada.fill("#room-input", "Plans");

@@ -1,6 +1,7 @@
 // Makes elements of messages, rooms and people.
 
 import { draw } from "./extensions.js";
+import { fileName, splitLinks } from "./text.js";
 
 /** el("li", {class: "x"}, child, …): text children are text, never markup. */
 export function el(tag, attributes = {}, ...children) {
@@ -25,8 +26,8 @@ export function tint(e, name) {
 }
 
 export function face(name) {
-  const letters = name.split(/[._-]+/).filter(Boolean);
-  const text = (letters.length > 1 ? letters[0][0] + letters[1][0] : name.slice(0, 2)).toUpperCase();
+  const letters = name.split(/[ ._-]+/).filter(Boolean).map(([first]) => first);
+  const text = (letters.length > 1 ? letters : [...name]).slice(0, 2).join("").toUpperCase();
   return tint(el("span", { class: "face", "aria-hidden": "true" }, text), name);
 }
 
@@ -39,16 +40,39 @@ export const dayText = (at) => (dayOf(at) === dayOf(Date.now()) ? "Today" : day.
 
 const escaped = (key) => key.split("/").map(encodeURIComponent).join("/");
 
+/** @type {Map<string, string>} */
+const realNames = new Map();
+
+/**
+ * Returns the name that a file was uploaded with. Its key has only an ASCII form of it.
+ * @param {string} url
+ * @param {string} ascii
+ * @returns {Promise<string>}
+ */
+async function realName(url, ascii) {
+  if (/-|^file/.test(ascii) && !realNames.has(url)) {
+    const response = await fetch(url, { method: "HEAD" }).catch(() => null);
+    if (response?.ok) realNames.set(url, fileName(response.headers.get("Content-Disposition") ?? ""));
+  }
+  return realNames.get(url) || ascii;
+}
+
 function attachment(key) {
   const url = `/api/v4/files/${escaped(key)}`;
   const name = key.slice(key.lastIndexOf("/") + 1);
-  const chip = () => el("a", { class: "file", href: url, download: name }, icon("M7 3h7l5 5v13H7zM14 3v5h5"), name);
+  const named = realName(url, name);
+  const chip = () => {
+    const a = el("a", { class: "file", href: url, download: name }, icon("M7 3h7l5 5v13H7zM14 3v5h5"), name);
+    named.then((real) => (a.download = a.lastChild.textContent = real));
+    return a;
+  };
   const size = /\.(\d+)x(\d+)\/[^/]*$/.exec(key); // of pictures that have a preview
   if (!size) return chip();
   const scale = Math.min(1, 420 / size[1], 320 / size[2]);
   const src = `/api/v4/previews/${escaped(key)}`;
   const img = el("img", { src, alt: name, loading: "lazy", width: Math.max(1, Math.round(size[1] * scale)), height: Math.max(1, Math.round(size[2] * scale)) });
   const link = el("a", { class: "picture", href: url, target: "_blank", rel: "noopener" }, img);
+  named.then((real) => (img.alt = real));
   let tries = 0;
   img.addEventListener("error", async () => {
     const answer = await fetch(src).catch(() => null); // a picture does not tell why it did not come
@@ -68,10 +92,8 @@ function icon(path) {
   return svg;
 }
 
-const address = /(https?:\/\/[^\s<>"]+[^\s<>".,:;!?)\]}'])/;
-
 // Text with its addresses as links; odd parts of the split are those.
-const linked = (text) => text.split(address).map((part, i) => (i % 2 ? el("a", { href: part, target: "_blank", rel: "noopener noreferrer" }, part) : part));
+const linked = (text) => splitLinks(text).map((part, i) => (i % 2 ? el("a", { href: part, target: "_blank", rel: "noopener noreferrer" }, part) : part));
 
 /** One message. first: the sender's name stands above it. */
 export function message(m, first, actions) {

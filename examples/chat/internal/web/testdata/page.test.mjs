@@ -4,6 +4,17 @@ import { session } from "./api.js";
 import { Ledger } from "./ledger.js";
 import { Outbox } from "./outbox.js";
 import { Room } from "./room.js";
+import { fileName, splitLinks } from "./text.js";
+
+for (const parts of [
+  ["see ", "https://x.test/Go_(game)", "."],
+  ["(", "https://x.test/Go_(game)", "), (", "http://x.test/a", ")"],
+  ["«", "http://[::1]/?a[]", "» ", "https://x.test/報告", "。次"],
+  ["http://..."],
+]) assert.deepEqual(splitLinks(parts.join("")), parts);
+assert.equal(fileName("inline; filename*=utf-8''%C3%A9%20.png"), "é .png");
+assert.equal(fileName('attachment; filename="a \\"b\\" 5%"'), 'a "b" 5%');
+assert.equal(fileName("attachment; filename=a-b.txt"), "a-b.txt");
 
 const m = (n, over = {}) => ({ id: `m${n}`, room: "r", client: "c", n, seq: n, at: n, user: "u", text: "", ...over });
 

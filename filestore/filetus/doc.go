@@ -1,0 +1,47 @@
+// Package filetus receives resumable uploads over the tus protocol into any filestore.Store.
+//
+//	uploads, err := filetus.New(filetus.Config{
+//		Store:   store,
+//		BaseURL: "/uploads/",
+//		MaxSize: 10 << 30,
+//		OnComplete: func(ctx context.Context, u filetus.Upload) error {
+//			return saveAttachment(ctx, u.ID, u.Key, u.Filename)
+//		},
+//	})
+//	if err != nil {
+//		return err
+//	}
+//	mux.Handle("/uploads/", requireLogin(uploads))
+//	go uploads.Run(ctx) // removes abandoned uploads
+//
+// In the browser, use tus-js-client or another client for tus 1.0:
+//
+//	new tus.Upload(file, {
+//		endpoint: "/uploads/",
+//		metadata: { filename: file.name, filetype: file.type },
+//	}).start()
+//
+// The protocol is implemented by tusd's handler, with the extensions creation,
+// creation-with-upload, creation-defer-length and termination. Concatenation (parallelUploads in
+// tus-js-client) is not supported. This package is a module of its own.
+//
+// # Guarantees
+//
+//   - All state is in the store, so any node can continue any upload. It needs no sticky sessions,
+//     locks or conditional writes. If a node dies, the client repeats at most Config.PartSize of
+//     the bytes that the node had read.
+//   - The file appears under its key whole, and only if it has the SHA-256 of the received bytes.
+//   - A client learns that its upload is complete only after the file is stored and
+//     Config.OnComplete has succeeded.
+//   - Work is linear: bytes are stored as parts, which are joined once at the end.
+//
+// # Limits
+//
+// While the parts are joined, the store needs room for the file twice and the last request waits.
+// If that request times out, joining continues; a retry on another node may repeat it. An upload
+// can have 250,000 parts, and each request adds at least one.
+//
+// Anyone who knows the random URL of an upload and passes your middleware can continue or cancel
+// it. Turn off request buffering in proxies. On S3, add a lifecycle rule that aborts incomplete
+// multipart uploads, which a killed node can leave behind.
+package filetus

@@ -1,0 +1,108 @@
+package filetus
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/url"
+	"path"
+	"regexp"
+	"strings"
+
+	tusd "github.com/tus/tusd/v2/pkg/handler"
+	expslog "golang.org/x/exp/slog"
+	"golang.org/x/sync/singleflight"
+)
+
+// Handler is an http.Handler for tus uploads. It is safe for concurrent use.
+type Handler struct {
+	cfg       Config
+	base      *url.URL
+	protocol  http.Handler
+	finishing singleflight.Group // by upload ID
+}
+
+// New validates cfg and returns a Handler. It does not access the store.
+func New(cfg Config) (*Handler, error) {
+	base, err := cfg.complete()
+	if err != nil {
+		return nil, err
+	}
+	h := &Handler{cfg: cfg, base: base}
+	composer := tusd.NewStoreComposer()
+	composer.UseCore(dataStore{h})
+	composer.UseTerminater(dataStore{h})
+	composer.UseLengthDeferrer(dataStore{h})
+	h.protocol, err = tusd.NewHandler(tusd.Config{
+		StoreComposer: composer, BasePath: "/", MaxSize: cfg.MaxSize, DisableDownload: true,
+		Cors:   cors(cfg.AllowOrigins),
+		Logger: expslog.New(expslog.NewTextHandler(io.Discard, nil)), // See clientError.
+	})
+	if err != nil {
+		return nil, fmt.Errorf("filetus: %w", err)
+	}
+	return h, nil
+}
+
+func cors(origins []string) *tusd.CorsConfig {
+	var quoted []string
+	for _, origin := range origins {
+		quoted = append(quoted, regexp.QuoteMeta(origin))
+	}
+	c := tusd.DefaultCorsConfig
+	c.Disable, c.AllowCredentials = len(origins) == 0, true
+	c.AllowOrigin = regexp.MustCompile("^(" + strings.Join(quoted, "|") + ")$")
+	return &c
+}
+
+// ServeHTTP handles a tus request. It works with or without http.StripPrefix.
+func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	x := &exchange{ResponseWriter: w, request: r, base: h.base}
+	r = r.Clone(context.WithValue(r.Context(), exchangeKey{}, x))
+	if r.URL.Path = path.Base("/" + r.URL.Path); r.URL.Path == path.Base(h.base.Path) {
+		r.URL.Path = "/"
+	}
+	h.protocol.ServeHTTP(x, r)
+}
+
+// exchange is one request and its response. It reaches the data store through the context.
+type exchange struct {
+	http.ResponseWriter
+	request *http.Request
+	base    *url.URL
+}
+
+type exchangeKey struct{}
+
+func exchangeOf(ctx context.Context) *exchange { return ctx.Value(exchangeKey{}).(*exchange) }
+
+func (x *exchange) Unwrap() http.ResponseWriter { return x.ResponseWriter }
+
+func (x *exchange) WriteHeader(status int) {
+	// tusd uses the scheme and host of the request, which behind a proxy may be those of one node.
+	if location := x.Header().Get("Location"); location != "" {
+		x.Header().Set("Location", x.base.JoinPath(path.Base(location)).String())
+	}
+	if status == http.StatusRequestEntityTooLarge {
+		x.Header().Set("Connection", "close") // Otherwise the server first reads a short body.
+	}
+	x.ResponseWriter.WriteHeader(status)
+}
+
+// Reject returns an error with which OnCreate or OnComplete sends the client an HTTP status and a
+// message. Any other error is logged and becomes status 503, after which clients retry.
+func Reject(status int, message string) error {
+	return tusd.NewError("ERR_UPLOAD_REJECTED", message, status)
+}
+
+// clientError logs an internal error and replaces it with one that a client may see.
+func (h *Handler) clientError(ctx context.Context, id string, err error) error {
+	if _, public := errors.AsType[tusd.Error](err); public || err == nil {
+		return err
+	}
+	h.cfg.Logger.ErrorContext(ctx, "upload request failed", "upload", id, "err", err)
+	return tusd.NewError("ERR_UNAVAILABLE", "the upload cannot be stored now: try again later",
+		http.StatusServiceUnavailable)
+}

@@ -1,0 +1,127 @@
+package filetus
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"io"
+	"io/fs"
+	"regexp"
+	"time"
+
+	tusd "github.com/tus/tusd/v2/pkg/handler"
+
+	"github.com/nines-go/nines/filestore"
+)
+
+// An upload is a folder with a state object and immutable parts. The state names the last part, and
+// each part names the one before. Every state that was ever written therefore describes a valid
+// beginning of the file. If two requests race on a store without IfMatch, the worst result is an
+// earlier offset, from which the client resumes.
+
+// folderSuffix keeps the folders of uploads apart from finished files below the same prefix.
+const folderSuffix = ".upload/"
+
+var validID = regexp.MustCompile(`^[A-Z2-7]{26,64}$`)
+
+// The phases of an upload.
+const (
+	receiving = iota
+	joined    // The file is stored.
+	completed // OnComplete has succeeded.
+)
+
+type state struct {
+	Upload
+	Header    string    `json:"header,omitempty"` // Upload-Metadata, whose values need not be text
+	Phase     int       `json:"phase"`
+	Offset    int64     `json:"offset"`
+	Parts     int       `json:"parts"`
+	LastPart  string    `json:"last_part,omitempty"`
+	HashState []byte    `json:"hash_state,omitempty"` // SHA-256 of the bytes before Offset
+	Updated   time.Time `json:"updated"`
+}
+
+// upload is one request's view of an upload.
+type upload struct {
+	state
+	h       *Handler
+	version string // of the state object
+}
+
+func (h *Handler) folder(id string) string   { return h.cfg.Prefix + "/" + id + folderSuffix }
+func (h *Handler) stateKey(id string) string { return h.folder(id) + "state" }
+func (h *Handler) partsDir(id string) string { return h.folder(id) + "parts/" }
+
+func (h *Handler) load(ctx context.Context, id string) (*upload, error) {
+	if !validID.MatchString(id) {
+		return nil, tusd.ErrNotFound
+	}
+	r, o, err := h.cfg.Store.Get(ctx, h.stateKey(id), nil)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, tusd.ErrNotFound
+	}
+	if err != nil {
+		return nil, err
+	}
+	defer r.Close()
+	b, err := io.ReadAll(r)
+	if err != nil {
+		return nil, err
+	}
+	u := &upload{h: h, version: o.Version}
+	if json.Unmarshal(b, &u.state) != nil {
+		return nil, errDamaged
+	}
+	if time.Since(u.Updated) > h.cfg.TTL {
+		return nil, tusd.ErrNotFound
+	}
+	u.ClientMetadata = tusd.ParseMetadataHeader(u.Header)
+	return u, nil
+}
+
+// advance saves the next state, unless another request has changed or removed the upload.
+func (u *upload) advance(ctx context.Context, next state) error {
+	opts := &filestore.PutOptions{}
+	if u.h.cfg.Store.Capabilities().IfMatch {
+		opts.IfMatch = u.version
+	} else if now, err := u.h.load(ctx, u.ID); err != nil {
+		return err
+	} else if now.LastPart != u.LastPart || now.Size != u.Size || now.Phase != u.Phase {
+		return tusd.ErrMismatchOffset
+	}
+	err := u.write(ctx, next, opts)
+	if errors.Is(err, filestore.ErrPrecondition) {
+		return tusd.ErrMismatchOffset
+	}
+	return err
+}
+
+func (u *upload) write(ctx context.Context, next state, opts *filestore.PutOptions) error {
+	next.Updated = time.Now()
+	b, err := json.Marshal(next)
+	if err != nil {
+		return err
+	}
+	o, err := u.h.cfg.Store.WriteFile(ctx, u.h.stateKey(u.ID), b, opts)
+	if err == nil {
+		u.state, u.version = next, o.Version
+	}
+	return err
+}
+
+// remaining returns how many more bytes the upload may receive.
+func (u *upload) remaining() int64 {
+	if u.Size < 0 {
+		return u.h.cfg.MaxSize - u.Offset
+	}
+	return u.Size - u.Offset
+}
+
+func (u *upload) attributes() *filestore.PutOptions {
+	opts := &filestore.PutOptions{ContentType: u.ContentType, Metadata: u.Metadata}
+	if u.h.cfg.Store.Capabilities().Headers {
+		opts.Filename = u.Filename
+	}
+	return opts
+}

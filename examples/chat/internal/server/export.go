@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"regexp"
 	"strconv"
 	"time"
 
@@ -86,6 +87,9 @@ func (s *Server) writeExport(ctx context.Context, after int64, list []store.Mess
 	return err
 }
 
+// exportKey tells exports from files that other programs put beside them.
+var exportKey = regexp.MustCompile(`^messages/\d{19}\.jsonl\.gz$`)
+
 // exported is the number of the last message that a file has.
 func (s *Server) exported(ctx context.Context) (int64, error) {
 	newest := ""
@@ -96,7 +100,9 @@ func (s *Server) exported(ctx context.Context) (int64, error) {
 		if err != nil {
 			return 0, err
 		}
-		newest = o.Key
+		if exportKey.MatchString(o.Key) {
+			newest = o.Key
+		}
 	}
 	if newest == "" {
 		return 0, nil

@@ -5,7 +5,6 @@ import (
 	"compress/gzip"
 	"database/sql"
 	"encoding/json"
-	"errors"
 	"log/slog"
 	"net/http"
 	"os"
@@ -124,10 +123,10 @@ func TestExport(t *testing.T) {
 
 func exportedIDs(t *testing.T, exports *filestore.Store) (ids []string) {
 	for o, err := range exports.List(t.Context(), "messages/", "") {
-		if errors.Is(err, filestore.ErrInvalidKey) {
-			break
-		}
 		require.NoError(t, err)
+		if filepath.Ext(o.Key) != ".gz" {
+			continue
+		}
 		r, _, err := exports.Get(t.Context(), o.Key, nil)
 		require.NoError(t, err)
 		defer r.Close()

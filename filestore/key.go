@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io/fs"
 	"path"
+	"slices"
 	"strings"
 	"unicode"
 	"unicode/utf8"
@@ -17,8 +18,6 @@ const (
 	MaxKey     = 1024 // bytes
 	MaxSegment = 200  // bytes between two slashes
 )
-
-const maxFileName = 255 // bytes in a name on most file systems
 
 // Reserved is the prefix of the store's own objects. Users' keys cannot begin with it, and List does not show it.
 const Reserved = ".nines/"
@@ -70,7 +69,10 @@ func checkGrammar(key string) error {
 // blameName adds ErrInvalidKey to the error of a call on a name that is not a valid key, if no
 // file has that name or if storages commonly reject it.
 func blameName(name string, err error) error {
-	rejected := len(name) > MaxKey || len(path.Base(name)) > maxFileName ||
+	odd := func(segment string) bool {
+		return len(segment) > MaxSegment || strings.TrimSpace(segment) == ""
+	}
+	rejected := len(name) > MaxKey || slices.ContainsFunc(strings.Split(name, "/"), odd) ||
 		!utf8.ValidString(name) || strings.ContainsFunc(name, unicode.IsControl)
 	if invalid := CheckKey(name); invalid != nil && (rejected || errors.Is(err, fs.ErrNotExist)) {
 		return fmt.Errorf("%w (%w)", err, invalid)

@@ -11,12 +11,13 @@ import (
 // File is an object opened for reading anywhere in it, as http.ServeContent and archive readers need. All that is read is of one version. It is
 // for one goroutine at a time; ReadAt is safe for several.
 type File struct {
-	ctx  context.Context // of Open, because the interfaces that File satisfies have no place for one
-	s    *Store
-	o    Object
-	r    io.ReadCloser // nil: to be opened at pos
-	pos  int64
-	done bool
+	ctx   context.Context // of Open, because the interfaces that File satisfies have no place for one
+	s     *Store
+	o     Object
+	r     io.ReadCloser // nil: to be opened at pos
+	pos   int64
+	done  bool
+	ahead *readAhead
 }
 
 // Open opens an object. ctx bounds all that is done with the file.
@@ -25,7 +26,9 @@ func (s *Store) Open(ctx context.Context, key string) (*File, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &File{ctx: ctx, s: s, o: o, r: r}, nil
+	f := &File{ctx: ctx, s: s, o: o, r: r}
+	f.ahead = &readAhead{size: o.Size, fetch: f.fetch}
+	return f, nil
 }
 
 // Object returns what is known of the object.
@@ -112,17 +115,30 @@ func (f *File) ReadAt(b []byte, offset int64) (int, error) {
 		return 0, io.EOF
 	case len(b) == 0:
 		return 0, nil
+	case f.ctx.Err() != nil:
+		return 0, f.ctx.Err()
 	}
-	r, err := f.open(offset, int64(len(b)))
-	if err != nil {
+	n := int(min(int64(len(b)), f.o.Size-offset))
+	if err := f.ahead.read(b[:n], offset); err != nil {
 		return 0, err
 	}
-	defer r.Close()
-	n, err := io.ReadFull(r, b)
-	if err == io.ErrUnexpectedEOF {
-		err = io.EOF
+	if n < len(b) {
+		return n, io.EOF
 	}
-	return n, err
+	return n, nil
+}
+
+// fetch fills b from offset with one request.
+func (f *File) fetch(b []byte, offset int64) error {
+	r, err := f.open(offset, int64(len(b)))
+	if err != nil {
+		return err
+	}
+	defer r.Close()
+	if _, err = io.ReadFull(r, b); err == io.EOF {
+		err = io.ErrUnexpectedEOF
+	}
+	return err
 }
 
 // Close gives back what the file holds.
@@ -130,7 +146,7 @@ func (f *File) Close() error {
 	if f.done {
 		return fs.ErrClosed
 	}
-	f.done = true
+	f.done, f.ahead = true, nil
 	r := f.r
 	f.r = nil
 	return closeIt(r)

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"time"
+	"unicode/utf8"
 )
 
 // FS shows the store as a read-only file system, for http.FileServerFS, templates and the like: its files are *File. ctx bounds every call.
@@ -41,7 +42,7 @@ func (f storeFS) Open(name string) (fs.File, error) {
 			return fault(err)
 		}
 	}
-	entries, err := f.ReadDir(name)
+	entries, err := f.readDir(name)
 	if err != nil {
 		return fault(err)
 	}
@@ -57,7 +58,7 @@ func (f storeFS) checkLiteral(name string) error {
 	for strings.Contains(path.Dir(name), `\`) {
 		name = path.Dir(name)
 	}
-	entries, err := f.ReadDir(path.Dir(name))
+	entries, err := f.readDir(path.Dir(name))
 	named := func(e fs.DirEntry) bool { return e.Name() == path.Base(name) }
 	if err == nil && !slices.ContainsFunc(entries, named) {
 		return fs.ErrNotExist
@@ -65,29 +66,57 @@ func (f storeFS) checkLiteral(name string) error {
 	return err
 }
 
-// ReadDir lists a folder: a prefix that some object has.
+// ReadDir lists a folder, sorted by name.
 func (f storeFS) ReadDir(name string) ([]fs.DirEntry, error) {
+	entries, err := f.readDir(name)
+	if err != nil {
+		return nil, &fs.PathError{Op: "readdir", Path: name, Err: err}
+	}
+	return entries, nil
+}
+
+func (f storeFS) readDir(name string) ([]fs.DirEntry, error) {
+	if !fs.ValidPath(name) {
+		return nil, fs.ErrInvalid
+	}
 	if err := f.checkLiteral(name); err != nil {
 		return nil, err
 	}
-	prefix := name + "/"
-	if name == "." {
-		prefix = ""
+	prefix := strings.TrimPrefix(name+"/", "./")
+	if f.s.checkPrefix(prefix) != nil {
+		return nil, fs.ErrNotExist
 	}
 	var entries []fs.DirEntry
 	for o, err := range f.s.List(f.ctx, prefix, "/") {
 		if omitted, ok := errors.AsType[*OmittedError](err); ok && omitted.OnlyInvalidKeys() {
-			return entries, nil
+			break
 		}
 		if err != nil {
 			return nil, err
 		}
-		entries = append(entries, fs.FileInfoToDirEntry(info{o}))
+		if utf8.ValidString(o.Key) {
+			entries = append(entries, fs.FileInfoToDirEntry(info{o}))
+		}
 	}
 	if len(entries) == 0 && name != "." {
-		return nil, fs.ErrNotExist
+		return nil, f.checkFolder(name)
 	}
-	return entries, nil
+	// An object is listed before a folder of the same name, and it is the one that Open finds.
+	slices.SortStableFunc(entries, func(a, b fs.DirEntry) int { return strings.Compare(a.Name(), b.Name()) })
+	return slices.CompactFunc(entries, func(a, b fs.DirEntry) bool { return a.Name() == b.Name() }), nil
+}
+
+// checkFolder returns fs.ErrNotExist unless the parent of an empty folder lists it.
+func (f storeFS) checkFolder(name string) error {
+	for o, err := range f.s.List(f.ctx, name, "/") {
+		if err := (omissions{}).merge(err); err != nil || o.Key == name+"/" {
+			return err
+		}
+		if o.Key > name+"/" {
+			break
+		}
+	}
+	return fs.ErrNotExist
 }
 
 type dir struct {

@@ -49,7 +49,7 @@ func (c *copying) checkCollisions(ctx context.Context) error {
 	if len(c.collisions.replaced) == 0 {
 		return nil
 	}
-	for listed, err := range c.from.List(ctx, c.opts.Prefix, "") {
+	for listed, err := range c.list(ctx) {
 		if err != nil {
 			return omissions{}.merge(err) // The first listing has reported the omitted files.
 		}

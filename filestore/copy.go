@@ -9,6 +9,8 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"iter"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -26,6 +28,11 @@ type CopyOptions struct {
 	NoVerify bool               // do not read back what was written. The sums that the stores keep are compared all the same
 	DryRun   bool               // write nothing: objects that would be copied count as Copied
 	Progress func(CopyProgress) // told every 100 ms and at the end, never twice at once. It must not block
+
+	// Keys, if not nil, replaces the listing of the source, and a key that does not exist fails.
+	// Pass the keys from your database to prove that none is missing, or to reach the objects that
+	// Capabilities.HidesKeys describes. The total of bytes is then not known in advance.
+	Keys []string
 }
 
 // CopyProgress is how far a Copy or Verify is, and at the end its result.
@@ -135,8 +142,22 @@ func (c *copying) run(ctx context.Context) (CopyProgress, error) {
 	return p, nil
 }
 
+// list yields the objects to work on.
+func (c *copying) list(ctx context.Context) iter.Seq2[Object, error] {
+	if c.opts.Keys == nil {
+		return c.from.List(ctx, c.opts.Prefix, "")
+	}
+	return func(yield func(Object, error) bool) {
+		for _, key := range c.opts.Keys {
+			if strings.HasPrefix(key, c.opts.Prefix) && !yield(Object{Key: key}, nil) {
+				return
+			}
+		}
+	}
+}
+
 func (c *copying) feed(ctx context.Context, work chan<- Object) error {
-	for o, err := range c.from.List(ctx, c.opts.Prefix, "") {
+	for o, err := range c.list(ctx) {
 		if omitted, ok := errors.AsType[*OmittedError](err); ok {
 			for _, name := range omitted.names() {
 				c.objects.Add(1)
@@ -162,7 +183,7 @@ func (c *copying) count(ctx context.Context) {
 	if c.opts.Progress == nil {
 		return
 	}
-	for o, err := range c.from.List(ctx, c.opts.Prefix, "") {
+	for o, err := range c.list(ctx) {
 		if omitted, ok := errors.AsType[*OmittedError](err); ok {
 			c.total.Add(int64(len(omitted.Files)))
 			break
@@ -237,14 +258,16 @@ func (c *copying) object(ctx context.Context, o Object) {
 		c.skipped.Add(1)
 	}
 	c.objects.Add(1)
-	c.bytes.Add(o.Size - seen.n)
+	if c.opts.Keys == nil {
+		c.bytes.Add(o.Size - seen.n)
+	}
 }
 
 // unlessDeleted calls one, and skips a missing object only if the source no longer lists it.
 func (c *copying) unlessDeleted(ctx context.Context, o Object, seen *streamed) (bool, error) {
 	for range 3 { // It may have been deleted and put again.
 		moved, err := c.one(ctx, o, seen)
-		if !errors.Is(err, fs.ErrNotExist) {
+		if !errors.Is(err, fs.ErrNotExist) || c.opts.Keys != nil {
 			return moved, err
 		}
 		if listed, err := c.from.isListed(ctx, o.Key); err != nil || !listed {

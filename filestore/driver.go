@@ -62,6 +62,12 @@ type BatchDeleter interface {
 	DeleteBatch(ctx context.Context, keys []string) (failed map[string]error, err error)
 }
 
+// Pruner is implemented by a Driver whose listings can show folders that hold no objects.
+type Pruner interface {
+	// Prune removes dir and the folders below it if they are empty. RemovePrefix calls it last.
+	Prune(ctx context.Context, dir string) error
+}
+
 // AfterLister is implemented by a Driver that can start a listing in the middle.
 type AfterLister interface {
 	// ListAfter is like List, but may skip entries whose Key is not greater than after. The Store
@@ -190,4 +196,11 @@ type Capabilities struct {
 	Headers bool
 	// ReadOnly reports that the store was opened read-only. Writes fail with ErrReadOnly.
 	ReadOnly bool
+	// HidesKeys reports that the storage does not list "a/b" while the object "a" exists, as on
+	// MinIO. The store creates no such pair, but it cannot find one that is already there. See
+	// CopyOptions.Keys.
+	HidesKeys bool
+	// RetainsProbes reports that the storage refuses to erase deleted probes, as with Object Lock.
+	// Store.Check and Proof then repeat a successful write probe only once an hour.
+	RetainsProbes bool
 }

@@ -103,6 +103,10 @@ func (d *observed) DeleteBatch(ctx context.Context, keys []string) (map[string]e
 	return failed, err
 }
 
+func (d *observed) Prune(ctx context.Context, dir string) error {
+	return TryPrune(ctx, d.Driver, dir)
+}
+
 func (d *observed) Rename(ctx context.Context, from, to string) error {
 	began := time.Now()
 	err := TryRename(ctx, d.Driver, from, to)

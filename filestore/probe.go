@@ -18,6 +18,8 @@ import (
 const (
 	idKey    = Reserved + "store-id"
 	probeDir = Reserved + "probe/"
+
+	retainedInterval = time.Hour // between write probes that the storage keeps
 )
 
 // The first byte of an answer to a probe.
@@ -144,6 +146,8 @@ func (p *Proof) dueLocked(alive []string) []string {
 		wait := p.cfg.Interval
 		if !o.shared {
 			wait = min(wait, retryMost, retry<<min(o.failed, 8)/2)
+		} else if p.cfg.Store.Capabilities().RetainsProbes {
+			wait = retainedInterval
 		}
 		if time.Since(o.asked) >= wait {
 			due = append(due, id)

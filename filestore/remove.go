@@ -34,9 +34,13 @@ func (s *Store) RemovePrefix(ctx context.Context, dir string) (int, error) {
 			return r.removed, err
 		}
 		if len(r.tried) == 0 {
-			return r.removed, r.omitted.err("remove", dir)
+			break
 		}
 	}
+	if len(r.omitted) > 0 {
+		return r.removed, r.omitted.err("remove", dir)
+	}
+	return r.removed, s.end("remove", dir, TryPrune(ctx, s.driver, dir))
 }
 
 // removal is the state of one RemovePrefix. The first pass normally deletes everything. The next

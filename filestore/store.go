@@ -16,8 +16,9 @@ import (
 
 // Store is a driver with checked keys and with what can be built on any driver. It is safe for concurrent use.
 type Store struct {
-	driver Driver
-	closed atomic.Bool
+	driver  Driver
+	closed  atomic.Bool
+	checked atomic.Pointer[time.Time] // when Check last wrote successfully
 	puts, gets, stats, deletes, lists, appends, copies,
 	failures, bytesIn, bytesOut,
 	putTime, getTime atomic.Int64
@@ -194,7 +195,8 @@ func (s *Store) Check(ctx context.Context) error {
 	if s.closed.Load() {
 		return ErrClosed
 	}
-	if s.driver.Capabilities().ReadOnly {
+	c, last := s.driver.Capabilities(), s.checked.Load()
+	if c.ReadOnly || c.RetainsProbes && last != nil && time.Since(*last) < retainedInterval {
 		return s.checkReadable(ctx)
 	}
 	key := Reserved + "check/" + newID()
@@ -212,9 +214,11 @@ func (s *Store) Check(ctx context.Context) error {
 	if err != nil {
 		return storageFault(fmt.Errorf("the store cannot be read back: %w", err))
 	}
-	return nil
+	s.checked.Store(new(time.Now()))
+	return s.checkReadable(ctx)
 }
 
+// checkReadable reads the store's ID, which need not exist.
 func (s *Store) checkReadable(ctx context.Context) error {
 	if _, err := s.read(ctx, idKey); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return storageFault(fmt.Errorf("the store cannot be read: %w", err))

@@ -104,6 +104,8 @@ func (s *sub) innerNames(outer map[string]error) map[string]error {
 	return inner
 }
 
+func (s *sub) Prune(ctx context.Context, dir string) error { return TryPrune(ctx, s.d, s.dir+dir) }
+
 func (s *sub) Rename(ctx context.Context, from, to string) error {
 	to, err := s.outer(to)
 	if err != nil {

@@ -60,3 +60,11 @@ func TryListAfter(ctx context.Context, d Driver, prefix, delimiter, after string
 	}
 	return d.List(ctx, prefix, delimiter)
 }
+
+// TryPrune calls d.Prune if d is a Pruner, and does nothing otherwise.
+func TryPrune(ctx context.Context, d Driver, dir string) error {
+	if p, ok := d.(Pruner); ok {
+		return p.Prune(ctx, dir)
+	}
+	return nil
+}

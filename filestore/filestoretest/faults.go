@@ -150,3 +150,7 @@ func (d *faulty) SignedURL(ctx context.Context, key string, opts *filestore.Sign
 	}
 	return filestore.TrySign(ctx, d.Driver, key, opts)
 }
+
+func (d *faulty) Prune(ctx context.Context, dir string) error {
+	return filestore.TryPrune(ctx, d.Driver, dir)
+}

@@ -53,6 +53,10 @@ func Run(t *testing.T, open func(t *testing.T) *filestore.Store) {
 		{"Views", views},
 		{"Backslashes", backslashes},
 		{"SignedURL", signing},
+		{"Headers", headers},
+		{"ListBounds", listBounds},
+		{"ExtremeRanges", extremeRanges},
+		{"AppendAtZero", appendAtZero},
 	} {
 		t.Run(c.name, func(t *testing.T) { c.fn(t, open(t)) })
 	}

@@ -40,8 +40,12 @@ func TestContextEndsBesideAPart(t *testing.T) {
 	require.ErrorIs(t, err, context.Canceled)
 	close(thawed)
 	require.NoError(t, s.Close())
-	require.Len(t, answered, 2)
-	require.Equal(t, []string{http.MethodPut, http.MethodDelete}, []string{<-answered, <-answered})
+	require.Equal(t, http.MethodPut, <-answered)
+	if len(answered) == 2 { // The second part had started too.
+		require.Equal(t, http.MethodPut, <-answered)
+	}
+	require.Len(t, answered, 1)
+	require.Equal(t, http.MethodDelete, <-answered)
 	require.Zero(t, uploads(t, server, cfg.Bucket))
 }
 

@@ -1,19 +1,15 @@
 package s3store
 
 import (
-	"crypto/tls"
 	"errors"
 	"fmt"
 	"io"
 	"log/slog"
-	"net"
 	"net/http"
 	"net/url"
 	"strings"
 	"time"
 
-	"github.com/minio/minio-go/v7"
-	"github.com/minio/minio-go/v7/pkg/credentials"
 	"github.com/minio/minio-go/v7/pkg/encrypt"
 
 	"github.com/nines-go/nines/filestore"
@@ -38,15 +34,23 @@ type Config struct {
 	Prefix string
 	// Endpoint is the server as host or host:port; default s3.amazonaws.com.
 	Endpoint string
+	// PublicEndpoint is the URL at which browsers reach the server, such as
+	// "https://files.example.com", without a path. It is used only for signed links. A proxy there
+	// must pass the Host header on unchanged. The default is Endpoint.
+	PublicEndpoint string
 	// Region is the bucket's region. Default: asked for at Amazon, us-east-1 elsewhere.
 	Region string
 
 	// AccessKey and SecretKey sign the requests, SessionToken goes with temporary ones. Without them the environment (AWS_ACCESS_KEY_ID …), the
 	// user's AWS files, and the machine's role (IAM: instance, container, web identity) are asked, in this order.
 	AccessKey, SecretKey, SessionToken string
+	// Credentials supplies keys that change, in place of AccessKey. See CredentialsFunc.
+	Credentials CredentialsProvider
 
 	// NoTLS speaks plain HTTP: for a server on the same machine or network. Keys are not sent, but contents can be read on the way.
 	NoTLS bool
+	// CAFile is a PEM file with certificate authorities to trust in addition to the system's.
+	CAFile string
 	// InsecureSkipVerify accepts any certificate: for tests.
 	InsecureSkipVerify bool
 	// PathStyle puts the bucket into the path instead of the host's name, as most servers that are not Amazon's need. Default: chosen by Endpoint.
@@ -55,6 +59,11 @@ type Config struct {
 	SignV2 bool
 	// CreateBucket makes the bucket when it is not there.
 	CreateBucket bool
+	// ReadOnly opens the bucket without writing to it. Writes fail with filestore.ErrReadOnly.
+	ReadOnly bool
+	// NoNestingCheck saves the requests that precede each write on MinIO and SeaweedFS. Set it only
+	// if no key is ever also the folder of another key: these servers would list only one of them.
+	NoNestingCheck bool
 
 	// SSE asks the server to encrypt: "" leaves it to the bucket, "s3" is with S3's keys, "kms" with KMSKeyID ("" is the account's own).
 	SSE, KMSKeyID string
@@ -122,6 +131,20 @@ func (c *Config) complete() error {
 	if (c.AccessKey == "") != (c.SecretKey == "") {
 		errs = append(errs, errors.New("s3store: one of Config.AccessKey and SecretKey is empty: give both, or none for the machine's role"))
 	}
+	if c.Credentials != nil && c.AccessKey != "" {
+		bad("Credentials", "set together with AccessKey", "use one of them")
+	}
+	if _, ok := c.publicURL(); c.PublicEndpoint != "" && !ok {
+		bad("PublicEndpoint", fmt.Sprintf("%q", redact(c.PublicEndpoint)),
+			"give a URL without a path, such as https://files.example.com")
+	}
+	if c.CAFile != "" && (c.NoTLS || c.InsecureSkipVerify || c.Transport != nil) {
+		bad("CAFile", fmt.Sprintf("%q", c.CAFile),
+			"it has no effect with NoTLS, InsecureSkipVerify or Transport: remove one")
+	}
+	if c.ReadOnly && c.CreateBucket {
+		bad("CreateBucket", "set together with ReadOnly", "use one of them")
+	}
 	if c.SSE != "" && c.SSE != "s3" && c.SSE != "kms" {
 		bad("SSE", fmt.Sprintf("%q", c.SSE), `use "s3", "kms" or nothing`)
 	}
@@ -175,69 +198,6 @@ func redact(endpoint string) string {
 		return "…" + endpoint[i:]
 	}
 	return endpoint
-}
-
-// client connects with limit as the time that a request may stand still.
-func (c *Config) client(limit time.Duration) (core *minio.Core, closeIdle func(), err error) {
-	region := c.Region
-	if region == "" && !strings.HasSuffix(hostOf(c.Endpoint), ".amazonaws.com") {
-		region = "us-east-1"
-	}
-	transport, closeIdle := c.Transport, func() {}
-	if transport == nil {
-		own := c.transport(limit)
-		transport, closeIdle = own, own.CloseIdleConnections
-	}
-	transport = sentBodies{transport}
-	opts := &minio.Options{
-		Creds: c.credentials(transport), Secure: !c.NoTLS, Region: region, MaxRetries: c.MaxRetries,
-		Transport: checkedResults{folderDeletes{transport}},
-	}
-	if c.PathStyle {
-		opts.BucketLookup = minio.BucketLookupPath
-	}
-	core, err = minio.NewCore(c.Endpoint, opts)
-	if err == nil && c.Trace != nil {
-		core.TraceOn(c.Trace)
-	}
-	return core, closeIdle, err
-}
-
-func hostOf(endpoint string) string {
-	if host, _, err := net.SplitHostPort(endpoint); err == nil {
-		return host
-	}
-	return endpoint
-}
-
-func (c *Config) credentials(transport http.RoundTripper) *credentials.Credentials {
-	switch {
-	case c.AccessKey != "" && c.SignV2:
-		return credentials.NewStaticV2(c.AccessKey, c.SecretKey, c.SessionToken)
-	case c.AccessKey != "":
-		return credentials.NewStaticV4(c.AccessKey, c.SecretKey, c.SessionToken)
-	}
-	return credentials.NewChainCredentials([]credentials.Provider{
-		&credentials.EnvAWS{}, &credentials.FileAWSCredentials{},
-		&credentials.IAM{Client: &http.Client{Transport: transport, Timeout: c.RequestTimeout}},
-	})
-}
-
-func (c *Config) transport(limit time.Duration) *http.Transport {
-	dialer := &net.Dialer{Timeout: min(dialTimeout, c.RequestTimeout), KeepAlive: 15 * time.Second}
-	return &http.Transport{
-		Proxy:                 http.ProxyFromEnvironment,
-		DialContext:           stallDialer(dialer, limit),
-		TLSClientConfig:       &tls.Config{MinVersion: tls.VersionTLS12, InsecureSkipVerify: c.InsecureSkipVerify}, //nolint:gosec // asked for
-		TLSHandshakeTimeout:   min(2*dialTimeout, c.RequestTimeout),
-		ResponseHeaderTimeout: limit,
-		MaxIdleConns:          256,
-		MaxIdleConnsPerHost:   64,
-		IdleConnTimeout:       limit / 2, // before the stall's deadline, which would close it too
-		WriteBufferSize:       64 << 10,
-		ReadBufferSize:        64 << 10,
-		DisableCompression:    true,
-	}
 }
 
 func (c *Config) encryption() (encrypt.ServerSide, error) {

@@ -9,6 +9,7 @@ import (
 	"net"
 	"net/http"
 	"net/url"
+	"slices"
 
 	"github.com/minio/minio-go/v7"
 
@@ -26,18 +27,57 @@ var (
 	// ErrUnreachable says that no server answered in time, or that what answered is none that speaks S3.
 	ErrUnreachable = errors.New("s3store: server not reachable")
 
+	// ErrFull means that the server has no space left, or that the bucket has reached its quota.
+	ErrFull = errors.New("s3store: storage full")
+
 	// ErrTooLarge is returned by Put when a content does not fit into 10,000 parts of Config.PartSize. Nothing is stored.
 	ErrTooLarge = errors.New("s3store: content too large")
 )
 
-// fault translates an error of the client. What the server said is kept in the text.
-func fault(ctx context.Context, err error) error {
+// fault translates an error of the client, and adds what the driver knows about denied access.
+func (d *driver) fault(ctx context.Context, err error) error {
 	if err == nil {
 		return nil
 	}
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
+	if errors.Is(err, ErrCredentials) || errors.Is(err, ErrUnreachable) { // translated already
+		return err
+	}
+	denied := code(err) == "AccessDenied"
+	if err = translate(err); !errors.Is(err, ErrCredentials) {
+		return err
+	}
+	d.keys.rejected.Store(true)
+	if cause := d.keys.failure.Load(); cause != nil {
+		// Not wrapped: a missing token file must not look like a missing object.
+		return fmt.Errorf("%w: %v", err, *cause)
+	}
+	if denied && d.server().hidesMissing {
+		return fmt.Errorf("%w: allow s3:ListBucket, without which missing keys are denied too", err)
+	}
+	return err
+}
+
+// isRefusal reports whether the server understood a request and would refuse it again. Throttling,
+// timeouts, conflicts, expired keys and a proxy's lost route are not refusals.
+func isRefusal(err error) bool {
+	resp, ok := errors.AsType[minio.ErrorResponse](err)
+	if !ok || resp.Code == "AccessDenied" {
+		return ok
+	}
+	err = translate(err)
+	passing := []error{filestore.ErrBusy, ErrFull, ErrUnreachable, ErrCredentials, ErrBucket, fs.ErrNotExist}
+	return !slices.ContainsFunc(passing, func(target error) bool { return errors.Is(err, target) })
+}
+
+func isConflict(err error) bool {
+	return slices.Contains([]string{"ConditionalRequestConflict", "OperationAborted", "Conflict"}, code(err))
+}
+
+// translate gives an error of the client its sentinel. The server's message stays in the text.
+func translate(err error) error {
 	resp, ok := errors.AsType[minio.ErrorResponse](err)
 	if !ok {
 		if _, isNet := errors.AsType[net.Error](err); isNet {
@@ -55,14 +95,30 @@ func fault(ctx context.Context, err error) error {
 		return fmt.Errorf("%w: %s", ErrBucket, said(resp))
 	case "PreconditionFailed":
 		return filestore.ErrPrecondition
-	case "ObjectParentIsFile", "ExistingObjectIsDirectory", "ParentIsObject", "XMinioParentIsObject", "XMinioObjectExistsAsDirectory":
+	case "ObjectParentIsFile", "ExistingObjectIsDirectory", "ParentIsObject", "XMinioParentIsObject", "XMinioObjectExistsAsDirectory",
+		"KeyTooLongError", "XMinioInvalidObjectName":
 		return fmt.Errorf("%w: %s", filestore.ErrInvalidKey, said(resp))
+	case "SlowDown", "SlowDownRead", "SlowDownWrite", "Throttling", "ThrottlingException",
+		"KMS.ThrottlingException", "RequestLimitExceeded", "RequestThrottled", "NoSuchUpload":
+		return fmt.Errorf("%w: %s", filestore.ErrBusy, said(resp))
+	case "XMinioStorageFull", "XMinioAdminBucketQuotaExceeded", "QuotaExceeded":
+		return fmt.Errorf("%w: %s", ErrFull, said(resp))
+	case "RequestTimeout", "RequestError", "IncompleteBody", "BadGateway":
+		return fmt.Errorf("%w: %s", ErrUnreachable, said(resp))
 	case "BadDigest", "XAmzContentSHA256Mismatch", "InvalidDigest", "XAmzContentChecksumMismatch":
 		return fmt.Errorf("%w: on its way to the server: %s", filestore.ErrCorrupt, said(resp))
 	case "AccessDenied", "InvalidAccessKeyId", "InvalidAccessKeyID", "SignatureDoesNotMatch", "InvalidToken", "ExpiredToken", "AllAccessDisabled", "AccountProblem", "XAdminUserNotFound":
 		return fmt.Errorf("%w: %s", ErrCredentials, said(resp))
 	}
 	switch {
+	case isThrottled(resp.StatusCode), isConflict(err):
+		return fmt.Errorf("%w: %s", filestore.ErrBusy, said(resp))
+	case resp.StatusCode == http.StatusInsufficientStorage:
+		return fmt.Errorf("%w: %s", ErrFull, said(resp))
+	case resp.StatusCode == http.StatusNotImplemented:
+		return fmt.Errorf("%w: %s", errors.ErrUnsupported, said(resp))
+	case resp.StatusCode != http.StatusBadRequest && mayRepeat(resp.StatusCode):
+		return fmt.Errorf("%w: %s", ErrUnreachable, said(resp))
 	case resp.StatusCode == http.StatusForbidden || resp.StatusCode == http.StatusUnauthorized:
 		return fmt.Errorf("%w: %s", ErrCredentials, said(resp))
 	case resp.StatusCode == http.StatusPreconditionFailed:

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io/fs"
 	"net/http"
+	"slices"
 	"strings"
 
 	"github.com/minio/minio-go/v7"
@@ -17,7 +18,7 @@ const folderETag = `""`
 
 // isFolderResponse reports whether the response to a GET describes a folder instead of an object.
 func (d *driver) isFolderResponse(i minio.ObjectInfo) bool {
-	return d.realFolders && i.ETag == "" && i.Size == 0
+	return d.server().realFolders && i.ETag == "" && i.Size == 0
 }
 
 // withFolderContents adds an entry to a sorted listing for each folder that has content of its own.
@@ -26,10 +27,17 @@ func (d *driver) isFolderResponse(i minio.ObjectInfo) bool {
 func (d *driver) withFolderContents(ctx context.Context, prefix string, all entries) entries {
 	return func(yield func(minio.ObjectInfo) bool) {
 		previous := ""
+		var objects []string // listed keys with which the current key begins
 		for i := range all {
+			objects = slices.DeleteFunc(append(objects, previous), func(key string) bool {
+				return !strings.HasPrefix(i.Key, key)
+			})
 			for end := len(prefix); end < len(i.Key); end++ {
 				folder := i.Key[:end+1]
 				if i.Key[end] != '/' || strings.HasPrefix(previous, folder) || folder == i.Key && i.Size > 0 {
+					continue
+				}
+				if slices.Contains(objects, i.Key[:end]) { // This server lists both.
 					continue
 				}
 				if strings.HasPrefix(folder, d.storedName(filestore.Reserved)) {
@@ -52,7 +60,7 @@ func (d *driver) withFolderContents(ctx context.Context, prefix string, all entr
 func (d *driver) folderEntry(ctx context.Context, folder string) minio.ObjectInfo {
 	name := strings.TrimSuffix(folder, "/")
 	body, info, _, err := d.core.GetObject(ctx, d.cfg.Bucket, name, minio.GetObjectOptions{})
-	if err = fault(ctx, err); err == nil {
+	if err = d.fault(ctx, err); err == nil {
 		_ = body.Close()
 	} else if errors.Is(err, fs.ErrNotExist) || errors.Is(err, ErrCredentials) {
 		err = nil
@@ -78,7 +86,7 @@ func (d *driver) removeEmptyFolder(ctx context.Context, name string) error {
 
 // removeFolders removes a tree of empty folders. The server keeps a folder that is not empty.
 func (d *driver) removeFolders(ctx context.Context, folder string) error {
-	for i := range d.pages(ctx, folder, false, page) {
+	for i := range d.pages(ctx, folder, "", false, page) {
 		err := i.Err
 		if isFolder(i) && i.Key != folder {
 			err = d.removeFolders(ctx, i.Key)
@@ -91,15 +99,18 @@ func (d *driver) removeFolders(ctx context.Context, folder string) error {
 	if code(err) == "PreconditionFailed" { // Another writer was first.
 		return nil
 	}
-	return fault(ctx, err)
+	return d.fault(ctx, err)
 }
 
 // folderDeletes is a RoundTripper that makes the deletion of a folder conditional, for which the
 // client has no option. SeaweedFS would otherwise delete an object that has just taken the name.
-type folderDeletes struct{ next http.RoundTripper }
+type folderDeletes struct {
+	next   http.RoundTripper
+	server func() *features
+}
 
 func (t folderDeletes) RoundTrip(r *http.Request) (*http.Response, error) {
-	if r.Method == http.MethodDelete && strings.HasSuffix(r.URL.Path, "/") {
+	if r.Method == http.MethodDelete && strings.HasSuffix(r.URL.Path, "/") && t.server().realFolders {
 		r = r.Clone(r.Context())
 		r.Header.Set("If-Match", folderETag)
 	}

@@ -16,9 +16,10 @@ import (
 )
 
 // storedName returns the name under which the server lists a key or a prefix.
-func (d *driver) storedName(key string) string {
-	name := d.key(key)
-	if !d.foldsBackslash || !strings.Contains(name, `\`) {
+func (d *driver) storedName(key string) string { return d.server().listedName(d.key(key)) }
+
+func (f *features) listedName(name string) string {
+	if !f.foldsBackslash || !strings.Contains(name, `\`) {
 		return name
 	}
 	dir, file := path.Split(strings.ReplaceAll(name, `\`, "/"))
@@ -28,7 +29,7 @@ func (d *driver) storedName(key string) string {
 // exists reports whether the server has an object of that name, which includes Config.Prefix.
 func (d *driver) exists(ctx context.Context, name string) (bool, error) {
 	_, err := d.core.StatObject(ctx, d.cfg.Bucket, name, minio.StatObjectOptions{})
-	if err = fault(ctx, err); errors.Is(err, fs.ErrNotExist) {
+	if err = d.fault(ctx, err); errors.Is(err, fs.ErrNotExist) {
 		return false, nil
 	}
 	return err == nil, err
@@ -37,7 +38,7 @@ func (d *driver) exists(ctx context.Context, name string) (bool, error) {
 // guard runs just before the request that creates an object. It refuses the writes that MinIO and
 // SeaweedFS accept but should not, and does nothing on other servers.
 func (d *driver) guard(ctx context.Context, key string, opts *filestore.PutOptions) error {
-	if !d.hidesBelow && !d.realFolders || strings.HasPrefix(key, filestore.Reserved) {
+	if !d.server().hidesBelow && !d.server().realFolders || strings.HasPrefix(key, filestore.Reserved) {
 		return nil
 	}
 	name := d.storedName(key)
@@ -47,7 +48,7 @@ func (d *driver) guard(ctx context.Context, key string, opts *filestore.PutOptio
 		}
 		return filestore.ErrPrecondition
 	}
-	if d.realFolders && (strings.HasSuffix(name, "/") || strings.HasSuffix(name, "/.")) {
+	if d.server().realFolders && (strings.HasSuffix(name, "/") || strings.HasSuffix(name, "/.")) {
 		return fmt.Errorf("%w: this server reads it as the name of a folder", filestore.ErrInvalidKey)
 	}
 	if err := d.checkListable(ctx, name); err != nil {
@@ -58,7 +59,7 @@ func (d *driver) guard(ctx context.Context, key string, opts *filestore.PutOptio
 		}
 		return err
 	}
-	if d.realFolders {
+	if d.server().realFolders && !d.cfg.NoNestingCheck {
 		return d.removeEmptyFolder(ctx, name)
 	}
 	return nil
@@ -68,9 +69,12 @@ func (d *driver) guard(ctx context.Context, key string, opts *filestore.PutOptio
 // other objects. Its requests run in parallel.
 func (d *driver) checkListable(ctx context.Context, name string) error {
 	own := strings.Contains("/"+name, "/.uploads/") || strings.Contains(name, ".versions/")
-	if d.realFolders && own {
+	if d.server().realFolders && own {
 		return fmt.Errorf("%w: this server does not list folders named .uploads or *.versions",
 			filestore.ErrInvalidKey)
+	}
+	if d.cfg.NoNestingCheck {
+		return nil
 	}
 	top := len(d.storedName(""))
 	var parents []string

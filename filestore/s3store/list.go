@@ -9,6 +9,7 @@ import (
 	"path"
 	"slices"
 	"strings"
+	"unicode/utf8"
 
 	"github.com/minio/minio-go/v7"
 
@@ -37,11 +38,21 @@ func byKey(a, b minio.ObjectInfo) int  { return strings.Compare(a.Key, b.Key) }
 // List yields pages as they arrive. It skips the empty objects that other programs use to mark
 // folders.
 func (d *driver) List(ctx context.Context, prefix, delimiter string) iter.Seq2[filestore.Object, error] {
+	return d.ListAfter(ctx, prefix, delimiter, "")
+}
+
+func (d *driver) ListAfter(ctx context.Context, prefix, delimiter, after string) iter.Seq2[filestore.Object, error] {
 	return func(yield func(filestore.Object, error) bool) {
 		stored := d.storedName(prefix)
 		omitted, empty := map[string]error{}, true
-		all := d.sorted(ctx, stored, delimiter == "")
-		if d.realFolders {
+		start := ""
+		if rest, ok := strings.CutPrefix(after, prefix); ok && isPlainMarker(rest) {
+			start = stored + rest
+		} else if !ok && after > prefix {
+			return
+		}
+		all := d.sorted(ctx, stored, start, delimiter == "")
+		if d.server().realFolders {
 			all = d.withFolderContents(ctx, stored, all)
 		}
 		for i := range all {
@@ -56,7 +67,7 @@ func (d *driver) List(ctx context.Context, prefix, delimiter string) iter.Seq2[f
 				show = false
 			default:
 				o = filestore.Object{Key: o.Key}
-				if d.realFolders {
+				if d.server().realFolders {
 					show, err = d.hasObjects(ctx, i.Key)
 				}
 			}
@@ -68,7 +79,7 @@ func (d *driver) List(ctx context.Context, prefix, delimiter string) iter.Seq2[f
 				return
 			}
 		}
-		if end := strings.LastIndexByte(prefix, '/'); end > 0 && empty && delimiter == "" && d.hidesBelow {
+		if end := strings.LastIndexByte(prefix, '/'); end > 0 && empty && delimiter == "" && d.server().hidesBelow {
 			if hidden, err := d.exists(ctx, d.key(prefix[:end])); err != nil {
 				yield(filestore.Object{}, err)
 				return
@@ -82,15 +93,35 @@ func (d *driver) List(ctx context.Context, prefix, delimiter string) iter.Seq2[f
 	}
 }
 
+// isPlainMarker reports whether every server takes name as the start of a listing. For other names
+// the listing starts at its beginning, and the Store drops the extra entries.
+func isPlainMarker(name string) bool {
+	return filestore.CheckKey(strings.TrimSuffix(name, "/")) == nil && !strings.ContainsAny(name, `\[`)
+}
+
+// earlyMarker returns a start for the listing of a folder that skips nothing greater than after,
+// even if the server sorts the folder "a" before the object "a-b".
+func earlyMarker(folder, after string) string {
+	name, ok := strings.CutPrefix(after, folder)
+	if i := strings.IndexFunc(name, func(r rune) bool { return r <= '/' }); i >= 0 {
+		name = name[:i]
+	}
+	_, last := utf8.DecodeLastRuneInString(name)
+	if !ok || len(name) == last {
+		return ""
+	}
+	return folder + name[:len(name)-last]
+}
+
 // pages yields the entries that begin with prefix in the order in which the client returns them.
-func (d *driver) pages(ctx context.Context, prefix string, recursive bool, size int) entries {
+func (d *driver) pages(ctx context.Context, prefix, after string, recursive bool, size int) entries {
 	return func(yield func(minio.ObjectInfo) bool) {
 		opts := minio.ListObjectsOptions{
-			Prefix: prefix, Recursive: recursive, MaxKeys: size, FetchOwner: new(false),
+			Prefix: prefix, StartAfter: after, Recursive: recursive, MaxKeys: size, FetchOwner: new(false),
 		}
 		first := true
 		for i := range d.core.ListObjectsIter(ctx, d.cfg.Bucket, opts) {
-			if i.Err = fault(ctx, i.Err); first && errors.Is(i.Err, fs.ErrNotExist) {
+			if i.Err = d.fault(ctx, i.Err); first && errors.Is(i.Err, fs.ErrNotExist) {
 				break // Some servers report a missing folder like this.
 			}
 			if !yield(i) || i.Err != nil {
@@ -106,7 +137,7 @@ func (d *driver) pages(ctx context.Context, prefix string, recursive bool, size 
 
 // level yields the objects and folders of one level in byte order. The client returns the objects
 // of a page before its folders, so up to two pages are held and sorted.
-func (d *driver) level(ctx context.Context, prefix string) entries {
+func (d *driver) level(ctx context.Context, prefix, after string) entries {
 	return func(yield func(minio.ObjectInfo) bool) {
 		var held []minio.ObjectInfo
 		flush := func(n int) bool {
@@ -119,7 +150,7 @@ func (d *driver) level(ctx context.Context, prefix string) entries {
 			held = slices.Delete(held, 0, n)
 			return true
 		}
-		for i := range d.pages(ctx, prefix, false, page) {
+		for i := range d.pages(ctx, prefix, after, false, page) {
 			if i.Err != nil {
 				yield(i)
 				return
@@ -136,22 +167,25 @@ func (d *driver) level(ctx context.Context, prefix string) entries {
 //
 // SeaweedFS lists "a/1" before "a-b", and loses entries after the first page unless the prefix is a
 // whole folder. There, less than a page is sorted in memory and more is read folder by folder.
-func (d *driver) sorted(ctx context.Context, prefix string, recursive bool) entries {
-	if !d.realFolders {
+func (d *driver) sorted(ctx context.Context, prefix, after string, recursive bool) entries {
+	if !d.server().realFolders {
 		if recursive {
-			return d.pages(ctx, prefix, true, page)
+			return d.pages(ctx, prefix, after, true, page)
 		}
-		return d.level(ctx, prefix)
+		return d.level(ctx, prefix, after)
+	}
+	if after > prefix {
+		return d.byFolder(ctx, prefix, after, recursive)
 	}
 	return func(yield func(minio.ObjectInfo) bool) {
 		var held []minio.ObjectInfo
-		for i := range d.pages(ctx, prefix, recursive, page) {
+		for i := range d.pages(ctx, prefix, "", recursive, page) {
 			if i.Err != nil {
 				yield(i)
 				return
 			}
 			if held = append(held, i); len(held) == page {
-				d.byFolder(ctx, prefix, recursive)(yield)
+				d.byFolder(ctx, prefix, "", recursive)(yield)
 				return
 			}
 		}
@@ -161,16 +195,17 @@ func (d *driver) sorted(ctx context.Context, prefix string, recursive bool) entr
 }
 
 // byFolder lists the whole folder that prefix ends in and selects the entries that begin with prefix.
-func (d *driver) byFolder(ctx context.Context, prefix string, recursive bool) entries {
+func (d *driver) byFolder(ctx context.Context, prefix, after string, recursive bool) entries {
 	return func(yield func(minio.ObjectInfo) bool) {
 		folder, _ := path.Split(prefix)
-		for i := range d.level(ctx, folder) {
-			if i.Err == nil && !strings.HasPrefix(i.Key, prefix) {
+		for i := range d.level(ctx, folder, earlyMarker(folder, after)) {
+			passed := i.Key < after && !strings.HasPrefix(after, i.Key)
+			if i.Err == nil && (passed || !strings.HasPrefix(i.Key, prefix)) {
 				continue
 			}
 			below := slices.Values([]minio.ObjectInfo{i})
 			if recursive && isFolder(i) && i.Key != folder {
-				below = d.sorted(ctx, i.Key, true)
+				below = d.sorted(ctx, i.Key, after, true)
 			}
 			for i := range below {
 				if !yield(i) || i.Err != nil {
@@ -183,7 +218,7 @@ func (d *driver) byFolder(ctx context.Context, prefix string, recursive bool) en
 
 // hasObjects reports whether anything but empty folders is below a folder.
 func (d *driver) hasObjects(ctx context.Context, folder string) (bool, error) {
-	for i := range d.pages(ctx, folder, true, shortPage) {
+	for i := range d.pages(ctx, folder, "", true, shortPage) {
 		if i.Err != nil || !isFolder(i) || i.Size > 0 {
 			return i.Err == nil, i.Err
 		}

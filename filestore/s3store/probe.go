@@ -1,112 +1,340 @@
 package s3store
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"io/fs"
+	"net/http"
 	"path"
-	"sync"
+	"slices"
+	"strings"
 
 	"github.com/minio/minio-go/v7"
 
 	"github.com/nines-go/nines/filestore"
 )
 
-// probe finds out what the server can do.
-func (d *driver) probe(ctx context.Context) error {
-	base := filestore.Reserved + "probe/open-" + newID()
-	plain := func(key string, cond func(*minio.PutObjectOptions)) error {
-		opts := d.options(&filestore.PutOptions{}, nil)
-		if cond != nil {
-			cond(&opts)
+const (
+	probeText     = "probe"
+	probeAttempts = 3 // of Open, before it reports a temporary error
+	wrongETag     = "0123456789abcdef0123456789abcdef"
+)
+
+// features is what is known of the server. A value is never changed after it has been published.
+type features struct {
+	probed bool // false until a write probe has finished
+
+	ifAbsent, ifMatch           bool
+	partsIfAbsent, partsIfMatch bool // the same conditions on a multipart upload
+	flat                        bool
+	sendsETags                  bool   // the response to a write has an ETag
+	checksum                    string // the algorithm that the server was seen to verify
+
+	hidesBelow  bool // keys below an object are accepted but not listed, as on MinIO
+	realFolders bool // a key below an object turns that object into a folder, as on SeaweedFS
+
+	foldsBackslash, literalBackslash bool // a backslash is known to be a slash, or known not to be
+	hidesMissing                     bool // a missing key gets status 403
+}
+
+func (d *driver) server() *features { return d.features.Load() }
+
+// errNoWrites marks a probe that could not begin because the bucket is full or throttled.
+var errNoWrites = errors.New("the bucket takes no writes now")
+
+// open tests the bucket. If it takes no writes at the moment, the store opens for reading and
+// deleting, and the next write repeats the probe.
+func (d *driver) open(ctx context.Context) (err error) {
+	if !d.cfg.ReadOnly {
+		for range probeAttempts {
+			err = d.ensureProbed(ctx)
+			if !errors.Is(err, filestore.ErrBusy) || errors.Is(err, errNoWrites) {
+				break
+			}
 		}
-		info, err := d.send(ctx, key, []byte("probe"), nil, opts)
-		d.sendsETags = d.sendsETags || info.ETag != ""
-		return err
-	}
-	err := plain(base, nil)
-	if code(err) == "NoSuchBucket" && d.cfg.CreateBucket {
-		if err = d.core.MakeBucket(ctx, d.cfg.Bucket, minio.MakeBucketOptions{Region: d.cfg.Region}); err == nil || code(err) == "BucketAlreadyOwnedByYou" {
-			err = plain(base, nil)
-		}
-	}
-	if err = fault(ctx, err); errors.Is(err, fs.ErrNotExist) {
-		err = fmt.Errorf("%w: what answers there does not speak S3", ErrUnreachable)
-	}
-	if err != nil {
-		return err
-	}
-	defer func() {
-		bye := context.WithoutCancel(ctx)
-		bye, cancel := context.WithTimeout(bye, dialTimeout)
-		defer cancel()
-		for _, key := range []string{base + "/below", base} {
-			_ = d.core.RemoveObject(bye, d.cfg.Bucket, d.key(key), minio.RemoveObjectOptions{})
-		}
-	}()
-	refused := func(err error) bool { return code(err) == "PreconditionFailed" }
-	d.ifAbsent = refused(plain(base, func(o *minio.PutObjectOptions) { o.SetMatchETagExcept("*") }))
-	d.ifMatch = refused(plain(base, func(o *minio.PutObjectOptions) { o.SetMatchETag("0123456789abcdef0123456789abcdef") }))
-	if d.ifAbsent {
-		d.condParts = refused(d.probeParts(ctx, base))
-	}
-	d.probeBackslash(ctx, base)
-	err = fault(ctx, plain(base+"/below", nil))
-	if d.flat = err == nil; d.flat {
-		if err := d.probeListing(ctx, base, base+"/below"); err != nil {
+		if !errors.Is(err, errNoWrites) {
 			return err
 		}
-	} else if !errors.Is(err, filestore.ErrInvalidKey) { // The next such write may be accepted.
-		d.hidesBelow, d.realFolders = !d.foldsBackslash, d.foldsBackslash
+		d.cfg.Logger.Warn("object store opened without a write test", "bucket", d.cfg.Bucket, "err", err)
 	}
-	if err := ctx.Err(); err != nil {
+	f := &features{checksum: "none"}
+	name, err := d.probeMissing(ctx, f)
+	if f.hidesMissing { // The keys may be wrong altogether.
+		_, err = d.hasObjects(ctx, d.key(filestore.Reserved))
+	}
+	if err != nil && !errors.Is(err, filestore.ErrBusy) {
 		return err
 	}
-	b, _, err := d.Get(ctx, base, &filestore.GetOptions{})
-	if err != nil {
-		return err
-	}
-	defer b.Close()
-	if got, err := io.ReadAll(b); err != nil || !bytes.Equal(got, []byte("probe")) {
-		return errors.Join(err, fmt.Errorf("%w: the server gives back %q for what was just written", filestore.ErrCorrupt, got))
-	}
-	d.cfg.Logger.Debug("object store opened", "bucket", d.cfg.Bucket, "endpoint", d.cfg.Endpoint, "capabilities", d.Capabilities(), "conditional_parts", d.condParts)
+	// Without a write, only the server's name tells how it lists. An unknown server could be
+	// SeaweedFS behind a proxy. The slower listing for SeaweedFS is correct on every server.
+	f.hidesBelow, f.foldsBackslash = name == "MinIO", strings.HasPrefix(name, "SeaweedFS")
+	f.literalBackslash = f.hidesBelow || name == "AmazonS3" || strings.EqualFold(name, "versitygw")
+	f.realFolders = !f.literalBackslash
+	d.features.Store(f)
 	return nil
 }
 
-// probeParts puts an upload of one part together on condition that there is no object; there is one.
-func (d *driver) probeParts(ctx context.Context, key string) error {
-	id, err := d.core.NewMultipartUpload(ctx, d.cfg.Bucket, d.key(key), d.options(&filestore.PutOptions{}, nil))
-	if err != nil {
+// ensureProbed runs the write probe unless one has finished. Concurrent callers share one run.
+func (d *driver) ensureProbed(ctx context.Context) error {
+	for !d.server().probed {
+		run := &probeRun{done: make(chan struct{})}
+		if d.probing.CompareAndSwap(nil, run) {
+			err := d.probe(ctx)
+			if ctx.Err() == nil { // Otherwise another caller takes over.
+				run.err = err
+			}
+			d.probing.Store(nil)
+			close(run.done)
+			return err
+		}
+		if run = d.probing.Load(); run != nil {
+			select {
+			case <-run.done:
+			case <-ctx.Done():
+				return ctx.Err()
+			}
+			if run.err != nil {
+				return run.err
+			}
+		}
+	}
+	return nil
+}
+
+type probeRun struct {
+	done chan struct{}
+	err  error
+}
+
+// prober is one write probe. Its results are published only if every step got a definite response.
+type prober struct {
+	d *driver
+	features
+	key, spare string // an object with probeText, and a key for other writes
+	etag       string // of key
+}
+
+func (d *driver) probe(ctx context.Context) error {
+	key := filestore.Reserved + "probe/open-" + newID()
+	p := &prober{d: d, key: key, spare: key + "-spare"}
+	if err := p.create(ctx); err != nil {
 		return err
 	}
-	defer d.abort(ctx, key, id, new(sync.WaitGroup))
-	part, err := d.part(ctx, key, id, 1, []byte("probe"))
-	if err != nil {
-		return err
+	defer p.cleanUp(ctx)
+	steps := []func(context.Context) error{p.read, p.conditions, p.checksums, p.copies, p.parts, p.names}
+	for _, step := range steps {
+		if err := step(ctx); err != nil {
+			return d.fault(ctx, err)
+		}
 	}
-	var cond minio.PutObjectOptions
-	cond.SetMatchETagExcept("*")
-	_, err = d.slow.CompleteMultipartUpload(ctx, d.cfg.Bucket, d.key(key), id, []minio.CompletePart{part}, cond)
+	p.probed = true
+	d.features.Store(&p.features)
+	if p.hidesMissing {
+		d.cfg.Logger.Warn("object store denies access to missing keys: allow s3:ListBucket",
+			"bucket", d.cfg.Bucket)
+	}
+	d.cfg.Logger.Debug("object store opened", "bucket", d.cfg.Bucket, "endpoint", d.cfg.Endpoint,
+		"capabilities", d.Capabilities(), "conditional_parts", p.partsIfAbsent)
+	return nil
+}
+
+func (p *prober) put(ctx context.Context, key string, opts filestore.PutOptions) error {
+	put := p.d.options(&opts, nil)
+	condition(&put, &opts)
+	info, err := p.d.send(ctx, key, []byte(probeText), nil, put)
+	if err == nil && key == p.key {
+		p.etag, p.sendsETags = info.ETag, info.ETag != ""
+	}
 	return err
 }
 
-// probeBackslash finds out whether the object key can also be reached with a backslash in place of
-// its last slash. If the server refuses the request, neither is assumed.
-func (d *driver) probeBackslash(ctx context.Context, key string) {
-	found, err := d.exists(ctx, d.key(path.Dir(key)+`\`+path.Base(key)))
-	d.foldsBackslash, d.literalBackslash = found, !found && err == nil
+func (p *prober) create(ctx context.Context) error {
+	d := p.d
+	err := p.put(ctx, p.key, filestore.PutOptions{})
+	if code(err) == "NoSuchBucket" && d.cfg.CreateBucket {
+		err = d.core.MakeBucket(ctx, d.cfg.Bucket, minio.MakeBucketOptions{Region: d.cfg.Region})
+		if err == nil || code(err) == "BucketAlreadyOwnedByYou" {
+			err = p.put(ctx, p.key, filestore.PutOptions{})
+		}
+	}
+	switch err = d.fault(ctx, err); {
+	case errors.Is(err, fs.ErrNotExist):
+		return fmt.Errorf("%w: what answers there does not speak S3", ErrUnreachable)
+	case errors.Is(err, filestore.ErrBusy), errors.Is(err, ErrFull):
+		return fmt.Errorf("%w: %w", errNoWrites, err)
+	case errors.Is(err, ErrCredentials):
+		return fmt.Errorf("%w (for keys that may only read, set Config.ReadOnly)", err)
+	}
+	return err
 }
 
-// probeListing finds out whether the server, which has accepted an object and a key below it, also
-// lists both.
-func (d *driver) probeListing(ctx context.Context, object, below string) error {
+func (p *prober) cleanUp(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), dialTimeout)
+	defer cancel()
+	remove := p.d.remove
+	if p.d.versioned.Load() {
+		remove = p.d.Delete
+	}
+	for _, key := range []string{p.key + "/below", p.key, p.spare} {
+		_ = remove(ctx, key)
+	}
+}
+
+func (p *prober) read(ctx context.Context) error {
+	r, _, err := p.d.Get(ctx, p.key, &filestore.GetOptions{})
+	if err != nil {
+		return err
+	}
+	defer r.Close()
+	got, err := io.ReadAll(io.LimitReader(r, 100))
+	if err != nil {
+		return err
+	}
+	if string(got) != probeText {
+		return fmt.Errorf("%w: the server returns %q for a new object", filestore.ErrCorrupt, got)
+	}
+	_, err = p.d.probeMissing(ctx, &p.features)
+	return err
+}
+
+// probeMissing requests a key that does not exist, and returns the Server header of the response.
+func (d *driver) probeMissing(ctx context.Context, f *features) (string, error) {
+	key := d.key(filestore.Reserved + "probe/missing-" + newID())
+	body, _, _, err := d.core.GetObject(ctx, d.cfg.Bucket, key, minio.GetObjectOptions{})
+	if err == nil {
+		_ = body.Close()
+		return "", fmt.Errorf("%w: the endpoint returns content for a missing key", ErrUnreachable)
+	}
+	name := minio.ToErrorResponse(err).Server
+	f.hidesMissing = code(err) == "AccessDenied"
+	if err = d.fault(ctx, err); f.hidesMissing || errors.Is(err, fs.ErrNotExist) {
+		err = nil
+	}
+	return name, err
+}
+
+// inconclusive returns err if it says nothing about what the server supports.
+func inconclusive(err error) error {
+	if isRefusal(err) {
+		return nil
+	}
+	return err
+}
+
+func failedCondition(err error) bool {
+	return errors.Is(translate(err), filestore.ErrPrecondition)
+}
+
+// conditions checks that the server refuses a write whose condition is false, and accepts one
+// whose condition is true.
+func (p *prober) conditions(ctx context.Context) error {
+	err := p.put(ctx, p.key, filestore.PutOptions{IfAbsent: true})
+	if failedCondition(err) {
+		err = p.put(ctx, p.spare, filestore.PutOptions{IfAbsent: true})
+		p.ifAbsent = err == nil
+		if failedCondition(err) { // The response to a first attempt may have been lost.
+			p.ifAbsent, err = p.d.exists(ctx, p.d.key(p.spare))
+		}
+	}
+	if inconclusive(err) != nil {
+		return err
+	}
+	err = p.put(ctx, p.key, filestore.PutOptions{IfMatch: wrongETag})
+	if failedCondition(err) && p.sendsETags {
+		err = p.put(ctx, p.key, filestore.PutOptions{IfMatch: p.etag})
+		p.ifMatch = err == nil
+	}
+	return inconclusive(err)
+}
+
+// checksums sends a wrong checksum. If the server accepts it, Content-MD5 is tried instead.
+func (p *prober) checksums(ctx context.Context) error {
+	p.checksum = "none"
+	if p.d.cfg.Checksum == "none" {
+		return nil
+	}
+	for _, algorithm := range slices.Compact([]string{p.d.cfg.Checksum, "md5"}) {
+		wrong := protect(algorithm, []byte("other"), nil)
+		if p.d.needsMD5.Load() && algorithm != "md5" {
+			wrong.md5 = protect("md5", []byte(probeText), nil).md5
+		}
+		put := p.d.options(&filestore.PutOptions{}, nil)
+		if _, err := p.d.single(ctx, p.spare, []byte(probeText), wrong, put); err != nil {
+			p.checksum = algorithm
+			return unlessServerError(err)
+		}
+	}
+	return nil
+}
+
+// unlessServerError is inconclusive for requests that some servers always fail with status 500.
+func unlessServerError(err error) error {
+	if minio.ToErrorResponse(err).StatusCode == http.StatusInternalServerError {
+		return nil
+	}
+	return inconclusive(err)
+}
+
+// copies tries CopyObject. The result only informs Capabilities: Copy tries again on each call.
+func (p *prober) copies(ctx context.Context) error {
+	_, err := p.d.copyObject(ctx, filestore.Object{Key: p.key, Version: p.etag}, p.spare)
+	return unlessServerError(err)
+}
+
+// parts tries UploadPartCopy, and completes multipart uploads with conditions that are false.
+func (p *prober) parts(ctx context.Context) error {
+	complete := func(opts *filestore.PutOptions, obeyed *bool) error {
+		u, err := p.d.beginUpload(ctx, p.key, opts, nil)
+		if err != nil {
+			return inconclusive(err)
+		}
+		defer u.abort(ctx)
+		if opts.IfAbsent {
+			from := filestore.Object{Key: p.key, Version: p.etag}
+			if _, err := u.copyPart(ctx, from, 2, 0, -1); unlessServerError(err) != nil {
+				return err
+			}
+		}
+		part, err := u.putPart(ctx, 1, []byte(probeText))
+		if err == nil {
+			u.parts = append(u.parts, part)
+			_, err = u.commit(ctx)
+		}
+		*obeyed = failedCondition(err)
+		return inconclusive(err)
+	}
+	if err := complete(&filestore.PutOptions{IfAbsent: true}, &p.partsIfAbsent); err != nil || !p.ifMatch {
+		return err
+	}
+	return complete(&filestore.PutOptions{IfMatch: wrongETag}, &p.partsIfMatch)
+}
+
+// names finds out how the server treats a backslash, and a key below an object.
+func (p *prober) names(ctx context.Context) error {
+	d, below := p.d, p.key+"/below"
+	alias := d.key(path.Dir(p.key) + `\` + path.Base(p.key))
+	_, err := d.core.StatObject(ctx, d.cfg.Bucket, alias, minio.StatObjectOptions{})
+	p.foldsBackslash, p.literalBackslash = err == nil, code(err) == "NoSuchKey"
+	if !p.literalBackslash && inconclusive(err) != nil {
+		return err
+	}
+	if err := p.put(ctx, below, filestore.PutOptions{}); err != nil {
+		if !errors.Is(translate(err), filestore.ErrInvalidKey) { // The next one may be accepted.
+			p.hidesBelow, p.realFolders = !p.foldsBackslash, p.foldsBackslash
+		}
+		if p.realFolders {
+			return unlessServerError(err)
+		}
+		return inconclusive(err)
+	}
+	name := p.listedName(d.key(p.key))
 	listed := map[string]bool{}
-	for i := range d.pages(ctx, d.storedName(object), true, shortPage) {
+	for i := range d.pages(ctx, name, "", true, shortPage) {
 		if errors.Is(i.Err, ErrCredentials) { // A role that may not list can still read and write.
+			d.cfg.Logger.Warn("object store cannot be listed: allow s3:ListBucket", "bucket", d.cfg.Bucket)
+			p.realFolders = p.foldsBackslash
 			return nil
 		}
 		if i.Err != nil {
@@ -114,7 +342,7 @@ func (d *driver) probeListing(ctx context.Context, object, below string) error {
 		}
 		listed[i.Key] = true
 	}
-	hasObject, hasBelow := listed[d.storedName(object)], listed[d.storedName(below)]
-	d.flat, d.hidesBelow, d.realFolders = hasObject == hasBelow, hasObject && !hasBelow, hasBelow && !hasObject
+	hasObject, hasBelow := listed[name], listed[name+"/below"]
+	p.flat, p.hidesBelow, p.realFolders = hasObject && hasBelow, hasObject && !hasBelow, hasBelow && !hasObject
 	return nil
 }

@@ -1,30 +1,22 @@
 package s3store
 
 import (
+	"cmp"
 	"context"
-	"encoding/hex"
 	"errors"
 	"fmt"
 	"io"
 	"io/fs"
-	"mime"
-	"net/http"
-	"net/url"
 	"strconv"
 	"strings"
-	"time"
+	"sync"
+	"sync/atomic"
 
 	"github.com/minio/minio-go/v7"
+	"github.com/minio/minio-go/v7/pkg/credentials"
 	"github.com/minio/minio-go/v7/pkg/encrypt"
 
 	"github.com/nines-go/nines/filestore"
-)
-
-// Names of the metadata that are the driver's own.
-const (
-	metaSHA256  = "nines-sha256"
-	metaUntyped = "nines-untyped" // no content type was given
-	metaPut     = "nines-put"     // of a conditional Put, or one in parts: which one it was
 )
 
 // Open connects to the bucket, writes below .nines/probe to see that it can be written and what the server can do, and returns the store. It takes
@@ -33,15 +25,12 @@ func Open(ctx context.Context, cfg Config) (*filestore.Store, error) {
 	if err := cfg.complete(); err != nil {
 		return nil, err
 	}
-	core, closeCore, err := cfg.client(cfg.RequestTimeout)
+	d := &driver{cfg: cfg}
+	d.features.Store(&features{})
+	err := d.connect()
 	if err != nil {
-		return nil, fmt.Errorf("s3store: Config: %w", err)
+		return nil, err
 	}
-	slow, closeSlow, err := cfg.client(max(slowTimeout, cfg.RequestTimeout))
-	if err != nil {
-		return nil, fmt.Errorf("s3store: Config: %w", err)
-	}
-	d := &driver{core: core, slow: slow, cfg: cfg, closeIdle: func() { closeCore(); closeSlow() }}
 	if d.sse, err = cfg.encryption(); err != nil {
 		return nil, fmt.Errorf("s3store: Config.KMSKeyID: %w", err)
 	}
@@ -50,7 +39,8 @@ func Open(ctx context.Context, cfg Config) (*filestore.Store, error) {
 	}
 	limited, cancel := context.WithTimeout(ctx, cfg.RequestTimeout)
 	defer cancel()
-	if err := d.probe(limited); err != nil {
+	if err := d.open(limited); err != nil {
+		d.closeIdle()
 		if errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil {
 			err = fmt.Errorf("%w: no answer within %s", ErrUnreachable, cfg.RequestTimeout)
 		}
@@ -69,25 +59,29 @@ type driver struct {
 	closeIdle func()
 	sse       encrypt.ServerSide
 
-	// Found out at Open.
-	ifAbsent, ifMatch bool
-	condParts         bool // conditions are obeyed when an upload in parts is put together
-	flat              bool
-	sendsETags        bool // the response to a write has an ETag
+	keys    *keySource
+	creds   *credentials.Credentials
+	tracing sync.Mutex
 
-	hidesBelow  bool // keys below an object are accepted but not listed, as on MinIO
-	realFolders bool // a key below an object turns that object into a folder, as on SeaweedFS
+	features atomic.Pointer[features]
+	probing  atomic.Pointer[probeRun]
 
-	foldsBackslash, literalBackslash bool // a backslash is known to be a slash, or known not to be
+	// Any request can update these, because the settings of a bucket can change.
+	canCopy, canCopyParts atomic.Bool // such a request has succeeded
+	needsMD5              atomic.Bool // writes need Content-MD5
+	versioned             atomic.Bool // the last write created a version
+	retains               atomic.Bool // the last deletion of a probe's version was refused
 }
 
 func (d *driver) key(key string) string { return d.prefix + key }
 
 func (d *driver) Capabilities() filestore.Capabilities {
+	f := d.server()
 	return filestore.Capabilities{
-		IfAbsent: d.ifAbsent, IfMatch: d.ifMatch, SignedURL: true, Copy: true, Append: true, FlatKeys: d.flat,
-		LiteralBackslash: d.literalBackslash,
-		Checksum:         d.cfg.Checksum, MaxObject: min(int64(d.cfg.maxParts)*d.cfg.PartSize, 5<<40),
+		IfAbsent: f.ifAbsent, IfMatch: f.ifMatch, Copy: d.canCopy.Load(), Append: d.canCopyParts.Load(),
+		FlatKeys: f.flat, HidesKeys: f.hidesBelow, LiteralBackslash: f.literalBackslash,
+		Checksum: f.checksum, MaxObject: min(int64(d.cfg.maxParts)*d.cfg.PartSize, 5<<40),
+		SignedURL: true, Headers: true, ReadOnly: d.cfg.ReadOnly, RetainsProbes: d.retains.Load(),
 	}
 }
 
@@ -97,37 +91,17 @@ func (d *driver) Close() error {
 	return nil
 }
 
-// object puts together what the server says of an object.
-func (d *driver) object(i minio.ObjectInfo) filestore.Object {
-	o := filestore.Object{
-		Key: strings.TrimPrefix(i.Key, d.prefix), Size: i.Size, Version: strings.Trim(i.ETag, `"`), ContentType: i.ContentType,
-		Modified: i.LastModified.Truncate(time.Second), // A listing may be more precise than a header.
-	}
-	for name, value := range i.UserMetadata {
-		switch name = strings.ToLower(name); name {
-		case metaSHA256:
-			if sum, err := hex.DecodeString(value); err == nil && len(sum) == 32 {
-				o.SHA256 = sum
-			}
-		case metaUntyped:
-			o.ContentType = ""
-		case metaPut:
-		default:
-			if o.Metadata == nil {
-				o.Metadata = map[string]string{}
-			}
-			o.Metadata[name] = filestore.DecodeMetadata(value)
-		}
-	}
-	return o
+func (d *driver) head(ctx context.Context, key string) (minio.ObjectInfo, error) {
+	i, err := d.core.StatObject(ctx, d.cfg.Bucket, d.key(key), minio.StatObjectOptions{})
+	i.Key = d.key(key)
+	return i, d.fault(ctx, err)
 }
 
 func (d *driver) Stat(ctx context.Context, key string) (filestore.Object, error) {
-	i, err := d.core.StatObject(ctx, d.cfg.Bucket, d.key(key), minio.StatObjectOptions{})
+	i, err := d.head(ctx, key)
 	if err != nil {
-		return filestore.Object{}, fault(ctx, err)
+		return filestore.Object{}, err
 	}
-	i.Key = d.key(key)
 	return d.object(i), nil
 }
 
@@ -151,7 +125,7 @@ func (d *driver) Get(ctx context.Context, key string, opts *filestore.GetOptions
 		return io.NopCloser(strings.NewReader("")), o, err
 	}
 	if err != nil {
-		return nil, filestore.Object{}, fault(ctx, err)
+		return nil, filestore.Object{}, d.fault(ctx, err)
 	}
 	if d.isFolderResponse(info) {
 		_ = body.Close()
@@ -159,7 +133,7 @@ func (d *driver) Get(ctx context.Context, key string, opts *filestore.GetOptions
 	}
 	info.Key = d.key(key)
 	want := info.Size
-	if part {
+	if part && want != 0 { // Some servers ignore the range of an empty object.
 		if info.Size, err = total(header.Get("Content-Range")); err != nil {
 			return nil, filestore.Object{}, errors.Join(err, body.Close())
 		}
@@ -190,68 +164,7 @@ func (c *content) Read(b []byte) (int, error) {
 		err = io.ErrUnexpectedEOF
 	}
 	if err != nil && err != io.EOF {
-		err = fault(c.ctx, err)
+		err = cmp.Or(c.ctx.Err(), translate(err))
 	}
 	return n, err
-}
-
-// Delete asks first: S3 does not say whether there was something.
-func (d *driver) Delete(ctx context.Context, key string) error {
-	if _, err := d.Stat(ctx, key); err != nil {
-		return err
-	}
-	return fault(ctx, d.core.RemoveObject(ctx, d.cfg.Bucket, d.key(key), minio.RemoveObjectOptions{}))
-}
-
-// Copy lets the server copy.
-func (d *driver) Copy(ctx context.Context, from, to string) (filestore.Object, error) {
-	o, err := d.Stat(ctx, from)
-	if err != nil {
-		return filestore.Object{}, err
-	}
-	if o.Size > maxPart {
-		return d.compose(ctx, o, to, nil, &filestore.AppendOptions{}, "")
-	}
-	headers := map[string]string{"x-amz-copy-source-if-match": o.Version}
-	if d.cfg.StorageClass != "" {
-		headers["x-amz-storage-class"] = d.cfg.StorageClass
-	}
-	if d.sse != nil {
-		h := http.Header{}
-		d.sse.Marshal(h)
-		for name := range h {
-			headers[name] = h.Get(name)
-		}
-	}
-	if err := d.guard(ctx, to, &filestore.PutOptions{}); err != nil {
-		return filestore.Object{}, err
-	}
-	i, err := d.slow.CopyObject(ctx, d.cfg.Bucket, d.key(from), d.cfg.Bucket, d.key(to), headers, minio.CopySrcOptions{}, minio.PutObjectOptions{})
-	if err != nil {
-		return filestore.Object{}, fault(ctx, err)
-	}
-	o.Key, o.Version, o.Modified = to, strings.Trim(i.ETag, `"`), i.LastModified.Truncate(time.Second)
-	return o, nil
-}
-
-// SignedURL makes a link by itself; only the guard of an upload sends requests.
-func (d *driver) SignedURL(ctx context.Context, key string, opts *filestore.SignOptions) (string, error) {
-	var u *url.URL
-	var err error
-	if opts.Method == http.MethodPut {
-		if err := d.guard(ctx, key, &filestore.PutOptions{}); err != nil {
-			return "", err
-		}
-		u, err = d.core.PresignedPutObject(ctx, d.cfg.Bucket, d.key(key), opts.TTL)
-	} else {
-		values := url.Values{"response-content-disposition": {mime.FormatMediaType("attachment", map[string]string{"filename": opts.Filename})}}
-		if opts.ContentType != "" {
-			values.Set("response-content-type", opts.ContentType)
-		}
-		u, err = d.core.PresignedGetObject(ctx, d.cfg.Bucket, d.key(key), opts.TTL, values)
-	}
-	if err != nil {
-		return "", fault(ctx, err)
-	}
-	return u.String(), nil
 }

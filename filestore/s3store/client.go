@@ -1,0 +1,126 @@
+package s3store
+
+import (
+	"bytes"
+	"crypto/tls"
+	"crypto/x509"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"os"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/minio/minio-go/v7"
+	"github.com/minio/minio-go/v7/pkg/credentials"
+)
+
+// connect creates the driver's clients. It sends no request.
+func (d *driver) connect() (err error) {
+	c := &d.cfg
+	quick, slow := c.Transport, c.Transport
+	d.closeIdle = func() {}
+	if c.Transport == nil {
+		roots, err := c.roots()
+		if err != nil {
+			return err
+		}
+		q := c.transport(c.RequestTimeout, roots)
+		s := c.transport(max(slowTimeout, c.RequestTimeout), roots)
+		quick, slow, d.closeIdle = q, s, func() { q.CloseIdleConnections(); s.CloseIdleConnections() }
+	}
+	d.keys = newKeySource(c, quick)
+	d.creds = credentials.New(d.keys)
+	if d.core, err = d.client(quick); err == nil {
+		d.slow, err = d.client(slow)
+	}
+	if err != nil {
+		return fmt.Errorf("s3store: Config: %w", err)
+	}
+	return nil
+}
+
+func (d *driver) client(transport http.RoundTripper) (*minio.Core, error) {
+	c := &d.cfg
+	region := c.Region
+	if region == "" && !strings.HasSuffix(hostOf(c.Endpoint), ".amazonaws.com") {
+		region = "us-east-1"
+	}
+	transport = plainObjects{checkedResults{folderDeletes{sentBodies{transport}, d.server}}}
+	if c.MaxRetries > 1 {
+		transport = throttleBackoff{transport, c.RequestTimeout / time.Duration(3*c.MaxRetries)}
+	}
+	core, err := minio.NewCore(c.Endpoint, &minio.Options{
+		Creds: d.creds, Secure: !c.NoTLS, Region: region, MaxRetries: c.MaxRetries,
+		Transport: transport, BucketLookup: c.lookup(),
+	})
+	if err == nil && c.Trace != nil {
+		core.TraceOn(traceWriter{&d.tracing, c.Trace})
+	}
+	return core, err
+}
+
+// traceWriter serializes the traces of concurrent requests.
+type traceWriter struct {
+	mu *sync.Mutex
+	w  io.Writer
+}
+
+func (t traceWriter) Write(b []byte) (int, error) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.w.Write(b)
+}
+
+func (c *Config) lookup() minio.BucketLookupType {
+	if c.PathStyle {
+		return minio.BucketLookupPath
+	}
+	return minio.BucketLookupAuto
+}
+
+// roots returns the system's certificate authorities and those of CAFile, or nil without CAFile.
+func (c *Config) roots() (*x509.CertPool, error) {
+	if c.CAFile == "" {
+		return nil, nil
+	}
+	pem, err := os.ReadFile(c.CAFile)
+	if err != nil {
+		return nil, fmt.Errorf("s3store: Config.CAFile: %w", err)
+	}
+	pool, err := x509.SystemCertPool()
+	if err != nil {
+		pool = x509.NewCertPool()
+	}
+	if !pool.AppendCertsFromPEM(bytes.TrimPrefix(pem, []byte("\ufeff"))) {
+		return nil, fmt.Errorf("s3store: Config.CAFile %q has no certificate: give a PEM file", c.CAFile)
+	}
+	return pool, nil
+}
+
+func hostOf(endpoint string) string {
+	if host, _, err := net.SplitHostPort(endpoint); err == nil {
+		return host
+	}
+	return endpoint
+}
+
+// transport returns a transport on which a request may stall for limit.
+func (c *Config) transport(limit time.Duration, roots *x509.CertPool) *http.Transport {
+	dialer := &net.Dialer{Timeout: min(dialTimeout, c.RequestTimeout), KeepAlive: 15 * time.Second}
+	return &http.Transport{
+		Proxy:                 http.ProxyFromEnvironment,
+		DialContext:           stallDialer(dialer, limit),
+		TLSClientConfig:       &tls.Config{MinVersion: tls.VersionTLS12, RootCAs: roots, InsecureSkipVerify: c.InsecureSkipVerify},
+		TLSHandshakeTimeout:   min(2*dialTimeout, c.RequestTimeout),
+		ResponseHeaderTimeout: limit,
+		MaxIdleConns:          256,
+		MaxIdleConnsPerHost:   64,
+		IdleConnTimeout:       limit / 2, // before the stall's deadline, which would close it too
+		WriteBufferSize:       64 << 10,
+		ReadBufferSize:        64 << 10,
+		DisableCompression:    true,
+	}
+}

@@ -1,0 +1,163 @@
+package s3store
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/minio/minio-go/v7"
+
+	"github.com/nines-go/nines/filestore"
+)
+
+const copiesInFlight = 4 // UploadPartCopy requests of one call
+
+// Copy lets the server copy an object.
+func (d *driver) Copy(ctx context.Context, from, to string) (filestore.Object, error) {
+	o, err := d.source(ctx, from)
+	if err != nil {
+		return filestore.Object{}, err
+	}
+	if o.Size > maxPart {
+		pieces := (o.Size + maxPart - 1) / maxPart
+		return d.multipart(ctx, to, o.Attributes(), o.SHA256, func(u *upload) (int64, []byte, error) {
+			return o.Size, o.SHA256, u.copyParts(ctx, o, o.Size, (o.Size+pieces-1)/pieces)
+		})
+	}
+	if err := d.guard(ctx, to, &filestore.PutOptions{}); err != nil {
+		return filestore.Object{}, err
+	}
+	i, err := d.copyObject(ctx, o, to)
+	if isRefusal(err) && !d.canCopy.Load() {
+		return filestore.Object{}, errors.ErrUnsupported
+	} else if err != nil {
+		return filestore.Object{}, d.fault(ctx, err)
+	}
+	o.Key, o.Version, o.Modified = to, strings.Trim(i.ETag, `"`), i.LastModified.Truncate(time.Second)
+	return o, nil
+}
+
+func (d *driver) source(ctx context.Context, key string) (filestore.Object, error) {
+	if err := d.ensureProbed(ctx); err != nil {
+		return filestore.Object{}, err
+	}
+	return d.Stat(ctx, key)
+}
+
+func (d *driver) copyObject(ctx context.Context, from filestore.Object, to string) (minio.ObjectInfo, error) {
+	headers := map[string]string{"x-amz-copy-source-if-match": from.Version}
+	h := UploadHeader(d.cfg, nil)
+	if from.Expires != "" { // MinIO does not copy this header.
+		h = d.options(from.Attributes(), from.SHA256).Header()
+		h.Set("X-Amz-Metadata-Directive", "REPLACE")
+	}
+	for name, values := range h {
+		headers[name] = values[0]
+	}
+	i, err := d.slow.CopyObject(ctx, d.cfg.Bucket, d.key(from.Key), d.cfg.Bucket, d.key(to), headers,
+		minio.CopySrcOptions{}, minio.PutObjectOptions{})
+	if err == nil {
+		d.canCopy.Store(true)
+	}
+	return i, err
+}
+
+// Append lets the server copy the whole parts of the old content. It downloads the remainder and
+// sends it again with the new content, so that all parts have the same size.
+func (d *driver) Append(ctx context.Context, key string, r io.Reader, opts *filestore.AppendOptions) (filestore.Object, error) {
+	o, err := d.source(ctx, key)
+	if err != nil {
+		return filestore.Object{}, err
+	}
+	if opts.At != 0 && opts.At != o.Size {
+		return filestore.Object{}, fmt.Errorf("%w: it has %d bytes, not %d",
+			filestore.ErrPrecondition, o.Size, opts.At)
+	}
+	if o.Size < minPart {
+		return filestore.Object{}, errors.ErrUnsupported
+	}
+	put := o.Attributes()
+	if opts.Size != 0 {
+		put.Size = o.Size + opts.Size
+	}
+	if d.server().partsIfMatch {
+		put.IfMatch = o.Version
+	}
+	partSize, err := d.partSize(cmp.Or(put.Size, 2*o.Size))
+	if err != nil {
+		return filestore.Object{}, err
+	}
+	copySize := partSize
+	if fitsOnePart := opts.Size != 0 && opts.Size <= min(partSize, o.Size); fitsOnePart && o.Size <= maxPart {
+		copySize = o.Size
+	} else if o.Size < partSize && put.Size <= o.Size*int64(d.cfg.maxParts) {
+		copySize, partSize = o.Size, o.Size
+	}
+	longer, err := d.multipart(ctx, key, put, nil, func(u *upload) (int64, []byte, error) {
+		copied := o.Size - o.Size%copySize
+		if err := u.copyParts(ctx, o, copied, copySize); errors.Is(err, errors.ErrUnsupported) {
+			copied, u.parts = 0, nil
+		} else if err != nil {
+			return 0, nil, err
+		}
+		if copied < o.Size {
+			rest, now, err := d.Get(ctx, key, &filestore.GetOptions{Offset: copied})
+			if err != nil {
+				return 0, nil, err
+			}
+			defer rest.Close()
+			if now.Version != o.Version {
+				return 0, nil, filestore.ErrPrecondition
+			}
+			r = io.MultiReader(rest, r)
+		}
+		n, err := u.stream(ctx, nil, r, partSize, max(put.Size-copied, 0), io.Discard)
+		return copied + n, nil, err
+	})
+	if errors.Is(err, errors.ErrUnsupported) { // The Store must not try again with the rest of r.
+		err = errors.New(err.Error())
+	}
+	return longer, err
+}
+
+// copyParts makes the first size bytes of an object the first parts of the upload. It returns
+// errors.ErrUnsupported if the server does not copy parts.
+func (u *upload) copyParts(ctx context.Context, from filestore.Object, size, partSize int64) error {
+	u.parts = make([]minio.CompletePart, (size+partSize-1)/partSize)
+	errs := make([]error, copiesInFlight)
+	var wg sync.WaitGroup
+	for w := range errs {
+		wg.Go(func() {
+			for i := w; i < len(u.parts) && errs[w] == nil; i += copiesInFlight {
+				offset := int64(i) * partSize
+				u.parts[i], errs[w] = u.copyPart(ctx, from, i+1, offset, min(partSize, size-offset))
+			}
+		})
+	}
+	wg.Wait()
+	for _, err := range errs {
+		if isRefusal(err) || err != nil && !u.d.canCopyParts.Load() && unlessServerError(err) == nil {
+			return errors.ErrUnsupported
+		} else if err != nil {
+			return u.d.fault(ctx, err)
+		}
+	}
+	return nil
+}
+
+// copyPart copies a range of an object, or all of it if length is -1.
+func (u *upload) copyPart(ctx context.Context, from filestore.Object, number int, offset, length int64) (minio.CompletePart, error) {
+	d := u.d
+	part, err := d.slow.CopyObjectPart(ctx, d.cfg.Bucket, d.key(from.Key), d.cfg.Bucket, d.key(u.key),
+		u.id, number, offset, length, map[string]string{"x-amz-copy-source-if-match": from.Version})
+	if err == nil {
+		d.canCopyParts.Store(true)
+	}
+	part.ETag = strings.Trim(part.ETag, `"`)
+	return part, err
+}

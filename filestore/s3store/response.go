@@ -1,0 +1,85 @@
+package s3store
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"io"
+	"math/rand/v2"
+	"net/http"
+	"strconv"
+	"time"
+)
+
+// rawExpires carries the Expires header past the client, which fails if it is not a date.
+const rawExpires = "Nines-Raw-Expires"
+
+const foreignNotFound = `<Error><Code>BadGateway</Code><Message>the response had status 404 but ` +
+	`does not speak S3: check the endpoint and any proxy</Message></Error>`
+
+// plainObjects is a RoundTripper that keeps net/http, proxies and the client from misreading an
+// object or its absence.
+type plainObjects struct{ next http.RoundTripper }
+
+func (t plainObjects) RoundTrip(r *http.Request) (*http.Response, error) {
+	if r.Method == http.MethodGet { // A caller's Transport would decompress a stored gzip file.
+		r = r.Clone(r.Context())
+		r.Header.Set("Accept-Encoding", "identity")
+	}
+	res, err := t.next.RoundTrip(r)
+	if err != nil {
+		return nil, err
+	}
+	if expires := res.Header.Get("Expires"); expires != "" {
+		res.Header.Set(rawExpires, expires)
+		res.Header.Del("Expires")
+	}
+	if r.Method != http.MethodGet || res.StatusCode != http.StatusNotFound ||
+		res.Header.Get("X-Amz-Request-Id") != "" {
+		return res, nil
+	}
+	// If a proxy's own error page counted as a missing object, every node would conclude that the
+	// store has lost its ID.
+	body, err := io.ReadAll(io.LimitReader(res.Body, maxResult))
+	if err = errors.Join(err, res.Body.Close()); err != nil {
+		return nil, err
+	}
+	if rootElement(body) != "Error" {
+		body = []byte(foreignNotFound)
+	}
+	res.Body, res.ContentLength = io.NopCloser(bytes.NewReader(body)), int64(len(body))
+	return res, nil
+}
+
+// throttleBackoff is a RoundTripper that delays a throttled response, and with it the client's
+// next attempt. The client's own backoff is too short for a throttled server and has no setting.
+type throttleBackoff struct {
+	next  http.RoundTripper
+	limit time.Duration // of one delay
+}
+
+func (t throttleBackoff) RoundTrip(r *http.Request) (*http.Response, error) {
+	res, err := t.next.RoundTrip(r)
+	if err != nil || !isThrottled(res.StatusCode) {
+		return res, err
+	}
+	delay := time.Second/2 + rand.N(time.Second)
+	if seconds, err := strconv.ParseUint(res.Header.Get("Retry-After"), 10, 16); err == nil {
+		delay = time.Duration(seconds) * time.Second
+	}
+	_ = pause(r.Context(), min(delay, t.limit)) // The client notices a cancelled context itself.
+	return res, nil
+}
+
+func isThrottled(status int) bool {
+	return status == http.StatusServiceUnavailable || status == http.StatusTooManyRequests
+}
+
+func pause(ctx context.Context, d time.Duration) error {
+	select {
+	case <-ctx.Done():
+		return ctx.Err()
+	case <-time.After(d):
+		return nil
+	}
+}

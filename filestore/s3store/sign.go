@@ -1,0 +1,112 @@
+package s3store
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"net/http"
+	"net/url"
+	"path"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/minio/minio-go/v7"
+
+	"github.com/nines-go/nines/filestore"
+)
+
+// UploadHeader returns the headers that a client must send with a PUT to a link from
+// Store.SignedURL, given the store's Config and the link's options, which may be nil. The headers
+// are part of the signature, so an upload cannot skip the encryption or change the type.
+// Content-Length is left out, because HTTP clients set it themselves.
+func UploadHeader(cfg Config, opts *filestore.SignOptions) http.Header {
+	h := http.Header{}
+	if sse, err := cfg.encryption(); sse != nil && err == nil { // Open reports the error.
+		sse.Marshal(h)
+	}
+	if cfg.StorageClass != "" {
+		h.Set("X-Amz-Storage-Class", cfg.StorageClass)
+	}
+	if opts != nil && opts.ContentType != "" {
+		h.Set("Content-Type", opts.ContentType)
+	}
+	if opts != nil && opts.Filename != "" {
+		h.Set("Content-Disposition", filestore.Disposition(opts.Filename, opts.Inline))
+	}
+	return h
+}
+
+// SignedURL computes a link locally. Only the guard of an upload sends requests.
+func (d *driver) SignedURL(ctx context.Context, key string, opts *filestore.SignOptions) (string, error) {
+	client, err := d.linkClient(ctx)
+	if err != nil {
+		return "", d.fault(ctx, err)
+	}
+	query := url.Values{}
+	var header http.Header
+	if opts.Method == http.MethodPut {
+		if header, err = d.bindUpload(ctx, key, *opts); err != nil {
+			return "", err
+		}
+	} else {
+		query.Set("response-content-disposition", filestore.Disposition(opts.Filename, opts.Inline))
+		if opts.ContentType != "" {
+			query.Set("response-content-type", opts.ContentType)
+		}
+	}
+	u, err := client.PresignHeader(ctx, opts.Method, d.cfg.Bucket, d.key(key), opts.TTL, query, header)
+	if err != nil {
+		return "", d.fault(ctx, err)
+	}
+	return u.String(), nil
+}
+
+// bindUpload checks that key can be written and returns the headers to sign, or nil.
+func (d *driver) bindUpload(ctx context.Context, key string, opts filestore.SignOptions) (http.Header, error) {
+	if err := d.ensureProbed(ctx); err != nil {
+		return nil, err
+	}
+	if opts.Filename == path.Base(key) {
+		opts.Filename = ""
+	}
+	h := UploadHeader(d.cfg, &opts)
+	if opts.Size > maxPart {
+		return nil, fmt.Errorf("%w: a signed upload can have at most 5 GiB", ErrTooLarge)
+	} else if opts.Size > 0 {
+		h.Set("Content-Length", strconv.FormatInt(opts.Size, 10))
+	}
+	if len(h) == 0 {
+		h = nil
+	} else if d.cfg.SignV2 {
+		return nil, fmt.Errorf("%w: with Config.SignV2, a link cannot enforce %v",
+			errors.ErrUnsupported, slices.Sorted(maps.Keys(h)))
+	}
+	return h, d.guard(ctx, key, &filestore.PutOptions{})
+}
+
+// linkClient returns the client that signs links. The one for the public endpoint is given the
+// region, so it never connects: the server may not be able to reach that address.
+func (d *driver) linkClient(ctx context.Context) (*minio.Client, error) {
+	if d.cfg.PublicEndpoint == "" {
+		return d.core.Client, nil
+	}
+	region, err := d.core.GetBucketLocation(ctx, d.cfg.Bucket) // cached
+	if err != nil {
+		return nil, err
+	}
+	u, _ := d.cfg.publicURL()
+	return minio.New(u.Host, &minio.Options{
+		Creds: d.creds, Secure: u.Scheme == "https", Region: region, BucketLookup: d.cfg.lookup(),
+		Transport: http.DefaultTransport,
+	})
+}
+
+// publicURL parses PublicEndpoint and reports whether it is valid.
+func (c *Config) publicURL() (*url.URL, bool) {
+	endpoint := strings.ToLower(strings.TrimSuffix(c.PublicEndpoint, "/")) // as browsers send it
+	u, err := url.Parse(endpoint)
+	return u, err == nil && (u.Scheme == "http" || u.Scheme == "https") && u.Hostname() != "" &&
+		endpoint == u.Scheme+"://"+u.Host
+}

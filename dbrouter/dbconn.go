@@ -14,8 +14,12 @@ import (
 // while it is checked out: database/sql calls ResetSession when it leaves the handle's pool, and
 // IsValid or Close when it returns. More than one call in between means a sql.Conn or a sql.Tx.
 type handleConn struct {
-	h *handle
+	h *handle // never changes, so any goroutine may read it
+	checkout
+}
 
+// checkout is the state of a handleConn until it returns to the pool.
+type checkout struct {
 	held    *sqlconn.Borrowed // or nil
 	source  *source           // of held
 	used    bool              // a call has run during this checkout
@@ -38,7 +42,7 @@ func (c *handleConn) IsValid() bool {
 		c.noteWrite()
 	}
 	c.release()
-	*c = handleConn{h: c.h}
+	c.checkout = checkout{}
 	return true
 }
 

@@ -26,13 +26,19 @@ func write(t *testing.T, s *filestore.Store, keys ...string) {
 	}
 }
 
-// plant is write without the driver's checks, as another program would do it.
-func plant(t *testing.T, cfg s3store.Config, keys ...string) {
+func rawClient(t *testing.T, cfg s3store.Config) *minio.Client {
 	t.Helper()
 	c, err := minio.New(cfg.Endpoint, &minio.Options{
 		Creds: credentials.NewStaticV4(cfg.AccessKey, cfg.SecretKey, ""), Region: "us-east-1",
 	})
 	require.NoError(t, err)
+	return c
+}
+
+// plant is write without the driver's checks, as another program would do it.
+func plant(t *testing.T, cfg s3store.Config, keys ...string) {
+	t.Helper()
+	c := rawClient(t, cfg)
 	for _, key := range keys {
 		_, err := c.PutObject(t.Context(), cfg.Bucket, key, strings.NewReader(key), int64(len(key)),
 			minio.PutObjectOptions{DisableContentSha256: true})
@@ -192,5 +198,8 @@ func TestConformanceListOfSeveralPages(t *testing.T) {
 			require.Equal(t, tree, keys(t, s, prefix, ""), prefix)
 			require.Equal(t, slices.Compact(level), keys(t, s, prefix, "/"), prefix)
 		}
+		n, err := s.RemovePrefix(t.Context(), "a")
+		require.NoError(t, err)
+		require.Equal(t, 2102, n)
 	})
 }

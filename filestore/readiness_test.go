@@ -1,0 +1,66 @@
+package filestore_test
+
+import (
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/nines-go/nines/filestore"
+	"github.com/nines-go/nines/filestore/filestoretest"
+	"github.com/nines-go/nines/filestore/memstore"
+)
+
+func TestNodesThatStartDuringAStorageFaultAreReady(t *testing.T) {
+	for _, ops := range [][]string{{"put"}, nil} {
+		synctest.Test(t, func(t *testing.T) {
+			n := &net{members: map[string]*member{}}
+			s, faults := filestoretest.NewFaults(memstore.Open())
+			proofs := []*filestore.Proof{startAsInUse(t, n.join("a"), s, 0)}
+			synctest.Wait()
+			faults.Fail(filestore.ErrBusy, ops...)
+			stayReady := func() {
+				for range 400 {
+					time.Sleep(100 * time.Millisecond)
+					require.False(t, slices.ContainsFunc(proofs, isRed))
+				}
+			}
+			for _, id := range []string{"b", "c"} {
+				p := startAsInUse(t, n.join(id), s, 0)
+				stayReady()
+				require.ErrorIs(t, p.Check(t.Context()), filestore.ErrBusy)
+				proofs = append(proofs, p)
+			}
+			faults.Heal()
+			stayReady()
+			for _, p := range proofs {
+				require.NoError(t, p.Check(t.Context()))
+			}
+		})
+	}
+}
+
+type readOnly struct{ filestore.Driver }
+
+func (readOnly) Capabilities() filestore.Capabilities { return filestore.Capabilities{ReadOnly: true} }
+
+func TestWrongStoreIsFoundWithoutWriting(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n, shared := &net{members: map[string]*member{}}, memstore.Open()
+		first := startAsInUse(t, n.join("a"), shared, 0)
+		synctest.Wait()
+		wrap := func(d filestore.Driver) filestore.Driver { return readOnly{d} }
+		reader := startAsInUse(t, n.join("b"), filestore.Wrap(shared, wrap), 0)
+		time.Sleep(5 * time.Second)
+		require.NoError(t, reader.Check(t.Context()))
+		other, faults := filestoretest.NewFaults(memstore.Open())
+		stray := startAsInUse(t, n.join("c"), filestore.Wrap(other, wrap), 0)
+		synctest.Wait()
+		faults.Fail(filestore.ErrBusy) // A later fault does not make it the right store.
+		time.Sleep(time.Minute)
+		require.True(t, isRed(stray))
+		require.False(t, isRed(first) || isRed(reader))
+	})
+}

@@ -261,9 +261,11 @@ func (p *prober) checksums(ctx context.Context) error {
 			wrong.md5 = protect("md5", []byte(probeText), nil).md5
 		}
 		put := p.d.options(&filestore.PutOptions{}, nil)
-		if _, err := p.d.single(ctx, p.spare, []byte(probeText), wrong, put); err != nil {
+		if _, err := p.d.single(ctx, p.spare, []byte(probeText), wrong, put); isRefusal(err) {
 			p.checksum = algorithm
-			return unlessServerError(err)
+			break
+		} else if unlessServerError(err) != nil {
+			return err
 		}
 	}
 	return nil

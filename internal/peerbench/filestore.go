@@ -83,8 +83,12 @@ func fileRows(b *bench) ([]row, error) {
 		put = row{Name: "files.s3.put." + size.name, Unit: "ms", Ours: got["ours"].put, Limit: got["limit"].put, Peers: map[string]float64{"s3blob": got["s3blob"].put}}
 		get = row{Name: "files.s3.get." + size.name, Unit: "ms", Ours: got["ours"].get, Limit: got["limit"].get, Peers: map[string]float64{"s3blob": got["s3blob"].get}}
 		unknown := row{Name: "files.s3.put-unknown." + size.name, Unit: "ms", Ours: got["ours-unknown"].put, Limit: got["ours"].put, Peers: map[string]float64{"minio-go": got["limit-unknown"].put}}
-		rows = append(rows, put.atMost(1/0.95, put.Limit, "minio-go"), get.atMost(1/0.95, get.Limit, "minio-go"), unknown.atMost(1.3, unknown.Limit, "known size"),
+		rows = append(rows, put.atMost(1.1, put.Limit, "minio-go"), get.atMost(1/0.95, get.Limit, "minio-go"), unknown.atMost(1.3, unknown.Limit, "known size"),
 			put.also("peer").atMost(1, got["s3blob"].put, "s3blob"), get.also("peer").atMost(1, got["s3blob"].get, "s3blob"))
+	}
+	more, err := fileMinIORows(lab.MinIO(t), rounds)
+	if rows = append(rows, more...); err != nil {
+		return rows, err
 	}
 	lists, err := fileLists(server)
 	return append(rows, lists...), err

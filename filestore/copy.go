@@ -21,13 +21,13 @@ const (
 	progressEvery = 100 * time.Millisecond
 )
 
-// CopyOptions are the extras of Copy; nil is the zero value.
+// CopyOptions are the options of Copy and Verify. A nil pointer selects the defaults.
 type CopyOptions struct {
 	Prefix   string             // only keys that begin with it; "" is all
-	Workers  int                // objects at once; default 4, 1 to 64. More helps where the way to the storage is long
-	NoVerify bool               // do not read back what was written. The sums that the stores keep are compared all the same
+	Workers  int                // concurrent objects: 1 to 64, by default 4
+	NoVerify bool               // skip reading back; stored checksums are still compared
 	DryRun   bool               // write nothing: objects that would be copied count as Copied
-	Progress func(CopyProgress) // told every 100 ms and at the end, never twice at once. It must not block
+	Progress func(CopyProgress) // called serially every 100 ms and at the end; must not block
 
 	// Keys, if not nil, replaces the listing of the source, and a key that does not exist fails.
 	// Pass the keys from your database to prove that none is missing, or to reach the objects that
@@ -35,21 +35,20 @@ type CopyOptions struct {
 	Keys []string
 }
 
-// CopyProgress is how far a Copy or Verify is, and at the end its result.
+// CopyProgress is the progress or the result of Copy or Verify.
 type CopyProgress struct {
-	Objects, TotalObjects int64         // done and known of; Counted says that the total is final
-	Bytes, TotalBytes     int64         // of contents, likewise
-	Counted               bool          // all keys of the source have been listed
+	Objects, TotalObjects int64         // objects finished and found so far
+	Bytes, TotalBytes     int64         // the same in bytes
+	Counted               bool          // the totals are final
 	Copied                int64         // objects written, and read back unless NoVerify
-	Skipped               int64         // objects that were there already, with equal content and attributes, or were deleted during the call
+	Skipped               int64         // objects that were already equal, or were deleted meanwhile
 	Failed                int64         // objects that could not be copied
 	Elapsed               time.Duration // since the beginning
 }
 
-// Copy brings every object of from to to, with its attributes: a move from a directory to S3, or the other way, or a backup. Each object is
-// read once with its sum compared to what from knows of it, written, read back from to, and compared again. What to has already is skipped, so a
-// Copy that was interrupted goes on where it was, and one that is repeated until nothing is Copied catches what changed meanwhile. Nothing is
-// ever deleted.
+// Copy copies every object and its attributes to another store, for a migration or a backup. It
+// compares checksums while reading, and again after reading the copy back. Equal objects are skipped,
+// so a repeated Copy resumes the work and picks up changes. It never deletes anything.
 //
 // A file that fails does not end the Copy. The error names up to 100 of them, and
 // CopyProgress.Failed counts all. They include the files that List omits, objects that are listed

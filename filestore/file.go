@@ -8,8 +8,8 @@ import (
 	"io/fs"
 )
 
-// File is an object opened for reading anywhere in it, as http.ServeContent and archive readers need. All that is read is of one version. It is
-// for one goroutine at a time; ReadAt is safe for several.
+// File gives random access to one version of an object, for http.ServeContent and archive readers.
+// Only ReadAt may be called concurrently.
 type File struct {
 	ctx   context.Context // of Open, because the interfaces that File satisfies have no place for one
 	s     *Store
@@ -20,7 +20,7 @@ type File struct {
 	ahead *readAhead
 }
 
-// Open opens an object. ctx bounds all that is done with the file.
+// Open opens an object. ctx applies to all operations on the file.
 func (s *Store) Open(ctx context.Context, key string) (*File, error) {
 	r, o, err := s.Get(ctx, key, nil)
 	if err != nil {
@@ -31,13 +31,14 @@ func (s *Store) Open(ctx context.Context, key string) (*File, error) {
 	return f, nil
 }
 
-// Object returns what is known of the object.
+// Object returns the attributes of the object.
 func (f *File) Object() Object { return f.o }
 
-// Stat returns the object as a file's information; its Sys is the Object.
+// Stat describes the file. The Sys method of the result returns the Object.
 func (f *File) Stat() (fs.FileInfo, error) { return info{f.o}, nil }
 
-// Read reads from the present position. ErrPrecondition when the object was replaced since Open and the storage keeps no old ones.
+// Read implements io.Reader. It returns ErrPrecondition if the version that was opened is no
+// longer available.
 func (f *File) Read(b []byte) (int, error) {
 	switch {
 	case f.done:
@@ -78,7 +79,7 @@ func closeIt(c io.Closer) error {
 	return c.Close()
 }
 
-// Seek sets the position; what comes next is asked for at the next Read.
+// Seek implements io.Seeker. It sends no request.
 func (f *File) Seek(offset int64, whence int) (int64, error) {
 	switch whence {
 	case io.SeekCurrent:
@@ -104,7 +105,8 @@ func (f *File) Seek(offset int64, whence int) (int64, error) {
 	return offset, closeIt(r)
 }
 
-// ReadAt reads at an offset and leaves the position as it is.
+// ReadAt implements io.ReaderAt. After the first few calls it reads ahead and caches up to 8 MiB,
+// so that small reads do not each cost a request.
 func (f *File) ReadAt(b []byte, offset int64) (int, error) {
 	switch {
 	case f.done:
@@ -141,7 +143,7 @@ func (f *File) fetch(b []byte, offset int64) error {
 	return err
 }
 
-// Close gives back what the file holds.
+// Close releases the file's connection and cache.
 func (f *File) Close() error {
 	if f.done {
 		return fs.ErrClosed

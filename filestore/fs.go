@@ -12,8 +12,9 @@ import (
 	"unicode/utf8"
 )
 
-// FS shows the store as a read-only file system, for http.FileServerFS, templates and the like: its files are *File. ctx bounds every call.
-// Files whose names are not valid keys are not part of it; List reports them.
+// FS returns the store as a read-only file system whose files are of type *File. ctx applies to
+// every call. It leaves out names that fs.ValidPath rejects, files that List omits, and a folder
+// that has the name of an object.
 func (s *Store) FS(ctx context.Context) fs.FS { return storeFS{ctx, s} }
 
 // storeFS keeps a context because fs.FS has no place for one.

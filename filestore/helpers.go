@@ -55,7 +55,8 @@ func (s *Store) Exists(ctx context.Context, key string) (bool, error) {
 	return err == nil, err
 }
 
-// Copy stores the object from as to, with its attributes: by the storage itself where Capabilities.Copy says so. What was at to is replaced.
+// Copy copies an object and its attributes, replacing any object at to. With Capabilities.Copy,
+// the content does not pass through this process.
 func (s *Store) Copy(ctx context.Context, from, to string) (Object, error) {
 	if err := errors.Join(s.begin(ctx, "copy", from), s.beginCreate(ctx, "copy", to)); err != nil {
 		return Object{}, err
@@ -80,10 +81,12 @@ func (s *Store) Copy(ctx context.Context, from, to string) (Object, error) {
 	return o, s.end("copy", from, err)
 }
 
-// Append replaces an object by its content and what r gives; readers see the old one or the longer one. The object must be there:
-// fs.ErrNotExist. Content type and metadata stay. Where Capabilities.IfMatch says so, the second of two calls at once gets ErrPrecondition and
-// nothing is lost; elsewhere one of them may be lost: let one node at a time append to a key. It costs what Get and Put of the whole object
-// cost, unless Capabilities.Append says that the storage does it by itself.
+// Append atomically adds the content of r to an object and keeps its attributes. It returns
+// fs.ErrNotExist if there is no object. Without Capabilities.Append, each call rewrites the whole
+// object, as it does on S3 below 5 MiB.
+//
+// With Capabilities.IfMatch, the second of two concurrent calls gets ErrPrecondition. Otherwise
+// one of them may be lost, so only one node at a time should append to a key.
 func (s *Store) Append(ctx context.Context, key string, r io.Reader, opts *AppendOptions) (Object, error) {
 	if err := s.beginWrite(ctx, "append", key); err != nil {
 		return Object{}, err
@@ -134,8 +137,9 @@ func (s *Store) append(ctx context.Context, key string, r io.Reader, opts *Appen
 	return longer, err
 }
 
-// SignedURL returns a link that works for a while without credentials, made by the storage: errors.ErrUnsupported where it makes none (see
-// Capabilities). It does not look whether the object is there.
+// SignedURL returns a temporary link that works without credentials, or errors.ErrUnsupported if
+// the store lacks Capabilities.SignedURL. The object need not exist. An upload to S3 must send the
+// headers from s3store.UploadHeader.
 func (s *Store) SignedURL(ctx context.Context, key string, opts *SignOptions) (string, error) {
 	if err := s.begin(ctx, "sign", key); err != nil {
 		return "", err

@@ -22,8 +22,13 @@ const (
 // Reserved is the prefix of the store's own objects. Users' keys cannot begin with it, and List does not show it.
 const Reserved = ".nines/"
 
-// CheckKey returns nil for a valid key, else an error that wraps ErrInvalidKey and says why. A key is segments joined by slashes: UTF-8 in
-// normal form C, no control characters, no empty, "." or ".." segment and none of white space alone, at most MaxKey bytes, at most MaxSegment a segment, not below Reserved.
+// CheckKey returns an error that wraps ErrInvalidKey unless key is valid. A key is UTF-8 in normal
+// form C without control characters, has at most MaxKey bytes and is not below Reserved. Its
+// segments, which slashes separate, have at most MaxSegment bytes and are not empty, ".", ".." or
+// only white space.
+//
+// New objects need a valid key. Existing files with other names can still be read, moved and
+// deleted, unless the name is reserved or has an empty, "." or ".." segment.
 //
 // A store without Capabilities.LiteralBackslash also refuses a key that would leave its folder or
 // reach Reserved if backslashes were slashes, such as `..\b`.

@@ -10,7 +10,9 @@ import (
 	"sync"
 )
 
-// Move copies the object from to the key to, confirms that the copy exists, and then deletes from.
+// Move moves an object to another key. It renames the object if the driver can.
+//
+// Otherwise it copies the object, confirms that the copy exists, and then deletes from.
 // It is not atomic: a crash or an error may leave both objects. If from is replaced during the copy,
 // Move keeps it and returns ErrPrecondition.
 //

@@ -9,17 +9,18 @@ import (
 	"time"
 )
 
-// Operation is one call of a driver that Observe tells of.
+// Operation describes one call of a driver. See Observe.
 type Operation struct {
-	Name     string        // put, get, stat, delete, list, copy, append or sign
-	Key      string        // or prefix
-	Bytes    int64         // of content, written or read
-	Duration time.Duration // of the call; of a get up to the Close of its reader
-	Err      error         // what it returned; of a get also what reading returned
+	Name     string        // put, get, stat, delete, list, copy, rename, append or sign
+	Key      string        // the key or prefix
+	Bytes    int64         // content bytes written or read
+	Duration time.Duration // for a get, until its reader is closed
+	Err      error         // for a get, this includes read errors
 }
 
-// Observe returns a store that calls done after every operation of its driver, for latencies, traces or logs. done is called on the goroutine
-// of the operation: it must be quick and safe for concurrent use. Closing the result closes s's driver.
+// Observe returns a store that calls done after every operation of its driver, for metrics, traces
+// or logs. done runs on the operation's goroutine, so it must be fast and safe for concurrent use.
+// Closing the result closes the driver of s.
 func Observe(s *Store, done func(Operation)) *Store {
 	return Wrap(s, func(d Driver) Driver { return &observed{d, done} })
 }

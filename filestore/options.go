@@ -75,8 +75,8 @@ func isPrintable(s string) bool {
 	return !strings.ContainsFunc(s, func(r rune) bool { return r < ' ' || r > '~' })
 }
 
-// EncodeMetadata returns a value of PutOptions.Metadata as it fits into a header: as it is when it is ASCII, else as an encoded word (RFC 2047).
-// It is for drivers.
+// EncodeMetadata prepares a metadata value for an HTTP header. A value that a header cannot carry
+// unchanged becomes an encoded word (RFC 2047). It is for drivers.
 func EncodeMetadata(value string) string {
 	if isPrintable(value) && strings.TrimSpace(value) == value && !strings.Contains(value, "=?") {
 		return value
@@ -84,7 +84,7 @@ func EncodeMetadata(value string) string {
 	return "=?utf-8?b?" + base64.StdEncoding.EncodeToString([]byte(value)) + "?="
 }
 
-// DecodeMetadata is the reverse of EncodeMetadata. What is not encoded is returned as it is.
+// DecodeMetadata reverses EncodeMetadata. A value that is not encoded is returned unchanged.
 func DecodeMetadata(value string) string {
 	if d, err := new(mime.WordDecoder).DecodeHeader(value); err == nil {
 		return d

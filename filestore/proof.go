@@ -39,7 +39,7 @@ type limits struct {
 
 var usual = limits{request: 2 * time.Second, answer: 3 * time.Second / 2, verdict: 5 * time.Second, hang: 5 * time.Second, stale: 10 * time.Second}
 
-// Cluster is what a Proof needs; *cluster.Node satisfies it.
+// Cluster is the membership and messaging that a Proof uses. *cluster.Node implements it.
 type Cluster interface {
 	ID() string
 	Alive() []string // nil until the first settled view
@@ -50,20 +50,22 @@ type Cluster interface {
 	Request(ctx context.Context, to, topic string, payload []byte) ([]byte, error)
 }
 
-// ProofConfig is what NewProof needs. Store and Cluster are required.
+// ProofConfig configures a Proof. Store and Cluster are required.
 type ProofConfig struct {
 	Store    *Store        // to be proven
 	Cluster  Cluster       // the node
-	Interval time.Duration // between two probes of the same member; default 30 s, 100 ms to 10 min. Shorter finds a separated store sooner
+	Interval time.Duration // between probes of a member: 100 ms to 10 min, by default 30 s
 	Logger   *slog.Logger  // nil is slog.Default()
 }
 
-// Proof shows, when a member appears and again and again, that it sees the same store: this process writes a random text under a name that was
-// never used and one under a name that is used again and again, the other answers with the SHA-256 of what it reads there. Neither a copy of a
-// directory, nor a second one of the same name, nor a cache that keeps what is out of date passes.
+// Proof checks that all members of a cluster see the same store, when a member joins and
+// periodically afterwards. Each node writes random content under a new key and under a reused key,
+// and the others respond with the checksum of what they read. This detects separate directories,
+// copies and stale caches.
 //
-// Who disagrees is told, so that both sides know. Of two that disagree the one that was not yet proven is red: a newcomer with the wrong directory
-// does not stop the members that work. Of proven ones the minority is; without one, both are.
+// When two nodes disagree, the one that was not yet established becomes unready, so a
+// misconfigured new node does not stop the others. Among established nodes the minority becomes
+// unready, or both sides in a tie.
 type Proof struct {
 	cfg  ProofConfig
 	life lifecycle.Life
@@ -107,18 +109,20 @@ type verdict struct {
 	text string
 }
 
-// ProofStats are a Proof's figures.
+// ProofStats holds the state and counters of a Proof.
 type ProofStats struct {
 	Ready       bool          // the first round is over
-	Established bool          // this member agreed with all others, or was alone, once
+	Established bool          // this node has agreed with all others, or been alone
 	StoreID     string        // "" until it is known
-	Members     int           // others that are alive
-	Shared      int           // of these, those that were last found to see the same store
-	Wrong       int           // of these, those that were last found to see another one
-	Rounds      int64         // since the start
-	Probes      int64         // questions asked of other members
-	Failures    int64         // of these, those with a wrong answer or none
-	Visible     time.Duration // from the beginning of the last write to the last answer that read it
+	Members     int           // other live members
+	Shared      int           // members last seen to share the store
+	Wrong       int           // members last seen to have another store
+	Rounds      int64         // probe rounds since the start
+	Probes      int64         // requests sent to other members
+	Failures    int64         // requests with a wrong response or none
+	Visible     time.Duration // time from the last probe write until a member had read it
+
+	StorageFailing bool // this node's storage returns errors or hangs
 }
 
 // NewProof checks cfg and starts nothing.
@@ -190,11 +194,12 @@ func (p *Proof) Run(ctx context.Context) error {
 // Shutdown ends Run and waits for it, until ctx ends.
 func (p *Proof) Shutdown(ctx context.Context) error { return p.life.Stop(ctx) }
 
-// Stats returns the figures.
+// Stats returns the current state and counters.
 func (p *Proof) Stats() ProofStats {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	s := p.stats
+	s.StorageFailing = p.storageFaultLocked() != nil
 	s.Ready, s.Established, s.StoreID, s.Members = p.ready, p.established, p.id, len(p.peers)
 	for id, o := range p.peers {
 		switch {

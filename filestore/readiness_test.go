@@ -31,6 +31,7 @@ func TestNodesThatStartDuringAStorageFaultAreReady(t *testing.T) {
 				p := startAsInUse(t, n.join(id), s, 0)
 				stayReady()
 				require.ErrorIs(t, p.Check(t.Context()), filestore.ErrBusy)
+				require.True(t, p.Stats().StorageFailing)
 				proofs = append(proofs, p)
 			}
 			faults.Heal()

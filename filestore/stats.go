@@ -4,21 +4,21 @@ import (
 	"time"
 )
 
-// Stats are a store's figures since it was opened.
+// Stats holds a store's counters since it was opened.
 type Stats struct {
 	Puts, Gets, Stats, Deletes, Lists, Appends, Copies int64 // calls
 
-	Failures int64 // of these; neither an object that is not there, nor one that is there already, nor a failed precondition is one
-	BytesIn  int64 // of contents, stored
-	BytesOut int64 // of contents, read
+	Failures int64 // failed calls, other than fs.ErrNotExist, fs.ErrExist and ErrPrecondition
+	BytesIn  int64 // content bytes written
+	BytesOut int64 // content bytes read
 
-	PutTime time.Duration // all Puts together, with their sources
-	GetTime time.Duration // all Gets together, up to the first byte
+	PutTime time.Duration // total time in Put, including waits for the source
+	GetTime time.Duration // total time in Get, up to the first byte
 
 	Capabilities Capabilities
 }
 
-// Stats returns the figures since the store was opened.
+// Stats returns the current counters.
 func (s *Store) Stats() Stats {
 	return Stats{
 		Puts: s.puts.Load(), Gets: s.gets.Load(), Stats: s.stats.Load(), Deletes: s.deletes.Load(), Lists: s.lists.Load(),

@@ -14,7 +14,8 @@ import (
 	"time"
 )
 
-// Store is a driver with checked keys and with what can be built on any driver. It is safe for concurrent use.
+// Store wraps a Driver, validates keys and adds the operations that work on any driver. It is safe
+// for concurrent use.
 type Store struct {
 	driver  Driver
 	closed  atomic.Bool
@@ -80,8 +81,8 @@ func (s *Store) end(op, key string, err error) error {
 	return fmt.Errorf("filestore: %s %q: %w", op, key, err)
 }
 
-// Put stores what r gives as key. See Driver.Put and PutOptions. It returns when ctx ends, also while r does not answer; then one Read of r may
-// still be going on, else r is the caller's again.
+// Put atomically stores the content of r under key. It returns when ctx ends, even if r blocks; in
+// that case one call of r.Read may still be in progress.
 func (s *Store) Put(ctx context.Context, key string, r io.Reader, opts *PutOptions) (Object, error) {
 	if err := s.beginCreate(ctx, "put", key); err != nil {
 		return Object{}, err
@@ -167,7 +168,7 @@ func (r *reader) WriteTo(w io.Writer) (int64, error) {
 	return io.CopyBuffer(struct{ io.Writer }{w}, struct{ io.Reader }{r}, buf[:])
 }
 
-// Stat returns what is known of an object without its content.
+// Stat returns the attributes of an object, or fs.ErrNotExist.
 func (s *Store) Stat(ctx context.Context, key string) (Object, error) {
 	if err := s.begin(ctx, "stat", key); err != nil {
 		return Object{}, err
@@ -177,7 +178,7 @@ func (s *Store) Stat(ctx context.Context, key string) (Object, error) {
 	return o, s.end("stat", key, err)
 }
 
-// Delete removes an object; fs.ErrNotExist when it is not there.
+// Delete removes an object. It returns fs.ErrNotExist if there is none.
 func (s *Store) Delete(ctx context.Context, key string) error {
 	if err := s.beginWrite(ctx, "delete", key); err != nil {
 		return err
@@ -186,11 +187,12 @@ func (s *Store) Delete(ctx context.Context, key string) error {
 	return s.end("delete", key, s.driver.Delete(ctx, key))
 }
 
-// Capabilities tells what the store can do.
+// Capabilities reports the optional features of the store. A store that was opened while its
+// storage took no writes reports more of them after its first successful write.
 func (s *Store) Capabilities() Capabilities { return s.driver.Capabilities() }
 
-// Check writes, reads and deletes a small object of its own name: nil when the store works for this process. Proof.Check says whether the
-// other members see the same store.
+// Check tests the storage by writing, reading and deleting a small object. On a read-only store it
+// only reads. Its error is a warning, as described for Proof.Check, unless it wraps ErrNotShared.
 func (s *Store) Check(ctx context.Context) error {
 	if s.closed.Load() {
 		return ErrClosed
@@ -236,7 +238,7 @@ func (s *Store) read(ctx context.Context, key string) ([]byte, error) {
 	return io.ReadAll(io.LimitReader(r, 64<<10))
 }
 
-// Close gives back what the driver holds. Calls afterwards return ErrClosed.
+// Close releases the driver's resources. Later calls return ErrClosed.
 func (s *Store) Close() error {
 	if s.closed.Swap(true) {
 		return nil

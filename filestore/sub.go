@@ -10,8 +10,8 @@ import (
 	"strings"
 )
 
-// Sub returns a view of the objects below dir, with keys from there: for tenants, or for what must not meet another part's keys. The store's own
-// objects are the view's own too. Closing a view does not close s.
+// Sub returns a view of the objects below dir, with keys relative to dir. The view has its own store
+// ID and probes. Closing it does not close s.
 //
 // No key leads out of a view. Views are only as distinct as the storage keeps their names: "A" and
 // "a" are one view where case is ignored, `a\b` may be inside "a" without

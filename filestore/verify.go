@@ -9,12 +9,13 @@ import (
 	"time"
 )
 
-// Verify reads every object of a store and compares it with the size and the SHA-256 that were kept of it: to find what a disk has lost, or
-// somebody changed by other means. Of CopyProgress, Copied counts those that are whole and Skipped those of which no sum is kept. Of opts it takes
-// Prefix, Workers and Progress.
+// Verify reads every object and compares it with its recorded size and SHA-256, to find files that
+// were damaged or changed by another program. In the result, Copied counts intact objects and
+// Skipped those without a checksum. NoVerify and DryRun have no effect.
 //
-// A damaged object does not end it; the error tells of up to 100 of them, each with its key and ErrCorrupt, and CopyProgress.Failed of all.
-// Files that List omits and objects that cannot be read fail too, each with its own cause.
+// Verify continues after a failure. Its error names up to 100 files, and CopyProgress.Failed
+// counts all. The error wraps ErrCorrupt for damaged objects, and other causes for files that
+// cannot be listed or read.
 func Verify(ctx context.Context, s *Store, opts *CopyOptions) (CopyProgress, error) {
 	if opts == nil {
 		opts = &CopyOptions{}

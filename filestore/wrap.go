@@ -7,12 +7,12 @@ import (
 	"iter"
 )
 
-// Wrap returns a store whose driver is what wrap makes of this one's: for drivers that count, slow down, encrypt or break others. Closing the
-// result closes s's driver; use one of the two. A driver that embeds Driver and is to keep the optional methods calls TryCopy, TryAppend and
-// TrySign.
+// Wrap returns a store whose driver is wrap applied to the driver of s. Closing the result closes
+// that driver, so close only one of the two stores. A wrapper keeps the optional methods of a
+// driver by calling TryCopy and the other Try functions.
 func Wrap(s *Store, wrap func(Driver) Driver) *Store { return New(wrap(s.driver)) }
 
-// TryCopy calls Copy of a driver that has it; errors.ErrUnsupported otherwise.
+// TryCopy calls d.Copy if d is a Copier, and returns errors.ErrUnsupported otherwise.
 func TryCopy(ctx context.Context, d Driver, from, to string) (Object, error) {
 	if c, ok := d.(Copier); ok {
 		return c.Copy(ctx, from, to)
@@ -20,7 +20,7 @@ func TryCopy(ctx context.Context, d Driver, from, to string) (Object, error) {
 	return Object{}, errors.ErrUnsupported
 }
 
-// TryAppend calls Append of a driver that has it; errors.ErrUnsupported otherwise.
+// TryAppend calls d.Append if d is an Appender, and returns errors.ErrUnsupported otherwise.
 func TryAppend(ctx context.Context, d Driver, key string, r io.Reader, opts *AppendOptions) (Object, error) {
 	if a, ok := d.(Appender); ok {
 		return a.Append(ctx, key, r, opts)
@@ -28,7 +28,7 @@ func TryAppend(ctx context.Context, d Driver, key string, r io.Reader, opts *App
 	return Object{}, errors.ErrUnsupported
 }
 
-// TrySign calls SignedURL of a driver that has it; errors.ErrUnsupported otherwise.
+// TrySign calls d.SignedURL if d is a Signer, and returns errors.ErrUnsupported otherwise.
 func TrySign(ctx context.Context, d Driver, key string, opts *SignOptions) (string, error) {
 	if s, ok := d.(Signer); ok {
 		return s.SignedURL(ctx, key, opts)

@@ -12,13 +12,13 @@ import (
 	"unicode/utf8"
 )
 
-// ZipOptions are the extras of Zip; nil is the zero value.
+// ZipOptions are the options of Zip. A nil pointer selects the defaults.
 type ZipOptions struct {
 	NoCompression bool // for contents that are compressed already
 }
 
-// Zip writes an archive of the objects below dir to w, with names from there; "" is the whole store. It holds one piece of one object in memory.
-// Each object is of one version; the archive as a whole is not a snapshot.
+// Zip streams an archive of the objects below dir to w, with names relative to dir. An empty dir
+// selects the whole store. Each entry is one version of an object, but the archive is not a snapshot.
 //
 // No entry leads out of the folder that the archive is extracted to. In a name that would on Windows,
 // such as `..\a` or "c:a", backslashes, colons, spaces and percent signs are percent-encoded.

@@ -82,6 +82,7 @@ var storeFigures = []figure[filestore.Stats]{
 
 var proofFigures = []figure[filestore.ProofStats]{
 	{"proof_established", "1 once this member agreed with all others about the store.", "", "", gauge, func(s *filestore.ProofStats) float64 { return truth(s.Established) }},
+	{"proof_storage_failing", "1 while this member's storage returns errors or hangs.", "", "", gauge, func(s *filestore.ProofStats) float64 { return truth(s.StorageFailing) }},
 	{"proof_members", "Other members that are alive.", "", "", gauge, func(s *filestore.ProofStats) float64 { return float64(s.Members) }},
 	{"proof_members_shared", "Other members that were last found to see the same store.", "", "", gauge, func(s *filestore.ProofStats) float64 { return float64(s.Shared) }},
 	{"proof_members_wrong", "Other members that were last found to see another store; anything but 0 means lost files.", "", "", gauge, func(s *filestore.ProofStats) float64 { return float64(s.Wrong) }},
@@ -130,8 +131,8 @@ func desc(name, help string, labels prometheus.Labels, label string) *prometheus
 	return prometheus.NewDesc(prometheus.BuildFQName("nines", "filestore", name), help, variable, labels)
 }
 
-// NewCollector returns a collector of a store's figures. labels are put on every metric; they tell two stores of one process apart, and may be
-// nil. Nothing is read before the first scrape. It panics when s is nil.
+// NewCollector returns a collector of a store's metrics. labels, which may be nil, are added to
+// every metric to distinguish the stores of one process. It panics if s is nil.
 func NewCollector(s Source, labels prometheus.Labels) prometheus.Collector {
 	if s == nil {
 		panic("filestoreprom: NewCollector of a nil Source")

@@ -1,34 +1,15 @@
-// Package filestoreprom gives the figures of a filestore.Store, of its Proof and of a mirror.Mirror to Prometheus.
+// Package filestoreprom provides Prometheus collectors for a filestore.Store, its Proof and a
+// mirror.Mirror.
 //
-// It is a collector, not an exporter: it opens no port, registers itself nowhere and starts nothing. It is a package of its own so that only those
-// who want it link the Prometheus client.
+//	registry.MustRegister(filestoreprom.NewCollector(store, nil), filestoreprom.NewProofCollector(proof, nil))
 //
-// # Use
+// Give each store of a process its own labels, or the second registration fails. A collector starts no
+// goroutine and needs no closing. Scrapes may overlap and never access the storage.
 //
-// Give NewCollector a Store, NewProofCollector its Proof, NewMirrorCollector a Mirror, and register what they return. See the Example. With a
-// separate store for exports, give each its own labels.
+// Names and labels are stable, units are seconds and bytes, and every series exists from the first
+// scrape. No label holds a key, member or extension. A store has about 20 series, and a proof or
+// mirror about 10. For latency histograms, use filestore.Observe.
 //
-// # Guarantees
-//
-//   - A scrape reads each source once, from what it has at hand: no object is read or written.
-//   - Names and labels are stable; units are seconds and bytes. No label is a key, a member or an extension.
-//   - Every series exists from the first scrape, with 0.
-//
-// # Not guaranteed
-//
-// A distribution of latencies: the sums of durations and the counts of calls give means. filestore.Observe tells of every operation to who wants
-// a histogram.
-//
-// # Failures
-//
-//	two collectors with the same labels       the second Register fails: give each store labels of its own
-//	the Store is closed, the Proof has ended  figures are the last ones; proof_ready is 0
-//
-// # Lifecycle and concurrency
-//
-// A collector has no goroutine and nothing to close; Unregister takes it out. Scrapes may overlap.
-//
-// # Limits
-//
-// About 20 series of a store, 10 of a proof, 10 of a mirror.
+// Alert on proof_storage_failing: a full or unreachable storage leaves proof_ready at 1. After
+// Shutdown, proof_ready is 0 and the other metrics keep their last values.
 package filestoreprom

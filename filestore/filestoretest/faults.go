@@ -10,7 +10,8 @@ import (
 	"github.com/nines-go/nines/filestore"
 )
 
-// Faults breaks the calls of a store's driver, to see what a program makes of it. It is safe for concurrent use.
+// Faults injects errors and delays into a store, for testing the code that uses it. Moves and
+// batch deletes are broken down into single calls. It is safe for concurrent use.
 type Faults struct {
 	mu     sync.Mutex
 	before func(ctx context.Context, op, key string) error
@@ -24,8 +25,9 @@ func NewFaults(s *filestore.Store) (*filestore.Store, *Faults) {
 	return filestore.Wrap(s, func(d filestore.Driver) filestore.Driver { return &faulty{d, f} }), f
 }
 
-// Before sets what happens before each call: op is put, get, stat, delete, list, copy, append or sign; the call returns an error of fn instead of
-// being done. fn may block to be slow. nil sets none.
+// Before sets a function that runs before each call, or removes it if fn is nil. op is put, get,
+// stat, delete, list, copy, append or sign. fn may block. If it returns an error, the call fails
+// with it.
 func (f *Faults) Before(fn func(ctx context.Context, op, key string) error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -26,11 +26,11 @@ const (
 	slowTimeout = 10 * time.Minute // for requests in which the server copies before it answers: asking again would do it twice at once
 )
 
-// Config is what Open needs.
+// Config configures a store. Only Bucket is required.
 type Config struct {
 	// Bucket is the bucket's name. Required.
 	Bucket string
-	// Prefix is put before every key, with a slash between: several stores may share a bucket. Default none.
+	// Prefix is a folder that holds all keys, so that several stores can share a bucket.
 	Prefix string
 	// Endpoint is the server as host or host:port; default s3.amazonaws.com.
 	Endpoint string
@@ -38,26 +38,29 @@ type Config struct {
 	// "https://files.example.com", without a path. It is used only for signed links. A proxy there
 	// must pass the Host header on unchanged. The default is Endpoint.
 	PublicEndpoint string
-	// Region is the bucket's region. Default: asked for at Amazon, us-east-1 elsewhere.
+	// Region is the bucket's region. By default it is looked up on Amazon S3, and is us-east-1
+	// elsewhere.
 	Region string
 
-	// AccessKey and SecretKey sign the requests, SessionToken goes with temporary ones. Without them the environment (AWS_ACCESS_KEY_ID …), the
-	// user's AWS files, and the machine's role (IAM: instance, container, web identity) are asked, in this order.
+	// AccessKey and SecretKey sign requests. Temporary keys also need SessionToken. Without them
+	// or Credentials, the store tries the environment (AWS_ACCESS_KEY_ID), the user's AWS files
+	// and the IAM role (instance, container or web identity), in this order.
 	AccessKey, SecretKey, SessionToken string
 	// Credentials supplies keys that change, in place of AccessKey. See CredentialsFunc.
 	Credentials CredentialsProvider
 
-	// NoTLS speaks plain HTTP: for a server on the same machine or network. Keys are not sent, but contents can be read on the way.
+	// NoTLS uses plain HTTP. The secret key is never sent, but content is readable in transit.
 	NoTLS bool
 	// CAFile is a PEM file with certificate authorities to trust in addition to the system's.
 	CAFile string
 	// InsecureSkipVerify accepts any certificate: for tests.
 	InsecureSkipVerify bool
-	// PathStyle puts the bucket into the path instead of the host's name, as most servers that are not Amazon's need. Default: chosen by Endpoint.
+	// PathStyle puts the bucket in the URL's path instead of its host name. By default the style
+	// depends on Endpoint.
 	PathStyle bool
-	// SignV2 signs the old way, for old servers; contents are then protected by MD5.
+	// SignV2 uses Signature Version 2, for old servers. The default Checksum is then "md5".
 	SignV2 bool
-	// CreateBucket makes the bucket when it is not there.
+	// CreateBucket creates the bucket if it does not exist.
 	CreateBucket bool
 	// ReadOnly opens the bucket without writing to it. Writes fail with filestore.ErrReadOnly.
 	ReadOnly bool
@@ -65,30 +68,34 @@ type Config struct {
 	// if no key is ever also the folder of another key: these servers would list only one of them.
 	NoNestingCheck bool
 
-	// SSE asks the server to encrypt: "" leaves it to the bucket, "s3" is with S3's keys, "kms" with KMSKeyID ("" is the account's own).
+	// SSE selects server-side encryption: "s3", "kms", or "" for the bucket's default. KMSKeyID is
+	// the key for "kms"; "" selects the account's default key.
 	SSE, KMSKeyID string
 	// StorageClass of new objects, such as STANDARD_IA; default the bucket's.
 	StorageClass string
 
-	// Checksum protects contents on their way: "sha256" (in the signature; the default), "crc32c" (kept by the server too), "md5", or "none". Some
-	// servers know not all of them.
+	// Checksum protects uploads in transit: "sha256" (the default), "crc32c", "md5" or "none". MD5
+	// is added if the server ignores the chosen checksum or the bucket requires MD5.
 	Checksum string
-	// PartSize is the size of the parts of a large upload, in bytes: 5 MiB to 5 GiB, default 7 MiB. Two parts are in memory. 10,000 parts are the
-	// largest content of unknown size, 68 GiB with the default; known sizes get larger parts where they need them.
+	// PartSize is the size of the parts of a large upload: 5 MiB to 5 GiB, by default 7 MiB. Each
+	// upload holds two parts in memory. Content of unknown size is limited to 10,000 parts, or 68
+	// GiB by default. If the size is known, parts grow as needed.
 	PartSize int64
 
-	// RequestTimeout is how long a request may stand still, and how long Open may take; default 30 s, 100 ms to 1 h. It is not how long a
-	// large content may take: that is the business of the caller's context. A server that copies by itself, or puts the parts of an upload
-	// together, may be silent for ten minutes.
+	// RequestTimeout limits how long a request may stall and how long Open may take: 100 ms to 1
+	// h, by default 30 s. Only the caller's context limits a transfer that makes progress. A
+	// server-side copy or the completion of an upload may stall for ten minutes.
 	RequestTimeout time.Duration
-	// MaxRetries is how often a request is tried that failed for a reason that may pass; default 5, 1 (no retry) to 20.
+	// MaxRetries is the number of attempts for a request that fails temporarily: 1 to 20, by
+	// default 5. A throttled attempt waits about a second longer, or for its Retry-After. These
+	// waits add up to at most a third of RequestTimeout.
 	MaxRetries int
 
-	// Trace gets every request and answer without contents and signatures. Default none.
+	// Trace, if set, receives every request and response, without content or signatures.
 	Trace io.Writer
-	// Transport carries the requests instead of the package's own; RequestTimeout, InsecureSkipVerify and the certificates are then its business.
+	// Transport replaces the default transport. It must handle stalls and TLS settings itself.
 	Transport http.RoundTripper
-	// Logger gets what Open found out, at level debug. Default slog.Default().
+	// Logger receives the results of the tests in Open. The default is slog.Default().
 	Logger *slog.Logger
 
 	maxParts int // of S3; less in tests

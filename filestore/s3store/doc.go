@@ -1,17 +1,21 @@
-// Package s3store keeps a filestore.Store in a bucket of Amazon S3 or of a server that speaks S3.
+// Package s3store keeps a filestore.Store in a bucket of Amazon S3 or a compatible server.
+//
+//	store, err := s3store.Open(ctx, s3store.Config{Bucket: "app-files", Region: "eu-west-1"})
+//
+// The guide docs/filestore.md has a table of providers and an IAM policy.
 //
 // # Writing
 //
-// A content that ends within the first part goes up as one request, also when its size was unknown, with its SHA-256 in the signature: the server
-// refuses what arrives damaged. A longer one goes up in parts, two of which are in memory at once, and becomes visible when the last request
-// puts them together; an upload that fails is aborted. A content that does not fit into 10,000 parts is an error, never a shorter object.
-// When the context ends the call returns, while the part that is on its way and the abort go on, for 10 s each at most. Close waits for them.
+// Content of up to one part is sent in one request. Longer content is sent two parts at a time and
+// becomes visible when the upload is completed. A failed upload is aborted. If the context ends, the
+// call returns, while the parts in flight and the abort get up to 10 s each. Close waits for them.
 //
-// # What is tried out
+// # Feature detection
 //
-// Servers that speak S3 differ. Open writes a few objects below .nines/probe to see whether they can be written at all, whether conditional
-// requests are obeyed, for single requests and for uploads in parts, and whether a key may be below another object. Store.Capabilities
-// tells what was found; what a server would silently ignore is errors.ErrUnsupported.
+// Open writes and removes a few objects below .nines/probe to test conditional writes, checksums,
+// server-side copies and the handling of keys. Store.Capabilities reports the results. An option that
+// the server would ignore fails with errors.ErrUnsupported. A read-only store cannot run these tests,
+// so it chooses its way of listing by the Server header.
 //
 // A response with status 200 to a copy, a listing or the completion of an upload counts only if it
 // contains the result. Otherwise the request is retried like any server error.
@@ -22,13 +26,14 @@
 // if the credentials may list the bucket. Capabilities.FlatKeys is then false, and creating the
 // second key fails with filestore.ErrInvalidKey. The check costs each write one listing and one HEAD
 // per parent folder, sent in parallel, and on SeaweedFS one more request. It is not atomic with the
-// write, and for a signed upload it runs when the link is made.
+// write, and for a signed upload it runs when the link is made. Config.NoNestingCheck turns it off.
 //
 // Pairs that are already in a bucket can still be read:
 //
 //   - MinIO hides "a/b" while "a" exists. RemovePrefix on a folder above them deletes both, and a
 //     recursive call on "a/" returns an error. List, Zip, Copy and Verify on a folder above them
-//     cannot detect "a/b": move "a" to another key before you migrate such a bucket.
+//     cannot detect "a/b": move "a" to another key before you migrate such a bucket, or name the
+//     keys in filestore.CopyOptions.Keys. Capabilities.HidesKeys marks such a server.
 //   - SeaweedFS turns "a" into a folder with content. While there are objects below it, bulk calls
 //     report it as the invalid key "a/": copy its content to another key before you delete them.
 //     Looking for such folders costs a listing one request per folder.
@@ -42,9 +47,7 @@
 //
 // # Attributes
 //
-// Content type and metadata are S3's own, so other programs see them; a value of metadata outside ASCII is an encoded word (RFC 2047). The SHA-256
-// is kept as metadata nines-sha256: it is known of objects of one part, and of larger ones whose PutOptions.SHA256 was given, else nil.
-//
-// Uploads in parts that a crash cut off cost room until they are aborted: give the bucket a lifecycle rule that aborts incomplete
-// uploads after a day.
+// The content type, HTTP headers and metadata are stored as S3's own, so other programs see them.
+// Metadata outside ASCII is stored as encoded words (RFC 2047). The metadata nines-sha256 holds the
+// checksum of an object that fits into one part or was written with PutOptions.SHA256.
 package s3store

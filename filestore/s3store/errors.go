@@ -16,15 +16,15 @@ import (
 	"github.com/nines-go/nines/filestore"
 )
 
-// Errors beside those of filestore. Open returns them, and every call of the store when the cause comes up later.
+// Open and the calls of the store return these errors in addition to those of filestore.
 var (
-	// ErrCredentials says that the server refused the keys, or that they may not do what was asked.
+	// ErrCredentials means that the keys are missing, invalid or lack a permission.
 	ErrCredentials = errors.New("s3store: credentials refused")
 
-	// ErrBucket says that there is no such bucket.
+	// ErrBucket means that the bucket does not exist.
 	ErrBucket = errors.New("s3store: no such bucket")
 
-	// ErrUnreachable says that no server answered in time, or that what answered is none that speaks S3.
+	// ErrUnreachable means that the server timed out, kept failing, or is not an S3 server.
 	ErrUnreachable = errors.New("s3store: server not reachable")
 
 	// ErrFull means that the server has no space left, or that the bucket has reached its quota.

@@ -19,8 +19,9 @@ import (
 	"github.com/nines-go/nines/filestore"
 )
 
-// Open connects to the bucket, writes below .nines/probe to see that it can be written and what the server can do, and returns the store. It takes
-// at most Config.RequestTimeout. Its errors are ErrCredentials, ErrBucket and ErrUnreachable, with the cause.
+// Open connects to the bucket and tests the server's features within Config.RequestTimeout. Its
+// errors wrap ErrCredentials, ErrBucket, ErrUnreachable or filestore.ErrBusy. If the bucket is
+// full or throttles all writes, Open succeeds and the next write runs the tests.
 func Open(ctx context.Context, cfg Config) (*filestore.Store, error) {
 	if err := cfg.complete(); err != nil {
 		return nil, err

@@ -16,13 +16,12 @@ type asker struct {
 // answer is one question and what came of it.
 type answer struct {
 	done chan struct{}
-	at   position // applied; set before done is closed
-	seen position // what reads before the question may have shown
+	view *view // set before done is closed
 	err  error
 }
 
 // ask returns the answer to a question; a fresh one is sent after this call began. spawn runs the asking in a goroutine, or says that it is too late.
-func (a *asker) ask(fresh bool, spawn func(func()) bool, query func() (at, seen position, err error)) *answer {
+func (a *asker) ask(fresh bool, spawn func(func()) bool, query func() (*view, error)) *answer {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.running != nil && !fresh {
@@ -44,12 +43,12 @@ func (a *asker) ask(fresh bool, spawn func(func()) bool, query func() (at, seen 
 	return w
 }
 
-func (a *asker) run(query func() (at, seen position, err error)) {
+func (a *asker) run(query func() (*view, error)) {
 	for {
 		a.mu.Lock()
 		w := a.running
 		a.mu.Unlock()
-		w.at, w.seen, w.err = query()
+		w.view, w.err = query()
 		close(w.done)
 		a.mu.Lock()
 		a.running, a.waiting = a.waiting, nil
@@ -62,33 +61,29 @@ func (a *asker) run(query func() (at, seen position, err error)) {
 }
 
 // wait returns what came of the question, or the context's end.
-func (w *answer) wait(ctx context.Context) (position, error) {
+func (w *answer) wait(ctx context.Context) (*view, error) {
 	select {
 	case <-w.done:
-		return w.at, w.err
+		return w.view, w.err
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}
 }
 
 // ask asks a source where it stands, in a question that is sent after the call began, and returns its answer to come.
-// It has half a second, whoever wants to know.
 func (r *Router) ask(s *source) *answer { return r.question(s, true) }
 
 // glance is ask for who only wants to know whether a replica has come so far: the answer to a question that is under way tells it, too.
 func (r *Router) glance(s *source) *answer { return r.question(s, false) }
 
 func (r *Router) question(s *source, fresh bool) *answer {
-	return s.asker.ask(fresh, r.spawn, func() (at, seen position, err error) {
-		ctx, cancel := context.WithTimeout(r.ctx, probeTimeout)
-		defer cancel()
-		o, err := s.observe(ctx)
+	return s.asker.ask(fresh, r.spawn, func() (*view, error) {
+		rep, err := s.observe(r.ctx)
 		if err != nil {
 			s.suspect()
-			return nil, nil, err
+			return nil, err
 		}
-		s.learn(o)
-		return o.at, o.seen, nil
+		return r.learn(r.ctx, r.top.Load(), s, rep), nil
 	})
 }
 

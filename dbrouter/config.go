@@ -36,6 +36,18 @@ type Config struct {
 	WhenLagging   WhenLagging // what reads do when all replicas trail further: LaggingMaster by default
 	MaxExtraReads int         // that LaggingMaster sends to the master at once, half of MaxOpenConns by default; negative: none
 
+	// RoleQuery replaces the built-in role detection. It must return one value within half a
+	// second: 'master' or 'replica', or a boolean that is true on a replica. It runs with every
+	// probe of every data source. If it fails, the role is unknown and Check says so.
+	RoleQuery string
+
+	// LagQuery replaces the built-in measurement for MaxLag.Time. It runs on each replica every
+	// MonitorInterval and must return the lag in seconds, as one number, within a second. If it
+	// fails or returns NULL, Check says so and the router compares log positions instead; a replica
+	// without a position leaves the rotation. On such a replica, sessions and [Stale] rely on the
+	// result too, so it must not understate the lag.
+	LagQuery string
+
 	// FollowMaster has the router look for the master itself: when the one it has is away or read only and exactly one of the other data
 	// sources accepts writes, that becomes the master and the old one takes its place, within 50 ms of the promotion when
 	// all goes well. The router promotes nobody. While two accept writes and nothing tells which is the master, calls of Master

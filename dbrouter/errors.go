@@ -48,6 +48,7 @@ var states = map[string]Fault{
 	"57P01": FaultConnection, // admin shutdown
 	"57P02": FaultConnection, // crash shutdown
 	"57P03": FaultConnection, // cannot connect now
+	"57P04": FaultConnection, // database dropped
 	"53300": FaultBusy,       // too many connections
 	"25006": FaultReadOnly,
 	"40001": FaultRetry,
@@ -57,15 +58,24 @@ var states = map[string]Fault{
 // numbers are those of MySQL's and MariaDB's errors.
 var numbers = map[int]Fault{
 	1053: FaultConnection, // server shutdown in progress
+	1047: FaultConnection, // Galera node without quorum
+	1927: FaultConnection, // connection killed
+	3032: FaultConnection, // offline mode
+	9001: FaultConnection, // ProxySQL cannot reach a backend
+	9002: FaultConnection,
 	2006: FaultConnection,
 	2013: FaultConnection,
 	1040: FaultBusy, // too many connections
 	1203: FaultBusy,
+	1226: FaultBusy,     // a resource limit of the user
 	1290: FaultReadOnly, // only if the message names a read-only option
 	1792: FaultReadOnly, // read-only transaction
 	1836: FaultReadOnly,
-	1213: FaultRetry, // deadlock
-	1205: FaultRetry, // lock wait timeout
+	1874: FaultReadOnly, // innodb_read_only
+	1020: FaultRetry,    // MariaDB's serialization failure
+	3101: FaultRetry,    // a conflict in Group Replication
+	1213: FaultRetry,    // deadlock
+	1205: FaultRetry,    // lock wait timeout
 }
 
 // readOnlyOption tells --read-only and --super-read-only from the other options that error 1290
@@ -73,8 +83,10 @@ var numbers = map[int]Fault{
 var readOnlyOption = regexp.MustCompile(`(?i)read[-_ ]only`)
 
 // classify tells what err, which is not nil, means. A cancelled or expired context is the caller's and no fault.
-func (t *topology) classify(err error) Fault {
-	if c := t.cfg.Classify; c != nil {
+func (t *topology) classify(err error) Fault { return classify(t.cfg, t.dialect, err) }
+
+func classify(cfg *Config, d dialect.Dialect, err error) Fault {
+	if c := cfg.Classify; c != nil {
 		if f := c(err); f != FaultNone {
 			return f
 		}
@@ -82,18 +94,18 @@ func (t *topology) classify(err error) Fault {
 	if f := stateFault(err); f >= 0 {
 		return f
 	}
-	switch t.dialect {
+	switch d {
 	case dialect.MySQL:
-		if n, ok := t.dialect.Code(err); ok {
+		if n, ok := d.Code(err); ok {
 			if n == 1290 && !readOnlyOption.MatchString(err.Error()) {
 				return FaultNone
 			}
 			return numbers[n]
 		}
 	case dialect.SQLite:
-		if n, ok := t.dialect.Code(err); ok {
+		if n, ok := d.Code(err); ok {
 			switch {
-			case t.dialect.Busy(err):
+			case d.Busy(err):
 				return FaultRetry
 			case n&0xff == 8: // SQLITE_READONLY
 				return FaultReadOnly

@@ -6,7 +6,7 @@ import (
 
 	"github.com/jmoiron/sqlx"
 
-	"github.com/nines-go/nines/internal/dialect"
+	"github.com/nines-go/nines/dbrouter/internal/position"
 )
 
 // Choose is the hot path alone.
@@ -16,25 +16,16 @@ func (rd *Reader) Choose(ctx context.Context, query string) { _ = rd.begin(ctx, 
 func Direct(driver, dsn string) *sqlx.DB { return sqlx.MustOpen(driver, dsn) }
 
 // Position is how far a server has come.
-type Position = position
+type Position = position.Position
 
 // At is a position on PostgreSQL.
-func At(timeline, lsn uint64) Position { return position{{timeline, lsn}} }
+var At = position.WAL
 
-// The functions of positions.
-var (
-	GTIDs          = func(list string) Position { return gtids(list) }
-	GTIDSet        = gtidSet
-	WithoutHeader  = withoutHeader
-	ParsePosition  = parsePosition
-	AppendPosition = func(p Position) []byte { return p.append(nil) }
-)
-
-// Covers is what a read asks for.
-func Covers(d dialect.Dialect, p, q Position) bool { return p.covers(d, q) }
-
-// Merge is the least position that covers both.
-func Merge(d dialect.Dialect, p, q Position) Position { return p.merge(d, q) }
+// GTIDs is a position on MariaDB.
+func GTIDs(list string) Position {
+	l, _ := position.ParseMariaDB(list)
+	return l.Position()
+}
 
 // Accepts reports whether a token says anything to the router.
 func (r *Router) Accepts(token string) bool {
@@ -50,8 +41,8 @@ func (r *Router) SetIdentity(id uint32) { r.identity.Store(id) }
 func Asker(server func() Position) func() func() Position {
 	var a asker
 	return func() func() Position {
-		w := a.ask(true, func(fn func()) bool { go fn(); return true }, func() (_, _ position, _ error) { return server(), nil, nil })
-		return func() Position { <-w.done; return w.at }
+		w := a.ask(true, func(fn func()) bool { go fn(); return true }, func() (*view, error) { return &view{at: server()}, nil })
+		return func() Position { <-w.done; return w.view.at }
 	}
 }
 

@@ -1,16 +1,16 @@
 package dbrouter
 
 import (
+	"cmp"
 	"context"
-	"database/sql"
 	"errors"
 	"fmt"
 	"slices"
 	"sync"
 	"time"
 
-	"github.com/nines-go/nines/dbrouter/internal/question"
-	"github.com/nines-go/nines/dbrouter/internal/sqlconn"
+	"github.com/nines-go/nines/dbrouter/internal/position"
+	"github.com/nines-go/nines/dbrouter/internal/probe"
 	"github.com/nines-go/nines/internal/dialect"
 )
 
@@ -18,19 +18,20 @@ import (
 type claim struct {
 	dsn      string
 	writable bool
-	at       position
+	at       position.Position
+	server   string // empty if unknown
 }
 
-// outranks reports whether a server at p was made a master after one at q: on PostgreSQL a promotion begins a later timeline; elsewhere it has all
-// that the other one has, and more.
-func (p position) outranks(d dialect.Dialect, q position) bool {
-	if len(p) == 0 || len(q) == 0 {
-		return false
-	}
-	if d == dialect.Postgres {
-		return p[0].line > q[0].line
-	}
-	return p.covers(d, q) && !q.covers(d, p)
+// claimOf returns the claim in a probe's result. A server whose role is unknown can stay the
+// master, but cannot become it.
+func claimOf(dsn string, incumbent bool, rep probe.Report, err error) claim {
+	writable := err == nil && !rep.ReadOnly && (rep.RoleErr == nil || incumbent)
+	return claim{dsn, writable, rep.Written, rep.Server}
+}
+
+// repeats reports whether c comes from the same server as other, which accepts writes.
+func (c claim) repeats(other claim) bool {
+	return other.writable && c.server != "" && c.server == other.server
 }
 
 // follow decides who is the master: the index of another one, or -1 to keep the current one. known is where the current one was when last
@@ -41,26 +42,26 @@ func (p position) outranks(d dialect.Dialect, q position) bool {
 //	current not writable, one other    that one, unless it is older than what is known
 //	current not writable, more others  the one that outranks the rest, else two masters
 //	nobody writable                    keep
-func follow(d dialect.Dialect, current claim, known position, others []claim) (to int, two bool) {
+func follow(d dialect.Dialect, current claim, known position.Position, others []claim) (to int, two bool) {
 	best := -1
 	for i, o := range others {
-		if !o.writable {
+		if !o.writable || o.repeats(current) || slices.ContainsFunc(others[:i], o.repeats) {
 			continue
 		}
 		if current.writable {
 			// Elsewhere a place in the log does not tell a master of before from one that has just been promoted.
-			if d != dialect.Postgres || !current.at.outranks(d, o.at) {
+			if d != dialect.Postgres || !current.at.Outranks(o.at) {
 				return -1, true
 			}
 			continue
 		}
-		if d == dialect.Postgres && len(known) > 0 && !o.at.outranks(d, known) {
+		if d == dialect.Postgres && len(known) > 0 && !o.at.Outranks(known) {
 			continue // a master of long ago
 		}
 		switch {
-		case best < 0 || o.at.outranks(d, others[best].at):
+		case best < 0 || o.at.Outranks(others[best].at):
 			best, two = i, false
-		case !others[best].at.outranks(d, o.at):
+		case !others[best].at.Outranks(o.at):
 			two = true
 		}
 	}
@@ -70,60 +71,31 @@ func follow(d dialect.Dialect, current claim, known position, others []claim) (t
 	return best, false
 }
 
-// stranger asks one data source with connections of its own.
-type stranger struct {
-	db *sql.DB
-	d  dialect.Dialect
-	w  question.Words
-}
-
-// newStranger returns one that dials for every question: its name is resolved anew.
-func newStranger(cfg *Config, d dialect.Dialect, dsn string) (*stranger, error) {
-	c, err := newConnector(cfg, dsn, forProbes, nil, maxLeft)
-	if err != nil {
-		return nil, err
-	}
-	s := &stranger{db: sql.OpenDB(c), d: d}
-	s.db.SetMaxIdleConns(-1)
-	return s, nil
-}
-
-func (s *stranger) claim(ctx context.Context, dsn string) (claim, error) {
-	for {
-		o, err := observe(ctx, s.db, s.d, s.w)
-		if err == nil {
-			return claim{dsn, !o.standby, o.at}, nil
-		}
-		if s.d != dialect.MySQL || s.w == question.Plain || sqlconn.Lost(err) || ctx.Err() != nil {
-			return claim{dsn: dsn}, err
-		}
-		s.w++
-		if s.w == question.Plain {
-			return claim{dsn: dsn}, err // it does not say whether it takes writes
-		}
-	}
-}
-
-// locate finds the master among the data sources of a layout. It asks all of them at once, for two seconds at most.
-func locate(ctx context.Context, cfg *Config, l layout) (layout, error) {
+// locate finds the master among the data sources of a layout. It asks all of them at once, and
+// waits longer than openTry only while none accepts writes.
+func locate(ctx context.Context, cfg *Config, l layout, timeout time.Duration) (layout, error) {
 	d, err := dialect.Of(cfg.DriverName)
-	if err != nil || !cfg.FollowMaster {
+	if err != nil || !cfg.FollowMaster || d == dialect.SQLite {
 		return l, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, openTry)
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	all := l.all()
 	claims, errs := make([]claim, len(all)), make([]error, len(all))
 	var wg sync.WaitGroup
 	for i, dsn := range all {
 		wg.Go(func() {
-			s, err := newStranger(cfg, d, dsn)
+			s, err := newSource(cfg, d, roleMaster, "DataSource", dsn)
 			if err != nil {
 				errs[i] = err
 				return
 			}
-			defer s.db.Close()
-			claims[i], errs[i] = s.claim(ctx, dsn)
+			defer s.close()
+			rep, err := s.observeOn(ctx, s.probe, timeout, timeout)
+			claims[i], errs[i] = claimOf(dsn, false, rep, err), cmp.Or(err, rep.RoleErr)
+			if claims[i].writable {
+				time.AfterFunc(openTry, cancel)
+			}
 		})
 	}
 	wg.Wait()
@@ -216,16 +188,16 @@ func (l *lookout) look(ctx context.Context, t *topology) (claim, error) {
 	if l.fresh {
 		l.pool.dropIdle(t.cfg)
 	}
-	words := question.Words(l.pool.words.Load())
-	o, err := observe(ctx, l.pool.db.DB, t.dialect, words)
-	if err != nil && ctx.Err() == nil && t.classify(err) == FaultNone {
-		l.pool.simpler()
+	login := cmp.Or(l.from, t.master).loginTimeout(probeTimeout)
+	rep, err := l.pool.observeOn(ctx, l.pool.db.DB, login, probeTimeout)
+	if err == nil {
+		l.pool.view.Store(masterView(rep))
 	}
-	writable := err == nil && !o.standby && (o.known || l.from == nil)
+	c := claimOf(l.pool.dsn, l.from == nil, rep, err)
 	if l.from != nil && l.from.isDeposed() {
-		writable = false // it came back as what it was
+		c.writable = false // it came back as what it was
 	}
-	return claim{l.pool.dsn, writable, o.at}, err
+	return c, err
 }
 
 // note takes the result of a look. A server that accepted writes counts as one that does until it has been silent as often as a master may
@@ -264,7 +236,6 @@ func (r *Router) chaseMaster(c *chase) {
 		if err != nil {
 			return nil // it could be opened before
 		}
-		pool.words.Store(t.master.words.Load())
 		l := &lookout{pool: pool, from: from}
 		return l
 	}
@@ -297,16 +268,14 @@ func (r *Router) chaseMaster(c *chase) {
 	start := func(l *lookout) {
 		l.busy, l.last = true, time.Now()
 		wg.Go(func() {
-			try, cancel := context.WithTimeout(ctx, probeTimeout)
-			defer cancel()
 			var c claim
 			var err error
 			if l == current {
-				var o observation
-				o, err = t.master.observe(try)
-				c = claim{t.layout.master, err == nil && !o.standby, o.at}
+				var rep probe.Report
+				rep, err = t.master.observe(ctx)
+				c = claimOf(t.layout.master, true, rep, err)
 			} else {
-				c, err = l.look(try, t)
+				c, err = l.look(ctx, t)
 			}
 			select {
 			case sightings <- sighting{l, c, err}:
@@ -361,7 +330,7 @@ func (r *Router) chaseMaster(c *chase) {
 }
 
 // judge acts on what the lookouts have seen; it reports whether the chase is over, and whose pool has become the master's.
-func (r *Router) judge(t *topology, known position, current, anew *lookout, others []*lookout, two *bool) (taken *source, over bool) {
+func (r *Router) judge(t *topology, known position.Position, current, anew *lookout, others []*lookout, two *bool) (taken *source, over bool) {
 	best := current.claim
 	if !best.writable && anew.writable {
 		best = anew.claim
@@ -432,6 +401,10 @@ func (r *Router) adopt(was *topology, l layout, pool *source) (taken *source, ov
 			s.mu.Lock()
 			s.deposed = true
 			s.mu.Unlock()
+		} else if !pool.view.Load().SameServer(&old.master.view.Load().Report) {
+			s.view.Store(unprobed) // it may not follow the new master
+			s.caughtUp.Store(0)
+			defer s.suspect()
 		}
 	}
 	r.install(t.choices())

@@ -62,7 +62,7 @@ func (w *tokenWriter) begin() {
 	// The client may be gone while its write has happened: its next request needs the token all the same.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(w.ctx), 2*probeTimeout)
 	defer cancel()
-	token, err := w.s.Token(ctx)
+	token, err := w.s.token(ctx)
 	if err != nil || token == "" || token == w.given {
 		return
 	}

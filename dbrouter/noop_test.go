@@ -32,8 +32,8 @@ func (noopConn) ExecContext(context.Context, string, []driver.NamedValue) (drive
 	return driver.RowsAffected(0), nil
 }
 func (noopConn) QueryContext(_ context.Context, query string, _ []driver.NamedValue) (driver.Rows, error) {
-	if query == question.Postgres {
-		return &noopRows{columns: []string{"a", "b", "c", "d", "e", "f"}, values: []driver.Value{false, int64(1), int64(1 << 24), nil, int64(8192), int64(1 << 24)}}, nil
+	if query == question.Postgres || query == question.PostgresRole {
+		return &noopRows{columns: []string{"server", "timeline", "inserted"}, values: []driver.Value{"noop", int64(1), int64(1 << 24)}}, nil
 	}
 	return &noopRows{columns: oneColumn, values: oneValue}, nil
 }

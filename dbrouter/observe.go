@@ -1,134 +1,137 @@
 package dbrouter
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
+	"database/sql/driver"
+	"errors"
 	"time"
 
-	"github.com/nines-go/nines/dbrouter/internal/question"
-	"github.com/nines-go/nines/internal/dialect"
+	"github.com/nines-go/nines/dbrouter/internal/position"
+	"github.com/nines-go/nines/dbrouter/internal/probe"
+	"github.com/nines-go/nines/dbrouter/internal/sqlconn"
 )
 
-// observation is what one probe saw.
-type observation struct {
-	known    bool          // it has told its role
-	standby  bool          // the server follows another one, or is read only
-	at       position      // replayed on a standby and written on a primary; nil where unknown
-	seen     position      // what reads there may have shown already: a server shows a commit a moment before it tells; nil where unknown
-	received int64         // on a PostgreSQL standby, what it has of the log; -1 where unknown
-	sent     time.Time     // when the question was sent
-	latency  time.Duration // until the answer
+// view is a probe's report as it relates to the master's history. It is immutable.
+type view struct {
+	probe.Report
+	at       position.Position // reads see at least this; nil if unknown
+	seen     position.Position // earlier reads saw at most this; nil if unknown
+	why      error             // why a replica's at is nil
+	isMaster bool              // the report comes from the master, possibly under a replica's name
+	diverged string            // the master from which the server is proved to have diverged
 }
 
-// observe asks a server where it stands, in the words that it understands: MySQL does not know MariaDB's, and a server that knows none is
-// only asked to answer.
-func (s *source) observe(ctx context.Context) (observation, error) {
-	return observe(ctx, s.probe, s.dialect, question.Words(s.words.Load()))
+var (
+	errUnprobed       = errors.New("it has not been probed yet")
+	errMasterUnprobed = errors.New("its position could not be checked against the master's")
+
+	unprobed = &view{why: errUnprobed}
+)
+
+// loginTimeout returns the time that a probe may take to connect. It allows for the duration of
+// the last login, so that a slow login is not mistaken for a frozen server.
+func (s *source) loginTimeout(queryTimeout time.Duration) time.Duration {
+	return min(queryTimeout+2*time.Duration(s.login.Load()), sqlconn.DialTimeout)
 }
 
-func observe(ctx context.Context, db *sql.DB, d dialect.Dialect, words question.Words) (observation, error) {
-	o := observation{received: -1, sent: time.Now()}
-	row := db.QueryRowContext(ctx, question.Of(string(d), words))
-	var err error
+// withConn calls fn with a connection of db, and again if that one turns out to be dead.
+func (s *source) withConn(ctx context.Context, db *sql.DB, login time.Duration, fn func(driver.Conn) error) error {
+	for try := 0; ; try++ {
+		dial, cancel := context.WithTimeout(ctx, login)
+		conn, err := db.Conn(dial)
+		if err != nil && over(dial) {
+			err = cmp.Or(ctx.Err(), context.DeadlineExceeded)
+		}
+		cancel()
+		if err != nil {
+			return err
+		}
+		_ = conn.Raw(func(c any) error {
+			if err = fn(c.(driver.Conn)); err != nil && s.detect.Unavailable(err) {
+				return driver.ErrBadConn
+			}
+			return nil
+		})
+		_ = conn.Close()
+		if try == probeConns || !errors.Is(err, driver.ErrBadConn) {
+			return err
+		}
+	}
+}
+
+// observe probes the source with the usual timeouts.
+func (s *source) observe(ctx context.Context) (probe.Report, error) {
+	return s.observeOn(ctx, s.probe, s.loginTimeout(probeTimeout), probeTimeout)
+}
+
+func (s *source) observeOn(ctx context.Context, db *sql.DB, login, query time.Duration) (rep probe.Report, err error) {
+	err = s.withConn(ctx, db, login, func(conn driver.Conn) (err error) {
+		rep, err = s.detect.Probe(ctx, conn, query)
+		return err
+	})
+	return rep, err
+}
+
+// learn makes a report the source's current view.
+func (r *Router) learn(ctx context.Context, t *topology, s *source, rep probe.Report) *view {
+	v := masterView(rep)
+	if s.role != roleMaster {
+		v = r.relate(ctx, t, s, rep)
+	}
+	if s.servers.probed(rep.Server) {
+		s.dropIdle(t.cfg) // the server has restarted, or the name has moved
+	}
+	if s.view.Swap(v).Server != v.Server {
+		s.caughtUp.Store(0)
+	}
+	return v
+}
+
+func masterView(rep probe.Report) *view {
+	return &view{Report: rep, at: rep.Written, seen: rep.Written, isMaster: true}
+}
+
+// relate decides whether the position in a replica's report belongs to the master's history.
+func (r *Router) relate(ctx context.Context, t *topology, s *source, rep probe.Report) *view {
+	master, last := t.master.view.Load(), s.view.Load()
+	v := &view{Report: rep, why: errMasterUnprobed}
 	switch {
-	case words == question.Plain || d == dialect.SQLite:
-		err = row.Scan(new(int))
-	case d == dialect.Postgres:
-		var line, seq, received sql.NullInt64
-		var block, segment int64
-		err = row.Scan(&o.standby, &line, &seq, &received, &block, &segment)
-		if line.Valid && seq.Valid && err == nil {
-			lsn := uint64(seq.Int64)
-			if !received.Valid {
-				lsn = withoutHeader(lsn, uint64(block), uint64(segment))
-			}
-			o.at = position{{uint64(line.Int64), lsn}}
-			if !o.standby {
-				o.seen = o.at
-			}
-		}
-		if received.Valid {
-			o.received = received.Int64
-			if o.at != nil {
-				o.seen = position{{o.at[0].line, max(o.at[0].seq, uint64(o.received))}}
-			}
-		}
-	case words == question.MariaDB:
-		var applied, written sql.NullString
-		var both bool
-		if err = row.Scan(&o.standby, &applied, &written, &both); err == nil {
-			o.at = gtids(applied.String)
-			if !o.standby || both {
-				o.seen = gtids(applied.String, written.String) // the binary log is written before the commit shows
-			}
-			if !o.standby {
-				o.at = o.seen
-			}
-		}
-	default:
-		var set sql.NullString
-		if err = row.Scan(&o.standby, &set); err == nil {
-			if o.at = gtidSet(set.String); !o.standby {
-				o.seen = o.at
+	case master == unprobed:
+		return v
+	case rep.SameServer(&master.Report):
+		return masterView(rep)
+	case rep.Applied.IsWAL() && rep.SameServer(&last.Report) && last.diverged != "" && last.diverged == master.Server:
+		// The master's LSN may overtake it, but a standby cannot rejoin without a restart.
+		v.why, v.diverged = probe.ErrDiverged, last.diverged
+		return v
+	}
+	v.why = rep.Follows(&master.Report)
+	if v.why == probe.ErrDiverged { // usually the master has just moved on since its last probe
+		v.why = errMasterUnprobed
+		if t.master.inUse() && t.master.missed() == 0 {
+			if now, err := r.ask(t.master).wait(ctx); err == nil {
+				// During a switchover, replicas follow the new master before the router does.
+				if why := rep.Follows(&now.Report); why != probe.ErrDiverged || !now.ReadOnly {
+					v.why, master = why, now
+				}
 			}
 		}
 	}
-	if len(o.at) == 0 {
-		o.at, o.seen = nil, nil // it keeps no such account
+	switch v.why {
+	case nil:
+		v.at, v.seen = rep.Applied, rep.Visible
+	case probe.ErrDiverged:
+		v.diverged = master.Server
+	case errMasterUnprobed:
+		// Reads must go on without a master, and the server was following it until now.
+		if last.at != nil && rep.SameServer(&last.Report) {
+			v.at, v.seen, v.why = last.at, rep.Visible, nil
+			if rep.Continues(&last.Report) && last.at.Covers(last.Applied) {
+				v.at = rep.Applied
+			}
+		}
 	}
-	o.latency = time.Since(o.sent)
-	o.known = err == nil && words != question.Plain
-	return o, err
-}
-
-// learn notes what an observation says about a source.
-func (s *source) learn(o observation) {
-	if o.at == nil {
-		s.mute.Store(true)
-		s.applied.Store(nil)
-		return
-	}
-	s.applied.Store(&o.at)
-	s.mute.Store(false)
-}
-
-// plainProbes is how many times a server that understands no question is only asked to answer before it is asked again: it may have been
-// something that passed.
-const plainProbes = 60
-
-// simpler has the source asked in other words; it reports whether there are any.
-func (s *source) simpler() bool {
-	w := question.Words(s.words.Load())
-	if w == question.Plain {
-		return false
-	}
-	next := question.Plain
-	if s.dialect == dialect.MySQL && w == question.MariaDB {
-		next = question.MySQL
-	}
-	s.words.Store(int32(next))
-	return true
-}
-
-// unknown counts the answers without a role, and reports whether this is the first.
-func (s *source) unknown() bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.plain++
-	if s.plain%plainProbes == 0 {
-		s.words.Store(int32(question.First))
-	}
-	return s.plain == 1
-}
-
-// identify reads the number that the servers of one PostgreSQL cluster share, as it goes into tokens; 0 where there is none.
-func identify(ctx context.Context, db *sql.DB, d dialect.Dialect) uint32 {
-	if d != dialect.Postgres {
-		return 0
-	}
-	var id sql.NullInt64
-	if err := db.QueryRowContext(ctx, question.Identity).Scan(&id); err != nil {
-		return 0
-	}
-	return uint32(id.Int64) ^ uint32(id.Int64>>32)
+	return v
 }

@@ -88,10 +88,15 @@ func hostsOf(dsn string) []string {
 		if i := strings.LastIndexByte(rest, '@'); i >= 0 {
 			rest = rest[i+1:]
 		}
-		if u, err := url.Parse(dsn); err == nil && u.Query().Get("host") != "" {
-			rest = u.Query().Get("host")
+		hosts := strings.Split(rest, ",")
+		u, err := url.Parse(withoutHosts(dsn))
+		if err != nil {
+			return hosts
 		}
-		return strings.Split(rest, ",")
+		if host := u.Query().Get("host"); host != "" {
+			hosts = withPorts(strings.Split(host, ","), u.Port())
+		}
+		return withPorts(hosts, u.Query().Get("port"))
 	}
 	if _, after, ok := strings.Cut(dsn, "@tcp("); ok {
 		rest := after
@@ -103,12 +108,18 @@ func hostsOf(dsn string) []string {
 	if values["host"] == "" {
 		return nil
 	}
-	hosts, ports := strings.Split(values["host"], ","), strings.Split(values["port"], ",")
-	for i := range hosts {
-		if i < len(ports) && ports[i] != "" {
-			hosts[i] = net.JoinHostPort(hosts[i], ports[i])
-		} else if len(ports) == 1 && ports[0] != "" {
-			hosts[i] = net.JoinHostPort(hosts[i], ports[0])
+	return withPorts(strings.Split(values["host"], ","), values["port"])
+}
+
+// withPorts sets the ports of hosts from a list that has one port for each host, or one for all.
+func withPorts(hosts []string, list string) []string {
+	ports := strings.Split(list, ",")
+	for i, host := range hosts {
+		if port := ports[min(i, len(ports)-1)]; port != "" {
+			if name, _, err := net.SplitHostPort(host); err == nil {
+				host = name
+			}
+			hosts[i] = net.JoinHostPort(strings.Trim(host, "[]"), port)
 		}
 	}
 	return hosts

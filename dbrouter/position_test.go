@@ -11,7 +11,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines/dbrouter"
-	"github.com/nines-go/nines/internal/dialect"
 	"github.com/nines-go/nines/internal/lab"
 )
 
@@ -134,39 +133,6 @@ func testNoTokenIsStuck(t *testing.T, c *lab.PostgresCluster) {
 	t.Logf("%d tokens; the log stood still at the end of a page %d times", n*workers, ends)
 }
 
-func TestPositions(t *testing.T) {
-	for _, x := range []struct{ at, want uint64 }{
-		{0x1000018, 0x1000018}, {0x1002018, 0x1002000}, {0x1000028, 0x1000000}, {0x1002028, 0x1002028}, {0x2000018, 0x2000018}, {0x1001fff, 0x1001fff},
-	} {
-		require.Equal(t, x.want, dbrouter.WithoutHeader(x.at, 8192, 16<<20), "%x", x.at)
-	}
-	m, p := dialect.MySQL, dialect.Postgres
-	for _, x := range []struct {
-		d      dialect.Dialect
-		a, b   dbrouter.Position
-		covers bool
-	}{
-		{p, dbrouter.At(1, 100), dbrouter.At(1, 100), true},
-		{p, dbrouter.At(1, 99), dbrouter.At(1, 100), false},
-		{p, dbrouter.At(2, 100), dbrouter.At(1, 100), true},
-		{p, dbrouter.At(2, 99), dbrouter.At(1, 100), false},
-		{p, dbrouter.At(1, 200), dbrouter.At(2, 100), false},
-		{p, nil, dbrouter.At(1, 1), false},
-		{p, nil, nil, true},
-		{m, dbrouter.GTIDs("0-1-100"), dbrouter.GTIDs("0-2-100"), true},
-		{m, dbrouter.GTIDs("0-1-100,1-1-5"), dbrouter.GTIDs("0-1-100"), true},
-		{m, dbrouter.GTIDs("0-1-100"), dbrouter.GTIDs("0-1-100,1-1-5"), false},
-		{m, dbrouter.GTIDs(""), dbrouter.GTIDs("0-1-1"), false},
-		{m, dbrouter.GTIDSet("3E11FA47-71CA-11E1-9E33-C80AA9429562:1-23"), dbrouter.GTIDSet("3e11fa47-71ca-11e1-9e33-c80aa9429562:1-20"), true},
-		{m, dbrouter.GTIDSet("3E11FA47-71CA-11E1-9E33-C80AA9429562:1-19:21-25"), dbrouter.GTIDSet("3e11fa47-71ca-11e1-9e33-c80aa9429562:1-20"), false},
-	} {
-		require.Equal(t, x.covers, dbrouter.Covers(x.d, x.a, x.b), "%v %v %v", x.d, x.a, x.b)
-		both := dbrouter.Merge(x.d, x.a, x.b)
-		require.True(t, dbrouter.Covers(x.d, both, x.b) || x.d == p && len(x.a) > 0 && len(x.b) > 0, "%v %v", x.a, x.b)
-	}
-	require.Equal(t, dbrouter.At(2, 50), dbrouter.Merge(p, dbrouter.At(1, 100), dbrouter.At(2, 50)), "what lies beyond the branch is lost")
-}
-
 func FuzzToken(f *testing.F) {
 	_, dsn := lab.SQLite(f)
 	r, err := dbrouter.Open(f.Context(), dbrouter.Config{DriverName: "sqlite", DataSource: dsn, Logger: quiet(), TokenKey: []byte("0123456789abcdef")})
@@ -177,17 +143,5 @@ func FuzzToken(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, token string) {
 		require.False(t, r.Accepts(token), "a token that was not signed")
-	})
-}
-
-func FuzzPosition(f *testing.F) {
-	f.Add([]byte{1, 2, 3, 4})
-	f.Add([]byte{255, 255, 255, 255, 255, 255, 255, 255, 255, 1, 0})
-	f.Fuzz(func(t *testing.T, b []byte) {
-		if p, ok := dbrouter.ParsePosition(b); ok {
-			q, ok := dbrouter.ParsePosition(dbrouter.AppendPosition(p))
-			require.True(t, ok)
-			require.Equal(t, p, q)
-		}
 	})
 }

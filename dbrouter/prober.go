@@ -5,6 +5,8 @@ import (
 	"errors"
 	"math/rand/v2"
 	"time"
+
+	"github.com/nines-go/nines/dbrouter/internal/sqlconn"
 )
 
 const (
@@ -13,6 +15,7 @@ const (
 	probeGap     = 10 * time.Millisecond  // between two that somebody asked for
 	goodProbes   = 2                      // that a source needs to come back
 	fullWeight   = 8                      // good probes after which it has all of its share
+	probeConns   = 2                      // one for the prober, one for sessions
 	maxLeft      = 8                      // connections of probes that a frozen server still holds
 )
 
@@ -59,13 +62,15 @@ func (r *Router) examine(ctx context.Context, s *source) time.Duration {
 	default: // it is out: a new connection may take its time on a busy machine, and nobody waits
 		timeout = 2 * probeTimeout
 	}
-	pctx, cancel := context.WithTimeout(ctx, timeout)
-	o, err := s.observe(pctx)
-	cancel()
+	login := s.loginTimeout(timeout)
+	if (s.missed()-s.patience())%4 == 1 {
+		login = sqlconn.DialTimeout // logins may have become slow
+	}
+	rep, err := s.observeOn(ctx, s.probe, login, timeout)
 	if ctx.Err() != nil {
 		return pause
 	}
-	late := errors.Is(err, context.DeadlineExceeded) || errors.Is(pctx.Err(), context.DeadlineExceeded)
+	late := errors.Is(err, context.DeadlineExceeded)
 	switch {
 	case err == nil:
 	case late && s.miss() < s.patience():
@@ -75,24 +80,31 @@ func (r *Router) examine(ctx context.Context, s *source) time.Duration {
 		return pause
 	case t.classify(err) == FaultBusy, t.classify(err) == FaultRetry:
 		s.note(err) // it lives
+		if loginFailed(err) {
+			s.refused(err)
+		}
 		return pause
-	case s.simpler():
-		return 0
-	default:
-		r.down(t, s, err, true)
+	default: // it responds, so calls in flight can finish
+		r.down(t, s, err, false)
 		return pause
 	}
-	if !o.known && s.unknown() {
-		r.log(t).Warn("data source does not tell its role and position", "role", string(s.role), "source", s.name)
+	t = r.top.Load()
+	why := r.assess(ctx, t, s, rep)
+	if err := s.retryLogin(ctx); err != nil && s.role != roleMaster && t.classify(err) != FaultBusy {
+		why = err
 	}
-	if why := r.assess(t, s, o); why != nil {
+	if ctx.Err() != nil {
+		return pause
+	}
+	if why != nil {
 		r.down(t, s, why, false)
 		if errors.Is(why, errPromoted) && t.cfg.FollowMaster {
 			r.hunt()
 		}
 		return pause
 	}
-	if s.role == roleMaster && (o.standby || s.moved(o.at)) {
+	r.logLapses(t, s)
+	if s.role == roleMaster && (rep.ReadOnly || s.moved(rep.Written)) {
 		r.hunt()
 	}
 	if !r.up(t, s) {

@@ -104,10 +104,8 @@ func (r *Router) abandon(old *topology) {
 	s := old.master
 	for misses := 0; ; {
 		again := time.After(probeAgain)
-		ctx, cancel := context.WithTimeout(r.ctx, probeTimeout)
-		_, err := s.observe(ctx)
-		away := err != nil && (ctx.Err() != nil || old.classify(err) == FaultConnection)
-		cancel()
+		_, err := s.observe(r.ctx)
+		away := err != nil && (errors.Is(err, context.DeadlineExceeded) || old.classify(err) == FaultConnection)
 		if r.ctx.Err() != nil || err != nil && err.Error() == closedText { // drained
 			return
 		}

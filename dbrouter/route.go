@@ -76,7 +76,7 @@ func (c *read) route(ctx context.Context, rt *route, query string) bool {
 	case c.rd.r.verdicts.forMaster(query):
 		c.toMaster()
 	case rt.stale > 0:
-		c.s = c.rd.stale(ctx, c.t, rt.stale)
+		c.s = c.rd.stale(ctx, c.t, rt.stale, nil)
 	case c.tr != nil:
 		c.s = c.tr.choose(ctx, c.rd, c.t, nil)
 	}
@@ -102,18 +102,12 @@ func (c *read) lagging() {
 }
 
 // stale returns a source that has everything that the master had d ago.
-func (rd *Reader) stale(ctx context.Context, t *topology, d time.Duration) *source {
+func (rd *Reader) stale(ctx context.Context, t *topology, d time.Duration, tried []*source) *source {
 	if t.dialect == dialect.SQLite || len(t.replicas)+len(t.search) == 0 {
 		return t.read
 	}
-	need, ok := rd.r.past.ago(d)
-	if !ok {
-		var err error
-		if need, err = rd.r.ask(t.master).wait(ctx); err != nil || need == nil {
-			return t.master
-		}
-	}
-	if s := rd.covering(t, need, nil, nil); s != nil {
+	need := rd.r.staleDemand(ctx, t, d)
+	if s := rd.covering(t, need, tried); s != nil {
 		return s
 	}
 	list := t.replicas
@@ -124,7 +118,7 @@ func (rd *Reader) stale(ctx context.Context, t *topology, d time.Duration) *sour
 		s.mu.Lock()
 		lags := s.lags
 		s.mu.Unlock()
-		if lags && !s.mute.Load() && s.has(need, nil) {
+		if lags && s.has(need) && !contains(tried, s) {
 			return s
 		}
 	}
@@ -134,6 +128,7 @@ func (rd *Reader) stale(ctx context.Context, t *topology, d time.Duration) *sour
 // next decides about an attempt: it reports whether the call should be made again, on c.s; else err is the answer.
 func (c *read) next(ctx context.Context, query string, err *error) bool {
 	if *err == nil {
+		c.s.finished(nil)
 		return false
 	}
 	r := c.rd.r
@@ -155,6 +150,18 @@ func (c *read) next(ctx context.Context, query string, err *error) bool {
 		return false
 	}
 	fault := c.t.classify(*err)
+	if fault != FaultReadOnly {
+		c.s.finished(*err)
+	}
+	free := false // the replica did no work, so another attempt needs no budget
+	if c.s.role == roleReplica || c.s.role == roleSearch {
+		switch {
+		case loginFailed(*err) && fault != FaultBusy:
+			fault, free = FaultConnection, true
+		case loginFailed(*err), errors.Is(*err, errBehind), fault == FaultNone && standbyRefusal(*err):
+			fault, free = FaultBusy, true
+		}
+	}
 	if c.isHung {
 		fault = FaultBusy // the guard ended this attempt
 		c.s.counts.failed.Add(1)
@@ -184,13 +191,16 @@ func (c *read) next(ctx context.Context, query string, err *error) bool {
 	c.tried = append(c.tried, c.s)
 	t := r.top.Load()
 	var other *source
-	if c.tr != nil {
+	if rt := routeOf(ctx); rt != nil && rt.stale > 0 {
+		other = c.rd.stale(ctx, t, rt.stale, c.tried)
+	} else if c.tr != nil {
 		other = c.tr.choose(ctx, c.rd, t, c.tried)
 	}
 	if other == nil {
 		other = t.other(c.rd.search, c.tried)
 	}
-	if other == nil || contains(c.tried, other) || !r.budget.take(r.replica.turn.Load()+r.search.turn.Load(), 2*t.cfg.MaxOpenConns) {
+	if other == nil || contains(c.tried, other) ||
+		!free && !r.budget.take(r.replica.turn.Load()+r.search.turn.Load(), 2*t.cfg.MaxOpenConns) {
 		return false
 	}
 	r.moved.Add(1)
@@ -233,8 +243,8 @@ func (c *read) end(ctx context.Context, query string, args []any, err error) err
 			c.tr.did()
 		case c.s.role == roleMaster:
 			c.tr.saw()
-		case c.s.role != roleRead && c.tr.last.Load() != c.s:
-			c.tr.saw() // the session has moved on meanwhile: what comes next must have what this one saw
+		case c.s.role != roleRead && c.s.view.Load().at != nil && (c.tr.last.Load() != c.s || c.s.servers.several()):
+			c.tr.saw() // the next read may run on another server, which must have what this one saw
 		}
 	}
 	if c.t.timed {

@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/nines-go/nines/dbrouter/internal/sqlconn"
 	"github.com/nines-go/nines/internal/backoff"
 	"github.com/nines-go/nines/internal/dialect"
 )
@@ -61,18 +62,21 @@ func Open(ctx context.Context, cfg Config) (*Router, error) {
 	r.verdicts.init(t.dialect)
 	r.ctx, r.cancel = context.WithCancel(context.Background())
 	r.master.r, r.replica.r, r.search.r, r.search.search = r, r, r, true
-	r.identity.Store(t.identity(ctx))
+	r.top.Store(t)
+	r.assessAll(ctx, t)
 	r.install(t.choices())
 	return r, nil
 }
 
 // dialAny opens the pools of a configuration and dials its master, n connections of it, wherever that is, and as many replicas as answer.
 func dialAny(ctx context.Context, cfg *Config, n int) (*topology, error) {
+	caller := ctx
 	ctx, cancel := context.WithTimeout(ctx, openTimeout)
 	defer cancel()
 	began := time.Now()
+	timeout := openTry
 	for tries := 0; ; tries++ {
-		l, err := locate(ctx, cfg, cfg.layout())
+		l, err := locate(ctx, cfg, cfg.layout(), timeout)
 		if errors.Is(err, ErrTwoMasters) {
 			return nil, err
 		}
@@ -80,8 +84,13 @@ func dialAny(ctx context.Context, cfg *Config, n int) (*topology, error) {
 		if e != nil {
 			return nil, e
 		}
-		if err == nil {
-			err = t.dial(ctx, n)
+		if err == nil && cfg.FollowMaster { // the master has responded, however long that took
+			err = t.dial(caller, n, timeout)
+		} else if err == nil {
+			err = t.dial(ctx, n, timeout)
+		}
+		if errors.Is(err, context.DeadlineExceeded) {
+			timeout = sqlconn.DialTimeout // its logins may be slow
 		}
 		remedy := "start that database or correct DataSource"
 		if err == nil {
@@ -107,7 +116,7 @@ func dialAny(ctx context.Context, cfg *Config, n int) (*topology, error) {
 }
 
 // dial connects to the master, n connections of it, and to as many replicas as answer meanwhile and shortly after.
-func (t *topology) dial(ctx context.Context, n int) error {
+func (t *topology) dial(ctx context.Context, n int, timeout time.Duration) error {
 	replicas, cancel := context.WithCancel(ctx)
 	defer cancel()
 	var wg sync.WaitGroup
@@ -116,15 +125,12 @@ func (t *topology) dial(ctx context.Context, n int) error {
 			continue // its file may not exist yet
 		}
 		wg.Go(func() {
-			if err := s.first(replicas, t); err != nil {
-				s.exclude(err)
-				t.cfg.Logger.Warn("data source out of use", "role", string(s.role), "source", s.name, "error", redactIn(err.Error(), s.dsn))
+			if err := s.first(replicas, 1, timeout); err != nil {
+				t.exclude(s, err)
 			}
 		})
 	}
-	try, cancelTry := context.WithTimeout(ctx, openTry)
-	err := t.master.warm(try, n)
-	cancelTry()
+	err := t.master.first(ctx, n, timeout)
 	if err == nil {
 		defer time.AfterFunc(openReplica, cancel).Stop() // it comes into use when it answers
 	} else {
@@ -134,37 +140,66 @@ func (t *topology) dial(ctx context.Context, n int) error {
 	return err
 }
 
-// first connects to a replica, and looks at it where it must not be used unseen.
-func (s *source) first(ctx context.Context, t *topology) error {
-	ctx, cancel := context.WithTimeout(ctx, openTry)
+// exclude takes a replica out of rotation before t is installed.
+func (t *topology) exclude(s *source, err error) {
+	s.exclude(err)
+	t.cfg.Logger.Warn("data source out of use", "role", string(s.role), "source", s.name,
+		"error", redactIn(err.Error(), s.dsn))
+}
+
+// first opens n connections and probes the source on one of them, which saves a login.
+func (s *source) first(ctx context.Context, n int, timeout time.Duration) error {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	if err := s.warm(ctx, 1); err != nil {
+	if err := s.warm(ctx, n); err != nil || s.dialect == dialect.SQLite {
 		return err
 	}
-	if !t.cfg.Pooler && !t.cfg.FollowMaster {
-		return nil
-	}
-	o, err := s.observe(ctx)
-	for err != nil && t.classify(err) == FaultNone && ctx.Err() == nil && s.simpler() {
-		o, err = s.observe(ctx)
-	}
-	switch {
-	case err != nil || o.standby:
-	case !o.known:
-		err = errMute
-	case t.cfg.Pooler:
-		err = errWritable
-	default:
-		err = errPromoted
+	rep, err := s.observeOn(ctx, s.db.DB, timeout, timeout)
+	if err == nil {
+		s.view.Store(&view{Report: rep, why: errUnprobed})
 	}
 	return err
 }
 
-// identity is the number of the cluster for tokens.
-func (t *topology) identity(ctx context.Context) uint32 {
-	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
-	defer cancel()
-	return identify(ctx, t.master.probe, t.dialect)
+// assessAll acts on the first probes of a new topology, so that no source serves reads unchecked.
+func (r *Router) assessAll(ctx context.Context, t *topology) {
+	if t.dialect == dialect.SQLite {
+		return
+	}
+	_ = r.assess(ctx, t, t.master, t.master.view.Load().Report) // never excludes a master
+	var wg sync.WaitGroup
+	for _, s := range t.sources()[1:] {
+		if s.inUse() {
+			wg.Go(func() {
+				if err := r.assess(ctx, t, s, s.view.Load().Report); err != nil {
+					t.exclude(s, err)
+				}
+			})
+		}
+	}
+	wg.Wait()
+}
+
+// inherit remembers which sources were replicas of the same master, so that a promoted one stays
+// out of rotation after Recycle.
+func (t *topology) inherit(old *topology) {
+	if t.layout.master != old.layout.master {
+		return
+	}
+	for _, s := range t.sources()[1:] {
+		for _, o := range old.sources()[1:] {
+			if s.dsn != o.dsn {
+				continue
+			}
+			o.mu.Lock()
+			s.standby = s.standby || o.standby
+			o.mu.Unlock()
+			if v, last := *s.view.Load(), o.view.Load(); v.SameServer(&last.Report) {
+				v.diverged = last.diverged
+				s.view.Store(&v)
+			}
+		}
+	}
 }
 
 // install makes t current, starts the probers of its new sources and drains those of the old one that it does not have.
@@ -172,6 +207,12 @@ func (r *Router) install(t *topology) {
 	r.mu.Lock()
 	old := r.top.Load()
 	var gone []*source
+	if old.master == t.master {
+		old = nil // Open
+	}
+	for _, s := range t.sources() {
+		s.router.Store(r)
+	}
 	if old != nil {
 		if old.closed {
 			r.mu.Unlock()
@@ -238,7 +279,7 @@ func (r *Router) Reconfigure(ctx context.Context, cfg Config) error {
 		return fmt.Errorf("dbrouter: reconfigure: %w", err)
 	}
 	cfg = cfg.withDefaults()
-	if err := r.replace(ctx, func(*topology) (*Config, layout) { return &cfg, cfg.layout() }); err != nil {
+	if err := r.replace(ctx, &cfg); err != nil {
 		return fmt.Errorf("dbrouter: reconfigure: %w", err)
 	}
 	return nil
@@ -246,24 +287,26 @@ func (r *Router) Reconfigure(ctx context.Context, cfg Config) error {
 
 // Recycle replaces every connection, those of search replicas included, like Reconfigure with the same configuration: names are resolved anew.
 func (r *Router) Recycle(ctx context.Context) error {
-	if err := r.replace(ctx, func(old *topology) (*Config, layout) {
-		cfg := *old.cfg
-		cfg.DataSource, cfg.DataSourceReplicas, cfg.DataSourceSearchReplicas = old.layout.master, old.layout.replicas, old.layout.search
-		return &cfg, old.layout
-	}); err != nil {
+	if err := r.replace(ctx, nil); err != nil {
 		return fmt.Errorf("dbrouter: recycle: %w", err)
 	}
 	return nil
 }
 
-func (r *Router) replace(ctx context.Context, with func(old *topology) (*Config, layout)) error {
+// replace installs new pools for cfg, or for the current layout if cfg is nil.
+func (r *Router) replace(ctx context.Context, cfg *Config) error {
 	r.change.Lock()
 	defer r.change.Unlock()
 	old := r.top.Load()
 	if old.closed {
 		return ErrClosed
 	}
-	cfg, _ := with(old)
+	recycle := cfg == nil
+	if recycle {
+		same, l := *old.cfg, old.layout
+		same.DataSource, same.DataSourceReplicas, same.DataSourceSearchReplicas = l.master, l.replicas, l.search
+		cfg = &same
+	}
 	if cfg.DriverName != old.cfg.DriverName {
 		return fmt.Errorf("DriverName changes from %q to %q: statements are written for one; open another router", old.cfg.DriverName, cfg.DriverName)
 	}
@@ -275,9 +318,10 @@ func (r *Router) replace(ctx context.Context, with func(old *topology) (*Config,
 	if err != nil {
 		return err
 	}
-	if id := t.identity(ctx); id != 0 {
-		r.identity.Store(id)
+	if recycle {
+		t.inherit(old)
 	}
+	r.assessAll(ctx, t)
 	r.install(t.choices())
 	r.log(t).Info("data sources replaced", "generation", r.top.Load().generation)
 	return nil

@@ -11,6 +11,8 @@ import (
 
 	"github.com/jmoiron/sqlx"
 
+	"github.com/nines-go/nines/dbrouter/internal/position"
+	"github.com/nines-go/nines/dbrouter/internal/probe"
 	"github.com/nines-go/nines/dbrouter/internal/sqlconn"
 	"github.com/nines-go/nines/internal/dialect"
 )
@@ -40,11 +42,19 @@ type source struct {
 	stop    context.CancelFunc // ends its prober
 	retired atomic.Bool        // another generation has taken over; a closed pool then means: call again
 
-	asker   asker
-	applied atomic.Pointer[position] // how far it was when last asked; nil: not known
-	mute    atomic.Bool              // it does not tell
-	stuck   atomic.Pointer[position] // what it did not reach while a session waited
-	words   atomic.Int32             // question.Words that it understands
+	pooler bool
+	router atomic.Pointer[Router] // set when the source is installed
+
+	detect   probe.Prober
+	asker    asker
+	servers  serverSet
+	view     atomic.Pointer[view]              // the last probe; never nil
+	caughtUp atomic.Int64                      // by its reported lag, it has what the master had then (Unix nanoseconds)
+	stuck    atomic.Pointer[position.Position] // what it did not reach while a session waited
+	login    atomic.Int64                      // the duration of the last login
+	refusal  atomic.Pointer[error]             // why the last login failed, or nil
+	failures atomic.Pointer[failures]          // nil after a successful read
+	logged   []lapse                           // used by the prober only
 
 	flights  sqlconn.InFlight
 	dropping sync.Mutex // one dropIdle at a time
@@ -53,14 +63,13 @@ type source struct {
 	mu      sync.Mutex
 	state   state
 	healthy bool
-	lags    bool     // it is out of use for nothing else
-	good    int      // good probes since it was taken out of use
-	weight  int      // its share of the reads, of fullWeight
-	misses  int      // probes in a row without an answer in time
-	standby bool     // it was a standby when last seen so, or must be one
-	plain   int      // answers that did not tell the role
-	deposed bool     // it was the master and has not been seen as a standby since
-	born    position // where the master was when first seen; nil: not yet
+	lags    bool              // it is out of use for nothing else
+	good    int               // good probes since it was taken out of use
+	weight  int               // its share of the reads, of fullWeight
+	misses  int               // probes in a row without an answer in time
+	standby bool              // it was a standby when last seen so, or must be one
+	deposed bool              // it was the master and has not been seen as a standby since
+	born    position.Position // where the master was when first seen; nil: not yet
 }
 
 // counts are what happened at a source.
@@ -72,7 +81,8 @@ type counts struct {
 
 // state is what Stats tells of a source.
 type state struct {
-	last      observation
+	last      probe.Report
+	lagErr    error         // why the lag query failed
 	lag       int64         // bytes; -1 where unknown
 	age       time.Duration // -1 where unknown
 	err       error         // why it is out of use, or the last failure
@@ -86,6 +96,16 @@ func newSource(cfg *Config, d dialect.Dialect, r role, field, dsn string) (*sour
 		s.dsn = sqliteSource(cfg.DriverName, dsn)
 	}
 	s.state.lag, s.state.age = -1, -1
+	s.pooler = cfg.Pooler
+	s.view.Store(unprobed)
+	s.servers.conns, s.servers.seen = map[string]int{}, map[string]time.Time{}
+	s.detect = probe.Prober{
+		Dialect: d, Master: r == roleMaster, RoleQuery: cfg.RoleQuery, LagQuery: cfg.LagQuery,
+		Unavailable: func(err error) bool {
+			f := classify(cfg, d, err)
+			return f != FaultNone && f != FaultReadOnly || errors.Is(err, context.DeadlineExceeded)
+		},
+	}
 	s.standby = cfg.FollowMaster && (r == roleReplica || r == roleSearch)
 	use := forWrites
 	if r == roleReplica || r == roleSearch {
@@ -97,7 +117,7 @@ func newSource(cfg *Config, d dialect.Dialect, r role, field, dsn string) (*sour
 	}
 	s.conns = c
 	if d != dialect.SQLite {
-		c.InFlight = &s.flights
+		c.InFlight, c.Connected, c.Refused = &s.flights, s.connected, s.refused
 	}
 	s.db = sqlx.NewDb(sql.OpenDB(c), cfg.DriverName)
 	open := cfg.MaxOpenConns
@@ -114,8 +134,11 @@ func newSource(cfg *Config, d dialect.Dialect, r role, field, dsn string) (*sour
 	if err != nil {
 		return nil, errors.Join(s.wrap(field, err), s.db.Close())
 	}
-	s.probe = sql.OpenDB(p)
-	s.probe.SetMaxOpenConns(2) // one for the prober, one for sessions that ask
+	s.probe = sql.OpenDB(timedConnector{p, &s.login})
+	s.probe.SetMaxOpenConns(probeConns)
+	if cfg.ConnMaxLifetime > 0 { // probes follow a name that has moved, as the pool does
+		s.probe.SetConnMaxLifetime(max(cfg.ConnMaxLifetime, time.Minute))
+	}
 	return s, nil
 }
 
@@ -170,10 +193,10 @@ func (s *source) isDeposed() bool {
 
 // moved reports whether a server at p is another one than that on which the master's pool was opened: it has been promoted since. Only
 // PostgreSQL tells. Who holds a connection of that pool has to learn it.
-func (s *source) moved(p position) bool {
+func (s *source) moved(p position.Position) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.dialect == dialect.Postgres && p.outranks(s.dialect, s.born)
+	return p.IsWAL() && p.Outranks(s.born)
 }
 
 // exclude takes a source out of use before anybody uses it.
@@ -181,6 +204,7 @@ func (s *source) exclude(err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.healthy, s.weight, s.state.err, s.state.errAt, s.state.downSince = false, 1, err, time.Now(), time.Now()
+	s.lags = errors.Is(err, errLags)
 }
 
 // warm opens n connections and puts them into the pool.

@@ -1,15 +1,10 @@
 package dbrouter
 
 import (
-	"context"
 	"database/sql"
-	"errors"
-	"fmt"
 	"net"
 	"strings"
 	"time"
-
-	"github.com/nines-go/nines/internal/dialect"
 )
 
 // Stats is the state of a router.
@@ -73,56 +68,13 @@ func (r *Router) Stats() Stats {
 func (s *source) stats() SourceStats {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	st := SourceStats{Role: string(s.role), Address: s.name, Server: serverOf(s), Healthy: s.healthy, Standby: s.state.last.standby,
-		Lagging: s.lags, Share: s.weight, Lag: s.state.lag, LagTime: s.state.age, Latency: s.state.last.latency,
+	st := SourceStats{Role: string(s.role), Address: s.name, Server: serverOf(s), Healthy: s.healthy, Standby: s.state.last.ReadOnly,
+		Lagging: s.lags, Share: s.weight, Lag: s.state.lag, LagTime: s.state.age, Latency: s.state.last.Latency,
 		Failed: s.counts.failed.Load(), MovedHere: s.counts.moved.Load(), Slow: s.counts.slow.Load(), Frozen: s.conns.Abandoned(), ErrorAt: s.state.errAt, Pool: s.db.Stats()}
 	if s.state.err != nil {
 		st.LastError = redactIn(s.state.err.Error(), s.dsn)
 	}
 	return st
-}
-
-// checkError is an error of Check with what to do about it.
-type checkError struct {
-	err     error
-	remedy  string
-	warning bool
-}
-
-func (e *checkError) Error() string  { return e.err.Error() }
-func (e *checkError) Unwrap() error  { return e.err }
-func (e *checkError) Remedy() string { return e.remedy }
-func (e *checkError) Warning() bool  { return e.warning }
-
-// Check returns nil when every data source is in use. The error says Warning() when only replicas are not: reads are served elsewhere.
-func (r *Router) Check(ctx context.Context) error {
-	t := r.top.Load()
-	if t.closed {
-		return ErrClosed
-	}
-	if t.dialect == dialect.SQLite {
-		if err := r.Replica().GetContext(ctx, new(int), "SELECT 1"); err != nil {
-			return &checkError{err: fmt.Errorf("dbrouter: check: %w", t.read.wrap("DataSource", err)), remedy: "check that the file can be read and its disk is not full"}
-		}
-		return nil
-	}
-	if t.refuse != nil {
-		return &checkError{err: fmt.Errorf("dbrouter: check: %w", t.refuse), remedy: "make all data sources but the master read only, or take the others out of the configuration and reload"}
-	}
-	m := t.master.stats()
-	if !m.Healthy || m.Standby {
-		return &checkError{err: fmt.Errorf("dbrouter: check: master %q: %s", m.Address, m.LastError), remedy: "start the database, or set DataSource to the server that accepts writes and reload"}
-	}
-	var out []error
-	for _, s := range append(append([]*source(nil), t.replicas...), t.search...) {
-		if st := s.stats(); !st.Healthy {
-			out = append(out, fmt.Errorf("dbrouter: check: %s %q: %s", st.Role, st.Address, st.LastError))
-		}
-	}
-	if len(out) > 0 {
-		return &checkError{err: errors.Join(out...), remedy: "start the replica, or take it out of the configuration and reload; reads are served by the other sources meanwhile", warning: true}
-	}
-	return nil
 }
 
 // serverOf names the server and database of a source.

@@ -7,20 +7,30 @@ import (
 	"crypto/subtle"
 	"encoding/base64"
 	"encoding/binary"
+	"slices"
 	"strings"
 	"time"
 
+	"github.com/nines-go/nines/dbrouter/internal/position"
 	"github.com/nines-go/nines/internal/dialect"
 )
 
-// A token is one or more pieces with dots between them, one for each router of the session. A piece is, in base64:
+// A token has one piece for each router of the session, separated by dots. A piece is the
+// base64 encoding of:
 //
-//	kind (1 byte) · expiry (4, seconds since 1970) · identity of the cluster (4) · position (varints), at most 40 characters with one timeline or domain
-//	signature (16 bytes of HMAC-SHA256 under TokenKey; absent without one)
+//	kind (1 byte), expiry (4, Unix seconds), identity of the cluster (4), payload,
+//	signature (16 bytes of HMAC-SHA256 under TokenKey; absent without a key)
+//
+// A router that understands no piece of a token reads from the master, so adding a kind is safe.
 const (
-	kindPosition = 1
-	kindPin      = 2 // reads go to the master until the expiry; it says nothing afterwards
-	signature    = 16
+	kindPosition = 1 // the payload is a position in the Compact format
+	kindPin      = 2 // reads go to the master until the expiry; it means nothing afterwards
+	// kindFull is for what kindPosition cannot express. The payload is the time of the last write
+	// (8 bytes, Unix nanoseconds) and a position in the Full format, which is empty if unknown.
+	kindFull = 3
+
+	signature  = 16
+	maxPayload = 2048 // browsers drop cookies larger than 4 KiB
 )
 
 var encoding = base64.RawURLEncoding
@@ -86,12 +96,28 @@ func (tr *track) foldPiece(t *topology, b []byte) bool {
 		if time.Now().After(expiry) {
 			return false
 		}
-		p, ok := parsePosition(b[9:])
-		if !ok || t.dialect == dialect.Postgres && len(p) != 1 {
+		p, ok := position.Parse(b[9:], position.Compact, t.dialect == dialect.Postgres)
+		if !ok || len(p) == 0 {
 			return false
 		}
-		tr.raise(t.dialect, p)
-		later(&tr.wrote, expiry.Add(-t.cfg.TokenTTL).UnixNano())
+		tr.raise(p)
+		later(&tr.wrote, min(expiry.Add(time.Second-t.cfg.TokenTTL).UnixNano(), time.Now().UnixNano()))
+		if !t.master.view.Load().at.IsCompact() {
+			tr.writes.Add(1) // older releases leave out the rest of such a set, so ask the master
+		}
+	case kindFull:
+		if len(b) < 17 || time.Now().After(expiry) {
+			return false
+		}
+		p, ok := position.Parse(b[17:], position.Full, t.dialect == dialect.Postgres)
+		if !ok {
+			return false
+		}
+		tr.raise(p)
+		later(&tr.wrote, int64(binary.BigEndian.Uint64(b[9:])))
+		if len(p) == 0 {
+			tr.writes.Add(1)
+		}
 	case kindPin:
 		if expiry.After(time.Now()) {
 			later(&tr.until, expiry.UnixNano())
@@ -102,13 +128,23 @@ func (tr *track) foldPiece(t *topology, b []byte) bool {
 	return true
 }
 
-// Token returns what another request, process or node gives to WithToken, so that its reads see what this session has written and read. It asks
-// the database where it stands when the session has not done so yet; when the database does not answer, the token sends
-// reads to the master for a minute. It fails only when ctx ends or the router is closed. A session that has used no database has the
-// tokens that it was given.
+// Token returns a string that another request, process or node passes to [WithToken] to see what
+// this session has written and read. It may query the database for its position. If the database
+// does not respond, the token sends reads to the master for a minute. Token fails only if ctx ends
+// or the router is closed. A session that has used no database returns the tokens it was given.
 //
-// With Config.TokenKey tokens are signed. Without one anybody may make them: then let them travel between your own servers only.
+// Tokens are signed with Config.TokenKey. Without a key anyone can forge them, so pass them only
+// between your own servers.
 func (s *Session) Token(ctx context.Context) (string, error) {
+	token, err := s.token(ctx)
+	if err == nil && s.tracks.Load() != nil && ctx.Err() != nil {
+		return "", ctx.Err()
+	}
+	return token, err
+}
+
+// token is like Token, but treats the end of ctx like a database that does not respond.
+func (s *Session) token(ctx context.Context) (string, error) {
 	head := s.tracks.Load()
 	if head == nil {
 		s.mu.Lock()
@@ -136,42 +172,59 @@ func (tr *track) token(ctx context.Context) (string, error) {
 	if t.dialect == dialect.SQLite {
 		return "", nil
 	}
-	asked, ok := false, true
-	var shown position
-	if tr.pinned.Load() || tr.until.Load() != 0 {
-		var at position
-		var err error
-		if at, err = tr.r.ask(t.master).wait(ctx); err == nil {
-			tr.raise(t.dialect, at)
-			asked = true
-		} else {
-			ok = false
-		}
-	}
-	if ok && !asked {
-		if asked, ok = tr.price(ctx, t); ok && !asked {
-			if last := tr.last.Load(); last != nil {
-				shown, ok = tr.shown(ctx, t, last)
-			}
-		}
-	}
-	if err := ctx.Err(); err != nil {
-		return "", err
-	}
-	pin := func(until time.Time) (string, error) {
-		return sign(t.cfg.TokenKey, head(kindPin, until.Add(time.Second), tr.r.identity.Load())), nil // whole seconds: the next one
-	}
+	now, identity := time.Now(), tr.r.identity.Load()
+	pin := func(until time.Time) string { return sign(t.cfg.TokenKey, head(kindPin, until, identity)) }
+	at, ok := tr.position(ctx, t)
 	if !ok {
-		return pin(time.Now().Add(min(t.cfg.TokenTTL, time.Minute)))
+		return pin(now.Add(min(t.cfg.TokenTTL, time.Minute) + time.Second)), nil // rounded up
 	}
-	need := tr.needs().merge(t.dialect, shown)
-	if len(need) == 0 {
-		if until := time.Unix(0, tr.wrote.Load()).Add(ownPin); until.After(time.Now()) {
-			return pin(until)
+	expiry := now.Add(t.cfg.TokenTTL)
+	byTime := len(at) == 0 || slices.ContainsFunc(t.sources(), func(s *source) bool {
+		return s.view.Load().unpositioned()
+	})
+	if !byTime && at.IsCompact() {
+		if b := at.Append(head(kindPosition, expiry, identity), position.Compact); len(b) <= maxPayload {
+			return sign(t.cfg.TokenKey, b), nil
 		}
+	}
+	wrote, until := tr.wrote.Load(), time.Unix(0, tr.until.Load())
+	if tr.open.Load() > 0 {
+		wrote = now.UnixNano()
+	} else if now.Sub(time.Unix(0, wrote)) > t.cfg.TokenTTL {
+		wrote = 0
+	}
+	switch {
+	case byTime && until.After(now) && wrote == 0:
+		return pin(until), nil
+	case byTime && until.After(now):
+		wrote = now.UnixNano() // the pin stands for a write at an unknown time
+	case len(at) == 0 && wrote == 0 && (tr.pinned.Load() || tr.wrote.Load() != 0):
+		return pin(time.Time{}), nil // replaces the client's token, which would mean the master
+	case len(at) == 0 && wrote == 0:
 		return "", nil
 	}
-	return sign(t.cfg.TokenKey, need.append(head(kindPosition, time.Now().Add(t.cfg.TokenTTL), tr.r.identity.Load()))), nil
+	b := binary.BigEndian.AppendUint64(head(kindFull, expiry, identity), uint64(wrote))
+	if full := at.Append(b, position.Full); len(full) <= maxPayload {
+		b = full
+	}
+	return sign(t.cfg.TokenKey, b), nil
+}
+
+// position returns a position that covers what the session has written and read, or nil if there
+// is none. It returns false if the database does not respond.
+func (tr *track) position(ctx context.Context, t *topology) (at position.Position, ok bool) {
+	if tr.pinned.Load() || tr.until.Load() != 0 {
+		tr.writes.Add(1) // the master's position replaces the pin
+	}
+	if placed, err := tr.price(ctx, t); !placed {
+		return nil, err == nil
+	}
+	if last := tr.last.Load(); last != nil {
+		if at, ok = tr.shown(ctx, t, last); !ok {
+			return nil, false
+		}
+	}
+	return tr.needs().Merge(at), true
 }
 
 // later raises v to n.

@@ -2,18 +2,20 @@ package dbrouter
 
 import (
 	"context"
+	"math"
 	"reflect"
 	"runtime"
 	"slices"
 	"sync/atomic"
 	"time"
 
+	"github.com/nines-go/nines/dbrouter/internal/position"
 	"github.com/nines-go/nines/internal/dialect"
 )
 
 const (
 	ownWait = 20 * time.Millisecond // how long a session's read waits for a replica to come so far
-	ownPin  = 2 * time.Second       // how long reads follow writes to the master where positions cannot be told
+	ownPin  = 2 * time.Second       // the safety margin on a reported lag, which covers its age and clock skew
 )
 
 // track is what a session knows of one router: how far a replica must have come to serve its reads.
@@ -29,11 +31,19 @@ type track struct {
 	writes atomic.Uint64 // calls of the master that have ended
 	known  atomic.Uint64 // of these, those that need covers
 	open   atomic.Int64  // transactions, connections and rows that may still write
-	wrote  atomic.Int64  // when the last one ended, in nanoseconds since 1970
+	wrote  atomic.Int64  // when the last one that may have written ended, in nanoseconds since 1970
 	pinned atomic.Bool   // to the master: by a token that says nothing
 	until  atomic.Int64  // to the master until then, in nanoseconds since 1970
-	need   atomic.Pointer[position]
+	held   atomic.Int64  // until then, replicas without a position serve no reads; see saw
+	need   atomic.Pointer[position.Position]
 	last   atomic.Pointer[source] // the replica of its reads
+	server atomic.Pointer[visit]  // the server of its last read on a replica
+}
+
+// visit is one of the servers behind a data source.
+type visit struct {
+	source *source
+	server string
 }
 
 // did counts a call of the master that has ended and may have written, or has seen what no replica may have.
@@ -44,8 +54,12 @@ func (tr *track) did() {
 }
 
 // saw counts a read that ran on the master: what comes after it must not be older.
+// Replicas without a position are avoided for a moment. The reads that this sends to the master do
+// not extend that time, or the session would never leave the master.
 func (tr *track) saw() {
-	tr.wrote.Store(time.Now().UnixNano())
+	if now := time.Now().UnixNano(); now > tr.held.Load()+int64(ownPin) {
+		tr.held.Store(now + int64(ownPin))
+	}
 	tr.writes.Add(1)
 }
 
@@ -62,25 +76,37 @@ func (tr *track) settled() bool {
 }
 
 // needs is need as a value.
-func (tr *track) needs() position {
+func (tr *track) needs() position.Position {
 	if p := tr.need.Load(); p != nil {
 		return *p
 	}
 	return nil
 }
 
+// demand returns what a replica must have for the session's next read, once need is up to date.
+func (tr *track) demand() demand {
+	d := demand{at: tr.needs()}
+	if wrote := tr.wrote.Load(); wrote != 0 {
+		d.since = wrote + int64(ownPin)
+	}
+	if held := tr.held.Load(); tr.open.Load() > 0 || held != 0 && time.Now().UnixNano() < held {
+		d.since = math.MaxInt64
+	}
+	return d
+}
+
 // raise makes need cover p.
-func (tr *track) raise(d dialect.Dialect, p position) {
+func (tr *track) raise(p position.Position) {
 	for {
 		old := tr.need.Load()
-		var m position
+		var m position.Position
 		if old != nil {
 			m = *old
 		}
-		if m.covers(d, p) {
+		if m.Covers(p) {
 			return
 		}
-		m = m.merge(d, p)
+		m = m.Merge(p)
 		if tr.need.CompareAndSwap(old, &m) {
 			return
 		}
@@ -96,23 +122,23 @@ func (tr *track) choose(ctx context.Context, rd *Reader, t *topology, tried []*s
 		return t.read // what is committed is there
 	}
 	if len(t.replicasInUse) == 0 && (!rd.search || len(t.searchInUse) == 0) {
-		if tr.settled() && tr.need.Load() == nil && tr.last.Load() == nil {
+		if tr.settled() && tr.need.Load() == nil && tr.wrote.Load() == 0 && tr.last.Load() == nil {
 			return nil // it asks for nothing: as other reads
 		}
 		tr.r.own.master.Add(1)
 		return t.master
 	}
 	if len(tried) == 0 && tr.settled() {
-		need := tr.needs()
+		need := tr.demand()
 		if last := tr.last.Load(); last != nil {
-			if t.serves(last, rd.search) && last.has(need, tr) {
+			if t.serves(last, rd.search) && last.has(need) {
 				return last
 			}
-		} else if s := rd.covering(t, need, tr, nil); s != nil {
+		} else if s := rd.covering(t, need, nil); s != nil {
 			if tr.last.CompareAndSwap(nil, s) {
 				return s
 			}
-			if last := tr.last.Load(); last != nil && t.serves(last, rd.search) && last.has(need, tr) {
+			if last := tr.last.Load(); last != nil && t.serves(last, rd.search) && last.has(need) {
 				return last
 			}
 		}
@@ -135,15 +161,17 @@ func (tr *track) settle(ctx context.Context, rd *Reader, t *topology, tried []*s
 		}
 		tr.until.CompareAndSwap(until, 0)
 	}
-	if _, ok := tr.price(ctx, t); !ok {
+	placed, err := tr.price(ctx, t)
+	if err != nil {
 		return t.master
 	}
-	need := tr.needs()
+	need := tr.demand()
+	need.byTime = !placed
 	last := tr.last.Load()
 	var stay *source // what serves when no other has come so far
 	if last != nil {
 		failed := contains(tried, last)
-		if !failed && last.has(need, tr) && contains(t.inUse(true), last) {
+		if !failed && last.has(need) && contains(t.inUse(true), last) {
 			if t.serves(last, rd.search) {
 				return last
 			}
@@ -154,79 +182,67 @@ func (tr *track) settle(ctx context.Context, rd *Reader, t *topology, tried []*s
 		if !ok {
 			return t.master
 		}
-		need = need.merge(t.dialect, shown)
+		need.at = need.at.Merge(shown)
 	}
-	s := rd.covering(t, need, tr, tried)
-	if s == nil {
-		if s = rd.await(ctx, t, need, tr, tried); s != nil {
+	s := rd.covering(t, need, tried)
+	if s == nil && placed {
+		if s = rd.await(ctx, t, need, tried); s != nil {
 			tr.r.own.waited.Add(1)
 		}
 	}
 	switch {
 	case s != nil:
-		tr.raise(t.dialect, need)
+		tr.raise(need.at)
 		tr.last.CompareAndSwap(last, s)
 		return s
 	case stay != nil:
 		return stay
 	}
-	tr.raise(t.dialect, need)
+	tr.raise(need.at)
 	return t.master
 }
 
-// price has need cover all that the session has done at the master; it reports whether that is known.
-func (tr *track) price(ctx context.Context, t *topology) (asked, ok bool) {
-	count, open := tr.writes.Load(), tr.open.Load() // before the question
+// price makes need cover everything that the session has done on the master. It returns false if
+// the master reports no position.
+func (tr *track) price(ctx context.Context, t *topology) (placed bool, err error) {
+	count, open, before := tr.writes.Load(), tr.open.Load(), tr.need.Load() // before the query
 	if tr.known.Load() == count && open == 0 {
-		return false, true
+		return true, nil
 	}
-	at, err := tr.r.ask(t.master).wait(ctx)
-	if err != nil {
-		return true, false
-	}
+	at, err := tr.r.masterPosition(ctx, t)
 	if at == nil {
-		// It does not tell. Replicas that do not tell either serve when the last write is old enough.
-		if now := time.Now().UnixNano(); now-tr.wrote.Load() < int64(ownPin) || open > 0 {
-			return true, false
-		}
-	} else {
-		tr.raise(t.dialect, at)
-		tr.last.Store(nil) // whatever it has shown, the master has it
+		return false, err
 	}
+	// What a writable master lacks was lost in a failover, and no replica will ever have it.
+	if at.IsWAL() || t.master.view.Load().ReadOnly || !tr.need.CompareAndSwap(before, &at) {
+		tr.raise(at)
+	}
+	tr.last.Store(nil) // whatever it has shown, the master has it
+	tr.server.Store(nil)
 	for {
 		known := tr.known.Load()
 		if known >= count || tr.known.CompareAndSwap(known, count) {
-			return true, true
+			return true, nil
 		}
 	}
 }
 
-// shown is a position that covers what the session has seen on the replica of its reads.
-func (tr *track) shown(ctx context.Context, t *topology, last *source) (position, bool) {
-	if last.inUse() {
-		a := tr.r.ask(last)
-		if _, err := a.wait(ctx); err == nil && a.seen != nil {
-			return a.seen, true
+// shown returns a position that covers what the session has seen on the replica of its reads, or
+// nil if there are no positions. It returns false if no server responds.
+func (tr *track) shown(ctx context.Context, t *topology, last *source) (position.Position, bool) {
+	if last.inUse() && !last.view.Load().unpositioned() {
+		v, err := tr.r.ask(last).wait(ctx)
+		if on := tr.server.Load(); err == nil && v.seen != nil && (on == nil || on.server == v.Server) {
+			return v.seen, true
 		}
 	}
 	// It is gone, or does not tell: the master has whatever it has shown.
-	at, err := tr.r.ask(t.master).wait(ctx)
-	return at, err == nil && at != nil
-}
-
-// has reports whether the source, as far as is known without asking, has everything up to need.
-func (s *source) has(need position, tr *track) bool {
-	if at := s.applied.Load(); at != nil {
-		return at.covers(s.dialect, need)
-	}
-	if s.mute.Load() { // it does not tell
-		return tr == nil || time.Now().UnixNano()-tr.wrote.Load() >= int64(ownPin)
-	}
-	return len(need) == 0
+	at, err := tr.r.masterPosition(ctx, t)
+	return at, err == nil
 }
 
 // covering returns a replica in use that has everything up to need, as far as is known without asking.
-func (rd *Reader) covering(t *topology, need position, tr *track, tried []*source) *source {
+func (rd *Reader) covering(t *topology, need demand, tried []*source) *source {
 	lists := [2][]*source{t.replicasInUse, nil}
 	if rd.search {
 		lists = [2][]*source{t.searchInUse, t.replicasInUse}
@@ -241,12 +257,12 @@ func (rd *Reader) covering(t *topology, need position, tr *track, tried []*sourc
 			if rd.search {
 				round = t.searches
 			}
-			if s := round[turn&uint32(len(round)-1)]; contains(list, s) && s.has(need, tr) && !contains(tried, s) {
+			if s := round[turn&uint32(len(round)-1)]; contains(list, s) && s.has(need) && !contains(tried, s) {
 				return s
 			}
 		}
 		for i := range list {
-			if s := list[(turn+uint32(i))%uint32(len(list))]; s.has(need, tr) && !contains(tried, s) {
+			if s := list[(turn+uint32(i))%uint32(len(list))]; s.has(need) && !contains(tried, s) {
 				return s
 			}
 		}
@@ -255,16 +271,16 @@ func (rd *Reader) covering(t *topology, need position, tr *track, tried []*sourc
 }
 
 // await asks the replicas in use how far they are until one has everything up to need, for ownWait. nil: none has.
-func (rd *Reader) await(ctx context.Context, t *topology, need position, tr *track, tried []*source) *source {
+func (rd *Reader) await(ctx context.Context, t *topology, need demand, tried []*source) *source {
 	wait, cancel := context.WithTimeout(ctx, ownWait)
 	defer cancel()
 	var candidates []*source
 	for _, s := range t.inUse(rd.search) {
-		if contains(tried, s) || s.mute.Load() {
+		if contains(tried, s) || s.view.Load().unpositioned() {
 			continue
 		}
-		if stuck := s.stuck.Load(); stuck != nil && !s.has(*stuck, nil) {
-			tr.r.glance(s) // it has been waited for in vain: the next ones will know when that is over
+		if stuck := s.stuck.Load(); stuck != nil && !s.has(demand{at: *stuck}) && need.at.Covers(*stuck) {
+			rd.r.glance(s) // it has been waited for in vain: the next ones will know when that is over
 			continue
 		}
 		candidates = append(candidates, s)
@@ -277,7 +293,7 @@ func (rd *Reader) await(ctx context.Context, t *topology, need position, tr *tra
 			case <-wait.Done():
 			}
 		}
-		found, told := tr.r.first(wait, t, candidates, need)
+		found, told := rd.r.first(wait, candidates, need.at)
 		if found != nil {
 			return found
 		}
@@ -288,8 +304,8 @@ func (rd *Reader) await(ctx context.Context, t *topology, need position, tr *tra
 	}
 	if behind && ctx.Err() == nil {
 		for _, s := range candidates {
-			if !s.has(need, tr) {
-				s.stuck.Store(&need)
+			if !s.has(need) {
+				s.stuck.Store(&need.at)
 			}
 		}
 	}
@@ -297,7 +313,7 @@ func (rd *Reader) await(ctx context.Context, t *topology, need position, tr *tra
 }
 
 // first asks candidates how far they are and returns the first that answers to have everything up to need; behind: all have answered, and none has.
-func (r *Router) first(ctx context.Context, t *topology, candidates []*source, need position) (found *source, behind bool) {
+func (r *Router) first(ctx context.Context, candidates []*source, need position.Position) (found *source, behind bool) {
 	answers := make([]*answer, len(candidates))
 	cases := make([]reflect.SelectCase, len(candidates)+1)
 	for i, s := range candidates {
@@ -310,7 +326,7 @@ func (r *Router) first(ctx context.Context, t *topology, candidates []*source, n
 		if i == len(candidates) {
 			return nil, false
 		}
-		if a := answers[i]; a.err == nil && a.at != nil && a.at.covers(t.dialect, need) {
+		if a := answers[i]; a.err == nil && a.view.at != nil && a.view.at.Covers(need) {
 			return candidates[i], false
 		}
 		cases[i].Chan = reflect.Value{} // answered

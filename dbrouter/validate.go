@@ -1,6 +1,7 @@
 package dbrouter
 
 import (
+	"cmp"
 	"database/sql"
 	"errors"
 	"fmt"
@@ -94,6 +95,13 @@ func (cfg Config) validate() error {
 	if cfg.MonitorInterval > 0 && cfg.MonitorInterval < 5*time.Millisecond {
 		fault("MonitorInterval is %v: use at least 5 ms, or 0 for 1 s", cfg.MonitorInterval)
 	}
+	if cfg.QueryTimeout > 0 && cfg.QueryTimeout < time.Millisecond {
+		fault("QueryTimeout is %v: it is a time.Duration, so write %d * time.Second if you mean seconds; "+
+			"use at least 1 ms, or 0 for 30 s", cfg.QueryTimeout, int64(cfg.QueryTimeout))
+	}
+	if d == dialect.SQLite && cfg.RoleQuery+cfg.LagQuery != "" {
+		fault("RoleQuery or LagQuery is set: SQLite has no replicas, leave them empty")
+	}
 	if cfg.WhenLagging < LaggingMaster || cfg.WhenLagging > LaggingError {
 		fault("WhenLagging is %d: use LaggingMaster, LaggingLeast or LaggingError", cfg.WhenLagging)
 	}
@@ -180,12 +188,13 @@ func endpoint(d dialect.Dialect, dsn string) string {
 		if err != nil {
 			return dsn
 		}
-		database = strings.TrimPrefix(u.Path, "/")
+		database = cmp.Or(u.Query().Get("dbname"), u.Query().Get("database"), strings.TrimPrefix(u.Path, "/"))
 	default:
-		database = keyValues(dsn)["dbname"]
+		values := keyValues(dsn)
+		database = cmp.Or(values["dbname"], values["database"])
 	}
 	hosts := hostsOf(dsn)
-	if len(hosts) != 1 {
+	if len(hosts) != 1 || strings.Contains(dsn, "hostaddr=") || strings.Contains(dsn, "service=") {
 		return dsn
 	}
 	host, p, err := net.SplitHostPort(hosts[0])

@@ -141,10 +141,12 @@ func (c *conn) QueryContext(ctx context.Context, query string, args []driver.Nam
 		return nil, err
 	}
 	switch query {
-	case question.Postgres:
+	case question.Postgres, question.PostgresRole:
 		return c.position(), nil
 	case sqlconn.ShowTimeout:
 		return &rows{columns: []string{"statement_timeout"}, values: [][]driver.Value{{"0"}}}, nil
+	case question.PostgresProduct, question.PostgresSubscriber:
+		return &rows{columns: []string{"aurora", "subscriber"}, values: [][]driver.Value{{false, false}}}, nil
 	case question.ReadOnlyByDefault: // no transaction overrides SetReadOnly here
 		return &rows{columns: []string{"default_transaction_read_only"}, values: [][]driver.Value{{"off"}}}, nil
 	case question.Identity:
@@ -231,16 +233,16 @@ func (c *conn) receipt(query string) (driver.Rows, error) {
 func (c *conn) position() *rows {
 	const base, record = 1 << 24, 64 // bytes of log
 	s := c.s
-	var v []driver.Value
+	r := &rows{}
 	s.set(func() {
-		at := int64(base + record*s.applied())
-		received := driver.Value(nil)
+		at, end := int64(base+record*s.applied()), int64(base+record*len(s.c.log))
+		r.columns = []string{"server", "read_only", "timeline", "inserted", "flushed"}
 		if s.standby {
-			received = int64(base + record*len(s.c.log))
+			r.columns = []string{"server", "read_only", "received_timeline", "replayed", "received"}
 		}
-		v = []driver.Value{s.standby || s.readOnly, s.timeline, at, received, int64(8192), int64(1 << 24)}
+		r.values = [][]driver.Value{{int64(s.number), s.standby || s.readOnly, s.timeline, at, end}}
 	})
-	return &rows{columns: []string{"standby", "timeline", "at", "received", "block", "segment"}, values: [][]driver.Value{v}}
+	return r
 }
 
 type stmt struct {

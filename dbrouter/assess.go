@@ -1,0 +1,127 @@
+package dbrouter
+
+import (
+	"context"
+	"database/sql/driver"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/nines-go/nines/dbrouter/internal/position"
+	"github.com/nines-go/nines/dbrouter/internal/probe"
+)
+
+// The reasons to take a responsive replica out of rotation.
+var (
+	errLags     = errors.New("it trails the master by more than MaxLag")
+	errPromoted = errors.New("it was a replica and now accepts writes, so its data may differ from " +
+		"the master's: make it a replica again, or Reconfigure if that is intended")
+	errNoRole = errors.New("its role is unknown, and FollowMaster and Pooler depend on it: " +
+		"set or correct RoleQuery")
+	errWritable = errors.New("it accepts writes, and behind a pooler reads there cannot be made read only: " +
+		"give the data source of a real replica, or a user who may only read")
+)
+
+// lagTimeout bounds a lag query.
+const lagTimeout = time.Second
+
+// assess records a probe's report and returns why the source should serve no reads, or nil.
+func (r *Router) assess(ctx context.Context, t *topology, s *source, rep probe.Report) error {
+	v := r.learn(ctx, t, s, rep)
+	bytes, age, lagErr := r.measureLag(ctx, t, s, v)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.state.last, s.state.lag, s.state.age, s.state.lagErr = rep, bytes, age, lagErr
+	s.misses = 0
+	if s.role == roleMaster {
+		r.noteMasterLocked(s, v)
+		return nil
+	}
+	if err := s.checkRoleLocked(t.cfg, v); err != nil {
+		return err
+	}
+	bound := t.cfg.MaxLag
+	if s.lags {
+		bound = Lag{bound.Bytes / 2, bound.Time / 2} // it returns when it has clearly caught up
+	}
+	switch {
+	case v.diverged != "":
+		return v.why
+	case t.cfg.MaxLag.Bytes > 0 && bytes > bound.Bytes, t.cfg.MaxLag.Time > 0 && age > bound.Time:
+		return errLags
+	case t.cfg.MaxLag.Time > 0 && age < 0 && t.cfg.LagQuery != "":
+		return lagErr
+	}
+	return nil
+}
+
+func (r *Router) noteMasterLocked(s *source, v *view) {
+	if id := v.Cluster(); id != 0 && !s.retired.Load() {
+		r.identity.Store(id)
+	}
+	if v.ReadOnly {
+		s.state.err, s.state.errAt = errNoMaster, time.Now()
+		return
+	}
+	s.state.err = nil
+	if v.at != nil {
+		if s.born == nil {
+			s.born = v.at
+		}
+		r.past.add(&v.Report)
+	}
+}
+
+// checkRoleLocked returns an error if a replica's role rules out reads.
+func (s *source) checkRoleLocked(cfg *Config, v *view) error {
+	switch {
+	case v.RoleErr != nil && (cfg.FollowMaster || cfg.Pooler):
+		return fmt.Errorf("%w: %w", errNoRole, v.RoleErr)
+	case v.RoleErr != nil && errors.Is(s.state.err, errPromoted):
+		return errPromoted
+	case v.RoleErr != nil:
+		return nil
+	case s.standby && !v.ReadOnly && !v.isMaster:
+		return errPromoted
+	}
+	s.standby, s.deposed = s.standby || v.ReadOnly, false
+	if !v.ReadOnly && cfg.Pooler {
+		return errWritable
+	}
+	return nil
+}
+
+// measureLag returns a replica's lag in bytes and in time, each -1 if unknown, and the error of
+// the lag query. A lag query takes precedence over positions.
+func (r *Router) measureLag(ctx context.Context, t *topology, s *source, v *view) (bytes int64, age time.Duration, err error) {
+	if s.role == roleMaster {
+		return -1, -1, nil
+	}
+	if v.isMaster {
+		s.caughtUp.Store(v.Sent.UnixNano())
+		return v.at.Behind(v.at), 0, nil
+	}
+	bytes, age = -1, -1
+	if at := v.Applied; v.at != nil {
+		sendable := t.master.view.Load().Sendable
+		if v.OldTimeline {
+			at = position.WAL(max(at.Timeline(), sendable.Timeline()), at.LSN())
+		}
+		bytes, age = max(at.Behind(sendable), at.Behind(v.Visible)), r.past.age(at)
+	}
+	if !s.detect.MeasuresLag(&v.Report) {
+		return bytes, age, nil
+	}
+	err = s.withConn(ctx, s.probe, s.loginTimeout(probeTimeout), func(conn driver.Conn) error {
+		lag, err := s.detect.Lag(ctx, conn, lagTimeout)
+		if err == nil {
+			age = lag
+			s.caughtUp.Store(max(v.Sent.Add(-lag).UnixNano(), 0))
+		}
+		return err
+	})
+	if err != nil {
+		err = fmt.Errorf("the lag query (LagQuery) failed: %w", err)
+	}
+	return bytes, age, err
+}

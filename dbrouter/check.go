@@ -1,0 +1,138 @@
+package dbrouter
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/nines-go/nines/internal/dialect"
+)
+
+// checkError is an error of Check with what to do about it.
+type checkError struct {
+	err     error
+	remedy  string
+	warning bool
+}
+
+func (e *checkError) Error() string  { return e.err.Error() }
+func (e *checkError) Unwrap() error  { return e.err }
+func (e *checkError) Remedy() string { return e.remedy }
+func (e *checkError) Warning() bool  { return e.warning }
+
+// Check returns nil if every data source is in rotation and every guarantee can be kept there.
+// Otherwise the error names each source, what does not work on it, and why. Except on SQLite, it
+// uses the results of the last probes and does no I/O.
+//
+// The error has the methods Remedy() string and Warning() bool. Warning returns true if the master
+// still accepts writes; a readiness check should pass in that case.
+func (r *Router) Check(ctx context.Context) error {
+	t := r.top.Load()
+	if t.closed {
+		return ErrClosed
+	}
+	fail := func(err error, remedy string) error {
+		return &checkError{err: fmt.Errorf("dbrouter: check: %w", err), remedy: remedy}
+	}
+	if t.dialect == dialect.SQLite {
+		if err := r.Replica().GetContext(ctx, new(int), "SELECT 1"); err != nil {
+			return fail(t.read.wrap("DataSource", err), "check that the file can be read and its disk is not full")
+		}
+		return nil
+	}
+	if t.refuse != nil {
+		return fail(t.refuse, "make all data sources but the master read only, "+
+			"or take the others out of the configuration and reload")
+	}
+	m := t.master.stats()
+	if !m.Healthy || m.Standby {
+		return fail(fmt.Errorf("master %q: %s", m.Address, m.LastError),
+			"start the database, or set DataSource to the server that accepts writes and reload")
+	}
+	var errs []error
+	var remedies []string
+	for _, s := range t.sources() {
+		lapses := s.lapses(t)
+		if st := s.stats(); !st.Healthy {
+			lapses = []lapse{{st.LastError, "start the replica, or take it out of the configuration " +
+				"and reload; reads are served by the other sources meanwhile"}}
+		}
+		for _, l := range lapses {
+			errs = append(errs, fmt.Errorf("dbrouter: check: %s %q: %s", s.role, s.name, l.text))
+			if !slices.Contains(remedies, l.remedy) {
+				remedies = append(remedies, l.remedy)
+			}
+		}
+	}
+	if len(errs) == 0 {
+		return nil
+	}
+	lockedOut := t.master.refusal.Load() != nil && m.Pool.OpenConnections == 0
+	return &checkError{errors.Join(errs...), strings.Join(remedies, "; "), !lockedOut}
+}
+
+// lapse is something that does not work on a source although its probes succeed.
+type lapse struct{ text, remedy string }
+
+func (s *source) lapses(t *topology) (all []lapse) {
+	add := func(remedy, format string, args ...any) {
+		all = append(all, lapse{redactIn(fmt.Sprintf(format, args...), s.dsn), remedy})
+	}
+	v, replicated := s.view.Load(), len(t.replicas)+len(t.search) > 0
+	if err := s.refusal.Load(); err != nil {
+		add("check the credentials and the server's connection limit", "new connections fail: %v", *err)
+	}
+	if v.RoleErr != nil && (replicated || t.cfg.RoleQuery != "") {
+		add("set or correct RoleQuery", "its role is unknown, so a failover may go unnoticed: %v", v.RoleErr)
+	}
+	if s.role == roleMaster {
+		if replicated && s.ambiguous() {
+			add("give DataSource a name that leads to one server, then call Recycle",
+				"%v, so sessions read from the master after a write", errSeveralMasters)
+		}
+		return all
+	}
+	if run := s.failures.Load(); run != nil && run.count >= maxFailures && time.Since(run.at) < failureTTL {
+		add("check the replica's schema and the user's privileges there",
+			"all recent reads have failed: %v", run.last)
+	}
+	if s.servers.several() {
+		add("list each replica under its own name", "the name leads to several servers: MaxLag is "+
+			"enforced for only one, and sessions read from the master unless their server can be verified")
+	}
+	s.mu.Lock()
+	measured, lagErr := s.state.age >= 0, s.state.lagErr
+	s.mu.Unlock()
+	if lagErr != nil {
+		add("set or correct LagQuery", "%v", lagErr)
+	}
+	master := t.master.view.Load().at
+	switch {
+	case v.isMaster:
+	case v.unpositioned() && !measured:
+		add("make positions available or set LagQuery; see Topologies in docs/dbrouter.md",
+			"its position and lag are unknown, so MaxLag is not enforced, reads may go back in time, "+
+				"and sessions read from the master after a write: %v", v.why)
+	case v.at != nil && v.at.Timeline() < master.Timeline():
+		add("make the standby follow the master, and grant pg_monitor to the user",
+			"sessions read from the master after a write, because the standby reports timeline %d and "+
+				"the master is on %d; without pg_monitor, a new timeline shows only after a restartpoint",
+			v.at.Timeline(), master.Timeline())
+	}
+	return all
+}
+
+// logLapses logs the lapses that the source did not have at its previous probe.
+func (r *Router) logLapses(t *topology, s *source) {
+	lapses := s.lapses(t)
+	for _, l := range lapses {
+		if !slices.ContainsFunc(s.logged, func(old lapse) bool { return old.remedy == l.remedy }) {
+			r.log(t).Warn("data source degraded", "role", string(s.role), "source", s.name,
+				"error", l.text, "remedy", l.remedy)
+		}
+	}
+	s.logged = lapses
+}

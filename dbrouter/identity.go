@@ -1,0 +1,202 @@
+package dbrouter
+
+import (
+	"context"
+	"database/sql/driver"
+	"errors"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/nines-go/nines/dbrouter/internal/sqlconn"
+)
+
+// balancedTTL is how long a name counts as load-balanced after it has returned to a server that it
+// had left.
+const balancedTTL = time.Minute
+
+// serverSet tracks which servers the connections of one data source lead to.
+type serverSet struct {
+	split         atomic.Bool  // a pooled connection leads to another server than the probes do
+	balancedUntil atomic.Int64 // Unix nanoseconds
+
+	mu        sync.Mutex
+	conns     map[string]int       // open pooled connections, by server
+	seen      map[string]time.Time // when each recent server last responded
+	latest    string               // the server that responded last
+	monitored string               // the server that responded to the last probe
+}
+
+// balanced reports whether the name has recently alternated between servers.
+func (ss *serverSet) balanced() bool {
+	until := ss.balancedUntil.Load()
+	return until != 0 && time.Now().UnixNano() < until
+}
+
+// several reports whether the data source leads to more than one server.
+func (ss *serverSet) several() bool { return ss.split.Load() || ss.balanced() }
+
+// responded records a response from a server.
+func (ss *serverSet) responded(server string) {
+	if server == "" {
+		return
+	}
+	ss.mu.Lock()
+	defer ss.mu.Unlock()
+	now := time.Now()
+	for other, at := range ss.seen {
+		if now.Sub(at) > balancedTTL {
+			delete(ss.seen, other)
+		}
+	}
+	_, known := ss.seen[server]
+	if known && server != ss.latest {
+		ss.balancedUntil.Store(now.Add(balancedTTL).UnixNano())
+	}
+	ss.seen[server], ss.latest = now, server
+}
+
+// probed records the server that responded to a probe. It reports whether that server seems to
+// have replaced the one that pooled connections lead to.
+func (ss *serverSet) probed(server string) (replaced bool) {
+	if server == "" {
+		return false
+	}
+	ss.responded(server)
+	ss.mu.Lock()
+	defer ss.mu.Unlock()
+	changed := ss.monitored != "" && ss.monitored != server
+	ss.monitored = server
+	ss.updateLocked()
+	return changed && ss.split.Load() && !ss.balanced()
+}
+
+// count changes the number of open connections to a server.
+func (ss *serverSet) count(server string, delta int) {
+	if server == "" {
+		return
+	}
+	ss.mu.Lock()
+	defer ss.mu.Unlock()
+	if ss.conns[server] += delta; ss.conns[server] == 0 {
+		delete(ss.conns, server)
+	}
+	ss.updateLocked()
+}
+
+func (ss *serverSet) updateLocked() {
+	ss.split.Store(len(ss.conns) > 1 || len(ss.conns) == 1 && ss.monitored != "" && ss.conns[ss.monitored] == 0)
+}
+
+// errBehind moves a read to another source before it is sent. Callers never see it.
+var errBehind = errors.New("dbrouter: the server behind this connection may lack what the read must see")
+
+// connGuard knows the server behind one pooled connection. A read is routed by what the probes saw
+// on other connections, so the guard checks that the same holds for this one.
+type connGuard struct {
+	s        *source
+	conn     driver.Conn
+	server   string // empty if unknown, as it always is behind a pooler
+	querying bool   // the guard's own query is in flight
+}
+
+// connected identifies the server behind a new pooled connection.
+func (s *source) connected(ctx context.Context, conn driver.Conn, login time.Duration) (sqlconn.Guard, error) {
+	s.login.Store(int64(login))
+	g := &connGuard{s: s, conn: conn}
+	if !s.pooler {
+		var err error
+		if g.server, err = s.detect.Identify(ctx, conn, sqlconn.DialTimeout); err != nil {
+			return nil, err
+		}
+		s.servers.responded(g.server)
+		s.servers.count(g.server, 1)
+	}
+	s.refusal.Store(nil)
+	return g, nil
+}
+
+func (g *connGuard) Close() { g.s.servers.count(g.server, -1) }
+
+// Admit returns errBehind unless the server has everything that a read with ctx must see.
+func (g *connGuard) Admit(ctx context.Context) error {
+	if g.s.role == roleMaster || g.querying {
+		return nil
+	}
+	rt, r := routeOf(ctx), g.s.router.Load()
+	if rt == nil || r == nil || rt.session == nil && rt.stale == 0 {
+		return nil
+	}
+	g.querying = true
+	defer func() { g.querying = false }()
+	if rt.stale > 0 {
+		_, err := g.verify(ctx, r, r.staleDemand(ctx, r.top.Load(), rt.stale), nil)
+		return err
+	}
+	tr := rt.session.track(r)
+	previous := tr.server.Load()
+	if previous != nil && previous.source != g.s {
+		previous = nil // the session took that source's position along when it left
+	}
+	server, err := g.verify(ctx, r, tr.demand(), previous)
+	if err == nil && (previous == nil || previous.server != server) {
+		tr.server.Store(&visit{g.s, server})
+	}
+	return err
+}
+
+// verify checks that the connection's server meets d and has everything that the server of the
+// previous read, if any, may have shown. It returns the server's identity.
+func (g *connGuard) verify(ctx context.Context, r *Router, d demand, previous *visit) (server string, err error) {
+	s, v := g.s, g.s.view.Load()
+	if v.unpositioned() && d.since == 0 {
+		return g.server, nil
+	}
+	if server = g.server; server == "" {
+		if server, err = s.detect.Identify(ctx, g.conn, sqlconn.DialTimeout); err != nil {
+			return "", err
+		}
+		s.servers.responded(server)
+	}
+	if (s.pooler || v.at == nil) && s.servers.several() {
+		return "", errBehind // neither an identity nor a lag can be tied to this read
+	}
+	switched := previous != nil && previous.server != server
+	if !switched && server == v.Server && s.meets(v, d) {
+		return server, nil
+	}
+	if s.pooler {
+		return "", errBehind
+	}
+	t := r.top.Load()
+	if switched {
+		now, err := r.ask(t.master).wait(ctx)
+		if err != nil || now.at == nil {
+			return "", errBehind
+		}
+		d.at = now.at
+	}
+	rep, err := s.detect.Probe(ctx, g.conn, sqlconn.DialTimeout)
+	if err != nil {
+		return "", err
+	}
+	if v = r.relate(ctx, t, s, rep); v.at == nil || d.byTime || !v.at.Covers(d.at) {
+		return "", errBehind
+	}
+	return server, nil
+}
+
+// timedConnector records how long the logins of probes take.
+type timedConnector struct {
+	*sqlconn.Connector
+	login *atomic.Int64
+}
+
+func (c timedConnector) Connect(ctx context.Context) (driver.Conn, error) {
+	began := time.Now()
+	conn, err := c.Connector.Connect(ctx)
+	if err == nil {
+		c.login.Store(int64(time.Since(began)))
+	}
+	return conn, err
+}

@@ -1,0 +1,104 @@
+package probe
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/nines-go/nines/dbrouter/internal/position"
+	"github.com/nines-go/nines/dbrouter/internal/question"
+)
+
+var errNoBinlog = errors.New("its binary log is off: enable log_bin")
+
+func (r *run) postgres(ctx context.Context, v row, rep *Report) {
+	if v["replayed"] != "" {
+		timeline := cmp.Or(v.number("received_timeline"), v.number("stored_timeline"), 1)
+		rep.OldTimeline = v.number("received_timeline") == 0
+		rep.Applied = position.WAL(timeline, v.number("replayed"))
+		rep.Visible = position.WAL(timeline, max(v.number("replayed"), v.number("received")))
+		rep.Written, rep.Sendable = rep.Applied, rep.Applied
+		return
+	}
+	if v["inserted"] == "" {
+		rep.positionErr = errors.New("it reports no LSN")
+		return
+	}
+	timeline, page, flushed := v.number("timeline"), v.number("page_size"), v.number("flushed")
+	end := func(lsn uint64) position.Position {
+		return position.WAL(timeline, position.RecordEnd(lsn, page, v.number("segment_size")))
+	}
+	rep.Written, rep.Sendable = end(v.number("inserted")), end(flushed)
+	rep.MidRecord = page > 0 && flushed%page == 0
+	rep.positionErr = errors.New("it is not a physical standby, so its log is unrelated to the master's")
+	if !r.Master {
+		v, err := r.row(ctx, question.PostgresSubscriber)
+		rep.standalone = err == nil && !v.flag("subscriber")
+	}
+}
+
+func mariadb(v row, rep *Report) error {
+	applied, err1 := position.ParseMariaDB(v["applied"])
+	logged, err2 := position.ParseMariaDB(v["logged"])
+	history, err3 := position.ParseMariaDB(v["history"])
+	if err := cmp.Or(err1, err2, err3); err != nil {
+		return err
+	}
+	rep.lastApplied, rep.history = applied, slices.Concat(history, applied)
+	if len(applied) > 0 {
+		rep.Applied = applied.Position()
+	}
+	if !v.flag("log_bin") {
+		return errNoBinlog
+	}
+	rep.Written = slices.Concat(applied, logged).Position()
+	rep.Sendable = rep.Written
+	if v.flag("log_applied") {
+		rep.Visible = rep.Written // a commit is logged before it becomes visible
+	}
+	return errors.New("it has applied no replicated transaction (gtid_slave_pos is empty)")
+}
+
+func (r *run) mysql(ctx context.Context, v row, rep *Report) (err error) {
+	// In the other modes new transactions get no GTID, although the set may contain old ones.
+	if strings.HasPrefix(v["gtid_mode"], "ON") {
+		if rep.Applied, err = position.ParseMySQL(v["executed"]); err != nil || !v.flag("log_bin") {
+			return cmp.Or(err, errNoBinlog)
+		}
+		rep.Written, rep.Sendable = rep.Applied, rep.Applied
+		return nil
+	}
+	rep.binlog = v["uuid"]
+	if r.Master && !v.flag("log_bin") {
+		return errNoBinlog
+	}
+	if r.Master || !rep.ReadOnly {
+		var status row
+		if status, err = r.row(ctx, question.BinlogStatus, question.MasterStatus); err == nil {
+			rep.Written, err = position.ParseBinlog(rep.binlog, status["file"], status["position"])
+			rep.Sendable = rep.Written
+		}
+	}
+	if !r.Master {
+		err = r.replicaStatus(ctx, rep)
+	}
+	if err != nil {
+		return fmt.Errorf("GTIDs are off (set gtid_mode=ON, or grant REPLICATION CLIENT): %w", err)
+	}
+	return errors.New("GTIDs are off, and it has no replication source")
+}
+
+func (r *run) replicaStatus(ctx context.Context, rep *Report) error {
+	channels, err := r.rows(ctx, question.ReplicaStatus)
+	for _, c := range channels {
+		// A channel that has never connected has no position.
+		at, err := position.ParseBinlog(c["source_uuid"], c["relay_source_log_file"], c["exec_source_log_pos"])
+		if err == nil {
+			rep.Applied, rep.upstream = rep.Applied.Merge(at), append(rep.upstream, c["source_uuid"])
+		}
+	}
+	return err
+}

@@ -1,0 +1,82 @@
+package dbrouter
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"time"
+
+	"github.com/nines-go/nines/dbrouter/internal/sqlconn"
+)
+
+// Check reports a replica once this many reads in a row have failed there, until one succeeds or
+// none has failed for failureTTL.
+const (
+	maxFailures = 5
+	failureTTL  = time.Minute
+)
+
+// failures is a run of reads that a server answered with errors.
+type failures struct {
+	count int
+	last  error
+	at    time.Time
+}
+
+// finished records the outcome of a read. Probes read no table, so they can succeed on a server
+// where every read fails.
+func (s *source) finished(err error) {
+	run := s.failures.Load()
+	if err != nil && err != sql.ErrNoRows {
+		if _, coded := s.dialect.Code(err); (coded || sqlState(err) != "") && !standbyRefusal(err) && !loginFailed(err) {
+			next := failures{1, err, time.Now()}
+			if run != nil {
+				next.count += run.count
+			}
+			s.failures.Store(&next)
+		}
+	} else if run != nil {
+		s.failures.Store(nil)
+	}
+}
+
+func loginFailed(err error) bool {
+	_, ok := errors.AsType[*sqlconn.DialError](err)
+	return ok
+}
+
+// standbyRefusal reports whether err may mean that only a PostgreSQL primary can run the query, as
+// for an unlogged table. These codes have other causes too, so the query is not remembered.
+func standbyRefusal(err error) bool {
+	state := sqlState(err)
+	return (state == "0A000" || state == "55000") && !loginFailed(err)
+}
+
+func sqlState(err error) string {
+	var state interface{ SQLState() string }
+	if errors.As(err, &state) {
+		return state.SQLState()
+	}
+	return ""
+}
+
+// refused records a failed login.
+func (s *source) refused(err error) { s.refusal.Store(&err) }
+
+// retryLogin logs in again if the last login failed. The probes keep their connections, so they do
+// not notice a changed password.
+func (s *source) retryLogin(ctx context.Context) error {
+	if s.refusal.Load() == nil {
+		return nil
+	}
+	if s.inUse() { // do not delay its probes for long
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, s.loginTimeout(probeTimeout))
+		defer cancel()
+	}
+	conn, err := s.conns.Connect(ctx)
+	if err == nil {
+		_ = conn.Close()
+	}
+	return err
+}

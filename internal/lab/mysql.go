@@ -263,7 +263,8 @@ func (c *MySQLCluster) exec(i int, query string) error {
 // mysqld is one server.
 type mysqld struct {
 	server
-	readOnly bool // whether it is started read only
+	readOnly bool     // whether it is started read only
+	options  []string // added to the command line
 }
 
 func (e *mysqlEngine) newServer(dir string, id int) *mysqld {
@@ -278,7 +279,7 @@ func (e *mysqlEngine) newServer(dir string, id int) *mysqld {
 				"--tmpdir=" + filepath.Join(dir, "tmp"), "--socket=" + filepath.Join(dir, "s.sock"), "--pid-file=" + filepath.Join(dir, "s.pid"), "--server-id=" + strconv.Itoa(id),
 				"--log-bin=bin", "--log-bin-trust-function-creators", "--sync-binlog=0", "--skip-name-resolve",
 				"--innodb-buffer-pool-size=64M", "--innodb-flush-log-at-trx-commit=2", "--innodb-doublewrite=0",
-				"--max-connections=500"}
+				"--max-connections=500", "--report-host=127.0.0.1"}
 			argv = append(argv, e.serverArgs...)
 			if os.Getuid() == 0 {
 				argv = append(argv, "--user=root")
@@ -286,7 +287,7 @@ func (e *mysqlEngine) newServer(dir string, id int) *mysqld {
 			if m.readOnly {
 				argv = append(argv, "--read-only=1")
 			}
-			return argv
+			return append(argv, m.options...)
 		},
 	}
 	return m

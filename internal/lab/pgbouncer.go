@@ -19,7 +19,8 @@ type Bouncer struct {
 }
 
 // PgBouncer starts one for c. It has a pool of 20 server connections for each server, and takes 1,000 clients.
-func PgBouncer(t testing.TB, c *PostgresCluster) *Bouncer {
+// Any further loopback ports, such as those of proxies, are numbered after the servers of c.
+func PgBouncer(t testing.TB, c *PostgresCluster, ports ...int) *Bouncer {
 	t.Helper()
 	Need(t, "PgBouncer", bouncerMissing())
 	dir, err := folder("bouncer")
@@ -48,6 +49,9 @@ func PgBouncer(t testing.TB, c *PostgresCluster) *Bouncer {
 		fmt.Fprintln(&conf, "[databases]")
 		for i, n := range c.nodes {
 			fmt.Fprintf(&conf, "app%d = host=127.0.0.1 port=%d dbname=app user=app\n", i, n.port)
+		}
+		for i, port := range ports {
+			fmt.Fprintf(&conf, "app%d = host=127.0.0.1 port=%d dbname=app user=app\n", c.Len()+i, port)
 		}
 		fmt.Fprintf(&conf, "[pgbouncer]\nlisten_addr = 127.0.0.1\nlisten_port = %d\nunix_socket_dir =\nauth_type = any\npool_mode = transaction\n"+
 			"default_pool_size = 20\nmax_client_conn = 1000\nserver_login_retry = 1\nignore_startup_parameters = extra_float_digits\n", port)

@@ -7,34 +7,50 @@ import (
 	"time"
 )
 
-// Config is what a Router is opened with. Bounds on connections are per data source and per process: the databases must allow
-// MaxOpenConns × processes, and a few more for the router's own probes.
+// Config configures a Router. Connection limits apply per data source and process, so each server
+// must allow MaxOpenConns × processes, plus a few connections for probes.
 type Config struct {
-	DriverName               string   // required: postgres, pgx, mysql, sqlite or sqlite3; the program imports the driver
-	DataSource               string   // required: the master
-	DataSourceReplicas       []string // read replicas; none: the master serves reads
-	DataSourceSearchReplicas []string // replicas for searches; none: the read replicas serve them. A replica may be in both lists.
+	// DriverName is required: postgres, pgx, mysql, sqlite or sqlite3. The program must import the
+	// driver.
+	DriverName string
+	// DataSource is the master. It is required.
+	DataSource string
+	// DataSourceReplicas serve reads. Without any, the master does.
+	DataSourceReplicas []string
+	// DataSourceSearchReplicas serve searches. Without any, the read replicas do. A replica may be
+	// in both lists.
+	DataSourceSearchReplicas []string
 
-	// Connector makes connectors instead of the registered driver, for drivers that are wrapped (tracing, passwords that change) or
-	// registered under another name. DriverName then only says which SQL is spoken. examples/tracing has it with OpenTelemetry's otelsql.
+	// Connector, if set, replaces the registered driver. Use it for wrapped drivers, tracing (see
+	// examples/tracing) and passwords that change. DriverName then only selects the SQL dialect.
 	Connector func(dataSource string) (driver.Connector, error)
 
-	MaxOpenConns    int           // per data source, 100 by default; more wait. SQLite's master has one.
-	MaxIdleConns    int           // kept open when idle, 50 by default, at most MaxOpenConns; negative: none
-	ConnMaxLifetime time.Duration // 1 h by default: how long a server that is to be retired keeps its connections; negative: for ever
-	ConnMaxIdleTime time.Duration // 5 min by default; negative: for ever
+	// MaxOpenConns is 100 by default; further calls wait. SQLite's master has one connection.
+	MaxOpenConns int
+	// MaxIdleConns is 50 by default and at most MaxOpenConns. A negative value keeps none.
+	MaxIdleConns int
+	// ConnMaxLifetime is 1 h by default. A negative value means no limit.
+	ConnMaxLifetime time.Duration
+	// ConnMaxIdleTime is 5 min by default. A negative value means no limit.
+	ConnMaxIdleTime time.Duration
 
 	// QueryTimeout bounds a statement, 30 s by default; negative: not at all. Get, Select, Exec and NamedExec get it as a deadline when
 	// the context has no earlier one. Query, Queryx, QueryRow and transactions have the server's own statement timeout, which the router
 	// sets on each connection (SQLite has none).
 	QueryTimeout time.Duration
 
-	MonitorInterval time.Duration // between two probes of a data source, 1 s by default; at least 5 ms
-	DrainTimeout    time.Duration // how long a replaced pool waits for its users before it is closed, 30 s by default
+	// MonitorInterval is the time between probes of a data source: 1 s by default, at least 5 ms.
+	MonitorInterval time.Duration
+	// DrainTimeout is how long a replaced pool stays open for calls in flight, 30 s by default.
+	DrainTimeout time.Duration
 
-	MaxLag        Lag         // a replica that trails further serves no reads
-	WhenLagging   WhenLagging // what reads do when all replicas trail further: LaggingMaster by default
-	MaxExtraReads int         // that LaggingMaster sends to the master at once, half of MaxOpenConns by default; negative: none
+	// MaxLag takes replicas that lag further out of rotation. Check warns if it cannot be enforced.
+	MaxLag Lag
+	// WhenLagging applies when all replicas exceed MaxLag. The default is LaggingMaster.
+	WhenLagging WhenLagging
+	// MaxExtraReads bounds the concurrent reads that LaggingMaster sends to the master. The default
+	// is half of MaxOpenConns. A negative value allows none.
+	MaxExtraReads int
 
 	// RoleQuery replaces the built-in role detection. It must return one value within half a
 	// second: 'master' or 'replica', or a boolean that is true on a replica. It runs with every
@@ -48,49 +64,61 @@ type Config struct {
 	// result too, so it must not understate the lag.
 	LagQuery string
 
-	// FollowMaster has the router look for the master itself: when the one it has is away or read only and exactly one of the other data
-	// sources accepts writes, that becomes the master and the old one takes its place, within 50 ms of the promotion when
-	// all goes well. The router promotes nobody. While two accept writes and nothing tells which is the master, calls of Master
-	// fail with ErrTwoMasters. Replicas must be read only on the server (PostgreSQL's standbys are; MySQL and MariaDB: read_only=1).
+	// FollowMaster makes the router follow a failover. If the master is unavailable or read-only
+	// and exactly one other server accepts writes, the two swap roles, typically within 50 ms of
+	// the promotion. The router never promotes a server. While two servers accept writes, calls on
+	// the master fail with ErrTwoMasters. Replicas must be read-only on the server (read_only=1 on
+	// MySQL and MariaDB), or RoleQuery must identify them.
 	FollowMaster bool
 
-	// MasterWait is how long calls of Master that have not begun, and RunTx, wait for a master while it refuses connections or is read only,
-	// counted from when that was noticed; 10 s by default; negative: they fail at once.
+	// MasterWait is how long unsent calls and RunTx wait while the master refuses connections or is
+	// read-only, counted from when the router noticed. The default is 10 s. If it is negative, they
+	// fail at once.
 	MasterWait time.Duration
 
-	// FenceOldMaster holds calls of Master back when the master becomes another data source, until nothing is under way on the old one, but no
-	// longer than this; then what is still under way there is cancelled. 0: not at all. It keeps this process from writing to
-	// both at once; only the server can do that for all. On SQLite nothing is cancelled.
+	// FenceOldMaster is the longest time that calls on a new master wait for calls in flight on the
+	// old one, which are then canceled (except on SQLite). It keeps this process, but no other
+	// client, from writing to both at once. Zero disables it.
 	FenceOldMaster time.Duration
 
-	// ConfirmCommits has RunTx find out what became of a COMMIT whose connection was lost, instead of returning ErrUnknownOutcome. It costs each
-	// transaction that is not ReadOnly one more statement, and the database a small table, nines_receipts, which Open creates. See RunTx.
+	// ConfirmCommits makes RunTx look up the outcome of a COMMIT whose connection was lost, instead
+	// of returning ErrUnknownOutcome. It adds one statement to each transaction that is not
+	// ReadOnly, and a small table, nines_receipts, which Open creates. See RunTx.
 	ConfirmCommits bool
 
-	// Pooler says that a transaction pooler stands before the databases: no session settings are made, Get, Select and BeginReadx on
-	// replicas run in READ ONLY transactions, a replica that accepts writes serves no reads, and every call gets QueryTimeout as a deadline.
+	// Pooler must be set if connections pass through a transaction pooler. The router then changes
+	// no session settings, runs Get, Select and BeginReadx on replicas in read-only transactions,
+	// excludes replicas that accept writes, and applies QueryTimeout as a deadline to every call.
 	Pooler bool
 
-	// TokenKey signs the tokens of sessions, the same on all servers: 16 bytes at least, 32 random ones recommended. Middleware needs it.
+	// TokenKey signs session tokens and must be the same on all nodes. It needs at least 16 bytes;
+	// use 32 random ones. Middleware requires it.
 	TokenKey []byte
-	TokenTTL time.Duration // how long a token is good for, 1 h by default; an older one means the master
+	// TokenTTL is the lifetime of a token, 1 h by default. An expired token reads from the master.
+	TokenTTL time.Duration
 
-	// ReadOnlySession returns the statement that makes a session read only, for a server that does not understand the dialect's own.
-	// nil or "": the dialect's own.
+	// ReadOnlySession returns the statement that makes a session read-only. If it is nil or returns
+	// "", the dialect's standard statement is used.
 	ReadOnlySession func(dialect string) string
 
-	Classify func(err error) Fault // asked first what an error means; FaultNone leaves it to the router. It must be quick and not block.
+	// Classify is consulted before the built-in classification, which applies if it returns
+	// FaultNone. It must not block.
+	Classify func(err error) Fault
 
 	Trace          bool          // log every statement with its duration, at level Info
-	TraceArguments bool          // log the arguments of traced and slow statements, too: for development, since they are users' data
-	SlowQuery      time.Duration // statements that take longer are logged at level Warn; 0: none
+	TraceArguments bool          // also log arguments, which may contain personal data
+	SlowQuery      time.Duration // log slower statements at level Warn; 0 disables it
 	Logger         *slog.Logger  // nil: slog.Default()
 }
 
-// Lag is how far a replica may trail the master. It returns to use when it trails by less than half as much.
+// Lag bounds how far a replica may be behind the master. A replica that exceeds a bound returns to
+// the rotation when its lag falls to half of it. A negative value disables that bound.
 type Lag struct {
-	Bytes int64         // of PostgreSQL's write-ahead log, 8 MiB by default; negative: no bound
-	Time  time.Duration // since the master was first seen to have what the replica has not, 10 s by default; negative: no bound. It is as exact as MonitorInterval.
+	// Bytes applies to PostgreSQL's write-ahead log. The default is 8 MiB.
+	Bytes int64
+	// Time is measured from when the master was first seen with a change that the replica lacks, so
+	// its resolution is MonitorInterval. The default is 10 s.
+	Time time.Duration
 }
 
 func (cfg Config) withDefaults() Config {

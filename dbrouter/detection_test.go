@@ -70,7 +70,9 @@ func script(t *testing.T, fn func(t *testing.T, s *scripted, cfg dbrouter.Config
 	})
 }
 
-func servedBy(ctx context.Context, r *dbrouter.Router) int { return must(read(ctx, r.Replica())).Server }
+func servedBy(ctx context.Context, r *dbrouter.Router) int {
+	return must(read(ctx, r.Replica())).Server
+}
 
 func TestProbeErrorsAreNotRemembered(t *testing.T) {
 	for _, text := range []string{"SELECT", "pg_is_in_recovery", "_lsn"} {

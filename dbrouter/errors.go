@@ -18,29 +18,38 @@ var (
 	// ErrClosed is returned by every call after Router.Close.
 	ErrClosed = errors.New("dbrouter: router closed")
 
-	// ErrUnknownOutcome is part of the error of RunTx when the connection was lost during COMMIT (but see Config.ConfirmCommits), and of Master's Exec, NamedExec, Get and
-	// Select, and of a Reader's statement that writes, when it was lost under the statement: what it should do may have happened. The driver's error is part of it, too.
-	// It also marks a call that was not retried because a part of it may have been committed.
+	// ErrUnknownOutcome means that a write may or may not have been committed. It is wrapped,
+	// together with the driver's error, when the connection is lost during the COMMIT of RunTx (but
+	// see Config.ConfirmCommits), during Master's Exec, NamedExec, Get or Select, or during a
+	// Reader's statement that writes. It also marks a call that was not retried because a part of
+	// it may have been committed.
 	ErrUnknownOutcome = errors.New("dbrouter: the connection was lost, the outcome is unknown")
 
-	// ErrTwoMasters is returned by calls of Master, and by Open and Reconfigure, with Config.FollowMaster while two data sources accept writes and
-	// nothing tells which of them is the master.
+	// ErrTwoMasters is returned by Open, Reconfigure and calls on the master if Config.FollowMaster
+	// is set, two different servers accept writes, and neither is known to be a former master.
 	ErrTwoMasters = errors.New("dbrouter: two data sources accept writes")
 
-	// ErrLagging is returned by reads with LaggingError when every replica that answers trails by more than MaxLag.
+	// ErrLagging is returned by reads under LaggingError when every available replica exceeds
+	// MaxLag.
 	ErrLagging = errors.New("dbrouter: all replicas trail the master by more than MaxLag")
 )
 
-// Fault is what an error of a driver means to the router. Config.Classify may tell it about errors that it does not know.
+// Fault is the router's classification of a driver error. Config.Classify can extend it.
 type Fault int
 
 // The faults.
 const (
-	FaultNone       Fault = iota // an answer to this statement: it would be the same elsewhere
-	FaultConnection              // the source is away, going away or not ready: it is taken out of use, and a read runs elsewhere
-	FaultBusy                    // the source refuses for the moment, or cancelled the read for the sake of replication: a read runs elsewhere
-	FaultReadOnly                // the source does not accept writes: a statement that came through a Reader runs on the master
-	FaultRetry                   // a serialization failure or a deadlock: RunTx repeats its callback
+	// FaultNone is an error of the statement itself, which any server would return.
+	FaultNone Fault = iota
+	// FaultConnection means that the server is unavailable. It leaves the rotation, and a read is
+	// retried elsewhere.
+	FaultConnection
+	// FaultBusy is a temporary refusal. A read is retried elsewhere.
+	FaultBusy
+	// FaultReadOnly means that the server refuses writes. A Reader retries on the master.
+	FaultReadOnly
+	// FaultRetry is a serialization failure or a deadlock. RunTx runs its callback again.
+	FaultRetry
 )
 
 // states are PostgreSQL's SQLSTATE values that need an answer.

@@ -8,15 +8,15 @@ import (
 	"github.com/nines-go/nines/dbrouter/internal/probe"
 )
 
-// WhenLagging says what reads do when every replica that answers trails by more than MaxLag.
+// WhenLagging is the policy for reads when every available replica exceeds MaxLag.
 type WhenLagging int
 
 // The policies.
 const (
-	// LaggingMaster sends the reads to the master, up to MaxExtraReads at once; more go to the replica that trails least, so that the
-	// master is not overrun by what the replicas used to carry.
+	// LaggingMaster sends up to MaxExtraReads concurrent reads to the master. To protect the master
+	// from overload, further reads go to the replica with the least lag.
 	LaggingMaster WhenLagging = iota
-	// LaggingLeast sends the reads to the replica that trails least.
+	// LaggingLeast sends the reads to the replica with the least lag.
 	LaggingLeast
 	// LaggingError fails the reads with ErrLagging.
 	LaggingError

@@ -9,18 +9,18 @@ import (
 	"time"
 )
 
-// Where Middleware carries the token of a session.
+// The cookie and the header in which Middleware carries a session token.
 const (
 	TokenCookie = "dbrouter_token"
-	TokenHeader = "Dbrouter-Token" // of requests and answers; in a request it counts beside the cookie
+	TokenHeader = "Dbrouter-Token" // in requests and responses; a request may have both
 )
 
-// Middleware makes each request a session that goes on from the one before it of the same client, on whichever server: the client carries the
-// token in a cookie (Secure, HttpOnly, SameSite=Lax), or, when it is no browser, sends the header back that it was given. The
-// token is that of the moment when the answer begins: what a handler writes to the database after it has begun to answer is not
-// part of it. A request that has used no database gets no cookie.
+// Middleware runs each request in a session that continues the client's previous one, on any node.
+// Browsers carry the token in a cookie (Secure, HttpOnly, SameSite=Lax); other clients send back
+// the TokenHeader of the last response that had one. The token is created when the response header
+// is written, so it excludes later writes. A request that uses no database gets no token.
 //
-// It panics when Config has no TokenKey, since anybody could send every read to the master then.
+// Middleware panics if Config.TokenKey is empty, because clients could then forge tokens.
 func (r *Router) Middleware(next http.Handler) http.Handler {
 	if len(r.top.Load().cfg.TokenKey) == 0 {
 		panic("dbrouter: Middleware needs Config.TokenKey: set it to 32 random bytes, the same on all servers")

@@ -47,8 +47,9 @@ type Router struct {
 	draining map[*source]struct{}
 }
 
-// Open connects to the databases of cfg. It tries the master for 12 s, two seconds a try; replicas may be down: they come into use when
-// they answer. The router watches its data sources until Close.
+// Open connects to the databases in cfg and monitors them until Close. It tries to reach the
+// master for 12 s; a login may take up to 10 s. Replicas may be down, and join the rotation when
+// they respond.
 func Open(ctx context.Context, cfg Config) (*Router, error) {
 	if err := cfg.validate(); err != nil {
 		return nil, fmt.Errorf("dbrouter: open: %w", err)
@@ -70,7 +71,9 @@ func Open(ctx context.Context, cfg Config) (*Router, error) {
 
 // dialAny opens the pools of a configuration and dials its master, n connections of it, wherever that is, and as many replicas as answer.
 func dialAny(ctx context.Context, cfg *Config, n int) (*topology, error) {
-	caller := ctx
+	// A master that has responded gets more time, since finding it may have taken a slow login.
+	setup, cancelSetup := context.WithTimeout(ctx, 2*openTimeout)
+	defer cancelSetup()
 	ctx, cancel := context.WithTimeout(ctx, openTimeout)
 	defer cancel()
 	began := time.Now()
@@ -84,8 +87,8 @@ func dialAny(ctx context.Context, cfg *Config, n int) (*topology, error) {
 		if e != nil {
 			return nil, e
 		}
-		if err == nil && cfg.FollowMaster { // the master has responded, however long that took
-			err = t.dial(caller, n, timeout)
+		if err == nil && cfg.FollowMaster {
+			err = t.dial(setup, n, timeout)
 		} else if err == nil {
 			err = t.dial(ctx, n, timeout)
 		}
@@ -94,7 +97,7 @@ func dialAny(ctx context.Context, cfg *Config, n int) (*topology, error) {
 		}
 		remedy := "start that database or correct DataSource"
 		if err == nil {
-			if err = t.createReceipts(ctx); err == nil {
+			if err = t.createReceipts(setup); err == nil {
 				return t, nil
 			}
 			remedy = "ConfirmCommits needs the table of dbrouter.Migrations: create it, and let the user read and write it"
@@ -265,15 +268,18 @@ func (r *Router) install(t *topology) {
 // Master returns the handle for writes, and for reads that must be current.
 func (r *Router) Master() *Master { return &r.master }
 
-// Replica returns the handle for reads. They go to the read replicas in turn, or to the master when none is in use.
+// Replica returns the handle for reads. It balances them over the replicas in rotation, and uses
+// the master if there are none.
 func (r *Router) Replica() *Reader { return &r.replica }
 
-// Search returns the handle for searches. They go to the search replicas in turn, else where Replica's go.
+// Search returns the handle for searches. It balances them over the search replicas in rotation,
+// and works like Replica if there are none.
 func (r *Router) Search() *Reader { return &r.search }
 
-// Reconfigure replaces the configuration. The new pools are opened and the new master must answer before they take over; on an error the old
-// configuration goes on serving. Calls, transactions and connections that have begun on old pools end there: a pool is closed
-// when nothing of it is in use, or after DrainTimeout. Reconfigure does not wait for that.
+// Reconfigure replaces the configuration. The new pools take over once the new master responds;
+// after an error, the old configuration stays in effect. Calls, transactions and connections in
+// flight finish on the old pools, each of which is closed when it is idle or after DrainTimeout.
+// Reconfigure does not wait for that.
 func (r *Router) Reconfigure(ctx context.Context, cfg Config) error {
 	if err := cfg.validate(); err != nil {
 		return fmt.Errorf("dbrouter: reconfigure: %w", err)
@@ -285,7 +291,8 @@ func (r *Router) Reconfigure(ctx context.Context, cfg Config) error {
 	return nil
 }
 
-// Recycle replaces every connection, those of search replicas included, like Reconfigure with the same configuration: names are resolved anew.
+// Recycle replaces every connection, so host names are resolved again. It works like Reconfigure
+// with the current configuration and master, except that a promoted replica stays out of rotation.
 func (r *Router) Recycle(ctx context.Context) error {
 	if err := r.replace(ctx, nil); err != nil {
 		return fmt.Errorf("dbrouter: recycle: %w", err)
@@ -327,7 +334,8 @@ func (r *Router) replace(ctx context.Context, cfg *Config) error {
 	return nil
 }
 
-// Close closes all pools. Calls that have begun end; later ones return ErrClosed. It may be called again.
+// Close closes all pools. Calls in flight finish, and later calls return ErrClosed. It is safe to
+// call Close more than once.
 func (r *Router) Close() error {
 	t := r.end()
 	if t == nil {

@@ -31,20 +31,21 @@ func with(ctx context.Context, change func(*route)) context.Context {
 	return context.WithValue(ctx, routeKey{}, &rt)
 }
 
-// UseMaster returns a context whose reads go to the master: for what must be current, and for checks that decide about a write.
+// UseMaster returns a context whose reads go to the master. Use it for data that must be current,
+// such as a check that decides whether to write.
 func UseMaster(ctx context.Context) context.Context {
 	return with(ctx, func(rt *route) { rt.master = true })
 }
 
-// Stale returns a context whose reads may be up to d old, also where the session of ctx has written since, and whatever MaxLag says: a replica
-// that trails by less than d serves them, and where none does, the master. The age is measured, not declared: a replica
-// counts when it has everything that the master had d ago. d must be positive; others are taken as a nanosecond.
+// Stale returns a context whose reads accept data up to d old, regardless of MaxLag and of the
+// session's own writes. A replica serves them if it is known to have everything that the master had
+// d ago; otherwise the master does. A d that is not positive counts as one nanosecond.
 func Stale(ctx context.Context, d time.Duration) context.Context {
 	return with(ctx, func(rt *route) { rt.stale = max(d, 1) })
 }
 
-// Session is a piece of work, such as a request, whose reads see its own writes and never go back in time. Its context may be used by several
-// goroutines. A session may use several routers; each keeps its own account.
+// Session is a unit of work, such as a request, whose reads see its own writes and do not go back
+// in time. It is safe for concurrent use and can span several routers.
 type Session struct {
 	wrote  atomic.Bool
 	tracks atomic.Pointer[track] // one for each router that has been used
@@ -53,9 +54,12 @@ type Session struct {
 	tokens []string   // that came from elsewhere
 }
 
-// WithSession begins a session. Reads with the context that it returns, or with one made of it, see what calls with such a context have
-// written before, through Master or in a transaction, and never an older state than a read before them: they run on replicas that have come
-// so far, or wait up to 20 ms until one has, or run on the master. A context that is in a session already stays in that one.
+// WithSession starts a session, or returns the one that ctx already has. Reads with the returned
+// context, or one derived from it, see the session's completed writes and no older state than its
+// earlier reads. They run on a replica that has caught up, wait up to 20 ms for one, or run on the
+// master.
+//
+// Replicas without a log position, such as Aurora's, give weaker guarantees; see docs/dbrouter.md.
 func WithSession(ctx context.Context) (context.Context, *Session) {
 	if rt := routeOf(ctx); rt != nil && rt.session != nil {
 		return ctx, rt.session
@@ -64,9 +68,9 @@ func WithSession(ctx context.Context) (context.Context, *Session) {
 	return with(ctx, func(rt *route) { rt.session = s }), s
 }
 
-// WithToken returns a context in which reads see what the session that gave the token had written and read. It begins a session when ctx is in
-// none, else the session of ctx goes on from there, too. A token that is forged, foreign or expired sends the reads of the session
-// to the master. An empty one says nothing.
+// WithToken returns a context whose reads see what the token's session had written and read. It
+// continues the session of ctx, or starts one. A forged, foreign or expired token sends the
+// session's reads to the master. An empty token is ignored.
 func WithToken(ctx context.Context, token string) context.Context {
 	ctx, s := WithSession(ctx)
 	if token != "" {

@@ -11,39 +11,39 @@ import (
 type Stats struct {
 	Generation    uint64        // counts the replacements of the pools
 	Sources       []SourceStats // the master first
-	Master        string        // the data source that is the master now, without its password; it changes with FollowMaster
-	ReadsMoved    uint64        // attempts of reads that were made again on another source
-	ReadsToMaster uint64        // statements of Readers that write or lock, and ran on the master
-	ReadsExtra    int           // reads under way on the master because all replicas trail too far
-	OwnWaited     uint64        // reads of sessions for which a replica had to be waited for, or asked
-	OwnOnMaster   uint64        // reads of sessions that the master served because no replica had come so far
-	MasterSought  time.Time     // since when a master that accepts writes is being looked for; zero: it is there
-	DrainingPools int           // replaced, and not closed or still holding connections
-	DrainingConns int           // connections in use there
+	Master        string        // the current master, without its password
+	ReadsMoved    uint64        // reads retried on another source
+	ReadsToMaster uint64        // statements that Readers sent to the master to write or lock
+	ReadsExtra    int           // reads in flight on the master because all replicas lag
+	OwnWaited     uint64        // session reads that had to query or wait for a replica
+	OwnOnMaster   uint64        // session reads on the master because no replica had caught up
+	MasterSought  time.Time     // when the current search for a master began, or zero
+	DrainingPools int           // replaced pools that are still open or in use
+	DrainingConns int           // connections in use in those pools
 }
 
 // SourceStats is the state of one data source.
 type SourceStats struct {
 	Role      string        // master, replica, search replica; for SQLite also "reads of the master"
 	Address   string        // the data source without its password
-	Server    string        // its host:port/database, where the data source tells one; else as Address. It is made for labels.
-	Healthy   bool          // in use; for the master: it answered the last probe
-	Standby   bool          // when last seen it followed another server, or was read only
-	Lagging   bool          // out of use for its lag alone
-	Share     int           // of its reads after coming back, in eighths
-	Lag       int64         // bytes of log that it trails the master by; -1: unknown
-	LagTime   time.Duration // since when the master has what it has not; -1 ns: unknown
+	Server    string        // host:port/database if known, else Address; meant for labels
+	Healthy   bool          // in rotation; for the master, its last probe succeeded
+	Standby   bool          // it was a replica or read-only at the last probe
+	Lagging   bool          // out of rotation only because of its lag
+	Share     int           // its share of reads in eighths, which grows after an outage
+	Lag       int64         // bytes of log behind the master, or -1 if unknown
+	LagTime   time.Duration // time behind the master, or -1 if unknown
 	Latency   time.Duration // of the last probe
-	Failed    uint64        // calls that met it away
-	MovedHere uint64        // reads that it took over from others that were away
+	Failed    uint64        // calls that found it unavailable
+	MovedHere uint64        // reads retried here after another source failed
 	Slow      uint64        // statements that took longer than SlowQuery
-	Frozen    int           // connections left behind in calls that the server does not answer
+	Frozen    int           // connections stuck in calls that get no response
 	LastError string
 	ErrorAt   time.Time
 	Pool      sql.DBStats
 }
 
-// Stats returns the state now. It asks no server: probes keep it fresh within MonitorInterval.
+// Stats returns the current state without I/O. Probes refresh it every MonitorInterval.
 func (r *Router) Stats() Stats {
 	t := r.top.Load()
 	st := Stats{Generation: t.generation, Master: t.master.name, ReadsMoved: r.moved.Load(), ReadsToMaster: r.toMaster.Load(),

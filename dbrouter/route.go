@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/nines-go/nines/dbrouter/internal/sqlconn"
+	"github.com/nines-go/nines/dbrouter/internal/sqlscan"
 	"github.com/nines-go/nines/internal/dialect"
 )
 
@@ -41,7 +42,7 @@ func (c *read) choose(ctx context.Context, query string) {
 	if rt := routeOf(ctx); rt != nil && c.route(ctx, rt, query) {
 		return
 	}
-	if rd.r.verdicts.forMaster(query) {
+	if rd.r.verdicts.NeedsMaster(query) {
 		c.toMaster()
 		return
 	}
@@ -73,7 +74,7 @@ func (c *read) route(ctx context.Context, rt *route, query string) bool {
 	switch {
 	case rt.master:
 		c.s = c.t.master
-	case c.rd.r.verdicts.forMaster(query):
+	case c.rd.r.verdicts.NeedsMaster(query):
 		c.toMaster()
 	case rt.stale > 0:
 		c.s = c.rd.stale(ctx, c.t, rt.stale, nil)
@@ -171,7 +172,7 @@ func (c *read) next(ctx context.Context, query string, err *error) bool {
 		if c.s == c.t.master {
 			return false
 		}
-		r.verdicts.refused(query)
+		r.verdicts.MarkRejected(query)
 		c.t = r.top.Load()
 		c.toMaster()
 		return c.refuse == nil
@@ -183,7 +184,7 @@ func (c *read) next(ctx context.Context, query string, err *error) bool {
 		return false
 	}
 	if c.s == c.t.master {
-		if fault == FaultConnection && r.verdicts.forMaster(query) && !unsent(c.t.dialect, query, fault, *err) {
+		if fault == FaultConnection && r.verdicts.NeedsMaster(query) && !unsent(c.t.dialect, query, fault, *err) {
 			*err = unknown(*err)
 		}
 		return false
@@ -238,13 +239,10 @@ func (c *read) end(ctx context.Context, query string, args []any, err error) err
 		err = c.refuse
 	}
 	if c.tr != nil {
-		switch {
-		case c.s.role == roleMaster && c.rd.r.verdicts.forMaster(query):
+		if c.s.role == roleMaster && c.rd.r.verdicts.Classify(query) >= sqlscan.Doubtful {
 			c.tr.did()
-		case c.s.role == roleMaster:
-			c.tr.saw()
-		case c.s.role != roleRead && c.s.view.Load().at != nil && (c.tr.last.Load() != c.s || c.s.servers.several()):
-			c.tr.saw() // the next read may run on another server, which must have what this one saw
+		} else {
+			c.tr.readOn(c.s)
 		}
 	}
 	if c.t.timed {

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/nines-go/nines/dbrouter/internal/sqlconn"
+	"github.com/nines-go/nines/dbrouter/internal/sqlscan"
 	"github.com/nines-go/nines/internal/backoff"
 	"github.com/nines-go/nines/internal/dialect"
 )
@@ -27,7 +28,7 @@ type Router struct {
 	master          Master
 	replica, search Reader
 
-	verdicts        verdicts
+	verdicts        sqlscan.Cache
 	past            history
 	budget          budget
 	receipts        receipts
@@ -60,7 +61,7 @@ func Open(ctx context.Context, cfg Config) (*Router, error) {
 		return nil, fmt.Errorf("dbrouter: open: %w", err)
 	}
 	r := &Router{draining: map[*source]struct{}{}}
-	r.verdicts.init(t.dialect)
+	r.verdicts.Dialect = t.dialect
 	r.ctx, r.cancel = context.WithCancel(context.Background())
 	r.master.r, r.replica.r, r.search.r, r.search.search = r, r, r, true
 	r.top.Store(t)

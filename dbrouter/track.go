@@ -63,6 +63,16 @@ func (tr *track) saw() {
 	tr.writes.Add(1)
 }
 
+// readOn records a plain read on s, so that later reads of the session are no older.
+func (tr *track) readOn(s *source) {
+	switch {
+	case s.role == roleMaster:
+		tr.saw()
+	case s.view.Load().at != nil && (tr.last.Load() != s || s.servers.several()):
+		tr.saw() // the next read may run on another server
+	}
+}
+
 // pin counts what was begun at the master and whose end is not the router's to see. Until then every read of the session asks anew.
 func pin[T any](tr *track, what *T) {
 	tr.did()

@@ -408,8 +408,8 @@ func (nothing) ExecContext(context.Context, string, []driver.NamedValue) (driver
 }
 
 func (nothing) QueryContext(_ context.Context, query string, _ []driver.NamedValue) (driver.Rows, error) {
-	if strings.Contains(query, "wal_segment_size") { // the router's question: a master that stands still
-		return &nothingRows{columns: []string{"a", "b", "c", "d", "e", "f"}, values: []driver.Value{false, int64(1), int64(1 << 24), nil, int64(8192), int64(1 << 24)}}, nil
+	if strings.Contains(query, "pg_is_in_recovery") { // the router's question: a master that stands still
+		return &nothingRows{columns: []string{"server", "timeline", "inserted"}, values: []driver.Value{"nothing", int64(1), int64(1 << 24)}}, nil
 	}
 	return &nothingRows{columns: []string{"v"}, values: []driver.Value{int64(1)}}, nil
 }

@@ -68,8 +68,8 @@ type collector struct {
 	connections            *prometheus.Desc
 }
 
-// NewCollector returns a collector of r's figures. labels are put on every metric; they tell two Routers of one process apart, and may be nil.
-// Nothing is read before the first scrape. It panics when r is nil.
+// NewCollector returns a collector of r's metrics. The labels, which may be nil, are added to every
+// metric to distinguish routers in one process. It panics if r is nil.
 func NewCollector(r Source, labels prometheus.Labels) prometheus.Collector {
 	if r == nil {
 		panic("dbrouterprom: NewCollector of a nil Source")

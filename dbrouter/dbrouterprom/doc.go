@@ -1,7 +1,7 @@
-// Package dbrouterprom gives the figures of a dbrouter.Router to Prometheus.
+// Package dbrouterprom exports the metrics of a dbrouter.Router to Prometheus.
 //
-// It is a collector, not an exporter: it opens no port, registers itself nowhere and starts nothing. It is a package of its own so that only those
-// who want it link the Prometheus client.
+// The collector opens no port and does not register itself. It is a separate package so that only
+// programs that use it link the Prometheus client.
 //
 // # Use
 //
@@ -9,17 +9,17 @@
 //
 // # Guarantees
 //
-//   - A scrape reads the Router once, from what its probes have at hand: no query.
+//   - A scrape uses the results of the last probes and sends no query.
 //   - Names and labels are stable; units are seconds and bytes. A data source is labelled with its role and with host:port/database: no passwords.
 //   - Series with a bounded set of labels exist from the first scrape. Lag is left out where it is not known.
 //
 // # Not guaranteed
 //
-// That two scrapes of different processes agree: each has pools, probes and breakers of its own.
+// Different processes may report different values, since each has its own pools and probes.
 //
 // # Failures
 //
-//	the Router is closed                  the last figures; ready is 0
+//	the Router is closed                  the last values; ready is 0
 //	two collectors with the same labels   the second Register fails: give each Router labels of its own
 //	the master moves (FollowMaster)       the series of its old role end, those of its new role begin
 //

@@ -1,11 +1,12 @@
-// Package dbroutertest has database servers that live in memory, for tests of programs that use dbrouter: a master and replicas whose lag,
-// silence, failures and roles the test decides.
+// Package dbroutertest simulates a master and its replicas in memory, for tests of programs that
+// use dbrouter. The test controls their lag, failures and roles.
 //
-// A Cluster gives the Config for dbrouter.Open. Its servers understand no SQL: a statement that begins like one that writes appends to a log, any
-// other answers with one row that tells which server answered and how many writes it has seen (columns server and writes), or
-// with what Cluster.Answer returns. That is enough to see where a program's statements go, and what it does when a replica trails
-// or the master moves. For the rest of SQL use a real server.
+// A Cluster provides the Config for dbrouter.Open. Its servers do not interpret SQL. A statement
+// that starts like a write appends to a log. Any other statement, including a RoleQuery or a
+// LagQuery, returns the result of Cluster.Answer, or else one row with the columns server and
+// writes: the server's number and how many writes it has applied. That shows where statements run
+// and how a program handles lag and failover. Use a real server to test the SQL itself.
 //
-// Everything works inside a testing/synctest bubble, where the probes of the router and the lag of the servers take no time. The types are safe
-// for concurrent use. The package is for tests; it does not import testing.
+// The package works inside a testing/synctest bubble, where probes and lag take no real time. Its
+// types are safe for concurrent use, and it does not import testing.
 package dbroutertest

@@ -37,9 +37,10 @@ func (c *MySQLCluster) DisableGTIDs() {
 // FormGroup turns a MySQL cluster into a Group Replication group whose single primary is server 0.
 func (c *MySQLCluster) FormGroup() {
 	c.t.Helper()
-	c.detach()
+	c.Replayed()
 	for i := range c.Len() {
 		for _, q := range []string{
+			"STOP REPLICA", "RESET REPLICA ALL",
 			"INSTALL PLUGIN group_replication SONAME 'group_replication.so'",
 			`CHANGE REPLICATION SOURCE TO source_user = 'admin', source_password = 'hunter2'
 				FOR CHANNEL 'group_replication_recovery'`,
@@ -73,32 +74,26 @@ func (c *MySQLCluster) FormGalera() {
 	options := func(own, seed string, weight int) []string {
 		return []string{
 			"--wsrep-on", "--wsrep-provider=" + provider, "--wsrep-node-address=" + own,
-			"--wsrep-cluster-address=gcomm://" + seed, "--wsrep-sst-method=skip",
+			"--wsrep-cluster-address=gcomm://" + seed,
+			"--wsrep-sst-method=mysqldump", "--wsrep-sst-auth=admin:hunter2", // starts no listener
 			fmt.Sprintf("--wsrep-provider-options=gmcast.listen_addr=tcp://%s;ist.recv_addr=%s;"+
 				"pc.weight=%d;gcache.size=16M", own, addr(), weight),
 		}
 	}
-	c.detach() // all servers have the same data, so no state transfer is needed
+	const ready = `SELECT variable_value = 'ON' FROM information_schema.global_status
+		WHERE variable_name = 'wsrep_ready'`
 	seed := addr()
-	for i, n := range c.nodes {
-		n.readOnly = false
-		if i == 0 {
-			c.Restart(i, options(seed, "", c.Len())...)
-		} else {
-			c.Restart(i, options(addr(), seed, 1)...)
-		}
-		c.until(i, `SELECT variable_value = 'ON' FROM information_schema.global_status
-			WHERE variable_name = 'wsrep_ready'`)
+	c.Restart(0, options(seed, "", c.Len())...)
+	c.until(0, ready)
+	c.shutdown(0)
+	for _, n := range c.nodes[1:] { // a copy of the first node joins without a full state transfer
+		n.kill()
+		c.check(errors.Join(os.RemoveAll(n.dir), clone(c.nodes[0].dir, n.dir)))
+		n.readOnly, n.options = false, options(addr(), seed, 1)
 	}
-}
-
-// detach ends replication once the replicas have caught up.
-func (c *MySQLCluster) detach() {
-	c.t.Helper()
-	c.Replayed()
-	for i := 1; i < c.Len(); i++ {
-		c.must(i, "STOP REPLICA")
-		c.must(i, "RESET REPLICA ALL")
+	for i := range c.Len() {
+		c.Start(i)
+		c.until(i, ready)
 	}
 }
 

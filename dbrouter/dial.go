@@ -1,0 +1,169 @@
+package dbrouter
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/nines-go/nines/dbrouter/internal/probe"
+	"github.com/nines-go/nines/dbrouter/internal/sqlconn"
+	"github.com/nines-go/nines/internal/backoff"
+	"github.com/nines-go/nines/internal/dialect"
+)
+
+// The timeouts for all attempts to reach a new master, for the first attempt, and for the replicas
+// once the master has responded.
+const (
+	openTimeout = 12 * time.Second
+	openTry     = 2 * time.Second
+	openReplica = 500 * time.Millisecond
+)
+
+// dialAny opens the pools of a configuration, finds the master and dials it, with retries.
+func dialAny(ctx context.Context, cfg *Config, n int) (*topology, error) {
+	// A master that has responded gets more time, since finding it may have taken a slow login.
+	setup, cancelSetup := context.WithTimeout(ctx, 2*openTimeout)
+	defer cancelSetup()
+	ctx, cancel := context.WithTimeout(ctx, openTimeout)
+	defer cancel()
+	began := time.Now()
+	timeout := openTry
+	for tries := 0; ; tries++ {
+		l, err := locate(ctx, cfg, cfg.layout(), timeout)
+		if errors.Is(err, ErrTwoMasters) {
+			return nil, err
+		}
+		t, e := newTopology(cfg, l, nil, nil)
+		if e != nil {
+			return nil, e
+		}
+		if err == nil && cfg.FollowMaster {
+			err = t.dial(setup, n, timeout)
+		} else if err == nil {
+			err = t.dial(ctx, n, timeout)
+		}
+		if errors.Is(err, context.DeadlineExceeded) {
+			timeout = sqlconn.DialTimeout // its logins may be slow
+		}
+		remedy := "start that database or correct DataSource"
+		if err == nil {
+			if err = t.createReceipts(setup); err == nil {
+				return t, nil
+			}
+			remedy = "ConfirmCommits needs the table of dbrouter.Migrations: create it, and let the user read and write it"
+		}
+		t.discard(nil)
+		// A retry does not help with a wrong password, database or data source.
+		hopeless := t.classify(err) == FaultNone && !errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, errNoMaster)
+		if !hopeless {
+			select {
+			case <-time.After(backoff.Delay(tries, 100*time.Millisecond, time.Second)):
+			case <-ctx.Done():
+			}
+		}
+		if hopeless || ctx.Err() != nil {
+			return nil, &sourceError{err: err, text: fmt.Sprintf("DataSource %q cannot be used (tried for %v): %s: %s",
+				t.master.name, time.Since(began).Round(100*time.Millisecond), redactIn(err.Error(), t.master.dsn), remedy)}
+		}
+	}
+}
+
+// dial opens n connections to the master, and one to each replica that responds in time.
+func (t *topology) dial(ctx context.Context, n int, timeout time.Duration) error {
+	replicas, cancel := context.WithCancel(ctx)
+	defer cancel()
+	var wg sync.WaitGroup
+	for _, s := range t.sources()[1:] {
+		if s.role == roleRead {
+			continue // its file may not exist yet
+		}
+		wg.Go(func() {
+			if err := s.first(replicas, 1, timeout); err != nil {
+				t.exclude(s, err)
+			}
+		})
+	}
+	err := t.master.first(ctx, n, timeout)
+	if err == nil {
+		defer time.AfterFunc(openReplica, cancel).Stop() // it comes into use when it answers
+	} else {
+		cancel()
+	}
+	wg.Wait()
+	return err
+}
+
+// exclude takes a replica out of rotation before t is installed.
+func (t *topology) exclude(s *source, err error) {
+	s.exclude(err)
+	t.cfg.Logger.Warn("data source out of use", "role", string(s.role), "source", s.name,
+		"error", redactIn(err.Error(), s.dsn))
+}
+
+// first opens n connections and probes the source.
+func (s *source) first(ctx context.Context, n int, timeout time.Duration) error {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	if s.dialect == dialect.SQLite {
+		return s.warm(ctx, n)
+	}
+	var rep probe.Report
+	var probeErr error
+	var wg sync.WaitGroup
+	if s.role != roleMaster { // the read-only sessions of its pool would hide the role
+		wg.Go(func() { rep, probeErr = s.observeOn(ctx, s.probe, timeout, timeout) })
+	}
+	err := s.warm(ctx, n)
+	if s.role == roleMaster && err == nil { // a full server may have no connection for probes
+		rep, probeErr = s.observeOn(ctx, s.db.DB, timeout, timeout)
+	}
+	wg.Wait()
+	if err = cmp.Or(err, probeErr); err == nil {
+		s.view.Store(&view{Report: rep, why: errUnprobed})
+	}
+	return err
+}
+
+// assessAll acts on the first probes of a new topology, so that no source serves reads unchecked.
+func (r *Router) assessAll(ctx context.Context, t *topology) {
+	if t.dialect == dialect.SQLite {
+		return
+	}
+	_ = r.assess(ctx, t, t.master, t.master.view.Load().Report) // never excludes a master
+	var wg sync.WaitGroup
+	for _, s := range t.sources()[1:] {
+		if s.inUse() {
+			wg.Go(func() {
+				if err := r.assess(ctx, t, s, s.view.Load().Report); err != nil {
+					t.exclude(s, err)
+				}
+			})
+		}
+	}
+	wg.Wait()
+}
+
+// inherit remembers which sources were replicas of the same master, so that a promoted one stays
+// out of rotation after Recycle.
+func (t *topology) inherit(old *topology) {
+	if t.layout.master != old.layout.master {
+		return
+	}
+	for _, s := range t.sources()[1:] {
+		for _, o := range old.sources()[1:] {
+			if s.dsn != o.dsn {
+				continue
+			}
+			o.mu.Lock()
+			s.standby = s.standby || o.standby
+			o.mu.Unlock()
+			if v, last := *s.view.Load(), o.view.Load(); v.SameServer(&last.Report) {
+				v.diverged = last.diverged
+				s.view.Store(&v)
+			}
+		}
+	}
+}

@@ -164,7 +164,7 @@ func (c *read) next(ctx context.Context, query string, err *error) bool {
 		}
 	}
 	if c.isHung {
-		fault = FaultBusy // the guard ended this attempt
+		fault, free = FaultBusy, true // the router canceled it, perhaps while it waited for the pool
 		c.s.counts.failed.Add(1)
 	}
 	switch fault {

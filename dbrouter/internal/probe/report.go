@@ -50,6 +50,8 @@ var ErrDiverged = errors.New("its history has diverged from the master's: " +
 // reason. ErrDiverged is conclusive only if the master's report is the later of the two.
 func (r *Report) Follows(master *Report) error {
 	switch {
+	case r.mariadb && r.galera:
+		return errors.New("it is a Galera node, whose GTIDs do not track the other nodes")
 	case master.Written == nil:
 		return fmt.Errorf("the master reports no position: %w", master.positionErr)
 	case r.cluster != master.cluster && r.cluster != 0 && master.cluster != 0:
@@ -64,8 +66,8 @@ func (r *Report) Follows(master *Report) error {
 		return errors.New("it uses another kind of GTIDs than the master, or only one of them uses any")
 	case r.binlog != "" && !slices.Contains(r.upstream, master.binlog):
 		return errors.New("GTIDs are off, and it does not replicate directly from the master")
-	case r.mariadb && r.galera:
-		return errors.New("it is a Galera node, whose GTIDs do not track the other nodes")
+	case master.galera && !master.history.Includes(r.lastApplied):
+		return errors.New("it replicates from another Galera node than the master")
 	case !master.history.Includes(r.lastApplied):
 		return ErrDiverged
 	}

@@ -17,7 +17,7 @@ RACE = -race -gcflags=modernc.org/sqlite/lib=-race=false -trimpath -count=1
 export GORACE ?= atexit_sleep_ms=0
 # The longest first, or they run alone at the end.
 LONGEST = ./dbrouter ./wsfanout ./election ./jobs ./cluster ./examples/chat/internal/demo ./internal/upgrade
-MODULES = $$(git ls-files '*/go.mod' | grep -v internal/peerbench | xargs -n1 dirname)
+MODULES = $$(git ls-files '*/go.mod' | grep -v ^bench/ | xargs -n1 dirname)
 
 .PHONY: test test-engines check bench chaos fuzz setup
 
@@ -27,7 +27,7 @@ setup:
 test: setup
 	go test $(RACE) -p=3 -vet=off -shuffle=on -timeout 10m $(TESTFLAGS) $(LONGEST) ./... # make check vets
 	for module in $(MODULES); do (cd $$module && go test $(RACE) -vet=off ./...) || exit 1; done
-	cd internal/peerbench && go test -trimpath -count=1 -vet=off ./... # nothing concurrent: the peers are compiled once, for make check and for this
+	cd bench && go test -trimpath -count=1 -vet=off ./... # nothing concurrent: the peers are compiled once, for make check and for this
 
 # A package joins this target by calling one of lab's matrices in a test.
 MATRIX = lab\.(Databases|ObjectStores|AllEngines|MySQLClusters|PostgresClusters)\(
@@ -41,7 +41,7 @@ check:
 	./scripts/check $(STATICCHECK)
 
 bench:
-	cd internal/peerbench && go run . $(BENCHFLAGS)
+	cd bench && go run . $(BENCHFLAGS)
 
 # One package at a time and without the race detector, as the long forms bound times.
 chaos: setup

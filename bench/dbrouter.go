@@ -54,7 +54,7 @@ func dbRows(b *bench) ([]row, error) {
 // dbChoice runs the router's own benchmark of choosing a source: no exported call does only that, and the difference of two whole reads is
 // noisier than the figure. Each of its contexts has a deadline.
 func dbChoice(b *bench) ([]row, error) {
-	out, err := exec.Command("go", "test", "-C", "../../dbrouter", "-trimpath", "-vet=off", "-run=^$", "-bench=^BenchmarkNoop$/^choose$",
+	out, err := exec.Command("go", "test", "-C", "../dbrouter", "-trimpath", "-vet=off", "-run=^$", "-bench=^BenchmarkNoop$/^choose$",
 		fmt.Sprint("-benchtime=", b.length/4), fmt.Sprint("-count=", b.rounds)).CombinedOutput()
 	if err != nil {
 		return nil, fmt.Errorf("go test: %w: %s", err, out)

@@ -158,7 +158,7 @@ func ours(name string, s *filestore.Store, unknown bool) fileKind {
 }
 
 func fileDirectories(t *labTB) ([]fileKind, error) {
-	base, err := os.MkdirTemp("", "peerbench-files-") // on a disk
+	base, err := os.MkdirTemp("", "bench-files-") // on a disk
 	if err != nil {
 		return nil, err
 	}

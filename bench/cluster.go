@@ -34,7 +34,7 @@ type idleCluster struct {
 }
 
 func clusterRows(b *bench) ([]row, error) {
-	dir, err := os.MkdirTemp("", "peerbench-")
+	dir, err := os.MkdirTemp("", "bench-")
 	if err != nil {
 		return nil, err
 	}

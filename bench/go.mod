@@ -1,8 +1,8 @@
-module github.com/nines-go/nines/internal/peerbench
+module github.com/nines-go/nines/bench
 
 go 1.26.0
 
-replace github.com/nines-go/nines => ../..
+replace github.com/nines-go/nines => ..
 
 require (
 	github.com/aws/aws-sdk-go-v2 v1.46.0

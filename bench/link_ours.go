@@ -69,7 +69,7 @@ func linkNode(keys [][]byte, seed string) (*cluster.Node, error) {
 		seeds = []string{seed}
 	}
 	n, err := cluster.New(cluster.Config{
-		ClusterName: "peerbench", Keys: keys, InsecureNoKeys: keys == nil, BindAddr: "127.0.0.1:0", Discovery: cluster.StaticDiscovery(seeds...),
+		ClusterName: "bench", Keys: keys, InsecureNoKeys: keys == nil, BindAddr: "127.0.0.1:0", Discovery: cluster.StaticDiscovery(seeds...),
 		Logger: slog.New(slog.DiscardHandler),
 	})
 	if err != nil {

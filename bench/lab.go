@@ -32,7 +32,7 @@ func (t *labTB) TempDir() string {
 	if s, err := os.Stat("/dev/shm"); err == nil && s.IsDir() {
 		base = "/dev/shm"
 	}
-	dir, err := os.MkdirTemp(base, "peerbench-")
+	dir, err := os.MkdirTemp(base, "bench-")
 	if err != nil {
 		panic(err)
 	}

@@ -56,7 +56,7 @@ type child struct {
 
 func runChild(args []string) int {
 	if len(args) != 2 || roles[args[0]] == nil {
-		fmt.Fprintf(os.Stderr, "peerbench: no role %q\n", args)
+		fmt.Fprintf(os.Stderr, "bench: no role %q\n", args)
 		return 2
 	}
 	go func() {
@@ -73,7 +73,7 @@ func runChild(args []string) int {
 		fmt.Println(string(line))
 	}
 	if err := roles[args[0]](args[1], say); err != nil {
-		fmt.Fprintf(os.Stderr, "peerbench: %s: %v\n", args[0], err)
+		fmt.Fprintf(os.Stderr, "bench: %s: %v\n", args[0], err)
 		return 1
 	}
 	return 0

@@ -1,4 +1,4 @@
-// Command peerbench measures nines beside its peers and its limits, in turn and in one run, so that the ratios hold on any machine.
+// Command bench measures nines beside its peers and its limits, in turn and in one run, so that the ratios hold on any machine.
 //
 //	go run . [-quick] [-only link,cluster,fanout,db,election,jobs,files]
 //
@@ -85,7 +85,7 @@ func main() {
 	only := flag.String("only", "", "comma-separated products; empty is all")
 	flag.Parse()
 	if err := run(*quick, *only); err != nil {
-		fmt.Fprintln(os.Stderr, "peerbench:", err)
+		fmt.Fprintln(os.Stderr, "bench:", err)
 		os.Exit(1)
 	}
 }
@@ -114,7 +114,7 @@ func run(quick bool, only string) error {
 		for _, r := range rows {
 			errs = append(errs, out.Encode(r))
 		}
-		fmt.Fprintf(os.Stderr, "peerbench: %s: %d rows in %v\n", name, len(rows), time.Since(began).Round(time.Second))
+		fmt.Fprintf(os.Stderr, "bench: %s: %d rows in %v\n", name, len(rows), time.Since(began).Round(time.Second))
 		all = append(all, rows...)
 	}
 	fmt.Println()

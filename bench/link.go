@@ -49,7 +49,7 @@ func linkRows(b *bench) ([]row, error) {
 					return nil, fmt.Errorf("%s: %w", kind, err)
 				}
 				if r.Lost > 0 || r.Reordered > 0 {
-					fmt.Fprintf(os.Stderr, "peerbench: link: %s lost %d and re-ordered %d of %d\n", kind, r.Lost, r.Reordered, r.Messages)
+					fmt.Fprintf(os.Stderr, "bench: link: %s lost %d and re-ordered %d of %d\n", kind, r.Lost, r.Reordered, r.Messages)
 				}
 				key := fmt.Sprint(kind, paced)
 				got[key] = append(got[key], r)

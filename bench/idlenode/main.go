@@ -19,7 +19,7 @@ import (
 func main() {
 	var changes atomic.Int64
 	n, err := cluster.New(cluster.Config{
-		ClusterName: "peerbench", Keys: [][]byte{bytes.Repeat([]byte{7}, 32)}, BindAddr: "127.0.0.1:0",
+		ClusterName: "bench", Keys: [][]byte{bytes.Repeat([]byte{7}, 32)}, BindAddr: "127.0.0.1:0",
 		Discovery: cluster.StaticDiscovery(os.Args[1:]...), Logger: slog.New(slog.DiscardHandler),
 		Network: countingNetwork{},
 		Hooks:   cluster.Hooks{MemberChanged: func(cluster.Member) { changes.Add(1) }},

@@ -1,0 +1,37 @@
+package wsfanout
+
+import (
+	"time"
+
+	"github.com/nines-go/nines/wsfanout/internal/home"
+	"github.com/nines-go/nines/wsfanout/internal/relay"
+)
+
+// engine is what counts a topic's messages and remembers them: home.Node between hubs, relay.Node with a Broker. hub.mu guards it.
+type engine interface {
+	Attach(now time.Duration, id home.ClientID, topic string, c home.Cursor)
+	Detach(now time.Duration, id home.ClientID, topic string)
+	Since(topic string, at home.Position, buf []*home.Record) ([]*home.Record, bool)
+	At(topic string) (home.Position, bool)
+	Publish(now time.Duration, p home.Publish) (home.Handle, error)
+	Cancel(h home.Handle)
+	Receive(now time.Duration, from string, messages []home.Message)
+	SetView(now time.Duration, v home.View)
+	Tick(now time.Duration)
+	Paused(now, gap time.Duration)
+	Behind(now time.Duration, peer string, behind bool)
+	Resync(now time.Duration, peer string)
+	Drain(now time.Duration)
+	MayLeave() bool
+	Leave(now time.Duration)
+	Take() home.Output
+	HomeOf(topic string) (string, bool)
+	HomeTerm(topic string) home.Term
+	Settled() bool
+	Stats() home.Stats
+}
+
+var (
+	_ engine = (*home.Node)(nil)
+	_ engine = (*relay.Node)(nil)
+)

@@ -1,0 +1,155 @@
+package wsfanout
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"sync"
+	"time"
+
+	"github.com/nines-go/nines/wsfanout/internal/frame"
+	"github.com/nines-go/nines/wsfanout/internal/sock"
+)
+
+// Run works until Shutdown, or until ctx ends: that is the hard stop, which peers see as a crash. It returns nil when asked to stop.
+func (h *Hub) Run(ctx context.Context) error {
+	ok, err := h.life.Start()
+	if err != nil {
+		return fmt.Errorf("wsfanout: run: %w", err)
+	}
+	if !ok {
+		return nil
+	}
+	defer h.life.Finish()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+
+	h.mu.Lock()
+	h.ctx = ctx
+	h.mu.Unlock()
+	poolCtx, stopPool := context.WithCancel(context.Background())
+	defer stopPool()
+	var pool sync.WaitGroup
+	pool.Go(func() { h.pool.Run(poolCtx) })
+
+	changed := make(chan struct{}, 1)
+	stopNotify, stopHandle := func() {}, func() {}
+	if h.cfg.Transport != nil {
+		stopNotify = h.cfg.Transport.Notify(changed)
+	}
+	begun, err := h.begin(ctx, changed)
+	if begun {
+		if t := h.cfg.Transport; t != nil {
+			defer h.watchLosses()()
+			stopHandle = t.Handle(transportTopic, h.receive)
+		}
+		h.setAccept(true) // before anything can say that this node is ready
+		h.wg.Go(func() { h.watch(ctx, changed) })
+		h.wg.Go(func() { h.delivery.serveLarge(ctx) })
+		graceful := false
+		select {
+		case <-ctx.Done():
+		case <-h.life.Stopping():
+			graceful = h.drain(ctx)
+		}
+		h.setAccept(false)
+		h.goodbye(graceful)
+	}
+	stopHandle()
+	stopNotify()
+	h.leaveBroker()
+	h.mu.Lock()
+	h.ended = true
+	cancel()
+	h.mu.Unlock()
+	stopPool()
+	pool.Wait()
+	h.handlers.Wait()
+	h.wg.Wait()
+	return err
+}
+
+// drain hands homes over, closes sockets in a spread and takes leave. It reports whether nothing was left that others need.
+func (h *Hub) drain(ctx context.Context) bool {
+	h.setAccept(false)
+	h.input(func() {
+		h.drainLockedPeers()
+		h.node.Drain(h.now())
+	})
+	wait := func(done func() bool) bool {
+		deadline := time.After(drainTime)
+		t := time.NewTicker(20 * time.Millisecond)
+		defer t.Stop()
+		for {
+			h.mu.Lock()
+			ok := done()
+			h.mu.Unlock()
+			if ok {
+				return true
+			}
+			select {
+			case <-ctx.Done():
+				return false
+			case <-deadline:
+				return false
+			case <-t.C:
+			}
+		}
+	}
+	alone := func() bool { return h.aloneLocked() }
+	wait(func() bool { return alone() || h.node.Stats().Homed == 0 })
+	h.closeSockets(ctx)
+	if ctx.Err() != nil {
+		return false
+	}
+	ok := wait(func() bool { return alone() && h.broker.node == nil || h.node.MayLeave() })
+	if ok {
+		h.input(func() {
+			h.ended = true
+			h.node.Leave(h.now())
+		})
+	} else if ctx.Err() == nil {
+		h.log.Warn("stopped before everything was handed over: to the others this is a crash")
+	}
+	return ok
+}
+
+// closeSockets closes all sockets over the spread, and waits until their handlers have returned.
+func (h *Hub) closeSockets(ctx context.Context) {
+	var conns []*Conn
+	h.delivery.with(func() {
+		for c := range h.delivery.conns {
+			conns = append(conns, c)
+		}
+	})
+	spread := min(h.cfg.DrainSpread, time.Duration(len(conns))*5*time.Millisecond)
+	rand.Shuffle(len(conns), func(i, j int) { conns[i], conns[j] = conns[j], conns[i] })
+	t := time.NewTimer(0)
+	defer t.Stop()
+	for _, c := range conns {
+		select {
+		case <-ctx.Done():
+			return
+		case <-t.C:
+		}
+		c.sock.Send(sock.Text(frame.Marshal(frame.Server{Type: frame.Bye, Retry: 1 + rand.Int64N(500)})))
+		c.sock.Close(closeRestart, "restart: reconnect elsewhere")
+		t.Reset(spread / time.Duration(len(conns)))
+	}
+	done := make(chan struct{})
+	h.spawn(func(context.Context) { h.handlers.Wait(); close(done) })
+	select {
+	case <-done:
+	case <-ctx.Done():
+	case <-time.After(drainTime):
+	}
+}
+
+// Shutdown hands this node's part over, closes its sockets with a hint to come back elsewhere, and stops. It may be called before Run, twice
+// and concurrently; it returns when Run has returned or ctx has ended.
+func (h *Hub) Shutdown(ctx context.Context) error {
+	if err := h.life.Stop(ctx); err != nil {
+		return fmt.Errorf("wsfanout: shutdown: %w", err)
+	}
+	return nil
+}

@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"path"
 	"reflect"
+	"sync/atomic"
 	"time"
 )
 
@@ -100,6 +101,11 @@ type Config struct {
 	MinCopies  int // 1, or 2: a publish fails with ErrNoReplica rather than be on one node only. 1 goes on and says so in Position.Copies
 	MinMembers int // nodes without which no node takes topics over; default 1: the last one goes on
 
+	// MaxMemory is this node's budget in bytes for retained messages, topics and publish IDs
+	// together. Above it the oldest are dropped, and a client that needs them gets a gap. The
+	// default is 256 MiB and the minimum 4 MiB. It does not cover connections.
+	MaxMemory int64
+
 	MaxPresence   int // users of a topic whose names are told; default 200. Above it only their number is, once a second
 	MaxConns      int // sockets of this node; default 50,000. Above it 503 with Retry-After
 	MaxPerUser    int // sockets of one user on this node; default 100. Above it 503 with Retry-After
@@ -120,6 +126,8 @@ type Config struct {
 
 	PingInterval time.Duration // of silence before a client is pinged; default 25 s. After three of them it is dropped
 	DrainSpread  time.Duration // over which Shutdown closes sockets; default 5 s, less for few sockets
+
+	badTopic *atomic.Bool // invalid results of Topic have been logged
 }
 
 const (
@@ -132,6 +140,7 @@ const (
 	maxTopicLen  = 255
 	maxIDLen     = 255
 	maxPending   = 4 << 20
+	minMemory    = 4 << 20
 	fillsAtOnce  = 8
 	outboxFull   = 256 // events of the protocol that are not carried out yet
 )
@@ -169,6 +178,9 @@ func (c Config) validate() error {
 			errs = append(errs, fmt.Errorf("MinMembers is %d with a Broker: it means nothing there, as the broker decides; leave it out", c.MinMembers))
 		}
 	}
+	if c.MaxMemory != 0 && c.MaxMemory < minMemory {
+		errs = append(errs, fmt.Errorf("MaxMemory is %d: give at least %d bytes, or 0 for 256 MiB", c.MaxMemory, minMemory))
+	}
 	if c.MaxMessage > 1<<20 {
 		errs = append(errs, fmt.Errorf("MaxMessage is %d: give at most 1048576 and send a reference to what is larger", c.MaxMessage))
 	}
@@ -193,6 +205,7 @@ func (c *Config) fill() {
 			*p = n
 		}
 	}
+	c.badTopic = new(atomic.Bool)
 	def(&c.MinCopies, 1)
 	def(&c.MinMembers, 1)
 	def(&c.MaxConns, 50_000)
@@ -207,6 +220,9 @@ func (c *Config) fill() {
 	def(&c.MaxBytesPerSecond, 128<<10)
 	if c.RemoteAddr == nil {
 		c.RemoteAddr = remoteHost
+	}
+	if c.MaxMemory == 0 {
+		c.MaxMemory = 256 << 20
 	}
 	if c.MaxFrame == 0 {
 		c.MaxFrame = 32 << 10

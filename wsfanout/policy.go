@@ -1,6 +1,8 @@
 package wsfanout
 
 import (
+	"errors"
+	"fmt"
 	"time"
 
 	"github.com/nines-go/nines/wsfanout/internal/frame"
@@ -41,6 +43,29 @@ const (
 type TopicOptions struct {
 	Slow     SlowPolicy   // default Resume
 	Presence PresenceMode // default Listed
+
+	// MaxAge and MaxBytes limit the messages that the topic retains for resuming clients and for
+	// Hub.History. The defaults are 5 minutes and 1 MiB. Config.MaxMemory applies as well.
+	MaxAge   time.Duration
+	MaxBytes int
+}
+
+// validate checks the result of Config.Topic.
+func (o TopicOptions) validate() error {
+	var errs []error
+	if o.Slow > Disconnect {
+		errs = append(errs, fmt.Errorf("TopicOptions.Slow is %d: give Resume, Conflate, DropGap or Disconnect", o.Slow))
+	}
+	if o.Presence > Hidden {
+		errs = append(errs, fmt.Errorf("TopicOptions.Presence is %d: give Listed, Told or Hidden", o.Presence))
+	}
+	if o.MaxAge != 0 && o.MaxAge < time.Millisecond {
+		errs = append(errs, fmt.Errorf("TopicOptions.MaxAge is %v: give a duration such as 30*time.Second, or 0 for 5 minutes", o.MaxAge))
+	}
+	if o.MaxBytes < 0 {
+		errs = append(errs, fmt.Errorf("TopicOptions.MaxBytes is %d: give a positive size, or 0 for 1 MiB", o.MaxBytes))
+	}
+	return errors.Join(errs...)
 }
 
 // Reasons of a gap that the node itself decides on.
@@ -59,11 +84,23 @@ type latest struct {
 	p      *prepared
 }
 
+// optionsOf calls Config.Topic. New cannot check the results in advance, so an invalid retention
+// limit is logged here and replaced with zero, which means the default.
 func (c *Config) optionsOf(topic string) TopicOptions {
 	if c.Topic == nil {
 		return TopicOptions{}
 	}
-	return c.Topic(topic)
+	o := c.Topic(topic)
+	if err := o.validate(); err != nil {
+		if !c.badTopic.Swap(true) {
+			c.Logger.Error("Config.Topic returned invalid options; using the defaults for them", "topic", topic, "error", err)
+		}
+		o.MaxBytes = max(o.MaxBytes, 0)
+		if o.MaxAge < time.Millisecond {
+			o.MaxAge = 0
+		}
+	}
+	return o
 }
 
 // slowLocked deals with a subscription whose socket has no room.

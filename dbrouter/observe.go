@@ -80,7 +80,12 @@ func (r *Router) learn(ctx context.Context, t *topology, s *source, rep probe.Re
 	if s.role != roleMaster {
 		v = r.relate(ctx, t, s, rep)
 	}
-	if s.servers.probed(rep.Server) {
+	switch replaced := s.servers.probed(rep.Server); {
+	case replaced && s.role == roleMaster && s.moved(rep.Written):
+		// Discovery replaces the whole pool and changes the generation in one step. Dropping idle
+		// connections would move some writes first, while busy connections stay on the old master.
+		r.hunt()
+	case replaced:
 		s.dropIdle(t.cfg) // the server has restarted, or the name has moved
 	}
 	if s.view.Swap(v).Server != v.Server {

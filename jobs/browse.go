@@ -1,0 +1,43 @@
+package jobs
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+)
+
+// Browse is List for the console, which does not import this package. filter is a [Filter] as JSON,
+// and the result is a []Info. If the filter has exactly one ID, the job is read as by Get.
+func (r *Runner) Browse(ctx context.Context, filter []byte) (any, error) {
+	var f Filter
+	if err := json.Unmarshal(filter, &f); err != nil {
+		return nil, fmt.Errorf("jobs: browse: %w", err)
+	}
+	infos := []Info{}
+	for info, err := range r.List(ctx, f) {
+		if err == nil && len(f.IDs) == 1 {
+			info, err = r.Get(ctx, info.ID)
+		}
+		if err != nil {
+			return nil, err
+		}
+		infos = append(infos, info)
+	}
+	return infos, nil
+}
+
+// Bulk is RetryMany and CancelMany for the console. verb is "retry" or "cancel", and filter is a
+// [Filter] as JSON.
+func (r *Runner) Bulk(ctx context.Context, verb string, filter []byte) (int, error) {
+	var f Filter
+	if err := json.Unmarshal(filter, &f); err != nil {
+		return 0, fmt.Errorf("jobs: %s many: %w", verb, err)
+	}
+	switch verb {
+	case "retry":
+		return r.RetryMany(ctx, f)
+	case "cancel":
+		return r.CancelMany(ctx, f)
+	}
+	return 0, fmt.Errorf("jobs: %q is not a bulk operation: use retry or cancel", verb)
+}

@@ -52,8 +52,11 @@ func (n *Node) work(ctx context.Context) {
 		if returned {
 			n.redialAll()
 		}
+		// A failure or leave is reported once. Every report puts its sender on the receiver's list,
+		// so two nodes that have marked each other as failed would otherwise respond without end.
 		tell = tell || slices.ContainsFunc(entries, func(e membership.Member) bool {
-			return e.State == FateFailed || e.State == FateLeft && e.Info != nil && e.Info.Left // heard of it first hand
+			return e.Info != nil && (e.State == FateFailed || e.State == FateLeft && e.Info.Left) &&
+				said[e.ID] != spoken{e.State, e.Info.Revision}
 		})
 		if tell {
 			for _, id := range n.peers() {

@@ -149,7 +149,8 @@ func (p *Proof) dueLocked(alive []string) []string {
 		} else if p.cfg.Store.Capabilities().RetainsProbes {
 			wait = retainedInterval
 		}
-		if time.Since(o.asked) >= wait {
+		if o.started || time.Since(o.asked) >= wait {
+			o.started = false
 			due = append(due, id)
 		}
 	}
@@ -461,7 +462,7 @@ func (p *Proof) answer(ctx context.Context, from string, payload []byte) ([]byte
 	o := p.peers[from]
 	unknown := o == nil || !o.answered
 	if o != nil && unknown {
-		o.asked = time.Time{}
+		o.started = true
 	}
 	p.mu.Unlock()
 	if unknown {

@@ -98,6 +98,7 @@ type peer struct {
 	shared   bool      // the last answers were right
 	wrong    bool      // the last answers were wrong
 	answered bool      // it has a Proof
+	started  bool      // it sent a probe before it had responded to one, so it is probed at once
 	primed   bool      // it has read the name that is used again
 	stale    time.Time // since when it reads there what was overwritten; zero: it does not
 }

@@ -11,9 +11,6 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"github.com/minio/minio-go/v7"
-	"github.com/minio/minio-go/v7/pkg/credentials"
-
 	"github.com/nines-go/nines/internal/engine"
 )
 
@@ -152,19 +149,11 @@ func (e *s3Engine) start() (*S3Server, error) {
 
 // writable stores an object, because some servers answer requests before their storage is ready.
 func (s *S3Server) writable(ctx context.Context) error {
-	const bucket = "lab-probe"
-	c, err := s.client()
-	if err != nil {
-		return err
+	made := s.put(ctx, "/lab-probe", "") // fails if an earlier attempt has made the bucket
+	if err := s.put(ctx, "/lab-probe/probe", "x"); err != nil {
+		return errors.Join(made, err)
 	}
-	exists, err := c.BucketExists(ctx, bucket)
-	if err == nil && !exists {
-		err = c.MakeBucket(ctx, bucket, minio.MakeBucketOptions{})
-	}
-	if err == nil {
-		_, err = c.PutObject(ctx, bucket, "probe", strings.NewReader("x"), 1, minio.PutObjectOptions{})
-	}
-	return err
+	return nil
 }
 
 // Endpoint is the host:port of the store.
@@ -180,11 +169,7 @@ var buckets atomic.Int64
 func (s *S3Server) Bucket() string {
 	s.t.Helper()
 	name := fmt.Sprintf("bucket%d", buckets.Add(1))
-	c, err := s.client()
-	if err == nil {
-		err = c.MakeBucket(context.Background(), name, minio.MakeBucketOptions{})
-	}
-	if err != nil {
+	if err := s.put(context.Background(), "/"+name, ""); err != nil {
 		s.t.Fatalf("lab: make a bucket: %v", err)
 	}
 	if s.engine != seaweedFS { // its buckets are not directories, and go with the server
@@ -210,8 +195,4 @@ func (s *S3Server) Start() {
 	if err != nil {
 		s.t.Fatalf("lab: start the object store: %v", err)
 	}
-}
-
-func (s *S3Server) client() (*minio.Client, error) {
-	return minio.New(s.addr(), &minio.Options{Creds: credentials.NewStaticV4(s.AccessKey, s.SecretKey, ""), MaxRetries: 1})
 }

@@ -58,7 +58,7 @@ func basic(password string) string {
 
 func TestTokenGuardsEveryRoute(t *testing.T) {
 	h := handler(t, console.Config{Authorize: console.RequireToken(token + "\r\n")})
-	for name := range strings.SplitSeq(" status.json events logs.json settings.json history.json action level bundle forget session", " ") {
+	for _, name := range append(console.Routes(), "") {
 		for _, wrong := range []string{"", "Bearer ", "Bearer " + token[1:], token, basic(""), basic(token + "x")} {
 			require.Equal(t, http.StatusUnauthorized, send(h, "GET", name, "", "Authorization", wrong).Code, name)
 			if name != "" {

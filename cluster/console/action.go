@@ -8,17 +8,19 @@ import (
 	"net/http"
 )
 
-// press is the body of POST action, and what consoles send each other.
-type press struct {
+// ActionRequest selects an action to run. It is the body of POST action.
+type ActionRequest struct {
 	Card   string `json:"card"`
 	Action string `json:"action"`
 	Arg    string `json:"arg"`
-	Node   string `json:"node"` // ID; "" is the node that answers. An action with Every runs on all nodes.
+	// Node is the ID of the node that runs the action, or "" for the node that receives the
+	// request. An action with Every runs on all nodes.
+	Node string `json:"node"`
 }
 
 // serveAction runs an action and answers {"results": {node ID: error or ""}}.
 func (h *Handler) serveAction(w http.ResponseWriter, r *http.Request) {
-	var p press
+	var p ActionRequest
 	if !h.accept(w, r, &p) {
 		return
 	}
@@ -33,7 +35,7 @@ func (h *Handler) serveAction(w http.ResponseWriter, r *http.Request) {
 
 // serveForget takes a node that is down, {"node": ID}, off the lists of all nodes, and answers as an action does.
 func (h *Handler) serveForget(w http.ResponseWriter, r *http.Request) {
-	var p press
+	var p ActionRequest
 	if !h.accept(w, r, &p) {
 		return
 	}
@@ -61,7 +63,7 @@ func (h *Handler) accept(w http.ResponseWriter, r *http.Request, v any) bool {
 	return readJSON(w, r, v)
 }
 
-func (h *Handler) find(p press) (Action, error) {
+func (h *Handler) find(p ActionRequest) (Action, error) {
 	for _, c := range h.cfg.Cards {
 		for _, a := range c.Actions {
 			if c.Name == p.Card && a.Name == p.Action {
@@ -73,7 +75,7 @@ func (h *Handler) find(p press) (Action, error) {
 }
 
 // run returns an error text, or "", for each node that the action ran on.
-func (h *Handler) run(ctx context.Context, a Action, p press) map[string]string {
+func (h *Handler) run(ctx context.Context, a Action, p ActionRequest) map[string]string {
 	results := map[string]string{}
 	self := h.cfg.Node.ID()
 	text := func(err error) string {
@@ -102,7 +104,7 @@ func (h *Handler) run(ctx context.Context, a Action, p press) map[string]string 
 }
 
 // press runs an action here.
-func (h *Handler) press(ctx context.Context, a Action, p press) error {
+func (h *Handler) press(ctx context.Context, a Action, p ActionRequest) error {
 	err := h.safely("action "+p.Card+", "+a.Name, func() error { return a.Run(ctx, p.Arg) })
 	if err != nil {
 		return errors.New(h.hider().text(err.Error()))
@@ -118,7 +120,7 @@ func (h *Handler) answerAction(ctx context.Context, from string, payload []byte)
 	if !h.cfg.AllowActions {
 		return nil, errors.New("actions are off on this node")
 	}
-	var p press
+	var p ActionRequest
 	if err := json.Unmarshal(payload, &p); err != nil {
 		return nil, err
 	}

@@ -131,7 +131,7 @@ func TestLogsOfAllNodesAndTheirLevel(t *testing.T) {
 func TestReadOnlyByDefault(t *testing.T) {
 	both := pair(t, func(i int, p *console.Config) { p.AllowActions = i == 0 })
 	allows, refuses := both[0], both[1]
-	for _, path := range []string{"action", "level", "bundle", "forget"} {
+	for _, path := range []string{"action", "level", "bundle", "forget", "jobchange"} {
 		code, body := postTo(t, refuses.page, path, `{}`)
 		require.Equal(t, http.StatusForbidden, code, path)
 		require.Contains(t, string(body), "AllowActions")
@@ -155,7 +155,7 @@ func TestReadOnlyByDefault(t *testing.T) {
 	require.Equal(t, "INFO", logsOf(t, allows, "").Nodes[refuses.ID()].Value.Level)
 	files := bundle(t, allows, `{}`)
 	require.Contains(t, files["missing.txt"], "actions are off")
-	for _, path := range []string{"status.json", "settings.json", "history.json", "logs.json", "events", ""} {
+	for _, path := range []string{"status.json", "settings.json", "history.json", "logs.json", "events", "joblist.json", "job.json", ""} {
 		code, _ := postTo(t, refuses.page, path, `{}`)
 		require.Equal(t, http.StatusMethodNotAllowed, code, path)
 	}

@@ -2,6 +2,8 @@ package console
 
 import (
 	"context"
+	"maps"
+	"slices"
 	"time"
 )
 
@@ -13,3 +15,6 @@ func (h *Handler) Files(ctx context.Context) map[string][]byte { return h.files(
 
 // MaxBundleFile is where a file is cut off.
 const MaxBundleFile = maxBundleFile
+
+// Routes returns the names of all routes.
+func Routes() []string { return slices.Sorted(maps.Keys(routes)) }

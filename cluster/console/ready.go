@@ -63,16 +63,16 @@ func (h *Handler) Ready(ctx context.Context) error {
 
 // checks returns the Node's check followed by the cards. Unless full is set, it omits statistics
 // and skips the checks that cannot affect readiness.
-func (h *Handler) checks(ctx context.Context, full bool) []card {
-	node := card{Name: "cluster", Level: "green", readiness: Required}
+func (h *Handler) checks(ctx context.Context, full bool) []CardStatus {
+	node := CardStatus{Name: "cluster", Level: "green", readiness: Required}
 	if err := h.cfg.Node.Check(ctx); err != nil {
 		node.Level, node.Error, _ = judge(err)
 		node.Error = h.hider().text(node.Error)
 	}
-	return append([]card{node}, h.local(ctx, full)...)
+	return append([]CardStatus{node}, h.local(ctx, full)...)
 }
 
-func fitnessOf(checks []card) (f fitness) {
+func fitnessOf(checks []CardStatus) (f fitness) {
 	for _, c := range checks {
 		if c.Level == "red" && c.readiness != Advisory {
 			f.Failing = append(f.Failing, c.Name)
@@ -89,7 +89,7 @@ func (h *Handler) answerFitness(ctx context.Context, _ string, _ struct{}) (fitn
 }
 
 // isReady decides readiness. It asks the peers only while a check is failing.
-func (h *Handler) isReady(ctx context.Context, checks []card) bool {
+func (h *Handler) isReady(ctx context.Context, checks []CardStatus) bool {
 	own, n := fitnessOf(checks), h.cfg.Node
 	if own.Unfit || len(own.Failing) == 0 {
 		return !own.Unfit

@@ -64,7 +64,7 @@ func TestWhoDoesNotAnswerIsShownWithTheReason(t *testing.T) {
 		require.NoError(t, json.Unmarshal([]byte(call(t, console.Config{Node: a}, "status.json", "")), &d))
 		require.Empty(t, d.Nodes[0].Error)
 		require.Contains(t, d.Nodes[1].Error, "deadline exceeded")
-		require.Contains(t, d.Verdict.Text, "b does not answer the console")
+		require.Contains(t, d.Verdict.Text, "b does not respond to the console")
 	})
 }
 

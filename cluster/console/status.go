@@ -22,90 +22,26 @@ const (
 	actionTopic = "nines.console.action"
 )
 
-// document is status.json. Its schema number changes when a field changes its meaning.
-type document struct {
-	Schema       int       `json:"schema"`
-	At           time.Time `json:"at"`
-	Node         string    `json:"node"` // that answered
-	Verdict      verdict   `json:"verdict"`
-	Nodes        []node    `json:"nodes"`
-	AllowActions bool      `json:"allow_actions"`
-	Logs         bool      `json:"logs"`     // the answering node keeps logs
-	Settings     bool      `json:"settings"` // and shows settings
-}
-
-type verdict struct {
-	Level string `json:"level"` // green, amber, red
-	Text  string `json:"text"`
-}
-
-// node is one member as the answering node sees it, and its own cards as it told them.
-type node struct {
-	ID            string            `json:"id"`
-	Name          string            `json:"name"`
-	Addr          string            `json:"addr"`
-	Zone          string            `json:"zone,omitempty"`
-	Version       string            `json:"version"`
-	SchemaVersion int               `json:"schema_version"`
-	State         string            `json:"state"`
-	Level         string            `json:"level"`
-	Reasons       []reason          `json:"reasons"`
-	Self          bool              `json:"self"`
-	Started       time.Time         `json:"started"`
-	LastSeen      time.Time         `json:"last_seen"`
-	ClockOffset   float64           `json:"clock_offset_seconds"`
-	Draining      bool              `json:"draining"`
-	Tags          map[string]string `json:"tags,omitempty"`
-	Cards         []card            `json:"cards"`
-	LogLevel      string            `json:"log_level,omitempty"`
-	Ready         *bool             `json:"ready,omitempty"` // as it says itself; absent when it does not answer
-	Error         string            `json:"error,omitempty"` // why it did not answer
-}
-
-type reason struct {
-	Code   string `json:"code"`
-	Level  string `json:"level"`
-	Text   string `json:"text"`
-	Remedy string `json:"remedy,omitempty"`
-}
-
-// card is one card of one node.
-type card struct {
-	Name    string          `json:"name"`
-	Level   string          `json:"level"`
-	Error   string          `json:"error,omitempty"`
-	Remedy  string          `json:"remedy,omitempty"`
-	Stats   json.RawMessage `json:"stats"`
-	Actions []action        `json:"actions,omitempty"`
-
-	readiness Readiness // of a local card
-}
-
-type action struct {
-	Name  string `json:"name"`
-	Every bool   `json:"every"`
-	Ask   string `json:"ask,omitempty"`
-}
-
-// report is what a node tells other consoles of itself.
+// report is the state that a node sends to other consoles.
 type report struct {
-	Cards    []card            `json:"cards"`
-	Reasons  []reason          `json:"reasons"` // about itself
+	Cards    []CardStatus      `json:"cards"`
+	Reasons  []Reason          `json:"reasons"` // about itself
 	Sees     map[string]string `json:"sees"`    // the states of the others
-	Ready    bool              `json:"ready"`   // nothing forbids it to serve
+	Ready    bool              `json:"ready"`
 	LogLevel string            `json:"log_level,omitempty"`
+	Links    []Link            `json:"links,omitempty"`
 }
 
 // local runs this node's checks and reads its figures.
-func (h *Handler) local(ctx context.Context, full bool) []card {
+func (h *Handler) local(ctx context.Context, full bool) []CardStatus {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	cards := make([]card, len(h.cfg.Cards))
+	cards := make([]CardStatus, len(h.cfg.Cards))
 	hide := h.hider()
 	var wg sync.WaitGroup
 	for i, c := range h.cfg.Cards {
 		wg.Go(func() {
-			out := card{Name: c.Name, Level: "green", Stats: json.RawMessage("null"), readiness: Required}
+			out := CardStatus{Name: c.Name, Level: "green", Stats: json.RawMessage("null"), readiness: Required}
 			if h.passed[i].Load() {
 				out.readiness = c.Readiness
 			}
@@ -126,7 +62,7 @@ func (h *Handler) local(ctx context.Context, full bool) []card {
 				h.passed[i].Store(true)
 			}
 			for _, a := range c.Actions {
-				out.Actions = append(out.Actions, action{a.Name, a.Every, a.Ask})
+				out.Actions = append(out.Actions, ActionInfo{a.Name, a.Every, a.Ask})
 			}
 			cards[i] = out
 		})
@@ -138,14 +74,16 @@ func (h *Handler) local(ctx context.Context, full bool) []card {
 // panicked is what a card's or an action's panic becomes: a page must not end the program that it is to show.
 type panicked struct{ text string }
 
-func (p *panicked) Error() string  { return p.text }
-func (p *panicked) Remedy() string { return "look at the log of that node, and mend the program" }
+func (p *panicked) Error() string { return p.text }
+func (p *panicked) Remedy() string {
+	return "find the stack in the log of that node, and fix the program"
+}
 
 // safely runs the program's own code.
 func (h *Handler) safely(what string, fn func() error) (err error) {
 	defer func() {
 		if v := recover(); v != nil {
-			h.log.Error("the program's part of the console panicked", "part", what, "panic", v, "stack", string(debug.Stack()))
+			h.log.Error("console card or action panicked", "part", what, "panic", v, "stack", string(debug.Stack()))
 			err = &panicked{fmt.Sprintf("panicked: %v", v)}
 		}
 	}()
@@ -173,13 +111,16 @@ func (h *Handler) answerStatus(ctx context.Context, _ string, _ struct{}) (repor
 func (h *Handler) report(ctx context.Context) report {
 	n, hide := h.cfg.Node, h.hider()
 	checks := h.checks(ctx, true)
-	out := report{Cards: checks[1:], Reasons: []reason{}, Sees: map[string]string{}}
+	out := report{Cards: checks[1:], Reasons: []Reason{}, Sees: map[string]string{}}
 	for _, m := range n.Status().Members {
 		if m.Member.ID == n.ID() {
 			out.Reasons = member(m, hide).Reasons
 		} else {
 			out.Sees[m.Member.ID] = string(m.Member.State)
 		}
+	}
+	for _, p := range n.Stats().Peers {
+		out.Links = append(out.Links, Link{Peer: p.ID, Up: p.Up, RTT: p.RTT.Seconds()})
 	}
 	if h.cfg.Logs != nil {
 		out.LogLevel = h.cfg.Logs.Level().String()
@@ -192,7 +133,7 @@ func (h *Handler) report(ctx context.Context) report {
 type shared struct {
 	mu      sync.Mutex
 	flight  chan struct{} // closed when doc is there
-	doc     document
+	doc     Status
 	made    time.Time
 	pending bool
 }
@@ -200,7 +141,7 @@ type shared struct {
 const freshFor = 400 * time.Millisecond
 
 // recent is status, at most freshFor old.
-func (h *Handler) recent(ctx context.Context) (document, error) {
+func (h *Handler) recent(ctx context.Context) (Status, error) {
 	s := &h.doc
 	for {
 		s.mu.Lock()
@@ -223,13 +164,13 @@ func (h *Handler) recent(ctx context.Context) (document, error) {
 		select {
 		case <-flight:
 		case <-ctx.Done():
-			return document{}, context.Cause(ctx)
+			return Status{}, context.Cause(ctx)
 		}
 	}
 }
 
 // status asks every node about itself and puts that beside what this node knows of the members.
-func (h *Handler) status(ctx context.Context) document {
+func (h *Handler) status(ctx context.Context) Status {
 	n := h.cfg.Node
 	answers := map[string]answer[report]{}
 	var own report
@@ -244,8 +185,9 @@ func (h *Handler) status(ctx context.Context) document {
 
 	self, hide := n.ID(), h.hider()
 	answers[self] = answer[report]{Value: &own}
-	doc := document{
-		Schema: 1, At: time.Now(), Node: self, AllowActions: h.cfg.AllowActions, Logs: h.cfg.Logs != nil, Settings: h.cfg.Settings != nil, Nodes: []node{},
+	doc := Status{
+		Schema: 1, At: time.Now(), Node: self, Nodes: []NodeStatus{}, AllowActions: h.cfg.AllowActions,
+		Logs: h.cfg.Logs != nil, Settings: h.cfg.Settings != nil, Jobs: h.jobs != nil,
 	}
 	for _, m := range n.Status().Members {
 		out := member(m, hide)
@@ -257,7 +199,7 @@ func (h *Handler) status(ctx context.Context) document {
 	}
 	disagree(doc.Nodes, answers)
 	gather(doc.Nodes)
-	slices.SortStableFunc(doc.Nodes, func(a, b node) int {
+	slices.SortStableFunc(doc.Nodes, func(a, b NodeStatus) int {
 		return strings.Compare(a.Name+"\x00"+a.ID, b.Name+"\x00"+b.ID)
 	})
 	doc.Verdict = conclude(doc.Nodes)
@@ -265,12 +207,12 @@ func (h *Handler) status(ctx context.Context) document {
 }
 
 // take puts what a node says of itself beside what is known of it here.
-func (n *node) take(a answer[report]) {
+func (n *NodeStatus) take(a answer[report]) {
 	if a.Value == nil {
 		n.Error = a.Error
 		return
 	}
-	n.LogLevel, n.Ready = a.Value.LogLevel, &a.Value.Ready
+	n.LogLevel, n.Ready, n.Links = a.Value.LogLevel, &a.Value.Ready, a.Value.Links
 	if a.Value.Cards != nil {
 		n.Cards = a.Value.Cards
 	}
@@ -288,15 +230,15 @@ func (n *node) take(a answer[report]) {
 var common = []string{cluster.CodeUnreachable, cluster.CodeDiscovery, cluster.CodeSeed}
 
 // subject is what a finding is about, without times and details that differ from node to node.
-func subject(r reason) string {
+func subject(r Reason) string {
 	about, _, _ := strings.Cut(r.Text, " since ")
 	about, _, _ = strings.Cut(about, ": ")
 	return r.Code + " " + about
 }
 
 // gather takes what several nodes found about the same thing from all but the answering one.
-func gather(nodes []node) {
-	at := slices.IndexFunc(nodes, func(n node) bool { return n.Self })
+func gather(nodes []NodeStatus) {
+	at := slices.IndexFunc(nodes, func(n NodeStatus) bool { return n.Self })
 	if at < 0 {
 		return
 	}
@@ -311,7 +253,7 @@ func gather(nodes []node) {
 		for j := range nodes {
 			if n := &nodes[j]; j != at {
 				before := len(n.Reasons)
-				n.Reasons = slices.DeleteFunc(n.Reasons, func(r reason) bool { return subject(r) == what })
+				n.Reasons = slices.DeleteFunc(n.Reasons, func(r Reason) bool { return subject(r) == what })
 				if len(n.Reasons) < before {
 					also = append(also, cmp.Or(n.Name, n.ID))
 					n.Level = n.worst()
@@ -319,7 +261,7 @@ func gather(nodes []node) {
 			}
 		}
 		if len(also) > 0 {
-			r.Text += fmt.Sprintf(" (%s too)", several(also))
+			r.Text += fmt.Sprintf(" (also reported by %s)", several(also))
 		}
 	}
 }
@@ -327,13 +269,13 @@ func gather(nodes []node) {
 // several names up to three nodes, and counts more.
 func several(names []string) string {
 	if len(names) > 3 {
-		return fmt.Sprintf("so find %d other nodes", len(names))
+		return fmt.Sprintf("%d other nodes", len(names))
 	}
-	return "so find " + strings.Join(names, ", ")
+	return strings.Join(names, ", ")
 }
 
 // worst is the level of what stands with the node, and of its cards.
-func (n *node) worst() string {
+func (n *NodeStatus) worst() string {
 	level := "green"
 	for _, c := range n.Cards {
 		if rank[c.Level] > rank[level] {
@@ -348,7 +290,7 @@ func (n *node) worst() string {
 	return level
 }
 
-func (n *node) add(r reason) {
+func (n *NodeStatus) add(r Reason) {
 	n.Reasons = append(n.Reasons, r)
 	if rank[r.Level] > rank[n.Level] {
 		n.Level = r.Level
@@ -358,7 +300,7 @@ func (n *node) add(r reason) {
 var rank = map[string]int{"green": 0, "amber": 1, "red": 2}
 
 // disagree says where a member is not seen by all as the answering node sees it: a cut, most often.
-func disagree(nodes []node, answers map[string]answer[report]) {
+func disagree(nodes []NodeStatus, answers map[string]answer[report]) {
 	names := map[string]string{}
 	for _, n := range nodes {
 		names[n.ID] = cmp.Or(n.Name, n.ID)
@@ -380,22 +322,22 @@ func disagree(nodes []node, answers map[string]answer[report]) {
 		}
 		if len(by) > 0 {
 			slices.Sort(by)
-			n.add(reason{
-				Code: "unlike", Level: "amber", Text: fmt.Sprintf("%s is %s for %s", names[n.ID], state, strings.Join(by, ", ")),
-				Remedy: "let every host reach every other over TCP and UDP; if it has just come back, wait a second",
+			n.add(Reason{
+				Code: "unlike", Level: "amber", Text: fmt.Sprintf("%s is %s according to %s", names[n.ID], state, strings.Join(by, ", ")),
+				Remedy: "let every host reach every other over TCP and UDP; if the node has just rejoined, wait a second",
 			})
 		}
 	}
 }
 
-func member(m cluster.MemberStatus, hide hider) node {
-	out := node{
+func member(m cluster.MemberStatus, hide hider) NodeStatus {
+	out := NodeStatus{
 		ID: m.Member.ID, Name: m.Member.Name, Addr: m.Member.Addr, Zone: m.Member.Zone, Version: m.Member.Version, SchemaVersion: m.Member.Schema,
 		State: fmt.Sprint(m.Member.State), Level: fmt.Sprint(m.Level), Started: m.Member.Started, LastSeen: m.Member.LastSeen,
-		ClockOffset: m.Member.ClockOffset.Seconds(), Draining: m.Member.Draining, Tags: m.Member.Tags, Cards: []card{}, Reasons: []reason{},
+		ClockOffset: m.Member.ClockOffset.Seconds(), Draining: m.Member.Draining, Tags: m.Member.Tags, Cards: []CardStatus{}, Reasons: []Reason{},
 	}
 	for _, r := range m.Reasons {
-		out.Reasons = append(out.Reasons, reason{r.Code, r.Level.String(), hide.text(r.Text), hide.text(r.Remedy)})
+		out.Reasons = append(out.Reasons, Reason{r.Code, r.Level.String(), hide.text(r.Text), hide.text(r.Remedy)})
 	}
 	return out
 }
@@ -404,9 +346,9 @@ func member(m cluster.MemberStatus, hide hider) node {
 var standing = []string{cluster.CodeKeyless, cluster.CodeAddress}
 
 // conclude is the one line at the top: the worst that any node says, with its remedy.
-func conclude(nodes []node) verdict {
+func conclude(nodes []NodeStatus) Verdict {
 	present, found, weight := 0, 0, 0
-	worst := verdict{Level: "green"}
+	worst := Verdict{Level: "green"}
 	note := func(level, code, text, remedy string) {
 		w := 2 * rank[level]
 		if w > 0 {
@@ -421,7 +363,7 @@ func conclude(nodes []node) verdict {
 		if remedy != "" {
 			text += ": " + remedy
 		}
-		worst, weight = verdict{level, text}, w
+		worst, weight = Verdict{level, text}, w
 	}
 	for _, n := range nodes {
 		name := cmp.Or(n.Name, n.ID)
@@ -439,12 +381,12 @@ func conclude(nodes []node) verdict {
 			note(c.Level, "", name+", "+c.Name+": "+c.Error, c.Remedy)
 		}
 		if n.Error != "" {
-			note("amber", "", name+" does not answer the console: "+n.Error, "")
+			note("amber", "", name+" does not respond to the console: "+n.Error, "")
 		}
 	}
 	switch {
 	case worst.Level == "green":
-		worst.Text = fmt.Sprintf("%d of %d nodes are well", present, len(nodes))
+		worst.Text = fmt.Sprintf("%d of %d nodes are healthy", present, len(nodes))
 	case found > 1:
 		worst.Text += fmt.Sprintf(" (and %d more)", found-1)
 	}

@@ -34,7 +34,7 @@ func (w withholdingWriter) Write(b []byte) (int, error) {
 	removed := withhold(doc)
 	status, _ := doc.(map[string]any)
 	if verdict, ok := status["verdict"].(map[string]any); ok {
-		status["logs"], status["settings"], status["allow_actions"] = false, false, false
+		status["logs"], status["settings"], status["jobs"], status["allow_actions"] = false, false, false, false
 		for _, message := range removed { // the verdict repeats the worst one
 			if subject, _, found := strings.Cut(fmt.Sprint(verdict["text"]), message); found {
 				verdict["text"] = subject + withheld

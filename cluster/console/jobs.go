@@ -1,0 +1,278 @@
+package console
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+	"unicode/utf8"
+)
+
+// jobSource is a *jobs.Runner. A filter is a jobs.Filter as JSON, and Browse returns []jobs.Info.
+type jobSource interface {
+	Browse(ctx context.Context, filter []byte) (any, error)
+	Bulk(ctx context.Context, verb string, filter []byte) (int, error)
+}
+
+const (
+	jobPage        = 50
+	maxJobPage     = 200
+	jobReadTimeout = 30 * time.Second
+	maxPreview     = 160     // characters of a job's arguments and error in a list
+	maxPreviewed   = 4 << 10 // longer arguments have no preview, because redaction is slow
+)
+
+var jobStates = []string{
+	"pending", "running", "retryable", "cancel requested",
+	"succeeded", "warning", "failed", "skipped", "cancelled", "discarded",
+}
+
+// jobFilter has the fields of jobs.Filter that the browser offers.
+type jobFilter struct {
+	IDs      []int64  `json:"ids"` // empty but not nil selects no job
+	Kind     string   `json:"kind,omitempty"`
+	Queue    string   `json:"queue,omitempty"`
+	Schedule string   `json:"schedule,omitempty"`
+	States   []string `json:"states,omitempty"`
+	Before   int64    `json:"before,omitempty"`
+	Limit    int      `json:"limit,omitempty"`
+}
+
+// job has the fields of jobs.Info that the browser shows.
+type job struct {
+	ID          int64             `json:"id"`
+	Kind        string            `json:"kind"`
+	Queue       string            `json:"queue"`
+	Priority    int               `json:"priority"`
+	State       string            `json:"state"`
+	Attempt     int               `json:"attempt"`
+	MaxAttempts int               `json:"max_attempts"`
+	Node        string            `json:"node,omitempty"`
+	Schedule    string            `json:"schedule,omitempty"`
+	UniqueKey   string            `json:"unique_key,omitempty"`
+	LimitKey    string            `json:"limit_key,omitempty"`
+	OrderKey    string            `json:"order_key,omitempty"`
+	After       []int64           `json:"after,omitempty"`
+	Metadata    map[string]string `json:"metadata,omitempty"`
+	Args        string            `json:"args"`
+	Progress    int               `json:"progress,omitempty"`
+	Note        string            `json:"note,omitempty"`
+	Error       string            `json:"error,omitempty"`
+	Output      string            `json:"output,omitempty"`
+	Position    string            `json:"position,omitempty"`
+	Errors      []attemptError    `json:"errors,omitempty"`
+	Created     time.Time         `json:"created,omitzero"`
+	RunAt       time.Time         `json:"run_at,omitzero"`
+	Started     time.Time         `json:"started,omitzero"`
+	Finished    time.Time         `json:"finished,omitzero"`
+}
+
+type attemptError struct {
+	Attempt int       `json:"attempt"`
+	At      time.Time `json:"at"`
+	Node    string    `json:"node,omitempty"`
+	Error   string    `json:"error"`
+}
+
+func parseJobFilter(query url.Values) (jobFilter, error) {
+	var errs []error
+	number := func(name, text string) int64 {
+		n, err := strconv.ParseInt(text, 10, 64)
+		if err != nil || n < 1 {
+			errs = append(errs, fmt.Errorf("%s is %.40q: give a positive number", name, text))
+		}
+		return n
+	}
+	f := jobFilter{
+		Kind: query.Get("kind"), Queue: query.Get("queue"), Schedule: query.Get("schedule"),
+		States: query["state"], Limit: jobPage,
+	}
+	for _, id := range query["id"] {
+		f.IDs = append(f.IDs, number("id", id))
+	}
+	if query.Has("before") {
+		f.Before = number("before", query.Get("before"))
+	}
+	if query.Has("limit") {
+		limit := number("limit", query.Get("limit"))
+		if f.Limit = int(limit); limit > maxJobPage {
+			errs = append(errs, fmt.Errorf("limit is %d: ask for at most %d jobs", limit, maxJobPage))
+		}
+	}
+	return f, errors.Join(append(errs, f.validate())...)
+}
+
+func (f jobFilter) validate() error {
+	for _, state := range f.States {
+		if !slices.Contains(jobStates, state) {
+			return fmt.Errorf("%.40q is not a job state: use %s", state, strings.Join(jobStates, ", "))
+		}
+	}
+	for _, name := range []string{f.Kind, f.Queue, f.Schedule} {
+		if !utf8.ValidString(name) || strings.Contains(name, "\x00") {
+			return fmt.Errorf("%.40q is not a name: use UTF-8 without NUL", name)
+		}
+	}
+	if f.Before < 0 || f.Limit < 0 {
+		return errors.New("before or limit is negative: leave it out")
+	}
+	return nil
+}
+
+// hasJobs responds with an error if the Handler has no job runner.
+func (h *Handler) hasJobs(w http.ResponseWriter) bool {
+	if h.jobs == nil {
+		http.Error(w, "console: this node has no job runner in Config.Parts", http.StatusNotFound)
+	}
+	return h.jobs != nil
+}
+
+// readJobs returns the jobs that the request's query selects, and whether there are older ones. If
+// it fails, it has responded.
+func (h *Handler) readJobs(w http.ResponseWriter, r *http.Request) (list []job, more, ok bool) {
+	if !h.hasJobs(w) {
+		return nil, false, false
+	}
+	f, err := parseJobFilter(r.URL.Query())
+	if err != nil {
+		http.Error(w, "console: "+err.Error(), http.StatusBadRequest)
+		return nil, false, false
+	}
+	ctx, cancel := context.WithTimeout(r.Context(), jobReadTimeout)
+	defer cancel()
+	f.Limit++
+	filter, _ := json.Marshal(f) // its types always encode
+	infos, err := h.jobs.Browse(ctx, filter)
+	if err == nil {
+		err = json.Unmarshal(encode(infos), &list)
+	}
+	if err != nil {
+		http.Error(w, "console: "+h.hider().text(err.Error()), http.StatusServiceUnavailable)
+		return nil, false, false
+	}
+	return list[:min(len(list), f.Limit-1)], len(list) == f.Limit, true
+}
+
+// serveJobList responds with one page of summaries, and with the value of before for the next page.
+func (h *Handler) serveJobList(w http.ResponseWriter, r *http.Request) {
+	list, more, ok := h.readJobs(w, r)
+	if !ok {
+		return
+	}
+	page := struct {
+		Jobs []job `json:"jobs"`
+		Next int64 `json:"next,omitempty"`
+	}{Jobs: []job{}}
+	hide := h.hider()
+	for _, j := range list {
+		args := fmt.Sprintf("(%d bytes)", len(j.Args))
+		if len(j.Args) <= maxPreviewed {
+			args = preview(string(hide.json([]byte(j.Args))))
+		}
+		page.Jobs = append(page.Jobs, job{
+			ID: j.ID, Kind: j.Kind, Queue: j.Queue, Priority: j.Priority, State: j.State, Node: j.Node,
+			Attempt: j.Attempt, MaxAttempts: j.MaxAttempts, Schedule: j.Schedule, Progress: j.Progress,
+			Created: j.Created, RunAt: j.RunAt, Started: j.Started, Finished: j.Finished,
+			Args: args, Error: preview(hide.text(j.Error)),
+		})
+	}
+	if more {
+		page.Next = list[len(list)-1].ID
+	}
+	sendJSON(w, page)
+}
+
+func preview(text string) string {
+	if utf8.RuneCountInString(text) <= maxPreview {
+		return text
+	}
+	return fmt.Sprintf("%.*s…", maxPreview, text)
+}
+
+// serveJob responds with all that is known of one job.
+func (h *Handler) serveJob(w http.ResponseWriter, r *http.Request) {
+	if len(r.URL.Query()["id"]) != 1 {
+		http.Error(w, "console: name one job, as in job.json?id=7", http.StatusBadRequest)
+		return
+	}
+	list, _, ok := h.readJobs(w, r)
+	if !ok {
+		return
+	}
+	if len(list) == 0 {
+		http.Error(w, "console: there is no such job; it may have been pruned", http.StatusNotFound)
+		return
+	}
+	j, hide := list[0], h.hider()
+	for _, text := range []*string{&j.Note, &j.Error, &j.UniqueKey, &j.LimitKey, &j.OrderKey} {
+		*text = hide.text(*text)
+	}
+	// The JSON is indented here because a browser that parsed it would round large numbers.
+	for _, document := range []*string{&j.Args, &j.Output, &j.Position} {
+		*document = indent(hide.json([]byte(*document)))
+	}
+	for name, value := range j.Metadata {
+		j.Metadata[name] = hide.value(name, value)
+	}
+	for i := range j.Errors {
+		j.Errors[i].Error = hide.text(j.Errors[i].Error)
+	}
+	sendJSON(w, j)
+}
+
+// indent formats JSON for reading. Long documents stay as they are, because deep nesting would
+// multiply their size.
+func indent(document []byte) string {
+	var b bytes.Buffer
+	if len(document) > maxPreviewed || json.Indent(&b, document, "", "  ") != nil {
+		return string(document)
+	}
+	return b.String()
+}
+
+// serveJobChange retries or cancels the jobs that a filter selects. It responds with their number,
+// and with an error if it stopped early.
+func (h *Handler) serveJobChange(w http.ResponseWriter, r *http.Request) {
+	var body json.RawMessage
+	if !h.accept(w, r, &body) || !h.hasJobs(w) {
+		return
+	}
+	var change struct {
+		Verb string `json:"verb"`
+		jobFilter
+	}
+	dec := json.NewDecoder(bytes.NewReader(body))
+	dec.DisallowUnknownFields() // a misspelled condition would select more jobs
+	err := dec.Decode(&change)
+	switch {
+	case err != nil:
+	case change.Verb != "retry" && change.Verb != "cancel":
+		err = fmt.Errorf("the verb is %.40q: use retry or cancel", change.Verb)
+	case change.IDs == nil && len(change.States) == 0:
+		err = errors.New("the request has neither ids nor states: say which jobs to change")
+	default:
+		err = change.validate()
+	}
+	if err != nil {
+		http.Error(w, "console: "+err.Error(), http.StatusBadRequest)
+		return
+	}
+	filter, _ := json.Marshal(change.jobFilter) // its types always encode
+	var result struct {
+		Changed int    `json:"changed"`
+		Error   string `json:"error,omitempty"`
+	}
+	if result.Changed, err = h.jobs.Bulk(r.Context(), change.Verb, filter); err != nil {
+		result.Error = h.hider().text(err.Error())
+	}
+	h.log.Info("jobs changed", "verb", change.Verb, "filter", string(filter), "changed", result.Changed,
+		"error", result.Error, "client", r.RemoteAddr)
+	sendJSON(w, result)
+}

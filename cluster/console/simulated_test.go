@@ -73,7 +73,7 @@ func TestUnlikeViewsAreAFinding(t *testing.T) {
 		b.Handle("nines.console.status", func(context.Context, string, []byte) ([]byte, error) {
 			return []byte(`{"sees": {"` + a.ID() + `": "failed"}}`), nil
 		})
-		require.Contains(t, call(t, console.Config{Node: a}, "status.json", ""), "a is failed for b")
+		require.Contains(t, call(t, console.Config{Node: a}, "status.json", ""), "a is failed according to b")
 	})
 }
 

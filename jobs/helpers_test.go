@@ -6,11 +6,11 @@ import (
 	"fmt"
 	"log/slog"
 	"os"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
-	_ "github.com/jackc/pgx/v5/stdlib"
 	"github.com/jmoiron/sqlx"
 	"github.com/stretchr/testify/require"
 
@@ -23,6 +23,16 @@ import (
 // patience bounds every wait; the machines that run the tests are slow and shared.
 const patience = 90 * time.Second
 
+var chaos = os.Getenv("NINES_CHAOS") != ""
+
+// rounds is how often a fault is made: few times, or often with NINES_CHAOS=1.
+func rounds(few, many int) int {
+	if chaos {
+		return many
+	}
+	return few
+}
+
 var databases = []struct {
 	name string
 	open func(testing.TB) (driver, dsn string)
@@ -34,8 +44,17 @@ func sqlite(t testing.TB) (driver, dsn string) {
 	return driver, strings.Replace(dsn, "busy_timeout(5000)", "busy_timeout(60000)", 1) + "&_pragma=synchronous(off)"
 }
 
+// needPgx skips a test unless the driver pgx is linked. An import here would add its modules to
+// every user's go.sum, so TestJobsWithPgx in package jobspgx links it and runs the skipped tests.
+func needPgx(t testing.TB) {
+	if !slices.Contains(sql.Drivers(), "pgx") {
+		t.Skip("runs in package jobspgx")
+	}
+}
+
 // pgx is PostgreSQL through the other driver.
 func pgx(t testing.TB) (driver, dsn string) {
+	needPgx(t)
 	_, dsn = lab.Database(t)
 	return "pgx", dsn
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -11,7 +12,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/nines-go/nines/cluster/console"
 	"github.com/nines-go/nines/jobs"
 )
 
@@ -105,17 +105,10 @@ func TestCard(t *testing.T) {
 	r := b.runner(nil)
 	addNote(t, r, func(context.Context, *jobs.Job[note]) error { return nil }, nil)
 	require.NoError(t, r.Schedule("yearly", jobs.Cron("@yearly"), note{}, nil))
-	card := console.Of("jobs", r.Stats, r.Check)
-	for name, do := range r.Actions() {
-		card.Actions = append(card.Actions, console.Action{Name: name, Run: do})
-	}
+	actions := maps.Collect(r.Actions())
 	press := func(name, arg string) error {
-		for _, a := range card.Actions {
-			if a.Name == name {
-				return a.Run(t.Context(), arg)
-			}
-		}
-		return errors.New("no such button")
+		require.Contains(t, actions, name)
+		return actions[name](t.Context(), arg)
 	}
 	b.run(r)
 	require.NoError(t, press("run schedule now", "yearly"))
@@ -131,9 +124,9 @@ func TestCard(t *testing.T) {
 	require.NoError(t, press("cancel job", fmt.Sprint(id)))
 	require.ErrorContains(t, press("cancel job", "x"), `"x" is not the ID`)
 	require.NoError(t, press("pause schedule", "yearly"))
-	eventually(t, func() bool { s := card.Stats().(jobs.Stats); return len(s.Schedules) == 1 && s.Schedules[0].Paused }, "it is paused")
+	eventually(t, func() bool { s := r.Stats(); return len(s.Schedules) == 1 && s.Schedules[0].Paused }, "it is paused")
 	require.NoError(t, press("resume schedule", "yearly"))
 	require.NoError(t, press("remove schedule", "yearly"))
-	eventually(t, func() bool { return len(card.Stats().(jobs.Stats).Schedules) == 0 }, "it is gone")
-	eventually(t, func() bool { return card.Check(t.Context()) == nil }, "all is well")
+	eventually(t, func() bool { return len(r.Stats().Schedules) == 0 }, "it is gone")
+	eventually(t, func() bool { return r.Check(t.Context()) == nil }, "all is well")
 }

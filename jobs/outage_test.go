@@ -26,7 +26,12 @@ func TestDatabaseOutage(t *testing.T) {
 			c := lab.Postgres(t, 0)
 			return &bench{t: t, driver: "postgres", dsn: c.DSN(0)}, func() { c.Pause(0) }, func() { c.Resume(0) }
 		},
+		"postgres killed": func(t *testing.T) (*bench, func(), func()) {
+			c := lab.Postgres(t, 0)
+			return &bench{t: t, driver: "postgres", dsn: c.DSN(0)}, func() { c.Kill(0) }, func() { c.Start(0) }
+		},
 		"pgx killed": func(t *testing.T) (*bench, func(), func()) {
+			needPgx(t)
 			c := lab.Postgres(t, 0)
 			return &bench{t: t, driver: "pgx", dsn: c.DSN(0)}, func() { c.Kill(0) }, func() { c.Start(0) }
 		},

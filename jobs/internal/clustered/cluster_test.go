@@ -1,4 +1,4 @@
-package jobs_test
+package clustered_test
 
 import (
 	"bufio"
@@ -21,29 +21,10 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines/cluster"
-	"github.com/nines-go/nines/dbrouter"
 	"github.com/nines-go/nines/election"
 	"github.com/nines-go/nines/internal/lab"
 	"github.com/nines-go/nines/jobs"
 )
-
-var (
-	_ jobs.Leader  = (*election.Elector)(nil)
-	_ jobs.Cluster = (*cluster.Node)(nil)
-	_ jobs.DB      = (*sqlx.DB)(nil)
-	_ jobs.DB      = (*dbrouter.Master)(nil)
-	_ jobs.Tx      = (*sqlx.Tx)(nil)
-)
-
-var chaos = os.Getenv("NINES_CHAOS") != ""
-
-// rounds is how often a fault is made: few times, or often with NINES_CHAOS=1.
-func rounds(few, many int) int {
-	if chaos {
-		return many
-	}
-	return few
-}
 
 // member is a node with everything that is real: cluster, election, jobs, on its own pool.
 type member struct {
@@ -78,7 +59,7 @@ func (m member) run(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-// childMember is the main of a process of a fleet. It says the owner of its jobs, then works until it is killed.
+// childMember is the main of a process of a fleet. It prints its node ID, then works until it is killed.
 func childMember(db *sqlx.DB) error {
 	log := slog.New(slog.NewTextHandler(io.Discard, nil))
 	if os.Getenv("JOBS_LOG") != "" {
@@ -90,7 +71,8 @@ func childMember(db *sqlx.DB) error {
 	}
 	err = jobs.AddWorker(m.runner, func(ctx context.Context, job *jobs.Job[note]) error {
 		if job.Args.Text == "hold" {
-			return until(ctx)
+			<-ctx.Done()
+			return context.Cause(ctx)
 		}
 		return nil
 	}, nil)
@@ -102,7 +84,7 @@ func childMember(db *sqlx.DB) error {
 			return err
 		}
 	}
-	fmt.Println(m.runner.ID())
+	fmt.Println(m.node.ID())
 	return m.run(context.Background())
 }
 
@@ -116,7 +98,6 @@ type fleet struct {
 }
 
 func (b *bench) fleet(env ...string) *fleet {
-	b.db()
 	f := &fleet{bench: b, env: env, procs: map[string]*exec.Cmd{}}
 	b.t.Cleanup(func() {
 		for id := range f.procs {
@@ -129,15 +110,19 @@ func (b *bench) fleet(env ...string) *fleet {
 func (f *fleet) start() (id string) {
 	f.t.Helper()
 	cmd := exec.Command(os.Args[0])
-	cmd.Env = append(os.Environ(), append(f.env, childRole+"=member", childDriver+"="+f.driver, childDSN+"="+f.dsn)...)
+	cmd.Env = append(os.Environ(), append(f.env, childDriver+"="+f.driver, childDSN+"="+f.dsn)...)
 	cmd.Stderr = os.Stderr
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	out, err := cmd.StdoutPipe()
 	require.NoError(f.t, err)
 	require.NoError(f.t, cmd.Start())
-	line, err := bufio.NewReader(out).ReadString('\n')
+	f.t.Cleanup(func() { _ = cmd.Process.Kill() })
+	node, err := bufio.NewReader(out).ReadString('\n')
 	require.NoError(f.t, err)
-	id = strings.TrimSpace(line)
+	query := f.db.Rebind(`SELECT id FROM nines_job_nodes WHERE node=?`)
+	eventually(f.t, func() bool {
+		return f.db.Get(&id, query, strings.TrimSpace(node)) == nil
+	}, "the process registers")
 	f.procs[id] = cmd
 	return id
 }
@@ -153,7 +138,7 @@ func (f *fleet) scheduler() (id string) {
 	f.t.Helper()
 	eventually(f.t, func() bool {
 		var ids []string
-		require.NoError(f.t, f.db().Select(&ids, `SELECT id FROM nines_job_nodes WHERE scheduling=1`))
+		require.NoError(f.t, f.db.Select(&ids, `SELECT id FROM nines_job_nodes WHERE scheduling=1`))
 		i := slices.IndexFunc(ids, func(id string) bool { return f.procs[id] != nil })
 		if i >= 0 {
 			id = ids[i]
@@ -211,27 +196,12 @@ func TestLeaderKills(t *testing.T) {
 	})
 }
 
-// eachServer runs fn on each kind of server at once, through one driver.
-func eachServer(t *testing.T, fn func(t *testing.T, b *bench)) {
-	for _, d := range databases {
-		if d.name == "pgx" {
-			continue
-		}
-		t.Run(d.name, func(t *testing.T) {
-			t.Parallel()
-			driver, dsn := d.open(t)
-			fn(t, &bench{t: t, driver: driver, dsn: dsn})
-		})
-	}
-}
-
 // here is a member in the test's own process.
 func (b *bench) here(room int, worker func(ctx context.Context, job *jobs.Job[note]) error) member {
 	b.t.Helper()
-	b.db()
 	m, err := newMember(open(b.t, b.driver, b.dsn), logger(b.t), func(cfg *jobs.Config) { cfg.Queues = map[string]int{"default": room} })
 	require.NoError(b.t, err)
-	addNote(b.t, m.runner, worker, nil)
+	require.NoError(b.t, jobs.AddWorker(m.runner, worker, nil))
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan error, 1)
 	go func() { done <- m.run(ctx) }()
@@ -315,8 +285,7 @@ func TestCrashSeenByTheCluster(t *testing.T) {
 // page's card.
 func TestWithClusterAndElection(t *testing.T) {
 	t.Parallel()
-	driver, dsn := lab.Database(t)
-	b := &bench{t: t, driver: driver, dsn: dsn}
+	b := newBench(t, lab.Database)
 	work := func(ctx context.Context, job *jobs.Job[note]) error { return nil }
 	a, c := b.here(9, work), b.here(9, work)
 	for _, m := range []member{a, c} {

@@ -1,4 +1,4 @@
-package migrate_test
+package tests_test
 
 import (
 	"fmt"

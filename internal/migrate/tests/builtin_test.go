@@ -1,4 +1,4 @@
-package migrate_test
+package tests_test
 
 import (
 	"crypto/rand"
@@ -23,7 +23,7 @@ import (
 var builtins = map[string]fs.FS{
 	"cluster": cluster.Migrations(), "dbrouter": dbrouter.Migrations(),
 	"election": election.Migrations(), "jobs": jobs.Migrations(),
-	"chat": migrate.Builtin(os.DirFS("../../examples/chat/internal/store")),
+	"chat": migrate.Builtin(os.DirFS("../../../examples/chat/internal/store")),
 }
 
 func (db database) fileNames(files fs.FS) []string {

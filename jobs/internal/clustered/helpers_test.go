@@ -1,0 +1,129 @@
+package clustered_test
+
+import (
+	"database/sql"
+	"flag"
+	"fmt"
+	"log/slog"
+	"os"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/jmoiron/sqlx"
+	"github.com/stretchr/testify/require"
+
+	"github.com/nines-go/nines/internal/lab"
+	"github.com/nines-go/nines/internal/migrate"
+	"github.com/nines-go/nines/jobs"
+)
+
+const childDriver, childDSN = "NINES_JOBS_DRIVER", "NINES_JOBS_DSN"
+
+// patience bounds every wait.
+const patience = 90 * time.Second
+
+var chaos = os.Getenv("NINES_CHAOS") != ""
+
+// rounds is how often a fault is made: few times, or often with NINES_CHAOS=1.
+func rounds(few, many int) int {
+	if chaos {
+		return many
+	}
+	return few
+}
+
+func TestMain(m *testing.M) {
+	if driver := os.Getenv(childDriver); driver != "" {
+		fmt.Fprintln(os.Stderr, childMember(connect(driver, os.Getenv(childDSN))))
+		os.Exit(1)
+	}
+	flag.Parse()
+	if f := flag.Lookup("test.parallel"); f.Value.String() == f.DefValue {
+		_ = f.Value.Set("8") // the tests wait more than they work
+	}
+	os.Exit(m.Run())
+}
+
+func connect(driver, dsn string) *sqlx.DB {
+	db := sqlx.MustOpen(driver, dsn)
+	if driver == "sqlite" {
+		db.SetMaxOpenConns(1)
+	}
+	return db
+}
+
+func open(t *testing.T, driver, dsn string) *sqlx.DB {
+	db := connect(driver, dsn)
+	t.Cleanup(func() { db.Close() })
+	return db
+}
+
+// bench is a database with the tables of package jobs.
+type bench struct {
+	t           *testing.T
+	driver, dsn string
+	db          *sqlx.DB
+}
+
+func newBench(t *testing.T, create func(testing.TB) (driver, dsn string)) *bench {
+	driver, dsn := create(t)
+	if driver == "sqlite" {
+		dsn = strings.Replace(dsn, "(5000)", "(60000)", 1) + "&_pragma=synchronous(off)"
+	}
+	b := &bench{t, driver, dsn, open(t, driver, dsn)}
+	require.NoError(t, migrate.Apply(t.Context(), b.db, "jobs", jobs.Migrations()))
+	return b
+}
+
+// eachServer runs fn on each kind of database in parallel.
+func eachServer(t *testing.T, fn func(t *testing.T, b *bench)) {
+	for _, name := range []string{"sqlite", "postgres", "mariadb"} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			fn(t, newBench(t, lab.Databases()[name]))
+		})
+	}
+}
+
+func (b *bench) number(query string, args ...any) int64 {
+	b.t.Helper()
+	var n sql.NullInt64
+	require.NoError(b.t, b.db.Get(&n, b.db.Rebind(query), args...))
+	return n.Int64
+}
+
+// becomes waits until the job has the state.
+func (b *bench) becomes(r *jobs.Runner, id int64, state string) (info jobs.Info) {
+	b.t.Helper()
+	eventually(b.t, func() bool {
+		var err error
+		info, err = r.Get(b.t.Context(), id)
+		require.NoError(b.t, err)
+		return info.State == state
+	}, fmt.Sprintf("job %d becomes %s", id, state))
+	return info
+}
+
+func eventually(t *testing.T, fn func() bool, what string) {
+	t.Helper()
+	end := time.Now().Add(patience)
+	for wait := 2 * time.Millisecond; !fn(); wait = min(wait*3/2, 50*time.Millisecond) {
+		require.True(t, time.Now().Before(end), "not within %v: %s", patience, what)
+		<-time.After(wait)
+	}
+}
+
+func logger(t *testing.T) *slog.Logger {
+	if os.Getenv("JOBS_LOG") == "" {
+		return slog.New(slog.DiscardHandler)
+	}
+	return slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelDebug}))
+}
+
+// note is the kind of job that the tests use.
+type note struct{ Text string }
+
+func (note) Kind() string { return "note" }
+
+var everySlot = &jobs.ScheduleOptions{CatchUp: jobs.All(1000), Overlap: jobs.OverlapAllow}

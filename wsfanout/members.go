@@ -41,6 +41,9 @@ type control struct {
 
 	Resync  bool `json:"resync,omitempty"`  // earlier frames between the two hubs may have been lost
 	Stalled bool `json:"stalled,omitempty"` // with Ack: the sender has just resumed from a pause
+	Conns   bool `json:"conns,omitempty"`   // with Hello or Ack: the sender handles connsTopic
+
+	Removed []revocation `json:"removed,omitempty"` // end these subscriptions
 }
 
 // peer is another process. Its queue is carried by one goroutine, so that what is posted to it keeps its order.
@@ -71,6 +74,7 @@ type peer struct {
 
 	interrupted bool // frames were lost and the hubs have not resynchronized yet
 	unsure      bool // the peer was away, and the transport does not report losses
+	conns       bool // the peer handles connsTopic
 }
 
 // item is a batch of protocol messages or a control, in the order of their making.
@@ -280,12 +284,13 @@ func (h *Hub) known(from string) bool {
 }
 
 func (h *Hub) control(from string, c *control) {
-	if len(c.Revoked) > 0 { // before anything that it may lead to
-		h.revoke(from, c.Revoked)
+	if len(c.Revoked)+len(c.Removed) > 0 { // before anything that it may lead to
+		h.revoke(from, append(c.Revoked, c.Removed...))
 	}
 	news := h.known(from)
 	h.mu.Lock()
 	p := h.peerLocked(from)
+	p.conns = p.conns || c.Conns
 	h.lockedInput(func() {
 		if c.Resync && !p.interrupted {
 			p.resync()
@@ -334,6 +339,25 @@ func (h *Hub) tell(c *control) {
 			h.peerLocked(id).push(nil, c)
 		}
 	}
+}
+
+// otherHubs returns the other hubs in the view: those that handle connsTopic, and older ones.
+func (h *Hub) otherHubs() (current, older []string) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.node == nil {
+		return nil, nil
+	}
+	for _, id := range h.viewLocked().Alive {
+		switch {
+		case id == h.id:
+		case h.peerLocked(id).conns:
+			current = append(current, id)
+		default:
+			older = append(older, id)
+		}
+	}
+	return current, older
 }
 
 // viewLocked is the membership as the protocol sees it: members that run a hub.
@@ -453,14 +477,14 @@ func (h *Hub) greet() {
 func (p *peer) greet() {
 	p.asked = p.h.now()
 	p.hello++
-	p.push(nil, &control{Hello: p.hello, Joining: !p.h.settled})
+	p.push(nil, &control{Hello: p.hello, Joining: !p.h.settled, Conns: true})
 }
 
 // respond returns the response to a greeting. The caller holds h.mu and queues it.
 func (p *peer) respond(hello uint64) *control {
 	h := p.h
 	p.greeted = h.now()
-	return &control{Ack: hello, Drain: h.life.Closed(), Joining: !h.settled, Stalled: h.stalledLocked()}
+	return &control{Ack: hello, Drain: h.life.Closed(), Joining: !h.settled, Stalled: h.stalledLocked(), Conns: true}
 }
 
 func (h *Hub) drainLockedPeers() {

@@ -11,17 +11,22 @@ import (
 // without: then all packages that both have are compiled already.
 func Build(dir, pkg string) (path string, err error) {
 	path = filepath.Join(dir, "program")
-	args := []string{"build", "-buildvcs=false", "-o", path}
-	if info, ok := debug.ReadBuildInfo(); ok {
-		for _, s := range info.Settings {
-			switch s.Key {
-			case "-race", "-gcflags", "-trimpath":
-				args = append(args, s.Key+"="+s.Value)
-			}
-		}
-	}
+	args := append([]string{"build", "-buildvcs=false", "-o", path}, BuildFlags()...)
 	if out, err := exec.Command("go", append(args, pkg)...).CombinedOutput(); err != nil {
 		return "", fmt.Errorf("lab: build %s: %w\n%s", pkg, err, out)
 	}
 	return path, nil
+}
+
+// BuildFlags returns the flags with which the go command reuses what it compiled for this test binary.
+func BuildFlags() (flags []string) {
+	if info, ok := debug.ReadBuildInfo(); ok {
+		for _, s := range info.Settings {
+			switch s.Key {
+			case "-race", "-gcflags", "-trimpath":
+				flags = append(flags, s.Key+"="+s.Value)
+			}
+		}
+	}
+	return flags
 }

@@ -124,8 +124,9 @@ func (f *fleet) serves() {
 	}), "the proxy leaves the first server out")
 }
 
-// killed kills the first server under sockets and calls: no call fails, and every socket is back elsewhere, in the long test within 100 ms.
-func killed(t *testing.T, f *fleet, run *timing.Run) {
+// killed kills the first server under load. At most the given number of calls may fail, and every
+// socket must reconnect to another server, in the long test within 100 ms.
+func killed(t *testing.T, f *fleet, run *timing.Run, most int) {
 	t.Helper()
 	f.serves()
 	n := 60
@@ -149,7 +150,7 @@ func killed(t *testing.T, f *fleet, run *timing.Run) {
 		require.NotEqual(t, "node1", node)
 		away = append(away, d)
 	}
-	c.end(t, 0)
+	c.end(t, most)
 	t.Logf("%d of %d sockets lost; %d calls", len(lost), len(sockets), c.n)
 	for _, s := range sockets {
 		s.Close()
@@ -187,9 +188,16 @@ func (f *fleet) cutBack() { f.Plug(0) }
 func TestHaproxy(t *testing.T) {
 	f := startFleet(t)
 	haproxy(f, proxyHost)
-	timing.Best(t, func(run *timing.Run) { killed(t, f, run) })
-	unreachable(t, f, "frozen", 0, 2*time.Second, f.freeze, f.thaw)
-	unreachable(t, f, "cut", 8, 2*time.Second, f.cutOff, f.cutBack) // one of each client: what is just being connected when it is given up
+	// When haproxy marks a server as down, it aborts the requests that are connecting to it, at most
+	// one per client. Unless the host is cut off, connecting takes that long only on a busy machine.
+	const clients = len(calls{}.quick)
+	connecting := clients
+	if timing.Long() {
+		connecting = 0
+	}
+	timing.Best(t, func(run *timing.Run) { killed(t, f, run, connecting) })
+	unreachable(t, f, "frozen", connecting, 2*time.Second, f.freeze, f.thaw)
+	unreachable(t, f, "cut", clients, 2*time.Second, f.cutOff, f.cutBack)
 }
 
 // Behind nginx a server that is cut off is out of rotation after the second in which it may be connected to; one that is frozen after the ten in
@@ -197,7 +205,7 @@ func TestHaproxy(t *testing.T) {
 func TestNginx(t *testing.T) {
 	f := startFleet(t)
 	kill := nginx(f, proxyHost)
-	timing.Best(t, func(run *timing.Run) { killed(t, f, run) })
+	timing.Best(t, func(run *timing.Run) { killed(t, f, run, 0) })
 	unreachable(t, f, "cut", 0, 2*time.Second, f.cutOff, f.cutBack)
 	if timing.Long() { // it takes that long
 		unreachable(t, f, "frozen", 0, 11*time.Second, f.freeze, f.thaw)

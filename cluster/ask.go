@@ -72,7 +72,7 @@ func (n *Node) inquire(ctx context.Context, within time.Duration, addr string, q
 		return f, fmt.Errorf("no answer: %w", err)
 	}
 	if _, ok := idTime(f.ID); !ok {
-		return f, errors.New("what answers there has no ID")
+		return f, errors.New("the response has no node ID")
 	}
 	return f, nil
 }
@@ -93,7 +93,7 @@ func writeJSON(w io.Writer, v any) error {
 		return err
 	}
 	if len(b) > maxAnswer {
-		return fmt.Errorf("%d bytes to be told, want at most %d", len(b), maxAnswer)
+		return fmt.Errorf("request of %d bytes, want at most %d", len(b), maxAnswer)
 	}
 	_, err = w.Write(append(binary.BigEndian.AppendUint16(nil, uint16(len(b))), b...))
 	return err
@@ -106,7 +106,7 @@ func readJSON(r io.Reader, v any, most int) error {
 	}
 	n := int(binary.BigEndian.Uint16(head[:]))
 	if n > most {
-		return fmt.Errorf("answer of %d bytes, want at most %d", n, most)
+		return fmt.Errorf("response of %d bytes, want at most %d", n, most)
 	}
 	b := make([]byte, n)
 	if _, err := io.ReadFull(r, b); err != nil {

@@ -158,7 +158,7 @@ func (c *Config) validate() error {
 		bad("ClusterName %q has %d bytes; use at most 64", c.ClusterName, len(c.ClusterName))
 	}
 	if !plain(c.ClusterName) {
-		bad("ClusterName %q begins or ends with white space, or has control characters or broken UTF-8; leave them out, as nobody sees that names differ in them", c.ClusterName)
+		bad("ClusterName %q begins or ends with white space, or has control characters or broken UTF-8; remove them", c.ClusterName)
 	}
 	if len(c.NodeName) > 255 {
 		bad("NodeName %.20q… has %d bytes; use at most 255", c.NodeName, len(c.NodeName))

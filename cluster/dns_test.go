@@ -126,7 +126,7 @@ func TestDNSDiscoveryWithARealServer(t *testing.T) {
 			"a.nines.test. 0 A 127.0.0.4")
 		b := startWith(t, s, cluster.DNSDiscovery("_nines._tcp.nines.test"), "127.0.0.1:0")
 		agree(t, a, b)
-		require.Contains(t, says(t, b, cluster.CodeSeed, "the seed gone.nines.test:1 does not answer since").Text, "no such host")
+		require.Contains(t, says(t, b, cluster.CodeSeed, "the seed gone.nines.test:1 has not responded since").Text, "no such host")
 		require.NoError(t, b.WaitReady(within(t)))
 	})
 	t.Run("a name that comes later", func(t *testing.T) {

@@ -2,6 +2,22 @@
 // health, and carries ordered messages between them. It needs one port for TCP and UDP, and a
 // database, a DNS name or a list of addresses through which the nodes find each other.
 //
+//	node, err := cluster.New(cluster.Config{
+//		ClusterName: "production",
+//		Discovery:   cluster.SQLDiscovery(db),
+//		Keys:        [][]byte{key}, // from cluster.ParseKey; the same on all nodes
+//	})
+//	if err != nil {
+//		return err
+//	}
+//	node.Handle("greet", func(ctx context.Context, from string, name []byte) ([]byte, error) {
+//		return append([]byte("hello, "), name...), nil
+//	})
+//	go node.Run(context.Background())
+//	defer node.Shutdown(context.Background())
+//
+//	replies := node.Gather(ctx, "greet", []byte("world")) // one reply from each member
+//
 // It is not a consensus system. [Node.Alive] is one node's view, and views differ while nodes
 // cannot communicate. Use package election for work that must happen only once. Messages are kept
 // in memory only.

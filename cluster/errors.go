@@ -15,7 +15,7 @@ var (
 	// queued messages were dropped. See Node.HandleLoss.
 	ErrNoMember = errors.New("cluster: no such member")
 	// ErrBackpressure is returned by TryPost when the peer's queue is full.
-	ErrBackpressure = errors.New("cluster: peer has no credit left")
+	ErrBackpressure = errors.New("cluster: the send queue for the peer is full")
 	// ErrTooLarge is returned when a payload or a response exceeds MaxMessage.
 	ErrTooLarge = errors.New("cluster: message larger than MaxMessage")
 	// ErrNoHandler is returned by Request and Gather when the peer has no handler for the topic.
@@ -48,7 +48,7 @@ func (e *PeersError) Error() string {
 	}
 	slices.Sort(ids)
 	var b strings.Builder
-	fmt.Fprintf(&b, "cluster: %d members have not taken the message", len(ids))
+	fmt.Fprintf(&b, "cluster: %d members have not acknowledged the message", len(ids))
 	for _, id := range ids {
 		fmt.Fprintf(&b, "; %s: %v", id, e.Failed[id])
 	}

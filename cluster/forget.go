@@ -39,7 +39,7 @@ func (n *Node) Forget(ctx context.Context, id string) error {
 		return fmt.Errorf("cluster: forget %q: %w: give the ID of one that is dead or failed", id, ErrNoMember)
 	case FateDead, FateFailed:
 	default:
-		return fmt.Errorf("cluster: forget %s: it is %s: only who is dead or failed can be forgotten", name, fate)
+		return fmt.Errorf("cluster: forget %s: it is %s: only a dead or failed member can be forgotten", name, fate)
 	}
 	n.log.Info("member forgotten", "peer", id, "name", name)
 	err := n.tellAll(ctx)

@@ -62,7 +62,7 @@ func (n *Node) control(from string, b []byte) {
 	case kindInfo:
 		in, err := decodeInfo(from, m.body)
 		if err != nil {
-			n.log.Warn("what a peer told about itself cannot be read", "peer", from, "err", err)
+			n.log.Warn("cannot decode a peer's member information", "peer", from, "err", err)
 			return
 		}
 		n.update(func(t *membership.Table, now time.Time) {

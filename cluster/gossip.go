@@ -106,7 +106,7 @@ func gossipMeta(highest byte, revision uint64) []byte {
 
 func checkMeta(b []byte, highest byte) error {
 	if len(b) < 3 || b[0] != metaMagic {
-		return errors.New("its gossip is not of this kind")
+		return errors.New("it uses another gossip protocol")
 	}
 	if b[2] > highest || b[1] < oldestProtocol {
 		return fmt.Errorf("it speaks protocols %d to %d, this node %d to %d", b[2], b[1], oldestProtocol, highest)

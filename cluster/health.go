@@ -55,8 +55,8 @@ func (n *Node) status() Status {
 		} else {
 			m.Reasons = about(n.table, e, now)
 			if at, ok := n.pongs[e.ID]; e.Relay == "" && e.InView && e.Linked && now.Sub(e.First) > within && (!ok || now.Sub(at) > within) {
-				m.Reasons = append(m.Reasons, Reason{Code: CodeDatagrams, Level: Amber, Text: m.Member.Name + " answers on TCP and not on UDP",
-					Remedy: "let its port be reached over UDP too, so that failures are found quickly"})
+				m.Reasons = append(m.Reasons, Reason{Code: CodeDatagrams, Level: Amber, Text: m.Member.Name + " responds on TCP but not on UDP",
+					Remedy: "open its port for UDP too, so that failures are detected quickly"})
 			}
 		}
 		sortReasons(m.Reasons)
@@ -79,7 +79,7 @@ func (n *Node) ownReasonsLocked(now time.Time) (reasons []Reason) {
 	if !n.table.Settled() {
 		add(Red, true, CodeStarting, "this node is looking for the others", "wait: it takes at most 1.5 s after Run")
 	} else if !n.tried && !n.cfg.Single {
-		add(Red, true, CodeStarting, "this node has not heard yet from everybody in discovery", "wait: it takes at most 5 s after Run")
+		add(Red, true, CodeStarting, "this node has not yet contacted every node in discovery", "wait: it takes at most 5 s after Run")
 	}
 	if n.peak < n.cfg.MinMembers {
 		add(Red, true, CodeMinMembers,
@@ -87,19 +87,19 @@ func (n *Node) ownReasonsLocked(now time.Time) (reasons []Reason) {
 			"start more nodes, or lower MinMembers")
 	}
 	if n.paused {
-		add(Red, true, CodePaused, "this process was paused and no peer has acknowledged it since", "wait; if it stays so, let this node's port be reached")
+		add(Red, true, CodePaused, "this process was paused and no peer has acknowledged it since", "wait; if this persists, check that peers can reach this node's port")
 	}
 	if n.self.Draining {
 		add(Amber, true, CodeDraining, "this node drains", "send new work to the others")
 	}
 	if n.trouble != nil {
-		add(Amber, false, CodeDiscovery, fmt.Sprintf("discovery fails: %v", n.trouble), "make the database, or the name server, answer; members that are here stay")
+		add(Amber, false, CodeDiscovery, fmt.Sprintf("discovery fails: %v", n.trouble), "check the database or the name server; current members stay connected")
 	}
 	if !n.cfg.Single && n.cfg.InsecureNoKeys {
-		add(Amber, false, CodeKeyless, "this node runs without keys: whoever reaches its port can join", "set Keys")
+		add(Amber, false, CodeKeyless, "this node runs without keys: anyone who reaches its port can join", "set Keys")
 	}
 	if nobodySchedules(n.table) {
-		add(Amber, false, CodeNobodyLeads, "no member is a candidate for leadership: nobody schedules jobs", "let NonCandidate be false on at least one node")
+		add(Amber, false, CodeNobodyLeads, "no member is a candidate for leadership: jobs are not scheduled", "set NonCandidate to false on at least one node")
 	}
 	if n.warning != "" {
 		add(Amber, false, CodeAddress, n.warning, "set AdvertiseAddr")

@@ -148,13 +148,13 @@ func (n *Node) seedReasonsLocked(now time.Time) (reasons []Reason) {
 		case isForeign(f.err):
 			reasons = append(reasons, Reason{
 				Code: CodeUnreachable, Level: Red, Remedy: n.keyRemedy(),
-				Text: fmt.Sprintf("the seed %s refuses this node since %s: %v", addr, since, f.err),
+				Text: fmt.Sprintf("the seed %s has refused this node since %s: %v", addr, since, f.err),
 			})
 		case now.Sub(f.since) >= seedSilent:
 			reasons = append(reasons, Reason{
 				Code: CodeSeed, Level: Amber,
-				Text:   fmt.Sprintf("the seed %s does not answer since %s: %v", addr, since, f.err),
-				Remedy: "start the node there, let its port be reached over TCP and UDP, or take it off the list",
+				Text:   fmt.Sprintf("the seed %s has not responded since %s: %v", addr, since, f.err),
+				Remedy: "start that node, open its port for TCP and UDP, or remove it from the list",
 			})
 		}
 	}
@@ -203,7 +203,7 @@ func (n *Node) describeRowLocked(addr string, running, udp bool) Reason {
 	switch f := n.rows.failures[addr]; {
 	case errors.Is(f.err, errUnlisted):
 		r.Text += "refuses this node: " + f.err.Error()
-		r.Remedy = "let both use the same writable database; in a restored copy, empty the table ClusterDiscovery"
+		r.Remedy = "give both nodes the same writable database; in a restored copy, empty the table ClusterDiscovery"
 	case isForeign(f.err):
 		r.Text += "refuses this node: " + f.err.Error()
 		r.Remedy = n.keyRemedy()
@@ -220,7 +220,7 @@ func (n *Node) describeRowLocked(addr string, running, udp bool) Reason {
 		}
 		r.Text += fmt.Sprintf("%s, and this node cannot reach it since %s: %s (%v)",
 			state, f.since.Format(time.TimeOnly), ports, f.err)
-		r.Remedy = "let this port be reached over TCP and UDP between the hosts, or give one of the two another ClusterName"
+		r.Remedy = "open this port for TCP and UDP between the hosts, or give one of the two another ClusterName"
 	}
 	return r
 }

@@ -134,7 +134,7 @@ func (n *Node) runCluster(ctx context.Context, cancel func()) error {
 		n.log.Warn(adv.Warn)
 	}
 	if len(n.cfg.Keys) == 0 {
-		n.log.Warn("this node runs without keys: whoever reaches its port can join; set Keys")
+		n.log.Warn("this node runs without keys: anyone who reaches its port can join; set Keys")
 	}
 
 	settle := time.AfterFunc(settleWithin-time.Since(start), n.settle)
@@ -305,7 +305,7 @@ func (n *Node) Shutdown(ctx context.Context) error {
 	}
 	if !n.cfg.Single && n.isRunning() {
 		if err := n.mesh.Flush(ctx, flushStalled); err != nil && !n.life.Closed() {
-			n.log.Warn("messages to peers that do not take them are lost", "err", err)
+			n.log.Warn("dropping messages that peers have not acknowledged", "err", err)
 		}
 	}
 	if err := n.life.Stop(ctx); err != nil {

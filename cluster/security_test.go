@@ -276,7 +276,7 @@ func TestNodesWithCertificatesJoin(t *testing.T) {
 
 	n, err := cluster.New(cluster.Config{ClusterName: "test", Discovery: newBoard(), Keys: [][]byte{testKey}, BindAddr: "127.0.0.1:0", NodeName: "me", TLS: a.node("you"), Logger: quiet})
 	require.NoError(t, err)
-	require.ErrorContains(t, n.Run(ctx), `use one of Roots for NodeName "me"`)
+	require.ErrorContains(t, n.Run(ctx), `issued by Roots for NodeName "me"`)
 }
 
 // tap keeps the datagrams that are sent through it.

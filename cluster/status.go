@@ -107,7 +107,7 @@ const (
 	CodeClock       = "clock"        // a member's clock is more than 1 s off
 	CodeUnreachable = "unreachable"  // in the discovery table, running, and not reachable
 	CodeRelayed     = "relayed"      // a member is reached through another one
-	CodeDatagrams   = "datagrams"    // a member answers on TCP and not on UDP
+	CodeDatagrams   = "datagrams"    // a member responds on TCP but not on UDP
 	CodeSeed        = "seed"         // a seed of a list or a name does not answer
 	CodeStore       = "store"        // a member has another file store
 	CodeIsolated    = "isolated"     // this node has no link to a larger group of members
@@ -215,9 +215,9 @@ func about(t *membership.Table, e membership.Member, now time.Time) (reasons []R
 		if r := t.Get(via); r.Info != nil && r.Info.Name != "" {
 			via = r.Info.Name
 		}
-		add(Amber, CodeRelayed, "cannot be reached from here, and what is sent to it goes through "+via, "let its port be reached over TCP from this host, and this node's from there")
+		add(Amber, CodeRelayed, "cannot be reached from here, so its messages are relayed by "+via, "open the cluster port for TCP in both directions between the two hosts")
 	} else if !e.Linked && e.State != FateSuspect && now.Sub(e.Joined) > membership.SuspectAfter {
-		add(Amber, CodeNoLink, "has no connection to this node", "let its port be reached over TCP from this host, and this node's from there")
+		add(Amber, CodeNoLink, "has no connection to this node", "open the cluster port for TCP in both directions between the two hosts")
 	}
 	if e.Info == nil {
 		return reasons
@@ -235,7 +235,7 @@ func about(t *membership.Table, e membership.Member, now time.Time) (reasons []R
 		add(Red, CodeSchema, fmt.Sprintf("has schema version %d, this node %d", e.Info.Schema, own.Schema), "finish the upgrade, so that all nodes know the same schema")
 	}
 	if a, b := own.Tags[tagStore], e.Info.Tags[tagStore]; a != "" && b != "" && a != b {
-		add(Red, CodeStore, "has another file store than this node", "let all nodes use one directory or bucket: files that one writes are not there for the other")
+		add(Red, CodeStore, "has another file store than this node", "give all nodes the same directory or bucket; otherwise they cannot read each other's files")
 	}
 	if e.Offset.Abs() > maxClockOffset {
 		add(Amber, CodeClock, fmt.Sprintf("has a clock that is %v off", e.Offset.Round(10*time.Millisecond)), "set the clocks of all hosts, for example with NTP")

@@ -95,7 +95,7 @@ func TestWithoutDatagramsNobodyIsLost(t *testing.T) {
 			}
 		}
 		for _, n := range nodes {
-			says(t, n, cluster.CodeDatagrams, "answers on TCP and not on UDP")
+			says(t, n, cluster.CodeDatagrams, "responds on TCP but not on UDP")
 		}
 	})
 }

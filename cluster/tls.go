@@ -81,7 +81,7 @@ func (n *Node) identity() (seal.Identity, error) {
 		}
 	}
 	if err := id.Check(); err != nil {
-		return id, fmt.Errorf("TLS.Certificate is one that peers refuse: %w; use one of Roots for NodeName %q, or for one of Names", err, n.cfg.NodeName)
+		return id, fmt.Errorf("peers would refuse TLS.Certificate: %w; use a certificate issued by Roots for NodeName %q, or for one of Names", err, n.cfg.NodeName)
 	}
 	return id, nil
 }

@@ -28,9 +28,9 @@ func (c *Config) validateAddresses(bad func(string, ...any)) {
 		case host == "":
 			bad("AdvertiseAddr %q names no host; use \"host\" or \"host:port\" as peers reach it", c.AdvertiseAddr)
 		case port == 0:
-			bad("AdvertiseAddr %q has port 0; name the port that peers reach, or none for the one that is listened at", c.AdvertiseAddr)
+			bad("AdvertiseAddr %q has port 0; name the port that peers reach, or omit it to use the listening port", c.AdvertiseAddr)
 		case nowhere(host):
-			bad("AdvertiseAddr %q is no address of one host; name the one that peers reach", c.AdvertiseAddr)
+			bad("AdvertiseAddr %q is not the address of a single host; name the one that peers reach", c.AdvertiseAddr)
 		}
 	}
 	for i, cidr := range c.AdvertiseCIDRs {
@@ -44,7 +44,7 @@ func (c *Config) validateAddresses(bad func(string, ...any)) {
 		case err != nil || port >= 0 || strings.ContainsAny(h, "/ \t\n"):
 			bad("OverrideHostname %q is not a name or an address alone; use AdvertiseAddr for \"host:port\"", h)
 		case nowhere(h):
-			bad("OverrideHostname %q is no address of one host; name the one that peers reach", h)
+			bad("OverrideHostname %q is not the address of a single host; name the one that peers reach", h)
 		}
 	}
 }

@@ -131,7 +131,7 @@ func (n *Node) say(said map[string]spoken, e membership.Member, m Member) {
 		n.log.Warn("member is dead", append(args, "cause", m.Cause)...)
 		n.events.add(EventDead, m)
 	default:
-		n.log.Warn("member does not answer", args...)
+		n.log.Warn("member does not respond", args...)
 		n.events.add(EventFailed, m)
 	}
 }

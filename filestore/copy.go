@@ -308,16 +308,16 @@ func (c *copying) one(ctx context.Context, listed Object, seen *streamed) (bool,
 	}
 	sum := h.Sum(nil)
 	if put.Size != o.Size || put.SHA256 != nil && !bytes.Equal(put.SHA256, sum) {
-		return false, fmt.Errorf("%w: the target has %d bytes with sum %x, the source %d with %x", ErrCorrupt, put.Size, put.SHA256, o.Size, sum)
+		return false, fmt.Errorf("%w: the target has %d bytes with checksum %x, the source %d with %x", ErrCorrupt, put.Size, put.SHA256, o.Size, sum)
 	}
 	if c.opts.NoVerify {
 		return true, nil
 	}
 	back, err := sumOf(ctx, c.to, o.Key)
 	if err == nil && !bytes.Equal(back, sum) {
-		err = fmt.Errorf("%w: what the target gives back has the sum %x instead of %x", ErrCorrupt, back, sum)
+		err = fmt.Errorf("%w: the target returns content with checksum %x instead of %x", ErrCorrupt, back, sum)
 	} else if errors.Is(err, fs.ErrNotExist) {
-		err = errors.New("the target does not have what was just written to it")
+		err = errors.New("the object is missing from the target after it was written")
 	}
 	return err == nil, err
 }

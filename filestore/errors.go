@@ -23,7 +23,7 @@ var (
 
 	// ErrCorrupt means that content does not have the expected size or checksum. Put and Append
 	// then store nothing. Copy and Verify return it for a damaged object.
-	ErrCorrupt = errors.New("filestore: content differs from what was promised")
+	ErrCorrupt = errors.New("filestore: content does not match its expected size or checksum")
 
 	// ErrReadOnly is returned by every write to a store that was opened read-only. It wraps
 	// fs.ErrPermission.

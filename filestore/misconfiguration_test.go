@@ -147,7 +147,7 @@ func TestNewcomerWithTheWrongStore(t *testing.T) {
 
 // decided reports whether an error is more than "not yet".
 func decided(err error) bool {
-	for _, text := range []string{"not probed yet", "not yet told"} {
+	for _, text := range []string{"not probed yet", "not yet reported"} {
 		if strings.Contains(err.Error(), text) {
 			return false
 		}
@@ -275,7 +275,7 @@ func TestHungStore(t *testing.T) {
 	})
 	eventually(t, "a warning", func() bool {
 		err := p.Check(t.Context())
-		return !isRed(p) && strings.Contains(fmt.Sprint(err), "has not answered")
+		return !isRed(p) && strings.Contains(fmt.Sprint(err), "has not responded")
 	})
 	bye, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()

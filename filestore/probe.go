@@ -75,7 +75,7 @@ func (p *Proof) round(ctx context.Context) {
 	p.mu.Unlock()
 	if first {
 		if err := p.cfg.Cluster.SetTag(provenTag, "1"); err != nil {
-			p.cfg.Logger.Warn("file store: the others cannot be told that it is proven", "err", err)
+			p.cfg.Logger.Warn("file store: cannot announce the verification to other members", "err", err)
 		}
 	}
 }
@@ -308,7 +308,7 @@ func (p *Proof) request(ctx context.Context, id string, t text) (wrong bool, err
 	p.stats.Probes++
 	if err != nil {
 		p.stats.Failures++
-		return false, fmt.Errorf("filestore: member %s could not be asked: %w", id, err)
+		return false, fmt.Errorf("filestore: request to member %s failed: %w", id, err)
 	}
 	if len(answer) == 1+len(t.sum) && answer[0] == answerSum && bytes.Equal(answer[1:], t.sum[:]) {
 		p.stats.Visible = time.Since(t.at)
@@ -319,9 +319,9 @@ func (p *Proof) request(ctx context.Context, id string, t text) (wrong bool, err
 		return false, fmt.Errorf("filestore: member %s has a fault: %s", id, answer[1:])
 	}
 	if len(answer) > 0 && answer[0] == answerError {
-		return true, fmt.Errorf("%w: member %s cannot read what this one wrote: %s", ErrNotShared, id, answer[1:])
+		return true, fmt.Errorf("%w: member %s cannot read this node's probe: %s", ErrNotShared, id, answer[1:])
 	}
-	return true, fmt.Errorf("%w: member %s reads something else than this one wrote", ErrNotShared, id)
+	return true, fmt.Errorf("%w: member %s reads other content than this node wrote", ErrNotShared, id)
 }
 
 // ask notes whether a member sees a new name, and reports false when it does not; that is noted only when it is sure.
@@ -383,16 +383,16 @@ func (p *Proof) overwritten(ctx context.Context, id string) {
 		o.shared, o.fault = false, err
 	case o.stale.IsZero():
 		o.stale, o.shared = p.live.at, false
-		o.fault = fmt.Errorf("filestore: member %s still reads what this one has overwritten", id)
+		o.fault = fmt.Errorf("filestore: member %s still reads content that this node has overwritten", id)
 	case time.Since(o.stale) < p.limits.stale:
 		o.shared = false
-		o.fault = fmt.Errorf("filestore: member %s still reads what this one has overwritten", id)
+		o.fault = fmt.Errorf("filestore: member %s still reads content that this node has overwritten", id)
 	default:
 		if !o.wrong {
 			p.cfg.Logger.Error("another member reads old contents of the file store", "member", id)
 		}
 		o.shared, o.wrong = false, true
-		o.fault = fmt.Errorf("%w: member %s reads what was overwritten %s ago: its mount caches for too long", ErrNotShared, id, time.Since(o.stale).Round(time.Second))
+		o.fault = fmt.Errorf("%w: member %s reads content that was overwritten %s ago: its mount caches for too long", ErrNotShared, id, time.Since(o.stale).Round(time.Second))
 	}
 }
 
@@ -421,7 +421,7 @@ func (p *Proof) tell(ctx context.Context, id string) {
 		p.mu.Lock()
 		defer p.mu.Unlock()
 		if o.shared { // it is asked again soon, and told
-			o.shared, o.fault = false, fmt.Errorf("filestore: member %s could not be told: %w", id, err)
+			o.shared, o.fault = false, fmt.Errorf("filestore: cannot send the result to member %s: %w", id, err)
 		}
 	}
 }
@@ -429,7 +429,7 @@ func (p *Proof) tell(ctx context.Context, id string) {
 // hear is told what another member found of this one.
 func (p *Proof) hear(_ context.Context, from string, payload []byte) ([]byte, error) {
 	if len(payload) == 0 || payload[0] < verdictOK || payload[0] > verdictWrong {
-		return nil, fmt.Errorf("filestore: %q is no verdict", payload)
+		return nil, fmt.Errorf("filestore: %q is not a probe result", payload)
 	}
 	p.mu.Lock()
 	old := p.told[from]
@@ -437,7 +437,7 @@ func (p *Proof) hear(_ context.Context, from string, payload []byte) ([]byte, er
 	p.mu.Unlock()
 	if old.code != payload[0] {
 		if payload[0] == verdictWrong {
-			p.cfg.Logger.Error("another member finds that this one has another file store", "member", from, "err", string(payload[1:]))
+			p.cfg.Logger.Error("another member reports that this node has a different file store", "member", from, "err", string(payload[1:]))
 		}
 		p.poke()
 	}
@@ -456,7 +456,7 @@ func (p *Proof) poke() {
 func (p *Proof) answer(ctx context.Context, from string, payload []byte) ([]byte, error) {
 	key := string(payload)
 	if !strings.HasPrefix(key, probeDir+from+"-") || checkGrammar(key) != nil {
-		return nil, fmt.Errorf("filestore: %q is no probe of %s", key, from)
+		return nil, fmt.Errorf("filestore: %q is not a probe of %s", key, from)
 	}
 	p.mu.Lock()
 	o := p.peers[from]

@@ -239,11 +239,11 @@ func (p *Proof) Check(context.Context) error {
 		case err != nil && p.atFaultLocked(id):
 			return &checkError{err: err, remedy: remedyShared}
 		case err != nil:
-			warning = &checkError{err: err, remedy: "see to that member: it says itself what is wrong", warning: true}
+			warning = &checkError{err: err, remedy: "check that member's status for the cause", warning: true}
 		case !p.established && !p.admitted && p.waitingLocked(id, o):
-			return &checkError{err: fmt.Errorf("filestore: member %s has not yet told whether it sees this store", id), remedy: "wait a moment; see why it does not answer"}
+			return &checkError{err: fmt.Errorf("filestore: member %s has not yet reported whether it sees this store", id), remedy: "wait a moment; if this persists, check that member's log"}
 		case o.fault != nil && !o.shared && warning == nil:
-			warning = &checkError{err: o.fault, remedy: "see why that member does not answer", warning: true}
+			warning = &checkError{err: o.fault, remedy: "see why that member does not respond", warning: true}
 		}
 	}
 	return cmp.Or(fault, warning)
@@ -252,7 +252,7 @@ func (p *Proof) Check(context.Context) error {
 // storageFaultLocked returns a warning if this node's storage fails or hangs.
 func (p *Proof) storageFaultLocked() error {
 	if waited := time.Since(p.began); !p.began.IsZero() && waited > p.limits.hang {
-		return storageFault(fmt.Errorf("the store has not answered for %s", waited.Round(time.Second)))
+		return storageFault(fmt.Errorf("the store has not responded for %s", waited.Round(time.Second)))
 	}
 	if p.fault == nil || p.fault == errNotProbed {
 		return nil

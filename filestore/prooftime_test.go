@@ -61,7 +61,7 @@ func TestStorageThatHangsIsAWarning(t *testing.T) {
 		time.Sleep(4 * time.Second)
 		require.NoError(t, p.Check(t.Context()), "a moment is no fault")
 		time.Sleep(7 * time.Second)
-		require.ErrorContains(t, p.Check(t.Context()), "has not answered for")
+		require.ErrorContains(t, p.Check(t.Context()), "has not responded for")
 		require.False(t, isRed(p))
 		faults.Heal()
 		close(release)

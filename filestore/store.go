@@ -208,7 +208,7 @@ func (s *Store) Check(ctx context.Context) error {
 	}
 	got, err := s.read(ctx, key)
 	if err == nil && string(got) != want {
-		err = errors.New("what was read is not what was written")
+		err = errors.New("the content read differs from the content written")
 	}
 	if delErr := s.driver.Delete(ctx, key); err == nil {
 		err = delErr

@@ -50,9 +50,9 @@ func (c *copying) whole(ctx context.Context, key string, seen *streamed) (bool, 
 	case err != nil:
 		return false, err
 	case n != o.Size:
-		return false, fmt.Errorf("%w: %d bytes came instead of %d", ErrCorrupt, n, o.Size)
+		return false, fmt.Errorf("%w: read %d bytes instead of %d", ErrCorrupt, n, o.Size)
 	case o.SHA256 != nil && !bytes.Equal(o.SHA256, h.Sum(nil)):
-		return false, fmt.Errorf("%w: its sum is %x instead of %x", ErrCorrupt, h.Sum(nil), o.SHA256)
+		return false, fmt.Errorf("%w: its checksum is %x instead of %x", ErrCorrupt, h.Sum(nil), o.SHA256)
 	}
 	return o.SHA256 != nil, nil
 }

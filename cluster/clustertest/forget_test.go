@@ -58,7 +58,7 @@ func TestForget(t *testing.T) {
 		require.True(t, ok, g.views())
 
 		require.ErrorIs(t, here[0].Forget(t.Context(), "nobody"), cluster.ErrNoMember)
-		require.ErrorContains(t, here[0].Forget(t.Context(), away.ID()), "it is alive: only who is dead or failed can be forgotten")
+		require.ErrorContains(t, here[0].Forget(t.Context(), away.ID()), "it is alive: only a dead or failed member can be forgotten")
 		require.ErrorContains(t, here[0].Forget(t.Context(), here[0].ID()), "it is alive")
 	})
 }

@@ -208,7 +208,7 @@ func form(t reflect.Type) string {
 		return "a text"
 	case reflect.Slice, reflect.Array:
 		if t.Elem().Kind() == reflect.String {
-			return "a list of texts"
+			return "a list of strings"
 		}
 		return "a list"
 	case reflect.Map:

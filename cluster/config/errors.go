@@ -12,7 +12,7 @@ var (
 	ErrOverridden = errors.New("config: the setting is set by the environment")
 	// ErrConflict is returned by Save if the version is no longer SaveOptions.If, or if concurrent
 	// Saves won every attempt.
-	ErrConflict = errors.New("config: somebody else has saved meanwhile")
+	ErrConflict = errors.New("config: version conflict: the configuration has changed")
 	// ErrRefused is returned by Save if another node cannot apply the change. No node has changed.
 	ErrRefused = errors.New("config: another node refuses the values")
 )

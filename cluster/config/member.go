@@ -81,7 +81,7 @@ func (s *Store[T]) Attach(n *cluster.Node) error {
 	s.tell()
 	s.poke()
 	if n.Tag(n.ID(), tagHash) == "" {
-		return errors.New("config: the Node takes no tags; it has ended, or has 16 already")
+		return errors.New("config: cannot set tags: the Node has stopped or already has 16")
 	}
 	return nil
 }
@@ -259,12 +259,12 @@ func (s *Store[T]) judge(m cluster.Member) []cluster.Reason {
 	r := cluster.Reason{
 		Code: Code, Level: cluster.Red,
 		Text:   fmt.Sprintf("%s has another configuration than this node: %s differ%s", name, strings.Join(what, " and "), plural(what)),
-		Remedy: "copy the file of the node that is right to the others and reload it, or save there without changes",
+		Remedy: "copy the correct node's file to the others and reload, or save on that node without changes",
 	}
 	if version != now.Version {
 		r.Text += fmt.Sprintf(" (version %s there, %s here)", version, now.Version)
 		if at := time.Now(); at.Sub(now.at) < young || at.Sub(m.Since) < young {
-			r.Level, r.Remedy = cluster.Amber, "wait: the older one is being brought up to date"
+			r.Level, r.Remedy = cluster.Amber, "wait for the older node to catch up"
 		}
 	}
 	return []cluster.Reason{r}

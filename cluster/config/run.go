@@ -125,7 +125,7 @@ func (s *Store[T]) catchUp(ctx context.Context, n *cluster.Node) {
 		s.tried, s.retry = best, time.Now().Add(retryAfter)
 		s.mu.Unlock()
 		if first && ctx.Err() == nil {
-			s.log.Error("a newer configuration cannot be taken", "version", best.Number, "from", nameOf(n, from), "error", err)
+			s.log.Error("cannot apply a newer configuration", "version", best.Number, "from", nameOf(n, from), "error", err)
 		}
 	}
 }

@@ -317,7 +317,7 @@ func (s *Store[T]) candidate(now *state[T], in parcel) (*state[T], error) {
 		return nil, fmt.Errorf("%w", ErrReadOnly)
 	}
 	if in.Document == nil {
-		return nil, errors.New("config: nothing came")
+		return nil, errors.New("config: the response has no configuration")
 	}
 	selected := s.toTake(now, in)
 	doc, err := s.merged(now.doc, new(document).overlay(in.Document, selected))
@@ -346,7 +346,7 @@ func (s *Store[T]) take(ctx context.Context, from string, in parcel) (Version, e
 	}
 	s.counts.taken.Add(1)
 	if now.Version.Number > 0 && !st.includes(now.Version) {
-		s.log.Warn("what was saved here while others saved too is replaced", "version", now.Version.Number, "settings", s.changed(now, st))
+		s.log.Warn("a concurrent save on another node replaced the settings saved here", "version", now.Version.Number, "settings", s.changed(now, st))
 	}
 	s.swap(st, "saved on "+from)
 	return st.Version, nil

@@ -55,7 +55,7 @@ func TestTheSideThatLosesLogsIt(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		b.end()
 		require.Equal(t, "twice", b.Get().ServiceSettings.SiteURL, "the higher number, though of the older process")
-		require.Contains(t, log.String(), `is replaced" version=1 settings=[ServiceSettings.SiteURL]`)
+		require.Contains(t, log.String(), `saved here" version=1 settings=[ServiceSettings.SiteURL]`)
 	})
 }
 

@@ -72,7 +72,7 @@ func (m marks) with(tag, where string) (marks, error) {
 func newSchema(t reflect.Type, prefix string) (*schema, error) {
 	sc := &schema{byName: map[string]*setting{}, byEnv: map[string]*setting{}}
 	if t.Kind() != reflect.Struct {
-		return nil, fmt.Errorf("config: %s is no struct; make one with a field for each section", t)
+		return nil, fmt.Errorf("config: %s is not a struct; declare one with a field for each section", t)
 	}
 	var errs []error
 	sc.root = sc.walk(t, nil, "", "", marks{}, prefix, &errs)

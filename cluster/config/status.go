@@ -225,8 +225,8 @@ func (s *Store[T]) Check(context.Context) error {
 	st := s.now.Load()
 	if t != nil {
 		return &finding{
-			text:   fmt.Sprintf("config: could not %s at %s, version %s still holds: %v", t.verb, t.at.Format(time.TimeOnly), st.Version, t.err),
-			remedy: "mend what it says and reload, or save again", err: t.err,
+			text:   fmt.Sprintf("config: could not %s at %s, version %s remains in effect: %v", t.verb, t.at.Format(time.TimeOnly), st.Version, t.err),
+			remedy: "correct the error and reload, or save again", err: t.err,
 		}
 	}
 	if n := s.node.Load(); n != nil && s.readOnly(st) {

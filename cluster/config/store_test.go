@@ -99,7 +99,7 @@ func TestEveryFaultIsNamedWithItsRemedy(t *testing.T) {
 		require.ErrorContains(t, err, want)
 	}
 	_, err = config.Open(t.Context(), config.Config[int]{Path: t.TempDir()})
-	require.ErrorContains(t, err, "int is no struct")
+	require.ErrorContains(t, err, "int is not a struct")
 	require.ErrorContains(t, err, "is a directory")
 }
 

@@ -96,7 +96,7 @@ func (d *volume) open(ctx context.Context, key string) (o opened, err error) {
 		}
 	}
 	if err = errors.Join(err, ctx.Err()); err == nil {
-		err = fmt.Errorf("%w: it is replaced all the time", filestore.ErrPrecondition)
+		err = fmt.Errorf("%w: it was replaced during every attempt to read it", filestore.ErrPrecondition)
 	}
 	return opened{}, err
 }

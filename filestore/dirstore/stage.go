@@ -53,7 +53,7 @@ func (st *staged) fill(ctx context.Context, r io.Reader, h hash.Hash, size int64
 	case err != nil:
 		return err
 	case size != 0 && n != size:
-		return fmt.Errorf("%w: %d bytes came, %d were promised", filestore.ErrCorrupt, n, size)
+		return fmt.Errorf("%w: received %d bytes, expected %d", filestore.ErrCorrupt, n, size)
 	case len(sum) > 0 && !bytes.Equal(sum, st.meta.SHA256):
 		return fmt.Errorf("%w: the SHA-256 is %x", filestore.ErrCorrupt, st.meta.SHA256)
 	}

@@ -1,4 +1,3 @@
-// Package filestoretest has the conformance suite that every filestore driver passes.
 package filestoretest
 
 import (

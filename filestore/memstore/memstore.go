@@ -42,7 +42,7 @@ func (d *driver) Put(ctx context.Context, key string, r io.Reader, opts *filesto
 	}
 	sum := sha256.Sum256(content)
 	if opts.Size != 0 && opts.Size != int64(len(content)) {
-		return filestore.Object{}, fmt.Errorf("%w: %d bytes came, %d were promised", filestore.ErrCorrupt, len(content), opts.Size)
+		return filestore.Object{}, fmt.Errorf("%w: received %d bytes, expected %d", filestore.ErrCorrupt, len(content), opts.Size)
 	}
 	if opts.SHA256 != nil && !bytes.Equal(opts.SHA256, sum[:]) {
 		return filestore.Object{}, fmt.Errorf("%w: the SHA-256 is %x", filestore.ErrCorrupt, sum)

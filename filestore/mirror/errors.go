@@ -12,7 +12,7 @@ var (
 	ErrSignature = errors.New("mirror: bad signature")
 
 	// ErrConflict is returned by Install if the same ID was installed concurrently.
-	ErrConflict = errors.New("mirror: installed by another call meanwhile")
+	ErrConflict = errors.New("mirror: installed concurrently by another call")
 
 	// ErrClosed is returned after Shutdown.
 	ErrClosed = errors.New("mirror: closed")

@@ -104,12 +104,12 @@ func (m *Mirror) Install(ctx context.Context, id, version string, bundle io.Read
 	}
 	m.tellOthers(ctx)
 	if err := m.sync(ctx); err != nil {
-		return Extension{}, fmt.Errorf("mirror: install %s: it is in the store, and not yet here: %w", id, err)
+		return Extension{}, fmt.Errorf("mirror: install %s: it is in the store but not yet on this node: %w", id, err)
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if err := m.failed[id]; err != nil {
-		return Extension{}, fmt.Errorf("mirror: install %s: it is in the store, and not yet here: %w", id, err)
+		return Extension{}, fmt.Errorf("mirror: install %s: it is in the store but not yet on this node: %w", id, err)
 	}
 	return m.have[id], nil
 }
@@ -282,7 +282,7 @@ func (m *Mirror) Remove(ctx context.Context, id string) error {
 	err = m.clear(ctx, id, now.Lineage, o.Modified) // it is not installed any more
 	m.tellOthers(ctx)
 	if err = errors.Join(err, m.sync(ctx)); err != nil {
-		return fmt.Errorf("mirror: remove %s: it is removed, but not all of it: %w", id, err)
+		return fmt.Errorf("mirror: remove %s: it is removed, but some files remain: %w", id, err)
 	}
 	return nil
 }

@@ -264,13 +264,13 @@ func (m *Mirror) Check(context.Context) error {
 	defer m.mu.Unlock()
 	switch {
 	case m.fault != nil:
-		return &finding{fmt.Errorf("mirror: the store cannot be followed: %w", m.fault), "see to the store and to the directory of the extensions"}
+		return &finding{fmt.Errorf("mirror: cannot synchronize with the store: %w", m.fault), "check the store and the extensions directory"}
 	case m.stats.LastSync.IsZero():
-		return &finding{errors.New("mirror: the store has not been looked into yet"), "wait a moment"}
+		return &finding{errors.New("mirror: the store has not been read yet"), "wait a moment"}
 	case len(m.failed) > 0:
 		var errs []error
 		for _, id := range slices.Sorted(maps.Keys(m.failed)) {
-			errs = append(errs, fmt.Errorf("mirror: extension %s is not as it should be: %w", id, m.failed[id]))
+			errs = append(errs, fmt.Errorf("mirror: extension %s is not installed correctly: %w", id, m.failed[id]))
 		}
 		return &finding{errors.Join(errs...), "install it again, or remove it"}
 	}

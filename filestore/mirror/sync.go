@@ -59,7 +59,7 @@ func (m *Mirror) sync(ctx context.Context) error {
 	if err != nil {
 		m.stats.Failures++
 		if m.fault == nil {
-			m.cfg.Logger.Warn("extensions cannot be followed", "err", err)
+			m.cfg.Logger.Warn("cannot synchronize extensions", "err", err)
 		}
 	} else {
 		m.stats.LastSync = time.Now()
@@ -192,7 +192,7 @@ func (m *Mirror) fetch(ctx context.Context, w manifest, target string) (err erro
 	defer func() {
 		if err != nil {
 			m.count(func(s *Stats) { s.Failures++ })
-			m.cfg.Logger.Warn("extension cannot be brought here", "id", w.ID, "version", w.Version, "err", err)
+			m.cfg.Logger.Warn("cannot install extension on this node", "id", w.ID, "version", w.Version, "err", err)
 		}
 	}()
 	r, _, err := m.cfg.Store.Get(ctx, m.key(w.ID, bundleName(w.SHA256)), nil)
@@ -225,7 +225,7 @@ func (m *Mirror) fetch(ctx context.Context, w manifest, target string) (err erro
 	if err := os.Rename(staging, target); err != nil {
 		return err
 	}
-	m.cfg.Logger.Info("extension is here", "id", w.ID, "version", w.Version)
+	m.cfg.Logger.Info("extension installed", "id", w.ID, "version", w.Version)
 	return syncPath(m.versions())
 }
 

@@ -39,7 +39,7 @@ func TestUpgradeThatCannotLink(t *testing.T) {
 	install(t, m, "x", 1)
 	require.NoError(t, os.MkdirAll(filepath.Join(dir, ".staging/link-x/in the way"), 0o755))
 	_, err := m.Install(t.Context(), "x", "2", bytes.NewReader(bundle(t, version(2))), nil)
-	require.ErrorContains(t, err, "not yet here")
+	require.ErrorContains(t, err, "not yet on this node")
 	text, err := os.ReadFile(filepath.Join(dir, "x", "plugin.json"))
 	require.NoError(t, err)
 	require.Equal(t, "1", string(text))

@@ -135,7 +135,7 @@ func (u *unpacking) entry(ctx context.Context, h *tar.Header, r io.Reader) error
 			err = refused(ctx, "the archive is damaged", err)
 		}
 	case n != h.Size || u.size > u.max.size:
-		err = bad("it is not as long as it says")
+		err = bad("its size differs from its header")
 	default:
 		err = f.Sync()
 	}
@@ -146,9 +146,9 @@ func (u *unpacking) entry(ctx context.Context, h *tar.Header, r io.Reader) error
 func badName(name string) string {
 	switch {
 	case !utf8.ValidString(name) || strings.ContainsFunc(name, unicode.IsControl):
-		return "its name has bytes that no name should have"
+		return "its name contains invalid characters"
 	case strings.Contains(name, `\`) || !fs.ValidPath(name) || !filepath.IsLocal(filepath.FromSlash(name)):
-		return "its name leads elsewhere"
+		return "its name points outside the extension"
 	case len(name) > maxPathLen || strings.Count(name, "/") >= maxDepth:
 		return "its name is too long or too deep"
 	}

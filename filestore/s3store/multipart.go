@@ -142,7 +142,7 @@ func (u *upload) stream(ctx context.Context, first []byte, r io.Reader, partSize
 			break
 		}
 		if total += int64(n); limit != 0 && total > limit {
-			return 0, fmt.Errorf("%w: more bytes came than were promised", filestore.ErrCorrupt)
+			return 0, fmt.Errorf("%w: received more bytes than expected", filestore.ErrCorrupt)
 		}
 		if len(u.parts) == u.d.cfg.maxParts {
 			return 0, fmt.Errorf("%w: it has more than %d parts of %d bytes: "+

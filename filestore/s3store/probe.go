@@ -42,7 +42,7 @@ type features struct {
 func (d *driver) server() *features { return d.features.Load() }
 
 // errNoWrites marks a probe that could not begin because the bucket is full or throttled.
-var errNoWrites = errors.New("the bucket takes no writes now")
+var errNoWrites = errors.New("the bucket rejects writes")
 
 // open tests the bucket. If it takes no writes at the moment, the store opens for reading and
 // deleting, and the next write repeats the probe.
@@ -161,7 +161,7 @@ func (p *prober) create(ctx context.Context) error {
 	}
 	switch err = d.fault(ctx, err); {
 	case errors.Is(err, fs.ErrNotExist):
-		return fmt.Errorf("%w: what answers there does not speak S3", ErrUnreachable)
+		return fmt.Errorf("%w: the endpoint is not an S3 server", ErrUnreachable)
 	case errors.Is(err, filestore.ErrBusy), errors.Is(err, ErrFull):
 		return fmt.Errorf("%w: %w", errNoWrites, err)
 	case errors.Is(err, ErrCredentials):

@@ -83,7 +83,7 @@ func (d *driver) Put(ctx context.Context, key string, r io.Reader, opts *filesto
 func promised(opts *filestore.PutOptions, n int64, sum []byte) error {
 	switch {
 	case opts.Size != 0 && n != opts.Size:
-		return fmt.Errorf("%w: %d bytes came, %d were promised", filestore.ErrCorrupt, n, opts.Size)
+		return fmt.Errorf("%w: received %d bytes, expected %d", filestore.ErrCorrupt, n, opts.Size)
 	case opts.SHA256 != nil && !bytes.Equal(opts.SHA256, sum):
 		return fmt.Errorf("%w: the SHA-256 is %x", filestore.ErrCorrupt, sum)
 	}

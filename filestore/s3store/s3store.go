@@ -43,7 +43,7 @@ func Open(ctx context.Context, cfg Config) (*filestore.Store, error) {
 	if err := d.open(limited); err != nil {
 		d.closeIdle()
 		if errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil {
-			err = fmt.Errorf("%w: no answer within %s", ErrUnreachable, cfg.RequestTimeout)
+			err = fmt.Errorf("%w: no response within %s", ErrUnreachable, cfg.RequestTimeout)
 		}
 		return nil, fmt.Errorf("s3store: open bucket %q at %s: %w", cfg.Bucket, cfg.Endpoint, err)
 	}

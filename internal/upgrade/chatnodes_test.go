@@ -112,7 +112,7 @@ func (n *node) settledNodes() (count int) {
 func (c *chat) stalled() bool {
 	return slices.ContainsFunc(c.started, func(p *process) bool {
 		log := p.stderr.String()
-		return strings.Contains(log, "process was paused") || strings.Contains(log, "does not answer")
+		return strings.Contains(log, "process was paused") || strings.Contains(log, "member does not ")
 	})
 }
 

@@ -227,7 +227,7 @@ func (c *conn) controlLocked(b []byte) []byte {
 }
 
 var (
-	errHole   = errors.New("the peer left a hole in a lane")
+	errHole   = errors.New("the peer skipped a sequence number")
 	errCredit = errors.New("the peer sent more than it was allowed")
 )
 

@@ -32,7 +32,7 @@ func (s *Streams) certificate() (*tls.Certificate, error) {
 		err = errors.New("the Certificate function returned nil")
 	}
 	if err != nil {
-		return nil, fmt.Errorf("%w: this process has none to show: %w", ErrCertificate, err)
+		return nil, fmt.Errorf("%w: this process has no certificate: %w", ErrCertificate, err)
 	}
 	return c, nil
 }
@@ -40,7 +40,7 @@ func (s *Streams) certificate() (*tls.Certificate, error) {
 // chain verifies that the peer has shown a certificate of Roots.
 func (id *Identity) chain(state tls.ConnectionState, at time.Time) error {
 	if len(state.PeerCertificates) == 0 {
-		return fmt.Errorf("%w: the peer has shown none", ErrCertificate)
+		return fmt.Errorf("%w: the peer presented no certificate", ErrCertificate)
 	}
 	opts := x509.VerifyOptions{
 		Roots: id.Roots(), Intermediates: x509.NewCertPool(), CurrentTime: at,
@@ -51,7 +51,7 @@ func (id *Identity) chain(state tls.ConnectionState, at time.Time) error {
 	}
 	chains, err := state.PeerCertificates[0].Verify(opts)
 	if err != nil {
-		return fmt.Errorf("%w: that of the peer is none of the roots of this process (or the peer runs without certificates): %w", ErrCertificate, err)
+		return fmt.Errorf("%w: the peer's certificate is not signed by a trusted authority (or the peer runs without certificates): %w", ErrCertificate, err)
 	}
 	if id.Verify != nil {
 		if err := id.Verify(chains); err != nil {
@@ -82,7 +82,7 @@ func (id *Identity) named(cert *x509.Certificate, name string) error {
 			return nil
 		}
 	}
-	return fmt.Errorf("%w: that of the peer is for %.200q, and none of the names %q",
+	return fmt.Errorf("%w: the peer's certificate is for %.200q, which matches none of the names %q",
 		ErrCertificate, slices.Concat(cert.DNSNames, uris), id.Names)
 }
 

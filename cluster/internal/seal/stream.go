@@ -97,7 +97,7 @@ func (s *Streams) guard(ctx context.Context, conn net.Conn, do func(context.Cont
 	if err != nil {
 		conn.Close()
 		if ctx.Err() != nil && !isVerdict(err) {
-			err = fmt.Errorf("no answer to the handshake: %w", context.Cause(ctx))
+			err = fmt.Errorf("no response to the handshake: %w", context.Cause(ctx))
 		}
 		return nil, fmt.Errorf("seal: %w", err)
 	}
@@ -155,7 +155,7 @@ func (s *Streams) client(ctx context.Context, conn net.Conn, keys [][]byte) (net
 		return nil, fmt.Errorf("%w: the peer refused all %d keys of this process", ErrKey, len(keys))
 	}
 	if status == statusName {
-		return nil, fmt.Errorf("%w: the peer refused that of this process", ErrCertificate)
+		return nil, fmt.Errorf("%w: the peer refused this node's certificate", ErrCertificate)
 	}
 	var theirs [proofSize]byte
 	if _, err := io.ReadFull(tc, theirs[:]); err != nil {
@@ -165,7 +165,7 @@ func (s *Streams) client(ctx context.Context, conn net.Conn, keys [][]byte) (net
 		return hmac.Equal(theirs[:], proof(k, "server", cluster, exporter))
 	})
 	if common < 0 {
-		return nil, fmt.Errorf("%w: the peer that answered did not prove one", ErrKey)
+		return nil, fmt.Errorf("%w: the peer did not prove a cluster key", ErrKey)
 	}
 	if status != statusOK || cluster != s.cluster {
 		return nil, fmt.Errorf("%w: the peer belongs to %q, this process to %q", ErrCluster, cluster, s.cluster)
@@ -218,7 +218,7 @@ func (s *Streams) server(ctx context.Context, conn net.Conn, keys [][]byte) (net
 	count, isNamed := n[0]&^named, n[0]&named != 0
 	switch {
 	case n[0] == 0:
-		return nil, fmt.Errorf("%w: the peer at %v refused that of this process", ErrCertificate, conn.RemoteAddr())
+		return nil, fmt.Errorf("%w: the peer at %v refused this node's certificate", ErrCertificate, conn.RemoteAddr())
 	case count == 0 || count > maxKeys:
 		return nil, fmt.Errorf("%w: %d proofs", ErrFormat, count)
 	}
@@ -276,7 +276,7 @@ func (s *Streams) admit(state tls.ConnectionState, name string, isNamed bool) er
 	case s.identity == nil && !isNamed:
 		return nil
 	case s.identity == nil:
-		return fmt.Errorf("%w: the peer asks for one and this process runs without", ErrCertificate)
+		return fmt.Errorf("%w: the peer requires a certificate, and this node has none", ErrCertificate)
 	}
 	if err := s.identity.chain(state, time.Now()); err != nil {
 		return err
@@ -307,7 +307,7 @@ func (s *Streams) plainClient(conn net.Conn) error {
 	status, cluster, err := readStatus(conn)
 	switch {
 	case errors.Is(err, ErrFormat) || err == nil && status == statusPlain:
-		return fmt.Errorf("%w: this process runs without keys, the peer with (or it is none of ours)", ErrKey)
+		return fmt.Errorf("%w: this process runs without keys, the peer with (or it is another program)", ErrKey)
 	case err != nil:
 		return err
 	case status != statusOK || cluster != s.cluster:
@@ -321,7 +321,7 @@ func (s *Streams) plainServer(conn net.Conn) error {
 	if errors.Is(err, ErrFormat) {
 		conn.Read(make([]byte, 4096)) // the rest of its greeting: it may not read before that is taken
 		conn.Write(append([]byte(streamMagic), 0, statusPlain))
-		return fmt.Errorf("%w: this process runs without keys, the peer at %v with (or it is none of ours)", ErrKey, conn.RemoteAddr())
+		return fmt.Errorf("%w: this process runs without keys, the peer at %v with (or it is another program)", ErrKey, conn.RemoteAddr())
 	} else if err != nil {
 		return err
 	}

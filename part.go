@@ -37,6 +37,9 @@ func inShutdownOrder(values []any) ([]*part, error) {
 		if value, ok := value.(interface{ Role() string }); ok {
 			p.name = value.Role()
 		}
+		if v.Kind() == reflect.Pointer && slices.Contains(values[i+1:], value) {
+			return nil, fmt.Errorf("nines: %s is in Parts twice: list it once", p.name)
+		}
 		p.rank = slices.Index(roles, p.name)
 		switch value := value.(type) {
 		case *http.Server:
@@ -47,8 +50,12 @@ func inShutdownOrder(values []any) ([]*part, error) {
 			p.run = value.Run
 		case func(context.Context) error:
 			p.run = value
+		case interface{ Shutdown(context.Context) error }:
+			p.rank, p.shutdown = len(roles), value.Shutdown
 		case io.Closer:
 			p.rank, p.shutdown = len(roles), func(context.Context) error { return value.Close() }
+		case interface{ Close() }:
+			p.rank, p.shutdown = len(roles), func(context.Context) error { value.Close(); return nil }
 		default:
 			return nil, fmt.Errorf("nines: %s is not a Service, a func(context.Context) error "+
 				"or an io.Closer: leave it out", p.name)

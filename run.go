@@ -23,7 +23,10 @@ type Config struct {
 	//   - A [Service], such as a cluster node, an elector, a hub or a job runner.
 	//   - A func(context.Context) error, or a value with only such a Run method. Its context is
 	//     canceled at shutdown. It may also return nil earlier.
-	//   - An io.Closer, such as a database or a file store, which is closed last.
+	//   - A value with only a Shutdown or Close method, such as a database, a file store or a tracer
+	//     provider. It is closed last.
+	//
+	// Pass the same list as console.Config.Parts to get cards and readiness checks for the parts.
 	Parts []any
 
 	// DrainDelay is how long Server keeps accepting requests after readiness has turned false.

@@ -59,6 +59,23 @@ func TestRunStopsPartsInDependencyOrder(t *testing.T) {
 	})
 }
 
+type pool struct{ log journal }
+
+func (p pool) Close() { p.log <- "pool" }
+
+type exporter struct{ log journal }
+
+func (e exporter) Shutdown(context.Context) error { e.log <- "exporter"; return nil }
+
+func TestRunClosesPartsThatDoNotRun(t *testing.T) {
+	log := make(journal, 10)
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	parts := []any{exporter{log}, pool{log}, service{log, "jobs", nil}}
+	require.NoError(t, nines.Run(ctx, nines.Config{Parts: parts}))
+	require.Equal(t, []string{"jobs", "pool", "exporter"}, log.all())
+}
+
 func TestRunReturnsTheFirstError(t *testing.T) {
 	log := make(journal, 10)
 	err := nines.Run(t.Context(), nines.Config{Parts: []any{
@@ -113,7 +130,9 @@ func TestRunFinishesRequestsBeforeItStopsParts(t *testing.T) {
 }
 
 func TestRunRefusesBadConfigs(t *testing.T) {
+	runner := &service{role: "jobs"}
 	for want, cfg := range map[string]nines.Config{
+		"jobs is in Parts twice":    {Parts: []any{runner, func(context.Context) error { return nil }, runner}},
 		"Parts[0] is nil":           {Parts: []any{(*service)(nil)}},
 		"(string) is not a Service": {Parts: []any{"hub"}},
 		"pass it as Config.Server":  {Parts: []any{&http.Server{}}},

@@ -1,10 +1,20 @@
-// Command embed composes the six packages in one server.
+// Command embed is a small file drop that uses all six packages. A user uploads a file to any node,
+// a job on any node records it in the database, and every open page is told.
+//
+//	mkdir files
+//	export APP_DRIVER=sqlite APP_DB=app.db APP_FILES=files
+//	export APP_KEY=$(openssl rand -base64 32) APP_TOKEN=$(openssl rand -hex 32)
+//	APP_LISTEN=localhost:8001 APP_GOSSIP=127.0.0.1:0 go run ./examples/embed &
+//	APP_LISTEN=localhost:8002 APP_GOSSIP=127.0.0.1:0 go run ./examples/embed &
+//
+// Without APP_DRIVER, APP_DB names a PostgreSQL database. The console is at /ha/ and asks for
+// APP_TOKEN. The program trusts the cookie "session" as the user's name; replace fromSession before
+// you expose it.
 package main
 
 import (
+	"cmp"
 	"context"
-	"errors"
-	"log"
 	"log/slog"
 	"net/http"
 	"os"
@@ -13,8 +23,9 @@ import (
 	"time"
 
 	_ "github.com/lib/pq"
-	"golang.org/x/sync/errgroup"
+	_ "modernc.org/sqlite"
 
+	"github.com/nines-go/nines"
 	"github.com/nines-go/nines/cluster"
 	"github.com/nines-go/nines/cluster/config"
 	"github.com/nines-go/nines/cluster/console"
@@ -26,81 +37,69 @@ import (
 	"github.com/nines-go/nines/wsfanout"
 )
 
-type settings struct { // each is a variable: APP_DB, APP_FILES …
-	DB, Key, Token string `nines:"restart,secret"`
+// Each setting is an environment variable: APP_DB, APP_KEY and so on.
+type settings struct {
+	DB, Key        string `nines:"restart,secret"`
 	Files          string `nines:"restart"`
 	Listen, Gossip string `nines:"restart,local"`
+	Driver         string `nines:"restart,omitzero"`
+	Token          string `nines:"restart,secret,omitzero"`
 }
 
 func main() {
-	term, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	logs := console.NewLogs(slog.NewTextHandler(os.Stderr, nil), nil)
 	slog.SetDefault(slog.New(logs))
-	conf := must(config.Open(term, config.Config[settings]{Default: settings{Listen: ":8080"}, EnvPrefix: "APP_"}))
+	conf := must(config.Open(ctx, config.Config[settings]{EnvPrefix: "APP_"}))
 	set := conf.Get()
-	key := must(cluster.ParseKey(set.Key)) // from: go run ./examples/chat keygen
-	db := must(dbrouter.Open(term, dbrouter.Config{DriverName: "postgres", DataSource: set.DB}))
-	store := must(dirstore.Open(term, dirstore.Config{Dir: set.Files}))
-	node := must(cluster.New(cluster.Config{ClusterName: "production", Version: "1.4.2", Discovery: cluster.SQLDiscovery(db.Master()), Keys: [][]byte{key}, BindAddr: set.Gossip}))
+
+	key, err := cluster.ParseKey(set.Key)
+	check(err, "set APP_KEY to the same key on every node")
+	store, err := dirstore.Open(ctx, dirstore.Config{Dir: set.Files})
+	check(err, "set APP_FILES to a directory that all nodes share")
+	driver := cmp.Or(set.Driver, "postgres")
+	db, err := dbrouter.Open(ctx, dbrouter.Config{DriverName: driver, DataSource: set.DB})
+	check(err, "set APP_DB to the database, and APP_DRIVER to postgres or sqlite")
+	node := must(cluster.New(cluster.Config{
+		ClusterName: "production", Version: "1.4.2", BindAddr: set.Gossip,
+		Discovery: cluster.SQLDiscovery(db.Master()), Keys: [][]byte{key},
+	}))
 	leader := must(election.New(election.Config{Members: node, DB: db.Master()}))
-	hub := must(wsfanout.New(wsfanout.Config{Transport: node, Authenticate: fromSession, OnConnect: func(ctx context.Context, c *wsfanout.Conn) error {
-		return c.Subscribe(ctx, "news", "user:"+c.Identity().User) // hub.Publish(ctx, "news", data, nil) on any node reaches all
-	}}))
-	work := must(jobs.New(jobs.Config{DB: db.Master(), Leader: leader, Cluster: node}))
+	hub := must(wsfanout.New(wsfanout.Config{
+		Transport: node, Authenticate: fromSession, OnConnect: subscribe,
+	}))
+	runner := must(jobs.New(jobs.Config{DB: db.Master(), Leader: leader, Cluster: node}))
 	proof := must(filestore.NewProof(filestore.ProofConfig{Store: store, Cluster: node}))
-	recycle := console.Action{Name: "recycle connections", Every: true, Run: func(ctx context.Context, _ string) error { return db.Recycle(ctx) }}
-	resign := console.Action{Name: "resign", Run: func(ctx context.Context, _ string) error { return leader.Resign(ctx) }}
-	access := console.RequireToken(set.Token) // a long random secret, the same on every node
-	if set.Token == "" {
-		slog.Warn("APP_TOKEN is not set: the console admits local requests, which is unsafe behind a proxy")
-		access = console.Local
-	}
-	page := must(console.New(console.Config{Node: node, Logs: logs, Settings: conf.Settings, Secrets: conf.Secrets, AllowActions: true, Cards: []console.Card{
-		console.Of("database", db.Stats, db.Check, recycle), console.Of("leader", leader.Stats, leader.Check, resign), console.Of("sockets", hub.Stats, hub.Check),
-		console.Of("jobs", work.Stats, work.Check), console.Of("files", store.Stats, proof.Check), console.Of("settings", conf.Stats, conf.Check)},
-		Authorize: access, AuthorizeHealth: access}))
-	must(conf, conf.Attach(node))
+	app := must(newApp(ctx, db, store, leader, hub, runner))
+	parts := []any{conf, db, store, node, leader, hub, runner, proof, app}
+	access := consoleAccess(set.Token)
+	page := must(console.New(console.Config{
+		Parts: parts, Logs: logs, AllowActions: true, Authorize: access, AuthorizeHealth: access,
+	}))
 	http.Handle("/ws", hub)
-	http.Handle("/ha/", page) // sign in with APP_TOKEN; scripts send it as a bearer token
+	http.Handle("/ha/", page)
 	http.Handle("/readyz", page.Health())
-	srv := &http.Server{Addr: set.Listen, ReadHeaderTimeout: 5 * time.Second}
-	run, ctx := errgroup.WithContext(context.Background()) // not term: SIGTERM drains, a failed part stops the rest
-	for _, r := range []interface{ Run(context.Context) error }{node, conf, proof, leader, hub, work} {
-		run.Go(func() error { return r.Run(ctx) })
+	server := &http.Server{Addr: cmp.Or(set.Listen, ":8080"), ReadHeaderTimeout: 5 * time.Second}
+	check(nines.Run(ctx, nines.Config{Server: server, Parts: parts}), "the server has failed")
+}
+
+func consoleAccess(token string) func(*http.Request) error {
+	if token == "" {
+		slog.Warn("set APP_TOKEN: without it the console is unsafe behind a proxy")
+		return console.Local
 	}
-	run.Go(func() error {
-		if err := srv.ListenAndServe(); err != http.ErrServerClosed {
-			return err
-		}
-		return nil // or the group would cut the others while they drain
-	})
-	select {
-	case <-term.Done():
-	case <-ctx.Done():
-	}
-	bye, cancel := context.WithTimeout(context.Background(), 30*time.Second)
-	defer cancel()
-	err := node.Drain(bye) // readiness turns false, leadership is handed over, the proxy looks elsewhere
-	for _, s := range []interface{ Shutdown(context.Context) error }{work, srv, hub, leader, proof, conf, node} {
-		err = errors.Join(err, s.Shutdown(bye))
-	}
-	if err = errors.Join(err, run.Wait(), db.Close()); err != nil {
-		log.Fatal(err)
+	return console.RequireToken(token)
+}
+
+func check(err error, message string) {
+	if err != nil {
+		slog.Error(message, "error", err)
+		os.Exit(1)
 	}
 }
 
 func must[T any](v T, err error) T {
-	if err != nil {
-		log.Fatal(err)
-	}
+	check(err, "cannot start")
 	return v
-}
-
-func fromSession(r *http.Request) (wsfanout.Identity, error) {
-	c, err := r.Cookie("session")
-	if err != nil {
-		return wsfanout.Identity{}, err
-	}
-	return wsfanout.Identity{User: c.Value, Session: c.Value}, nil // your session table here
 }

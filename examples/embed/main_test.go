@@ -2,6 +2,8 @@ package main_test
 
 import (
 	"bytes"
+	"context"
+	"encoding/json"
 	"fmt"
 	"io"
 	"math/rand/v2"
@@ -14,6 +16,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/coder/websocket"
+	"github.com/coder/websocket/wsjson"
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines/cluster"
@@ -58,8 +62,10 @@ func TestProgram(t *testing.T) {
 
 	var running []*exec.Cmd
 	var logs [2]bytes.Buffer
+	var addrs []string
 	for i, token := range []string{"", "the token of the console"} {
 		addr := freeAddr(t)
+		addrs = append(addrs, addr)
 		cmd := exec.Command(program)
 		cmd.Env = append(os.Environ(), "APP_DB="+db, "APP_FILES="+dir, "APP_KEY="+key, "APP_LISTEN="+addr, "APP_GOSSIP=127.0.0.1:0", isProgram+"=1")
 		cmd.Env = append(cmd.Env, "APP_TOKEN="+token)
@@ -102,6 +108,7 @@ func TestProgram(t *testing.T) {
 		require.Contains(t, ask("GET", "logs.json", ""), "records")
 		require.Regexp(t, `^\{\s*"results": \{(\s*"[^"]+": "",?)+\s*\}\s*\}\s*$`, ask("POST", "action", `{"card":"database","action":"recycle connections"}`))
 	}
+	uploadAndWatch(t, addrs[0], addrs[1])
 	for i, cmd := range running {
 		require.NoError(t, cmd.Process.Signal(syscall.SIGTERM))
 		done := make(chan error, 1)
@@ -112,5 +119,65 @@ func TestProgram(t *testing.T) {
 		case <-time.After(long):
 			require.FailNow(t, "it did not end")
 		}
+	}
+}
+
+// uploadAndWatch uploads a file to node a, and expects node b to announce, list and serve it.
+func uploadAndWatch(t *testing.T, a, b string) {
+	ctx, cancel := context.WithTimeout(t.Context(), long)
+	defer cancel()
+	session := http.Header{"Cookie": {"session=ann"}}
+	call := func(header http.Header, method, url, body string, status int) string {
+		req, err := http.NewRequestWithContext(ctx, method, "http://"+url, strings.NewReader(body))
+		require.NoError(t, err)
+		req.Header = header
+		res, err := http.DefaultClient.Do(req)
+		require.NoError(t, err)
+		defer res.Body.Close()
+		text, err := io.ReadAll(res.Body)
+		require.NoError(t, err)
+		require.Equal(t, status, res.StatusCode, "%s", text)
+		return string(text)
+	}
+	socket, _, err := websocket.Dial(ctx, "ws://"+b+"/ws", &websocket.DialOptions{HTTPHeader: session})
+	require.NoError(t, err)
+	defer socket.CloseNow()
+	next := func(kind string) json.RawMessage {
+		for {
+			var frame struct {
+				Type, Topic string
+				Data        json.RawMessage
+			}
+			require.NoError(t, wsjson.Read(ctx, socket, &frame))
+			if frame.Type == kind && frame.Topic == "news" {
+				return frame.Data
+			}
+		}
+	}
+	next("subscribed")
+	call(http.Header{}, "POST", a+"/files?name=a.txt", "hello", http.StatusUnauthorized)
+	call(session, "POST", a+"/files?name=big", strings.Repeat("x", 10<<20+1), http.StatusRequestEntityTooLarge)
+	call(session, "POST", a+"/files?name=a.txt", "hello", http.StatusOK)
+	var upload struct{ File string }
+	require.NoError(t, json.Unmarshal(next("message"), &upload))
+	require.JSONEq(t, `[{"File":"`+upload.File+`","Name":"a.txt","Size":5}]`,
+		call(session, "GET", b+"/files", "", http.StatusOK))
+	require.Equal(t, "hello", call(session, "GET", b+"/files/"+upload.File, "", http.StatusOK))
+	require.Contains(t, call(http.Header{}, "GET", b+"/", "", http.StatusOK), "File drop")
+}
+
+func TestFatalErrorsNameTheVariable(t *testing.T) {
+	program, err := os.Executable()
+	require.NoError(t, err)
+	key, files := "APP_KEY="+cluster.FormatKey(cluster.NewKey()), "APP_FILES="+t.TempDir()
+	for want, env := range map[string][]string{
+		"APP_KEY": nil, "APP_FILES": {key}, "APP_DB": {key, files},
+		"APP_DRIVER": {key, files, "APP_DB=app.db", "APP_DRIVER=oracle"},
+	} {
+		cmd := exec.CommandContext(t.Context(), program)
+		cmd.Env = append(env, isProgram+"=1")
+		out, _ := cmd.CombinedOutput()
+		require.Equal(t, 1, cmd.ProcessState.ExitCode(), "%s", out)
+		require.Regexp(t, `level=ERROR msg="[^"]*`+want, string(out))
 	}
 }

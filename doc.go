@@ -1,15 +1,33 @@
-// Package nines is the map of a library that takes a one-process server to N nodes with the SQL database and the file storage it already has.
+// Package nines takes a one-process server to several nodes, using only the SQL database and the
+// file storage that it already has. [Run] runs the library's parts together with an HTTP server:
 //
-// Six packages, each usable alone, composed in main:
+//	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+//	defer stop()
+//	db, err := dbrouter.Open(ctx, dbrouter.Config{DriverName: "pgx", DataSource: dsn})
+//	...
+//	node, err := cluster.New(cluster.Config{
+//		ClusterName: "app", Discovery: cluster.SQLDiscovery(db.Master()), Keys: [][]byte{key},
+//	})
+//	...
+//	runner, err := jobs.New(jobs.Config{DB: db.Master(), Cluster: node})
+//	...
+//	return nines.Run(ctx, nines.Config{
+//		Server: &http.Server{Addr: ":8080", Handler: mux},
+//		Parts:  []any{db, node, runner},
+//	})
 //
-//   - cluster: who is here, are they healthy and alike; ordered messages between nodes
-//   - election: one leader with a term; with a database, no two terms' fenced effects interleave
-//   - dbrouter: writes to the master, reads to healthy replicas, searches to search replicas
-//   - wsfanout: publish anywhere, delivered in order to every subscriber on every node; reconnect anywhere; a hole is always reported
-//   - filestore: atomic file semantics on a shared directory; proof that it is shared
-//   - jobs: recurring and one-off jobs: one row per due slot, run by any node, retried
+// Each of the six packages can be used alone:
 //
-// They never import each other: each declares the small interface that it needs, over basic and database/sql types.
-// [WrapDB] adapts a plain *sql.DB to those interfaces.
-// The command examples/chat is a reference server made of them; examples/embed is the smallest one.
+//   - cluster finds the other nodes, detects their failures and carries messages between them.
+//   - election picks a leader and fences its transactions.
+//   - dbrouter sends writes to the master database and reads to healthy replicas.
+//   - wsfanout delivers messages in order to WebSocket clients on all nodes.
+//   - filestore keeps files in a shared directory or an S3 bucket.
+//   - jobs runs one-off and recurring jobs on any node.
+//
+// They do not import each other, and this package imports none of them. Each declares small
+// interfaces for what it needs, and [WrapDB] adapts a plain *sql.DB to those interfaces.
+//
+// Start with docs/tutorial.md, or with docs/existing-apps.md if you use a router or an ORM. The
+// command examples/embed wires all six packages, and examples/chat is a complete server.
 package nines

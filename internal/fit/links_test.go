@@ -1,12 +1,12 @@
 package fit
 
 import (
-	"bufio"
 	"bytes"
 	"encoding/json"
 	"io"
 	"os"
 	"os/exec"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -19,6 +19,11 @@ const module = "github.com/nines-go/nines"
 
 // products are the packages that never import each other, with the sub-packages that belong to them.
 var products = []string{"cluster", "election", "dbrouter", "wsfanout", "filestore", "jobs"}
+
+// extras are the sub-packages whose dependencies links.txt also lists.
+var extras = []string{
+	"cluster/cache", "cluster/config", "cluster/console", "filestore/mirror", "filestore/s3store",
+}
 
 type pkg struct {
 	ImportPath string
@@ -106,18 +111,18 @@ func modulePath(p pkg) string {
 	return p.Module.Path
 }
 
-// The table of the README names the third-party modules that each package's own code imports.
-func TestReadmeTellsWhatEachPackageLinks(t *testing.T) {
-	table, pkgs := readmeLinks(t), list(t)
+// The table in docs/architecture.md names the third-party modules that each package's own code imports.
+func TestManualNamesThirdPartyImports(t *testing.T) {
+	table, pkgs := documentedImports(t), list(t)
 	for path, want := range table {
 		product, _, _ := strings.Cut(path, "/")
 		full := module + "/" + path
 		require.Contains(t, pkgs, full)
 		_, direct := third(pkgs, product, full)
-		require.Equal(t, want, direct, "README's table, row %s", path)
+		require.Equal(t, want, direct, "docs/architecture.md, row %s", path)
 	}
 	for _, p := range products {
-		require.Contains(t, table, p, "README's table has no row for %s", p)
+		require.Contains(t, table, p, "docs/architecture.md has no row for %s", p)
 	}
 }
 
@@ -125,7 +130,7 @@ func TestReadmeTellsWhatEachPackageLinks(t *testing.T) {
 func TestLinkedModules(t *testing.T) {
 	var b strings.Builder
 	pkgs := list(t)
-	for _, path := range slices.Sorted(mapKeys(readmeLinks(t))) {
+	for _, path := range slices.Sorted(slices.Values(slices.Concat(products, extras))) {
 		product, _, _ := strings.Cut(path, "/")
 		full := module + "/" + path
 		all, _ := third(pkgs, product, full)
@@ -142,48 +147,17 @@ func TestLinkedModules(t *testing.T) {
 	require.Equal(t, string(want), b.String(), "if the new module is wanted, run the test with UPDATE=1")
 }
 
-func mapKeys(m map[string][]string) func(func(string) bool) {
-	return func(yield func(string) bool) {
-		for k := range m {
-			if !yield(k) {
-				return
-			}
-		}
-	}
-}
-
-// readmeLinks reads the rows `| [cluster](cluster) | … | links |` of the README's table.
-func readmeLinks(t *testing.T) map[string][]string {
-	text, err := os.ReadFile("../../README.md")
+// documentedImports reads the table rows "| `package` | state | `module`, `module` |".
+func documentedImports(t *testing.T) map[string][]string {
+	text, err := os.ReadFile("../../docs/architecture.md")
 	require.NoError(t, err)
 	rows := map[string][]string{}
-	for scan := bufio.NewScanner(bytes.NewReader(text)); scan.Scan(); {
-		cells := strings.Split(scan.Text(), "|")
-		if len(cells) != 5 || !strings.HasPrefix(strings.TrimSpace(cells[1]), "[`") {
-			continue
+	row := regexp.MustCompile("(?m)^\\| `(\\w+)` \\|.*\\|(.*)\\|$")
+	for _, m := range row.FindAllStringSubmatch(string(text), -1) {
+		rows[m[1]] = nil
+		for _, quoted := range regexp.MustCompile("`(.*?)`").FindAllStringSubmatch(m[2], -1) {
+			rows[m[1]] = append(rows[m[1]], quoted[1])
 		}
-		name, _, _ := strings.Cut(strings.TrimPrefix(strings.TrimSpace(cells[1]), "[`"), "`]")
-		var links []string
-		for l := range strings.SplitSeq(cells[3], ",") {
-			if l = strings.Trim(strings.TrimSpace(l), "`"); l != "—" {
-				links = append(links, l)
-			}
-		}
-		slices.Sort(links)
-		rows[name] = links
 	}
 	return rows
-}
-
-// The README's program is the text of examples/embed.
-func TestReadmeShowsTheEmbedProgram(t *testing.T) {
-	readme, err := os.ReadFile("../../README.md")
-	require.NoError(t, err)
-	program, err := os.ReadFile("../../examples/embed/main.go")
-	require.NoError(t, err)
-	_, rest, found := strings.Cut(string(readme), "<!-- examples/embed/main.go -->\n```go\n")
-	require.True(t, found)
-	shown, _, found := strings.Cut(rest, "```\n")
-	require.True(t, found)
-	require.Equal(t, string(program), shown, "copy examples/embed/main.go into the README")
 }

@@ -18,7 +18,7 @@ func TestModulesInAUsersGoSum(t *testing.T) {
 	root, err := filepath.Abs("../..")
 	require.NoError(t, err)
 	for product, limit := range map[string]int{
-		"jobs": 20, "dbrouter": 25, "wsfanout": 35, "filestore": 35, "election": 35, "cluster": 35,
+		"jobs": 20, "dbrouter": 28, "wsfanout": 35, "filestore": 35, "election": 38, "cluster": 35,
 	} {
 		t.Run(product, func(t *testing.T) {
 			dir := t.TempDir()

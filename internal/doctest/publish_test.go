@@ -1,4 +1,4 @@
-package fit
+package doctest
 
 import (
 	"archive/zip"
@@ -9,19 +9,19 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"regexp"
-	"runtime/debug"
 	"slices"
 	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/nines-go/nines/internal/lab"
 )
 
 // content reads the files of the module, by path.
 func content(t *testing.T) map[string][]byte {
 	t.Helper()
-	files, tree := map[string][]byte{}, os.DirFS("../..")
+	files, tree := map[string][]byte{}, os.DirFS(root)
 	require.NoError(t, fs.WalkDir(tree, ".", func(path string, entry fs.DirEntry, err error) error {
 		switch {
 		case err != nil:
@@ -69,47 +69,25 @@ func publish(t *testing.T, proxy string) (version string) {
 	return version
 }
 
-var readmeProgram = regexp.MustCompile("(?s)<!-- examples/embed/main.go -->\n```go\n(.*?)\n```")
-
-// A new module gets the library as the README says, and compiles the README's program and a package for each product alone. What the library needs
-// comes from the module cache, so nothing is asked of the network.
-func TestAFreshModuleCompilesTheReadme(t *testing.T) {
+// userEnv returns an environment in which the go command finds the working tree as a published
+// module. Its dependencies come from the module cache, so their compiled packages are reused.
+func userEnv(t *testing.T) []string {
 	out, err := exec.Command("go", "env", "GOMODCACHE").Output()
 	require.NoError(t, err)
-	cache := strings.TrimSpace(string(out))
-	proxy, dir := t.TempDir(), t.TempDir()
+	cache, proxy := strings.TrimSpace(string(out)), t.TempDir()
+	downloads := filepath.Join(cache, "cache", "download")
 	version := publish(t, proxy)
-	t.Cleanup(func() { // all else is compiled already if it stays where it is, so the cache is the real one
+	t.Cleanup(func() {
 		require.NoError(t, os.RemoveAll(filepath.Join(cache, module+"@"+version)))
-		left, err := filepath.Glob(filepath.Join(cache, "cache", "download", module, "@v", version+".*"))
+		left, err := filepath.Glob(filepath.Join(downloads, module, "@v", version+".*"))
 		require.NoError(t, err)
 		for _, file := range left {
 			require.NoError(t, os.Remove(file))
 		}
 	})
-	readme, err := os.ReadFile("../../README.md")
-	require.NoError(t, err)
-	program := readmeProgram.FindSubmatch(readme)
-	require.Len(t, program, 2, "README.md has no program")
-	require.NoError(t, os.WriteFile(filepath.Join(dir, "main.go"), program[1], 0o600))
-	for _, p := range products {
-		require.NoError(t, os.Mkdir(filepath.Join(dir, p), 0o755))
-		require.NoError(t, os.WriteFile(filepath.Join(dir, p, "only.go"), []byte("package only\n\nimport _ \""+module+"/"+p+"\"\n"), 0o600))
-	}
-	env := append(os.Environ(), "GOWORK=off", "GOSUMDB=off", "GOFLAGS=-mod=mod -modcacherw",
-		"GOPROXY=file://"+proxy+",file://"+filepath.Join(cache, "cache", "download"))
-	build := []string{"build", "-ldflags=-w"}
-	if info, ok := debug.ReadBuildInfo(); ok { // as this test was built: what others have made is compiled already
-		for _, s := range info.Settings {
-			if slices.Contains([]string{"-race", "-gcflags", "-trimpath"}, s.Key) {
-				build = append(build, s.Key+"="+s.Value)
-			}
-		}
-	}
-	for _, args := range [][]string{{"mod", "init", "example.com/fresh"}, {"get", module}, append(build, "./...")} {
-		cmd := exec.Command("go", args...)
-		cmd.Dir, cmd.Env = dir, env
-		out, err := cmd.CombinedOutput()
-		require.NoError(t, err, "go %s: %s", args, out)
-	}
+	// This downloads the modules that only go mod tidy needs. Its verdict is for make check.
+	_ = exec.Command("go", "-C", root, "mod", "tidy", "-diff").Run()
+	flags := append(lab.BuildFlags(), "-modcacherw", "-buildvcs=false", "-ldflags=-w")
+	return append(os.Environ(), "GOWORK=off", "GOSUMDB=off", "GOFLAGS="+strings.Join(flags, " "),
+		"GOPROXY=file://"+proxy+",file://"+downloads)
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"log/slog"
 	"net"
 	"net/http/httptest"
@@ -150,8 +151,9 @@ type sleepy struct {
 
 func (s *sleepy) Boottime() time.Duration { return time.Duration(s.slept.Load()) }
 
-// A page with a red node of each reason, in a real browser.
-func TestBrowser(t *testing.T) {
+// browser returns a function that runs a script of testdata with Chromium, and fails the test if
+// the script fails or prints anything.
+func browser(t *testing.T) func(script string, env ...string) {
 	chromium, err := exec.LookPath("chromium")
 	lab.Need(t, "Chromium", err)
 	_, err = exec.LookPath("node")
@@ -163,7 +165,20 @@ func TestBrowser(t *testing.T) {
 	}
 	_, err = os.Stat(playwright)
 	lab.Need(t, "playwright-core (scripts/setup)", err)
+	return func(script string, env ...string) {
+		ctx, cancel := context.WithTimeout(t.Context(), 4*time.Minute)
+		defer cancel()
+		cmd := exec.CommandContext(ctx, "node", "testdata/"+script)
+		cmd.Env = append(append(os.Environ(), "CHROMIUM="+chromium, "PLAYWRIGHT="+playwright), env...)
+		out, err := cmd.CombinedOutput()
+		require.NoError(t, err, "%s", out)
+		require.Empty(t, string(out))
+	}
+}
 
+// A page with a red node of each reason, in a real browser.
+func TestBrowser(t *testing.T) {
+	browse := browser(t)
 	d, keys := newBoard(), [][]byte{cluster.NewKey()}
 	network := faultnet.New(nil)
 	a := join(t, d, keys, "node1", nil)
@@ -214,25 +229,52 @@ func TestBrowser(t *testing.T) {
 	a.logger.Info("<i>connected</i>", "url", "postgres://chat:"+canary+"@db/chat", "password", canary)
 	require.Eventually(t, func() bool { return a.Fate(failed.ID()) == cluster.FateFailed && a.Fate(dead.ID()) == cluster.FateDead }, 90*time.Second, 20*time.Millisecond)
 
-	want, err := json.Marshal([]string{
-		"red: node2-configuration has another configuration than this node: section Service and the secrets of section Database differ",
-		"red: node3-version runs version 10.1.0, more than one minor version from this node's 10.4.2",
-		"red: node4-schema has schema version 6, this node 7",
-		"node5-store: this node's file store is another than that of the others", "mount the same directory on all nodes",
-		"one minor version from this node's", "one of two sources lags",
-		"red: node7-dead is down since", "red: node8-failed is down since", "refuses this node", "and this node cannot reach it since",
-		"Service.Title", "eu-west-1a", "<i>connected</i>",
-		"red: node5-store has another file store than this node", "red: this process was paused",
+	want, err := json.Marshal(map[string][]string{
+		"overview": {"eu-west-1a", "red: node7-dead is down since", "mount the same directory on all nodes"},
+		"cluster": {
+			"red: node2-configuration has another configuration than this node: section Service and the secrets of section Database differ",
+			"red: node3-version runs version 10.1.0, more than one minor version from this node's 10.4.2",
+			"red: node4-schema has schema version 6, this node 7", "one minor version from this node's",
+			"red: node7-dead is down since", "red: node8-failed is down since", "refuses this node", "and this node cannot reach it since",
+			"red: node5-store has another file store than this node", "red: this process was paused", "node7-dead joined",
+		},
+		"database":      {"one of two sources lags"},
+		"files":         {"node5-store: this node's file store is another than that of the others"},
+		"configuration": {"Service.Title"},
+		"logs":          {"<i>connected</i>"},
 	})
 	require.NoError(t, err)
-	ctx, cancel := context.WithTimeout(t.Context(), 4*time.Minute)
-	defer cancel()
-	cmd := exec.CommandContext(ctx, "node", "testdata/browser.mjs")
-	cmd.Env = append(os.Environ(), "CHROMIUM="+chromium, "URL="+a.page.URL+"/ha", "PLAYWRIGHT="+playwright, "WANT="+string(want), "CANARY="+canary,
+	browse("browser.mjs", "URL="+a.page.URL+"/ha", "WANT="+string(want), "CANARY="+canary,
 		"STARTING="+serve(t, console.Config{Node: starting}).URL+"/ha/")
-	out, err := cmd.CombinedOutput()
-	require.NoError(t, err, "%s", out)
-	require.Empty(t, string(out))
+}
+
+// markup is user text that would change the page if it were parsed.
+const markup = `<img src=x onerror="alert(1)"><b>1.10 &amp; é</b>`
+
+// The overview and the job browser of three nodes with all six packages, in a real browser.
+func TestJobsInBrowser(t *testing.T) {
+	browse, s := browser(t), newSite(t)
+	a := s.start(t, "node1", "eu-west-1a")
+	s.start(t, "node2", "eu-west-1a")
+	s.start(t, "node3", "eu-west-1b")
+	require.NoError(t, a.work.PauseQueue(t.Context(), "bulk", true))
+	a.hold(t, "bulk", 120)
+	a.hold(t, "constructor", 2) // a name that every JavaScript object has
+	require.NoError(t, a.work.PauseQueue(t.Context(), "constructor", true))
+	failed := a.failJob(t, email{To: markup, Subject: markup, Password: canary})
+	var wg sync.WaitGroup
+	ctx, stop := context.WithCancel(t.Context())
+	defer wg.Wait()
+	defer stop()
+	wg.Go(func() {
+		for tick := time.Tick(100 * time.Millisecond); ctx.Err() == nil; <-tick {
+			_, _ = a.hub.Publish(ctx, "news", []byte("1"), nil) // the script waits for a rate above 0
+		}
+	})
+	browse("jobs.mjs", "URL="+a.page.URL+"/ha/", "MARKUP="+markup, "CANARY="+canary, fmt.Sprint("FAILED=", failed))
+	require.Len(t, a.list(t, "queue=bulk&state=cancelled&limit=200").Jobs, 120)
+	require.Len(t, a.list(t, "queue=constructor&state=pending").Jobs, 2, "bulk changes keep to the filter")
+	require.Len(t, must(a.work.Get(t.Context(), failed)).Errors, 2, "the job ran again")
 }
 
 func within(t testing.TB) context.Context {

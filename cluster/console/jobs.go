@@ -174,7 +174,7 @@ func (h *Handler) serveJobList(w http.ResponseWriter, r *http.Request) {
 	for _, j := range list {
 		args := fmt.Sprintf("(%d bytes)", len(j.Args))
 		if len(j.Args) <= maxPreviewed {
-			args = preview(string(hide.json([]byte(j.Args))))
+			args = preview(string(readable(hide, j.Args)))
 		}
 		page.Jobs = append(page.Jobs, job{
 			ID: j.ID, Kind: j.Kind, Queue: j.Queue, Priority: j.Priority, State: j.State, Node: j.Node,
@@ -216,7 +216,7 @@ func (h *Handler) serveJob(w http.ResponseWriter, r *http.Request) {
 	}
 	// The JSON is indented here because a browser that parsed it would round large numbers.
 	for _, document := range []*string{&j.Args, &j.Output, &j.Position} {
-		*document = indent(hide.json([]byte(*document)))
+		*document = indent(readable(hide, *document))
 	}
 	for name, value := range j.Metadata {
 		j.Metadata[name] = hide.value(name, value)
@@ -225,6 +225,14 @@ func (h *Handler) serveJob(w http.ResponseWriter, r *http.Request) {
 		j.Errors[i].Error = hide.text(j.Errors[i].Error)
 	}
 	sendJSON(w, j)
+}
+
+// unescaper undoes the escapes that encoding/json adds for HTML. It skips escaped backslashes.
+var unescaper = strings.NewReplacer(`\\`, `\\`, `\u003c`, "<", `\u003e`, ">", `\u0026`, "&")
+
+// readable returns a job's JSON without secrets and needless escapes.
+func readable(hide hider, document string) []byte {
+	return hide.json([]byte(unescaper.Replace(document)))
 }
 
 // indent formats JSON for reading. Long documents stay as they are, because deep nesting would

@@ -1,18 +1,17 @@
 // Signing in and out, and the requests that depend on it.
-
-/** @param {string} id */
-const $ = (id) => /** @type {HTMLElement} */ (document.getElementById(id));
+import { $ } from "./dom.js";
 
 /**
  * Sends a request to the console. Shows the sign-in form if the response is 401.
  * @param {string} path relative to the page
  * @param {string} [method]
  * @param {unknown} [body] sent as JSON
+ * @param {AbortSignal} [signal]
  * @returns {Promise<Response>} rejects with the server's message unless the status is 2xx
  */
-export async function request(path, method = "GET", body = undefined) {
+export async function request(path, method = "GET", body = undefined, signal = undefined) {
   const headers = { "Content-Type": "application/json", "X-Console-Origin": location.origin };
-  const res = await fetch(path, method === "GET" ? {} : { method, headers, body: JSON.stringify(body) });
+  const res = await fetch(path, method === "GET" ? { signal } : { method, headers, body: JSON.stringify(body) });
   if (res.status === 401) {
     $("sign-in").hidden = false;
     $("sign-out").hidden = true;

@@ -1,42 +1,73 @@
-// What the figures were since the page is open, drawn small.
-const kept = 120;
+// The recent values of metrics, kept while the page is open, and their charts.
+import { el, svg } from "./dom.js";
+import { rate } from "./format.js";
+
+/** @typedef {[at: number, value: number]} Sample */
+
+const keptSamples = 120;
+const keptMillis = 120_000;
+
+/** @type {Map<string, Sample[]>} */
 const series = new Map();
 
-export function note(id, value, at) {
-  let s = series.get(id);
-  if (!s) series.set(id, (s = []));
-  if (s.length && s.at(-1)[0] >= at) return;
-  s.push([at, value]);
-  if (s.length > kept) s.shift();
+/**
+ * @param {string} id
+ * @param {number} value
+ * @param {number} at milliseconds since 1970
+ */
+export function record(id, value, at) {
+  const samples = series.get(id) ?? [];
+  series.set(id, samples);
+  if (samples.length && samples[samples.length - 1][0] >= at) return;
+  samples.push([at, value]);
+  while (samples.length > keptSamples || samples[0][0] < at - keptMillis) samples.shift();
 }
 
-const ns = "http://www.w3.org/2000/svg";
+/**
+ * Drops the series that are no longer reported, such as those of stopped nodes.
+ * @param {number} now
+ */
+export function prune(now) {
+  for (const [id, samples] of series) if (samples[samples.length - 1][0] < now - keptMillis) series.delete(id);
+}
 
-// sparkline returns nothing for what does not move; for what only grows, its rate.
+/** @param {string} id */
+export const valuesOf = (id) => (series.get(id) ?? []).map(([, value]) => value);
+
+/**
+ * Returns the growth per second of a counter between its samples.
+ * @param {string} id
+ */
+export function ratesOf(id) {
+  const samples = series.get(id) ?? [];
+  return samples.slice(1).map(([at, value], i) => (value - samples[i][1]) / (at - samples[i][0]) * 1000);
+}
+
+/**
+ * Draws values as a line that fills its box.
+ * @param {string} kind a class
+ * @param {number[]} values
+ * @param {number} low the value at the bottom
+ */
+export function plot(kind, values, low) {
+  const range = Math.max(...values) - low || 1;
+  const line = values.length === 1 ? [values[0], values[0]] : values;
+  const points = line.map((value, i) =>
+    `${(i / (line.length - 1) * 100).toFixed(1)},${(96 - (value - low) / range * 92).toFixed(1)}`).join(" ");
+  return svg("svg", { class: kind, viewBox: "0 0 100 100", preserveAspectRatio: "none", "aria-hidden": "true" },
+    points && svg("polygon", { points: `0,100 ${points} 100,100` }), svg("polyline", { points }));
+}
+
+/**
+ * Returns a small chart of a metric that changes. A metric that only grows is shown as a rate.
+ * @param {string} id
+ */
 export function sparkline(id) {
-  const s = series.get(id) ?? [];
-  if (s.length < 3 || s.every(([, v]) => v === s[0][1])) return [];
-  const out = [];
-  let values = s.map(([, v]) => v);
-  const grows = s.every(([, v], i) => i === 0 || v >= s[i - 1][1]);
-  if (grows) {
-    values = s.slice(1).map(([at, v], i) => (v - s[i][1]) / Math.max(0.001, (at - s[i][0]) / 1000));
-    const recent = values.slice(-5);
-    const rate = recent.reduce((a, b) => a + b, 0) / recent.length;
-    const span = document.createElement("span");
-    span.className = "rate";
-    span.textContent = `${rate >= 10 || rate === 0 ? Math.round(rate).toLocaleString("en") : rate.toFixed(1)}/s`;
-    out.push(span);
-  }
-  const low = Math.min(...values), high = Math.max(...values);
-  const svg = document.createElementNS(ns, "svg");
-  svg.setAttribute("class", "spark");
-  svg.setAttribute("viewBox", "0 0 60 14");
-  svg.setAttribute("preserveAspectRatio", "none");
-  svg.setAttribute("aria-hidden", "true");
-  const line = document.createElementNS(ns, "polyline");
-  line.setAttribute("points", values.map((v, i) => `${((i / Math.max(1, values.length - 1)) * 60).toFixed(1)},${(12.5 - (high === low ? 0.5 : (v - low) / (high - low)) * 11).toFixed(1)}`).join(" "));
-  svg.append(line);
-  out.push(svg);
-  return out;
+  const values = valuesOf(id);
+  if (values.length < 3 || values.every((value) => value === values[0])) return [];
+  const rates = ratesOf(id);
+  if (rates.some((r) => r < 0)) return [plot("spark", values, Math.min(...values))];
+  const recent = rates.slice(-5);
+  const mean = recent.reduce((a, b) => a + b) / recent.length;
+  return [el("span", { class: "rate" }, rate(mean)), plot("spark", rates, Math.min(...rates))];
 }

@@ -26,6 +26,7 @@ try {
   await page.goto(LINK);
   await signedIn();
   assert.deepEqual((await page.context().cookies()).map((c) => c.path), ["/tools/ha"]);
+  await page.getByRole("link", { name: "database" }).click();
   await click("recycle");
   await click("Run");
   await page.getByText("recycle: done").waitFor();
@@ -35,7 +36,7 @@ try {
     method: "POST", mode, credentials: "include", body: '{"card":"database","action":"recycle"}',
     headers: { "Content-Type": "application/json", "X-Console-Origin": location.origin },
   }))), `${base}action`);
-  await page.goBack();
+  await page.goto(base);
   await signedIn();
 
   await click("Sign out");

@@ -1,0 +1,102 @@
+// Confirming and running actions, and reporting their results.
+import { $, button, el, field, onClick } from "./dom.js";
+import { request } from "./session.js";
+import { isDown, leaderID, nodeName, status } from "./status.js";
+
+/**
+ * Asks for confirmation.
+ * @param {string} question
+ * @param {object} [options]
+ * @param {string} [options.ask] the prompt for an argument
+ * @param {string} [options.node] offers a choice of nodes, with this one selected
+ * @param {string} [options.verb] the label of the confirming button
+ * @returns {Promise<{arg: string, node: string} | null>} null if the user declines
+ */
+export async function confirm(question, { ask = "", node = "", verb = "Run" } = {}) {
+  $("question").textContent = question;
+  $("ask").hidden = !ask;
+  $("ask-text").textContent = ask;
+  $("yes").textContent = verb;
+  field("arg").value = "";
+  $("choose").hidden = !node;
+  $("target").replaceChildren(...status.nodes.filter((n) => !n.error && !isDown(n)).map((n) =>
+    el("option", { value: n.id, selected: n.id === node }, nodeName(n.id))));
+  const dialog = /** @type {HTMLDialogElement} */ ($("confirm"));
+  dialog.returnValue = "";
+  dialog.showModal();
+  await new Promise((done) => dialog.addEventListener("close", done, { once: true }));
+  if (dialog.returnValue !== "yes") return null;
+  return { arg: field("arg").value, node: node && field("target").value };
+}
+
+/** @param {unknown} error */
+export const messageOf = (error) => (error instanceof Error ? error.message : String(error));
+
+/**
+ * Runs an operation and shows its progress and result.
+ * @param {string} name
+ * @param {() => Promise<string>} operation resolves to the result
+ */
+export async function run(name, operation) {
+  const report = (/** @type {string} */ text, kind = "") => {
+    $("meta").textContent = text;
+    $("meta").className = kind;
+  };
+  report(`${name} …`);
+  try {
+    report(`${name}: ${await operation()}`);
+  } catch (error) {
+    report(`${name}: ${messageOf(error)}`, "failed");
+  }
+}
+
+/**
+ * Posts to a route that responds with a result for each node.
+ * @param {string} name
+ * @param {string} route
+ * @param {object} body
+ */
+export const runOnNodes = (name, route, body) => run(name, async () => {
+  const { results } = await (await request(route, "POST", body)).json();
+  const failures = Object.entries(results).filter(([, error]) => error);
+  if (failures.length) throw new Error(failures.map(([id, error]) => `${nodeName(id)}: ${error}`).join("; "));
+  return "done";
+});
+
+/**
+ * @param {string} card
+ * @param {import("./status.js").Action} action
+ */
+export const actionButton = (card, action) => button(action.name + (action.every ? " on every node" : ""),
+  { "data-card": card, "data-action": JSON.stringify(action) });
+
+onClick("button[data-card]", async ({ dataset: { card, action = "" } }) => {
+  const { name, every, ask } = JSON.parse(action);
+  const self = status.nodes.find((n) => n.self)?.id;
+  const choose = !every && card !== "jobs" && status.nodes.length > 1; // job actions change the database
+  const node = choose ? card === "leader" && leaderID() || self : "";
+  const choice = await confirm(`${card}: ${name}${every ? " on every node" : ""}?`, { ask, node });
+  if (choice) await runOnNodes(name, "action", { card, action: name, ...choice });
+});
+
+onClick("button[data-forget]", async ({ dataset: { forget: node = "" } }) => {
+  const question = `Forget ${nodeName(node)}? Do this only if it has stopped and will not be restarted.`;
+  if (await confirm(question)) await runOnNodes("forget", "forget", { node });
+});
+
+onClick("#bundle", () => run("bundle", async () => {
+  $("bundle").toggleAttribute("disabled", true);
+  try {
+    const response = await request("bundle", "POST", {});
+    const href = URL.createObjectURL(await response.blob());
+    const download = /filename="(.+)"/.exec(response.headers.get("Content-Disposition") ?? "")?.[1];
+    el("a", { href, download: download ?? "bundle.zip" }).click();
+    setTimeout(() => URL.revokeObjectURL(href), 10_000);
+    return "done";
+  } finally {
+    $("bundle").toggleAttribute("disabled", false);
+  }
+}));
+
+onClick("button[data-close]", (b) => b.closest("dialog")?.close());
+onClick("#meta", (message) => message.replaceChildren());

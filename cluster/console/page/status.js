@@ -1,0 +1,108 @@
+// The latest status.json, and what the views derive from it.
+
+/** @typedef {"green" | "amber" | "red"} Level */
+/** @typedef {{name: string, every: boolean, ask?: string}} Action */
+/**
+ * @typedef {object} Card
+ * @property {string} name
+ * @property {Level} level
+ * @property {string} [error]
+ * @property {string} [remedy]
+ * @property {any} stats whatever the component reports
+ * @property {Action[]} [actions]
+ */
+/**
+ * @typedef {object} Member
+ * @property {string} id
+ * @property {string} name
+ * @property {string} addr
+ * @property {string} [zone]
+ * @property {string} version
+ * @property {number} schema_version
+ * @property {string} state
+ * @property {Level} level
+ * @property {{level: Level, text: string, remedy?: string}[]} reasons
+ * @property {boolean} self
+ * @property {string} started
+ * @property {string} last_seen
+ * @property {number} clock_offset_seconds
+ * @property {boolean} draining
+ * @property {Record<string, string>} [tags]
+ * @property {Card[]} cards
+ * @property {{peer: string, up: boolean, rtt_seconds: number}[]} [links]
+ * @property {string} [log_level]
+ * @property {boolean} [ready]
+ * @property {string} [error]
+ */
+/**
+ * @typedef {object} Status
+ * @property {string} at
+ * @property {{level: Level, text: string}} verdict
+ * @property {Member[]} nodes
+ * @property {boolean} [allow_actions]
+ * @property {boolean} [logs]
+ * @property {boolean} [settings]
+ * @property {boolean} [jobs]
+ */
+
+/** @type {Status} */
+export let status = { at: "", verdict: { level: "green", text: "" }, nodes: [] };
+
+/** @param {Status} next */
+export function setStatus(next) {
+  status = next;
+}
+
+/** @param {string} id */
+export const nodeName = (id) => status.nodes.find((n) => n.id === id)?.name || `${id.slice(0, 13)}…`;
+
+/** @param {Member} node */
+export const isDown = (node) => ["dead", "failed", "left"].includes(node.state);
+
+/**
+ * Returns the role of a card. The second card of a role is called "database 2".
+ * @param {string} name
+ */
+export const roleOf = (name) => name.replace(/ \d+$/, "");
+
+/**
+ * Returns the metrics of one card on every node that reports them, the responding node first.
+ * @param {string} name
+ * @returns {{node: Member, stats: any}[]}
+ */
+export const statsOf = (name) => status.nodes
+  .map((node) => ({ node, stats: node.cards.find((c) => c.name === name)?.stats }))
+  .filter(({ stats }) => stats)
+  .sort((a, b) => Number(b.node.self) - Number(a.node.self));
+
+/** @returns {string | undefined} the ID of the leader of the latest term */
+export function leaderID() {
+  const named = statsOf("leader").map(({ stats }) => stats);
+  const all = named.length ? named : status.nodes.flatMap((n) => n.cards).map((c) => c.stats);
+  const states = all.map((stats) => stats?.state ?? stats).filter((state) => state?.leader_id);
+  return states.sort((a, b) => b.term - a.term)[0]?.leader_id;
+}
+
+/**
+ * @param {Level[]} levels
+ * @returns {Level}
+ */
+export const worst = (levels) =>
+  levels.includes("red") ? "red" : levels.includes("amber") ? "amber" : "green";
+
+/**
+ * Lists the problems of a node.
+ * @param {Member} node
+ * @returns {{level: Level, text: string, remedy?: string}[]}
+ */
+export function problemsOf(node) {
+  const problems = [...node.reasons];
+  for (const { name, level, error, remedy } of node.cards) {
+    if (error) problems.push({ level, text: `${name}: ${error}`, remedy });
+  }
+  if (node.error) {
+    const remedy = "check its log and its network link";
+    problems.push({ level: "amber", text: `no response: ${node.error}`, remedy });
+  }
+  return problems;
+}

@@ -8,8 +8,12 @@ import (
 	"net/http"
 	"path"
 	"reflect"
+	"slices"
+	"strings"
 	"sync/atomic"
 	"time"
+
+	"github.com/nines-go/nines/wsfanout/internal/frame"
 )
 
 // Transport carries frames between hubs; *cluster.Node satisfies it. Between two processes, frames
@@ -24,9 +28,9 @@ import (
 // Without it, the hub assumes a loss whenever a member returns. Zone names the failure domain of a
 // member; the hub then keeps the two copies of a topic in different zones.
 type Transport interface {
-	ID() string            // of this process start, never used again
-	Alive() []string       // members, this process included; nil until the first look around is done
-	Fate(id string) string // alive, suspect, draining, left, dead, failed
+	ID() string            // unique to this start of the process
+	Alive() []string       // the members, including this process; nil until discovery has finished
+	Fate(id string) string // a member's state: alive, suspect, draining, left, dead or failed
 	Notify(c chan<- struct{}) (stop func())
 	Handle(topic string, fn func(ctx context.Context, from string, payload []byte) ([]byte, error)) (stop func())
 	Post(ctx context.Context, to, topic string, payload []byte) error
@@ -34,51 +38,91 @@ type Transport interface {
 	PostBulk(ctx context.Context, to, topic string, payload []byte) error
 }
 
-// Identity is who is at the other end of a socket.
+// Identity describes the user of a connection.
 type Identity struct {
-	User    string // names the user for ExceptUsers, Presence, Revoke and MaxPerUser
+	// User names the user for ExceptUsers, Presence, Revoke, SubscribeUser and MaxPerUser. It is
+	// empty for anonymous visitors, who are exempt from MaxPerUser and otherwise count as one user.
+	User    string
 	Session string // for Revoke; may be empty
-	Data    any    // the application's own
+	Data    any    // for the application
+	// Expires is when the credentials expire, or zero for never. The hub then closes the connection
+	// with 4002, and the client reconnects, unless it has refreshed them; see Config.Refresh.
+	Expires time.Time
 }
 
-// Config of a Hub. Authenticate or AuthenticateFrame is required; zero values are the defaults.
+// Config configures a Hub. Authenticate or AuthenticateFrame is required. Zero values select the
+// defaults.
+//
+// Callbacks hold no lock and may call the Hub. A panic in one is logged and affects at most its own
+// connection. AuthenticateFrame, OnConnect, Authorize, OnMessage, OnRequest and Refresh run one at a
+// time for each connection, with a context that ends when it closes.
 type Config struct {
-	Transport Transport // nil: this process is alone
-	// Broker keeps the topics, for those who outgrow the hubs, or have one already. Revocations, take-overs and presence still go over the Transport,
-	// which is required then. MaxMessage is no more than what the broker takes. nil: the hubs keep them.
+	// Transport connects the hubs of a cluster. If it is nil, the hub works alone.
+	Transport Transport
+	// Broker stores the topics in an external system instead of the hubs' memory. It requires a
+	// Transport, which still carries revocations, presence and operations on connections. MaxMessage
+	// is lowered to what the broker accepts.
 	Broker Broker
 
-	// Authenticate tells who asks for a socket. An error that wraps ErrForbidden refuses with 403, http.ErrNoCookie with 401, and clients stay away. Any
-	// other says that it cannot tell now (its database is away): 503, and they go on trying.
+	// Authenticate identifies the user of a request. A client's bearer token is in the Authorization
+	// header. ErrForbidden refuses with 403 and http.ErrNoCookie with 401, and the client stops. Any
+	// other error gives 503, and the client retries. A browser whose WebSocket failed makes a second
+	// request to learn the status, so Authenticate may be called twice with the same credentials.
 	Authenticate func(r *http.Request) (Identity, error)
-	// AuthenticateFrame does it from the first message of the socket, which must come within 5 s. It is asked when Authenticate is nil. An error that
-	// wraps ErrForbidden closes with 4001, and clients stay away; after any other (1013) they go on trying.
+	// AuthenticateFrame is used if Authenticate is nil. It gets the client's bearer token, or else the
+	// connection's first message, which must arrive within 5 s. ErrForbidden closes the connection
+	// with 4001, and the client stops. Any other error closes it with 1013, and the client retries.
 	AuthenticateFrame func(ctx context.Context, first []byte) (Identity, error)
-	// Authorize tells whether a client may subscribe to a topic. ErrForbidden is final; after other errors clients ask again, with growing pauses.
-	// nil: clients cannot subscribe, only Conn.Subscribe does it for them.
+	// Refresh checks the new token that a client sends before Identity.Expires, and returns the
+	// identity that replaces id. The token is empty if the client has none, as with a session cookie.
+	// User must stay the same, and an empty Session keeps the old one. Authorize is then called again
+	// for the topics that the client has subscribed to. After an error the old identity stays until it
+	// expires. If Refresh is nil, AuthenticateFrame is used; without both, clients reconnect instead.
+	Refresh func(ctx context.Context, id Identity, token string) (Identity, error)
+	// Authorize decides whether a client may subscribe to a topic. ErrForbidden is final. After any
+	// other error the client retries with backoff. If it is nil, only the server can subscribe clients.
 	Authorize func(ctx context.Context, id Identity, topic string) error
-	// Reauthorize is called for every socket after this node was paused or cut off from the majority
-	// and may have missed a Revoke. Delivery to the socket waits for it, and at most 16 calls run at
-	// once. Authorize is then called for each topic that the client has subscribed to. ErrForbidden
-	// closes the socket with 4003 or ends the subscription. Other errors are retried for 10 s, and
-	// then the socket is closed with 1013. If Reauthorize is nil, identities stay valid.
+	// Reauthorize is called for every connection after this node was paused or cut off from the
+	// majority and may have missed a Revoke. Delivery to the connection waits for it, and at most 16
+	// calls run at once. Authorize is then called for each topic that the client has subscribed to.
+	// ErrForbidden closes the connection with 4003 or ends the subscription. Other errors are retried
+	// for 10 s, and then the connection is closed with 1013. If it is nil, identities stay valid.
 	Reauthorize func(ctx context.Context, id Identity) error
-	// OnConnect runs once for each socket, before its first frame is read. It may subscribe. An error closes the socket.
+
+	// OnConnect is called once for each connection, before its first frame is handled. It may
+	// subscribe the connection. An error closes the connection with 1008, and the client retries.
 	OnConnect func(ctx context.Context, c *Conn) error
-	// OnMessage gets what a client publishes, one at a time for each socket. nil: clients cannot send. It decides what becomes of it, mostly
-	// Hub.Publish. An error is told to the client: the text of one that wraps ErrForbidden, of others only that it failed.
+	// OnMessage handles a message that a client publishes, usually by calling Hub.Publish; see also
+	// PublishID. The client gets the text of a ClientError or an ErrForbidden, and otherwise learns
+	// only that the call failed. If OnMessage is nil, clients cannot publish.
 	OnMessage func(ctx context.Context, c *Conn, topic string, data []byte) error
-	// OnGap returns what the client missed, from the application's database: everything after the message with the ID after ("" when it never
-	// had one), in order. It is shown before what follows, and a record with one of these IDs is not shown again on this connection. At most 8 run at
-	// once. An error leaves the gap unfilled and told as such: return one when not all of it can be given.
+	// OnRequest handles a client's request and returns the reply, of at most MaxMessage bytes. Errors
+	// are treated as in OnMessage. The connection's next frame waits for it, but delivery to the
+	// connection does not. If OnRequest is nil, requests fail with the code "unsupported".
+	OnRequest func(ctx context.Context, c *Conn, method string, data []byte) ([]byte, error)
+
+	// OnSubscribe, OnUnsubscribe and OnDisconnect report events after they have happened, in order for
+	// each connection, and possibly while one of the callbacks above runs. Each subscription gets one
+	// OnSubscribe and one OnUnsubscribe. OnDisconnect is the last call for every connection that was
+	// authenticated and greeted, even if OnConnect failed. The context outlives the connection and
+	// ends after 10 s or at the hub's hard stop. A crashed node calls no hooks.
+	OnSubscribe   func(ctx context.Context, c *Conn, topic string)
+	OnUnsubscribe func(ctx context.Context, c *Conn, topic string, reason UnsubscribeReason)
+	OnDisconnect  func(ctx context.Context, c *Conn, status CloseStatus)
+
+	// OnGap returns the messages that a client has missed, from the application's database: all that
+	// follow the one with the ID after, in order. The ID is empty if the client has had no message.
+	// They are delivered before newer ones, and not a second time on the same connection. At most 8
+	// calls run at once. If not all of them can be returned, return an error such as ErrUnfilled; the
+	// client is then told of an unfilled gap.
 	OnGap func(ctx context.Context, id Identity, topic, after string) ([]Message, error)
 	// FillGap replaces OnGap and gets more detail, including when a client that has had no message
 	// subscribed. Set at most one of the two.
 	FillGap func(ctx context.Context, gap Gap) ([]Message, error)
 
-	// NoRequestValues keeps the values of the handshake request's context out of the contexts of
-	// AuthenticateFrame, OnConnect, Authorize and OnMessage. ServeHTTP then always returns after the
-	// handshake. Have Authenticate copy what the callbacks need into Identity.Data.
+	// NoRequestValues keeps the values of the handshake request's context out of the contexts of the
+	// callbacks that run for a connection. ServeHTTP then always returns after a WebSocket handshake.
+	// Have Authenticate copy what the callbacks need into Identity.Data.
 	//
 	// By default those callbacks see the values. Strings, numbers, structs of those, a *slog.Logger,
 	// a dbrouter session and chi's URL parameters (if chi has Context.Clone) can outlive the request.
@@ -87,45 +131,66 @@ type Config struct {
 	// middleware keeps what it holds, such as a slot of a concurrency limit, for that long.
 	NoRequestValues bool
 
-	// Topic tells how a topic is treated. It is asked at each subscription of a topic, must be fast, and say the same on all nodes. nil: the zero
-	// TopicOptions for all.
+	// Topic returns the options of a topic. It is called for each subscription and each publish, so it
+	// must be fast, and it must return the same on all nodes. If it is nil, all topics use the defaults.
 	Topic func(topic string) TopicOptions
 
-	Origins []string // patterns of hosts besides the own one that pages may come from, as in path.Match ("*.example.com"). Default: same origin only
-	Logger  *slog.Logger
+	// Origins lists the hosts of pages that may connect, besides the request's own host, as patterns
+	// of path.Match such as "*.example.com". These pages also get CORS headers.
+	Origins []string
+	// Subprotocols lists the WebSocket subprotocols to accept, in order of preference; see
+	// Conn.Subprotocol. "nines" is always accepted, last. A browser that offers only others fails to
+	// connect. The choice does not change the frames.
+	Subprotocols []string
+	Logger       *slog.Logger // default slog.Default()
 
-	Node          string // label of this node in the hello frame; default: the transport's ID
-	Version       string // of the application, in the hello frame
-	ConfigVersion string // pages reload when it changes, see the clients; "" never
+	Node          string // this node's label in the hello frame; default the transport's ID
+	Version       string // the application's version in the hello frame
+	ConfigVersion string // clients report when it changes, so that pages can reload
 
-	MinCopies  int // 1, or 2: a publish fails with ErrNoReplica rather than be on one node only. 1 goes on and says so in Position.Copies
-	MinMembers int // nodes without which no node takes topics over; default 1: the last one goes on
+	// MinCopies is 1 (the default) or 2. With 2, Publish returns ErrNoReplica rather than keep a
+	// message on one node only. With 1, it succeeds and reports that in Position.Copies.
+	MinCopies int
+	// MinMembers is how many nodes must be present before any takes topics over. With the default
+	// of 1, the last node keeps working.
+	MinMembers int
 
 	// MaxMemory is this node's budget in bytes for retained messages, topics and publish IDs
 	// together. Above it the oldest are dropped, and a client that needs them gets a gap. The
 	// default is 256 MiB and the minimum 4 MiB. It does not cover connections.
 	MaxMemory int64
 
-	MaxPresence   int // users of a topic whose names are told; default 200. Above it only their number is, once a second
-	MaxConns      int // sockets of this node; default 50,000. Above it 503 with Retry-After
-	MaxPerUser    int // sockets of one user on this node; default 100. Above it 503 with Retry-After
-	MaxPerAddress int // sockets from one address on this node; default no limit: an office or a proxy is one address. Above it 503 with Retry-After
-	// RemoteAddr tells which address counts for MaxPerAddress. Default: that of the TCP connection. Behind a proxy read what it writes, and
-	// nothing that a client can.
-	RemoteAddr   func(r *http.Request) string
-	MaxTopics    int   // topics of one socket; default 1,000
-	MaxMessage   int   // bytes of a published message; default 1 MiB, which is also the most
-	MaxFrame     int64 // bytes of a frame from a client; default 32 KiB. A resume of many topics must fit
-	MaxPerSecond int   // frames a second from one client, five seconds' worth at once; default 20. Above it 1008
-	// MaxBytesPerSecond from one client, five seconds' worth at once; default 128 KiB. A resume of all topics must fit. Above it 1008.
+	// MaxPresence is how many users of a topic are reported by name; default 200. Above it only their
+	// number is reported, once a second.
+	MaxPresence int
+
+	// A request above one of the next three limits gets 503 with Retry-After. Each is per node.
+	MaxConns      int // connections; default 50,000
+	MaxPerUser    int // connections of one named user; default 100
+	MaxPerAddress int // connections from one address; default no limit, as offices share an address
+	// RemoteAddr returns the address that counts for MaxPerAddress. The default is that of the TCP
+	// connection. Behind a proxy, read a header that the proxy sets and clients cannot.
+	RemoteAddr func(r *http.Request) string
+
+	MaxTopics  int   // subscriptions of one connection; default 1,000
+	MaxMessage int   // bytes of a published message; default and maximum 1 MiB
+	MaxFrame   int64 // bytes of a frame from a client; default 32 KiB
+	// MaxPerSecond and MaxBytesPerSecond limit the frames of one connection, with a burst of five
+	// seconds' worth. The defaults are 20 and 128 KiB. Above them, the hub reads more slowly; a client
+	// of protocol version 1 is closed with 1008 instead.
+	MaxPerSecond      int
 	MaxBytesPerSecond int
 
-	// Compress offers permessage-deflate without context takeover: each frame of 512 bytes or more is compressed once for all sockets that take it.
-	// Off by default: who can have text of his own put into a frame beside a secret, and sees how long it becomes, can find the secret out.
+	// Compress offers permessage-deflate without context takeover. Each frame of 512 bytes or more is
+	// compressed once for all WebSockets. It is off by default: an attacker who can place text in a
+	// message next to a secret and observe its compressed size can recover the secret.
 	Compress bool
 
-	PingInterval time.Duration // of silence before a client is pinged; default 25 s. After three of them it is dropped
-	DrainSpread  time.Duration // over which Shutdown closes sockets; default 5 s, less for few sockets
+	// PingInterval is how often clients are pinged; default 25 s. A WebSocket that stays silent for
+	// three intervals is dropped.
+	PingInterval time.Duration
+	// DrainSpread is the time over which Shutdown closes connections; default 5 s, less if they are few.
+	DrainSpread time.Duration
 
 	badTopic *atomic.Bool // invalid results of Topic have been logged
 }
@@ -139,7 +204,8 @@ const (
 	highWater    = 256 << 10
 	maxTopicLen  = 255
 	maxIDLen     = 255
-	maxPending   = 4 << 20
+	maxMethodLen = 255
+	maxPending   = 8 << 20 // above the largest frame of a message
 	minMemory    = 4 << 20
 	fillsAtOnce  = 8
 	outboxFull   = 256 // events of the protocol that are not carried out yet
@@ -148,7 +214,7 @@ const (
 func (c Config) validate() error {
 	var errs []error
 	if c.Authenticate == nil && c.AuthenticateFrame == nil {
-		errs = append(errs, errors.New("Config.Authenticate is nil: set it, or AuthenticateFrame; without one nobody can be told apart"))
+		errs = append(errs, errors.New("Config.Authenticate is nil: set it or AuthenticateFrame; to admit everyone, return a zero Identity"))
 	}
 	if v := reflect.ValueOf(c.Transport); c.Transport != nil && v.Kind() == reflect.Pointer && v.IsNil() {
 		errs = append(errs, fmt.Errorf("Config.Transport is a nil %T: give a running one, or leave the field out for one node", c.Transport))
@@ -156,6 +222,12 @@ func (c Config) validate() error {
 	for _, o := range c.Origins {
 		if _, err := path.Match(o, ""); err != nil || o == "" {
 			errs = append(errs, fmt.Errorf("Config.Origins has %q: give host patterns such as chat.example.com or *.example.com", o))
+		}
+	}
+	for _, p := range c.Subprotocols {
+		notToken := func(r rune) bool { return r <= ' ' || r > '~' || strings.ContainsRune(`"(),/:;<=>?@[\]{}`, r) }
+		if p == "" || strings.ContainsFunc(p, notToken) || strings.HasPrefix(p, frame.BearerPrefix) {
+			errs = append(errs, fmt.Errorf("Config.Subprotocols has %q: give one name per entry, such as chat.v1", p))
 		}
 	}
 	if c.OnGap != nil && c.FillGap != nil {
@@ -172,10 +244,10 @@ func (c Config) validate() error {
 			errs = append(errs, errors.New("Config.Broker without a Transport: revocations would not reach other nodes; set Transport, too"))
 		}
 		if n := c.Broker.Copies(); n < c.MinCopies {
-			errs = append(errs, fmt.Errorf("MinCopies is %d and the broker keeps %d: have it keep more, or set MinCopies %d", c.MinCopies, n, n))
+			errs = append(errs, fmt.Errorf("MinCopies is %d and the broker keeps %d: raise its replica count, or set MinCopies %d", c.MinCopies, n, n))
 		}
 		if c.MinMembers > 1 {
-			errs = append(errs, fmt.Errorf("MinMembers is %d with a Broker: it means nothing there, as the broker decides; leave it out", c.MinMembers))
+			errs = append(errs, fmt.Errorf("MinMembers is %d with a Broker: the broker has its own quorum; leave it 0", c.MinMembers))
 		}
 	}
 	if c.MaxMemory != 0 && c.MaxMemory < minMemory {
@@ -190,7 +262,7 @@ func (c Config) validate() error {
 		"PingInterval": int64(c.PingInterval), "DrainSpread": int64(c.DrainSpread),
 	} {
 		if n < 0 {
-			errs = append(errs, fmt.Errorf("%s is %d: leave it 0 for the default or give a positive one", name, n))
+			errs = append(errs, fmt.Errorf("%s is %d: leave it 0 for the default or give a positive value", name, n))
 		}
 	}
 	if err := errors.Join(errs...); err != nil {
@@ -206,6 +278,7 @@ func (c *Config) fill() {
 		}
 	}
 	c.badTopic = new(atomic.Bool)
+	c.Subprotocols = append(slices.Clone(c.Subprotocols), frame.Subprotocol)
 	def(&c.MinCopies, 1)
 	def(&c.MinMembers, 1)
 	def(&c.MaxConns, 50_000)

@@ -1,13 +1,12 @@
 package wsfanout
 
 import (
-	"bytes"
+	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/nines-go/nines/wsfanout/internal/cursor"
@@ -15,81 +14,239 @@ import (
 	"github.com/nines-go/nines/wsfanout/internal/sock"
 )
 
-// Codes of closed sockets beside those of the WebSocket standard. A client comes back after all but closeUnauthorized, closeReplaced and
-// closeRevoked.
+// Close codes. A client reconnects after all but closeUnauthorized, closeRevoked and closeReplaced.
 const (
 	closeUnsupported  = 1003
+	closeNotUTF8      = 1007
 	closePolicy       = 1008
+	closeTooLarge     = 1009
 	closeInternal     = 1011
 	closeRestart      = 1012
 	closeTryLater     = 1013
 	closeUnauthorized = 4001
+	closeExpired      = 4002
 	closeRevoked      = 4003
+	closeReconnect    = 4004
 	closeReplaced     = 4009
 )
 
-// Conn is one socket.
+// Conn is one client connection, a WebSocket or an event stream. It is safe for concurrent use.
 type Conn struct {
 	hub    *Hub
 	id     string
-	who    Identity
+	who    Identity // at the handshake; only User stays the same after a refresh
 	sock   *sock.Socket
-	key    string        // who.User and the client's own ID; "" when it gave none
-	number uint64        // the client's count of its connections
-	since  time.Duration // when it began to authenticate
+	values context.Context // of the handshake request
+	key    string          // who.User and the client's own ID, or "" if it gave none
+	number uint64          // the client's count of its connections
+	since  time.Duration   // when it began to authenticate
+	kind   connKind
 
-	frames, volume bucket // of its reader
+	refreshed      atomic.Pointer[Identity]
+	frames, volume bucket // used by the reader only
 
 	// guarded by delivery.exec
 	subs     map[string]*sub
+	deciding *decision
 	gone     bool
-	closed   bool // as behind
-	waking   bool // the socket tells when it has room
-	held     bool // nothing is shown before the user has been authorized again
-	released bool // just now: what it missed is not its own fault
+	closed   bool // for reading too slowly
+	waking   bool // the socket reports when it has room
+	held     bool // nothing is delivered until the user has been authorized again
+	released bool // just now, so it is not to blame for being behind
 
 	mu      sync.Mutex
 	allowed map[string]struct{} // topics that the server has subscribed
+	expiry  *time.Timer
+	hooks   *hookQueue // nil while no hook is pending
 }
 
-// ID names the socket, for PublishOptions.ExceptConns. The client knows it from the hello frame.
+type connKind uint8
+
+const (
+	version1    connKind = iota
+	version2             // slowed down instead of closed when it exceeds a rate
+	eventSource          // a plain EventSource, whose cursors the hub keeps
+	inProcess            // a Subscription
+)
+
+// ID returns the connection's ID, which is unique in the cluster. The client gets it in its hello
+// frame. It is used by PublishOptions.ExceptConns, Hub.SendConn and Hub.CloseConn.
 func (c *Conn) ID() string { return c.id }
 
-// Identity is what Authenticate returned.
-func (c *Conn) Identity() Identity { return c.who }
+// Identity returns the result of authentication, or of the latest refresh.
+func (c *Conn) Identity() Identity {
+	if id := c.refreshed.Load(); id != nil {
+		return *id
+	}
+	return c.who
+}
 
-// Subscribe subscribes the socket to topics, without asking Authorize. It may be called at any time; topics that it is subscribed to already go
-// on as they are. A client that comes back resumes them. On a closed socket it does nothing.
+// Subprotocol returns the negotiated WebSocket subprotocol, or "".
+func (c *Conn) Subprotocol() string { return c.sock.Subprotocol() }
+
+// Subscribe subscribes the connection to topics without calling Authorize. Existing subscriptions
+// continue unchanged, and on a closed connection it does nothing.
+//
+// The permission ends with the connection. A client that reconnects resumes such a topic only if
+// OnConnect subscribes it again or Authorize allows it; otherwise the client is told that the
+// topic was denied.
 func (c *Conn) Subscribe(ctx context.Context, topics ...string) error {
 	if c.hub.closed() {
 		return ErrClosed
 	}
-	for _, t := range topics {
-		if err := checkTopic(t); err != nil {
-			return fmt.Errorf("wsfanout: subscribe: %w", err)
-		}
+	if err := checkTopics(topics); err != nil {
+		return fmt.Errorf("wsfanout: subscribe: %w", err)
 	}
-	c.mu.Lock()
-	for _, t := range topics {
-		c.allowed[t] = struct{}{}
-	}
-	c.mu.Unlock()
-	opts := make([]TopicOptions, len(topics))
-	for i, t := range topics {
-		opts[i] = c.hub.cfg.optionsOf(t)
-	}
+	opts := c.hub.cfg.optionsOfAll(topics)
 	var err error
-	c.hub.delivery.with(func() {
-		for i, t := range topics {
-			if _, ok := c.subs[t]; !ok && err == nil {
-				err = c.hub.delivery.attachLocked(c, t, opts[i], cursor.Cursor{}, 0)
-			}
-		}
-	})
+	c.hub.delivery.with(func() { err = c.subscribeLocked(topics, opts) })
 	if err != nil {
-		return fmt.Errorf("wsfanout: subscribe: %w: at most %d", err, c.hub.cfg.MaxTopics)
+		return fmt.Errorf("wsfanout: subscribe: %w", err)
 	}
 	return nil
+}
+
+func checkTopics(topics []string) error {
+	for _, t := range topics {
+		if err := checkTopic(t); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// subscribeLocked makes subscriptions for the server.
+func (c *Conn) subscribeLocked(topics []string, opts []TopicOptions) error {
+	for i, t := range topics {
+		if c.deciding != nil && c.deciding.connecting && c.deciding.removed[t] {
+			continue
+		}
+		if c.subs[t] == nil {
+			if err := c.hub.delivery.attachLocked(c, t, opts[i], cursor.Cursor{}, 0); err != nil {
+				return err
+			}
+		}
+		if s := c.subs[t]; s != nil {
+			if s.since = c.hub.now(); c.deciding != nil && c.deciding.connecting {
+				s.since = c.deciding.since
+			}
+			c.mu.Lock()
+			if c.allowed == nil {
+				c.allowed = map[string]struct{}{}
+			}
+			c.allowed[t] = struct{}{}
+			c.mu.Unlock()
+		}
+	}
+	return nil
+}
+
+// Unsubscribe ends subscriptions of the connection, whoever made them, and tells the client. The
+// client can subscribe again if Authorize allows it.
+func (c *Conn) Unsubscribe(ctx context.Context, topics ...string) error {
+	if c.hub.closed() {
+		return ErrClosed
+	}
+	c.hub.delivery.with(func() {
+		for _, t := range topics {
+			c.removeLocked(t, c.hub.now())
+		}
+	})
+	return nil
+}
+
+// A decision is a call of OnConnect or Authorize that is in flight. It may have read a permission
+// just before the application withdrew it, so removals during the call override its result.
+type decision struct {
+	since      time.Duration
+	connecting bool
+	removed    map[string]bool
+}
+
+// decide runs fn as a decision.
+func (c *Conn) decide(connecting bool, fn func()) {
+	d := c.hub.delivery
+	d.with(func() { c.deciding = &decision{since: c.hub.now(), connecting: connecting} })
+	defer d.with(func() { c.deciding = nil })
+	fn()
+}
+
+// removeLocked ends a subscription for the server, unless it was allowed after the time at.
+func (c *Conn) removeLocked(topic string, at time.Duration) {
+	if d := c.deciding; d != nil && d.since <= at {
+		if d.removed == nil {
+			d.removed = map[string]bool{}
+		}
+		d.removed[topic] = true
+	}
+	s := c.subs[topic]
+	if s != nil && s.since > at {
+		return
+	}
+	c.mu.Lock()
+	delete(c.allowed, topic)
+	c.mu.Unlock()
+	if s != nil {
+		c.hub.delivery.denyLocked(s, ByServer, frame.Unsubscribed, "unsubscribed by the server")
+	}
+}
+
+// Send queues data for this connection alone. The message has no topic and is lost if the
+// connection ends; publish to a topic of the user to get resumable delivery. Send does not wait
+// for the client, and closes one that has more than 8 MiB waiting.
+//
+// It returns ErrNoConn if the connection has closed, and ErrUnreachable while the connection is
+// held for reauthorization.
+func (c *Conn) Send(ctx context.Context, data []byte) error {
+	if err := c.hub.checkDirect(data); err != nil {
+		return err
+	}
+	f := sock.Text(frame.WithData(frame.Server{Type: frame.Direct}, data))
+	var err error
+	c.hub.delivery.with(func() {
+		if c.held && !c.sock.Closing() {
+			err = fmt.Errorf("%w: the connection is being authorized again; retry", ErrUnreachable)
+		} else if !c.sock.Send(f) {
+			err = ErrNoConn
+		}
+	})
+	return err
+}
+
+func (h *Hub) checkDirect(data []byte) error {
+	if h.closed() {
+		return ErrClosed
+	}
+	if len(data) > h.cfg.MaxMessage {
+		return fmt.Errorf("%w: %d bytes, at most %d", ErrTooLarge, len(data), h.cfg.MaxMessage)
+	}
+	return nil
+}
+
+// CloseOptions are the options of Conn.Close and Hub.CloseConn.
+type CloseOptions struct {
+	Reason    string // for the client; cut to 123 bytes
+	Reconnect bool   // let the client reconnect and resume; by default it stops
+}
+
+// Close closes the connection after the frames that are queued. It does not wait for the client,
+// and does nothing if the connection has closed. The options may be nil.
+func (c *Conn) Close(opts *CloseOptions) {
+	o := *cmp.Or(opts, &CloseOptions{})
+	code := closeRevoked
+	if o.Reconnect {
+		code = closeReconnect
+	}
+	c.sock.Close(code, cmp.Or(o.Reason, "closed by the server"))
+}
+
+func (c *Conn) send(f frame.Server) { c.sock.Send(sock.Text(frame.Marshal(f))) }
+
+func (c *Conn) maxTopics() int {
+	if c.kind == eventSource {
+		return min(c.hub.cfg.MaxTopics, maxEventSourceTopics)
+	}
+	return c.hub.cfg.MaxTopics
 }
 
 // logFailure logs the error of a callback, unless it is a denial or the socket has closed.
@@ -99,19 +256,23 @@ func (c *Conn) logFailure(msg string, err error) {
 	}
 }
 
-// join registers the socket. It refuses one whose client has a newer one.
+// join registers the connection and greets it. It refuses one whose client has a newer one.
 func (h *Hub) join(c *Conn) (refusal, bool) {
 	var old *Conn
 	stale, revoked := false, false
+	hello := sock.Text(frame.Marshal(frame.Server{
+		Type: frame.Hello, Conn: c.id, Node: h.cfg.Node, Version: h.cfg.Version, Config: h.cfg.ConfigVersion,
+		Protocol: frame.Version, Expires: millisUntil(c.who.Expires),
+		Limits: &frame.Limits{
+			Frame: h.cfg.MaxFrame, Frames: h.cfg.MaxPerSecond, Bytes: h.cfg.MaxBytesPerSecond, Topics: c.maxTopics(),
+		},
+	}))
 	h.delivery.with(func() {
 		if !h.accept.Load() {
 			stale = true
 			return
 		}
-		h.mu.Lock()
-		revoked = h.revoked.hits(c.who, c.since)
-		h.mu.Unlock()
-		if revoked {
+		if revoked = h.revoked.hits(c.who, c.since); revoked {
 			return
 		}
 		if c.key != "" {
@@ -124,10 +285,12 @@ func (h *Hub) join(c *Conn) (refusal, bool) {
 			h.takeover.Store(c.key, c)
 		}
 		h.delivery.conns[c] = struct{}{}
+		h.delivery.byID[c.id] = c
 		if h.delivery.users[c.who.User] == nil {
 			h.delivery.users[c.who.User] = map[*Conn]struct{}{}
 		}
 		h.delivery.users[c.who.User][c] = struct{}{}
+		c.sock.Send(hello) // before another goroutine can find the connection
 	})
 	switch {
 	case revoked: // between being authenticated and now
@@ -146,13 +309,17 @@ func (h *Hub) join(c *Conn) (refusal, bool) {
 	if c.key != "" && c.number > 1 {
 		h.tell(&control{Takeover: &takeover{Key: c.key, Number: c.number}})
 	}
+	c.expireAt(c.who.Expires)
 	return refusal{}, true
 }
 
+// leave undoes join and returns when the connection's hooks have run.
 func (h *Hub) leave(c *Conn) {
+	c.expireAt(time.Time{})
 	h.delivery.with(func() {
 		c.gone = true
 		delete(h.delivery.conns, c)
+		delete(h.delivery.byID, c.id)
 		if delete(h.delivery.users[c.who.User], c); len(h.delivery.users[c.who.User]) == 0 {
 			delete(h.delivery.users, c.who.User)
 		}
@@ -160,155 +327,9 @@ func (h *Hub) leave(c *Conn) {
 			h.takeover.CompareAndDelete(c.key, c)
 		}
 		for _, s := range c.subs {
-			h.delivery.detachLocked(s)
+			h.delivery.detachLocked(s, ByDisconnect)
 		}
 	})
-}
-
-func (h *Hub) greetSocket(c *Conn) {
-	c.sock.Send(sock.Text(frame.Marshal(frame.Server{
-		Type: frame.Hello, Conn: c.id, Node: h.cfg.Node, Version: h.cfg.Version, Config: h.cfg.ConfigVersion,
-	})))
-}
-
-// take carries out one frame of the client.
-func (c *Conn) take(ctx context.Context, b []byte, text bool) {
-	h, now := c.hub, time.Now()
-	var f frame.Client
-	switch {
-	case !text:
-		c.sock.Close(closeUnsupported, "binary frames mean nothing here")
-		return
-	case !c.frames.take(1, now):
-		c.sock.Close(closePolicy, "too many messages")
-		return
-	case !c.volume.take(len(b), now):
-		c.sock.Close(closePolicy, "too many bytes")
-		return
-	case !isObject(b) || json.Unmarshal(b, &f) != nil:
-		c.sock.Close(closePolicy, "a frame is not a JSON object of this protocol")
-		return
-	}
-	switch f.Type {
-	case frame.Subscribe:
-		h.onSubscribe(ctx, c, &f)
-	case frame.Unsubscribe:
-		h.delivery.with(func() {
-			for _, t := range f.Names {
-				if s := c.subs[t]; s != nil {
-					h.delivery.detachLocked(s)
-				}
-			}
-		})
-	case frame.Publish:
-		h.onPublish(ctx, c, &f)
-	default: // of a newer version
-		c.sock.Send(sock.Text(frame.Marshal(frame.Server{Type: frame.Error, Ref: f.Ref, Code: frame.UnknownType, Error: "unknown type of frame"})))
-	}
-	c.waitForRoom(ctx)
-}
-
-// waitForRoom reads on only when what was answered has gone out: who asks without reading gets no further than its own kernel's buffers.
-func (c *Conn) waitForRoom(ctx context.Context) {
-	if !c.sock.Full() {
-		return
-	}
-	room := make(chan struct{})
-	c.sock.WhenDrained(func() { close(room) })
-	select {
-	case <-room:
-	case <-ctx.Done():
-	}
-}
-
-// isObject reports whether b can be a JSON object; null would pass for one.
-func isObject(b []byte) bool {
-	b = bytes.TrimLeft(b, " \t\r\n")
-	return len(b) > 0 && b[0] == '{'
-}
-
-func (h *Hub) onSubscribe(ctx context.Context, c *Conn, f *frame.Client) {
-	topics := make([]string, 0, len(f.Topics))
-	for t := range f.Topics {
-		topics = append(topics, t)
-	}
-	slices.Sort(topics)
-	type wanted struct {
-		topic string
-		opts  TopicOptions
-		at    cursor.Cursor
-	}
-	deny := func(topic, code, why string) {
-		c.sock.Send(sock.Text(frame.Marshal(frame.Server{Type: frame.Denied, Topic: topic, Ref: f.Ref, Code: code, Error: why})))
-	}
-	var good []wanted
-	for _, t := range topics {
-		if err := checkTopic(t); err != nil {
-			deny(t, frame.BadTopic, "malformed topic")
-		} else if at, err := cursor.Parse(f.Topics[t]); err != nil {
-			deny(t, frame.BadCursor, "malformed cursor")
-		} else if err := h.authorize(ctx, c, t); err != nil {
-			code, text := public(err)
-			deny(t, code, text)
-		} else {
-			good = append(good, wanted{t, h.cfg.optionsOf(t), at})
-		}
-	}
-	h.delivery.with(func() {
-		for _, w := range good {
-			if err := h.delivery.attachLocked(c, w.topic, w.opts, w.at, f.Ref); err != nil {
-				deny(w.topic, frame.TooManyTopics, fmt.Sprintf("too many topics: at most %d", h.cfg.MaxTopics))
-			}
-		}
-	})
-}
-
-func (h *Hub) authorize(ctx context.Context, c *Conn, topic string) error {
-	c.mu.Lock()
-	_, ok := c.allowed[topic]
-	c.mu.Unlock()
-	switch {
-	case c.sock.Closing():
-		return context.Canceled
-	case ok:
-		return nil
-	case h.cfg.Authorize == nil:
-		return ErrForbidden
-	}
-	err := h.cfg.Authorize(ctx, c.who, topic)
-	if err != nil {
-		c.logFailure("subscription not authorized", err)
-	}
-	return err
-}
-
-func (h *Hub) onPublish(ctx context.Context, c *Conn, f *frame.Client) {
-	done := frame.Server{Type: frame.Done, Topic: f.Topic, Ref: f.Ref}
-	data, err := frame.Data(f.Data, f.Text, f.Base64)
-	switch {
-	case c.sock.Closing():
-		return
-	case h.cfg.OnMessage == nil:
-		done.Code, done.Error = public(ErrForbidden)
-	case checkTopic(f.Topic) != nil:
-		done.Code, done.Error = frame.BadTopic, "malformed topic"
-	case err != nil || len(f.Data) == 0:
-		done.Code, done.Error = frame.BadData, "malformed data"
-	default:
-		if err := h.cfg.OnMessage(ctx, c, f.Topic, data); err != nil {
-			c.logFailure("message of a client failed", err)
-			done.Code, done.Error = public(err)
-		}
-	}
-	if f.Ref != 0 {
-		c.sock.Send(sock.Text(frame.Marshal(done)))
-	}
-}
-
-// public is what a client may know of an error.
-func public(err error) (code, text string) {
-	if errors.Is(err, ErrForbidden) {
-		return frame.Forbidden, err.Error()
-	}
-	return frame.Failed, "failed"
+	c.notifyDisconnect()
+	c.waitForHooks(context.Background())
 }

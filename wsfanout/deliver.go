@@ -1,6 +1,7 @@
 package wsfanout
 
 import (
+	"fmt"
 	"time"
 
 	"github.com/nines-go/nines/wsfanout/internal/cursor"
@@ -22,20 +23,24 @@ const (
 
 // sub is the subscription of one socket to one topic. It is guarded by delivery.exec.
 type sub struct {
-	conn   *Conn
-	room   *room
-	mode   mode
-	ref    uint64          // of the client's request that the next answer is for
-	at     cursor.Position // of the last record that was queued for the socket, or the start
-	last   string          // publish ID of the last one shown, for OnGap
-	skip   map[string]bool // IDs that OnGap has returned
-	fills  []*sock.Frame   // of OnGap, not yet queued
-	id     home.ClientID   // of the last attachment: events of earlier ones are ignored
-	wakeup bool            // it waits for its socket to drain
-	again  bool            // attached again in the middle: the client has its answer
-	told   bool            // it has the presence roster
-	index  int             // in room.subs
-	missed uint64          // number of the first ephemeral message that it has to get yet; 0: none
+	conn     *Conn
+	room     *room
+	mode     mode
+	ref      uint64          // of the client's request that the next answer is for
+	at       cursor.Position // of the last record that was queued for the socket, or the start
+	last     string          // publish ID of the last one shown, for OnGap
+	skip     map[string]bool // IDs that OnGap has returned
+	fills    []*sock.Frame   // of OnGap, not yet queued
+	id       home.ClientID   // of the last attachment: events of earlier ones are ignored
+	wakeup   bool            // it waits for its socket to drain
+	again    bool            // attached again in the middle: the client has its answer
+	answered bool            // the response to the client's request has been queued
+	told     bool            // it has the presence roster
+	index    int             // in room.subs
+	replay   bool            // it is behind through no fault of its own: resuming, filled or held
+	slow     bool            // it is behind because its client held up a write
+	since    time.Duration   // when it was allowed
+	missed   uint64          // number of the first ephemeral message that it has to get yet; 0: none
 }
 
 // attachLocked subscribes, or subscribes anew from another cursor.
@@ -45,8 +50,8 @@ func (d *delivery) attachLocked(c *Conn, topic string, opts TopicOptions, at cur
 	}
 	s := c.subs[topic]
 	if s == nil {
-		if len(c.subs) >= d.cfg.MaxTopics {
-			return errTopics
+		if len(c.subs) >= c.maxTopics() {
+			return fmt.Errorf("%w: at most %d", errTopics, c.maxTopics())
 		}
 		r := d.rooms[topic]
 		if r == nil {
@@ -54,9 +59,13 @@ func (d *delivery) attachLocked(c *Conn, topic string, opts TopicOptions, at cur
 			d.rooms[topic] = r
 		}
 		s = &sub{conn: c, room: r}
-		c.subs[topic] = s
+		if c.deciding != nil {
+			s.since = c.deciding.since
+		}
+		c.subs[r.topic] = s
 		r.add(s)
-		if r.opts.Presence != Hidden {
+		c.notifySubscribe(r.topic)
+		if r.opts.Presence != Hidden && c.kind != inProcess {
 			d.presence.Join(time.Now(), topic, c.who.User, r.opts.Presence == Told)
 			d.flushPresenceLocked()
 		}
@@ -66,7 +75,8 @@ func (d *delivery) attachLocked(c *Conn, topic string, opts TopicOptions, at cur
 	d.nextID++
 	s.id = d.nextID
 	d.attached[s.id] = s
-	s.mode, s.ref, s.last, s.skip, s.fills, s.again = waiting, ref, at.Last, nil, nil, false
+	s.mode, s.ref, s.last, s.skip, s.fills = waiting, ref, at.Last, nil, nil
+	s.again, s.answered, s.replay, s.slow = false, false, true, false
 	if s.at = at.Pos; at.IsZero() && d.fillGap != nil && d.cfg.OnGap == nil {
 		s.last = startMarker(time.Now())
 	}
@@ -77,16 +87,38 @@ func (d *delivery) attachLocked(c *Conn, topic string, opts TopicOptions, at cur
 	return nil
 }
 
-func (d *delivery) detachLocked(s *sub) {
+func (d *delivery) detachLocked(s *sub, why UnsubscribeReason) {
 	delete(s.conn.subs, s.room.topic)
 	delete(d.attached, s.id)
 	r := s.room
 	r.remove(s)
-	d.presence.Leave(time.Now(), r.topic, s.conn.who.User)
+	d.startedLocked(s)
+	s.conn.notifyUnsubscribe(r.topic, why)
+	if s.conn.kind != inProcess {
+		d.presence.Leave(time.Now(), r.topic, s.conn.who.User)
+	}
 	if len(r.subs) == 0 {
 		d.dropRoomLocked(r)
 	}
 	d.up.detach(s.id, r.topic)
+}
+
+// denyLocked ends a subscription and tells the client.
+func (d *delivery) denyLocked(s *sub, why UnsubscribeReason, code, text string) {
+	d.detachLocked(s, why)
+	f := frame.Server{Type: frame.Denied, Topic: s.room.topic, Code: code, Error: text}
+	if !s.answered {
+		f.Ref = s.ref // the client ignores anything but the response to its request
+	}
+	s.conn.send(f)
+}
+
+// startedLocked wakes the callers that wait for a subscription to be in place.
+func (d *delivery) startedLocked(s *sub) {
+	if done := d.starting[s]; done != nil {
+		delete(d.starting, s)
+		close(done)
+	}
 }
 
 // answerLocked begins a subscription.
@@ -96,6 +128,7 @@ func (d *delivery) answerLocked(a *home.Answer) {
 		return
 	}
 	c := s.conn
+	d.startedLocked(s)
 	f := frame.Server{Type: frame.Subscribed, Topic: a.Topic, Ref: s.ref, N: len(a.Records), Epoch: a.Start.Epoch.String(), Offset: a.Start.Offset}
 	if a.Kind != home.Gapped {
 		s.at = a.Start
@@ -121,7 +154,7 @@ func (d *delivery) answerLocked(a *home.Answer) {
 			return
 		}
 	}
-	s.mode = live
+	s.mode, s.answered = live, true
 	d.rollLocked(s)
 	if c.held {
 		s.mode = behind // delivery resumes when the socket is released
@@ -129,6 +162,7 @@ func (d *delivery) answerLocked(a *home.Answer) {
 		return
 	}
 	d.feedLocked(s, a.Records)
+	s.replay = s.mode != live
 }
 
 // deliverLocked delivers an event to one subscriber.
@@ -137,6 +171,9 @@ func (d *delivery) deliverLocked(s *sub, c *cast, lane sock.Lane) {
 	if g := c.deliver.Gap; g != nil && s.mode == live && s.at == g.From {
 		d.gapLocked(s, frame.Server{Type: frame.Gap, Topic: s.room.topic, Reason: g.Reason, After: s.after(),
 			Epoch: g.Start.Epoch.String(), Offset: g.Start.Offset}, g.Start)
+	}
+	if s.mode == behind {
+		d.judgeLocked(s)
 	}
 	for i, rec := range c.deliver.Records {
 		if rec.Kind == wire.Ephemeral {
@@ -149,7 +186,7 @@ func (d *delivery) deliverLocked(s *sub, c *cast, lane sock.Lane) {
 
 // feedLocked queues records for a subscription until its socket is full; the rest stays in the ring.
 func (d *delivery) feedLocked(s *sub, records []*wire.Record) {
-	if s.room.opts.Slow == Conflate && len(records) > 1 {
+	if s.conflates() && len(records) > 1 {
 		if !d.conflateLocked(s, records, s.room.lane()) {
 			d.slowLocked(s)
 		}
@@ -193,7 +230,7 @@ func (d *delivery) showLocked(s *sub, rec *wire.Record, p *prepared, lane sock.L
 		}
 		delete(s.skip, rec.ID)
 	default:
-		if !c.sock.Offer(p.frame, lane) {
+		if !c.sock.Offer(&p.frame, lane) {
 			return false
 		}
 		s.last = rec.ID
@@ -210,7 +247,7 @@ func (d *delivery) attachAgainLocked(s *sub) {
 	if err := d.attachLocked(s.conn, s.room.topic, s.room.opts, at, s.ref); err != nil {
 		d.log.Error("subscription lost", "topic", s.room.topic, "error", err) // cannot be: it exists
 	}
-	s.skip, s.again = skip, true
+	s.skip, s.again, s.answered = skip, true, true
 }
 
 // gapLocked reports a gap, after which the subscription continues at start.
@@ -246,6 +283,11 @@ func (d *delivery) resumeLocked(c *Conn) {
 		return
 	}
 	for _, s := range c.subs {
+		if s.mode == behind {
+			d.judgeLocked(s) // before any frame is queued, which resets Stalled
+		}
+	}
+	for _, s := range c.subs {
 		if !s.wakeup {
 			continue
 		}
@@ -264,8 +306,7 @@ func (d *delivery) resumeLocked(c *Conn) {
 func (d *delivery) catchUpLocked(s *sub) {
 	c := s.conn
 	if c.held {
-		s.mode = behind
-		d.wakeLocked(s)
+		d.slowLocked(s)
 		return
 	}
 	for len(s.fills) > 0 {
@@ -274,16 +315,17 @@ func (d *delivery) catchUpLocked(s *sub) {
 			d.wakeLocked(s)
 			return
 		}
-		s.fills = s.fills[1:]
+		s.fills, s.answered = s.fills[1:], true
 		d.count.delivered.Add(1)
 	}
-	if s.room.opts.Slow == DropGap && s.skip == nil && s.mode == behind {
+	policy := s.policy()
+	if policy == DropGap && s.slow {
 		d.dropGapLocked(s)
 		return
 	}
 	for {
 		buf := d.scratch[:0]
-		if s.room.opts.Slow == Conflate {
+		if s.conflates() {
 			buf = nil // later records can replace earlier ones
 		}
 		records, ok := d.up.since(s.room.topic, s.at, buf)
@@ -294,7 +336,12 @@ func (d *delivery) catchUpLocked(s *sub) {
 			if s.mode == live && buf != nil && len(records) == cap(buf) {
 				continue
 			}
-		case s.skip == nil && s.room.opts.Slow == Resume && !c.released:
+			if s.mode == live {
+				s.replay, s.slow = false, false
+			}
+		case policy == DropGap && !s.replay:
+			d.dropGapLocked(s)
+		case (policy == Resume || policy == Disconnect) && s.skip == nil && !c.released && c.kind != inProcess:
 			// Its position has expired. The client gets a gap when it resumes.
 			d.behindLocked(s)
 		default:

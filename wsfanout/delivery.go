@@ -34,11 +34,17 @@ type delivery struct {
 	count *counters
 	done  <-chan struct{} // closed when the node has stopped
 
+	running context.Context // of Run, set before the first connection
+	calls   calls
+	streams streams
+
 	stepsMu sync.Mutex
 	steps   []step // not run yet, in order
 
 	exec      sync.Mutex
 	conns     map[*Conn]struct{}
+	byID      map[string]*Conn
+	starting  map[*sub]chan struct{} // closed when the subscription is in place
 	users     map[string]map[*Conn]struct{}
 	rooms     map[string]*room
 	attached  map[home.ClientID]*sub
@@ -48,6 +54,9 @@ type delivery struct {
 	fillGap   fillFunc
 	filling   int // gaps that wait for OnGap
 	scratch   []*wire.Record
+	text      []byte      // scratch space for a frame
+	frames    []*prepared // scratch space for a cast
+	spare     []step      // the other buffer of steps
 	presence  *presence.Tracker
 	queries   map[uint64]chan presence.Users
 	lastQuery uint64
@@ -69,6 +78,8 @@ func newDelivery(up upstream, cfg *Config, count *counters, done <-chan struct{}
 	return &delivery{
 		up: up, cfg: cfg, log: cfg.Logger, count: count, done: done, fillGap: cfg.gapFiller(),
 		conns:     map[*Conn]struct{}{},
+		byID:      map[string]*Conn{},
+		starting:  map[*sub]chan struct{}{},
 		users:     map[string]map[*Conn]struct{}{},
 		rooms:     map[string]*room{},
 		attached:  map[home.ClientID]*sub{},
@@ -130,20 +141,24 @@ func (d *delivery) drainLocked() {
 	for {
 		d.stepsMu.Lock()
 		steps := d.steps
-		d.steps = nil
-		d.stepsMu.Unlock()
 		if len(steps) == 0 {
+			d.stepsMu.Unlock()
 			return
 		}
+		d.steps, d.spare = d.spare, nil
+		d.stepsMu.Unlock()
 		for _, s := range steps {
 			switch e := s.event.(type) {
 			case nil:
 				s.fn()
 			case *home.Answer:
-				d.eventLocked(e.Topic, &cast{answer: e})
+				d.eventLocked(e.Topic, cast{answer: e})
 			case *home.Deliver:
-				d.eventLocked(e.Topic, &cast{deliver: e})
+				d.eventLocked(e.Topic, cast{deliver: e})
 			}
+		}
+		if clear(steps); cap(steps) <= 16*outboxFull {
+			d.spare = steps[:0]
 		}
 	}
 }

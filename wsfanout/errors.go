@@ -1,23 +1,42 @@
 package wsfanout
 
-import "errors"
+import (
+	"cmp"
+	"errors"
+)
 
 var (
 	// ErrClosed is returned by every method after Shutdown, and after Run's context has ended.
 	ErrClosed = errors.New("wsfanout: hub closed")
-	// ErrForbidden is for Authenticate, Authorize, Reauthorize and OnMessage to say no with: the client is told so, and its text is not logged. Any other error
-	// says that they cannot tell now.
+	// ErrForbidden is what a callback returns to refuse. The refusal is final, the client may be
+	// sent the error's text, and the text is not logged. Any other error means that the callback
+	// cannot decide now.
 	ErrForbidden = errors.New("wsfanout: not allowed")
-	// ErrTooLarge is returned by Publish for data above Config.MaxMessage.
+	// ErrTooLarge is returned by Publish, Send and SendConn for data above Config.MaxMessage.
 	ErrTooLarge = errors.New("wsfanout: message too large")
-	// ErrUncertain is returned by Publish when nobody has acknowledged the message in time. It may appear, or not. Publish again with the same
-	// PublishOptions.ID, at any node: it then appears once.
+	// ErrUncertain is returned by Publish if the message was not acknowledged in time. It may or may
+	// not appear. Publish it again with the same PublishOptions.ID, on any node, and it appears once.
 	ErrUncertain = errors.New("wsfanout: publish not acknowledged")
-	// ErrNoReplica is returned by Publish when Config.MinCopies is 2 and there was no second node in time.
+	// ErrNoReplica is returned by Publish if Config.MinCopies is 2 and no second node was available
+	// in time.
 	ErrNoReplica = errors.New("wsfanout: no second node for the message")
-	// ErrMoved is returned by Broker.Append when the entry to be followed is not the last, or not in this store.
-	ErrMoved = errors.New("wsfanout: another entry is the last of the log")
+	// ErrMoved is returned by Broker.Append if the expected entry is not the last one of the log.
+	ErrMoved = errors.New("wsfanout: append conflict: the log has changed")
+	// ErrNoConn is returned by Send, SendConn and CloseConn if the connection has closed or is unknown.
+	ErrNoConn = errors.New("wsfanout: no such connection")
+	// ErrUnreachable is returned by SubscribeUser, UnsubscribeUser, Send, SendConn and CloseConn if
+	// the operation could not be confirmed.
+	ErrUnreachable = errors.New("wsfanout: not confirmed")
 )
 
-// errTopics is why a socket cannot be subscribed to one more topic.
+// A ClientError is an error of OnRequest or OnMessage that is meant for the client. Both fields are
+// sent to it, and nothing is logged.
+type ClientError struct {
+	Code    string // for programs, such as "not_found"; the default is "failed"
+	Message string // for people; the default is Code
+}
+
+func (e *ClientError) Error() string { return cmp.Or(e.Message, e.Code, "failed") }
+
+// errTopics is why a connection cannot be subscribed to another topic.
 var errTopics = errors.New("too many topics")

@@ -65,7 +65,7 @@ func (s *sub) after() string {
 // gap describes a gap that begins at the subscription's position.
 func (s *sub) gap(reason string) Gap {
 	g := Gap{
-		Identity: s.conn.who, ConnID: s.conn.id, Topic: s.room.topic, Reason: reason, After: s.after(),
+		Identity: s.conn.Identity(), ConnID: s.conn.id, Topic: s.room.topic, Reason: reason, After: s.after(),
 		Position: Position{Epoch: s.at.Epoch.String(), Offset: s.at.Offset},
 	}
 	if text, ok := strings.CutPrefix(s.last, startPrefix); ok {

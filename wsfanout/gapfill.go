@@ -38,7 +38,10 @@ func (d *delivery) fillLocked(s *sub, gap Gap, report frame.Server) bool {
 			if d.attached[id] != s {
 				return
 			}
-			if report.Filled = err == nil; report.Filled && gap.After != "" {
+			if report.Filled = err == nil; report.Filled {
+				report.Fills = len(messages)
+			}
+			if report.Filled && gap.After != "" {
 				s.skip[gap.After] = true // it may have been published again
 			}
 			s.fills = append(s.fills[:0], sock.Text(frame.Marshal(report)))
@@ -54,7 +57,7 @@ func (d *delivery) fillLocked(s *sub, gap Gap, report frame.Server) bool {
 	})
 	if ok {
 		d.filling++
-		s.mode = filling
+		s.mode, s.replay, s.slow = filling, true, false
 		if s.skip == nil || len(s.skip) > maxSkip {
 			s.skip = map[string]bool{}
 		}

@@ -49,10 +49,14 @@ func newBucket(perSecond int) bucket {
 	return bucket{rate: float64(perSecond), tokens: burst * float64(perSecond), last: time.Now()}
 }
 
-func (b *bucket) take(n int, now time.Time) bool {
+// take charges n tokens and returns how long the bucket stays overdrawn, or 0.
+func (b *bucket) take(n int, now time.Time) time.Duration {
 	b.tokens = min(burst*b.rate, b.tokens+now.Sub(b.last).Seconds()*b.rate) - float64(n)
 	b.last = now
-	return b.tokens >= 0
+	if b.tokens >= 0 {
+		return 0
+	}
+	return 1 + time.Duration(-b.tokens/b.rate*float64(time.Second))
 }
 
 // remoteHost is the address that a request comes from: a proxy's, where there is one.
@@ -62,4 +66,10 @@ func remoteHost(r *http.Request) string {
 		return r.RemoteAddr
 	}
 	return host
+}
+
+func (p *places) count(what, whose string) int {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.taken[[2]string{what, whose}]
 }

@@ -12,6 +12,10 @@ import (
 
 // SlowPolicy decides how a subscriber that reads too slowly is treated. The hub queues only a few
 // frames per socket. A slow subscriber keeps a position in the retained messages instead.
+//
+// A subscriber is slow when new messages wait for it and the connection's send buffer is full. A
+// burst that the connection can take does not make it slow. Neither does catching up after a resume,
+// unless the messages expire meanwhile.
 type SlowPolicy uint8
 
 const (
@@ -19,11 +23,12 @@ const (
 	// 4008 and the client gets a gap when it resumes. This is the default.
 	Resume SlowPolicy = iota
 	// Conflate is like Resume but delivers only the newest waiting message of each ConflateKey,
-	// including ephemeral ones. Expired messages are reported as a gap, and the socket stays open.
+	// including ephemeral ones, and also on a resume. Expired messages are reported as a gap, and the
+	// socket stays open.
 	Conflate
 	// DropGap drops the waiting messages and reports a gap without calling OnGap.
 	DropGap
-	// Disconnect closes the socket with 4008 as soon as it is behind.
+	// Disconnect closes the socket with 4008 as soon as it is slow.
 	Disconnect
 )
 
@@ -103,14 +108,42 @@ func (c *Config) optionsOf(topic string) TopicOptions {
 	return o
 }
 
-// slowLocked deals with a subscription whose socket has no room.
+func (c *Config) optionsOfAll(topics []string) []TopicOptions {
+	opts := make([]TopicOptions, len(topics))
+	for i, t := range topics {
+		opts[i] = c.optionsOf(t)
+	}
+	return opts
+}
+
+func (s *sub) policy() SlowPolicy {
+	if s.conn.kind == inProcess {
+		return Resume
+	}
+	return s.room.opts.Slow
+}
+
+func (s *sub) conflates() bool { return s.policy() == Conflate && (s.slow || s.replay) }
+
+// slowLocked has a subscription continue from the ring when its socket has room again.
 func (d *delivery) slowLocked(s *sub) {
 	s.mode = behind
-	if s.room.opts.Slow == Disconnect && !s.conn.held {
-		d.behindLocked(s)
-		return
-	}
+	d.judgeLocked(s)
 	d.wakeLocked(s)
+}
+
+// judgeLocked decides whether a subscription that is behind counts as slow. The socket's short
+// queue also fills during a burst or a replay, and neither says anything about the client.
+func (d *delivery) judgeLocked(s *sub) {
+	switch {
+	case s.conn.held:
+		s.replay = true
+	case s.slow || s.replay || s.policy() == Resume:
+	case s.conn.sock.Stalled():
+		if s.slow = true; s.policy() == Disconnect {
+			d.behindLocked(s)
+		}
+	}
 }
 
 // behindLocked closes a socket that has fallen behind for good.
@@ -125,7 +158,7 @@ func (d *delivery) behindLocked(s *sub) {
 // dropGapLocked skips to the end of the ring and reports a gap.
 func (d *delivery) dropGapLocked(s *sub) {
 	at, ok := d.up.at(s.room.topic)
-	s.mode = live
+	s.mode, s.slow = live, false
 	if !ok || at == s.at {
 		return
 	}
@@ -180,12 +213,12 @@ func (d *delivery) ephemeralLocked(s *sub, p *prepared, lane sock.Lane) {
 	if p == nil || s.mode != live && s.mode != behind || p.env.leavesOut(s.conn) {
 		return
 	}
-	if s.missed == 0 && !s.conn.held && s.conn.sock.Offer(p.frame, lane) {
+	if s.missed == 0 && !s.conn.held && s.conn.sock.OfferOnce(&p.frame, lane) {
 		d.count.delivered.Add(1)
 		return
 	}
 	d.count.dropped.Add(1)
-	if r := s.room; r.opts.Slow == Conflate && p.env.conflate != "" {
+	if r := s.room; s.policy() == Conflate && p.env.conflate != "" {
 		if s.missed == 0 {
 			s.missed = r.ephemeral
 		}
@@ -219,7 +252,7 @@ func (d *delivery) missedLocked(s *sub) {
 			return
 		}
 		if !next.p.env.leavesOut(s.conn) {
-			if !s.conn.sock.Offer(next.p.frame, sock.Direct) {
+			if !s.conn.sock.Offer(&next.p.frame, sock.Direct) {
 				s.missed = next.number
 				d.wakeLocked(s)
 				return

@@ -3,15 +3,16 @@ package wsfanout
 import (
 	"slices"
 
+	"github.com/nines-go/nines/wsfanout/internal/cursor"
 	"github.com/nines-go/nines/wsfanout/internal/frame"
 	"github.com/nines-go/nines/wsfanout/internal/sock"
 	"github.com/nines-go/nines/wsfanout/internal/wire"
 )
 
-// prepared is a record as a frame, made once for all its subscribers here.
+// prepared is a record as a frame, built once for all its subscribers on this node.
 type prepared struct {
 	env   envelope
-	frame *sock.Frame
+	frame sock.Frame
 	skip  *sock.Frame
 }
 
@@ -27,11 +28,17 @@ func (e *envelope) leavesOut(c *Conn) bool {
 		len(e.exceptConns) > 0 && slices.Contains(e.exceptConns, c.id)
 }
 
-// preparedFrames caches recent frames for subscribers that resume at the same time.
+// preparedFrames caches the frames of retained records, for subscribers that catch up at the same
+// time. Live delivery does not use it.
 type preparedFrames struct {
-	of    map[*wire.Record]*prepared
-	order []*wire.Record
+	of    map[preparedKey]*prepared
+	order []preparedKey
 	bytes int
+}
+
+type preparedKey struct {
+	topic, id string
+	at        cursor.Position
 }
 
 const (
@@ -39,39 +46,61 @@ const (
 	preparedCount = 8192
 )
 
+// prepareLocked returns the frame of a retained record, or nil for a gap.
 func (d *delivery) prepareLocked(topic string, rec *wire.Record) *prepared {
-	switch rec.Kind {
-	case wire.Gap:
-		return nil
-	case wire.Ephemeral: // never asked for again
-		p := &prepared{}
-		var err error
-		if p.env, err = decodeEnvelope(rec.Data); err != nil {
-			return nil
-		}
-		p.frame = sock.Text(frame.AppendMessage(nil, frame.Ephemeral, topic, "", 0, "", p.env.data))
+	if rec.Kind == wire.Gap || rec.Kind == wire.Ephemeral {
+		return d.encodeLocked(topic, rec)
+	}
+	k, key := &d.prepared, preparedKey{topic, rec.ID, rec.Position}
+	if p := k.of[key]; p != nil {
 		return p
 	}
-	k := &d.prepared
-	if p := k.of[rec]; p != nil {
-		return p
-	}
-	p := &prepared{}
-	var err error
-	if p.env, err = decodeEnvelope(rec.Data); err != nil {
-		d.log.Error("record cannot be read", "topic", topic, "id", rec.ID, "error", err)
-	}
-	p.frame = sock.Text(frame.AppendMessage(nil, frame.Message, topic, rec.Epoch.String(), rec.Offset, rec.ID, p.env.data))
+	p := d.encodeLocked(topic, rec)
 	if k.of == nil {
-		k.of = map[*wire.Record]*prepared{}
+		k.of = map[preparedKey]*prepared{}
 	}
-	k.of[rec] = p
-	k.order = append(k.order, rec)
+	k.of[key] = p
+	k.order = append(k.order, key)
 	k.bytes += p.frame.Len()
 	for len(k.order) > 1 && (k.bytes > preparedBytes || len(k.order) > preparedCount) {
 		k.bytes -= k.of[k.order[0]].frame.Len()
 		delete(k.of, k.order[0])
-		k.order = k.order[1:]
+		k.order[0], k.order = preparedKey{}, k.order[1:]
 	}
 	return p
+}
+
+// encodeLocked builds the frame of a record. It returns nil for a gap or an unreadable ephemeral.
+func (d *delivery) encodeLocked(topic string, rec *wire.Record) *prepared {
+	if rec.Kind == wire.Gap {
+		return nil
+	}
+	env, err := decodeEnvelope(rec.Data)
+	b := d.text[:0]
+	if rec.Kind == wire.Ephemeral {
+		if err != nil {
+			return nil
+		}
+		b = frame.AppendMessage(b, frame.Ephemeral, topic, "", 0, "", env.data)
+	} else {
+		if err != nil {
+			d.log.Error("record cannot be read", "topic", topic, "id", rec.ID, "error", err)
+		}
+		b = frame.AppendMessage(b, frame.Message, topic, d.rooms[topic].epochText(rec.Epoch), rec.Offset, rec.ID, env.data)
+	}
+	if cap(b) <= 64<<10 {
+		d.text = b
+	}
+	env.data = nil // the frame has a copy
+	p := &prepared{env: env}
+	p.frame.SetText(b)
+	return p
+}
+
+// epochText returns epoch.String without allocating for each message.
+func (r *room) epochText(epoch cursor.Term) string {
+	if epoch != r.epoch {
+		r.epoch, r.epochString = epoch, epoch.String()
+	}
+	return r.epochString
 }

@@ -7,9 +7,6 @@ import (
 	"slices"
 	"sync"
 	"time"
-
-	"github.com/nines-go/nines/wsfanout/internal/frame"
-	"github.com/nines-go/nines/wsfanout/internal/sock"
 )
 
 // A node that was paused or cut off may have missed a revocation. When it returns, it delivers
@@ -162,7 +159,7 @@ func (h *Hub) reauthorize(ctx context.Context) {
 		return
 	}
 	if h.cfg.Reauthorize != nil || h.cfg.Authorize != nil {
-		h.log.Info("node was out of reach: sockets are authorized again", "sockets", len(held))
+		h.log.Info("node was unreachable; authorizing its connections again", "sockets", len(held))
 	}
 	next := make(chan *Conn)
 	var wg sync.WaitGroup
@@ -189,7 +186,7 @@ func (h *Hub) reauthorizeConn(ctx context.Context, c *Conn) {
 	round := h.doubt.round
 	h.mu.Unlock()
 	if h.cfg.Reauthorize != nil {
-		switch h.ask(ctx, c, "Reauthorize", func() error { return h.cfg.Reauthorize(ctx, c.who) }) {
+		switch h.ask(ctx, c, "Reauthorize", func() error { return h.cfg.Reauthorize(ctx, c.Identity()) }) {
 		case no:
 			c.sock.Close(closeRevoked, "no longer authorized")
 			return
@@ -200,20 +197,9 @@ func (h *Hub) reauthorizeConn(ctx context.Context, c *Conn) {
 	var topics []string
 	h.delivery.with(func() { topics = slices.Sorted(maps.Keys(c.subs)) })
 	for _, t := range topics {
-		c.mu.Lock()
-		_, ours := c.allowed[t]
-		c.mu.Unlock()
-		if ours {
-			continue
-		}
-		switch h.ask(ctx, c, "Authorize", func() error { return h.authorize(ctx, c, t) }) {
+		switch h.ask(ctx, c, "Authorize", func() error { return c.authorize(ctx, c.Identity(), t) }) {
 		case no:
-			h.delivery.with(func() {
-				if s := c.subs[t]; s != nil {
-					h.delivery.detachLocked(s)
-				}
-			})
-			c.sock.Send(sock.Text(frame.Marshal(frame.Server{Type: frame.Denied, Topic: t, Code: frame.Forbidden, Error: "no longer authorized"})))
+			h.delivery.with(func() { c.forbidLocked(t) })
 		case unknown:
 			return
 		}
@@ -261,7 +247,7 @@ func (h *Hub) ask(ctx context.Context, c *Conn, callback string, question func()
 			if c.sock.Closing() {
 				return unknown
 			}
-			h.log.Warn("socket could not be authorized again", "user", c.who.User, "error", err)
+			h.log.Warn("connection could not be authorized again", "user", c.who.User, "error", err)
 			c.sock.Close(closeTryLater, "cannot be authorized now: reconnect")
 			return unknown
 		case <-time.After(200 * time.Millisecond):

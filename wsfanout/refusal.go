@@ -57,6 +57,16 @@ var (
 			"the Host header with its port (nginx: proxy_set_header Host $http_host)"}
 	refusedHijack = refusal{slog.LevelError, "ResponseWriter cannot be hijacked",
 		"mount the hub outside of that middleware, or give its writer an Unwrap or Hijack method"}
+	refusedFlush = refusal{slog.LevelError, "ResponseWriter cannot be flushed",
+		"mount the hub outside of that middleware, or give its writer an Unwrap or Flush method"}
+	refusedSubprotocol = refusal{slog.LevelWarn, "no offered subprotocol is accepted, so a browser will fail",
+		"add the client's subprotocol to Config.Subprotocols, or have the client offer none"}
+	refusedExpired = refusal{slog.LevelInfo, "credentials expired",
+		"the client must get a new token; if it has, check Identity.Expires and this node's clock"}
+	refusedEventSource = refusal{slog.LevelWarn, "too many topics, or a malformed event ID",
+		"give an EventSource at most 16 topics, and an ID that a hub has sent"}
+	refusedNoToken = refusal{slog.LevelWarn, "a plain EventSource cannot send a first frame",
+		"set Config.Authenticate, or use the JavaScript client"}
 	refusedConnLost = refusal{slog.LevelInfo, "connection lost during the handshake",
 		"if this is frequent, check the timeouts of clients and proxies"}
 )
@@ -101,6 +111,10 @@ func (v *visit) logRefusal(why refusal, attrs ...any) {
 func (v *visit) retryLater(w http.ResponseWriter, why refusal, attrs ...any) {
 	v.logRefusal(why, attrs...)
 	v.hub.count.refused.Add(1)
+	if v.kind == eventSource {
+		retryEventSource(w, why)
+		return
+	}
 	w.Header().Set("Retry-After", strconv.Itoa(retryMin+rand.IntN(retryMin))) // not all at once
 	http.Error(w, why.cause, http.StatusServiceUnavailable)
 }
@@ -109,11 +123,7 @@ func (v *visit) retryLater(w http.ResponseWriter, why refusal, attrs ...any) {
 func (v *visit) logAcceptError(r *http.Request, err error) {
 	switch {
 	case errors.Is(err, sock.ErrOrigin):
-		origin := "null or malformed"
-		if u, err := url.Parse(r.Header.Get("Origin")); err == nil && u.Host != "" {
-			origin = fmt.Sprintf("%.32s://%.260s", u.Scheme, u.Host)
-		}
-		v.logRefusal(refusedOrigin, "origin", origin, "host", fmt.Sprintf("%.260s", r.Host))
+		v.logOrigin(r, r.Header.Get("Origin"))
 	case errors.Is(err, sock.ErrNotUpgrade):
 		v.logRefusal(refusedNotUpgrade, "protocol", r.Proto, "route", r.Pattern)
 	case errors.Is(err, sock.ErrMalformed):
@@ -125,4 +135,12 @@ func (v *visit) logAcceptError(r *http.Request, err error) {
 	default:
 		v.logRefusal(refusedConnLost, "error", err)
 	}
+}
+
+func (v *visit) logOrigin(r *http.Request, origin string) {
+	shown := "null or malformed"
+	if u, err := url.Parse(origin); err == nil && u.Host != "" {
+		shown = fmt.Sprintf("%.32s://%.260s", u.Scheme, u.Host)
+	}
+	v.logRefusal(refusedOrigin, "origin", shown, "host", fmt.Sprintf("%.260s", r.Host))
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"sync"
 
+	"github.com/nines-go/nines/wsfanout/internal/cursor"
 	"github.com/nines-go/nines/wsfanout/internal/home"
 	"github.com/nines-go/nines/wsfanout/internal/sock"
 )
@@ -21,6 +22,9 @@ type room struct {
 	at     int  // how many of subs have had the first of queue
 	listed bool // in delivery.large
 	full   bool // in delivery.full
+
+	epoch       cursor.Term // of the last record
+	epochString string
 
 	latest    map[string]*latest // of a topic with Conflate: the newest ephemeral message of each key
 	ephemeral uint64             // how many of those there have been
@@ -63,16 +67,19 @@ func (r *room) remove(s *sub) {
 }
 
 // eventLocked delivers an event of a small topic and queues one of a large topic.
-func (d *delivery) eventLocked(topic string, c *cast) {
+func (d *delivery) eventLocked(topic string, c cast) {
 	r := d.rooms[topic]
 	switch {
 	case r == nil:
 		return
 	case len(r.queue) == 0 && (c.answer != nil || len(r.subs) <= slice):
-		d.castLocked(r, c, 0, len(r.subs))
+		c.frames = d.frames[:0]
+		d.castLocked(r, &c, 0, len(r.subs))
+		clear(c.frames)
+		d.frames = c.frames
 		return
 	}
-	r.queue = append(r.queue, c)
+	r.queue = append(r.queue, new(c))
 	d.backlog.Add(1)
 	if !r.full && len(r.queue) >= roomFull {
 		r.full = true
@@ -125,11 +132,11 @@ func (d *delivery) castLocked(r *room, c *cast, from, to int) {
 		d.answerLocked(c.answer)
 		return
 	}
-	if c.frames == nil {
-		c.frames = make([]*prepared, len(c.deliver.Records))
-		for i, rec := range c.deliver.Records {
-			c.frames[i] = d.prepareLocked(r.topic, rec)
-			d.keepLocked(r, rec, c.frames[i])
+	if len(c.frames) == 0 {
+		for _, rec := range c.deliver.Records {
+			p := d.encodeLocked(r.topic, rec)
+			c.frames = append(c.frames, p)
+			d.keepLocked(r, rec, p)
 		}
 	}
 	lane := r.lane()

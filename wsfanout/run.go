@@ -11,7 +11,8 @@ import (
 	"github.com/nines-go/nines/wsfanout/internal/sock"
 )
 
-// Run works until Shutdown, or until ctx ends: that is the hard stop, which peers see as a crash. It returns nil when asked to stop.
+// Run runs the hub until Shutdown is called or ctx ends, and then returns nil. Ending ctx is the
+// hard stop, which peers see as a crash, so do not pass the context of signal.NotifyContext.
 func (h *Hub) Run(ctx context.Context) error {
 	ok, err := h.life.Start()
 	if err != nil {
@@ -27,6 +28,7 @@ func (h *Hub) Run(ctx context.Context) error {
 	h.mu.Lock()
 	h.ctx = ctx
 	h.mu.Unlock()
+	h.delivery.running = ctx
 	poolCtx, stopPool := context.WithCancel(context.Background())
 	defer stopPool()
 	var pool sync.WaitGroup
@@ -41,6 +43,7 @@ func (h *Hub) Run(ctx context.Context) error {
 	if begun {
 		if t := h.cfg.Transport; t != nil {
 			defer h.watchLosses()()
+			defer t.Handle(connsTopic, h.receiveCall)()
 			stopHandle = t.Handle(transportTopic, h.receive)
 		}
 		h.setAccept(true) // before anything can say that this node is ready
@@ -109,7 +112,7 @@ func (h *Hub) drain(ctx context.Context) bool {
 			h.node.Leave(h.now())
 		})
 	} else if ctx.Err() == nil {
-		h.log.Warn("stopped before everything was handed over: to the others this is a crash")
+		h.log.Warn("stopped before the handover was complete; other nodes treat this as a crash")
 	}
 	return ok
 }
@@ -145,8 +148,9 @@ func (h *Hub) closeSockets(ctx context.Context) {
 	}
 }
 
-// Shutdown hands this node's part over, closes its sockets with a hint to come back elsewhere, and stops. It may be called before Run, twice
-// and concurrently; it returns when Run has returned or ctx has ended.
+// Shutdown hands this node's topics to other nodes, asks its clients to reconnect elsewhere, and
+// stops the hub. It returns when Run has returned or ctx has ended. It may be called before Run,
+// more than once and concurrently. Call it before http.Server.Shutdown, which waits for event streams.
 func (h *Hub) Shutdown(ctx context.Context) error {
 	if err := h.life.Stop(ctx); err != nil {
 		return fmt.Errorf("wsfanout: shutdown: %w", err)

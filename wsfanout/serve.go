@@ -2,13 +2,14 @@ package wsfanout
 
 import (
 	"context"
-	"crypto/rand"
 	"errors"
 	"net/http"
+	"net/url"
 	"runtime/debug"
 	"strconv"
 	"strings"
 	"time"
+	"unicode/utf8"
 
 	"github.com/nines-go/nines/wsfanout/internal/reqctx"
 	"github.com/nines-go/nines/wsfanout/internal/sock"
@@ -24,6 +25,8 @@ type visit struct {
 	since  time.Duration // when it began to authenticate
 	client string
 	number uint64
+	kind   connKind
+	token  []byte // the bearer token, until it has been checked; nil if there is none
 	sock   *sock.Socket
 	conn   *Conn // nil until the hub has registered the socket
 }
@@ -41,6 +44,9 @@ func (v *visit) end() {
 
 func (v *visit) takeUser() bool {
 	user := v.who.User
+	if user == "" {
+		return true
+	}
 	if !v.hub.places.take("user", user, v.hub.cfg.MaxPerUser) {
 		return false
 	}
@@ -48,19 +54,55 @@ func (v *visit) takeUser() bool {
 	return true
 }
 
-// ServeHTTP is the WebSocket endpoint. It normally returns after the handshake, which frees the
-// request's buffers and stack. If the request's context holds a value that might be reused for
-// another request, it returns when the socket has closed; see [Config.NoRequestValues].
+// ServeHTTP is the endpoint for WebSockets and Server-Sent Events. Route GET, POST and OPTIONS to
+// it; WebSockets alone need only GET.
+//
+// For a WebSocket it normally returns after the handshake, which frees the request's buffers and
+// stack. If the request's context holds a value that might be reused for another request, it returns
+// when the socket has closed; see [Config.NoRequestValues]. For an event stream it returns at the end.
 func (h *Hub) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	v := &visit{hub: h, remote: r.RemoteAddr, since: h.now()}
+	q := r.URL.Query()
+	if q.Get("protocol") != "" && q.Get("protocol") != "1" {
+		v.kind = version2
+	}
+	if q.Get("auth") == "bearer" {
+		r, v.token = withBearer(r)
+	}
+	switch {
+	case hasToken(r.Header, "Upgrade", "websocket"):
+		v.serveWebSocket(w, r, q)
+	case r.Method == http.MethodOptions && r.Header.Get("Access-Control-Request-Method") != "":
+		v.servePreflight(w, r)
+	case r.Method == http.MethodPost:
+		h.serveInput(w, r)
+	case r.Method == http.MethodGet && q.Has("probe"):
+		v.serveProbe(w, r, q)
+	case r.Method == http.MethodGet && hasToken(r.Header, "Accept", "text/event-stream"):
+		v.serveStream(w, r, q)
+	default:
+		v.serveWebSocket(w, r, q) // which refuses it and logs why
+	}
+}
+
+func (v *visit) serveWebSocket(w http.ResponseWriter, r *http.Request, q url.Values) {
+	h := v.hub
 	if !h.enter() {
 		v.retryLater(w, refusedNotServing)
 		return
 	}
 	done := v.end
 	defer func() { done() }()
-	if !v.handshake(w, r) {
+	if !v.admit(w, r, q) {
 		return
+	}
+	var err error
+	if v.sock, err = h.pool.Accept(w, r, h.cfg.Origins, h.cfg.Subprotocols...); err != nil {
+		v.logAcceptError(r, err)
+		return
+	}
+	if v.sock.Subprotocol() == "" && r.Header.Get("Sec-WebSocket-Protocol") != "" {
+		v.logRefusal(refusedSubprotocol)
 	}
 	ctx, obstacle := context.Background(), ""
 	if !h.cfg.NoRequestValues {
@@ -83,8 +125,8 @@ func (h *Hub) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	})
 }
 
-// handshake upgrades the request, or responds with a refusal, logs it and returns false.
-func (v *visit) handshake(w http.ResponseWriter, r *http.Request) bool {
+// admit checks limits and credentials, or responds with a refusal, logs it and returns false.
+func (v *visit) admit(w http.ResponseWriter, r *http.Request, q url.Values) bool {
 	h := v.hub
 	if h.open.Add(1) > int64(h.cfg.MaxConns) {
 		v.retryLater(w, refusedMaxConns)
@@ -98,10 +140,15 @@ func (v *visit) handshake(w http.ResponseWriter, r *http.Request) bool {
 		}
 		v.addr = &addr
 	}
-	if h.cfg.Authenticate != nil && !v.authenticate(w, r) {
-		return false
+	if h.cfg.Authenticate != nil {
+		if v.token = nil; !v.authenticate(w, r) {
+			return false
+		}
+		if !v.takeUser() {
+			v.retryLater(w, refusedMaxPerUser)
+			return false
+		}
 	}
-	q := r.URL.Query()
 	var err error
 	v.number, err = strconv.ParseUint(q.Get("count"), 10, 53)
 	if v.client = strings.Clone(q.Get("client")); v.client != "" && (err != nil || len(v.client) > 64) {
@@ -109,10 +156,7 @@ func (v *visit) handshake(w http.ResponseWriter, r *http.Request) bool {
 		http.Error(w, refusedClientID.cause, http.StatusBadRequest)
 		return false
 	}
-	if v.sock, err = h.pool.Accept(w, r, h.cfg.Origins); err != nil {
-		v.logAcceptError(r, err)
-	}
-	return err == nil
+	return true
 }
 
 func (v *visit) authenticate(w http.ResponseWriter, r *http.Request) bool {
@@ -126,8 +170,6 @@ func (v *visit) authenticate(w http.ResponseWriter, r *http.Request) bool {
 		http.Error(w, http.StatusText(http.StatusUnauthorized), http.StatusUnauthorized)
 	case err != nil:
 		v.retryLater(w, refusedAuthFailed, "error", err)
-	case !v.takeUser():
-		v.retryLater(w, refusedMaxPerUser)
 	default:
 		return true
 	}
@@ -196,20 +238,29 @@ func (v *visit) step(ctx context.Context, fn func(ctx context.Context)) (running
 }
 
 // begin runs the first step, which either sets v.conn or closes the socket.
-func (v *visit) begin(ctx context.Context) (running <-chan struct{}) {
+func (v *visit) begin(values context.Context) (running <-chan struct{}) {
 	if v.hub.cfg.Authenticate != nil {
-		return v.step(ctx, v.open)
+		return v.step(values, func(ctx context.Context) { v.open(ctx, values) })
 	}
 	deadline := time.Now().Add(authTimeout)
-	v.sock.SetReadDeadline(deadline)
-	first, _, err := v.sock.Read()
-	if err != nil {
-		v.logRefusal(refusedNoFirstFrame)
-		v.closeForRetry(refusedAuthFailed.cause)
-		return nil
+	first := v.token
+	if v.token = nil; first == nil {
+		v.sock.SetReadDeadline(deadline)
+		b, text, err := v.sock.Read()
+		if err != nil {
+			v.logRefusal(refusedNoFirstFrame)
+			v.closeForRetry(refusedAuthFailed.cause)
+			return nil
+		}
+		if text && !utf8.Valid(b) {
+			v.sock.Close(closeNotUTF8, "a text frame is not valid UTF-8")
+			return nil
+		}
+		v.sock.SetReadDeadline(time.Time{})
+		first = b
 	}
-	v.sock.SetReadDeadline(time.Time{})
-	return v.step(ctx, func(ctx context.Context) {
+	return v.step(values, func(ctx context.Context) {
+		var err error
 		authCtx, cancel := context.WithDeadline(ctx, deadline)
 		defer cancel()
 		switch v.who, err = v.hub.cfg.AuthenticateFrame(authCtx, first); {
@@ -225,7 +276,7 @@ func (v *visit) begin(ctx context.Context) (running <-chan struct{}) {
 			v.logRefusal(refusedMaxPerUser)
 			v.closeForRetry(refusedMaxPerUser.cause)
 		default:
-			v.open(ctx)
+			v.open(ctx, values)
 		}
 	})
 }
@@ -236,11 +287,16 @@ func (v *visit) closeForRetry(reason string) {
 }
 
 // open registers an authenticated socket, greets it and calls OnConnect.
-func (v *visit) open(ctx context.Context) {
+func (v *visit) open(ctx, values context.Context) {
 	h := v.hub
+	if v.who.expired() {
+		v.logRefusal(refusedExpired)
+		v.sock.Close(closeExpired, refusedExpired.cause)
+		return
+	}
 	c := &Conn{
-		hub: h, id: rand.Text(), who: v.who, sock: v.sock, number: v.number, since: v.since,
-		subs: map[string]*sub{}, allowed: map[string]struct{}{},
+		hub: h, id: h.newConnID(), who: v.who, sock: v.sock, number: v.number, since: v.since,
+		values: values, kind: v.kind, subs: map[string]*sub{},
 		frames: newBucket(h.cfg.MaxPerSecond), volume: newBucket(h.cfg.MaxBytesPerSecond),
 	}
 	if v.client != "" {
@@ -251,11 +307,12 @@ func (v *visit) open(ctx context.Context) {
 		return
 	}
 	v.conn = c
-	h.greetSocket(c)
 	if h.cfg.OnConnect == nil || v.sock.Closing() {
 		return
 	}
-	switch err := h.cfg.OnConnect(ctx, c); {
+	var err error
+	c.decide(true, func() { err = h.cfg.OnConnect(ctx, c) })
+	switch {
 	case err == nil || v.sock.Closing():
 		return
 	case errors.Is(err, ErrForbidden):

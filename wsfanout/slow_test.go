@@ -189,7 +189,7 @@ func FuzzClientFrames(f *testing.F) {
 		for {
 			_, b, err := r.ws.Read(ctx)
 			if err != nil {
-				require.EqualValues(t, 1008, websocket.CloseStatus(err), "%v", err)
+				require.Contains(t, []websocket.StatusCode{1007, 1008}, websocket.CloseStatus(err), "%v", err)
 				return
 			}
 			require.True(t, json.Valid(b), "%s", b)

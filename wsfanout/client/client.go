@@ -1,11 +1,22 @@
-// Package client receives topics from hubs of package wsfanout, over as many connections as it takes.
+// Package client is the Go client of package wsfanout.
 //
-// A Client keeps for each topic where it stands. When its connection ends it goes to another node, at once the first time, and shows where it
-// stands; the hub answers for each topic that nothing was missed and sends what came meanwhile, or that something was: OnGap. Messages that
-// come twice on the way are shown once.
+//	c, err := client.Dial(ctx, client.Config{
+//		URLs:      []string{"wss://example.com/ws"},
+//		Topics:    []string{"room/7"},
+//		OnMessage: func(m client.Message) { fmt.Printf("%s\n", m.Data) },
+//		OnGap:     func(g client.Gap) { fmt.Println("missed messages in", g.Topic) },
+//	})
+//	if err != nil {
+//		return err
+//	}
+//	defer c.Close()
 //
-// What Cursors returns can be stored, and given to another Client later: it goes on from there if the hubs still hold what followed (5 minutes
-// or 1 MiB a topic), else OnGap says so.
+// A Client keeps a cursor for each topic. When its connection ends, it reconnects to any node and
+// resumes, so each message is delivered once and in order. If the hubs no longer have the missed
+// messages (by default after 5 minutes or 1 MiB per topic), OnGap reports that. The result of
+// [Client.Cursors] can be stored and given to a later Client.
+//
+// The client uses a WebSocket, and falls back to Server-Sent Events if a proxy rejects the upgrade.
 package client
 
 import (
@@ -15,44 +26,52 @@ import (
 	"fmt"
 	mathrand "math/rand/v2"
 	"net/http"
-	"net/url"
-	"strconv"
 	"sync"
 	"sync/atomic"
 	"time"
 
-	"github.com/coder/websocket"
-
-	"github.com/nines-go/nines/internal/datasource"
 	"github.com/nines-go/nines/wsfanout/internal/cursor"
-	"github.com/nines-go/nines/wsfanout/internal/frame"
+	"github.com/nines-go/nines/wsfanout/internal/follow"
 )
 
 var (
-	// ErrClosed is returned by methods after Close, and after a hub has refused for good.
+	// ErrClosed is returned by methods after Close, and after a hub's final refusal.
 	ErrClosed = errors.New("client: closed")
-	// ErrRefused is wrapped by what Dial and Err return when a hub said that coming back is of no use.
+	// ErrRefused is wrapped by the error of Dial and Err after a hub's final refusal.
 	ErrRefused = errors.New("client: refused")
-	// ErrUncertain is returned by Publish when the connection ended before the answer: the message may or may not have been taken.
-	ErrUncertain = errors.New("client: publish not answered")
+	// ErrUncertain is returned by Publish, Request and Refresh if the connection or the context ended
+	// before the response. The hub may or may not have handled the call.
+	ErrUncertain = errors.New("client: no response from the hub")
+	// ErrNotConnected is returned by those methods while the client reconnects. Nothing was sent.
+	ErrNotConnected = errors.New("not connected")
+	// ErrTooLarge is returned by those methods for a frame above the hub's limit. Nothing was sent.
+	ErrTooLarge = errors.New("frame too large")
 )
+
+// An Error is a hub's refusal of a publish, request or refresh.
+type Error struct {
+	Code    string // such as "forbidden" or "failed", or the Code of a wsfanout.ClientError
+	Message string
+}
+
+func (e *Error) Error() string { return e.Message }
 
 // Stats are counters since Dial.
 type Stats struct {
-	Connects   uint64 // greetings of hubs
+	Connects   uint64 // connections that a hub greeted
 	Frames     uint64
-	Messages   uint64 // shown, with a position
-	Filled     uint64 // shown after a gap, from the application
+	Messages   uint64 // delivered, with a position
+	Filled     uint64 // delivered after a gap, from the application
 	Ephemeral  uint64
-	Duplicates uint64 // come again and not shown
-	Ignored    uint64 // of a subscription that was being renewed; they come again
-	Holes      uint64 // messages that did not follow, after each of which the topic was resumed
-	Gaps       uint64 // told to OnGap
-	Fresh      uint64
-	Resumed    uint64
+	Duplicates uint64 // received again and dropped
+	Ignored    uint64 // received while the subscription was being renewed; they are sent again
+	Holes      uint64 // messages out of sequence, after each of which the topic was resumed
+	Gaps       uint64 // reported to OnGap
+	Fresh      uint64 // subscriptions that started at the topic's end
+	Resumed    uint64 // subscriptions that continued without loss
 }
 
-// Client is safe for concurrent use.
+// Client is a connection to a cluster of hubs that outlasts failures. It is safe for concurrent use.
 type Client struct {
 	cfg    Config
 	id     string
@@ -64,40 +83,33 @@ type Client struct {
 	}
 
 	mu      sync.Mutex
-	ws      *websocket.Conn // greeted; nil while there is none
+	session *session // greeted; nil while there is none
 	topics  map[string]*topic
 	ref     uint64
-	pending map[uint64]chan error
 	err     error
 	closed  bool
 }
 
 type topic struct {
-	cur   cursor.Cursor
-	ref   uint64 // of the subscription that is not answered yet; 0: none
-	live  bool   // answered on this connection
-	fails int    // answers in a row that the hub cannot tell now
-	recent
+	*follow.Topic
+	fails int // consecutive denials with the code failed
 }
 
-// Dial connects and returns when a hub has greeted. It goes from URL to URL and waits in between as later, until ctx ends. ctx is not used
-// afterwards.
+// Dial returns when a hub has greeted the client. It tries the URLs in turn, with backoff, until
+// ctx ends or a hub refuses for good. The context is not used afterwards.
 func Dial(ctx context.Context, cfg Config) (*Client, error) {
 	if err := cfg.validate(); err != nil {
 		return nil, err
 	}
 	cfg.fill()
 	run, cancel := context.WithCancel(context.WithoutCancel(ctx))
-	c := &Client{
-		cfg: cfg, id: rand.Text(), cancel: cancel, first: make(chan error, 1),
-		topics: map[string]*topic{}, pending: map[uint64]chan error{},
-	}
+	c := &Client{cfg: cfg, id: rand.Text(), cancel: cancel, first: make(chan error, 1), topics: map[string]*topic{}}
 	for _, t := range cfg.Topics {
-		c.topics[t] = &topic{}
+		c.topics[t] = &topic{Topic: &follow.Topic{}}
 	}
 	for t, s := range cfg.Cursors {
 		cur, _ := cursor.Parse(s) // validated
-		c.topics[t] = &topic{cur: cur}
+		c.topics[t] = &topic{Topic: follow.From(cur)}
 	}
 	c.wg.Go(func() { c.run(run) })
 	select {
@@ -109,26 +121,29 @@ func Dial(ctx context.Context, cfg Config) (*Client, error) {
 		return c, nil
 	case <-ctx.Done():
 		err := context.Cause(ctx)
-		c.mu.Lock()
-		if c.err != nil {
-			err = fmt.Errorf("%w; last: %w", err, c.err)
+		if last := c.Err(); last != nil {
+			err = fmt.Errorf("%w; last: %w", err, last)
 		}
-		c.mu.Unlock()
 		c.Close()
 		return nil, fmt.Errorf("client: dial: %w", err)
 	}
 }
 
-// run keeps a connection until Close, or until a hub says that there is no use.
+// run keeps a connection until Close or a final refusal.
 func (c *Client) run(ctx context.Context) {
 	defer c.end()
-	at := mathrand.IntN(len(c.cfg.URLs))
-	fails := 0
+	at, fails, fallback := mathrand.IntN(len(c.cfg.URLs)), 0, false
 	for n := uint64(1); ctx.Err() == nil; n++ {
 		c.state(Connecting)
+		s := &session{
+			transport: WebSocket, number: n, pending: map[uint64]*call{},
+			wake: make(chan struct{}, 1), expires: make(chan time.Duration, 1),
+		}
+		if c.cfg.Transport == SSE || fallback {
+			s.transport = SSE
+		}
 		begun := time.Now()
-		hint, greeted, err := c.connect(ctx, c.cfg.URLs[at%len(c.cfg.URLs)], n)
-		at++
+		err := c.connect(ctx, s, c.cfg.URLs[at%len(c.cfg.URLs)])
 		if ctx.Err() != nil {
 			return
 		}
@@ -142,29 +157,30 @@ func (c *Client) run(ctx context.Context) {
 			}
 			return
 		}
-		pause := hint
-		switch {
-		case hint > 0:
-			fails = 0
-		case greeted && time.Since(begun) > time.Second:
-			fails = 0 // at once
-		default:
-			fails++
-			pause = fullJitter(fails, c.cfg.MinRetry, c.cfg.MaxRetry)
+		status, refused := errors.AsType[*statusError](err)
+		// Each connection tries a WebSocket first.
+		if fallback = refused && !fallback && c.cfg.Transport == Auto && status.blocksWebSockets(); fallback {
+			continue
 		}
-		if pause > 0 {
+		at++
+		backoff := s.retry
+		if refused && status.code == http.StatusServiceUnavailable && status.retryAfter > 0 && len(c.cfg.URLs) == 1 {
+			backoff = status.retryAfter + mathrand.N(status.retryAfter)
+		}
+		if backoff > 0 || s.greeted && time.Since(begun) > time.Second {
+			fails = 0
+		} else {
+			fails++
+			backoff = fullJitter(fails, c.cfg.MinRetry, c.cfg.MaxRetry)
+		}
+		if backoff > 0 {
 			c.state(Waiting)
-			t := time.NewTimer(pause)
-			select {
-			case <-ctx.Done():
-			case <-t.C:
-			}
-			t.Stop()
+			sleep(ctx, backoff)
 		}
 	}
 }
 
-// fullJitter spreads callers that failed together over the whole pause.
+// fullJitter spreads callers that failed together over the whole backoff.
 func fullJitter(fails int, low, high time.Duration) time.Duration {
 	d := high
 	if s := min(fails-1, 30); low<<s > 0 && low<<s < high {
@@ -189,255 +205,73 @@ func (c *Client) state(s State) {
 	}
 }
 
-// connect is one connection from handshake to end.
-func (c *Client) connect(ctx context.Context, base string, n uint64) (hint time.Duration, greeted bool, err error) {
-	u, err := url.Parse(base)
-	if err != nil {
-		return 0, false, err
-	}
-	q := u.Query()
-	q.Set("client", c.id)
-	q.Set("count", strconv.FormatUint(n, 10))
-	u.RawQuery = q.Encode()
-	dial, cancel := context.WithTimeout(ctx, 10*time.Second)
-	defer cancel()
-	mode := websocket.CompressionDisabled
-	if c.cfg.Compress {
-		mode = websocket.CompressionNoContextTakeover
-	}
-	ws, resp, err := websocket.Dial(dial, u.String(), &websocket.DialOptions{
-		HTTPClient: c.cfg.HTTPClient, HTTPHeader: c.cfg.Header.Clone(), CompressionMode: mode,
-	})
-	if err != nil {
-		if resp != nil {
-			switch resp.StatusCode {
-			case http.StatusUnauthorized, http.StatusForbidden:
-				return 0, false, fmt.Errorf("%w: %s", ErrRefused, resp.Status)
-			case http.StatusServiceUnavailable:
-				if s, e := strconv.Atoi(resp.Header.Get("Retry-After")); e == nil && s > 0 && len(c.cfg.URLs) == 1 {
-					hint = time.Duration(s)*time.Second + mathrand.N(time.Duration(s)*time.Second)
-				}
-			}
-		}
-		if failed, ok := errors.AsType[*url.Error](err); ok { // it quotes the query, which may hold a token
-			err = &url.Error{Op: failed.Op, URL: datasource.Redact(base), Err: failed.Err}
-		}
-		return hint, false, err
-	}
-	defer ws.CloseNow()
-	ctx, end := context.WithCancel(ctx)
-	defer end()
-	ws.SetReadLimit(c.cfg.MaxFrame)
-	if c.cfg.First != nil {
-		if err := c.write(ctx, ws, c.cfg.First()); err != nil {
-			return 0, false, err
-		}
-	}
-	defer c.lost()
-	for {
-		read, cancel := context.WithTimeout(ctx, c.cfg.Silence)
-		_, b, err := ws.Read(read)
-		cancel()
-		if err != nil {
-			switch websocket.CloseStatus(err) {
-			case 4001, 4003, 4009:
-				return 0, greeted, fmt.Errorf("%w: %w", ErrRefused, err)
-			}
-			return hint, greeted, err
-		}
-		c.count.frames.Add(1)
-		if c.cfg.OnFrame != nil {
-			c.cfg.OnFrame(b)
-		}
-		retry, err := c.take(ctx, ws, b, &greeted, n)
-		if err != nil {
-			return 0, greeted, err
-		}
-		hint = max(hint, retry)
-	}
-}
-
-// lost notes that there is no connection.
-func (c *Client) lost() {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.ws = nil
-	for _, t := range c.topics {
-		t.live, t.ref = false, 0
-	}
-	for ref, done := range c.pending {
-		done <- ErrUncertain
-		delete(c.pending, ref)
-	}
-}
-
-func (c *Client) write(ctx context.Context, ws *websocket.Conn, b []byte) error {
-	ctx, cancel := context.WithTimeout(ctx, c.cfg.WriteTimeout)
-	defer cancel()
-	return ws.Write(ctx, websocket.MessageText, b)
-}
-
-// Subscribe adds a topic: from now on, or from a cursor. A topic that is there already goes on as it is.
+// Subscribe adds a topic, starting at the cursor at, or at the current end if that is empty. An
+// existing subscription continues unchanged. Subscribe does not wait for the hub, whose response
+// goes to OnSubscribed or OnDenied; the hub handles it before a later Publish or Request.
 func (c *Client) Subscribe(ctx context.Context, name, at string) error {
+	if err := checkTopic(name); err != nil {
+		return fmt.Errorf("client: subscribe: %w", err)
+	}
 	cur, err := cursor.Parse(at)
 	if err != nil {
 		return fmt.Errorf("client: subscribe: cursor of %q: %w", name, err)
 	}
 	c.mu.Lock()
+	defer c.mu.Unlock()
 	if c.closed {
-		c.mu.Unlock()
 		return ErrClosed
 	}
-	if _, ok := c.topics[name]; ok {
-		c.mu.Unlock()
-		return nil
-	}
-	c.topics[name] = &topic{cur: cur}
-	ws, frames := c.ws, [][]byte(nil)
-	if ws != nil {
-		frames = c.subscribeLocked(name)
-	}
-	c.mu.Unlock()
-	for _, f := range frames {
-		if err := c.write(ctx, ws, f); err != nil {
-			break // the next connection does it
-		}
+	if c.topics[name] == nil {
+		c.topics[name] = &topic{Topic: follow.From(cur)}
+		c.subscribeLocked(name)
 	}
 	return nil
 }
 
-// Unsubscribe ends a topic and forgets where it stood.
+// Unsubscribe ends a subscription and forgets its cursor.
 func (c *Client) Unsubscribe(ctx context.Context, name string) error {
 	c.mu.Lock()
-	ws := c.ws
+	defer c.mu.Unlock()
 	delete(c.topics, name)
-	c.mu.Unlock()
-	if ws != nil {
-		_ = c.write(ctx, ws, frame.Marshal(frame.Client{Type: frame.Unsubscribe, Names: []string{name}}))
+	if s := c.session; s != nil && checkTopic(name) == nil {
+		s.unsubscribe = append(s.unsubscribe, name)
+		s.wakeWriter()
 	}
 	return nil
 }
 
-// subscribeLocked makes the frames that resume the topics: few, and each small enough for a hub.
-func (c *Client) subscribeLocked(names ...string) (frames [][]byte) {
-	const limit = 24 << 10
-	c.ref++
-	batch, size := map[string]string{}, 0
-	flush := func() {
-		if len(batch) > 0 {
-			frames = append(frames, frame.Marshal(frame.Client{Type: frame.Subscribe, Ref: c.ref, Topics: batch}))
-		}
-		batch, size = map[string]string{}, 0
-	}
-	for _, name := range names {
-		t := c.topics[name]
-		if t == nil {
-			continue
-		}
-		t.ref, t.live = c.ref, false
-		s := t.cur.String()
-		if size += len(name) + len(s) + 8; size > limit {
-			flush()
-			size = len(name) + len(s) + 8
-		}
-		batch[name] = s
-	}
-	flush()
-	return frames
-}
-
-// askAgain subscribes to a topic after a pause, because the hub could not tell whether it may.
-func (c *Client) askAgain(ctx context.Context, ws *websocket.Conn, name string, t *topic, pause time.Duration) {
-	select {
-	case <-ctx.Done(): // the next connection asks at once
-		return
-	case <-time.After(pause):
-	}
-	c.mu.Lock()
-	var frames [][]byte
-	if c.ws == ws && c.topics[name] == t && t.ref == 0 && !t.live {
-		frames = c.subscribeLocked(name)
-	}
-	c.mu.Unlock()
-	for _, f := range frames {
-		_ = c.write(ctx, ws, f) // the next connection does it
-	}
-}
-
-// Publish sends a message, if the hub takes messages of clients, and waits for its answer.
-func (c *Client) Publish(ctx context.Context, name string, data []byte) error {
-	f := frame.Client{Type: frame.Publish, Topic: name}
-	f.SetData(data)
-	done := make(chan error, 1)
-	c.mu.Lock()
-	if c.closed {
-		c.mu.Unlock()
-		return ErrClosed
-	}
-	ws := c.ws
-	if ws == nil {
-		c.mu.Unlock()
-		return errors.New("client: publish: not connected")
-	}
-	c.ref++
-	f.Ref = c.ref
-	c.pending[f.Ref] = done
-	c.mu.Unlock()
-	if err := c.write(ctx, ws, frame.Marshal(f)); err != nil {
-		c.forget(f.Ref)
-		return fmt.Errorf("%w: %w", ErrUncertain, err)
-	}
-	select {
-	case err := <-done:
-		return err
-	case <-ctx.Done():
-		c.forget(f.Ref)
-		return fmt.Errorf("%w: %w", ErrUncertain, context.Cause(ctx))
-	}
-}
-
-func (c *Client) forget(ref uint64) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	delete(c.pending, ref)
-}
-
-// Cursors returns where each topic stands, to be stored and given to another Client.
+// Cursors returns the cursor of each topic, for Config.Cursors of a later Client.
 func (c *Client) Cursors() map[string]string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	m := make(map[string]string, len(c.topics))
 	for name, t := range c.topics {
-		m[name] = t.cur.String()
+		m[name] = t.Cursor().String()
 	}
 	return m
 }
 
-// Stats returns a snapshot.
+// Stats returns a snapshot of the counters.
 func (c *Client) Stats() Stats {
 	n := &c.count
 	return Stats{
-		Connects: n.connects.Load(), Frames: n.frames.Load(), Messages: n.messages.Load(), Filled: n.filled.Load(), Ephemeral: n.ephemeral.Load(),
-		Duplicates: n.duplicates.Load(), Ignored: n.ignored.Load(), Holes: n.holes.Load(), Gaps: n.gaps.Load(), Fresh: n.fresh.Load(), Resumed: n.resumed.Load(),
+		Connects: n.connects.Load(), Frames: n.frames.Load(), Messages: n.messages.Load(), Filled: n.filled.Load(),
+		Ephemeral: n.ephemeral.Load(), Duplicates: n.duplicates.Load(), Ignored: n.ignored.Load(), Holes: n.holes.Load(),
+		Gaps: n.gaps.Load(), Fresh: n.fresh.Load(), Resumed: n.resumed.Load(),
 	}
 }
 
-// Err is why the last connection ended; nil while none has.
+// Err returns why the last connection ended, or nil while the client is connected.
 func (c *Client) Err() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.err
 }
 
-// Close ends the connection and returns when no function of Config runs any more. It may be called twice.
+// Close ends the connection and returns when no function of Config is running. It may be called
+// more than once.
 func (c *Client) Close() error {
-	c.mu.Lock()
-	ws := c.ws
-	c.mu.Unlock()
 	c.cancel()
-	if ws != nil {
-		ws.CloseNow()
-	}
 	c.wg.Wait()
 	return nil
 }

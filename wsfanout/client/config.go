@@ -1,70 +1,109 @@
 package client
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"net/http"
 	"net/url"
 	"strings"
 	"time"
+	"unicode/utf8"
 
 	"github.com/nines-go/nines/internal/datasource"
 	"github.com/nines-go/nines/wsfanout/internal/cursor"
+	"github.com/nines-go/nines/wsfanout/internal/frame"
 )
 
-// Config of a Client. URLs is required; zero values are the defaults. The functions are called one at a time and in order, by the client's one
-// goroutine: while one runs, nothing is read. They must not call Close.
+// Config configures a Client. URLs is required, and zero values select the defaults.
+//
+// The On functions are called one at a time and in order. Nothing is read while one runs, so they
+// must not wait for Publish, Request or Refresh, and must not call Close.
 type Config struct {
-	URLs    []string          // ws, wss, http or https; a failed one is followed by the next
-	Header  http.Header       // of every handshake
-	Topics  []string          // to subscribe to from now on
-	Cursors map[string]string // to resume: topic → what Cursors returned
+	URLs    []string          // ws, wss, http or https; after a failure the next one is used
+	Header  http.Header       // for every request
+	Topics  []string          // to subscribe to at their current end
+	Cursors map[string]string // topics to resume, from Client.Cursors
+
+	// Token returns a bearer token, which reaches the hub's Authenticate in the Authorization header
+	// or its AuthenticateFrame. It is called before each connection, and from another goroutine before
+	// the credentials expire. After an error the client retries, unless connecting fails with one that
+	// wraps ErrRefused.
+	Token func(ctx context.Context) (string, error)
+	// First returns the first frame of each connection, for a hub with AuthenticateFrame. Like Token,
+	// it is called again before the credentials expire. Set at most one of the two.
+	First func() []byte
 
 	OnMessage func(Message)
 	OnGap     func(Gap)
 	OnState   func(State)
 	OnHello   func(Hello)
-	// OnDenied is told that there is no subscription to a topic, or no longer. Where the hub only cannot tell now, the client asks again by itself,
-	// with pauses as between connections.
+	// OnSubscribed is called when a subscription is in place, on each connection and before its
+	// messages. Everything published afterwards is delivered.
+	OnSubscribed func(Subscribed)
+	// OnDenied reports that a subscription was refused or has been ended by the server. If the hub
+	// merely cannot decide now, the client retries with backoff instead.
 	OnDenied func(topic, reason string)
-	// OnPresence is told who is subscribed to topics for which the hub tells it.
+	// OnPresence reports the subscribers of topics for which the hub announces them.
 	OnPresence func(Presence)
-	OnFrame    func(frame []byte) // every frame as it came, before anything is dropped; for tools that count for themselves
+	OnDirect   func(data []byte)  // a message for this connection alone
+	OnFrame    func(frame []byte) // every frame as received, including those that are then dropped
 
-	Compress bool // offer permessage-deflate
+	Transport    Transport // default Auto
+	Subprotocols []string  // WebSocket subprotocols to offer
+	Compress     bool      // offer permessage-deflate
 
-	First        func() []byte // the first frame of every connection, for servers with AuthenticateFrame; nil: none
-	HTTPClient   *http.Client  // of the handshake
-	MinRetry     time.Duration // 3 s: the first pause after the attempt that follows a lost connection at once
-	MaxRetry     time.Duration // 5 min; pauses double up to it, each is cut short at random
-	Silence      time.Duration // 80 s without a frame, after which a connection is given up; a hub pings every 25 s
-	MaxFrame     int64         // bytes of one frame from the hub; 4 MiB
-	WriteTimeout time.Duration // 10 s
+	HTTPClient   *http.Client  // default http.DefaultClient
+	MinRetry     time.Duration // the first backoff, after one immediate attempt; default 3 s
+	MaxRetry     time.Duration // backoffs double up to this and are shortened at random; default 5 min
+	Silence      time.Duration // without a frame, after which the client reconnects; default 80 s
+	MaxFrame     int64         // bytes of a frame from the hub; default 8 MiB, which fits any message
+	WriteTimeout time.Duration // default 10 s
 }
+
+// Transport is the way in which a client connects.
+type Transport string
+
+// The transports.
+const (
+	// Auto uses a WebSocket, or Server-Sent Events if the upgrade gets status 400, 426 or 501.
+	Auto      Transport = ""
+	WebSocket Transport = "websocket"
+	SSE       Transport = "sse"
+)
 
 // Message is one message of a topic.
 type Message struct {
 	Topic     string
-	ID        string // publish ID
-	Epoch     string // with Offset its position; "" when it has none
+	ID        string // the publish ID
+	Epoch     string // with Offset, its position; "" if it has none
 	Offset    uint64
 	Data      []byte
 	Ephemeral bool
-	Filled    bool // from the application after a gap, not from the topic's log
+	Filled    bool // it comes from the application's database, after a gap
 }
 
-// Gap says that something was missed. Filled: all of it follows as messages.
+// Gap reports that messages were missed.
 type Gap struct {
 	Topic  string
 	Reason string
-	After  string // ID of the last message before it
-	Epoch  string // with Offset where the topic goes on
+	After  string // the ID of the last message before the gap
+	Epoch  string // with Offset, the position after which the topic continues
 	Offset uint64
-	Filled bool
+	Filled bool // all missed messages follow
 }
 
-// Presence is who is subscribed to a topic, or how that has changed. With Full, Users are all there are, or none are named because they are too many;
-// Count is always right.
+// Subscribed reports the start of a subscription on a connection.
+type Subscribed struct {
+	Topic    string
+	Kind     string // "fresh", "resumed" if nothing was missed, or "gap", which OnGap then reports
+	Epoch    string // with Offset, the position after which messages follow
+	Offset   uint64
+	ByServer bool // the client did not ask for it
+}
+
+// Presence lists the subscribers of a topic, or a change of them. With Full, Users is the whole
+// list, or empty if there are too many to name. Count is always correct.
 type Presence struct {
 	Topic       string
 	Full        bool
@@ -73,25 +112,35 @@ type Presence struct {
 	Count       int
 }
 
-// Hello is how a hub greets.
+// Hello describes a new connection.
 type Hello struct {
-	Conn    string // ID of the connection
-	Node    string
-	Version string
-	Config  string // version of the application's configuration
-	Count   int    // connections of this client so far
+	Conn        string // the connection's ID
+	Node        string
+	Version     string
+	Config      string // the version of the application's configuration
+	Count       int    // this client's attempts to connect so far
+	SSE         bool   // the connection is an event stream
+	Subprotocol string
 }
 
-// State of the connection.
+// State is the state of the connection.
 type State string
 
-// States. Closed is the last.
+// The states. Closed is final.
 const (
 	Connecting State = "connecting"
 	Connected  State = "connected"
 	Waiting    State = "waiting"
 	Closed     State = "closed"
 )
+
+// checkTopic refuses a name that cannot be sent. The hub checks the rest and denies the topic.
+func checkTopic(name string) error {
+	if len(name) > 4096 || !utf8.ValidString(name) {
+		return fmt.Errorf("topic %.40q is not UTF-8 of at most 255 bytes", name)
+	}
+	return nil
+}
 
 func (c *Config) validate() error {
 	var errs []error
@@ -104,7 +153,17 @@ func (c *Config) validate() error {
 			errs = append(errs, fmt.Errorf("URLs has %q: give ws://, wss://, http:// or https:// with a host", datasource.Redact(s)))
 		}
 	}
+	if c.Token != nil && c.First != nil {
+		errs = append(errs, errors.New("both Token and First are set: keep one"))
+	}
+	if c.Transport != Auto && c.Transport != WebSocket && c.Transport != SSE {
+		errs = append(errs, fmt.Errorf("Transport is %q: give Auto, WebSocket or SSE", c.Transport))
+	}
+	for _, t := range c.Topics {
+		errs = append(errs, checkTopic(t))
+	}
 	for t, s := range c.Cursors {
+		errs = append(errs, checkTopic(t))
 		if _, err := cursor.Parse(s); err != nil {
 			errs = append(errs, fmt.Errorf("Config.Cursors[%q] is %q: give what Cursors returned, or nothing", t, s))
 		}
@@ -131,6 +190,6 @@ func (c *Config) fill() {
 	def(&c.Silence, 80*time.Second)
 	def(&c.WriteTimeout, 10*time.Second)
 	if c.MaxFrame == 0 {
-		c.MaxFrame = 4 << 20
+		c.MaxFrame = frame.MaxSize
 	}
 }

@@ -1,34 +1,8 @@
-// Package frame is what hub and client say to each other: one JSON object a WebSocket text message.
-//
-// Server to client, by "type":
-//
-//	hello       conn, node, version, config: the first frame
-//	subscribed  topic, kind (fresh, resumed, gap), n records follow, epoch and offset of the start; for gap also reason, after and filled; ref of the request
-//	message     topic, epoch, offset, id, data
-//	fill        topic, id, data: from the application after a gap, without a position
-//	skip        topic, epoch, offset: a record that this client is not shown; with n the last of n of the same epoch that follow each other
-//	gap         topic, epoch, offset, reason, after, filled: the client now stands there; with n 1 it is a record of the log, which stands for
-//	            what is lost before it
-//	ephemeral   topic, data: no position, may be dropped
-//	presence    topic, count, and users with full, or join and leave: who is subscribed, where the server tells; of large topics only the count
-//	denied      topic, ref, code, error: the subscription was refused, or ended
-//	done        ref, code, error: the answer to publish
-//	error       ref, code, error: the frame was understood as JSON, but not what it wants
-//	bye         retry: milliseconds that the client waits before it comes back
-//	ping        says that the server lives
-//
-// Client to server:
-//
-//	subscribe    ref, topics: {topic: cursor}; an empty cursor asks for what comes from now on
-//	unsubscribe  names: [topic]
-//	publish      ref, topic, data
-//
-// The client ID and the count of its connections travel in the URL of the handshake (client, count).
-//
-// Data that is JSON travels as it is; other UTF-8 as a string with "text":true; anything else as base64 with "base64":true.
+// Package frame encodes the frames between a hub and its clients. docs/protocol.md specifies them.
 package frame
 
 import (
+	"bytes"
 	"encoding/base64"
 	"encoding/json"
 	"errors"
@@ -57,7 +31,42 @@ const (
 	Subscribe   = "subscribe"
 	Unsubscribe = "unsubscribe"
 	Publish     = "publish"
+	Request     = "request"
+	Refresh     = "refresh"
+	Direct      = "direct"
+	Open        = "open"  // only in event streams
+	Close       = "close" // only in event streams
 )
+
+const (
+	// Version is the version of the protocol.
+	Version = 2
+	// MaxSize bounds a frame of a hub: a message of 1 MiB in which every byte is escaped.
+	MaxSize = 8 << 20
+	// MaxID bounds the ID of a client's publish, which leaves the application room for a prefix.
+	MaxID = 128
+
+	// Subprotocol is the WebSocket subprotocol that every hub accepts.
+	Subprotocol = "nines"
+	// BearerPrefix starts a subprotocol that carries a token in base64url.
+	BearerPrefix = "nines.bearer."
+)
+
+// Limits are what a hub accepts from one connection.
+type Limits struct {
+	Frame  int64 `json:"frame"`  // bytes
+	Frames int   `json:"frames"` // per second
+	Bytes  int   `json:"bytes"`  // per second
+	Topics int   `json:"topics"`
+}
+
+// Stream is an open or close frame of an event stream.
+type Stream struct {
+	Type   string `json:"type"`
+	Stream string `json:"stream,omitempty"`
+	Code   int    `json:"code,omitempty"`
+	Reason string `json:"reason,omitempty"`
+}
 
 // Codes of denied, done and error.
 const (
@@ -68,6 +77,10 @@ const (
 	BadData       = "bad_data"        // not what its flag says, or none
 	TooManyTopics = "too_many_topics" // of one socket
 	UnknownType   = "unknown_type"    // of a newer version, mostly
+	Unsubscribed  = "unsubscribed"    // by the application
+	Unsupported   = "unsupported"     // the hub has no callback for it
+	BadID         = "bad_id"
+	BadMethod     = "bad_method"
 )
 
 // Kinds of subscribed.
@@ -106,6 +119,11 @@ type Server struct {
 	Leave   []string        `json:"leave,omitempty"`
 	Count   int             `json:"count,omitempty"`
 	Full    bool            `json:"full,omitempty"`
+
+	Fills    int     `json:"fills,omitempty"` // of a filled gap: the number of fill frames
+	Protocol int     `json:"protocol,omitempty"`
+	Expires  int64   `json:"expires,omitempty"` // milliseconds from now
+	Limits   *Limits `json:"limits,omitempty"`
 }
 
 // Client is any frame of a client.
@@ -115,6 +133,9 @@ type Client struct {
 	Names  []string          `json:"names,omitempty"`
 	Ref    uint64            `json:"ref,omitempty"`
 	Topic  string            `json:"topic,omitempty"`
+	ID     string            `json:"id,omitempty"`
+	Method string            `json:"method,omitempty"`
+	Token  string            `json:"token,omitempty"`
 	Data   json.RawMessage   `json:"data,omitempty"`
 	Text   bool              `json:"text,omitempty"`
 	Base64 bool              `json:"base64,omitempty"`
@@ -126,13 +147,21 @@ func (s *Server) Position() (cursor.Position, error) {
 	return cursor.Position{Epoch: t, Offset: s.Offset}, err
 }
 
-// Marshal encodes a frame of fields that always encode.
+// Marshal encodes a frame that has no Data.
 func Marshal(v any) []byte {
-	b, err := json.Marshal(v)
-	if err != nil {
-		panic(err) // a RawMessage that SetData or AppendData did not make
+	var b bytes.Buffer
+	e := json.NewEncoder(&b)
+	e.SetEscapeHTML(false)
+	if err := e.Encode(v); err != nil {
+		panic(err)
 	}
-	return b
+	return b.Bytes()[:b.Len()-1]
+}
+
+// WithData encodes a frame that has no Data yet, and adds data to it unchanged.
+func WithData(v any, data []byte) []byte {
+	b := Marshal(v)
+	return appendData(b[:len(b)-1], data)
 }
 
 // AppendMessage builds a message, fill or ephemeral frame. An epoch of "" leaves the position out.
@@ -153,9 +182,16 @@ func AppendMessage(b []byte, typ, topic, epoch string, offset uint64, id string,
 		b = append(b, `,"id":`...)
 		b = appendString(b, id)
 	}
-	b = append(b, `,"data":`...)
+	return appendData(b, data)
+}
+
+const dataKey = `,"data":`
+
+// appendData adds the last members and the closing brace of a frame.
+func appendData(b, data []byte) []byte {
+	b = append(b, dataKey...)
 	switch {
-	case json.Valid(data) && utf8.Valid(data):
+	case embeddable(data):
 		b = append(b, data...)
 	case utf8.Valid(data):
 		b = appendString(b, string(data))
@@ -168,11 +204,37 @@ func AppendMessage(b []byte, typ, topic, epoch string, offset uint64, id string,
 	return append(b, '}')
 }
 
+// maxDepth is how deeply encoding/json lets values nest.
+const maxDepth = 10_000
+
+// embeddable reports whether data is JSON and remains so one level further down, in a frame.
+func embeddable(data []byte) bool {
+	if !json.Valid(data) || !utf8.Valid(data) {
+		return false
+	}
+	if len(data) < 2*maxDepth || bytes.Count(data, []byte("["))+bytes.Count(data, []byte("{")) < maxDepth {
+		return true
+	}
+	return json.Valid(slices.Concat([]byte("["), data, []byte("]")))
+}
+
+// Decode parses a frame that this package has encoded. Unlike json.Unmarshal, it keeps the white
+// space around JSON data. The data does not share memory with b.
+func Decode(b []byte) (f Server, data []byte, err error) {
+	if err := json.Unmarshal(b, &f); err != nil {
+		return f, nil, err
+	}
+	if _, rest, ok := bytes.Cut(b, []byte(dataKey)); ok && !f.Text && !f.Base64 && len(rest)-1 != len(f.Data) {
+		return f, bytes.Clone(rest[:len(rest)-1]), nil
+	}
+	data, err = Data(f.Data, f.Text, f.Base64)
+	return f, data, err
+}
+
 func appendString(b []byte, s string) []byte {
 	for i := 0; i < len(s); i++ {
 		if c := s[i]; c < 0x20 || c >= 0x7f || c == '"' || c == '\\' {
-			q, _ := json.Marshal(s) // a string always encodes
-			return append(b, q...)
+			return append(b, Marshal(s)...)
 		}
 	}
 	b = append(b, '"')
@@ -199,18 +261,4 @@ func Data(raw json.RawMessage, text, b64 bool) ([]byte, error) {
 		return nil, errData
 	}
 	return b, nil
-}
-
-// SetData is the counterpart for a frame of a client.
-func (c *Client) SetData(data []byte) {
-	switch {
-	case json.Valid(data) && utf8.Valid(data):
-		c.Data = data
-	case utf8.Valid(data):
-		c.Data, _ = json.Marshal(string(data))
-		c.Text = true
-	default:
-		c.Data, _ = json.Marshal(data) // []byte encodes as base64
-		c.Base64 = true
-	}
 }

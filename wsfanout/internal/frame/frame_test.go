@@ -2,6 +2,7 @@ package frame_test
 
 import (
 	"encoding/json"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -16,8 +17,14 @@ func FuzzMessage(f *testing.F) {
 	f.Add("", "", uint64(0), "x", []byte{0xff, 0, 1})
 	f.Add("t", "1.A", uint64(1), "x", []byte(`"quoted"`))
 	f.Add("t", "1.A", uint64(1), "x", []byte("\"\xff\""))
+	f.Add(`,"data":`, "1.A", uint64(1), `a,`, []byte(" {\"a\": \"<\"}\n"))
+	f.Add("t", "1.A", uint64(1), "x", []byte(strings.Repeat("[", 10_000)+strings.Repeat("]", 10_000)))
 	f.Fuzz(func(t *testing.T, topic, epoch string, offset uint64, id string, data []byte) {
 		b := frame.AppendMessage(nil, frame.Message, topic, epoch, offset, id, data)
+		_, exact, err := frame.Decode(b)
+		require.NoError(t, err)
+		require.Equal(t, string(data), string(exact))
+
 		var s frame.Server
 		require.NoError(t, json.Unmarshal(b, &s), "%s", b)
 		got, err := frame.Data(s.Data, s.Text, s.Base64)
@@ -28,12 +35,11 @@ func FuzzMessage(f *testing.F) {
 		}
 		require.Equal(t, string(data), string(got))
 
-		var c frame.Client
-		c.SetData(data)
 		var back frame.Client
-		require.NoError(t, json.Unmarshal(frame.Marshal(c), &back))
-		_, err = frame.Data(back.Data, back.Text, back.Base64)
+		require.NoError(t, json.Unmarshal(frame.WithData(frame.Client{Type: frame.Publish}, data), &back))
+		got, err = frame.Data(back.Data, back.Text, back.Base64)
 		require.NoError(t, err)
+		require.Equal(t, string(data), string(got))
 	})
 }
 

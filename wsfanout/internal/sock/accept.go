@@ -27,10 +27,10 @@ var (
 
 // Accept performs the handshake. If it fails, it has responded where that was possible. Otherwise
 // the caller calls Read until that fails, and then Finish.
-func (p *Pool) Accept(w http.ResponseWriter, r *http.Request, origins []string) (*Socket, error) {
+func (p *Pool) Accept(w http.ResponseWriter, r *http.Request, origins []string, subprotocols ...string) (*Socket, error) {
 	s := &Socket{pool: p, shard: p.shards[p.next.Add(1)%uint64(len(p.shards))], pinged: time.Now()}
 	u := &upgrader{ResponseWriter: w, s: s}
-	opts := &websocket.AcceptOptions{OriginPatterns: origins}
+	opts := &websocket.AcceptOptions{OriginPatterns: origins, Subprotocols: subprotocols}
 	if p.cfg.Compress {
 		opts.CompressionMode = websocket.CompressionNoContextTakeover
 	}
@@ -54,6 +54,32 @@ func (p *Pool) Accept(w http.ResponseWriter, r *http.Request, origins []string) 
 		return nil, ErrStopped
 	}
 	return s, nil
+}
+
+// Subprotocol returns the subprotocol that the handshake selected, or "".
+func (s *Socket) Subprotocol() string {
+	if s.ws == nil {
+		return ""
+	}
+	return s.ws.Subprotocol()
+}
+
+// Innermost returns the last ResponseWriter that can be reached from w, usually that of net/http.
+func Innermost(w http.ResponseWriter) http.ResponseWriter {
+	chain := unwrap(w)
+	return chain[len(chain)-1]
+}
+
+// CanFlush reports whether a Flush of w can reach the network. Routers' writers have the method even
+// if the one below them, such as that of http.TimeoutHandler, has not.
+func CanFlush(w http.ResponseWriter) bool {
+	return !slices.ContainsFunc(unwrap(w), func(w http.ResponseWriter) bool {
+		switch w.(type) {
+		case http.Flusher, interface{ FlushError() error }, unwrapper:
+			return false
+		}
+		return true
+	})
 }
 
 // upgrader is the ResponseWriter for coder/websocket. It passes refusals on, holds the 101 back
@@ -116,7 +142,7 @@ func (s *Socket) switchProtocols(w http.ResponseWriter) error {
 			// The status cannot be changed. Failing the write keeps the 101 from the client.
 			_ = http.NewResponseController(chain[len(chain)-1]).SetWriteDeadline(time.Unix(1, 0))
 		} else {
-			for _, name := range []string{"Connection", "Upgrade", "Sec-WebSocket-Accept", "Sec-WebSocket-Extensions"} {
+			for _, name := range []string{"Connection", "Upgrade", "Sec-WebSocket-Accept", "Sec-WebSocket-Extensions", "Sec-WebSocket-Protocol"} {
 				w.Header().Del(name)
 			}
 			http.Error(w, "the server cannot hijack this connection", http.StatusNotImplemented)

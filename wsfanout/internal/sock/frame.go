@@ -29,7 +29,34 @@ func Text(payload []byte) *Frame { return newFrame(opText, payload) }
 // Len is the size on the wire in bytes.
 func (f *Frame) Len() int { return len(f.b) }
 
-func newFrame(op byte, payload []byte) *Frame {
+// Payload returns the frame without its header. The caller must not change it.
+func (f *Frame) Payload() []byte {
+	switch f.b[1] {
+	case 126:
+		return f.b[4:]
+	case 127:
+		return f.b[10:]
+	}
+	return f.b[2:]
+}
+
+// CloseStatus returns the code and reason of a close frame, and false for any other frame.
+func (f *Frame) CloseStatus() (code int, reason string, ok bool) {
+	if f.b[0]&0xf != opClose {
+		return 0, "", false
+	}
+	if b := f.Payload(); len(b) >= 2 {
+		return int(binary.BigEndian.Uint16(b)), string(b[2:]), true
+	}
+	return 1005, "", true
+}
+
+// SetText makes a zero Frame that of a text message. It saves Text's allocation of the Frame.
+func (f *Frame) SetText(payload []byte) { f.b = encode(opText, payload) }
+
+func newFrame(op byte, payload []byte) *Frame { return &Frame{b: encode(op, payload)} }
+
+func encode(op byte, payload []byte) []byte {
 	b := make([]byte, 0, len(payload)+10)
 	b = append(b, 0x80|op)
 	switch n := len(payload); {
@@ -42,7 +69,7 @@ func newFrame(op byte, payload []byte) *Frame {
 		b = append(b, 127)
 		b = binary.BigEndian.AppendUint64(b, uint64(n))
 	}
-	return &Frame{b: append(b, payload...)}
+	return append(b, payload...)
 }
 
 var deflaters = sync.Pool{New: func() any {
@@ -58,22 +85,16 @@ func (p *Pool) deflated(f *Frame) *Frame {
 	f.once.Do(func() {
 		p.deflations.Add(1)
 		f.z = f
-		head := 2
-		switch f.b[1] {
-		case 126:
-			head = 4
-		case 127:
-			head = 10
-		}
+		payload := f.Payload()
 		var out bytes.Buffer
 		w := deflaters.Get().(*flate.Writer)
 		defer deflaters.Put(w)
 		w.Reset(&out)
-		_, err := w.Write(f.b[head:])
+		_, err := w.Write(payload)
 		if err == nil {
 			err = w.Flush()
 		}
-		if b, ok := bytes.CutSuffix(out.Bytes(), []byte{0, 0, 0xff, 0xff}); err == nil && ok && len(b) < len(f.b)-head {
+		if b, ok := bytes.CutSuffix(out.Bytes(), []byte{0, 0, 0xff, 0xff}); err == nil && ok && len(b) < len(payload) {
 			f.z = newFrame(opText|rsv1, b)
 		}
 	})

@@ -125,7 +125,7 @@ func (p *Pool) tick(now time.Time) {
 	for s := range p.sockets {
 		quiet := now.Sub(time.Unix(0, s.heard.Load()))
 		switch {
-		case quiet > 3*p.cfg.PingInterval:
+		case quiet > 3*p.cfg.PingInterval && s.local == nil:
 			dead = append(dead, s)
 		case now.Sub(s.pinged) >= p.cfg.PingInterval:
 			s.pinged = now
@@ -137,8 +137,10 @@ func (p *Pool) tick(now time.Time) {
 		s.cut()
 	}
 	for _, s := range silent {
-		s.Send(p.ping)
-		if p.cfg.Ping != nil {
+		if s.local == nil {
+			s.Send(p.ping)
+		}
+		if p.cfg.Ping != nil && (s.local == nil || s.local.ping) {
 			s.Send(p.cfg.Ping)
 		}
 	}

@@ -32,6 +32,7 @@ type Socket struct {
 	ws      *websocket.Conn
 	nc      net.Conn
 	raw     tryWriter    // nil: only blocking writes
+	local   *local       // instead of ws and nc
 	deflate bool         // the client takes compressed frames
 	pre     []byte       // what the client sent before it had our answer
 	heard   atomic.Int64 // when the last byte came, Unix nanoseconds
@@ -48,6 +49,8 @@ type Socket struct {
 	closing bool    // a close frame is in the list or written: nothing may follow
 	ended   bool    // nothing the client sends counts any more: our side ends when all is written
 	deaf    bool    // the client has ended its side, too: the connection closes when all is written
+	stalled bool    // the client has held up a write since Offer last accepted a frame
+	final   *Frame  // the close frame
 	pending []*Frame
 	off     int       // bytes of the first frame of the list that are written: it cannot be dropped
 	bytes   int       // not yet written, those in a writer's hands included
@@ -67,6 +70,10 @@ func (p *Pool) Adopt(nc net.Conn) *Socket {
 
 // Read returns the next message, and whether it is text. After an error the socket is of no more use.
 func (s *Socket) Read() (b []byte, text bool, err error) {
+	if s.local != nil {
+		b, err = s.readLocal()
+		return b, true, err
+	}
 	t, b, err := s.ws.Read(context.Background())
 	return b, t == websocket.MessageText, err
 }
@@ -105,6 +112,9 @@ func (s *Socket) Abandon() {
 }
 
 func (s *Socket) markClosingLocked() {
+	if s.local != nil && !s.closing {
+		close(s.local.closing)
+	}
 	s.closing = true
 	for _, cancel := range s.cancels {
 		(*cancel)()
@@ -113,11 +123,33 @@ func (s *Socket) markClosingLocked() {
 }
 
 // SetReadDeadline bounds Read, for the time until a client has said who it is.
-func (s *Socket) SetReadDeadline(t time.Time) { s.nc.SetReadDeadline(t) }
+func (s *Socket) SetReadDeadline(t time.Time) {
+	if s.local != nil {
+		s.local.deadline = t
+		return
+	}
+	s.nc.SetReadDeadline(t)
+}
+
+// CloseStatus returns the code and reason with which either side closed the socket. The code is
+// 1006 if there was no close frame.
+func (s *Socket) CloseStatus() (code int, reason string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.final == nil {
+		return 1006, ""
+	}
+	code, reason, _ = s.final.CloseStatus()
+	return code, reason
+}
 
 // Finish ends the socket. What is pending, mostly a close frame, is still written, and what the client still sends is read and forgotten until it ends
 // the connection as well: a connection that is closed with something unread is reset, and the client does not learn why. All that within the linger time.
 func (s *Socket) Finish() {
+	if s.local != nil {
+		s.pool.remove(s)
+		return
+	}
 	s.ws.CloseNow()
 	s.nc.SetReadDeadline(time.Time{})
 	_, _ = io.Copy(io.Discard, s.nc)
@@ -148,7 +180,13 @@ func (s *Socket) Send(f *Frame) bool {
 
 // Offer queues a frame if the socket has room, and never blocks. It reports false when it has none: WhenDrained tells when that is over. A closing
 // socket takes everything, and shows nothing of it.
-func (s *Socket) Offer(f *Frame, l Lane) bool {
+func (s *Socket) Offer(f *Frame, l Lane) bool { return s.offer(f, l, MaxFrames) }
+
+// OfferOnce is Offer for a frame that cannot be offered again. It lets the list grow longer, so
+// that a burst is not lost on a client that keeps up.
+func (s *Socket) OfferOnce(f *Frame, l Lane) bool { return s.offer(f, l, 32*MaxFrames) }
+
+func (s *Socket) offer(f *Frame, l Lane, maxFrames int) bool {
 	if s.deflate {
 		f = s.pool.deflated(f)
 	}
@@ -157,22 +195,44 @@ func (s *Socket) Offer(f *Frame, l Lane) bool {
 	if s.closing {
 		return true
 	}
-	if s.fullLocked() {
+	if s.fullLocked(maxFrames) || len(s.pending) >= MaxFrames && s.stalledLocked() {
 		return false
 	}
+	s.stalled = false
 	s.queueLocked(f, l)
 	return true
 }
 
-func (s *Socket) fullLocked() bool {
-	return s.state == lagging || s.bytes > s.pool.cfg.HighWater || len(s.pending) >= MaxFrames
+func (s *Socket) fullLocked(maxFrames int) bool {
+	return s.state == lagging || s.bytes > s.pool.cfg.HighWater || len(s.pending) >= maxFrames
+}
+
+// stallTime is how long a blocking write takes before it counts as held up by the client.
+const stallTime = 100 * time.Millisecond
+
+// Stalled reports whether the client has held up a write since Offer last accepted a frame. If it
+// has not, a refusal of Offer only means that the writer has not had its turn yet.
+func (s *Socket) Stalled() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.stalledLocked()
+}
+
+func (s *Socket) stalledLocked() bool {
+	return s.stalled || s.state == writing && !s.stuck.IsZero() && time.Since(s.stuck) > stallTime
+}
+
+// wroteLocked ends a blocking write of n bytes.
+func (s *Socket) wroteLocked(n int) {
+	s.bytes -= n
+	s.stalled, s.stuck = s.stalledLocked(), time.Time{}
 }
 
 // Full reports whether Offer would refuse.
 func (s *Socket) Full() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return !s.closing && s.fullLocked()
+	return !s.closing && s.fullLocked(MaxFrames)
 }
 
 // Pending is how many bytes wait to be written.
@@ -227,7 +287,7 @@ func (s *Socket) Close(code int, reason string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if !s.closing {
-		if code == CodeBehind || s.state == lagging || s.state == writing {
+		if code == CodeBehind || s.state == lagging || s.state == writing && s.stalledLocked() {
 			s.dropLocked()
 		}
 		s.appendCloseLocked(closeFrame(code, reason))
@@ -251,6 +311,7 @@ func (s *Socket) dropLocked() {
 
 func (s *Socket) appendCloseLocked(f *Frame) {
 	s.markClosingLocked()
+	s.final = f
 	s.queueLocked(f, Direct)
 	s.lingerLocked()
 }
@@ -276,6 +337,11 @@ func (s *Socket) queueLocked(f *Frame, l Lane) {
 
 // startLocked hands the socket to a writer. The list may still be empty: the writer needs the lock to see it.
 func (s *Socket) startLocked(l Lane) {
+	if s.local != nil {
+		s.state = writing
+		signal(s.local.ready)
+		return
+	}
 	if s.raw == nil {
 		s.state = writing
 		if !s.pool.spawn(s.catchUp) {
@@ -301,173 +367,15 @@ func (s *Socket) cut() {
 
 // closeConn bypasses TLS, whose closing alert would wait for a client that does not read.
 func (s *Socket) closeConn() {
+	if s.local != nil {
+		s.local.cut()
+		return
+	}
 	if t, ok := s.nc.(*tls.Conn); ok {
 		t.NetConn().Close()
 		return
 	}
 	s.nc.Close()
-}
-
-// write is one pass of the shard worker.
-func (s *Socket) write(h *shard, l Lane) {
-	s.mu.Lock()
-	s.lanes[l] = false
-	switch {
-	case s.state != queued: // the other lane came first
-		s.mu.Unlock()
-	case len(s.pending) == 0:
-		s.nextLocked(h)
-		s.unlock()
-	default:
-		s.passLocked(h)
-	}
-}
-
-// tryAgain is a pass over a socket that the kernel took nothing for.
-func (s *Socket) tryAgain(h *shard, now time.Time) {
-	s.mu.Lock()
-	if s.state != lagging {
-		s.mu.Unlock()
-		return
-	}
-	if now.Sub(s.stuck) > s.pool.cfg.WriteTimeout {
-		s.mu.Unlock()
-		s.cut()
-		s.mu.Lock()
-		s.failLocked(h)
-		s.unlock()
-		return
-	}
-	s.passLocked(h)
-}
-
-// passLocked writes the list once, and releases the lock.
-func (s *Socket) passLocked(h *shard) {
-	frames, off := s.pending, s.off
-	s.pending, s.off = h.list(), 0
-	s.inHand, s.dropped, s.urgent = true, false, false
-	s.mu.Unlock()
-	b := h.join(frames, off)
-	n, err := s.raw.TryWrite(b)
-	s.mu.Lock()
-	defer s.unlock()
-	s.inHand = false
-	s.bytes -= n
-	switch {
-	case err != nil:
-		h.give(frames)
-		s.failLocked(h)
-	case n == len(b):
-		h.give(frames)
-		s.level, s.stuck = 0, time.Time{}
-		s.nextLocked(h)
-	default:
-		s.lagLocked(h, frames, off+n, n > 0)
-	}
-}
-
-// lagLocked puts back what the kernel did not take, and has it tried again.
-func (s *Socket) lagLocked(h *shard, frames []*Frame, n int, some bool) {
-	if later := s.pending; len(later) == 0 && !s.dropped && s.state == lagging && !some {
-		s.pending, s.off = frames, n // as it was
-		h.give(later)
-	} else {
-		s.putBackLocked(frames, n)
-		h.give(frames)
-		h.give(later)
-	}
-	if len(s.pending) == 0 {
-		s.nextLocked(h)
-		return
-	}
-	if some || s.state != lagging {
-		s.level, s.stuck = 0, time.Now()
-	} else if s.level < lagLevels-1 {
-		s.level++
-	}
-	s.state = lagging
-	h.later(s)
-}
-
-// putBackLocked returns to the list what was not written of frames, of which n bytes were. When the list was dropped meanwhile, only the rest of the
-// frame that the client has seen the beginning of goes back. The list is as long as it must be: it may have to wait for long.
-func (s *Socket) putBackLocked(frames []*Frame, n int) {
-	i := 0
-	for n >= len(frames[i].b) {
-		n -= len(frames[i].b)
-		i++
-	}
-	rest := frames[i:]
-	s.off = n
-	if s.dropped {
-		keep := 0
-		if s.off > 0 {
-			keep = 1
-		}
-		for _, f := range rest[keep:] {
-			s.bytes -= len(f.b)
-		}
-		rest = rest[:keep]
-	}
-	all := make([]*Frame, 0, len(rest)+len(s.pending))
-	s.pending = append(append(all, rest...), s.pending...)
-}
-
-func (s *Socket) nextLocked(h *shard) {
-	if len(s.pending) > 0 {
-		l := Bulk
-		if s.urgent {
-			l = Direct
-		}
-		s.startLocked(l)
-		return
-	}
-	if h != nil {
-		h.give(s.pending)
-	}
-	s.pending, s.state = nil, idle
-}
-
-func (s *Socket) failLocked(h *shard) {
-	s.off = 0
-	s.dropLocked()
-	s.state, s.pending, s.bytes = idle, nil, 0
-	s.markClosingLocked()
-	s.closeConn()
-}
-
-// catchUp writes with blocking until nothing is left.
-func (s *Socket) catchUp() {
-	var buf []byte
-	for {
-		s.mu.Lock()
-		if len(s.pending) == 0 {
-			s.nextLocked(nil)
-			s.unlock()
-			return
-		}
-		buf = buf[:0]
-		i := 0
-		for ; i < len(s.pending) && (i == 0 || len(buf)+len(s.pending[i].b) <= chunk); i++ {
-			buf = append(buf, s.pending[i].b...)
-		}
-		s.pending = slices.Delete(s.pending, 0, i)
-		s.mu.Unlock()
-
-		s.nc.SetWriteDeadline(time.Now().Add(s.pool.cfg.WriteTimeout))
-		_, err := s.nc.Write(buf)
-		if err == nil {
-			err = s.nc.SetWriteDeadline(time.Time{})
-		}
-		s.mu.Lock()
-		s.bytes -= len(buf)
-		if err != nil {
-			s.failLocked(nil)
-			s.unlock()
-			return
-		}
-		s.unlock()
-	}
 }
 
 // conn is what coder reads from, and writes its control frames to.

@@ -1,0 +1,173 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/url"
+	"strconv"
+	"sync"
+	"time"
+
+	"github.com/coder/websocket"
+
+	"github.com/nines-go/nines/internal/datasource"
+	"github.com/nines-go/nines/wsfanout/internal/frame"
+)
+
+const dialTimeout = 10 * time.Second
+
+var errSilence = errors.New("client: the hub did not respond in time")
+
+// A session is one connection from its handshake to its end.
+type session struct {
+	link      link
+	transport Transport
+	number    uint64
+	end       context.CancelCauseFunc
+	wg        sync.WaitGroup
+	wake      chan struct{} // for the writer
+	expires   chan time.Duration
+
+	// set by the reader at hello
+	greeted bool
+	limits  *frame.Limits // nil for a hub of version 1
+	retry   time.Duration // from bye
+
+	// guarded by Client.mu
+	ref         uint64 // of the next subscribe frames; 0 while subscribe is empty
+	subscribe   []string
+	unsubscribe []string
+	calls       []*call // not sent yet
+	pending     map[uint64]*call
+}
+
+// connect runs one session and returns why it ended.
+func (c *Client) connect(ctx context.Context, s *session, base string) (err error) {
+	ctx, s.end = context.WithCancelCause(ctx)
+	silence := time.AfterFunc(dialTimeout, func() { s.end(errSilence) })
+	defer func() {
+		if ctx.Err() != nil && websocket.CloseStatus(err) < 0 {
+			err = context.Cause(ctx)
+		}
+		if failed, ok := errors.AsType[*url.Error](err); ok { // it quotes the query, which may hold a token
+			err = &url.Error{Op: failed.Op, URL: datasource.Redact(base), Err: failed.Err}
+		}
+		silence.Stop()
+		s.end(nil)
+		if s.link != nil {
+			s.link.close()
+		}
+		c.lost(s)
+		s.wg.Wait()
+	}()
+	if s.link, err = c.dial(ctx, s, base); err != nil {
+		return err
+	}
+	silence.Stop()
+	if c.cfg.First != nil {
+		if err := s.link.write(ctx, c.cfg.First()); err != nil {
+			return err
+		}
+	}
+	for {
+		silence.Reset(c.cfg.Silence)
+		b, err := s.link.read(ctx)
+		silence.Stop()
+		switch code := websocket.CloseStatus(err); {
+		case code == 4001 || code == 4003 || code == 4009:
+			return fmt.Errorf("%w: %w", ErrRefused, err)
+		case err != nil:
+			return err
+		}
+		c.count.frames.Add(1)
+		if c.cfg.OnFrame != nil {
+			c.cfg.OnFrame(b)
+		}
+		if err := c.take(ctx, s, b); err != nil {
+			return err
+		}
+	}
+}
+
+func (c *Client) dial(ctx context.Context, s *session, base string) (link, error) {
+	u, err := url.Parse(base)
+	if err != nil {
+		return nil, err
+	}
+	q := u.Query()
+	q.Set("client", c.id)
+	q.Set("count", strconv.FormatUint(s.number, 10))
+	q.Set("protocol", strconv.Itoa(frame.Version))
+	header := c.cfg.Header.Clone()
+	if header == nil {
+		header = http.Header{}
+	}
+	if c.cfg.Token != nil {
+		token, err := c.cfg.Token(ctx)
+		if err != nil {
+			return nil, fmt.Errorf("client: token: %w", err)
+		}
+		q.Set("auth", "bearer")
+		header.Set("Authorization", "Bearer "+token)
+	}
+	u.RawQuery = q.Encode()
+	if s.transport == SSE {
+		return dialEventStream(ctx, &c.cfg, u, header)
+	}
+	return dialWebSocket(ctx, &c.cfg, u, header)
+}
+
+// lost fails the calls of a session that has ended.
+func (c *Client) lost(s *session) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.session = nil
+	for _, t := range c.topics {
+		t.Live, t.Ref = false, 0
+	}
+	for ref, call := range s.pending {
+		call.done <- result{err: ErrUncertain}
+		delete(s.pending, ref)
+	}
+}
+
+// keepFresh refreshes the credentials before they expire, until the session ends.
+func (c *Client) keepFresh(ctx context.Context, s *session) {
+	var expiry time.Time
+	var due <-chan time.Time
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case left := <-s.expires:
+			switch {
+			case left == 0:
+				due = nil
+			case (time.Until(expiry) - left).Abs() < left/10: // it has not moved
+				due = time.After(max(time.Second, left/2))
+			default:
+				due = time.After(left * 3 / 4)
+			}
+			expiry = time.Now().Add(left)
+		case <-due:
+			due = nil // a success arrives on s.expires
+			attempt, cancel := context.WithDeadline(ctx, expiry)
+			err := c.Refresh(attempt)
+			cancel()
+			if e, ok := errors.AsType[*Error](err); err != nil && (!ok || e.Code == frame.Failed) {
+				due = time.After(max(time.Second, time.Until(expiry)/2))
+			}
+		}
+	}
+}
+
+// setExpires passes the expires member of a frame to keepFresh. Only the reader calls it.
+func (s *session) setExpires(millis int64) {
+	select {
+	case <-s.expires:
+	default:
+	}
+	s.expires <- time.Duration(min(millis, (365*24*time.Hour).Milliseconds())) * time.Millisecond
+}

@@ -1,0 +1,180 @@
+package wsfanout
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"unicode/utf8"
+)
+
+// SubscribeUser calls [Conn.Subscribe] for every current connection of the user, on all nodes. When
+// it returns, the subscriptions are in place, and the connections receive what is published next.
+// It is no error if the user has no connection.
+//
+// Nothing is stored: record the membership first, so that OnConnect or Authorize allows the topics
+// on later connections. A node that the cluster has declared failed misses the call. If another node
+// does not confirm within 10 s, or runs a release without this feature, the error wraps
+// ErrUnreachable and names it. The remaining nodes have then applied the call.
+func (h *Hub) SubscribeUser(ctx context.Context, user string, topics ...string) error {
+	return h.commandUser(ctx, "subscribe", &command{Op: opSubscribe, User: user, Topics: topics})
+}
+
+// UnsubscribeUser ends the user's subscriptions to the topics on all nodes, whoever made them, and
+// tells the clients. When it returns, those connections receive nothing that is published next. A
+// call of Authorize or OnConnect that is still running cannot bring a subscription back. Withdraw
+// the permission first, or the client can subscribe again.
+//
+// Errors are those of [Hub.SubscribeUser]. A failed or unreachable node applies the call when it
+// returns, as it does a [Hub.Revoke]. A node of a release without this feature never does, so use
+// Revoke after ErrUnreachable if the user must not read on during a rolling upgrade.
+func (h *Hub) UnsubscribeUser(ctx context.Context, user string, topics ...string) error {
+	return h.commandUser(ctx, "unsubscribe", &command{Op: opUnsubscribe, User: user, Topics: topics, Removal: rand.Text()})
+}
+
+func (h *Hub) commandUser(ctx context.Context, verb string, cmd *command) error {
+	err := checkTopics(cmd.Topics)
+	switch {
+	case h.closed():
+		return ErrClosed
+	case err != nil || len(cmd.Topics) == 0:
+	case !utf8.ValidString(cmd.User):
+		err = fmt.Errorf("user %q is not UTF-8", cmd.User)
+	case len(cmd.Topics) > h.cfg.MaxTopics:
+		err = fmt.Errorf("%w: a connection has at most %d", errTopics, h.cfg.MaxTopics)
+	default:
+		if err = h.waitUntilReady(ctx); err == nil {
+			err = h.broadcast(ctx, cmd)
+		}
+	}
+	if err != nil {
+		return fmt.Errorf("wsfanout: %s user: %w", verb, err)
+	}
+	return nil
+}
+
+// SendConn calls [Conn.Send] for the connection with this ID, on whichever node it is. It returns
+// ErrNoConn if there is no such connection, or if it is on a node of a release without this feature.
+// If the node does not respond within 10 s, the error wraps ErrUnreachable, and the message may or
+// may not have been queued.
+func (h *Hub) SendConn(ctx context.Context, connID string, data []byte) error {
+	if err := h.checkDirect(data); err != nil {
+		return err
+	}
+	return h.commandConn(ctx, &command{Op: opSend, Conn: connID, Data: data})
+}
+
+// CloseConn calls [Conn.Close] for the connection with this ID, on whichever node it is. Its errors
+// are those of [Hub.SendConn].
+func (h *Hub) CloseConn(ctx context.Context, connID string, opts *CloseOptions) error {
+	o := *cmp.Or(opts, &CloseOptions{})
+	return h.commandConn(ctx, &command{Op: opClose, Conn: connID, Reason: fmt.Sprintf("%.123s", o.Reason), Reconnect: o.Reconnect})
+}
+
+func (h *Hub) waitUntilReady(ctx context.Context) error {
+	select {
+	case <-h.ready:
+		return nil
+	default:
+	}
+	select {
+	case <-h.ready:
+		return nil
+	case <-h.life.Done():
+		return ErrClosed
+	case <-ctx.Done():
+		return fmt.Errorf("the hub is not running: %w", context.Cause(ctx))
+	}
+}
+
+// The operations of a command.
+const (
+	opSubscribe   = "subscribe"
+	opUnsubscribe = "unsubscribe"
+	opSend        = "send"
+	opClose       = "close"
+	opInput       = "input" // a frame for an event stream
+)
+
+// A command is an operation on connections, which any node can ask another to carry out.
+type command struct {
+	Op        string   `json:"op"`
+	User      string   `json:"user,omitempty"`
+	Topics    []string `json:"topics,omitempty"`
+	Removal   string   `json:"removal,omitempty"` // ID of the revocation
+	Conn      string   `json:"conn,omitempty"`    // its ID, or the secret of an event stream
+	Data      []byte   `json:"data,omitempty"`
+	Seq       uint64   `json:"seq,omitempty"`
+	Reason    string   `json:"reason,omitempty"`
+	Reconnect bool     `json:"reconnect,omitempty"`
+}
+
+// execute applies a command to this node's connections. If the command takes effect later, wait
+// blocks until it has.
+func (h *Hub) execute(cmd *command) (wait func(context.Context) error, err error) {
+	switch cmd.Op {
+	case opSubscribe:
+		return h.subscribeHere(cmd.User, cmd.Topics)
+	case opUnsubscribe:
+		if len(cmd.Topics) > 0 {
+			h.revoke("", []revocation{{ID: cmd.Removal, User: cmd.User, Topics: cmd.Topics}})
+		}
+		return nil, nil
+	case opInput:
+		return nil, h.delivery.streams.input(cmd.Conn, cmd.Seq, cmd.Data)
+	case opSend, opClose:
+		var c *Conn
+		h.delivery.with(func() { c = h.delivery.byID[cmd.Conn] })
+		switch {
+		case c == nil || c.sock.Closing():
+			return nil, ErrNoConn
+		case cmd.Op == opSend:
+			return nil, c.Send(context.Background(), cmd.Data)
+		}
+		c.Close(&CloseOptions{Reason: cmd.Reason, Reconnect: cmd.Reconnect})
+		return nil, nil
+	}
+	return nil, fmt.Errorf("%w: node %s does not know the operation %q", ErrUnreachable, h.id, cmd.Op)
+}
+
+// subscribeHere subscribes the user's connections on this node.
+func (h *Hub) subscribeHere(user string, topics []string) (wait func(context.Context) error, err error) {
+	var opts []TopicOptions
+	if err := guarded(h.log, "Topic", func() error { opts = h.cfg.optionsOfAll(topics); return nil }); err != nil {
+		return nil, errors.New("Config.Topic panicked")
+	}
+	var started []chan struct{}
+	d := h.delivery
+	d.with(func() {
+		for c := range d.users[user] {
+			for _, t := range topics {
+				if c.deciding != nil {
+					delete(c.deciding.removed, t)
+				}
+			}
+			err = cmp.Or(err, c.subscribeLocked(topics, opts))
+			for _, t := range topics {
+				if s := c.subs[t]; s != nil && s.mode == waiting {
+					if d.starting[s] == nil {
+						d.starting[s] = make(chan struct{})
+					}
+					started = append(started, d.starting[s])
+				}
+			}
+		}
+	})
+	if err != nil || len(started) == 0 {
+		return nil, err
+	}
+	return func(ctx context.Context) error {
+		for _, done := range started {
+			select {
+			case <-done:
+			case <-ctx.Done():
+				return fmt.Errorf("%w: a topic has no leader yet: %w", ErrUnreachable, context.Cause(ctx))
+			}
+		}
+		return nil
+	}, nil
+}

@@ -1,0 +1,242 @@
+package wsfanout
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+	"unicode/utf8"
+
+	"github.com/nines-go/nines/wsfanout/internal/cursor"
+	"github.com/nines-go/nines/wsfanout/internal/frame"
+	"github.com/nines-go/nines/wsfanout/internal/sock"
+)
+
+// take handles one frame of the client.
+func (c *Conn) take(ctx context.Context, b []byte, text bool) {
+	var f frame.Client
+	switch {
+	case !text:
+		c.sock.Close(closeUnsupported, "binary frames are not supported")
+		return
+	case !utf8.Valid(b):
+		c.sock.Close(closeNotUTF8, "a text frame is not valid UTF-8")
+		return
+	case !c.admit(ctx, len(b)):
+		return
+	case !isObject(b) || json.Unmarshal(b, &f) != nil:
+		c.sock.Close(closePolicy, "a frame is not a JSON object of this protocol")
+		return
+	}
+	switch f.Type {
+	case frame.Subscribe:
+		c.decide(false, func() { c.onSubscribe(ctx, &f) })
+	case frame.Unsubscribe:
+		c.hub.delivery.with(func() {
+			for _, t := range f.Names {
+				if s := c.subs[t]; s != nil {
+					c.hub.delivery.detachLocked(s, ByClient)
+				}
+			}
+		})
+	case frame.Publish:
+		c.onPublish(ctx, &f)
+	case frame.Request:
+		c.onRequest(ctx, &f)
+	case frame.Refresh:
+		c.onRefresh(ctx, &f)
+	default: // of a newer version
+		c.send(frame.Server{Type: frame.Error, Ref: f.Ref, Code: frame.UnknownType, Error: "unknown type of frame"})
+	}
+	c.waitForHooks(ctx)
+	c.waitForRoom(ctx)
+}
+
+// admit charges a frame to the rate limits and reports whether to handle it. Above a limit, it
+// closes a client of version 1 and makes any other wait.
+func (c *Conn) admit(ctx context.Context, size int) bool {
+	now := time.Now()
+	frames, volume := c.frames.take(1, now), c.volume.take(size, now)
+	switch {
+	case frames == 0 && volume == 0:
+	case c.kind != version1:
+		select {
+		case <-time.After(max(frames, volume)):
+		case <-ctx.Done():
+		}
+	case frames > 0:
+		c.sock.Close(closePolicy, "too many messages")
+	default:
+		c.sock.Close(closePolicy, "too many bytes")
+	}
+	return !c.sock.Closing()
+}
+
+// waitForRoom waits until the responses have been written, so that a client that sends without
+// reading cannot make the hub queue without bound.
+func (c *Conn) waitForRoom(ctx context.Context) {
+	if !c.sock.Full() {
+		return
+	}
+	room := make(chan struct{})
+	c.sock.WhenDrained(func() { close(room) })
+	select {
+	case <-room:
+	case <-ctx.Done():
+	}
+}
+
+// isObject reports whether b can be a JSON object; null would pass for one.
+func isObject(b []byte) bool {
+	b = bytes.TrimLeft(b, " \t\r\n")
+	return len(b) > 0 && b[0] == '{'
+}
+
+func (c *Conn) onSubscribe(ctx context.Context, f *frame.Client) {
+	type wanted struct {
+		topic string
+		opts  TopicOptions
+		at    cursor.Cursor
+	}
+	deny := func(topic, code, why string) {
+		c.send(frame.Server{Type: frame.Denied, Topic: topic, Ref: f.Ref, Code: code, Error: why})
+	}
+	h := c.hub
+	var good []wanted
+	for _, t := range slices.Sorted(maps.Keys(f.Topics)) {
+		if err := checkTopic(t); err != nil {
+			deny(t, frame.BadTopic, "malformed topic")
+		} else if at, err := cursor.Parse(f.Topics[t]); err != nil {
+			deny(t, frame.BadCursor, "malformed cursor")
+		} else if err := c.authorize(ctx, c.Identity(), t); err != nil {
+			code, text := public(err)
+			deny(t, code, text)
+		} else {
+			good = append(good, wanted{t, h.cfg.optionsOf(t), at})
+		}
+	}
+	h.delivery.with(func() {
+		for _, w := range good {
+			if c.deciding.removed[w.topic] && c.subs[w.topic] == nil {
+				deny(w.topic, frame.Unsubscribed, "unsubscribed by the server")
+			} else if err := h.delivery.attachLocked(c, w.topic, w.opts, w.at, f.Ref); err != nil {
+				deny(w.topic, frame.TooManyTopics, err.Error())
+			}
+		}
+	})
+}
+
+func (c *Conn) authorize(ctx context.Context, id Identity, topic string) error {
+	switch {
+	case c.sock.Closing():
+		return context.Canceled
+	case c.subscribedByServer(topic):
+		return nil
+	case c.hub.cfg.Authorize == nil:
+		return ErrForbidden
+	}
+	err := c.hub.cfg.Authorize(ctx, id, topic)
+	if err != nil {
+		c.logFailure("subscription not authorized", err)
+	}
+	return err
+}
+
+func (c *Conn) subscribedByServer(topic string) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	_, ok := c.allowed[topic]
+	return ok
+}
+
+type publishIDKey struct{}
+
+// PublishID returns the ID that the client gave its publish, or "". The context must be that of
+// Config.OnMessage. Pass the ID on in PublishOptions.ID to make a repeated publish appear once.
+// Clients choose their IDs freely, so prefix it with the user; it has at most 128 bytes.
+func PublishID(ctx context.Context) string {
+	id, _ := ctx.Value(publishIDKey{}).(string)
+	return id
+}
+
+func (c *Conn) onPublish(ctx context.Context, f *frame.Client) {
+	done := frame.Server{Type: frame.Done, Topic: f.Topic, Ref: f.Ref}
+	data, err := frame.Data(f.Data, f.Text, f.Base64)
+	switch {
+	case c.sock.Closing():
+		return
+	case c.hub.cfg.OnMessage == nil:
+		done.Code, done.Error = public(ErrForbidden)
+	case checkTopic(f.Topic) != nil:
+		done.Code, done.Error = frame.BadTopic, "malformed topic"
+	case len(f.ID) > frame.MaxID || strings.Contains(f.ID, "\x00"):
+		done.Code, done.Error = frame.BadID, fmt.Sprintf("the ID must have at most %d bytes and no NUL", frame.MaxID)
+	case err != nil || len(f.Data) == 0:
+		done.Code, done.Error = frame.BadData, "malformed data"
+	default:
+		if f.ID != "" {
+			ctx = context.WithValue(ctx, publishIDKey{}, f.ID)
+		}
+		if err := c.hub.cfg.OnMessage(ctx, c, f.Topic, data); err != nil {
+			done.Code, done.Error = c.failure("OnMessage failed", err)
+		}
+	}
+	if f.Ref != 0 {
+		c.send(done)
+	}
+}
+
+func (c *Conn) onRequest(ctx context.Context, f *frame.Client) {
+	done := frame.Server{Type: frame.Done, Ref: f.Ref}
+	data, err := frame.Data(f.Data, f.Text, f.Base64)
+	switch {
+	case c.sock.Closing():
+		return
+	case c.hub.cfg.OnRequest == nil:
+		done.Code, done.Error = frame.Unsupported, "the server takes no requests"
+	case f.Method == "" || len(f.Method) > maxMethodLen:
+		done.Code, done.Error = frame.BadMethod, fmt.Sprintf("the method must have 1 to %d bytes", maxMethodLen)
+	case err != nil:
+		done.Code, done.Error = frame.BadData, "malformed data"
+	default:
+		reply, err := c.hub.cfg.OnRequest(ctx, c, f.Method, data)
+		if err == nil && len(reply) > c.hub.cfg.MaxMessage {
+			err = fmt.Errorf("%w: the reply to %q has %d bytes, at most %d",
+				ErrTooLarge, f.Method, len(reply), c.hub.cfg.MaxMessage)
+		}
+		if err != nil {
+			done.Code, done.Error = c.failure("OnRequest failed", err)
+		} else if len(reply) > 0 && f.Ref != 0 {
+			c.sock.Send(sock.Text(frame.WithData(done, reply)))
+			return
+		}
+	}
+	if f.Ref != 0 {
+		c.send(done)
+	}
+}
+
+// failure returns what the client is told of an error of OnMessage or OnRequest, and logs the
+// error if that leaves something out.
+func (c *Conn) failure(msg string, err error) (code, text string) {
+	if e, ok := errors.AsType[*ClientError](err); ok && e != nil {
+		code = cmp.Or(e.Code, frame.Failed)
+		return code, cmp.Or(e.Message, code)
+	}
+	c.logFailure(msg, err)
+	return public(err)
+}
+
+// public returns what a client may know of an error.
+func public(err error) (code, text string) {
+	if errors.Is(err, ErrForbidden) {
+		return frame.Forbidden, err.Error()
+	}
+	return frame.Failed, "failed"
+}

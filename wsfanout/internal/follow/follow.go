@@ -1,0 +1,140 @@
+// Package follow applies the cursor rules of docs/protocol.md to the frames of one topic. The Go
+// client, plain event streams and in-process subscribers share it.
+package follow
+
+import (
+	"github.com/nines-go/nines/wsfanout/internal/cursor"
+	"github.com/nines-go/nines/wsfanout/internal/frame"
+)
+
+// Topic is a subscriber's state for one topic. The zero value starts at the current end.
+type Topic struct {
+	Ref  uint64 // of the pending subscribe request, or 0
+	Live bool   // the hub has responded on this connection
+
+	cur    cursor.Cursor
+	before cursor.Cursor // the gap, while fills > 0
+	fills  int           // that have been announced and not received
+	recent recent
+}
+
+// From returns a Topic that resumes from a cursor.
+func From(cur cursor.Cursor) *Topic { return &Topic{cur: cur} }
+
+// Cursor returns the cursor to resume from.
+func (t *Topic) Cursor() cursor.Cursor {
+	if t.fills > 0 {
+		return t.before
+	}
+	return t.cur
+}
+
+// Request records that a subscribe request with ref is about to be sent, and returns its cursor.
+func (t *Topic) Request(ref uint64) string {
+	t.cur, t.fills = t.Cursor(), 0
+	t.Ref, t.Live = ref, false
+	return t.cur.String()
+}
+
+// Expects reports whether a subscribed frame with this ref starts the topic. A subscription by the
+// server does not if the subscriber has a position, because it resumes with a request of its own.
+func (t *Topic) Expects(ref uint64) bool {
+	if ref != 0 {
+		return ref == t.Ref
+	}
+	return t.Ref == 0 && !t.Live && t.cur.IsZero()
+}
+
+// A Verdict says what to do with a frame.
+type Verdict uint8
+
+const (
+	Deliver   Verdict = iota
+	Skip              // it only moved the position
+	Duplicate         // it was delivered before
+	Ignore            // the topic is waiting for the response to a request
+	Hole              // it does not follow the position; subscribe again
+)
+
+// Take applies a subscribed, message, skip, gap, fill or ephemeral frame.
+func (t *Topic) Take(f *frame.Server) (Verdict, error) {
+	at, err := f.Position()
+	if err != nil {
+		return Ignore, err
+	}
+	if f.Type == frame.Subscribed && !t.Expects(f.Ref) || f.Type != frame.Subscribed && !t.Live {
+		return Ignore, nil
+	}
+	if f.Fills > 0 {
+		t.before, t.fills = t.Cursor().Clone(), f.Fills
+	}
+	fresh := true
+	switch {
+	case f.Type == frame.Subscribed:
+		t.Ref, t.Live = 0, true
+		t.cur.Start(at)
+		if f.Start != "" {
+			t.cur.Last = f.Start
+		}
+		t.recent.gapped = t.recent.gapped || f.Kind != frame.Fresh && f.Kind != frame.Resumed
+	case f.Type == frame.Message, f.Type == frame.Skip, f.Type == frame.Gap && f.N == 1:
+		if f.Type == frame.Skip && f.N > 1 && t.cur.Pos.Offset+uint64(f.N) == at.Offset {
+			t.cur.Pos.Offset = at.Offset - 1
+		}
+		if fresh, err = t.cur.Take(at, f.Type != frame.Message, f.ID); err != nil {
+			return Hole, nil
+		}
+	case f.Type == frame.Gap:
+		t.cur.Start(at)
+	case f.Type == frame.Fill:
+		t.fills = max(0, t.fills-1)
+		if f.ID != "" {
+			t.cur.Last, t.before.Last = f.ID, f.ID
+		}
+	}
+	switch f.Type {
+	case frame.Skip:
+		return Skip, nil
+	case frame.Gap:
+		t.recent.gapped = true
+	case frame.Message, frame.Fill:
+		if fresh = fresh && !t.recent.again(f.ID); fresh {
+			t.recent.add(f.ID)
+		}
+	}
+	if !fresh {
+		return Duplicate, nil
+	}
+	return Deliver, nil
+}
+
+// remembered is how many message IDs of a topic are kept.
+const remembered = 128
+
+// recent holds the IDs of the latest delivered messages. After a gap, a message can arrive a second
+// time: as a fill, or because its publisher repeated it.
+type recent struct {
+	ids    []string // a ring
+	at     int
+	has    map[string]bool
+	gapped bool
+}
+
+func (r *recent) add(id string) {
+	if id == "" || r.has[id] {
+		return
+	}
+	if r.has == nil {
+		r.has = map[string]bool{}
+	}
+	if len(r.ids) < remembered {
+		r.ids = append(r.ids, id)
+	} else {
+		delete(r.has, r.ids[r.at])
+		r.ids[r.at] = id
+		r.at = (r.at + 1) % remembered
+	}
+	r.has[id] = true
+}
+
+func (r *recent) again(id string) bool { return r.gapped && r.has[id] }

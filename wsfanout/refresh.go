@@ -1,0 +1,100 @@
+package wsfanout
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/nines-go/nines/wsfanout/internal/frame"
+)
+
+// millisUntil returns the expires member of a frame: 0 for the zero time, and otherwise at least 1.
+func millisUntil(t time.Time) int64 {
+	if t.IsZero() {
+		return 0
+	}
+	return max(1, time.Until(t).Milliseconds())
+}
+
+func (id Identity) expired() bool { return !id.Expires.IsZero() && !time.Now().Before(id.Expires) }
+
+// expireAt replaces the time at which the connection is closed. The zero time means never.
+func (c *Conn) expireAt(t time.Time) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.expiry != nil {
+		c.expiry.Stop()
+		c.expiry = nil
+	}
+	if !t.IsZero() {
+		c.expiry = time.AfterFunc(time.Until(t), func() { c.sock.Close(closeExpired, refusedExpired.cause) })
+	}
+}
+
+func (c *Conn) onRefresh(ctx context.Context, f *frame.Client) {
+	done := frame.Server{Type: frame.Done, Ref: f.Ref}
+	if cfg := &c.hub.cfg; cfg.Refresh == nil && cfg.AuthenticateFrame == nil {
+		done.Code, done.Error = frame.Unsupported, "the server cannot refresh credentials"
+	} else if err := c.refresh(ctx, f.Token); err != nil {
+		c.logFailure("credentials not refreshed", err)
+		done.Code, done.Error = public(err)
+	} else {
+		done.Expires = millisUntil(c.Identity().Expires)
+	}
+	c.send(done)
+}
+
+// refresh replaces the identity of the connection. After an error, nothing has changed.
+func (c *Conn) refresh(ctx context.Context, token string) error {
+	h, old, since := c.hub, c.Identity(), c.hub.now()
+	var id Identity
+	var err error
+	if h.cfg.Refresh != nil {
+		id, err = h.cfg.Refresh(ctx, old, token)
+	} else {
+		id, err = h.cfg.AuthenticateFrame(ctx, []byte(token))
+	}
+	switch {
+	case err != nil:
+		return err
+	case id.User != old.User:
+		return fmt.Errorf("%w: the credentials belong to another user", ErrForbidden)
+	case id.expired():
+		return errors.New("the refreshed Identity.Expires is in the past")
+	}
+	id.Session = cmp.Or(id.Session, old.Session)
+
+	// The new credentials may allow less than the old ones.
+	var topics, denied []string
+	h.delivery.with(func() { topics = slices.Sorted(maps.Keys(c.subs)) })
+	for _, t := range topics {
+		if err := c.authorize(ctx, id, t); errors.Is(err, ErrForbidden) {
+			denied = append(denied, t)
+		} else if err != nil {
+			return err
+		}
+	}
+	h.delivery.with(func() {
+		if h.revoked.hits(id, since) {
+			c.sock.Close(closeRevoked, "revoked")
+			return
+		}
+		c.refreshed.Store(&id)
+		c.forbidLocked(denied...)
+	})
+	c.expireAt(id.Expires)
+	return nil
+}
+
+// forbidLocked ends subscriptions that Authorize no longer allows.
+func (c *Conn) forbidLocked(topics ...string) {
+	for _, t := range topics {
+		if s := c.subs[t]; s != nil && !c.subscribedByServer(t) {
+			c.hub.delivery.denyLocked(s, ByAuthorize, frame.Forbidden, "no longer authorized")
+		}
+	}
+}

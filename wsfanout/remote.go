@@ -1,0 +1,203 @@
+package wsfanout
+
+import (
+	"context"
+	"crypto/rand"
+	"crypto/sha256"
+	"encoding/base32"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/nines-go/nines/wsfanout/internal/sock"
+)
+
+// connsTopic is the transport topic of commands. It is used only with peers that have announced it.
+const connsTopic = "wsfanout.conns"
+
+const commandTimeout = 10 * time.Second
+
+// nodeTag returns the short form of a node's ID with which its connection IDs begin.
+func nodeTag(id string) string {
+	sum := sha256.Sum256([]byte(id))
+	return base32.StdEncoding.EncodeToString(sum[:5])
+}
+
+// newConnID returns an unguessable ID by which any node can find this one.
+func (h *Hub) newConnID() string { return nodeTag(h.id) + rand.Text() }
+
+// A call is a command for a peer or, without one, the response.
+type call struct {
+	ID      uint64   `json:"id"`
+	Command *command `json:"command,omitempty"`
+	Code    string   `json:"code,omitempty"` // a key of remoteErrors
+	Error   string   `json:"error,omitempty"`
+}
+
+// remoteErrors are the errors that keep their identity between nodes.
+var remoteErrors = map[string]error{
+	"no_conn": ErrNoConn, "unreachable": ErrUnreachable, "too_large": ErrTooLarge, "busy": sock.ErrBusy,
+}
+
+type remoteError struct {
+	text string
+	is   error
+}
+
+func (e *remoteError) Error() string { return e.text }
+func (e *remoteError) Unwrap() error { return e.is }
+
+// calls holds the calls of this node that await a response.
+type calls struct {
+	mu      sync.Mutex
+	last    uint64
+	pending map[uint64]chan error
+}
+
+func (c *calls) begin() (id uint64, response <-chan error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.pending == nil {
+		c.pending = map[uint64]chan error{}
+	}
+	c.last++
+	c.pending[c.last] = make(chan error, 1)
+	return c.last, c.pending[c.last]
+}
+
+func (c *calls) end(id uint64, err error) {
+	c.mu.Lock()
+	response := c.pending[id]
+	delete(c.pending, id)
+	c.mu.Unlock()
+	if response != nil {
+		response <- err
+	}
+}
+
+// errLeftView ends a call to a peer that has failed or left.
+var errLeftView = errors.New("it has left the cluster")
+
+// broadcast carries out a command on every node.
+func (h *Hub) broadcast(ctx context.Context, cmd *command) error {
+	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
+	defer cancel()
+	current, older := h.otherHubs()
+	errs := make([]error, len(current))
+	var wg sync.WaitGroup
+	for i, id := range current {
+		wg.Go(func() {
+			if err := h.call(ctx, id, cmd); !errors.Is(err, errLeftView) {
+				errs[i] = err
+			}
+		})
+	}
+	wait, err := h.execute(cmd)
+	if wait != nil {
+		err = wait(ctx)
+	}
+	wg.Wait()
+	for _, id := range older {
+		errs = append(errs, fmt.Errorf("%w: node %s runs a release without this feature; upgrade it", ErrUnreachable, id))
+	}
+	return errors.Join(append(errs, err)...)
+}
+
+// commandConn carries out a command on the node that holds cmd.Conn.
+func (h *Hub) commandConn(ctx context.Context, cmd *command) error {
+	if h.closed() {
+		return ErrClosed
+	}
+	if err := h.waitUntilReady(ctx); err != nil {
+		return fmt.Errorf("wsfanout: %s: %w", cmd.Op, err)
+	}
+	owns := func(id string) bool { return onNode(cmd.Conn, id) }
+	if owns(h.id) {
+		_, err := h.execute(cmd)
+		return err
+	}
+	current, _ := h.otherHubs()
+	i := slices.IndexFunc(current, owns)
+	if i < 0 || len(cmd.Conn) > maxIDLen {
+		return ErrNoConn
+	}
+	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
+	defer cancel()
+	return h.call(ctx, current[i], cmd)
+}
+
+// knowsNode reports whether the node of a connection ID is this one or a peer that takes commands.
+func (h *Hub) knowsNode(connID string) bool {
+	current, _ := h.otherHubs()
+	return slices.ContainsFunc(append(current, h.id), func(id string) bool { return onNode(connID, id) })
+}
+
+func onNode(connID, node string) bool { return strings.HasPrefix(connID, nodeTag(node)) }
+
+// call sends a command to a peer and waits for the response.
+func (h *Hub) call(ctx context.Context, to string, cmd *command) error {
+	id, response := h.delivery.calls.begin()
+	defer h.delivery.calls.end(id, nil)
+	b, _ := json.Marshal(call{ID: id, Command: cmd}) // strings and numbers always encode
+	unreachable := func(cause error) error { return fmt.Errorf("%w: node %s: %w", ErrUnreachable, to, cause) }
+	poll := time.NewTicker(tickInterval)
+	defer poll.Stop()
+	for posted := false; ; {
+		if !posted {
+			posted = h.cfg.Transport.Post(ctx, to, connsTopic, b) == nil
+		}
+		select {
+		case err := <-response:
+			return err
+		case <-ctx.Done():
+			return unreachable(context.Cause(ctx))
+		case <-h.life.Done():
+			return ErrClosed
+		case <-poll.C:
+			if current, _ := h.otherHubs(); !slices.Contains(current, to) {
+				return unreachable(errLeftView)
+			}
+		}
+	}
+}
+
+// receiveCall handles a message of connsTopic. The commands of one peer are applied in order.
+func (h *Hub) receiveCall(ctx context.Context, from string, payload []byte) ([]byte, error) {
+	var c call
+	if err := json.Unmarshal(payload, &c); err != nil {
+		return nil, err
+	}
+	if c.Command == nil {
+		var err error
+		if c.Error != "" {
+			err = &remoteError{c.Error, remoteErrors[c.Code]}
+		}
+		h.delivery.calls.end(c.ID, err)
+		return nil, nil
+	}
+	wait, err := h.execute(c.Command)
+	// Posting may block, and so must not hold up the responses that this handler receives.
+	h.spawn(func(ctx context.Context) {
+		ctx, cancel := context.WithTimeout(ctx, commandTimeout)
+		defer cancel()
+		if wait != nil {
+			err = wait(ctx)
+		}
+		response := call{ID: c.ID}
+		if err != nil {
+			response.Error = err.Error()
+		}
+		for code, known := range remoteErrors {
+			if errors.Is(err, known) {
+				response.Code = code
+			}
+		}
+		b, _ := json.Marshal(response)
+		_ = h.cfg.Transport.Post(ctx, from, connsTopic, b) // the caller times out
+	})
+	return nil, nil
+}

@@ -14,7 +14,7 @@ import (
 	"github.com/nines-go/nines/wsfanout"
 )
 
-var errBroken = errors.New("wsfanouttest: the broker is out of reach")
+var errBroken = errors.New("wsfanouttest: the broker is unreachable")
 
 // Broker is a wsfanout.Broker in memory, for hubs of one test. It is safe for concurrent use.
 type Broker struct {
@@ -65,10 +65,10 @@ func (f *follower) carry() {
 	}
 }
 
-// NewBroker returns an empty one.
+// NewBroker returns an empty Broker.
 func NewBroker() *Broker { return &Broker{oldest: 1, follow: map[*follower]string{}} }
 
-// Break lets every call fail, and what is appended reach no follower, until Mend.
+// Break makes every call fail until Mend.
 func (b *Broker) Break() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -95,7 +95,7 @@ func (b *Broker) Forget(n int) {
 	}
 }
 
-// Follow as wsfanout.Broker has it.
+// Follow implements wsfanout.Broker.
 func (b *Broker) Follow(_ context.Context, topic string, fn func(wsfanout.Entry), doubt func()) (func(), error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -111,7 +111,7 @@ func (b *Broker) Follow(_ context.Context, topic string, fn func(wsfanout.Entry)
 	}, nil
 }
 
-// Read as wsfanout.Broker has it.
+// Read implements wsfanout.Broker.
 func (b *Broker) Read(_ context.Context, topic string, after uint64) (wsfanout.Log, error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -127,14 +127,14 @@ func (b *Broker) Read(_ context.Context, topic string, after uint64) (wsfanout.L
 	return l, nil
 }
 
-// Last as wsfanout.Broker has it.
+// Last implements wsfanout.Broker.
 func (b *Broker) Last(ctx context.Context, topic string) (wsfanout.Log, error) {
 	l, err := b.Read(ctx, topic, 0)
 	l.Entries = l.Entries[max(0, len(l.Entries)-1):]
 	return l, err
 }
 
-// Append as wsfanout.Broker has it.
+// Append implements wsfanout.Broker.
 func (b *Broker) Append(_ context.Context, store, topic, id string, after uint64, data []byte) (wsfanout.Entry, bool, error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -164,7 +164,7 @@ func (b *Broker) Append(_ context.Context, store, topic, id string, after uint64
 	return e, false, nil
 }
 
-// Send as wsfanout.Broker has it.
+// Send implements wsfanout.Broker.
 func (b *Broker) Send(_ context.Context, topic string, data []byte) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -189,7 +189,7 @@ func (b *Broker) Copies() int { return 1 }
 // MaxData is 2 MiB.
 func (b *Broker) MaxData() int { return 2 << 20 }
 
-// RunBroker is the conformance suite of wsfanout.Broker. open returns one without entries.
+// RunBroker is the conformance suite of wsfanout.Broker. open must return an empty broker.
 func RunBroker(t *testing.T, open func(t *testing.T) wsfanout.Broker) {
 	ctx := t.Context()
 	appendTo := func(t *testing.T, b wsfanout.Broker, topic, id string, after uint64) uint64 {
@@ -253,6 +253,42 @@ func RunBroker(t *testing.T, open func(t *testing.T) wsfanout.Broker) {
 			}
 		}
 		appendTo(t, b, "b", "1", 0) // IDs are a topic's own
+	})
+	t.Run("batch", func(t *testing.T) {
+		b := open(t)
+		batcher, ok := b.(wsfanout.BatchAppender)
+		if !ok {
+			return // the interface is optional
+		}
+		one := appendTo(t, b, "a", "known", 0)
+		l, err := b.Last(ctx, "a")
+		require.NoError(t, err)
+		var ids []string
+		var data [][]byte
+		for i := range 20 {
+			ids, data = append(ids, fmt.Sprint(i)), append(data, fmt.Append(nil, i))
+		}
+		n, _, err := batcher.AppendBatch(ctx, l.ID, "a", ids, 0, data)
+		require.Zero(t, n, "the log is not empty")
+		if err != nil {
+			require.ErrorIs(t, err, wsfanout.ErrMoved)
+		}
+		ids[15] = "known"
+		n, last, err := batcher.AppendBatch(ctx, l.ID, "a", ids, one, data)
+		require.NoError(t, err)
+		require.LessOrEqual(t, n, 15, "a batch stops before a duplicate")
+		l, err = b.Read(ctx, "a", one)
+		require.NoError(t, err)
+		require.Len(t, l.Entries, n)
+		for i, e := range l.Entries {
+			require.Equal(t, data[i], e.Data)
+		}
+		if n > 0 {
+			require.Equal(t, l.Entries[n-1].Number, last)
+			_, again, err := b.Append(ctx, l.ID, "a", ids[n-1], last, data[n-1])
+			require.NoError(t, err)
+			require.True(t, again, "the IDs of a batch are remembered")
+		}
 	})
 	t.Run("one winner", func(t *testing.T) {
 		b := open(t)

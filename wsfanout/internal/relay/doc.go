@@ -1,12 +1,18 @@
-// Package relay is what package home is where a broker keeps the topics: the part that one process plays, without clock, goroutine or I/O.
+// Package relay is one hub's part of the protocol when a broker stores the topics. Like package
+// home, it has no clock, goroutine or I/O.
 //
-// The broker has a log for each topic. Its entries are numbered over all topics, so a number also says when something was. An entry is appended
-// behind the one that its writer takes for the last, or refused; so the offsets of a topic's records have no hole and no record has two of them.
+// The broker keeps a log for each topic and numbers entries across all topics, so a number also
+// tells when an entry was appended. An append names the entry that it follows and fails if that is
+// not the last. The offsets of a topic's records therefore have no holes and no duplicates.
 //
-//   - Who reads follows offsets. What does not follow is read from the log; what is not there any more is a gap.
-//   - A repeated append is recognized by its ID, so a publish whose outcome is unknown is repeated until it is known.
-//   - A topic without a log has a position too: the number of the broker's newest entry at that time, with offset 0. The first record says which
-//     was the broker's oldest entry when the log began. Who stood before the topic's beginning no earlier than that has missed nothing: brokers
-//     forget the oldest entries first.
-//   - A log that the broker has forgotten begins anew, with an epoch of its own; whoever stood in the old one is told a gap.
+//   - A reader follows offsets. It reads missing records from the log, and reports a gap if the
+//     broker has discarded them.
+//   - The broker recognizes a repeated append by its ID, so a publish with an unknown outcome is
+//     retried until the outcome is known.
+//   - An empty topic has a position too: offset 0 and the number of the broker's newest entry. A
+//     log's first record names the broker's oldest entry at that time. Brokers discard the oldest
+//     entries first, so a client whose position is no older than that has missed nothing.
+//   - A discarded log begins anew in its own epoch, and clients of the old one are told of a gap.
+//
+// Hubs of every version share one log, so the format of an entry must not change.
 package relay

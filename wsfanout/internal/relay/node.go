@@ -18,6 +18,10 @@ type Config struct {
 	Linger    time.Duration // 10 s that a topic is followed after its last client
 	Retry     time.Duration // 200 ms before what has failed is tried again
 	Uncertain time.Duration // 30 s until a publish is given up
+
+	// Withheld reports whether a record with this data may be kept from some subscribers. Nil
+	// means that every record may be.
+	Withheld func(data []byte) bool
 }
 
 func (c *Config) fill() {
@@ -62,8 +66,10 @@ const (
 	Close              // no more
 	Read               // all entries with a higher number than After
 	Tail               // the last entry
-	Append             // an entry with ID and Data behind the one with the number After (0: the log is empty) in the store Log
+	Append             // one or more of Batch, from the first, behind entry After (0: none) in the store Log
 	Send               // Data to all that follow the topic now, in no log. It is not answered
+	Listen             // deliver what is sent to TurnTopic to Node.Turn; then Answer
+	Pause              // call Resume after Delay
 )
 
 // An Ask is a question to the broker.
@@ -73,15 +79,23 @@ type Ask struct {
 	Topic  string
 	After  uint64
 	Log    string
-	ID     string
 	Data   []byte
+	Batch  Batch
+	Delay  time.Duration
+}
+
+// A Batch holds consecutive entries of one topic and their publish IDs.
+type Batch struct {
+	IDs  []string
+	Data [][]byte
 }
 
 // A Result is the broker's answer.
 type Result struct {
 	Log   Log   // of Read and Tail
-	Entry Entry // of Append: its number; of a repeated one the number and the data of the first
-	Again bool  // Append: an entry with this ID was there
+	Count int   // of Append: how many entries of the batch the log now has
+	Entry Entry // of Append: the number of the last of them; with Again, also the stored data
+	Again bool  // of Append: the log already had the first ID, and Count is 1
 	Err   error
 }
 
@@ -103,6 +117,7 @@ type Node struct {
 	draining bool
 	members  map[string]uint64 // in the view, and how often they have come into it
 	came     map[string]uint64
+	turns    turns
 	stats    home.Stats
 }
 
@@ -140,6 +155,11 @@ func (n *Node) Answer(now time.Duration, number uint64, r *Result) {
 	}
 }
 
+// Resume answers a Pause.
+func (n *Node) Resume(now time.Duration, number uint64) {
+	n.Answer(now, number, &Result{Err: n.failing})
+}
+
 // Take returns what has been asked for since the last Take, as home.Node does.
 func (n *Node) Take() home.Output {
 	o := n.out
@@ -160,6 +180,7 @@ func (n *Node) Err() error { return n.failing }
 // Tick gives the Node time.
 func (n *Node) Tick(now time.Duration) {
 	n.begin(now)
+	n.turns.expire(n.now)
 	due := n.due
 	n.due = nil
 	for _, t := range due {

@@ -43,7 +43,7 @@ func TestBegunAnew(t *testing.T) {
 		s := &script{t, relay.New(relay.Config{ID: "node"})}
 		s.n.Attach(0, 1, "topic", home.Cursor{Pos: home.Position{Epoch: home.Term{N: 10, Node: "log"}}})
 		require.Empty(t, s.answer(s.ask(relay.Open), relay.Log{}))
-		events := s.answer(s.ask(relay.Read), relay.Log{ID: "log", Oldest: 30, Newest: 40, Entries: []relay.Entry{entry(35, home.Term{N: 20, Node: "log"}, 1, c.oldest)}})
+		events := s.answer(s.ask(relay.Tail), relay.Log{ID: "log", Oldest: 30, Newest: 40, Entries: []relay.Entry{entry(35, home.Term{N: 20, Node: "log"}, 1, c.oldest)}})
 		require.Len(t, events, 1)
 		answer := events[0].(*home.Answer)
 		require.Equal(t, c.kind, answer.Kind)
@@ -60,8 +60,98 @@ func TestBegunAnewLive(t *testing.T) {
 		s := &script{t, relay.New(relay.Config{ID: "node"})}
 		s.n.Attach(0, 1, "topic", home.Cursor{})
 		require.Empty(t, s.answer(s.ask(relay.Open), relay.Log{}))
-		require.Len(t, s.answer(s.ask(relay.Read), relay.Log{ID: "log", Oldest: 1, Newest: 10}), 1)
+		require.Len(t, s.answer(s.ask(relay.Tail), relay.Log{ID: "log", Oldest: 1, Newest: 10}), 1)
 		s.n.Entry(time.Second, "topic", entry(35, home.Term{N: 20, Node: "log"}, 1, c.oldest))
 		require.Len(t, s.n.Asks(), c.asks, "what may not follow is read")
 	}
+}
+
+var epoch = home.Term{N: 0, Node: "log"}
+
+func at(offset uint64) home.Position { return home.Position{Epoch: epoch, Offset: offset} }
+
+// logOf returns a log whose entry numbers equal their offsets.
+func logOf(from, to uint64) relay.Log {
+	l := relay.Log{ID: "log", Oldest: 1, Newest: to}
+	for i := from; i <= to; i++ {
+		l.Entries = append(l.Entries, entry(i, epoch, i, 0))
+	}
+	return l
+}
+
+func TestOlderEntriesAreReadOnlyForAClientThatNeedsThem(t *testing.T) {
+	s := &script{t, relay.New(relay.Config{ID: "node"})}
+	s.n.Attach(0, 1, "topic", home.Cursor{})
+	s.n.Attach(0, 2, "topic", home.Cursor{Pos: at(9)})
+	s.answer(s.ask(relay.Open), relay.Log{})
+	require.Len(t, s.answer(s.ask(relay.Tail), logOf(9, 9)), 2)
+	require.Empty(t, s.n.Asks())
+
+	s.n.Attach(0, 3, "topic", home.Cursor{Pos: at(4)})
+	read := s.ask(relay.Read)
+	require.Zero(t, read.After)
+	events := s.answer(read, logOf(3, 10))
+	require.Len(t, events[0].(*home.Deliver).Records, 1)
+	require.Equal(t, home.Resumed, events[1].(*home.Answer).Kind)
+	require.Len(t, events[1].(*home.Answer).Records, 6)
+
+	s.n.Attach(0, 4, "topic", home.Cursor{Pos: at(1)})
+	read = s.ask(relay.Read)
+	require.Equal(t, uint64(10), read.After, "the log is read only once")
+	require.Equal(t, home.Gapped, s.answer(read, logOf(11, 10))[0].(*home.Answer).Kind)
+}
+
+func TestCursorRevealsReusedPositions(t *testing.T) {
+	attach := func(last uint64, withheld bool) (*script, *home.Answer) {
+		s := &script{t, relay.New(relay.Config{ID: "node", Withheld: func([]byte) bool { return withheld }})}
+		s.n.Attach(0, 1, "topic", home.Cursor{Pos: at(3), Seen: []home.Position{at(3)}, Last: "lost"})
+		s.answer(s.ask(relay.Open), relay.Log{})
+		return s, s.answer(s.ask(relay.Tail), logOf(last, last))[0].(*home.Answer)
+	}
+	_, a := attach(3, false)
+	require.Equal(t, home.Gapped, a.Kind, "another record is at the client's position")
+	_, a = attach(3, true)
+	require.Equal(t, home.Resumed, a.Kind, "the record may have been kept from the client")
+
+	s, a := attach(1, false)
+	require.Equal(t, home.Gapped, a.Kind)
+	require.Equal(t, at(1), a.Start)
+	for offset := uint64(2); offset <= 4; offset++ {
+		s.n.Entry(0, "topic", entry(offset, epoch, offset, 0))
+		var want *home.Gap
+		if offset <= 3 { // the client would drop the record
+			want = &home.Gap{Reason: home.ReasonEpoch, From: at(offset - 1), Start: at(offset)}
+		}
+		require.Equal(t, want, s.n.Take().Events[0].(*home.Deliver).Gap)
+	}
+}
+
+// TestTurns has a hub lose two races. Its rival then waits, but only until the ticket expires.
+func TestTurns(t *testing.T) {
+	writer := func(id string) *script {
+		s := &script{t, relay.New(relay.Config{ID: id})}
+		_, err := s.n.Publish(0, home.Publish{Topic: "topic", ID: id})
+		require.NoError(t, err)
+		asks := s.n.Asks()
+		require.Equal(t, relay.Listen, asks[0].Kind)
+		s.answer(asks[1], logOf(1, 1))
+		return s
+	}
+	far, near := writer("far"), writer("near")
+	far.n.Answer(0, far.ask(relay.Append).Number, &relay.Result{Err: relay.ErrMoved})
+	far.answer(far.ask(relay.Tail), logOf(2, 2))
+	far.n.Answer(0, far.ask(relay.Append).Number, &relay.Result{Err: relay.ErrMoved})
+	ticket := far.n.Asks()[0]
+	require.Equal(t, relay.TurnTopic, ticket.Topic)
+
+	near.n.Turn(0, ticket.Data)
+	for _, id := range []string{"2", "3"} {
+		_, err := near.n.Publish(0, home.Publish{Topic: "topic", ID: id})
+		require.NoError(t, err)
+	}
+	near.n.Answer(0, near.ask(relay.Append).Number, &relay.Result{Count: 1, Entry: relay.Entry{Number: 2}})
+	near.ask(relay.Send) // its own ticket, and no append
+	near.n.Tick(time.Second)
+	asks := near.n.Asks()
+	require.Equal(t, []string{"2", "3"}, asks[len(asks)-1].Batch.IDs)
 }

@@ -15,12 +15,22 @@ type publish struct {
 	gone  bool // nobody waits any more
 }
 
-// A writer appends a topic's messages one by one: each must know where the one before it stands.
+// Limits of one append. NATS accepts batches of up to 1,000 messages.
+const (
+	batchEntries = 500
+	batchBytes   = 512 << 10
+)
+
+// A writer appends a topic's messages. Each entry contains its offset, so only one append is in
+// flight at a time; the messages that are queued meanwhile form the next batch.
 type writer struct {
-	queue []*publish
-	asked bool          // the first of queue, or the tail, is under way
-	retry time.Duration // when to go on after a failure
-	used  time.Duration // last
+	queue   []*publish
+	asked   bool          // the first of queue, or the tail, is under way
+	retry   time.Duration // when to go on after a failure
+	used    time.Duration // last
+	single  bool          // the next message is probably a duplicate, which would fail a batch
+	awaited int           // queue length that ends a pause after a batch; 0 if there is none
+	turn    turn
 
 	// The tail, when it is known.
 	known  bool
@@ -44,6 +54,7 @@ func (n *Node) Publish(now time.Duration, p home.Publish) (home.Handle, error) {
 		n.out.Acks = append(n.out.Acks, home.Ack{Handle: h, Topic: p.Topic, ID: p.ID, Copies: 1})
 		return h, nil
 	}
+	n.listen()
 	t := n.topicOf(p.Topic)
 	b := &publish{handle: h, Publish: p, since: n.now}
 	n.byHandle[h] = b
@@ -76,33 +87,50 @@ func (w *writer) end(n *Node, a home.Ack) {
 	n.out.Acks = append(n.out.Acks, a)
 }
 
-// next appends the first of the queue, or asks behind what.
+// next appends the head of the queue, or requests the tail that it has to follow.
 func (w *writer) next(t *topic) {
 	n := t.n
-	for len(w.queue) > 0 && !w.asked {
-		b := w.queue[0]
-		if n.now-b.since >= n.cfg.Uncertain {
-			w.end(n, home.Ack{Err: home.ErrUncertain})
-			continue
+	if w.asked {
+		return
+	}
+	for len(w.queue) > 0 && (w.queue[0].gone || n.now-w.queue[0].since >= n.cfg.Uncertain) {
+		w.end(n, home.Ack{Err: home.ErrUncertain})
+	}
+	if len(w.queue) == 0 || w.retry > n.now {
+		w.release(t)
+		return
+	}
+	if len(w.queue) < w.awaited || !w.hasTurn(t) {
+		return
+	}
+	if w.number == 0 && n.now-w.since > n.cfg.Retry {
+		w.known = false // another log may have begun since, and be forgotten already
+	}
+	w.asked, w.used, w.awaited = true, n.now, 0
+	if !w.known {
+		n.ask(Ask{Kind: Tail, Topic: t.name}, func(r *Result) { w.tail(t, r) })
+		return
+	}
+	a := Ask{Kind: Append, Topic: t.name, Log: w.log, After: w.number, Batch: w.batch()}
+	n.ask(a, func(r *Result) { w.appended(t, r) })
+}
+
+// batch encodes the head of the queue as the entries that follow the tail.
+func (w *writer) batch() (b Batch) {
+	at, size := w.at, 0
+	for i, p := range w.queue {
+		size += len(p.Data)
+		if i > 0 && (w.single || i == batchEntries || size > batchBytes) {
+			break
 		}
-		if w.retry > n.now {
-			return
-		}
-		if w.number == 0 && n.now-w.since > n.cfg.Retry {
-			w.known = false // another log may have begun since, and be forgotten already
-		}
-		w.asked, w.used = true, n.now
-		if !w.known {
-			n.ask(Ask{Kind: Tail, Topic: t.name}, func(r *Result) { w.tail(t, r) })
-			return
-		}
-		rec := &home.Record{Position: home.Position{Epoch: w.at.Epoch, Offset: w.at.Offset + 1}, ID: b.ID, Data: b.Data}
 		floor := uint64(0)
-		if rec.Offset == 1 {
+		if at.Offset++; at.Offset == 1 {
 			floor = w.oldest
 		}
-		n.ask(Ask{Kind: Append, Topic: t.name, Log: w.log, After: w.number, ID: b.ID, Data: encode(rec, floor)}, func(r *Result) { w.appended(t, rec.Position, r) })
+		b.IDs = append(b.IDs, p.ID)
+		b.Data = append(b.Data, encode(&home.Record{Position: at, ID: p.ID, Data: p.Data}, floor))
 	}
+	return b
 }
 
 func (w *writer) tail(t *topic, r *Result) {
@@ -126,30 +154,57 @@ func (w *writer) tail(t *topic, r *Result) {
 	w.next(t)
 }
 
-func (w *writer) appended(t *topic, at home.Position, r *Result) {
+func (w *writer) appended(t *topic, r *Result) {
 	w.asked = false
 	switch {
 	case errors.Is(r.Err, ErrMoved):
 		w.known = false
+		w.conflict(t)
 	case r.Err != nil:
-		w.later(t) // the same again: the broker knows it by its ID
+		w.single = true // the batch may have been stored
+		w.later(t)
 		return
 	case r.Again:
-		w.known = false // where the log ends, this does not tell
+		var at home.Position // stays zero if the broker has kept only the ID
 		if rec, _, err := decode(r.Entry.Data); err == nil {
 			at = rec.Position
-		} else {
-			at = home.Position{} // it is so old that the broker has only its ID
 		}
+		w.single = true
 		w.end(t.n, home.Ack{At: at, Copies: t.n.cfg.Copies})
 	default:
-		w.number, w.at = r.Entry.Number, at
-		w.end(t.n, home.Ack{At: at, Copies: t.n.cfg.Copies})
+		w.number, w.single = r.Entry.Number, false
+		for range r.Count {
+			w.at.Offset++
+			w.end(t.n, home.Ack{At: w.at, Copies: t.n.cfg.Copies})
+		}
+		w.pass(t)
+		w.gather(t, r.Count)
 	}
 	w.next(t)
 }
 
-func (w *writer) later(t *topic) { w.retry = t.n.now + t.n.cfg.Retry }
+// gather delays the next append briefly, until the callers of a finished batch have published
+// again. Otherwise they would miss it, and each caller would get every other round trip.
+func (w *writer) gather(t *topic, acked int) {
+	began := w.used
+	took := t.n.now - began
+	if acked < 2 || took < time.Millisecond || len(w.queue) >= batchEntries {
+		return
+	}
+	w.awaited = min(len(w.queue)+acked, batchEntries)
+	t.n.ask(Ask{Kind: Pause, Delay: min(took/4, 2*time.Millisecond)}, func(*Result) {
+		if w.used == began {
+			w.awaited = 0
+			w.next(t)
+		}
+	})
+}
+
+// later backs off after a failure, and lets other hubs write meanwhile.
+func (w *writer) later(t *topic) {
+	w.retry = t.n.now + t.n.cfg.Retry
+	w.release(t)
+}
 
 // tick goes on after failures, and forgets the tail after a while: others may have written.
 func (w *writer) tick(t *topic) {

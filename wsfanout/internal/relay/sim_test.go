@@ -171,6 +171,10 @@ func (p *process) carry(a relay.Ask) {
 			s.after(p.last-s.now, func() { p.do(func() { p.n.Answer(s.now, a.Number, &r) }) })
 		}
 	}
+	if a.Kind == relay.Pause {
+		s.after(a.Delay, func() { p.do(func() { p.n.Resume(s.now, a.Number) }) })
+		return
+	}
 	if a.Kind == relay.Close { // each Open has a subscription of its own
 		delete(p.follow, a.Topic)
 		return
@@ -197,7 +201,7 @@ func (s *sim) answer(p *process, a relay.Ask) (r relay.Result) {
 	b := &s.store
 	r.Log = relay.Log{ID: b.id, Oldest: b.oldest, Newest: b.newest}
 	switch a.Kind {
-	case relay.Open:
+	case relay.Open, relay.Listen:
 		p.follow[a.Topic] = true
 	case relay.Send:
 		s.spread(a.Topic, relay.Entry{Data: a.Data})
@@ -211,26 +215,35 @@ func (s *sim) answer(p *process, a relay.Ask) (r relay.Result) {
 			r.Log.Entries = r.Log.Entries[k-1:]
 		}
 	case relay.Append:
-		if a.Log != b.id {
-			r.Err = relay.ErrMoved
-			return r
+		return s.append(p, a)
+	}
+	return r
+}
+
+// append stores a random number of the batch's leading entries, and stops before a duplicate.
+func (s *sim) append(p *process, a relay.Ask) (r relay.Result) {
+	b := &s.store
+	if a.Log != b.id {
+		return relay.Result{Err: relay.ErrMoved}
+	}
+	if i, ok := b.ids[a.Topic+a.Batch.IDs[0]]; ok {
+		return relay.Result{Count: 1, Again: true, Entry: b.all[i].Entry}
+	}
+	last := uint64(0)
+	for _, e := range b.all {
+		if e.topic == a.Topic && e.store == b.id && !e.dropped {
+			last = e.Number
 		}
-		if i, ok := b.ids[a.Topic+a.ID]; ok {
-			r.Again, r.Entry = true, b.all[i].Entry
-			return r
-		}
-		last := uint64(0)
-		for _, e := range b.all {
-			if e.topic == a.Topic && e.store == b.id && !e.dropped {
-				last = e.Number
-			}
-		}
-		if last != a.After {
-			r.Err = relay.ErrMoved
-			return r
+	}
+	if last != a.After {
+		return relay.Result{Err: relay.ErrMoved}
+	}
+	for i, id := range a.Batch.IDs[:1+s.IntN(len(a.Batch.IDs))] {
+		if _, ok := b.ids[a.Topic+id]; ok {
+			break
 		}
 		b.newest++
-		rec, err := relay.Decode(a.Data)
+		rec, err := relay.Decode(a.Batch.Data[i])
 		if err != nil {
 			s.fail("%v", err)
 			return r
@@ -240,15 +253,15 @@ func (s *sim) answer(p *process, a relay.Ask) (r relay.Result) {
 				s.fail("two records at %v", e.at)
 			}
 		}
-		e := relay.Entry{Number: b.newest, Data: a.Data}
-		b.ids[a.Topic+a.ID] = len(b.all)
-		b.all = append(b.all, stored{Entry: e, store: b.id, topic: a.Topic, at: rec.Position, id: a.ID})
-		s.log("%s appends %s %s at %v as %d", p.name, a.Topic, a.ID, rec.Position, e.Number)
+		e := relay.Entry{Number: b.newest, Data: a.Batch.Data[i]}
+		b.ids[a.Topic+id] = len(b.all)
+		b.all = append(b.all, stored{Entry: e, store: b.id, topic: a.Topic, at: rec.Position, id: id})
+		s.log("%s appends %s %s at %v as %d", p.name, a.Topic, id, rec.Position, e.Number)
 		if s.forget {
 			s.drop(30)
 		}
 		s.spread(a.Topic, e)
-		r.Entry = e
+		r.Entry, r.Count = e, r.Count+1
 	}
 	return r
 }
@@ -272,7 +285,9 @@ func (s *sim) spread(topic string, e relay.Entry) {
 		}
 		p.last = max(p.last, s.now+s.between(0, 5*time.Millisecond))
 		s.after(p.last-s.now, func() {
-			if !p.down {
+			if !p.down && topic == relay.TurnTopic {
+				p.do(func() { p.n.Turn(s.now, e.Data) })
+			} else if !p.down {
 				p.do(func() { p.n.Entry(s.now, topic, e) })
 			}
 		})
@@ -408,6 +423,9 @@ func (s *sim) publish(topic, id string) {
 			if at, ok := s.acked[topic+id]; ok && at != a.At && a.At.Offset != 0 {
 				s.fail("%s was acknowledged at %v and at %v", id, at, a.At)
 			}
+			if a.At.Offset != 0 && !slices.ContainsFunc(s.store.all, func(e stored) bool { return e.id == id && e.at == a.At }) {
+				s.fail("%s was acknowledged at %v, where it is not stored", id, a.At)
+			}
 			s.acked[topic+id] = a.At
 		}
 		if s.IntN(10) == 0 {
@@ -427,7 +445,8 @@ func simulate(seed uint64, forget bool) *sim {
 	s.store = store{id: "s1", oldest: 1, ids: map[string]int{}}
 	for i := range 2 + s.IntN(3) {
 		p := &process{s: s, name: fmt.Sprint("node", i), follow: map[string]bool{}, conns: map[home.ClientID]*subscriber{}, pubs: map[home.Handle]func(home.Ack){}}
-		p.n = relay.New(relay.Config{ID: p.name, Linger: 300 * time.Millisecond, Uncertain: 5 * time.Second, RingBytes: []int{1 << 20, 1500}[btoi(forget)]})
+		p.n = relay.New(relay.Config{ID: p.name, Linger: 300 * time.Millisecond, Uncertain: 5 * time.Second, RingBytes: []int{1 << 20, 1500}[btoi(forget)],
+			Withheld: func([]byte) bool { return false }})
 		s.nodes = append(s.nodes, p)
 		var tick func()
 		tick = func() {
@@ -445,7 +464,11 @@ func simulate(seed uint64, forget bool) *sim {
 	const chaos = 20 * time.Second
 	for i := range 150 {
 		topic := topics[min(s.IntN(12), 2)] // a and b are quiet
-		s.after(s.between(0, chaos), func() { s.publish(topic, fmt.Sprint("m", i)) })
+		at := s.between(0, chaos)
+		if i%2 == 0 {
+			at = at.Truncate(4 * time.Second) // bursts make batches and contention
+		}
+		s.after(at, func() { s.publish(topic, fmt.Sprint("m", i)) })
 	}
 	for range 25 {
 		c := s.subs[s.IntN(len(s.subs))]

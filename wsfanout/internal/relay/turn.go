@@ -1,0 +1,174 @@
+package relay
+
+import (
+	"encoding/binary"
+	"maps"
+	"time"
+
+	"github.com/nines-go/nines/wsfanout/internal/home"
+)
+
+// Appends are conditional, so the hub nearest to the broker would win every race for a busy topic.
+// Hubs that contend for a topic therefore take turns, as in Lamport's bakery algorithm: each
+// announces a ticket above all that it knows, and the lowest ticket writes. Tickets are only
+// advice. If one is lost, late or ignored, the condition on the append still keeps the log right.
+
+// TurnTopic is the broker topic to which hubs send their tickets. An application may use the same
+// name, because tickets and records begin with different version bytes.
+const TurnTopic = "wsfanout.turns"
+
+const (
+	turnVersion = 0x80
+	// ticketTTL is the longest that a dead or stalled hub delays the others.
+	ticketTTL = 500 * time.Millisecond
+	// claimAfter conflicts in a row mean contention. One only means that the tail was stale.
+	claimAfter = 2
+	// yieldAfter conflicts move a writer to the back, because its rival may ignore tickets.
+	yieldAfter = 4
+)
+
+// turns holds the tickets of other hubs.
+type turns struct {
+	listening bool
+	retry     time.Duration
+	sent      uint64
+	tickets   map[string]map[string]ticket // by topic and hub
+}
+
+type ticket struct {
+	value   uint64 // 0 after a release
+	serial  uint64 // orders the announcements of one hub
+	expires time.Duration
+}
+
+// turn is a writer's own ticket.
+type turn struct {
+	ticket    uint64 // 0 if it has none
+	announced time.Duration
+	conflicts int
+}
+
+func (ts *turns) expire(now time.Duration) {
+	for topic, byHub := range ts.tickets {
+		maps.DeleteFunc(byHub, func(_ string, k ticket) bool { return k.expires <= now })
+		if len(byHub) == 0 {
+			delete(ts.tickets, topic)
+		}
+	}
+}
+
+// highest returns the highest ticket of another hub, or 0 if no hub waits for the topic.
+func (ts *turns) highest(topic string) (value uint64) {
+	for _, k := range ts.tickets[topic] {
+		value = max(value, k.value)
+	}
+	return value
+}
+
+// listen subscribes to the tickets of other hubs, once.
+func (n *Node) listen() {
+	ts := &n.turns
+	if ts.listening || n.now < ts.retry {
+		return
+	}
+	ts.listening = true
+	n.ask(Ask{Kind: Listen, Topic: TurnTopic}, func(r *Result) {
+		ts.listening, ts.retry = r.Err == nil, n.now+n.cfg.Retry
+	})
+}
+
+// Turn takes a message that was sent to TurnTopic.
+func (n *Node) Turn(now time.Duration, data []byte) {
+	n.begin(now)
+	if len(data) == 0 || data[0] != turnVersion {
+		return
+	}
+	d := decoder{b: data[1:]}
+	hub, name := d.text(), d.text()
+	k := ticket{serial: d.number(), value: d.number(), expires: n.now + ticketTTL}
+	log, number := d.text(), d.number()
+	at := home.Position{Epoch: home.Term{N: d.number(), Node: d.text()}, Offset: d.number()}
+	ts := &n.turns
+	if d.bad || hub == n.cfg.ID || k.serial <= ts.tickets[name][hub].serial {
+		return
+	}
+	if ts.tickets == nil {
+		ts.tickets = map[string]map[string]ticket{}
+	}
+	if ts.tickets[name] == nil {
+		ts.tickets[name] = map[string]ticket{}
+	}
+	ts.tickets[name][hub] = k
+
+	t := n.topics[name]
+	if t == nil || len(t.writer.queue) == 0 || t.writer.asked {
+		return
+	}
+	w := &t.writer
+	if number > 0 && (!w.known || w.log == log && number > w.number) {
+		w.known, w.log, w.number, w.at = true, log, number, at
+	}
+	w.next(t)
+}
+
+// announce sends the writer's ticket and the tail, which saves the next writer a request.
+func (w *writer) announce(t *topic, value uint64) {
+	n := t.n
+	n.turns.sent++
+	w.turn.ticket, w.turn.announced = value, n.now
+	number := w.number
+	if !w.known {
+		number = 0
+	}
+	b := appendText(appendText([]byte{turnVersion}, n.cfg.ID), t.name)
+	b = binary.AppendUvarint(binary.AppendUvarint(b, n.turns.sent), value)
+	b = binary.AppendUvarint(appendText(b, w.log), number)
+	b = appendText(binary.AppendUvarint(b, w.at.Epoch.N), w.at.Epoch.Node)
+	b = binary.AppendUvarint(b, w.at.Offset)
+	n.ask(Ask{Kind: Send, Topic: TurnTopic, Data: b}, nil)
+}
+
+// hasTurn reports whether the writer may append now. It takes or renews a ticket as needed.
+func (w *writer) hasTurn(t *topic) bool {
+	n := t.n
+	switch highest := n.turns.highest(t.name); {
+	case w.turn.ticket == 0 && highest > 0:
+		w.announce(t, highest+1)
+	case w.turn.ticket > 0 && n.now-w.turn.announced > ticketTTL/4:
+		w.announce(t, w.turn.ticket)
+	}
+	own := w.turn.ticket
+	for hub, k := range n.turns.tickets[t.name] {
+		if k.value > 0 && (k.value < own || k.value == own && hub < n.cfg.ID) {
+			return false
+		}
+	}
+	return true
+}
+
+// conflict notes that another hub appended first.
+func (w *writer) conflict(t *topic) {
+	w.turn.conflicts++
+	if w.turn.ticket == 0 && w.turn.conflicts >= claimAfter || w.turn.conflicts >= yieldAfter {
+		w.turn.conflicts = 0
+		w.announce(t, t.n.turns.highest(t.name)+1)
+	}
+}
+
+// pass hands the turn on after an append.
+func (w *writer) pass(t *topic) {
+	w.turn.conflicts = 0
+	switch highest := t.n.turns.highest(t.name); {
+	case highest > 0 && len(w.queue) > 0:
+		w.announce(t, highest+1)
+	case highest > 0 || w.turn.ticket > 0:
+		w.announce(t, 0)
+	}
+}
+
+// release gives up the writer's ticket, if it has one.
+func (w *writer) release(t *topic) {
+	if w.turn.ticket > 0 {
+		w.announce(t, 0)
+	}
+}

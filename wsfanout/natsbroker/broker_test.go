@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net"
+	"sync"
 	"testing"
 	"time"
 
@@ -22,9 +23,15 @@ import (
 const patience = time.Minute
 
 // serve starts a NATS server with JetStream in dir. With port -1 it takes a free one.
-func serve(t *testing.T, dir string, port int, jetstream bool) *server.Server {
+func serve(t testing.TB, dir string, port int, jetstream bool) *server.Server {
 	t.Helper()
-	s, err := server.NewServer(&server.Options{Host: "127.0.0.1", Port: port, JetStream: jetstream, StoreDir: dir, NoSigs: true, NoLog: true})
+	return serveWith(t, &server.Options{Port: port, JetStream: jetstream, StoreDir: dir})
+}
+
+func serveWith(t testing.TB, opts *server.Options) *server.Server {
+	t.Helper()
+	opts.Host, opts.NoSigs, opts.NoLog = "127.0.0.1", true, true
+	s, err := server.NewServer(opts)
 	require.NoError(t, err)
 	go s.Start() // returns when it serves
 	require.True(t, s.ReadyForConnections(patience))
@@ -32,11 +39,16 @@ func serve(t *testing.T, dir string, port int, jetstream bool) *server.Server {
 	return s
 }
 
+var ports sync.Map // returned by freePort
+
 // freePort is one that no outgoing connection takes while the server is away.
 func freePort(t *testing.T) int {
 	t.Helper()
 	for range 100 {
 		port := 10000 + rand.N(2000)
+		if _, taken := ports.LoadOrStore(port, true); taken {
+			continue
+		}
 		if l, err := net.Listen("tcp", fmt.Sprint("127.0.0.1:", port)); err == nil {
 			require.NoError(t, l.Close())
 			return port
@@ -48,13 +60,10 @@ func freePort(t *testing.T) int {
 
 func connect(t *testing.T, s *server.Server) *nats.Conn {
 	t.Helper()
-	nc, err := nats.Connect(s.ClientURL(), nats.MaxReconnects(-1), nats.ReconnectWait(20*time.Millisecond), nats.ReconnectJitter(0, 0))
-	require.NoError(t, err)
-	t.Cleanup(nc.Close)
-	return nc
+	return dial(t, s.ClientURL())
 }
 
-func open(t *testing.T, cfg natsbroker.Config) *natsbroker.Broker {
+func open(t testing.TB, cfg natsbroker.Config) *natsbroker.Broker {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()

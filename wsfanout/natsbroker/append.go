@@ -1,0 +1,166 @@
+package natsbroker
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/base64"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"strconv"
+	"sync"
+	"time"
+
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
+	"github.com/nats-io/nuid"
+
+	"github.com/nines-go/nines/wsfanout"
+)
+
+// Error codes of the server that the client library has no names for.
+const (
+	codeBatchDisabled    jetstream.ErrorCode = 10174
+	codeBatchIncomplete  jetstream.ErrorCode = 10176
+	codeBatchHeader      jetstream.ErrorCode = 10177 // 2.12.0 refuses message IDs in batches
+	codeBatchTooLarge    jetstream.ErrorCode = 10199
+	codeBatchDuplicate   jetstream.ErrorCode = 10201
+	codeBatchesInFlight  jetstream.ErrorCode = 10210
+	codeDuplicatePending jetstream.ErrorCode = 10158
+)
+
+// minStaged is the smallest batch that is worth staging in a file.
+const minStaged = 4
+
+// load counts the appends in flight.
+type load struct {
+	mu        sync.Mutex
+	now, peak int
+	peakAt    time.Time
+}
+
+// add changes the count and returns its recent peak.
+func (l *load) add(n int) int {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.now += n; l.now >= l.peak || time.Since(l.peakAt) > time.Second/4 {
+		l.peak, l.peakAt = l.now, time.Now()
+	}
+	return l.peak
+}
+
+// Append implements wsfanout.Broker.
+func (b *Broker) Append(ctx context.Context, store, topic, id string, after uint64, data []byte) (e wsfanout.Entry, again bool, err error) {
+	ack, err := b.publish(ctx, store, topic, []string{id}, after, [][]byte{data})
+	if err == nil && ack.Duplicate {
+		var first stored
+		first, err = b.get(ctx, query{Seq: ack.Sequence})
+		data = first.Data
+	}
+	if err != nil {
+		return e, false, appendError(topic, err)
+	}
+	return wsfanout.Entry{Number: ack.Sequence, Data: data}, ack.Duplicate, nil
+}
+
+// AppendBatch implements wsfanout.BatchAppender with JetStream's atomic batches.
+func (b *Broker) AppendBatch(ctx context.Context, store, topic string, ids []string, after uint64, data [][]byte) (n int, last uint64, err error) {
+	state, least := b.state(), 2
+	if !state.batches {
+		return 0, 0, nil
+	}
+	if state.staged {
+		// Staging holds up all topics. It pays only while other appends do not keep the server busy.
+		least = minStaged + b.load.add(0)
+	}
+	for n = len(ids); n >= least; n /= 2 {
+		ack, err := b.publish(ctx, store, topic, ids[:n], after, data[:n])
+		if err == nil {
+			return n, ack.Sequence, nil
+		}
+		switch codeOf(err) {
+		case codeBatchDuplicate, codeDuplicatePending, codeBatchTooLarge, codeBatchIncomplete:
+		case codeBatchDisabled, codeBatchHeader, codeBatchesInFlight:
+			return 0, 0, nil
+		default:
+			return 0, 0, appendError(topic, err)
+		}
+	}
+	return 0, 0, nil
+}
+
+func codeOf(err error) jetstream.ErrorCode {
+	if api, ok := errors.AsType[*jetstream.APIError](err); ok {
+		return api.ErrorCode
+	}
+	return 0
+}
+
+func appendError(topic string, err error) error {
+	code := codeOf(err)
+	if errors.Is(err, wsfanout.ErrMoved) || code == jetstream.JSErrCodeStreamWrongLastSequence ||
+		code == jetstream.JSErrCodeStreamWrongLastSequenceConstant {
+		return wsfanout.ErrMoved
+	}
+	return fmt.Errorf("natsbroker: append to %q: %w", topic, err)
+}
+
+// publish stores one message, or several as an atomic batch, if after is the subject's last.
+func (b *Broker) publish(ctx context.Context, store, topic string, ids []string, after uint64, data [][]byte) (*jetstream.PubAck, error) {
+	if err := b.verify(ctx, false); err != nil {
+		return nil, err
+	}
+	b.load.add(1)
+	defer b.load.add(-1)
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+
+	subject, batch := b.in(store, token(topic)), nuid.Next()
+	var m *nats.Msg
+	for i, id := range ids {
+		if m != nil {
+			if err := b.cfg.Conn.PublishMsg(m); err != nil {
+				return nil, err
+			}
+		}
+		sum := sha256.Sum256([]byte(topic + "\x00" + id))
+		m = &nats.Msg{Subject: subject, Data: data[i], Header: nats.Header{
+			jetstream.MsgIDHeader: {base64.RawURLEncoding.EncodeToString(sum[:16])},
+		}}
+		if i == 0 {
+			m.Header.Set(jetstream.ExpectedLastSubjSeqHeader, strconv.FormatUint(after, 10))
+		}
+		if len(ids) > 1 {
+			m.Header.Set("Nats-Batch-Id", batch)
+			m.Header.Set("Nats-Batch-Sequence", strconv.Itoa(i+1))
+		}
+	}
+	if len(ids) > 1 {
+		m.Header.Set("Nats-Batch-Commit", "1")
+	}
+	reply, err := b.cfg.Conn.RequestMsgWithContext(ctx, m)
+	if errors.Is(err, nats.ErrNoResponders) {
+		if s, err := b.info(ctx); err == nil && storeOf(&s.CachedInfo().Config) != store {
+			return nil, wsfanout.ErrMoved
+		}
+	}
+	if err != nil {
+		return nil, err
+	}
+	var response struct {
+		jetstream.PubAck
+		Error *jetstream.APIError `json:"error"`
+	}
+	if err := json.Unmarshal(reply.Data, &response); err != nil {
+		return nil, err
+	}
+	switch {
+	case response.Error != nil:
+		return nil, response.Error
+	case response.Sequence == 0:
+		return nil, jetstream.ErrInvalidJSAck
+	case !response.Duplicate:
+		b.witness.see(stored{Subject: subject, Seq: response.Sequence, Data: m.Data})
+	}
+	return &response.PubAck, nil
+}

@@ -1,0 +1,118 @@
+package natsbroker
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/nines-go/nines/wsfanout"
+)
+
+const fetchAtOnce = 256
+
+var errSkipped = errors.New("messages were lost on their way from the stream")
+
+// Last implements wsfanout.Broker.
+func (b *Broker) Last(ctx context.Context, topic string) (wsfanout.Log, error) {
+	l, _, err := b.last(ctx, topic)
+	if err != nil {
+		return wsfanout.Log{}, fmt.Errorf("natsbroker: read the last entry of %q: %w", topic, err)
+	}
+	return l, nil
+}
+
+// verified returns the stream once there is no sign that it has lost messages under its store ID.
+func (b *Broker) verified(ctx context.Context) (jetstream.Stream, error) {
+	for {
+		if err := b.verify(ctx, false); err != nil {
+			return nil, err
+		}
+		store := b.state().store
+		seen := b.witness.newest(b.in(store, ""))
+		s, err := b.info(ctx)
+		if err != nil {
+			return nil, err
+		}
+		if info := s.CachedInfo(); storeOf(&info.Config) != store || info.State.LastSeq >= seen {
+			return s, nil
+		}
+		b.witness.suspect()
+	}
+}
+
+func (b *Broker) last(ctx context.Context, topic string) (l wsfanout.Log, s jetstream.Stream, err error) {
+	if s, err = b.verified(ctx); err != nil {
+		return l, nil, err
+	}
+	info := s.CachedInfo()
+	l = wsfanout.Log{ID: storeOf(&info.Config), Oldest: max(1, info.State.FirstSeq), Newest: info.State.LastSeq}
+	if info.State.Msgs == 0 {
+		l.Oldest = l.Newest + 1
+	}
+	m, err := b.get(ctx, query{Last: b.in(l.ID, token(topic))})
+	if err != nil || m.Seq == 0 {
+		return l, s, err
+	}
+	b.witness.see(m)
+	l.Newest = max(l.Newest, m.Seq)
+	l.Entries = []wsfanout.Entry{{Number: m.Seq, Data: m.Data}}
+	return l, s, nil
+}
+
+// Read implements wsfanout.Broker.
+func (b *Broker) Read(ctx context.Context, topic string, after uint64) (wsfanout.Log, error) {
+	l, s, err := b.last(ctx, topic)
+	if err == nil && len(l.Entries) > 0 {
+		if last := l.Entries[0].Number; last <= after {
+			l.Entries = nil
+		} else {
+			l.Entries, err = between(ctx, s, b.in(l.ID, token(topic)), after, last)
+		}
+	}
+	if err != nil {
+		return wsfanout.Log{}, fmt.Errorf("natsbroker: read %q: %w", topic, err)
+	}
+	return l, nil
+}
+
+// between reads a subject's messages with numbers above after, up to last, which exists.
+func between(ctx context.Context, s jetstream.Stream, subject string, after, last uint64) ([]wsfanout.Entry, error) {
+	c, err := s.CreateConsumer(ctx, jetstream.ConsumerConfig{
+		FilterSubject: subject, DeliverPolicy: jetstream.DeliverByStartSequencePolicy, OptStartSeq: after + 1,
+		AckPolicy: jetstream.AckNonePolicy, MemoryStorage: true, Replicas: 1, InactiveThreshold: 10 * time.Second,
+	})
+	if err != nil {
+		return nil, err
+	}
+	// If this fails, the consumer expires.
+	defer func() { _ = s.DeleteConsumer(ctx, c.CachedInfo().Name) }()
+	var entries []wsfanout.Entry
+	for {
+		batch, err := c.Fetch(int(min(fetchAtOnce, max(1, c.CachedInfo().NumPending))), jetstream.FetchContext(ctx))
+		if err != nil {
+			return nil, err
+		}
+		for m := range batch.Messages() {
+			meta, err := m.Metadata()
+			if err != nil {
+				return nil, err
+			}
+			entries = append(entries, wsfanout.Entry{Number: meta.Sequence.Stream, Data: m.Data()})
+			if meta.Sequence.Consumer != uint64(len(entries)) {
+				return nil, errSkipped
+			}
+			if meta.Sequence.Stream >= last {
+				return entries, nil
+			}
+		}
+		if err := batch.Error(); err != nil {
+			return nil, err
+		}
+		if err := ctx.Err(); err != nil {
+			return nil, err
+		}
+	}
+}

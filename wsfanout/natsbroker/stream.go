@@ -1,0 +1,170 @@
+package natsbroker
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"reflect"
+	"strings"
+
+	"github.com/nats-io/nats.go/jetstream"
+	"github.com/nats-io/nuid"
+)
+
+// streamState is what the Broker last learned about the stream.
+type streamState struct {
+	store    string // wsfanout.Log.ID
+	newest   uint64
+	replicas int
+	batches  bool // the stream accepts atomic batches
+	staged   bool // the server stages each batch in a file
+}
+
+func (b *Broker) state() streamState {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.stream
+}
+
+// note records the stream's state. Followers doubt if the store has changed.
+func (b *Broker) note(info *jetstream.StreamInfo) {
+	c := &info.Config
+	s := streamState{
+		store: storeOf(c), newest: info.State.LastSeq, replicas: c.Replicas, batches: c.AllowAtomicPublish,
+		staged: c.Replicas == 1 && c.Storage == jetstream.FileStorage,
+	}
+	b.mu.Lock()
+	changed := b.stream.store != s.store
+	b.stream = s
+	b.mu.Unlock()
+	if changed {
+		b.doubtAll()
+	}
+}
+
+// open creates the stream or brings its settings up to date.
+func (b *Broker) open(ctx context.Context) (jetstream.Stream, error) {
+	for {
+		s, err := b.js.Stream(ctx, b.cfg.Stream)
+		if errors.Is(err, jetstream.ErrStreamNotFound) {
+			want := withStore(b.cfg.apply(newStream(b.cfg.Stream)), nuid.Next())
+			if s, err = withBatches(ctx, want, b.js.CreateStream); errors.Is(err, jetstream.ErrStreamNameAlreadyInUse) {
+				continue // another process was faster
+			}
+			return s, err
+		}
+		if err != nil {
+			return nil, err
+		}
+		have := s.CachedInfo().Config
+		store := storeOf(&have)
+		if store == "" {
+			return nil, fmt.Errorf("it exists with the subjects %q: choose an unused name", have.Subjects)
+		}
+		return withBatches(ctx, withStore(b.cfg.apply(have), store),
+			func(ctx context.Context, want jetstream.StreamConfig) (jetstream.Stream, error) {
+				if reflect.DeepEqual(want, have) {
+					return s, nil
+				}
+				return b.js.UpdateStream(ctx, want)
+			})
+	}
+}
+
+// withBatches calls put with atomic batches enabled and, if the server refuses, with c as it is.
+func withBatches(ctx context.Context, c jetstream.StreamConfig,
+	put func(context.Context, jetstream.StreamConfig) (jetstream.Stream, error),
+) (jetstream.Stream, error) {
+	batched := c
+	batched.AllowAtomicPublish = true
+	s, err := put(ctx, batched)
+	if _, refused := errors.AsType[*jetstream.APIError](err); refused && !c.AllowAtomicPublish {
+		return put(ctx, c)
+	}
+	return s, err
+}
+
+// withStore sets the subjects of a store. Because they contain its ID, a hub cannot append to a
+// store's successor by mistake.
+func withStore(c jetstream.StreamConfig, store string) jetstream.StreamConfig {
+	source := c.Name + ".in." + store + ".*"
+	c.Subjects = []string{source}
+	c.RePublish = &jetstream.RePublish{Source: source, Destination: c.Name + ".out.{{wildcard(1)}}"}
+	return c
+}
+
+// storeOf returns the store ID in a stream's subject, or "" if the stream is not a Broker's.
+func storeOf(c *jetstream.StreamConfig) string {
+	if len(c.Subjects) != 1 {
+		return ""
+	}
+	rest, ok := strings.CutPrefix(c.Subjects[0], c.Name+".in.")
+	store, ok2 := strings.CutSuffix(rest, ".*")
+	if !ok || !ok2 {
+		return ""
+	}
+	return store
+}
+
+var errNoLeader = errors.New("the stream has no leader: start a majority of its servers")
+
+// info returns the stream as its leader sees it. It recreates a deleted stream.
+func (b *Broker) info(ctx context.Context) (jetstream.Stream, error) {
+	s, err := b.js.Stream(ctx, b.cfg.Stream)
+	if errors.Is(err, jetstream.ErrStreamNotFound) {
+		s, err = b.open(ctx)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return s, b.accept(s.CachedInfo())
+}
+
+// accept notes info unless it comes from a replica, which answers when there is no leader and may lag.
+func (b *Broker) accept(info *jetstream.StreamInfo) error {
+	if info.Config.Replicas > 1 && info.Cluster != nil && info.Cluster.Leader == "" {
+		return errNoLeader
+	}
+	b.note(info)
+	return nil
+}
+
+// query selects a stored message: by Seq, the last of a subject, or a subject's first from Seq on.
+type query struct {
+	Seq  uint64 `json:"seq,omitempty"`
+	Last string `json:"last_by_subj,omitempty"`
+	Next string `json:"next_by_subj,omitempty"`
+}
+
+type stored struct {
+	Subject string `json:"subject"`
+	Seq     uint64 `json:"seq"`
+	Data    []byte `json:"data"`
+}
+
+// get requests a message from the stream's leader. The result has Seq 0 if there is none.
+// jetstream.Stream.GetMsg would ask any replica if the operator has allowed direct gets.
+func (b *Broker) get(ctx context.Context, q query) (stored, error) {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	body, err := json.Marshal(q)
+	if err != nil {
+		return stored{}, err
+	}
+	m, err := b.cfg.Conn.RequestWithContext(ctx, jetstream.DefaultAPIPrefix+"STREAM.MSG.GET."+b.cfg.Stream, body)
+	if err != nil {
+		return stored{}, err
+	}
+	var response struct {
+		Message stored              `json:"message"`
+		Error   *jetstream.APIError `json:"error"`
+	}
+	if err := json.Unmarshal(m.Data, &response); err != nil {
+		return stored{}, err
+	}
+	if e := response.Error; e != nil && e.ErrorCode != jetstream.JSErrCodeMessageNotFound {
+		return stored{}, e
+	}
+	return response.Message, nil
+}

@@ -1,0 +1,180 @@
+package natsbroker
+
+import (
+	"bytes"
+	"context"
+	"crypto/sha256"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/nats-io/nats.go/jetstream"
+)
+
+// witness detects that the stream has gone back in time, after a power failure or a restore. The
+// stream would then assign the same sequence numbers again, and hubs the same positions.
+//
+// It remembers the newest message that this process has seen, and checks later that the stream
+// still has it. If not, the Broker gives the store a new ID, so that every hub starts each topic in
+// a new epoch and reports a gap.
+type witness struct {
+	verifying chan struct{} // held by the one running verification
+
+	mu        sync.Mutex
+	latest    stored
+	pinned    []stored // former values of latest that have to be verified
+	suspected uint64   // counts events that call for a verification before the next request
+	cleared   uint64   // value of suspected when the last successful verification began
+	quiet     progress // of the stream when latest was last verified
+}
+
+type progress struct {
+	verified, seq uint64
+	time          int64
+}
+
+// maxPinned bounds the memory that a long outage takes. The oldest messages are kept.
+const maxPinned = 16
+
+// probeToken is not valid base64, so it is the subject of no topic.
+const probeToken = "-"
+
+func prefixOf(subject string) string { return subject[:strings.LastIndexByte(subject, '.')+1] }
+
+// see records a message that the stream has stored.
+func (w *witness) see(m stored) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if m.Seq > w.latest.Seq || prefixOf(m.Subject) != prefixOf(w.latest.Subject) {
+		w.latest = m
+	}
+}
+
+// newest returns the highest sequence number seen in the store with this subject prefix.
+func (w *witness) newest(prefix string) uint64 {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if prefixOf(w.latest.Subject) != prefix {
+		return 0
+	}
+	return w.latest.Seq
+}
+
+// suspect requires a verification before the next read or append.
+func (w *witness) suspect() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.suspected++
+	w.pinLocked()
+}
+
+func (w *witness) pinLocked() {
+	same := func(m stored) bool { return m.Seq == w.latest.Seq && m.Subject == w.latest.Subject }
+	if w.latest.Seq != 0 && len(w.pinned) < maxPinned && !slices.ContainsFunc(w.pinned, same) {
+		w.pinned = append(w.pinned, w.latest)
+	}
+}
+
+func (w *witness) inDoubt() bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.suspected != w.cleared
+}
+
+// verify checks that the stream still has the messages that this process has seen. Unless periodic
+// is set, it does so only after suspect.
+func (b *Broker) verify(ctx context.Context, periodic bool) error {
+	w := &b.witness
+	if !periodic && !w.inDoubt() {
+		return nil
+	}
+	select {
+	case w.verifying <- struct{}{}:
+		defer func() { <-w.verifying }()
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	if !periodic && !w.inDoubt() {
+		return nil
+	}
+	w.mu.Lock()
+	w.pinLocked()
+	pinned, suspected, quiet := slices.Clone(w.pinned), w.suspected, w.quiet
+	w.mu.Unlock()
+
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	s, err := b.js.Stream(ctx, b.cfg.Stream)
+	if errors.Is(err, jetstream.ErrStreamNotFound) && !periodic {
+		s, err = b.open(ctx) // only on demand: an operator may be about to restore the stream
+	}
+	if err != nil {
+		return err
+	}
+	info := s.CachedInfo()
+	if err := b.accept(info); err != nil {
+		return err
+	}
+	now := progress{seq: info.State.LastSeq, time: info.State.LastTime.UnixNano()}
+	for _, m := range pinned {
+		if now.verified = m.Seq; now == quiet {
+			continue // an idle stream costs no further request
+		}
+		lost, err := b.lost(ctx, info, m)
+		if err == nil && lost {
+			err = b.renew(ctx, info.Config)
+		}
+		if err != nil {
+			return err
+		}
+		if lost {
+			break
+		}
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.cleared, w.quiet = suspected, now; w.suspected == suspected {
+		w.pinned = nil
+	}
+	return nil
+}
+
+// lost reports whether the stream has lost m other than through its limits. A wrong yes would send
+// a gap to every client, so a low sequence number from a server that may lag is not proof enough.
+func (b *Broker) lost(ctx context.Context, info *jetstream.StreamInfo, m stored) (bool, error) {
+	prefix := b.in(storeOf(&info.Config), "")
+	if prefixOf(m.Subject) != prefix {
+		return false, nil // the store has been renewed already
+	}
+	if info.State.LastSeq < m.Seq {
+		ack, err := b.js.Publish(ctx, prefix+probeToken, nil)
+		if err != nil {
+			return false, err
+		}
+		if ack.Sequence <= m.Seq {
+			return true, nil
+		}
+	}
+	got, err := b.get(ctx, query{Seq: m.Seq})
+	if err != nil || got.Seq != 0 {
+		return got.Subject != m.Subject || !bytes.Equal(got.Data, m.Data), err
+	}
+	// Limits remove the oldest messages of a subject, never the newest.
+	last, err := b.get(ctx, query{Last: m.Subject})
+	return last.Seq != 0 && last.Seq < m.Seq, err
+}
+
+// renew gives the store a new ID. Processes that do so in the same minute choose the same one.
+func (b *Broker) renew(ctx context.Context, c jetstream.StreamConfig) error {
+	sum := sha256.Sum256(fmt.Append(nil, storeOf(&c), time.Now().Unix()/60))
+	s, err := b.js.UpdateStream(ctx, withStore(c, hex.EncodeToString(sum[:11])))
+	if err != nil {
+		return fmt.Errorf("the stream has lost messages, and its subject cannot be changed: %w", err)
+	}
+	b.note(s.CachedInfo())
+	return nil
+}

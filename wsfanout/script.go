@@ -10,7 +10,12 @@ import (
 //go:embed js/client.js
 var script []byte
 
-// Script serves the JavaScript client, one ES module without dependencies: import { connect } from "/wsfanout.js".
+// Script returns a handler that serves the JavaScript client, an ES module without dependencies.
+// If it is mounted at /wsfanout.js, a page uses it with
+//
+//	import { connect } from "/wsfanout.js";
+//
+// The directory js holds the same module as an npm package. See docs/javascript.md.
 func Script() http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Content-Type", "text/javascript; charset=utf-8")

@@ -1,115 +1,221 @@
-/** A message of a topic. Data is the JSON that was published, a string, or bytes. */
-export interface Message {
-  topic: string;
-  id: string;
-  /** With offset the position; "" for one without. */
+/** Application data from the hub. */
+export interface Payload<Data = unknown> {
+  /** The parsed value if the bytes are JSON, a string if they are other UTF-8, or else a Uint8Array. */
+  data: Data;
+  /** The bytes as text, without JSON parsing: "1.10" where data is 1.1. Not enumerable. */
+  readonly text: string;
+  /** The exact bytes, even if they happen to be text or JSON. Not enumerable. */
+  readonly bytes: Uint8Array;
+}
+
+/** A place in a topic. The epoch is "" for a message without one. */
+export interface Position {
   epoch: string;
   offset: number;
-  data: unknown;
+}
+
+/** A message of a topic. */
+export interface Message<Data = unknown, Topic extends string = string> extends Payload<Data>, Position {
+  topic: Topic;
+  id: string;
   ephemeral: boolean;
-  /** From the application after a gap, not from the topic's log. */
+  /** The message comes from the application's database, after a gap. */
   filled: boolean;
 }
 
-/** Something was missed. filled: all of it follows as messages. */
-export interface Gap {
+/** Reports that messages were missed. The topic continues after this position. */
+export interface Gap extends Position {
   topic: string;
   reason: string;
-  /** ID of the last message before it. */
+  /** The ID of the last message before the gap. */
   after: string;
-  epoch: string;
-  offset: number;
+  /** All missed messages follow. Otherwise the page should reload the topic's state. */
   filled: boolean;
 }
 
+/** Reports that a subscription delivers every message after this position. */
+export interface Subscribed extends Position {
+  topic: string;
+  /** "fresh" for a new subscription, "resumed" if nothing was missed, or "gap". */
+  kind: "fresh" | "resumed" | "gap";
+}
+
+/** The hub's first frame. */
 export interface Hello {
   conn: string;
   node: string;
   version?: string;
   config?: string;
-  /** Connections of this client so far. */
+  /** The number of connection attempts so far. */
   count: number;
 }
 
-/** Who is subscribed to a topic, or how that has changed. With full, users are all there are, or none are named because they are too many. */
+/** The users of a topic (full) or a change of them. Large topics report only the count. */
 export interface Presence {
   topic: string;
   full: boolean;
   users: string[];
   join: string[];
   leave: string[];
-  /** Always right. */
   count: number;
 }
 
+/** A waiting client reconnects by itself. A closed one never does. */
 export type State = "connecting" | "connected" | "waiting" | "closed";
+
+/** Why the client is waiting or closed. */
+export interface StateDetail {
+  /** The close code. HTTP status 401 is reported as 4001, and 403 as 4003. */
+  code: number;
+  reason: string;
+  /** Milliseconds until the next attempt. */
+  wait?: number;
+  /** The HTTP status of a refusal. */
+  status?: number;
+  /** The exception of token, first or the WebSocket constructor. */
+  error?: unknown;
+}
 
 export interface Stats {
   connects: number;
   messages: number;
   filled: number;
   ephemeral: number;
-  /** Came again and were not shown. */
+  /** Messages that arrived again and were dropped. */
   duplicates: number;
-  /** Of a subscription that was being renewed; they come again. */
+  /** Frames that arrived while their subscription was being renewed. */
   ignored: number;
-  /** Messages that did not follow, after each of which the topic was resumed. */
+  /** Messages out of sequence. The client resumes the topic after each. */
   holes: number;
   gaps: number;
   fresh: number;
   resumed: number;
 }
 
-export interface Options {
-  /** To subscribe to from now on. */
-  topics?: string[];
-  /** To resume: what cursors() returned. */
-  cursors?: Record<string, string>;
-  onmessage?(m: Message): void;
+/** The default for Topics, which maps each topic to the type of its data. */
+export type AnyTopics = Record<string, unknown>;
+/** The default for Methods, which maps each method to a function type from request to reply. */
+export type AnyMethods = Record<string, (data?: unknown) => unknown>;
+/** A message of any of the topics. Comparing its topic narrows its data. */
+export type MessageOf<Topics> = { [K in keyof Topics]-?: Message<Topics[K], K & string> }[keyof Topics];
+
+/** The callbacks of one topic. */
+export interface Listener<Data = unknown> {
+  onmessage?(m: Message<Data>): void;
+  /** Called for each connection, and soon after subscribe if the topic is already live. */
+  onsubscribed?(s: Subscribed): void;
   ongap?(g: Gap): void;
-  onstate?(s: State, detail?: { code: number; reason: string; wait?: number }): void;
-  onhello?(h: Hello): void;
-  /** There is no subscription, or no longer. Where the hub only cannot tell now, the client asks again by itself. */
-  ondenied?(topic: string, error: string): void;
-  /** The version of the application's configuration has changed: the time to reload the page. */
-  onconfig?(now: string, before: string): void;
-  /** For topics of which the hub tells who is there. */
+  /** The subscription was refused or has been ended. Temporary failures are retried instead. */
+  ondenied?(topic: string, error: string, code: string): void;
   onpresence?(p: Presence): void;
-  /** Every frame as it came, before anything is dropped. */
-  onframe?(raw: string): void;
-  /** The first frame of every connection, for hubs with AuthenticateFrame. */
-  first?(): string;
-  /** ID of this client; random. One client must not be in two places. */
-  client?: string;
-  /** Milliseconds: the first pause (3000) and the longest (300000), each cut short at random. */
-  minRetry?: number;
-  maxRetry?: number;
-  /** Milliseconds without a frame after which a connection is given up (80000). */
-  silence?: number;
-  WebSocket?: new (url: URL) => unknown;
 }
 
-export interface Client {
+/** The callbacks of a client. An exception in one is reported and affects nothing else. */
+export interface Events<Topics = AnyTopics> extends Omit<Listener, "onmessage"> {
+  onmessage?(m: MessageOf<Topics>): void;
+  onstate?(s: State, detail?: StateDetail): void;
+  onhello?(h: Hello): void;
+  /** The application's configuration version has changed, so the page should reload. */
+  onconfig?(now: string, before: string): void;
+  /** A message for this connection alone. */
+  ondirect?(m: Payload): void;
+  /** Every frame, before the client handles it. */
+  onframe?(raw: string): void;
+}
+
+export interface Options<Topics = AnyTopics> extends Events<Topics> {
+  /** Topics to subscribe to. */
+  topics?: string[];
+  /** Topics to resume, as returned by cursors(). */
+  cursors?: Record<string, string>;
+  /** Returns a bearer token, before each connection and before the credentials expire. */
+  token?(context: { reason: "connect" | "refresh" }): string | Promise<string>;
+  /** Returns the first frame of a connection, for AuthenticateFrame. Ignored if there is a token. */
+  first?(): string | Promise<string>;
+  /** The default, "auto", falls back to Server-Sent Events when WebSockets are blocked. */
+  transport?: "auto" | "websocket" | "sse";
+  /** WebSocket subprotocols to offer. The hub must list one in Config.Subprotocols. */
+  protocols?: string[];
+  /** The client's ID, random by default. A newer connection with the same ID closes the older. */
+  client?: string;
+  /** The first backoff (3000) and the longest (300000), in milliseconds before jitter. */
+  minRetry?: number;
+  maxRetry?: number;
+  /** Milliseconds without a frame after which the client reconnects (80000). */
+  silence?: number;
+  /** Replacements for the globals, for example to add headers. Replace both or neither. */
+  WebSocket?: new (url: URL, protocols?: string[]) => unknown;
+  fetch?(url: string, init: RequestInit): Promise<Response>;
+}
+
+type Untyped<Names> = string extends keyof Names ? string : never;
+type Handler<Data> = ((m: Message<Data>) => void) | Listener<Data>;
+type RequestOptions = { timeout?: number; signal?: AbortSignal };
+type RequestArgs<F> = F extends (data: infer Data) => unknown
+  ? undefined extends Data ? [data?: Data, options?: RequestOptions] : [data: Data, options?: RequestOptions]
+  : never;
+
+export interface Client<Topics = AnyTopics, Methods = AnyMethods> {
   readonly state: State;
+  readonly transport: "websocket" | "sse";
   readonly stats: Stats;
+  /** Resolves when the client is connected, and rejects when it is closed. */
+  ready(options?: { signal?: AbortSignal }): Promise<void>;
+  /** Adds a listener for an event such as "state", and returns a function that removes it. */
+  on<E extends keyof Events extends infer K ? (K extends `on${infer Name}` ? Name : never) : never>(
+    event: E, listener: NonNullable<Events<Topics>[`on${E}` & keyof Events]>): () => void;
+  /** Returns each topic's cursor, for the cursors option of a later client. */
   cursors(): Record<string, string>;
-  subscribe(topic: string, handler?: (m: Message) => void, cursor?: string): void;
+  /**
+   * Adds a listener to a topic and returns a function that removes it. The subscription ends with
+   * its last listener. The cursor applies only if the topic is not subscribed yet.
+   */
+  subscribe<K extends keyof Topics & string>(topic: K, handler?: Handler<Topics[K]>, cursor?: string): () => void;
+  subscribe<Data>(topic: Untyped<Topics>, handler?: Handler<Data>, cursor?: string): () => void;
+  /** Ends a subscription with all its listeners and forgets its cursor. */
   unsubscribe(topic: string): void;
-  publish(topic: string, data: unknown): Promise<void>;
+  /**
+   * Sends data to Config.OnMessage: buffers and typed arrays as bytes, and other values as JSON.
+   * It rejects if the client is not connected. The hub can use id to recognize a retry.
+   */
+  publish(topic: string, data: unknown, options?: { id?: string }): Promise<void>;
+  /** Calls Config.OnRequest. The timeout (30000 ms) includes the wait for a connection. */
+  request<K extends keyof Methods & string>(method: K, ...args: RequestArgs<Methods[K]>):
+    Promise<Methods[K] extends (data: never) => infer Reply ? Reply : never>;
+  request<Reply>(method: Untyped<Methods>, data?: unknown, options?: RequestOptions): Promise<Reply>;
+  /** Renews the credentials now. The client does so by itself before they expire. */
+  refresh(): Promise<void>;
+  /** Closes the client permanently. */
   close(): void;
 }
 
-export function connect(urls: string | URL | (string | URL)[], options?: Options): Client;
+/** Returns a client that stays connected to one of the URLs until it is closed or refused. */
+export function connect<Topics = AnyTopics, Methods = AnyMethods>(
+  urls: string | URL | (string | URL)[], options?: Options<NoInference<Topics>>): Client<Topics, Methods>;
+type NoInference<T> = [T][T extends unknown ? 0 : never];
 
+/**
+ * The error with which a client's promises reject. The code is the hub's, or else "closed",
+ * "not_connected", "connection_lost", "timeout" or "too_large".
+ */
+export class ClientError extends Error {
+  constructor(code: string, message: string);
+  readonly code: string;
+}
+
+/** A client's place in a topic. */
 export class Cursor {
-  pos: { epoch: string; offset: number };
-  seen: { epoch: string; offset: number }[];
+  pos: Position;
+  seen: Position[];
   last: string;
   readonly isZero: boolean;
   static parse(text: string): Cursor;
   toString(): string;
-  start(at: { epoch: string; offset: number }): void;
-  take(at: { epoch: string; offset: number }, gap: boolean, id: string): "show" | "old" | "hole";
+  start(at: Position): void;
+  take(at: Position, gap: boolean, id: string): "show" | "old" | "hole";
 }
 
+/** Returns the backoff in milliseconds after a number of failures. */
 export function pause(fails: number, low: number, high: number, random?: () => number): number;
+
+export {};

@@ -1,26 +1,46 @@
-// Receives topics from hubs of nines/wsfanout, over as many connections as it takes. One file, no dependencies.
+// The JavaScript client of wsfanout. It is one file without dependencies, so that a page can load
+// it as it is. client.d.ts documents the API.
 //
 //   import { connect } from "/wsfanout.js";
-//   const live = connect("/ws", { topics: ["room"], onmessage: m => show(m.data), ongap: g => reload(g.topic) });
+//   const live = connect("/ws", { ongap: (gap) => gap.filled || reload(gap.topic) });
+//   const stop = live.subscribe("room", (message) => show(message.data));
 //
-// For each topic the client keeps a cursor. After a lost connection it resumes all topics from there, on whichever node answers; the hub says for
-// each that nothing was missed, or that something was (ongap). A message that comes twice on the way is shown once.
+// The client keeps a cursor for each topic. After a lost connection it resumes every topic on
+// whichever node responds, and the hub either replays the missed messages or reports a gap.
+
+/** @import { Listener, Options, Position, State, StateDetail } from "./client.js" */
+/** @typedef {Record<string, any>} Frame */
+/**
+ * @typedef {object} Attempt A connection, from the request for credentials on.
+ * @property {URL} url
+ * @property {number} since when it began
+ * @property {number} heard when the last frame arrived
+ * @property {number} hint the delay from a bye frame
+ * @property {boolean} dialed whether the credentials have arrived
+ */
 
 const MAX_SEEN = 8;
-const CONNECT = 15000; // milliseconds from handshake to hello
-const SUBSCRIBE_BYTES = 24 << 10; // a hub reads frames of up to 32 KiB
-const wellFormed = (s) => (s.toWellFormed ? s.toWellFormed() : s);
-const escapeText = (s) => encodeURIComponent(wellFormed(s));
+const CONNECT_TIMEOUT = 15000; // milliseconds from the start of an attempt to hello
+const REQUEST_TIMEOUT = 30000;
+const MAX_TIMER = 2 ** 31 - 1; // setTimeout fires at once for longer delays
+const DEFAULT_FRAME = 32 << 10; // the frame limit of a hub that reports none
+const RECENT_IDS = 128; // message IDs remembered per topic
+const FINAL = new Set([4001, 4003, 4009]); // close codes: unauthenticated, revoked, replaced
+const TIMED_OUT = 4000; // close code
 
-/** Where a client stands in a topic. The same rule as the Go package cursor. */
+const utf8 = (/** @type {string} */ s) => new TextEncoder().encode(s);
+const escapeText = (/** @type {string} */ s) => encodeURIComponent(s.replace(/\p{Surrogate}/gu, "\ufffd"));
+
+/** A client's place in a topic. It follows the same rules as the Go package cursor. */
 export class Cursor {
   constructor() {
     this.pos = { epoch: "", offset: 0 };
-    this.seen = []; // {epoch, offset}: highest offset shown of each epoch, newest epoch first
-    this.last = ""; // ID of the newest message shown
+    /** @type {Position[]} The highest delivered offset of each epoch, newest epoch first. */
+    this.seen = [];
+    this.last = ""; // ID of the newest delivered message
   }
 
-  /** Reads what toString wrote; throws for anything else. */
+  /** Parses the result of toString and throws for anything else. @param {string} text */
   static parse(text) {
     const c = new Cursor();
     if (text === "") return c;
@@ -37,19 +57,23 @@ export class Cursor {
     return this.pos.epoch === "" && this.pos.offset === 0 && this.seen.length === 0 && this.last === "";
   }
 
-  /** The resume cursor as hubs read it. */
+  /** Returns the text form that hubs read. */
   toString() {
     if (this.isZero) return "";
-    const p = (x) => `${x.epoch}:${x.offset}`;
+    const p = (/** @type {Position} */ x) => `${x.epoch}:${x.offset}`;
     return `1|${p(this.pos)}|${this.seen.map(p).join(",")}|${escapeText(this.last)}`;
   }
 
-  /** Applies the start of an answer to a subscription. */
+  /** Moves to the start of a subscription. @param {Position} at */
   start(at) {
     this.pos = { epoch: at.epoch, offset: at.offset };
   }
 
-  /** Applies a record: "show", "old" (seen before), or "hole" (it does not follow: nothing has changed, subscribe again). */
+  /**
+   * Applies a record. The result is "show", "old" for a duplicate, or "hole" for a record that does
+   * not follow the position, which leaves the cursor unchanged.
+   * @param {Position} at @param {boolean} gap @param {string} id
+   */
   take(at, gap, id) {
     if (at.offset !== this.pos.offset + 1) return "hole";
     this.pos = { epoch: at.epoch, offset: at.offset };
@@ -65,6 +89,7 @@ export class Cursor {
   }
 }
 
+/** @param {string} text */
 function parsePosition(text) {
   const m = /^((?:\d+\.[A-Za-z0-9\-_.!~*'()%]*)?):(\d+)$/.exec(text);
   if (!m) throw new Error("malformed cursor");
@@ -78,355 +103,731 @@ function parsePosition(text) {
   return { epoch, offset: number(m[2]) };
 }
 
+/** @param {string} text */
 function number(text) {
   const n = Number(text);
   if (!Number.isSafeInteger(n)) throw new Error("malformed cursor");
   return n;
 }
 
+/** @param {string} text */
 function unescapeText(text) {
   if (!/^(?:[A-Za-z0-9\-_.!~*'()]|%[0-9A-Fa-f]{2})*$/.test(text)) throw new Error("malformed cursor");
   return decodeURIComponent(text);
 }
 
-/** The pause before attempt n after a failure (1 is the first), in milliseconds: anywhere in a span that doubles. */
+/**
+ * Returns the backoff in milliseconds after a number of failures: a random share of a doubling span.
+ * @param {number} fails @param {number} low @param {number} high
+ */
 export function pause(fails, low, high, random = Math.random) {
   return random() * Math.min(high, low * 2 ** Math.min(fails - 1, 30));
 }
 
-/** Connects, and stays connected until close. */
+/** The error with which the client's promises reject. */
+export class ClientError extends Error {
+  /** @param {string} code @param {string} message */
+  constructor(code, message) {
+    super(message);
+    this.name = "ClientError";
+    this.code = code;
+  }
+}
+
+/**
+ * Calls the page's code. An exception is reported and does not interrupt the client.
+ * @param {Function | undefined} fn @param {unknown} self @param {unknown[]} args
+ */
+function guarded(fn, self, args) {
+  try {
+    fn?.apply(self, args);
+  } catch (e) {
+    (globalThis.reportError ?? console.error)(e);
+  }
+}
+
+const base64 = (/** @type {Uint8Array} */ b) => btoa(Array.from(b, (c) => String.fromCharCode(c)).join(""));
+const sleep = (/** @type {number} */ ms) => new Promise((resolve) => setTimeout(resolve, ms));
+
+/** Returns the members of a frame that carry data. @param {unknown} data */
+function encodeData(data) {
+  if (data instanceof ArrayBuffer) data = new Uint8Array(data);
+  if (data instanceof Blob) throw new TypeError("wsfanout: cannot send a Blob: pass await blob.arrayBuffer()");
+  if (!ArrayBuffer.isView(data)) return { data };
+  return { data: base64(new Uint8Array(data.buffer, data.byteOffset, data.byteLength)), base64: true };
+}
+
+/** Returns a frame's data, with its exact text and bytes. @param {Frame} f @param {string} raw */
+function decodeData(f, raw) {
+  const data = f.base64 ? Uint8Array.from(atob(f.data), (c) => c.charCodeAt(0)) : f.data;
+  const text = () => {
+    if (f.base64) return new TextDecoder().decode(data);
+    return f.text || data === undefined ? (data ?? "") : raw.slice(raw.indexOf(',"data":') + 8, raw.lastIndexOf("}"));
+  };
+  return Object.defineProperties({ data }, { text: { get: text }, bytes: { get: () => (f.base64 ? data : utf8(text())) } });
+}
+
+/** @param {Frame} f @returns {Position} */
+const positionOf = (f) => ({ epoch: f.epoch ?? "", offset: f.offset ?? 0 });
+
+/**
+ * @typedef {object} Socket The part of WebSocket that the client uses.
+ * @property {(frame: string) => void} send
+ * @property {(code: number) => void} close
+ * @property {() => void} [onopen]
+ * @property {() => void} [onerror]
+ * @property {(e: {data: string}) => void} [onmessage]
+ * @property {(e: StateDetail) => void} [onclose]
+ */
+
+/** Receives frames as Server-Sent Events and sends each with a POST request. */
+class EventSocket {
+  /** @type {Socket["onopen"]} */ onopen;
+  /** @type {Socket["onmessage"]} */ onmessage;
+  /** @type {Socket["onclose"]} */ onclose;
+  #request;
+  #abort = new AbortController();
+  #secret = "";
+  #sent = 0;
+  #posts = Promise.resolve();
+
+  /** @param {(init: RequestInit) => Promise<Response>} request */
+  constructor(request) {
+    this.#request = request;
+    this.#receive().catch(() => {}).then(() => this.#end({ code: 1006, reason: "" }));
+  }
+
+  /** @param {string} frame */
+  send(frame) {
+    const body = `${this.#secret} ${++this.#sent}\n${frame}`;
+    this.#posts = this.#posts.then(() => this.#post(body));
+  }
+
+  /** Closes the stream once the queued frames are sent, as a WebSocket does, or after a second. */
+  close() {
+    this.onmessage = this.onclose = undefined;
+    const timer = setTimeout(() => this.#abort.abort(), 1000);
+    this.#posts.then(() => (clearTimeout(timer), this.#abort.abort()));
+  }
+
+  /** @param {StateDetail} detail */
+  #end(detail) {
+    if (this.#abort.signal.aborted) return;
+    this.#abort.abort();
+    this.onclose?.(detail);
+  }
+
+  async #receive() {
+    const response = await this.#request({ headers: { Accept: "text/event-stream" }, signal: this.#abort.signal });
+    if (!response.ok || !response.body || !response.headers.get("Content-Type")?.startsWith("text/event-stream")) {
+      return this.#end({ code: 1006, reason: `HTTP status ${response.status}`, status: response.status });
+    }
+    const reader = response.body.getReader(), decoder = new TextDecoder();
+    let partial = "", data = [];
+    for (let chunk; !(chunk = await reader.read()).done; ) {
+      const lines = decoder.decode(chunk.value, { stream: true }).split("\n");
+      lines[0] = partial + lines[0];
+      partial = lines.pop() ?? "";
+      for (const line of lines) {
+        if (line.startsWith("data:")) data.push(line.slice(line[5] === " " ? 6 : 5));
+        if (line.trim() !== "" || data.length === 0) continue;
+        this.#event(data.join("\n"));
+        data = [];
+      }
+    }
+  }
+
+  /** @param {string} data */
+  #event(data) {
+    if (!/^\{"type":"(open|close)"/.test(data)) return this.onmessage?.({ data });
+    const f = JSON.parse(data);
+    if (f.type === "close") return this.#end({ code: f.code, reason: f.reason ?? "" });
+    this.#secret = f.stream;
+    this.onopen?.();
+  }
+
+  /** @param {string} body */
+  async #post(body) {
+    for (let attempt = 0; attempt < 10 && !this.#abort.signal.aborted; attempt++) {
+      const init = { method: "POST", body, signal: AbortSignal.timeout(CONNECT_TIMEOUT) };
+      const status = await this.#request(init).then((r) => (r.body?.cancel().catch(() => {}), r.status), () => 503);
+      if (status === 204) return;
+      if (status < 500 && status !== 426 && status !== 429) {
+        await sleep(1000); // a close frame may explain the refusal
+        break;
+      }
+      await sleep(Math.min(2000, 100 * 2 ** attempt));
+    }
+    this.#end({ code: 1006, reason: "a frame could not be sent" });
+  }
+}
+
+/** The state of one subscription. */
+class Topic {
+  /** @type {Set<{handler: unknown, listener: Listener}>} One entry per call of subscribe. */
+  listeners = new Set();
+  /** @type {Set<string>} The newest message IDs, oldest first. */
+  recent = new Set();
+  /** @type {{cursor: Cursor, fills: number} | null} Where to resume until a gap's fills have arrived. */
+  beforeGap = null;
+  /** @type {ReturnType<typeof setTimeout> | undefined} */
+  timer;
+  ref = 0; // of the pending subscribe frame
+  live = false;
+  gapped = false;
+  fails = 0;
+
+  /** @param {string} cursor @param {boolean} kept whether the topic stays without listeners */
+  constructor(cursor, kept) {
+    this.cursor = Cursor.parse(cursor);
+    this.kept = kept;
+  }
+
+  get resumeAt() {
+    return this.beforeGap?.cursor ?? this.cursor;
+  }
+
+  /** Stops delivery until the hub has responded to the subscribe frame ref. @param {number} ref */
+  suspend(ref) {
+    clearTimeout(this.timer);
+    this.cursor = this.resumeAt;
+    this.beforeGap = null;
+    this.ref = ref;
+    this.live = false;
+  }
+
+  /** Notes how many fills follow a gap, before the gap moves the cursor. @param {Frame} f */
+  expectFills(f) {
+    const { pos, seen, last } = this.resumeAt;
+    if (f.fills) this.beforeGap = { cursor: Object.assign(new Cursor(), { pos, seen: [...seen], last }), fills: f.fills };
+  }
+
+  /** Moves the cursor over a frame. @param {Frame} f @returns {"show" | "old" | "hole"} */
+  advance(f) {
+    const at = positionOf(f), { cursor } = this;
+    if (f.type === "fill") {
+      if (f.id) cursor.last = this.resumeAt.last = f.id;
+      if (this.beforeGap && --this.beforeGap.fills === 0) this.beforeGap = null;
+    } else if (f.type === "gap") {
+      this.expectFills(f);
+      if (f.n === 1) return cursor.take(at, true, "");
+      cursor.start(at);
+    } else if (f.type !== "ephemeral") {
+      if (f.type === "skip" && f.n > 1 && cursor.pos.offset + f.n === at.offset) cursor.pos = { ...at, offset: at.offset - 1 };
+      return cursor.take(at, f.type === "skip", f.id ?? "");
+    }
+    return "show";
+  }
+
+  /** Reports whether a message came before: after a gap, it may be published again. @param {string} id */
+  repeats(id) {
+    if (this.gapped && this.recent.has(id)) return true;
+    this.recent.delete(id);
+    this.recent.add(id);
+    if (this.recent.size > RECENT_IDS) this.recent.delete(this.recent.values().next().value ?? "");
+    return false;
+  }
+}
+
+/** Connects, and stays connected until close. @param {string | URL | (string | URL)[]} urls @param {Options} [options] */
 export function connect(urls, options = {}) {
   return new Client(urls, options);
 }
 
-const FINAL = new Set([4001, 4003, 4009]); // not authenticated, revoked, replaced: coming back is of no use
-
 class Client {
+  stats = { connects: 0, messages: 0, filled: 0, ephemeral: 0, duplicates: 0, ignored: 0, holes: 0, gaps: 0, fresh: 0, resumed: 0 };
   #urls;
   #o;
   #id;
   #WebSocket;
-  #topics = new Map(); // name → {cursor, ref, live, handler}
-  #ws = null;
+  /** @type {Map<string, Topic>} */ #topics = new Map();
+  /** @type {Map<string, boolean>} Topics to subscribe to (true) or unsubscribe from. */ #changes = new Map();
+  /** @type {Set<{event: string, fn: Function}>} */ #listeners = new Set();
+  /** @type {Map<number, {resolve: (f: Frame) => void, reject: (e: Error) => void}>} */ #pending = new Map();
+  /** @type {State} */ #state = "connecting";
+  /** @type {StateDetail | undefined} */ #detail;
+  /** @type {"websocket" | "sse"} */ #transport;
+  /** @type {Socket | null} */ #socket = null;
+  /** @type {Attempt | null} */ #attempt = null;
+  /** @type {ReturnType<typeof setTimeout> | undefined} For the next attempt or refresh. */ #timer;
+  /** @type {string | undefined} */ #token;
+  /** @type {string | undefined} */ #config;
+  #watch;
   #greeted = false;
-  #at;
+  #at; // index of the next URL
   #count = 0;
   #fails = 0;
-  #since = 0;
-  #hint = 0;
+  #blocked = 0; // consecutive WebSockets that failed although the hub was reachable
   #ref = 0;
-  #pending = new Map(); // ref → {resolve, reject}
-  #timer = null;
-  #watch = null;
-  #heard = 0;
-  #config = null;
-  #online = () => this.#state === "waiting" && this.#open();
-  #state = "waiting";
+  #expiry = Infinity;
+  #maxFrame = DEFAULT_FRAME;
 
+  /** @param {string | URL | (string | URL)[]} urls @param {Options} options */
   constructor(urls, options) {
-    const base = globalThis.location ? globalThis.location.href : undefined;
     this.#urls = [urls].flat().map((u) => {
-      const url = new URL(u, base);
+      const url = new URL(u, globalThis.location?.href);
       url.protocol = url.protocol.replace(/^http/, "ws");
+      url.hash = "";
       return url;
     });
     if (this.#urls.length === 0) throw new TypeError("connect: no URL");
-    this.#o = {
-      minRetry: 3000, maxRetry: 300000, silence: 80000,
-      onmessage() {}, ongap() {}, onstate() {}, onhello() {}, ondenied() {}, onconfig() {}, onpresence() {}, onframe() {},
-      ...options,
-    };
-    this.#WebSocket = options.WebSocket ?? globalThis.WebSocket;
-    this.#id = options.client ?? randomID();
+    const o = (this.#o = {
+      ...options, minRetry: options.minRetry ?? 3000, maxRetry: options.maxRetry ?? 300000,
+      silence: options.silence ?? 80000, transport: options.transport ?? "auto",
+    });
+    for (const name of /** @type {const} */ (["minRetry", "maxRetry", "silence"])) {
+      if (!(o[name] >= 0)) throw new TypeError(`connect: ${name} is ${o[name]}: give a number of milliseconds`);
+    }
+    if (!["auto", "websocket", "sse"].includes(o.transport)) {
+      throw new TypeError(`connect: transport is ${o.transport}: give "auto", "websocket" or "sse"`);
+    }
+    this.#WebSocket = o.WebSocket ?? globalThis.WebSocket;
+    this.#transport = o.transport === "sse" || (o.transport === "auto" && !this.#WebSocket) ? "sse" : "websocket";
+    this.#id = o.client ?? Array.from(crypto.getRandomValues(new Uint8Array(16)), (x) => x.toString(16).padStart(2, "0")).join("");
     this.#at = Math.floor(Math.random() * this.#urls.length);
-    this.stats = { connects: 0, messages: 0, filled: 0, ephemeral: 0, duplicates: 0, ignored: 0, holes: 0, gaps: 0, fresh: 0, resumed: 0 };
-    for (const [name, text] of Object.entries(options.cursors ?? {})) this.#add(name, text);
-    for (const name of options.topics ?? []) if (!this.#topics.has(name)) this.#add(name, "");
-    globalThis.addEventListener?.("online", this.#online);
-    this.#watch = setInterval(() => this.#silent(), Math.min(10000, this.#o.silence / 4));
-    this.#open();
+    for (const [name, text] of Object.entries(o.cursors ?? {})) this.#topics.set(name, new Topic(text, true));
+    for (const name of o.topics ?? []) if (!this.#topics.has(name)) this.#topics.set(name, new Topic("", true));
+    globalThis.addEventListener?.("online", this.#wake);
+    globalThis.document?.addEventListener?.("visibilitychange", this.#wake);
+    this.#watch = setInterval(() => this.#checkSilence(), Math.min(2500, o.silence / 4));
+    // No callback runs before connect has returned, and a client that is closed at once, as by
+    // React's StrictMode, opens nothing. A caller's own WebSocket class is constructed at once.
+    queueMicrotask(() => {
+      if (this.#state === "connecting") this.#set("connecting");
+      if (this.#state === "connecting" && !this.#attempt) this.#open();
+    });
+    if (o.WebSocket && !o.token && !o.first) this.#open();
   }
 
   get state() {
     return this.#state;
   }
 
-  /** Where each topic stands, to be stored and given to another connect as cursors. */
+  get transport() {
+    return this.#transport;
+  }
+
   cursors() {
-    return Object.fromEntries([...this.#topics].map(([name, t]) => [name, t.cursor.toString()]));
+    return Object.fromEntries([...this.#topics].map(([name, t]) => [name, t.resumeAt.toString()]));
   }
 
-  /** Adds a topic: from now on, or from a cursor. The handler gets its messages before onmessage does. */
-  subscribe(name, handler, cursor = "") {
-    const t = this.#topics.get(name);
-    if (t) {
-      t.handler = handler ?? t.handler;
-      return;
-    }
-    this.#add(name, cursor, handler);
-    if (this.#greeted) this.#resume([name]);
+  /** @param {string} event @param {Function} fn */
+  on(event, fn) {
+    const listener = { event, fn };
+    this.#listeners.add(listener);
+    return () => void this.#listeners.delete(listener);
   }
 
-  /** Ends a topic and forgets where it stood. */
-  unsubscribe(name) {
-    clearTimeout(this.#topics.get(name)?.timer);
-    if (this.#topics.delete(name) && this.#greeted) this.#send({ type: "unsubscribe", names: [name] });
-  }
-
-  /** Sends a message, if the hub takes messages of clients. Resolves when the hub has taken it. */
-  publish(topic, data) {
-    if (!this.#greeted) return Promise.reject(new Error("not connected"));
-    const ref = ++this.#ref;
+  /** @param {{signal?: AbortSignal}} [options] @returns {Promise<void>} */
+  ready({ signal } = {}) {
     return new Promise((resolve, reject) => {
-      this.#pending.set(ref, { resolve, reject });
-      this.#send({ type: "publish", ref, topic, data });
+      const check = () => {
+        if (signal?.aborted) reject(signal.reason);
+        else if (this.#state === "connected") resolve();
+        else if (this.#state === "closed") reject(this.#closedError());
+        else return;
+        off();
+        signal?.removeEventListener("abort", check);
+      };
+      const off = this.on("state", check);
+      signal?.addEventListener("abort", check);
+      check();
     });
   }
 
-  /** Ends for good. */
+  /** @param {string} name @param {Listener | Listener["onmessage"]} [handler] */
+  subscribe(name, handler, cursor = "") {
+    const listener = typeof handler === "function" ? { onmessage: handler } : (handler ?? {});
+    const entry = { handler, listener };
+    const t = this.#topics.get(name) ?? new Topic(cursor, false);
+    if (!this.#topics.has(name)) {
+      this.#topics.set(name, t);
+      this.#change(name, true);
+    }
+    t.listeners.add(entry);
+    if (t.live) {
+      const event = { topic: name, kind: "fresh", ...t.cursor.pos };
+      queueMicrotask(() => t.listeners.has(entry) && guarded(listener.onsubscribed, listener, [event]));
+    }
+    return () => {
+      // A component that mounts again at once keeps the subscription and its cursor.
+      if (t.listeners.delete(entry)) {
+        queueMicrotask(() => t.listeners.size === 0 && !t.kept && this.#topics.get(name) === t && this.unsubscribe(name));
+      }
+    };
+  }
+
+  /** @param {string} name */
+  unsubscribe(name) {
+    const t = this.#topics.get(name);
+    if (!t) return;
+    t.suspend(0);
+    t.listeners.clear();
+    this.#topics.delete(name);
+    this.#change(name, false);
+  }
+
+  /** @param {string} topic @param {unknown} data @param {{id?: string}} [options] */
+  async publish(topic, data, { id } = {}) {
+    await this.#call({ type: "publish", topic, id, ...encodeData(data) });
+  }
+
+  /** @param {string} method @param {unknown} [data] @param {{timeout?: number, signal?: AbortSignal}} [options] */
+  async request(method, data, { timeout = REQUEST_TIMEOUT, signal } = {}) {
+    signal?.throwIfAborted();
+    const frame = { type: "request", method, ...encodeData(data) }, limit = new AbortController();
+    const abort = () => limit.abort(signal?.reason);
+    const expire = () => limit.abort(new ClientError("timeout", `no reply to ${method} within ${timeout} ms`));
+    const timer = setTimeout(expire, Math.min(timeout, MAX_TIMER));
+    signal?.addEventListener("abort", abort);
+    try {
+      if (!this.#greeted) await this.ready(limit);
+      return decodeData(await this.#call(frame, limit.signal), "").data;
+    } finally {
+      clearTimeout(timer);
+      signal?.removeEventListener("abort", abort);
+    }
+  }
+
+  async refresh() {
+    const attempt = this.#attempt, { token, first } = this.#o;
+    const fresh = await (token ? token({ reason: "refresh" }) : first?.());
+    if (attempt !== this.#attempt) throw new ClientError("not_connected", "not connected");
+    const f = await this.#call({ type: "refresh", token: fresh });
+    if (token) this.#token = fresh;
+    if (attempt === this.#attempt) this.#expireIn(f.expires);
+  }
+
   close() {
-    this.#end(1000, "");
+    this.#end({ code: 1000, reason: "" });
   }
 
-  #add(name, text, handler) {
-    this.#topics.set(name, { cursor: Cursor.parse(text), ref: 0, live: false, handler });
+  /**
+   * Calls the topic's distinct handlers, then the option, then those added with on.
+   * @param {string} event @param {Topic | null} t @param {unknown[]} args
+   */
+  #emit(event, t, ...args) {
+    const callback = (/** @type {any} */ owner) => owner[`on${event}`];
+    const called = new Set();
+    for (const entry of [...(t?.listeners ?? [])]) {
+      if (!t?.listeners.has(entry) || called.has(entry.handler)) continue;
+      called.add(entry.handler);
+      guarded(callback(entry.listener), entry.listener, args);
+    }
+    guarded(callback(this.#o), this.#o, args);
+    for (const l of [...this.#listeners]) if (l.event === event && this.#listeners.has(l)) guarded(l.fn, undefined, args);
   }
 
+  /** @param {State} state @param {StateDetail} [detail] */
   #set(state, detail) {
     this.#state = state;
-    this.#o.onstate(state, detail);
+    this.#detail = detail;
+    this.#emit("state", null, state, detail);
   }
 
-  #end(code, reason) {
-    if (this.#state === "closed") return;
-    clearTimeout(this.#timer);
-    clearInterval(this.#watch);
-    globalThis.removeEventListener?.("online", this.#online);
-    const ws = this.#ws;
-    this.#lost();
-    ws?.close(1000);
-    this.#set("closed", { code, reason });
+  #closedError() {
+    return new ClientError("closed", `the client is closed (${this.#detail?.reason || `code ${this.#detail?.code}`})`);
   }
 
-  #open() {
+  #wake = (/** @type {Event} */ e) => {
+    if (e?.type === "visibilitychange" && document.visibilityState === "hidden") return;
+    if (this.#state === "waiting") this.#reconnect();
+    else this.#checkSilence();
+  };
+
+  #reconnect() {
     clearTimeout(this.#timer);
-    const url = new URL(this.#urls[this.#at++ % this.#urls.length]);
-    url.searchParams.set("client", this.#id);
-    url.searchParams.set("count", String(++this.#count));
     this.#set("connecting");
-    this.#since = this.#heard = Date.now();
-    this.#hint = 0;
-    const ws = new this.#WebSocket(url);
-    this.#ws = ws;
-    ws.onopen = () => this.#o.first && ws === this.#ws && ws.send(this.#o.first());
-    ws.onmessage = (e) => ws === this.#ws && this.#take(e.data);
-    ws.onclose = (e) => ws === this.#ws && this.#closed(e.code, e.reason);
-    // A close follows at once in browsers; node 20 forgets it when the handshake was refused.
-    ws.onerror = () => setTimeout(() => ws === this.#ws && this.#closed(1006, ""), 100);
+    if (this.#state === "connecting") this.#open();
   }
 
-  #silent() {
-    if (this.#ws && Date.now() - this.#heard > (this.#greeted ? this.#o.silence : Math.min(this.#o.silence, CONNECT))) {
-      const ws = this.#ws;
-      this.#closed(4000, "no word from the server");
-      ws.close(4000);
+  async #open() {
+    const url = new URL(this.#urls[this.#at++ % this.#urls.length]);
+    /** @type {Attempt} */
+    const attempt = (this.#attempt = { since: Date.now(), heard: Date.now(), url, hint: 0, dialed: false });
+    const { token, first, protocols = [] } = this.#o;
+    try {
+      const bearer = token && (await token({ reason: "connect" }));
+      const greeting = bearer || !first ? undefined : await first();
+      if (attempt !== this.#attempt) return;
+      this.#token = bearer;
+      attempt.dialed = true;
+      const query = { client: this.#id, count: ++this.#count, protocol: 2, ...(bearer && { auth: "bearer" }) };
+      for (const [name, value] of Object.entries(query)) url.searchParams.set(name, String(value));
+      const offer = [...new Set(protocols)];
+      if (bearer) {
+        const encoded = base64(utf8(bearer)).replaceAll("+", "-").replaceAll("/", "_").replaceAll("=", "");
+        offer.push(...(offer.includes("nines") ? [] : ["nines"]), `nines.bearer.${encoded}`);
+      }
+      const socket = (this.#socket = /** @type {Socket} */ (
+        this.#transport === "sse" ? new EventSocket((init) => this.#fetch(url, init))
+        : offer.length > 0 ? new this.#WebSocket(url, offer) : new this.#WebSocket(url)
+      ));
+      const current = () => socket === this.#socket;
+      socket.onopen = () => current() && greeting !== undefined && socket.send(greeting);
+      socket.onmessage = (e) => current() && this.#take(e.data, attempt);
+      socket.onclose = ({ code, reason, status }) => current() && this.#closed({ code, reason, ...(status && { status }) });
+      // Browsers follow an error with a close event; Node.js 20 does not after a refused handshake.
+      socket.onerror = () => setTimeout(() => current() && this.#closed({ code: 1006, reason: "" }), 100);
+    } catch (error) {
+      await null; // this may still be the call of connect
+      if (attempt === this.#attempt) this.#closed({ code: 1006, reason: String(error), error });
     }
   }
 
-  #lost() {
-    this.#ws = null;
+  /** Sends an HTTP request to a hub's URL, with the client's credentials. @param {URL} url @param {RequestInit} init */
+  async #fetch(url, init) {
+    const headers = { ...init.headers, ...(this.#token && { Authorization: `Bearer ${this.#token}` }) };
+    return (this.#o.fetch ?? fetch)(url.href.replace(/^ws/, "http"), { ...init, headers, credentials: "include", cache: "no-store" });
+  }
+
+  /** Asks over HTTP why a WebSocket failed, which browsers do not reveal. @param {URL} failed @param {boolean} hung */
+  async #probe(failed, hung) {
+    const url = new URL(failed), { connects } = this.stats;
+    url.searchParams.set("probe", "1");
+    if (globalThis.location) url.searchParams.set("origin", location.origin);
+    const response = await this.#fetch(url, { signal: AbortSignal.timeout(CONNECT_TIMEOUT) }).catch(() => null);
+    response?.body?.cancel().catch(() => {});
+    if (connects !== this.stats.connects) return;
+    const status = response?.status ?? 0;
+    // A caller's WebSocket class may add credentials that the probe lacks.
+    if ((!this.#o.WebSocket || this.#o.fetch) && this.#refused(status)) return;
+    this.#blocked = status === 204 || status === 426 ? this.#blocked + (hung ? 2 : 1) : 0;
+    if (this.#blocked < 2 || this.#o.transport !== "auto" || this.#transport === "sse") return;
+    this.#transport = "sse";
+    if (this.#state === "waiting") this.#reconnect();
+  }
+
+  /** Closes the client if an HTTP status is a final refusal. @param {number | undefined} status */
+  #refused(status) {
+    if (status === 401) this.#end({ code: 4001, reason: "not authenticated", status });
+    if (status === 403) this.#end({ code: 4003, reason: "forbidden: check the credentials and the hub's Origins", status });
+    return status === 401 || status === 403;
+  }
+
+  #checkSilence() {
+    const limit = this.#greeted ? this.#o.silence : Math.min(this.#o.silence, CONNECT_TIMEOUT);
+    if (!this.#attempt || Date.now() - this.#attempt.heard <= limit) return;
+    const socket = this.#socket;
+    this.#closed({ code: TIMED_OUT, reason: socket ? "no response from the server" : "no credentials from the page" });
+    socket?.close(TIMED_OUT);
+  }
+
+  #disconnect() {
+    clearTimeout(this.#timer);
+    this.#socket = this.#attempt = null;
     this.#greeted = false;
-    for (const t of this.#topics.values()) {
-      clearTimeout(t.timer);
-      t.ref = 0;
-      t.live = false;
+    this.#expiry = Infinity;
+    this.#changes.clear();
+    for (const t of this.#topics.values()) t.suspend(0);
+    for (const p of this.#pending.values()) {
+      p.reject(new ClientError("connection_lost", "connection lost: the message may or may not have been taken"));
     }
-    for (const p of this.#pending.values()) p.reject(new Error("connection lost: the message may or may not have been taken"));
     this.#pending.clear();
   }
 
-  #closed(code, reason) {
-    const lasted = this.#greeted && Date.now() - this.#since > 1000;
-    this.#lost();
-    if (FINAL.has(code)) {
-      this.#end(code, reason);
-      return;
+  /** @param {StateDetail} detail */
+  #end(detail) {
+    if (this.#state === "closed") return;
+    clearInterval(this.#watch);
+    globalThis.removeEventListener?.("online", this.#wake);
+    globalThis.document?.removeEventListener?.("visibilitychange", this.#wake);
+    const socket = this.#socket;
+    this.#disconnect();
+    socket?.close(1000);
+    this.#set("closed", detail);
+  }
+
+  /** Handles the end of a connection or attempt. @param {StateDetail} detail */
+  #closed(detail) {
+    const attempt = this.#attempt, socket = this.#socket, greeted = this.#greeted, { code, status = 0 } = detail;
+    if (!attempt || this.#refused(status)) return;
+    this.#disconnect();
+    if (FINAL.has(code)) return this.#end(detail);
+    if (socket instanceof EventSocket) {
+      // The hub or a proxy does not pass event streams, so WebSockets get another try.
+      const unusable = !greeted && (code === TIMED_OUT || status === 501 || (status > 0 && status < 500));
+      if (unusable && this.#o.transport === "auto" && this.#WebSocket) [this.#transport, this.#blocked] = ["websocket", 0];
+    } else if (!greeted && attempt.dialed && (code === 1006 || code === TIMED_OUT)) {
+      this.#probe(attempt.url, code === TIMED_OUT);
     }
-    let wait = this.#hint;
-    if (wait > 0 || lasted) this.#fails = 0;
+    let wait = attempt.hint;
+    if (wait > 0 || (greeted && Date.now() - attempt.since > 1000)) this.#fails = 0;
     else wait = pause(++this.#fails, this.#o.minRetry, this.#o.maxRetry);
-    this.#set("waiting", { code, reason, wait });
-    if (this.#state === "waiting") this.#timer = setTimeout(() => this.#open(), wait);
+    this.#timer = setTimeout(() => this.#reconnect(), Math.min(wait, MAX_TIMER));
+    this.#set("waiting", { ...detail, wait });
   }
 
-  #send(f) {
-    this.#ws.send(JSON.stringify(f));
+  /** Schedules the refresh of credentials. @param {number | undefined} ms until they expire */
+  #expireIn(ms) {
+    const before = this.#expiry;
+    this.#expiry = ms ? Date.now() + ms : Infinity;
+    const extended = before === Infinity || this.#expiry - before > Math.min(1000, (ms ?? 0) / 4);
+    this.#refreshAfter(extended ? 0.75 : 0.5, extended ? 0 : 1000);
   }
 
-  // Few frames for all topics, each small enough for a hub.
-  #resume(names) {
-    const ref = ++this.#ref;
-    let topics = {}, size = 0;
-    const flush = () => {
-      if (size > 0) this.#send({ type: "subscribe", ref, topics });
-      topics = {};
-      size = 0;
+  /** @param {number} share of the remaining time @param {number} least milliseconds */
+  #refreshAfter(share, least) {
+    clearTimeout(this.#timer);
+    if (this.#expiry === Infinity) return;
+    const attempt = this.#attempt;
+    const retry = (/** @type {unknown} */ e) => {
+      if (attempt === this.#attempt && (!(e instanceof ClientError) || e.code === "failed")) this.#refreshAfter(0.5, 1000);
     };
-    for (const name of names) {
-      const t = this.#topics.get(name);
-      t.ref = ref;
-      t.live = false;
-      const text = t.cursor.toString();
-      const n = 3 * name.length + text.length + 8;
-      if (size + n > SUBSCRIBE_BYTES) flush();
-      Object.defineProperty(topics, name, { value: text, enumerable: true }); // also for a topic named __proto__
-      size += n;
-    }
-    flush();
+    const wait = Math.max(least, (this.#expiry - Date.now()) * share);
+    this.#timer = setTimeout(() => this.refresh().catch(retry), Math.min(wait, MAX_TIMER));
   }
 
-  #take(raw) {
-    this.#heard = Date.now();
-    this.#o.onframe(raw);
-    const f = JSON.parse(raw);
+  /** Sends a frame and waits for its done frame. @param {Frame} f @param {AbortSignal} [signal] @returns {Promise<Frame>} */
+  #call(f, signal) {
+    return new Promise((resolve, reject) => {
+      signal?.throwIfAborted();
+      if (!this.#greeted) throw new ClientError("not_connected", "not connected");
+      this.#flush();
+      const ref = ++this.#ref, raw = JSON.stringify({ ref, ...f }), size = utf8(raw).length;
+      if (size > this.#maxFrame) throw new ClientError("too_large", `the frame has ${size} bytes, and the hub's MaxFrame is ${this.#maxFrame}`);
+      this.#pending.set(ref, { resolve, reject });
+      signal?.addEventListener("abort", () => (this.#pending.delete(ref), reject(signal.reason)));
+      this.#socket?.send(raw);
+    });
+  }
+
+  /** Queues a change, so that those of one task share few frames. @param {string} name @param {boolean} subscribe */
+  #change(name, subscribe) {
+    if (!this.#greeted) return;
+    if (subscribe && this.#changes.get(name) === false) this.#flush();
+    if (this.#changes.size === 0) queueMicrotask(() => this.#flush());
+    this.#changes.set(name, subscribe);
+    if (subscribe) this.#topics.get(name)?.suspend(-1);
+  }
+
+  #flush() {
+    const changes = [...this.#changes];
+    this.#changes.clear();
+    const send = (/** @type {Frame} */ f) => this.#socket?.send(JSON.stringify(f));
+    for (const names of this.#split(changes.filter(([, on]) => !on).map(([name]) => name))) send({ type: "unsubscribe", names });
+    const ref = changes.length > 0 ? ++this.#ref : 0;
+    const topics = changes.filter(([, on]) => on).map(([name]) => {
+      const t = /** @type {Topic} */ (this.#topics.get(name));
+      t.ref = ref;
+      return [name, t.cursor.toString()];
+    });
+    for (const part of this.#split(topics)) send({ type: "subscribe", ref, topics: Object.fromEntries(part) });
+  }
+
+  /** Splits items into groups that fit a frame. @template T @param {T[]} items */
+  #split(items) {
+    /** @type {T[][]} */
+    const groups = [];
+    let room = 0;
+    for (const item of items) {
+      const size = utf8(JSON.stringify(item)).length + 1;
+      if (size > room) [room, groups[groups.length]] = [this.#maxFrame - 64, []];
+      groups[groups.length - 1].push(item);
+      room -= size;
+    }
+    return groups;
+  }
+
+  /** @param {string} raw @param {Attempt} attempt */
+  #take(raw, attempt) {
+    attempt.heard = Date.now();
+    this.#emit("frame", null, raw);
+    if (attempt !== this.#attempt) return;
+    const f = JSON.parse(raw), t = this.#topics.get(f.topic);
     switch (f.type) {
       case "hello":
         return this.#hello(f);
       case "bye":
-        this.#hint = f.retry ?? 0;
+        attempt.hint = f.retry ?? 0;
         return;
-      case "done": {
+      case "done":
+      case "error": {
         const p = this.#pending.get(f.ref);
         this.#pending.delete(f.ref);
-        if (f.error) p?.reject(new Error(f.error));
-        else p?.resolve();
-        return;
+        return f.error || f.code ? p?.reject(new ClientError(f.code ?? "failed", f.error ?? f.code)) : p?.resolve(f);
+      }
+      case "direct":
+        return this.#emit("direct", null, decodeData(f, raw));
+      case "presence": {
+        const { topic, full = false, users = [], join = [], leave = [], count = 0 } = f;
+        return this.#emit("presence", t ?? null, { topic, full, users, join, leave, count });
       }
       case "denied":
-        return this.#denied(f);
-      case "presence":
-        return this.#o.onpresence({ topic: f.topic, full: !!f.full, users: f.users ?? [], join: f.join ?? [], leave: f.leave ?? [], count: f.count ?? 0 });
+        return t?.ref === (f.ref ?? 0) && t && this.#denied(f, t);
       case "subscribed":
-        return this.#subscribed(f);
+        return this.#subscribed(f, t);
       case "message":
       case "skip":
       case "gap":
       case "fill":
       case "ephemeral":
-        return this.#record(f);
+        return t?.live ? this.#record(f, raw, t) : this.stats.ignored++;
     }
   }
 
+  /** @param {Frame} f */
   #hello(f) {
     this.#greeted = true;
+    this.#blocked = 0;
+    this.#maxFrame = f.limits?.frame ?? DEFAULT_FRAME;
     this.stats.connects++;
-    this.#o.onhello({ conn: f.conn, node: f.node, version: f.version, config: f.config, count: this.#count });
-    if (f.config) {
-      if (this.#config !== null && this.#config !== f.config) this.#o.onconfig(f.config, this.#config);
-      this.#config = f.config;
-    }
-    if (!this.#greeted) return; // closed by one of them
-    this.#resume([...this.#topics.keys()]);
+    this.#expireIn(f.expires);
+    for (const name of this.#topics.keys()) this.#change(name, true);
+    this.#emit("hello", null, { conn: f.conn, node: f.node, version: f.version, config: f.config, count: this.#count });
+    if (f.config && this.#config && this.#config !== f.config) this.#emit("config", null, f.config, this.#config);
+    this.#config = f.config || this.#config;
+    if (!this.#greeted) return; // a listener has closed the client
+    this.#flush();
     this.#set("connected");
   }
 
-  #denied(f) {
-    const t = this.#topics.get(f.topic);
-    if (t?.ref !== (f.ref ?? 0)) return;
-    if (f.code === "failed") { // the hub cannot tell now: ask again later, or on the next connection
-      t.ref = 0;
-      t.live = false;
-      t.fails = (t.fails ?? 0) + 1;
-      t.timer = setTimeout(() => t.ref === 0 && !t.live && this.#resume([f.topic]), pause(t.fails, this.#o.minRetry, this.#o.maxRetry));
+  /** @param {Frame} f @param {Topic} t */
+  #denied(f, t) {
+    t.suspend(0);
+    if (f.code === "failed") { // the hub cannot decide now
+      t.timer = setTimeout(() => this.#change(f.topic, true), pause(++t.fails, this.#o.minRetry, this.#o.maxRetry));
       return;
     }
     this.#topics.delete(f.topic);
-    this.#o.ondenied(f.topic, f.error);
+    this.#emit("denied", t, f.topic, f.error, f.code);
   }
 
-  // An answer to anything but the last request means nothing any more.
-  #subscribed(f) {
-    const ref = f.ref ?? 0;
-    let t = this.#topics.get(f.topic);
-    if (ref !== 0 ? t?.ref !== ref : t && (t.ref !== 0 || t.live || !t.cursor.isZero)) return;
-    if (!t) { // the hub subscribed it
-      this.#add(f.topic, "");
-      t = this.#topics.get(f.topic);
-    }
-    t.ref = 0;
+  /** Starts a subscription, unless a newer request is pending. @param {Frame} f @param {Topic | undefined} t */
+  #subscribed(f, t) {
+    if (f.ref ? t?.ref !== f.ref : t && (t.ref !== 0 || t.live || !t.cursor.isZero)) return;
+    if (!t) this.#topics.set(f.topic, (t = new Topic("", true))); // the server made the subscription
+    t.suspend(0);
     t.live = true;
     t.fails = 0;
-    t.cursor.start({ epoch: f.epoch ?? "", offset: f.offset ?? 0 });
+    t.expectFills(f);
+    t.cursor.start(positionOf(f));
     if (f.start) t.cursor.last = f.start;
     if (f.kind === "fresh") this.stats.fresh++;
     else if (f.kind === "resumed") this.stats.resumed++;
-    else {
-      t.gapped = true;
-      this.#gap(f);
-    }
+    else this.#gap(f, t);
+    if (t.live) this.#emit("subscribed", t, { topic: f.topic, kind: f.kind, ...positionOf(f) });
   }
 
-  #gap(f) {
+  /** @param {Frame} f @param {Topic} t */
+  #gap(f, t) {
+    t.gapped = true;
     this.stats.gaps++;
-    this.#o.ongap({ topic: f.topic, reason: f.reason ?? "", after: f.after ?? "", epoch: f.epoch ?? "", offset: f.offset ?? 0, filled: !!f.filled });
+    this.#emit("gap", t, { topic: f.topic, reason: f.reason ?? "", after: f.after ?? "", ...positionOf(f), filled: !!f.filled });
   }
 
-  #record(f) {
-    const t = this.#topics.get(f.topic);
-    if (!t?.live) {
-      this.stats.ignored++;
-      return;
-    }
-    const at = { epoch: f.epoch ?? "", offset: f.offset ?? 0 };
-    if (f.type === "skip" && f.n > 1 && t.cursor.pos.offset + f.n === at.offset) { // the last of n records that are not shown
-      t.cursor.pos.offset = at.offset - 1;
-      t.cursor.take(at, true, "");
-    } else if (f.type === "message" || f.type === "skip" || (f.type === "gap" && f.n === 1)) {
-      switch (t.cursor.take(at, f.type !== "message", f.id ?? "")) {
-        case "hole":
-          this.stats.holes++;
-          this.#resume([f.topic]);
-          return;
-        case "old":
-          if (f.type !== "skip") this.stats.duplicates++;
-          return;
-      }
-    } else if (f.type === "gap") {
-      t.cursor.start(at);
-    } else if (f.type === "fill" && f.id) {
-      t.cursor.last = f.id;
+  /** @param {Frame} f @param {string} raw @param {Topic} t */
+  #record(f, raw, t) {
+    const verdict = t.advance(f), ephemeral = f.type === "ephemeral", filled = f.type === "fill";
+    if (verdict === "hole") {
+      this.stats.holes++;
+      this.#change(f.topic, true);
+      return this.#flush();
     }
     if (f.type === "skip") return;
-    if (f.type === "gap") {
-      t.gapped = true;
-      return this.#gap(f);
-    }
-    if (f.type !== "ephemeral" && f.id) {
-      // What was published when a home and its replica died may come again behind the gap, and so may what filled it.
-      t.recent ??= new Set();
-      if (t.gapped && t.recent.has(f.id)) {
-        this.stats.duplicates++;
-        return;
-      }
-      t.recent.delete(f.id);
-      t.recent.add(f.id);
-      if (t.recent.size > remembered) t.recent.delete(t.recent.values().next().value);
-    }
-    this.stats[f.type === "message" ? "messages" : f.type === "fill" ? "filled" : "ephemeral"]++;
-    const m = {
-      topic: f.topic, id: f.id ?? "", epoch: at.epoch, offset: at.offset,
-      data: f.base64 ? Uint8Array.from(atob(f.data), (c) => c.charCodeAt(0)) : f.data,
-      ephemeral: f.type === "ephemeral", filled: f.type === "fill",
-    };
-    t.handler?.(m);
-    this.#o.onmessage(m);
+    if (verdict === "old" || (f.type !== "gap" && !ephemeral && f.id && t.repeats(f.id))) return this.stats.duplicates++;
+    if (f.type === "gap") return this.#gap(f, t);
+    this.stats[ephemeral ? "ephemeral" : filled ? "filled" : "messages"]++;
+    this.#emit("message", t, Object.assign(decodeData(f, raw), { topic: f.topic, id: f.id ?? "", ...positionOf(f), ephemeral, filled }));
   }
-}
-
-// How many publish IDs of a topic are remembered.
-const remembered = 128;
-
-function randomID() {
-  const b = crypto.getRandomValues(new Uint8Array(16));
-  return Array.from(b, (x) => x.toString(16).padStart(2, "0")).join("");
 }

@@ -171,3 +171,115 @@ test("tells of another configuration, and of nothing else that a hello changes",
   c.close();
   assert.deepEqual(told, [["b", "a"]]);
 });
+
+/** Returns a connected client on a scripted socket, and the frames that it sends. */
+async function scripted(t, options) {
+  const rig = { sent: [], sockets: 0 };
+  class Socket extends byHand((s) => ((rig.socket = s), rig.sockets++)) {
+    send(raw) { rig.sent.push(JSON.parse(raw)); }
+  }
+  rig.client = connect("ws://127.0.0.1/", { WebSocket: Socket, minRetry: 1, fetch: () => Promise.reject(new Error("offline")), ...options });
+  t.after(() => rig.client.close());
+  rig.say = (f) => rig.socket.say({ topic: "t", epoch: "1.A", ...f });
+  rig.accept = async (f) => {
+    await tick();
+    rig.say({ type: "subscribed", kind: "fresh", ref: rig.sent.at(-1).ref, ...f });
+  };
+  await rig.client.ready();
+  return rig;
+}
+
+const tick = () => new Promise((resolve) => setImmediate(resolve));
+
+test("a topic has several listeners and ends with the last", async (t) => {
+  const { client, sent, say, accept } = await scripted(t);
+  const got = [];
+  const a = (m) => got.push(`a${m.offset}`);
+  client.subscribe("t", a)(); // as under StrictMode
+  const stops = [client.subscribe("t", a), client.subscribe("t", a)];
+  await accept();
+  stops.push(client.subscribe("t", { onmessage: (m) => got.push(`b${m.offset}`), onsubscribed: (s) => got.push(s.kind) }));
+  await tick();
+  for (const [i, stop] of stops.entries()) {
+    say({ type: "message", offset: i + 1, id: `m${i}`, data: 0 });
+    stop();
+    stop();
+    await tick();
+  }
+  assert.deepEqual(got, ["fresh", "a1", "b1", "a2", "b2", "b3"]);
+  assert.deepEqual(sent.map((f) => f.type), ["subscribe", "unsubscribe"]);
+});
+
+test("subscriptions share frames that fit the limit, and precede a publish", async (t) => {
+  const { client, sent } = await scripted(t);
+  const names = ["__proto__", ...Array.from({ length: 300 }, (_, i) => "\u0001é".repeat(30) + i)];
+  for (const name of names) client.subscribe(name);
+  client.publish("t", 1).catch(() => {});
+  assert.equal(sent.pop().type, "publish");
+  assert.deepEqual(sent.flatMap((f) => Object.keys(f.topics)), names);
+  assert.equal(sent.length, 3);
+  for (const f of sent) assert.ok(Buffer.byteLength(JSON.stringify(f)) <= 32768);
+  await assert.rejects(client.publish("t", "x".repeat(40000)), { code: "too_large" });
+});
+
+test("an exception in any callback is reported and changes nothing", async (t) => {
+  const errors = t.mock.method(console, "error", () => {});
+  const fail = () => assert.fail("of the page");
+  const rig = await scripted(t, { onstate: fail, onhello: fail, onframe: fail, onsubscribed: fail, onmessage: fail });
+  const got = [];
+  rig.client.subscribe("t", fail);
+  rig.client.subscribe("t", (m) => got.push(m.id));
+  await rig.accept();
+  rig.say({ type: "message", offset: 1, id: "a", data: 0 });
+  rig.socket.onclose({ code: 1006 });
+  await rig.client.ready();
+  assert.deepEqual([got, rig.sockets], [["a"], 2]);
+  assert.ok(errors.mock.callCount() >= 5);
+});
+
+test("callbacks can use the client, and undefined options are defaults", async (t) => {
+  const states = [];
+  const options = { minRetry: undefined, onmessage: undefined, onstate: (s, d) => states.push([client.state, d?.wait >= 0]) };
+  let socket;
+  const client = connect("ws://127.0.0.1/", { WebSocket: byHand((s) => (socket = s)), ...options });
+  t.after(() => client.close());
+  await client.ready();
+  socket.onclose({ code: 1006 });
+  assert.deepEqual(states, [["connecting", false], ["connected", false], ["waiting", true]]);
+  assert.throws(() => connect("ws://127.0.0.1/", { maxRetry: "5s" }), /maxRetry is 5s/);
+});
+
+test("a tab that becomes visible reconnects at once", async (t) => {
+  globalThis.document = Object.assign(new EventTarget(), { visibilityState: "visible" });
+  t.after(() => delete globalThis.document);
+  const rig = await scripted(t);
+  rig.say({ type: "bye", retry: 3600000 });
+  rig.socket.onclose({ code: 1012 });
+  document.dispatchEvent(new Event("visibilitychange"));
+  assert.equal(rig.sockets, 2);
+});
+
+test("a connection lost among the fills resumes before the gap", async (t) => {
+  const rig = await scripted(t, { cursors: { t: "1|1.A:1|1.A:1|a" } });
+  await rig.accept({ kind: "gap", epoch: "2.B", offset: 9, filled: true, fills: 2 });
+  rig.say({ type: "fill", id: "b", data: 0 });
+  rig.socket.onclose({ code: 1006 });
+  await rig.client.ready();
+  assert.deepEqual(rig.sent.at(-1).topics, { t: "1|1.A:1|1.A:1|b" });
+  await rig.accept({ kind: "gap", epoch: "2.B", offset: 9, filled: true, fills: 1 });
+  rig.say({ type: "fill", id: "c", data: 0 });
+  assert.deepEqual(rig.client.cursors(), { t: "1|2.B:9|1.A:1|c" });
+});
+
+test("a request ends with an error frame, its timeout, its signal or the connection", async (t) => {
+  const { client, sent, say, socket } = await scripted(t);
+  const unknown = client.request("m");
+  say({ type: "error", ref: sent.at(-1).ref, code: "unknown_type", error: "unknown" });
+  await assert.rejects(unknown, { code: "unknown_type" });
+  await assert.rejects(client.request("m", 1, { timeout: 1 }), { code: "timeout" });
+  await assert.rejects(client.request("m", 1, { signal: AbortSignal.abort() }), { name: "AbortError" });
+  const lost = client.request("m");
+  socket.onclose({ code: 4003, reason: "revoked" });
+  await assert.rejects(lost, { code: "connection_lost" });
+  await assert.rejects(client.request("m"), { code: "closed", message: /revoked/ });
+});

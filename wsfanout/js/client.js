@@ -146,7 +146,8 @@ function guarded(fn, self, args) {
   }
 }
 
-const base64 = (/** @type {Uint8Array} */ b) => btoa(Array.from(b, (c) => String.fromCharCode(c)).join(""));
+const byteString = (/** @type {Uint8Array} */ b) => Array.from(b, (c) => String.fromCharCode(c)).join("");
+const base64 = (/** @type {Uint8Array} */ b) => btoa(byteString(b));
 const sleep = (/** @type {number} */ ms) => new Promise((resolve) => setTimeout(resolve, ms));
 
 /** Returns the members of a frame that carry data. @param {unknown} data */
@@ -577,7 +578,7 @@ class Client {
 
   /** Sends an HTTP request to a hub's URL, with the client's credentials. @param {URL} url @param {RequestInit} init */
   async #fetch(url, init) {
-    const headers = { ...init.headers, ...(this.#token && { Authorization: `Bearer ${this.#token}` }) };
+    const headers = { ...init.headers, ...(this.#token && { Authorization: `Bearer ${byteString(utf8(this.#token))}` }) };
     return (this.#o.fetch ?? fetch)(url.href.replace(/^ws/, "http"), { ...init, headers, credentials: "include", cache: "no-store" });
   }
 

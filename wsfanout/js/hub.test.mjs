@@ -1,0 +1,94 @@
+// TestJavaScriptClientFeatures runs this file. HUB is the URL of the server that newPlayground starts.
+import { describe, test } from "node:test";
+import assert from "node:assert/strict";
+import { connect } from "./client.js";
+
+const { HUB } = process.env;
+const next = (client, event, ok = () => true) => new Promise((resolve) => client.on(event, (...args) => ok(...args) && resolve(args[0])));
+
+function open(t, path, options) {
+  const client = connect(HUB + path, { minRetry: 10, maxRetry: 50, token: async () => "ann", ...options });
+  t.after(() => client.close());
+  return client;
+}
+
+for (const transport of ["websocket", "sse"]) {
+  describe(transport, { skip: !HUB, concurrency: true, timeout: 120000 }, () => {
+    test("data keeps its bytes, and an ID makes a publish appear once", async (t) => {
+      const client = open(t, "/ws", { transport }), topic = `data/${transport}`, got = [];
+      client.subscribe(topic, (m) => got.push(m));
+      await next(client, "subscribed");
+      const last = next(client, "message", (m) => m.data === "end");
+      await client.publish(topic, new Uint8Array([9, 255, 0, 7]).subarray(1), { id: "same" });
+      await client.publish(topic, "again", { id: "same" });
+      for (const text of ["1.10", "a\r\nb", '{"a":\n"é😀"}']) await client.publish(topic, new TextEncoder().encode(text).buffer);
+      await client.publish(topic, "end");
+      await last;
+      assert.deepEqual(got.map((m) => m.data), [new Uint8Array([255, 0, 7]), 1.1, "a\r\nb", { a: "é😀" }, "end"]);
+      assert.deepEqual(got.slice(1).map((m) => m.text), ["1.10", "a\r\nb", '{"a":\n"é😀"}', '"end"']);
+      assert.deepEqual(got[1].bytes, new Uint8Array([49, 46, 49, 48]));
+    });
+
+    test("requests, their errors and direct messages", async (t) => {
+      const client = open(t, "/ws", { transport, protocols: ["app.v1"] });
+      assert.deepEqual(await client.request("echo", { n: [1] }), { n: [1] });
+      assert.equal(await client.request("echo"), undefined);
+      await assert.rejects(client.request("other"), { name: "ClientError", code: "no_method", message: "no such method" });
+      const direct = next(client, "direct");
+      await client.request("direct", "hi");
+      assert.equal((await direct).data, "hi");
+    });
+
+    test("a refusal closes the client and names the status", async (t) => {
+      for (const [token, code, status] of [["nobody", 4001, 401], ["banned", 4003, 403]]) {
+        let detail;
+        const client = open(t, "/ws", { transport, token: () => token, onstate: (_, d) => (detail = d) });
+        await assert.rejects(client.ready(), { code: "closed" });
+        assert.deepEqual([detail.code, detail.status], [code, status]);
+      }
+    });
+
+    test("token and first may be asynchronous and may fail", async (t) => {
+      for (const name of ["token", "first"]) {
+        let calls = 0;
+        const credentials = async () => (calls++ === 0 ? Promise.reject(new Error("offline")) : "änn/+?");
+        const client = open(t, name === "first" ? "/frame" : "/ws", { transport, token: undefined, [name]: credentials });
+        assert.equal(await client.request("user"), "änn/+?");
+      }
+    });
+
+    test("credentials are refreshed before they expire", async (t) => {
+      const reasons = [];
+      const token = async ({ reason }) => (reasons.push(reason), reason === "connect" ? "brief" : "ann");
+      const client = open(t, "/ws", { transport, token });
+      await next(client, "frame", (raw) => JSON.parse(raw).type === "done");
+      assert.deepEqual(reasons.slice(-2), ["connect", "refresh"]);
+      assert.equal(client.state, "connected");
+    });
+
+    test("a topic resumes after the hub has closed the connection", async (t) => {
+      const topic = `resume/${transport}`, ids = [];
+      const client = open(t, "/ws", { transport, topics: [topic], onmessage: (m) => ids.push(m.id) });
+      await next(client, "subscribed");
+      const resumed = next(client, "subscribed"), missed = next(client, "message");
+      await client.request("cut", topic).catch(() => {});
+      assert.equal((await resumed).kind, "resumed");
+      await missed;
+      assert.deepEqual(ids, ["missed"]);
+    });
+  });
+}
+
+test("blocked WebSockets fall back to Server-Sent Events", { skip: !HUB, timeout: 120000 }, async (t) => {
+  for (const path of ["/stripped", "/refused"]) {
+    const client = open(t, path);
+    assert.equal(await client.request("user"), "ann");
+    assert.equal(client.transport, "sse");
+  }
+});
+
+test("an outage causes no fallback", { skip: !HUB, timeout: 120000 }, async (t) => {
+  const client = open(t, "/down");
+  for (let i = 0; i < 4; i++) await next(client, "state", (s) => s === "waiting");
+  assert.equal(client.transport, "websocket");
+});

@@ -226,13 +226,16 @@ func TestMasterMovesBehindOpenConnections(t *testing.T) {
 		return p
 	}
 	require.Equal(t, p0, port())
-	eventually(t, "the prober is connected", func() bool { return source(r, 0).Latency > 0 })
 	before := r.Master().Generation()
 	c.Promote(1)
 	c.Exec(0, "ALTER ROLE app SET default_transaction_read_only = on") // of new connections
-	c.Exec(0, "SELECT pg_terminate_backend(pid, 60000) FROM pg_stat_activity WHERE pid <> pg_backend_pid() AND (query LIKE '%pg_last_wal_replay_lsn%' OR query LIKE '%pg_control_system%')")
-	eventually(t, "the pool follows", func() bool { return port() == p1 })
-	require.NotEqual(t, before, r.Master().Generation(), "who holds a connection is told")
+	// Any new connection leads to the new master, so the pool may get there before it is replaced.
+	eventually(t, "the pool follows and its generation changes", func() bool {
+		// This is repeated because a probe may have connected without having sent its query yet.
+		c.Exec(0, "SELECT pg_terminate_backend(pid, 60000) FROM pg_stat_activity WHERE pid <> pg_backend_pid() "+
+			"AND (query LIKE '%pg_last_wal_replay_lsn%' OR query LIKE '%pg_control_system%')")
+		return port() == p1 && r.Master().Generation() != before
+	})
 }
 
 // However many calls a frozen master is asked, no more wait for it than the pool has connections.

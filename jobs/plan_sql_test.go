@@ -2,12 +2,16 @@ package jobs_test
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines/internal/lab"
+	"github.com/nines-go/nines/jobs"
+	"github.com/nines-go/nines/jobs/internal/store"
 )
 
 // TestPlansWithHistory: on PostgreSQL, whose planner takes live jobs to be none when its statistics are of a night, no statement of the hot path reads
@@ -29,11 +33,14 @@ func TestPlansWithHistory(t *testing.T) {
 	claim, _ := r.ClaimSQL("note")
 	merge, _ := r.ClaimSQL("absent", "missing")
 	complete, _ := r.Store().CompleteSQL("me", 1, []int64{35001, 35002})
+	failed, failedArgs, err := r.Store().ListSQL(store.Filter{States: []string{"failed"}, Before: store.Never, Limit: 50})
+	require.NoError(t, err)
 	for name, q := range map[string]struct {
 		sql  string
 		args []any
 	}{
 		"claim":       {claim, nil},
+		"list failed": {r.Q(failed), failedArgs},
 		"other kinds": {merge, nil},
 		"complete":    {r.Q(complete), nil},
 		"record":      {r.Q(`UPDATE nines_jobs SET state=3 WHERE id=? AND attempt=? AND owner=? AND state+0=2`), []any{35003, 1, "me"}},
@@ -56,4 +63,49 @@ func TestPlansWithHistory(t *testing.T) {
 			}
 		}
 	}
+}
+
+func TestListOfFailedJobsUsesAnIndexOnSQLite(t *testing.T) {
+	t.Parallel()
+	b := &bench{t: t}
+	b.driver, b.dsn = sqlite(t)
+	r := b.runner(nil)
+	query, args, err := r.Store().ListSQL(store.Filter{States: []string{"failed"}, Before: store.Never, Limit: 50})
+	require.NoError(t, err)
+	var plan []struct {
+		ID, Parent, Notused int
+		Detail              string
+	}
+	require.NoError(t, b.db().Select(&plan, "EXPLAIN QUERY PLAN "+r.Q(query), args...))
+	require.Contains(t, fmt.Sprint(plan), "nines_jobs_outcome")
+}
+
+// List finds a few unfinished jobs through their indexes, and many by a scan.
+func TestListFindsUnfinishedJobs(t *testing.T) {
+	forEach(t, func(t *testing.T, b *bench) {
+		r := b.runner(nil)
+		list := func(states ...string) (ids []int64) {
+			for info, err := range r.List(t.Context(), jobs.Filter{States: states, Kind: "note", Limit: 6}) {
+				require.NoError(t, err)
+				ids = append(ids, info.ID)
+			}
+			return ids
+		}
+		require.Empty(t, list("pending", "running"))
+		running, ready := b.put(r, "", nil), b.put(r, "", nil)
+		b.exec(`UPDATE nines_jobs SET state=2, outcome='running', owner='x' WHERE id=?`, running)
+		delayed := b.put(r, "", &jobs.EnqueueOptions{RunAt: time.Now().Add(time.Hour)})
+		limited := b.put(r, "", &jobs.EnqueueOptions{LimitKey: "k"})
+		blocked := b.put(r, "", &jobs.EnqueueOptions{After: jobs.After(ready)})
+		cancelled := b.put(r, "", &jobs.EnqueueOptions{After: jobs.After(ready)})
+		require.NoError(t, r.Cancel(t.Context(), cancelled))
+		require.Equal(t, []int64{blocked, limited, delayed, ready}, list("pending"))
+		require.Equal(t, []int64{blocked, limited, delayed, ready, running}, list("pending", "running"))
+		require.Equal(t, []int64{cancelled, running}, list("running", "cancelled"))
+
+		_, err := r.EnqueueMany(t.Context(), slices.Repeat([]jobs.Args{note{}}, 2001), nil)
+		require.NoError(t, err)
+		require.Equal(t, b.number(`SELECT max(id) FROM nines_jobs`), list("pending")[0])
+		require.Equal(t, []int64{running}, list("running"))
+	})
 }

@@ -3,6 +3,8 @@ package store
 import (
 	"context"
 	"fmt"
+	"maps"
+	"slices"
 	"strings"
 
 	"github.com/nines-go/nines/internal/dialect"
@@ -54,14 +56,63 @@ type Filter struct {
 }
 
 // List returns one page of jobs, newest first. f.Before and f.Limit must be set.
-func (s *Store) List(ctx context.Context, f Filter) ([]Job, error) {
-	where, args, err := s.where(f)
+func (s *Store) List(ctx context.Context, f Filter) (_ []Job, err error) {
+	if f.IDs == nil {
+		if f.IDs, err = s.candidates(ctx, f.States); err != nil {
+			return nil, err
+		}
+	}
+	query, args, err := s.ListSQL(f)
 	if err != nil {
 		return nil, err
 	}
-	return collect(ctx, s, (*Job).fields, `SELECT `+jobColumns+` FROM nines_jobs WHERE id<?`+where+
-		` ORDER BY id DESC LIMIT `+number(f.Limit), append([]any{f.Before}, args...)...)
+	return collect(ctx, s, (*Job).fields, query, args...)
 }
+
+// ListSQL returns the statement that reads a page.
+func (s *Store) ListSQL(f Filter) (query string, args []any, err error) {
+	where, args, err := s.where(f)
+	return `SELECT ` + jobColumns + ` FROM nines_jobs WHERE id<?` + where + ` ORDER BY id DESC LIMIT ` +
+		number(f.Limit), append([]any{f.Before}, args...), err
+}
+
+const maxCandidates = 2000
+
+// candidates returns the IDs of all jobs that may be in the given states, if those are states of
+// unfinished jobs and there are few such jobs. Otherwise it returns nil. Without it, a search for a
+// few unfinished jobs would read all finished ones.
+func (s *Store) candidates(ctx context.Context, states []string) ([]int64, error) {
+	if len(states) == 0 || !s.Indexed() {
+		return nil, nil
+	}
+	scans := map[string]string{} // by index
+	for _, state := range states {
+		switch state {
+		case OutRunning, OutCancelRequested:
+			scans["owner"] = `{runs}` + s.ownerOrder()
+		case OutPending, OutRetryable:
+			scans["claim"] = `{lane}>'' ORDER BY ` + s.ifMySQL(`lane`, `queue`)
+			scans["due"] = `{waits} ORDER BY {waits_us}`
+			scans["held"] = `{blocked_by} BETWEEN {for_links} AND {for_order} ORDER BY held`
+		default:
+			return nil, nil
+		}
+	}
+	var parts []string
+	for _, index := range slices.Sorted(maps.Keys(scans)) {
+		parts = append(parts, `SELECT id FROM (SELECT id FROM `+s.using(index)+` WHERE `+scans[index]+
+			` LIMIT `+s.limit(maxCandidates)+`) page`)
+	}
+	ids, err := s.ids(ctx, strings.Join(parts, ` UNION ALL `))
+	if err != nil || len(ids) >= maxCandidates {
+		return nil, err
+	}
+	return append([]int64{}, ids...), nil
+}
+
+// unusualOutcome is the predicate of the index nines_jobs_outcome, which SQLite uses only if a query
+// repeats it. A job that succeeds at once never has an entry there.
+const unusualOutcome = `outcome NOT IN ('pending','running','succeeded')`
 
 func (s *Store) where(f Filter) (string, []any, error) {
 	var b strings.Builder
@@ -98,8 +149,10 @@ func (s *Store) where(f Filter) (string, []any, error) {
 				any = append(any, `(state={running} AND cancel=1)`)
 			case OutRunning:
 				any = append(any, `(state={running} AND cancel=0)`)
-			case OutPending, OutRetryable, OutSucceeded, OutWarning, OutFailed, OutSkipped, OutCancelled, OutDiscarded:
+			case OutPending, OutSucceeded:
 				any = append(any, `outcome='`+s+`'`)
+			case OutRetryable, OutWarning, OutFailed, OutSkipped, OutCancelled, OutDiscarded:
+				any = append(any, `(outcome='`+s+`' AND `+unusualOutcome+`)`)
 			default:
 				return "", nil, fmt.Errorf("Filter.States has %q: use the words of Info.State", s)
 			}

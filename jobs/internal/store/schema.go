@@ -19,6 +19,8 @@ var lateIndexes = map[string]string{
 	"nines_jobs_kind":  `(queue, kind, priority, run_us, id) WHERE state+0={ready}`,
 	"nines_jobs_held":  `(held, run_us) WHERE state+0<{ready}`,
 	"nines_jobs_order": `(order_turn, order_key, (id+0)) WHERE order_turn IS NOT NULL`,
+
+	"nines_jobs_outcome": `(outcome, id) WHERE ` + unusualOutcome,
 }
 
 // Inspect reads the default isolation level and the indexes, on which statements depend.

@@ -46,3 +46,4 @@ CREATE TRIGGER nines_jobs_guard BEFORE UPDATE OF cancel ON nines_jobs FOR EACH R
 DO $$ BEGIN IF pg_relation_size('nines_jobs') <= 134217728 THEN CREATE INDEX IF NOT EXISTS nines_jobs_kind ON nines_jobs (queue, kind, priority, run_us, id) WHERE state+0=1; END IF; END $$;
 DO $$ BEGIN IF pg_relation_size('nines_jobs') <= 134217728 THEN CREATE INDEX IF NOT EXISTS nines_jobs_held ON nines_jobs (held, run_us) WHERE state+0<1; END IF; END $$;
 DO $$ BEGIN IF pg_relation_size('nines_jobs') <= 134217728 THEN CREATE INDEX IF NOT EXISTS nines_jobs_order ON nines_jobs (order_turn, order_key, (id+0)) WHERE order_turn IS NOT NULL; END IF; END $$;
+DO $$ BEGIN IF pg_relation_size('nines_jobs') <= 134217728 THEN CREATE INDEX IF NOT EXISTS nines_jobs_outcome ON nines_jobs (outcome, id) WHERE outcome NOT IN ('pending','running','succeeded'); END IF; END $$;

@@ -31,6 +31,7 @@ ALTER TABLE nines_jobs ADD COLUMN after_ids text NULL;
 CREATE INDEX nines_jobs_kind ON nines_jobs (queue, kind, priority, run_us, id) WHERE state+0=1;
 CREATE INDEX nines_jobs_held ON nines_jobs (held, run_us) WHERE state+0<1;
 CREATE INDEX nines_jobs_order ON nines_jobs (order_turn, order_key, id) WHERE order_turn IS NOT NULL;
+CREATE INDEX nines_jobs_outcome ON nines_jobs (outcome, id) WHERE outcome NOT IN ('pending','running','succeeded');
 -- These triggers hold nodes of the first release to the new rules. Such a node claims nothing from
 -- a paused or rate-limited queue, and a job that it retries waits for its key and dependencies.
 -- Only its claims assign the column cancel.

@@ -211,7 +211,7 @@ func TestLateIndexes(t *testing.T) {
 			SELECT -i, 'note', 'default', 3, 'succeeded', 0, 0, 0, 1, 0, 0, NULL, '',
 				NULL, NULL, 0, 0, NULL, repeat('x', 800), 0, '', '', 0, 0, 9e18 FROM generate_series(1, 17000) i`)
 	} else {
-		b.exec(`DROP INDEX nines_jobs_kind, nines_jobs_held, nines_jobs_order`)
+		b.exec(`DROP INDEX nines_jobs_kind, nines_jobs_held, nines_jobs_order, nines_jobs_outcome`)
 	}
 	r := b.runner(nil)
 	r.NeverIndex()
@@ -292,4 +292,28 @@ func releasedSchema(t *testing.T) fstest.MapFS {
 		released[file] = &fstest.MapFile{Data: text}
 	}
 	return released
+}
+
+// lib/pq does not check idle connections, and an insert on a dead one would have an unknown outcome.
+func TestEnqueueAfterAllConnectionsHaveDied(t *testing.T) {
+	t.Parallel()
+	driver, dsn := lab.Database(t)
+	b, db := &bench{t: t, driver: driver, dsn: dsn}, open(t, driver, dsn+" application_name=victim")
+	r := b.runner(func(cfg *jobs.Config) { cfg.DB = db })
+	require.NoError(t, r.Migrate(t.Context()))
+	db.SetMaxIdleConns(5)
+	var conns []*sql.Conn
+	for range 5 {
+		conn, err := db.Conn(t.Context())
+		require.NoError(t, err)
+		conns = append(conns, conn)
+	}
+	for _, conn := range conns {
+		require.NoError(t, conn.Close())
+	}
+	b.exec(`SELECT pg_terminate_backend(pid, 60000) FROM pg_stat_activity
+		WHERE datname=current_database() AND application_name='victim'`)
+	_, err := r.Enqueue(t.Context(), note{}, nil)
+	require.NoError(t, err)
+	require.EqualValues(t, 1, b.number(`SELECT count(*) FROM nines_jobs`))
 }

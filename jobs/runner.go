@@ -170,7 +170,10 @@ func (r *Runner) Run(ctx context.Context) error {
 	}
 	if !r.cfg.NoWorkers && len(r.workers) > 0 {
 		c := r.newClaimer(ctx, func(ctx context.Context, e *execution) {
-			work.Go(func() { r.perform(ctx, e) })
+			work.Go(func() {
+				growStack()
+				r.perform(ctx, e)
+			})
 		})
 		round := func(ctx context.Context) (time.Duration, error) { return r.claimRound(ctx, c) }
 		makers.Go(func() { r.loop(soft, "claim", r.kickClaim, round) })
@@ -314,8 +317,8 @@ func (r *Runner) fault(what string, err error) {
 	err = r.explainTimeout(err)
 	err = fmt.Errorf("%s: %w", what, err)
 	if r.failing.Swap(&err) == nil {
-		r.log.Warn("jobs: database does not do as asked", "doing", what, "error", err)
+		r.log.Warn("jobs: database operation failed", "doing", what, "error", err)
 	} else {
-		r.log.Debug("jobs: database still does not do as asked", "doing", what, "error", err)
+		r.log.Debug("jobs: database operation failed again", "doing", what, "error", err)
 	}
 }

@@ -68,11 +68,12 @@ func (s *Store) InTx(ctx context.Context, fn func(tx *Store) error) error {
 // a bad connection even after sending a statement, and database/sql then repeats it. It does not
 // repeat statements of a transaction or of a single connection, and dbrouter repeats none.
 func (s *Store) Once(ctx context.Context, fn func(*Store) error) error {
-	if s.db.DriverName() == "postgres" || s.strict.Load() {
+	if s.strict.Load() {
 		return s.InTx(ctx, fn)
 	}
-	if _, ok := s.db.(routed); s.d == dialect.Postgres && !ok {
-		conn, err := s.db.Conn(ctx)
+	// nines.DB has the method of routed even without a router, and the name "postgres" for any driver.
+	if _, ok := s.db.(routed); s.d == dialect.Postgres && (!ok || s.db.DriverName() == "postgres") {
+		conn, err := s.liveConn(ctx)
 		if err != nil {
 			return err
 		}
@@ -81,6 +82,27 @@ func (s *Store) Once(ctx context.Context, fn func(*Store) error) error {
 	}
 	return s.unanswered(fn(s), false)
 }
+
+// liveConn returns a connection that is not known to be dead, so that a database restart does not
+// give the next writes an unknown outcome. pgx checks idle connections itself, but lib/pq does not.
+func (s *Store) liveConn(ctx context.Context) (*sql.Conn, error) {
+	for tries := 1; ; tries++ {
+		conn, err := s.db.Conn(ctx)
+		if err != nil || s.db.DriverName() != "postgres" {
+			return conn, err
+		}
+		if err = conn.PingContext(ctx); err == nil {
+			return conn, nil
+		}
+		_ = conn.Close()
+		if !errors.Is(err, driver.ErrBadConn) || tries == maxDeadConns {
+			return nil, err
+		}
+	}
+}
+
+// maxDeadConns is more than the idle connections of any reasonable pool. Each failed ping closes one.
+const maxDeadConns = 200
 
 // unanswered adds ErrUnknownOutcome to the error of a statement that may have been sent, unless the
 // error is the server's response.

@@ -18,6 +18,10 @@ func TestConformance(t *testing.T) {
 		t.Run("tokens", func(t *testing.T) { testTokensOfAFile(t, s) })
 		t.Run("replace", func(t *testing.T) { testReplace(t, s) })
 	})
+	names := only("postgres", "pgbouncer", "mariadb") // the pooler is reached through pgx
+	if names == nil {
+		names = slices.Sorted(maps.Keys(conformanceKinds))
+	}
 	setups(t, 2, func(t *testing.T, s *setup) {
 		s.book(t)
 		t.Run("own reads", func(t *testing.T) { testOwnReads(t, s) })
@@ -29,5 +33,5 @@ func TestConformance(t *testing.T) {
 		t.Run("replace", func(t *testing.T) { testReplace(t, s) })
 		t.Run("outages", func(t *testing.T) { testOutages(t, s) })
 		t.Run("fail-over", func(t *testing.T) { testFailOver(t, s) })
-	}, slices.Sorted(maps.Keys(conformanceKinds))...)
+	}, names...)
 }

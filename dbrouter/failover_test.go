@@ -247,9 +247,12 @@ func TestHandover(t *testing.T) {
 // By default RunTx fails only where its COMMIT was under way when the master died.
 func TestHandoverWithoutConfirmCommits(t *testing.T) {
 	t.Parallel()
-	for _, h := range []handover{{"read only", "Reconfigure"}, {"killed", "FollowMaster"}} {
+	for h, names := range map[handover][]string{
+		{"read only", "Reconfigure"}: only("pgbouncer"),
+		{"killed", "FollowMaster"}:   only("postgres", "mariadb"),
+	} {
 		t.Run(h.old, func(t *testing.T) {
-			setups(t, 1, func(t *testing.T, s *setup) { h.run(t, s, false) })
+			setups(t, 1, func(t *testing.T, s *setup) { h.run(t, s, false) }, names...)
 		})
 	}
 }

@@ -139,6 +139,14 @@ func setups(t *testing.T, replicas int, fn func(t *testing.T, s *setup), names .
 	}
 }
 
+// only returns names for make test, and nil, which selects all kinds, for the longer targets.
+func only(names ...string) []string {
+	if lab.AllEngines() || rounds(0, 1) == 1 {
+		return nil
+	}
+	return names
+}
+
 // config is that of a router for all servers.
 func (s *setup) config() dbrouter.Config {
 	cfg := dbrouter.Config{DriverName: s.driver, DataSource: s.dsn(0), Pooler: s.pooler, MonitorInterval: 200 * time.Millisecond, Logger: quiet(),

@@ -255,13 +255,17 @@ func TestLongAbsence(t *testing.T) {
 	driver, dsn := sqlite(t)
 	b := &bench{t: t, driver: driver, dsn: dsn}
 	r := b.runner(func(cfg *jobs.Config) { cfg.NoWorkers = true })
-	for n := range 4 {
+	schedules := int64(2)
+	if thorough {
+		schedules = 4
+	}
+	for n := range schedules {
 		require.NoError(t, r.Schedule(fmt.Sprint("s", n), jobs.Every(time.Second), note{}, &jobs.ScheduleOptions{CatchUp: jobs.All(1000), Overlap: jobs.OverlapAllow}))
 	}
 	require.NoError(t, r.Register(t.Context()))
 	b.exec(`UPDATE nines_job_schedules SET next_us=?`, time.Now().Add(-365*24*time.Hour).Truncate(time.Second).UnixMicro())
 	last := int64(0)
-	for last < 4400 {
+	for last < 1100*schedules {
 		_, err := r.Tick(t.Context())
 		require.NoError(t, err)
 		rows := b.number(`SELECT count(*) FROM nines_jobs`)

@@ -25,6 +25,9 @@ const patience = 90 * time.Second
 
 var chaos = os.Getenv("NINES_CHAOS") != ""
 
+// thorough adds the combinations that make test leaves to the longer targets.
+var thorough = chaos || lab.AllEngines()
+
 // rounds is how often a fault is made: few times, or often with NINES_CHAOS=1.
 func rounds(few, many int) int {
 	if chaos {
@@ -33,10 +36,18 @@ func rounds(few, many int) int {
 	return few
 }
 
-var databases = []struct {
+type engine struct {
 	name string
 	open func(testing.TB) (driver, dsn string)
-}{{"sqlite", sqlite}, {"postgres", lab.Database}, {"pgx", pgx}, {"mariadb", lab.MySQL}}
+}
+
+var databases = func() []engine {
+	all := []engine{{"sqlite", sqlite}, {"postgres", lab.Database}, {"pgx", pgx}, {"mariadb", lab.MySQL}}
+	if lab.AllEngines() {
+		all = append(all, engine{"postgres18", lab.Postgres18}, engine{"mysql9", lab.MySQL9})
+	}
+	return all
+}()
 
 // sqlite is a file whose writers are patient and wait for no disk: the machines that run the tests are slow and shared.
 func sqlite(t testing.TB) (driver, dsn string) {

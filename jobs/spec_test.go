@@ -48,10 +48,11 @@ var rules = []struct {
 }
 
 // TestSlotsAgainstAWalker compares the slots of a year with those that somebody finds who looks at the clock each minute.
-// Without NINES_CHAOS it is the months in which the clocks are set, and those that rules name.
+// Without NINES_CHAOS it covers the months in which the clocks change or that rules name, and
+// without NINES_ENGINES one of those per zone.
 func TestSlotsAgainstAWalker(t *testing.T) {
 	t.Parallel()
-	for _, z := range []struct {
+	for i, z := range []struct {
 		name   string
 		year   int
 		months []time.Month
@@ -66,9 +67,9 @@ func TestSlotsAgainstAWalker(t *testing.T) {
 		{"Africa/Casablanca", 2026, []time.Month{2, 3}},
 		{"UTC", 2026, []time.Month{2}},
 	} {
-		for _, month := range z.months {
-			if chaos {
-				break
+		for n, month := range z.months {
+			if chaos || !thorough && n != i%len(z.months) {
+				continue
 			}
 			t.Run(fmt.Sprint(z.name, int(month)), func(t *testing.T) {
 				from := time.Date(z.year, month, 1, 0, 0, 0, 0, time.UTC).Add(-time.Minute)

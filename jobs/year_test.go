@@ -137,9 +137,12 @@ func (m *model) tick(now time.Time) {
 // the policies. Without NINES_CHAOS it is the days around the changes of the year.
 func TestYear(t *testing.T) {
 	t.Parallel()
-	for _, z := range zones {
+	for i, z := range zones {
 		var spans [][2]time.Time
-		for _, day := range z.changes {
+		for n, day := range z.changes {
+			if !thorough && n != i%2 { // one change per zone, forward and back in turn
+				continue
+			}
 			at, err := time.Parse(time.DateOnly, day)
 			require.NoError(t, err)
 			spans = append(spans, [2]time.Time{at.AddDate(0, 0, -6), at.AddDate(0, 0, 6)})
@@ -266,9 +269,15 @@ func TestDeployEachMinute(t *testing.T) {
 		"ten-minutes": {jobs.Every(10 * time.Minute), time.UTC}, "hour": {jobs.Every(time.Hour), time.UTC}, "seven-hours": {jobs.Every(7 * time.Hour), time.UTC}, "day": {jobs.Every(24 * time.Hour), time.UTC},
 		"night": {jobs.Daily("02:30"), berlin}, "weekly": {jobs.Cron("10 3 * * sun"), berlin},
 	}
+	minutes := rounds(4*60, 48*60)
+	if !thorough { // from just before midnight UTC until just after the change
+		start, minutes = start.Add(145*time.Minute), 80
+		clock.Set(start)
+		delete(specs, "seven-hours")
+	}
 	ran, want := map[string][]time.Time{}, map[string][]time.Time{}
 	end := start
-	for range rounds(4*60, 48*60) {
+	for range minutes {
 		r, err := jobs.New(jobs.Config{DB: jobstest.DB(db, clock), Logger: logger(t)})
 		require.NoError(t, err)
 		addNote(t, r, func(ctx context.Context, job *jobs.Job[note]) error {

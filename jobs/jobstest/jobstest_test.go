@@ -23,6 +23,10 @@ func TestConformance(t *testing.T) {
 		_, dsn = lab.Database(t)
 		return "pgx", dsn
 	}
+	if !lab.AllEngines() { // one server and driver per dialect; the tests of package jobs use lib/pq
+		delete(databases, "postgres")
+		delete(databases, "mysql8")
+	}
 	for name, database := range databases {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

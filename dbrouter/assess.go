@@ -13,7 +13,7 @@ import (
 
 // The reasons to take a responsive replica out of rotation.
 var (
-	errLags     = errors.New("it trails the master by more than MaxLag")
+	errLags     = errors.New("it lags behind the master by more than MaxLag")
 	errPromoted = errors.New("it was a replica and now accepts writes, so its data may differ from " +
 		"the master's: make it a replica again, or Reconfigure if that is intended")
 	errNoRole = errors.New("its role is unknown, and FollowMaster and Pooler depend on it: " +

@@ -34,9 +34,10 @@ type Config struct {
 	// ConnMaxIdleTime is 5 min by default. A negative value means no limit.
 	ConnMaxIdleTime time.Duration
 
-	// QueryTimeout bounds a statement, 30 s by default; negative: not at all. Get, Select, Exec and NamedExec get it as a deadline when
-	// the context has no earlier one. Query, Queryx, QueryRow and transactions have the server's own statement timeout, which the router
-	// sets on each connection (SQLite has none).
+	// QueryTimeout bounds each statement. The default is 30 s, and a negative value means no limit.
+	// Get, Select, Exec and NamedExec get it as a deadline unless the context has an earlier one.
+	// Other queries and transactions rely on the server's statement timeout, which the router sets
+	// on each connection (SQLite has none). [WithQueryTimeout] overrides it for single calls.
 	QueryTimeout time.Duration
 
 	// MonitorInterval is the time between probes of a data source: 1 s by default, at least 5 ms.

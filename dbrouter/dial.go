@@ -99,7 +99,7 @@ func (t *topology) dial(ctx context.Context, n int, timeout time.Duration) error
 // exclude takes a replica out of rotation before t is installed.
 func (t *topology) exclude(s *source, err error) {
 	s.exclude(err)
-	t.cfg.Logger.Warn("data source out of use", "role", string(s.role), "source", s.name,
+	t.cfg.Logger.Warn("data source out of rotation", "role", string(s.role), "source", s.name,
 		"error", redactIn(err.Error(), s.dsn))
 }
 

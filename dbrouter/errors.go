@@ -31,7 +31,7 @@ var (
 
 	// ErrLagging is returned by reads under LaggingError when every available replica exceeds
 	// MaxLag.
-	ErrLagging = errors.New("dbrouter: all replicas trail the master by more than MaxLag")
+	ErrLagging = errors.New("dbrouter: all replicas lag behind the master by more than MaxLag")
 )
 
 // Fault is the router's classification of a driver error. Config.Classify can extend it.

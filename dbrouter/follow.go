@@ -392,7 +392,7 @@ func (r *Router) adopt(was *topology, l layout, pool *source) (taken *source, ov
 	}
 	t, err := newTopology(old.cfg, l, old, pool)
 	if err != nil {
-		r.log(old).Warn("new master not adopted", "source", Redact(l.master), "error", err)
+		r.log(old).Warn("cannot switch to the new master", "source", Redact(l.master), "error", err)
 		return nil, false
 	}
 	for _, s := range t.sources()[1:] {
@@ -408,6 +408,6 @@ func (r *Router) adopt(was *topology, l layout, pool *source) (taken *source, ov
 		}
 	}
 	r.install(t.choices())
-	r.log(t).Info("master adopted", "source", t.master.name, "generation", r.top.Load().generation)
+	r.log(t).Info("switched to a new master", "source", t.master.name, "generation", r.top.Load().generation)
 	return pool, true
 }

@@ -260,7 +260,7 @@ func testSlowQueries(t *testing.T, s *setup) {
 		}
 	})
 	if timing.Long() { // beside other tests probes do come late; TestWhatTakesASourceOut has it in simulated time
-		require.NotContains(t, out.String(), "out of use")
+		require.NotContains(t, out.String(), "out of rotation")
 		require.Zero(t, r.Stats().ReadsMoved)
 	}
 }

@@ -19,7 +19,7 @@ const (
 	maxLeft      = 8                      // connections of probes that a frozen server still holds
 )
 
-var errNoMaster = errors.New("it is a replica, or read only: it accepts no writes; Reconfigure with the data source of the master")
+var errNoMaster = errors.New("it is a replica or read-only and accepts no writes: call Reconfigure with the master's data source")
 
 // watch probes one source until ctx ends.
 func (r *Router) watch(ctx context.Context, s *source) {
@@ -178,7 +178,7 @@ func (r *Router) down(t *topology, s *source, err error, hung bool) {
 		r.choose(s)
 	}
 	if was {
-		r.log(t).Warn("data source out of use", "role", string(s.role), "source", s.name, "error", redactIn(err.Error(), s.dsn))
+		r.log(t).Warn("data source out of rotation", "role", string(s.role), "source", s.name, "error", redactIn(err.Error(), s.dsn))
 		if !lags && !errors.Is(err, errPromoted) {
 			s.dropIdle(t.cfg)
 		}
@@ -220,7 +220,7 @@ func (r *Router) up(t *topology, s *source) bool {
 	}
 	s.mu.Unlock()
 	r.choose(s)
-	r.log(t).Info("data source in use again", "role", string(s.role), "source", s.name, "after", out.Round(time.Millisecond))
+	r.log(t).Info("data source back in rotation", "role", string(s.role), "source", s.name, "after", out.Round(time.Millisecond))
 	return true
 }
 

@@ -116,6 +116,6 @@ func (r *Router) sweepReceipts(t *topology) {
 		_, err = t.master.db.ExecContext(ctx, t.dialect.Rebind(t.receipts.Delete()), ids[i])
 	}
 	if err != nil && r.ctx.Err() == nil && !t.master.retired.Load() {
-		r.log(t).Warn("old receipts not deleted", "error", redactIn(err.Error(), t.master.dsn))
+		r.log(t).Warn("cannot delete old commit markers", "error", redactIn(err.Error(), t.master.dsn))
 	}
 }

@@ -262,7 +262,7 @@ func TestTableOfReceipts(t *testing.T) {
 		db.MustExec("DROP TABLE nines_receipts")
 		db.MustExec("CREATE TABLE a (v int)")
 		err := r.RunTx(t.Context(), nil, func(tx *sqlx.Tx) error { _, err := tx.Exec("INSERT INTO a VALUES (1)"); return err })
-		require.ErrorContains(t, err, "the receipt of ConfirmCommits was not written")
+		require.ErrorContains(t, err, "the commit marker of ConfirmCommits was not written")
 		require.ErrorIs(t, r.Master().GetContext(t.Context(), new(int), "SELECT v FROM a"), sql.ErrNoRows)
 		_, err = dbrouter.Open(t.Context(), cfg)
 		require.ErrorContains(t, err, "ConfirmCommits needs the table")

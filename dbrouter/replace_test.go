@@ -90,7 +90,7 @@ func testReplace(t *testing.T, s *setup) {
 		wg.Go(func() {
 			for n := 0; !stop.Load(); n++ {
 				writes, err := kinds[(w+n)%len(kinds)]()
-				if kind := (w + n) % len(kinds); err != nil && (kind == 2 || kind == 3) && strings.Contains(out.String(), "out of use") {
+				if kind := (w + n) % len(kinds); err != nil && (kind == 2 || kind == 3) && strings.Contains(out.String(), "out of rotation") {
 					t.Logf("rows or a transaction on a source that was taken for hung: %v", err)
 					continue
 				}

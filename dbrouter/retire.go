@@ -9,7 +9,7 @@ import (
 // Why calls on an old master are ended.
 var (
 	errFenced    = errors.New("dbrouter: the master was replaced")
-	errAbandoned = errors.New("dbrouter: the master does not answer, and was replaced")
+	errAbandoned = errors.New("dbrouter: the master stopped responding and was replaced")
 )
 
 // replaced reports whether cause is one of them.

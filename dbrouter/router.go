@@ -170,7 +170,7 @@ func (r *Router) replace(ctx context.Context, cfg *Config) error {
 		cfg = &same
 	}
 	if cfg.DriverName != old.cfg.DriverName {
-		return fmt.Errorf("DriverName changes from %q to %q: statements are written for one; open another router", old.cfg.DriverName, cfg.DriverName)
+		return fmt.Errorf("DriverName changes from %q to %q: a router has one driver, so open another router", old.cfg.DriverName, cfg.DriverName)
 	}
 	n := 1
 	if old.dialect != dialect.SQLite {

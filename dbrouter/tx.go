@@ -174,9 +174,9 @@ func (r *Router) attempt(ctx context.Context, x transaction) (fault Fault, err e
 	}
 	committed, unasked := r.confirm(ctx, t, rc)
 	if unasked != nil {
-		return FaultNone, fmt.Errorf("dbrouter: run tx: commit: %w; asking for its receipt: %v", unknown(err), unasked)
+		return FaultNone, fmt.Errorf("dbrouter: run tx: commit: %w; looking up its commit marker: %v", unknown(err), unasked)
 	}
-	r.log(t).Info("outcome of a commit without an answer found", "committed", committed)
+	r.log(t).Info("resolved the outcome of an interrupted commit", "committed", committed)
 	if committed {
 		return FaultNone, nil
 	}

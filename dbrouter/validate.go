@@ -71,7 +71,7 @@ func (cfg Config) validate() error {
 			}
 			e := endpoint(d, dsn)
 			if e == master {
-				fault("%s %q is the server of DataSource: remove it, reads go to the master where there are no replicas", field, Redact(dsn))
+				fault("%s %q is the server of DataSource: remove it; without replicas, reads go to the master", field, Redact(dsn))
 			}
 			if j, ok := seen[e]; ok {
 				fault("%s %q is the server of %s[%d], too: remove one", field, Redact(dsn), list.name, j)
@@ -121,11 +121,11 @@ func unfit(d dialect.Dialect, dsn string) string {
 	case dialect.Postgres:
 		switch {
 		case mysql:
-			return "is one for MySQL: use host=… user=… dbname=…, or postgres://…, or DriverName mysql"
+			return "is for MySQL: use host=… user=… dbname=…, or postgres://…, or DriverName mysql"
 		case strings.HasPrefix(dsn, "file:") || strings.Contains(dsn, ":memory:"):
-			return "is one for SQLite: use host=… user=… dbname=…, or postgres://…, or DriverName sqlite"
+			return "is for SQLite: use host=… user=… dbname=…, or postgres://…, or DriverName sqlite"
 		case isURL && !postgres:
-			return "has another scheme than postgres://: correct it"
+			return "has a scheme other than postgres://: correct it"
 		case postgres:
 			if _, err := url.Parse(withoutHosts(dsn)); err != nil {
 				return "is not a URL: check the host and port; in a user or password write % as %25, @ as %40, " +
@@ -139,18 +139,18 @@ func unfit(d dialect.Dialect, dsn string) string {
 		case isURL:
 			return "is a URL: the MySQL driver wants user:password@tcp(host:3306)/database"
 		case !mysql && strings.Contains(dsn, "host=") && strings.Contains(dsn, " "):
-			return "is one for PostgreSQL: use user:password@tcp(host:3306)/database, or DriverName postgres"
+			return "is for PostgreSQL: use user:password@tcp(host:3306)/database, or DriverName postgres"
 		case strings.HasPrefix(dsn, "file:"):
-			return "is one for SQLite: use user:password@tcp(host:3306)/database, or DriverName sqlite"
+			return "is for SQLite: use user:password@tcp(host:3306)/database, or DriverName sqlite"
 		}
 	case dialect.SQLite:
 		switch {
 		case isURL && scheme != "file":
 			return "is a URL of a server: use a file name or file:…, or the DriverName of that server"
 		case mysql:
-			return "is one for MySQL: use a file name or file:…, or DriverName mysql"
+			return "is for MySQL: use a file name or file:…, or DriverName mysql"
 		case strings.Contains(dsn, "host=") && strings.Contains(dsn, " "):
-			return "is one for PostgreSQL: use a file name or file:…, or DriverName postgres"
+			return "is for PostgreSQL: use a file name or file:…, or DriverName postgres"
 		}
 	}
 	return ""

@@ -127,13 +127,13 @@ func (c *Config) validate() (dialect.Dialect, error) {
 		bad("Quorum", c.Quorum, "use the expected number of members, or 0")
 	}
 	if c.Quorum > 0 && c.DB != nil {
-		bad("Quorum", c.Quorum, "leave it 0 with a DB: there the lease decides")
+		bad("Quorum", c.Quorum, "leave it 0 with a DB: the lease decides who leads")
 	}
 	switch {
 	case c.EarlyLead != Quiet && c.EarlyLead != Proven:
 		bad("EarlyLead", int(c.EarlyLead), "use Quiet or Proven")
 	case c.EarlyLead == Proven && c.DB == nil:
-		bad("EarlyLead", "Proven", "leave it out without a DB: nobody is waited for there")
+		bad("EarlyLead", "Proven", "leave it out without a DB: advisory leadership starts at once")
 	}
 	if len(faults) > 0 {
 		return d, errors.Join(faults...)

@@ -89,7 +89,7 @@ func checkTx(tx Tx) error {
 		return errors.New("election: Fence needs a transaction, not nil")
 	}
 	if reflect.ValueOf(tx).MethodByName("BeginTx").IsValid() {
-		return fmt.Errorf("election: Fence needs a transaction, and %T is none: it has a method BeginTx", tx)
+		return fmt.Errorf("election: Fence needs a transaction, but %T has a BeginTx method: begin a transaction and pass it", tx)
 	}
 	return nil
 }

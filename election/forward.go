@@ -141,7 +141,7 @@ func (e *Elector) Forward(ctx context.Context, topic string, payload []byte) ([]
 			case len(answer) > 0 && answer[0] == answerFailed:
 				return nil, &LeaderError{LeaderID: s.LeaderID, Text: string(answer[1:])}
 			}
-			last = fmt.Errorf("election: %s does not answer as leader on topic %q", s.LeaderID, topic)
+			last = fmt.Errorf("election: %s does not serve topic %q as the leader", s.LeaderID, topic)
 			wait = backoff.Delay(try, 5*time.Millisecond, 200*time.Millisecond)
 		}
 		timer := time.NewTimer(wait)

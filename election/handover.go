@@ -28,7 +28,7 @@ const (
 func (e *Elector) asked(_ context.Context, _ string, payload []byte) ([]byte, error) {
 	var n note
 	if err := json.Unmarshal(payload, &n); err != nil {
-		return nil, fmt.Errorf("election: note: %w", err)
+		return nil, fmt.Errorf("election: decode request: %w", err)
 	}
 	switch n.Op {
 	case "ask":
@@ -48,7 +48,7 @@ func (e *Elector) asked(_ context.Context, _ string, payload []byte) ([]byte, er
 		}
 		return []byte("no"), nil
 	}
-	return nil, fmt.Errorf("election: note %q is not known", n.Op)
+	return nil, fmt.Errorf("election: unknown request %q", n.Op)
 }
 
 func (e *Elector) tell(ctx context.Context, to string, n note, timeout time.Duration) bool {
@@ -68,7 +68,7 @@ func (e *Elector) ask(ctx context.Context, to string) bool {
 
 func (e *Elector) nominate(ctx context.Context, to string, term uint64) {
 	if !e.tell(ctx, to, note{Op: "nominate", Term: term}, nominateTimeout) {
-		e.cfg.Logger.Warn("the successor was not reached: the next in line takes over", "election", e.cfg.Name, "to", to)
+		e.cfg.Logger.Warn("cannot reach the successor; the next candidate takes over", "election", e.cfg.Name, "to", to)
 	}
 }
 
@@ -130,7 +130,7 @@ func (e *Elector) TransferTo(ctx context.Context, id string) error {
 		return fmt.Errorf("election: transfer to %q: it is not an eligible member that is alive", id)
 	}
 	if !e.ask(ctx, id) {
-		return fmt.Errorf("election: transfer to %q: it does not want to lead now", id)
+		return fmt.Errorf("election: transfer to %q: it is not ready to lead", id)
 	}
 	e.post(core.Asked{To: id})
 	return e.until(ctx, func() (bool, error) {

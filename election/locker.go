@@ -109,7 +109,7 @@ func (k *locker) off(err error) bool {
 		return false
 	}
 	if !k.pooler.Swap(true) {
-		e.cfg.Logger.Info("fail-over waits for the lease", "election", e.cfg.Name, "reason", err)
+		e.cfg.Logger.Info("failover waits for the lease to expire", "election", e.cfg.Name, "reason", err)
 		e.mu.Lock()
 		e.stats.Pooler = true
 		e.mu.Unlock()

@@ -167,7 +167,7 @@ func (l *loop) tag() {
 		return
 	}
 	if err := m.SetTag(tagCandidate, value); err != nil {
-		l.warn("tag not set", err)
+		l.warn("cannot set the candidate tag", err)
 		return
 	}
 	l.tagged = true
@@ -288,7 +288,7 @@ func (l *loop) look(ctx context.Context) core.Event {
 		l.prepared = true
 		if advice := e.store.Advice(ctx); advice != "" && !l.advised {
 			l.advised = true
-			e.cfg.Logger.Warn("database connections of the election", "election", e.cfg.Name, "advice", advice)
+			e.cfg.Logger.Warn("election database settings can delay failover", "election", e.cfg.Name, "advice", advice)
 		}
 	}
 	row, err := e.store.Look(ctx)
@@ -309,7 +309,7 @@ func (l *loop) announce() {
 		value = strconv.FormatUint(l.claim, 10)
 	}
 	if err := l.e.cfg.Members.SetTag(l.e.tagTerm(), value); err != nil {
-		l.warn("claim not announced", err)
+		l.warn("cannot announce the leadership claim", err)
 		return
 	}
 	l.claimed = true
@@ -407,9 +407,9 @@ func (l *loop) log(before, now State) {
 	}
 	if f := l.m.Fault(); f != l.fault {
 		if l.fault = f; f != "" {
-			log.Warn("database of the election failed", "error", strings.TrimSpace(f))
+			log.Warn("election database failed", "error", strings.TrimSpace(f))
 		} else {
-			log.Info("database of the election answers again")
+			log.Info("election database recovered")
 		}
 	}
 }

@@ -47,10 +47,10 @@ func (r *Runner) Check(ctx context.Context) error {
 	runs := r.running != nil
 	r.mu.Unlock()
 	if !runs {
-		return &CheckError{text: "the runner does not run yet", remedy: "call Run; if it was called, its log says what it waits for"}
+		return &CheckError{text: "the runner has not started", remedy: "call Run; if it was called, the log shows what it is waiting for"}
 	}
 	if p := r.failing.Load(); p != nil {
-		return &CheckError{text: (*p).Error(), remedy: "see why the master database refuses it", err: *p}
+		return &CheckError{text: (*p).Error(), remedy: "check the master database for the cause of this error", err: *p}
 	}
 	stuck := r.findStuck()
 	r.mu.Lock()
@@ -58,7 +58,7 @@ func (r *Runner) Check(ctx context.Context) error {
 	r.mu.Unlock()
 	schedulers, late, err := r.store.Scheduling(ctx, lateSlot)
 	if err = r.explainTimeout(err); err != nil {
-		return &CheckError{text: fmt.Sprintf("ask the database: %v", err), remedy: "see why the master database does not answer", err: err}
+		return &CheckError{text: fmt.Sprintf("query the database: %v", err), remedy: "check that the master database is reachable", err: err}
 	}
 	var texts, remedies []string
 	warn := func(text, remedy string) { texts, remedies = append(texts, text), append(remedies, remedy) }

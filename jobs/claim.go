@@ -149,7 +149,7 @@ func (r *Runner) returnLost(ctx context.Context) error {
 	slices.Sort(lost)
 	n, err := r.store.Release(ctx, r.id, lost)
 	if n > 0 {
-		r.log.Warn("jobs: claims whose answers were lost are given back", "count", n)
+		r.log.Warn("jobs: released jobs whose claims got no response", "count", n)
 	}
 	return err
 }

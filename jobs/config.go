@@ -210,7 +210,7 @@ func checkTx(tx Tx) error {
 		return errors.New("jobs: the transaction is nil")
 	}
 	if reflect.ValueOf(tx).MethodByName("BeginTx").IsValid() {
-		return fmt.Errorf("jobs: %T is not a transaction: begin one and give that", tx)
+		return fmt.Errorf("jobs: %T is not a transaction: begin one and pass it", tx)
 	}
 	return nil
 }

@@ -17,7 +17,7 @@ var (
 	// ErrStale is returned by CompleteTx, Progress, Save and SaveTx when the attempt is over,
 	// because the job was rescued or has finished. It is also the cause of a worker's context when
 	// the node loses its lease.
-	ErrStale = errors.New("jobs: attempt is no longer the owner's")
+	ErrStale = errors.New("jobs: attempt is stale: this worker no longer owns the job")
 	// ErrNotFound is returned by every method that is given a job, a dependency or a schedule that
 	// does not exist.
 	ErrNotFound = store.ErrNotFound
@@ -32,7 +32,7 @@ var (
 	ErrCancelled = errors.New("jobs: cancelled on request")
 	// ErrShutdown is the cause of a worker's context when Shutdown's deadline is near. The job
 	// returns to its queue, and the attempt does not count.
-	ErrShutdown = errors.New("jobs: runner shuts down")
+	ErrShutdown = errors.New("jobs: runner is shutting down")
 )
 
 type verdict struct {
@@ -53,7 +53,7 @@ func Discard(err error) error { return &verdict{outcome: store.OutDiscarded, err
 // snooze is a worker's wish to go on later.
 type snooze struct{ pause time.Duration }
 
-func (s *snooze) Error() string { return fmt.Sprintf("goes on in %v", s.pause) }
+func (s *snooze) Error() string { return fmt.Sprintf("snoozed for %v", s.pause) }
 
 // Snooze returns an error with which a worker postpones its job for the given time. The attempt
 // does not count. Together with Job.Save, it divides a long job into pieces. A negative time is

@@ -193,7 +193,7 @@ func (r *Runner) recordOthers(hard context.Context, batch []result) []string {
 			case refusals:
 				batch[i] = batch[i].refuse(err)
 			case 2 * refusals: // not even that: the job will be found without anybody at work on it, and given back
-				r.log.Error("jobs: the database refuses every result of a job", "job", batch[i].e.id, "kind", batch[i].e.kind, "error", err)
+				r.log.Error("jobs: the database rejects every result of a job", "job", batch[i].e.id, "kind", batch[i].e.kind, "error", err)
 				continue
 			}
 			faults = append(faults, err)
@@ -291,12 +291,12 @@ func (r *Runner) report(res result, outcome string) {
 	}
 	switch outcome {
 	case "":
-		log(slog.LevelWarn, "jobs: attempt was taken away, its result is not recorded")
+		log(slog.LevelWarn, "jobs: result discarded because the attempt is stale")
 	case store.OutFailed, store.OutDiscarded:
 		log(slog.LevelError, "jobs: job failed")
 	case store.OutWarning:
-		log(slog.LevelWarn, "jobs: job is done with a warning")
+		log(slog.LevelWarn, "jobs: job completed with a warning")
 	case store.OutRetryable:
-		log(slog.LevelInfo, "jobs: attempt failed, the job will be tried again")
+		log(slog.LevelInfo, "jobs: attempt failed and will be retried")
 	}
 }

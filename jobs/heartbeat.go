@@ -161,7 +161,7 @@ func (r *Runner) leave(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), timeout)
 	defer cancel()
 	if err := r.reserved.Do(ctx, func(s *store.Store) error { return s.Leave(ctx, r.id) }); err != nil {
-		r.fault("sign off", err)
+		r.fault("deregister the node", err)
 	}
 	r.broadcast(topicWake)
 }

@@ -15,7 +15,8 @@ import (
 // version of the program may read it.
 type Args interface{ Kind() string }
 
-// Job is one attempt at a job, as its worker sees it. It must not be used after the worker has returned.
+// Job is one attempt at a job, as its worker sees it. It must not be used after the worker has
+// returned.
 type Job[A Args] struct {
 	// ID identifies the job. It is the same in all attempts.
 	ID int64

@@ -116,7 +116,7 @@ func (r *Runner) evict(ctx context.Context, nodes []store.Node) error {
 			return err
 		}
 		if evicted {
-			r.log.Warn("jobs: a node is gone, its jobs go elsewhere", "node", n.Name, "incarnation", n.ID,
+			r.log.Warn("jobs: evicted a dead node", "node", n.Name, "incarnation", n.ID,
 				"silent", time.Duration(n.AgeUS)*time.Microsecond)
 		}
 	}

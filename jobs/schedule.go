@@ -33,17 +33,18 @@ func All(n int) CatchUp {
 	return CatchUp{n: n}
 }
 
-// Overlap says what happens to a slot that is due while a job of its schedule has not finished. The zero value is OverlapSkip.
+// Overlap is the policy for a slot that is due while a job of its schedule has not finished. The
+// zero value is OverlapSkip.
 type Overlap int
 
 const (
-	// OverlapSkip records the slot as skipped. The default.
+	// OverlapSkip records the slot as skipped.
 	OverlapSkip Overlap = iota
 	// OverlapAllow runs both at once.
 	OverlapAllow
-	// OverlapQueue runs it when the older ones have finished, retries included.
+	// OverlapQueue runs the slot when the older jobs have finished, including their retries.
 	OverlapQueue
-	// OverlapReplace cancels the older ones and runs it when they have ended.
+	// OverlapReplace cancels the older jobs and runs the slot when they have ended.
 	OverlapReplace
 )
 
@@ -54,7 +55,8 @@ var overlaps = []string{
 // ScheduleOptions are the optional settings of a schedule. The defaults are UTC, Latest,
 // OverlapSkip and the queue "default".
 type ScheduleOptions struct {
-	// TimeZone is the zone of the rule's clock times, "Europe/Berlin"; "" is UTC. "Local" is refused: it may differ between nodes.
+	// TimeZone is the zone of the rule's clock times, such as "Europe/Berlin". The default is UTC.
+	// "Local" is refused, because it may differ between nodes.
 	TimeZone string
 	CatchUp  CatchUp
 	Overlap  Overlap
@@ -68,7 +70,8 @@ type ScheduleOptions struct {
 	// returns false, the job is skipped, and if it panics, the attempt fails. It is not called for
 	// RunNow, or on nodes that did not register the schedule.
 	Enabled func(ctx context.Context) bool
-	// Queue, Priority, MaxAttempts, LimitKey and LimitMax are as in EnqueueOptions. With a LimitKey RunNow waits for a slot that runs.
+	// Queue, Priority, MaxAttempts, LimitKey and LimitMax are as in EnqueueOptions. A LimitKey also
+	// applies to the jobs of RunNow.
 	Queue       string
 	Priority    int
 	MaxAttempts int

@@ -47,7 +47,7 @@ func (r *Runner) Step(ctx context.Context) (res StepResult, err error) {
 	}
 	r.mu.Unlock()
 	if runs {
-		return res, errors.New("jobs: Step: the Runner runs")
+		return res, errors.New("jobs: Step: Run is in progress: use either Run or Step")
 	}
 	if _, err := r.register(ctx); err != nil {
 		return res, err

@@ -10,7 +10,7 @@ import (
 
 // Source is what a collector reads at each scrape. *dbrouter.Router satisfies it.
 type Source interface {
-	// Stats returns the figures since the beginning, or now.
+	// Stats returns the current counters and state.
 	Stats() dbrouter.Stats
 }
 
@@ -27,37 +27,37 @@ type figure[T any] struct {
 }
 
 var figures = []figure[dbrouter.Stats]{
-	{"ready", "1 while the master answered its last probe and accepts writes.", gauge, func(s *dbrouter.Stats) float64 {
+	{"ready", "1 while the master responded to its last probe and accepts writes.", gauge, func(s *dbrouter.Stats) float64 {
 		return truth(len(s.Sources) > 0 && s.Sources[0].Healthy && !s.Sources[0].Standby && s.MasterSought.IsZero())
 	}},
 	{"replacements_total", "Times that pools were replaced: by Reconfigure, by Recycle, or because the master moved.", counter, func(s *dbrouter.Stats) float64 { return float64(s.Generation) }},
-	{"reads_moved_total", "Attempts of reads that were made again on another source; it should stand still while nothing is wrong.", counter, func(s *dbrouter.Stats) float64 { return float64(s.ReadsMoved) }},
+	{"reads_moved_total", "Reads that were retried on another data source. It is constant in a healthy system.", counter, func(s *dbrouter.Stats) float64 { return float64(s.ReadsMoved) }},
 	{"reads_to_master_total", "Statements given to a Reader that write or lock, and ran on the master.", counter, func(s *dbrouter.Stats) float64 { return float64(s.ReadsToMaster) }},
-	{"extra_reads", "Reads under way on the master because every replica trails too far.", gauge, func(s *dbrouter.Stats) float64 { return float64(s.ReadsExtra) }},
-	{"own_reads_waited_total", "Reads of sessions for which a replica had to be asked or waited for.", counter, func(s *dbrouter.Stats) float64 { return float64(s.OwnWaited) }},
-	{"own_reads_on_master_total", "Reads of sessions that the master served because no replica had come so far; it grows with lag.", counter, func(s *dbrouter.Stats) float64 { return float64(s.OwnOnMaster) }},
-	{"master_sought_timestamp_seconds", "Since when a master that accepts writes is being looked for, in seconds since the epoch; 0 while there is one.", gauge, func(s *dbrouter.Stats) float64 { return seconds(s.MasterSought) }},
+	{"extra_reads", "Reads in flight on the master because every replica exceeds MaxLag.", gauge, func(s *dbrouter.Stats) float64 { return float64(s.ReadsExtra) }},
+	{"own_reads_waited_total", "Session reads that had to query or wait for a replica.", counter, func(s *dbrouter.Stats) float64 { return float64(s.OwnWaited) }},
+	{"own_reads_on_master_total", "Session reads that the master served because no replica had caught up.", counter, func(s *dbrouter.Stats) float64 { return float64(s.OwnOnMaster) }},
+	{"master_sought_timestamp_seconds", "Unix time at which the current search for a master began, or 0 if there is a master.", gauge, func(s *dbrouter.Stats) float64 { return seconds(s.MasterSought) }},
 	{"draining_pools", "Pools that were replaced and still have users.", gauge, func(s *dbrouter.Stats) float64 { return float64(s.DrainingPools) }},
-	{"draining_connections", "Connections in use of pools that were replaced; one that stays is pinned.", gauge, func(s *dbrouter.Stats) float64 { return float64(s.DrainingConns) }},
+	{"draining_connections", "Connections in use in replaced pools. A lasting value means that the program holds one.", gauge, func(s *dbrouter.Stats) float64 { return float64(s.DrainingConns) }},
 }
 
 var sourceFigures = []figure[dbrouter.SourceStats]{
-	{"source_up", "1 while the data source is in use; for the master, while it answers.", gauge, func(s *dbrouter.SourceStats) float64 { return truth(s.Healthy) }},
-	{"source_standby", "1 while the server follows another one or is read only; of the master it means that no write succeeds.", gauge, func(s *dbrouter.SourceStats) float64 { return truth(s.Standby) }},
-	{"source_lagging", "1 while the replica is out of use for its lag alone.", gauge, func(s *dbrouter.SourceStats) float64 { return truth(s.Lagging) }},
-	{"source_share_ratio", "The part of its reads that the data source gets while it comes back, from 0 to 1.", gauge, func(s *dbrouter.SourceStats) float64 {
+	{"source_up", "1 while the data source is in rotation; for the master, while it responds.", gauge, func(s *dbrouter.SourceStats) float64 { return truth(s.Healthy) }},
+	{"source_standby", "1 while the server is a replica or read-only. On the master it means that writes fail.", gauge, func(s *dbrouter.SourceStats) float64 { return truth(s.Standby) }},
+	{"source_lagging", "1 while the replica is out of rotation only because of its lag.", gauge, func(s *dbrouter.SourceStats) float64 { return truth(s.Lagging) }},
+	{"source_share_ratio", "Fraction of its normal share of reads that the data source gets. It grows after an outage.", gauge, func(s *dbrouter.SourceStats) float64 {
 		if !s.Healthy {
 			return 0
 		}
 		return float64(s.Share) / 8
 	}},
 	{"source_probe_seconds", "How long the last probe took.", gauge, func(s *dbrouter.SourceStats) float64 { return s.Latency.Seconds() }},
-	{"source_failed_total", "Calls that met the data source away.", counter, func(s *dbrouter.SourceStats) float64 { return float64(s.Failed) }},
-	{"source_moved_here_total", "Reads that it took over from data sources that were away.", counter, func(s *dbrouter.SourceStats) float64 { return float64(s.MovedHere) }},
+	{"source_failed_total", "Calls that found the data source unavailable.", counter, func(s *dbrouter.SourceStats) float64 { return float64(s.Failed) }},
+	{"source_moved_here_total", "Reads retried on this data source after another one failed.", counter, func(s *dbrouter.SourceStats) float64 { return float64(s.MovedHere) }},
 	{"source_slow_statements_total", "Statements that took longer than SlowQuery.", counter, func(s *dbrouter.SourceStats) float64 { return float64(s.Slow) }},
-	{"source_frozen_connections", "Connections left behind in calls that the server does not answer.", gauge, func(s *dbrouter.SourceStats) float64 { return float64(s.Frozen) }},
-	{"pool_max_connections", "Connections that the pool may have; times the processes, the server must allow as many.", gauge, func(s *dbrouter.SourceStats) float64 { return float64(s.Pool.MaxOpenConnections) }},
-	{"pool_waits_total", "Calls that had to wait for a connection; when it grows steadily the pool is too small, or somebody keeps connections.", counter, func(s *dbrouter.SourceStats) float64 { return float64(s.Pool.WaitCount) }},
+	{"source_frozen_connections", "Connections stuck in calls that get no response.", gauge, func(s *dbrouter.SourceStats) float64 { return float64(s.Frozen) }},
+	{"pool_max_connections", "Maximum size of this process's pool.", gauge, func(s *dbrouter.SourceStats) float64 { return float64(s.Pool.MaxOpenConnections) }},
+	{"pool_waits_total", "Calls that waited for a connection. Steady growth means that the pool is too small or leaks.", counter, func(s *dbrouter.SourceStats) float64 { return float64(s.Pool.WaitCount) }},
 	{"pool_wait_seconds_total", "Time that calls waited for a connection.", counter, func(s *dbrouter.SourceStats) float64 { return s.Pool.WaitDuration.Seconds() }},
 }
 
@@ -79,8 +79,8 @@ func NewCollector(r Source, labels prometheus.Labels) prometheus.Collector {
 	}
 	c := &collector{
 		source:      r,
-		lagBytes:    desc("source_lag_bytes", "Bytes of the write-ahead log by which a PostgreSQL replica trails the master.", "role", "source"),
-		lagSeconds:  desc("source_lag_seconds", "Since when the master has what the replica has not; 0 while it has everything.", "role", "source"),
+		lagBytes:    desc("source_lag_bytes", "Bytes of the write-ahead log by which a PostgreSQL replica lags behind the master.", "role", "source"),
+		lagSeconds:  desc("source_lag_seconds", "Age of the oldest change that the replica lacks, or 0 if it has caught up.", "role", "source"),
 		connections: desc("pool_connections", "Connections of the pool, by state.", "role", "source", "state"),
 	}
 	for _, f := range figures {

@@ -77,19 +77,19 @@ func TestFigures(t *testing.T) {
 		{Role: "replica", Server: "db1:5432/app"},
 	}}, prometheus.Labels{"database": "main"})
 	require.NoError(t, testutil.GatherAndCompare(r, strings.NewReader(`
-# HELP nines_dbrouter_master_sought_timestamp_seconds Since when a master that accepts writes is being looked for, in seconds since the epoch; 0 while there is one.
+# HELP nines_dbrouter_master_sought_timestamp_seconds Unix time at which the current search for a master began, or 0 if there is a master.
 # TYPE nines_dbrouter_master_sought_timestamp_seconds gauge
 nines_dbrouter_master_sought_timestamp_seconds{database="main"} 1000.5
-# HELP nines_dbrouter_ready 1 while the master answered its last probe and accepts writes.
+# HELP nines_dbrouter_ready 1 while the master responded to its last probe and accepts writes.
 # TYPE nines_dbrouter_ready gauge
 nines_dbrouter_ready{database="main"} 0
 # HELP nines_dbrouter_replacements_total Times that pools were replaced: by Reconfigure, by Recycle, or because the master moved.
 # TYPE nines_dbrouter_replacements_total counter
 nines_dbrouter_replacements_total{database="main"} 3
-# HELP nines_dbrouter_source_lag_seconds Since when the master has what the replica has not; 0 while it has everything.
+# HELP nines_dbrouter_source_lag_seconds Age of the oldest change that the replica lacks, or 0 if it has caught up.
 # TYPE nines_dbrouter_source_lag_seconds gauge
 nines_dbrouter_source_lag_seconds{database="main",role="replica",source="db1:5432/app"} 1.5
-# HELP nines_dbrouter_source_share_ratio The part of its reads that the data source gets while it comes back, from 0 to 1.
+# HELP nines_dbrouter_source_share_ratio Fraction of its normal share of reads that the data source gets. It grows after an outage.
 # TYPE nines_dbrouter_source_share_ratio gauge
 nines_dbrouter_source_share_ratio{database="main",role="master",source="db0:5432/app"} 1
 nines_dbrouter_source_share_ratio{database="main",role="replica",source="db1:5432/app"} 0.25

@@ -1,17 +1,16 @@
 // Package dbrouterprom exports the metrics of a dbrouter.Router to Prometheus.
 //
+//	prometheus.MustRegister(dbrouterprom.NewCollector(router, nil))
+//
 // The collector opens no port and does not register itself. It is a separate package so that only
 // programs that use it link the Prometheus client.
-//
-// # Use
-//
-// Give NewCollector a Router and register what it returns. See the Example.
 //
 // # Guarantees
 //
 //   - A scrape uses the results of the last probes and sends no query.
-//   - Names and labels are stable; units are seconds and bytes. A data source is labelled with its role and with host:port/database: no passwords.
-//   - Series with a bounded set of labels exist from the first scrape. Lag is left out where it is not known.
+//   - Names and labels are stable; units are seconds and bytes. A data source is labelled with its
+//     role and with host:port/database, never with a password.
+//   - Series with a bounded set of labels exist from the first scrape. Unknown lag is omitted.
 //
 // # Not guaranteed
 //
@@ -25,7 +24,7 @@
 //
 // # Lifecycle and concurrency
 //
-// A collector has no goroutine and nothing to close; Unregister takes it out. Scrapes may overlap.
+// A collector has no goroutine and nothing to close; Unregister removes it. Scrapes may overlap.
 //
 // # Limits
 //

@@ -10,9 +10,10 @@ import (
 	"github.com/nines-go/nines/dbrouter"
 )
 
-// Cluster is a master, server 0, and replicas, which have the master's writes at once unless told otherwise.
+// Cluster simulates a master, server 0, and its replicas. By default replicas apply writes at once.
 type Cluster struct {
-	// Answer, when set before the first use, gives the rows of statements that do not write; ok false leaves it to the cluster.
+	// Answer supplies the rows of statements that do not write. If ok is false, the default row is
+	// returned. Set it before the first use.
 	Answer func(server int, query string, args []driver.NamedValue) (columns []string, rows [][]driver.Value, ok bool)
 
 	servers []*Server
@@ -31,7 +32,7 @@ func New(replicas int) *Cluster {
 	return c
 }
 
-// Config is that of a router for all servers, which it takes for PostgreSQL.
+// Config returns the configuration of a router for all servers, which appear to be PostgreSQL.
 func (c *Cluster) Config() dbrouter.Config {
 	cfg := dbrouter.Config{DriverName: "postgres", Connector: c.Connector, DataSource: c.DSN(0)}
 	for i := range c.servers[1:] {
@@ -45,7 +46,7 @@ func (c *Cluster) DSN(i int) string {
 	return fmt.Sprintf("host=server%d password=secret dbname=test", i)
 }
 
-// Connector is for Config.Connector.
+// Connector implements dbrouter.Config.Connector.
 func (c *Cluster) Connector(dataSource string) (driver.Connector, error) {
 	for i, s := range c.servers {
 		if c.DSN(i) == dataSource {
@@ -115,7 +116,7 @@ func (s *Server) Kill() {
 	})
 }
 
-// Start ends Kill.
+// Start restarts a server after Kill.
 func (s *Server) Start() { s.set(func() { s.down = false }) }
 
 // Fail makes every statement but the router's own fail with err; nil ends that. An Error carries a SQLSTATE.
@@ -127,19 +128,19 @@ func (s *Server) Slow(d time.Duration) { s.set(func() { s.slow = d }) }
 // SlowDials makes every new connection take d.
 func (s *Server) SlowDials(d time.Duration) { s.set(func() { s.dial = d }) }
 
-// Lag has a replica apply each write d after it was made.
+// Lag makes a replica apply each write d after it was made.
 func (s *Server) Lag(d time.Duration) { s.set(func() { s.lag = d }) }
 
-// PauseReplay has a replica apply no more writes.
+// PauseReplay stops a replica from applying writes.
 func (s *Server) PauseReplay() { s.set(func() { s.paused = s.applied() + 1 }) }
 
 // ResumeReplay ends PauseReplay.
 func (s *Server) ResumeReplay() { s.set(func() { s.paused = 0 }) }
 
-// SetReadOnly has a master refuse writes, or ends that.
+// SetReadOnly sets whether a master refuses writes.
 func (s *Server) SetReadOnly(on bool) { s.set(func() { s.readOnly = on }) }
 
-// Promote makes a replica a master. The one before stays what it is, unless the test says otherwise.
+// Promote makes a replica a master. The previous master keeps accepting writes.
 func (s *Server) Promote() {
 	s.set(func() {
 		s.standby, s.paused, s.lag = false, 0, 0
@@ -160,13 +161,13 @@ func (s *Server) Follow() {
 	})
 }
 
-// Conns is the number of its open connections, those of the router's probes included.
+// Conns returns the number of open connections, including those of the router's probes.
 func (s *Server) Conns() (n int) { s.set(func() { n = len(s.conns) }); return n }
 
 // Dials is the number of connections that were ever opened.
 func (s *Server) Dials() (n int) { s.set(func() { n = s.dials }); return n }
 
-// Calls is the number of statements that it was given, those of the router's probes and sessions excluded.
+// Calls returns the number of statements that the server has received, excluding the router's own.
 func (s *Server) Calls() (n int) { s.set(func() { n = s.calls }); return n }
 
 // Writes is the number of writes that were made on this server.
@@ -204,5 +205,5 @@ type Error struct{ State, Message string }
 
 func (e *Error) Error() string { return e.Message + " (SQLSTATE " + e.State + ")" }
 
-// SQLState is how drivers tell it.
+// SQLState returns e.State, as the errors of PostgreSQL drivers do.
 func (e *Error) SQLState() string { return e.State }

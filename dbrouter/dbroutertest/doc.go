@@ -1,6 +1,11 @@
 // Package dbroutertest simulates a master and its replicas in memory, for tests of programs that
 // use dbrouter. The test controls their lag, failures and roles.
 //
+//	c := dbroutertest.New(1) // a master and one replica
+//	router, err := dbrouter.Open(ctx, c.Config())
+//	...
+//	c.Server(1).PauseReplay() // reads without a session now miss new writes
+//
 // A Cluster provides the Config for dbrouter.Open. Its servers do not interpret SQL. A statement
 // that starts like a write appends to a log. Any other statement, including a RoleQuery or a
 // LagQuery, returns the result of Cluster.Answer, or else one row with the columns server and

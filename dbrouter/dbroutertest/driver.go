@@ -49,7 +49,7 @@ func (c connector) Connect(ctx context.Context) (driver.Conn, error) {
 	return n, nil
 }
 
-// Driver is that of the cluster's data sources, for a program that wraps its driver. It is a driver.DriverContext.
+// Driver returns the cluster's driver, for a program that wraps it. It is a driver.DriverContext.
 func (c *Cluster) Driver() driver.Driver { return theDriver{c} }
 
 type theDriver struct{ c *Cluster }

@@ -11,9 +11,9 @@ import (
 
 // Source is what a collector reads at each scrape. *election.Elector satisfies it.
 type Source interface {
-	// Stats returns the figures since the beginning, or now.
+	// Stats returns the current counters and state.
 	Stats() election.Stats
-	// Check returns nil while the node knows who leads.
+	// Check returns nil if the node knows the leader and the election is not degraded.
 	Check(ctx context.Context) error
 }
 
@@ -30,20 +30,20 @@ const (
 )
 
 var figures = []figure{
-	{"leading", "1 while this node leads and nobody else can still be acting: what Lead runs under.", gauge, func(s *election.Stats) float64 { return truth(s.Unfenced) }},
-	{"fenced", "1 while this node holds a term: what LeadFenced runs under.", gauge, func(s *election.Stats) float64 { return truth(s.Fenced) }},
+	{"leading", "1 while this node leads and no previous leader can still be active, so that Lead runs.", gauge, func(s *election.Stats) float64 { return truth(s.Unfenced) }},
+	{"fenced", "1 while this node holds a term, so that LeadFenced runs.", gauge, func(s *election.Stats) float64 { return truth(s.Fenced) }},
 	{"leader_known", "1 while this node knows of a leader, itself or another.", gauge, func(s *election.Stats) float64 { return truth(s.State.Known && s.State.LeaderID != "") }},
-	{"term", "Number of the last leadership that this node knows; it rises with each.", gauge, func(s *election.Stats) float64 { return float64(s.State.Term) }},
-	{"since_timestamp_seconds", "When the present leader, or that there is none, was learned, in seconds since the epoch.", gauge, since},
-	{"callbacks", "Functions under Lead and requests to the leader that run now.", gauge, func(s *election.Stats) float64 { return float64(s.Running) }},
+	{"term", "Latest term that this node knows.", gauge, func(s *election.Stats) float64 { return float64(s.State.Term) }},
+	{"since_timestamp_seconds", "Unix time at which this node learned of the current leader, or that there is none.", gauge, since},
+	{"callbacks", "Callbacks of Lead and HandleLeader that are running.", gauge, func(s *election.Stats) float64 { return float64(s.Running) }},
 	{"database_failing", "1 while the last statement on the database failed.", gauge, func(s *election.Stats) float64 { return truth(s.Fault != "") }},
-	{"pooler", "1 when a transaction pooler was found before the database: fail-over waits for the lease.", gauge, func(s *election.Stats) float64 { return truth(s.Pooler) }},
+	{"pooler", "1 when a transaction pooler was detected, so that failover waits for the lease to expire.", gauge, func(s *election.Stats) float64 { return truth(s.Pooler) }},
 	{"terms_won_total", "Leaderships of this node that began.", counter, func(s *election.Stats) float64 { return float64(s.TermsWon) }},
 	{"terms_lost_total", "Leaderships of this node that ended, by handover or otherwise.", counter, func(s *election.Stats) float64 { return float64(s.TermsLost) }},
 	{"looks_total", "Reads of the lease.", counter, func(s *election.Stats) float64 { return float64(s.Looks) }},
 	{"acquires_total", "Attempts to take the lease.", counter, func(s *election.Stats) float64 { return float64(s.Acquires) }},
-	{"acquires_lost_total", "Attempts to take the lease that came second.", counter, func(s *election.Stats) float64 { return float64(s.LostRaces) }},
-	{"acquires_blocked_total", "Attempts to take the lease that a fenced transaction held off: long ones slow fail-over down.", counter, func(s *election.Stats) float64 { return float64(s.Blocked) }},
+	{"acquires_lost_total", "Attempts to take the lease that another node won.", counter, func(s *election.Stats) float64 { return float64(s.LostRaces) }},
+	{"acquires_blocked_total", "Attempts to take the lease that a fenced transaction blocked. Long transactions delay failover.", counter, func(s *election.Stats) float64 { return float64(s.Blocked) }},
 	{"renewals_total", "Renewals of the lease that were accepted; a leader makes one each third of the TTL.", counter, func(s *election.Stats) float64 { return float64(s.Renewals) }},
 	{"revokes_total", "Leases taken from a leader that was thought to be gone.", counter, func(s *election.Stats) float64 { return float64(s.Revokes) }},
 	{"lock_losses_total", "Session locks of this node that were lost, or might have been.", counter, func(s *election.Stats) float64 { return float64(s.LockLosses) }},
@@ -71,8 +71,8 @@ type collector struct {
 	ready   *prometheus.Desc
 }
 
-// NewCollector returns a collector of e's figures. labels are put on every metric; they tell two Electors of one process apart, and may be
-// nil. Nothing is read before the first scrape. It panics when e is nil.
+// NewCollector returns a collector of e's metrics. The labels, which may be nil, are added to every
+// metric to distinguish Electors in one process. It panics if e is nil.
 func NewCollector(e Source, labels prometheus.Labels) prometheus.Collector {
 	if e == nil {
 		panic("electionprom: NewCollector of a nil Source")
@@ -80,7 +80,7 @@ func NewCollector(e Source, labels prometheus.Labels) prometheus.Collector {
 	desc := func(name, help string) *prometheus.Desc {
 		return prometheus.NewDesc(prometheus.BuildFQName("nines", "election", name), help, nil, labels)
 	}
-	c := &collector{source: e, ready: desc("ready", "1 while this node knows who leads, or will in a moment.")}
+	c := &collector{source: e, ready: desc("ready", "1 while this node knows the leader, or an election has just begun.")}
 	for _, f := range figures {
 		c.figures = append(c.figures, desc(f.name, f.help))
 	}

@@ -95,31 +95,31 @@ func TestFiguresOfAMoment(t *testing.T) {
 		Fenced: true, Running: 2, Fault: "away", Pooler: true, TermsWon: 3, TermsLost: 2, Blocked: 5, Faults: 9,
 	}, err: errors.New("red")}
 	const want = `
-# HELP nines_election_acquires_blocked_total Attempts to take the lease that a fenced transaction held off: long ones slow fail-over down.
+# HELP nines_election_acquires_blocked_total Attempts to take the lease that a fenced transaction blocked. Long transactions delay failover.
 # TYPE nines_election_acquires_blocked_total counter
 nines_election_acquires_blocked_total{of="x"} 5
-# HELP nines_election_callbacks Functions under Lead and requests to the leader that run now.
+# HELP nines_election_callbacks Callbacks of Lead and HandleLeader that are running.
 # TYPE nines_election_callbacks gauge
 nines_election_callbacks{of="x"} 2
 # HELP nines_election_database_failing 1 while the last statement on the database failed.
 # TYPE nines_election_database_failing gauge
 nines_election_database_failing{of="x"} 1
-# HELP nines_election_fenced 1 while this node holds a term: what LeadFenced runs under.
+# HELP nines_election_fenced 1 while this node holds a term, so that LeadFenced runs.
 # TYPE nines_election_fenced gauge
 nines_election_fenced{of="x"} 1
 # HELP nines_election_leader_known 1 while this node knows of a leader, itself or another.
 # TYPE nines_election_leader_known gauge
 nines_election_leader_known{of="x"} 1
-# HELP nines_election_leading 1 while this node leads and nobody else can still be acting: what Lead runs under.
+# HELP nines_election_leading 1 while this node leads and no previous leader can still be active, so that Lead runs.
 # TYPE nines_election_leading gauge
 nines_election_leading{of="x"} 0
-# HELP nines_election_ready 1 while this node knows who leads, or will in a moment.
+# HELP nines_election_ready 1 while this node knows the leader, or an election has just begun.
 # TYPE nines_election_ready gauge
 nines_election_ready{of="x"} 0
-# HELP nines_election_since_timestamp_seconds When the present leader, or that there is none, was learned, in seconds since the epoch.
+# HELP nines_election_since_timestamp_seconds Unix time at which this node learned of the current leader, or that there is none.
 # TYPE nines_election_since_timestamp_seconds gauge
 nines_election_since_timestamp_seconds{of="x"} 1.7000000005e+09
-# HELP nines_election_term Number of the last leadership that this node knows; it rises with each.
+# HELP nines_election_term Latest term that this node knows.
 # TYPE nines_election_term gauge
 nines_election_term{of="x"} 77
 # HELP nines_election_terms_won_total Leaderships of this node that began.

@@ -199,7 +199,7 @@ func (m *Member) SetTag(key, value string) error {
 	return nil
 }
 
-// Handle answers requests on a topic.
+// Handle registers fn for the requests on a topic.
 func (m *Member) Handle(topic string, fn func(ctx context.Context, from string, payload []byte) ([]byte, error)) (stop func()) {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
@@ -216,7 +216,8 @@ func (m *Member) Handle(topic string, fn func(ctx context.Context, from string, 
 
 var errGone = errors.New("electiontest: the member is gone")
 
-// Request asks a member. It fails when the member is removed or cut off before it answers.
+// Request sends a request to a member. It fails if the member is removed or cut off before it
+// responds.
 func (m *Member) Request(ctx context.Context, to, topic string, payload []byte) ([]byte, error) {
 	m.c.mu.Lock()
 	o, cut := m.c.members[to], m.c.cut[[2]string{m.id, to}] || m.c.members[m.id] != m

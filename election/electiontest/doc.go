@@ -1,38 +1,24 @@
-// Package electiontest tests programs that use package election, and what they give to it.
+// Package electiontest helps to test programs that use package election.
 //
-// # What is in it
+//	c := electiontest.New()
+//	a, err := election.New(election.Config{Members: c.Join("a")})
+//	...
+//	b, err := election.New(election.Config{Members: c.Join("b")})
+//	...
+//	c.Remove("a", "dead") // b takes over
 //
-//   - Cluster and Member: a cluster in memory for real Electors in one process. Tests say who is alive and what each member sees: members can
-//     be removed with any fate, cut off from each other, drained and paused. With SQLite in memory, or without a database, it is all
-//     that a test of several nodes needs; it works inside testing/synctest.
-//   - Leader: a stand-in for an Elector, for code that asks whether it leads. The test says when it does; nothing is elected.
-//   - TestMembership and TestDB: the conformance suites for an election.Membership and an election.DB of your own.
+// A [Cluster] connects real Electors in one process. The test can remove, partition, drain and pause
+// its members. A view changes only through such a call, before the call returns. With in-memory
+// SQLite or without a database, a Cluster also works inside a testing/synctest bubble. Views are
+// computed on each call, which suits a few dozen members.
 //
-// # Use
+// A [Leader] replaces the Elector in tests of code that runs on the leader. Its contexts end before
+// Revoke returns, its terms increase, Watch always yields the latest state, and Commit rolls back a
+// transaction of an old term. It holds no election and uses no database, so test races between
+// nodes with two real Electors.
 //
-// See the Examples.
+// [TestMembership] and [TestDB] are conformance suites for your own implementations of
+// election.Membership and election.DB.
 //
-// # Guarantees
-//
-//   - What a Member sees changes when a call says so, before that call returns, and never by itself.
-//   - A Leader has the methods of an Elector that a program calls, with the same promises: contexts end before Revoke returns to the caller's
-//     next statement, terms rise, Watch never misses the last state, Commit rolls back what is not fenced.
-//   - Each suite passes on what the project itself has: the fake and the real cluster; PostgreSQL, MariaDB and SQLite.
-//
-// # Not guaranteed
-//
-// A Leader decides nothing and checks nothing in a database: its Fence compares the term alone. What must hold in a race of two nodes is
-// tested with two Electors.
-//
-// # Failures
-//
-// A suite fails the test with what was expected. A Member that was removed sees only itself; requests to it fail at once.
-//
-// # Lifecycle and concurrency
-//
-// There is nothing to stop. All methods are safe for concurrent use.
-//
-// # Limits
-//
-// Views are computed at each call: for some dozens of members.
+// All methods are safe for concurrent use, and there is nothing to stop.
 package electiontest

@@ -9,7 +9,7 @@ import (
 	"github.com/nines-go/nines/election"
 )
 
-// Leader stands in for an *election.Elector in tests of code that asks whether it leads: the test says when.
+// Leader replaces an *election.Elector in tests. The test decides when it leads.
 type Leader struct {
 	id string
 
@@ -23,7 +23,7 @@ type Leader struct {
 	inside  sync.WaitGroup
 }
 
-// NewLeader returns the stand-in of the member called id, which does not know yet who leads.
+// NewLeader returns a Leader for the member called id. At first it knows of no leader.
 func NewLeader(id string) *Leader {
 	return &Leader{id: id, changed: make(chan struct{}), state: election.State{Reason: "not said yet"}}
 }
@@ -31,8 +31,9 @@ func NewLeader(id string) *Leader {
 // Grant makes this member lead, and returns the new term.
 func (l *Leader) Grant() uint64 { return l.grant(true) }
 
-// GrantFenced makes this member lead for fenced work alone, as an Elector does after a crash of the leader before: LeadFenced runs, Lead does
-// not, and IsLeader is false. Grant afterwards keeps the term.
+// GrantFenced makes this member lead for fenced work only, as an Elector does right after the
+// previous leader has crashed: LeadFenced runs, Lead does not, and IsLeader is false. A later
+// Grant keeps the term.
 func (l *Leader) GrantFenced() uint64 { return l.grant(false) }
 
 func (l *Leader) grant(quiet bool) uint64 {
@@ -49,8 +50,9 @@ func (l *Leader) grant(quiet bool) uint64 {
 	return l.mine
 }
 
-// Revoke ends the leadership of this member. leader is who leads now, under the next term; "" is nobody. It returns when the contexts of Lead
-// and LeadFenced have ended, which may be before their functions have returned: see Wait.
+// Revoke ends this member's leadership. leader is the new leader, with the next term, or "" for
+// none. When Revoke returns, the contexts of Lead and LeadFenced have ended. Use Wait to wait for
+// their callbacks.
 func (l *Leader) Revoke(leader string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -68,7 +70,7 @@ func (l *Leader) Revoke(leader string) {
 	l.setLocked(s)
 }
 
-// Wait returns when no function of Lead and LeadFenced runs.
+// Wait blocks until all callbacks of Lead and LeadFenced have returned.
 func (l *Leader) Wait() { l.inside.Wait() }
 
 func (l *Leader) setLocked(s election.State) {
@@ -83,14 +85,14 @@ func (l *Leader) setLocked(s election.State) {
 // IsLeader reports whether Grant was called last.
 func (l *Leader) IsLeader() bool { return l.State().Leading }
 
-// State returns what the test said last.
+// State returns the state that the last Grant, GrantFenced or Revoke has set.
 func (l *Leader) State() election.State {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.state
 }
 
-// Watch is that of an Elector; it ends with ctx.
+// Watch behaves like [election.Elector.Watch]. The sequence ends with ctx.
 func (l *Leader) Watch(ctx context.Context) iter.Seq[election.State] {
 	return func(yield func(election.State) bool) {
 		var last election.State
@@ -114,12 +116,12 @@ func (l *Leader) Watch(ctx context.Context) iter.Seq[election.State] {
 	}
 }
 
-// Lead is that of an Elector.
+// Lead behaves like [election.Elector.Lead].
 func (l *Leader) Lead(ctx context.Context, fn func(ctx context.Context, term uint64) error) error {
 	return l.lead(ctx, fn, true)
 }
 
-// LeadFenced is that of an Elector.
+// LeadFenced behaves like [election.Elector.LeadFenced].
 func (l *Leader) LeadFenced(ctx context.Context, fn func(ctx context.Context, term uint64) error) error {
 	return l.lead(ctx, fn, false)
 }
@@ -196,7 +198,8 @@ func (l *Leader) within(ctx context.Context, ended <-chan struct{}, term uint64,
 	}
 }
 
-// Fence fails with election.ErrDeposed unless term is the present one; tx is not used but rolled back then, where it can be.
+// Fence returns election.ErrDeposed unless term is the current one, and then rolls tx back if it
+// can. It runs no statement.
 func (l *Leader) Fence(_ context.Context, tx election.Tx, term uint64) error {
 	l.mu.Lock()
 	ok := term != 0 && term == l.mine
@@ -210,7 +213,7 @@ func (l *Leader) Fence(_ context.Context, tx election.Tx, term uint64) error {
 	return election.ErrDeposed
 }
 
-// Commit is Fence, and then the COMMIT of tx.
+// Commit calls Fence and then commits tx.
 func (l *Leader) Commit(ctx context.Context, tx election.CommitTx, term uint64) error {
 	if err := l.Fence(ctx, tx, term); err != nil {
 		return err

@@ -11,7 +11,7 @@ import (
 
 // Source is what a collector reads at each scrape. *jobs.Runner satisfies it.
 type Source interface {
-	// Stats returns the figures since the beginning, or now.
+	// Stats returns the current counters and state.
 	Stats() jobs.Stats
 }
 
@@ -28,7 +28,7 @@ const (
 )
 
 var figures = []figure{
-	{"oldest_wait_seconds", "How long the oldest job that could run at once has waited for a worker; grows when there is too little room.", gauge, func(s *jobs.Stats) float64 { return s.OldestWait.Seconds() }},
+	{"oldest_wait_seconds", "How long the oldest ready job has waited. It grows when there are too few workers.", gauge, func(s *jobs.Stats) float64 { return s.OldestWait.Seconds() }},
 	{"nodes", "Processes that run a Runner on this database.", gauge, func(s *jobs.Stats) float64 { return float64(len(s.Nodes)) }},
 	{"schedulers", "Processes that insert the slots of schedules now; 0 means that no recurring job starts.", gauge, func(s *jobs.Stats) float64 {
 		return float64(count(s.Nodes, func(n jobs.NodeInfo) bool { return n.Scheduling }))
@@ -37,10 +37,10 @@ var figures = []figure{
 		return float64(count(s.Nodes, func(n jobs.NodeInfo) bool { return n.Working }))
 	}},
 	{"scheduling", "1 while this process inserts the slots of schedules.", gauge, func(s *jobs.Stats) float64 { return truth(s.Scheduling) }},
-	{"read_timestamp_seconds", "When the figures of the whole cluster were read from the database, in seconds since the epoch; stands still while it does not answer.", gauge, func(s *jobs.Stats) float64 { return seconds(s.AsOf) }},
-	{"slots_total", "Slots of schedules that this process inserted to be run.", counter, func(s *jobs.Stats) float64 { return float64(s.Slots) }},
-	{"rescued_total", "Jobs that this process took from nodes that were gone; rises after a crash.", counter, func(s *jobs.Stats) float64 { return float64(s.Rescued) }},
-	{"faults_total", "Statements that the database refused or did not answer.", counter, func(s *jobs.Stats) float64 { return float64(s.Faults) }},
+	{"read_timestamp_seconds", "Unix time at which the cluster-wide metrics were last read from the database.", gauge, func(s *jobs.Stats) float64 { return seconds(s.AsOf) }},
+	{"slots_total", "Scheduled jobs that this process enqueued.", counter, func(s *jobs.Stats) float64 { return float64(s.Slots) }},
+	{"rescued_total", "Jobs that this process rescued from dead nodes.", counter, func(s *jobs.Stats) float64 { return float64(s.Rescued) }},
+	{"faults_total", "Database operations that failed or timed out.", counter, func(s *jobs.Stats) float64 { return float64(s.Faults) }},
 }
 
 // outcomes are all values of the label outcome.
@@ -70,8 +70,8 @@ type collector struct {
 	next, last, paused *prometheus.Desc
 }
 
-// NewCollector returns a collector of r's figures. labels are put on every metric; they tell two Runners of one process apart, and may be nil. Nothing is
-// read before the first scrape. It panics when r is nil.
+// NewCollector returns a collector of r's metrics. The labels, which may be nil, are added to every
+// metric to distinguish Runners in one process. It panics if r is nil.
 func NewCollector(r Source, labels prometheus.Labels) prometheus.Collector {
 	if r == nil {
 		panic("jobsprom: NewCollector of a nil Source")
@@ -82,16 +82,16 @@ func NewCollector(r Source, labels prometheus.Labels) prometheus.Collector {
 	c := &collector{
 		source:       r,
 		live:         desc("live_jobs", "Jobs of the whole cluster that have not finished, by state, counted to 10,000 of each.", "state"),
-		attempts:     desc("attempts_total", "Attempts in this process that have ended, by what they came to; taken ones were another node's by then.", "outcome"),
-		backlog:      desc("backlog_jobs", "Jobs of the whole cluster that could run at once if there were room, by queue, counted to 10,000 in all.", "queue"),
-		unserved:     desc("unserved_jobs", "Jobs that could run at once and that no node takes: a worker is missing, or nobody serves the queue.", "kind", "queue"),
-		room:         desc("room_jobs", "How many more jobs of the queue this process would take; 0 for long means that it is the bottleneck.", "queue"),
+		attempts:     desc("attempts_total", "Finished attempts in this process, by outcome. The outcome taken means that the attempt was stale.", "outcome"),
+		backlog:      desc("backlog_jobs", "Ready jobs in the whole cluster, by queue. Above 10,000 it is a lower bound.", "queue"),
+		unserved:     desc("unserved_jobs", "Ready jobs that no node can run, because none has a worker for the kind and serves the queue.", "kind", "queue"),
+		room:         desc("room_jobs", "Free workers of the queue in this process.", "queue"),
 		running:      desc("running_jobs", "Jobs that run in this process, by kind.", "kind"),
-		kindAttempts: desc("kind_attempts_total", "Attempts at jobs of the kind in this process that have ended, however.", "kind"),
-		kindFailures: desc("kind_failures_total", "Jobs of the kind that failed for good in this process; each is one that people should look at.", "kind"),
-		kindRun:      desc("kind_run_seconds_total", "Time that attempts at jobs of the kind took in this process; over its attempts, the mean duration.", "kind"),
-		kindDelay:    desc("kind_start_delay_seconds_total", "Time for which jobs of the kind could have run before this process started them; over its attempts, the mean delay.", "kind"),
-		next:         desc("schedule_next_timestamp_seconds", "When the next slot is due, in seconds since the epoch; long in the past means that it is not scheduled, 0 never again.", "schedule"),
+		kindAttempts: desc("kind_attempts_total", "Finished attempts in this process, by kind.", "kind"),
+		kindFailures: desc("kind_failures_total", "Jobs that failed permanently or were discarded in this process, by kind.", "kind"),
+		kindRun:      desc("kind_run_seconds_total", "Total duration of the attempts in this process, by kind.", "kind"),
+		kindDelay:    desc("kind_start_delay_seconds_total", "Total time that jobs were due before this process started them, by kind.", "kind"),
+		next:         desc("schedule_next_timestamp_seconds", "Unix time of the schedule's next slot, or 0 if there is none. An old value means that no node schedules.", "schedule"),
 		last:         desc("schedule_last_timestamp_seconds", "The newest slot that was inserted, in seconds since the epoch; 0 for none.", "schedule"),
 		paused:       desc("schedule_paused", "1 while the schedule is paused.", "schedule"),
 	}

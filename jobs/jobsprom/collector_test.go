@@ -119,12 +119,12 @@ func TestFiguresOfAMoment(t *testing.T) {
 		Kinds: map[string]jobs.KindStats{"k": {Attempts: 4, Failed: 2, RunTime: time.Second, StartDelay: 250 * time.Millisecond}},
 	}
 	const want = `
-# HELP nines_jobs_backlog_jobs Jobs of the whole cluster that could run at once if there were room, by queue, counted to 10,000 in all.
+# HELP nines_jobs_backlog_jobs Ready jobs in the whole cluster, by queue. Above 10,000 it is a lower bound.
 # TYPE nines_jobs_backlog_jobs gauge
 nines_jobs_backlog_jobs{of="x",queue="a"} 5
 nines_jobs_backlog_jobs{of="x",queue="b/c"} 1
 nines_jobs_backlog_jobs{of="x",queue="z"} 0
-# HELP nines_jobs_kind_start_delay_seconds_total Time for which jobs of the kind could have run before this process started them; over its attempts, the mean delay.
+# HELP nines_jobs_kind_start_delay_seconds_total Total time that jobs were due before this process started them, by kind.
 # TYPE nines_jobs_kind_start_delay_seconds_total counter
 nines_jobs_kind_start_delay_seconds_total{kind="k",of="x"} 0.25
 # HELP nines_jobs_live_jobs Jobs of the whole cluster that have not finished, by state, counted to 10,000 of each.
@@ -132,7 +132,7 @@ nines_jobs_kind_start_delay_seconds_total{kind="k",of="x"} 0.25
 nines_jobs_live_jobs{of="x",state="pending"} 7
 nines_jobs_live_jobs{of="x",state="retryable"} 0
 nines_jobs_live_jobs{of="x",state="running"} 0
-# HELP nines_jobs_oldest_wait_seconds How long the oldest job that could run at once has waited for a worker; grows when there is too little room.
+# HELP nines_jobs_oldest_wait_seconds How long the oldest ready job has waited. It grows when there are too few workers.
 # TYPE nines_jobs_oldest_wait_seconds gauge
 nines_jobs_oldest_wait_seconds{of="x"} 1.5
 # HELP nines_jobs_running_jobs Jobs that run in this process, by kind.
@@ -141,7 +141,7 @@ nines_jobs_running_jobs{kind="k",of="x"} 2
 # HELP nines_jobs_schedule_last_timestamp_seconds The newest slot that was inserted, in seconds since the epoch; 0 for none.
 # TYPE nines_jobs_schedule_last_timestamp_seconds gauge
 nines_jobs_schedule_last_timestamp_seconds{of="x",schedule="n"} 0
-# HELP nines_jobs_schedule_next_timestamp_seconds When the next slot is due, in seconds since the epoch; long in the past means that it is not scheduled, 0 never again.
+# HELP nines_jobs_schedule_next_timestamp_seconds Unix time of the schedule's next slot, or 0 if there is none. An old value means that no node schedules.
 # TYPE nines_jobs_schedule_next_timestamp_seconds gauge
 nines_jobs_schedule_next_timestamp_seconds{of="x",schedule="n"} 1.7000000005e+09
 # HELP nines_jobs_schedule_paused 1 while the schedule is paused.
@@ -150,7 +150,7 @@ nines_jobs_schedule_paused{of="x",schedule="n"} 1
 # HELP nines_jobs_schedulers Processes that insert the slots of schedules now; 0 means that no recurring job starts.
 # TYPE nines_jobs_schedulers gauge
 nines_jobs_schedulers{of="x"} 1
-# HELP nines_jobs_unserved_jobs Jobs that could run at once and that no node takes: a worker is missing, or nobody serves the queue.
+# HELP nines_jobs_unserved_jobs Ready jobs that no node can run, because none has a worker for the kind and serves the queue.
 # TYPE nines_jobs_unserved_jobs gauge
 nines_jobs_unserved_jobs{kind="export",of="x",queue="a"} 5
 `

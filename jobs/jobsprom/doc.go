@@ -1,32 +1,22 @@
-// Package jobsprom makes the figures of a jobs.Runner metrics for Prometheus.
+// Package jobsprom exports the metrics of a jobs.Runner to Prometheus.
 //
 //	prometheus.MustRegister(jobsprom.NewCollector(runner, nil))
 //
-// All names begin with nines_jobs_. What to watch: nines_jobs_schedulers is 0 (no recurring job starts), nines_jobs_unserved_jobs is not 0 (no
-// node takes them), nines_jobs_oldest_wait_seconds grows (too little room), nines_jobs_kind_failures_total rises, and
-// nines_jobs_schedule_next_timestamp_seconds is in the past by more than a minute while the schedule is not paused.
+// All names begin with nines_jobs_. These conditions deserve alerts:
 //
-// # Guarantees
+//	schedulers is 0                                  no recurring job starts
+//	unserved_jobs is not 0                           no node can run those jobs
+//	oldest_wait_seconds grows                        there are too few workers
+//	kind_failures_total rises                        jobs fail permanently
+//	schedule_next_timestamp_seconds is a minute old  the schedule is late, unless it is paused
+//	read_timestamp_seconds is old                    the database does not respond
 //
-// A scrape reads Stats once: no query, no wait for the database. What is of the whole cluster is some seconds old;
-// nines_jobs_read_timestamp_seconds says since when, and stands still while the database does not answer. Each value of an enumerated
-// label is there from the first scrape on.
+// A scrape reads Runner.Stats once and sends no query. Cluster-wide values are a few seconds old.
+// Every node reports them, so aggregate them with max, not sum. Counters belong to one process and
+// restart with it. While the Runner is not running, the metrics keep their last values, or are 0.
 //
-// # Not guaranteed
+// Each state and outcome has a series from the first scrape. The other labels are the program's
+// queues, kinds and schedules.
 //
-// Figures of the whole cluster are told by every node: take their maximum over nodes, not their sum. Counters are of one process and begin
-// anew with it.
-//
-// # Failures
-//
-//   - The Runner does not run yet, or no longer: the figures stay what they were last, or 0.
-//   - The database does not answer: nines_jobs_faults_total rises and nines_jobs_read_timestamp_seconds stands still.
-//
-// # Lifecycle and concurrency
-//
-// The collector has no goroutine and nothing to close. It is safe for concurrent use.
-//
-// # Limits
-//
-// Labels are queues, kinds, schedules, states and outcomes: as many series as the program has names for.
+// A collector is safe for concurrent use, and has no goroutine and nothing to close.
 package jobsprom

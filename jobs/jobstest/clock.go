@@ -7,7 +7,8 @@ import (
 	"github.com/nines-go/nines/jobs"
 )
 
-// Clock is the time that a simulated database tells. It stands still until it is set. It is safe for concurrent use.
+// Clock is the time of a simulated database. It advances only when it is set. It is safe for
+// concurrent use.
 type Clock struct{ us atomic.Int64 }
 
 // NewClock returns a clock that shows start.
@@ -17,13 +18,13 @@ func NewClock(start time.Time) *Clock {
 	return c
 }
 
-// Now is what the clock shows, in UTC and whole microseconds.
+// Now returns the time, in UTC and whole microseconds.
 func (c *Clock) Now() time.Time { return time.UnixMicro(c.us.Load()).UTC() }
 
-// Set makes the clock show a time, also an earlier one.
+// Set sets the time, which may be earlier than before.
 func (c *Clock) Set(now time.Time) { c.us.Store(now.UnixMicro()) }
 
-// Add lets time pass, or takes it back when d is negative.
+// Add advances the clock by d, which may be negative.
 func (c *Clock) Add(d time.Duration) { c.us.Add(d.Microseconds()) }
 
 type clocked struct {
@@ -31,8 +32,8 @@ type clocked struct {
 	clock *Clock
 }
 
-// NowUS is what jobs asks instead of the database's clock.
+// NowUS replaces the database's clock; see jobs.DB.
 func (d clocked) NowUS() int64 { return d.clock.us.Load() }
 
-// DB returns db with another clock: for a jobs.Runner that steps, or runs, in simulated time.
+// DB returns a handle on db that makes a jobs.Runner use clock instead of the database's time.
 func DB(db jobs.DB, clock *Clock) jobs.DB { return clocked{db, clock} }

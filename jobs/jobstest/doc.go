@@ -1,42 +1,29 @@
-// Package jobstest tests programs that use package jobs: their workers and their schedules, in simulated time; and databases, with the
-// conformance suite that every one passes that jobs is said to run on.
+// Package jobstest runs the workers and schedules of package jobs in simulated time.
 //
-// # Simulated time
+//	sim := jobstest.New(t, sqlx.MustOpen("sqlite", t.TempDir()+"/jobs.db"), time.Now(), nil)
+//	err := sim.Runner.Schedule("nightly", jobs.Daily("02:30"), Report{}, nil)
+//	...
+//	ran := sim.Advance(3 * 24 * time.Hour) // the attempts of three nights
 //
-// New makes a Sim: a real jobs.Runner on a real database, whose clock the test sets and whose work is done step by step in the test's own
-// goroutine. Register workers and schedules on Sim.Runner as the program does, then
+// A [Sim] is a real jobs.Runner on a real database. The test sets its clock, and jobs run in the
+// test's goroutine. Add workers and schedules to Sim.Runner as the program does, and then call:
 //
-//   - Do enqueues one job, runs it and says what became of it: the test of a worker;
-//   - Advance lets time pass, and stops at each slot, retry and RunAt on the way: the test of a schedule. A year takes seconds;
-//   - Tick does what is due now.
+//   - [Sim.Do] to enqueue and run one job;
+//   - [Sim.Advance] to let time pass, stopping at each slot, retry and RunAt;
+//   - [Sim.Tick] to run what is due now.
 //
-// See the Example. SQLite in memory is enough of a database; jobstest links no driver.
-//
-// # Guarantees
-//
-// What is due, and the order in which jobs run, is as it would be on one node: the Runner is the real one. Nothing runs but in Tick, Advance
-// and Do. All times that jobs records are the simulated ones.
-//
-// # Not guaranteed
-//
-// Contexts of workers end by the real clock: WorkerOptions.Timeout is not simulated. Jobs run one after the other, so that a worker that waits
-// for another job waits for ever. Pauses before retries have jitter.
-//
-// # The suite
-//
-// Run is the conformance suite: all states, options and promises of package jobs that one process can see. Give it a database handle of
-// your own kind (a proxy, a driver, a version) to know whether jobs may be used on it.
-//
-// # Failures
-//
-//   - The database refuses something: the test fails at once, with its error.
-//   - A worker fails: that is the job's state, as in production; Do and Tick return it.
-//
-// # Lifecycle and concurrency
-//
-// A Sim is of one test and one goroutine; there is nothing to stop. Clock may be read by workers.
+// Jobs run only in these calls, in the order in which one node would start them, and all recorded
+// times are simulated. A database error fails the test. A worker's error becomes the job's state,
+// as in production. In-memory SQLite with one connection is enough; the test imports the driver.
 //
 // # Limits
 //
-// One Step runs one job at a time, about 1,000 a second on SQLite.
+// WorkerOptions.Timeout uses the real clock, and retry delays keep their jitter. Jobs run one at a
+// time, about 1,000 per second on SQLite, so a worker that waits for another job never returns.
+// A Sim belongs to one goroutine and needs no cleanup. Workers may read its Clock.
+//
+// # Conformance suite
+//
+// [Run] checks all states, options and guarantees of package jobs that one process can observe. Use
+// it to find out whether your proxy, driver or server version works with the package.
 package jobstest

@@ -13,16 +13,17 @@ import (
 
 // Sim is a Runner in simulated time.
 type Sim struct {
-	// Runner is the real one: register workers and schedules on it, list and cancel jobs with it. It is not to be Run.
+	// Runner is a real Runner. Add workers and schedules to it, and use it to manage jobs, but do
+	// not call its Run method.
 	Runner *jobs.Runner
-	// Clock is the database's.
+	// Clock replaces the database's clock.
 	Clock *Clock
 
 	t testing.TB
 }
 
-// New makes a Sim on a database, whose clock shows start. cfg may set Queues, ClusterLimits, Keep, NoWorkers, NoScheduler and Logger; its DB, Leader and
-// Cluster are not used. nil is the default of all, and no log.
+// New returns a Sim on db whose clock shows start. cfg configures the Runner, except that its DB,
+// Leader and Cluster are ignored. A nil cfg selects the defaults and discards the log.
 func New(t testing.TB, db jobs.DB, start time.Time, cfg *jobs.Config) *Sim {
 	t.Helper()
 	var c jobs.Config
@@ -40,7 +41,8 @@ func New(t testing.TB, db jobs.DB, start time.Time, cfg *jobs.Config) *Sim {
 	return s
 }
 
-// Tick does all that is due now, and returns the jobs that were attempted, in that order, as they are afterwards.
+// Tick runs everything that is due now. It returns the final state of each job that it attempted,
+// in the order of the attempts.
 func (s *Sim) Tick() []jobs.Info {
 	s.t.Helper()
 	ran, _ := s.step()
@@ -64,8 +66,8 @@ func (s *Sim) infos(ids []int64) (infos []jobs.Info) {
 	return infos
 }
 
-// Advance lets time pass and does what is due on the way, each thing at its time. It returns the jobs that were attempted, in that order, each as it
-// was after the attempt.
+// Advance advances the clock by d, and stops to run each slot, retry and delayed job at its time.
+// It returns the results of those Ticks in order.
 func (s *Sim) Advance(d time.Duration) (ran []jobs.Info) {
 	s.t.Helper()
 	end := s.Clock.Now().Add(d)
@@ -88,7 +90,7 @@ func (s *Sim) Advance(d time.Duration) (ran []jobs.Info) {
 	return append(ran, s.Tick()...)
 }
 
-// Do enqueues a job, does what is due, and returns what became of it.
+// Do enqueues a job, runs everything that is due, and returns the job's state.
 func (s *Sim) Do(args jobs.Args, opts *jobs.EnqueueOptions) jobs.Info {
 	s.t.Helper()
 	id, err := s.Runner.Enqueue(s.t.Context(), args, opts)

@@ -11,8 +11,9 @@ import (
 	"github.com/nines-go/nines/jobs"
 )
 
-// Run is the conformance suite. open is called once for each test and makes an empty database; what it returns makes handles on it, of which a test
-// needs up to three. The suite closes none.
+// Run runs the conformance suite. It calls open once per test to create an empty database. The
+// function that open returns is called up to three times for handles on that database. The suite
+// does not close them.
 func Run(t *testing.T, open func(t testing.TB) (handle func() jobs.DB)) {
 	for _, c := range []struct {
 		name string

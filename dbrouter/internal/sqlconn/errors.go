@@ -13,14 +13,14 @@ import (
 
 var (
 	// ErrHung reports that the data source has stopped responding.
-	ErrHung = errors.New("dbrouter: the data source does not answer")
+	ErrHung = errors.New("dbrouter: the data source does not respond")
 	// ErrEnded is the cause of a Call that ended without being canceled.
-	ErrEnded = errors.New("dbrouter: the call is over")
+	ErrEnded = errors.New("dbrouter: the call has ended")
 	// ErrMarker reports that Call.Marker failed, so that COMMIT was not sent.
-	ErrMarker = errors.New("the receipt of ConfirmCommits was not written")
+	ErrMarker = errors.New("the commit marker of ConfirmCommits was not written")
 
 	// errLost replaces driver.ErrBadConn where database/sql must not repeat the statement.
-	errLost     = errors.New("the connection was lost under the statement")
+	errLost     = errors.New("the connection was lost during the statement")
 	errRowsOpen = errors.New("the connection still has the rows of another query: " +
 		"read them to their end or close them first")
 )

@@ -154,10 +154,10 @@ func (s *Store) Advice(ctx context.Context) string {
 		}); visible {
 			return ""
 		}
-		return "this server cannot end a transaction that stands still: a process that is stopped between Fence and COMMIT holds up the next leader until its connection ends; " +
+		return "this server cannot end an idle transaction, so a process that stalls between Fence and COMMIT holds up the next leader until its connection ends; " +
 			"grant SELECT on performance_schema.data_lock_waits and performance_schema.threads, or see wait_timeout"
 	case err != nil || seconds > 0:
 		return ""
 	}
-	return "a process that is stopped between Fence and COMMIT would hold up the next leader: add idle_transaction_timeout=3 to the data source name"
+	return "a process that stalls between Fence and COMMIT would hold up the next leader: add idle_transaction_timeout=3 to the data source name"
 }

@@ -110,13 +110,13 @@ var errRule = errors.New("the row is not understood")
 func (s *Scheduler) advance(ctx context.Context, tx *store.Store, c *store.Schedule, now int64) (inserted, written int, replaced []int64, err error) {
 	rule, loc, err := ruleOf(c)
 	if err != nil {
-		s.log.Error("jobs: a schedule's row is not understood by this process", "schedule", c.Name, "error", err)
+		s.log.Error("jobs: cannot parse a stored schedule", "schedule", c.Name, "error", err)
 		return 0, 0, nil, errRule
 	}
 	policy := catchUp{skip: c.CatchUp == CatchUpSkip, n: int(c.CatchMax)}
 	p := planSlots(rule, loc, policy, time.Duration(c.DeadlineUS)*time.Microsecond, time.UnixMicro(c.NextUS), time.UnixMicro(now))
 	if missed := p.passed + len(p.skipped); missed > 0 {
-		s.log.Warn("jobs: slots were missed and do not run", "schedule", c.Name, "missed", missed, "unrecorded", p.passed, "andMore", p.more)
+		s.log.Warn("jobs: skipped missed slots", "schedule", c.Name, "missed", missed, "unrecorded", p.passed, "andMore", p.more)
 	}
 	written = len(p.skipped) + len(p.run)
 	for _, at := range p.skipped {

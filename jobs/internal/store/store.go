@@ -17,7 +17,7 @@ import (
 
 // Package jobs exports and documents these errors.
 var (
-	ErrDuplicate      = errors.New("jobs: a job with this unique key is live")
+	ErrDuplicate      = errors.New("jobs: another job has this unique key")
 	ErrNotFound       = errors.New("jobs: no such job")
 	ErrUnknownOutcome = errors.New("no response from the database; the write may have committed")
 )

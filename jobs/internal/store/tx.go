@@ -34,26 +34,54 @@ func (s *Store) readCommitted(ctx context.Context, fn func(*Store) error) error 
 	return err
 }
 
-// InTx runs fn in a READ COMMITTED transaction. On SQLite it starts with an empty write, because a
-// transaction that reads first cannot write once another process has written.
+// InTx runs fn in a READ COMMITTED transaction. The server ends the session if the process stalls
+// or is cut off inside it for five seconds. It would otherwise keep jobs, schedules and keys locked
+// for hours.
 func (s *Store) InTx(ctx context.Context, fn func(tx *Store) error) error {
 	on, ok := s.on.(beginner)
-	if !ok {
+	readCommitted := &sql.TxOptions{Isolation: sql.LevelReadCommitted}
+	switch {
+	case !ok:
 		return fn(s) // s is bound to a transaction
+	case s.d == dialect.SQLite:
+		// A transaction that reads first cannot write once another process has written.
+		return s.transact(ctx, on, nil, `UPDATE nines_job_nodes SET beat=beat WHERE 0`, fn)
+	case s.d == dialect.Postgres:
+		return s.transact(ctx, on, readCommitted, `SET LOCAL idle_in_transaction_session_timeout='5s'`, fn)
 	}
-	opts := &sql.TxOptions{Isolation: sql.LevelReadCommitted}
-	if s.d == dialect.SQLite {
-		opts = nil
+	// MySQL has the timeout only for the session, so the connection needs its own value back.
+	conn, ok := on.(*sql.Conn)
+	if !ok {
+		var err error
+		if conn, err = s.db.Conn(ctx); err != nil {
+			return err
+		}
+		defer conn.Close()
 	}
+	began := false
+	defer func() {
+		restored := began && ctx.Err() == nil
+		if restored {
+			_, err := conn.ExecContext(ctx, `SET wait_timeout=@nines_idle`)
+			restored = err == nil
+		}
+		if !restored {
+			_ = conn.Raw(func(any) error { return driver.ErrBadConn })
+		}
+	}()
+	return s.transact(ctx, conn, readCommitted, `SET @nines_idle=@@wait_timeout, wait_timeout=5`,
+		func(tx *Store) error { began = true; return fn(tx) })
+}
+
+// transact runs the statement first, and then fn, in one transaction.
+func (s *Store) transact(ctx context.Context, on beginner, opts *sql.TxOptions, first string, fn func(*Store) error) error {
 	tx, err := on.BeginTx(ctx, opts)
 	if err != nil {
 		return err
 	}
 	defer func() { _ = tx.Rollback() }()
-	if s.d == dialect.SQLite {
-		if _, err := tx.ExecContext(ctx, `UPDATE nines_job_nodes SET beat=beat WHERE 0`); err != nil {
-			return err
-		}
+	if _, err := tx.ExecContext(ctx, first); err != nil {
+		return err
 	}
 	if err := fn(s.bind(tx)); err != nil {
 		return err
@@ -134,12 +162,8 @@ func (s *Store) locked(ctx context.Context, name string, fn func(tx *Store) erro
 
 // lock locks a name until the end of the transaction.
 func (s *Store) lock(ctx context.Context, name string) error {
-	column := `name`
-	if s.d == dialect.Postgres { // a process that stalls must not keep the lock
-		column = `set_config('idle_in_transaction_session_timeout', '5s', true)`
-	}
 	for {
-		err := s.one(ctx, `SELECT `+column+` FROM nines_job_locks WHERE name=? {wait}`, []any{name}, new(string))
+		err := s.one(ctx, `SELECT name FROM nines_job_locks WHERE name=? {wait}`, []any{name}, new(string))
 		if !errors.Is(err, sql.ErrNoRows) {
 			return err
 		}

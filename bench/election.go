@@ -53,7 +53,7 @@ func electionOn(b *bench, kind string) ([]row, error) {
 	defer t.end()
 	rounds, riverRounds := 20, 5
 	if b.quick {
-		rounds, riverRounds = 5, 1 // River takes a quarter of a minute for each
+		rounds, riverRounds = 3, 1 // River takes a quarter of a minute for each
 	}
 	driver, dsn := t.database(kind)
 	db, err := sqlx.Open(driver, dsn)

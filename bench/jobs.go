@@ -16,8 +16,9 @@ type (
 
 func init() { products["jobs"] = jobsRows }
 
-// jobsRows measures no-op jobs: throughput of one process on a full queue, the time from Enqueue to the start, bulk inserts. Each round is on
-// a fresh database of one server, and the parties take turns. River's default settings are so slow that they get fewer jobs.
+// jobsRows measures no-op jobs: the throughput of one process on a full queue, the time from Enqueue
+// to the start, and bulk inserts. Each round uses a fresh database on one server, and the libraries
+// take turns. River uses pgx; on PostgreSQL, nines uses lib/pq unless the row's name says pgx.
 func jobsRows(b *bench) (rows []row, err error) {
 	defer func() {
 		if p := recover(); p != nil {
@@ -40,11 +41,13 @@ func jobsRows(b *bench) (rows []row, err error) {
 		db, _ := jobsDatabase(t, kind)
 		return oursWork(db, queues, n)
 	}
-	for range b.rounds {
+	for i := range b.rounds {
 		round(func(t *labTB) { add("default.ours", ours(t, "postgres", nil, n)) })
-		round(func(t *labTB) {
-			add("default.river", riverPostgres(t, func(r riverBench[pgxTx]) float64 { return r.work(false, few) }))
-		})
+		if i == 0 || !b.quick { // its fetch cooldown decides, so it hardly varies
+			round(func(t *labTB) {
+				add("default.river", riverPostgres(t, func(r riverBench[pgxTx]) float64 { return r.work(false, few) }))
+			})
+		}
 		round(func(t *labTB) { add("tuned.ours", ours(t, "postgres", tuned, n)) })
 		round(func(t *labTB) {
 			add("tuned.river", riverPostgres(t, func(r riverBench[pgxTx]) float64 { return r.work(true, n) }))
@@ -78,12 +81,17 @@ func jobsRows(b *bench) (rows []row, err error) {
 	}
 	for i := range b.rounds {
 		count := 250
-		round(func(t *labTB) {
-			db, _ := jobsDatabase(t, "postgres")
-			ms := oursLatency(db, 50, count)
-			add("p50.ours", quantile(ms, 0.5))
-			add("p99.ours", quantile(ms, 0.99))
-		})
+		if b.quick {
+			count = 100
+		}
+		for suffix, kind := range map[string]string{"": "postgres", ".pgx": "pgx"} {
+			round(func(t *labTB) {
+				db, _ := jobsDatabase(t, kind)
+				ms := oursLatency(db, 50, count)
+				add("p50"+suffix+".ours", quantile(ms, 0.5))
+				add("p99"+suffix+".ours", quantile(ms, 0.99))
+			})
+		}
 		for name, tuned := range map[string]bool{"river": false, "river tuned": true} {
 			if b.quick && i > 0 && !tuned {
 				continue
@@ -121,6 +129,7 @@ func jobsRows(b *bench) (rows []row, err error) {
 		history.atLeast(0.9, of("default.ours"), fmt.Sprintf("an empty table, with %d finished rows", finished)),
 		make("bulk", "jobs/s", "bulk").atLeast(1, of("bulk.river"), "River's InsertManyFast"),
 		make("start.p50", "ms", "p50").atMost(1, of("p50.river tuned"), "River tuned, at 50/s"),
+		make("start.p50.pgx", "ms", "p50.pgx").atMost(1, of("p50.river tuned"), "River tuned, on the same driver"),
 		make("start.p99", "ms", "p99").atMost(1, 15, "15 ms, at 50/s by default"),
 	}, nil
 }

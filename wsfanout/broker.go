@@ -3,6 +3,7 @@ package wsfanout
 import (
 	"context"
 	"errors"
+	"math"
 	"time"
 
 	"github.com/nines-go/nines/wsfanout/internal/relay"
@@ -75,13 +76,14 @@ type brokered struct {
 	reads chan struct{}     // slots
 }
 
-func newBrokered(id string, b Broker) brokered {
+func newBrokered(id string, b Broker, maxMemory int64) brokered {
 	withheld := func(data []byte) bool {
 		e, err := decodeEnvelope(data)
 		return err != nil || len(e.exceptUsers) > 0 || len(e.exceptConns) > 0 || e.conflate != ""
 	}
+	budget := int(min(maxMemory, math.MaxInt))
 	return brokered{
-		node:  relay.New(relay.Config{ID: id, Copies: b.Copies(), Withheld: withheld}),
+		node:  relay.New(relay.Config{ID: id, Copies: b.Copies(), NodeBytes: budget, Withheld: withheld}),
 		stops: map[string]func(){},
 		reads: make(chan struct{}, brokerAtOnce),
 	}

@@ -13,7 +13,6 @@ import (
 	"github.com/nines-go/nines/wsfanout/internal/frame"
 	"github.com/nines-go/nines/wsfanout/internal/home"
 	"github.com/nines-go/nines/wsfanout/internal/presence"
-	"github.com/nines-go/nines/wsfanout/internal/relay"
 	"github.com/nines-go/nines/wsfanout/internal/sock"
 )
 
@@ -155,7 +154,7 @@ func (h *Hub) begin(ctx context.Context, changed <-chan struct{}) (bool, error) 
 	defer h.mu.Unlock()
 	h.id = protocol.ID
 	if b := h.cfg.Broker; b != nil {
-		h.broker = brokered{relay.New(relay.Config{ID: h.id, Copies: b.Copies()}), map[string]func(){}, make(chan struct{}, brokerAtOnce)}
+		h.broker = newBrokered(h.id, b, h.cfg.MaxMemory)
 		h.node = h.broker.node
 	} else {
 		node, err := home.New(protocol)

@@ -170,8 +170,8 @@ export interface Client<Topics = AnyTopics, Methods = AnyMethods> {
    * Adds a listener to a topic and returns a function that removes it. The subscription ends with
    * its last listener. The cursor applies only if the topic is not subscribed yet.
    */
-  subscribe<K extends keyof Topics & string>(topic: K, handler?: Handler<Topics[K]>, cursor?: string): () => void;
   subscribe<Data>(topic: Untyped<Topics>, handler?: Handler<Data>, cursor?: string): () => void;
+  subscribe<K extends keyof Topics & string>(topic: K, handler?: Handler<Topics[K]>, cursor?: string): () => void;
   /** Ends a subscription with all its listeners and forgets its cursor. */
   unsubscribe(topic: string): void;
   /**
@@ -180,9 +180,9 @@ export interface Client<Topics = AnyTopics, Methods = AnyMethods> {
    */
   publish(topic: string, data: unknown, options?: { id?: string }): Promise<void>;
   /** Calls Config.OnRequest. The timeout (30000 ms) includes the wait for a connection. */
+  request<Reply>(method: Untyped<Methods>, data?: unknown, options?: RequestOptions): Promise<Reply>;
   request<K extends keyof Methods & string>(method: K, ...args: RequestArgs<Methods[K]>):
     Promise<Methods[K] extends (data: never) => infer Reply ? Reply : never>;
-  request<Reply>(method: Untyped<Methods>, data?: unknown, options?: RequestOptions): Promise<Reply>;
   /** Renews the credentials now. The client does so by itself before they expire. */
   refresh(): Promise<void>;
   /** Closes the client permanently. */

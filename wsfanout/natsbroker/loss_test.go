@@ -115,6 +115,7 @@ func TestPowerLossOfHubsAndServerIsAGap(t *testing.T) {
 		eventually(t, "the message after the reused positions", func() bool { return slices.Contains(ids(l), "f") })
 	}
 	require.Len(t, early.Gaps(), 3, "one on resuming, and one in place of d and e")
+	require.Len(t, late.Gaps(), 1)
 }
 
 func TestLastMessageSurvivesABrokenLinkBetweenServers(t *testing.T) {

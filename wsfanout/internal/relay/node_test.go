@@ -1,6 +1,7 @@
 package relay_test
 
 import (
+	"math"
 	"testing"
 	"time"
 
@@ -86,6 +87,12 @@ func TestOlderEntriesAreReadOnlyForAClientThatNeedsThem(t *testing.T) {
 	s.answer(s.ask(relay.Open), relay.Log{})
 	require.Len(t, s.answer(s.ask(relay.Tail), logOf(9, 9)), 2)
 	require.Empty(t, s.n.Asks())
+
+	nowhere := home.Position{Epoch: home.Term{Node: "-"}}
+	s.n.Attach(0, 5, "topic", home.Cursor{Pos: nowhere, Seen: []home.Position{{Offset: math.MaxUint64}}})
+	confirm := s.ask(relay.Read)
+	require.Equal(t, uint64(9), confirm.After)
+	require.Equal(t, at(9), s.answer(confirm, logOf(10, 9))[0].(*home.Answer).Start)
 
 	s.n.Attach(0, 3, "topic", home.Cursor{Pos: at(4)})
 	read := s.ask(relay.Read)

@@ -1,6 +1,7 @@
 package relay
 
 import (
+	"math"
 	"slices"
 	"time"
 
@@ -233,18 +234,22 @@ func (t *topic) serve() {
 		a := &home.Answer{Client: id, Topic: t.name, Start: t.last()}
 		pos := c.cursor.Pos
 		shown, rewound := t.rewound(&c.cursor)
+		// Hub.Position attaches with a cursor that has seen everything, to learn only the end.
+		endOnly := len(c.cursor.Seen) == 1 && c.cursor.Seen[0].Offset == math.MaxUint64
 		switch {
 		case c.cursor.IsZero():
 			a.Kind = home.Fresh
 		case t.holds(pos) && !rewound:
 			a.Kind, a.Start = home.Resumed, pos
 			a.Records = slices.Clone(t.after(a.Start.Offset))
-		case t.partial && (pos.Offset < t.base.Offset || pos.Epoch != t.base.Epoch):
+		case t.partial && !endOnly && (pos.Offset < t.base.Offset || pos.Epoch != t.base.Epoch):
 			left, older = append(left, id), true
 			continue
 		case c.read > t.done:
 			left = append(left, id)
 			continue
+		case endOnly:
+			a.Kind, a.From, a.Reason = home.Gapped, pos, reason(pos, a.Start)
 		case rewound:
 			t.answerRewound(a, pos, shown)
 		default:

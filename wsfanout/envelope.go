@@ -19,9 +19,10 @@ const (
 
 var errEnvelope = errors.New("wsfanout: malformed record")
 
-func (e *envelope) encode() []byte {
+// encode returns the envelope with room for spare more bytes, if it has no options.
+func (e *envelope) encode(spare int) []byte {
 	if len(e.exceptUsers)+len(e.exceptConns) == 0 && e.conflate == "" {
-		return append(append(make([]byte, 0, 1+len(e.data)), envPlain), e.data...)
+		return append(append(make([]byte, 0, 1+len(e.data)+spare), envPlain), e.data...)
 	}
 	b := []byte{envRich}
 	for _, list := range [][]string{e.exceptUsers, e.exceptConns, {e.conflate}} {

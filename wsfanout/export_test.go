@@ -13,6 +13,9 @@ import (
 // SetPartitions has less to hand over when nodes come and go. Before Run, on all nodes of a cluster.
 func (h *Hub) SetPartitions(n int) { h.partitions = n }
 
+// SetWire sets the newest frame format that the hub uses. Call it before Run.
+func (h *Hub) SetWire(v wire.Version) { h.wire = v }
+
 // Partitions is how many there are.
 func (h *Hub) Partitions() int { return cmp.Or(h.partitions, wire.Partitions) }
 
@@ -65,7 +68,9 @@ func (h *Hub) Queued() (n int) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	for _, p := range h.peers {
+		p.mu.Lock()
 		n += p.queued + p.posting
+		p.mu.Unlock()
 	}
 	return n
 }

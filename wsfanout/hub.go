@@ -5,6 +5,7 @@ import (
 	crand "crypto/rand"
 	"fmt"
 	"log/slog"
+	"math"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -14,6 +15,7 @@ import (
 	"github.com/nines-go/nines/wsfanout/internal/home"
 	"github.com/nines-go/nines/wsfanout/internal/presence"
 	"github.com/nines-go/nines/wsfanout/internal/sock"
+	"github.com/nines-go/nines/wsfanout/internal/wire"
 )
 
 // Hub is this node's part: an http.Handler for WebSockets, and Publish. It is safe for concurrent use.
@@ -32,16 +34,17 @@ type Hub struct {
 	delivery *delivery
 
 	// mu guards the protocol: each input is one critical section, what it asks for is taken before the next.
-	mu        sync.Mutex
-	id        string // of this process: known when the transport has had its look around
-	node      engine // nil until then
+	mu        shards
+	id        string     // of this process: known when the transport has had its look around
+	node      engine     // nil until then
+	mesh      *home.Node // node, unless there is a Broker
 	broker    brokered
 	ready     chan struct{}
-	waiting   map[home.Handle]chan ack
 	last      time.Duration
 	pausedAt  time.Duration
 	everInput bool
 	peers     map[string]*peer
+	peersMu   sync.Mutex      // also guards peers among the holders of single shards
 	ctx       context.Context // of Run; nil before
 	settled   bool            // the first view has been complete
 	settledAt time.Duration
@@ -59,8 +62,14 @@ type Hub struct {
 	partitions int
 	// peerBehind is the constant of that name; tests send less.
 	peerBehind int
-	places     places
-	takeover   sync.Map // "user\x00client" → *Conn
+	// wire is the newest frame format; tests use older ones.
+	wire     wire.Version
+	places   places
+	takeover sync.Map // "user\x00client" → *Conn
+
+	calls      sync.Pool // of *syncCall
+	readers    sync.Map  // home.ClientID → chan *home.Answer
+	lastReader atomic.Uint64
 
 	refusals    refusalLimiter
 	heldRequest atomic.Bool // ServeHTTP has logged that it keeps requests open
@@ -78,8 +87,12 @@ func New(cfg Config) (*Hub, error) {
 	cfg.fill()
 	h := &Hub{
 		cfg: cfg, log: cfg.Logger, start: time.Now(),
-		waiting: map[home.Handle]chan ack{}, peers: map[string]*peer{},
+		peers: map[string]*peer{}, wire: wire.V2,
 		peerBehind: peerBehind, ready: make(chan struct{}),
+	}
+	for i := range h.mu {
+		s := &h.mu[i]
+		s.waiting, s.epochs, s.peers = map[home.Handle]*publishing{}, map[home.Term]string{}, map[string]*peer{}
 	}
 	h.pool = sock.NewPool(sock.Config{
 		MaxPending: maxPending, HighWater: highWater, Compress: cfg.Compress, ReadLimit: cfg.MaxFrame, PingInterval: cfg.PingInterval,
@@ -121,17 +134,20 @@ func (h *Hub) lockedInput(fn func()) {
 		}
 	}
 	for i := range out.Acks {
-		h.ackLocked(&out.Acks[i])
+		h.ackLocked(h.shardOf(out.Acks[i].Topic), &out.Acks[i])
 	}
 	for _, e := range out.Events {
-		h.delivery.enqueue(step{event: e})
+		h.eventLocked(e)
 	}
 	h.asksLocked()
 }
 
 // begin waits until the transport knows who this process is, and makes the node.
 func (h *Hub) begin(ctx context.Context, changed <-chan struct{}) (bool, error) {
-	protocol := home.Config{MinCopies: h.cfg.MinCopies, MinMembers: h.cfg.MinMembers, Partitions: h.partitions}
+	protocol := home.Config{
+		MinCopies: h.cfg.MinCopies, MinMembers: h.cfg.MinMembers, Partitions: h.partitions, Shards: shardCount,
+		NodeBytes: int(min(h.cfg.MaxMemory, math.MaxInt)),
+	}
 	if t := h.cfg.Transport; t == nil {
 		protocol.ID = "solo-" + crand.Text()[:12]
 		protocol.SoloDelay, protocol.Retry = time.Nanosecond, tickInterval/2 // there is nobody to wait for
@@ -161,7 +177,10 @@ func (h *Hub) begin(ctx context.Context, changed <-chan struct{}) (bool, error) 
 		if err != nil {
 			return false, fmt.Errorf("wsfanout: %w", err)
 		}
-		h.node = node
+		h.node, h.mesh = node, node
+		for i := range h.mu {
+			h.mu[i].mesh = node.Shard(i)
+		}
 	}
 	if h.cfg.Node == "" {
 		h.cfg.Node = h.id
@@ -206,6 +225,10 @@ func (h *Hub) closed() bool {
 func (h *Hub) watch(ctx context.Context, changed <-chan struct{}) {
 	t := time.NewTicker(tickInterval)
 	defer t.Stop()
+	slow := time.NewTicker(time.Minute)
+	defer slow.Stop()
+	var evicted uint64
+	defer h.failPublishes()
 	h.look()
 	for {
 		select {
@@ -218,6 +241,11 @@ func (h *Hub) watch(ctx context.Context, changed <-chan struct{}) {
 			h.input(func() { h.node.Tick(h.now()) })
 			h.delivery.track(func(t *presence.Tracker) { t.Tick(time.Now()) })
 			h.doubtTick()
+		case <-slow.C:
+			if n := h.Stats().EvictedIDs; n > evicted {
+				h.log.Warn("publish IDs were forgotten early, so a retry may appear twice; raise Config.MaxMemory", "ids", n-evicted)
+				evicted = n
+			}
 		}
 	}
 }
@@ -257,11 +285,15 @@ type Stats struct {
 	Dropped    uint64 // ephemeral messages that a socket had no room for
 	Refused    uint64 // sockets refused because of a limit, or because it could not be told whose they are
 
-	RingBytes int    // held for resuming clients
-	Asked     uint64 // subscriptions and questions of this node to the homes of topics
-	Terms     uint64 // take-overs by this node
-	Epochs    uint64 // of those, with a new epoch
-	Repairs   uint64 // holes from peers that were repaired
+	RingBytes  int    // memory of retained messages, topics and publish IDs, which Config.MaxMemory limits
+	TopicBytes int    // of that, the topics themselves
+	IDBytes    int    // of that, publish IDs
+	EvictedIDs uint64 // publish IDs that were forgotten before five minutes to stay within MaxMemory
+
+	Asked   uint64 // subscriptions and questions of this node to the homes of topics
+	Terms   uint64 // take-overs by this node
+	Epochs  uint64 // of those, with a new epoch
+	Repairs uint64 // holes from peers that were repaired
 }
 
 // Stats returns a snapshot. It may be called at any time.
@@ -282,7 +314,8 @@ func (h *Hub) Stats() Stats {
 	n := h.node.Stats()
 	s.Settled, s.Homes, s.Solo, s.Orphans = h.node.Settled(), n.Homed, n.Solo, n.Leaderless
 	s.Publishing, s.RingBytes, s.Terms, s.Epochs, s.Repairs = n.Publishing, n.RingBytes, n.Terms, n.Epochs, n.Repairs
-	s.Asked = n.Asked
+	s.Asked, s.TopicBytes, s.IDBytes, s.EvictedIDs = n.Asked, n.TopicBytes, n.IDBytes, n.EvictedIDs
+	s.RingBytes += n.TopicBytes + n.IDBytes
 	return s
 }
 

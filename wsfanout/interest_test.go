@@ -32,7 +32,7 @@ func (m metered) Post(ctx context.Context, to, topic string, payload []byte) err
 		for _, x := range ms {
 			switch x.(type) {
 			case *wire.Pub, *wire.PubAck, *wire.Rep, *wire.RepAck, *wire.Live:
-				m.meter.bytes.Add(int64(len(wire.Encode([]wire.Message{x})[0])))
+				m.meter.bytes.Add(int64(len(wire.Encode(wire.V2, []wire.Message{x})[0])))
 				counted = true
 			}
 		}

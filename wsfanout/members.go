@@ -3,7 +3,7 @@ package wsfanout
 import (
 	"context"
 	"encoding/json"
-	"runtime"
+	"sync"
 	"time"
 
 	"github.com/nines-go/nines/wsfanout/internal/home"
@@ -14,16 +14,9 @@ import (
 const (
 	transportTopic = "wsfanout"
 
-	kindProtocol = 1 // a frame of the topic protocol
-	kindControl  = 2 // JSON of control
-
 	helloEvery = 200 * time.Millisecond
 	helloFor   = 3 * time.Second // a member that has not answered by then runs no hub
 	helloAgain = 10 * time.Second
-
-	postTimeout = time.Minute // how long a frame that the transport refuses is retried
-
-	peerBehind = 16 << 20 // bytes of records that wait for a peer's link, above which it is sent no more
 )
 
 // control is what hubs tell each other beside the topic protocol, on the same ordered link.
@@ -43,13 +36,18 @@ type control struct {
 	Stalled bool `json:"stalled,omitempty"` // with Ack: the sender has just resumed from a pause
 	Conns   bool `json:"conns,omitempty"`   // with Hello or Ack: the sender handles connsTopic
 
+	Wire int `json:"wire,omitempty"` // with Hello or Ack: the newest frame format that the sender reads
+
 	Removed []revocation `json:"removed,omitempty"` // end these subscriptions
 }
 
-// peer is another process. Its queue is carried by one goroutine, so that what is posted to it keeps its order.
+// peer is another process.
 type peer struct {
 	id string
 	h  *Hub
+
+	link
+	told uint64 // number of the last revocation that it has been told; guarded by link.mu
 
 	// guarded by h.mu
 	hub      bool // it runs a hub: it has said hello, or anything else
@@ -63,165 +61,20 @@ type peer struct {
 	answered time.Duration // when its last answer came; 0: never
 	greeted  time.Duration // when it was answered last; 0: never
 	away     *absence      // non-nil while the peer is out of the view
-	told     uint64        // number of the last revocation that it has been told
-	items    []item
-	queued   int  // bytes of records in items
-	posting  int  // and in what is with the transport
-	behind   bool // there are too many of them
-	sending  bool
-	bulk     [][]byte // frames for the bulk lane
-	bulking  bool
 
 	interrupted bool // frames were lost and the hubs have not resynchronized yet
 	unsure      bool // the peer was away, and the transport does not report losses
 	conns       bool // the peer handles connsTopic
 }
 
-// item is a batch of protocol messages or a control, in the order of their making.
-type item struct {
-	messages []wire.Message
-	control  *control
-}
-
 func (h *Hub) peerLocked(id string) *peer {
 	p := h.peers[id]
 	if p == nil {
 		p = &peer{id: id, h: h, first: h.now(), asked: -helloEvery}
+		p.wake, p.encoder = make(chan struct{}, 1), wire.Encoder{Version: wire.V1, Prefix: protocolPrefix}
 		h.peers[id] = p
 	}
 	return p
-}
-
-// push queues for the peer; h.mu is held. What has been revoked goes first.
-func (p *peer) push(messages []wire.Message, c *control) {
-	if p.left || p.stopped || p.interrupted || p.h.ctx == nil || p.id == p.h.id {
-		return
-	}
-	p.tellRevoked()
-	if len(messages) > 0 || c != nil {
-		p.items = append(p.items, item{messages, c})
-		for _, m := range messages {
-			if l, ok := m.(*wire.Live); ok {
-				p.queued += len(l.Record.Data)
-			}
-		}
-		if !p.behind && p.queued+p.posting > p.h.peerBehind {
-			p.behind = true
-			p.h.node.Behind(p.h.now(), p.id, true)
-			p.h.log.Warn("peer does not keep up", "peer", p.id)
-		}
-	}
-	if len(p.items) > 0 && !p.sending {
-		p.sending = p.h.spawnLocked(p.send)
-	}
-}
-
-// send passes the queue to the transport until it is empty.
-func (p *peer) send(ctx context.Context) {
-	h := p.h
-	for {
-		runtime.Gosched() // who is about to queue more does so first: one frame and one write for all of it
-		h.mu.Lock()
-		if p.posting = 0; p.behind && p.queued < h.peerBehind/4 {
-			p.behind = false
-			h.lockedInput(func() { h.node.Behind(h.now(), p.id, false) })
-		}
-		items := p.items
-		if p.items = nil; len(items) == 0 {
-			p.sending = false
-			h.mu.Unlock()
-			return
-		}
-		p.queued, p.posting = 0, p.queued
-		h.mu.Unlock()
-		for _, b := range encodeItems(items) {
-			if !p.post(ctx, b) {
-				break
-			}
-		}
-	}
-}
-
-// post retries a frame until the transport accepts it, which leaves no hole in the link. If that
-// takes too long or the link has a hole already, post interrupts the link and returns false.
-func (p *peer) post(ctx context.Context, b []byte) bool {
-	h := p.h
-	deadline := h.now() + postTimeout
-	for h.cfg.Transport.Post(ctx, p.id, transportTopic, b) != nil {
-		h.mu.Lock()
-		failed := p.interrupted || p.left || p.stopped || ctx.Err() != nil || h.now() > deadline
-		if failed {
-			p.interrupt()
-		}
-		h.mu.Unlock()
-		if failed {
-			return false
-		}
-		select {
-		case <-ctx.Done():
-		case <-time.After(50 * time.Millisecond):
-		}
-	}
-	return true
-}
-
-// pushBulk queues frames for the bulk lane; h.mu is held. They may be lost: who waits for them asks again.
-func (p *peer) pushBulk(messages []wire.Message) {
-	if p.left || p.stopped || p.interrupted || p.h.ctx == nil || p.id == p.h.id {
-		return
-	}
-	for _, b := range wire.Encode(messages) {
-		p.bulk = append(p.bulk, append(append(make([]byte, 0, 1+len(b)), kindProtocol), b...))
-	}
-	if !p.bulking {
-		p.bulking = p.h.spawnLocked(p.sendBulk)
-	}
-}
-
-// sendBulk carries the bulk queue to the transport until it is empty.
-func (p *peer) sendBulk(ctx context.Context) {
-	h := p.h
-	for {
-		h.mu.Lock()
-		frames := p.bulk
-		if p.bulk = nil; len(frames) == 0 {
-			p.bulking = false
-			h.mu.Unlock()
-			return
-		}
-		h.mu.Unlock()
-		for _, b := range frames {
-			if err := h.cfg.Transport.PostBulk(ctx, p.id, transportTopic, b); err != nil && ctx.Err() == nil {
-				h.log.Debug("older records not sent", "peer", p.id, "error", err)
-			}
-		}
-	}
-}
-
-func encodeItems(items []item) [][]byte {
-	var frames [][]byte
-	var batch []wire.Message
-	flush := func() {
-		for _, b := range wire.Encode(batch) {
-			frames = append(frames, append(append(make([]byte, 0, 1+len(b)), kindProtocol), b...))
-		}
-		batch = nil
-	}
-	for _, it := range items {
-		if it.control == nil {
-			batch = append(batch, it.messages...)
-			continue
-		}
-		if len(batch) > 0 {
-			flush()
-		}
-		b, _ := json.Marshal(it.control) // strings and flags always encode
-		frames = append(frames, append([]byte{kindControl}, b...))
-	}
-	if len(batch) > 0 {
-		flush()
-	}
-	return frames
 }
 
 // giveUp treats the process as dead: nothing more is sent to it or taken from it.
@@ -236,14 +89,28 @@ func (h *Hub) giveUp(p *peer, err error) {
 	h.look()
 }
 
+var decoders = sync.Pool{New: func() any { return new(wire.Decoder) }}
+
 // receive takes one frame of a peer.
 func (h *Hub) receive(ctx context.Context, from string, payload []byte) ([]byte, error) {
 	if len(payload) == 0 {
 		return nil, errEnvelope
 	}
 	switch payload[0] {
+	case kindPiece:
+		h.mu.Lock()
+		p := h.peerLocked(from)
+		h.mu.Unlock()
+		whole, err := p.assemble(payload[1:])
+		if whole == nil {
+			return nil, err
+		}
+		return h.receive(ctx, from, whole)
 	case kindProtocol:
-		messages, err := wire.Decode(payload[1:])
+		d := decoders.Get().(*wire.Decoder)
+		defer decoders.Put(d)
+		defer d.Reset()
+		messages, err := d.Decode(payload[1:])
 		if err != nil {
 			// Resynchronizing would only repeat a frame that this version cannot read.
 			h.mu.Lock()
@@ -252,16 +119,7 @@ func (h *Hub) receive(ctx context.Context, from string, payload []byte) ([]byte,
 			h.giveUp(p, err)
 			return nil, err
 		}
-		if h.known(from) {
-			h.look()
-		}
-		h.input(func() {
-			if p := h.peerLocked(from); !p.stopped {
-				h.returnedLocked(p)
-				p.resume()
-				h.node.Receive(h.now(), from, messages)
-			}
-		})
+		h.receiveMessages(from, messages)
 		h.delivery.holdPeer()
 	case kindControl:
 		var c control
@@ -287,9 +145,13 @@ func (h *Hub) control(from string, c *control) {
 	if len(c.Revoked)+len(c.Removed) > 0 { // before anything that it may lead to
 		h.revoke(from, append(c.Revoked, c.Removed...))
 	}
-	news := h.known(from)
 	h.mu.Lock()
 	p := h.peerLocked(from)
+	news := !p.hub
+	p.hub = true
+	if c.Wire != 0 {
+		p.setVersion(wire.Version(min(max(c.Wire, 1), int(h.wire))))
+	}
 	p.conns = p.conns || c.Conns
 	h.lockedInput(func() {
 		if c.Resync && !p.interrupted {
@@ -477,14 +339,14 @@ func (h *Hub) greet() {
 func (p *peer) greet() {
 	p.asked = p.h.now()
 	p.hello++
-	p.push(nil, &control{Hello: p.hello, Joining: !p.h.settled, Conns: true})
+	p.push(nil, &control{Hello: p.hello, Joining: !p.h.settled, Conns: true, Wire: int(p.h.wire)})
 }
 
 // respond returns the response to a greeting. The caller holds h.mu and queues it.
 func (p *peer) respond(hello uint64) *control {
 	h := p.h
 	p.greeted = h.now()
-	return &control{Ack: hello, Drain: h.life.Closed(), Joining: !h.settled, Stalled: h.stalledLocked(), Conns: true}
+	return &control{Ack: hello, Drain: h.life.Closed(), Joining: !h.settled, Stalled: h.stalledLocked(), Conns: true, Wire: int(p.h.wire)}
 }
 
 func (h *Hub) drainLockedPeers() {
@@ -514,8 +376,7 @@ func (h *Hub) goodbye(graceful bool) {
 	if h.cfg.Transport == nil {
 		return
 	}
-	b, _ := json.Marshal(&control{Left: graceful, Stopped: !graceful})
-	frame := append([]byte{kindControl}, b...)
+	frame := (&control{Left: graceful, Stopped: !graceful}).encode()
 	h.mu.Lock()
 	var peers []*peer
 	for _, id := range h.viewLocked().Alive {
@@ -529,7 +390,7 @@ func (h *Hub) goodbye(graceful bool) {
 		h.mu.Lock()
 		busy := false
 		for _, p := range peers {
-			busy = busy || p.sending
+			busy = busy || p.busy()
 		}
 		h.mu.Unlock()
 		if !busy {

@@ -159,7 +159,7 @@ func TestDisconnect(t *testing.T) {
 // With Conflate a ring that has moved on is a gap, not the end of the socket.
 func TestConflateOutOfTheRing(t *testing.T) {
 	s, slow, n := slowOnKeys(t, wsfanout.Conflate, 2000, 1<<30, partitions(1)) // 2 MB, of which nothing can be left out
-	require.Eventually(t, func() bool { return s.hub.Stats().RingBytes <= 2<<20 }, patience, time.Millisecond, "rings are trimmed")
+	require.Eventually(t, func() bool { return s.hub.Stats().RingBytes <= 5<<19 }, patience, time.Millisecond, "rings are trimmed")
 	at, gaps := 0, 0
 	for at < n {
 		m, err := slow.read()

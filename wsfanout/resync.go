@@ -25,7 +25,7 @@ func (h *Hub) watchLosses() (stop func()) {
 // reachable again, because it has usually crashed. The caller holds h.mu.
 func (p *peer) interrupt() {
 	p.interrupted = true
-	p.items, p.queued, p.bulk = nil, 0, nil
+	p.discard()
 }
 
 // resume repairs an interrupted link and asks the peer to do the same. It runs as an input of the
@@ -40,7 +40,10 @@ func (p *peer) resume() {
 	// count from this one, whose number is too low to end a pending reauthorization.
 	c := p.respond(1)
 	c.Resync = true
+	p.mu.Lock()
+	p.endFrame()
 	p.items = append(p.items, item{control: c})
+	p.mu.Unlock()
 	p.resync()
 }
 
@@ -48,7 +51,9 @@ func (p *peer) resume() {
 // of the topic protocol and presence reports.
 func (p *peer) resync() {
 	h := p.h
+	p.mu.Lock()
 	p.told = 0
+	p.mu.Unlock()
 	p.greet()
 	h.node.Resync(h.now(), p.id)
 	h.delivery.enqueue(step{fn: func() {

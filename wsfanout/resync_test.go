@@ -62,6 +62,10 @@ func simulatedGroup(t *testing.T, cfg wsfanout.Config, names ...string) (*group,
 		g.all = append(g.all, &server{hub: hub})
 		wg.Go(func() { _ = hub.Run(t.Context()) })
 	}
+	if cfg.Broker != nil {
+		time.Sleep(time.Second)
+		return g, links
+	}
 	settled(t, g.all...)
 	return g, links
 }

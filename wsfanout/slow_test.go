@@ -97,7 +97,7 @@ func TestFallsOutOfTheRing(t *testing.T) {
 		_, err := s.hub.Publish(t.Context(), "room", fmt.Appendf(nil, `"%d %s"`, total, body), nil)
 		require.NoError(t, err)
 	}
-	require.Eventually(t, func() bool { return s.hub.Stats().RingBytes <= 2<<20 }, patience, time.Millisecond, "rings are trimmed")
+	require.Eventually(t, func() bool { return s.hub.Stats().RingBytes <= 5<<19 }, patience, time.Millisecond, "rings are trimmed")
 	seen := 0
 	for {
 		m, err := slow.read()

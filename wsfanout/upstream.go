@@ -41,13 +41,15 @@ func (h *Hub) detach(id home.ClientID, topic string) {
 }
 
 func (h *Hub) at(topic string) (cursor.Position, bool) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
+	s := h.shardOf(topic)
+	s.mu.Lock()
+	defer s.mu.Unlock()
 	return h.node.At(topic)
 }
 
 func (h *Hub) since(topic string, at cursor.Position, buf []*wire.Record) ([]*wire.Record, bool) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
+	s := h.shardOf(topic)
+	s.mu.Lock()
+	defer s.mu.Unlock()
 	return h.node.Since(topic, at, buf)
 }

@@ -10,12 +10,16 @@ import (
 
 // Names of the packages cursor and wire that the inputs and outputs of a Node are made of.
 type (
-	Term     = cursor.Term
-	Position = cursor.Position
-	Cursor   = cursor.Cursor
-	Record   = wire.Record
-	Message  = wire.Message
+	Term      = cursor.Term
+	Position  = cursor.Position
+	Cursor    = cursor.Cursor
+	Record    = wire.Record
+	Message   = wire.Message
+	Retention = wire.Retention
 )
+
+// MaxRingBytes is the most that Retention.Bytes can ask for.
+const MaxRingBytes = 1 << 30
 
 // Errors of an Ack.
 var (
@@ -37,17 +41,18 @@ var (
 type Config struct {
 	ID         string // this process; never used again by another
 	Partitions int    // 1,024. Only tests may change it: all nodes must have the same
+	Shards     int    // 1: groups of partitions whose data paths can run concurrently
 	MinCopies  int    // 1. 2: nothing is acknowledged that only one node has
 	MinMembers int    // 1. No term is proposed with fewer nodes
 
-	RingBytes int           // 1 MiB a topic
-	RingAge   time.Duration // 5 min
-	NodeBytes int           // 256 MiB: bound on all rings; the topics idle longest are trimmed first
-	WindowAge time.Duration // 5 min
-	WindowIDs int           // 65,536 a partition
-	HotBytes  int           // 256 KiB of a partition's newest records go with a move; older ones follow
-	Moves     int           // 8 partitions are moved at once, when their home and replica are there
-	IdleAge   time.Duration // 24 h after which a topic without records is forgotten
+	RingBytes    int           // 1 MiB a topic
+	RingAge      time.Duration // 5 min
+	NodeBytes    int           // 256 MiB: the budget for records, topics and publish IDs together
+	WindowAge    time.Duration // 5 min
+	HotBytes     int           // 64 KiB of a partition's newest records go with a move; older ones follow
+	InstallBytes int           // 1 MiB of copies are in flight to new replicas, unless a publish waits
+	Moves        int           // 8 partitions are moved at once, when their home and replica are there
+	IdleAge      time.Duration // 24 h after which a topic without records is forgotten
 
 	SoloDelay time.Duration // 2 s before a node that sees nobody leads, unless the others are known dead or gone
 	Retry     time.Duration // 1 s between two looks at a partition that nobody leads
@@ -115,10 +120,12 @@ type Handle uint64
 
 // A Publish is a message for a topic.
 type Publish struct {
-	Topic     string // 1 to 255 bytes
-	ID        string // publish ID, "" for one of the Node's own making; the same ID is appended once within WindowAge
-	Data      []byte // kept: not to be changed afterwards
-	Ephemeral bool   // no position, no copy, acknowledged at once, may be dropped
+	Topic     string    // 1 to 255 bytes
+	ID        string    // publish ID, "" for one of the Node's own making; the same ID is appended once within WindowAge
+	Data      []byte    // kept: not to be changed afterwards
+	Ephemeral bool      // no position, no copy, acknowledged at once, may be dropped
+	Generated bool      // ID is unique and the caller will not repeat it
+	Keep      Retention // of the topic
 }
 
 // An Output is what inputs have asked for since the last Take. Frames and Events are each in order; there is none
@@ -212,14 +219,17 @@ type Stats struct {
 	Clients    int // attachments of local clients
 	Waiting    int // attachments not answered yet
 	Publishing int // publishes not acknowledged
-	RingBytes  int // in copies and edge rings
+	RingBytes  int // memory of the records in copies and edge rings
+	TopicBytes int // memory of the topics themselves
+	IDBytes    int // memory of publish IDs
 	Settled    bool
 
-	Terms     uint64 // activated by this node
-	Epochs    uint64 // minted by this node
-	Appended  uint64 // records, as home
-	Delivered uint64 // records, to local topics
-	Gaps      uint64 // answers and gap records that this node caused
-	Asked     uint64 // subscriptions and questions sent to homes
-	Repairs   uint64 // subscriptions renewed because a record did not follow
+	Terms      uint64 // activated by this node
+	Epochs     uint64 // minted by this node
+	Appended   uint64 // records, as home
+	Delivered  uint64 // records, to local topics
+	Gaps       uint64 // answers and gap records that this node caused
+	Asked      uint64 // subscriptions and questions sent to homes
+	Repairs    uint64 // subscriptions renewed because a record did not follow
+	EvictedIDs uint64 // publish IDs that were forgotten early to keep the budget
 }

@@ -1,7 +1,6 @@
 package home
 
 import (
-	"maps"
 	"slices"
 	"time"
 
@@ -15,50 +14,90 @@ const (
 	fetchTime = 5 * time.Second
 	// sourceTime is after how long without progress older records are given up.
 	sourceTime = 10 * time.Second
+	// A partition fetches several topics at once. Their number is adjusted between these bounds, so
+	// that the responses add up to about maxChunk.
+	firstBatch, maxBatch = 8, 1024
+	// maxHolders is the number of bits in topicLog.owed.
+	maxHolders = 32
 )
 
-// A debt is that a topic's older records are still to come.
+// A debt describes the older records that a copy still lacks (R22).
 type debt struct {
-	holders []string      // who may have them, in the order in which they are asked
-	empty   int           // answers in a row that brought nothing
-	until   time.Duration // when they are given up, without progress
+	holders []holder
+	topics  int           // that lack records
+	turn    int           // index of the holder to ask first
+	empty   int           // batches in a row that brought nothing
+	next    int           // index of the topic at which the next batch begins
+	batch   int           // topics per batch
+	until   time.Duration // when the records are given up, without progress
 }
 
-// A fetching is the FETCH of a partition that is not answered yet.
+// A holder is a process that may have older records of some topics.
+type holder struct {
+	id     string
+	topics int
+}
+
+// A fetching is the batch of FETCHes that a partition has in flight.
 type fetching struct {
-	from   string
-	topic  string
-	before Position
-	again  time.Duration // when it is asked again
-	open   bool          // it counts among Node.fetches
+	from     string
+	before   map[string]Position // by topic, until it is answered
+	again    time.Duration       // when the batch is repeated
+	open     bool                // it counts among Node.fetches
+	bytes    int                 // received
+	progress bool
 }
 
-// owe remembers that a topic's older records are still to come, and who may have them.
-func (c *copyLog) owe(topic string, now time.Duration, holders ...string) {
-	if c.owed == nil {
-		c.owed = map[string]*debt{}
-	}
-	d := c.owed[topic]
-	if d == nil {
-		d = &debt{}
-		c.owed[topic] = d
-	}
+func (c *copyLog) owes() bool { return c != nil && c.debt.topics > 0 }
+
+// filling reports whether the copy has lacked records since filled last ran. A debt can also end
+// because its topic is forgotten.
+func (c *copyLog) filling() bool { return c != nil && len(c.debt.holders) > 0 }
+
+func (d *debt) index(id string) int {
+	return slices.IndexFunc(d.holders, func(h holder) bool { return h.id == id })
+}
+
+// owe records that a process may have older records of a topic.
+func (c *copyLog) owe(l *topicLog, id string, now time.Duration) {
+	d := &c.debt
 	d.until = now + sourceTime
-	for _, id := range holders {
-		if !slices.Contains(d.holders, id) {
-			d.holders = append(d.holders, id)
+	i := d.index(id)
+	if i < 0 {
+		if i = len(d.holders); i == maxHolders {
+			return
 		}
+		d.holders = append(d.holders, holder{id: id})
+	}
+	if l.owed == 0 {
+		d.topics++
+	}
+	if l.owed&(1<<i) == 0 {
+		l.owed |= 1 << i
+		d.holders[i].topics++
+	}
+}
+
+const allHolders = ^uint32(0)
+
+// forgive stops expecting a topic's older records from a set of holders. Records that no holder
+// is left for count as trimmed.
+func (c *copyLog) forgive(l *topicLog, holders uint32) {
+	if holders &= l.owed; holders == 0 {
+		return
+	}
+	for i := range c.debt.holders {
+		c.debt.holders[i].topics -= int(holders >> i & 1)
+	}
+	if l.owed &^= holders; l.owed == 0 {
+		c.debt.topics--
 	}
 }
 
 // owesTo reports whether a process may have records that this copy still lacks.
 func (c *copyLog) owesTo(id string) bool {
-	for _, d := range c.owed {
-		if slices.Contains(d.holders, id) {
-			return true
-		}
-	}
-	return false
+	i := c.debt.index(id)
+	return i >= 0 && c.debt.holders[i].topics > 0
 }
 
 // keeps reports whether this node has to complete its copy: it is the home, or the replica of the active term.
@@ -66,43 +105,80 @@ func (p *part) keeps() bool {
 	return p.cp != nil && (p.role == leading || p.role == idle && p.active.Replica == p.n.cfg.ID && p.cp.acc == p.active.Term)
 }
 
-// fill asks for older records, newest first, one question at a time in a partition and Config.Moves in all (R22). Records
-// are the same wherever they are at the same position, so what comes fits whenever it ends where the ring begins.
+// fill asks for older records, newest first (R22). A partition has one batch in flight, and the
+// node Config.Moves of them unless a subscription waits. Equal positions mean equal records on all
+// nodes, so a response fits whenever it ends where the ring begins.
 func (p *part) fill() {
 	n, c := p.n, p.cp
 	if f := p.fetch; f != nil && f.again > n.now && (!f.open || n.isMember(f.from)) {
 		return
 	}
 	p.endFetch()
-	if c == nil || len(c.owed) == 0 {
+	if !c.filling() {
 		return
 	}
-	for _, topic := range slices.Sorted(maps.Keys(c.owed)) {
-		d, l := c.owed[topic], c.topics[topic]
-		d.holders = slices.DeleteFunc(d.holders, n.isGone)
-		if l == nil || len(d.holders) == 0 || d.until <= n.now || l.bytes >= n.cfg.RingBytes || n.ringBytes >= n.cfg.NodeBytes {
-			delete(c.owed, topic) // what is older counts as trimmed
-			p.serveHeld()
+	d := &c.debt
+	var lost uint32
+	for i, h := range d.holders {
+		if h.topics > 0 && (n.isGone(h.id) || d.until <= n.now) {
+			lost |= 1 << i
+		}
+	}
+	if lost != 0 {
+		for _, l := range c.topics.all {
+			c.forgive(l, lost)
 		}
 	}
 	if !p.keeps() || !n.on(ruleBackfill) {
 		return
 	}
-	for _, topic := range slices.Sorted(maps.Keys(c.owed)) {
-		d := c.owed[topic]
-		if n.fetches >= n.cfg.Moves {
-			d.until = n.now + sourceTime
-			continue
-		}
-		if i := slices.IndexFunc(d.holders, n.isMember); i >= 0 {
-			n.fetches++
-			p.fetch = &fetching{from: d.holders[i], topic: topic, before: c.topics[topic].base, again: n.now + fetchTime, open: true}
-			p.send(p.fetch.from, &wire.Fetch{P: p.head(), Topic: topic, Before: p.fetch.before})
-			return
+	if n.fetches >= n.cfg.Moves && (p.lead == nil || len(p.lead.held) == 0) {
+		d.until = n.now + sourceTime
+	} else {
+		for k := 0; k < len(d.holders) && p.fetch == nil; k++ {
+			if i := (d.turn + k) % len(d.holders); d.holders[i].topics > 0 && n.isMember(d.holders[i].id) {
+				d.turn = i
+				p.fetchFrom(i)
+			}
 		}
 	}
-	if len(c.owed) == 0 {
+	p.serveHeld()
+	if !c.owes() {
 		p.filled()
+	}
+}
+
+// fetchFrom sends a batch to the i-th holder, beginning with the topics that subscriptions wait for.
+func (p *part) fetchFrom(i int) {
+	n, c, d := p.n, p.cp, &p.cp.debt
+	f := &fetching{from: d.holders[i].id, before: map[string]Position{}, again: n.now + fetchTime, open: true}
+	ask := func(l *topicLog) {
+		if l == nil || l.owed&(1<<i) == 0 {
+			return
+		}
+		if size, _ := n.limits(l); int(l.bytes) >= size || n.full && l.count > 0 {
+			c.forgive(l, allHolders)
+		} else if _, asked := f.before[l.name]; !asked {
+			f.before[l.name] = l.base()
+			p.send(f.from, &wire.Fetch{P: p.head(), Topic: l.name, Before: l.base()})
+		}
+	}
+	if p.lead != nil {
+		for _, h := range p.lead.held {
+			ask(c.topics.get(h.sub.Topic))
+		}
+	}
+	if d.batch == 0 {
+		d.batch = firstBatch
+	}
+	for k := 0; k < len(c.topics.all) && len(f.before) < d.batch; k++ {
+		d.next %= len(c.topics.all)
+		ask(c.topics.all[d.next])
+		d.next++
+	}
+	if len(f.before) > 0 {
+		n.fetches++
+		p.fetch = f
 	}
 }
 
@@ -116,6 +192,7 @@ func (p *part) endFetch() {
 
 // filled is run when the copy has all that there is.
 func (p *part) filled() {
+	p.cp.debt = debt{}
 	switch p.role {
 	case leading:
 		p.settleReturns()
@@ -129,91 +206,82 @@ func (p *part) filled() {
 func (p *part) onFetch(from string, m *wire.Fetch) {
 	b := &wire.Backfill{P: p.head(), Topic: m.Topic, Before: m.Before, Base: m.Before}
 	if c := p.cp; c != nil {
-		if l := c.topics[m.Topic]; l != nil && m.Before.Offset >= l.base.Offset && m.Before.Offset <= l.last() && l.at(m.Before.Offset) == m.Before {
-			o, size := m.Before.Offset, 0
-			for o > l.base.Offset && size < p.n.cfg.chunk() {
-				size += sizeOf(l.recs[o-l.base.Offset-1])
-				o--
-			}
-			_, owed := c.owed[m.Topic]
-			b.Base, b.Records, b.Older = l.at(o), slices.Clone(l.after(o, m.Before.Offset)), o > l.base.Offset || owed
+		if l := c.topics.get(m.Topic); l != nil && l.holds(m.Before) {
+			o := l.before(m.Before.Offset, p.n.cfg.chunk())
+			b.Base, b.Records, b.Older = l.at(o), l.after(o, m.Before.Offset, p.n.now), o > l.first || l.owed != 0
 		}
 	}
-	p.n.sendBulk(from, b)
+	p.s.send(from, true, b)
 }
 
 // chunk is the size of one BACKFILL.
 func (c *Config) chunk() int { return min(maxChunk, c.HotBytes) }
 
 // onBackfill puts older records before the ring.
-func (p *part) onBackfill(m *wire.Backfill) {
-	n := p.n
-	f := p.fetch
-	if f == nil || f.topic != m.Topic || f.before != m.Before {
+func (p *part) onBackfill(from string, m *wire.Backfill) {
+	n, c, f := p.n, p.cp, p.fetch
+	if f == nil || f.from != from {
+		return
+	}
+	if before, ok := f.before[m.Topic]; !ok || before != m.Before {
+		return
+	}
+	delete(f.before, m.Topic)
+	if !c.owes() {
+		p.endFetch()
+		return
+	}
+	d := &c.debt
+	if l := c.topics.get(m.Topic); l != nil && l.owed != 0 && p.takeBackfill(l, m) {
+		f.progress, d.empty, d.until = true, 0, n.now+sourceTime
+		p.serveHeld()
+	}
+	if len(f.before) > 0 && c.owes() {
 		return
 	}
 	p.endFetch()
-	if p.cp == nil || p.cp.owed[m.Topic] == nil {
+	d.batch = max(1, min(maxBatch, 8*d.batch, d.batch*maxChunk/(f.bytes+1)))
+	if !c.owes() {
+		p.filled()
 		return
 	}
-	d := p.cp.owed[m.Topic]
-	asked := slices.Index(d.holders, f.from)
-	switch l := p.cp.topics[m.Topic]; {
-	case l == nil || l.base != m.Before || !m.Follows():
-		delete(p.cp.owed, m.Topic) // trimmed meanwhile
-	case len(m.Records) > 0:
-		before := l.bytes
-		more := l.prepend(m.Base, m.Records)
-		p.grow(l.bytes - before)
-		d.empty, d.until = 0, n.now+sourceTime
-		if !m.Older || !more {
-			delete(p.cp.owed, m.Topic)
-		}
-	case asked < 0:
-	case m.Older: // it waits for them too: ask the next one, and after the last one wait a little
+	if !f.progress { // the holder waits for them too: ask the next one, and pause after the last
+		d.turn++
 		if d.empty++; d.empty >= len(d.holders) {
 			d.empty = 0
 			p.fetch = &fetching{again: n.now + n.cfg.Retry/4}
 		}
-		d.holders = append(slices.Delete(d.holders, asked, asked+1), f.from)
-	default:
-		d.holders = slices.Delete(d.holders, asked, asked+1)
-		if len(d.holders) == 0 {
-			delete(p.cp.owed, m.Topic)
-		}
 	}
-	p.serveHeld()
-	if p.fetch == nil {
-		p.fill()
-	}
-	if len(p.cp.owed) == 0 {
-		p.filled()
-	}
+	p.fill()
 }
 
-// prepend puts records that end at the ring's base before it. It reports false when more would be from before the topic's birth.
-func (l *topicLog) prepend(base Position, records []*Record) bool {
-	if born := l.born.Offset; base.Offset < born {
-		skip := min(int(born-base.Offset), len(records))
-		if skip == 0 {
-			return false
+// takeBackfill applies one response and reports whether it made progress.
+func (p *part) takeBackfill(l *topicLog, m *wire.Backfill) bool {
+	c := p.cp
+	switch {
+	case l.base() != m.Before || !m.Follows():
+		c.forgive(l, allHolders) // trimmed meanwhile
+	case len(m.Records) > 0:
+		base, records := m.Base, m.Records
+		for len(records) > 0 && base.Offset < l.birth {
+			base, records = records[0].Position, records[1:]
 		}
-		base, records = records[skip-1].Position, records[skip:]
-	}
-	came := make([]time.Duration, len(records), len(records)+len(l.times))
-	for i := range came {
-		came[i] = l.touched
-		if len(l.times) > 0 {
-			came[i] = l.times[0]
+		before := l.bytes
+		l.prepend(base, records, p.n.now, &c.used)
+		p.fetch.bytes += int(l.bytes - before)
+		p.s.grown += int(l.bytes - before)
+		p.due = 0
+		if !m.Older || l.first <= l.birth {
+			c.forgive(l, allHolders)
+		}
+	case m.Older:
+		return false
+	default:
+		if i := c.debt.index(p.fetch.from); i >= 0 {
+			c.forgive(l, 1<<i)
 		}
 	}
-	for _, r := range records {
-		l.bytes += sizeOf(r)
-	}
-	l.recs = append(slices.Clone(records), l.recs...)
-	l.times = append(came, l.times...)
-	l.base = base
-	return base.Offset > l.born.Offset
+	return true
 }
 
 // A heldSub is a subscription from a position whose records are still to come.
@@ -223,12 +291,17 @@ type heldSub struct {
 	until time.Duration
 }
 
+func (c *copyLog) lacks(topic string) bool {
+	l := c.topics.get(topic)
+	return l != nil && l.owed != 0
+}
+
 // hold keeps a subscription for Config.Hold, if older records of its topic are on their way (R22). It reports false when not.
 func (p *part) hold(from string, m *wire.Sub) bool {
-	if _, owed := p.cp.owed[m.Topic]; !owed || !p.n.on(ruleHold) {
+	if !p.cp.lacks(m.Topic) || !p.n.on(ruleHold) {
 		return false
 	}
-	p.lead.held = append(p.lead.held, heldSub{from, m, p.n.now + p.n.cfg.Hold})
+	p.lead.held = append(p.lead.held, heldSub{from, m, p.s.now + p.n.cfg.Hold})
 	return true
 }
 
@@ -239,8 +312,8 @@ func (p *part) serveHeld() {
 	}
 	var wait, now []heldSub
 	for _, h := range p.lead.held {
-		_, v := p.cp.match(h.sub.Topic, h.sub.Cursor.Pos, toCommitted, true)
-		if _, owed := p.cp.owed[h.sub.Topic]; owed && v == trimmed && h.until > p.n.now {
+		_, v := p.cp.match(h.sub.Topic, h.sub.Cursor.Pos, (*topicLog).committed, true)
+		if p.cp.lacks(h.sub.Topic) && v == trimmed && h.until > p.n.now {
 			wait = append(wait, h)
 		} else {
 			now = append(now, h)

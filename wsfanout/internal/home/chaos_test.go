@@ -220,6 +220,30 @@ var configs = map[string]simConfig{
 			s.anytime(5, s.anything)
 		},
 	},
+	"bursts": {
+		nodes: 4, partitions: 2, topics: 3, messages: 5, bursts: 12, clients: 5, noGap: true, slowLinks: 0.05, span: 15 * time.Second,
+		node:   home.Config{InstallBytes: 1},
+		faults: func(s *sim) { s.sequence(4, func() { s.crashOrMove() }) },
+	},
+	"lossybursts": {
+		nodes: 3, partitions: 2, topics: 3, messages: 5, bursts: 12, clients: 5, noGap: true, slowLinks: 0.05, span: 10 * time.Second,
+		faults: func(s *sim) { s.anytime(12, s.dropFrames) },
+	},
+	"mixed": {
+		nodes: 4, partitions: 2, topics: 12, messages: 20, bursts: 10, clients: 6, noGap: true, mixed: true, slowLinks: 0.05, span: 15 * time.Second,
+		node:   home.Config{HotBytes: 250, Hold: time.Minute},
+		faults: func(s *sim) { s.sequence(4, func() { s.crashOrMove() }) },
+	},
+	"mixedchaos": {
+		nodes: 4, partitions: 2, topics: 6, messages: 20, bursts: 10, clients: 6, mixed: true, slowLinks: 0.15, oneCopyMay: true, pairMay: true,
+		node:   home.Config{HotBytes: 250, InstallBytes: 1},
+		faults: func(s *sim) { s.anytime(10, s.anything) },
+	},
+	"evict": { // the budget has room for only a few records
+		nodes: 3, partitions: 2, topics: 6, bursts: 16, clients: 6, slowLinks: 0.05, span: 20 * time.Second,
+		node:   home.Config{NodeBytes: 3000},
+		faults: func(s *sim) { s.sequence(3, func() { s.crashOrMove() }) },
+	},
 	"pair": {
 		nodes: 2, partitions: 1, topics: 2, messages: 25, clients: 4, slowLinks: 0.1, oneCopyMay: true, pairMay: true,
 		faults: func(s *sim) {
@@ -275,6 +299,14 @@ func (s *sim) crashOrRestart() {
 	}
 	if s.rng.IntN(2) == 0 {
 		s.after(s.between(0, 4*time.Second), func() { s.join() })
+	}
+}
+
+func (s *sim) crashOrMove() {
+	if s.rng.IntN(2) == 0 {
+		s.crashOrRestart()
+	} else {
+		s.joinOrLeave()
 	}
 }
 

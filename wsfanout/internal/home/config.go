@@ -23,8 +23,9 @@ func (c Config) withDefaults() (Config, error) {
 		{"MinMembers", &c.MinMembers, 1},
 		{"RingBytes", &c.RingBytes, 1 << 20},
 		{"NodeBytes", &c.NodeBytes, 256 << 20},
-		{"WindowIDs", &c.WindowIDs, 65536},
-		{"HotBytes", &c.HotBytes, 256 << 10},
+		{"Shards", &c.Shards, 1},
+		{"InstallBytes", &c.InstallBytes, 1 << 20},
+		{"HotBytes", &c.HotBytes, 64 << 10},
 		{"Moves", &c.Moves, 8},
 	}
 	for _, f := range ints {

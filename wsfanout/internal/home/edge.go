@@ -1,7 +1,9 @@
 package home
 
 import (
+	"bytes"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/nines-go/nines/wsfanout/internal/wire"
@@ -17,10 +19,9 @@ type edge struct {
 	request uint64 // likewise
 	primary ClientID
 
-	has  bool      // cur and log are set
-	cur  Cursor    // where this node stands
-	log  *topicLog // its ring
-	size int       // log.bytes as counted in the node's books
+	has bool      // cur and log are set
+	cur Cursor    // where this node stands
+	log *topicLog // its ring
 
 	clients map[ClientID]*client
 	joined  []ClientID // answered: at cur.Pos
@@ -57,10 +58,10 @@ type client struct {
 func (n *Node) attach(id ClientID, topic string, c Cursor) {
 	n.detach(id, topic)
 	p := n.partOf(topic)
-	e := n.edges[topic]
+	e := p.s.edges[topic]
 	if e == nil {
 		e = &edge{p: p, topic: topic, clients: map[ClientID]*client{}}
-		n.edges[topic] = e
+		p.s.edges[topic] = e
 		p.edges = append(p.edges, e)
 	}
 	e.until = 0
@@ -75,7 +76,7 @@ func (n *Node) attach(id ClientID, topic string, c Cursor) {
 }
 
 func (n *Node) detach(id ClientID, topic string) {
-	e := n.edges[topic]
+	e := n.ShardOf(topic).edges[topic]
 	if e == nil || e.clients[id] == nil {
 		return
 	}
@@ -99,12 +100,12 @@ func (n *Node) detach(id ClientID, topic string) {
 
 // subscribe asks the home, with this node's own position, or the first client's when it has none (R16, R17).
 func (e *edge) subscribe() {
-	p, n := e.p, e.p.n
+	p := e.p
 	if p.active.Term.IsZero() {
 		return
 	}
-	n.requests++
-	e.state, e.term, e.request, e.primary = asked, p.active.Term, n.requests, 0
+	p.s.requests++
+	e.state, e.term, e.request, e.primary = asked, p.active.Term, p.s.requests, 0
 	e.questions, e.parallel = nil, 1
 	var cur Cursor
 	switch {
@@ -120,7 +121,7 @@ func (e *edge) subscribe() {
 
 func (p *part) onSubOK(m *wire.SubOK) {
 	n := p.n
-	e := n.edges[m.Topic]
+	e := p.s.edges[m.Topic]
 	if e == nil {
 		return
 	}
@@ -137,19 +138,19 @@ func (p *part) onSubOK(m *wire.SubOK) {
 	switch {
 	case first:
 		e.has = true
-		e.log = newTopicLog(0, Term{}, n.now)
+		e.log = &topicLog{name: e.topic, epochs: noEpochs}
 		e.cur = Cursor{}
-		e.log.reset(m.Start)
+		e.restart(m.Start)
 		if c := e.clients[e.primary]; c != nil {
 			e.cur.Seen = slices.Clone(c.cursor.Seen)
 		}
-	case m.Answer != wire.Resumed:
-		e.log.reset(m.Start)
-	case len(e.log.recs) == 0:
-		e.log.base = m.Start
+	case m.Answer != wire.Resumed || e.log.count == 0:
+		e.restart(m.Start)
 	}
 	e.cur.Start(m.Start)
-	e.take(m.Records)
+	for _, r := range m.Records {
+		e.take(r)
+	}
 	if c := e.clients[e.primary]; first && c != nil {
 		e.waiting = slices.DeleteFunc(e.waiting, func(id ClientID) bool { return id == e.primary })
 		e.say(e.primary, c, &Answer{Kind: m.Answer, Reason: m.Reason, Start: m.Start, Records: m.Records})
@@ -159,43 +160,35 @@ func (p *part) onSubOK(m *wire.SubOK) {
 		if m.Answer != wire.Resumed {
 			d.Gap = &Gap{Reason: m.Reason, From: from, Start: m.Start}
 		}
-		n.stats.Delivered += uint64(len(m.Records))
-		n.out.Events = append(n.out.Events, d)
+		p.s.stats.Delivered += uint64(len(m.Records))
+		p.s.out.Events = append(p.s.out.Events, d)
 	}
 	e.serve()
 }
 
-// take puts records into the ring; they follow each other and the position.
-func (e *edge) take(records []*Record) {
-	n := e.p.n
-	for _, r := range records {
-		e.log.append(r, n.now)
-		if _, err := e.cur.Take(r.Position, r.Kind == wire.Gap, r.ID); err != nil {
-			e.cur.Pos = r.Position
-		}
+// take puts the next record into the ring and returns its stored bytes.
+func (e *edge) take(r *Record) []byte {
+	p := e.p
+	stored := e.log.append(r, p.s.now-r.Age, &p.edgeUsed)
+	p.stored(e.log, r, &p.edgeUsed)
+	if _, err := e.cur.Take(r.Position, r.Kind == wire.Gap, ""); err != nil {
+		e.cur.Pos = r.Position
 	}
-	e.log.committed = e.log.last()
-	e.count()
+	return stored
 }
 
-// count brings the node's books up to date.
-func (e *edge) count() {
-	b := 0
-	if e.log != nil {
-		b = e.log.bytes
-	}
-	e.p.n.ringBytes += b - e.size
-	e.size = b
-}
+// restart empties the ring and continues it after a position.
+func (e *edge) restart(at Position) { e.log.reset(&epochs{last: at.Epoch}, at.Offset, &e.p.edgeUsed) }
 
 // serve answers the clients that wait, from the ring where that is possible, else by asking the home with a client's
 // own cursor (R18). One question is asked for all that wait with the same cursor. It begins with the lowest: its answer
 // extends the ring downwards, so that mostly no other has to follow. Where it does not help, more are asked at a time.
 func (e *edge) serve() {
-	p, n := e.p, e.p.n
+	p := e.p
 	if e.state != subscribed || len(e.waiting) == 0 {
 		return
 	}
+	p.trimExactly(e.log, &p.edgeUsed)
 	waiting := e.waiting
 	e.waiting = e.waiting[:0]
 	for _, id := range waiting {
@@ -218,10 +211,10 @@ func (e *edge) serve() {
 		if next == nil {
 			return
 		}
-		n.requests++
-		e.questions = append(e.questions, edgeQuestion{n.requests, next.cursor.Clone()})
+		p.s.requests++
+		e.questions = append(e.questions, edgeQuestion{p.s.requests, next.cursor.Clone()})
 		p.send(e.term.Node, &wire.Sub{
-			P: p.head(), G: e.term, Request: n.requests, Topic: e.topic, Cursor: next.cursor, Only: true,
+			P: p.head(), G: e.term, Request: p.s.requests, Topic: e.topic, Cursor: next.cursor, Only: true,
 		})
 	}
 }
@@ -238,12 +231,11 @@ func (e *edge) since(at Position) ([]*Record, bool) {
 	if !e.holds(at) {
 		return nil, false
 	}
-	return slices.Clone(e.log.after(at.Offset, e.log.last())), true // trimming writes to the ring
+	return e.log.after(at.Offset, e.log.last(), e.p.s.now), true
 }
 
 func (e *edge) holds(at Position) bool {
-	l := e.log
-	return l != nil && at.Offset >= l.base.Offset && at.Offset <= l.last() && l.at(at.Offset) == at
+	return e.log != nil && e.log.holds(at)
 }
 
 // onAnswerFor is the home's answer for one cursor. Links are in order, so it ends where this node stands.
@@ -263,9 +255,7 @@ func (e *edge) onAnswerFor(m *wire.SubOK) {
 		e.repair()
 		return
 	}
-	if e.log.extend(m.Start, m.Records, e.p.n.now) {
-		e.count()
-	}
+	e.extend(m.Start, m.Records)
 	e.waiting = slices.DeleteFunc(e.waiting, func(id ClientID) bool {
 		c := e.clients[id]
 		if !sameCursor(&c.cursor, &q.cursor) {
@@ -277,28 +267,20 @@ func (e *edge) onAnswerFor(m *wire.SubOK) {
 	e.serve()
 }
 
-// extend puts older records before those of a ring, and reports whether there were any. records go from start to the
-// end of the ring.
-func (l *topicLog) extend(start Position, records []*Record, now time.Duration) bool {
-	if start.Offset >= l.base.Offset || l.last() != start.Offset+uint64(len(records)) {
-		return false
+// extend puts older records before the ring. records go from start to the end of the ring.
+func (e *edge) extend(start Position, records []*Record) {
+	l, p := e.log, e.p
+	if start.Offset >= l.first || l.last() != start.Offset+uint64(len(records)) {
+		return
 	}
-	older := records[:l.base.Offset-start.Offset]
-	if older[len(older)-1].Position != l.base {
-		return false
+	if older := records[:l.first-start.Offset]; older[len(older)-1].Position == l.base() {
+		l.prepend(start, older, p.s.now, &p.edgeUsed)
+		p.stored(l, older[0], &p.edgeUsed)
 	}
-	times := make([]time.Duration, len(older), len(older)+len(l.times))
-	for i, r := range older {
-		times[i] = now
-		l.bytes += sizeOf(r)
-	}
-	l.base, l.recs, l.times = start, append(slices.Clone(older), l.recs...), append(times, l.times...)
-	return true
 }
 
 // say answers a client and lets it join. The caller takes it from those that wait.
 func (e *edge) say(id ClientID, c *client, a *Answer) {
-	n := e.p.n
 	a.Client, a.Topic = id, e.topic
 	if a.Kind == wire.GapAnswer {
 		a.From = c.cursor.Pos
@@ -306,19 +288,19 @@ func (e *edge) say(id ClientID, c *client, a *Answer) {
 	c.cursor = Cursor{}
 	c.index = len(e.joined)
 	e.joined = append(e.joined, id)
-	n.out.Events = append(n.out.Events, a)
+	e.p.s.out.Events = append(e.p.s.out.Events, a)
 }
 
 // repair subscribes again because something does not follow: the only way to close a hole (R17).
 func (e *edge) repair() {
-	e.p.n.stats.Repairs++
+	e.p.s.stats.Repairs++
 	e.subscribe()
 }
 
 // onLive is R17.
 func (p *part) onLive(m *wire.Live) {
 	n := p.n
-	e := n.edges[m.Topic]
+	e := p.s.edges[m.Topic]
 	if e == nil {
 		return
 	}
@@ -327,7 +309,7 @@ func (p *part) onLive(m *wire.Live) {
 	}
 	r := m.Record
 	if r.Kind == wire.Ephemeral {
-		e.deliver(r)
+		e.deliver(Record{Kind: wire.Ephemeral, ID: strings.Clone(r.ID), Data: bytes.Clone(r.Data)})
 		return
 	}
 	if !e.has {
@@ -337,24 +319,33 @@ func (p *part) onLive(m *wire.Live) {
 		e.repair()
 		return
 	}
-	e.take([]*Record{r})
-	e.deliver(r)
+	e.deliver(e.log.read(e.take(r), r.Position))
 }
 
-func (e *edge) deliver(r *Record) {
-	n := e.p.n
+// A delivery is a Deliver and its first record in one allocation.
+type delivery struct {
+	Deliver
+	record  Record
+	records [1]*Record
+}
+
+func (e *edge) deliver(r Record) {
+	s := e.p.s
 	if len(e.joined) == 0 {
 		return
 	}
-	n.stats.Delivered++
-	if k := len(n.out.Events); k > 0 {
+	s.stats.Delivered++
+	if k := len(s.out.Events); k > 0 {
 		// Records that come in one frame are delivered together.
-		if d, ok := n.out.Events[k-1].(*Deliver); ok && d.Topic == e.topic && len(d.Clients) == len(e.joined) {
-			d.Records = append(d.Records, r)
+		if d, ok := s.out.Events[k-1].(*Deliver); ok && d.Topic == e.topic && len(d.Clients) == len(e.joined) {
+			d.Records = append(d.Records, new(r))
 			return
 		}
 	}
-	n.out.Events = append(n.out.Events, &Deliver{Topic: e.topic, Records: []*Record{r}, Clients: e.joined})
+	d := &delivery{record: r}
+	d.records[0] = &d.record
+	d.Deliver = Deliver{Topic: e.topic, Records: d.records[:], Clients: e.joined}
+	s.out.Events = append(s.out.Events, &d.Deliver)
 }
 
 func (p *part) onResub(m *wire.Resub) {
@@ -390,8 +381,10 @@ func (p *part) leaveIdle() {
 		if e.state != unasked {
 			p.send(e.term.Node, &wire.Unsub{P: p.head(), G: e.term, Request: e.request, Topic: e.topic})
 		}
-		n.ringBytes -= e.size
-		delete(n.edges, e.topic)
+		if e.log != nil {
+			e.log.reset(noEpochs, 0, &p.edgeUsed)
+		}
+		delete(p.s.edges, e.topic)
 		return true
 	})
 }

@@ -11,33 +11,35 @@ import (
 func (p *part) install() {
 	n := p.n
 	if p.cp == nil {
-		p.setCopy(newCopyLog())
+		p.setCopy(new(copyLog))
 	}
 	c := p.cp
+	c.parent, c.parentLength = c.acc, c.length
 	verified := p.verified()
 	if !(c.token && verified) && !(!n.on(ruleToken) && len(c.lineage) > 0) {
 		c.mint(p.g, verified)
-		n.stats.Epochs++
+		p.s.stats.Epochs++
 		if !verified && n.on(ruleGapRecord) {
-			for _, topic := range slices.Sorted(maps.Keys(c.topics)) {
-				p.write(topic, wire.Gap, ReasonUnverified+":"+p.g.String(), []byte(ReasonUnverified))
-				n.stats.Gaps++
+			for _, l := range c.topics.all {
+				p.write(p.newGap(l.name, ReasonUnverified+":"+p.g.String(), ReasonUnverified))
 			}
 		}
 	}
 	for _, t := range c.missing(p.orphans) {
 		if _, ok := c.window.fork(t.Topic, t.At); !ok {
-			p.write(t.Topic, wire.Gap, forkID(t.At), []byte(ReasonFork))
-			n.stats.Gaps++
+			p.write(p.newGap(t.Topic, forkID(t.At), ReasonFork))
 		}
 	}
 	if !n.on(ruleOrphansKept) {
 		p.orphans = nil
 	}
-	for topic := range c.owed {
-		for _, id := range slices.Sorted(maps.Keys(p.prep.answers)) {
-			if p.prep.answers[id].holder {
-				c.owe(topic, n.now, id)
+	for _, id := range slices.Sorted(maps.Keys(p.prep.answers)) {
+		if !c.owes() || !p.prep.answers[id].holder {
+			continue
+		}
+		for _, l := range c.topics.all {
+			if l.owed != 0 {
+				c.owe(l, id, n.now)
 			}
 		}
 	}
@@ -49,12 +51,12 @@ func (p *part) install() {
 	}
 	var known map[string]Position
 	if a := p.prep.answers[p.replica]; a != nil {
-		known = a.tips
+		known = ends(a.copy)
 	}
-	copied := c.snapshot(known, n.cfg.HotBytes)
+	copied := c.snapshot(known, n.cfg.HotBytes, n.now)
 	copied.Token = false
 	if !n.on(ruleWindowCopied) {
-		copied.Window = nil
+		copied.IDs, copied.Sessions = wire.IDList{}, nil
 	}
 	p.send(p.replica, &wire.Install{P: p.head(), G: p.g, Copy: copied})
 }
@@ -80,18 +82,6 @@ func (p *part) verified() bool {
 	return true
 }
 
-// write appends a record to the own copy, as the owner of its epoch.
-func (p *part) write(topic string, kind wire.Kind, id string, data []byte) (Position, *Record) {
-	prev, r := p.cp.write(topic, kind, id, data, p.n.now)
-	p.grow(sizeOf(r))
-	return prev, r
-}
-
-func (p *part) grow(by int) {
-	p.bytes += by
-	p.n.ringBytes += by
-}
-
 // onInstall makes this node the replica of a term (R7).
 func (p *part) onInstall(from string, m *wire.Install) {
 	n := p.n
@@ -104,10 +94,8 @@ func (p *part) onInstall(from string, m *wire.Install) {
 	c := restore(m.Copy, p.cp, from, n.now)
 	c.acc, c.length, c.token = m.G, 0, false
 	p.replaceCopy(c)
-	for _, l := range c.topics {
-		l.committed = l.last()
-	}
-	p.send(from, &wire.Installed{P: p.head(), G: m.G, Whole: len(c.owed) == 0})
+	c.commitAll()
+	p.send(from, &wire.Installed{P: p.head(), G: m.G, Whole: !c.owes()})
 }
 
 func (p *part) onInstalled(from string, m *wire.Installed) {
@@ -130,10 +118,9 @@ func (p *part) activate() {
 	p.role, p.prep = leading, nil
 	p.lead = newLead()
 	p.orphans, p.returned = nil, nil
-	for _, l := range p.cp.topics {
-		l.committed = l.last()
-	}
-	n.stats.Terms++
+	p.cp.commitAll()
+	p.installed()
+	p.s.stats.Terms++
 	for _, id := range slices.Compact(slices.Sorted(slices.Values(append(answered, n.members...)))) {
 		if id != n.cfg.ID {
 			p.send(id, &wire.Active{P: p.head(), G: p.g, Replica: p.replica})
@@ -174,8 +161,8 @@ func (p *part) learn(t wire.Open) {
 	for _, e := range p.edges {
 		e.subscribe()
 	}
-	for _, b := range p.pubs {
-		p.request(b)
+	for i := range p.pubs.len() {
+		p.request(i)
 	}
 }
 
@@ -199,16 +186,13 @@ func (p *part) giveBack() {
 		return
 	}
 	r := &returned{g: p.active.Term, tips: slices.Clone(p.orphans), cp: p.cp}
-	tips := slices.Clone(p.orphans)
+	m := &wire.Return{P: p.head(), G: p.active.Term, Tips: r.tips}
 	if outside && p.cp != nil {
-		for _, t := range p.cp.tips() {
-			if !slices.Contains(tips, t) {
-				tips = append(tips, t)
-			}
-		}
+		m.Tips = withTips(r.tips, p.cp.tips())
+		m.Own, m.Acc, m.Length = len(m.Tips)-len(r.tips), p.cp.acc, p.cp.length
 	}
 	p.returned = r
-	p.send(p.active.Term.Node, &wire.Return{P: p.head(), G: p.active.Term, Tips: tips})
+	p.send(p.active.Term.Node, m)
 }
 
 func (p *part) onReturnOK(m *wire.ReturnOK) {
@@ -217,7 +201,8 @@ func (p *part) onReturnOK(m *wire.ReturnOK) {
 		return
 	}
 	p.returned = nil
-	p.orphans = slices.DeleteFunc(p.orphans, func(t wire.Tip) bool { return slices.Contains(r.tips, t) })
+	sent := tipSet(r.tips)
+	p.orphans = slices.DeleteFunc(p.orphans, func(t wire.Tip) bool { return sent[t] })
 	outside := p.active.Replica != p.n.cfg.ID
 	if outside && p.role == idle && p.cp == r.cp && p.promised.Term.Compare(p.active.Term) <= 0 {
 		p.setCopy(nil)

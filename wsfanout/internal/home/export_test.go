@@ -60,6 +60,7 @@ const (
 	RuleHold            = ruleHold
 	RuleSourceKept      = ruleSourceKept
 	RuleWithhold        = ruleWithhold
+	RuleInOrder         = ruleInOrder
 )
 
 // A PartState is what a test sees of a partition.
@@ -103,8 +104,8 @@ func (n *Node) State(part int) PartState {
 	if p.cp != nil {
 		s.Acc, s.Length, s.Token, s.Lineage = p.cp.acc, p.cp.length, p.cp.token, p.cp.lineage
 		s.Topics = map[string]TopicState{}
-		for name, l := range p.cp.topics {
-			s.Topics[name] = TopicState{Base: l.base, Born: l.born, Records: l.recs, Committed: l.committed}
+		for _, l := range p.cp.topics.all {
+			s.Topics[l.name] = TopicState{Base: l.base(), Born: l.born(), Records: l.after(l.first, l.last(), 0), Committed: l.committed()}
 		}
 	}
 	return s
@@ -115,31 +116,67 @@ func (n *Node) Parts() int { return len(n.parts) }
 
 // EdgePos returns where this node stands in a topic, and whether it is subscribed.
 func (n *Node) EdgePos(topic string) (Position, bool) {
-	e := n.edges[topic]
+	e := n.ShardOf(topic).edges[topic]
 	if e == nil {
 		return Position{}, false
 	}
 	return e.cur.Pos, e.state == subscribed
 }
 
-// BooksBalance reports a difference between the counted and the real size of all rings.
-func (n *Node) BooksBalance() error {
-	sum := 0
-	for i := range n.parts {
-		p := &n.parts[i]
-		b := p.cp.bytes()
-		if b != p.bytes {
-			return fmt.Errorf("partition %d: %d bytes counted, %d there", i, p.bytes, b)
-		}
-		sum += b
-		for _, e := range p.edges {
-			if e.log != nil {
-				sum += e.log.bytes
-			}
+// A TopicMark changes whenever the records of a topic do, within one term of a copy.
+type TopicMark struct{ Base, Last Position }
+
+// Changed calls fn for the topics of a partition's copy for which changed returns true.
+func (n *Node) Changed(part int, changed func(acc Term, topic string, m TopicMark) bool, fn func(acc Term, topic string, t TopicState)) {
+	c := n.parts[part].cp
+	if c == nil {
+		return
+	}
+	for _, l := range c.topics.all {
+		if changed(c.acc, l.name, TopicMark{l.base(), l.lastPos()}) {
+			fn(c.acc, l.name, TopicState{Base: l.base(), Born: l.born(), Records: l.after(l.first, l.last(), 0), Committed: l.committed()})
 		}
 	}
-	if sum != n.ringBytes {
-		return fmt.Errorf("node: %d bytes counted, %d there", n.ringBytes, sum)
+}
+
+// BooksBalance reports a difference between a running total and what it counts.
+func (n *Node) BooksBalance() error {
+	installing := 0
+	for i := range n.parts {
+		p := &n.parts[i]
+		installing += p.installing
+		counted, found, owing := p.edgeUsed, usage{}, 0
+		var err error
+		p.eachRing(func(l *topicLog, u *usage) {
+			found[forRecords] += l.held()
+			found[forTopics] += l.epochs.size()
+			if u != &p.edgeUsed {
+				found[forTopics] += topicSize(l.name)
+			}
+			if l.owed != 0 {
+				owing++
+			}
+			count, bytes := uint32(0), 0
+			for _, c := range l.chunks {
+				count, bytes = count+c.count, bytes+c.bytes()
+			}
+			if count != l.count || bytes != int(l.bytes) || l.uncommitted > count {
+				err = fmt.Errorf("topic %s: %+v", l.name, l)
+			}
+		})
+		if err != nil {
+			return err
+		}
+		if p.cp != nil {
+			counted.add(p.cp.used, 1)
+			owing -= p.cp.debt.topics
+		}
+		if counted != found || owing != 0 {
+			return fmt.Errorf("partition %d: %v bytes counted, %v there; %d debts not counted", i, counted, found, owing)
+		}
+	}
+	if installing != n.installing {
+		return fmt.Errorf("%d bytes of copies counted, %d in flight", n.installing, installing)
 	}
 	return nil
 }

@@ -9,7 +9,7 @@ import (
 // MayLeave reports whether a draining node has nothing left that others need. The shell waits for it (10 s at most),
 // with its sockets closed, before it calls Leave and stops.
 func (n *Node) MayLeave() bool {
-	if len(n.pubs) > 0 {
+	if n.publishing() > 0 {
 		return false
 	}
 	if n.nobodyElse() {
@@ -44,7 +44,7 @@ func (n *Node) Leave(now time.Duration) {
 	n.begin(now)
 	for _, id := range n.members {
 		if id != n.cfg.ID {
-			n.send(id, &wire.Bye{})
+			n.shards[0].send(id, false, &wire.Bye{})
 		}
 	}
 }

@@ -1,5 +1,11 @@
 package home
 
+import (
+	"slices"
+
+	"github.com/nines-go/nines/wsfanout/internal/wire"
+)
+
 // A planned move hands a partition over while its home and replica are there: at a join, a leave, a return. Config.Moves of them
 // happen at once, so that few topics wait at a time; what has lost its home or its replica does not queue (R22).
 
@@ -37,7 +43,7 @@ func (p *part) moved() {
 
 // whole reports whether this node leads the partition, and it and its replica have all records.
 func (p *part) whole() bool {
-	return p.role == leading && len(p.cp.owed) == 0 && (p.replica == "" || p.lead.whole)
+	return p.role == leading && !p.cp.owes() && (p.replica == "" || p.lead.whole)
 }
 
 // moveOn begins a move that waits for its turn. It reports false when there is none, or too many are under way.
@@ -61,18 +67,72 @@ func (n *Node) moveOn() bool {
 	return false
 }
 
-// fillOn asks for older records that waited for others to come.
-func (n *Node) fillOn() {
+// fillOn asks for older records that waited for others to come, and reports whether it looked.
+func (n *Node) fillOn() bool {
 	if !n.unfilled {
-		return
+		return false
 	}
 	n.unfilled = false
 	for i := range n.parts {
 		if n.fetches >= n.cfg.Moves {
-			return
+			break
 		}
-		if p := &n.parts[i]; p.fetch == nil && p.cp != nil && len(p.cp.owed) > 0 {
+		if p := &n.parts[i]; p.fetch == nil && p.cp.owes() {
 			p.fill()
 		}
 	}
+	return true
+}
+
+// After a failure most partitions need a new replica at once. Their copies are sent a few at a
+// time, so that a partition that a publish waits for does not queue behind all the others (R27).
+
+// want tells the proposer of a partition, once per term, that publishes of this node wait for it.
+func (p *part) want() {
+	if t := p.promised.Term; t != p.active.Term && t != p.wanted && p.pubs.len() > 0 {
+		p.wanted = t
+		if t.Node != p.n.cfg.ID {
+			p.send(t.Node, &wire.Want{P: p.head()})
+		}
+	}
+}
+
+func (p *part) onWant() {
+	if p.role == preparing {
+		p.wanted = p.g
+	}
+}
+
+// admit reports whether a complete proposal may install its copy now. If not, it is queued.
+func (p *part) admit() bool {
+	n := p.n
+	if p.replica != "" && p.wanted != p.g && n.installing >= n.cfg.InstallBytes {
+		if !p.deferred {
+			p.deferred, n.deferred = true, append(n.deferred, p)
+		}
+		return false
+	}
+	p.installing = p.cp.transitSize(n.cfg.HotBytes)
+	n.installing += p.installing
+	return true
+}
+
+// installed notes that the partition has no copy in flight any more.
+func (p *part) installed() {
+	p.n.installing -= p.installing
+	p.installing = 0
+}
+
+// installOn continues one queued proposal, and reports false if none may continue.
+func (n *Node) installOn() bool {
+	i := slices.IndexFunc(n.deferred, func(p *part) bool { return p.wanted == p.g || n.installing < n.cfg.InstallBytes })
+	if i < 0 {
+		return false
+	}
+	p := n.deferred[i]
+	p.deferred, n.deferred = false, slices.Delete(n.deferred, i, i+1)
+	if p.role == preparing {
+		p.advance()
+	}
+	return true
 }

@@ -1,7 +1,6 @@
 package home
 
 import (
-	"strconv"
 	"time"
 
 	"github.com/nines-go/nines/wsfanout/internal/wire"
@@ -21,15 +20,10 @@ type Node struct {
 	byes     map[string]bool // processes that left after handing everything over
 	behind   map[string]bool // that take messages more slowly than there are
 
-	out    Output
-	frames map[string]int // peer → index in out.Frames
-	loop   []Message      // to this node itself
+	shards []Shard
 
-	edges    map[string]*edge
-	requests uint64
-	pubs     map[windowID]*pending
-	byHandle map[Handle]windowID
-	handles  Handle
+	installing int     // bytes of copies in flight to replicas
+	deferred   []*part // complete proposals that wait for those
 
 	moves    int  // planned moves under way
 	queued   int  // partitions that wait for their turn
@@ -38,8 +32,8 @@ type Node struct {
 
 	nextAnnounce time.Duration
 	nextTrim     int
-	ringBytes    int
-	stats        Stats
+	sweeps       [classes]sweep
+	full         bool // the budget was exceeded when it was last enforced
 }
 
 // New returns a Node that does nothing until its first settled View.
@@ -49,77 +43,40 @@ func New(cfg Config) (*Node, error) {
 		return nil, err
 	}
 	n := &Node{
-		cfg:      cfg,
-		parts:    make([]part, cfg.Partitions),
-		byes:     map[string]bool{},
-		behind:   map[string]bool{},
-		frames:   map[string]int{},
-		edges:    map[string]*edge{},
-		pubs:     map[windowID]*pending{},
-		byHandle: map[Handle]windowID{},
+		cfg:    cfg,
+		parts:  make([]part, cfg.Partitions),
+		shards: make([]Shard, cfg.Shards),
+		byes:   map[string]bool{},
+		behind: map[string]bool{},
 	}
 	n.view.init()
+	for i := range n.shards {
+		n.shards[i] = Shard{n: n, index: i, edges: map[string]*edge{}, named: map[windowID]*pending{}}
+	}
 	for i := range n.parts {
-		n.parts[i].n, n.parts[i].id = n, i
+		n.parts[i] = part{n: n, s: &n.shards[i%len(n.shards)], id: i}
 	}
 	return n, nil
 }
 
-func uitoa(u uint64) string { return strconv.FormatUint(u, 10) }
-
 func (n *Node) partOf(topic string) *part { return &n.parts[PartitionOf(topic, len(n.parts))] }
 
 // begin starts an input.
-func (n *Node) begin(now time.Duration) { n.now = max(n.now, now) }
-
-// send queues a message for a peer, or for this node itself.
-func (n *Node) send(to string, m Message) {
-	if to == n.cfg.ID {
-		n.loop = append(n.loop, m)
-		return
+func (n *Node) begin(now time.Duration) {
+	n.now = max(n.now, now)
+	for i := range n.shards {
+		n.shards[i].now = max(n.shards[i].now, n.now)
 	}
-	if to == "" {
-		return
-	}
-	i, ok := n.frames[to]
-	if !ok {
-		i = len(n.out.Frames)
-		n.frames[to] = i
-		n.out.Frames = append(n.out.Frames, Frame{To: to})
-	}
-	f := &n.out.Frames[i]
-	if a, ok := m.(*wire.RepAck); ok && len(f.Messages) > 0 {
-		// Acknowledgements are cumulative.
-		if b, ok := f.Messages[len(f.Messages)-1].(*wire.RepAck); ok && b.Part == a.Part && b.Topic == a.Topic && b.G == a.G {
-			b.Offset = a.Offset
-			return
-		}
-	}
-	f.Messages = append(f.Messages, m)
-}
-
-// sendBulk queues a message for the bulk lane.
-func (n *Node) sendBulk(to string, m Message) {
-	if to == n.cfg.ID {
-		n.loop = append(n.loop, m)
-		return
-	}
-	n.out.Frames = append(n.out.Frames, Frame{To: to, Bulk: true, Messages: []Message{m}})
 }
 
 // settle handles what this node has sent to itself, until nothing is left, and begins what waited for its turn.
 func (n *Node) settle() {
-	for {
-		for i := 0; i < len(n.loop); i++ {
-			m := n.loop[i]
-			n.handle(n.cfg.ID, m)
+	for busy := true; busy; {
+		busy = false
+		for i := range n.shards {
+			busy = n.shards[i].settle() || busy
 		}
-		clear(n.loop)
-		n.loop = n.loop[:0]
-		n.fillOn()
-		if !n.moveOn() && len(n.loop) == 0 {
-			return
-		}
+		busy = busy || n.fillOn() || n.moveOn() || n.installOn()
 	}
 }
 
@@ -131,7 +88,8 @@ func (n *Node) SetView(now time.Duration, v View) {
 	n.settle()
 }
 
-// Receive gives the Node what wire.Decode read from one frame of the process from.
+// Receive gives the Node the messages of one frame from a peer. They may be borrowed, and must then
+// stay unchanged until the frames of the next Take have been encoded.
 func (n *Node) Receive(now time.Duration, from string, messages []Message) {
 	n.begin(now)
 	for _, m := range messages {
@@ -206,7 +164,9 @@ func (n *Node) handle(from string, m Message) {
 	case *wire.Fetch:
 		p.onFetch(from, m)
 	case *wire.Backfill:
-		p.onBackfill(m)
+		p.onBackfill(from, m)
+	case *wire.Want:
+		p.onWant()
 	}
 }
 
@@ -246,7 +206,7 @@ func (n *Node) Detach(now time.Duration, client ClientID, topic string) {
 // that was answered and then fell behind: those that buf has room for, or all when it has none. False: not all of them are
 // here; attach the client anew with its cursor.
 func (n *Node) Since(topic string, at Position, buf []*Record) ([]*Record, bool) {
-	e := n.edges[topic]
+	e := n.ShardOf(topic).edges[topic]
 	if e == nil || !e.holds(at) {
 		return nil, false
 	}
@@ -254,12 +214,12 @@ func (n *Node) Since(topic string, at Position, buf []*Record) ([]*Record, bool)
 	if cap(buf) > 0 {
 		end = min(end, at.Offset+uint64(cap(buf)))
 	}
-	return append(buf[:0], e.log.after(at.Offset, end)...), true
+	return append(buf[:0], e.log.after(at.Offset, end, 0)...), true
 }
 
 // At returns where this node stands in a topic, and whether it is subscribed.
 func (n *Node) At(topic string) (Position, bool) {
-	e := n.edges[topic]
+	e := n.ShardOf(topic).edges[topic]
 	if e == nil || !e.has {
 		return Position{}, false
 	}
@@ -303,9 +263,17 @@ func (n *Node) Behind(now time.Duration, id string, behind bool) {
 // Take returns what has been asked for since the last Take. Call it after each input, in the same critical section, and
 // act on it in the order of the Takes.
 func (n *Node) Take() Output {
-	o := n.out
-	n.out = Output{}
-	clear(n.frames)
+	var o Output
+	for i := range n.shards {
+		s := &n.shards[i]
+		if len(s.out.Frames)+len(s.out.Acks)+len(s.out.Events) == 0 {
+			continue
+		}
+		o.Frames = append(o.Frames, s.out.Frames...)
+		o.Acks = append(o.Acks, s.out.Acks...)
+		o.Events = append(o.Events, s.out.Events...)
+		s.out, s.pool = Output{}, wire.Pool{}
+	}
 	return o
 }
 

@@ -97,7 +97,7 @@ func TestRingOverrunIsReported(t *testing.T) {
 	require.Contains(t, out, "n30")
 	require.NotContains(t, out, "n5\n")
 	for _, id := range []string{"A", "B"} {
-		require.LessOrEqual(t, s.nodes[id].Stats().RingBytes, 2000)
+		require.LessOrEqual(t, s.nodes[id].Stats().RingBytes, 1000)
 		require.NoError(t, s.nodes[id].BooksBalance())
 	}
 }
@@ -133,14 +133,6 @@ func TestPublishIDsAreForgottenAfterAWhile(t *testing.T) {
 	require.Contains(t, s.play("publish A m1", "run"), "acknowledged at 1.A:1, copies 2")
 	s.play("tick 80s", "run")
 	require.Contains(t, s.play("publish B m1", "run"), "acknowledged at 1.A:2, copies 2")
-}
-
-func TestTheWindowIsBounded(t *testing.T) {
-	s := cast(t, home.Config{WindowIDs: 4}, "A")
-	s.play(numbers("publish A m%d", 1, 8)...)
-	s.play("tick 20s")
-	require.Contains(t, s.play("publish A m8"), "acknowledged at 1.A:8")
-	require.Contains(t, s.play("publish A m1"), "acknowledged at 1.A:9")
 }
 
 func TestNodeBytesTrimTheTopicsIdleLongest(t *testing.T) {
@@ -432,7 +424,7 @@ func BenchmarkPublish(b *testing.B) {
 	take := func(id string) (acks int) {
 		o := nodes[id].Take()
 		for _, f := range o.Frames {
-			queue = append(queue, posted{id, f.To, wire.Encode(f.Messages)})
+			queue = append(queue, posted{id, f.To, wire.Encode(wire.V2, f.Messages)})
 		}
 		return len(o.Acks)
 	}

@@ -21,6 +21,7 @@ func (r role) String() string { return [...]string{"idle", "preparing", "install
 // A part is what this node knows and does about one partition.
 type part struct {
 	n  *Node
+	s  *Shard
 	id int
 
 	first, second string // rendezvous order over the eligible members; second leaves out this node
@@ -47,10 +48,18 @@ type part struct {
 	prep *prep // preparing
 	lead *lead // leading
 
-	edges []*edge    // subscriptions of this node
-	pubs  []*pending // publishes of this node, in order
-	bytes int        // of cp, corrected when trimming
-	look  time.Duration
+	installing int  // bytes that it counts among Node.installing
+	deferred   bool // it is in Node.deferred
+	wanted     Term // the proposal that a publish is known to wait for (R27)
+
+	edges    []*edge        // subscriptions of this node
+	edgeUsed usage          // of their rings
+	pubs     fifo[*pending] // publishes of this node, in order
+	seq      uint64         // number of the last one
+
+	look      time.Duration
+	due       time.Duration // nothing in the rings expires before
+	oversized bool          // a ring may exceed its size
 }
 
 // returned is a RETURN that was sent and not answered.
@@ -60,7 +69,7 @@ type returned struct {
 	cp   *copyLog   // the copy that it was about
 }
 
-func (p *part) send(to string, m wire.Message) { p.n.send(to, m) }
+func (p *part) send(to string, m wire.Message) { p.s.send(to, false, m) }
 
 func (p *part) head() wire.P { return wire.P{Part: p.id} }
 
@@ -104,28 +113,33 @@ func (p *part) highest() wire.Open {
 func (p *part) stepDown() {
 	p.role, p.prep, p.lead = idle, nil, nil
 	p.g, p.replica = Term{}, ""
+	p.installed()
 	p.moved()
 }
 
 func (p *part) setCopy(c *copyLog) {
-	p.cp = c
-	b := c.bytes()
-	p.n.ringBytes += b - p.bytes
-	p.bytes = b
+	p.cp, p.due = c, 0
+	p.s.grown += c.transitSize(p.n.cfg.HotBytes)
 }
 
-func (p *part) addOrphans(tips []wire.Tip) {
+// withTips returns tips followed by those of more that it lacks.
+func withTips(tips, more []wire.Tip) []wire.Tip {
+	has := tipSet(tips)
+	return slices.Concat(tips, slices.DeleteFunc(more, func(t wire.Tip) bool { return has[t] }))
+}
+
+func tipSet(tips []wire.Tip) map[wire.Tip]bool {
+	has := make(map[wire.Tip]bool, len(tips))
 	for _, t := range tips {
-		if !slices.Contains(p.orphans, t) {
-			p.orphans = append(p.orphans, t)
-		}
+		has[t] = true
 	}
+	return has
 }
 
 // replaceCopy gives up the own copy for another; ends of it that the other lacks are remembered (R4, R7).
 func (p *part) replaceCopy(c *copyLog) {
-	if p.cp != nil {
-		p.addOrphans(c.missing(p.cp.tips()))
+	if p.cp != nil && !c.extends(p.cp.acc, p.cp.length) {
+		p.orphans = withTips(p.orphans, c.missing(p.cp.tips()))
 	}
 	p.setCopy(c)
 }

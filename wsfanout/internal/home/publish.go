@@ -1,9 +1,8 @@
 package home
 
 import (
+	"math"
 	"slices"
-	"time"
-	"unicode/utf8"
 
 	"github.com/nines-go/nines/wsfanout/internal/wire"
 )
@@ -11,11 +10,12 @@ import (
 // A lead is what the home of a partition keeps beside its copy.
 type lead struct {
 	interest  map[string]*interest
-	waiting   map[windowID][]string // origins of records that are not committed
-	questions []question            // subscriptions that wait for a CONFIRM
-	number    uint64                // of the newest CONFIRM
-	doubt     bool                  // after a pause: answer nothing before a CONFIRM (R23)
-	withheld  map[string]bool       // nodes that have not been sent records (R17)
+	unacked   fifo[unacked]
+	handled   map[string]uint64 // by origin: the last publish that was handled in order (R26)
+	questions []question        // subscriptions that wait for a CONFIRM
+	number    uint64            // of the newest CONFIRM
+	doubt     bool              // after a pause: answer nothing before a CONFIRM (R23)
+	withheld  map[string]bool   // nodes that have not been sent records (R17)
 	returns   []giving
 	held      []heldSub
 	whole     bool     // the replica has all older records
@@ -23,7 +23,16 @@ type lead struct {
 }
 
 func newLead() *lead {
-	return &lead{interest: map[string]*interest{}, waiting: map[windowID][]string{}, withheld: map[string]bool{}}
+	return &lead{interest: map[string]*interest{}, handled: map[string]uint64{}, withheld: map[string]bool{}}
+}
+
+// unacked is a record that the replica has not acknowledged.
+type unacked struct {
+	log    *topicLog
+	offset uint64
+	stored []byte
+	origin string   // "" for a gap record
+	others []string // further origins that have published the same ID
 }
 
 // giving is a RETURN whose reports are not committed yet.
@@ -32,153 +41,80 @@ type giving struct {
 	at   map[string]uint64 // topic → offset
 }
 
-// A pending is a publish of this node that has not been acknowledged (R11).
-type pending struct {
-	part    *part
-	key     windowID
-	data    []byte
-	handles []waiter
-	asked   bool // sent to a home that has not answered
-	doubt   bool // sent to a home that went away without an answer
-	refused bool // the last answer was that there is no replica
-}
-
-type waiter struct {
-	handle   Handle
-	deadline time.Duration
-}
-
-// publish begins a publish (R11).
-func (n *Node) publish(q Publish) (Handle, error) {
-	if q.Topic == "" || len(q.Topic) > 255 {
-		return 0, errTopic
+// inOrder reports whether the publish before this one of the same origin was handled in this term
+// (R26). If not, that one was lost, and the origin will send both again.
+func (l *lead) inOrder(from string, m *wire.Pub) bool {
+	handled := l.handled[from]
+	switch {
+	case m.Seq == 0: // from a V1 frame, so the origin's order is unknown
+		l.handled[from] = math.MaxUint64
+	case m.After > handled:
+		return false
+	case m.Seq > handled:
+		l.handled[from] = m.Seq
 	}
-	if len(q.ID) > 255 || !utf8.ValidString(q.ID) || q.ID != "" && q.ID[0] == 0 {
-		return 0, errID
-	}
-	n.handles++
-	h := n.handles
-	p := n.partOf(q.Topic)
-	if q.Ephemeral {
-		if n.isMember(p.active.Term.Node) {
-			p.send(p.active.Term.Node, &wire.Pub{P: p.head(), Topic: q.Topic, ID: q.ID, Data: q.Data, Ephemeral: true})
-		}
-		n.out.Acks = append(n.out.Acks, Ack{Handle: h, Topic: q.Topic, ID: q.ID})
-		return h, nil
-	}
-	if q.ID == "" {
-		q.ID = n.cfg.ID + "/" + uitoa(uint64(h))
-	}
-	key := windowKey(q.Topic, wire.Data, q.ID)
-	b := n.pubs[key]
-	w := waiter{h, n.now + n.cfg.Uncertain}
-	n.byHandle[h] = key
-	if b != nil {
-		b.handles = append(b.handles, w)
-		return h, nil
-	}
-	b = &pending{part: p, key: key, data: q.Data, handles: []waiter{w}}
-	n.pubs[key] = b
-	p.pubs = append(p.pubs, b)
-	p.request(b)
-	return h, nil
-}
-
-// request sends a publish to the home, if there is one within reach. Else it follows when that comes back, or another leads.
-func (p *part) request(b *pending) {
-	b.doubt = b.doubt || b.asked
-	if b.asked = false; !p.n.isMember(p.active.Term.Node) {
-		return
-	}
-	b.asked, b.refused = true, false
-	p.send(p.active.Term.Node, &wire.Pub{P: p.head(), Topic: b.key.topic, ID: b.key.id, Data: b.data})
-}
-
-func (n *Node) forget(b *pending) {
-	delete(n.pubs, b.key)
-	b.part.pubs = slices.DeleteFunc(b.part.pubs, func(x *pending) bool { return x == b })
-}
-
-func (n *Node) cancel(h Handle) {
-	key, ok := n.byHandle[h]
-	if !ok {
-		return
-	}
-	delete(n.byHandle, h)
-	b := n.pubs[key]
-	b.handles = slices.DeleteFunc(b.handles, func(w waiter) bool { return w.handle == h })
-	if len(b.handles) == 0 {
-		n.forget(b)
-	}
-}
-
-func (p *part) onPubAck(m *wire.PubAck) {
-	n := p.n
-	b := n.pubs[windowKey(m.Topic, wire.Data, m.ID)]
-	if b == nil {
-		return
-	}
-	b.asked = false
-	if m.NoReplica {
-		b.refused = true
-		return
-	}
-	n.forget(b)
-	for _, w := range b.handles {
-		delete(n.byHandle, w.handle)
-		n.out.Acks = append(n.out.Acks, Ack{Handle: w.handle, Topic: m.Topic, ID: m.ID, At: m.At, Copies: m.Copies})
-	}
-}
-
-// expire ends publishes that have waited too long.
-func (b *pending) expire(n *Node) {
-	for len(b.handles) > 0 && b.handles[0].deadline <= n.now {
-		err := ErrUncertain
-		if b.refused && !b.doubt {
-			err = ErrNoReplica
-		}
-		h := b.handles[0].handle
-		n.cancel(h)
-		n.out.Acks = append(n.out.Acks, Ack{Handle: h, Topic: b.key.topic, ID: b.key.id, Err: err})
-	}
+	return true
 }
 
 // onPub is R12.
 func (p *part) onPub(from string, m *wire.Pub) {
-	n := p.n
+	n, c := p.n, p.cp
 	if p.role != leading {
+		p.onWant()
 		if !p.active.Term.IsZero() && p.active.Term.Node != n.cfg.ID {
 			p.send(from, &wire.Active{P: p.head(), G: p.active.Term, Replica: p.active.Replica})
 		}
 		return
 	}
 	if m.Ephemeral {
-		p.live(m.Topic, Term{}, &Record{Kind: wire.Ephemeral, ID: m.ID, Data: m.Data})
+		r := p.s.pool.Records.New()
+		*r = Record{Kind: wire.Ephemeral, ID: m.ID, Data: m.Data}
+		p.live(m.Topic, Term{}, r)
 		return
 	}
-	key := windowKey(m.Topic, wire.Data, m.ID)
-	if at, ok := p.cp.window.find(key); ok {
-		switch l := p.cp.topics[m.Topic]; {
-		case l != nil && at.Offset > l.committed:
-			p.await(key, from)
-		case p.copies() >= n.cfg.MinCopies:
-			p.send(from, &wire.PubAck{P: p.head(), Topic: m.Topic, ID: m.ID, At: at, Copies: p.copies()})
-		}
+	s := c.session(from)
+	if !p.lead.inOrder(from, m) && n.on(ruleInOrder) || m.Generated && s.finished(m) {
 		return
 	}
-	if p.copies() < n.cfg.MinCopies {
+	at, known := c.window.find(windowID{m.Topic, m.ID})
+	if !known && (m.Generated || m.Seq == 0) {
+		at, known = s.find(m)
+	}
+	switch {
+	case known && p.await(m.Topic, at, from):
+	case known && p.copies() >= n.cfg.MinCopies:
+		p.acknowledge(from, m.Topic, m.ID, at)
+	case known:
+	case p.copies() < n.cfg.MinCopies:
 		p.send(from, &wire.PubAck{P: p.head(), Topic: m.Topic, ID: m.ID, NoReplica: true})
-		return
+	default:
+		p.s.stats.Appended++
+		rep := p.newRep(m.Topic, Record{ID: m.ID, Data: m.Data, Keep: m.Keep})
+		if m.Generated && len(m.ID) <= maxGenerated {
+			rep.Origin, rep.Seq, rep.Oldest = from, m.Seq, m.Oldest
+		}
+		p.replicate(rep, from)
 	}
-	p.await(key, from)
-	n.stats.Appended++
-	p.appendRecord(m.Topic, wire.Data, m.ID, m.Data)
 }
 
-func (p *part) await(key windowID, origin string) {
-	if !slices.Contains(p.lead.waiting[key], origin) {
-		p.lead.waiting[key] = append(p.lead.waiting[key], origin)
+// await adds an origin to a record that is not committed. It returns false for a committed one.
+func (p *part) await(topic string, at Position, origin string) bool {
+	all := p.lead.unacked.all()
+	for i := range all {
+		if u := &all[i]; u.offset == at.Offset && u.log.name == topic {
+			if u.origin != origin && !slices.Contains(u.others, origin) {
+				u.others = append(u.others, origin)
+			}
+			return true
+		}
 	}
+	return false
+}
+
+func (p *part) acknowledge(origin, topic, id string, at Position) {
+	m := p.s.pool.PubAcks.New()
+	*m = wire.PubAck{P: p.head(), Topic: topic, ID: id, At: at, Copies: p.copies()}
+	p.send(origin, m)
 }
 
 // copies is on how many nodes a committed record of this home is.
@@ -189,16 +125,50 @@ func (p *part) copies() int {
 	return 2
 }
 
-// appendRecord writes a record as the home and replicates it; alone, it is committed at once.
-func (p *part) appendRecord(topic string, kind wire.Kind, id string, data []byte) Position {
-	prev, r := p.write(topic, kind, id, data)
-	if p.replica != "" {
-		p.send(p.replica, &wire.Rep{P: p.head(), G: p.g, Topic: topic, Prev: prev, Record: r})
+// newRep returns the message for a record that has no position yet.
+func (p *part) newRep(topic string, r Record) *wire.Rep {
+	m := p.s.pool.Reps.New()
+	*m = wire.Rep{P: p.head(), G: p.g, Topic: topic, Record: p.s.pool.Records.New()}
+	*m.Record = r
+	return m
+}
+
+// newGap is newRep for a gap record.
+func (p *part) newGap(topic, id, reason string) *wire.Rep {
+	p.s.stats.Gaps++
+	r := Record{Kind: wire.Gap, ID: id, Data: []byte(reason)}
+	if l := p.cp.topics.get(topic); l != nil {
+		r.Keep = l.keep
 	}
+	return p.newRep(topic, r)
+}
+
+// write gives a record the next position of the current epoch and appends it uncommitted.
+func (p *part) write(m *wire.Rep) (l *topicLog, stored []byte) {
+	c, now := p.cp, p.s.now
+	l = c.topic(m.Topic, now)
+	if l.unborn() {
+		l.setEpochs(c.share(epochs{born: c.epoch(), from: l.epochs.from, last: c.epoch()}), &c.used)
+	}
+	m.Prev = l.lastPos()
+	m.Record.Position = Position{Epoch: c.epoch(), Offset: m.Prev.Offset + 1}
+	stored = l.append(m.Record, now, &c.used)
+	l.uncommitted++
+	c.length++
+	c.remember(l, m, now)
+	p.stored(l, m.Record, &c.used)
+	return l, stored
+}
+
+// replicate writes a record as the home and sends it to the replica. Without one, it commits it.
+func (p *part) replicate(m *wire.Rep, origin string) Position {
+	l, stored := p.write(m)
+	p.lead.unacked.push(unacked{log: l, offset: m.Record.Offset, stored: stored, origin: origin})
+	p.send(p.replica, m)
 	if p.replica == "" || !p.n.on(ruleReplicateFirst) {
-		p.commit(topic, r.Offset)
+		p.commit(l.name, m.Record.Offset)
 	}
-	return r.Position
+	return m.Record.Position
 }
 
 // onRep is R13.
@@ -212,20 +182,24 @@ func (p *part) onRep(from string, m *wire.Rep) {
 		p.send(from, &wire.Nack{P: p.head(), Refused: m.G, Promised: p.highestPromised()})
 		return
 	}
-	if l := p.cp.topics[m.Topic]; l != nil && m.Record.Offset <= l.last() && m.Prev.Offset < l.last() && !n.on(ruleFence) {
-		return
+	c, now := p.cp, p.s.now
+	if !n.on(ruleFence) {
+		if l := c.topics.get(m.Topic); l != nil && m.Record.Offset <= l.last() && m.Prev.Offset < l.last() {
+			return
+		}
 	}
-	before := 0
-	if l := p.cp.topics[m.Topic]; l != nil {
-		before = l.bytes
-	}
-	l := p.cp.accept(m.Topic, m.Prev, m.Record, n.now)
-	p.grow(l.bytes - before)
-	l.committed = l.last() // for all that this node knows: once acknowledged here, it may be acknowledged to the origin
+	// The record counts as committed: once acknowledged here, it may be acknowledged to the origin.
+	l := c.follow(m.Topic, m.Prev, now)
+	l.append(m.Record, now, &c.used)
+	l.uncommitted = 0
+	c.length++
 	if n.on(ruleWindowCopied) {
-		p.cp.window.add(windowKey(m.Topic, m.Record.Kind, m.Record.ID), m.Record.Position, n.now)
+		c.remember(l, m, now)
 	}
-	p.send(from, &wire.RepAck{P: p.head(), G: m.G, Topic: m.Topic, Offset: m.Record.Offset})
+	p.stored(l, m.Record, &c.used)
+	ack := p.s.pool.RepAcks.New()
+	*ack = wire.RepAck{P: p.head(), G: m.G, Topic: l.name, Offset: m.Record.Offset}
+	p.send(from, ack)
 }
 
 // onRepAck is R14.
@@ -237,21 +211,28 @@ func (p *part) onRepAck(from string, m *wire.RepAck) {
 
 // commit shows and acknowledges the records of a topic up to an offset.
 func (p *part) commit(topic string, to uint64) {
-	l := p.cp.topics[topic]
-	if l == nil {
-		return
-	}
-	for to = min(to, l.last()); l.committed < to; {
-		prev := l.at(l.committed)
-		l.committed++
-		r := l.recs[l.committed-l.base.Offset-1]
-		p.live(topic, prev.Epoch, r)
-		key := windowKey(topic, r.Kind, r.ID)
-		if origins, ok := p.lead.waiting[key]; ok {
-			delete(p.lead.waiting, key)
-			for _, o := range origins {
-				p.send(o, &wire.PubAck{P: p.head(), Topic: topic, ID: r.ID, At: r.Position, Copies: p.copies()})
-			}
+	q := &p.lead.unacked
+	for i := 0; i < q.len(); {
+		u := q.all()[i]
+		l := u.log
+		if l.name != topic {
+			i++
+			continue
+		}
+		if u.offset > to {
+			break
+		}
+		q.remove(i)
+		l.uncommitted--
+		r := p.s.pool.Records.New()
+		*r = l.read(u.stored, l.at(u.offset))
+		p.live(l.name, l.at(u.offset-1).Epoch, r)
+		p.acknowledge(u.origin, l.name, r.ID, r.Position)
+		for _, o := range u.others {
+			p.acknowledge(o, l.name, r.ID, r.Position)
+		}
+		if u.offset == to {
+			break
 		}
 	}
 	p.settleReturns()
@@ -269,7 +250,9 @@ func (p *part) live(topic string, prev Term, r *Record) {
 			p.lead.withheld[x.node] = true
 			return true
 		}
-		p.send(x.node, &wire.Live{P: p.head(), G: p.g, Topic: topic, Prev: prev, Record: r})
+		m := p.s.pool.Lives.New()
+		*m = wire.Live{P: p.head(), G: p.g, Topic: topic, Prev: prev, Record: r}
+		p.send(x.node, m)
 		return false
 	})
 	if len(i.nodes) == 0 {
@@ -291,14 +274,17 @@ func (p *part) onReturn(from string, m *wire.Return) {
 		return
 	}
 	at := map[string]uint64{}
-	for _, t := range m.Tips {
+	tips := m.Tips
+	if p.cp.extends(m.Acc, m.Length) {
+		tips = tips[:len(tips)-m.Own] // they are in this log, even if their topics were forgotten
+	}
+	for _, t := range tips {
 		if p.cp.has(t) {
 			continue
 		}
 		pos, ok := p.cp.window.fork(t.Topic, t.At)
 		if !ok {
-			p.n.stats.Gaps++
-			pos = p.appendRecord(t.Topic, wire.Gap, forkID(t.At), []byte(ReasonFork))
+			pos = p.replicate(p.newGap(t.Topic, forkID(t.At), ReasonFork), "")
 		}
 		at[t.Topic] = max(at[t.Topic], pos.Offset)
 	}
@@ -315,7 +301,7 @@ func (p *part) settleReturns() {
 			return false // its copy is still needed
 		}
 		for topic, o := range r.at {
-			if l := p.cp.topics[topic]; l != nil && l.committed < o {
+			if l := p.cp.topics.get(topic); l != nil && l.committed() < o {
 				return false
 			}
 		}
@@ -327,7 +313,7 @@ func (p *part) settleReturns() {
 // loseReplica goes on without a replica in the same term: only for a test that takes out a rule.
 func (p *part) loseReplica() {
 	p.replica = ""
-	for topic, l := range p.cp.topics {
-		p.commit(topic, l.last())
+	for _, l := range p.cp.topics.all {
+		p.commit(l.name, l.last())
 	}
 }

@@ -34,6 +34,7 @@ const (
 	ruleHold                        // R22: a subscription waits for older records on their way
 	ruleSourceKept                  // R22: nobody is told to drop a copy that has older records
 	ruleWithhold                    // R17: nothing is sent to nodes out of reach
+	ruleInOrder                     // R26: an origin's publishes are appended in order
 )
 
 func (n *Node) on(r rule) bool { return n.off&(1<<r) == 0 }

@@ -301,7 +301,7 @@ func (s *stage) deliver(from, to string) {
 	if n == nil {
 		return
 	}
-	frames := wire.Encode(q[:1])
+	frames := wire.Encode(wire.V2, q[:1])
 	require.Len(s.t, frames, 1)
 	ms, err := wire.Decode(frames[0])
 	require.NoError(s.t, err)
@@ -330,6 +330,9 @@ func (s *stage) take(id string) {
 	for _, f := range o.Frames {
 		for _, m := range f.Messages {
 			if _, ok := m.(*wire.Digest); ok && !s.digests {
+				continue
+			}
+			if _, ok := m.(*wire.Want); ok && !s.digests {
 				continue
 			}
 			s.say("%s → %s %s", id, f.To, show(m))

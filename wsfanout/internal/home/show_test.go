@@ -139,7 +139,7 @@ func showCopy(c *wire.Copy) string {
 			s.WriteString("?")
 		}
 	}
-	for _, t := range c.Topics {
+	for t := range c.Topics.All() {
 		tail := ""
 		switch {
 		case t.Tail:

@@ -24,13 +24,14 @@ type sim struct {
 	seq   uint64
 	queue eventQueue
 
-	nodes    map[string]*process
-	fates    map[string]map[string]home.Fate // observer → process → fate
-	links    map[[2]string]*link
-	born     int
-	clients  []*subscriber
-	messages []*message
-	topics   []string
+	nodes     map[string]*process
+	fates     map[string]map[string]home.Fate // observer → process → fate
+	links     map[[2]string]*link
+	born      int
+	clients   []*subscriber
+	messages  []*message
+	topics    []string
+	generated map[string]*message
 
 	truth    map[place]string // topic and position → record
 	prev     map[place]cursor.Position
@@ -58,6 +59,8 @@ type simConfig struct {
 	node       home.Config
 	span       time.Duration // over which messages are published
 	verbose    bool
+	bursts     int  // of publishes with generated IDs, which one node sends without waiting
+	mixed      bool // some nodes use V1 frames
 	refutable  bool // a process that was reported dead can return
 	oneCopyMay bool // an acknowledgement with one copy may be lost silently
 	pairMay    bool // so may one whose home and replica both crashed
@@ -85,7 +88,9 @@ type process struct {
 	acks    map[home.Handle]*message
 	conns   map[home.ClientID]*subscriber
 	pauseAt time.Duration
-	looked  map[termTopic]home.TopicState // as it was found right
+	wire    wire.Version // the newest format that it reads
+	decoder wire.Decoder
+	looked  map[termTopic]home.TopicMark // as it was found right
 }
 
 type link struct {
@@ -113,6 +118,7 @@ type subscriber struct {
 	since   time.Duration // when it was first answered; -1: never
 	answers int
 	gapAt   time.Duration // of the newest report
+	newest  map[int]int   // burst → index of the last message shown
 }
 
 // A message is one publish, retried until it is acknowledged.
@@ -129,6 +135,9 @@ type message struct {
 	tries   int
 	home    string // pair that acknowledged
 	replica string
+
+	burst, index int  // of a message with a generated ID, from 1
+	failed       bool // its origin has given it up
 }
 
 type simEvent struct {
@@ -157,7 +166,7 @@ func newSim(seed uint64, cfg simConfig) *sim {
 		rng: rand.New(rand.NewPCG(seed, 0)), cfg: cfg,
 		nodes: map[string]*process{}, fates: map[string]map[string]home.Fate{}, links: map[[2]string]*link{},
 		truth: map[place]string{}, prev: map[place]cursor.Position{}, epochAt: map[place]home.Term{},
-		crashed: map[string]time.Duration{}, leaving: map[string]bool{},
+		crashed: map[string]time.Duration{}, leaving: map[string]bool{}, generated: map[string]*message{},
 	}
 	for i := range cfg.topics {
 		s.topics = append(s.topics, fmt.Sprintf("t%d", i))
@@ -214,12 +223,16 @@ func (s *sim) start(settle time.Duration) *process {
 	id := string(rune('A'+(s.born-1)%26)) + strings.Repeat("'", (s.born-1)/26)
 	cfg := s.cfg.node
 	cfg.ID, cfg.Partitions = id, s.cfg.partitions
+	cfg.Shards = 2
 	n, err := home.New(cfg)
 	if err != nil {
 		panic(err)
 	}
 	n.Without(s.cfg.off...)
-	p := &process{id: id, n: n, acks: map[home.Handle]*message{}, conns: map[home.ClientID]*subscriber{}, looked: map[termTopic]home.TopicState{}}
+	p := &process{id: id, n: n, acks: map[home.Handle]*message{}, conns: map[home.ClientID]*subscriber{}, looked: map[termTopic]home.TopicMark{}}
+	if p.wire = wire.V2; s.cfg.mixed && s.rng.IntN(3) == 0 {
+		p.wire = wire.V1
+	}
 	s.nodes[id] = p
 	s.fates[id] = map[string]home.Fate{}
 	p.alive = []string{id}
@@ -348,7 +361,11 @@ func (s *sim) take(p *process) {
 					s.log("%s → %s %s", p.id, f.To, show(m))
 				}
 			}
-			for _, frame := range wire.Encode(f.Messages) {
+			version := p.wire
+			if to := s.nodes[f.To]; to != nil {
+				version = min(version, to.wire)
+			}
+			for _, frame := range wire.Encode(version, f.Messages) {
 				if f.Bulk {
 					s.postBulk(p.id, f.To, frame)
 				} else {
@@ -406,18 +423,20 @@ func (s *sim) arrive(from, to string, frame []byte) {
 	if p == nil {
 		return
 	}
-	ms, err := wire.Decode(frame)
-	if err != nil {
-		s.fail("frame from %s to %s: %v", from, to, err)
-		return
-	}
 	s.do(p, func() {
+		ms, err := p.decoder.Decode(frame)
+		if err != nil {
+			s.fail("frame from %s to %s: %v", from, to, err)
+			return
+		}
 		if s.cfg.verbose {
 			for _, m := range ms {
 				s.log("%s ← %s %s", to, from, show(m))
 			}
 		}
 		p.n.Receive(s.now, from, ms)
+		s.take(p)
+		clear(frame) // the node must not have kept anything that it borrowed
 	})
 }
 
@@ -433,7 +452,9 @@ func (s *sim) acked(p *process, a home.Ack) {
 	}
 	if a.Err != nil {
 		s.log("%s publish %s: %v", p.id, m.id, a.Err)
-		s.after(s.between(0, time.Second), func() { s.publish(m) })
+		if m.failed = m.burst != 0; !m.failed {
+			s.after(s.between(0, time.Second), func() { s.publish(m) })
+		}
 		return
 	}
 	if k := (place{m.topic, a.At}); s.truth[k] != "" && s.truth[k] != "d "+m.id {
@@ -488,6 +509,28 @@ func (s *sim) publish(m *message) {
 	s.after(100*time.Millisecond, watch)
 }
 
+// burst publishes messages with generated IDs from one node, which alone repeats them.
+func (s *sim) burst(number int) {
+	p := s.pick()
+	if p == nil {
+		return
+	}
+	topic, at := s.topics[s.rng.IntN(len(s.topics))], time.Duration(0)
+	for i := range 8 {
+		m := &message{id: fmt.Sprintf("g%d.%d", number, i), topic: topic, burst: number, index: i + 1, node: p.id}
+		at += s.between(0, time.Millisecond<<s.rng.IntN(10))
+		s.after(at, func() {
+			s.do(p, func() {
+				m.began = s.now
+				s.log("publish %s on %s at %s", m.id, topic, p.id)
+				s.messages, s.generated[m.id] = append(s.messages, m), m
+				m.handle, _ = p.n.Publish(s.now, home.Publish{Topic: topic, ID: m.id, Data: []byte("data of " + m.id), Generated: true})
+				p.acks[m.handle] = m
+			})
+		})
+	}
+}
+
 // same checks that there is one record at a position, for ever.
 func (s *sim) same(topic string, r *home.Record) {
 	k := place{topic, r.Position}
@@ -496,6 +539,9 @@ func (s *sim) same(topic string, r *home.Record) {
 		text = "g "
 	}
 	text += r.ID
+	if r.Kind == wire.Data && string(r.Data) != "data of "+r.ID {
+		s.fail("%s has the data %q", r.ID, r.Data)
+	}
 	if was := s.truth[k]; was == "" {
 		s.truth[k] = text
 	} else if was != text {
@@ -508,18 +554,13 @@ func (s *sim) look(p *process) {
 	if s.err != nil {
 		return
 	}
+	changed := func(acc home.Term, topic string, m home.TopicMark) bool {
+		was := p.looked[termTopic{acc, topic}]
+		p.looked[termTopic{acc, topic}] = m
+		return was != m
+	}
 	for i := range s.cfg.partitions {
-		st := p.n.State(i)
-		if !st.HasCopy {
-			continue
-		}
-		for name, l := range st.Topics {
-			if last := l.Base.Offset + uint64(len(l.Records)); l.Committed > last {
-				s.fail("%s: %s committed %d of %d", p.id, name, l.Committed, last)
-			}
-			if was := p.looked[termTopic{st.Acc, name}]; was.Base == l.Base && slices.Equal(was.Records, l.Records) {
-				continue
-			}
+		p.n.Changed(i, changed, func(acc home.Term, name string, l home.TopicState) {
 			before := l.Base
 			for _, r := range l.Records {
 				if r.Offset != before.Offset+1 {
@@ -532,16 +573,14 @@ func (s *sim) look(p *process) {
 				} else if was != before {
 					s.fail("%s: %s %v follows %v, elsewhere %v", p.id, name, r.Position, before, was)
 				}
-				k.at.Epoch = st.Acc
+				k.at.Epoch = acc
 				if was, ok := s.epochAt[k]; ok && was != r.Epoch {
-					s.fail("%s: %s has %v in term %v, another copy of that term a record of %v", p.id, name, r.Position, st.Acc, was)
+					s.fail("%s: %s has %v in term %v, another copy of that term a record of %v", p.id, name, r.Position, acc, was)
 				}
 				s.epochAt[k] = r.Epoch
 				before = r.Position
 			}
-			l.Records = slices.Clone(l.Records)
-			p.looked[termTopic{st.Acc, name}] = l
-		}
+		})
 	}
 	if err := p.n.BooksBalance(); err != nil {
 		s.fail("%s: %v", p.id, err)

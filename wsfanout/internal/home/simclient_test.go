@@ -150,6 +150,12 @@ func (s *sim) record(c *subscriber, r *home.Record) {
 		s.fail("client %s was shown %s twice", c.name, r.ID)
 	}
 	c.shown[r.ID] = c.reports
+	if m := s.generated[r.ID]; m != nil && s.cfg.noGap && !s.cfg.mixed {
+		if m.index != c.newest[m.burst]+1 && c.newest[m.burst] != 0 {
+			s.fail("client %s was shown %s after number %d of its burst", c.name, r.ID, c.newest[m.burst])
+		}
+		c.newest[m.burst] = m.index
+	}
 }
 
 // sameBirth reports whether two positions both stand before a topic's first record: an epoch later it is told in its own
@@ -158,5 +164,5 @@ func (s *sim) sameBirth(topic string, a, b cursor.Position) bool {
 	if a.Offset != b.Offset || s.truth[place{topic, a}] != "" {
 		return false
 	}
-	return s.truth[place{topic, b}] == "" || s.cfg.node.IdleAge != 0 // forgotten at its end, and born again there
+	return s.truth[place{topic, b}] == "" || s.cfg.node.IdleAge != 0 || s.cfg.node.NodeBytes != 0 // forgotten at its end, and born again there
 }

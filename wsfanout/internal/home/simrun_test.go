@@ -31,7 +31,7 @@ func simulate(seed uint64, cfg simConfig) (*sim, error) {
 	}
 	for i := range cfg.clients {
 		c := &subscriber{
-			name: fmt.Sprintf("c%d", i), topic: s.topics[i%len(s.topics)], shown: map[string]int{}, since: -1,
+			name: fmt.Sprintf("c%d", i), topic: s.topics[i%len(s.topics)], shown: map[string]int{}, since: -1, newest: map[int]int{},
 		}
 		s.clients = append(s.clients, c)
 		s.after(s.between(0, 2*time.Second), func() { s.connect(c) })
@@ -50,6 +50,9 @@ func simulate(seed uint64, cfg simConfig) (*sim, error) {
 			s.messages = append(s.messages, m)
 			s.publish(m)
 		})
+	}
+	for i := range cfg.bursts {
+		s.after(s.between(0, span), func() { s.burst(i + 1) })
 	}
 	s.hops()
 	if cfg.faults != nil {
@@ -97,7 +100,7 @@ func (s *sim) rest() {
 		s.fail("%d epochs", s.epochs())
 	}
 	for _, m := range s.messages {
-		if !m.acked {
+		if !m.acked && !m.failed && (m.burst == 0 || s.nodes[m.node] != nil) {
 			s.fail("%s was never acknowledged", m.id)
 		}
 	}
@@ -148,7 +151,7 @@ func (s *sim) restPartition(i int, ps []*process) {
 				}
 				r := st.Topics[name]
 				k := min(len(l.Records), len(r.Records)) // each has trimmed for itself
-				if s.cfg.node.RingBytes == 0 && (s.cfg.node.HotBytes == 0 || s.cfg.noGap) {
+				if s.cfg.node.RingBytes == 0 && s.cfg.node.NodeBytes == 0 && (s.cfg.node.HotBytes == 0 || s.cfg.noGap) {
 					k = max(len(l.Records), len(r.Records))
 				}
 				if k > len(l.Records) || k > len(r.Records) || !slices.EqualFunc(l.Records[len(l.Records)-k:], r.Records[len(r.Records)-k:], func(a, b *home.Record) bool { return a.Position == b.Position && a.ID == b.ID }) {
@@ -195,7 +198,9 @@ func (s *sim) restClient(c *subscriber) {
 		if c.reports > 0 && c.gapAt >= m.began {
 			continue
 		}
-		if s.cfg.oneCopyMay && m.copies == 1 && len(s.crashed) > 0 {
+		// A node that wrongly takes all others for dead leaves without handing over.
+		lone := s.cfg.refutable && s.nodes[m.home] == nil
+		if s.cfg.oneCopyMay && m.copies == 1 && (len(s.crashed) > 0 || lone) {
 			continue
 		}
 		_, h := s.crashed[m.home]

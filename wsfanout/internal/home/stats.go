@@ -24,18 +24,17 @@ func (p *part) settled() bool {
 	if a.Term.Node == n.cfg.ID {
 		return p.whole() && p.first == n.cfg.ID && p.replica == p.second
 	}
-	return p.role == idle && a.Term.Node == p.first && p.returned == nil && (p.cp == nil || len(p.cp.owed) == 0)
+	return p.role == idle && a.Term.Node == p.first && p.returned == nil && !p.cp.owes()
 }
 
 // Stats returns counters and sizes. It walks over all partitions.
 func (n *Node) Stats() Stats {
-	s := n.stats
+	var s Stats
 	s.Partitions = len(n.parts)
 	s.Settled = n.Settled()
-	s.RingBytes = n.ringBytes
-	s.Publishing = len(n.pubs)
-	s.Subscribed = len(n.edges)
-	s.Asked = n.requests
+	u := n.usage()
+	s.RingBytes, s.TopicBytes, s.IDBytes = u[forRecords], u[forTopics], u[forIDs]
+	s.Publishing = n.publishing()
 	for i := range n.parts {
 		p := &n.parts[i]
 		switch p.role {
@@ -47,7 +46,7 @@ func (n *Node) Stats() Stats {
 		case preparing, installing:
 			s.Preparing++
 		}
-		if p.cp != nil && len(p.cp.owed) > 0 || p.role == leading && !p.whole() {
+		if p.cp.owes() || p.role == leading && !p.whole() {
 			s.Filling++
 		}
 		if a := p.active; a.Term.IsZero() || !n.isMember(a.Term.Node) {
@@ -57,14 +56,36 @@ func (n *Node) Stats() Stats {
 			continue
 		}
 		s.Copies++
-		s.Topics += len(p.cp.topics)
+		s.Topics += len(p.cp.topics.all)
 		if p.role == idle && p.cp.acc == p.active.Term && p.active.Replica == n.cfg.ID {
 			s.Replicated++
 		}
 	}
-	for _, e := range n.edges {
+	for i := range n.shards {
+		n.shards[i].addTo(&s)
+	}
+	return s
+}
+
+func (n *Node) publishing() (count int) {
+	for i := range n.parts {
+		count += n.parts[i].pubs.len()
+	}
+	return count
+}
+
+func (h *Shard) addTo(s *Stats) {
+	s.Subscribed += len(h.edges)
+	s.Asked += h.requests
+	s.Terms += h.stats.Terms
+	s.Epochs += h.stats.Epochs
+	s.Appended += h.stats.Appended
+	s.Delivered += h.stats.Delivered
+	s.Gaps += h.stats.Gaps
+	s.Repairs += h.stats.Repairs
+	s.EvictedIDs += h.stats.EvictedIDs
+	for _, e := range h.edges {
 		s.Clients += len(e.clients)
 		s.Waiting += len(e.waiting)
 	}
-	return s
 }

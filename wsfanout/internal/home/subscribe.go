@@ -66,7 +66,10 @@ func (p *part) respond(from string, m *wire.Sub, confirmed, waited bool) bool {
 		return false
 	}
 	ok := &wire.SubOK{P: p.head(), G: m.G, Request: m.Request, Topic: m.Topic, Only: m.Only}
-	at, v := c.match(m.Topic, m.Cursor.Pos, toCommitted, n.on(ruleEpochCompared))
+	if l := c.topics.get(m.Topic); l != nil {
+		p.trimExactly(l, &c.used)
+	}
+	at, v := c.match(m.Topic, m.Cursor.Pos, (*topicLog).committed, n.on(ruleEpochCompared))
 	empty := m.Cursor.IsZero()
 	if v != present && !empty && !confirmed {
 		return false
@@ -74,11 +77,11 @@ func (p *part) respond(from string, m *wire.Sub, confirmed, waited bool) bool {
 	if v == trimmed && !waited && p.hold(from, m) {
 		return true
 	}
-	l := c.topic(m.Topic, n.now)
-	l.touched = n.now
+	l := c.topic(m.Topic, p.s.now)
+	l.touched = p.s.now
 	switch {
 	case empty:
-		ok.Answer, ok.Start = wire.Fresh, c.position(l, l.committed)
+		ok.Answer, ok.Start = wire.Fresh, c.position(l, l.committed())
 		if l.unborn() && !n.on(ruleEmptyPosition) {
 			ok.Start = Position{}
 		}
@@ -89,11 +92,10 @@ func (p *part) respond(from string, m *wire.Sub, confirmed, waited bool) bool {
 		if v == trimmed {
 			ok.Reason = ReasonRing
 		}
-		n.stats.Gaps++
+		p.s.stats.Gaps++
 	}
-	ok.Records = slices.Clone(l.after(ok.Start.Offset, l.committed))
-	if ok.Start.IsZero() {
-		ok.Records = nil
+	if !ok.Start.IsZero() {
+		ok.Records = l.after(ok.Start.Offset, l.committed(), p.s.now)
 	}
 	if !m.Only {
 		register := func() {
@@ -118,16 +120,16 @@ func (p *part) respond(from string, m *wire.Sub, confirmed, waited bool) bool {
 // has seen, else where the ring begins.
 func (c *copyLog) begin(l *topicLog, cur *Cursor) Position {
 	for _, p := range append([]Position{cur.Pos}, cur.Seen...) {
-		for o := min(p.Offset, l.committed); o > l.base.Offset && o <= l.last(); o-- {
+		for o := min(p.Offset, l.committed()); o > l.first && o <= l.last(); o-- {
 			if l.at(o).Epoch == p.Epoch {
 				return l.at(o)
 			}
 		}
-		if l.base.Epoch == p.Epoch && l.base.Offset <= p.Offset {
-			return c.position(l, l.base.Offset)
+		if l.base().Epoch == p.Epoch && l.first <= p.Offset {
+			return c.position(l, l.first)
 		}
 	}
-	return c.position(l, l.base.Offset)
+	return c.position(l, l.first)
 }
 
 func (p *part) onUnsub(from string, m *wire.Unsub) {

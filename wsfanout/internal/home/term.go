@@ -16,10 +16,10 @@ type prep struct {
 // promised is what one member answered.
 type promised struct {
 	view   []string
-	beyond []string            // those of view that are not members here
-	at     uint64              // Node.views when beyond was found
-	holder bool                // it has a copy
-	tips   map[string]Position // ends of its topics
+	beyond []string   // those of view that are not members here
+	at     uint64     // Node.views when beyond was found
+	holder bool       // it has a copy
+	copy   *wire.Copy // of the intended replica
 }
 
 // nudge looks whether this node has to propose, or to tell another that it should (R1).
@@ -53,11 +53,13 @@ func (p *part) propose() bool {
 	}
 	before := slices.Clone(p.open)
 	p.lead = nil
+	p.installed()
 	p.role = preparing
 	p.g = Term{N: max(p.promised.Term.N, p.active.Term.N) + 1, Node: n.cfg.ID}
 	p.replica = p.second
 	p.promise(wire.Open{Term: p.g, Replica: p.replica, Known: true})
 	p.prep = &prep{asked: map[string]bool{n.cfg.ID: true}, answers: map[string]*promised{n.cfg.ID: {}}}
+	p.want()
 	p.prep.hear(before)
 	p.prep.hear([]wire.Open{p.active})
 	p.advance()
@@ -114,7 +116,9 @@ func (p *part) advance() {
 		p.propose()
 		return
 	}
-	p.install()
+	if p.admit() {
+		p.install()
+	}
 }
 
 // beyond returns who is named by the views of the members that have answered, and is not a member here. Mostly nobody is.
@@ -148,14 +152,15 @@ func (p *part) onPrepare(from string, m *wire.Prepare) {
 	}
 	p.promise(wire.Open{Term: m.G, Replica: m.Replica, Known: true})
 	if p.cp != nil {
-		answer.Copy = p.cp.snapshot(nil, n.cfg.HotBytes)
+		answer.Copy = p.cp.snapshot(nil, n.cfg.HotBytes, n.now)
 		if !n.on(ruleWindowCopied) {
-			answer.Copy.Window = nil
+			answer.Copy.IDs, answer.Copy.Sessions = wire.IDList{}, nil
 		}
 		if n.on(ruleTokenLeaves) {
 			p.cp.token = false
 		}
 	}
+	p.want()
 	p.send(from, answer)
 }
 
@@ -187,15 +192,9 @@ func (p *part) onPromise(from string, m *wire.Promise) {
 		}
 		return
 	}
-	a := &promised{view: m.View, holder: m.Copy != nil, tips: map[string]Position{}}
-	if m.Copy != nil {
-		for _, t := range m.Copy.Topics {
-			if k := len(t.Records); k > 0 {
-				a.tips[t.Name] = t.Records[k-1].Position
-			} else {
-				a.tips[t.Name] = t.Base
-			}
-		}
+	a := &promised{view: m.View, holder: m.Copy != nil}
+	if from == p.replica {
+		a.copy = m.Copy
 	}
 	p.prep.answers[from] = a
 	p.prep.hear(m.Open)
@@ -244,9 +243,9 @@ func (p *part) viewChanged(added []string) {
 		p.send(p.promised.Term.Node, &wire.ViewUpdate{P: p.head(), G: p.promised.Term, View: n.viewFor(p.promised.Term.Node)})
 	}
 	if slices.Contains(added, p.active.Term.Node) {
-		for _, b := range p.pubs {
+		for i, b := range p.pubs.all() {
 			if !b.asked {
-				p.request(b)
+				p.request(i)
 			}
 		}
 	}

@@ -1,6 +1,9 @@
 package home
 
 import (
+	"hash/maphash"
+	"math/bits"
+	"slices"
 	"strings"
 	"time"
 
@@ -21,13 +24,27 @@ func windowKey(topic string, kind wire.Kind, id string) windowID {
 	return windowID{topic, id}
 }
 
-// A window remembers where the publish IDs of the last while are, in the order in which they were used.
+// A window remembers the positions of recent publish IDs, in the order in which they were used.
 type window struct {
-	at    map[windowID]Position
+	ids  wire.IDList
+	head int           // index of the oldest entry that has not expired
+	skew time.Duration // the clock of ids minus this node's, so that ages survive a move
+
+	// slots is an open-addressing index. A slot holds 24 bits of the key's hash above the entry's
+	// index plus 1, or is 0. Slots of expired entries stay until the index is rebuilt.
+	slots []uint64
+	used  int
+
 	forks map[windowID]reported // gap records of forks, by topic and "fork:epoch"
-	queue []windowEntry
-	head  int
 }
+
+const (
+	indexBits = 40
+	indexMask = 1<<indexBits - 1
+	forkSize  = 256 // estimated memory of an entry of forks
+)
+
+func (w *window) size() int { return cap(w.ids.Data) + 8*len(w.slots) + forkSize*len(w.forks) }
 
 // reported is up to where a fork has been reported, and by which record. The owner of the epoch may still have been writing
 // on its side when the first report was made, so one report an epoch is not enough.
@@ -52,22 +69,31 @@ func splitFork(k windowID) (windowID, uint64, bool) {
 		return k, 0, false
 	}
 	p, err := cursor.ParsePosition(s)
-	return windowID{k.topic, ReasonFork + ":" + p.Epoch.String()}, p.Offset, err == nil
+	return windowID{strings.Clone(k.topic), ReasonFork + ":" + p.Epoch.String()}, p.Offset, err == nil
 }
 
-type windowEntry struct {
-	windowID
-	came time.Duration
+func (k windowID) hash() uint64 {
+	return maphash.String(hashSeed, k.id) ^ mix(maphash.String(hashSeed, k.topic))
 }
 
 func (w *window) add(k windowID, at Position, now time.Duration) {
-	if w.at == nil {
-		w.at = map[windowID]Position{}
+	if 4*w.used >= 3*len(w.slots) {
+		w.reindex(2 * w.used)
 	}
-	if _, ok := w.at[k]; !ok {
-		w.queue = append(w.queue, windowEntry{k, now})
+	i := len(w.ids.Data)
+	w.ids.Append(wire.ID{Topic: k.topic, ID: k.id, At: at, Time: now + w.skew})
+	w.index(k, at, i)
+}
+
+// index enters the entry at index i.
+func (w *window) index(k windowID, at Position, i int) {
+	h, mask := k.hash(), uint64(len(w.slots)-1)
+	slot := h & mask
+	for w.slots[slot] != 0 {
+		slot = (slot + 1) & mask
 	}
-	w.at[k] = at
+	w.slots[slot] = h&^indexMask | uint64(i+1)
+	w.used++
 	if f, offset, ok := splitFork(k); ok && offset >= w.forks[f].offset {
 		if w.forks == nil {
 			w.forks = map[windowID]reported{}
@@ -76,32 +102,74 @@ func (w *window) add(k windowID, at Position, now time.Duration) {
 	}
 }
 
-func (w *window) find(k windowID) (Position, bool) {
-	at, ok := w.at[k]
-	return at, ok
+// reindex rebuilds the index with room for n entries.
+func (w *window) reindex(n int) {
+	w.slots, w.used, w.forks = make([]uint64, 1<<bits.Len(uint(n+n/3+2))), 0, nil
+	for i := w.head; i < len(w.ids.Data); {
+		id, next := w.ids.At(i)
+		w.index(windowID{id.Topic, id.ID}, id.At, i)
+		i = next
+	}
 }
 
-// expire forgets what came before a time, and the oldest beyond max.
-func (w *window) expire(before time.Duration, max int) {
-	for w.head < len(w.queue) && (w.queue[w.head].came < before || len(w.queue)-w.head > max) {
-		k := w.queue[w.head].windowID
-		delete(w.at, k)
-		if f, offset, ok := splitFork(k); ok && offset == w.forks[f].offset {
+func (w *window) find(k windowID) (Position, bool) {
+	if w.used == 0 {
+		return Position{}, false
+	}
+	h, mask := k.hash(), uint64(len(w.slots)-1)
+	for slot := h & mask; w.slots[slot] != 0; slot = (slot + 1) & mask {
+		if i := int(w.slots[slot]&indexMask) - 1; (w.slots[slot]^h)>>indexBits == 0 && i >= w.head {
+			if id, _ := w.ids.At(i); id.ID == k.id && id.Topic == k.topic {
+				return id.At, true
+			}
+		}
+	}
+	return Position{}, false
+}
+
+// oldest returns when the oldest ID was used, or never.
+func (w *window) oldest() time.Duration {
+	if w.head == len(w.ids.Data) {
+		return never
+	}
+	id, _ := w.ids.At(w.head)
+	return id.Time - w.skew
+}
+
+// expire forgets the IDs that were used before a time, but stops after size bytes of them. It
+// returns their number.
+func (w *window) expire(before time.Duration, size int) (n int) {
+	for start := w.head; w.head-start < size && w.oldest() < before; n++ {
+		id, next := w.ids.At(w.head)
+		if f, offset, ok := splitFork(windowID{id.Topic, id.ID}); ok && offset == w.forks[f].offset {
 			delete(w.forks, f)
 		}
-		w.queue[w.head] = windowEntry{}
-		w.head++
+		w.head = next
 	}
-	if w.head > 64 && w.head > len(w.queue)/2 {
-		w.queue = append([]windowEntry(nil), w.queue[w.head:]...)
-		w.head = 0
+	if w.head > len(w.ids.Data)/8 {
+		*w = restoreWindow(w.snapshot(0), 0)
+		w.ids.Data = append([]byte(nil), w.ids.Data...)
 	}
+	return n
 }
 
-func (w *window) entries() []wire.Window {
-	var es []wire.Window
-	for _, e := range w.queue[w.head:] {
-		es = append(es, wire.Window{Topic: e.topic, ID: e.id, At: w.at[e.windowID]})
+// snapshot returns the IDs for transit. It shares their bytes.
+func (w *window) snapshot(now time.Duration) wire.IDList {
+	if w.head == len(w.ids.Data) {
+		return wire.IDList{}
 	}
-	return es
+	return wire.IDList{Clock: now + w.skew, Epochs: slices.Clone(w.ids.Epochs), Data: slices.Clip(w.ids.Data[w.head:])}
+}
+
+func restoreWindow(ids wire.IDList, now time.Duration) window {
+	if len(ids.Data) == 0 {
+		return window{}
+	}
+	w := window{ids: ids, skew: ids.Clock - now}
+	n := 0
+	for i := 0; i < len(ids.Data); n++ {
+		_, i = ids.At(i)
+	}
+	w.reindex(n)
+	return w
 }

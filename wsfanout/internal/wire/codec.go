@@ -1,20 +1,23 @@
 package wire
 
 import (
+	"bytes"
 	"encoding/binary"
 	"math"
+	"slices"
+	"strings"
+	"time"
+	"unsafe"
 )
 
-// An encoder writes one frame: the version, then messages, each as its length, tag, partition and fields. Numbers are
-// unsigned varints. Node IDs and topics are symbols: 0 and the text where they come first, then their place in the order of
-// first use within the frame.
+// An encoder appends values to a buffer. Numbers are unsigned varints. A symbol is 0 and its text
+// on first use, and afterwards its number in the order of first use. Node IDs are symbols, and in
+// V1 topics are too.
 type encoder struct {
-	b       []byte
-	symbols map[string]uint64
-}
-
-func newEncoder() *encoder {
-	return &encoder{b: append(make([]byte, 0, 512), Version), symbols: map[string]uint64{}}
+	b     []byte
+	v2    bool
+	nodes []string          // V2 symbols, which are few
+	index map[string]uint64 // V1 symbols
 }
 
 func (e *encoder) uint(u uint64) { e.b = binary.AppendUvarint(e.b, u) }
@@ -35,13 +38,32 @@ func (e *encoder) text(s string) {
 	e.b = append(e.b, s...)
 }
 func (e *encoder) symbol(s string) {
-	if k, ok := e.symbols[s]; ok {
-		e.uint(k)
-		return
+	var k uint64
+	if e.v2 {
+		if k = uint64(slices.Index(e.nodes, s) + 1); k == 0 {
+			e.nodes = append(e.nodes, s)
+		}
+	} else if k = e.index[s]; k == 0 {
+		if e.index == nil {
+			e.index = map[string]uint64{}
+		}
+		e.index[strings.Clone(s)] = uint64(len(e.index) + 1) // s may be borrowed
 	}
-	e.symbols[s] = uint64(len(e.symbols) + 1)
-	e.uint(0)
-	e.text(s)
+	if e.uint(k); k == 0 {
+		e.text(s)
+	}
+}
+func (e *encoder) topic(s string) {
+	if e.v2 {
+		e.text(s)
+	} else {
+		e.symbol(s)
+	}
+}
+func (e *encoder) duration(d time.Duration) { e.uint(uint64(max(d, 0) / time.Millisecond)) }
+func (e *encoder) retention(r Retention) {
+	e.uint(uint64(r.Millis))
+	e.uint(uint64(r.Bytes))
 }
 func (e *encoder) term(t Term) {
 	e.uint(t.N)
@@ -56,6 +78,10 @@ func (e *encoder) record(r *Record) {
 	e.byte(byte(r.Kind))
 	e.text(r.ID)
 	e.bytes(r.Data)
+	if e.v2 {
+		e.retention(r.Keep)
+		e.duration(r.Age)
+	}
 }
 func (e *encoder) open(o Open) {
 	e.term(o.Term)
@@ -72,36 +98,8 @@ func (e *encoder) open(o Open) {
 func (e *encoder) records(rs []*Record)   { list(e, rs, e.record) }
 func (e *encoder) symbolList(ss []string) { list(e, ss, e.symbol) }
 func (e *encoder) tip(t Tip) {
-	e.symbol(t.Topic)
+	e.topic(t.Topic)
 	e.position(t.At)
-}
-func (e *encoder) copy(c *Copy) {
-	e.bool(c != nil)
-	if c == nil {
-		return
-	}
-	e.term(c.Acc)
-	e.uint(c.Length)
-	e.bool(c.Token)
-	list(e, c.Lineage, func(l Lineage) { e.term(l.Epoch); e.bool(l.Verified) })
-	e.uint(c.Floor)
-	e.term(c.FloorBy)
-	list(e, c.Topics, func(t Topic) {
-		e.symbol(t.Name)
-		e.position(t.Born)
-		e.term(t.From)
-		e.position(t.Base)
-		e.bool(t.Tail)
-		e.bool(t.Older)
-		list(e, t.Marks, e.position)
-		e.records(t.Records)
-		e.uint(t.Committed)
-	})
-	list(e, c.Window, func(w Window) {
-		e.symbol(w.Topic)
-		e.text(w.ID)
-		e.position(w.At)
-	})
 }
 func (e *encoder) cursor(c Cursor) {
 	e.position(c.Pos)
@@ -118,12 +116,20 @@ func list[T any](e *encoder, xs []T, f func(T)) {
 
 // A decoder reads one frame. After the first fault every read returns zero.
 type decoder struct {
-	b       []byte
-	bad     bool
-	symbols []string
+	b        []byte
+	bad      bool
+	v2       bool
+	borrow   bool // texts and bytes point into b
+	symbols  []string
+	interned map[string]string
 }
 
 func (d *decoder) uint() uint64 {
+	if len(d.b) > 0 && d.b[0] < 0x80 {
+		u := d.b[0]
+		d.b = d.b[1:]
+		return uint64(u)
+	}
 	u, n := binary.Uvarint(d.b)
 	if n <= 0 {
 		d.fail()
@@ -133,14 +139,7 @@ func (d *decoder) uint() uint64 {
 	return u
 }
 
-func (d *decoder) int() int {
-	u := d.uint()
-	if u > math.MaxInt32 {
-		d.fail()
-		return 0
-	}
-	return int(u)
-}
+func (d *decoder) int() int { return int(d.upTo(math.MaxInt32)) }
 
 func (d *decoder) fail() { d.bad, d.b = true, nil }
 
@@ -178,18 +177,34 @@ func (d *decoder) bytes() []byte {
 	if len(v) == 0 {
 		return nil
 	}
-	return append(make([]byte, 0, len(v)), v...)
+	if d.borrow {
+		return v[:len(v):len(v)]
+	}
+	return bytes.Clone(v)
 }
 
-func (d *decoder) text() string { return string(d.take()) }
+func (d *decoder) text() string {
+	v := d.take()
+	if d.borrow {
+		return Borrow(v)
+	}
+	return string(v)
+}
 
+// Borrow returns b as a string without copying it. b must not change while the string is in use.
+func Borrow(b []byte) string {
+	if len(b) == 0 {
+		return ""
+	}
+	return unsafe.String(&b[0], len(b))
+}
+
+// symbol never borrows, because terms outlive their messages.
 func (d *decoder) symbol() string {
 	k := d.uint()
 	if k == 0 {
-		s := d.text()
-		if !d.bad {
-			d.symbols = append(d.symbols, s)
-		}
+		s := d.intern(d.take())
+		d.symbols = append(d.symbols, s)
 		return s
 	}
 	if k > uint64(len(d.symbols)) {
@@ -199,13 +214,63 @@ func (d *decoder) symbol() string {
 	return d.symbols[k-1]
 }
 
+// maxInterned bounds the node IDs that a decoder shares between frames.
+const maxInterned = 1024
+
+func (d *decoder) intern(b []byte) string {
+	if !d.v2 {
+		return string(b)
+	}
+	s, ok := d.interned[string(b)]
+	if !ok {
+		if d.interned == nil || len(d.interned) == maxInterned {
+			d.interned = map[string]string{}
+		}
+		s = string(b)
+		d.interned[s] = s
+	}
+	return s
+}
+
+func (d *decoder) topic() string {
+	if d.v2 {
+		return d.text()
+	}
+	return d.symbol()
+}
+
+func (d *decoder) upTo(most uint64) uint64 {
+	u := d.uint()
+	if u > most {
+		d.fail()
+		return 0
+	}
+	return u
+}
+
+// maxMillis is far above any real age and cannot overflow when a few durations are added.
+const maxMillis = 1 << 40
+
+func (d *decoder) duration() time.Duration {
+	return time.Duration(d.upTo(maxMillis)) * time.Millisecond
+}
+
+func (d *decoder) retention() Retention {
+	return Retention{Millis: uint32(d.upTo(math.MaxUint32)), Bytes: uint32(d.upTo(math.MaxUint32))}
+}
+
 func (d *decoder) term() Term { return Term{N: d.uint(), Node: d.symbol()} }
 
 func (d *decoder) position() Position { return Position{Epoch: d.term(), Offset: d.uint()} }
 
-func (d *decoder) record() *Record {
-	r := &Record{Position: d.position(), Kind: Kind(d.byte()), ID: d.text(), Data: d.bytes()}
-	if r.Kind > Ephemeral {
+func (d *decoder) record() *Record { return d.recordInto(new(Record)) }
+
+func (d *decoder) recordInto(r *Record) *Record {
+	*r = Record{Position: d.position(), Kind: Kind(d.byte()), ID: d.text(), Data: d.bytes()}
+	if d.v2 {
+		r.Keep, r.Age = d.retention(), d.duration()
+	}
+	if r.Kind > Ephemeral || len(r.ID) > math.MaxUint16 {
 		d.fail()
 	}
 	return r
@@ -221,31 +286,12 @@ func (d *decoder) open() Open {
 	return o
 }
 
-func (d *decoder) tip() Tip { return Tip{Topic: d.symbol(), At: d.position()} }
+func (d *decoder) tip() Tip { return Tip{Topic: d.topic(), At: d.position()} }
 
 func (d *decoder) records() []*Record { return listOf(d, d.record) }
 
 func (d *decoder) cursor() Cursor {
 	return Cursor{Pos: d.position(), Seen: listOf(d, d.position), Last: d.text()}
-}
-
-func (d *decoder) copy() *Copy {
-	if !d.bool() {
-		return nil
-	}
-	return &Copy{
-		Acc: d.term(), Length: d.uint(), Token: d.bool(),
-		Lineage: listOf(d, func() Lineage { return Lineage{Epoch: d.term(), Verified: d.bool()} }),
-		Floor:   d.uint(),
-		FloorBy: d.term(),
-		Topics: listOf(d, func() Topic {
-			return Topic{
-				Name: d.symbol(), Born: d.position(), From: d.term(), Base: d.position(), Tail: d.bool(), Older: d.bool(),
-				Marks: listOf(d, d.position), Records: d.records(), Committed: d.uint(),
-			}
-		}),
-		Window: listOf(d, func() Window { return Window{Topic: d.symbol(), ID: d.text(), At: d.position()} }),
-	}
 }
 
 // listOf reads a list. A count beyond the bytes that are left is a fault, so a frame cannot ask for more memory than a

@@ -1,11 +1,15 @@
-// Package wire holds the messages that hubs send each other about topics, and their encoding.
+// Package wire defines the messages that hubs exchange about topics, and their encoding.
 //
-// A frame is a batch of messages from one node to another. The protocol (package home) needs frames to arrive once
-// and in order for each ordered pair of processes; a link that cannot do that any more must be treated as the death
-// of the process at its other end.
+// A frame is a batch of messages from one node to another. There are two frame formats. Every node
+// reads V1, and a node sends V2 only to peers that have announced it. Fields marked "V2" are zero
+// after a V1 frame. docs/fanout-internals.md describes both formats.
 package wire
 
-import "github.com/nines-go/nines/wsfanout/internal/cursor"
+import (
+	"time"
+
+	"github.com/nines-go/nines/wsfanout/internal/cursor"
+)
 
 // Term, Position and Cursor are those of package cursor.
 type (
@@ -29,6 +33,15 @@ type Record struct {
 	Kind Kind
 	ID   string // publish ID; of a gap record its identity
 	Data []byte // the message; of a gap record its reason
+
+	Keep Retention     // V2: of its topic
+	Age  time.Duration // V2: how long the sender has stored it
+}
+
+// Retention limits the records that a topic keeps. A zero field means the node's default.
+type Retention struct {
+	Millis uint32
+	Bytes  uint32
 }
 
 // A Message is one message of the protocol. Every message but Bye is about one partition.
@@ -65,38 +78,6 @@ type Mark = Position
 type Tip struct {
 	Topic string
 	At    Position
-}
-
-// A Topic is one topic of a copy in transit.
-type Topic struct {
-	Name      string
-	From      Term      // FloorBy at its birth
-	Born      Position  // where the topic began or was begun again
-	Base      Position  // position before Records[0]
-	Tail      bool      // the receiver keeps its own records up to Base
-	Older     bool      // the sender has, or will have, records before Base that are not sent: to be fetched (R22)
-	Marks     []Mark    // oldest first
-	Records   []*Record // after Base
-	Committed uint64    // highest committed offset that the sender knows
-}
-
-// A Window entry is a publish ID that has been used in a partition lately.
-type Window struct {
-	Topic string
-	ID    string
-	At    Position
-}
-
-// A Copy is a partition's log in transit.
-type Copy struct {
-	Acc     Term   // term under which it was held
-	Length  uint64 // records appended under Acc
-	Token   bool   // the right to write the current epoch goes with it
-	Lineage []Lineage
-	Floor   uint64 // topics begin here: no forgotten one went further
-	FloorBy Term   // epoch of the forgotten record at Floor; none before the first was forgotten
-	Topics  []Topic
-	Window  []Window
 }
 
 type (
@@ -159,6 +140,13 @@ type (
 		ID        string
 		Data      []byte
 		Ephemeral bool
+
+		// The remaining fields are V2. An origin numbers its publishes in each partition from 1.
+		Keep      Retention
+		Seq       uint64
+		After     uint64 // the origin's previous pending publish, or 0
+		Oldest    uint64 // the origin has finished every publish below this number
+		Generated bool   // only the origin can repeat this ID
 	}
 	// PubAck tells the origin where its message is.
 	PubAck struct {
@@ -176,6 +164,11 @@ type (
 		Topic  string
 		Prev   Position
 		Record *Record
+
+		// V2: the session of a record whose ID is generated; see Pub.
+		Origin string
+		Seq    uint64
+		Oldest uint64
 	}
 	// RepAck acknowledges all records of a topic up to Offset.
 	RepAck struct {
@@ -230,6 +223,11 @@ type (
 		P
 		G    Term
 		Tips []Tip
+
+		// V2: the last Own tips are from a copy with this term and length. The others are orphans.
+		Own    int
+		Acc    Term
+		Length uint64
 	}
 	// ReturnOK tells the former holder that all its tips are in the log or reported there.
 	ReturnOK struct {
@@ -271,6 +269,9 @@ type (
 	}
 	// Bye says that the sender has handed everything over and leaves (R10, R5).
 	Bye struct{ P }
+	// Want asks a proposer to install this partition first, because a publish waits for it (R27).
+	// It is left out of V1 frames.
+	Want struct{ P }
 )
 
 // Follows reports whether the records are one after the other from Base to Before.

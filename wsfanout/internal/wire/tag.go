@@ -26,6 +26,7 @@ const (
 	tagBye
 	tagFetch
 	tagBackfill
+	tagWant
 )
 
 func (*Prepare) tag() tag    { return tagPrepare }
@@ -50,6 +51,7 @@ func (*ReturnOK) tag() tag   { return tagReturnOK }
 func (*Unsub) tag() tag      { return tagUnsub }
 func (*Digest) tag() tag     { return tagDigest }
 func (*Resub) tag() tag      { return tagResub }
+func (*Want) tag() tag       { return tagWant }
 func (*Bye) tag() tag        { return tagBye }
 func (*Fetch) tag() tag      { return tagFetch }
 func (*Backfill) tag() tag   { return tagBackfill }

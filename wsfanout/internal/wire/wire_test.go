@@ -8,6 +8,7 @@ import (
 	"os"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -17,7 +18,7 @@ import (
 var update = flag.Bool("update", false, "write testdata/frames.txt anew: only together with a new version")
 
 // samples has every message with every field set, and every list with and without entries.
-func samples() []wire.Message {
+func samples(v wire.Version) []wire.Message {
 	term := func(n uint64, node string) wire.Term { return wire.Term{N: n, Node: node} }
 	pos := func(n uint64, node string, o uint64) wire.Position {
 		return wire.Position{Epoch: term(n, node), Offset: o}
@@ -30,14 +31,24 @@ func samples() []wire.Message {
 	cp := &wire.Copy{
 		Acc: term(2, "B"), Length: 300, Token: true, Floor: 5, FloorBy: term(1, "A"),
 		Lineage: []wire.Lineage{{Epoch: term(1, "A"), Verified: true}, {Epoch: term(2, "B")}},
-		Topics: []wire.Topic{
-			{Name: "room/1", Born: pos(1, "A", 5), From: term(1, "A"), Base: pos(1, "A", 6), Tail: true, Older: true, Marks: []wire.Mark{pos(1, "A", 7)}, Records: []*wire.Record{rec, gap}, Committed: 8},
-			{Name: "room/2"},
-		},
-		Window: []wire.Window{{Topic: "room/1", ID: "m7", At: pos(1, "A", 7)}, {Topic: "room/1", ID: "\x00fork:1.A:7", At: pos(2, "B", 8)}},
 	}
+	var topics wire.TopicWriter
+	first := wire.Topic{Name: "room/1", Born: pos(1, "A", 5), From: term(1, "A"), Base: pos(1, "A", 6), Tail: true, Older: true, Marks: []wire.Mark{pos(1, "A", 7)}, Records: []*wire.Record{rec, gap}, Committed: 8}
+	id := wire.ID{Topic: "room/1", ID: "m7", At: pos(1, "A", 7)}
+	if v == wire.V2 {
+		rec.Keep, rec.Age = wire.Retention{Millis: 60_000, Bytes: 4096}, time.Second
+		first.Keep, first.Idle = rec.Keep, time.Minute
+		id.Time, cp.IDs.Clock = time.Second, time.Hour
+		cp.Parent, cp.ParentLength = term(1, "A"), 12
+		cp.Sessions = []wire.Session{{Origin: "C", Oldest: 4, Idle: time.Second, Entries: []wire.SessionEntry{{Seq: 5, Topic: "room/1", ID: "g", At: pos(1, "A", 6)}}}}
+	}
+	topics.Append(&first)
+	topics.Append(&wire.Topic{Name: "room/2"})
+	cp.Topics = topics.List()
+	cp.IDs.Append(id)
+	cp.IDs.Append(wire.ID{Topic: "room/1", ID: "\x00fork:1.A:7", At: pos(2, "B", 8)})
 	cur := wire.Cursor{Pos: pos(1, "A", 6), Seen: []wire.Position{pos(1, "A", 6), pos(2, "B", 1)}, Last: "m6"}
-	return []wire.Message{
+	all := []wire.Message{
 		&wire.Prepare{P: p, G: term(2, "B"), Replica: "C"},
 		&wire.Promise{P: p, G: term(2, "B"), Copy: cp, Open: []wire.Open{open, {Term: term(4, "D")}}, Active: term(1, "A"), Replica: "B", View: []string{"A", "B", "C"}},
 		&wire.Promise{P: wire.P{}, G: term(2, "B")},
@@ -66,31 +77,65 @@ func samples() []wire.Message {
 		&wire.Backfill{P: p, Topic: "room/1", Before: pos(2, "B", 8), Base: pos(1, "A", 6), Records: []*wire.Record{rec, gap}, Older: true},
 		&wire.Bye{},
 	}
+	if v == wire.V1 {
+		return all
+	}
+	return append(all,
+		&wire.Pub{P: p, Topic: "room/1", ID: "g", Keep: rec.Keep, Seq: 5, After: 4, Oldest: 3, Generated: true},
+		&wire.Rep{P: p, G: term(2, "B"), Topic: "room/1", Prev: pos(1, "A", 6), Record: rec, Origin: "C", Seq: 5, Oldest: 3},
+		&wire.Return{P: p, G: term(2, "B"), Tips: []wire.Tip{{Topic: "room/1", At: pos(1, "A", 7)}}, Own: 1, Acc: term(1, "A"), Length: 12},
+		&wire.Want{P: p},
+	)
 }
 
-func TestEveryMessageComesBack(t *testing.T) {
-	for _, m := range samples() {
-		frames := wire.Encode([]wire.Message{m})
+func eachVersion(t *testing.T, fn func(t *testing.T, v wire.Version)) {
+	for _, v := range []wire.Version{wire.V1, wire.V2} {
+		t.Run(fmt.Sprint("V", v), func(t *testing.T) { fn(t, v) })
+	}
+}
+
+func TestV1CarriesSessionsAsIDs(t *testing.T) {
+	frames := wire.Encode(wire.V1, []wire.Message{&wire.Want{}, samples(wire.V2)[5]})
+	got, err := wire.Decode(frames[0])
+	require.NoError(t, err)
+	require.Len(t, got, 1)
+	ids := got[0].(*wire.Install).Copy.IDs
+	var names []string
+	for i := 0; i < len(ids.Data); {
+		var id wire.ID
+		id, i = ids.At(i)
+		names = append(names, id.ID)
+	}
+	require.Equal(t, []string{"m7", "\x00fork:1.A:7", "g"}, names)
+}
+
+func TestEveryMessageComesBack(t *testing.T) { eachVersion(t, testEveryMessageComesBack) }
+
+func testEveryMessageComesBack(t *testing.T, v wire.Version) {
+	for _, m := range samples(v) {
+		frames := wire.Encode(v, []wire.Message{m})
 		require.Len(t, frames, 1)
 		got, err := wire.Decode(frames[0])
 		require.NoError(t, err, "%T", m)
 		require.Equal(t, []wire.Message{m}, got)
 	}
-	frames := wire.Encode(samples())
+	frames := wire.Encode(v, samples(v))
 	require.Len(t, frames, 1)
 	got, err := wire.Decode(frames[0])
 	require.NoError(t, err)
-	require.Equal(t, samples(), got)
+	require.Equal(t, samples(v), got)
 }
 
 // TestGoldenFrames keeps what is on the wire: a change here is a new version.
-func TestGoldenFrames(t *testing.T) {
+func TestGoldenFrames(t *testing.T) { eachVersion(t, testGoldenFrames) }
+
+func testGoldenFrames(t *testing.T, v wire.Version) {
 	var b strings.Builder
-	for _, m := range samples() {
-		fmt.Fprintf(&b, "%T %s\n", m, hex.EncodeToString(wire.Encode([]wire.Message{m})[0]))
+	for _, m := range samples(v) {
+		fmt.Fprintf(&b, "%T %s\n", m, hex.EncodeToString(wire.Encode(v, []wire.Message{m})[0]))
 	}
-	fmt.Fprintf(&b, "all %s\n", hex.EncodeToString(wire.Encode(samples())[0]))
-	const file = "testdata/frames.txt"
+	fmt.Fprintf(&b, "all %s\n", hex.EncodeToString(wire.Encode(v, samples(v))[0]))
+	file := map[wire.Version]string{wire.V1: "testdata/frames.txt", wire.V2: "testdata/frames-v2.txt"}[v]
 	if *update {
 		require.NoError(t, os.WriteFile(file, []byte(b.String()), 0o644))
 	}
@@ -100,8 +145,12 @@ func TestGoldenFrames(t *testing.T) {
 }
 
 func TestCutAndChangedFramesAreRefusedOrRead(t *testing.T) {
-	for _, m := range samples() {
-		frame := wire.Encode([]wire.Message{m})[0]
+	eachVersion(t, testCutAndChangedFramesAreRefusedOrRead)
+}
+
+func testCutAndChangedFramesAreRefusedOrRead(t *testing.T, v wire.Version) {
+	for _, m := range samples(v) {
+		frame := wire.Encode(v, []wire.Message{m})[0]
 		for i := range frame {
 			if i == 1 {
 				continue // the version alone is an empty frame
@@ -117,26 +166,29 @@ func TestCutAndChangedFramesAreRefusedOrRead(t *testing.T) {
 			}
 		}
 	}
-	_, err := wire.Decode([]byte{wire.Version + 1})
+	_, err := wire.Decode([]byte{byte(wire.V2) + 1})
 	require.ErrorIs(t, err, wire.ErrFrame)
 }
 
 func TestUnknownMessagesAreLeftOut(t *testing.T) {
-	frame := wire.Encode([]wire.Message{&wire.Installed{P: wire.P{Part: 1}, G: wire.Term{N: 1, Node: "A"}}})[0]
+	const v = wire.V1
+	frame := wire.Encode(v, []wire.Message{&wire.Installed{P: wire.P{Part: 1}, G: wire.Term{N: 1, Node: "A"}}})[0]
 	frame = append(frame, 4, 200, 7, 'x', 'y') // length, kind, partition, fields
-	frame = append(frame, wire.Encode([]wire.Message{&wire.Bye{}})[0][1:]...)
+	frame = append(frame, wire.Encode(v, []wire.Message{&wire.Bye{}})[0][1:]...)
 	got, err := wire.Decode(frame)
 	require.NoError(t, err)
 	require.Len(t, got, 2)
 	require.IsType(t, &wire.Bye{}, got[1])
 }
 
-func TestLargeBatchesAreSplit(t *testing.T) {
+func TestLargeBatchesAreSplit(t *testing.T) { eachVersion(t, testLargeBatchesAreSplit) }
+
+func testLargeBatchesAreSplit(t *testing.T, v wire.Version) {
 	var ms []wire.Message
 	for i := range 40 {
 		ms = append(ms, &wire.Pub{P: wire.P{Part: i}, Topic: "t", ID: fmt.Sprint(i), Data: make([]byte, 100_000)})
 	}
-	frames := wire.Encode(ms)
+	frames := wire.Encode(v, ms)
 	require.Greater(t, len(frames), 3)
 	var got []wire.Message
 	for _, f := range frames {
@@ -149,10 +201,12 @@ func TestLargeBatchesAreSplit(t *testing.T) {
 }
 
 func FuzzDecode(f *testing.F) {
-	for _, m := range samples() {
-		f.Add(wire.Encode([]wire.Message{m})[0])
+	for _, v := range []wire.Version{wire.V1, wire.V2} {
+		for _, m := range samples(v) {
+			f.Add(wire.Encode(v, []wire.Message{m})[0])
+		}
+		f.Add(wire.Encode(v, samples(v))[0])
 	}
-	f.Add(wire.Encode(samples())[0])
 	f.Fuzz(func(t *testing.T, frame []byte) {
 		ms, err := wire.Decode(frame)
 		if err != nil {
@@ -160,7 +214,7 @@ func FuzzDecode(f *testing.F) {
 		}
 		// What was read can be written, and reads the same.
 		var got []wire.Message
-		for _, again := range wire.Encode(ms) {
+		for _, again := range wire.Encode(wire.Version(frame[0]), ms) {
 			part, err := wire.Decode(again)
 			if err != nil {
 				t.Fatal(err)
@@ -182,6 +236,6 @@ func BenchmarkEncodeLive(b *testing.B) {
 	}
 	b.ReportAllocs()
 	for b.Loop() {
-		wire.Encode(batch)
+		wire.Encode(wire.V2, batch)
 	}
 }

@@ -1,0 +1,187 @@
+package wsfanout
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"math"
+	"strings"
+
+	"github.com/nines-go/nines/wsfanout/internal/cursor"
+	"github.com/nines-go/nines/wsfanout/internal/home"
+	"github.com/nines-go/nines/wsfanout/internal/wire"
+)
+
+// HistoryOptions selects messages for History. The zero value selects all that are retained.
+type HistoryOptions struct {
+	// After is the position of the last message that the caller has, from Publish, Position or an
+	// earlier page. The zero Position starts at the oldest retained message.
+	After Position
+	// Limit is the largest number of messages to return; 0 means all.
+	Limit int
+	// Newest makes Limit keep the newest of the selected messages instead of the oldest.
+	Newest bool
+}
+
+// A HistoryPage is the result of History.
+type HistoryPage struct {
+	Messages []Message // oldest first
+	Next     Position  // the After for reading on; the topic's position unless More is set
+	More     bool      // Limit left out newer messages
+	// Gap reports that messages after After are missing, because they have expired or were lost
+	// with both of their copies. Expiry is not reported for the zero After.
+	Gap bool
+}
+
+// Position returns the current position of a topic: that of its last message, or the one before the
+// first. It reflects every publish that was acknowledged on any node before the call. Copies is
+// not set.
+func (h *Hub) Position(ctx context.Context, topic string) (Position, error) {
+	r := reading{h: h, topic: topic}
+	defer r.close()
+	at, err := r.position(ctx)
+	if err != nil {
+		return Position{}, fmt.Errorf("wsfanout: position: %w", err)
+	}
+	return Position{Epoch: at.Epoch.String(), Offset: at.Offset}, nil
+}
+
+// History returns retained messages of a topic, from any node. opts may be nil. The result is as
+// current as that of Position. TopicOptions and Config.MaxMemory decide what is retained;
+// ephemeral messages never are. With a Broker, History returns at most the newest 1 MiB that the
+// broker has.
+//
+// History does not call Authorize or FillGap, and ignores ExceptUsers and ExceptConns. While the
+// topic has no leader, it waits until ctx ends.
+func (h *Hub) History(ctx context.Context, topic string, opts *HistoryOptions) (HistoryPage, error) {
+	var o HistoryOptions
+	if opts != nil {
+		o = *opts
+	}
+	r := reading{h: h, topic: topic}
+	defer r.close()
+	page, err := r.history(ctx, o)
+	if err != nil {
+		return HistoryPage{}, fmt.Errorf("wsfanout: history: %w", err)
+	}
+	return page, nil
+}
+
+// readerBit marks the ClientIDs of readings, which delivery does not know.
+const readerBit = 1 << 63
+
+// A reading subscribes to a topic for the answers alone.
+type reading struct {
+	h       *Hub
+	topic   string
+	clients []home.ClientID
+}
+
+// nowhere is in no log, so only the topic's leader can answer a subscription from it.
+var nowhere = cursor.Position{Epoch: cursor.Term{Node: "-"}}
+
+func (r *reading) ask(ctx context.Context, from cursor.Cursor) (*home.Answer, error) {
+	h := r.h
+	answer := make(chan *home.Answer, 1)
+	id := home.ClientID(readerBit | h.lastReader.Add(1))
+	h.readers.Store(id, answer)
+	r.clients = append(r.clients, id)
+	h.input(func() { h.node.Attach(h.now(), id, r.topic, from) })
+	select {
+	case a := <-answer:
+		return a, nil
+	case <-ctx.Done():
+		return nil, context.Cause(ctx)
+	case <-h.life.Done():
+		return nil, ErrClosed
+	}
+}
+
+func (r *reading) close() {
+	for _, id := range r.clients {
+		r.h.input(func() { r.h.node.Detach(r.h.now(), id, r.topic) })
+		r.h.readers.Delete(id)
+	}
+}
+
+// position brings this node's subscription up to date and returns where it stands.
+func (r *reading) position(ctx context.Context) (cursor.Position, error) {
+	if err := checkTopic(r.topic); err != nil {
+		return cursor.Position{}, err
+	}
+	if err := r.h.awaitReady(ctx); err != nil {
+		return cursor.Position{}, err
+	}
+	a, err := r.ask(ctx, cursor.Cursor{})
+	if err != nil {
+		return cursor.Position{}, err
+	}
+	// The first answer may come from this node's ring. The leader gives the second, and starts it
+	// at the last record of the epoch that the cursor claims to have seen.
+	seen := []cursor.Position{{Epoch: a.Start.Epoch, Offset: math.MaxUint64}}
+	if a, err = r.ask(ctx, cursor.Cursor{Pos: nowhere, Seen: seen}); err != nil {
+		return cursor.Position{}, err
+	}
+	if n := len(a.Records); n > 0 {
+		return a.Records[n-1].Position, nil
+	}
+	return a.Start, nil
+}
+
+func (r *reading) history(ctx context.Context, o HistoryOptions) (page HistoryPage, err error) {
+	if o.Limit < 0 {
+		return page, fmt.Errorf("the Limit is %d: give a positive number, or 0 for all messages", o.Limit)
+	}
+	epoch, err := cursor.ParseTerm(o.After.Epoch)
+	if err != nil || epoch.IsZero() && o.After.Offset != 0 {
+		return page, fmt.Errorf("the epoch %q of After is not valid: give a Position that a hub has returned", o.After.Epoch)
+	}
+	from := cursor.Position{Epoch: epoch, Offset: o.After.Offset}
+	if epoch.IsZero() {
+		from = nowhere
+	}
+	if _, err := r.position(ctx); err != nil {
+		return page, err
+	}
+	a, err := r.ask(ctx, cursor.Cursor{Pos: from})
+	if err != nil {
+		return page, err
+	}
+	page.Gap = a.Kind == home.Gapped && from != nowhere
+	records := a.Records
+	if o.Newest && o.Limit > 0 {
+		first := len(records)
+		for n := 0; first > 0 && n < o.Limit; first-- {
+			if records[first-1].Kind == wire.Data {
+				n++
+			}
+		}
+		records = records[first:]
+	}
+	page.Next = Position{Epoch: a.Start.Epoch.String(), Offset: a.Start.Offset}
+	for _, rec := range records {
+		if page.More = o.Limit > 0 && len(page.Messages) == o.Limit; page.More {
+			break
+		}
+		page.Next = Position{Epoch: rec.Epoch.String(), Offset: rec.Offset}
+		e, err := decodeEnvelope(rec.Data)
+		if rec.Kind != wire.Data || err != nil {
+			page.Gap = true
+			continue
+		}
+		page.Messages = append(page.Messages, Message{
+			ID: strings.Clone(rec.ID), Topic: r.topic, Position: page.Next, Data: bytes.Clone(e.data),
+		})
+	}
+	return page, nil
+}
+
+// eventLocked passes an event of the protocol to delivery, or to the reading that waits for it.
+func (h *Hub) eventLocked(e home.Event) {
+	a, ok := e.(*home.Answer)
+	if !ok || a.Client&readerBit == 0 {
+		h.delivery.enqueue(step{event: e})
+	} else if answer, ok := h.readers.LoadAndDelete(a.Client); ok {
+		answer.(chan *home.Answer) <- a
+	}
+}

@@ -1,0 +1,37 @@
+package home
+
+// A fifo is a queue whose items are usually removed near the front.
+type fifo[T any] struct {
+	items []T
+	head  int
+}
+
+// all returns the items in order. The slice is valid until the queue changes.
+func (q *fifo[T]) all() []T { return q.items[q.head:] }
+
+func (q *fifo[T]) len() int { return len(q.items) - q.head }
+
+func (q *fifo[T]) push(x T) {
+	if len(q.items) == cap(q.items) && q.head > len(q.items)/2 {
+		n := copy(q.items, q.all())
+		clear(q.items[n:])
+		q.items, q.head = q.items[:n], 0
+	}
+	q.items = append(q.items, x)
+}
+
+func (q *fifo[T]) remove(i int) {
+	all := q.all()
+	copy(all[1:i+1], all[:i])
+	clear(all[:1])
+	if q.head++; q.head == len(q.items) {
+		q.items, q.head = q.items[:0], 0
+	}
+}
+
+// shrink releases the room that a burst has left behind.
+func (q *fifo[T]) shrink() {
+	if cap(q.items) > 4*q.len() {
+		q.items, q.head = append([]T(nil), q.all()...), 0
+	}
+}

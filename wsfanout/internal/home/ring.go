@@ -1,0 +1,334 @@
+package home
+
+import (
+	"cmp"
+	"encoding/binary"
+	"slices"
+	"time"
+	"unsafe"
+
+	"github.com/nines-go/nines/wsfanout/internal/wire"
+)
+
+const (
+	// maxMarks is the number of epochs whose end a topic remembers after their records are trimmed.
+	maxMarks = 16
+	// recordOverhead is added to the ID and data of a record when a topic's limit is checked.
+	recordOverhead = 96
+	// recordHeader is the stored size, arrival time, kind and ID length of a record.
+	recordHeader = 4 + 8 + 1 + 2
+	// maxChunkSize bounds a chunk that holds more than one record.
+	maxChunkSize = 16 << 10
+)
+
+func sizeOf(r *Record) int { return recordOverhead + len(r.ID) + len(r.Data) }
+
+// A topicLog is the ring of one topic. Records are stored as bytes, which the garbage collector
+// does not scan. Stored bytes never change, so the records that are handed out point into them.
+type topicLog struct {
+	name    string
+	chunks  []chunk // oldest first; none is empty
+	epochs  *epochs
+	first   uint64 // offset of the record before the ring
+	birth   uint64 // offset at which the topic began
+	touched time.Duration
+	keep    wire.Retention
+
+	count       uint32 // records in the ring
+	uncommitted uint32 // the newest of those
+	bytes       uint32 // the sum of their sizeOf
+	owed        uint32 // bit i: debt.holders[i] may have older records
+}
+
+// A chunk holds consecutive records.
+type chunk struct {
+	data  []byte
+	size  uint32 // allocated bytes, including those that were trimmed from data
+	count uint32
+}
+
+// bytes returns the sum of sizeOf over the chunk's records.
+func (c *chunk) bytes() int { return len(c.data) + int(c.count)*(recordOverhead-recordHeader) }
+
+// epochs maps a topic's offsets to epochs. It never changes, and topics without ends share one.
+type epochs struct {
+	born Term       // of the position before the first record; zero until that record
+	from Term       // the copy's floorBy at the birth; see atBirth
+	last Term       // of everything after ends
+	ends []Position // the last offset of each earlier epoch, oldest first
+}
+
+var noEpochs = new(epochs)
+
+// size returns the memory that belongs to one topic alone.
+func (e *epochs) size() int {
+	if len(e.ends) == 0 {
+		return 0
+	}
+	return int(unsafe.Sizeof(*e)) + cap(e.ends)*int(unsafe.Sizeof(Position{}))
+}
+
+func (l *topicLog) setEpochs(e *epochs, u *usage) {
+	u[forTopics] += e.size() - l.epochs.size()
+	l.epochs = e
+}
+
+func (l *topicLog) last() uint64      { return l.first + uint64(l.count) }
+func (l *topicLog) committed() uint64 { return l.last() - uint64(l.uncommitted) }
+func (l *topicLog) born() Position    { return Position{Epoch: l.epochs.born, Offset: l.birth} }
+func (l *topicLog) base() Position    { return l.at(l.first) }
+func (l *topicLog) lastPos() Position { return l.at(l.last()) }
+
+// unborn reports whether the topic never had a record. It then stands at its birth offset in the
+// current epoch.
+func (l *topicLog) unborn() bool { return l.epochs.last.IsZero() }
+
+// at returns the position of an offset between first and last.
+func (l *topicLog) at(offset uint64) Position {
+	ends, epoch := l.epochs.ends, l.epochs.last
+	for i := len(ends) - 1; i >= 0 && offset <= ends[i].Offset; i-- {
+		epoch = ends[i].Epoch
+	}
+	return Position{Epoch: epoch, Offset: offset}
+}
+
+// holds reports whether the ring has a position and everything after it.
+func (l *topicLog) holds(p Position) bool {
+	return p.Offset >= l.first && p.Offset <= l.last() && l.at(p.Offset) == p
+}
+
+// marks appends the last position of each remembered epoch to buf.
+func (l *topicLog) marks(buf []Position) []Position {
+	if l.last() == l.birth {
+		return buf
+	}
+	return append(append(buf, l.epochs.ends...), l.lastPos())
+}
+
+// header returns the stored size and the arrival time of the record at the start of b.
+func header(b []byte) (size int, came time.Duration) {
+	return int(binary.LittleEndian.Uint32(b)), time.Duration(binary.LittleEndian.Uint64(b[4:]))
+}
+
+// read returns the record at the start of b.
+func (l *topicLog) read(b []byte, at Position) Record {
+	size, _ := header(b)
+	data := recordHeader + int(binary.LittleEndian.Uint16(b[13:]))
+	r := Record{Position: at, Kind: wire.Kind(b[12]), ID: wire.Borrow(b[recordHeader:data]), Keep: l.keep}
+	if data < size {
+		r.Data = b[data:size:size]
+	}
+	return r
+}
+
+// each calls fn for the records after one offset up to another.
+func (l *topicLog) each(after, to uint64, fn func(r Record, came time.Duration)) {
+	if after >= to {
+		return
+	}
+	i, offset := len(l.chunks), l.last()
+	for i > 0 && offset > after {
+		i--
+		offset -= uint64(l.chunks[i].count)
+	}
+	for ; i < len(l.chunks); i++ {
+		for b := l.chunks[i].data; len(b) > 0; {
+			size, came := header(b)
+			if offset++; offset > after {
+				fn(l.read(b, l.at(offset)), came)
+			}
+			if offset == to {
+				return
+			}
+			b = b[size:]
+		}
+	}
+}
+
+// after returns the records after one offset up to another, with their ages.
+func (l *topicLog) after(offset, to uint64, now time.Duration) []*Record {
+	if offset >= to {
+		return nil
+	}
+	values, records := make([]Record, 0, to-offset), make([]*Record, 0, to-offset)
+	l.each(offset, to, func(r Record, came time.Duration) {
+		r.Age = max(0, now-came)
+		values = append(values, r)
+		records = append(records, &values[len(values)-1])
+	})
+	return records
+}
+
+// before returns the highest offset from which the records up to end add up to size bytes, or the
+// start of the ring if they are fewer.
+func (l *topicLog) before(end uint64, size int) uint64 {
+	if size <= 0 {
+		return end
+	}
+	offset := l.last()
+	for _, c := range slices.Backward(l.chunks) {
+		if offset -= uint64(c.count); offset >= end {
+			continue
+		}
+		if c = c.prefix(end - offset); c.bytes() < size {
+			size -= c.bytes()
+			continue
+		}
+		for {
+			n, _ := header(c.data)
+			if c.data, c.count = c.data[n:], c.count-1; c.bytes() < size {
+				return offset
+			}
+			offset++
+		}
+	}
+	return l.first
+}
+
+// prefix returns at most n records of the chunk, without room for more.
+func (c chunk) prefix(n uint64) chunk {
+	end := len(c.data)
+	if n < uint64(c.count) {
+		end, c.count = 0, uint32(n)
+		for range n {
+			size, _ := header(c.data[end:])
+			end += size
+		}
+	}
+	c.data = c.data[:end:end]
+	return c
+}
+
+// append stores a copy of the record that follows the last one, and returns the stored bytes.
+func (l *topicLog) append(r *Record, came time.Duration, u *usage) []byte {
+	if e := l.epochs; r.Epoch != e.last {
+		ends := e.ends
+		for len(ends) >= maxMarks && ends[0].Offset < l.first {
+			ends = ends[1:]
+		}
+		ends = slices.Concat(ends, []Position{l.lastPos()})
+		l.setEpochs(&epochs{born: e.born, from: e.from, last: r.Epoch, ends: ends}, u)
+	}
+	size := recordHeader + len(r.ID) + len(r.Data)
+	if k := len(l.chunks); k == 0 || cap(l.chunks[k-1].data)-len(l.chunks[k-1].data) < size {
+		data := slices.Grow([]byte(nil), size*max(1, min(maxChunkSize, int(l.bytes)/4)/size))
+		u[forRecords] += cap(data) - cap(l.chunks)*chunkSize
+		l.chunks = append(l.chunks, chunk{data: data, size: uint32(cap(data))})
+		u[forRecords] += cap(l.chunks) * chunkSize
+	}
+	c := &l.chunks[len(l.chunks)-1]
+	b := binary.LittleEndian.AppendUint32(c.data, uint32(size))
+	b = append(binary.LittleEndian.AppendUint64(b, uint64(came)), byte(r.Kind))
+	b = binary.LittleEndian.AppendUint16(b, uint16(len(r.ID)))
+	c.data = append(append(b, r.ID...), r.Data...)
+	c.count++
+	l.count++
+	l.bytes += uint32(sizeOf(r))
+	l.keep = r.Keep
+	return c.data[len(c.data)-size:]
+}
+
+const chunkSize = int(unsafe.Sizeof(chunk{}))
+
+// held returns the memory of the ring's records.
+func (l *topicLog) held() int {
+	n := cap(l.chunks) * chunkSize
+	for i := range l.chunks {
+		n += int(l.chunks[i].size)
+	}
+	return n
+}
+
+// oldest returns when the first committed record arrived, or never.
+func (l *topicLog) oldest() time.Duration {
+	if l.count == l.uncommitted {
+		return never
+	}
+	_, came := header(l.chunks[0].data)
+	return came
+}
+
+// trim drops committed records while the ring exceeds size or they arrived before a time.
+func (l *topicLog) trim(size int, before time.Duration, u *usage) {
+	empty := 0
+	for l.count > l.uncommitted {
+		c := &l.chunks[empty]
+		n, came := header(c.data)
+		if int(l.bytes) <= size && came >= before {
+			break
+		}
+		l.first++
+		l.count--
+		l.bytes -= uint32(n - recordHeader + recordOverhead)
+		if c.data, c.count = c.data[n:], c.count-1; c.count == 0 {
+			empty++
+		}
+	}
+	if empty == 0 {
+		return
+	}
+	u[forRecords] -= l.held()
+	if rest := l.chunks[empty:]; len(rest) <= cap(l.chunks)/4 {
+		l.chunks = append([]chunk(nil), rest...)
+	} else {
+		l.chunks = slices.Delete(l.chunks, 0, empty)
+	}
+	u[forRecords] += l.held()
+}
+
+// reset empties the ring and continues it after an offset.
+func (l *topicLog) reset(e *epochs, offset uint64, u *usage) {
+	u[forRecords] -= l.held()
+	l.setEpochs(e, u)
+	l.chunks, l.first, l.count, l.uncommitted, l.bytes = nil, offset, 0, 0, 0
+}
+
+// prepend puts records before the ring. They follow base and end where the ring begins.
+func (l *topicLog) prepend(base Position, records []*Record, now time.Duration, u *usage) {
+	older := topicLog{epochs: l.epochs, first: base.Offset}
+	if base.Epoch != l.epochs.last || len(l.epochs.ends) > 0 {
+		older.epochs = &epochs{last: base.Epoch}
+	}
+	oldest := l.oldest()
+	for _, r := range records {
+		older.append(r, min(now-r.Age, oldest), new(usage))
+	}
+	if l.count == 0 && older.count > 0 {
+		l.keep = older.keep
+	}
+	l.adopt(&older, u)
+}
+
+// adopt extends the ring downwards with the records of another one that holds its base.
+func (l *topicLog) adopt(o *topicLog, u *usage) {
+	ends := slices.Clone(l.epochs.ends)
+	for _, end := range o.epochs.ends {
+		if end.Offset < l.first && !slices.ContainsFunc(ends, func(p Position) bool { return p.Offset == end.Offset }) {
+			ends = append(ends, end)
+		}
+	}
+	if e := *l.epochs; len(ends) > len(e.ends) {
+		slices.SortFunc(ends, func(a, b Position) int { return cmp.Compare(a.Offset, b.Offset) })
+		e.ends = ends
+		l.setEpochs(&e, u)
+	}
+	n := 0
+	for left := l.first - o.first; left > 0; n++ {
+		left -= min(left, uint64(o.chunks[n].count))
+	}
+	if n == 0 {
+		return
+	}
+	u[forRecords] -= l.held()
+	l.chunks = slices.Concat(o.chunks[:n], l.chunks)
+	left := l.first - o.first
+	for i := range n {
+		c := l.chunks[i].prefix(left)
+		l.chunks[i] = c
+		left -= uint64(c.count)
+		l.count += c.count
+		l.bytes += uint32(c.bytes())
+	}
+	l.first = o.first
+	u[forRecords] += l.held()
+}

@@ -1,0 +1,104 @@
+package home
+
+import (
+	"strings"
+	"time"
+	"unsafe"
+
+	"github.com/nines-go/nines/wsfanout/internal/wire"
+)
+
+// maxGenerated is the length of the longest ID that a session holds. Longer ones use the window.
+const maxGenerated = 31
+
+// A session holds the generated IDs that one origin may still repeat in a partition (R26). The
+// origin reports which publishes it has finished, so a session is as small as the traffic in flight.
+type session struct {
+	origin  string
+	oldest  uint64 // the origin has finished every publish below this number
+	newest  uint64 // the highest number among the entries
+	touched time.Duration
+	entries fifo[sessionEntry]
+}
+
+type sessionEntry struct {
+	seq   uint64
+	topic string
+	at    Position
+	size  uint8
+	id    [maxGenerated]byte
+}
+
+func (s *session) size() int {
+	return int(unsafe.Sizeof(*s)) + cap(s.entries.items)*int(unsafe.Sizeof(sessionEntry{}))
+}
+
+// session returns the session of an origin, or nil.
+func (c *copyLog) session(origin string) *session {
+	for _, s := range c.sessions {
+		if s.origin == origin {
+			return s
+		}
+	}
+	return nil
+}
+
+// finished reports whether the origin has stopped waiting for a publish, which is then a stale copy.
+func (s *session) finished(m *wire.Pub) bool { return s != nil && m.Seq != 0 && m.Seq < s.oldest }
+
+// find returns the position of a repeated publish. One from a V1 frame has no number.
+func (s *session) find(m *wire.Pub) (Position, bool) {
+	if s == nil || m.Seq > s.newest {
+		return Position{}, false
+	}
+	entries := s.entries.all()
+	for i := range entries {
+		if e := &entries[i]; e.seq == m.Seq || m.Seq == 0 && string(e.id[:e.size]) == m.ID && e.topic == m.Topic {
+			return e.at, true
+		}
+	}
+	return Position{}, false
+}
+
+// add enters a publish and drops those that the origin has finished. It keeps topic but not id.
+func (s *session) add(seq, oldest uint64, topic, id string, at Position) {
+	s.oldest, s.newest = max(s.oldest, oldest), max(s.newest, seq)
+	for s.entries.len() > 0 && s.entries.all()[0].seq < s.oldest {
+		s.entries.remove(0)
+	}
+	e := sessionEntry{seq: seq, topic: topic, at: at}
+	e.size = uint8(copy(e.id[:], id))
+	s.entries.push(e)
+}
+
+// remember enters the ID of an appended record in its origin's session, or else in the window.
+func (c *copyLog) remember(l *topicLog, m *wire.Rep, now time.Duration) {
+	r := m.Record
+	if m.Origin == "" {
+		c.window.add(windowKey(l.name, r.Kind, r.ID), r.Position, now)
+		return
+	}
+	s := c.session(m.Origin)
+	if s == nil {
+		s = &session{origin: m.Origin}
+		c.sessions = append(c.sessions, s)
+	}
+	s.touched = now
+	s.add(m.Seq, m.Oldest, l.name, r.ID, r.Position)
+}
+
+func (s *session) snapshot(now time.Duration) wire.Session {
+	w := wire.Session{Origin: s.origin, Oldest: s.oldest, Idle: now - s.touched}
+	for _, e := range s.entries.all() {
+		w.Entries = append(w.Entries, wire.SessionEntry{Seq: e.seq, Topic: e.topic, ID: string(e.id[:e.size]), At: e.at})
+	}
+	return w
+}
+
+func restoreSession(w wire.Session, now time.Duration) *session {
+	s := &session{origin: w.Origin, oldest: w.Oldest, touched: now - w.Idle}
+	for _, e := range w.Entries {
+		s.add(e.Seq, 0, strings.Clone(e.Topic), e.ID, e.At)
+	}
+	return s
+}

@@ -1,0 +1,131 @@
+package home
+
+import (
+	"time"
+
+	"github.com/nines-go/nines/wsfanout/internal/wire"
+)
+
+// A Shard is the data path of some partitions. Methods of different shards may run concurrently,
+// because they change only their own partitions and read the rest of the Node. No method of the
+// Node may run at the same time as a method of a shard, except for Shard and ShardOf.
+type Shard struct {
+	n     *Node
+	index int
+	now   time.Duration
+	out   Output
+	loop  []Message // to this node itself
+	pool  wire.Pool
+
+	edges    map[string]*edge
+	requests uint64
+	named    map[windowID]*pending // publishes whose ID the caller has chosen
+	free     []*pending
+	grown    int // bytes stored since the budget was last enforced
+	stats    Stats
+
+	_ [64]byte // keeps neighboring shards off each other's cache lines
+}
+
+// Index is the shard's number, from 0 to Config.Shards-1.
+func (s *Shard) Index() int { return s.index }
+
+// Shard returns the shard with an index.
+func (n *Node) Shard(index int) *Shard { return &n.shards[index] }
+
+// ShardOf returns the shard of a topic.
+func (n *Node) ShardOf(topic string) *Shard {
+	return &n.shards[PartitionOf(topic, len(n.parts))%len(n.shards)]
+}
+
+// ShardFor returns the shard that can receive a message, or nil if only the Node can.
+func (n *Node) ShardFor(m Message) *Shard {
+	switch m.(type) {
+	case *wire.Pub, *wire.PubAck, *wire.Rep, *wire.RepAck, *wire.Live:
+		return &n.shards[m.Partition()%len(n.shards)]
+	}
+	return nil
+}
+
+// Publish is Node.Publish for a topic of this shard.
+func (s *Shard) Publish(now time.Duration, p Publish) (Handle, error) {
+	s.now = max(s.now, now)
+	h, err := s.n.publish(p)
+	s.settle()
+	return h, err
+}
+
+// Receive is Node.Receive for a message of this shard.
+func (s *Shard) Receive(now time.Duration, from string, m Message) {
+	s.now = max(s.now, now)
+	s.n.handle(from, m)
+	s.settle()
+}
+
+// Output returns what the shard's inputs have asked for. Its frames and slices are valid until Reset;
+// its events may be kept. Received messages must stay unchanged until then too.
+func (s *Shard) Output() *Output { return &s.out }
+
+// Reset discards the output and reuses its memory.
+func (s *Shard) Reset() {
+	o := &s.out
+	for i := range o.Frames {
+		clear(o.Frames[i].Messages)
+	}
+	clear(o.Acks)
+	clear(o.Events)
+	o.Frames, o.Acks, o.Events = o.Frames[:0], o.Acks[:0], o.Events[:0]
+	s.pool.Reset()
+}
+
+// Crowded reports whether the shard has stored so much that Node.Evict should not wait for a tick.
+func (s *Shard) Crowded() bool { return s.grown > s.n.cfg.NodeBytes/16/len(s.n.shards) }
+
+// settle handles what the shard has sent to this node itself, and reports whether there was any.
+func (s *Shard) settle() bool {
+	if len(s.loop) == 0 {
+		return false
+	}
+	for i := 0; i < len(s.loop); i++ {
+		s.n.handle(s.n.cfg.ID, s.loop[i])
+	}
+	clear(s.loop)
+	s.loop = s.loop[:0]
+	return true
+}
+
+// send queues a message for a peer, or for this node itself.
+func (s *Shard) send(to string, bulk bool, m Message) {
+	if to == s.n.cfg.ID {
+		s.loop = append(s.loop, m)
+		return
+	}
+	if to == "" {
+		return
+	}
+	f := s.frame(to, bulk)
+	if a, ok := m.(*wire.RepAck); ok && len(f.Messages) > 0 {
+		// Acknowledgements are cumulative.
+		if b, ok := f.Messages[len(f.Messages)-1].(*wire.RepAck); ok && b.Part == a.Part && b.Topic == a.Topic && b.G == a.G {
+			b.Offset = a.Offset
+			return
+		}
+	}
+	f.Messages = append(f.Messages, m)
+}
+
+func (s *Shard) frame(to string, bulk bool) *Frame {
+	frames := s.out.Frames
+	for i := range frames {
+		if f := &frames[i]; f.To == to && f.Bulk == bulk {
+			return f
+		}
+	}
+	if len(frames) == cap(frames) {
+		frames = append(frames, Frame{})[:len(frames)]
+	}
+	s.out.Frames = frames[:len(frames)+1]
+	f := &s.out.Frames[len(frames)]
+	*f = Frame{To: to, Bulk: bulk, Messages: f.Messages[:0]}
+	return f
+}

@@ -1,0 +1,130 @@
+package home
+
+import (
+	"slices"
+	"time"
+
+	"github.com/nines-go/nines/wsfanout/internal/wire"
+)
+
+// topicTransit is roughly the size of a topic in transit, without its records.
+const topicTransit = 40
+
+// transitSize estimates the size of a snapshot.
+func (c *copyLog) transitSize(hot int) int {
+	if c == nil {
+		return 0
+	}
+	return len(c.topics.all)*topicTransit + len(c.window.ids.Data) + min(hot, c.used[forRecords])
+}
+
+// snapshot returns the copy for transit (R22). It includes every uncommitted record and about hot
+// bytes of the newest committed ones, but none up to the positions in known, which the receiver
+// has. The receiver fetches the rest later.
+func (c *copyLog) snapshot(known map[string]Position, hot int, now time.Duration) *wire.Copy {
+	w := &wire.Copy{
+		Acc: c.acc, Length: c.length, Token: c.token, Lineage: slices.Clone(c.lineage), Floor: c.floor, FloorBy: c.floorBy,
+		Parent: c.parent, ParentLength: c.parentLength, IDs: c.window.snapshot(now),
+	}
+	for _, s := range c.sessions {
+		w.Sessions = append(w.Sessions, s.snapshot(now))
+	}
+	total := 0
+	for _, l := range c.topics.all {
+		total += int(l.bytes)
+	}
+	var (
+		topics  wire.TopicWriter
+		t       wire.Topic
+		records wire.Slab[Record]
+	)
+	topics.Grow(len(c.topics.all)*topicTransit + min(hot, total))
+	left := hot
+	for _, l := range c.topics.all {
+		from, tail := l.first, false
+		if p, ok := known[l.name]; ok && !l.unborn() && l.holds(p) {
+			from, tail = p.Offset, true
+		}
+		if total > hot {
+			newest := max(from, min(l.committed(), l.before(l.last(), min(left, int(l.bytes)/(total/hot+1)))))
+			from, tail = newest, tail && newest == from
+		}
+		t = wire.Topic{
+			Name: l.name, Born: l.born(), From: l.epochs.from, Base: l.at(from), Tail: tail, Older: from > l.first && !tail || l.owed != 0,
+			Marks: l.marks(t.Marks[:0]), Records: t.Records[:0], Committed: l.committed(), Keep: l.keep, Idle: now - l.touched,
+		}
+		records.Reset()
+		l.each(from, l.last(), func(r Record, came time.Duration) {
+			r.Age = now - came
+			left -= sizeOf(&r)
+			t.Records = append(t.Records, records.New())
+			*t.Records[len(t.Records)-1] = r
+		})
+		topics.Append(&t)
+	}
+	w.Topics = topics.List()
+	return w
+}
+
+// ends returns the last position of each topic of a copy in transit, which may be nil.
+func ends(w *wire.Copy) map[string]Position {
+	if w == nil {
+		return nil
+	}
+	at := make(map[string]Position, w.Topics.Len())
+	for t := range w.Topics.All() {
+		if at[t.Name] = t.Base; len(t.Records) > 0 {
+			at[t.Name] = t.Records[len(t.Records)-1].Position
+		}
+	}
+	return at
+}
+
+// restore makes a copy from transit. mine is what the receiver had, or nil: a topic that continues
+// from a record in it keeps the earlier ones. The sender owes the older records of other topics.
+func restore(w *wire.Copy, mine *copyLog, from string, now time.Duration) *copyLog {
+	c := &copyLog{
+		acc: w.Acc, length: w.Length, token: w.Token, lineage: slices.Clone(w.Lineage), floor: w.Floor, floorBy: w.FloorBy,
+		parent: w.Parent, parentLength: w.ParentLength, window: restoreWindow(w.IDs, now),
+	}
+	for _, s := range w.Sessions {
+		c.sessions = append(c.sessions, restoreSession(s, now))
+	}
+	c.topics.reserve(w.Topics.Len())
+	for t := range w.Topics.All() {
+		l := c.restoreTopic(t, now)
+		var o *topicLog
+		if mine != nil {
+			o = mine.topics.get(t.Name)
+		}
+		switch {
+		case o != nil && !o.unborn() && o.born() == t.Born && o.holds(t.Base):
+			l.adopt(o, &c.used)
+			for i, h := range mine.debt.holders {
+				if o.owed&(1<<i) != 0 {
+					c.owe(l, h.id, now)
+				}
+			}
+		case t.Older || t.Tail:
+			c.owe(l, from, now)
+		}
+	}
+	return c
+}
+
+func (c *copyLog) restoreTopic(t *wire.Topic, now time.Duration) *topicLog {
+	e := epochs{born: t.Born.Epoch, from: t.From, last: t.Base.Epoch}
+	for _, m := range t.Marks {
+		if m.Offset < t.Base.Offset && m.Epoch != e.last {
+			e.ends = append(e.ends, m)
+		}
+	}
+	l := c.add(t.Name, e, t.Born.Offset, now-t.Idle)
+	l.first = t.Base.Offset
+	for _, r := range t.Records {
+		l.append(r, now-r.Age, &c.used)
+	}
+	l.keep = t.Keep
+	l.uncommitted = uint32(l.last() - min(l.last(), max(t.Committed, l.first)))
+	return l
+}

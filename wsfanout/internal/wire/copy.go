@@ -1,0 +1,319 @@
+package wire
+
+import (
+	"iter"
+	"slices"
+	"time"
+)
+
+// A Copy is a partition's log in transit. Its topics and IDs stay packed, so that moving a large
+// partition allocates little.
+type Copy struct {
+	Acc     Term   // term under which it was held
+	Length  uint64 // records appended under Acc
+	Token   bool   // the right to write the current epoch goes with it
+	Lineage []Lineage
+	Floor   uint64 // topics begin here: no forgotten one went further
+	FloorBy Term   // epoch of the forgotten record at Floor; none before the first was forgotten
+	Topics  TopicList
+	IDs     IDList
+
+	Parent       Term      // V2: Acc of the copy that this one was made from
+	ParentLength uint64    // V2: Length of that copy
+	Sessions     []Session // V1 carries their entries as IDs
+}
+
+// A Topic is one topic of a copy in transit.
+type Topic struct {
+	Name      string
+	From      Term      // FloorBy at its birth
+	Born      Position  // where the topic began or was begun again
+	Base      Position  // position before Records[0]
+	Tail      bool      // the receiver keeps its own records up to Base
+	Older     bool      // the sender has, or will have, records before Base that are not sent (R22)
+	Marks     []Mark    // oldest first
+	Records   []*Record // after Base
+	Committed uint64    // highest committed offset that the sender knows
+
+	Keep Retention     // V2
+	Idle time.Duration // V2: since it was last used
+}
+
+// A TopicList is a sequence of topics in the V2 encoding.
+type TopicList struct {
+	n    int
+	data []byte
+}
+
+// Len returns the number of topics.
+func (l TopicList) Len() int { return l.n }
+
+// All yields the topics. Each Topic, with its slices and records, is valid until the next one.
+// Names, IDs and data point into the list, so they keep all of it alive unless they are cloned.
+func (l TopicList) All() iter.Seq[*Topic] {
+	return func(yield func(*Topic) bool) {
+		r := topicReader{decoder: decoder{b: l.data, v2: true, borrow: true}}
+		for range l.n {
+			if !yield(r.next(&r.decoder)) {
+				return
+			}
+		}
+	}
+}
+
+// A TopicWriter builds a TopicList.
+type TopicWriter struct {
+	n int
+	e encoder
+}
+
+// Grow reserves room for size bytes.
+func (w *TopicWriter) Grow(size int) { w.e.b = slices.Grow(w.e.b, size) }
+
+// Append adds a topic and keeps no reference to it.
+func (w *TopicWriter) Append(t *Topic) {
+	w.n++
+	w.e.v2 = true
+	w.e.topicState(t)
+}
+
+// List returns the topics that were appended.
+func (w *TopicWriter) List() TopicList {
+	if w.n == 0 {
+		return TopicList{}
+	}
+	return TopicList{w.n, w.e.b}
+}
+
+func (e *encoder) topicState(t *Topic) {
+	e.topic(t.Name)
+	e.position(t.Born)
+	e.term(t.From)
+	e.position(t.Base)
+	e.bool(t.Tail)
+	e.bool(t.Older)
+	list(e, t.Marks, e.position)
+	e.records(t.Records)
+	e.uint(t.Committed)
+	if e.v2 {
+		e.retention(t.Keep)
+		e.duration(t.Idle)
+	}
+}
+
+// A topicReader decodes topics into the same memory.
+type topicReader struct {
+	decoder
+	t       Topic
+	records Slab[Record]
+}
+
+func (r *topicReader) next(d *decoder) *Topic {
+	t := &r.t
+	r.records.Reset()
+	t.Name, t.Born, t.From, t.Base = d.topic(), d.position(), d.term(), d.position()
+	t.Tail, t.Older = d.bool(), d.bool()
+	t.Marks, t.Records = t.Marks[:0], t.Records[:0]
+	for n := d.int(); n > 0 && !d.bad; n-- {
+		t.Marks = append(t.Marks, d.position())
+	}
+	for n := d.int(); n > 0 && !d.bad; n-- {
+		t.Records = append(t.Records, d.recordInto(r.records.New()))
+	}
+	t.Committed = d.uint()
+	if d.v2 {
+		t.Keep, t.Idle = d.retention(), d.duration()
+	}
+	return t
+}
+
+// An ID is a publish ID that was recently used in a topic.
+type ID struct {
+	Topic string
+	ID    string
+	At    Position
+	Time  time.Duration // V2: when it was used, on the clock of its list
+}
+
+// An IDList is a sequence of IDs, oldest first. Nodes store it in the form in which it travels.
+// Existing bytes never change, so lists may share Data.
+type IDList struct {
+	Clock  time.Duration // the list's time when it was sent
+	Epochs []Term
+	Data   []byte
+}
+
+// Append adds an entry.
+func (l *IDList) Append(id ID) {
+	epoch := len(l.Epochs) - 1
+	for epoch >= 0 && l.Epochs[epoch] != id.At.Epoch {
+		epoch--
+	}
+	if epoch < 0 {
+		epoch, l.Epochs = len(l.Epochs), append(l.Epochs, id.At.Epoch)
+	}
+	e := encoder{b: l.Data}
+	e.text(id.Topic)
+	e.text(id.ID)
+	e.uint(uint64(epoch))
+	e.uint(id.At.Offset)
+	e.duration(id.Time)
+	l.Data = e.b
+}
+
+// At returns the entry at an index of Data and the index of the next one, which is -1 if the entry
+// is malformed. The entry's strings point into Data.
+func (l *IDList) At(i int) (id ID, next int) {
+	d := decoder{b: l.Data[i:], borrow: true}
+	id.Topic, id.ID = d.text(), d.text()
+	epoch := d.uint()
+	id.At.Offset, id.Time = d.uint(), d.duration()
+	if d.bad || epoch >= uint64(len(l.Epochs)) {
+		return ID{}, -1
+	}
+	id.At.Epoch = l.Epochs[epoch]
+	return id, len(l.Data) - len(d.b)
+}
+
+// count returns the number of entries, or -1 if the list is malformed.
+func (l *IDList) count() (n int) {
+	for i := 0; i < len(l.Data); n++ {
+		if _, i = l.At(i); i < 0 {
+			return -1
+		}
+	}
+	return n
+}
+
+// A Session holds the generated IDs that one origin may still repeat in a partition (R26).
+type Session struct {
+	Origin  string
+	Oldest  uint64 // the origin has finished every publish below this number
+	Idle    time.Duration
+	Entries []SessionEntry
+}
+
+// A SessionEntry is one publish of a Session.
+type SessionEntry struct {
+	Seq   uint64
+	Topic string
+	ID    string
+	At    Position
+}
+
+// maxV1IDs is the number of IDs per partition that a node without V2 keeps.
+const maxV1IDs = 65536
+
+func (e *encoder) copy(c *Copy) {
+	e.bool(c != nil)
+	if c == nil {
+		return
+	}
+	e.term(c.Acc)
+	e.uint(c.Length)
+	e.bool(c.Token)
+	list(e, c.Lineage, func(l Lineage) { e.term(l.Epoch); e.bool(l.Verified) })
+	e.uint(c.Floor)
+	e.term(c.FloorBy)
+	e.uint(uint64(c.Topics.n))
+	if !e.v2 {
+		for t := range c.Topics.All() {
+			e.topicState(t)
+		}
+		e.idsV1(c)
+		return
+	}
+	e.b = slices.Grow(e.b, len(c.Topics.data)+len(c.IDs.Data)+1024)
+	e.bytes(c.Topics.data)
+	e.duration(c.IDs.Clock)
+	list(e, c.IDs.Epochs, e.term)
+	e.bytes(c.IDs.Data)
+	e.term(c.Parent)
+	e.uint(c.ParentLength)
+	list(e, c.Sessions, func(s Session) {
+		e.symbol(s.Origin)
+		e.uint(s.Oldest)
+		e.duration(s.Idle)
+		list(e, s.Entries, func(x SessionEntry) {
+			e.uint(x.Seq)
+			e.id(x.Topic, x.ID, x.At)
+		})
+	})
+}
+
+func (e *encoder) id(topic, id string, at Position) {
+	e.topic(topic)
+	e.text(id)
+	e.position(at)
+}
+
+// idsV1 writes the newest IDs and the entries of all sessions as one list.
+func (e *encoder) idsV1(c *Copy) {
+	stored := c.IDs.count()
+	n := min(stored, maxV1IDs)
+	for _, s := range c.Sessions {
+		n += len(s.Entries)
+	}
+	e.uint(uint64(n))
+	for i, left := 0, stored; left > 0; left-- {
+		var id ID
+		if id, i = c.IDs.At(i); left <= maxV1IDs {
+			e.id(id.Topic, id.ID, id.At)
+		}
+	}
+	for _, s := range c.Sessions {
+		for _, x := range s.Entries {
+			e.id(x.Topic, x.ID, x.At)
+		}
+	}
+}
+
+func (d *decoder) copy() *Copy {
+	if !d.bool() {
+		return nil
+	}
+	c := &Copy{
+		Acc: d.term(), Length: d.uint(), Token: d.bool(),
+		Lineage: listOf(d, func() Lineage { return Lineage{Epoch: d.term(), Verified: d.bool()} }),
+		Floor:   d.uint(),
+		FloorBy: d.term(),
+	}
+	if !d.v2 {
+		d.listsV1(c)
+		return c
+	}
+	c.Topics = TopicList{d.int(), d.bytes()}
+	c.IDs = IDList{Clock: d.duration(), Epochs: listOf(d, d.term), Data: d.bytes()}
+	c.Parent, c.ParentLength = d.term(), d.uint()
+	c.Sessions = listOf(d, func() Session {
+		return Session{Origin: d.symbol(), Oldest: d.uint(), Idle: d.duration(), Entries: listOf(d, func() SessionEntry {
+			return SessionEntry{Seq: d.uint(), Topic: d.topic(), ID: d.text(), At: d.position()}
+		})}
+	})
+	if !c.Topics.valid() || c.IDs.count() < 0 {
+		d.fail()
+	}
+	return c
+}
+
+func (l TopicList) valid() bool {
+	r := topicReader{decoder: decoder{b: l.data, v2: true, borrow: true}}
+	for n := l.n; n > 0 && !r.bad; n-- {
+		r.next(&r.decoder)
+	}
+	return !r.bad && len(r.b) == 0
+}
+
+func (d *decoder) listsV1(c *Copy) {
+	var r topicReader
+	var w TopicWriter
+	d.borrow = true
+	for n := d.int(); n > 0 && !d.bad; n-- {
+		w.Append(r.next(d))
+	}
+	c.Topics = w.List()
+	for n := d.int(); n > 0 && !d.bad; n-- {
+		c.IDs.Append(ID{Topic: d.topic(), ID: d.text(), At: d.position()})
+	}
+	d.borrow = false
+}

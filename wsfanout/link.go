@@ -1,0 +1,305 @@
+package wsfanout
+
+import (
+	"context"
+	"encoding/binary"
+	"encoding/json"
+	"runtime"
+	"sync"
+	"time"
+
+	"github.com/nines-go/nines/wsfanout/internal/wire"
+)
+
+// The first byte of a payload between hubs is its kind.
+const (
+	kindProtocol = 1 // a frame of the topic protocol
+	kindControl  = 2 // JSON of control
+	kindPiece    = 3 // the size of a large protocol payload, an offset in it, and the bytes there
+)
+
+const (
+	postTimeout = time.Minute // how long a frame that the transport refuses is retried
+	peerBehind  = 16 << 20    // bytes of records that wait for a peer's link, above which it is sent no more
+	senderIdle  = 5 * time.Second
+	maxPayload  = 3 * wire.FrameSize // larger V2 frames are sent in pieces
+)
+
+// A link is the queue of everything that this hub sends to a peer. One goroutine carries it, so
+// that it keeps its order. Messages are encoded as they are queued.
+type link struct {
+	wake chan struct{}
+
+	mu      sync.Mutex // taken after Hub.mu or one of its shards
+	items   []item
+	encoder wire.Encoder // the frame that follows items
+	queued  int          // bytes of live records in both
+	posting int          // and in what is with the transport
+	behind  bool         // there are too many of them
+	sending bool         // something is queued or with the transport
+	running bool         // the goroutine exists
+	bulk    [][]byte     // frames for the bulk lane
+	bulking bool
+	pieces  []byte // of a payload from the peer
+}
+
+// An item is a finished frame or a control.
+type item struct {
+	frame   []byte
+	control *control
+}
+
+var protocolPrefix = []byte{kindProtocol}
+
+// push queues messages or a control for the peer. The caller holds h.mu.
+func (p *peer) push(messages []wire.Message, c *control) {
+	if p.queue(messages, c) {
+		p.reportBacklogLocked()
+	}
+}
+
+func (p *peer) reachable() bool {
+	return !p.left && !p.stopped && !p.interrupted && p.h.ctx != nil && p.id != p.h.id
+}
+
+// queue is push for the holder of one shard. Revocations go first. If it returns true, the peer has
+// just fallen behind and the caller must call reportBacklogLocked.
+func (p *peer) queue(messages []wire.Message, c *control) (fellBehind bool) {
+	if !p.reachable() {
+		return false
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	n := len(p.items)
+	if p.tellRevoked(); len(p.items) > n {
+		told := append([]item(nil), p.items[n:]...)
+		p.items = p.items[:n]
+		p.endFrame()
+		p.items = append(p.items, told...)
+	}
+	for _, m := range messages {
+		if l, ok := m.(*wire.Live); ok {
+			p.queued += len(l.Record.Data)
+		}
+		if p.encoder.Append(m) {
+			p.endFrame()
+		}
+	}
+	if c != nil {
+		p.endFrame()
+		p.items = append(p.items, item{control: c})
+	}
+	if !p.sending && len(p.items)+p.encoder.Len() > 0 {
+		if p.running {
+			p.wake <- struct{}{} // has room: the sender took the last one before it cleared sending
+		} else {
+			p.running = p.h.spawnLocked(p.send)
+		}
+		p.sending = p.running
+	}
+	fellBehind = !p.behind && p.queued+p.posting > p.h.peerBehind
+	p.behind = p.behind || fellBehind
+	return fellBehind
+}
+
+// endFrame moves the encoder's frame to the items. The caller holds l.mu.
+func (l *link) endFrame() {
+	b := l.encoder.Frame()
+	if len(b) <= maxPayload || wire.Version(b[1]) == wire.V1 {
+		if b != nil {
+			l.items = append(l.items, item{frame: b})
+		}
+		return
+	}
+	for at := 0; at < len(b); at += wire.FrameSize {
+		piece := binary.AppendUvarint(binary.AppendUvarint([]byte{kindPiece}, uint64(len(b))), uint64(at))
+		l.items = append(l.items, item{frame: append(piece, b[at:min(len(b), at+wire.FrameSize)]...)})
+	}
+}
+
+// assemble takes a piece and returns the payload when it is complete. A payload that has lost a
+// piece is dropped; the hubs resynchronize after any loss.
+func (l *link) assemble(piece []byte) ([]byte, error) {
+	size, n := binary.Uvarint(piece)
+	at, m := binary.Uvarint(piece[max(n, 0):])
+	if n <= 0 || m <= 0 {
+		return nil, wire.ErrFrame
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if at == 0 {
+		l.pieces = make([]byte, 0, min(size, 256<<20))
+	}
+	if at != uint64(len(l.pieces)) {
+		l.pieces = nil
+		return nil, nil
+	}
+	if l.pieces = append(l.pieces, piece[n+m:]...); uint64(len(l.pieces)) < size {
+		return nil, nil
+	}
+	whole := l.pieces
+	l.pieces = nil
+	return whole, nil
+}
+
+// setVersion chooses the format of later frames.
+func (l *link) setVersion(v wire.Version) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.encoder.Version != v {
+		l.endFrame()
+		l.encoder.Version = v
+	}
+}
+
+// discard drops everything that is queued or partly received.
+func (l *link) discard() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.encoder.Frame()
+	l.items, l.queued, l.bulk, l.pieces = nil, 0, nil, nil
+}
+
+func (l *link) busy() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.sending
+}
+
+// reportBacklogLocked tells the protocol whether the peer keeps up.
+func (p *peer) reportBacklogLocked() {
+	p.mu.Lock()
+	behind := p.behind
+	p.mu.Unlock()
+	p.h.node.Behind(p.h.now(), p.id, behind)
+	if behind {
+		p.h.log.Warn("peer does not keep up", "peer", p.id)
+	}
+}
+
+// send passes the queue to the transport until it has been empty for a while.
+func (p *peer) send(ctx context.Context) {
+	idle := time.NewTicker(senderIdle)
+	defer idle.Stop()
+	var spare []item
+	for used := true; ; {
+		if used {
+			spare = p.carry(ctx, spare)
+		}
+		select {
+		case <-p.wake:
+			used = true
+		case <-ctx.Done():
+			return
+		case <-idle.C:
+			p.mu.Lock()
+			p.running = p.sending
+			used = false
+			stop := !p.running
+			p.mu.Unlock()
+			if stop {
+				return
+			}
+		}
+	}
+}
+
+// carry posts items until the queue is empty. It swaps the queue with spare and returns the new spare.
+func (p *peer) carry(ctx context.Context, spare []item) []item {
+	for {
+		runtime.Gosched() // goroutines that are about to queue more go first and share the frame
+		p.mu.Lock()
+		p.posting = 0
+		if p.behind && p.queued < p.h.peerBehind/4 {
+			p.behind = false
+			p.mu.Unlock()
+			p.h.input(p.reportBacklogLocked)
+			continue
+		}
+		p.endFrame()
+		items := p.items
+		if len(items) == 0 {
+			p.sending = false
+			p.mu.Unlock()
+			return spare
+		}
+		p.items, p.queued, p.posting = spare, 0, p.queued
+		p.mu.Unlock()
+		for _, it := range items {
+			if it.control != nil {
+				it.frame = it.control.encode()
+			}
+			if !p.post(ctx, it.frame) {
+				break
+			}
+		}
+		clear(items)
+		spare = items[:0]
+	}
+}
+
+func (c *control) encode() []byte {
+	b, _ := json.Marshal(c) // strings and flags always encode
+	return append([]byte{kindControl}, b...)
+}
+
+// post retries a frame until the transport accepts it, which leaves no hole in the link. If that
+// takes too long or the link has a hole already, post interrupts the link and returns false.
+func (p *peer) post(ctx context.Context, b []byte) bool {
+	h := p.h
+	deadline := h.now() + postTimeout
+	for h.cfg.Transport.Post(ctx, p.id, transportTopic, b) != nil {
+		h.mu.Lock()
+		failed := p.interrupted || p.left || p.stopped || ctx.Err() != nil || h.now() > deadline
+		if failed {
+			p.interrupt()
+		}
+		h.mu.Unlock()
+		if failed {
+			return false
+		}
+		select {
+		case <-ctx.Done():
+		case <-time.After(50 * time.Millisecond):
+		}
+	}
+	return true
+}
+
+// pushBulk queues frames for the bulk lane, which may lose them. The caller holds h.mu.
+func (p *peer) pushBulk(messages []wire.Message) {
+	if !p.reachable() {
+		return
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	e := wire.Encoder{Version: p.encoder.Version, Prefix: protocolPrefix}
+	for i, m := range messages {
+		if e.Append(m) || i == len(messages)-1 {
+			p.bulk = append(p.bulk, e.Frame())
+		}
+	}
+	if !p.bulking {
+		p.bulking = p.h.spawnLocked(p.sendBulk)
+	}
+}
+
+// sendBulk carries the bulk queue to the transport until it is empty.
+func (p *peer) sendBulk(ctx context.Context) {
+	h := p.h
+	for {
+		p.mu.Lock()
+		frames := p.bulk
+		if p.bulk = nil; len(frames) == 0 {
+			p.bulking = false
+			p.mu.Unlock()
+			return
+		}
+		p.mu.Unlock()
+		for _, b := range frames {
+			if err := h.cfg.Transport.PostBulk(ctx, p.id, transportTopic, b); err != nil && ctx.Err() == nil {
+				h.log.Debug("older records not sent", "peer", p.id, "error", err)
+			}
+		}
+	}
+}

@@ -1,10 +1,10 @@
 // Command bench measures nines beside its peers and its limits, in turn and in one run, so that the ratios hold on any machine.
 //
-//	go run . [-quick] [-only link,cluster,fanout,db,election,jobs,files]
+//	go run . [-quick] [-only link,cluster,fanout,db,election,jobs,files] [-groups user,room]
 //
 // It prints one JSON object for each row and then a table. "ours" is what a user of the package gets, "limit" a program without our
 // packages that does the bare work, "peers" the alternatives at the settings that their documentation calls best. Figures are medians
-// of five rounds; with -quick of three, and of one for slow peers that no goal refers to. A product that fails is named at the end and
+// of five rounds; with -quick of three, and of one for slower peers. A product that fails is named at the end and
 // costs the others nothing.
 //
 // It runs on Linux, in its own directory, and needs the go command, the servers of the tests and redis-server. It is a module of its own,
@@ -30,6 +30,7 @@ var products = map[string]func(*bench) ([]row, error){"link": linkRows}
 // bench is what a product's rows are measured with.
 type bench struct {
 	quick  bool
+	groups []string // of a product's rows; empty is all
 	rounds int
 	length time.Duration // of one measurement
 }
@@ -83,14 +84,15 @@ func main() {
 	}
 	quick := flag.Bool("quick", false, "shorter measurements, all rows in about eight minutes")
 	only := flag.String("only", "", "comma-separated products; empty is all")
+	groups := flag.String("groups", "", "comma-separated groups of fanout: 1000, 5000, user, room, nodes, million; empty is all")
 	flag.Parse()
-	if err := run(*quick, *only); err != nil {
+	if err := run(*quick, *only, *groups); err != nil {
 		fmt.Fprintln(os.Stderr, "bench:", err)
 		os.Exit(1)
 	}
 }
 
-func run(quick bool, only string) error {
+func run(quick bool, only, groups string) error {
 	known := slices.Sorted(maps.Keys(products))
 	names := known
 	if only != "" {
@@ -107,7 +109,7 @@ func run(quick bool, only string) error {
 	out.SetEscapeHTML(false)
 	for _, name := range names {
 		began := time.Now()
-		rows, err := runProduct(productJob{Name: name, Quick: quick})
+		rows, err := runProduct(productJob{Name: name, Quick: quick, Groups: groups})
 		if err != nil {
 			errs = append(errs, fmt.Errorf("%s: %w", name, err))
 		}
@@ -123,8 +125,9 @@ func run(quick bool, only string) error {
 }
 
 type productJob struct {
-	Name  string
-	Quick bool
+	Name   string
+	Quick  bool
+	Groups string
 }
 
 type productResult struct {
@@ -153,6 +156,9 @@ func runProduct(job productJob) ([]row, error) {
 func init() {
 	addRole("product", func(job productJob, say func(any)) error {
 		b := &bench{quick: job.Quick, rounds: 5, length: 3 * time.Second}
+		if job.Groups != "" {
+			b.groups = strings.Split(job.Groups, ",")
+		}
 		if b.quick {
 			b.rounds, b.length = 3, 750*time.Millisecond
 		}

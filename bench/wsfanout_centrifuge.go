@@ -2,10 +2,7 @@ package main
 
 import (
 	"context"
-	"fmt"
-	"net"
 	"net/http"
-	"os/exec"
 	"time"
 
 	"github.com/centrifugal/centrifuge"
@@ -48,7 +45,7 @@ func centrifugeFanout(job fanoutJob) (*party, error) {
 	if lean {
 		ws.ReadBufferSize, ws.UseWriteBufferPool, ws.ProcessCommandsOffReadLoop = 512, true, true
 	}
-	keep := centrifuge.WithHistory(1000, time.Minute)
+	keep := centrifuge.WithHistory(fanoutHistory, time.Minute)
 	return &party{
 		handler: centrifuge.NewWebsocketHandler(node, ws),
 		publish: func(topic string, data []byte, ephemeral bool) (err error) {
@@ -65,7 +62,11 @@ func centrifugeFanout(job fanoutJob) (*party, error) {
 
 func centrifugeBroker(node *centrifuge.Node, job fanoutJob) (centrifuge.Broker, error) {
 	if job.has("redis") {
-		shard, err := centrifuge.NewRedisShard(node, centrifuge.RedisShardConfig{Address: job.Seed})
+		cfg := centrifuge.RedisShardConfig{Address: job.Seed}
+		if job.has("replica") {
+			cfg.TLSConfig = redisTLS
+		}
+		shard, err := centrifuge.NewRedisShard(node, cfg)
 		if err != nil {
 			return nil, err
 		}
@@ -104,31 +105,4 @@ func (b *natsBroker) Subscribe(topics ...string) error {
 
 func (b *natsBroker) Publish(topic string, data []byte, _ centrifuge.PublishOptions) (centrifuge.PublishResult, error) {
 	return centrifuge.PublishResult{}, b.conn.Publish(topic, data)
-}
-
-// startRedis runs a Redis that has no replica and writes nothing to disk. The shell beside it ends it with its standard input, like any child.
-func startRedis() (c *child, addr string, err error) {
-	path, err := exec.LookPath("redis-server")
-	if err != nil {
-		return nil, "", fmt.Errorf("the rows of three nodes need Redis (apt-get install redis-server): %w", err)
-	}
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		return nil, "", err
-	}
-	addr = l.Addr().String()
-	l.Close()
-	_, port, _ := net.SplitHostPort(addr)
-	c, err = startProgram("sh", "-c", `exec 3<&0; { read line <&3; kill $$; } & exec "$@" >/dev/null`, "sh", path, "--bind", "127.0.0.1", "--port", port, "--save", "")
-	if err != nil {
-		return nil, "", err
-	}
-	if err := await("Redis", 10*time.Millisecond, func() (bool, error) {
-		conn, err := net.Dial("tcp", addr)
-		return err == nil && conn.Close() == nil, nil
-	}); err != nil {
-		c.end()
-		return nil, "", err
-	}
-	return c, addr, nil
 }

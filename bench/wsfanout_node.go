@@ -5,6 +5,8 @@ import (
 	"errors"
 	"net"
 	"net/http"
+	"os"
+	"runtime/pprof"
 	"strconv"
 	"strings"
 	"sync"
@@ -20,6 +22,11 @@ type fanoutLoad struct {
 	Publishers int
 	Rate       int // deliveries a second; 0: as many as the clients take
 	Ephemeral  bool
+	Fill       bool // continue past Length until every topic has had more messages than it retains
+	Batch      int  // messages per call, for a party that can batch
+
+	Profile    string // file of a CPU profile to begin
+	EndProfile bool
 }
 
 // fanoutState is what a node answers.
@@ -47,12 +54,26 @@ func fanoutNode(job fanoutJob, say func(any)) error {
 	}
 	go http.Serve(l, mux)
 	return answer(say, func(load fanoutLoad) (fanoutState, error) {
-		err := pub.run(load)
+		err := errors.Join(load.profile(), pub.run(load))
 		return fanoutState{
 			Addr: l.Addr().String(), Seed: p.seed, Ready: p.ready == nil || p.ready(), Joined: p.joined(),
 			Owed: pub.sent.Load() * pub.subscribers, Mallocs: mallocs(),
 		}, err
 	})
+}
+
+func (l fanoutLoad) profile() error {
+	if l.EndProfile {
+		pprof.StopCPUProfile()
+	}
+	if l.Profile == "" {
+		return nil
+	}
+	f, err := os.Create(l.Profile) // closed when the process ends
+	if err != nil {
+		return err
+	}
+	return pprof.StartCPUProfile(f)
 }
 
 // publisher publishes to the topics in turn, at most fanoutFlow messages ahead of the slowest client.
@@ -64,7 +85,7 @@ type publisher struct {
 
 	mu      sync.Mutex
 	moved   sync.Cond
-	slowest int64 // messages that every client has
+	slowest atomic.Int64 // messages that every client has
 }
 
 // follow serves the one long request in which the clients tell how far the slowest is.
@@ -72,7 +93,7 @@ func (p *publisher) follow(_ http.ResponseWriter, r *http.Request) {
 	var n int64
 	for binary.Read(r.Body, binary.BigEndian, &n) == nil {
 		p.mu.Lock()
-		p.slowest = n
+		p.slowest.Store(n)
 		p.mu.Unlock()
 		p.moved.Broadcast()
 	}
@@ -80,27 +101,52 @@ func (p *publisher) follow(_ http.ResponseWriter, r *http.Request) {
 
 func (p *publisher) run(load fanoutLoad) error {
 	began, first, topics := time.Now(), p.sent.Load(), int64(len(p.topics))
+	size := int64(1)
+	if load.Batch > 0 && p.party.batch != nil {
+		size = int64(load.Batch)
+		load.Publishers /= load.Batch
+	}
+	more := func() bool {
+		return time.Since(began) < load.Length || load.Fill && p.sent.Load() <= topics*fanoutHistory
+	}
 	errs := make([]error, load.Publishers)
 	var wg sync.WaitGroup
 	for i := range errs {
 		wg.Go(func() {
-			for errs[i] == nil && time.Since(began) < load.Length {
-				n := p.sent.Add(1) - 1
+			var batch []string
+			for errs[i] == nil && more() {
+				n := p.sent.Add(size) - 1
 				if load.Rate > 0 {
 					due := time.Duration((n-first+1)*p.subscribers) * time.Second / time.Duration(load.Rate)
 					time.Sleep(due - time.Since(began))
 				}
-				p.mu.Lock()
-				for n/topics-p.slowest >= fanoutFlow {
-					p.moved.Wait()
+				p.awaitClients(n/topics - fanoutFlow + 1)
+				if size == 1 {
+					errs[i] = p.party.publish(p.topics[n%topics], fanoutMessage(), load.Ephemeral)
+					continue
 				}
-				p.mu.Unlock()
-				errs[i] = p.party.publish(p.topics[n%topics], fanoutMessage(), load.Ephemeral)
+				batch = batch[:0]
+				for k := n - size + 1; k <= n; k++ {
+					batch = append(batch, p.topics[k%topics])
+				}
+				errs[i] = p.party.batch(batch)
 			}
 		})
 	}
 	wg.Wait()
 	return errors.Join(errs...)
+}
+
+// awaitClients waits until every client has n messages.
+func (p *publisher) awaitClients(n int64) {
+	if p.slowest.Load() >= n {
+		return
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for p.slowest.Load() < n {
+		p.moved.Wait()
+	}
 }
 
 // A message has one mark, by which clients find it in whatever a party wraps around, and behind that the time of publishing.

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"bytes"
 	"context"
 	"io"
 	"log/slog"
@@ -18,9 +19,10 @@ import (
 type party struct {
 	handler http.Handler
 	publish func(topic string, data []byte, ephemeral bool) error
-	joined  func() int  // subscriptions
-	ready   func() bool // nil: always
-	seed    string      // where further nodes join, unless there is a broker
+	batch   func(topics []string) error // publishes a message to each; nil if the party cannot
+	joined  func() int                  // subscriptions
+	ready   func() bool                 // nil: always
+	seed    string                      // where further nodes join, unless there is a broker
 }
 
 // parties are the contestants by the first word of their names. Those without hello have one topic, to which every socket is subscribed.
@@ -35,16 +37,26 @@ var parties = map[string]struct {
 	"centrifuge": {centrifugeFanout, []string{`{"id":1,"connect":{}}`, `{"id":2,"subscribe":{"channel":"TOPIC"}}`}},
 }
 
-// oursFanout has no keys, as the peers' brokers have none. In a cluster a publish fails unless it is on two nodes.
-func oursFanout(job fanoutJob) (*party, error) {
-	cfg := wsfanout.Config{
+var fanoutKeys = [][]byte{bytes.Repeat([]byte{7}, 32)}
+
+func hubConfig() wsfanout.Config {
+	return wsfanout.Config{
 		Authenticate: func(*http.Request) (wsfanout.Identity, error) { return wsfanout.Identity{User: "u"}, nil },
 		Authorize:    func(context.Context, wsfanout.Identity, string) error { return nil },
 		MaxPerUser:   1 << 20, Logger: slog.New(slog.DiscardHandler),
 	}
+}
+
+// oursFanout encrypts its links, and in a cluster a publish fails unless it is on two nodes. Its
+// budget is so small that the rings are trimmed all the time.
+func oursFanout(job fanoutJob) (*party, error) {
+	const perMessage = fanoutBytes + 123 // with the ID and the overhead that MaxBytes counts
+	cfg := hubConfig()
+	cfg.MaxMemory = 24 << 20
+	cfg.Topic = func(string) wsfanout.TopicOptions { return wsfanout.TopicOptions{MaxBytes: fanoutHistory * perMessage} }
 	var seed string
 	if job.Nodes > 1 {
-		node, err := linkNode(nil, job.Seed)
+		node, err := linkNode(fanoutKeys, job.Seed)
 		if err != nil {
 			return nil, err
 		}
@@ -62,6 +74,14 @@ func oursFanout(job fanoutJob) (*party, error) {
 			_, err := hub.Publish(ctx, topic, data, &wsfanout.PublishOptions{Ephemeral: ephemeral})
 			return err
 		},
+		batch: func(topics []string) error {
+			batch := make([]wsfanout.Publication, len(topics))
+			for i, topic := range topics {
+				batch[i] = wsfanout.Publication{Topic: topic, Data: fanoutMessage()}
+			}
+			_, err := hub.PublishBatch(ctx, batch)
+			return err
+		},
 		joined: func() int { return int(hub.Stats().Fresh) },
 		ready: func() bool {
 			s := hub.Stats()
@@ -71,7 +91,8 @@ func oursFanout(job fanoutJob) (*party, error) {
 	}, nil
 }
 
-// rawFanout is the limit: a goroutine for each socket, prepared frames, all that waits in one write, and nothing else.
+// rawFanout is a baseline, not an upper bound: a goroutine for each socket, prepared frames, all
+// that waits in one write, and nothing else.
 func rawFanout(fanoutJob) (*party, error) {
 	type client struct {
 		mu      sync.Mutex

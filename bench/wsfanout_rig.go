@@ -3,6 +3,8 @@ package main
 import (
 	"cmp"
 	"fmt"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"time"
@@ -34,6 +36,7 @@ type fanoutRig struct {
 	nodes   []*child
 	servers []*child // the nodes and their broker
 	clients *child
+	dir     string // of Redis
 }
 
 // fanoutRound starts a party, puts one load after the other on it, and returns its figures: "memory", and those of measure behind each load's name.
@@ -49,7 +52,7 @@ func fanoutRound(job fanoutJob, loads []namedLoad) (map[string]float64, error) {
 	}
 	figures := map[string]float64{"memory": bytes}
 	for _, l := range loads {
-		got, err := r.measure(l.load)
+		got, err := r.profile(job, l)
 		if err != nil {
 			return nil, fmt.Errorf("%s: %w", l.name, err)
 		}
@@ -64,10 +67,9 @@ func (r *fanoutRig) startServers(job *fanoutJob) (err error) {
 	var broker *child
 	switch {
 	case job.has("redis"):
-		if broker, job.Seed, err = startRedis(); err != nil {
+		if job.Seed, err = r.startRedis(job.has("replica")); err != nil {
 			return err
 		}
-		r.servers = append(r.servers, broker)
 	case job.has("nats"):
 		if broker, err = start("link.server.nats", linkJob{}); err != nil {
 			return err
@@ -135,6 +137,22 @@ func (r *fanoutRig) state() (fanoutState, error) {
 	return all, nil
 }
 
+// profile is measure. If FANOUT_PROFILES names a directory, each node writes a CPU profile there.
+func (r *fanoutRig) profile(job fanoutJob, l namedLoad) (map[string]float64, error) {
+	dir := os.Getenv("FANOUT_PROFILES")
+	if dir == "" {
+		return r.measure(l.load)
+	}
+	for i, n := range r.nodes {
+		name := fmt.Sprintf("%s-%dn-%dc-%dt-%s-%d.pprof", job.Party, job.Nodes, job.Clients, job.Topics, l.name, i)
+		if err := n.ask(fanoutLoad{Profile: filepath.Join(dir, name)}, new(fanoutState)); err != nil {
+			return nil, err
+		}
+		defer n.ask(fanoutLoad{EndProfile: true}, new(fanoutState))
+	}
+	return r.measure(l.load)
+}
+
 // measure lasts until the last message of a load has reached the last client; it fails when one does not.
 func (r *fanoutRig) measure(load fanoutLoad) (map[string]float64, error) {
 	before, err := r.state()
@@ -180,4 +198,5 @@ func (r *fanoutRig) end() {
 	if r.clients != nil {
 		r.clients.end()
 	}
+	os.RemoveAll(r.dir)
 }

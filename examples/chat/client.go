@@ -1,10 +1,10 @@
 package main
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"flag"
 	"fmt"
 	"io"
@@ -15,105 +15,71 @@ import (
 	"strings"
 	"time"
 
+	"github.com/nines-go/nines/cluster/console"
 	"github.com/nines-go/nines/dbrouter"
 	"github.com/nines-go/nines/examples/chat/internal/server"
 	"github.com/nines-go/nines/internal/nearest"
 )
 
-// client asks the console of a running server, which asks the others.
-type client struct {
+// target holds the flags that select the server whose console a command calls.
+type target struct {
 	url, token, config string
 	timeout            time.Duration
 }
 
-// newClient adds the flags that say which server is asked.
-func newClient(flags *flag.FlagSet) *client {
-	c := &client{}
-	flags.StringVar(&c.url, "url", "", "`URL` of any server of the cluster (http://localhost:8065, or as -config and NINES_… variables say)")
-	flags.StringVar(&c.token, "token", "", "its ServiceSettings.AdminToken (as -config and NINES_… variables say); its own machine may read the status without it")
-	flags.StringVar(&c.config, "config", "", "configuration `FILE` of the server on this machine, for its address and token")
-	flags.DurationVar(&c.timeout, "timeout", 30*time.Second, "how long to wait for the answer")
-	return c
+func newTarget(flags *flag.FlagSet) *target {
+	t := &target{}
+	flags.StringVar(&t.url, "url", "", "`URL` of any server of the cluster (default: from -config and NINES_… variables, or http://localhost:8065)")
+	flags.StringVar(&t.token, "token", "", "its ServiceSettings.AdminToken (default: from -config and NINES_… variables); reading the status locally needs none")
+	flags.StringVar(&t.config, "config", "", "configuration `FILE` of the server on this machine, for its address and token")
+	flags.DurationVar(&t.timeout, "timeout", 30*time.Second, "how long to wait for a response")
+	return t
 }
 
-// unreachable is that no server answered.
+// unreachable is the error of a call that no chat server responded to.
 type unreachable struct{ error }
 
-// send asks for a path of the console; in is posted when it is not nil: bytes as they are, all else as JSON.
-func (c *client) send(ctx context.Context, path string, in any) ([]byte, error) {
-	url, token, err := server.Source{Path: c.config, Env: os.Environ()}.Address()
+// call runs fn with a client of the target's console, and explains its error in terms of the flags.
+func call[T any](ctx context.Context, t *target, fn func(*console.Client, context.Context) (T, error)) (result T, err error) {
+	url, token, err := server.Source{Path: t.config, Env: os.Environ()}.Address()
 	if err != nil {
-		return nil, err
+		return result, err
 	}
-	url, token = cmp.Or(c.url, url), cmp.Or(c.token, token)
-	if !strings.Contains(url, "://") { // host:port, as people say it
+	if url = cmp.Or(t.url, url); !strings.Contains(url, "://") {
 		url = "http://" + url
 	}
-	ctx, cancel := context.WithTimeout(ctx, c.timeout)
+	ctx, cancel := context.WithTimeout(ctx, t.timeout)
 	defer cancel()
-	method, kind, body := http.MethodGet, "", io.Reader(nil)
-	switch in := in.(type) {
-	case nil:
-	case []byte:
-		method, kind, body = http.MethodPost, "application/gzip", bytes.NewReader(in)
+	result, err = fn(&console.Client{URL: strings.TrimSuffix(url, "/") + "/admin/ha/", Token: cmp.Or(t.token, token)}, ctx)
+	switch response, responded := errors.AsType[*console.ResponseError](err); {
+	case err == nil:
+	case responded && response.StatusCode == http.StatusUnauthorized:
+		err = fmt.Errorf("%w (use -config or -token)", err)
+	case responded && (response.StatusCode == http.StatusForbidden || response.Method == http.MethodPost):
 	default:
-		text, err := json.Marshal(in)
+		err = unreachable{fmt.Errorf("the console of %s cannot be read (%w): give the URL of a running server with -url",
+			dbrouter.Redact(url), err)}
+	}
+	return result, err
+}
+
+func (t *target) status(ctx context.Context) (console.Status, error) {
+	return call(ctx, t, (*console.Client).Status)
+}
+
+// request calls a route, with a body unless that is nil. It decodes the response into v and also
+// returns its text.
+func (t *target) request(ctx context.Context, route string, body, v any) ([]byte, error) {
+	return call(ctx, t, func(c *console.Client, ctx context.Context) ([]byte, error) {
+		text, err := c.Do(ctx, route, body)
 		if err != nil {
 			return nil, err
 		}
-		method, kind, body = http.MethodPost, "application/json", bytes.NewReader(text)
-	}
-	req, err := http.NewRequestWithContext(ctx, method, strings.TrimSuffix(url, "/")+"/admin/ha/"+path, body)
-	if err != nil {
-		return nil, unreachable{fmt.Errorf("-url %q is not a URL: give one like http://localhost:8065", dbrouter.Redact(url))}
-	}
-	if kind != "" {
-		req.Header.Set("Content-Type", kind)
-	}
-	if token != "" {
-		req.Header.Set("Authorization", "Bearer "+token)
-	}
-	answer := func(err error) error {
-		return unreachable{fmt.Errorf("the console of %s cannot be read (%w): give the URL of a running server with -url", dbrouter.Redact(url), err)}
-	}
-	res, err := http.DefaultClient.Do(req)
-	if err != nil {
-		return nil, answer(err)
-	}
-	defer res.Body.Close()
-	text, err := io.ReadAll(io.LimitReader(res.Body, 1<<30))
-	if err != nil {
-		return nil, answer(err)
-	}
-	if res.StatusCode != http.StatusOK {
-		var fault struct{ Message string }
-		if json.Unmarshal(text, &fault) != nil || fault.Message == "" {
-			fault.Message = strings.Join(strings.Fields(string(text[:min(len(text), 300)])), " ")
-		}
-		if res.StatusCode == http.StatusUnauthorized {
-			fault.Message += " (use -config or -token)"
-		}
-		err := fmt.Errorf("%s: %s", strings.ToLower(res.Status), fault.Message)
-		if res.StatusCode == http.StatusUnauthorized || res.StatusCode == http.StatusForbidden || in != nil {
-			return nil, err
-		}
-		return nil, answer(err)
-	}
-	return text, nil
+		return text, json.Unmarshal(text, v)
+	})
 }
 
-// get decodes what a path of the console says.
-func (c *client) get(ctx context.Context, path string, v any) error {
-	text, err := c.send(ctx, path, nil)
-	if err == nil {
-		if err = json.Unmarshal(text, v); err != nil {
-			err = unreachable{fmt.Errorf("%s is no server of this kind (%w): give the URL of one with -url", cmp.Or(dbrouter.Redact(c.url), "the server"), err)}
-		}
-	}
-	return err
-}
-
-// failed tells an error and is the exit status for it.
+// failed prints an error and returns its exit status.
 func failed(err error) int {
 	complain(err)
 	if _, ok := err.(unreachable); ok {
@@ -122,43 +88,50 @@ func failed(err error) int {
 	return exitFailed
 }
 
-// act presses a button of the console and tells what came of it on each server. node is a name or an ID; empty: the server that is asked.
-func (c *client) act(ctx context.Context, out io.Writer, card, action, arg, node string) int {
-	var doc clusterStatus
-	if err := c.get(ctx, "status.json", &doc); err != nil {
-		return failed(err)
-	}
-	called := map[string]string{}
-	id := ""
-	for _, n := range doc.Nodes {
-		called[n.ID] = cmp.Or(n.Name, n.ID)
-		if node != "" && (n.ID == node || n.Name == node && (id == "" || n.State == "alive")) {
-			id = n.ID
-		}
-	}
-	if node != "" && id == "" {
-		return failed(fmt.Errorf("there is no server %q: %s", node, nearest.Remedy(node, slices.Sorted(maps.Values(called)))))
-	}
-	text, err := c.send(ctx, "action", map[string]string{"card": card, "action": action, "arg": arg, "node": id})
+// act runs an action and prints its results. action.Node may be a name or an ID.
+func (t *target) act(ctx context.Context, out io.Writer, action console.ActionRequest) int {
+	doc, err := t.status(ctx)
 	if err != nil {
 		return failed(err)
 	}
-	return c.results(out, text, called)
-}
-
-// results tells what came of an action on each server; called are their names, by ID.
-func (c *client) results(out io.Writer, text []byte, called map[string]string) int {
-	var answer struct{ Results map[string]string }
-	if err := json.Unmarshal(text, &answer); err != nil {
+	if node := action.Node; node != "" {
+		action.Node = ""
+		for _, n := range doc.Nodes {
+			if n.ID == node || n.Name == node && (action.Node == "" || n.State == "alive") {
+				action.Node = n.ID
+			}
+		}
+		if action.Node == "" {
+			return failed(fmt.Errorf("there is no server %q: %s", node, nearest.Remedy(node, slices.Sorted(maps.Values(nodeNames(doc))))))
+		}
+	}
+	results, err := call(ctx, t, func(c *console.Client, ctx context.Context) (map[string]string, error) {
+		return c.Act(ctx, action)
+	})
+	if err != nil {
 		return failed(err)
 	}
-	code := exitDone
-	for _, id := range slices.SortedFunc(maps.Keys(answer.Results), func(a, b string) int { return strings.Compare(called[a]+a, called[b]+b) }) {
-		result := answer.Results[id]
-		if result != "" {
+	return printResults(out, doc, results)
+}
+
+// nodeNames returns the names of the servers by ID.
+func nodeNames(doc console.Status) map[string]string {
+	names := map[string]string{}
+	for _, n := range doc.Nodes {
+		names[n.ID] = cmp.Or(n.Name, n.ID)
+	}
+	return names
+}
+
+// printResults prints each server's result of an action and returns the exit status.
+func printResults(out io.Writer, doc console.Status, results map[string]string) int {
+	code, names := exitDone, nodeNames(doc)
+	byName := func(a, b string) int { return strings.Compare(names[a]+a, names[b]+b) }
+	for _, id := range slices.SortedFunc(maps.Keys(results), byName) {
+		if results[id] != "" {
 			code = exitFailed
 		}
-		fmt.Fprintf(out, "%s: %s\n", cmp.Or(called[id], id), cmp.Or(result, "done"))
+		fmt.Fprintf(out, "%s: %s\n", cmp.Or(names[id], id), cmp.Or(results[id], "done"))
 	}
 	return code
 }

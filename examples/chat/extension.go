@@ -5,12 +5,13 @@ import (
 	"bytes"
 	"compress/gzip"
 	"context"
-	"encoding/json"
 	"flag"
 	"fmt"
 	"io"
 	"os"
 	"path/filepath"
+
+	"github.com/nines-go/nines/cluster/console"
 )
 
 func extensionCommands() []command {
@@ -24,14 +25,14 @@ func extensionCommands() []command {
 }
 
 func extensions(ctx context.Context, args []string, out io.Writer) int {
-	return table(ctx, args, out, "extension list", "extensions", []any{"NODE", "ID", "VERSION", "STATE"}, func(_ clusterStatus, n clusterNode) (rows [][]any) {
+	return table(ctx, args, out, "extension list", "extensions", []any{"NODE", "ID", "VERSION", "STATE"}, func(_ console.Status, n console.NodeStatus) (rows [][]any) {
 		var stats struct {
 			Extensions []struct {
 				ID, Version string
 				Enabled     bool
 			}
 		}
-		n.read("extensions", &stats)
+		n.Stats("extensions", &stats)
 		for _, e := range stats.Extensions {
 			rows = append(rows, []any{n.Name, e.ID, e.Version, map[bool]string{true: "enabled", false: "disabled"}[e.Enabled]})
 		}
@@ -41,7 +42,7 @@ func extensions(ctx context.Context, args []string, out io.Writer) int {
 
 func install(ctx context.Context, args []string, out io.Writer) int {
 	flags := flag.NewFlagSet("extension install", flag.ContinueOnError)
-	c := newClient(flags)
+	c := newTarget(flags)
 	rest, code, ok := parse(flags, args, "PATH")
 	if !ok {
 		return code
@@ -50,15 +51,11 @@ func install(ctx context.Context, args []string, out io.Writer) int {
 	if err != nil {
 		return failed(fmt.Errorf("%q cannot be read (%w): give the folder of an extension, or a tar archive of it, compressed with gzip", rest[0], err))
 	}
-	text, err := c.send(ctx, "extensions", bundle)
-	if err != nil {
-		return failed(err)
-	}
 	var e struct {
 		ID, Version string
 		Enabled     bool
 	}
-	if err := json.Unmarshal(text, &e); err != nil {
+	if _, err := c.request(ctx, "extensions", bundle, &e); err != nil {
 		return failed(err)
 	}
 	if e.Enabled {

@@ -13,6 +13,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/nines-go/nines/cluster/console"
 	"github.com/nines-go/nines/examples/chat/internal/server"
 	"github.com/nines-go/nines/internal/nearest"
 	"github.com/nines-go/nines/jobs"
@@ -22,7 +23,7 @@ import (
 func button(group, name, summary, card, action, takes string) command {
 	return command{name: name, summary: summary, run: func(ctx context.Context, args []string, out io.Writer) int {
 		flags := flag.NewFlagSet(group+" "+name, flag.ContinueOnError)
-		c := newClient(flags)
+		c := newTarget(flags)
 		var accepted []string
 		if takes != "" {
 			accepted = []string{takes}
@@ -31,7 +32,7 @@ func button(group, name, summary, card, action, takes string) command {
 		if !ok {
 			return code
 		}
-		return c.act(ctx, out, card, action, append(rest, "")[0], "")
+		return c.act(ctx, out, console.ActionRequest{Card: card, Action: action, Arg: append(rest, "")[0]})
 	}}
 }
 
@@ -58,7 +59,7 @@ func jobCommands() []command {
 
 func history(ctx context.Context, args []string, out io.Writer) int {
 	flags := flag.NewFlagSet("jobs history", flag.ContinueOnError)
-	c := newClient(flags)
+	c := newTarget(flags)
 	limit := flags.Int("limit", 20, "how many, 1,000 at most")
 	asJSON := flags.Bool("json", false, "print all that is known of them, for programs")
 	rest, code, ok := parse(flags, args, "[SCHEDULE]")
@@ -66,17 +67,14 @@ func history(ctx context.Context, args []string, out io.Writer) int {
 		return code
 	}
 	path := fmt.Sprintf("jobs.json?limit=%d&schedule=%s", *limit, url.QueryEscape(append(rest, "")[0]))
-	text, err := c.send(ctx, path, nil)
+	var list []jobs.Info
+	text, err := c.request(ctx, path, nil, &list)
 	if err != nil {
 		return failed(err)
 	}
 	if *asJSON {
 		_, _ = out.Write(text) // the writer reports its own faults
 		return exitDone
-	}
-	var list []jobs.Info
-	if err := c.get(ctx, path, &list); err != nil {
-		return failed(err)
 	}
 	rows := [][]any{{"ID", "KIND", "SCHEDULE", "STATE", "CREATED", "TOOK", "NOTE", "ERROR"}}
 	for _, j := range list {
@@ -92,29 +90,28 @@ func history(ctx context.Context, args []string, out io.Writer) int {
 
 func drain(ctx context.Context, args []string, out io.Writer) int {
 	flags := flag.NewFlagSet("drain", flag.ContinueOnError)
-	c := newClient(flags)
+	c := newTarget(flags)
 	node := flags.String("node", "", "`NAME` of the server, when it is another one than that of -url")
 	grace := flags.Duration("grace", 3*time.Second, "how long it serves on until proxies have noticed")
 	if _, code, ok := parse(flags, args); !ok {
 		return code
 	}
-	return c.act(ctx, out, "chat", "drain", grace.String(), *node)
+	return c.act(ctx, out, console.ActionRequest{Card: "chat", Action: "drain", Arg: grace.String(), Node: *node})
 }
 
 func forget(ctx context.Context, args []string, out io.Writer) int {
 	flags := flag.NewFlagSet("forget", flag.ContinueOnError)
-	c := newClient(flags)
+	c := newTarget(flags)
 	rest, code, ok := parse(flags, args, "NODE")
 	if !ok {
 		return code
 	}
-	var doc clusterStatus
-	if err := c.get(ctx, "status.json", &doc); err != nil {
+	doc, err := c.status(ctx)
+	if err != nil {
 		return failed(err)
 	}
-	down, called := map[string]string{}, map[string]string{} // by name and by ID
+	down := map[string]string{} // by name and by ID
 	for _, n := range doc.Nodes {
-		called[n.ID] = n.Name
 		if n.State == "dead" || n.State == "failed" {
 			down[n.Name], down[n.ID] = n.ID, n.ID
 		}
@@ -123,11 +120,13 @@ func forget(ctx context.Context, args []string, out io.Writer) int {
 	if !ok {
 		return failed(fmt.Errorf("no server %q is down: %s", rest[0], nearest.Remedy(rest[0], slices.Sorted(maps.Keys(down)))))
 	}
-	text, err := c.send(ctx, "forget", map[string]string{"node": id})
+	results, err := call(ctx, c, func(c *console.Client, ctx context.Context) (map[string]string, error) {
+		return c.Forget(ctx, id)
+	})
 	if err != nil {
 		return failed(err)
 	}
-	return c.results(out, text, called)
+	return printResults(out, doc, results)
 }
 
 // examine is the doctor: of all servers that run, or of this machine before one does.
@@ -138,13 +137,13 @@ func examine(ctx context.Context, args []string, out io.Writer) int {
 // findings prints what the servers find around them, of one area or of all, and ends with 0, 1 for a warning and 2 for a failure.
 func findings(ctx context.Context, args []string, out io.Writer, name, area string) int {
 	flags := flag.NewFlagSet(name, flag.ContinueOnError)
-	c := newClient(flags)
+	c := newTarget(flags)
 	asJSON := flags.Bool("json", false, "print the list that programs read")
 	if _, code, ok := parse(flags, args); !ok {
 		return code
 	}
 	var list []server.Finding
-	err := c.get(ctx, "doctor.json", &list)
+	_, err := c.request(ctx, "doctor.json", nil, &list)
 	if _, away := err.(unreachable); away && area == "" && c.url == "" && c.config != "" {
 		complain(err)
 		fmt.Fprintf(os.Stderr, "this is what a server with %s would meet here:\n", c.config)
@@ -180,19 +179,19 @@ func findings(ctx context.Context, args []string, out io.Writer, name, area stri
 
 func bundle(ctx context.Context, args []string, out io.Writer) int {
 	flags := flag.NewFlagSet("bundle", flag.ContinueOnError)
-	c := newClient(flags)
+	c := newTarget(flags)
 	path := flags.String("o", "", "`FILE` to write (chat-bundle-TIME.zip)")
 	if _, code, ok := parse(flags, args); !ok {
 		return code
 	}
-	text, err := c.send(ctx, "bundle", struct{}{})
+	text, err := call(ctx, c, (*console.Client).Bundle)
 	if err != nil {
 		return failed(err)
 	}
-	target := cmp.Or(*path, "chat-bundle-"+time.Now().UTC().Format("20060102-150405")+".zip")
-	f, err := os.CreateTemp(filepath.Dir(target), ".bundle-")
+	name := cmp.Or(*path, "chat-bundle-"+time.Now().UTC().Format("20060102-150405")+".zip")
+	f, err := os.CreateTemp(filepath.Dir(name), ".bundle-")
 	if err != nil {
-		return failed(fmt.Errorf("-o %q cannot be written: %w", target, err))
+		return failed(fmt.Errorf("-o %q cannot be written: %w", name, err))
 	}
 	defer os.Remove(f.Name()) // it is gone when all went well
 	_, err = f.Write(text)
@@ -200,11 +199,11 @@ func bundle(ctx context.Context, args []string, out io.Writer) int {
 		err = closed
 	}
 	if err == nil {
-		err = os.Rename(f.Name(), target)
+		err = os.Rename(f.Name(), name)
 	}
 	if err != nil {
-		return failed(fmt.Errorf("-o %q cannot be written: %w", target, err))
+		return failed(fmt.Errorf("-o %q cannot be written: %w", name, err))
 	}
-	fmt.Fprintf(out, "%s: %d bytes; passwords and keys are taken out, names are not\n", target, len(text))
+	fmt.Fprintf(out, "%s: %d bytes; passwords and keys are taken out, names are not\n", name, len(text))
 	return exitDone
 }

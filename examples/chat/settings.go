@@ -90,13 +90,13 @@ func checkConfig(_ context.Context, args []string, out io.Writer) int {
 
 func diffConfig(ctx context.Context, args []string, out io.Writer) int {
 	flags := flag.NewFlagSet("config diff", flag.ContinueOnError)
-	c := newClient(flags)
+	c := newTarget(flags)
 	files, code, ok := parse(flags, args, "[FILE]")
 	if !ok {
 		return code
 	}
-	var doc clusterStatus
-	if err := c.get(ctx, "status.json", &doc); err != nil {
+	doc, err := c.status(ctx)
+	if err != nil {
 		return failed(err)
 	}
 	var all struct {
@@ -105,7 +105,7 @@ func diffConfig(ctx context.Context, args []string, out io.Writer) int {
 			Value []config.Setting
 		}
 	}
-	if err := c.get(ctx, "settings.json", &all); err != nil {
+	if _, err := c.request(ctx, "settings.json", nil, &all); err != nil {
 		return failed(err)
 	}
 	values := map[string][]config.Setting{}

@@ -2,73 +2,26 @@ package main
 
 import (
 	"context"
-	"encoding/json"
 	"flag"
 	"fmt"
 	"io"
 	"strings"
 	"text/tabwriter"
 	"time"
+
+	"github.com/nines-go/nines/cluster/console"
 )
-
-// clusterStatus is what the commands read of the console's status.json.
-type clusterStatus struct {
-	Node    string `json:"node"` // that answered
-	Verdict struct {
-		Level string `json:"level"`
-		Text  string `json:"text"`
-	} `json:"verdict"`
-	Nodes []clusterNode `json:"nodes"`
-}
-
-type clusterNode struct {
-	ID      string    `json:"id"`
-	Name    string    `json:"name"`
-	Addr    string    `json:"addr"`
-	Version string    `json:"version"`
-	State   string    `json:"state"`
-	Level   string    `json:"level"`
-	Started time.Time `json:"started"`
-	Error   string    `json:"error"`
-	Reasons []struct {
-		Code   string `json:"code"`
-		Text   string `json:"text"`
-		Remedy string `json:"remedy"`
-	} `json:"reasons"`
-	Cards []clusterCard `json:"cards"`
-}
-
-type clusterCard struct {
-	Name   string          `json:"name"`
-	Level  string          `json:"level"`
-	Error  string          `json:"error"`
-	Remedy string          `json:"remedy"`
-	Stats  json.RawMessage `json:"stats"`
-}
-
-// read decodes the figures of a card; it reports false when the node did not tell them.
-func (n clusterNode) read(card string, stats any) bool {
-	for _, c := range n.Cards {
-		if c.Name == card {
-			return string(c.Stats) != "null" && json.Unmarshal(c.Stats, stats) == nil
-		}
-	}
-	return false
-}
 
 func status(ctx context.Context, args []string, out io.Writer) int {
 	flags := flag.NewFlagSet("status", flag.ContinueOnError)
-	c := newClient(flags)
+	c := newTarget(flags)
 	expect := flags.Int("expect", 0, "red when fewer than `N` servers are alive")
 	asJSON := flags.Bool("json", false, "print the document that programs read")
 	if _, code, ok := parse(flags, args); !ok {
 		return code
 	}
-	text, err := c.send(ctx, "status.json", nil)
-	var doc clusterStatus
-	if err == nil {
-		err = json.Unmarshal(text, &doc)
-	}
+	var doc console.Status
+	text, err := c.request(ctx, "status.json", nil, &doc)
 	if err != nil {
 		complain(err)
 		return exitUnreachable
@@ -96,20 +49,20 @@ func status(ctx context.Context, args []string, out io.Writer) int {
 }
 
 // nodeRows is a table of the servers, its head first.
-func nodeRows(doc clusterStatus) [][]any {
+func nodeRows(doc console.Status) [][]any {
 	rows := [][]any{{"NAME", "ADDRESS", "STATE", "LEADER", "VERSION", "CONFIG", "SOCKETS", "UPTIME", "REASON"}}
 	for _, n := range doc.Nodes {
 		var election struct{ State struct{ Leading bool } }
 		var settings struct{ Hash string }
 		var hub struct{ Conns int }
 		var leads, hash, conns, uptime string
-		if n.read("leader", &election) && election.State.Leading {
+		if n.Stats("leader", &election) && election.State.Leading {
 			leads = "leader"
 		}
-		if n.read("configuration", &settings) {
+		if n.Stats("configuration", &settings) {
 			hash = settings.Hash[:min(len(settings.Hash), 8)]
 		}
-		if n.read("sockets", &hub) {
+		if n.Stats("sockets", &hub) {
 			conns = fmt.Sprint(hub.Conns)
 		}
 		var reasons []string

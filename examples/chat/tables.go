@@ -8,6 +8,8 @@ import (
 	"fmt"
 	"io"
 	"time"
+
+	"github.com/nines-go/nines/cluster/console"
 )
 
 // told is what one server says on one card.
@@ -21,15 +23,15 @@ type told struct {
 }
 
 // table prints one card of all servers: as JSON, or as the rows that a server is worth.
-func table(ctx context.Context, args []string, out io.Writer, name, card string, head []any, rows func(doc clusterStatus, n clusterNode) [][]any) int {
+func table(ctx context.Context, args []string, out io.Writer, name, card string, head []any, rows func(doc console.Status, n console.NodeStatus) [][]any) int {
 	flags := flag.NewFlagSet(name, flag.ContinueOnError)
-	c := newClient(flags)
+	c := newTarget(flags)
 	asJSON := flags.Bool("json", false, "print all figures, for programs")
 	if _, code, ok := parse(flags, args); !ok {
 		return code
 	}
-	var doc clusterStatus
-	if err := c.get(ctx, "status.json", &doc); err != nil {
+	doc, err := c.status(ctx)
+	if err != nil {
 		return failed(err)
 	}
 	if *asJSON {
@@ -55,14 +57,14 @@ func table(ctx context.Context, args []string, out io.Writer, name, card string,
 }
 
 func nodes(ctx context.Context, args []string, out io.Writer) int {
-	head := nodeRows(clusterStatus{})[0]
-	return table(ctx, args, out, "nodes", "", head, func(_ clusterStatus, n clusterNode) [][]any {
-		return nodeRows(clusterStatus{Nodes: []clusterNode{n}})[1:]
+	head := nodeRows(console.Status{})[0]
+	return table(ctx, args, out, "nodes", "", head, func(_ console.Status, n console.NodeStatus) [][]any {
+		return nodeRows(console.Status{Nodes: []console.NodeStatus{n}})[1:]
 	})
 }
 
 func leader(ctx context.Context, args []string, out io.Writer) int {
-	return table(ctx, args, out, "leader", "leader", []any{"SEEN BY", "LEADER", "TERM", "SINCE", "WHY"}, func(doc clusterStatus, n clusterNode) [][]any {
+	return table(ctx, args, out, "leader", "leader", []any{"SEEN BY", "LEADER", "TERM", "SINCE", "WHY"}, func(doc console.Status, n console.NodeStatus) [][]any {
 		var stats struct {
 			State struct {
 				LeaderID string `json:"leader_id"`
@@ -72,7 +74,7 @@ func leader(ctx context.Context, args []string, out io.Writer) int {
 				Reason   string
 			}
 		}
-		if !n.read("leader", &stats) {
+		if !n.Stats("leader", &stats) {
 			return nil
 		}
 		who := "nobody"
@@ -90,7 +92,7 @@ func leader(ctx context.Context, args []string, out io.Writer) int {
 
 func databases(ctx context.Context, args []string, out io.Writer) int {
 	head := []any{"SEEN BY", "ROLE", "SERVER", "STATE", "LAG", "LATENCY", "CONNECTIONS", "WAITED", "LAST ERROR"}
-	return table(ctx, args, out, "db", "database", head, func(_ clusterStatus, n clusterNode) (rows [][]any) {
+	return table(ctx, args, out, "db", "database", head, func(_ console.Status, n console.NodeStatus) (rows [][]any) {
 		var stats struct {
 			Sources []struct {
 				Role, Server, Address     string
@@ -106,7 +108,7 @@ func databases(ctx context.Context, args []string, out io.Writer) int {
 				}
 			}
 		}
-		n.read("database", &stats)
+		n.Stats("database", &stats)
 		for _, s := range stats.Sources {
 			state, lag := "serves", ""
 			switch {
@@ -127,7 +129,7 @@ func databases(ctx context.Context, args []string, out io.Writer) int {
 
 func schedules(ctx context.Context, args []string, out io.Writer) int {
 	first := true
-	return table(ctx, args, out, "jobs", "jobs", []any{"SCHEDULE", "RULE", "NEXT", "LAST", "RESULT"}, func(_ clusterStatus, n clusterNode) (rows [][]any) {
+	return table(ctx, args, out, "jobs", "jobs", []any{"SCHEDULE", "RULE", "NEXT", "LAST", "RESULT"}, func(_ console.Status, n console.NodeStatus) (rows [][]any) {
 		var stats struct {
 			Schedules []struct {
 				Name, Spec string
@@ -137,7 +139,7 @@ func schedules(ctx context.Context, args []string, out io.Writer) int {
 				LastState  string `json:"last_state"`
 			}
 		}
-		if !first || !n.read("jobs", &stats) {
+		if !first || !n.Stats("jobs", &stats) {
 			return nil
 		}
 		first = false // they are the cluster's: everybody says the same
@@ -157,13 +159,13 @@ func schedules(ctx context.Context, args []string, out io.Writer) int {
 
 func sockets(ctx context.Context, args []string, out io.Writer) int {
 	head := []any{"NODE", "SOCKETS", "USERS", "TOPICS", "PUBLISHED", "DELIVERED", "RESUMED", "GAPS", "TOO SLOW", "REFUSED", "NEXT FAILURE"}
-	return table(ctx, args, out, "ws", "sockets", head, func(_ clusterStatus, n clusterNode) [][]any {
+	return table(ctx, args, out, "ws", "sockets", head, func(_ console.Status, n console.NodeStatus) [][]any {
 		var s struct {
 			Settled                                                    bool
 			Conns, Users, Topics                                       int
 			Published, Delivered, Resumed, Gaps, Behind, Refused, Solo uint64
 		}
-		if !n.read("sockets", &s) {
+		if !n.Stats("sockets", &s) {
 			return nil
 		}
 		next := "may come"
@@ -198,13 +200,13 @@ func at(t time.Time) string {
 
 func fileStores(ctx context.Context, args []string, out io.Writer) int {
 	head := []any{"NODE", "STORE", "PUTS", "GETS", "FAILURES", "STORED", "READ", "FINDING"}
-	return table(ctx, args, out, "files", "files", head, func(_ clusterStatus, n clusterNode) [][]any {
+	return table(ctx, args, out, "files", "files", head, func(_ console.Status, n console.NodeStatus) [][]any {
 		var s struct {
 			Puts, Gets, Failures int64
 			BytesIn              int64 `json:"bytes_in"`
 			BytesOut             int64 `json:"bytes_out"`
 		}
-		if !n.read("files", &s) {
+		if !n.Stats("files", &s) {
 			return nil
 		}
 		level, finding := "", ""

@@ -62,6 +62,7 @@ func commands() []command {
 		{name: "bundle", summary: "everything that helps to find a fault, of all servers, in one file", run: bundle},
 		{name: "schema", summary: "the tables: print their SQL, or bring them up to date", sub: schemaCommands()},
 		{name: "keygen", summary: "a key for ClusterSettings.EncryptionKeys", run: keygen},
+		{name: "version", summary: "print the version", run: version},
 	}
 }
 
@@ -72,6 +73,9 @@ func dispatch(ctx context.Context, called string, c command, args []string) int 
 	word := ""
 	if len(args) > 0 {
 		word = args[0]
+	}
+	if word == "-version" || word == "--version" {
+		word = "version"
 	}
 	if i := slices.IndexFunc(c.sub, func(s command) bool { return s.name == word }); i >= 0 {
 		return dispatch(ctx, called+" "+word, c.sub[i], args[1:])

@@ -17,7 +17,7 @@ import (
 
 	"github.com/nines-go/nines/cluster/console"
 	"github.com/nines-go/nines/dbrouter"
-	"github.com/nines-go/nines/examples/chat/internal/server"
+	"github.com/nines-go/nines/examples/chat/internal/settings"
 	"github.com/nines-go/nines/internal/nearest"
 )
 
@@ -41,7 +41,7 @@ type unreachable struct{ error }
 
 // call runs fn with a client of the target's console, and explains its error in terms of the flags.
 func call[T any](ctx context.Context, t *target, fn func(*console.Client, context.Context) (T, error)) (result T, err error) {
-	url, token, err := server.Source{Path: t.config, Env: os.Environ()}.Address()
+	url, token, err := settings.Source{Path: t.config, Env: os.Environ()}.Address()
 	if err != nil {
 		return result, err
 	}

@@ -14,7 +14,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/nines-go/nines/examples/chat/internal/server"
+	"github.com/nines-go/nines/examples/chat/internal/settings"
 	"github.com/nines-go/nines/filestore"
 )
 
@@ -82,18 +82,18 @@ func arguments(flags *flag.FlagSet, args []string, least, most int) (rest []stri
 func openFiles(ctx context.Context, name string, readOnly bool) (*filestore.Store, error) {
 	log := slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn}))
 	if name == "-" {
-		return server.Source{Env: os.Environ()}.OpenFiles(ctx, log, readOnly)
+		return settings.Source{Env: os.Environ()}.OpenFiles(ctx, log, readOnly)
 	}
 	info, err := os.Stat(name)
 	if err != nil {
 		return nil, fmt.Errorf("%q cannot be opened (%w): give a directory, or a configuration file with FileSettings", name, bare(err))
 	}
 	if !info.IsDir() {
-		return server.Source{Path: name}.OpenFiles(ctx, log, readOnly)
+		return settings.Source{Path: name}.OpenFiles(ctx, log, readOnly)
 	}
-	cfg := server.Default()
+	cfg := settings.Default()
 	cfg.FileSettings.Directory = name
-	return server.Source{Default: &cfg}.OpenFiles(ctx, log, readOnly)
+	return settings.Source{Default: &cfg}.OpenFiles(ctx, log, readOnly)
 }
 
 func bare(err error) error {

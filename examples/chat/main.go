@@ -22,6 +22,7 @@ import (
 	"github.com/nines-go/nines/cluster"
 	"github.com/nines-go/nines/examples/chat/internal/demo"
 	"github.com/nines-go/nines/examples/chat/internal/server"
+	"github.com/nines-go/nines/examples/chat/internal/settings"
 	"github.com/nines-go/nines/internal/nearest"
 )
 
@@ -177,7 +178,7 @@ func serve(ctx context.Context, args []string, _ io.Writer) int {
 	term, stop := signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	context.AfterFunc(term, stop) // a second signal kills
-	if err := server.Run(ctx, term.Done(), server.Source{Path: *path, Env: os.Environ()}, server.Options{Reload: hangup}); err != nil {
+	if err := server.Run(ctx, term.Done(), settings.Source{Path: *path, Env: os.Environ()}, server.Options{Reload: hangup}); err != nil {
 		return complain(err)
 	}
 	return exitDone

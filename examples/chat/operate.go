@@ -15,6 +15,7 @@ import (
 
 	"github.com/nines-go/nines/cluster/console"
 	"github.com/nines-go/nines/examples/chat/internal/server"
+	"github.com/nines-go/nines/examples/chat/internal/settings"
 	"github.com/nines-go/nines/internal/nearest"
 	"github.com/nines-go/nines/jobs"
 )
@@ -147,7 +148,7 @@ func findings(ctx context.Context, args []string, out io.Writer, name, area stri
 	if _, away := err.(unreachable); away && area == "" && c.url == "" && c.config != "" {
 		complain(err)
 		fmt.Fprintf(os.Stderr, "this is what a server with %s would meet here:\n", c.config)
-		list, err = server.Preflight(ctx, server.Source{Path: c.config, Env: os.Environ()})
+		list, err = server.Preflight(ctx, settings.Source{Path: c.config, Env: os.Environ()})
 	}
 	if err != nil {
 		return failed(err)

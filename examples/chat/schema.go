@@ -10,6 +10,7 @@ import (
 	"os"
 
 	"github.com/nines-go/nines/examples/chat/internal/server"
+	"github.com/nines-go/nines/examples/chat/internal/settings"
 )
 
 func schemaCommands() []command {
@@ -48,7 +49,7 @@ func migrate(ctx context.Context, args []string, out io.Writer) int {
 	if _, code, ok := parse(flags, args); !ok {
 		return code
 	}
-	names, err := server.Migrate(ctx, server.Source{Path: *path, Env: os.Environ()}, slog.New(slog.DiscardHandler))
+	names, err := server.Migrate(ctx, settings.Source{Path: *path, Env: os.Environ()}, slog.New(slog.DiscardHandler))
 	for _, name := range names {
 		fmt.Fprintf(out, "%s: up to date\n", name)
 	}

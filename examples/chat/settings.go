@@ -15,7 +15,7 @@ import (
 	"strings"
 
 	"github.com/nines-go/nines/cluster/config"
-	"github.com/nines-go/nines/examples/chat/internal/server"
+	"github.com/nines-go/nines/examples/chat/internal/settings"
 )
 
 func configCommands() []command {
@@ -33,8 +33,8 @@ func writeJSON(out io.Writer, v any) {
 }
 
 // openFile reads a configuration file and the environment as serve does.
-func openFile(path string) (*config.Store[server.Config], error) {
-	return server.Source{Path: path, Env: os.Environ()}.Open(slog.New(slog.DiscardHandler))
+func openFile(path string) (*config.Store[settings.Config], error) {
+	return settings.Source{Path: path, Env: os.Environ()}.Open(slog.New(slog.DiscardHandler))
 }
 
 // secretLabels numbers the distinct values of each secret, so that they can be compared without
@@ -42,7 +42,7 @@ func openFile(path string) (*config.Store[server.Config], error) {
 type secretLabels map[string][]string
 
 // settings returns the settings of a store with a label such as "(secret 2)" for each secret.
-func (l secretLabels) settings(store *config.Store[server.Config]) []config.Setting {
+func (l secretLabels) settings(store *config.Store[settings.Config]) []config.Setting {
 	list := store.Settings()
 	for i, s := range list {
 		if !s.Secret || s.Value == "(no secret)" {
@@ -71,16 +71,16 @@ func checkConfig(_ context.Context, args []string, out io.Writer) int {
 	var good []string
 	labels := secretLabels{}
 	for _, path := range paths {
-		settings, err := openFile(path)
+		conf, err := openFile(path)
 		if err == nil {
-			err = settings.Get().ClusterSettings.Check()
+			err = conf.Get().ClusterSettings.Check()
 		}
 		if err != nil {
 			code = complain(err)
 			continue
 		}
-		fmt.Fprintf(out, "%s  %s\n", settings.Hash(), path)
-		values[path], good = labels.settings(settings), append(good, path)
+		fmt.Fprintf(out, "%s  %s\n", conf.Hash(), path)
+		values[path], good = labels.settings(conf), append(good, path)
 	}
 	if differences(out, good, values) {
 		code = exitFailed
@@ -122,11 +122,11 @@ func diffConfig(ctx context.Context, args []string, out io.Writer) int {
 		}
 	}
 	for _, path := range files {
-		settings, err := openFile(path)
+		conf, err := openFile(path)
 		if err != nil {
 			return complain(err)
 		}
-		values[path], order = settings.Settings(), append(order, path)
+		values[path], order = conf.Settings(), append(order, path)
 	}
 	if differences(out, order, values) {
 		return exitFailed

@@ -11,6 +11,7 @@ import (
 	"syscall"
 
 	"github.com/nines-go/nines/examples/chat/internal/server"
+	"github.com/nines-go/nines/examples/chat/internal/settings"
 	"github.com/nines-go/nines/internal/faultnet"
 )
 
@@ -40,7 +41,7 @@ func runNode(path string) int {
 		}
 		os.Exit(3) // the supervisor is gone
 	}()
-	err := server.Run(context.Background(), stop, server.Source{Path: path, Env: os.Environ()}, server.Options{
+	err := server.Run(context.Background(), stop, settings.Source{Path: path, Env: os.Environ()}, server.Options{
 		Network: network,
 		Demo:    true,
 		Ready:   func(string) { fmt.Println(readyLine) },

@@ -16,6 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines/examples/chat/internal/server"
+	"github.com/nines-go/nines/examples/chat/internal/settings"
 )
 
 const (
@@ -114,7 +115,7 @@ func TestAccessToStatusRevealsNoSettings(t *testing.T) {
 		require.NoError(t, os.WriteFile(file, text, 0o600))
 	}
 	save()
-	s := startFrom(t, server.Source{Path: file}, server.Options{})
+	s := startFrom(t, settings.Source{Path: file}, server.Options{})
 	cfg.LogSettings.ConsoleLevel = canary
 	save()
 	s.press("configuration", "reload", "")

@@ -14,6 +14,7 @@ import (
 	"golang.org/x/crypto/bcrypt"
 	"golang.org/x/text/unicode/norm"
 
+	"github.com/nines-go/nines/examples/chat/internal/settings"
 	"github.com/nines-go/nines/examples/chat/internal/store"
 )
 
@@ -21,9 +22,9 @@ const (
 	passwordWait = 2 * time.Second
 
 	// Wrong passwords in a minute: guessing is slow, and nobody can keep somebody else out by a few of them.
-	wrongBoth = 10  // for one name from one network
-	wrongFrom = 60  // from one network
-	wrongName = 200 // for one name
+	wrongBoth = settings.MaxFailedSignIns // for one name from one network
+	wrongFrom = 60                        // from one network
+	wrongName = 200                       // for one name
 )
 
 // passwordCost makes guessing from a stolen table slow; tests lower it.

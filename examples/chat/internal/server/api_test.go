@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines/examples/chat/internal/server"
+	"github.com/nines-go/nines/examples/chat/internal/settings"
 	"github.com/nines-go/nines/internal/lab"
 )
 
@@ -154,7 +155,7 @@ func TestWhoWroteReadsIt(t *testing.T) {
 	}
 }
 
-func historyAndSearch(t *testing.T, cfg server.Config, replayed func()) {
+func historyAndSearch(t *testing.T, cfg settings.Config, replayed func()) {
 	s := start(t, cfg, server.Options{})
 	ann := signUp(t, s.url, "ann")
 	for i := 1; i <= 7; i++ {
@@ -263,7 +264,7 @@ func TestAccounts(t *testing.T) {
 	require.Less(t, tries, 40)
 }
 
-func testFiles(t *testing.T, cfg server.Config) {
+func testFiles(t *testing.T, cfg settings.Config) {
 	cfg.FileSettings.MaxFileSize = 1 << 20
 	s := start(t, cfg, server.Options{})
 	ann := signUp(t, s.url, "ann")

@@ -8,7 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/nines-go/nines/examples/chat/internal/server"
+	"github.com/nines-go/nines/examples/chat/internal/settings"
 	"github.com/nines-go/nines/internal/lab"
 )
 
@@ -23,7 +23,7 @@ func TestPeopleInABrowser(t *testing.T) {
 	_, err = os.Stat(playwright)
 	lab.Need(t, "playwright-core (scripts/setup)", err)
 	const token = "a token of some length"
-	a, b := two(t, func(cfg *server.Config) { cfg.ServiceSettings.AdminToken = token })
+	a, b := two(t, func(cfg *settings.Config) { cfg.ServiceSettings.AdminToken = token })
 	cmd := exec.CommandContext(t.Context(), node, "testdata/people.mjs")
 	cmd.Env = append(os.Environ(), "CHROMIUM="+chromium, "URLS="+a.url+" "+b.url, "TOKEN="+token, "PLAYWRIGHT="+playwright, "SHOTS="+os.Getenv("NINES_SHOTS"))
 	out, err := cmd.CombinedOutput()

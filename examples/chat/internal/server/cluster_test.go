@@ -12,6 +12,7 @@ import (
 
 	"github.com/nines-go/nines/cluster"
 	"github.com/nines-go/nines/examples/chat/internal/server"
+	"github.com/nines-go/nines/examples/chat/internal/settings"
 	"github.com/nines-go/nines/internal/lab"
 	"github.com/nines-go/nines/internal/testca"
 )
@@ -40,9 +41,9 @@ func TestClusterWithMutualTLSStaysReadyWithoutItsDatabase(t *testing.T) {
 	db, ca, cfg := lab.Postgres(t, 0), testca.New(t), config(t.TempDir())
 	cfg.SqlSettings.DriverName, cfg.SqlSettings.DataSource = "postgres", db.URL(0)
 	keys := "NINES_CLUSTERSETTINGS_ENCRYPTIONKEYS_FILE=" + write(t, cluster.FormatKey(cluster.NewKey())+"\n")
-	source := func(zone, name string) server.Source {
+	source := func(zone, name string) settings.Source {
 		cert := ca.Issue(t, name)
-		return server.Source{Default: &cfg, Env: []string{keys}, Path: write(t, fmt.Sprintf(`{"ClusterSettings": {
+		return settings.Source{Default: &cfg, Env: []string{keys}, Path: write(t, fmt.Sprintf(`{"ClusterSettings": {
 			"Enable": true, "ClusterName": "test", "BindAddress": "127.0.0.1:0", "Zone": %q, "ForgetAfter": "1m",
 			"TLSCertFile": %q, "TLSKeyFile": %q, "TLSCAFile": %q, "TLSNames": ["*.chat.test"]
 		}}`, zone, write(t, cert.PEM), write(t, cert.KeyPEM), write(t, ca.PEM)))}
@@ -64,7 +65,7 @@ func TestClusterWithMutualTLSStaysReadyWithoutItsDatabase(t *testing.T) {
 func TestWatchedConfigurationIsApplied(t *testing.T) {
 	t.Parallel()
 	cfg, file := config(t.TempDir()), write(t, `{"ServiceSettings": {"ConfigWatchInterval": "20ms"}}`)
-	s := startFrom(t, server.Source{Default: &cfg, Path: file}, server.Options{})
+	s := startFrom(t, settings.Source{Default: &cfg, Path: file}, server.Options{})
 	require.NoError(t, os.WriteFile(file, []byte(`{"LogSettings": {"ConsoleLevel": "ERROR"}}`), 0o600))
 	s.awaitText("/admin/ha/status.json", `"log_level": "ERROR"`)
 }

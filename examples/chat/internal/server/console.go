@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/nines-go/nines/cluster/console"
+	"github.com/nines-go/nines/examples/chat/internal/settings"
 )
 
 // newConsole makes the operator's page. The commands of the program are clients of the same API.
@@ -37,7 +38,7 @@ func (s *Server) newConsole() (*console.Handler, error) {
 		cards = append(cards, console.Card{Name: "standalone", Check: s.checkAlone, Readiness: console.Advisory})
 	}
 	return console.New(console.Config{
-		Node: s.node, Logs: s.logs, Settings: s.config.Settings, Secrets: func() []string { return secretsOf(s.config) }, Logger: s.log,
+		Node: s.node, Logs: s.logs, Settings: s.config.Settings, Secrets: func() []string { return settings.Secrets(s.config) }, Logger: s.log,
 		AllowActions: s.opts.Demo || s.cfg.ServiceSettings.AdminToken != "",
 		Authorize:    s.authorizeAdmin, AuthorizeHealth: s.authorizeHealth,
 		Cards: cards,

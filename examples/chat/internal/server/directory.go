@@ -7,29 +7,17 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
 	"github.com/google/uuid"
 	"golang.org/x/crypto/bcrypt"
 
+	"github.com/nines-go/nines/examples/chat/internal/settings"
 	"github.com/nines-go/nines/examples/chat/internal/store"
 	"github.com/nines-go/nines/internal/textfile"
 	"github.com/nines-go/nines/jobs"
 )
-
-// DirectorySettings is about accounts that are kept elsewhere.
-type DirectorySettings struct {
-	Path                string // file of lines "name:hash", as htpasswd -B writes them, on all servers with RunJobs; empty: no directory
-	SyncIntervalMinutes int    // 60
-}
-
-func (d *DirectorySettings) validate(bad fault) {
-	if n := d.SyncIntervalMinutes; n < 1 || n > 7*24*60 {
-		bad("DirectorySettings.SyncIntervalMinutes", is(strconv.Itoa(n))+" is out of bounds", "use 1 to 10080, such as 60")
-	}
-}
 
 // directorySync makes the accounts of the directory be as it says.
 type directorySync struct{}
@@ -161,7 +149,7 @@ func readDirectory(path string) (map[string]string, error) {
 	}
 	text, err := textfile.Read(path)
 	if err != nil {
-		return nil, bad("it cannot be read (%w): give a file that this server may read", reason(err))
+		return nil, bad("it cannot be read (%w): give a file that this server may read", settings.Cause(err))
 	}
 	hashes := map[string]string{}
 	lines := strings.NewReplacer("\r\n", "\n", "\r", "\n").Replace(string(text))

@@ -12,6 +12,7 @@ import (
 	"golang.org/x/crypto/bcrypt"
 
 	"github.com/nines-go/nines/examples/chat/internal/server"
+	"github.com/nines-go/nines/examples/chat/internal/settings"
 	"github.com/nines-go/nines/internal/lab"
 )
 
@@ -26,7 +27,7 @@ func TestDirectory(t *testing.T) {
 	})
 }
 
-func directoryOn(t *testing.T, cfg server.Config, driver, options string) {
+func directoryOn(t *testing.T, cfg settings.Config, driver, options string) {
 	file := filepath.Join(t.TempDir(), "accounts")
 	cfg.DirectorySettings.Path, cfg.DirectorySettings.SyncIntervalMinutes = file, 7*24*60
 	hash := func(password string) string {

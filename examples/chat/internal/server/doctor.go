@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/nines-go/nines/cluster"
+	"github.com/nines-go/nines/examples/chat/internal/settings"
 )
 
 // Finding is one line of the doctor.
@@ -143,7 +144,7 @@ func (s *Server) examineCluster(ctx context.Context, d *doctor) {
 		wg.Go(func() {
 			conn, err := (&net.Dialer{Timeout: 2 * time.Second}).DialContext(ctx, "tcp", m.Member.Addr)
 			if err != nil {
-				d.add("cluster", findingFail, "let this port be reached over TCP and UDP from this host", "%s cannot be reached at %s over TCP: %v", m.Member.Name, m.Member.Addr, reason(err))
+				d.add("cluster", findingFail, "let this port be reached over TCP and UDP from this host", "%s cannot be reached at %s over TCP: %v", m.Member.Name, m.Member.Addr, settings.Cause(err))
 				return
 			}
 			conn.Close()

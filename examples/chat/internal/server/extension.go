@@ -25,6 +25,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/nines-go/nines/cluster/console"
+	"github.com/nines-go/nines/examples/chat/internal/settings"
 	"github.com/nines-go/nines/examples/chat/internal/store"
 	"github.com/nines-go/nines/filestore/mirror"
 	"github.com/nines-go/nines/internal/textfile"
@@ -164,7 +165,7 @@ type extensions struct {
 func (s *Server) openExtensions() (err error) {
 	// The store has them all: what is here is a copy for the time of this process.
 	if s.extensionDir, err = os.MkdirTemp("", "nines-chat-extensions-"); err != nil {
-		return fmt.Errorf("there is no place for a temporary folder (%v): set TMPDIR to one that this process may write", reason(err))
+		return fmt.Errorf("there is no place for a temporary folder (%v): set TMPDIR to one that this process may write", settings.Cause(err))
 	}
 	s.extensions, err = mirror.New(mirror.Config{
 		Store: s.files, Cluster: s.node, Dir: s.extensionDir, MaxBundle: maxBundle, MaxSize: maxUnpacked, MaxFiles: maxEntries, Logger: s.log,

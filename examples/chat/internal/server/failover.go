@@ -12,6 +12,7 @@ import (
 
 	"github.com/nines-go/nines/cluster"
 	"github.com/nines-go/nines/dbrouter"
+	"github.com/nines-go/nines/examples/chat/internal/settings"
 )
 
 const mastersTopic = "chat.masters"
@@ -95,7 +96,7 @@ type source struct {
 }
 
 // askSources asks the master and the read replicas side by side.
-func askSources(ctx context.Context, c SqlSettings) []source {
+func askSources(ctx context.Context, c settings.SqlSettings) []source {
 	names := slices.Compact(slices.Sorted(slices.Values(append([]string{c.DataSource}, c.DataSourceReplicas...))))
 	list := make([]source, len(names))
 	ctx, cancel := context.WithTimeout(ctx, 3*time.Second)

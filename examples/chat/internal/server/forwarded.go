@@ -10,16 +10,6 @@ import (
 // clientAddresses tells who asks: X-Forwarded-* is believed only where each proxy that added to it is trusted.
 type clientAddresses struct{ trusted []netip.Prefix }
 
-func newClientAddresses(proxies []string) clientAddresses {
-	var c clientAddresses
-	for _, p := range proxies {
-		if prefix, err := parseProxy(p); err == nil { // Validate has seen it
-			c.trusted = append(c.trusted, prefix)
-		}
-	}
-	return c
-}
-
 func (c clientAddresses) isTrusted(addr netip.Addr) bool {
 	for _, p := range c.trusted {
 		if p.Contains(addr) {

@@ -20,6 +20,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines/examples/chat/internal/server"
+	"github.com/nines-go/nines/examples/chat/internal/settings"
 	"github.com/nines-go/nines/wsfanout/client"
 )
 
@@ -32,8 +33,8 @@ func TestMain(m *testing.M) {
 }
 
 // config is a server of its own on free ports, in dir.
-func config(dir string) server.Config {
-	cfg := server.Default()
+func config(dir string) settings.Config {
+	cfg := settings.Default()
 	cfg.ServiceSettings.ListenAddress = "127.0.0.1:0"
 	cfg.SqlSettings.DriverName, cfg.SqlSettings.DataSource = "sqlite", "file:"+filepath.Join(dir, "chat.db")
 	cfg.FileSettings.Directory = dir
@@ -48,12 +49,12 @@ type running struct {
 	done chan error
 }
 
-func start(t *testing.T, cfg server.Config, opts server.Options) *running {
+func start(t *testing.T, cfg settings.Config, opts server.Options) *running {
 	t.Helper()
-	return startFrom(t, server.Source{Default: &cfg}, opts)
+	return startFrom(t, settings.Source{Default: &cfg}, opts)
 }
 
-func startFrom(t *testing.T, src server.Source, opts server.Options) *running {
+func startFrom(t *testing.T, src settings.Source, opts server.Options) *running {
 	t.Helper()
 	ready := make(chan string, 1)
 	opts.Ready = func(addr string) { ready <- addr }
@@ -234,4 +235,11 @@ func (j *jsonText) UnmarshalJSON(b []byte) error {
 func (j jsonText) into(t *testing.T, v any) {
 	t.Helper()
 	require.NoError(t, json.Unmarshal(j, v), "%s", []byte(j))
+}
+
+func write(t *testing.T, text string) string {
+	t.Helper()
+	path := filepath.Join(t.TempDir(), "config.json")
+	require.NoError(t, os.WriteFile(path, []byte(text), 0o600))
+	return path
 }

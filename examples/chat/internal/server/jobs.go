@@ -58,7 +58,7 @@ func (s *Server) retain(ctx context.Context, job *jobs.Job[retention]) error {
 	if !c.EnableMessageDeletion {
 		return s.removeUploads(ctx)
 	}
-	cutoff := time.Now().Add(-c.period())
+	cutoff := time.Now().Add(-c.Period())
 	last := int64(maxSeq)
 	if s.exports != nil { // what is to be exported stays until it has been
 		var err error

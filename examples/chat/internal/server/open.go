@@ -14,6 +14,7 @@ import (
 	"github.com/nines-go/nines/cluster"
 	"github.com/nines-go/nines/dbrouter"
 	"github.com/nines-go/nines/election"
+	"github.com/nines-go/nines/examples/chat/internal/settings"
 	"github.com/nines-go/nines/examples/chat/internal/store"
 	"github.com/nines-go/nines/filestore"
 	"github.com/nines-go/nines/jobs"
@@ -38,13 +39,13 @@ func (s *Server) open(ctx context.Context) (listener net.Listener, err error) {
 	if err = s.tryGossip(ctx); err != nil {
 		return listener, err
 	}
-	if s.tls, err = s.cfg.ClusterSettings.loadTLS(s.log); err != nil {
+	if s.tls, err = s.cfg.ClusterSettings.LoadTLS(s.log); err != nil {
 		return listener, err
 	}
 	if err = s.tryNames(ctx); err != nil {
 		return listener, err
 	}
-	if s.cfg.FileSettings.DriverName == driverS3 { // leaves nothing in the bucket
+	if s.cfg.FileSettings.DriverName == settings.DriverS3 { // leaves nothing in the bucket
 		s.files, err = s.cfg.FileSettings.Open(ctx, s.log)
 	} else {
 		err = tryDirectory(s.cfg.FileSettings.Directory)
@@ -73,7 +74,7 @@ func (s *Server) listen(ctx context.Context) (net.Listener, error) {
 	var lc net.ListenConfig
 	l, err := lc.Listen(ctx, "tcp", addr)
 	if err != nil {
-		return nil, fmt.Errorf("ServiceSettings.ListenAddress %q cannot be listened on (%v): %s", addr, reason(err), portRemedy(err))
+		return nil, fmt.Errorf("ServiceSettings.ListenAddress %q cannot be listened on (%v): %s", addr, settings.Cause(err), portRemedy(err))
 	}
 	return l, nil
 }
@@ -88,24 +89,13 @@ func portRemedy(err error) string {
 	return "choose an address of this host"
 }
 
-// gossipAddr is BindAddr and GossipPort of the node: BindAddress may hold a port of its own.
-func (c ClusterSettings) gossipAddr() (bind string, port int) {
-	if _, _, err := net.SplitHostPort(c.BindAddress); err == nil {
-		return c.BindAddress, 0
-	}
-	if c.GossipPort == 0 {
-		return net.JoinHostPort(c.BindAddress, "0"), 0
-	}
-	return c.BindAddress, c.GossipPort
-}
-
 // tryGossip takes the cluster's port and gives it back, so that a taken one is told before anything is created.
 func (s *Server) tryGossip(ctx context.Context) error {
 	c := s.cfg.ClusterSettings
 	if !c.Enable {
 		return nil
 	}
-	addr, port := c.gossipAddr()
+	addr, port := c.GossipAddr()
 	if port > 0 {
 		addr = net.JoinHostPort(addr, strconv.Itoa(port))
 	}
@@ -119,7 +109,7 @@ func (s *Server) tryGossip(ctx context.Context) error {
 			return nil
 		}
 	}
-	return fmt.Errorf("ClusterSettings.GossipPort %d (BindAddress %q) cannot be listened on (%v): %s", c.GossipPort, c.BindAddress, reason(err), portRemedy(err))
+	return fmt.Errorf("ClusterSettings.GossipPort %d (BindAddress %q) cannot be listened on (%v): %s", c.GossipPort, c.BindAddress, settings.Cause(err), portRemedy(err))
 }
 
 // tryNames resolves the names that the other servers are to be told, so that a wrong one is told before anything is created.
@@ -138,7 +128,7 @@ func (s *Server) tryNames(ctx context.Context) error {
 			continue
 		}
 		if _, err := net.DefaultResolver.LookupHost(ctx, name); err != nil {
-			return fmt.Errorf("ClusterSettings.%s %q cannot be resolved (%v): give an address, or a name that the other servers know", setting, name, reason(err))
+			return fmt.Errorf("ClusterSettings.%s %q cannot be resolved (%v): give an address, or a name that the other servers know", setting, name, settings.Cause(err))
 		}
 	}
 	return nil
@@ -148,7 +138,7 @@ func (s *Server) tryNames(ctx context.Context) error {
 func tryDirectory(dir string) error {
 	remedy := "give a directory that this process may write and that all servers share"
 	bad := func(err error) error {
-		return fmt.Errorf("FileSettings.Directory %q cannot be written (%v): %s", dir, reason(err), remedy)
+		return fmt.Errorf("FileSettings.Directory %q cannot be written (%v): %s", dir, settings.Cause(err), remedy)
 	}
 	info, err := os.Stat(dir)
 	if errors.Is(err, os.ErrNotExist) {
@@ -174,22 +164,10 @@ func tryDirectory(dir string) error {
 // openTimeout bounds all of the database's opening and migrating.
 const openTimeout = 14 * time.Second
 
-func (s *Server) databaseConfig(c SqlSettings) dbrouter.Config {
-	return dbrouter.Config{
-		DriverName: c.DriverName, DataSource: c.DataSource, DataSourceReplicas: c.DataSourceReplicas, DataSourceSearchReplicas: c.DataSourceSearchReplicas,
-		MaxOpenConns: c.MaxOpenConns, MaxIdleConns: c.MaxIdleConns,
-		ConnMaxLifetime: time.Duration(c.ConnMaxLifetimeMilliseconds) * time.Millisecond,
-		ConnMaxIdleTime: time.Duration(c.ConnMaxIdleTimeMilliseconds) * time.Millisecond,
-		QueryTimeout:    time.Duration(c.QueryTimeout) * time.Second,
-		FollowMaster:    c.FollowMaster && c.DriverName != "sqlite" && len(c.DataSourceReplicas)+len(c.DataSourceSearchReplicas) > 0,
-		Trace:           c.Trace, Logger: s.log,
-	}
-}
-
 func (s *Server) openDatabase(ctx context.Context) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, openTimeout)
 	defer cancel()
-	if s.db, err = dbrouter.Open(ctx, s.databaseConfig(s.cfg.SqlSettings)); err != nil {
+	if s.db, err = dbrouter.Open(ctx, s.cfg.SqlSettings.RouterConfig(s.log)); err != nil {
 		return &databaseError{err}
 	}
 	s.store = store.New(s.db)
@@ -216,9 +194,9 @@ func (e *databaseError) Unwrap() error { return e.err }
 // wire makes the parts. Nothing of it starts anything.
 func (s *Server) wire(ctx context.Context, listener net.Listener) (err error) {
 	c := s.cfg
-	s.clients = newClientAddresses(c.ServiceSettings.TrustedProxies)
-	node := c.ClusterSettings.nodeConfig()
-	node.Logger = s.log
+	s.clients = clientAddresses{c.ServiceSettings.Proxies()}
+	node := c.ClusterSettings.NodeConfig()
+	node.Logger, node.Version, node.Schema = s.log, Version, Schema
 	if c.ClusterSettings.Enable {
 		node.Discovery, node.TLS = cluster.SQLDiscovery(s.db.Master()), s.tls
 		node.Network = s.opts.Network

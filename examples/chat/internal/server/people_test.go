@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines/examples/chat/internal/server"
+	"github.com/nines-go/nines/examples/chat/internal/settings"
 	"github.com/nines-go/nines/internal/lab"
 	"github.com/nines-go/nines/wsfanout/client"
 )
@@ -21,10 +22,10 @@ func login(name, password string) map[string]string {
 }
 
 // two starts two servers of one cluster on the database and files of dir.
-func two(t *testing.T, change func(*server.Config)) (a, b *running) {
+func two(t *testing.T, change func(*settings.Config)) (a, b *running) {
 	t.Helper()
 	dir := t.TempDir()
-	at := func(name string) server.Config {
+	at := func(name string) settings.Config {
 		cfg := config(dir)
 		cfg.ClusterSettings.Enable, cfg.ClusterSettings.ClusterName, cfg.ClusterSettings.NodeName = true, "people", name
 		cfg.ClusterSettings.EnableGossipEncryption = false
@@ -43,7 +44,7 @@ func two(t *testing.T, change func(*server.Config)) (a, b *running) {
 // stands still: what has ended is of no use anywhere from the answer on.
 func TestSessionsEndOnAllServers(t *testing.T) {
 	db := lab.Postgres(t, 1)
-	a, b := two(t, func(cfg *server.Config) {
+	a, b := two(t, func(cfg *settings.Config) {
 		cfg.SqlSettings.DriverName, cfg.SqlSettings.DataSource, cfg.SqlSettings.DataSourceReplicas = "postgres", db.URL(0), []string{db.URL(1)}
 	})
 	ann := signUp(t, a.url, "ann")
@@ -256,7 +257,7 @@ func (p *person) denied(topic string) string {
 // TestReadingGoesOnWithoutMaster asks a server that has not seen the session before.
 func TestReadingGoesOnWithoutMaster(t *testing.T) {
 	db := lab.Postgres(t, 1)
-	a, b := two(t, func(cfg *server.Config) {
+	a, b := two(t, func(cfg *settings.Config) {
 		cfg.SqlSettings.DriverName, cfg.SqlSettings.DataSource, cfg.SqlSettings.DataSourceReplicas = "postgres", db.URL(0), []string{db.URL(1)}
 	})
 	ann := signUp(t, a.url, "ann")

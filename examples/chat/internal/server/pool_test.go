@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines/examples/chat/internal/server"
+	"github.com/nines-go/nines/examples/chat/internal/settings"
 	"github.com/nines-go/nines/internal/lab"
 )
 
@@ -33,7 +34,7 @@ func TestAPoolThatIsFull(t *testing.T) {
 		require.NoError(t, os.WriteFile(path, text, 0o600))
 	}
 	patience(120)
-	s := startFrom(t, server.Source{Path: path}, server.Options{Demo: true})
+	s := startFrom(t, settings.Source{Path: path}, server.Options{Demo: true})
 	ann := signUp(t, s.url, "ann")
 	patience(1)
 	require.Eventually(t, func() bool {

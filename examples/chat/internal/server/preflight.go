@@ -9,17 +9,18 @@ import (
 	"time"
 
 	"github.com/nines-go/nines/dbrouter"
+	"github.com/nines-go/nines/examples/chat/internal/settings"
 )
 
 // Preflight tells what a server with this configuration would meet on this machine, without being one: it changes no table and no upload. An
 // error is one of the configuration itself.
-func Preflight(ctx context.Context, src Source) ([]Finding, error) {
+func Preflight(ctx context.Context, src settings.Source) ([]Finding, error) {
 	log := slog.New(slog.DiscardHandler)
-	settings, _, err := openSettings(src, log)
+	conf, _, err := src.OpenWithLogs(log)
 	if err != nil {
 		return nil, err
 	}
-	s := &Server{config: settings, cfg: *settings.Get(), log: log}
+	s := &Server{config: conf, cfg: *conf.Get(), log: log}
 	d := &doctor{node: s.nodeName()}
 	try := func(area string, err error, good string, args ...any) bool {
 		if err != nil {
@@ -39,7 +40,7 @@ func Preflight(ctx context.Context, src Source) ([]Finding, error) {
 			d.add("cluster", findingFail, "", "%v", err)
 		}
 	}
-	if f := s.cfg.FileSettings; f.DriverName == driverS3 {
+	if f := s.cfg.FileSettings; f.DriverName == settings.DriverS3 {
 		files, err := f.Open(ctx, log)
 		if try("files", err, "the bucket %s answers", f.AmazonS3Bucket) {
 			files.Close()
@@ -56,7 +57,7 @@ func Preflight(ctx context.Context, src Source) ([]Finding, error) {
 func (s *Server) preflightDatabase(ctx context.Context, d *doctor) {
 	ctx, cancel := context.WithTimeout(ctx, openTimeout)
 	defer cancel()
-	db, err := dbrouter.Open(ctx, s.databaseConfig(s.cfg.SqlSettings))
+	db, err := dbrouter.Open(ctx, s.cfg.SqlSettings.RouterConfig(s.log))
 	if err != nil {
 		d.add("database", findingFail, "", "%v", &databaseError{err})
 		return
@@ -83,7 +84,7 @@ func (s *Server) preflightDatabase(ctx context.Context, d *doctor) {
 			addr := net.JoinHostPort(r.Host, strconv.Itoa(r.Port))
 			conn, err := (&net.Dialer{Timeout: 2 * time.Second}).DialContext(ctx, "tcp", addr)
 			if err != nil {
-				d.add("cluster", findingFail, "let this port be reached over TCP and UDP from this host", "the server at %s cannot be reached over TCP: %v", addr, reason(err))
+				d.add("cluster", findingFail, "let this port be reached over TCP and UDP from this host", "the server at %s cannot be reached over TCP: %v", addr, settings.Cause(err))
 				return
 			}
 			conn.Close()

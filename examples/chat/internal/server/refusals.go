@@ -25,7 +25,7 @@ func (s *Server) sameOrigin(next http.Handler) http.Handler {
 	const remedy = "have the proxy pass Host unchanged, with its port, or set ServiceSettings.SiteURL"
 	log := s.refusalLog("cross-origin request refused", remedy)
 	protection := http.NewCrossOriginProtection()
-	for _, o := range s.origins() {
+	for _, o := range s.cfg.ServiceSettings.Origins() {
 		_ = protection.AddTrustedOrigin(o) // Validate has seen it
 	}
 	protection.SetDenyHandler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

@@ -9,6 +9,7 @@ import (
 	"github.com/nines-go/nines/cluster"
 	"github.com/nines-go/nines/dbrouter"
 	"github.com/nines-go/nines/election"
+	"github.com/nines-go/nines/examples/chat/internal/settings"
 	"github.com/nines-go/nines/examples/chat/internal/store"
 	"github.com/nines-go/nines/jobs"
 	"github.com/nines-go/nines/wsfanout/outbox"
@@ -27,14 +28,13 @@ func Schemas() []Part {
 }
 
 // Migrate brings all tables up to date, as the servers do when they start, and names what is. Any number of processes may do it at once.
-func Migrate(ctx context.Context, src Source, log *slog.Logger) (done []string, err error) {
-	settings, err := src.Open(log)
+func Migrate(ctx context.Context, src settings.Source, log *slog.Logger) (done []string, err error) {
+	conf, err := src.Open(log)
 	if err != nil {
 		return nil, err
 	}
-	s := &Server{log: log}
-	c := settings.Get().SqlSettings
-	db, err := dbrouter.Open(ctx, s.databaseConfig(c))
+	c := conf.Get().SqlSettings
+	db, err := dbrouter.Open(ctx, c.RouterConfig(log))
 	if err != nil {
 		return nil, &databaseError{err}
 	}

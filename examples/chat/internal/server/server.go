@@ -26,6 +26,7 @@ import (
 	"github.com/nines-go/nines/cluster/console"
 	"github.com/nines-go/nines/dbrouter"
 	"github.com/nines-go/nines/election"
+	"github.com/nines-go/nines/examples/chat/internal/settings"
 	"github.com/nines-go/nines/examples/chat/internal/store"
 	"github.com/nines-go/nines/filestore"
 	"github.com/nines-go/nines/filestore/mirror"
@@ -54,8 +55,8 @@ type Options struct {
 
 // Server is one running chat server.
 type Server struct {
-	config *config.Store[Config] // what holds now
-	cfg    Config                // what held at the start: for settings that are not live
+	config *config.Store[settings.Config] // what holds now
+	cfg    settings.Config                // what held at the start: for settings that are not live
 	inUse  inUse
 	opts   Options
 	log    *slog.Logger
@@ -101,20 +102,13 @@ type part interface {
 
 // Run serves until stop is closed or a part fails, ends gracefully and returns; nil when asked to stop. ctx is the hard stop. An error is one
 // sentence a fault, without passwords.
-func Run(ctx context.Context, stop <-chan struct{}, src Source, opts Options) error {
-	settings, logs, err := openSettings(src, opts.Logger)
+func Run(ctx context.Context, stop <-chan struct{}, src settings.Source, opts Options) error {
+	conf, logs, err := src.OpenWithLogs(opts.Logger)
 	if err != nil {
 		return err
 	}
 	log := slog.New(logs)
-	if names := ignored(settings.Accepted()); len(names) > 0 {
-		log.Info("settings without effect here", "settings", names)
-		// Complete configuration files turn this setting off by default, so it cannot be refused.
-		const openServer = "TeamSettings.EnableOpenServer"
-		if known(names, "TeamSettings") || known(names, variableOf(openServer)) {
-			log.Warn(openServer + " is ignored: " + openSignUp)
-		}
-	}
+	settings.LogIgnored(log, conf)
 	opening, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup
 	wg.Go(func() {
@@ -125,7 +119,7 @@ func Run(ctx context.Context, stop <-chan struct{}, src Source, opts Options) er
 		}
 	})
 	s := &Server{
-		config: settings, cfg: *settings.Get(), inUse: inUse{cfg: settings.Get()}, opts: opts, log: log, logs: logs,
+		config: conf, cfg: *conf.Get(), inUse: inUse{cfg: conf.Get()}, opts: opts, log: log, logs: logs,
 		passwords: make(chan struct{}, 4), pictures: make(chan struct{}, 2), closing: make(chan struct{}),
 		wrong: quota{window: time.Minute}, posting: quota{window: postsWindow},
 	}

@@ -11,12 +11,12 @@ import (
 	"time"
 
 	"github.com/nines-go/nines/cluster/cache"
+	"github.com/nines-go/nines/examples/chat/internal/settings"
 	"github.com/nines-go/nines/examples/chat/internal/store"
 )
 
 const (
-	cookieName    = "nines_session"
-	sessionLength = 30 * 24 * time.Hour
+	cookieName = "nines_session"
 	// A server that is cut off from the others and still serves takes a session for valid for so long after its end.
 	sessionTTL  = time.Minute
 	masterWait  = 2 * time.Second  // for the master to say whose session it is; then a replica does
@@ -40,7 +40,7 @@ func (s *Server) openCaches() (err error) {
 
 func (s *Server) startSession(w http.ResponseWriter, r *http.Request, user store.User, code int) {
 	token := rand.Text()
-	expires := time.Now().Add(sessionLength)
+	expires := time.Now().Add(settings.SessionLength)
 	ended, err := s.store.AddSession(r.Context(), hashed(token), user, expires)
 	switch {
 	case errors.Is(err, store.ErrConflict):

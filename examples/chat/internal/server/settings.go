@@ -4,70 +4,19 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
-	"os"
 	"reflect"
 	"slices"
 	"sync"
 	"time"
 
-	"github.com/nines-go/nines/cluster"
-	"github.com/nines-go/nines/cluster/config"
-	"github.com/nines-go/nines/cluster/console"
-	"github.com/nines-go/nines/dbrouter"
+	"github.com/nines-go/nines/examples/chat/internal/settings"
 	"github.com/nines-go/nines/jobs"
 )
-
-// openSettings reads the configuration and makes the logger that it asks for; log takes the place of stderr when it is not nil.
-func openSettings(src Source, log *slog.Logger) (*config.Store[Config], *console.Logs, error) {
-	settings, err := src.Open(slog.New(slog.DiscardHandler))
-	if err != nil {
-		return nil, nil, err
-	}
-	c := settings.Get().LogSettings
-	var level slog.LevelVar
-	level.Set(levelOf(c))
-	var next slog.Handler
-	switch all := (&slog.HandlerOptions{Level: slog.LevelDebug}); { // what is too low has been left out before
-	case log != nil:
-		next = log.Handler()
-	case !c.EnableConsole:
-	case c.ConsoleJson:
-		next = slog.NewJSONHandler(os.Stderr, all)
-	default:
-		next = slog.NewTextHandler(os.Stderr, all)
-	}
-	logs := console.NewLogs(next, &console.LogsOptions{Level: &level, Secrets: func() []string { return secretsOf(settings) }})
-	src.watch = settings.Get().ServiceSettings.ConfigWatchInterval
-	final, err := src.Open(slog.New(logs))
-	if err != nil {
-		return nil, nil, err
-	}
-	settings = final // logs hides this store's secrets from now on
-	if names := unusedVariables(settings); len(names) > 0 {
-		slog.New(logs).Warn("environment variables that name no setting are ignored", "variables", names)
-	}
-	return settings, logs, nil
-}
-
-// secretsOf is what logs, console and bundle must not show: without data sources that hold no password, which say what a card is about.
-func secretsOf(settings *config.Store[Config]) []string {
-	c := settings.Get().SqlSettings
-	open := slices.DeleteFunc(slices.Concat([]string{c.DataSource}, c.DataSourceReplicas, c.DataSourceSearchReplicas), func(source string) bool {
-		return dbrouter.Redact(source) != source
-	})
-	return slices.DeleteFunc(settings.Secrets(), func(secret string) bool { return slices.Contains(open, secret) })
-}
-
-func levelOf(c LogSettings) slog.Level {
-	l, _ := level(c.ConsoleLevel) // Validate has seen it
-	return l
-}
 
 // inUse is the configuration that the parts work with.
 type inUse struct {
 	mu  sync.Mutex
-	cfg *Config
+	cfg *settings.Config
 	err error // why it is not the one that holds
 }
 
@@ -85,7 +34,7 @@ const applyInterval = 5 * time.Second
 // follow has all parts follow the configuration, whoever changed it, until ctx ends.
 func (s *Server) follow(ctx context.Context) {
 	changed := make(chan struct{}, 1)
-	defer s.config.OnChange(func(_, _ *Config) {
+	defer s.config.OnChange(func(_, _ *settings.Config) {
 		select {
 		case changed <- struct{}{}:
 		default:
@@ -118,12 +67,12 @@ func (s *Server) apply(ctx context.Context) error {
 	}
 	var errs []error
 	if a, b := old.SqlSettings, now.SqlSettings; !reflect.DeepEqual(a, b) {
-		if err := s.db.Reconfigure(ctx, s.databaseConfig(b)); err != nil {
+		if err := s.db.Reconfigure(ctx, b.RouterConfig(s.log)); err != nil {
 			errs = append(errs, &databaseError{err})
 		}
 	}
 	if a, b := old.ClusterSettings, now.ClusterSettings; b.Enable && !slices.Equal(a.EncryptionKeys, b.EncryptionKeys) {
-		if err := s.node.SetKeys(keysOf(b)); err != nil {
+		if err := s.node.SetKeys(b.Keys()); err != nil {
 			errs = append(errs, fmt.Errorf("ClusterSettings.EncryptionKeys: %w", err))
 		}
 	}
@@ -133,7 +82,7 @@ func (s *Server) apply(ctx context.Context) error {
 		}
 	}
 	if a, b := old.LogSettings, now.LogSettings; a.ConsoleLevel != b.ConsoleLevel {
-		s.logs.SetLevel(levelOf(b), 0)
+		s.logs.SetLevel(b.Level(), 0)
 	}
 	err := errors.Join(errs...)
 	switch {
@@ -162,16 +111,6 @@ func (s *Server) checkSettings(ctx context.Context) error {
 		return unused{fmt.Errorf("the configuration is not in use: %w", err)}
 	}
 	return s.config.Check(ctx)
-}
-
-// keysOf are the cluster's keys, of which the first one seals.
-func keysOf(c ClusterSettings) (keys [][]byte) {
-	for _, text := range c.EncryptionKeys {
-		if key, err := cluster.ParseKey(text); err == nil { // Validate has seen them
-			keys = append(keys, key)
-		}
-	}
-	return keys
 }
 
 func (s *Server) scheduleRetention() error {

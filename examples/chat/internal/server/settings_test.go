@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines/examples/chat/internal/server"
+	"github.com/nines-go/nines/examples/chat/internal/settings"
 )
 
 // TestReload changes the file under a server that is being read from all the time: what is live holds at once, what is not is named, a file with a
@@ -32,7 +33,7 @@ func TestReload(t *testing.T) {
 	}
 	edit(1000, 10, 300)
 	hangup := make(chan os.Signal, 1)
-	s := startFrom(t, server.Source{Path: path}, server.Options{Demo: true, Reload: hangup})
+	s := startFrom(t, settings.Source{Path: path}, server.Options{Demo: true, Reload: hangup})
 	ann := signUp(t, s.url, "ann")
 
 	stop, failed := make(chan struct{}), make(chan string, 1)

@@ -26,7 +26,7 @@ const fillLimit = 1000
 
 func (s *Server) hubConfig() wsfanout.Config {
 	var origins []string
-	for _, o := range s.origins() {
+	for _, o := range s.cfg.ServiceSettings.Origins() {
 		if u, err := url.Parse(o); err == nil {
 			origins = append(origins, u.Host)
 		}
@@ -40,14 +40,6 @@ func (s *Server) hubConfig() wsfanout.Config {
 		cfg.Transport = s.node
 	}
 	return cfg
-}
-
-// origins are those that pages may come from besides the server's own.
-func (s *Server) origins() (origins []string) {
-	if u, err := url.Parse(s.cfg.ServiceSettings.SiteURL); err == nil && u.Host != "" {
-		origins = append(origins, u.Scheme+"://"+u.Host)
-	}
-	return append(origins, s.cfg.ServiceSettings.AllowedOrigins...)
 }
 
 func (s *Server) authenticate(r *http.Request) (wsfanout.Identity, error) {

@@ -16,35 +16,16 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines/examples/chat/internal/server"
+	"github.com/nines-go/nines/examples/chat/internal/settings"
 	"github.com/nines-go/nines/filestore"
 	"github.com/nines-go/nines/internal/lab"
 )
 
-func bucketSettings(s *lab.S3Server) server.FileSettings {
-	f := server.Default().FileSettings
+func bucketSettings(s *lab.S3Server) settings.FileSettings {
+	f := settings.Default().FileSettings
 	f.DriverName, f.AmazonS3Endpoint, f.AmazonS3SSL, f.AmazonS3Bucket = "amazons3", s.Endpoint(), false, s.Bucket()
 	f.AmazonS3AccessKeyId, f.AmazonS3SecretAccessKey = s.AccessKey, s.SecretKey
 	return f
-}
-
-func TestValidateOfS3(t *testing.T) {
-	for want, change := range map[string]func(*server.FileSettings){
-		`FileSettings.AmazonS3Bucket "" is empty`:                                         func(f *server.FileSettings) { f.AmazonS3Bucket = "" },
-		`FileSettings.AmazonS3Endpoint "host/" is not an address`:                         func(f *server.FileSettings) { f.AmazonS3Endpoint = "https://me:secret@host/" },
-		`FileSettings.AmazonS3SecretAccessKey "" is empty though AmazonS3AccessKeyId`:     func(f *server.FileSettings) { f.AmazonS3AccessKeyId = "id" },
-		`FileSettings.AmazonS3AccessKeyId "" is empty though AmazonS3SecretAccessKey`:     func(f *server.FileSettings) { f.AmazonS3SecretAccessKey = "secret" },
-		`FileSettings.AmazonS3PathPrefix "../x" is no beginning of a key`:                 func(f *server.FileSettings) { f.AmazonS3PathPrefix = "../x" },
-		`FileSettings.AmazonS3RequestTimeoutMilliseconds "0" is out of bounds`:            func(f *server.FileSettings) { f.AmazonS3RequestTimeoutMilliseconds = 0 },
-		`FileSettings.AmazonS3UploadPartSizeBytes "1000" is out of bounds: use 5242880 t`: func(f *server.FileSettings) { f.AmazonS3UploadPartSizeBytes = 1000 },
-	} {
-		cfg := server.Default()
-		cfg.SqlSettings.DriverName, cfg.SqlSettings.DataSource = "sqlite", "file:x.db"
-		cfg.FileSettings.DriverName, cfg.FileSettings.AmazonS3Bucket = "amazons3", "chat"
-		require.NoError(t, cfg.Validate())
-		change(&cfg.FileSettings)
-		require.ErrorContains(t, cfg.Validate(), want)
-		require.NotContains(t, cfg.Validate().Error(), "secret@")
-	}
 }
 
 // Each setting reaches the store, and what is wrong is told by its setting's name. No secret is in the log or in an error.
@@ -69,10 +50,10 @@ func TestFilesInABucket(t *testing.T) {
 	b, err := whole.ReadFile(t.Context(), "some/where/k")
 	require.NoError(t, err)
 	require.Equal(t, "text", string(b))
-	for want, change := range map[string]func(*server.FileSettings){
-		"FileSettings.AmazonS3AccessKeyId is refused":             func(f *server.FileSettings) { f.AmazonS3SecretAccessKey = "wrong-secret" },
-		`FileSettings.AmazonS3Bucket "missing" cannot be found`:   func(f *server.FileSettings) { f.AmazonS3Bucket = "missing" },
-		`FileSettings.AmazonS3Endpoint "127.0.0.1:1" does not an`: func(f *server.FileSettings) { f.AmazonS3Endpoint = "127.0.0.1:1" },
+	for want, change := range map[string]func(*settings.FileSettings){
+		"FileSettings.AmazonS3AccessKeyId is refused":             func(f *settings.FileSettings) { f.AmazonS3SecretAccessKey = "wrong-secret" },
+		`FileSettings.AmazonS3Bucket "missing" cannot be found`:   func(f *settings.FileSettings) { f.AmazonS3Bucket = "missing" },
+		`FileSettings.AmazonS3Endpoint "127.0.0.1:1" does not an`: func(f *settings.FileSettings) { f.AmazonS3Endpoint = "127.0.0.1:1" },
 	} {
 		bad := f
 		change(&bad)

@@ -1,4 +1,4 @@
-package server_test
+package settings_test
 
 import (
 	"log/slog"
@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines/cluster"
-	"github.com/nines-go/nines/examples/chat/internal/server"
+	"github.com/nines-go/nines/examples/chat/internal/settings"
 )
 
 // page is how the reference server's high-availability guide writes its sections, keys of ours without effect included.
@@ -76,12 +76,12 @@ func write(t *testing.T, text string) string {
 }
 
 // open reads a configuration with variables of the environment, and names what it accepts without effect.
-func open(path string, env ...string) (cfg *server.Config, accepted []string, err error) {
-	settings, err := server.Source{Path: path, Env: env}.Open(slog.New(slog.DiscardHandler))
+func open(path string, env ...string) (cfg *settings.Config, accepted []string, err error) {
+	conf, err := settings.Source{Path: path, Env: env}.Open(slog.New(slog.DiscardHandler))
 	if err != nil {
 		return nil, nil, err
 	}
-	return settings.Get(), settings.Accepted(), nil
+	return conf.Get(), conf.Accepted(), nil
 }
 
 func TestOpenReadsTheSectionsOfTheReferenceServer(t *testing.T) {
@@ -125,7 +125,7 @@ func TestOpenEnvironmentWins(t *testing.T) {
 func TestOpenWithoutAFileIsTheDefault(t *testing.T) {
 	cfg, _, err := open("", "NINES_SQLSETTINGS_DATASOURCE=x")
 	require.NoError(t, err)
-	want := server.Default()
+	want := settings.Default()
 	want.SqlSettings.DataSource = "x"
 	require.Equal(t, &want, cfg)
 }
@@ -168,35 +168,35 @@ func TestOpenTellsAllFaults(t *testing.T) {
 
 func TestValidate(t *testing.T) {
 	key := strings.Repeat("A", 43) + "="
-	good := func() server.Config {
-		cfg := server.Default()
+	good := func() settings.Config {
+		cfg := settings.Default()
 		cfg.SqlSettings.DriverName, cfg.SqlSettings.DataSource = "sqlite", "file:x.db"
 		cfg.ClusterSettings.Enable, cfg.ClusterSettings.ClusterName, cfg.ClusterSettings.EncryptionKeys = true, "c", []string{key}
 		return cfg
 	}
 	cfg := good()
 	require.NoError(t, cfg.Validate())
-	for want, change := range map[string]func(*server.Config){
-		`ServiceSettings.ListenAddress "8065" is not an address`:                 func(c *server.Config) { c.ServiceSettings.ListenAddress = "8065" },
-		`ServiceSettings.ListenAddress ":99999" has no port`:                     func(c *server.Config) { c.ServiceSettings.ListenAddress = ":99999" },
-		`ServiceSettings.SiteURL "chat" is not a URL`:                            func(c *server.Config) { c.ServiceSettings.SiteURL = "chat" },
-		`ServiceSettings.AllowedOrigins "https://a/b" is not an origin`:          func(c *server.Config) { c.ServiceSettings.AllowedOrigins = []string{"https://a/b"} },
-		`ServiceSettings.TrustedProxies "proxy" is not`:                          func(c *server.Config) { c.ServiceSettings.TrustedProxies = []string{"proxy"} },
-		`ServiceSettings.MaxRequests "0" is too small`:                           func(c *server.Config) { c.ServiceSettings.MaxRequests = 0 },
-		`ClusterSettings.ClusterName "" is empty`:                                func(c *server.Config) { c.ClusterSettings.ClusterName = "" },
-		`ClusterSettings.GossipPort "70000" is not a port`:                       func(c *server.Config) { c.ClusterSettings.GossipPort = 70000 },
-		`ClusterSettings.NetworkInterface "eth99" is not`:                        func(c *server.Config) { c.ClusterSettings.NetworkInterface = "eth99" },
-		`ClusterSettings.EncryptionKeys[0] has 16 bytes and not 32: make one`:    func(c *server.Config) { c.ClusterSettings.EncryptionKeys = []string{"AAAAAAAAAAAAAAAAAAAAAA=="} },
-		`ClusterSettings.EncryptionKeys[0] of 9 characters is not base64`:        func(c *server.Config) { c.ClusterSettings.EncryptionKeys = []string{"my secret"} },
-		`ClusterSettings.EnableGossipEncryption false contradicts`:               func(c *server.Config) { c.ClusterSettings.EnableGossipEncryption = false },
-		`SqlSettings.DriverName "oracle" is not known`:                           func(c *server.Config) { c.SqlSettings.DriverName = "oracle" },
-		`SqlSettings.DataSource "" is empty`:                                     func(c *server.Config) { c.SqlSettings.DataSource = "" },
-		`SqlSettings.QueryTimeout "-1" is negative`:                              func(c *server.Config) { c.SqlSettings.QueryTimeout = -1 },
-		`FileSettings.DriverName "ftp" is not known`:                             func(c *server.Config) { c.FileSettings.DriverName = "ftp" },
-		`FileSettings.Directory "" is empty`:                                     func(c *server.Config) { c.FileSettings.Directory = "" },
-		`LogSettings.ConsoleLevel "LOUD" is not a level`:                         func(c *server.Config) { c.LogSettings.ConsoleLevel = "LOUD" },
-		`DataRetentionSettings.DeletionJobStartTime "late" is not a time of day`: func(c *server.Config) { c.DataRetentionSettings.DeletionJobStartTime = "late" },
-		`DataRetentionSettings.MessageRetentionDays "0" is too small`: func(c *server.Config) {
+	for want, change := range map[string]func(*settings.Config){
+		`ServiceSettings.ListenAddress "8065" is not an address`:                 func(c *settings.Config) { c.ServiceSettings.ListenAddress = "8065" },
+		`ServiceSettings.ListenAddress ":99999" has no port`:                     func(c *settings.Config) { c.ServiceSettings.ListenAddress = ":99999" },
+		`ServiceSettings.SiteURL "chat" is not a URL`:                            func(c *settings.Config) { c.ServiceSettings.SiteURL = "chat" },
+		`ServiceSettings.AllowedOrigins "https://a/b" is not an origin`:          func(c *settings.Config) { c.ServiceSettings.AllowedOrigins = []string{"https://a/b"} },
+		`ServiceSettings.TrustedProxies "proxy" is not`:                          func(c *settings.Config) { c.ServiceSettings.TrustedProxies = []string{"proxy"} },
+		`ServiceSettings.MaxRequests "0" is too small`:                           func(c *settings.Config) { c.ServiceSettings.MaxRequests = 0 },
+		`ClusterSettings.ClusterName "" is empty`:                                func(c *settings.Config) { c.ClusterSettings.ClusterName = "" },
+		`ClusterSettings.GossipPort "70000" is not a port`:                       func(c *settings.Config) { c.ClusterSettings.GossipPort = 70000 },
+		`ClusterSettings.NetworkInterface "eth99" is not`:                        func(c *settings.Config) { c.ClusterSettings.NetworkInterface = "eth99" },
+		`ClusterSettings.EncryptionKeys[0] has 16 bytes and not 32: make one`:    func(c *settings.Config) { c.ClusterSettings.EncryptionKeys = []string{"AAAAAAAAAAAAAAAAAAAAAA=="} },
+		`ClusterSettings.EncryptionKeys[0] of 9 characters is not base64`:        func(c *settings.Config) { c.ClusterSettings.EncryptionKeys = []string{"my secret"} },
+		`ClusterSettings.EnableGossipEncryption false contradicts`:               func(c *settings.Config) { c.ClusterSettings.EnableGossipEncryption = false },
+		`SqlSettings.DriverName "oracle" is not known`:                           func(c *settings.Config) { c.SqlSettings.DriverName = "oracle" },
+		`SqlSettings.DataSource "" is empty`:                                     func(c *settings.Config) { c.SqlSettings.DataSource = "" },
+		`SqlSettings.QueryTimeout "-1" is negative`:                              func(c *settings.Config) { c.SqlSettings.QueryTimeout = -1 },
+		`FileSettings.DriverName "ftp" is not known`:                             func(c *settings.Config) { c.FileSettings.DriverName = "ftp" },
+		`FileSettings.Directory "" is empty`:                                     func(c *settings.Config) { c.FileSettings.Directory = "" },
+		`LogSettings.ConsoleLevel "LOUD" is not a level`:                         func(c *settings.Config) { c.LogSettings.ConsoleLevel = "LOUD" },
+		`DataRetentionSettings.DeletionJobStartTime "late" is not a time of day`: func(c *settings.Config) { c.DataRetentionSettings.DeletionJobStartTime = "late" },
+		`DataRetentionSettings.MessageRetentionDays "0" is too small`: func(c *settings.Config) {
 			c.DataRetentionSettings.EnableMessageDeletion, c.DataRetentionSettings.MessageRetentionDays = true, 0
 		},
 	} {

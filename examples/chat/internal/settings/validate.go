@@ -1,4 +1,4 @@
-package server
+package settings
 
 import (
 	"cmp"
@@ -167,8 +167,8 @@ func level(name string) (slog.Level, error) {
 	return l, err
 }
 
-// reason is the innermost error, without the name of the operation and the path that the caller tells better.
-func reason(err error) error {
+// Cause is the innermost error, without the name of the operation and the path that the caller tells better.
+func Cause(err error) error {
 	for {
 		var path *fs.PathError
 		var call *os.SyscallError
@@ -183,5 +183,11 @@ func reason(err error) error {
 		default:
 			return err
 		}
+	}
+}
+
+func (d *DirectorySettings) validate(bad fault) {
+	if n := d.SyncIntervalMinutes; n < 1 || n > 7*24*60 {
+		bad("DirectorySettings.SyncIntervalMinutes", is(strconv.Itoa(n))+" is out of bounds", "use 1 to 10080, such as 60")
 	}
 }

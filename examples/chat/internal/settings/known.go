@@ -1,6 +1,7 @@
-package server
+package settings
 
 import (
+	"log/slog"
 	"reflect"
 	"slices"
 	"strings"
@@ -123,4 +124,16 @@ func resemblesSetting(variable string) bool {
 func unusedVariables(settings *config.Store[Config]) []string {
 	withSection := ignored(settings.Accepted())
 	return slices.DeleteFunc(settings.Accepted(), func(name string) bool { return slices.Contains(withSection, name) })
+}
+
+// LogIgnored logs the accepted settings that have no effect.
+func LogIgnored(log *slog.Logger, settings *config.Store[Config]) {
+	if names := ignored(settings.Accepted()); len(names) > 0 {
+		log.Info("settings without effect here", "settings", names)
+		// Complete configuration files turn this setting off by default, so it cannot be refused.
+		const openServer = "TeamSettings.EnableOpenServer"
+		if known(names, "TeamSettings") || known(names, variableOf(openServer)) {
+			log.Warn(openServer + " is ignored: " + openSignUp)
+		}
+	}
 }

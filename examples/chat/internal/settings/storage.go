@@ -1,4 +1,4 @@
-package server
+package settings
 
 import (
 	"context"
@@ -18,8 +18,8 @@ import (
 
 // Values of FileSettings.DriverName.
 const (
-	driverLocal = "local"
-	driverS3    = "amazons3"
+	DriverLocal = "local"
+	DriverS3    = "amazons3"
 )
 
 // Bounds of the part size of S3, in bytes.
@@ -43,11 +43,11 @@ func (f *FileSettings) validate(bad fault) {
 		exports.validate(func(setting, value, remedy string) { bad(exportName(setting), value, remedy) })
 	}
 	switch f.DriverName {
-	case driverLocal:
+	case DriverLocal:
 		if f.Directory == "" {
 			bad("FileSettings.Directory", is("")+" is empty", "give a directory that all servers share")
 		}
-	case driverS3:
+	case DriverS3:
 		f.validateS3(bad)
 	default:
 		bad("FileSettings.DriverName", is(f.DriverName)+" is not known", "use local or amazons3")
@@ -129,7 +129,7 @@ func (f *FileSettings) Open(ctx context.Context, log *slog.Logger) (*filestore.S
 }
 
 func (f *FileSettings) open(ctx context.Context, log *slog.Logger, readOnly bool) (*filestore.Store, error) {
-	if f.DriverName != driverS3 {
+	if f.DriverName != DriverS3 {
 		s, err := dirstore.Open(ctx, dirstore.Config{Dir: f.Directory, ReadOnly: readOnly})
 		if err != nil {
 			err = fmt.Errorf("FileSettings.Directory %q cannot be used (%w): give a directory that this process may write and that all servers share", f.Directory, err)

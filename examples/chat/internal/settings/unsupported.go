@@ -1,4 +1,4 @@
-package server
+package settings
 
 import (
 	"cmp"
@@ -7,6 +7,13 @@ import (
 	"fmt"
 	"strconv"
 	"strings"
+	"time"
+)
+
+// Limits that no setting changes.
+const (
+	SessionLength    = 30 * 24 * time.Hour
+	MaxFailedSignIns = 10 // in a minute, for one name from one network
 )
 
 // protections lists ignored settings that can ask for a protection which this server lacks.
@@ -27,10 +34,10 @@ var protections = []struct {
 	{"TeamSettings.RestrictCreationToDomains", isEmpty, openSignUp},
 	{"AccessControlSettings.EnableAttributeBasedAccessControl", isBool(false),
 		"every user can read every public room"},
-	{"ServiceSettings.SessionLengthWebInDays", noLimitBelow(sessionLength.Hours() / 24), longSessions},
-	{"ServiceSettings.SessionLengthWebInHours", noLimitBelow(sessionLength.Hours()), longSessions},
-	{"ServiceSettings.SessionIdleTimeoutInMinutes", noLimitBelow(sessionLength.Minutes()), longSessions},
-	{"ServiceSettings.MaximumLoginAttempts", noLimitBelow(wrongBoth),
+	{"ServiceSettings.SessionLengthWebInDays", noLimitBelow(SessionLength.Hours() / 24), longSessions},
+	{"ServiceSettings.SessionLengthWebInHours", noLimitBelow(SessionLength.Hours()), longSessions},
+	{"ServiceSettings.SessionIdleTimeoutInMinutes", noLimitBelow(SessionLength.Minutes()), longSessions},
+	{"ServiceSettings.MaximumLoginAttempts", noLimitBelow(MaxFailedSignIns),
 		"failed sign-ins are rate-limited and never lock an account"},
 	{"PasswordSettings.MinimumLength", atMost(8), anyPassword},
 	{`PasswordSettings.Lowercase PasswordSettings.Uppercase PasswordSettings.Number
@@ -103,10 +110,10 @@ func (c *Config) validateIgnored(accepted map[string]json.RawMessage) error {
 	r := c.DataRetentionSettings
 	hours, _ := strconv.Atoi(values.get("DataRetentionSettings.FileRetentionHours"))
 	days, _ := strconv.Atoi(values.get("DataRetentionSettings.FileRetentionDays"))
-	if !r.EnableMessageDeletion || retentionPeriod(cmp.Or(days, 365), hours) != r.period() {
+	if !r.EnableMessageDeletion || retentionPeriod(cmp.Or(days, 365), hours) != r.Period() {
 		check("DataRetentionSettings.EnableFileDeletion", isBool(false), withMessage)
 	}
-	if limit := r.period().Hours(); r.EnableMessageDeletion {
+	if limit := r.Period().Hours(); r.EnableMessageDeletion {
 		check("DataRetentionSettings.FileRetentionHours", atMost(limit), withMessage)
 		check("DataRetentionSettings.FileRetentionDays", atMost(max(limit/24, 365)), withMessage)
 	}

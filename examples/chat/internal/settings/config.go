@@ -1,16 +1,12 @@
-package server
+package settings
 
 import (
-	"cmp"
-	"context"
-	"fmt"
 	"log/slog"
-	"net"
 	"net/netip"
-	"os"
+	"net/url"
 	"time"
 
-	"github.com/nines-go/nines/cluster/config"
+	"github.com/nines-go/nines/dbrouter"
 )
 
 // envPrefix begins the names of overrides: envPrefix + SECTION + "_" + KEY.
@@ -43,6 +39,24 @@ type ServiceSettings struct {
 	AdminToken     string   `nines:"secret"` // lets operators in from everywhere; without one they can only look, on this machine
 
 	ConfigWatchInterval time.Duration `nines:"local"` // how often the files are checked for changes; 0 is never
+}
+
+// Origins returns the origins that pages may come from besides the server's own.
+func (s ServiceSettings) Origins() (origins []string) {
+	if u, err := url.Parse(s.SiteURL); err == nil && u.Host != "" {
+		origins = append(origins, u.Scheme+"://"+u.Host)
+	}
+	return append(origins, s.AllowedOrigins...)
+}
+
+// Proxies returns the valid entries of TrustedProxies.
+func (s ServiceSettings) Proxies() (proxies []netip.Prefix) {
+	for _, text := range s.TrustedProxies {
+		if prefix, err := parseProxy(text); err == nil {
+			proxies = append(proxies, prefix)
+		}
+	}
+	return proxies
 }
 
 // ClusterSettings is about the other servers.
@@ -88,6 +102,19 @@ type SqlSettings struct {
 	FollowMaster                bool // true: a replica that was promoted is the master at once, when the old one is away or read only
 }
 
+// RouterConfig returns the configuration of the database router.
+func (c SqlSettings) RouterConfig(log *slog.Logger) dbrouter.Config {
+	return dbrouter.Config{
+		DriverName: c.DriverName, DataSource: c.DataSource, DataSourceReplicas: c.DataSourceReplicas, DataSourceSearchReplicas: c.DataSourceSearchReplicas,
+		MaxOpenConns: c.MaxOpenConns, MaxIdleConns: c.MaxIdleConns,
+		ConnMaxLifetime: time.Duration(c.ConnMaxLifetimeMilliseconds) * time.Millisecond,
+		ConnMaxIdleTime: time.Duration(c.ConnMaxIdleTimeMilliseconds) * time.Millisecond,
+		QueryTimeout:    time.Duration(c.QueryTimeout) * time.Second,
+		FollowMaster:    c.FollowMaster && c.DriverName != "sqlite" && len(c.DataSourceReplicas)+len(c.DataSourceSearchReplicas) > 0,
+		Trace:           c.Trace, Logger: log,
+	}
+}
+
 // FileSettings is about uploads.
 type FileSettings struct {
 	DriverName  string // local or amazons3
@@ -128,6 +155,12 @@ type FileSettings struct {
 	ExportAmazonS3StorageClass               string
 }
 
+// DirectorySettings is about accounts that are kept elsewhere.
+type DirectorySettings struct {
+	Path                string // file of lines "name:hash", as htpasswd -B writes them, on all servers with RunJobs; empty: no directory
+	SyncIntervalMinutes int    // 60
+}
+
 // JobSettings is about background work.
 type JobSettings struct {
 	RunJobs      bool // true: this server works
@@ -141,6 +174,12 @@ type LogSettings struct {
 	ConsoleJson   bool   // true
 }
 
+// Level returns ConsoleLevel, which must be valid.
+func (c LogSettings) Level() slog.Level {
+	l, _ := level(c.ConsoleLevel)
+	return l
+}
+
 // DataRetentionSettings is about old messages.
 type DataRetentionSettings struct {
 	EnableMessageDeletion bool
@@ -149,8 +188,8 @@ type DataRetentionSettings struct {
 	DeletionJobStartTime  string // "02:00"
 }
 
-// period returns how long messages are kept.
-func (r DataRetentionSettings) period() time.Duration {
+// Period returns how long messages are kept.
+func (r DataRetentionSettings) Period() time.Duration {
 	return retentionPeriod(r.MessageRetentionDays, r.MessageRetentionHours)
 }
 
@@ -177,9 +216,9 @@ func Default() Config {
 		ClusterSettings: ClusterSettings{UseIPAddress: true, EnableGossipEncryption: true, ReadOnlyConfig: true, GossipPort: 8074},
 		SqlSettings:     SqlSettings{DriverName: "postgres", MaxIdleConns: 50, MaxOpenConns: 100, ConnMaxLifetimeMilliseconds: 3600000, ConnMaxIdleTimeMilliseconds: 300000, QueryTimeout: 30, FollowMaster: true},
 		FileSettings: FileSettings{
-			DriverName: driverLocal, Directory: "./data/", MaxFileSize: 100 << 20,
+			DriverName: DriverLocal, Directory: "./data/", MaxFileSize: 100 << 20,
 			AmazonS3Endpoint: "s3.amazonaws.com", AmazonS3SSL: true, AmazonS3RequestTimeoutMilliseconds: 30000, AmazonS3UploadPartSizeBytes: minPart,
-			ExportDriverName: driverLocal, ExportDirectory: "./data/",
+			ExportDriverName: DriverLocal, ExportDirectory: "./data/",
 			ExportAmazonS3Endpoint: "s3.amazonaws.com", ExportAmazonS3SSL: true, ExportAmazonS3RequestTimeoutMilliseconds: 30000, ExportAmazonS3UploadPartSizeBytes: 100 << 20,
 		},
 		DirectorySettings:     DirectorySettings{SyncIntervalMinutes: 60},
@@ -188,58 +227,4 @@ func Default() Config {
 		DataRetentionSettings: DataRetentionSettings{MessageRetentionDays: 365, DeletionJobStartTime: "02:00"},
 		MessageExportSettings: MessageExportSettings{DailyRunTime: "01:00"},
 	}
-}
-
-// Source says where a server's configuration comes from: the defaults, the file, the environment, the later the stronger.
-type Source struct {
-	Path    string   // JSON file; empty: none
-	Env     []string // as of os.Environ
-	Default *Config  // nil is Default()
-
-	watch time.Duration // ConfigWatchInterval, known after a first reading
-}
-
-// Open reads the configuration and judges it. All faults are told at once, one a line, without secrets.
-func (src Source) Open(log *slog.Logger) (*config.Store[Config], error) {
-	return src.open(config.Config[Config]{
-		Logger: log, WatchInterval: src.watch,
-		Validate: (*Config).Validate, ValidateAccepted: (*Config).validateIgnored,
-	})
-}
-
-// Address is where this machine reaches a server with this configuration, and its admin token. The other settings are read and not judged.
-func (src Source) Address() (url, token string, err error) {
-	settings, err := src.open(config.Config[Config]{Logger: slog.New(slog.DiscardHandler)})
-	if err != nil {
-		return "", "", err
-	}
-	s := settings.Get().ServiceSettings
-	host, port, err := net.SplitHostPort(s.ListenAddress)
-	if err != nil {
-		return "", "", fmt.Errorf("ServiceSettings.ListenAddress %q is not an address: write it as \"host:port\" or \":8065\"", s.ListenAddress)
-	}
-	if ip, err := netip.ParseAddr(host); host == "" || err == nil && ip.IsUnspecified() {
-		host = "localhost"
-	}
-	return "http://" + net.JoinHostPort(host, port), s.AdminToken, nil
-}
-
-// open reads the configuration with the logger and the validation that cfg has.
-func (src Source) open(cfg config.Config[Config]) (*config.Store[Config], error) {
-	if src.Path != "" {
-		if f, err := os.Open(src.Path); err != nil { // a file that is not there would count as empty
-			return nil, fmt.Errorf("configuration file %q cannot be read (%v): give the path of a JSON file with -config", src.Path, reason(err))
-		} else {
-			f.Close()
-		}
-	}
-	env := src.Env
-	if env == nil {
-		env = []string{}
-	}
-	defaults := Default()
-	cfg.Path, cfg.Default = src.Path, *cmp.Or(src.Default, &defaults)
-	cfg.Env, cfg.EnvPrefix, cfg.Accept = env, envPrefix, accepts
-	cfg.ReadOnly = func(c *Config) bool { return c.ClusterSettings.ReadOnlyConfig }
-	return config.Open(context.Background(), cfg)
 }

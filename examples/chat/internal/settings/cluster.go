@@ -1,0 +1,97 @@
+package settings
+
+import (
+	"fmt"
+	"log/slog"
+	"net"
+	"strconv"
+
+	"github.com/nines-go/nines/cluster"
+)
+
+// validateMembership checks the settings for address choice, cluster size and mutual TLS.
+func (c ClusterSettings) validateMembership(bad fault) {
+	for _, cidr := range c.AdvertiseCIDRs {
+		if _, _, err := net.ParseCIDR(cidr); err != nil {
+			bad("ClusterSettings.AdvertiseCIDRs", is(cidr)+" is not a network", `write it as "10.0.0.0/8"`)
+		}
+	}
+	if c.MinMembers < 0 {
+		bad("ClusterSettings.MinMembers", is(strconv.Itoa(c.MinMembers))+" is negative", "use 0 for any size")
+	}
+	if c.ForgetAfter < 0 {
+		bad("ClusterSettings.ForgetAfter", is(c.ForgetAfter.String())+" is negative", "use 0 for the default")
+	}
+	switch {
+	case c.TLSCertFile+c.TLSKeyFile+c.TLSCAFile == "" && len(c.TLSNames) == 0:
+	case c.TLSCertFile == "" || c.TLSKeyFile == "" || c.TLSCAFile == "":
+		bad("ClusterSettings.TLSCertFile, TLSKeyFile and TLSCAFile", "are not all set", "mutual TLS needs all three")
+	case !c.EnableGossipEncryption:
+		bad("ClusterSettings.EnableGossipEncryption", "false contradicts TLSCertFile", "mutual TLS needs EncryptionKeys too")
+	}
+}
+
+// NodeConfig returns the part of the node's configuration that needs no files or database.
+func (c ClusterSettings) NodeConfig() cluster.Config {
+	node := cluster.Config{
+		Single: !c.Enable, ClusterName: c.ClusterName, NodeName: c.NodeName, Zone: c.Zone,
+	}
+	if c.Enable {
+		node.Keys, node.InsecureNoKeys = c.Keys(), !c.EnableGossipEncryption
+		node.BindAddr, node.GossipPort = c.GossipAddr()
+		node.AdvertiseAddr, node.OverrideHostname = c.AdvertiseAddress, c.OverrideHostname
+		node.NetworkInterface, node.UseHostname = c.NetworkInterface, !c.UseIPAddress
+		node.AdvertiseCIDRs, node.MinMembers, node.ForgetAfter = c.AdvertiseCIDRs, c.MinMembers, c.ForgetAfter
+	}
+	return node
+}
+
+// Check returns the error that creating the node would cause at startup. It opens no sockets.
+func (c ClusterSettings) Check() (err error) {
+	node := c.NodeConfig()
+	node.Discovery = cluster.StaticDiscovery()
+	if node.TLS, err = c.LoadTLS(nil); err != nil {
+		return err
+	}
+	if _, err := cluster.New(node); err != nil {
+		return fmt.Errorf("ClusterSettings: %w", err)
+	}
+	return nil
+}
+
+// LoadTLS reads the files for mutual TLS. It returns nil if mutual TLS is off.
+func (c ClusterSettings) LoadTLS(log *slog.Logger) (*cluster.TLS, error) {
+	if !c.Enable || c.TLSCertFile == "" {
+		return nil, nil
+	}
+	t, err := cluster.LoadTLS(cluster.TLSFiles{
+		CertFile: c.TLSCertFile, KeyFile: c.TLSKeyFile, CAFile: c.TLSCAFile, Logger: log,
+	})
+	if err != nil {
+		return nil, fmt.Errorf("ClusterSettings.TLSCertFile, TLSKeyFile or TLSCAFile cannot be used (%w): "+
+			"give PEM files that this process may read", err)
+	}
+	t.Names = c.TLSNames
+	return t, nil
+}
+
+// GossipAddr is BindAddr and GossipPort of the node: BindAddress may hold a port of its own.
+func (c ClusterSettings) GossipAddr() (bind string, port int) {
+	if _, _, err := net.SplitHostPort(c.BindAddress); err == nil {
+		return c.BindAddress, 0
+	}
+	if c.GossipPort == 0 {
+		return net.JoinHostPort(c.BindAddress, "0"), 0
+	}
+	return c.BindAddress, c.GossipPort
+}
+
+// Keys returns the cluster's keys. The first one encrypts.
+func (c ClusterSettings) Keys() (keys [][]byte) {
+	for _, text := range c.EncryptionKeys {
+		if key, err := cluster.ParseKey(text); err == nil { // Validate has seen them
+			keys = append(keys, key)
+		}
+	}
+	return keys
+}

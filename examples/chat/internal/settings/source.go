@@ -1,0 +1,112 @@
+package settings
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"log/slog"
+	"net"
+	"net/netip"
+	"os"
+	"slices"
+	"time"
+
+	"github.com/nines-go/nines/cluster/config"
+	"github.com/nines-go/nines/cluster/console"
+	"github.com/nines-go/nines/dbrouter"
+)
+
+// Source says where a server's configuration comes from: the defaults, the file, the environment, the later the stronger.
+type Source struct {
+	Path    string   // JSON file; empty: none
+	Env     []string // as of os.Environ
+	Default *Config  // nil is Default()
+
+	watch time.Duration // ConfigWatchInterval, known after a first reading
+}
+
+// Open reads the configuration and judges it. All faults are told at once, one a line, without secrets.
+func (src Source) Open(log *slog.Logger) (*config.Store[Config], error) {
+	return src.open(config.Config[Config]{
+		Logger: log, WatchInterval: src.watch,
+		Validate: (*Config).Validate, ValidateAccepted: (*Config).validateIgnored,
+	})
+}
+
+// Address is where this machine reaches a server with this configuration, and its admin token. The other settings are read and not judged.
+func (src Source) Address() (url, token string, err error) {
+	settings, err := src.open(config.Config[Config]{Logger: slog.New(slog.DiscardHandler)})
+	if err != nil {
+		return "", "", err
+	}
+	s := settings.Get().ServiceSettings
+	host, port, err := net.SplitHostPort(s.ListenAddress)
+	if err != nil {
+		return "", "", fmt.Errorf("ServiceSettings.ListenAddress %q is not an address: write it as \"host:port\" or \":8065\"", s.ListenAddress)
+	}
+	if ip, err := netip.ParseAddr(host); host == "" || err == nil && ip.IsUnspecified() {
+		host = "localhost"
+	}
+	return "http://" + net.JoinHostPort(host, port), s.AdminToken, nil
+}
+
+// open reads the configuration with the logger and the validation that cfg has.
+func (src Source) open(cfg config.Config[Config]) (*config.Store[Config], error) {
+	if src.Path != "" {
+		if f, err := os.Open(src.Path); err != nil { // a file that is not there would count as empty
+			return nil, fmt.Errorf("configuration file %q cannot be read (%v): give the path of a JSON file with -config", src.Path, Cause(err))
+		} else {
+			f.Close()
+		}
+	}
+	env := src.Env
+	if env == nil {
+		env = []string{}
+	}
+	defaults := Default()
+	cfg.Path, cfg.Default = src.Path, *cmp.Or(src.Default, &defaults)
+	cfg.Env, cfg.EnvPrefix, cfg.Accept = env, envPrefix, accepts
+	cfg.ReadOnly = func(c *Config) bool { return c.ClusterSettings.ReadOnlyConfig }
+	return config.Open(context.Background(), cfg)
+}
+
+// OpenWithLogs reads the configuration and makes the logger that it asks for; log takes the place of stderr when it is not nil.
+func (src Source) OpenWithLogs(log *slog.Logger) (*config.Store[Config], *console.Logs, error) {
+	settings, err := src.Open(slog.New(slog.DiscardHandler))
+	if err != nil {
+		return nil, nil, err
+	}
+	c := settings.Get().LogSettings
+	var level slog.LevelVar
+	level.Set(c.Level())
+	var next slog.Handler
+	switch all := (&slog.HandlerOptions{Level: slog.LevelDebug}); { // what is too low has been left out before
+	case log != nil:
+		next = log.Handler()
+	case !c.EnableConsole:
+	case c.ConsoleJson:
+		next = slog.NewJSONHandler(os.Stderr, all)
+	default:
+		next = slog.NewTextHandler(os.Stderr, all)
+	}
+	logs := console.NewLogs(next, &console.LogsOptions{Level: &level, Secrets: func() []string { return Secrets(settings) }})
+	src.watch = settings.Get().ServiceSettings.ConfigWatchInterval
+	final, err := src.Open(slog.New(logs))
+	if err != nil {
+		return nil, nil, err
+	}
+	settings = final // logs hides this store's secrets from now on
+	if names := unusedVariables(settings); len(names) > 0 {
+		slog.New(logs).Warn("environment variables that name no setting are ignored", "variables", names)
+	}
+	return settings, logs, nil
+}
+
+// Secrets is what logs, console and bundle must not show: without data sources that hold no password, which say what a card is about.
+func Secrets(settings *config.Store[Config]) []string {
+	c := settings.Get().SqlSettings
+	open := slices.DeleteFunc(slices.Concat([]string{c.DataSource}, c.DataSourceReplicas, c.DataSourceSearchReplicas), func(source string) bool {
+		return dbrouter.Redact(source) != source
+	})
+	return slices.DeleteFunc(settings.Secrets(), func(secret string) bool { return slices.Contains(open, secret) })
+}

@@ -9,6 +9,7 @@ import (
 	"sync"
 
 	"github.com/nines-go/nines/cluster/console"
+	"github.com/nines-go/nines/examples/chat/internal/api"
 	"github.com/nines-go/nines/internal/proxycheck"
 )
 
@@ -75,7 +76,7 @@ func (s *Server) admin(next http.Handler) http.Handler {
 		case err != nil && hasToken:
 			s.askForToken(w, r)
 		case err != nil:
-			fail(w, http.StatusForbidden, err.Error())
+			api.Fail(w, http.StatusForbidden, err.Error())
 		case hasToken && s.checkToken(r) != nil && !isPageFile(routeName(r)):
 			warnStatus()
 			next.ServeHTTP(withholdingWriter{w}, r)
@@ -99,5 +100,5 @@ func (s *Server) askForToken(w http.ResponseWriter, r *http.Request) {
 		challenge = `Bearer realm="console"`
 	}
 	w.Header().Set("WWW-Authenticate", challenge)
-	fail(w, http.StatusUnauthorized, "the admin token is missing or wrong: give ServiceSettings.AdminToken of this server")
+	api.Fail(w, http.StatusUnauthorized, "the admin token is missing or wrong: give ServiceSettings.AdminToken of this server")
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/nines-go/nines/cluster"
+	"github.com/nines-go/nines/examples/chat/internal/api"
 	"github.com/nines-go/nines/jobs"
 )
 
@@ -17,9 +18,9 @@ func (s *Server) adminHandler() http.Handler {
 	cluster.HandleJSON(s.node, doctorTopic, func(ctx context.Context, _ string, _ struct{}) ([]Finding, error) { return s.examine(ctx), nil })
 	cluster.HandleJSON(s.node, mastersTopic, func(ctx context.Context, _ string, _ struct{}) ([]string, error) { return s.masters(ctx), nil })
 	mux := http.NewServeMux()
-	mux.HandleFunc("GET /admin/ha/doctor.json", func(w http.ResponseWriter, r *http.Request) { reply(w, http.StatusOK, s.examineAll(r.Context())) })
+	mux.HandleFunc("GET /admin/ha/doctor.json", func(w http.ResponseWriter, r *http.Request) { api.Reply(w, http.StatusOK, s.examineAll(r.Context())) })
 	mux.HandleFunc("GET /admin/ha/jobs.json", s.jobHistory)
-	mux.Handle("POST /admin/ha/extensions", s.sameOrigin(http.HandlerFunc(s.install)))
+	mux.Handle("POST /admin/ha/extensions", s.api.SameOrigin(http.HandlerFunc(s.api.InstallExtension)))
 	mux.Handle("/admin/ha/", s.streams(s.page))
 	return s.admin(mux)
 }
@@ -32,19 +33,19 @@ func (s *Server) jobHistory(w http.ResponseWriter, r *http.Request) {
 	if text := r.URL.Query().Get("limit"); text != "" {
 		var err error
 		if limit, err = strconv.Atoi(text); err != nil || limit < 1 || limit > maxHistory {
-			fail(w, http.StatusBadRequest, fmt.Sprintf("limit %q is not a number from 1 to %d", text, maxHistory))
+			api.Fail(w, http.StatusBadRequest, fmt.Sprintf("limit %q is not a number from 1 to %d", text, maxHistory))
 			return
 		}
 	}
 	list := []jobs.Info{}
 	for info, err := range s.work.List(r.Context(), jobs.Filter{Schedule: r.URL.Query().Get("schedule"), Limit: limit}) {
 		if err != nil {
-			s.broken(w, r, err)
+			s.api.Broken(w, r, err)
 			return
 		}
 		list = append(list, info)
 	}
-	reply(w, http.StatusOK, list)
+	api.Reply(w, http.StatusOK, list)
 }
 
 // drainGrace is how long a drained server still serves requests and sockets by default: proxies look each 1 to 2 s whether it takes work.

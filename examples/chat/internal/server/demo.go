@@ -3,6 +3,7 @@ package server
 import (
 	"net/http"
 
+	"github.com/nines-go/nines/examples/chat/internal/api"
 	"github.com/nines-go/nines/internal/proxycheck"
 )
 
@@ -38,5 +39,5 @@ func (s *Server) demoState(w http.ResponseWriter, r *http.Request) {
 		state.Home[topic] = s.hub.Home(topic)
 	}
 	w.Header().Set("Cache-Control", "no-store")
-	reply(w, http.StatusOK, state)
+	api.Reply(w, http.StatusOK, state)
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/google/uuid"
 	"golang.org/x/crypto/bcrypt"
 
+	"github.com/nines-go/nines/examples/chat/internal/api"
 	"github.com/nines-go/nines/examples/chat/internal/settings"
 	"github.com/nines-go/nines/examples/chat/internal/store"
 	"github.com/nines-go/nines/internal/textfile"
@@ -136,7 +137,7 @@ func (s *Server) setPassword(ctx context.Context, u store.User, hash string) err
 	if err != nil {
 		return fmt.Errorf("account %q: %w", u.Name, err)
 	}
-	s.revoke(ctx, u, ended)
+	s.api.Revoke(ctx, u, ended)
 	return nil
 }
 
@@ -162,10 +163,11 @@ func readDirectory(path string) (map[string]string, error) {
 		if !found { // the line may hold a hash, so it is not quoted
 			return nil, bad("line %d has no bcrypt hash after a colon: write it with htpasswd -B", n)
 		}
-		name, hash = (&credentials{Username: name}).name(), strings.TrimSpace(hash)
-		if !userName.MatchString(name) {
-			return nil, bad("line %d has the name %q: %s", n, name, nameRule)
+		name, err := api.AccountName(name)
+		if err != nil {
+			return nil, bad("line %d has the name %q: %w", n, name, err)
 		}
+		hash = strings.TrimSpace(hash)
 		if _, err := bcrypt.Cost([]byte(hash)); err != nil || len(hash) < bcryptLength {
 			return nil, bad("line %d has no bcrypt hash for %q: write it with htpasswd -B", n, name)
 		}

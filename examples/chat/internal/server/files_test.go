@@ -19,6 +19,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/nines-go/nines/examples/chat/internal/api"
 	"github.com/nines-go/nines/examples/chat/internal/server"
 )
 
@@ -153,14 +154,14 @@ func TestPreviews(t *testing.T) {
 func TestPicturesAreRead(t *testing.T) {
 	for turn := range 9 {
 		good := []byte(photo(t, 40, 20, turn))
-		_, _, err := server.Preview(good)
+		_, _, err := api.Preview(good)
 		require.NoError(t, err, turn)
 		for range 100 {
 			bad := bytes.Clone(good)
 			for range 1 + rand.IntN(4) {
 				bad[rand.IntN(60)] = byte(rand.IntN(256))
 			}
-			_, _, _ = server.Preview(bad[:rand.IntN(len(bad))]) // must return
+			_, _, _ = api.Preview(bad[:rand.IntN(len(bad))]) // must return
 		}
 	}
 }
@@ -203,32 +204,5 @@ func TestUploadsWithoutMessageAreRemoved(t *testing.T) {
 	require.Eventually(t, func() bool { return files() == 4 }, long, 20*time.Millisecond)
 	for name, code := range map[string]int{"kept": 200, "new": 200, "old": 404, "deleted": 404} {
 		ann.must(code, "GET", "/api/v4/files/"+keys[name], nil, nil)
-	}
-}
-
-// deadlines notes what a connection is told.
-type deadlines struct {
-	http.ResponseWriter
-	read, write time.Time
-}
-
-func (d *deadlines) SetReadDeadline(t time.Time) error  { d.read = t; return nil }
-func (d *deadlines) SetWriteDeadline(t time.Time) error { d.write = t; return nil }
-func (d *deadlines) Write(b []byte) (int, error)        { return len(b), nil }
-
-// TestLargeFilesTakeTheirTime moves 10 MB: the deadline is what 4 KiB a second need, and not five minutes.
-func TestLargeFilesTakeTheirTime(t *testing.T) {
-	for _, up := range []bool{false, true} {
-		d := &deadlines{}
-		var err error
-		if s := server.NewSteady(d, bytes.NewReader(make([]byte, 10<<20))); up {
-			_, err = io.Copy(io.Discard, s)
-		} else {
-			_, err = s.Write(make([]byte, 10<<20))
-		}
-		require.NoError(t, err)
-		require.Greater(t, time.Until(d.read), 40*time.Minute)
-		require.Greater(t, time.Until(d.write), 40*time.Minute)
-		require.Less(t, time.Until(d.write), time.Hour)
 	}
 }

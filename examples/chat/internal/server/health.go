@@ -6,26 +6,17 @@ import (
 	"fmt"
 	"net/http"
 	"strings"
-	"sync/atomic"
 	"time"
+
+	"github.com/nines-go/nines/examples/chat/internal/api"
 )
 
 var errDraining = errors.New("this server is being stopped: other servers take its work")
 
-// counters are figures of the HTTP API since the start.
-type counters struct {
-	posts, repeats, uncertain, refused, uploads, deleted atomic.Int64
-}
-
 // Figures are shown on the console.
 type Figures struct {
-	Posts     int64 // messages taken
-	Repeats   int64 // of them again, with the same ID
-	Uncertain int64 // posts answered with 503 for the client to repeat
-	Refused   int64 // requests answered with 503 because MaxRequests were served
-	InFlight  int   // requests being served
-	Uploads   int64
-	Deleted   int64 // messages that the retention job deleted here
+	api.Stats
+	Deleted int64 // messages that the retention job deleted here
 
 	Heartbeats    int64     `json:",omitempty"` // runs of the heartbeat job in the whole cluster, each counted once
 	LastHeartbeat time.Time `json:",omitzero"`
@@ -33,10 +24,7 @@ type Figures struct {
 }
 
 func (s *Server) figures() Figures {
-	f := Figures{
-		Posts: s.stats.posts.Load(), Repeats: s.stats.repeats.Load(), Uncertain: s.stats.uncertain.Load(), Refused: s.stats.refused.Load(),
-		InFlight: int(s.serving.Load()), Uploads: s.stats.uploads.Load(), Deleted: s.stats.deleted.Load(),
-	}
+	f := Figures{Stats: s.api.Stats(), Deleted: s.deleted.Load()}
 	if s.opts.Demo {
 		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 		defer cancel()
@@ -89,8 +77,8 @@ func (s *Server) ping(w http.ResponseWriter, r *http.Request) {
 			check, _, _ := strings.Cut(reason, ":")
 			reason = check + ": failed"
 		}
-		reply(w, http.StatusServiceUnavailable, map[string]string{"status": "UNHEALTHY", "reason": reason})
+		api.Reply(w, http.StatusServiceUnavailable, map[string]string{"status": "UNHEALTHY", "reason": reason})
 		return
 	}
-	reply(w, http.StatusOK, map[string]string{"status": "OK", "node": s.nodeName()})
+	api.Reply(w, http.StatusOK, map[string]string{"status": "OK", "node": s.nodeName()})
 }

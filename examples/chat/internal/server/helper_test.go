@@ -18,7 +18,9 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+	"golang.org/x/crypto/bcrypt"
 
+	"github.com/nines-go/nines/examples/chat/internal/api"
 	"github.com/nines-go/nines/examples/chat/internal/server"
 	"github.com/nines-go/nines/examples/chat/internal/settings"
 	"github.com/nines-go/nines/wsfanout/client"
@@ -29,6 +31,8 @@ const long = 2 * time.Minute
 
 func TestMain(m *testing.M) {
 	_ = flag.Set("test.parallel", "4") // they wait more than they work; those with several servers run alone
+	api.PasswordCost = bcrypt.MinCost  // hashing is slow
+	api.PostsWindow = time.Hour        // so that the rate limit does not depend on the speed of the machine
 	os.Exit(m.Run())
 }
 

@@ -3,6 +3,7 @@ package server
 import (
 	"context"
 	"fmt"
+	"math"
 	"time"
 
 	"github.com/nines-go/nines/jobs"
@@ -56,10 +57,10 @@ func (s *Server) retain(ctx context.Context, job *jobs.Job[retention]) error {
 	}
 	c := s.config.Get().DataRetentionSettings
 	if !c.EnableMessageDeletion {
-		return s.removeUploads(ctx)
+		return s.api.RemoveUploads(ctx)
 	}
 	cutoff := time.Now().Add(-c.Period())
-	last := int64(maxSeq)
+	last := int64(math.MaxInt64)
 	if s.exports != nil { // what is to be exported stays until it has been
 		var err error
 		if last, err = s.exported(ctx); err != nil {
@@ -71,13 +72,13 @@ func (s *Server) retain(ctx context.Context, job *jobs.Job[retention]) error {
 		if err != nil {
 			return err
 		}
-		s.stats.deleted.Add(n)
+		s.deleted.Add(n)
 		total += n
 		if err := job.Progress(ctx, 100, fmt.Sprintf("%d messages deleted", total)); err != nil {
 			return err
 		}
 		if n < retentionBatch {
-			return s.removeUploads(ctx)
+			return s.api.RemoveUploads(ctx)
 		}
 	}
 }

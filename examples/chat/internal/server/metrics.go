@@ -11,6 +11,7 @@ import (
 	"github.com/nines-go/nines/cluster/clusterprom"
 	"github.com/nines-go/nines/dbrouter/dbrouterprom"
 	"github.com/nines-go/nines/election/electionprom"
+	"github.com/nines-go/nines/examples/chat/internal/api"
 	"github.com/nines-go/nines/filestore/filestoreprom"
 	"github.com/nines-go/nines/internal/proxycheck"
 	"github.com/nines-go/nines/jobs/jobsprom"
@@ -33,20 +34,20 @@ func (s *Server) metrics() http.Handler {
 		filestoreprom.NewProofCollector(s.proof, nil),
 		filestoreprom.NewMirrorCollector(s.extensions, nil),
 		prometheus.NewCounterFunc(prometheus.CounterOpts{Name: "chat_posts_total", Help: "Messages taken."},
-			func() float64 { return float64(s.stats.posts.Load()) }),
+			func() float64 { return float64(s.api.Stats().Posts) }),
 		prometheus.NewCounterFunc(prometheus.CounterOpts{Name: "chat_posts_uncertain_total", Help: "Posts answered with 503 for the client to repeat."},
-			func() float64 { return float64(s.stats.uncertain.Load()) }),
+			func() float64 { return float64(s.api.Stats().Uncertain) }),
 		prometheus.NewCounterFunc(prometheus.CounterOpts{Name: "chat_requests_refused_total", Help: "Requests answered with 503 because MaxRequests were served."},
-			func() float64 { return float64(s.stats.refused.Load()) }),
+			func() float64 { return float64(s.api.Stats().Refused) }),
 		prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "chat_requests", Help: "Requests being served."},
-			func() float64 { return float64(s.serving.Load()) }),
+			func() float64 { return float64(s.api.Stats().InFlight) }),
 		prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "chat_max_requests", Help: "Requests that are served at once."},
 			func() float64 { return float64(s.config.Get().ServiceSettings.MaxRequests) }),
 	)
 	answer := promhttp.HandlerFor(registry, promhttp.HandlerOpts{ErrorLog: slog.NewLogLogger(s.log.Handler(), slog.LevelWarn), ErrorHandling: promhttp.ContinueOnError})
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if proxycheck.Direct(r) != nil && s.checkToken(r) != nil {
-			fail(w, http.StatusNotFound, "metrics are served to direct requests, or with the admin token")
+			api.Fail(w, http.StatusNotFound, "metrics are served to direct requests, or with the admin token")
 			return
 		}
 		answer.ServeHTTP(w, r)

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"net/url"
 	"os"
 	"strconv"
 	"strings"
@@ -14,6 +15,7 @@ import (
 	"github.com/nines-go/nines/cluster"
 	"github.com/nines-go/nines/dbrouter"
 	"github.com/nines-go/nines/election"
+	"github.com/nines-go/nines/examples/chat/internal/api"
 	"github.com/nines-go/nines/examples/chat/internal/settings"
 	"github.com/nines-go/nines/examples/chat/internal/store"
 	"github.com/nines-go/nines/filestore"
@@ -194,7 +196,6 @@ func (e *databaseError) Unwrap() error { return e.err }
 // wire makes the parts. Nothing of it starts anything.
 func (s *Server) wire(ctx context.Context, listener net.Listener) (err error) {
 	c := s.cfg
-	s.clients = clientAddresses{c.ServiceSettings.Proxies()}
 	node := c.ClusterSettings.NodeConfig()
 	node.Logger, node.Version, node.Schema = s.log, Version, Schema
 	if c.ClusterSettings.Enable {
@@ -210,13 +211,14 @@ func (s *Server) wire(ctx context.Context, listener net.Listener) (err error) {
 	if err = s.config.Attach(s.node); err != nil {
 		return err
 	}
-	if err = s.openCaches(); err != nil {
+	access, err := api.NewAccess(s.node, s.store)
+	if err != nil {
 		return err
 	}
 	if s.lead, err = election.New(election.Config{Members: s.node, DB: s.db.Master(), NonCandidate: !c.JobSettings.RunScheduler, Logger: s.log}); err != nil {
 		return err
 	}
-	if s.hub, err = wsfanout.New(s.hubConfig()); err != nil {
+	if s.hub, err = wsfanout.New(s.hubConfig(access)); err != nil {
 		return err
 	}
 	s.outbox, err = outbox.Open(ctx, outbox.Config{DB: s.db.Master(), Hub: s.hub, Retention: time.Minute, Logger: s.log})
@@ -239,6 +241,34 @@ func (s *Server) wire(ctx context.Context, listener net.Listener) (err error) {
 	if err = s.openExtensions(); err != nil {
 		return err
 	}
+	s.api, err = api.New(api.Deps{
+		Config: s.config.Get, Access: access, Node: s.node, DB: s.db, Files: s.files, Hub: s.hub, Outbox: s.outbox,
+		Extensions: s.extensions, Log: s.log, Version: Version, Demo: s.opts.Demo,
+	})
+	if err != nil {
+		return err
+	}
 	s.page, err = s.newConsole()
 	return err
+}
+
+func (s *Server) hubConfig(access *api.Access) wsfanout.Config {
+	cfg := wsfanout.Config{
+		Authenticate: access.Authenticate, Reauthorize: access.Reauthorize, Authorize: access.Authorize,
+		FillGap: access.FillGap, Logger: s.log, Node: s.nodeName(), Version: Version,
+		MaxConns:    s.cfg.ServiceSettings.MaxSockets,
+		MaxPresence: 5000, // above that, no user is shown as away
+		OnMessage: func(ctx context.Context, c *wsfanout.Conn, topic string, data []byte) error {
+			return s.api.OnMessage(ctx, c, topic, data) // the API is created after the hub
+		},
+	}
+	for _, origin := range s.cfg.ServiceSettings.Origins() {
+		if u, err := url.Parse(origin); err == nil {
+			cfg.Origins = append(cfg.Origins, u.Host)
+		}
+	}
+	if s.cfg.ClusterSettings.Enable {
+		cfg.Transport = s.node
+	}
+	return cfg
 }

@@ -21,11 +21,11 @@ import (
 	_ "modernc.org/sqlite"
 
 	"github.com/nines-go/nines/cluster"
-	"github.com/nines-go/nines/cluster/cache"
 	"github.com/nines-go/nines/cluster/config"
 	"github.com/nines-go/nines/cluster/console"
 	"github.com/nines-go/nines/dbrouter"
 	"github.com/nines-go/nines/election"
+	"github.com/nines-go/nines/examples/chat/internal/api"
 	"github.com/nines-go/nines/examples/chat/internal/settings"
 	"github.com/nines-go/nines/examples/chat/internal/store"
 	"github.com/nines-go/nines/filestore"
@@ -76,22 +76,13 @@ type Server struct {
 	page    *console.Handler
 
 	extensions   *mirror.Mirror
-	extensionDir string                     // of this process alone
-	inPages      atomic.Pointer[extensions] // what pages are told
+	extensionDir string // of this process alone
 
-	clients   clientAddresses
-	serving   atomic.Int64                // requests
-	passwords chan struct{}               // a token for each password that is hashed
-	pictures  chan struct{}               // a token for each picture that is made smaller
-	wrong     quota                       // passwords
-	posting   quota                       // messages, by user
-	sessions  *cache.Cache[store.Session] // by the hash of the token
-	rooms     *cache.Cache[store.Room]
-	present   *cache.Cache[[]string] // users of topics
-	stats     counters
-	others    atomic.Pointer[otherServers]
-	draining  atomic.Bool
-	closing   chan struct{} // closed when streams must end
+	api      *api.API
+	deleted  atomic.Int64 // messages that the retention job deleted here
+	others   atomic.Pointer[otherServers]
+	draining atomic.Bool
+	closing  chan struct{} // closed when streams must end
 }
 
 // part is what Run starts and ends.
@@ -120,8 +111,7 @@ func Run(ctx context.Context, stop <-chan struct{}, src settings.Source, opts Op
 	})
 	s := &Server{
 		config: conf, cfg: *conf.Get(), inUse: inUse{cfg: conf.Get()}, opts: opts, log: log, logs: logs,
-		passwords: make(chan struct{}, 4), pictures: make(chan struct{}, 2), closing: make(chan struct{}),
-		wrong: quota{window: time.Minute}, posting: quota{window: postsWindow},
+		closing: make(chan struct{}),
 	}
 	listener, err := s.open(opening)
 	asked := isClosed(stop)
@@ -173,7 +163,7 @@ func (s *Server) serve(ctx context.Context, stop <-chan struct{}, listener net.L
 	watching, watched := context.WithCancel(failed)
 	run.Go(func() error { s.announce(watching, listener.Addr().String()); return nil })
 	run.Go(func() error { s.follow(watching); return nil })
-	run.Go(func() error { s.followExtensions(watching); return nil })
+	run.Go(func() error { s.api.FollowExtensions(watching); return nil })
 	if !s.cfg.ClusterSettings.Enable {
 		run.Go(func() error { s.watchOtherServers(watching); return nil })
 	}

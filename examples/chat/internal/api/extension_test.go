@@ -1,4 +1,4 @@
-package server_test
+package api_test
 
 import (
 	"archive/tar"
@@ -8,7 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/nines-go/nines/examples/chat/internal/server"
+	"github.com/nines-go/nines/examples/chat/internal/api"
 )
 
 // bundle packs files, each a name and its content.
@@ -29,8 +29,8 @@ func bundle(t *testing.T, files ...string) []byte {
 
 func TestBadExtensionsAreRefusedWithASentence(t *testing.T) {
 	const good = `{"id":"x","version":"1","name":"X","commands":{"hi":"Hello {text}"}`
-	require.NoError(t, server.CheckBundle(bundle(t, "./extension.json", good+`}`)))
-	require.NoError(t, server.CheckBundle(bundle(t, "extension.json", "\uFEFF"+good+`,"script":"js/x.js"}`, "js/x.js", "")))
+	require.NoError(t, api.CheckBundle(bundle(t, "./extension.json", good+`}`)))
+	require.NoError(t, api.CheckBundle(bundle(t, "extension.json", "\uFEFF"+good+`,"script":"js/x.js"}`, "js/x.js", "")))
 	for want, text := range map[string][]byte{
 		"no tar archive compressed with gzip": []byte("PK\x03\x04"),
 		"it is damaged":                       bundle(t, "extension.json", good+`}`)[:60],
@@ -45,6 +45,6 @@ func TestBadExtensionsAreRefusedWithASentence(t *testing.T) {
 		`"commands" twice`:                    bundle(t, "extension.json", good+`,"Commands":{}}`),
 		"it adds nothing":                     bundle(t, "extension.json", `{"id":"x","version":"1","name":"X"}`),
 	} {
-		require.ErrorContains(t, server.CheckBundle(text), want)
+		require.ErrorContains(t, api.CheckBundle(text), want)
 	}
 }

@@ -1,4 +1,4 @@
-package server
+package api
 
 import (
 	"context"
@@ -14,16 +14,16 @@ import (
 	"github.com/nines-go/nines/wsfanout"
 )
 
-func (s *Server) listRooms(w http.ResponseWriter, r *http.Request, user store.User) {
+func (s *API) listRooms(w http.ResponseWriter, r *http.Request, user store.User) {
 	rooms, err := s.store.Rooms(r.Context(), user.Name)
 	if err != nil {
-		s.broken(w, r, err)
+		s.Broken(w, r, err)
 		return
 	}
-	reply(w, http.StatusOK, rooms)
+	Reply(w, http.StatusOK, rooms)
 }
 
-func (s *Server) createRoom(w http.ResponseWriter, r *http.Request, user store.User) {
+func (s *API) createRoom(w http.ResponseWriter, r *http.Request, user store.User) {
 	var in struct {
 		Name string `json:"name"`
 	}
@@ -32,43 +32,43 @@ func (s *Server) createRoom(w http.ResponseWriter, r *http.Request, user store.U
 	}
 	in.Name = strings.Join(strings.Fields(in.Name), " ")
 	if n := utf8.RuneCountInString(in.Name); n == 0 || n > 64 || !utf8.ValidString(in.Name) || strings.ContainsRune(in.Name, 0) {
-		fail(w, http.StatusBadRequest, "a room's name has 1 to 64 characters")
+		Fail(w, http.StatusBadRequest, "a room's name has 1 to 64 characters")
 		return
 	}
 	most := store.MaxRoomsPerUser
-	if s.opts.Demo {
+	if s.Demo {
 		most = store.MaxRooms
 	}
 	room, err := s.store.CreateRoom(r.Context(), in.Name, user, most)
 	switch {
 	case errors.Is(err, store.ErrTaken):
-		fail(w, http.StatusConflict, "there is a room of that name")
+		Fail(w, http.StatusConflict, "there is a room of that name")
 		return
 	case errors.Is(err, store.ErrFull):
-		fail(w, http.StatusForbidden, "one person makes 20 rooms at most, and there are 500 at most: use one of them")
+		Fail(w, http.StatusForbidden, "one person makes 20 rooms at most, and there are 500 at most: use one of them")
 		return
 	case err != nil:
-		s.broken(w, r, err)
+		s.Broken(w, r, err)
 		return
 	}
 	s.tell(r.Context(), roomsTopic, room.ID, room)
 	s.wrote(w, r)
-	reply(w, http.StatusCreated, room)
+	Reply(w, http.StatusCreated, room)
 }
 
 // tell publishes what pages would see anyway when they list the rooms again.
-func (s *Server) tell(ctx context.Context, topic, id string, what any) {
+func (s *API) tell(ctx context.Context, topic, id string, what any) {
 	data, err := json.Marshal(what)
 	if err == nil {
 		_, err = s.publish(ctx, topic, data, id)
 	}
 	if err != nil {
-		s.log.Warn("pages are not told", "topic", topic, "id", id, "error", err)
+		s.Log.Warn("pages are not told", "topic", topic, "id", id, "error", err)
 	}
 }
 
 // createDirect opens the room of the user and another one.
-func (s *Server) createDirect(w http.ResponseWriter, r *http.Request, user store.User) {
+func (s *API) createDirect(w http.ResponseWriter, r *http.Request, user store.User) {
 	var in credentials
 	if !read(w, r, &in) {
 		return
@@ -77,7 +77,7 @@ func (s *Server) createDirect(w http.ResponseWriter, r *http.Request, user store
 		return
 	}
 	if in.name() == user.Name {
-		fail(w, http.StatusBadRequest, "that is you: write to somebody else")
+		Fail(w, http.StatusBadRequest, "that is you: write to somebody else")
 		return
 	}
 	other, err := s.userNamed(r.Context(), in.name())
@@ -87,57 +87,48 @@ func (s *Server) createDirect(w http.ResponseWriter, r *http.Request, user store
 	}
 	switch {
 	case errors.Is(err, store.ErrNotFound):
-		fail(w, http.StatusNotFound, "there is nobody of that name")
+		Fail(w, http.StatusNotFound, "there is nobody of that name")
 		return
 	case err != nil:
-		s.broken(w, r, err)
+		s.Broken(w, r, err)
 		return
 	}
 	for _, name := range []string{user.Name, other.Name} {
 		s.tell(r.Context(), userPrefix+name, room.ID, room.For(name))
 	}
 	s.wrote(w, r)
-	reply(w, http.StatusCreated, room.For(user.Name))
+	Reply(w, http.StatusCreated, room.For(user.Name))
 }
 
 // names helps to find people to write to.
-func (s *Server) names(w http.ResponseWriter, r *http.Request, _ store.User) {
+func (s *API) names(w http.ResponseWriter, r *http.Request, _ store.User) {
 	prefix := normalName(r.URL.Query().Get("q"))
 	if !s.isName(prefix) {
-		reply(w, http.StatusOK, []string{})
+		Reply(w, http.StatusOK, []string{})
 		return
 	}
 	names, err := s.store.Names(r.Context(), prefix, 20)
 	if err != nil {
-		s.broken(w, r, err)
+		s.Broken(w, r, err)
 		return
 	}
-	reply(w, http.StatusOK, names)
-}
-
-// room finds a room that the user may be in: any other is not there for him.
-func (s *Server) room(ctx context.Context, user, id string) (store.Room, error) {
-	room, err := s.rooms.Get(ctx, id)
-	if err == nil && !room.Has(user) {
-		err = store.ErrNotFound
-	}
-	return room, err
+	Reply(w, http.StatusOK, names)
 }
 
 // inRoom reports whether there is such a room for the user, or answers that there is none.
-func (s *Server) inRoom(w http.ResponseWriter, r *http.Request, user store.User, room string) bool {
-	_, err := s.room(r.Context(), user.Name, room)
+func (s *API) inRoom(w http.ResponseWriter, r *http.Request, user store.User, room string) bool {
+	_, err := s.Access.room(r.Context(), user.Name, room)
 	switch {
 	case errors.Is(err, store.ErrNotFound):
-		fail(w, http.StatusNotFound, "there is no such room")
+		Fail(w, http.StatusNotFound, "there is no such room")
 	case err != nil:
-		s.broken(w, r, err)
+		s.Broken(w, r, err)
 	}
 	return err == nil
 }
 
 // markRead notes how far the user has read, and tells his other pages.
-func (s *Server) markRead(w http.ResponseWriter, r *http.Request, user store.User) {
+func (s *API) markRead(w http.ResponseWriter, r *http.Request, user store.User) {
 	var in struct {
 		Seq int64 `json:"seq"`
 	}
@@ -146,12 +137,12 @@ func (s *Server) markRead(w http.ResponseWriter, r *http.Request, user store.Use
 		return
 	}
 	if in.Seq < 0 {
-		fail(w, http.StatusBadRequest, "seq is that of a message")
+		Fail(w, http.StatusBadRequest, "seq is that of a message")
 		return
 	}
 	seq, err := s.store.MarkRead(r.Context(), user.Name, room, in.Seq)
 	if err != nil {
-		s.broken(w, r, err)
+		s.Broken(w, r, err)
 		return
 	}
 	s.wrote(w, r)
@@ -160,10 +151,10 @@ func (s *Server) markRead(w http.ResponseWriter, r *http.Request, user store.Use
 	if err == nil {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(r.Context()), publishTimeout)
 		defer cancel()
-		_, err = s.hub.Publish(ctx, userPrefix+user.Name, data, &wsfanout.PublishOptions{Ephemeral: true})
+		_, err = s.Hub.Publish(ctx, userPrefix+user.Name, data, &wsfanout.PublishOptions{Ephemeral: true})
 	}
 	if err != nil {
-		s.log.Debug("other pages are not told what was read", "user", user.Name, "error", err) // they ask when they connect
+		s.Log.Debug("other pages are not told what was read", "user", user.Name, "error", err) // they ask when they connect
 	}
 }
 
@@ -178,7 +169,7 @@ type presentUser struct {
 }
 
 // presence tells who has the room on a page, on any server.
-func (s *Server) presence(w http.ResponseWriter, r *http.Request, user store.User) {
+func (s *API) presence(w http.ResponseWriter, r *http.Request, user store.User) {
 	room := r.PathValue("room")
 	if !s.inRoom(w, r, user, room) {
 		return
@@ -189,7 +180,7 @@ func (s *Server) presence(w http.ResponseWriter, r *http.Request, user store.Use
 		awake, err = s.present.Get(r.Context(), awakeTopic)
 	}
 	if err != nil {
-		s.broken(w, r, err)
+		s.Broken(w, r, err)
 		return
 	}
 	answer := struct {
@@ -200,5 +191,5 @@ func (s *Server) presence(w http.ResponseWriter, r *http.Request, user store.Use
 		_, found := slices.BinarySearch(awake, name)
 		answer.Users = append(answer.Users, presentUser{name, !found && len(awake) > 0})
 	}
-	reply(w, http.StatusOK, answer)
+	Reply(w, http.StatusOK, answer)
 }

@@ -1,4 +1,4 @@
-package server
+package api
 
 import (
 	"bytes"
@@ -63,11 +63,11 @@ func newKey(name, size string) string {
 }
 
 // upload stores the body under a new key; ?name= is the file's name. Until a message has the file nobody else can read it.
-func (s *Server) upload(w http.ResponseWriter, r *http.Request, user store.User) {
-	limit := s.config.Get().FileSettings.MaxFileSize
+func (s *API) upload(w http.ResponseWriter, r *http.Request, user store.User) {
+	limit := s.Config().FileSettings.MaxFileSize
 	tooLarge := "the file is larger than " + strconv.FormatInt(limit, 10) + " bytes"
 	if r.ContentLength > limit {
-		fail(w, http.StatusRequestEntityTooLarge, tooLarge)
+		Fail(w, http.StatusRequestEntityTooLarge, tooLarge)
 		return
 	}
 	if !s.mayPost(w, user) {
@@ -80,10 +80,10 @@ func (s *Server) upload(w http.ResponseWriter, r *http.Request, user store.User)
 	var large *http.MaxBytesError
 	switch {
 	case errors.As(err, &large):
-		fail(w, http.StatusRequestEntityTooLarge, tooLarge)
+		Fail(w, http.StatusRequestEntityTooLarge, tooLarge)
 		return
 	case err != nil && !errors.Is(err, io.EOF) && !errors.Is(err, io.ErrUnexpectedEOF):
-		fail(w, http.StatusBadRequest, "the file did not come in full")
+		Fail(w, http.StatusBadRequest, "the file did not come in full")
 		return
 	}
 	size := ""
@@ -93,24 +93,24 @@ func (s *Server) upload(w http.ResponseWriter, r *http.Request, user store.User)
 	name := fileName(r.URL.Query().Get("name"))
 	key, kind := newKey(name, size), kindOf(r.Header.Get("Content-Type"), head)
 	if err = s.store.AddFile(r.Context(), key, user.Name); err != nil {
-		s.broken(w, r, err)
+		s.Broken(w, r, err)
 		return
 	}
 	rest := io.MultiReader(bytes.NewReader(head), body)
 	opts := &filestore.PutOptions{Size: max(r.ContentLength, 0), ContentType: kind}
-	if s.files.Capabilities().Headers {
+	if s.Files.Capabilities().Headers {
 		opts.Filename = name
 	}
-	o, err := s.files.Put(r.Context(), key, rest, opts)
+	o, err := s.Files.Put(r.Context(), key, rest, opts)
 	switch {
 	case errors.As(err, &large):
-		fail(w, http.StatusRequestEntityTooLarge, tooLarge)
+		Fail(w, http.StatusRequestEntityTooLarge, tooLarge)
 	case err != nil:
-		s.broken(w, r, err)
+		s.Broken(w, r, err)
 	default:
 		s.stats.uploads.Add(1)
 		s.wrote(w, r)
-		reply(w, http.StatusCreated, map[string]any{"key": key, "name": name, "size": o.Size, "type": kind})
+		Reply(w, http.StatusCreated, map[string]any{"key": key, "name": name, "size": o.Size, "type": kind})
 	}
 }
 
@@ -127,38 +127,38 @@ func kindOf(said string, head []byte) string {
 }
 
 // mayRead reports whether the user may see the file: he has uploaded it, or may be in the room of its message.
-func (s *Server) mayRead(w http.ResponseWriter, r *http.Request, user store.User, key string) bool {
+func (s *API) mayRead(w http.ResponseWriter, r *http.Request, user store.User, key string) bool {
 	f, err := store.File{}, store.ErrNotFound
 	if fileKey.MatchString(key) {
 		f, err = s.store.File(r.Context(), key)
 	}
 	if err == nil && (f.Message != "" || f.User != user.Name) {
-		_, err = s.room(r.Context(), user.Name, f.Room)
+		_, err = s.Access.room(r.Context(), user.Name, f.Room)
 	}
 	switch {
 	case errors.Is(err, store.ErrNotFound):
-		fail(w, http.StatusNotFound, "there is no such file")
+		Fail(w, http.StatusNotFound, "there is no such file")
 	case err != nil:
-		s.broken(w, r, err)
+		s.Broken(w, r, err)
 	}
 	return err == nil
 }
 
-func (s *Server) download(w http.ResponseWriter, r *http.Request, user store.User) {
+func (s *API) download(w http.ResponseWriter, r *http.Request, user store.User) {
 	if key := r.PathValue("key"); s.mayRead(w, r, user, key) {
 		s.send(w, r, key)
 	}
 }
 
 // send answers with an object, or the part of it that is asked for.
-func (s *Server) send(w http.ResponseWriter, r *http.Request, key string) {
-	f, err := s.files.Open(r.Context(), key)
+func (s *API) send(w http.ResponseWriter, r *http.Request, key string) {
+	f, err := s.Files.Open(r.Context(), key)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
-		fail(w, http.StatusNotFound, "there is no such file")
+		Fail(w, http.StatusNotFound, "there is no such file")
 		return
 	case err != nil:
-		s.broken(w, r, err)
+		s.Broken(w, r, err)
 		return
 	}
 	defer f.Close()
@@ -169,18 +169,18 @@ func (s *Server) send(w http.ResponseWriter, r *http.Request, key string) {
 	w.Header().Set("Etag", `"1"`) // A key never has another content, and all releases must agree.
 	filehttp.ServeFile(newSteady(w, nil), r, f, &filehttp.Options{
 		ContentType: kind, Inline: strings.HasPrefix(kind, "image/"),
-		CacheControl: "private, max-age=31536000, immutable", Logger: s.log,
+		CacheControl: "private, max-age=31536000, immutable", Logger: s.Log,
 	})
 }
 
 // fileLimiter returns middleware that lets its handlers together use three quarters of MaxRequests,
 // so that storage that hangs cannot crowd out messages.
-func (s *Server) fileLimiter() func(http.HandlerFunc) http.HandlerFunc {
+func (s *API) fileLimiter() func(http.HandlerFunc) http.HandlerFunc {
 	var inFlight atomic.Int64
 	return func(next http.HandlerFunc) http.HandlerFunc {
 		return func(w http.ResponseWriter, r *http.Request) {
 			defer inFlight.Add(-1)
-			if all := int64(s.config.Get().ServiceSettings.MaxRequests); inFlight.Add(1) > all-all/4 {
+			if all := int64(s.Config().ServiceSettings.MaxRequests); inFlight.Add(1) > all-all/4 {
 				s.stats.refused.Add(1)
 				later(w, "this server is busy with other files: try again")
 				return
@@ -193,8 +193,8 @@ func (s *Server) fileLimiter() func(http.HandlerFunc) http.HandlerFunc {
 // uploadAge is how long an upload waits for its message.
 const uploadAge = 24 * time.Hour
 
-// removeUploads removes the files that no message has.
-func (s *Server) removeUploads(ctx context.Context) error {
+// RemoveUploads removes the files that no message has.
+func (s *API) RemoveUploads(ctx context.Context) error {
 	const batch = 100
 	for {
 		keys, err := s.store.Abandoned(ctx, time.Now().Add(-uploadAge), batch)
@@ -203,7 +203,7 @@ func (s *Server) removeUploads(ctx context.Context) error {
 		}
 		for _, key := range keys {
 			for _, k := range []string{key, previewKey(key)} {
-				if err := s.files.Delete(ctx, k); err != nil && !errors.Is(err, fs.ErrNotExist) {
+				if err := s.Files.Delete(ctx, k); err != nil && !errors.Is(err, fs.ErrNotExist) {
 					return err
 				}
 			}

@@ -1,4 +1,4 @@
-package server
+package api
 
 import (
 	"net/http"
@@ -18,7 +18,7 @@ func query(w http.ResponseWriter, r *http.Request, name string, fallback, highes
 	}
 	n, err := strconv.ParseInt(text, 10, 64)
 	if err != nil || n < 0 {
-		fail(w, http.StatusBadRequest, name+" is not a whole number")
+		Fail(w, http.StatusBadRequest, name+" is not a whole number")
 		return 0, false
 	}
 	return min(n, highest), true
@@ -26,7 +26,7 @@ func query(w http.ResponseWriter, r *http.Request, name string, fallback, highes
 
 const maxSeq = 1<<63 - 1
 
-func (s *Server) listMessages(w http.ResponseWriter, r *http.Request, user store.User) {
+func (s *API) listMessages(w http.ResponseWriter, r *http.Request, user store.User) {
 	before, ok1 := query(w, r, "before", 0, maxSeq)
 	if !ok1 {
 		return
@@ -47,17 +47,17 @@ func (s *Server) listMessages(w http.ResponseWriter, r *http.Request, user store
 		list, err = s.store.Messages(r.Context(), r.PathValue("room"), before, after, int(limit))
 	}
 	if err != nil {
-		s.broken(w, r, err)
+		s.Broken(w, r, err)
 		return
 	}
-	reply(w, http.StatusOK, list)
+	Reply(w, http.StatusOK, list)
 }
 
 // search looks in one room, or in all that the user may be in.
-func (s *Server) search(w http.ResponseWriter, r *http.Request, user store.User) {
+func (s *API) search(w http.ResponseWriter, r *http.Request, user store.User) {
 	text, room := r.URL.Query().Get("q"), r.URL.Query().Get("room")
 	if text == "" || utf8.RuneCountInString(text) > 200 || !utf8.ValidString(text) {
-		fail(w, http.StatusBadRequest, "q has 1 to 200 characters")
+		Fail(w, http.StatusBadRequest, "q has 1 to 200 characters")
 		return
 	}
 	limit, ok := query(w, r, "limit", 50, maxList)
@@ -66,8 +66,8 @@ func (s *Server) search(w http.ResponseWriter, r *http.Request, user store.User)
 	}
 	list, err := s.store.Search(r.Context(), user.Name, room, text, int(limit))
 	if err != nil {
-		s.broken(w, r, err)
+		s.Broken(w, r, err)
 		return
 	}
-	reply(w, http.StatusOK, list)
+	Reply(w, http.StatusOK, list)
 }

@@ -1,4 +1,4 @@
-package server
+package api
 
 import (
 	"context"
@@ -25,8 +25,8 @@ const (
 	maxPosts     = 50
 )
 
-// postsWindow is the time in which one user has maxPosts messages and uploads on one server: ten a second, fifty at once.
-var postsWindow = 5 * time.Second
+// PostsWindow is the time in which one user has maxPosts messages and uploads on one server: ten a second, fifty at once.
+var PostsWindow = 5 * time.Second
 
 var messageID = regexp.MustCompile(`^[A-Za-z0-9._:-]{1,64}$`)
 
@@ -71,13 +71,13 @@ type postReply struct {
 }
 
 // post stores and publishes a message in one transaction. A client may repeat it with the same ID.
-func (s *Server) post(w http.ResponseWriter, r *http.Request, user store.User) {
+func (s *API) post(w http.ResponseWriter, r *http.Request, user store.User) {
 	var in postRequest
 	if !read(w, r, &in) {
 		return
 	}
 	if fault := in.fault(); fault != "" {
-		fail(w, http.StatusBadRequest, fault)
+		Fail(w, http.StatusBadRequest, fault)
 		return
 	}
 	if !s.inRoom(w, r, user, in.Room) || !s.mayPost(w, user) {
@@ -90,17 +90,17 @@ func (s *Server) post(w http.ResponseWriter, r *http.Request, user store.User) {
 		if err != nil {
 			return err
 		}
-		return s.outbox.Publish(r.Context(), tx, roomPrefix+m.Room, data, &wsfanout.PublishOptions{ID: m.ID})
+		return s.Outbox.Publish(r.Context(), tx, roomPrefix+m.Room, data, &wsfanout.PublishOptions{ID: m.ID})
 	})
 	switch {
 	case errors.Is(err, store.ErrConflict):
-		fail(w, http.StatusConflict, "the id belongs to another message")
+		Fail(w, http.StatusConflict, "the id belongs to another message")
 		return
 	case errors.Is(err, store.ErrNoFile):
-		fail(w, http.StatusBadRequest, "file is not one that you have uploaded for this message in the last day: upload it again")
+		Fail(w, http.StatusBadRequest, "file is not one that you have uploaded for this message in the last day: upload it again")
 		return
 	case err != nil:
-		s.broken(w, r, err)
+		s.Broken(w, r, err)
 		return
 	}
 	answer := postReply{ID: m.ID, Seq: m.Seq, At: m.At}
@@ -112,46 +112,46 @@ func (s *Server) post(w http.ResponseWriter, r *http.Request, user store.User) {
 	if added || time.Since(time.UnixMilli(m.At)) < republishFor {
 		data, err := json.Marshal(m)
 		if err != nil {
-			s.broken(w, r, err)
+			s.Broken(w, r, err)
 			return
 		}
 		pos, err := s.awaitDelivery(r.Context(), roomPrefix+m.Room, data, m.ID)
 		if err != nil {
 			s.stats.uncertain.Add(1)
-			s.broken(w, r, err)
+			s.Broken(w, r, err)
 			return
 		}
-		answer.Epoch, answer.Offset, answer.Copies, answer.Home = pos.Epoch, pos.Offset, pos.Copies, s.hub.Home(roomPrefix+m.Room)
+		answer.Epoch, answer.Offset, answer.Copies, answer.Home = pos.Epoch, pos.Offset, pos.Copies, s.Hub.Home(roomPrefix+m.Room)
 	}
 	s.stats.posts.Add(1)
 	s.wrote(w, r)
-	reply(w, code, answer)
+	Reply(w, code, answer)
 }
 
 // mayPost counts one message of the user, or answers that there were too many.
-func (s *Server) mayPost(w http.ResponseWriter, user store.User) bool {
-	if s.opts.Demo || s.posting.take(bound{user.Name, maxPosts}) {
+func (s *API) mayPost(w http.ResponseWriter, user store.User) bool {
+	if s.Demo || s.posting.take(bound{user.Name, maxPosts}) {
 		return true
 	}
 	w.Header().Set("Retry-After", "1")
-	fail(w, http.StatusTooManyRequests, "you send more than ten messages a second: wait a moment")
+	Fail(w, http.StatusTooManyRequests, "you send more than ten messages a second: wait a moment")
 	return false
 }
 
 // awaitDelivery flushes the outbox and returns the message's position, which the hub reports when
 // an ID is repeated.
-func (s *Server) awaitDelivery(ctx context.Context, topic string, data []byte, id string) (wsfanout.Position, error) {
+func (s *API) awaitDelivery(ctx context.Context, topic string, data []byte, id string) (wsfanout.Position, error) {
 	ctx, cancel := context.WithTimeout(ctx, publishTimeout)
 	defer cancel()
-	if err := s.outbox.Flush(ctx, topic); err != nil {
+	if err := s.Outbox.Flush(ctx, topic); err != nil {
 		return wsfanout.Position{}, err
 	}
-	return s.hub.Publish(ctx, topic, data, &wsfanout.PublishOptions{ID: id})
+	return s.Hub.Publish(ctx, topic, data, &wsfanout.PublishOptions{ID: id})
 }
 
 // publish goes on when the client hangs up: what is stored is to be shown, even if nobody repeats it.
-func (s *Server) publish(ctx context.Context, topic string, data []byte, id string) (wsfanout.Position, error) {
+func (s *API) publish(ctx context.Context, topic string, data []byte, id string) (wsfanout.Position, error) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), publishTimeout)
 	defer cancel()
-	return s.hub.Publish(ctx, topic, data, &wsfanout.PublishOptions{ID: id})
+	return s.Hub.Publish(ctx, topic, data, &wsfanout.PublishOptions{ID: id})
 }

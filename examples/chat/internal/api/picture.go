@@ -1,4 +1,4 @@
-package server
+package api
 
 import (
 	"bytes"
@@ -96,8 +96,8 @@ func tiffOrientation(b []byte) int {
 	return 1
 }
 
-// preview makes a picture small enough to be shown among messages, PNG where one can see through it, else JPEG.
-func preview(file []byte) (small []byte, kind string, err error) {
+// Preview makes a picture small enough to be shown among messages, PNG where one can see through it, else JPEG.
+func Preview(file []byte) (small []byte, kind string, err error) {
 	p, ok := pictureOf(file)
 	if !ok {
 		return nil, "", errors.New("no picture that can be made smaller")
@@ -172,24 +172,24 @@ func turned(src *image.RGBA, turn int) *image.RGBA {
 func previewKey(key string) string { return "previews/" + strings.TrimPrefix(key, uploads) }
 
 // preview answers with a picture made smaller. The first who asks has it made; then it is in the file store, for all servers.
-func (s *Server) preview(w http.ResponseWriter, r *http.Request, user store.User) {
+func (s *API) preview(w http.ResponseWriter, r *http.Request, user store.User) {
 	key := r.PathValue("key")
 	if !s.mayRead(w, r, user, key) {
 		return
 	}
 	if fileKey.FindStringSubmatch(key)[1] == "" {
-		fail(w, http.StatusNotFound, "the file has no preview")
+		Fail(w, http.StatusNotFound, "the file has no preview")
 		return
 	}
-	there, err := s.files.Exists(r.Context(), previewKey(key))
+	there, err := s.Files.Exists(r.Context(), previewKey(key))
 	if err == nil && !there {
 		err = s.makePreview(r.Context(), key)
 	}
 	switch {
 	case errors.Is(err, errNoPreview), errors.Is(err, fs.ErrNotExist):
-		fail(w, http.StatusNotFound, "the file has no preview")
+		Fail(w, http.StatusNotFound, "the file has no preview")
 	case err != nil:
-		s.broken(w, r, err)
+		s.Broken(w, r, err)
 	default:
 		s.send(w, r, previewKey(key))
 	}
@@ -197,7 +197,7 @@ func (s *Server) preview(w http.ResponseWriter, r *http.Request, user store.User
 
 var errNoPreview = errors.New("no preview")
 
-func (s *Server) makePreview(ctx context.Context, key string) error {
+func (s *API) makePreview(ctx context.Context, key string) error {
 	waiting, cancel := context.WithTimeout(ctx, previewWait)
 	defer cancel()
 	select {
@@ -206,26 +206,26 @@ func (s *Server) makePreview(ctx context.Context, key string) error {
 	case <-waiting.Done():
 		return waiting.Err()
 	}
-	if there, err := s.files.Exists(ctx, previewKey(key)); err != nil || there {
+	if there, err := s.Files.Exists(ctx, previewKey(key)); err != nil || there {
 		return err
 	}
-	o, err := s.files.Stat(ctx, key)
+	o, err := s.Files.Stat(ctx, key)
 	if err != nil {
 		return err
 	}
 	if o.Size > maxPicture {
 		return errNoPreview
 	}
-	file, err := s.files.ReadFile(ctx, key)
+	file, err := s.Files.ReadFile(ctx, key)
 	if err != nil {
 		return err
 	}
-	small, kind, err := preview(file)
+	small, kind, err := Preview(file)
 	if err != nil {
 		return fmt.Errorf("%w: %w", errNoPreview, err)
 	}
-	_, err = s.files.WriteFile(ctx, previewKey(key), small, &filestore.PutOptions{
-		ContentType: kind, Filename: o.Filename(), IfAbsent: s.files.Capabilities().IfAbsent,
+	_, err = s.Files.WriteFile(ctx, previewKey(key), small, &filestore.PutOptions{
+		ContentType: kind, Filename: o.Filename(), IfAbsent: s.Files.Capabilities().IfAbsent,
 	})
 	if errors.Is(err, fs.ErrExist) { // another server has made it
 		err = nil

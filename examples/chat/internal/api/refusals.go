@@ -1,4 +1,4 @@
-package server
+package api
 
 import (
 	"fmt"
@@ -8,35 +8,35 @@ import (
 
 // refusalLog returns a function that logs at most one refused request a minute. It leaves out the
 // query, which may hold a credential, and shortens what the client wrote.
-func (s *Server) refusalLog(message, remedy string) func(*http.Request) {
+func (s *API) refusalLog(message, remedy string) func(*http.Request) {
 	logged := &quota{window: time.Minute}
 	short := func(text string) string { return fmt.Sprintf("%.200s", text) }
 	return func(r *http.Request) {
 		if logged.take(bound{message, 1}) {
-			s.log.Warn(message, "method", short(r.Method), "path", short(r.URL.Path), "host", short(r.Host),
+			s.Log.Warn(message, "method", short(r.Method), "path", short(r.URL.Path), "host", short(r.Host),
 				"origin", short(r.Header.Get("Origin")), "client", s.clients.client(r), "remedy", remedy)
 		}
 	}
 }
 
-// sameOrigin refuses and logs requests that change something and come from a foreign page. The usual
+// SameOrigin refuses and logs requests that change something and come from a foreign page. The usual
 // cause is a proxy that rewrites Host.
-func (s *Server) sameOrigin(next http.Handler) http.Handler {
+func (s *API) SameOrigin(next http.Handler) http.Handler {
 	const remedy = "have the proxy pass Host unchanged, with its port, or set ServiceSettings.SiteURL"
 	log := s.refusalLog("cross-origin request refused", remedy)
 	protection := http.NewCrossOriginProtection()
-	for _, o := range s.cfg.ServiceSettings.Origins() {
+	for _, o := range s.service.Origins() {
 		_ = protection.AddTrustedOrigin(o) // Validate has seen it
 	}
 	protection.SetDenyHandler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		log(r)
-		fail(w, http.StatusForbidden, "cross-origin request refused: "+remedy)
+		Fail(w, http.StatusForbidden, "cross-origin request refused: "+remedy)
 	}))
 	return protection.Handler(next)
 }
 
 // logStrayHandshakes logs WebSocket handshakes that are routed to next and so never reach the hub.
-func (s *Server) logStrayHandshakes(next http.Handler) http.Handler {
+func (s *API) logStrayHandshakes(next http.Handler) http.Handler {
 	log := s.refusalLog("websocket handshake refused: no socket at this method and path",
 		"connect with GET /api/v4/websocket, and have the proxy pass the path unchanged")
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

@@ -1,4 +1,4 @@
-package server
+package api
 
 import (
 	"context"
@@ -26,7 +26,7 @@ const (
 )
 
 // reads returns the context for a request, whose reads see the client's earlier writes.
-func (s *Server) reads(r *http.Request) context.Context {
+func (s *API) reads(r *http.Request) context.Context {
 	ctx, _ := dbrouter.WithSession(r.Context())
 	token, err := r.Cookie(dbrouter.TokenCookie)
 	if err == nil {
@@ -40,7 +40,7 @@ func (s *Server) reads(r *http.Request) context.Context {
 
 // wrote lets the client's next requests see everything that is committed by now. It must be called
 // before the response starts.
-func (s *Server) wrote(w http.ResponseWriter, r *http.Request) {
+func (s *API) wrote(w http.ResponseWriter, r *http.Request) {
 	set := func(name, value string, ttl time.Duration) {
 		http.SetCookie(w, &http.Cookie{
 			Name: name, Value: value, Path: "/api/", MaxAge: int(ttl / time.Second),
@@ -57,14 +57,14 @@ func (s *Server) wrote(w http.ResponseWriter, r *http.Request) {
 
 // readToken returns a token for the master's current position, or "" if there are no replicas or
 // the master does not respond.
-func (s *Server) readToken() string {
-	if len(s.db.Stats().Sources) == 1 {
+func (s *API) readToken() string {
+	if len(s.DB.Stats().Sources) == 1 {
 		return ""
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), readTokenTimeout)
 	defer cancel()
 	ctx, session := dbrouter.WithSession(ctx)
-	s.db.MarkWritten(ctx)
+	s.DB.MarkWritten(ctx)
 	token, _ := session.Token(ctx)
 	return token
 }

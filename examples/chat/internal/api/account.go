@@ -1,4 +1,4 @@
-package server
+package api
 
 import (
 	"context"
@@ -27,8 +27,8 @@ const (
 	wrongName = 200                       // for one name
 )
 
-// passwordCost makes guessing from a stolen table slow; tests lower it.
-var passwordCost = bcrypt.DefaultCost
+// PasswordCost makes guessing from a stolen table slow; tests lower it.
+var PasswordCost = bcrypt.DefaultCost
 
 var userName = regexp.MustCompile(`^[a-z0-9][a-z0-9._-]{0,31}$`)
 
@@ -48,28 +48,38 @@ func normalName(name string) string {
 var demoName = regexp.MustCompile(`^[\pL\pN\pP\pS][\pL\pM\pN\pP\pS \x{200c}\x{200d}]{0,31}$`)
 
 // isName reports whether a user of this server can have the name.
-func (s *Server) isName(name string) bool {
-	return userName.MatchString(name) || s.opts.Demo && demoName.MatchString(name)
+func (s *API) isName(name string) bool {
+	return userName.MatchString(name) || s.Demo && demoName.MatchString(name)
 }
 
 // userNamed finds a user. An impossible name costs no query.
-func (s *Server) userNamed(ctx context.Context, name string) (store.User, error) {
+func (s *API) userNamed(ctx context.Context, name string) (store.User, error) {
 	if !s.isName(name) {
 		return store.User{}, store.ErrNotFound
 	}
 	return s.store.User(ctx, name)
 }
 
+// AccountName returns the spelling under which a name is stored, or an error that states the rule
+// for names.
+func AccountName(given string) (string, error) {
+	name := normalName(given)
+	if !userName.MatchString(name) {
+		return name, errors.New(nameRule)
+	}
+	return name, nil
+}
+
 const nameRule = "a name has 1 to 32 letters a to z, digits, dots, dashes and underscores, and begins with a letter or digit"
 
 // signUp makes an account and signs in.
-func (s *Server) signUp(w http.ResponseWriter, r *http.Request) {
+func (s *API) signUp(w http.ResponseWriter, r *http.Request) {
 	var c credentials
 	if !read(w, r, &c) {
 		return
 	}
 	if !userName.MatchString(c.name()) {
-		fail(w, http.StatusBadRequest, nameRule)
+		Fail(w, http.StatusBadRequest, nameRule)
 		return
 	}
 	if !passwordFits(w, c.Password) {
@@ -82,16 +92,16 @@ func (s *Server) signUp(w http.ResponseWriter, r *http.Request) {
 	user, err := s.store.CreateUser(r.Context(), c.name(), hash)
 	switch {
 	case errors.Is(err, store.ErrTaken):
-		fail(w, http.StatusConflict, "that name is taken")
+		Fail(w, http.StatusConflict, "that name is taken")
 	case err != nil:
-		s.broken(w, r, err)
+		s.Broken(w, r, err)
 	default:
 		s.startSession(w, r, user, http.StatusCreated)
 	}
 }
 
 // hashing takes a token for hashing a password, which costs a processor a tenth of a second, or answers that there is none.
-func (s *Server) hashing(w http.ResponseWriter, r *http.Request) bool {
+func (s *API) hashing(w http.ResponseWriter, r *http.Request) bool {
 	ctx, cancel := context.WithTimeout(r.Context(), passwordWait)
 	defer cancel()
 	select {
@@ -106,18 +116,18 @@ func (s *Server) hashing(w http.ResponseWriter, r *http.Request) bool {
 
 // nobody is compared with when there is no such account, so that the time of the answer does not tell.
 var nobody = sync.OnceValue(func() []byte {
-	hash, _ := bcrypt.GenerateFromPassword([]byte(rand.Text()), passwordCost) // short enough
+	hash, _ := bcrypt.GenerateFromPassword([]byte(rand.Text()), PasswordCost) // short enough
 	return hash
 })
 
-func (s *Server) signIn(w http.ResponseWriter, r *http.Request) {
+func (s *API) signIn(w http.ResponseWriter, r *http.Request) {
 	var c credentials
 	if !read(w, r, &c) {
 		return
 	}
 	user, err := s.userNamed(r.Context(), c.name())
 	if err != nil && !errors.Is(err, store.ErrNotFound) {
-		s.broken(w, r, err)
+		s.Broken(w, r, err)
 		return
 	}
 	if s.passwordIs(w, r, c.name(), user.Password, c.Password, http.StatusUnauthorized, "name or password is wrong") {
@@ -126,12 +136,12 @@ func (s *Server) signIn(w http.ResponseWriter, r *http.Request) {
 }
 
 // passwordIs reports whether a password is the one of the hash, or answers that it is not, or that somebody has tried too often.
-func (s *Server) passwordIs(w http.ResponseWriter, r *http.Request, name, hash, password string, code int, wrong string) bool {
+func (s *API) passwordIs(w http.ResponseWriter, r *http.Request, name, hash, password string, code int, wrong string) bool {
 	from := s.clients.network(r)
 	tries := []bound{{"both " + name + " " + from, wrongBoth}, {"from " + from, wrongFrom}, {"name " + name, wrongName}}
 	if !s.wrong.take(tries...) { // counted before it is known, or many at once would all be let through
 		w.Header().Set("Retry-After", "60")
-		fail(w, http.StatusTooManyRequests, "too many wrong passwords: wait a minute")
+		Fail(w, http.StatusTooManyRequests, "too many wrong passwords: wait a minute")
 		return false
 	}
 	if !s.hashing(w, r) {
@@ -145,7 +155,7 @@ func (s *Server) passwordIs(w http.ResponseWriter, r *http.Request, name, hash, 
 	right := bcrypt.CompareHashAndPassword(compared, []byte(password)) == nil && hash != ""
 	<-s.passwords
 	if !right {
-		fail(w, code, wrong)
+		Fail(w, code, wrong)
 		return false
 	}
 	s.wrong.giveBack(tries...)
@@ -153,7 +163,7 @@ func (s *Server) passwordIs(w http.ResponseWriter, r *http.Request, name, hash, 
 }
 
 // changePassword needs the present one, and ends all other sessions of the user.
-func (s *Server) changePassword(w http.ResponseWriter, r *http.Request, who store.User) {
+func (s *API) changePassword(w http.ResponseWriter, r *http.Request, who store.User) {
 	var in struct {
 		Current string `json:"current"`
 		New     string `json:"new"`
@@ -163,7 +173,7 @@ func (s *Server) changePassword(w http.ResponseWriter, r *http.Request, who stor
 	}
 	user, err := s.store.User(r.Context(), who.Name)
 	if err != nil {
-		s.broken(w, r, err)
+		s.Broken(w, r, err)
 		return
 	}
 	if !s.passwordIs(w, r, user.Name, user.Password, in.Current, http.StatusForbidden, "the present password is another one") {
@@ -176,45 +186,45 @@ func (s *Server) changePassword(w http.ResponseWriter, r *http.Request, who stor
 	ended, err := s.store.ChangePassword(r.Context(), user, hash, tokenOf(r))
 	switch {
 	case errors.Is(err, store.ErrConflict):
-		fail(w, http.StatusConflict, "the password was changed elsewhere at this moment")
+		Fail(w, http.StatusConflict, "the password was changed elsewhere at this moment")
 	case err != nil:
-		s.broken(w, r, err)
+		s.Broken(w, r, err)
 	default:
-		s.revoke(r.Context(), user, ended)
+		s.Revoke(r.Context(), user, ended)
 		w.WriteHeader(http.StatusNoContent)
 	}
 }
 
 func passwordFits(w http.ResponseWriter, password string) bool {
 	if utf8.RuneCountInString(password) < 8 || len(password) > 72 {
-		fail(w, http.StatusBadRequest, "a password has at least 8 characters and at most 72 bytes")
+		Fail(w, http.StatusBadRequest, "a password has at least 8 characters and at most 72 bytes")
 		return false
 	}
 	return true
 }
 
 // hash makes the hash of a new password, or answers that there is no time for it.
-func (s *Server) hash(w http.ResponseWriter, r *http.Request, password string) (string, bool) {
+func (s *API) hash(w http.ResponseWriter, r *http.Request, password string) (string, bool) {
 	if !s.hashing(w, r) {
 		return "", false
 	}
-	hash, err := bcrypt.GenerateFromPassword([]byte(password), passwordCost)
+	hash, err := bcrypt.GenerateFromPassword([]byte(password), PasswordCost)
 	<-s.passwords
 	if err != nil {
-		s.broken(w, r, err)
+		s.Broken(w, r, err)
 		return "", false
 	}
 	return string(hash), true
 }
 
-// demoLogin signs in by name alone, with Options.Demo. Anyone who can reach the demo may do so.
-func (s *Server) demoLogin(w http.ResponseWriter, r *http.Request) {
+// demoLogin signs in by name alone, with Deps.Demo. Anyone who can reach the demo may do so.
+func (s *API) demoLogin(w http.ResponseWriter, r *http.Request) {
 	var c credentials
 	if !read(w, r, &c) {
 		return
 	}
 	if !s.isName(c.name()) {
-		fail(w, http.StatusBadRequest, "a name has 1 to 32 visible characters")
+		Fail(w, http.StatusBadRequest, "a name has 1 to 32 visible characters")
 		return
 	}
 	user, err := s.store.CreateUser(r.Context(), c.name(), "")
@@ -222,35 +232,35 @@ func (s *Server) demoLogin(w http.ResponseWriter, r *http.Request) {
 		user, err = s.store.User(r.Context(), c.name())
 	}
 	if errors.Is(err, store.ErrNotFound) {
-		fail(w, http.StatusConflict, "the database cannot tell this name from another: choose a different one")
+		Fail(w, http.StatusConflict, "the database cannot tell this name from another: choose a different one")
 		return
 	}
 	if err != nil {
-		s.broken(w, r, err)
+		s.Broken(w, r, err)
 		return
 	}
 	s.startSession(w, r, user, http.StatusOK)
 }
 
 // clientConfig is what a page needs first: who it is, and what it may do.
-func (s *Server) clientConfig(w http.ResponseWriter, r *http.Request) {
+func (s *API) clientConfig(w http.ResponseWriter, r *http.Request) {
 	answer := struct {
 		Demo        bool        `json:"demo"`
 		Version     string      `json:"version"`
 		MaxFileSize int64       `json:"max_file_size"`
 		User        *store.User `json:"user"` // null: nobody is signed in
-	}{Demo: s.opts.Demo, Version: Version, MaxFileSize: s.config.Get().FileSettings.MaxFileSize}
-	session, err := s.session(r)
+	}{Demo: s.Demo, Version: s.Version, MaxFileSize: s.Config().FileSettings.MaxFileSize}
+	session, err := s.Access.session(r)
 	switch {
 	case err == nil:
 		answer.User = &session.User
 	case !errors.Is(err, errNoSession):
-		s.broken(w, r, err)
+		s.Broken(w, r, err)
 		return
 	}
-	reply(w, http.StatusOK, answer)
+	Reply(w, http.StatusOK, answer)
 }
 
-func (s *Server) me(w http.ResponseWriter, _ *http.Request, user store.User) {
-	reply(w, http.StatusOK, user)
+func (s *API) me(w http.ResponseWriter, _ *http.Request, user store.User) {
+	Reply(w, http.StatusOK, user)
 }

@@ -1,0 +1,141 @@
+package api
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/hex"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"strings"
+	"time"
+
+	"github.com/nines-go/nines/cluster"
+	"github.com/nines-go/nines/cluster/cache"
+	"github.com/nines-go/nines/examples/chat/internal/store"
+	"github.com/nines-go/nines/wsfanout"
+)
+
+// Access decides who a request comes from and what that user may read. It is apart from API
+// because the hub needs it, and API needs the hub.
+type Access struct {
+	store    *store.Store
+	sessions *cache.Cache[store.Session] // by the hash of the token
+	rooms    *cache.Cache[store.Room]    // they never change
+}
+
+// NewAccess returns an Access whose caches are invalidated through node.
+func NewAccess(node *cluster.Node, db *store.Store) (*Access, error) {
+	sessions, err := cache.New(cache.Config[store.Session]{Node: node, Name: "sessions", Load: db.Session, TTL: sessionTTL})
+	if err != nil {
+		return nil, err
+	}
+	rooms, err := cache.New(cache.Config[store.Room]{Node: node, Name: "rooms", Load: db.Room})
+	return &Access{db, sessions, rooms}, err
+}
+
+// hashed is what the database knows of a token: a copy of the table lets nobody in.
+func hashed(token string) string {
+	sum := sha256.Sum256([]byte(token))
+	return hex.EncodeToString(sum[:])
+}
+
+// tokenOf is the hash of a request's token, or empty.
+func tokenOf(r *http.Request) string {
+	c, err := r.Cookie(cookieName)
+	if err != nil || c.Value == "" {
+		return ""
+	}
+	return hashed(c.Value)
+}
+
+// session finds whose request it is.
+func (a *Access) session(r *http.Request) (store.Session, error) {
+	return a.sessionOf(r.Context(), tokenOf(r))
+}
+
+func (a *Access) sessionOf(ctx context.Context, token string) (store.Session, error) {
+	if token == "" {
+		return store.Session{}, errNoSession
+	}
+	asking, cancel := context.WithTimeout(ctx, masterWait)
+	session, err := a.sessions.Get(asking, token)
+	cancel()
+	if err != nil && !errors.Is(err, store.ErrNotFound) && ctx.Err() == nil {
+		session, err = a.store.SessionWithoutMaster(ctx, token) // who is signed in goes on reading
+	}
+	if errors.Is(err, store.ErrNotFound) || err == nil && session.ExpiresAt <= time.Now().UnixMilli() {
+		err = errNoSession
+	}
+	return session, err
+}
+
+// room finds a room that the user may be in: any other is not there for him.
+func (a *Access) room(ctx context.Context, user, id string) (store.Room, error) {
+	room, err := a.rooms.Get(ctx, id)
+	if err == nil && !room.Has(user) {
+		err = store.ErrNotFound
+	}
+	return room, err
+}
+
+// Authenticate identifies the user of a socket by the session cookie.
+func (a *Access) Authenticate(r *http.Request) (wsfanout.Identity, error) {
+	session, err := a.session(r)
+	if errors.Is(err, errNoSession) {
+		err = http.ErrNoCookie // to stay away; other errors are to try again
+	}
+	return wsfanout.Identity{User: session.Name, Session: tokenOf(r)}, err
+}
+
+// Reauthorize is asked after this server may have missed the end of a session.
+func (a *Access) Reauthorize(ctx context.Context, who wsfanout.Identity) error {
+	_, err := a.sessionOf(ctx, who.Session)
+	if errors.Is(err, errNoSession) {
+		err = fmt.Errorf("%w: %w", wsfanout.ErrForbidden, err)
+	}
+	return err
+}
+
+// Authorize lets everyone into every room that all are in, two into theirs, and each to what is his own.
+func (a *Access) Authorize(ctx context.Context, who wsfanout.Identity, topic string) error {
+	if topic == roomsTopic || topic == awakeTopic || topic == userPrefix+who.User {
+		return nil
+	}
+	id, ok := strings.CutPrefix(topic, roomPrefix)
+	if !ok {
+		return fmt.Errorf("%w: there is no topic %q", wsfanout.ErrForbidden, topic)
+	}
+	_, err := a.room(ctx, who.User, id)
+	if errors.Is(err, store.ErrNotFound) {
+		return fmt.Errorf("%w: there is no room %q", wsfanout.ErrForbidden, id)
+	}
+	return err
+}
+
+// FillGap fills a gap from the messages table, which reaches further back than the outbox. The
+// client recognizes the messages that it has by their IDs. After an unfilled gap the page reloads.
+func (a *Access) FillGap(ctx context.Context, gap wsfanout.Gap) ([]wsfanout.Message, error) {
+	topic := gap.Topic
+	room, ok := strings.CutPrefix(topic, roomPrefix)
+	if !ok {
+		return nil, nil // the page lists the rooms again
+	}
+	missing, complete, err := a.store.Missing(ctx, room, gap.After, gap.Since, fillLimit)
+	if err != nil {
+		return nil, err
+	}
+	messages := make([]wsfanout.Message, 0, len(missing))
+	for _, m := range missing {
+		data, err := json.Marshal(m)
+		if err != nil {
+			return nil, err
+		}
+		messages = append(messages, wsfanout.Message{ID: m.ID, Topic: topic, Data: data})
+	}
+	if !complete {
+		return messages, wsfanout.ErrUnfilled
+	}
+	return messages, nil
+}

@@ -1,0 +1,143 @@
+package api
+
+import (
+	"bytes"
+	"context"
+	"crypto/sha256"
+	"encoding/hex"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"net/http"
+	"os"
+	"path/filepath"
+
+	"github.com/google/uuid"
+
+	"github.com/nines-go/nines/examples/chat/internal/store"
+	"github.com/nines-go/nines/filestore/mirror"
+	"github.com/nines-go/nines/internal/textfile"
+)
+
+// extensions are those that pages have, as one server sees them.
+type extensions struct {
+	State string     `json:"state"` // another one when anything has changed
+	List  []manifest `json:"list"`  // the enabled ones; Script and Style are where to get them
+}
+
+// FollowExtensions has the pages of this server told when the enabled extensions have changed, until ctx ends.
+func (s *API) FollowExtensions(ctx context.Context) {
+	changed := make(chan struct{}, 1)
+	defer s.Extensions.Notify(changed)()
+	for {
+		now := s.readExtensions()
+		before := s.inPages.Swap(now)
+		if before != nil && before.State != now.State {
+			// Pages ask within so many milliseconds: not all at once.
+			s.tell(ctx, roomsTopic, uuid.NewString(), map[string]any{"type": "extensions", "state": now.State, "within": 100 + s.Hub.Stats().Conns})
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+func (s *API) readExtensions() *extensions {
+	now := extensions{List: []manifest{}}
+	state := sha256.New()
+	for _, e := range s.Extensions.List() {
+		if !e.Enabled {
+			continue
+		}
+		text, err := textfile.Read(filepath.Join(e.Path, manifestFile))
+		var m manifest
+		if err == nil {
+			err = json.Unmarshal(text, &m)
+		}
+		if err != nil {
+			s.Log.Warn("an extension is left out", "id", e.ID, "error", err)
+			continue
+		}
+		for _, file := range []*string{&m.Script, &m.Style} {
+			if *file != "" {
+				*file = "/extensions/" + e.ID + "/" + e.SHA256 + "/" + *file
+			}
+		}
+		now.List = append(now.List, m)
+		fmt.Fprintln(state, e.ID, e.SHA256)
+	}
+	now.State = hex.EncodeToString(state.Sum(nil)[:8])
+	return &now
+}
+
+func (s *API) listExtensions(w http.ResponseWriter, _ *http.Request, _ store.User) {
+	now := s.inPages.Load()
+	if now == nil || s.Extensions.Stats().LastSync.IsZero() {
+		later(w, "this server is starting")
+		return
+	}
+	Reply(w, http.StatusOK, now)
+}
+
+// extensionFile answers with a file of an enabled extension. Its address has the bundle's sum, so it never has another content.
+func (s *API) extensionFile(w http.ResponseWriter, r *http.Request, _ store.User) {
+	e, ok := s.Extensions.Get(r.PathValue("id"))
+	name := r.PathValue("file")
+	if !ok || !e.Enabled || e.SHA256 != r.PathValue("sum") || !fs.ValidPath(name) {
+		Fail(w, http.StatusNotFound, "there is no such file, or not yet on this server")
+		return
+	}
+	f, err := os.OpenInRoot(e.Path, filepath.FromSlash(name))
+	if err == nil {
+		defer f.Close()
+		var info fs.FileInfo
+		if info, err = f.Stat(); err == nil && info.Mode().IsRegular() {
+			w.Header().Set("Cache-Control", "private, max-age=31536000, immutable")
+			http.ServeContent(newSteady(w, nil), r, name, info.ModTime(), f)
+			return
+		}
+	}
+	Fail(w, http.StatusNotFound, "there is no such file")
+}
+
+// InstallExtension takes a bundle from an operator and brings it to all servers.
+func (s *API) InstallExtension(w http.ResponseWriter, r *http.Request) {
+	bundle, err := io.ReadAll(http.MaxBytesReader(w, r.Body, MaxBundle))
+	var large *http.MaxBytesError
+	switch {
+	case errors.As(err, &large):
+		Fail(w, http.StatusRequestEntityTooLarge, fmt.Sprintf("the bundle is larger than %d MiB", MaxBundle>>20))
+		return
+	case err != nil:
+		Fail(w, http.StatusBadRequest, "the bundle did not come in full")
+		return
+	}
+	m, err := readManifest(bundle)
+	if err != nil {
+		Fail(w, http.StatusBadRequest, "this is no extension: "+err.Error())
+		return
+	}
+	e, err := s.Extensions.Install(r.Context(), m.ID, m.Version, bytes.NewReader(bundle), nil)
+	switch {
+	case errors.Is(err, mirror.ErrBundle):
+		Fail(w, http.StatusBadRequest, err.Error())
+		return
+	case err != nil:
+		s.Log.Warn("extension is not installed", "id", m.ID, "version", m.Version, "error", err)
+		later(w, err.Error())
+		return
+	}
+	s.Log.Info("extension installed", "id", m.ID, "version", m.Version, "enabled", e.Enabled, "client", r.RemoteAddr)
+	Reply(w, http.StatusOK, Installed{e.ID, e.Version, e.Enabled})
+}
+
+// Installed is an extension as operators see it.
+type Installed struct {
+	ID      string `json:"id"`
+	Version string `json:"version"`
+	Enabled bool   `json:"enabled"`
+}

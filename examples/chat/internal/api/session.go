@@ -1,0 +1,113 @@
+package api
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"net/http"
+	"strings"
+	"time"
+
+	"github.com/nines-go/nines/examples/chat/internal/settings"
+	"github.com/nines-go/nines/examples/chat/internal/store"
+)
+
+const (
+	cookieName = "nines_session"
+	// A server that is cut off from the others and still serves takes a session for valid for so long after its end.
+	sessionTTL  = time.Minute
+	masterWait  = 2 * time.Second  // for the master to say whose session it is; then a replica does
+	revokeLimit = 10 * time.Second // for all servers to have heard of the end of sessions
+)
+
+var errNoSession = errors.New("sign in first")
+
+func (s *API) startSession(w http.ResponseWriter, r *http.Request, user store.User, code int) {
+	token := rand.Text()
+	expires := time.Now().Add(settings.SessionLength)
+	ended, err := s.store.AddSession(r.Context(), hashed(token), user, expires)
+	switch {
+	case errors.Is(err, store.ErrConflict):
+		Fail(w, http.StatusUnauthorized, "the password was changed at this moment")
+		return
+	case err != nil:
+		s.Broken(w, r, err)
+		return
+	}
+	s.Revoke(r.Context(), user, ended)
+	s.wrote(w, r)
+	http.SetCookie(w, s.cookie(r, token, expires))
+	Reply(w, code, user)
+}
+
+// Revoke lets sessions that the database has forgotten end on all servers: first nobody takes them any more, then their sockets are closed.
+func (s *API) Revoke(ctx context.Context, user store.User, tokens []string) {
+	if len(tokens) == 0 {
+		return
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), revokeLimit)
+	defer cancel()
+	if err := s.Access.sessions.Invalidate(ctx, tokens...); err != nil {
+		s.Log.Warn("a server may take ended sessions for another minute", "user", user.Name, "error", err)
+	}
+	for _, token := range tokens {
+		if err := s.Hub.Revoke(ctx, user.Name, token); err != nil {
+			s.Log.Warn("sockets of an ended session are not closed", "user", user.Name, "error", err)
+		}
+	}
+}
+
+func (s *API) cookie(r *http.Request, token string, expires time.Time) *http.Cookie {
+	return &http.Cookie{
+		Name: cookieName, Value: token, Path: "/", Expires: expires, HttpOnly: true, SameSite: http.SameSiteLaxMode,
+		Secure: s.secureCookies(r),
+	}
+}
+
+func (s *API) secureCookies(r *http.Request) bool {
+	return s.clients.secure(r) || strings.HasPrefix(s.service.SiteURL, "https:")
+}
+
+// signOut ends the session and closes its sockets on all nodes.
+func (s *API) signOut(w http.ResponseWriter, r *http.Request) {
+	session, err := s.Access.session(r)
+	if err == nil {
+		if err = s.store.EndSession(r.Context(), tokenOf(r)); err == nil {
+			s.Revoke(r.Context(), session.User, []string{tokenOf(r)})
+		}
+	}
+	s.signedOut(w, r, err)
+}
+
+// signOutEverywhere ends all sessions of the user.
+func (s *API) signOutEverywhere(w http.ResponseWriter, r *http.Request, user store.User) {
+	ended, err := s.store.EndSessions(r.Context(), user.ID)
+	if err == nil {
+		s.Revoke(r.Context(), user, ended)
+	}
+	s.signedOut(w, r, err)
+}
+
+func (s *API) signedOut(w http.ResponseWriter, r *http.Request, err error) {
+	if err != nil && !errors.Is(err, errNoSession) {
+		s.Broken(w, r, err)
+		return
+	}
+	http.SetCookie(w, s.cookie(r, "", time.Unix(1, 0)))
+	w.WriteHeader(http.StatusNoContent)
+}
+
+// signedIn is for calls that need a session.
+func (s *API) signedIn(fn func(w http.ResponseWriter, r *http.Request, user store.User)) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		session, err := s.Access.session(r)
+		switch {
+		case errors.Is(err, errNoSession):
+			Fail(w, http.StatusUnauthorized, err.Error())
+		case err != nil:
+			s.Broken(w, r, err)
+		default:
+			fn(w, r.WithContext(s.reads(r)), session.User) // from here on: that the session was looked up on the master is no write
+		}
+	}
+}

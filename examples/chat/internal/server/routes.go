@@ -1,0 +1,42 @@
+package server
+
+import (
+	"context"
+	"net/http"
+	"sync"
+)
+
+// handler serves the operator's routes, and passes everything else to the chat API.
+func (s *Server) handler() http.Handler {
+	mux := http.NewServeMux()
+	mux.Handle("/", s.api)
+	mux.HandleFunc("GET /api/v4/system/ping", s.ping)
+	for _, path := range []string{"/livez", "/readyz", "/healthz"} {
+		mux.Handle("GET "+path, s.page.Health())
+	}
+	mux.Handle("GET /metrics", s.metrics())
+	mux.Handle("/admin/ha/", s.adminHandler())
+	mux.Handle("/admin/ha", http.RedirectHandler("/admin/ha/", http.StatusPermanentRedirect))
+	if s.opts.Demo {
+		mux.HandleFunc("GET /demo/state", s.demoState)
+	}
+	return s.api.Secure(mux)
+}
+
+// streams ends what would otherwise keep the server from stopping.
+func (s *Server) streams(next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		ctx, cancel := context.WithCancel(r.Context())
+		var wg sync.WaitGroup
+		wg.Go(func() {
+			select {
+			case <-s.closing:
+				cancel()
+			case <-ctx.Done():
+			}
+		})
+		defer wg.Wait()
+		defer cancel()
+		next.ServeHTTP(w, r.WithContext(ctx))
+	})
+}

@@ -28,7 +28,7 @@ type extensions struct {
 }
 
 // FollowExtensions has the pages of this server told when the enabled extensions have changed, until ctx ends.
-func (s *API) FollowExtensions(ctx context.Context) {
+func (s *API) FollowExtensions(ctx context.Context) error {
 	changed := make(chan struct{}, 1)
 	defer s.Extensions.Notify(changed)()
 	for {
@@ -41,7 +41,7 @@ func (s *API) FollowExtensions(ctx context.Context) {
 		select {
 		case <-changed:
 		case <-ctx.Done():
-			return
+			return nil
 		}
 	}
 }

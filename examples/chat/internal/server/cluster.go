@@ -9,7 +9,7 @@ import (
 // watchOtherServers finds other servers on the database of a server that runs without a cluster.
 // Every server has a job runner with a heartbeat. Only a heartbeat that advances counts, because a
 // crashed predecessor leaves its row behind.
-func (s *Server) watchOtherServers(ctx context.Context) {
+func (s *Server) watchOtherServers(ctx context.Context) error {
 	tick := time.NewTicker(500 * time.Millisecond)
 	defer tick.Stop()
 	var firstSeen map[string]time.Time
@@ -33,7 +33,7 @@ func (s *Server) watchOtherServers(ctx context.Context) {
 		select {
 		case <-tick.C:
 		case <-ctx.Done():
-			return
+			return nil
 		}
 	}
 }

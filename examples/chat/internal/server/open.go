@@ -5,23 +5,15 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"net/url"
 	"os"
 	"strconv"
 	"strings"
 	"syscall"
 	"time"
 
-	"github.com/nines-go/nines/cluster"
 	"github.com/nines-go/nines/dbrouter"
-	"github.com/nines-go/nines/election"
-	"github.com/nines-go/nines/examples/chat/internal/api"
 	"github.com/nines-go/nines/examples/chat/internal/settings"
 	"github.com/nines-go/nines/examples/chat/internal/store"
-	"github.com/nines-go/nines/filestore"
-	"github.com/nines-go/nines/jobs"
-	"github.com/nines-go/nines/wsfanout"
-	"github.com/nines-go/nines/wsfanout/outbox"
 )
 
 // open takes the ports, opens database and files and makes all parts, in the order in which a fault costs least. When it fails nothing is left
@@ -29,7 +21,10 @@ import (
 func (s *Server) open(ctx context.Context) (listener net.Listener, err error) {
 	defer func() {
 		if err != nil {
-			_ = s.closeStores()
+			_ = s.Close()
+			if s.db != nil {
+				_ = s.db.Close()
+			}
 			if listener != nil {
 				listener.Close()
 			}
@@ -68,7 +63,7 @@ func (s *Server) open(ctx context.Context) (listener net.Listener, err error) {
 			return listener, err
 		}
 	}
-	return listener, s.wire(ctx, listener)
+	return listener, s.wire(ctx, listener.Addr())
 }
 
 func (s *Server) listen(ctx context.Context) (net.Listener, error) {
@@ -192,83 +187,3 @@ func (e *databaseError) Error() string {
 }
 
 func (e *databaseError) Unwrap() error { return e.err }
-
-// wire makes the parts. Nothing of it starts anything.
-func (s *Server) wire(ctx context.Context, listener net.Listener) (err error) {
-	c := s.cfg
-	node := c.ClusterSettings.NodeConfig()
-	node.Logger, node.Version, node.Schema = s.log, Version, Schema
-	if c.ClusterSettings.Enable {
-		node.Discovery, node.TLS = cluster.SQLDiscovery(s.db.Master()), s.tls
-		node.Network = s.opts.Network
-		if tcp, ok := listener.Addr().(*net.TCPAddr); ok {
-			node.ServicePort = tcp.Port
-		}
-	}
-	if s.node, err = cluster.New(node); err != nil {
-		return fmt.Errorf("ClusterSettings: %w", err)
-	}
-	if err = s.config.Attach(s.node); err != nil {
-		return err
-	}
-	access, err := api.NewAccess(s.node, s.store)
-	if err != nil {
-		return err
-	}
-	if s.lead, err = election.New(election.Config{Members: s.node, DB: s.db.Master(), NonCandidate: !c.JobSettings.RunScheduler, Logger: s.log}); err != nil {
-		return err
-	}
-	if s.hub, err = wsfanout.New(s.hubConfig(access)); err != nil {
-		return err
-	}
-	s.outbox, err = outbox.Open(ctx, outbox.Config{DB: s.db.Master(), Hub: s.hub, Retention: time.Minute, Logger: s.log})
-	if err != nil {
-		return err
-	}
-	s.work, err = jobs.New(jobs.Config{
-		DB: s.db.Master(), Leader: s.lead, Cluster: s.node, Logger: s.log,
-		NoWorkers: !c.JobSettings.RunJobs, NoScheduler: !c.JobSettings.RunScheduler,
-	})
-	if err != nil {
-		return err
-	}
-	if err := s.addJobs(); err != nil {
-		return err
-	}
-	if s.proof, err = filestore.NewProof(filestore.ProofConfig{Store: s.files, Cluster: s.node, Logger: s.log}); err != nil {
-		return err
-	}
-	if err = s.openExtensions(); err != nil {
-		return err
-	}
-	s.api, err = api.New(api.Deps{
-		Config: s.config.Get, Access: access, Node: s.node, DB: s.db, Files: s.files, Hub: s.hub, Outbox: s.outbox,
-		Extensions: s.extensions, Log: s.log, Version: Version, Demo: s.opts.Demo,
-	})
-	if err != nil {
-		return err
-	}
-	s.page, err = s.newConsole()
-	return err
-}
-
-func (s *Server) hubConfig(access *api.Access) wsfanout.Config {
-	cfg := wsfanout.Config{
-		Authenticate: access.Authenticate, Reauthorize: access.Reauthorize, Authorize: access.Authorize,
-		FillGap: access.FillGap, Logger: s.log, Node: s.nodeName(), Version: Version,
-		MaxConns:    s.cfg.ServiceSettings.MaxSockets,
-		MaxPresence: 5000, // above that, no user is shown as away
-		OnMessage: func(ctx context.Context, c *wsfanout.Conn, topic string, data []byte) error {
-			return s.api.OnMessage(ctx, c, topic, data) // the API is created after the hub
-		},
-	}
-	for _, origin := range s.cfg.ServiceSettings.Origins() {
-		if u, err := url.Parse(origin); err == nil {
-			cfg.Origins = append(cfg.Origins, u.Host)
-		}
-	}
-	if s.cfg.ClusterSettings.Enable {
-		cfg.Transport = s.node
-	}
-	return cfg
-}

@@ -4,16 +4,11 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"log/slog"
 	"net"
-	"net/http"
 	"os"
-	"sync"
 	"sync/atomic"
 	"time"
-
-	"golang.org/x/sync/errgroup"
 
 	// The database/sql drivers of SqlSettings.DriverName.
 	_ "github.com/go-sql-driver/mysql"
@@ -41,9 +36,6 @@ const (
 	Schema  = 2
 )
 
-// drainTimeout bounds a graceful end.
-const drainTimeout = 30 * time.Second
-
 // Options are what is not configuration.
 type Options struct {
 	Network cluster.Network   // of the cluster's traffic; nil is the host's
@@ -51,6 +43,10 @@ type Options struct {
 	Ready   func(addr string) // called once, when the server takes work for the first time, with its HTTP address
 	Logger  *slog.Logger      // nil: stderr, as LogSettings say
 	Reload  <-chan os.Signal  // the configuration is read again on each
+
+	// Extend, if set, is called before the server starts. It may register workers, and may return a
+	// function that runs until its context ends.
+	Extend func(*dbrouter.Router, *election.Elector, *jobs.Runner) (run func(context.Context) error, err error)
 }
 
 // Server is one running chat server.
@@ -74,6 +70,7 @@ type Server struct {
 	work    *jobs.Runner
 	proof   *filestore.Proof
 	page    *console.Handler
+	parts   []any // for nines.Run and the console
 
 	extensions   *mirror.Mirror
 	extensionDir string // of this process alone
@@ -85,150 +82,77 @@ type Server struct {
 	closing  chan struct{} // closed when streams must end
 }
 
-// part is what Run starts and ends.
-type part interface {
-	Run(ctx context.Context) error
-	Shutdown(ctx context.Context) error
-}
-
-// Run serves until stop is closed or a part fails, ends gracefully and returns; nil when asked to stop. ctx is the hard stop. An error is one
-// sentence a fault, without passwords.
+// Run serves until stop is closed, ctx ends or a part fails, and then shuts down gracefully. It
+// returns nil if it was asked to stop. An error has one line for each cause, without passwords.
 func Run(ctx context.Context, stop <-chan struct{}, src settings.Source, opts Options) error {
 	conf, logs, err := src.OpenWithLogs(opts.Logger)
 	if err != nil {
 		return err
 	}
-	log := slog.New(logs)
-	settings.LogIgnored(log, conf)
-	opening, cancel := context.WithCancel(ctx)
-	var wg sync.WaitGroup
-	wg.Go(func() {
+	s := &Server{
+		config: conf, cfg: *conf.Get(), inUse: inUse{cfg: conf.Get()}, opts: opts, log: slog.New(logs), logs: logs,
+		closing: make(chan struct{}),
+	}
+	settings.LogIgnored(s.log, conf)
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	go func() {
 		select {
 		case <-stop:
 			cancel()
-		case <-opening.Done():
+		case <-ctx.Done():
 		}
-	})
-	s := &Server{
-		config: conf, cfg: *conf.Get(), inUse: inUse{cfg: conf.Get()}, opts: opts, log: log, logs: logs,
-		closing: make(chan struct{}),
-	}
-	listener, err := s.open(opening)
-	asked := isClosed(stop)
-	cancel()
-	wg.Wait()
+	}()
+	listener, err := s.open(ctx)
 	if err != nil {
-		if asked {
+		if ctx.Err() != nil {
 			return nil
 		}
 		return err
 	}
-	return s.serve(ctx, stop, listener)
+	defer s.log.Info("server stopped")
+	return s.serve(ctx, listener)
 }
 
-func isClosed(c <-chan struct{}) bool {
-	select {
-	case <-c:
-		return true
-	default:
-		return false
-	}
-}
-
-// serve runs all parts and ends them in order.
-func (s *Server) serve(ctx context.Context, stop <-chan struct{}, listener net.Listener) error {
-	web := &http.Server{
-		Handler: s.handler(), ReadHeaderTimeout: 5 * time.Second, MaxHeaderBytes: 64 << 10,
-		ReadTimeout: time.Duration(s.cfg.ServiceSettings.ReadTimeout) * time.Second,
-		IdleTimeout: time.Duration(s.cfg.ServiceSettings.IdleTimeout) * time.Second,
-		ErrorLog:    slog.NewLogLogger(s.log.Handler(), slog.LevelDebug),
-	}
-	web.RegisterOnShutdown(func() { close(s.closing) })
-
-	run, failed := errgroup.WithContext(ctx) // not the signal's: a signal drains, a failed part stops the rest
-	for name, p := range map[string]part{"cluster": s.node, "files": s.proof, "election": s.lead, "sockets": s.hub, "outbox": s.outbox, "jobs": s.work, "configuration": s.config, "extensions": s.extensions} {
-		run.Go(func() error {
-			if err := p.Run(failed); err != nil {
-				return fmt.Errorf("%s: %w", name, err)
-			}
-			return nil
-		})
-	}
-	run.Go(func() error {
-		if err := web.Serve(listener); !errors.Is(err, http.ErrServerClosed) {
-			return fmt.Errorf("http: %w", err)
-		}
-		return nil // or the group would cut the others while they drain
-	})
-	watching, watched := context.WithCancel(failed)
-	run.Go(func() error { s.announce(watching, listener.Addr().String()); return nil })
-	run.Go(func() error { s.follow(watching); return nil })
-	run.Go(func() error { s.api.FollowExtensions(watching); return nil })
-	if !s.cfg.ClusterSettings.Enable {
-		run.Go(func() error { s.watchOtherServers(watching); return nil })
-	}
-
-	select {
-	case <-stop:
-	case <-failed.Done():
-	}
-	watched()
+// Drain makes the server not ready. nines.Run calls it when the shutdown begins.
+func (s *Server) Drain(context.Context) error {
 	s.draining.Store(true)
 	s.log.Info("server drains")
-	bye, cancel := context.WithTimeout(context.WithoutCancel(ctx), drainTimeout)
-	defer cancel()
-	// Readiness turns false, leadership is handed over, the proxy looks elsewhere.
-	if err := s.node.Drain(bye); err != nil {
-		s.log.Warn("not all servers know that this one stops", "error", err) // they will see it; it stops as gently as it can
+	return nil
+}
+
+// Close closes the file stores and removes the copy of the extensions. nines.Run calls it last.
+func (s *Server) Close() (err error) {
+	for _, files := range []*filestore.Store{s.exports, s.files} {
+		if files != nil {
+			err = errors.Join(err, files.Close())
+		}
 	}
-	var err error
-	// Requests end before the hub does: what they have stored is still published.
-	for _, p := range []interface{ Shutdown(context.Context) error }{s.config, s.work, web, s.extensions, s.outbox, s.hub, s.lead, s.proof, s.node} {
-		err = errors.Join(err, p.Shutdown(bye))
+	if s.extensionDir != "" {
+		err = errors.Join(err, os.RemoveAll(s.extensionDir))
 	}
-	if cause := run.Wait(); cause != nil {
-		err = cause // what follows from it is of no use to the reader
-	}
-	err = errors.Join(err, s.closeStores())
-	s.log.Info("server stopped")
 	return err
 }
 
 // announce tells once that the server takes work.
-func (s *Server) announce(ctx context.Context, addr string) {
+func (s *Server) announce(ctx context.Context, addr net.Addr) error {
 	if s.node.WaitReady(ctx) != nil {
-		return
+		return nil
 	}
 	tick := time.NewTicker(20 * time.Millisecond)
 	defer tick.Stop()
 	for s.page.Ready(ctx) != nil {
 		select {
 		case <-ctx.Done():
-			return
+			return nil
 		case <-tick.C:
 		}
 	}
-	s.log.Info("server ready", "addr", addr, "node_id", s.node.ID())
+	s.log.Info("server ready", "addr", addr.String(), "node_id", s.node.ID())
 	if s.opts.Ready != nil {
-		s.opts.Ready(addr)
+		s.opts.Ready(addr.String())
 	}
-}
-
-func (s *Server) closeStores() error {
-	var err error
-	if s.exports != nil {
-		err = s.exports.Close()
-	}
-	if s.files != nil {
-		err = errors.Join(err, s.files.Close())
-	}
-	if s.db != nil {
-		err = errors.Join(err, s.db.Close())
-	}
-	if s.extensionDir != "" {
-		err = errors.Join(err, os.RemoveAll(s.extensionDir))
-	}
-	return err
+	return nil
 }
 
 func (s *Server) nodeName() string {

@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/nines-go/nines/cluster/config"
 	"github.com/nines-go/nines/examples/chat/internal/settings"
 	"github.com/nines-go/nines/jobs"
 )
@@ -20,19 +21,38 @@ type inUse struct {
 	err error // why it is not the one that holds
 }
 
-// reload reads the file again and has all parts follow before it returns.
-func (s *Server) reload(ctx context.Context) error {
-	if err := s.config.Reload(ctx); err != nil {
+// liveConfig is the configuration store as a part of the server. Its console card also covers
+// whether the other parts have applied the configuration.
+type liveConfig struct {
+	*config.Store[settings.Config]
+	server *Server
+}
+
+// Reload reads the file again and applies it before it returns.
+func (c liveConfig) Reload(ctx context.Context) error {
+	if err := c.Store.Reload(ctx); err != nil {
 		return err
 	}
-	return s.apply(ctx)
+	return c.server.apply(ctx)
 }
+
+func (c liveConfig) Check(ctx context.Context) error {
+	c.server.inUse.mu.Lock()
+	err := c.server.inUse.err
+	c.server.inUse.mu.Unlock()
+	if err != nil {
+		return unused{fmt.Errorf("the configuration is not in use: %w", err)}
+	}
+	return c.Store.Check(ctx)
+}
+
+func (c liveConfig) Secrets() []string { return settings.Secrets(c.Store) }
 
 // applyInterval is how often a configuration is tried again that a part could not follow: a new master that does not answer yet.
 const applyInterval = 5 * time.Second
 
 // follow has all parts follow the configuration, whoever changed it, until ctx ends.
-func (s *Server) follow(ctx context.Context) {
+func (s *Server) follow(ctx context.Context) error {
 	changed := make(chan struct{}, 1)
 	defer s.config.OnChange(func(_, _ *settings.Config) {
 		select {
@@ -51,7 +71,7 @@ func (s *Server) follow(ctx context.Context) {
 				s.log.Error("the configuration cannot be reloaded: what held before still does", "error", err)
 			}
 		case <-ctx.Done():
-			return
+			return nil
 		}
 		_ = s.apply(ctx) // the card tells it, and the log
 	}
@@ -101,17 +121,6 @@ type unused struct{ error }
 
 func (unused) Warning() bool  { return true }
 func (unused) Remedy() string { return "mend what it says and reload; it is tried again each 5 s" }
-
-// checkSettings is the card's check.
-func (s *Server) checkSettings(ctx context.Context) error {
-	s.inUse.mu.Lock()
-	err := s.inUse.err
-	s.inUse.mu.Unlock()
-	if err != nil {
-		return unused{fmt.Errorf("the configuration is not in use: %w", err)}
-	}
-	return s.config.Check(ctx)
-}
 
 func (s *Server) scheduleRetention() error {
 	return s.work.Schedule("retention", jobs.Daily(s.config.Get().DataRetentionSettings.DeletionJobStartTime), retention{}, nil)

@@ -16,11 +16,11 @@ import (
 
 func extensionCommands() []command {
 	return []command{
-		{name: "install", summary: "bring an extension to all servers: a new one is disabled, another version stays as it was", run: install},
-		button("extension", "enable", "have all pages use it", "extensions", "enable", "ID"),
-		button("extension", "disable", "keep it, unused", "extensions", "disable", "ID"),
-		button("extension", "remove", "take it from all servers", "extensions", "remove", "ID"),
-		{name: "list", summary: "those that are installed, as each server has them", run: extensions},
+		{name: "install", summary: "install an extension on all servers; a new one starts disabled", run: install},
+		button("extension", "enable", "enable an extension in all pages", "extensions", "enable", "ID"),
+		button("extension", "disable", "disable an extension without removing it", "extensions", "disable", "ID"),
+		button("extension", "remove", "remove an extension from all servers", "extensions", "remove", "ID"),
+		{name: "list", summary: "list each server's extensions", run: extensions},
 	}
 }
 

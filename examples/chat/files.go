@@ -24,9 +24,9 @@ const filesUsage = `usage: chat files copy [-verify] [-dry-run] FROM TO
 FROM, TO and STORE are each a directory, or a configuration file: the store of its FileSettings, without regard to NINES_… variables. A dash, or no
 STORE, is the store of the variables alone.
 
-  copy    every file of FROM into TO; what TO has already is skipped, nothing is deleted. Stop it at any time: the next one goes on there.
-          Copy while the servers run, stop them, copy again what came meanwhile, and start them with the new settings.
-  check   writes, reads and deletes a small file, then reads all the others and compares them with the sums that were kept of them
+  copy    copies every file that TO lacks, and deletes nothing. It can be interrupted and run again.
+          Copy while the servers run, stop them, copy again, and start them with the new settings.
+  check   writes, reads and deletes a small file, then reads all other files and verifies their checksums
 
 Both commands continue past a file that they cannot handle, such as a link to a folder. They name the first 100 such files and exit with status 1.
 
@@ -106,7 +106,7 @@ func bare(err error) error {
 func copyFiles(ctx context.Context, args []string, out io.Writer) int {
 	flags := flag.NewFlagSet("copy", flag.ContinueOnError)
 	verify := flags.Bool("verify", false, "read back what was written and compare it")
-	dry := flags.Bool("dry-run", false, "write nothing: say how much there is to copy")
+	dry := flags.Bool("dry-run", false, "write nothing, and report how much there is to copy")
 	stores, code, ok := arguments(flags, args, 2, 2)
 	if !ok {
 		return code
@@ -130,7 +130,7 @@ func copyFiles(ctx context.Context, args []string, out io.Writer) int {
 	}
 	fmt.Fprintf(out, "%d files %s, %d there already, %d failed, in %s\n", p.Copied, verb, p.Skipped, p.Failed, p.Elapsed.Round(time.Millisecond))
 	if ctx.Err() != nil {
-		return complain(errors.New("interrupted: the same command goes on where it was"))
+		return complain(errors.New("interrupted: run the same command again to resume"))
 	}
 	if err != nil {
 		return complain(err)
@@ -156,7 +156,7 @@ func checkFiles(ctx context.Context, args []string, out io.Writer) int {
 	bar := newBar(os.Stderr)
 	p, err := filestore.Verify(ctx, s, &filestore.CopyOptions{Progress: bar.show})
 	bar.end()
-	fmt.Fprintf(out, "%d files with %s read in %s: %d whole, %d without a sum, %d damaged\n",
+	fmt.Fprintf(out, "%d files with %s read in %s: %d whole, %d without a checksum, %d damaged\n",
 		p.Objects, size(p.Bytes), p.Elapsed.Round(time.Millisecond), p.Copied, p.Skipped, p.Failed)
 	if ctx.Err() != nil {
 		return complain(errors.New("interrupted: not all files were read"))

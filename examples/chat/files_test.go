@@ -44,7 +44,7 @@ func TestFilesMoveIntoABucketAndBack(t *testing.T) {
 	code, stdout, stderr = run(t, nil, "files", "check", bucket)
 	require.Zero(t, code, stderr)
 	require.Contains(t, stdout, "3 files with 293.0 KiB read")
-	require.Contains(t, stdout, "3 whole, 0 without a sum, 0 damaged")
+	require.Contains(t, stdout, "3 whole, 0 without a checksum, 0 damaged")
 	code, _, stderr = run(t, nil, "files", "copy", bucket, back)
 	require.Zero(t, code, stderr)
 	for key, text := range want {
@@ -65,7 +65,7 @@ func TestFilesMoveIntoABucketAndBack(t *testing.T) {
 	require.NoError(t, os.Chtimes(changed, info.ModTime(), info.ModTime())) // as a disk does it
 	code, stdout, stderr = run(t, []string{"NINES_FILESETTINGS_DIRECTORY=" + back}, "files", "check")
 	require.Equal(t, 1, code, stderr)
-	require.Contains(t, stdout, "2 whole, 0 without a sum, 1 damaged")
+	require.Contains(t, stdout, "2 whole, 0 without a checksum, 1 damaged")
 	require.Contains(t, stderr, `"uploads/1/a.txt"`)
 }
 

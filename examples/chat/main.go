@@ -1,10 +1,11 @@
-// Command chat is the reference server: a small chat that keeps running when any one server dies, made of the packages of this module.
+// Command chat is the library's reference server: a small chat that keeps running when any one
+// server dies.
 //
-// It is also the operator's tool: every command but demo, serve, keygen and those on files is a thin client of a running server's console, so
-// nothing has to be restarted for it. README.md lists them all.
+// It is also the operator's tool. Most commands call the console of a running server; README.md
+// lists them.
 //
-// Exit status: 0 done, or all is green; 1 it failed, or something is amber; 2 the command line makes no sense, or something is red; 3 no server
-// could be reached.
+// The exit status is 0 for success or green, 1 for failure or amber, 2 for a usage error or red,
+// and 3 if no server could be reached.
 package main
 
 import (
@@ -43,26 +44,26 @@ type command struct {
 
 func commands() []command {
 	return []command{
-		{name: "demo", summary: "three servers on this machine, with keys to break them", run: func(ctx context.Context, args []string, _ io.Writer) int { return demo.Main(ctx, args) }},
-		{name: "serve", summary: "one server", run: serve},
-		{name: "status", summary: "the cluster as one server sees it", run: status},
-		{name: "nodes", summary: "its servers", run: nodes},
-		{name: "leader", summary: "who leads, as each server sees it", run: leader},
-		{name: "db", summary: "databases, as each server sees them", run: databases, sub: databaseCommands()},
-		{name: "jobs", summary: "schedules, and what became of their jobs", run: schedules, sub: jobCommands()},
-		{name: "ws", summary: "WebSockets", run: sockets},
-		{name: "files", summary: "the store of uploads, as each server sees it", run: fileStores, sub: []command{
-			{name: "copy", summary: "every file of one store into another one", run: fileCommand("copy")},
-			{name: "check", summary: "read every file and compare it with what was stored", run: fileCommand("check")},
+		{name: "demo", summary: "run three servers on this machine, with keys that inject faults", run: func(ctx context.Context, args []string, _ io.Writer) int { return demo.Main(ctx, args) }},
+		{name: "serve", summary: "run one server", run: serve},
+		{name: "status", summary: "show the health of the cluster", run: status},
+		{name: "nodes", summary: "list the servers", run: nodes},
+		{name: "leader", summary: "show the leader as each server sees it", run: leader},
+		{name: "db", summary: "show the databases as each server sees them", run: databases, sub: databaseCommands()},
+		{name: "jobs", summary: "list the schedules and their last results", run: schedules, sub: jobCommands()},
+		{name: "ws", summary: "show WebSocket metrics", run: sockets},
+		{name: "files", summary: "show the file store as each server sees it", run: fileStores, sub: []command{
+			{name: "copy", summary: "copy every file to another store", run: fileCommand("copy")},
+			{name: "check", summary: "read every file and verify its checksum", run: fileCommand("check")},
 		}},
-		{name: "extension", summary: "what adds to the pages, on all servers", run: extensions, sub: extensionCommands()},
+		{name: "extension", summary: "manage page extensions", run: extensions, sub: extensionCommands()},
 		{name: "config", summary: "check, compare and reload configurations", sub: configCommands()},
 		{name: "drain", summary: "take a server out of service before it is stopped", run: drain},
-		{name: "forget", summary: "do not speak any more of a server that is down and will not come back", run: forget},
-		{name: "doctor", summary: "what may be wrong around the servers: ports, clocks, databases, files, limits", run: examine},
-		{name: "bundle", summary: "everything that helps to find a fault, of all servers, in one file", run: bundle},
-		{name: "schema", summary: "the tables: print their SQL, or bring them up to date", sub: schemaCommands()},
-		{name: "keygen", summary: "a key for ClusterSettings.EncryptionKeys", run: keygen},
+		{name: "forget", summary: "stop reporting a server that is down and will not return", run: forget},
+		{name: "doctor", summary: "check ports, clocks, databases, files and limits", run: examine},
+		{name: "bundle", summary: "save diagnostics from all servers in one zip file", run: bundle},
+		{name: "schema", summary: "print or apply the database migrations", sub: schemaCommands()},
+		{name: "keygen", summary: "generate a key for ClusterSettings.EncryptionKeys", run: keygen},
 		{name: "version", summary: "print the version", run: version},
 	}
 }
@@ -169,7 +170,7 @@ func parse(flags *flag.FlagSet, args []string, takes ...string) (rest []string, 
 
 func serve(ctx context.Context, args []string, _ io.Writer) int {
 	flags := flag.NewFlagSet("serve", flag.ContinueOnError)
-	path := flags.String("config", "", "JSON `file` with the sections of the reference server; without it, defaults and NINES_… variables")
+	path := flags.String("config", "", "JSON configuration `file`; NINES_… variables override it")
 	if _, code, ok := parse(flags, args); !ok {
 		return code
 	}

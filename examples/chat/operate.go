@@ -40,29 +40,29 @@ func button(group, name, summary, card, action, takes string) command {
 func databaseCommands() []command {
 	return []command{
 		button("db", "recycle", "replace all connections on all servers; no request fails", "database", "recycle connections", ""),
-		{name: "probe", summary: "have every server look at every database", run: func(ctx context.Context, args []string, out io.Writer) int {
+		{name: "probe", summary: "check every database from every server", run: func(ctx context.Context, args []string, out io.Writer) int {
 			return findings(ctx, args, out, "db probe", "database")
 		}},
-		button("db", "failover", "make a replica the master, when the master is away or stopped", "database", "fail over", "[REPLICA]"),
+		button("db", "failover", "promote a replica after the master has failed or stopped", "database", "fail over", "[REPLICA]"),
 	}
 }
 
 func jobCommands() []command {
 	return []command{
 		button("jobs", "run", "run a schedule's job now", "jobs", "run schedule now", "SCHEDULE"),
-		button("jobs", "pause", "let a schedule rest on all servers", "jobs", "pause schedule", "SCHEDULE"),
-		button("jobs", "resume", "let it go on", "jobs", "resume schedule", "SCHEDULE"),
-		button("jobs", "retry", "run a job again that has failed", "jobs", "retry job", "ID"),
-		button("jobs", "cancel", "end a job", "jobs", "cancel job", "ID"),
-		{name: "history", summary: "the newest jobs", run: history},
+		button("jobs", "pause", "pause a schedule on all servers", "jobs", "pause schedule", "SCHEDULE"),
+		button("jobs", "resume", "resume a schedule", "jobs", "resume schedule", "SCHEDULE"),
+		button("jobs", "retry", "retry a job", "jobs", "retry job", "ID"),
+		button("jobs", "cancel", "cancel a job", "jobs", "cancel job", "ID"),
+		{name: "history", summary: "list the newest jobs", run: history},
 	}
 }
 
 func history(ctx context.Context, args []string, out io.Writer) int {
 	flags := flag.NewFlagSet("jobs history", flag.ContinueOnError)
 	c := newTarget(flags)
-	limit := flags.Int("limit", 20, "how many, 1,000 at most")
-	asJSON := flags.Bool("json", false, "print all that is known of them, for programs")
+	limit := flags.Int("limit", 20, "number of jobs, at most 1,000")
+	asJSON := flags.Bool("json", false, "print all fields as JSON")
 	rest, code, ok := parse(flags, args, "[SCHEDULE]")
 	if !ok {
 		return code
@@ -92,8 +92,8 @@ func history(ctx context.Context, args []string, out io.Writer) int {
 func drain(ctx context.Context, args []string, out io.Writer) int {
 	flags := flag.NewFlagSet("drain", flag.ContinueOnError)
 	c := newTarget(flags)
-	node := flags.String("node", "", "`NAME` of the server, when it is another one than that of -url")
-	grace := flags.Duration("grace", 3*time.Second, "how long it serves on until proxies have noticed")
+	node := flags.String("node", "", "`NAME` of the server to drain (default: the one at -url)")
+	grace := flags.Duration("grace", 3*time.Second, "how long to keep serving while proxies notice")
 	if _, code, ok := parse(flags, args); !ok {
 		return code
 	}
@@ -139,7 +139,7 @@ func examine(ctx context.Context, args []string, out io.Writer) int {
 func findings(ctx context.Context, args []string, out io.Writer, name, area string) int {
 	flags := flag.NewFlagSet(name, flag.ContinueOnError)
 	c := newTarget(flags)
-	asJSON := flags.Bool("json", false, "print the list that programs read")
+	asJSON := flags.Bool("json", false, "print JSON")
 	if _, code, ok := parse(flags, args); !ok {
 		return code
 	}
@@ -205,6 +205,6 @@ func bundle(ctx context.Context, args []string, out io.Writer) int {
 	if err != nil {
 		return failed(fmt.Errorf("-o %q cannot be written: %w", name, err))
 	}
-	fmt.Fprintf(out, "%s: %d bytes; passwords and keys are taken out, names are not\n", name, len(text))
+	fmt.Fprintf(out, "%s: %d bytes; passwords and keys are redacted, names are not\n", name, len(text))
 	return exitDone
 }

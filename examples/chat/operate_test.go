@@ -28,7 +28,7 @@ func operate(t *testing.T, servers []*process) {
 		{"leader", []string{"SEEN BY", "node3"}},
 		{"leader -json", []string{`"leader_id"`}},
 		{"db", []string{"master", "serves", "chat.db"}},
-		{"ws", []string{"node2", "may come"}},
+		{"ws", []string{"node2", "complete"}},
 		{"jobs", []string{"retention"}},
 		{"jobs pause retention", []string{"done"}},
 		{"jobs resume retention", []string{"done"}},

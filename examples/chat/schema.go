@@ -15,8 +15,8 @@ import (
 
 func schemaCommands() []command {
 	return []command{
-		{name: "print", summary: "the SQL of all tables, for who keeps the schema by hand", run: printSchema},
-		{name: "up", summary: "bring the tables up to date, before new servers do it", run: migrate},
+		{name: "print", summary: "print the SQL of all migrations, to apply it by hand", run: printSchema},
+		{name: "up", summary: "apply the migrations now instead of at the next start", run: migrate},
 	}
 }
 

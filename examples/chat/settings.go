@@ -20,8 +20,8 @@ import (
 
 func configCommands() []command {
 	return []command{
-		{name: "check", summary: "judge files before servers read them, and tell how they differ", run: checkConfig},
-		{name: "diff", summary: "which settings differ between servers, or between a file and what runs", run: diffConfig},
+		{name: "check", summary: "validate files and list their differences", run: checkConfig},
+		{name: "diff", summary: "compare the servers with each other, or with a file", run: diffConfig},
 		button("config", "reload", "read the file again on all servers; no request fails", "configuration", "reload", ""),
 	}
 }
@@ -115,7 +115,7 @@ func diffConfig(ctx context.Context, args []string, out io.Writer) int {
 		switch {
 		case !asked, len(files) > 0 && n.ID != doc.Node:
 		case a.Error != "":
-			code = complain(fmt.Errorf("%s does not tell its settings: %s", n.Name, a.Error))
+			code = complain(fmt.Errorf("%s did not send its settings: %s", n.Name, a.Error))
 		default:
 			name := cmp.Or(n.Name, n.ID)
 			values[name], order = a.Value, append(order, name)

@@ -16,7 +16,7 @@ func status(ctx context.Context, args []string, out io.Writer) int {
 	flags := flag.NewFlagSet("status", flag.ContinueOnError)
 	c := newTarget(flags)
 	expect := flags.Int("expect", 0, "red when fewer than `N` servers are alive")
-	asJSON := flags.Bool("json", false, "print the document that programs read")
+	asJSON := flags.Bool("json", false, "print JSON")
 	if _, code, ok := parse(flags, args); !ok {
 		return code
 	}

@@ -26,7 +26,7 @@ type told struct {
 func table(ctx context.Context, args []string, out io.Writer, name, card string, head []any, rows func(doc console.Status, n console.NodeStatus) [][]any) int {
 	flags := flag.NewFlagSet(name, flag.ContinueOnError)
 	c := newTarget(flags)
-	asJSON := flags.Bool("json", false, "print all figures, for programs")
+	asJSON := flags.Bool("json", false, "print all metrics as JSON")
 	if _, code, ok := parse(flags, args); !ok {
 		return code
 	}
@@ -77,7 +77,7 @@ func leader(ctx context.Context, args []string, out io.Writer) int {
 		if !n.Stats("leader", &stats) {
 			return nil
 		}
-		who := "nobody"
+		who := "none"
 		if !stats.State.Known {
 			who = "unknown"
 		}
@@ -110,12 +110,12 @@ func databases(ctx context.Context, args []string, out io.Writer) int {
 		}
 		n.Stats("database", &stats)
 		for _, s := range stats.Sources {
-			state, lag := "serves", ""
+			state, lag := "healthy", ""
 			switch {
 			case s.Lagging:
-				state = "trails"
+				state = "lagging"
 			case !s.Healthy:
-				state = "away"
+				state = "down"
 			}
 			if s.Role != "master" && s.LagTime >= 0 {
 				lag = seconds(s.LagTime)
@@ -149,7 +149,7 @@ func schedules(ctx context.Context, args []string, out io.Writer) int {
 			case s.Paused:
 				next = "paused"
 			case s.NoWorker:
-				next += " (nobody can run it)"
+				next += " (no worker)"
 			}
 			rows = append(rows, []any{s.Name, s.Spec, next, at(s.Last), s.LastState})
 		}
@@ -158,7 +158,7 @@ func schedules(ctx context.Context, args []string, out io.Writer) int {
 }
 
 func sockets(ctx context.Context, args []string, out io.Writer) int {
-	head := []any{"NODE", "SOCKETS", "USERS", "TOPICS", "PUBLISHED", "DELIVERED", "RESUMED", "GAPS", "TOO SLOW", "REFUSED", "NEXT FAILURE"}
+	head := []any{"NODE", "SOCKETS", "USERS", "TOPICS", "PUBLISHED", "DELIVERED", "RESUMED", "GAPS", "TOO SLOW", "REFUSED", "REPLICATION"}
 	return table(ctx, args, out, "ws", "sockets", head, func(_ console.Status, n console.NodeStatus) [][]any {
 		var s struct {
 			Settled                                                    bool
@@ -168,11 +168,11 @@ func sockets(ctx context.Context, args []string, out io.Writer) int {
 		if !n.Stats("sockets", &s) {
 			return nil
 		}
-		next := "may come"
+		replication := "complete"
 		if !s.Settled {
-			next = "would lose messages: wait"
+			replication = "in progress: stop no server yet"
 		}
-		return [][]any{{n.Name, s.Conns, s.Users, s.Topics, s.Published, s.Delivered, s.Resumed, s.Gaps, s.Behind, s.Refused, next}}
+		return [][]any{{n.Name, s.Conns, s.Users, s.Topics, s.Published, s.Delivered, s.Resumed, s.Gaps, s.Behind, s.Refused, replication}}
 	})
 }
 

@@ -35,13 +35,13 @@ func NewAccess(node *cluster.Node, db *store.Store) (*Access, error) {
 	return &Access{db, sessions, rooms}, err
 }
 
-// hashed is what the database knows of a token: a copy of the table lets nobody in.
+// hashed returns the form in which a token is stored, so that a copy of the table grants no access.
 func hashed(token string) string {
 	sum := sha256.Sum256([]byte(token))
 	return hex.EncodeToString(sum[:])
 }
 
-// tokenOf is the hash of a request's token, or empty.
+// tokenOf returns the hash of a request's token, or "".
 func tokenOf(r *http.Request) string {
 	c, err := r.Cookie(cookieName)
 	if err != nil || c.Value == "" {
@@ -50,7 +50,7 @@ func tokenOf(r *http.Request) string {
 	return hashed(c.Value)
 }
 
-// session finds whose request it is.
+// session returns the session of a request.
 func (a *Access) session(r *http.Request) (store.Session, error) {
 	return a.sessionOf(r.Context(), tokenOf(r))
 }
@@ -63,7 +63,7 @@ func (a *Access) sessionOf(ctx context.Context, token string) (store.Session, er
 	session, err := a.sessions.Get(asking, token)
 	cancel()
 	if err != nil && !errors.Is(err, store.ErrNotFound) && ctx.Err() == nil {
-		session, err = a.store.SessionWithoutMaster(ctx, token) // who is signed in goes on reading
+		session, err = a.store.SessionWithoutMaster(ctx, token) // signed-in users can still read
 	}
 	if errors.Is(err, store.ErrNotFound) || err == nil && session.ExpiresAt <= time.Now().UnixMilli() {
 		err = errNoSession
@@ -71,7 +71,7 @@ func (a *Access) sessionOf(ctx context.Context, token string) (store.Session, er
 	return session, err
 }
 
-// room finds a room that the user may be in: any other is not there for him.
+// room returns a room, or store.ErrNotFound if the user may not enter it.
 func (a *Access) room(ctx context.Context, user, id string) (store.Room, error) {
 	room, err := a.rooms.Get(ctx, id)
 	if err == nil && !room.Has(user) {
@@ -84,12 +84,12 @@ func (a *Access) room(ctx context.Context, user, id string) (store.Room, error) 
 func (a *Access) Authenticate(r *http.Request) (wsfanout.Identity, error) {
 	session, err := a.session(r)
 	if errors.Is(err, errNoSession) {
-		err = http.ErrNoCookie // to stay away; other errors are to try again
+		err = http.ErrNoCookie // stops the client; it retries after other errors
 	}
 	return wsfanout.Identity{User: session.Name, Session: tokenOf(r)}, err
 }
 
-// Reauthorize is asked after this server may have missed the end of a session.
+// Reauthorize checks a socket's session after this server may have missed its revocation.
 func (a *Access) Reauthorize(ctx context.Context, who wsfanout.Identity) error {
 	_, err := a.sessionOf(ctx, who.Session)
 	if errors.Is(err, errNoSession) {
@@ -98,7 +98,8 @@ func (a *Access) Reauthorize(ctx context.Context, who wsfanout.Identity) error {
 	return err
 }
 
-// Authorize lets everyone into every room that all are in, two into theirs, and each to what is his own.
+// Authorize admits every user to public rooms, the two participants to a direct room, and each user
+// to their own topic.
 func (a *Access) Authorize(ctx context.Context, who wsfanout.Identity, topic string) error {
 	if topic == roomsTopic || topic == awakeTopic || topic == userPrefix+who.User {
 		return nil

@@ -21,7 +21,8 @@ import (
 const (
 	passwordWait = 2 * time.Second
 
-	// Wrong passwords in a minute: guessing is slow, and nobody can keep somebody else out by a few of them.
+	// Limits on failed sign-ins per minute. They slow guessing, but a few attempts cannot lock a
+	// user out.
 	wrongBoth = settings.MaxFailedSignIns // for one name from one network
 	wrongFrom = 60                        // from one network
 	wrongName = 200                       // for one name
@@ -100,7 +101,8 @@ func (s *API) signUp(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// hashing takes a token for hashing a password, which costs a processor a tenth of a second, or answers that there is none.
+// hashing takes a slot for hashing a password, which needs about 100 ms of CPU, or responds with
+// 503.
 func (s *API) hashing(w http.ResponseWriter, r *http.Request) bool {
 	ctx, cancel := context.WithTimeout(r.Context(), passwordWait)
 	defer cancel()
@@ -114,7 +116,8 @@ func (s *API) hashing(w http.ResponseWriter, r *http.Request) bool {
 	}
 }
 
-// nobody is compared with when there is no such account, so that the time of the answer does not tell.
+// nobody is the hash to compare with for an unknown account, so that the response time reveals
+// nothing.
 var nobody = sync.OnceValue(func() []byte {
 	hash, _ := bcrypt.GenerateFromPassword([]byte(rand.Text()), PasswordCost) // short enough
 	return hash
@@ -135,11 +138,12 @@ func (s *API) signIn(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// passwordIs reports whether a password is the one of the hash, or answers that it is not, or that somebody has tried too often.
+// passwordIs reports whether a password matches the hash. If it does not, or after too many
+// attempts, it responds with an error.
 func (s *API) passwordIs(w http.ResponseWriter, r *http.Request, name, hash, password string, code int, wrong string) bool {
 	from := s.clients.network(r)
 	tries := []bound{{"both " + name + " " + from, wrongBoth}, {"from " + from, wrongFrom}, {"name " + name, wrongName}}
-	if !s.wrong.take(tries...) { // counted before it is known, or many at once would all be let through
+	if !s.wrong.take(tries...) { // counted first, or concurrent attempts would all pass
 		w.Header().Set("Retry-After", "60")
 		Fail(w, http.StatusTooManyRequests, "too many wrong passwords: wait a minute")
 		return false
@@ -162,7 +166,7 @@ func (s *API) passwordIs(w http.ResponseWriter, r *http.Request, name, hash, pas
 	return true
 }
 
-// changePassword needs the present one, and ends all other sessions of the user.
+// changePassword requires the current password, and ends the user's other sessions.
 func (s *API) changePassword(w http.ResponseWriter, r *http.Request, who store.User) {
 	var in struct {
 		Current string `json:"current"`
@@ -203,7 +207,7 @@ func passwordFits(w http.ResponseWriter, password string) bool {
 	return true
 }
 
-// hash makes the hash of a new password, or answers that there is no time for it.
+// hash hashes a new password, or responds with an error.
 func (s *API) hash(w http.ResponseWriter, r *http.Request, password string) (string, bool) {
 	if !s.hashing(w, r) {
 		return "", false
@@ -242,7 +246,7 @@ func (s *API) demoLogin(w http.ResponseWriter, r *http.Request) {
 	s.startSession(w, r, user, http.StatusOK)
 }
 
-// clientConfig is what a page needs first: who it is, and what it may do.
+// clientConfig responds with the user and the limits that a page needs at its start.
 func (s *API) clientConfig(w http.ResponseWriter, r *http.Request) {
 	answer := struct {
 		Demo        bool        `json:"demo"`

@@ -135,7 +135,7 @@ func (s *API) newRoutes() http.Handler {
 	return root
 }
 
-// Secure sets the headers that keep a page from being misused.
+// Secure adds the security headers to the responses of next.
 func (s *API) Secure(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		h := w.Header()
@@ -151,17 +151,18 @@ func (s *API) Secure(next http.Handler) http.Handler {
 	})
 }
 
-// bounded answers 503 above MaxRequests, so that the work of a lost server does not take the others down.
+// bounded responds with 503 above MaxRequests, so that the load of a lost server does not take the
+// others down.
 func (s *API) bounded(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		defer s.serving.Add(-1)
 		if s.serving.Add(1) > int64(s.Config().ServiceSettings.MaxRequests) {
 			s.stats.refused.Add(1)
-			later(w, "this server has all the requests that it takes")
+			later(w, "this server is at its request limit: try again")
 			return
 		}
 		rc := http.NewResponseController(w)
-		_ = rc.SetWriteDeadline(time.Now().Add(writeTimeout)) // a client that does not read keeps no place
+		_ = rc.SetWriteDeadline(time.Now().Add(writeTimeout)) // a client that stops reading loses its slot
 		defer func() { _ = rc.SetWriteDeadline(time.Time{}) }()
 		w.Header().Set("Cache-Control", "no-store")
 		next.ServeHTTP(w, r)

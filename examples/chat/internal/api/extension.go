@@ -21,13 +21,13 @@ import (
 	"github.com/nines-go/nines/internal/textfile"
 )
 
-// extensions are those that pages have, as one server sees them.
+// extensions lists the enabled extensions as this server sees them.
 type extensions struct {
-	State string     `json:"state"` // another one when anything has changed
-	List  []manifest `json:"list"`  // the enabled ones; Script and Style are where to get them
+	State string     `json:"state"` // changes when the list does
+	List  []manifest `json:"list"`  // Script and Style are URLs here
 }
 
-// FollowExtensions has the pages of this server told when the enabled extensions have changed, until ctx ends.
+// FollowExtensions notifies the pages when the enabled extensions change, until ctx ends.
 func (s *API) FollowExtensions(ctx context.Context) error {
 	changed := make(chan struct{}, 1)
 	defer s.Extensions.Notify(changed)()
@@ -35,7 +35,7 @@ func (s *API) FollowExtensions(ctx context.Context) error {
 		now := s.readExtensions()
 		before := s.inPages.Swap(now)
 		if before != nil && before.State != now.State {
-			// Pages ask within so many milliseconds: not all at once.
+			// Pages spread their requests over this many milliseconds.
 			s.tell(ctx, roomsTopic, uuid.NewString(), map[string]any{"type": "extensions", "state": now.State, "within": 100 + s.Hub.Stats().Conns})
 		}
 		select {
@@ -59,7 +59,7 @@ func (s *API) readExtensions() *extensions {
 			err = json.Unmarshal(text, &m)
 		}
 		if err != nil {
-			s.Log.Warn("an extension is left out", "id", e.ID, "error", err)
+			s.Log.Warn("extension skipped", "id", e.ID, "error", err)
 			continue
 		}
 		for _, file := range []*string{&m.Script, &m.Style} {
@@ -83,7 +83,8 @@ func (s *API) listExtensions(w http.ResponseWriter, _ *http.Request, _ store.Use
 	Reply(w, http.StatusOK, now)
 }
 
-// extensionFile answers with a file of an enabled extension. Its address has the bundle's sum, so it never has another content.
+// extensionFile serves a file of an enabled extension. Its URL has the bundle's checksum, so its
+// content never changes.
 func (s *API) extensionFile(w http.ResponseWriter, r *http.Request, _ store.User) {
 	e, ok := s.Extensions.Get(r.PathValue("id"))
 	name := r.PathValue("file")
@@ -104,7 +105,8 @@ func (s *API) extensionFile(w http.ResponseWriter, r *http.Request, _ store.User
 	Fail(w, http.StatusNotFound, "there is no such file")
 }
 
-// InstallExtension takes a bundle from an operator and brings it to all servers.
+// InstallExtension installs the posted bundle on all servers. The caller must authorize the
+// request.
 func (s *API) InstallExtension(w http.ResponseWriter, r *http.Request) {
 	bundle, err := io.ReadAll(http.MaxBytesReader(w, r.Body, MaxBundle))
 	var large *http.MaxBytesError
@@ -113,12 +115,12 @@ func (s *API) InstallExtension(w http.ResponseWriter, r *http.Request) {
 		Fail(w, http.StatusRequestEntityTooLarge, fmt.Sprintf("the bundle is larger than %d MiB", MaxBundle>>20))
 		return
 	case err != nil:
-		Fail(w, http.StatusBadRequest, "the bundle did not come in full")
+		Fail(w, http.StatusBadRequest, "the bundle is incomplete")
 		return
 	}
 	m, err := readManifest(bundle)
 	if err != nil {
-		Fail(w, http.StatusBadRequest, "this is no extension: "+err.Error())
+		Fail(w, http.StatusBadRequest, "this is not an extension: "+err.Error())
 		return
 	}
 	e, err := s.Extensions.Install(r.Context(), m.ID, m.Version, bytes.NewReader(bundle), nil)

@@ -25,16 +25,17 @@ import (
 
 const uploads = "uploads/"
 
-// fileKey is how keys of uploads look; nothing else of the store can be asked for. The key of a picture tells its size, so that pages leave
-// room for it.
+// fileKey matches the keys of uploads; no other object can be requested. The key of a picture has
+// its dimensions, so that pages can reserve space.
 var fileKey = regexp.MustCompile(`^uploads/\d{4}-\d{2}/[0-9a-f-]{36}(\.(\d{1,5})x(\d{1,5}))?/[A-Za-z0-9._-]{1,100}$`)
 
 var unsafeName = regexp.MustCompile(`[^A-Za-z0-9._-]+`)
 
-// plain are types that browsers do not run, whatever is in them. Files of all others are saved as mere bytes.
+// plain matches the types that browsers never execute. All others are served as
+// application/octet-stream.
 var plain = regexp.MustCompile(`^(image/(png|jpeg|gif|webp)|audio/[a-z0-9.+-]+|video/[a-z0-9.+-]+|text/plain|application/(pdf|zip))$`)
 
-// headBytes of an upload are looked at to tell a picture and its size.
+// headBytes is how much of an upload is read to recognize a picture and its dimensions.
 const headBytes = 256 << 10
 
 // maxName is the longest file name that is kept, in bytes.
@@ -62,7 +63,8 @@ func newKey(name, size string) string {
 	return uploads + time.Now().UTC().Format("2006-01") + "/" + uuid.NewString() + size + "/" + name
 }
 
-// upload stores the body under a new key; ?name= is the file's name. Until a message has the file nobody else can read it.
+// upload stores the body under a new key; ?name= is the file's name. Only the uploader can read the
+// file until a message refers to it.
 func (s *API) upload(w http.ResponseWriter, r *http.Request, user store.User) {
 	limit := s.Config().FileSettings.MaxFileSize
 	tooLarge := "the file is larger than " + strconv.FormatInt(limit, 10) + " bytes"
@@ -83,7 +85,7 @@ func (s *API) upload(w http.ResponseWriter, r *http.Request, user store.User) {
 		Fail(w, http.StatusRequestEntityTooLarge, tooLarge)
 		return
 	case err != nil && !errors.Is(err, io.EOF) && !errors.Is(err, io.ErrUnexpectedEOF):
-		Fail(w, http.StatusBadRequest, "the file did not come in full")
+		Fail(w, http.StatusBadRequest, "the file is incomplete")
 		return
 	}
 	size := ""
@@ -114,7 +116,8 @@ func (s *API) upload(w http.ResponseWriter, r *http.Request, user store.User) {
 	}
 }
 
-// kindOf is the type of a file: that of a picture is seen from its content, of others it is what the client says.
+// kindOf returns the content type of a file. It is detected for pictures, and taken from the client
+// otherwise.
 func kindOf(said string, head []byte) string {
 	if seen := http.DetectContentType(head); strings.HasPrefix(seen, "image/") {
 		return seen
@@ -126,7 +129,7 @@ func kindOf(said string, head []byte) string {
 	return kind
 }
 
-// mayRead reports whether the user may see the file: he has uploaded it, or may be in the room of its message.
+// mayRead reports whether the user uploaded the file or may enter the room of its message.
 func (s *API) mayRead(w http.ResponseWriter, r *http.Request, user store.User, key string) bool {
 	f, err := store.File{}, store.ErrNotFound
 	if fileKey.MatchString(key) {
@@ -150,7 +153,7 @@ func (s *API) download(w http.ResponseWriter, r *http.Request, user store.User) 
 	}
 }
 
-// send answers with an object, or the part of it that is asked for.
+// send serves an object, or the requested range of it.
 func (s *API) send(w http.ResponseWriter, r *http.Request, key string) {
 	f, err := s.Files.Open(r.Context(), key)
 	switch {

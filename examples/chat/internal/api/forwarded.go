@@ -7,7 +7,8 @@ import (
 	"strings"
 )
 
-// clientAddresses tells who asks: X-Forwarded-* is believed only where each proxy that added to it is trusted.
+// clientAddresses identifies clients. It believes X-Forwarded-* only as far as trusted proxies
+// added it.
 type clientAddresses struct{ trusted []netip.Prefix }
 
 func (c clientAddresses) isTrusted(addr netip.Addr) bool {
@@ -28,7 +29,7 @@ func peer(r *http.Request) netip.Addr {
 	return addr.Unmap().WithZone("")
 }
 
-// client is the address of the one who asks: the last one that is not a trusted proxy.
+// client returns the last address of a request's path that is not a trusted proxy.
 func (c clientAddresses) client(r *http.Request) string {
 	addr := peer(r)
 	hops := strings.Split(strings.Join(r.Header.Values("X-Forwarded-For"), ","), ",")
@@ -42,7 +43,7 @@ func (c clientAddresses) client(r *http.Request) string {
 	return addr.String()
 }
 
-// network is the address of the one who asks, as one customer of a provider has it: of IPv6 a whole /64.
+// network returns the client's address, or its /64 for IPv6, which one customer usually has.
 func (c clientAddresses) network(r *http.Request) string {
 	text := c.client(r)
 	if addr, err := netip.ParseAddr(text); err == nil && addr.Is6() {
@@ -53,7 +54,7 @@ func (c clientAddresses) network(r *http.Request) string {
 	return text
 }
 
-// secure reports whether the one who asks uses HTTPS.
+// secure reports whether the client uses HTTPS.
 func (c clientAddresses) secure(r *http.Request) bool {
 	return r.TLS != nil || c.isTrusted(peer(r)) && strings.EqualFold(r.Header.Get("X-Forwarded-Proto"), "https")
 }

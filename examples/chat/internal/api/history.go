@@ -10,7 +10,7 @@ import (
 
 const maxList = 200
 
-// query reads a whole number from the URL, or answers why not.
+// query reads a non-negative integer from the URL, or responds with an error.
 func query(w http.ResponseWriter, r *http.Request, name string, fallback, highest int64) (int64, bool) {
 	text := r.URL.Query().Get(name)
 	if text == "" {

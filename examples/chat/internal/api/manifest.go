@@ -35,7 +35,7 @@ type manifest struct {
 	Version  string            `json:"version"`
 	Name     string            `json:"name"`
 	About    string            `json:"about,omitempty"`
-	Commands map[string]string `json:"commands,omitempty"` // "shrug": what stands in a message in the place of /shrug; {text} is what follows it
+	Commands map[string]string `json:"commands,omitempty"` // the text that replaces each /command; {text} is its argument
 	Script   string            `json:"script,omitempty"`   // path of a module in the bundle
 	Style    string            `json:"style,omitempty"`    // path of a style sheet in it
 }
@@ -45,7 +45,7 @@ var (
 	commandName = regexp.MustCompile(`^[a-z0-9-]{1,32}$`)
 )
 
-// readManifest finds the manifest of a bundle and judges it.
+// readManifest reads and validates the manifest of a bundle.
 func readManifest(bundle []byte) (m manifest, err error) {
 	z, err := gzip.NewReader(bytes.NewReader(bundle))
 	if err != nil {
@@ -111,7 +111,7 @@ func repeatedKey(d *json.Decoder) string {
 	return ""
 }
 
-// validate tells every fault at once; files are those of the bundle.
+// validate reports all errors together. files lists the bundle's files.
 func (m *manifest) validate(files map[string]bool) error {
 	var errs []error
 	bad := func(format string, args ...any) { errs = append(errs, fmt.Errorf(manifestFile+": "+format, args...)) }

@@ -30,13 +30,13 @@ const (
 	previewWait   = 10 * time.Second // for others to be made
 )
 
-// picture is what the beginning of a file tells of one. Width and height are as it is shown.
+// picture describes an image, with its dimensions as it is displayed.
 type picture struct {
 	width, height int
 	turn          int // orientation as in EXIF: 1 is upright
 }
 
-// pictureOf reports false for what is no picture, or too large for a preview.
+// pictureOf reports false if the file is not a picture, or is too large for a preview.
 func pictureOf(head []byte) (picture, bool) {
 	c, format, err := image.DecodeConfig(bytes.NewReader(head))
 	if err != nil || c.Width < 1 || c.Height < 1 || c.Width > 30_000 || c.Height > 30_000 || c.Width*c.Height > maxPixels {
@@ -52,7 +52,7 @@ func pictureOf(head []byte) (picture, bool) {
 	return p, true
 }
 
-// orientation reads how a camera was held from the EXIF part of a JPEG file; 1 when it does not say.
+// orientation returns the EXIF orientation of a JPEG file, or 1 if it has none.
 func orientation(b []byte) int {
 	for b = b[min(2, len(b)):]; len(b) > 4 && b[0] == 0xff && b[1] != 0xda; {
 		size := int(binary.BigEndian.Uint16(b[2:]))
@@ -96,7 +96,8 @@ func tiffOrientation(b []byte) int {
 	return 1
 }
 
-// Preview makes a picture small enough to be shown among messages, PNG where one can see through it, else JPEG.
+// Preview scales a picture down for the message list. The result is PNG if it has transparency, and
+// JPEG otherwise.
 func Preview(file []byte) (small []byte, kind string, err error) {
 	p, ok := pictureOf(file)
 	if !ok {
@@ -171,7 +172,8 @@ func turned(src *image.RGBA, turn int) *image.RGBA {
 
 func previewKey(key string) string { return "previews/" + strings.TrimPrefix(key, uploads) }
 
-// preview answers with a picture made smaller. The first who asks has it made; then it is in the file store, for all servers.
+// preview serves a scaled-down picture. The first request creates it in the file store, for all
+// servers.
 func (s *API) preview(w http.ResponseWriter, r *http.Request, user store.User) {
 	key := r.PathValue("key")
 	if !s.mayRead(w, r, user, key) {

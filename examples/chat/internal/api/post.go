@@ -19,13 +19,14 @@ import (
 const (
 	maxText        = 4000 // characters
 	publishTimeout = 5 * time.Second
-	// A message that was stored longer ago has been published, or its page has given up long since. It is younger than the hub's memory of
-	// IDs, so what is published again is shown once.
+	// An older message has been published, or its client has given up. This is shorter than the hub
+	// remembers IDs, so a republished message is delivered once.
 	republishFor = 4 * time.Minute
 	maxPosts     = 50
 )
 
-// PostsWindow is the time in which one user has maxPosts messages and uploads on one server: ten a second, fifty at once.
+// PostsWindow is the time in which a user may send maxPosts messages and uploads to one server.
+// Tests raise it.
 var PostsWindow = 5 * time.Second
 
 var messageID = regexp.MustCompile(`^[A-Za-z0-9._:-]{1,64}$`)
@@ -33,7 +34,7 @@ var messageID = regexp.MustCompile(`^[A-Za-z0-9._:-]{1,64}$`)
 type postRequest struct {
 	Room   string `json:"room"`
 	Text   string `json:"text"`
-	ID     string `json:"id"` // the client's: the same again is the same message
+	ID     string `json:"id"` // chosen by the client; a repeated ID is the same message
 	File   string `json:"file"`
 	Client string `json:"client"`
 	Number int64  `json:"n"`
@@ -59,7 +60,7 @@ func (p *postRequest) fault() string {
 	return ""
 }
 
-// postReply is what a client learns of its message.
+// postReply is the response to a post.
 type postReply struct {
 	ID     string `json:"id"`
 	Seq    int64  `json:"seq"`
@@ -67,7 +68,7 @@ type postReply struct {
 	Epoch  string `json:"epoch"`
 	Offset uint64 `json:"offset"`
 	Copies int    `json:"copies"` // nodes that had it when it was acknowledged; 0 for a repeat of an old message
-	Home   string `json:"home"`   // ID of the node that counts the room's messages
+	Home   string `json:"home"`   // ID of the room's partition leader
 }
 
 // post stores and publishes a message in one transaction. A client may repeat it with the same ID.
@@ -128,7 +129,7 @@ func (s *API) post(w http.ResponseWriter, r *http.Request, user store.User) {
 	Reply(w, code, answer)
 }
 
-// mayPost counts one message of the user, or answers that there were too many.
+// mayPost counts a message against the user's rate limit, or responds with 429.
 func (s *API) mayPost(w http.ResponseWriter, user store.User) bool {
 	if s.Demo || s.posting.take(bound{user.Name, maxPosts}) {
 		return true
@@ -149,7 +150,8 @@ func (s *API) awaitDelivery(ctx context.Context, topic string, data []byte, id s
 	return s.Hub.Publish(ctx, topic, data, &wsfanout.PublishOptions{ID: id})
 }
 
-// publish goes on when the client hangs up: what is stored is to be shown, even if nobody repeats it.
+// publish continues if the client disconnects, because stored data must be delivered even without a
+// repeat.
 func (s *API) publish(ctx context.Context, topic string, data []byte, id string) (wsfanout.Position, error) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), publishTimeout)
 	defer cancel()

@@ -20,7 +20,8 @@ type bound struct {
 	most int
 }
 
-// take counts one for each key, or none and reports false when one of them has had all.
+// take counts one use for each key. If a key has reached its bound, it counts none and reports
+// false.
 func (q *quota) take(bounds ...bound) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()

@@ -14,7 +14,7 @@ func Reply(w http.ResponseWriter, code int, v any) {
 	_ = json.NewEncoder(w).Encode(v) // the client is gone
 }
 
-// Fail answers with a sentence for people.
+// Fail responds with an error message for the user.
 func Fail(w http.ResponseWriter, code int, message string) {
 	Reply(w, code, map[string]string{"message": message})
 }
@@ -25,7 +25,7 @@ func later(w http.ResponseWriter, message string) {
 	Fail(w, http.StatusServiceUnavailable, message)
 }
 
-// Broken answers a fault of ours: a database that is switching over, most of all, so the client may repeat.
+// Broken logs an internal error, usually a database failover, and asks the client to retry.
 func (s *API) Broken(w http.ResponseWriter, r *http.Request, err error) {
 	if r.Context().Err() == nil {
 		s.Log.Warn("request failed", "method", r.Method, "path", r.URL.Path, "error", err)
@@ -33,7 +33,7 @@ func (s *API) Broken(w http.ResponseWriter, r *http.Request, err error) {
 	later(w, "that did not work just now: try again")
 }
 
-// read decodes a JSON body, or answers why not.
+// read decodes a JSON body, or responds with an error.
 func read(w http.ResponseWriter, r *http.Request, v any) bool {
 	if kind, _, _ := strings.Cut(r.Header.Get("Content-Type"), ";"); kind != "application/json" {
 		Fail(w, http.StatusUnsupportedMediaType, "send application/json")

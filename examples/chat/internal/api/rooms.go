@@ -56,14 +56,14 @@ func (s *API) createRoom(w http.ResponseWriter, r *http.Request, user store.User
 	Reply(w, http.StatusCreated, room)
 }
 
-// tell publishes what pages would see anyway when they list the rooms again.
+// tell publishes a change that pages would also see when they next list the rooms.
 func (s *API) tell(ctx context.Context, topic, id string, what any) {
 	data, err := json.Marshal(what)
 	if err == nil {
 		_, err = s.publish(ctx, topic, data, id)
 	}
 	if err != nil {
-		s.Log.Warn("pages are not told", "topic", topic, "id", id, "error", err)
+		s.Log.Warn("notifying pages failed", "topic", topic, "id", id, "error", err)
 	}
 }
 
@@ -115,7 +115,7 @@ func (s *API) names(w http.ResponseWriter, r *http.Request, _ store.User) {
 	Reply(w, http.StatusOK, names)
 }
 
-// inRoom reports whether there is such a room for the user, or answers that there is none.
+// inRoom reports whether the user may enter the room, or responds with an error.
 func (s *API) inRoom(w http.ResponseWriter, r *http.Request, user store.User, room string) bool {
 	_, err := s.Access.room(r.Context(), user.Name, room)
 	switch {
@@ -127,7 +127,7 @@ func (s *API) inRoom(w http.ResponseWriter, r *http.Request, user store.User, ro
 	return err == nil
 }
 
-// markRead notes how far the user has read, and tells his other pages.
+// markRead records how far the user has read, and notifies the user's other pages.
 func (s *API) markRead(w http.ResponseWriter, r *http.Request, user store.User) {
 	var in struct {
 		Seq int64 `json:"seq"`
@@ -154,21 +154,21 @@ func (s *API) markRead(w http.ResponseWriter, r *http.Request, user store.User) 
 		_, err = s.Hub.Publish(ctx, userPrefix+user.Name, data, &wsfanout.PublishOptions{Ephemeral: true})
 	}
 	if err != nil {
-		s.Log.Debug("other pages are not told what was read", "user", user.Name, "error", err) // they ask when they connect
+		s.Log.Debug("notifying pages of a read position failed", "user", user.Name, "error", err) // they ask when they connect
 	}
 }
 
 const (
-	presenceTTL  = time.Second // presence is asked for once in that time, however many pages want to know
-	presentNames = 200         // that are told; more are counted
+	presenceTTL  = time.Second // how long presence is cached
+	presentNames = 200         // how many are listed; the rest are only counted
 )
 
 type presentUser struct {
 	Name string `json:"username"`
-	Away bool   `json:"away,omitempty"` // none of his pages is in use
+	Away bool   `json:"away,omitempty"` // none of the user's pages is in use
 }
 
-// presence tells who has the room on a page, on any server.
+// presence lists the users who have the room open on any server.
 func (s *API) presence(w http.ResponseWriter, r *http.Request, user store.User) {
 	room := r.PathValue("room")
 	if !s.inRoom(w, r, user, room) {

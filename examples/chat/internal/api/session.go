@@ -14,10 +14,10 @@ import (
 
 const (
 	cookieName = "nines_session"
-	// A server that is cut off from the others and still serves takes a session for valid for so long after its end.
+	// A partitioned server that still serves accepts an ended session for this long.
 	sessionTTL  = time.Minute
-	masterWait  = 2 * time.Second  // for the master to say whose session it is; then a replica does
-	revokeLimit = 10 * time.Second // for all servers to have heard of the end of sessions
+	masterWait  = 2 * time.Second  // for a session lookup on the master; then a replica is used
+	revokeLimit = 10 * time.Second // for a revocation to reach all servers
 )
 
 var errNoSession = errors.New("sign in first")
@@ -40,7 +40,8 @@ func (s *API) startSession(w http.ResponseWriter, r *http.Request, user store.Us
 	Reply(w, code, user)
 }
 
-// Revoke lets sessions that the database has forgotten end on all servers: first nobody takes them any more, then their sockets are closed.
+// Revoke ends deleted sessions on all servers. It invalidates the caches first and then closes the
+// sockets.
 func (s *API) Revoke(ctx context.Context, user store.User, tokens []string) {
 	if len(tokens) == 0 {
 		return
@@ -48,7 +49,7 @@ func (s *API) Revoke(ctx context.Context, user store.User, tokens []string) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), revokeLimit)
 	defer cancel()
 	if err := s.Access.sessions.Invalidate(ctx, tokens...); err != nil {
-		s.Log.Warn("a server may take ended sessions for another minute", "user", user.Name, "error", err)
+		s.Log.Warn("a server may accept ended sessions for another minute", "user", user.Name, "error", err)
 	}
 	for _, token := range tokens {
 		if err := s.Hub.Revoke(ctx, user.Name, token); err != nil {
@@ -107,7 +108,7 @@ func (s *API) signedIn(fn func(w http.ResponseWriter, r *http.Request, user stor
 		case err != nil:
 			s.Broken(w, r, err)
 		default:
-			fn(w, r.WithContext(s.reads(r)), session.User) // from here on: that the session was looked up on the master is no write
+			fn(w, r.WithContext(s.reads(r)), session.User) // the session lookup on the master must not count as a write
 		}
 	}
 }

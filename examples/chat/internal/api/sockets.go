@@ -9,7 +9,8 @@ import (
 	"github.com/nines-go/nines/wsfanout"
 )
 
-// Topics: one for each room, one that tells of new rooms, one for each user's own pages, and one whose subscribers are the pages in use.
+// There is a topic for each room and each user, one that announces new rooms, and one whose
+// subscribers are the pages in use.
 const (
 	roomsTopic = "rooms"
 	awakeTopic = "awake"
@@ -20,7 +21,7 @@ const (
 // fillLimit is how many messages fill a gap.
 const fillLimit = 1000
 
-// OnMessage takes what pages send over the socket: that somebody types.
+// OnMessage handles typing notifications, the only messages that pages send over the socket.
 func (s *API) OnMessage(ctx context.Context, c *wsfanout.Conn, topic string, data []byte) error {
 	var m struct {
 		Type string `json:"type"`

@@ -6,10 +6,11 @@ import (
 	"time"
 )
 
-// minRate is how many bytes a second a client takes or gives, on the average, of what is large: then it may last as long as it takes.
+// minRate is the lowest average speed of a large transfer, in bytes per second. A faster one never
+// times out.
 const minRate = 4 << 10
 
-// steady moves the deadlines of a connection on while a body goes over it.
+// steady extends the deadlines of a connection while a body is being transferred.
 type steady struct {
 	http.ResponseWriter
 	body  io.Reader // of the request

@@ -47,7 +47,7 @@ func (s *Server) authorizeAdmin(r *http.Request) error {
 		return fmt.Errorf("%w: set ServiceSettings.AdminToken to use the console from elsewhere", notLocal)
 	case !reads && !s.opts.Demo:
 		return errors.New("ServiceSettings.AdminToken is empty: set one (`chat keygen` makes it) " +
-			"on all servers and restart them, to do more than look")
+			"on all servers and restart them, to run actions")
 	}
 	return nil
 }

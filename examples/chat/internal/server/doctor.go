@@ -103,7 +103,7 @@ func (s *Server) examineAll(ctx context.Context) []Finding {
 		wg.Go(func() {
 			var err error
 			if lists[i], err = cluster.RequestJSON[[]Finding](ctx, s.node, id, doctorTopic, struct{}{}); err != nil {
-				lists[i] = []Finding{{Node: names[id], Area: "cluster", Level: findingFail, Text: "does not answer: " + err.Error(), Remedy: "look at its log"}}
+				lists[i] = []Finding{{Node: names[id], Area: "cluster", Level: findingFail, Text: "does not respond: " + err.Error(), Remedy: "look at its log"}}
 			}
 		})
 	}
@@ -116,7 +116,7 @@ func (s *Server) examineAll(ctx context.Context) []Finding {
 // examineCluster dials the port of every other server, and tells what the node has found out about datagrams and clocks.
 func (s *Server) examineCluster(ctx context.Context, d *doctor) {
 	if !s.cfg.ClusterSettings.Enable {
-		d.add("cluster", findingWarn, "set ClusterSettings.Enable on two servers or more", "this server is alone: nobody takes its place")
+		d.add("cluster", findingWarn, "set ClusterSettings.Enable on two servers or more", "this server is alone: no other can take over")
 		return
 	}
 	var wg sync.WaitGroup
@@ -163,9 +163,9 @@ func (s *Server) examineDatabases(ctx context.Context, d *doctor, servers int) {
 		case !src.Healthy && src.LastError != "":
 			d.add("database", findingFail, "start it, or take it out of SqlSettings and reload", "%s %s does not serve: %s", src.Role, name, src.LastError)
 		case src.Lagging:
-			d.add("database", findingWarn, "look at the load of that server", "%s %s trails %v and serves no reads", src.Role, name, src.LagTime.Round(time.Millisecond))
+			d.add("database", findingWarn, "look at the load of that server", "%s %s lags by %v and is out of rotation", src.Role, name, src.LagTime.Round(time.Millisecond))
 		default:
-			d.add("database", findingOK, "", "%s %s answers in %v", src.Role, name, src.Latency.Round(10*time.Microsecond))
+			d.add("database", findingOK, "", "%s %s responds in %v", src.Role, name, src.Latency.Round(10*time.Microsecond))
 		}
 	}
 	c := s.config.Get().SqlSettings
@@ -192,12 +192,12 @@ func (s *Server) examineDatabases(ctx context.Context, d *doctor, servers int) {
 			d.add("database", findingFail, "set fsync to on", "fsync is %s: a power cut can destroy the database", v)
 		}
 		if v, ok := ask(`SHOW synchronous_commit`); ok {
-			d.warnIf(v == "off", "database", "set synchronous_commit to on", "synchronous_commit is %s: messages that were taken survive a crash of the master only with another value than off", v)
+			d.warnIf(v == "off", "database", "set synchronous_commit to on", "synchronous_commit is %s: accepted messages survive a crash of the master only with another value than off", v)
 		}
 	case "mysql":
 		room(`SELECT @@max_connections`)
 		if v, ok := ask(`SELECT @@innodb_flush_log_at_trx_commit`); ok {
-			d.warnIf(v != "1", "database", "set innodb_flush_log_at_trx_commit to 1", "innodb_flush_log_at_trx_commit is %s: messages that were taken survive a crash of the master only with 1", v)
+			d.warnIf(v != "1", "database", "set innodb_flush_log_at_trx_commit to 1", "innodb_flush_log_at_trx_commit is %s: accepted messages survive a crash of the master only with 1", v)
 		}
 	}
 }

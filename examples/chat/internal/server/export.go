@@ -113,7 +113,7 @@ func (s *Server) exported(ctx context.Context) (int64, error) {
 	}
 	last, err := strconv.ParseInt(o.Metadata[exportLast], 10, 64)
 	if err != nil {
-		return 0, fmt.Errorf("export %q does not say which message is its last one: remove it, and it is written anew", newest)
+		return 0, fmt.Errorf("export %q does not record its last message: remove it, and it is written again", newest)
 	}
 	return last, nil
 }

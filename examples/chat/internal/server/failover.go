@@ -42,11 +42,11 @@ func (s *Server) failOver(ctx context.Context, arg string) error {
 		}
 	}
 	if best.name == "" {
-		return errors.Join(append([]error{fmt.Errorf("no replica that answers has %q in its data source: start one", arg)}, errs...)...)
+		return errors.Join(append([]error{fmt.Errorf("no reachable replica has %q in its data source: start one", arg)}, errs...)...)
 	}
-	s.log.Warn("a replica is made the master", "replica", dbrouter.Redact(best.name), "received", best.received)
+	s.log.Warn("promoting a replica to master", "replica", dbrouter.Redact(best.name), "received", best.received)
 	if err := promote(ctx, best.name); err != nil {
-		return fmt.Errorf("%s cannot be made the master (%w): GRANT EXECUTE ON FUNCTION pg_promote TO the user of SqlSettings, or run pg_ctl promote there", dbrouter.Redact(best.name), err)
+		return fmt.Errorf("%s cannot be promoted (%w): GRANT EXECUTE ON FUNCTION pg_promote TO the user of SqlSettings, or run pg_ctl promote there", dbrouter.Redact(best.name), err)
 	}
 	return nil
 }
@@ -63,7 +63,7 @@ func (s *Server) noMaster(ctx context.Context) error {
 			defer mu.Unlock()
 			switch {
 			case err != nil:
-				errs = append(errs, fmt.Errorf("a server does not say whether it reaches the master: %w", err))
+				errs = append(errs, fmt.Errorf("a server did not report whether it reaches the master: %w", err))
 			case len(masters) > 0:
 				errs = append(errs, fmt.Errorf("the master %s still answers: stop it first (pg_ctl stop -m fast), and nothing is lost", strings.Join(masters, ", ")))
 			}
@@ -134,7 +134,7 @@ func promote(ctx context.Context, name string) error {
 			return err
 		}
 		if !done {
-			return errors.New("it did not become one within 30 s")
+			return errors.New("the promotion did not finish within 30 s")
 		}
 		return nil
 	})

@@ -13,7 +13,7 @@ import (
 
 var errDraining = errors.New("this server is being stopped: other servers take its work")
 
-// Figures are shown on the console.
+// Figures are the metrics of the console's chat card.
 type Figures struct {
 	api.Stats
 	Deleted int64 // messages that the retention job deleted here

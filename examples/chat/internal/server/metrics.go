@@ -33,7 +33,7 @@ func (s *Server) metrics() http.Handler {
 		filestoreprom.NewCollector(s.files, nil),
 		filestoreprom.NewProofCollector(s.proof, nil),
 		filestoreprom.NewMirrorCollector(s.extensions, nil),
-		prometheus.NewCounterFunc(prometheus.CounterOpts{Name: "chat_posts_total", Help: "Messages taken."},
+		prometheus.NewCounterFunc(prometheus.CounterOpts{Name: "chat_posts_total", Help: "Messages accepted."},
 			func() float64 { return float64(s.api.Stats().Posts) }),
 		prometheus.NewCounterFunc(prometheus.CounterOpts{Name: "chat_posts_uncertain_total", Help: "Posts answered with 503 for the client to repeat."},
 			func() float64 { return float64(s.api.Stats().Uncertain) }),

@@ -16,8 +16,8 @@ import (
 	"github.com/nines-go/nines/examples/chat/internal/store"
 )
 
-// open takes the ports, opens database and files and makes all parts, in the order in which a fault costs least. When it fails nothing is left
-// behind.
+// open binds the ports, opens the database and the file store, and wires the parts. Checks without
+// side effects come first, and a failure leaves nothing open.
 func (s *Server) open(ctx context.Context) (listener net.Listener, err error) {
 	defer func() {
 		if err != nil {

@@ -68,7 +68,7 @@ func (s *Server) follow(ctx context.Context) error {
 		case <-tick.C:
 		case <-s.opts.Reload:
 			if err := s.config.Reload(ctx); err != nil {
-				s.log.Error("the configuration cannot be reloaded: what held before still does", "error", err)
+				s.log.Error("configuration reload failed; the previous one stays in effect", "error", err)
 			}
 		case <-ctx.Done():
 			return nil
@@ -110,7 +110,7 @@ func (s *Server) apply(ctx context.Context) error {
 		s.inUse.cfg = now
 		s.log.Info("configuration in use", "hash", s.config.Hash())
 	case s.inUse.err == nil || s.inUse.err.Error() != err.Error():
-		s.log.Error("the configuration cannot be used: the old one serves", "error", err)
+		s.log.Error("configuration cannot be applied; the previous one stays in effect", "error", err)
 	}
 	s.inUse.err = err
 	return err
@@ -120,7 +120,7 @@ func (s *Server) apply(ctx context.Context) error {
 type unused struct{ error }
 
 func (unused) Warning() bool  { return true }
-func (unused) Remedy() string { return "mend what it says and reload; it is tried again each 5 s" }
+func (unused) Remedy() string { return "correct the setting and reload; it is retried every 5 s" }
 
 func (s *Server) scheduleRetention() error {
 	return s.work.Schedule("retention", jobs.Daily(s.config.Get().DataRetentionSettings.DeletionJobStartTime), retention{}, nil)

@@ -23,7 +23,7 @@ func (s *Server) handler() http.Handler {
 	return s.api.Secure(mux)
 }
 
-// streams ends what would otherwise keep the server from stopping.
+// streams cancels long requests at shutdown, which they would otherwise delay.
 func (s *Server) streams(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		ctx, cancel := context.WithCancel(r.Context())

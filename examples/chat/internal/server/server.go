@@ -30,13 +30,13 @@ import (
 	"github.com/nines-go/nines/wsfanout/outbox"
 )
 
-// What the nodes tell each other and the console shows.
+// The versions that a server reports to its peers.
 const (
 	Version = "0.1.0"
 	Schema  = 2
 )
 
-// Options are what is not configuration.
+// Options are the parameters of Run that are not settings.
 type Options struct {
 	Network cluster.Network   // of the cluster's traffic; nil is the host's
 	Demo    bool              // sign-in by name alone, /demo/state, a heartbeat job, the console's buttons without a token
@@ -51,8 +51,8 @@ type Options struct {
 
 // Server is one running chat server.
 type Server struct {
-	config *config.Store[settings.Config] // what holds now
-	cfg    settings.Config                // what held at the start: for settings that are not live
+	config *config.Store[settings.Config] // the current configuration
+	cfg    settings.Config                // the configuration at the start, for settings that are not live
 	inUse  inUse
 	opts   Options
 	log    *slog.Logger
@@ -134,7 +134,7 @@ func (s *Server) Close() (err error) {
 	return err
 }
 
-// announce tells once that the server takes work.
+// announce logs when the server first becomes ready, and calls Options.Ready.
 func (s *Server) announce(ctx context.Context, addr net.Addr) error {
 	if s.node.WaitReady(ctx) != nil {
 		return nil

@@ -75,7 +75,7 @@ func (c ClusterSettings) LoadTLS(log *slog.Logger) (*cluster.TLS, error) {
 	return t, nil
 }
 
-// GossipAddr is BindAddr and GossipPort of the node: BindAddress may hold a port of its own.
+// GossipAddr returns the node's BindAddr and GossipPort. BindAddress may have its own port.
 func (c ClusterSettings) GossipAddr() (bind string, port int) {
 	if _, _, err := net.SplitHostPort(c.BindAddress); err == nil {
 		return c.BindAddress, 0

@@ -12,8 +12,8 @@ import (
 // envPrefix begins the names of overrides: envPrefix + SECTION + "_" + KEY.
 const envPrefix = "NINES_"
 
-// Config is the configuration of one server. The sections and keys are those of the reference server's file, and some of our own. The tags are
-// those of cluster/config: a setting marked live is read with s.config.Get() each time; all others hold from the start and are in s.cfg.
+// Config is the configuration of one server. The tags are those of package cluster/config. A live
+// setting is read on each use; the others are fixed at the start.
 type Config struct {
 	ServiceSettings       ServiceSettings       `nines:"restart"`
 	ClusterSettings       ClusterSettings       `nines:"restart"`
@@ -36,7 +36,7 @@ type ServiceSettings struct {
 	MaxRequests    int      `nines:"live"` // requests served at once, 512
 	ReadTimeout    int      // seconds for reading a request, 300
 	IdleTimeout    int      // seconds that an idle connection is kept, 60
-	AdminToken     string   `nines:"secret"` // lets operators in from everywhere; without one they can only look, on this machine
+	AdminToken     string   `nines:"secret"` // allows remote access and actions
 
 	ConfigWatchInterval time.Duration `nines:"local"` // how often the files are checked for changes; 0 is never
 }
@@ -71,7 +71,7 @@ type ClusterSettings struct {
 	UseIPAddress            bool     `nines:"local"` // true
 	EnableGossipCompression bool     // accepted; there is nothing to compress yet
 	EnableGossipEncryption  bool     // true: EncryptionKeys are required
-	ReadOnlyConfig          bool     `nines:"live"`  // true: only the file says what holds; false: a change on one server is made on all
+	ReadOnlyConfig          bool     `nines:"live"`  // false lets a change on one server apply to all
 	GossipPort              int      `nines:"local"` // 8074
 	EncryptionKeys          []string `nines:"secret,live"`
 
@@ -99,7 +99,7 @@ type SqlSettings struct {
 	ConnMaxIdleTimeMilliseconds int      // 300000
 	QueryTimeout                int      // seconds, 30
 	Trace                       bool
-	FollowMaster                bool // true: a replica that was promoted is the master at once, when the old one is away or read only
+	FollowMaster                bool // switch to a promoted replica if the master is down or read-only
 }
 
 // RouterConfig returns the configuration of the database router.
@@ -122,21 +122,22 @@ type FileSettings struct {
 	MaxFileSize int64  `nines:"live"` // bytes, 100 MiB
 
 	// Of amazons3: Amazon's own or any server that speaks S3.
-	AmazonS3AccessKeyId                string // empty, with the secret one: the machine's role
+	AmazonS3AccessKeyId                string // without keys, the machine's role is used
 	AmazonS3SecretAccessKey            string `nines:"secret"`
 	AmazonS3Bucket                     string
-	AmazonS3PathPrefix                 string // stands before all names in the bucket
-	AmazonS3Region                     string // empty: found out
+	AmazonS3PathPrefix                 string // prepended to all keys
+	AmazonS3Region                     string // detected if empty
 	AmazonS3Endpoint                   string // host or host:port; s3.amazonaws.com
 	AmazonS3SSL                        bool   // true
 	AmazonS3SignV2                     bool   // the old signature, for old servers
 	AmazonS3SSE                        bool   // the server encrypts
 	AmazonS3Trace                      bool   // every request goes to the log
-	AmazonS3RequestTimeoutMilliseconds int64  // that a request may stand still, 30000
+	AmazonS3RequestTimeoutMilliseconds int64  // how long a request may stall, 30000
 	AmazonS3UploadPartSizeBytes        int64  // 5 MiB; two parts of a large upload are in memory
 	AmazonS3StorageClass               string
 
-	// The store of exports; not dedicated: below "export" in the one of uploads. The others are as without Export before their names.
+	// The store for exports. Unless it is dedicated, exports go below "export" in the store for
+	// uploads. The other settings are like those without the prefix.
 	DedicatedExportStore                     bool
 	ExportDriverName                         string // local
 	ExportDirectory                          string
@@ -203,7 +204,7 @@ func retentionPeriod(days, hours int) time.Duration {
 	return time.Duration(min(hours, maxDays*24)) * time.Hour
 }
 
-// MessageExportSettings is about copies of all messages for those who must keep them.
+// MessageExportSettings is about the daily export of all messages.
 type MessageExportSettings struct {
 	EnableExport bool
 	DailyRunTime string // "01:00"

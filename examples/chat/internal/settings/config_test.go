@@ -84,7 +84,7 @@ func open(path string, env ...string) (cfg *settings.Config, accepted []string, 
 	return conf.Get(), conf.Accepted(), nil
 }
 
-func TestOpenReadsTheSectionsOfTheReferenceServer(t *testing.T) {
+func TestOpenReadsTheSectionsOfTheProduct(t *testing.T) {
 	key := cluster.FormatKey(cluster.NewKey()) // all that is missing to run it is a key of the cluster's own
 	_, _, err := open(write(t, page))
 	require.ErrorContains(t, err, "ClusterSettings.EncryptionKeys [] is empty: make a key with `chat keygen` and give the same one to all servers")

@@ -10,8 +10,8 @@ import (
 	"github.com/nines-go/nines/internal/nearest"
 )
 
-// referenceSections are sections of the reference server that mean nothing here.
-var referenceSections = strings.Fields(`
+// productSections are the sections of the product's file format that have no effect here.
+var productSections = strings.Fields(`
 	AccessControlSettings AnalyticsSettings AnnouncementSettings AuditSettings AutoTranslationSettings BleveSettings CacheSettings ClientRequirements
 	CloudSettings ComplianceSettings ConnectedWorkspacesSettings ContentFlaggingSettings DisplaySettings ElasticsearchSettings EmailSettings
 	ExperimentalAuditSettings ExperimentalSettings ExportSettings FeatureFlags GitLabSettings GoogleSettings GuestAccountsSettings ImageProxySettings
@@ -20,8 +20,8 @@ var referenceSections = strings.Fields(`
 	ProductSettings RateLimitSettings ReplicaLagSettings SamlSettings SupportSettings TeamSettings ThemeSettings WranglerSettings
 `)
 
-// referenceKeys are keys of the reference server that mean nothing here, by section.
-var referenceKeys = map[string][]string{
+// productKeys are the keys of the product's file format that have no effect here, by section.
+var productKeys = map[string][]string{
 	"ServiceSettings": strings.Fields(`
 		AllowCookiesForSubdomains AllowCorsFrom AllowEditPost AllowPersistentNotifications AllowPersistentNotificationsForGuests AllowSyncedDrafts
 		AllowUntrustedInternalConnections AllowedUntrustedInternalConnections CloseUnusedDirectMessages ClusterLogTimeoutMilliseconds CollapsedThreads
@@ -73,7 +73,8 @@ func known(names []string, name string) bool {
 	return slices.ContainsFunc(names, func(n string) bool { return strings.EqualFold(n, name) })
 }
 
-// accepts says whether a name that Config does not have, "Section.Key" of a file or a variable with envPrefix, is one of the reference server's.
+// accepts reports whether a name that Config lacks is a setting of the product. The name is
+// "Section.Key" from a file, or a variable with envPrefix.
 func accepts(name string) bool {
 	section, key, _ := strings.Cut(name, ".")
 	if rest, ok := strings.CutPrefix(name, envPrefix); ok {
@@ -81,10 +82,10 @@ func accepts(name string) bool {
 			return !resemblesSetting(rest) // other programs may share the prefix
 		}
 	}
-	if known(referenceSections, section) {
+	if known(productSections, section) {
 		return true
 	}
-	for s, keys := range referenceKeys {
+	for s, keys := range productKeys {
 		if strings.EqualFold(s, section) {
 			return known(keys, key)
 		}

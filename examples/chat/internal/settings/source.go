@@ -16,7 +16,8 @@ import (
 	"github.com/nines-go/nines/dbrouter"
 )
 
-// Source says where a server's configuration comes from: the defaults, the file, the environment, the later the stronger.
+// Source names where a configuration comes from. The environment overrides the file, which
+// overrides the defaults.
 type Source struct {
 	Path    string   // JSON file; empty: none
 	Env     []string // as of os.Environ
@@ -25,7 +26,8 @@ type Source struct {
 	watch time.Duration // ConfigWatchInterval, known after a first reading
 }
 
-// Open reads the configuration and judges it. All faults are told at once, one a line, without secrets.
+// Open reads and validates the configuration. It reports all errors together, one per line and
+// without secrets.
 func (src Source) Open(log *slog.Logger) (*config.Store[Config], error) {
 	return src.open(config.Config[Config]{
 		Logger: log, WatchInterval: src.watch,
@@ -33,7 +35,8 @@ func (src Source) Open(log *slog.Logger) (*config.Store[Config], error) {
 	})
 }
 
-// Address is where this machine reaches a server with this configuration, and its admin token. The other settings are read and not judged.
+// Address returns the local URL and the admin token of a server with this configuration. It does
+// not validate the other settings.
 func (src Source) Address() (url, token string, err error) {
 	settings, err := src.open(config.Config[Config]{Logger: slog.New(slog.DiscardHandler)})
 	if err != nil {
@@ -70,7 +73,8 @@ func (src Source) open(cfg config.Config[Config]) (*config.Store[Config], error)
 	return config.Open(context.Background(), cfg)
 }
 
-// OpenWithLogs reads the configuration and makes the logger that it asks for; log takes the place of stderr when it is not nil.
+// OpenWithLogs is like Open, and also creates the log handler that the configuration describes. If
+// log is not nil, it replaces stderr.
 func (src Source) OpenWithLogs(log *slog.Logger) (*config.Store[Config], *console.Logs, error) {
 	settings, err := src.Open(slog.New(slog.DiscardHandler))
 	if err != nil {
@@ -80,7 +84,7 @@ func (src Source) OpenWithLogs(log *slog.Logger) (*config.Store[Config], *consol
 	var level slog.LevelVar
 	level.Set(c.Level())
 	var next slog.Handler
-	switch all := (&slog.HandlerOptions{Level: slog.LevelDebug}); { // what is too low has been left out before
+	switch all := (&slog.HandlerOptions{Level: slog.LevelDebug}); { // console.Logs filters by level
 	case log != nil:
 		next = log.Handler()
 	case !c.EnableConsole:
@@ -102,7 +106,8 @@ func (src Source) OpenWithLogs(log *slog.Logger) (*config.Store[Config], *consol
 	return settings, logs, nil
 }
 
-// Secrets is what logs, console and bundle must not show: without data sources that hold no password, which say what a card is about.
+// Secrets returns the values that logs, console and bundle must not show. It leaves out data
+// sources without a password, which identify the databases on the console.
 func Secrets(settings *config.Store[Config]) []string {
 	c := settings.Get().SqlSettings
 	open := slices.DeleteFunc(slices.Concat([]string{c.DataSource}, c.DataSourceReplicas, c.DataSourceSearchReplicas), func(source string) bool {

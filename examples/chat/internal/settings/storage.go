@@ -28,7 +28,7 @@ const (
 	maxPart = 5 << 30
 )
 
-// Validate tells every fault of the values at once.
+// Validate reports all invalid values together.
 func (f *FileSettings) Validate() error {
 	var errs []error
 	f.validate(func(setting, value, remedy string) {
@@ -83,7 +83,7 @@ func (f *FileSettings) validateS3(bad fault) {
 	}
 }
 
-// exports are the settings of the dedicated store of exports, as those of a store of its own.
+// exports returns the settings of the dedicated export store, under the names without the prefix.
 func (f *FileSettings) exports() *FileSettings {
 	return &FileSettings{
 		DriverName: f.ExportDriverName, Directory: f.ExportDirectory, MaxFileSize: 1,
@@ -95,7 +95,7 @@ func (f *FileSettings) exports() *FileSettings {
 	}
 }
 
-// exportName lets a text name the settings of the store of exports.
+// exportName adds the prefix of the export store to the settings that a text names.
 func exportName(text string) string {
 	return strings.ReplaceAll(text, "FileSettings.", "FileSettings.Export")
 }
@@ -155,9 +155,9 @@ func (f *FileSettings) open(ctx context.Context, log *slog.Logger, readOnly bool
 	case errors.Is(err, s3store.ErrCredentials):
 		return nil, fmt.Errorf("FileSettings.AmazonS3AccessKeyId is refused (%w): give keys that may list, read, write and delete there", err)
 	case errors.Is(err, s3store.ErrBucket):
-		return nil, fmt.Errorf("FileSettings.AmazonS3Bucket %q cannot be found (%w): create it, or mend its name or AmazonS3Region", f.AmazonS3Bucket, err)
+		return nil, fmt.Errorf("FileSettings.AmazonS3Bucket %q cannot be found (%w): create it, or correct its name or AmazonS3Region", f.AmazonS3Bucket, err)
 	case errors.Is(err, s3store.ErrUnreachable):
-		return nil, fmt.Errorf("FileSettings.AmazonS3Endpoint %q does not answer (%w): start that server, or mend the address; AmazonS3SSL is %t", f.AmazonS3Endpoint, err, f.AmazonS3SSL)
+		return nil, fmt.Errorf("FileSettings.AmazonS3Endpoint %q does not answer (%w): start that server, or correct the address; AmazonS3SSL is %t", f.AmazonS3Endpoint, err, f.AmazonS3SSL)
 	}
-	return nil, fmt.Errorf("FileSettings.AmazonS3Bucket %q cannot be used (%w): mend the AmazonS3 settings", f.AmazonS3Bucket, err)
+	return nil, fmt.Errorf("FileSettings.AmazonS3Bucket %q cannot be used (%w): correct the AmazonS3 settings", f.AmazonS3Bucket, err)
 }

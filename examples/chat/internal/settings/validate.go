@@ -22,7 +22,7 @@ import (
 // drivers are the values of SqlSettings.DriverName, each with its database/sql driver in this program.
 var drivers = []string{"postgres", "mysql", "sqlite"}
 
-// Validate tells every fault of the values at once.
+// Validate reports all invalid values together.
 func (c *Config) Validate() error {
 	var errs []error
 	bad := func(setting, value, remedy string) {
@@ -136,7 +136,7 @@ func (c *Config) validateCluster(bad fault) {
 	}
 }
 
-// keyFault says what is wrong with a key without telling it.
+// keyFault describes what is wrong with a key without revealing it.
 func keyFault(key string) string {
 	if b, err := base64.StdEncoding.DecodeString(key); err == nil {
 		return fmt.Sprintf("has %d bytes and not %d", len(b), cluster.KeySize)
@@ -167,7 +167,8 @@ func level(name string) (slog.Level, error) {
 	return l, err
 }
 
-// Cause is the innermost error, without the name of the operation and the path that the caller tells better.
+// Cause returns the innermost error, without the operation and the path, which the caller names
+// itself.
 func Cause(err error) error {
 	for {
 		var path *fs.PathError

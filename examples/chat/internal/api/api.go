@@ -129,8 +129,11 @@ func (s *API) newRoutes() http.Handler {
 	}
 
 	root := http.NewServeMux()
-	root.Handle("GET /api/v4/websocket", s.Hub) // the hub checks origins itself
-	root.Handle("GET /ws", s.Hub)
+	// The hub checks origins itself. POST and OPTIONS are for clients that use server-sent events.
+	for _, method := range []string{"GET", "POST", "OPTIONS"} {
+		root.Handle(method+" /api/v4/websocket", s.Hub)
+		root.Handle(method+" /ws", s.Hub)
+	}
 	root.Handle("/", s.logStrayHandshakes(s.SameOrigin(mux)))
 	return root
 }

@@ -15,8 +15,9 @@ const browser = await chromium.launch({
   args: ["--no-sandbox", "--disable-gpu", "--disable-quic", "--no-first-run", "--disable-background-networking", "--disable-component-update", "--disable-sync"],
 });
 
-async function at(url, options = {}) {
+async function at(url, options = {}, webSockets = true) {
   const context = await browser.newContext({ viewport: { width: 1280, height: 800 }, ...options });
+  if (!webSockets) await context.addInitScript(() => delete window.WebSocket); // the client then uses server-sent events
   const page = await context.newPage();
   page.setDefaultTimeout(90000);
   page.on("pageerror", (e) => { console.error(`page: ${e}`); process.exitCode = 1; });
@@ -45,7 +46,7 @@ async function say(page, text) {
 }
 
 try {
-  const ada = await at(first), grace = await at(second);
+  const ada = await at(first), grace = await at(second, {}, false);
   await sign(ada, "ada", "correct horse");
   await ada.getByText("name or password is wrong").waitFor();
   await sign(ada, "ada", "correct horse", "#sign-up");

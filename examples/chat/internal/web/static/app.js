@@ -42,7 +42,7 @@ async function enter(user) {
   $("app").hidden = false;
   live = connect("/api/v4/websocket", { // the only path that some proxies upgrade
     topics: ["rooms", `user:${me}`], maxRetry: 30000,
-    onmessage: take, ongap: gap, onstate: state, onhello: hello, onframe: frame,
+    onmessage: take, ongap: gap, onstate: state, onhello: hello, onsubscribed: subscribed,
   });
   takeRooms(list);
   for (const r of rooms.values()) { // of before, when the same user signs in again
@@ -104,10 +104,9 @@ function state(s, detail) {
   draw();
 }
 
-// History is read when the subscription stands: what comes after it, the socket brings.
-function frame(raw) {
-  if (!raw.startsWith('{"type":"subscribed"')) return;
-  const room = byTopic(JSON.parse(raw).topic);
+// History is read once the subscription has started, so that the socket delivers all later messages.
+function subscribed({ topic }) {
+  const room = byTopic(topic);
   if (!room) return;
   room.live = true;
   if (room === current && !room.loaded) history(room);

@@ -77,7 +77,7 @@ func TestFilesCommandLine(t *testing.T) {
 		output string
 	}{
 		{[]string{"cpoy"}, 2, "did you mean copy?"},
-		{[]string{"-h"}, 0, "every file of one store into another one"},
+		{[]string{"-h"}, 0, "copy every file to another store"},
 		{[]string{"copy", "-h"}, 0, "-verify"},
 		{[]string{"copy", "a"}, 2, "takes 2 stores and got 1"},
 		{[]string{"copy", "/none", "/none"}, 1, `"/none" cannot be opened (no such file or directory)`},

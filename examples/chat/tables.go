@@ -110,7 +110,7 @@ func databases(ctx context.Context, args []string, out io.Writer) int {
 		}
 		n.Stats("database", &stats)
 		for _, s := range stats.Sources {
-			state, lag := "healthy", ""
+			state, lag := "serves", ""
 			switch {
 			case s.Lagging:
 				state = "lagging"

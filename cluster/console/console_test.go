@@ -161,8 +161,11 @@ func TestAnyNodeAnswersForAll(t *testing.T) {
 	require.Equal(t, http.StatusOK, code, "a warning does not turn readiness off")
 	fault.Store(&warning{})
 	require.Eventually(t, verdict("red", ""), 90*time.Second, 20*time.Millisecond)
-	code, body := get(t, pages[0].URL+"/health/readyz")
-	require.Equal(t, http.StatusServiceUnavailable, code)
+	var body string
+	require.Eventually(t, func() bool {
+		code, body = get(t, pages[0].URL+"/health/readyz")
+		return code == http.StatusServiceUnavailable
+	}, 90*time.Second, 50*time.Millisecond)
 	require.Contains(t, body, "database: one of two sources lags")
 	code, body = get(t, pages[1].URL+"/health/healthz?verbose")
 	require.Equal(t, http.StatusOK, code, "the other node is fit")

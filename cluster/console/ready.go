@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/nines-go/nines/cluster"
 )
@@ -34,6 +35,10 @@ func (c Card) WithReadiness(r Readiness) Card {
 
 const fitnessTopic = "nines.console.fitness"
 
+// noticeTime is how long peers get to notice a fault that they share. Most components probe once a
+// second, so the first node to notice would otherwise seem worse than the others.
+const noticeTime = 1500 * time.Millisecond
+
 // fitness summarizes a node's checks for comparison with other nodes.
 type fitness struct {
 	Unfit   bool     // the node is not ready, whatever the state of its peers
@@ -44,9 +49,9 @@ type fitness struct {
 // for each failed check, which begins with the check's name and a colon. It is the verdict of
 // /readyz.
 //
-// A node whose [Compared] checks fail asks its peers. It stays ready if at least one peer, and at
-// least half of them, respond and none would serve better. A peer would if it passes one of those
-// checks and fails no additional ones.
+// A node whose [Compared] checks have failed for 1.5 seconds asks its peers. It stays ready if at
+// least one peer, and at least half of them, respond and none would serve better. A peer would if it
+// passes one of those checks and fails no additional ones. A node without peers does not wait.
 func (h *Handler) Ready(ctx context.Context) error {
 	checks := h.checks(ctx, false)
 	if h.isReady(ctx, checks) {
@@ -93,6 +98,12 @@ func (h *Handler) isReady(ctx context.Context, checks []CardStatus) bool {
 	own, n := fitnessOf(checks), h.cfg.Node
 	if own.Unfit || len(own.Failing) == 0 {
 		return !own.Unfit
+	}
+	lasting := func(c CardStatus) bool {
+		return c.Level == "red" && c.readiness == Compared && time.Since(c.failingSince) >= noticeTime
+	}
+	if len(n.Alive()) > 1 && !slices.ContainsFunc(checks, lasting) {
+		return true
 	}
 	round, _, _ := h.comparing.Do("", func() (any, error) {
 		return ask[fitness](context.WithoutCancel(ctx), n, "", fitnessTopic, struct{}{}), nil

@@ -46,8 +46,7 @@ func TestNodeIsUnreadyOnlyIfAnotherWouldServeBetter(t *testing.T) {
 			handlers, nodes = append(handlers, h), append(nodes, n)
 			wg.Go(func() { _ = n.Run(t.Context()) })
 		}
-		ready := func(failures ...string) (names string) {
-			time.Sleep(5 * time.Second)
+		probe := func(failures ...string) (names string) {
 			for i, host := range hosts {
 				failing.Store(host, failures[i])
 			}
@@ -58,8 +57,22 @@ func TestNodeIsUnreadyOnlyIfAnotherWouldServeBetter(t *testing.T) {
 			}
 			return names
 		}
+		ready := func(failures ...string) string {
+			probe(failures...)
+			time.Sleep(5 * time.Second)
+			return probe(failures...)
+		}
 		require.Empty(t, ready("db", "db", "db"), "the check has never passed")
+		for range 2 {
+			require.Equal(t, "abc", ready("", "", ""))
+			require.Equal(t, "abc", probe("db", "", ""), "the peers may not have noticed yet")
+			time.Sleep(1400 * time.Millisecond)
+			require.Equal(t, "abc", probe("db", "db", ""))
+			time.Sleep(100 * time.Millisecond)
+			require.Equal(t, "bc", probe("db", "db", ""))
+		}
 		require.Equal(t, "abc", ready("", "", ""))
+		require.Equal(t, "bc", probe("switch", "", ""), "a required check counts at once")
 		require.Equal(t, "c", ready("db", "db", ""))
 		require.EqualError(t, handlers[0].Ready(t.Context()), "db: down")
 		require.Equal(t, "abc", ready("db", "db", "db"))

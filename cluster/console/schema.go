@@ -89,7 +89,9 @@ type CardStatus struct {
 	Stats   json.RawMessage `json:"stats"`
 	Actions []ActionInfo    `json:"actions,omitempty"`
 
-	readiness Readiness // of a local card
+	// These are set for a local card.
+	readiness    Readiness
+	failingSince time.Time
 }
 
 // ActionInfo describes an [Action].

@@ -45,6 +45,7 @@ func (h *Handler) local(ctx context.Context, full bool) []CardStatus {
 			if h.passed[i].Load() {
 				out.readiness = c.Readiness
 			}
+			began := time.Now()
 			err := h.safely("card "+c.Name, func() error {
 				if c.Stats != nil && full {
 					out.Stats = hide.json(encode(c.Stats()))
@@ -60,6 +61,10 @@ func (h *Handler) local(ctx context.Context, full bool) []CardStatus {
 			}
 			if out.Level != "red" {
 				h.passed[i].Store(true)
+				h.failing[i].Store(nil)
+			} else {
+				h.failing[i].CompareAndSwap(nil, &began)
+				out.failingSince = *cmp.Or(h.failing[i].Load(), &began)
 			}
 			for _, a := range c.Actions {
 				out.Actions = append(out.Actions, ActionInfo{a.Name, a.Every, a.Ask})

@@ -25,6 +25,9 @@ type Filter struct {
 	Limit int
 	// OrderKey is as in EnqueueOptions.
 	OrderKey string
+	// MinID selects jobs whose ID is at least this. With Before, it bounds how many rows a filter
+	// that has no index must read.
+	MinID int64
 }
 
 // Info describes a job.

@@ -53,6 +53,7 @@ type Filter struct {
 	Before                      int64
 	Limit                       int
 	OrderKey                    string
+	MinID                       int64
 }
 
 // List returns one page of jobs, newest first. f.Before and f.Limit must be set.
@@ -133,6 +134,9 @@ func (s *Store) where(f Filter) (string, []any, error) {
 	if f.OrderKey != "" {
 		b.WriteString(` AND order_key=?`)
 		args = append(args, f.OrderKey)
+	}
+	if f.MinID > 0 {
+		b.WriteString(` AND id>=` + number(f.MinID))
 	}
 	if f.IDs != nil {
 		if len(f.IDs) == 0 {

@@ -40,7 +40,7 @@ async function readme() {
 async function tutorial() {
   const [a, b] = [await open(one), await open(two)];
   while (!(await a.getByText("Connected to").textContent()).endsWith(one)) await a.reload();
-  for (const tab of [a, b]) await tab.getByText("counted 2 notes").waitFor(); // it is subscribed
+  for (const tab of [a, b]) await tab.getByText("second").waitFor();
   await a.getByLabel("Note").fill("<b>typed</b>");
   await a.getByRole("button").click();
   await b.getByText("<b>typed</b>").waitFor();

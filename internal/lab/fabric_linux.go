@@ -81,28 +81,50 @@ func (f *Fabric) Plug(i int) { f.t.Helper(); f.ip("-n", f.prefix+"sw", "link", "
 
 // Dial connects from host i to an address of the fabric.
 func (f *Fabric) Dial(ctx context.Context, i int, addr string) (net.Conn, error) {
-	// A socket belongs to the namespace of the thread that makes it.
-	runtime.LockOSThread()
-	own, err := os.Open("/proc/thread-self/ns/net")
+	return inNamespace(f.host(i), func() (net.Conn, error) { return new(net.Dialer).DialContext(ctx, "tcp4", addr) })
+}
+
+// Listen listens for TCP connections on host i.
+func (f *Fabric) Listen(i int, addr string) (net.Listener, error) {
+	return inNamespace(f.host(i), func() (net.Listener, error) { return net.Listen("tcp4", addr) })
+}
+
+// Filter applies nftables rules to the packets that host i receives and sends, until remove is
+// called. Rules are separated by semicolons.
+func (f *Fabric) Filter(i int, input, output string) (remove func()) {
+	f.t.Helper()
+	table := fmt.Sprint("table ip f", fabrics.Add(1))
+	f.ip("netns", "exec", f.host(i), "nft", fmt.Sprintf(`%s {
+		chain in { type filter hook input priority 0; %s
+		}
+		chain out { type filter hook output priority 0; %s
+		}
+	}`, table, input, output))
+	return func() { f.ip("netns", "exec", f.host(i), "nft", "delete "+table) }
+}
+
+// inNamespace calls open in a network namespace. A socket stays in the namespace of the thread that
+// created it.
+func inNamespace[T any](name string, open func() (T, error)) (socket T, err error) {
+	there, err := os.Open("/run/netns/" + name)
 	if err != nil {
-		runtime.UnlockOSThread()
-		return nil, err
-	}
-	defer own.Close()
-	there, err := os.Open("/run/netns/" + f.host(i))
-	if err != nil {
-		runtime.UnlockOSThread()
-		return nil, err
+		return socket, err
 	}
 	defer there.Close()
-	if err := unix.Setns(int(there.Fd()), unix.CLONE_NEWNET); err != nil {
+	runtime.LockOSThread()
+	own, err := os.Open("/proc/thread-self/ns/net")
+	if err == nil {
+		defer own.Close()
+		err = unix.Setns(int(there.Fd()), unix.CLONE_NEWNET)
+	}
+	if err != nil {
 		runtime.UnlockOSThread()
-		return nil, err
+		return socket, err
 	}
-	var d net.Dialer
-	conn, err := d.DialContext(ctx, "tcp4", addr)
-	if back := unix.Setns(int(own.Fd()), unix.CLONE_NEWNET); back == nil {
-		runtime.UnlockOSThread() // else the thread ends with the goroutine, rather than work on in another network
+	socket, err = open()
+	// A thread that cannot return stays locked, and ends with its goroutine.
+	if unix.Setns(int(own.Fd()), unix.CLONE_NEWNET) == nil {
+		runtime.UnlockOSThread()
 	}
-	return conn, err
+	return socket, err
 }

@@ -8,6 +8,7 @@ import (
 	"net"
 	"os/exec"
 	"testing"
+	"time"
 )
 
 // Fabric is hosts on a switch of their own: on Linux only.
@@ -35,3 +36,12 @@ func (f *Fabric) Plug(int) {}
 
 // Dial connects from host i.
 func (f *Fabric) Dial(context.Context, int, string) (net.Conn, error) { return nil, errFabric }
+
+// Listen listens on host i.
+func (f *Fabric) Listen(int, string) (net.Listener, error) { return nil, errFabric }
+
+// Filter applies nftables rules on host i.
+func (f *Fabric) Filter(int, string, string) (remove func()) { return func() {} }
+
+// Delay delays the packets of host i.
+func (f *Fabric) Delay(int, time.Duration) (remove func()) { return func() {} }

@@ -95,12 +95,17 @@ func (t *sqlTable) Register(ctx context.Context, e Entry) error {
 	if _, err := t.db.ExecContext(ctx, t.d.Rebind(`DELETE FROM ClusterDiscovery WHERE id=?`), e.ID); err != nil {
 		return fmt.Errorf("cluster: discovery table: %w", err)
 	}
-	_, err := t.db.ExecContext(ctx, t.d.Rebind(`INSERT INTO ClusterDiscovery (id, type, clustername, hostname, gossipport, port, createat, lastpingat) VALUES (?,?,?,?,?,?,`+t.now()+`,`+t.now()+`)`),
-		e.ID, entryType, e.ClusterName, e.Hostname, e.GossipPort, e.Port)
-	if err != nil {
+	if err := t.insert(ctx, entryType, e); err != nil {
 		return fmt.Errorf("cluster: discovery table: %w", err)
 	}
 	return nil
+}
+
+func (t *sqlTable) insert(ctx context.Context, rowType string, e Entry) error {
+	query := `INSERT INTO ClusterDiscovery (id, type, clustername, hostname, gossipport, port, createat, lastpingat)
+		VALUES (?,?,?,?,?,?,` + t.now() + `,` + t.now() + `)`
+	_, err := t.db.ExecContext(ctx, t.d.Rebind(query), e.ID, rowType, e.ClusterName, e.Hostname, e.GossipPort, e.Port)
+	return err
 }
 
 func (t *sqlTable) Heartbeat(ctx context.Context, id string) error {
@@ -116,7 +121,7 @@ func (t *sqlTable) Heartbeat(ctx context.Context, id string) error {
 			return errors.Join(errors.New("cluster: the row of this process is gone from ClusterDiscovery"), err)
 		}
 	}
-	if _, err := t.db.ExecContext(ctx, t.d.Rebind(`DELETE FROM ClusterDiscovery WHERE type=? AND lastpingat<`+t.now()+`-?`), entryType, staleAfter.Milliseconds()); err != nil {
+	if _, err := t.db.ExecContext(ctx, t.d.Rebind(`DELETE FROM ClusterDiscovery WHERE type IN (?,?) AND lastpingat<`+t.now()+`-?`), entryType, groupType, staleAfter.Milliseconds()); err != nil {
 		return fmt.Errorf("cluster: discovery table: %w", err)
 	}
 	return nil
@@ -161,7 +166,7 @@ func (t *sqlTable) Deregister(ctx context.Context, id string) error {
 	if err := t.prepare(ctx); err != nil {
 		return fmt.Errorf("cluster: discovery table: %w", err)
 	}
-	if _, err := t.db.ExecContext(ctx, t.d.Rebind(`DELETE FROM ClusterDiscovery WHERE id=?`), id); err != nil {
+	if _, err := t.db.ExecContext(ctx, t.d.Rebind(`DELETE FROM ClusterDiscovery WHERE id IN (?,?)`), id, id+groupSuffix); err != nil {
 		return fmt.Errorf("cluster: discovery table: %w", err)
 	}
 	return nil

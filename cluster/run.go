@@ -144,6 +144,7 @@ func (n *Node) runCluster(ctx context.Context, cancel func()) error {
 	n.spawn(func() { n.tick(ctx) })
 	n.spawn(func() { n.heartbeats(ctx, adv) })
 	n.spawn(func() { n.reachLoop(ctx) })
+	n.spawn(func() { n.exchangeGroups(ctx) })
 
 	select {
 	case <-ctx.Done():

@@ -3,6 +3,7 @@
 # make check         formatting, modules, linters, API compatibility, cross-compilation
 # make bench         ours beside the limit and the peers, one run
 # make chaos         every test with its full count and its bounds in time: hours, or one of PACKAGES=./jobs
+# make soak          five servers under faults, as root: SEED=1 FOR=10m DB=postgres|mysql FAULTS=regexp
 # make fuzz          every fuzz target for a minute
 
 export GOFLAGS ?=
@@ -10,6 +11,9 @@ STATICCHECK = honnef.co/go/tools/cmd/staticcheck@v0.8.2
 TESTFLAGS ?=
 PACKAGES ?= ./...
 FUZZTIME ?= 1m
+SEED ?= 1
+FOR ?= 10m
+DB ?= postgres
 # SQLite is C that a program has translated: with the race detector it takes thrice the time, and no Go code of ours shares its memory.
 # Without paths in them, packages that another clone has compiled are not compiled again. The tests run all the same.
 RACE = -race -gcflags=modernc.org/sqlite/lib=-race=false -trimpath -count=1
@@ -19,7 +23,7 @@ export GORACE ?= atexit_sleep_ms=0
 LONGEST = ./dbrouter ./wsfanout ./election ./jobs ./cluster ./examples/chat/internal/demo ./internal/upgrade
 MODULES = $$(git ls-files '*/go.mod' | grep -v ^bench/ | xargs -n1 dirname)
 
-.PHONY: test test-engines check bench chaos fuzz setup
+.PHONY: test test-engines check bench chaos soak fuzz setup
 
 setup:
 	./scripts/setup
@@ -49,6 +53,12 @@ chaos: setup
 ifeq ($(PACKAGES),./...)
 	for module in $(MODULES); do NINES_CHAOS=1 go -C $$module test -trimpath -count=1 -timeout 1h $(TESTFLAGS) ./... || exit 1; done
 endif
+
+# The test binary runs directly, so that its verdict is the last line. Logs go to .cache/soak.
+soak: setup
+	@rm -rf .cache/soak && go test -c -trimpath -o .cache/soak/soak.test ./examples/chat/internal/soak
+	@cd examples/chat/internal/soak && CI=true '$(CURDIR)/.cache/soak/soak.test' -test.v \
+		-seed $(SEED) -for $(FOR) -db $(DB) -faults '$(FAULTS)' -out '$(CURDIR)/.cache/soak'
 
 fuzz:
 	./scripts/fuzz $(FUZZTIME)

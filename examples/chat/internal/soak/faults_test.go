@@ -1,0 +1,197 @@
+//go:build linux
+
+package soak
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/nines-go/nines/examples/chat/internal/soak/history"
+)
+
+const (
+	killGoal = 250 * time.Millisecond
+	nodeGoal = 3 * time.Second
+)
+
+// A component is what a fault breaks. Two faults of one component are not combined, except nodes.
+type component int
+
+const (
+	ofNode component = iota
+	ofDatabase
+	ofStore
+	ofAll // never combined
+)
+
+// An injection is the context in which one fault starts. The fault adds to the record what it is
+// allowed to affect.
+type injection struct {
+	*node // the target
+	*history.Fault
+	load   *load
+	length time.Duration
+}
+
+type fault struct {
+	name  string
+	of    component
+	start func(in *injection) (end func())
+}
+
+var everything = []string{history.Post, history.Read, history.Upload, history.Download}
+
+var faults = []fault{
+	{"SIGKILL", ofNode, func(in *injection) func() {
+		in.Goal = killGoal
+		in.stop(syscall.SIGKILL)
+		return in.start
+	}},
+	{"SIGSTOP", ofNode, func(in *injection) func() {
+		in.signal(syscall.SIGSTOP)
+		return func() { in.signal(syscall.SIGCONT) }
+	}},
+	{"partition by DROP", ofNode, func(in *injection) func() {
+		return in.Filter(in.i, "ip saddr "+in.peers()+" drop", "ip daddr "+in.peers()+" drop")
+	}},
+	{"partition by REJECT", ofNode, func(in *injection) func() {
+		reject := func(match string) string {
+			// The resets and ICMP errors themselves must pass.
+			return fmt.Sprintf("%[1]s tcp flags & rst == 0 reject with tcp reset; %[1]s ip protocol udp reject", match)
+		}
+		return in.Filter(in.i, reject("ip saddr "+in.peers()), reject("ip daddr "+in.peers()))
+	}},
+	{"inbound cut", ofNode, func(in *injection) func() {
+		return in.Filter(in.i, "ip saddr "+in.peers()+" drop", "")
+	}},
+	{"outbound cut", ofNode, func(in *injection) func() {
+		return in.Filter(in.i, "", "ip daddr "+in.peers()+" drop")
+	}},
+	{"MTU black hole", ofNode, func(in *injection) func() {
+		return in.Filter(in.i, "ip saddr "+in.peers()+" meta length > 1400 drop", "ip daddr "+in.peers()+" meta length > 1400 drop")
+	}},
+	{"5 % packet loss", ofNode, func(in *injection) func() {
+		return in.Filter(in.i, "numgen random mod 100 < 5 drop", "")
+	}},
+	{"20 ms latency", ofNode, func(in *injection) func() { return in.Delay(in.i, 10*time.Millisecond) }},
+	{"exhausted pool", ofNode, func(in *injection) func() {
+		in.signal(signalExhaust)
+		return func() { in.signal(signalExhaust) }
+	}},
+	{"bad configuration", ofNode, func(in *injection) func() {
+		in.Nodes = in.Nodes[:len(in.Nodes)-1] // the node must stay ready
+		require.NoError(in.t, os.WriteFile(in.configFile(), []byte(`{"SqlSettings": {`), 0o600))
+		in.signal(syscall.SIGHUP)
+		return func() {
+			in.writeConfig()
+			in.signal(syscall.SIGHUP)
+		}
+	}},
+	{"database failover", ofDatabase, func(in *injection) func() {
+		old := in.db.crash()
+		in.db.promote()
+		return func() {
+			in.db.Rebuild(old, in.db.master())
+			in.db.reopen(old)
+		}
+	}},
+	{"database outage", ofDatabase, func(in *injection) func() {
+		in.length *= 2
+		in.Blocks = everything
+		i := in.db.crash()
+		return func() {
+			in.db.Start(i)
+			in.db.reopen(i)
+		}
+	}},
+	{"stopped replica", ofDatabase, func(in *injection) func() {
+		i := in.db.replicas()[in.i%2]
+		in.db.Pause(i)
+		return func() { in.db.Resume(i) }
+	}},
+	{"lagging replica", ofDatabase, func(in *injection) func() {
+		i := in.db.replicas()[in.i%2]
+		in.db.PauseReplay(i)
+		return func() { in.db.ResumeReplay(i) }
+	}},
+	{"full store", ofStore, func(in *injection) func() {
+		in.Blocks = append(in.Blocks, history.Upload)
+		in.store.full.Store(true)
+		return func() { in.store.full.Store(false) }
+	}},
+	{"absent store", ofStore, func(in *injection) func() {
+		in.Blocks = append(in.Blocks, history.Upload, history.Download)
+		in.store.close()
+		in.store.Kill()
+		return func() {
+			in.store.Start()
+			in.store.open()
+		}
+	}},
+	{"loss of a zone", ofAll, loseZone},
+	{"poison job", ofAll, poisonNodes},
+	{"overload", ofAll, overload},
+}
+
+// peers returns the addresses of the other nodes as a set of nftables.
+func (n *node) peers() string {
+	return "{ " + strings.Join(slices.Delete(slices.Clone(addrs[:nodeCount]), n.i, n.i+1), ", ") + " }"
+}
+
+// loseZone cuts the power of the target's zone, so that no connection is reset.
+func loseZone(in *injection) func() {
+	zone := slices.DeleteFunc(slices.Clone(in.nodes), func(n *node) bool { return zones[n.i] != zones[in.i] })
+	for _, n := range zone {
+		in.Nodes = append(in.Nodes, n.i+1)
+		in.Cut(n.i)
+		n.stop(syscall.SIGKILL)
+	}
+	return func() {
+		for _, n := range zone {
+			in.Plug(n.i)
+			n.start()
+		}
+	}
+}
+
+func poisonNodes(in *injection) func() {
+	in.Nodes = []int{1, 2, 3, 4}
+	in.MaxCrashes = poisonAttempts + 1 // a last attempt that ends in a shared crash is repeated alone
+	in.nodes[witness].signal(signalPoison)
+	return func() {
+		require.Error(in.t, in.none(`nines_jobs WHERE kind = 'poison'`)())
+		require.NoError(in.t, await(in.none(`nines_jobs WHERE kind = 'poison' AND state < 3`)))
+	}
+}
+
+func overload(in *injection) func() {
+	ctx, cancel := context.WithCancel(in.t.Context())
+	result := make(chan []time.Duration, 1)
+	go func() { result <- in.load.flood(ctx) }()
+	return func() {
+		cancel()
+		if refusals := <-result; len(refusals) > 0 {
+			in.Refused, in.RefusalP99 = len(refusals), refusals[len(refusals)*99/100]
+		}
+	}
+}
+
+// upgrade replaces the nodes of the release, one after the other.
+var upgrade = fault{"rolling upgrade", ofAll, func(in *injection) func() {
+	in.Nodes, in.Goal, in.length = []int{1, 2, 3, 4, 5}, nodeGoal, 0
+	for _, n := range in.nodes {
+		n.stop(syscall.SIGTERM)
+		n.program = self
+		n.start()
+		require.NoError(in.t, await(n.ready))
+		<-time.After(2 * time.Second) // the mixed cluster carries the load
+	}
+	return func() {}
+}}

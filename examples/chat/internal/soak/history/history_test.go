@@ -1,0 +1,117 @@
+package history
+
+import (
+	"encoding/xml"
+	"go/build"
+	"maps"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+)
+
+const s = time.Second
+
+// sound returns a history without violations.
+func sound() *History {
+	h := &History{
+		Length: time.Hour,
+		Faults: []Fault{
+			{Name: "kill", Start: 10 * s, End: 20 * s, Green: 22 * s, Nodes: []int{1}, Goal: s / 4},
+			{Name: "no store <3>", Start: 30 * s, End: 40 * s, Green: 41 * s, Blocks: []string{Upload}},
+			{Name: "poison", Start: 50 * s, End: 60 * s, Green: 61 * s, MaxCrashes: 1},
+		},
+		Ops: []Op{
+			{Kind: Post, Client: "a", Topic: "t", Number: 1, Start: 1 * s, End: 1 * s, OK: true},
+			{Kind: Post, Client: "a", Topic: "t", Number: 2, Start: 10 * s, End: 11 * s, Failures: 1, OK: true},
+			{Kind: Post, Client: "a", Topic: "t", Number: 3, Start: 12 * s, End: 12 * s, OK: true},
+			{Kind: Read, Client: "a", Number: 3, Start: 13 * s, End: 13 * s, Found: true, OK: true},
+			{Kind: Upload, Client: "a", Key: "k", Sum: "x", Start: 30 * s, End: 40 * s, OK: true},
+			{Kind: Download, Client: "a", Key: "k", Sum: "x", Start: 45 * s, End: 45 * s, OK: true},
+		},
+		Subscribers: []*Subscriber{{Name: "s", Topic: "t", Events: []Event{
+			{At: 1 * s, Client: "a", Number: 1}, {At: 11 * s, Client: "a", Number: 2}, {At: 12 * s, Client: "a", Number: 3},
+		}}},
+		Exits:   []Exit{{At: 51 * s, Poison: true}},
+		Unready: []Unready{{At: 21 * s, Node: 1}},
+		Writes:  []Write{{1, "x"}, {1, "x"}, {2, "y"}},
+		Slots:   []int64{5, 7, 6}, FirstSlot: 5, LastSlot: 7,
+	}
+	for at := time.Duration(0); at < time.Hour; at += time.Minute {
+		h.Samples = append(h.Samples, Sample{at, map[string]float64{"goroutines": 100, Memory: 1 << 26}})
+	}
+	return h
+}
+
+func TestPlantedViolationsAreFound(t *testing.T) {
+	events := func(h *History) *[]Event { return &h.Subscribers[0].Events }
+	for _, c := range []struct {
+		kind  string // empty if the change is harmless
+		plant func(h *History)
+	}{
+		{"", func(*History) {}},
+		{"lost", func(h *History) { *events(h) = slices.Delete(*events(h), 1, 2) }},
+		{"lost", func(h *History) { *events(h) = (*events(h))[:2] }},
+		{"", func(h *History) { (*events(h))[1] = Event{At: 11 * s, Gap: true} }},
+		{"lost", func(h *History) { (*events(h))[1] = Event{At: 11 * s, Gap: true, Filled: true} }},
+		{"lost", func(h *History) { (*events(h))[1] = Event{At: 9 * s, Gap: true} }},
+		{"lost", func(h *History) { *events(h) = append(slices.Delete(*events(h), 1, 2), Event{At: 99 * s, Gap: true}) }},
+		{"", func(h *History) { *events(h) = append(slices.Delete(*events(h), 1, 2), Event{At: 21 * s, Gap: true}) }},
+		{"duplicated", func(h *History) { *events(h) = append(*events(h), (*events(h))[2]) }},
+		{"", func(h *History) { *events(h) = append(*events(h), Event{Gap: true}, (*events(h))[0]) }},
+		{"reordered", func(h *History) { slices.Reverse((*events(h))[1:]) }},
+		{"stale read", func(h *History) { h.Ops[3].Found = false }},
+		{"torn file", func(h *History) { h.Ops[5].Sum = "y" }},
+		{"lost file", func(h *History) { h.Ops[5].Sum = "" }},
+		{"interleaved terms", func(h *History) { h.Writes = append(h.Writes, Write{1, "x"}) }},
+		{"interleaved terms", func(h *History) { h.Writes = append(h.Writes, Write{2, "x"}) }},
+		{"doubled slot", func(h *History) { h.Slots = append(h.Slots, 6) }},
+		{"lost slot", func(h *History) { h.Slots = h.Slots[:2] }},
+		{"exit", func(h *History) { h.Exits[0].Poison = false }},
+		{"poison", func(h *History) { h.Exits = append(h.Exits, h.Exits[0]) }},
+		{"unready", func(h *History) { h.Unready[0].Node = 2 }},
+		{"unready", func(h *History) { h.Unready[0].At = 25 * s }},
+		{"stalled", func(h *History) { h.Faults[1].Blocks = nil }},
+		{"stalled", func(h *History) { (*events(h))[2].At = 21 * s }},
+		{"slow refusal", func(h *History) { h.Faults[0].RefusalP99 = 2 * s }},
+		{"no recovery", func(h *History) { h.Faults[2].Green = 0 }},
+		{"no recovery", func(h *History) { h.Ops[3].OK = false }},
+		{"no work", func(h *History) { h.Writes = nil }},
+		{"memory", func(h *History) { h.Samples[3].Gauges[Memory] = 1 << 30 }},
+		{"", func(h *History) { h.Samples[55].Gauges["goroutines"] = 1000 }},
+		{"growth", func(h *History) {
+			for i, sample := range h.Samples {
+				sample.Gauges["goroutines"] += float64(3 * i)
+			}
+		}},
+	} {
+		h := sound()
+		c.plant(h)
+		v := Check(h, true)
+		if require.Equal(t, c.kind == "", v.OK, "%s: %v", c.kind, v.Examples); !v.OK {
+			require.Equal(t, []string{c.kind}, slices.Collect(maps.Keys(v.Violations)), v.Examples)
+		}
+	}
+}
+
+func TestEffectOfAFault(t *testing.T) {
+	want := Effect{Fault: "kill", At: 10, Requests: 4, Failed: 25, Stall: 1000, StallKind: Post, Recovery: 2000}
+	require.Equal(t, want, Check(sound(), true).Effects[0])
+}
+
+func TestChartIsWellFormed(t *testing.T) {
+	var svg struct {
+		Text []string `xml:"text"`
+	}
+	require.NoError(t, xml.Unmarshal(Chart(sound()), &svg))
+	require.Contains(t, svg.Text, "no store <3>")
+}
+
+func TestCheckerSharesNoCodeWithTheLibrary(t *testing.T) {
+	p, err := build.ImportDir(".", 0)
+	require.NoError(t, err)
+	for _, path := range p.Imports {
+		require.NotContains(t, path, ".")
+	}
+}

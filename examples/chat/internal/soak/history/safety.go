@@ -1,0 +1,144 @@
+package history
+
+import (
+	"slices"
+	"time"
+)
+
+type post struct {
+	client string
+	number int
+}
+
+// gapDelay is how long after the end of a recovery a gap may still be on its way to a subscriber.
+const gapDelay = 2 * time.Second
+
+// reported returns whether a subscriber got a gap between two times. During a fault the gap may
+// come as late as the recovery, because the sides of a partition compare their logs when they meet.
+func (h *History) reported(s *Subscriber, from, to time.Duration, unfilled bool) bool {
+	if f := h.faultAt(from); f != nil {
+		to = max(to, f.Green+gapDelay)
+	}
+	return slices.ContainsFunc(s.Events, func(e Event) bool {
+		return e.Gap && e.At >= from && e.At <= to && !(unfilled && e.Filled)
+	})
+}
+
+// checkMessages verifies each subscriber's events. A client posts only after its previous post was
+// acknowledged, so its numbers must arrive in order.
+func (v *Verdict) checkMessages(h *History) {
+	for _, s := range h.Subscribers {
+		seen, sinceGap, last := map[post]bool{}, map[post]bool{}, map[string]int{}
+		for _, e := range s.Events {
+			p := post{e.Client, e.Number}
+			switch {
+			case e.Gap:
+				clear(sinceGap)
+				clear(last)
+				v.Gaps++
+				continue
+			case sinceGap[p]:
+				v.violate("duplicated", "%s got post %d of %s twice at %v", s.Name, p.number, p.client, e.At)
+			case p.number < last[p.client] && !h.reported(s, e.At, e.At, false):
+				v.violate("reordered", "%s got post %d of %s after post %d at %v",
+					s.Name, p.number, p.client, last[p.client], e.At)
+			}
+			seen[p], sinceGap[p], last[p.client] = true, true, max(p.number, last[p.client])
+		}
+		v.Delivered += len(seen)
+		for _, op := range h.Ops {
+			if op.Kind != Post || !op.OK || op.Topic != s.Topic || seen[post{op.Client, op.Number}] {
+				continue
+			}
+			// The gap is due before the client's next delivered post.
+			due := h.Length
+			if i := slices.IndexFunc(s.Events, func(e Event) bool {
+				return e.Client == op.Client && e.Number > op.Number
+			}); i >= 0 {
+				due = s.Events[i].At
+			}
+			if v.Skipped++; !h.reported(s, op.Start, due, true) {
+				v.violate("lost", "%s missed post %d of %s from %v", s.Name, op.Number, op.Client, op.Start)
+			}
+		}
+	}
+}
+
+func (v *Verdict) checkReadsAndFiles(h *History) {
+	stored := map[string]string{}
+	for _, op := range h.Ops {
+		if op.Kind == Upload && op.OK {
+			stored[op.Key] = op.Sum
+		}
+	}
+	for _, op := range h.Ops {
+		switch {
+		case !op.OK:
+		case op.Kind == Read && !op.Found:
+			v.violate("stale read", "%s did not find its post %d at %v", op.Client, op.Number, op.End)
+		case op.Kind == Download && op.Sum == "":
+			v.violate("lost file", "%s was missing at %v", op.Key, op.End)
+		case op.Kind == Download && op.Sum != stored[op.Key]:
+			v.violate("torn file", "%s had other content at %v", op.Key, op.End)
+		}
+	}
+}
+
+func (v *Verdict) checkTerms(h *History) {
+	var previous Write
+	for _, w := range h.Writes {
+		if w.Term > previous.Term {
+			v.Terms++
+		} else if w != previous {
+			v.violate("interleaved terms", "%s wrote in term %d after %s wrote in term %d",
+				w.Node, w.Term, previous.Node, previous.Term)
+		}
+		previous = w
+	}
+}
+
+func (v *Verdict) checkSlots(h *History) {
+	runs := map[int64]int{}
+	for _, slot := range h.Slots {
+		if runs[slot]++; runs[slot] == 2 {
+			v.violate("doubled slot", "slot %d took effect twice", slot)
+		}
+	}
+	for slot := h.FirstSlot; slot <= h.LastSlot; slot++ {
+		if runs[slot] == 0 {
+			v.violate("lost slot", "slot %d never took effect", slot)
+		}
+	}
+	v.Slots = len(runs)
+}
+
+// checkExits verifies that only a poison job ended processes, and only as often as it may.
+func (v *Verdict) checkExits(h *History) {
+	crashes := map[*Fault]int{}
+	for _, e := range h.Exits {
+		f := h.faultAt(e.At)
+		if !e.Poison || f == nil {
+			v.violate("exit", "node %d exited at %v: %s", e.Node, e.At, e.Detail)
+		} else if crashes[f]++; crashes[f] == f.MaxCrashes+1 {
+			v.violate("poison", "the job at %v ended more than %d processes", f.Start, f.MaxCrashes)
+		}
+	}
+}
+
+// checkProgress verifies that the system recovered and that the run did any work at all.
+func (v *Verdict) checkProgress(h *History) {
+	for _, f := range h.Faults {
+		if f.Green == 0 {
+			v.violate("no recovery", "the cluster did not turn green after %s at %v", f.Name, f.Start)
+		}
+	}
+	for _, op := range h.Ops {
+		if v.Operations++; !op.OK {
+			v.violate("no recovery", "the %s of %s from %v never succeeded", op.Kind, op.Client, op.Start)
+		}
+	}
+	if v.Operations == 0 || v.Delivered == 0 || v.Terms == 0 || v.Slots == 0 {
+		v.violate("no work", "%d operations, %d deliveries, %d terms and %d slots were recorded",
+			v.Operations, v.Delivered, v.Terms, v.Slots)
+	}
+}

@@ -1,0 +1,216 @@
+//go:build linux
+
+package soak
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"net"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"sync"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/nines-go/nines/cluster"
+	"github.com/nines-go/nines/examples/chat/internal/soak/history"
+	"github.com/nines-go/nines/internal/lab"
+)
+
+// The hosts of the fabric. The first five run the nodes.
+const (
+	nodeCount   = 5
+	witness     = 4 // no fault stops this node, so that its resources can be compared over time
+	proxyHost   = 5
+	clientHost  = 6
+	storageHost = 7
+
+	adminToken = "a-token-for-the-soak-test-only"
+	patience   = 2 * time.Minute
+)
+
+var (
+	addrs = []string{
+		"10.10.10.2", "10.10.10.4", "10.10.10.6", "10.10.10.8", "10.10.10.10",
+		"10.10.10.100", "10.10.10.101", "10.10.10.102",
+	}
+	zones = []string{"a", "b", "a", "b", "c"}
+)
+
+// A rig is the system under test and the record of what happens to it.
+type rig struct {
+	*lab.Fabric
+	t     *testing.T
+	out   string // the directory for logs and results
+	db    *database
+	store *store
+	nodes []*node
+	http  *http.Client
+	began time.Time
+
+	mu      sync.Mutex
+	history history.History
+}
+
+func (r *rig) now() time.Duration { return time.Since(r.began) }
+
+func (r *rig) record(fn func(h *history.History)) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	fn(&r.history)
+}
+
+// startRig starts the nodes with the given program and waits until they are green.
+func startRig(t *testing.T, driver, program, out string) *rig {
+	r := &rig{Fabric: lab.NewFabric(t, addrs...), t: t, out: out, began: time.Now()}
+	r.db, r.store = startDatabase(t, r.Fabric, driver), startStore(t, r.Fabric)
+	r.http = &http.Client{Timeout: requestTimeout, Transport: r.transport()}
+	dir, key := lab.Dir(t), cluster.FormatKey(cluster.NewKey())
+	for i := range nodeCount {
+		n := &node{rig: r, i: i, dir: dir, key: key, program: program}
+		r.nodes = append(r.nodes, n)
+		n.start()
+		t.Cleanup(func() { n.stop(syscall.SIGKILL) })
+	}
+	r.startProxy(dir)
+	require.NoError(t, await(r.green))
+	return r
+}
+
+func (r *rig) transport() *http.Transport {
+	return &http.Transport{MaxIdleConnsPerHost: 1000, DialContext: func(ctx context.Context, _, addr string) (net.Conn, error) {
+		return r.Dial(ctx, clientHost, addr)
+	}}
+}
+
+// startProxy runs the shipped haproxy configuration with two more servers.
+func (r *rig) startProxy(dir string) {
+	program, err := exec.LookPath("haproxy")
+	lab.Need(r.t, "haproxy", err)
+	shipped, err := os.ReadFile("../../deploy/haproxy.cfg")
+	require.NoError(r.t, err)
+	text := strings.Replace(string(shipped), "/run/haproxy/admin.sock", dir+"/haproxy.sock", 1)
+	for i := 3; i < nodeCount; i++ {
+		text += fmt.Sprintf("    server node%d %s:8065\n", i+1, addrs[i])
+	}
+	require.NoError(r.t, os.WriteFile(dir+"/haproxy.cfg", []byte(text), 0o600))
+	cmd := r.launch(proxyHost, dir, "haproxy.log", program, "-db", "-f", "haproxy.cfg")
+	r.t.Cleanup(func() { _, _ = cmd.Process.Kill(), cmd.Wait() })
+}
+
+func (r *rig) launch(host int, dir, logName, program string, args ...string) *exec.Cmd {
+	log, err := os.OpenFile(filepath.Join(r.out, logName), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o644)
+	assert.NoError(r.t, err)
+	defer log.Close()
+	cmd := r.Command(host, program, args...)
+	cmd.Dir, cmd.Stdout, cmd.Stderr = dir, log, log
+	cmd.Env = append(os.Environ(), "GORACE=halt_on_error=1")
+	assert.NoError(r.t, cmd.Start())
+	return cmd
+}
+
+// await returns nil as soon as check does, or its last error.
+func await(check func() error) (err error) {
+	tick := time.NewTicker(100 * time.Millisecond)
+	defer tick.Stop()
+	for deadline := time.Now().Add(patience); time.Now().Before(deadline); <-tick.C {
+		if err = check(); err == nil {
+			break
+		}
+	}
+	return err
+}
+
+// A node is a chat server under a supervisor, which restarts it when it exits by itself.
+type node struct {
+	*rig
+	i        int
+	dir, key string
+
+	state   sync.Mutex
+	program string
+	cmd     *exec.Cmd // nil while it is stopped
+	exited  chan struct{}
+}
+
+func (n *node) url(path string) string { return "http://" + addrs[n.i] + ":8065" + path }
+func (n *node) configFile() string     { return fmt.Sprintf("%s/node%d.json", n.dir, n.i+1) }
+
+func (n *node) writeConfig() {
+	clusterSettings := map[string]any{
+		"Enable": true, "ClusterName": "soak", "NodeName": fmt.Sprint("node", n.i+1),
+		"AdvertiseAddress": addrs[n.i], "EncryptionKeys": []string{n.key},
+	}
+	if n.program == self { // the release has no zones
+		clusterSettings["Zone"] = zones[n.i]
+	}
+	text, err := json.Marshal(map[string]any{
+		"ServiceSettings": map[string]any{"AdminToken": adminToken, "MaxRequests": 32, "TrustedProxies": addrs[proxyHost : proxyHost+1]},
+		"ClusterSettings": clusterSettings,
+		"SqlSettings": map[string]any{
+			"DriverName": n.db.driver, "DataSource": n.db.sources[0], "DataSourceReplicas": n.db.sources[1:],
+			"MaxOpenConns": 20, "MaxIdleConns": 10,
+		},
+		"FileSettings": map[string]any{
+			"DriverName": "amazons3", "AmazonS3Endpoint": n.store.addr, "AmazonS3SSL": false, "AmazonS3Bucket": n.store.bucket,
+			"AmazonS3AccessKeyId": n.store.AccessKey, "AmazonS3SecretAccessKey": n.store.SecretKey, "AmazonS3Region": "us-east-1",
+		},
+		"JobSettings": map[string]any{"RunJobs": n.i != witness},
+		"LogSettings": map[string]any{"ConsoleJson": false},
+	})
+	assert.NoError(n.t, err)
+	assert.NoError(n.t, os.WriteFile(n.configFile(), text, 0o600))
+}
+
+func (n *node) start() {
+	n.state.Lock()
+	defer n.state.Unlock()
+	n.startLocked()
+}
+
+func (n *node) startLocked() {
+	n.writeConfig()
+	logName := fmt.Sprintf("node%d.log", n.i+1)
+	cmd, exited := n.launch(n.i, n.dir, logName, n.program, "serve", "-config", n.configFile()), make(chan struct{})
+	n.cmd, n.exited = cmd, exited
+	go func() {
+		err := cmd.Wait()
+		close(exited)
+		n.state.Lock()
+		defer n.state.Unlock()
+		if n.cmd != cmd {
+			return
+		}
+		log, _ := os.ReadFile(filepath.Join(n.out, logName))
+		exit := history.Exit{At: n.now(), Node: n.i + 1, Poison: cmd.ProcessState.ExitCode() == poisonStatus}
+		exit.Detail = fmt.Sprintf("%v: %s", err, log[max(0, len(log)-4000):])
+		n.record(func(h *history.History) { h.Exits = append(h.Exits, exit) })
+		<-time.After(500 * time.Millisecond) // as a service manager does
+		n.startLocked()
+	}()
+}
+
+func (n *node) signal(s syscall.Signal) {
+	n.state.Lock()
+	defer n.state.Unlock()
+	_ = n.cmd.Process.Signal(s) // an exit is recorded by the supervisor
+}
+
+// stop ends the process with a signal and waits for it.
+func (n *node) stop(s syscall.Signal) {
+	n.state.Lock()
+	defer n.state.Unlock()
+	if cmd := n.cmd; cmd != nil {
+		n.cmd = nil
+		_ = cmd.Process.Signal(s)
+		<-n.exited
+	}
+}

@@ -1,0 +1,182 @@
+//go:build linux
+
+package soak
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"flag"
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/nines-go/nines/examples/chat/internal/soak/history"
+	"github.com/nines-go/nines/internal/lab"
+)
+
+var (
+	length = flag.Duration("for", 0, "how long to start new faults; 0 runs the short form, which judges safety only")
+	seed   = flag.Uint64("seed", 1, "seed of the fault schedule")
+	driver = flag.String("db", "postgres", "postgres or mysql")
+	only   = flag.String("faults", "", "regular expression that selects faults by name")
+	outDir = flag.String("out", "", "directory for logs, history.json and timeline.svg")
+
+	self, _  = os.Executable()
+	lastLine string // the verdict, which TestMain prints
+)
+
+func TestSoak(t *testing.T) {
+	require.Contains(t, []string{"postgres", "mysql"}, *driver, "-db")
+	long := *length > 0
+	budget, hold, rooms := *length, history.MaxStall+2*time.Second, 5
+	if !long {
+		budget, hold, rooms = 40*time.Second, 3*time.Second, 2
+		*only = cmp.Or(*only, "SIG|REJECT|failover|full|zone")
+	}
+	selected, err := regexp.Compile(*only)
+	require.NoError(t, err, "-faults")
+	chosen := slices.DeleteFunc(slices.Clone(faults), func(f fault) bool { return !selected.MatchString(f.name) })
+	require.NotEmpty(t, chosen, "-faults matches no fault")
+	out, program := cmp.Or(*outDir, t.TempDir()), self
+	require.NoError(t, os.MkdirAll(out, 0o755))
+	if long && selected.MatchString(upgrade.name) {
+		program = buildRelease(t)
+	}
+
+	r := startRig(t, *driver, program, out)
+	ctx, stop := context.WithCancel(t.Context())
+	var observers sync.WaitGroup
+	defer observers.Wait()
+	defer stop()
+	l := r.startLoad(ctx, rooms)
+	for _, n := range r.nodes {
+		observers.Go(func() { every(ctx, 250*time.Millisecond, n.recordReadiness) })
+	}
+	observers.Go(func() { every(ctx, 5*time.Second, r.recordSample) })
+
+	rng := rand.New(rand.NewPCG(*seed, 0))
+	recovered, end := true, r.now()+budget
+	if program != self {
+		recovered = r.inject(l, rng, hold, upgrade)
+	}
+	firstSlot := time.Now().Unix() + 2
+	for next := range schedule(rng, chosen) {
+		if !recovered || r.now() >= end {
+			break
+		}
+		<-time.After(time.Second) // a quiet second separates the effects
+		recovered = r.inject(l, rng, hold, next...)
+	}
+	lastSlot := time.Now().Unix() - 1
+	stop()
+	l.running.Wait()
+	observers.Wait()
+	for _, key := range l.uploader.files {
+		l.uploader.download(key)
+	}
+
+	// Deliveries and jobs may lag. If they never arrive, the verdict says so.
+	var verdict *history.Verdict
+	_ = await(func() error {
+		r.record(func(h *history.History) {
+			h.Seed, h.Database, h.Length = *seed, *driver, r.now()
+			h.FirstSlot, h.LastSlot, h.Slots, h.Writes = firstSlot, lastSlot, nil, nil
+			r.readEffects(h)
+			verdict = history.Check(h, long)
+		})
+		if recovered && verdict.Violations["lost"]+verdict.Violations["lost slot"] > 0 {
+			return fmt.Errorf("%v", verdict.Violations)
+		}
+		return nil
+	})
+	r.record(func(h *history.History) {
+		text, err := json.Marshal(h)
+		require.NoError(t, err)
+		require.NoError(t, os.WriteFile(filepath.Join(out, "history.json"), text, 0o644))
+		require.NoError(t, os.WriteFile(filepath.Join(out, "timeline.svg"), history.Chart(h), 0o644))
+	})
+	line, err := json.Marshal(verdict)
+	require.NoError(t, err)
+	lastLine = string(line) + "\n"
+	require.Empty(t, verdict.Violations, "seed %d:\n%s", *seed, strings.Join(verdict.Examples, "\n"))
+}
+
+// schedule yields each fault alone, in a random order, and then random pairs without end.
+func schedule(rng *rand.Rand, faults []fault) func(yield func([]fault) bool) {
+	return func(yield func([]fault) bool) {
+		for _, i := range rng.Perm(len(faults)) {
+			if !yield(faults[i : i+1]) {
+				return
+			}
+		}
+		for {
+			next := []fault{faults[rng.IntN(len(faults))], faults[rng.IntN(len(faults))]}
+			if a, b := next[0].of, next[1].of; a == ofAll || b == ofAll || a == b && a != ofNode {
+				next = next[:1]
+			}
+			// Faults end in reverse order, so a node restarts only when its storage is back.
+			slices.SortStableFunc(next, func(a, b fault) int { return int(a.of - b.of) })
+			if !yield(next) {
+				return
+			}
+		}
+	}
+}
+
+// inject starts the faults, holds them, ends them, and reports whether the cluster turned green.
+func (r *rig) inject(l *load, rng *rand.Rand, hold time.Duration, faults ...fault) bool {
+	record := history.Fault{Start: r.now()}
+	targets := rng.Perm(witness)
+	var names []string
+	var ends []func()
+	for i, f := range faults {
+		in := &injection{node: r.nodes[targets[i]], Fault: &record, load: l, length: hold}
+		if f.of == ofNode {
+			in.Nodes, in.Goal = append(in.Nodes, in.i+1), nodeGoal
+		}
+		names, ends = append(names, f.name), append(ends, f.start(in))
+		hold = in.length
+	}
+	if record.Name = strings.Join(names, " + "); len(faults) > 1 {
+		record.Goal = 0
+	}
+	<-time.After(hold)
+	for _, end := range slices.Backward(ends) {
+		end()
+	}
+	record.End = r.now()
+	var reason error // the last one before green
+	err := await(func() error {
+		err := r.green()
+		reason = cmp.Or(err, reason)
+		return err
+	})
+	if err == nil {
+		record.Green = r.now()
+	}
+	r.t.Logf("%s %s on nodes %v: waited %v for green (%v)", r.began.Add(record.Start).Format(time.TimeOnly),
+		record.Name, record.Nodes, (r.now() - record.End).Round(time.Millisecond), reason)
+	r.record(func(h *history.History) { h.Faults = append(h.Faults, record) })
+	return err == nil
+}
+
+func buildRelease(t *testing.T) string {
+	tree, err := exec.Command("../../../../scripts/release-tree").Output()
+	lab.Need(t, "the source of the release", err)
+	program := filepath.Join(t.TempDir(), "chat")
+	out, err := exec.Command("go", "build", "-C", strings.TrimSpace(string(tree)), "-trimpath", "-buildvcs=false",
+		"-o", program, "./examples/chat").CombinedOutput()
+	require.NoError(t, err, "%s", out)
+	return program
+}

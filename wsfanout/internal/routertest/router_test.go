@@ -29,7 +29,6 @@ func withValue(r *http.Request, v any) *http.Request {
 }
 
 func ginRouter(hub http.Handler, before gin.HandlerFunc) http.Handler {
-	gin.SetMode(gin.ReleaseMode)
 	g := gin.New()
 	header := func(c *gin.Context) { c.Header("X-Middleware", "yes") }
 	g.GET("/:tenant/ws", header, before, gin.WrapH(hub))

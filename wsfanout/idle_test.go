@@ -14,7 +14,7 @@ import (
 	"github.com/nines-go/nines/wsfanout"
 )
 
-// A socket that is subscribed and has nothing to say costs little, most of it the stack of the goroutine that reads it.
+// A socket that is subscribed and has nothing to say costs little.
 func TestIdleSocketIsSmall(t *testing.T) {
 	t.Run("request ended", func(t *testing.T) { testIdleSocket(t, "immutable", 16_000) })
 	t.Run("request held", func(t *testing.T) { testIdleSocket(t, new("may be pooled"), 48_000) })

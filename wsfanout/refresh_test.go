@@ -228,13 +228,16 @@ func TestLargestFrameReachesTheClient(t *testing.T) {
 	s := start(t, wsfanout.Config{})
 	settled(t, s)
 	overBothTransports(t, func(t *testing.T, transport client.Transport) {
-		topic := string(transport)
+		topic, size := string(transport), many(700<<10, 1<<20) // more than 4 MiB when escaped
+		if transport == client.SSE {
+			size = many(20<<10, size) // more than a bufio.Scanner takes by default
+		}
 		l := listenOn(t, client.Config{URLs: []string{s.url("ann")}, Topics: []string{topic}, Transport: transport})
-		_, err := s.hub.Publish(t.Context(), topic, make([]byte, 1<<20), &wsfanout.PublishOptions{ID: "zeros"})
+		_, err := s.hub.Publish(t.Context(), topic, make([]byte, size), &wsfanout.PublishOptions{ID: "zeros"})
 		require.NoError(t, err)
 		require.NoError(t, s.hub.SendConn(t.Context(), l.hello().Conn, nil))
 		l.sees(t, topic, []string{"zeros"})
-		require.Len(t, l.got[0].Data, 1<<20)
+		require.Len(t, l.got[0].Data, size)
 		require.EqualValues(t, 1, l.Stats().Connects)
 	})
 }

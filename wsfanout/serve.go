@@ -17,18 +17,19 @@ import (
 
 // visit is a socket from the first word of its handshake to its end.
 type visit struct {
-	hub    *Hub
-	remote string  // the peer's address, for the log
-	addr   *string // counted for MaxPerAddress
-	user   *string // counted for MaxPerUser
-	who    Identity
-	since  time.Duration // when it began to authenticate
-	client string
-	number uint64
-	kind   connKind
-	token  []byte // the bearer token, until it has been checked; nil if there is none
-	sock   *sock.Socket
-	conn   *Conn // nil until the hub has registered the socket
+	hub      *Hub
+	remote   string  // the peer's address, for the log
+	addr     *string // counted for MaxPerAddress
+	user     *string // counted for MaxPerUser
+	who      Identity
+	since    time.Duration // when it began to authenticate
+	client   string
+	number   uint64
+	detached bool // it outlives ServeHTTP, and read ends it
+	kind     connKind
+	token    []byte // the bearer token, until it has been checked; nil if there is none
+	sock     *sock.Socket
+	conn     *Conn // nil until the hub has registered the socket
 }
 
 func (v *visit) end() {
@@ -91,8 +92,11 @@ func (v *visit) serveWebSocket(w http.ResponseWriter, r *http.Request, q url.Val
 		v.retryLater(w, refusedNotServing)
 		return
 	}
-	done := v.end
-	defer func() { done() }()
+	defer func() {
+		if !v.detached {
+			v.end()
+		}
+	}()
 	if !v.admit(w, r, q) {
 		return
 	}
@@ -118,11 +122,8 @@ func (v *visit) serveWebSocket(w http.ResponseWriter, r *http.Request, q url.Val
 		v.serve(ctx)
 		return
 	}
-	done = func() {}
-	h.handlers.Go(func() {
-		defer v.end()
-		v.serve(ctx)
-	})
+	v.detached = true
+	h.handlers.Go(func() { v.serve(ctx) })
 }
 
 // admit checks limits and credentials, or responds with a refusal, logs it and returns false.
@@ -176,12 +177,16 @@ func (v *visit) authenticate(w http.ResponseWriter, r *http.Request) bool {
 	return false
 }
 
-// serve runs the socket after the handshake. Its goroutine only reads, because its stack is most
-// of the cost of an idle socket.
-func (v *visit) serve(ctx context.Context) {
-	defer v.sock.Finish()
-	running := v.begin(ctx)
-	for !v.sock.Closing() {
+// serve runs the socket after the handshake, until it has closed.
+func (v *visit) serve(ctx context.Context) { v.read(ctx, v.begin(ctx), false) }
+
+// read handles frames until the socket closes. In a detached visit it also returns when the socket
+// is idle, because a reader's stack is most of the cost of one, and is called again with ready set.
+func (v *visit) read(ctx context.Context, running <-chan struct{}, ready bool) {
+	for ; ready || !v.sock.Closing(); ready = false {
+		if !ready && v.detached && v.park(ctx, running) {
+			return
+		}
 		b, text, err := v.sock.Read()
 		if err != nil {
 			break
@@ -202,6 +207,14 @@ func (v *visit) serve(ctx context.Context) {
 	if v.conn != nil {
 		v.hub.leave(v.conn)
 	}
+	v.sock.Finish()
+	if v.detached {
+		v.end()
+	}
+}
+
+func (v *visit) park(ctx context.Context, running <-chan struct{}) bool {
+	return v.sock.Park(func() { v.read(ctx, running, true) })
 }
 
 // slowStep is how long a step runs before the reader resumes in order to notice a disconnect.

@@ -45,7 +45,7 @@ func (p *Pool) Accept(w http.ResponseWriter, r *http.Request, origins []string, 
 	case err != nil:
 		return nil, ErrMalformed
 	}
-	s.ws = ws
+	s.reader.ws, s.subprotocol = ws, strings.Clone(ws.Subprotocol())
 	s.deflate = strings.Contains(w.Header().Get("Sec-WebSocket-Extensions"), "server_no_context_takeover")
 	ws.SetReadLimit(p.cfg.ReadLimit)
 	if !p.add(s) {
@@ -57,12 +57,7 @@ func (p *Pool) Accept(w http.ResponseWriter, r *http.Request, origins []string, 
 }
 
 // Subprotocol returns the subprotocol that the handshake selected, or "".
-func (s *Socket) Subprotocol() string {
-	if s.ws == nil {
-		return ""
-	}
-	return s.ws.Subprotocol()
-}
+func (s *Socket) Subprotocol() string { return s.subprotocol }
 
 // Innermost returns the last ResponseWriter that can be reached from w, usually that of net/http.
 func Innermost(w http.ResponseWriter) http.ResponseWriter {
@@ -112,8 +107,10 @@ func (u *upgrader) Hijack() (net.Conn, *bufio.ReadWriter, error) {
 	}
 	s.raw = tryWriterOf(s.nc)
 	s.heard.Store(time.Now().UnixNano())
-	c := &conn{Conn: s.nc, s: s}
-	return c, bufio.NewReadWriter(bufio.NewReaderSize(c, 256), bufio.NewWriterSize(c, 64)), nil
+	s.reader = &reader{}
+	nc, rw, err := s.reader.hijack()
+	s.reader.conn.Conn, s.reader.conn.s = s.nc, s
+	return nc, rw, err
 }
 
 // switchProtocols takes the connection over and sends the 101 response exactly once.
@@ -232,6 +229,16 @@ func (c writers) status() (status int64, ok bool) {
 
 // writeHeader passes the status 101 through the middleware, including any outside of gin.
 func (c writers) writeHeader() {
+	for i := 1; i+1 < len(c); i++ {
+		// Echo's gzip writer would hold the status back and write it after the hijack, and net/http
+		// would log that for every socket. Have echo's Response go around it for this call.
+		next := field(c[i-1], "Writer")
+		if reflect.TypeOf(c[i]).String() == "*middleware.gzipResponseWriter" && next.CanSet() &&
+			next.Type() == reflect.TypeFor[http.ResponseWriter]() {
+			next.Set(reflect.ValueOf(c[i+1]))
+			defer next.Set(reflect.ValueOf(c[i]))
+		}
+	}
 	c[0].WriteHeader(http.StatusSwitchingProtocols)
 	for _, w := range c {
 		gin, ok := w.(interface {

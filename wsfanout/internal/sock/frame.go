@@ -12,6 +12,7 @@ const (
 	opText  = 0x1
 	opClose = 0x8
 	opPing  = 0x9
+	opPong  = 0xa
 	rsv1    = 0x40
 )
 

@@ -74,6 +74,8 @@ type Pool struct {
 	wg     sync.WaitGroup // shard workers and the goroutines of slow sockets
 	ping   *Frame
 
+	readers chan *reader // that no socket uses
+
 	deflations atomic.Uint64
 
 	mu      sync.Mutex
@@ -84,7 +86,7 @@ type Pool struct {
 // NewPool starts nothing.
 func NewPool(cfg Config) *Pool {
 	cfg.fill()
-	p := &Pool{cfg: cfg, sockets: map[*Socket]struct{}{}, ping: newFrame(opPing, nil)}
+	p := &Pool{cfg: cfg, sockets: map[*Socket]struct{}{}, ping: newFrame(opPing, nil), readers: make(chan *reader, 64)}
 	for range cfg.Shards {
 		p.shards = append(p.shards, newShard())
 	}
@@ -116,6 +118,14 @@ func (p *Pool) Run(ctx context.Context) {
 		s.cut()
 	}
 	p.wg.Wait()
+	for {
+		select {
+		case r := <-p.readers:
+			r.ws.CloseNow()
+		default:
+			return
+		}
+	}
 }
 
 // tick pings the silent and drops the dead.

@@ -12,10 +12,8 @@ const (
 	turnTime  = 250 * time.Microsecond // after which a worker lets other goroutines run, and the network be looked at
 	lagFirst  = time.Millisecond       // until a socket that took nothing is tried again; doubles with each try that was in vain
 	lagLevels = 9                      // up to 256 ms
-	keepShort = 8192                   // lists for up to shortList frames that are kept for later
-	shortList = 16
-	keepLong  = 512 // for up to longList frames; longer ones are not kept
-	longList  = 64
+	keepLists = 8192                   // empty lists that are kept for later
+	longList  = 64                     // frames; longer lists are not kept
 )
 
 // Lane is how urgent a frame is. What goes to few sockets is not held up by what goes to many.
@@ -38,7 +36,6 @@ type shard struct {
 	taken   [2][]*Socket
 	next    [2]int // in taken
 	spare   [][]*Frame
-	long    [][]*Frame
 	lag     [lagLevels][]*Socket // whose kernel buffer is full
 	due     [lagLevels]time.Time
 	again   []*Socket
@@ -120,7 +117,7 @@ func (h *shard) take() {
 			h.taken[l], h.lanes[l], h.next[l] = h.lanes[l], h.taken[l][:0], 0
 		}
 	}
-	if n := min(len(h.spare)-sliceLen, keepShort-len(h.bufs)); n > 0 {
+	if n := min(len(h.spare)-sliceLen, keepLists-len(h.bufs)); n > 0 {
 		k := len(h.spare) - n
 		h.bufs = append(h.bufs, h.spare[k:]...)
 		clear(h.spare[k:])
@@ -139,33 +136,20 @@ func (h *shard) write(l Lane, n int) {
 
 // list returns an empty list.
 func (h *shard) list() []*Frame {
-	from := &h.long
-	if len(*from) == 0 {
-		from = &h.spare
-	}
-	n := len(*from)
+	n := len(h.spare)
 	if n == 0 {
 		return make([]*Frame, 0, 8)
 	}
-	b := (*from)[n-1]
-	(*from)[n-1] = nil
-	*from = (*from)[:n-1]
+	b := h.spare[n-1]
+	h.spare[n-1], h.spare = nil, h.spare[:n-1]
 	return b
 }
 
 // give takes a list back.
 func (h *shard) give(b []*Frame) {
-	to, most := &h.spare, keepShort
-	switch {
-	case cap(b) == 0 || cap(b) > longList:
-		return
-	case cap(b) > shortList:
-		to, most = &h.long, keepLong
-	}
-	if len(*to) < most {
-		b = b[:cap(b)]
+	if cap(b) > 0 && cap(b) <= longList && len(h.spare) < keepLists {
 		clear(b)
-		*to = append(*to, b[:0])
+		h.spare = append(h.spare, b[:0])
 	}
 }
 

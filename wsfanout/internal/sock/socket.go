@@ -9,8 +9,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
-
-	"github.com/coder/websocket"
 )
 
 // chunk is how much a socket without non-blocking writes takes from its list at once: what is taken can no longer be dropped.
@@ -27,15 +25,17 @@ const (
 
 // Socket is one WebSocket. Its methods may be called at the same time, but for Read, which one goroutine calls.
 type Socket struct {
-	pool    *Pool
-	shard   *shard
-	ws      *websocket.Conn
-	nc      net.Conn
-	raw     tryWriter    // nil: only blocking writes
-	local   *local       // instead of ws and nc
-	deflate bool         // the client takes compressed frames
-	pre     []byte       // what the client sent before it had our answer
-	heard   atomic.Int64 // when the last byte came, Unix nanoseconds
+	pool        *Pool
+	shard       *shard
+	reader      *reader // nil while the socket is parked
+	subprotocol string
+	nc          net.Conn
+	raw         tryWriter    // nil: only blocking writes
+	local       *local       // instead of reader and nc
+	deflate     bool         // the client takes compressed frames
+	pre         []byte       // input that was read before coder asked for it
+	head        [6]byte      // for Park: the shortest frame of a client
+	heard       atomic.Int64 // when the last byte came, Unix nanoseconds
 
 	pinged time.Time // guarded by pool.mu
 
@@ -55,7 +55,6 @@ type Socket struct {
 	off     int       // bytes of the first frame of the list that are written: it cannot be dropped
 	bytes   int       // not yet written, those in a writer's hands included
 	stuck   time.Time // since when the kernel has taken nothing
-	partial []byte    // control frame that coder has begun
 	linger  *time.Timer
 	cancels []*context.CancelFunc // of the contexts from Bind that are in use
 	drained []func()              // called once when the list has become short, from a writer and without the lock
@@ -66,16 +65,6 @@ func (p *Pool) Adopt(nc net.Conn) *Socket {
 	s := &Socket{pool: p, shard: p.shards[p.next.Add(1)%uint64(len(p.shards))], nc: nc, raw: tryWriterOf(nc), pinged: time.Now()}
 	s.heard.Store(time.Now().UnixNano())
 	return s
-}
-
-// Read returns the next message, and whether it is text. After an error the socket is of no more use.
-func (s *Socket) Read() (b []byte, text bool, err error) {
-	if s.local != nil {
-		b, err = s.readLocal()
-		return b, true, err
-	}
-	t, b, err := s.ws.Read(context.Background())
-	return b, t == websocket.MessageText, err
 }
 
 // Closing reports whether either side has begun to close the socket.
@@ -150,7 +139,7 @@ func (s *Socket) Finish() {
 		s.pool.remove(s)
 		return
 	}
-	s.ws.CloseNow()
+	s.attach().ws.CloseNow()
 	s.nc.SetReadDeadline(time.Time{})
 	_, _ = io.Copy(io.Discard, s.nc)
 	s.mu.Lock()
@@ -377,60 +366,3 @@ func (s *Socket) closeConn() {
 	}
 	s.nc.Close()
 }
-
-// conn is what coder reads from, and writes its control frames to.
-type conn struct {
-	net.Conn
-	s *Socket
-}
-
-func (c *conn) Read(b []byte) (int, error) {
-	if s := c.s; len(s.pre) > 0 {
-		n := copy(b, s.pre)
-		s.pre = s.pre[n:]
-		return n, nil
-	}
-	n, err := c.Conn.Read(b)
-	if n > 0 {
-		c.s.heard.Store(time.Now().UnixNano())
-	}
-	return n, err
-}
-
-// Write takes control frames. They are queued whole: a write of coder need not end where a frame does.
-func (c *conn) Write(b []byte) (int, error) {
-	s := c.s
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.partial = append(s.partial, b...)
-	for {
-		n, ok := frameLen(s.partial)
-		if !ok || len(s.partial) < n {
-			return len(b), nil
-		}
-		f := &Frame{b: slices.Clone(s.partial[:n])}
-		s.partial = slices.Delete(s.partial, 0, n)
-		switch {
-		case s.closing: // our own close frame went first
-		case f.b[0]&0xf == opClose:
-			s.appendCloseLocked(f)
-		case s.bytes > s.pool.cfg.MaxPending: // pings that are never read need no answer
-		default:
-			s.queueLocked(f, Direct)
-		}
-	}
-}
-
-// Close is coder's last call, and waits for its reader. What is pending, mostly the close frame, goes out first, and Finish goes on from there.
-func (c *conn) Close() error {
-	s := c.s
-	s.mu.Lock()
-	s.ended = true
-	s.markClosingLocked()
-	s.lingerLocked()
-	s.unlock()
-	return s.nc.SetReadDeadline(time.Unix(1, 0))
-}
-
-// SetWriteDeadline is ours alone.
-func (c *conn) SetWriteDeadline(time.Time) error { return nil }

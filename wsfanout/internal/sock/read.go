@@ -1,0 +1,181 @@
+package sock
+
+import (
+	"bufio"
+	"context"
+	"net"
+	"net/http"
+	"slices"
+	"time"
+
+	"github.com/coder/websocket"
+)
+
+// A reader parses the frames of a client. It has no state between messages, so an idle socket
+// returns it to a pool, which saves 2 KB.
+type reader struct {
+	ws   *websocket.Conn
+	conn *conn // must not refer to ws, whose finalizer would then never run
+	in   *bufio.Reader
+}
+
+// hijack returns the connection and buffers for coder.
+func (r *reader) hijack() (net.Conn, *bufio.ReadWriter, error) {
+	r.conn = &conn{}
+	r.in = bufio.NewReaderSize(r.conn, 256)
+	return r.conn, bufio.NewReadWriter(r.in, bufio.NewWriterSize(r.conn, 64)), nil
+}
+
+// detach gives the socket's reader up. One that decompresses may hold the rest of a message that
+// ended early, which must not reach another socket, so it stays.
+func (s *Socket) detach() {
+	r := s.reader
+	if s.deflate {
+		return
+	}
+	s.reader, r.conn.Conn, r.conn.s = nil, nil, nil
+	select {
+	case s.pool.readers <- r:
+	default:
+		r.ws.CloseNow()
+	}
+}
+
+// attach returns the socket's reader, which it takes from the pool if the socket was parked.
+func (s *Socket) attach() *reader {
+	if s.reader == nil {
+		var r *reader
+		select {
+		case r = <-s.pool.readers:
+		default:
+			r = s.pool.newReader()
+		}
+		s.reader, r.conn.Conn, r.conn.s = r, s.nc, s
+	}
+	return s.reader
+}
+
+// newReader makes a reader by a handshake in memory, the only way that coder has to make a Conn.
+func (p *Pool) newReader() *reader {
+	req := &http.Request{Method: http.MethodGet, ProtoMajor: 1, ProtoMinor: 1, Header: http.Header{
+		"Connection": {"Upgrade"}, "Upgrade": {"websocket"},
+		"Sec-Websocket-Version": {"13"}, "Sec-Websocket-Key": {"AAAAAAAAAAAAAAAAAAAAAA=="},
+	}}
+	w := memoryWriter{&reader{}, http.Header{}}
+	ws, err := websocket.Accept(w, req, nil)
+	if err != nil {
+		panic("sock: coder refused a valid handshake: " + err.Error())
+	}
+	ws.SetReadLimit(p.cfg.ReadLimit)
+	w.reader.ws = ws
+	return w.reader
+}
+
+type memoryWriter struct {
+	reader *reader
+	header http.Header
+}
+
+func (w memoryWriter) Header() http.Header                          { return w.header }
+func (w memoryWriter) WriteHeader(int)                              {}
+func (w memoryWriter) Write(b []byte) (int, error)                  { return len(b), nil }
+func (w memoryWriter) Hijack() (net.Conn, *bufio.ReadWriter, error) { return w.reader.hijack() }
+
+// Read returns the next message, and whether it is text. After an error the socket is of no more use.
+func (s *Socket) Read() (b []byte, text bool, err error) {
+	if s.local != nil {
+		b, err = s.readLocal()
+		return b, true, err
+	}
+	t, b, err := s.attach().ws.Read(context.Background())
+	return b, t == websocket.MessageText, err
+}
+
+// Park calls resume on another goroutine when Read has something to do. It returns false, and does
+// not call resume, if that may be so already. It is called instead of Read, between messages.
+//
+// A goroutine that waits in Read needs a stack of 4 KiB or more, and keeps whatever it has grown to.
+// The new one fits into the minimum of 2 KiB, and pongs do not wake the caller.
+func (s *Socket) Park(resume func()) bool {
+	r := s.reader
+	if r == nil || len(s.pre) > 0 || r.in.Buffered() > 0 || r.conn.failed {
+		return false
+	}
+	s.detach()
+	return s.pool.spawn(func() {
+		for {
+			n, _ := s.nc.Read(s.head[:]) // Read gets the error again
+			if n > 0 {
+				s.heard.Store(time.Now().UnixNano())
+			}
+			if n < len(s.head) || s.head[0] != 0x80|opPong || s.head[1] != 0x80 { // masked and empty
+				s.pre = s.head[:n]
+				break
+			}
+		}
+		resume()
+	})
+}
+
+// conn is what coder reads from, and writes its control frames to.
+type conn struct {
+	net.Conn
+	s       *Socket // nil while the reader is in its pool
+	failed  bool    // a read has failed, perhaps in the middle of a message
+	partial []byte  // a control frame that coder has begun to write
+}
+
+func (c *conn) Read(b []byte) (int, error) {
+	if s := c.s; len(s.pre) > 0 {
+		n := copy(b, s.pre)
+		s.pre = s.pre[n:]
+		return n, nil
+	}
+	n, err := c.Conn.Read(b)
+	c.failed = c.failed || err != nil
+	if n > 0 {
+		c.s.heard.Store(time.Now().UnixNano())
+	}
+	return n, err
+}
+
+// Write takes control frames. They are queued whole: a write of coder need not end where a frame does.
+func (c *conn) Write(b []byte) (int, error) {
+	s := c.s
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	c.partial = append(c.partial, b...)
+	for {
+		n, ok := frameLen(c.partial)
+		if !ok || len(c.partial) < n {
+			return len(b), nil
+		}
+		f := &Frame{b: slices.Clone(c.partial[:n])}
+		c.partial = slices.Delete(c.partial, 0, n)
+		switch {
+		case s.closing: // our own close frame went first
+		case f.b[0]&0xf == opClose:
+			s.appendCloseLocked(f)
+		case s.bytes > s.pool.cfg.MaxPending: // pings that are never read need no answer
+		default:
+			s.queueLocked(f, Direct)
+		}
+	}
+}
+
+// Close is coder's last call, and waits for its reader. What is pending, mostly the close frame, goes out first, and Finish goes on from there.
+func (c *conn) Close() error {
+	s := c.s
+	if s == nil { // the reader has no socket
+		return nil
+	}
+	s.mu.Lock()
+	s.ended = true
+	s.markClosingLocked()
+	s.lingerLocked()
+	s.unlock()
+	return s.nc.SetReadDeadline(time.Unix(1, 0))
+}
+
+// SetWriteDeadline is ours alone.
+func (c *conn) SetWriteDeadline(time.Time) error { return nil }

@@ -36,11 +36,11 @@ const (
 type PresenceMode uint8
 
 const (
-	// Listed topics answer Hub.Presence. The default.
+	// Listed topics track their users for Hub.Presence. This is the default.
 	Listed PresenceMode = iota
 	// Told topics also notify their subscribers when a user joins or leaves.
 	Told
-	// Hidden topics cost nothing: Hub.Presence is empty.
+	// Hidden topics track nothing, and Hub.Presence returns no users.
 	Hidden
 )
 

@@ -11,7 +11,7 @@ import (
 // presenceRetry is the interval at which a query is repeated until the topic's leader responds.
 const presenceRetry = 250 * time.Millisecond
 
-var errNoHome = errors.New("wsfanout: presence: the topic has no home at the moment")
+var errNoHome = errors.New("wsfanout: presence: the topic has no leader; retry after the failover")
 
 // Presence returns the sorted names of the users who are subscribed to the topic on any node.
 // A user stays listed for 5 s after disconnecting, so that a reconnect goes unnoticed. The users of

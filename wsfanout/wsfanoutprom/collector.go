@@ -11,7 +11,7 @@ import (
 
 // Source is what a collector reads at each scrape. *wsfanout.Hub satisfies it.
 type Source interface {
-	// Stats returns the figures since the beginning, or now.
+	// Stats returns the hub's counters and gauges.
 	Stats() wsfanout.Stats
 	// Check returns nil while the hub serves; an error that is a Warning counts as serving.
 	Check(ctx context.Context) error
@@ -30,28 +30,31 @@ const (
 )
 
 var figures = []figure{
-	{"settled", "1 while take-over and copies are complete, as far as this node is concerned: the next failure may come.", gauge, func(s *wsfanout.Stats) float64 { return truth(s.Settled) }},
-	{"homes", "Partitions, of 1,024, that this node sequences.", gauge, func(s *wsfanout.Stats) float64 { return float64(s.Homes) }},
-	{"homes_without_copy", "Of the partitions that this node sequences, those without a second copy; above 0 for more than a moment with several nodes is a risk.", gauge, func(s *wsfanout.Stats) float64 { return float64(s.Solo) }},
-	{"partitions_without_home", "Partitions that nobody sequences, as far as this node knows; above 0 for more than some seconds nobody can publish to them.", gauge, func(s *wsfanout.Stats) float64 { return float64(s.Orphans) }},
-	{"connections", "Open sockets.", gauge, func(s *wsfanout.Stats) float64 { return float64(s.Conns) }},
+	{"settled", "1 if failover and replication are complete on this node, so that it can survive another failure.", gauge, func(s *wsfanout.Stats) float64 { return truth(s.Settled) }},
+	{"homes", "Partitions, out of 1,024, that this node leads.", gauge, func(s *wsfanout.Stats) float64 { return float64(s.Homes) }},
+	{"homes_without_copy", "Partitions that this node leads and that have no second copy. With several nodes, a lasting value above 0 is a risk.", gauge, func(s *wsfanout.Stats) float64 { return float64(s.Solo) }},
+	{"partitions_without_home", "Partitions without a leader in this node's view. Publishes to their topics wait.", gauge, func(s *wsfanout.Stats) float64 { return float64(s.Orphans) }},
+	{"connections", "Open WebSockets and event streams.", gauge, func(s *wsfanout.Stats) float64 { return float64(s.Conns) }},
 	{"topics", "Topics with subscribers on this node.", gauge, func(s *wsfanout.Stats) float64 { return float64(s.Topics) }},
-	{"users", "Users with sockets on this node.", gauge, func(s *wsfanout.Stats) float64 { return float64(s.Users) }},
-	{"publishing", "Publishes that wait for their acknowledgement; one that grows says that a home is slow or out of reach.", gauge, func(s *wsfanout.Stats) float64 { return float64(s.Publishing) }},
-	{"ring_bytes", "Bytes of messages held for clients that come back.", gauge, func(s *wsfanout.Stats) float64 { return float64(s.RingBytes) }},
+	{"users", "Users with connections on this node.", gauge, func(s *wsfanout.Stats) float64 { return float64(s.Users) }},
+	{"publishing", "Publishes that await acknowledgement. Growth means that a leader is slow or unreachable.", gauge, func(s *wsfanout.Stats) float64 { return float64(s.Publishing) }},
+	{"ring_bytes", "Memory of retained messages, topics and publish IDs.", gauge, func(s *wsfanout.Stats) float64 { return float64(s.RingBytes) }},
+	{"topic_bytes", "The part of ring_bytes that topics use.", gauge, func(s *wsfanout.Stats) float64 { return float64(s.TopicBytes) }},
+	{"id_bytes", "The part of ring_bytes that publish IDs use.", gauge, func(s *wsfanout.Stats) float64 { return float64(s.IDBytes) }},
+	{"evicted_ids_total", "Publish IDs forgotten early for lack of memory. A repeated publish may then appear twice; raise MaxMemory.", counter, func(s *wsfanout.Stats) float64 { return float64(s.EvictedIDs) }},
 	{"published_total", "Publishes on this node.", counter, func(s *wsfanout.Stats) float64 { return float64(s.Published) }},
 	{"acknowledged_total", "Publishes on this node that were acknowledged.", counter, func(s *wsfanout.Stats) float64 { return float64(s.Acked) }},
-	{"delivered_total", "Messages queued for sockets.", counter, func(s *wsfanout.Stats) float64 { return float64(s.Delivered) }},
-	{"gaps_total", "Reports to a client that messages are missing; more than after a partition or for slow clients deserves a look.", counter, func(s *wsfanout.Stats) float64 { return float64(s.Gaps) }},
-	{"behind_total", "Sockets closed with 4008 because they read too slowly.", counter, func(s *wsfanout.Stats) float64 { return float64(s.Behind) }},
-	{"conflated_total", "Messages left out for slow sockets because a newer one with their key waited as well.", counter, func(s *wsfanout.Stats) float64 { return float64(s.Conflated) }},
-	{"ephemeral_dropped_total", "Ephemeral messages that a socket had no room for.", counter, func(s *wsfanout.Stats) float64 { return float64(s.Dropped) }},
-	{"compressed_frames_total", "Frames compressed, each once for all sockets.", counter, func(s *wsfanout.Stats) float64 { return float64(s.Compressed) }},
-	{"refused_total", "Sockets refused because of a limit, or because the hub did not serve.", counter, func(s *wsfanout.Stats) float64 { return float64(s.Refused) }},
+	{"delivered_total", "Messages queued for connections.", counter, func(s *wsfanout.Stats) float64 { return float64(s.Delivered) }},
+	{"gaps_total", "Gaps reported to subscribers. They are expected after a network partition and for slow or long-absent clients.", counter, func(s *wsfanout.Stats) float64 { return float64(s.Gaps) }},
+	{"behind_total", "Connections closed with 4008 because they read too slowly.", counter, func(s *wsfanout.Stats) float64 { return float64(s.Behind) }},
+	{"conflated_total", "Messages withheld from slow subscribers because a newer one had the same key.", counter, func(s *wsfanout.Stats) float64 { return float64(s.Conflated) }},
+	{"ephemeral_dropped_total", "Ephemeral messages dropped because a connection was full.", counter, func(s *wsfanout.Stats) float64 { return float64(s.Dropped) }},
+	{"compressed_frames_total", "Frames compressed, each once for all connections.", counter, func(s *wsfanout.Stats) float64 { return float64(s.Compressed) }},
+	{"refused_total", "Connections refused with a request to retry: at a limit, while not serving, or when authentication failed to decide.", counter, func(s *wsfanout.Stats) float64 { return float64(s.Refused) }},
 	{"takeovers_total", "Partitions that this node has taken over.", counter, func(s *wsfanout.Stats) float64 { return float64(s.Terms) }},
-	{"epochs_total", "Take-overs that began a new epoch.", counter, func(s *wsfanout.Stats) float64 { return float64(s.Epochs) }},
-	{"repairs_total", "Subscriptions renewed because a message of a peer did not follow; clients notice nothing.", counter, func(s *wsfanout.Stats) float64 { return float64(s.Repairs) }},
-	{"home_requests_total", "Subscriptions and questions of this node to the homes of topics.", counter, func(s *wsfanout.Stats) float64 { return float64(s.Asked) }},
+	{"epochs_total", "Takeovers that began a new epoch.", counter, func(s *wsfanout.Stats) float64 { return float64(s.Epochs) }},
+	{"repairs_total", "Subscriptions renewed because a peer's message was out of sequence. Clients are not affected.", counter, func(s *wsfanout.Stats) float64 { return float64(s.Repairs) }},
+	{"home_requests_total", "Subscriptions and queries that this node sent to topic leaders.", counter, func(s *wsfanout.Stats) float64 { return float64(s.Asked) }},
 }
 
 type collector struct {
@@ -60,8 +63,8 @@ type collector struct {
 	answers, ready *prometheus.Desc
 }
 
-// NewCollector returns a collector of the hub's figures. labels are put on every metric; they tell two Hubs of one process apart, and may be nil.
-// Nothing is read before the first scrape. It panics when h is nil.
+// NewCollector returns a collector of the hub's metrics. The labels, which may be nil, are added to
+// every metric and distinguish hubs in one process. It panics if h is nil.
 func NewCollector(h Source, labels prometheus.Labels) prometheus.Collector {
 	if h == nil {
 		panic("wsfanoutprom: NewCollector of a nil Source")
@@ -71,8 +74,8 @@ func NewCollector(h Source, labels prometheus.Labels) prometheus.Collector {
 	}
 	c := &collector{
 		source:  h,
-		answers: desc("subscriptions_total", "Answers to subscriptions: begun anew, or gone on without a hole. Those with a hole are in gaps_total.", "answer"),
-		ready:   desc("ready", "1 while the hub serves its part."),
+		answers: desc("subscriptions_total", "Subscriptions that started fresh or resumed without loss. Those with a loss are in gaps_total.", "answer"),
+		ready:   desc("ready", "1 while the hub is serving."),
 	}
 	for _, f := range figures {
 		c.figures = append(c.figures, desc(f.name, f.help))
@@ -80,7 +83,7 @@ func NewCollector(h Source, labels prometheus.Labels) prometheus.Collector {
 	return c
 }
 
-// Describe sends what Collect may send.
+// Describe implements prometheus.Collector.
 func (c *collector) Describe(out chan<- *prometheus.Desc) {
 	for _, d := range append([]*prometheus.Desc{c.answers, c.ready}, c.figures...) {
 		out <- d

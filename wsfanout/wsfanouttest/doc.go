@@ -1,8 +1,13 @@
-// Package wsfanouttest is for tests of programs that use wsfanout: hubs behind real listeners, listeners that write down what they are shown, and a
-// cluster in memory with faults.
+// Package wsfanouttest runs hubs, clients and clusters for the tests of programs that use wsfanout.
 //
-// [Start] runs one hub; with a [Network] and [Network.Join] several of them make a cluster, in which processes are killed, paused and cut off from
-// each other. [Listen] is a client. [RunTransport] is the conformance suite of wsfanout.Transport: who writes another transport runs it.
+//	s := wsfanouttest.Start(t, wsfanout.Config{})
+//	ann := wsfanouttest.Listen(t, s, "ann", "news")
+//	if _, err := s.Hub.Publish(ctx, "news", []byte("hello"), nil); err != nil {
+//		t.Fatal(err)
+//	}
+//	got := ann.Wait(t, 1)
 //
-// Nothing of it is for production: the network keeps everything that it has not delivered.
+// Hubs whose transports come from one [Network] form a cluster in memory, in which nodes can be
+// killed, paused and cut off. The network queues without bound, so it is not for production.
+// [RunTransport] is the conformance suite for implementations of wsfanout.Transport.
 package wsfanouttest

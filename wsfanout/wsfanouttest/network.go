@@ -10,7 +10,8 @@ import (
 
 var errGone = errors.New("wsfanouttest: no such process")
 
-// Network joins Transports of one test. What one posts to another arrives in order. It is safe for concurrent use.
+// Network connects the Transports of one test and delivers their messages in order. It is safe for
+// concurrent use.
 type Network struct {
 	mu    sync.Mutex
 	nodes []*Transport
@@ -24,7 +25,7 @@ func NewNetwork() *Network {
 	return &Network{cut: map[[2]string]bool{}}
 }
 
-// Transport is one process's end. It satisfies wsfanout.Transport.
+// Transport is one node's end of a Network. It satisfies wsfanout.Transport.
 type Transport struct {
 	net *Network
 	id  string
@@ -57,7 +58,7 @@ type message struct {
 	payload []byte
 }
 
-// Join adds a process that sees, and is seen by, all that live.
+// Join adds a node. It and all live nodes see each other at once.
 func (n *Network) Join(name string) *Transport {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -88,7 +89,8 @@ func (n *Network) Close() {
 	n.wg.Wait()
 }
 
-// Kill is the death of a process: nothing from it or to it arrives any more, and the others know at once.
+// Kill simulates a crash: no more messages arrive from or at the node, and the others see it as
+// dead at once.
 func (n *Network) Kill(t *Transport) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -102,7 +104,7 @@ func (n *Network) Kill(t *Transport) {
 	n.wake()
 }
 
-// Leave is a process that has said goodbye.
+// Leave is like Kill, but the others see a graceful leave.
 func (n *Network) Leave(t *Transport) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -116,7 +118,7 @@ func (n *Network) Leave(t *Transport) {
 	n.wake()
 }
 
-// SetFate changes what one process thinks of another.
+// SetFate sets the member state that the node by reports for the node of.
 func (n *Network) SetFate(of, by *Transport, fate string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -124,7 +126,7 @@ func (n *Network) SetFate(of, by *Transport, fate string) {
 	by.changed()
 }
 
-// Cut holds all messages between two processes until Heal; each thinks that the other has failed.
+// Cut holds all messages between two nodes until Heal. Each sees the other as failed.
 func (n *Network) Cut(a, b *Transport) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -146,7 +148,8 @@ func (n *Network) Heal(a, b *Transport) {
 	n.wake()
 }
 
-// Pause holds all messages to and from a process until Resume. What others think of it is SetFate's.
+// Pause holds all messages to and from a node until Resume. It does not change member states; see
+// SetFate.
 func (n *Network) Pause(t *Transport) { n.setPaused(t, true) }
 
 // Resume delivers what a Pause has held.
@@ -168,10 +171,10 @@ func (t *Transport) changed() {
 	}
 }
 
-// ID of the process.
+// ID returns the node's ID.
 func (t *Transport) ID() string { return t.id }
 
-// Alive is what this process thinks.
+// Alive returns the sorted IDs of the members in this node's view.
 func (t *Transport) Alive() []string {
 	t.net.mu.Lock()
 	defer t.net.mu.Unlock()
@@ -185,14 +188,14 @@ func (t *Transport) Alive() []string {
 	return ids
 }
 
-// Fate of another process.
+// Fate returns the state of a member in this node's view.
 func (t *Transport) Fate(id string) string {
 	t.net.mu.Lock()
 	defer t.net.mu.Unlock()
 	return t.fates[id]
 }
 
-// Notify as cluster.Node's.
+// Notify sends on c, without blocking, when the view changes.
 func (t *Transport) Notify(c chan<- struct{}) (stop func()) {
 	t.net.mu.Lock()
 	defer t.net.mu.Unlock()
@@ -206,7 +209,7 @@ func (t *Transport) Notify(c chan<- struct{}) (stop func()) {
 	}
 }
 
-// Handle as cluster.Node's.
+// Handle registers the handler of a topic.
 func (t *Transport) Handle(topic string, fn func(ctx context.Context, from string, payload []byte) ([]byte, error)) (stop func()) {
 	t.net.mu.Lock()
 	defer t.net.mu.Unlock()
@@ -218,7 +221,7 @@ func (t *Transport) Handle(topic string, fn func(ctx context.Context, from strin
 	}
 }
 
-// Post queues without bound.
+// Post queues a message. It never blocks.
 func (t *Transport) Post(ctx context.Context, to, topic string, payload []byte) error {
 	n := t.net
 	n.mu.Lock()
@@ -265,12 +268,12 @@ func (t *Transport) carry(to *Transport, q *queue) {
 	}
 }
 
-// TryPost as Post.
+// TryPost is the same as Post.
 func (t *Transport) TryPost(to, topic string, payload []byte) error {
 	return t.Post(context.Background(), to, topic, payload)
 }
 
-// PostBulk as Post.
+// PostBulk is the same as Post.
 func (t *Transport) PostBulk(ctx context.Context, to, topic string, payload []byte) error {
 	return t.Post(ctx, to, topic, payload)
 }

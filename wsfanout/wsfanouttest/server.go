@@ -15,10 +15,10 @@ import (
 	"github.com/nines-go/nines/wsfanout/client"
 )
 
-// Patience is how long this package waits for what should happen at once.
+// Patience is how long this package waits for something that should happen at once.
 const Patience = time.Minute
 
-// ByUser authenticates by the parameters user and session of the URL. It is for tests alone.
+// ByUser takes the identity from the URL parameters user and session. It is only for tests.
 func ByUser(r *http.Request) (wsfanout.Identity, error) {
 	u := r.URL.Query().Get("user")
 	if u == "" {
@@ -37,8 +37,8 @@ type Server struct {
 	http *httptest.Server
 }
 
-// Start runs a hub until the end of the test and waits until it serves. Without Authenticate, users are who they say (see ByUser); without Authorize they
-// may subscribe to everything.
+// Start runs a hub until the test ends and waits until it serves. Authenticate defaults to ByUser,
+// and Authorize to allowing every topic.
 func Start(t testing.TB, cfg wsfanout.Config) *Server {
 	t.Helper()
 	if cfg.Authenticate == nil && cfg.AuthenticateFrame == nil {
@@ -73,14 +73,16 @@ func Start(t testing.TB, cfg wsfanout.Config) *Server {
 	return s
 }
 
-// Kill ends the hub at once, as the death of its process does: sockets are cut, nobody is told. In a Network kill the Transport first.
+// Kill stops the hub as a crash would: its connections are cut without a close frame. In a Network,
+// kill the Transport first.
 func (s *Server) Kill() {
 	s.stop()
 	s.http.CloseClientConnections()
 	<-s.done
 }
 
-// Settled waits until the next failure may come, on all of these nodes.
+// Settled waits until all these hubs have finished failover and replication, so that they can
+// survive another failure.
 func Settled(t testing.TB, servers ...*Server) {
 	t.Helper()
 	wait(t, "hubs settle", func() bool {
@@ -88,7 +90,7 @@ func Settled(t testing.TB, servers ...*Server) {
 	})
 }
 
-// Listener is a client that writes down what it is shown.
+// Listener is a client that records what it receives.
 type Listener struct {
 	*client.Client
 
@@ -97,13 +99,14 @@ type Listener struct {
 	gaps     []client.Gap
 }
 
-// Listen connects a user to topics and waits until all of them are subscribed. It ends with the test.
+// Listen connects a user and waits until the topics are subscribed. The client closes when the test
+// ends.
 func Listen(t testing.TB, s *Server, user string, topics ...string) *Listener {
 	t.Helper()
 	return ListenWith(t, client.Config{URLs: []string{s.URL + "/?user=" + url.QueryEscape(user)}, Topics: topics})
 }
 
-// ListenWith is Listen with a Config, of which it sets OnMessage and OnGap.
+// ListenWith is like Listen with a client configuration, whose OnMessage and OnGap it replaces.
 func ListenWith(t testing.TB, cfg client.Config) *Listener {
 	t.Helper()
 	l := &Listener{}
@@ -134,21 +137,21 @@ func ListenWith(t testing.TB, cfg client.Config) *Listener {
 	return l
 }
 
-// Messages are those that it was shown so far, of all topics.
+// Messages returns the messages received so far, of all topics.
 func (l *Listener) Messages() []client.Message {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return slices.Clone(l.messages)
 }
 
-// Gaps are the reports that it got so far.
+// Gaps returns the gaps reported so far.
 func (l *Listener) Gaps() []client.Gap {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return slices.Clone(l.gaps)
 }
 
-// Wait waits for the first n messages and returns all there are.
+// Wait waits until at least n messages have arrived and returns all of them.
 func (l *Listener) Wait(t testing.TB, n int) []client.Message {
 	t.Helper()
 	wait(t, "messages arrive", func() bool { return len(l.Messages()) >= n })

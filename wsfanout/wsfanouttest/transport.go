@@ -12,7 +12,8 @@ import (
 	"github.com/nines-go/nines/wsfanout"
 )
 
-// RunTransport checks what hubs expect of a Transport. open returns n of them that see each other; it ends them with the test.
+// RunTransport checks that a Transport behaves as hubs expect. The open function returns n
+// connected transports and closes them when the test ends.
 func RunTransport(t *testing.T, open func(t *testing.T, n int) []wsfanout.Transport) {
 	ctx := func(t *testing.T) context.Context {
 		ctx, cancel := context.WithTimeout(context.Background(), Patience)

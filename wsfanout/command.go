@@ -39,8 +39,8 @@ func (h *Hub) commandUser(ctx context.Context, verb string, cmd *command) error 
 	case h.closed():
 		return ErrClosed
 	case err != nil || len(cmd.Topics) == 0:
-	case !utf8.ValidString(cmd.User):
-		err = fmt.Errorf("user %q is not UTF-8", cmd.User)
+	case cmd.User == "" || !utf8.ValidString(cmd.User):
+		err = fmt.Errorf("user %q is empty or not UTF-8; for an anonymous visitor, use the methods of Conn", cmd.User)
 	case len(cmd.Topics) > h.cfg.MaxTopics:
 		err = fmt.Errorf("%w: a connection has at most %d", errTopics, h.cfg.MaxTopics)
 	default:

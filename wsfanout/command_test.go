@@ -58,6 +58,7 @@ func TestSubscribeAndUnsubscribeUserFromAnyNode(t *testing.T) {
 	require.NoError(t, hub.SubscribeUser(t.Context(), "offline", topic))
 	require.NoError(t, hub.UnsubscribeUser(t.Context(), "bob"), "no topics must not revoke the user")
 	require.ErrorContains(t, hub.SubscribeUser(t.Context(), "ann", ""), "topic")
+	require.ErrorContains(t, hub.SubscribeUser(t.Context(), "", topic), "anonymous")
 	publish(t, g.all[0], topic, "last")
 	bob.sees(t, topic, append(all, "last"))
 

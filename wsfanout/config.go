@@ -169,7 +169,8 @@ type Config struct {
 	MaxPerUser    int // connections of one named user; default 100
 	MaxPerAddress int // connections from one address; default no limit, as offices share an address
 	// RemoteAddr returns the address that counts for MaxPerAddress. The default is that of the TCP
-	// connection. Behind a proxy, read a header that the proxy sets and clients cannot.
+	// connection. Behind a proxy, read a header that the proxy sets and clients cannot. An empty
+	// result is exempt.
 	RemoteAddr func(r *http.Request) string
 
 	MaxTopics  int   // subscriptions of one connection; default 1,000

@@ -73,3 +73,11 @@ func (p *places) count(what, whose string) int {
 	defer p.mu.Unlock()
 	return p.taken[[2]string{what, whose}]
 }
+
+// limitedAddress returns the address that counts for MaxPerAddress, or "" if there is none.
+func (h *Hub) limitedAddress(r *http.Request) string {
+	if h.cfg.MaxPerAddress == 0 {
+		return ""
+	}
+	return h.cfg.RemoteAddr(r)
+}

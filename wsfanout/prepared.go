@@ -24,7 +24,8 @@ func (p *prepared) skipFrame(topic string, rec *wire.Record) *sock.Frame {
 }
 
 func (e *envelope) leavesOut(c *Conn) bool {
-	return len(e.exceptUsers) > 0 && slices.Contains(e.exceptUsers, c.who.User) ||
+	// A Subscription without a user is not one of the anonymous visitors.
+	return len(e.exceptUsers) > 0 && slices.Contains(e.exceptUsers, c.who.User) && (c.kind != inProcess || c.who.User != "") ||
 		len(e.exceptConns) > 0 && slices.Contains(e.exceptConns, c.id)
 }
 

@@ -242,8 +242,9 @@ func TestLargestFrameReachesTheClient(t *testing.T) {
 	})
 }
 
-func TestAnonymousVisitorsAreExemptFromMaxPerUser(t *testing.T) {
+func TestEmptyUserAndAddressAreExemptFromLimits(t *testing.T) {
 	s := start(t, wsfanout.Config{
+		MaxPerAddress: 1, RemoteAddr: func(*http.Request) string { return "" },
 		MaxPerUser: 1, Authenticate: func(*http.Request) (wsfanout.Identity, error) { return wsfanout.Identity{}, nil },
 	})
 	settled(t, s)

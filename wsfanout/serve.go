@@ -133,13 +133,12 @@ func (v *visit) admit(w http.ResponseWriter, r *http.Request, q url.Values) bool
 		v.retryLater(w, refusedMaxConns)
 		return false
 	}
-	if h.cfg.MaxPerAddress > 0 {
-		addr := h.cfg.RemoteAddr(r)
+	if addr := h.limitedAddress(r); addr != "" {
 		if !h.places.take("address", addr, h.cfg.MaxPerAddress) {
 			v.retryLater(w, refusedMaxPerAddress)
 			return false
 		}
-		v.addr = &addr
+		v.addr = new(addr)
 	}
 	if h.cfg.Authenticate != nil {
 		if v.token = nil; !v.authenticate(w, r) {

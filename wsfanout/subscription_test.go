@@ -35,7 +35,7 @@ func TestSubscriptionReceivesAndResumes(t *testing.T) {
 	inPair(t, wsfanout.Config{}, func(t *testing.T, g *group) {
 		sub := subscribeHere(t, g.all[0], "")
 		for _, data := range []string{"", " {\"a\": 1}\n", "text", "\xff"} {
-			at, err := g.all[1].hub.Publish(t.Context(), "room", []byte(data), nil)
+			at, err := g.all[1].hub.Publish(t.Context(), "room", []byte(data), &wsfanout.PublishOptions{ExceptUsers: []string{""}})
 			require.NoError(t, err)
 			e := nextEvent(t, sub)
 			require.Equal(t, data, string(e.Data))

@@ -30,11 +30,11 @@ const (
 )
 
 var figures = []figure{
-	{"settled", "1 if failover and replication are complete on this node, so that it can survive another failure.", gauge, func(s *wsfanout.Stats) float64 { return truth(s.Settled) }},
+	{"settled", "1 while take-over and copies are complete, as far as this node is concerned: the next failure may come.", gauge, func(s *wsfanout.Stats) float64 { return truth(s.Settled) }},
 	{"homes", "Partitions, out of 1,024, that this node leads.", gauge, func(s *wsfanout.Stats) float64 { return float64(s.Homes) }},
 	{"homes_without_copy", "Partitions that this node leads and that have no second copy. With several nodes, a lasting value above 0 is a risk.", gauge, func(s *wsfanout.Stats) float64 { return float64(s.Solo) }},
 	{"partitions_without_home", "Partitions without a leader in this node's view. Publishes to their topics wait.", gauge, func(s *wsfanout.Stats) float64 { return float64(s.Orphans) }},
-	{"connections", "Open WebSockets and event streams.", gauge, func(s *wsfanout.Stats) float64 { return float64(s.Conns) }},
+	{"connections", "Open sockets.", gauge, func(s *wsfanout.Stats) float64 { return float64(s.Conns) }},
 	{"topics", "Topics with subscribers on this node.", gauge, func(s *wsfanout.Stats) float64 { return float64(s.Topics) }},
 	{"users", "Users with connections on this node.", gauge, func(s *wsfanout.Stats) float64 { return float64(s.Users) }},
 	{"publishing", "Publishes that await acknowledgement. Growth means that a leader is slow or unreachable.", gauge, func(s *wsfanout.Stats) float64 { return float64(s.Publishing) }},
@@ -74,8 +74,8 @@ func NewCollector(h Source, labels prometheus.Labels) prometheus.Collector {
 	}
 	c := &collector{
 		source:  h,
-		answers: desc("subscriptions_total", "Subscriptions that started fresh or resumed without loss. Those with a loss are in gaps_total.", "answer"),
-		ready:   desc("ready", "1 while the hub is serving."),
+		answers: desc("subscriptions_total", "Answers to subscriptions: begun anew, or gone on without a hole. Those with a hole are in gaps_total.", "answer"),
+		ready:   desc("ready", "1 while the hub serves its part."),
 	}
 	for _, f := range figures {
 		c.figures = append(c.figures, desc(f.name, f.help))

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math/rand/v2"
 	"net"
 	"net/http"
 	"net/url"
@@ -29,8 +30,9 @@ const (
 
 // streams holds this node's event streams that take input, by their secret.
 type streams struct {
-	mu   sync.Mutex
-	open map[string]*stream
+	mu      sync.Mutex
+	open    map[string]*stream
+	servers map[*http.Server]context.Context // ends when the server begins to shut down
 }
 
 type stream struct {
@@ -51,6 +53,26 @@ func (s *streams) add(secret string, st *stream) (remove func()) {
 		defer s.mu.Unlock()
 		delete(s.open, secret)
 	}
+}
+
+// onShutdown calls fn when the server of r begins to shut down, as by context.AfterFunc.
+// http.Server.Shutdown waits for every request, and an event stream would never end.
+func (s *streams) onShutdown(r *http.Request, fn func()) (stop func() bool) {
+	server, ok := r.Context().Value(http.ServerContextKey).(*http.Server)
+	if !ok {
+		return func() bool { return true }
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.servers[server] == nil {
+		if s.servers == nil {
+			s.servers = map[*http.Server]context.Context{}
+		}
+		ctx, cancel := context.WithCancel(context.Background())
+		server.RegisterOnShutdown(cancel)
+		s.servers[server] = ctx
+	}
+	return context.AfterFunc(s.servers[server], fn)
 }
 
 // input queues a frame of a client, unless it has been queued before.
@@ -157,6 +179,11 @@ func (v *visit) serveStream(w http.ResponseWriter, r *http.Request, q url.Values
 		defer h.delivery.streams.add(secret, &stream{sock: v.sock, limit: h.cfg.MaxFrame})()
 		first = appendEvent(nil, frame.Marshal(frame.Stream{Type: frame.Open, Stream: secret}))
 	}
+	defer h.delivery.streams.onShutdown(r, func() {
+		spread := min(h.cfg.DrainSpread, time.Duration(h.open.Load())*5*time.Millisecond)
+		v.sock.Send(sock.Text(frame.Marshal(frame.Server{Type: frame.Bye, Retry: 1 + rand.Int64N(500+spread.Milliseconds())})))
+		v.sock.Close(closeRestart, "restart: reconnect elsewhere")
+	})()
 	var reader sync.WaitGroup
 	reader.Go(func() { v.serve(values) })
 	defer reader.Wait()

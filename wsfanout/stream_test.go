@@ -211,6 +211,18 @@ func TestIdleEventStreamOutlivesServerTimeouts(t *testing.T) {
 	}
 }
 
+func TestServerShutdownEndsEventStreams(t *testing.T) {
+	s := start(t, wsfanout.Config{})
+	settled(t, s)
+	e := openEvents(t, s.url("ann"), "")
+	e.next("hello")
+	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	defer cancel()
+	require.NoError(t, s.http.Config.Shutdown(ctx))
+	e.next("bye")
+	require.EqualValues(t, 1012, e.next("close")["code"])
+}
+
 func TestProbeAndOrigins(t *testing.T) {
 	s := start(t, wsfanout.Config{Origins: []string{"*.example.com"}, MaxPerUser: 1})
 	settled(t, s)

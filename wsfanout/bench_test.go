@@ -2,11 +2,14 @@ package wsfanout_test
 
 import (
 	"bufio"
+	"context"
 	"fmt"
 	"io"
 	"log/slog"
 	"net"
 	"net/http"
+	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -14,6 +17,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/nines-go/nines/cluster"
 	"github.com/nines-go/nines/wsfanout"
 )
 
@@ -88,5 +92,51 @@ func BenchmarkRoom(b *testing.B) {
 				b.ReportMetric(float64(b.N)/b.Elapsed().Seconds(), "publishes/s")
 			})
 		}
+	}
+}
+
+// discarding is a socket that takes everything without a system call.
+type discarding struct{ net.Conn }
+
+func (discarding) TryWrite(b []byte) (int, error) { return len(b), nil }
+func (discarding) Close() error                   { return nil }
+
+// BenchmarkUsers publishes to 1,000 topics with one subscriber each, over three real nodes. It
+// reports CPU time, which is steadier than wall time on a busy machine.
+func BenchmarkUsers(b *testing.B) {
+	const users = 1000
+	board := &board{rows: map[string]cluster.Entry{}}
+	var all []*server
+	for range 3 {
+		all = append(all, startNode(b, board, wsfanout.Config{MaxMemory: 32 << 20, Logger: slog.New(slog.DiscardHandler)}).server)
+	}
+	require.Eventually(b, func() bool {
+		return !slices.ContainsFunc(all, func(s *server) bool { return s.hub.Stats().Homes == 0 })
+	}, patience, 10*time.Millisecond)
+	settled(b, all...)
+	var topics []string
+	for i := range users {
+		topics = append(topics, fmt.Sprint("user/", i))
+		require.NoError(b, all[1+i%2].hub.SimulateUser(topics[i], topics[i], discarding{}))
+	}
+	data := fmt.Appendf(nil, `{"text":%q}`, strings.Repeat("x", 117))
+	for _, publishers := range []int{1, 50, 1000} {
+		b.Run(fmt.Sprint("publishers=", publishers), func(b *testing.B) {
+			b.ReportAllocs()
+			var next atomic.Int64
+			var wg sync.WaitGroup
+			before := spent()
+			for range publishers {
+				wg.Go(func() {
+					for i := next.Add(1); i <= int64(b.N); i = next.Add(1) {
+						if _, err := all[0].hub.Publish(context.Background(), topics[i%users], data, nil); err != nil {
+							b.Error(err)
+						}
+					}
+				})
+			}
+			wg.Wait()
+			b.ReportMetric(float64(spent()-before)/float64(b.N), "cpu-ns/op")
+		})
 	}
 }

@@ -33,7 +33,7 @@ type link struct {
 	mu      sync.Mutex // taken after Hub.mu or one of its shards
 	items   []item
 	encoder wire.Encoder // the frame that follows items
-	queued  int          // bytes of live records in both
+	queued  int          // bytes of live and ephemeral records in both
 	posting int          // and in what is with the transport
 	behind  bool         // there are too many of them
 	sending bool         // something is queued or with the transport
@@ -78,8 +78,13 @@ func (p *peer) queue(messages []wire.Message, c *control) (fellBehind bool) {
 		p.items = append(p.items, told...)
 	}
 	for _, m := range messages {
-		if l, ok := m.(*wire.Live); ok {
-			p.queued += len(l.Record.Data)
+		switch m := m.(type) { // the other messages are bounded by the publishes in flight
+		case *wire.Live:
+			p.queued += len(m.Record.Data)
+		case *wire.Pub:
+			if m.Ephemeral {
+				p.queued += len(m.Data)
+			}
 		}
 		if p.encoder.Append(m) {
 			p.endFrame()

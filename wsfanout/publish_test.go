@@ -168,3 +168,22 @@ func TestLargeResponsesBetweenWireVersions(t *testing.T) {
 		requireNumbered(t, g.all[0], topic, 5)
 	}
 }
+
+func TestEphemeralsForAStalledLeaderAreDropped(t *testing.T) {
+	net := wsfanouttest.NewNetwork()
+	t.Cleanup(net.Close)
+	a := &gated{Transport: net.Join("A")}
+	s := start(t, wsfanout.Config{Transport: a}, func(h *wsfanout.Hub) { h.SetPeerBehind(100_000) })
+	settled(t, s, start(t, wsfanout.Config{Transport: net.Join("B")}))
+	topic := "room"
+	for i := 0; s.hub.Home(topic) == a.ID(); i++ {
+		topic = fmt.Sprint("room", i)
+	}
+	a.gate.Lock()
+	defer a.gate.Unlock()
+	for range 100 {
+		_, err := s.hub.PublishAsync(t.Context(), topic, make([]byte, 10_000), &wsfanout.PublishOptions{Ephemeral: true})
+		require.NoError(t, err)
+	}
+	require.InDelta(t, 110_000, s.hub.Queued(), 10_000)
+}

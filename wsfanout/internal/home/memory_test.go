@@ -227,3 +227,20 @@ func TestMoveReportsNoForkForForgottenTopics(t *testing.T) {
 	require.False(t, s.nodes["B"].State(0).HasCopy)
 	require.Zero(t, s.nodes["A"].Stats().Gaps)
 }
+
+func TestIDsExpireOneByOne(t *testing.T) {
+	const perMinute = 300
+	m := newMesh(t, home.Config{Partitions: 1}, "A")
+	for minute := range 12 {
+		m.flood(perMinute, func(i int) home.Publish { return home.Publish{Topic: "t", ID: fmt.Sprint(minute, "/", i)} })
+		m.tick(time.Minute)
+	}
+	appended := m.nodes["A"].Stats().Appended
+	for minute := 11; minute >= 7; minute-- {
+		m.flood(perMinute, func(i int) home.Publish { return home.Publish{Topic: "t", ID: fmt.Sprint(minute, "/", i)} })
+		if minute == 7 {
+			appended += perMinute
+		}
+		require.Equal(t, appended, m.nodes["A"].Stats().Appended, "minute %d", minute)
+	}
+}

@@ -40,7 +40,7 @@ func (n *Node) publish(q Publish) (Handle, error) {
 	p.seq++
 	h := Handle(p.seq*uint64(len(n.parts)) + uint64(p.id))
 	if q.Ephemeral {
-		if n.isMember(p.active.Term.Node) {
+		if n.isMember(p.active.Term.Node) && !n.behind[p.active.Term.Node] {
 			m := s.pool.Pubs.New()
 			*m = wire.Pub{P: p.head(), Topic: q.Topic, ID: q.ID, Data: q.Data, Ephemeral: true}
 			p.send(p.active.Term.Node, m)

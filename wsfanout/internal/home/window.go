@@ -30,7 +30,7 @@ type window struct {
 	head int           // index of the oldest entry that has not expired
 	skew time.Duration // the clock of ids minus this node's, so that ages survive a move
 
-	// slots is an open-addressing index. A slot holds 24 bits of the key's hash above the entry's
+	// slots is an open-addressing index. A slot holds 28 bits of the key's hash above the entry's
 	// index plus 1, or is 0. Slots of expired entries stay until the index is rebuilt.
 	slots []uint64
 	used  int
@@ -39,7 +39,7 @@ type window struct {
 }
 
 const (
-	indexBits = 40
+	indexBits = 36
 	indexMask = 1<<indexBits - 1
 	forkSize  = 256 // estimated memory of an entry of forks
 )
@@ -78,7 +78,7 @@ func (k windowID) hash() uint64 {
 
 func (w *window) add(k windowID, at Position, now time.Duration) {
 	if 4*w.used >= 3*len(w.slots) {
-		w.reindex(2 * w.used)
+		w.reindex(w.used+w.used/2, 0)
 	}
 	i := len(w.ids.Data)
 	w.ids.Append(wire.ID{Topic: k.topic, ID: k.id, At: at, Time: now + w.skew})
@@ -87,13 +87,7 @@ func (w *window) add(k windowID, at Position, now time.Duration) {
 
 // index enters the entry at index i.
 func (w *window) index(k windowID, at Position, i int) {
-	h, mask := k.hash(), uint64(len(w.slots)-1)
-	slot := h & mask
-	for w.slots[slot] != 0 {
-		slot = (slot + 1) & mask
-	}
-	w.slots[slot] = h&^indexMask | uint64(i+1)
-	w.used++
+	w.insert(k.hash()&^indexMask | uint64(i+1))
 	if f, offset, ok := splitFork(k); ok && offset >= w.forks[f].offset {
 		if w.forks == nil {
 			w.forks = map[windowID]reported{}
@@ -102,22 +96,63 @@ func (w *window) index(k windowID, at Position, i int) {
 	}
 }
 
-// reindex rebuilds the index with room for n entries.
-func (w *window) reindex(n int) {
-	w.slots, w.used, w.forks = make([]uint64, 1<<bits.Len(uint(n+n/3+2))), 0, nil
-	for i := w.head; i < len(w.ids.Data); {
-		id, next := w.ids.At(i)
-		w.index(windowID{id.Topic, id.ID}, id.At, i)
-		i = next
+// start returns the slot at which the search for a hash begins. It depends only on the bits that a
+// slot keeps, so that the index can be rebuilt in one sequential pass without reading the entries.
+func (w *window) start(hash uint64) int {
+	slot, _ := bits.Mul64(hash&^indexMask, uint64(len(w.slots)))
+	return int(slot)
+}
+
+func (w *window) next(slot int) int {
+	if slot++; slot == len(w.slots) {
+		return 0
 	}
+	return slot
+}
+
+func (w *window) insert(value uint64) {
+	slot := w.start(value)
+	for w.slots[slot] != 0 {
+		slot = w.next(slot)
+	}
+	w.slots[slot] = value
+	w.used++
+}
+
+// reindex rebuilds the index with room for n entries. It leaves out the expired ones, and subtracts
+// shift from the indexes of the others.
+func (w *window) reindex(n, shift int) {
+	old := w.slots
+	w.slots, w.used = make([]uint64, n+n/2+4), 0
+	for _, value := range old {
+		if int(value&indexMask) > w.head {
+			w.insert(value - uint64(shift))
+		}
+	}
+}
+
+// compact releases the memory of expired entries.
+func (w *window) compact() {
+	if w.head == len(w.ids.Data) {
+		*w = window{}
+		return
+	}
+	live := 0
+	for _, value := range w.slots {
+		if int(value&indexMask) > w.head {
+			live++
+		}
+	}
+	w.reindex(live, w.head)
+	w.ids.Data, w.head = slices.Clone(w.ids.Data[w.head:]), 0
 }
 
 func (w *window) find(k windowID) (Position, bool) {
 	if w.used == 0 {
 		return Position{}, false
 	}
-	h, mask := k.hash(), uint64(len(w.slots)-1)
-	for slot := h & mask; w.slots[slot] != 0; slot = (slot + 1) & mask {
+	h := k.hash()
+	for slot := w.start(h); w.slots[slot] != 0; slot = w.next(slot) {
 		if i := int(w.slots[slot]&indexMask) - 1; (w.slots[slot]^h)>>indexBits == 0 && i >= w.head {
 			if id, _ := w.ids.At(i); id.ID == k.id && id.Topic == k.topic {
 				return id.At, true
@@ -147,8 +182,7 @@ func (w *window) expire(before time.Duration, size int) (n int) {
 		w.head = next
 	}
 	if w.head > len(w.ids.Data)/8 {
-		*w = restoreWindow(w.snapshot(0), 0)
-		w.ids.Data = append([]byte(nil), w.ids.Data...)
+		w.compact()
 	}
 	return n
 }
@@ -170,6 +204,11 @@ func restoreWindow(ids wire.IDList, now time.Duration) window {
 	for i := 0; i < len(ids.Data); n++ {
 		_, i = ids.At(i)
 	}
-	w.reindex(n)
+	w.reindex(n, 0)
+	for i := 0; i < len(ids.Data); {
+		id, next := ids.At(i)
+		w.index(windowID{id.Topic, id.ID}, id.At, i)
+		i = next
+	}
 	return w
 }

@@ -188,28 +188,37 @@ func (n *Node) Evict(now time.Duration) {
 	n.evict()
 }
 
+// maxVisits is the number of topics that one call of evict looks at while the budget is kept. It
+// starts a little below the budget, so that the work is normally spread over many ticks.
+const maxVisits = 16 << 10
+
 func (n *Node) evict() {
 	for i := range n.shards {
 		n.shards[i].grown = 0
 	}
 	u := n.usage()
-	if n.full = u.total() > n.cfg.NodeBytes; !n.full {
+	target := n.cfg.NodeBytes - n.cfg.NodeBytes/16
+	if n.full = u.total() > target; !n.full {
 		return
 	}
-	target := n.cfg.NodeBytes - n.cfg.NodeBytes/32
+	visits := 0
+	more := func() bool { return u.total() > n.cfg.NodeBytes || u.total() > target && visits < maxVisits }
 	change := func(p *part, fn func()) {
+		if visits += len(p.edges); p.cp != nil {
+			visits += len(p.cp.topics.all)
+		}
 		u.add(p.usage(), -1)
 		fn()
 		u.add(p.usage(), 1)
 	}
-	for i := 0; i < len(n.parts) && u.total() > target; i++ {
+	for i := 0; i < len(n.parts) && more(); i++ {
 		if p := &n.parts[i]; p.oversized {
 			change(p, p.trim)
 		}
 	}
 	for c := range classes {
 		s := &n.sweeps[c]
-		for s.rest <= n.now && u.total() > target && u[c] > n.cfg.NodeBytes/4*reserved[c] {
+		for s.rest <= n.now && more() && u[c] > n.cfg.NodeBytes/4*reserved[c] {
 			if s.next == 0 {
 				s.oldest = never
 			}
@@ -221,7 +230,7 @@ func (n *Node) evict() {
 			if s.oldest == never {
 				s.rest = n.now + n.cfg.Retry
 			} else {
-				s.horizon = s.oldest + max(0, n.now-s.oldest)/8 + 1
+				s.horizon = s.oldest + max(0, n.now-s.oldest)/4 + 1
 			}
 		}
 	}
@@ -234,7 +243,9 @@ func (p *part) evict(c class, before time.Duration, need int) time.Duration {
 	switch {
 	case c == forRecords:
 		p.eachRing(func(l *topicLog, u *usage) {
-			l.trim(math.MaxInt, before, u)
+			if l.oldest() < before {
+				l.trim(math.MaxInt, before, u)
+			}
 			oldest = min(oldest, l.oldest())
 		})
 	case c == forTopics:

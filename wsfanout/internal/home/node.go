@@ -33,7 +33,7 @@ type Node struct {
 	nextAnnounce time.Duration
 	nextTrim     int
 	sweeps       [classes]sweep
-	full         bool // the budget was exceeded when it was last enforced
+	full         bool // the budget was nearly used up when it was last enforced
 }
 
 // New returns a Node that does nothing until its first settled View.

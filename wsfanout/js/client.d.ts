@@ -1,6 +1,8 @@
 /** Application data from the hub. */
 export interface Payload<Data = unknown> {
-  /** The parsed value if the bytes are JSON, a string if they are other UTF-8, or else a Uint8Array. */
+  /**
+   * The parsed value if the bytes are JSON, a string if they are other UTF-8, or else a Uint8Array.
+   */
   data: Data;
   /** The bytes as text, without JSON parsing: "1.10" where data is 1.1. Not enumerable. */
   readonly text: string;
@@ -130,7 +132,9 @@ export interface Options<Topics = AnyTopics> extends Events<Topics> {
   cursors?: Record<string, string>;
   /** Returns a bearer token, before each connection and before the credentials expire. */
   token?(context: { reason: "connect" | "refresh" }): string | Promise<string>;
-  /** Returns the first frame of a connection, for AuthenticateFrame. Ignored if there is a token. */
+  /**
+   * Returns the first frame of a connection, for AuthenticateFrame. Ignored if there is a token.
+   */
   first?(): string | Promise<string>;
   /** The default, "auto", falls back to Server-Sent Events when WebSockets are blocked. */
   transport?: "auto" | "websocket" | "sse";

@@ -269,7 +269,10 @@ class Topic {
   listeners = new Set();
   /** @type {Set<string>} The newest message IDs, oldest first. */
   recent = new Set();
-  /** @type {{cursor: Cursor, fills: number} | null} Where to resume until a gap's fills have arrived. */
+  /**
+   * @type {{cursor: Cursor, fills: number} | null} Where to resume until a gap's fills have
+   * arrived.
+   */
   beforeGap = null;
   /** @type {ReturnType<typeof setTimeout> | undefined} */
   timer;
@@ -320,7 +323,10 @@ class Topic {
     return "show";
   }
 
-  /** Reports whether a message came before: after a gap, it may be published again. @param {string} id */
+  /**
+   * Reports whether a message came before: after a gap, it may be published again.
+   * @param {string} id
+   */
   repeats(id) {
     if (this.gapped && this.recent.has(id)) return true;
     this.recent.delete(id);
@@ -330,7 +336,11 @@ class Topic {
   }
 }
 
-/** Connects, and stays connected until close. @param {string | URL | (string | URL)[]} urls @param {Options} [options] */
+/**
+ * Connects, and stays connected until close.
+ * @param {string | URL | (string | URL)[]} urls
+ * @param {Options} [options]
+ */
 export function connect(urls, options = {}) {
   return new Client(urls, options);
 }
@@ -342,9 +352,11 @@ class Client {
   #id;
   #WebSocket;
   /** @type {Map<string, Topic>} */ #topics = new Map();
-  /** @type {Map<string, boolean>} Topics to subscribe to (true) or unsubscribe from. */ #changes = new Map();
+  /** @type {Map<string, boolean>} Topics to subscribe to (true) or unsubscribe from. */
+  #changes = new Map();
   /** @type {Set<{event: string, fn: Function}>} */ #listeners = new Set();
-  /** @type {Map<number, {resolve: (f: Frame) => void, reject: (e: Error) => void}>} */ #pending = new Map();
+  /** @type {Map<number, {resolve: (f: Frame) => void, reject: (e: Error) => void}>} */
+  #pending = new Map();
   /** @type {State} */ #state = "connecting";
   /** @type {StateDetail | undefined} */ #detail;
   /** @type {"websocket" | "sse"} */ #transport;
@@ -473,7 +485,11 @@ class Client {
     await this.#call({ type: "publish", topic, id, ...encodeData(data) });
   }
 
-  /** @param {string} method @param {unknown} [data] @param {{timeout?: number, signal?: AbortSignal}} [options] */
+  /**
+   * @param {string} method
+   * @param {unknown} [data]
+   * @param {{timeout?: number, signal?: AbortSignal}} [options]
+   */
   async request(method, data, { timeout = REQUEST_TIMEOUT, signal } = {}) {
     signal?.throwIfAborted();
     const frame = { type: "request", method, ...encodeData(data) }, limit = new AbortController();
@@ -576,13 +592,21 @@ class Client {
     }
   }
 
-  /** Sends an HTTP request to a hub's URL, with the client's credentials. @param {URL} url @param {RequestInit} init */
+  /**
+   * Sends an HTTP request to a hub's URL, with the client's credentials.
+   * @param {URL} url
+   * @param {RequestInit} init
+   */
   async #fetch(url, init) {
     const headers = { ...init.headers, ...(this.#token && { Authorization: `Bearer ${byteString(utf8(this.#token))}` }) };
     return (this.#o.fetch ?? fetch)(url.href.replace(/^ws/, "http"), { ...init, headers, credentials: "include", cache: "no-store" });
   }
 
-  /** Asks over HTTP why a WebSocket failed, which browsers do not reveal. @param {URL} failed @param {boolean} hung */
+  /**
+   * Asks over HTTP why a WebSocket failed, which browsers do not reveal.
+   * @param {URL} failed
+   * @param {boolean} hung
+   */
   async #probe(failed, hung) {
     const url = new URL(failed), { connects } = this.stats;
     url.searchParams.set("probe", "1");
@@ -679,7 +703,12 @@ class Client {
     this.#timer = setTimeout(() => this.refresh().catch(retry), Math.min(wait, MAX_TIMER));
   }
 
-  /** Sends a frame and waits for its done frame. @param {Frame} f @param {AbortSignal} [signal] @returns {Promise<Frame>} */
+  /**
+   * Sends a frame and waits for its done frame.
+   * @param {Frame} f
+   * @param {AbortSignal} [signal]
+   * @returns {Promise<Frame>}
+   */
   #call(f, signal) {
     return new Promise((resolve, reject) => {
       signal?.throwIfAborted();
@@ -693,7 +722,11 @@ class Client {
     });
   }
 
-  /** Queues a change, so that those of one task share few frames. @param {string} name @param {boolean} subscribe */
+  /**
+   * Queues a change, so that those of one task share few frames.
+   * @param {string} name
+   * @param {boolean} subscribe
+   */
   #change(name, subscribe) {
     if (!this.#greeted) return;
     if (subscribe && this.#changes.get(name) === false) this.#flush();
@@ -794,7 +827,11 @@ class Client {
     this.#emit("denied", t, f.topic, f.error, f.code);
   }
 
-  /** Starts a subscription, unless a newer request is pending. @param {Frame} f @param {Topic | undefined} t */
+  /**
+   * Starts a subscription, unless a newer request is pending.
+   * @param {Frame} f
+   * @param {Topic | undefined} t
+   */
   #subscribed(f, t) {
     if (f.ref ? t?.ref !== f.ref : t && (t.ref !== 0 || t.live || !t.cursor.isZero)) return;
     if (!t) this.#topics.set(f.topic, (t = new Topic("", true))); // the server made the subscription

@@ -1,4 +1,4 @@
-// TestJavaScriptClientFeatures runs this file. HUB is the URL of the server that newPlayground starts.
+// TestJavaScriptClientFeatures runs this file. HUB is the URL of newPlayground's server.
 import { describe, test } from "node:test";
 import assert from "node:assert/strict";
 import { connect } from "./client.js";

@@ -1,5 +1,5 @@
-// TestNPMPackage runs this file in a copy of its directory, with the packed client installed. It sets
-// CHROMIUM, PLAYWRIGHT, HUB and, to keep screenshots, SHOTS.
+// TestNPMPackage runs this file in a copy of its directory, with the packed client installed.
+// It sets CHROMIUM, PLAYWRIGHT, HUB and, to keep screenshots, SHOTS.
 import assert from "node:assert/strict";
 import { createRequire } from "node:module";
 import { build, createServer } from "vite";

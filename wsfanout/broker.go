@@ -112,7 +112,7 @@ func (h *Hub) askBroker(ctx context.Context, a relay.Ask) {
 		h.input(func() { h.broker.node.Resume(h.now(), a.Number) })
 		return
 	}
-	if a.Kind == relay.Read || a.Kind == relay.Tail {
+	if a.Kind == relay.Read || a.Kind == relay.Tail && !a.Urgent {
 		select {
 		case h.broker.reads <- struct{}{}:
 			defer func() { <-h.broker.reads }()

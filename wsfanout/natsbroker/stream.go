@@ -121,7 +121,7 @@ func (b *Broker) info(ctx context.Context) (jetstream.Stream, error) {
 	return s, b.accept(s.CachedInfo())
 }
 
-// accept notes info unless it comes from a replica, which answers when there is no leader and may lag.
+// accept notes info unless a replica sent it. Replicas respond if there is no leader, and may lag.
 func (b *Broker) accept(info *jetstream.StreamInfo) error {
 	if info.Config.Replicas > 1 && info.Cluster != nil && info.Cluster.Leader == "" {
 		return errNoLeader

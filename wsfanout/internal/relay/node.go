@@ -81,6 +81,7 @@ type Ask struct {
 	Log    string
 	Data   []byte
 	Batch  Batch
+	Urgent bool // of Tail: a publish waits for it, so it must not queue behind other reads
 	Delay  time.Duration
 }
 

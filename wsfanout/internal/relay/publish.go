@@ -108,7 +108,7 @@ func (w *writer) next(t *topic) {
 	}
 	w.asked, w.used, w.awaited = true, n.now, 0
 	if !w.known {
-		n.ask(Ask{Kind: Tail, Topic: t.name}, func(r *Result) { w.tail(t, r) })
+		n.ask(Ask{Kind: Tail, Topic: t.name, Urgent: true}, func(r *Result) { w.tail(t, r) })
 		return
 	}
 	a := Ask{Kind: Append, Topic: t.name, Log: w.log, After: w.number, Batch: w.batch()}

@@ -142,7 +142,10 @@ function guarded(fn, self, args) {
   try {
     fn?.apply(self, args);
   } catch (e) {
-    (globalThis.reportError ?? console.error)(e);
+    if (typeof reportError === "function") return reportError(e);
+    queueMicrotask(() => {
+      throw e;
+    });
   }
 }
 

@@ -223,7 +223,8 @@ test("subscriptions share frames that fit the limit, and precede a publish", asy
 });
 
 test("an exception in any callback is reported and changes nothing", async (t) => {
-  const errors = t.mock.method(console, "error", () => {});
+  const errors = (globalThis.reportError = t.mock.fn());
+  t.after(() => delete globalThis.reportError);
   const fail = () => assert.fail("of the page");
   const rig = await scripted(t, { onstate: fail, onhello: fail, onframe: fail, onsubscribed: fail, onmessage: fail });
   const got = [];

@@ -23,6 +23,9 @@
 // message can be delivered again if its acknowledgement is not recorded in the table within five
 // minutes, or if every node crashes just after its delivery. Its ID is then the same.
 //
+// A node that reaches fewer than half of the members leaves the rows to the others, and relays them
+// only if they stay pending for three seconds.
+//
 // # Gaps
 //
 // Rows stay for [Config.Retention] and fill the gaps of clients, for example after a restart of the

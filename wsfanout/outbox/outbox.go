@@ -52,6 +52,7 @@ type Config struct {
 type Outbox struct {
 	cfg   Config
 	table table
+	side  side
 	life  lifecycle.Life
 	wake  chan struct{}
 
@@ -84,6 +85,7 @@ func Open(ctx context.Context, cfg Config) (*Outbox, error) {
 	}
 	o := &Outbox{
 		cfg: cfg, table: t, wake: make(chan struct{}, 1),
+		side:     side{transport: cfg.Hub.Transport(), known: map[string]time.Time{}},
 		expected: map[message]time.Time{}, acked: map[rowKey]wsfanout.Position{},
 	}
 	cfg.Hub.SetDefaultFillGap(o.FillGap)

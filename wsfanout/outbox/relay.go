@@ -140,7 +140,7 @@ func (o *Outbox) relay(ctx context.Context, topics []string) error {
 	var failure error
 	for {
 		batch, cancel := context.WithTimeout(ctx, timeout)
-		rows, more, err := o.table.pending(batch, topics, failed)
+		rows, more, err := o.pending(batch, topics, failed)
 		if err == nil {
 			for topic, err := range o.publish(batch, rows) {
 				failed, failure = append(failed, topic), err

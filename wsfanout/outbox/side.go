@@ -1,0 +1,96 @@
+package outbox
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/nines-go/nines/wsfanout"
+)
+
+const (
+	// A node in the minority looks at a pending row this often and this many times before it
+	// concludes that no other node relays. Counting looks keeps a database stall from deciding that.
+	yieldInterval = 50 * time.Millisecond
+	yieldLooks    = 60
+	// forgetAfter is how long a majority counts a failed member.
+	forgetAfter = time.Minute
+)
+
+// side tracks whether this node may be on the smaller side of a network partition. Such a node still
+// reaches the database. If it relayed a row, only its own subscribers would receive the message.
+type side struct {
+	transport wsfanout.Transport // nil for a single node
+
+	mu       sync.Mutex
+	known    map[string]time.Time // members, and when each was last listed as alive
+	survivor bool                 // no other node has relayed since this one lost the majority
+}
+
+// minority reports whether most members are unreachable without having left or died, and whether
+// some of them are only suspected so far.
+func (s *side) minority() (minority, suspected bool) {
+	if s.transport == nil {
+		return false, false
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	alive, now := s.transport.Alive(), time.Now()
+	reachable := 0
+	for _, id := range alive {
+		if _, ok := s.known[id]; !ok { // a new member may replace a failed one
+			maps.DeleteFunc(s.known, func(id string, _ time.Time) bool { return !slices.Contains(alive, id) })
+		}
+		if s.transport.Fate(id) == "suspect" {
+			suspected = true
+		} else {
+			reachable++
+		}
+		s.known[id] = now
+	}
+	maps.DeleteFunc(s.known, func(id string, seen time.Time) bool {
+		return !seen.Equal(now) && slices.Contains([]string{"left", "dead"}, s.transport.Fate(id))
+	})
+	if alive != nil && 2*reachable < len(s.known) {
+		return !s.survivor, suspected
+	}
+	s.survivor = false
+	maps.DeleteFunc(s.known, func(_ string, seen time.Time) bool { return now.Sub(seen) > forgetAfter })
+	return false, false
+}
+
+// pending returns rows to relay. In the minority it instead waits until other nodes have relayed
+// the rows that are pending now, and returns rows only if they do not.
+func (o *Outbox) pending(ctx context.Context, topics, except []string) ([]row, bool, error) {
+	var oldest rowKey
+	var newest int64
+	for looks := 0; ; {
+		rows, more, err := o.table.pending(ctx, topics, except)
+		minority, suspected := o.side.minority()
+		if err != nil || len(rows) == 0 || !minority {
+			return rows, more, err
+		}
+		if newest == 0 {
+			newest = rows[len(rows)-1].id
+		}
+		switch {
+		case rows[0].id > newest:
+			return nil, false, nil
+		case rows[0].rowKey != oldest || suspected: // the majority cannot take over yet either
+			oldest, looks = rows[0].rowKey, 0
+		case looks == yieldLooks:
+			o.side.mu.Lock()
+			o.side.survivor = true
+			o.side.mu.Unlock()
+			return rows, more, nil
+		}
+		looks++
+		select {
+		case <-ctx.Done():
+			return nil, false, ctx.Err()
+		case <-time.After(yieldInterval):
+		}
+	}
+}

@@ -90,7 +90,7 @@ func (n *Node) ownReasonsLocked(now time.Time) (reasons []Reason) {
 		add(Red, true, CodePaused, "this process was paused and no peer has acknowledged it since", "wait; if this persists, check that peers can reach this node's port")
 	}
 	if n.self.Draining {
-		add(Amber, true, CodeDraining, "this node drains", "send new work to the others")
+		add(Amber, true, CodeDraining, "this node is draining", "send new work to the others")
 	}
 	if n.trouble != nil {
 		add(Amber, false, CodeDiscovery, fmt.Sprintf("discovery fails: %v", n.trouble), "check the database or the name server; current members stay connected")

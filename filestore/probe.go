@@ -183,7 +183,8 @@ func (p *Proof) identify(ctx context.Context, alive []string) error {
 	if errors.Is(err, fs.ErrNotExist) {
 		for _, other := range alive {
 			if tag := p.cfg.Cluster.Tag(other, idTag); other != p.cfg.Cluster.ID() && tag != "" {
-				return fmt.Errorf("%w: this store has no ID, member %s has one with ID %s", ErrNotShared, other, tag)
+				return fmt.Errorf("%w: this store has no ID, member %s has one with ID %s: "+
+					"give all nodes the same directory or bucket", ErrNotShared, other, tag)
 			}
 		}
 		if known != "" {
@@ -319,9 +320,9 @@ func (p *Proof) request(ctx context.Context, id string, t text) (wrong bool, err
 		return false, fmt.Errorf("filestore: member %s has a fault: %s", id, answer[1:])
 	}
 	if len(answer) > 0 && answer[0] == answerError {
-		return true, fmt.Errorf("%w: member %s cannot read this node's probe: %s", ErrNotShared, id, answer[1:])
+		return true, fmt.Errorf("%w: member %s cannot read a probe file that its peer wrote: %s", ErrNotShared, id, answer[1:])
 	}
-	return true, fmt.Errorf("%w: member %s reads other content than this node wrote", ErrNotShared, id)
+	return true, fmt.Errorf("%w: member %s reads other content than its peer wrote", ErrNotShared, id)
 }
 
 // ask notes whether a member sees a new name, and reports false when it does not; that is noted only when it is sure.

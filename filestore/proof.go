@@ -152,7 +152,7 @@ func NewProof(cfg ProofConfig) (*Proof, error) {
 	}, nil
 }
 
-var errNotProbed = errors.New("not probed yet")
+var errNotProbed = errors.New("filestore: not probed yet")
 
 // Run probes until ctx ends or Shutdown is called.
 func (p *Proof) Run(ctx context.Context) error {
@@ -229,8 +229,7 @@ func (p *Proof) Check(context.Context) error {
 	}
 	fault := p.storageFaultLocked()
 	if p.wrongStore != nil || fault == nil && !p.ready {
-		err := cmp.Or(p.wrongStore, errNotProbed)
-		return &checkError{err: fmt.Errorf("filestore: %w", err), remedy: remedyShared}
+		return &checkError{err: cmp.Or(p.wrongStore, errNotProbed), remedy: remedyShared}
 	}
 	var warning error
 	for _, id := range slices.Sorted(maps.Keys(p.peers)) {

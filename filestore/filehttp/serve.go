@@ -52,7 +52,10 @@ func Serve(w http.ResponseWriter, r *http.Request, store *filestore.Store, key s
 	}
 	f, err := store.Open(r.Context(), key)
 	switch {
-	case errors.Is(err, fs.ErrNotExist), errors.Is(err, filestore.ErrInvalidKey):
+	case errors.Is(err, filestore.ErrInvalidKey):
+		fail(w, http.StatusNotFound, "there is no such file: the name is not a valid key, "+
+			"such as one with a leading slash")
+	case errors.Is(err, fs.ErrNotExist):
 		fail(w, http.StatusNotFound, "there is no such file")
 	case err != nil:
 		unavailable(w, r, opts.Logger, err)

@@ -150,7 +150,7 @@ func (h *Hub) closeSockets(ctx context.Context) {
 
 // Shutdown hands this node's topics to other nodes, asks its clients to reconnect elsewhere, and
 // stops the hub. It returns when Run has returned or ctx has ended. It may be called before Run,
-// more than once and concurrently. Call it before http.Server.Shutdown, which waits for event streams.
+// more than once and concurrently.
 func (h *Hub) Shutdown(ctx context.Context) error {
 	if err := h.life.Stop(ctx); err != nil {
 		return fmt.Errorf("wsfanout: shutdown: %w", err)

@@ -18,10 +18,8 @@ import (
 	"github.com/nines-go/nines/wsfanout/internal/wire"
 )
 
-// Hub is this node's part: an http.Handler for WebSockets, and Publish. It is safe for concurrent use.
-//
-// Locks, in the order in which they may be taken: exec, mu, and the small ones of peers and sockets. Nothing blocks and no code of the
-// application runs under any of them.
+// A Hub serves this node's clients as an http.Handler and publishes messages to the clients of all
+// nodes. It is safe for concurrent use.
 type Hub struct {
 	cfg   Config
 	log   *slog.Logger
@@ -33,7 +31,9 @@ type Hub struct {
 
 	delivery *delivery
 
-	// mu guards the protocol: each input is one critical section, what it asks for is taken before the next.
+	// mu guards the protocol. Each input is one critical section, which includes taking its output.
+	// The lock order is delivery.exec, mu, and then the locks of peers and sockets. Nothing blocks
+	// and no application code runs under any of them.
 	mu        shards
 	id        string     // of this process: known when the transport has had its look around
 	node      engine     // nil until then
@@ -79,7 +79,7 @@ type counters struct {
 	published, acked, delivered, gaps, resumed, fresh, behind, refused, conflated, dropped atomic.Uint64
 }
 
-// New checks the configuration and returns a Hub that does nothing until Run.
+// New validates the configuration and returns a Hub that does nothing until Run is called.
 func New(cfg Config) (*Hub, error) {
 	if err := cfg.validate(); err != nil {
 		return nil, err
@@ -250,7 +250,7 @@ func (h *Hub) watch(ctx context.Context, changed <-chan struct{}) {
 	}
 }
 
-// Home returns the ID of the node that sequences the topic, as far as this node knows; "" while it knows none.
+// Home returns the ID of the node that leads the topic, or "" if this node knows of none.
 func (h *Hub) Home(topic string) string {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -261,39 +261,39 @@ func (h *Hub) Home(topic string) string {
 	return id
 }
 
-// Stats are counters since New and sizes of now.
+// Stats holds current sizes, and counters since New.
 type Stats struct {
-	Settled bool // take-over and re-replication are complete, as far as this node is concerned: the next failure may come
-	Homes   int  // partitions (of 1,024) that this node sequences
+	Settled bool // this node has finished failover and re-replication, so another node may stop
+	Homes   int  // partitions (of 1,024) that this node leads
 	Solo    int  // of those, without a second copy
-	Orphans int  // partitions that nobody sequences at the moment, as far as this node knows
+	Orphans int  // partitions for which this node knows no leader
 
-	Conns  int // open sockets
-	Topics int // with subscribers here
-	Users  int // with sockets here
+	Conns  int // open connections
+	Topics int // topics with subscribers on this node
+	Users  int // users with connections on this node
 
-	Published  uint64 // Publish calls
+	Published  uint64 // messages accepted by Publish, PublishAsync and PublishBatch
 	Acked      uint64 // of those, acknowledged
-	Publishing int    // of those, under way
-	Delivered  uint64 // messages queued for sockets
-	Fresh      uint64 // subscriptions that began anew
-	Resumed    uint64 // subscriptions that went on without a hole
-	Gaps       uint64 // reports of a gap to a client
-	Behind     uint64 // sockets closed because they read too slowly
-	Conflated  uint64 // messages left out because a newer one with their ConflateKey waited as well
-	Compressed uint64 // frames, each once
-	Dropped    uint64 // ephemeral messages that a socket had no room for
-	Refused    uint64 // sockets refused because of a limit, or because it could not be told whose they are
+	Publishing int    // of those, in flight
+	Delivered  uint64 // messages queued for connections
+	Fresh      uint64 // subscriptions that began without a cursor
+	Resumed    uint64 // subscriptions that resumed without a gap
+	Gaps       uint64 // gaps reported to clients
+	Behind     uint64 // connections closed because they read too slowly
+	Conflated  uint64 // messages replaced by a newer one with the same ConflateKey
+	Compressed uint64 // frames compressed, each counted once
+	Dropped    uint64 // ephemeral messages dropped because a connection was full
+	Refused    uint64 // connections refused because of a limit or a failure of authentication
 
 	RingBytes  int    // memory of retained messages, topics and publish IDs, which Config.MaxMemory limits
 	TopicBytes int    // of that, the topics themselves
 	IDBytes    int    // of that, publish IDs
 	EvictedIDs uint64 // publish IDs that were forgotten before five minutes to stay within MaxMemory
 
-	Asked   uint64 // subscriptions and questions of this node to the homes of topics
-	Terms   uint64 // take-overs by this node
+	Asked   uint64 // subscription requests that this node sent to leaders
+	Terms   uint64 // times that this node became the leader of a partition or changed its replica
 	Epochs  uint64 // of those, with a new epoch
-	Repairs uint64 // holes from peers that were repaired
+	Repairs uint64 // subscriptions renewed because a message from a peer was missing
 }
 
 // Stats returns a snapshot. It may be called at any time.
@@ -319,11 +319,11 @@ func (h *Hub) Stats() Stats {
 	return s
 }
 
-// takeOverLimit is how long partitions may have no home before a node that has served says that it does not.
+// takeOverLimit is how long partitions may lack a leader before a node reports that it is not ready.
 const takeOverLimit = 30 * time.Second
 
-// Check is nil when this node serves its part. Its errors tell what to do. While the topics of a node that has died are being taken over it is a
-// warning: all other nodes see the same at that moment, and a proxy that left them all would have nobody.
+// Check returns nil if this node is serving. Its errors include a remedy. During a failover the
+// error is only a warning, because all nodes report it at once and a proxy must not drop them all.
 func (h *Hub) Check(ctx context.Context) error {
 	if h.life.Closed() {
 		return ErrClosed
@@ -332,14 +332,14 @@ func (h *Hub) Check(ctx context.Context) error {
 	defer h.mu.Unlock()
 	switch {
 	case h.ctx == nil:
-		return &checkError{text: "hub does not run", remedy: "call Run"}
+		return &checkError{text: "hub is not running", remedy: "call Run"}
 	case h.node == nil:
-		return &checkError{text: "membership has not settled", remedy: "run the transport's node; see its status"}
+		return &checkError{text: "membership has not settled", remedy: "run the transport's node and check its status"}
 	case h.pausedAt != 0 && h.now()-h.pausedAt < 2*time.Second:
 		return &checkError{text: "process was paused a moment ago", remedy: "wait; if it happens again, look for swapping or a throttled CPU"}
 	}
 	if b := h.broker.node; b != nil && b.Err() != nil {
-		return &checkError{text: "the broker fails: " + b.Err().Error(), remedy: "see that its servers run and can be reached from here"}
+		return &checkError{text: "the broker is failing: " + b.Err().Error(), remedy: "check that its servers are running and reachable from this node"}
 	}
 	n := h.node.Stats().Leaderless
 	switch {
@@ -350,7 +350,7 @@ func (h *Hub) Check(ctx context.Context) error {
 	}
 	if n > 0 {
 		return &checkError{
-			text: fmt.Sprintf("%d of 1024 partitions have no home", n), remedy: "wait for the take-over; if it lasts, see the membership",
+			text: fmt.Sprintf("%d of 1024 partitions have no leader", n), remedy: "wait for the failover; if it takes long, check the membership",
 			warning: h.whole && h.now()-h.homeless < takeOverLimit,
 		}
 	}

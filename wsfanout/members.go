@@ -84,7 +84,7 @@ func (h *Hub) giveUp(p *peer, err error) {
 	p.stopped = true
 	h.mu.Unlock()
 	if !known {
-		h.log.Warn("peer given up", "peer", p.id, "error", err)
+		h.log.Warn("peer sent an unreadable frame and is ignored", "peer", p.id, "error", err)
 	}
 	h.look()
 }

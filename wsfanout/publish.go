@@ -15,14 +15,14 @@ import (
 	"github.com/nines-go/nines/wsfanout/internal/wire"
 )
 
-// Position is where in a topic a message is.
+// A Position is the place of a message in its topic.
 type Position struct {
-	Epoch  string // who counts: "2.<node ID>"
+	Epoch  string // identifies the writer that assigned Offset; treat it as opaque
 	Offset uint64 // 0 for an ephemeral message
-	Copies int    // 1 or 2: on how many nodes the message was when it was acknowledged
+	Copies int    // the number of nodes that had the message when it was acknowledged
 }
 
-// Message is one message of a topic.
+// A Message is one message of a topic.
 type Message struct {
 	ID       string
 	Topic    string
@@ -30,19 +30,20 @@ type Message struct {
 	Data     []byte
 }
 
-// PublishOptions for one publish. The zero value is a durable message to everyone.
+// PublishOptions configures one publish. The zero value is a durable message for all subscribers.
 type PublishOptions struct {
-	// Ephemeral messages have no position and are on no second node. They are dropped where they cannot be delivered at once.
+	// Ephemeral messages have no position and no second copy. They are dropped wherever they cannot
+	// be delivered at once.
 	Ephemeral bool
 	// ID makes retries safe: within 5 minutes the same ID appears once in its topic, as long as
 	// Config.MaxMemory has room for the IDs (see Stats.EvictedIDs). It reaches clients, and OnGap as
 	// after, so use the key of the row in the database. The default is a random ID, which is
 	// remembered only until the publish is acknowledged.
 	ID string
-	// ConflateKey says that of several messages with the same key only the newest matters: subscribers that are behind in a topic with Conflate get
-	// only that. Default: every one matters.
+	// ConflateKey marks messages of which only the newest matters. In a topic with Conflate, a
+	// subscriber that is behind gets only the newest message of each key.
 	ConflateKey string
-	// ExceptUsers and ExceptConns (Conn.ID) are not shown the message.
+	// ExceptUsers and ExceptConns (Conn.ID) list subscribers that do not get the message.
 	ExceptUsers, ExceptConns []string
 }
 
@@ -96,8 +97,9 @@ type syncCall struct {
 	waiter waiter
 }
 
-// Publish delivers data to all subscribers of the topic on all nodes and returns when the message has its place: on two nodes, or on one that is
-// alone, as Position.Copies says. data may be changed afterwards. When ctx ends first the error wraps ErrUncertain and ctx's.
+// Publish delivers data to the topic's subscribers on all nodes. It returns when the message is on
+// two nodes, or on one if no other is available; see Position.Copies. data may be changed
+// afterwards. If ctx ends first, the error wraps ErrUncertain and the context's error.
 //
 // If the process dies between a database commit and Publish, subscribers get neither the message
 // nor a gap. Package outbox publishes inside the transaction instead.
@@ -182,7 +184,7 @@ func (h *Hub) awaitReady(ctx context.Context) error {
 	case <-h.life.Done():
 		return ErrClosed
 	case <-ctx.Done():
-		return fmt.Errorf("wsfanout: hub does not run: %w", context.Cause(ctx))
+		return fmt.Errorf("wsfanout: hub is not running: %w", context.Cause(ctx))
 	}
 }
 

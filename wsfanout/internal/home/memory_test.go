@@ -102,15 +102,15 @@ func (m *mesh) sweep() {
 	}
 }
 
-// flood publishes n messages at node A and returns the last acknowledgement.
+// flood publishes n messages at the first node and returns the last acknowledgement.
 func (m *mesh) flood(n int, message func(i int) home.Publish) home.Ack {
 	for i := range n {
-		if _, err := m.nodes["A"].Publish(m.now, message(i)); err != nil {
+		if _, err := m.nodes[m.ids[0]].Publish(m.now, message(i)); err != nil {
 			m.t.Fatal(err)
 		}
 		if i%500 == 499 || i == n-1 {
 			m.acks = nil
-			m.take("A")
+			m.take(m.ids[0])
 			m.tick(time.Millisecond)
 		}
 	}
@@ -156,7 +156,8 @@ func TestBudgetCoversTheLiveHeap(t *testing.T) {
 }
 
 func TestIDsOutliveMessagesAndKeepTheirAgeInAMove(t *testing.T) {
-	m := newMesh(t, home.Config{Partitions: 1, NodeBytes: 8 << 20}, "A", "B", "C")
+	m := newMesh(t, home.Config{Partitions: 1, NodeBytes: 8 << 20}, "C", "A", "B")
+	require.False(t, m.nodes["C"].State(0).HasCopy, "the survivor must get its IDs from a move")
 	require.EqualValues(t, 1, m.offsetOf("t", "first"))
 	data := make([]byte, 100)
 	m.flood(70_000, func(i int) home.Publish { return home.Publish{Topic: "t", ID: strconv.Itoa(i), Data: data} })
@@ -164,11 +165,11 @@ func TestIDsOutliveMessagesAndKeepTheirAgeInAMove(t *testing.T) {
 	m.kill("B")
 	m.run(nil)
 	require.EqualValues(t, 1, m.offsetOf("t", "first"))
-	m.kill("C")
+	m.kill("A")
 	require.EqualValues(t, 1, m.offsetOf("t", "first"))
 	m.tick(61 * time.Second)
 	require.EqualValues(t, 70_002, m.offsetOf("t", "first"))
-	require.Less(t, m.nodes["A"].Stats().IDBytes, 1000)
+	require.Less(t, m.nodes["C"].Stats().IDBytes, 1000)
 }
 
 func TestGeneratedIDsAreKeptOnlyWhileInFlight(t *testing.T) {

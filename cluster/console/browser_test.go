@@ -253,6 +253,7 @@ const markup = `<img src=x onerror="alert(1)"><b>1.10 &amp; é</b>`
 
 // The overview and the job browser of three nodes with all six packages, in a real browser.
 func TestJobsInBrowser(t *testing.T) {
+	console.SearchInSteps(t, 35)
 	browse, s := browser(t), newSite(t)
 	a := s.start(t, "node1", "eu-west-1a")
 	s.start(t, "node2", "eu-west-1a")
@@ -272,9 +273,11 @@ func TestJobsInBrowser(t *testing.T) {
 		}
 	})
 	browse("jobs.mjs", "URL="+a.page.URL+"/ha/", "MARKUP="+markup, "CANARY="+canary, fmt.Sprint("FAILED=", failed))
-	require.Len(t, a.list(t, "queue=bulk&state=cancelled&limit=200").Jobs, 120)
-	require.Len(t, a.list(t, "queue=constructor&state=pending").Jobs, 2, "bulk changes keep to the filter")
-	require.Len(t, must(a.work.Get(t.Context(), failed)).Errors, 2, "the job ran again")
+	cancelled, _ := a.search(t, "state=cancelled")
+	require.Len(t, cancelled, 120, "bulk changes keep to the filter")
+	require.Eventually(t, func() bool {
+		return len(must(a.work.Get(t.Context(), failed)).Errors) == 2
+	}, 90*time.Second, 10*time.Millisecond, "the job runs again")
 }
 
 func within(t testing.TB) context.Context {

@@ -3,14 +3,15 @@
 // nothing from other sites. It keeps no history; use the Prometheus collectors for that and for
 // alerts.
 //
-//	h, err := console.New(console.Config{
-//		Node:      node,
-//		Authorize: console.RequireToken(token),
-//		Cards:     []console.Card{console.Of("database", db.Stats, db.Check)},
-//	})
+//	parts := []any{router, node, leader, hub, runner} // the list for nines.Run
+//	h, err := console.New(console.Config{Parts: parts, Authorize: console.RequireToken(token)})
 //	...
 //	mux.Handle("/admin/ha/", h)
 //	mux.Handle("/readyz", h.Health())
+//
+// Each part gets a view with its metrics, health check and actions, and a job runner gets a job
+// browser. [Card] adds the program's own components, and [Client] calls a console from a script. See
+// docs/console.md in the repository.
 //
 // Create one Handler on each node, all with the same token. Scripts send it as a bearer token;
 // browsers sign in on the page or with the link from [SignInURL]. To show logs, wrap the program's
@@ -20,12 +21,15 @@
 //
 // The Handler works at any prefix, stripped or not.
 //
-//	(the page)     verdict, nodes, cards, events, settings and logs
-//	status.json    the state of all nodes; its schema number changes if a field changes meaning
+//	(the page)     an overview, and a view for each package
+//	status.json    the state of all nodes, as a Status
 //	events         the same as server-sent events, once a second
 //	settings.json  the settings of all nodes, with their sources
 //	history.json   membership events as each node saw them
 //	logs.json      recent records; ?node=ID ?level=WARN ?limit=200 ?after=ID:seq
+//	joblist.json   jobs, newest first; ?state= ?kind= ?queue= ?schedule= ?id= ?before= ?limit=
+//	job.json       one job with its arguments and errors; ?id=
+//	jobchange      POST {"verb": "retry" or "cancel", "ids" or "states": [...]} changes jobs
 //	session        POST {"token": TOKEN} signs a browser in; DELETE signs it out
 //	action         POST runs an action of a card
 //	level          POST sets the log level of one node or all, optionally for a limited time
@@ -41,7 +45,7 @@
 // Cross-origin POST requests are refused, and each action is logged with the client's address. With
 // RequireToken, a request without the token or a session gets no data.
 //
-// The values of Config.Secrets are removed from bundles, logs, settings and errors. So are
+// The values of Config.Secrets are removed from bundles, logs, settings, jobs and errors. So are
 // passwords in URLs and data sources, attributes named like secrets, bearer tokens and cluster
 // keys.
 //
@@ -72,6 +76,6 @@
 //
 // # Limits
 //
-// The page is tested with nine nodes and is in English only. By default a node keeps 2,000 log
-// records or 1 MiB, and 256 events. Each file in a bundle is truncated at 8 MiB.
+// The page is tested with nine nodes and is in English only. A list has at most 200 jobs. By default
+// a node keeps 2,000 log records or 1 MiB, and 256 events. Each file in a bundle is truncated at 8 MiB.
 package console

@@ -4,6 +4,7 @@ import (
 	"context"
 	"maps"
 	"slices"
+	"testing"
 	"time"
 )
 
@@ -18,3 +19,10 @@ const MaxBundleFile = maxBundleFile
 
 // Routes returns the names of all routes.
 func Routes() []string { return slices.Sorted(maps.Keys(routes)) }
+
+// SearchInSteps makes each request of the job browser read only one window of IDs during a test.
+func SearchInSteps(t *testing.T, window int64) {
+	oldWindow, oldTime := jobWindow, jobSearchTime
+	jobWindow, jobSearchTime = window, 0
+	t.Cleanup(func() { jobWindow, jobSearchTime = oldWindow, oldTime })
+}

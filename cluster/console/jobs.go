@@ -7,9 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"net/url"
-	"slices"
-	"strconv"
 	"strings"
 	"time"
 	"unicode/utf8"
@@ -28,22 +25,6 @@ const (
 	maxPreview     = 160     // characters of a job's arguments and error in a list
 	maxPreviewed   = 4 << 10 // longer arguments have no preview, because redaction is slow
 )
-
-var jobStates = []string{
-	"pending", "running", "retryable", "cancel requested",
-	"succeeded", "warning", "failed", "skipped", "cancelled", "discarded",
-}
-
-// jobFilter has the fields of jobs.Filter that the browser offers.
-type jobFilter struct {
-	IDs      []int64  `json:"ids"` // empty but not nil selects no job
-	Kind     string   `json:"kind,omitempty"`
-	Queue    string   `json:"queue,omitempty"`
-	Schedule string   `json:"schedule,omitempty"`
-	States   []string `json:"states,omitempty"`
-	Before   int64    `json:"before,omitempty"`
-	Limit    int      `json:"limit,omitempty"`
-}
 
 // job has the fields of jobs.Info that the browser shows.
 type job struct {
@@ -81,51 +62,6 @@ type attemptError struct {
 	Error   string    `json:"error"`
 }
 
-func parseJobFilter(query url.Values) (jobFilter, error) {
-	var errs []error
-	number := func(name, text string) int64 {
-		n, err := strconv.ParseInt(text, 10, 64)
-		if err != nil || n < 1 {
-			errs = append(errs, fmt.Errorf("%s is %.40q: give a positive number", name, text))
-		}
-		return n
-	}
-	f := jobFilter{
-		Kind: query.Get("kind"), Queue: query.Get("queue"), Schedule: query.Get("schedule"),
-		States: query["state"], Limit: jobPage,
-	}
-	for _, id := range query["id"] {
-		f.IDs = append(f.IDs, number("id", id))
-	}
-	if query.Has("before") {
-		f.Before = number("before", query.Get("before"))
-	}
-	if query.Has("limit") {
-		limit := number("limit", query.Get("limit"))
-		if f.Limit = int(limit); limit > maxJobPage {
-			errs = append(errs, fmt.Errorf("limit is %d: ask for at most %d jobs", limit, maxJobPage))
-		}
-	}
-	return f, errors.Join(append(errs, f.validate())...)
-}
-
-func (f jobFilter) validate() error {
-	for _, state := range f.States {
-		if !slices.Contains(jobStates, state) {
-			return fmt.Errorf("%.40q is not a job state: use %s", state, strings.Join(jobStates, ", "))
-		}
-	}
-	for _, name := range []string{f.Kind, f.Queue, f.Schedule} {
-		if !utf8.ValidString(name) || strings.Contains(name, "\x00") {
-			return fmt.Errorf("%.40q is not a name: use UTF-8 without NUL", name)
-		}
-	}
-	if f.Before < 0 || f.Limit < 0 {
-		return errors.New("before or limit is negative: leave it out")
-	}
-	return nil
-}
-
 // hasJobs responds with an error if the Handler has no job runner.
 func (h *Handler) hasJobs(w http.ResponseWriter) bool {
 	if h.jobs == nil {
@@ -134,42 +70,35 @@ func (h *Handler) hasJobs(w http.ResponseWriter) bool {
 	return h.jobs != nil
 }
 
-// readJobs returns the jobs that the request's query selects, and whether there are older ones. If
-// it fails, it has responded.
-func (h *Handler) readJobs(w http.ResponseWriter, r *http.Request) (list []job, more, ok bool) {
+// readJobs returns the result of searchJobs for the request's query. If it fails, it has responded.
+func (h *Handler) readJobs(w http.ResponseWriter, r *http.Request) (list []job, next int64, ok bool) {
 	if !h.hasJobs(w) {
-		return nil, false, false
+		return nil, 0, false
 	}
 	f, err := parseJobFilter(r.URL.Query())
 	if err != nil {
 		http.Error(w, "console: "+err.Error(), http.StatusBadRequest)
-		return nil, false, false
+		return nil, 0, false
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), jobReadTimeout)
 	defer cancel()
-	f.Limit++
-	filter, _ := json.Marshal(f) // its types always encode
-	infos, err := h.jobs.Browse(ctx, filter)
-	if err == nil {
-		err = json.Unmarshal(encode(infos), &list)
-	}
-	if err != nil {
+	if list, next, err = searchJobs(ctx, h.jobs, f); err != nil {
 		http.Error(w, "console: "+h.hider().text(err.Error()), http.StatusServiceUnavailable)
-		return nil, false, false
+		return nil, 0, false
 	}
-	return list[:min(len(list), f.Limit-1)], len(list) == f.Limit, true
+	return list, next, true
 }
 
 // serveJobList responds with one page of summaries, and with the value of before for the next page.
 func (h *Handler) serveJobList(w http.ResponseWriter, r *http.Request) {
-	list, more, ok := h.readJobs(w, r)
+	list, next, ok := h.readJobs(w, r)
 	if !ok {
 		return
 	}
 	page := struct {
 		Jobs []job `json:"jobs"`
 		Next int64 `json:"next,omitempty"`
-	}{Jobs: []job{}}
+	}{[]job{}, next}
 	hide := h.hider()
 	for _, j := range list {
 		args := fmt.Sprintf("(%d bytes)", len(j.Args))
@@ -182,9 +111,6 @@ func (h *Handler) serveJobList(w http.ResponseWriter, r *http.Request) {
 			Created: j.Created, RunAt: j.RunAt, Started: j.Started, Finished: j.Finished,
 			Args: args, Error: preview(hide.text(j.Error)),
 		})
-	}
-	if more {
-		page.Next = list[len(list)-1].ID
 	}
 	sendJSON(w, page)
 }

@@ -29,6 +29,20 @@ func (a app) list(t *testing.T, query string) (list jobList) {
 	return list
 }
 
+// search follows next to the end, and returns the IDs and the number of requests.
+func (a app) search(t *testing.T, query string) (ids []int64, requests int) {
+	for before := ""; ; {
+		page := a.list(t, query+before)
+		for _, j := range page.Jobs {
+			ids = append(ids, j.ID)
+		}
+		if requests++; page.Next == 0 {
+			return ids, requests
+		}
+		before = fmt.Sprint("&before=", page.Next)
+	}
+}
+
 // hold enqueues n jobs in a queue that no node serves, so that they stay pending.
 func (a app) hold(t *testing.T, queue string, n int) {
 	var args []jobs.Args
@@ -127,4 +141,28 @@ func TestJobRoutesNeedARunner(t *testing.T) {
 	h := handler(t, console.Config{Logger: quiet})
 	require.Equal(t, http.StatusNotFound, send(h, "GET", "joblist.json", "").Code)
 	require.Equal(t, http.StatusNotFound, send(h, "POST", "jobchange", `{"verb":"retry","ids":[1]}`).Code)
+}
+
+func TestJobSearchReadsBoundedWindows(t *testing.T) {
+	console.SearchInSteps(t, 10)
+	a := newSite(t).start(t, "a", "")
+	for _, n := range []int{1, 9, 10, 11, 25} {
+		a.hold(t, "wanted", n)
+		a.hold(t, "other", n)
+		a.hold(t, "pruned", 100)
+	}
+	must(a.work.DeleteMany(t.Context(), jobs.Filter{Queue: "pruned"}))
+	var want []int64
+	for info, err := range a.work.List(t.Context(), jobs.Filter{Queue: "wanted"}) {
+		require.NoError(t, err)
+		want = append(want, info.ID)
+	}
+	require.Len(t, want, 56)
+	for _, limit := range []int{1, 9, 10, 11, 200} {
+		ids, _ := a.search(t, fmt.Sprint("queue=wanted&limit=", limit))
+		require.Equal(t, want, ids, limit)
+	}
+	ids, requests := a.search(t, "state=failed")
+	require.Empty(t, ids)
+	require.Equal(t, 1+2+2+3+5, requests, "one for each window that has jobs")
 }

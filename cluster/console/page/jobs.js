@@ -10,6 +10,7 @@ import { status, statsOf } from "./status.js";
 /** @typedef {import("./job.js").Job} Job */
 /** @typedef {"retry" | "cancel"} Verb */
 
+const pageSize = 50;
 const filters = ["state", "kind", "queue", "schedule", "id"];
 
 /** The states in which each operation has an effect. */
@@ -19,7 +20,7 @@ const statesFor = {
 };
 const titles = { retry: "Retry", cancel: "Cancel" };
 
-/** @type {{jobs: Job[], next?: number} | null} null until the current query has a result */
+/** @type {{jobs: Job[], next?: number, searching: boolean} | null} null before the first response */
 let page = null;
 let query = new URLSearchParams();
 let failure = "";
@@ -54,13 +55,27 @@ async function load() {
   loading.abort();
   const { signal } = loading = new AbortController();
   try {
-    page = await (await request(`joblist.json?${query}`, "GET", undefined, signal)).json();
-    failure = "";
+    // A search of a large table takes several requests. A new query shows each step, and a refresh
+    // keeps the old rows until it is complete.
+    const showSteps = page === null || page.searching;
+    const step = new URLSearchParams(query);
+    /** @type {Job[]} */
+    let jobs = [];
+    for (let searching = true; searching;) {
+      step.set("limit", String(pageSize - jobs.length));
+      const found = await (await request(`joblist.json?${step}`, "GET", undefined, signal)).json();
+      jobs = [...jobs, ...found.jobs];
+      searching = found.next > 0 && jobs.length < pageSize;
+      step.set("before", found.next);
+      if (showSteps || !searching) page = { jobs, next: found.next, searching };
+      failure = "";
+      renderJobs();
+    }
   } catch (error) {
     if (signal.aborted) return;
     failure = messageOf(error);
+    renderJobs();
   }
-  renderJobs();
 }
 
 /** @param {URLSearchParams} next */
@@ -141,12 +156,14 @@ export function renderJobs() {
   const all = jobs.length > 0 && jobs.every(({ id }) => selected.has(id));
   const titlesOfColumns = ["ID", "kind", "queue", "state", "attempts", "time", "arguments and error"];
   const selectAll = el("input", { type: "checkbox", id: "select-all", checked: all, "aria-label": "Select this page" });
+  const note = !page ? "Searching …" : page.searching ? `Searching below ID ${page.next} …`
+    : jobs.length === 0 ? "No job matches." : "";
   morph($("job-list"), [
     failure !== "" && problem({ level: "red", text: failure }),
-    jobs.length > 0 ? el("table", { class: "jobs", "data-key": "jobs" },
+    jobs.length > 0 && el("table", { class: "jobs", "data-key": "jobs" },
       tableHead(status.allow_actions ? [selectAll, ...titlesOfColumns, ""] : titlesOfColumns),
-      el("tbody", {}, ...jobs.map(row)))
-      : !failure && el("p", {}, page ? "No job matches." : "Searching …"),
+      el("tbody", {}, ...jobs.map(row))),
+    note !== "" && !failure && el("p", {}, note),
   ]);
   $("bulk").hidden = !status.allow_actions;
   for (const verb of /** @type {Verb[]} */ (["retry", "cancel"])) {
@@ -156,7 +173,7 @@ export function renderJobs() {
     $(`${verb}-matching`).toggleAttribute("disabled", jobs.length === 0 || matchingStates(verb).length === 0);
   }
   $("newer").toggleAttribute("disabled", !query.has("before"));
-  $("older").toggleAttribute("disabled", !page?.next);
+  $("older").toggleAttribute("disabled", !page?.next || page.searching);
 }
 
 /**

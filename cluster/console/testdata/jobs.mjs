@@ -21,7 +21,7 @@ try {
   const shot = (name) => NINES_SHOTS && page.screenshot({ path: `${NINES_SHOTS}/${name}.png` });
   const size = () => page.evaluate(() => [document.documentElement.scrollWidth, document.documentElement.scrollHeight]);
   const rows = (n) => page.waitForFunction((n) => document.querySelectorAll(".jobs tbody tr").length === n, n);
-  const firstID = (id) => page.locator(`.jobs tbody tr:first-child[data-key="${id}"]`).waitFor();
+  const firstID = (id) => page.locator(`.jobs tbody:has(tr:nth-child(50)) tr:first-child[data-key="${id}"]`).waitFor();
   async function change(name, confirmation, result) {
     await button(name).click();
     await button(confirmation).click();
@@ -57,6 +57,7 @@ try {
   await button("Older").click();
   await firstID(70);
   await button("Older").click();
+  await page.locator('#job-list:not(:has(p)) tr:last-child[data-key="1"]').waitFor();
   await rows(20);
   assert.ok(await button("Older").isDisabled());
   await button("Newer").click();

@@ -83,7 +83,9 @@ function connect() {
 setInterval(showAge, 1000);
 setInterval(() => { // an open stream would outlive the session
   if (document.hidden || $("sign-out").hidden) return;
-  request("session").catch((error) => unauthorized(error) && poll());
+  request("session").catch((error) => {
+    if (unauthorized(error)) poll();
+  });
 }, 3000);
 document.addEventListener("visibilitychange", connect);
 startSession(() => {

@@ -147,6 +147,7 @@ func (h *Hub) begin(ctx context.Context, changed <-chan struct{}) (bool, error) 
 	protocol := home.Config{
 		MinCopies: h.cfg.MinCopies, MinMembers: h.cfg.MinMembers, Partitions: h.partitions, Shards: shardCount,
 		NodeBytes: int(min(h.cfg.MaxMemory, math.MaxInt)),
+		OnlyV1:    func(id string) bool { return h.peerLocked(id).version() == wire.V1 },
 	}
 	if t := h.cfg.Transport; t == nil {
 		protocol.ID = "solo-" + crand.Text()[:12]

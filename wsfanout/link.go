@@ -157,6 +157,12 @@ func (l *link) setVersion(v wire.Version) {
 	}
 }
 
+func (l *link) version() wire.Version {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.encoder.Version
+}
+
 // discard drops everything that is queued or partly received.
 func (l *link) discard() {
 	l.mu.Lock()

@@ -60,6 +60,9 @@ type Config struct {
 	Linger    time.Duration // 10 s that an edge stays subscribed after its last client
 	Uncertain time.Duration // 30 s; must be shorter than WindowAge
 	Hold      time.Duration // 2 s that a client waits for older records on their way, before it is told a gap
+
+	// OnlyV1 reports whether a peer is of a version without wire.V2. It may be nil.
+	OnlyV1 func(id string) bool
 }
 
 // A Fate is what the membership says of a process.

@@ -53,7 +53,7 @@ func (p *part) install() {
 	if a := p.prep.answers[p.replica]; a != nil {
 		known = ends(a.copy)
 	}
-	copied := c.snapshot(known, n.cfg.HotBytes, n.now)
+	copied := p.snapshot(p.replica, known)
 	copied.Token = false
 	if !n.on(ruleWindowCopied) {
 		copied.IDs, copied.Sessions = wire.IDList{}, nil

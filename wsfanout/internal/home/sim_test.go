@@ -224,6 +224,7 @@ func (s *sim) start(settle time.Duration) *process {
 	cfg := s.cfg.node
 	cfg.ID, cfg.Partitions = id, s.cfg.partitions
 	cfg.Shards = 2
+	cfg.OnlyV1 = func(id string) bool { return s.nodes[id] != nil && s.nodes[id].wire == wire.V1 }
 	n, err := home.New(cfg)
 	if err != nil {
 		panic(err)

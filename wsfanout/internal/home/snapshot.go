@@ -1,6 +1,7 @@
 package home
 
 import (
+	"math"
 	"slices"
 	"time"
 
@@ -18,10 +19,16 @@ func (c *copyLog) transitSize(hot int) int {
 	return len(c.topics.all)*topicTransit + len(c.window.ids.Data) + min(hot, c.used[forRecords])
 }
 
-// snapshot returns the copy for transit (R22). It includes every uncommitted record and about hot
-// bytes of the newest committed ones, but none up to the positions in known, which the receiver
-// has. The receiver fetches the rest later.
-func (c *copyLog) snapshot(known map[string]Position, hot int, now time.Duration) *wire.Copy {
+// snapshot returns the copy for transit to a peer (R22). It includes every uncommitted record and
+// about Config.HotBytes of the newest committed ones, but none up to the positions in known, which
+// the peer has. The peer fetches the rest later.
+func (p *part) snapshot(to string, known map[string]Position) *wire.Copy {
+	c, cfg, now := p.cp, &p.n.cfg, p.n.now
+	hot, left := cfg.HotBytes, cfg.HotBytes
+	if cfg.OnlyV1 != nil && cfg.OnlyV1(to) {
+		// Such a peer fetches one topic at a time, so it gets more, and a record of every topic.
+		hot, left = 4*hot, math.MaxInt
+	}
 	w := &wire.Copy{
 		Acc: c.acc, Length: c.length, Token: c.token, Lineage: slices.Clone(c.lineage), Floor: c.floor, FloorBy: c.floorBy,
 		Parent: c.parent, ParentLength: c.parentLength, IDs: c.window.snapshot(now),
@@ -39,7 +46,6 @@ func (c *copyLog) snapshot(known map[string]Position, hot int, now time.Duration
 		records wire.Slab[Record]
 	)
 	topics.Grow(len(c.topics.all)*topicTransit + min(hot, total))
-	left := hot
 	for _, l := range c.topics.all {
 		from, tail := l.first, false
 		if p, ok := known[l.name]; ok && !l.unborn() && l.holds(p) {

@@ -152,7 +152,7 @@ func (p *part) onPrepare(from string, m *wire.Prepare) {
 	}
 	p.promise(wire.Open{Term: m.G, Replica: m.Replica, Known: true})
 	if p.cp != nil {
-		answer.Copy = p.cp.snapshot(nil, n.cfg.HotBytes, n.now)
+		answer.Copy = p.snapshot(from, nil)
 		if !n.on(ruleWindowCopied) {
 			answer.Copy.IDs, answer.Copy.Sessions = wire.IDList{}, nil
 		}

@@ -55,12 +55,12 @@ func (s *streams) add(secret string, st *stream) (remove func()) {
 	}
 }
 
-// onShutdown calls fn when the server of r begins to shut down, as by context.AfterFunc.
+// serverContext returns a context that ends when the server of r begins to shut down.
 // http.Server.Shutdown waits for every request, and an event stream would never end.
-func (s *streams) onShutdown(r *http.Request, fn func()) (stop func() bool) {
+func (s *streams) serverContext(r *http.Request) context.Context {
 	server, ok := r.Context().Value(http.ServerContextKey).(*http.Server)
 	if !ok {
-		return func() bool { return true }
+		return context.Background()
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -72,7 +72,7 @@ func (s *streams) onShutdown(r *http.Request, fn func()) (stop func() bool) {
 		server.RegisterOnShutdown(cancel)
 		s.servers[server] = ctx
 	}
-	return context.AfterFunc(s.servers[server], fn)
+	return s.servers[server]
 }
 
 // input queues a frame of a client, unless it has been queued before.
@@ -138,6 +138,7 @@ func (h *Hub) serveInput(w http.ResponseWriter, r *http.Request) {
 // serveStream serves an event stream until it ends.
 func (v *visit) serveStream(w http.ResponseWriter, r *http.Request, q url.Values) {
 	h := v.hub
+	serving := h.delivery.streams.serverContext(r) // before Authenticate, which may take a while
 	if !v.checkOrigin(w, r, "") {
 		return
 	}
@@ -179,7 +180,7 @@ func (v *visit) serveStream(w http.ResponseWriter, r *http.Request, q url.Values
 		defer h.delivery.streams.add(secret, &stream{sock: v.sock, limit: h.cfg.MaxFrame})()
 		first = appendEvent(nil, frame.Marshal(frame.Stream{Type: frame.Open, Stream: secret}))
 	}
-	defer h.delivery.streams.onShutdown(r, func() {
+	defer context.AfterFunc(serving, func() {
 		spread := min(h.cfg.DrainSpread, time.Duration(h.open.Load())*5*time.Millisecond)
 		v.sock.Send(sock.Text(frame.Marshal(frame.Server{Type: frame.Bye, Retry: 1 + rand.Int64N(500+spread.Milliseconds())})))
 		v.sock.Close(closeRestart, "restart: reconnect elsewhere")

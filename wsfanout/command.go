@@ -14,8 +14,8 @@ import (
 // It is no error if the user has no connection.
 //
 // Nothing is stored: record the membership first, so that OnConnect or Authorize allows the topics
-// on later connections. A node that the cluster has declared failed misses the call. If another node
-// does not confirm within 10 s, or runs a release without this feature, the error wraps
+// on later connections. A node that the cluster has declared failed misses the call. If another
+// node does not confirm within 10 s, or runs a release without this feature, the error wraps
 // ErrUnreachable and names it. The remaining nodes have then applied the call.
 func (h *Hub) SubscribeUser(ctx context.Context, user string, topics ...string) error {
 	return h.commandUser(ctx, "subscribe", &command{Op: opSubscribe, User: user, Topics: topics})
@@ -55,9 +55,9 @@ func (h *Hub) commandUser(ctx context.Context, verb string, cmd *command) error 
 }
 
 // SendConn calls [Conn.Send] for the connection with this ID, on whichever node it is. It returns
-// ErrNoConn if there is no such connection, or if it is on a node of a release without this feature.
-// If the node does not respond within 10 s, the error wraps ErrUnreachable, and the message may or
-// may not have been queued.
+// ErrNoConn if there is no such connection, or if it is on a node of a release without this
+// feature. If the node does not respond within 10 s, the error wraps ErrUnreachable, and the
+// message may or may not have been queued.
 func (h *Hub) SendConn(ctx context.Context, connID string, data []byte) error {
 	if err := h.checkDirect(data); err != nil {
 		return err

@@ -54,8 +54,8 @@ type Identity struct {
 // defaults.
 //
 // Callbacks hold no lock and may call the Hub. A panic in one is logged and affects at most its own
-// connection. AuthenticateFrame, OnConnect, Authorize, OnMessage, OnRequest and Refresh run one at a
-// time for each connection, with a context that ends when it closes.
+// connection. AuthenticateFrame, OnConnect, Authorize, OnMessage, OnRequest and Refresh run one at
+// a time for each connection, with a context that ends when it closes.
 type Config struct {
 	// Transport connects the hubs of a cluster. If it is nil, the hub works alone.
 	Transport Transport
@@ -80,7 +80,8 @@ type Config struct {
 	// expires. If Refresh is nil, AuthenticateFrame is used; without both, clients reconnect instead.
 	Refresh func(ctx context.Context, id Identity, token string) (Identity, error)
 	// Authorize decides whether a client may subscribe to a topic. ErrForbidden is final. After any
-	// other error the client retries with backoff. If it is nil, only the server can subscribe clients.
+	// other error the client retries with backoff. If it is nil, only the server can subscribe
+	// clients.
 	Authorize func(ctx context.Context, id Identity, topic string) error
 	// Reauthorize is called for every connection after this node was paused or cut off from the
 	// majority and may have missed a Revoke. Delivery to the connection waits for it, and at most 16
@@ -132,7 +133,8 @@ type Config struct {
 	NoRequestValues bool
 
 	// Topic returns the options of a topic. It is called for each subscription and each publish, so it
-	// must be fast, and it must return the same on all nodes. If it is nil, all topics use the defaults.
+	// must be fast, and it must return the same on all nodes. If it is nil, all topics use the
+	// defaults.
 	Topic func(topic string) TopicOptions
 
 	// Origins lists the hosts of pages that may connect, besides the request's own host, as patterns
@@ -190,7 +192,8 @@ type Config struct {
 	// PingInterval is how often clients are pinged; default 25 s. A WebSocket that stays silent for
 	// three intervals is dropped.
 	PingInterval time.Duration
-	// DrainSpread is the time over which Shutdown closes connections; default 5 s, less if they are few.
+	// DrainSpread is the time over which Shutdown closes connections; default 5 s, less if they are
+	// few.
 	DrainSpread time.Duration
 
 	badTopic *atomic.Bool // invalid results of Topic have been logged

@@ -31,8 +31,8 @@
 // # Guarantees
 //
 // Each topic has a leader node that orders its messages, and a second node has each message before
-// it is delivered. A client that loses its connection resumes on any node. While one node fails at a
-// time, every acknowledged message reaches every subscriber once and in order, if the subscriber
+// it is delivered. A client that loses its connection resumes on any node. While one node fails at
+// a time, every acknowledged message reaches every subscriber once and in order, if the subscriber
 // returns within the topic's retention (by default 5 minutes and 1 MiB). In all other cases the
 // subscriber is told of a gap, which [Config.FillGap] can fill from a database.
 //
@@ -49,8 +49,8 @@
 //
 // # Lifecycle
 //
-// [New] starts nothing. [Hub.Run] works until [Hub.Shutdown], which hands the node's topics over and
-// asks its clients to reconnect elsewhere. All methods are safe for concurrent use.
+// [New] starts nothing. [Hub.Run] works until [Hub.Shutdown], which hands the node's topics over
+// and asks its clients to reconnect elsewhere. All methods are safe for concurrent use.
 //
 // The guide, docs/wsfanout.md, covers middleware, proxies, failures and limits. docs/protocol.md
 // specifies the wire protocol for clients in other languages.

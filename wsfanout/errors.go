@@ -22,7 +22,8 @@ var (
 	ErrNoReplica = errors.New("wsfanout: no second node for the message")
 	// ErrMoved is returned by Broker.Append if the expected entry is not the last one of the log.
 	ErrMoved = errors.New("wsfanout: append conflict: the log has changed")
-	// ErrNoConn is returned by Send, SendConn and CloseConn if the connection has closed or is unknown.
+	// ErrNoConn is returned by Send, SendConn and CloseConn if the connection has closed or is
+	// unknown.
 	ErrNoConn = errors.New("wsfanout: no such connection")
 	// ErrUnreachable is returned by SubscribeUser, UnsubscribeUser, Send, SendConn and CloseConn if
 	// the operation could not be confirmed.

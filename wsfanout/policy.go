@@ -14,8 +14,8 @@ import (
 // frames per socket. A slow subscriber keeps a position in the retained messages instead.
 //
 // A subscriber is slow when new messages wait for it and the connection's send buffer is full. A
-// burst that the connection can take does not make it slow. Neither does catching up after a resume,
-// unless the messages expire meanwhile.
+// burst that the connection can take does not make it slow. Neither does catching up after a
+// resume, unless the messages expire meanwhile.
 type SlowPolicy uint8
 
 const (
@@ -76,7 +76,8 @@ func (o TopicOptions) validate() error {
 // Reasons of a gap that the node itself decides on.
 const reasonSlow = "slow"
 
-// latestKeys bounds the keys whose newest ephemeral message is kept for slow sockets, latestAge their age.
+// latestKeys bounds the keys whose newest ephemeral message is kept for slow sockets, latestAge
+// their age.
 const (
 	latestKeys = 256
 	latestAge  = 10 * time.Second

@@ -59,8 +59,9 @@ func (v *visit) takeUser() bool {
 // it; WebSockets alone need only GET.
 //
 // For a WebSocket it normally returns after the handshake, which frees the request's buffers and
-// stack. If the request's context holds a value that might be reused for another request, it returns
-// when the socket has closed; see [Config.NoRequestValues]. For an event stream it returns at the end.
+// stack. If the request's context holds a value that might be reused for another request, it
+// returns when the socket has closed; see [Config.NoRequestValues]. For an event stream it returns
+// at the end.
 func (h *Hub) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	v := &visit{hub: h, remote: r.RemoteAddr, since: h.now()}
 	q := r.URL.Query()

@@ -71,7 +71,8 @@ type Stats struct {
 	Resumed    uint64 // subscriptions that continued without loss
 }
 
-// Client is a connection to a cluster of hubs that outlasts failures. It is safe for concurrent use.
+// Client is a connection to a cluster of hubs that outlasts failures. It is safe for concurrent
+// use.
 type Client struct {
 	cfg    Config
 	id     string

@@ -24,14 +24,15 @@ type result struct {
 }
 
 // Publish sends a message to the hub's OnMessage and waits for the response. A refusal is an
-// [*Error]. If the connection or ctx ends first, the error wraps ErrUncertain. Without a connection,
-// Publish returns ErrNotConnected at once.
+// [*Error]. If the connection or ctx ends first, the error wraps ErrUncertain. Without a
+// connection, Publish returns ErrNotConnected at once.
 func (c *Client) Publish(ctx context.Context, name string, data []byte) error {
 	return c.PublishWithID(ctx, name, "", data)
 }
 
 // PublishWithID is like Publish and gives the message an ID of at most 128 bytes. If the server
-// passes wsfanout.PublishID on, repeating the call after ErrUncertain makes the message appear once.
+// passes wsfanout.PublishID on, repeating the call after ErrUncertain makes the message appear
+// once.
 func (c *Client) PublishWithID(ctx context.Context, name, id string, data []byte) error {
 	_, err := c.call(ctx, frame.Client{Type: frame.Publish, Topic: name, ID: id}, data)
 	return err
@@ -166,7 +167,8 @@ func (c *Client) changesLocked(s *session, limit int) (frames [][]byte) {
 	return frames
 }
 
-// defaultLimits are a little below the defaults of a version 1 hub, which closes a client above them.
+// defaultLimits are a little below the defaults of a version 1 hub, which closes a client above
+// them.
 var defaultLimits = frame.Limits{Frame: 24 << 10, Frames: 16, Bytes: 100 << 10}
 
 // write sends the frames of a session in order, until it ends. Changes of subscriptions go first.

@@ -81,7 +81,8 @@ func (w memoryWriter) WriteHeader(int)                              {}
 func (w memoryWriter) Write(b []byte) (int, error)                  { return len(b), nil }
 func (w memoryWriter) Hijack() (net.Conn, *bufio.ReadWriter, error) { return w.reader.hijack() }
 
-// Read returns the next message, and whether it is text. After an error the socket is of no more use.
+// Read returns the next message, and whether it is text. After an error the socket is of no more
+// use.
 func (s *Socket) Read() (b []byte, text bool, err error) {
 	if s.local != nil {
 		b, err = s.readLocal()
@@ -94,8 +95,8 @@ func (s *Socket) Read() (b []byte, text bool, err error) {
 // Park calls resume on another goroutine when Read has something to do. It returns false, and does
 // not call resume, if that may be so already. It is called instead of Read, between messages.
 //
-// A goroutine that waits in Read needs a stack of 4 KiB or more, and keeps whatever it has grown to.
-// The new one fits into the minimum of 2 KiB, and pongs do not wake the caller.
+// A goroutine that waits in Read needs a stack of 4 KiB or more, and keeps whatever it has grown
+// to. The new one fits into the minimum of 2 KiB, and pongs do not wake the caller.
 func (s *Socket) Park(resume func()) bool {
 	r := s.reader
 	if r == nil || len(s.pre) > 0 || r.in.Buffered() > 0 || r.conn.failed {
@@ -139,7 +140,8 @@ func (c *conn) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// Write takes control frames. They are queued whole: a write of coder need not end where a frame does.
+// Write takes control frames. They are queued whole: a write of coder need not end where a frame
+// does.
 func (c *conn) Write(b []byte) (int, error) {
 	s := c.s
 	s.mu.Lock()
@@ -163,7 +165,8 @@ func (c *conn) Write(b []byte) (int, error) {
 	}
 }
 
-// Close is coder's last call, and waits for its reader. What is pending, mostly the close frame, goes out first, and Finish goes on from there.
+// Close is coder's last call, and waits for its reader. What is pending, mostly the close frame,
+// goes out first, and Finish goes on from there.
 func (c *conn) Close() error {
 	s := c.s
 	if s == nil { // the reader has no socket

@@ -130,7 +130,7 @@ func (h *Hub) execute(cmd *command) (wait func(context.Context) error, err error
 		case c == nil || c.sock.Closing():
 			return nil, ErrNoConn
 		case cmd.Op == opSend:
-			return nil, c.Send(context.Background(), cmd.Data)
+			return c.sendDirect(cmd.Data)
 		}
 		c.Close(&CloseOptions{Reason: cmd.Reason, Reconnect: cmd.Reconnect})
 		return nil, nil

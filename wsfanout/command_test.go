@@ -8,6 +8,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -142,6 +143,32 @@ func TestSendToAndCloseOneConnection(t *testing.T) {
 			require.EqualValues(t, 1, other.Stats().Connects)
 		}
 	})
+}
+
+func TestSendWaitsForReauthorization(t *testing.T) {
+	entered, proceed := make(chan struct{}, 1), make(chan struct{})
+	g := startGroup(t, 2, wsfanout.Config{Reauthorize: func(ctx context.Context, _ wsfanout.Identity) error {
+		select {
+		case entered <- struct{}{}:
+		default:
+		}
+		select {
+		case <-proceed:
+		case <-ctx.Done():
+		}
+		return nil
+	}})
+	r, _, err := dial(t, g.all[0].url("ann"), nil)
+	require.NoError(t, err)
+	id := r.next("hello")["conn"].(string)
+	g.all[0].hub.SimulatePause(4 * time.Second)
+	receive(t, entered)
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	require.ErrorIs(t, g.all[0].hub.SendConn(ctx, id, []byte("early")), wsfanout.ErrUnreachable)
+	time.AfterFunc(20*time.Millisecond, func() { close(proceed) })
+	require.NoError(t, g.all[1].hub.SendConn(t.Context(), id, []byte("late")))
+	require.Equal(t, "late", r.next("direct")["data"])
 }
 
 // olderRelease imitates a hub that does not announce commands.

@@ -195,22 +195,45 @@ func (c *Conn) removeLocked(topic string, at time.Duration) {
 // connection ends; publish to a topic of the user to get resumable delivery. Send does not wait
 // for the client, and closes one that has more than 8 MiB waiting.
 //
-// It returns ErrNoConn if the connection has closed, and ErrUnreachable while the connection is
-// held for reauthorization.
+// It returns ErrNoConn if the connection has closed. While the connection is held for
+// reauthorization, Send waits until that has finished or ctx ends.
 func (c *Conn) Send(ctx context.Context, data []byte) error {
+	wait, err := c.sendDirect(data)
+	if wait != nil {
+		return wait(ctx)
+	}
+	return err
+}
+
+// sendDirect queues a direct frame. If the connection is held, wait does so when it is released.
+func (c *Conn) sendDirect(data []byte) (wait func(context.Context) error, err error) {
 	if err := c.hub.checkDirect(data); err != nil {
-		return err
+		return nil, err
 	}
 	f := sock.Text(frame.WithData(frame.Server{Type: frame.Direct}, data))
-	var err error
-	c.hub.delivery.with(func() {
-		if c.held && !c.sock.Closing() {
-			err = fmt.Errorf("%w: the connection is being authorized again; retry", ErrUnreachable)
-		} else if !c.sock.Send(f) {
-			err = ErrNoConn
+	try := func() (held bool, err error) {
+		c.hub.delivery.with(func() {
+			if held = c.held && !c.sock.Closing(); !held && !c.sock.Send(f) {
+				err = ErrNoConn
+			}
+		})
+		return held, err
+	}
+	if held, err := try(); !held {
+		return nil, err
+	}
+	return func(ctx context.Context) error {
+		for {
+			select {
+			case <-time.After(tickInterval):
+			case <-ctx.Done():
+				return fmt.Errorf("%w: the connection is being authorized again: %w", ErrUnreachable, context.Cause(ctx))
+			}
+			if held, err := try(); !held {
+				return err
+			}
 		}
-	})
-	return err
+	}, nil
 }
 
 func (h *Hub) checkDirect(data []byte) error {

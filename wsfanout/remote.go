@@ -96,10 +96,7 @@ func (h *Hub) broadcast(ctx context.Context, cmd *command) error {
 			}
 		})
 	}
-	wait, err := h.execute(cmd)
-	if wait != nil {
-		err = wait(ctx)
-	}
+	err := h.executeAndWait(ctx, cmd)
 	wg.Wait()
 	for _, id := range older {
 		errs = append(errs, fmt.Errorf("%w: node %s runs a release without this feature; upgrade it", ErrUnreachable, id))
@@ -116,18 +113,25 @@ func (h *Hub) commandConn(ctx context.Context, cmd *command) error {
 		return fmt.Errorf("wsfanout: %s: %w", cmd.Op, err)
 	}
 	owns := func(id string) bool { return onNode(cmd.Conn, id) }
+	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
+	defer cancel()
 	if owns(h.id) {
-		_, err := h.execute(cmd)
-		return err
+		return h.executeAndWait(ctx, cmd)
 	}
 	current, _ := h.otherHubs()
 	i := slices.IndexFunc(current, owns)
 	if i < 0 || len(cmd.Conn) > maxIDLen {
 		return ErrNoConn
 	}
-	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
-	defer cancel()
 	return h.call(ctx, current[i], cmd)
+}
+
+func (h *Hub) executeAndWait(ctx context.Context, cmd *command) error {
+	wait, err := h.execute(cmd)
+	if wait != nil {
+		return wait(ctx)
+	}
+	return err
 }
 
 // knowsNode reports whether the node of a connection ID is this one or a peer that takes commands.

@@ -2,6 +2,7 @@ package wsfanout_test
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -50,8 +51,8 @@ func openEvents(t *testing.T, url, lastID string) *eventReader {
 	return &eventReader{t, resp, bufio.NewScanner(resp.Body), lastID}
 }
 
-// next returns the next frame, which must have the given type.
-func (e *eventReader) next(typ string) (f map[string]any) {
+// next returns the next frame, which must have one of the given types.
+func (e *eventReader) next(types ...string) (f map[string]any) {
 	e.t.Helper()
 	var data string
 	for e.lines.Scan() && (e.lines.Text() != "" || data == "") {
@@ -63,7 +64,7 @@ func (e *eventReader) next(typ string) (f map[string]any) {
 		}
 	}
 	require.NoError(e.t, json.Unmarshal([]byte(data), &f), "%q, %v", data, e.lines.Err())
-	require.Equal(e.t, typ, f["type"], data)
+	require.Contains(e.t, types, f["type"], data)
 	return f
 }
 
@@ -182,11 +183,11 @@ func TestPlainEventSourceResumesOnAnotherNode(t *testing.T) {
 	e = openEvents(t, g.all[1].url("ann")+query, e.lastID)
 	e.next("hello")
 	var got []any
-	for range 2 {
-		require.Equal(t, "resumed", e.next("subscribed")["kind"])
-		got = append(got, e.next("message")["id"])
+	for range 4 { // the two topics have no order
+		f := e.next("subscribed", "message")
+		got = append(got, cmp.Or(f["kind"], f["id"]))
 	}
-	require.ElementsMatch(t, []any{"missed 1", "missed 2"}, got)
+	require.ElementsMatch(t, []any{"resumed", "resumed", "missed 1", "missed 2"}, got)
 
 	url := g.all[0].url("ann")
 	for i := range 17 {

@@ -3,6 +3,7 @@ package fit
 import (
 	"fmt"
 	"os"
+	"path"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -18,13 +19,13 @@ func TestModulesInAUsersGoSum(t *testing.T) {
 	root, err := filepath.Abs("../..")
 	require.NoError(t, err)
 	for product, limit := range map[string]int{
-		"jobs": 20, "dbrouter": 28, "wsfanout": 35, "filestore": 35, "election": 38, "cluster": 35,
+		"jobs": 20, ".": 10, "dbrouter": 28, "wsfanout": 35, "filestore": 35, "election": 38, "cluster": 35,
 	} {
 		t.Run(product, func(t *testing.T) {
 			dir := t.TempDir()
 			for name, text := range map[string]string{
 				"go.mod":  fmt.Sprintf("module example.com/m\ngo 1.26.0\nreplace %s => %q\n", module, root),
-				"main.go": fmt.Sprintf("package main\nimport _ %q\n", module+"/"+product),
+				"main.go": fmt.Sprintf("package main\nimport _ %q\n", path.Join(module, product)),
 			} {
 				require.NoError(t, os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600))
 			}

@@ -1,4 +1,4 @@
-package nines_test
+package fit
 
 import (
 	"context"

@@ -42,7 +42,6 @@ var mistakes = map[string]string{
 }
 
 func TestCodeCompiles(t *testing.T) {
-	pending(t)
 	if testing.Short() {
 		t.Skip("compiles the nested modules")
 	}
@@ -114,7 +113,6 @@ func TestCodeCompiles(t *testing.T) {
 }
 
 func TestPackageCommentsStartWithCode(t *testing.T) {
-	pending(t)
 	hasCode := map[string]bool{}
 	for _, name := range publicFiles(t) {
 		if file, blocks := commentBlocks(t, name); file.Name.Name != "main" {

@@ -27,7 +27,6 @@ func anchors(page string) (names []string) {
 }
 
 func TestLinksResolve(t *testing.T) {
-	pending(t)
 	for _, page := range files(t, ".md") {
 		prose := codeSpan.ReplaceAllString(fenced.ReplaceAllString(read(t, page), ""), "")
 		for _, m := range link.FindAllStringSubmatch(prose, -1) {
@@ -52,11 +51,5 @@ func TestLinksResolve(t *testing.T) {
 				t.Errorf("%s mentions %s, which does not exist", name, page)
 			}
 		}
-	}
-}
-
-func pending(t *testing.T) {
-	if os.Getenv("DOCS") == "" {
-		t.Skip("some pages are not written yet; set DOCS=1")
 	}
 }

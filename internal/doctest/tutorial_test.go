@@ -19,20 +19,22 @@ import (
 	"github.com/nines-go/nines/internal/lab"
 )
 
-// TestPrintedCommands follows the README and the tutorial in empty folders. Only the ports differ
-// from what a reader types. NINES_SHOTS is a directory for screenshots.
+// TestPrintedCommands follows the README and the tutorial in empty folders. Only the ports and
+// sharedBuild differ from what a reader does. NINES_SHOTS is a directory for screenshots.
 func TestPrintedCommands(t *testing.T) {
 	for _, name := range []string{"bash", "curl", "openssl", "createdb", "node", "chromium"} {
 		_, err := exec.LookPath(name)
 		lab.Need(t, name, err)
 	}
-	playwright, err := filepath.Abs(root + "/.cache/browser/node_modules/playwright-core")
+	checkout, err := filepath.Abs(root)
 	require.NoError(t, err)
+	playwright := filepath.Join(checkout, ".cache/browser/node_modules/playwright-core")
 	_, err = os.Stat(playwright)
 	lab.Need(t, "playwright-core (scripts/setup)", err)
 	tabs, err := filepath.Abs("testdata/tabs.mjs")
 	require.NoError(t, err)
-	env := append(userEnv(t), "PLAYWRIGHT="+playwright, "TABS="+tabs, "no_proxy=localhost")
+	env := append(userEnv(t), "PLAYWRIGHT="+playwright, "TABS="+tabs, "CHECKOUT="+checkout,
+		"no_proxy=localhost")
 
 	// The browser runs beside the shell. It prints "ready" before a kill, and "ok" at the end.
 	const (
@@ -61,6 +63,17 @@ func TestPrintedCommands(t *testing.T) {
 	})
 }
 
+// sharedBuild saves compiling the library a second time. It checks that the reader's module can load
+// every package from the published version, and then builds in a workspace with the checkout.
+const sharedBuild = `go() {
+	if [ "$1" != build ]; then command go "$@"; return; fi
+	command go list -deps >/dev/null
+	local work=$(mktemp -u "$SCRATCH/XXXXXX").work
+	GOWORK=$work command go work init "$PWD" "$CHECKOUT"
+	GOWORK=$work command go "$@"
+}
+`
+
 // follow runs the shell blocks in one shell and writes the blocks marked "save FILE". A block marked
 // "output" must match what the commands before it printed; … stands for any word.
 func follow(t *testing.T, blocks []block, env []string) {
@@ -68,6 +81,7 @@ func follow(t *testing.T, blocks []block, env []string) {
 	ports := strings.NewReplacer("8001", fmt.Sprint(lab.FreePort(t)), "8002", fmt.Sprint(lab.FreePort(t)))
 	outputs := map[string]string{} // expected, by the file that holds the actual one
 	var script strings.Builder
+	script.WriteString(sharedBuild)
 	for i, b := range blocks {
 		text, output := ports.Replace(b.text), filepath.Join(printed, fmt.Sprint(i))
 		switch file, save := strings.CutPrefix(b.note, "save "); {
@@ -88,7 +102,7 @@ func follow(t *testing.T, blocks []block, env []string) {
 	require.NoError(t, err)
 	defer log.Close()
 	cmd := exec.CommandContext(ctx, "bash", "-exc", script.String())
-	cmd.Dir, cmd.Env, cmd.Stderr = dir, env, log
+	cmd.Dir, cmd.Env, cmd.Stderr = dir, append(env, "SCRATCH="+printed), log
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	require.NoError(t, cmd.Start())
 	err = cmd.Wait()

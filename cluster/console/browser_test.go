@@ -257,7 +257,7 @@ func TestJobsInBrowser(t *testing.T) {
 	browse, s := browser(t), newSite(t)
 	a := s.start(t, "node1", "eu-west-1a")
 	s.start(t, "node2", "eu-west-1a")
-	s.start(t, "node3", "eu-west-1b")
+	s.start(t, "node2", "eu-west-1b") // as two processes on one host have by default
 	require.NoError(t, a.work.PauseQueue(t.Context(), "bulk", true))
 	a.hold(t, "bulk", 120)
 	a.hold(t, "constructor", 2) // a name that every JavaScript object has

@@ -47,7 +47,7 @@ func (h *Handler) ready(w http.ResponseWriter, r *http.Request, verbose bool) {
 			c.Error = map[string]string{"green": "ok", "amber": "warning", "red": "failed"}[c.Level]
 		}
 		if verbose || c.Level == "red" {
-			fmt.Fprintf(w, "%s: %s\n", c.Name, c.Error)
+			fmt.Fprintln(w, c.line())
 		}
 	}
 }

@@ -3,8 +3,8 @@ package console
 import (
 	"context"
 	"errors"
-	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/nines-go/nines/cluster"
@@ -60,11 +60,14 @@ func (h *Handler) Ready(ctx context.Context) error {
 	var errs []error
 	for _, c := range checks {
 		if c.Level == "red" {
-			errs = append(errs, fmt.Errorf("%s: %s", c.Name, c.Error))
+			errs = append(errs, errors.New(c.line()))
 		}
 	}
 	return errors.Join(errs...)
 }
+
+// line returns the card's error after its name and a colon, which some errors already begin with.
+func (c CardStatus) line() string { return c.Name + ": " + strings.TrimPrefix(c.Error, c.Name+": ") }
 
 // checks returns the Node's check followed by the cards. Unless full is set, it omits statistics
 // and skips the checks that cannot affect readiness.

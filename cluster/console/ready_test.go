@@ -87,3 +87,10 @@ func TestNodeIsUnreadyOnlyIfAnotherWouldServeBetter(t *testing.T) {
 		require.Equal(t, "b", ready("db", "", ""), "a is cut off from its peers and the database")
 	})
 }
+
+func TestCheckLineNamesTheCardOnce(t *testing.T) {
+	check := func(context.Context) error { return errors.New("jobs: down") }
+	h := handler(t, console.Config{Logger: quiet, Cards: []console.Card{{Name: "jobs", Check: check}, {Name: "job", Check: check}}})
+	require.EqualError(t, h.Ready(t.Context()), "jobs: down\njob: jobs: down")
+	require.Equal(t, "jobs: down\njob: jobs: down\n", send(h.Health(), "GET", "readyz", "").Body.String())
+}

@@ -383,7 +383,7 @@ func conclude(nodes []NodeStatus) Verdict {
 			note(r.Level, r.Code, text, r.Remedy)
 		}
 		for _, c := range n.Cards {
-			note(c.Level, "", name+", "+c.Name+": "+c.Error, c.Remedy)
+			note(c.Level, "", name+", "+c.line(), c.Remedy)
 		}
 		if n.Error != "" {
 			note("amber", "", name+" does not respond to the console: "+n.Error, "")

@@ -102,6 +102,7 @@ const cell = (text, ...charts) => el("td", { class: text.length > 40 && "long" }
  */
 function listTable(card, reports, nodes, healthy) {
   const columns = [...new Set(reports.flatMap(({ row }) => Object.keys(row)))]
+    .filter((column) => column !== "address" || !reports.every(({ row }) => row.server)) // its long form
     .filter((column) => reports.some(({ row }) => !isIdle(row[column], healthy)));
   /** @type {Map<string, {cells: string[], by: Set<string>}>} */
   const distinct = new Map();

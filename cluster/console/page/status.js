@@ -53,8 +53,18 @@ export function setStatus(next) {
   status = next;
 }
 
-/** @param {string} id */
-export const nodeName = (id) => status.nodes.find((n) => n.id === id)?.name || `${id.slice(0, 13)}…`;
+/**
+ * Returns the name of a node, with its port or address if a node elsewhere has the same name.
+ * @param {string} id
+ */
+export function nodeName(id) {
+  const node = status.nodes.find((n) => n.id === id);
+  if (!node?.name) return `${id.slice(0, 13)}…`;
+  const namesakes = status.nodes.filter((n) => n.name === node.name && n.addr !== node.addr);
+  if (namesakes.length === 0) return node.name;
+  const port = node.addr.slice(node.addr.lastIndexOf(":"));
+  return namesakes.some((n) => n.addr.endsWith(port)) ? `${node.name} (${node.addr})` : node.name + port;
+}
 
 /** @param {Member} node */
 export const isDown = (node) => ["dead", "failed", "left"].includes(node.state);
@@ -98,7 +108,7 @@ export const worst = (levels) =>
 export function problemsOf(node) {
   const problems = [...node.reasons];
   for (const { name, level, error, remedy } of node.cards) {
-    if (error) problems.push({ level, text: `${name}: ${error}`, remedy });
+    if (error) problems.push({ level, text: error.startsWith(`${name}: `) ? error : `${name}: ${error}`, remedy });
   }
   if (node.error) {
     const remedy = "check its log and its network link";

@@ -34,6 +34,7 @@ try {
   await page.waitForFunction(() => document.querySelectorAll("#lines path.green").length === 6); // 3 links, 3 to the master
   await page.locator("figure", { hasText: "Messages published" }).locator("strong", { hasText: /[1-9].*\/s/ }).waitFor();
   await page.locator("figure", { hasText: "Queue depth" }).getByText("122", { exact: true }).waitFor();
+  assert.match((await page.locator("#nodes article h3").allInnerTexts()).join(" "), /^node1 node2:(\d+) node2:(?!\1)\d+$/);
   assert.deepEqual(await size(), [1280, 720]);
   await shot("overview");
 

@@ -224,9 +224,9 @@ test("subscriptions share frames that fit the limit, and precede a publish", asy
 
 test("an exception in any callback is reported and changes nothing", async (t) => {
   const errors = (globalThis.reportError = t.mock.fn());
-  t.after(() => delete globalThis.reportError);
   const fail = () => assert.fail("of the page");
   const rig = await scripted(t, { onstate: fail, onhello: fail, onframe: fail, onsubscribed: fail, onmessage: fail });
+  t.after(() => delete globalThis.reportError); // after the client has closed
   const got = [];
   rig.client.subscribe("t", fail);
   rig.client.subscribe("t", (m) => got.push(m.id));

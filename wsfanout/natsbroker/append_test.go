@@ -104,9 +104,10 @@ func TestOpenKeepsTheOperatorsSettings(t *testing.T) {
 	want := info.Config
 	want.Compression, want.Description, want.AllowDirect = jetstream.S2Compression, "ours", true
 	want.MaxAge, want.MaxBytes, want.Duplicates = 72*time.Hour, 1<<20, time.Hour
-	want.Metadata["team"] = "chat"
-	_, err := js.UpdateStream(t.Context(), want)
+	want.Metadata = map[string]string{"team": "chat"}
+	updated, err := js.UpdateStream(t.Context(), want)
 	require.NoError(t, err)
+	want = updated.CachedInfo().Config
 
 	hub := startHub(t, s.ClientURL(), natsbroker.Config{MaxPerTopic: 7})
 	want.MaxMsgsPerSubject = 7

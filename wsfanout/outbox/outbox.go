@@ -61,6 +61,7 @@ type Outbox struct {
 	acked    map[rowKey]wsfanout.Position // relayed, but not yet recorded in the table
 	stats    Stats
 	running  bool
+	watching bool  // warnIfUnrelayed is scheduled or has warned
 	failure  error // of the last poll
 }
 
@@ -121,6 +122,10 @@ func (o *Outbox) Publish(
 	if o.running && len(o.expected) < 4*batchSize { // the next poll finds any others
 		o.expected[message{topic, r.opts.ID}] = time.Now()
 		o.notify()
+	}
+	if !o.running && !o.watching {
+		o.watching = true
+		time.AfterFunc(20*o.cfg.Poll, o.warnIfUnrelayed)
 	}
 	return nil
 }

@@ -260,3 +260,20 @@ func testBlockedTopic(t *testing.T, db *sqlx.DB) {
 	require.NoError(t, writer.Flush(t.Context()))
 	receives(t, l, blocked...)
 }
+
+type lines chan string
+
+func (l lines) Write(b []byte) (int, error) { l <- string(b); return len(b), nil }
+
+func TestWarnsIfNothingRelays(t *testing.T) {
+	db := sqlx.MustOpen(lab.Databases()["sqlite"](t))
+	defer db.Close()
+	n, log := plain(t, db), make(lines, 1)
+	box, err := outbox.Open(t.Context(), outbox.Config{
+		DB: db, Hub: n.Hub, Poll: 10 * time.Millisecond, Logger: slog.New(slog.NewTextHandler(log, nil)),
+	})
+	require.NoError(t, err)
+	require.NoError(t, box.Publish(t.Context(), db, "room", nil, nil))
+	eventually(t, func() bool { return len(log) > 0 })
+	require.Contains(t, <-log, "call Run")
+}

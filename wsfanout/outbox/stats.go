@@ -31,6 +31,25 @@ func (o *Outbox) measure(ctx context.Context) {
 	}
 }
 
+// warnIfUnrelayed logs one warning if this process publishes without Run and no other relays.
+func (o *Outbox) warnIfUnrelayed() {
+	o.mu.Lock()
+	running := o.running
+	o.mu.Unlock()
+	if !running && !o.life.Closed() {
+		ctx, cancel := context.WithTimeout(context.Background(), timeout)
+		defer cancel()
+		if n, oldest, err := o.table.backlog(ctx); err == nil && oldest > 10*o.cfg.Poll {
+			o.cfg.Logger.Warn("outbox messages are not being relayed: call Run on a node with a hub, "+
+				"or add the outbox to the parts of nines.Run", "waiting", n, "oldest", oldest)
+			return
+		}
+	}
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.watching = false
+}
+
 // Check returns an error if messages are not being relayed or have waited for more than 10 s. The
 // error is a warning that does not affect readiness, because all nodes share the table.
 func (o *Outbox) Check(context.Context) error {

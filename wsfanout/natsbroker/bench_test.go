@@ -33,14 +33,18 @@ func rate(b *testing.B, s *wsfanouttest.Server, publishers, topics int) float64 
 	return float64(done.Load()) / time.Since(start).Seconds()
 }
 
-// BenchmarkAppend compares batched appends with one append per round trip, on a file stream whose
-// server is 2 ms away.
+// BenchmarkAppend compares batched appends with one append per round trip, with the server 2 ms
+// away. The server synchronizes each batch of an unreplicated file stream to disk, but not single
+// messages. Replicated streams stage batches in memory, as memory streams do.
 func BenchmarkAppend(b *testing.B) {
-	for _, c := range []struct{ publishers, topics int }{{50, 1}, {200, 1}, {1000, 100}} {
-		b.Run(fmt.Sprintf("publishers=%d/topics=%d", c.publishers, c.topics), func(b *testing.B) {
+	for _, c := range []struct {
+		storage            string
+		publishers, topics int
+	}{{"memory", 50, 1}, {"file", 50, 1}, {"file", 200, 1}, {"file", 1000, 100}} {
+		b.Run(fmt.Sprintf("%s/publishers=%d/topics=%d", c.storage, c.publishers, c.topics), func(b *testing.B) {
 			s := serve(b, b.TempDir(), -1, true)
 			link := newCable(b, s.Addr().String(), time.Millisecond)
-			broker := open(b, natsbroker.Config{Conn: dial(b, link.addr)})
+			broker := open(b, natsbroker.Config{Conn: dial(b, link.addr), Memory: c.storage == "memory"})
 			batching := startHubOn(b, broker)
 			plain := startHubOn(b, struct{ wsfanout.Broker }{broker}) // hides AppendBatch
 			var batched, single float64

@@ -19,6 +19,9 @@ import (
 func BenchmarkCommitToDelivery(b *testing.B) {
 	for name, create := range lab.Databases() {
 		b.Run(name, func(b *testing.B) {
+			if start := lab.MySQLClusters()[name]; start != nil { // makeDurable needs a server of its own
+				create = func(t testing.TB) (string, string) { return "mysql", start(t, 0).RootDSN(0) }
+			}
 			ctx, db, data := b.Context(), sqlx.MustOpen(create(b)), []byte(`"hello"`)
 			b.Cleanup(func() { db.Close() })
 			db.SetMaxIdleConns(10)

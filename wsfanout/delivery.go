@@ -23,6 +23,7 @@ type upstream interface {
 	leaderOf(topic string) cursor.Term
 	sendPresence(to string, m presence.Message)
 	spawn(fn func(context.Context)) bool
+	cork(on bool)
 }
 
 // delivery writes the records of the topic protocol to this node's sockets. Its methods that end

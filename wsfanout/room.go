@@ -181,6 +181,8 @@ func (d *delivery) sliceLocked() bool {
 	return len(d.large) > 0
 }
 
+func (h *Hub) cork(on bool) { h.pool.Cork(on) }
+
 // serveLarge serves large topics in turn until ctx ends.
 func (d *delivery) serveLarge(ctx context.Context) {
 	for {
@@ -191,6 +193,7 @@ func (d *delivery) serveLarge(ctx context.Context) {
 		}
 		var turn sock.Turn
 		turn.Begin()
+		d.up.cork(true)
 		for more := true; more && ctx.Err() == nil; {
 			d.exec.Lock()
 			d.drainLocked()
@@ -200,6 +203,7 @@ func (d *delivery) serveLarge(ctx context.Context) {
 			d.flush() // new steps do not wait for the next turn
 			turn.Yield()
 		}
+		d.up.cork(false)
 	}
 }
 

@@ -189,11 +189,9 @@ func TestPlainEventSourceResumesOnAnotherNode(t *testing.T) {
 	}
 	require.ElementsMatch(t, []any{"resumed", "resumed", "missed 1", "missed 2"}, got)
 
-	url := g.all[0].url("ann")
-	for i := range 17 {
-		url += fmt.Sprint("&topic=", i)
-	}
-	for _, url := range []string{url, g.all[0].url("ann") + "&resume=room%3Dnonsense"} {
+	tooMany := strings.Join(strings.Split("abcdefghijklmnopq", ""), "&topic=")
+	for _, query := range []string{"&topic=" + tooMany, "&resume=room%3Dnonsense"} {
+		url := g.all[0].url("ann") + query
 		require.Equal(t, http.StatusBadRequest, httpDo(t, "GET", url, "", "Accept", "text/event-stream").StatusCode)
 	}
 }

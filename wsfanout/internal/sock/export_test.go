@@ -25,7 +25,7 @@ func Left(during bool, n int, frames, later []*Frame) (b []byte, bytes int) {
 		s.dropLocked()
 	}
 	if len(s.pending) > 0 {
-		b = append(b, newShard().join(s.pending, s.off)...)
+		b = append(b, newShard(nil).join(s.pending, s.off)...)
 	}
 	return b, s.bytes
 }

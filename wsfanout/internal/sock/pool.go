@@ -77,6 +77,7 @@ type Pool struct {
 	readers chan *reader // that no socket uses
 
 	deflations atomic.Uint64
+	corked     atomic.Bool
 
 	mu      sync.Mutex
 	sockets map[*Socket]struct{}
@@ -88,7 +89,7 @@ func NewPool(cfg Config) *Pool {
 	cfg.fill()
 	p := &Pool{cfg: cfg, sockets: map[*Socket]struct{}{}, ping: newFrame(opPing, nil), readers: make(chan *reader, 64)}
 	for range cfg.Shards {
-		p.shards = append(p.shards, newShard())
+		p.shards = append(p.shards, newShard(&p.corked))
 	}
 	return p
 }
@@ -124,6 +125,16 @@ func (p *Pool) Run(ctx context.Context) {
 			r.ws.CloseNow()
 		default:
 			return
+		}
+	}
+}
+
+// Cork announces that more frames for the bulk lane are about to be queued, or with false that all
+// have been. Workers then wait a moment before a pass, so that one write carries more frames.
+func (p *Pool) Cork(on bool) {
+	if p.corked.Swap(on) && !on {
+		for _, h := range p.shards {
+			signal(h.wake)
 		}
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"runtime"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -11,6 +12,7 @@ const (
 	sliceLen  = 32                     // sockets of the bulk lane that are written before the direct lane is looked at again
 	turnTime  = 250 * time.Microsecond // after which a worker lets other goroutines run, and the network be looked at
 	lagFirst  = time.Millisecond       // until a socket that took nothing is tried again; doubles with each try that was in vain
+	corkTime  = 4 * time.Millisecond   // the longest that Cork delays a pass
 	lagLevels = 9                      // up to 256 ms
 	keepLists = 8192                   // empty lists that are kept for later
 	longList  = 64                     // frames; longer lists are not kept
@@ -26,7 +28,8 @@ const (
 
 // shard is one worker and the sockets that have something to write.
 type shard struct {
-	wake chan struct{}
+	wake   chan struct{}
+	corked *atomic.Bool // of the pool
 
 	mu    sync.Mutex
 	lanes [2][]*Socket
@@ -42,9 +45,12 @@ type shard struct {
 	scratch []byte
 	joined  []*Frame // the frames that scratch holds
 	timer   *time.Timer
+	uncork  time.Time // when a delayed pass begins at the latest; zero if there is none
 }
 
-func newShard() *shard { return &shard{wake: make(chan struct{}, 1)} }
+func newShard(corked *atomic.Bool) *shard {
+	return &shard{wake: make(chan struct{}, 1), corked: corked}
+}
 
 // A Turn is how long a goroutine that serves many has had its processor.
 type Turn struct{ begun time.Time }
@@ -66,13 +72,13 @@ func (t *Turn) Yield() {
 func (h *shard) push(s *Socket, l Lane, needy bool) (buf []*Frame) {
 	h.mu.Lock()
 	h.lanes[l] = append(h.lanes[l], s)
+	first := len(h.lanes[l]) == 1
 	if n := len(h.bufs); needy && n > 0 {
 		buf, h.bufs = h.bufs[n-1], h.bufs[:n-1]
 	}
 	h.mu.Unlock()
-	select {
-	case h.wake <- struct{}{}:
-	default:
+	if first {
+		signal(h.wake)
 	}
 	return buf
 }
@@ -86,7 +92,7 @@ func (h *shard) run(ctx context.Context) {
 		h.write(Direct, len(h.taken[Direct]))
 		h.write(Bulk, sliceLen)
 		h.retry(time.Now())
-		if h.next[Bulk] < len(h.taken[Bulk]) {
+		if h.next[Bulk] < len(h.taken[Bulk]) || h.waiting() {
 			turn.Yield()
 			continue
 		}
@@ -113,7 +119,7 @@ func (h *shard) take() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	for l := range h.lanes {
-		if h.next[l] == len(h.taken[l]) {
+		if h.next[l] == len(h.taken[l]) && (Lane(l) == Direct || !h.delayLocked()) {
 			h.taken[l], h.lanes[l], h.next[l] = h.lanes[l], h.taken[l][:0], 0
 		}
 	}
@@ -123,6 +129,27 @@ func (h *shard) take() {
 		clear(h.spare[k:])
 		h.spare = h.spare[:k]
 	}
+}
+
+// delayLocked reports whether the next pass over the bulk lane should wait for more frames.
+func (h *shard) delayLocked() bool {
+	if len(h.lanes[Bulk]) > 0 && h.corked.Load() {
+		if h.uncork.IsZero() {
+			h.uncork = time.Now().Add(corkTime)
+		}
+		if time.Now().Before(h.uncork) {
+			return true
+		}
+	}
+	h.uncork = time.Time{}
+	return false
+}
+
+// waiting reports whether sockets were queued for the bulk lane during the last pass.
+func (h *shard) waiting() bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return len(h.lanes[Bulk]) > 0 && h.uncork.IsZero()
 }
 
 func (h *shard) write(l Lane, n int) {
@@ -178,9 +205,9 @@ func (h *shard) retry(now time.Time) {
 	}
 }
 
-// nextTry fires when retry has something to do.
+// nextTry fires when a retry or a delayed pass is due.
 func (h *shard) nextTry() <-chan time.Time {
-	var first time.Time
+	first := h.uncork
 	for k := range h.lag {
 		if len(h.lag[k]) > 0 && (first.IsZero() || h.due[k].Before(first)) {
 			first = h.due[k]

@@ -1,7 +1,9 @@
 // Package jobstest runs the workers and schedules of package jobs in simulated time.
 //
 //	sim := jobstest.New(t, sqlx.MustOpen("sqlite", t.TempDir()+"/jobs.db"), time.Now(), nil)
-//	err := sim.Runner.Schedule("nightly", jobs.Daily("02:30"), Report{}, nil)
+//	err := addWorkers(sim.Runner) // the program's calls of jobs.AddWorker
+//	...
+//	err = sim.Runner.Schedule("nightly", jobs.Daily("02:30"), Report{}, nil)
 //	...
 //	ran := sim.Advance(3 * 24 * time.Hour) // the attempts of three nights
 //

@@ -184,7 +184,7 @@ func (m *Advisory) Status(now Now) Status {
 	case ok && x.ID == m.view.Me:
 		s.Known, s.LeaderID, s.Term, s.Mine, s.Unfenced = true, x.ID, m.term, m.term, true
 	case ok:
-		s.Known, s.LeaderID, s.Term, s.Reason = true, x.ID, x.Claim, "it claims to lead"
+		s.Known, s.LeaderID, s.Term, s.Reason = true, x.ID, x.Claim, "another node claims to lead"
 	case !m.majority():
 		s.Known, s.Term, s.Reason = true, m.last, "fewer members than a majority are here"
 	default:

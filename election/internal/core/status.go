@@ -38,7 +38,7 @@ func (m *Lease) Status(now Now) Status {
 	s.Known, s.Term = true, m.row.Term
 	if id := HolderID(m.row.Holder); id != "" && m.row.Holder != m.holder() && now.Observed(m.since) < m.cfg.TTL {
 		s.LeaderID = id
-		s.Reason = "it holds the lease"
+		s.Reason = "another node holds the lease"
 		if m.row.LockSession != "" {
 			s.Lock.Wait, s.Lock.Session = m.row.Term, m.row.LockSession
 		}

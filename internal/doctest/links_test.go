@@ -27,7 +27,7 @@ func anchors(page string) (names []string) {
 }
 
 // unwritten lists the files that pages may link to although they do not exist yet.
-var unwritten = []string{"docs/performance.md", "docs/reliability.md", "docs/console-jobs.png"}
+var unwritten = []string{"docs/performance.md", "docs/reliability.md"}
 
 func TestLinksResolve(t *testing.T) {
 	for _, page := range files(t, ".md") {

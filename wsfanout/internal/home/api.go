@@ -49,8 +49,8 @@ type Config struct {
 	RingAge      time.Duration // 5 min
 	NodeBytes    int           // 256 MiB: the budget for records, topics and publish IDs together
 	WindowAge    time.Duration // 5 min
-	HotBytes     int           // 64 KiB of a partition's newest records go with a move; older ones follow
-	InstallBytes int           // 1 MiB of copies are in flight to new replicas, unless a publish waits
+	HotBytes     int           // 32 KiB of a partition's newest records go with a move; older ones follow
+	InstallBytes int           // 256 KiB of copies are in flight to new replicas, unless a publish waits
 	Moves        int           // 8 partitions are moved at once, when their home and replica are there
 	IdleAge      time.Duration // 24 h after which a topic without records is forgotten
 

@@ -106,8 +106,9 @@ func (p *part) keeps() bool {
 }
 
 // fill asks for older records, newest first (R22). A partition has one batch in flight, and the
-// node Config.Moves of them unless a subscription waits. Equal positions mean equal records on all
-// nodes, so a response fits whenever it ends where the ring begins.
+// node Config.Moves of them, or none while proposals are queued. A waiting subscription overrides
+// that. Equal positions mean equal records on all nodes, so a response fits whenever it ends where
+// the ring begins.
 func (p *part) fill() {
 	n, c := p.n, p.cp
 	if f := p.fetch; f != nil && f.again > n.now && (!f.open || n.isMember(f.from)) {
@@ -132,7 +133,7 @@ func (p *part) fill() {
 	if !p.keeps() || !n.on(ruleBackfill) {
 		return
 	}
-	if n.fetches >= n.cfg.Moves && (p.lead == nil || len(p.lead.held) == 0) {
+	if (n.fetches >= n.cfg.Moves || len(n.deferred) > 0) && (p.lead == nil || len(p.lead.held) == 0) {
 		d.until = n.now + sourceTime
 	} else {
 		for k := 0; k < len(d.holders) && p.fetch == nil; k++ {

@@ -24,8 +24,8 @@ func (c Config) withDefaults() (Config, error) {
 		{"RingBytes", &c.RingBytes, 1 << 20},
 		{"NodeBytes", &c.NodeBytes, 256 << 20},
 		{"Shards", &c.Shards, 1},
-		{"InstallBytes", &c.InstallBytes, 1 << 20},
-		{"HotBytes", &c.HotBytes, 64 << 10},
+		{"InstallBytes", &c.InstallBytes, 256 << 10},
+		{"HotBytes", &c.HotBytes, 32 << 10},
 		{"Moves", &c.Moves, 8},
 	}
 	for _, f := range ints {

@@ -131,6 +131,7 @@ func (n *Node) installOn() bool {
 	}
 	p := n.deferred[i]
 	p.deferred, n.deferred = false, slices.Delete(n.deferred, i, i+1)
+	n.unfilled = n.unfilled || len(n.deferred) == 0
 	if p.role == preparing {
 		p.advance()
 	}

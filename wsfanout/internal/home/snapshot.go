@@ -27,7 +27,7 @@ func (p *part) snapshot(to string, known map[string]Position) *wire.Copy {
 	hot, left := cfg.HotBytes, cfg.HotBytes
 	if cfg.OnlyV1 != nil && cfg.OnlyV1(to) {
 		// Such a peer fetches one topic at a time, so it gets more, and a record of every topic.
-		hot, left = 4*hot, math.MaxInt
+		hot, left = 8*hot, math.MaxInt
 	}
 	w := &wire.Copy{
 		Acc: c.acc, Length: c.length, Token: c.token, Lineage: slices.Clone(c.lineage), Floor: c.floor, FloorBy: c.floorBy,

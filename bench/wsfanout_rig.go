@@ -52,6 +52,7 @@ func fanoutRound(job fanoutJob, loads []namedLoad) (map[string]float64, error) {
 	}
 	figures := map[string]float64{"memory": bytes}
 	for _, l := range loads {
+		l.load.Fill = l.load.Fill && parties[job.library()].hello != nil // the others retain nothing
 		got, err := r.profile(job, l)
 		if err != nil {
 			return nil, fmt.Errorf("%s: %w", l.name, err)

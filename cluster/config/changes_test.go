@@ -39,7 +39,7 @@ func TestSaveLeavesOtherSettingsOfPeersAlone(t *testing.T) {
 		a.end()
 		b.end()
 		net.Heal()
-		a = start("a", cfgA)
+		start("a", cfgA)
 		require.Equal(t, sqlSettings{"away", "away", 7}, away.Get().SqlSettings)
 		require.Equal(t, "x", away.Get().ServiceSettings.SiteURL)
 		away.end()

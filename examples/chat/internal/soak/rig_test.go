@@ -97,11 +97,11 @@ func (r *rig) startProxy(dir string) {
 	lab.Need(r.t, "haproxy", err)
 	shipped, err := os.ReadFile("../../deploy/haproxy.cfg")
 	require.NoError(r.t, err)
-	text := strings.Replace(string(shipped), "/run/haproxy/admin.sock", dir+"/haproxy.sock", 1)
+	text := []byte(strings.Replace(string(shipped), "/run/haproxy/admin.sock", dir+"/haproxy.sock", 1))
 	for i := 3; i < nodeCount; i++ {
-		text += fmt.Sprintf("    server node%d %s:8065\n", i+1, addrs[i])
+		text = fmt.Appendf(text, "    server node%d %s:8065\n", i+1, addrs[i])
 	}
-	require.NoError(r.t, os.WriteFile(dir+"/haproxy.cfg", []byte(text), 0o600))
+	require.NoError(r.t, os.WriteFile(dir+"/haproxy.cfg", text, 0o600))
 	cmd := r.launch(proxyHost, dir, "haproxy.log", program, "-db", "-f", "haproxy.cfg")
 	r.t.Cleanup(func() { _, _ = cmd.Process.Kill(), cmd.Wait() })
 }

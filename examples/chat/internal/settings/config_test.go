@@ -13,7 +13,7 @@ import (
 	"github.com/nines-go/nines/examples/chat/internal/settings"
 )
 
-// page is how the reference server's high-availability guide writes its sections, keys of ours without effect included.
+// page is how the product's high-availability guide writes its sections, keys of ours without effect included.
 const page = `{
 	"ServiceSettings": {
 		"SiteURL": "https://chat.example.com",

@@ -20,7 +20,7 @@ func TestNestedModulesInstallInAFreshModule(t *testing.T) {
 	root := output(t, ".", nil, "git", "rev-parse", "--show-toplevel")
 	head := output(t, root, nil, "git", "rev-parse", "HEAD")
 	downloads := filepath.Join(output(t, root, nil, "go", "env", "GOMODCACHE"), "cache", "download")
-	files := output(t, root, nil, "git", "ls-files", "*/go.mod", ":!*internal/*", ":!examples/*")
+	files := output(t, root, nil, "git", "ls-files", "*/go.mod", ":!*internal/*", ":!examples/*", ":!bench/*")
 	require.NotEmpty(t, files)
 
 	for file := range strings.FieldsSeq(files) {

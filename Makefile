@@ -1,4 +1,4 @@
-# make test          install the test servers, then run the tests with the race detector
+# make test          install the test servers, then run the tests, most with the race detector
 # make test-engines  run the conformance, migration and upgrade tests on every supported server
 # make check         formatting, modules, linters, API compatibility, cross-compilation
 # make bench         ours beside the limit and the peers, one run
@@ -20,7 +20,10 @@ RACE = -race -gcflags=modernc.org/sqlite/lib=-race=false -trimpath -count=1
 # Or each process with the race detector sleeps for a second at its end, those that the tests start too.
 export GORACE ?= atexit_sleep_ms=0
 # The longest first, or they run alone at the end.
-LONGEST = ./dbrouter ./wsfanout ./election ./jobs ./cluster ./examples/chat/internal/demo ./internal/upgrade
+LONGEST = ./dbrouter ./wsfanout ./jobs ./examples/chat/internal/server ./examples/chat/internal/soak ./cluster/console ./cluster ./election
+# These tests drive other processes, which the race detector slows several times. The soak test runs chat with it.
+PROGRAMS = ./internal/upgrade ./examples/chat/internal/demo ./examples/chat/deploy ./internal/doctest ./internal/fit ./examples/chat
+RACED = $$(go list ./... | grep -vxF "$$(go list $(PROGRAMS))")
 MODULES = $$(git ls-files '*/go.mod' | grep -v ^bench/ | xargs -n1 dirname)
 
 .PHONY: test test-engines check bench chaos soak fuzz setup
@@ -29,8 +32,9 @@ setup:
 	./scripts/setup
 
 test: setup
-	go test $(RACE) -p=3 -vet=off -shuffle=on -timeout 10m $(TESTFLAGS) $(LONGEST) ./... # make check vets
-	for module in $(MODULES); do (cd $$module && go test $(RACE) -vet=off ./...) || exit 1; done
+	go test $(RACE) -p=3 -vet=off -shuffle=on -timeout 10m $(TESTFLAGS) $(LONGEST) $(RACED) # make check vets
+	go test -trimpath -count=1 -p=3 -vet=off -shuffle=on -timeout 10m $(TESTFLAGS) $(PROGRAMS)
+	printf '%s\n' $(MODULES) | xargs -P2 -I{} go -C {} test $(RACE) -vet=off ./...
 	cd bench && go test -trimpath -count=1 -vet=off ./... # nothing concurrent: the peers are compiled once, for make check and for this
 
 # A package joins this target by calling one of lab's matrices in a test.

@@ -6,23 +6,44 @@ import (
 	"io"
 	"math/bits"
 	"sync"
+	"weak"
 )
 
 const firstBuffer = 128 << 10 // bytes, for content of unknown size
 
-// buffers holds unused upload buffers by the bit length of their capacity.
-var buffers [64]sync.Pool
+// buffers holds unused upload buffers by the bit length of their capacity, until the next garbage
+// collection. A sync.Pool would keep one for each processor and count them as live, which doubles
+// the memory that an upload takes.
+var buffers [64]struct {
+	sync.Mutex
+	free []weak.Pointer[[]byte]
+}
 
 // newBuffer returns n bytes with arbitrary content.
 func newBuffer(n int64) []byte {
-	if b, ok := buffers[bits.Len64(uint64(n))].Get().(*[]byte); ok && int64(cap(*b)) >= n {
-		return (*b)[:n]
+	class := &buffers[bits.Len64(uint64(n))]
+	class.Lock()
+	for last := len(class.free) - 1; last >= 0; last-- {
+		b := class.free[last].Value()
+		if class.free = class.free[:last]; b != nil && int64(cap(*b)) >= n {
+			class.Unlock()
+			return (*b)[:n]
+		}
 	}
+	class.Unlock()
 	return make([]byte, n)
 }
 
 // freeBuffer recycles b. It must not be called after a failed request, which may still read b.
-func freeBuffer(b []byte) { buffers[bits.Len(uint(cap(b)))].Put(&b) }
+func freeBuffer(b []byte) {
+	if cap(b) == 0 {
+		return
+	}
+	class := &buffers[bits.Len(uint(cap(b)))]
+	class.Lock()
+	defer class.Unlock()
+	class.free = append(class.free, weak.Make(&b))
+}
 
 // readFirst reads until r ends or it has one byte more than a part, and returns the SHA-256 if r
 // ended. size is the expected length or 0. The buffer grows as needed, so small content takes little.

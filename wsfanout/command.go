@@ -21,7 +21,7 @@ func (h *Hub) SubscribeUser(ctx context.Context, user string, topics ...string) 
 	return h.commandUser(ctx, "subscribe", &command{Op: opSubscribe, User: user, Topics: topics})
 }
 
-// UnsubscribeUser ends the user's subscriptions to the topics on all nodes, whoever made them, and
+// UnsubscribeUser ends the user's subscriptions to the topics on all nodes, however they began, and
 // tells the clients. When it returns, those connections receive nothing that is published next. A
 // call of Authorize or OnConnect that is still running cannot bring a subscription back. Withdraw
 // the permission first, or the client can subscribe again.

@@ -141,7 +141,7 @@ func (c *Conn) subscribeLocked(topics []string, opts []TopicOptions) error {
 	return nil
 }
 
-// Unsubscribe ends subscriptions of the connection, whoever made them, and tells the client. The
+// Unsubscribe ends subscriptions of the connection, however they began, and tells the client. The
 // client can subscribe again if Authorize allows it.
 func (c *Conn) Unsubscribe(ctx context.Context, topics ...string) error {
 	if c.hub.closed() {

@@ -26,6 +26,9 @@ import (
 	"github.com/nines-go/nines/wsfanout/wsfanouttest"
 )
 
+// ginRequestID is shared, because requestid.New writes a global that running handlers read.
+var ginRequestID = requestid.New()
+
 const page = "https://app.example.com"
 
 // stacks mount the hub at /ws behind a logger, recovery, request IDs, CORS, gzip and a timeout.
@@ -51,7 +54,7 @@ var stacks = map[string]func(hub http.Handler, timeout time.Duration) http.Handl
 	},
 	"gin": func(hub http.Handler, timeout time.Duration) http.Handler {
 		g := gin.New()
-		g.Use(gin.LoggerWithWriter(io.Discard), gin.Recovery(), requestid.New(),
+		g.Use(gin.LoggerWithWriter(io.Discard), gin.Recovery(), ginRequestID,
 			gincors.New(gincors.Config{AllowOrigins: []string{page}, AllowCredentials: true}),
 			gzip.Gzip(gzip.DefaultCompression), func(c *gin.Context) {
 				ctx, cancel := context.WithTimeout(c.Request.Context(), timeout)

@@ -64,8 +64,8 @@ func clusterRows(b *bench) ([]row, error) {
 		ms = append(ms, took.Seconds()*1e3)
 	}
 	rows = append(rows,
-		row{Name: "cluster.dead.p50", Unit: "ms", Ours: median(ms)}.atMost(1, 10, "10 ms"),
-		row{Name: "cluster.dead.max", Unit: "ms", Ours: slices.Max(ms)})
+		row{Name: "cluster.dead.p50", Unit: "ms", Ours: median(ms)},
+		row{Name: "cluster.dead.max", Unit: "ms", Ours: slices.Max(ms)}.atMost(1, 100, "100 ms"))
 	more, err := c.scaling(10 * b.length)
 	return append(rows, more...), err
 }

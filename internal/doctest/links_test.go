@@ -26,9 +26,6 @@ func anchors(page string) (names []string) {
 	return names
 }
 
-// unwritten lists the files that pages may link to although they do not exist yet.
-var unwritten = []string{"docs/performance.md", "docs/reliability.md"}
-
 func TestLinksResolve(t *testing.T) {
 	for _, page := range files(t, ".md") {
 		prose := codeSpan.ReplaceAllString(fenced.ReplaceAllString(read(t, page), ""), "")
@@ -40,9 +37,7 @@ func TestLinksResolve(t *testing.T) {
 			if target == "" {
 				target = path.Base(page)
 			}
-			if target = path.Join(path.Dir(page), target); slices.Contains(unwritten, target) {
-				continue
-			}
+			target = path.Join(path.Dir(page), target)
 			if _, err := os.Stat(path.Join(root, target)); err != nil {
 				t.Errorf("%s links to %s, which does not exist", page, m[1])
 			} else if anchor != "" && !slices.Contains(anchors(read(t, target)), anchor) {
@@ -52,7 +47,7 @@ func TestLinksResolve(t *testing.T) {
 	}
 	for _, name := range files(t, ".go") {
 		for _, page := range mention.FindAllString(read(t, name), -1) {
-			if _, err := os.Stat(path.Join(root, page)); err != nil && !slices.Contains(unwritten, page) {
+			if _, err := os.Stat(path.Join(root, page)); err != nil {
 				t.Errorf("%s mentions %s, which does not exist", name, page)
 			}
 		}

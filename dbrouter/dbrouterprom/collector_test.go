@@ -112,11 +112,26 @@ func TestEventsMoveTheFigures(t *testing.T) {
 		return strings.Contains(first, "nines_dbrouter_ready 1\n") && strings.Contains(first, `nines_dbrouter_source_up{role="replica",source="server1:5432/test"} 1`)
 	}, time.Minute, 5*time.Millisecond)
 	require.NotContains(t, text(t, r), "secret")
-	c.Server(1).Kill()
-	require.Eventually(t, func() bool {
-		_ = router.Replica().GetContext(t.Context(), &struct{ Server, Writes int }{}, "SELECT 1")
-		return strings.Contains(text(t, r), `nines_dbrouter_source_up{role="replica",source="server1:5432/test"} 0`)
-	}, time.Minute, 5*time.Millisecond)
+	const replica = `{role="replica",source="server1:5432/test"}`
+	awaitReplica := func(up string) {
+		require.Eventually(t, func() bool {
+			return strings.Contains(text(t, r), "nines_dbrouter_source_up"+replica+" "+up)
+		}, time.Minute, 5*time.Millisecond)
+	}
+	// Only a read counts as a failure, so the kill is repeated if a probe notices it first.
+	for attempt := 1; ; attempt++ {
+		c.Server(1).Kill()
+		for range 200 { // a replica that has just returned gets only a share of the reads
+			_ = router.Replica().GetContext(t.Context(), &struct{ Server, Writes int }{}, "SELECT 1")
+		}
+		awaitReplica("0")
+		if !strings.Contains(text(t, r), "nines_dbrouter_source_failed_total"+replica+" 0\n") {
+			break
+		}
+		require.Less(t, attempt, 100, "no read failed on the replica")
+		c.Server(1).Start()
+		awaitReplica("1")
+	}
 	c.Server(0).Kill()
 	require.Eventually(t, func() bool { return strings.Contains(text(t, r), "nines_dbrouter_ready 0\n") }, time.Minute, 5*time.Millisecond)
 	c.Server(0).Start()

@@ -6,8 +6,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
-	"math/rand/v2"
-	"net"
 	"net/http"
 	"net/http/cookiejar"
 	"net/url"
@@ -21,6 +19,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/nines-go/nines/internal/lab"
 	"github.com/nines-go/nines/wsfanout/client"
 )
 
@@ -103,18 +102,7 @@ func (p *process) kill(sig os.Signal) {
 	}
 }
 
-func freeAddr(t *testing.T) string {
-	t.Helper()
-	for range 200 {
-		addr := fmt.Sprint("127.0.0.1:", 10000+rand.IntN(5000)) // none that the system gives to connections, as the server listens later
-		if l, err := net.Listen("tcp", addr); err == nil {
-			require.NoError(t, l.Close())
-			return addr
-		}
-	}
-	require.FailNow(t, "no free port")
-	return ""
-}
+func freeAddr(t *testing.T) string { return fmt.Sprint("127.0.0.1:", lab.FreePort(t)) }
 
 // user is somebody with a session and a socket to any of the servers.
 type user struct {

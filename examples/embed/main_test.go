@@ -6,8 +6,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
-	"math/rand/v2"
-	"net"
 	"net/http"
 	"os"
 	"os/exec"
@@ -38,18 +36,7 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// freeAddr is none that the system gives to connections: the program listens there later.
-func freeAddr(t *testing.T) string {
-	for range 200 {
-		addr := fmt.Sprint("127.0.0.1:", 10000+rand.IntN(5000))
-		if l, err := net.Listen("tcp", addr); err == nil {
-			require.NoError(t, l.Close())
-			return addr
-		}
-	}
-	require.FailNow(t, "no free port")
-	return ""
-}
+func freeAddr(t *testing.T) string { return fmt.Sprint("127.0.0.1:", lab.FreePort(t)) }
 
 // TestProgram runs the program twice on one database: both become ready and end on SIGTERM with status 0.
 // The first has no console token and admits local requests; the second requires its token.

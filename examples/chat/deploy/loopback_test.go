@@ -3,7 +3,6 @@ package deploy_test
 import (
 	"bytes"
 	"fmt"
-	"math/rand/v2"
 	"net"
 	"net/http"
 	"os"
@@ -11,7 +10,6 @@ import (
 	"path/filepath"
 	"regexp"
 	"strings"
-	"sync/atomic"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -19,21 +17,10 @@ import (
 	"github.com/nines-go/nines/internal/lab"
 )
 
-var (
-	firstPort  = 5000 + rand.Int64N(2500) // below the ports of outgoing connections and other tests
-	portsTried atomic.Int64
-)
-
+// freeAddr returns an address whose port is above those that browsers refuse, which end at 10080.
 func freeAddr(t *testing.T) string {
 	t.Helper()
-	for range 200 {
-		if l, err := net.Listen("tcp", fmt.Sprint("127.0.0.1:", firstPort+portsTried.Add(1))); err == nil {
-			require.NoError(t, l.Close())
-			return l.Addr().String()
-		}
-	}
-	require.FailNow(t, "no free port")
-	return ""
+	return fmt.Sprint("127.0.0.1:", lab.FreePort(t))
 }
 
 func program(t testing.TB, name string) string {

@@ -269,7 +269,7 @@ var given sync.Map
 func freePort(host string, want int) (int, error) {
 	for range 100 {
 		port := want
-		want = 10000 + rand.IntN(20000)
+		want = 12000 + rand.IntN(3000) // browsers refuse some ports up to 10080
 		if _, taken := given.Load(port); taken {
 			continue
 		}

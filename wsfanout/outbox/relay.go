@@ -21,6 +21,9 @@ const (
 	recordDelay = 20 * time.Millisecond
 )
 
+// errCutOff reports that the hub acknowledged a row after this node had lost the majority.
+var errCutOff = errors.New("this node is cut off from most members")
+
 // Run relays committed messages and deletes expired ones until Shutdown is called or ctx ends.
 // It outlasts outages of the database and the hub, which Check reports, and returns nil.
 func (o *Outbox) Run(ctx context.Context) error {
@@ -143,7 +146,11 @@ func (o *Outbox) relay(ctx context.Context, topics []string) error {
 		rows, more, err := o.pending(batch, topics, failed)
 		if err == nil {
 			for topic, err := range o.publish(batch, rows) {
-				failed, failure = append(failed, topic), err
+				if errors.Is(err, errCutOff) {
+					more = true // the row is still pending
+				} else {
+					failed, failure = append(failed, topic), err
+				}
 			}
 		}
 		cancel()
@@ -171,6 +178,9 @@ func (o *Outbox) publish(ctx context.Context, rows []row) map[string]error {
 		wg.Go(func() {
 			for _, r := range rows {
 				at, err := o.cfg.Hub.Publish(ctx, topic, r.data, &r.opts)
+				if minority, _ := o.side.minority(); minority && err == nil {
+					err = errCutOff
+				}
 				o.mu.Lock()
 				if err != nil {
 					errs[topic] = fmt.Errorf("row %d of topic %q: %w", r.id, topic, err)

@@ -29,8 +29,9 @@ type side struct {
 	survivor bool                 // no other node has relayed since this one lost the majority
 }
 
-// minority reports whether most members are unreachable without having left or died, and whether
-// some of them are only suspected so far.
+// minority reports whether most members are unreachable without having left, and whether some of
+// them are only suspected so far. Dead members count as unreachable, because a firewall that rejects
+// connections makes running members look dead.
 func (s *side) minority() (minority, suspected bool) {
 	if s.transport == nil {
 		return false, false
@@ -51,7 +52,7 @@ func (s *side) minority() (minority, suspected bool) {
 		s.known[id] = now
 	}
 	maps.DeleteFunc(s.known, func(id string, seen time.Time) bool {
-		return !seen.Equal(now) && slices.Contains([]string{"left", "dead"}, s.transport.Fate(id))
+		return !seen.Equal(now) && s.transport.Fate(id) == "left"
 	})
 	if alive != nil && 2*reachable < len(s.known) {
 		return !s.survivor, suspected

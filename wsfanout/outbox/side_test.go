@@ -1,6 +1,7 @@
 package outbox_test
 
 import (
+	"bytes"
 	"context"
 	"testing"
 	"time"
@@ -15,6 +16,13 @@ import (
 )
 
 func TestIsolatedNodeLeavesRowsToTheMajority(t *testing.T) {
+	// A firewall that rejects connections makes running members look dead.
+	for _, fate := range []string{"failed", "dead"} {
+		t.Run(fate, func(t *testing.T) { testIsolatedNode(t, fate) })
+	}
+}
+
+func testIsolatedNode(t *testing.T, fate string) {
 	t.Parallel()
 	db := sqlx.MustOpen(lab.Databases()["sqlite"](t))
 	t.Cleanup(func() { db.Close() })
@@ -27,8 +35,10 @@ func TestIsolatedNodeLeavesRowsToTheMajority(t *testing.T) {
 	wsfanouttest.Settled(t, a.Server, b, c.Server)
 	c.deliver("room", "before")
 
-	network.Cut(at[2], at[0])
-	network.Cut(at[2], at[1])
+	for _, peer := range at[:2] {
+		network.Cut(at[2], peer)
+		network.SetFate(peer, at[2], fate)
+	}
 	for _, n := range []*node{a, c} { // both sides have taken the topic over
 		_, err := n.Hub.Publish(t.Context(), "room", nil, nil)
 		require.NoError(t, err)
@@ -48,4 +58,68 @@ func TestIsolatedNodeLeavesRowsToTheMajority(t *testing.T) {
 	c.commit("other", "last")
 	eventually(t, func() bool { return c.Flush(t.Context()) == nil })
 	receives(t, survivor, "last")
+}
+
+func TestRowInFlightWhenANodeIsCutOffIsLeftToTheMajority(t *testing.T) {
+	t.Parallel()
+	db := sqlx.MustOpen(lab.Databases()["sqlite"](t))
+	t.Cleanup(func() { db.Close() })
+	network := wsfanouttest.NewNetwork()
+	t.Cleanup(network.Close)
+	at := []*wsfanouttest.Transport{network.Join("a"), network.Join("b"), network.Join("c")}
+	losing := &losingTransport{Transport: at[2], lost: make(chan struct{}, 1)}
+	a := open(t, db, outbox.Config{}, wsfanout.Config{Transport: at[0]})
+	b := wsfanouttest.Start(t, wsfanout.Config{Transport: at[1], Logger: quiet})
+	c := open(t, db, outbox.Config{}, wsfanout.Config{Transport: losing})
+	wsfanouttest.Settled(t, a.Server, b, c.Server)
+	c.deliver("room", "before")
+
+	c.commit("room", "in flight")
+	ctx, cancel := context.WithCancel(t.Context())
+	flushed := make(chan error)
+	go func() { flushed <- c.Flush(ctx) }()
+	<-losing.lost
+	network.Cut(at[2], at[0])
+	network.Cut(at[2], at[1])
+	_, err := c.Hub.Publish(t.Context(), "room", nil, nil) // acknowledged after the row
+	require.NoError(t, err)
+	time.AfterFunc(100*time.Millisecond, cancel)
+	require.ErrorIs(t, <-flushed, context.Canceled, "only the isolated node has the message")
+
+	_, err = a.Hub.Publish(t.Context(), "room", nil, nil) // waits for the takeover
+	require.NoError(t, err)
+	majority := a.listen("room")
+	require.NoError(t, a.Flush(t.Context()))
+	receives(t, majority, "in flight")
+}
+
+// losingTransport loses the messages that contain the text "in flight".
+type losingTransport struct {
+	*wsfanouttest.Transport
+	lost chan struct{}
+}
+
+func (l *losingTransport) loses(payload []byte) bool {
+	if !bytes.Contains(payload, []byte("in flight")) {
+		return false
+	}
+	select {
+	case l.lost <- struct{}{}:
+	default:
+	}
+	return true
+}
+
+func (l *losingTransport) Post(ctx context.Context, to, topic string, payload []byte) error {
+	if l.loses(payload) {
+		return nil
+	}
+	return l.Transport.Post(ctx, to, topic, payload)
+}
+
+func (l *losingTransport) TryPost(to, topic string, payload []byte) error {
+	if l.loses(payload) {
+		return nil
+	}
+	return l.Transport.TryPost(to, topic, payload)
 }

@@ -39,6 +39,10 @@ const fitnessTopic = "nines.console.fitness"
 // second, so the first node to notice would otherwise seem worse than the others.
 const noticeTime = 1500 * time.Millisecond
 
+// recoveryTime is how long peers get to notice the end of a fault that they share. The first node to
+// notice would otherwise seem better than the others, and receive all requests.
+const recoveryTime = 3 * time.Second
+
 // fitness summarizes a node's checks for comparison with other nodes.
 type fitness struct {
 	Unfit   bool     // the node is not ready, whatever the state of its peers
@@ -51,7 +55,8 @@ type fitness struct {
 //
 // A node whose [Compared] checks have failed for 1.5 seconds asks its peers. It stays ready if at
 // least one peer, and at least half of them, respond and none would serve better. A peer would if it
-// passes one of those checks and fails no additional ones. A node without peers does not wait.
+// has passed one of those checks for 3 seconds and fails no additional ones. A node without peers
+// does not wait.
 func (h *Handler) Ready(ctx context.Context) error {
 	checks := h.checks(ctx, false)
 	if h.isReady(ctx, checks) {
@@ -93,7 +98,14 @@ func fitnessOf(checks []CardStatus) (f fitness) {
 func (h *Handler) answerFitness(ctx context.Context, _ string, _ struct{}) (fitness, error) {
 	ctx, cancel := context.WithTimeout(ctx, timeout/2) // a hanging check must not delay the response
 	defer cancel()
-	return fitnessOf(h.checks(ctx, false)), nil
+	checks := h.checks(ctx, false)
+	f := fitnessOf(checks)
+	for _, c := range checks {
+		if c.Level != "red" && c.readiness == Compared && time.Since(c.recovered) < recoveryTime {
+			f.Failing = append(f.Failing, c.Name)
+		}
+	}
+	return f, nil
 }
 
 // isReady decides readiness. It asks the peers only while a check is failing.

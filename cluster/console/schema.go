@@ -92,6 +92,7 @@ type CardStatus struct {
 	// These are set for a local card.
 	readiness    Readiness
 	failingSince time.Time
+	recovered    time.Time // when the check last passed after a failure
 }
 
 // ActionInfo describes an [Action].

@@ -60,8 +60,11 @@ func (h *Handler) local(ctx context.Context, full bool) []CardStatus {
 				out.Error, out.Remedy = hide.text(out.Error), hide.text(out.Remedy)
 			}
 			if out.Level != "red" {
-				h.passed[i].Store(true)
+				if h.passed[i].Swap(true) && h.failing[i].Load() != nil {
+					h.recovered[i].Store(&began)
+				}
 				h.failing[i].Store(nil)
+				out.recovered = *cmp.Or(h.recovered[i].Load(), new(time.Time))
 			} else {
 				h.failing[i].CompareAndSwap(nil, &began)
 				out.failingSince = *cmp.Or(h.failing[i].Load(), &began)

@@ -18,6 +18,9 @@ const (
 	groupSuffix   = "/group"
 	groupInterval = 500 * time.Millisecond
 	groupFresh    = time.Second
+	// deadProbation is how long a dead member may need to show a renewed row. Behind a firewall that
+	// rejects connections, it is still running.
+	deadProbation = 3 * time.Second
 )
 
 // exchangeGroups reports this node's group size and reads the others' until ctx ends. A failed
@@ -55,14 +58,20 @@ func (n *Node) exchangeGroups(ctx context.Context) {
 	}
 }
 
-// groupInSplit returns the size of this node's group, and whether a failed member may be running.
+// groupInSplit returns the size of this node's group, and whether an unreachable member may be running.
 func (n *Node) groupInSplit() (size int, split bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	now := time.Now()
 	for id, e := range n.table.All() {
-		o := n.rows.outsiders[id]
-		split = split || e.State == FateFailed && (now.Sub(e.Since) < rowProbation || o != nil && o.running(now))
+		switch o := n.rows.outsiders[id]; e.State {
+		case FateSuspect:
+			split = true
+		case FateFailed:
+			split = split || now.Sub(e.Since) < rowProbation || o != nil && o.running(now)
+		case FateDead:
+			split = split || e.Info != nil && now.Sub(e.Since) < deadProbation
+		}
 	}
 	return n.table.GroupSize(), split && !n.life.Closed()
 }

@@ -1,6 +1,7 @@
 package dbrouter
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -49,7 +50,7 @@ func (r *Router) Check(ctx context.Context) error {
 	}
 	m := t.master.stats()
 	if !m.Healthy || m.Standby {
-		return fail(fmt.Errorf("master %q: %s", m.Address, m.LastError),
+		return fail(fmt.Errorf("master %q: %s", m.Address, cmp.Or(m.LastError, "it must pass another probe")),
 			"start the database, or set DataSource to the server that accepts writes and reload")
 	}
 	var errs []error
@@ -72,6 +73,36 @@ func (r *Router) Check(ctx context.Context) error {
 	}
 	lockedOut := t.master.refusal.Load() != nil && m.Pool.OpenConnections == 0
 	return &checkError{errors.Join(errs...), strings.Join(remedies, "; "), !lockedOut}
+}
+
+// poolPatience is how long CheckPool waits for a connection.
+const poolPatience = 250 * time.Millisecond
+
+// CheckPool returns an error if all connections to the master are in use and none becomes free
+// within 250 ms. It returns nil for SQLite, whose master has only one.
+//
+// Check ignores a full pool, because an overload fills the pools of all nodes. Use CheckPool for
+// readiness only where the result is compared with that of other nodes, as the console does.
+func (r *Router) CheckPool(ctx context.Context) error {
+	t := r.top.Load()
+	if t.closed {
+		return ErrClosed
+	}
+	pool := t.master.db.Stats()
+	if t.dialect == dialect.SQLite || pool.InUse < pool.MaxOpenConnections {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, poolPatience)
+	defer cancel()
+	if conn, err := t.master.db.Conn(ctx); err == nil {
+		_ = conn.Close()
+	} else if ctx.Err() != nil { // Check reports other errors
+		return &checkError{
+			err:    fmt.Errorf("dbrouter: check pool: all %d connections to the master are in use", pool.InUse),
+			remedy: "look for slow statements and for transactions or rows that are not closed, or raise MaxOpenConns",
+		}
+	}
+	return nil
 }
 
 // lapse is something that does not work on a source although its probes succeed.

@@ -58,6 +58,8 @@ var states = map[string]Fault{
 	"57P02": FaultConnection, // crash shutdown
 	"57P03": FaultConnection, // cannot connect now
 	"57P04": FaultConnection, // database dropped
+	"57P05": FaultConnection, // idle session timeout
+	"25P03": FaultConnection, // idle in transaction timeout
 	"53300": FaultBusy,       // too many connections
 	"25006": FaultReadOnly,
 	"40001": FaultRetry,
@@ -70,6 +72,7 @@ var numbers = map[int]Fault{
 	1047: FaultConnection, // Galera node without quorum
 	1927: FaultConnection, // connection killed
 	3032: FaultConnection, // offline mode
+	4031: FaultConnection, // idle for longer than wait_timeout
 	9001: FaultConnection, // ProxySQL cannot reach a backend
 	9002: FaultConnection,
 	2006: FaultConnection,

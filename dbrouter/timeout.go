@@ -20,6 +20,18 @@ func WithQueryTimeout(ctx context.Context, d time.Duration) context.Context {
 	return sqlconn.WithTimeout(ctx, d)
 }
 
+// WithIdleTransactionTimeout returns a context whose transactions the server rolls back if it waits
+// longer than d for their next statement. Without it, a process that freezes or loses power inside a
+// transaction keeps its locks until the server notices, which can take hours. The server also closes
+// the connection, so [Router.RunTx] starts over unless it has reached COMMIT. A d of zero or less
+// keeps the server's setting.
+//
+// The timeout costs one round trip on PostgreSQL. On MySQL and MariaDB it costs two, is rounded up
+// to seconds, and does not apply with Config.Pooler. SQLite has none.
+func WithIdleTransactionTimeout(ctx context.Context, d time.Duration) context.Context {
+	return sqlconn.WithIdleTimeout(ctx, d)
+}
+
 // timeout gives a call its timeout as a deadline, unless it has an earlier one.
 func (t *topology) timeout(ctx context.Context) (context.Context, context.CancelFunc) {
 	d := cmp.Or(sqlconn.TimeoutOf(ctx), t.cfg.QueryTimeout)

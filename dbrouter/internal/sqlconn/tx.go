@@ -44,6 +44,16 @@ func (p *Conn) BeginTx(ctx context.Context, opts driver.TxOptions) (driver.Tx, e
 			return nil, p.unsent(ctx, err)
 		}
 	}
+	if set, restore := p.idleStatements(ctx); set != "" {
+		if e := p.run(ctx, func() { err = execute(ctx, p.base, set) }); e != nil {
+			return nil, e
+		}
+		if err != nil {
+			_ = tx.Rollback()
+			return nil, p.unsent(ctx, err)
+		}
+		p.tx.restore = restore
+	}
 	if p.c.AdmitInTx && p.guard != nil {
 		if err := p.guard.Admit(withoutLease(ctx)); err != nil {
 			_ = tx.Rollback()
@@ -78,6 +88,8 @@ type guardedTx struct {
 	conn  *Conn
 	ctx   context.Context // from BeginTx, since database/sql gives none to Commit and Rollback
 	lease *Call           // or nil
+
+	restore string // a statement that resets the session afterwards, or ""
 }
 
 // Commit writes the commit marker first. Only now has database/sql closed any open rows.
@@ -112,9 +124,16 @@ func (t *guardedTx) Rollback() error {
 func (t *guardedTx) end(fn func() error) error {
 	t.conn.tx, t.conn.timeout.current = nil, 0
 	defer t.lease.End()
-	var err error
-	if e := t.conn.call(t.ctx, t.conn.c.Blocks || t.conn.c.Dialect == dialect.MySQL, func() { err = fn() }); e != nil {
+	var err, unrestored error
+	if e := t.conn.call(t.ctx, t.conn.c.Blocks || t.conn.c.Dialect == dialect.MySQL, func() {
+		if err = fn(); t.restore != "" {
+			unrestored = execute(t.ctx, t.conn.base, t.restore)
+		}
+	}); e != nil {
 		return e
+	}
+	if unrestored != nil {
+		t.conn.discard = true
 	}
 	return err
 }

@@ -28,6 +28,7 @@ const (
 	requestTimeout = 3 * time.Second
 	postInterval   = 250 * time.Millisecond
 	fileInterval   = 500 * time.Millisecond
+	floodInterval  = 350 * time.Millisecond // of each of 30 connections for each poster
 )
 
 var site = "http://" + addrs[proxyHost]
@@ -194,11 +195,12 @@ func (u *user) subscribe() {
 type load struct {
 	posters  []*user
 	uploader *user
+	flooder  *user
 	running  sync.WaitGroup
 }
 
 func (r *rig) startLoad(ctx context.Context, rooms int) *load {
-	l := &load{uploader: r.signUp("uploader")}
+	l := &load{uploader: r.signUp("uploader"), flooder: r.signUp("flooder")}
 	var room struct{ ID string }
 	for i := range 2 * rooms {
 		u := r.signUp(fmt.Sprint("user", i+1))
@@ -218,22 +220,22 @@ func (r *rig) startLoad(ctx context.Context, rooms int) *load {
 	return l
 }
 
-// flood sends requests without a pause from many connections until ctx ends. It returns how long
-// the refused ones took, sorted.
+// flood adds ten times the normal rate of requests, in bursts on many connections, until ctx ends.
+// It returns how long the refused ones took, sorted.
 func (l *load) flood(ctx context.Context) (refusals []time.Duration) {
 	var mu sync.Mutex
 	var wg sync.WaitGroup
 	for i := range 30 * len(l.posters) {
-		u := l.posters[i%len(l.posters)]
+		room := l.posters[i%len(l.posters)].room
 		wg.Go(func() {
-			for ctx.Err() == nil {
+			every(ctx, floodInterval, func() {
 				start := time.Now()
-				if u.call("/api/v4/rooms/"+u.room+"/messages", nil, nil) == statusError(http.StatusServiceUnavailable) {
+				if l.flooder.call("/api/v4/rooms/"+room+"/messages", nil, nil) == statusError(http.StatusServiceUnavailable) {
 					mu.Lock()
 					refusals = append(refusals, time.Since(start))
 					mu.Unlock()
 				}
-			}
+			})
 		})
 	}
 	wg.Wait()

@@ -53,7 +53,7 @@ type API struct {
 	wrong     quota         // failed sign-ins
 	posting   quota         // messages, by user
 
-	serving atomic.Int64
+	serving admission
 	stats   struct{ posts, repeats, uncertain, refused, uploads atomic.Int64 }
 }
 
@@ -89,7 +89,7 @@ type Stats struct {
 func (s *API) Stats() Stats {
 	return Stats{
 		Posts: s.stats.posts.Load(), Repeats: s.stats.repeats.Load(), Uncertain: s.stats.uncertain.Load(),
-		Refused: s.stats.refused.Load(), InFlight: int(s.serving.Load()), Uploads: s.stats.uploads.Load(),
+		Refused: s.stats.refused.Load(), InFlight: s.serving.count(), Uploads: s.stats.uploads.Load(),
 	}
 }
 
@@ -150,24 +150,6 @@ func (s *API) Secure(next http.Handler) http.Handler {
 		if s.clients.secure(r) {
 			h.Set("Strict-Transport-Security", "max-age=31536000")
 		}
-		next.ServeHTTP(w, r)
-	})
-}
-
-// bounded responds with 503 above MaxRequests, so that the load of a lost server does not take the
-// others down.
-func (s *API) bounded(next http.Handler) http.Handler {
-	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		defer s.serving.Add(-1)
-		if s.serving.Add(1) > int64(s.Config().ServiceSettings.MaxRequests) {
-			s.stats.refused.Add(1)
-			later(w, "this server is at its request limit: try again")
-			return
-		}
-		rc := http.NewResponseController(w)
-		_ = rc.SetWriteDeadline(time.Now().Add(writeTimeout)) // a client that stops reading loses its slot
-		defer func() { _ = rc.SetWriteDeadline(time.Time{}) }()
-		w.Header().Set("Cache-Control", "no-store")
 		next.ServeHTTP(w, r)
 	})
 }

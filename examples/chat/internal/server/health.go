@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -41,6 +42,15 @@ func (s *Server) check(context.Context) error {
 		return errDraining
 	}
 	return nil
+}
+
+// checkDatabase also fails for an exhausted pool, unless no other server could take the requests.
+func (s *Server) checkDatabase(ctx context.Context) error {
+	err := s.db.Check(ctx)
+	if (err == nil || isWarning(err)) && len(s.node.Alive()) > 1 {
+		return cmp.Or(s.db.CheckPool(ctx), err)
+	}
+	return err
 }
 
 // failure returns the first failed check, even if it leaves the server ready. Warnings do not

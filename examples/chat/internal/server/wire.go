@@ -145,7 +145,7 @@ func (s *Server) hubConfig(access *api.Access) wsfanout.Config {
 // cards returns the server's additions to the console's standard cards.
 func (s *Server) cards() []console.Card {
 	cards := []console.Card{
-		{Name: "database", Actions: []console.Action{{
+		{Name: "database", Check: s.checkDatabase, Actions: []console.Action{{
 			Name: "fail over", Run: s.failOver,
 			Ask: "part of the replica's address, or nothing for the most up-to-date replica",
 		}}},

@@ -35,7 +35,7 @@ func (s *Store) AddMessage(
 	}
 	const into = `chat_messages (id, room, user_name, client, number, text, file, created_at) VALUES (?,?,?,?,?,?,?,?)`
 	args := []any{m.ID, m.Room, m.User, m.Client, m.Number, m.Text, m.File, m.At}
-	err = s.db.RunTx(ctx, nil, func(tx *sqlx.Tx) error {
+	err = s.runTx(ctx, func(tx *sqlx.Tx) error {
 		res, err := tx.ExecContext(ctx, tx.Rebind(s.ignoring(into)), args...)
 		if err != nil {
 			return err
@@ -143,7 +143,7 @@ func (s *Store) Missing(
 // DeleteBefore deletes at most limit messages that are older than cutoff, up to the number last, and reports how many. Their files are Abandoned from then on.
 func (s *Store) DeleteBefore(ctx context.Context, cutoff time.Time, last int64, limit int) (n int64, err error) {
 	const old = `IN (SELECT id FROM (SELECT id FROM chat_messages WHERE created_at<? AND seq<=? ORDER BY created_at, seq LIMIT ?) AS old)`
-	err = s.db.RunTx(ctx, nil, func(tx *sqlx.Tx) error {
+	err = s.runTx(ctx, func(tx *sqlx.Tx) error {
 		if _, err := tx.ExecContext(ctx, tx.Rebind(`UPDATE chat_files SET message='' WHERE message `+old), millis(cutoff), last, limit); err != nil {
 			return err
 		}

@@ -92,7 +92,7 @@ func (s *Store) Unindexed(ctx context.Context, after string, limit int) (list []
 
 // Index lets searches find a file's message by the file's text, which may be empty. It does so once, and not when the message has gone.
 func (s *Store) Index(ctx context.Context, f Unindexed, text string) error {
-	return s.db.RunTx(ctx, nil, func(tx *sqlx.Tx) error {
+	return s.runTx(ctx, func(tx *sqlx.Tx) error {
 		res, err := tx.ExecContext(ctx, tx.Rebind(`UPDATE chat_files SET indexed=1 WHERE name=? AND indexed=0 AND message IN (SELECT id FROM chat_messages WHERE seq=?)`), f.Name, f.Seq)
 		if err != nil {
 			return err

@@ -12,6 +12,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/jmoiron/sqlx"
 	"github.com/nines-go/nines/dbrouter"
 	"github.com/nines-go/nines/internal/migrate"
 )
@@ -100,6 +101,12 @@ func (s *Store) Heartbeat(ctx context.Context) (runs int64, node string, at time
 	}
 	err = s.db.Replica().GetContext(ctx, &row, `SELECT runs, node, at FROM chat_heartbeat WHERE id=1`)
 	return row.Runs, row.Node, time.UnixMilli(row.At), err
+}
+
+// runTx runs a short transaction. If this server freezes inside it, the database releases its locks
+// soon, so that the client can repeat the request on another server.
+func (s *Store) runTx(ctx context.Context, fn func(*sqlx.Tx) error) error {
+	return s.db.RunTx(dbrouter.WithIdleTransactionTimeout(ctx, 2*time.Second), nil, fn)
 }
 
 // Begin starts a transaction on the master.

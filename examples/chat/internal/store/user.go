@@ -80,7 +80,7 @@ func (s *Store) ChangePassword(ctx context.Context, u User, password, keep strin
 
 // turn runs fn in a transaction that holds the row of a user: what must agree with his other rows is written by one after the other.
 func (s *Store) turn(ctx context.Context, user string, fn func(tx *sqlx.Tx, now User) error) error {
-	return s.db.RunTx(ctx, nil, func(tx *sqlx.Tx) error {
+	return s.runTx(ctx, func(tx *sqlx.Tx) error {
 		if _, err := tx.ExecContext(ctx, tx.Rebind(`UPDATE chat_users SET turns=turns+1 WHERE id=?`), user); err != nil {
 			return err
 		}

@@ -1,0 +1,96 @@
+package api
+
+import (
+	"cmp"
+	"net/http"
+	"slices"
+	"sync"
+	"time"
+)
+
+// admissionWait is how long a client's only request waits for a place on a full server.
+const admissionWait = 200 * time.Millisecond
+
+// admission bounds the requests in flight. When all places are taken, a client that has no other
+// request here gets the next free one, so that a few busy clients cannot crowd out the rest.
+type admission struct {
+	mu       sync.Mutex
+	inFlight int
+	clients  map[string]int  // requests in flight or waiting, by client
+	waiting  []chan struct{} // closed to hand over a place
+}
+
+// enter reports whether a request of the client may be served. If so, leave must follow.
+func (a *admission) enter(client string, limit int, wait time.Duration) bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	full := a.inFlight >= limit
+	if full && (a.clients[client] > 0 || len(a.waiting) >= limit) {
+		return false
+	}
+	if a.clients == nil {
+		a.clients = map[string]int{}
+	}
+	a.clients[client]++
+	if !full {
+		a.inFlight++
+		return true
+	}
+	turn := make(chan struct{})
+	a.waiting = append(a.waiting, turn)
+	a.mu.Unlock()
+	select {
+	case <-turn:
+	case <-time.After(wait):
+	}
+	a.mu.Lock()
+	i := slices.Index(a.waiting, turn)
+	if i >= 0 {
+		a.waiting = slices.Delete(a.waiting, i, i+1)
+		a.forgetLocked(client)
+	}
+	return i < 0
+}
+
+func (a *admission) leave(client string, limit int) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.forgetLocked(client)
+	if len(a.waiting) == 0 || a.inFlight > limit { // a reload may have lowered the limit
+		a.inFlight--
+		return
+	}
+	close(a.waiting[0])
+	a.waiting = slices.Delete(a.waiting, 0, 1)
+}
+
+func (a *admission) forgetLocked(client string) {
+	if a.clients[client]--; a.clients[client] == 0 {
+		delete(a.clients, client)
+	}
+}
+
+func (a *admission) count() int {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.inFlight
+}
+
+// bounded responds with 503 above MaxRequests, so that the load of a lost server does not take the
+// others down.
+func (s *API) bounded(next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		client := cmp.Or(tokenOf(r), s.clients.network(r))
+		if !s.serving.enter(client, s.Config().ServiceSettings.MaxRequests, admissionWait) {
+			s.stats.refused.Add(1)
+			later(w, "this server is at its request limit: try again")
+			return
+		}
+		defer func() { s.serving.leave(client, s.Config().ServiceSettings.MaxRequests) }()
+		rc := http.NewResponseController(w)
+		_ = rc.SetWriteDeadline(time.Now().Add(writeTimeout)) // a client that stops reading loses its slot
+		defer func() { _ = rc.SetWriteDeadline(time.Time{}) }()
+		w.Header().Set("Cache-Control", "no-store")
+		next.ServeHTTP(w, r)
+	})
+}

@@ -45,12 +45,13 @@ type Conn struct {
 	refreshed      atomic.Pointer[Identity]
 	frames, volume bucket // used by the reader only
 
-	// guarded by delivery.exec
+	closed atomic.Bool // for reading too slowly
+	waking atomic.Bool // the socket reports when it has room
+
+	// changed with all of delivery locked
 	subs     map[string]*sub
 	deciding *decision
 	gone     bool
-	closed   bool // for reading too slowly
-	waking   bool // the socket reports when it has room
 	held     bool // nothing is delivered until the user has been authorized again
 	released bool // just now, so it is not to blame for being behind
 

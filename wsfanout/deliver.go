@@ -21,7 +21,7 @@ const (
 	filling             // OnGap runs; then as behind
 )
 
-// sub is the subscription of one socket to one topic. It is guarded by delivery.exec.
+// sub is the subscription of one socket to one topic. The shard of its room guards it.
 type sub struct {
 	conn     *Conn
 	room     *room
@@ -55,7 +55,7 @@ func (d *delivery) attachLocked(c *Conn, topic string, opts TopicOptions, at cur
 		}
 		r := d.rooms[topic]
 		if r == nil {
-			r = &room{topic: topic, opts: opts}
+			r = &room{topic: topic, shard: &d.shards[d.up.shardIndex(topic)], opts: opts}
 			d.rooms[topic] = r
 		}
 		s = &sub{conn: c, room: r}
@@ -176,12 +176,27 @@ func (d *delivery) deliverLocked(s *sub, c *cast, lane sock.Lane) {
 		d.judgeLocked(s)
 	}
 	for i, rec := range c.deliver.Records {
-		if rec.Kind == wire.Ephemeral {
+		switch {
+		case rec.Kind == wire.Ephemeral:
 			d.ephemeralLocked(s, c.frames[i], lane)
-		} else if s.mode == live && !d.showLocked(s, rec, c.frames[i], lane) {
+		case s.mode != live:
+		case rec.Offset > s.at.Offset+1:
+			d.attachLaterLocked(s)
+		case !d.showLocked(s, rec, c.frames[i], lane):
 			d.slowLocked(s)
 		}
 	}
+}
+
+// attachLaterLocked is attachAgainLocked for the holder of one shard.
+func (d *delivery) attachLaterLocked(s *sub) {
+	id := s.id
+	s.mode = waiting
+	d.enqueue(step{fn: func() {
+		if d.attached[id] == s {
+			d.attachAgainLocked(s)
+		}
+	}})
 }
 
 // feedLocked queues records for a subscription until its socket is full; the rest stays in the ring.
@@ -196,7 +211,7 @@ func (d *delivery) feedLocked(s *sub, records []*wire.Record) {
 		if s.mode != live {
 			return // a gap on the way, or the socket is full
 		}
-		if !d.showLocked(s, rec, d.prepareLocked(s.room.topic, rec), s.room.lane()) {
+		if !d.showLocked(s, rec, d.prepareLocked(s.room, rec), s.room.lane()) {
 			d.slowLocked(s)
 		}
 	}
@@ -264,10 +279,9 @@ func (d *delivery) gapLocked(s *sub, f frame.Server, start cursor.Position) {
 func (d *delivery) wakeLocked(s *sub) {
 	c := s.conn
 	s.wakeup = true
-	if c.waking || c.held {
+	if c.held || c.waking.Swap(true) {
 		return
 	}
-	c.waking = true
 	c.sock.WhenDrained(func() {
 		d.drained.Lock()
 		d.drained.conns = append(d.drained.conns, c)
@@ -278,7 +292,7 @@ func (d *delivery) wakeLocked(s *sub) {
 
 // resumeLocked resumes the subscriptions of a drained socket.
 func (d *delivery) resumeLocked(c *Conn) {
-	c.waking = false
+	c.waking.Store(false)
 	if c.held || c.gone {
 		return
 	}

@@ -21,13 +21,15 @@ type upstream interface {
 	at(topic string) (cursor.Position, bool)
 	since(topic string, at cursor.Position, buf []*wire.Record) ([]*wire.Record, bool)
 	leaderOf(topic string) cursor.Term
+	shardIndex(topic string) int
 	sendPresence(to string, m presence.Message)
 	spawn(fn func(context.Context)) bool
 	cork(on bool)
 }
 
 // delivery writes the records of the topic protocol to this node's sockets. Its methods that end
-// in Locked require exec.
+// in Locked require exec and the exec of every shard. The exceptions are those that deliver a
+// message, from eventLocked and castLocked down, which need only the shard of its topic.
 type delivery struct {
 	up    upstream
 	cfg   *Config
@@ -39,6 +41,10 @@ type delivery struct {
 	calls   calls
 	streams streams
 
+	shards   [shardCount]deliveryShard
+	nextTurn atomic.Int64 // the shard whose large topics are served next
+
+	pending atomic.Int64 // steps that have not run, plus one while all shards are locked
 	stepsMu sync.Mutex
 	steps   []step // not run yet, in order
 
@@ -50,14 +56,11 @@ type delivery struct {
 	rooms     map[string]*room
 	attached  map[home.ClientID]*sub
 	nextID    home.ClientID
-	large     []*room // rooms with queued events
 	prepared  preparedFrames
 	fillGap   fillFunc
 	filling   int // gaps that wait for OnGap
 	scratch   []*wire.Record
-	text      []byte      // scratch space for a frame
-	frames    []*prepared // scratch space for a cast
-	spare     []step      // the other buffer of steps
+	spare     []step // the other buffer of steps
 	presence  *presence.Tracker
 	queries   map[uint64]chan presence.Users
 	lastQuery uint64
@@ -69,7 +72,7 @@ type delivery struct {
 	full      sync.Map      // topic → chan struct{}, closed when its queue is short again
 }
 
-// A step is an event of the protocol or a function. Steps run in order with exec held.
+// A step is an event of the protocol or a function. Steps run in order with all of delivery locked.
 type step struct {
 	event home.Event
 	fn    func()
@@ -97,9 +100,13 @@ func (d *delivery) enqueue(s step) {
 	d.stepsMu.Lock()
 	defer d.stepsMu.Unlock()
 	d.steps = append(d.steps, s)
+	d.pending.Add(1)
 }
 
 func (d *delivery) queued() int {
+	if d.pending.Load() == 0 {
+		return 0
+	}
 	d.stepsMu.Lock()
 	defer d.stepsMu.Unlock()
 	return len(d.steps)
@@ -111,30 +118,38 @@ func (d *delivery) do(fn func()) {
 	d.flush()
 }
 
-// with runs fn with exec held, after all earlier steps.
+// with runs fn with all of delivery locked, after all earlier steps and events.
 func (d *delivery) with(fn func()) {
 	d.exec.Lock()
+	d.lockShards()
 	d.drainLocked()
 	fn()
+	d.unlockShards()
 	d.exec.Unlock()
 	d.flush()
 }
 
-// flush runs the queued steps, unless another goroutine holds exec and will do so. If the queue is
-// long, flush waits instead, which slows publishers and peers down to the speed of delivery.
+// flush runs the queued steps, or leaves them to the holder of exec.
 func (d *delivery) flush() {
-	for {
-		switch n := d.queued(); {
-		case n == 0:
-			return
-		case n > outboxFull:
-			d.exec.Lock()
-		case !d.exec.TryLock():
-			return
+	for flushLock(&d.exec, d.queued()) {
+		if d.queued() > 0 { // or those who have waited would keep the shards from working
+			d.lockShards()
+			d.drainLocked()
+			d.unlockShards()
 		}
-		d.drainLocked()
 		d.exec.Unlock()
 	}
+}
+
+// flushLock locks exec to work off a queue, unless the queue is empty or another goroutine holds
+// exec and will do so. If the queue is long, flushLock waits instead, which slows publishers and
+// peers down to the speed of delivery.
+func flushLock(exec *sync.Mutex, queued int) bool {
+	if queued > outboxFull {
+		exec.Lock()
+		return true
+	}
+	return queued > 0 && exec.TryLock()
 }
 
 // drainLocked runs the queued steps. Events of large topics only move to the topic's queue.
@@ -158,6 +173,7 @@ func (d *delivery) drainLocked() {
 				d.eventLocked(e.Topic, cast{deliver: e})
 			}
 		}
+		d.pending.Add(int64(-len(steps)))
 		if clear(steps); cap(steps) <= 16*outboxFull {
 			d.spare = steps[:0]
 		}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"net"
+	"sync"
 	"time"
 
 	"github.com/nines-go/nines/wsfanout/internal/cursor"
@@ -88,6 +89,35 @@ func (h *Hub) SocketPending() (n int) {
 // Stall holds up all deliveries until fn returns.
 func (h *Hub) Stall(fn func()) { h.delivery.with(fn) }
 
+// WithOnlyShardOf runs fn while every lock of the protocol and of delivery is taken, except those
+// of the topic's shard.
+func (h *Hub) WithOnlyShardOf(topic string, fn func()) {
+	d := h.delivery
+	locks := []*sync.Mutex{&d.exec, &d.stepsMu}
+	for i := range shardCount {
+		if i != h.shardIndex(topic) {
+			locks = append(locks, &d.shards[i].exec, &d.shards[i].mu, &h.mu[i].mu)
+		}
+	}
+	for _, mu := range locks {
+		mu.Lock()
+		defer mu.Unlock()
+	}
+	fn()
+}
+
+// HoldLater queues the step that holds all sockets, and does not run it.
+func (h *Hub) HoldLater() { h.delivery.enqueue(step{fn: h.holdLocked}) }
+
+// Rewind moves the subscriptions of a topic back by one message, which leaves a hole before the next.
+func (h *Hub) Rewind(topic string) {
+	h.delivery.with(func() {
+		for _, s := range h.delivery.rooms[topic].subs {
+			s.at.Offset--
+		}
+	})
+}
+
 // Outbox is how many events are not carried out yet.
 func (h *Hub) Outbox() int {
 	return h.delivery.queued()
@@ -137,7 +167,7 @@ func (h *Hub) OneTurn(fn func()) (n uint64) {
 		before := h.count.delivered.Load()
 		fn()
 		h.delivery.drainLocked()
-		h.delivery.sliceLocked()
+		h.delivery.sliceLocked(h.delivery.nextBusy())
 		n = h.count.delivered.Load() - before
 	})
 	return n

@@ -32,8 +32,8 @@ type Hub struct {
 	delivery *delivery
 
 	// mu guards the protocol. Each input is one critical section, which includes taking its output.
-	// The lock order is delivery.exec, mu, and then the locks of peers and sockets. Nothing blocks
-	// and no application code runs under any of them.
+	// The lock order is delivery.exec, the exec of delivery's shards, mu, and then the locks of
+	// queues, peers and sockets. Nothing blocks and no application code runs under any of them.
 	mu        shards
 	id        string     // of this process: known when the transport has had its look around
 	node      engine     // nil until then

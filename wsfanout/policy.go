@@ -149,8 +149,7 @@ func (d *delivery) judgeLocked(s *sub) {
 
 // behindLocked closes a socket that has fallen behind for good.
 func (d *delivery) behindLocked(s *sub) {
-	if !s.conn.closed {
-		s.conn.closed = true
+	if !s.conn.closed.Swap(true) {
 		d.count.behind.Add(1)
 		s.conn.sock.Close(sock.CodeBehind, "behind: resume from your position")
 	}
@@ -173,7 +172,7 @@ func (d *delivery) dropGapLocked(s *sub) {
 func (d *delivery) conflateLocked(s *sub, records []*wire.Record, lane sock.Lane) bool {
 	newest := map[string]uint64{}
 	for _, rec := range records {
-		if p := d.prepareLocked(s.room.topic, rec); p != nil && p.env.conflate != "" {
+		if p := d.prepareLocked(s.room, rec); p != nil && p.env.conflate != "" {
 			newest[p.env.conflate] = rec.Offset
 		}
 	}
@@ -191,7 +190,7 @@ func (d *delivery) conflateLocked(s *sub, records []*wire.Record, lane sock.Lane
 		return true
 	}
 	for _, rec := range records {
-		p := d.prepareLocked(s.room.topic, rec)
+		p := d.prepareLocked(s.room, rec)
 		old := p != nil && p.env.conflate != "" && newest[p.env.conflate] > rec.Offset && rec.Offset > s.at.Offset
 		if run > 0 && (!old || end.Epoch != rec.Epoch) && !leave() {
 			return false

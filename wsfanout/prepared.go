@@ -48,15 +48,15 @@ const (
 )
 
 // prepareLocked returns the frame of a retained record, or nil for a gap.
-func (d *delivery) prepareLocked(topic string, rec *wire.Record) *prepared {
+func (d *delivery) prepareLocked(r *room, rec *wire.Record) *prepared {
 	if rec.Kind == wire.Gap || rec.Kind == wire.Ephemeral {
-		return d.encodeLocked(topic, rec)
+		return d.encodeLocked(r, rec)
 	}
-	k, key := &d.prepared, preparedKey{topic, rec.ID, rec.Position}
+	k, key := &d.prepared, preparedKey{r.topic, rec.ID, rec.Position}
 	if p := k.of[key]; p != nil {
 		return p
 	}
-	p := d.encodeLocked(topic, rec)
+	p := d.encodeLocked(r, rec)
 	if k.of == nil {
 		k.of = map[preparedKey]*prepared{}
 	}
@@ -72,25 +72,25 @@ func (d *delivery) prepareLocked(topic string, rec *wire.Record) *prepared {
 }
 
 // encodeLocked builds the frame of a record. It returns nil for a gap or an unreadable ephemeral.
-func (d *delivery) encodeLocked(topic string, rec *wire.Record) *prepared {
+func (d *delivery) encodeLocked(r *room, rec *wire.Record) *prepared {
 	if rec.Kind == wire.Gap {
 		return nil
 	}
 	env, err := decodeEnvelope(rec.Data)
-	b := d.text[:0]
+	b := r.shard.text[:0]
 	if rec.Kind == wire.Ephemeral {
 		if err != nil {
 			return nil
 		}
-		b = frame.AppendMessage(b, frame.Ephemeral, topic, "", 0, "", env.data)
+		b = frame.AppendMessage(b, frame.Ephemeral, r.topic, "", 0, "", env.data)
 	} else {
 		if err != nil {
-			d.log.Error("record cannot be read", "topic", topic, "id", rec.ID, "error", err)
+			d.log.Error("record cannot be read", "topic", r.topic, "id", rec.ID, "error", err)
 		}
-		b = frame.AppendMessage(b, frame.Message, topic, d.rooms[topic].epochText(rec.Epoch), rec.Offset, rec.ID, env.data)
+		b = frame.AppendMessage(b, frame.Message, r.topic, r.epochText(rec.Epoch), rec.Offset, rec.ID, env.data)
 	}
 	if cap(b) <= 64<<10 {
-		d.text = b
+		r.shard.text = b
 	}
 	env.data = nil // the frame has a copy
 	p := &prepared{env: env}

@@ -242,9 +242,7 @@ func (h *Hub) trySubmit(s *shard, m home.Publish, c *publishing) (room <-chan st
 	}
 	h.lockShard(s, now)
 	start(s.mesh.Publish)
-	if h.unlockShard(s) {
-		h.delivery.flush()
-	}
+	h.unlockShard(s)
 	return room, err
 }
 

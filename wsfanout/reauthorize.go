@@ -213,7 +213,7 @@ func (h *Hub) releaseLocked(c *Conn, round uint64) {
 	again := h.doubt.peers != nil || h.doubt.round != round
 	h.mu.Unlock()
 	if c.held && !again {
-		c.held, c.waking = false, false
+		c.held = false
 		c.released = true
 		h.delivery.resumeLocked(c)
 		c.released = false

@@ -16,11 +16,12 @@ const slice = 256
 // room is a topic with local subscribers. The events of a large one wait in its queue.
 type room struct {
 	topic  string
+	shard  *deliveryShard
 	opts   TopicOptions
 	subs   []*sub
 	queue  []*cast
 	at     int  // how many of subs have had the first of queue
-	listed bool // in delivery.large
+	listed bool // in shard.large
 	full   bool // in delivery.full
 
 	epoch       cursor.Term // of the last record
@@ -73,10 +74,10 @@ func (d *delivery) eventLocked(topic string, c cast) {
 	case r == nil:
 		return
 	case len(r.queue) == 0 && (c.answer != nil || len(r.subs) <= slice):
-		c.frames = d.frames[:0]
+		c.frames = r.shard.frames[:0]
 		d.castLocked(r, &c, 0, len(r.subs))
 		clear(c.frames)
-		d.frames = c.frames
+		r.shard.frames = c.frames
 		return
 	}
 	r.queue = append(r.queue, new(c))
@@ -87,7 +88,8 @@ func (d *delivery) eventLocked(topic string, c cast) {
 	}
 	if !r.listed {
 		r.listed = true
-		d.large = append(d.large, r)
+		r.shard.large = append(r.shard.large, r)
+		r.shard.busy.Store(true)
 		d.wakeWorker()
 	}
 }
@@ -108,8 +110,8 @@ type drainedConns struct {
 // drainedSlice is how many of them are served in one turn.
 const drainedSlice = 4
 
-// serveDrainedLocked resumes some drained sockets and reports whether more are waiting.
-func (d *delivery) serveDrainedLocked() bool {
+// serveDrained resumes some drained sockets and reports whether there were any.
+func (d *delivery) serveDrained() bool {
 	d.drained.Lock()
 	n := min(drainedSlice, len(d.drained.conns))
 	var some [drainedSlice]*Conn
@@ -118,12 +120,16 @@ func (d *delivery) serveDrainedLocked() bool {
 	if d.drained.conns = d.drained.conns[n:]; len(d.drained.conns) == 0 {
 		d.drained.conns = nil
 	}
-	more := len(d.drained.conns) > 0
 	d.drained.Unlock()
-	for _, c := range some[:n] {
-		d.resumeLocked(c)
+	if n == 0 {
+		return false
 	}
-	return more
+	d.with(func() {
+		for _, c := range some[:n] {
+			d.resumeLocked(c)
+		}
+	})
+	return true
 }
 
 // castLocked carries out an event for some of the subscribers.
@@ -134,7 +140,7 @@ func (d *delivery) castLocked(r *room, c *cast, from, to int) {
 	}
 	if len(c.frames) == 0 {
 		for _, rec := range c.deliver.Records {
-			p := d.encodeLocked(r.topic, rec)
+			p := d.encodeLocked(r, rec)
 			c.frames = append(c.frames, p)
 			d.keepLocked(r, rec, p)
 		}
@@ -145,13 +151,46 @@ func (d *delivery) castLocked(r *room, c *cast, from, to int) {
 	}
 }
 
-// sliceLocked serves one slice of the next large topic and reports whether work remains.
-func (d *delivery) sliceLocked() bool {
-	if len(d.large) == 0 {
+// nextBusy returns the next shard in turn whose large topics have queued events, or nil.
+func (d *delivery) nextBusy() *deliveryShard {
+	first := int(d.nextTurn.Load())
+	for i := first; i < first+shardCount; i++ {
+		if s := &d.shards[i%shardCount]; s.busy.Load() {
+			d.nextTurn.Store(int64(i+1) % shardCount)
+			return s
+		}
+	}
+	return nil
+}
+
+// serveSlice serves one slice of the next large topic and reports whether there was one.
+func (d *delivery) serveSlice() bool {
+	s := d.nextBusy()
+	if s == nil {
 		return false
 	}
-	r := d.large[0]
-	d.large = append(d.large[:0], d.large[1:]...)
+	s.exec.Lock()
+	d.drainShardLocked(s)
+	needsAll := len(s.large) > 0 && len(s.large[0].queue) > 0 && !onlyMessages(s.large[0].queue[0].deliver)
+	if !needsAll {
+		d.sliceLocked(s)
+	}
+	s.exec.Unlock()
+	if needsAll {
+		d.with(func() { d.sliceLocked(s) })
+	}
+	d.flushShard(s) // new events and steps do not wait for the next turn
+	d.flush()
+	return true
+}
+
+// sliceLocked serves one slice of the shard's next large topic.
+func (d *delivery) sliceLocked(s *deliveryShard) {
+	if len(s.large) == 0 {
+		return
+	}
+	r := s.large[0]
+	s.large = append(s.large[:0], s.large[1:]...)
 	if len(r.queue) > 0 {
 		c := r.queue[0]
 		n := slice
@@ -174,11 +213,11 @@ func (d *delivery) sliceLocked() bool {
 		}
 	}
 	if r.listed = len(r.queue) > 0; r.listed {
-		d.large = append(d.large, r)
+		s.large = append(s.large, r)
 	} else {
 		r.queue = nil
 	}
-	return len(d.large) > 0
+	s.busy.Store(len(s.large) > 0)
 }
 
 func (h *Hub) cork(on bool) { h.pool.Cork(on) }
@@ -195,12 +234,8 @@ func (d *delivery) serveLarge(ctx context.Context) {
 		turn.Begin()
 		d.up.cork(true)
 		for more := true; more && ctx.Err() == nil; {
-			d.exec.Lock()
-			d.drainLocked()
-			more = d.sliceLocked()
-			more = d.serveDrainedLocked() || more
-			d.exec.Unlock()
-			d.flush() // new steps do not wait for the next turn
+			more = d.serveSlice()
+			more = d.serveDrained() || more
 			turn.Yield()
 		}
 		d.up.cork(false)
@@ -233,11 +268,7 @@ func (d *delivery) holdBack(ctx context.Context, topic string) {
 
 // holdPeer blocks the link of a peer while delivery lags far behind.
 func (d *delivery) holdPeer() {
-	for d.backlog.Load() > backlogFull {
-		d.exec.Lock()
-		d.drainLocked()
-		d.sliceLocked()
-		d.exec.Unlock()
+	for d.backlog.Load() > backlogFull && d.serveSlice() {
 	}
 }
 

@@ -42,9 +42,11 @@ type shard struct {
 	_ [128 - 56]byte // one mutex per pair of cache lines
 }
 
-func (h *Hub) shardOf(topic string) *shard {
-	return &h.mu[home.PartitionOf(topic, cmp.Or(h.partitions, wire.Partitions))%shardCount]
+func (h *Hub) shardIndex(topic string) int {
+	return home.PartitionOf(topic, cmp.Or(h.partitions, wire.Partitions)) % shardCount
 }
+
+func (h *Hub) shardOf(topic string) *shard { return &h.mu[h.shardIndex(topic)] }
 
 // lockShard locks a shard for input. The protocol must learn of a pause before anything else, and
 // only the holder of the whole lock can tell it.
@@ -57,9 +59,8 @@ func (h *Hub) lockShard(s *shard, now time.Duration) {
 	}
 }
 
-// unlockShard carries out what the shard's inputs have asked for and unlocks it. If it returns true, the
-// caller must flush the deliveries.
-func (h *Hub) unlockShard(s *shard) (flush bool) {
+// unlockShard carries out what the shard's inputs have asked for, unlocks it and delivers.
+func (h *Hub) unlockShard(s *shard) {
 	out := s.mesh.Output()
 	var slow []*peer
 	for _, f := range out.Frames {
@@ -70,10 +71,15 @@ func (h *Hub) unlockShard(s *shard) (flush bool) {
 	for i := range out.Acks {
 		h.ackLocked(s, &out.Acks[i])
 	}
+	sockets := &h.delivery.shards[s.mesh.Index()]
+	inShard, flush := false, len(out.Events) > 0
 	for _, e := range out.Events {
-		h.eventLocked(e)
+		if h.delivery.enqueueIn(sockets, e) {
+			inShard = true
+		} else {
+			h.eventLocked(e)
+		}
 	}
-	flush = len(out.Events) > 0
 	s.mesh.Reset()
 	crowded := s.mesh.Crowded()
 	s.mu.Unlock()
@@ -87,7 +93,12 @@ func (h *Hub) unlockShard(s *shard) (flush bool) {
 			}
 		})
 	}
-	return flush
+	if inShard {
+		h.delivery.flushShard(sockets)
+	}
+	if flush {
+		h.delivery.flush()
+	}
 }
 
 // peerOf is peerLocked for the holder of one shard.
@@ -117,27 +128,24 @@ func (s *shard) epochText(t home.Term) string {
 
 // receiveMessages gives the protocol the messages of one frame, in order.
 func (h *Hub) receiveMessages(from string, messages []wire.Message) {
-	now, flush := h.now(), false
+	now := h.now()
 	for len(messages) > 0 {
-		n, more := h.receiveInShard(now, from, messages)
-		if flush = flush || more; n == 0 {
+		n := h.receiveInShard(now, from, messages)
+		if n == 0 {
 			n = h.receiveInNode(from, messages)
 		}
 		messages = messages[n:]
 	}
-	if flush {
-		h.delivery.flush()
-	}
 }
 
 // receiveInShard handles the leading messages that belong to one shard and returns their number.
-func (h *Hub) receiveInShard(now time.Duration, from string, messages []wire.Message) (n int, flush bool) {
+func (h *Hub) receiveInShard(now time.Duration, from string, messages []wire.Message) (n int) {
 	if h.mesh == nil {
-		return 0, false
+		return 0
 	}
 	mesh := h.mesh.ShardFor(messages[0])
 	if mesh == nil {
-		return 0, false
+		return 0
 	}
 	s := &h.mu[mesh.Index()]
 	h.lockShard(s, now)
@@ -146,7 +154,8 @@ func (h *Hub) receiveInShard(now time.Duration, from string, messages []wire.Mes
 			mesh.Receive(now, from, messages[n])
 		}
 	}
-	return n, h.unlockShard(s)
+	h.unlockShard(s)
+	return n
 }
 
 // receiveInNode handles the first message, and those after it that no shard can handle, under the

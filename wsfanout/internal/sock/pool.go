@@ -108,6 +108,11 @@ func (p *Pool) Run(ctx context.Context) {
 			p.tick(now)
 		}
 	}
+	for _, h := range p.shards {
+		h.mu.Lock()
+		h.stopped = true
+		h.mu.Unlock()
+	}
 	p.mu.Lock()
 	p.stopped = true
 	open := make([]*Socket, 0, len(p.sockets))
@@ -184,12 +189,12 @@ func (p *Pool) remove(s *Socket) {
 }
 
 // spawn runs fn unless the pool has stopped: then nobody would wait for it.
-func (p *Pool) spawn(fn func()) bool {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if p.stopped {
+func (s *Socket) spawn(fn func()) bool {
+	s.shard.mu.Lock()
+	defer s.shard.mu.Unlock()
+	if s.shard.stopped {
 		return false
 	}
-	p.wg.Go(fn)
+	s.pool.wg.Go(fn)
 	return true
 }

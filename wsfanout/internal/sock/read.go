@@ -103,7 +103,7 @@ func (s *Socket) Park(resume func()) bool {
 		return false
 	}
 	s.detach()
-	return s.pool.spawn(func() {
+	return s.spawn(func() {
 		for {
 			n, _ := s.nc.Read(s.head[:]) // Read gets the error again
 			if n > 0 {

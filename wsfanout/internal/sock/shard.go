@@ -31,9 +31,10 @@ type shard struct {
 	wake   chan struct{}
 	corked *atomic.Bool // of the pool
 
-	mu    sync.Mutex
-	lanes [2][]*Socket
-	bufs  [][]*Frame // empty lists
+	mu      sync.Mutex
+	lanes   [2][]*Socket
+	bufs    [][]*Frame // empty lists
+	stopped bool       // the pool starts no more goroutines
 
 	// of the worker alone
 	taken   [2][]*Socket

@@ -333,7 +333,7 @@ func (s *Socket) startLocked(l Lane) {
 	}
 	if s.raw == nil {
 		s.state = writing
-		if !s.pool.spawn(s.catchUp) {
+		if !s.spawn(s.catchUp) {
 			s.nc.Close()
 		}
 		return

@@ -1,0 +1,101 @@
+package wsfanout
+
+import (
+	"slices"
+	"sync"
+	"sync/atomic"
+
+	"github.com/nines-go/nines/wsfanout/internal/home"
+	"github.com/nines-go/nines/wsfanout/internal/wire"
+)
+
+// A deliveryShard delivers the messages of one shard's topics, concurrently with other shards. The
+// holder of its exec may change the rooms of those topics and their subscriptions. It may only read
+// the rest of delivery and of a Conn, and it must not call upstream.
+type deliveryShard struct {
+	mu     sync.Mutex
+	events []*home.Deliver // not delivered yet, in order; they precede all of delivery.steps
+
+	exec   sync.Mutex
+	spare  []*home.Deliver // the other buffer of events
+	large  []*room         // rooms with queued events
+	text   []byte          // scratch space for a frame
+	frames []*prepared     // scratch space for a cast
+
+	busy atomic.Bool // large is not empty
+
+	_ [256 - 140]byte // keeps neighboring shards off each other's cache lines
+}
+
+// onlyMessages reports whether e is a delivery without a gap, which needs only its shard.
+func onlyMessages(e *home.Deliver) bool {
+	return e != nil && e.Gap == nil &&
+		!slices.ContainsFunc(e.Records, func(r *wire.Record) bool { return r.Kind == wire.Gap })
+}
+
+// enqueueIn adds an event to the queue of its shard, and the caller must then call flushShard. It
+// returns false if the event must be a step: it needs all of delivery, or it would overtake a step.
+func (d *delivery) enqueueIn(s *deliveryShard, e home.Event) bool {
+	deliver, _ := e.(*home.Deliver)
+	if !onlyMessages(deliver) {
+		return false
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if d.pending.Load() > 0 { // read under mu, so that lockShards leaves no event behind
+		return false
+	}
+	s.events = append(s.events, deliver)
+	return true
+}
+
+func (s *deliveryShard) queued() int {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return len(s.events)
+}
+
+// flushShard delivers the shard's events. It waits for other publishers, but not for the turns of a
+// large topic unless the queue is long.
+func (d *delivery) flushShard(s *deliveryShard) {
+	if !s.busy.Load() {
+		s.exec.Lock()
+		d.drainShardLocked(s)
+		s.exec.Unlock()
+	}
+	for flushLock(&s.exec, s.queued()) {
+		d.drainShardLocked(s)
+		s.exec.Unlock()
+	}
+}
+
+// drainShardLocked delivers the events that are queued now. It requires s.exec.
+func (d *delivery) drainShardLocked(s *deliveryShard) {
+	s.mu.Lock()
+	events := s.events
+	s.events, s.spare = s.spare, nil
+	s.mu.Unlock()
+	for _, e := range events {
+		d.eventLocked(e.Topic, cast{deliver: e})
+	}
+	if clear(events); cap(events) <= outboxFull {
+		s.spare = events[:0]
+	}
+}
+
+// lockShards gives the holder of d.exec all of delivery. Until unlockShards, events become steps.
+func (d *delivery) lockShards() {
+	d.pending.Add(1)
+	for i := range d.shards {
+		s := &d.shards[i]
+		s.exec.Lock()
+		d.drainShardLocked(s)
+	}
+}
+
+func (d *delivery) unlockShards() {
+	for i := range d.shards {
+		d.shards[i].exec.Unlock()
+	}
+	d.pending.Add(-1)
+}

@@ -109,8 +109,8 @@ func (h *Hub) serveInput(w http.ResponseWriter, r *http.Request) {
 	body, err := io.ReadAll(io.LimitReader(r.Body, inputHeader+h.cfg.MaxFrame+1))
 	line, data, found := bytes.Cut(body, []byte("\n"))
 	secret, number, _ := strings.Cut(string(line), " ")
-	seq, _ := strconv.ParseUint(number, 10, 64)
-	if err != nil || !found || seq == 0 || len(line) >= inputHeader {
+	seq, bad := strconv.ParseUint(number, 10, 64)
+	if err != nil || bad != nil || !found || seq == 0 || len(line) >= inputHeader {
 		http.Error(w, "the body must be the stream's secret, a space, a sequence number from 1, a line feed and a frame",
 			http.StatusBadRequest)
 		return

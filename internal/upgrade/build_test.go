@@ -68,7 +68,7 @@ var findRelease = sync.OnceValue(func() error {
 var buildAll = sync.OnceValue(func() error {
 	// Files that are named on the command line are compiled against the module in the current
 	// directory, wherever they are.
-	fixture, err := filepath.Glob(filepath.Join(current.source, "internal/upgrade/fixture/*.go"))
+	fixture, err := filepath.Glob(filepath.Join(current.source, "internal/upgrade/testdata/fixture/*.go"))
 	if err != nil {
 		return err
 	}

@@ -149,7 +149,7 @@ func (c *chat) command(v *version, n *node, args []string, want ...string) {
 var languages = []string{"Go", "JavaScript"}
 
 // subscribe starts a WebSocket client of the given version, and waits until it has subscribed to
-// the lobby. See fixture/subscribe.go for its output.
+// the lobby. See testdata/fixture/subscribe.go for its output.
 func (c *chat) subscribe(v *version, language string, user session, cursor string) *process {
 	c.t.Helper()
 	command := []string{v.fixture, "subscribe"}

@@ -1,8 +1,8 @@
 // Package upgrade tests that the working tree is compatible with the release: it opens the data
 // that the release has stored, runs beside the release's nodes and serves the release's clients.
 //
-// The tests build two programs from each source tree: the chat server, and the application in the
-// fixture directory. scripts/release-tree provides the source of the release. With
+// The tests build two programs from each source tree: the chat server, and the application in
+// testdata/fixture. scripts/release-tree provides the source of the release. With
 // NINES_ENGINES=all, every test runs on every engine that package lab can start.
 //
 // Most stored formats are covered by four steps of the fixture, each in its own process:
@@ -13,7 +13,7 @@
 //	reread   Both versions check the result, because old nodes keep running during an upgrade.
 //
 // To cover another case, add a row to a table of the fixture, such as jobCases, migrationCases or
-// unusualKeys. To cover another format, add its steps to fixture/main.go and its name to
+// unusualKeys. To cover another format, add its steps to the fixture's main.go and its name to
 // stored_test.go. If the release fails its own read step, the expected value is wrong; a failure
 // after that step is an incompatibility.
 package upgrade

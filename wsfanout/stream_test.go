@@ -141,7 +141,7 @@ func TestEventStreamInput(t *testing.T) {
 		return httpDo(t, "POST", g.all[1].http.URL, fmt.Sprintf(format, args...)).StatusCode
 	}
 	e, secret := open()
-	for _, body := range []string{"", secret, secret + " 0\n{}", secret + " x\n{}"} {
+	for _, body := range []string{"", secret, secret + " 0\n{}", secret + " x\n{}", secret + " 99999999999999999999\n{}"} {
 		require.Equal(t, http.StatusBadRequest, post("%s", body))
 	}
 	require.Equal(t, http.StatusRequestEntityTooLarge, post("%s 1\n%s", secret, strings.Repeat(" ", 5000)))

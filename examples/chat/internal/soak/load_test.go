@@ -220,7 +220,7 @@ func (r *rig) startLoad(ctx context.Context, rooms int) *load {
 	return l
 }
 
-// flood adds ten times the normal rate of requests, in bursts on many connections, until ctx ends.
+// flood adds ten times the normal rate of requests, on many connections, until ctx ends.
 // It returns how long the refused ones took, sorted.
 func (l *load) flood(ctx context.Context) (refusals []time.Duration) {
 	var mu sync.Mutex
@@ -228,6 +228,7 @@ func (l *load) flood(ctx context.Context) (refusals []time.Duration) {
 	for i := range 30 * len(l.posters) {
 		room := l.posters[i%len(l.posters)].room
 		wg.Go(func() {
+			<-time.After(mathrand.N(floodInterval))
 			every(ctx, floodInterval, func() {
 				start := time.Now()
 				if l.flooder.call("/api/v4/rooms/"+room+"/messages", nil, nil) == statusError(http.StatusServiceUnavailable) {

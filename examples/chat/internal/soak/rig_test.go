@@ -153,7 +153,7 @@ func (n *node) writeConfig() {
 		clusterSettings["Zone"] = zones[n.i]
 	}
 	text, err := json.Marshal(map[string]any{
-		"ServiceSettings": map[string]any{"AdminToken": adminToken, "MaxRequests": 32, "TrustedProxies": addrs[proxyHost : proxyHost+1]},
+		"ServiceSettings": map[string]any{"AdminToken": adminToken, "MaxRequests": 8, "TrustedProxies": addrs[proxyHost : proxyHost+1]},
 		"ClusterSettings": clusterSettings,
 		"SqlSettings": map[string]any{
 			"DriverName": n.db.driver, "DataSource": n.db.sources[0], "DataSourceReplicas": n.db.sources[1:],

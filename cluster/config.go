@@ -230,7 +230,8 @@ func (c *Config) validateCluster(bad func(string, ...any)) {
 	c.validateAddresses(bad)
 }
 
-// splitAddr reads "host", "host:port" or a bare IPv6 address. The port is -1 where there is none.
+// splitAddr reads "host", "host:port" or an IPv6 address with or without brackets. The port is -1
+// where there is none.
 func splitAddr(addr string) (host string, port int, err error) {
 	if addr == "" {
 		return "", -1, nil
@@ -242,6 +243,9 @@ func splitAddr(addr string) (host string, port int, err error) {
 	if err != nil {
 		var ae *net.AddrError
 		if errors.As(err, &ae) && ae.Err == "missing port in address" {
+			if host, _, err := net.SplitHostPort(addr + ":0"); err == nil {
+				return host, -1, nil // without brackets
+			}
 			return addr, -1, nil
 		}
 		return "", 0, err

@@ -127,13 +127,14 @@ func withPorts(hosts []string, list string) []string {
 
 // keyValues reads PostgreSQL's key=value form; what it cannot read it leaves out.
 func keyValues(dsn string) map[string]string {
+	const space = " \t\n\v\f\r"
 	m := map[string]string{}
 	for rest := strings.TrimSpace(dsn); rest != ""; rest = strings.TrimSpace(rest) {
 		key, after, ok := strings.Cut(rest, "=")
 		if !ok {
 			return m
 		}
-		after = strings.TrimLeft(after, " ")
+		after = strings.TrimLeft(after, space)
 		var b strings.Builder
 		i, quoted := 0, strings.HasPrefix(after, "'")
 		if quoted {
@@ -150,7 +151,7 @@ func keyValues(dsn string) map[string]string {
 				i++
 				break
 			}
-			if !quoted && (c == ' ' || c == '\t' || c == '\n') {
+			if !quoted && strings.IndexByte(space, c) >= 0 {
 				break
 			}
 			b.WriteByte(c)

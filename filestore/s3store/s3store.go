@@ -145,7 +145,7 @@ func (d *driver) Get(ctx context.Context, key string, opts *filestore.GetOptions
 // total is the size of the whole object.
 func total(contentRange string) (int64, error) {
 	n, err := strconv.ParseInt(contentRange[strings.LastIndexByte(contentRange, '/')+1:], 10, 64)
-	if err != nil {
+	if err != nil || n < 0 {
 		return 0, fmt.Errorf("the server answered a range with Content-Range %q", contentRange)
 	}
 	return n, nil

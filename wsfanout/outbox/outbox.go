@@ -94,8 +94,8 @@ func Open(ctx context.Context, cfg Config) (*Outbox, error) {
 }
 
 // Publish stores a message in tx. The message is delivered if and when tx commits. The arguments
-// are those of Hub.Publish, except that the message cannot be ephemeral. A message that the hub
-// would refuse is refused here, and tx stays usable.
+// are those of Hub.Publish, except that the message cannot be ephemeral and its options must be
+// UTF-8. A message that the hub would refuse is refused here, and tx stays usable.
 func (o *Outbox) Publish(
 	ctx context.Context, tx Tx, topic string, data []byte, opts *wsfanout.PublishOptions,
 ) error {

@@ -8,9 +8,11 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
+	"unicode/utf8"
 
 	"github.com/nines-go/nines/internal/dialect"
 	"github.com/nines-go/nines/internal/migrate"
@@ -46,6 +48,17 @@ type options struct {
 	ConflateKey string   `json:"conflate,omitempty"`
 	ExceptUsers []string `json:"except_users,omitempty"`
 	ExceptConns []string `json:"except_conns,omitempty"`
+}
+
+// encode refuses text that JSON would alter. An altered name would no longer exclude its user.
+func (o options) encode() ([]byte, error) {
+	for _, text := range slices.Concat([]string{o.ConflateKey}, o.ExceptUsers, o.ExceptConns) {
+		if !utf8.ValidString(text) {
+			return nil, fmt.Errorf("%.40q in ConflateKey, ExceptUsers or ExceptConns is not UTF-8: "+
+				"encode binary IDs as text", text)
+		}
+	}
+	return json.Marshal(o)
 }
 
 // table holds all SQL. Each operation is one statement, so a stalled process holds no lock.
@@ -139,7 +152,7 @@ func (t table) literal(names ...string) string {
 }
 
 func (t table) insert(ctx context.Context, tx Tx, r row) error {
-	opts, err := json.Marshal(options{r.opts.ConflateKey, r.opts.ExceptUsers, r.opts.ExceptConns})
+	opts, err := options{r.opts.ConflateKey, r.opts.ExceptUsers, r.opts.ExceptConns}.encode()
 	if err != nil {
 		return err
 	}

@@ -132,7 +132,7 @@ func (m *manifest) validate(files map[string]bool) error {
 			bad("command %q: a name has 1 to 32 of a to z, 0 to 9 and dash, and its text 1 to %d characters", name, maxText)
 		}
 	}
-	for file, kind := range map[string]string{m.Script: ".js", m.Style: ".css"} {
+	for kind, file := range map[string]string{".js": m.Script, ".css": m.Style} {
 		if file != "" && (!files[file] || path.Ext(file) != kind) {
 			bad("%q is no file of the bundle whose name ends with %s", file, kind)
 		}

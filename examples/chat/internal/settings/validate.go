@@ -95,14 +95,21 @@ func isOrigin(text string, path bool) bool {
 	return err == nil && (u.Scheme == "http" || u.Scheme == "https") && u.Host != "" && (path || u.Path == "")
 }
 
+// parseProxy reads an address or a network. It unmaps IPv4 in IPv6 notation, as the API does with
+// the addresses of peers.
 func parseProxy(text string) (netip.Prefix, error) {
 	if strings.Contains(text, "/") {
-		return netip.ParsePrefix(text)
+		p, err := netip.ParsePrefix(text)
+		if p.Addr().Is4In6() && p.Bits() >= 96 {
+			p = netip.PrefixFrom(p.Addr().Unmap(), p.Bits()-96)
+		}
+		return p, err
 	}
 	addr, err := netip.ParseAddr(text)
 	if err != nil {
 		return netip.Prefix{}, err
 	}
+	addr = addr.Unmap()
 	return netip.PrefixFrom(addr, addr.BitLen()), nil
 }
 

@@ -66,6 +66,7 @@ func FuzzStreamInput(f *testing.F) {
 	for _, body := range []string{"s 1\n{}", "s 0\n{}", "s 1", "s\n", "s 1 2\n", strings.Repeat("s", inputHeader) + " 1\n"} {
 		f.Add(body)
 	}
+	f.Add("s 99999999999999999999x\n{}")
 	header := regexp.MustCompile(`^[^ \n]* ([0-9]+)\n`)
 	h := &Hub{cfg: Config{MaxFrame: 64}}
 	f.Fuzz(func(t *testing.T, body string) {

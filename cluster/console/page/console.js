@@ -50,7 +50,8 @@ function stop() {
 /** Polls once. Without a session it hides the page and stops until the user signs in. */
 async function poll() {
   try {
-    render(await (await request("status.json")).json());
+    const status = await (await request("status.json")).json();
+    if (!document.hidden) render(status); // a view can send further requests
   } catch (error) {
     if (!unauthorized(error)) return; // the age shows it
     stop();

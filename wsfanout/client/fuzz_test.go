@@ -26,10 +26,10 @@ func FuzzEventStream(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, stream string) {
 		all := events(t, stream)
-		written := ""
+		var written strings.Builder
 		for _, event := range all {
-			written += ": keep-alive\n\ndata: " + strings.ReplaceAll(event, "\n", "\r\ndata: ") + "\r\n\r\n"
+			written.WriteString(": keep-alive\n\ndata: " + strings.ReplaceAll(event, "\n", "\r\ndata: ") + "\r\n\r\n")
 		}
-		require.Equal(t, all, events(t, written+"data: cut\n"), "an event without its empty line is dropped")
+		require.Equal(t, all, events(t, written.String()+"data: cut\n"), "an event without its empty line is dropped")
 	})
 }

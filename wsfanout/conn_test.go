@@ -410,6 +410,7 @@ func TestOnGap(t *testing.T) {
 	require.Equal(t, "seen", l.gaps[0].After)
 	publish(t, s, "room", "m5")
 	l.sees(t, "room", []string{"lost", "m1", "m2", "m3", "m4", "m5"})
+	require.NotContains(t, s.hub.Leftovers(), "frames of a fill")
 
 	// The application fails: the gap is told as it is.
 	f := listen(t, client.Config{URLs: []string{s.url("ann")}, Cursors: map[string]string{"room": "1|7.gone:44|7.gone:44|fail"}})

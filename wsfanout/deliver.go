@@ -332,6 +332,7 @@ func (d *delivery) catchUpLocked(s *sub) {
 		s.fills, s.answered = s.fills[1:], true
 		d.count.delivered.Add(1)
 	}
+	s.fills = nil // the empty slice would keep all of the frames
 	policy := s.policy()
 	if policy == DropGap && s.slow {
 		d.dropGapLocked(s)

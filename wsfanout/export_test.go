@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"net"
+	"reflect"
 	"sync"
 	"time"
 
@@ -116,6 +117,30 @@ func (h *Hub) Rewind(topic string) {
 			s.at.Offset--
 		}
 	})
+}
+
+// Leftovers names the buffers that an idle hub should have released.
+func (h *Hub) Leftovers() (names []string) {
+	h.delivery.with(func() {
+		if h.delivery.prepared.bytes > 0 {
+			names = append(names, "prepared frames")
+		}
+		for _, s := range h.delivery.attached {
+			if s.fills != nil {
+				names = append(names, "frames of a fill")
+			}
+		}
+	})
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	for _, p := range h.peers {
+		p.mu.Lock()
+		if !reflect.DeepEqual(p.encoder, wire.Encoder{Version: p.encoder.Version, Prefix: protocolPrefix}) {
+			names = append(names, "encoder of "+p.id)
+		}
+		p.mu.Unlock()
+	}
+	return names
 }
 
 // Outbox is how many events are not carried out yet.

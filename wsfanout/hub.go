@@ -243,6 +243,7 @@ func (h *Hub) watch(ctx context.Context, changed <-chan struct{}) {
 			h.delivery.track(func(t *presence.Tracker) { t.Tick(time.Now()) })
 			h.doubtTick()
 		case <-slow.C:
+			h.delivery.do(func() { h.delivery.prepared = preparedFrames{} })
 			if n := h.Stats().EvictedIDs; n > evicted {
 				h.log.Warn("publish IDs were forgotten early, so a retry may appear twice; raise Config.MaxMemory", "ids", n-evicted)
 				evicted = n

@@ -207,6 +207,9 @@ func (p *peer) send(ctx context.Context) {
 			p.running = p.sending
 			used = false
 			stop := !p.running
+			if stop { // the peer may be gone for good, so its buffer must not stay
+				p.encoder = wire.Encoder{Version: p.encoder.Version, Prefix: protocolPrefix}
+			}
 			p.mu.Unlock()
 			if stop {
 				return

@@ -30,7 +30,7 @@ func (e *envelope) leavesOut(c *Conn) bool {
 }
 
 // preparedFrames caches the frames of retained records, for subscribers that catch up at the same
-// time. Live delivery does not use it.
+// time. Live delivery does not use it, and it is emptied every minute.
 type preparedFrames struct {
 	of    map[preparedKey]*prepared
 	order []preparedKey

@@ -46,6 +46,11 @@ func sound() *History {
 
 func TestPlantedViolationsAreFound(t *testing.T) {
 	events := func(h *History) *[]Event { return &h.Subscribers[0].Events }
+	lateAfter := func(h *History, gap Event) {
+		e := *events(h)
+		e[1].At = e[2].At
+		*events(h) = []Event{e[0], gap, e[2], e[1]}
+	}
 	for _, c := range []struct {
 		kind  string // empty if the change is harmless
 		plant func(h *History)
@@ -61,6 +66,9 @@ func TestPlantedViolationsAreFound(t *testing.T) {
 		{"duplicated", func(h *History) { *events(h) = append(*events(h), (*events(h))[2]) }},
 		{"", func(h *History) { *events(h) = append(*events(h), Event{Gap: true}, (*events(h))[0]) }},
 		{"reordered", func(h *History) { slices.Reverse((*events(h))[1:]) }},
+		{"", func(h *History) { lateAfter(h, Event{At: 11 * s, Gap: true}) }},
+		{"reordered", func(h *History) { lateAfter(h, Event{At: 11 * s, Gap: true, Filled: true}) }},
+		{"reordered", func(h *History) { lateAfter(h, Event{At: 9 * s, Gap: true}) }},
 		{"stale read", func(h *History) { h.Ops[3].Found = false }},
 		{"torn file", func(h *History) { h.Ops[5].Sum = "y" }},
 		{"lost file", func(h *History) { h.Ops[5].Sum = "" }},

@@ -25,21 +25,31 @@ func (h *History) reported(s *Subscriber, from, to time.Duration, unfilled bool)
 }
 
 // checkMessages verifies each subscriber's events. A client posts only after its previous post was
-// acknowledged, so its numbers must arrive in order.
+// acknowledged, so its numbers must arrive in order. A late post is excused by a gap that follows
+// it, or by an unfilled gap since it was sent, because the subscriber has then reloaded its state.
 func (v *Verdict) checkMessages(h *History) {
+	sent := map[post]time.Duration{}
+	for _, op := range h.Ops {
+		if op.Kind == Post {
+			sent[post{op.Client, op.Number}] = op.Start
+		}
+	}
 	for _, s := range h.Subscribers {
 		seen, sinceGap, last := map[post]bool{}, map[post]bool{}, map[string]int{}
+		var reloaded time.Duration
 		for _, e := range s.Events {
 			p := post{e.Client, e.Number}
 			switch {
 			case e.Gap:
 				clear(sinceGap)
 				clear(last)
-				v.Gaps++
+				if v.Gaps++; !e.Filled {
+					reloaded = e.At
+				}
 				continue
 			case sinceGap[p]:
 				v.violate("duplicated", "%s got post %d of %s twice at %v", s.Name, p.number, p.client, e.At)
-			case p.number < last[p.client] && !h.reported(s, e.At, e.At, false):
+			case p.number < last[p.client] && reloaded <= sent[p] && !h.reported(s, e.At, e.At, false):
 				v.violate("reordered", "%s got post %d of %s after post %d at %v",
 					s.Name, p.number, p.client, last[p.client], e.At)
 			}

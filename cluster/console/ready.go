@@ -101,7 +101,7 @@ func (h *Handler) answerFitness(ctx context.Context, _ string, _ struct{}) (fitn
 	checks := h.checks(ctx, false)
 	f := fitnessOf(checks)
 	for _, c := range checks {
-		if c.Level != "red" && c.readiness == Compared && time.Since(c.recovered) < recoveryTime {
+		if time.Since(c.recovered) < recoveryTime {
 			f.Failing = append(f.Failing, c.Name)
 		}
 	}

@@ -97,3 +97,32 @@ func TestCheckLineNamesTheCardOnce(t *testing.T) {
 	require.EqualError(t, h.Ready(t.Context()), "jobs: down\njob: jobs: down")
 	require.Equal(t, "jobs: down\njob: jobs: down\n", send(h.Health(), "GET", "readyz", "").Body.String())
 }
+
+func TestNewNodeIsNotBetterAtOnce(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		net := clustertest.New(1)
+		var wg sync.WaitGroup
+		t.Cleanup(func() { wg.Wait(); time.Sleep(time.Minute) })
+		start := func(host string, check func(context.Context) error) *console.Handler {
+			n, err := cluster.New(net.Config(host))
+			require.NoError(t, err)
+			h, err := console.New(console.Config{Node: n, Logger: quiet, Cards: []console.Card{{Name: "db", Check: check}}})
+			require.NoError(t, err)
+			wg.Go(func() { _ = n.Run(t.Context()) })
+			require.NoError(t, n.WaitReady(t.Context()))
+			return h
+		}
+		var failure error
+		old := start("a", func(context.Context) error { return failure })
+		require.NoError(t, old.Ready(t.Context()))
+		failure = errors.New("down")
+		require.Error(t, old.Ready(t.Context()))
+		time.Sleep(5 * time.Second)
+
+		start("b", func(context.Context) error { return nil })
+		time.Sleep(time.Second)
+		require.NoError(t, old.Ready(t.Context()), "it may not have noticed the recovery yet")
+		time.Sleep(3 * time.Second)
+		require.Error(t, old.Ready(t.Context()))
+	})
+}

@@ -92,7 +92,7 @@ type CardStatus struct {
 	// These are set for a local card.
 	readiness    Readiness
 	failingSince time.Time
-	recovered    time.Time // when the check last passed after a failure
+	recovered    time.Time // since when a compared check has passed
 }
 
 // ActionInfo describes an [Action].

@@ -64,7 +64,9 @@ func (h *Handler) local(ctx context.Context, full bool) []CardStatus {
 					h.recovered[i].Store(&began)
 				}
 				h.failing[i].Store(nil)
-				out.recovered = *cmp.Or(h.recovered[i].Load(), new(time.Time))
+				if c.Readiness == Compared {
+					out.recovered = *h.recovered[i].Load()
+				}
 			} else {
 				h.failing[i].CompareAndSwap(nil, &began)
 				out.failingSince = *cmp.Or(h.failing[i].Load(), &began)

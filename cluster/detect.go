@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"encoding/json"
+	"strings"
 	"time"
 
 	"github.com/hashicorp/memberlist"
@@ -9,7 +10,10 @@ import (
 	"github.com/nines-go/nines/cluster/internal/membership"
 )
 
-const pingCopies = 3 // because datagrams may be lost
+const (
+	pingCopies  = 3 // because datagrams may be lost
+	paddingSize = 2 << 10
+)
 
 // probe is the control message with which peers compare their evidence about other members.
 type probe struct {
@@ -18,6 +22,7 @@ type probe struct {
 	Verify  string         `json:",omitempty"` // a member that refuses the sender's dials
 	Running string         `json:",omitempty"` // the response, sent only if that member runs
 	Absent  bool           `json:",omitempty"` // the sender has marked the receiver as failed
+	Padding string         `json:",omitempty"` // ignored; it makes the message larger than a packet
 }
 
 // detect runs one tick of failure detection.
@@ -80,14 +85,20 @@ func (n *Node) sendProbe(peer string, p probe) {
 func (n *Node) handleProbe(from string, p probe) {
 	n.mu.Lock()
 	var quiet map[string]int
-	if len(p.Ask) > 0 {
-		quiet = n.table.Silence(p.Ask[:min(len(p.Ask), maxTellIDs)])
+	var untested []string
+	if ids := p.Ask[:min(len(p.Ask), maxTellIDs)]; len(ids) > 0 {
+		quiet, untested = n.table.Silence(ids), n.table.TestLinks(ids, time.Now())
 		n.watchLocked()
 	}
 	n.table.ReportSilence(from, p.Quiet)
 	n.mu.Unlock()
 	if len(quiet) > 0 {
 		n.sendProbe(from, probe{Quiet: quiet})
+	}
+	// A path that loses only large packets stalls a link when it first carries one. Without this
+	// test, the nodes would notice such a fault one after another.
+	for _, id := range untested {
+		n.sendProbe(id, probe{Padding: strings.Repeat(" ", paddingSize)})
 	}
 	if p.Absent {
 		n.losses.absences.Add(1)

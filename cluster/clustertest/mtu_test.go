@@ -14,7 +14,7 @@ import (
 )
 
 // narrowHost imitates an MTU black hole: once narrow is set, a stream stalls at its first large
-// write.
+// write or read.
 type narrowHost struct {
 	*clustertest.Host
 	narrow atomic.Bool
@@ -24,6 +24,18 @@ type narrowConn struct {
 	net.Conn
 	host    *narrowHost
 	stalled bool
+	deaf    bool
+}
+
+func (c *narrowConn) Read(b []byte) (int, error) {
+	for {
+		n, err := c.Conn.Read(b)
+		if c.deaf = c.deaf || c.host.narrow.Load() && n > 1400; !c.deaf {
+			return n, err
+		} else if err != nil {
+			return 0, err
+		}
+	}
 }
 
 func (c *narrowConn) Write(b []byte) (int, error) {
@@ -65,5 +77,16 @@ func TestMemberBehindAnMTUBlackHoleStaysFailed(t *testing.T) {
 		require.Zero(t, g.nodes[0].Stats().Events[cluster.EventBack])
 		host.narrow.Store(false)
 		g.agree(2 * time.Second)
+	})
+}
+
+func TestOneStalledLinkMakesTheOtherMembersTestTheirs(t *testing.T) {
+	inCluster(t, 3, func(t *testing.T, g *group) {
+		host := &narrowHost{Host: g.net.Host("narrow")}
+		bad := g.add("narrow", func(c *cluster.Config) { insecure(c); c.Network = host })
+		g.settle(2 * time.Second)
+		host.narrow.Store(true)
+		require.NoError(t, bad.TryPost(g.nodes[0].ID(), "large", make([]byte, 8<<10)))
+		g.within(7*time.Second, func() bool { return agreed(g.nodes[:3]) && !bad.ready() })
 	})
 }

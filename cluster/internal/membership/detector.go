@@ -151,6 +151,17 @@ func (t *Table) Silence(ids []string) map[string]int {
 	return quiet
 }
 
+// TestLinks returns those of the members whose links are up and were not tested recently, and
+// records that the owner tests them now.
+func (t *Table) TestLinks(ids []string, now time.Time) (due []string) {
+	for _, id := range ids {
+		if e := t.members[id]; e != nil && e.Linked && now.Sub(e.tested) >= t.cfg.Fail {
+			e.tested, due = now, append(due, id)
+		}
+	}
+	return due
+}
+
 // ReportSilence records the result of Silence on a peer.
 func (t *Table) ReportSilence(by string, quiet map[string]int) {
 	for id, ms := range quiet {

@@ -48,6 +48,7 @@ type Member struct {
 	doubt         doubt
 	renewed       time.Time // when its discovery row last advanced while it was down
 	group         groupReport
+	tested        time.Time // when a large message was last sent to test its link
 
 	activity Activity      // at the last tick
 	active   time.Time     // the last tick at which it appeared to be running

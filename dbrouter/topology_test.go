@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/http/httptest"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -162,7 +163,17 @@ func testBalancedName(t *testing.T, s *setup) {
 	})
 	require.Zero(t, s.sees(t, r, earlier))
 	require.Zero(t, s.sees(t, r, writeMark(t, r)))
-	checkWarns(t, r, "several servers")
+	poll(t, r, "Check reports several servers", func() bool {
+		if err := r.Check(t.Context()); err != nil && strings.Contains(err.Error(), "several servers") {
+			require.True(t, err.(interface{ Warning() bool }).Warning())
+			return true
+		}
+		// After a timeout, the probes reconnect to replica 2, and the router sees only one server.
+		name.target.Store(new(s.Addr(1)))
+		must(r.Replica().BeginReadx(t.Context()))
+		return false
+	})
+	name.target.Store(new(s.Addr(2)))
 	s.ResumeReplay(2)
 	s.seesOn(t, r, writeMark(t, r), 2)
 }

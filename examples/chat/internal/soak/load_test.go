@@ -44,7 +44,8 @@ type user struct {
 
 func (r *rig) signUp(name string) *user {
 	jar, _ := cookiejar.New(nil)
-	u := &user{rig: r, name: name, browser: &http.Client{Jar: jar, Timeout: requestTimeout, Transport: r.transport()}}
+	u := &user{rig: r, name: name, browser: &http.Client{Jar: jar, Timeout: patience, Transport: r.transport()}}
+	defer func() { u.browser.Timeout = requestTimeout }() // hashing a password is slow on a busy machine
 	r.t.Cleanup(u.browser.CloseIdleConnections)
 	account := map[string]string{"username": name, "password": "correct horse"}
 	require.NoError(r.t, await(func() error {

@@ -104,7 +104,7 @@ func (h *herd) start(name string) {
 	require.NoError(h.t, err)
 	cmd := exec.Command(os.Args[0])
 	if h.lan != nil {
-		cmd = h.lan.command(h.index(name), os.Args[0])
+		cmd = h.lan.Command(h.index(name), os.Args[0])
 	}
 	cmd.Env = append(os.Environ(), "ELECTION_CHILD="+string(text))
 	cmd.Stderr = os.Stderr
@@ -135,7 +135,7 @@ func (h *herd) kill(name string) {
 // cut separates a process from the database and, with namespaces, from the other processes.
 func (h *herd) cut(name string, cut bool) {
 	if h.lan != nil {
-		require.NoError(h.t, h.lan.cut(h.index(name), cut))
+		h.lan.cut(h.index(name), cut)
 		return
 	}
 	if p := h.proxies[name]; p != nil {

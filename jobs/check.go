@@ -57,6 +57,9 @@ func (r *Runner) Check(ctx context.Context) error {
 	unserved := strings.Join(slices.Sorted(maps.Keys(r.snapshot.unserved)), ", ")
 	r.mu.Unlock()
 	schedulers, late, err := r.store.Scheduling(ctx, lateSlot)
+	if err == nil {
+		err = ctx.Err() // lib/pq waits for a frozen server, and can succeed long after the deadline
+	}
 	if err = r.explainTimeout(err); err != nil {
 		return &CheckError{text: fmt.Sprintf("query the database: %v", err), remedy: "check that the master database is reachable", err: err}
 	}

@@ -80,7 +80,7 @@ func Mount(t testing.TB, source string, opts Options) *NAS {
 	} else if err := f.Close(); err != nil {
 		t.Fatal(err)
 	}
-	n := &NAS{Dir: filepath.Join(t.TempDir(), "nas"), source: source, frozen: opts.Frozen, cache: map[string]copied{}}
+	n := &NAS{Dir: filepath.Join(Scratch(t), "nas"), source: source, frozen: opts.Frozen, cache: map[string]copied{}}
 	if err := os.Mkdir(n.Dir, 0o700); err != nil {
 		t.Fatal(err)
 	}

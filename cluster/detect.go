@@ -11,8 +11,8 @@ import (
 )
 
 const (
-	pingCopies  = 3 // because datagrams may be lost
-	paddingSize = 2 << 10
+	pingCopies  = 3       // because datagrams may be lost
+	paddingSize = 4 << 10 // as large as a handshake, so that both fail on the same paths
 )
 
 // probe is the control message with which peers compare their evidence about other members.

@@ -13,11 +13,25 @@ import (
 	"github.com/nines-go/nines/cluster/clustertest"
 )
 
-// narrowHost imitates an MTU black hole: once narrow is set, a stream stalls at its first large
+// narrowHost imitates an MTU black hole: once mtu is set, a stream stalls at its first larger
 // write or read.
 type narrowHost struct {
 	*clustertest.Host
-	narrow atomic.Bool
+	mtu atomic.Int64
+}
+
+func (h *narrowHost) drops(n int) bool {
+	mtu := h.mtu.Load()
+	return mtu > 0 && int64(n) > mtu
+}
+
+// addNarrow adds a member and then limits the size of its packets.
+func addNarrow(g *group, mtu int64) (*narrowHost, *member) {
+	host := &narrowHost{Host: g.net.Host("narrow")}
+	bad := g.add("narrow", func(c *cluster.Config) { insecure(c); c.Network = host })
+	g.settle(2 * time.Second)
+	host.mtu.Store(mtu)
+	return host, bad
 }
 
 type narrowConn struct {
@@ -30,7 +44,7 @@ type narrowConn struct {
 func (c *narrowConn) Read(b []byte) (int, error) {
 	for {
 		n, err := c.Conn.Read(b)
-		if c.deaf = c.deaf || c.host.narrow.Load() && n > 1400; !c.deaf {
+		if c.deaf = c.deaf || c.host.drops(n); !c.deaf {
 			return n, err
 		} else if err != nil {
 			return 0, err
@@ -39,7 +53,7 @@ func (c *narrowConn) Read(b []byte) (int, error) {
 }
 
 func (c *narrowConn) Write(b []byte) (int, error) {
-	if c.stalled = c.stalled || c.host.narrow.Load() && len(b) > 1400; c.stalled {
+	if c.stalled = c.stalled || c.host.drops(len(b)); c.stalled {
 		return len(b), nil
 	}
 	return c.Conn.Write(b)
@@ -67,26 +81,24 @@ func (l narrowListener) Accept() (net.Conn, error) {
 
 func TestMemberBehindAnMTUBlackHoleStaysFailed(t *testing.T) {
 	inCluster(t, 2, func(t *testing.T, g *group) {
-		host := &narrowHost{Host: g.net.Host("narrow")}
-		bad := g.add("narrow", func(c *cluster.Config) { insecure(c); c.Network = host })
-		g.settle(2 * time.Second)
-		host.narrow.Store(true)
+		host, bad := addNarrow(g, 1400)
 		bad.TryBroadcast("large", make([]byte, 8<<10))
 		g.within(5*time.Second, func() bool { return agreed(g.nodes[:2]) && !bad.ready() })
 		time.Sleep(10 * time.Second)
 		require.Zero(t, g.nodes[0].Stats().Events[cluster.EventBack])
-		host.narrow.Store(false)
+		host.mtu.Store(0)
 		g.agree(2 * time.Second)
 	})
 }
 
 func TestOneStalledLinkMakesTheOtherMembersTestTheirs(t *testing.T) {
-	inCluster(t, 3, func(t *testing.T, g *group) {
-		host := &narrowHost{Host: g.net.Host("narrow")}
-		bad := g.add("narrow", func(c *cluster.Config) { insecure(c); c.Network = host })
-		g.settle(2 * time.Second)
-		host.narrow.Store(true)
-		require.NoError(t, bad.TryPost(g.nodes[0].ID(), "large", make([]byte, 8<<10)))
-		g.within(7*time.Second, func() bool { return agreed(g.nodes[:3]) && !bad.ready() })
-	})
+	for name, mtu := range map[string]int64{"a tunnel": 1400, "just below the size of a handshake": 4000} {
+		t.Run(name, func(t *testing.T) {
+			inCluster(t, 3, func(t *testing.T, g *group) {
+				_, bad := addNarrow(g, mtu)
+				require.NoError(t, bad.TryPost(g.nodes[0].ID(), "large", make([]byte, 16<<10)))
+				g.within(7*time.Second, func() bool { return agreed(g.nodes[:3]) && !bad.ready() })
+			})
+		})
+	}
 }

@@ -98,11 +98,11 @@ func hostsOf(dsn string) []string {
 		}
 		return withPorts(hosts, u.Query().Get("port"))
 	}
-	if _, after, ok := strings.Cut(dsn, "@tcp("); ok {
-		rest := after
-		if before, _, ok := strings.Cut(rest, ")"); ok {
-			return []string{before}
+	if m := mysqlAddress.FindStringSubmatch(dsn); m != nil && !firstPair.MatchString(dsn) {
+		if m[1] != "tcp" {
+			return nil
 		}
+		return []string{m[2]}
 	}
 	values := keyValues(dsn)
 	if values["host"] == "" {

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net"
 	"net/url"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -111,18 +112,30 @@ func (cfg Config) validate() error {
 	return errors.Join(faults...)
 }
 
+var (
+	firstPair    = regexp.MustCompile(`^\s*\w+\s*=`)                         // PostgreSQL's key=value form
+	mysqlAddress = regexp.MustCompile(`(?s)^(?:.*@)?(tcp|unix)\(([^)]*)\)?`) // after the last @
+)
+
 // unfit says why a data source cannot be one of a dialect, or "".
 func unfit(d dialect.Dialect, dsn string) string {
 	scheme, _, isURL := strings.Cut(dsn, "://")
 	isURL = isURL && !strings.ContainsAny(scheme, " =@/?:")
 	postgres := isURL && (scheme == "postgres" || scheme == "postgresql")
-	mysql := strings.Contains(dsn, "@tcp(") || strings.Contains(dsn, "@unix(") || strings.HasPrefix(dsn, "tcp(") || scheme == "mysql" && isURL
+	// A password can contain the syntax of any other form, so the start of the text decides.
+	pairs := firstPair.MatchString(dsn)
+	mysql := !pairs && !postgres && mysqlAddress.MatchString(dsn)
+	if isURL && scheme == "mysql" {
+		mysql = true
+	} else if mysql {
+		isURL = false // the password starts with two slashes
+	}
 	switch d {
 	case dialect.Postgres:
 		switch {
 		case mysql:
 			return "is for MySQL: use host=… user=… dbname=…, or postgres://…, or DriverName mysql"
-		case strings.HasPrefix(dsn, "file:") || strings.Contains(dsn, ":memory:"):
+		case strings.HasPrefix(dsn, "file:") || !pairs && !postgres && strings.Contains(dsn, ":memory:"):
 			return "is for SQLite: use host=… user=… dbname=…, or postgres://…, or DriverName sqlite"
 		case isURL && !postgres:
 			return "has a scheme other than postgres://: correct it"
@@ -178,12 +191,12 @@ func endpoint(d dialect.Dialect, dsn string) string {
 	switch {
 	case d == dialect.MySQL:
 		port = "3306"
-		if _, rest, ok := strings.Cut(dsn, ")/"); ok {
-			database, _, _ = strings.Cut(rest, "?")
+		if i := strings.LastIndex(dsn, ")/"); i >= 0 {
+			database, _, _ = strings.Cut(dsn[i+2:], "?")
 		}
 	case d != dialect.Postgres:
 		return dsn
-	case strings.Contains(dsn, "://"):
+	case strings.Contains(dsn, "://") && !firstPair.MatchString(dsn):
 		u, err := url.Parse(withoutHosts(dsn))
 		if err != nil {
 			return dsn

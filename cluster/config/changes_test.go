@@ -10,6 +10,7 @@ import (
 
 	"github.com/nines-go/nines/cluster/config"
 	"github.com/nines-go/nines/internal/bubble"
+	"github.com/nines-go/nines/internal/lab"
 )
 
 func TestSaveLeavesOtherSettingsOfPeersAlone(t *testing.T) {
@@ -53,7 +54,7 @@ func TestSaveIsAllOrNoneWithUnusualFiles(t *testing.T) {
 	mount := func(options string) func(*testing.T, string) {
 		return func(t *testing.T, file string) {
 			if out, err := exec.Command("mount", "-o", options, file, file).CombinedOutput(); err != nil {
-				t.Skipf("bind mounts need root on Linux: %v: %s", err, out)
+				lab.Need(t, "a bind mount, which needs root on Linux,", fmt.Errorf("%w: %s", err, out))
 			}
 			t.Cleanup(func() { require.NoError(t, exec.Command("umount", file).Run()) })
 		}

@@ -68,7 +68,7 @@ func TestPrintedCommands(t *testing.T) {
 const sharedBuild = `go() {
 	if [ "$1" != build ]; then command go "$@"; return; fi
 	command go list -deps >/dev/null
-	local work=$(mktemp -u "$SCRATCH/XXXXXX").work
+	local work=$(mktemp -d "$SCRATCH/XXXXXX")/go.work
 	GOWORK=$work command go work init "$PWD" "$CHECKOUT"
 	GOWORK=$work command go "$@"
 }

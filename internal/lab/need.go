@@ -10,7 +10,7 @@ import (
 
 // Need skips the test when err says why what cannot be had here, and fails it when the environment says CI=true: a machine that checks
 // changes must have every server. Under go test -short it always skips, so call it before starting
-// anything. Otherwise a nil err does nothing. No other code of the module skips a test.
+// anything. Otherwise a nil err does nothing.
 func Need(t testing.TB, what string, err error) {
 	t.Helper()
 	switch {

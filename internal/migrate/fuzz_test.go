@@ -8,6 +8,9 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/nines-go/nines/internal/dialect"
+	"github.com/nines-go/nines/internal/migrate/script"
 )
 
 func FuzzVersions(f *testing.F) {
@@ -39,5 +42,28 @@ func FuzzFileName(f *testing.F) {
 		require.Equal(t, up, down, "the two files of a migration have one stem")
 		require.Equal(t, ups+1, downs)
 		require.True(t, downIsRollback && !upIsRollback)
+	})
+}
+
+// Whatever a file contains, the objects that it creates are named by its own tokens.
+func FuzzCreatedObjects(f *testing.F) {
+	f.Add("CREATE TABLE IF NOT EXISTS s.a (id INT, `b c` TEXT, KEY k (id), PRIMARY KEY (id));")
+	f.Add(`ALTER TABLE a ADD COLUMN b INT, ADD UNIQUE INDEX i (b); DROP INDEX i;`)
+	f.Add(`CREATE UNIQUE INDEX CONCURRENTLY "I" ON a (b); CREATE TABLE a (,`)
+	f.Fuzz(func(t *testing.T, text string) {
+		for _, d := range []dialect.Dialect{dialect.Postgres, dialect.MySQL, dialect.SQLite} {
+			parsed, _ := script.Parse(script.Syntax{Dialect: d}, "", text)
+			var objects []object
+			for _, s := range parsed.Statements {
+				objects = (&statement{Statement: s}).applyTo(objects)
+				tokens := strings.ToLower(strings.Join(s.Tokens, " "))
+				for _, o := range (&statement{Statement: s}).creates() {
+					require.Contains(t, []string{"table", "column", "index", "trigger"}, o.kind)
+					require.Contains(t, tokens, o.table)
+					require.Contains(t, tokens, o.name)
+					require.Contains(t, objects, o)
+				}
+			}
+		}
 	})
 }

@@ -115,6 +115,11 @@ func (cfg Config) validate() error {
 var (
 	firstPair    = regexp.MustCompile(`^\s*\w+\s*=`)                         // PostgreSQL's key=value form
 	mysqlAddress = regexp.MustCompile(`(?s)^(?:.*@)?(tcp|unix)\(([^)]*)\)?`) // after the last @
+
+	// A MySQL login whose password starts with two slashes looks like a URL with the user as its
+	// scheme. These two tell them apart.
+	mysqlLogin   = regexp.MustCompile(`@([\w-]+\(|/)`)
+	serverScheme = regexp.MustCompile(`^(mysql|mariadb|postgres|postgresql)(\+|$)`)
 )
 
 // unfit says why a data source cannot be one of a dialect, or "".
@@ -124,12 +129,7 @@ func unfit(d dialect.Dialect, dsn string) string {
 	postgres := isURL && (scheme == "postgres" || scheme == "postgresql")
 	// A password can contain the syntax of any other form, so the start of the text decides.
 	pairs := firstPair.MatchString(dsn)
-	mysql := !pairs && !postgres && mysqlAddress.MatchString(dsn)
-	if isURL && scheme == "mysql" {
-		mysql = true
-	} else if mysql {
-		isURL = false // the password starts with two slashes
-	}
+	mysql := !pairs && !postgres && mysqlAddress.MatchString(dsn) || isURL && scheme == "mysql"
 	switch d {
 	case dialect.Postgres:
 		switch {
@@ -149,7 +149,7 @@ func unfit(d dialect.Dialect, dsn string) string {
 		}
 	case dialect.MySQL:
 		switch {
-		case isURL:
+		case isURL && (serverScheme.MatchString(scheme) || !mysqlLogin.MatchString(dsn)):
 			return "is a URL: the MySQL driver wants user:password@tcp(host:3306)/database"
 		case !mysql && strings.Contains(dsn, "host=") && strings.Contains(dsn, " "):
 			return "is for PostgreSQL: use user:password@tcp(host:3306)/database, or DriverName postgres"

@@ -68,7 +68,7 @@ func (s *Store) now() string {
 	case dialect.MySQL:
 		return `TIMESTAMPDIFF(MICROSECOND,'1970-01-01',UTC_TIMESTAMP(6))`
 	default:
-		return `CAST(unixepoch('now','subsec')*1000000 AS INTEGER)`
+		return dialect.SQLiteNowMicros
 	}
 }
 

@@ -15,7 +15,7 @@ import (
 var clockSQL = map[dialect.Dialect]string{
 	dialect.Postgres: `(extract(epoch from clock_timestamp())*1000000)::bigint`,
 	dialect.MySQL:    `TIMESTAMPDIFF(MICROSECOND,'1970-01-01',UTC_TIMESTAMP(6))`,
-	dialect.SQLite:   `CAST(unixepoch('now','subsec')*1000 AS INTEGER)*1000`,
+	dialect.SQLite:   dialect.SQLiteNowMicros,
 }
 
 // indexMacros select an index. PostgreSQL and SQLite have partial indexes; MySQL has indexes on

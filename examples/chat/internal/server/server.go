@@ -30,12 +30,6 @@ import (
 	"github.com/nines-go/nines/wsfanout/outbox"
 )
 
-// The versions that a server reports to its peers.
-const (
-	Version = "0.1.0"
-	Schema  = 2
-)
-
 // Options are the parameters of Run that are not settings.
 type Options struct {
 	Network cluster.Network   // of the cluster's traffic; nil is the host's

@@ -19,6 +19,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/nines-go/nines/examples/chat/internal/testenv"
 	"github.com/nines-go/nines/internal/lab"
 	"github.com/nines-go/nines/wsfanout/client"
 )
@@ -47,7 +48,7 @@ func serve(t *testing.T, dir, name string, cfg map[string]section) *process {
 	cfg["ClusterSettings"]["NodeName"] = name
 	p := &process{t: t, name: name, url: "http://" + addr, file: writeConfig(t, cfg), done: make(chan struct{})}
 	p.cmd = exec.Command(chat, "serve", "-config", p.file)
-	p.cmd.Dir = dir
+	p.cmd.Dir, p.cmd.Env = dir, testenv.With()
 	stderr, err := p.cmd.StderrPipe()
 	require.NoError(t, err)
 	require.NoError(t, p.cmd.Start())

@@ -22,6 +22,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines/examples/chat/internal/demo"
+	"github.com/nines-go/nines/examples/chat/internal/testenv"
 	"github.com/nines-go/nines/internal/lab"
 	"github.com/nines-go/nines/internal/timing"
 )
@@ -89,7 +90,7 @@ func newMachines(t *testing.T, n int, env ...string) *machines {
 		m.install(name, []byte(m.replace.Replace(string(text))))
 	}
 	m.install("systemctl", fmt.Appendf(nil, "#!/bin/sh\necho \"$*\" >%[1]s/request && read -r answer <%[1]s/reply && [ \"$answer\" = ok ] || { echo \"$answer\" >&2; exit 1; }\n", m.dir))
-	m.env = append(os.Environ(), append(env, "PATH="+m.dir+"/bin:"+os.Getenv("PATH"), "NINES_SERVICESETTINGS_LISTENADDRESS="+m.addrs[0])...) // commands ask node1
+	m.env = testenv.With(append(env, "PATH="+m.dir+"/bin:"+os.Getenv("PATH"), "NINES_SERVICESETTINGS_LISTENADDRESS="+m.addrs[0])...) // commands ask node1
 	done := make(chan struct{})
 	go m.listen(done)
 	t.Cleanup(func() {
@@ -154,7 +155,7 @@ func (m *machines) start(name string) error {
 	}
 	defer log.Close()
 	cmd := exec.Command(filepath.Join(m.dir, "bin", "chat"), "serve", "-config", filepath.Join(m.dir, "etc", "chat.json"))
-	cmd.Env = append(os.Environ(), "NINES_CLUSTERSETTINGS_NODENAME="+name, "NINES_SERVICESETTINGS_LISTENADDRESS="+m.addrs[i-1],
+	cmd.Env = testenv.With("NINES_CLUSTERSETTINGS_NODENAME="+name, "NINES_SERVICESETTINGS_LISTENADDRESS="+m.addrs[i-1],
 		"NINES_CLUSTERSETTINGS_BINDADDRESS=127.0.0.1", "NINES_CLUSTERSETTINGS_ADVERTISEADDRESS=127.0.0.1", "NINES_CLUSTERSETTINGS_GOSSIPPORT=0")
 	cmd.Stdout, cmd.Stderr = log, log
 	if err := cmd.Start(); err != nil {

@@ -19,6 +19,7 @@ import (
 
 	"github.com/nines-go/nines/cluster"
 	main "github.com/nines-go/nines/examples/chat"
+	"github.com/nines-go/nines/examples/chat/internal/testenv"
 )
 
 var clusterKey = cluster.FormatKey(cluster.NewKey())
@@ -87,7 +88,7 @@ func run(t *testing.T, env []string, args ...string) (code int, stdout, stderr s
 	ctx, cancel := context.WithTimeout(t.Context(), long)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, chat, args...)
-	cmd.Env = append(os.Environ(), env...)
+	cmd.Env = testenv.With(env...)
 	var out, err bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &out, &err
 	_ = cmd.Run() // the exit status says it
@@ -129,6 +130,11 @@ func TestBadSettingsEndServeWithASentence(t *testing.T) {
 		"unknown variable": {
 			env:  []string{"NINES_SQLSETTINGS_DATASORCE=x"},
 			want: []string{"NINES_SQLSETTINGS_DATASORCE", "did you mean NINES_SQLSETTINGS_DATASOURCE?"},
+		},
+		"another program's variable": {
+			change: func(dir string, cfg map[string]section) { cfg["FileSettings"]["Directory"] = dir + "/none" },
+			env:    []string{"NINES_ENGINES=all"},
+			want:   []string{"FileSettings.Directory"},
 		},
 		"taken port": {
 			change: func(_ string, cfg map[string]section) {
@@ -247,6 +253,7 @@ func TestServeCanBeStoppedWhileItOpens(t *testing.T) {
 	cfg["SqlSettings"]["DriverName"] = "postgres"
 	cfg["SqlSettings"]["DataSource"] = "postgres://chat@" + silent.Addr().String() + "/chat?sslmode=disable"
 	cmd := exec.Command(chat, "serve", "-config", writeConfig(t, cfg))
+	cmd.Env = testenv.With()
 	require.NoError(t, cmd.Start())
 	c, err := silent.Accept() // it asks the database: the signal is handled by now
 	require.NoError(t, err)

@@ -20,6 +20,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines/cluster"
+	"github.com/nines-go/nines/examples/chat/internal/testenv"
 	"github.com/nines-go/nines/internal/lab"
 	"github.com/nines-go/nines/wsfanout/client"
 )
@@ -106,6 +107,7 @@ func (f *fleet) start(i int) {
 	file := filepath.Join(f.dir, fmt.Sprintf("node%d.json", i+1))
 	require.NoError(f.t, os.WriteFile(file, config, 0o600))
 	cmd := f.Command(i, chat, "serve", "-config", file)
+	cmd.Env = testenv.With()
 	log, err := os.OpenFile(filepath.Join(f.dir, fmt.Sprintf("node%d.log", i+1)), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 	require.NoError(f.t, err)
 	defer log.Close()

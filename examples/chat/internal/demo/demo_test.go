@@ -9,18 +9,26 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines/examples/chat/internal/demo"
+	"github.com/nines-go/nines/examples/chat/internal/testenv"
 	"github.com/nines-go/nines/internal/lab"
 )
 
 // TestMain lets the test binary be a node of the demo, as the command is.
 func TestMain(m *testing.M) {
 	if len(os.Args) == 4 && os.Args[1] == "demo" && os.Args[2] == "-node" {
+		env := testenv.With()
+		os.Clearenv()
+		for _, variable := range env {
+			name, value, _ := strings.Cut(variable, "=")
+			_ = os.Setenv(name, value)
+		}
 		os.Exit(demo.RunNode(os.Args[3]))
 	}
 	os.Exit(m.Run())

@@ -87,7 +87,6 @@ func Run(ctx context.Context, stop <-chan struct{}, src settings.Source, opts Op
 		config: conf, cfg: *conf.Get(), inUse: inUse{cfg: conf.Get()}, opts: opts, log: slog.New(logs), logs: logs,
 		closing: make(chan struct{}),
 	}
-	settings.LogIgnored(s.log, conf)
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	go func() {
@@ -104,6 +103,7 @@ func Run(ctx context.Context, stop <-chan struct{}, src settings.Source, opts Op
 		}
 		return err
 	}
+	settings.LogIgnored(s.log, conf) // A failed start reports only its cause.
 	defer s.log.Info("server stopped")
 	return s.serve(ctx, listener)
 }

@@ -127,8 +127,11 @@ func unusedVariables(settings *config.Store[Config]) []string {
 	return slices.DeleteFunc(settings.Accepted(), func(name string) bool { return slices.Contains(withSection, name) })
 }
 
-// LogIgnored logs the accepted settings that have no effect.
+// LogIgnored logs the accepted settings and variables that have no effect.
 func LogIgnored(log *slog.Logger, settings *config.Store[Config]) {
+	if names := unusedVariables(settings); len(names) > 0 {
+		log.Warn("environment variables that name no setting are ignored", "variables", names)
+	}
 	if names := ignored(settings.Accepted()); len(names) > 0 {
 		log.Info("settings without effect here", "settings", names)
 		// Complete configuration files turn this setting off by default, so it cannot be refused.

@@ -100,9 +100,6 @@ func (src Source) OpenWithLogs(log *slog.Logger) (*config.Store[Config], *consol
 		return nil, nil, err
 	}
 	settings = final // logs hides this store's secrets from now on
-	if names := unusedVariables(settings); len(names) > 0 {
-		slog.New(logs).Warn("environment variables that name no setting are ignored", "variables", names)
-	}
 	return settings, logs, nil
 }
 

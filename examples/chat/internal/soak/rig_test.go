@@ -22,6 +22,7 @@ import (
 
 	"github.com/nines-go/nines/cluster"
 	"github.com/nines-go/nines/examples/chat/internal/soak/history"
+	"github.com/nines-go/nines/examples/chat/internal/testenv"
 	"github.com/nines-go/nines/internal/lab"
 )
 
@@ -112,7 +113,7 @@ func (r *rig) launch(host int, dir, logName, program string, args ...string) *ex
 	defer log.Close()
 	cmd := r.Command(host, program, args...)
 	cmd.Dir, cmd.Stdout, cmd.Stderr = dir, log, log
-	cmd.Env = append(os.Environ(), "GORACE=halt_on_error=1")
+	cmd.Env = testenv.With("GORACE=halt_on_error=1")
 	assert.NoError(r.t, cmd.Start())
 	return cmd
 }

@@ -56,7 +56,8 @@ type fitness struct {
 // A node whose [Compared] checks have failed for 1.5 seconds asks its peers. It stays ready if at
 // least one peer, and at least half of them, respond and none would serve better. A peer would if it
 // has passed one of those checks for 3 seconds and fails no additional ones. A node without peers
-// does not wait.
+// does not wait. Members that are dead, replaced or forgotten, or that fell silent while draining,
+// are not peers.
 func (h *Handler) Ready(ctx context.Context) error {
 	checks := h.checks(ctx, false)
 	if h.isReady(ctx, checks) {
@@ -125,9 +126,11 @@ func (h *Handler) isReady(ctx context.Context, checks []CardStatus) bool {
 	})
 	responses := round.(map[string]answer[fitness])
 	heard, silent := 0, 0
-	for _, m := range n.Members() {
+	for _, status := range n.Status().Members { // without those that left, or were replaced or forgotten
+		m := status.Member
 		switch peer := responses[m.ID].Value; {
-		case m.ID == n.ID(), m.State == cluster.FateLeft, m.State == cluster.FateDead:
+		case m.ID == n.ID(), m.State == cluster.FateDead:
+		case peer == nil && m.Draining: // it serves nobody, even if it still runs
 		case peer == nil:
 			silent++ // it may be healthy on the other side of a partition
 		case peer.betterThan(own):

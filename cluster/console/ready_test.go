@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -125,4 +126,58 @@ func TestNewNodeIsNotBetterAtOnce(t *testing.T) {
 		time.Sleep(3 * time.Second)
 		require.Error(t, old.Ready(t.Context()))
 	})
+}
+
+func TestOnlyMembersThatMayServeCountAsSilent(t *testing.T) {
+	for _, fate := range []string{"failed", "forgotten", "replaced", "drained"} {
+		t.Run(fate, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
+				net := clustertest.New(1)
+				var wg sync.WaitGroup
+				t.Cleanup(func() { wg.Wait(); time.Sleep(time.Minute) })
+				var outage atomic.Bool
+				check := func(context.Context) error {
+					if outage.Load() {
+						return errors.New("down")
+					}
+					return nil
+				}
+				start := func(ctx context.Context, host, name string) (*cluster.Node, *console.Handler) {
+					cfg := net.Config(host)
+					cfg.NodeName, cfg.ForgetAfter = name, time.Minute
+					n, err := cluster.New(cfg)
+					require.NoError(t, err)
+					h, err := console.New(console.Config{Node: n, Logger: quiet, Cards: []console.Card{{Name: "db", Check: check}}})
+					require.NoError(t, err)
+					wg.Go(func() { _ = n.Run(ctx) })
+					require.Eventually(t, func() bool { return h.Ready(ctx) == nil }, time.Minute, 100*time.Millisecond)
+					return n, h
+				}
+				_, a := start(t.Context(), "a", "a")
+				lost := []string{"x", "y"}
+				for i, host := range lost {
+					name := host
+					if fate == "replaced" {
+						name = "b"
+					}
+					ctx, crash := context.WithCancel(t.Context())
+					n, _ := start(ctx, host, name)
+					if fate == "drained" {
+						require.NoError(t, n.Drain(ctx))
+					}
+					net.Partition(lost[:i+1])
+					crash()
+					time.Sleep(5 * time.Second)
+				}
+				start(t.Context(), "b", "b")
+				if fate == "forgotten" {
+					time.Sleep(2 * time.Minute)
+				}
+				outage.Store(true)
+				require.NoError(t, a.Ready(t.Context()))
+				time.Sleep(5 * time.Second)
+				require.Equal(t, fate != "failed", a.Ready(t.Context()) == nil)
+			})
+		})
+	}
 }

@@ -188,26 +188,16 @@ func TestIDsSortByAge(t *testing.T) {
 }
 
 func TestIDIsRaisedAboveTheNewest(t *testing.T) {
-	own := cluster.NewID()
-	now := time.Now()
-	same, err := cluster.IDAbove(own, "", now)
-	require.NoError(t, err)
-	require.Equal(t, own, same)
-	ahead := cluster.MakeID(now.Add(time.Hour).UnixMilli(), 7)
-	raised, err := cluster.IDAbove(own, ahead, now)
-	require.NoError(t, err)
-	require.Greater(t, raised, ahead)
-	_, ok := cluster.IDTime(raised)
-	require.True(t, ok)
-	_, err = cluster.IDAbove(own, cluster.MakeID(now.Add(25*time.Hour).UnixMilli(), 0), now)
-	require.ErrorContains(t, err, "set the clocks")
-
-	// A clock that was set back since the ID was made is no reason to refuse the others.
-	past := now.Add(-30 * 24 * time.Hour)
-	newer := cluster.NewID()
-	raised, err = cluster.IDAbove(own, newer, past)
-	require.NoError(t, err)
-	require.Greater(t, raised, newer)
+	older, own := cluster.NewID(), cluster.NewID()
+	require.Equal(t, own, cluster.IDAbove(own, ""))
+	require.Equal(t, own, cluster.IDAbove(own, older))
+	for _, ahead := range []time.Duration{time.Hour, 25 * time.Hour, 100 * 365 * 24 * time.Hour} {
+		highest := cluster.MakeID(time.Now().Add(ahead).UnixMilli(), 7)
+		raised := cluster.IDAbove(own, highest)
+		require.Greater(t, raised, highest)
+		_, ok := cluster.IDTime(raised)
+		require.True(t, ok)
+	}
 }
 
 func FuzzID(f *testing.F) {

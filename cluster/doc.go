@@ -37,9 +37,9 @@
 // # Identity
 //
 // Each start of a process gets a version 7 UUID, so the lowest ID belongs to the oldest process. A
-// starting node raises its ID above those of its peers if its clock is behind, and Run fails if the
-// difference exceeds 24 hours. The ID does not change afterwards, even when the node rejoins. Names
-// and addresses may be reused at any time.
+// starting node raises its ID above those of its peers if its clock is behind theirs, so a wrong
+// clock keeps no node from starting. The ID does not change afterwards, even when the node rejoins.
+// Names and addresses may be reused at any time.
 //
 // # Member states
 //

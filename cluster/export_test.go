@@ -5,6 +5,7 @@ import (
 	"net"
 	"time"
 
+	"github.com/nines-go/nines/cluster/internal/membership"
 	"github.com/nines-go/nines/cluster/internal/seal"
 )
 
@@ -31,6 +32,13 @@ func (n *Node) Paused(gap time.Duration) {
 	n.pausedLocked(gap)
 	n.mu.Unlock()
 	n.notify()
+}
+
+// CreatedAt gives a node the ID that it would have if its clock showed at. Call it before Run.
+func (n *Node) CreatedAt(at time.Time) {
+	n.id = makeID(at.UnixMilli(), 0)
+	n.self.ID = n.id
+	n.table = membership.New(n.self, n.tableConfig(), time.Now())
 }
 
 // ParkedTopics counts the topics that wait for a handler.

@@ -2,13 +2,15 @@ package cluster
 
 import (
 	"encoding/binary"
-	"fmt"
 	"time"
 
 	"github.com/google/uuid"
+
+	"github.com/nines-go/nines/cluster/internal/membership"
 )
 
-// maxAhead is how far the cluster's newest ID may lie in this node's future before the clocks must be wrong.
+// maxAhead is how far an ID may lie in the future before it is put down to a wrong clock. Nodes of
+// earlier releases refuse to start when they learn of such an ID.
 const maxAhead = 24 * time.Hour
 
 // newID returns a version 7 UUID. IDs sort by creation time, also within one process.
@@ -32,17 +34,33 @@ func idTime(id string) (t time.Time, ok bool) {
 	return time.UnixMilli(int64(binary.BigEndian.Uint64(u[:]) >> 16)), true
 }
 
-// idAbove returns own when it is greater than highest, else a new ID that is, so that age decides order also when this clock is behind.
-func idAbove(own, highest string, now time.Time) (string, error) {
+// idAbove returns own if it is greater than highest, and otherwise a new ID that is, so that IDs
+// sort by age whatever the clocks say. A node cannot tell whether its own clock or its peer's is
+// wrong, so no difference is a reason to refuse.
+func idAbove(own, highest string) string {
 	t, ok := idTime(highest)
 	if !ok || own > highest {
-		return own, nil
+		return own
 	}
-	if at, ok := idTime(own); ok && at.After(now) {
-		now = at // this process' clock has been there: it was set back, or is a test's
+	return makeID(t.UnixMilli()+1, 0)
+}
+
+// highestID returns the ID that a new process must exceed. It skips members outside the view whose
+// IDs are far in the future, so that a wrong clock does not outlive its process in later IDs.
+func highestID(t *membership.Table, now time.Time) string {
+	highest := t.Self().ID
+	for id, e := range t.All() {
+		if e.InView {
+			highest = max(highest, id)
+		}
 	}
-	if ahead := t.Sub(now); ahead > maxAhead {
-		return "", fmt.Errorf("cluster: the newest process of the cluster was started %v ahead of this host's clock (%s); set the clocks of all hosts, for example with NTP", ahead.Round(time.Second), now.UTC().Format(time.RFC3339))
+	if newest, _ := idTime(highest); newest.After(now) {
+		now = newest
 	}
-	return makeID(t.UnixMilli()+1, 0), nil
+	for id := range t.All() {
+		if at, _ := idTime(id); at.Sub(now) <= maxAhead {
+			highest = max(highest, id)
+		}
+	}
+	return highest
 }

@@ -404,11 +404,11 @@ func (n *Node) targets(entries []Entry) (targets []target, quick bool) {
 	return targets, quick
 }
 
+// defaultPort returns the port of entries that name none: the one that this node is configured to
+// listen on. A free port that the system picks says nothing about other nodes.
 func (n *Node) defaultPort() int {
-	if n.cfg.GossipPort == 0 {
-		return DefaultPort
-	}
-	return n.cfg.GossipPort
+	_, port, _ := splitAddr(n.cfg.BindAddr)
+	return cmp.Or(max(port, 0), n.cfg.GossipPort, DefaultPort)
 }
 
 func portOf(addr string) string {

@@ -139,7 +139,7 @@ func (n *Node) find(q question) finding {
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	f := finding{ID: n.id, Highest: n.table.Highest(), Now: time.Now().UnixMilli(), Version: n.cfg.Version}
+	f := finding{ID: n.id, Highest: highestID(n.table, time.Now()), Now: time.Now().UnixMilli(), Version: n.cfg.Version}
 	if f.Fate = n.table.Get(q.ID).State; f.Fate == FateDead {
 		f.Fate = FateFailed // the asker is running, and one of an earlier release would exit
 	}

@@ -144,7 +144,17 @@ func (n *Node) seedReasonsLocked(now time.Time) (reasons []Reason) {
 	for addr, f := range n.rows.failures {
 		since := f.since.Format(time.TimeOnly)
 		switch {
-		case !f.seed || isRefused(f.err): // a list may name nodes that are not running
+		case !f.seed:
+		case isRefused(f.err):
+			// A list may name nodes that are not running, but a node that has never found a peer
+			// may be dialing the wrong port.
+			if n.peak < 2 && now.Sub(f.since) >= seedSilent {
+				reasons = append(reasons, Reason{
+					Code: CodeSeed, Level: Amber,
+					Text:   fmt.Sprintf("this node has found no peer, and the seed %s has refused connections since %s", addr, since),
+					Remedy: "start that node, or list it with the port that it listens on",
+				})
+			}
 		case isForeign(f.err):
 			reasons = append(reasons, Reason{
 				Code: CodeUnreachable, Level: Red, Remedy: n.keyRemedy(),

@@ -110,9 +110,7 @@ func (n *Node) runCluster(ctx context.Context, cancel func()) error {
 	n.spawn(w.ServeStreams)
 
 	seeds := n.firstLook(ctx, start)
-	if err := n.chooseID(ctx, seeds); err != nil {
-		return err
-	}
+	n.chooseID(ctx, seeds)
 	if err := w.SetID(n.ID()); err != nil {
 		return fmt.Errorf("cluster: %w", err)
 	}
@@ -164,7 +162,7 @@ func (n *Node) firstLook(ctx context.Context, start time.Time) []Entry {
 }
 
 // chooseID makes this node's ID greater than all that its seeds know of.
-func (n *Node) chooseID(ctx context.Context, seeds []Entry) error {
+func (n *Node) chooseID(ctx context.Context, seeds []Entry) {
 	ctx, cancel := context.WithTimeout(ctx, n.timings().ask)
 	defer cancel()
 	var mu sync.Mutex
@@ -188,14 +186,10 @@ func (n *Node) chooseID(ctx context.Context, seeds []Entry) error {
 	wg.Wait()
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	id, err := idAbove(n.id, highest, time.Now())
-	if err != nil {
-		return err
-	}
+	id := idAbove(n.id, highest)
 	n.self = n.self.Clone()
 	n.id, n.self.ID = id, id
 	n.table = membership.New(n.self, n.tableConfig(), time.Now())
-	return nil
 }
 
 func (n *Node) startGossip(w *transport.Transport) (err error) {
@@ -298,14 +292,21 @@ func (n *Node) Drain(ctx context.Context) error {
 
 // Shutdown drains the node, waits until its peers have received all posted messages, leaves the
 // cluster, deletes its discovery row and ends Run. It does not wait for a peer that has accepted
-// nothing for 5 s or has had no link for 1 s. If ctx ends first, Run still ends shortly afterwards.
+// nothing for 5 s or has had no link for 1 s, and it keeps the last 2 s before the deadline of ctx,
+// or half of its time, for leaving. If ctx ends first, Run still ends shortly afterwards.
 // Shutdown may be called before Run, repeatedly and concurrently.
 func (n *Node) Shutdown(ctx context.Context) error {
-	if err := n.Drain(ctx); err != nil {
+	flushing := ctx
+	if deadline, ok := ctx.Deadline(); ok {
+		var cancel context.CancelFunc
+		flushing, cancel = context.WithDeadline(ctx, deadline.Add(-min(leaveWithin, time.Until(deadline)/2)))
+		defer cancel()
+	}
+	if err := n.Drain(flushing); err != nil {
 		n.log.Debug("not all peers know that this node drains", "err", err)
 	}
 	if !n.cfg.Single && n.isRunning() {
-		if err := n.mesh.Flush(ctx, flushStalled); err != nil && !n.life.Closed() {
+		if err := n.mesh.Flush(flushing, flushStalled); err != nil && !n.life.Closed() {
 			n.log.Warn("dropping messages that peers have not acknowledged", "err", err)
 		}
 	}

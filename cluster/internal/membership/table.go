@@ -238,15 +238,6 @@ func (t *Table) Met(id string) bool {
 	return false
 }
 
-// Highest returns the highest ID in the table.
-func (t *Table) Highest() string {
-	top := t.self
-	for id := range t.members {
-		top = max(top, id)
-	}
-	return top
-}
-
 // Get returns a copy of a member, or the zero Member if the ID is unknown.
 func (t *Table) Get(id string) Member {
 	if e := t.members[id]; e != nil {

@@ -1,0 +1,96 @@
+package cluster_test
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/nines-go/nines/cluster"
+	"github.com/nines-go/nines/cluster/clustertest"
+)
+
+func TestWrongClockStopsNoStart(t *testing.T) {
+	const month = 30 * 24 * time.Hour
+	for name, offset := range map[string]time.Duration{"ahead": month, "behind": -month} {
+		for _, situation := range []string{"first", "alive", "dead"} {
+			t.Run(name+" and "+situation, func(t *testing.T) {
+				simulated(t, func(t *testing.T, net *clustertest.Network) {
+					var nodes []*running
+					add := func(host string, offset time.Duration) *running {
+						n, err := cluster.New(net.Config(host))
+						require.NoError(t, err)
+						n.CreatedAt(time.Now().Add(offset))
+						r := run(t, n)
+						require.NoError(t, r.WaitReady(within(t)))
+						for _, older := range nodes {
+							require.Greater(t, r.ID(), older.ID())
+						}
+						nodes = append(nodes, r)
+						agree(t, nodes...)
+						return r
+					}
+					if situation != "first" {
+						add("a", 0)
+					}
+					if wrong := add("wrong", offset); situation == "dead" {
+						net.Kill("wrong")
+						wrong.kill()
+						nodes = nodes[:1]
+						agree(t, nodes...)
+					}
+					created, _ := cluster.IDTime(add("b", 0).ID())
+					if situation == "dead" {
+						require.WithinDuration(t, time.Now(), created, time.Minute, "the wrong time ends with its process")
+					}
+				})
+			})
+		}
+	}
+}
+
+func TestSeedsWithoutPortUseTheOwnPort(t *testing.T) {
+	for _, kind := range []string{"static", "custom"} {
+		t.Run(kind, func(t *testing.T) {
+			simulated(t, func(t *testing.T, net *clustertest.Network) {
+				seeds := cluster.StaticDiscovery(net.Host("a").Addr(), net.Host("b").Addr(), net.Host("absent").Addr())
+				if kind == "custom" {
+					seeds = struct{ cluster.Discovery }{seeds}
+				}
+				add := func(host string) *running {
+					return start(t, seeds, func(c *cluster.Config) { named(net, host)(c); c.BindAddr = ":7946" })
+				}
+				a := add("a")
+				said := says(t, a, cluster.CodeSeed, net.Host("b").Addr()+":7946 has refused connections")
+				require.Equal(t, cluster.Amber, said.Level)
+				require.False(t, said.NotReady)
+
+				b := add("b")
+				agree(t, a, b)
+				require.NoError(t, b.Shutdown(t.Context()))
+				time.Sleep(time.Minute)
+				require.NoError(t, a.Check(t.Context()), "a node that has found a peer may list nodes that do not run")
+			})
+		})
+	}
+}
+
+func TestShutdownKeepsTimeForLeaving(t *testing.T) {
+	simulated(t, func(t *testing.T, net *clustertest.Network) {
+		nodes := group(t, 3, on(net))
+		leaver, peer, stalled := nodes[0], nodes[1], nodes[2]
+		stalled.Handle("work", func(ctx context.Context, _ string, _ []byte) ([]byte, error) {
+			<-ctx.Done()
+			return nil, nil
+		})
+		for range 200 {
+			_ = leaver.TryPost(stalled.ID(), "work", make([]byte, 512<<10)) // until the queues are full
+			time.Sleep(time.Millisecond)
+		}
+		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
+		defer cancel()
+		require.NoError(t, leaver.Shutdown(ctx))
+		require.Equal(t, cluster.FateLeft, peer.Fate(leaver.ID()))
+	})
+}

@@ -1,90 +1,76 @@
 package nines
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
-	"net"
 	"net/http"
 	"reflect"
 	"slices"
 )
 
-// roles lists the library's services so that each depends only on later ones.
-var roles = []string{"jobs", "outbox", "sockets", "leader", "files", "configuration", "cluster"}
-
-// A part is an element of Config.Parts, or the server.
+// A part is an element of Config.Parts, or the server. Each of its functions may be nil.
 type part struct {
-	name     string
-	rank     int                         // lower ranks stop first
-	run      func(context.Context) error // nil for a closer
-	shutdown func(context.Context) error // nil for a function
+	name     string // also selects the step of the shutdown that ends run
+	run      func(context.Context) error
+	drain    func(context.Context) error
+	shutdown func(context.Context) error // ends run gracefully
+	close    func(context.Context) error // is called in the last step
 
 	abort context.CancelFunc
 	done  chan struct{} // closed when run has returned; nil if it never started
 }
 
-func inShutdownOrder(values []any) ([]*part, error) {
+// newParts returns the parts for the elements of Config.Parts, last first.
+func newParts(values []any) ([]*part, error) {
 	var parts []*part
 	for i, value := range slices.Backward(values) {
 		v := reflect.ValueOf(value)
 		if value == nil || (v.Kind() == reflect.Pointer || v.Kind() == reflect.Func) && v.IsNil() {
 			return nil, fmt.Errorf("nines: Parts[%d] is nil: leave out parts that are not used", i)
 		}
-		p := &part{name: fmt.Sprintf("Parts[%d] (%T)", i, value), abort: func() {}}
+		p := &part{name: fmt.Sprintf("Parts[%d] (%T)", i, value)}
 		if value, ok := value.(interface{ Role() string }); ok {
 			p.name = value.Role()
 		}
 		if v.Kind() == reflect.Pointer && slices.Contains(values[i+1:], value) {
 			return nil, fmt.Errorf("nines: %s is in Parts twice: list it once", p.name)
 		}
-		p.rank = slices.Index(roles, p.name)
+		if value, ok := value.(interface{ Drain(context.Context) error }); ok {
+			p.drain = value.Drain
+		}
 		switch value := value.(type) {
 		case *http.Server:
 			return nil, fmt.Errorf("nines: %s is an HTTP server: pass it as Config.Server", p.name)
 		case Service:
 			p.run, p.shutdown = value.Run, value.Shutdown
 		case interface{ Run(context.Context) error }:
-			p.run = value.Run
+			p.run, p.close = value.Run, closeFunc(value)
 		case func(context.Context) error:
 			p.run = value
-		case interface{ Shutdown(context.Context) error }:
-			p.rank, p.shutdown = len(roles), value.Shutdown
-		case io.Closer:
-			p.rank, p.shutdown = len(roles), func(context.Context) error { return value.Close() }
-		case interface{ Close() }:
-			p.rank, p.shutdown = len(roles), func(context.Context) error { value.Close(); return nil }
 		default:
-			return nil, fmt.Errorf("nines: %s is not a Service, a func(context.Context) error "+
-				"or an io.Closer: leave it out", p.name)
+			if p.close = closeFunc(value); p.close == nil {
+				return nil, fmt.Errorf("nines: %s is not a Service, a func(context.Context) error "+
+					"or an io.Closer: leave it out", p.name)
+			}
 		}
 		parts = append(parts, p)
 	}
-	slices.SortStableFunc(parts, func(a, b *part) int { return a.rank - b.rank })
 	return parts, nil
 }
 
-func serverPart(server *http.Server, listener net.Listener) (*part, error) {
-	serve, addr := server.Serve, ":http"
-	if c := server.TLSConfig; c != nil &&
-		(len(c.Certificates) > 0 || c.GetCertificate != nil || c.GetConfigForClient != nil) {
-		serve, addr = func(l net.Listener) error { return server.ServeTLS(l, "", "") }, ":https"
+// closeFunc returns the method that releases value, or nil.
+func closeFunc(value any) func(context.Context) error {
+	switch value := value.(type) {
+	case interface{ Shutdown(context.Context) error }:
+		return value.Shutdown
+	case io.Closer:
+		return func(context.Context) error { return value.Close() }
+	case interface{ Close() }:
+		return func(context.Context) error { value.Close(); return nil }
 	}
-	if listener == nil {
-		var err error
-		if listener, err = net.Listen("tcp", cmp.Or(server.Addr, addr)); err != nil {
-			return nil, fmt.Errorf("nines: HTTP server: %w", err)
-		}
-	}
-	return &part{name: "HTTP server", shutdown: server.Shutdown, run: func(ctx context.Context) error {
-		context.AfterFunc(ctx, func() { _ = server.Close() })
-		if err := serve(listener); !errors.Is(err, http.ErrServerClosed) {
-			return err
-		}
-		return nil
-	}}, nil
+	return nil
 }
 
 func (p *part) start(ctx context.Context, fail func(error)) {
@@ -101,15 +87,13 @@ func (p *part) start(ctx context.Context, fail func(error)) {
 	}()
 }
 
+// stop ends a part that has started, and waits for it. The end of ctx cancels the context of run.
 func (p *part) stop(ctx context.Context) (err error) {
-	if p.run != nil && p.done == nil {
-		return nil
-	}
+	defer context.AfterFunc(ctx, p.abort)()
 	if p.shutdown != nil {
 		err = p.shutdown(ctx)
 	}
-	if p.abort(); p.done != nil {
-		<-p.done
-	}
+	p.abort()
+	<-p.done
 	return err
 }

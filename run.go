@@ -13,6 +13,7 @@ import (
 // Config describes what Run runs. Every field is optional.
 type Config struct {
 	// Server is the application's HTTP server. It serves HTTPS if its TLSConfig has a certificate.
+	// Run wraps its Handler.
 	Server *http.Server
 	// Listener is where Server accepts connections. By default Run listens on Server.Addr.
 	Listener net.Listener
@@ -21,8 +22,9 @@ type Config struct {
 	// other, so their order does not matter. A part is one of these:
 	//
 	//   - A [Service], such as a cluster node, an elector, a hub or a job runner.
-	//   - A func(context.Context) error, or a value with only such a Run method. Its context is
-	//     canceled at shutdown. It may also return nil earlier.
+	//   - A func(context.Context) error, or a value with such a Run method and no Shutdown. Its
+	//     context is canceled at shutdown. It may also return nil earlier. If the value has a Close
+	//     method, it is also closed in the last step.
 	//   - A value with only a Shutdown or Close method, such as a database, a file store or a tracer
 	//     provider. It is closed last.
 	//
@@ -46,15 +48,25 @@ type Service interface {
 
 // Run runs the server and the parts until ctx ends or one of them fails, and then shuts down:
 //
-//  1. It calls Drain on the parts that have that method, which makes the cluster node not ready and
-//     hands over leadership, and waits for DrainDelay.
-//  2. It stops the server after the requests in flight.
+//  1. It calls Drain on all parts that have that method, which makes the cluster node not ready and
+//     hands over leadership, and waits for DrainDelay. From here on, each response closes its
+//     connection.
+//  2. It ends streams, and stops the server after the other requests in flight.
 //  3. It stops the application's own services and functions, last in the list first.
 //  4. It stops jobs, outbox, hub, elector, file proof, configuration and cluster node, in that order.
-//  5. It closes the other parts, last in the list first.
+//  5. It closes the parts that need it, last in the list first.
 //
-// Each step may use two thirds of the remaining time and is then canceled, so a stuck request does
-// not prevent the node from leaving the cluster gracefully.
+// Each step is canceled after two thirds of the remaining time, or sooner if the later steps would
+// lack their share, so stuck requests and parts do not prevent the node from leaving the cluster
+// gracefully. In steps 3 and 5, each part waits for the previous one until a quarter of the step's
+// time has passed. All remaining parts then stop concurrently, so that several slow ones finish.
+//
+// Step 2 ends three kinds of stream. Other requests keep a live context until the step is canceled.
+//
+//   - A request that waits in wsfanout's Subscription.Next gets ErrClosed after half a second.
+//   - A GET request whose response is text/event-stream is canceled after half a second.
+//   - A request whose flushed response has no Content-Length or Content-Disposition is canceled
+//     once it has been silent for 3 s, unless it is an upload. Its client sees a broken response.
 //
 // Run returns the first error, or nil after a clean shutdown. It does not handle signals; pass the
 // context from signal.NotifyContext.
@@ -68,7 +80,7 @@ func Run(ctx context.Context, cfg Config) error {
 	case cfg.Server == nil && cfg.Listener != nil:
 		return errors.New("nines: Config.Listener is set without a Server")
 	}
-	parts, err := inShutdownOrder(cfg.Parts)
+	parts, err := newParts(cfg.Parts)
 	if err != nil {
 		return err
 	}
@@ -91,38 +103,20 @@ func Run(ctx context.Context, cfg Config) error {
 	case <-failed.Done():
 	}
 
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), timeout)
-	defer cancel()
-	delay := time.After(cfg.DrainDelay)
-	for _, p := range cfg.Parts {
-		if p, ok := p.(interface{ Drain(context.Context) error }); ok {
-			_ = step(ctx, p.Drain) // peers that miss it notice the leave
+	ctx, deadline := context.WithoutCancel(ctx), time.Now().Add(timeout)
+	delay, steps := time.After(cfg.DrainDelay), newPlan(parts, timeout-cfg.DrainDelay)
+	var drains []task
+	for _, p := range parts {
+		if p.drain != nil {
+			drains = append(drains, task{p.name, p.drain})
 		}
 	}
+	// Errors are ignored, because peers that miss the drain notice the leave.
+	runTasks(ctx, drains, 0, steps.allowance(deadline), func(error) {})
 	select {
 	case <-delay:
 	case <-failed.Done():
 	}
-	for _, p := range parts {
-		if err := step(ctx, p.stop); err != nil {
-			fail(fmt.Errorf("nines: stop %s: %w", p.name, err))
-		}
-		p.abort()
-	}
+	steps.run(ctx, deadline, fail)
 	return context.Cause(failed)
-}
-
-// step runs fn for at most two thirds of the time that ctx has left, even if fn ignores its context.
-func step(ctx context.Context, fn func(context.Context) error) error {
-	deadline, _ := ctx.Deadline()
-	ctx, cancel := context.WithTimeout(ctx, time.Until(deadline)/3*2)
-	defer cancel()
-	done := make(chan error, 1)
-	go func() { done <- fn(ctx) }()
-	select {
-	case err := <-done:
-		return err
-	case <-ctx.Done():
-		return ctx.Err()
-	}
 }

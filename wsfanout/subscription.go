@@ -8,6 +8,7 @@ import (
 	"net"
 	"sync"
 
+	"github.com/nines-go/nines/internal/lifecycle"
 	"github.com/nines-go/nines/wsfanout/internal/cursor"
 	"github.com/nines-go/nines/wsfanout/internal/follow"
 	"github.com/nines-go/nines/wsfanout/internal/frame"
@@ -53,6 +54,8 @@ type Event struct {
 type Subscription struct {
 	conn  *Conn
 	topic string
+	// interrupt belongs to the HTTP request that subscribed, and is nil without one.
+	interrupt context.Context
 
 	reading sync.Mutex // held during Next
 	frames  []*sock.Frame
@@ -88,7 +91,7 @@ func (h *Hub) subscribe(ctx context.Context, topic string, o *SubscribeOptions) 
 		return nil, ErrClosed
 	}
 	c := &Conn{hub: h, id: h.newConnID(), who: o.Identity, sock: local, kind: inProcess, subs: map[string]*sub{}}
-	s := &Subscription{conn: c, topic: topic, state: follow.From(from.Clone())}
+	s := &Subscription{conn: c, topic: topic, state: follow.From(from.Clone()), interrupt: lifecycle.Interrupt(ctx)}
 	s.request()
 	if s.frames, err = local.Take(ctx); err != nil {
 		s.Close()
@@ -124,13 +127,16 @@ func takeError(err error) error {
 // Next waits for the next event. It returns ErrClosed after Close and when the hub has stopped. If
 // ctx ends first, it returns the cause, and the subscription stays usable. The caller owns the
 // event's data. Concurrent calls take turns.
+//
+// Next also returns ErrClosed when nines.Run stops its HTTP server, if ctx or the context of
+// Subscribe belongs to a request that is still in flight.
 func (s *Subscription) Next(ctx context.Context) (Event, error) {
 	s.reading.Lock()
 	defer s.reading.Unlock()
 	for !s.conn.sock.Closing() {
 		if len(s.frames) == 0 {
 			var err error
-			if s.frames, err = s.conn.sock.Take(ctx); err != nil {
+			if s.frames, err = s.take(ctx); err != nil {
 				return Event{}, takeError(err)
 			}
 		}
@@ -139,6 +145,20 @@ func (s *Subscription) Next(ctx context.Context) (Event, error) {
 		}
 	}
 	return Event{}, ErrClosed
+}
+
+// take waits for frames, unless that would hold up the shutdown of an HTTP server.
+func (s *Subscription) take(ctx context.Context) ([]*sock.Frame, error) {
+	interrupt := cmp.Or(lifecycle.Interrupt(ctx), s.interrupt)
+	if interrupt == nil {
+		return s.conn.sock.Take(ctx)
+	} else if interrupt.Err() != nil {
+		return nil, ErrClosed
+	}
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	defer context.AfterFunc(interrupt, func() { cancel(ErrClosed) })()
+	return s.conn.sock.Take(ctx)
 }
 
 // step applies the first waiting frame and reports whether it is an event.

@@ -1,0 +1,293 @@
+package nines_test
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"io"
+	"mime/multipart"
+	"net"
+	"net/http"
+	"os"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/nines-go/nines"
+)
+
+// pipes is a listener in memory, so that the real server and client can run in simulated time.
+type pipes struct {
+	conns  chan net.Conn
+	closed chan struct{}
+	once   sync.Once
+}
+
+func (p *pipes) Accept() (net.Conn, error) {
+	select {
+	case c := <-p.conns:
+		return c, nil
+	case <-p.closed:
+		return nil, net.ErrClosed
+	}
+}
+
+func (p *pipes) dial(context.Context, string, string) (net.Conn, error) {
+	client, server := net.Pipe()
+	select {
+	case p.conns <- server:
+		return client, nil
+	case <-p.closed:
+		return nil, net.ErrClosed
+	}
+}
+
+func (p *pipes) Close() error   { p.once.Do(func() { close(p.closed) }); return nil }
+func (p *pipes) Addr() net.Addr { return &net.TCPAddr{} }
+
+// A site is a call of Run whose shutdown begins after one second.
+type site struct {
+	*http.Client
+	wait func() (took time.Duration, err error) // from the beginning of the shutdown
+}
+
+const siteURL = "http://site.test/"
+
+// serve runs test against handler over HTTP/1.1 and HTTP/2.
+func serve(t *testing.T, delay time.Duration, handler http.HandlerFunc, test func(*testing.T, site)) {
+	for _, version := range []int{1, 2} {
+		t.Run(fmt.Sprint("HTTP", version), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				var protocols http.Protocols
+				protocols.SetHTTP1(version == 1)
+				protocols.SetUnencryptedHTTP2(version == 2)
+				listener := &pipes{conns: make(chan net.Conn), closed: make(chan struct{})}
+				client := &http.Client{Transport: &http.Transport{DialContext: listener.dial, Protocols: &protocols}}
+				defer client.CloseIdleConnections()
+				begins := time.Now().Add(time.Second)
+				ctx, cancel := context.WithDeadline(t.Context(), begins)
+				defer cancel()
+				var took time.Duration
+				var err error
+				done := make(chan struct{})
+				go func() {
+					defer close(done)
+					server := &http.Server{Handler: handler, Protocols: &protocols}
+					err = nines.Run(ctx, nines.Config{Server: server, Listener: listener, DrainDelay: delay})
+					took = time.Since(begins)
+				}()
+				wait := func() (time.Duration, error) { <-done; return took, err }
+				defer wait()
+				test(t, site{client, wait})
+			})
+		})
+	}
+}
+
+func (s site) get(t *testing.T, url string) (body string, err error) {
+	res, err := s.Get(url)
+	require.NoError(t, err)
+	defer res.Body.Close()
+	b, err := io.ReadAll(res.Body)
+	return string(b), err
+}
+
+func (s site) requireStopsWithin(t *testing.T, limit time.Duration) {
+	t.Helper()
+	took, err := s.wait()
+	require.NoError(t, err)
+	require.Less(t, took, limit)
+}
+
+func TestResponsesDuringTheDrainCloseTheirConnections(t *testing.T) {
+	handler := func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/slow" {
+			time.Sleep(2 * time.Second)
+		}
+		if r.URL.Path != "/empty" {
+			fmt.Fprint(w, "body")
+		}
+	}
+	for name, c := range map[string]struct {
+		pause time.Duration
+		path  string
+	}{"idle": {2 * time.Second, ""}, "empty": {2 * time.Second, "empty"}, "in flight": {0, "slow"}} {
+		t.Run(name, func(t *testing.T) {
+			serve(t, 5*time.Second, handler, func(t *testing.T, s site) {
+				dials, transport := 0, s.Transport.(*http.Transport)
+				dial := transport.DialContext
+				transport.DialContext = func(ctx context.Context, network, addr string) (net.Conn, error) {
+					dials++
+					return dial(ctx, network, addr)
+				}
+				get := func(path string) int {
+					_, err := s.get(t, siteURL+path)
+					require.NoError(t, err)
+					synctest.Wait()
+					return dials
+				}
+				get("")
+				time.Sleep(c.pause)
+				require.Equal(t, 1, get(c.path), "the drain leaves an idle connection open")
+				require.Equal(t, 2, get(""))
+				require.Equal(t, 3, get(""))
+			})
+		})
+	}
+}
+
+func TestShutdownEndsEventStreams(t *testing.T) {
+	for name, loop := range map[string]func(http.ResponseWriter, *http.Request){
+		"silent": func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() },
+		"busy": func(w http.ResponseWriter, r *http.Request) {
+			for ; r.Context().Err() == nil; time.Sleep(100 * time.Millisecond) {
+				fmt.Fprint(w, "data: x\n\n")
+				w.(http.Flusher).Flush()
+			}
+		},
+		"CloseNotify": func(w http.ResponseWriter, _ *http.Request) {
+			<-w.(interface{ CloseNotify() <-chan bool }).CloseNotify()
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			serve(t, 0, func(w http.ResponseWriter, r *http.Request) {
+				w.Header().Set("Content-Type", "text/event-stream; charset=utf-8")
+				w.(http.Flusher).Flush()
+				loop(w, r)
+			}, func(t *testing.T, s site) {
+				_, err := s.get(t, siteURL)
+				require.NoError(t, err)
+				s.requireStopsWithin(t, 3*time.Second)
+			})
+		})
+	}
+}
+
+func TestShutdownEndsAnEventStreamThatIsNotRead(t *testing.T) {
+	serve(t, 0, func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set("Content-Type", "text/event-stream")
+		for err := error(nil); err == nil; {
+			_, err = w.Write(make([]byte, 1<<20))
+		}
+	}, func(t *testing.T, s site) {
+		res, err := s.Get(siteURL)
+		require.NoError(t, err)
+		defer res.Body.Close()
+		s.requireStopsWithin(t, 4*time.Second)
+	})
+}
+
+func TestShutdownBreaksASilentResponse(t *testing.T) {
+	serve(t, 0, func(w http.ResponseWriter, r *http.Request) {
+		fmt.Fprintln(w, "{}")
+		w.(http.Flusher).Flush()
+		<-r.Context().Done()
+	}, func(t *testing.T, s site) {
+		body, err := s.get(t, siteURL)
+		require.Equal(t, "{}\n", body)
+		require.Error(t, err, "a stalled download must not look complete")
+		s.requireStopsWithin(t, 6*time.Second)
+	})
+}
+
+func TestShutdownFinishesSlowRequests(t *testing.T) {
+	for name, c := range map[string]struct {
+		header, value string
+		flush         bool
+		pause         time.Duration
+	}{
+		"computation":        {"Content-Type", "text/plain", false, 5 * time.Second},
+		"steady download":    {"Content-Type", "text/csv", true, 2 * time.Second},
+		"download of a size": {"Content-Length", "3", true, 5 * time.Second},
+		"attachment":         {"Content-Disposition", "attachment", true, 5 * time.Second},
+	} {
+		t.Run(name, func(t *testing.T) {
+			serve(t, 0, func(w http.ResponseWriter, r *http.Request) {
+				w.Header().Set(c.header, c.value)
+				for range 3 {
+					if time.Sleep(c.pause); r.Context().Err() != nil {
+						return
+					}
+					if fmt.Fprint(w, "x"); c.flush {
+						w.(http.Flusher).Flush()
+					}
+				}
+			}, func(t *testing.T, s site) {
+				body, err := s.get(t, siteURL)
+				require.NoError(t, err)
+				require.Equal(t, "xxx", body)
+				s.requireStopsWithin(t, 25*time.Second)
+			})
+		})
+	}
+}
+
+func TestShutdownFinishesASlowUpload(t *testing.T) {
+	serve(t, 0, func(w http.ResponseWriter, r *http.Request) {
+		out := http.NewResponseController(w)
+		assert.NoError(t, out.EnableFullDuplex())
+		assert.NoError(t, out.Flush())
+		body, err := io.ReadAll(r.Body)
+		fmt.Fprintf(w, "%s %v %v", body, err, r.Context().Err())
+	}, func(t *testing.T, s site) {
+		upload, source := io.Pipe()
+		go func() {
+			fmt.Fprint(source, "a")
+			time.Sleep(10 * time.Second)
+			fmt.Fprint(source, "b")
+			source.Close()
+		}()
+		res, err := s.Post(siteURL, "text/plain", upload)
+		require.NoError(t, err)
+		defer res.Body.Close()
+		body, err := io.ReadAll(res.Body)
+		require.NoError(t, err)
+		require.Equal(t, "ab <nil> <nil>", string(body))
+	})
+}
+
+func TestStuckRequestIsCanceledAndReported(t *testing.T) {
+	serve(t, 0, func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() }, func(t *testing.T, s site) {
+		_, err := s.Get(siteURL)
+		require.Error(t, err)
+		took, err := s.wait()
+		require.ErrorContains(t, err, "stop HTTP server")
+		require.Less(t, took, 17*time.Second)
+	})
+}
+
+func TestHandlerKeepsTheFeaturesOfTheServer(t *testing.T) {
+	dir := t.TempDir()
+	t.Setenv("TMPDIR", dir)
+	serve(t, 0, func(w http.ResponseWriter, r *http.Request) {
+		_, hijacker := w.(http.Hijacker)
+		_, readerFrom := w.(io.ReaderFrom)
+		_, pusher := w.(http.Pusher)
+		assert.Equal(t, []bool{r.ProtoMajor == 1, r.ProtoMajor == 1, r.ProtoMajor == 2}, []bool{hijacker, readerFrom, pusher})
+		assert.NoError(t, r.ParseMultipartForm(0))
+		_, err := io.Copy(w, io.LimitReader(strings.NewReader("stored"), 6))
+		assert.NoError(t, err)
+	}, func(t *testing.T, s site) {
+		var form bytes.Buffer
+		writer := multipart.NewWriter(&form)
+		file, err := writer.CreateFormFile("file", "a.txt")
+		require.NoError(t, err)
+		fmt.Fprint(file, "content")
+		require.NoError(t, writer.Close())
+		res, err := s.Post(siteURL, writer.FormDataContentType(), &form)
+		require.NoError(t, err)
+		defer res.Body.Close()
+		body, err := io.ReadAll(res.Body)
+		require.NoError(t, err)
+		require.Equal(t, "stored", string(body))
+		s.requireStopsWithin(t, 3*time.Second)
+		left, err := os.ReadDir(dir)
+		require.NoError(t, err)
+		require.Empty(t, left, "the server removes the files of the form")
+	})
+}

@@ -11,7 +11,8 @@ import (
 )
 
 // Migrate brings the schema called name up to date on the master. Any number of processes may call
-// it at once: one runs each statement while the others wait. QueryTimeout does not apply.
+// it at once: one runs each statement while the others wait. QueryTimeout does not apply, and a
+// call that takes more than a few seconds logs its progress.
 //
 // The files are <dialect>/<NNNN>_<name>.sql, where dialect is postgres, mysql or sqlite. That folder
 // must be at the top of files, so with "//go:embed migrations" pass the result of
@@ -21,11 +22,15 @@ import (
 // Migrate runs nothing if it cannot understand a pending file, if an applied file was edited, or if
 // another tool has applied a pending file (see Baseline). If a statement fails, the error names the
 // schema, the file and the statement, and the next call resumes with that statement's transaction.
+// That call first rebuilds the file's session state, such as settings and variables, or returns an
+// error with a remedy if it cannot. Session state ends with its file.
 //
 // Migrations within one minor version of a program should only add to the schema, so that servers
 // of both versions can run side by side. See docs/migrations.md for details.
 func (r *Router) Migrate(ctx context.Context, name string, files fs.FS) error {
-	return r.withMigrationDB(func(db migrate.DB) error { return migrate.Apply(ctx, db, name, files) })
+	cfg := r.top.Load().cfg
+	opts := migrate.Options{Logger: cfg.Logger, Pooler: cfg.Pooler}
+	return r.withMigrationDB(func(db migrate.DB) error { return opts.Apply(ctx, db, name, files) })
 }
 
 // Baseline records the migrations up to and including the file called through, such as

@@ -225,7 +225,7 @@ func (r *Runner) ensure(ctx context.Context) error {
 	if r.migrated.Load() {
 		return nil
 	}
-	if err := migrate.Apply(ctx, r.cfg.DB, "jobs", Migrations()); err != nil {
+	if err := (migrate.Options{Logger: r.log}).Apply(ctx, r.cfg.DB, "jobs", Migrations()); err != nil {
 		return fmt.Errorf("jobs: %w", err)
 	}
 	if err := r.store.Inspect(ctx); err != nil {

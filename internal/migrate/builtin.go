@@ -95,7 +95,7 @@ func (m *migrator) findConflict(p *plan, have catalog, novel map[*statement][]ob
 				continue
 			}
 			switch missing := len(have.missing(novel[s])); {
-			case missing == len(novel[s]), s.Outside:
+			case missing == len(novel[s]), s.Outside, f.building(s):
 			case missing == 0 && strings.Contains(s.Outline, " IF NOT EXISTS "):
 			case missing == 0 && next && m.dialect == dialect.MySQL:
 				p.settle[f] = s.rows // a process died between the statement and its record

@@ -1,6 +1,7 @@
 package migrate
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"encoding/hex"
 	"errors"
@@ -21,6 +22,7 @@ type file struct {
 	refusal             error // why the file cannot run; irrelevant once it is recorded
 
 	statements []*statement
+	state      *script.State // of the current connection; set for pending files
 	chunks     []chunk
 	resaved    [][]chunk      // chunks of the text with other line endings, computed on demand
 	recorded   map[int]string // checksums in the ledger by step
@@ -45,6 +47,8 @@ type statement struct {
 	number      int   // from 1
 	first, last int   // steps of the chunks in which it starts and ends
 	rows        []row // to insert when it has run
+
+	original *statement // the file's own text, if this is an adaptation of it
 }
 
 func checksum(text string) string {
@@ -52,7 +56,9 @@ func checksum(text string) string {
 	return hex.EncodeToString(h[:16])
 }
 
-func (s *statement) sum() string { return checksum(strings.ReplaceAll(s.SQL, "\r\n", "\n")) }
+func (s *statement) sum() string {
+	return checksum(strings.ReplaceAll(cmp.Or(s.original, s).SQL, "\r\n", "\n"))
+}
 
 // cutChunks defines a stored format. Its result for a given text must never change.
 func cutChunks(text string) []chunk {
@@ -104,8 +110,15 @@ func (f *file) setStatements(parsed []script.Statement) {
 }
 
 func (f *file) done(s *statement) bool {
+	// An earlier release records IF NOT EXISTS as done over the invalid index of an interrupted build.
+	if f.building(s) && strings.Contains(s.Outline, " IF NOT EXISTS ") {
+		return false
+	}
 	return f.recorded[s.last] != "" || f.recorded[-s.number] != ""
 }
+
+// building reports whether the ledger says that s has started a concurrent index build.
+func (f *file) building(s *statement) bool { return f.recorded[0] != "" && f.recorded[0] == s.sum() }
 
 func (f *file) allDone(statements []*statement) bool {
 	return !slices.ContainsFunc(statements, func(s *statement) bool { return !f.done(s) })

@@ -109,7 +109,8 @@ func (m *migrator) refresh(ctx context.Context, f *file, group []*statement) err
 	if group[0].number == 1 {
 		from = 1
 	}
-	err := m.each(ctx, m.onLedger(`SELECT step, sum FROM %s WHERE name=? AND file=? AND step>=?
+	delete(f.recorded, 0) // the only row that is ever deleted
+	err := m.each(ctx, m.onLedger(`SELECT step, sum FROM %s WHERE name=? AND file=? AND (step>=? OR step=0)
 		UNION ALL SELECT step, sum FROM %[1]s WHERE name=? AND file=? AND step<=?`),
 		[]any{m.name, f.name, from, m.name, f.name, -group[0].number},
 		[]any{&r.step, &r.sum}, func() { f.recorded[r.step] = r.sum })

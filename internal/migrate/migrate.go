@@ -12,6 +12,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"log/slog"
 	"slices"
 	"unicode/utf8"
 
@@ -39,13 +40,27 @@ func (e *Error) Error() string {
 
 func (e *Error) Unwrap() error { return e.Err }
 
+// Options are the optional arguments of Apply.
+type Options struct {
+	Logger *slog.Logger // reports a slow migration; nil means no reports
+	Pooler bool         // the database is behind a transaction pooler
+}
+
 // migrator is the state of one call.
 type migrator struct {
 	session
-	db      DB
-	name    string
-	files   []*file
-	builtin bool
+	Options
+	db       DB
+	name     string
+	files    []*file
+	builtin  bool
+	progress progress
+
+	upgrade  bool     // the built-in tables existed before this call, so they may be large and in use
+	guarding bool     // a second connection holds the lock of guarded
+	baseline []string // the connection's own values of ledgerSettings, while a file may change them
+
+	keepsRowID bool // the current file reads SQLite's last_insert_rowid
 
 	// readLedger sets these.
 	mode      string // see script.Syntax
@@ -65,24 +80,31 @@ type plan struct {
 
 func (p plan) empty() bool { return len(p.settle) == 0 && len(p.run) == 0 }
 
+// Apply is Options.Apply with the default options.
+func Apply(ctx context.Context, db DB, name string, files fs.FS) error {
+	return Options{}.Apply(ctx, db, name, files)
+}
+
 // Apply runs the forward statements of files that the schema called name does not have yet. It runs
 // nothing if a pending file cannot be understood or an applied one was edited.
-func Apply(ctx context.Context, db DB, name string, files fs.FS) error {
+func (o Options) Apply(ctx context.Context, db DB, name string, files fs.FS) error {
 	return withMigrator(ctx, db, name, files, func(m *migrator) error {
-		if p, err := m.plan(); err != nil || p.empty() {
+		m.Options = o
+		p, err := m.plan()
+		if err != nil || p.empty() {
 			return err
 		}
-		leave, err := m.enter(ctx)
-		if err != nil {
-			return fmt.Errorf("lock: %w", err)
+		defer m.progress.report(o.Logger, name)()
+		defer m.leave(ctx)
+		if err := m.enter(ctx); err != nil {
+			return err
 		}
-		defer leave()
-		var p plan
 		err = m.locked(ctx, func() error { p, err = m.checkedPlan(ctx); return err })
 		if err != nil || p.empty() {
 			return err
 		}
-		if err = m.execute(ctx, p); err != nil && p.advice != "" && ctx.Err() == nil {
+		err = m.execute(ctx, p)
+		if err != nil && p.advice != "" && (err == p.conflict || m.denied(err)) {
 			err = fmt.Errorf("%w: %s", err, p.advice)
 		}
 		return err
@@ -105,11 +127,10 @@ func Baseline(ctx context.Context, db DB, name string, files fs.FS, through stri
 				p.settle[f] = f.unrecorded()
 			}
 		}
-		leave, err := m.enter(ctx)
-		if err != nil {
-			return fmt.Errorf("lock: %w", err)
+		defer m.leave(ctx)
+		if err := m.enter(ctx); err != nil {
+			return err
 		}
-		defer leave()
 		return m.execute(ctx, p)
 	})
 }
@@ -134,15 +155,25 @@ func withMigrator(ctx context.Context, db DB, name string, files fs.FS, fn func(
 	if m.files, err = readFolder(m.dialect, files); err != nil {
 		return err
 	}
-	if err := m.retry(ctx, func() error { m.conn, err = db.Conn(ctx); return err }); err != nil {
+	if err := m.connect(ctx); err != nil {
 		return err
 	}
-	defer m.conn.Close()
+	defer func() { m.conn.Close() }()
 	if err := m.retry(ctx, func() error { return m.readLedger(ctx) }); err != nil {
 		return err
 	}
 	parseFolder(script.Syntax{Dialect: m.dialect, Mode: m.mode}, m.files)
 	return fn(m)
+}
+
+func (m *migrator) connect(ctx context.Context) error {
+	return m.retry(ctx, func() error {
+		conn, err := m.db.Conn(ctx)
+		if err == nil {
+			m.conn = conn
+		}
+		return err
+	})
 }
 
 // plan compares the files with the ledger as it was last read.
@@ -180,6 +211,10 @@ func (m *migrator) checkedPlan(ctx context.Context) (plan, error) {
 		err = m.checkForeign(ctx, p.run)
 	}
 	for _, f := range p.run {
+		f.trackState(m.dialect)
+		if f.refusal == nil && m.Pooler && m.dialect == dialect.Postgres {
+			f.refusal = f.checkForPooler()
+		}
 		if f.refusal != nil {
 			err = errors.Join(err, fmt.Errorf("nothing was run: %s: %w", f.name, f.refusal))
 		}
@@ -201,8 +236,9 @@ func (m *migrator) execute(ctx context.Context, p plan) error {
 	if err := m.settle(ctx, p.settle); err != nil {
 		return err
 	}
-	for _, f := range p.run {
-		if err := m.runFile(ctx, f); err != nil {
+	m.upgrade = m.builtin && len(p.run) > 0 && p.run[0] != m.files[0]
+	for i, f := range p.run {
+		if err := m.isolated(ctx, f, i == 0, func() error { return m.runFile(ctx, f) }); err != nil {
 			return err
 		}
 	}

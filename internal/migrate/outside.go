@@ -23,19 +23,20 @@ const (
 func (m *migrator) runOutside(ctx context.Context, f *file, s *statement) error {
 	group := []*statement{s}
 	run := func(ctx context.Context) error {
-		if err := m.locked(ctx, func() error { return m.refresh(ctx, f, group) }); err != nil {
+		if err := m.locked(ctx, func() error { return m.claim(ctx, f, group) }); err != nil {
 			return err
 		}
 		err := m.retry(ctx, func() error {
 			if built, err := m.recoverIndex(ctx, f, s); built || err != nil {
 				return err
 			}
-			return m.send(ctx, f, group)
+			return m.unbounded(ctx, func() error { return m.send(ctx, f, group) })
 		})
 		if err != nil {
 			return err
 		}
-		return m.locked(ctx, func() error {
+		f.state.Advance(s.number)
+		return m.write(ctx, func() error {
 			if err := m.refresh(ctx, f, group); err != nil || f.done(s) {
 				return err
 			}
@@ -51,20 +52,69 @@ func (m *migrator) runOutside(ctx context.Context, f *file, s *statement) error 
 	return run(ctx)
 }
 
+// write runs statements on the ledger in a transaction of their own.
+func (m *migrator) write(ctx context.Context, fn func() error) error {
+	return m.locked(ctx, func() error { return m.onOwnSettings(ctx, fn) })
+}
+
+// unbounded runs fn outside a transaction. For a built-in schema it lifts PostgreSQL's timeouts
+// meanwhile, except behind a pooler, where the change would reach other clients.
+func (m *migrator) unbounded(ctx context.Context, fn func() error) error {
+	if err := m.unchain(ctx); err != nil {
+		return err
+	}
+	if !m.builtin || m.dialect != dialect.Postgres {
+		return fn()
+	}
+	var name, value, lift, restore string
+	err := m.each(ctx, `SELECT name, setting FROM pg_settings WHERE setting <> '0' AND name IN `+timeouts,
+		nil, []any{&name, &value}, func() {
+			lift += `SET ` + name + ` = 0;`
+			restore += `SET ` + name + ` = ` + value + `;`
+		})
+	switch {
+	case err != nil:
+		return err
+	case lift == "":
+		return fn()
+	case m.Pooler:
+		if err = fn(); ctx.Err() == nil && hasState(err, queryCanceled) {
+			err = fmt.Errorf("%w: run the migration without the pooler, or without a statement timeout", err)
+		}
+		return err
+	}
+	if err = m.exec(ctx, lift); err == nil {
+		err = fn()
+	}
+	if m.exec(context.WithoutCancel(ctx), restore) != nil {
+		m.discard()
+	}
+	return err
+}
+
 // guarded runs fn while an idle transaction on a second connection holds a lock. A session lock
 // would leak behind a transaction pooler.
 //
 // The lock is not the schema's usual one. Earlier releases wait for that one with a snapshot, which
 // would deadlock with an index build. They cannot run or skip the statement, so they need no lock.
 func (m *migrator) guarded(ctx context.Context, fn func(context.Context) error) error {
+	if m.guarding {
+		return fn(ctx)
+	}
+	m.guarding = true
+	defer func() { m.guarding = false }()
+	// Behind a pooler, callers that kept their server connections could leave none for the guard.
+	if err := m.unchain(ctx); err != nil {
+		return err
+	}
 	dial, cancel := context.WithTimeout(ctx, guardTimeout)
 	defer cancel()
 	conn, err := m.db.Conn(dial)
 	if err != nil {
-		return fmt.Errorf("a statement outside a transaction needs a second connection: %w", err)
+		return fmt.Errorf("the migration needs a second connection for its lock: %w", err)
 	}
 	defer conn.Close()
-	guard := &session{dialect: m.dialect, conn: conn, lock: "outside." + m.lock}
+	guard := &session{dialect: m.dialect, conn: conn, lock: "outside." + m.lock, yields: m.yields}
 	return guard.locked(ctx, func() error {
 		held, release := context.WithCancel(ctx)
 		var lost error
@@ -101,31 +151,40 @@ func (m *migrator) recoverIndex(ctx context.Context, f *file, s *statement) (bui
 	}
 	tokens := func(i int) int { return strings.Count(match[i], " ") }
 	index, table := s.Tokens[tokens(1)], strings.Join(s.Tokens[tokens(0)-tokens(2):tokens(0)], "")
-	var valid, building, started bool
-	err = m.conn.QueryRowContext(ctx, m.onLedger(`SELECT indexrelid::regclass::text, indisvalid,
+	var valid, building bool
+	err = m.conn.QueryRowContext(ctx, `SELECT indexrelid::regclass::text, indisvalid,
 		EXISTS (SELECT FROM pg_stat_progress_create_index
-			WHERE index_relid = indexrelid AND datname = current_database()),
-		EXISTS (SELECT FROM %s WHERE name=? AND file=? AND step=0 AND sum=?)
+			WHERE index_relid = indexrelid AND datname = current_database())
 		FROM pg_index JOIN pg_class c ON c.oid = indexrelid
-		WHERE relkind = 'i' AND indrelid = to_regclass(?) AND relname = (parse_ident(?))[1]::name`),
-		m.name, f.name, s.sum(), table, index).Scan(&index, &valid, &building, &started)
+		WHERE relkind = 'i' AND indrelid = to_regclass($1) AND relname = (parse_ident($2))[1]::name`,
+		table, index).Scan(&index, &valid, &building)
 	switch {
 	case errors.Is(err, sql.ErrNoRows):
 	case err != nil:
 		return false, err
 	case valid:
-		return started, nil
+		return f.building(s), nil
 	case building:
-		return false, errBusy
+		return false, errors.Join(errBusy, m.unchain(ctx))
 	default:
-		if err := m.exec(ctx, `DROP INDEX CONCURRENTLY `+index); err != nil {
+		err := m.unbounded(ctx, func() error { return m.exec(ctx, `DROP INDEX CONCURRENTLY `+index) })
+		if err != nil {
 			return false, fmt.Errorf("drop the invalid index %s: %w", index, err)
 		}
 	}
+	return false, m.write(ctx, func() error { return m.markStarted(ctx, f, s) })
+}
+
+// markStarted inserts the row that says that an index build has started.
+func (m *migrator) markStarted(ctx context.Context, f *file, s *statement) error {
 	if err := m.clearStarted(ctx, f); err != nil {
-		return false, err
+		return err
 	}
-	return false, m.insert(ctx, f, []row{{0, s.sum()}})
+	err := m.insert(ctx, f, []row{{0, s.sum()}})
+	if err == nil {
+		f.recorded[0] = s.sum()
+	}
+	return err
 }
 
 // clearStarted deletes the row that says that an index build has started.

@@ -10,20 +10,22 @@ import (
 
 // runFile runs the pending statements of a file, one transaction after another.
 func (m *migrator) runFile(ctx context.Context, f *file) error {
-	if m.dialect == dialect.SQLite {
-		// The file's setting must not decide whether later files, or the program, cascade deletes.
-		var before string
-		if err := m.conn.QueryRowContext(ctx, `PRAGMA foreign_keys`).Scan(&before); err != nil {
-			return err
-		}
-		defer func() { _ = m.exec(context.WithoutCancel(ctx), `PRAGMA foreign_keys=`+before) }()
-	}
 	// The statements of a chunk commit together where possible, because a node of an earlier
 	// release would repeat the first half of a chunk.
-	return m.runGroups(ctx, f, f.statements, func(previous, s *statement) bool {
+	joined := func(previous, s *statement) bool {
 		return s.Joined ||
 			previous.last == s.first && !previous.Outside && !s.Outside && m.dialect != dialect.MySQL
-	})
+	}
+	run := func(ctx context.Context) error { return m.runGroups(ctx, f, f.statements, joined) }
+	// Callers take turns between transactions, unless the next one could not rebuild the session.
+	if i := f.state.FirstFragile(); i >= 0 && m.dialect == dialect.Postgres {
+		for ; i+1 < len(f.statements); i++ {
+			if !joined(f.statements[i], f.statements[i+1]) {
+				return m.guarded(ctx, run)
+			}
+		}
+	}
+	return run(ctx)
 }
 
 // runGroups divides statements into groups that share a transaction and runs them.
@@ -45,17 +47,34 @@ func (m *migrator) runGroups(ctx context.Context, f *file, statements []*stateme
 	return nil
 }
 
+// runGroup runs the pending statements of a group in the session state that they expect.
 func (m *migrator) runGroup(ctx context.Context, f *file, group []*statement) error {
-	if f.allDone(group) {
-		if err := m.checkEdits(f, group); err != nil {
+	m.progress.at(f, group[0])
+	for {
+		if f.allDone(group) {
+			return m.checkEdits(f, group)
+		}
+		err := m.rebuild(ctx, f, group)
+		if err == nil {
+			err = m.runPending(ctx, f, group)
+		}
+		if !errors.Is(err, errOvertaken) {
 			return err
 		}
-		return m.send(ctx, f, group)
 	}
-	if group[0].Outside {
+}
+
+func (m *migrator) runPending(ctx context.Context, f *file, group []*statement) error {
+	switch {
+	case group[0].Outside:
 		return m.runOutside(ctx, f, group[0])
+	case m.upgrade && m.dialect == dialect.Postgres && len(group) == 1 && group[0].blockingIndex() != nil:
+		return m.runIndex(ctx, f, group[0])
 	}
 	err := m.locked(ctx, func() error { return m.runInside(ctx, f, group) })
+	if err == nil {
+		f.state.Advance(group[len(group)-1].number)
+	}
 	// PostgreSQL reports a statement that needs a transaction of its own, or none. The attempt has
 	// been rolled back.
 	implicit := func(s *statement) bool { return !s.Explicit }
@@ -72,14 +91,30 @@ func (m *migrator) runGroup(ctx context.Context, f *file, group []*statement) er
 	return err
 }
 
+// errOvertaken says that another caller has run statements since the ledger was last read.
+var errOvertaken = errors.New("another process has advanced the migration")
+
+// claim reads the ledger under the lock, and checks that the connection is due to run the group.
+func (m *migrator) claim(ctx context.Context, f *file, group []*statement) error {
+	next := f.firstPending(group)
+	err := m.onOwnSettings(ctx, func() error { return m.refresh(ctx, f, group) })
+	if err == nil && f.firstPending(group) != next {
+		return errOvertaken
+	}
+	return err
+}
+
 // runInside runs and records a group in the current transaction.
 func (m *migrator) runInside(ctx context.Context, f *file, group []*statement) error {
-	if err := m.refresh(ctx, f, group); err != nil {
+	record := func(part []*statement) error {
+		return m.onOwnSettings(ctx, func() error { return m.record(ctx, f, part) })
+	}
+	if err := m.claim(ctx, f, group); err != nil {
 		return err
 	}
 	if m.dialect != dialect.MySQL {
-		// Recording comes first because a statement may switch to a role that cannot record.
-		if err := m.record(ctx, f, group); err != nil {
+		// Recording comes first because a statement may make the transaction read-only.
+		if err := record(group); err != nil {
 			return err
 		}
 		return m.send(ctx, f, group)
@@ -90,21 +125,31 @@ func (m *migrator) runInside(ctx context.Context, f *file, group []*statement) e
 		if err := m.send(ctx, f, part); err != nil {
 			return err
 		}
-		if err := m.record(ctx, f, part); err != nil {
+		if err := record(part); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// send executes the statements that are not done. It repeats session settings that another
-// connection has made, since the rest of the file depends on them.
+// send executes the statements that are not done. It also repeats those, such as SET LOCAL, whose
+// effect ended because the first release committed after each statement.
 func (m *migrator) send(ctx context.Context, f *file, statements []*statement) error {
+	slow := false
 	for _, s := range statements {
-		if s.Control || f.done(s) && !s.Setting {
+		if s.Control || f.done(s) && !f.state.Local(s.index()) || !f.state.Send(s.index()) {
 			continue
 		}
-		if err := m.exec(ctx, s.SQL); err != nil {
+		m.progress.at(f, s)
+		err := m.checkLastID(ctx, f, s)
+		switch optional := m.upgrade && optionalIndex.MatchString(s.SQL); {
+		case err != nil, optional && slow:
+		case optional:
+			slow, err = m.tryBriefly(ctx, s.SQL)
+		default:
+			err = m.exec(ctx, s.SQL)
+		}
+		if err != nil {
 			return m.failed(f, s, err)
 		}
 	}

@@ -3,6 +3,7 @@ package migrate
 import (
 	"context"
 	"database/sql"
+	"database/sql/driver"
 	"errors"
 	"fmt"
 	"hash/fnv"
@@ -20,8 +21,16 @@ type session struct {
 	conn    *sql.Conn
 	lock    string
 
-	yields       bool // it gives up on a table lock after a moment, and tries again later
-	serializable bool // the default isolation level of a MySQL connection
+	// yields is for the project's own schemas, which change while other nodes use them. The session
+	// gives up on a table lock after a moment and tries again later, and has no statement timeout.
+	yields       bool
+	serializable bool     // the default isolation level of a MySQL connection
+	cleanup      []string // statements that undo enter
+
+	// With chains, a PostgreSQL transaction is followed by another one at once. A transaction pooler
+	// then keeps the session on one server connection, and gives that to no other client.
+	chains  bool
+	chained bool // such a transaction is open
 }
 
 // SQLSTATE codes of PostgreSQL.
@@ -32,12 +41,26 @@ const (
 	duplicateObject    = "42710"
 	duplicateTable     = "42P07"
 	objectInUse        = "55006"
+	noPrivilege        = "42501"
+	noSchema           = "3F000"
+	queryCanceled      = "57014"
 	lockNotAvailable   = "55P03"
 	deadlockDetected   = "40P01"
 	unsafeEnumValue    = "55P04"
 )
 
 const mysqlLockTimeout, mysqlDeadlock = 1205, 1213
+
+// timeouts lists the settings with which PostgreSQL cancels a statement.
+const timeouts = `('lock_timeout', 'statement_timeout', 'transaction_timeout')`
+
+// denied reports whether err says that the user lacks a privilege.
+func (s *session) denied(err error) bool {
+	code, _ := s.dialect.Code(err)
+	return hasState(err, noPrivilege, noSchema) ||
+		s.dialect == dialect.MySQL && slices.Contains([]int{1044, 1142, 1143, 1227}, code) ||
+		s.dialect == dialect.SQLite && code&0xff == 8 // SQLITE_READONLY
+}
 
 func hasState(err error, states ...string) bool {
 	var coded interface{ SQLState() string }
@@ -73,37 +96,65 @@ func (s *session) quote(identifier string) string {
 	return q + strings.ReplaceAll(identifier, q, q+q) + q
 }
 
-// enter takes MySQL's lock, which has to outlast the implicit commits of DDL, and returns the
-// function that releases it. The other dialects lock in each transaction.
-func (s *session) enter(ctx context.Context) (leave func(), err error) {
+// enter takes MySQL's lock, which has to outlast the implicit commits of DDL. The other dialects
+// lock in each transaction. The caller must call leave, even after an error.
+func (s *session) enter(ctx context.Context) error {
 	if s.dialect != dialect.MySQL {
-		return func() {}, nil
+		return nil
 	}
-	var variable, level string // MySQL and MariaDB name the variable differently
-	err = s.each(ctx, `SHOW VARIABLES LIKE 't%_isolation'`, nil, []any{&variable, &level},
-		func() { s.serializable = level == "SERIALIZABLE" })
-	var result sql.NullInt64
-	for err == nil && result.Int64 != 1 {
-		err = s.conn.QueryRowContext(ctx, `SELECT GET_LOCK(?, 5)`, s.lock).Scan(&result)
-	}
-	cleanup := []string{}
-	if err == nil && s.yields { // other sessions queue behind DDL that waits for a table
-		var seconds int
-		if err = s.conn.QueryRowContext(ctx, `SELECT @@SESSION.lock_wait_timeout`).Scan(&seconds); err == nil {
-			cleanup = append(cleanup, fmt.Sprintf(`SET SESSION lock_wait_timeout = %d`, seconds))
-			err = s.exec(ctx, `SET SESSION lock_wait_timeout = 2`)
+	var name, value string
+	var changes []string
+	own := map[string]string{"lock_wait_timeout": "2", "max_statement_time": "0"}
+	err := s.each(ctx, `SHOW SESSION VARIABLES WHERE Variable_name IN
+		('transaction_isolation', 'tx_isolation', 'lock_wait_timeout', 'max_statement_time')`,
+		nil, []any{&name, &value}, func() {
+			if own[name] == "" {
+				s.serializable = value == "SERIALIZABLE"
+			} else if s.yields {
+				changes = append(changes, `SET SESSION `+name+` = `+own[name])
+				s.cleanup = append(s.cleanup, `SET SESSION `+name+` = `+value)
+			}
+		})
+	for _, change := range changes {
+		if err == nil {
+			err = s.exec(ctx, change)
 		}
 	}
-	leave = func() {
-		for _, query := range cleanup {
-			_ = s.exec(context.WithoutCancel(ctx), query)
-		}
-		_ = s.exec(context.WithoutCancel(ctx), `DO RELEASE_LOCK(?)`, s.lock)
+	if err == nil {
+		err = s.retry(ctx, func() error { // a wait in the server would be subject to timeouts
+			var got sql.NullBool
+			if err := s.conn.QueryRowContext(ctx, `SELECT GET_LOCK(?, 0)`, s.lock).Scan(&got); err != nil || got.Bool {
+				return err
+			}
+			return errBusy
+		})
 	}
-	if err != nil && result.Int64 == 1 {
-		leave()
+	if err != nil {
+		return fmt.Errorf("lock: %w", err)
 	}
-	return leave, err
+	return nil
+}
+
+// leave undoes enter. If it cannot, it ends the session.
+func (s *session) leave(ctx context.Context) {
+	if s.dialect != dialect.MySQL {
+		return
+	}
+	ctx = context.WithoutCancel(ctx)
+	err := s.exec(ctx, `DO RELEASE_LOCK(?)`, s.lock)
+	for _, query := range s.cleanup {
+		err = errors.Join(err, s.exec(ctx, query))
+	}
+	if s.cleanup = nil; err != nil {
+		s.discard()
+	}
+}
+
+// discard closes the connection instead of returning it to its pool. PgBouncer closes the server
+// connection too if a transaction is open.
+func (s *session) discard() {
+	_ = s.conn.Raw(func(any) error { return driver.ErrBadConn })
+	s.chains, s.chained = false, false
 }
 
 var errBusy = errors.New("another process is migrating")
@@ -134,15 +185,19 @@ func (s *session) retry(ctx context.Context, fn func() error) error {
 	}
 }
 
+// A stricter level would take the snapshot before the lock and hide the last holder's rows.
+const beginPostgres = `BEGIN ISOLATION LEVEL READ COMMITTED`
+
 // begin starts a transaction that excludes other callers.
 func (s *session) begin(ctx context.Context) error {
 	switch {
 	case s.dialect == dialect.SQLite:
 		return s.exec(ctx, `BEGIN IMMEDIATE`)
 	case s.dialect == dialect.Postgres:
-		// A stricter level would take the snapshot before the lock and hide the last holder's rows.
-		if err := s.exec(ctx, `BEGIN ISOLATION LEVEL READ COMMITTED`); err != nil {
-			return err
+		if !s.chained {
+			if err := s.exec(ctx, beginPostgres); err != nil {
+				return err
+			}
 		}
 		return s.tryAdvisoryLock(ctx)
 	case s.serializable:
@@ -161,14 +216,29 @@ func (s *session) locked(ctx context.Context, fn func() error) error {
 		if err == nil {
 			err = fn()
 		}
-		if err == nil {
-			err = s.exec(ctx, `COMMIT`)
+		commit, rollback := `COMMIT`, `ROLLBACK`
+		if s.chains { // a COMMIT that fails on a deferred constraint would leave no transaction open
+			commit, rollback = `SET CONSTRAINTS ALL IMMEDIATE; COMMIT; `+beginPostgres, `ROLLBACK; `+beginPostgres
 		}
-		if err != nil { // even a canceled BEGIN may have taken effect
-			_ = s.exec(context.WithoutCancel(ctx), `ROLLBACK`)
+		if err == nil {
+			err = s.exec(ctx, commit)
+		}
+		s.chained = s.chains
+		// Even a canceled BEGIN may have taken effect.
+		if err != nil && s.exec(context.WithoutCancel(ctx), rollback) != nil {
+			s.chained = false
 		}
 		return err
 	})
+}
+
+// unchain ends the transaction that follows the last one, if there is one.
+func (s *session) unchain(ctx context.Context) error {
+	if !s.chained {
+		return nil
+	}
+	s.chained = false
+	return s.exec(ctx, `COMMIT`)
 }
 
 // tryAdvisoryLock locks for the length of the transaction, which also works behind a transaction
@@ -184,6 +254,13 @@ func (s *session) tryAdvisoryLock(ctx context.Context) error {
 	}
 	if !got {
 		return errBusy
+	}
+	if s.yields {
+		err := s.exec(ctx, `SELECT set_config(name, CASE name WHEN 'lock_timeout' THEN '2s' ELSE '0' END, true)
+			FROM pg_settings WHERE name IN `+timeouts)
+		if err != nil {
+			return err
+		}
 	}
 	return s.keepLock(ctx)
 }

@@ -32,7 +32,6 @@ type Statement struct {
 	Explicit bool // between the file's own BEGIN and COMMIT
 	Joined   bool // shares a transaction with the previous statement
 	Outside  bool // cannot run in a transaction
-	Setting  bool // only changes the session, and can be repeated
 }
 
 type parser struct {

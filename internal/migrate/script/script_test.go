@@ -125,10 +125,16 @@ func FuzzParse(f *testing.F) {
 			f.Add(unmark.Replace(text))
 		}
 	}
+	f.Add("SET @a = (SELECT 1), @@SESSION.b = @@c; PREPARE s FROM @a; EXECUTE s; CALL p(@a); DO @a := 1;")
+	f.Add("CREATE TEMP TABLE t (v int); INSERT INTO t SELECT lastval(); DROP TABLE t; PRAGMA a.b(1);")
 	f.Fuzz(func(t *testing.T, up string) {
 		text := up + "\n-- +goose Down\nDROP TABLE a;\n"
 		for syntax := range samples {
 			parsed, _ := script.Parse(syntax, "", text)
+			for next := range parsed.Statements {
+				repeat, _ := script.NewState(syntax.Dialect, parsed.Statements).Rebuild(next)
+				require.True(t, len(repeat) == 0 || repeat[len(repeat)-1] < next, "only done statements repeat")
+			}
 			end := 0
 			for _, s := range parsed.Statements {
 				require.True(t, end <= s.Start && s.Start < s.End && s.End <= len(up), "%+v", s)

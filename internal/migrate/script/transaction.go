@@ -34,12 +34,6 @@ var (
 			`(FOREIGN_KEYS|JOURNAL_MODE|SYNCHRONOUS|WAL_CHECKPOINT|AUTO_VACUUM|TEMP_STORE)) `),
 	}
 
-	setting = regexp.MustCompile(`^(SET [^(]*$|USE |RESET (ALL|ROLE|SEARCH_PATH|\w+_TIMEOUT) ` +
-		`|SELECT (PG_CATALOG \. )?SET_CONFIG \( \? , \? , FALSE \) $` +
-		`|PRAGMA (FOREIGN_KEYS|LEGACY_ALTER_TABLE|RECURSIVE_TRIGGERS) )`)
-	notSetting = regexp.MustCompile(`^SET ((LOCAL|CONSTRAINTS|TRANSACTION|PASSWORD|DEFAULT|STATEMENT)` +
-		`|.*\b(GLOBAL|PERSIST|PERSIST_ONLY)) `)
-
 	mysqlTransactional = regexp.MustCompile(`^(INSERT|UPDATE|DELETE|REPLACE|SELECT|WITH|SET|DO|LOAD` +
 		`|SAVEPOINT|RELEASE|ROLLBACK|PREPARE|DEALLOCATE|(CREATE|DROP) TEMPORARY) `)
 	mysqlIndirect = regexp.MustCompile(`^(CALL|EXECUTE) `)
@@ -74,7 +68,6 @@ func (p *parser) planTransactions() error {
 			return errors.New("templates of tern are not supported: write the value into the file")
 		}
 		whole = whole || spansStatements.MatchString(s.Outline)
-		s.Setting = setting.MatchString(s.Outline) && !notSetting.MatchString(s.Outline)
 		s.Explicit, s.Joined = explicit, open
 		switch {
 		case begins.MatchString(s.Outline):

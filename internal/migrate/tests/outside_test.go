@@ -1,6 +1,7 @@
 package tests_test
 
 import (
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -37,6 +38,9 @@ func TestConcurrentIndexWithWaitingCallers(t *testing.T) {
 				wait()
 				db.expect(validIndexes, "true", "true")
 				db.expect("SELECT pid FROM pg_locks WHERE locktype = 'advisory'")
+				if strings.HasSuffix(route, "pooled") { // reuses the servers
+					checkPooler(t, db, route)
+				}
 			})
 		}
 	}

@@ -1,0 +1,137 @@
+package migrate
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"io/fs"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/nines-go/nines/internal/dialect"
+)
+
+// A plain CREATE INDEX of PostgreSQL blocks writes to its table. Released files cannot change, so
+// the statements of built-in schemas are adapted when they run. The ledger has the original text.
+const (
+	briefTimeout = "1s"    // for a build that blocks writes
+	smallTable   = 1 << 20 // bytes; on a larger table such a build is not even tried
+)
+
+var (
+	// plainIndex matches an outline, and selects the index and the table.
+	plainIndex = regexp.MustCompile(`^CREATE (?:UNIQUE )?INDEX (?:IF NOT EXISTS )?(\w+) ON (\w+) `)
+	indexWord  = regexp.MustCompile(`(?i)\bINDEX\b`)
+
+	// optionalIndex matches SQL that builds an index only on a small table. The package that owns
+	// such an index works without it, and builds it later.
+	optionalIndex = regexp.MustCompile(`^DO \$\$ BEGIN IF pg_relation_size\(.* THEN CREATE INDEX `)
+)
+
+// blockingIndex returns the names of the index and the table if s is a plain CREATE INDEX.
+func (s *statement) blockingIndex() []string {
+	names, _ := s.find(plainIndex, 0)
+	return names
+}
+
+// concurrently returns the form of a plain CREATE INDEX that does not block writes.
+func (s *statement) concurrently() *statement {
+	c := *s
+	end := indexWord.FindStringIndex(s.SQL)[1]
+	c.SQL = s.SQL[:end] + " CONCURRENTLY" + s.SQL[end:]
+	c.Outline = strings.Replace(s.Outline, " INDEX ", " INDEX CONCURRENTLY ", 1)
+	at := slices.Index(strings.Fields(c.Outline), "CONCURRENTLY")
+	c.Tokens = slices.Insert(slices.Clone(s.Tokens), at, "CONCURRENTLY")
+	c.original = s
+	return &c
+}
+
+// runIndex builds an index of a table that other nodes may be using. A small table gets it in a
+// brief transaction if possible, because a concurrent build waits for all older snapshots.
+func (m *migrator) runIndex(ctx context.Context, f *file, s *statement) error {
+	group, names, built := []*statement{s}, s.blockingIndex(), false
+	err := m.locked(ctx, func() error {
+		if err := m.claim(ctx, f, group); err != nil || f.building(s) {
+			return err
+		}
+		var quick bool
+		err := m.conn.QueryRowContext(ctx, `SELECT to_regclass($1) IS NULL AND pg_table_size($2::text::regclass) <= $3`,
+			names[0], names[1], smallTable).Scan(&quick)
+		if err != nil || !quick {
+			return err
+		}
+		slow, err := m.tryBriefly(ctx, s.SQL)
+		if err != nil {
+			return err
+		}
+		if built = !slow; built {
+			return m.record(ctx, f, group)
+		}
+		return m.markStarted(ctx, f, s) // so that other callers do not try it too
+	})
+	if err != nil {
+		return err
+	}
+	if built {
+		f.state.Advance(s.number)
+		return nil
+	}
+	return m.runOutside(ctx, f, s.concurrently())
+}
+
+// tryBriefly runs a statement in the current transaction, and undoes it if it is slow.
+func (m *migrator) tryBriefly(ctx context.Context, query string) (slow bool, err error) {
+	if err := m.exec(ctx, `SAVEPOINT brief; SET LOCAL statement_timeout = '`+briefTimeout+`'`); err != nil {
+		return false, err
+	}
+	if err = m.exec(ctx, query); err == nil {
+		return false, m.exec(ctx, `SET LOCAL statement_timeout = 0; RELEASE brief`)
+	}
+	if ctx.Err() != nil || !hasState(err, queryCanceled) {
+		return false, err
+	}
+	return true, m.exec(ctx, `ROLLBACK TO brief`)
+}
+
+// Stall is a concurrent index build that waits for a session with an older snapshot.
+type Stall struct {
+	Index string
+	PID   int // of that session
+	// OnLock says that the session itself waits for an advisory lock. An election follower of the
+	// first release does so until it stops.
+	OnLock bool
+}
+
+// Stalled returns the build that keeps Apply from finishing a built-in schema, provided that the
+// schema lacks nothing but indexes that are not unique, so that a program can work without them.
+// Otherwise it returns the zero Stall. It takes no lock.
+func Stalled(ctx context.Context, db DB, name string, files fs.FS) (stall Stall, err error) {
+	if d, err := dialect.Of(db.DriverName()); d != dialect.Postgres {
+		return stall, err
+	}
+	err = withMigrator(ctx, db, name, files, func(m *migrator) error {
+		for _, f := range m.files {
+			for _, s := range f.statements {
+				switch {
+				case f.done(s):
+				case s.blockingIndex() == nil || strings.HasPrefix(s.Outline, "CREATE UNIQUE "):
+					return nil
+				case f.building(s):
+					stall.Index = s.blockingIndex()[0]
+				}
+			}
+		}
+		return m.conn.QueryRowContext(ctx, `SELECT current_locker_pid, COALESCE(a.wait_event = 'advisory', false)
+			FROM pg_stat_progress_create_index p LEFT JOIN pg_stat_activity a ON a.pid = current_locker_pid
+			WHERE p.datname = current_database() AND index_relid = to_regclass($1)
+			AND phase = 'waiting for old snapshots'`, stall.Index).Scan(&stall.PID, &stall.OnLock)
+	})
+	if errors.Is(err, sql.ErrNoRows) {
+		err = nil
+	}
+	if stall.PID == 0 {
+		return Stall{}, err
+	}
+	return stall, err
+}

@@ -8,6 +8,8 @@ import (
 	"io/fs"
 	"log/slog"
 	"os"
+	"os/signal"
+	"syscall"
 
 	"github.com/nines-go/nines/examples/chat/internal/server"
 	"github.com/nines-go/nines/examples/chat/internal/settings"
@@ -49,7 +51,10 @@ func migrate(ctx context.Context, args []string, out io.Writer) int {
 	if _, code, ok := parse(flags, args); !ok {
 		return code
 	}
-	names, err := server.Migrate(ctx, settings.Source{Path: *path, Env: os.Environ()}, slog.New(slog.DiscardHandler))
+	ctx, stop := signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM) // also ends the statement
+	defer stop()
+	log := slog.New(slog.NewTextHandler(os.Stderr, nil))
+	names, err := server.Migrate(ctx, settings.Source{Path: *path, Env: os.Environ()}, log)
 	for _, name := range names {
 		fmt.Fprintf(out, "%s: up to date\n", name)
 	}

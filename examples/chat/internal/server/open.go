@@ -19,8 +19,12 @@ import (
 // open binds the ports, opens the database and the file store, and wires the parts. Checks without
 // side effects come first, and a failure leaves nothing open.
 func (s *Server) open(ctx context.Context) (listener net.Listener, err error) {
+	var unfinished *upgrade
 	defer func() {
 		if err != nil {
+			if unfinished != nil {
+				unfinished.stop()
+			}
 			_ = s.Close()
 			if s.db != nil {
 				_ = s.db.Close()
@@ -53,6 +57,9 @@ func (s *Server) open(ctx context.Context) (listener net.Listener, err error) {
 	if err = s.openDatabase(ctx); err != nil {
 		return listener, err
 	}
+	if unfinished, err = s.migrate(ctx, listener); err != nil {
+		return listener, err
+	}
 	if s.files == nil {
 		if s.files, err = s.cfg.FileSettings.Open(ctx, s.log); err != nil {
 			return listener, err
@@ -63,7 +70,10 @@ func (s *Server) open(ctx context.Context) (listener net.Listener, err error) {
 			return listener, err
 		}
 	}
-	return listener, s.wire(ctx, listener.Addr())
+	if err = s.wire(ctx, listener.Addr()); err == nil && unfinished != nil {
+		s.parts = append(s.parts, func(ctx context.Context) error { s.finish(ctx, unfinished); return nil })
+	}
+	return listener, err
 }
 
 func (s *Server) listen(ctx context.Context) (net.Listener, error) {
@@ -158,7 +168,7 @@ func tryDirectory(dir string) error {
 	return nil
 }
 
-// openTimeout bounds all of the database's opening and migrating.
+// openTimeout bounds the opening of the database, but not its migration.
 const openTimeout = 14 * time.Second
 
 func (s *Server) openDatabase(ctx context.Context) (err error) {
@@ -168,10 +178,6 @@ func (s *Server) openDatabase(ctx context.Context) (err error) {
 		return &databaseError{err}
 	}
 	s.store = store.New(s.db)
-	if err := s.store.Migrate(ctx); err != nil {
-		return fmt.Errorf("SqlSettings.DataSource %q cannot be brought up to date (%w): let the user create tables there, and look for a process that holds them",
-			dbrouter.Redact(s.cfg.SqlSettings.DataSource), err)
-	}
 	return nil
 }
 

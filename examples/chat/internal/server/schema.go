@@ -21,9 +21,11 @@ type Part struct {
 	Files fs.FS
 }
 
+func chatSchema() Part { return Part{"chat", store.Migrations()} }
+
 // Schemas lists all tables of the server's database.
 func Schemas() []Part {
-	return []Part{{"chat", store.Migrations()}, {"cluster", cluster.Migrations()}, {"election", election.Migrations()}, {"jobs", jobs.Migrations()},
+	return []Part{chatSchema(), {"cluster", cluster.Migrations()}, {"election", election.Migrations()}, {"jobs", jobs.Migrations()},
 		{"outbox", outbox.Migrations()}}
 }
 
@@ -40,10 +42,35 @@ func Migrate(ctx context.Context, src settings.Source, log *slog.Logger) (done [
 	}
 	defer db.Close()
 	for _, p := range Schemas() {
-		if err := db.Migrate(ctx, p.Name, p.Files); err != nil {
+		complete, err := migrateInAdvance(ctx, db, p, log)
+		if err != nil {
 			return done, fmt.Errorf("SqlSettings.DataSource %q: the tables of %s cannot be brought up to date: %w", dbrouter.Redact(c.DataSource), p.Name, err)
 		}
-		done = append(done, p.Name)
+		if complete {
+			done = append(done, p.Name)
+		}
 	}
 	return done, nil
+}
+
+// migrateInAdvance migrates while servers of an earlier release may be running. It leaves an index
+// to the new servers if its build could not end before the old ones have stopped.
+func migrateInAdvance(ctx context.Context, db *dbrouter.Router, p Part, log *slog.Logger) (complete bool, err error) {
+	u := startUpgrade(ctx, db, p)
+	defer u.stop()
+	for reported := 0; ; {
+		stall, err := u.wait(ctx)
+		switch {
+		case stall.PID == 0:
+			return err == nil, err
+		case stall.OnLock:
+			log.Warn("an index cannot be built while a session waits for an advisory lock, as servers of "+
+				"the first release do; the new servers work without it and build it in the background",
+				"schema", p.Name, "index", stall.Index, "database_pid", stall.PID)
+			return false, nil
+		case stall.PID != reported:
+			log.Info("an index waits for an older transaction", "index", stall.Index, "database_pid", stall.PID)
+			reported = stall.PID
+		}
+	}
 }

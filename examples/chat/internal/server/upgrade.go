@@ -1,0 +1,146 @@
+package server
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/http"
+	"sync"
+	"time"
+
+	"github.com/nines-go/nines/dbrouter"
+	"github.com/nines-go/nines/internal/migrate"
+)
+
+const (
+	upgradeInterval = time.Second // between checks on a running migration
+	upgradeBackoff  = time.Minute // after a build has failed in the background
+)
+
+// upgrade is a migration that runs in the background. It has no deadline, because indexing or
+// converting a large table can take hours.
+type upgrade struct {
+	db     *dbrouter.Router
+	part   Part
+	cancel context.CancelFunc
+	done   chan struct{}
+	err    error // valid once done is closed
+}
+
+func startUpgrade(ctx context.Context, db *dbrouter.Router, part Part) *upgrade {
+	ctx, cancel := context.WithCancel(ctx)
+	u := &upgrade{db: db, part: part, cancel: cancel, done: make(chan struct{})}
+	go func() {
+		defer close(u.done)
+		u.err = db.Migrate(ctx, part.Name, part.Files)
+	}()
+	return u
+}
+
+// stop cancels the migration if it is still running, and waits for it.
+func (u *upgrade) stop() {
+	u.cancel()
+	<-u.done
+}
+
+// wait returns when the migration has ended, or when the schema lacks only indexes and their build
+// keeps waiting for the same session. In that case stall is not zero, and the migration continues.
+func (u *upgrade) wait(ctx context.Context) (stall migrate.Stall, err error) {
+	for {
+		select {
+		case <-u.done:
+			return migrate.Stall{}, u.err
+		case <-time.After(upgradeInterval):
+		}
+		previous := stall
+		// If the database fails, the migration reports that.
+		stall, _ = migrate.Stalled(ctx, u.db.Master(), u.part.Name, u.part.Files)
+		if stall.PID != 0 && stall == previous {
+			return stall, nil
+		}
+	}
+}
+
+// migrate brings the chat's tables up to date. An index build that waits for an old snapshot does
+// not delay the start: that snapshot may belong to a server that is upgraded after this one. The
+// result is then the running migration, and otherwise nil.
+func (s *Server) migrate(ctx context.Context, listener net.Listener) (*upgrade, error) {
+	defer s.serveProbes(listener)()
+	u := startUpgrade(ctx, s.db, chatSchema())
+	stall, err := u.wait(ctx)
+	if stall.PID != 0 {
+		s.log.Warn("an index waits for an older transaction; searches are slower until it is built",
+			"index", stall.Index, "database_pid", stall.PID)
+		return u, nil
+	}
+	u.stop()
+	if err != nil {
+		return nil, fmt.Errorf("SqlSettings.DataSource %q cannot be brought up to date: %w",
+			dbrouter.Redact(s.cfg.SqlSettings.DataSource), err)
+	}
+	return nil, nil
+}
+
+// finish waits for a migration that has outlasted the start, and repeats it if it fails.
+func (s *Server) finish(ctx context.Context, u *upgrade) {
+	defer context.AfterFunc(ctx, u.cancel)()
+	<-u.done
+	for err := u.err; ctx.Err() == nil; err = s.store.Migrate(ctx) {
+		if err == nil {
+			s.log.Info("the indexes are built")
+			return
+		}
+		if errors.Is(err, context.Canceled) {
+			return
+		}
+		s.log.Warn("an index was not built and will be tried again", "error", err)
+		select {
+		case <-time.After(upgradeBackoff):
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// serveProbes responds on the listener during a slow migration, until stop is called, so that a
+// liveness or startup probe does not get the process killed. Other requests get status 503.
+func (s *Server) serveProbes(listener net.Listener) (stop func()) {
+	tcp, ok := listener.(*net.TCPListener)
+	if !ok {
+		return func() {}
+	}
+	web := &http.Server{
+		ReadHeaderTimeout: 5 * time.Second,
+		Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			if r.URL.Path != "/livez" {
+				http.Error(w, "the database is being migrated", http.StatusServiceUnavailable)
+			}
+		}),
+	}
+	web.SetKeepAlivesEnabled(false)
+	stopped := make(chan struct{})
+	var wg sync.WaitGroup
+	wg.Go(func() {
+		select {
+		case <-time.After(upgradeInterval): // during a quick start, connections just wait
+			_ = web.Serve(borrowedListener{tcp})
+		case <-stopped:
+		}
+	})
+	return func() {
+		close(stopped)
+		ctx, cancel := context.WithTimeout(context.Background(), upgradeInterval)
+		defer cancel()
+		if web.Shutdown(ctx) != nil {
+			_ = web.Close()
+		}
+		wg.Wait()
+		_ = tcp.SetDeadline(time.Time{})
+	}
+}
+
+// borrowedListener is a listener whose Close only interrupts Accept.
+type borrowedListener struct{ *net.TCPListener }
+
+func (l borrowedListener) Close() error { return l.SetDeadline(time.Unix(1, 0)) }

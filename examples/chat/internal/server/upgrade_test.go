@@ -1,0 +1,131 @@
+package server_test
+
+import (
+	"context"
+	"database/sql"
+	"io/fs"
+	"log/slog"
+	"net"
+	"net/http"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/fstest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/nines-go/nines"
+	"github.com/nines-go/nines/examples/chat/internal/server"
+	"github.com/nines-go/nines/examples/chat/internal/settings"
+	"github.com/nines-go/nines/examples/chat/internal/store"
+	"github.com/nines-go/nines/internal/lab"
+	"github.com/nines-go/nines/internal/migrate"
+)
+
+const (
+	addOldMessages = `INSERT INTO chat_messages (id, room, user_name, client, number, text, file, created_at)
+		SELECT gen_random_uuid(), 'lobby', 'ann', '', 0, 'hello', '', 1 FROM generate_series(1, $1)`
+	termsAreIndexed = `SELECT count(*) = 2 FROM pg_index WHERE indexrelid::regclass::text LIKE '%\_terms' AND indisvalid`
+	indexIsBuilding = `SELECT count(*) > 0 FROM pg_stat_progress_create_index WHERE datname = current_database()`
+)
+
+// firstReleaseHistory returns a database with the first release's tables and many messages.
+func firstReleaseHistory(t *testing.T) (settings.Config, *sql.DB) {
+	cfg := config(t.TempDir())
+	cfg.SqlSettings.DriverName, cfg.SqlSettings.DataSource = lab.Database(t)
+	db, err := sql.Open(cfg.SqlSettings.DriverName, cfg.SqlSettings.DataSource)
+	require.NoError(t, err)
+	t.Cleanup(func() { db.Close() })
+	files := fstest.MapFS{}
+	for _, name := range []string{"0001_chat.sql", "0002_people.sql", "0003_file_texts.sql"} {
+		text, err := fs.ReadFile(store.Migrations(), "postgres/"+name)
+		require.NoError(t, err)
+		files["postgres/"+name] = &fstest.MapFile{Data: text}
+	}
+	wrapped, err := nines.WrapDB(t.Context(), db)
+	require.NoError(t, err)
+	require.NoError(t, migrate.Apply(t.Context(), wrapped, "chat", files))
+	_, err = db.Exec(addOldMessages, 12000)
+	require.NoError(t, err)
+	return cfg, db
+}
+
+func awaitQuery(t *testing.T, db *sql.DB, query string, want bool) {
+	t.Helper()
+	require.Eventually(t, func() bool {
+		var got bool
+		return db.QueryRow(query).Scan(&got) == nil && got == want
+	}, long, 10*time.Millisecond, query)
+}
+
+// progressLog notes that a migration has reported its file.
+type progressLog struct{ seen atomic.Bool }
+
+func (l *progressLog) Write(b []byte) (int, error) {
+	if strings.Contains(string(b), "migration is running") && strings.Contains(string(b), "0004_terms.sql") {
+		l.seen.Store(true)
+	}
+	return len(b), nil
+}
+
+func TestSlowMigrationIsAliveAndCanBeStopped(t *testing.T) {
+	t.Parallel()
+	cfg, db := firstReleaseHistory(t)
+	writer, err := db.Begin() // delays the build
+	require.NoError(t, err)
+	defer writer.Rollback()
+	_, err = writer.Exec(addOldMessages, 1)
+	require.NoError(t, err)
+	free, err := net.Listen("tcp", "127.0.0.1:0")
+	require.NoError(t, err)
+	cfg.ServiceSettings.ListenAddress = free.Addr().String()
+	require.NoError(t, free.Close())
+
+	var log progressLog
+	stop, done := make(chan struct{}), make(chan error, 1)
+	go func() {
+		opts := server.Options{Logger: slog.New(slog.NewTextHandler(&log, nil))}
+		done <- server.Run(t.Context(), stop, settings.Source{Default: &cfg}, opts)
+	}()
+	require.Eventually(t, log.seen.Load, long, 10*time.Millisecond)
+	awaitQuery(t, db, indexIsBuilding, true)
+	for path, want := range map[string]int{"/livez": http.StatusOK, "/readyz": http.StatusServiceUnavailable} {
+		res, err := http.Get("http://" + cfg.ServiceSettings.ListenAddress + path)
+		require.NoError(t, err)
+		res.Body.Close()
+		require.Equal(t, want, res.StatusCode, path)
+	}
+	_, err = db.Exec(addOldMessages, 1)
+	require.NoError(t, err, "the running servers can write")
+	close(stop)
+	require.NoError(t, <-done)
+	awaitQuery(t, db, indexIsBuilding, false)
+}
+
+func TestUpgradeBesideAFollowerOfTheFirstRelease(t *testing.T) {
+	t.Parallel()
+	cfg, db := firstReleaseHistory(t)
+	// These sessions imitate that release's leader, and its follower, which waits with a snapshot.
+	leader, err := db.Begin()
+	require.NoError(t, err)
+	defer leader.Rollback()
+	_, err = leader.Exec(`SELECT pg_advisory_xact_lock(1, 2); SELECT 1`)
+	require.NoError(t, err)
+	followed := make(chan error, 1)
+	go func() { _, err := db.Exec(`SELECT pg_advisory_xact_lock_shared(1, 2)`); followed <- err }()
+	awaitQuery(t, db, `SELECT count(*) = 1 FROM pg_stat_activity
+		WHERE datname = current_database() AND wait_event = 'advisory'`, true)
+
+	ctx, cancel := context.WithTimeout(t.Context(), long)
+	defer cancel()
+	complete, err := server.Migrate(ctx, settings.Source{Default: &cfg}, slog.New(slog.DiscardHandler))
+	require.NoError(t, err)
+	require.Equal(t, []string{"cluster", "election", "jobs", "outbox"}, complete)
+
+	signUp(t, start(t, cfg, server.Options{}).url, "ann")
+	awaitQuery(t, db, termsAreIndexed, false)
+	require.NoError(t, leader.Commit())
+	require.NoError(t, <-followed)
+	awaitQuery(t, db, termsAreIndexed, true)
+}

@@ -15,6 +15,7 @@ import (
 
 	"github.com/nines-go/nines/dbrouter"
 	"github.com/nines-go/nines/internal/lab"
+	"github.com/nines-go/nines/internal/migrate"
 )
 
 // schema is the same migration for all dialects; what it inserts shows how often it ran.
@@ -133,4 +134,39 @@ func TestBaselineThenConcurrentIndexWithOneConnection(t *testing.T) {
 	require.NoError(t, r.Master().GetContext(t.Context(), &valid,
 		"SELECT indisvalid FROM pg_index WHERE indexrelid = 'i'::regclass"))
 	require.True(t, valid)
+}
+
+// The other packages apply their schemas through the master's own pool.
+func TestQueryTimeoutSparesTheLibrarysMigrations(t *testing.T) {
+	t.Parallel()
+	files := migrate.Builtin(fstest.MapFS{
+		"migrations/postgres/1_a.sql": {Data: []byte("CREATE TABLE slow AS SELECT 0 AS v FROM pg_sleep(1.2);")},
+		"migrations/mysql/1_a.sql":    {Data: []byte("CREATE TABLE slow AS SELECT SLEEP(1.2) AS v;")},
+	})
+	for name, fresh := range map[string]func(testing.TB) (string, string){"postgres": lab.Database, "mariadb": lab.MySQL} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			driver, dsn := fresh(t)
+			r := open(t, dbrouter.Config{DriverName: driver, DataSource: dsn, QueryTimeout: time.Second, MaxOpenConns: 1})
+			require.NoError(t, migrate.Apply(t.Context(), r.Master(), "slow", files))
+			conn, err := r.Master().Conn(t.Context())
+			require.NoError(t, err)
+			defer conn.Close()
+			expect := func(query, want string) {
+				var got string
+				require.NoError(t, conn.QueryRowContext(t.Context(), query).Scan(&got))
+				require.Equal(t, want, got, query)
+			}
+			expect("SELECT v FROM slow", "0")
+			if name == "mariadb" {
+				expect("SELECT @@max_statement_time = 1", "1")
+				return
+			}
+			restore, err := migrate.LiftQueryTimeout(t.Context(), conn)
+			require.NoError(t, err)
+			expect("SHOW statement_timeout", "0")
+			restore()
+			expect("SHOW statement_timeout", "1s")
+		})
+	}
 }

@@ -94,6 +94,31 @@ func (m *migrator) tryBriefly(ctx context.Context, query string) (slow bool, err
 	return true, m.exec(ctx, `ROLLBACK TO brief`)
 }
 
+// LiftQueryTimeout removes a statement timeout that the client has set on a PostgreSQL connection,
+// as dbrouter does, until restore is called. It keeps one of the role or the server, because the
+// connection may then be a pooler's.
+func LiftQueryTimeout(ctx context.Context, conn *sql.Conn) (restore func(), err error) {
+	s := session{conn: conn}
+	var value string
+	err = conn.QueryRowContext(ctx, `SELECT setting FROM pg_settings
+		WHERE name = 'statement_timeout' AND source = 'session'`).Scan(&value)
+	if errors.Is(err, sql.ErrNoRows) {
+		return func() {}, nil
+	}
+	if err == nil {
+		err = s.exec(ctx, `SET statement_timeout = 0`)
+	}
+	if err != nil {
+		s.discard()
+		return nil, err
+	}
+	return func() {
+		if s.exec(ctx, `SET statement_timeout = `+value) != nil {
+			s.discard()
+		}
+	}, nil
+}
+
 // Stall is a concurrent index build that waits for a session with an older snapshot.
 type Stall struct {
 	Index string

@@ -3,7 +3,7 @@
 // Any number of processes may call Apply at once. Statements run under a lock and are recorded in
 // the ledger, the table nines_migrations. On PostgreSQL and SQLite a statement and its record commit
 // together. On MySQL and MariaDB a crash between DDL and its record makes the statement run again.
-// docs/migrations.md describes the file formats and the rules for transactions.
+// docs/migrations.md describes the file formats and the rules for transactions and session state.
 package migrate
 
 import (

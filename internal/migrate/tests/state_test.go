@@ -28,6 +28,12 @@ const (
 	useCopy = "INSERT INTO result SELECT max(v) + 1 FROM copy;DROP TABLE copy;"
 )
 
+// conditional prepares a statement in the way that MySQL needs for conditional DDL.
+func conditional(statement string) string {
+	return "SET @n := (SELECT COUNT(*) FROM n WHERE (v = 5));SET @s = IF(@n > 0, '" + statement + "', 'DO 0');" +
+		"PREPARE s FROM @s;"
+}
+
 var temporaryTables = []resumption{
 	{before: copyN, after: useCopy},
 	{before: copyN + "UPDATE copy SET v = v + 1;", after: "INSERT INTO result SELECT v FROM copy;"},
@@ -49,6 +55,10 @@ var resumptions = map[dialect.Dialect][]resumption{
 			after: "EXECUTE s;DEALLOCATE PREPARE s;"},
 		{before: "SET @s = (SELECT 'INSERT INTO result VALUES (6)' FROM n);PREPARE s FROM @s;EXECUTE s;",
 			after: "DEALLOCATE PREPARE s;"},
+		{before: conditional("DO 1") + "EXECUTE s;DEALLOCATE PREPARE s;" + conditional("INSERT INTO result VALUES (6)"),
+			after: "EXECUTE s;DEALLOCATE PREPARE s;"},
+		{before: "/*!40101 SET @old=@@SQL_MODE, SQL_MODE='ANSI' */;/*!40101 SET NAMES latin1 */;" + change,
+			after: `INSERT INTO "result" VALUES (6);/*!40101 SET SQL_MODE=@old */;`},
 		{before: "INSERT INTO ids VALUES (1);", after: "INSERT INTO ids VALUES (5);INSERT INTO ids VALUES (NULL);" +
 			"INSERT INTO result VALUES (LAST_INSERT_ID());"},
 		{highest + change, useX, "variable @x", "SET @x = 5;"},

@@ -8,6 +8,7 @@ import (
 
 	"github.com/nines-go/nines/internal/connbudget"
 	"github.com/nines-go/nines/internal/dialect"
+	"github.com/nines-go/nines/internal/migrate"
 )
 
 // lateIndexes are the indexes that the migration leaves out on a large PostgreSQL table. It cannot
@@ -101,6 +102,11 @@ func (s *Store) buildIndex(ctx context.Context, name string) error {
 		return err
 	}
 	defer conn.Close()
+	restore, err := migrate.LiftQueryTimeout(ctx, conn)
+	if err != nil {
+		return err
+	}
+	defer restore()
 	// A build that was interrupted leaves an invalid index.
 	if _, err := conn.ExecContext(ctx, `DROP INDEX CONCURRENTLY IF EXISTS `+name); err != nil {
 		return err

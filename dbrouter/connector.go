@@ -33,7 +33,8 @@ func newConnector(cfg *Config, dsn string, p purpose, setup [][]string, maxLeft 
 		Timeout: cfg.QueryTimeout, Pooler: cfg.Pooler,
 		AtMostOnce:   p == forWrites && d == dialect.Postgres,
 		AdmitInTx:    p == forReads && cfg.Pooler,
-		Disconnected: func(err error) bool { return stateFault(err) == FaultConnection },
+		Disconnected: func(err error) bool { return builtinFault(d, err) == FaultConnection },
+		Replica:      p == forReads && d != dialect.SQLite,
 	}
 	if p == forWrites {
 		c.UnknownOutcome = unknown

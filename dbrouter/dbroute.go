@@ -152,7 +152,7 @@ func (c *handleConn) runRead(ctx context.Context, op *operation) error {
 		if read.next(ctx, query, &err) {
 			continue
 		}
-		if err != nil && undefined(read.t.dialect, err) {
+		if err != nil && !sqlconn.FromProgram(err) && undefined(read.t.dialect, err) {
 			return c.runOnMaster(ctx, op) // the replica may not have applied a migration yet
 		}
 		return read.end(ctx, query, op.traced(read.t), err)
@@ -212,7 +212,7 @@ func (c *handleConn) attempt(ctx context.Context, t *topology, s *source, op *op
 			}
 			c.source = s
 		}
-		if err = c.perform(ctx, op); !errors.Is(err, driver.ErrBadConn) {
+		if err = c.perform(ctx, op); !errors.Is(err, driver.ErrBadConn) || sqlconn.FromProgram(err) {
 			break
 		}
 		c.held.Discard()
@@ -316,7 +316,7 @@ func (c *handleConn) runPinned(ctx context.Context, t *topology, op *operation) 
 // has been demoted. A program that writes only in transactions gives no other sign of that.
 func (c *handleConn) report(err error) Fault {
 	t := c.h.r.top.Load()
-	fault := t.classify(err)
+	fault := t.masterFault(err)
 	demoted := fault == FaultReadOnly && (c.tx == nil || !c.tx.readOnly)
 	if c.held == nil || t.dialect == dialect.SQLite || !demoted && fault != FaultConnection {
 		return fault

@@ -75,6 +75,12 @@ func sqliteSource(driverName, dsn string) string {
 	return dsn + sep + strings.Join(add, "&")
 }
 
+// locksAtBegin reports whether the transactions of a SQLite data source start with the write lock.
+func locksAtBegin(dsn string) bool {
+	dsn = strings.ToLower(dsn)
+	return strings.Contains(dsn, "_txlock=immediate") || strings.Contains(dsn, "_txlock=exclusive")
+}
+
 // inMemory reports whether a second pool would see another database.
 func inMemory(dsn string) bool {
 	return strings.Contains(dsn, ":memory:") || strings.Contains(dsn, "mode=memory")

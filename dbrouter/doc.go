@@ -32,7 +32,9 @@
 //
 //   - A read in a session sees the session's completed writes, and no older data than its earlier
 //     reads. If no replica can be shown to have them, the master serves the read.
-//   - Connections to replicas are read-only. A statement that writes or locks runs on the master.
+//   - Connections to replicas are read-only. A statement that writes or locks runs on the master,
+//     or fails if its transaction is on a replica.
+//   - An error of a callback, a Scanner or a Valuer never counts as a connection failure.
 //   - A write is retried only if it has certainly had no effect.
 //   - Handles stay valid across failover, Reconfigure and Recycle.
 //   - A call returns about 100 ms after its context ends, even if the server is frozen.

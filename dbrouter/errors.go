@@ -5,7 +5,6 @@ import (
 	"database/sql/driver"
 	"errors"
 	"fmt"
-	"reflect"
 	"regexp"
 	"strings"
 
@@ -94,15 +93,24 @@ var numbers = map[int]Fault{
 // reports, such as --secure-file-priv. Servers do not translate the names of options.
 var readOnlyOption = regexp.MustCompile(`(?i)read[-_ ]only`)
 
-// classify tells what err, which is not nil, means. A cancelled or expired context is the caller's and no fault.
+// classify tells what the error of a call means. It must not be given the error of a callback, which
+// may come from anywhere. A canceled or expired context is the caller's and no fault.
 func (t *topology) classify(err error) Fault { return classify(t.cfg, t.dialect, err) }
 
 func classify(cfg *Config, d dialect.Dialect, err error) Fault {
+	if sqlconn.FromProgram(err) {
+		return FaultNone
+	}
 	if c := cfg.Classify; c != nil {
 		if f := c(err); f != FaultNone {
 			return f
 		}
 	}
+	return builtinFault(d, err)
+}
+
+// builtinFault classifies a driver's error without Config.Classify.
+func builtinFault(d dialect.Dialect, err error) Fault {
 	if f := stateFault(err); f >= 0 {
 		return f
 	}
@@ -110,6 +118,9 @@ func classify(cfg *Config, d dialect.Dialect, err error) Fault {
 	case dialect.MySQL:
 		if n, ok := d.Code(err); ok {
 			if n == 1290 && !readOnlyOption.MatchString(err.Error()) {
+				return FaultNone
+			}
+			if numbers[n] == FaultConnection && (sqlconn.Relayed(err) || raised(err)) {
 				return FaultNone
 			}
 			return numbers[n]
@@ -144,20 +155,13 @@ func stateFault(err error) Fault {
 	if s == "08P01" && namesRoutine(state) {
 		return FaultNone // a statement with a NUL, or too few arguments; of PgBouncer it is every error
 	}
-	if strings.HasPrefix(s, "08") {
+	switch {
+	case !strings.HasPrefix(s, "08") && states[s] != FaultConnection:
+		return states[s]
+	case loginFailed(err) || endsSession(state):
 		return FaultConnection
 	}
-	return states[s]
-}
-
-// namesRoutine reports whether an error of lib/pq or pgx says where in the server it arose. PostgreSQL's own do, a pooler's do not.
-func namesRoutine(err any) bool {
-	v := reflect.Indirect(reflect.ValueOf(err))
-	if v.Kind() != reflect.Struct {
-		return false
-	}
-	routine := v.FieldByName("Routine")
-	return routine.IsValid() && !routine.IsZero()
+	return FaultNone // from RAISE, or about the connection of postgres_fdw or dblink to another server
 }
 
 // unknown is the error of a statement whose connection was lost under it.
@@ -179,6 +183,8 @@ func unsent(d dialect.Dialect, query string, f Fault, err error) bool {
 	var dial *sqlconn.DialError
 	var state interface{ SQLState() string }
 	switch {
+	case sqlconn.FromProgram(err):
+		return false
 	case errors.As(err, &dial), errors.Is(err, errHung):
 		return true
 	case f == FaultReadOnly:

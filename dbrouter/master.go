@@ -144,7 +144,7 @@ func (c *write) next(ctx context.Context, err *error) bool {
 		c.s.suspect()
 		return false
 	}
-	fault := c.t.classify(*err)
+	fault := c.t.masterFault(*err)
 	if cut != nil {
 		if c.unsent(fault, *err) {
 			c.t = r.top.Load()

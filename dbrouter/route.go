@@ -132,6 +132,9 @@ func (c *read) next(ctx context.Context, query string, err *error) bool {
 		c.s.finished(nil)
 		return false
 	}
+	if sqlconn.FromProgram(*err) {
+		return false
+	}
 	r := c.rd.r
 	if (*err).Error() == closedText {
 		if c.s.retired.Load() && c.again < 10 {

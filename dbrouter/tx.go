@@ -23,6 +23,12 @@ const txTries = 10
 // if the connection is lost before COMMIT or the master has become read-only, waiting up to
 // Config.MasterWait for a master. fn must therefore have no effects outside tx.
 //
+// Only the failures of tx itself make RunTx start over. A lost connection does so whatever fn
+// returns, and the others if fn returns or wraps their error. Any other error of fn is returned
+// unchanged, even if it is io.EOF, a network error or a conflict in another database. To ask for
+// another attempt, fn can return an error for which Config.Classify gives FaultRetry, or an error
+// of its own type whose method SQLState returns "40001".
+//
 // RunTx returns ErrUnknownOutcome instead of retrying if a part of fn may have been committed: by
 // its own COMMIT or, on MySQL, by DDL, a procedure or a write to a non-transactional table. A
 // procedure is retried if the server confirms that it committed nothing, which costs a query before
@@ -107,8 +113,9 @@ func (r *Router) attempt(ctx context.Context, x transaction) (fault Fault, err e
 		defer r.receipts.put(rc)
 	}
 	tx, tied, err := r.master.beginTxx(ctx, x.opts, false)
-	failed := func(err error) (Fault, error) {
-		f := t.classify(err)
+	readOnly := x.opts != nil && x.opts.ReadOnly
+	failures := &txFailures{t: t, readOnly: readOnly}
+	failedWith := func(f Fault, err error) (Fault, error) {
 		if tied != nil && replaced(context.Cause(tied)) {
 			f = FaultConnection
 		}
@@ -116,13 +123,14 @@ func (r *Router) attempt(ctx context.Context, x transaction) (fault Fault, err e
 		case ctx.Err() != nil:
 			return FaultNone, err
 		case f == FaultRetry:
-		case f == FaultConnection, f == FaultReadOnly && (x.opts == nil || !x.opts.ReadOnly):
-			r.condemn(t.master, err)
+		case f == FaultConnection, f == FaultReadOnly && !readOnly:
+			r.condemn(t.master, cmp.Or(failures.cause(err), err))
 		default:
 			return FaultNone, err
 		}
 		return f, err
 	}
+	failed := func(err error) (Fault, error) { return failedWith(t.masterFault(err), err) }
 	if err != nil {
 		return failed(fmt.Errorf("dbrouter: run tx: begin: %w", err))
 	}
@@ -130,7 +138,7 @@ func (r *Router) attempt(ctx context.Context, x transaction) (fault Fault, err e
 		rc.table = cmp.Or(r.top.Load().receipts, t.receipts) // BEGIN may have waited for another configuration
 		sqlconn.LeaseOf(tied).Marker = rc.table.Write(string(t.dialect), rc.id, rc.number)
 	}
-	audit := new(sqlconn.Audit)
+	audit := &sqlconn.Audit{Failed: failures.record}
 	if l := sqlconn.LeaseOf(tied); l != nil {
 		l.Audit.Store(audit)
 	}
@@ -149,7 +157,10 @@ func (r *Router) attempt(ctx context.Context, x transaction) (fault Fault, err e
 		fault, err = FaultNone, &partialError{err}
 	}()
 	if err := x.fn(tx); err != nil {
-		return failed(err)
+		return failedWith(failures.fault(err), err)
+	}
+	if lost := failures.cause(nil); lost != nil { // fn has ignored it
+		return failed(fmt.Errorf("dbrouter: run tx: %w", lost))
 	}
 	if err = context.Cause(tied); replaced(err) {
 		return failed(err)

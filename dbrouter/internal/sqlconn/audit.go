@@ -3,6 +3,7 @@ package sqlconn
 import (
 	"context"
 	"database/sql/driver"
+	"io"
 	"maps"
 	"regexp"
 	"sync/atomic"
@@ -11,12 +12,17 @@ import (
 	"github.com/nines-go/nines/internal/dialect"
 )
 
-// Audit collects the evidence on whether a failed transaction of RunTx left writes behind.
+// Audit collects the evidence on why a transaction of RunTx failed, and on whether it left writes
+// behind.
 //
 // On PostgreSQL only the transaction's own text can commit. On MySQL, DDL and procedures can too,
 // so the session's statement counters are read before the first such statement and compared after a
 // failure. MySQL also warns when it could not roll back a non-transactional table.
 type Audit struct {
+	// Failed is called with each error that the connection returns to the transaction, and with the
+	// context of the call. It may be called on any goroutine that uses the transaction.
+	Failed func(ctx context.Context, err error)
+
 	suspect    atomic.Bool // a statement may have committed, unless the counters show otherwise
 	persisted  atomic.Bool // a write has outlived the transaction
 	unneeded   atomic.Bool // RunTx will not retry, so the rollback need not consult the server
@@ -37,6 +43,24 @@ func (p *Conn) audit() *Audit {
 		return nil
 	}
 	return p.tx.lease.Audit.Load()
+}
+
+// witness shows the result of a call to the audit of the connection's transaction, and returns it.
+func (p *Conn) witness(ctx context.Context, err error) error {
+	if err != nil && err != driver.ErrSkip {
+		if a := p.audit(); a != nil {
+			a.Failed(ctx, err)
+		}
+	}
+	return err
+}
+
+// witnessRows is like witness for the result of advancing rows, where io.EOF is no failure.
+func (p *Conn) witnessRows(ctx context.Context, err error) error {
+	if err == io.EOF {
+		return err
+	}
+	return p.witness(ctx, err)
 }
 
 // auditStatement is called before query is executed.

@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/nines-go/nines/dbrouter/internal/sqlscan"
 	"github.com/nines-go/nines/dbrouter/internal/statement"
 	"github.com/nines-go/nines/internal/dialect"
 )
@@ -39,6 +40,8 @@ type Conn struct {
 	checked int64      // when the connection was last known to work, in Unix nanoseconds
 	tx      *guardedTx // the open transaction, or nil
 	discard bool       // the session has changed or ended, and must not be reused
+
+	streaming bool // guardedRows are open and have not reached their end
 
 	limited      bool // statement timeouts apply: the connection is a pool's, and is set up
 	timeout      serverTimeout
@@ -137,10 +140,13 @@ func (p *Conn) PrepareContext(ctx context.Context, query string) (driver.Stmt, e
 	var st driver.Stmt
 	var err error
 	if e := p.run(ctx, func() { st, err = prepare(ctx, p.base, query) }); e != nil {
-		return nil, e
+		return nil, p.witness(ctx, e)
+	}
+	if err != nil && p.c.Dialect == dialect.MySQL {
+		err = p.attribute(ctx, query, err)
 	}
 	if err != nil {
-		return nil, p.unsent(ctx, err)
+		return nil, p.witness(ctx, p.unsent(ctx, err))
 	}
 	return &guardedStmt{base: st, conn: p, query: query}, nil
 }
@@ -184,9 +190,9 @@ func (p *Conn) ExecContext(ctx context.Context, query string, args []driver.Name
 	defer l.End()
 	var res driver.Result
 	if e := p.run(ctx, func() { res, err = b.ExecContext(ctx, query, args) }); e != nil {
-		return nil, e
+		return nil, p.witness(ctx, e)
 	}
-	return res, p.executed(ctx, query, err)
+	return res, p.witness(ctx, p.executed(ctx, query, err))
 }
 
 func (p *Conn) QueryContext(ctx context.Context, query string, args []driver.NamedValue) (driver.Rows, error) {
@@ -199,13 +205,16 @@ func (p *Conn) QueryContext(ctx context.Context, query string, args []driver.Nam
 
 // start is called before a statement is sent. Its results are those of track.
 func (p *Conn) start(ctx context.Context, query string, args []driver.NamedValue) (_ context.Context, l *Call, err error) {
+	if p.c.Replica && p.c.classes.NeedsMaster(query) && sqlscan.Locks(p.c.Dialect, query) {
+		return nil, nil, errReplicaLock
+	}
 	if err := p.admit(ctx); err != nil {
 		return nil, nil, err
 	}
 	var timeout time.Duration
 	if p.limited {
 		if timeout, err = p.limit(ctx, query); err != nil {
-			return nil, nil, err
+			return nil, nil, p.witness(ctx, err)
 		}
 	}
 	ctx, l = p.track(ctx, timeout)
@@ -247,10 +256,19 @@ func (p *Conn) noteSession(query string) {
 // executed returns the error to report for query. With rejectReadOnly, the MySQL driver turns a
 // refusal into driver.ErrBadConn, on which database/sql would repeat a partly committed query.
 func (p *Conn) executed(ctx context.Context, query string, err error) error {
-	if err == nil || err == driver.ErrSkip || p.c.Dialect != dialect.MySQL {
+	switch {
+	case err == nil:
+		return p.silentTimeout(ctx, query)
+	case err == driver.ErrBadConn && p.streaming:
+		return errRowsOpen // pgx reports a busy connection as a bad one
+	case err == driver.ErrSkip || p.c.Dialect != dialect.MySQL:
 		return p.sent(ctx, err)
 	}
+	if err = p.attribute(ctx, query, err); FromProgram(err) {
+		return err
+	}
 	p.auditError(err)
+	p.timeout.expiry.failed(err)
 	if p.tx == nil && p.c.ChangesSession == nil && errors.Is(err, driver.ErrBadConn) && !statement.Atomic(dialect.MySQL, query) {
 		p.discard = true
 		return errLost
@@ -260,7 +278,7 @@ func (p *Conn) executed(ctx context.Context, query string, err error) error {
 
 // sent returns the error to report for a statement that may have reached the server.
 func (p *Conn) sent(ctx context.Context, err error) error {
-	if !p.c.AtMostOnce || err == nil || err == io.EOF || !Lost(err) && !p.c.Disconnected(err) {
+	if !p.c.AtMostOnce || err == nil || err == io.EOF || FromProgram(err) || !Lost(err) && !p.c.Disconnected(err) {
 		return err
 	}
 	p.c.lostAt.Store(time.Now().UnixNano())

@@ -34,10 +34,13 @@ type Options struct {
 	MaxAbandoned int
 	// AtMostOnce hides driver.ErrBadConn for statements that may have reached the server.
 	AtMostOnce bool
+	// Replica refuses statements that take locks, which would not exclude the master's sessions.
+	Replica bool
 	// InFlight tracks the statements of transactions. It is nil for probes and for SQLite.
 	InFlight *InFlight
 
-	// Disconnected reports whether a response from the server means that it closes the connection.
+	// Disconnected reports whether err is a connection failure, including the server's notice of
+	// one. On MySQL, the session may still turn out to work.
 	Disconnected func(err error) bool
 	// UnknownOutcome, if set, marks the error of a write that may have been committed.
 	UnknownOutcome func(err error) error

@@ -23,6 +23,8 @@ var (
 	errLost     = errors.New("the connection was lost during the statement")
 	errRowsOpen = errors.New("the connection still has the rows of another query: " +
 		"read them to their end or close them first")
+	errReplicaLock = errors.New("dbrouter: a lock on a replica would not exclude sessions on other servers: " +
+		"begin the transaction on the master, with dbrouter.UseMaster or Router.Master")
 )
 
 // DialError is a failure to connect, so no statement was sent. Its text contains no password.
@@ -50,6 +52,9 @@ var connectionErrors = []error{
 
 // Lost reports whether err is a failure of the connection rather than a response from the server.
 func Lost(err error) bool {
+	if FromProgram(err) {
+		return false
+	}
 	if _, ok := errors.AsType[*url.Error](err); ok {
 		return false // a malformed data source, although the type implements net.Error
 	}

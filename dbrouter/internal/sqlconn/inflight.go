@@ -19,7 +19,7 @@ type Call struct {
 
 	// Marker is a statement that the call's transaction runs just before COMMIT, or "".
 	Marker string
-	// Audit, if set, records whether the call's transaction left writes behind.
+	// Audit, if set, records the failures of the call's transaction and what it left behind.
 	Audit atomic.Pointer[Audit]
 
 	set    *InFlight

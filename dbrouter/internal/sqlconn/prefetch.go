@@ -13,10 +13,10 @@ const (
 	valueSize    = 32      // roughly what a buffered value costs apart from its text
 )
 
-// Rows are the rows of a Borrowed connection, which they hold until Close.
+// Rows are rows that can be read ahead. Those of a Borrowed connection hold it until Close.
 type Rows struct {
 	columnTypes
-	conn *Borrowed
+	conn *Borrowed   // or nil
 	stmt driver.Stmt // prepared only for these rows, or nil
 
 	buffer []driver.Value  // prefetched rows, one after another
@@ -93,7 +93,9 @@ func (r *Rows) NextResultSet() error {
 // Close must be called once. It reports an error that follows the rows that the caller has read,
 // such as a deferred constraint's after INSERT ... RETURNING.
 func (r *Rows) Close() error {
-	defer r.conn.Release()
+	if r.conn != nil {
+		defer r.conn.Release()
+	}
 	if r.stmt != nil {
 		defer r.stmt.Close()
 	}

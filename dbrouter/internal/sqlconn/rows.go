@@ -15,7 +15,7 @@ import (
 // query runs a query, through st unless that is nil. Closing the rows ends a leased Call.
 func (p *Conn) query(ctx context.Context, st driver.Stmt, query string, args []driver.NamedValue) (rows driver.Rows, err error) {
 	if p.abandoned.Load() {
-		return nil, driver.ErrBadConn
+		return nil, p.witness(ctx, driver.ErrBadConn)
 	}
 	if p.rows.Load() {
 		return nil, errRowsOpen
@@ -32,11 +32,11 @@ func (p *Conn) query(ctx context.Context, st driver.Stmt, query string, args []d
 	if p.c.Blocks && (sending.Done() != nil || p.c.AtMostOnce) {
 		rows, err = p.readAhead(sending, st, query, args)
 	} else if rows, err = p.send(sending, st, query, args); err == nil {
-		rows = p.guardRows(sending, query, rows)
+		rows, err = p.guardRows(sending, query, rows)
 	} else {
 		err = p.executed(sending, query, err)
 	}
-	if err != nil {
+	if p.witness(sending, err) != nil {
 		p.used(sending)
 		l.End()
 		return nil, err
@@ -60,22 +60,29 @@ func (p *Conn) send(ctx context.Context, st driver.Stmt, query string, args []dr
 // guardedRows wraps the rows of a driver that honors contexts.
 type guardedRows struct {
 	columnTypes
-	conn   *Conn
-	ctx    context.Context // the query's
-	query  string
-	drains bool // Close waits for the rest of the rows, whatever the context says
+	conn    *Conn
+	ctx     context.Context // the query's
+	query   string
+	drains  bool // Close waits for the rest of the rows, whatever the context says
+	drained bool
 }
 
-func (p *Conn) guardRows(ctx context.Context, query string, rows driver.Rows) driver.Rows {
+func (p *Conn) guardRows(ctx context.Context, query string, rows driver.Rows) (_ driver.Rows, err error) {
 	drains := p.c.Dialect == dialect.MySQL
 	if drains && len(rows.Columns()) == 0 {
 		// There is nothing to read, but the driver would drop the connection at the next statement
 		// if the rows were still open.
 		_ = rows.Close()
-		drains = false
+		drains, err = false, p.silentTimeout(ctx, query)
+	} else {
+		rows, err = p.checkRows(ctx, query, rows)
+	}
+	if err != nil {
+		return nil, err
 	}
 	p.rows.Store(drains)
-	return &guardedRows{columnTypes{rows}, p, ctx, query, drains}
+	p.streaming = p.c.Dialect == dialect.Postgres
+	return &guardedRows{columnTypes{rows}, p, ctx, query, drains, false}, nil
 }
 
 func (r *guardedRows) Columns() []string { return r.base.Columns() }
@@ -90,11 +97,20 @@ func (r *guardedRows) Next(dest []driver.Value) error {
 
 // failed returns the error to report for a result of the driver's rows.
 func (r *guardedRows) failed(err error) error {
-	if err == nil || err == io.EOF || r.conn.c.Dialect != dialect.MySQL {
-		return err
+	if err == nil {
+		return nil
 	}
-	r.conn.auditError(err)
-	return r.conn.interrupted(r.ctx, r.query, err)
+	p := r.conn
+	p.streaming = false
+	if err != io.EOF && p.c.Dialect == dialect.MySQL {
+		if _, coded := dialect.MySQL.Code(err); coded && p.c.Disconnected(err) {
+			_ = r.drain() // attribute needs the connection
+		}
+		p.auditError(err)
+		p.timeout.expiry.failed(err)
+		err = p.interrupted(r.ctx, r.query, p.attribute(r.ctx, r.query, err))
+	}
+	return p.witnessRows(r.ctx, err)
 }
 
 func (r *guardedRows) HasNextResultSet() bool {
@@ -113,16 +129,29 @@ func (r *guardedRows) NextResultSet() error {
 func (r *guardedRows) Close() error {
 	defer LeaseOf(r.ctx).End()
 	defer r.conn.used(r.ctx)
+	r.conn.streaming = false
 	if !r.drains {
-		return r.base.Close()
+		return r.conn.witness(r.ctx, r.base.Close())
 	}
+	if err := r.drain(); err != nil {
+		return r.failed(err)
+	}
+	return r.conn.witness(r.ctx, r.conn.silentTimeout(r.ctx, r.query))
+}
+
+// drain closes the MySQL driver's rows once. After a failed Close, a second one would wait forever.
+func (r *guardedRows) drain() error {
+	if r.drained {
+		return nil
+	}
+	r.drained = true
 	r.conn.rows.Store(false)
 	r.conn.startWait()
 	var err error
 	if e := r.conn.call(r.ctx, true, func() { err = r.base.Close() }); e != nil {
-		return r.failed(e)
+		return e
 	}
-	return r.failed(err)
+	return err
 }
 
 // item is a row, or the end of a result set.
@@ -230,6 +259,10 @@ func (r *asyncRows) read() {
 func (r *asyncRows) Columns() []string { return r.columns }
 
 func (r *asyncRows) Next(dest []driver.Value) error {
+	return r.conn.witnessRows(r.ctx, r.receive(dest))
+}
+
+func (r *asyncRows) receive(dest []driver.Value) error {
 	if err := cmp.Or(r.last.err, r.ctx.Err()); err != nil {
 		return err
 	}
@@ -268,10 +301,11 @@ func (r *asyncRows) Close() error {
 		close(r.stop)
 	}
 	// Without a response in time, the goroutine keeps the connection.
-	if err := r.conn.await(r.ctx, r.finished); err != nil {
-		return err
+	err := r.conn.await(r.ctx, r.finished)
+	if err == nil {
+		err = r.closeErr
 	}
-	return r.closeErr
+	return r.conn.witness(r.ctx, err)
 }
 
 func (r *asyncRows) HasNextResultSet() bool { return r.last.more }
@@ -289,7 +323,7 @@ func (r *asyncRows) NextResultSet() error {
 	select {
 	case err := <-answer:
 		r.last = item{}
-		return err
+		return r.conn.witnessRows(r.ctx, err)
 	case <-r.ctx.Done():
 		return r.ctx.Err()
 	}

@@ -45,6 +45,8 @@ type serverTimeout struct {
 	normal   time.Duration
 	changed  bool          // a call has raised it, and the connection has not been reset since
 	current  time.Duration // what was set last; zero if a rollback may have undone that
+
+	expiry expiry
 }
 
 // initTimeout lowers the session's statement timeout to Options.Timeout. It keeps a lower value
@@ -109,6 +111,9 @@ func (p *Conn) limit(ctx context.Context, query string) (time.Duration, error) {
 		} else if Lost(err) || ctx.Err() != nil {
 			return 0, cmp.Or(ctx.Err(), driver.ErrBadConn)
 		}
+	}
+	if p.c.Dialect == dialect.MySQL {
+		t.expiry.start(want)
 	}
 	if t.changed && (statement.Cleanup(p.c.Dialect, query) || !statement.KeepsTx(p.c.Dialect, query)) {
 		t.current = 0

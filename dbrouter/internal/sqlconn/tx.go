@@ -103,7 +103,7 @@ func (t *guardedTx) Commit() error {
 		}
 	}
 	a := t.conn.audit()
-	return t.end(func() error {
+	err := t.end(func() error {
 		err := t.base.Commit()
 		if a != nil && err == nil {
 			a.persisted.Store(true) // in case the callback has called Commit itself
@@ -112,6 +112,11 @@ func (t *guardedTx) Commit() error {
 		}
 		return err
 	})
+	// A COMMIT that was lost with its connection is no reason to start over, since it may have arrived.
+	if a != nil && err != nil && !Lost(err) && !t.conn.c.Disconnected(err) {
+		a.Failed(t.ctx, err)
+	}
+	return err
 }
 
 func (t *guardedTx) Rollback() error {

@@ -20,6 +20,7 @@ var writeVerbs = set("insert update delete replace create execute")
 // SQL given as text. Matching parts covers their variants and the usual wrappers around them.
 var effects = strings.Fields(`
 	advisory get_lock release_lock release_all_locks is_free_lock is_used_lock
+	service_get_read_locks service_get_write_locks service_release_locks
 	nextval setval currval lastval last_insert_id last_insert_rowid txid_current pg_current_xact_id
 	pg_notify lo_create lo_import lo_put dblink set_config query_to_xml`)
 

@@ -1,0 +1,87 @@
+package sqlconn
+
+import (
+	"context"
+	"database/sql/driver"
+	"errors"
+	"slices"
+	"strings"
+)
+
+// programPrefixes start the errors in which database/sql and pgx pass on the failure of a Scanner
+// or a Valuer. Neither has an error type for that.
+var programPrefixes = []string{
+	"sql: Scan error on column ", "sql: converting argument ", // database/sql, and convert
+	"failed to encode args[", "unable to encode ", // pgx calls Valuers itself
+}
+
+// FromProgram reports whether err arose in the program's own code during a call. Whatever such an
+// error wraps says nothing about the call's connection or server.
+func FromProgram(err error) bool {
+	if _, ok := errors.AsType[*inputError](err); ok {
+		return true
+	}
+	text := err.Error()
+	return slices.ContainsFunc(programPrefixes, func(p string) bool { return strings.HasPrefix(text, p) })
+}
+
+// inputError is a failure to read the program's file or io.Reader for LOAD DATA LOCAL.
+type inputError struct{ error }
+
+func (e *inputError) Unwrap() error { return e.error }
+
+// relayedError is a MySQL error with the number of a connection failure that the session survived.
+// It comes from SIGNAL or from the remote server of a FEDERATED table.
+type relayedError struct{ error }
+
+func (e *relayedError) Unwrap() error { return e.error }
+
+// Relayed reports whether a MySQL session has been found working after it returned err.
+func Relayed(err error) bool {
+	_, ok := errors.AsType[*relayedError](err)
+	return ok
+}
+
+// galeraNotReady is the error of a Galera node without a quorum, whose sessions stay open.
+const galeraNotReady = 1047
+
+// attribute marks the error of a MySQL statement if it only resembles a connection failure. The
+// protocol does not say whether an error ends the session, so attribute asks the session.
+func (p *Conn) attribute(ctx context.Context, query string, err error) error {
+	code, coded := p.c.Dialect.Code(err)
+	conn, validates := p.base.(driver.Validator) // the driver closes a connection when its I/O fails
+	switch {
+	case coded && p.c.Disconnected(err) && p.survives(ctx, code == galeraNotReady):
+		return &relayedError{err}
+	case !coded && containsFold(query, "infile") && Lost(err) && !p.abandoned.Load() && validates && conn.IsValid():
+		return &inputError{err}
+	}
+	return err
+}
+
+// survives reports whether the connection still leads to its session on the server. A response
+// alone would not show that, because a proxy may have replaced the session.
+// With unlessGalera, a session on a Galera node does not count.
+func (p *Conn) survives(ctx context.Context, unlessGalera bool) bool {
+	if p.session == "" || p.abandoned.Load() || ctx.Err() != nil {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(withoutLease(ctx), aliveTimeout)
+	defer cancel()
+	session, err := queryValue(ctx, p.base, sessionQuery+"CONNECTION_ID()")
+	galera := false
+	if err == nil && unlessGalera {
+		err = eachPair(ctx, p.base, "SHOW VARIABLES LIKE 'wsrep_on'", func(_, on string) { galera = on == "ON" })
+	}
+	return err == nil && session == p.session && !galera
+}
+
+// containsFold reports whether s contains word in any case. word starts with a lower-case letter.
+func containsFold(s, word string) bool {
+	for i := range len(s) - len(word) + 1 {
+		if s[i]|0x20 == word[0] && strings.EqualFold(s[i:i+len(word)], word) {
+			return true
+		}
+	}
+	return false
+}

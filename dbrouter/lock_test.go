@@ -1,0 +1,103 @@
+package dbrouter_test
+
+import (
+	"context"
+	"database/sql"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/nines-go/nines/dbrouter"
+)
+
+func TestLocksAreRefusedOnReplicas(t *testing.T) {
+	t.Parallel()
+	engines(t, false, func(t *testing.T, e engine) {
+		r, ctx := e.withReplica(t), t.Context()
+		readOnly := &sql.TxOptions{ReadOnly: true}
+		locks := strings.Split(e.pick(
+			"SELECT pg_try_advisory_xact_lock(7);SELECT pg_advisory_lock_shared(7);LOCK t IN ROW EXCLUSIVE MODE",
+			"SELECT GET_LOCK(DATABASE(), 0);SELECT v FROM t LOCK IN SHARE MODE;LOCK TABLES t READ"), ";")
+		for name, begin := range map[string]func() (*sql.Tx, error){
+			"DB":        func() (*sql.Tx, error) { return r.DB().BeginTx(ctx, readOnly) },
+			"Search.DB": r.Search().DB().Begin,
+			"BeginReadx": func() (*sql.Tx, error) {
+				tx, err := r.Replica().BeginReadx(ctx)
+				require.NoError(t, err)
+				return tx.Tx, nil
+			},
+		} {
+			tx, err := begin()
+			require.NoError(t, err)
+			for _, lock := range locks {
+				_, err = tx.Exec(lock)
+				assert.ErrorContains(t, err, "UseMaster", "%s: %s", name, lock)
+			}
+			st, err := tx.Prepare(locks[0])
+			require.NoError(t, err)
+			assert.ErrorContains(t, st.QueryRow().Scan(new(bool)), "UseMaster", name)
+			assert.Zero(t, queryInt(ctx, t, tx, "SELECT v FROM t"), "the transaction goes on")
+			require.NoError(t, tx.Commit())
+		}
+		assertUndisturbed(t, r)
+
+		tx, err := r.DB().BeginTx(dbrouter.UseMaster(ctx), readOnly)
+		require.NoError(t, err)
+		defer tx.Rollback()
+		var got bool
+		require.NoError(t, tx.QueryRow(locks[0]).Scan(&got))
+		require.True(t, got)
+		require.NoError(t, r.Replica().GetContext(ctx, &got, locks[0]))
+		require.False(t, got)
+	})
+}
+
+func TestServerTimeoutIsNeverSilent(t *testing.T) {
+	t.Parallel()
+	mysqlServers(t, func(t *testing.T, dsn string) {
+		const lock = "GET_LOCK(DATABASE(), 600)"
+		ctx, c := t.Context(), newCounted(t, "mysql", dsn, "CREATE PROCEDURE take() DO "+lock)
+		holder := c.MustBegin()
+		defer holder.Rollback()
+		holder.MustExec("DO " + lock)
+		c.cfg.QueryTimeout = 100 * time.Millisecond
+		db := open(t, c.cfg).DB()
+		session := func() *sql.Conn {
+			conn, err := db.Conn(ctx)
+			require.NoError(t, err)
+			t.Cleanup(func() { conn.Close() })
+			eventually(t, "it is bound", func() bool { return conn.PingContext(ctx) == nil })
+			return conn
+		}
+		for _, query := range []string{
+			"SELECT " + lock, "SELECT SLEEP(600)", "DO " + lock, "SET @got = " + lock, "CALL take()",
+			"DO 1; SELECT " + lock + "; DO 2", "INSERT INTO a VALUES (" + lock + ")",
+		} {
+			_, err := session().ExecContext(ctx, query)
+			assert.Error(t, err, query)
+		}
+		for _, query := range []string{"SELECT GET_LOCK(DATABASE(), ?)", "SELECT SLEEP(?)", "DO GET_LOCK(DATABASE(), ?)"} {
+			assert.Error(t, session().QueryRowContext(ctx, query, 600).Scan(new(any)), query)
+		}
+		var version string
+		require.NoError(t, c.Get(&version, "SELECT VERSION()"))
+		conn, unlimited := session(), "SET max_execution_time = 0"
+		if strings.Contains(version, "MariaDB") {
+			unlimited = "SET max_statement_time = 0"
+			require.ErrorIs(t, conn.QueryRowContext(ctx, "SELECT "+lock).Err(), context.DeadlineExceeded)
+		}
+
+		// Earlier timeouts do not fail a statement for which the program has lifted the limit.
+		require.Error(t, conn.QueryRowContext(ctx, "SELECT SLEEP(600) FROM (SELECT 1 UNION SELECT 2) x").Scan(new(any)))
+		_, err := conn.ExecContext(dbrouter.WithQueryTimeout(ctx, patience), "DO SLEEP(0.12)")
+		require.NoError(t, err)
+		require.Zero(t, queryInt(ctx, t, conn, "SELECT 0"))
+		_, err = conn.ExecContext(ctx, unlimited)
+		require.NoError(t, err)
+		require.Zero(t, queryInt(ctx, t, conn, "SELECT SLEEP(0.12)"))
+		require.NoError(t, conn.PingContext(ctx))
+	})
+}

@@ -1,0 +1,136 @@
+package dbrouter
+
+import (
+	"context"
+	"errors"
+	"reflect"
+	"slices"
+	"strings"
+	"sync"
+)
+
+// field returns a field of a driver's error struct, whose type this package cannot import.
+func field(err any, name string) reflect.Value {
+	if v := reflect.Indirect(reflect.ValueOf(err)); v.Kind() == reflect.Struct {
+		return v.FieldByName(name)
+	}
+	return reflect.Value{}
+}
+
+func textField(err any, name string) string {
+	if v := field(err, name); v.Kind() == reflect.String {
+		return v.String()
+	}
+	return ""
+}
+
+// namesRoutine reports whether an error of lib/pq or pgx says where in the server it arose.
+// PostgreSQL's own errors do, and a pooler's do not.
+func namesRoutine(err any) bool { return textField(err, "Routine") != "" }
+
+// endsSession reports whether the session ends with an error of lib/pq or pgx. PostgreSQL says so
+// in the severity, which neither RAISE nor a foreign server can set to FATAL. lib/pq has only the
+// translated severity, so the routine that terminates sessions counts too.
+func endsSession(err any) bool {
+	fatal := func(name string) bool { s := textField(err, name); return s == "FATAL" || s == "PANIC" }
+	return !namesRoutine(err) || fatal("Severity") || fatal("SeverityUnlocalized") ||
+		textField(err, "Routine") == "ProcessInterrupts"
+}
+
+// relayingRoutines start the names of PostgreSQL's routines that report an error of stored code or
+// of another server.
+var relayingRoutines = []string{"exec_stmt_raise", "pgfdw_", "dblink", "PLy_"}
+
+// raised reports whether err says that stored code or another server has chosen its error code.
+func raised(err error) bool {
+	for ; err != nil; err = errors.Unwrap(err) {
+		routine := textField(err, "Routine")
+		if slices.ContainsFunc(relayingRoutines, func(p string) bool { return strings.HasPrefix(routine, p) }) {
+			return true
+		}
+		if state := field(err, "SQLState"); state.IsValid() && state.CanInterface() {
+			return state.Interface() == [5]byte{'4', '5', '0', '0', '0'} // MySQL's state for SIGNAL
+		}
+	}
+	return false
+}
+
+// masterFault is classify for a call on the master. A refusal to write that the master only passes
+// on does not mean that it has been demoted.
+func (t *topology) masterFault(err error) Fault {
+	f := t.classify(err)
+	if f == FaultReadOnly && raised(err) && (t.cfg.Classify == nil || t.cfg.Classify(err) == FaultNone) {
+		return FaultNone
+	}
+	return f
+}
+
+// txFailures records the errors that the connection of one attempt of RunTx has returned. Only
+// these make RunTx start over, because the callback's error may come from a file, a network call or
+// another database.
+type txFailures struct {
+	t        *topology
+	readOnly bool
+
+	mu       sync.Mutex
+	lost     error   // the first connection failure, or nil
+	refusals []error // conflicts, and refusals to write
+	gaveUp   bool    // a statement was canceled, for which drivers close the connection
+}
+
+func (x *txFailures) record(ctx context.Context, err error) {
+	fault := x.t.masterFault(err)
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	switch {
+	case fault == FaultRetry, fault == FaultReadOnly:
+		x.refusals = append(x.refusals, err)
+	case over(ctx), fault == FaultNone && errors.Is(err, context.DeadlineExceeded):
+		x.gaveUp = true
+	case fault == FaultConnection && x.lost == nil && !x.gaveUp:
+		x.lost = err
+	}
+}
+
+// cause returns the connection's error that explains the callback's result, or nil if there is none.
+// A lost connection dooms the transaction whatever the callback makes of it. A refusal counts only
+// if the callback returns it, since the callback may have dealt with it.
+func (x *txFailures) cause(result error) error {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	if x.lost != nil {
+		return x.lost
+	}
+	for _, err := range x.refusals {
+		if errors.Is(result, err) {
+			return err
+		}
+	}
+	// SQLite's connections are not observed, but a transaction that took the write lock at BEGIN
+	// cannot find its own database busy.
+	if x.t.dialect.Busy(result) && (x.readOnly || !locksAtBegin(x.t.master.dsn)) {
+		return result
+	}
+	return nil
+}
+
+// fault returns the reason to start over after the callback has returned result.
+func (x *txFailures) fault(result error) Fault {
+	if cause := x.cause(result); cause != nil {
+		return x.t.masterFault(cause)
+	}
+	if x.t.asksForRetry(result) {
+		return FaultRetry
+	}
+	return FaultNone
+}
+
+// asksForRetry reports whether the program has declared its own error a conflict, as it may after a
+// failed optimistic lock: through Config.Classify, or with a SQLSTATE on a type that is no driver's.
+func (t *topology) asksForRetry(err error) bool {
+	if c := t.cfg.Classify; c != nil && c(err) == FaultRetry {
+		return true
+	}
+	var state interface{ SQLState() string }
+	return errors.As(err, &state) && states[state.SQLState()] == FaultRetry && !field(state, "Routine").IsValid()
+}

@@ -111,7 +111,7 @@ func TestJavaScriptClientFeatures(t *testing.T) {
 
 // TestNPMPackage installs the packed client in a Vite project with React and strict TypeScript, and
 // drives its page in Chromium. Set NINES_SHOTS to a directory to keep screenshots.
-func TestNPMPackage(t *testing.T) {
+func TestNPMPackageInABrowser(t *testing.T) {
 	if testing.Short() {
 		t.Skip("builds a page and starts a browser")
 	}

@@ -61,7 +61,7 @@ func (a app) failJob(t *testing.T, args email) int64 {
 	return id
 }
 
-func TestJobBrowser(t *testing.T) {
+func TestBrowsingJobs(t *testing.T) {
 	a := newSite(t).start(t, "a", "")
 	a.hold(t, "first", 100)
 	a.hold(t, "second", 3)

@@ -1,7 +1,11 @@
 package lab
 
 import (
+	"errors"
+	"fmt"
 	"os"
+	"path/filepath"
+	"strings"
 	"sync"
 	"testing"
 
@@ -20,8 +24,31 @@ func Need(t testing.TB, what string, err error) {
 	case os.Getenv("CI") == "true":
 		t.Fatalf("%s is needed and CI=true: %v", what, err)
 	default:
+		if err := recordSkip(what, t.Name()); err != nil {
+			t.Errorf("cannot record that the test is skipped: %v", err)
+		}
 		t.Skipf("%s is not available: %v", what, err)
 	}
+}
+
+// recordSkip appends a line to the file that LAB_SKIPPED names, from which scripts/test lists the
+// skipped tests. Subtests are listed under the name of their top-level test.
+func recordSkip(what, test string) error {
+	path := os.Getenv("LAB_SKIPPED")
+	if path == "" {
+		return nil
+	}
+	f, err := os.OpenFile(path, os.O_WRONLY|os.O_APPEND|os.O_CREATE, 0o600)
+	if err != nil {
+		return err
+	}
+	test, _, inPart := strings.Cut(test, "/")
+	if inPart {
+		test += " (some cases)"
+	}
+	pkg := strings.TrimSuffix(filepath.Base(os.Args[0]), ".test")
+	_, err = fmt.Fprintf(f, "%s is not available:\t%s.%s\n", what, pkg, test)
+	return errors.Join(err, f.Close())
 }
 
 // program is an engine that is looked up when the first test needs it.

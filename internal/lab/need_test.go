@@ -4,6 +4,7 @@ import (
 	"database/sql"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -34,6 +35,7 @@ func TestEnginesAreWhatTheirNamesSay(t *testing.T) {
 func TestMissingEngine(t *testing.T) {
 	self, err := os.Executable()
 	require.NoError(t, err)
+	skipped := filepath.Join(t.TempDir(), "skipped")
 	for _, c := range []struct {
 		ci, short, want string
 		fails           bool
@@ -44,9 +46,14 @@ func TestMissingEngine(t *testing.T) {
 	} {
 		cmd := exec.Command(self, "-test.v", "-test.short="+c.short,
 			"-test.run=TestEnginesAreWhatTheirNamesSay/mysql8")
-		cmd.Env = append(os.Environ(), "CI="+c.ci, "PATH=", "NINES_ENGINES_DIR="+t.TempDir())
+		cmd.Env = append(os.Environ(), "CI="+c.ci, "PATH=", "NINES_ENGINES_DIR="+t.TempDir(),
+			"LAB_SKIPPED="+skipped)
 		out, err := cmd.CombinedOutput()
 		require.Contains(t, string(out), c.want)
 		require.Equal(t, c.fails, err != nil, "%s", out)
 	}
+	list, err := os.ReadFile(skipped)
+	require.NoError(t, err)
+	require.Equal(t, "MySQL 8.4 is not available:\tlab.TestEnginesAreWhatTheirNamesSay (some cases)\n",
+		string(list))
 }

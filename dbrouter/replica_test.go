@@ -5,12 +5,14 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
+	"reflect"
 	"strings"
 	"sync"
 	"testing"
 	"time"
 
 	"github.com/jmoiron/sqlx"
+	"github.com/lib/pq"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
@@ -172,6 +174,14 @@ func TestNoWriteOnReplica(t *testing.T) {
 	}
 }
 
+// hostListDriver returns lib/pq if it accepts a list of hosts, as it does from v1.11.0 on, or else pgx.
+func hostListDriver() string {
+	if _, ok := reflect.TypeFor[pq.Connector]().FieldByName("cfg"); ok {
+		return "postgres"
+	}
+	return "pgx"
+}
+
 // The master moves behind a list of hosts (as behind a name): writes find it without anybody's help.
 func TestMasterMoves(t *testing.T) {
 	t.Parallel()
@@ -183,7 +193,7 @@ func TestMasterMoves(t *testing.T) {
 	ctx := t.Context()
 	cfg := dbrouter.Config{DataSource: fmt.Sprintf("host=127.0.0.1,127.0.0.1 port=%s,%s user=app password=hunter2 dbname=app sslmode=disable target_session_attrs=read-write", p0, p1)}
 	routers, before := map[string]*dbrouter.Router{}, map[string]uint64{}
-	for name, driver := range map[string]string{"postgres": "postgres", "pgx": "pgx", "not probed": "postgres"} {
+	for name, driver := range map[string]string{"first": hostListDriver(), "pgx": "pgx", "not probed": hostListDriver()} {
 		cfg.DriverName, cfg.MonitorInterval = driver, 100*time.Millisecond
 		if name == "not probed" {
 			cfg.MonitorInterval = 100 * time.Hour
@@ -218,7 +228,7 @@ func TestMasterMovesBehindOpenConnections(t *testing.T) {
 	_, p0, _ := strings.Cut(c.Addr(0), ":")
 	_, p1, _ := strings.Cut(c.Addr(1), ":")
 	r := open(t, dbrouter.Config{
-		DriverName: "postgres", MonitorInterval: 100 * time.Millisecond,
+		DriverName: hostListDriver(), MonitorInterval: 100 * time.Millisecond,
 		DataSource: fmt.Sprintf("host=127.0.0.1,127.0.0.1 port=%s,%s user=app dbname=app sslmode=disable target_session_attrs=read-write", p0, p1),
 	})
 	port := func() (p string) {

@@ -23,7 +23,8 @@ const (
 
 // object converts the server's description of an object.
 func (d *driver) object(i minio.ObjectInfo) filestore.Object {
-	header := func(name string) string { return toUTF8(i.Headers.Get(name)) }
+	header := func(name string) string { return toUTF8(i.Metadata.Get(name)) }
+	encoding := i.Metadata.Get("Content-Encoding")
 	o := filestore.Object{
 		Key: strings.TrimPrefix(i.Key, d.prefix), Size: i.Size, Version: strings.Trim(i.ETag, `"`),
 		Modified: i.LastModified.Truncate(time.Second), // A listing may be more precise than a header.
@@ -31,7 +32,7 @@ func (d *driver) object(i minio.ObjectInfo) filestore.Object {
 		ContentType: i.ContentType, CacheControl: header("Cache-Control"), Expires: header(rawExpires),
 		ContentDisposition: header("Content-Disposition"), ContentLanguage: header("Content-Language"),
 		// Some servers store the transfer encoding of the upload as well.
-		ContentEncoding: strings.Trim(strings.Replace(i.ContentEncoding, "aws-chunked", "", 1), ", "),
+		ContentEncoding: strings.Trim(strings.Replace(encoding, "aws-chunked", "", 1), ", "),
 	}
 	for name, value := range i.UserMetadata {
 		switch name = strings.ToLower(name); name {

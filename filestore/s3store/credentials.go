@@ -1,7 +1,6 @@
 package s3store
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -89,7 +88,7 @@ func (k *keySource) RetrieveWithCredContext(cc *credentials.CredContext) (creden
 		AccessKey: k.cfg.AccessKey, SecretKey: k.cfg.SecretKey, SessionToken: k.cfg.SessionToken,
 	}
 	if k.cfg.Credentials != nil {
-		if err := k.refresh(cmp.Or(cc.Context, context.Background())); err != nil {
+		if err := k.refresh(callerContext(cc)); err != nil {
 			return credentials.Value{}, err
 		}
 		c = k.current

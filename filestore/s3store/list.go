@@ -117,8 +117,9 @@ func earlyMarker(folder, after string) string {
 func (d *driver) pages(ctx context.Context, prefix, after string, recursive bool, size int) entries {
 	return func(yield func(minio.ObjectInfo) bool) {
 		opts := minio.ListObjectsOptions{
-			Prefix: prefix, StartAfter: after, Recursive: recursive, MaxKeys: size, FetchOwner: new(false),
+			Prefix: prefix, StartAfter: after, Recursive: recursive, MaxKeys: size,
 		}
+		omitOwners(&opts)
 		first := true
 		for i := range d.core.ListObjectsIter(ctx, d.cfg.Bucket, opts) {
 			if i.Err = d.fault(ctx, i.Err); first && errors.Is(i.Err, fs.ErrNotExist) {

@@ -147,7 +147,7 @@ func (d *driver) judge(ctx context.Context, key, id string, opts *filestore.PutO
 	refused := failedCondition(err)
 	if id != "" && (refused || isConflict(err) || code(err) == "NoSuchUpload") {
 		if i, err := d.head(ctx, key); err == nil {
-			if i.Headers.Get("X-Amz-Meta-"+metaPut) == id {
+			if i.Metadata.Get("X-Amz-Meta-"+metaPut) == id {
 				return d.object(i), nil
 			}
 			refused = refused || opts.IfAbsent || opts.IfMatch != "" && opts.IfMatch != i.ETag

@@ -11,8 +11,9 @@ import (
 	"time"
 )
 
-// rawExpires carries the Expires header past the client, which fails if it is not a date.
-const rawExpires = "Nines-Raw-Expires"
+// rawExpires carries the Expires header past the client, which fails if it is not a date. The
+// client keeps only the headers whose names begin like one that it knows.
+const rawExpires = "Cache-Control-Raw-Expires"
 
 const foreignNotFound = `<Error><Code>BadGateway</Code><Message>the response had status 404 but ` +
 	`does not speak S3: check the endpoint and any proxy</Message></Error>`

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net/url"
+	"reflect"
 	"strings"
 	"testing"
 
@@ -52,11 +53,22 @@ var drivers = []struct {
 	parse   func(dsn string) (password string, quoted error)
 }{
 	{dialect.Postgres, func(dsn string) (string, error) {
-		c, err := pq.NewConfig(dsn)
+		c, err := pq.NewConnector(dsn)
 		if err != nil {
 			return "", err
 		}
-		return c.Password, fmt.Errorf("%v", []any{c.Host, c.User, c.Database, c.Runtime})
+		// The settings are private: a struct from lib/pq v1.11.0 on, and a map before.
+		if cfg := reflect.ValueOf(c).Elem().FieldByName("cfg"); cfg.IsValid() {
+			f := cfg.FieldByName
+			return f("Password").String(), fmt.Errorf("%v %v %v %v", f("Host"), f("User"), f("Database"), f("Runtime"))
+		}
+		settings := map[string]string{}
+		for name, value := range reflect.ValueOf(c).Elem().FieldByName("opts").Seq2() {
+			settings[name.String()] = value.String()
+		}
+		password := settings["password"]
+		delete(settings, "password")
+		return password, fmt.Errorf("%v", settings)
 	}},
 	{dialect.Postgres, func(dsn string) (string, error) {
 		c, err := pgconn.ParseConfig(dsn)

@@ -8,7 +8,7 @@ require (
 	entgo.io/ent v0.14.6
 	github.com/golang-migrate/migrate/v4 v4.20.1
 	github.com/jmoiron/sqlx v1.4.0
-	github.com/lib/pq v1.12.3
+	github.com/lib/pq v1.10.9
 	github.com/nines-go/nines v0.0.0-00010101000000-000000000000
 	github.com/pressly/goose/v3 v3.30.2
 	github.com/stretchr/testify v1.12.1

@@ -64,5 +64,6 @@ func Lost(err error) bool {
 	text := DriverText(err)
 	return slices.ContainsFunc(connectionErrors, func(e error) bool { return errors.Is(err, e) }) ||
 		strings.HasSuffix(text, "invalid connection") || // go-sql-driver/mysql
+		strings.HasSuffix(text, "You can't run this command now") || // the same before v1.9.0
 		strings.HasSuffix(text, "conn closed") // pgx
 }

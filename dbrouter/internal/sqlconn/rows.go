@@ -68,6 +68,9 @@ type guardedRows struct {
 }
 
 func (p *Conn) guardRows(ctx context.Context, query string, rows driver.Rows) (_ driver.Rows, err error) {
+	if p.c.Dialect == dialect.Postgres && !hasResult(rows) {
+		rows = noRows{rows}
+	}
 	drains := p.c.Dialect == dialect.MySQL
 	if drains && len(rows.Columns()) == 0 {
 		// There is nothing to read, but the driver would drop the connection at the next statement

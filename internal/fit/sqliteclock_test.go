@@ -1,4 +1,4 @@
-package dialect_test
+package fit
 
 import (
 	"database/sql"
@@ -12,6 +12,7 @@ import (
 	"github.com/nines-go/nines/internal/dialect"
 )
 
+// This test is not in package dialect, where it would add SQLite to the go.sum of every user.
 func TestSQLiteNowMicros(t *testing.T) {
 	db, err := sql.Open("sqlite", ":memory:")
 	require.NoError(t, err)

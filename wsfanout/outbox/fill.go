@@ -13,7 +13,8 @@ import (
 )
 
 const (
-	maxFill = 10_000
+	maxFillRows  = 10_000
+	maxFillBytes = 8 << 20
 	// clockSkew is the tolerated difference between the clocks of two nodes. A client that never
 	// received a message may also get those published this long before it subscribed.
 	clockSkew = 2 * time.Second
@@ -53,7 +54,7 @@ func (o *Outbox) FillGap(ctx context.Context, gap wsfanout.Gap) ([]wsfanout.Mess
 }
 
 func (o *Outbox) missed(ctx context.Context, gap wsfanout.Gap) ([]row, error) {
-	last, err := o.table.find(ctx, gap.Topic, gap.After)
+	last, err := o.table.find(ctx, gap.Topic, gap.After, gap.Position)
 	switch {
 	case err != nil:
 		return nil, err
@@ -68,6 +69,15 @@ func (o *Outbox) missed(ctx context.Context, gap wsfanout.Gap) ([]row, error) {
 		last = &row{rowKey: rowKey{createdAt: now - age.Microseconds()}, at: gap.Position}
 		last.sentAt = last.createdAt
 	}
+	if last.at.Epoch == gap.Position.Epoch && last.at.Offset > gap.Position.Offset {
+		// Either the client received this row as a fill, or the row reuses the ID of an expired one.
+		next := wsfanout.Position{Epoch: gap.Position.Epoch, Offset: gap.Position.Offset + 1}
+		if kept, err := o.table.hasPosition(ctx, gap.Topic, 1, next); err != nil {
+			return nil, err
+		} else if !kept {
+			return nil, unfilled("the message after the client's position is not in the outbox")
+		}
+	}
 	// Whatever followed the last message was sent after that message was created.
 	from := last.at
 	if last.id != 0 && gap.Position.Offset > 0 && gap.Position.Epoch != last.at.Epoch {
@@ -80,14 +90,14 @@ func (o *Outbox) missed(ctx context.Context, gap wsfanout.Gap) ([]row, error) {
 			from = wsfanout.Position{}
 		}
 	}
-	rows, more, err := o.table.sentSince(ctx, gap.Topic, last.createdAt, from, maxFill+2)
+	rows, tooMany, err := o.table.sentSince(ctx, gap.Topic, last.createdAt, from)
 	if err != nil {
 		return nil, err
 	}
 	switch now, err := o.table.clock(ctx); {
 	case err != nil:
 		return nil, err
-	case more:
+	case tooMany:
 		return nil, unfilled("too many messages are missing")
 	case last.sentAt < now-o.cfg.Retention.Microseconds():
 		return nil, unfilled("the gap is older than the retention")

@@ -55,6 +55,7 @@ type Outbox struct {
 	side  side
 	life  lifecycle.Life
 	wake  chan struct{}
+	bulk  chan struct{} // holds a token while a large page is relayed
 
 	mu       sync.Mutex
 	expected map[message]time.Time        // written by this process and not relayed yet
@@ -62,7 +63,8 @@ type Outbox struct {
 	stats    Stats
 	running  bool
 	watching bool  // warnIfUnrelayed is scheduled or has warned
-	failure  error // of the last poll
+	relayErr error // of the last poll
+	cleanErr error // of the last deletion of expired rows
 }
 
 type message struct{ topic, id string }
@@ -85,7 +87,7 @@ func Open(ctx context.Context, cfg Config) (*Outbox, error) {
 		return nil, fmt.Errorf("outbox: open: %w", err)
 	}
 	o := &Outbox{
-		cfg: cfg, table: t, wake: make(chan struct{}, 1),
+		cfg: cfg, table: t, wake: make(chan struct{}, 1), bulk: make(chan struct{}, 1),
 		side:     side{transport: cfg.Hub.Transport(), known: map[string]time.Time{}},
 		expected: map[message]time.Time{}, acked: map[rowKey]wsfanout.Position{},
 	}

@@ -107,12 +107,15 @@ func TestOnEveryDatabase(t *testing.T) {
 	for name, create := range lab.Databases() {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			db := sqlx.MustOpen(create(t))
+			driver, dsn := create(t)
+			db := sqlx.MustOpen(driver, dsn)
 			defer db.Close()
 			for name, test := range map[string]func(*testing.T, *sqlx.DB){
 				"commit and rollback": testCommitAndRollback, "late commit": testLateCommit,
 				"racing relays": testRacingRelays, "restart": testRestart, "unrecorded": testUnrecorded,
-				"retention": testRetention, "blocked topic": testBlockedTopic,
+				"retention": testRetention, "blocked topic": testBlockedTopic, "blocked page": testBlockedPage,
+				"reused ID":     testReusedID,
+				"bounded reads": func(t *testing.T, _ *sqlx.DB) { testBoundedReads(t, driver, dsn) },
 			} {
 				t.Run(name, func(t *testing.T) { test(t, db) })
 				_, _ = db.Exec(`DELETE FROM nines_outbox`)
@@ -221,6 +224,32 @@ func testUnrecorded(t *testing.T, db *sqlx.DB) {
 	l, filled := plain(t, db).resume(l)
 	require.True(t, filled)
 	receives(t, l, "late", "next")
+}
+
+// The ID of a client's last message may belong to several rows.
+func testReusedID(t *testing.T, db *sqlx.DB) {
+	n := plain(t, db)
+	n.commit("room", "order", "a", "order", "b", "order", "c")
+	var rows []int64
+	require.NoError(t, db.Select(&rows, `SELECT id FROM nines_outbox ORDER BY id`))
+	for i, id := range rows {
+		db.MustExec(fmt.Sprintf(`UPDATE nines_outbox SET sent_at=created_at, epoch='1.a', seq=%d WHERE id=%d`, i+1, id))
+	}
+	fill := func(offset uint64) (ids []string, err error) {
+		missed, err := n.FillGap(t.Context(),
+			wsfanout.Gap{Topic: "room", After: "order", Position: wsfanout.Position{Epoch: "1.a", Offset: offset}})
+		for _, m := range missed {
+			ids = append(ids, m.ID)
+		}
+		return ids, err
+	}
+	ids, err := fill(3)
+	require.NoError(t, err)
+	require.Equal(t, []string{"b", "order", "c"}, ids)
+
+	db.MustExec(`DELETE FROM nines_outbox WHERE seq<3`)
+	_, err = fill(1)
+	require.ErrorIs(t, err, wsfanout.ErrUnfilled, "a later use of the ID does not stand in for an expired one")
 }
 
 func testRetention(t *testing.T, db *sqlx.DB) {

@@ -12,9 +12,14 @@ import (
 )
 
 const (
-	// timeout bounds each batch. It is far shorter than the hub's memory of IDs, so a process that
-	// resumes from a long pause does not publish the rows that it read before.
+	// timeout bounds each statement, and the publishing of one page.
 	timeout = 10 * time.Second
+	// minRate is the slowest link that the relay allows for, in bytes of payload per second. Reading
+	// a page may take that much longer than timeout.
+	minRate = 16 << 10
+	// maxPageAge bounds the time from reading a row to publishing it. It is shorter than the hub's
+	// memory of IDs, so a process that resumes from a long pause does not publish what it read before.
+	maxPageAge = 2 * time.Minute
 	// minDelay is how soon after Publish the outbox first looks for the commit.
 	minDelay = 2 * time.Millisecond
 	// recordDelay is how long acknowledgements are collected for one UPDATE.
@@ -84,12 +89,7 @@ func every(ctx context.Context, interval time.Duration, fn func(context.Context)
 // poll relays the messages of all processes.
 func (o *Outbox) poll(ctx context.Context) {
 	err := errors.Join(o.relay(ctx, nil), o.record(ctx))
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	if err != nil && o.failure == nil && ctx.Err() == nil {
-		o.cfg.Logger.Warn("outbox cannot relay messages; they stay in the table", "error", err)
-	}
-	o.failure = err
+	o.report(ctx, &o.relayErr, "outbox cannot relay messages; they stay in the table", err)
 }
 
 // followCommits looks for this process's commits with a growing delay, because database/sql does
@@ -139,40 +139,26 @@ func (o *Outbox) expectedTopics() []string {
 // a snapshot that contains a row also contains every unsent row that committed before it, and each
 // relay publishes a topic's rows one at a time. A topic that fails does not hold up the others.
 func (o *Outbox) relay(ctx context.Context, topics []string) error {
-	var failed []string
-	var failure error
+	p := pass{o: o}
 	for {
-		batch, cancel := context.WithTimeout(ctx, timeout)
-		rows, more, err := o.pending(batch, topics, failed)
-		if err == nil {
-			for topic, err := range o.publish(batch, rows) {
-				if errors.Is(err, errCutOff) {
-					more = true // the row is still pending
-				} else {
-					failed, failure = append(failed, topic), err
-				}
-			}
-		}
-		cancel()
+		more, err := p.batch(ctx, topics)
 		if err == nil && more {
 			err = o.record(ctx)
 		}
-		if err != nil || !more || len(failed) >= batchSize {
-			return cmp.Or(err, failure)
+		if err != nil || !more || len(p.failed) >= batchSize {
+			return cmp.Or(err, p.failure)
 		}
 	}
 }
 
 // publish hands rows to the hub, with one goroutine per topic, and returns the errors by topic.
 func (o *Outbox) publish(ctx context.Context, rows []row) map[string]error {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
 	byTopic, errs := map[string][]row{}, map[string]error{}
-	o.mu.Lock()
-	for _, r := range rows {
-		if _, ok := o.acked[r.rowKey]; !ok {
-			byTopic[r.topic] = append(byTopic[r.topic], r)
-		}
+	for _, r := range o.unacked(rows) {
+		byTopic[r.topic] = append(byTopic[r.topic], r)
 	}
-	o.mu.Unlock()
 	var wg sync.WaitGroup
 	for topic, rows := range byTopic {
 		wg.Go(func() {
@@ -197,6 +183,13 @@ func (o *Outbox) publish(ctx context.Context, rows []row) map[string]error {
 	}
 	wg.Wait()
 	return errs
+}
+
+// unacked removes the rows that this process has relayed but not yet recorded.
+func (o *Outbox) unacked(rows []row) []row {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return slices.DeleteFunc(rows, func(r row) bool { _, ok := o.acked[r.rowKey]; return ok })
 }
 
 // record writes the positions of acknowledged rows to the table.
@@ -227,7 +220,5 @@ func (o *Outbox) clean(ctx context.Context) {
 		more, err = o.table.deleteExpired(batch, o.cfg.Retention)
 		cancel()
 	}
-	if err != nil && ctx.Err() == nil {
-		o.cfg.Logger.Warn("outbox cannot delete expired messages", "error", err)
-	}
+	o.report(ctx, &o.cleanErr, "outbox cannot delete expired messages", err)
 }

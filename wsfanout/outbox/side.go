@@ -65,6 +65,8 @@ func (s *side) minority() (minority, suspected bool) {
 // pending returns rows to relay. In the minority it instead waits until other nodes have relayed
 // the rows that are pending now, and returns rows only if they do not.
 func (o *Outbox) pending(ctx context.Context, topics, except []string) ([]row, bool, error) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
 	var oldest rowKey
 	var newest int64
 	for looks := 0; ; {

@@ -50,20 +50,53 @@ func (o *Outbox) warnIfUnrelayed() {
 	o.watching = false
 }
 
-// Check returns an error if messages are not being relayed or have waited for more than 10 s. The
-// error is a warning that does not affect readiness, because all nodes share the table.
+// report stores the outcome of a periodic task for Check. It logs an error unless the task's last
+// run had the same cause, so that a permanent error is logged even if it follows an outage.
+func (o *Outbox) report(ctx context.Context, last *error, msg string, err error) {
+	if ctx.Err() != nil {
+		return
+	}
+	o.mu.Lock()
+	before := *last
+	*last = err
+	o.mu.Unlock()
+	if err != nil && (before == nil || rootCause(before) != rootCause(err)) {
+		o.cfg.Logger.Warn(msg, "error", err)
+	}
+}
+
+// rootCause returns the text of the innermost errors, which leaves out addresses and row numbers.
+func rootCause(err error) (text string) {
+	if joined, ok := err.(interface{ Unwrap() []error }); ok {
+		for _, err := range joined.Unwrap() {
+			text += rootCause(err) + "\n"
+		}
+		return text
+	}
+	if inner := errors.Unwrap(err); inner != nil {
+		return rootCause(inner)
+	}
+	return err.Error()
+}
+
+// Check returns an error if messages are not being relayed or have waited for more than 10 s, or if
+// expired ones cannot be deleted. The error is a warning that does not affect readiness, because
+// all nodes share the table.
 func (o *Outbox) Check(context.Context) error {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	const remedy = "check the database and the hub; the messages stay in nines_outbox"
+	const remedy = "check the hub and the database, whose user needs SELECT, UPDATE and DELETE on " +
+		"nines_outbox; the messages stay in that table"
 	switch s := o.stats; {
 	case !o.running:
 		return &warning{errors.New("not running"), "call Run"}
-	case o.failure != nil:
-		return &warning{o.failure, remedy}
+	case o.relayErr != nil:
+		return &warning{o.relayErr, remedy}
 	case s.Oldest > timeout:
 		err := fmt.Errorf("%d messages are waiting, the oldest for %v", s.Backlog, s.Oldest.Round(time.Second))
 		return &warning{err, remedy}
+	case o.cleanErr != nil:
+		return &warning{fmt.Errorf("delete expired messages: %w", o.cleanErr), remedy}
 	}
 	return nil
 }

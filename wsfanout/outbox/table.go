@@ -8,8 +8,8 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"math"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 	"unicode/utf8"
@@ -26,9 +26,15 @@ var migrations embed.FS
 // database lacks. If another tool has applied them all, the database user needs no DDL rights.
 func Migrations() fs.FS { return migrate.Builtin(migrations) }
 
+// A driver reads a whole result even if the caller stops early, so every query bounds its own size.
 const (
-	batchSize = 256     // rows of one statement
-	maxBytes  = 8 << 20 // data that one read keeps in memory
+	batchSize = 256                   // rows of one statement
+	pageBytes = 1 << 20               // payload that the relay reads at once, unless one row is larger
+	smallRow  = pageBytes / batchSize // largest payload that comes with the list of pending rows
+	anySize   = math.MaxInt32
+
+	// payloadSize is an expression for the bytes of a row's payload, which is its data and options.
+	payloadSize = `COALESCE(LENGTH(data),0)+COALESCE(LENGTH(options),0)`
 )
 
 // A rowKey includes the time because a promoted replica can reuse the IDs of lost rows.
@@ -37,6 +43,7 @@ type rowKey struct{ id, createdAt int64 }
 type row struct {
 	rowKey
 	topic  string
+	size   int // of the payload, even if that was not read
 	data   []byte
 	opts   wsfanout.PublishOptions
 	sentAt int64
@@ -79,7 +86,7 @@ func openTable(ctx context.Context, db DB) (table, error) {
 	case dialect.Postgres:
 		t.now = `(extract(epoch from statement_timestamp())*1000000)::bigint`
 	case dialect.SQLite:
-		t.now = `CAST(unixepoch('now','subsec')*1000000 AS INTEGER)`
+		t.now = dialect.SQLiteNowMicros
 	case dialect.MySQL:
 		t.now = `TIMESTAMPDIFF(MICROSECOND,'1970-01-01',UTC_TIMESTAMP(6))`
 		t.byID += ` FORCE INDEX (PRIMARY)`
@@ -162,29 +169,35 @@ func (t table) insert(ctx context.Context, tx Tx, r row) error {
 	return err
 }
 
-// read returns matching rows and reports whether it stopped at the limit or at maxBytes.
-func (t table) read(ctx context.Context, where string, limit int, args ...any) ([]row, bool, error) {
+// read returns up to limit matching rows, with the payload of those that have at most maxSize
+// bytes. With an error, it returns the rows that came before it.
+func (t table) read(ctx context.Context, where string, limit, maxSize int, args ...any) ([]row, error) {
 	var list []row
-	size := 0
-	q := `SELECT id, created_at, topic, message_id, options, data, sent_at, epoch, seq
-		FROM nines_outbox WHERE ` + where + ` LIMIT ` + strconv.Itoa(limit)
+	q := fmt.Sprintf(`SELECT id, created_at, topic, message_id, sent_at, epoch, seq, %[1]s,
+		CASE WHEN %[1]s<=%[2]d THEN options END, CASE WHEN %[1]s<=%[2]d THEN data END
+		FROM nines_outbox WHERE %[3]s LIMIT %[4]d`, payloadSize, maxSize, where, limit)
 	err := t.query(ctx, q, args, func(rows *sql.Rows) (bool, error) {
 		var r row
 		var raw []byte
 		var o options
-		err := rows.Scan(&r.id, &r.createdAt, &r.topic, &r.opts.ID, &raw, &r.data, &r.sentAt,
-			&r.at.Epoch, &r.at.Offset)
+		err := rows.Scan(&r.id, &r.createdAt, &r.topic, &r.opts.ID, &r.sentAt, &r.at.Epoch, &r.at.Offset,
+			&r.size, &raw, &r.data)
 		if err == nil && len(raw) > len("{}") {
 			err = json.Unmarshal(raw, &o)
 		}
+		if err != nil {
+			return false, err
+		}
 		r.opts.ConflateKey, r.opts.ExceptUsers, r.opts.ExceptConns = o.ConflateKey, o.ExceptUsers, o.ExceptConns
-		list, size = append(list, r), size+len(r.data)+len(raw)
-		return size <= maxBytes, err
+		list = append(list, r)
+		return true, nil
 	})
-	return list, len(list) == limit || size > maxBytes, err
+	return list, err
 }
 
-// pending returns the oldest unsent rows. It keeps no cursor, so it finds rows that commit late.
+// pending lists the oldest unsent rows, with the payload of the small ones, and reports whether
+// there may be more. It keeps no cursor, so it finds rows that commit late. If the link is too slow
+// for the whole list, it returns the rows that arrived in time.
 func (t table) pending(ctx context.Context, topics, except []string) ([]row, bool, error) {
 	where := `sent_at=0`
 	if len(topics) > 0 {
@@ -193,50 +206,97 @@ func (t table) pending(ctx context.Context, topics, except []string) ([]row, boo
 	if len(except) > 0 {
 		where += ` AND topic NOT IN (` + t.literal(except...) + `)`
 	}
-	return t.read(ctx, where+` ORDER BY id`, batchSize)
+	rows, err := t.read(ctx, where+` ORDER BY id`, batchSize, smallRow)
+	if err != nil && len(rows) > 0 && errors.Is(ctx.Err(), context.DeadlineExceeded) {
+		return rows, true, nil
+	}
+	return rows, len(rows) == batchSize, err
 }
 
-// find returns the first sent row with the ID, or any sent row of the topic if id is empty.
-func (t table) find(ctx context.Context, topic, id string) (*row, error) {
-	where := `topic=` + t.literal(topic) + ` AND sent_at>0`
-	if id != "" {
-		where += ` AND message_id=` + t.literal(id) + ` ORDER BY id`
+// load returns those of the listed rows that are still unsent, with their payload.
+func (t table) load(ctx context.Context, listed []row) ([]row, error) {
+	keys := make([]rowKey, len(listed))
+	for i, r := range listed {
+		keys[i] = r.rowKey
 	}
-	rows, _, err := t.read(ctx, where, 1)
+	return t.read(ctx, unsent(keys)+` ORDER BY id`, len(keys), anySize)
+}
+
+// unsent returns a condition for the rows that have one of the keys and are not sent.
+func unsent(keys []rowKey) string {
+	var ids, times []string
+	for _, k := range keys {
+		ids, times = append(ids, fmt.Sprint(k.id)), append(times, fmt.Sprint(k.createdAt))
+	}
+	return `id IN (` + strings.Join(ids, ",") + `) AND created_at IN (` + strings.Join(times, ",") +
+		`) AND sent_at=0`
+}
+
+// first returns the first matching row without its payload, or nil.
+func (t table) first(ctx context.Context, where string, args ...any) (*row, error) {
+	rows, err := t.read(ctx, where, 1, 0, args...)
 	if err != nil || len(rows) == 0 {
 		return nil, err
 	}
 	return &rows[0], nil
 }
 
-// sentSince returns the rows of a topic sent since a time, except those before a position.
+// find returns a sent row with the ID, or any sent row of the topic if id is empty. If the ID was
+// used more than once, it returns the last use up to the position, or else the first use.
+func (t table) find(ctx context.Context, topic, id string, upTo wsfanout.Position) (*row, error) {
+	where := `topic=` + t.literal(topic) + ` AND sent_at>0`
+	if id == "" {
+		return t.first(ctx, where)
+	}
+	return t.first(ctx, where+` AND message_id=`+t.literal(id)+
+		` ORDER BY CASE WHEN epoch=? AND seq<=? THEN seq ELSE 0 END DESC, id`, upTo.Epoch, int64(upTo.Offset))
+}
+
+// sentSince returns the rows of a topic sent since a time, except those before a position. If they
+// exceed the limits of a fill, it reads none of them and reports that there are too many.
 func (t table) sentSince(
-	ctx context.Context, topic string, since int64, from wsfanout.Position, limit int,
-) ([]row, bool, error) {
-	return t.read(ctx, `topic=? AND sent_at>=? AND (epoch<>? OR seq>=?) ORDER BY sent_at, id`, limit,
-		[]byte(topic), since, from.Epoch, int64(from.Offset))
+	ctx context.Context, topic string, since int64, from wsfanout.Position,
+) (rows []row, tooMany bool, err error) {
+	const where = `topic=? AND sent_at>=? AND (epoch<>? OR seq>=?)`
+	const maxRows = maxFillRows + 1 // with the client's last message
+	args := []any{[]byte(topic), since, from.Epoch, int64(from.Offset)}
+	var count, size, newest int64
+	// MySQL reads a value to measure it, so the limit starts low.
+	for limit := int64(64); ; limit = min(8*limit, maxRows+1) {
+		q := fmt.Sprintf(`SELECT COUNT(*), COALESCE(SUM(bytes),0), COALESCE(MAX(sent_at),0) FROM
+			(SELECT %s AS bytes, sent_at FROM nines_outbox WHERE %s ORDER BY sent_at, id LIMIT %d) missed`,
+			payloadSize, where, limit)
+		err := t.query(ctx, q, args, func(r *sql.Rows) (bool, error) { return false, r.Scan(&count, &size, &newest) })
+		if err != nil || count == 0 {
+			return nil, false, err
+		} else if count > maxRows || size > maxFillBytes {
+			return nil, true, nil
+		} else if count < limit {
+			break
+		}
+	}
+	// Rows that were recorded after the measurement reach the client from the hub's log.
+	rows, err = t.read(ctx, where+` AND sent_at<=? ORDER BY sent_at, id`, maxRows+1, anySize, append(args, newest)...)
+	return rows, len(rows) > maxRows, err
 }
 
 func (t table) hasPosition(ctx context.Context, topic string, since int64, at wsfanout.Position) (bool, error) {
-	_, found, err := t.read(ctx, `topic=? AND sent_at>=? AND epoch=? AND seq=?`, 1,
+	r, err := t.first(ctx, `topic=? AND sent_at>=? AND epoch=? AND seq=?`,
 		[]byte(topic), since, at.Epoch, int64(at.Offset))
-	return found, err
+	return r != nil, err
 }
 
 // markSent records positions. The first node to record a row wins.
 func (t table) markSent(ctx context.Context, keys []rowKey, at map[rowKey]wsfanout.Position) error {
-	var ids, times []string
 	var epochs, offsets strings.Builder
 	var args []any
 	for _, k := range keys {
-		ids, times = append(ids, fmt.Sprint(k.id)), append(times, fmt.Sprint(k.createdAt))
 		fmt.Fprintf(&epochs, ` WHEN %d THEN ?`, k.id)
 		fmt.Fprintf(&offsets, ` WHEN %d THEN %d`, k.id, at[k].Offset)
 		args = append(args, at[k].Epoch)
 	}
 	return t.exec(ctx, fmt.Sprintf(`UPDATE %s SET sent_at=%s, epoch=CASE id%s END, seq=CASE id%s END
-		WHERE id IN (%s) AND created_at IN (%s) AND sent_at=0`,
-		t.byID, t.now, &epochs, &offsets, strings.Join(ids, ","), strings.Join(times, ",")), args...)
+		WHERE %s`, t.byID, t.now, &epochs, &offsets, unsent(keys)), args...)
 }
 
 // deleteExpired deletes one batch of sent rows, oldest first, and reports whether it was full.

@@ -154,26 +154,15 @@ func (h *Hub) subscribeHere(user string, topics []string) (wait func(context.Con
 				}
 			}
 			err = cmp.Or(err, c.subscribeLocked(topics, opts))
-			for _, t := range topics {
-				if s := c.subs[t]; s != nil && s.mode == waiting {
-					if d.starting[s] == nil {
-						d.starting[s] = make(chan struct{})
-					}
-					started = append(started, d.starting[s])
-				}
-			}
+			started = append(started, d.startingLocked(c, topics)...)
 		}
 	})
 	if err != nil || len(started) == 0 {
 		return nil, err
 	}
 	return func(ctx context.Context) error {
-		for _, done := range started {
-			select {
-			case <-done:
-			case <-ctx.Done():
-				return fmt.Errorf("%w: a topic has no leader yet: %w", ErrUnreachable, context.Cause(ctx))
-			}
+		if !waitForAll(ctx, started) {
+			return fmt.Errorf("%w: a topic has no leader yet: %w", ErrUnreachable, context.Cause(ctx))
 		}
 		return nil
 	}, nil

@@ -88,6 +88,10 @@ func (c *Conn) Subprotocol() string { return c.sock.Subprotocol() }
 // Subscribe subscribes the connection to topics without calling Authorize. Existing subscriptions
 // continue unchanged, and on a closed connection it does nothing.
 //
+// When it returns, the client receives what is published next, on any node, even if the client
+// subscribes to the topic as well. For that, Subscribe waits for each topic's leader, until ctx
+// ends or for at most 5 s. A subscription that takes longer starts later, with a gap.
+//
 // The permission ends with the connection. A client that reconnects resumes such a topic only if
 // OnConnect subscribes it again or Authorize allows it; otherwise the client is told that the
 // topic was denied.
@@ -100,9 +104,16 @@ func (c *Conn) Subscribe(ctx context.Context, topics ...string) error {
 	}
 	opts := c.hub.cfg.optionsOfAll(topics)
 	var err error
-	c.hub.delivery.with(func() { err = c.subscribeLocked(topics, opts) })
+	var started []chan struct{}
+	d := c.hub.delivery
+	d.with(func() { err, started = c.subscribeLocked(topics, opts), d.startingLocked(c, topics) })
 	if err != nil {
 		return fmt.Errorf("wsfanout: subscribe: %w", err)
+	}
+	ctx, cancel := context.WithTimeout(ctx, startTimeout)
+	defer cancel()
+	if !waitForAll(ctx, started) {
+		d.with(func() { c.markLateLocked(topics) })
 	}
 	return nil
 }
@@ -125,6 +136,9 @@ func (c *Conn) subscribeLocked(topics []string, opts []TopicOptions) error {
 		if c.subs[t] == nil {
 			if err := c.hub.delivery.attachLocked(c, t, opts[i], cursor.Cursor{}, 0); err != nil {
 				return err
+			}
+			if s := c.subs[t]; s != nil {
+				s.origin = &origin{marker: s.last}
 			}
 		}
 		if s := c.subs[t]; s != nil {

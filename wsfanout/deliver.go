@@ -29,7 +29,8 @@ type sub struct {
 	ref      uint64          // of the client's request that the next answer is for
 	at       cursor.Position // of the last record that was queued for the socket, or the start
 	last     string          // publish ID of the last one shown, for OnGap
-	skip     map[string]bool // IDs that OnGap has returned
+	filled   *filledSet      // what OnGap has returned; nil until it is called
+	origin   *origin         // of a subscription by the server, until the client has subscribed too
 	fills    []*sock.Frame   // of OnGap, not yet queued
 	id       home.ClientID   // of the last attachment: events of earlier ones are ignored
 	wakeup   bool            // it waits for its socket to drain
@@ -75,7 +76,7 @@ func (d *delivery) attachLocked(c *Conn, topic string, opts TopicOptions, at cur
 	d.nextID++
 	s.id = d.nextID
 	d.attached[s.id] = s
-	s.mode, s.ref, s.last, s.skip, s.fills = waiting, ref, at.Last, nil, nil
+	s.mode, s.ref, s.last, s.filled, s.fills = waiting, ref, at.Last, nil, nil
 	s.again, s.answered, s.replay, s.slow = false, false, true, false
 	if s.at = at.Pos; at.IsZero() && d.fillGap != nil && d.cfg.OnGap == nil {
 		s.last = startMarker(time.Now())
@@ -129,6 +130,9 @@ func (d *delivery) answerLocked(a *home.Answer) {
 	}
 	c := s.conn
 	d.startedLocked(s)
+	if s.origin != nil && !s.again {
+		a = s.fromOrigin(*a)
+	}
 	f := frame.Server{Type: frame.Subscribed, Topic: a.Topic, Ref: s.ref, N: len(a.Records), Epoch: a.Start.Epoch.String(), Offset: a.Start.Offset}
 	if a.Kind != home.Gapped {
 		s.at = a.Start
@@ -239,11 +243,10 @@ func (d *delivery) showLocked(s *sub, rec *wire.Record, p *prepared, lane sock.L
 		d.gapLocked(s, frame.Server{Type: frame.Gap, Topic: s.room.topic, Reason: string(rec.Data), After: s.after(), ID: rec.ID, N: 1,
 			Epoch: rec.Epoch.String(), Offset: rec.Offset}, rec.Position)
 		return true
-	case p.env.leavesOut(c) || s.skip[rec.ID]:
+	case p.env.leavesOut(c) || s.filled.repeats(rec):
 		if !c.sock.Offer(p.skipFrame(s.room.topic, rec), lane) {
 			return false
 		}
-		delete(s.skip, rec.ID)
 	default:
 		if !c.sock.Offer(&p.frame, lane) {
 			return false
@@ -251,18 +254,19 @@ func (d *delivery) showLocked(s *sub, rec *wire.Record, p *prepared, lane sock.L
 		s.last = rec.ID
 		d.count.delivered.Add(1)
 	}
+	s.filled.passed(rec)
 	s.at = rec.Position
 	return true
 }
 
 // attachAgainLocked resubscribes from the last queued record and keeps the IDs of earlier fills.
 func (d *delivery) attachAgainLocked(s *sub) {
-	skip := s.skip
+	filled := s.filled
 	at := cursor.Cursor{Pos: s.at, Seen: []cursor.Position{s.at}, Last: s.last}
 	if err := d.attachLocked(s.conn, s.room.topic, s.room.opts, at, s.ref); err != nil {
 		d.log.Error("subscription lost", "topic", s.room.topic, "error", err) // cannot be: it exists
 	}
-	s.skip, s.again, s.answered = skip, true, true
+	s.filled, s.again, s.answered = filled, true, true
 }
 
 // gapLocked reports a gap, after which the subscription continues at start.
@@ -270,6 +274,9 @@ func (d *delivery) gapLocked(s *sub, f frame.Server, start cursor.Position) {
 	d.count.gaps.Add(1)
 	gap := s.gap(f.Reason)
 	s.at = start
+	if s.filled != nil && f.N == 0 {
+		s.filled.ids = nil // the log continues elsewhere
+	}
 	if !d.fillLocked(s, gap, f) {
 		s.conn.sock.Send(sock.Text(frame.Marshal(f)))
 	}
@@ -356,7 +363,7 @@ func (d *delivery) catchUpLocked(s *sub) {
 			}
 		case policy == DropGap && !s.replay:
 			d.dropGapLocked(s)
-		case (policy == Resume || policy == Disconnect) && s.skip == nil && !c.released && c.kind != inProcess:
+		case (policy == Resume || policy == Disconnect) && s.filled == nil && !c.released && c.kind != inProcess:
 			// Its position has expired. The client gets a gap when it resumes.
 			d.behindLocked(s)
 		default:

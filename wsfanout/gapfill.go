@@ -14,10 +14,6 @@ import (
 // fillWait is how many gaps may wait for OnGap. Further gaps are reported unfilled.
 const fillWait = 4096
 
-// maxSkip bounds the filled IDs that a subscription keeps across a gap. IDs that the log has lost
-// would otherwise accumulate.
-const maxSkip = 4096
-
 const fillTimeout = 30 * time.Second
 
 // fillLocked starts OnGap and reports the gap afterwards. It returns false if OnGap cannot run.
@@ -41,14 +37,15 @@ func (d *delivery) fillLocked(s *sub, gap Gap, report frame.Server) bool {
 			if report.Filled = err == nil; report.Filled {
 				report.Fills = len(messages)
 			}
-			if report.Filled && gap.After != "" {
-				s.skip[gap.After] = true // it may have been published again
+			end, _ := d.up.at(topic)
+			s.filled.add(messages, end.Offset)
+			if report.Filled {
+				s.filled.ids[gap.After] = true // it may have been published again
 			}
 			s.fills = append(s.fills[:0], sock.Text(frame.Marshal(report)))
 			for _, m := range messages {
 				s.fills = append(s.fills, sock.Text(frame.AppendMessage(nil, frame.Fill, topic, "", 0, m.ID, m.Data)))
 				if m.ID != "" {
-					s.skip[m.ID] = true
 					s.last = m.ID
 				}
 			}
@@ -58,8 +55,8 @@ func (d *delivery) fillLocked(s *sub, gap Gap, report frame.Server) bool {
 	if ok {
 		d.filling++
 		s.mode, s.replay, s.slow = filling, true, false
-		if s.skip == nil || len(s.skip) > maxSkip {
-			s.skip = map[string]bool{}
+		if s.filled == nil {
+			s.filled = &filledSet{}
 		}
 	}
 	return ok

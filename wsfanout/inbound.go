@@ -103,29 +103,33 @@ func (c *Conn) onSubscribe(ctx context.Context, f *frame.Client) {
 		topic string
 		opts  TopicOptions
 		at    cursor.Cursor
+		err   error // of Authorize
 	}
 	deny := func(topic, code, why string) {
 		c.send(frame.Server{Type: frame.Denied, Topic: topic, Ref: f.Ref, Code: code, Error: why})
 	}
 	h := c.hub
-	var good []wanted
+	var all []wanted
 	for _, t := range slices.Sorted(maps.Keys(f.Topics)) {
 		if err := checkTopic(t); err != nil {
 			deny(t, frame.BadTopic, "malformed topic")
 		} else if at, err := cursor.Parse(f.Topics[t]); err != nil {
 			deny(t, frame.BadCursor, "malformed cursor")
 		} else if err := c.authorize(ctx, c.Identity(), t); err != nil {
-			code, text := public(err)
-			deny(t, code, text)
+			all = append(all, wanted{topic: t, at: at, err: err})
 		} else {
-			good = append(good, wanted{t, h.cfg.optionsOf(t), at})
+			all = append(all, wanted{topic: t, at: at, opts: h.cfg.optionsOf(t)})
 		}
 	}
 	h.delivery.with(func() {
-		for _, w := range good {
-			if c.deciding.removed[w.topic] && c.subs[w.topic] == nil {
+		for _, w := range all {
+			// The server may have subscribed the connection while Authorize ran.
+			if w.err != nil && (c.subs[w.topic] == nil || !c.subscribedByServer(w.topic)) {
+				code, text := public(w.err)
+				deny(w.topic, code, text)
+			} else if c.deciding.removed[w.topic] && c.subs[w.topic] == nil {
 				deny(w.topic, frame.Unsubscribed, "unsubscribed by the server")
-			} else if err := h.delivery.attachLocked(c, w.topic, w.opts, w.at, f.Ref); err != nil {
+			} else if err := h.delivery.attachForClientLocked(c, w.topic, w.opts, w.at, f.Ref); err != nil {
 				deny(w.topic, frame.TooManyTopics, err.Error())
 			}
 		}

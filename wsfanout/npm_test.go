@@ -41,6 +41,12 @@ func playgroundHub(t *testing.T, cfg wsfanout.Config) (hub *wsfanout.Hub) {
 		_, err := hub.Publish(ctx, topic, data, &wsfanout.PublishOptions{ID: wsfanout.PublishID(ctx)})
 		return err
 	}
+	cfg.OnConnect = func(ctx context.Context, c *wsfanout.Conn) error {
+		if topic := c.Identity().User; strings.HasPrefix(topic, "welcome/") {
+			return welcome(ctx, hub, c, topic, "1", "2")
+		}
+		return nil
+	}
 	cfg.OnRequest = func(ctx context.Context, c *wsfanout.Conn, method string, data []byte) ([]byte, error) {
 		switch method {
 		case "echo":

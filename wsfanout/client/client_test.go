@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/coder/websocket"
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines/wsfanout/client"
@@ -152,6 +153,36 @@ func TestRule(t *testing.T) {
 	require.Equal(t, client.Stats{Connects: 1, Frames: s.Frames, Messages: 2, Filled: 1, Ephemeral: 1, Duplicates: 3, Ignored: 2, Holes: 1, Gaps: 2, Fresh: 1}, s)
 	require.EqualValues(t, 19, s.Frames)
 	require.Equal(t, 19, r.frames, "OnFrame has seen what was not shown, too")
+}
+
+// The script imitates an older hub, which serves an empty cursor from the topic's end even if the
+// server has subscribed the connection.
+func TestStartsWhereTheServerSubscribed(t *testing.T) {
+	const byServer = `{"type":"subscribed","topic":"t","kind":"fresh","epoch":"1.A","offset":5,"start":"s"}`
+	resume := func(s *side) {
+		ref, topics := s.subscribe()
+		assert.Equal(t, map[string]string{"t": "1|1.A:5||s"}, topics)
+		s.send(`{"type":"subscribed","topic":"t","ref":%d,"kind":"resumed","epoch":"1.A","offset":5}`, ref)
+		s.send(`{"type":"message","topic":"t","epoch":"1.A","offset":6,"id":"welcome","data":1}`)
+		stay(s)
+	}
+	for name, first := range map[string]func(*side){
+		"connection lost": func(s *side) { s.subscribe(); s.send(byServer) },
+		"restarted at the end": func(s *side) {
+			ref, _ := s.subscribe()
+			s.send(byServer)
+			s.send(`{"type":"message","topic":"t","epoch":"1.A","offset":6,"id":"welcome","data":1}`)
+			s.send(`{"type":"subscribed","topic":"t","ref":%d,"kind":"fresh","epoch":"1.A","offset":6}`, ref)
+			resume(s)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			var r record
+			c := dial(t, r.config(serve(t, first, resume).URL))
+			r.is(t, "welcome")
+			require.EqualValues(t, 1, c.Stats().Fresh)
+		})
+	}
 }
 
 // It comes back with a higher count and its cursors, honours the hint, and stays away when told so.

@@ -172,7 +172,9 @@ export interface Client<Topics = AnyTopics, Methods = AnyMethods> {
   cursors(): Record<string, string>;
   /**
    * Adds a listener to a topic and returns a function that removes it. The subscription ends with
-   * its last listener. The cursor applies only if the topic is not subscribed yet.
+   * its last listener. The cursor applies only if the topic is not subscribed yet, or if only the
+   * server has subscribed it and no callback has received its messages. Without a cursor, the first
+   * listener of such a topic gets those messages.
    */
   subscribe<Data>(topic: Untyped<Topics>, handler?: Handler<Data>, cursor?: string): () => void;
   subscribe<K extends keyof Topics & string>(topic: K, handler?: Handler<Topics[K]>, cursor?: string): () => void;

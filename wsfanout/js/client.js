@@ -25,6 +25,7 @@ const REQUEST_TIMEOUT = 30000;
 const MAX_TIMER = 2 ** 31 - 1; // setTimeout fires at once for longer delays
 const DEFAULT_FRAME = 32 << 10; // the frame limit of a hub that reports none
 const RECENT_IDS = 128; // message IDs remembered per topic
+const REPEAT_WINDOW = 300000; // milliseconds in which a publisher may repeat a message
 const FINAL = new Set([4001, 4003, 4009]); // close codes: unauthenticated, revoked, replaced
 const TIMED_OUT = 4000; // close code
 
@@ -174,6 +175,16 @@ function decodeData(f, raw) {
 /** @param {Frame} f @returns {Position} */
 const positionOf = (f) => ({ epoch: f.epoch ?? "", offset: f.offset ?? 0 });
 
+/** Returns a copy that later frames do not change. @param {Cursor} cursor */
+const copyOf = ({ pos, seen, last }) => Object.assign(new Cursor(), { pos, seen: [...seen], last });
+
+/** Returns the FNV-1a hash of a frame's data. @param {string} raw */
+function hashData(raw) {
+  let sum = 0x811c9dc5;
+  for (let i = raw.indexOf(',"data":'); i >= 0 && i < raw.length; i++) sum = Math.imul(sum ^ raw.charCodeAt(i), 0x01000193);
+  return sum;
+}
+
 /**
  * @typedef {object} Socket The part of WebSocket that the client uses.
  * @property {(frame: string) => void} send
@@ -270,8 +281,15 @@ class EventSocket {
 class Topic {
   /** @type {Set<{handler: unknown, listener: Listener}>} One entry per call of subscribe. */
   listeners = new Set();
-  /** @type {Set<string>} The newest message IDs, oldest first. */
-  recent = new Set();
+  /**
+   * @type {Map<string, {at: number, sum: number, gaps: number, losses: number, fill: boolean}>} The
+   * newest messages by ID, oldest first.
+   */
+  recent = new Map();
+  /** @type {Cursor | null} The start of a subscription by the server, from which the page's own must continue. */
+  origin = null;
+  /** @type {Cursor | null} The start of a subscription by the server whose messages no callback has received. */
+  unheard = null;
   /**
    * @type {{cursor: Cursor, fills: number} | null} Where to resume until a gap's fills have
    * arrived.
@@ -281,7 +299,8 @@ class Topic {
   timer;
   ref = 0; // of the pending subscribe frame
   live = false;
-  gapped = false;
+  gaps = 0;
+  losses = 0; // gaps at which the hubs may have lost their memory of IDs
   fails = 0;
 
   /** @param {string} cursor @param {boolean} kept whether the topic stays without listeners */
@@ -297,7 +316,7 @@ class Topic {
   /** Stops delivery until the hub has responded to the subscribe frame ref. @param {number} ref */
   suspend(ref) {
     clearTimeout(this.timer);
-    this.cursor = this.resumeAt;
+    this.cursor = this.origin ?? this.resumeAt;
     this.beforeGap = null;
     this.ref = ref;
     this.live = false;
@@ -305,8 +324,7 @@ class Topic {
 
   /** Notes how many fills follow a gap, before the gap moves the cursor. @param {Frame} f */
   expectFills(f) {
-    const { pos, seen, last } = this.resumeAt;
-    if (f.fills) this.beforeGap = { cursor: Object.assign(new Cursor(), { pos, seen: [...seen], last }), fills: f.fills };
+    if (f.fills) this.beforeGap = { cursor: copyOf(this.resumeAt), fills: f.fills };
   }
 
   /** Moves the cursor over a frame. @param {Frame} f @returns {"show" | "old" | "hole"} */
@@ -327,15 +345,37 @@ class Topic {
   }
 
   /**
-   * Reports whether a message came before: after a gap, it may be published again.
-   * @param {string} id
+   * Records a message or fill and reports whether a gap has caused it to arrive again.
+   * @param {Frame} f @param {string} raw
    */
-  repeats(id) {
-    if (this.gapped && this.recent.has(id)) return true;
-    this.recent.delete(id);
-    this.recent.add(id);
-    if (this.recent.size > RECENT_IDS) this.recent.delete(this.recent.values().next().value ?? "");
-    return false;
+  repeats(f, raw) {
+    const before = this.recent.get(f.id);
+    const now = { at: Date.now(), sum: hashData(raw), gaps: this.gaps, losses: this.losses, fill: f.type === "fill" };
+    this.recent.delete(f.id);
+    this.recent.set(f.id, now);
+    if (this.recent.size > RECENT_IDS) this.recent.delete(this.recent.keys().next().value ?? "");
+    if (!before) return false;
+    const soon = now.at - before.at < REPEAT_WINDOW;
+    if (soon && !before.fill && before.losses !== now.losses) return true; // the hubs would have dropped it
+    // A fill can be of any age, so its ID alone does not identify it.
+    return before.sum === now.sum && (now.fill ? before.gaps !== now.gaps : soon && before.fill);
+  }
+
+  /**
+   * Goes back to the first message that no callback has received, or to the page's own cursor, and
+   * reports whether the position has changed.
+   * @param {string} cursor
+   */
+  rewind(cursor) {
+    if (!this.unheard) return false;
+    const from = cursor ? Cursor.parse(cursor) : this.unheard;
+    this.unheard = null;
+    if (from.toString() === this.resumeAt.toString()) return false;
+    this.cursor = from;
+    this.origin = cursor ? null : from;
+    this.beforeGap = null;
+    this.recent.clear();
+    return true;
   }
 }
 
@@ -458,6 +498,8 @@ class Client {
     const t = this.#topics.get(name) ?? new Topic(cursor, false);
     if (!this.#topics.has(name)) {
       this.#topics.set(name, t);
+      this.#change(name, true);
+    } else if (t.rewind(cursor)) {
       this.#change(name, true);
     }
     t.listeners.add(entry);
@@ -836,9 +878,16 @@ class Client {
    * @param {Topic | undefined} t
    */
   #subscribed(f, t) {
+    const start = Object.assign(new Cursor(), { pos: positionOf(f), last: f.start ?? "" }), byServer = !t;
+    if (t && !f.ref && t.ref !== 0 && f.kind === "fresh" && t.cursor.isZero) t.origin ??= start;
     if (f.ref ? t?.ref !== f.ref : t && (t.ref !== 0 || t.live || !t.cursor.isZero)) return;
     if (!t) this.#topics.set(f.topic, (t = new Topic("", true))); // the server made the subscription
+    // An older hub restarts the server's subscription at the topic's end.
+    if (t.origin && t.cursor.isZero && f.kind === "fresh" && start.pos.offset > t.origin.pos.offset) return this.#change(f.topic, true);
+    if (t.origin && f.kind === "resumed") f.kind = "fresh"; // the page itself gave no cursor
+    if (byServer) t.unheard = start;
     t.suspend(0);
+    t.origin = null;
     t.live = true;
     t.fails = 0;
     t.expectFills(f);
@@ -852,7 +901,8 @@ class Client {
 
   /** @param {Frame} f @param {Topic} t */
   #gap(f, t) {
-    t.gapped = true;
+    t.gaps++;
+    if (f.reason !== "ring_overrun" && f.reason !== "slow") t.losses++;
     this.stats.gaps++;
     this.#emit("gap", t, { topic: f.topic, reason: f.reason ?? "", after: f.after ?? "", ...positionOf(f), filled: !!f.filled });
   }
@@ -866,8 +916,9 @@ class Client {
       return this.#flush();
     }
     if (f.type === "skip") return;
-    if (verdict === "old" || (f.type !== "gap" && !ephemeral && f.id && t.repeats(f.id))) return this.stats.duplicates++;
+    if (verdict === "old" || (f.type !== "gap" && !ephemeral && f.id && t.repeats(f, raw))) return this.stats.duplicates++;
     if (f.type === "gap") return this.#gap(f, t);
+    if (t.unheard && !ephemeral && (this.#o.onmessage || [...this.#listeners].some((l) => l.event === "message"))) t.unheard = null;
     this.stats[ephemeral ? "ephemeral" : filled ? "filled" : "messages"]++;
     this.#emit("message", t, Object.assign(decodeData(f, raw), { topic: f.topic, id: f.id ?? "", ...positionOf(f), ephemeral, filled }));
   }

@@ -284,3 +284,54 @@ test("a request ends with an error frame, its timeout, its signal or the connect
   await assert.rejects(lost, { code: "connection_lost" });
   await assert.rejects(client.request("m"), { code: "closed", message: /revoked/ });
 });
+
+test("an ID that is used again is dropped only as the repeat of a gap", async (t) => {
+  let now = Date.now(), offset = 0;
+  const got = [];
+  const { say, accept } = await scripted(t, { topics: ["t"], silence: 1e9, onmessage: (m) => got.push(m.data) });
+  t.mock.method(Date, "now", () => now);
+  await accept();
+  const message = (id, data) => say({ type: "message", offset: ++offset, id, data });
+  for (const id of ["a", "b", "c", "d"]) message(id, id);
+  say({ type: "gap", reason: "ring_overrun", offset, filled: true, fills: 2 });
+  say({ type: "fill", id: "a", data: "a" }); // dropped
+  say({ type: "fill", id: "a", data: "a2" });
+  message("a", "a3");
+  message("b", "b");
+  say({ type: "gap", reason: "epoch_changed", offset });
+  message("c", "retry"); // dropped
+  message("c", "c");
+  now += 7 * 60000;
+  message("d", "d");
+  assert.deepEqual(got, ["a", "b", "c", "d", "a2", "a3", "b", "c", "d"]);
+});
+
+// The script imitates an older hub, which serves an empty cursor from the topic's end.
+for (const lost of [false, true]) {
+  test(`a subscription starts where the server's did${lost ? ", on the next connection" : ""}`, async (t) => {
+    const got = [], rig = await scripted(t);
+    rig.client.subscribe("t", { onmessage: (m) => got.push(m.id), onsubscribed: (s) => got.push(s.kind) });
+    await tick();
+    rig.say({ type: "subscribed", kind: "fresh", offset: 5, start: "s" });
+    rig.say({ type: "message", offset: 6, id: "welcome", data: 0 });
+    if (lost) rig.socket.onclose({ code: 1006 });
+    else await rig.accept({ offset: 6 });
+    await rig.client.ready();
+    await rig.accept({ kind: "resumed", offset: 5 });
+    assert.deepEqual(rig.sent.at(-1).topics, { t: "1|1.A:5||s" });
+    rig.say({ type: "message", offset: 6, id: "welcome", data: 0 });
+    assert.deepEqual(got, ["fresh", "welcome"]);
+  });
+}
+
+test("the first listener of a server's subscription gets what no callback has received", async (t) => {
+  for (const [options, cursor, want] of [[{}, "", "1|1.A:5||"], [{}, "1|1.A:2||", "1|1.A:2||"], [{ onmessage() {} }, "", undefined]]) {
+    const { client, sent, say } = await scripted(t, options);
+    say({ type: "subscribed", kind: "fresh", offset: 5 });
+    say({ type: "message", offset: 6, id: "welcome", data: 0 });
+    client.subscribe("t", () => {}, cursor);
+    client.subscribe("t", () => {});
+    await tick();
+    assert.deepEqual(sent.map((f) => f.topics.t), want ? [want] : []);
+  }
+});

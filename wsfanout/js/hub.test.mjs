@@ -29,6 +29,19 @@ for (const transport of ["websocket", "sse"]) {
       assert.deepEqual(got[1].bytes, new Uint8Array([49, 46, 49, 48]));
     });
 
+    for (const when of ["before", "after"]) {
+      test(`a listener added ${when} the server subscribes gets its messages once`, async (t) => {
+        const user = `welcome/${transport}/${when}`, got = [];
+        const client = open(t, "/ws", { transport, token: async () => user });
+        if (when === "after") await client.request("echo"); // handled after OnConnect
+        client.subscribe(user, (m) => got.push(m.data));
+        while (got.length < 2) await next(client, "frame");
+        await client.request("cut", "elsewhere").catch(() => {});
+        while (got.length < 4) await next(client, "frame");
+        assert.deepEqual([got, client.stats.gaps], [[1, 2, 1, 2], 0]);
+      });
+    }
+
     test("requests, their errors and direct messages", async (t) => {
       const client = open(t, "/ws", { transport, protocols: ["app.v1"] });
       assert.deepEqual(await client.request("echo", { n: [1] }), { n: [1] });

@@ -15,6 +15,7 @@ type Topic struct {
 	cur    cursor.Cursor
 	before cursor.Cursor // the gap, while fills > 0
 	fills  int           // that have been announced and not received
+	origin cursor.Cursor // start of a subscription by the server that a pending request overrode
 	recent recent
 }
 
@@ -32,6 +33,9 @@ func (t *Topic) Cursor() cursor.Cursor {
 // Request records that a subscribe request with ref is about to be sent, and returns its cursor.
 func (t *Topic) Request(ref uint64) string {
 	t.cur, t.fills = t.Cursor(), 0
+	if t.cur.IsZero() {
+		t.cur = t.origin
+	}
 	t.Ref, t.Live = ref, false
 	return t.cur.String()
 }
@@ -56,13 +60,38 @@ const (
 	Hole              // it does not follow the position; subscribe again
 )
 
+// start decides whether a subscribed frame starts the topic. A subscriber without a position that
+// has to ignore the server's subscription keeps its start, so that it misses nothing after it.
+func (t *Topic) start(f *frame.Server, at cursor.Position) Verdict {
+	unplaced := f.Kind == frame.Fresh && t.cur.IsZero()
+	switch {
+	case !t.Expects(f.Ref):
+		if unplaced && f.Ref == 0 && t.origin.IsZero() {
+			t.origin = cursor.Cursor{Pos: at, Last: f.Start}
+		}
+		return Ignore
+	case t.origin.IsZero():
+		return Deliver
+	case unplaced && at.Offset > t.origin.Pos.Offset:
+		return Hole // an older hub has restarted the subscription at the topic's end
+	case f.Kind == frame.Resumed:
+		f.Kind = frame.Fresh // the subscriber itself gave no cursor
+	}
+	t.cur, t.origin = t.origin, cursor.Cursor{}
+	return Deliver
+}
+
 // Take applies a subscribed, message, skip, gap, fill or ephemeral frame.
 func (t *Topic) Take(f *frame.Server) (Verdict, error) {
 	at, err := f.Position()
 	if err != nil {
 		return Ignore, err
 	}
-	if f.Type == frame.Subscribed && !t.Expects(f.Ref) || f.Type != frame.Subscribed && !t.Live {
+	if f.Type == frame.Subscribed {
+		if verdict := t.start(f, at); verdict != Deliver {
+			return verdict, nil
+		}
+	} else if !t.Live {
 		return Ignore, nil
 	}
 	if f.Fills > 0 {
@@ -76,7 +105,9 @@ func (t *Topic) Take(f *frame.Server) (Verdict, error) {
 		if f.Start != "" {
 			t.cur.Last = f.Start
 		}
-		t.recent.gapped = t.recent.gapped || f.Kind != frame.Fresh && f.Kind != frame.Resumed
+		if f.Kind != frame.Fresh && f.Kind != frame.Resumed {
+			t.recent.gap(f.Reason)
+		}
 	case f.Type == frame.Message, f.Type == frame.Skip, f.Type == frame.Gap && f.N == 1:
 		if f.Type == frame.Skip && f.N > 1 && t.cur.Pos.Offset+uint64(f.N) == at.Offset {
 			t.cur.Pos.Offset = at.Offset - 1
@@ -96,45 +127,12 @@ func (t *Topic) Take(f *frame.Server) (Verdict, error) {
 	case frame.Skip:
 		return Skip, nil
 	case frame.Gap:
-		t.recent.gapped = true
+		t.recent.gap(f.Reason)
 	case frame.Message, frame.Fill:
-		if fresh = fresh && !t.recent.again(f.ID); fresh {
-			t.recent.add(f.ID)
-		}
+		fresh = fresh && !t.recent.repeats(f)
 	}
 	if !fresh {
 		return Duplicate, nil
 	}
 	return Deliver, nil
 }
-
-// remembered is how many message IDs of a topic are kept.
-const remembered = 128
-
-// recent holds the IDs of the latest delivered messages. After a gap, a message can arrive a second
-// time: as a fill, or because its publisher repeated it.
-type recent struct {
-	ids    []string // a ring
-	at     int
-	has    map[string]bool
-	gapped bool
-}
-
-func (r *recent) add(id string) {
-	if id == "" || r.has[id] {
-		return
-	}
-	if r.has == nil {
-		r.has = map[string]bool{}
-	}
-	if len(r.ids) < remembered {
-		r.ids = append(r.ids, id)
-	} else {
-		delete(r.has, r.ids[r.at])
-		r.ids[r.at] = id
-		r.at = (r.at + 1) % remembered
-	}
-	r.has[id] = true
-}
-
-func (r *recent) again(id string) bool { return r.gapped && r.has[id] }

@@ -1,0 +1,79 @@
+package follow
+
+import (
+	"hash/maphash"
+	"time"
+
+	"github.com/nines-go/nines/wsfanout/internal/frame"
+)
+
+const (
+	// RepeatWindow is how long a publisher may repeat a message: the hub's memory of publish IDs.
+	RepeatWindow = 5 * time.Minute
+	// remembered is how many message IDs of a topic are kept.
+	remembered = 128
+)
+
+var seed = maphash.MakeSeed()
+
+// recent holds the latest messages by ID. After a gap, a message can arrive a second time: as a
+// fill, or because its publisher repeated it. An ID can also be used again for another message.
+type recent struct {
+	ids    []string // a ring
+	at     int
+	last   map[string]arrival
+	gaps   int // so far
+	losses int // gaps at which the hubs may have lost their memory of IDs
+}
+
+type arrival struct {
+	at           time.Time
+	sum          uint64 // of the data
+	gaps, losses int    // before it
+	fill         bool
+}
+
+func (r *recent) gap(reason string) {
+	if r.gaps++; reason != "ring_overrun" && reason != "slow" {
+		r.losses++
+	}
+}
+
+// repeats records a message or fill frame and reports whether a gap has caused it to arrive again.
+func (r *recent) repeats(f *frame.Server) bool {
+	if f.ID == "" {
+		return false
+	}
+	now := arrival{time.Now(), maphash.Bytes(seed, f.Data), r.gaps, r.losses, f.Type == frame.Fill}
+	before, known := r.last[f.ID]
+	if !known {
+		r.add(f.ID)
+	}
+	r.last[f.ID] = now
+	soon := now.at.Sub(before.at) < RepeatWindow
+	switch {
+	case !known:
+		return false
+	case soon && !before.fill && before.losses != now.losses:
+		return true // the hubs would have dropped it
+	case before.sum != now.sum:
+		return false // a fill can be of any age, so its ID alone does not identify it
+	case now.fill:
+		return before.gaps != now.gaps
+	}
+	return soon && before.fill
+}
+
+// add puts an ID into the ring, in place of the oldest if it is full.
+func (r *recent) add(id string) {
+	if r.last == nil {
+		r.last = map[string]arrival{}
+	}
+	if len(r.ids) < remembered {
+		r.ids = append(r.ids, id)
+		return
+	}
+	delete(r.last, r.ids[r.at])
+	r.ids[r.at] = id
+	r.at = (r.at + 1) % remembered
+}

@@ -1,0 +1,91 @@
+package wsfanout
+
+import (
+	"context"
+	"time"
+
+	"github.com/nines-go/nines/wsfanout/internal/cursor"
+	"github.com/nines-go/nines/wsfanout/internal/home"
+)
+
+// startTimeout is how long Conn.Subscribe waits for a topic's leader. It covers a failover.
+const startTimeout = 5 * time.Second
+
+// An origin is where a subscription that the server made began. A client that has sent its own
+// request for the topic ignores that subscription's frames, so the hub serves the request from the
+// origin instead of from the topic's end.
+type origin struct {
+	at      cursor.Position // zero until the leader has responded
+	marker  string          // the start marker, if the hub fills gaps
+	late    bool            // Conn.Subscribe returned before the response, so messages may be missing
+	claimed bool            // the next response is for the client's request, and is the last use
+}
+
+// attachForClientLocked serves a client's subscribe request.
+func (d *delivery) attachForClientLocked(c *Conn, topic string, opts TopicOptions, at cursor.Cursor, ref uint64) error {
+	s := c.subs[topic]
+	if s != nil && !at.IsZero() {
+		s.origin = nil
+	}
+	if s == nil || s.origin == nil {
+		return d.attachLocked(c, topic, opts, at, ref)
+	}
+	err := d.attachLocked(c, topic, opts, cursor.Cursor{Pos: s.origin.at}, ref)
+	s.last, s.origin.claimed = s.origin.marker, true
+	return err
+}
+
+// fromOrigin records the origin of a subscription that has one, and returns the leader's response
+// as the client must see it.
+func (s *sub) fromOrigin(a home.Answer) *home.Answer {
+	o := s.origin
+	if o.claimed {
+		s.origin = nil
+	}
+	if a.Kind == home.Gapped {
+		return &a
+	}
+	o.at, a.Kind = a.Start, home.Fresh
+	if o.late {
+		s.at, a.Kind, a.Reason = cursor.Position{}, home.Gapped, home.ReasonUnverified
+	}
+	return &a
+}
+
+// startingLocked returns a channel for each of the connection's subscriptions to the topics that
+// waits for its leader. The channel is closed when the subscription is in place or has ended.
+func (d *delivery) startingLocked(c *Conn, topics []string) (started []chan struct{}) {
+	for _, t := range topics {
+		if s := c.subs[t]; s != nil && s.mode == waiting {
+			if d.starting[s] == nil {
+				d.starting[s] = make(chan struct{})
+			}
+			started = append(started, d.starting[s])
+		}
+	}
+	return started
+}
+
+// waitForAll reports whether all channels were closed before ctx ended.
+func waitForAll(ctx context.Context, started []chan struct{}) bool {
+	for _, done := range started {
+		select {
+		case <-done:
+		case <-ctx.Done():
+			return false
+		}
+	}
+	return true
+}
+
+// markLateLocked makes those of the subscriptions that still have no position begin with a gap.
+func (c *Conn) markLateLocked(topics []string) {
+	for _, t := range topics {
+		if s := c.subs[t]; s != nil && s.mode == waiting && s.at.IsZero() {
+			if s.origin == nil { // the client made it
+				s.origin = &origin{marker: s.last, claimed: true}
+			}
+			s.origin.late = true
+		}
+	}
+}

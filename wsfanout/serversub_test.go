@@ -1,0 +1,151 @@
+package wsfanout_test
+
+import (
+	"context"
+	"fmt"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/nines-go/nines/internal/bubble"
+	"github.com/nines-go/nines/wsfanout"
+	"github.com/nines-go/nines/wsfanout/client"
+	"github.com/nines-go/nines/wsfanout/wsfanouttest"
+)
+
+// welcome subscribes a connection to a topic and then publishes to it.
+func welcome(ctx context.Context, hub *wsfanout.Hub, c *wsfanout.Conn, topic string, data ...string) error {
+	err := c.Subscribe(ctx, topic)
+	for i := 0; i < len(data) && err == nil; i++ {
+		_, err = hub.Publish(ctx, topic, []byte(data[i]), nil)
+	}
+	return err
+}
+
+func (l *listener) data() (all []string) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, m := range l.got {
+		all = append(all, string(m.Data))
+	}
+	return all
+}
+
+func TestClientThatAlsoSubscribesGetsWhatOnConnectPublishes(t *testing.T) {
+	var publisher atomic.Pointer[wsfanout.Hub]
+	for name, broker := range map[string]wsfanout.Broker{"cluster": nil, "broker": wsfanouttest.NewBroker()} {
+		network := wsfanouttest.NewNetwork()
+		t.Cleanup(network.Close)
+		node := func(at wsfanout.Transport) *wsfanouttest.Server {
+			return wsfanouttest.Start(t, wsfanout.Config{
+				Transport: at, Broker: broker,
+				OnConnect: func(ctx context.Context, c *wsfanout.Conn) error {
+					return welcome(ctx, publisher.Load(), c, c.Identity().User, "1", "2")
+				},
+			})
+		}
+		a, b := network.Join("A"), network.Join("B")
+		s, other := node(a), node(b)
+		wsfanouttest.Settled(t, s, other)
+		url := s.URL + "?user="
+		publisher.Store(other.Hub)
+		for _, transport := range []client.Transport{client.WebSocket, client.SSE} {
+			t.Run(fmt.Sprint(name, "/", transport), func(t *testing.T) {
+				user := fmt.Sprint("go", transport)
+				publish(t, &server{hub: other.Hub}, user, "earlier")
+				l := listen(t, client.Config{URLs: []string{url + user}, Topics: []string{user}, Transport: transport})
+				require.Eventually(t, func() bool { return len(l.data()) >= 2 }, patience, time.Millisecond)
+				require.NoError(t, s.Hub.CloseConn(t.Context(), l.hello().Conn, &wsfanout.CloseOptions{Reconnect: true}))
+				require.Eventually(t, func() bool { return len(l.data()) >= 4 }, patience, time.Millisecond)
+				require.Equal(t, []string{"1", "2", "1", "2"}, l.data())
+				require.Zero(t, l.gapCount())
+			})
+		}
+		t.Run(name+"/EventSource", func(t *testing.T) {
+			lastID := ""
+			for _, kind := range []string{"fresh", "resumed"} {
+				e := openEvents(t, url+"plain&topic=plain", lastID)
+				e.next("hello")
+				require.Equal(t, kind, e.next("subscribed")["kind"])
+				require.EqualValues(t, 1, e.next("message")["data"])
+				require.EqualValues(t, 2, e.next("message")["data"])
+				e.resp.Body.Close()
+				lastID = e.lastID
+			}
+		})
+		// A released client ignores everything before the response to its request.
+		t.Run(name+"/frames", func(t *testing.T) {
+			r := connectRaw(t, url+"raw")
+			r.next("subscribed")
+			r.send(`{"type":"subscribe","ref":1,"topics":{"raw":""}}`)
+			f := r.next("subscribed")
+			require.Equal(t, []any{"fresh", 1.0, 2.0}, []any{f["kind"], f["ref"], f["n"]})
+			require.EqualValues(t, 1, r.next("message")["data"])
+			r.send(`{"type":"subscribe","ref":2,"topics":{"raw":""}}`)
+			require.Nil(t, r.next("subscribed")["n"], "a second request starts at the end")
+		})
+	}
+}
+
+func TestSubscribeUserWhileAuthorizeRuns(t *testing.T) {
+	for _, verdict := range []error{nil, wsfanout.ErrForbidden} {
+		bubble.Test(t, func(t *testing.T) {
+			decide := make(chan error)
+			s, cfg := hubOverPipes(t, wsfanout.Config{
+				Authenticate: who,
+				Authorize:    func(context.Context, wsfanout.Identity, string) error { return <-decide },
+			})
+			cfg.Topics = []string{"room"}
+			l := listen(t, cfg)
+			synctest.Wait()
+			require.NoError(t, s.hub.SubscribeUser(t.Context(), "ann", "room"))
+			publish(t, s, "room", "a")
+			decide <- verdict
+			publish(t, s, "room", "b")
+			l.sees(t, "room", []string{"a", "b"})
+		})
+	}
+}
+
+// If the hub cannot deliver all that follows the server's subscription, the client learns of it.
+func TestServerSubscriptionThatMissesMessagesBeginsWithAGap(t *testing.T) {
+	t.Run("expired", func(t *testing.T) {
+		bubble.Test(t, func(t *testing.T) {
+			var s *server
+			s, cfg := hubOverPipes(t, wsfanout.Config{
+				Topic: func(string) wsfanout.TopicOptions { return wsfanout.TopicOptions{MaxAge: time.Second} },
+				OnConnect: func(ctx context.Context, c *wsfanout.Conn) error {
+					defer time.Sleep(3 * time.Second)
+					return welcome(ctx, s.hub, c, "room", "1")
+				},
+			})
+			cfg.Topics = []string{"room"}
+			require.Equal(t, 1, listenOn(t, cfg).gapCount())
+		})
+	})
+	t.Run("late", func(t *testing.T) {
+		broker, returned := wsfanouttest.NewBroker(), make(chan error, 1)
+		network := wsfanouttest.NewNetwork()
+		t.Cleanup(network.Close)
+		s := wsfanouttest.Start(t, wsfanout.Config{
+			Broker: broker, Transport: network.Join("A"),
+			OnConnect: func(ctx context.Context, c *wsfanout.Conn) error {
+				broker.Break()
+				ctx, cancel := context.WithTimeout(ctx, time.Millisecond)
+				defer cancel()
+				returned <- c.Subscribe(ctx, "room")
+				return nil
+			},
+		})
+		l := listen(t, client.Config{URLs: []string{s.URL + "?user=ann"}, Topics: []string{"room"}})
+		require.NoError(t, <-returned)
+		broker.Mend()
+		l.subscribed(t, 1)
+		require.Equal(t, 1, l.gapCount())
+		publish(t, &server{hub: s.Hub}, "room", "a")
+		l.sees(t, "room", []string{"a"})
+	})
+}

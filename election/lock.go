@@ -3,6 +3,7 @@ package election
 import (
 	"context"
 	"fmt"
+	"log/slog"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -73,10 +74,14 @@ func (l *Lock) watch() {
 func (l *Lock) renew() {
 	interval := min(l.grant.Store.TTL, defaultTTL) / 3
 	next := func() time.Duration { return interval - l.clock.now().Observed(*l.sent.Load()) }
-	for l.sleep(max(next(), interval/5)) {
+	for failing := false; l.sleep(max(next(), interval/5)); {
 		sent := l.clock.now()
-		switch ok, err := l.grant.Renew(l.ctx); {
-		case err != nil: // retried until the lease lapses
+		ok, err := l.grant.Renew(l.ctx)
+		if err != nil && !failing && context.Cause(l.ctx) != context.Canceled {
+			slog.Warn("election: cannot renew a mutex", "lease", l.grant.Store.Name, "error", err)
+		}
+		switch failing = err != nil; {
+		case failing: // retried until the lease lapses
 		case !ok:
 			l.cancel(ErrDeposed)
 		case l.valid():

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"math/rand/v2"
 	"net/url"
 	"os"
@@ -29,7 +30,7 @@ type Mutex struct {
 	name string
 	opts MutexOptions
 
-	degraded *atomic.Pointer[checkError] // as of the last acquisition
+	degraded *atomic.Pointer[checkError] // as of the last attempt
 }
 
 // MutexOptions are the optional settings of a Mutex. Users of one name may choose different ones.
@@ -44,7 +45,10 @@ type MutexOptions struct {
 	Owner string
 }
 
-const maxOwner = 160
+const (
+	maxOwner        = 160
+	waitLogInterval = 10 * time.Second
+)
 
 // NewMutex returns the mutex called name, with the default options. The name is at most 128 bytes of
 // printable ASCII without spaces. NewMutex does no I/O: Lock creates the tables if they are missing.
@@ -86,8 +90,11 @@ func NewMutexWithOptions(db DB, name string, opts *MutexOptions) (*Mutex, error)
 	return m, nil
 }
 
-// Lock waits until the mutex is free and takes it. ctx bounds only the wait. Lock retries while the
-// database is unavailable, but fails if the database refuses to create the tables.
+// Lock waits until the mutex is free and takes it. ctx bounds only the wait.
+//
+// Lock waits through an outage or a failover of the database, and reports the cause in Check and to
+// slog.Default. It returns an error that waiting cannot cure, such as a missing privilege or
+// database, a wrong password, unsupported SQL or a closed pool.
 func (m *Mutex) Lock(ctx context.Context) (*Lock, error) { return m.lock(ctx, true) }
 
 // TryLock takes the mutex if it is free or its lease has expired, and otherwise returns an error that
@@ -108,8 +115,9 @@ func (m *Mutex) Owner(ctx context.Context) (string, error) {
 	return owner, nil
 }
 
-// Check returns a warning if the last acquisition found the connection pool too small, or could not
-// delete the rows of unused mutexes. The error has the methods of Elector.Check's. Check does no I/O.
+// Check returns an error if the database failed in the last attempt to take the mutex. It returns a
+// warning if the last acquisition found the connection pool too small, or could not delete the rows
+// of unused mutexes. The error has the methods of Elector.Check's. Check does no I/O.
 func (m *Mutex) Check(context.Context) error {
 	if err := m.degraded.Load(); err != nil {
 		return err
@@ -133,7 +141,9 @@ func (m *Mutex) lock(ctx context.Context, wait bool) (*Lock, error) {
 		if l.left() > 0 {
 			return l, nil
 		}
-		_ = l.Unlock(ctx) // the COMMIT took longer than the lease
+		slog.Warn("election: taking a mutex took longer than its TTL; trying again",
+			"mutex", m.name, "ttl", m.opts.TTL)
+		_ = l.Unlock(ctx)
 	}
 }
 
@@ -150,6 +160,21 @@ func (m *Mutex) warning(g *lease.Grant) *checkError {
 	return &checkError{text: text, remedy: remedy, warning: true, err: err}
 }
 
+// noteAttempt records for Check how the database failed in an attempt, or with nil that it did not.
+func (m *Mutex) noteAttempt(err error) {
+	if err == nil {
+		if old := m.degraded.Load(); old != nil && !old.warning {
+			m.degraded.CompareAndSwap(old, nil)
+		}
+		return
+	}
+	m.degraded.Store(&checkError{
+		text:   fmt.Sprintf("election: mutex %q: database: %v", m.name, err),
+		remedy: "check that the master database is reachable and lets this user write to the lease tables",
+		err:    err,
+	})
+}
+
 func (m *Mutex) acquire(ctx context.Context, c *lease.Contender, wait bool) (*lease.Grant, error) {
 	if wait {
 		leave, err := c.Queue(ctx)
@@ -159,6 +184,8 @@ func (m *Mutex) acquire(ctx context.Context, c *lease.Contender, wait bool) (*le
 		defer leave()
 	}
 	var last error
+	var streak dialect.Streak
+	var nextLog time.Time
 	migrations := 0
 	for backoff := 4 * time.Millisecond; ; backoff = min(2*backoff, 300*time.Millisecond) {
 		g, err := c.Try(ctx)
@@ -167,20 +194,32 @@ func (m *Mutex) acquire(ctx context.Context, c *lease.Contender, wait bool) (*le
 		}
 		if err != nil && lease.NoTable(err) {
 			if migrations++; migrations > 3 { // one failure may be the start of an outage
-				return nil, cmp.Or(last, err)
+				err = cmp.Or(last, err)
+				m.noteAttempt(err)
+				return nil, err
 			}
 			err = lease.Within(ctx, func(ctx context.Context) error {
 				return migrate.Apply(ctx, m.db, "election", Migrations())
 			})
 		}
-		if _, held := errors.AsType[*lease.HeldError](err); held && !wait {
-			return nil, fmt.Errorf("%w: %w", ErrLocked, err)
+		fault := err
+		if _, held := errors.AsType[*lease.HeldError](err); held {
+			fault = nil
 		}
 		if ctx.Err() == nil {
-			slow := m.d.Busy(err) || errors.Is(err, context.DeadlineExceeded)
-			if last = err; err != nil && !wait && !slow {
-				return nil, err
-			}
+			last = err
+			m.noteAttempt(fault)
+		}
+		slow := m.d.Busy(err) || errors.Is(err, context.DeadlineExceeded)
+		switch {
+		case err != nil && fault == nil && !wait:
+			return nil, fmt.Errorf("%w: %w", ErrLocked, err)
+		case ctx.Err() != nil:
+		case streak.Hopeless(m.d, fault), fault != nil && !wait && !slow:
+			return nil, err
+		case fault != nil && !m.d.Permanent(fault) && time.Now().After(nextLog):
+			slog.Warn("election: a mutex waits for the database", "mutex", m.name, "error", err)
+			nextLog = time.Now().Add(waitLogInterval)
 		}
 		select {
 		case <-ctx.Done():

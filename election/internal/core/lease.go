@@ -20,6 +20,7 @@ type Lease struct {
 	answered Now  // last answer of a look
 	looked   bool
 	fault    string
+	refusal  string        // why the last attempt to acquire row failed
 	nextLook time.Duration // by Mono
 
 	grant    *grant
@@ -203,6 +204,11 @@ func (m *Lease) lookedAt(now Now, ev Looked) []Action {
 	if !m.escalate || !m.blocked.same(ev.Row) { // a takeover that is still blocked stays a fault
 		m.fault = ""
 	}
+	if !m.seen || !m.row.same(ev.Row) {
+		m.refusal = ""
+	} else if m.refusal != "" { // a read that works says nothing about a write that failed
+		m.fault = m.refusal
+	}
 	if ev.Row.Identity == Standby {
 		m.seen, m.looked, m.fault = false, false, "the database takes no writes: it is a standby"
 		return nil
@@ -350,6 +356,7 @@ func (m *Lease) acquired(now Now, ev Acquired) {
 		g.quietAt, g.how = m.since.Mono+m.cfg.TTL, "the lease was silent"
 	}
 	g.accepted(ev.Sent)
+	m.refusal = ""
 	switch ev.Outcome {
 	case Granted:
 		m.fault = ""
@@ -363,7 +370,7 @@ func (m *Lease) acquired(now Now, ev Acquired) {
 	case Lost:
 		m.nextLook = now.Mono + m.cfg.Look/5
 	default:
-		m.fault = ev.Err
+		m.fault, m.refusal = ev.Err, ev.Err
 	}
 }
 

@@ -156,7 +156,7 @@ func (c *Contender) take(ctx context.Context) (*Grant, error) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 2*baseTTL)
 	defer cancel()
 	sweepErr := c.sweep(ctx, c.seen.Identity)
-	got := c.Take(ctx, core.Acquire{Row: c.seen, Holder: c.holder, Escalate: c.blocked}, c.clock)
+	got, err := c.takeOrFail(ctx, core.Acquire{Row: c.seen, Holder: c.holder, Escalate: c.blocked}, c.clock)
 	switch got.Outcome {
 	case core.Granted:
 		return c.grant(got, sweepErr), nil
@@ -170,5 +170,5 @@ func (c *Contender) take(ctx context.Context) (*Grant, error) {
 		}
 		return nil, &HeldError{"a transaction of the previous holder is still open: " + got.Err}
 	}
-	return nil, errors.New(got.Err)
+	return nil, err
 }

@@ -86,6 +86,12 @@ func (s *Store) PID(ctx context.Context) (int64, error) {
 
 // Take runs an acquire that the machine wants, and first makes way for it when it says so.
 func (s *Store) Take(ctx context.Context, a core.Acquire, clock func() core.Now) core.Acquired {
+	ev, _ := s.takeOrFail(ctx, a, clock)
+	return ev
+}
+
+// takeOrFail is Take, and also returns the error of which the event has only the text.
+func (s *Store) takeOrFail(ctx context.Context, a core.Acquire, clock func() core.Now) (core.Acquired, error) {
 	stop := func() error { return nil }
 	if a.Escalate {
 		stop = s.Escalate(ctx)
@@ -98,7 +104,7 @@ func (s *Store) Take(ctx context.Context, a core.Acquire, clock func() core.Now)
 	if err != nil {
 		ev.Err = err.Error()
 	}
-	return ev
+	return ev, err
 }
 
 // Escalate begins to end the sessions that keep the next Acquire waiting. stop ends that,

@@ -1,0 +1,131 @@
+package election_test
+
+import (
+	"context"
+	"log/slog"
+	"regexp"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/jmoiron/sqlx"
+	"github.com/stretchr/testify/require"
+
+	"github.com/nines-go/nines/election"
+	"github.com/nines-go/nines/election/electiontest"
+	"github.com/nines-go/nines/internal/lab"
+)
+
+// refuseWrites makes every acquisition fail, while reads still work.
+func refuseWrites(db *sqlx.DB) {
+	if db.DriverName() == "sqlite" {
+		db.MustExec(`CREATE TRIGGER refused BEFORE UPDATE ON nines_lease_terms BEGIN SELECT RAISE(ABORT, 'refused'); END`)
+		return
+	}
+	db.MustExec(`DELETE FROM nines_lease_terms`)
+	db.MustExec(`DELETE FROM nines_lease_beats`)
+	db.MustExec(`ALTER TABLE nines_lease_terms ADD CONSTRAINT refused CHECK (holder='')`)
+}
+
+func lockFails(t *testing.T, db *sqlx.DB, cause string) {
+	t.Helper()
+	m, err := election.NewMutex(db, "m")
+	require.NoError(t, err)
+	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+	defer cancel()
+	_, err = m.Lock(ctx)
+	require.NoError(t, ctx.Err(), "Lock waited: %v", err)
+	require.ErrorContains(t, err, cause)
+	require.ErrorContains(t, m.Check(ctx), cause)
+}
+
+func TestLockReturnsPermanentErrors(t *testing.T) {
+	databases(t, func(t *testing.T, open func() *sqlx.DB) {
+		db := open()
+		require.NoError(t, tryLock(t, db, "other").Unlock(within(t)))
+		refuseWrites(db)
+		lockFails(t, db, "refused")
+		db.MustExec(`ALTER TABLE nines_lease_beats RENAME COLUMN beat TO gone`)
+		lockFails(t, db, "beat")
+		require.NoError(t, db.Close())
+		lockFails(t, db, "database is closed")
+	})
+}
+
+func TestLockReturnsARefusedLogin(t *testing.T) {
+	t.Parallel()
+	t.Run("postgres", func(t *testing.T) {
+		driver, dsn := lab.Database(t)
+		lockFails(t, openPostgres(t, driver, dsn+" dbname=absent"), "absent")
+		lockFails(t, openPostgres(t, driver, dsn+" user=absent"), "absent")
+		lockFails(t, openPostgres(t, driver, dsn+" sslmode=require"), "SSL")
+	})
+	t.Run("mariadb", func(t *testing.T) {
+		driver, dsn := lab.MySQL(t)
+		lockFails(t, openPostgres(t, driver, dsn+"absent"), "absent")
+		lockFails(t, openPostgres(t, driver, regexp.MustCompile(`^[^@]*`).ReplaceAllString(dsn, "absent:wrong")), "denied")
+	})
+	t.Run("sqlite", func(t *testing.T) {
+		lockFails(t, openPostgres(t, "sqlite", t.TempDir()+"/absent/db"), "unable to open")
+	})
+}
+
+// matches counts the log records that contain a text.
+type matches struct {
+	text string
+	n    atomic.Int64
+}
+
+func (m *matches) Write(record []byte) (int, error) {
+	if strings.Contains(string(record), m.text) {
+		m.n.Add(1)
+	}
+	return len(record), nil
+}
+
+func TestLockReportsAnOutage(t *testing.T) { // not parallel: it replaces the default logger
+	logged := &matches{text: "no route to the database"}
+	defer slog.SetDefault(slog.Default())
+	slog.SetDefault(slog.New(slog.NewTextHandler(logged, nil)))
+	db := &away{swapDB: &swapDB{driver: "sqlite"}}
+	m, err := election.NewMutex(db, "m")
+	require.NoError(t, err)
+	done := make(chan error, 1)
+	go func() {
+		l, err := m.Lock(within(t))
+		if err == nil {
+			err = l.Unlock(t.Context())
+		}
+		done <- err
+	}()
+	eventually(t, "it keeps trying", func() bool { return db.asked.Load() > 4 })
+	require.EqualValues(t, 1, logged.n.Load())
+	require.ErrorContains(t, m.Check(t.Context()), logged.text)
+	_, dsn := sqliteOf(t)
+	db.point(openSQLite(t, dsn))
+	require.NoError(t, <-done)
+	require.NoError(t, m.Check(t.Context()))
+}
+
+func TestElectorKeepsReportingARefusedWrite(t *testing.T) {
+	t.Parallel()
+	_, dsn := sqliteOf(t)
+	db := openSQLite(t, dsn)
+	require.NoError(t, tryLock(t, db, "other").Unlock(within(t)))
+	refuseWrites(db)
+	recovered := &matches{text: "recovered"}
+	a := start(t, electiontest.New(), "a", openSQLite(t, dsn), func(cfg *election.Config) {
+		fast(cfg)
+		cfg.Logger = slog.New(slog.NewTextHandler(recovered, nil))
+	})
+	eventually(t, "the fault shows", func() bool { return a.Stats().Fault != "" })
+	end := a.Stats().Looks + 4
+	eventually(t, "it reads again", func() bool {
+		require.ErrorContains(t, a.Check(t.Context()), "refused")
+		return a.Stats().Looks >= end
+	})
+	require.Zero(t, recovered.n.Load())
+	db.MustExec(`DROP TRIGGER refused`)
+	eventually(t, "it leads", func() bool { return a.IsLeader() && a.Check(t.Context()) == nil })
+}

@@ -43,14 +43,14 @@ func (r *Runner) Check(ctx context.Context) error {
 	if r.life.Closed() {
 		return ErrClosed
 	}
+	if err := r.faults.latest(); err != nil {
+		return &CheckError{text: err.Error(), remedy: "check the master database for the cause of this error", err: err}
+	}
 	r.mu.Lock()
 	runs := r.running != nil
 	r.mu.Unlock()
 	if !runs {
 		return &CheckError{text: "the runner has not started", remedy: "call Run; if it was called, the log shows what it is waiting for"}
-	}
-	if p := r.failing.Load(); p != nil {
-		return &CheckError{text: (*p).Error(), remedy: "check the master database for the cause of this error", err: *p}
 	}
 	stuck := r.findStuck()
 	r.mu.Lock()

@@ -51,7 +51,7 @@ func (r *Runner) EnqueueManyTx(ctx context.Context, tx Tx, args []Args, opts *En
 func (r *Runner) Migrate(ctx context.Context) error { return r.ensure(ctx) }
 
 func (r *Runner) usable(tx Tx) error {
-	if r.life.Closed() {
+	if r.closed() {
 		return ErrClosed
 	}
 	return checkTx(tx)

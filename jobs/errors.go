@@ -9,7 +9,8 @@ import (
 )
 
 var (
-	// ErrClosed is returned by every method after Shutdown or the end of Run.
+	// ErrClosed is returned by every method once Run has ended, or after a Shutdown without Run.
+	// Check, AddWorker and Step return it as soon as Shutdown begins.
 	ErrClosed = errors.New("jobs: runner closed")
 	// ErrDuplicate is returned by Enqueue, EnqueueTx and Retry when another job of the same kind
 	// holds the unique key. Enqueue and EnqueueTx also return that job's ID.

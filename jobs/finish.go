@@ -18,6 +18,9 @@ var errDeadline = errors.New("not started within its StartDeadline")
 
 const finishBatch = 500
 
+// outLocked stands for the outcome of a job that another transaction has locked.
+const outLocked = "locked"
+
 // result is how an attempt ended. outcome pending: given back, uncounted.
 type result struct {
 	e       *execution
@@ -25,6 +28,7 @@ type result struct {
 	err     error
 	pause   time.Duration // before a retry
 	took    time.Duration
+	logAt   time.Time // when to log that the job is still locked; zero once that is done
 }
 
 // done hands a result to the finisher and makes room for another attempt. The attempt stays in running until it is recorded.
@@ -44,6 +48,8 @@ func (r *Runner) done(res result) {
 // finishLoop records results, as many at once as there are, until the channel is closed. It tries until the database takes them; after the
 // hard stop, for a second.
 func (r *Runner) finishLoop(hard context.Context) {
+	p := &postponed{r: r, hard: hard}
+	defer p.wait()
 	for res := range r.results {
 		batch := append(make([]result, 0, 16), res)
 		for len(batch) < finishBatch {
@@ -57,11 +63,12 @@ func (r *Runner) finishLoop(hard context.Context) {
 			}
 			break
 		}
-		r.record(hard, batch)
+		p.record(batch)
 	}
 }
 
-func (r *Runner) record(hard context.Context, batch []result) {
+// record records a batch of results, except for those that it returns: their jobs are locked.
+func (r *Runner) record(hard context.Context, batch []result) (locked []result) {
 	// In the order of ids, as everything that locks several rows does.
 	slices.SortFunc(batch, func(a, b result) int { return cmp.Compare(a.e.id, b.e.id) })
 	var plain, others []result
@@ -76,11 +83,11 @@ func (r *Runner) record(hard context.Context, batch []result) {
 	for i, res := range plain {
 		attempts[i] = res.e.fence()
 	}
-	unrecorded := attempts
+	unrecorded, skipped := attempts, []store.Attempt(nil)
 	r.persist(hard, "record results", func(ctx context.Context) error {
-		stale, err := r.store.Complete(ctx, attempts)
+		stale, locked, err := r.store.Complete(ctx, attempts)
 		if err == nil {
-			unrecorded = stale
+			unrecorded, skipped = stale, locked
 		}
 		return err
 	})
@@ -89,6 +96,10 @@ func (r *Runner) record(hard context.Context, batch []result) {
 	var keys []store.LimitKey
 	var orderKeys []string
 	settle := func(res result, outcome string) {
+		if outcome == outLocked {
+			locked = append(locked, res)
+			return
+		}
 		e := res.e
 		r.forget(e)
 		waiting = waiting || e.schedule != "" || outcome == store.OutPending || outcome == store.OutRetryable || outcome == store.OutSnoozed
@@ -103,7 +114,9 @@ func (r *Runner) record(hard context.Context, batch []result) {
 	}
 	for _, res := range plain {
 		outcome := ""
-		if !slices.Contains(unrecorded, res.e.fence()) {
+		if slices.Contains(skipped, res.e.fence()) {
+			outcome = outLocked
+		} else if !slices.Contains(unrecorded, res.e.fence()) {
 			outcome = store.OutSucceeded
 		}
 		settle(res, outcome)
@@ -121,12 +134,13 @@ func (r *Runner) record(hard context.Context, batch []result) {
 	}
 	if waiting { // a held slot may go on, a retry may be due sooner than anything before
 		r.wakeHere(topicDue)
-	} else if r.promoter.dependents.Load() {
+	} else if len(locked) < len(batch) && r.promoter.dependents.Load() {
 		kick(r.kickPromote)
 	}
 	if shared { // a place that another node may have use for
 		r.broadcast(topicWake)
 	}
+	return locked
 }
 
 func (r *Runner) forget(e *execution) {
@@ -180,8 +194,8 @@ func (r *Runner) recordOthers(hard context.Context, batch []result) []string {
 		var faults []error
 		var again []int
 		for n, i := range left {
-			var err error
-			if outcomes[i], err = r.recordOne(ctx, r.store, batch[i]); err == nil {
+			err := r.recordEach(ctx, batch[i:i+1], outcomes[i:i+1])
+			if err == nil {
 				continue
 			}
 			if r.store.Touch(ctx, batch[i].e.fence()) != nil { // it is not about this result
@@ -219,23 +233,44 @@ func (res result) refuse(err error) result {
 	return res
 }
 
-// recordEach records results in one transaction and notes the outcome that each row has now.
-func (r *Runner) recordEach(ctx context.Context, batch []result, outcomes []string) (err error) {
-	switch len(batch) {
-	case 0:
-		return nil
-	case 1:
-		outcomes[0], err = r.recordOne(ctx, r.store, batch[0])
-		return err
-	}
-	return r.store.InTx(ctx, func(tx *store.Store) error {
-		for i, res := range batch {
-			if outcomes[i], err = r.recordOne(ctx, tx, res); err != nil {
+// recordEach records results in one transaction and notes the outcome that each row has now, or
+// outLocked.
+func (r *Runner) recordEach(ctx context.Context, batch []result, outcomes []string) error {
+	clear(outcomes)
+	var ids []int64
+	for i, res := range batch {
+		if e := res.e; e.completing.Load() && e.latestProgress() == nil { // it may need no write
+			if done, err := r.store.Completed(ctx, e.fence()); err != nil {
 				return err
+			} else if done {
+				outcomes[i] = store.OutSucceeded
+				continue
 			}
 		}
+		ids = append(ids, res.e.id)
+	}
+	if len(ids) == 0 {
 		return nil
+	}
+	recorded := slices.Clone(outcomes)
+	locked, err := r.store.WithFree(ctx, slices.Compact(ids), func(tx *store.Store, free []int64) (err error) {
+		for i := 0; i < len(batch) && err == nil; i++ {
+			if outcomes[i] == "" && slices.Contains(free, batch[i].e.id) {
+				recorded[i], err = r.recordOne(ctx, tx, batch[i])
+			}
+		}
+		return err
 	})
+	if err != nil {
+		return err
+	}
+	for i, res := range batch {
+		if outcomes[i] == "" && slices.Contains(locked, res.e.id) {
+			recorded[i] = outLocked
+		}
+	}
+	copy(outcomes, recorded)
+	return nil
 }
 
 // recordOne records one result by compare-and-set and returns the outcome that the row has now; "" when the attempt was taken away.

@@ -121,7 +121,8 @@ func (r *Runner) beatLoop(ctx context.Context, registered bool) {
 			failed++
 		default:
 			failed, registered = 0, true
-			r.failing.Store(nil)
+			r.faults.clear("heartbeat")
+			r.faults.expire(r.times.overdue())
 			r.awaitBeat(ctx)
 		}
 	}
@@ -151,7 +152,8 @@ func (r *Runner) hasRunning() bool {
 	return len(r.running) > 0
 }
 
-// leave deletes the node's row, so that others rescue at once what it could not release.
+// leave deletes the node's row, so that others rescue at once what it could not release. It also
+// stores the schedules that the last workers have registered.
 func (r *Runner) leave(ctx context.Context) {
 	defer r.reserved.Close()
 	timeout := 5 * time.Second
@@ -162,6 +164,9 @@ func (r *Runner) leave(ctx context.Context) {
 	defer cancel()
 	if err := r.reserved.Do(ctx, func(s *store.Store) error { return s.Leave(ctx, r.id) }); err != nil {
 		r.fault("deregister the node", err)
+	}
+	if _, err := r.register(ctx); err != nil {
+		r.fault("register schedules", err)
 	}
 	r.broadcast(topicWake)
 }

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/nines-go/nines/internal/backoff"
+	"github.com/nines-go/nines/internal/dialect"
 	"github.com/nines-go/nines/internal/lifecycle"
 	"github.com/nines-go/nines/internal/migrate"
 	"github.com/nines-go/nines/jobs/internal/scheduler"
@@ -45,6 +46,7 @@ func (t times) overdue() time.Duration { return t.beat + t.margin }
 // Run. It is safe for concurrent use.
 type Runner struct {
 	cfg   Config
+	d     dialect.Dialect
 	store *store.Store
 	id    string // of this incarnation: the owner of what it claims
 	host  string
@@ -54,6 +56,7 @@ type Runner struct {
 
 	hurry     chan struct{} // closed when Shutdown's patience ends
 	hurryOnce sync.Once
+	grace     atomic.Pointer[time.Duration] // set with hurry: how long results may wait for locks
 	results   chan result
 
 	kickClaim, kickPromote, kickStats, kickTick, kickBeat, kickWatch, kickRegister, kickWake chan struct{}
@@ -61,7 +64,7 @@ type Runner struct {
 	migrated   atomic.Bool
 	scheduling atomic.Bool // this process is in the scheduler's loop
 	backlog    atomic.Bool // the last claim left work behind for want of room
-	failing    atomic.Pointer[error]
+	faults     faults
 	counters   counters
 
 	scheduler *scheduler.Scheduler
@@ -89,7 +92,7 @@ func New(cfg Config) (*Runner, error) {
 		return nil, err
 	}
 	r := &Runner{
-		cfg: cfg, store: store.New(cfg.DB, d), id: rand.Text(), log: cfg.Logger,
+		cfg: cfg, d: d, store: store.New(cfg.DB, d), id: rand.Text(), log: cfg.Logger,
 		times:   defaultTimes,
 		hurry:   make(chan struct{}),
 		results: make(chan result, 1024),
@@ -113,8 +116,11 @@ func kick(c chan struct{}) {
 }
 
 // Run applies the migrations and works until Shutdown, then returns nil. It waits for a database
-// that is not reachable yet. Cancelling ctx is a hard stop: the workers' contexts are cancelled,
-// and their jobs return to their queues if the database responds at once.
+// that is not reachable yet, and returns an error if the database rejects a migration. Other
+// database errors are logged, reported by Check and retried.
+//
+// Cancelling ctx is a hard stop: the workers' contexts are cancelled, and their jobs return to
+// their queues if the database responds at once.
 func (r *Runner) Run(ctx context.Context) error {
 	ok, err := r.life.Start()
 	if !ok {
@@ -159,9 +165,9 @@ func (r *Runner) Run(ctx context.Context) error {
 	keepers.Go(func() { r.loop(keep, "watch nodes", r.kickWatch, r.watch) })
 	keepers.Go(func() { r.statsLoop(keep) })
 	keepers.Go(func() { r.wakeLoop(keep) })
+	keepers.Go(func() { r.loop(keep, "register schedules", r.kickRegister, r.register) })
 	var finisher sync.WaitGroup
 	finisher.Go(func() { r.finishLoop(ctx) })
-	makers.Go(func() { r.loop(soft, "register schedules", r.kickRegister, r.register) })
 	makers.Go(func() { r.loop(soft, "prune", nil, r.pruneOnce) })
 	makers.Go(func() { r.loop(soft, "promote", r.kickPromote, r.promote) })
 	makers.Go(func() { r.indexLoop(soft) })
@@ -199,27 +205,41 @@ func (r *Runner) Run(ctx context.Context) error {
 	return nil
 }
 
-// prepare applies the migrations, waiting for the database as long as it takes.
+// prepare applies the migrations. It gives up only if the database keeps rejecting one of their
+// statements. A missing database or login may be created while it waits.
 func (r *Runner) prepare(ctx context.Context) error {
+	const what = "prepare tables"
+	var streak dialect.Streak
 	for n := 0; ; n++ {
 		err := r.ensure(ctx)
 		if err == nil || ctx.Err() != nil {
+			r.faults.clear(what)
 			return err
 		}
-		var fault *migrate.Error
-		if errors.As(err, &fault) && n >= 3 {
+		r.fault(what, err)
+		if _, statement := errors.AsType[*migrate.Error](err); streak.Hopeless(r.d, err) && statement {
 			return err
 		}
-		r.fault("prepare tables", err)
 		if !pause(ctx, backoff.Delay(n, 100*time.Millisecond, 3*time.Second)) {
 			return ctx.Err()
 		}
 	}
 }
 
+// closed reports whether methods return ErrClosed. They work while jobs drain, because workers and
+// their middleware call them.
+func (r *Runner) closed() bool {
+	select {
+	case <-r.life.Done():
+		return !r.hasRunning() // Shutdown does not wait for a Step
+	default:
+		return false
+	}
+}
+
 // ensure makes the tables be there: methods may be called before Run.
 func (r *Runner) ensure(ctx context.Context) error {
-	if r.life.Closed() {
+	if r.closed() {
 		return ErrClosed
 	}
 	if r.migrated.Load() {
@@ -239,16 +259,21 @@ func (r *Runner) ensure(ctx context.Context) error {
 // deadline, it cancels their contexts with ErrShutdown. Unfinished jobs return to their queues,
 // and those attempts do not count. Shutdown returns when Run has ended, or with ctx's cause if
 // ctx ends first.
+//
+// Until Run has ended, workers and other callers can still enqueue and manage jobs and schedules.
 func (r *Runner) Shutdown(ctx context.Context) error {
-	patience := ctx
+	patience, grace := ctx, time.Second
 	if deadline, ok := ctx.Deadline(); ok {
 		// Giving jobs back takes a moment too.
 		left := time.Until(deadline)
 		var cancel context.CancelFunc
 		patience, cancel = context.WithTimeout(ctx, left-min(2*time.Second, left/4))
 		defer cancel()
+		grace = min(grace, left/8)
 	}
-	unlink := context.AfterFunc(patience, func() { r.hurryOnce.Do(func() { close(r.hurry) }) })
+	unlink := context.AfterFunc(patience, func() {
+		r.hurryOnce.Do(func() { r.grace.Store(&grace); close(r.hurry) })
+	})
 	defer unlink()
 	return r.life.Stop(ctx)
 }
@@ -283,6 +308,9 @@ func (r *Runner) loop(ctx context.Context, what string, kicked <-chan struct{}, 
 			failed++
 			continue
 		}
+		if failed > 0 {
+			r.faults.clear(what)
+		}
 		failed = 0
 		if wait <= 0 {
 			continue
@@ -305,20 +333,5 @@ func pause(ctx context.Context, d time.Duration) bool {
 		return true
 	case <-ctx.Done():
 		return false
-	}
-}
-
-// fault logs what the database refused, and keeps it for Check until the next heartbeat succeeds.
-func (r *Runner) fault(what string, err error) {
-	r.counters.faults.Add(1)
-	r.mu.Lock()
-	r.lease.troubled = time.Now()
-	r.mu.Unlock()
-	err = r.explainTimeout(err)
-	err = fmt.Errorf("%s: %w", what, err)
-	if r.failing.Swap(&err) == nil {
-		r.log.Warn("jobs: database operation failed", "doing", what, "error", err)
-	} else {
-		r.log.Debug("jobs: database operation failed again", "doing", what, "error", err)
 	}
 }

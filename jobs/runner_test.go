@@ -46,7 +46,7 @@ func TestShutdownGivesBack(t *testing.T) {
 		addNote(t, r, func(ctx context.Context, job *jobs.Job[note]) error {
 			if job.Args.Text == "quick" {
 				quick.Store(true)
-				eventually(t, func() bool { return errors.Is(errOf(r), jobs.ErrClosed) }, "Shutdown has begun")
+				eventually(t, func() bool { return errors.Is(r.Check(ctx), jobs.ErrClosed) }, "Shutdown has begun")
 				return nil // ends within the patience: its result counts
 			}
 			err := until(ctx)
@@ -82,8 +82,6 @@ func TestShutdownGivesBack(t *testing.T) {
 		require.Equal(t, 1, <-attempt)
 	})
 }
-
-func errOf(r *jobs.Runner) error { return r.Cancel(context.Background(), -1) }
 
 func TestMethodsAfterShutdown(t *testing.T) {
 	forEach(t, func(t *testing.T, b *bench) {

@@ -88,7 +88,7 @@ const never = store.Never
 // Registering a name twice on one Runner is an error, unless the database shows that the schedule
 // was removed in between. Use SetSchedule to change a schedule at run time.
 func (r *Runner) Schedule(name string, spec Spec, args Args, opts *ScheduleOptions) error {
-	if r.life.Closed() {
+	if r.closed() {
 		return ErrClosed
 	}
 	e, err := newEntry(name, spec, args, opts)

@@ -37,6 +37,9 @@ func (r *Runner) Step(ctx context.Context) (res StepResult, err error) {
 	case <-ctx.Done():
 		return res, context.Cause(ctx)
 	}
+	if r.life.Closed() {
+		return res, ErrClosed
+	}
 	if err := r.ensure(ctx); err != nil {
 		return res, err
 	}
@@ -67,10 +70,12 @@ func (r *Runner) Step(ctx context.Context) (res StepResult, err error) {
 }
 
 func (r *Runner) step(ctx context.Context, res *StepResult) error {
+	p := &postponed{r: r, hard: ctx}
+	defer p.wait()
 	c := r.newClaimer(ctx, func(jobCtx context.Context, e *execution) {
 		res.Ran = append(res.Ran, e.id)
 		r.perform(jobCtx, e)
-		r.record(ctx, []result{<-r.results})
+		p.record([]result{<-r.results})
 	})
 	if err := r.evictExpired(ctx); err != nil {
 		return err

@@ -29,7 +29,11 @@ func (r *Runner) scheduleLoop(ctx context.Context) {
 		if ctx.Err() != nil {
 			return
 		}
-		r.log.Debug("jobs: leadership ended", "error", err)
+		if n == 5 { // an Elector returns only when it is closed, which is normal shortly before a shutdown
+			r.log.Warn("jobs: Config.Leader keeps failing, so this process does not schedule", "error", err)
+		} else {
+			r.log.Debug("jobs: leadership ended", "error", err)
+		}
 		if !pause(ctx, backoff.Delay(min(n, 5), 20*time.Millisecond, time.Second)) {
 			return
 		}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/nines-go/nines/internal/backoff"
+	"github.com/nines-go/nines/internal/dialect"
 	"github.com/nines-go/nines/jobs/internal/store"
 )
 
@@ -15,8 +16,13 @@ import (
 // so commit the transaction of EnqueueTx first.
 //
 // Wait polls, at first quickly and then about once per Config.Poll, and holds no connection in
-// between. It retries after database errors until ctx ends, which does not affect the job.
+// between. It logs an outage of the database and waits through it, but returns an error that waiting
+// cannot cure, such as a missing privilege. The end of ctx does not affect the job.
+//
+// A Runner that is shutting down starts no job, so a worker may then wait for another node.
 func (r *Runner) Wait(ctx context.Context, id int64) (Info, error) {
+	var streak dialect.Streak
+	logged := false
 	for n := 0; ; n++ {
 		var j store.Job
 		err := r.ensure(ctx)
@@ -26,10 +32,15 @@ func (r *Runner) Wait(ctx context.Context, id int64) (Info, error) {
 		if err == nil && j.State == store.Done {
 			j, err = r.store.Get(ctx, id)
 		}
+		final := errors.Is(err, ErrNotFound) || errors.Is(err, ErrClosed) || streak.Hopeless(r.d, err)
+		if err != nil && !final && !logged && ctx.Err() == nil && !r.d.Permanent(err) {
+			r.log.Warn("jobs: Wait cannot read its job and keeps trying", "job", id, "error", err)
+			logged = true
+		}
 		switch {
 		case err == nil && j.State == store.Done:
 			return infoOf(j), nil
-		case errors.Is(err, ErrNotFound) || errors.Is(err, ErrClosed):
+		case final:
 		case pause(ctx, backoff.Delay(min(n/2, 30), 5*time.Millisecond, r.cfg.Poll)):
 			continue
 		case !errors.Is(err, ctx.Err()):

@@ -48,5 +48,6 @@ func (s *Store) Completed(ctx context.Context, a Attempt) (done bool, err error)
 
 // Touch tests whether the database accepts a write to the attempt's row.
 func (s *Store) Touch(ctx context.Context, a Attempt) error {
-	return s.run(ctx, `UPDATE nines_jobs SET done_us={now}`+isAttempt, a.args()...)
+	_, err := s.updateFree(ctx, []int64{a.ID}, `done_us={now}`, s.isRunning(a.Owner, a.Number))
+	return err
 }

@@ -8,7 +8,10 @@ import (
 	"time"
 )
 
-const bulkBatch = 500
+const (
+	bulkBatch  = 500
+	lockedPoll = 50 * time.Millisecond
+)
 
 // selection is the jobs of a bulk call, and the conditions that they must still meet.
 type selection struct {
@@ -47,44 +50,59 @@ func (s *Store) selectJobs(ctx context.Context, f Filter, eligible string) (sel 
 }
 
 // change calls fn with locked batches of the selection, each in ascending order, and adds up its
-// results. It waits for locked jobs outside its transactions, so it cannot deadlock with a worker.
+// results. It waits for locked jobs last, and outside its transactions, so that they delay no other
+// job and it cannot deadlock with a worker.
 func (s *Store) change(ctx context.Context, sel selection, fn func(tx *Store, ids []int64) (int, error)) (total int, err error) {
-	matching := func(s *Store, ids []int64, lock string) ([]int64, error) {
+	matching := func(s *Store, ids []int64, and, lock string) ([]int64, error) {
 		if len(ids) == 0 {
 			return nil, nil
 		}
 		return s.ids(ctx, `SELECT id FROM {by_id} WHERE id IN (`+numbers(ids)+`)`+sel.and+
-			` ORDER BY id `+lock, sel.args...)
+			` `+and+` ORDER BY id `+lock, sel.args...)
 	}
-	for batch := range slices.Chunk(sel.ids, bulkBatch) {
-		for wait := time.Duration(0); len(batch) > 0; wait = 50 * time.Millisecond {
-			select {
-			case <-ctx.Done():
-				return total, ctx.Err()
-			case <-time.After(wait):
-			}
+	for left := sel.ids; len(left) > 0; {
+		var skipped []int64
+		for batch := range slices.Chunk(left, bulkBatch) {
 			var locked []int64
 			var n int
-			err := s.InTx(ctx, func(tx *Store) (err error) {
-				if locked, err = matching(tx, batch, `{lock}`); len(locked) > 0 {
+			try := func(tx *Store) (err error) {
+				if locked, err = matching(tx, batch, `{and_key_free}`, `{lock}`); len(locked) > 0 {
 					n, err = fn(tx, locked)
 				}
 				return err
-			})
-			if s.duplicateKey(err) || s.deadlock(err) { // an enqueue raced for a unique key
-				continue
+			}
+			err := s.InTx(ctx, try)
+			for s.duplicateKey(err) || s.deadlock(err) { // an enqueue raced for a unique key
+				if n, err = 0, sleep(ctx, lockedPoll); err == nil {
+					err = s.InTx(ctx, try)
+				}
 			}
 			if err != nil {
 				return total, err
 			}
 			total += n
-			skipped := slices.DeleteFunc(batch, func(id int64) bool { return slices.Contains(locked, id) })
-			if batch, err = matching(s, skipped, ``); err != nil {
+			batch = slices.DeleteFunc(batch, func(id int64) bool { return slices.Contains(locked, id) })
+			if batch, err = matching(s, batch, ``, ``); err != nil {
+				return total, err
+			}
+			skipped = append(skipped, batch...)
+		}
+		if left = skipped; len(left) > 0 {
+			if err := sleep(ctx, lockedPoll); err != nil {
 				return total, err
 			}
 		}
 	}
 	return total, nil
+}
+
+func sleep(ctx context.Context, d time.Duration) error {
+	select {
+	case <-ctx.Done():
+		return ctx.Err()
+	case <-time.After(d):
+		return nil
+	}
 }
 
 // RetryMany retries the oldest jobs first, which preserves order keys and dependencies.
@@ -153,7 +171,10 @@ func (s *Store) informDependents(ctx context.Context, ids []int64) (err error) {
 			batch, err = s.ids(ctx, `SELECT id FROM {by_id} WHERE id IN (`+numbers(batch)+`)
 				AND state+0={done} AND (SELECT 1 FROM nines_job_waits WHERE after_id=id LIMIT 1)=1`)
 			if len(batch) > 0 {
-				err = s.locked(ctx, dependLock, func(tx *Store) error { return tx.resolve(ctx, batch) })
+				var n int
+				if n, err = s.resolve(ctx, batch); n == 0 && err == nil { // the dependents are locked
+					err = sleep(ctx, lockedPoll)
+				}
 			}
 			if err != nil {
 				return err

@@ -53,7 +53,7 @@ func (s *Store) link(ctx context.Context) (n int, err error) {
 	}
 	err = s.locked(ctx, dependLock, func(tx *Store) error {
 		jobs, err := collect(ctx, tx, func(j *job) []any { return []any{&j.id, &j.after} },
-			`SELECT id, COALESCE(after_ids,'')`+fromUnlinked+` LIMIT {batch}`)
+			`SELECT id, COALESCE(after_ids,'')`+fromUnlinked+` LIMIT {batch} {lock_to_update}`)
 		if err != nil {
 			return err
 		}
@@ -116,25 +116,51 @@ func (s *Store) SweepDependent(ctx context.Context, at *Cursor) (linked int, err
 			ended = append(ended, g.id)
 		}
 	}
-	if len(ended) > 0 {
-		err = s.locked(ctx, dependLock, func(tx *Store) error { return tx.resolve(ctx, ended) })
+	if len(ended) == 0 {
+		return linked, err
 	}
-	return linked + len(ended), err
+	resolved, err := s.resolve(ctx, ended)
+	return linked + resolved, err
 }
 
-// resolve deletes a batch of the links to jobs that have ended, and releases or cancels the jobs
-// that waited.
-func (s *Store) resolve(ctx context.Context, ended []int64) error {
-	type link struct {
-		job, after int64
-		outcome    string
-	}
-	links, err := collect(ctx, s, func(l *link) []any { return []any{&l.job, &l.after, &l.outcome} },
-		`SELECT job_id, after_id, COALESCE((SELECT outcome FROM nines_jobs WHERE id=after_id),'missing')
-		FROM nines_job_waits WHERE after_id IN (`+numbers(ended)+`) LIMIT {batch}`)
-	if err != nil {
-		return err
-	}
+// link is a row of nines_job_waits, with the outcome of the dependency.
+type link struct {
+	job, after int64
+	outcome    string
+}
+
+// resolve handles a batch of the links to jobs that have ended, and returns its size. It leaves the
+// links of jobs that another transaction has locked.
+func (s *Store) resolve(ctx context.Context, ended []int64) (n int, err error) {
+	err = s.locked(ctx, dependLock, func(tx *Store) error {
+		for skip := []int64{0}; ; {
+			links, err := collect(ctx, tx, func(l *link) []any { return []any{&l.job, &l.after, &l.outcome} },
+				`SELECT job_id, after_id, COALESCE((SELECT outcome FROM nines_jobs WHERE id=after_id),'missing')
+				FROM nines_job_waits WHERE after_id IN (`+numbers(ended)+`)
+				AND job_id+0 NOT IN (`+numbers(skip)+`) LIMIT {batch}`)
+			if err != nil {
+				return err
+			}
+			jobs := make([]int64, len(links))
+			for i, l := range links {
+				jobs[i] = l.job
+			}
+			_, locked, err := tx.lockFree(ctx, distinct(jobs))
+			if err != nil {
+				return err
+			}
+			if len(locked) == 0 {
+				n = len(links)
+				return tx.applyLinks(ctx, links)
+			}
+			skip = append(skip, locked...)
+		}
+	})
+	return n, err
+}
+
+// applyLinks deletes links to jobs that have ended, and releases or cancels the jobs that waited.
+func (s *Store) applyLinks(ctx context.Context, links []link) error {
 	var met []int64
 	var obsolete []string
 	failed := map[string][]int64{} // by reason

@@ -2,8 +2,11 @@ package store
 
 import (
 	"context"
+	"database/sql"
 	"slices"
 	"time"
+
+	"github.com/nines-go/nines/internal/dialect"
 )
 
 const (
@@ -15,37 +18,69 @@ const (
 	holdBefore  = `CASE WHEN crashes<{suspect} THEN {no_hold} ELSE {for_isolation} END`
 )
 
-// CompleteSQL returns the statement that makes jobs with one owner and attempt number succeed.
-func (s *Store) CompleteSQL(owner string, attempt int64, ids []int64) (string, []any) {
-	where, args := s.hasID(ids)
-	return `UPDATE {by_id} SET ` + succeeded + ` WHERE ` + where + ` AND attempt=` + number(attempt) +
-		` AND owner=` + s.quote(owner) + ` AND state+0={running}`, args
+func (s *Store) isRunning(owner string, attempt int64) string {
+	return ` AND attempt=` + number(attempt) + ` AND owner=` + s.quote(owner) + ` AND state+0={running}`
 }
 
-// Complete makes attempts of one owner succeed, and returns those whose jobs were taken away.
-func (s *Store) Complete(ctx context.Context, batch []Attempt) (stale []Attempt, err error) {
+// CompleteSQL returns the statement that makes jobs with one owner and attempt number succeed. It
+// never waits for a lock: it leaves out locked jobs, and on MySQL those with a unique key.
+func (s *Store) CompleteSQL(owner string, attempt int64, ids []int64) (string, []any) {
+	return s.updateFreeSQL(ids, succeeded, s.isRunning(owner, attempt)+s.ifMySQL(` AND live_key IS NULL`, ``))
+}
+
+// Complete makes attempts of one owner succeed. It returns those whose jobs were taken away, and
+// those whose jobs another transaction has locked.
+func (s *Store) Complete(ctx context.Context, batch []Attempt) (stale, locked []Attempt, err error) {
 	for attempt, ids := range byNumber(batch) {
 		owner := batch[0].Owner
 		query, args := s.CompleteSQL(owner, attempt, ids)
 		n, err := s.exec(ctx, query, args...)
 		if err != nil {
-			return nil, err
+			return nil, nil, err
 		}
 		if int(n) == len(ids) {
 			continue
 		}
-		done, err := s.ids(ctx, `SELECT id FROM nines_jobs WHERE id IN (`+numbers(ids)+`)
-			AND attempt=? AND owner=? AND state+0={done}`, attempt, owner)
+		running, done, err := s.attemptStates(ctx, owner, attempt, ids)
+		if err == nil && len(running) > 0 && s.d == dialect.MySQL {
+			_, err = s.WithFree(ctx, running, func(tx *Store, free []int64) error {
+				_, err := tx.updateIDs(ctx, free, succeeded, s.isRunning(owner, attempt))
+				return err
+			})
+			if err == nil {
+				running, done, err = s.attemptStates(ctx, owner, attempt, ids)
+			}
+		}
 		if err != nil {
-			return nil, err
+			return nil, nil, err
 		}
 		for _, id := range ids {
-			if !slices.Contains(done, id) {
-				stale = append(stale, Attempt{id, attempt, owner})
+			if a := (Attempt{id, attempt, owner}); slices.Contains(running, id) {
+				locked = append(locked, a)
+			} else if !slices.Contains(done, id) {
+				stale = append(stale, a)
 			}
 		}
 	}
-	return stale, nil
+	return stale, locked, nil
+}
+
+// attemptStates returns the jobs in which the attempt is still running, and those that it has ended.
+func (s *Store) attemptStates(ctx context.Context, owner string, attempt int64, ids []int64) (running, done []int64, err error) {
+	err = s.each(ctx, `SELECT id, state FROM {by_id} WHERE id IN (`+numbers(ids)+`)
+		AND attempt=`+number(attempt)+` AND owner=`+s.quote(owner), nil, func(rows *sql.Rows) error {
+		var id int64
+		var state State
+		err := rows.Scan(&id, &state)
+		switch state {
+		case Running:
+			running = append(running, id)
+		case Done:
+			done = append(done, id)
+		}
+		return err
+	})
+	return running, done, err
 }
 
 func byNumber(attempts []Attempt) map[int64][]int64 {
@@ -103,11 +138,16 @@ func (s *Store) Finish(ctx context.Context, a Attempt, res Result) (string, erro
 	return "", nil
 }
 
-// Release returns running jobs of an owner to their queues without counting the attempts.
-func (s *Store) Release(ctx context.Context, owner string, ids []int64) (int64, error) {
-	return s.exec(ctx, `UPDATE {by_id} SET held=`+holdBefore+`,
-		state=CASE WHEN cancel=1 THEN {done} ELSE `+stateBefore+` END,
-		outcome=CASE WHEN cancel=1 THEN 'cancelled' ELSE `+outcomeBefore+` END,
-		owner=NULL, uncounted=uncounted+1, done_us={now}
-		WHERE state={running} AND owner=? AND id IN (`+numbers(ids)+`)`, owner)
+// Release returns running jobs of an owner to their queues without counting the attempts. It skips
+// locked jobs.
+func (s *Store) Release(ctx context.Context, owner string, ids []int64) (n int, err error) {
+	_, err = s.WithFree(ctx, ids, func(tx *Store, free []int64) error {
+		n, err = tx.updateIDs(ctx, free, `held=`+holdBefore+`,
+			state=CASE WHEN cancel=1 THEN {done} ELSE `+stateBefore+` END,
+			outcome=CASE WHEN cancel=1 THEN 'cancelled' ELSE `+outcomeBefore+` END,
+			owner=NULL, uncounted=uncounted+1, done_us={now}`,
+			` AND state+0={running} AND owner=`+s.quote(owner))
+		return err
+	})
+	return n, err
 }

@@ -113,24 +113,38 @@ func (s *Store) insertOne(ctx context.Context, j NewJob) (id int64, err error) {
 			return id, err
 		}
 	}
+	if _, ok := s.on.(callerTx); ok && s.d == dialect.MySQL && key != "" {
+		return s.insertViaPlaceholder(ctx, j)
+	}
+	return s.takeKey(ctx, j, func() (int64, error) { return s.insertRow(ctx, j) })
+}
+
+// insertRow inserts a job, or returns sql.ErrNoRows if its unique key is taken.
+func (s *Store) insertRow(ctx context.Context, j NewJob) (id int64, err error) {
 	r := s.options(&j)
 	query, args := r.insert()+`VALUES `+r.tuple(), append(r.args, j.Kind, j.Args)
+	if s.d != dialect.MySQL {
+		// On PostgreSQL a violation of the index would abort the caller's transaction.
+		err = s.one(ctx, query+` ON CONFLICT DO NOTHING RETURNING id`, args, &id)
+		return id, err
+	}
+	res, err := s.on.ExecContext(ctx, s.Expand(query), args...)
+	if j.UniqueKey != "" && s.duplicateKey(err) {
+		return 0, sql.ErrNoRows
+	} else if err != nil {
+		return 0, err
+	}
+	return res.LastInsertId()
+}
+
+// takeKey calls write, which returns sql.ErrNoRows if the unique key of j is taken. It returns the
+// result of write, or ErrDuplicate and the job that has the key.
+func (s *Store) takeKey(ctx context.Context, j NewJob, write func() (int64, error)) (int64, error) {
 	for range 100 {
-		if s.d == dialect.MySQL {
-			var res sql.Result
-			if res, err = s.on.ExecContext(ctx, s.Expand(query), args...); err == nil {
-				id, err = res.LastInsertId()
-			} else if j.UniqueKey != "" && s.duplicateKey(err) {
-				err = sql.ErrNoRows
-			}
-		} else {
-			// On PostgreSQL a violation of the index would abort the caller's transaction.
-			err = s.one(ctx, query+` ON CONFLICT DO NOTHING RETURNING id`, args, &id)
-		}
-		if !errors.Is(err, sql.ErrNoRows) {
+		if id, err := write(); !errors.Is(err, sql.ErrNoRows) {
 			return id, err
 		}
-		if id, err := s.rival(ctx, s.current(s.selectLive()), j.Kind, key); err != nil {
+		if id, err := s.rival(ctx, s.current(s.selectLive()), j.Kind, s.storedKey(j.UniqueKey)); err != nil {
 			return id, err
 		}
 		// The other job finished between the two statements.

@@ -43,7 +43,7 @@ func (s *Store) AdmitLimited(ctx context.Context, keys []LimitKey) (total int, e
 					}
 					all = append(all, ids...)
 				}
-				n, err := tx.updateIDs(ctx, all, `state={ready}, held={no_hold}`,
+				n, err := tx.updateFree(ctx, all, `state={ready}, held={no_hold}`,
 					` AND state+0={scheduled} AND held={for_limit}`)
 				total += n
 				return err

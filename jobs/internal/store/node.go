@@ -42,7 +42,8 @@ func (s *Store) DeletePredecessors(ctx context.Context, name, id string) (bool, 
 	// Deleting by name would lock the rows of all nodes on MySQL.
 	others, err := collect(ctx, s, column[string], `SELECT id FROM nines_job_nodes WHERE node=? AND id<>?`, name, id)
 	for _, other := range others {
-		err = errors.Join(err, s.Leave(ctx, other))
+		_, failure := s.deleteFree(ctx, `nines_job_nodes`, `id`, `id=`+s.quote(other), ``)
+		err = errors.Join(err, failure)
 	}
 	return len(others) > 0, err
 }
@@ -52,9 +53,9 @@ func (s *Store) Leave(ctx context.Context, id string) error {
 	return s.run(ctx, `DELETE FROM nines_job_nodes WHERE id=?`, id)
 }
 
-// Evict deletes a node's row unless it has sent a heartbeat after the given one.
+// Evict deletes a node's row unless it has sent a heartbeat after the given one, or is locked.
 func (s *Store) Evict(ctx context.Context, id string, beat int64) (bool, error) {
-	n, err := s.exec(ctx, `DELETE FROM nines_job_nodes WHERE id=? AND beat=?`, id, beat)
+	n, err := s.deleteFree(ctx, `nines_job_nodes`, `id`, `id=`+s.quote(id), ` AND beat=`+number(beat))
 	return n > 0, err
 }
 

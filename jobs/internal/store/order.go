@@ -31,12 +31,13 @@ func (s *Store) AdmitOrdered(ctx context.Context, keys []string) (total int, err
 					return err
 				}
 			}
-			if _, err := tx.updateIDs(ctx, step.finished, `order_turn=NULL`, ` AND state+0={done}`); err != nil {
+			cleared, err := tx.updateFree(ctx, step.finished, `order_turn=NULL`, ` AND state+0={done}`)
+			if err != nil {
 				return err
 			}
-			n, err := tx.updateIDs(ctx, step.next, `order_turn={has_turn}, `+unblocked,
+			n, err := tx.updateFree(ctx, step.next, `order_turn={has_turn}, `+unblocked,
 				` AND state={blocked} AND held={for_order}`)
-			total += n + step.dropped
+			total += n + min(step.dropped, cleared)
 			return err
 		})
 		if err != nil {

@@ -42,10 +42,11 @@ func (s *Store) pruneProgress(ctx context.Context) (n int, err error) {
 	rows, err := collect(ctx, s, func(a *Attempt) []any { return []any{&a.ID, &a.Number} },
 		`SELECT job_id, job_attempt FROM nines_job_progress WHERE `+ended+` LIMIT {batch}`)
 	for attempt, ids := range byNumber(rows) {
-		err := s.run(ctx, `DELETE FROM nines_job_progress WHERE job_id IN (`+numbers(ids)+`) AND job_attempt=?`, attempt)
-		if err != nil {
+		deleted, err := s.deleteFree(ctx, `nines_job_progress`,
+			`job_id`, `job_id IN (`+numbers(ids)+`)`, ` AND job_attempt=`+number(attempt))
+		if n += deleted; err != nil {
 			return 0, err
 		}
 	}
-	return len(rows), err
+	return n, err
 }

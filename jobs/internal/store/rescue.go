@@ -57,7 +57,7 @@ func (s *Store) Rescue(ctx context.Context, owner string, attempt int64, ids []i
 		n := 0
 		err := s.InTx(ctx, func(tx *Store) error {
 			locked, err := tx.ids(ctx, `SELECT id FROM {by_id} WHERE id IN (`+numbers(chunk)+`)
-				AND owner=? AND attempt=? AND state+0={running} {lock}`, owner, attempt)
+				AND owner=? AND attempt=? AND state+0={running} {and_key_free} {lock}`, owner, attempt)
 			if err == nil {
 				n, err = tx.updateIDs(ctx, locked, set, ``)
 			}

@@ -46,10 +46,12 @@ func (s *Store) newMacros() *strings.Replacer {
 		pairs = append(pairs, m.name, named.Replace(s.ifMySQL(m.mysql, m.partial)))
 	}
 	if s.d == dialect.SQLite {
-		pairs = append(pairs, "{lock}", "", "{wait}", "")
+		pairs = append(pairs, "{lock}", "", "{wait}", "", "{lock_to_update}", "")
 	} else {
-		pairs = append(pairs, "{lock}", "FOR UPDATE SKIP LOCKED", "{wait}", "FOR UPDATE")
+		pairs = append(pairs, "{lock}", "FOR UPDATE SKIP LOCKED", "{wait}", "FOR UPDATE",
+			"{lock_to_update}", "FOR "+s.ifMySQL("", "NO KEY ")+"UPDATE SKIP LOCKED")
 	}
+	pairs = append(pairs, "{and_key_free}", s.ifMySQL(andKeyFree, ""))
 	if s.clock == nil {
 		now, start := clockSQL[s.d], clockSQL[s.d]
 		if s.d == dialect.Postgres {
@@ -63,8 +65,9 @@ func (s *Store) newMacros() *strings.Replacer {
 
 // Expand turns a statement into the dialect's SQL. {now} is the database's clock, and {start} its
 // value at the start of the statement, which is computed once and can bound an index scan. {lock}
-// locks rows and skips those that are locked, {wait} waits for them, and ? is an argument. For the
-// other macros see constants and indexMacros.
+// locks rows and skips those that are locked, {wait} waits for them, and ? is an argument.
+// {lock_to_update} is {lock} without regard to foreign keys that refer to the row. For the other
+// macros see constants, indexMacros and andKeyFree.
 func (s *Store) Expand(query string) string {
 	if !s.Indexed() {
 		query = strings.ReplaceAll(query, "{held}", "{waits} AND held")

@@ -38,6 +38,11 @@ func (s *Store) readCommitted(ctx context.Context, fn func(*Store) error) error 
 // or is cut off inside it for five seconds. It would otherwise keep jobs, schedules and keys locked
 // for hours.
 func (s *Store) InTx(ctx context.Context, fn func(tx *Store) error) error {
+	return s.inTx(ctx, ``, ``, fn)
+}
+
+// inTx is InTx with further assignments that set and restore MySQL's session variables.
+func (s *Store) inTx(ctx context.Context, set, restore string, fn func(tx *Store) error) error {
 	on, ok := s.on.(beginner)
 	readCommitted := &sql.TxOptions{Isolation: sql.LevelReadCommitted}
 	switch {
@@ -62,14 +67,14 @@ func (s *Store) InTx(ctx context.Context, fn func(tx *Store) error) error {
 	defer func() {
 		restored := began && ctx.Err() == nil
 		if restored {
-			_, err := conn.ExecContext(ctx, `SET wait_timeout=@nines_idle`)
+			_, err := conn.ExecContext(ctx, `SET wait_timeout=@nines_idle`+restore)
 			restored = err == nil
 		}
 		if !restored {
 			_ = conn.Raw(func(any) error { return driver.ErrBadConn })
 		}
 	}()
-	return s.transact(ctx, conn, readCommitted, `SET @nines_idle=@@wait_timeout, wait_timeout=5`,
+	return s.transact(ctx, conn, readCommitted, `SET @nines_idle=@@wait_timeout, wait_timeout=5`+set,
 		func(tx *Store) error { began = true; return fn(tx) })
 }
 

@@ -53,6 +53,8 @@ func (s *Store) selectLive() string {
 		s.ifMySQL(`live_key=?`, `unique_key=? AND state<{done}`)
 }
 
+const selectPeriod = `SELECT job_id FROM nines_job_periods WHERE name=?`
+
 // insertOncePerPeriod inserts j unless its period has had a job. The period is recorded in a table of
 // its own, because it may outlast the job's row. Call it within a transaction.
 func (s *Store) insertOncePerPeriod(ctx context.Context, j NewJob) (int64, error) {
@@ -64,21 +66,24 @@ func (s *Store) insertOncePerPeriod(ctx context.Context, j NewJob) (int64, error
 	start := cmp.Or(j.RunUS, now) / length * length
 	j.UniqueKey += "@" + time.UnixMicro(start).UTC().Format(time.RFC3339Nano) + "/" + j.UniquePeriod.String()
 	name := fmt.Sprintf("%x", sha256.Sum256([]byte(j.Kind+" "+j.UniqueKey)))
-	const selectPeriod = `SELECT job_id FROM nines_job_periods WHERE name=?`
 	if id, err := s.rival(ctx, selectPeriod, name); err != nil {
 		return id, err
+	}
+	expires := max(start, now) + length
+	if s.d == dialect.MySQL {
+		return s.insertPeriodFirst(ctx, j, name, expires)
 	}
 	id, err := s.insertOne(ctx, j)
 	if err != nil {
 		return id, err
 	}
-	n, err := s.exec(ctx, `INSERT INTO nines_job_periods (name, job_id, expires_us) VALUES (?,?,?)`+
-		s.ifMySQL(``, ` ON CONFLICT DO NOTHING`), name, id, max(start, now)+length)
-	if n == 1 || err != nil && !s.duplicateKey(err) {
+	n, err := s.exec(ctx, `INSERT INTO nines_job_periods (name, job_id, expires_us) VALUES (?,?,?)
+		ON CONFLICT DO NOTHING`, name, id, expires)
+	if n == 1 || err != nil {
 		return id, err
 	}
 	// Another job was enqueued and has finished since the first query's snapshot.
-	first, err := s.rival(ctx, s.current(selectPeriod), name)
+	first, err := s.rival(ctx, selectPeriod, name)
 	if err == nil { // its period has just been pruned
 		return id, nil
 	}
@@ -88,15 +93,16 @@ func (s *Store) insertOncePerPeriod(ctx context.Context, j NewJob) (int64, error
 // PrunePeriods deletes a batch of the periods that ended more than keep ago, and reports whether
 // there may be more.
 func (s *Store) PrunePeriods(ctx context.Context, keep time.Duration) (more bool, err error) {
-	expired := ` FROM nines_job_periods WHERE expires_us<{start}-` + number(keep.Microseconds())
-	names, err := collect(ctx, s, column[string], `SELECT name`+expired+` LIMIT `+number(bulkBatch))
+	cutoff := `{start}-` + number(keep.Microseconds())
+	names, err := collect(ctx, s, column[string],
+		`SELECT name FROM nines_job_periods WHERE expires_us<`+cutoff+` LIMIT `+number(bulkBatch))
 	if len(names) == 0 {
 		return false, err
 	}
 	for i, name := range names {
 		names[i] = s.quote(name)
 	}
-	return len(names) == bulkBatch, s.InTx(ctx, func(tx *Store) error {
-		return tx.run(ctx, `DELETE`+expired+` AND name IN (`+strings.Join(names, ",")+`)`)
-	})
+	n, err := s.deleteFree(ctx, `nines_job_periods`, `name`, `name IN (`+strings.Join(names, ",")+`)`,
+		` AND expires_us+0<`+cutoff)
+	return len(names) == bulkBatch && n > 0, err
 }

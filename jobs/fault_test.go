@@ -1,0 +1,62 @@
+package jobs_test
+
+import (
+	"context"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/nines-go/nines/jobs"
+)
+
+func TestWaitReturnsAPermanentError(t *testing.T) {
+	forEach(t, func(t *testing.T, b *bench) {
+		r := b.runner(nil)
+		id := b.put(r, "", nil)
+		b.exec(`ALTER TABLE nines_jobs RENAME TO elsewhere`)
+		ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+		defer cancel()
+		_, err := r.Wait(ctx, id)
+		require.ErrorContains(t, err, "nines_jobs")
+		require.NoError(t, ctx.Err())
+	})
+}
+
+func TestCheckSaysWhyRunHasNotStarted(t *testing.T) {
+	t.Parallel()
+	b := &bench{t: t}
+	b.driver, b.dsn = sqlite(t)
+	r := b.runner(func(cfg *jobs.Config) {
+		db := open(t, b.driver, b.dsn)
+		require.NoError(t, db.Close())
+		cfg.DB = db
+	})
+	b.run(r)
+	eventually(t, func() bool { return strings.Contains(r.Check(t.Context()).Error(), "database is closed") }, "Check has the cause")
+}
+
+func TestHeartbeatsHideNoPermanentError(t *testing.T) {
+	t.Parallel()
+	b := &bench{t: t}
+	b.driver, b.dsn = sqlite(t)
+	b.refuses(`NEW.state<>2`, "UPDATE")
+	r := b.runner(nil)
+	r.Beat(time.Millisecond)
+	addNote(t, r, func(context.Context, *jobs.Job[note]) error { return nil }, nil)
+	id := b.put(r, "", nil)
+	b.run(r)
+	shown := func() bool {
+		err := r.Check(t.Context())
+		return err != nil && strings.Contains(err.Error(), "not edible")
+	}
+	eventually(t, shown, "Check has the error")
+	const beats = `SELECT max(beat) FROM nines_job_nodes`
+	for end := b.number(beats) + 20; b.number(beats) < end; {
+		require.True(t, shown())
+	}
+	b.exec(`DROP TRIGGER edible`)
+	b.becomes(r, id, "succeeded")
+	eventually(t, func() bool { return r.Check(t.Context()) == nil }, "Check recovers")
+}

@@ -1,0 +1,100 @@
+package store
+
+import (
+	"context"
+	"slices"
+	"strings"
+
+	"github.com/nines-go/nines/internal/dialect"
+)
+
+// A row is free if no other transaction has locked it. Statements that write several rows write only
+// the free ones, because the application's transactions can keep a row locked for any time.
+
+// andKeyFree is the macro {and_key_free}, a condition for queries with {lock}. On MySQL, a duplicate
+// in an open transaction locks a job's entry in the index of unique keys, but not its row. The job
+// cannot end until that lock is gone.
+const andKeyFree = `AND (live_key IS NULL OR (SELECT k.id FROM nines_jobs k FORCE INDEX (nines_jobs_unique)
+	WHERE k.kind=nines_jobs.kind AND k.live_key=nines_jobs.live_key FOR UPDATE SKIP LOCKED) IS NOT NULL)`
+
+// updateFreeSQL returns one statement that updates those of the jobs that are free and meet the
+// conditions in and. The result of set must not depend on the order of its assignments.
+func (s *Store) updateFreeSQL(ids []int64, set, and string) (string, []any) {
+	where, args := s.hasID(ids)
+	from := ` FROM {by_id} WHERE ` + where + and
+	switch s.d {
+	case dialect.Postgres:
+		where = `ctid=ANY(ARRAY(SELECT ctid` + from + ` {lock_to_update}))`
+		return `UPDATE nines_jobs SET ` + set + ` WHERE ` + where, args
+	case dialect.MySQL: // the LIMIT keeps the optimizer from merging the subquery
+		return `UPDATE (SELECT id AS free_id` + from + ` LIMIT ` + number(len(ids)) + ` {lock}) f
+			STRAIGHT_JOIN {by_id} ON id=free_id SET ` + set, args
+	}
+	return `UPDATE nines_jobs SET ` + set + ` WHERE ` + where + and, args
+}
+
+// updateFree is updateIDs for the jobs that are free. It must not end jobs; see andKeyFree.
+func (s *Store) updateFree(ctx context.Context, ids []int64, set, and string) (int, error) {
+	if len(ids) == 0 {
+		return 0, nil
+	}
+	query, args := s.updateFreeSQL(ids, set, and)
+	n, err := s.exec(ctx, query, args...)
+	return int(n), err
+}
+
+// lockFree locks those of the jobs that are free. A job that does not exist is in neither result.
+func (s *Store) lockFree(ctx context.Context, ids []int64) (free, locked []int64, err error) {
+	if len(ids) == 0 {
+		return nil, nil, nil
+	}
+	where, args := s.hasID(ids)
+	free, err = s.ids(ctx, `SELECT id FROM {by_id} WHERE `+where+` {and_key_free} {lock_to_update}`, args...)
+	if err != nil || len(free) == len(ids) {
+		return free, nil, err
+	}
+	locked, err = s.ids(ctx, `SELECT id FROM {by_id} WHERE `+where, args...)
+	return free, slices.DeleteFunc(locked, func(id int64) bool { return slices.Contains(free, id) }), err
+}
+
+// WithFree calls fn in a transaction that has locked those of the jobs that were free, and returns
+// the others. On MySQL, fn can still meet a lock on a gap in an index, which no query can skip. After
+// a second WithFree then rolls back and returns all jobs.
+func (s *Store) WithFree(ctx context.Context, ids []int64, fn func(tx *Store, free []int64) error) (locked []int64, err error) {
+	if s.d == dialect.SQLite && len(ids) == 1 { // it has no row locks
+		return nil, fn(s, ids)
+	}
+	const (
+		set     = `, @nines_lock=@@innodb_lock_wait_timeout, innodb_lock_wait_timeout=1`
+		restore = `, innodb_lock_wait_timeout=@nines_lock`
+	)
+	err = s.inTx(ctx, set, restore, func(tx *Store) (err error) {
+		var free []int64
+		if free, locked, err = tx.lockFree(ctx, ids); err != nil {
+			return err
+		}
+		return fn(tx, free)
+	})
+	if s.d == dialect.MySQL && s.d.HasCode(err, 1205) || s.deadlock(err) {
+		return ids, nil
+	}
+	return locked, err
+}
+
+// deleteFree deletes the free rows of a table that match where and the conditions in and, and returns
+// their number. The column key identifies a row among those that meet and.
+func (s *Store) deleteFree(ctx context.Context, table, key, where, and string) (n int, err error) {
+	// MySQL would wait for locked rows if it scanned a small table.
+	from := ` FROM ` + table + s.ifMySQL(` FORCE INDEX (PRIMARY)`, ``) + ` WHERE `
+	err = s.InTx(ctx, func(tx *Store) error {
+		keys, err := collect(ctx, tx, column[string], `SELECT `+key+from+where+and+` {lock}`)
+		if n = len(keys); n == 0 {
+			return err
+		}
+		for i, k := range keys {
+			keys[i] = s.quote(k)
+		}
+		return tx.run(ctx, `DELETE `+s.ifMySQL(table, ``)+from+key+` IN (`+strings.Join(keys, ",")+`)`+and)
+	})
+	return n, err
+}

@@ -1,38 +1,34 @@
 package upgrade_test
 
 import (
-	"bytes"
 	"fmt"
 	"io/fs"
 	"log"
 	"os"
 	"os/exec"
 	"path/filepath"
-	"runtime/debug"
+	"regexp"
 	"slices"
-	"strings"
+	"strconv"
 	"sync"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines/internal/lab"
+	"github.com/nines-go/nines/internal/upgrade/release"
 )
 
 // version is a source tree and the programs that are built from it.
 type version struct {
 	name, source  string
+	number        int // of a release, from 1
 	chat, fixture string
-	env           []string
 }
 
-// The paths are valid after needBuilds.
 var (
-	// A data race in the release cannot be fixed any more, so it does not fail a test.
-	release = &version{name: "release", env: []string{"GORACE=exitcode=0 atexit_sleep_ms=0"}}
-	current = &version{name: "current", env: []string{"GORACE=halt_on_error=1 atexit_sleep_ms=0"}}
-
-	binDir string
+	current = &version{name: "current"} // Its programs exist after a call of releases.
+	binDir  string
 )
 
 func TestMain(m *testing.M) {
@@ -47,66 +43,92 @@ func TestMain(m *testing.M) {
 	m.Run()
 }
 
-func needBuilds(t *testing.T) {
-	t.Helper()
-	lab.Need(t, "the source of the release", findRelease())
-	require.NoError(t, buildAll())
+var built struct {
+	once     sync.Once
+	releases []*version
+	err      error
 }
 
-var findRelease = sync.OnceValue(func() error {
-	var stderr bytes.Buffer
-	cmd := exec.Command(filepath.Join(current.source, "scripts/release-tree"))
-	cmd.Stderr = &stderr
-	out, err := cmd.Output()
-	if err != nil {
-		return fmt.Errorf("%w: %s", err, &stderr)
-	}
-	release.source = strings.TrimSpace(string(out))
-	return nil
-})
+// releases returns every release, oldest first. The first call builds the programs of all versions.
+func releases(t *testing.T) []*version {
+	t.Helper()
+	trees := release.List(t)
+	built.once.Do(func() { built.releases, built.err = buildAll(trees) })
+	require.NoError(t, built.err)
+	return built.releases
+}
 
-var buildAll = sync.OnceValue(func() error {
-	// Files that are named on the command line are compiled against the module in the current
-	// directory, wherever they are.
+// since returns the releases from the one with the given number on.
+func since(t *testing.T, number int) []*version { return releases(t)[number-1:] }
+
+// latest returns a list of the newest release alone.
+func latest(t *testing.T) []*version { return since(t, len(releases(t))) }
+
+// withEach runs a test for each of the releases, in parallel.
+func withEach(t *testing.T, releases []*version, test func(t *testing.T, old *version)) {
+	for _, old := range releases {
+		t.Run(old.name, func(t *testing.T) {
+			t.Parallel()
+			test(t, old)
+		})
+	}
+}
+
+func buildAll(trees []release.Tree) (releases []*version, err error) {
 	fixture, err := filepath.Glob(filepath.Join(current.source, "internal/upgrade/testdata/fixture/*.go"))
 	if err != nil {
+		return nil, err
+	}
+	if err := current.build(buildCurrent, fixture); err != nil {
+		return nil, err
+	}
+	for _, tree := range trees {
+		v := &version{name: tree.Name, source: tree.Dir, number: tree.Number}
+		build := func(path string, sources ...string) error { return tree.Build(".", path, sources...) }
+		if err := v.build(build, slices.DeleteFunc(slices.Clone(fixture), v.predates)); err != nil {
+			return nil, err
+		}
+		releases = append(releases, v)
+	}
+	return releases, trackSources()
+}
+
+var sinceSuffix = regexp.MustCompile(`_since(\d+)\.go$`)
+
+// predates reports whether a file of the fixture needs the API of a later release.
+func (v *version) predates(file string) bool {
+	match := sinceSuffix.FindStringSubmatch(file)
+	if match == nil {
+		return false
+	}
+	number, _ := strconv.Atoi(match[1]) // The pattern admits only digits.
+	return v.number < number
+}
+
+func (v *version) build(build func(path string, sources ...string) error, fixture []string) error {
+	v.fixture, v.chat = filepath.Join(binDir, v.name+"-fixture"), filepath.Join(binDir, v.name+"-chat")
+	if err := build(v.fixture, fixture...); err != nil {
 		return err
 	}
-	for _, v := range []*version{release, current} {
-		if v.fixture, err = v.build("fixture", fixture...); err != nil {
-			return err
-		}
-		if v.chat, err = v.build("chat", "./examples/chat"); err != nil {
-			return err
-		}
-	}
-	return trackSources()
-})
+	return build(v.chat, "./examples/chat")
+}
 
-// build uses the flags of the test binary, so that it shares the build cache. The race detector
-// makes the programs several times slower, so only the full matrix uses it.
-func (v *version) build(program string, sources ...string) (string, error) {
-	path := filepath.Join(binDir, v.name+"-"+program)
-	args := []string{"build", "-C", v.source, "-buildvcs=false", "-ldflags=-w", "-o", path}
-	inherited := []string{"-trimpath"}
-	if lab.AllEngines() {
-		inherited = append(inherited, "-race", "-gcflags")
+// buildCurrent uses the flags of the test binary, so that it shares the build cache. The race
+// detector makes the programs several times slower, so only the full matrix uses it.
+func buildCurrent(path string, sources ...string) error {
+	flags := lab.BuildFlags()
+	if !lab.AllEngines() {
+		flags = slices.DeleteFunc(flags, func(flag string) bool { return flag != "-trimpath=true" })
 	}
-	if info, ok := debug.ReadBuildInfo(); ok {
-		for _, s := range info.Settings {
-			if slices.Contains(inherited, s.Key) {
-				args = append(args, s.Key+"="+s.Value)
-			}
-		}
-	}
+	args := []string{"build", "-C", current.source, "-buildvcs=false", "-ldflags=-w", "-o", path}
 	// With the race detector, each password hash would take seconds.
-	args = append(args, "-gcflags=golang.org/x/crypto/blowfish=-race=false")
-	cmd := exec.Command("go", append(args, sources...)...)
+	flags = append(flags, "-gcflags=golang.org/x/crypto/blowfish=-race=false")
+	cmd := exec.Command("go", slices.Concat(args, flags, sources)...)
 	cmd.Env = append(os.Environ(), "GOWORK=off")
 	if out, err := cmd.CombinedOutput(); err != nil {
-		return "", fmt.Errorf("build %s in %s: %w\n%s", program, v.source, err, out)
+		return fmt.Errorf("%s: %w\n%s", cmd, err, out)
 	}
-	return path, nil
+	return nil
 }
 
 // trackSources lists every directory of the working tree, which makes its files inputs of the

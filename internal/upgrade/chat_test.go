@@ -18,12 +18,16 @@ import (
 // Three nodes of the release are replaced one at a time while users post and subscribe.
 func TestChatRollingUpgrade(t *testing.T) {
 	t.Parallel()
-	for name, open := range lab.Databases() {
-		// The protocols between nodes are the same on every database, and the test is slow.
-		if name == "postgres" || lab.AllEngines() {
-			t.Run(name, func(t *testing.T) {
+	// The protocols between nodes are the same on every database, and the test is slow.
+	from, databases := latest(t), map[string]database{"postgres": lab.Database}
+	if lab.AllEngines() {
+		from, databases = releases(t), lab.Databases()
+	}
+	for _, old := range from {
+		for name, open := range databases {
+			t.Run(old.name+"/"+name, func(t *testing.T) {
 				for range 3 {
-					if rollingUpgrade(newChat(t, 3, open)) {
+					if rollingUpgrade(newChat(t, old, 3, open)) {
 						return
 					}
 					t.Log("a node stalled and subscribers saw a gap")
@@ -37,12 +41,12 @@ func TestChatRollingUpgrade(t *testing.T) {
 // rollingUpgrade returns false if the run proves nothing. The hub tolerates one failure at a time,
 // so a gap is correct if an overloaded machine stalls a node while another is being replaced.
 func rollingUpgrade(c *chat) (conclusive bool) {
-	c.start(release, c.nodes...)
+	c.start(c.old, c.nodes...)
 	data := writeChatData(c)
 	data.check(c, c.nodes[0])
 
 	var subscribers []*process
-	for _, v := range []*version{release, current} {
+	for _, v := range []*version{c.old, current} {
 		for _, language := range languages {
 			subscribers = append(subscribers, c.subscribe(v, language, data.ann, ""))
 		}
@@ -55,20 +59,24 @@ func rollingUpgrade(c *chat) (conclusive bool) {
 		c.start(current, n)
 		load.awaitProgress(subscribers)
 		data.check(c, n)
+		if i < len(c.nodes)-1 {
+			c.awaitHalfUpgraded(c.nodes[:i+1], c.nodes[i+1:])
+		}
 		if i == 0 {
 			old := c.nodes[1]
-			operate(c, release, n)
+			operate(c, c.old, n)
 			operate(c, current, old)
 			signOutElsewhere(c, "ann", data.room, n, old)
 			signOutElsewhere(c, "ben", data.room, old, n)
 		}
 	}
 	load.stop()
-	c.command(release, c.nodes[0], []string{"config", "diff"}, "node1, node2, node3: no difference")
+	c.awaitGreen()
+	c.command(c.old, c.nodes[0], []string{"config", "diff"}, "node1, node2, node3: no difference")
 
 	// The log of the room has moved between the nodes, and the old cursors still point into it.
 	for language, cursor := range cursors {
-		subscribers = append(subscribers, c.subscribe(release, language, data.ann, cursor))
+		subscribers = append(subscribers, c.subscribe(c.old, language, data.ann, cursor))
 	}
 	load.awaitDelivery(subscribers)
 	conclusive = !slices.ContainsFunc(subscribers, hasGap) || !c.stalled()
@@ -83,17 +91,19 @@ func rollingUpgrade(c *chat) (conclusive bool) {
 // A single node is stopped and upgraded, so that only the stored data survives.
 func TestChatRestart(t *testing.T) {
 	t.Parallel()
-	for name, open := range lab.Databases() {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			testRestart(newChat(t, 1, open))
-		})
-	}
+	withEach(t, releases(t), func(t *testing.T, old *version) {
+		for name, open := range lab.Databases() {
+			t.Run(name, func(t *testing.T) {
+				t.Parallel()
+				testRestart(newChat(t, old, 1, open))
+			})
+		}
+	})
 }
 
 func testRestart(c *chat) {
 	n := c.nodes[0]
-	c.start(release, n)
+	c.start(c.old, n)
 	data := writeChatData(c)
 	data.check(c, n)
 	cursors := saveCursors(c, data.ann)
@@ -103,7 +113,7 @@ func testRestart(c *chat) {
 	c.start(current, n)
 	data.check(c, n)
 	for language, cursor := range cursors {
-		s := c.subscribe(release, language, data.ann, cursor)
+		s := c.subscribe(c.old, language, data.ann, cursor)
 		s.awaitLine("message missed")
 		s.wait()
 		require.Equal(c.t, []string{"filled=true"}, s.lines("gap"), s.name)
@@ -111,7 +121,7 @@ func testRestart(c *chat) {
 	data.carryOn(c)
 	c.stop(n)
 
-	c.start(release, n)
+	c.start(c.old, n)
 	data.check(c, n)
 }
 
@@ -120,7 +130,7 @@ func testRestart(c *chat) {
 func saveCursors(c *chat, user session) map[string]string {
 	subscribers, cursors := map[string]*process{}, map[string]string{}
 	for _, language := range languages {
-		subscribers[language] = c.subscribe(release, language, user, "")
+		subscribers[language] = c.subscribe(c.old, language, user, "")
 	}
 	c.post(user, message{Room: "lobby", ID: "first:1", Text: firstMessage})
 	for language, s := range subscribers {

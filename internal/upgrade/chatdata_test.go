@@ -49,9 +49,9 @@ func writeChatData(c *chat) *chatData {
 	d.private = c.post(d.ann, message{ID: "d1", Room: d.direct.ID, User: "ann", Text: "private"})
 	c.call(n, d.ben, "POST /api/v4/rooms/"+d.room.ID+"/read", object{"seq": d.posts[0].Seq}, nil)
 
-	c.command(release, n, []string{"extension", "install", filepath.Join(release.source, extension)})
-	c.command(release, n, []string{"extension", "enable", "dice"})
-	c.command(release, n, []string{"jobs", "run", "search-index"})
+	c.command(c.old, n, []string{"extension", "install", filepath.Join(c.old.source, extension)})
+	c.command(c.old, n, []string{"extension", "enable", "dice"})
+	c.command(c.old, n, []string{"jobs", "run", "search-index"})
 	n.process.await("the search index", func() bool {
 		return len(c.messages(n, d.ben, "search?q=zeppelin")) > 0
 	})
@@ -93,7 +93,7 @@ func (d *chatData) check(c *chat, n *node) {
 		c.call(n, d.ben, "GET /api/v4/extensions", nil, &extensions)
 		return len(extensions.List) == 1
 	})
-	script, err := os.ReadFile(filepath.Join(release.source, extension, "dice.js"))
+	script, err := os.ReadFile(filepath.Join(c.old.source, extension, "dice.js"))
 	require.NoError(t, err)
 	require.Equal(t, script, c.call(n, d.ben, "GET "+extensions.List[0].Script, nil, nil).body, name)
 }

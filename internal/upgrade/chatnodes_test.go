@@ -22,6 +22,7 @@ const adminToken = "the-admin-token-of-the-upgrade-test"
 // chat is a cluster of chat servers.
 type chat struct {
 	t       *testing.T
+	old     *version // the release
 	dir     string
 	nodes   []*node
 	started []*process // every server process so far
@@ -33,11 +34,10 @@ type node struct {
 	process            *process
 }
 
-func newChat(t *testing.T, nodes int, database func(testing.TB) (driver, dsn string)) *chat {
-	needBuilds(t)
-	driver, dsn := database(t)
-	c := &chat{t: t, dir: lab.Dir(t)}
-	key := strings.TrimSpace(release.start(t, c.dir, "keygen", release.chat, "keygen").wait())
+func newChat(t *testing.T, old *version, nodes int, open database) *chat {
+	driver, dsn := open(t)
+	c := &chat{t: t, old: old, dir: lab.Dir(t)}
+	key := strings.TrimSpace(old.start(t, c.dir, "keygen", old.chat, "keygen").wait())
 	files := object{"Directory": lab.Dir(t)}
 	if driver == "mysql" { // This covers both file stores without doubling the number of tests.
 		s3 := lab.SharedS3(t)
@@ -136,7 +136,7 @@ func (c *chat) command(v *version, n *node, args []string, want ...string) {
 		allowed = []int{0, 1, 2}
 	}
 	eventually(c.t, func(t require.TestingT) {
-		cmd := v.command(c.dir, slices.Concat([]string{v.chat}, args, []string{"-config", n.config}))
+		cmd := newCommand(c.dir, slices.Concat([]string{v.chat}, args, []string{"-config", n.config}))
 		out, err := cmd.CombinedOutput()
 		report := fmt.Sprintf("%s CLI %v against %s: %v\n%s", v.name, args, n.process.name, err, out)
 		require.Contains(t, allowed, cmd.ProcessState.ExitCode(), report)

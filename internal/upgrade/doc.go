@@ -1,9 +1,13 @@
-// Package upgrade tests that the working tree is compatible with the release: it opens the data
-// that the release has stored, runs beside the release's nodes and serves the release's clients.
+// Package upgrade tests that the working tree is compatible with every release: it opens the data
+// that a release has stored, runs beside its nodes and serves its clients.
 //
 // The tests build two programs from each source tree: the chat server, and the application in
-// testdata/fixture. scripts/release-tree provides the source of the release. With
-// NINES_ENGINES=all, every test runs on every engine that package lab can start.
+// testdata/fixture. scripts/release-tree lists the releases and provides their source. The nested
+// modules filetus and natsbroker have tests of the same kind in their internal/upgrade.
+//
+// The stored data of every release is checked on every database. By default, the slow tests of
+// mixed clusters run on a selection of releases and databases. With NINES_ENGINES=all, they run
+// with every release on every engine that package lab can start.
 //
 // Most stored formats are covered by four steps of the fixture, each in its own process:
 //
@@ -13,7 +17,8 @@
 //	reread   Both versions check the result, because old nodes keep running during an upgrade.
 //
 // To cover another case, add a row to a table of the fixture, such as jobCases, migrationCases or
-// unusualKeys. To cover another format, add its steps to the fixture's main.go and its name to
-// stored_test.go. If the release fails its own read step, the expected value is wrong; a failure
-// after that step is an incompatibility.
+// unusualKeys. To cover another format, add its steps to the fixture and its name to
+// stored_test.go. A file of the fixture whose name ends in _since2.go is left out before the second
+// release, and so on; it registers its own steps. If a release fails its own read step, the
+// expected value is wrong; a failure after that step is an incompatibility.
 package upgrade

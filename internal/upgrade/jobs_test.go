@@ -21,11 +21,12 @@ type command struct {
 
 func (command) Kind() string { return "command" }
 
-// The release is the only worker. The working tree migrates beside it and sets the rules.
+// The first release, which knows no rules, is the only worker. The working tree migrates beside it
+// and sets the rules.
 func TestReleasedWorkerObeysJobRules(t *testing.T) {
-	onEachDatabase(t, func(s scenario) {
+	onEachDatabase(t, releases(t)[:1], func(s scenario) {
 		t, ctx, driver := s.t, s.t.Context(), s.flags[1]
-		old := s.start(release, "jobs/serve")
+		old := s.start(s.old, "jobs/serve")
 		old.awaitLine("started")
 		db, err := sqlx.Open(driver, s.flags[3])
 		require.NoError(t, err)
@@ -81,7 +82,7 @@ func TestReleasedWorkerObeysJobRules(t *testing.T) {
 		enqueue(command{}, jobs.EnqueueOptions{Queue: "paused"})
 		enqueue(command{}, jobs.EnqueueOptions{Queue: "limited"})
 		if driver == "mysql" {
-			old = s.start(release, "jobs/serve")
+			old = s.start(s.old, "jobs/serve")
 			old.await("its refusal", func() bool { return strings.Contains(old.stderr.String(), "foreign key") })
 		} else {
 			order(command{Enqueue: "paused"})

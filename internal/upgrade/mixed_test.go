@@ -6,21 +6,31 @@ import (
 	"github.com/nines-go/nines/internal/lab"
 )
 
-var bothDirections = []struct{ first, second *version }{{release, current}, {current, release}}
+func bothDirections(old *version) []struct{ first, second *version } {
+	return []struct{ first, second *version }{{old, current}, {current, old}}
+}
 
-// Nodes of both versions share flags, configuration, a leader, a mutex and job queues.
+// Nodes of two versions share flags, configuration, a leader, a mutex and job queues.
 func TestPeers(t *testing.T) {
 	t.Parallel()
-	for _, order := range bothDirections {
-		t.Run(order.first.name+" leads", func(t *testing.T) {
-			onEachDatabase(t, func(s scenario) {
-				leader := s.start(order.first, "peers/lead")
-				leader.awaitLine("ready")
-				s.run(order.second, "peers/join")
-				leader.wait()
-			})
-		})
-	}
+	withEach(t, releases(t), func(t *testing.T, old *version) {
+		for name, open := range lab.Databases() {
+			// The first release differs most from the working tree, so it runs on every database.
+			if old.number > 1 && name != "postgres" && !lab.AllEngines() {
+				continue
+			}
+			for _, order := range bothDirections(old) {
+				t.Run(name+"/"+order.first.name+" leads", func(t *testing.T) {
+					onDatabase(t, old, open, func(s scenario) {
+						leader := s.start(order.first, "peers/lead")
+						leader.awaitLine("ready")
+						s.run(order.second, "peers/join")
+						leader.wait()
+					})
+				})
+			}
+		}
+	})
 }
 
 // A dbrouter session token from one version gives read-your-writes consistency in the other.
@@ -44,15 +54,17 @@ type replicatedDatabase interface {
 
 func testSessionTokens(t *testing.T, driver string, db replicatedDatabase) {
 	const master, replica = 0, 1
-	s := newScenario(t, "-driver", driver, "-dsn", db.DSN(master), "-replica", db.DSN(replica))
 	db.Exec(master, "CREATE TABLE note (body text)")
 	db.Exec(master, "INSERT INTO note VALUES ('')")
-	for _, order := range bothDirections {
-		db.Replayed()
-		db.PauseReplay(replica)
-		s.run(order.first, "tokens/issue")
-		s.run(order.second, "tokens/lagging")
-		db.ResumeReplay(replica)
-		s.run(order.second, "tokens/caught-up")
+	for _, old := range releases(t) {
+		s := newScenario(t, old, "-driver", driver, "-dsn", db.DSN(master), "-replica", db.DSN(replica))
+		for _, order := range bothDirections(old) {
+			db.Replayed()
+			db.PauseReplay(replica)
+			s.run(order.first, "tokens/issue")
+			s.run(order.second, "tokens/lagging")
+			db.ResumeReplay(replica)
+			s.run(order.second, "tokens/caught-up")
+		}
 	}
 }

@@ -37,18 +37,19 @@ type process struct {
 	err            error // valid once done is closed
 }
 
-func (v *version) command(dir string, command []string) *exec.Cmd {
+func newCommand(dir string, command []string) *exec.Cmd {
 	cmd := exec.Command(command[0], command[1:]...)
 	// The chat would take NINES_ENGINES and the like for settings.
 	isSetting := func(variable string) bool { return strings.HasPrefix(variable, "NINES_") }
-	cmd.Dir, cmd.Env = dir, append(slices.DeleteFunc(os.Environ(), isSetting), v.env...)
+	cmd.Dir, cmd.Env = dir, slices.DeleteFunc(os.Environ(), isSetting)
+	cmd.Env = append(cmd.Env, "GORACE=halt_on_error=1 atexit_sleep_ms=0")
 	return cmd
 }
 
 func (v *version) start(t *testing.T, dir, name string, command ...string) *process {
 	t.Helper()
 	p := &process{t: t, name: v.name + " " + name, done: make(chan struct{})}
-	p.cmd = v.command(dir, command)
+	p.cmd = newCommand(dir, command)
 	p.cmd.Stdout, p.cmd.Stderr = &p.stdout, &p.stderr
 	var err error
 	p.stdin, err = p.cmd.StdinPipe()

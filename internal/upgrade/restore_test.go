@@ -9,13 +9,15 @@ import (
 
 func TestRestoredDirectory(t *testing.T) {
 	t.Parallel()
-	for _, restore := range []string{"cp -r saved/. store", "tar -C saved -c . | tar -C store -x"} {
-		s := newScenario(t)
-		s.run(release, "objects/write")
-		cmd := exec.Command("sh", "-ec", "mv store saved; mkdir store; "+restore)
-		cmd.Dir = s.dir
-		require.NoError(t, cmd.Run())
-		s.run(current, "objects/update")
-		s.run(current, "objects/reread")
-	}
+	withEach(t, releases(t), func(t *testing.T, old *version) {
+		for _, restore := range []string{"cp -r saved/. store", "tar -C saved -c . | tar -C store -x"} {
+			s := newScenario(t, old)
+			s.run(old, "objects/write")
+			cmd := exec.Command("sh", "-ec", "mv store saved; mkdir store; "+restore)
+			cmd.Dir = s.dir
+			require.NoError(t, cmd.Run())
+			s.run(current, "objects/update")
+			s.run(current, "objects/reread")
+		}
+	})
 }

@@ -3,6 +3,7 @@ package upgrade_test
 import (
 	"encoding/json"
 	"slices"
+	"strconv"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -13,18 +14,19 @@ import (
 // scenario runs steps of the fixture that share a working directory and the servers in flags.
 type scenario struct {
 	t     *testing.T
+	old   *version // the release
 	dir   string
 	flags []string
 }
 
-func newScenario(t *testing.T, flags ...string) scenario {
-	needBuilds(t)
-	return scenario{t, lab.Dir(t), flags}
+func newScenario(t *testing.T, old *version, flags ...string) scenario {
+	return scenario{t, old, lab.Dir(t), flags}
 }
 
 func (s scenario) start(v *version, step string) *process {
 	s.t.Helper()
-	return v.start(s.t, s.dir, step, slices.Concat([]string{v.fixture}, s.flags, []string{step})...)
+	command := []string{v.fixture, "-release", strconv.Itoa(s.old.number)}
+	return v.start(s.t, s.dir, step, slices.Concat(command, s.flags, []string{step})...)
 }
 
 func (s scenario) run(v *version, step string) string {
@@ -35,38 +37,47 @@ func (s scenario) run(v *version, step string) string {
 // roundTrip returns a test that runs the four steps of a stored format.
 func roundTrip(format string) func(scenario) {
 	return func(s scenario) {
-		s.run(release, format+"/write")
-		s.run(release, format+"/read")
+		s.run(s.old, format+"/write")
+		s.run(s.old, format+"/read")
 		s.run(current, format+"/read")
 		s.run(current, format+"/update")
-		s.run(release, format+"/reread")
+		s.run(s.old, format+"/reread")
 		s.run(current, format+"/reread")
 	}
 }
 
-func onEachDatabase(t *testing.T, test func(scenario)) {
+func onEachDatabase(t *testing.T, releases []*version, test func(scenario)) {
 	t.Parallel()
-	for name, open := range lab.Databases() {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			driver, dsn := open(t)
-			test(newScenario(t, "-driver", driver, "-dsn", dsn))
-		})
-	}
+	withEach(t, releases, func(t *testing.T, old *version) {
+		for name, open := range lab.Databases() {
+			t.Run(name, func(t *testing.T) { onDatabase(t, old, open, test) })
+		}
+	})
 }
 
-func onEachFileStore(t *testing.T, test func(scenario)) {
+func onDatabase(t *testing.T, old *version, open database, test func(scenario)) {
 	t.Parallel()
-	t.Run("directory", func(t *testing.T) { test(newScenario(t)) })
-	for name, open := range lab.ObjectStores() {
-		t.Run(name, func(t *testing.T) {
-			server := open(t)
-			test(newScenario(t, "-s3", string(toJSON(t, object{
-				"Endpoint": server.Endpoint(), "Bucket": server.Bucket(),
-				"AccessKey": server.AccessKey, "SecretKey": server.SecretKey,
-			}))))
-		})
-	}
+	driver, dsn := open(t)
+	test(newScenario(t, old, "-driver", driver, "-dsn", dsn))
+}
+
+// database creates an empty database.
+type database = func(testing.TB) (driver, dsn string)
+
+func onEachFileStore(t *testing.T, releases []*version, test func(scenario)) {
+	t.Parallel()
+	withEach(t, releases, func(t *testing.T, old *version) {
+		t.Run("directory", func(t *testing.T) { test(newScenario(t, old)) })
+		for name, open := range lab.ObjectStores() {
+			t.Run(name, func(t *testing.T) {
+				server := open(t)
+				test(newScenario(t, old, "-s3", string(toJSON(t, object{
+					"Endpoint": server.Endpoint(), "Bucket": server.Bucket(),
+					"AccessKey": server.AccessKey, "SecretKey": server.SecretKey,
+				}))))
+			})
+		}
+	})
 }
 
 // object is a JSON object.

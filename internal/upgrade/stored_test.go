@@ -2,19 +2,31 @@ package upgrade_test
 
 import "testing"
 
-func TestJobs(t *testing.T)       { onEachDatabase(t, roundTrip("jobs")) }
-func TestSchedules(t *testing.T)  { onEachDatabase(t, roundTrip("schedules")) }
-func TestMigrations(t *testing.T) { onEachDatabase(t, roundTrip("migrations")) }
-func TestReceipts(t *testing.T)   { onEachDatabase(t, roundTrip("receipts")) }
-func TestObjects(t *testing.T)    { onEachFileStore(t, roundTrip("objects")) }
-func TestMirror(t *testing.T)     { onEachFileStore(t, roundTrip("mirror")) }
-func TestConfig(t *testing.T)     { roundTrip("config")(newScenario(t)) }
+func TestJobs(t *testing.T)       { onEachDatabase(t, releases(t), roundTrip("jobs")) }
+func TestSchedules(t *testing.T)  { onEachDatabase(t, releases(t), roundTrip("schedules")) }
+func TestMigrations(t *testing.T) { onEachDatabase(t, releases(t), roundTrip("migrations")) }
+func TestReceipts(t *testing.T)   { onEachDatabase(t, releases(t), roundTrip("receipts")) }
+func TestOutbox(t *testing.T)     { onEachDatabase(t, since(t, 2), roundTrip("outbox")) }
+func TestObjects(t *testing.T)    { onEachFileStore(t, releases(t), roundTrip("objects")) }
+func TestAttributes(t *testing.T) { onEachFileStore(t, since(t, 2), roundTrip("attributes")) }
+func TestMirror(t *testing.T)     { onEachFileStore(t, releases(t), roundTrip("mirror")) }
+
+func TestConfig(t *testing.T) {
+	withEach(t, releases(t), func(t *testing.T, old *version) { roundTrip("config")(newScenario(t, old)) })
+}
+
+func TestJobRules(t *testing.T) {
+	onEachDatabase(t, since(t, 2), func(s scenario) {
+		roundTrip("rules")(s)
+		s.run(current, "rules/finish")
+	})
+}
 
 func TestLeases(t *testing.T) {
-	onEachDatabase(t, func(s scenario) {
-		s.run(release, "leases/abandon")
+	onEachDatabase(t, releases(t), func(s scenario) {
+		s.run(s.old, "leases/abandon")
 		s.run(current, "leases/acquire")
-		s.run(release, "leases/acquire")
+		s.run(s.old, "leases/acquire")
 		s.run(current, "leases/acquire")
 	})
 }

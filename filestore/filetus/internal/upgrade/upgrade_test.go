@@ -1,0 +1,260 @@
+package upgrade_test
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/base64"
+	"encoding/json"
+	"fmt"
+	"io/fs"
+	"maps"
+	"net/http"
+	"net/http/httptest"
+	"path"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+	tusd "github.com/tus/tusd/v2/pkg/handler"
+
+	"github.com/nines-go/nines/filestore"
+	"github.com/nines-go/nines/filestore/dirstore"
+	"github.com/nines-go/nines/filestore/filetus"
+	"github.com/nines-go/nines/filestore/s3store"
+	"github.com/nines-go/nines/internal/lab"
+	"github.com/nines-go/nines/internal/upgrade/release"
+)
+
+const (
+	module   = "filestore/filetus"
+	content  = "0123456789\x00\xffabcdefgh" // five parts
+	filename = `報告書 "größer".mp4`
+)
+
+// uploads are the states in which the release leaves its uploads, by name.
+var uploads = map[string]struct {
+	sent     int // bytes
+	deferred bool
+	status   int // of the release's response to the bytes
+}{
+	"created":     {0, false, 0},
+	"partial":     {10, false, http.StatusNoContent},
+	"deferred":    {6, true, http.StatusNoContent},
+	"unannounced": {len(content), false, http.StatusServiceUnavailable}, // OnComplete has failed.
+	"complete":    {len(content), false, http.StatusNoContent},
+}
+
+func TestUploadsOfReleases(t *testing.T) {
+	source, err := filepath.Abs("testdata/server/main.go")
+	require.NoError(t, err)
+	for _, tree := range release.List(t) {
+		if !tree.Has(module) {
+			continue
+		}
+		program := filepath.Join(t.TempDir(), "server")
+		require.NoError(t, tree.Build(module, program, source))
+		t.Run(tree.Name+"/directory", func(t *testing.T) { testUploads(t, program, storage{Dir: t.TempDir()}) })
+		for name, start := range lab.ObjectStores() {
+			if name == "minio" || lab.AllEngines() {
+				t.Run(tree.Name+"/"+name, func(t *testing.T) {
+					s := start(t)
+					testUploads(t, program, storage{"", s.Endpoint(), s.Bucket(), s.AccessKey, s.SecretKey})
+				})
+			}
+		}
+	}
+}
+
+func testUploads(t *testing.T, program string, storage storage) {
+	argument, err := json.Marshal(storage)
+	require.NoError(t, err)
+	process := release.Start(t, program, string(argument))
+	old, urls := node{t, process.ReadLine()}, map[string]string{}
+	for name, u := range uploads {
+		urls[name] = old.create(name, u.deferred)
+		if u.sent > 0 {
+			require.Equal(t, u.status, old.patch(urls[name], 0, u.sent), name)
+		}
+	}
+	for _, name := range []string{"shared", "cancelled", "abandoned"} {
+		urls[name] = old.create(name, false)
+		require.Equal(t, http.StatusNoContent, old.patch(urls[name], 0, 5), name)
+	}
+	process.Kill()
+
+	var mu sync.Mutex
+	announced := map[string]filetus.Upload{}
+	store := storage.open(t)
+	cfg := filetus.Config{Store: store, BaseURL: "/files/", MaxSize: 1000, PartSize: 4}
+	cfg.OnComplete = func(_ context.Context, u filetus.Upload) error {
+		mu.Lock()
+		defer mu.Unlock()
+		announced[path.Base(u.Key)] = u
+		return nil
+	}
+	handler, err := filetus.New(cfg)
+	require.NoError(t, err)
+	server := httptest.NewServer(handler)
+	defer server.Close()
+	current := node{t, server.URL}
+	removed, err := handler.Cleanup(t.Context())
+	require.NoError(t, err)
+	require.Zero(t, removed, "Cleanup removed uploads that can be resumed")
+
+	for name, u := range uploads {
+		header := current.head(urls[name], u.sent)
+		require.Equal(t, clientMetadata(name), tusd.ParseMetadataHeader(header.Get("Upload-Metadata")), name)
+		var declaration []string
+		if u.deferred {
+			require.Equal(t, "1", header.Get("Upload-Defer-Length"), name)
+			declaration = []string{"Upload-Length", strconv.Itoa(len(content))}
+		} else {
+			require.Equal(t, strconv.Itoa(len(content)), header.Get("Upload-Length"), name)
+		}
+		if u.sent < len(content) {
+			require.Equal(t, http.StatusNoContent, current.patch(urls[name], u.sent, len(content), declaration...), name)
+		}
+		requireFile(t, store, name)
+	}
+
+	// Old nodes keep running during an upgrade, so the versions take turns.
+	old = node{t, release.Start(t, program, string(argument)).ReadLine()}
+	require.Equal(t, http.StatusNoContent, current.patch(urls["shared"], 5, 11))
+	old.head(urls["shared"], 11)
+	require.Equal(t, http.StatusNoContent, old.patch(urls["shared"], 11, len(content)))
+	current.head(urls["shared"], len(content))
+	requireFile(t, store, "shared")
+
+	want := map[string]filetus.Upload{}
+	for _, name := range []string{"created", "partial", "deferred", "unannounced"} {
+		want[name] = filetus.Upload{
+			ID: path.Base(urls[name]), Key: "done/" + name, Size: int64(len(content)), Filename: filename,
+			ContentType: "video/mp4", Metadata: map[string]string{"owner": "änn"},
+			ClientMetadata: clientMetadata(name),
+		}
+	}
+	mu.Lock()
+	got := maps.Clone(announced)
+	mu.Unlock()
+	require.Equal(t, want, got, "the calls of OnComplete")
+
+	require.Equal(t, http.StatusNoContent, current.do("DELETE", urls["cancelled"], "").StatusCode)
+	require.Equal(t, http.StatusNotFound, old.do("HEAD", urls["cancelled"], "").StatusCode)
+	requireCleanup(t, cfg)
+	_, err = store.Stat(t.Context(), "done/abandoned")
+	require.ErrorIs(t, err, fs.ErrNotExist)
+}
+
+// requireCleanup lets all uploads expire. Only the finished files may remain.
+func requireCleanup(t *testing.T, cfg filetus.Config) {
+	cfg.TTL = time.Millisecond
+	handler, err := filetus.New(cfg)
+	require.NoError(t, err)
+	want := []string{"done/shared"}
+	for name := range uploads {
+		want = append(want, "done/"+name)
+	}
+	ctx := t.Context()
+	require.EventuallyWithT(t, func(t *assert.CollectT) {
+		_, err := handler.Cleanup(ctx)
+		require.NoError(t, err)
+		var keys []string
+		for o, err := range cfg.Store.List(ctx, "", "") {
+			require.NoError(t, err)
+			keys = append(keys, o.Key)
+		}
+		require.ElementsMatch(t, want, keys)
+	}, time.Minute, 20*time.Millisecond)
+}
+
+func requireFile(t *testing.T, store *filestore.Store, name string) {
+	t.Helper()
+	data, err := store.ReadFile(t.Context(), "done/"+name)
+	require.NoError(t, err)
+	require.Equal(t, content, string(data), name)
+	o, err := store.Stat(t.Context(), "done/"+name)
+	require.NoError(t, err)
+	sum := sha256.Sum256(data)
+	require.Equal(t, []any{filename, "video/mp4", map[string]string{"owner": "änn"}, sum[:]},
+		[]any{o.Filename(), o.ContentType, o.Metadata, o.SHA256}, name)
+}
+
+// storage is a directory or a bucket.
+type storage struct{ Dir, Endpoint, Bucket, AccessKey, SecretKey string }
+
+func (s storage) open(t *testing.T) (store *filestore.Store) {
+	var err error
+	if s.Dir != "" {
+		store, err = dirstore.Open(t.Context(), dirstore.Config{Dir: s.Dir})
+	} else {
+		store, err = s3store.Open(t.Context(), s3store.Config{
+			Endpoint: s.Endpoint, Bucket: s.Bucket, NoTLS: true, PathStyle: true,
+			AccessKey: s.AccessKey, SecretKey: s.SecretKey,
+		})
+	}
+	require.NoError(t, err)
+	t.Cleanup(func() { require.NoError(t, store.Close()) })
+	return store
+}
+
+// node is a tus client of one server.
+type node struct {
+	t   *testing.T
+	url string
+}
+
+func (n node) do(method, url, body string, headers ...string) *http.Response {
+	n.t.Helper()
+	req, err := http.NewRequestWithContext(n.t.Context(), method, n.url+url, strings.NewReader(body))
+	require.NoError(n.t, err)
+	req.Header.Set("Tus-Resumable", "1.0.0")
+	for pair := range slices.Chunk(headers, 2) {
+		req.Header.Set(pair[0], pair[1])
+	}
+	res, err := http.DefaultClient.Do(req)
+	require.NoError(n.t, err)
+	require.NoError(n.t, res.Body.Close())
+	return res
+}
+
+func clientMetadata(name string) map[string]string {
+	return map[string]string{"key": name, "filename": filename, "filetype": "video/mp4", "binary": "\xff\x00"}
+}
+
+// create returns the path of a new upload.
+func (n node) create(name string, deferred bool) string {
+	n.t.Helper()
+	var pairs []string
+	for key, value := range clientMetadata(name) {
+		pairs = append(pairs, key+" "+base64.StdEncoding.EncodeToString([]byte(value)))
+	}
+	length := []string{"Upload-Length", strconv.Itoa(len(content))}
+	if deferred {
+		length = []string{"Upload-Defer-Length", "1"}
+	}
+	res := n.do("POST", "/files/", "", append(length, "Upload-Metadata", strings.Join(pairs, ","))...)
+	require.Equal(n.t, http.StatusCreated, res.StatusCode, name)
+	return res.Header.Get("Location")
+}
+
+// patch sends content[from:to] and returns the status.
+func (n node) patch(url string, from, to int, headers ...string) int {
+	n.t.Helper()
+	headers = append(headers, "Upload-Offset", fmt.Sprint(from), "Content-Type", "application/offset+octet-stream")
+	return n.do("PATCH", url, content[from:to], headers...).StatusCode
+}
+
+// head requires that an upload is at the offset, and returns the headers that describe it.
+func (n node) head(url string, offset int) http.Header {
+	n.t.Helper()
+	res := n.do("HEAD", url, "")
+	require.Equal(n.t, http.StatusOK, res.StatusCode, url)
+	require.Equal(n.t, strconv.Itoa(offset), res.Header.Get("Upload-Offset"), url)
+	return res.Header
+}

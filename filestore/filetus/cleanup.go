@@ -25,23 +25,33 @@ func (h *Handler) Run(ctx context.Context) error {
 }
 
 // Cleanup removes the state and parts of all uploads without progress for Config.TTL, and returns
-// their number. It never deletes a finished file. The error names each upload that it could not
-// remove. Call it from a scheduled job if you do not use Run.
+// their number. It first finishes an upload that has all its bytes, which may call OnComplete, and
+// keeps the upload if that fails. It never deletes a file that OnComplete has accepted. The error
+// names each upload that it could not finish or remove. Call it from a scheduled job if you do not
+// use Run.
 func (h *Handler) Cleanup(ctx context.Context) (removed int, err error) {
 	var errs []error
+	var claims []string
 	prefix, cutoff := h.cfg.Prefix+"/", time.Now().Add(-h.cfg.TTL)
-	for folder, err := range h.cfg.Store.List(ctx, prefix, "/") {
+	for entry, err := range h.cfg.Store.List(ctx, prefix, "/") {
 		if err != nil {
 			errs = append(errs, fmt.Errorf("filetus: cleanup: %w", err))
 			break
 		}
-		id, ok := strings.CutSuffix(strings.TrimPrefix(folder.Key, prefix), folderSuffix)
+		name := strings.TrimPrefix(entry.Key, prefix)
+		if validClaim.MatchString(name) {
+			claims = append(claims, entry.Key)
+		}
+		id, ok := strings.CutSuffix(name, folderSuffix)
 		if !ok || !validID.MatchString(id) {
 			continue
 		}
 		idle, err := h.idleSince(ctx, id, cutoff)
 		if idle {
-			if err = h.remove(ctx, id); err == nil {
+			if err = h.settle(ctx, id); err == nil {
+				err = h.remove(ctx, id)
+			}
+			if err == nil {
 				removed++
 			}
 		}
@@ -49,7 +59,56 @@ func (h *Handler) Cleanup(ctx context.Context) (removed int, err error) {
 			errs = append(errs, fmt.Errorf("filetus: cleanup of %s: %w", id, err))
 		}
 	}
+	for _, key := range claims {
+		if err := h.removeStaleClaim(ctx, key); err != nil {
+			errs = append(errs, fmt.Errorf("filetus: cleanup: %w", err))
+		}
+	}
 	return removed, errors.Join(errs...)
+}
+
+// settle finishes an idle upload, so that removing it leaves no file that the application does not
+// know of.
+func (h *Handler) settle(ctx context.Context, id string) error {
+	u, err := h.load(ctx, id)
+	switch {
+	case isFinal(err): // The state is missing or damaged.
+		return nil
+	case err != nil:
+		return err
+	case u.Rejection != nil:
+		return u.withdraw(ctx)
+	case !u.unconfirmed():
+		return nil
+	}
+	o, err := h.current(ctx, u.Key)
+	if err != nil {
+		return err
+	}
+	if !u.isContentOf(o) && (u.Phase == joined || o != nil && o.Modified.After(u.saved)) {
+		return nil // The key has been written or deleted since, and that must stand.
+	}
+	select {
+	case result := <-h.finishing.DoChan(id, func() (any, error) { return nil, h.finish(ctx, id) }):
+		err = result.Err
+	case <-ctx.Done():
+		err = ctx.Err()
+	}
+	if err != nil && !isFinal(err) {
+		return fmt.Errorf("the file %q is not confirmed: %w", u.Key, err)
+	}
+	return nil
+}
+
+// removeStaleClaim deletes a claim whose upload is gone.
+func (h *Handler) removeStaleClaim(ctx context.Context, key string) error {
+	id, err := h.cfg.Store.ReadFile(ctx, key)
+	if err == nil {
+		if _, err = h.load(ctx, string(id)); isFinal(err) {
+			err = h.cfg.Store.Delete(ctx, key)
+		}
+	}
+	return ignoreMissing(err)
 }
 
 // idleSince looks at all objects of an upload, because a crash can leave parts without a state.

@@ -20,6 +20,7 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
@@ -29,6 +30,7 @@ import (
 	"github.com/nines-go/nines/filestore/dirstore"
 	"github.com/nines-go/nines/filestore/filestoretest"
 	"github.com/nines-go/nines/filestore/filetus"
+	"github.com/nines-go/nines/filestore/memstore"
 	"github.com/nines-go/nines/filestore/s3store"
 	"github.com/nines-go/nines/internal/lab"
 )
@@ -148,11 +150,16 @@ func (b *balancer) killLocked() {
 	assert.NoError(b.t, n.cmd.Process.Kill())
 }
 
-func TestJavaScriptClientThroughTwoKills(t *testing.T) {
+func clientTools(t *testing.T) string {
 	tools, err := filepath.Abs("../../.cache/tus")
 	require.NoError(t, err)
 	_, err = os.Stat(tools + "/node_modules/tus-js-client")
 	lab.Need(t, "tus-js-client", err)
+	return tools
+}
+
+func TestJavaScriptClientThroughTwoKills(t *testing.T) {
+	tools := clientTools(t)
 	size, want := int64(filestoretest.Chaos(24<<20, 1<<30)), sha256.New()
 	file, err := os.Create(filepath.Join(t.TempDir(), "video"))
 	require.NoError(t, err)
@@ -202,4 +209,41 @@ func TestJavaScriptClientThroughTwoKills(t *testing.T) {
 			})
 		}
 	}
+}
+
+// The client has its default behavior: it would start a new upload after any failed HEAD but 423.
+func TestJavaScriptClientSendsAFileOnce(t *testing.T) {
+	tools := clientTools(t)
+	file := filepath.Join(t.TempDir(), "file")
+	require.NoError(t, os.WriteFile(file, []byte(text), 0o600))
+	for _, verdict := range []error{nil, errRejected} {
+		var created, calls atomic.Int64
+		server := httptest.NewServer(newClient(t, filetus.Config{
+			Store:    memstore.Open(),
+			OnCreate: func(*http.Request, *filetus.Upload) error { created.Add(1); return nil },
+			OnComplete: func(context.Context, filetus.Upload) error {
+				if calls.Add(1) <= 2 {
+					return errDown
+				}
+				return verdict
+			},
+		}))
+		client := exec.CommandContext(t.Context(), "node", "testdata/upload.mjs", tools, server.URL+"/files/", file)
+		out, err := client.CombinedOutput()
+		server.Close()
+		if verdict == nil {
+			require.NoError(t, err, "%s", out)
+		} else {
+			require.Contains(t, string(out), "not allowed")
+		}
+		require.EqualValues(t, 1, created.Load())
+	}
+}
+
+func TestRejectionInABucket(t *testing.T) {
+	server := lab.SharedS3(t)
+	s, err := storage{"", server.Endpoint(), server.Bucket(), server.AccessKey, server.SecretKey}.open(t.Context())
+	require.NoError(t, err)
+	defer s.Close()
+	checkRejections(t, s)
 }

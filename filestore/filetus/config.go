@@ -40,8 +40,9 @@ type Config struct {
 	// ContentType and Metadata of u, or refuse the upload by returning the result of Reject.
 	OnCreate func(r *http.Request, u *Upload) error
 	// OnComplete, if set, is called when the file is stored under u.Key. If it fails or the node
-	// dies, the client's next request calls it again. It can run on two nodes at once, so it must
-	// be idempotent.
+	// dies, the client's next request or Cleanup calls it again. It can run on two nodes at once,
+	// so it must be idempotent. It can refuse the file by returning the result of Reject. Until it
+	// has decided, a copy of any file that was replaced is kept.
 	OnComplete func(ctx context.Context, u Upload) error
 
 	// Logger receives errors that clients are not shown. The default is slog.Default().

@@ -8,6 +8,7 @@ import (
 	"io"
 	"net/http"
 	"regexp"
+	"strconv"
 	"strings"
 	"time"
 	"unicode"
@@ -20,6 +21,13 @@ import (
 const (
 	maxClientMetadata = 16 << 10
 	maxFilename       = 1024
+
+	// A HEAD request must get its response before a proxy gives up. These are the times that it
+	// waits for the upload's state, and then for the upload to finish.
+	headLoadTimeout   = 5 * time.Second
+	headFinishTimeout = 1500 * time.Millisecond
+	// postFinishTimeout is how long a request that creates a whole file waits for it to finish.
+	postFinishTimeout = 30 * time.Second
 )
 
 var storableType = regexp.MustCompile(`^[ -~]{0,255}$`)
@@ -28,6 +36,7 @@ var storableType = regexp.MustCompile(`^[ -~]{0,255}$`)
 type dataStore struct{ h *Handler }
 
 func (s dataStore) NewUpload(ctx context.Context, info tusd.FileInfo) (tusd.Upload, error) {
+	exchangeOf(ctx).creates = true
 	r := exchangeOf(ctx).request
 	u := &upload{h: s.h, state: state{Upload: describe(info), Header: r.Header.Get("Upload-Metadata")}}
 	switch {
@@ -77,7 +86,15 @@ func (u *upload) create(ctx context.Context, r *http.Request) error {
 }
 
 func (s dataStore) GetUpload(ctx context.Context, id string) (tusd.Upload, error) {
+	if exchangeOf(ctx).isHead() {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, headLoadTimeout)
+		defer cancel()
+	}
 	u, err := s.h.load(ctx, id)
+	if err == nil && time.Since(u.Updated) > s.h.cfg.TTL && !u.unconfirmed() {
+		err = tusd.ErrNotFound
+	}
 	return u, s.h.clientError(ctx, id, err)
 }
 
@@ -90,13 +107,20 @@ func (dataStore) AsLengthDeclarableUpload(u tusd.Upload) tusd.LengthDeclarableUp
 // GetInfo first finishes an upload whose last request failed, because clients take an offset that
 // equals the size as success.
 func (u *upload) GetInfo(ctx context.Context) (info tusd.FileInfo, err error) {
+	info = tusd.FileInfo{
+		ID: u.ID, Size: max(u.Size, 0), SizeIsDeferred: u.Size < 0, Offset: u.Offset,
+		MetaData: u.ClientMetadata,
+	}
 	if u.Offset == u.Size {
 		err = u.FinishUpload(ctx)
 	}
-	return tusd.FileInfo{
-		ID: u.ID, Size: max(u.Size, 0), SizeIsDeferred: u.Size < 0, Offset: u.Offset,
-		MetaData: u.ClientMetadata,
-	}, err
+	// A client that got the rejection in response to HEAD would upload the file again. It is asked
+	// for the last byte instead, and gets the rejection and its message in response to that.
+	if exchangeOf(ctx).isHead() && u.Rejection != nil && !u.Rejection.Sent && u.Size > 0 && isFinal(err) {
+		info.Offset--
+		return info, nil
+	}
+	return info, err
 }
 
 func (u *upload) WriteChunk(ctx context.Context, offset int64, src io.Reader) (int64, error) {
@@ -113,22 +137,80 @@ func (u *upload) DeclareLength(ctx context.Context, length int64) error {
 	return u.h.clientError(ctx, u.ID, u.advance(ctx, next))
 }
 
-// FinishUpload outlives its request. Otherwise a file that takes longer to join than a proxy waits
-// would never be finished.
+// FinishUpload does not fail the request that creates an upload if a retry could succeed, because
+// the client would start another upload. The response asks for the last byte again instead. An
+// empty file has none, so its upload is cancelled.
 func (u *upload) FinishUpload(ctx context.Context) error {
+	x, err := exchangeOf(ctx), u.awaitFinish(ctx)
+	if err == nil || isFinal(err) || !x.creates {
+		return err
+	}
+	if u.Size > 0 {
+		x.offset = strconv.FormatInt(u.Size-1, 10)
+		return nil
+	}
+	if now, err := u.h.load(ctx, u.ID); err == nil && now.unconfirmed() {
+		_ = now.Terminate(ctx) // It logs its error, and Cleanup takes over.
+	}
+	return err
+}
+
+// awaitFinish waits for work that outlives its request. Otherwise a file that takes longer to join
+// than a proxy waits would never be finished.
+func (u *upload) awaitFinish(ctx context.Context) error {
 	if u.Phase == completed {
 		return nil
 	}
-	_ = http.NewResponseController(exchangeOf(ctx)).SetWriteDeadline(time.Time{}) // It may have none.
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), max(u.h.cfg.TTL, time.Hour))
-	defer cancel()
-	_, err, _ := u.h.finishing.Do(u.ID, func() (any, error) { return nil, u.h.finish(ctx, u.ID) })
-	return u.h.clientError(ctx, u.ID, err)
+	x := exchangeOf(ctx)
+	_ = http.NewResponseController(x).SetWriteDeadline(time.Time{}) // It may have none.
+	var timeout <-chan time.Time
+	if x.isHead() {
+		timeout = time.After(headFinishTimeout)
+	} else if x.creates && u.Size > 0 {
+		timeout = time.After(postFinishTimeout)
+	}
+	h, id := u.h, u.ID
+	finished := h.finishing.DoChan(id, func() (any, error) {
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), max(h.cfg.TTL, time.Hour))
+		defer cancel()
+		return nil, h.publicError(ctx, id, h.finish(ctx, id))
+	})
+	select {
+	case result := <-finished:
+		if isFinal(result.Err) {
+			u.noteRejection(ctx)
+		}
+		return h.clientError(ctx, id, result.Err)
+	case <-timeout:
+	case <-ctx.Done():
+	}
+	return errLocked
 }
 
-// Terminate cancels an upload. It does not delete a finished file.
-func (u *upload) Terminate(ctx context.Context) error {
-	return u.h.clientError(ctx, u.ID, u.h.remove(ctx, u.ID))
+// noteRejection reloads the state, and records it if the client is about to receive a rejection.
+// After a failure the client still gets the rejection, so errors are ignored.
+func (u *upload) noteRejection(ctx context.Context) {
+	now, err := u.h.load(ctx, u.ID)
+	if err != nil || now.Rejection == nil {
+		return
+	}
+	*u = *now
+	if x := exchangeOf(ctx); !u.Rejection.Sent && !x.isHead() && x.request.Context().Err() == nil {
+		u.Rejection.Sent = true
+		_ = u.advance(ctx, u.state)
+	}
+}
+
+// Terminate cancels an upload. It keeps the file if OnComplete has accepted it, and otherwise
+// withdraws it. The state of such an upload stays, because a node may still be finishing it.
+func (u *upload) Terminate(ctx context.Context) (err error) {
+	if u.Offset != u.Size || u.Phase == completed || u.h.cfg.OnComplete == nil {
+		return u.h.clientError(ctx, u.ID, u.h.remove(ctx, u.ID))
+	}
+	if err = u.reject(ctx, tusd.ErrNotFound); err == nil {
+		err = u.withdraw(ctx)
+	}
+	return u.h.clientError(ctx, u.ID, err)
 }
 
 // GetReader is not called, because downloads are disabled.

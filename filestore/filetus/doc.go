@@ -16,10 +16,13 @@
 //
 // In the browser, use tus-js-client or another client for tus 1.0:
 //
-//	new tus.Upload(file, {
+//	const upload = new tus.Upload(file, {
 //		endpoint: "/uploads/",
 //		metadata: { filename: file.name, filetype: file.type },
-//	}).start()
+//		retryDelays: [0, 1000, 3000, ...Array(720).fill(5000)], // an hour, for joins and outages
+//		onUploadUrlAvailable: () => { upload.options.endpoint = null }, // never start again
+//	})
+//	upload.start()
 //
 // The protocol is implemented by tusd's handler, with the extensions creation,
 // creation-with-upload, creation-defer-length and termination. Concatenation (parallelUploads in
@@ -33,6 +36,11 @@
 //   - The file appears under its key whole, and only if it has the SHA-256 of the received bytes.
 //   - A client learns that its upload is complete only after the file is stored and
 //     Config.OnComplete has succeeded.
+//   - If OnComplete rejects a file, or the client cancels before it is accepted, the file is removed
+//     and the one that it replaced is restored. If the client gives up after the last byte, Cleanup
+//     finishes the upload or reports it.
+//   - HEAD is answered within 7 s. The status is 423 while the upload is being finished, or while
+//     the store or OnComplete fails.
 //   - Work is linear: bytes are stored as parts, which are joined once at the end.
 //
 // # Limits
@@ -40,6 +48,10 @@
 // While the parts are joined, the store needs room for the file twice and the last request waits.
 // If that request times out, joining continues; a retry on another node may repeat it. An upload
 // can have 250,000 parts, and each request adds at least one.
+//
+// A file can be read under its key before OnComplete has accepted it. If the request that creates
+// an upload carries the whole file and cannot finish it, the response has status 201 and an offset
+// one byte short, so that the client resumes.
 //
 // Anyone who knows the random URL of an upload and passes your middleware can continue or cancel
 // it. Turn off request buffering in proxies. On S3, add a lifecycle rule that aborts incomplete

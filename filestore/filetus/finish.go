@@ -3,9 +3,11 @@ package filetus
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"io/fs"
 	"net/http"
+	"runtime/debug"
 	"sync"
 
 	tusd "github.com/tus/tusd/v2/pkg/handler"
@@ -13,10 +15,18 @@ import (
 	"github.com/nines-go/nines/filestore"
 )
 
-var errDamaged = tusd.NewError("ERR_UPLOAD_DAMAGED", "the stored upload is damaged: start it again",
-	http.StatusGone)
+var (
+	errDamaged = tusd.NewError("ERR_UPLOAD_DAMAGED", "the stored upload is damaged: start it again",
+		http.StatusGone)
+	errUnstorable = tusd.NewError("ERR_UPLOAD_KEY", "no file can be stored under this name",
+		http.StatusBadRequest)
+)
 
-// finish takes an upload that has all its bytes through the remaining phases.
+// finish takes an upload that has all its bytes through the remaining phases. If the upload is
+// rejected, finish withdraws its file and returns the rejection.
+//
+// Several nodes may do this at once. If OnComplete succeeds on one of them, that outweighs a
+// rejection or cancellation on another, because the application has then recorded the file.
 func (h *Handler) finish(ctx context.Context, id string) error {
 	u, err := h.load(ctx, id)
 	if err != nil {
@@ -25,41 +35,78 @@ func (h *Handler) finish(ctx context.Context, id string) error {
 	if u.Offset != u.Size {
 		return tusd.ErrMismatchOffset
 	}
-	for u.Phase < completed {
-		if err := u.nextPhase(ctx); err != nil {
+	for accepted := false; u.Phase < completed; {
+		switch {
+		case u.Rejection != nil && !accepted:
+			if err := u.withdraw(ctx); err != nil {
+				return fmt.Errorf("the rejected file %q cannot be withdrawn: %w", u.Key, err)
+			}
+			return u.Rejection.err()
+		case u.Phase == receiving && !u.Prepared && h.cfg.OnComplete != nil:
+			err = u.keepEarlier(ctx)
+		case u.Phase == receiving:
+			err = u.publish(ctx)
+		case accepted:
+			next := u.state
+			next.Phase = completed
+			err = u.advance(ctx, next)
+		default:
+			err = u.callOnComplete(ctx)
+			if accepted = err == nil; isFinal(err) {
+				err = u.reject(ctx, err)
+			}
+		}
+		if err != nil {
 			// The cause may be another node that was faster and has removed the parts.
 			now, loadErr := h.load(ctx, id)
 			if loadErr != nil {
 				return loadErr
 			}
-			if now.Phase <= u.Phase {
+			if now.step() == u.step() {
 				return err
 			}
 			u = now
 		}
 	}
-	if _, err := h.cfg.Store.RemovePrefix(ctx, h.partsDir(id)); err != nil {
+	_, err = h.cfg.Store.RemovePrefix(ctx, h.partsDir(id))
+	if err = errors.Join(err, u.release(ctx)); err != nil {
 		h.cfg.Logger.WarnContext(ctx, "upload parts are left for cleanup", "upload", id, "err", err)
 	}
 	return nil
 }
 
-func (u *upload) nextPhase(ctx context.Context) (err error) {
-	switch hook := u.h.cfg.OnComplete; {
-	case u.Phase == receiving:
-		err = u.join(ctx)
-		if errors.Is(err, fs.ErrNotExist) || errors.Is(err, filestore.ErrCorrupt) {
-			u.h.cfg.Logger.WarnContext(ctx, "upload parts cannot be joined", "upload", u.ID, "err", err)
-			err = errDamaged
-		}
-	case u.Phase == joined && hook != nil:
-		err = hook(ctx, u.Upload)
+// callOnComplete turns a panic into an error, since no HTTP server is above it to recover.
+func (u *upload) callOnComplete(ctx context.Context) (err error) {
+	if u.h.cfg.OnComplete == nil {
+		return nil
 	}
-	if err != nil {
+	defer func() {
+		if p := recover(); p != nil {
+			err = fmt.Errorf("panic in OnComplete: %v\n%s", p, debug.Stack())
+		}
+	}()
+	return u.h.cfg.OnComplete(ctx, u.Upload)
+}
+
+// publish stores the file under its key.
+func (u *upload) publish(ctx context.Context) error {
+	switch err := u.join(ctx); {
+	case errors.Is(err, filestore.ErrInvalidKey):
+		u.h.cfg.Logger.WarnContext(ctx, "upload key is refused", "upload", u.ID, "err", err)
+		return errUnstorable
+	case errors.Is(err, fs.ErrNotExist), errors.Is(err, filestore.ErrCorrupt):
+		u.h.cfg.Logger.WarnContext(ctx, "upload parts cannot be joined", "upload", u.ID, "err", err)
+		return errDamaged
+	case err != nil:
 		return err
 	}
+	if u.Prepared {
+		if err := u.claim(ctx); err != nil {
+			return err
+		}
+	}
 	next := u.state
-	next.Phase++
+	next.Phase, next.Rejection = joined, nil
 	return u.advance(ctx, next)
 }
 

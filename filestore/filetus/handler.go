@@ -38,7 +38,7 @@ func New(cfg Config) (*Handler, error) {
 	h.protocol, err = tusd.NewHandler(tusd.Config{
 		StoreComposer: composer, BasePath: "/", MaxSize: cfg.MaxSize, DisableDownload: true,
 		Cors:   cors(cfg.AllowOrigins),
-		Logger: expslog.New(expslog.NewTextHandler(io.Discard, nil)), // See clientError.
+		Logger: expslog.New(expslog.NewTextHandler(io.Discard, nil)), // See publicError.
 	})
 	if err != nil {
 		return nil, fmt.Errorf("filetus: %w", err)
@@ -72,11 +72,19 @@ type exchange struct {
 	http.ResponseWriter
 	request *http.Request
 	base    *url.URL
+	creates bool   // the request creates an upload
+	offset  string // if set, it replaces the Upload-Offset of the response
 }
 
 type exchangeKey struct{}
 
 func exchangeOf(ctx context.Context) *exchange { return ctx.Value(exchangeKey{}).(*exchange) }
+
+func (x *exchange) isHead() bool {
+	r := x.request
+	return r.Method == http.MethodHead ||
+		r.Method == http.MethodPost && r.Header.Get("X-HTTP-Method-Override") == http.MethodHead
+}
 
 func (x *exchange) Unwrap() http.ResponseWriter { return x.ResponseWriter }
 
@@ -84,6 +92,9 @@ func (x *exchange) WriteHeader(status int) {
 	// tusd uses the scheme and host of the request, which behind a proxy may be those of one node.
 	if location := x.Header().Get("Location"); location != "" {
 		x.Header().Set("Location", x.base.JoinPath(path.Base(location)).String())
+	}
+	if x.offset != "" {
+		x.Header().Set("Upload-Offset", x.offset)
 	}
 	if status == http.StatusRequestEntityTooLarge {
 		x.Header().Set("Connection", "close") // Otherwise the server first reads a short body.
@@ -93,12 +104,27 @@ func (x *exchange) WriteHeader(status int) {
 
 // Reject returns an error with which OnCreate or OnComplete sends the client an HTTP status and a
 // message. Any other error is logged and becomes status 503, after which clients retry.
+//
+// From OnComplete, a 4xx status other than 408, 423 and 429 is final: the file is removed, and any
+// file that it replaced is restored.
 func Reject(status int, message string) error {
 	return tusd.NewError("ERR_UPLOAD_REJECTED", message, status)
 }
 
-// clientError logs an internal error and replaces it with one that a client may see.
+var errLocked = tusd.NewError("ERR_UPLOAD_LOCKED", "the upload is not ready: try again later",
+	http.StatusLocked)
+
+// clientError returns the response to the current request for err. A temporary failure of HEAD gets
+// status 423, because tus-js-client starts a new upload after any other.
 func (h *Handler) clientError(ctx context.Context, id string, err error) error {
+	if err = h.publicError(ctx, id, err); err != nil && !isFinal(err) && exchangeOf(ctx).isHead() {
+		return errLocked
+	}
+	return err
+}
+
+// publicError logs an internal error and replaces it with one that a client may see.
+func (h *Handler) publicError(ctx context.Context, id string, err error) error {
 	if _, public := errors.AsType[tusd.Error](err); public || err == nil {
 		return err
 	}

@@ -40,13 +40,35 @@ type state struct {
 	LastPart  string    `json:"last_part,omitempty"`
 	HashState []byte    `json:"hash_state,omitempty"` // SHA-256 of the bytes before Offset
 	Updated   time.Time `json:"updated"`
+
+	// Older releases ignore these fields, and drop them when they save the state.
+	Prepared     bool       `json:"prepared,omitempty"`      // Earlier is known
+	Earlier      string     `json:"earlier,omitempty"`       // name of the replaced file's copy
+	EarlierOwner string     `json:"earlier_owner,omitempty"` // the upload that had claimed that file
+	Rejection    *rejection `json:"rejection,omitempty"`
+}
+
+// step tells apart the states that an upload passes through.
+type step struct {
+	lastPart           string
+	size               int64
+	phase              int
+	prepared, rejected bool
+}
+
+func (s *state) step() step { return step{s.LastPart, s.Size, s.Phase, s.Prepared, s.Rejection != nil} }
+
+// unconfirmed reports whether the upload has all its bytes, but is neither completed nor rejected.
+func (s *state) unconfirmed() bool {
+	return s.Offset == s.Size && s.Phase < completed && s.Rejection == nil
 }
 
 // upload is one request's view of an upload.
 type upload struct {
 	state
 	h       *Handler
-	version string // of the state object
+	version string    // of the state object
+	saved   time.Time // when the state object was written, by the storage's clock
 }
 
 func (h *Handler) folder(id string) string   { return h.cfg.Prefix + "/" + id + folderSuffix }
@@ -69,12 +91,9 @@ func (h *Handler) load(ctx context.Context, id string) (*upload, error) {
 	if err != nil {
 		return nil, err
 	}
-	u := &upload{h: h, version: o.Version}
+	u := &upload{h: h, version: o.Version, saved: o.Modified}
 	if json.Unmarshal(b, &u.state) != nil {
 		return nil, errDamaged
-	}
-	if time.Since(u.Updated) > h.cfg.TTL {
-		return nil, tusd.ErrNotFound
 	}
 	u.ClientMetadata = tusd.ParseMetadataHeader(u.Header)
 	return u, nil
@@ -87,7 +106,7 @@ func (u *upload) advance(ctx context.Context, next state) error {
 		opts.IfMatch = u.version
 	} else if now, err := u.h.load(ctx, u.ID); err != nil {
 		return err
-	} else if now.LastPart != u.LastPart || now.Size != u.Size || now.Phase != u.Phase {
+	} else if now.step() != u.step() {
 		return tusd.ErrMismatchOffset
 	}
 	err := u.write(ctx, next, opts)
@@ -105,7 +124,7 @@ func (u *upload) write(ctx context.Context, next state, opts *filestore.PutOptio
 	}
 	o, err := u.h.cfg.Store.WriteFile(ctx, u.h.stateKey(u.ID), b, opts)
 	if err == nil {
-		u.state, u.version = next, o.Version
+		u.state, u.version, u.saved = next, o.Version, o.Modified
 	}
 	return err
 }

@@ -8,9 +8,9 @@ const { Upload } = createRequire(`${tools}/`)("tus-js-client");
 const upload = new Upload(createReadStream(file), {
   endpoint,
   metadata: { filename: "報告書.mp4", filetype: "video/mp4" },
-  retryDelays: [0, 100, 1000, 3000],
+  retryDelays: [0, 100, 1000, 3000, 3000, 3000],
   onError(error) {
-    throw error;
+    process.stderr.write(`${error}\n`, () => process.exit(1));
   },
   onSuccess() {
     process.stdout.write(upload.url, () => process.exit(0));

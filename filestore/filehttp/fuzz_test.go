@@ -46,7 +46,7 @@ func FuzzDownloadHeaders(f *testing.F) {
 	f.Add("image/svg+xml", "報告  1.svg")
 	f.Fuzz(func(t *testing.T, contentType, name string) {
 		h := http.Header{}
-		setHeaders(h, filestore.Object{Key: "k", ContentType: contentType}, &Options{Inline: true, Filename: name})
+		setHeaders(h, filestore.Object{Key: "k"}, contentType, &Options{Inline: true, Filename: name})
 		disposition := h.Get("Content-Disposition")
 		require.Regexp(t, `^[ -~]*$`, disposition)
 		if name != "" {

@@ -4,36 +4,32 @@ import (
 	"cmp"
 	"crypto/sha256"
 	"fmt"
-	"mime"
 	"net/http"
 	"path"
-	"regexp"
 
 	"github.com/nines-go/nines/filestore"
+	"github.com/nines-go/nines/filestore/internal/media"
 )
 
-var (
-	passiveType = regexp.MustCompile(`^(image/(png|apng|jpeg|gif|webp|avif|bmp)|text/plain)$`)
-	// viewerType matches types that need a built-in viewer, which a sandbox can block. It excludes
-	// subtypes with "+xml", which browsers treat as documents.
-	viewerType = regexp.MustCompile(`^((audio|video)/[a-z0-9.-]+|application/pdf)$`)
-	// scriptType matches types that a page could load as a script in spite of all other headers.
-	scriptType = regexp.MustCompile(`(java|ecma|j|live)script`)
-)
-
-func setHeaders(h http.Header, o filestore.Object, opts *Options) {
-	contentType := cmp.Or(opts.ContentType, o.ContentType)
-	mediaType, _, err := mime.ParseMediaType(contentType)
-	if err != nil || scriptType.MatchString(mediaType) {
-		contentType, mediaType = "application/octet-stream", ""
+// typeOf returns the type that a file claims to have, or an inferred one that cannot run scripts.
+func typeOf(f *filestore.File, opts *Options) string {
+	kind := cmp.Or(opts.ContentType, media.TypeOf(f.Object(), opts.Filename))
+	if kind != "" || !opts.Inline {
+		return kind
 	}
-	inline, policy := opts.Inline && passiveType.MatchString(mediaType), "default-src 'none'; sandbox"
-	if opts.Inline && viewerType.MatchString(mediaType) {
-		inline, policy = true, "script-src 'none'"
+	head := make([]byte, media.SniffLen)
+	n, _ := f.ReadAt(head, 0) // Reading the body reports a failure of the storage.
+	return media.Sniff(head[:n])
+}
+
+func setHeaders(h http.Header, o filestore.Object, contentType string, opts *Options) {
+	p, policy := media.Present(contentType, opts.Inline), "default-src 'none'; sandbox"
+	if p.NeedsViewer {
+		policy = "script-src 'none'"
 	}
 	name := cmp.Or(opts.Filename, o.Filename(), path.Base(o.Key))
-	h.Set("Content-Type", contentType)
-	h.Set("Content-Disposition", filestore.Disposition(name, inline))
+	h.Set("Content-Type", p.ContentType)
+	h.Set("Content-Disposition", filestore.Disposition(name, p.Inline))
 	h.Set("Content-Security-Policy", policy)
 	h.Set("X-Content-Type-Options", "nosniff")
 	h.Set("Cache-Control", cmp.Or(opts.CacheControl, o.CacheControl, "private, no-cache"))

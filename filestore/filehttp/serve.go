@@ -71,7 +71,7 @@ func Serve(w http.ResponseWriter, r *http.Request, store *filestore.Store, key s
 func ServeFile(w http.ResponseWriter, r *http.Request, f *filestore.File, opts *Options) {
 	opts = cmp.Or(opts, &Options{})
 	o := f.Object()
-	setHeaders(w.Header(), o, opts)
+	setHeaders(w.Header(), o, typeOf(f, opts), opts)
 	ranges := strings.Count(r.Header.Get("Range"), ",") + 1
 	if ranges > maxRanges || ranges > 1 && o.ContentEncoding != "" {
 		r = r.Clone(r.Context())

@@ -115,3 +115,29 @@ func TestErrors(t *testing.T) {
 	require.NotContains(t, w.Body.String(), "private detail")
 	require.Contains(t, log.String(), "private detail")
 }
+
+func TestOnlyHarmlessTypesAreInferred(t *testing.T) {
+	const page, png, opaque = "<html><script></script>", "\x89PNG\r\n\x1a\n", "application/octet-stream"
+	for _, c := range []struct{ key, name, stored, content, want string }{
+		{"logo.PNG", "", "", page, "inline image/png"},
+		{"k", "report.pdf", "", page, "inline application/pdf"},
+		{"a.mp4", "", "binary/octet-stream", "", "inline video/mp4"},
+		{"a.txt", "", "", page, "inline text/plain; charset=utf-8"},
+		{"k", "", "", png, "inline image/png"},
+		{"a.png", "", opaque, png, "attachment " + opaque},
+		{"a.png", "", "text/html", png, "attachment text/html"},
+		{"a.html", "", "", page, "attachment " + opaque},
+		{"a.png.svg", "", "", `<?xml version="1.0"?><svg/>`, "attachment " + opaque},
+		{"a.js", "", "", "alert(1)", "attachment " + opaque},
+		{"k", "", "", "", "attachment " + opaque},
+	} {
+		s := memstore.Open()
+		opts := &filestore.PutOptions{Filename: c.name, ContentType: c.stored}
+		_, err := s.WriteFile(t.Context(), c.key, []byte(c.content), opts)
+		require.NoError(t, err)
+		w := call(filehttp.Handler(s, &filehttp.Options{Inline: true}), "GET", "/"+c.key, nil)
+		kind, _, _ := strings.Cut(disposition(t, w), " ")
+		require.Equal(t, c.want, kind+" "+w.Header().Get("Content-Type"), c)
+		require.Equal(t, c.content, w.Body.String())
+	}
+}

@@ -19,20 +19,20 @@ const (
 	metaUntyped = "nines-untyped" // no content type was given
 	metaPut     = "nines-put"     // identifies a conditional or multipart write
 	metaExpires = "nines-expires" // an Expires that is not a date, which some servers refuse
+
+	metaSpelling = "nines-key" // a key that the server stores under another name
 )
 
 // object converts the server's description of an object.
 func (d *driver) object(i minio.ObjectInfo) filestore.Object {
 	header := func(name string) string { return toUTF8(i.Metadata.Get(name)) }
-	encoding := i.Metadata.Get("Content-Encoding")
 	o := filestore.Object{
 		Key: strings.TrimPrefix(i.Key, d.prefix), Size: i.Size, Version: strings.Trim(i.ETag, `"`),
 		Modified: i.LastModified.Truncate(time.Second), // A listing may be more precise than a header.
 
 		ContentType: i.ContentType, CacheControl: header("Cache-Control"), Expires: header(rawExpires),
 		ContentDisposition: header("Content-Disposition"), ContentLanguage: header("Content-Language"),
-		// Some servers store the transfer encoding of the upload as well.
-		ContentEncoding: strings.Trim(strings.Replace(encoding, "aws-chunked", "", 1), ", "),
+		ContentEncoding: encodingOf(i),
 	}
 	for name, value := range i.UserMetadata {
 		switch name = strings.ToLower(name); name {
@@ -44,7 +44,7 @@ func (d *driver) object(i minio.ObjectInfo) filestore.Object {
 			o.ContentType = ""
 		case metaExpires:
 			o.Expires = value
-		case metaPut:
+		case metaPut, metaSpelling:
 		default:
 			if o.Metadata == nil {
 				o.Metadata = map[string]string{}
@@ -53,6 +53,12 @@ func (d *driver) object(i minio.ObjectInfo) filestore.Object {
 		}
 	}
 	return o
+}
+
+// encodingOf returns the Content-Encoding of an object. Some servers store the transfer encoding
+// of the upload as well.
+func encodingOf(i minio.ObjectInfo) string {
+	return strings.Trim(strings.Replace(i.Metadata.Get("Content-Encoding"), "aws-chunked", "", 1), ", ")
 }
 
 // toUTF8 reads a header that is not UTF-8 as Latin-1, which other HTTP clients send.

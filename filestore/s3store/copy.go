@@ -52,8 +52,9 @@ func (d *driver) source(ctx context.Context, key string) (filestore.Object, erro
 func (d *driver) copyObject(ctx context.Context, from filestore.Object, to string) (minio.ObjectInfo, error) {
 	headers := map[string]string{"x-amz-copy-source-if-match": from.Version}
 	h := UploadHeader(d.cfg, nil)
-	if from.Expires != "" { // MinIO does not copy this header.
-		h = d.options(from.Attributes(), from.SHA256).Header()
+	// MinIO does not copy Expires, and a recorded spelling must not be copied.
+	if from.Expires != "" || d.server().foldsBackslash {
+		h = d.putOptions(to, from.Attributes(), from.SHA256).Header()
 		h.Set("X-Amz-Metadata-Directive", "REPLACE")
 	}
 	for name, values := range h {

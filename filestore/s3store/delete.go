@@ -19,6 +19,9 @@ const maxProbeVersions = 8 // versions of one of the store's own objects that De
 // Delete looks the object up first, because S3 does not report whether it deleted anything.
 func (d *driver) Delete(ctx context.Context, key string) error {
 	i, err := d.head(ctx, key)
+	if err == nil && d.spelling(key) != "" && !isOwn(key) { // Its listed name may always delete it.
+		err = d.checkOwner(key, i)
+	}
 	if err != nil {
 		return err
 	}

@@ -20,6 +20,9 @@
 // A response with status 200 to a copy, a listing or the completion of an upload counts only if it
 // contains the result. Otherwise the request is retried like any server error.
 //
+// Reads return the stored bytes, also of an object with a Content-Encoding. If a response has no
+// length, the driver finds it with further requests, or fails if a proxy has changed the content.
+//
 // # MinIO and SeaweedFS
 //
 // Both servers accept the keys "a" and "a/b" together but list only one of them. Open detects this
@@ -41,9 +44,16 @@
 // MinIO ignores IfMatch on a missing object, so the driver checks for the object first. A Delete
 // between that check and the write is not noticed.
 //
-// SeaweedFS reads a backslash as a slash: see Capabilities.LiteralBackslash. It does not list
-// folders named ".uploads" or "*.versions", so new keys in them are refused, as are keys that end
-// with a backslash.
+// SeaweedFS reads a backslash as a slash, so `a\b` and "a/b" are one object, which is listed as
+// "a/b" and can be read under both keys. The metadata nines-key records a key with a backslash, and
+// writing the object under another spelling fails with filestore.ErrInvalidKey. So does deleting it
+// under another spelling than the recorded or the listed one. The check costs each write one HEAD
+// and is not atomic with the write. An object without the record belongs to its listed name, from
+// which Store.Move can give it to the other. A signed upload cannot have a key with a backslash.
+//
+// New keys that a server would not list are refused: on SeaweedFS those in folders named ".uploads"
+// or "*.versions" and those that end with a backslash, and on MinIO those with a segment that ends
+// with "__XLDIR__".
 //
 // # Attributes
 //

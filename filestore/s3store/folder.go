@@ -18,7 +18,7 @@ const folderETag = `""`
 
 // isFolderResponse reports whether the response to a GET describes a folder instead of an object.
 func (d *driver) isFolderResponse(i minio.ObjectInfo) bool {
-	return d.server().realFolders && i.ETag == "" && i.Size == 0
+	return d.server().realFolders && i.ETag == "" && i.Size <= 0
 }
 
 // withFolderContents adds an entry to a sorted listing for each folder that has content of its own.

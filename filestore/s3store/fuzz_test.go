@@ -39,8 +39,9 @@ func FuzzContentRange(f *testing.F) {
 		f.Add(header)
 	}
 	f.Fuzz(func(t *testing.T, header string) {
-		if size, err := total(header); err == nil {
-			require.GreaterOrEqual(t, size, int64(0))
+		if start, size, err := extentOf(header, 2); err == nil {
+			require.GreaterOrEqual(t, start, int64(0))
+			require.True(t, size >= start || size == -1)
 		}
 	})
 }

@@ -41,6 +41,9 @@ func (d *driver) guard(ctx context.Context, key string, opts *filestore.PutOptio
 	if !d.server().hidesBelow && !d.server().realFolders || strings.HasPrefix(key, filestore.Reserved) {
 		return nil
 	}
+	if err := d.checkSpelling(ctx, key); err != nil {
+		return err
+	}
 	name := d.storedName(key)
 	if opts.IfMatch != "" { // MinIO ignores If-Match if the object is missing.
 		if exists, err := d.exists(ctx, name); err != nil || exists {
@@ -71,6 +74,10 @@ func (d *driver) checkListable(ctx context.Context, name string) error {
 	own := strings.Contains("/"+name, "/.uploads/") || strings.Contains(name, ".versions/")
 	if d.server().realFolders && own {
 		return fmt.Errorf("%w: this server does not list folders named .uploads or *.versions",
+			filestore.ErrInvalidKey)
+	}
+	if d.server().hidesBelow && strings.Contains(name+"/", "__XLDIR__/") {
+		return fmt.Errorf("%w: this server reads __XLDIR__ at the end of a segment as a slash",
 			filestore.ErrInvalidKey)
 	}
 	if d.cfg.NoNestingCheck {

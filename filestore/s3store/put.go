@@ -56,7 +56,7 @@ func (d *driver) Put(ctx context.Context, key string, r io.Reader, opts *filesto
 		return filestore.Object{}, err
 	}
 	id := ""
-	put := d.options(opts, sum)
+	put := d.putOptions(key, opts, sum)
 	if opts.IfAbsent || opts.IfMatch != "" {
 		id = newID()
 		put.UserMetadata[metaPut] = id

@@ -23,13 +23,21 @@ const foreignNotFound = `<Error><Code>BadGateway</Code><Message>the response had
 type plainObjects struct{ next http.RoundTripper }
 
 func (t plainObjects) RoundTrip(r *http.Request) (*http.Response, error) {
-	if r.Method == http.MethodGet { // A caller's Transport would decompress a stored gzip file.
+	// Without this header, a caller's Transport would decompress a stored gzip file.
+	if r.Method == http.MethodGet && r.Header.Get("Accept-Encoding") == "" {
 		r = r.Clone(r.Context())
 		r.Header.Set("Accept-Encoding", "identity")
 	}
 	res, err := t.next.RoundTrip(r)
 	if err != nil {
 		return nil, err
+	}
+	if res.Header.Get("X-Goog-Stored-Content-Encoding") == "gzip" && res.Header.Get("Content-Encoding") == "" &&
+		res.StatusCode == http.StatusOK {
+		if r.Header.Get("Accept-Encoding") == "gzip" {
+			return nil, errors.Join(errAltered, res.Body.Close())
+		}
+		res.Header.Del("Content-Length") // It is not the stored length, so the driver must ask again.
 	}
 	if expires := res.Header.Get("Expires"); expires != "" {
 		res.Header.Set(rawExpires, expires)

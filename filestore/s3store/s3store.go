@@ -1,14 +1,9 @@
 package s3store
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"io"
-	"io/fs"
-	"strconv"
-	"strings"
 	"sync"
 	"sync/atomic"
 
@@ -96,76 +91,4 @@ func (d *driver) head(ctx context.Context, key string) (minio.ObjectInfo, error)
 	i, err := d.core.StatObject(ctx, d.cfg.Bucket, d.key(key), minio.StatObjectOptions{})
 	i.Key = d.key(key)
 	return i, d.fault(ctx, err)
-}
-
-func (d *driver) Stat(ctx context.Context, key string) (filestore.Object, error) {
-	i, err := d.head(ctx, key)
-	if err != nil {
-		return filestore.Object{}, err
-	}
-	return d.object(i), nil
-}
-
-// Get asks for the object at once, so that what is not there is an error here and not at the first Read. The answer is of one version.
-func (d *driver) Get(ctx context.Context, key string, opts *filestore.GetOptions) (io.ReadCloser, filestore.Object, error) {
-	var get minio.GetObjectOptions
-	part := opts.Offset > 0 || opts.Length > 0
-	if part {
-		value := fmt.Sprintf("bytes=%d-", opts.Offset)
-		if opts.Length > 0 {
-			value += strconv.FormatInt(opts.Offset+opts.Length-1, 10)
-		}
-		get.Set("Range", value)
-	}
-	body, info, header, err := d.core.GetObject(ctx, d.cfg.Bucket, d.key(key), get)
-	if code(err) == "InvalidRange" { // at or past the end
-		o, err := d.Stat(ctx, key)
-		if err == nil && opts.Offset < o.Size { // replaced meanwhile by a longer one
-			return d.Get(ctx, key, opts)
-		}
-		return io.NopCloser(strings.NewReader("")), o, err
-	}
-	if err != nil {
-		return nil, filestore.Object{}, d.fault(ctx, err)
-	}
-	if d.isFolderResponse(info) {
-		_ = body.Close()
-		return nil, filestore.Object{}, fs.ErrNotExist
-	}
-	info.Key = d.key(key)
-	want := info.Size
-	if part && want != 0 { // Some servers ignore the range of an empty object.
-		if info.Size, err = total(header.Get("Content-Range")); err != nil {
-			return nil, filestore.Object{}, errors.Join(err, body.Close())
-		}
-	}
-	return &content{ReadCloser: body, ctx: ctx, left: want}, d.object(info), nil
-}
-
-// total is the size of the whole object.
-func total(contentRange string) (int64, error) {
-	n, err := strconv.ParseInt(contentRange[strings.LastIndexByte(contentRange, '/')+1:], 10, 64)
-	if err != nil || n < 0 {
-		return 0, fmt.Errorf("the server answered a range with Content-Range %q", contentRange)
-	}
-	return n, nil
-}
-
-// content is an answer's body that must have the length that was told.
-type content struct {
-	io.ReadCloser
-	ctx  context.Context
-	left int64
-}
-
-func (c *content) Read(b []byte) (int, error) {
-	n, err := c.ReadCloser.Read(b)
-	c.left -= int64(n)
-	if err == io.EOF && c.left > 0 {
-		err = io.ErrUnexpectedEOF
-	}
-	if err != nil && err != io.EOF {
-		err = cmp.Or(c.ctx.Err(), translate(err))
-	}
-	return n, err
 }

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
+	"io/fs"
 	"maps"
 	"net/http"
 	"net/url"
@@ -15,6 +17,7 @@ import (
 	"github.com/minio/minio-go/v7"
 
 	"github.com/nines-go/nines/filestore"
+	"github.com/nines-go/nines/filestore/internal/media"
 )
 
 // UploadHeader returns the headers that a client must send with a PUT to a link from
@@ -33,12 +36,14 @@ func UploadHeader(cfg Config, opts *filestore.SignOptions) http.Header {
 		h.Set("Content-Type", opts.ContentType)
 	}
 	if opts != nil && opts.Filename != "" {
-		h.Set("Content-Disposition", filestore.Disposition(opts.Filename, opts.Inline))
+		inline := media.Present(opts.ContentType, opts.Inline).Inline
+		h.Set("Content-Disposition", filestore.Disposition(opts.Filename, inline))
 	}
 	return h
 }
 
-// SignedURL computes a link locally. Only the guard of an upload sends requests.
+// SignedURL computes a link locally. Only the guard of an upload and the type of an inline download
+// need requests.
 func (d *driver) SignedURL(ctx context.Context, key string, opts *filestore.SignOptions) (string, error) {
 	client, err := d.linkClient(ctx)
 	if err != nil {
@@ -50,11 +55,8 @@ func (d *driver) SignedURL(ctx context.Context, key string, opts *filestore.Sign
 		if header, err = d.bindUpload(ctx, key, *opts); err != nil {
 			return "", err
 		}
-	} else {
-		query.Set("response-content-disposition", filestore.Disposition(opts.Filename, opts.Inline))
-		if opts.ContentType != "" {
-			query.Set("response-content-type", opts.ContentType)
-		}
+	} else if query, err = d.bindDownload(ctx, key, opts); err != nil {
+		return "", err
 	}
 	u, err := client.PresignHeader(ctx, opts.Method, d.cfg.Bucket, d.key(key), opts.TTL, query, header)
 	if err != nil {
@@ -63,10 +65,49 @@ func (d *driver) SignedURL(ctx context.Context, key string, opts *filestore.Sign
 	return u.String(), nil
 }
 
+// bindDownload returns the parameters that override the stored headers. A server sends no
+// Content-Security-Policy, so an inline link always fixes the type: the object may be replaced.
+func (d *driver) bindDownload(ctx context.Context, key string, opts *filestore.SignOptions) (_ url.Values, err error) {
+	kind := opts.ContentType
+	if kind == "" && opts.Inline {
+		if kind, err = d.typeOf(ctx, key, opts.Filename); err != nil {
+			return nil, err
+		}
+	}
+	p := media.Present(kind, opts.Inline)
+	query := url.Values{"response-content-disposition": {filestore.Disposition(opts.Filename, p.Inline)}}
+	if kind != "" {
+		query.Set("response-content-type", p.ContentType)
+	}
+	return query, nil
+}
+
+// typeOf returns the stored or inferred type of an object, which need not exist, or "".
+func (d *driver) typeOf(ctx context.Context, key, downloadName string) (string, error) {
+	o, err := d.Stat(ctx, key)
+	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, ErrCredentials) && d.server().hidesMissing {
+		return media.TypeOf(filestore.Object{Key: key}, downloadName), nil
+	}
+	if kind := media.TypeOf(o, downloadName); kind != "" || err != nil {
+		return kind, err
+	}
+	r, _, err := d.Get(ctx, key, &filestore.GetOptions{Length: media.SniffLen})
+	if err != nil {
+		return "", err
+	}
+	defer r.Close()
+	head, err := io.ReadAll(r)
+	return media.Sniff(head), err
+}
+
 // bindUpload checks that key can be written and returns the headers to sign, or nil.
 func (d *driver) bindUpload(ctx context.Context, key string, opts filestore.SignOptions) (http.Header, error) {
 	if err := d.ensureProbed(ctx); err != nil {
 		return nil, err
+	}
+	if d.spelling(key) != "" { // A link cannot record the spelling.
+		return nil, fmt.Errorf("%w: this server reads a backslash as a slash: "+
+			"use a key without one for a signed upload", filestore.ErrInvalidKey)
 	}
 	if opts.Filename == path.Base(key) {
 		opts.Filename = ""

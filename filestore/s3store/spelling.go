@@ -1,0 +1,90 @@
+package s3store
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"net/url"
+	"strings"
+
+	"github.com/minio/minio-go/v7"
+
+	"github.com/nines-go/nines/filestore"
+)
+
+// SeaweedFS stores `a\b` as "a/b", so two keys can name one object. An object that is written with
+// a backslash therefore records its key, and no other spelling may replace it. An object without
+// that record belongs to the name under which it is listed.
+
+// spelling returns the value of metaSpelling for key, or "" if the server keeps key as it is.
+func (d *driver) spelling(key string) string {
+	if !d.server().foldsBackslash || !strings.Contains(key, `\`) {
+		return ""
+	}
+	return url.QueryEscape(key)
+}
+
+// recordedSpelling returns the metaSpelling of the object i under key. It ignores a record that
+// another program has copied from another object.
+func (d *driver) recordedSpelling(key string, i minio.ObjectInfo) string {
+	recorded, err := url.QueryUnescape(i.Metadata.Get("X-Amz-Meta-" + metaSpelling))
+	if err != nil || d.storedName(recorded) != d.storedName(key) {
+		return ""
+	}
+	return d.spelling(recorded)
+}
+
+// putOptions is options for the object key.
+func (d *driver) putOptions(key string, opts *filestore.PutOptions, sum []byte) minio.PutObjectOptions {
+	put := d.options(opts, sum)
+	if spelling := d.spelling(key); spelling != "" {
+		put.UserMetadata[metaSpelling] = spelling
+	}
+	return put
+}
+
+// checkSpelling returns ErrInvalidKey if writing key would replace the object of another key.
+func (d *driver) checkSpelling(ctx context.Context, key string) error {
+	if !d.server().foldsBackslash {
+		return nil
+	}
+	i, err := d.head(ctx, key)
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		return nil
+	case errors.Is(err, ErrCredentials) && d.spelling(key) == "": // A policy may allow only writes.
+		return nil
+	case err != nil:
+		return err
+	}
+	return d.checkOwner(key, i)
+}
+
+// checkOwner returns ErrInvalidKey unless the object i was written under key.
+func (d *driver) checkOwner(key string, i minio.ObjectInfo) error {
+	recorded := d.recordedSpelling(key, i)
+	if recorded == d.spelling(key) {
+		return nil
+	}
+	owner, _ := url.QueryUnescape(recorded)
+	if owner == "" {
+		owner = d.server().listedName(key)
+	}
+	return fmt.Errorf("%w: this server reads a backslash as a slash, and the object belongs to %q: "+
+		"use that key, or move the object from there", filestore.ErrInvalidKey, owner)
+}
+
+// Rename moves an object between two spellings of its name by changing the record. S3 cannot rename
+// anything else.
+func (d *driver) Rename(ctx context.Context, from, to string) error {
+	if d.storedName(from) != d.storedName(to) {
+		return errors.ErrUnsupported
+	}
+	o, err := d.source(ctx, from)
+	if err == nil {
+		_, err = d.copyObject(ctx, o, to)
+		err = d.fault(ctx, err)
+	}
+	return err
+}

@@ -52,7 +52,7 @@ func Disposition(filename string, inline bool) string {
 // exactCopy returns the options that store the same content and attributes again.
 func (o Object) exactCopy() *PutOptions {
 	opts := o.Attributes()
-	opts.Size, opts.SHA256 = o.Size, o.SHA256
+	opts.Size, opts.SHA256 = o.Size, o.expectedSHA256()
 	return opts
 }
 

@@ -33,6 +33,12 @@ type CopyOptions struct {
 	// Pass the keys from your database to prove that none is missing, or to reach the objects that
 	// Capabilities.HidesKeys describes. The total of bytes is then not known in advance.
 	Keys []string
+
+	// Delete makes Copy delete the objects that only the target has, which the last Copy of a
+	// migration needs. Nothing else may write to the target meanwhile. Those in the way of the
+	// source's objects are deleted first, and the others at the end if no object has failed. Copy
+	// refuses Delete if the source is empty or Keys is set.
+	Delete bool
 }
 
 // CopyProgress is the progress or the result of Copy or Verify.
@@ -44,11 +50,17 @@ type CopyProgress struct {
 	Skipped               int64         // objects that were already equal, or were deleted meanwhile
 	Failed                int64         // objects that could not be copied
 	Elapsed               time.Duration // since the beginning
+
+	// Extra counts the objects that only the target had when Copy began. They are still there
+	// unless CopyOptions.Delete is set. They are not counted with CopyOptions.Keys.
+	Extra int64
 }
 
 // Copy copies every object and its attributes to another store, for a migration or a backup. It
 // compares checksums while reading, and again after reading the copy back. Equal objects are skipped,
-// so a repeated Copy resumes the work and picks up changes. It never deletes anything.
+// so a repeated Copy resumes the work and picks up changes. A damaged object fails with ErrCorrupt
+// and does not replace its copy. An object that was deleted from the source stays in the target and
+// counts as CopyProgress.Extra, unless CopyOptions.Delete is set.
 //
 // A file that fails does not end the Copy. The error names up to 100 of them, and
 // CopyProgress.Failed counts all. They include the files that List omits, objects that are listed
@@ -71,8 +83,8 @@ type copying struct {
 	began    time.Time
 	verify   bool // there is no to
 
-	objects, total, bytes, totalBytes, copied, skipped, failed atomic.Int64
-	counted                                                    atomic.Bool
+	objects, total, bytes, totalBytes, copied, skipped, failed, extra atomic.Int64
+	counted                                                           atomic.Bool
 
 	collisions collisions
 
@@ -96,6 +108,9 @@ func (c *copying) check() error {
 	if s := cmp.Or(c.from, c.to); s != nil {
 		errs = append(errs, s.checkPrefix(c.opts.Prefix))
 	}
+	if c.opts.Delete && c.opts.Keys != nil && !c.verify {
+		errs = append(errs, errors.New("CopyOptions.Delete and Keys are both set: use one"))
+	}
 	if c.to != nil && c.to.Capabilities().ReadOnly && !c.opts.DryRun {
 		errs = append(errs, ErrReadOnly)
 	}
@@ -105,24 +120,11 @@ func (c *copying) check() error {
 func (c *copying) run(ctx context.Context) (CopyProgress, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	work := make(chan Object)
-	var workers, others sync.WaitGroup
-	for range c.opts.Workers {
-		workers.Go(func() {
-			for o := range work {
-				c.object(ctx, o)
-			}
-		})
-	}
+	var others sync.WaitGroup
 	done := make(chan struct{})
 	others.Go(func() { c.count(ctx) })
 	others.Go(func() { c.tell(done) })
-	listErr := c.feed(ctx, work)
-	close(work)
-	workers.Wait()
-	if listErr == nil && ctx.Err() == nil {
-		listErr = c.checkCollisions(ctx)
-	}
+	listErr := c.work(ctx)
 	if err := ctx.Err(); err != nil || listErr != nil {
 		cancel()                              // the counting
 		c.errs = append(c.errs, err, listErr) // The workers have ended, and maxNamed does not apply.
@@ -139,6 +141,40 @@ func (c *copying) run(ctx context.Context) (CopyProgress, error) {
 		return p, fmt.Errorf("filestore: %s: %d objects failed: %w", c.verb(), p.Failed, err)
 	}
 	return p, nil
+}
+
+// work handles all objects. Its error is one that belongs to no single object.
+func (c *copying) work(ctx context.Context) error {
+	var extras []string
+	var extrasErr error // It prevents deletions, but not the copy.
+	if !c.verify && c.opts.Keys == nil {
+		if extras, extrasErr = c.findExtras(ctx); c.opts.DryRun {
+			extras = nil
+		}
+	}
+	extras, err := c.deleteObstacles(ctx, extras)
+	if err != nil {
+		return err
+	}
+	objects := make(chan Object)
+	var workers sync.WaitGroup
+	for range c.opts.Workers {
+		workers.Go(func() {
+			for o := range objects {
+				c.object(ctx, o)
+			}
+		})
+	}
+	err = c.feed(ctx, objects)
+	close(objects)
+	workers.Wait()
+	if err != nil || ctx.Err() != nil {
+		return err
+	}
+	if err := errors.Join(extrasErr, c.checkCollisions(ctx)); err != nil {
+		return err
+	}
+	return c.deleteExtras(ctx, extras)
 }
 
 // list yields the objects to work on.
@@ -214,7 +250,7 @@ func (c *copying) tell(done <-chan struct{}) {
 
 func (c *copying) progress() CopyProgress {
 	p := CopyProgress{
-		Objects: c.objects.Load(), Bytes: c.bytes.Load(), Counted: c.counted.Load(),
+		Objects: c.objects.Load(), Bytes: c.bytes.Load(), Counted: c.counted.Load(), Extra: c.extra.Load(),
 		Copied: c.copied.Load(), Skipped: c.skipped.Load(), Failed: c.failed.Load(), Elapsed: time.Since(c.began),
 	}
 	p.TotalObjects, p.TotalBytes = max(c.total.Load(), p.Objects), max(c.totalBytes.Load(), p.Bytes)
@@ -285,6 +321,11 @@ func (c *copying) one(ctx context.Context, listed Object, seen *streamed) (bool,
 	if err != nil {
 		return false, err
 	}
+	if o.RecordedSHA256 != nil { // Its damage is reported even if nothing would be written.
+		if _, err := c.whole(ctx, o.Key, io.Discard); err != nil {
+			return false, err
+		}
+	}
 	defer c.collisions.await(o.Key)()
 	equal, exists, err := c.compare(ctx, o)
 	if equal || err != nil || c.opts.DryRun {
@@ -295,8 +336,8 @@ func (c *copying) one(ctx context.Context, listed Object, seen *streamed) (bool,
 		return false, err
 	}
 	defer r.Close()
-	h := sha256.New()
-	put, err := c.to.put(ctx, o.Key, io.TeeReader(r, io.MultiWriter(h, seen)), o.exactCopy())
+	content := newCheckedReader(r, o)
+	put, err := c.to.put(ctx, o.Key, io.TeeReader(content, seen), o.exactCopy())
 	if err != nil {
 		if errors.Is(err, fs.ErrNotExist) { // of to: not "deleted meanwhile"
 			err = errors.New(err.Error())
@@ -306,7 +347,7 @@ func (c *copying) one(ctx context.Context, listed Object, seen *streamed) (bool,
 	if exists {
 		c.collisions.noteReplaced(o.Key)
 	}
-	sum := h.Sum(nil)
+	sum := content.sum()
 	if put.Size != o.Size || put.SHA256 != nil && !bytes.Equal(put.SHA256, sum) {
 		return false, fmt.Errorf("%w: the target has %d bytes with checksum %x, the source %d with %x", ErrCorrupt, put.Size, put.SHA256, o.Size, sum)
 	}

@@ -29,6 +29,7 @@
 //   - Of concurrent calls with IfAbsent or the same IfMatch, on any nodes, one succeeds.
 //   - Attributes belong to the content that they are returned with.
 //   - No key leads out of its store, its Sub view or its bucket prefix.
+//   - No call gives damaged content a new checksum, and Copy never replaces a copy with it.
 //   - Move never loses the object, even if both keys name one file.
 //   - List, RemovePrefix, Zip, Copy and Verify handle every file or name it in their error. They
 //     ignore pipes, sockets, devices, empty folders and dangling links, which hold no data.
@@ -40,6 +41,7 @@
 //   - Move may leave both objects after a crash. A listing is not a snapshot.
 //   - Bulk calls cannot find keys that the server does not list. See Capabilities.HidesKeys.
 //   - Copy does not read back objects that it skips. Run Verify on the target after an interruption.
+//   - A rename and a copy inside an S3 server do not read the content, so they find no damage.
 //   - Without Capabilities.IfMatch, one of two concurrent calls of Append can be lost.
 //   - Stat on a network file system may be as old as its attribute cache. Get is always current.
 //   - The store cannot detect a disk or server that confirms a write and then drops it.
@@ -57,6 +59,7 @@
 //
 // A key has at most 1,024 bytes, a segment 200, and the metadata of an object 1,900. Listings and
 // streams take constant memory; they are tested with 100,000 objects in a folder and with 5 GiB.
-// Bulk calls keep the names of omitted files in memory, and Copy also the keys that it replaced.
+// Bulk calls keep the names of omitted files in memory, and Copy also the keys that it replaces or
+// deletes.
 // There are no locks and no client-side encryption.
 package filestore

@@ -88,6 +88,7 @@ type Appender interface {
 // Signer is implemented by a Driver that can create links that work without credentials.
 type Signer interface {
 	// SignedURL returns a link to an object. The TTL, Method and Filename of opts are always set.
+	// The link must not let a browser display a type that can run scripts; see SignOptions.Inline.
 	SignedURL(ctx context.Context, key string, opts *SignOptions) (string, error)
 }
 
@@ -105,7 +106,7 @@ type Object struct {
 	CacheControl, ContentDisposition, ContentEncoding, ContentLanguage, Expires string
 
 	// RecordedSHA256 is set instead of SHA256 if the store recorded a checksum for this key, but
-	// the file may since have been changed by another program. Verify checks the file against it.
+	// the file may since have been changed by another program. Verify and Copy check it.
 	RecordedSHA256 []byte
 }
 
@@ -165,7 +166,8 @@ type SignOptions struct {
 	Filename string
 	// ContentType overrides the stored type for GET. For PUT, the upload must have this type.
 	ContentType string
-	// Inline asks the browser to display a download instead of saving it.
+	// Inline lets the browser display a raster image, audio, video, PDF or plain text. Other types,
+	// such as HTML and SVG, can run scripts and are always sent as attachments.
 	Inline bool
 	// Size is the exact length in bytes that an upload must have. 0 allows any length.
 	Size int64
@@ -183,7 +185,7 @@ type Capabilities struct {
 
 	// LiteralBackslash reports that a backslash is an ordinary character in the storage. Otherwise,
 	// as on SeaweedFS and Windows, `a\b` may be another name of "a/b" and be listed as that, and the
-	// Store refuses keys such as `..\b`.
+	// Store refuses keys such as `..\b`. s3store also refuses to replace one of the two by the other.
 	LiteralBackslash bool
 
 	// Checksum names the algorithm that protects uploads in transit: "sha256", "crc32c", "md5" or

@@ -22,7 +22,7 @@ var (
 	ErrNotShared = errors.New("filestore: not the cluster's store")
 
 	// ErrCorrupt means that content does not have the expected size or checksum. Put and Append
-	// then store nothing. Copy and Verify return it for a damaged object.
+	// then store nothing. Copy, Move, Append, Zip and Verify return it for a damaged object.
 	ErrCorrupt = errors.New("filestore: content does not match its expected size or checksum")
 
 	// ErrReadOnly is returned by every write to a store that was opened read-only. It wraps

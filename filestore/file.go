@@ -26,6 +26,10 @@ func (s *Store) Open(ctx context.Context, key string) (*File, error) {
 	if err != nil {
 		return nil, err
 	}
+	if o.Size < 0 {
+		_ = r.Close()
+		return nil, s.end("open", key, errors.New("the driver does not report its size"))
+	}
 	f := &File{ctx: ctx, s: s, o: o, r: r}
 	f.ahead = &readAhead{size: o.Size, fetch: f.fetch}
 	return f, nil

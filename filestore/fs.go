@@ -14,7 +14,8 @@ import (
 
 // FS returns the store as a read-only file system whose files are of type *File. ctx applies to
 // every call. It leaves out names that fs.ValidPath rejects, files that List omits, and a folder
-// that has the name of an object.
+// that has the name of an object. Serve uploads with package filehttp: http.FileServerFS would let
+// them run scripts.
 func (s *Store) FS(ctx context.Context) fs.FS { return storeFS{ctx, s} }
 
 // storeFS keeps a context because fs.FS has no place for one.

@@ -56,7 +56,8 @@ func (s *Store) Exists(ctx context.Context, key string) (bool, error) {
 }
 
 // Copy copies an object and its attributes, replacing any object at to. With Capabilities.Copy,
-// the content does not pass through this process.
+// the content does not pass through this process, and the copy keeps the checksum for Verify.
+// Otherwise Copy returns ErrCorrupt for a damaged object and leaves to as it is.
 func (s *Store) Copy(ctx context.Context, from, to string) (Object, error) {
 	if err := errors.Join(s.begin(ctx, "copy", from), s.beginCreate(ctx, "copy", to)); err != nil {
 		return Object{}, err
@@ -83,7 +84,8 @@ func (s *Store) Copy(ctx context.Context, from, to string) (Object, error) {
 
 // Append atomically adds the content of r to an object and keeps its attributes. It returns
 // fs.ErrNotExist if there is no object. Without Capabilities.Append, each call rewrites the whole
-// object, as it does on S3 below 5 MiB.
+// object, as it does on S3 below 5 MiB. It never gives damaged content a new checksum, but returns
+// ErrCorrupt.
 //
 // With Capabilities.IfMatch, the second of two concurrent calls gets ErrPrecondition. Otherwise
 // one of them may be lost, so only one node at a time should append to a key.
@@ -130,7 +132,7 @@ func (s *Store) append(ctx context.Context, key string, r io.Reader, opts *Appen
 	if s.driver.Capabilities().IfMatch {
 		put.IfMatch = o.Version
 	}
-	longer, err := s.driver.Put(ctx, key, io.MultiReader(old, r), put)
+	longer, err := s.driver.Put(ctx, key, io.MultiReader(newCheckedReader(old, o), r), put)
 	if err == nil {
 		s.bytesIn.Add(longer.Size - o.Size)
 	}
@@ -140,6 +142,9 @@ func (s *Store) append(ctx context.Context, key string, r io.Reader, opts *Appen
 // SignedURL returns a temporary link that works without credentials, or errors.ErrUnsupported if
 // the store lacks Capabilities.SignedURL. The object need not exist. An upload to S3 must send the
 // headers from s3store.UploadHeader.
+//
+// On S3, a download link with SignOptions.Inline and no ContentType takes a request, which finds
+// the type of the object. The link keeps that type even if the object is replaced.
 func (s *Store) SignedURL(ctx context.Context, key string, opts *SignOptions) (string, error) {
 	if err := s.begin(ctx, "sign", key); err != nil {
 		return "", err

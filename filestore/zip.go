@@ -23,9 +23,10 @@ type ZipOptions struct {
 // No entry leads out of the folder that the archive is extracted to. In a name that would on Windows,
 // such as `..\a` or "c:a", backslashes, colons, spaces and percent signs are percent-encoded.
 //
-// A file that cannot be opened, or is deleted during the call, does not stop it: Zip completes the
-// archive, marks it as incomplete in its comment, and returns an *OmittedError. After any other
-// error the output is not a valid archive.
+// A file that cannot be opened, was changed by another program or is deleted during the call does
+// not stop it: Zip completes the archive, marks it as incomplete in its comment, and returns an
+// *OmittedError. After any other error, such as ErrCorrupt for damage that shows only while a file
+// is read, the output is not a valid archive.
 func (s *Store) Zip(ctx context.Context, w io.Writer, dir string, opts *ZipOptions) error {
 	prefix := ""
 	if dir = strings.TrimSuffix(dir, "/"); dir != "" {
@@ -84,7 +85,13 @@ func (s *Store) openEntry(ctx context.Context, prefix, key string) (io.ReadClose
 			return nil, nil, err
 		}
 	}
-	r, o, err := s.Get(ctx, key, nil)
+	r, o, err := s.getChecked(ctx, key)
+	if err == nil && o.RecordedSHA256 != nil { // An entry cannot be taken back, so check it first.
+		_, err = io.Copy(io.Discard, r)
+		if r.Close(); err == nil {
+			r, o, err = s.getChecked(ctx, key)
+		}
+	}
 	return r, &zip.FileHeader{Name: name, Modified: o.Modified.UTC().Truncate(time.Second)}, err
 }
 

@@ -18,14 +18,14 @@ import (
 	"github.com/nines-go/nines/filestore"
 )
 
-const filesUsage = `usage: chat files copy [-verify] [-dry-run] FROM TO
+const filesUsage = `usage: chat files copy [-verify] [-dry-run] [-delete] FROM TO
        chat files check [-read-only] [STORE]
 
 FROM, TO and STORE are each a directory, or a configuration file: the store of its FileSettings, without regard to NINES_… variables. A dash, or no
 STORE, is the store of the variables alone.
 
-  copy    copies every file that TO lacks, and deletes nothing. It can be interrupted and run again.
-          Copy while the servers run, stop them, copy again, and start them with the new settings.
+  copy    copies every file that TO lacks. It deletes nothing without -delete, and can be interrupted and run again.
+          Copy while the servers run, stop them, copy again with -delete, and start them with the new settings.
   check   writes, reads and deletes a small file, then reads all other files and verifies their checksums
 
 Both commands continue past a file that they cannot handle, such as a link to a folder. They name the first 100 such files and exit with status 1.
@@ -107,6 +107,7 @@ func copyFiles(ctx context.Context, args []string, out io.Writer) int {
 	flags := flag.NewFlagSet("copy", flag.ContinueOnError)
 	verify := flags.Bool("verify", false, "read back what was written and compare it")
 	dry := flags.Bool("dry-run", false, "write nothing, and report how much there is to copy")
+	remove := flags.Bool("delete", false, "delete the files that only TO has")
 	stores, code, ok := arguments(flags, args, 2, 2)
 	if !ok {
 		return code
@@ -122,13 +123,22 @@ func copyFiles(ctx context.Context, args []string, out io.Writer) int {
 	}
 	defer to.Close()
 	bar := newBar(os.Stderr)
-	p, err := filestore.Copy(ctx, from, to, &filestore.CopyOptions{NoVerify: !*verify, DryRun: *dry, Progress: bar.show})
+	p, err := filestore.Copy(ctx, from, to, &filestore.CopyOptions{NoVerify: !*verify, DryRun: *dry, Delete: *remove, Progress: bar.show})
 	bar.end()
 	verb := "copied"
 	if *dry {
 		verb = "to copy"
 	}
 	fmt.Fprintf(out, "%d files %s, %d there already, %d failed, in %s\n", p.Copied, verb, p.Skipped, p.Failed, p.Elapsed.Round(time.Millisecond))
+	switch {
+	case p.Extra == 0:
+	case !*remove:
+		fmt.Fprintf(out, "%d files are only in %s: to finish a migration, copy with -delete\n", p.Extra, stores[1])
+	case *dry || err != nil:
+		fmt.Fprintf(out, "%d files to delete\n", p.Extra)
+	default:
+		fmt.Fprintf(out, "%d files deleted\n", p.Extra)
+	}
 	if ctx.Err() != nil {
 		return complain(errors.New("interrupted: run the same command again to resume"))
 	}

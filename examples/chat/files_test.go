@@ -126,3 +126,18 @@ func TestFilesCommandsDoNotWriteToASource(t *testing.T) {
 		require.NoDirExists(t, filepath.Join(from, ".nines"))
 	}
 }
+
+func TestFilesCopyDeletesOnlyWhenAsked(t *testing.T) {
+	t.Parallel()
+	from, to := t.TempDir(), t.TempDir()
+	require.NoError(t, os.WriteFile(filepath.Join(from, "kept"), nil, 0o600))
+	require.NoError(t, os.WriteFile(filepath.Join(to, "deleted"), nil, 0o600))
+	code, stdout, stderr := run(t, nil, "files", "copy", from, to)
+	require.Zero(t, code, stderr)
+	require.Contains(t, stdout, "copy with -delete")
+	require.FileExists(t, filepath.Join(to, "deleted"))
+	code, stdout, stderr = run(t, nil, "files", "copy", "-delete", from, to)
+	require.Zero(t, code, stderr)
+	require.Contains(t, stdout, "1 files deleted")
+	require.NoFileExists(t, filepath.Join(to, "deleted"))
+}

@@ -62,15 +62,23 @@ func (d *driver) Append(ctx context.Context, key string, r io.Reader, opts *file
 	})
 }
 
-// resumeHash returns a hash that has consumed the content of o.
+// resumeHash returns a hash that has consumed the content of o, or ErrCorrupt if it has to read
+// that content and finds another checksum than the recorded one.
 func resumeHash(o opened) (hash.Hash, error) {
 	h := sha256.New()
 	err := h.(encoding.BinaryUnmarshaler).UnmarshalBinary(o.meta.HashState)
-	if err != nil || !bytes.Equal(h.Sum(nil), o.meta.SHA256) {
-		h.Reset()
-		_, err = io.Copy(h, io.NewSectionReader(o.file, 0, o.info.Size()))
+	if err == nil && bytes.Equal(h.Sum(nil), o.meta.SHA256) {
+		return h, nil
 	}
-	return h, err
+	h.Reset()
+	if _, err := io.Copy(h, io.NewSectionReader(o.file, 0, o.info.Size())); err != nil {
+		return nil, err
+	}
+	if want := o.meta.lastSum(); want != nil && !bytes.Equal(h.Sum(nil), want) {
+		return nil, fmt.Errorf("%w: restore the file, or store it again if it was changed on purpose",
+			filestore.ErrCorrupt)
+	}
+	return h, nil
 }
 
 // copyFrom starts the staged file with the content of old. On Linux the copy uses copy_file_range,

@@ -10,7 +10,8 @@ import (
 )
 
 // Rename moves the file. It returns errors.ErrUnsupported, so that the Store copies instead, for a
-// symbolic link, for two names of one file and across mounts.
+// symbolic link, for two names of one file and across mounts. It also does if a file that may be
+// damaged would replace another, because a copy compares the checksum first.
 func (d *driver) Rename(ctx context.Context, from, to string) error {
 	_, err := onVolume(ctx, d, patience, func(v *volume) (struct{}, error) {
 		return struct{}{}, v.move(ctx, from, to)
@@ -26,6 +27,9 @@ func (d *volume) move(ctx context.Context, from, to string) error {
 	src.file.Close()
 	old, _ := d.root.Lstat(to)
 	if d.throughLink(from) || old != nil && os.SameFile(old, src.info) {
+		return errors.ErrUnsupported
+	}
+	if old != nil && src.meta.Recorded != nil {
 		return errors.ErrUnsupported
 	}
 	if err = d.rememberMove(src.meta, src.info, from, to); err == nil {

@@ -1,0 +1,83 @@
+package filestore_test
+
+import (
+	"context"
+	"io"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/nines-go/nines/filestore"
+	"github.com/nines-go/nines/filestore/memstore"
+)
+
+func TestCopyDeletesOnlyWhenAsked(t *testing.T) {
+	ctx, from, to := t.Context(), memstore.Open(), memstore.Open()
+	writeAll(t, from, "b", "d/b")
+	writeAll(t, to, "a", "c", "d/a", "d/b", "e")
+	for _, c := range []struct {
+		opts  filestore.CopyOptions
+		extra int64
+		left  string
+	}{
+		{filestore.CopyOptions{Delete: true, DryRun: true}, 4, "a c d/a d/b e"},
+		{filestore.CopyOptions{}, 4, "a b c d/a d/b e"},
+		{filestore.CopyOptions{Delete: true, Prefix: "d/"}, 1, "a b c d/b e"},
+		{filestore.CopyOptions{Delete: true}, 3, "b d/b"},
+		{filestore.CopyOptions{DryRun: true}, 0, "b d/b"},
+	} {
+		p, err := filestore.Copy(ctx, from, to, &c.opts)
+		require.NoError(t, err)
+		require.Equal(t, c.extra, p.Extra)
+		keys, err := list(t, to, "", "")
+		require.NoError(t, err)
+		require.Equal(t, c.left, strings.Join(keys, " "))
+	}
+}
+
+func TestCopyDeletesNothingInDoubt(t *testing.T) {
+	ctx, path, to := t.Context(), t.TempDir(), memstore.Open()
+	from := dir(t, path)
+	writeAll(t, to, "linked/a", "old name")
+	want := contents(t, to)
+	refused := func(opts filestore.CopyOptions, why string) {
+		t.Helper()
+		opts.Delete = true
+		_, err := filestore.Copy(ctx, from, to, &opts)
+		require.ErrorContains(t, err, why)
+		require.Equal(t, want, contents(t, to))
+	}
+	refused(filestore.CopyOptions{}, "source is empty")
+	refused(filestore.CopyOptions{Keys: []string{}}, "Keys")
+	writeAll(t, from, "new name")
+	require.NoError(t, os.Truncate(filepath.Join(path, "new name"), 1))
+	refused(filestore.CopyOptions{}, "kept until no object fails")
+	require.NoError(t, os.Symlink(t.TempDir(), filepath.Join(path, "linked")))
+	refused(filestore.CopyOptions{Prefix: "l"}, `"linked"`)
+}
+
+// lowercased imitates a storage that ignores case.
+type lowercased struct{ filestore.Driver }
+
+func (d lowercased) Put(ctx context.Context, key string, r io.Reader, o *filestore.PutOptions) (filestore.Object, error) {
+	return d.Driver.Put(ctx, strings.ToLower(key), r, o)
+}
+
+func (d lowercased) Stat(ctx context.Context, key string) (filestore.Object, error) {
+	return d.Driver.Stat(ctx, strings.ToLower(key))
+}
+
+func TestCopyDeletesObstaclesFirst(t *testing.T) {
+	from, to := memstore.Open(), dir(t, t.TempDir())
+	writeAll(t, from, "Renamed", "was a file/k", "was a folder")
+	writeAll(t, to, "renamed", "was a file", "was a folder/k")
+	folding := filestore.Wrap(to, func(d filestore.Driver) filestore.Driver { return lowercased{d} })
+	_, err := filestore.Copy(t.Context(), from, folding, &filestore.CopyOptions{Delete: true, NoVerify: true})
+	require.NoError(t, err)
+	for _, key := range []string{"Renamed", "was a file/k", "was a folder"} {
+		require.Equal(t, key, read(t, to, strings.ToLower(key)))
+	}
+}

@@ -52,7 +52,8 @@ var built struct {
 // releases returns every release, oldest first. The first call builds the programs of all versions.
 func releases(t *testing.T) []*version {
 	t.Helper()
-	trees := release.List(t)
+	trees, err := release.List()
+	lab.Need(t, "the source of the releases", err)
 	built.once.Do(func() { built.releases, built.err = buildAll(trees) })
 	require.NoError(t, built.err)
 	return built.releases

@@ -8,10 +8,8 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"slices"
 	"strings"
 	"sync"
-	"testing"
 )
 
 // A Tree is the source of a release.
@@ -21,21 +19,9 @@ type Tree struct {
 	Dir    string // the root of the source
 }
 
-// List returns every release that scripts/release-tree lists, oldest first. It skips the test with
-// -short. If the checkout lacks the history, it skips the test, or fails it if CI=true.
-func List(t testing.TB) []Tree {
-	t.Helper()
-	if testing.Short() {
-		t.Skip("the source of the releases is not used with -short")
-	}
-	trees, err := extract()
-	if err != nil && os.Getenv("CI") == "true" {
-		t.Fatalf("the source of the releases is needed and CI=true: %v", err)
-	} else if err != nil {
-		t.Skipf("the source of the releases is not available: %v", err)
-	}
-	return slices.Clone(trees)
-}
+// List returns every release that scripts/release-tree lists, oldest first. It fails if the
+// checkout lacks the Git history. Callers must not modify the result.
+func List() ([]Tree, error) { return extract() }
 
 var extract = sync.OnceValues(func() ([]Tree, error) {
 	root, err := output(exec.Command("go", "list", "-m", "-f", "{{.Dir}}", "github.com/nines-go/nines"))

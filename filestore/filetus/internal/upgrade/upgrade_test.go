@@ -53,7 +53,9 @@ var uploads = map[string]struct {
 func TestUploadsOfReleases(t *testing.T) {
 	source, err := filepath.Abs("testdata/server/main.go")
 	require.NoError(t, err)
-	for _, tree := range release.List(t) {
+	trees, err := release.List()
+	lab.Need(t, "the source of the releases", err)
+	for _, tree := range trees {
 		if !tree.Has(module) {
 			continue
 		}

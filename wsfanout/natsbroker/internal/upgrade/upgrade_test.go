@@ -3,6 +3,7 @@ package upgrade_test
 import (
 	"encoding/json"
 	"fmt"
+	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -54,7 +55,15 @@ func burst(prefix string) (messages []message) {
 func TestStreamOfReleases(t *testing.T) {
 	source, err := filepath.Abs("testdata/hub/main.go")
 	require.NoError(t, err)
-	for _, tree := range release.List(t) {
+	// This is what lab.Need does. Package lab would add the SQL drivers to this module.
+	trees, err := release.List()
+	if testing.Short() {
+		t.Skip("the source of the releases is not used with -short")
+	} else if err != nil && os.Getenv("CI") != "true" {
+		t.Skipf("the source of the releases is not available: %v", err)
+	}
+	require.NoError(t, err)
+	for _, tree := range trees {
 		t.Run(tree.Name, func(t *testing.T) {
 			program := filepath.Join(t.TempDir(), "hub")
 			require.NoError(t, tree.Build("wsfanout/natsbroker", program, source))

@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
 	"errors"
@@ -12,13 +13,13 @@ import (
 
 	"github.com/nines-go/nines/cluster"
 	"github.com/nines-go/nines/dbrouter"
-	"github.com/nines-go/nines/examples/chat/internal/settings"
 )
 
 const mastersTopic = "chat.masters"
 
-// failOver makes a replica the master: the one whose data source contains arg, or else the one that has received most. It refuses while any
-// server reaches a master, since what is written there from then on would be lost. All servers follow by themselves (SqlSettings.FollowMaster).
+// failOver promotes a replica: the one whose data source contains arg, or else the one that has
+// received the most. It refuses unless the master is gone, because two masters would both take
+// writes. All servers follow by themselves (SqlSettings.FollowMaster).
 func (s *Server) failOver(ctx context.Context, arg string) error {
 	c := s.config.Get().SqlSettings
 	if c.DriverName != "postgres" {
@@ -30,112 +31,100 @@ func (s *Server) failOver(ctx context.Context, arg string) error {
 	if err := s.noMaster(ctx); err != nil {
 		return err
 	}
-	var best source
+	candidates := append([]string{c.DataSource}, c.DataSourceReplicas...)
+	probes := probeAll(ctx, slices.Concat(candidates, c.DataSourceSearchReplicas))
+	if names := streamingFromMaster(probes); len(names) > 0 {
+		return fmt.Errorf("the master still streams to %s: stop it first; if its machine is off, "+
+			"try again after wal_receiver_timeout (a minute by default)", strings.Join(names, ", "))
+	}
+	var best probe
 	var errs []error
-	for _, at := range askSources(ctx, c) {
+	for _, p := range probes {
 		switch {
-		case !strings.Contains(dbrouter.Redact(at.name), arg):
-		case at.err != nil:
-			errs = append(errs, fmt.Errorf("%s: %w", dbrouter.Redact(at.name), at.err))
-		case best.name == "" || at.received > best.received:
-			best = at
+		case !slices.Contains(candidates, p.source):
+		case p.mayBeMaster(): // It has come back since noMaster asked.
+			return masterAnswers([]string{p.String()})
+		case !strings.Contains(dbrouter.Redact(p.source), arg):
+		case p.err != nil:
+			errs = append(errs, fmt.Errorf("%s: %w", dbrouter.Redact(p.source), p.err))
+		case best.source == "" || p.received > best.received:
+			best = p
 		}
 	}
-	if best.name == "" {
+	if best.source == "" {
 		return errors.Join(append([]error{fmt.Errorf("no reachable replica has %q in its data source: start one", arg)}, errs...)...)
 	}
-	s.log.Warn("promoting a replica to master", "replica", dbrouter.Redact(best.name), "received", best.received)
-	if err := promote(ctx, best.name); err != nil {
-		return fmt.Errorf("%s cannot be promoted (%w): GRANT EXECUTE ON FUNCTION pg_promote TO the user of SqlSettings, or run pg_ctl promote there", dbrouter.Redact(best.name), err)
+	s.log.Warn("promoting a replica to master", "replica", best.String(), "received", best.received)
+	if err := promote(ctx, best.source); err != nil {
+		return fmt.Errorf("%s cannot be promoted (%w): GRANT EXECUTE ON FUNCTION pg_promote TO the user of SqlSettings, or run pg_ctl promote there", best, err)
 	}
 	return nil
 }
 
+func masterAnswers(masters []string) error {
+	return fmt.Errorf("the master %s still answers: stop it first (pg_ctl stop -m fast), and nothing is lost; "+
+		"if you are sure that it is stopped and only a proxy answers, run pg_ctl promote on a replica",
+		strings.Join(masters, ", "))
+}
+
 // noMaster asks every server whether it reaches a master.
 func (s *Server) noMaster(ctx context.Context) error {
-	var mu sync.Mutex
-	var errs []error
+	ids := s.node.Alive()
+	if !slices.Contains(ids, s.node.ID()) {
+		ids = append(slices.Clip(ids), s.node.ID())
+	}
+	errs := make([]error, len(ids))
 	var wg sync.WaitGroup
-	for _, id := range s.node.Alive() {
+	for i, id := range ids {
 		wg.Go(func() {
 			masters, err := cluster.RequestJSON[[]string](ctx, s.node, id, mastersTopic, struct{}{})
-			mu.Lock()
-			defer mu.Unlock()
 			switch {
 			case err != nil:
-				errs = append(errs, fmt.Errorf("a server did not report whether it reaches the master: %w", err))
+				errs[i] = fmt.Errorf("a server did not report whether it reaches the master: %w", err)
 			case len(masters) > 0:
-				errs = append(errs, fmt.Errorf("the master %s still answers: stop it first (pg_ctl stop -m fast), and nothing is lost", strings.Join(masters, ", ")))
+				errs[i] = masterAnswers(masters)
 			}
 		})
 	}
 	wg.Wait()
-	if len(errs) == 0 {
-		return nil
-	}
-	return errs[0] // the others see the same
+	return cmp.Or(errs...) // The others usually see the same.
 }
 
-// masters are the data sources that accept writes, without their passwords.
+// masters describes the data sources that may still take writes, without their passwords.
 func (s *Server) masters(ctx context.Context) []string {
-	list := []string{}
-	for _, at := range askSources(ctx, s.config.Get().SqlSettings) {
-		if at.err == nil && !at.standby {
-			list = append(list, dbrouter.Redact(at.name))
-		}
-	}
-	return list
-}
-
-// source is what a data source says of itself.
-type source struct {
-	name     string
-	standby  bool
-	received int64 // bytes of log
-	err      error
-}
-
-// askSources asks the master and the read replicas side by side.
-func askSources(ctx context.Context, c settings.SqlSettings) []source {
-	names := slices.Compact(slices.Sorted(slices.Values(append([]string{c.DataSource}, c.DataSourceReplicas...))))
-	list := make([]source, len(names))
-	ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
-	defer cancel()
+	// Open connections can outlive the listener, and can pass a firewall that refuses new ones.
+	var inPool bool
 	var wg sync.WaitGroup
-	for i, name := range names {
-		wg.Go(func() {
-			at := source{name: name}
-			at.err = direct(name, func(db *sql.DB) error {
-				return db.QueryRowContext(ctx, `SELECT pg_is_in_recovery(), CAST(CASE WHEN pg_is_in_recovery()
-					THEN COALESCE(pg_wal_lsn_diff(GREATEST(pg_last_wal_receive_lsn(), pg_last_wal_replay_lsn()), '0/0'), 0) ELSE 0 END AS bigint)`).
-					Scan(&at.standby, &at.received)
-			})
-			list[i] = at
-		})
+	wg.Go(func() {
+		ctx, cancel := context.WithTimeout(ctx, time.Second)
+		defer cancel()
+		_ = s.db.Master().GetContext(ctx, &inPool, `SELECT NOT pg_is_in_recovery()`)
+	})
+	c := s.config.Get().SqlSettings
+	list := []string{}
+	for _, p := range probeAll(ctx, append([]string{c.DataSource}, c.DataSourceReplicas...)) {
+		if p.mayBeMaster() {
+			list = append(list, p.String())
+		}
 	}
-	wg.Wait()
+	if wg.Wait(); inPool && len(list) == 0 {
+		list = append(list, "that "+s.nodeName()+" has open connections to")
+	}
 	return list
 }
 
-// direct runs fn on connections of its own: the router's are for the roles that it knows.
-func direct(name string, fn func(db *sql.DB) error) error {
-	db, err := sql.Open("postgres", name)
-	if err == nil {
-		defer db.Close()
-		err = fn(db)
+func promote(ctx context.Context, source string) error {
+	db, err := sql.Open("postgres", source)
+	if err != nil {
+		return dbrouter.RedactError("postgres", source, err)
 	}
-	return dbrouter.RedactError("postgres", name, err)
-}
-
-func promote(ctx context.Context, name string) error {
-	return direct(name, func(db *sql.DB) error {
-		var done bool
-		if err := db.QueryRowContext(ctx, `SELECT pg_promote(true, 30)`).Scan(&done); err != nil {
-			return err
-		}
-		if !done {
-			return errors.New("the promotion did not finish within 30 s")
-		}
-		return nil
-	})
+	defer db.Close()
+	var done bool
+	if err := db.QueryRowContext(ctx, `SELECT pg_promote(true, 30)`).Scan(&done); err != nil {
+		return dbrouter.RedactError("postgres", source, err)
+	}
+	if !done {
+		return errors.New("the promotion did not finish within 30 s")
+	}
+	return nil
 }

@@ -1,7 +1,11 @@
 package server_test
 
 import (
+	"context"
+	"io"
+	"net"
 	"net/http"
+	"strings"
 	"testing"
 	"time"
 
@@ -21,13 +25,7 @@ func TestFailOver(t *testing.T) {
 	s := start(t, cfg, server.Options{Demo: true})
 	ann := signUp(t, s.url, "ann")
 	ann.must(http.StatusCreated, "POST", "/api/v4/posts", post("lobby", "before", "before"), nil)
-	press := func() (fault string) {
-		var answer struct{ Results map[string]string }
-		ann.must(http.StatusOK, "POST", "/admin/ha/action", map[string]string{"card": "database", "action": "fail over"}, &answer)
-		for _, fault = range answer.Results {
-		}
-		return fault
-	}
+	press := ann.failOver
 	require.Contains(t, press(), "still answers: stop it first")
 
 	db.Replayed()
@@ -40,4 +38,80 @@ func TestFailOver(t *testing.T) {
 	var list []message
 	ann.must(http.StatusOK, "GET", "/api/v4/rooms/lobby/messages", nil, &list)
 	require.Len(t, list, 2)
+}
+
+// failOver presses the button and returns the error, if any.
+func (p *person) failOver() (fault string) {
+	var answer struct{ Results map[string]string }
+	p.must(http.StatusOK, "POST", "/admin/ha/action", map[string]string{"card": "database", "action": "fail over"}, &answer)
+	for _, fault = range answer.Results {
+	}
+	return fault
+}
+
+// relay forwards connections to addr. Closing the listener leaves the connections open; cut ends them.
+func relay(t *testing.T, addr string) (l net.Listener, cut func()) {
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	require.NoError(t, err)
+	t.Cleanup(func() { l.Close() })
+	ctx, cut := context.WithCancel(t.Context())
+	go func() {
+		for {
+			in, err := l.Accept()
+			if err != nil {
+				return
+			}
+			context.AfterFunc(ctx, func() { in.Close() })
+			out, err := net.Dial("tcp", addr)
+			if err != nil {
+				in.Close()
+				continue
+			}
+			go func() { _, _ = io.Copy(in, out); in.Close() }()
+			go func() { _, _ = io.Copy(out, in); out.Close() }()
+		}
+	}()
+	return l, cut
+}
+
+func TestFailOverRefusesUnlessTheMasterIsGone(t *testing.T) {
+	t.Parallel()
+	db := lab.Postgres(t, 2)
+	db.Follow(2, 1)
+	// An ordinary role sees little of the replication views.
+	db.Exec(0, `CREATE ROLE chat LOGIN PASSWORD 'hunter2'; GRANT ALL ON SCHEMA public TO chat;
+		GRANT EXECUTE ON FUNCTION pg_promote TO chat`)
+	db.Replayed()
+	url := func(i int) string { return strings.Replace(db.URL(i), "app:", "chat:", 1) }
+	way, cut := relay(t, db.Addr(0))
+	cfg := config(t.TempDir())
+	c := &cfg.SqlSettings
+	c.DriverName, c.DataSource = "postgres", strings.Replace(url(0), db.Addr(0), way.Addr().String(), 1)
+	c.DataSourceReplicas, c.DataSourceSearchReplicas = []string{url(1)}, []string{url(2)}
+	ann := newPerson(t, start(t, cfg, server.Options{Demo: true}).url)
+
+	db.Exec(0, `ALTER ROLE chat CONNECTION LIMIT 0`)
+	require.Contains(t, ann.failOver(), "too many connections")
+	db.Exec(0, `ALTER ROLE chat CONNECTION LIMIT -1`)
+	db.Replayed()
+
+	way.Close()
+	require.Contains(t, ann.failOver(), "still", "only new connections fail")
+	cut()
+	require.Contains(t, ann.failOver(), "still streams to", "only the replicas reach the master")
+
+	db.Kill(0)
+	frozen, err := net.Listen("tcp", way.Addr().String())
+	require.NoError(t, err)
+	require.Contains(t, ann.failOver(), "still answers", "the kernel of a frozen server accepts connections")
+	frozen.Close()
+	require.Empty(t, ann.failOver(), "one replica streams from the other, which is no sign of a master")
+}
+
+func TestFailOverLeavesMySQLAlone(t *testing.T) {
+	t.Parallel()
+	cfg := config(t.TempDir())
+	cfg.SqlSettings.DriverName, cfg.SqlSettings.DataSource = lab.MySQL(t)
+	ann := newPerson(t, start(t, cfg, server.Options{Demo: true}).url)
+	require.Contains(t, ann.failOver(), "with the tools of that database")
 }

@@ -196,7 +196,8 @@ func (s *API) fileLimiter() func(http.HandlerFunc) http.HandlerFunc {
 // uploadAge is how long an upload waits for its message.
 const uploadAge = 24 * time.Hour
 
-// RemoveUploads removes the files that no message has.
+// RemoveUploads removes the files of deleted messages and the uploads that have waited too long,
+// with their previews.
 func (s *API) RemoveUploads(ctx context.Context) error {
 	const batch = 100
 	for {
@@ -205,7 +206,7 @@ func (s *API) RemoveUploads(ctx context.Context) error {
 			return err
 		}
 		for _, key := range keys {
-			for _, k := range []string{key, previewKey(key)} {
+			for _, k := range []string{key, previewKey(key)} { // makePreview relies on this order.
 				if err := s.Files.Delete(ctx, k); err != nil && !errors.Is(err, fs.ErrNotExist) {
 					return err
 				}

@@ -229,8 +229,14 @@ func (s *API) makePreview(ctx context.Context, key string) error {
 	_, err = s.Files.WriteFile(ctx, previewKey(key), small, &filestore.PutOptions{
 		ContentType: kind, Filename: o.Filename(), IfAbsent: s.Files.Capabilities().IfAbsent,
 	})
-	if errors.Is(err, fs.ErrExist) { // another server has made it
-		err = nil
+	if err != nil && !errors.Is(err, fs.ErrExist) { // Another server may have made it.
+		return err
+	}
+	// If the picture was removed meanwhile, nothing else would remove its preview.
+	ctx, cancel = context.WithTimeout(context.WithoutCancel(ctx), previewWait)
+	defer cancel()
+	if _, err = s.Files.Stat(ctx, key); errors.Is(err, fs.ErrNotExist) {
+		return errors.Join(err, s.Files.Delete(ctx, previewKey(key)))
 	}
 	return err
 }

@@ -1,26 +1,20 @@
 package server
 
 import (
-	"bytes"
-	"compress/gzip"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
-	"regexp"
-	"strconv"
+	"slices"
 	"time"
 
 	"github.com/nines-go/nines/examples/chat/internal/store"
-	"github.com/nines-go/nines/filestore"
 	"github.com/nines-go/nines/jobs"
 )
 
 const (
 	exportBatch = 5000        // messages of a file
 	exportAge   = time.Minute // of a message before it is exported: all that have a lower number are there by then
-	exportLast  = "last"      // metadata of a file: the number of its last message
 )
 
 // messageExport writes new messages to the store of exports.
@@ -39,81 +33,110 @@ func (s *Server) addExport() error {
 	return s.work.Schedule("export", jobs.Daily(s.cfg.MessageExportSettings.DailyRunTime), messageExport{}, nil)
 }
 
-// export goes on behind the last file, so that each message is in one file, whoever exports, and however often a run is cut off.
+// export writes each message to one file, whichever server runs it and however often it is cut off.
 func (s *Server) export(ctx context.Context, job *jobs.Job[messageExport]) error {
-	last, err := s.exported(ctx)
-	if err != nil {
-		return err
-	}
 	for total := 0; ; {
-		list, err := s.store.Since(ctx, last, time.Now().Add(-exportAge), exportBatch)
-		if err != nil || len(list) == 0 {
-			return err
-		}
-		switch err := s.writeExport(ctx, last, list); {
-		case errors.Is(err, fs.ErrExist): // another run was quicker
-			if last, err = s.exported(ctx); err != nil {
+		c, err := s.openExportCursor(ctx)
+		for err == nil {
+			var list []store.Message
+			if list, err = c.next(ctx); err != nil || len(list) == 0 {
 				return err
 			}
-			continue
-		case err != nil:
-			return err
+			if err = c.archive.add(ctx, list); err == nil {
+				total += len(list)
+				err = job.Progress(ctx, 100, fmt.Sprintf("%d messages exported", total))
+			}
 		}
-		last = list[len(list)-1].Seq
-		total += len(list)
-		if err := job.Progress(ctx, 100, fmt.Sprintf("%d messages exported", total)); err != nil {
+		if !errors.Is(err, fs.ErrExist) { // Otherwise another run was quicker.
 			return err
 		}
 	}
 }
 
-// writeExport stores a file of messages, one a line, under the number behind which they come.
-func (s *Server) writeExport(ctx context.Context, after int64, list []store.Message) error {
-	var file bytes.Buffer
-	z := gzip.NewWriter(&file)
-	lines := json.NewEncoder(z)
-	for _, m := range list {
-		if err := lines.Encode(m); err != nil {
-			return err
-		}
-	}
-	if err := z.Close(); err != nil {
-		return err
-	}
-	_, err := s.exports.WriteFile(ctx, fmt.Sprintf("messages/%019d.jsonl.gz", after), file.Bytes(), &filestore.PutOptions{
-		IfAbsent: s.exports.Capabilities().IfAbsent, ContentType: "application/gzip",
-		Metadata: map[string]string{exportLast: strconv.FormatInt(list[len(list)-1].Seq, 10)},
-	})
-	return err
-}
-
-// exportKey tells exports from files that other programs put beside them.
-var exportKey = regexp.MustCompile(`^messages/\d{19}\.jsonl\.gz$`)
-
-// exported is the number of the last message that a file has.
+// exported returns a number up to which all messages in the database are exported.
 func (s *Server) exported(ctx context.Context) (int64, error) {
-	newest := ""
-	for o, err := range s.exports.List(ctx, "messages/", "") {
-		if omitted, ok := errors.AsType[*filestore.OmittedError](err); ok && omitted.OnlyInvalidKeys() {
-			break // Those files are not exports.
-		}
-		if err != nil {
-			return 0, err
-		}
-		if exportKey.MatchString(o.Key) {
-			newest = o.Key
-		}
-	}
-	if newest == "" {
-		return 0, nil
-	}
-	o, err := s.exports.Stat(ctx, newest)
+	c, err := s.openExportCursor(ctx)
 	if err != nil {
 		return 0, err
 	}
-	last, err := strconv.ParseInt(o.Metadata[exportLast], 10, 64)
-	if err != nil {
-		return 0, fmt.Errorf("export %q does not record its last message: remove it, and it is written again", newest)
+	list, err := c.next(ctx)
+	if len(list) > 0 {
+		return list[0].Seq - 1, err
 	}
-	return last, nil
+	return c.after, err
+}
+
+// exportCursor finds the messages that no export file has. It compares messages, not their numbers,
+// because a database that was restored or has failed over gives out numbers again.
+type exportCursor struct {
+	store   *store.Store
+	archive *archive
+	after   int64 // the number of the last message that was compared
+}
+
+// openExportCursor starts at the newest anchor that the database confirms. That is usually the one
+// of the newest file. Without any, all messages are compared.
+func (s *Server) openExportCursor(ctx context.Context) (*exportCursor, error) {
+	a, err := openArchive(ctx, s.exports)
+	if err != nil {
+		return nil, err
+	}
+	c := &exportCursor{store: s.store, archive: a}
+	for _, start := range slices.Backward(a.starts) {
+		seq, anchor, err := a.anchor(ctx, start)
+		if err != nil {
+			return nil, err
+		}
+		if anchor == "" {
+			continue
+		}
+		m, err := s.store.MessageUpTo(ctx, seq)
+		if err != nil && !errors.Is(err, store.ErrNotFound) {
+			return nil, err
+		}
+		if err != nil || m.Seq == seq && fingerprint(m) == anchor { // No earlier message is left, or it matches.
+			c.after = seq
+			break
+		}
+	}
+	return c, nil
+}
+
+// next returns the next messages to export, which belong in one file, or none at the end.
+func (c *exportCursor) next(ctx context.Context) (missing []store.Message, err error) {
+	for len(missing) == 0 {
+		list, err := c.store.Since(ctx, c.after, time.Now().Add(-exportAge), exportBatch)
+		if err != nil || len(list) == 0 {
+			return nil, err
+		}
+		s, err := c.archive.find(ctx, list[0].Seq)
+		if err != nil {
+			return nil, err
+		}
+		if s == nil || list[0].Seq > s.last.Seq {
+			c.after = list[len(list)-1].Seq
+			return list, nil
+		}
+		// Messages up to s.start are in files that the operator has moved away, unless their numbers
+		// were given out again. Then they are newer than s.first, and the database has lost s.first.
+		sameHistory := false
+		if list[0].Seq <= s.start {
+			m, err := c.store.MessageUpTo(ctx, s.first.Seq)
+			if err != nil {
+				return nil, err
+			}
+			sameHistory = fingerprint(m) == fingerprint(s.first)
+		}
+		for _, m := range list {
+			if m.Seq > s.last.Seq {
+				break
+			}
+			movedAway := m.Seq <= s.start && (sameHistory || m.At <= s.first.At)
+			if !movedAway && !s.has[fingerprint(m)] {
+				missing = append(missing, m)
+			}
+			c.after = m.Seq
+		}
+	}
+	return missing, nil
 }

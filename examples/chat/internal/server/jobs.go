@@ -2,6 +2,7 @@ package server
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math"
 	"time"
@@ -52,12 +53,14 @@ func (s *Server) addJobs() error {
 }
 
 func (s *Server) retain(ctx context.Context, job *jobs.Job[retention]) error {
-	if err := s.store.EndExpired(ctx); err != nil {
-		return err
-	}
+	// Each step runs even if an earlier one fails, so that no deleted message leaves its file behind.
+	return errors.Join(s.store.EndExpired(ctx), s.deleteOldMessages(ctx, job), s.api.RemoveUploads(ctx))
+}
+
+func (s *Server) deleteOldMessages(ctx context.Context, job *jobs.Job[retention]) error {
 	c := s.config.Get().DataRetentionSettings
 	if !c.EnableMessageDeletion {
-		return s.api.RemoveUploads(ctx)
+		return nil
 	}
 	cutoff := time.Now().Add(-c.Period())
 	last := int64(math.MaxInt64)
@@ -78,7 +81,7 @@ func (s *Server) retain(ctx context.Context, job *jobs.Job[retention]) error {
 			return err
 		}
 		if n < retentionBatch {
-			return s.api.RemoveUploads(ctx)
+			return nil
 		}
 	}
 }

@@ -4,6 +4,9 @@ import (
 	"database/sql"
 	"math"
 	"net/http"
+	"os"
+	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
@@ -52,5 +55,37 @@ func TestRetentionPeriod(t *testing.T) {
 			}
 			require.ElementsMatch(t, c.kept, kept)
 		})
+	}
+}
+
+func TestFilesGoWithTheirMessages(t *testing.T) {
+	t.Parallel()
+	cfg := config(t.TempDir())
+	cfg.DataRetentionSettings.EnableMessageDeletion, cfg.DataRetentionSettings.MessageRetentionHours = true, 1
+	ann := signUp(t, start(t, cfg, server.Options{Demo: true}).url, "ann")
+	keys := map[string]string{}
+	for _, id := range []string{"old", "released", "new", "waiting"} {
+		_, keys[id] = ann.put(id+".jpg", "image/jpeg", photo(t, 8, 8, 1))
+		ann.must(http.StatusOK, "GET", "/api/v4/previews/"+keys[id], nil, nil)
+		if id != "waiting" {
+			ann.must(http.StatusCreated, "POST", "/api/v4/posts", map[string]string{"room": "lobby", "id": id, "file": keys[id]}, nil)
+		}
+	}
+	db, err := sql.Open("sqlite", cfg.SqlSettings.DataSource+"?_pragma=busy_timeout(10000)")
+	require.NoError(t, err)
+	defer db.Close()
+	// The last two statements delete a message as the earlier releases do.
+	_, err = db.Exec(`UPDATE chat_files SET created_at=created_at-7200000;
+		UPDATE chat_messages SET created_at=created_at-7200000 WHERE id='old';
+		UPDATE chat_files SET message='' WHERE message='released';
+		DELETE FROM chat_messages WHERE id='released'`)
+	require.NoError(t, err)
+
+	require.EqualValues(t, "succeeded", ann.runJob("retention").State)
+	for id, key := range keys {
+		for _, name := range []string{key, strings.Replace(key, "uploads/", "previews/", 1)} {
+			_, err := os.Stat(filepath.Join(cfg.FileSettings.Directory, name))
+			require.Equal(t, id == "new" || id == "waiting", err == nil, name)
+		}
 	}
 }

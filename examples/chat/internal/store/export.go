@@ -2,6 +2,8 @@ package store
 
 import (
 	"context"
+	"database/sql"
+	"errors"
 	"slices"
 	"time"
 )
@@ -15,4 +17,14 @@ func (s *Store) Since(ctx context.Context, after int64, before time.Time, limit 
 		list = list[:i]
 	}
 	return list, err
+}
+
+// MessageUpTo returns the message with the highest number up to seq, or ErrNotFound.
+func (s *Store) MessageUpTo(ctx context.Context, seq int64) (m Message, err error) {
+	db := s.db.Master()
+	err = db.GetContext(ctx, &m, db.Rebind(`SELECT `+columns+` FROM chat_messages WHERE seq<=? ORDER BY seq DESC LIMIT 1`), seq)
+	if errors.Is(err, sql.ErrNoRows) {
+		err = ErrNotFound
+	}
+	return m, err
 }

@@ -51,11 +51,13 @@ func attach(ctx context.Context, tx *sqlx.Tx, m Message) error {
 	return err
 }
 
-// Abandoned lists up to limit uploads that no message has and that are older than cutoff. From then on no message can have them: remove
-// them, and tell Forget.
+// Abandoned lists up to limit files whose message was deleted, and uploads from before cutoff that
+// never got one. No message can have them afterwards: remove them, and call Forget.
 func (s *Store) Abandoned(ctx context.Context, cutoff time.Time, limit int) (names []string, err error) {
 	m := s.db.Master()
-	if _, err := m.ExecContext(ctx, m.Rebind(`UPDATE chat_files SET message=? WHERE message='' AND created_at<?`), gone, millis(cutoff)); err != nil {
+	// When an earlier release deletes a message, it clears the file's message and leaves its room.
+	query := m.Rebind(`UPDATE chat_files SET message=? WHERE message='' AND (created_at<? OR room<>'')`)
+	if _, err := m.ExecContext(ctx, query, gone, millis(cutoff)); err != nil {
 		return nil, err
 	}
 	err = m.SelectContext(ctx, &names, m.Rebind(`SELECT name FROM chat_files WHERE message=? LIMIT ?`), gone, limit)

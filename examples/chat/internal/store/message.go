@@ -140,14 +140,25 @@ func (s *Store) Missing(
 	return list, len(start) > 0, nil
 }
 
-// DeleteBefore deletes at most limit messages that are older than cutoff, up to the number last, and reports how many. Their files are Abandoned from then on.
+// DeleteBefore deletes at most limit messages that are older than cutoff, up to the number last, and
+// reports how many. Their files cannot be read any more, and Abandoned lists them whatever their age.
 func (s *Store) DeleteBefore(ctx context.Context, cutoff time.Time, last int64, limit int) (n int64, err error) {
-	const old = `IN (SELECT id FROM (SELECT id FROM chat_messages WHERE created_at<? AND seq<=? ORDER BY created_at, seq LIMIT ?) AS old)`
+	// The messages are chosen once, or a concurrent run could make the two statements disagree.
+	var ids []string
+	m := s.db.Master()
+	query := m.Rebind(`SELECT id FROM chat_messages WHERE created_at<? AND seq<=? ORDER BY created_at, seq LIMIT ?`)
+	if err := m.SelectContext(ctx, &ids, query, millis(cutoff), last, limit); err != nil || len(ids) == 0 {
+		return 0, err
+	}
+	in, args, err := sqlx.In(`IN (?)`, ids)
+	if err != nil {
+		return 0, err
+	}
 	err = s.runTx(ctx, func(tx *sqlx.Tx) error {
-		if _, err := tx.ExecContext(ctx, tx.Rebind(`UPDATE chat_files SET message='' WHERE message `+old), millis(cutoff), last, limit); err != nil {
+		if _, err := tx.ExecContext(ctx, tx.Rebind(`UPDATE chat_files SET message='`+gone+`' WHERE message `+in), args...); err != nil {
 			return err
 		}
-		res, err := tx.ExecContext(ctx, tx.Rebind(`DELETE FROM chat_messages WHERE id `+old), millis(cutoff), last, limit)
+		res, err := tx.ExecContext(ctx, tx.Rebind(`DELETE FROM chat_messages WHERE id `+in), args...)
 		if err == nil {
 			n, err = res.RowsAffected()
 		}

@@ -215,9 +215,14 @@ func TestFiles(t *testing.T) {
 		n, err := s.DeleteBefore(ctx, time.Now().Add(time.Hour), 1<<62, 10)
 		require.NoError(t, err)
 		require.EqualValues(t, 1, n)
-		gone, err = s.Abandoned(context.WithoutCancel(ctx), time.Now().Add(time.Hour), 10)
+		_, err = s.File(ctx, "a")
+		require.ErrorIs(t, err, store.ErrNotFound, "not even its uploader can read it")
+		require.NoError(t, s.AddFile(ctx, "waiting", "ann"))
+		gone, err = s.Abandoned(context.WithoutCancel(ctx), time.Now().Add(-time.Hour), 10)
 		require.NoError(t, err)
 		require.Len(t, gone, 2)
+		require.Contains(t, gone, "a")
+		require.NotContains(t, gone, "waiting")
 	})
 }
 

@@ -1,6 +1,7 @@
 // What this page knows of one room.
 
 const KEEP = 2000; // messages beyond those in view
+const REORDER = 60000; // ms by which the times of messages may contradict their numbers
 
 export class Room {
   constructor({ id, name, direct = false }) {
@@ -78,9 +79,30 @@ export class Room {
 
   // Mostly at the end or near it.
   #place(m) {
+    if (m.seq) this.#makeWay(m.seq, m.at);
     let i = this.sorted.length;
     while (i > 0 && (rank(this.sorted[i - 1]) > rank(m) || (rank(this.sorted[i - 1]) === rank(m) && this.sorted[i - 1].at > m.at))) i--;
     this.sorted.splice(i, 0, m);
+  }
+
+  /**
+   * A restored database gives out numbers again. Messages that are much older than a new one, but have
+   * no lower number, are from before the restore: they move in front of it, and it counts as unread.
+   * @param {number} seq
+   * @param {number} at
+   */
+  #makeWay(seq, at) {
+    let moved = false;
+    for (let i = this.sorted.length - 1; i >= 0 && rank(this.sorted[i]) >= seq; i--) {
+      const old = this.sorted[i];
+      if (!old.seq || old.at > at - REORDER) continue;
+      old.seq = seq - 0.5;
+      moved = true;
+    }
+    if (!moved) return;
+    this.sorted.sort((a, b) => rank(a) - rank(b));
+    this.read = Math.min(this.read, seq - 1);
+    this.last = Math.min(this.last, seq - 1);
   }
 
   #trim() {
@@ -95,7 +117,7 @@ export class Room {
   }
 
   get oldest() {
-    return this.sorted.find((m) => m.seq)?.seq ?? 0;
+    return Math.ceil(this.sorted.find((m) => m.seq)?.seq ?? 0);
   }
 }
 

@@ -40,6 +40,18 @@ const m = (n, over = {}) => ({ id: `m${n}`, room: "r", client: "c", n, seq: n, a
   assert.equal(l.lost, 1, "older history without its middle");
 }
 
+// After a restore, a message with a number that the page has seen comes last and is unread.
+{
+  const r = new Room({ id: "r", name: "R" });
+  for (const n of [1, 2, 3]) r.add(m(n));
+  r.counted({ read: 3, last: 3, unread: 0 });
+  const again = m(2, { id: "again", at: 3600000 });
+  r.add(again);
+  r.count(again, "me");
+  assert.deepEqual(r.sorted.map((x) => x.id), ["m1", "m2", "m3", "again"]);
+  assert.deepEqual([r.unread, r.newest, r.read], [1, 2, 1]);
+}
+
 // A room is in the order of seq, with what is on its way last.
 {
   const r = new Room({ id: "r", name: "R" });

@@ -8,17 +8,21 @@
 //	APP_LISTEN=localhost:8002 APP_GOSSIP=127.0.0.1:0 go run ./examples/embed &
 //
 // Without APP_DRIVER, APP_DB names a PostgreSQL database. The console is at /ha/ and asks for
-// APP_TOKEN. The program trusts the cookie "session" as the user's name; replace fromSession before
-// you expose it.
+// APP_TOKEN. Without APP_TOKEN, each node generates a token and prints a link that signs you in.
+// The program trusts the cookie "session" as the user's name; replace fromSession before you expose
+// it.
 package main
 
 import (
 	"cmp"
 	"context"
+	"crypto/rand"
+	"fmt"
 	"log/slog"
 	"net/http"
 	"os"
 	"os/signal"
+	"strings"
 	"syscall"
 	"time"
 
@@ -73,23 +77,29 @@ func main() {
 	proof := must(filestore.NewProof(filestore.ProofConfig{Store: store, Cluster: node}))
 	app := must(newApp(ctx, db, store, leader, hub, runner))
 	parts := []any{conf, db, store, node, leader, hub, runner, proof, app}
-	access := consoleAccess(set.Token)
+	addr := cmp.Or(set.Listen, ":8080")
+	access := console.RequireToken(consoleToken(set.Token, addr))
 	page := must(console.New(console.Config{
 		Parts: parts, Logs: logs, AllowActions: true, Authorize: access, AuthorizeHealth: access,
 	}))
 	http.Handle("/ws", hub)
 	http.Handle("/ha/", page)
 	http.Handle("/readyz", page.Health())
-	server := &http.Server{Addr: cmp.Or(set.Listen, ":8080"), ReadHeaderTimeout: 5 * time.Second}
+	server := &http.Server{Addr: addr, ReadHeaderTimeout: 5 * time.Second}
 	check(nines.Run(ctx, nines.Config{Server: server, Parts: parts}), "the server has failed")
 }
 
-func consoleAccess(token string) func(*http.Request) error {
+// consoleToken generates a token if none is set. The link bypasses the logger, because the console
+// and its bundle show the log.
+func consoleToken(token, addr string) string {
 	if token == "" {
-		slog.Warn("set APP_TOKEN: without it the console is unsafe behind a proxy")
-		return console.Local
+		token = rand.Text()
+		if strings.HasPrefix(addr, ":") {
+			addr = "localhost" + addr
+		}
+		fmt.Fprintln(os.Stderr, "Console:", console.SignInURL("http://"+addr+"/ha/", token))
 	}
-	return console.RequireToken(token)
+	return token
 }
 
 func check(err error, message string) {

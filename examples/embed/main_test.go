@@ -1,7 +1,6 @@
 package main_test
 
 import (
-	"bytes"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -39,7 +38,7 @@ func TestMain(m *testing.M) {
 func freeAddr(t *testing.T) string { return fmt.Sprint("127.0.0.1:", lab.FreePort(t)) }
 
 // TestProgram runs the program twice on one database: both become ready and end on SIGTERM with status 0.
-// The first has no console token and admits local requests; the second requires its token.
+// The first generates a console token and prints a link with it; the second is given its token.
 func TestProgram(t *testing.T) {
 	db := lab.Postgres(t, 0).URL(0)
 	dir := t.TempDir()
@@ -48,7 +47,11 @@ func TestProgram(t *testing.T) {
 	key := cluster.FormatKey(cluster.NewKey())
 
 	var running []*exec.Cmd
-	var logs [2]bytes.Buffer
+	logOf := func(i int) string {
+		text, err := os.ReadFile(running[i].Stderr.(*os.File).Name())
+		require.NoError(t, err)
+		return string(text)
+	}
 	var addrs []string
 	for i, token := range []string{"", "the token of the console"} {
 		addr := freeAddr(t)
@@ -56,7 +59,10 @@ func TestProgram(t *testing.T) {
 		cmd := exec.Command(program)
 		cmd.Env = append(os.Environ(), "APP_DB="+db, "APP_FILES="+dir, "APP_KEY="+key, "APP_LISTEN="+addr, "APP_GOSSIP=127.0.0.1:0", isProgram+"=1")
 		cmd.Env = append(cmd.Env, "APP_TOKEN="+token)
-		cmd.Stderr = &logs[i]
+		log, err := os.CreateTemp(t.TempDir(), "log")
+		require.NoError(t, err)
+		defer log.Close()
+		cmd.Stderr = log
 		require.NoError(t, cmd.Start())
 		running = append(running, cmd)
 		t.Cleanup(func() { _ = cmd.Process.Kill() })
@@ -68,6 +74,11 @@ func TestProgram(t *testing.T) {
 			res.Body.Close()
 			return res.StatusCode == http.StatusOK
 		}, long, 50*time.Millisecond)
+		_, link, printed := strings.Cut(logOf(i), "Console: http://"+addr+"/ha/#token=")
+		require.Equal(t, token == "", printed)
+		if printed {
+			token, _, _ = strings.Cut(link, "\n")
+		}
 		ask := func(method, path, body string) string {
 			req, err := http.NewRequest(method, "http://"+addr+"/ha/"+path, strings.NewReader(body))
 			require.NoError(t, err)
@@ -85,13 +96,11 @@ func TestProgram(t *testing.T) {
 		settings := ask("GET", "settings.json", "")
 		require.Contains(t, settings, addr)
 		require.NotContains(t, settings, key)
-		if token != "" {
-			require.NotContains(t, settings, token)
-			res, err := http.Get("http://" + addr + "/ha/settings.json")
-			require.NoError(t, err)
-			res.Body.Close()
-			require.Equal(t, http.StatusUnauthorized, res.StatusCode)
-		}
+		require.NotContains(t, settings+ask("GET", "logs.json", ""), token)
+		res, err := http.Get("http://" + addr + "/ha/settings.json")
+		require.NoError(t, err)
+		res.Body.Close()
+		require.Equal(t, http.StatusUnauthorized, res.StatusCode)
 		require.Contains(t, ask("GET", "logs.json", ""), "records")
 		require.Regexp(t, `^\{\s*"results": \{(\s*"[^"]+": "",?)+\s*\}\s*\}\s*$`, ask("POST", "action", `{"card":"database","action":"recycle connections"}`))
 	}
@@ -102,7 +111,7 @@ func TestProgram(t *testing.T) {
 		go func() { done <- cmd.Wait() }()
 		select {
 		case err := <-done:
-			require.NoError(t, err, "%s", logs[i].String())
+			require.NoError(t, err, "%s", logOf(i))
 		case <-time.After(long):
 			require.FailNow(t, "it did not end")
 		}

@@ -67,7 +67,8 @@ var (
 
 // startUpstreams starts a cluster on loopback with one node for each address with port 8065 in a
 // proxy's configuration. It returns the configuration with their addresses, and their process IDs.
-func startUpstreams(t *testing.T, conf, token string) (string, map[string]int) {
+// The variables of env override the defaults.
+func startUpstreams(t *testing.T, conf, token string, env ...string) (string, map[string]int) {
 	t.Helper()
 	require.Regexp(t, upstreamAddr, conf)
 	dir, key, pids := t.TempDir(), keygen(""), map[string]int{}
@@ -84,6 +85,7 @@ func startUpstreams(t *testing.T, conf, token string) (string, map[string]int) {
 			"NINES_CLUSTERSETTINGS_GOSSIPPORT=" + gossipPort, "NINES_FILESETTINGS_DIRECTORY=" + dir,
 			"NINES_SQLSETTINGS_DRIVERNAME=sqlite", "NINES_SQLSETTINGS_DATASOURCE=" + filepath.Join(dir, "chat.db"),
 		}
+		cmd.Env = append(cmd.Env, env...)
 		serve(t, cmd, addr)
 		pids[name] = cmd.Process.Pid
 		return addr

@@ -1,0 +1,68 @@
+package deploy_test
+
+import (
+	"net/http"
+	"net/http/cookiejar"
+	"regexp"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/nines-go/nines/internal/lab"
+)
+
+// Every server answers a write late and with 503 while the master is down. The proxies must pass
+// that answer on, and keep the servers in rotation.
+func TestReadsContinueWhileWritesFail(t *testing.T) {
+	t.Parallel()
+	program(t, "nginx")
+	program(t, "haproxy")
+	db := lab.Postgres(t, 1)
+	// A server without peers is not ready during the outage, so it gets one.
+	nodes, _ := startUpstreams(t, "127.0.0.1:8065 127.0.0.2:8065", keygen(""), "NINES_SQLSETTINGS_DRIVERNAME=postgres",
+		"NINES_SQLSETTINGS_DATASOURCE="+db.URL(0), "NINES_SQLSETTINGS_DATASOURCEREPLICAS="+db.URL(1),
+		"NINES_SQLSETTINGS_QUERYTIMEOUT=3")
+	node, _, _ := strings.Cut(nodes, " ")
+	// One server stands for all three. The wait for a read is shortened like QueryTimeout.
+	conf := upstreamAddr.ReplaceAllString(read(t, "nginx.conf"), node)
+	conf = regexp.MustCompile(`proxy_read_timeout +10s`).ReplaceAllString(conf, "proxy_read_timeout 2s")
+	proxies := []string{localNginx(t, conf), localHaproxy(t, upstreamAddr.ReplaceAllString(read(t, "haproxy.cfg"), node))}
+
+	jar, err := cookiejar.New(nil)
+	require.NoError(t, err)
+	client := &http.Client{Jar: jar, Timeout: patience}
+	call := func(addr, method, path, body string) int {
+		req, _ := http.NewRequest(method, "http://"+addr+"/api/v4"+path, strings.NewReader(body))
+		req.Header.Set("Content-Type", "application/json")
+		res, err := client.Do(req)
+		if !assert.NoError(t, err) {
+			return 0
+		}
+		res.Body.Close()
+		return res.StatusCode
+	}
+	require.Equal(t, http.StatusCreated, call(proxies[0], "POST", "/users", `{"username":"ann","password":"correct horse"}`))
+	require.Equal(t, http.StatusCreated, call(proxies[0], "POST", "/files?name=a.txt", "text"))
+	require.Equal(t, http.StatusOK, call(node, "GET", "/rooms/lobby/messages", ""))
+	db.Replayed()
+	db.Kill(0)
+	require.True(t, eventually(func() bool { return call(node, "GET", "/rooms", "") == http.StatusOK }))
+
+	var writes sync.WaitGroup
+	for _, proxy := range proxies {
+		for _, write := range [][3]string{
+			{"POST", "/rooms/lobby/read", `{"seq":1}`},
+			{"POST", "/files?name=b.txt", "text"},
+			{"POST", "/users/logout", ""},
+		} {
+			writes.Go(func() {
+				assert.Equal(t, http.StatusServiceUnavailable, call(proxy, write[0], write[1], write[2]), write)
+				assert.Equal(t, http.StatusOK, call(proxy, "GET", "/rooms", ""), "a read after %v", write)
+			})
+		}
+	}
+	writes.Wait()
+}

@@ -12,7 +12,7 @@ x-server: &server
     NINES_SQLSETTINGS_DRIVERNAME: postgres
     NINES_SQLSETTINGS_DATASOURCE: postgres://chat:chat@db/chat?sslmode=disable
     NINES_FILESETTINGS_DIRECTORY: /files
-    NINES_SERVICESETTINGS_TRUSTEDPROXIES: 172.16.0.0/12
+    NINES_SERVICESETTINGS_TRUSTEDPROXIES: 172.16.0.0/12 # includes the network below
     NINES_SERVICESETTINGS_ADMINTOKEN: ${NINES_TOKEN:?run chat keygen}
   volumes: ["files:/files"]
   depends_on: {db: {condition: service_healthy}, files: {condition: service_completed_successfully}}
@@ -39,4 +39,6 @@ services:
     volumes: ["./nginx.conf:/chat.conf:ro"]
     command: [sh, -c, "sed -e s/10.10.10.2/node1/ -e s/10.10.10.4/node2/ -e s/10.10.10.6/node3/ -e 's,allow 10.10.0.0/16,allow 172.16.0.0/12; allow 192.168.0.0/16,' /chat.conf >/etc/nginx/conf.d/default.conf && exec nginx -g 'daemon off;'"]
     depends_on: [node1, node2, node3]
+networks: # Left to itself, the engine may choose a network outside TRUSTEDPROXIES.
+  default: {ipam: {config: [{subnet: 172.16.65.0/24}]}}
 volumes: {db: {}, files: {}}

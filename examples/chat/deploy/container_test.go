@@ -38,6 +38,7 @@ type container struct {
 func (c container) run(t *testing.T) {
 	f := &fleet{Fabric: lab.NewFabric(t, addrs...), t: t, dir: t.TempDir()}
 	f.http = f.client()
+	require.NotEmpty(t, c.env["NINES_SERVICESETTINGS_TRUSTEDPROXIES"], "all visitors would share one address")
 	for name, here := range map[string]string{
 		"NINES_SQLSETTINGS_DRIVERNAME": "sqlite", "NINES_SQLSETTINGS_DATASOURCE": "file:" + filepath.Join(f.dir, "chat.db"), "NINES_FILESETTINGS_DIRECTORY": f.dir,
 	} {

@@ -2,7 +2,8 @@
 # kubectl apply -f kubernetes.yaml
 # Sign in to the console at /admin/ha/ with NINES_SERVICESETTINGS_ADMINTOKEN.
 # An Ingress in front of the Service "chat" must add X-Forwarded-For, which keeps /metrics private. If it does
-# not pass Host with its port, set NINES_SERVICESETTINGS_SITEURL to the public URL.
+# not pass Host with its port, set NINES_SERVICESETTINGS_SITEURL to the public URL. It must also see the
+# visitors' own addresses, which can take externalTrafficPolicy: Local on its Service.
 apiVersion: v1
 kind: Service
 metadata: {name: chat-gossip, labels: {app: chat}}
@@ -70,11 +71,14 @@ spec:
             - {name: NINES_CLUSTERSETTINGS_ADVERTISEADDRESS, valueFrom: {fieldRef: {fieldPath: status.podIP}}}
             # Kubernetes 1.35 copies this label from the node to the pod. Without it the zone is empty.
             - {name: NINES_CLUSTERSETTINGS_ZONE, valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}}
+            # The networks that pods usually have. Narrow this to that of your Ingress controller or load balancer.
+            - {name: NINES_SERVICESETTINGS_TRUSTEDPROXIES, value: "10.0.0.0/8 172.16.0.0/12 192.168.0.0/16 100.64.0.0/10 fc00::/7"}
             - {name: NINES_SQLSETTINGS_DRIVERNAME, value: postgres}
             - {name: NINES_FILESETTINGS_DIRECTORY, value: /files}
           envFrom: [{secretRef: {name: chat}}]
           lifecycle: {preStop: {exec: {command: [/chat, drain]}}} # out of the Service before it ends; needs NINES_SERVICESETTINGS_ADMINTOKEN in the secret
-          startupProbe: {httpGet: {path: /livez, port: http}, periodSeconds: 2, failureThreshold: 30}
+          # Six hours: a server answers only after its migration, and one that cannot start exits by itself.
+          startupProbe: {httpGet: {path: /livez, port: http}, periodSeconds: 2, failureThreshold: 10800}
           livenessProbe: {httpGet: {path: /livez, port: http}, periodSeconds: 10, timeoutSeconds: 5}
           readinessProbe: {httpGet: {path: /readyz, port: http}, periodSeconds: 2, failureThreshold: 1, timeoutSeconds: 2}
           volumeMounts: [{name: files, mountPath: /files}]

@@ -135,7 +135,7 @@ func (s *API) newRoutes() http.Handler {
 		root.Handle(method+" /ws", s.Hub)
 	}
 	root.Handle("/", s.logStrayHandshakes(s.SameOrigin(mux)))
-	return root
+	return s.logUntrustedProxies(root)
 }
 
 // Secure adds the security headers to the responses of next.

@@ -34,7 +34,11 @@ func (c clientAddresses) client(r *http.Request) string {
 	addr := peer(r)
 	hops := strings.Split(strings.Join(r.Header.Values("X-Forwarded-For"), ","), ",")
 	for i := len(hops) - 1; i >= 0 && c.isTrusted(addr); i-- {
-		hop, err := netip.ParseAddr(strings.TrimSpace(hops[i]))
+		text := strings.TrimSpace(hops[i])
+		if host, _, err := net.SplitHostPort(text); err == nil { // Some proxies add the client's port.
+			text = host
+		}
+		hop, err := netip.ParseAddr(text)
 		if err != nil {
 			break
 		}

@@ -3,6 +3,7 @@ package api
 import (
 	"fmt"
 	"net/http"
+	"slices"
 	"time"
 )
 
@@ -42,6 +43,21 @@ func (s *API) logStrayHandshakes(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Header.Get("Sec-WebSocket-Key") != "" {
 			log(r)
+		}
+		next.ServeHTTP(w, r)
+	})
+}
+
+// logUntrustedProxies warns at most once an hour about forwarded requests whose peer is not a trusted
+// proxy. All visitors behind such a proxy share one limit on failed sign-ins.
+func (s *API) logUntrustedProxies(next http.Handler) http.Handler {
+	logged := &quota{window: time.Hour}
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		forwarded := slices.ContainsFunc([]string{"X-Forwarded-For", "X-Forwarded-Proto", "X-Real-Ip", "Forwarded"},
+			func(name string) bool { return r.Header.Get(name) != "" })
+		if forwarded && !s.clients.isTrusted(peer(r)) && logged.take(bound{most: 1}) {
+			s.Log.Warn("forwarded request from an untrusted peer: one visitor behind it can lock out the others",
+				"peer", peer(r).String(), "remedy", "if it is your proxy, add it to ServiceSettings.TrustedProxies")
 		}
 		next.ServeHTTP(w, r)
 	})

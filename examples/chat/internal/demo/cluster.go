@@ -163,7 +163,7 @@ func (c *demoCluster) configure(n int) error {
 		config, log := nodeDir(c.dir, i+1)
 		addr := net.JoinHostPort(host, strconv.Itoa(pair[0]))
 		text, err := json.MarshalIndent(map[string]any{
-			"ServiceSettings": map[string]any{"ListenAddress": addr, "SiteURL": c.url, "AdminToken": c.token},
+			"ServiceSettings": map[string]any{"ListenAddress": addr, "SiteURL": c.url, "AdminToken": c.token, "TrustedProxies": []string{"127.0.0.1", "::1"}},
 			"ClusterSettings": map[string]any{
 				"Enable": true, "ClusterName": "demo", "NodeName": name,
 				"BindAddress": host, "AdvertiseAddress": host, "GossipPort": pair[1],

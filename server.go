@@ -10,7 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/nines-go/nines/internal/lifecycle"
+	"github.com/nines-go/nines/internal/inflight"
 )
 
 const (
@@ -87,7 +87,7 @@ func (h *drainHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 	// The request is changed in place, because net/http stores trailers in the original and removes
 	// the temporary files of its MultipartForm.
-	*r = *r.WithContext(lifecycle.WithInterrupt(ctx, interrupted))
+	*r = *r.WithContext(inflight.WithInterrupt(ctx, interrupted))
 	h.next.ServeHTTP(res.writer(), r)
 	res.finish()
 }

@@ -8,7 +8,7 @@ import (
 	"net"
 	"sync"
 
-	"github.com/nines-go/nines/internal/lifecycle"
+	"github.com/nines-go/nines/internal/inflight"
 	"github.com/nines-go/nines/wsfanout/internal/cursor"
 	"github.com/nines-go/nines/wsfanout/internal/follow"
 	"github.com/nines-go/nines/wsfanout/internal/frame"
@@ -91,7 +91,7 @@ func (h *Hub) subscribe(ctx context.Context, topic string, o *SubscribeOptions) 
 		return nil, ErrClosed
 	}
 	c := &Conn{hub: h, id: h.newConnID(), who: o.Identity, sock: local, kind: inProcess, subs: map[string]*sub{}}
-	s := &Subscription{conn: c, topic: topic, state: follow.From(from.Clone()), interrupt: lifecycle.Interrupt(ctx)}
+	s := &Subscription{conn: c, topic: topic, state: follow.From(from.Clone()), interrupt: inflight.Interrupt(ctx)}
 	s.request()
 	if s.frames, err = local.Take(ctx); err != nil {
 		s.Close()
@@ -149,7 +149,7 @@ func (s *Subscription) Next(ctx context.Context) (Event, error) {
 
 // take waits for frames, unless that would hold up the shutdown of an HTTP server.
 func (s *Subscription) take(ctx context.Context) ([]*sock.Frame, error) {
-	interrupt := cmp.Or(lifecycle.Interrupt(ctx), s.interrupt)
+	interrupt := cmp.Or(inflight.Interrupt(ctx), s.interrupt)
 	if interrupt == nil {
 		return s.conn.sock.Take(ctx)
 	} else if interrupt.Err() != nil {

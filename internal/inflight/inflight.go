@@ -1,4 +1,5 @@
-package lifecycle
+// Package inflight tells the calls of an HTTP request that their server is shutting down.
+package inflight
 
 import "context"
 

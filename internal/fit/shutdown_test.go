@@ -1,9 +1,11 @@
 package fit
 
 import (
+	"bytes"
 	"context"
 	"fmt"
 	"io"
+	"log/slog"
 	"net"
 	"net/http"
 	"testing"
@@ -24,7 +26,9 @@ func (d drainHook) Drain(context.Context) error { d(); return nil }
 func (d drainHook) Close()                      {}
 
 func TestRunEndsLongPollsAndUpgradesWhileItDrains(t *testing.T) {
+	var log bytes.Buffer // read after Run has returned
 	hub, err := wsfanout.New(wsfanout.Config{
+		Logger:       slog.New(slog.NewTextHandler(&log, nil)),
 		Authenticate: func(*http.Request) (wsfanout.Identity, error) { return wsfanout.Identity{}, nil },
 	})
 	require.NoError(t, err)
@@ -74,6 +78,7 @@ func TestRunEndsLongPollsAndUpgradesWhileItDrains(t *testing.T) {
 	}
 	cancel()
 	require.NoError(t, <-done)
+	require.NotContains(t, log.String(), "may be pooled", "a socket must not keep its request open")
 	for _, res := range polls {
 		body, err := io.ReadAll(res.Body)
 		require.NoError(t, err)

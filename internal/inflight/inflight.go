@@ -5,15 +5,21 @@ import "context"
 
 type interruptKey struct{}
 
+// A request is the value in the context. wsfanout's reqctx knows by this type's name that the value
+// is not pooled, and so lets the handler of a WebSocket return.
+type request struct{ interrupt context.Context }
+
 // WithInterrupt returns a copy of an HTTP request's context that carries interrupt. The server
 // cancels interrupt if it shuts down while the request is in flight.
 func WithInterrupt(ctx, interrupt context.Context) context.Context {
-	return context.WithValue(ctx, interruptKey{}, interrupt)
+	return context.WithValue(ctx, interruptKey{}, &request{interrupt})
 }
 
 // Interrupt returns the context that was given to WithInterrupt, or nil. A call that may wait
 // indefinitely should return when it ends, because the server's shutdown waits for the request.
 func Interrupt(ctx context.Context) context.Context {
-	interrupt, _ := ctx.Value(interruptKey{}).(context.Context)
-	return interrupt
+	if r, ok := ctx.Value(interruptKey{}).(*request); ok {
+		return r.interrupt
+	}
+	return nil
 }

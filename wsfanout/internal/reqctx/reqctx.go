@@ -67,6 +67,7 @@ var neverPooled = map[string]bool{
 
 	"github.com/go-chi/chi/v5/middleware.defaultLogEntry": true,
 	"github.com/nines-go/nines/dbrouter.route":            true,
+	"github.com/nines-go/nines/internal/inflight.request": true,
 }
 
 // lasting reports whether v refers to no memory that another request might reuse.

@@ -92,7 +92,7 @@ func rollingUpgrade(c *chat) (conclusive bool) {
 func TestChatRestart(t *testing.T) {
 	t.Parallel()
 	withEach(t, releases(t), func(t *testing.T, old *version) {
-		for name, open := range lab.Databases() {
+		for name, open := range selected(lab.Databases(), old.number == 1) {
 			t.Run(name, func(t *testing.T) {
 				t.Parallel()
 				testRestart(newChat(t, old, 1, open))

@@ -46,10 +46,21 @@ func roundTrip(format string) func(scenario) {
 	}
 }
 
+// selected returns the servers on which a release is tested. By default, only the oldest release
+// that has a format runs on all of them. Later ones run on one server for each SQL dialect, and on
+// one object store.
+func selected[T any](servers map[string]T, oldest bool) map[string]T {
+	if !oldest && !lab.AllEngines() {
+		delete(servers, "mysql8")
+		delete(servers, "minio")
+	}
+	return servers
+}
+
 func onEachDatabase(t *testing.T, releases []*version, test func(scenario)) {
 	t.Parallel()
 	withEach(t, releases, func(t *testing.T, old *version) {
-		for name, open := range lab.Databases() {
+		for name, open := range selected(lab.Databases(), old == releases[0]) {
 			t.Run(name, func(t *testing.T) { onDatabase(t, old, open, test) })
 		}
 	})
@@ -68,7 +79,7 @@ func onEachFileStore(t *testing.T, releases []*version, test func(scenario)) {
 	t.Parallel()
 	withEach(t, releases, func(t *testing.T, old *version) {
 		t.Run("directory", func(t *testing.T) { test(newScenario(t, old)) })
-		for name, open := range lab.ObjectStores() {
+		for name, open := range selected(lab.ObjectStores(), old == releases[0]) {
 			t.Run(name, func(t *testing.T) {
 				server := open(t)
 				test(newScenario(t, old, "-s3", string(toJSON(t, object{

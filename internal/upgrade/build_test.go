@@ -1,6 +1,7 @@
 package upgrade_test
 
 import (
+	"flag"
 	"fmt"
 	"io/fs"
 	"log"
@@ -8,6 +9,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"runtime"
 	"slices"
 	"strconv"
 	"sync"
@@ -32,6 +34,13 @@ var (
 )
 
 func TestMain(m *testing.M) {
+	// The tests mostly wait for other processes, so they need not have a core each.
+	flag.Parse()
+	if f := flag.Lookup("test.parallel"); f.Value.String() == f.DefValue {
+		if err := f.Value.Set(strconv.Itoa(max(4, runtime.GOMAXPROCS(0)))); err != nil {
+			log.Fatal(err)
+		}
+	}
 	var err error
 	if current.source, err = filepath.Abs("../.."); err != nil {
 		log.Fatal(err)

@@ -77,8 +77,8 @@ spec:
             - {name: NINES_FILESETTINGS_DIRECTORY, value: /files}
           envFrom: [{secretRef: {name: chat}}]
           lifecycle: {preStop: {exec: {command: [/chat, drain]}}} # out of the Service before it ends; needs NINES_SERVICESETTINGS_ADMINTOKEN in the secret
-          # Six hours: a server answers only after its migration, and one that cannot start exits by itself.
-          startupProbe: {httpGet: {path: /livez, port: http}, periodSeconds: 2, failureThreshold: 10800}
+          # Keep these two on /livez, which answers throughout a migration, however long that takes.
+          startupProbe: {httpGet: {path: /livez, port: http}, periodSeconds: 2, failureThreshold: 150}
           livenessProbe: {httpGet: {path: /livez, port: http}, periodSeconds: 10, timeoutSeconds: 5}
           readinessProbe: {httpGet: {path: /readyz, port: http}, periodSeconds: 2, failureThreshold: 1, timeoutSeconds: 2}
           volumeMounts: [{name: files, mountPath: /files}]

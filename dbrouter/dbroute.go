@@ -301,9 +301,11 @@ func (c *handleConn) runPinned(ctx context.Context, t *topology, op *operation) 
 		tr.readOn(c.source)
 	}
 	if err != nil && !over(ctx) {
-		lost := c.report(err) == FaultConnection
-		if lost && c.tx == nil && c.mayWrite(op) && !unsent(t.dialect, op.Query, FaultConnection, err) {
+		fault := c.report(err)
+		if fault == FaultConnection && c.tx == nil && c.mayWrite(op) && !unsent(t.dialect, op.Query, FaultConnection, err) {
 			err = unknown(err)
+		} else if fault == FaultNone && c.tx == nil {
+			err = markPartial(t.dialect, op.Query, err)
 		}
 	}
 	if t.timed && op.executes() {

@@ -36,6 +36,10 @@ func TestLocksAreRefusedOnReplicas(t *testing.T) {
 				_, err = tx.Exec(lock)
 				assert.ErrorContains(t, err, "UseMaster", "%s: %s", name, lock)
 			}
+			if e.driver != "mysql" {
+				_, err = tx.Exec("LOCK TABLE t IN ACCESS SHARE MODE")
+				assert.NoError(t, err, name)
+			}
 			st, err := tx.Prepare(locks[0])
 			require.NoError(t, err)
 			assert.ErrorContains(t, st.QueryRow().Scan(new(bool)), "UseMaster", name)

@@ -163,6 +163,7 @@ func (c *write) next(ctx context.Context, err *error) bool {
 		c.s.note(errNoMaster)
 		c.s.dropIdle(c.t.cfg) // they lead to a server that was the master; new ones, as those of the probes, may lead to the one that is
 	default:
+		*err = markPartial(c.t.dialect, c.query, *err)
 		return false
 	}
 	if !c.unsent(fault, *err) {

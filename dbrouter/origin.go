@@ -4,9 +4,13 @@ import (
 	"context"
 	"errors"
 	"reflect"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
+
+	"github.com/nines-go/nines/dbrouter/internal/statement"
+	"github.com/nines-go/nines/internal/dialect"
 )
 
 // field returns a field of a driver's error struct, whose type this package cannot import.
@@ -65,6 +69,20 @@ func (t *topology) masterFault(err error) Fault {
 	return f
 }
 
+var commitWord = regexp.MustCompile(`(?i)\bcommit\b`)
+
+// markPartial marks an error with the code of a connection failure or a refusal that PostgreSQL has
+// passed on from a query with a COMMIT of its own. Programs repeat a call after such a code unless
+// the error matches ErrUnknownOutcome.
+func markPartial(d dialect.Dialect, query string, err error) error {
+	s := sqlState(err)
+	retriable := strings.HasPrefix(s, "08") && s != "08P01" || states[s] == FaultConnection || states[s] == FaultReadOnly
+	if retriable && commitWord.MatchString(query) && !statement.Atomic(d, query) {
+		return &partialError{err}
+	}
+	return err
+}
+
 // txFailures records the errors that the connection of one attempt of RunTx has returned. Only
 // these make RunTx start over, because the callback's error may come from a file, a network call or
 // another database.
@@ -73,7 +91,7 @@ type txFailures struct {
 	readOnly bool
 
 	mu       sync.Mutex
-	lost     error   // the first connection failure, or nil
+	lost     []error // connection failures
 	refusals []error // conflicts, and refusals to write
 	gaveUp   bool    // a statement was canceled, for which drivers close the connection
 }
@@ -87,19 +105,22 @@ func (x *txFailures) record(ctx context.Context, err error) {
 		x.refusals = append(x.refusals, err)
 	case over(ctx), fault == FaultNone && errors.Is(err, context.DeadlineExceeded):
 		x.gaveUp = true
-	case fault == FaultConnection && x.lost == nil && !x.gaveUp:
-		x.lost = err
+	case fault == FaultConnection && !x.gaveUp:
+		x.lost = append(x.lost, err)
 	}
 }
 
 // cause returns the connection's error that explains the callback's result, or nil if there is none.
-// A lost connection dooms the transaction whatever the callback makes of it. A refusal counts only
-// if the callback returns it, since the callback may have dealt with it.
+// A refusal counts only if the callback returns it, since the callback may have dealt with it. A lost
+// connection also counts if the callback ignores or quotes it, but not if the callback has another
+// error: it may have failed first, and noticed the loss only while cleaning up.
 func (x *txFailures) cause(result error) error {
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	if x.lost != nil {
-		return x.lost
+	for _, err := range x.lost {
+		if result == nil || errors.Is(result, err) || strings.Contains(result.Error(), err.Error()) {
+			return x.lost[0]
+		}
 	}
 	for _, err := range x.refusals {
 		if errors.Is(result, err) {
@@ -107,8 +128,10 @@ func (x *txFailures) cause(result error) error {
 		}
 	}
 	// SQLite's connections are not observed, but a transaction that took the write lock at BEGIN
-	// cannot find its own database busy.
-	if x.t.dialect.Busy(result) && (x.readOnly || !locksAtBegin(x.t.master.dsn)) {
+	// cannot find its own database busy. It can still find a table locked.
+	const sqliteLocked = 6
+	code, _ := x.t.dialect.Code(result)
+	if x.t.dialect.Busy(result) && (code&0xff == sqliteLocked || x.readOnly || !locksAtBegin(x.t.master.dsn)) {
 		return result
 	}
 	return nil

@@ -138,6 +138,20 @@ func TestRunTxReturnsTheConflictOfAnotherSQLiteFile(t *testing.T) {
 	require.ErrorContains(t, err, "locked")
 }
 
+// The write lock does not prevent SQLITE_LOCKED, which is also how a shared cache reports conflicts.
+func TestRunTxStartsOverAfterALockedSQLiteTable(t *testing.T) {
+	_, dsn := lab.SQLite(t)
+	c := newCounted(t, "sqlite", dsn, insertRow, insertRow)
+	require.NoError(t, failFirstTry(t, open(t, c.cfg), func(tx *sqlx.Tx) error {
+		rows, err := tx.Query("SELECT v FROM a")
+		require.NoError(t, err)
+		defer rows.Close()
+		require.True(t, rows.Next())
+		_, err = tx.Exec("DROP TABLE a")
+		return err
+	}))
+}
+
 func TestRelayedErrorsFailOnlyTheirCall(t *testing.T) {
 	t.Parallel()
 	engines(t, false, func(t *testing.T, e engine) {
@@ -163,7 +177,16 @@ func TestRelayedErrorsFailOnlyTheirCall(t *testing.T) {
 				CREATE FOREIGN TABLE far (v int) SERVER relayed`, lab.FreePort(t)))
 			reads = []string{"SELECT f('08006')", "SELECT f('57P01')", "SELECT f('57P03')", "SELECT v FROM far",
 				"SELECT dblink_exec('relayed', 'SELECT 1')"}
-			writes = []string{"INSERT INTO far VALUES (1)", "UPDATE t SET v = f('25006')"}
+			writes = []string{"INSERT INTO far VALUES (1)", "UPDATE t SET v = f('25006')",
+				"DO $$BEGIN PERFORM f('57P03'); END$$"}
+			const late = "DO $$BEGIN UPDATE t SET v = 1; COMMIT; INSERT INTO far VALUES (1); END$$"
+			conn, err := r.DB().Conn(t.Context())
+			require.NoError(t, err)
+			defer conn.Close()
+			for range 2 { // the first call binds the connection
+				_, err = conn.ExecContext(t.Context(), late)
+				assert.ErrorIs(t, err, dbrouter.ErrUnknownOutcome)
+			}
 		}
 		check := func(err error, what string) {
 			assert.Regexp(t, "relayed|could not establish", err, what)
@@ -194,16 +217,53 @@ func TestUnreadableLocalFileIsNoConnectionFailure(t *testing.T) {
 	assertUndisturbed(t, r)
 }
 
-func TestRunTxStartsOverAfterALostConnectionWhateverTheCallbackReturns(t *testing.T) {
+// killer returns a function that ends the session of tx from outside.
+func (e engine) killer(t *testing.T, tx *sqlx.Tx) func() {
+	id := queryInt(t.Context(), t, tx, e.pick("SELECT pg_backend_pid()", "SELECT CONNECTION_ID()"))
+	return func() {
+		e.bare.MustExec(fmt.Sprintf(e.pick("SELECT pg_terminate_backend(%d)", "KILL %d"), id))
+		find := e.pick("SELECT 1 FROM pg_stat_activity WHERE pid = ", "SELECT 1 FROM information_schema.processlist WHERE id = ")
+		eventually(t, "the session ends", func() bool { return e.bare.Get(new(int), fmt.Sprint(find, id)) == sql.ErrNoRows })
+	}
+}
+
+// A stalled upload can both fail and outlast the session, which the callback's cleanup then notices.
+func TestRunTxReturnsTheCallbacksOwnErrorAlthoughItsConnectionIsLost(t *testing.T) {
 	t.Parallel()
 	engines(t, false, func(t *testing.T, e engine) {
 		r := open(t, e.config())
-		kill := func(tx *sqlx.Tx) {
-			id := queryInt(t.Context(), t, tx, e.pick("SELECT pg_backend_pid()", "SELECT CONNECTION_ID()"))
-			e.bare.MustExec(fmt.Sprintf(e.pick("SELECT pg_terminate_backend(%d)", "KILL %d"), id))
-			find := e.pick("SELECT 1 FROM pg_stat_activity WHERE pid = ", "SELECT 1 FROM information_schema.processlist WHERE id = ")
-			eventually(t, "the session ends", func() bool { return e.bare.Get(new(int), fmt.Sprint(find, id)) == sql.ErrNoRows })
+		own := fmt.Errorf("reading the upload: %w", io.ErrUnexpectedEOF)
+		for name, start := range map[string]func(*sqlx.Tx) (cleanup func() error){
+			"statement": func(tx *sqlx.Tx) func() error {
+				st, err := tx.Prepare("SELECT v FROM t")
+				require.NoError(t, err)
+				return st.Close
+			},
+			"rows": func(tx *sqlx.Tx) func() error {
+				const large = "SELECT REPEAT('x', 99999) UNION ALL "
+				rows, err := tx.Query(large + large + e.pick("SELECT pg_sleep(20)::text", "SELECT SLEEP(20)"))
+				require.NoError(t, err)
+				return rows.Close
+			},
+			"savepoint": func(tx *sqlx.Tx) func() error {
+				tx.MustExec("SAVEPOINT s")
+				return func() error { _, err := tx.Exec("ROLLBACK TO SAVEPOINT s"); return err }
+			},
+		} {
+			assert.Equal(t, own, runOnce(t, r, func(tx *sqlx.Tx) error {
+				kill := e.killer(t, tx)
+				defer start(tx)()
+				kill()
+				return own
+			}), name)
 		}
+	})
+}
+
+func TestRunTxStartsOverAfterALostConnection(t *testing.T) {
+	t.Parallel()
+	engines(t, false, func(t *testing.T, e engine) {
+		r := open(t, e.config())
 		for name, report := range map[string]func(error) error{
 			"returned": func(err error) error { return err },
 			"as text":  func(err error) error { return fmt.Errorf("saving: %v", err) },
@@ -218,8 +278,9 @@ func TestRunTxStartsOverAfterALostConnectionWhateverTheCallbackReturns(t *testin
 					}
 					st, err := tx.Prepare("SELECT v FROM t")
 					require.NoError(t, err)
-					kill(tx)
+					e.killer(t, tx)()
 					if prepared {
+						_, _ = tx.Exec("SELECT 1") // the next failure has another error
 						return report(st.QueryRow().Scan(new(int)))
 					}
 					return report(tx.Get(new(int), "SELECT v FROM t"))

@@ -103,7 +103,7 @@ func TestPartlyCommittedCallIsNotRepeated(t *testing.T) {
 			c := newCounted(t, driver, dsn, "CREATE PROCEDURE refused(n int) LANGUAGE plpgsql AS $$BEGIN "+refused+"; END$$")
 			c.commitsOnce(t, true, "CALL refused($1)", 1)
 			c.commitsOnce(t, true, "DO $$BEGIN "+refused+"; END$$")
-			c.commitsOnce(t, false, "DO $$BEGIN "+insertRow+"; COMMIT; RAISE SQLSTATE '57P03'; END$$")
+			c.commitsOnce(t, true, "DO $$BEGIN "+insertRow+"; COMMIT; RAISE SQLSTATE '57P03'; END$$")
 			if driver == "pgx" {
 				c.cfg.DataSource += " default_query_exec_mode=simple_protocol"
 			}

@@ -23,11 +23,12 @@ const txTries = 10
 // if the connection is lost before COMMIT or the master has become read-only, waiting up to
 // Config.MasterWait for a master. fn must therefore have no effects outside tx.
 //
-// Only the failures of tx itself make RunTx start over. A lost connection does so whatever fn
-// returns, and the others if fn returns or wraps their error. Any other error of fn is returned
-// unchanged, even if it is io.EOF, a network error or a conflict in another database. To ask for
-// another attempt, fn can return an error for which Config.Classify gives FaultRetry, or an error
-// of its own type whose method SQLState returns "40001".
+// Only the failures of tx itself make RunTx start over, if fn returns or wraps their error. A lost
+// connection also does so if fn quotes the error's text or returns nil. Any other error of fn is
+// returned unchanged, even if it is io.EOF, a network error or a conflict in another database,
+// unless the router has replaced the master and ended tx meanwhile. To ask for another attempt, fn
+// can return an error for which Config.Classify gives FaultRetry, or an error of its own type whose
+// method SQLState returns "40001".
 //
 // RunTx returns ErrUnknownOutcome instead of retrying if a part of fn may have been committed: by
 // its own COMMIT or, on MySQL, by DDL, a procedure or a write to a non-transactional table. A

@@ -27,12 +27,20 @@ var dynamicWords = set("prepare execute query_to_xml")
 
 // Locks reports whether the text of query shows that it uses a lock which a read-only session may
 // be granted, and which exists on only one server. It is meant for queries of the class Write.
+//
+// PostgreSQL's ACCESS SHARE mode does not count. Every SELECT takes it, and the only mode that it
+// conflicts with is replicated.
 func Locks(d dialect.Dialect, query string) bool {
+	inLock := false // within a LOCK statement whose mode may still be ACCESS SHARE
 	return anyWindow(d, query, 0, func(w window) bool {
 		name := strings.TrimPrefix(w.token, `"`)
 		switch {
+		case inLock:
+			inLock = w.previous != "access" || w.token != "share"
+			return inLock && (w.next == ";" || w.next == "")
 		case w.token == "lock" && (w.first || w.next == "table" || w.next == "tables"):
-			return true
+			inLock = true
+			return d != dialect.Postgres || w.next == ";" || w.next == ""
 		case d == dialect.Postgres: // it refuses row locks by itself
 			called := w.next == "(" || w.previous == "." && strings.HasPrefix(name, "pg_")
 			return called && strings.Contains(name, "advisory") && strings.Contains(name, "lock")

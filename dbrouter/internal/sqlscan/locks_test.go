@@ -18,6 +18,7 @@ var locking = map[dialect.Dialect][]string{
 		"SELECT pg_advisory_unlock_all()", "/* x */ LOCK t", "SELECT 1; lock t IN ROW SHARE MODE",
 		"DO $x$BEGIN PERFORM pg_advisory_lock(1); END$x$", "DO 'BEGIN LOCK TABLE t; END'",
 		"DO E'BEGIN EXECUTE ''SELECT pg_advisory_lock(1)''; END'", "PREPARE p AS SELECT pg_advisory_lock($1)",
+		"LOCK t; LOCK u IN ACCESS SHARE MODE", "LOCK t IN ACCESS SHARE MODE; LOCK u", "LOCK t IN ACCESS EXCLUSIVE MODE",
 	},
 	my: {
 		"SELECT GET_LOCK('a', 1)", "DO `get_lock`('a', 1)", "SET @x = IS_FREE_LOCK('a')",
@@ -40,6 +41,15 @@ func TestLocks(t *testing.T) {
 		} {
 			assert.False(t, sqlscan.Locks(d, query), query)
 		}
+	}
+}
+
+func TestAccessShareIsNoLock(t *testing.T) {
+	for _, query := range []string{
+		"LOCK t IN ACCESS SHARE MODE", `lock table a, "b" in access share mode nowait; SELECT 1`,
+		"DO $$BEGIN LOCK TABLE t IN ACCESS SHARE MODE; END$$",
+	} {
+		assert.False(t, sqlscan.Locks(pg, query), query)
 	}
 }
 

@@ -63,7 +63,7 @@ type Config struct {
 	// BindAddr is where to listen, "host" or "host:port"; default all interfaces and GossipPort. "127.0.0.1:0" takes a free port.
 	BindAddr string
 	// GossipPort is the one port for UDP and TCP; default 8074. BindAddr's port wins, where it has one.
-	// Addresses from Discovery that have no port are dialed on the same port.
+	// Addresses from Discovery that have no port are dialed on GossipPort and on BindAddr's port.
 	GossipPort int
 
 	// The advertised address is the first of these that applies: AdvertiseAddr; OverrideHostname;

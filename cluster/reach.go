@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"maps"
 	"math/rand/v2"
 	"net"
 	"slices"
@@ -55,6 +56,7 @@ type target struct {
 	key   string // its address, or the name that stands for it
 	addr  string // empty: to be resolved
 	entry *Entry // of discovery; nil: from memory
+	twin  string // the key of the entry's other possible address, if it names no port
 }
 
 // try is what came of a target.
@@ -358,15 +360,7 @@ func (n *Node) targets(entries []Entry) (targets []target, quick bool) {
 	defer n.mu.Unlock()
 	everybody := n.paused || !n.table.Settled()
 	here := map[string]bool{n.addr: true}
-	var all []target
-	for i := range entries {
-		e := &entries[i]
-		t := target{key: e.addr(n.defaultPort()), entry: e}
-		if net.ParseIP(e.Hostname) != nil {
-			t.addr = t.key
-		}
-		all = append(all, t)
-	}
+	all := n.seedTargets(entries)
 	for _, e := range n.table.All() {
 		if e.InView && e.InGossip && e.Linked && e.Addr != "" && !everybody {
 			here[e.Addr] = true
@@ -381,10 +375,15 @@ func (n *Node) targets(entries []Entry) (targets []target, quick bool) {
 	for _, addr := range n.table.Lost() {
 		all = append(all, target{key: addr, addr: addr})
 	}
+	peers := maps.Clone(here)
+	delete(peers, n.addr)
 	seen := map[string]bool{}
 	for _, c := range all {
 		if here[c.addr] || seen[c.key] {
 			continue
+		}
+		if c.twin != "" && (peers[c.twin] || n.names.fresh(c.entry.Hostname, peers, portOf(c.twin))) {
+			continue // the seed was found on its other port
 		}
 		if c.addr == "" && n.names.fresh(c.entry.Hostname, here, portOf(c.key)) {
 			continue
@@ -404,12 +403,34 @@ func (n *Node) targets(entries []Entry) (targets []target, quick bool) {
 	return targets, quick
 }
 
-// defaultPort returns the port of entries that name none: the one that this node is configured to
-// listen on. A free port that the system picks says nothing about other nodes.
-func (n *Node) defaultPort() int {
-	_, port, _ := splitAddr(n.cfg.BindAddr)
-	return cmp.Or(max(port, 0), n.cfg.GossipPort, DefaultPort)
+// seedTargets returns the addresses at which the entries may be found. An entry without a port has
+// two if BindAddr names a port other than the default, since its process may listen on either.
+func (n *Node) seedTargets(entries []Entry) (targets []target) {
+	add := func(e Entry, port int, twin string) {
+		e.GossipPort = port
+		t := target{key: e.addr(port), entry: &e, twin: twin}
+		if net.ParseIP(e.Hostname) != nil {
+			t.addr = t.key
+		}
+		targets = append(targets, t)
+	}
+	usual := n.defaultPort()
+	_, bound, _ := splitAddr(n.cfg.BindAddr)
+	for _, e := range entries {
+		switch {
+		case e.GossipPort > 0:
+			add(e, e.GossipPort, "")
+		case bound <= 0 || bound == usual:
+			add(e, usual, "")
+		default:
+			add(e, bound, e.addr(usual))
+			add(e, usual, e.addr(bound))
+		}
+	}
+	return targets
 }
+
+func (n *Node) defaultPort() int { return cmp.Or(n.cfg.GossipPort, DefaultPort) }
 
 func portOf(addr string) string {
 	_, port, _ := net.SplitHostPort(addr)
@@ -466,15 +487,11 @@ func (n *Node) approach(ctx context.Context, t target, connected func()) (known 
 
 var errSelf = errors.New("this process itself")
 
-// resolve returns an entry's address with its name looked up.
+// resolve returns an entry's address with its name looked up. The entry must have a port.
 func (n *Node) resolve(ctx context.Context, e Entry) (string, error) {
 	ip, err := n.names.lookup(ctx, e.Hostname)
 	if err != nil {
 		return "", err
 	}
-	port := e.GossipPort
-	if port <= 0 {
-		port = n.defaultPort()
-	}
-	return net.JoinHostPort(ip.String(), strconv.Itoa(port)), nil
+	return net.JoinHostPort(ip.String(), strconv.Itoa(e.GossipPort)), nil
 }

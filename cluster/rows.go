@@ -41,7 +41,8 @@ type outsider struct {
 type dialFailure struct {
 	err   error
 	since time.Time
-	seed  bool // the entry has no ID
+	seed  bool   // the entry has no ID
+	twin  string // as in target
 }
 
 func newRows() rows {
@@ -129,7 +130,7 @@ func (n *Node) noteDial(x result) {
 		return
 	}
 	since := cmp.Or(n.rows.failures[t.key].since, time.Now())
-	n.rows.failures[t.key] = dialFailure{x.err, since, t.entry.ID == ""}
+	n.rows.failures[t.key] = dialFailure{x.err, since, t.entry.ID == "", t.twin}
 }
 
 // forgetDials drops the failures of addresses that are no longer targets.
@@ -145,6 +146,7 @@ func (n *Node) seedReasonsLocked(now time.Time) (reasons []Reason) {
 		since := f.since.Format(time.TimeOnly)
 		switch {
 		case !f.seed:
+		case f.twin != "" && n.rows.failures[f.twin].err == nil: // one of its two ports is enough
 		case isRefused(f.err):
 			// A list may name nodes that are not running, but a node that has never found a peer
 			// may be dialing the wrong port.

@@ -168,9 +168,9 @@ func (n *Node) chooseID(ctx context.Context, seeds []Entry) {
 	var mu sync.Mutex
 	highest := ""
 	var wg sync.WaitGroup
-	for _, s := range seeds {
+	for _, t := range n.seedTargets(seeds) {
 		wg.Go(func() {
-			addr, err := n.resolve(ctx, s)
+			addr, err := n.resolve(ctx, *t.entry)
 			if err != nil || addr == n.Addr() {
 				return
 			}

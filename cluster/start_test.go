@@ -76,6 +76,44 @@ func TestSeedsWithoutPortUseTheOwnPort(t *testing.T) {
 	}
 }
 
+func TestSeedsWithoutPortAreAlsoDialedOnTheGossipPort(t *testing.T) {
+	for _, host := range []string{"seed", "other"} {
+		t.Run("on the host "+host, func(t *testing.T) {
+			simulated(t, func(t *testing.T, net *clustertest.Network) {
+				seed := start(t, cluster.StaticDiscovery(), func(c *cluster.Config) { named(net, "seed")(c); c.BindAddr = "" })
+				require.NoError(t, seed.WaitReady(within(t)))
+				n := start(t, cluster.StaticDiscovery(net.Host("seed").Addr()), func(c *cluster.Config) {
+					named(net, host)(c)
+					c.NodeName, c.BindAddr = "joiner", ":7946"
+				})
+				agree(t, seed, n)
+				time.Sleep(time.Minute)
+				require.NoError(t, n.Check(t.Context()))
+			})
+		})
+	}
+}
+
+func TestAnotherClusterOnTheUnusedPortIsNoProblem(t *testing.T) {
+	for own, unused := range map[string]string{":7946": ":8074", ":8074": ":7946"} {
+		simulated(t, func(t *testing.T, net *clustertest.Network) {
+			seeds := cluster.StaticDiscovery(net.Host("a").Addr())
+			start(t, cluster.StaticDiscovery(), func(c *cluster.Config) {
+				named(net, "a")(c)
+				c.ClusterName, c.BindAddr = "another", unused
+			})
+			a := start(t, seeds, func(c *cluster.Config) { named(net, "a")(c); c.BindAddr = own })
+			time.Sleep(time.Minute)
+			require.NoError(t, a.Check(t.Context()))
+			b := start(t, seeds, func(c *cluster.Config) { named(net, "b")(c); c.BindAddr = ":7946" })
+			agree(t, a, b)
+			time.Sleep(time.Minute)
+			require.NoError(t, a.Check(t.Context()))
+			require.NoError(t, b.Check(t.Context()))
+		})
+	}
+}
+
 func TestShutdownKeepsTimeForLeaving(t *testing.T) {
 	simulated(t, func(t *testing.T, net *clustertest.Network) {
 		nodes := group(t, 3, on(net))

@@ -17,6 +17,7 @@ type part struct {
 	drain    func(context.Context) error
 	shutdown func(context.Context) error // ends run gracefully
 	close    func(context.Context) error // is called in the last step
+	node     clusterNode                 // nil for other parts
 
 	abort context.CancelFunc
 	done  chan struct{} // closed when run has returned; nil if it never started
@@ -40,13 +41,14 @@ func newParts(values []any) ([]*part, error) {
 		if value, ok := value.(interface{ Drain(context.Context) error }); ok {
 			p.drain = value.Drain
 		}
+		p.node, _ = value.(clusterNode)
 		switch value := value.(type) {
 		case *http.Server:
 			return nil, fmt.Errorf("nines: %s is an HTTP server: pass it as Config.Server", p.name)
 		case Service:
 			p.run, p.shutdown = value.Run, value.Shutdown
 		case interface{ Run(context.Context) error }:
-			p.run, p.close = value.Run, closeFunc(value)
+			p.run = value.Run
 		case func(context.Context) error:
 			p.run = value
 		default:

@@ -28,7 +28,9 @@ type response struct {
 	ctx      context.Context
 	draining *atomic.Bool
 	method   string
-	hasBody  bool // of the request
+	// mayCut says that the client can repeat the request, and would notice a broken response. Over
+	// HTTP/1.0, a broken response looks like a complete one.
+	mayCut bool
 
 	mu        sync.Mutex
 	started   bool         // the header has been written
@@ -41,7 +43,8 @@ type response struct {
 }
 
 func newResponse(ctx context.Context, w http.ResponseWriter, r *http.Request, draining *atomic.Bool) *response {
-	res := &response{ResponseWriter: w, ctx: ctx, draining: draining, method: r.Method, hasBody: r.ContentLength != 0}
+	res := &response{ResponseWriter: w, ctx: ctx, draining: draining, method: r.Method}
+	res.mayCut = r.Method == http.MethodGet && r.ContentLength == 0 && r.ProtoAtLeast(1, 1)
 	if r.Method == http.MethodGet && r.Header.Get("Accept") == "text/event-stream" {
 		res.kind = openEnded // the handler may wait for the first event before it writes the header
 	}
@@ -121,13 +124,20 @@ func (w *response) startLocked() {
 		header.Set("Connection", "close") // HTTP/2 sends GOAWAY instead
 	}
 	mediaType, _, _ := strings.Cut(header.Get("Content-Type"), ";")
-	switch events := strings.EqualFold(strings.TrimSpace(mediaType), "text/event-stream"); {
+	mediaType = strings.ToLower(strings.TrimSpace(mediaType))
+	switch events := mediaType == "text/event-stream"; {
 	case header.Get("Content-Length") != "" || header.Get("Content-Disposition") != "":
 	case events && w.method == http.MethodGet:
 		w.kind, w.onFlush = eventStream, eventStream
-	case events || !w.hasBody: // otherwise the handler may be reading a slow upload
+	case events || w.mayCut && mayStream(mediaType):
 		w.onFlush = openEnded
 	}
+}
+
+// mayStream reports whether endless responses commonly have the media type. Pages, exports and
+// archives are flushed too, but they end.
+func mayStream(mediaType string) bool {
+	return mediaType == "" || mediaType == "text/plain" || strings.Contains(mediaType, "json")
 }
 
 // beginWrite and endWrite enclose each call that may block on the client.

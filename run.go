@@ -23,8 +23,8 @@ type Config struct {
 	//
 	//   - A [Service], such as a cluster node, an elector, a hub or a job runner.
 	//   - A func(context.Context) error, or a value with such a Run method and no Shutdown. Its
-	//     context is canceled at shutdown. It may also return nil earlier. If the value has a Close
-	//     method, it is also closed in the last step.
+	//     context is canceled at shutdown. It may also return nil earlier. Run does not call the
+	//     value's Close method, unless struct{ io.Closer }{value} is listed as well.
 	//   - A value with only a Shutdown or Close method, such as a database, a file store or a tracer
 	//     provider. It is closed last.
 	//
@@ -49,8 +49,8 @@ type Service interface {
 // Run runs the server and the parts until ctx ends or one of them fails, and then shuts down:
 //
 //  1. It calls Drain on all parts that have that method, which makes the cluster node not ready and
-//     hands over leadership, and waits for DrainDelay. From here on, each response closes its
-//     connection.
+//     hands over leadership, and waits for DrainDelay. From here on, or from an earlier call of
+//     the node's Drain, each response closes its connection.
 //  2. It ends streams, and stops the server after the other requests in flight.
 //  3. It stops the application's own services and functions, last in the list first.
 //  4. It stops jobs, outbox, hub, elector, file proof, configuration and cluster node, in that order.
@@ -65,8 +65,9 @@ type Service interface {
 //
 //   - A request that waits in wsfanout's Subscription.Next gets ErrClosed after half a second.
 //   - A GET request whose response is text/event-stream is canceled after half a second.
-//   - A request whose flushed response has no Content-Length or Content-Disposition is canceled
-//     once it has been silent for 3 s, unless it is an upload. Its client sees a broken response.
+//   - A flushed response without Content-Length or Content-Disposition is canceled once it has been
+//     silent for 3 s, if it is text/event-stream, or answers a GET over HTTP/1.1 or later with JSON,
+//     plain text or no Content-Type. Its client sees a broken response.
 //
 // Run returns the first error, or nil after a clean shutdown. It does not handle signals; pass the
 // context from signal.NotifyContext.
@@ -87,7 +88,7 @@ func Run(ctx context.Context, cfg Config) error {
 	failed, fail := context.WithCancelCause(context.Background()) // keeps the first error
 	defer fail(nil)
 	if cfg.Server != nil {
-		if server, err := serverPart(cfg.Server, cfg.Listener); err != nil {
+		if server, err := serverPart(cfg.Server, cfg.Listener, parts); err != nil {
 			fail(err)
 		} else {
 			parts = append([]*part{server}, parts...)

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net"
 	"net/http"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -22,8 +23,8 @@ const (
 )
 
 // serverPart listens, and wraps the handler of server so that a shutdown can end its connections
-// and streams.
-func serverPart(server *http.Server, listener net.Listener) (*part, error) {
+// and streams. The server also drains when a cluster node among the parts does.
+func serverPart(server *http.Server, listener net.Listener, parts []*part) (*part, error) {
 	serve, addr := server.Serve, ":http"
 	if c := server.TLSConfig; c != nil &&
 		(len(c.Certificates) > 0 || c.GetCertificate != nil || c.GetConfigForClient != nil) {
@@ -45,6 +46,15 @@ func serverPart(server *http.Server, listener net.Listener) (*part, error) {
 		name: stepServer,
 		run: func(ctx context.Context) error {
 			context.AfterFunc(ctx, func() { _ = server.Close() })
+			var watchers sync.WaitGroup
+			defer watchers.Wait()
+			serving, stop := context.WithCancel(ctx)
+			defer stop()
+			for _, p := range parts {
+				if p.node != nil {
+					watchers.Go(func() { h.drainWith(serving, p.node) })
+				}
+			}
 			if err := serve(listener); !errors.Is(err, http.ErrServerClosed) {
 				return err
 			}
@@ -70,6 +80,28 @@ type drainHandler struct {
 	stopping context.Context
 	cancel   context.CancelFunc
 	grace    time.Duration // set before stopping ends
+}
+
+// A clusterNode is what the server needs of a cluster.Node, which this package does not import.
+type clusterNode interface {
+	ID() string
+	Fate(id string) string
+	Notify(changed chan<- struct{}) (stop func())
+}
+
+// drainWith waits until ctx ends or node drains. An operator may drain a node long before Run's
+// context ends, and keep-alive clients must leave while the server still accepts their requests.
+func (h *drainHandler) drainWith(ctx context.Context, node clusterNode) {
+	changed := make(chan struct{}, 1)
+	defer node.Notify(changed)()
+	for node.Fate(node.ID()) != "draining" {
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return
+		}
+	}
+	h.draining.Store(true)
 }
 
 func (h *drainHandler) endStreams(grace time.Duration) {

@@ -183,15 +183,76 @@ func TestShutdownEndsAnEventStreamThatIsNotRead(t *testing.T) {
 }
 
 func TestShutdownBreaksASilentResponse(t *testing.T) {
-	serve(t, 0, func(w http.ResponseWriter, r *http.Request) {
-		fmt.Fprintln(w, "{}")
+	for _, mediaType := range []string{"", "text/plain", "application/json", "Application/X-NDJSON; charset=utf-8"} {
+		serve(t, 0, func(w http.ResponseWriter, r *http.Request) {
+			if mediaType != "" {
+				w.Header().Set("Content-Type", mediaType)
+			}
+			fmt.Fprintln(w, "{}")
+			w.(http.Flusher).Flush()
+			<-r.Context().Done()
+		}, func(t *testing.T, s site) {
+			body, err := s.get(t, siteURL)
+			require.Equal(t, "{}\n", body)
+			require.Error(t, err, "a stalled download must not look complete")
+			s.requireStopsWithin(t, 6*time.Second)
+		})
+	}
+}
+
+// reportProgress flushes a line, and another one after ten seconds of work.
+func reportProgress(w http.ResponseWriter, r *http.Request) {
+	fmt.Fprintln(w, "working")
+	w.(http.Flusher).Flush()
+	select {
+	case <-time.After(10 * time.Second):
+		fmt.Fprintln(w, "done")
+	case <-r.Context().Done():
+	}
+}
+
+func TestShutdownFinishesACommandThatReportsProgress(t *testing.T) {
+	serve(t, 0, reportProgress, func(t *testing.T, s site) {
+		res, err := s.Post(siteURL, "", nil)
+		require.NoError(t, err)
+		defer res.Body.Close()
+		body, err := io.ReadAll(res.Body)
+		require.NoError(t, err)
+		require.Equal(t, "working\ndone\n", string(body))
+	})
+}
+
+// An HTTP/1.0 client, such as nginx by default, takes a closed connection for the end of the body.
+func TestShutdownFinishesAResponseThatCannotLookBroken(t *testing.T) {
+	serve(t, 0, reportProgress, func(t *testing.T, s site) {
+		transport := s.Transport.(*http.Transport)
+		if !transport.Protocols.HTTP1() {
+			return
+		}
+		conn, err := transport.DialContext(t.Context(), "", "")
+		require.NoError(t, err)
+		defer conn.Close()
+		fmt.Fprint(conn, "GET / HTTP/1.0\r\n\r\n")
+		response, err := io.ReadAll(conn)
+		require.NoError(t, err)
+		require.Contains(t, string(response), "working\ndone\n")
+	})
+}
+
+func TestShutdownWaitsForASlowClient(t *testing.T) {
+	const size = 8 << 20 // more than the buffers hold
+	serve(t, 0, func(w http.ResponseWriter, _ *http.Request) {
 		w.(http.Flusher).Flush()
-		<-r.Context().Done()
+		_, err := w.Write(make([]byte, size))
+		assert.NoError(t, err)
 	}, func(t *testing.T, s site) {
-		body, err := s.get(t, siteURL)
-		require.Equal(t, "{}\n", body)
-		require.Error(t, err, "a stalled download must not look complete")
-		s.requireStopsWithin(t, 6*time.Second)
+		res, err := s.Get(siteURL)
+		require.NoError(t, err)
+		defer res.Body.Close()
+		time.Sleep(10 * time.Second)
+		n, err := io.Copy(io.Discard, res.Body)
+		require.NoError(t, err)
+		require.EqualValues(t, size, n)
 	})
 }
 
@@ -201,10 +262,13 @@ func TestShutdownFinishesSlowRequests(t *testing.T) {
 		flush         bool
 		pause         time.Duration
 	}{
-		"computation":        {"Content-Type", "text/plain", false, 5 * time.Second},
-		"steady download":    {"Content-Type", "text/csv", true, 2 * time.Second},
-		"download of a size": {"Content-Length", "3", true, 5 * time.Second},
-		"attachment":         {"Content-Disposition", "attachment", true, 5 * time.Second},
+		"computation":             {"Content-Type", "text/plain", false, 5 * time.Second},
+		"steady download":         {"Content-Type", "application/json", true, 2 * time.Second},
+		"download of a size":      {"Content-Length", "3", true, 5 * time.Second},
+		"attachment":              {"Content-Disposition", "attachment", true, 5 * time.Second},
+		"page with an early head": {"Content-Type", "text/html; charset=utf-8", true, 5 * time.Second},
+		"stalled export":          {"Content-Type", "text/csv", true, 5 * time.Second},
+		"stalled archive":         {"Content-Type", "application/zip", true, 5 * time.Second},
 	} {
 		t.Run(name, func(t *testing.T) {
 			serve(t, 0, func(w http.ResponseWriter, r *http.Request) {

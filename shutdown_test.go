@@ -2,6 +2,7 @@ package nines_test
 
 import (
 	"context"
+	"io"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -101,8 +102,15 @@ type worker struct{ closer }
 
 func (w worker) Run(ctx context.Context) error { <-ctx.Done(); w.log <- "ran"; return nil }
 
-func TestPartWithRunAndCloseIsClosedLast(t *testing.T) {
+func TestPartWithRunAndCloseIsClosedOnlyOnRequest(t *testing.T) {
 	log := make(journal, 10)
-	require.NoError(t, nines.Run(ended(), nines.Config{Parts: []any{service{log, "jobs", nil}, worker{closer{log}}}}))
+	w := worker{closer{log}}
+	require.NoError(t, nines.Run(ended(), nines.Config{Parts: []any{w}}))
+	require.Equal(t, []string{"ran"}, log.all(), "its owner closes it, and a second Close may panic")
+
+	log = make(journal, 10)
+	w = worker{closer{log}}
+	parts := []any{service{log, "jobs", nil}, w, struct{ io.Closer }{w}}
+	require.NoError(t, nines.Run(ended(), nines.Config{Parts: parts}))
 	require.Equal(t, []string{"ran", "jobs", "close"}, log.all())
 }

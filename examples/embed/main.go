@@ -86,7 +86,9 @@ func main() {
 	http.Handle("/ha/", page)
 	http.Handle("/readyz", page.Health())
 	server := &http.Server{Addr: addr, ReadHeaderTimeout: 5 * time.Second}
-	check(nines.Run(ctx, nines.Config{Server: server, Parts: parts}), "the server has failed")
+	// During DrainDelay, the load balancer and keep-alive clients move to other nodes.
+	err = nines.Run(ctx, nines.Config{Server: server, Parts: parts, DrainDelay: 3 * time.Second})
+	check(err, "the server has failed")
 }
 
 // consoleToken generates a token if none is set. The link bypasses the logger, because the console

@@ -107,6 +107,12 @@ func TestProgram(t *testing.T) {
 	uploadAndWatch(t, addrs[0], addrs[1])
 	for i, cmd := range running {
 		require.NoError(t, cmd.Process.Signal(syscall.SIGTERM))
+		require.Eventually(t, func() bool {
+			res, err := http.Get("http://" + addrs[i] + "/readyz")
+			return err == nil && res.Body.Close() == nil && res.Close && res.StatusCode != http.StatusOK
+		}, long, 10*time.Millisecond, "it tells load balancers and keep-alive clients to move")
+	}
+	for i, cmd := range running {
 		done := make(chan error, 1)
 		go func() { done <- cmd.Wait() }()
 		select {

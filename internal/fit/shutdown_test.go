@@ -16,6 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines"
+	"github.com/nines-go/nines/cluster"
 	"github.com/nines-go/nines/wsfanout"
 )
 
@@ -83,5 +84,37 @@ func TestRunEndsLongPollsAndUpgradesWhileItDrains(t *testing.T) {
 		body, err := io.ReadAll(res.Body)
 		require.NoError(t, err)
 		require.Equal(t, "<nil> <nil>", string(body), "the request keeps its context and the hub")
+	}
+}
+
+func TestResponsesCloseTheirConnectionsOnceTheNodeDrains(t *testing.T) {
+	for name, cfg := range map[string]cluster.Config{
+		"single": {Single: true},
+		"member": {
+			ClusterName: "test", BindAddr: "127.0.0.1:0",
+			Discovery: cluster.StaticDiscovery(), Keys: [][]byte{cluster.NewKey()},
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			cfg.Logger = slog.New(slog.DiscardHandler)
+			node, err := cluster.New(cfg)
+			require.NoError(t, err)
+			listener, err := net.Listen("tcp", "127.0.0.1:0")
+			require.NoError(t, err)
+			ctx, cancel := context.WithCancel(t.Context())
+			done := make(chan error, 1)
+			go func() {
+				done <- nines.Run(ctx, nines.Config{Server: &http.Server{}, Listener: listener, Parts: []any{node}})
+			}()
+			defer func() { cancel(); require.NoError(t, <-done) }()
+			closes := func() bool {
+				res, err := http.Get("http://" + listener.Addr().String())
+				return err == nil && res.Body.Close() == nil && res.Close
+			}
+			require.NoError(t, node.WaitReady(ctx))
+			require.False(t, closes())
+			require.NoError(t, node.Drain(ctx))
+			require.Eventually(t, closes, 10*time.Second, 10*time.Millisecond)
+		})
 	}
 }

@@ -23,7 +23,8 @@ func (s *Server) handler() http.Handler {
 	return s.api.Secure(mux)
 }
 
-// streams cancels long requests at shutdown, which they would otherwise delay.
+// streams cancels the console's requests at shutdown. nines.Run would wait for an action, such as a
+// drain, that can take minutes.
 func (s *Server) streams(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		ctx, cancel := context.WithCancel(r.Context())

@@ -12,8 +12,8 @@
 //
 // Objects are treated as untrusted uploads. Responses forbid type sniffing and have a
 // Content-Security-Policy that allows no scripts. A file is sent as an attachment unless
-// Options.Inline is set and it is a raster image, audio, video, PDF or plain text. If such a file has
-// no stored type, the type is inferred from its extension or, with Inline, from its first bytes.
+// Options.Inline is set and it is a raster image, audio, video, PDF or plain text. If such a file
+// has no stored type, it is inferred from the extension or, with Inline, from the first bytes.
 // JavaScript and other files without a valid type are sent as application/octet-stream.
 //
 // # Signed links

@@ -50,6 +50,29 @@ func TestWrongClockStopsNoStart(t *testing.T) {
 	}
 }
 
+func TestNamesakeReplacesAMemberWhoseClockWasAhead(t *testing.T) {
+	simulated(t, func(t *testing.T, net *clustertest.Network) {
+		add := func(host, name string, offset time.Duration) *running {
+			cfg := net.Config(host)
+			cfg.NodeName = name
+			n, err := cluster.New(cfg)
+			require.NoError(t, err)
+			n.CreatedAt(time.Now().Add(offset))
+			return run(t, n)
+		}
+		a := add("a", "web-0", 0)
+		require.NoError(t, a.WaitReady(within(t)))
+		wrong := add("wrong", "web-1", 30*24*time.Hour)
+		agree(t, a, wrong)
+		net.Kill("wrong")
+		wrong.kill()
+		says(t, a, cluster.CodeDown, "web-1")
+		agree(t, a, add("right", "web-1", 0))
+		time.Sleep(time.Minute)
+		require.NoError(t, a.Check(t.Context()))
+	})
+}
+
 func TestSeedsWithoutPortUseTheOwnPort(t *testing.T) {
 	for _, kind := range []string{"static", "custom"} {
 		t.Run(kind, func(t *testing.T) {

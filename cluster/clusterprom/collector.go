@@ -141,7 +141,9 @@ func (c *collector) collectMembers(out chan<- prometheus.Metric, stats *cluster.
 		out <- prometheus.MustNewConstMetric(d, gauge, v, values...)
 	}
 	count := map[string]float64{}
-	peers := map[[2]string]cluster.Member{} // a name and address comes again with each start: the youngest process of it counts
+	// A name and address recur with each start. The linked process counts, or else the youngest. A
+	// dead one can have the higher ID if its clock was ahead.
+	peers := map[[2]string]cluster.Member{}
 	for _, m := range members {
 		count[string(m.State)]++
 		if m.ID == self {
@@ -150,7 +152,8 @@ func (c *collector) collectMembers(out chan<- prometheus.Metric, stats *cluster.
 			continue
 		}
 		key := [2]string{cmp.Or(m.Name, "unknown"), m.Addr}
-		if m.State != cluster.FateLeft && m.ID >= peers[key].ID {
+		other := peers[key]
+		if m.State != cluster.FateLeft && (m.Linked && !other.Linked || m.Linked == other.Linked && m.ID >= other.ID) {
 			peers[key] = m
 		}
 	}

@@ -101,6 +101,7 @@ func TestFiguresOfAMoment(t *testing.T) {
 			{ID: "2", Name: "b", Addr: "h:2", State: cluster.FateAlive, Version: "1.2.3", Schema: 7, Started: at, Linked: true},
 			{ID: "3", Name: "a", Addr: "h:1", State: cluster.FateAlive, Since: at, Linked: true, ClockOffset: 1500 * time.Millisecond},
 			{ID: "4", Name: "c", Addr: "h:3", State: cluster.FateFailed, Since: at},
+			{ID: "9", Name: "a", Addr: "h:1", State: cluster.FateDead, Since: at}, // its clock was ahead
 			{ID: "5", Name: "d", Addr: "h:4", State: cluster.FateLeft, Since: at},
 		},
 		status: cluster.Status{Level: cluster.Red, Reasons: []cluster.Reason{{Code: cluster.CodeDown, Level: cluster.Red}, {Code: cluster.CodeDown, Level: cluster.Red}}},
@@ -129,7 +130,7 @@ nines_cluster_link_reconnections_total{of="x"} 4
 # HELP nines_cluster_members Processes known to this node, by their fate as it sees it; those that ended are kept 24 h.
 # TYPE nines_cluster_members gauge
 nines_cluster_members{fate="alive",of="x"} 2
-nines_cluster_members{fate="dead",of="x"} 1
+nines_cluster_members{fate="dead",of="x"} 2
 nines_cluster_members{fate="draining",of="x"} 0
 nines_cluster_members{fate="failed",of="x"} 1
 nines_cluster_members{fate="left",of="x"} 1

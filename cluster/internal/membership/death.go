@@ -127,7 +127,9 @@ func (t *Table) Replaced() map[string]bool {
 	}
 	match(func(e, o *Member) bool { return e.Addr != "" && o.Addr == e.Addr && (o.InView || o.ID > e.ID) })
 	match(func(e, o *Member) bool {
-		return !used[o.ID] && o.ID > e.ID && o.ID != t.self && e.Info != nil && o.Info != nil &&
+		// A successor has the lower ID if the member's clock was far ahead.
+		younger := o.ID > e.ID || o.InView && e.authenticated && o.First.After(e.active)
+		return !used[o.ID] && younger && o.ID != t.self && e.Info != nil && o.Info != nil &&
 			o.Info.Name == e.Info.Name && !o.First.Before(e.active.Add(-t.cfg.Fail))
 	})
 	return replaced

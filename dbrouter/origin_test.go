@@ -13,6 +13,7 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"testing/iotest"
 	"time"
 
 	"github.com/go-sql-driver/mysql"
@@ -163,9 +164,15 @@ func TestRelayedErrorsFailOnlyTheirCall(t *testing.T) {
 			e.bare.MustExec("CREATE PROCEDURE late() BEGIN SELECT 1; " +
 				"SIGNAL SQLSTATE 'HY000' SET MYSQL_ERRNO = 2013, MESSAGE_TEXT = 'relayed'; END")
 			reads = []string{"CALL late()"} // it fails when its rows are closed
+			state := "08S01"
+			probe := e.bare.MustBegin()
+			_, _ = probe.Exec("SIGNAL SQLSTATE '08S01'")
+			if probe.Rollback() != nil {
+				state = "HY000" // from v1.11.0 on, the driver itself closes the connection after class 08
+			}
 			for _, n := range []int{1053, 1047, 1927, 2006, 2013} {
 				e.bare.MustExec(fmt.Sprintf("CREATE FUNCTION f%d(n int) RETURNS int DETERMINISTIC BEGIN "+
-					"SIGNAL SQLSTATE '08S01' SET MYSQL_ERRNO = %[1]d, MESSAGE_TEXT = 'relayed'; RETURN n; END", n))
+					"SIGNAL SQLSTATE '%s' SET MYSQL_ERRNO = %[1]d, MESSAGE_TEXT = 'relayed'; RETURN n; END", n, state))
 				reads = append(reads, fmt.Sprintf("SELECT f%d(v) FROM t", n))
 			}
 		} else {
@@ -214,7 +221,36 @@ func TestUnreadableLocalFileIsNoConnectionFailure(t *testing.T) {
 	require.ErrorIs(t, runOnce(t, r, func(tx *sqlx.Tx) error { _, err := tx.Exec(load); return err }), fs.ErrNotExist)
 	_, err := r.DB().Exec(load)
 	require.ErrorIs(t, err, fs.ErrNotExist)
+	_ = runOnce(t, r, func(tx *sqlx.Tx) error { // newer drivers have closed the connection by then
+		_, _ = tx.Exec(load)
+		_, err := tx.Exec(insertRow)
+		return err
+	})
+	defer mysql.DeregisterReaderHandler("upload")
+	for _, own := range []error{io.ErrUnexpectedEOF, &net.OpError{Op: "read", Net: "tcp", Err: syscall.ECONNRESET}} {
+		mysql.RegisterReaderHandler("upload", func() io.Reader { return iotest.ErrReader(own) })
+		require.ErrorIs(t, runOnce(t, r, func(tx *sqlx.Tx) error {
+			_, err := tx.Exec("LOAD DATA LOCAL INFILE 'Reader::upload' INTO TABLE a")
+			return err
+		}), own)
+	}
 	assertUndisturbed(t, r)
+}
+
+func TestConnectionLostDuringLocalFileIsAConnectionFailure(t *testing.T) {
+	_, dsn := lab.MySQL(t)
+	c := newCounted(t, "mysql", dsn)
+	e := engine{driver: "mysql", bare: c.DB}
+	defer mysql.DeregisterReaderHandler("rows")
+	require.NoError(t, failFirstTry(t, open(t, c.cfg), func(tx *sqlx.Tx) error {
+		kill := e.killer(t, tx)
+		mysql.RegisterReaderHandler("rows", func() io.Reader {
+			kill()
+			return strings.NewReader(strings.Repeat("1\n", 1<<20))
+		})
+		_, err := tx.Exec("LOAD DATA LOCAL INFILE 'Reader::rows' INTO TABLE a")
+		return err
+	}))
 }
 
 // killer returns a function that ends the session of tx from outside.

@@ -47,7 +47,7 @@ func (p *Conn) audit() *Audit {
 
 // witness shows the result of a call to the audit of the connection's transaction, and returns it.
 func (p *Conn) witness(ctx context.Context, err error) error {
-	if err != nil && err != driver.ErrSkip {
+	if err != nil && err != driver.ErrSkip && !p.dropped {
 		if a := p.audit(); a != nil {
 			a.Failed(ctx, err)
 		}

@@ -42,6 +42,7 @@ type Conn struct {
 	discard bool       // the session has changed or ended, and must not be reused
 
 	streaming bool // guardedRows are open and have not reached their end
+	dropped   bool // the driver has closed the connection because of the program's input
 
 	limited      bool // statement timeouts apply: the connection is a pool's, and is set up
 	timeout      serverTimeout

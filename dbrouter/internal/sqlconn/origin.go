@@ -4,6 +4,9 @@ import (
 	"context"
 	"database/sql/driver"
 	"errors"
+	"io"
+	"io/fs"
+	"net"
 	"slices"
 	"strings"
 )
@@ -49,14 +52,31 @@ const galeraNotReady = 1047
 // protocol does not say whether an error ends the session, so attribute asks the session.
 func (p *Conn) attribute(ctx context.Context, query string, err error) error {
 	code, coded := p.c.Dialect.Code(err)
-	conn, validates := p.base.(driver.Validator) // the driver closes a connection when its I/O fails
 	switch {
 	case coded && p.c.Disconnected(err) && p.survives(ctx, code == galeraNotReady):
 		return &relayedError{err}
-	case !coded && containsFold(query, "infile") && Lost(err) && !p.abandoned.Load() && validates && conn.IsValid():
-		return &inputError{err}
+	case !coded && containsFold(query, "infile") && Lost(err) && !p.abandoned.Load():
+		// The driver closes a connection when its I/O fails, or in older releases returns ErrBadConn.
+		// From v1.10.2 on, it also closes the connection when the input fails.
+		if conn, ok := p.base.(driver.Validator); ok && conn.IsValid() && err != driver.ErrBadConn {
+			return &inputError{err}
+		}
+		if failedRead(err) {
+			p.dropped = true
+			return &inputError{err}
+		}
 	}
 	return err
+}
+
+// failedRead reports whether err is a failure to open or read something. The MySQL driver replaces
+// such errors of its own connection with ErrInvalidConn, and passes on only those of writing.
+func failedRead(err error) bool {
+	if op, ok := errors.AsType[*net.OpError](err); ok {
+		return op.Op == "read" || op.Op == "dial"
+	}
+	_, file := errors.AsType[*fs.PathError](err)
+	return file || errors.Is(err, io.ErrUnexpectedEOF)
 }
 
 // survives reports whether the connection still leads to its session on the server. A response

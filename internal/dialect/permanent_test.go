@@ -9,11 +9,17 @@ import (
 	"testing"
 
 	"github.com/go-sql-driver/mysql"
-	"github.com/lib/pq"
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines/internal/dialect"
 )
+
+// pgError imitates the errors of lib/pq and pgx. Importing either here would add it to every user's
+// go.sum.
+type pgError struct{ state, message string }
+
+func (e pgError) Error() string    { return e.message }
+func (e pgError) SQLState() string { return e.state }
 
 func TestPermanent(t *testing.T) {
 	check := func(d dialect.Dialect, want bool, errs ...error) {
@@ -22,12 +28,12 @@ func TestPermanent(t *testing.T) {
 			require.Equal(t, want, d.Permanent(fmt.Errorf("wrapped: %w", err)), "%s: %#v", d, err)
 		}
 	}
-	check(dialect.Postgres, true, &pq.Error{Code: "42501"}, &pq.Error{Code: "28P01"}, &pq.Error{Code: "3D000"},
-		&pq.Error{Code: "0A000"}, &pq.Error{Code: "08P01", Message: "no such database: app"})
-	check(dialect.Postgres, false, &pq.Error{Code: "57P01"}, &pq.Error{Code: "57P03"}, &pq.Error{Code: "25006"},
-		&pq.Error{Code: "53300"}, &pq.Error{Code: "40001"}, &pq.Error{Code: "55P03"},
-		&pq.Error{Code: "08P01", Message: "query_wait_timeout"},
-		&pq.Error{Code: "0A000", Message: "cannot use serializable mode in a hot standby"})
+	check(dialect.Postgres, true, pgError{state: "42501"}, pgError{state: "28P01"}, pgError{state: "3D000"},
+		pgError{state: "0A000"}, pgError{"08P01", "no such database: app"})
+	check(dialect.Postgres, false, pgError{state: "57P01"}, pgError{state: "57P03"}, pgError{state: "25006"},
+		pgError{state: "53300"}, pgError{state: "40001"}, pgError{state: "55P03"},
+		pgError{"08P01", "query_wait_timeout"},
+		pgError{"0A000", "cannot use serializable mode in a hot standby"})
 	for number, want := range map[uint16]bool{
 		1045: true, 1049: true, 1142: true, 1064: true,
 		1040: false, 1047: false, 1053: false, 1205: false, 1213: false, 1290: false,
@@ -40,7 +46,7 @@ func TestPermanent(t *testing.T) {
 }
 
 func TestStreakNeedsThreePermanentErrorsInARow(t *testing.T) {
-	denied := &pq.Error{Code: "42501"}
+	denied := pgError{state: "42501"}
 	var s dialect.Streak
 	for _, err := range []error{denied, denied, io.EOF, denied, nil, denied, denied} {
 		require.False(t, s.Hopeless(dialect.Postgres, err))

@@ -94,7 +94,8 @@ func NewMutexWithOptions(db DB, name string, opts *MutexOptions) (*Mutex, error)
 //
 // Lock waits through an outage or a failover of the database, and reports the cause in Check and to
 // slog.Default. It returns an error that waiting cannot cure, such as a missing privilege or
-// database, a wrong password, unsupported SQL or a closed pool.
+// database, a wrong password, unsupported SQL or a closed pool. If a login is refused while Lock is
+// already waiting, it allows ten seconds for a rotation of credentials.
 func (m *Mutex) Lock(ctx context.Context) (*Lock, error) { return m.lock(ctx, true) }
 
 // TryLock takes the mutex if it is free or its lease has expired, and otherwise returns an error that
@@ -217,7 +218,7 @@ func (m *Mutex) acquire(ctx context.Context, c *lease.Contender, wait bool) (*le
 		case ctx.Err() != nil:
 		case streak.Hopeless(m.d, fault), fault != nil && !wait && !slow:
 			return nil, err
-		case fault != nil && !m.d.Permanent(fault) && time.Now().After(nextLog):
+		case fault != nil && !streak.Doubtful() && time.Now().After(nextLog):
 			slog.Warn("election: a mutex waits for the database", "mutex", m.name, "error", err)
 			nextLog = time.Now().Add(waitLogInterval)
 		}

@@ -129,3 +129,28 @@ func TestElectorKeepsReportingARefusedWrite(t *testing.T) {
 	db.MustExec(`DROP TRIGGER refused`)
 	eventually(t, "it leads", func() bool { return a.IsLeader() && a.Check(t.Context()) == nil })
 }
+
+func TestLockWaitsOutARotationOfCredentials(t *testing.T) {
+	t.Parallel()
+	driver, dsn := lab.Database(t)
+	good := openPostgres(t, driver, dsn)
+	held := tryLock(t, good, "m")
+	db := &away{swapDB: &swapDB{driver: driver, db: good}}
+	m, err := election.NewMutex(db, "m")
+	require.NoError(t, err)
+	done := make(chan error, 1)
+	go func() {
+		l, err := m.Lock(within(t))
+		if err == nil {
+			err = l.Unlock(t.Context())
+		}
+		done <- err
+	}()
+	eventually(t, "it waits", func() bool { return db.asked.Load() > 1 })
+	db.point(openPostgres(t, driver, dsn+" user=absent"))
+	end := db.asked.Load() + 5
+	eventually(t, "it is refused", func() bool { return db.asked.Load() > end || len(done) > 0 })
+	db.point(good)
+	require.NoError(t, held.Unlock(within(t)))
+	require.NoError(t, <-done)
+}

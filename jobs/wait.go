@@ -33,7 +33,7 @@ func (r *Runner) Wait(ctx context.Context, id int64) (Info, error) {
 			j, err = r.store.Get(ctx, id)
 		}
 		final := errors.Is(err, ErrNotFound) || errors.Is(err, ErrClosed) || streak.Hopeless(r.d, err)
-		if err != nil && !final && !logged && ctx.Err() == nil && !r.d.Permanent(err) {
+		if err != nil && !final && !logged && ctx.Err() == nil && !streak.Doubtful() {
 			r.log.Warn("jobs: Wait cannot read its job and keeps trying", "job", id, "error", err)
 			logged = true
 		}

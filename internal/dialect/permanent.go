@@ -4,6 +4,7 @@ import (
 	"errors"
 	"slices"
 	"strings"
+	"time"
 )
 
 // Permanent reports whether err will recur until someone changes the program, its settings or the
@@ -22,26 +23,33 @@ func (d Dialect) Permanent(err error) bool {
 	}
 	switch code, ok := d.Code(err); {
 	case ok && d == MySQL:
-		return slices.Contains(permanentMySQL, code)
+		return slices.Contains(loginMySQL, code) || slices.Contains(permanentMySQL, code)
 	case ok:
 		return code != sqliteReadOnlyRecovery && slices.Contains(permanentSQLite, code&0xff)
 	}
-	return slices.ContainsFunc(permanentTexts, func(s string) bool { return strings.Contains(text, s) })
+	// pgx lists its attempts to connect, one per line. By default it goes on without TLS.
+	lastLine := text[strings.LastIndexByte(text, '\n')+1:]
+	return containsAny(text, permanentTexts...) || strings.Contains(lastLine, "server refused TLS connection")
+}
+
+func containsAny(text string, parts ...string) bool {
+	return slices.ContainsFunc(parts, func(s string) bool { return strings.Contains(text, s) })
 }
 
 func permanentState(state, text string) bool {
 	switch state {
 	case "23505", "42P05": // a race for a key; a pooler has switched sessions
 		return false
-	case "0A000": // unsupported, but a standby says so of serializable transactions
-		return !strings.Contains(text, "standby")
+	case "0A000": // unsupported, but also a transaction that a standby cannot run, or an outdated plan
+		return !containsAny(text, "standby", "during recovery", "cached plan")
 	}
 	// Bad data, a constraint, the login, the database, the schema, syntax or access, a trigger.
 	return len(state) == 5 && slices.Contains([]string{"22", "23", "28", "3D", "3F", "42", "P0"}, state[:2])
 }
 
+var loginMySQL = []int{1045, 1130, 1251, 1698, 1820, 1862, 3118, 3159, 4151}
+
 var permanentMySQL = []int{
-	1045, 1130, 1251, 1698, 1820, 1862, 3118, 3159, 4151, // the login
 	1044, 1142, 1143, 1227, 1370, // privileges
 	1046, 1049, 1054, 1072, 1091, 1146, 1305, // no such database, table, column or function
 	1005, 1050, 1060, 1061, 1071, 1118, 1215, 1826, 3750, // a table definition
@@ -59,8 +67,7 @@ const sqliteReadOnlyRecovery = 264
 var permanentTexts = []string{
 	"sql: database is closed", "dbrouter: router closed", "x509: ",
 	// lib/pq and pgx
-	"SSL is not enabled on the server", "unsupported sslmode", "in connection info string",
-	"server refused TLS connection", "cannot parse `",
+	"SSL is not enabled on the server", "unsupported sslmode", "in connection info string", "cannot parse `",
 	// PgBouncer, which gives all of its errors the state 08P01
 	"authentication failed", "no such database", "no such user", "unsupported startup parameter",
 	// go-sql-driver/mysql
@@ -69,14 +76,39 @@ var permanentTexts = []string{
 	"SQL logic error", "readonly database", "unable to open database file", "file is not a database",
 }
 
-// Streak tells a retry loop when to give up. The zero value is ready to use.
-type Streak struct{ n int }
-
-// Hopeless records the result of an attempt, and reports whether it is the third permanent error in
-// a row.
-func (s *Streak) Hopeless(d Dialect, err error) bool {
-	if s.n++; !d.Permanent(err) {
-		s.n = 0
+// refusesLogin reports whether a permanent error is about the user or the password.
+func (d Dialect) refusesLogin(err error) bool {
+	var coded interface{ SQLState() string }
+	if errors.As(err, &coded) && strings.HasPrefix(coded.SQLState(), "28") {
+		return true
 	}
-	return s.n >= 3
+	code, _ := d.Code(err)
+	return d == MySQL && slices.Contains(loginMySQL, code) || strings.Contains(err.Error(), "authentication failed")
 }
+
+// rotationTime is how long a login that has worked may be refused while its password is replaced.
+const rotationTime = 10 * time.Second
+
+// Streak tells a retry loop when to give up. The zero value is ready to use.
+type Streak struct {
+	n      int       // permanent errors in a row
+	since  time.Time // of the first of them
+	waited bool      // an earlier attempt had no permanent error
+}
+
+// Hopeless records the result of an attempt, and reports whether it is at least the third permanent
+// error in a row. If the loop was already waiting, a refused login must also last for ten seconds.
+func (s *Streak) Hopeless(d Dialect, err error) bool {
+	if !d.Permanent(err) {
+		s.n, s.waited = 0, true
+		return false
+	}
+	if s.n++; s.n == 1 {
+		s.since = time.Now()
+	}
+	return s.n >= 3 && (!s.waited || !d.refusesLogin(err) || time.Since(s.since) >= rotationTime)
+}
+
+// Doubtful reports whether the last attempt was one of the first two with a permanent error. The loop
+// may be about to return that error, so it should not log it.
+func (s *Streak) Doubtful() bool { return s.n == 1 || s.n == 2 }

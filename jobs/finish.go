@@ -29,6 +29,12 @@ type result struct {
 	pause   time.Duration // before a retry
 	took    time.Duration
 	logAt   time.Time // when to log that the job is still locked; zero once that is done
+	insists bool      // it waits for a lock on the job's unique key instead of being skipped
+}
+
+// endsJob reports whether the job has no further attempt.
+func (res result) endsJob() bool {
+	return res.outcome != store.OutPending && res.outcome != store.OutRetryable && res.outcome != store.OutSnoozed
 }
 
 // done hands a result to the finisher and makes room for another attempt. The attempt stays in running until it is recorded.
@@ -73,7 +79,7 @@ func (r *Runner) record(hard context.Context, batch []result) (locked []result) 
 	slices.SortFunc(batch, func(a, b result) int { return cmp.Compare(a.e.id, b.e.id) })
 	var plain, others []result
 	for _, res := range batch {
-		if res.outcome == store.OutSucceeded && res.e.result() == "" && res.e.latestProgress() == nil {
+		if res.outcome == store.OutSucceeded && res.e.result() == "" && res.e.latestProgress() == nil && !res.insists {
 			plain = append(plain, res)
 		} else {
 			others = append(others, res)
@@ -237,7 +243,7 @@ func (res result) refuse(err error) result {
 // outLocked.
 func (r *Runner) recordEach(ctx context.Context, batch []result, outcomes []string) error {
 	clear(outcomes)
-	var ids []int64
+	var ids, ending []int64
 	for i, res := range batch {
 		if e := res.e; e.completing.Load() && e.latestProgress() == nil { // it may need no write
 			if done, err := r.store.Completed(ctx, e.fence()); err != nil {
@@ -247,13 +253,15 @@ func (r *Runner) recordEach(ctx context.Context, batch []result, outcomes []stri
 				continue
 			}
 		}
-		ids = append(ids, res.e.id)
+		if ids = append(ids, res.e.id); res.endsJob() && !res.insists {
+			ending = append(ending, res.e.id)
+		}
 	}
 	if len(ids) == 0 {
 		return nil
 	}
 	recorded := slices.Clone(outcomes)
-	locked, err := r.store.WithFree(ctx, slices.Compact(ids), func(tx *store.Store, free []int64) (err error) {
+	locked, err := r.store.WithFree(ctx, slices.Compact(ids), ending, func(tx *store.Store, free []int64) (err error) {
 		for i := 0; i < len(batch) && err == nil; i++ {
 			if outcomes[i] == "" && slices.Contains(free, batch[i].e.id) {
 				recorded[i], err = r.recordOne(ctx, tx, batch[i])

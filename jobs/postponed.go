@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/nines-go/nines/internal/backoff"
+	"github.com/nines-go/nines/internal/dialect"
+	"github.com/nines-go/nines/jobs/internal/store"
 )
 
 // lockedPatience is how long a result waits for a lock before that is logged.
@@ -72,21 +74,40 @@ func (p *postponed) outOfTime() bool {
 	return time.Since(p.cancelled) >= grace
 }
 
+// mayWait reports whether a wait for a lock would end before the workers are cancelled.
+func (p *postponed) mayWait() bool {
+	at := p.r.hurryAt.Load()
+	return p.hard.Err() == nil && p.r.grace.Load() == nil && (at == nil || time.Until(*at) > store.LockWait)
+}
+
+// recordSingly records one result after another, because MySQL can fail a batch for the sake of one
+// job. The result whose turn it is waits for its unique key, which overlapping duplicates would never
+// leave free. It returns the results that are still locked, and those for which there was no time.
+func (p *postponed) recordSingly(results []result, turn int) (locked, rest []result) {
+	for i, res := range results {
+		if !p.mayWait() {
+			return locked, results[i:]
+		}
+		res.insists = i == turn
+		locked = append(locked, p.r.record(p.hard, []result{res})...)
+	}
+	return locked, nil
+}
+
 func (p *postponed) retry() {
 	for n, left := 0, p.next(nil); len(left) > 0; n, left = n+1, p.next(left) {
 		time.Sleep(backoff.Delay(n, 5*time.Millisecond, 100*time.Millisecond))
 		last := p.outOfTime()
-		// MySQL can fail a batch for the sake of one job, so some rounds take them singly.
-		size := finishBatch
-		if n%8 == 1 && !last {
-			size = 1
-		}
 		var locked []result
-		for batch := range slices.Chunk(left, size) {
+		if n%8 == 1 && p.r.d == dialect.MySQL {
+			locked, left = p.recordSingly(left, n/8%len(left))
+		}
+		for batch := range slices.Chunk(left, finishBatch) {
 			locked = append(locked, p.r.record(p.hard, batch)...)
 		}
 		left = locked[:0]
 		for _, res := range locked {
+			res.insists = false
 			if last || !res.logAt.IsZero() && time.Now().After(res.logAt) {
 				p.r.log.Warn("jobs: cannot record a result because an open transaction has locked the job",
 					"job", res.e.id, "kind", res.e.kind, "retrying", !last)

@@ -57,6 +57,7 @@ type Runner struct {
 	hurry     chan struct{} // closed when Shutdown's patience ends
 	hurryOnce sync.Once
 	grace     atomic.Pointer[time.Duration] // set with hurry: how long results may wait for locks
+	hurryAt   atomic.Pointer[time.Time]     // when hurry will be closed, if Shutdown has a deadline
 	results   chan result
 
 	kickClaim, kickPromote, kickStats, kickTick, kickBeat, kickWatch, kickRegister, kickWake chan struct{}
@@ -267,8 +268,10 @@ func (r *Runner) Shutdown(ctx context.Context) error {
 		// Giving jobs back takes a moment too.
 		left := time.Until(deadline)
 		var cancel context.CancelFunc
-		patience, cancel = context.WithTimeout(ctx, left-min(2*time.Second, left/4))
+		at := deadline.Add(-min(2*time.Second, left/4))
+		patience, cancel = context.WithDeadline(ctx, at)
 		defer cancel()
+		r.hurryAt.Store(&at)
 		grace = min(grace, left/8)
 	}
 	unlink := context.AfterFunc(patience, func() {

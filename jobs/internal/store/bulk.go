@@ -6,6 +6,8 @@ import (
 	"errors"
 	"slices"
 	"time"
+
+	"github.com/nines-go/nines/internal/dialect"
 )
 
 const (
@@ -60,13 +62,13 @@ func (s *Store) change(ctx context.Context, sel selection, fn func(tx *Store, id
 		return s.ids(ctx, `SELECT id FROM {by_id} WHERE id IN (`+numbers(ids)+`)`+sel.and+
 			` `+and+` ORDER BY id `+lock, sel.args...)
 	}
-	for left := sel.ids; len(left) > 0; {
+	for left, round := sel.ids, 0; len(left) > 0; round++ {
 		var skipped []int64
 		for batch := range slices.Chunk(left, bulkBatch) {
 			var locked []int64
 			var n int
 			try := func(tx *Store) (err error) {
-				if locked, err = matching(tx, batch, `{and_key_free}`, `{lock}`); len(locked) > 0 {
+				if locked, err = matching(tx, batch, `AND {key_free}`, `{lock}`); len(locked) > 0 {
 					n, err = fn(tx, locked)
 				}
 				return err
@@ -87,7 +89,23 @@ func (s *Store) change(ctx context.Context, sel selection, fn func(tx *Store, id
 			}
 			skipped = append(skipped, batch...)
 		}
-		if left = skipped; len(left) > 0 {
+		if left = skipped; len(left) > 0 && s.d == dialect.MySQL && round%8 == 7 {
+			// One job at a time waits for its key, which may never be free; see keyFree.
+			i, n := round/8%len(left), 0
+			locked, err := s.WithFree(ctx, left[i:i+1], nil, func(tx *Store, free []int64) (err error) {
+				if free, err = matching(tx, free, ``, ``); len(free) > 0 {
+					n, err = fn(tx, free)
+				}
+				return err
+			})
+			if err != nil {
+				return total, err
+			}
+			if len(locked) == 0 {
+				total, left = total+n, slices.Delete(left, i, i+1)
+			}
+		}
+		if len(left) > 0 {
 			if err := sleep(ctx, lockedPoll); err != nil {
 				return total, err
 			}

@@ -141,11 +141,13 @@ func (s *Store) resolve(ctx context.Context, ended []int64) (n int, err error) {
 			if err != nil {
 				return err
 			}
-			jobs := make([]int64, len(links))
-			for i, l := range links {
-				jobs[i] = l.job
+			var jobs, ending []int64
+			for _, l := range links {
+				if jobs = append(jobs, l.job); l.outcome != OutSucceeded && l.outcome != OutWarning {
+					ending = append(ending, l.job)
+				}
 			}
-			_, locked, err := tx.lockFree(ctx, distinct(jobs))
+			_, locked, err := tx.lockFree(ctx, distinct(jobs), ending)
 			if err != nil {
 				return err
 			}

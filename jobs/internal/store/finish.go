@@ -43,11 +43,15 @@ func (s *Store) Complete(ctx context.Context, batch []Attempt) (stale, locked []
 		}
 		running, done, err := s.attemptStates(ctx, owner, attempt, ids)
 		if err == nil && len(running) > 0 && s.d == dialect.MySQL {
-			_, err = s.WithFree(ctx, running, func(tx *Store, free []int64) error {
-				_, err := tx.updateIDs(ctx, free, succeeded, s.isRunning(owner, attempt))
+			var skipped []int64
+			var ended int
+			skipped, err = s.WithFree(ctx, running, running, func(tx *Store, free []int64) (err error) {
+				ended, err = tx.updateIDs(ctx, free, succeeded, s.isRunning(owner, attempt))
 				return err
 			})
-			if err == nil {
+			if err == nil && len(skipped) == 0 && ended == len(running) {
+				running, done = nil, append(done, running...)
+			} else if err == nil {
 				running, done, err = s.attemptStates(ctx, owner, attempt, ids)
 			}
 		}
@@ -141,7 +145,7 @@ func (s *Store) Finish(ctx context.Context, a Attempt, res Result) (string, erro
 // Release returns running jobs of an owner to their queues without counting the attempts. It skips
 // locked jobs.
 func (s *Store) Release(ctx context.Context, owner string, ids []int64) (n int, err error) {
-	_, err = s.WithFree(ctx, ids, func(tx *Store, free []int64) error {
+	_, err = s.WithFree(ctx, ids, nil, func(tx *Store, free []int64) error {
 		n, err = tx.updateIDs(ctx, free, `held=`+holdBefore+`,
 			state=CASE WHEN cancel=1 THEN {done} ELSE `+stateBefore+` END,
 			outcome=CASE WHEN cancel=1 THEN 'cancelled' ELSE `+outcomeBefore+` END,

@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/nines-go/nines/internal/dialect"
 )
@@ -11,10 +12,13 @@ import (
 // A row is free if no other transaction has locked it. Statements that write several rows write only
 // the free ones, because the application's transactions can keep a row locked for any time.
 
-// andKeyFree is the macro {and_key_free}, a condition for queries with {lock}. On MySQL, a duplicate
-// in an open transaction locks a job's entry in the index of unique keys, but not its row. The job
-// cannot end until that lock is gone.
-const andKeyFree = `AND (live_key IS NULL OR (SELECT k.id FROM nines_jobs k FORCE INDEX (nines_jobs_unique)
+// keyFree is the macro {key_free}, a condition for queries with {lock}. On MySQL, a duplicate in an
+// open transaction locks a job's entry in the index of unique keys, but not its row. The job cannot
+// end until that lock is gone; its other changes do not need the entry.
+//
+// Duplicates share that lock, so it may never be free while they overlap. Only a statement that waits
+// for it gets a turn then.
+const keyFree = `(live_key IS NULL OR (SELECT k.id FROM nines_jobs k FORCE INDEX (nines_jobs_unique)
 	WHERE k.kind=nines_jobs.kind AND k.live_key=nines_jobs.live_key FOR UPDATE SKIP LOCKED) IS NOT NULL)`
 
 // updateFreeSQL returns one statement that updates those of the jobs that are free and meet the
@@ -33,7 +37,7 @@ func (s *Store) updateFreeSQL(ids []int64, set, and string) (string, []any) {
 	return `UPDATE nines_jobs SET ` + set + ` WHERE ` + where + and, args
 }
 
-// updateFree is updateIDs for the jobs that are free. It must not end jobs; see andKeyFree.
+// updateFree is updateIDs for the jobs that are free. It must not end jobs; see keyFree.
 func (s *Store) updateFree(ctx context.Context, ids []int64, set, and string) (int, error) {
 	if len(ids) == 0 {
 		return 0, nil
@@ -43,13 +47,18 @@ func (s *Store) updateFree(ctx context.Context, ids []int64, set, and string) (i
 	return int(n), err
 }
 
-// lockFree locks those of the jobs that are free. A job that does not exist is in neither result.
-func (s *Store) lockFree(ctx context.Context, ids []int64) (free, locked []int64, err error) {
+// lockFree locks those of the jobs that are free. The ones in ending must also have free keys. A job
+// that does not exist is in neither result.
+func (s *Store) lockFree(ctx context.Context, ids, ending []int64) (free, locked []int64, err error) {
 	if len(ids) == 0 {
 		return nil, nil, nil
 	}
 	where, args := s.hasID(ids)
-	free, err = s.ids(ctx, `SELECT id FROM {by_id} WHERE `+where+` {and_key_free} {lock_to_update}`, args...)
+	and := ``
+	if s.d == dialect.MySQL && len(ending) > 0 {
+		and = ` AND (id+0 NOT IN (` + numbers(ending) + `) OR {key_free})`
+	}
+	free, err = s.ids(ctx, `SELECT id FROM {by_id} WHERE `+where+and+` {lock_to_update}`, args...)
 	if err != nil || len(free) == len(ids) {
 		return free, nil, err
 	}
@@ -57,20 +66,23 @@ func (s *Store) lockFree(ctx context.Context, ids []int64) (free, locked []int64
 	return free, slices.DeleteFunc(locked, func(id int64) bool { return slices.Contains(free, id) }), err
 }
 
+// LockWait is how long WithFree waits for a lock. It is the least that MySQL allows.
+const LockWait = time.Second
+
 // WithFree calls fn in a transaction that has locked those of the jobs that were free, and returns
-// the others. On MySQL, fn can still meet a lock on a gap in an index, which no query can skip. After
-// a second WithFree then rolls back and returns all jobs.
-func (s *Store) WithFree(ctx context.Context, ids []int64, fn func(tx *Store, free []int64) error) (locked []int64, err error) {
+// the others. The jobs in ending must also have free keys; see keyFree.
+//
+// On MySQL, fn can still meet a lock on another job's key, or on a gap in an index, which no query can
+// skip. After LockWait, WithFree then rolls back and returns all jobs.
+func (s *Store) WithFree(ctx context.Context, ids, ending []int64, fn func(tx *Store, free []int64) error) (locked []int64, err error) {
 	if s.d == dialect.SQLite && len(ids) == 1 { // it has no row locks
 		return nil, fn(s, ids)
 	}
-	const (
-		set     = `, @nines_lock=@@innodb_lock_wait_timeout, innodb_lock_wait_timeout=1`
-		restore = `, innodb_lock_wait_timeout=@nines_lock`
-	)
+	set := `, @nines_lock=@@innodb_lock_wait_timeout, innodb_lock_wait_timeout=` + number(LockWait/time.Second)
+	const restore = `, innodb_lock_wait_timeout=@nines_lock`
 	err = s.inTx(ctx, set, restore, func(tx *Store) (err error) {
 		var free []int64
-		if free, locked, err = tx.lockFree(ctx, ids); err != nil {
+		if free, locked, err = tx.lockFree(ctx, ids, ending); err != nil {
 			return err
 		}
 		return fn(tx, free)

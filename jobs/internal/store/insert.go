@@ -114,7 +114,11 @@ func (s *Store) insertOne(ctx context.Context, j NewJob) (id int64, err error) {
 		}
 	}
 	if _, ok := s.on.(callerTx); ok && s.d == dialect.MySQL && key != "" {
-		return s.insertViaPlaceholder(ctx, j)
+		if may, err := s.mayRewrite(ctx, `nines_jobs`, `unique_key`); err != nil {
+			return 0, err
+		} else if may {
+			return s.insertViaPlaceholder(ctx, j)
+		}
 	}
 	return s.takeKey(ctx, j, func() (int64, error) { return s.insertRow(ctx, j) })
 }

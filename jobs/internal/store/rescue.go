@@ -40,9 +40,9 @@ const goneText = "the node that ran it is gone"
 // Rescue applies a verdict to those of the jobs that still have the owner and the attempt number,
 // and returns how many did. It skips locked rows, since a stalled worker may hold a transaction.
 func (s *Store) Rescue(ctx context.Context, owner string, attempt int64, ids []int64, v Verdict) (total int, err error) {
-	state, outcome, more := `{ready}`, OutRetryable, ``
+	state, outcome, more, goesOn := `{ready}`, OutRetryable, ``, `cancel=0`
 	if v.Failed {
-		state, outcome = `{done}`, OutFailed
+		state, outcome, goesOn = `{done}`, OutFailed, `1=0`
 	} else if v.Crashes >= SuspectCrashes {
 		state, more = `{scheduled}`, `, held={for_isolation}, run_us={now}+`+number(v.Delay.Microseconds())
 	}
@@ -57,7 +57,7 @@ func (s *Store) Rescue(ctx context.Context, owner string, attempt int64, ids []i
 		n := 0
 		err := s.InTx(ctx, func(tx *Store) error {
 			locked, err := tx.ids(ctx, `SELECT id FROM {by_id} WHERE id IN (`+numbers(chunk)+`)
-				AND owner=? AND attempt=? AND state+0={running} {and_key_free} {lock}`, owner, attempt)
+				AND owner=? AND attempt=? AND state+0={running} AND (`+goesOn+` OR {key_free}) {lock}`, owner, attempt)
 			if err == nil {
 				n, err = tx.updateIDs(ctx, locked, set, ``)
 			}

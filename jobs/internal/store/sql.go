@@ -51,7 +51,7 @@ func (s *Store) newMacros() *strings.Replacer {
 		pairs = append(pairs, "{lock}", "FOR UPDATE SKIP LOCKED", "{wait}", "FOR UPDATE",
 			"{lock_to_update}", "FOR "+s.ifMySQL("", "NO KEY ")+"UPDATE SKIP LOCKED")
 	}
-	pairs = append(pairs, "{and_key_free}", s.ifMySQL(andKeyFree, ""))
+	pairs = append(pairs, "{key_free}", s.ifMySQL(keyFree, "1=1"))
 	if s.clock == nil {
 		now, start := clockSQL[s.d], clockSQL[s.d]
 		if s.d == dialect.Postgres {
@@ -67,7 +67,7 @@ func (s *Store) newMacros() *strings.Replacer {
 // value at the start of the statement, which is computed once and can bound an index scan. {lock}
 // locks rows and skips those that are locked, {wait} waits for them, and ? is an argument.
 // {lock_to_update} is {lock} without regard to foreign keys that refer to the row. For the other
-// macros see constants, indexMacros and andKeyFree.
+// macros see constants, indexMacros and keyFree.
 func (s *Store) Expand(query string) string {
 	if !s.Indexed() {
 		query = strings.ReplaceAll(query, "{held}", "{waits} AND held")

@@ -10,6 +10,7 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"sync"
 	"sync/atomic"
 
 	"github.com/nines-go/nines/internal/dialect"
@@ -68,6 +69,8 @@ type database struct {
 	strict    atomic.Bool  // PostgreSQL's default isolation level is above READ COMMITTED
 	unindexed atomic.Bool  // some of lateIndexes are missing
 	nextScan  atomic.Int64 // when Pending may scan the table again, in Unix nanoseconds
+
+	rewritable sync.Map // the names of the tables for which mayRewrite has returned true
 }
 
 // New returns a Store on db. It runs no statement.

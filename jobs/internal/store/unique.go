@@ -71,19 +71,23 @@ func (s *Store) insertOncePerPeriod(ctx context.Context, j NewJob) (int64, error
 	}
 	expires := max(start, now) + length
 	if s.d == dialect.MySQL {
-		return s.insertPeriodFirst(ctx, j, name, expires)
+		if may, err := s.mayRewrite(ctx, `nines_job_periods`, `job_id`); err != nil {
+			return 0, err
+		} else if may {
+			return s.insertPeriodFirst(ctx, j, name, expires)
+		}
 	}
 	id, err := s.insertOne(ctx, j)
 	if err != nil {
 		return id, err
 	}
-	n, err := s.exec(ctx, `INSERT INTO nines_job_periods (name, job_id, expires_us) VALUES (?,?,?)
-		ON CONFLICT DO NOTHING`, name, id, expires)
-	if n == 1 || err != nil {
+	n, err := s.exec(ctx, `INSERT INTO nines_job_periods (name, job_id, expires_us) VALUES (?,?,?)`+
+		s.ifMySQL(``, ` ON CONFLICT DO NOTHING`), name, id, expires)
+	if n == 1 || err != nil && !s.duplicateKey(err) {
 		return id, err
 	}
 	// Another job was enqueued and has finished since the first query's snapshot.
-	first, err := s.rival(ctx, selectPeriod, name)
+	first, err := s.rival(ctx, s.current(selectPeriod), name)
 	if err == nil { // its period has just been pruned
 		return id, nil
 	}

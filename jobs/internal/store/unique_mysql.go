@@ -12,6 +12,23 @@ import (
 // duplicate in the unique index. Looking for the duplicate first does not help, because a plain read
 // sees an old snapshot, and a locking read that finds nothing also locks a gap.
 
+// mayRewrite reports whether the user may update a column and delete rows, as the functions below do.
+// A program that only enqueues may have just SELECT and INSERT. It gets the plain INSERT.
+func (s *Store) mayRewrite(ctx context.Context, table, column string) (bool, error) {
+	if _, known := s.rewritable.Load(table); known {
+		return true, nil
+	}
+	for _, probe := range []string{`UPDATE ` + table + ` SET ` + column + `=` + column, `DELETE FROM ` + table} {
+		if err := s.run(ctx, probe+` WHERE 0 LIMIT 1`); s.d.HasCode(err, 1142) || s.d.HasCode(err, 1143) {
+			return false, nil
+		} else if err != nil {
+			return false, err
+		}
+	}
+	s.rewritable.Store(table, true)
+	return true, nil
+}
+
 // insertViaPlaceholder inserts a job with a unique key in the caller's transaction. It inserts the
 // row with a placeholder that sorts just before the key, and then updates it to the key. If that
 // fails, the primary key is not locked, and the locked gap reaches back only to the placeholder.

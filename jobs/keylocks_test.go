@@ -69,6 +69,14 @@ func TestMySQLOverlappingDuplicatesLetAJobEnd(t *testing.T) {
 		require.Equal(t, "succeeded", info.State)
 		wait()
 
+		id = b.put(r, "", &jobs.EnqueueOptions{UniqueKey: "crashed", MaxAttempts: 1, Queue: "other"})
+		wait = b.overlapDuplicates(r, "crashed")
+		b.exec(`UPDATE nines_jobs SET state=2, attempt=1, owner='gone' WHERE id=?`, id)
+		info, err = r.Wait(ctx, id)
+		require.NoError(t, err)
+		require.Equal(t, "failed", info.State)
+		wait()
+
 		id = b.put(r, "", &jobs.EnqueueOptions{UniqueKey: "later", RunAt: time.Now().Add(time.Hour)})
 		b.overlapDuplicates(r, "later")
 		n, err := r.CancelMany(ctx, jobs.Filter{IDs: []int64{id}})

@@ -34,6 +34,7 @@ type observer struct {
 	seen    map[string]*sighting // by process
 	members []string             // the cluster's last view
 	named   bool                 // the rows of this node's earlier processes have been deleted
+	waited  time.Time            // when rescue last waited for a unique key
 }
 
 // dead returns the nodes to evict, and whether a report is still open. own is this node's lease.

@@ -3,8 +3,10 @@ package jobs
 import (
 	"cmp"
 	"context"
+	"math/rand/v2"
 	"time"
 
+	"github.com/nines-go/nines/internal/dialect"
 	"github.com/nines-go/nines/jobs/internal/store"
 )
 
@@ -58,6 +60,10 @@ func judgeCrash(jobs []store.Orphan) []store.Verdict {
 // maxExcuses is the number of uncounted attempts after which every crash makes a job suspicious.
 const maxExcuses = 2
 
+// keyWaitInterval is how often rescue may wait for a job's unique key, which overlapping duplicates
+// would never leave free. Other work of the watch loop waits with it.
+const keyWaitInterval = 5 * time.Second
+
 // rescue takes the running jobs from owners that have no row.
 func (r *Runner) rescue(ctx context.Context) error {
 	orphans, err := r.store.Orphans(ctx)
@@ -99,6 +105,11 @@ func (r *Runner) rescue(ctx context.Context) error {
 		return err
 	}
 	for g, n := range rescued {
+		if ids := groups[g]; n == 0 && r.d == dialect.MySQL && time.Since(r.observer.waited) > keyWaitInterval {
+			r.observer.waited = time.Now()
+			a := store.Attempt{ID: ids[rand.N(len(ids))], Number: g.attempt, Owner: g.owner}
+			n, err = r.store.RescueWaiting(ctx, a, g.Verdict)
+		}
 		if n > 0 {
 			r.counters.rescued.Add(int64(n))
 			r.log.Warn("jobs: rescued jobs of a dead node", "count", n, "first", groups[g][0],
@@ -106,5 +117,5 @@ func (r *Runner) rescue(ctx context.Context) error {
 			r.wake(topicDue)
 		}
 	}
-	return nil
+	return err
 }

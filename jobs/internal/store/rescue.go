@@ -39,10 +39,26 @@ const goneText = "the node that ran it is gone"
 
 // Rescue applies a verdict to those of the jobs that still have the owner and the attempt number,
 // and returns how many did. It skips locked rows, since a stalled worker may hold a transaction.
-func (s *Store) Rescue(ctx context.Context, owner string, attempt int64, ids []int64, v Verdict) (total int, err error) {
-	state, outcome, more, goesOn := `{ready}`, OutRetryable, ``, `cancel=0`
+func (s *Store) Rescue(ctx context.Context, owner string, attempt int64, ids []int64, v Verdict) (int, error) {
 	if v.Failed {
-		state, outcome, goesOn = `{done}`, OutFailed, `1=0`
+		return s.rescue(ctx, owner, attempt, ids, v, ` AND {key_free}`)
+	}
+	return s.rescue(ctx, owner, attempt, ids, v, ` AND (cancel=0 OR {key_free})`)
+}
+
+// RescueWaiting is Rescue for one job, but waits up to LockWait for its unique key; see keyFree.
+func (s *Store) RescueWaiting(ctx context.Context, a Attempt, v Verdict) (n int, err error) {
+	_, err = s.WithFree(ctx, []int64{a.ID}, nil, func(tx *Store, free []int64) error {
+		n, err = tx.rescue(ctx, a.Owner, a.Number, free, v, ``)
+		return err
+	})
+	return n, err
+}
+
+func (s *Store) rescue(ctx context.Context, owner string, attempt int64, ids []int64, v Verdict, and string) (total int, err error) {
+	state, outcome, more := `{ready}`, OutRetryable, ``
+	if v.Failed {
+		state, outcome = `{done}`, OutFailed
 	} else if v.Crashes >= SuspectCrashes {
 		state, more = `{scheduled}`, `, held={for_isolation}, run_us={now}+`+number(v.Delay.Microseconds())
 	}
@@ -57,7 +73,7 @@ func (s *Store) Rescue(ctx context.Context, owner string, attempt int64, ids []i
 		n := 0
 		err := s.InTx(ctx, func(tx *Store) error {
 			locked, err := tx.ids(ctx, `SELECT id FROM {by_id} WHERE id IN (`+numbers(chunk)+`)
-				AND owner=? AND attempt=? AND state+0={running} AND (`+goesOn+` OR {key_free}) {lock}`, owner, attempt)
+				AND owner=? AND attempt=? AND state+0={running}`+and+` {lock}`, owner, attempt)
 			if err == nil {
 				n, err = tx.updateIDs(ctx, locked, set, ``)
 			}

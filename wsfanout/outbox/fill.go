@@ -71,11 +71,11 @@ func (o *Outbox) missed(ctx context.Context, gap wsfanout.Gap) ([]row, error) {
 	}
 	if last.at.Epoch == gap.Position.Epoch && last.at.Offset > gap.Position.Offset {
 		// Either the client received this row as a fill, or the row reuses the ID of an expired one.
-		next := wsfanout.Position{Epoch: gap.Position.Epoch, Offset: gap.Position.Offset + 1}
-		if kept, err := o.table.hasPosition(ctx, gap.Topic, 1, next); err != nil {
+		at := wsfanout.Position{Epoch: gap.Position.Epoch, Offset: max(gap.Position.Offset, 1)}
+		if kept, err := o.table.hasPosition(ctx, gap.Topic, 1, at); err != nil {
 			return nil, err
 		} else if !kept {
-			return nil, unfilled("the message after the client's position is not in the outbox")
+			return nil, unfilled("the message at the client's position is not in the outbox")
 		}
 	}
 	// Whatever followed the last message was sent after that message was created.

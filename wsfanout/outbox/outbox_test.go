@@ -247,9 +247,15 @@ func testReusedID(t *testing.T, db *sqlx.DB) {
 	require.NoError(t, err)
 	require.Equal(t, []string{"b", "order", "c"}, ids)
 
-	db.MustExec(`DELETE FROM nines_outbox WHERE seq<3`)
-	_, err = fill(1)
-	require.ErrorIs(t, err, wsfanout.ErrUnfilled, "a later use of the ID does not stand in for an expired one")
+	for expired := 1; expired <= 2; expired++ {
+		db.MustExec(fmt.Sprintf(`DELETE FROM nines_outbox WHERE seq=%d`, expired))
+		_, err = fill(1)
+		require.ErrorIs(t, err, wsfanout.ErrUnfilled, "a later use of the ID does not stand in for an expired one")
+	}
+	missed, err := n.FillGap(t.Context(),
+		wsfanout.Gap{Topic: "room", After: "b", Position: wsfanout.Position{Epoch: "1.a", Offset: 3}})
+	require.NoError(t, err, "a message that came as a fill can be ahead of the position")
+	require.Len(t, missed, 2)
 }
 
 func testRetention(t *testing.T, db *sqlx.DB) {

@@ -51,6 +51,7 @@ type Conn struct {
 	// changed with all of delivery locked
 	subs     map[string]*sub
 	deciding *decision
+	overdue  *sub // the last one that Subscribe has waited for in vain
 	gone     bool
 	held     bool // nothing is delivered until the user has been authorized again
 	released bool // just now, so it is not to blame for being behind
@@ -90,7 +91,9 @@ func (c *Conn) Subprotocol() string { return c.sock.Subprotocol() }
 //
 // When it returns, the client receives what is published next, on any node, even if the client
 // subscribes to the topic as well. For that, Subscribe waits for each topic's leader, until ctx
-// ends or for at most 5 s. A subscription that takes longer starts later, with a gap.
+// ends or for at most 5 s. A subscription that takes longer starts later, with a gap. Until it has
+// started, further calls for the connection do not wait, and their topics may start with a gap too.
+// Pass all topics in one call, because each call can take a round trip to another node.
 //
 // The permission ends with the connection. A client that reconnects resumes such a topic only if
 // OnConnect subscribes it again or Authorize allows it; otherwise the client is told that the
@@ -105,15 +108,24 @@ func (c *Conn) Subscribe(ctx context.Context, topics ...string) error {
 	opts := c.hub.cfg.optionsOfAll(topics)
 	var err error
 	var started []chan struct{}
-	d := c.hub.delivery
-	d.with(func() { err, started = c.subscribeLocked(topics, opts), d.startingLocked(c, topics) })
+	d, timeout := c.hub.delivery, startTimeout
+	d.with(func() {
+		err, started = c.subscribeLocked(topics, opts), d.startingLocked(c, topics)
+		if d.starting[c.overdue] != nil {
+			timeout = 0
+		}
+	})
 	if err != nil {
 		return fmt.Errorf("wsfanout: subscribe: %w", err)
 	}
-	ctx, cancel := context.WithTimeout(ctx, startTimeout)
+	limited, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	if !waitForAll(ctx, started) {
-		d.with(func() { c.markLateLocked(topics) })
+	if !waitForAll(limited, started) {
+		d.with(func() {
+			if late := c.markLateLocked(topics); timeout > 0 && ctx.Err() == nil {
+				c.overdue = late
+			}
+		})
 	}
 	return nil
 }

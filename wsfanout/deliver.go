@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/nines-go/nines/wsfanout/internal/cursor"
+	"github.com/nines-go/nines/wsfanout/internal/follow"
 	"github.com/nines-go/nines/wsfanout/internal/frame"
 	"github.com/nines-go/nines/wsfanout/internal/home"
 	"github.com/nines-go/nines/wsfanout/internal/sock"
@@ -274,8 +275,8 @@ func (d *delivery) gapLocked(s *sub, f frame.Server, start cursor.Position) {
 	d.count.gaps.Add(1)
 	gap := s.gap(f.Reason)
 	s.at = start
-	if s.filled != nil && f.N == 0 {
-		s.filled.ids = nil // the log continues elsewhere
+	if s.filled != nil && f.N == 0 && follow.IsLoss(f.Reason) {
+		s.filled.upTo = nil // the log continues elsewhere
 	}
 	if !d.fillLocked(s, gap, f) {
 		s.conn.sock.Send(sock.Text(frame.Marshal(f)))

@@ -22,45 +22,55 @@ var filledSeed = maphash.MakeSeed()
 // deliver them again. An ID alone does not identify a message, because it can be used again, and
 // neither does the data, which FillGap may encode differently.
 //
-// A record that the log had when the fill ended is a repeat if it has a filled ID. Of the later
-// records, only the first with that ID can be one; see [filledMessage.matches].
+// A record that the fill can have read is a repeat if it has a filled ID. Of the later records,
+// only the first with that ID can be one; see [filledMessage.matches].
 type filledSet struct {
-	ids   map[string]bool // that the records up to end may repeat
-	end   uint64          // offset of the log's last record when the latest fill ended
+	upTo  map[string]uint64 // by ID, the highest offset of a record that the fill can have read
+	end   uint64            // the highest of those offsets
 	later map[string]filledMessage
 	at    time.Time // of the latest fill
 }
 
 type filledMessage struct {
-	at     time.Time
-	sum    uint64 // of the data
-	logged bool   // it has a position, so it was published before the fill, with this data
+	at  time.Time
+	sum uint64   // of the data
+	pos Position // if it has one, it was published before the fill read it
 }
 
-// matches reports whether a record with the message's ID, published after the fill, is that message:
-// the publish of a row that the fill has just read, or a retry with the same data.
+// matches reports whether a later record with the message's ID is that message: it has the same
+// position, publishes a row that the fill has just read, or is a retry with the same data.
 func (m filledMessage) matches(rec *wire.Record) bool {
 	age := time.Since(m.at)
-	if !m.logged && age < publishDelay {
+	samePlace := m.pos.Offset == rec.Offset && m.pos.Epoch == rec.Epoch.String()
+	if samePlace || m.pos.Epoch == "" && age < publishDelay {
 		return true
 	}
 	env, err := decodeEnvelope(rec.Data)
 	return err == nil && age < follow.RepeatWindow && maphash.Bytes(filledSeed, env.data) == m.sum
 }
 
-// add records the messages of a fill, and the log's current end.
-func (f *filledSet) add(messages []Message, end uint64) {
+// add records the messages of a fill, during which the log grew from offset before to after.
+func (f *filledSet) add(messages []Message, before, after uint64) {
 	if f.later == nil || len(f.later) > maxFilled {
 		f.later = map[string]filledMessage{}
 	}
-	if f.ids == nil || len(f.ids) > maxFilled {
-		f.ids = map[string]bool{}
+	if f.upTo == nil || len(f.upTo) > maxFilled {
+		f.upTo, f.end = map[string]uint64{}, 0
 	}
-	f.end, f.at = end, time.Now()
+	f.at = time.Now()
 	for _, m := range messages {
-		f.ids[m.ID] = true
-		f.later[m.ID] = filledMessage{f.at, maphash.Bytes(filledSeed, m.Data), m.Position.Epoch != ""}
+		if m.Position.Epoch == "" {
+			f.cover(m.ID, after)
+		} else {
+			f.cover(m.ID, before)
+		}
+		f.later[m.ID] = filledMessage{f.at, maphash.Bytes(filledSeed, m.Data), m.Position}
 	}
+}
+
+// cover makes the records with an ID repeats, up to an offset. Call add first.
+func (f *filledSet) cover(id string, offset uint64) {
+	f.upTo[id], f.end = max(f.upTo[id], offset), max(f.end, offset)
 }
 
 // repeats reports whether the subscriber has had a record as a fill. The set may be nil.
@@ -69,7 +79,7 @@ func (f *filledSet) repeats(rec *wire.Record) bool {
 		return false
 	}
 	m, ok := f.later[rec.ID]
-	return rec.Offset <= f.end && f.ids[rec.ID] || ok && m.matches(rec)
+	return rec.Offset <= f.upTo[rec.ID] || ok && m.matches(rec)
 }
 
 // passed notes that the subscription has moved past a record, and forgets what no later record can
@@ -79,7 +89,7 @@ func (f *filledSet) passed(rec *wire.Record) {
 		return
 	}
 	if rec.Offset >= f.end {
-		f.ids = nil
+		f.upTo = nil
 	}
 	if delete(f.later, rec.ID); f.later != nil && time.Since(f.at) > follow.RepeatWindow {
 		f.later = nil

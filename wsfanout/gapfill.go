@@ -7,6 +7,7 @@ import (
 	"runtime/debug"
 	"time"
 
+	"github.com/nines-go/nines/wsfanout/internal/follow"
 	"github.com/nines-go/nines/wsfanout/internal/frame"
 	"github.com/nines-go/nines/wsfanout/internal/sock"
 )
@@ -23,6 +24,7 @@ func (d *delivery) fillLocked(s *sub, gap Gap, report frame.Server) bool {
 	}
 	id, topic, fill := s.id, gap.Topic, d.fillGap
 	ok := d.up.spawn(func(ctx context.Context) {
+		before, _ := d.up.at(topic)
 		ctx, cancel := s.conn.sock.Bind(ctx)
 		defer cancel()
 		messages, err := d.fill(ctx, fill, gap)
@@ -37,10 +39,10 @@ func (d *delivery) fillLocked(s *sub, gap Gap, report frame.Server) bool {
 			if report.Filled = err == nil; report.Filled {
 				report.Fills = len(messages)
 			}
-			end, _ := d.up.at(topic)
-			s.filled.add(messages, end.Offset)
-			if report.Filled {
-				s.filled.ids[gap.After] = true // it may have been published again
+			after, _ := d.up.at(topic)
+			s.filled.add(messages, before.Offset, after.Offset)
+			if report.Filled && follow.IsLoss(gap.Reason) {
+				s.filled.cover(gap.After, after.Offset) // it may have been published again
 			}
 			s.fills = append(s.fills[:0], sock.Text(frame.Marshal(report)))
 			for _, m := range messages {

@@ -55,7 +55,11 @@ func hubInBubble(t *testing.T, cfg wsfanout.Config) *server {
 	t.Cleanup(wg.Wait)
 	wg.Go(func() { _ = hub.Run(t.Context()) })
 	s := &server{hub: hub}
-	settled(t, s)
+	if cfg.Broker == nil {
+		settled(t, s)
+	} else { // it leads no partition
+		require.Eventually(t, func() bool { return hub.Check(t.Context()) == nil }, patience, time.Millisecond)
+	}
 	return s
 }
 

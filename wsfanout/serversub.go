@@ -78,14 +78,16 @@ func waitForAll(ctx context.Context, started []chan struct{}) bool {
 	return true
 }
 
-// markLateLocked makes those of the subscriptions that still have no position begin with a gap.
-func (c *Conn) markLateLocked(topics []string) {
+// markLateLocked makes those of the subscriptions that still have no position begin with a gap,
+// and returns one of them, or nil.
+func (c *Conn) markLateLocked(topics []string) (late *sub) {
 	for _, t := range topics {
 		if s := c.subs[t]; s != nil && s.mode == waiting && s.at.IsZero() {
 			if s.origin == nil { // the client made it
 				s.origin = &origin{marker: s.last, claimed: true}
 			}
-			s.origin.late = true
+			s.origin.late, late = true, s
 		}
 	}
+	return late
 }

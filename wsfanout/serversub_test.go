@@ -149,3 +149,37 @@ func TestServerSubscriptionThatMissesMessagesBeginsWithAGap(t *testing.T) {
 		l.sees(t, "room", []string{"a"})
 	})
 }
+
+// Without leaders, an OnConnect that subscribes to one topic at a time waits once, not for each.
+func TestSubscribeWaitsOnceDuringAnOutage(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		const topics = 20
+		broker, took := wsfanouttest.NewBroker(), make(chan time.Duration, 10)
+		network := wsfanouttest.NewNetwork()
+		t.Cleanup(network.Close)
+		conns := make(chan *wsfanout.Conn, 10)
+		s, cfg := hubOverPipes(t, wsfanout.Config{
+			Broker: broker, Transport: network.Join("A"),
+			OnConnect: func(ctx context.Context, c *wsfanout.Conn) (err error) {
+				start := time.Now()
+				for i := 0; i < topics && err == nil; i++ {
+					err = c.Subscribe(ctx, fmt.Sprint("room", i))
+				}
+				took <- time.Since(start)
+				conns <- c
+				return err
+			},
+		})
+		broker.Break()
+		l := listen(t, cfg)
+		require.Equal(t, 5*time.Second, <-took)
+		broker.Mend()
+		l.subscribed(t, topics)
+		require.Equal(t, topics, l.gapCount())
+
+		require.NoError(t, (<-conns).Subscribe(t.Context(), "later"))
+		publish(t, s, "later", "1")
+		l.sees(t, "later", []string{"1"})
+		require.Equal(t, topics, l.gapCount(), "after the outage, Subscribe waits again")
+	})
+}

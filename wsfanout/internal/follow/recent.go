@@ -33,8 +33,12 @@ type arrival struct {
 	fill         bool
 }
 
+// IsLoss reports whether the hubs may have lost messages, and their memory of IDs, at a gap with
+// this reason. At any other gap, the same log continues at a later offset.
+func IsLoss(reason string) bool { return reason != "ring_overrun" && reason != "slow" }
+
 func (r *recent) gap(reason string) {
-	if r.gaps++; reason != "ring_overrun" && reason != "slow" {
+	if r.gaps++; IsLoss(reason) {
 		r.losses++
 	}
 }

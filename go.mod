@@ -12,7 +12,9 @@ go 1.26.0
 //
 // Those three set the versions of Prometheus, testify and the other modules of golang.org/x.
 // Applications choose their own SQL drivers: only jobspgx, the examples and the tests import one.
-// Before v1.40.1, modernc.org/sqlite can keep the database locked after a query is canceled.
+// GO-2026-5004 in pgx needs a statement with both arguments and a dollar-quoted string, and ours
+// have none. Before v1.40.1, modernc.org/sqlite can keep the database locked after a query is
+// canceled.
 
 require (
 	github.com/coder/websocket v1.8.14

@@ -17,6 +17,8 @@ import (
 
 const mastersTopic = "chat.masters"
 
+var errFailingOver = errors.New("another failover is running: try again when it has ended")
+
 // failOver promotes a replica: the one whose data source contains arg, or else the one that has
 // received the most. It refuses unless the master is gone, because two masters would both take
 // writes. All servers follow by themselves (SqlSettings.FollowMaster).
@@ -28,6 +30,11 @@ func (s *Server) failOver(ctx context.Context, arg string) error {
 	if !c.FollowMaster {
 		return errors.New("SqlSettings.FollowMaster is false: set it and reload, so that the servers follow the new master")
 	}
+	// The flag is set before the other servers are asked, so of two failovers at least one sees the other.
+	if !s.failingOver.CompareAndSwap(false, true) {
+		return errFailingOver
+	}
+	defer s.failingOver.Store(false)
 	if err := s.noMaster(ctx); err != nil {
 		return err
 	}
@@ -56,13 +63,15 @@ func (s *Server) failOver(ctx context.Context, arg string) error {
 	}
 	s.log.Warn("promoting a replica to master", "replica", best.String(), "received", best.received)
 	if err := promote(ctx, best.source); err != nil {
-		return fmt.Errorf("%s cannot be promoted (%w): GRANT EXECUTE ON FUNCTION pg_promote TO the user of SqlSettings, or run pg_ctl promote there", best, err)
+		return fmt.Errorf("%s is not promoted yet (%w): run pg_ctl promote there; promote no other replica while "+
+			"this one runs, because it may still become the master", best, err)
 	}
 	return nil
 }
 
 func masterAnswers(masters []string) error {
 	return fmt.Errorf("the master %s still answers: stop it first (pg_ctl stop -m fast), and nothing is lost; "+
+		"if it is frozen, kill it or turn its machine off; "+
 		"if you are sure that it is stopped and only a proxy answers, run pg_ctl promote on a replica",
 		strings.Join(masters, ", "))
 }
@@ -88,6 +97,14 @@ func (s *Server) noMaster(ctx context.Context) error {
 	}
 	wg.Wait()
 	return cmp.Or(errs...) // The others usually see the same.
+}
+
+// answerMasters responds to noMaster.
+func (s *Server) answerMasters(ctx context.Context, from string, _ struct{}) ([]string, error) {
+	if from != s.node.ID() && s.failingOver.Load() {
+		return nil, errFailingOver
+	}
+	return s.masters(ctx), nil
 }
 
 // masters describes the data sources that may still take writes, without their passwords.

@@ -2,15 +2,18 @@ package server_test
 
 import (
 	"context"
+	"database/sql"
 	"io"
 	"net"
 	"net/http"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/nines-go/nines/cluster"
 	"github.com/nines-go/nines/examples/chat/internal/server"
 	"github.com/nines-go/nines/internal/lab"
 )
@@ -41,9 +44,12 @@ func TestFailOver(t *testing.T) {
 }
 
 // failOver presses the button and returns the error, if any.
-func (p *person) failOver() (fault string) {
+func (p *person) failOver() (fault string) { return p.failOverTo("") }
+
+func (p *person) failOverTo(replica string) (fault string) {
 	var answer struct{ Results map[string]string }
-	p.must(http.StatusOK, "POST", "/admin/ha/action", map[string]string{"card": "database", "action": "fail over"}, &answer)
+	action := map[string]string{"card": "database", "action": "fail over", "arg": replica}
+	p.must(http.StatusOK, "POST", "/admin/ha/action", action, &answer)
 	for _, fault = range answer.Results {
 	}
 	return fault
@@ -106,6 +112,44 @@ func TestFailOverRefusesUnlessTheMasterIsGone(t *testing.T) {
 	require.Contains(t, ann.failOver(), "still answers", "the kernel of a frozen server accepts connections")
 	frozen.Close()
 	require.Empty(t, ann.failOver(), "one replica streams from the other, which is no sign of a master")
+}
+
+// Operators choose different replicas at the same moment, on one server and on two.
+func TestConcurrentFailOversLeaveOneMaster(t *testing.T) {
+	t.Parallel()
+	db := lab.Postgres(t, 2)
+	cfg := config(t.TempDir())
+	cfg.SqlSettings.DriverName, cfg.SqlSettings.DataSource = "postgres", db.URL(0)
+	cfg.SqlSettings.DataSourceReplicas = []string{db.URL(1), db.URL(2)}
+	c := &cfg.ClusterSettings
+	c.Enable, c.ClusterName, c.EncryptionKeys = true, "test", []string{cluster.FormatKey(cluster.NewKey())}
+	c.BindAddress, c.AdvertiseAddress, c.GossipPort = "127.0.0.1", "127.0.0.1", 0
+	var servers []*running
+	for _, c.NodeName = range []string{"node1", "node2"} {
+		servers = append(servers, start(t, cfg, server.Options{Demo: true}))
+	}
+	require.Eventually(t, func() bool { return servers[0].settled(2) && servers[1].settled(2) }, long, 20*time.Millisecond)
+	db.Replayed()
+	db.Kill(0)
+
+	var wg sync.WaitGroup
+	for _, choice := range []struct{ server, replica int }{{0, 1}, {0, 2}, {1, 2}} {
+		wg.Go(func() { t.Log(newPerson(t, servers[choice.server].url).failOverTo(db.Addr(choice.replica))) })
+	}
+	wg.Wait()
+	newPerson(t, servers[0].url).failOver() // All of them may have been refused.
+	masters := 0
+	for replica := 1; replica <= 2; replica++ {
+		conn, err := sql.Open("postgres", db.URL(replica))
+		require.NoError(t, err)
+		defer conn.Close()
+		var standby bool
+		require.NoError(t, conn.QueryRow(`SELECT pg_is_in_recovery()`).Scan(&standby))
+		if !standby {
+			masters++
+		}
+	}
+	require.Equal(t, 1, masters)
 }
 
 func TestFailOverLeavesMySQLAlone(t *testing.T) {

@@ -74,6 +74,8 @@ type Server struct {
 	others   atomic.Pointer[otherServers]
 	draining atomic.Bool
 	closing  chan struct{} // closed when streams must end
+
+	failingOver atomic.Bool // failOver runs here
 }
 
 // Run serves until stop is closed, ctx ends or a part fails, and then shuts down gracefully. It

@@ -131,12 +131,14 @@ func kindOf(said string, head []byte) string {
 
 // mayRead reports whether the user uploaded the file or may enter the room of its message.
 func (s *API) mayRead(w http.ResponseWriter, r *http.Request, user store.User, key string) bool {
+	ctx, cancel := s.untilMasterFails(r.Context())
+	defer cancel()
 	f, err := store.File{}, store.ErrNotFound
 	if fileKey.MatchString(key) {
-		f, err = s.store.File(r.Context(), key)
+		f, err = s.store.File(ctx, key)
 	}
 	if err == nil && (f.Message != "" || f.User != user.Name) {
-		_, err = s.Access.room(r.Context(), user.Name, f.Room)
+		_, err = s.Access.room(ctx, user.Name, f.Room)
 	}
 	switch {
 	case errors.Is(err, store.ErrNotFound):

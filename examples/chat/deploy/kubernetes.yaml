@@ -71,7 +71,8 @@ spec:
             - {name: NINES_CLUSTERSETTINGS_ADVERTISEADDRESS, valueFrom: {fieldRef: {fieldPath: status.podIP}}}
             # Kubernetes 1.35 copies this label from the node to the pod. Without it the zone is empty.
             - {name: NINES_CLUSTERSETTINGS_ZONE, valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}}
-            # The networks that pods usually have. Narrow this to that of your Ingress controller or load balancer.
+            # The networks that pods usually have. Narrow this to that of your Ingress controller or load balancer:
+            # other pods, and visitors from these networks whose X-Forwarded-For it passes on, can claim any address.
             - {name: NINES_SERVICESETTINGS_TRUSTEDPROXIES, value: "10.0.0.0/8 172.16.0.0/12 192.168.0.0/16 100.64.0.0/10 fc00::/7"}
             - {name: NINES_SQLSETTINGS_DRIVERNAME, value: postgres}
             - {name: NINES_FILESETTINGS_DIRECTORY, value: /files}

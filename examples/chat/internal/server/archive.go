@@ -101,7 +101,7 @@ func (a *archive) find(ctx context.Context, seq int64) (*segment, error) {
 			for _, key := range append(slices.Clip(a.supplements[start]), fileKey(start)) {
 				list, err := a.read(ctx, key)
 				if err != nil {
-					return nil, fmt.Errorf("export %q cannot be read (%w): put it back from a backup", key, err)
+					return nil, fmt.Errorf("export %q cannot be read (%w): put it back from a backup, or move it away", key, err)
 				}
 				s.add(list)
 				s.first, s.last = list[0], list[len(list)-1] // The file itself comes last.

@@ -178,6 +178,10 @@ func TestExportAfterARestore(t *testing.T) {
 			&filestore.PutOptions{Metadata: map[string]string{"last": "1"}})
 		require.NoError(t, err)
 		h.retain("a")
-		require.NotEqualValues(t, "succeeded", h.runJob("export").State)
+		job := h.runJob("export")
+		require.NotEqualValues(t, "succeeded", job.State)
+		require.Contains(t, fmt.Sprint(job), "move it away", "the remedy for an operator without a copy")
+		require.NoError(t, exports.Delete(t.Context(), exportName(0)))
+		h.export("a")
 	})
 }

@@ -1,11 +1,14 @@
 package deploy_test
 
 import (
+	"context"
 	"net/http"
 	"net/http/cookiejar"
+	"net/http/httptest"
 	"regexp"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
@@ -65,4 +68,43 @@ func TestReadsContinueWhileWritesFail(t *testing.T) {
 		}
 	}
 	writes.Wait()
+}
+
+// nginx takes a request that its client gives up for a success, which would put a frozen server back
+// into rotation. The servers are imitations, and nginx's timeouts are shortened.
+func TestAbandonedWriteLeavesFrozenServerOut(t *testing.T) {
+	t.Parallel()
+	healthy := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
+	defer healthy.Close()
+	var reads atomic.Int64
+	writing, giveUp := context.WithCancel(t.Context())
+	thaw := make(chan struct{})
+	frozen := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+		if r.Method == "GET" {
+			reads.Add(1)
+		} else {
+			giveUp()
+		}
+		<-thaw
+	}))
+	defer frozen.Close()
+	defer close(thaw)
+	conf := strings.NewReplacer("10.10.10.2:8065", frozen.Listener.Addr().String(), "fail_timeout=5s", "fail_timeout=1s").
+		Replace(read(t, "nginx.conf"))
+	conf = regexp.MustCompile(`proxy_read_timeout +10s`).ReplaceAllString(conf, "proxy_read_timeout 500ms")
+	proxy := localNginx(t, upstreamAddr.ReplaceAllString(conf, healthy.Listener.Addr().String()))
+	call := func(ctx context.Context, method string) {
+		req, _ := http.NewRequestWithContext(ctx, method, "http://"+proxy+"/api/v4/rooms", nil)
+		if res, err := http.DefaultClient.Do(req); err == nil {
+			res.Body.Close()
+		}
+	}
+
+	require.True(t, eventually(func() bool { call(t.Context(), "GET"); return reads.Load() > 0 }))
+	require.True(t, eventually(func() bool { call(writing, "POST"); return writing.Err() != nil }))
+	reads.Store(0)
+	for range 30 {
+		call(t.Context(), "GET")
+	}
+	require.Zero(t, reads.Load(), "reads that waited for the frozen server")
 }

@@ -44,19 +44,21 @@ func (m *migrator) isolated(ctx context.Context, f *file, first bool, run func()
 	return run()
 }
 
-// checkForPooler returns an error if f would leave session state on a pooler's server connection.
-// Only a transaction keeps other clients off that connection.
-func (f *file) checkForPooler() error {
-	for _, s := range slices.Backward(f.statements) {
-		if !s.Outside || f.done(s) {
-			continue
-		}
-		if f.state.SetsBefore(s.index()) {
-			return fmt.Errorf("statement %d runs outside a transaction, so the pooler would pass the "+
-				"file's session state to other clients: move the statement to a file of its own, or "+
-				"migrate without the pooler", s.number)
-		}
-		break
+// tuning lists the settings of PostgreSQL that do not change what a statement does. Behind a pooler,
+// a statement outside a transaction runs without them.
+var tuning = []string{"lock_timeout", "statement_timeout", "client_min_messages",
+	"work_mem", "maintenance_work_mem", "max_parallel_maintenance_workers"}
+
+// checkForPooler returns an error if running s outside a transaction would leave session state on a
+// pooler's server connection. Only a transaction keeps other clients off that connection.
+func (m *migrator) checkForPooler(f *file, s *statement) error {
+	if !m.pooled {
+		return nil
+	}
+	if state := f.state.LeftBefore(s.index(), tuning); state != "" {
+		return fmt.Errorf("statement %d runs outside a transaction, so the pooler would pass %s to "+
+			"other clients: move the statement to a file of its own, or migrate without the pooler",
+			s.number, state)
 	}
 	return nil
 }

@@ -49,7 +49,6 @@ type Options struct {
 // migrator is the state of one call.
 type migrator struct {
 	session
-	Options
 	db       DB
 	name     string
 	files    []*file
@@ -89,7 +88,7 @@ func Apply(ctx context.Context, db DB, name string, files fs.FS) error {
 // nothing if a pending file cannot be understood or an applied one was edited.
 func (o Options) Apply(ctx context.Context, db DB, name string, files fs.FS) error {
 	return withMigrator(ctx, db, name, files, func(m *migrator) error {
-		m.Options = o
+		m.pooled = o.Pooler && m.dialect == dialect.Postgres
 		p, err := m.plan()
 		if err != nil || p.empty() {
 			return err
@@ -212,8 +211,10 @@ func (m *migrator) checkedPlan(ctx context.Context) (plan, error) {
 	}
 	for _, f := range p.run {
 		f.trackState(m.dialect)
-		if f.refusal == nil && m.Pooler && m.dialect == dialect.Postgres {
-			f.refusal = f.checkForPooler()
+		for _, s := range f.statements {
+			if f.refusal == nil && s.Outside && !f.done(s) {
+				f.refusal = m.checkForPooler(f, s)
+			}
 		}
 		if f.refusal != nil {
 			err = errors.Join(err, fmt.Errorf("nothing was run: %s: %w", f.name, f.refusal))

@@ -77,7 +77,7 @@ func (m *migrator) unbounded(ctx context.Context, fn func() error) error {
 		return err
 	case lift == "":
 		return fn()
-	case m.Pooler:
+	case m.pooled:
 		if err = fn(); ctx.Err() == nil && hasState(err, queryCanceled) {
 			err = fmt.Errorf("%w: run the migration without the pooler, or without a statement timeout", err)
 		}

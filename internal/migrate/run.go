@@ -80,6 +80,9 @@ func (m *migrator) runPending(ctx context.Context, f *file, group []*statement) 
 	implicit := func(s *statement) bool { return !s.Explicit }
 	switch {
 	case len(group) == 1 && hasState(err, activeTransaction, invalidTermination):
+		if err := m.checkForPooler(f, group[0]); err != nil {
+			return err
+		}
 		return m.runOutside(ctx, f, group[0])
 	case hasState(err, activeTransaction, invalidTermination, objectInUse, unsafeEnumValue) &&
 		slices.ContainsFunc(group[1:], implicit):

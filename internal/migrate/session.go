@@ -31,6 +31,9 @@ type session struct {
 	// then keeps the session on one server connection, and gives that to no other client.
 	chains  bool
 	chained bool // such a transaction is open
+
+	pooled  bool   // other clients get the server connection when the chain ends
+	carried string // statements that restore the settings that unchain has reset
 }
 
 // SQLSTATE codes of PostgreSQL.
@@ -135,12 +138,15 @@ func (s *session) enter(ctx context.Context) error {
 	return nil
 }
 
-// leave undoes enter. If it cannot, it ends the session.
+// leave undoes enter, and releases the lock of a chain. If it cannot, it ends the session.
 func (s *session) leave(ctx context.Context) {
+	ctx = context.WithoutCancel(ctx)
+	if s.chained && s.exec(ctx, `ROLLBACK; `+beginPostgres) != nil {
+		s.discard()
+	}
 	if s.dialect != dialect.MySQL {
 		return
 	}
-	ctx = context.WithoutCancel(ctx)
 	err := s.exec(ctx, `DO RELEASE_LOCK(?)`, s.lock)
 	for _, query := range s.cleanup {
 		err = errors.Join(err, s.exec(ctx, query))
@@ -154,7 +160,7 @@ func (s *session) leave(ctx context.Context) {
 // connection too if a transaction is open.
 func (s *session) discard() {
 	_ = s.conn.Raw(func(any) error { return driver.ErrBadConn })
-	s.chains, s.chained = false, false
+	s.chains, s.chained, s.carried = false, false, ""
 }
 
 var errBusy = errors.New("another process is migrating")
@@ -199,7 +205,10 @@ func (s *session) begin(ctx context.Context) error {
 				return err
 			}
 		}
-		return s.tryAdvisoryLock(ctx)
+		if err := s.tryAdvisoryLock(ctx); err != nil || s.carried == "" {
+			return err
+		}
+		return s.exec(ctx, s.carried)
 	case s.serializable:
 		// Reading the ledger would take gap locks, on which callers for two schemas deadlock.
 		if err := s.exec(ctx, `SET TRANSACTION ISOLATION LEVEL REPEATABLE READ`); err != nil {
@@ -213,17 +222,23 @@ func (s *session) begin(ctx context.Context) error {
 func (s *session) locked(ctx context.Context, fn func() error) error {
 	return s.retry(ctx, func() error {
 		err := s.begin(ctx)
+		// Callers that wait must not use up a pooler's server connections. A chain therefore starts
+		// only with the lock, and takes it again at once so that no other chain starts.
+		s.chained = s.chained || s.chains && err == nil
+		commit, rollback := `COMMIT`, `ROLLBACK`
+		if s.chained { // a COMMIT that fails on a deferred constraint would leave no transaction open
+			next := beginPostgres + `; ` + s.advisoryLock() + `; ` + idleTimeout
+			commit, rollback = `SET CONSTRAINTS ALL IMMEDIATE; COMMIT; `+next, `ROLLBACK; `+next
+		}
 		if err == nil {
 			err = fn()
-		}
-		commit, rollback := `COMMIT`, `ROLLBACK`
-		if s.chains { // a COMMIT that fails on a deferred constraint would leave no transaction open
-			commit, rollback = `SET CONSTRAINTS ALL IMMEDIATE; COMMIT; `+beginPostgres, `ROLLBACK; `+beginPostgres
 		}
 		if err == nil {
 			err = s.exec(ctx, commit)
 		}
-		s.chained = s.chains
+		if err == nil {
+			s.carried = ""
+		}
 		// Even a canceled BEGIN may have taken effect.
 		if err != nil && s.exec(context.WithoutCancel(ctx), rollback) != nil {
 			s.chained = false
@@ -237,18 +252,35 @@ func (s *session) unchain(ctx context.Context) error {
 	if !s.chained {
 		return nil
 	}
+	var name, value, reset string
+	if s.pooled {
+		err := s.each(ctx, `SELECT name, quote_literal(setting) FROM pg_settings
+			WHERE source = 'session' AND name IN ('`+strings.Join(tuning, `', '`)+`')`,
+			nil, []any{&name, &value}, func() {
+				reset += `RESET ` + name + `; `
+				s.carried += `SET ` + name + ` = ` + value + `;`
+			})
+		if err != nil {
+			return err
+		}
+	}
 	s.chained = false
-	return s.exec(ctx, `COMMIT`)
+	return s.exec(ctx, reset+`COMMIT`)
+}
+
+// advisoryLock returns the query that tries to take PostgreSQL's lock.
+func (s *session) advisoryLock() string {
+	h := fnv.New64a()
+	h.Write([]byte(s.lock))
+	return fmt.Sprintf(`SELECT pg_try_advisory_xact_lock(%d)`, int64(h.Sum64()))
 }
 
 // tryAdvisoryLock locks for the length of the transaction, which also works behind a transaction
 // pooler. It does not wait in the server: a waiting query holds a snapshot, and CREATE INDEX
 // CONCURRENTLY waits for all older snapshots.
 func (s *session) tryAdvisoryLock(ctx context.Context) error {
-	h := fnv.New64a()
-	h.Write([]byte(s.lock))
 	var got bool
-	err := s.conn.QueryRowContext(ctx, `SELECT pg_try_advisory_xact_lock($1)`, int64(h.Sum64())).Scan(&got)
+	err := s.conn.QueryRowContext(ctx, s.advisoryLock()).Scan(&got)
 	if err != nil {
 		return err
 	}
@@ -268,5 +300,7 @@ func (s *session) tryAdvisoryLock(ctx context.Context) error {
 // keepLock lets the transaction idle for another minute, after which the server takes the lock from
 // a frozen process. It also closes the previous query's portal, and so releases its snapshot.
 func (s *session) keepLock(ctx context.Context) error {
-	return s.exec(ctx, `SET LOCAL idle_in_transaction_session_timeout = '60s'`)
+	return s.exec(ctx, idleTimeout)
 }
+
+const idleTimeout = `SET LOCAL idle_in_transaction_session_timeout = '60s'`

@@ -24,6 +24,9 @@ type effect struct {
 	sets, reads []string
 	frees       string // the state that the statement only releases
 	local       bool   // its effect ends with the transaction
+
+	resets        bool // it gives a setting its default value
+	dropsOnCommit bool // its temporary table ends with the transaction
 }
 
 // The prefixes of keys, and the key of the last inserted ID.
@@ -167,6 +170,7 @@ func (s *Statement) ownEffect(d dialect.Dialect) (e effect) {
 	case createsTemporary.MatchString(s.Outline):
 		name := s.name(createsTemporary)
 		e = effect{repeatability: min(computed, s.evaluates(name)), sets: []string{temporary + name}}
+		e.dropsOnCommit = strings.Contains(s.Outline, " ON COMMIT DROP ")
 		if definesProgram.MatchString(s.Outline) {
 			e.repeatability = constant
 		}
@@ -179,7 +183,8 @@ func (s *Statement) ownEffect(d dialect.Dialect) (e effect) {
 	case d == dialect.MySQL && starts("SET"):
 		return s.assignments()
 	case d == dialect.Postgres && setsPostgres.MatchString(s.Outline):
-		return effect{repeatability: constant, sets: []string{setting + s.name(setsPostgres)}}
+		return effect{repeatability: constant, sets: []string{setting + s.name(setsPostgres)},
+			resets: starts("RESET") || strings.HasSuffix(s.Outline, " DEFAULT ")}
 	case d == dialect.SQLite:
 		return s.sqliteEffect()
 	}

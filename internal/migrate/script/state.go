@@ -177,12 +177,29 @@ func (st *State) Next() int { return st.next }
 // Advance notes that the connection has the state for statement next.
 func (st *State) Advance(next int) { st.next = next }
 
-// SetsBefore reports whether a statement before i leaves state in the session. The last inserted
-// ID does not count.
-func (st *State) SetsBefore(i int) bool {
-	return slices.ContainsFunc(st.effects[:i], func(e effect) bool {
-		return slices.ContainsFunc(e.sets, func(key string) bool { return key != lastID })
-	})
+// LeftBefore names a piece of state that the statements before i leave in a PostgreSQL session once
+// they have committed, or returns "". The last inserted ID and the given settings do not count.
+func (st *State) LeftBefore(i int, settings []string) string {
+	var left []string
+	brief := map[string]bool{lastID: true}
+	for _, name := range settings {
+		brief[setting+name] = true
+	}
+	for _, e := range st.effects[:i] {
+		left = slices.DeleteFunc(left, func(key string) bool {
+			return key == e.frees || e.resets && slices.Contains(e.sets, key)
+		})
+		for _, key := range e.sets {
+			brief[key] = brief[key] || e.dropsOnCommit
+			if !brief[key] && !e.resets {
+				left = append(left, key)
+			}
+		}
+	}
+	if len(left) == 0 {
+		return ""
+	}
+	return left[0]
 }
 
 // FirstFragile returns the first statement whose state another connection may be unable to

@@ -1,6 +1,7 @@
 package tests_test
 
 import (
+	"crypto/rand"
 	"fmt"
 	"strings"
 	"testing"
@@ -217,6 +218,63 @@ func TestSessionStateEndsWithItsFile(t *testing.T) {
 // has just got back to the next client.
 func checkPooler(t *testing.T, db database, name string) {
 	checkIsolation(t, db, name+" isolated")
-	files := db.folder("1_a.sql", "SET lock_timeout = '1s';\nVACUUM seen;")
-	require.ErrorContains(t, migrate.Options{Pooler: true}.Apply(t.Context(), db, name+" refused", files), "a file of its own")
+	apply := func(text string) error {
+		files := db.folder("1_a.sql", strings.ReplaceAll(text, "; ", ";\n"))
+		return migrate.Options{Pooler: true}.Apply(t.Context(), db, rand.Text(), files)
+	}
+	const settings = "SELECT current_setting('lock_timeout') || ' ' || current_setting('search_path')"
+	const path, commits = `"$user", public`, "DO $$ BEGIN COMMIT;END $$; "
+	for _, text := range []string{"SET search_path = a; VACUUM public.seen;", "SET search_path = a; " + commits} {
+		require.ErrorContains(t, apply(text), "a file of its own", text)
+		db.expect(settings, "0 "+path)
+	}
+	require.NoError(t, apply(`CREATE TEMP TABLE a (v int); DROP TABLE a; PREPARE p AS SELECT 1; DEALLOCATE p;
+		CREATE TEMP TABLE b (v int) ON COMMIT DROP; INSERT INTO b VALUES (1);
+		SET search_path = a; RESET search_path; VACUUM seen;`))
+
+	// Other clients can get the connection while the block runs, so it has to lack the timeout.
+	db.run("DELETE FROM seen")
+	require.NoError(t, apply("SET lock_timeout = '1s'; VACUUM seen; INSERT INTO seen "+settings+"; "+
+		"DO $$ BEGIN INSERT INTO seen "+settings+";COMMIT;END $$; INSERT INTO seen "+settings+";"))
+	db.expect("SELECT v FROM seen ORDER BY v", "0 "+path, "1s "+path, "1s "+path)
+	db.expect(settings, "0 "+path)
+}
+
+// Behind a pooler, an open transaction takes a server connection from the application.
+func TestWaitingCallerKeepsNoTransactionOpen(t *testing.T) {
+	t.Parallel()
+	db := fresh(t, lab.Database)
+	db.run("CREATE TABLE n (v int)")
+	blocker, other := db.MustBegin(), db.MustBegin()
+	defer blocker.Rollback()
+	defer other.Rollback()
+	blocker.MustExec("LOCK n")
+	caller := connect(t, db.DriverName(), db.dsn+" application_name=caller")
+	wait := together(t, 1, func(int) error {
+		return caller.apply("a", "1_a.sql", "INSERT INTO n VALUES (1);", "2_b.sql", "INSERT INTO n VALUES (2);")
+	})
+	const sessions = "SELECT pid FROM pg_stat_activity WHERE datname = current_database() AND "
+	db.await(sessions + "wait_event = 'relation'")
+	locked := together(t, 1, func(int) error { _, err := other.Exec(releasedLock(db.dialect, "a")); return err })
+	db.await(sessions + "wait_event = 'advisory'")
+	require.NoError(t, blocker.Commit())
+	locked()
+	db.await(sessions + "application_name = 'caller' AND state = 'idle' AND query = 'ROLLBACK'")
+	require.NoError(t, other.Commit())
+	wait()
+	db.expect("SELECT v FROM n ORDER BY v", "1", "2")
+}
+
+// On MySQL the lock passes to other callers between files. Their releases may have fewer files.
+func TestCallersWithDifferentFilesKeepTheOrder(t *testing.T) {
+	onEachDatabase(t, func(t *testing.T, db database) {
+		db.run("CREATE TABLE n (v bigint)", "INSERT INTO n VALUES (0)")
+		var files []string
+		for i := 1; i <= 8; i++ {
+			step := fmt.Sprintf("UPDATE n SET v = v * 10 + %d;\n", i)
+			files = append(files, fmt.Sprint(i, "_a.sql"), step+step)
+		}
+		together(t, 6, func(i int) error { return db.apply("a", files[:len(files)-i/2*4]...) })()
+		db.expect("SELECT v FROM n", "1122334455667788")
+	})
 }

@@ -119,10 +119,10 @@ func LiftQueryTimeout(ctx context.Context, conn *sql.Conn) (restore func(), err 
 	}, nil
 }
 
-// Stall is a concurrent index build that waits for a session with an older snapshot.
+// Stall is a concurrent index build that has started and not ended.
 type Stall struct {
 	Index string
-	PID   int // of that session
+	PID   int // of the session for whose older snapshot the build waits, or 0
 	// OnLock says that the session itself waits for an advisory lock. An election follower of the
 	// first release does so until it stops.
 	OnLock bool
@@ -141,22 +141,22 @@ func Stalled(ctx context.Context, db DB, name string, files fs.FS) (stall Stall,
 				switch {
 				case f.done(s):
 				case s.blockingIndex() == nil || strings.HasPrefix(s.Outline, "CREATE UNIQUE "):
+					stall.Index = ""
 					return nil
 				case f.building(s):
 					stall.Index = s.blockingIndex()[0]
 				}
 			}
 		}
-		return m.conn.QueryRowContext(ctx, `SELECT current_locker_pid, COALESCE(a.wait_event = 'advisory', false)
-			FROM pg_stat_progress_create_index p LEFT JOIN pg_stat_activity a ON a.pid = current_locker_pid
-			WHERE p.datname = current_database() AND index_relid = to_regclass($1)
+		// Unlike pg_stat_activity, pg_locks also shows the waits of other roles.
+		return m.conn.QueryRowContext(ctx, `SELECT current_locker_pid, EXISTS (SELECT FROM pg_locks l
+				WHERE l.pid = current_locker_pid AND locktype = 'advisory' AND NOT granted)
+			FROM pg_stat_progress_create_index
+			WHERE datname = current_database() AND index_relid = to_regclass($1)
 			AND phase = 'waiting for old snapshots'`, stall.Index).Scan(&stall.PID, &stall.OnLock)
 	})
-	if errors.Is(err, sql.ErrNoRows) {
-		err = nil
-	}
-	if stall.PID == 0 {
+	if err != nil && !errors.Is(err, sql.ErrNoRows) {
 		return Stall{}, err
 	}
-	return stall, err
+	return stall, nil
 }

@@ -65,7 +65,8 @@ func migrateInAdvance(ctx context.Context, db *dbrouter.Router, p Part, log *slo
 			return err == nil, err
 		case stall.OnLock:
 			log.Warn("an index cannot be built while a session waits for an advisory lock, as servers of "+
-				"the first release do; the new servers work without it and build it in the background",
+				"the first release do; the new servers work without it and build it in the background, "+
+				"or, if they have no DDL rights, run this command again after the update",
 				"schema", p.Name, "index", stall.Index, "database_pid", stall.PID)
 			return false, nil
 		case stall.PID != reported:

@@ -63,8 +63,9 @@ func (u *upgrade) wait(ctx context.Context) (stall migrate.Stall, err error) {
 }
 
 // migrate brings the chat's tables up to date. An index build that waits for an old snapshot does
-// not delay the start: that snapshot may belong to a server that is upgraded after this one. The
-// result is then the running migration, and otherwise nil.
+// not delay the start: that snapshot may belong to a server that is upgraded after this one. Nor
+// does a build that fails, such as one that "schema up" has left to a server without DDL rights.
+// The result is then the unfinished migration, and otherwise nil.
 func (s *Server) migrate(ctx context.Context, listener net.Listener) (*upgrade, error) {
 	defer s.serveProbes(listener)()
 	u := startUpgrade(ctx, s.db, chatSchema())
@@ -75,11 +76,14 @@ func (s *Server) migrate(ctx context.Context, listener net.Listener) (*upgrade, 
 		return u, nil
 	}
 	u.stop()
-	if err != nil {
-		return nil, fmt.Errorf("SqlSettings.DataSource %q cannot be brought up to date: %w",
-			dbrouter.Redact(s.cfg.SqlSettings.DataSource), err)
+	if err == nil {
+		return nil, nil
 	}
-	return nil, nil
+	if stall, _ := migrate.Stalled(ctx, s.db.Master(), u.part.Name, u.part.Files); stall.Index != "" {
+		return u, nil // finish logs the error
+	}
+	return nil, fmt.Errorf("SqlSettings.DataSource %q cannot be brought up to date: %w",
+		dbrouter.Redact(s.cfg.SqlSettings.DataSource), err)
 }
 
 // finish waits for a migration that has outlasted the start, and repeats it if it fails.
@@ -94,7 +98,8 @@ func (s *Server) finish(ctx context.Context, u *upgrade) {
 		if errors.Is(err, context.Canceled) {
 			return
 		}
-		s.log.Warn("an index was not built and will be tried again", "error", err)
+		s.log.Warn("an index was not built and will be tried again; searches are slower meanwhile",
+			"error", err)
 		select {
 		case <-time.After(upgradeBackoff):
 		case <-ctx.Done():

@@ -2,6 +2,7 @@ package server_test
 
 import (
 	"context"
+	"crypto/rand"
 	"database/sql"
 	"io/fs"
 	"log/slog"
@@ -103,19 +104,27 @@ func TestSlowMigrationIsAliveAndCanBeStopped(t *testing.T) {
 	awaitQuery(t, db, indexIsBuilding, false)
 }
 
-func TestUpgradeBesideAFollowerOfTheFirstRelease(t *testing.T) {
-	t.Parallel()
-	cfg, db := firstReleaseHistory(t)
-	// These sessions imitate that release's leader, and its follower, which waits with a snapshot.
+// startFollower imitates the first release's leader, and its follower, which waits with a snapshot.
+func startFollower(t *testing.T, db *sql.DB) (stop func()) {
 	leader, err := db.Begin()
 	require.NoError(t, err)
-	defer leader.Rollback()
+	t.Cleanup(func() { leader.Rollback() })
 	_, err = leader.Exec(`SELECT pg_advisory_xact_lock(1, 2); SELECT 1`)
 	require.NoError(t, err)
 	followed := make(chan error, 1)
 	go func() { _, err := db.Exec(`SELECT pg_advisory_xact_lock_shared(1, 2)`); followed <- err }()
 	awaitQuery(t, db, `SELECT count(*) = 1 FROM pg_stat_activity
 		WHERE datname = current_database() AND wait_event = 'advisory'`, true)
+	return func() {
+		require.NoError(t, leader.Commit())
+		require.NoError(t, <-followed)
+	}
+}
+
+func TestUpgradeBesideAFollowerOfTheFirstRelease(t *testing.T) {
+	t.Parallel()
+	cfg, db := firstReleaseHistory(t)
+	stopFollower := startFollower(t, db)
 
 	ctx, cancel := context.WithTimeout(t.Context(), long)
 	defer cancel()
@@ -125,7 +134,35 @@ func TestUpgradeBesideAFollowerOfTheFirstRelease(t *testing.T) {
 
 	signUp(t, start(t, cfg, server.Options{}).url, "ann")
 	awaitQuery(t, db, termsAreIndexed, false)
-	require.NoError(t, leader.Commit())
-	require.NoError(t, <-followed)
+	stopFollower()
+	awaitQuery(t, db, termsAreIndexed, true)
+}
+
+// The owner of the tables runs "schema up", and the servers have a role without DDL rights.
+func TestUpgradeWithASeparateOwner(t *testing.T) {
+	t.Parallel()
+	cfg, db := firstReleaseHistory(t)
+	owner, app := cfg, cfg
+	id := strings.ToLower(rand.Text())
+	owner.SqlSettings.DataSource += " user=owner" + id
+	app.SqlSettings.DataSource += " user=app" + id
+	_, err := db.Exec(strings.ReplaceAll(`CREATE ROLE owner# LOGIN; CREATE ROLE app# LOGIN;
+		REVOKE CREATE ON SCHEMA public FROM PUBLIC; GRANT CREATE ON SCHEMA public TO owner#;
+		ALTER TABLE chat_messages OWNER TO owner#; ALTER TABLE chat_file_texts OWNER TO owner#;
+		GRANT ALL ON nines_migrations TO owner#; GRANT pg_read_all_data, pg_write_all_data TO app#`, "#", id))
+	require.NoError(t, err)
+	stopFollower := startFollower(t, db)
+
+	ctx, cancel := context.WithTimeout(t.Context(), long)
+	defer cancel()
+	complete, err := server.Migrate(ctx, settings.Source{Default: &owner}, slog.New(slog.DiscardHandler))
+	require.NoError(t, err)
+	require.NotContains(t, complete, "chat")
+	signUp(t, start(t, app, server.Options{}).url, "ann")
+
+	stopFollower()
+	complete, err = server.Migrate(ctx, settings.Source{Default: &owner}, slog.New(slog.DiscardHandler))
+	require.NoError(t, err)
+	require.Contains(t, complete, "chat")
 	awaitQuery(t, db, termsAreIndexed, true)
 }

@@ -42,7 +42,8 @@ type Config struct {
 	// OnComplete, if set, is called when the file is stored under u.Key. If it fails or the node
 	// dies, the client's next request or Cleanup calls it again. It can run on two nodes at once,
 	// so it must be idempotent. It can refuse the file by returning the result of Reject. Until it
-	// has decided, a copy of any file that was replaced is kept.
+	// has decided, a copy of any file that was replaced is kept. When Cleanup calls it, ctx has no
+	// values of a request, so OnCreate must put what it needs, such as the user, into u.Metadata.
 	OnComplete func(ctx context.Context, u Upload) error
 
 	// Logger receives errors that clients are not shown. The default is slog.Default().

@@ -42,8 +42,6 @@ func (h *Handler) finish(ctx context.Context, id string) error {
 				return fmt.Errorf("the rejected file %q cannot be withdrawn: %w", u.Key, err)
 			}
 			return u.Rejection.err()
-		case u.Phase == receiving && !u.Prepared && h.cfg.OnComplete != nil:
-			err = u.keepEarlier(ctx)
 		case u.Phase == receiving:
 			err = u.publish(ctx)
 		case accepted:
@@ -89,8 +87,13 @@ func (u *upload) callOnComplete(ctx context.Context) (err error) {
 }
 
 // publish stores the file under its key.
-func (u *upload) publish(ctx context.Context) error {
-	switch err := u.join(ctx); {
+func (u *upload) publish(ctx context.Context) (err error) {
+	if u.h.cfg.OnComplete == nil {
+		_, err = u.join(ctx, u.attributes(), nil)
+	} else {
+		err = u.joinReversibly(ctx)
+	}
+	switch {
 	case errors.Is(err, filestore.ErrInvalidKey):
 		u.h.cfg.Logger.WarnContext(ctx, "upload key is refused", "upload", u.ID, "err", err)
 		return errUnstorable
@@ -100,33 +103,34 @@ func (u *upload) publish(ctx context.Context) error {
 	case err != nil:
 		return err
 	}
-	if u.Prepared {
-		if err := u.claim(ctx); err != nil {
-			return err
-		}
-	}
 	next := u.state
 	next.Phase, next.Rejection = joined, nil
 	return u.advance(ctx, next)
 }
 
-// join streams the parts into the finished file.
-func (u *upload) join(ctx context.Context) error {
+// join streams the parts into the finished file. If beforeCommit is not nil, it is called after the
+// last byte, and its error prevents the write.
+func (u *upload) join(ctx context.Context, opts *filestore.PutOptions, beforeCommit func() error) (filestore.Object, error) {
 	names, err := u.partNames(ctx)
 	if err != nil {
-		return err
+		return filestore.Object{}, err
 	}
 	sum, err := u.hash()
 	if err != nil {
-		return err
+		return filestore.Object{}, err
 	}
-	opts := u.attributes()
 	opts.Size, opts.SHA256 = u.Size, sum.Sum(nil)
 	r, w := io.Pipe()
 	var wg sync.WaitGroup
-	wg.Go(func() { w.CloseWithError(u.copyParts(ctx, w, names)) })
-	_, err = u.h.cfg.Store.Put(ctx, u.Key, r, opts)
+	wg.Go(func() {
+		err := u.copyParts(ctx, w, names)
+		if err == nil && beforeCommit != nil {
+			err = beforeCommit()
+		}
+		w.CloseWithError(err)
+	})
+	o, err := u.h.cfg.Store.Put(ctx, u.Key, r, opts)
 	r.Close()
 	wg.Wait()
-	return err
+	return o, err
 }

@@ -13,6 +13,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines/filestore"
@@ -264,4 +265,67 @@ func TestFileOfAnOlderReleaseIsConfirmedOrWithdrawn(t *testing.T) {
 			require.Equal(t, want, keys(t, s))
 		})
 	}
+}
+
+// unconditional imitates a storage without conditional writes.
+type unconditional struct{ filestore.Driver }
+
+func (unconditional) Capabilities() filestore.Capabilities {
+	return filestore.Capabilities{Headers: true}
+}
+
+// A node stalls at each step before OnComplete, while another accepts an upload to the same key.
+func TestRejectionKeepsAFileThatWasAcceptedMeanwhile(t *testing.T) {
+	for _, c := range []struct{ earlier, conditions bool }{{false, false}, {false, true}, {true, false}, {true, true}} {
+		for _, accepted := range []string{text, "9876543210"} {
+			for step, overtaken := int64(1), true; overtaken; step++ {
+				s := memstore.Open()
+				if !c.conditions {
+					s = filestore.Wrap(s, func(d filestore.Driver) filestore.Driver { return unconditional{d} })
+				}
+				if c.earlier {
+					writeFile(t, s, "earlier")
+				}
+				stalling, faults := filestoretest.NewFaults(s)
+				other := deciding(t, s, nil)
+				var calls atomic.Int64
+				var judged atomic.Bool
+				overtaken = false
+				faults.Before(func(context.Context, string, string) error {
+					if !judged.Load() && calls.Add(1) == step {
+						overtaken = true
+						assert.Equal(t, 204, other.patch(other.create(10), 0, accepted))
+					}
+					return nil
+				})
+				slow := newClient(t, filetus.Config{Store: stalling, OnComplete: func(context.Context, filetus.Upload) error {
+					judged.Store(true)
+					return errRejected
+				}})
+				require.Equal(t, 422, slow.patch(other.create(10), 0, text))
+				if overtaken {
+					got, err := s.ReadFile(t.Context(), "file")
+					assert.Equal(t, accepted, string(got), "step %d, %+v: %v", step, c, err)
+				}
+			}
+		}
+	}
+}
+
+func TestRejectionRestoresTheFileThatTheLastAttemptReplaced(t *testing.T) {
+	s := memstore.Open()
+	writeFile(t, s, "earlier")
+	failing, faults := filestoretest.NewFaults(s)
+	faults.Before(func(_ context.Context, op, key string) error {
+		if strings.EqualFold(op, "put") && key == "file" {
+			return errDown
+		}
+		return nil
+	})
+	rejecting := deciding(t, s, errRejected)
+	url := rejecting.create(10)
+	require.Equal(t, 503, deciding(t, failing, errRejected).patch(url, 0, text))
+	writeFile(t, s, "newer")
+	require.Equal(t, 422, rejecting.patch(url, 10, ""))
+	requireFile(t, s, "newer")
 }

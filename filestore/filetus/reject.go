@@ -2,6 +2,7 @@ package filetus
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/rand"
 	"crypto/sha256"
@@ -21,7 +22,12 @@ import (
 // small object that names the unconfirmed upload that wrote one version of a key. Only a claimed
 // version is ever withdrawn, so a rejection does not touch what others have written since.
 
-const claimSuffix = ".claim"
+const (
+	claimSuffix = ".claim"
+	// joinAttempts limits the joins of one request. The last one replaces whatever is there, so that
+	// an upload to a key that is written all the time still ends.
+	joinAttempts = 4
+)
 
 var validClaim = regexp.MustCompile(`^[0-9a-f]{64}` + regexp.QuoteMeta(claimSuffix) + `$`)
 
@@ -52,7 +58,7 @@ func (u *upload) reject(ctx context.Context, cause error) error {
 	if u.Phase == joined && !u.Prepared { // An older release stored the file and made no claim.
 		o, err := u.h.current(ctx, u.Key)
 		if err == nil && o != nil && !o.Modified.After(u.saved) {
-			err = u.claim(ctx)
+			err = u.claim(ctx, o.Version)
 		}
 		if err != nil {
 			return err
@@ -67,17 +73,77 @@ func (u *upload) reject(ctx context.Context, cause error) error {
 	return u.advance(ctx, next)
 }
 
-// keepEarlier saves the file that the upload is about to replace. Each attempt uses a new name,
-// because a slow node may be copying the upload's own file. The state names the right copy.
-func (u *upload) keepEarlier(ctx context.Context) error {
-	next := u.state
-	next.Prepared = true
-	o, err := u.h.current(ctx, u.Key)
-	if o != nil {
-		if next.EarlierOwner, err = u.h.owner(ctx, o); err != nil {
+// joinReversibly stores and claims the file, and has a copy of the one that it replaces. If the key
+// is written during the join, it starts again, because a rejection would otherwise lose that write.
+func (u *upload) joinReversibly(ctx context.Context) error {
+	for attempt := 1; ; attempt++ {
+		old, err := u.h.current(ctx, u.Key)
+		if err == nil {
+			err = u.keepEarlier(ctx, old, attempt > 1)
+		}
+		if err != nil {
 			return err
 		}
-		next.Earlier = "earlier-" + rand.Text()
+		var o filestore.Object
+		if attempt < joinAttempts {
+			o, err = u.joinOver(ctx, old)
+		} else {
+			o, err = u.join(ctx, u.attributes(), nil)
+		}
+		if err == nil {
+			return u.claim(ctx, o.Version)
+		}
+		if !errors.Is(err, filestore.ErrPrecondition) && !errors.Is(err, fs.ErrExist) || attempt == joinAttempts {
+			return err
+		}
+		if now, err := u.h.load(ctx, u.ID); err != nil || now.step() != u.step() {
+			return cmp.Or[error](err, tusd.ErrMismatchOffset) // Another node was faster.
+		}
+	}
+}
+
+// joinOver is a join that fails with ErrPrecondition or fs.ErrExist unless the key still holds old,
+// which may be nil. Without a conditional write, it compares just before the file is committed.
+func (u *upload) joinOver(ctx context.Context, old *filestore.Object) (filestore.Object, error) {
+	opts, can := u.attributes(), u.h.cfg.Store.Capabilities()
+	if opts.IfAbsent = old == nil && can.IfAbsent; old != nil && can.IfMatch {
+		opts.IfMatch = old.Version
+	}
+	if opts.IfAbsent || opts.IfMatch != "" {
+		// Some servers support conditions only for small objects.
+		if o, err := u.join(ctx, opts, nil); !errors.Is(err, errors.ErrUnsupported) {
+			return o, err
+		}
+	}
+	return u.join(ctx, u.attributes(), func() error {
+		now, err := u.h.current(ctx, u.Key)
+		if err == nil && stamp(now) != stamp(old) {
+			err = filestore.ErrPrecondition
+		}
+		return err
+	})
+}
+
+// keepEarlier saves o, the file that the upload is about to replace, unless that is done already or
+// the upload has written o itself. A file with the upload's content and no claim is taken for the
+// work of a node that died, unless it is recent: it has appeared during this node's own join.
+//
+// Each copy has a new name, because a slow node may be copying the upload's own file. The state
+// names the right one.
+func (u *upload) keepEarlier(ctx context.Context, o *filestore.Object, recent bool) (err error) {
+	if u.Prepared && stamp(o) == u.EarlierStamp {
+		return nil
+	}
+	next := u.state
+	next.Prepared, next.Earlier, next.EarlierOwner, next.EarlierStamp = true, "", "", stamp(o)
+	if o != nil {
+		owner, err := u.h.owner(ctx, o)
+		if err != nil || u.Prepared && (owner == u.ID || owner == "" && !recent && u.isContentOf(o)) {
+			return err
+		}
+		next.Earlier, next.EarlierOwner = "earlier-"+rand.Text(), owner
+	}
+	if next.Earlier != "" {
 		_, err = u.h.cfg.Store.Copy(ctx, u.Key, u.h.partsDir(u.ID)+next.Earlier)
 	}
 	// A damaged file must not block the upload that replaces it.
@@ -96,10 +162,11 @@ func (u *upload) withdraw(ctx context.Context) error {
 	if o == nil {
 		return err
 	}
+	var restored filestore.Object
 	if u.Earlier == "" {
 		err = ignoreMissing(store.Delete(ctx, u.Key))
 	} else {
-		_, err = store.Copy(ctx, u.h.partsDir(u.ID)+u.Earlier, u.Key)
+		restored, err = store.Copy(ctx, u.h.partsDir(u.ID)+u.Earlier, u.Key)
 	}
 	if err == nil {
 		err = ignoreMissing(store.Delete(ctx, u.h.claimKey(o)))
@@ -113,7 +180,7 @@ func (u *upload) withdraw(ctx context.Context) error {
 		return nil
 	}
 	if err == nil {
-		err = other.claim(ctx)
+		err = other.claim(ctx, restored.Version)
 	}
 	if err == nil && other.Rejection != nil {
 		err = other.withdraw(ctx)
@@ -121,10 +188,11 @@ func (u *upload) withdraw(ctx context.Context) error {
 	return err
 }
 
-// claim records that the upload wrote the file under its key, if that has the upload's content.
-func (u *upload) claim(ctx context.Context) error {
+// claim records that the upload wrote the file under its key, if that has the given version and
+// the upload's content.
+func (u *upload) claim(ctx context.Context, version string) error {
 	o, err := u.h.current(ctx, u.Key)
-	if u.isContentOf(o) {
+	if u.isContentOf(o) && o.Version == version {
 		_, err = u.h.cfg.Store.WriteFile(ctx, u.h.claimKey(o), []byte(u.ID), nil)
 	}
 	return err
@@ -165,10 +233,18 @@ func (h *Handler) owner(ctx context.Context, o *filestore.Object) (string, error
 	return string(id), ignoreMissing(err)
 }
 
-// claimKey includes the time, because S3 gives equal content the same version.
 func (h *Handler) claimKey(o *filestore.Object) string {
+	return h.cfg.Prefix + "/" + stamp(o) + claimSuffix
+}
+
+// stamp identifies one write of a key, and is "" for nil. It includes the time, because S3 gives
+// equal content the same version.
+func stamp(o *filestore.Object) string {
+	if o == nil {
+		return ""
+	}
 	sum := sha256.Sum256(fmt.Appendf(nil, "%q %q %d", o.Key, o.Version, o.Modified.Unix()))
-	return fmt.Sprintf("%s/%x%s", h.cfg.Prefix, sum, claimSuffix)
+	return fmt.Sprintf("%x", sum)
 }
 
 // current returns the attributes of the file under key, or nil if there is none. It opens the file,

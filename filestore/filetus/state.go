@@ -45,18 +45,21 @@ type state struct {
 	Prepared     bool       `json:"prepared,omitempty"`      // Earlier is known
 	Earlier      string     `json:"earlier,omitempty"`       // name of the replaced file's copy
 	EarlierOwner string     `json:"earlier_owner,omitempty"` // the upload that had claimed that file
+	EarlierStamp string     `json:"earlier_stamp,omitempty"` // the stamp of that file
 	Rejection    *rejection `json:"rejection,omitempty"`
 }
 
 // step tells apart the states that an upload passes through.
 type step struct {
-	lastPart           string
+	lastPart, earlier  string
 	size               int64
 	phase              int
 	prepared, rejected bool
 }
 
-func (s *state) step() step { return step{s.LastPart, s.Size, s.Phase, s.Prepared, s.Rejection != nil} }
+func (s *state) step() step {
+	return step{s.LastPart, s.Earlier, s.Size, s.Phase, s.Prepared, s.Rejection != nil}
+}
 
 // unconfirmed reports whether the upload has all its bytes, but is neither completed nor rejected.
 func (s *state) unconfirmed() bool {

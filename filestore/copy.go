@@ -37,7 +37,8 @@ type CopyOptions struct {
 	// Delete makes Copy delete the objects that only the target has, which the last Copy of a
 	// migration needs. Nothing else may write to the target meanwhile. Those in the way of the
 	// source's objects are deleted first, and the others at the end if no object has failed. Copy
-	// refuses Delete if the source is empty or Keys is set.
+	// refuses Delete if the source has nothing below Prefix, one store is inside the other, or Keys
+	// is set. It cannot tell a folder that is not mounted from one whose files were deleted.
 	Delete bool
 }
 
@@ -151,6 +152,9 @@ func (c *copying) work(ctx context.Context) error {
 		if extras, extrasErr = c.findExtras(ctx); c.opts.DryRun {
 			extras = nil
 		}
+	}
+	if errors.Is(extrasErr, errOverlap) { // Copying could replace files of the source too.
+		return extrasErr
 	}
 	extras, err := c.deleteObstacles(ctx, extras)
 	if err != nil {

@@ -7,11 +7,13 @@ import (
 	"io/fs"
 	"iter"
 	"path"
+	"strings"
 )
 
 // findExtras counts the objects that only the target has, by merging the two sorted listings. With
-// CopyOptions.Delete it also returns their keys.
+// CopyOptions.Delete it also returns their keys, or an error if deleting them is not safe.
 func (c *copying) findExtras(ctx context.Context) (keys []string, err error) {
+	lookalikes := map[likeness][]string{}
 	next, stop := iter.Pull2(c.list(ctx))
 	defer stop()
 	source, more := Object{}, true
@@ -31,21 +33,75 @@ func (c *copying) findExtras(ctx context.Context) (keys []string, err error) {
 		if source.Key != o.Key {
 			if c.extra.Add(1); c.opts.Delete {
 				keys = append(keys, o.Key)
+				lookalikes[likenessOf(o)] = append(lookalikes[likenessOf(o)], o.Key)
 			}
 		}
 	}
-	if len(keys) > 0 && c.from.isEmpty(ctx) {
-		return nil, errors.New("the source is empty, so Delete would empty the target: " +
-			"check the order of the stores, and that the source is mounted")
+	if len(keys) == 0 {
+		return nil, nil
+	}
+	if err := c.checkSource(ctx, lookalikes); err != nil {
+		return nil, err
 	}
 	return keys, nil
 }
 
-func (s *Store) isEmpty(ctx context.Context) bool {
-	for range s.List(ctx, "", "") {
-		return false
+// likeness is what two listings show alike if they show the same file.
+type likeness struct {
+	name           string
+	size, modified int64
+}
+
+func likenessOf(o Object) likeness { return likeness{path.Base(o.Key), o.Size, o.Modified.Unix()} }
+
+var (
+	errEmptySource = errors.New("the source is empty, so Delete would empty the target: " +
+		"check the order of the stores, the prefix, and that the source is mounted")
+	errOverlap = errors.New("the stores overlap, so Delete would delete files of the source: " +
+		"use a target that is neither inside the source nor around it")
+)
+
+// checkSource returns an error if the source is empty, or if one of the extras is a file of the
+// source under a longer or shorter key.
+func (c *copying) checkSource(ctx context.Context, extras map[likeness][]string) error {
+	result := errEmptySource
+	apart := map[[2]string]bool{} // pairs of folders that are known to be different ones
+	for o, err := range c.list(ctx) {
+		if err != nil {
+			return omissions{}.merge(err) // Omitted files prevent all deletions.
+		}
+		result = nil
+		for _, key := range extras[likenessOf(o)] {
+			var pair [2]string
+			if strings.HasSuffix(o.Key, "/"+key) {
+				pair[0] = strings.TrimSuffix(o.Key, key)
+			} else if strings.HasSuffix(key, "/"+o.Key) {
+				pair[1] = strings.TrimSuffix(key, o.Key)
+			}
+			if pair == [2]string{} || apart[pair] || c.opts.DryRun {
+				continue
+			}
+			if err := c.checkApart(ctx, pair[0], pair[1]); err != nil {
+				return err
+			}
+			apart[pair] = true
+		}
 	}
-	return true
+	return result
+}
+
+// checkApart returns errOverlap if an object that is written below a prefix of the target appears
+// below a prefix of the source.
+func (c *copying) checkApart(ctx context.Context, fromPrefix, toPrefix string) error {
+	name := "overlap-" + newID()
+	if _, err := c.to.put(ctx, toPrefix+name, strings.NewReader(""), &PutOptions{}); err != nil {
+		return err
+	}
+	found, err := c.from.Exists(ctx, fromPrefix+name)
+	if found {
+		err = errOverlap
+	}
+	return errors.Join(err, c.to.Delete(ctx, toPrefix+name))
 }
 
 // deleteObstacles deletes the extras that can be in the way of the source's objects, and returns

@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"github.com/stretchr/testify/require"
 
@@ -80,4 +81,45 @@ func TestCopyDeletesObstaclesFirst(t *testing.T) {
 	for _, key := range []string{"Renamed", "was a file/k", "was a folder"} {
 		require.Equal(t, key, read(t, to, strings.ToLower(key)))
 	}
+}
+
+func TestCopyDeletesNothingBelowAnEmptyPrefix(t *testing.T) {
+	from, to := memstore.Open(), memstore.Open()
+	writeAll(t, from, "other")
+	writeAll(t, to, "unmounted/a")
+	_, err := filestore.Copy(t.Context(), from, to, &filestore.CopyOptions{Delete: true, Prefix: "unmounted/"})
+	require.ErrorContains(t, err, "source is empty")
+	require.Equal(t, "unmounted/a", read(t, to, "unmounted/a"))
+}
+
+func TestCopyDeletesNothingFromItsSource(t *testing.T) {
+	path := t.TempDir()
+	require.NoError(t, os.Mkdir(filepath.Join(path, "in"), 0o700))
+	memory := memstore.Open()
+	view, err := memory.Sub("in")
+	require.NoError(t, err)
+	for outer, inner := range map[*filestore.Store]*filestore.Store{
+		memory: view, dir(t, path): dir(t, filepath.Join(path, "in")),
+	} {
+		writeAll(t, outer, "b", "in/a", "in/in")
+		for _, pair := range [][2]*filestore.Store{{inner, outer}, {outer, inner}} {
+			want := contents(t, outer)
+			_, err := filestore.Copy(t.Context(), pair[0], pair[1], &filestore.CopyOptions{Delete: true})
+			require.ErrorContains(t, err, "overlap")
+			require.Equal(t, want, contents(t, outer))
+		}
+	}
+}
+
+// A moved file looks like an overlap: it has the name, size and time of its old copy.
+func TestCopyDeletesTheOldCopyOfAMovedFile(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		from, to := memstore.Open(), memstore.Open()
+		writeAll(t, from, "a")
+		writeAll(t, to, "a")
+		require.NoError(t, from.Move(t.Context(), "a", "moved/a"))
+		_, err := filestore.Copy(t.Context(), from, to, &filestore.CopyOptions{Delete: true})
+		require.NoError(t, err)
+		require.Equal(t, contents(t, from), contents(t, to))
+	})
 }

@@ -49,6 +49,8 @@
 // If that request times out, joining continues; a retry on another node may repeat it. An upload
 // can have 250,000 parts, and each request adds at least one.
 //
+// A write to a key at the moment when a rejected file is removed from it can be lost.
+//
 // A file can be read under its key before OnComplete has accepted it. If the request that creates
 // an upload carries the whole file and cannot finish it, the response has status 201 and an offset
 // one byte short, so that the client resumes.

@@ -106,7 +106,7 @@ func (x *exchange) WriteHeader(status int) {
 // message. Any other error is logged and becomes status 503, after which clients retry.
 //
 // From OnComplete, a 4xx status other than 408, 423 and 429 is final: the file is removed, and any
-// file that it replaced is restored.
+// file that it replaced is restored. Avoid 409, which tus clients keep retrying.
 func Reject(status int, message string) error {
 	return tusd.NewError("ERR_UPLOAD_REJECTED", message, status)
 }

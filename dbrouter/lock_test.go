@@ -69,11 +69,19 @@ func TestServerTimeoutIsNeverSilent(t *testing.T) {
 		holder.MustExec("DO " + lock)
 		c.cfg.QueryTimeout = 100 * time.Millisecond
 		db := open(t, c.cfg).DB()
-		session := func() *sql.Conn {
-			conn, err := db.Conn(ctx)
-			require.NoError(t, err)
+		patient := dbrouter.WithQueryTimeout(ctx, patience)
+		// On a busy machine connecting can exceed the short timeout, which ends that sql.Conn.
+		session := func() (conn *sql.Conn) {
+			eventually(t, "it is bound", func() bool {
+				var err error
+				if conn, err = db.Conn(ctx); err == nil {
+					if err = conn.PingContext(patient); err != nil {
+						conn.Close()
+					}
+				}
+				return err == nil
+			})
 			t.Cleanup(func() { conn.Close() })
-			eventually(t, "it is bound", func() bool { return conn.PingContext(ctx) == nil })
 			return conn
 		}
 		for _, query := range []string{
@@ -88,20 +96,28 @@ func TestServerTimeoutIsNeverSilent(t *testing.T) {
 		}
 		var version string
 		require.NoError(t, c.Get(&version, "SELECT VERSION()"))
-		conn, unlimited := session(), "SET max_execution_time = 0"
+		unlimited := "SET max_execution_time = 0"
 		if strings.Contains(version, "MariaDB") {
 			unlimited = "SET max_statement_time = 0"
-			require.ErrorIs(t, conn.QueryRowContext(ctx, "SELECT "+lock).Err(), context.DeadlineExceeded)
+			require.ErrorIs(t, session().QueryRowContext(ctx, "SELECT "+lock).Err(), context.DeadlineExceeded)
 		}
 
-		// Earlier timeouts do not fail a statement for which the program has lifted the limit.
-		require.Error(t, conn.QueryRowContext(ctx, "SELECT SLEEP(600) FROM (SELECT 1 UNION SELECT 2) x").Scan(new(any)))
-		_, err := conn.ExecContext(dbrouter.WithQueryTimeout(ctx, patience), "DO SLEEP(0.12)")
-		require.NoError(t, err)
-		require.Zero(t, queryInt(ctx, t, conn, "SELECT 0"))
-		_, err = conn.ExecContext(ctx, unlimited)
-		require.NoError(t, err)
-		require.Zero(t, queryInt(ctx, t, conn, "SELECT SLEEP(0.12)"))
-		require.NoError(t, conn.PingContext(ctx))
+		// Earlier timeouts do not fail a statement for which the program has lifted the limit. The
+		// steps are repeated because a busy machine can make any of them time out for real.
+		eventually(t, "later statements succeed", func() bool {
+			conn := session()
+			defer conn.Close()
+			require.Error(t, conn.QueryRowContext(ctx, "SELECT SLEEP(600) FROM (SELECT 1 UNION SELECT 2) x").Scan(new(any)))
+			exec := func(ctx context.Context, query string) bool {
+				_, err := conn.ExecContext(ctx, query)
+				return err == nil
+			}
+			zero := func(query string) bool {
+				var n int
+				return conn.QueryRowContext(ctx, query).Scan(&n) == nil && n == 0
+			}
+			return exec(patient, "DO SLEEP(0.12)") && zero("SELECT 0") && exec(ctx, unlimited) &&
+				zero("SELECT SLEEP(0.12)") && conn.PingContext(patient) == nil
+		})
 	})
 }

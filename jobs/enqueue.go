@@ -47,7 +47,9 @@ func (r *Runner) EnqueueManyTx(ctx context.Context, tx Tx, args []Args, opts *En
 }
 
 // Migrate creates or upgrades the tables. Run and the methods that use the Runner's own connections
-// do that by themselves, so it is needed only before a first EnqueueTx or EnqueueManyTx.
+// do that by themselves, so it is needed only before a first EnqueueTx or EnqueueManyTx. A process
+// that never calls Run should call it at startup, because a request's deadline would cancel a long
+// migration.
 func (r *Runner) Migrate(ctx context.Context) error { return r.ensure(ctx) }
 
 func (r *Runner) usable(tx Tx) error {

@@ -41,8 +41,7 @@ func (s dataStore) NewUpload(ctx context.Context, info tusd.FileInfo) (tusd.Uplo
 	u := &upload{h: s.h, state: state{Upload: describe(info), Header: r.Header.Get("Upload-Metadata")}}
 	switch {
 	case r.Header.Get("Upload-Concat") != "": // tusd would take each fragment for a whole file.
-		return nil, tusd.NewError("ERR_CONCATENATION_UNSUPPORTED",
-			"Upload-Concat header is not supported by server", http.StatusBadRequest)
+		return nil, tusd.ErrConcatenationUnsupported
 	case len(u.Header) > maxClientMetadata:
 		return nil, Reject(http.StatusBadRequest, "Upload-Metadata is longer than 16 KiB")
 	case r.ContentLength > u.remaining():

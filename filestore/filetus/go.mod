@@ -5,10 +5,11 @@ go 1.26.0
 // Users get the version that is required below. scripts/pin-modules sets it.
 replace github.com/nines-go/nines => ../..
 
+// Before v2.9.1, the context that tusd passes to the store has a data race.
 require (
 	github.com/nines-go/nines v0.0.0-20261225131855-f47b262f73f6
 	github.com/stretchr/testify v1.11.1
-	github.com/tus/tusd/v2 v2.8.0
+	github.com/tus/tusd/v2 v2.9.1
 	golang.org/x/exp v0.0.0-20250620022241-b7579e27df2b
 	golang.org/x/sync v0.22.0
 )

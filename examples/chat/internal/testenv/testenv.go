@@ -1,4 +1,4 @@
-// Package testenv keeps the environment of whoever runs the tests away from the servers that the
+// Package testenv keeps the caller's environment variables away from the servers that the
 // tests start. The server reads every variable that begins with NINES_, but the test suite uses that
 // prefix too, as in NINES_ENGINES, and a developer's shell may hold settings of a real installation.
 package testenv

@@ -17,10 +17,8 @@ import (
 const (
 	metaSHA256  = "nines-sha256"
 	metaUntyped = "nines-untyped" // no content type was given
-	metaPut     = "nines-put"     // identifies a conditional or multipart write
+	metaPut     = "nines-put"     // identifies a conditional or multipart write; see putMarker
 	metaExpires = "nines-expires" // an Expires that is not a date, which some servers refuse
-
-	metaSpelling = "nines-key" // a key that the server stores under another name
 )
 
 // object converts the server's description of an object.
@@ -44,7 +42,7 @@ func (d *driver) object(i minio.ObjectInfo) filestore.Object {
 			o.ContentType = ""
 		case metaExpires:
 			o.Expires = value
-		case metaPut, metaSpelling:
+		case metaPut:
 		default:
 			if o.Metadata == nil {
 				o.Metadata = map[string]string{}

@@ -45,11 +45,12 @@
 // between that check and the write is not noticed.
 //
 // SeaweedFS reads a backslash as a slash, so `a\b` and "a/b" are one object, which is listed as
-// "a/b" and can be read under both keys. The metadata nines-key records a key with a backslash, and
+// "a/b" and can be read under both keys. The metadata nines-put records a key with a backslash, and
 // writing the object under another spelling fails with filestore.ErrInvalidKey. So does deleting it
 // under another spelling than the recorded or the listed one. The check costs each write one HEAD
-// and is not atomic with the write. An object without the record belongs to its listed name, from
-// which Store.Move can give it to the other. A signed upload cannot have a key with a backslash.
+// and is not atomic with the write. An object of another program belongs to its listed name, from
+// which Store.Move can give it to the other. An object of release 0.1.0 has no known spelling, so
+// the first write under either one replaces it. A signed upload cannot have a key with a backslash.
 //
 // New keys that a server would not list are refused: on SeaweedFS those in folders named ".uploads"
 // or "*.versions" and those that end with a backslash, and on MinIO those with a segment that ends

@@ -84,7 +84,7 @@ func (d *driver) multipart(ctx context.Context, key string, opts *filestore.PutO
 }
 
 func (d *driver) beginUpload(ctx context.Context, key string, opts *filestore.PutOptions, sum []byte) (u *upload, err error) {
-	u = &upload{d: d, key: key, marker: newID(), opts: opts}
+	u = &upload{d: d, key: key, marker: d.putMarker(key, newID()), opts: opts}
 	begin := d.putOptions(key, opts, sum)
 	begin.UserMetadata[metaPut] = u.marker
 	if d.cfg.Checksum == "crc32c" {

@@ -58,7 +58,7 @@ func (d *driver) Put(ctx context.Context, key string, r io.Reader, opts *filesto
 	id := ""
 	put := d.putOptions(key, opts, sum)
 	if opts.IfAbsent || opts.IfMatch != "" {
-		id = newID()
+		id = d.putMarker(key, newID())
 		put.UserMetadata[metaPut] = id
 		condition(&put, opts)
 	}

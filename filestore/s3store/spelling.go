@@ -15,9 +15,14 @@ import (
 
 // SeaweedFS stores `a\b` as "a/b", so two keys can name one object. An object that is written with
 // a backslash therefore records its key, and no other spelling may replace it. An object without
-// that record belongs to the name under which it is listed.
+// that record belongs to the name under which it is listed, unless an earlier release wrote it:
+// those recorded nothing, so their objects may belong to any spelling.
 
-// spelling returns the value of metaSpelling for key, or "" if the server keeps key as it is.
+// putMarker returns the metaPut of a write: its ID, a colon and the spelling of key. Earlier
+// releases wrote only an ID. They hide this metadata from the application, unlike any new name.
+func (d *driver) putMarker(key, id string) string { return id + ":" + d.spelling(key) }
+
+// spelling returns the form in which key is recorded, or "" if the server keeps key as it is.
 func (d *driver) spelling(key string) string {
 	if !d.server().foldsBackslash || !strings.Contains(key, `\`) {
 		return ""
@@ -25,10 +30,11 @@ func (d *driver) spelling(key string) string {
 	return url.QueryEscape(key)
 }
 
-// recordedSpelling returns the metaSpelling of the object i under key. It ignores a record that
+// recordedSpelling returns the spelling of the object i under key. It ignores a record that
 // another program has copied from another object.
 func (d *driver) recordedSpelling(key string, i minio.ObjectInfo) string {
-	recorded, err := url.QueryUnescape(i.Metadata.Get("X-Amz-Meta-" + metaSpelling))
+	_, spelling, _ := strings.Cut(i.Metadata.Get("X-Amz-Meta-"+metaPut), ":")
+	recorded, err := url.QueryUnescape(spelling)
 	if err != nil || d.storedName(recorded) != d.storedName(key) {
 		return ""
 	}
@@ -38,8 +44,8 @@ func (d *driver) recordedSpelling(key string, i minio.ObjectInfo) string {
 // putOptions is options for the object key.
 func (d *driver) putOptions(key string, opts *filestore.PutOptions, sum []byte) minio.PutObjectOptions {
 	put := d.options(opts, sum)
-	if spelling := d.spelling(key); spelling != "" {
-		put.UserMetadata[metaSpelling] = spelling
+	if d.server().foldsBackslash {
+		put.UserMetadata[metaPut] = d.putMarker(key, "")
 	}
 	return put
 }
@@ -64,7 +70,7 @@ func (d *driver) checkSpelling(ctx context.Context, key string) error {
 // checkOwner returns ErrInvalidKey unless the object i was written under key.
 func (d *driver) checkOwner(key string, i minio.ObjectInfo) error {
 	recorded := d.recordedSpelling(key, i)
-	if recorded == d.spelling(key) {
+	if recorded == d.spelling(key) || isFromEarlierRelease(i) {
 		return nil
 	}
 	owner, _ := url.QueryUnescape(recorded)
@@ -73,6 +79,12 @@ func (d *driver) checkOwner(key string, i minio.ObjectInfo) error {
 	}
 	return fmt.Errorf("%w: this server reads a backslash as a slash, and the object belongs to %q: "+
 		"use that key, or move the object from there", filestore.ErrInvalidKey, owner)
+}
+
+// isFromEarlierRelease reports whether i was written by a release that recorded no spelling.
+func isFromEarlierRelease(i minio.ObjectInfo) bool {
+	put, sum := i.Metadata.Get("X-Amz-Meta-"+metaPut), i.Metadata.Get("X-Amz-Meta-"+metaSHA256)
+	return (put != "" || sum != "") && !strings.Contains(put, ":")
 }
 
 // Rename moves an object between two spellings of its name by changing the record. S3 cannot rename

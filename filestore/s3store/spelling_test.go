@@ -1,9 +1,12 @@
 package s3store_test
 
 import (
+	"crypto/sha256"
+	"fmt"
 	"strings"
 	"testing"
 
+	"github.com/minio/minio-go/v7"
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines/filestore"
@@ -80,6 +83,40 @@ func TestConformanceKeyWithABackslashStaysUsable(t *testing.T) {
 			require.Empty(t, o.Metadata)
 			write(t, s, key)
 			require.NoError(t, s.Delete(ctx, key))
+		}
+	})
+}
+
+// The plain client imitates an earlier release, which stored a checksum but no spelling.
+func TestConformanceKeyOfAnEarlierReleaseStaysUsable(t *testing.T) {
+	t.Parallel()
+	onEachServer(t, func(t *testing.T, _ string, server *lab.S3Server) {
+		ctx, cfg := t.Context(), config(t, server)
+		s := open(t, cfg)
+		for _, key := range []string{`replaced\k`, `deleted\k`} {
+			_, err := rawClient(t, cfg).PutObject(ctx, cfg.Bucket, key, strings.NewReader(key), int64(len(key)),
+				minio.PutObjectOptions{DisableContentSha256: true, UserMetadata: map[string]string{
+					"nines-sha256": fmt.Sprintf("%x", sha256.Sum256([]byte(key))),
+				}})
+			require.NoError(t, err)
+			requireIntact(t, s, key)
+		}
+		write(t, s, `replaced\k`)
+		require.NoError(t, s.Delete(ctx, `deleted\k`))
+
+		// Other objects are protected, however they were written.
+		cfg.PartSize = 5 << 20
+		s = open(t, cfg)
+		plant(t, cfg, "foreign/k")
+		_, err := s.Copy(ctx, "foreign/k", "copied/k")
+		require.NoError(t, err)
+		_, err = s.WriteFile(ctx, "large/k", noise(5<<20+1), nil)
+		require.NoError(t, err)
+		_, err = s.WriteFile(ctx, "conditional/k", nil, &filestore.PutOptions{IfAbsent: s.Capabilities().IfAbsent})
+		require.NoError(t, err)
+		for _, key := range []string{`foreign\k`, `copied\k`, `large\k`, `conditional\k`} {
+			_, err = s.WriteFile(ctx, key, nil, nil)
+			require.Equal(t, s.Capabilities().LiteralBackslash, err == nil, "%s: %v", key, err)
 		}
 	})
 }

@@ -62,6 +62,11 @@ func (c meteredConn) Prepare(query string) (driver.Stmt, error) {
 	return meteredStmt{s, c.m}, err
 }
 
+// ExecContext avoids preparing, which MySQL 9 refuses for some statements.
+func (c meteredConn) ExecContext(ctx context.Context, query string, args []driver.NamedValue) (driver.Result, error) {
+	return c.Conn.(driver.ExecerContext).ExecContext(ctx, query, args)
+}
+
 type meteredStmt struct {
 	driver.Stmt
 	m *meter

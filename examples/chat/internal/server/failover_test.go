@@ -1,7 +1,6 @@
 package server_test
 
 import (
-	"context"
 	"database/sql"
 	"io"
 	"net"
@@ -55,19 +54,29 @@ func (p *person) failOverTo(replica string) (fault string) {
 	return fault
 }
 
-// relay forwards connections to addr. Closing the listener leaves the connections open; cut ends them.
+// relay forwards connections to addr. Closing the listener leaves the connections open; cut
+// returns when it has closed them.
 func relay(t *testing.T, addr string) (l net.Listener, cut func()) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
-	t.Cleanup(func() { l.Close() })
-	ctx, cut := context.WithCancel(t.Context())
+	var conns []net.Conn
+	accepted := make(chan struct{})
+	cut = func() {
+		l.Close()
+		<-accepted
+		for _, conn := range conns {
+			conn.Close()
+		}
+	}
+	t.Cleanup(cut)
 	go func() {
+		defer close(accepted)
 		for {
 			in, err := l.Accept()
 			if err != nil {
 				return
 			}
-			context.AfterFunc(ctx, func() { in.Close() })
+			conns = append(conns, in)
 			out, err := net.Dial("tcp", addr)
 			if err != nil {
 				in.Close()

@@ -8,6 +8,7 @@ import (
 	"os/user"
 	"path/filepath"
 	"strconv"
+	"time"
 
 	"github.com/nines-go/nines/internal/engine"
 )
@@ -133,24 +134,36 @@ func (p postgres) stopGently(ctx context.Context, d *database) error {
 	}
 }
 
-// promote refuses a replica that has received less than another one.
+// promote first has d receive all that the other replicas have, so that no write is lost. A master
+// that is killed may have sent its last writes to only one of them.
 func (p postgres) promote(ctx context.Context, d *database, others []*database) error {
-	const received = "SELECT coalesce(pg_last_wal_receive_lsn(), pg_last_wal_replay_lsn())"
-	var position string
-	if err := d.get(ctx, &position, received+"::text"); err != nil {
-		return err
-	}
 	for _, other := range others {
-		var ahead bool
-		if err := other.get(ctx, &ahead, received+" > $1::pg_lsn", position); err != nil {
-			return err
-		}
-		if ahead {
-			return fmt.Errorf("%s has received more than %s: promote %s, or writes are lost",
-				other.name, d.name, other.name)
+		if err := p.catchUp(ctx, d, other); err != nil {
+			return fmt.Errorf("%s cannot catch up with %s: %w", d.name, other.name, err)
 		}
 	}
 	return d.exec(ctx, "SELECT pg_promote(true, 60)")
+}
+
+// catchUp returns when d has received as much as other. If it is behind, it streams from other.
+func (p postgres) catchUp(ctx context.Context, d, other *database) error {
+	const received = "SELECT greatest(pg_last_wal_receive_lsn(), pg_last_wal_replay_lsn())"
+	var position string
+	if err := other.get(ctx, &position, received+"::text"); err != nil {
+		return err
+	}
+	for first := true; ; first = false {
+		var behind bool
+		if err := d.get(ctx, &behind, received+" < $1::pg_lsn", position); err != nil || !behind {
+			return err
+		}
+		if first { // A paused replica does not change its source.
+			if err := errors.Join(p.pauseReplay(ctx, d, false), p.follow(ctx, d, other)); err != nil {
+				return err
+			}
+		}
+		time.Sleep(20 * time.Millisecond) // The query fails once ctx has ended.
+	}
 }
 
 func (p postgres) follow(ctx context.Context, d, primary *database) error {

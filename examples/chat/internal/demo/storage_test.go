@@ -72,8 +72,17 @@ func TestDatabaseKeys(t *testing.T) {
 				require.Error(t, c.Key(t.Context(), line), line)
 			}
 
+			// Only db3 receives the row, so db2 must fetch it from there.
+			if driver == "postgres" {
+				for _, statement := range []string{
+					"ALTER SYSTEM SET primary_conninfo = ''", "SELECT pg_reload_conf()",
+					`DO 'BEGIN WHILE EXISTS (SELECT FROM pg_stat_wal_receiver) LOOP PERFORM pg_sleep(0.01); END LOOP; END'`,
+				} {
+					require.NoError(t, c.AdminExec(t.Context(), 2, statement))
+				}
+			}
 			keys("z db2")
-			if driver == "mysql" { // only db3 receives the row, so db2 must fetch it from there
+			if driver == "mysql" {
 				require.NoError(t, c.AdminExec(t.Context(), 2, "STOP REPLICA IO_THREAD"))
 			}
 			require.NoError(t, insert(1))

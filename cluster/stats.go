@@ -38,6 +38,7 @@ type Stats struct {
 type PeerStats struct {
 	ID            string
 	Up            bool
+	Database      bool // the link is up and goes through the table of SQLLinks
 	SentBytes     uint64
 	ReceivedBytes uint64
 	Retained      int           // bytes in its send queue that it has not acknowledged

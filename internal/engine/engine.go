@@ -73,6 +73,14 @@ var (
 		Name: "Caddy", program: "caddy", versionArg: "version", version: `v?(2\.\S+)`,
 		installed: fromSetup("caddy", "caddy"), remedy: runSetupAll,
 	}
+	KubeAPIServer = Engine{
+		Name: "Kubernetes", program: "kube-apiserver", versionArg: "--version", version: `Kubernetes v(\S+)`,
+		installed: fromSetup("kubernetes", "kube-apiserver"), remedy: runSetupAll,
+	}
+	Etcd = Engine{
+		Name: "etcd", program: "etcd", versionArg: "--version", version: `etcd Version: (\S+)`,
+		installed: fromSetup("etcd", "etcd"), remedy: runSetupAll,
+	}
 	Versitygw = Engine{
 		Name: "versitygw", program: "versitygw", versionArg: "--version", version: `Version *: (\S+)`,
 		installed: builtVersitygw, remedy: "run scripts/setup",

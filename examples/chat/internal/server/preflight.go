@@ -16,7 +16,7 @@ import (
 // one: it changes no table and no upload. An error is one of the configuration itself.
 func Preflight(ctx context.Context, src settings.Source) ([]Finding, error) {
 	log := slog.New(slog.DiscardHandler)
-	conf, _, err := src.OpenWithLogs(log)
+	conf, err := src.Open(log)
 	if err != nil {
 		return nil, err
 	}

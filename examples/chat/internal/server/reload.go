@@ -107,7 +107,7 @@ func (s *Server) apply(ctx context.Context) error {
 		}
 	}
 	if a, b := old.LogSettings, now.LogSettings; a.ConsoleLevel != b.ConsoleLevel {
-		s.logs.SetLevel(b.Level(), 0)
+		s.logs.Console.SetLevel(b.Level(), 0)
 	}
 	err := errors.Join(errs...)
 	switch {

@@ -50,7 +50,7 @@ type Server struct {
 	inUse  inUse
 	opts   Options
 	log    *slog.Logger
-	logs   *console.Logs
+	logs   settings.Logs
 
 	db      *dbrouter.Router
 	store   *store.Store
@@ -80,13 +80,14 @@ type Server struct {
 
 // Run serves until stop is closed, ctx ends or a part fails, and then shuts down gracefully. It
 // returns nil if it was asked to stop. An error has one line for each cause, without passwords.
-func Run(ctx context.Context, stop <-chan struct{}, src settings.Source, opts Options) error {
+func Run(ctx context.Context, stop <-chan struct{}, src settings.Source, opts Options) (err error) {
 	conf, logs, err := src.OpenWithLogs(opts.Logger)
 	if err != nil {
 		return err
 	}
+	defer func() { logs.Close(err) }()
 	s := &Server{
-		config: conf, cfg: *conf.Get(), inUse: inUse{cfg: conf.Get()}, opts: opts, log: slog.New(logs), logs: logs,
+		config: conf, cfg: *conf.Get(), inUse: inUse{cfg: conf.Get()}, opts: opts, log: logs.Logger, logs: logs,
 		closing: make(chan struct{}),
 	}
 	ctx, cancel := context.WithCancel(ctx)

@@ -88,7 +88,7 @@ func (s *Server) wire(ctx context.Context, addr net.Addr) (err error) {
 		}
 	}
 	s.page, err = console.New(console.Config{
-		Parts: s.parts, Cards: s.cards(), Logs: s.logs, Logger: s.log,
+		Parts: s.parts, Cards: s.cards(), Logs: s.logs.Console, Logger: s.log,
 		AllowActions: s.opts.Demo || s.cfg.ServiceSettings.AdminToken != "",
 		Authorize:    s.authorizeAdmin, AuthorizeHealth: s.authorizeHealth,
 	})
@@ -154,6 +154,9 @@ func (s *Server) cards() []console.Card {
 		console.Of("chat", s.figures, s.check, console.Action{
 			Name: "drain", Ask: "how long to keep serving while proxies notice (default 3s)", Run: s.drain,
 		}).WithReadiness(console.Required),
+	}
+	if f := s.logs.File; f != nil {
+		cards = append(cards, console.Of("log file", f.Stats, f.Check).WithReadiness(console.Advisory))
 	}
 	if !s.cfg.ClusterSettings.Enable {
 		alone := console.Card{Name: "standalone", Check: s.checkAlone, Readiness: console.Advisory}

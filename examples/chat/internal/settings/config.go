@@ -168,19 +168,6 @@ type JobSettings struct {
 	RunScheduler bool // true: this server may lead and schedule
 }
 
-// LogSettings is about the log on stderr.
-type LogSettings struct {
-	EnableConsole bool   // true
-	ConsoleLevel  string `nines:"live"` // DEBUG, INFO, WARN or ERROR
-	ConsoleJson   bool   // true
-}
-
-// Level returns ConsoleLevel, which must be valid.
-func (c LogSettings) Level() slog.Level {
-	l, _ := level(c.ConsoleLevel)
-	return l
-}
-
 // DataRetentionSettings is about old messages.
 type DataRetentionSettings struct {
 	EnableMessageDeletion bool
@@ -224,7 +211,7 @@ func Default() Config {
 		},
 		DirectorySettings:     DirectorySettings{SyncIntervalMinutes: 60},
 		JobSettings:           JobSettings{RunJobs: true, RunScheduler: true},
-		LogSettings:           LogSettings{EnableConsole: true, ConsoleLevel: "INFO", ConsoleJson: true},
+		LogSettings:           LogSettings{EnableConsole: true, ConsoleLevel: "INFO", ConsoleJson: true, FileLevel: "INFO", FileJson: true},
 		DataRetentionSettings: DataRetentionSettings{MessageRetentionDays: 365, DeletionJobStartTime: "02:00"},
 		MessageExportSettings: MessageExportSettings{DailyRunTime: "01:00"},
 	}

@@ -60,8 +60,8 @@ var productKeys = map[string][]string{
 		ThumbnailWidth`),
 	"JobSettings": strings.Fields(`CleanupConfigThresholdDays CleanupJobsThresholdDays`),
 	"LogSettings": strings.Fields(`
-		AdvancedLoggingConfig AdvancedLoggingJSON EnableColor EnableDiagnostics EnableFile EnableSentry EnableWebhookDebugging FileFormat FileJson
-		FileLevel FileLocation MaxFieldSize VerboseDiagnostics`),
+		AdvancedLoggingConfig AdvancedLoggingJSON EnableColor EnableDiagnostics EnableSentry EnableWebhookDebugging FileFormat
+		MaxFieldSize VerboseDiagnostics`),
 	"MessageExportSettings": strings.Fields(`
 		BatchSize ChannelBatchSize ChannelHistoryBatchSize DownloadExportResults ExportFormat ExportFromTimestamp GlobalRelaySettings`),
 	"DataRetentionSettings": strings.Fields(`

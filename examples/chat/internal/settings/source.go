@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"github.com/nines-go/nines/cluster/config"
-	"github.com/nines-go/nines/cluster/console"
 	"github.com/nines-go/nines/dbrouter"
 )
 
@@ -73,33 +72,22 @@ func (src Source) open(cfg config.Config[Config]) (*config.Store[Config], error)
 	return config.Open(context.Background(), cfg)
 }
 
-// OpenWithLogs is like Open, and also creates the log handler that the configuration describes. If
-// log is not nil, it replaces stderr.
-func (src Source) OpenWithLogs(log *slog.Logger) (*config.Store[Config], *console.Logs, error) {
+// OpenWithLogs is like Open, and also creates the logs that the configuration describes, which the
+// caller must close. If log is not nil, it replaces stderr.
+func (src Source) OpenWithLogs(log *slog.Logger) (*config.Store[Config], Logs, error) {
+	// The store needs a logger, and the logger needs settings, so they are read twice.
 	settings, err := src.Open(slog.New(slog.DiscardHandler))
 	if err != nil {
-		return nil, nil, err
+		return nil, Logs{}, err
 	}
-	c := settings.Get().LogSettings
-	var level slog.LevelVar
-	level.Set(c.Level())
-	var next slog.Handler
-	switch all := (&slog.HandlerOptions{Level: slog.LevelDebug}); { // console.Logs filters by level
-	case log != nil:
-		next = log.Handler()
-	case !c.EnableConsole:
-	case c.ConsoleJson:
-		next = slog.NewJSONHandler(os.Stderr, all)
-	default:
-		next = slog.NewTextHandler(os.Stderr, all)
-	}
-	logs := console.NewLogs(next, &console.LogsOptions{Level: &level, Secrets: func() []string { return Secrets(settings) }})
+	logs := newLogs(func() *config.Store[Config] { return settings }, log)
 	src.watch = settings.Get().ServiceSettings.ConfigWatchInterval
-	final, err := src.Open(slog.New(logs))
+	final, err := src.Open(logs.Logger)
 	if err != nil {
-		return nil, nil, err
+		logs.Close(err)
+		return nil, Logs{}, err
 	}
-	settings = final // logs hides this store's secrets from now on
+	settings = final
 	return settings, logs, nil
 }
 

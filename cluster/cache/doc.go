@@ -9,6 +9,9 @@
 //
 // Create the Cache on every node, with the same Name, before the Node runs.
 //
+// An application that already has a cache keeps it, and adds an [Invalidator]. The guarantees below
+// then hold for that cache too, except for shared loads, Max and TTL.
+//
 // # Guarantees
 //
 // Once Invalidate has returned nil, no later Get on a live member returns the old value. Messages
@@ -49,5 +52,5 @@
 // # Limits
 //
 // Max counts entries, not bytes. The keys of one Invalidate must fit in one cluster message. There
-// is no refresh before expiry, batch loading or Prometheus collector.
+// is no refresh before expiry or batch loading. Package cacheprom exports an Invalidator's metrics.
 package cache

@@ -4,5 +4,5 @@ import "context"
 
 // Ask is the part of InvalidateAll that waits for one member.
 func (c *Cache[V]) Ask(ctx context.Context, id string) error {
-	return c.requestMember(ctx, id, invalidation{all: true}.encode())
+	return c.inv.view.requestMember(ctx, id, invalidation{all: true}.encode())
 }

@@ -9,6 +9,8 @@ import (
 func FuzzDecodeOrder(f *testing.F) {
 	f.Add(invalidation{keys: []string{"a", "", "\xff"}}.encode())
 	f.Add([]byte{opKeys, 0xff})
+	f.Add(invalidation{prefix: "a/\xff"}.encode())
+	f.Add([]byte{opPrefix})
 	f.Fuzz(func(t *testing.T, b []byte) {
 		o := decodeInvalidation(b)
 		require.Equal(t, o, decodeInvalidation(o.encode()))

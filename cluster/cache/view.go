@@ -1,50 +1,159 @@
 package cache
 
 import (
+	"context"
+	"errors"
+	"sync"
+	"sync/atomic"
+
 	"github.com/nines-go/nines/cluster"
 )
 
-// checkUsable reports whether entries may be served and stored. It first empties the cache if this
-// node may have missed an invalidation.
-func (c *Cache[V]) checkUsable() bool {
-	n := c.cfg.Node
-	// The Node checks the clock in this call, so a process that has just resumed notices its pause
-	// before it serves an entry.
-	pause := n.Tag(n.ID(), cluster.TagPaused)
-	// syncView sets syncing before it drains changed. A caller that sees neither therefore runs
-	// after the cache has been emptied.
-	if len(c.changed) > 0 || c.syncing.Load() || pause != "" || n.Absences() != c.absences.Load() {
-		c.syncView(pause)
-	}
-	return pause == "" && c.usable.Load()
+// view makes the two decisions that depend on the state of the cluster: whether this node may
+// answer from its cache, and which members must acknowledge an invalidation. They belong together,
+// because a member that is not waited for must not answer from its cache.
+type view struct {
+	node    *cluster.Node
+	topic   string
+	changed chan struct{} // receives when the Node's view changes
+
+	updating atomic.Bool   // a goroutine is in update
+	usable   atomic.Bool   // a copy of last.usable()
+	absences atomic.Uint64 // a copy of last.absences
+	last     viewState     // only update uses it
 }
 
-// syncView empties the cache if the process has paused, this node has been absent from a peer, or
-// the cache has become usable or unusable. pause is the current value of the tag TagPaused.
-func (c *Cache[V]) syncView(pause string) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if pause != "" && pause != c.pause {
-		c.pause = pause
-		c.dropLocked()
-	}
-	c.syncing.Store(true)
-	defer c.syncing.Store(false)
-	n := c.cfg.Node
-	if absences := n.Absences(); absences != c.absences.Load() {
-		c.dropLocked()
-		c.absences.Store(absences)
-	}
+// viewState is what the cache's contents depend on. Any change of it empties the cache.
+type viewState struct {
+	settled  bool   // the Node has joined and has not stopped
+	pause    string // the value of the tag TagPaused
+	pauses   int64  // reveals a pause that began and ended between two updates
+	absences uint64
+}
+
+func (s viewState) usable() bool { return s.settled && s.pause == "" }
+
+// current reports whether the result of the last update still holds. It does not wait for update.
+func (v *view) current() bool {
+	// The Node checks the clock in Tag, so a process that has just resumed notices its pause before
+	// it serves an entry. updating is read last: update sets it before it changes the other
+	// conditions, so a caller that passes all of them runs after the cache has been emptied.
+	return v.node.Tag(v.node.ID(), cluster.TagPaused) == "" && len(v.changed) == 0 &&
+		v.node.Absences() == v.absences.Load() && !v.updating.Load()
+}
+
+// update reads the Node's state, and calls flush if this node may have missed an invalidation or
+// the cache has become usable or unusable. Calls must not overlap.
+func (v *view) update(flush func()) {
+	v.updating.Store(true)
+	defer v.updating.Store(false)
+	n, state := v.node, v.last
 	select {
-	case <-c.changed:
+	case <-v.changed:
+		state.settled, state.pauses = n.Alive() != nil, n.Stats().Pauses
 	default:
-		return
 	}
-	usable := !c.closed && n.Alive() != nil
-	// The count also reveals a pause that ended before this call.
-	if pauses := n.Stats().Pauses; pauses != c.pauses || usable != c.usable.Load() {
-		c.pauses = pauses
-		c.dropLocked()
+	state.pause, state.absences = n.Tag(n.ID(), cluster.TagPaused), n.Absences()
+	if state != v.last {
+		v.usable.Store(false) // in case flush panics
+		flush()
 	}
-	c.usable.Store(usable)
+	v.last = state
+	v.absences.Store(state.absences)
+	v.usable.Store(state.usable())
+}
+
+// broadcast sends an invalidation to the other members, and waits for those that may answer from
+// their caches.
+func (v *view) broadcast(ctx context.Context, payload []byte) error {
+	if err := v.awaitSettled(ctx); err != nil {
+		return err
+	}
+	n := v.node
+	var mu sync.Mutex
+	failed := map[string]error{}
+	var wg sync.WaitGroup
+	// unlike Alive, this includes members that are about to be alive
+	for _, m := range n.Members() {
+		switch m.State {
+		case cluster.FateFailed:
+			// Queue the message, so that it is among the first that the member gets when it
+			// returns.
+			_ = n.TryPost(m.ID, v.topic, payload)
+			continue
+		case cluster.FateLeft, cluster.FateDead:
+			continue
+		}
+		if m.ID == n.ID() {
+			continue
+		}
+		wg.Go(func() {
+			if err := v.requestMember(ctx, m.ID, payload); err != nil {
+				mu.Lock()
+				failed[m.ID] = err
+				mu.Unlock()
+			}
+		})
+	}
+	wg.Wait()
+	for _, err := range failed {
+		if errors.Is(err, cluster.ErrClosed) {
+			return err
+		}
+	}
+	if len(failed) > 0 {
+		return &cluster.PeersError{Failed: failed}
+	}
+	return nil
+}
+
+// awaitSettled waits until the Node's view of the cluster has settled.
+func (v *view) awaitSettled(ctx context.Context) error {
+	n := v.node
+	changed := make(chan struct{}, 1)
+	defer n.Notify(changed)()
+	for n.Alive() == nil {
+		if err := n.Check(ctx); errors.Is(err, cluster.ErrClosed) {
+			return err
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		}
+	}
+	return nil
+}
+
+// requestMember sends an invalidation to one member and waits until it is applied. It also returns
+// nil if the member has gone, has no such cache, or is declared failed.
+func (v *view) requestMember(ctx context.Context, id string, payload []byte) error {
+	n := v.node
+	changed := make(chan struct{}, 1)
+	changed <- struct{}{} // it may have failed before Notify was called
+	defer n.Notify(changed)()
+	requestCtx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	done := make(chan error, 1)
+	var wg sync.WaitGroup
+	wg.Go(func() {
+		_, err := n.Request(requestCtx, id, v.topic, payload)
+		done <- err
+	})
+	defer wg.Wait()
+	for {
+		select {
+		case err := <-done:
+			switch {
+			case err == nil, errors.Is(err, cluster.ErrNoMember), errors.Is(err, cluster.ErrNoHandler), n.Fate(id) == cluster.FateFailed:
+				return nil // a failed member empties its cache when it returns
+			}
+			return err
+		case <-changed:
+			if n.Fate(id) == cluster.FateFailed {
+				cancel(nil) // a request that was queued is still delivered
+				return nil
+			}
+		}
+	}
 }

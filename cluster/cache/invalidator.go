@@ -1,0 +1,259 @@
+package cache
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/nines-go/nines/cluster"
+)
+
+// watchInterval is how often Run looks for a possible loss of which the Node sent no notification.
+const watchInterval = time.Second
+
+// InvalidatorConfig configures NewInvalidator. Node, Name and Flush are required.
+//
+// The functions change the application's cache on this node. They are called one at a time, on the
+// goroutine of a link or of a method of the Invalidator. They must return quickly, must do no I/O
+// and must not call the Invalidator. To reload a value, mark it as missing and load it on its next
+// use.
+type InvalidatorConfig struct {
+	Node *cluster.Node
+	// Name identifies the cache on all nodes. It has 1 to 200 bytes.
+	Name string
+	// Evict removes the entry of a key. If it is nil, Flush is called instead.
+	Evict func(key string)
+	// EvictPrefix removes the entries whose keys start with prefix. If it is nil, Flush is called
+	// instead.
+	EvictPrefix func(prefix string)
+	// Flush removes all entries. It is also called when this node may have missed an invalidation.
+	Flush func()
+}
+
+// An Invalidator keeps a cache that the application already has consistent on all nodes. A read
+// asks [Invalidator.Usable] first, a load stores its result through [Invalidator.BeginLoad], and a
+// write calls [Invalidator.Invalidate] after its commit.
+//
+// It is safe for concurrent use. Its methods may call the functions of InvalidatorConfig, so do not
+// call them while holding a lock that those functions take.
+type Invalidator struct {
+	cfg    InvalidatorConfig
+	view   view
+	stop   []func()
+	closed atomic.Bool
+
+	sent, unconfirmed, received, flushes, discarded atomic.Uint64
+
+	// mu is held while the application's cache is changed, so that no invalidation comes between
+	// the check of a load and the storing of its result.
+	mu     sync.Mutex
+	recent recent
+}
+
+// NewInvalidator returns an Invalidator that is registered with the Node. Call it on every node
+// before the Node runs, and add the result to the parts of nines.Run.
+func NewInvalidator(cfg InvalidatorConfig) (*Invalidator, error) {
+	errs := checkIdentity(cfg.Node, cfg.Name)
+	if cfg.Flush == nil {
+		errs = append(errs, errors.New("cache: Flush is nil; set it to the function that empties the cache"))
+	}
+	if len(errs) > 0 {
+		return nil, errors.Join(errs...)
+	}
+	return newInvalidator(cfg), nil
+}
+
+func checkIdentity(node *cluster.Node, name string) (errs []error) {
+	if node == nil {
+		errs = append(errs, errors.New("cache: Node is nil; make it with cluster.New, with Single where there is one node"))
+	}
+	if name == "" || len(name) > maxName {
+		errs = append(errs, fmt.Errorf("cache: Name %q has %d bytes; use 1 to %d, the same on all nodes", name, len(name), maxName))
+	}
+	return errs
+}
+
+func newInvalidator(cfg InvalidatorConfig) *Invalidator {
+	inv := &Invalidator{
+		cfg:  cfg,
+		view: view{node: cfg.Node, topic: "nines.cache." + cfg.Name, changed: make(chan struct{}, 1)},
+	}
+	inv.view.changed <- struct{}{} // make the first call of Usable read the view
+	inv.stop = []func(){cfg.Node.Notify(inv.view.changed), cfg.Node.HandleInline(inv.view.topic, inv.handle)}
+	return inv
+}
+
+// Run calls Flush promptly after this node may have missed an invalidation, until ctx ends. Without
+// it, Flush waits for the next call of Usable. Run returns nil and leaves the Invalidator open, so
+// jobs can still invalidate entries while the process shuts down.
+func (inv *Invalidator) Run(ctx context.Context) error {
+	changed := make(chan struct{}, 1)
+	defer inv.cfg.Node.Notify(changed)()
+	ticker := time.NewTicker(watchInterval)
+	defer ticker.Stop()
+	for {
+		inv.Usable()
+		select {
+		case <-changed:
+		case <-ticker.C:
+		case <-ctx.Done():
+			return nil
+		}
+	}
+}
+
+// Role returns "cache", which identifies this component to nines.Run and the console.
+func (*Invalidator) Role() string { return "cache" }
+
+// Close detaches the Invalidator from its Node and calls Flush. Afterwards Usable returns false. An
+// Invalidator that lives as long as its Node need not be closed.
+func (inv *Invalidator) Close() error {
+	if inv.closed.Swap(true) {
+		return nil
+	}
+	for _, stop := range inv.stop {
+		stop()
+	}
+	inv.apply(invalidation{all: true})
+	return nil
+}
+
+// Usable reports whether the cache may be read. Call it before each lookup, and treat false as a
+// miss. It is false whenever other nodes do not wait for this one: while the Node is joining, after
+// a pause until a peer responds, and after the Node stops. If this node may have missed an
+// invalidation, Usable calls Flush before it returns. It does no I/O.
+func (inv *Invalidator) Usable() bool {
+	if !inv.view.current() && !inv.closed.Load() {
+		inv.mu.Lock()
+		defer inv.mu.Unlock()
+		inv.view.update(func() { inv.applyLocked(invalidation{all: true}) })
+	}
+	return inv.view.usable.Load() && !inv.closed.Load()
+}
+
+// BeginLoad guards against a load that reads a value just before it changes, and would cache it
+// just after its invalidation. Call it before reading the value of key from the database. Then pass
+// a function that stores the value to keep, which calls it unless key was invalidated meanwhile or
+// the cache is not usable. That function has the same restrictions as those of InvalidatorConfig.
+//
+// A failed load need not call keep. A load that overlaps more than 1,024 invalidated keys is not
+// kept either.
+func (inv *Invalidator) BeginLoad(key string) (keep func(store func())) {
+	inv.Usable() // a flush that is due must not count against this load
+	inv.mu.Lock()
+	mark := inv.recent.mark()
+	inv.mu.Unlock()
+	return func(store func()) {
+		usable := inv.Usable()
+		inv.mu.Lock()
+		defer inv.mu.Unlock()
+		if !usable || inv.recent.covers(mark, key) {
+			inv.discarded.Add(1)
+			return
+		}
+		store()
+	}
+}
+
+// Invalidate removes keys from the cache on every node, including this one. Call it after
+// committing a change, and announce the change after it returns.
+//
+// It waits until this node has joined and every member has applied it, left, died or been declared
+// failed. A member that missed it empties its cache when it returns. If ctx ends first, a
+// *cluster.PeersError names the members that had not responded. Calling it again is safe.
+func (inv *Invalidator) Invalidate(ctx context.Context, keys ...string) error {
+	if len(keys) == 0 {
+		return nil
+	}
+	return inv.send(ctx, invalidation{keys: keys})
+}
+
+// InvalidatePrefix is like Invalidate, but removes the keys that start with prefix. An empty prefix
+// removes every entry.
+func (inv *Invalidator) InvalidatePrefix(ctx context.Context, prefix string) error {
+	return inv.send(ctx, invalidation{prefix: prefix, all: prefix == ""})
+}
+
+// InvalidateAll is like Invalidate, but removes every entry.
+func (inv *Invalidator) InvalidateAll(ctx context.Context) error {
+	return inv.send(ctx, invalidation{all: true})
+}
+
+func (inv *Invalidator) send(ctx context.Context, m invalidation) error {
+	if err := inv.Check(ctx); err != nil {
+		return err
+	}
+	inv.apply(m)
+	inv.sent.Add(1)
+	err := inv.view.broadcast(ctx, m.encode())
+	if err == nil {
+		return nil
+	}
+	inv.unconfirmed.Add(1)
+	if _, ok := err.(*cluster.PeersError); ok {
+		return err // callers may assert its type
+	}
+	return fmt.Errorf("cache: invalidate in %q: %w", inv.cfg.Name, err)
+}
+
+// handle applies another node's invalidation. It is an inline handler, so it finishes before the
+// sender's Invalidate returns and before the sender's later messages are handled.
+func (inv *Invalidator) handle(_ context.Context, _ string, payload []byte) ([]byte, error) {
+	inv.received.Add(1)
+	inv.apply(decodeInvalidation(payload))
+	return nil, nil
+}
+
+func (inv *Invalidator) apply(m invalidation) {
+	inv.mu.Lock()
+	defer inv.mu.Unlock()
+	inv.applyLocked(m)
+}
+
+func (inv *Invalidator) applyLocked(m invalidation) {
+	switch {
+	case m.prefix != "" && inv.cfg.EvictPrefix != nil:
+		inv.recent.add(m)
+		inv.cfg.EvictPrefix(m.prefix)
+	case m.prefix == "" && !m.all && inv.cfg.Evict != nil:
+		inv.recent.add(m)
+		for _, key := range m.keys {
+			inv.cfg.Evict(key)
+		}
+	default:
+		inv.recent.add(invalidation{all: true})
+		inv.flushes.Add(1)
+		inv.cfg.Flush()
+	}
+}
+
+// InvalidatorStats holds the counters of an Invalidator on this node.
+type InvalidatorStats struct {
+	Name        string
+	Sent        uint64 // invalidations that this node began
+	Unconfirmed uint64 // those of them that returned an error
+	Received    uint64 // invalidations from other nodes
+	Flushes     uint64 // calls of Flush
+	Discarded   uint64 // loads whose result was not kept
+	Bypassed    bool   // Usable returns false
+}
+
+// Stats returns the current counters.
+func (inv *Invalidator) Stats() InvalidatorStats {
+	usable := inv.Usable()
+	return InvalidatorStats{
+		Name: inv.cfg.Name, Sent: inv.sent.Load(), Unconfirmed: inv.unconfirmed.Load(), Received: inv.received.Load(),
+		Flushes: inv.flushes.Load(), Discarded: inv.discarded.Load(), Bypassed: !usable,
+	}
+}
+
+// Check returns ErrClosed after Close and nil otherwise. A bypassed cache is slow but correct.
+func (inv *Invalidator) Check(context.Context) error {
+	if inv.closed.Load() {
+		return ErrClosed
+	}
+	return nil
+}

@@ -1,0 +1,60 @@
+package cache
+
+import "strings"
+
+const (
+	recentSize  = 1024 // the number of keys and prefixes that recent remembers
+	recentBytes = 256  // a longer one is remembered as a prefix of this length
+)
+
+// recent remembers the latest invalidations in bounded memory, so that a load can learn whether one
+// overlapped it. When in doubt, it reports an overlap.
+type recent struct {
+	next uint64    // the number of the next pattern
+	ring []pattern // nil until the first call of mark
+}
+
+type pattern struct {
+	text     string
+	isPrefix bool
+}
+
+// mark returns the position for a later call of covers.
+func (r *recent) mark() uint64 {
+	if r.ring == nil {
+		r.ring = make([]pattern, recentSize)
+	}
+	return r.next
+}
+
+func (r *recent) add(m invalidation) {
+	if r.ring == nil {
+		return
+	}
+	put := func(text string, isPrefix bool) {
+		if len(text) > recentBytes {
+			text, isPrefix = text[:recentBytes], true
+		}
+		r.ring[r.next%recentSize] = pattern{strings.Clone(text), isPrefix}
+		r.next++
+	}
+	if m.all || m.prefix != "" {
+		put(m.prefix, true)
+	}
+	for _, key := range m.keys {
+		put(key, false)
+	}
+}
+
+// covers reports whether key may have been invalidated since mark.
+func (r *recent) covers(mark uint64, key string) bool {
+	if r.next-mark > recentSize {
+		return true
+	}
+	for i := mark; i < r.next; i++ {
+		if p := r.ring[i%recentSize]; p.text == key || p.isPrefix && strings.HasPrefix(key, p.text) {
+			return true
+		}
+	}
+	return false
+}

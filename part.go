@@ -10,7 +10,7 @@ import (
 	"slices"
 )
 
-// A part is an element of Config.Parts, or the server. Each of its functions may be nil.
+// A part is an element of Config.Parts, or a server. Each of its functions may be nil.
 type part struct {
 	name     string // also selects the step of the shutdown that ends run
 	run      func(context.Context) error
@@ -44,7 +44,7 @@ func newParts(values []any) ([]*part, error) {
 		p.node, _ = value.(clusterNode)
 		switch value := value.(type) {
 		case *http.Server:
-			return nil, fmt.Errorf("nines: %s is an HTTP server: pass it as Config.Server", p.name)
+			return nil, fmt.Errorf("nines: %s is an HTTP server: pass it as Config.Server or in Config.Servers", p.name)
 		case Service:
 			p.run, p.shutdown = value.Run, value.Shutdown
 		case interface{ Run(context.Context) error }:

@@ -3,7 +3,6 @@ package nines
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"net"
 	"net/http"
@@ -17,6 +16,14 @@ type Config struct {
 	Server *http.Server
 	// Listener is where Server accepts connections. By default Run listens on Server.Addr.
 	Listener net.Listener
+	// Servers lists further servers, such as one for HTTPS or for metrics. Run treats each like
+	// Server, which may be nil. All of them drain and stop at the same time, and none starts unless
+	// all can listen.
+	Servers []*http.Server
+	// Listeners[i] is where Servers[i] accepts connections, such as a Unix socket. If it is missing
+	// or nil, Run listens on the server's Addr. To serve several listeners with one server, list
+	// that server once for each.
+	Listeners []net.Listener
 
 	// Parts lists the components of the process. Run knows how the library's own depend on each
 	// other, so their order does not matter. A part is one of these:
@@ -31,7 +38,7 @@ type Config struct {
 	// Pass the same list as console.Config.Parts to get cards and readiness checks for the parts.
 	Parts []any
 
-	// DrainDelay is how long Server keeps accepting requests after readiness has turned false.
+	// DrainDelay is how long the servers keep accepting requests after readiness has turned false.
 	// Set it to the time that the load balancer needs to notice. The default is 0.
 	DrainDelay time.Duration
 	// ShutdownTimeout bounds the whole shutdown, including DrainDelay. The default is 25 s, which
@@ -46,12 +53,12 @@ type Service interface {
 	Shutdown(ctx context.Context) error
 }
 
-// Run runs the server and the parts until ctx ends or one of them fails, and then shuts down:
+// Run runs the servers and the parts until ctx ends or one of them fails, and then shuts down:
 //
 //  1. It calls Drain on all parts that have that method, which makes the cluster node not ready and
 //     hands over leadership, and waits for DrainDelay. From here on, or from an earlier call of
 //     the node's Drain, each response closes its connection.
-//  2. It ends streams, and stops the server after the other requests in flight.
+//  2. It ends streams, and stops the servers after the other requests in flight.
 //  3. It stops the application's own services and functions, last in the list first.
 //  4. It stops jobs, outbox, hub, elector, file proof, configuration and cluster node, in that
 //     order.
@@ -79,8 +86,10 @@ func Run(ctx context.Context, cfg Config) error {
 		return fmt.Errorf("nines: ShutdownTimeout is %v: use a duration such as 25*time.Second", timeout)
 	case cfg.DrainDelay < 0 || cfg.DrainDelay >= timeout:
 		return fmt.Errorf("nines: DrainDelay is %v: use a part of ShutdownTimeout (%v)", cfg.DrainDelay, timeout)
-	case cfg.Server == nil && cfg.Listener != nil:
-		return errors.New("nines: Config.Listener is set without a Server")
+	}
+	endpoints, err := newEndpoints(cfg)
+	if err != nil {
+		return err
 	}
 	parts, err := newParts(cfg.Parts)
 	if err != nil {
@@ -88,14 +97,10 @@ func Run(ctx context.Context, cfg Config) error {
 	}
 	failed, fail := context.WithCancelCause(context.Background()) // keeps the first error
 	defer fail(nil)
-	if cfg.Server != nil {
-		if server, err := serverPart(cfg.Server, cfg.Listener, parts); err != nil {
-			fail(err)
-		} else {
-			parts = append([]*part{server}, parts...)
-		}
-	}
-	if failed.Err() == nil { // a process that cannot listen does not join the cluster
+	if err := listen(endpoints); err != nil {
+		fail(err) // a process that cannot listen does not join the cluster
+	} else {
+		parts = append(serverParts(endpoints, parts), parts...)
 		for _, p := range parts {
 			p.start(context.WithoutCancel(ctx), fail)
 		}

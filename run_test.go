@@ -130,14 +130,17 @@ func TestRunFinishesRequestsBeforeItStopsParts(t *testing.T) {
 }
 
 func TestRunRefusesBadConfigs(t *testing.T) {
-	runner := &service{role: "jobs"}
+	runner, server := &service{role: "jobs"}, &http.Server{}
 	for want, cfg := range map[string]nines.Config{
-		"jobs is in Parts twice":    {Parts: []any{runner, func(context.Context) error { return nil }, runner}},
-		"Parts[0] is nil":           {Parts: []any{(*service)(nil)}},
-		"(string) is not a Service": {Parts: []any{"hub"}},
-		"pass it as Config.Server":  {Parts: []any{&http.Server{}}},
-		"ShutdownTimeout is 30ns":   {ShutdownTimeout: 30},
-		"DrainDelay is 1m0s":        {DrainDelay: time.Minute},
+		"jobs is in Parts twice":     {Parts: []any{runner, func(context.Context) error { return nil }, runner}},
+		"Parts[0] is nil":            {Parts: []any{(*service)(nil)}},
+		"(string) is not a Service":  {Parts: []any{"hub"}},
+		"pass it as Config.Server":   {Parts: []any{&http.Server{}}},
+		"Servers[1] is nil":          {Servers: []*http.Server{server, nil}},
+		"Servers[0] is listed twice": {Server: server, Servers: []*http.Server{server}},
+		"Listeners[1] has no server": {Servers: []*http.Server{server}, Listeners: make([]net.Listener, 2)},
+		"ShutdownTimeout is 30ns":    {ShutdownTimeout: 30},
+		"DrainDelay is 1m0s":         {DrainDelay: time.Minute},
 	} {
 		require.ErrorContains(t, nines.Run(t.Context(), cfg), want)
 	}

@@ -3,10 +3,12 @@ package nines
 import (
 	"cmp"
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"net"
 	"net/http"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -22,26 +24,88 @@ const (
 	idleChecks = 6
 )
 
-// serverPart listens, and wraps the handler of server so that a shutdown can end its connections
-// and streams. The server also drains when a cluster node among the parts does.
-func serverPart(server *http.Server, listener net.Listener, parts []*part) (*part, error) {
-	serve, addr := server.Serve, ":http"
-	if c := server.TLSConfig; c != nil &&
-		(len(c.Certificates) > 0 || c.GetCertificate != nil || c.GetConfigForClient != nil) {
-		serve, addr = func(l net.Listener) error { return server.ServeTLS(l, "", "") }, ":https"
+// An endpoint is a server with one of its listeners.
+type endpoint struct {
+	server   *http.Server
+	listener net.Listener // nil until listen has opened it
+}
+
+func newEndpoints(cfg Config) (endpoints []endpoint, err error) {
+	if cfg.Server != nil {
+		endpoints = append(endpoints, endpoint{cfg.Server, cfg.Listener})
+	} else if cfg.Listener != nil {
+		return nil, errors.New("nines: Config.Listener is set without a Server")
 	}
-	if listener == nil {
-		var err error
-		if listener, err = net.Listen("tcp", cmp.Or(server.Addr, addr)); err != nil {
-			return nil, fmt.Errorf("nines: HTTP server: %w", err)
+	if len(cfg.Listeners) > len(cfg.Servers) {
+		return nil, fmt.Errorf("nines: Listeners[%d] has no server: list one in Servers for each listener", len(cfg.Servers))
+	}
+	for i, server := range cfg.Servers {
+		e := endpoint{server: server}
+		if i < len(cfg.Listeners) {
+			e.listener = cfg.Listeners[i]
+		}
+		if server == nil {
+			return nil, fmt.Errorf("nines: Servers[%d] is nil: leave out servers that are not used", i)
+		}
+		if slices.ContainsFunc(endpoints, func(other endpoint) bool { return other.server == server && other.listener == e.listener }) {
+			return nil, fmt.Errorf("nines: Servers[%d] is listed twice: list it once, or give it another listener", i)
+		}
+		endpoints = append(endpoints, e)
+	}
+	return endpoints, nil
+}
+
+func (e endpoint) hasCertificate() bool {
+	c := e.server.TLSConfig
+	return c != nil && (len(c.Certificates) > 0 || c.GetCertificate != nil || c.GetConfigForClient != nil)
+}
+
+// listen opens the missing listeners. If one fails, it closes all, as a shutdown would.
+func listen(endpoints []endpoint) (err error) {
+	for i, e := range endpoints {
+		addr := ":http"
+		if e.hasCertificate() {
+			addr = ":https"
+		}
+		if e.listener == nil && err == nil {
+			endpoints[i].listener, err = net.Listen("tcp", cmp.Or(e.server.Addr, addr))
 		}
 	}
-	h := &drainHandler{next: server.Handler}
-	if h.next == nil {
-		h.next = http.DefaultServeMux
+	if err == nil {
+		return nil
 	}
-	h.stopping, h.cancel = context.WithCancel(context.Background())
-	server.Handler = h
+	for _, e := range endpoints {
+		if e.listener != nil {
+			_ = e.listener.Close()
+		}
+	}
+	return fmt.Errorf("nines: HTTP server: %w", err)
+}
+
+// serverParts wraps the handler of each server so that a shutdown can end its connections and
+// streams, and returns a part for each endpoint.
+func serverParts(endpoints []endpoint, others []*part) (parts []*part) {
+	handlers, configs := map[*http.Server]*drainHandler{}, map[*tls.Config]bool{}
+	for _, e := range endpoints {
+		if server := e.server; handlers[server] == nil {
+			handlers[server] = newDrainHandler(server.Handler)
+			server.Handler = handlers[server]
+			if configs[server.TLSConfig] { // each server writes to its TLSConfig when it starts
+				server.TLSConfig = server.TLSConfig.Clone()
+			}
+			configs[server.TLSConfig] = true
+		}
+		parts = append(parts, e.part(handlers[e.server], others))
+	}
+	return parts
+}
+
+// part returns the part that serves e. The server also drains when a cluster node among parts does.
+func (e endpoint) part(h *drainHandler, parts []*part) *part {
+	server, serve := e.server, e.server.Serve
+	if e.hasCertificate() {
+		serve = func(l net.Listener) error { return server.ServeTLS(l, "", "") }
+	}
 	return &part{
 		name: stepServer,
 		run: func(ctx context.Context) error {
@@ -55,7 +119,7 @@ func serverPart(server *http.Server, listener net.Listener, parts []*part) (*par
 					watchers.Go(func() { h.drainWith(serving, p.node) })
 				}
 			}
-			if err := serve(listener); !errors.Is(err, http.ErrServerClosed) {
+			if err := serve(e.listener); !errors.Is(err, http.ErrServerClosed) {
 				return err
 			}
 			return nil
@@ -68,7 +132,7 @@ func serverPart(server *http.Server, listener net.Listener, parts []*part) (*par
 			h.endStreams(min(streamGrace, time.Until(deadline)/(2*idleChecks)))
 			return server.Shutdown(ctx)
 		},
-	}, nil
+	}
 }
 
 // A drainHandler closes connections after their responses while the server drains, and ends streams
@@ -79,7 +143,17 @@ type drainHandler struct {
 
 	stopping context.Context
 	cancel   context.CancelFunc
+	stopOnce sync.Once
 	grace    time.Duration // set before stopping ends
+}
+
+func newDrainHandler(next http.Handler) *drainHandler {
+	if next == nil {
+		next = http.DefaultServeMux
+	}
+	h := &drainHandler{next: next}
+	h.stopping, h.cancel = context.WithCancel(context.Background())
+	return h
 }
 
 // A clusterNode is what the server needs of a cluster.Node, which this package does not import.
@@ -105,8 +179,10 @@ func (h *drainHandler) drainWith(ctx context.Context, node clusterNode) {
 }
 
 func (h *drainHandler) endStreams(grace time.Duration) {
-	h.grace = max(grace, time.Millisecond)
-	h.cancel()
+	h.stopOnce.Do(func() {
+		h.grace = max(grace, time.Millisecond)
+		h.cancel()
+	})
 }
 
 func (h *drainHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {

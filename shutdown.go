@@ -10,7 +10,7 @@ import (
 )
 
 // Each of the library's services stops in the step that is named after its Role. These steps stop
-// the server and all other parts.
+// the servers and all other parts.
 const (
 	stepServer = "HTTP server"
 	stepOwn    = "own parts"
@@ -80,7 +80,11 @@ func (p plan) allowance(deadline time.Time) time.Duration {
 func (p plan) run(ctx context.Context, deadline time.Time, fail func(error)) {
 	for i, s := range p {
 		limit := p[i+1:].allowance(deadline)
-		runTasks(ctx, s.tasks, limit/4, limit, fail)
+		ordered := limit / 4
+		if s.name == stepServer {
+			ordered = 0 // a server must not accept requests while another finishes its own
+		}
+		runTasks(ctx, s.tasks, ordered, limit, fail)
 	}
 }
 

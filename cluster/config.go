@@ -42,6 +42,19 @@ type Config struct {
 	// traffic. The log and the status warn about it.
 	InsecureNoKeys bool
 
+	// InsecureSendPlaintext and InsecureAcceptPlaintext let a cluster that runs with InsecureNoKeys
+	// change to Keys without downtime. Complete each of these rolling restarts before the next:
+	//
+	//  1. Replace InsecureNoKeys with Keys and InsecureSendPlaintext. The node sends plaintext, and
+	//     accepts both plaintext and encrypted traffic.
+	//  2. Replace InsecureSendPlaintext with InsecureAcceptPlaintext. The node sends encrypted
+	//     traffic, and still accepts both.
+	//  3. Clear InsecureAcceptPlaintext.
+	//
+	// TLS may be set in step 1 too. While either field is set, anyone who reaches the port can
+	// join, and the log and the status warn about it.
+	InsecureSendPlaintext, InsecureAcceptPlaintext bool
+
 	// TLS enables mutual TLS on all streams between nodes, in addition to Keys. The default, nil,
 	// relies on the keys alone.
 	TLS *TLS
@@ -235,6 +248,9 @@ func (c *Config) validateCluster(bad func(string, ...any)) {
 		bad("Keys is empty; make a key with NewKey and give the same one to all nodes, or set InsecureNoKeys")
 	case len(c.Keys) > 0 && c.InsecureNoKeys:
 		bad("Keys and InsecureNoKeys are both set; clear one of them")
+	}
+	if len(c.Keys) == 0 && (c.InsecureSendPlaintext || c.InsecureAcceptPlaintext) {
+		bad("InsecureSendPlaintext or InsecureAcceptPlaintext is set without Keys; set Keys and clear InsecureNoKeys")
 	}
 	if err := checkKeys(c.Keys); err != nil {
 		errs := err.(interface{ Unwrap() []error }).Unwrap()

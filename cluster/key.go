@@ -50,14 +50,3 @@ func logWeakKeys(log *slog.Logger, keyring *transport.Keyring) {
 		}
 	}
 }
-
-// checkZeroKey reports an all-zero key, which protects no better than running without keys.
-func (n *Node) checkZeroKey(m Member) []Reason {
-	if !n.HasKey(make([]byte, KeySize)) || m.ID != n.ID() {
-		return nil
-	}
-	return []Reason{{
-		Code: CodeKeyless, Level: Amber, Remedy: weakKeyRemedy,
-		Text: "this node accepts a weak key of all zeros: anyone who reaches its port can join",
-	}}
-}

@@ -13,7 +13,8 @@ import (
 
 // TLS enables mutual TLS on the streams between nodes. Each side presents a certificate in addition
 // to proving a cluster key, so a stolen key is not enough to exchange messages. Datagrams, which
-// carry only gossip and pings, are protected by the keys alone. Enable TLS on all nodes or on none.
+// carry only gossip and pings, are protected by the keys alone. Enable TLS on all nodes or on none;
+// Optional lets a running cluster change from one to the other.
 //
 // The functions are called concurrently. They must return quickly and must not call the Node.
 // [LoadTLS] builds a TLS from files.
@@ -41,7 +42,16 @@ type TLS struct {
 	// seconds for each open link, and for this node's own certificate when Run starts. Any error
 	// disconnects the peer, so consult a local list and not a service that can be unavailable.
 	VerifyPeer func(chains [][]*x509.Certificate) error
+
+	// Optional also admits peers that have a cluster key and run without TLS. To turn on TLS
+	// without downtime, restart the nodes one by one with Optional, and then again without it. Two
+	// nodes that both have TLS verify each other as usual. While Optional is set, a key alone is
+	// enough to join, and the log and the status warn about it.
+	Optional bool
 }
+
+// CodeCertificate is the Reason.Code for problems with this node's Config.TLS.
+const CodeCertificate = "certificate"
 
 // reverifyInterval is how often the certificates of open links are verified again.
 const reverifyInterval = 2 * time.Second
@@ -65,7 +75,7 @@ func (t *TLS) validate(keys int, bad func(string, ...any)) {
 // wrong one at once.
 func (n *Node) tlsIdentity() (seal.Identity, error) {
 	t := n.cfg.TLS
-	id := seal.Identity{Name: n.cfg.NodeName, Certificate: t.Certificate, Verify: t.VerifyPeer, Names: t.Names}
+	id := seal.Identity{Name: n.cfg.NodeName, Certificate: t.Certificate, Verify: t.VerifyPeer, Names: t.Names, Optional: t.Optional}
 	id.Roots = func() *x509.CertPool { return t.Roots }
 	if t.GetRoots != nil {
 		var err error

@@ -33,12 +33,8 @@ func (n *Node) openTransport(ctx context.Context, tc transport.Config) (_ *trans
 	if adv, err = chooseAddress(ctx, &n.cfg, ln.Addr().(*net.TCPAddr)); err != nil {
 		return nil, adv, err
 	}
-	if n.cfg.TLS != nil {
-		id, err := n.tlsIdentity()
-		if err != nil {
-			return nil, adv, fmt.Errorf("cluster: %w", err)
-		}
-		tc.Identity = &id
+	if err := n.secureTransport(ctx, &tc); err != nil {
+		return nil, adv, err
 	}
 	tc.Cluster, tc.Keyring, tc.Network = n.cfg.ClusterName, n.keyring, n.cfg.Network
 	tc.Advertise = &net.TCPAddr{IP: adv.IP, Port: adv.Port}
@@ -47,10 +43,5 @@ func (n *Node) openTransport(ctx context.Context, tc transport.Config) (_ *trans
 	if err != nil {
 		return nil, adv, fmt.Errorf("cluster: %w", err)
 	}
-	if c := n.cfg.TLS; c != nil && (c.GetRoots != nil || c.VerifyPeer != nil) {
-		n.run.spawn(func() { n.reverifyLinks(ctx) })
-	}
-	logWeakKeys(n.log, n.keyring)
-	n.Judge(n.checkZeroKey)
 	return t, adv, nil
 }

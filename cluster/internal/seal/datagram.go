@@ -35,6 +35,8 @@ type Datagrams struct {
 	seq     atomic.Uint64
 	seal    atomic.Pointer[sealer]
 
+	plaintext Plaintext
+
 	mu      sync.Mutex
 	keys    [][]byte
 	senders map[string]*senderState
@@ -92,18 +94,26 @@ func (d *Datagrams) SetKeys(keys [][]byte) error {
 // Overhead returns the number of bytes that Seal adds to a datagram.
 func (d *Datagrams) Overhead() int {
 	n := 1 + 1 + len(d.sender) + saltSize + 8
-	if d.seal.Load().aead == nil {
+	if d.sendAEAD() == nil {
 		return n + 1 + len(d.cluster)
 	}
 	return n + tagSize
 }
 
+// sendAEAD returns the cipher for outgoing datagrams, or nil if they are sent as plaintext.
+func (d *Datagrams) sendAEAD() cipher.AEAD {
+	if d.plaintext == SendPlaintext {
+		return nil
+	}
+	return d.seal.Load().aead
+}
+
 // Seal seals plaintext, appends the datagram to dst and returns the result. dst must not overlap
 // plaintext.
 func (d *Datagrams) Seal(dst, plaintext []byte) []byte {
-	s := d.seal.Load()
+	aead := d.sendAEAD()
 	kind := byte(datagramSealed)
-	if s.aead == nil {
+	if aead == nil {
 		kind = datagramPlain
 	}
 	seq := d.seq.Add(1)
@@ -112,12 +122,12 @@ func (d *Datagrams) Seal(dst, plaintext []byte) []byte {
 	dst = append(dst, d.sender...)
 	dst = append(dst, d.salt[:]...)
 	dst = binary.BigEndian.AppendUint64(dst, seq)
-	if s.aead == nil {
+	if aead == nil {
 		dst = append(dst, byte(len(d.cluster)))
 		dst = append(dst, d.cluster...)
 		return append(dst, plaintext...)
 	}
-	return s.aead.Seal(dst, nonce(seq), plaintext, dst[start:])
+	return aead.Seal(dst, nonce(seq), plaintext, dst[start:])
 }
 
 // Open appends the plaintext of a sealed datagram to dst, and returns the result and the sender's
@@ -138,9 +148,10 @@ func (d *Datagrams) Open(dst, packet []byte) (plaintext []byte, sender string, e
 	seq := binary.BigEndian.Uint64(packet[n+saltSize:])
 	body := packet[header:]
 
-	if sealed, want := packet[0] == datagramSealed, d.seal.Load().aead != nil; sealed != want {
-		return nil, sender, ErrKey
-	} else if !sealed {
+	if packet[0] == datagramPlain {
+		if d.seal.Load().aead != nil && d.plaintext == RefusePlaintext {
+			return nil, sender, ErrKey
+		}
 		if len(body) < 1 || len(body) < 1+int(body[0]) {
 			return nil, sender, ErrFormat
 		}

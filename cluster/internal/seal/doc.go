@@ -9,6 +9,7 @@
 // three steps, each on all nodes: append the new key, move it to the front, and remove the old key.
 // With an empty list, datagrams and streams are plaintext and only the cluster name is compared. A
 // key is never used directly; each purpose derives its own key from it.
+// [Plaintext] lets a running cluster change from no keys to keys.
 //
 // # Datagrams
 //
@@ -35,6 +36,10 @@
 // present a certificate that chains to the given roots, and is issued for its own name or for one
 // in a list. Certificates are verified after the TLS handshake, so that both sides learn the reason
 // for a refusal.
+//
+// A client learns that the server has an Identity from its request for a certificate, and a server
+// learns it from the name that follows the client's proofs. With [Identity.Optional], a process
+// omits the certificate checks for a peer that shows neither.
 //
 // SetKeys takes effect at once for datagrams, but only for new streams. [Streams.Trusts] identifies
 // the open streams whose key or certificate is no longer accepted.

@@ -11,7 +11,7 @@ import (
 )
 
 // Identity configures mutual TLS, in which both ends present a certificate that chains to Roots.
-// All fields but Verify and Names are required.
+// Name, Certificate and Roots are required.
 type Identity struct {
 	// Name is the name that this process gives to its peers. It has at most 255 bytes.
 	Name string
@@ -25,11 +25,19 @@ type Identity struct {
 	// such as "*.example.org" are allowed. If Names is empty, the certificate must be valid for the
 	// name that the peer gives.
 	Names []string
+	// Optional admits peers that have no Identity. Peers that have one are verified as usual.
+	Optional bool
 }
 
 // WithIdentity enables mutual TLS. It must be called before Client and Server. Without keys,
 // streams remain plaintext.
 func (s *Streams) WithIdentity(id Identity) { s.identity = &id }
+
+// usesCertificates reports whether a stream needs certificates, given whether the peer has shown
+// that it has an Identity.
+func (s *Streams) usesCertificates(peerHasIdentity bool) bool {
+	return s.identity != nil && (peerHasIdentity || !s.identity.Optional)
+}
 
 // certificate returns the certificate that this process presents.
 func (s *Streams) certificate() (*tls.Certificate, error) {

@@ -42,7 +42,8 @@ type Streams struct {
 	keys    atomic.Pointer[[][]byte]
 	cert    tls.Certificate
 
-	identity *Identity // if nil, certificates are not verified
+	identity  *Identity // if nil, certificates are not verified
+	plaintext Plaintext
 }
 
 // NewStreams returns the Streams of one process. Without keys, streams are plaintext.
@@ -117,16 +118,20 @@ func isRefusal(err error) bool {
 // streamMagic, its cluster name, a status, the proof of one common key and, with an Identity, its
 // name. Strings have a one-byte length prefix.
 func (s *Streams) client(ctx context.Context, conn net.Conn, keys [][]byte) (net.Conn, error) {
-	if len(keys) == 0 {
+	if len(keys) == 0 || s.plaintext == SendPlaintext {
 		return conn, s.plainClient(conn)
 	}
 	own, err := s.certificate()
 	if err != nil {
 		return nil, err
 	}
+	requested := false // only a server with an Identity requests a certificate
 	tc := tls.Client(conn, &tls.Config{
-		MinVersion:                  tls.VersionTLS13,
-		GetClientCertificate:        func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return own, nil },
+		MinVersion: tls.VersionTLS13,
+		GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
+			requested = true
+			return own, nil
+		},
 		InsecureSkipVerify:          true, // the proof of a key below authenticates this connection
 		SessionTicketsDisabled:      true,
 		DynamicRecordSizingDisabled: true,
@@ -137,7 +142,8 @@ func (s *Streams) client(ctx context.Context, conn net.Conn, keys [][]byte) (net
 	}
 	msg := append([]byte(streamMagic), byte(len(s.cluster)))
 	msg = append(msg, s.cluster...)
-	if s.identity != nil {
+	mutual := s.usesCertificates(requested)
+	if mutual {
 		if err := s.identity.verifyChain(tc.ConnectionState(), time.Now()); err != nil {
 			tc.Write(append(msg, 0)) // a count of zero proofs signals the refusal
 			return nil, err
@@ -149,7 +155,7 @@ func (s *Streams) client(ctx context.Context, conn net.Conn, keys [][]byte) (net
 	for _, k := range keys {
 		msg = append(msg, proof(k, "client", s.cluster, exporter)...)
 	}
-	if s.identity != nil {
+	if mutual {
 		msg = append(append(msg, byte(len(s.identity.Name))), s.identity.Name...)
 	}
 	if _, err := tc.Write(msg); err != nil {
@@ -178,7 +184,7 @@ func (s *Streams) client(ctx context.Context, conn net.Conn, keys [][]byte) (net
 	if status != statusOK || cluster != s.cluster {
 		return nil, fmt.Errorf("%w: the peer belongs to %q, this process to %q", ErrCluster, cluster, s.cluster)
 	}
-	if s.identity != nil {
+	if mutual {
 		name, err := readString(tc)
 		if err != nil {
 			return nil, err
@@ -187,13 +193,23 @@ func (s *Streams) client(ctx context.Context, conn net.Conn, keys [][]byte) (net
 			return nil, err
 		}
 	}
-	return newStream(tc, conn, keys[common]), nil
+	return newStream(tc, conn, keys[common], mutual), nil
 }
 
 // server performs the acceptor's side of the handshake that client describes.
 func (s *Streams) server(ctx context.Context, conn net.Conn, keys [][]byte) (net.Conn, error) {
 	if len(keys) == 0 {
 		return conn, s.plainServer(conn)
+	}
+	if s.plaintext != RefusePlaintext {
+		peeked, err := peek(conn)
+		if err != nil {
+			return nil, err
+		}
+		if peeked.first[0] == streamMagic[0] {
+			return conn, s.plainServer(peeked)
+		}
+		conn = peeked
 	}
 	own, err := s.certificate()
 	if err != nil {
@@ -250,15 +266,15 @@ func (s *Streams) server(ctx context.Context, conn net.Conn, keys [][]byte) (net
 			}
 		}
 	}
-	status := byte(statusOK)
+	status, mutual := byte(statusOK), s.usesCertificates(isNamed)
 	switch {
 	case common == nil: // reveal nothing else, not even the cluster name
 		tc.Write(append([]byte(streamMagic), 0, statusKey))
 		return nil, fmt.Errorf("%w: the peer at %v proved none of the %d keys of this process", ErrKey, conn.RemoteAddr(), len(keys))
 	case cluster != s.cluster:
 		status = statusCluster
-	default:
-		if err := s.verifyClient(tc.ConnectionState(), name, isNamed); err != nil {
+	case mutual || isNamed:
+		if err := s.verifyClient(tc.ConnectionState(), name); err != nil {
 			tc.Write(append([]byte(streamMagic), 0, statusCertificate))
 			return nil, fmt.Errorf("the peer at %v: %w", conn.RemoteAddr(), err)
 		}
@@ -267,7 +283,7 @@ func (s *Streams) server(ctx context.Context, conn net.Conn, keys [][]byte) (net
 	msg = append(msg, s.cluster...)
 	msg = append(msg, status)
 	msg = append(msg, proof(common, "server", s.cluster, exporter)...)
-	if s.identity != nil {
+	if mutual {
 		msg = append(append(msg, byte(len(s.identity.Name))), s.identity.Name...)
 	}
 	if _, err := tc.Write(msg); err != nil {
@@ -276,15 +292,12 @@ func (s *Streams) server(ctx context.Context, conn net.Conn, keys [][]byte) (net
 	if status != statusOK {
 		return nil, fmt.Errorf("%w: the peer at %v belongs to %q, this process to %q", ErrCluster, conn.RemoteAddr(), cluster, s.cluster)
 	}
-	return newStream(tc, conn, common), nil
+	return newStream(tc, conn, common, mutual), nil
 }
 
 // verifyClient checks the certificate of a client that has proven a key.
-func (s *Streams) verifyClient(state tls.ConnectionState, name string, isNamed bool) error {
-	switch {
-	case s.identity == nil && !isNamed:
-		return nil
-	case s.identity == nil:
+func (s *Streams) verifyClient(state tls.ConnectionState, name string) error {
+	if s.identity == nil {
 		return fmt.Errorf("%w: the peer requires a certificate, and this node has none", ErrCertificate)
 	}
 	if err := s.identity.verifyChain(state, time.Now()); err != nil {
@@ -408,23 +421,24 @@ type stream struct {
 	raw    net.Conn
 	key    [sha256.Size]byte // hash of the key that was proven
 	opened time.Time
+	mutual bool // the peer's certificate was verified
 }
 
-func newStream(tc *tls.Conn, raw net.Conn, key []byte) stream {
-	return stream{tc, raw, sha256.Sum256(key), time.Now()}
+func newStream(tc *tls.Conn, raw net.Conn, key []byte, mutual bool) stream {
+	return stream{tc, raw, sha256.Sum256(key), time.Now(), mutual}
 }
 
 // Trusts reports whether the key and certificate that authenticated c are still accepted. Plain
-// streams are trusted while there are no keys.
+// streams are trusted while there are no keys, or plaintext is accepted.
 func (s *Streams) Trusts(c net.Conn) bool {
 	keys := *s.keys.Load()
 	t, ok := c.(stream)
 	if !ok {
-		return len(keys) == 0
+		return len(keys) == 0 || s.plaintext != RefusePlaintext
 	}
 	// Expiry alone does not end a stream: a missed renewal would split the whole cluster at once.
 	justVerified := time.Since(t.opened) < time.Second
-	if s.identity != nil && !justVerified && s.identity.verifyChain(t.ConnectionState(), t.opened) != nil {
+	if t.mutual && !justVerified && s.identity.verifyChain(t.ConnectionState(), t.opened) != nil {
 		return false
 	}
 	return slices.ContainsFunc(keys, func(k []byte) bool { return sha256.Sum256(k) == t.key })

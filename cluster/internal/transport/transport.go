@@ -42,11 +42,12 @@ type Network interface {
 	Dial(ctx context.Context, addr string) (net.Conn, error)
 }
 
-// Config configures a Transport. All fields but Identity are required.
+// Config configures a Transport. All fields but Identity and Plaintext are required.
 type Config struct {
 	Cluster   string
 	Keyring   *Keyring
 	Identity  *seal.Identity // enables mutual TLS
+	Plaintext seal.Plaintext
 	Network   Network
 	Advertise *net.TCPAddr // the address that peers dial
 	Logger    *slog.Logger
@@ -113,6 +114,7 @@ func New(cfg Config, ln net.Listener, pc net.PacketConn) (*Transport, error) {
 	if err != nil {
 		return nil, err
 	}
+	streams.WithPlaintext(cfg.Plaintext)
 	if cfg.Identity != nil {
 		streams.WithIdentity(*cfg.Identity)
 	}
@@ -128,6 +130,7 @@ func New(cfg Config, ln net.Listener, pc net.PacketConn) (*Transport, error) {
 func (t *Transport) SetID(id string) error {
 	d, err := t.cfg.Keyring.openPackets(id, t.cfg.Cluster)
 	if err == nil {
+		d.WithPlaintext(t.cfg.Plaintext)
 		t.datagrams.Store(d)
 	}
 	return err

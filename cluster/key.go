@@ -50,3 +50,14 @@ func logWeakKeys(log *slog.Logger, keyring *transport.Keyring) {
 		}
 	}
 }
+
+// zeroKeyReasons reports an all-zero key, which protects no better than running without keys.
+func (n *Node) zeroKeyReasons() []Reason {
+	if !n.HasKey(make([]byte, KeySize)) {
+		return nil
+	}
+	return []Reason{{
+		Code: CodeKeyless, Level: Amber, Remedy: weakKeyRemedy,
+		Text: "this node accepts a weak key of all zeros: anyone who reaches its port can join",
+	}}
+}

@@ -3,6 +3,7 @@ package cluster
 import (
 	"context"
 	"fmt"
+	"slices"
 
 	"github.com/nines-go/nines/cluster/internal/seal"
 	"github.com/nines-go/nines/cluster/internal/transport"
@@ -22,7 +23,10 @@ func (n *Node) secureTransport(ctx context.Context, tc *transport.Config) error 
 		if err != nil {
 			return fmt.Errorf("cluster: %w", err)
 		}
-		tc.Identity = &id
+		tc.Identity = id
+		watch := &certificateWatch{id: id, log: n.log, peers: n.directPeers, handshake: n.handshake}
+		n.run.spawn(func() { watch.run(ctx, n.run.running) })
+		n.judgeSelf(watch.reasons)
 		if t.GetRoots != nil || t.VerifyPeer != nil {
 			n.run.spawn(func() { n.reverifyLinks(ctx) })
 		}
@@ -31,23 +35,38 @@ func (n *Node) secureTransport(ctx context.Context, tc *transport.Config) error 
 	for _, r := range n.cfg.rolloutReasons() {
 		n.log.Warn("this node accepts unprotected peers", "reason", r.Text, "remedy", r.Remedy)
 	}
-	n.Judge(n.securityReasons)
+	n.judgeSelf(n.cfg.rolloutReasons)
+	n.judgeSelf(n.zeroKeyReasons)
 	return nil
 }
 
-// securityReasons returns the findings about this node's keys and certificate.
-func (n *Node) securityReasons(m Member) []Reason {
-	if m.ID != n.ID() {
-		return nil
+// judgeSelf adds the findings of fn to this node's own entry in the status.
+func (n *Node) judgeSelf(fn func() []Reason) {
+	n.Judge(func(m Member) []Reason {
+		if m.ID != n.ID() {
+			return nil
+		}
+		return fn()
+	})
+}
+
+// directPeers returns the other members that have an address and a link without a relay.
+func (n *Node) directPeers() []Member {
+	self := n.ID()
+	return slices.DeleteFunc(n.Members(), func(m Member) bool {
+		return m.ID == self || !m.Linked || m.Relay != "" || m.Addr == ""
+	})
+}
+
+// handshake tests whether the process at addr accepts this node's credentials.
+func (n *Node) handshake(ctx context.Context, addr string) error {
+	raw, err := n.cfg.Network.Dial(ctx, addr)
+	if err != nil {
+		return err
 	}
-	reasons := n.cfg.rolloutReasons()
-	if n.HasKey(make([]byte, KeySize)) {
-		reasons = append(reasons, Reason{
-			Code: CodeKeyless, Level: Amber, Remedy: weakKeyRemedy,
-			Text: "this node accepts a weak key of all zeros: anyone who reaches its port can join",
-		})
-	}
-	return reasons
+	defer raw.Close()
+	_, err = n.transport.Client(ctx, raw)
+	return err
 }
 
 // rolloutReasons reports the settings that admit unprotected peers while keys or TLS are being

@@ -20,7 +20,8 @@ import (
 // [LoadTLS] builds a TLS from files.
 type TLS struct {
 	// Certificate returns this node's certificate chain and private key. It is called for each new
-	// stream, so a renewed certificate needs no restart. It is required.
+	// stream, so a renewed certificate needs no restart. It is also called every 2 seconds, so that
+	// the status can report a certificate that expires soon or that peers refuse. It is required.
 	Certificate func() (*tls.Certificate, error)
 
 	// Roots holds the authorities that may sign the certificates of peers. Use an authority that
@@ -38,9 +39,9 @@ type TLS struct {
 	GetRoots func() (*x509.CertPool, error)
 
 	// VerifyPeer, if set, can reject a certificate that the roots accept, such as a revoked one.
-	// It receives the verified chains, leaf first. It is called for each new stream, every 2
-	// seconds for each open link, and for this node's own certificate when Run starts. Any error
-	// disconnects the peer, so consult a local list and not a service that can be unavailable.
+	// It receives the verified chains, leaf first. It is called for each new stream, and every 2
+	// seconds for each open link and for this node's own certificate. Any error disconnects the
+	// peer, so consult a local list and not a service that can be unavailable.
 	VerifyPeer func(chains [][]*x509.Certificate) error
 
 	// Optional also admits peers that have a cluster key and run without TLS. To turn on TLS
@@ -73,9 +74,9 @@ func (t *TLS) validate(keys int, bad func(string, ...any)) {
 
 // tlsIdentity converts Config.TLS and verifies this node's own certificate, so that Run reports a
 // wrong one at once.
-func (n *Node) tlsIdentity() (seal.Identity, error) {
+func (n *Node) tlsIdentity() (*seal.Identity, error) {
 	t := n.cfg.TLS
-	id := seal.Identity{Name: n.cfg.NodeName, Certificate: t.Certificate, Verify: t.VerifyPeer, Names: t.Names, Optional: t.Optional}
+	id := &seal.Identity{Name: n.cfg.NodeName, Certificate: t.Certificate, Verify: t.VerifyPeer, Names: t.Names, Optional: t.Optional}
 	id.Roots = func() *x509.CertPool { return t.Roots }
 	if t.GetRoots != nil {
 		var err error

@@ -1,6 +1,9 @@
 package seal
 
-import "errors"
+import (
+	"errors"
+	"fmt"
+)
 
 // Errors of Client, Server and Open.
 var (
@@ -11,6 +14,8 @@ var (
 	// ErrCertificate means that one side has an Identity, and that the certificate of either side
 	// is missing, untrusted or issued for another name.
 	ErrCertificate = errors.New("certificate refused")
+	// ErrOwnCertificate is the ErrCertificate of a client whose certificate the server has refused.
+	ErrOwnCertificate = fmt.Errorf("%w: the peer refused this node's certificate", ErrCertificate)
 	// ErrReplay is returned by Open for a datagram that was already accepted or is too old to
 	// check.
 	ErrReplay = errors.New("datagram repeated or too old")

@@ -1,12 +1,14 @@
 package seal
 
 import (
+	"crypto"
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
 	"fmt"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 )
 
@@ -27,11 +29,13 @@ type Identity struct {
 	Names []string
 	// Optional admits peers that have no Identity. Peers that have one are verified as usual.
 	Optional bool
+
+	validity atomic.Pointer[Validity]
 }
 
 // WithIdentity enables mutual TLS. It must be called before Client and Server. Without keys,
 // streams remain plaintext.
-func (s *Streams) WithIdentity(id Identity) { s.identity = &id }
+func (s *Streams) WithIdentity(id *Identity) { s.identity = id }
 
 // usesCertificates reports whether a stream needs certificates, given whether the peer has shown
 // that it has an Identity.
@@ -60,14 +64,7 @@ func (id *Identity) verifyChain(state tls.ConnectionState, at time.Time) error {
 	if len(state.PeerCertificates) == 0 {
 		return fmt.Errorf("%w: the peer presented no certificate", ErrCertificate)
 	}
-	opts := x509.VerifyOptions{
-		Roots: id.Roots(), Intermediates: x509.NewCertPool(), CurrentTime: at,
-		KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageAny}, // a node is both client and server
-	}
-	for _, c := range state.PeerCertificates[1:] {
-		opts.Intermediates.AddCert(c)
-	}
-	chains, err := state.PeerCertificates[0].Verify(opts)
+	chains, err := id.chains(state.PeerCertificates, at)
 	if err != nil {
 		return fmt.Errorf("%w: the peer's certificate is not signed by a trusted authority (or the peer runs without certificates): %w", ErrCertificate, err)
 	}
@@ -77,6 +74,19 @@ func (id *Identity) verifyChain(state tls.ConnectionState, at time.Time) error {
 		}
 	}
 	return nil
+}
+
+// chains returns the chains from the first of the presented certificates to Roots that are valid at
+// the given time.
+func (id *Identity) chains(presented []*x509.Certificate, at time.Time) ([][]*x509.Certificate, error) {
+	opts := x509.VerifyOptions{
+		Roots: id.Roots(), Intermediates: x509.NewCertPool(), CurrentTime: at,
+		KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageAny}, // a node is both client and server
+	}
+	for _, c := range presented[1:] {
+		opts.Intermediates.AddCert(c)
+	}
+	return presented[0].Verify(opts)
 }
 
 // verifyName checks that cert is issued for the peer. The caller must call verifyChain first.
@@ -123,7 +133,7 @@ func matchesURI(pattern, uri string) bool {
 }
 
 // Check returns the error for which peers with the same configuration would refuse this process's
-// certificate.
+// certificate. It also updates the result of Validity.
 func (id *Identity) Check() error {
 	c, err := id.Certificate()
 	if err != nil {
@@ -132,18 +142,55 @@ func (id *Identity) Check() error {
 	if c == nil || len(c.Certificate) == 0 {
 		return errors.New("there is none")
 	}
-	leaf, err := x509.ParseCertificate(c.Certificate[0])
-	if err != nil {
-		return err
-	}
-	state := tls.ConnectionState{PeerCertificates: []*x509.Certificate{leaf}}
-	for _, der := range c.Certificate[1:] {
-		if x, err := x509.ParseCertificate(der); err == nil {
-			state.PeerCertificates = append(state.PeerCertificates, x)
+	var presented []*x509.Certificate
+	for _, der := range c.Certificate {
+		x, err := x509.ParseCertificate(der)
+		if err != nil {
+			return err
 		}
+		presented = append(presented, x)
 	}
-	if err := id.verifyChain(state, time.Now()); err != nil {
+	leaf := presented[0]
+	id.validity.Store(&Validity{Leaf: leaf, Limit: id.firstToExpire(presented)})
+	if !isKeyOf(leaf, c.PrivateKey) {
+		return errors.New("its private key belongs to another certificate")
+	}
+	if err := id.verifyChain(tls.ConnectionState{PeerCertificates: presented}, time.Now()); err != nil {
 		return err
 	}
 	return id.verifyName(leaf, id.Name)
+}
+
+func isKeyOf(cert *x509.Certificate, key crypto.PrivateKey) bool {
+	signer, isSigner := key.(crypto.Signer)
+	public, canCompare := cert.PublicKey.(interface{ Equal(crypto.PublicKey) bool })
+	return isSigner && canCompare && public.Equal(signer.Public())
+}
+
+// Validity describes the certificate of this process.
+type Validity struct {
+	Leaf  *x509.Certificate
+	Limit *x509.Certificate // the first certificate of Leaf's chain to expire, which may be Leaf
+}
+
+// Validity describes the latest certificate that Check could parse. It is nil before that.
+func (id *Identity) Validity() *Validity { return id.validity.Load() }
+
+// firstToExpire returns the certificate that limits the validity of the longest-lived chain. If no
+// chain is valid, it considers those that were valid when the leaf was issued, in order to find an
+// authority that has expired since.
+func (id *Identity) firstToExpire(presented []*x509.Certificate) *x509.Certificate {
+	byExpiry := func(a, b *x509.Certificate) int { return a.NotAfter.Compare(b.NotAfter) }
+	issued := slices.MaxFunc(presented, func(a, b *x509.Certificate) int { return a.NotBefore.Compare(b.NotBefore) })
+	for _, at := range []time.Time{time.Now(), issued.NotBefore} {
+		chains, _ := id.chains(presented, at)
+		var limits []*x509.Certificate
+		for _, chain := range chains {
+			limits = append(limits, slices.MinFunc(chain, byExpiry))
+		}
+		if len(limits) > 0 {
+			return slices.MaxFunc(limits, byExpiry)
+		}
+	}
+	return slices.MinFunc(presented, byExpiry)
 }

@@ -169,7 +169,7 @@ func (s *Streams) client(ctx context.Context, conn net.Conn, keys [][]byte) (net
 		return nil, fmt.Errorf("%w: the peer refused all %d keys of this process", ErrKey, len(keys))
 	}
 	if status == statusCertificate {
-		return nil, fmt.Errorf("%w: the peer refused this node's certificate", ErrCertificate)
+		return nil, ErrOwnCertificate
 	}
 	var theirs [proofSize]byte
 	if _, err := io.ReadFull(tc, theirs[:]); err != nil {

@@ -115,9 +115,7 @@ func New(cfg Config, ln net.Listener, pc net.PacketConn) (*Transport, error) {
 		return nil, err
 	}
 	streams.WithPlaintext(cfg.Plaintext)
-	if cfg.Identity != nil {
-		streams.WithIdentity(*cfg.Identity)
-	}
+	streams.WithIdentity(cfg.Identity)
 	ctx, cancel := context.WithCancel(context.Background())
 	return &Transport{
 		cfg: cfg, streams: streams, ln: ln, pc: pc, ctx: ctx, cancel: cancel,
@@ -161,12 +159,17 @@ type Stats struct {
 	Forged     uint64 // rejected datagrams
 	TurnedAway uint64 // unauthenticated connections closed to make room
 	Pending    int    // connections that are authenticating now
+
+	CertificateExpiry time.Time // as of the last Identity.Check; zero without an Identity
 }
 
 // Stats returns the current counters.
 func (t *Transport) Stats() Stats {
 	s := Stats{Opened: t.opened.Load(), Refused: t.refused.Load(), Forged: t.forged.Load()}
 	s.Pending, s.TurnedAway = t.gate.stats()
+	if id := t.cfg.Identity; id != nil && id.Validity() != nil {
+		s.CertificateExpiry = id.Validity().Limit.NotAfter
+	}
 	return s
 }
 

@@ -59,6 +59,10 @@ type Config struct {
 	// relies on the keys alone.
 	TLS *TLS
 
+	// SQLLinks carries links through the database, either when TCP fails or as the only path. The
+	// default, nil, uses only TCP. It is ignored with Single.
+	SQLLinks *SQLLinks
+
 	// NodeName is a label for people, and need not be unique. The default is os.Hostname.
 	NodeName string
 	// Version is the application's version, such as "10.4.2". Status reports members whose versions
@@ -260,6 +264,9 @@ func (c *Config) validateCluster(bad func(string, ...any)) {
 	}
 	if c.TLS != nil {
 		c.TLS.validate(len(c.Keys), bad)
+	}
+	if c.SQLLinks != nil {
+		c.SQLLinks.validate(c.Discovery, bad)
 	}
 	c.validateAddresses(bad)
 }

@@ -330,6 +330,11 @@ func (t *Transport) Forget(id string) {
 // Ping sends a datagram to addr. A response is reported to OnPong.
 func (t *Transport) Ping(addr string) { _, _ = t.send(kindPing, nil, addr) }
 
+// PingAddr is like Ping, but passes addr to the PacketConn unchanged.
+func (t *Transport) PingAddr(addr net.Addr) {
+	_, _ = t.pc.WriteTo(t.datagrams.Load().Seal(nil, []byte{kindPing}), addr)
+}
+
 func (t *Transport) send(kind byte, b []byte, addr string) (time.Time, error) {
 	ap, err := netip.ParseAddrPort(addr)
 	if err != nil {

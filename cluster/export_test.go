@@ -81,7 +81,7 @@ func SealDatagram(key []byte, id, cluster string, plain []byte) []byte {
 
 // ResolveWith makes the node and its DNSDiscovery use another resolver. Call it before Run.
 func (n *Node) ResolveWith(r *net.Resolver) {
-	n.dnsCache.resolver = r
+	n.joiner.dns.resolver = r
 	if d, ok := n.cfg.Discovery.(*dnsDiscovery); ok {
 		d.resolver = r
 	}

@@ -44,7 +44,7 @@ func (n *Node) Forget(ctx context.Context, id string) error {
 	n.log.Info("member forgotten", "peer", id, "name", name)
 	err := n.announcer.announceAndWait(ctx)
 	if n.cfg.Discovery != nil {
-		if deregisterErr := n.withDiscovery(ctx, func(ctx context.Context) error { return n.cfg.Discovery.Deregister(ctx, id) }); deregisterErr != nil {
+		if deregisterErr := n.registry.deregister(ctx, id); deregisterErr != nil {
 			return fmt.Errorf("cluster: forget %s: its row in discovery stays: %w", name, deregisterErr)
 		}
 	}

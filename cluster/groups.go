@@ -25,8 +25,8 @@ const (
 
 // exchangeGroups reports this node's group size and reads the others' until ctx ends. A failed
 // exchange leaves the node ready, and the next heartbeat reports the database's error.
-func (n *Node) exchangeGroups(ctx context.Context) {
-	table, ok := n.cfg.Discovery.(*sqlTable)
+func (r *registry) exchangeGroups(ctx context.Context) {
+	table, ok := r.cfg.Discovery.(*sqlTable)
 	if !ok {
 		return
 	}
@@ -36,13 +36,13 @@ func (n *Node) exchangeGroups(ctx context.Context) {
 			return
 		case <-tick:
 		}
-		size, split := n.groupInSplit()
+		size, split := r.groupInSplit()
 		switch {
 		case split:
 			written = true
-			_ = n.withDiscovery(ctx, func(ctx context.Context) error {
-				sizes, err := table.exchangeGroup(ctx, n.cfg.ClusterName, n.ID(), size)
-				n.roster.update(func(t *membership.Table, now time.Time) {
+			_ = r.call(ctx, func(ctx context.Context) error {
+				sizes, err := table.exchangeGroup(ctx, r.cfg.ClusterName, r.roster.selfID(), size)
+				r.roster.update(func(t *membership.Table, now time.Time) {
 					for id, size := range sizes {
 						t.ReportGroup(id, size, now)
 					}
@@ -50,8 +50,8 @@ func (n *Node) exchangeGroups(ctx context.Context) {
 				return err
 			})
 		case written:
-			err := n.withDiscovery(ctx, func(ctx context.Context) error {
-				return table.Deregister(ctx, n.ID()+groupSuffix)
+			err := r.call(ctx, func(ctx context.Context) error {
+				return table.Deregister(ctx, r.roster.selfID()+groupSuffix)
 			})
 			written = err != nil
 		}
@@ -60,12 +60,12 @@ func (n *Node) exchangeGroups(ctx context.Context) {
 
 // groupInSplit returns the size of this node's group, and whether an unreachable member may be
 // running.
-func (n *Node) groupInSplit() (size int, split bool) {
-	n.roster.mu.Lock()
-	defer n.roster.mu.Unlock()
+func (r *registry) groupInSplit() (size int, split bool) {
+	r.roster.mu.Lock()
+	defer r.roster.mu.Unlock()
 	now := time.Now()
-	for id, e := range n.roster.table.All() {
-		switch o := n.roster.rows.outsiders[id]; e.State {
+	for id, e := range r.roster.table.All() {
+		switch o := r.roster.rows.outsiders[id]; e.State {
 		case FateSuspect:
 			split = true
 		case FateFailed:
@@ -74,7 +74,7 @@ func (n *Node) groupInSplit() (size int, split bool) {
 			split = split || e.Info != nil && now.Sub(e.Since) < deadProbation
 		}
 	}
-	return n.roster.table.GroupSize(), split && !n.run.life.Closed()
+	return r.roster.table.GroupSize(), split && !r.run.life.Closed()
 }
 
 // exchangeGroup stores the group size of a process and returns the recent sizes by process.

@@ -85,7 +85,7 @@ func (n *Node) ownReasonsLocked(now time.Time) (reasons []Reason) {
 	}
 	if !n.roster.table.Settled() {
 		add(Red, true, CodeStarting, "this node is looking for the others", "wait: it takes at most 1.5 s after Run")
-	} else if !n.triedAllSeeds && !n.cfg.Single {
+	} else if !n.roster.triedAllSeeds && !n.cfg.Single {
 		add(Red, true, CodeStarting, "this node has not yet contacted every node in discovery", "wait: it takes at most 5 s after Run")
 	}
 	if n.roster.peakSize < n.cfg.MinMembers {
@@ -99,8 +99,8 @@ func (n *Node) ownReasonsLocked(now time.Time) (reasons []Reason) {
 	if n.roster.self.Draining {
 		add(Amber, true, CodeDraining, "this node is draining", "send new work to the others")
 	}
-	if n.discoveryErr != nil {
-		add(Amber, false, CodeDiscovery, fmt.Sprintf("discovery fails: %v", n.discoveryErr), "check the database or the name server; current members stay connected")
+	if n.registry.err != nil {
+		add(Amber, false, CodeDiscovery, fmt.Sprintf("discovery fails: %v", n.registry.err), "check the database or the name server; current members stay connected")
 	}
 	if !n.cfg.Single && n.cfg.InsecureNoKeys {
 		add(Amber, false, CodeKeyless, "this node runs without keys: anyone who reaches its port can join", "set Keys")
@@ -127,7 +127,7 @@ func (n *Node) ownReasonsLocked(now time.Time) (reasons []Reason) {
 			fmt.Sprintf("this node was evicted by %d of its peers, which run an earlier release", evictions),
 			"upgrade those peers, or restart this node")
 	}
-	return slices.Concat(reasons, n.seedReasonsLocked(now), n.rowReasonsLocked(now))
+	return slices.Concat(reasons, n.registry.seedReasonsLocked(now), n.registry.rowReasonsLocked(now))
 }
 
 // updatePaths copies each link's clock offset and relay into the member table.

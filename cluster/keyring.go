@@ -56,7 +56,7 @@ func (n *Node) SetKeys(keys [][]byte) error {
 	logWeakKeys(n.log, n.keyring)
 	if n.run.isRunning() && !n.cfg.Single {
 		n.mesh.CloseUntrusted()
-		n.dialNow.wake()
+		n.roster.dialNow.wake()
 	}
 	return nil
 }

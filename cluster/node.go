@@ -26,6 +26,8 @@ type Node struct {
 	flags     flagTable
 	messenger messenger
 	announcer announcer
+	registry  registry
+	joiner    joiner
 	events    eventLog
 	checks    customChecks
 	hooks     *hookQueue
@@ -36,18 +38,6 @@ type Node struct {
 	gossip    *gossiper
 	detector  *detector
 	relayer   *relayer
-
-	// The remaining fields belong to discovery.
-	dnsCache     *dnsCache
-	registered   chan struct{} // closed when discovery has accepted this node's entry
-	dialNow      wakeup        // makes the dialer start a round at once
-	renewNow     wakeup        // renews this node's entry at once
-	discoverySem chan struct{} // a semaphore that allows one call of Config.Discovery at a time
-
-	// roster.mu guards these, because Status evaluates them together with the member table.
-	triedAllSeeds bool     // the dialer has tried every address that discovery listed at start-up
-	discoveryErr  error    // the first of the errors below that is not nil
-	discoveryErrs [2]error // the results of the last read and the last write
 }
 
 // New validates cfg and returns a Node that does nothing until Run. It reports all validation
@@ -78,8 +68,6 @@ func New(cfg Config) (*Node, error) {
 	n := &Node{
 		cfg: cfg, log: cfg.Logger.With("node", cfg.NodeName),
 		keyring: transport.NewKeyring(cfg.Keys), protocol: protocol,
-		dnsCache: newDNSCache(), registered: make(chan struct{}), discoverySem: make(chan struct{}, 1),
-		dialNow: newWakeup(), renewNow: newWakeup(),
 	}
 	n.initComponents()
 	return n, nil
@@ -101,7 +89,7 @@ func (n *Node) initComponents() {
 	pause := newPauseDetector(n.timings().pause, cfg.Network)
 	n.roster = roster{
 		cfg: tableConfig, log: n.log, run: &n.run, watchers: &n.watchers, pause: pause,
-		dialNow: n.dialNow, onChange: n.adjustLinkLocked,
+		dialNow: newWakeup(), onChange: n.adjustLinkLocked,
 		workNow: newWakeup(), settled: make(chan struct{}),
 		table: membership.New(self, tableConfig, now), id: self.ID, self: self,
 		changed: map[string]struct{}{}, pongs: map[string]time.Time{}, rows: newDiscoveryRows(),
@@ -117,6 +105,14 @@ func (n *Node) initComponents() {
 	n.announcer = announcer{
 		run: &n.run, roster: &n.roster, flags: &n.flags, messenger: &n.messenger,
 	}
+	n.registry = registry{
+		cfg: cfg, log: n.log, run: &n.run, roster: &n.roster,
+		sem: make(chan struct{}, 1), registered: make(chan struct{}), renewNow: newWakeup(),
+	}
+	n.joiner = joiner{
+		cfg: cfg, roster: &n.roster, registry: &n.registry, flags: &n.flags,
+		dns: newDNSCache(), onEvicted: n.recordEviction,
+	}
 	n.events = eventLog{log: n.log, recorded: map[string]recordedState{}}
 	n.hooks = newHookQueue()
 }
@@ -127,11 +123,7 @@ func (n *Node) ID() string { return n.roster.selfID() }
 
 // Addr returns the advertised address as "IP:port". It is empty before Run has opened the port, and
 // with Single.
-func (n *Node) Addr() string {
-	n.roster.mu.Lock()
-	defer n.roster.mu.Unlock()
-	return n.roster.addr
-}
+func (n *Node) Addr() string { return n.roster.selfAddr() }
 
 // Alive returns the sorted IDs of the members in this node's view, including itself and members
 // that are suspect or draining. It returns nil until the view has settled, and after Run has ended.

@@ -1,10 +1,8 @@
 package cluster
 
 import (
-	"context"
 	"encoding/binary"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -44,44 +42,6 @@ const (
 	maxQuerySize    = 4096
 	maxResponseSize = 65535
 )
-
-// sendJoinQuery sends q to addr and returns the response. dialTimeout limits only the TCP
-// connection and ctx the rest, because the handshake may be slow on a busy machine. If onConnect is
-// not nil, it is called when the connection is established.
-func (n *Node) sendJoinQuery(ctx context.Context, dialTimeout time.Duration, addr string, q joinQuery, onConnect func()) (resp joinResponse, err error) {
-	dialCtx, cancel := context.WithTimeout(ctx, dialTimeout)
-	raw, err := n.cfg.Network.Dial(dialCtx, addr)
-	cancel()
-	if err != nil {
-		return resp, err
-	}
-	if onConnect != nil {
-		onConnect()
-	}
-	c, err := n.transport.Client(ctx, raw)
-	if err != nil {
-		return resp, err
-	}
-	defer c.Close()
-	if d, ok := ctx.Deadline(); ok {
-		_ = c.SetDeadline(d)
-	}
-	stop := context.AfterFunc(ctx, func() { c.Close() })
-	defer stop()
-	if _, err = c.Write([]byte{transport.KindQuery}); err == nil {
-		err = writeJSON(c, q)
-	}
-	if err == nil {
-		err = readJSON(c, &resp, maxResponseSize)
-	}
-	if err != nil {
-		return resp, fmt.Errorf("no answer: %w", err)
-	}
-	if _, ok := idTime(resp.ID); !ok {
-		return resp, errors.New("the response has no node ID")
-	}
-	return resp, nil
-}
 
 // serveJoinQuery responds to one query and closes the connection.
 func serveJoinQuery(c net.Conn, respond func(q joinQuery) joinResponse) {

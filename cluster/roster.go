@@ -44,6 +44,8 @@ type roster struct {
 	addrWarning string           // the reason why addr is probably wrong, if any
 	peakSize    int              // the largest size of the view so far
 
+	triedAllSeeds bool // the dialer has tried every address that discovery listed at start-up
+
 	changed     map[string]struct{} // the members that have changed since the worker's last pass
 	selfChanged bool                // self has changed since the worker's last pass
 
@@ -59,6 +61,12 @@ func (r *roster) selfID() string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.id
+}
+
+func (r *roster) selfAddr() string {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.addr
 }
 
 func (r *roster) alive() []string {

@@ -93,69 +93,69 @@ func (r *discoveryRows) record(t *membership.Table, entries []Entry, began, now 
 
 // rowsContested reports whether another process may be waiting for this node's row to advance, or
 // the reverse. Discovery is then read and renewed every second.
-func (n *Node) rowsContested() bool {
-	n.roster.mu.Lock()
-	defer n.roster.mu.Unlock()
+func (r *registry) rowsContested() bool {
+	r.roster.mu.Lock()
+	defer r.roster.mu.Unlock()
 	now := time.Now()
-	if !n.keepsRowsLocked() {
+	if !r.keepsRowsLocked() {
 		return false
 	}
-	for id, o := range n.roster.rows.outsiders {
-		if !n.roster.table.Get(id).InView && (o.running(now) || o.onProbation(now)) {
+	for id, o := range r.roster.rows.outsiders {
+		if !r.roster.table.Get(id).InView && (o.running(now) || o.onProbation(now)) {
 			return true
 		}
 	}
-	for _, e := range n.roster.table.All() {
+	for _, e := range r.roster.table.All() {
 		if e.Down() && now.Sub(e.Since) < rowProbation {
 			return true
 		}
 	}
-	return n.roster.rows.listsSelf && !n.roster.rows.listed[n.roster.id] && n.discoveryErr == nil
+	return r.roster.rows.listsSelf && !r.roster.rows.listed[r.roster.id] && r.err == nil
 }
 
 // keepsRowsLocked reports whether discovery lists the processes that have registered.
-func (n *Node) keepsRowsLocked() bool {
-	switch n.cfg.Discovery.(type) {
+func (r *registry) keepsRowsLocked() bool {
+	switch r.cfg.Discovery.(type) {
 	case *staticList, *dnsDiscovery:
 		return false
 	}
-	return !n.roster.rows.anonymous
+	return !r.roster.rows.anonymous
 }
 
 // recordDial records the result of an attempt to reach an entry of discovery.
-func (n *Node) recordDial(res attemptResult) {
+func (r *registry) recordDial(res attemptResult) {
 	t := res.target
 	if t.entry == nil {
 		return
 	}
-	n.roster.mu.Lock()
-	defer n.roster.mu.Unlock()
+	r.roster.mu.Lock()
+	defer r.roster.mu.Unlock()
 	if res.err == nil || errors.Is(res.err, errSelf) {
-		delete(n.roster.rows.failures, t.key)
+		delete(r.roster.rows.failures, t.key)
 		return
 	}
-	since := cmp.Or(n.roster.rows.failures[t.key].since, time.Now())
-	n.roster.rows.failures[t.key] = dialFailure{res.err, since, t.entry.ID == "", t.altKey}
+	since := cmp.Or(r.roster.rows.failures[t.key].since, time.Now())
+	r.roster.rows.failures[t.key] = dialFailure{res.err, since, t.entry.ID == "", t.altKey}
 }
 
 // pruneDialFailures drops the failures of addresses that are no longer targets.
-func (n *Node) pruneDialFailures(targets map[string]bool) {
-	n.roster.mu.Lock()
-	defer n.roster.mu.Unlock()
-	maps.DeleteFunc(n.roster.rows.failures, func(addr string, _ dialFailure) bool { return !targets[addr] })
+func (r *registry) pruneDialFailures(targets map[string]bool) {
+	r.roster.mu.Lock()
+	defer r.roster.mu.Unlock()
+	maps.DeleteFunc(r.roster.rows.failures, func(addr string, _ dialFailure) bool { return !targets[addr] })
 }
 
 // seedReasonsLocked reports the seeds without an ID that cannot be joined.
-func (n *Node) seedReasonsLocked(now time.Time) (reasons []Reason) {
-	for addr, f := range n.roster.rows.failures {
+func (r *registry) seedReasonsLocked(now time.Time) (reasons []Reason) {
+	for addr, f := range r.roster.rows.failures {
 		since := f.since.Format(time.TimeOnly)
 		switch {
 		case !f.seed:
-		case f.altKey != "" && n.roster.rows.failures[f.altKey].err == nil: // one of its two ports is enough
+		case f.altKey != "" && r.roster.rows.failures[f.altKey].err == nil: // one of its two ports is enough
 		case isRefused(f.err):
 			// A list may name nodes that are not running, but a node that has never found a peer
 			// may be dialing the wrong port.
-			if n.roster.peakSize < 2 && now.Sub(f.since) >= seedReportDelay {
+			if r.roster.peakSize < 2 && now.Sub(f.since) >= seedReportDelay {
 				reasons = append(reasons, Reason{
 					Code: CodeSeed, Level: Amber,
 					Text:   fmt.Sprintf("this node has found no peer, and the seed %s has refused connections since %s", addr, since),
@@ -164,7 +164,7 @@ func (n *Node) seedReasonsLocked(now time.Time) (reasons []Reason) {
 			}
 		case isAuthFailure(f.err):
 			reasons = append(reasons, Reason{
-				Code: CodeUnreachable, Level: Red, Remedy: n.keyRemedy(),
+				Code: CodeUnreachable, Level: Red, Remedy: r.keyRemedy(),
 				Text: fmt.Sprintf("the seed %s has refused this node since %s: %v", addr, since, f.err),
 			})
 		case now.Sub(f.since) >= seedReportDelay:
@@ -181,20 +181,20 @@ func (n *Node) seedReasonsLocked(now time.Time) (reasons []Reason) {
 // rowReasonsLocked reports the processes that share this node's discovery table but not its view.
 // This node yields to those that it has never met if they are at least as many as its view and
 // include the oldest process, so that one side always stays ready.
-func (n *Node) rowReasonsLocked(now time.Time) (reasons []Reason) {
-	view := n.roster.table.Alive()
+func (r *registry) rowReasonsLocked(now time.Time) (reasons []Reason) {
+	view := r.roster.table.Alive()
 	if view == nil {
-		view = []string{n.roster.id}
+		view = []string{r.roster.id}
 	}
 	var unmet []int
 	older := false
-	for id, o := range n.roster.rows.outsiders {
-		if e := n.roster.table.Get(id); membership.Present(e.State) || e.Left {
+	for id, o := range r.roster.rows.outsiders {
+		if e := r.roster.table.Get(id); membership.Present(e.State) || e.Left {
 			continue
 		}
-		addr := o.entry.addr(n.defaultPort())
-		err, met := n.roster.rows.failures[addr].err, n.roster.table.WasMember(id)
-		udp := now.Sub(n.roster.pongs[id]) < maxPongAge(0) && !n.roster.pongs[id].Before(n.roster.rows.failures[addr].since)
+		addr := o.entry.addr(r.cfg.defaultPort())
+		err, met := r.roster.rows.failures[addr].err, r.roster.table.WasMember(id)
+		udp := now.Sub(r.roster.pongs[id]) < maxPongAge(0) && !r.roster.pongs[id].Before(r.roster.rows.failures[addr].since)
 		unlisted := errors.Is(err, errUnlisted)
 		running := o.running(now) || udp && err != nil && !unlisted
 		// A refusal is what a restart after a crash looks like, so it does not delay readiness.
@@ -206,7 +206,7 @@ func (n *Node) rowReasonsLocked(now time.Time) (reasons []Reason) {
 			unmet = append(unmet, len(reasons))
 			older = older || id < view[0]
 		}
-		reasons = append(reasons, n.describeRowLocked(addr, running, udp))
+		reasons = append(reasons, r.describeRowLocked(addr, running, udp))
 	}
 	for _, i := range unmet {
 		reasons[i].NotReady = older && len(unmet) >= len(view)
@@ -216,19 +216,19 @@ func (n *Node) rowReasonsLocked(now time.Time) (reasons []Reason) {
 
 // describeRowLocked returns the finding about an outsider at addr. running means that the process
 // is known to run, and udp that it responds to pings.
-func (n *Node) describeRowLocked(addr string, running, udp bool) Reason {
-	r := Reason{Code: CodeUnreachable, Level: Red}
-	r.Text = "the process at " + addr + " is in the discovery table and "
-	switch f := n.roster.rows.failures[addr]; {
+func (r *registry) describeRowLocked(addr string, running, udp bool) Reason {
+	out := Reason{Code: CodeUnreachable, Level: Red}
+	out.Text = "the process at " + addr + " is in the discovery table and "
+	switch f := r.roster.rows.failures[addr]; {
 	case errors.Is(f.err, errUnlisted):
-		r.Text += "refuses this node: " + f.err.Error()
-		r.Remedy = "give both nodes the same writable database; in a restored copy, empty the table ClusterDiscovery"
+		out.Text += "refuses this node: " + f.err.Error()
+		out.Remedy = "give both nodes the same writable database; in a restored copy, empty the table ClusterDiscovery"
 	case isAuthFailure(f.err):
-		r.Text += "refuses this node: " + f.err.Error()
-		r.Remedy = n.keyRemedy()
+		out.Text += "refuses this node: " + f.err.Error()
+		out.Remedy = r.keyRemedy()
 	case f.err == nil:
-		r.Text += "runs, but this node gets no link to it at that address"
-		r.Remedy = "give each node an address of its own that the others can reach, with AdvertiseAddr or AdvertiseCIDRs"
+		out.Text += "runs, but this node gets no link to it at that address"
+		out.Remedy = "give each node an address of its own that the others can reach, with AdvertiseAddr or AdvertiseCIDRs"
 	default:
 		state, ports := "may be running", "neither TCP nor UDP port "+portOf(addr)+" answers"
 		if running {
@@ -237,11 +237,11 @@ func (n *Node) describeRowLocked(addr string, running, udp bool) Reason {
 		if udp {
 			ports = "TCP port " + portOf(addr) + " does not answer, UDP does"
 		}
-		r.Text += fmt.Sprintf("%s, and this node cannot reach it since %s: %s (%v)",
+		out.Text += fmt.Sprintf("%s, and this node cannot reach it since %s: %s (%v)",
 			state, f.since.Format(time.TimeOnly), ports, f.err)
-		r.Remedy = "open this port for TCP and UDP between the hosts, or give one of the two another ClusterName"
+		out.Remedy = "open this port for TCP and UDP between the hosts, or give one of the two another ClusterName"
 	}
-	return r
+	return out
 }
 
 func isRefused(err error) bool { return errors.Is(err, syscall.ECONNREFUSED) }
@@ -252,8 +252,8 @@ func isAuthFailure(err error) bool {
 	return errors.Is(err, seal.ErrKey) || errors.Is(err, seal.ErrCluster) || errors.Is(err, seal.ErrCertificate)
 }
 
-func (n *Node) keyRemedy() string {
-	if len(n.cfg.Keys) == 0 {
+func (r *registry) keyRemedy() string {
+	if len(r.cfg.Keys) == 0 {
 		return "this node has no key: give it the Keys of the others, or another ClusterName"
 	}
 	return "give both the same Keys, or another ClusterName to one of them"

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"net"
-	"sync"
 	"time"
 
 	"github.com/nines-go/nines/cluster/internal/membership"
@@ -90,7 +89,7 @@ func (n *Node) runCluster(ctx context.Context) error {
 			c.Close()
 		}
 	}
-	tc.OnQuery = func(c net.Conn) { serveJoinQuery(c, n.answerJoinQuery) }
+	tc.OnQuery = func(c net.Conn) { serveJoinQuery(c, n.joiner.answerJoinQuery) }
 	tc.OnRelay = func(c net.Conn) {
 		select {
 		case <-linksReady:
@@ -106,12 +105,11 @@ func (n *Node) runCluster(ctx context.Context) error {
 		return err
 	}
 	defer w.Close()
-	n.transport = w
+	n.transport, n.joiner.transport = w, w
 	n.roster.setAddr(adv)
 	n.run.spawn(w.ServeStreams)
 
-	seeds := n.readFirstSeeds(ctx, start)
-	n.chooseID(ctx, seeds)
+	n.joiner.chooseID(ctx, n.joiner.readFirstSeeds(ctx, start))
 	if err := w.SetID(n.ID()); err != nil {
 		return fmt.Errorf("cluster: %w", err)
 	}
@@ -141,9 +139,11 @@ func (n *Node) runCluster(ctx context.Context) error {
 	n.run.spawn(func() { n.workLoop(ctx) })
 	n.run.spawn(func() { n.hooks.run(ctx, n.cfg.Hooks.MemberChanged) })
 	n.run.spawn(func() { n.tickLoop(ctx) })
-	n.run.spawn(func() { n.keepRegistered(ctx, adv) })
-	n.run.spawn(func() { n.dialLoop(ctx) })
-	n.run.spawn(func() { n.exchangeGroups(ctx) })
+	n.run.spawn(func() { n.registry.keepRegistered(ctx, adv) })
+	n.joiner.detector, n.joiner.gossip = n.detector, n.gossip
+	d := &dialer{cfg: &n.cfg, run: &n.run, roster: &n.roster, registry: &n.registry, joiner: &n.joiner}
+	n.run.spawn(func() { d.loop(ctx) })
+	n.run.spawn(func() { n.registry.exchangeGroups(ctx) })
 
 	select {
 	case <-ctx.Done():
@@ -152,42 +152,6 @@ func (n *Node) runCluster(ctx context.Context) error {
 	}
 	n.leave(ctx)
 	return nil
-}
-
-// readFirstSeeds reads discovery at start-up. It leaves chooseID enough time before the view must
-// settle.
-func (n *Node) readFirstSeeds(ctx context.Context, start time.Time) []Entry {
-	ctx, cancel := context.WithDeadline(ctx, start.Add(settleTimeout-n.timings().idQuery))
-	defer cancel()
-	seeds, _ := n.readSeeds(ctx) // after an error, the dialer reads again
-	return seeds
-}
-
-// chooseID queries the seeds and raises this node's ID above all IDs that they know. Seeds that do
-// not respond in time are ignored.
-func (n *Node) chooseID(ctx context.Context, seeds []Entry) {
-	ctx, cancel := context.WithTimeout(ctx, n.timings().idQuery)
-	defer cancel()
-	var mu sync.Mutex
-	highest := ""
-	var wg sync.WaitGroup
-	for _, t := range n.seedTargets(seeds) {
-		wg.Go(func() {
-			addr, err := n.resolve(ctx, *t.entry)
-			if err != nil || addr == n.Addr() {
-				return
-			}
-			resp, err := n.sendJoinQuery(ctx, n.timings().idQuery, addr, joinQuery{ID: n.ID()}, nil)
-			if err != nil || resp.ID == n.ID() {
-				return
-			}
-			mu.Lock()
-			highest = max(highest, resp.Highest, resp.ID)
-			mu.Unlock()
-		})
-	}
-	wg.Wait()
-	n.roster.raiseID(highest)
 }
 
 // tickLoop runs the periodic work until ctx ends: flag expiry, pause detection, failure detection
@@ -277,7 +241,7 @@ func (n *Node) leave(ctx context.Context) {
 		n.log.Debug("not all peers know that this node leaves", "err", err)
 	}
 	cancel()
-	if err := n.withDiscovery(ctx, func(ctx context.Context) error { return n.cfg.Discovery.Deregister(ctx, n.ID()) }); err != nil {
+	if err := n.registry.deregister(ctx, n.ID()); err != nil {
 		n.log.Warn("the row of this process stays in discovery until it is stale", "err", err)
 	}
 	if err := n.gossip.list.Leave(n.timings().gossipInterval); err != nil {

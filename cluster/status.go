@@ -64,6 +64,7 @@ type Member struct {
 	Linked      bool // its link to this node is up
 	// the ID of the member that relays that link; empty if direct
 	Relay    string
+	Database bool // its link is up and goes through the table of SQLLinks
 	Draining bool
 	Tags     map[string]string
 	Zone     string // its Config.Zone
@@ -270,6 +271,7 @@ func exportMember(t *membership.Table, e membership.Member, now time.Time) Membe
 	m := Member{
 		ID: e.ID, Addr: e.Addr, State: State(e.State), Since: e.Since, Cause: e.Cause,
 		LastSeen: e.Seen, ClockOffset: e.Offset, Linked: e.Linked, Relay: e.Relay,
+		Database: e.Linked && e.Database,
 	}
 	if e.ID == t.Self().ID {
 		m.Linked = true

@@ -14,7 +14,7 @@ func (n *Node) Unmet() (count int) {
 			continue
 		}
 		// A row with this node's address is that of a process that has crashed.
-		if o.running(now) || o.onProbation(now) && o.entry.addr(n.defaultPort()) != n.roster.addr {
+		if o.running(now) || o.onProbation(now) && o.entry.addr(n.cfg.defaultPort()) != n.roster.addr {
 			count++
 		}
 	}

@@ -55,7 +55,7 @@ func (n *Node) cleanUp(ctx context.Context, e membership.Member) {
 	// If the process is running after all, it registers again.
 	if (e.Left || e.Dead || e.Forgotten) && !e.OnlyReported() && n.roster.isOldest() {
 		n.run.spawn(func() {
-			err := n.withDiscovery(ctx, func(ctx context.Context) error { return n.cfg.Discovery.Deregister(ctx, e.ID) })
+			err := n.registry.deregister(ctx, e.ID)
 			if err != nil {
 				n.log.Debug("the row of a process that ended stays until it is stale", "id", e.ID, "err", err)
 			}

@@ -30,8 +30,9 @@ type Elector struct {
 	held    atomic.Pointer[heldLease] // nil unless this process leads; see validLease
 	willing atomic.Bool               // this process would lead if it were asked
 
-	mu    sync.Mutex
-	state State
+	mu      sync.Mutex
+	state   State
+	history history
 	// closed and replaced when the state, a span or unreleasedTerm changes
 	changed        chan struct{}
 	expiry         *time.Timer // calls expire when the lease's validity ends

@@ -68,4 +68,5 @@ func (e *Elector) setStateLocked(s State) {
 		s.Since = time.Now().Round(0)
 	}
 	e.state = s
+	e.history.add(s)
 }

@@ -89,7 +89,10 @@ var trailingLines = regexp.MustCompile(`[\r\n]\s*$`)
 // the secret itself by mistake.
 func (f valueFile) read() (json.RawMessage, error) {
 	source := "the file named by " + f.setting.env + fileSuffix
-	data, err := textfile.Read(f.path)
+	data, err := readLimited(f.path)
+	if err == nil {
+		data, err = textfile.Decode(data)
+	}
 	if pathErr, ok := errors.AsType[*fs.PathError](err); ok {
 		err = pathErr.Err
 	}

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -24,9 +25,31 @@ type versionFile struct {
 	At time.Time
 }
 
+// maxFileSize keeps a wrong path, such as that of a database dump, from exhausting the memory.
+const maxFileSize = 64 << 20
+
+var errTooLarge = fmt.Errorf("it is larger than %d MiB: check that this is the right file", maxFileSize>>20)
+
+// readLimited is like os.ReadFile, but refuses a file or stream of more than maxFileSize bytes.
+func readLimited(path string) ([]byte, error) {
+	f, err := os.Open(path)
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close()
+	if info, err := f.Stat(); err == nil && info.Size() > maxFileSize {
+		return nil, errTooLarge
+	}
+	data, err := io.ReadAll(io.LimitReader(f, maxFileSize+1))
+	if len(data) > maxFileSize {
+		return nil, errTooLarge
+	}
+	return data, err
+}
+
 // readFile returns the text of a file, or nil if it does not exist.
 func readFile(path string) ([]byte, error) {
-	text, err := os.ReadFile(path)
+	text, err := readLimited(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	}
@@ -59,7 +82,7 @@ func writeFile(path string, text []byte) error {
 	mode := fs.FileMode(fileMode)
 	if info, err := os.Stat(target); err == nil {
 		mode = info.Mode().Perm()
-		old, err := os.ReadFile(target)
+		old, err := readLimited(target)
 		if err != nil {
 			return err
 		}
@@ -170,7 +193,7 @@ func rewrite(path string) error {
 		}
 		return errors.Join(f.Close(), os.Remove(f.Name()))
 	}
-	text, err := os.ReadFile(path)
+	text, err := readLimited(path)
 	if err != nil {
 		return err
 	}

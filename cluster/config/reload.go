@@ -4,7 +4,6 @@ import (
 	"context"
 	"crypto/sha256"
 	"fmt"
-	"os"
 	"reflect"
 	"time"
 )
@@ -101,7 +100,7 @@ func (s *Store[T]) watchFiles(ctx context.Context) {
 func checksum(paths []string) string {
 	h := sha256.New()
 	for _, path := range paths {
-		text, err := os.ReadFile(path)
+		text, err := readLimited(path)
 		fmt.Fprintf(h, "%d %s %v\n", len(text), text, err)
 	}
 	return string(h.Sum(nil))

@@ -1,0 +1,37 @@
+package config_test
+
+import (
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/nines-go/nines/cluster/config"
+)
+
+func TestHugeFilesAreRefused(t *testing.T) {
+	t.Parallel()
+	type settings struct{ Name string }
+	huge := filepath.Join(t.TempDir(), "app.json")
+	require.NoError(t, os.WriteFile(huge, []byte(`{"Name": "kept"}`), 0o600))
+	store, err := config.Open(t.Context(), config.Config[settings]{Path: huge})
+	require.NoError(t, err)
+	require.NoError(t, os.Truncate(huge, 3<<30))
+	require.ErrorContains(t, store.Reload(t.Context()), "larger than 64 MiB")
+	require.Equal(t, "kept", store.Get().Name)
+
+	paths := []string{huge}
+	if _, err := os.Stat("/dev/zero"); err == nil {
+		paths = append(paths, "/dev/zero")
+	}
+	for _, path := range paths {
+		for _, cfg := range []config.Config[settings]{
+			{Path: path},
+			{EnvPrefix: "APP_", Env: []string{"APP_NAME_FILE=" + path}},
+		} {
+			_, err := config.Open(t.Context(), cfg)
+			require.ErrorContains(t, err, "larger than 64 MiB")
+		}
+	}
+}

@@ -11,6 +11,7 @@ import (
 	"log"
 	"log/slog"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/memberlist"
@@ -33,13 +34,18 @@ type gossiper struct {
 	run    *runState
 	roster *roster
 	meta   []byte // see gossipMeta
+	health gossipHealth
 }
 
 // startGossip starts memberlist on the given transport.
 func (n *Node) startGossip(w *transport.Transport) (err error) {
 	g := &gossiper{run: &n.run, roster: &n.roster, meta: gossipMeta(byte(n.protocol), 1)}
 	c := gossipConfig(n.cfg.Profile, n.ID(), n.cfg.ClusterName, n.cfg.Compress, w, g, n.log)
-	c.DisableTcpPingsForNode = n.roster.respondsToPings
+	c.Ping = &g.health
+	c.DisableTcpPingsForNode = func(id string) bool { // called when a probe has missed its deadline
+		g.health.add(1)
+		return n.roster.respondsToPings(id)
+	}
 	g.list, err = memberlist.Create(c)
 	if err != nil {
 		return fmt.Errorf("cluster: gossip: %w", err)
@@ -84,9 +90,7 @@ func (g *gossiper) LocalState(bool) []byte          { return nil }
 func (g *gossiper) MergeRemoteState([]byte, bool)   {}
 func (g *gossiper) NotifyJoin(n *memberlist.Node)   { g.handleJoin(n.Name, n.Address()) }
 func (g *gossiper) NotifyUpdate(n *memberlist.Node) { g.handleJoin(n.Name, n.Address()) }
-func (g *gossiper) NotifyLeave(n *memberlist.Node) {
-	g.handleLeave(n.Name, n.State == memberlist.StateLeft)
-}
+func (g *gossiper) NotifyLeave(n *memberlist.Node)  { g.handleLeave(n.Name) }
 func (g *gossiper) NotifyAlive(n *memberlist.Node) error {
 	if _, ok := idTime(n.Name); !ok {
 		return errors.New("its name is not an ID")
@@ -99,21 +103,34 @@ func (g *gossiper) handleJoin(id, addr string) {
 	g.roster.dialAfterReturn()
 }
 
-// handleLeave records that gossip has dropped a process. left is set if the process itself
-// announced a graceful leave.
-func (g *gossiper) handleLeave(id string, left bool) {
+// handleLeave records that gossip has dropped a process. memberlist does not say whether the
+// process failed or left, so graceful leaves are announced on the links.
+func (g *gossiper) handleLeave(id string) {
 	select {
 	case <-g.run.ended: // memberlist's suspicion timers outlive its Shutdown
 		return
 	default:
 	}
-	g.roster.update(func(t *membership.Table, now time.Time) {
-		t.GossipLeave(id)
-		if left {
-			t.ReportLeft(id, 0, now)
-		}
-	})
+	g.roster.update(func(t *membership.Table, _ time.Time) { t.GossipLeave(id) })
 }
+
+const maxHealthScore = 8
+
+// gossipHealth computes Stats.HealthScore, which rises with each probe that misses its deadline and
+// falls with each that meets it. memberlist's own score is always 0, because any other value would
+// lengthen its timeouts. gossipHealth implements memberlist's PingDelegate.
+type gossipHealth struct {
+	score atomic.Int64 // written only by memberlist's probe loop
+}
+
+func (h *gossipHealth) add(n int64) { h.score.Store(min(max(h.score.Load()+n, 0), maxHealthScore)) }
+
+func (h *gossipHealth) AckPayload() []byte { return nil }
+
+func (h *gossipHealth) NotifyPingComplete(*memberlist.Node, time.Duration, []byte) { h.add(-1) }
+
+// healthScore returns a number from 0, which is healthy, to maxHealthScore.
+func (g *gossiper) healthScore() int { return int(g.health.score.Load()) }
 
 const metaMagic = 'N'
 

@@ -16,7 +16,7 @@ import (
 
 func extensionCommands() []command {
 	return []command{
-		{name: "install", summary: "install an extension on all servers; a new one starts disabled", run: install},
+		{name: "install", summary: "install an extension on all servers; only a newer version stays enabled", run: install},
 		button("extension", "enable", "enable an extension in all pages", "extensions", "enable", "ID"),
 		button("extension", "disable", "disable an extension without removing it", "extensions", "disable", "ID"),
 		button("extension", "remove", "remove an extension from all servers", "extensions", "remove", "ID"),

@@ -69,6 +69,12 @@ func extend(t *testing.T, servers []*process) {
 	require.Contains(t, chat(0, 2, "install", next), "dice 2.0.0 is installed and enabled")
 	everywhere("2.0.0")
 	require.Equal(t, 3, strings.Count(chat(0, 0, "list"), "2.0.0"))
+	for _, notNewer := range []string{next, "extensions/dice"} {
+		require.Contains(t, chat(0, 0, "install", notNewer), "is installed and disabled")
+		everywhere("")
+		chat(0, 2, "enable", "dice")
+	}
+	everywhere("1.0.0")
 	chat(0, 1, "remove", "dice")
 	everywhere("")
 	require.Contains(t, chat(0, 0, "install", next), "dice 2.0.0 is installed and disabled")

@@ -20,7 +20,8 @@
 //     the ID, version and checksum.
 //   - Nodes see a change within Config.Interval, or at once with a Cluster. A node that was offline
 //     catches up when it returns.
-//   - An upgrade keeps the enabled state. A new or reinstalled extension is disabled.
+//   - An upgrade keeps the enabled state. A new extension is disabled, and so is one that is
+//     installed after Remove or that InstallOptions.IsUpgrade does not count as an upgrade.
 //   - While the store is unavailable, each node keeps its extensions, also across restarts.
 //
 // # Not guaranteed

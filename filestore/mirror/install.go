@@ -51,6 +51,11 @@ type cachedManifest struct {
 // InstallOptions are the options of Install. A nil pointer selects the defaults.
 type InstallOptions struct {
 	Signature []byte // result of Sign; required if Config.Keys is set
+
+	// IsUpgrade, if set, is called with the version in the store when the extension is installed
+	// already. If it returns false, the extension is reinstalled and starts disabled. It may be
+	// called more than once. If it is nil, every replacement is an upgrade.
+	IsUpgrade func(installed string) bool
 }
 
 // Sign returns the signature that Config.Keys requires for a bundle with the SHA-256 checksum sum.
@@ -145,7 +150,7 @@ func (m *Mirror) install(ctx context.Context, id, version string, bundle io.Read
 		return err
 	}
 	next := manifest{ID: id, Version: version, SHA256: sum, Size: size, Signature: opts.Signature, Installed: time.Now().UTC()}
-	if err := m.publish(ctx, next); err != nil {
+	if err := m.publish(ctx, next, opts.IsUpgrade); err != nil {
 		return err
 	}
 	// A concurrent Remove may have deleted the bundle as part of the previous installation.
@@ -203,13 +208,14 @@ func (r ctxReader) Read(b []byte) (int, error) {
 	return r.r.Read(b)
 }
 
-// publish writes the manifest, keeping the lineage of the installed version if there is one. It
+// publish writes the manifest, keeping the lineage of the installed version in an upgrade. It
 // uses a conditional write if the store has them, and returns ErrConflict after losing
 // publishAttempts races.
-func (m *Mirror) publish(ctx context.Context, next manifest) error {
+func (m *Mirror) publish(ctx context.Context, next manifest, isUpgrade func(string) bool) error {
 	caps := m.cfg.Store.Capabilities()
 	for range publishAttempts {
 		var opts filestore.PutOptions
+		attempted := next.Lineage
 		current, o, err := m.readManifest(ctx, next.ID)
 		switch {
 		case errors.Is(err, fs.ErrNotExist):
@@ -219,6 +225,11 @@ func (m *Mirror) publish(ctx context.Context, next manifest) error {
 			return err
 		default:
 			next.Lineage = current.Lineage
+			// An earlier attempt may have written this manifest although it reported a conflict.
+			own := current.Installed.Equal(next.Installed) && current.Lineage == attempted
+			if isUpgrade != nil && !own && !isUpgrade(current.Version) {
+				next.Lineage = rand.Text()
+			}
 			if caps.IfMatch {
 				opts.IfMatch = o.Version
 			}

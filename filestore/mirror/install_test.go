@@ -144,3 +144,21 @@ func TestDisabledAfterAFailedUpgrade(t *testing.T) {
 		require.True(t, has(m, "x", "1", enabled))
 	}
 }
+
+func TestReplacementThatIsNoUpgradeIsDisabled(t *testing.T) {
+	t.Parallel()
+	store := memstore.Open()
+	m := newMirror(t, mirror.Config{Store: store, Dir: nastest.Scratch(t)})
+	install(t, m, "a", 1)
+	require.NoError(t, m.SetEnabled(t.Context(), "a", true))
+	opts := &mirror.InstallOptions{IsUpgrade: func(installed string) bool { return installed == "1" }}
+	for _, enabled := range []bool{true, false} {
+		// This node has not synced, so only the store knows the installed version.
+		fresh := newMirror(t, mirror.Config{Store: store, Dir: nastest.Scratch(t)})
+		e, err := fresh.Install(t.Context(), "a", "2", bytes.NewReader(bundle(t, version(2))), opts)
+		require.NoError(t, err)
+		require.Equal(t, enabled, e.Enabled)
+	}
+	require.NoError(t, m.SetEnabled(t.Context(), "a", true))
+	require.True(t, has(m, "a", "2", true))
+}

@@ -105,8 +105,8 @@ func (s *API) extensionFile(w http.ResponseWriter, r *http.Request, _ store.User
 	Fail(w, http.StatusNotFound, "there is no such file")
 }
 
-// InstallExtension installs the posted bundle on all servers. The caller must authorize the
-// request.
+// InstallExtension installs the posted bundle on all servers. It starts disabled, unless it is a
+// newer version of an enabled extension. The caller must authorize the request.
 func (s *API) InstallExtension(w http.ResponseWriter, r *http.Request) {
 	bundle, err := io.ReadAll(http.MaxBytesReader(w, r.Body, MaxBundle))
 	var large *http.MaxBytesError
@@ -123,7 +123,9 @@ func (s *API) InstallExtension(w http.ResponseWriter, r *http.Request) {
 		Fail(w, http.StatusBadRequest, "this is not an extension: "+err.Error())
 		return
 	}
-	e, err := s.Extensions.Install(r.Context(), m.ID, m.Version, bytes.NewReader(bundle), nil)
+	e, err := s.Extensions.Install(r.Context(), m.ID, m.Version, bytes.NewReader(bundle), &mirror.InstallOptions{
+		IsUpgrade: func(installed string) bool { return isUpgrade(installed, m.Version) },
+	})
 	switch {
 	case errors.Is(err, mirror.ErrBundle):
 		Fail(w, http.StatusBadRequest, err.Error())

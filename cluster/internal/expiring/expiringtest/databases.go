@@ -1,0 +1,62 @@
+// Package expiringtest opens the databases on which packages kv and ratelimit are tested.
+package expiringtest
+
+import (
+	"database/sql"
+	"strings"
+	"testing"
+
+	_ "github.com/go-sql-driver/mysql" // the driver "mysql"
+	_ "github.com/jackc/pgx/v5/stdlib" // the driver "pgx"
+	_ "github.com/lib/pq"              // the driver "postgres"
+	"github.com/stretchr/testify/require"
+
+	"github.com/nines-go/nines"
+	"github.com/nines-go/nines/internal/lab"
+)
+
+// Open opens a plain *sql.DB as an application does, and closes it at the end of the test.
+func Open(t testing.TB, driver, dsn string) *nines.DB {
+	t.Helper()
+	plain, err := sql.Open(driver, dsn)
+	require.NoError(t, err)
+	t.Cleanup(func() { plain.Close() })
+	plain.SetMaxOpenConns(8)
+	plain.SetMaxIdleConns(8)
+	db, err := nines.WrapDB(t.Context(), plain)
+	require.NoError(t, err)
+	return db
+}
+
+// Each runs a parallel subtest on every database, and on the driver settings that change how
+// statements behave.
+func Each(t *testing.T, test func(t *testing.T, db *nines.DB)) {
+	databases := lab.Databases()
+	databases["pgx, serializable"] = func(t testing.TB) (string, string) {
+		_, dsn := lab.Database(t)
+		return "pgx", dsn + " default_transaction_isolation=serializable"
+	}
+	databases["mariadb, found rows"] = func(t testing.TB) (string, string) {
+		driver, dsn := lab.MySQL(t)
+		return driver, dsn + "?clientFoundRows=true&interpolateParams=true&time_zone=%27-09:00%27"
+	}
+	databases["sqlite, no busy timeout"] = func(t testing.TB) (string, string) {
+		driver, dsn := lab.SQLite(t)
+		file, _, _ := strings.Cut(dsn, "?")
+		return driver, file + "?_pragma=synchronous(off)"
+	}
+	for name, create := range databases {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			driver, dsn := create(t)
+			test(t, Open(t, driver, dsn))
+		})
+	}
+}
+
+// Count returns the number of rows in a table.
+func Count(t testing.TB, db *nines.DB, table string) (n int) {
+	t.Helper()
+	require.NoError(t, db.QueryRow(`SELECT COUNT(*) FROM `+table).Scan(&n))
+	return n
+}

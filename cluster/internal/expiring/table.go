@@ -1,0 +1,194 @@
+// Package expiring accesses a table whose rows expire by the database's clock. Packages kv and
+// ratelimit each have one. Its primary key is the binary column name, and the indexed column
+// expires_us holds microseconds since 1970.
+package expiring
+
+import (
+	"context"
+	"database/sql"
+	"database/sql/driver"
+	"errors"
+	"io/fs"
+	"strings"
+	"time"
+
+	"github.com/nines-go/nines/internal/backoff"
+	"github.com/nines-go/nines/internal/dialect"
+	"github.com/nines-go/nines/internal/migrate"
+)
+
+// Querier is a pool or a connection.
+type Querier interface {
+	ExecContext(ctx context.Context, query string, args ...any) (sql.Result, error)
+	QueryContext(ctx context.Context, query string, args ...any) (*sql.Rows, error)
+}
+
+// DB is the database as the application passes it.
+type DB interface {
+	Querier
+	migrate.DB
+}
+
+type pool interface {
+	Querier
+	Conn(ctx context.Context) (*sql.Conn, error)
+}
+
+// Table is safe for concurrent use.
+type Table struct {
+	Dialect dialect.Dialect
+	MariaDB bool
+
+	name   string
+	master pool
+	routed bool // master belongs to a dbrouter
+}
+
+// Open applies the table's migrations, under the table's name in the ledger.
+func Open(ctx context.Context, db DB, name string, migrations fs.FS) (*Table, error) {
+	d, err := dialect.Of(db.DriverName())
+	if err != nil {
+		return nil, err
+	}
+	t := &Table{Dialect: d, name: name, master: db}
+	if err := t.Retry(ctx, func(Querier) error { return t.inspect(ctx) }); err != nil {
+		return nil, err
+	}
+	return t, migrate.Apply(ctx, onMaster{t.master, d}, name, migrations)
+}
+
+type onMaster struct {
+	pool
+	dialect dialect.Dialect
+}
+
+func (m onMaster) DriverName() string { return string(m.dialect) }
+
+// inspect recognizes MariaDB and dbrouter. A router's handle may send reads to a replica, however
+// the application has wrapped it, so it is replaced by the handle of the master.
+func (t *Table) inspect(ctx context.Context) error {
+	_, t.routed = t.master.(interface {
+		Generation() uint64
+		DB() *sql.DB
+	})
+	conn, err := t.master.Conn(ctx)
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+	err = conn.Raw(func(c any) error {
+		if router, ok := c.(interface{ MasterDB() *sql.DB }); ok {
+			t.master, t.routed = router.MasterDB(), true
+		}
+		return nil
+	})
+	if err != nil || t.Dialect != dialect.MySQL {
+		return err
+	}
+	var version string
+	err = conn.QueryRowContext(ctx, `SELECT VERSION()`).Scan(&version)
+	t.MariaDB = strings.Contains(version, "MariaDB")
+	return err
+}
+
+// clocks are the time at which the statement began, whatever the session's time zone is.
+var clocks = map[dialect.Dialect]string{
+	dialect.Postgres: `(date_part('epoch',statement_timestamp())*1000000)::bigint`,
+	dialect.MySQL:    `TIMESTAMPDIFF(MICROSECOND,'1970-01-01',UTC_TIMESTAMP(6))`,
+	dialect.SQLite:   dialect.SQLiteNowMicros,
+}
+
+// SQL replaces {now} in a statement with the database's clock, and rebinds its placeholders.
+func (t *Table) SQL(query string) string {
+	return t.Dialect.Rebind(strings.ReplaceAll(query, "{now}", clocks[t.Dialect]))
+}
+
+// conflictTimeout bounds the retries of one statement.
+const conflictTimeout = 10 * time.Second
+
+// Retry calls fn, which runs statements outside a transaction, until they do not fail on a conflict
+// with another session. Such a statement has had no effect.
+func (t *Table) Retry(ctx context.Context, fn func(Querier) error) error {
+	var first time.Time
+	for n := 0; ; n++ {
+		err := fn(t.master)
+		if err == nil || !t.conflict(err) {
+			return err
+		}
+		if n == 0 {
+			first = time.Now()
+		} else if time.Since(first) > conflictTimeout {
+			return err
+		}
+		delay := backoff.Delay(n, time.Millisecond, 20*time.Millisecond)
+		if ended := backoff.Sleep(ctx, delay); ended != nil {
+			return errors.Join(ended, err)
+		}
+	}
+}
+
+// conflict reports whether err is a deadlock, a serialization failure or a locked SQLite file.
+func (t *Table) conflict(err error) bool {
+	const mysqlDeadlock, mysqlRecordChanged = 1213, 1020
+	var coded interface{ SQLState() string }
+	if errors.As(err, &coded) {
+		return coded.SQLState() == "40001" || coded.SQLState() == "40P01"
+	}
+	code, _ := t.Dialect.Code(err)
+	return t.Dialect.Busy(err) ||
+		t.Dialect == dialect.MySQL && (code == mysqlDeadlock || code == mysqlRecordChanged)
+}
+
+// maxDeadConns is more than the idle connections of any reasonable pool.
+const maxDeadConns = 200
+
+var errUnknown = errors.New("the connection was lost, and the statement may have taken effect")
+
+// Decide is like Retry for a conditional write that reports whether it took effect.
+//
+// PostgreSQL's drivers can report a bad connection after they have sent a statement. database/sql
+// would silently repeat it, and the repetition would lose against the original. Decide therefore
+// repeats the statement itself, and returns an error if it then has no effect.
+func (t *Table) Decide(ctx context.Context, fn func(Querier) (bool, error)) (won bool, err error) {
+	repeated := false
+	err = t.Retry(ctx, func(q Querier) (err error) {
+		if t.Dialect != dialect.Postgres || t.routed {
+			won, err = fn(q)
+			return err
+		}
+		for range maxDeadConns {
+			var conn *sql.Conn
+			if conn, err = t.master.Conn(ctx); err != nil {
+				break
+			}
+			won, err = fn(conn)
+			_ = conn.Close()
+			if !errors.Is(err, driver.ErrBadConn) {
+				break
+			}
+			repeated = true
+		}
+		return err
+	})
+	if err == nil && !won && repeated {
+		err = errUnknown
+	}
+	return won && err == nil, err
+}
+
+// ScanRow runs a query and reports whether it returned a row. It reads the result to its end,
+// because a statement that writes can still fail when it commits.
+func ScanRow(ctx context.Context, q Querier, query string, args []any, dest ...any) (bool, error) {
+	rows, err := q.QueryContext(ctx, query, args...)
+	if err != nil {
+		return false, err
+	}
+	defer rows.Close()
+	found := false
+	for ; rows.Next(); found = true {
+		if err := rows.Scan(dest...); err != nil {
+			return false, err
+		}
+	}
+	return found, rows.Err()
+}

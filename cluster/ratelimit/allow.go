@@ -1,0 +1,184 @@
+package ratelimit
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+)
+
+// A Limit allows Max calls per Interval for one key. Limits with the same Key and Interval share
+// their count, so begin the key with its purpose, as in "sign-in "+name.
+type Limit struct {
+	Key      string        // compared byte for byte
+	Max      int           // at least 1
+	Interval time.Duration // at least 10 ms
+}
+
+func (l Limit) validate() error {
+	switch {
+	case l.Max < 1:
+		return fmt.Errorf("ratelimit: Limit.Max is %d: use at least 1", l.Max)
+	case l.Interval < 10*time.Millisecond || l.Interval > 10*365*24*time.Hour:
+		return fmt.Errorf("ratelimit: Limit.Interval is %v: use 10ms to ten years, such as time.Minute", l.Interval)
+	}
+	return nil
+}
+
+// A rule is a Limit with its key replaced by the primary key of its row.
+type rule struct {
+	name     [16]byte
+	max      int64
+	interval time.Duration
+}
+
+// rule defines a stored format: nodes share a count only if they compute the same name.
+func (l Limit) rule() rule {
+	input := binary.BigEndian.AppendUint64(make([]byte, 0, 128), uint64(l.Interval))
+	sum := sha256.Sum256(append(input, l.Key...))
+	return rule{[16]byte(sum[:16]), int64(l.Max), l.Interval}
+}
+
+// Result is the decision on one call.
+type Result struct {
+	Allowed bool
+	// RetryAfter is the time until the window of a refused call ends. It is 0 for an allowed one.
+	RetryAfter time.Duration
+}
+
+// Allow counts one call against the limit, or refuses it. A refused call does not count. Allow
+// returns an error, and a Result that is not allowed, only if the limit is invalid or if ctx ends
+// while it waits for the database.
+//
+// Do not call it while holding a transaction on SQLite or the last connection of the pool. Its
+// statement would wait for that, and time out.
+func (l *Limiter) Allow(ctx context.Context, limit Limit) (Result, error) {
+	if err := limit.validate(); err != nil {
+		return Result{}, err
+	}
+	t, wait, err := l.take(ctx, limit.rule(), false)
+	if err != nil {
+		return Result{}, err
+	}
+	return l.count(wait, t.source == fromNode), nil
+}
+
+// Attempt limits failures, such as wrong passwords. If all the limits allow another call, it runs
+// try. The call counts against each of them, unless try returns true. If any limit refuses, try
+// does not run and nothing is counted. Result.Allowed reports whether try ran. The errors are those
+// of Allow.
+//
+// The call is counted before try runs and uncounted afterwards, so concurrent attempts cannot
+// exceed a limit. Attempt takes no batches, and costs two statements per limit. A node that is
+// refused while attempts are in flight on other nodes asks again after 50 ms, and then at doubling
+// intervals until they have ended.
+func (l *Limiter) Attempt(ctx context.Context, try func() (ok bool), limits ...Limit) (Result, error) {
+	if len(limits) == 0 || try == nil {
+		return Result{}, errors.New("ratelimit: Attempt needs a function and at least one Limit")
+	}
+	rules := make([]rule, len(limits))
+	for i, limit := range limits {
+		if err := limit.validate(); err != nil {
+			return Result{}, err
+		}
+		rules[i] = limit.rule()
+	}
+	if wait := l.memory.refusal(rules); wait > 0 {
+		return l.count(wait, false), nil
+	}
+	var tokens []token
+	failed := false
+	defer func() {
+		for _, t := range tokens {
+			l.settle(t, failed)
+		}
+	}()
+	for _, r := range rules {
+		t, wait, err := l.take(ctx, r, true)
+		if err != nil {
+			return Result{}, err
+		}
+		if wait > 0 {
+			return l.count(wait, false), nil
+		}
+		tokens = append(tokens, t)
+	}
+	result := l.count(0, slices.ContainsFunc(tokens, func(t token) bool { return t.source == fromNode }))
+	failed = true // if try panics
+	failed = !try()
+	return result, nil
+}
+
+// count records a decision in the statistics. The call is allowed if wait is 0.
+func (l *Limiter) count(wait time.Duration, alone bool) Result {
+	if wait > 0 {
+		l.refused.Add(1)
+		return Result{RetryAfter: wait}
+	}
+	l.allowed.Add(1)
+	if alone {
+		l.alone.Add(1)
+	}
+	return Result{Allowed: true}
+}
+
+// take returns a token, or how long the rule refuses calls. A pending token must be settled. For
+// each rule, only one call at a time queries the database, and the others wait for its response.
+func (l *Limiter) take(ctx context.Context, r rule, pending bool) (token, time.Duration, error) {
+	for {
+		switch d := l.memory.decide(r, pending, l.db.usable); {
+		case d.batch > 0:
+			return l.fetch(ctx, d.entry, r, d.batch, pending)
+		case d.inFlight == nil:
+			return d.token, d.wait, nil
+		default:
+			select {
+			case <-d.inFlight:
+			case <-ctx.Done():
+				return token{}, 0, fmt.Errorf("ratelimit: %w", ctx.Err())
+			}
+		}
+	}
+}
+
+// fetch requests a batch from the database. A statement that has been sent outlives ctx, so that a
+// client that disconnects neither looks like an outage nor loses a token.
+func (l *Limiter) fetch(ctx context.Context, e *entry, r rule, batch int64, pending bool) (token, time.Duration, error) {
+	decided := make(chan decision)
+	go func() {
+		g, err := l.db.take(ctx, r, batch, pending)
+		if errors.Is(err, errAbandoned) {
+			l.memory.abandon(e)
+			return
+		}
+		d := l.memory.record(e, r, g, err == nil)
+		select {
+		case decided <- d:
+		case <-ctx.Done():
+			if d.wait == 0 && pending {
+				l.settle(d.token, false)
+			} else if d.wait == 0 {
+				l.memory.giveBack(d.token, true)
+			}
+		}
+	}()
+	select {
+	case d := <-decided:
+		return d.token, d.wait, nil
+	case <-ctx.Done():
+		return token{}, 0, fmt.Errorf("ratelimit: %w", ctx.Err())
+	}
+}
+
+// settle ends a pending token, which stays counted if keep is true.
+func (l *Limiter) settle(t token, keep bool) {
+	if t.source == fromDatabase {
+		l.db.settle(t.rule, t.sharedEnd-l.memory.now(), keep)
+	}
+	if !keep {
+		l.memory.giveBack(t, false)
+	}
+}

@@ -1,0 +1,152 @@
+package ratelimit
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"sync/atomic"
+	"time"
+
+	"github.com/nines-go/nines/cluster/internal/expiring"
+	"github.com/nines-go/nines/internal/backoff"
+	"github.com/nines-go/nines/internal/dialect"
+)
+
+const (
+	maxInFlight   = 8 // statements, so that a flood of new keys cannot occupy the whole pool
+	probeInterval = 250 * time.Millisecond
+	retryInterval = time.Second // between calls that try the database when watch is not running
+)
+
+var (
+	errAbandoned = errors.New("the caller left before the statement was sent")
+	errOutage    = errors.New("the database is not in use")
+)
+
+// database runs the Limiter's statements and tracks outages. It is safe for concurrent use.
+type database struct {
+	table   *expiring.Table
+	sql     statements
+	timeout time.Duration
+	log     *slog.Logger
+	slots   chan struct{} // holds a value for each statement in flight
+	failed  chan struct{} // wakes watch
+
+	outage               atomic.Pointer[outage] // nil while statements succeed
+	watchers             atomic.Int32
+	statements, failures atomic.Int64
+}
+
+type outage struct {
+	err   error
+	tried time.Time
+}
+
+func newDatabase(t *expiring.Table, timeout time.Duration, log *slog.Logger) *database {
+	slots := maxInFlight
+	if t.Dialect == dialect.SQLite { // it has one writer, and those that wait for it poll
+		slots = 1
+	}
+	return &database{
+		table: t, sql: newStatements(t), timeout: timeout, log: log,
+		slots: make(chan struct{}, slots), failed: make(chan struct{}, 1),
+	}
+}
+
+// usable reports whether a call should query the database. During an outage that watch does not
+// handle, it admits one call per retryInterval.
+func (d *database) usable() bool {
+	o := d.outage.Load()
+	return o == nil || d.watchers.Load() == 0 && time.Since(o.tried) >= retryInterval &&
+		d.outage.CompareAndSwap(o, &outage{o.err, time.Now()})
+}
+
+// take requests tokens. If ctx ends before the statement is sent, it returns errAbandoned.
+func (d *database) take(ctx context.Context, r rule, batch int64, pending bool) (grant, error) {
+	return d.run(ctx, func(ctx context.Context, q expiring.Querier) (grant, error) {
+		return d.sql.takeTokens(ctx, q, r, batch, pending)
+	})
+}
+
+// settle ends a pending token. If it cannot, the token stays counted until its window ends.
+func (d *database) settle(r rule, left time.Duration, keep bool) {
+	if left <= 0 || d.outage.Load() != nil {
+		return
+	}
+	end := time.Now().Add(left)
+	_, _ = d.run(context.Background(), func(ctx context.Context, q expiring.Querier) (grant, error) {
+		return grant{}, d.sql.settleToken(ctx, q, r, time.Until(end), keep)
+	})
+}
+
+type operation func(context.Context, expiring.Querier) (grant, error)
+
+// run waits for a slot and sends a statement. The wait does not count against the timeout, because
+// a node that is busy must not stop sharing its limits.
+func (d *database) run(ctx context.Context, op operation) (grant, error) {
+	before := d.outage.Load()
+	if ctx.Err() != nil {
+		return grant{}, errAbandoned
+	}
+	select {
+	case d.slots <- struct{}{}:
+		defer func() { <-d.slots }()
+	case <-ctx.Done():
+		return grant{}, errAbandoned
+	}
+	if o := d.outage.Load(); o != nil && o != before {
+		return grant{}, errOutage
+	}
+	d.statements.Add(1)
+	g, err := d.send(context.WithoutCancel(ctx), op)
+	d.report(err)
+	return g, err
+}
+
+func (d *database) send(ctx context.Context, op operation) (grant, error) {
+	return expiring.Within(ctx, d.timeout, func(ctx context.Context) (g grant, err error) {
+		err = d.table.Retry(ctx, func(q expiring.Querier) (err error) {
+			g, err = op(ctx, q)
+			return err
+		})
+		return g, err
+	})
+}
+
+// report begins or ends an outage according to the result of a statement.
+func (d *database) report(err error) {
+	if err == nil {
+		if d.outage.Swap(nil) != nil {
+			d.log.Info("ratelimit: the nodes share their limits again")
+		}
+		return
+	}
+	d.failures.Add(1)
+	if d.outage.Swap(&outage{err, time.Now()}) == nil {
+		d.log.Warn("ratelimit: the database failed, so this node enforces the limits alone", "error", err)
+	}
+	select {
+	case d.failed <- struct{}{}:
+	default:
+	}
+}
+
+// watch probes the database during each outage, until ctx ends. A probe takes a token of a rule of
+// its own, because a database that only serves reads is of no use.
+func (d *database) watch(ctx context.Context) {
+	d.watchers.Add(1)
+	defer d.watchers.Add(-1)
+	probe := func(ctx context.Context, q expiring.Querier) (grant, error) {
+		return d.sql.takeTokens(ctx, q, rule{max: 1, interval: time.Second}, 1, false)
+	}
+	for backoff.Sleep(ctx, probeInterval) == nil {
+		if d.outage.Load() == nil {
+			select {
+			case <-d.failed:
+			case <-ctx.Done():
+			}
+		} else if _, err := d.send(ctx, probe); ctx.Err() == nil {
+			d.report(err)
+		}
+	}
+}

@@ -1,0 +1,39 @@
+// Package ratelimit limits how often something happens per key, across all nodes. It counts in a
+// table of the application's database, and needs no cluster node and no port.
+//
+//	limiter, err := ratelimit.Open(ctx, ratelimit.Config{DB: db}) // add it to nines.Config.Parts
+//
+//	result, err := limiter.Allow(ctx, ratelimit.Limit{Key: "export " + userID, Max: 5, Interval: time.Minute})
+//	if !result.Allowed {
+//		...
+//	}
+//
+// [Limiter.Middleware] limits HTTP requests, and [Limiter.Attempt] counts only failures, such as
+// wrong passwords. The guide is https://github.com/nines-go/nines/blob/main/docs/shared-state.md.
+//
+// # Guarantees
+//
+//   - The first call for a key opens a window of Limit.Interval, by the database's clock. All nodes
+//     together allow at most Limit.Max calls in it. The first call after it opens the next one.
+//   - A Max below 500 is exact: no call is refused before Max calls were allowed.
+//   - From 500 on, Allow takes tokens in batches of up to 2% of Max, and fewer for a key that the
+//     node uses rarely. A call can be refused while each other node holds part of a batch.
+//   - A node that was refused a key refuses it from memory until the window ends.
+//
+// # Not guaranteed
+//
+// Windows do not slide. The end of one window and the start of the next can together allow almost
+// twice Max in a short time.
+//
+// # Failures
+//
+// If a statement fails or exceeds Config.Timeout, the node enforces each limit alone until the
+// database responds again, so N nodes allow up to N times Max. Calls return no error and do not
+// wait meanwhile. The node keeps its own counts and the refusals that it knows of, both when the
+// outage begins and when it ends. The tokens of a node that crashes are lost for that window.
+//
+// # Limits
+//
+// Keys may have any length, and only their hashes are stored. A node remembers Config.MaxKeys keys,
+// which take less than 32 MiB by default.
+package ratelimit

@@ -1,0 +1,96 @@
+package ratelimit_test
+
+import (
+	"context"
+	"runtime"
+	"strconv"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/nines-go/nines/cluster/internal/expiring/expiringtest"
+	"github.com/nines-go/nines/cluster/ratelimit"
+	"github.com/nines-go/nines/internal/health"
+	"github.com/nines-go/nines/internal/lab"
+	"github.com/nines-go/nines/internal/timing"
+)
+
+func TestOutage(t *testing.T) {
+	t.Parallel()
+	servers := lab.Postgres(t, 0)
+	db := expiringtest.Open(t, "postgres", servers.DSN(0))
+	ns := open(t, 2, ratelimit.Config{DB: db})
+	run(t, ns[0]) // the other node has to recover without Run
+	begun, spent, fresh := hourly("begun", 5), hourly("spent", 1), hourly("fresh", 5)
+	require.Equal(t, 4, ns[:1].allow(t, 4, begun))
+	require.Equal(t, 1, ns.allow(t, 4, spent))
+
+	servers.Kill(0)
+	require.Equal(t, 10, ns.allow(t, 400, fresh), "each node enforces the limit alone")
+	require.Equal(t, 1, ns[:1].allow(t, 400, begun), "a node keeps its count")
+	require.Zero(t, ns.allow(t, 400, spent), "a refusal holds")
+	signIn := hourly("sign-in", 1)
+	require.True(t, attempt(t, ns[0], succeed, signIn))
+	require.True(t, attempt(t, ns[0], fail, signIn))
+	require.False(t, attempt(t, ns[0], succeed, signIn))
+	require.True(t, health.IsWarning(ns[0].Check(t.Context())))
+	stats := ns[0].Stats()
+	require.True(t, stats.Alone)
+	require.EqualValues(t, 5+1+2, stats.AllowedAlone)
+
+	servers.Start(0)
+	timing.EventuallySucceeds(t, func() error { return ns[0].Check(t.Context()) })
+	timing.Eventually(t, func() bool { allow(t, ns[1], hourly("any", 499)); return !ns[1].Stats().Alone })
+	require.Zero(t, ns.allow(t, 40, fresh), "the calls of the outage still count")
+	require.Equal(t, 5, ns.allow(t, 40, hourly("after", 5)))
+}
+
+// lib/pq waits for a frozen server whatever its context says.
+func TestFrozenDatabase(t *testing.T) {
+	t.Parallel()
+	servers := lab.Postgres(t, 0)
+	db := expiringtest.Open(t, "postgres", servers.DSN(0))
+	ns := open(t, 1, ratelimit.Config{DB: db, Timeout: 200 * time.Millisecond})
+	patient := open(t, 1, ratelimit.Config{DB: db})[0]
+	run(t, ns[0])
+
+	servers.Pause(0)
+	require.Equal(t, 5, ns.allow(t, 400, hourly("k", 5)))
+	require.EqualValues(t, 1, ns.statements())
+
+	// The token of a caller that leaves is not lost.
+	ctx, cancel := context.WithCancel(t.Context())
+	go func() { timing.Poll(timing.Timeout, func() bool { return patient.Stats().Statements == 1 }); cancel() }()
+	_, err := patient.Attempt(ctx, fail, hourly("left", 1))
+	require.ErrorIs(t, err, context.Canceled)
+	servers.Resume(0)
+	timing.Eventually(t, func() bool { return attempt(t, patient, fail, hourly("left", 1)) })
+	timing.EventuallySucceeds(t, func() error { return ns[0].Check(t.Context()) })
+}
+
+// The database is closed, which makes a million calls quick. Memory does not depend on it.
+func TestMemoryIsBounded(t *testing.T) {
+	db := sqlite(t)
+	l := open(t, 1, ratelimit.Config{DB: db})[0]
+	require.NoError(t, db.Close())
+	heap := func() float64 {
+		var m runtime.MemStats
+		runtime.GC()
+		runtime.ReadMemStats(&m)
+		return float64(m.HeapAlloc) / (1 << 20)
+	}
+	before, keys := heap(), 120_000
+	if timing.Long() {
+		keys = 1_000_000
+	}
+	require.True(t, allow(t, l, hourly("refused", 1)).Allowed)
+	for i := range keys {
+		if _, err := l.Allow(t.Context(), hourly(strconv.Itoa(i), 5)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	require.Less(t, heap()-before, 32.0)
+	require.Equal(t, 100_000, l.Stats().Keys)
+	require.False(t, allow(t, l, hourly("refused", 1)).Allowed, "new keys must not displace a refused one")
+}

@@ -1,0 +1,286 @@
+package ratelimit_test
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"math"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/nines-go/nines"
+	"github.com/nines-go/nines/cluster/internal/expiring/expiringtest"
+	"github.com/nines-go/nines/cluster/ratelimit"
+	"github.com/nines-go/nines/internal/lab"
+	"github.com/nines-go/nines/internal/timing"
+)
+
+type nodes []*ratelimit.Limiter
+
+// open returns n limiters. Unless cfg has a Timeout, they do not mistake a busy machine for an
+// outage.
+func open(t testing.TB, n int, cfg ratelimit.Config) (ns nodes) {
+	t.Helper()
+	if cfg.Logger = slog.New(slog.DiscardHandler); cfg.Timeout == 0 {
+		cfg.Timeout = timing.Timeout
+	}
+	for range n {
+		l, err := ratelimit.Open(t.Context(), cfg)
+		require.NoError(t, err)
+		ns = append(ns, l)
+	}
+	return ns
+}
+
+func sqlite(t testing.TB) *nines.DB {
+	driver, dsn := lab.SQLite(t)
+	return expiringtest.Open(t, driver, dsn)
+}
+
+func run(t *testing.T, l *ratelimit.Limiter) {
+	ctx, stop := context.WithCancel(t.Context())
+	done := make(chan error)
+	go func() { done <- nines.Run(ctx, nines.Config{Parts: []any{l}}) }()
+	t.Cleanup(func() { stop(); require.NoError(t, <-done) })
+}
+
+func (ns nodes) statements() (n int64) {
+	for _, l := range ns {
+		n += l.Stats().Statements
+	}
+	return n
+}
+
+// flood makes the given number of calls on each node, from four goroutines each, and returns how
+// many were allowed.
+func (ns nodes) flood(t *testing.T, calls int, call func(*ratelimit.Limiter) (ratelimit.Result, error)) int {
+	var wg sync.WaitGroup
+	var allowed atomic.Int64
+	for i := range 4 * len(ns) {
+		wg.Go(func() {
+			for range calls / 4 {
+				result, err := call(ns[i%len(ns)])
+				if assert.NoError(t, err) && result.Allowed {
+					allowed.Add(1)
+				}
+				assert.Equal(t, result.Allowed, result.RetryAfter == 0)
+			}
+		})
+	}
+	wg.Wait()
+	return int(allowed.Load())
+}
+
+func (ns nodes) allow(t *testing.T, calls int, limit ratelimit.Limit) int {
+	return ns.flood(t, calls, func(l *ratelimit.Limiter) (ratelimit.Result, error) {
+		return l.Allow(t.Context(), limit)
+	})
+}
+
+func allow(t *testing.T, l *ratelimit.Limiter, limit ratelimit.Limit) ratelimit.Result {
+	t.Helper()
+	result, err := l.Allow(t.Context(), limit)
+	require.NoError(t, err)
+	return result
+}
+
+func attempt(t *testing.T, l *ratelimit.Limiter, try func() bool, limits ...ratelimit.Limit) bool {
+	t.Helper()
+	ran := false
+	result, err := l.Attempt(t.Context(), func() bool { ran = true; return try() }, limits...)
+	require.NoError(t, err)
+	require.Equal(t, ran, result.Allowed)
+	return ran
+}
+
+func succeed() bool { return true }
+func fail() bool    { return false }
+
+func hourly(key string, n int) ratelimit.Limit {
+	return ratelimit.Limit{Key: key, Max: n, Interval: time.Hour}
+}
+
+func TestLimiter(t *testing.T) {
+	t.Parallel()
+	expiringtest.Each(t, func(t *testing.T, db *nines.DB) {
+		ns := open(t, 3, ratelimit.Config{DB: db})
+		for name, test := range map[string]func(*testing.T, nodes){
+			"small limit": testSmallLimit, "keys": testKeys, "windows": testWindows, "batches": testBatches,
+			"failures": testFailures, "several limits": testSeveralLimits, "in flight": testAttemptInFlight,
+			"late success": testLateSuccess,
+		} {
+			t.Run(name, func(t *testing.T) { test(t, ns) })
+		}
+		_, err := db.Exec(`UPDATE nines_rate_limits SET expires_us=0`)
+		require.NoError(t, err)
+		require.True(t, allow(t, ns[0], hourly("open", 1)).Allowed)
+		ended := int64(expiringtest.Count(t, db, "nines_rate_limits") - 1)
+		run(t, ns[0])
+		timing.Eventually(t, func() bool { return ns[0].Stats().Expired == ended })
+		require.False(t, allow(t, ns[1], hourly("open", 1)).Allowed)
+		for _, l := range ns {
+			require.Zero(t, l.Stats().Failures)
+		}
+	})
+}
+
+func testSmallLimit(t *testing.T, ns nodes) {
+	limit, before := hourly("small", 5), ns.statements()
+	require.Equal(t, 5, ns.allow(t, 4000, limit))
+	require.LessOrEqual(t, ns.statements()-before, int64(5+len(ns)), "a flood must cost nothing")
+	require.InDelta(t, time.Hour, allow(t, ns[0], limit).RetryAfter, float64(timing.Timeout))
+
+	require.Equal(t, 2, ns.allow(t, 8, hourly("small", 7)), "a new Max keeps the count")
+	require.Zero(t, ns.allow(t, 8, hourly("small", 6)))
+}
+
+func testKeys(t *testing.T, ns nodes) {
+	long := strings.Repeat("k", 5000)
+	for _, key := range []string{"", "a", "A", "a ", "a\x00", "\xff", long + "a", long + "b"} {
+		require.True(t, allow(t, ns[0], hourly(key, 1)).Allowed, "%.9q", key)
+		require.False(t, allow(t, ns[1], hourly(key, 1)).Allowed, "%.9q", key)
+	}
+	require.True(t, allow(t, ns[1], ratelimit.Limit{Key: "a", Max: 1, Interval: 9 * 365 * 24 * time.Hour}).Allowed)
+	require.Equal(t, 12, ns.allow(t, 4, hourly("unlimited", math.MaxInt)))
+}
+
+func testWindows(t *testing.T, ns nodes) {
+	limit := ratelimit.Limit{Key: "windows", Max: 1, Interval: 50 * time.Millisecond}
+	began := time.Now()
+	for i := range 3 {
+		l := ns[i%2]
+		if result := allow(t, l, limit); !result.Allowed {
+			require.LessOrEqual(t, result.RetryAfter, limit.Interval+time.Millisecond)
+			<-time.After(result.RetryAfter + time.Millisecond) // SQLite's clock has whole milliseconds
+			require.True(t, allow(t, l, limit).Allowed, "after RetryAfter")
+		}
+	}
+	require.GreaterOrEqual(t, time.Since(began), 2*limit.Interval-time.Millisecond)
+}
+
+func testBatches(t *testing.T, ns nodes) {
+	limit, before := hourly("large", 10_000), ns.statements()
+	require.True(t, allow(t, ns[2], limit).Allowed) // a node with little traffic holds no tokens
+	require.Equal(t, 9_999, ns[:2].allow(t, 12_000, limit))
+	require.LessOrEqual(t, ns.statements()-before, int64(100))
+}
+
+func testFailures(t *testing.T, ns nodes) {
+	limit := hourly("failures", 3)
+	for i := range 6 {
+		require.True(t, attempt(t, ns[i%3], succeed, limit))
+	}
+	require.Panics(t, func() { attempt(t, ns[0], func() bool { panic("counts") }, limit) })
+	guess := func(l *ratelimit.Limiter) (ratelimit.Result, error) { return l.Attempt(t.Context(), fail, limit) }
+	require.Equal(t, 2, ns.flood(t, 40, guess))
+
+	timing.Eventually(t, func() bool { // a node may have to learn that the last attempts have failed
+		before := ns.statements()
+		<-time.After(60 * time.Millisecond)
+		require.Zero(t, ns.flood(t, 400, guess))
+		return ns.statements() == before
+	})
+}
+
+func testSeveralLimits(t *testing.T, ns nodes) {
+	wide, narrow := hourly("wide", 3), hourly("narrow", 1)
+	require.True(t, attempt(t, ns[0], fail, wide, narrow))
+	require.False(t, attempt(t, ns[1], fail, wide, narrow))
+	before := ns.statements()
+	require.False(t, attempt(t, ns[1], fail, wide, narrow))
+	require.Equal(t, before, ns.statements())
+	require.Equal(t, 2, ns.allow(t, 8, wide), "refused attempts must not count")
+}
+
+func testAttemptInFlight(t *testing.T, ns nodes) {
+	limit := hourly("in flight", 1)
+	require.True(t, attempt(t, ns[0], func() bool {
+		return assert.False(t, attempt(t, ns[0], fail, limit)) && assert.False(t, attempt(t, ns[1], fail, limit))
+	}, limit))
+	timing.Eventually(t, func() bool { return attempt(t, ns[1], succeed, limit) })
+	require.True(t, attempt(t, ns[0], succeed, limit))
+}
+
+// An attempt that outlasts its window returns no token to the next one.
+func testLateSuccess(t *testing.T, ns nodes) {
+	limit := ratelimit.Limit{Key: "late", Max: 1, Interval: 100 * time.Millisecond}
+	release, done := make(chan bool), make(chan bool)
+	var opened time.Time
+	attempt(t, ns[0], func() bool {
+		<-time.After(limit.Interval + 2*time.Millisecond)
+		opened = time.Now()
+		go func() {
+			_, err := ns[1].Attempt(t.Context(), func() bool { done <- true; return <-release }, limit)
+			done <- assert.NoError(t, err)
+		}()
+		return <-done
+	}, limit)
+	allowed := allow(t, ns[2], limit).Allowed
+	require.True(t, !allowed || time.Since(opened) >= limit.Interval-time.Millisecond)
+	release <- false
+	<-done
+}
+
+func TestMiddleware(t *testing.T) {
+	t.Parallel()
+	ns := open(t, 2, ratelimit.Config{DB: sqlite(t)})
+	serve := func(ctx context.Context, node int, from string, client func(*http.Request) string) *httptest.ResponseRecorder {
+		r, w := httptest.NewRequestWithContext(ctx, "GET", "/", nil), httptest.NewRecorder()
+		r.RemoteAddr = from
+		r.Header.Set("X-Forwarded-For", fmt.Sprint("198.51.100.", node))
+		ns[node].Middleware(hourly("api", 1), client)(http.NotFoundHandler()).ServeHTTP(w, r)
+		return w
+	}
+	for first, second := range map[string]string{
+		"192.0.2.1:1000": "192.0.2.1:2000", "192.0.2.2:1": "[::ffff:192.0.2.2]:1", "192.0.2.3:1": "192.0.2.3",
+		"[2001:db8::1]:1": "[2001:db8::2%eth0]:2", "[2001:db8:0:1::1]:1": "2001:db8:0:1::9", "@": "@",
+	} {
+		began := time.Now()
+		require.Equal(t, http.StatusNotFound, serve(t.Context(), 0, first, nil).Code, first)
+		w := serve(t.Context(), 1, second, nil)
+		require.Equal(t, http.StatusTooManyRequests, w.Code, second)
+		wait, err := time.ParseDuration(w.Header().Get("Retry-After") + "s")
+		require.NoError(t, err)
+		require.True(t, time.Hour-time.Since(began)-time.Millisecond <= wait && wait <= time.Hour, "%v", wait)
+	}
+	header := func(r *http.Request) string { return r.Header.Get("X-Forwarded-For") }
+	require.Equal(t, http.StatusNotFound, serve(t.Context(), 0, "192.0.2.1:1", header).Code)
+	require.Equal(t, http.StatusNotFound, serve(t.Context(), 1, "192.0.2.1:1", header).Code)
+
+	ended, cancel := context.WithCancel(t.Context())
+	cancel()
+	require.Equal(t, http.StatusServiceUnavailable, serve(ended, 0, "192.0.2.9:1", nil).Code)
+	require.Equal(t, http.StatusNotFound, serve(t.Context(), 0, "192.0.2.9:1", nil).Code)
+	require.NoError(t, ns[0].Check(t.Context()), "a client that leaves is no outage")
+}
+
+func TestBadInput(t *testing.T) {
+	t.Parallel()
+	_, err := ratelimit.Open(t.Context(), ratelimit.Config{Timeout: 5, MaxKeys: -1})
+	for _, want := range []string{"DB is nil", "Timeout is 5ns", "MaxKeys is -1"} {
+		require.ErrorContains(t, err, want)
+	}
+	l := open(t, 1, ratelimit.Config{DB: sqlite(t)})[0]
+	for want, limit := range map[string]ratelimit.Limit{
+		"Max is 0": {Interval: time.Second}, "Interval is 60ns": {Max: 1, Interval: 60},
+		"Interval is 2562047h": {Max: 1, Interval: math.MaxInt64},
+	} {
+		result, err := l.Allow(t.Context(), limit)
+		require.ErrorContains(t, err, want)
+		require.False(t, result.Allowed)
+		_, err = l.Attempt(t.Context(), fail, hourly("k", 1), limit)
+		require.ErrorContains(t, err, want)
+		require.Panics(t, func() { l.Middleware(limit, nil) })
+	}
+	_, err = l.Attempt(t.Context(), fail)
+	require.ErrorContains(t, err, "at least one Limit")
+	require.Zero(t, l.Stats())
+}

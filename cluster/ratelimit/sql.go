@@ -1,0 +1,138 @@
+package ratelimit
+
+import (
+	"context"
+	"errors"
+	"regexp"
+	"strings"
+	"time"
+
+	"github.com/nines-go/nines/cluster/internal/expiring"
+	"github.com/nines-go/nines/internal/dialect"
+)
+
+// A grant is the database's response to a request for tokens.
+type grant struct {
+	tokens  int64
+	pending bool          // the window had pending tokens, which may be returned
+	left    time.Duration // until the window ends
+}
+
+// MySQL can return only one number from an upsert, so the column result packs a grant as
+// left in milliseconds × 8192 + pending × 4096 + tokens.
+const maxGrant = 4095
+
+func unpack(result int64) grant {
+	return grant{result & maxGrant, result&4096 != 0, time.Duration(result/8192) * time.Millisecond}
+}
+
+// statements are the SQL of one database.
+type statements struct {
+	mysql        bool
+	take, settle statement
+}
+
+// A statement has named parameters, which it may use more than once.
+type statement struct {
+	sql    string
+	params []string // the name for each placeholder
+}
+
+var parameter = regexp.MustCompile(`@\w+`)
+
+func newStatement(t *expiring.Table, text string) (s statement) {
+	integer := "CAST(? AS bigint)"
+	if t.Dialect == dialect.MySQL {
+		integer = "CAST(? AS SIGNED)"
+	}
+	s.sql = t.SQL(parameter.ReplaceAllStringFunc(text, func(name string) string {
+		if s.params = append(s.params, name[1:]); name == "@name" {
+			return "?"
+		}
+		return integer
+	}))
+	return s
+}
+
+func (s statement) args(values map[string]any) []any {
+	args := make([]any, len(s.params))
+	for i, name := range s.params {
+		args[i] = values[name]
+	}
+	return args
+}
+
+// takeSQL opens a window or takes tokens from the open one. MySQL assigns from left to right, so
+// no column may be read after it has been assigned. A batch is never larger than the limit.
+const takeSQL = `INSERT INTO nines_rate_limits (name, result, pending, used, expires_us)
+	VALUES (@name, {return}(@opened), @pending, @batch, {now}+@interval) {on conflict}
+	result={return}(CASE WHEN {ended} THEN @opened ELSE ({old}expires_us-{now}+999){div}1000*8192
+		+CASE WHEN {old}pending>0 THEN 4096 ELSE 0 END+{granted} END),
+	pending=CASE WHEN {ended} THEN @pending WHEN {old}used<@max THEN {old}pending+@pending
+		ELSE {old}pending END,
+	used=CASE WHEN {ended} THEN @batch ELSE {old}used+{granted} END,
+	expires_us=CASE WHEN {ended} THEN {now}+@interval ELSE {old}expires_us END {returning}`
+
+// settleSQL ends a pending token, unless a later window has replaced the token's own.
+const settleSQL = `UPDATE nines_rate_limits SET used=used-@returned, pending=pending-1
+	WHERE name=@name AND pending>0 AND expires_us<{now}+@before`
+
+func newStatements(t *expiring.Table) statements {
+	s := statements{mysql: t.Dialect == dialect.MySQL, settle: newStatement(t, settleSQL)}
+	take := strings.NewReplacer(
+		"{ended}", `{old}expires_us<={now}`,
+		"{granted}", `CASE WHEN {old}used>=@max THEN 0 WHEN @max-{old}used<@batch THEN @max-{old}used ELSE @batch END`,
+	).Replace(takeSQL)
+	words := []string{
+		"{on conflict}", "ON CONFLICT (name) DO UPDATE SET", "{old}", "nines_rate_limits.",
+		"{div}", "/", "{return}", "", "{returning}", "RETURNING result",
+	}
+	if s.mysql {
+		words = []string{
+			"{on conflict}", "ON DUPLICATE KEY UPDATE", "{old}", "",
+			"{div}", " DIV ", "{return}", "LAST_INSERT_ID", "{returning}", "",
+		}
+	}
+	s.take = newStatement(t, strings.NewReplacer(words...).Replace(take))
+	return s
+}
+
+func (s *statements) takeTokens(ctx context.Context, q expiring.Querier, r rule, batch int64, pending bool) (grant, error) {
+	args := s.take.args(map[string]any{
+		"name": r.name[:], "max": r.max, "interval": r.interval.Microseconds(),
+		"batch": batch, "pending": oneIf(pending),
+		"opened": (r.interval+time.Millisecond-1).Milliseconds()*8192 + batch,
+	})
+	var result int64
+	if s.mysql {
+		response, err := q.ExecContext(ctx, s.take.sql, args...)
+		if err == nil {
+			result, err = response.LastInsertId()
+		}
+		if err != nil {
+			return grant{}, err
+		}
+	} else if _, err := expiring.ScanRow(ctx, q, s.take.sql, args, &result); err != nil {
+		return grant{}, err
+	}
+	if g := unpack(result); g.left > 0 {
+		return g, nil
+	}
+	return grant{}, errors.New("the database did not return the result of the statement")
+}
+
+// settleToken ends a pending token whose window has the given time left. Any later window ends at
+// least one interval after that, so half an interval tells them apart without a common clock.
+func (s *statements) settleToken(ctx context.Context, q expiring.Querier, r rule, left time.Duration, keep bool) error {
+	_, err := q.ExecContext(ctx, s.settle.sql, s.settle.args(map[string]any{
+		"name": r.name[:], "returned": oneIf(!keep), "before": (left + r.interval/2).Microseconds(),
+	})...)
+	return err
+}
+
+func oneIf(b bool) int64 {
+	if b {
+		return 1
+	}
+	return 0
+}

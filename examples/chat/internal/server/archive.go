@@ -1,18 +1,14 @@
 package server
 
 import (
-	"bytes"
-	"compress/gzip"
 	"context"
-	"crypto/sha256"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"regexp"
 	"slices"
 	"strconv"
 
+	"github.com/nines-go/nines/examples/chat/internal/export"
 	"github.com/nines-go/nines/examples/chat/internal/store"
 	"github.com/nines-go/nines/filestore"
 )
@@ -27,15 +23,18 @@ const (
 )
 
 // exportKey tells exports from files that other programs put beside them.
-var exportKey = regexp.MustCompile(`^messages/(\d{19})(-\d{4})?\.jsonl\.gz$`)
+var exportKey = regexp.MustCompile(`^messages/(\d{19})(-\d{4})?\.(?:jsonl\.gz|csv)$`)
 
 // archive is a listing of the export files, which are the only record of what has been exported.
 //
 // The file messages/N.jsonl.gz has the messages that followed number N. A restore or a failover can
 // give those numbers to other messages, which go into the supplements messages/N-0001.jsonl.gz and
 // so on. A supplement sorts before its file, because earlier releases continue after the last name.
+// A CSV file ends in .csv instead, and an archive may have files of both formats.
 type archive struct {
 	files       *filestore.Store
+	format      export.Format      // of new files
+	keys        map[int64][]string // by N; two if servers with different formats exported at once
 	starts      []int64            // N of each file, in ascending order
 	supplements map[int64][]string // their keys by N, in ascending order
 	current     *segment           // the one that was read last
@@ -44,12 +43,12 @@ type archive struct {
 // segment is the content of an export file and its supplements.
 type segment struct {
 	start       int64
-	first, last store.Message   // of the file itself
+	first, last export.Record   // of the file itself
 	has         map[string]bool // by fingerprint
 }
 
-func openArchive(ctx context.Context, files *filestore.Store) (*archive, error) {
-	a := &archive{files: files, supplements: map[int64][]string{}}
+func openArchive(ctx context.Context, files *filestore.Store, format export.Format) (*archive, error) {
+	a := &archive{files: files, format: format, keys: map[int64][]string{}, supplements: map[int64][]string{}}
 	for o, err := range files.List(ctx, "messages/", "") {
 		if omitted, ok := errors.AsType[*filestore.OmittedError](err); ok && omitted.OnlyInvalidKeys() {
 			break // Those files are not exports.
@@ -64,7 +63,9 @@ func openArchive(ctx context.Context, files *filestore.Store) (*archive, error) 
 		switch start, err := strconv.ParseInt(match[1], 10, 64); {
 		case err != nil: // No message has so large a number.
 		case match[2] == "":
-			a.starts = append(a.starts, start)
+			if a.keys[start] = append(a.keys[start], o.Key); len(a.keys[start]) == 1 {
+				a.starts = append(a.starts, start)
+			}
 		default:
 			a.supplements[start] = append(a.supplements[start], o.Key)
 		}
@@ -72,16 +73,9 @@ func openArchive(ctx context.Context, files *filestore.Store) (*archive, error) 
 	return a, nil
 }
 
-func fileKey(start int64) string { return fmt.Sprintf("messages/%019d.jsonl.gz", start) }
-
-// fingerprint identifies a message by what its sender chose, which a repeated post keeps.
-func fingerprint(m store.Message) string {
-	return fmt.Sprintf("%x", sha256.Sum256(fmt.Appendf(nil, "%q", []string{m.ID, m.Room, m.User, m.Text, m.File})))
-}
-
 // anchor returns the metadata of a file. The fingerprint is empty if the file has none.
 func (a *archive) anchor(ctx context.Context, start int64) (seq int64, fingerprint string, err error) {
-	o, err := a.files.Stat(ctx, fileKey(start))
+	o, err := a.files.Stat(ctx, a.keys[start][0])
 	if err != nil {
 		return 0, "", err
 	}
@@ -98,13 +92,15 @@ func (a *archive) find(ctx context.Context, seq int64) (*segment, error) {
 	for _, start := range a.starts[max(next-1, 0):] {
 		if a.current == nil || a.current.start != start {
 			s := &segment{start: start, has: map[string]bool{}}
-			for _, key := range append(slices.Clip(a.supplements[start]), fileKey(start)) {
+			for _, key := range slices.Concat(a.supplements[start], a.keys[start]) {
 				list, err := a.read(ctx, key)
 				if err != nil {
 					return nil, fmt.Errorf("export %q cannot be read (%w): put it back from a backup, or move it away", key, err)
 				}
 				s.add(list)
-				s.first, s.last = list[0], list[len(list)-1] // The file itself comes last.
+				if last := list[len(list)-1]; slices.Contains(a.keys[start], key) && last.Seq >= s.last.Seq {
+					s.first, s.last = list[0], last
+				}
 			}
 			a.current = s
 		}
@@ -115,80 +111,67 @@ func (a *archive) find(ctx context.Context, seq int64) (*segment, error) {
 	return a.current, nil
 }
 
-func (s *segment) add(list []store.Message) {
-	for _, m := range list {
-		s.has[fingerprint(m)] = true
+func (s *segment) add(list []export.Record) {
+	for _, r := range list {
+		s.has[r.Fingerprint] = true
 	}
 }
 
-// read returns the messages of a file, at least one.
-func (a *archive) read(ctx context.Context, key string) (list []store.Message, err error) {
+// read returns the records of a file, at least one.
+func (a *archive) read(ctx context.Context, key string) ([]export.Record, error) {
 	file, _, err := a.files.Get(ctx, key, nil)
 	if err != nil {
 		return nil, err
 	}
 	defer file.Close()
-	z, err := gzip.NewReader(file)
-	if err != nil {
-		return nil, err
-	}
-	for lines := json.NewDecoder(z); ; {
-		var m store.Message
-		if err := lines.Decode(&m); err == io.EOF && len(list) > 0 {
-			return list, nil
-		} else if err != nil {
-			return nil, err
-		}
-		list = append(list, m)
-	}
+	return export.Read(key, file)
 }
 
 // add stores messages that are missing from the segment that find has just returned, or that come
 // after it. All earlier messages must be exported. The error is fs.ErrExist if the listing is
 // stale.
 func (a *archive) add(ctx context.Context, list []store.Message) error {
-	last, s := list[len(list)-1], a.current
+	records := make([]export.Record, len(list))
+	for i, m := range list {
+		records[i] = export.RecordOf(m)
+	}
+	last, s := records[len(list)-1], a.current
 	if s != nil && last.Seq <= s.last.Seq {
 		prefix, n := fmt.Sprintf("messages/%019d-", s.start), 0
 		if keys := a.supplements[s.start]; len(keys) > 0 {
 			n, _ = strconv.Atoi(keys[len(keys)-1][len(prefix):][:4]) // exportKey has matched it
 		}
-		key := fmt.Sprintf("%s%04d.jsonl.gz", prefix, n+1)
+		key := fmt.Sprintf("%s%04d%s", prefix, n+1, a.format.Extension)
 		if err := a.write(ctx, key, list, nil); err != nil {
 			return err
 		}
 		a.supplements[s.start] = append(a.supplements[s.start], key)
-		s.add(list)
+		s.add(records)
 		return nil
 	}
-	next := &segment{first: list[0], last: last, has: map[string]bool{}}
+	next := &segment{first: records[0], last: last, has: map[string]bool{}}
 	if s != nil {
 		next.start = s.last.Seq
 	}
-	meta := map[string]string{metaLast: strconv.FormatInt(last.Seq, 10), metaAnchor: fingerprint(last)}
-	if err := a.write(ctx, fileKey(next.start), list, meta); err != nil {
+	meta := map[string]string{metaLast: strconv.FormatInt(last.Seq, 10), metaAnchor: last.Fingerprint}
+	key := fmt.Sprintf("messages/%019d%s", next.start, a.format.Extension)
+	if err := a.write(ctx, key, list, meta); err != nil {
 		return err
 	}
-	next.add(list)
+	next.add(records)
+	a.keys[next.start] = []string{key}
 	a.starts, a.current = append(a.starts, next.start), next
 	return nil
 }
 
-// write stores a file with one message on each line.
+// write stores a file in the archive's format.
 func (a *archive) write(ctx context.Context, key string, list []store.Message, meta map[string]string) error {
-	var file bytes.Buffer
-	z := gzip.NewWriter(&file)
-	lines := json.NewEncoder(z)
-	for _, m := range list {
-		if err := lines.Encode(m); err != nil {
-			return err
-		}
-	}
-	if err := z.Close(); err != nil {
+	file, err := a.format.Encode(list)
+	if err != nil {
 		return err
 	}
-	_, err := a.files.WriteFile(ctx, key, file.Bytes(), &filestore.PutOptions{
-		IfAbsent: a.files.Capabilities().IfAbsent, ContentType: "application/gzip", Metadata: meta,
+	_, err = a.files.WriteFile(ctx, key, file, &filestore.PutOptions{
+		IfAbsent: a.files.Capabilities().IfAbsent, ContentType: a.format.ContentType, Metadata: meta,
 	})
 	return err
 }

@@ -8,7 +8,9 @@ import (
 	"slices"
 	"time"
 
+	"github.com/nines-go/nines/examples/chat/internal/export"
 	"github.com/nines-go/nines/examples/chat/internal/store"
+	"github.com/nines-go/nines/internal/health"
 	"github.com/nines-go/nines/jobs"
 )
 
@@ -22,6 +24,28 @@ type messageExport struct{}
 
 // Kind names the job.
 func (messageExport) Kind() string { return "export" }
+
+// refuseExportFormat fails for a format that this server does not write, unless exports were
+// enabled on this database before. Earlier releases ignored the format, and their files must keep
+// working. It runs before the tables are created, when package jobs cannot be asked yet.
+func (s *Server) refuseExportFormat(ctx context.Context) error {
+	refusal := s.cfg.MessageExportSettings.CheckFormat()
+	if refusal == nil {
+		return nil
+	}
+	var name string
+	if s.db.Master().GetContext(ctx, &name, `SELECT name FROM nines_job_schedules WHERE name='export'`) != nil {
+		return refusal
+	}
+	s.log.Warn("exports are written as JSON lines", "error", refusal)
+	return nil
+}
+
+// checkExportFormat warns about a format that refuseExportFormat has let pass.
+func (s *Server) checkExportFormat(context.Context) error {
+	return health.Warning(s.cfg.MessageExportSettings.CheckFormat(),
+		"exports are written as JSON lines until you change the setting and restart")
+}
 
 func (s *Server) addExport() error {
 	if s.exports == nil {
@@ -77,7 +101,11 @@ type exportCursor struct {
 // openExportCursor starts at the newest anchor that the database confirms. That is usually the one
 // of the newest file. Without any, all messages are compared.
 func (s *Server) openExportCursor(ctx context.Context) (*exportCursor, error) {
-	a, err := openArchive(ctx, s.exports)
+	format := export.JSONLines
+	if s.cfg.MessageExportSettings.ExportFormat.IsCSV() {
+		format = export.CSV
+	}
+	a, err := openArchive(ctx, s.exports, format)
 	if err != nil {
 		return nil, err
 	}
@@ -94,7 +122,7 @@ func (s *Server) openExportCursor(ctx context.Context) (*exportCursor, error) {
 		if err != nil && !errors.Is(err, store.ErrNotFound) {
 			return nil, err
 		}
-		if err != nil || m.Seq == seq && fingerprint(m) == anchor { // No earlier message is left, or it matches.
+		if err != nil || m.Seq == seq && export.Fingerprint(m) == anchor { // No earlier message is left, or it matches.
 			c.after = seq
 			break
 		}
@@ -126,14 +154,14 @@ func (c *exportCursor) next(ctx context.Context) (missing []store.Message, err e
 			if err != nil {
 				return nil, err
 			}
-			sameHistory = fingerprint(m) == fingerprint(s.first)
+			sameHistory = export.Fingerprint(m) == s.first.Fingerprint
 		}
 		for _, m := range list {
 			if m.Seq > s.last.Seq {
 				break
 			}
 			movedAway := m.Seq <= s.start && (sameHistory || m.At <= s.first.At)
-			if !movedAway && !s.has[fingerprint(m)] {
+			if !movedAway && !s.has[export.Fingerprint(m)] {
 				missing = append(missing, m)
 			}
 			c.after = m.Seq

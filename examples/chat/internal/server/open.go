@@ -57,6 +57,9 @@ func (s *Server) open(ctx context.Context) (listener net.Listener, err error) {
 	if err = s.openDatabase(ctx); err != nil {
 		return listener, err
 	}
+	if err = s.refuseExportFormat(ctx); err != nil {
+		return listener, err
+	}
 	if unfinished, err = s.migrate(ctx, listener); err != nil {
 		return listener, err
 	}

@@ -155,6 +155,9 @@ func (s *Server) cards() []console.Card {
 			Name: "drain", Ask: "how long to keep serving while proxies notice (default 3s)", Run: s.drain,
 		}).WithReadiness(console.Required),
 	}
+	if s.cfg.MessageExportSettings.CheckFormat() != nil {
+		cards = append(cards, console.Card{Name: "export", Check: s.checkExportFormat, Readiness: console.Advisory})
+	}
 	if f := s.logs.File; f != nil {
 		cards = append(cards, console.Of("log file", f.Stats, f.Check).WithReadiness(console.Advisory))
 	}

@@ -194,7 +194,8 @@ func retentionPeriod(days, hours int) time.Duration {
 // MessageExportSettings is about the daily export of all messages.
 type MessageExportSettings struct {
 	EnableExport bool
-	DailyRunTime string // "01:00"
+	DailyRunTime string       // "01:00"
+	ExportFormat ExportFormat `nines:"omitzero"`
 }
 
 // Default is the configuration of an empty file.

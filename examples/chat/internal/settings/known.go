@@ -63,7 +63,7 @@ var productKeys = map[string][]string{
 		AdvancedLoggingConfig AdvancedLoggingJSON EnableColor EnableDiagnostics EnableSentry EnableWebhookDebugging FileFormat
 		MaxFieldSize VerboseDiagnostics`),
 	"MessageExportSettings": strings.Fields(`
-		BatchSize ChannelBatchSize ChannelHistoryBatchSize DownloadExportResults ExportFormat ExportFromTimestamp GlobalRelaySettings`),
+		BatchSize ChannelBatchSize ChannelHistoryBatchSize DownloadExportResults ExportFromTimestamp GlobalRelaySettings`),
 	"DataRetentionSettings": strings.Fields(`
 		BatchSize BoardsRetentionDays EnableBoardsDeletion EnableFileDeletion FileRetentionDays FileRetentionHours
 		PreservePinnedPosts RetentionIdsBatchSize TimeBetweenBatchesMilliseconds`),

@@ -98,10 +98,6 @@ func (c *Config) validateIgnored(accepted map[string]json.RawMessage) error {
 		check("ClusterSettings.EnableExperimentalGossipEncryption", isBool(false),
 			"cluster traffic is not encrypted while EnableGossipEncryption is false")
 	}
-	if c.MessageExportSettings.EnableExport {
-		check("MessageExportSettings.ExportFormat", func(v string) bool { return v != "globalrelay" },
-			"exports are written to the file store and are not sent anywhere")
-	}
 
 	// Files have no retention period of their own. A complete configuration file states
 	// FileRetentionDays with its default of 365 even if the operator never chose a period.

@@ -49,6 +49,9 @@ func (c *Config) Validate() error {
 	if _, err := time.Parse("15:04", c.MessageExportSettings.DailyRunTime); err != nil {
 		bad("MessageExportSettings.DailyRunTime", is(c.MessageExportSettings.DailyRunTime)+" is not a time of day", `write it as "01:00"`)
 	}
+	if m := c.MessageExportSettings; m.ExportFormat == "globalrelay" { // It would have exports sent by mail.
+		errs = append(errs, m.CheckFormat())
+	}
 	return errors.Join(errs...)
 }
 

@@ -57,6 +57,7 @@ func commands() []command {
 			{name: "check", summary: "read every file and verify its checksum", run: fileCommand("check")},
 		}},
 		{name: "extension", summary: "manage page extensions", run: extensions, sub: extensionCommands()},
+		{name: "user", summary: "list, deactivate and activate users, and reset passwords", run: listUsers, sub: userCommands()},
 		{name: "config", summary: "check, compare and reload configurations", sub: configCommands()},
 		{name: "drain", summary: "take a server out of service before it is stopped", run: drain},
 		{name: "forget", summary: "stop reporting a server that is down and will not return", run: forget},
@@ -109,8 +110,12 @@ func names(list []command) (names []string) {
 
 func usage(w io.Writer, called string, c command) {
 	fmt.Fprintf(w, "usage: %s COMMAND [flags]\n\n", called)
+	width := 9
 	for _, s := range c.sub {
-		fmt.Fprintf(w, "  %-9s %s\n", s.name, s.summary)
+		width = max(width, len(s.name))
+	}
+	for _, s := range c.sub {
+		fmt.Fprintf(w, "  %-*s %s\n", width, s.name, s.summary)
 	}
 	if c.run != nil {
 		fmt.Fprintf(w, "\n%s alone: %s\n", called, c.summary)

@@ -133,7 +133,7 @@ func (s *API) signIn(w http.ResponseWriter, r *http.Request) {
 		s.Broken(w, r, err)
 		return
 	}
-	if s.passwordIs(w, r, c.name(), user.Password, c.Password, http.StatusUnauthorized, "name or password is wrong") {
+	if s.passwordIs(w, r, c.name(), user.Credential(), c.Password, http.StatusUnauthorized, "name or password is wrong") {
 		s.startSession(w, r, user, http.StatusOK)
 	}
 }

@@ -23,6 +23,10 @@ const (
 var errNoSession = errors.New("sign in first")
 
 func (s *API) startSession(w http.ResponseWriter, r *http.Request, user store.User, code int) {
+	if user.Deactivated() {
+		Fail(w, http.StatusUnauthorized, "this account is deactivated: ask the operator")
+		return
+	}
 	token := rand.Text()
 	expires := time.Now().Add(settings.SessionLength)
 	ended, err := s.store.AddSession(r.Context(), hashed(token), user, expires)

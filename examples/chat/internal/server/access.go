@@ -64,10 +64,6 @@ func (s *Server) authorizeHealth(r *http.Request) error {
 // admin applies authorizeAdmin to next.
 func (s *Server) admin(next http.Handler) http.Handler {
 	hasToken := s.cfg.ServiceSettings.AdminToken != ""
-	if !hasToken {
-		s.log.Warn("console admits local requests without a credential; a proxy on this machine can make it public",
-			"remedy", "set ServiceSettings.AdminToken")
-	}
 	warnStatus := sync.OnceFunc(func() {
 		s.log.Warn("console status was read without the admin token by a request that appears to be local",
 			"remedy", "make sure that any proxy on this machine adds X-Forwarded-For")

@@ -2,7 +2,6 @@ package server
 
 import (
 	"context"
-	"crypto/fips140"
 	"errors"
 	"fmt"
 	"maps"
@@ -10,7 +9,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/google/uuid"
 	"golang.org/x/crypto/bcrypt"
 
 	"github.com/nines-go/nines/examples/chat/internal/api"
@@ -34,16 +32,6 @@ type syncPosition struct {
 }
 
 const syncBatch = 200 // names between two savings of the position
-
-// directorySpace makes the IDs of accounts that came from the directory: by them they are told from
-// those that people made here.
-var directorySpace = uuid.MustParse("7a2f9c1e-5d0b-4f0e-9b51-1f7c6f0d3a88")
-
-func directoryID(name string) (id string) {
-	// SHA-1 only derives an identifier here, but would panic in strict FIPS mode.
-	fips140.WithoutEnforcement(func() { id = uuid.NewSHA1(directorySpace, []byte(name)).String() })
-	return id
-}
 
 func (s *Server) addDirectory() error {
 	if err := jobs.AddWorker(s.work, s.syncDirectory, &jobs.WorkerOptions{Timeout: time.Hour, MaxAttempts: 5}); err != nil {
@@ -99,7 +87,7 @@ func (s *Server) syncDirectory(ctx context.Context, job *jobs.Job[directorySync]
 			return err
 		}
 		for _, u := range list {
-			if _, there := hashes[u.Name]; !there && u.Password != "" && u.ID == directoryID(u.Name) {
+			if _, there := hashes[u.Name]; !there && u.Credential() != "" && u.FromFile() {
 				if err := s.setPassword(ctx, u, ""); err != nil {
 					return err
 				}
@@ -122,14 +110,14 @@ func (s *Server) syncDirectory(ctx context.Context, job *jobs.Job[directorySync]
 // syncAccount makes one account be as the directory says, or reports that it is not the
 // directory's.
 func (s *Server) syncAccount(ctx context.Context, name, hash string) (mine bool, err error) {
-	if added, err := s.store.AddAccount(ctx, store.User{ID: directoryID(name), Name: name, Password: hash}); err != nil || added {
+	if added, err := s.store.AddAccount(ctx, store.User{ID: store.FileAccountID(name), Name: name, Password: hash}); err != nil || added {
 		return true, err
 	}
 	u, err := s.store.User(ctx, name)
-	if err != nil || u.ID != directoryID(name) {
+	if err != nil || !u.FromFile() {
 		return false, err
 	}
-	if u.Password == hash {
+	if u.Credential() == hash {
 		return true, nil
 	}
 	return true, s.setPassword(ctx, u, hash)
@@ -137,7 +125,7 @@ func (s *Server) syncAccount(ctx context.Context, name, hash string) (mine bool,
 
 // setPassword ends the sessions of before; without a hash no password signs in.
 func (s *Server) setPassword(ctx context.Context, u store.User, hash string) error {
-	ended, err := s.store.ChangePassword(ctx, u, hash, "")
+	ended, err := s.store.SetCredential(ctx, u.ID, hash)
 	if err != nil {
 		return fmt.Errorf("account %q: %w", u.Name, err)
 	}

@@ -8,6 +8,10 @@ import (
 
 // handler serves the operator's routes, and passes everything else to the chat API.
 func (s *Server) handler() http.Handler {
+	if s.cfg.ServiceSettings.AdminToken == "" {
+		s.log.Warn("console admits local requests without a credential; a proxy on this machine can make it public",
+			"remedy", "set ServiceSettings.AdminToken")
+	}
 	mux := http.NewServeMux()
 	mux.Handle("/", s.api)
 	mux.HandleFunc("GET /api/v4/system/ping", s.ping)
@@ -16,6 +20,8 @@ func (s *Server) handler() http.Handler {
 	}
 	mux.Handle("GET /metrics", s.metrics())
 	mux.Handle("/admin/ha/", s.adminHandler())
+	mux.Handle("GET /admin/ha/users", s.admin(http.HandlerFunc(s.api.ListAccounts)))
+	mux.Handle("POST /admin/ha/users", s.admin(s.api.SameOrigin(http.HandlerFunc(s.api.ChangeAccount))))
 	mux.Handle("/admin/ha", http.RedirectHandler("/admin/ha/", http.StatusPermanentRedirect))
 	if s.opts.Demo {
 		mux.HandleFunc("GET /demo/state", s.demoState)

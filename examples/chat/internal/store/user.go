@@ -15,7 +15,7 @@ import (
 type User struct {
 	ID       string `db:"id" json:"id"`
 	Name     string `db:"name" json:"username"`
-	Password string `db:"password" json:"-"` // bcrypt; empty: no password signs in, or it was not read
+	Password string `db:"password" json:"-"` // see Credential; empty: no password signs in, or it was not read
 }
 
 // CreateUser adds an account, or answers ErrTaken. What was said before counts as read.

@@ -1,0 +1,91 @@
+package main
+
+import (
+	"context"
+	"crypto/rand"
+	"flag"
+	"fmt"
+	"io"
+	"net/url"
+	"os"
+	"strings"
+
+	"github.com/nines-go/nines/examples/chat/internal/api"
+)
+
+func userCommands() []command {
+	return []command{
+		{name: "list", summary: "list the users", run: listUsers},
+		changeUser("deactivate", "end a user's sessions on all servers and refuse new ones"),
+		changeUser("activate", "let a deactivated user sign in again"),
+		changeUser(resetPassword, "set a new password and end the user's sessions"),
+	}
+}
+
+const resetPassword = "reset-password"
+
+func listUsers(ctx context.Context, args []string, out io.Writer) int {
+	flags := flag.NewFlagSet("user list", flag.ContinueOnError)
+	c := newTarget(flags)
+	asJSON := flags.Bool("json", false, "print JSON")
+	if _, code, ok := parse(flags, args); !ok {
+		return code
+	}
+	all := []api.Account{}
+	for after := ""; ; after = all[len(all)-1].Name {
+		var page []api.Account
+		if _, err := c.request(ctx, "users?after="+url.QueryEscape(after), nil, &page); err != nil {
+			return failed(err)
+		}
+		if all = append(all, page...); len(page) < api.AccountPage {
+			break
+		}
+	}
+	if *asJSON {
+		writeJSON(out, all)
+		return exitDone
+	}
+	rows := [][]any{{"NAME", "SOURCE", "STATE"}}
+	for _, a := range all {
+		rows = append(rows, []any{a.Name, a.Source, a.State})
+	}
+	printTable(out, rows)
+	return exitDone
+}
+
+// changeUser returns the command for an action of api.AccountChange.
+func changeUser(action, summary string) command {
+	return command{name: action, summary: summary, run: func(ctx context.Context, args []string, out io.Writer) int {
+		flags := flag.NewFlagSet("user "+action, flag.ContinueOnError)
+		c := newTarget(flags)
+		var fromStdin bool // An argument would show the password in the list of processes.
+		if action == resetPassword {
+			flags.BoolVar(&fromStdin, "stdin", false, "read the password from standard input (default: generate and print one)")
+		}
+		rest, code, ok := parse(flags, args, "NAME")
+		if !ok {
+			return code
+		}
+		change := api.AccountChange{Name: rest[0], Action: action}
+		if fromStdin {
+			text, err := io.ReadAll(io.LimitReader(os.Stdin, 1024)) // The server refuses far less.
+			if err != nil {
+				return failed(fmt.Errorf("the password cannot be read: %w", err))
+			}
+			change.Password = strings.TrimRight(string(text), "\r\n")
+		} else if action == resetPassword {
+			change.Password = rand.Text()
+		}
+		var account api.Account
+		if _, err := c.request(ctx, "users", change, &account); err != nil {
+			return failed(err)
+		}
+		fmt.Fprintf(out, "%s is %s\n", account.Name, account.State)
+		if fromStdin {
+			fmt.Fprintln(out, "the password is set")
+		} else if action == resetPassword {
+			fmt.Fprintln(out, "new password:", change.Password)
+		}
+		return exitDone
+	}}
+}

@@ -15,10 +15,11 @@ go 1.26.0
 // import one.
 // GO-2026-5004 in pgx needs a statement with both arguments and a dollar-quoted string, and ours
 // have none. Before v1.40.1, modernc.org/sqlite can keep the database locked after a query is
-// canceled.
+// canceled. Before v3.4.14, go-ldap panics on a malformed control in a response.
 
 require (
 	github.com/coder/websocket v1.8.14
+	github.com/go-ldap/ldap/v3 v3.4.14
 	github.com/go-sql-driver/mysql v1.8.1
 	github.com/google/uuid v1.6.0
 	github.com/hashicorp/memberlist v0.6.0
@@ -43,11 +44,13 @@ require (
 
 require (
 	filippo.io/edwards25519 v1.1.0 // indirect
+	github.com/Azure/go-ntlmssp v0.1.1 // indirect
 	github.com/armon/go-metrics v0.4.1 // indirect
 	github.com/beorn7/perks v1.0.1 // indirect
 	github.com/cespare/xxhash/v2 v2.3.0 // indirect
 	github.com/davecgh/go-spew v1.1.1 // indirect
 	github.com/dustin/go-humanize v1.0.1 // indirect
+	github.com/go-asn1-ber/asn1-ber v1.5.8 // indirect
 	github.com/go-ini/ini v1.67.0 // indirect
 	github.com/google/btree v1.1.3 // indirect
 	github.com/hashicorp/errwrap v1.1.0 // indirect

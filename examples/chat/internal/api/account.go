@@ -79,6 +79,10 @@ func (s *API) signUp(w http.ResponseWriter, r *http.Request) {
 	if !read(w, r, &c) {
 		return
 	}
+	if s.LDAP != nil && s.Config().LdapSettings.DisableSignUp {
+		Fail(w, http.StatusForbidden, "accounts cannot be created here: sign in with your directory account")
+		return
+	}
 	if !userName.MatchString(c.name()) {
 		Fail(w, http.StatusBadRequest, nameRule)
 		return
@@ -133,14 +137,51 @@ func (s *API) signIn(w http.ResponseWriter, r *http.Request) {
 		s.Broken(w, r, err)
 		return
 	}
-	if s.passwordIs(w, r, c.name(), user.Credential(), c.Password, http.StatusUnauthorized, "name or password is wrong") {
+	switch {
+	case len(c.name()) > maxLogin:
+		Fail(w, http.StatusUnauthorized, wrongPassword)
+	case s.LDAP != nil && (err != nil || user.FromLDAP()):
+		s.signInWithLDAP(w, r, c)
+	case s.passwordIs(w, r, c.name(), user.Credential(), c.Password, http.StatusUnauthorized, wrongPassword):
 		s.startSession(w, r, user, http.StatusOK)
 	}
 }
 
+const wrongPassword = "name or password is wrong"
+
 // passwordIs reports whether a password matches the hash. If it does not, or after too many
 // attempts, it responds with an error.
 func (s *API) passwordIs(w http.ResponseWriter, r *http.Request, name, hash, password string, code int, wrong string) bool {
+	return s.attempt(w, r, name, func() outcome {
+		if !s.hashing(w, r) {
+			return undecided
+		}
+		compared := nobody()
+		if hash != "" {
+			compared = []byte(hash)
+		}
+		right := bcrypt.CompareHashAndPassword(compared, []byte(password)) == nil && hash != ""
+		<-s.passwords
+		if !right {
+			Fail(w, code, wrong)
+			return failed
+		}
+		return passed
+	})
+}
+
+// outcome is the result of checking a password.
+type outcome int
+
+const (
+	passed outcome = iota
+	failed
+	undecided // the password could not be checked
+)
+
+// attempt applies the limits on failed sign-ins to check, which must respond unless the password
+// has passed. It reports whether the password has passed.
+func (s *API) attempt(w http.ResponseWriter, r *http.Request, name string, check func() outcome) bool {
 	from := s.clients.network(r)
 	tries := []bound{{"both " + name + " " + from, wrongBoth}, {"from " + from, wrongFrom}, {"name " + name, wrongName}}
 	if !s.wrong.take(tries...) { // counted first, or concurrent attempts would all pass
@@ -148,22 +189,11 @@ func (s *API) passwordIs(w http.ResponseWriter, r *http.Request, name, hash, pas
 		Fail(w, http.StatusTooManyRequests, "too many wrong passwords: wait a minute")
 		return false
 	}
-	if !s.hashing(w, r) {
+	result := check()
+	if result != failed {
 		s.wrong.giveBack(tries...)
-		return false
 	}
-	compared := nobody()
-	if hash != "" {
-		compared = []byte(hash)
-	}
-	right := bcrypt.CompareHashAndPassword(compared, []byte(password)) == nil && hash != ""
-	<-s.passwords
-	if !right {
-		Fail(w, code, wrong)
-		return false
-	}
-	s.wrong.giveBack(tries...)
-	return true
+	return result == passed
 }
 
 // changePassword requires the current password, and ends the user's other sessions.
@@ -178,6 +208,10 @@ func (s *API) changePassword(w http.ResponseWriter, r *http.Request, who store.U
 	user, err := s.store.User(r.Context(), who.Name)
 	if err != nil {
 		s.Broken(w, r, err)
+		return
+	}
+	if user.FromLDAP() {
+		Fail(w, http.StatusForbidden, "your password is kept in the directory: change it there")
 		return
 	}
 	if !s.passwordIs(w, r, user.Name, user.Password, in.Current, http.StatusForbidden, "the present password is another one") {

@@ -9,6 +9,7 @@ import (
 	"github.com/nines-go/nines/cluster"
 	"github.com/nines-go/nines/cluster/cache"
 	"github.com/nines-go/nines/dbrouter"
+	"github.com/nines-go/nines/examples/chat/internal/ldapdir"
 	"github.com/nines-go/nines/examples/chat/internal/settings"
 	"github.com/nines-go/nines/examples/chat/internal/store"
 	"github.com/nines-go/nines/examples/chat/internal/web"
@@ -23,7 +24,7 @@ const (
 	writeTimeout = 5 * time.Minute
 )
 
-// Deps are the components that the API uses. All are required.
+// Deps are the components that the API uses. All but the integrations are required.
 type Deps struct {
 	Config     func() *settings.Config // the current configuration
 	Access     *Access
@@ -36,6 +37,8 @@ type Deps struct {
 	Log        *slog.Logger
 	Version    string
 	Demo       bool // allows signing in by name alone, and lifts the limits of a user
+
+	LDAP *ldapdir.Directory // nil if it is off
 }
 
 // API serves the chat's page, calls and sockets.

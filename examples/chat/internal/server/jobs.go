@@ -31,6 +31,9 @@ func (s *Server) addJobs() error {
 	if err := s.addDirectory(); err != nil {
 		return err
 	}
+	if err := s.addLDAPSync(); err != nil {
+		return err
+	}
 	if err := jobs.AddWorker(s.work, s.retain, &jobs.WorkerOptions{Timeout: time.Hour}); err != nil {
 		return err
 	}

@@ -62,9 +62,14 @@ func (s *Server) wire(ctx context.Context, addr net.Addr) (err error) {
 	if err = s.openExtensions(); err != nil {
 		return err
 	}
+	directory, err := s.openLDAP()
+	if err != nil {
+		return err
+	}
 	s.api, err = api.New(api.Deps{
 		Config: s.config.Get, Access: access, Node: s.node, DB: s.db, Files: s.files, Hub: s.hub,
 		Outbox: s.outbox, Extensions: s.extensions, Log: s.log, Version: Version, Demo: s.opts.Demo,
+		LDAP: directory,
 	})
 	if err != nil {
 		return err

@@ -20,6 +20,7 @@ type Config struct {
 	SqlSettings           SqlSettings           // live: connections are replaced
 	FileSettings          FileSettings          `nines:"restart"`
 	DirectorySettings     DirectorySettings     `nines:"restart"`
+	LdapSettings          LdapSettings          `nines:"restart,omitzero"`
 	JobSettings           JobSettings           `nines:"restart,local"`
 	LogSettings           LogSettings           `nines:"restart,local"`
 	DataRetentionSettings DataRetentionSettings // live
@@ -211,6 +212,7 @@ func Default() Config {
 			ExportAmazonS3Endpoint: "s3.amazonaws.com", ExportAmazonS3SSL: true, ExportAmazonS3RequestTimeoutMilliseconds: 30000, ExportAmazonS3UploadPartSizeBytes: 100 << 20,
 		},
 		DirectorySettings:     DirectorySettings{SyncIntervalMinutes: 60},
+		LdapSettings:          LdapSettings{SyncIntervalMinutes: 60, QueryTimeout: 60},
 		JobSettings:           JobSettings{RunJobs: true, RunScheduler: true},
 		LogSettings:           LogSettings{EnableConsole: true, ConsoleLevel: "INFO", ConsoleJson: true, FileLevel: "INFO", FileJson: true},
 		DataRetentionSettings: DataRetentionSettings{MessageRetentionDays: 365, DeletionJobStartTime: "02:00"},

@@ -10,7 +10,8 @@ import (
 	"github.com/nines-go/nines/internal/nearest"
 )
 
-// productSections are the sections of the product's file format that have no effect here.
+// productSections are the sections of the product's file format in which any key is accepted. Only
+// those that Config has take effect.
 var productSections = strings.Fields(`
 	AccessControlSettings AnalyticsSettings AnnouncementSettings AuditSettings AutoTranslationSettings BleveSettings CacheSettings ClientRequirements
 	CloudSettings ComplianceSettings ConnectedWorkspacesSettings ContentFlaggingSettings DisplaySettings ElasticsearchSettings EmailSettings

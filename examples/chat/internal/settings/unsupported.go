@@ -5,9 +5,14 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
+	"reflect"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/nines-go/nines/internal/nearest"
 )
 
 // Limits that no setting changes.
@@ -26,7 +31,7 @@ var protections = []struct {
 	{"ServiceSettings.ConnectionSecurity", isEmpty, plainHTTP},
 	{"ServiceSettings.UseLetsEncrypt ServiceSettings.Forward80To443", isBool(false), plainHTTP},
 	{`ServiceSettings.EnforceMultifactorAuthentication EmailSettings.RequireEmailVerification
-		LdapSettings.Enable SamlSettings.Enable OpenIdSettings.Enable GitLabSettings.Enable
+		SamlSettings.Enable OpenIdSettings.Enable GitLabSettings.Enable
 		GoogleSettings.Enable Office365Settings.Enable
 		ExperimentalSettings.ClientSideCertEnable`, isBool(false), openSignUp},
 	{`TeamSettings.EnableUserCreation EmailSettings.EnableSignUpWithEmail
@@ -37,8 +42,7 @@ var protections = []struct {
 	{"ServiceSettings.SessionLengthWebInDays", noLimitBelow(SessionLength.Hours() / 24), longSessions},
 	{"ServiceSettings.SessionLengthWebInHours", noLimitBelow(SessionLength.Hours()), longSessions},
 	{"ServiceSettings.SessionIdleTimeoutInMinutes", noLimitBelow(SessionLength.Minutes()), longSessions},
-	{"ServiceSettings.MaximumLoginAttempts", noLimitBelow(MaxFailedSignIns),
-		"failed sign-ins are rate-limited and never lock an account"},
+	{"ServiceSettings.MaximumLoginAttempts", noLimitBelow(MaxFailedSignIns), neverLocked},
 	{"PasswordSettings.MinimumLength", atMost(8), anyPassword},
 	{`PasswordSettings.Lowercase PasswordSettings.Uppercase PasswordSettings.Number
 		PasswordSettings.Symbol`, isBool(false), anyPassword},
@@ -52,6 +56,7 @@ const (
 	plainHTTP    = "this server speaks plain HTTP and needs a proxy for TLS"
 	openSignUp   = "anyone who can reach this server can sign up and sign in with a password alone"
 	longSessions = "sessions last 30 days"
+	neverLocked  = "failed sign-ins are rate-limited and never lock an account"
 	anyPassword  = "any password of 8 characters or more is accepted"
 )
 
@@ -92,6 +97,21 @@ func (c *Config) validateIgnored(accepted map[string]json.RawMessage) error {
 	for _, p := range protections {
 		for name := range strings.FieldsSeq(p.names) {
 			check(name, p.harmless, p.instead)
+		}
+	}
+	if c.LdapSettings.Enable {
+		check("LdapSettings.GuestFilter", isEmpty, "every user can read every public room")
+		check("LdapSettings.MaximumLoginAttempts", noLimitBelow(MaxFailedSignIns), neverLocked)
+		// A misspelled UserFilter or ConnectionSecurity would remove a protection.
+		for _, name := range slices.Sorted(maps.Keys(accepted)) {
+			key, ok := strings.CutPrefix(variableOf(strings.TrimPrefix(name, envPrefix)), variableOf("LdapSettings."))
+			if ok && !known(ignoredLDAPKeys, key) {
+				var keys []string
+				for f := range reflect.TypeFor[LdapSettings]().Fields() {
+					keys = append(keys, f.Name)
+				}
+				errs = append(errs, fmt.Errorf("setting %s is not known: %s", name, nearest.Remedy(key, keys)))
+			}
 		}
 	}
 	if !c.ClusterSettings.EnableGossipEncryption {

@@ -22,7 +22,7 @@ func TestUnsupportedProtectionIsRefused(t *testing.T) {
 		{"TeamSettings.EnableUserCreation", `true`, `false`},
 		{"TeamSettings.RestrictCreationToDomains", `""`, `"example.com"`},
 		{"EmailSettings.EnableSignUpWithEmail", `true`, `"no"`},
-		{"LdapSettings.Enable", `false`, `true`},
+		{"SamlSettings.Enable", `false`, `true`},
 		{"PasswordSettings.MinimumLength", `8`, `12`},
 		{"PasswordSettings.Symbol", `false`, `true`},
 		{"FileSettings.EnableFileAttachments", `true`, `false`},

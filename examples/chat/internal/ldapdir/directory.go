@@ -1,0 +1,87 @@
+package ldapdir
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/nines-go/nines/examples/chat/internal/settings"
+	"github.com/nines-go/nines/examples/chat/internal/store"
+)
+
+// Errors of SignIn.
+var (
+	ErrWrongPassword = errors.New("name or password is wrong")
+	ErrNoAccount     = errors.New("this directory entry cannot have an account")
+)
+
+// These bounds keep a directory that hangs from holding up the server's other requests.
+const (
+	maxSignIns    = 16
+	signInWait    = time.Second // for one of those places
+	signInTimeout = 10 * time.Second
+)
+
+// Directory is an LDAP directory and the accounts that belong to it. It is safe for concurrent use.
+type Directory struct {
+	client      *client
+	store       *store.Store
+	accountName func(string) (string, error)
+	signIns     chan struct{}
+}
+
+// New reads the certificate files, and opens no connection. accountName returns the spelling under
+// which a name is stored, or why no account can have it.
+func New(c settings.LdapSettings, db *store.Store, accountName func(string) (string, error)) (*Directory, error) {
+	client, err := newClient(c)
+	if err != nil {
+		return nil, err
+	}
+	return &Directory{client, db, accountName, make(chan struct{}, maxSignIns)}, nil
+}
+
+// SignIn checks a password and returns the user's account, which it creates if necessary. The login
+// must be in lower case.
+func (d *Directory) SignIn(ctx context.Context, login, password string) (store.User, error) {
+	select {
+	case d.signIns <- struct{}{}:
+		defer func() { <-d.signIns }()
+	case <-time.After(signInWait):
+		return store.User{}, errors.New("too many sign-ins are waiting for the LDAP server")
+	}
+	ctx, cancel := context.WithTimeout(ctx, signInTimeout)
+	defer cancel()
+	e, err := d.client.authenticate(ctx, login, password)
+	if err != nil {
+		return store.User{}, err
+	}
+	return d.account(ctx, e)
+}
+
+// account returns the account of an entry, after creating it or undoing its removal.
+func (d *Directory) account(ctx context.Context, e entry) (store.User, error) {
+	if e.id == "" {
+		return store.User{}, fmt.Errorf("%w: its %s cannot be read", ErrNoAccount, d.client.IdAttribute)
+	}
+	u, err := d.store.UserByID(ctx, e.id)
+	switch {
+	case errors.Is(err, store.ErrNotFound):
+		name, invalid := d.accountName(e.name)
+		if invalid != nil {
+			return u, fmt.Errorf("%w: %w", ErrNoAccount, invalid)
+		}
+		_, err = d.store.AddAccount(ctx, store.User{ID: e.id, Name: name, Password: store.InLDAP})
+	case err == nil && u.Credential() != store.InLDAP:
+		_, err = d.store.SetCredential(ctx, u.ID, store.InLDAP)
+	default:
+		return u, err
+	}
+	if err == nil {
+		u, err = d.store.UserByID(ctx, e.id)
+	}
+	if errors.Is(err, store.ErrNotFound) {
+		err = fmt.Errorf("%w: another account has its name", ErrNoAccount)
+	}
+	return u, err
+}

@@ -1,0 +1,52 @@
+package settings_test
+
+import (
+	"log/slog"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/nines-go/nines/examples/chat/internal/settings"
+)
+
+func TestLdapSettings(t *testing.T) {
+	const valid = `{"LdapSettings": {"Enable": true, "LdapServer": "::1", "BaseDN": "dc=example", "EmailAttribute": "mail"}}`
+	for variable, refused := range map[string]string{
+		"USERFILTER=objectClass=person": "",
+		"ENABLESYNC=false":              "",
+		"USERFILTER=(a=b))(":            "UserFilter",
+		"USERFILTR=(a=b)":               "did you mean UserFilter?",
+		"GUESTFILTER=(a=b)":             "GuestFilter",
+		"LDAPSERVER=ldap://localhost":   "LdapServer",
+		"LDAPPORT=70000":                "LdapPort",
+		"BASEDN=people":                 "BaseDN",
+		"BINDUSERNAME=cn=chat":          "BindPassword",
+		"CONNECTIONSECURITY=SSL":        "ConnectionSecurity",
+		"IDATTRIBUTE=uid=*":             "IdAttribute",
+		"SYNCINTERVALMINUTES=0":         "SyncIntervalMinutes",
+	} {
+		_, _, err := open(write(t, valid), anyDatabase, "NINES_LDAPSETTINGS_"+variable)
+		if refused == "" {
+			require.NoError(t, err, variable)
+		} else {
+			require.ErrorContains(t, err, refused, variable)
+		}
+		_, _, err = open(write(t, "{}"), anyDatabase, "NINES_LDAPSETTINGS_"+variable)
+		require.NoError(t, err, "the section is not validated while it is off")
+	}
+}
+
+// Earlier releases ignore these sections, and must not report a difference during an upgrade.
+func TestIntegrationsThatAreOffKeepTheHash(t *testing.T) {
+	hash := func(text string) string {
+		conf, err := settings.Source{Path: write(t, text), Env: []string{anyDatabase}}.Open(slog.New(slog.DiscardHandler))
+		require.NoError(t, err)
+		return conf.Hash()
+	}
+	require.Equal(t, hash(`{}`), hash(`{
+		"LdapSettings": {"Enable": false, "EnableSync": false, "LdapPort": 389, "BindPassword": "x", "Other": 1},
+		"ElasticsearchSettings": {"ConnectionUrl": "http://localhost:9200", "Password": "changeme", "Sniff": true},
+		"MessageExportSettings": {"ExportFormat": "actiance"}}`))
+	const on = `{"LdapSettings": {"Enable": true, "LdapServer": "localhost", "BaseDN": `
+	require.NotEqual(t, hash(on+`"dc=a"}}`), hash(on+`"dc=b"}}`))
+}

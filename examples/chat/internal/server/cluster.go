@@ -2,9 +2,26 @@ package server
 
 import (
 	"context"
+	"net/netip"
 	"strings"
 	"time"
+
+	"github.com/nines-go/nines/examples/chat/internal/settings"
 )
+
+// isPlaceholder reports whether host is what a server without a port registers as its address.
+func isPlaceholder(host string) bool {
+	addr, err := netip.ParseAddr(host)
+	return err == nil && netip.MustParsePrefix("100::/64").Contains(addr)
+}
+
+// unreachablePort returns the level of the finding that another server's port cannot be reached.
+func (s *Server) unreachablePort() string {
+	if s.cfg.ClusterSettings.Links == settings.LinksFallback {
+		return findingWarn
+	}
+	return findingFail
+}
 
 // watchOtherServers finds other servers on the database of a server that runs without a cluster.
 // Every server has a job runner with a heartbeat. Only a heartbeat that advances counts, because a

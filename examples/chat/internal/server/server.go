@@ -40,7 +40,7 @@ type Options struct {
 
 	// Extend, if set, is called before the server starts. It may register workers, and may return a
 	// function that runs until its context ends.
-	Extend func(*dbrouter.Router, *election.Elector, *jobs.Runner) (run func(context.Context) error, err error)
+	Extend func(*dbrouter.Router, *cluster.Node, *election.Elector, *jobs.Runner) (run func(context.Context) error, err error)
 }
 
 // Server is one running chat server.

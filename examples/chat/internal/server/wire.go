@@ -86,7 +86,7 @@ func (s *Server) wire(ctx context.Context, addr net.Addr) (err error) {
 		s.parts = append(s.parts, s.watchOtherServers)
 	}
 	if s.opts.Extend != nil {
-		if run, err := s.opts.Extend(s.db, s.lead, s.work); err != nil {
+		if run, err := s.opts.Extend(s.db, s.node, s.lead, s.work); err != nil {
 			return err
 		} else if run != nil {
 			s.parts = append(s.parts, run)
@@ -119,6 +119,7 @@ func (s *Server) nodeConfig(service net.Addr) cluster.Config {
 	cfg.Logger, cfg.Version, cfg.Schema = s.log, Version, Schema
 	if s.cfg.ClusterSettings.Enable {
 		cfg.Discovery, cfg.TLS, cfg.Network = cluster.SQLDiscovery(s.db.Master()), s.tls, s.opts.Network
+		cfg.SQLLinks = s.cfg.ClusterSettings.SQLLinks(s.db.Master())
 		if tcp, ok := service.(*net.TCPAddr); ok {
 			cfg.ServicePort = tcp.Port
 		}

@@ -9,8 +9,31 @@ import (
 	"github.com/nines-go/nines/cluster"
 )
 
-// validateMembership checks the settings for address choice, cluster size and mutual TLS.
+// The values of ClusterSettings.Links.
+const (
+	LinksTCP      = "tcp"      // the cluster's port; the default
+	LinksFallback = "fallback" // the port, and the database while the port cannot be reached
+	LinksSQL      = "sql"      // the database, and no port
+)
+
+// IsLinks reports whether mode is a value of ClusterSettings.Links.
+func IsLinks(mode string) bool {
+	return mode == "" || mode == LinksTCP || mode == LinksFallback || mode == LinksSQL
+}
+
+// SQLLinks returns the configuration of the links through db, or nil if the node has none.
+func (c ClusterSettings) SQLLinks(db cluster.DB) *cluster.SQLLinks {
+	if c.Links != LinksFallback && c.Links != LinksSQL {
+		return nil
+	}
+	return &cluster.SQLLinks{DB: db, Only: c.Links == LinksSQL}
+}
+
+// validateMembership checks the settings for links, address choice, cluster size and mutual TLS.
 func (c ClusterSettings) validateMembership(bad fault) {
+	if !IsLinks(c.Links) {
+		bad("ClusterSettings.Links", is(c.Links)+" is not known", "use tcp, fallback or sql")
+	}
 	for _, cidr := range c.AdvertiseCIDRs {
 		if _, _, err := net.ParseCIDR(cidr); err != nil {
 			bad("ClusterSettings.AdvertiseCIDRs", is(cidr)+" is not a network", `write it as "10.0.0.0/8"`)

@@ -80,6 +80,7 @@ type ClusterSettings struct {
 	AdvertiseCIDRs []string      `nines:"local"`    // networks from which the advertised address is chosen
 	MinMembers     int           `nines:"omitzero"` // cluster size that a starting server waits for
 	ForgetAfter    time.Duration `nines:"omitzero"` // how long a dead server is reported; 0 is 10 minutes
+	Links          string        `nines:"omitzero"` // path between servers: tcp (or empty), fallback or sql
 
 	// Mutual TLS between servers. Replacing the contents of the files needs no restart.
 	TLSCertFile string   `nines:"local"`

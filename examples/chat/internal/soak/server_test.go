@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/nines-go/nines/cluster"
 	"github.com/nines-go/nines/dbrouter"
 	"github.com/nines-go/nines/election"
 	"github.com/nines-go/nines/examples/chat/internal/server"
@@ -64,7 +65,7 @@ type workload struct {
 	signals <-chan os.Signal
 }
 
-func addWorkload(db *dbrouter.Router, e *election.Elector, r *jobs.Runner) (func(context.Context) error, error) {
+func addWorkload(db *dbrouter.Router, _ *cluster.Node, e *election.Elector, r *jobs.Runner) (func(context.Context) error, error) {
 	w := &workload{db.Master(), e, r, notify(signalPoison, signalExhaust)}
 	if err := jobs.AddWorker(r, w.runSlot, nil); err != nil {
 		return nil, err

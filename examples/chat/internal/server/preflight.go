@@ -35,7 +35,9 @@ func Preflight(ctx context.Context, src settings.Source) ([]Finding, error) {
 		listener.Close()
 	}
 	if c := s.cfg.ClusterSettings; c.Enable {
-		try("ports", s.tryGossip(ctx), "%d is free for the other servers, over TCP and UDP", c.GossipPort)
+		if c.Links != settings.LinksSQL {
+			try("ports", s.tryGossip(ctx), "%d is free for the other servers, over TCP and UDP", c.GossipPort)
+		}
 		if err := s.tryNames(ctx); err != nil {
 			d.add("cluster", findingFail, "", "%v", err)
 		}
@@ -80,11 +82,15 @@ func (s *Server) preflightDatabase(ctx context.Context, d *doctor) {
 			continue
 		}
 		others++
+		if s.cfg.ClusterSettings.Links == settings.LinksSQL || isPlaceholder(r.Host) {
+			d.add("cluster", findingOK, "", "another server has registered, and is reached through the database")
+			continue
+		}
 		wg.Go(func() {
 			addr := net.JoinHostPort(r.Host, strconv.Itoa(r.Port))
 			conn, err := (&net.Dialer{Timeout: 2 * time.Second}).DialContext(ctx, "tcp", addr)
 			if err != nil {
-				d.add("cluster", findingFail, "let this port be reached over TCP and UDP from this host", "the server at %s cannot be reached over TCP: %v", addr, settings.Cause(err))
+				d.add("cluster", s.unreachablePort(), "let this port be reached over TCP and UDP from this host", "the server at %s cannot be reached over TCP: %v", addr, settings.Cause(err))
 				return
 			}
 			conn.Close()

@@ -200,7 +200,7 @@ func (c *handleConn) runOnMaster(ctx context.Context, op *operation) error {
 			}
 		}
 		if !w.retry(ctx, &err) {
-			if !w.onlyReads && c.owner != w.tr {
+			if !w.onlyReads && c.owner != w.tr && !w.hadNoEffect(ctx, err) {
 				c.noteWrite()
 			}
 			return w.end(ctx, op.Query, op.traced(w.t), err)

@@ -223,11 +223,32 @@ func (c *masterCall) awaitMaster(ctx context.Context) bool {
 	return !c.t.closed
 }
 
+// hadNoEffect reports whether a call that ended with err has certainly neither written nor read
+// anything. Earlier attempts need no check, because only such attempts are repeated.
+func (c *masterCall) hadNoEffect(ctx context.Context, err error) bool {
+	return err != nil && (c.result == resultTx || c.result == resultConn ||
+		c.m.r.failedWithoutEffect(ctx, c.t, c.query, err))
+}
+
+// failedWithoutEffect reports whether a statement that failed on the master was never run, or only
+// reads and got no response. Its session must then not require the master's position, which cannot
+// be had during an outage: the session could use no replica.
+func (r *Router) failedWithoutEffect(ctx context.Context, t *topology, query string, err error) bool {
+	fault, unknown := t.masterFault(err), errors.Is(err, ErrUnknownOutcome)
+	if !unknown && (errors.Is(err, t.masterErr) || unsent(t.dialect, query, fault, err)) {
+		return true
+	}
+	noResponse := unknown || fault == FaultConnection || contextEnded(ctx) && !errors.Is(err, sql.ErrNoRows)
+	return noResponse && r.classOf(ctx, query) < sqlscan.Doubtful
+}
+
 // end records the call in its session and in the log, and returns err.
 func (c *masterCall) end(ctx context.Context, query string, args []any, err error) error {
-	if c.tr != nil && c.onlyReads {
+	switch {
+	case c.tr == nil || c.hadNoEffect(ctx, err):
+	case c.onlyReads:
 		c.tr.noteRead(c.s)
-	} else if c.tr != nil {
+	default:
 		c.tr.noteWrite()
 	}
 	if c.t.timed {

@@ -66,8 +66,8 @@ type MiddlewareOptions struct {
 	// router has replicas. Other responses then cost no query and set no cookie, so they can be
 	// cached. A client still reads its own writes, but may see older data than it has seen before.
 	// There is only one cookie, so a write's delayed response can replace a later write's token.
-	// A response with a status of 500 or more gets no token, so that a client whose write failed
-	// during an outage of the master can still read from the replicas.
+	// A response with a status of 500 or more gets no token, so that a client whose write was in
+	// flight when the master failed can still read from the replicas.
 	WritesOnly bool
 	// AllowUnsigned lets the middleware run without Config.TokenKey. A client can then forge
 	// tokens, which changes only where its own reads run and how old their data is.

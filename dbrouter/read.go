@@ -285,9 +285,11 @@ func (c *readCall) end(ctx context.Context, query string, args []any, err error)
 		err = c.refusal
 	}
 	if c.tr != nil && c.refusal == nil {
-		if c.s.role == roleMaster && c.rd.r.classOf(ctx, query) >= sqlscan.Doubtful {
+		switch onMaster := c.s.role == roleMaster; {
+		case onMaster && err != nil && c.rd.r.failedWithoutEffect(ctx, c.t, query, err):
+		case onMaster && c.rd.r.classOf(ctx, query) >= sqlscan.Doubtful:
 			c.tr.noteWrite()
-		} else {
+		default:
 			c.tr.noteRead(c.s)
 		}
 	}

@@ -18,7 +18,8 @@ import (
 // of a query" in docs/architecture.md:
 //
 //  1. A call on the master costs no extra query. It increments tracker.masterCalls and, if it may
-//     have written, records the time in tracker.lastWrite.
+//     have written, records the time in tracker.lastWrite. A call that has failed without any
+//     effect does neither (failedWithoutEffect).
 //  2. The next read or token finds calls that are not covered yet, and fetches the master's
 //     position (coverMasterCalls). That probe is sent after the calls ended (see probeGroup), so
 //     the position includes their commits. It becomes tracker.required. A token carries it to

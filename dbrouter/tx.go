@@ -55,13 +55,9 @@ type transaction struct {
 // retryTx runs x until it commits, fails with an error that a retry cannot cure, or has used up
 // txTries or MasterWait.
 func (r *Router) retryTx(ctx context.Context, x transaction) error {
-	tr := r.trackerOf(ctx)
 	var lostAt time.Time // when an attempt first found the master unavailable
 	for n := 0; ; {
 		fault, err := r.attemptTx(ctx, x)
-		if tr != nil {
-			tr.noteWrite()
-		}
 		switch {
 		case err == nil || fault == FaultNone || ctx.Err() != nil:
 			return err
@@ -135,6 +131,7 @@ func (r *Router) attemptTx(ctx context.Context, x transaction) (fault Fault, err
 	if err != nil {
 		return failed(fmt.Errorf("dbrouter: run tx: begin: %w", err))
 	}
+	defer r.MarkWritten(ctx) // after the commit or rollback
 	if rc != nil {
 		rc.table = cmp.Or(r.top.Load().receipts, t.receipts) // BEGIN may have waited for another configuration
 		sqlconn.LeaseOf(txCtx).Marker = rc.table.Write(string(t.dialect), rc.id, rc.number)

@@ -55,6 +55,10 @@ func TestReadsContinueWhileWritesFail(t *testing.T) {
 	db.Kill(0)
 	timing.Eventually(t, func() bool { return call(node, "GET", "/rooms", "") == http.StatusOK })
 
+	for range 2 { // The newest messages come from the master if it responds.
+		require.Equal(t, http.StatusOK, call(node, "GET", "/rooms/lobby/messages", ""))
+	}
+
 	var writes sync.WaitGroup
 	for _, proxy := range proxies {
 		for _, write := range [][3]string{

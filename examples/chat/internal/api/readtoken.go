@@ -32,11 +32,21 @@ func (s *API) newSessions() func(http.Handler) http.Handler {
 func (s *API) inSession(fn http.HandlerFunc) http.HandlerFunc {
 	next := s.sessions(fn)
 	return func(w http.ResponseWriter, r *http.Request) {
-		_, noToken := r.Cookie(dbrouter.TokenCookie)
+		token, noToken := r.Cookie(dbrouter.TokenCookie)
 		if c, err := r.Cookie(masterCookie); err == nil && (c.Value != hasToken || noToken != nil) {
 			r = r.WithContext(dbrouter.UseMaster(r.Context()))
 		}
-		next.ServeHTTP(w, r)
+		if r.Method != http.MethodGet && r.Method != http.MethodHead {
+			next.ServeHTTP(w, r)
+			return
+		}
+		// A read gets no new token, even if it asks the master. If that master failed soon
+		// afterwards, no replica might ever satisfy the token.
+		ctx := dbrouter.WithToken(r.Context(), r.Header.Get(dbrouter.TokenHeader))
+		if noToken == nil {
+			ctx = dbrouter.WithToken(ctx, token.Value)
+		}
+		fn(w, r.WithContext(ctx))
 	}
 }
 

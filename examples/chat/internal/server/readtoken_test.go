@@ -41,6 +41,9 @@ func TestSessionTokensOverPlainHTTP(t *testing.T) {
 		return len(list)
 	}
 	first, firstCookies := write("a")
+	res, _, err := ann.do("GET", "/api/v4/rooms/lobby/messages", nil)
+	require.NoError(t, err)
+	require.Empty(t, res.Cookies(), "this read asks the master, but is no write")
 	db.Replayed()
 	db.PauseReplay(1)
 	second, _ := write("b")

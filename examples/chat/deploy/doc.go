@@ -3,10 +3,11 @@
 // frozen and cut off.
 //
 //	nginx.conf, haproxy.cfg     proxies
+//	Caddyfile                   a proxy with TLS
 //	chat@.service               systemd
 //	limits.conf, sysctl.conf    what a server with many sockets needs of the system
 //	Dockerfile, compose.yaml    three servers on one machine (the tests start, probe and stop a server as the file says; not yet with an engine)
-//	kubernetes.yaml             likewise
+//	kubernetes.yaml             likewise; an API server admits it at the restricted level, but no pod has been run
 //	backup.sh, restore.sh       database, files and configuration; GUIDE.md has them before each change
 //	prometheus.yaml, alerts.yaml, grafana.json
 //	                            figures: a real Prometheus asks real servers in the tests, and every panel and alert finds what it looks for

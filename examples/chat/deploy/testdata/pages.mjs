@@ -1,16 +1,20 @@
 // Two people chat through a proxy while the node of the first is killed, and an operator uses the
 // console. browser_test.go sets CHROMIUM, PLAYWRIGHT, BASE (the proxy's URL), LINK (the console's
 // sign-in link), PIDS (process IDs by node name) and SHOTS (a prefix for screenshots, or nothing).
+// For an HTTPS proxy, SPKI is the hash of the one public key to accept.
 import { createRequire } from "node:module";
 import { strict as assert } from "node:assert";
 
-const { CHROMIUM, PLAYWRIGHT, BASE, LINK, PIDS, SHOTS } = process.env;
+const { CHROMIUM, PLAYWRIGHT, BASE, LINK, PIDS, SHOTS, SPKI } = process.env;
 const { chromium } = createRequire(import.meta.url)(PLAYWRIGHT);
 
 // Browsers treat localhost as secure. Under any other name they send what they do over plain HTTP.
 const browser = await chromium.launch({
   executablePath: CHROMIUM,
-  args: ["--disable-gpu", "--disable-quic", "--no-proxy-server", "--host-resolver-rules=MAP chat.test 127.0.0.1, MAP * ~NOTFOUND"],
+  args: [
+    "--disable-gpu", "--disable-quic", "--no-proxy-server", "--host-resolver-rules=MAP chat.test 127.0.0.1, MAP * ~NOTFOUND",
+    ...SPKI ? [`--ignore-certificate-errors-spki-list=${SPKI}`] : [],
+  ],
 });
 
 async function open(url) {

@@ -1,5 +1,6 @@
 # kubectl create secret generic chat --from-literal=NINES_CLUSTERSETTINGS_ENCRYPTIONKEYS="$(chat keygen)" --from-literal=NINES_SERVICESETTINGS_ADMINTOKEN="$(chat keygen)" --from-literal=NINES_SQLSETTINGS_DATASOURCE=postgres://…
 # kubectl apply -f kubernetes.yaml
+# The pods meet the "restricted" Pod Security level. An API server admits this file in the tests; no pod has been run.
 # Sign in to the console at /admin/ha/ with NINES_SERVICESETTINGS_ADMINTOKEN.
 # An Ingress in front of the Service "chat" must add X-Forwarded-For, which keeps /metrics private. If it does
 # not pass Host with its port, set NINES_SERVICESETTINGS_SITEURL to the public URL. It must also see the
@@ -52,7 +53,8 @@ spec:
       annotations: {prometheus.io/scrape: "true", prometheus.io/port: "8065", prometheus.io/path: /metrics}
     spec:
       terminationGracePeriodSeconds: 45 # more than the 30 s in which a server hands over
-      securityContext: {runAsNonRoot: true, runAsUser: 65532, fsGroup: 65532}
+      securityContext: {runAsNonRoot: true, runAsUser: 65532, fsGroup: 65532, seccompProfile: {type: RuntimeDefault}}
+      automountServiceAccountToken: false # servers find each other through the database
       enableServiceLinks: false
       topologySpreadConstraints: # remove the first one if your nodes have no zone label
         - {maxSkew: 1, topologyKey: topology.kubernetes.io/zone, whenUnsatisfiable: ScheduleAnyway, labelSelector: {matchLabels: {app: chat}}}
@@ -60,6 +62,7 @@ spec:
       containers:
         - name: chat
           image: registry.example.com/chat:1.0.0
+          securityContext: {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}
           ports:
             - {name: http, containerPort: 8065}
             - {name: gossip-tcp, containerPort: 8074, protocol: TCP}
@@ -82,8 +85,10 @@ spec:
           startupProbe: {httpGet: {path: /livez, port: http}, periodSeconds: 2, failureThreshold: 150}
           livenessProbe: {httpGet: {path: /livez, port: http}, periodSeconds: 10, timeoutSeconds: 5}
           readinessProbe: {httpGet: {path: /readyz, port: http}, periodSeconds: 2, failureThreshold: 1, timeoutSeconds: 2}
-          volumeMounts: [{name: files, mountPath: /files}]
+          volumeMounts: [{name: files, mountPath: /files}, {name: tmp, mountPath: /tmp}]
           resources: {requests: {cpu: 500m, memory: 256Mi}, limits: {memory: 1Gi}}
       volumes:
         - name: files
           persistentVolumeClaim: {claimName: chat-files}
+        - name: tmp # holds this server's copy of the extensions
+          emptyDir: {}

@@ -30,15 +30,16 @@ services:
     image: busybox
     command: chown 65532:65532 /files
     volumes: ["files:/files"]
-  node1: {<<: *server, hostname: node1}
-  node2: {<<: *server, hostname: node2}
-  node3: {<<: *server, hostname: node3}
+  # nginx looks a name up only when it starts, so a recreated server must keep its address.
+  node1: {<<: *server, hostname: node1, networks: {default: {ipv4_address: 172.16.65.2}}}
+  node2: {<<: *server, hostname: node2, networks: {default: {ipv4_address: 172.16.65.4}}}
+  node3: {<<: *server, hostname: node3, networks: {default: {ipv4_address: 172.16.65.6}}}
   proxy:
     image: nginx:stable
     ports: ["8080:80"]
     volumes: ["./nginx.conf:/chat.conf:ro"]
-    command: [sh, -c, "sed -e s/10.10.10.2/node1/ -e s/10.10.10.4/node2/ -e s/10.10.10.6/node3/ -e 's,allow 10.10.0.0/16,allow 172.16.0.0/12; allow 192.168.0.0/16,' /chat.conf >/etc/nginx/conf.d/default.conf && exec nginx -g 'daemon off;'"]
+    command: [sh, -c, "sed -e s/10.10.10./172.16.65./ -e 's,allow 10.10.0.0/16,allow 172.16.0.0/12; allow 192.168.0.0/16,' /chat.conf >/etc/nginx/conf.d/default.conf && exec nginx -g 'daemon off;'"]
     depends_on: [node1, node2, node3]
 networks: # Left to itself, the engine may choose a network outside TRUSTEDPROXIES.
-  default: {ipam: {config: [{subnet: 172.16.65.0/24}]}}
+  default: {ipam: {config: [{subnet: 172.16.65.0/24, ip_range: 172.16.65.128/25}]}} # the range is for the other containers
 volumes: {db: {}, files: {}}

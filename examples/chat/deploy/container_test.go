@@ -90,6 +90,7 @@ func TestCompose(t *testing.T) {
 			Environment map[string]string
 			PreStop     []struct{ Command []string } `yaml:"pre_stop"`
 			Command     any
+			Networks    map[string]map[string]string
 		}
 	}
 	require.NoError(t, yaml.Unmarshal([]byte(os.Expand(read(t, "compose.yaml"), keygen)), &file))
@@ -97,10 +98,12 @@ func TestCompose(t *testing.T) {
 	require.FileExists(t, filepath.Join(node.Build.Context, node.Build.Dockerfile))
 
 	proxy := fmt.Sprint(file.Services["proxy"].Command)
+	edit := regexp.MustCompile(`s/([\d.]+)/([\d.]+)/`).FindStringSubmatch(proxy)
+	require.NotNil(t, edit)
 	for i, server := range regexp.MustCompile(`server ([\d.]+):8065`).FindAllStringSubmatch(read(t, "nginx.conf"), -1) {
 		name := fmt.Sprint("node", i+1)
-		require.Contains(t, file.Services, name)
-		require.Contains(t, proxy, "s/"+server[1]+"/"+name+"/")
+		require.Equal(t, strings.Replace(server[1], edit[1], edit[2], 1), file.Services[name].Networks["default"]["ipv4_address"],
+			"nginx must find %s after it is recreated", name)
 	}
 	require.Contains(t, proxy, "allow "+node.Environment["NINES_SERVICESETTINGS_TRUSTEDPROXIES"], "the console is for the engine's networks")
 

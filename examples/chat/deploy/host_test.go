@@ -21,6 +21,7 @@ func TestUnit(t *testing.T) {
 	for _, needed := range regexp.MustCompile(`[= ](/etc/chat/\S+)`).FindAllStringSubmatch(unit, -1) {
 		require.True(t, strings.Contains(read(t, "../GUIDE.md"), ">"+needed[1]), "nobody makes %s", needed[1])
 	}
+	require.Contains(t, unit, "\nRequiresMountsFor=/srv/chat\n")
 	limits := regexp.MustCompile(`(?m)^Limit(\w+)=(\d+)$`).FindAllStringSubmatch(unit, -1)
 	require.NotEmpty(t, limits)
 	for _, limit := range limits {

@@ -135,6 +135,7 @@ func TestDashboardAndAlertsHaveFigures(t *testing.T) {
 	notThroughAProxy(t, servers[0])
 	p := startPrometheus(t, servers...)
 	p.has(`sum(up{job="chat"}) == 2`)
+	p.has(`nines_cluster_level{level="red"}`)
 
 	var dashboard struct {
 		Panels []struct {

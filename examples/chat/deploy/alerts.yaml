@@ -17,6 +17,11 @@ groups:
         for: 2m
         labels: {severity: page}
         annotations: {summary: "a server of {{ $labels.job }} does not see all that answer", remedy: "open the gossip port, TCP and UDP, in both directions between all servers"}
+      - alert: ClusterRed
+        expr: max by (job) (nines_cluster_level{level="red"}) == 1
+        for: 5m
+        labels: {severity: ticket}
+        annotations: {summary: "the status of {{ $labels.job }} is red", remedy: "chat status gives the reason; chat config diff shows settings that differ"}
       - alert: NoLeader
         expr: sum by (job) (nines_election_leading) == 0
         for: 1m
@@ -51,6 +56,16 @@ groups:
         expr: sum by (job) (increase(nines_wsfanout_gaps_total[10m])) > 100
         labels: {severity: ticket}
         annotations: {summary: "{{ $value | humanize }} reports of gaps in ten minutes", remedy: "the pages have read the history again; look for a partition, or for servers without processor time"}
+      - alert: MessagesWait
+        expr: max by (job) (nines_outbox_oldest_seconds) > 30
+        for: 2m
+        labels: {severity: page}
+        annotations: {summary: "a stored message has waited {{ $value | humanizeDuration }} for delivery", remedy: "the console's outbox card gives the reason"}
+      - alert: MessagesSetAside
+        expr: max by (job) (nines_outbox_set_aside) > 0
+        for: 5m
+        labels: {severity: ticket}
+        annotations: {summary: "{{ $value }} stored messages cannot be delivered", remedy: "the console's outbox card names them"}
       - alert: NoMaster
         expr: min by (job) (nines_dbrouter_ready) == 0
         for: 1m

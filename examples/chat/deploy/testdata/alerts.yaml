@@ -14,7 +14,14 @@ tests:
       - {series: 'nines_election_leading{job="chat", instance="b"}', values: "0x30"}
       - {series: 'nines_wsfanout_homes_without_copy{job="chat", instance="a"}', values: "0x30"}
       - {series: 'chat_requests_refused_total{job="chat", instance="a"}', values: "5x30"}
+      - {series: 'nines_cluster_level{job="chat", instance="a", level="green"}', values: "1x30"}
+      - {series: 'nines_cluster_level{job="chat", instance="a", level="red"}', values: "0x30"}
+      - {series: 'nines_outbox_oldest_seconds{job="chat", instance="a"}', values: "1x30"}
+      - {series: 'nines_outbox_set_aside{job="chat", instance="a"}', values: "0x30"}
     alert_rule_test:
+      - {eval_time: 20m, alertname: ClusterRed}
+      - {eval_time: 20m, alertname: MessagesWait}
+      - {eval_time: 20m, alertname: MessagesSetAside}
       - {eval_time: 20m, alertname: ServerDown}
       - {eval_time: 20m, alertname: ServersDisagree}
       - {eval_time: 20m, alertname: NoLeader}
@@ -74,3 +81,26 @@ tests:
         exp_alerts:
           - exp_labels: {severity: ticket, job: chat, instance: a}
             exp_annotations: {summary: "a refuses work: it has as much as it may", remedy: "add a server"}
+  - name: one server finds another configuration, and the outbox is stuck
+    interval: 1m
+    input_series:
+      - {series: 'nines_cluster_level{job="chat", instance="a", level="red"}', values: "0x30"}
+      - {series: 'nines_cluster_level{job="chat", instance="b", level="red"}', values: "1x30"}
+      - {series: 'nines_outbox_oldest_seconds{job="chat", instance="a"}', values: "120x30"}
+      - {series: 'nines_outbox_set_aside{job="chat", instance="a"}', values: "2x30"}
+    alert_rule_test:
+      - eval_time: 10m
+        alertname: ClusterRed
+        exp_alerts:
+          - exp_labels: {severity: ticket, job: chat}
+            exp_annotations: {summary: "the status of chat is red", remedy: "chat status gives the reason; chat config diff shows settings that differ"}
+      - eval_time: 10m
+        alertname: MessagesWait
+        exp_alerts:
+          - exp_labels: {severity: page, job: chat}
+            exp_annotations: {summary: "a stored message has waited 2m 0s for delivery", remedy: "the console's outbox card gives the reason"}
+      - eval_time: 10m
+        alertname: MessagesSetAside
+        exp_alerts:
+          - exp_labels: {severity: ticket, job: chat}
+            exp_annotations: {summary: "2 stored messages cannot be delivered", remedy: "the console's outbox card names them"}

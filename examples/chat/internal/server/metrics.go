@@ -29,6 +29,7 @@ func (s *Server) metrics() http.Handler {
 		electionprom.NewCollector(s.lead, nil),
 		dbrouterprom.NewCollector(s.db, nil),
 		wsfanoutprom.NewCollector(s.hub, nil),
+		wsfanoutprom.NewOutboxCollector(s.outbox, nil),
 		jobsprom.NewCollector(s.work, nil),
 		filestoreprom.NewCollector(s.files, nil),
 		filestoreprom.NewProofCollector(s.proof, nil),

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"text/tabwriter"
 	"time"
+	"unicode"
 
 	"github.com/nines-go/nines/cluster/console"
 )
@@ -40,7 +41,7 @@ func status(ctx context.Context, args []string, out io.Writer) int {
 		fmt.Fprintln(out, strings.TrimSpace(string(text)))
 		return code
 	}
-	fmt.Fprintf(out, "%s: %s\n", strings.ToUpper(doc.Verdict.Level), doc.Verdict.Text)
+	fmt.Fprintf(out, "%s: %s\n", strings.ToUpper(doc.Verdict.Level), oneLine(doc.Verdict.Text))
 	if alive < *expect {
 		fmt.Fprintf(out, "RED: %d servers are alive and %d are expected: start the others\n", alive, *expect)
 	}
@@ -85,7 +86,19 @@ func nodeRows(doc console.Status) [][]any {
 	return rows
 }
 
-// printTable writes a table.
+// oneLine joins the lines of a text with semicolons. Other control characters, which would start a
+// column or instruct the terminal, become spaces.
+func oneLine(text string) string {
+	var lines []string
+	for line := range strings.Lines(text) {
+		if line = strings.Join(strings.FieldsFunc(line, unicode.IsControl), " "); strings.TrimSpace(line) != "" {
+			lines = append(lines, strings.TrimSpace(line))
+		}
+	}
+	return strings.Join(lines, "; ")
+}
+
+// printTable writes each row on one line, in aligned columns.
 func printTable(out io.Writer, rows [][]any) {
 	t := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
 	for _, row := range rows {
@@ -93,7 +106,7 @@ func printTable(out io.Writer, rows [][]any) {
 			if i > 0 {
 				fmt.Fprint(t, "\t")
 			}
-			fmt.Fprint(t, cell)
+			fmt.Fprint(t, oneLine(fmt.Sprint(cell)))
 		}
 		fmt.Fprintln(t)
 	}

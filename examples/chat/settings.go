@@ -73,7 +73,7 @@ func checkConfig(_ context.Context, args []string, out io.Writer) int {
 	for _, path := range paths {
 		conf, err := openFile(path)
 		if err == nil {
-			err = conf.Get().ClusterSettings.Check()
+			err = conf.Get().Check()
 		}
 		if err != nil {
 			code = complain(err)

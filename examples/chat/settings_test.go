@@ -28,3 +28,28 @@ func TestConfigCheckComparesSecretsAndReadsTheEnvironment(t *testing.T) {
 	require.Equal(t, 1, code, "serve refuses this address")
 	require.Contains(t, stderr, `"0.0.0.0"`)
 }
+
+func TestConfigCheckRefusesWhatCannotWork(t *testing.T) {
+	t.Parallel()
+	const mysql, postgres = "u:hunter2@tcp(db:3306)/chat?charset=utf8mb4", "postgres://u:hunter2@db/chat"
+	for want, cfg := range map[string]map[string]section{
+		"SqlSettings.DataSource is for MySQL": {"SqlSettings": {"DataSource": mysql}},
+		"SqlSettings.DataSource is a URL":     {"SqlSettings": {"DriverName": "mysql", "DataSource": postgres}},
+		"SqlSettings.DataSourceReplicas[0] is for MySQL": {
+			"SqlSettings": {"DataSource": postgres, "DataSourceReplicas": []string{mysql}},
+		},
+		`SiteURL has the path "/chat/"`: {
+			"SqlSettings": {"DataSource": postgres}, "ServiceSettings": {"SiteURL": "https://example.com/chat/"},
+		},
+		"LogSettings.FileLevel": {"SqlSettings": {"DataSource": postgres}, "LogSettings": {"EnableFile": true, "FileLevel": "LOUD"}},
+	} {
+		code, out, stderr := run(t, nil, "config", "check", writeConfig(t, cfg))
+		require.Equal(t, 1, code, want)
+		require.Contains(t, stderr, want)
+		require.NotContains(t, out+stderr, "hunter")
+	}
+	code, _, stderr := run(t, nil, "config", "check", writeConfig(t, map[string]section{
+		"SqlSettings": {"DataSource": postgres}, "ServiceSettings": {"SiteURL": "https://example.com/"},
+	}))
+	require.Zero(t, code, stderr)
+}

@@ -3,6 +3,7 @@ package server
 import (
 	"cmp"
 	"context"
+	"database/sql"
 	"fmt"
 	"net"
 	"os"
@@ -12,7 +13,10 @@ import (
 	"sync"
 	"time"
 
+	"github.com/lib/pq"
+
 	"github.com/nines-go/nines/cluster"
+	"github.com/nines-go/nines/dbrouter"
 	"github.com/nines-go/nines/examples/chat/internal/settings"
 	"github.com/nines-go/nines/internal/health"
 )
@@ -20,7 +24,7 @@ import (
 // Finding is one line of the doctor.
 type Finding struct {
 	Node   string `json:"node"`
-	Area   string `json:"area"`  // ports, cluster, clock, database, files, limits, kernel
+	Area   string `json:"area"`  // settings, ports, cluster, clock, database, files, limits, kernel
 	Level  string `json:"level"` // ok, warn, fail
 	Text   string `json:"text"`
 	Remedy string `json:"remedy,omitempty"`
@@ -73,12 +77,13 @@ func (s *Server) examine(ctx context.Context) []Finding {
 	wg.Go(func() { s.examineDatabases(ctx, d, len(s.node.Alive())) })
 	wg.Go(func() { s.examineFiles(ctx, d) })
 	wg.Wait()
+	s.examineSettings(d)
 	examineHost(d)
 	return d.sorted()
 }
 
 func (d *doctor) sorted() []Finding {
-	order := []string{"ports", "cluster", "clock", "database", "files", "limits", "kernel"}
+	order := []string{"settings", "ports", "cluster", "clock", "database", "files", "limits", "kernel"}
 	slices.SortStableFunc(d.list, func(a, b Finding) int {
 		return cmp.Or(cmp.Compare(slices.Index(order, a.Area), slices.Index(order, b.Area)), strings.Compare(a.Text, b.Text))
 	})
@@ -189,6 +194,7 @@ func (s *Server) examineDatabases(ctx context.Context, d *doctor, servers int) {
 	switch c.DriverName {
 	case "postgres":
 		room(`SHOW max_connections`)
+		examinePromotion(ctx, d, c)
 		if v, ok := ask(`SHOW fsync`); ok && v != "on" {
 			d.add("database", findingFail, "set fsync to on", "fsync is %s: a power cut can destroy the database", v)
 		}
@@ -200,6 +206,46 @@ func (s *Server) examineDatabases(ctx context.Context, d *doctor, servers int) {
 		if v, ok := ask(`SELECT @@innodb_flush_log_at_trx_commit`); ok {
 			d.warnIf(v != "1", "database", "set innodb_flush_log_at_trx_commit to 1", "innodb_flush_log_at_trx_commit is %s: accepted messages survive a crash of the master only with 1", v)
 		}
+	}
+}
+
+// examinePromotion checks in advance that failOver may promote each replica, because the right
+// cannot be granted once the master is down.
+func examinePromotion(ctx context.Context, d *doctor, c settings.SqlSettings) {
+	if !c.FollowMaster || len(c.DataSourceReplicas) == 0 {
+		return
+	}
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	for _, source := range append([]string{c.DataSource}, c.DataSourceReplicas...) {
+		connector, err := pq.NewConnector(source)
+		if err != nil {
+			continue
+		}
+		connector.Dialer(&probeDialer{deadline: time.Now().Add(probeTimeout)})
+		wg.Go(func() {
+			db := sql.OpenDB(connector)
+			defer db.Close()
+			var role string
+			var allowed bool
+			err := db.QueryRowContext(ctx, `SELECT quote_ident(current_user),
+				has_function_privilege('pg_promote(boolean, integer)', 'EXECUTE') WHERE pg_is_in_recovery()`).Scan(&role, &allowed)
+			switch {
+			case err != nil: // It is the master, or it is down and has a finding of its own.
+			case allowed:
+				d.add("database", findingOK, "", "chat db failover may promote %s", dbrouter.Redact(source))
+			default:
+				d.add("database", findingWarn, "have a superuser run GRANT EXECUTE ON FUNCTION pg_promote TO "+role+
+					" in this database on the master", "chat db failover may not promote %s", dbrouter.Redact(source))
+			}
+		})
+	}
+}
+
+// examineSettings reports the errors of `chat config check` with which a server still starts.
+func (s *Server) examineSettings(d *doctor) {
+	if err := s.config.Get().ServiceSettings.CheckSiteURL(); err != nil {
+		d.add("settings", findingFail, "", "%v", err)
 	}
 }
 

@@ -57,6 +57,9 @@ const applyInterval = 5 * time.Second
 
 // follow has all parts follow the configuration, whoever changed it, until ctx ends.
 func (s *Server) follow(ctx context.Context) error {
+	if err := s.cfg.ServiceSettings.CheckSiteURL(); err != nil {
+		s.log.Warn("the path of SiteURL is ignored", "error", err)
+	}
 	changed := make(chan struct{}, 1)
 	defer s.config.OnChange(func(_, _ *settings.Config) {
 		select {

@@ -26,12 +26,19 @@ type Source struct {
 }
 
 // Open reads and validates the configuration. It reports all errors together, one per line and
-// without secrets.
+// without secrets. A later reload or save must also add no error of [Config.Check].
 func (src Source) Open(log *slog.Logger) (*config.Store[Config], error) {
-	return src.open(config.Config[Config]{
-		Logger: log, WatchInterval: src.watch,
-		Validate: (*Config).Validate, ValidateAccepted: (*Config).validateIgnored,
+	var store *config.Store[Config]
+	validate := func(next *Config) error {
+		if err := next.Validate(); err != nil || store == nil {
+			return err
+		}
+		return next.checkChange(store.Get())
+	}
+	store, err := src.open(config.Config[Config]{
+		Logger: log, WatchInterval: src.watch, Validate: validate, ValidateAccepted: (*Config).validateIgnored,
 	})
+	return store, err
 }
 
 // Address returns the local URL and the admin token of a server with this configuration. It does

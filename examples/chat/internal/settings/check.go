@@ -1,0 +1,61 @@
+package settings
+
+import (
+	"errors"
+	"fmt"
+	"net/url"
+	"slices"
+	"strings"
+
+	"github.com/nines-go/nines/internal/datasource"
+	"github.com/nines-go/nines/internal/dialect"
+)
+
+// Check reports the errors of a valid configuration that stop a server later in its start, and the
+// values that it starts with but cannot honor. It opens no connections.
+func (c *Config) Check() error { return errors.Join(c.problems()...) }
+
+// checkChange reports the errors of Check that the previous configuration does not have. The others
+// must not block a change, since the server is running with them.
+func (c *Config) checkChange(previous *Config) error {
+	known := previous.problems()
+	return errors.Join(slices.DeleteFunc(c.problems(), func(err error) bool {
+		return slices.ContainsFunc(known, func(old error) bool { return old.Error() == err.Error() })
+	})...)
+}
+
+func (c *Config) problems() []error {
+	errs := append(c.SqlSettings.checkDataSources(), c.ServiceSettings.CheckSiteURL(), c.ClusterSettings.Check())
+	return slices.DeleteFunc(errs, func(err error) bool { return err == nil })
+}
+
+// CheckSiteURL returns an error if SiteURL has a path.
+func (s ServiceSettings) CheckSiteURL() error {
+	u, err := url.Parse(s.SiteURL)
+	if err != nil || strings.Trim(u.Path, "/") == "" {
+		return nil
+	}
+	return fmt.Errorf("ServiceSettings.SiteURL has the path %q, but the chat is served only at the root of a host: "+
+		`give it a host name of its own, such as "https://chat.example.com"`, u.Path)
+}
+
+// checkDataSources finds data sources that are written for another driver. It does not quote them.
+func (c SqlSettings) checkDataSources() (errs []error) {
+	d, err := dialect.Of(c.DriverName)
+	if err != nil {
+		return nil // Validate reports it.
+	}
+	check := func(name, source string) {
+		if why := datasource.Mismatch(d, source); why != "" {
+			errs = append(errs, fmt.Errorf("SqlSettings.%s %s", name, why))
+		}
+	}
+	check("DataSource", c.DataSource)
+	for i, source := range c.DataSourceReplicas {
+		check(fmt.Sprintf("DataSourceReplicas[%d]", i), source)
+	}
+	for i, source := range c.DataSourceSearchReplicas {
+		check(fmt.Sprintf("DataSourceSearchReplicas[%d]", i), source)
+	}
+	return errs
+}

@@ -41,6 +41,9 @@ func TestConfigCheckRefusesWhatCannotWork(t *testing.T) {
 		`SiteURL has the path "/chat/"`: {
 			"SqlSettings": {"DataSource": postgres}, "ServiceSettings": {"SiteURL": "https://example.com/chat/"},
 		},
+		`ExportFormat "actiance"`: {
+			"SqlSettings": {"DataSource": postgres}, "MessageExportSettings": {"EnableExport": true, "ExportFormat": "actiance"},
+		},
 		"LogSettings.FileLevel": {"SqlSettings": {"DataSource": postgres}, "LogSettings": {"EnableFile": true, "FileLevel": "LOUD"}},
 	} {
 		code, out, stderr := run(t, nil, "config", "check", writeConfig(t, cfg))

@@ -244,8 +244,11 @@ func examinePromotion(ctx context.Context, d *doctor, c settings.SqlSettings) {
 
 // examineSettings reports the errors of `chat config check` with which a server still starts.
 func (s *Server) examineSettings(d *doctor) {
-	if err := s.config.Get().ServiceSettings.CheckSiteURL(); err != nil {
-		d.add("settings", findingFail, "", "%v", err)
+	c := s.config.Get()
+	for _, err := range []error{c.ServiceSettings.CheckSiteURL(), c.MessageExportSettings.CheckFormat()} {
+		if err != nil {
+			d.add("settings", findingFail, "", "%v", err)
+		}
 	}
 }
 

@@ -59,7 +59,7 @@ func TestSiteURLWithAPathStillStarts(t *testing.T) {
 	cfg.ServiceSettings.SiteURL = "https://example.com/chat"
 	path := write(t, `{}`)
 	operator := newPerson(t, startFrom(t, settings.Source{Default: &cfg, Path: path}, server.Options{Demo: true}).url)
-	require.Equal(t, "fail", operator.finding("SiteURL").Level)
+	require.Equal(t, "fail", operator.finding("SiteURL has the path").Level)
 
 	reload := func(text string) string {
 		require.NoError(t, os.WriteFile(path, []byte(text), 0o600))

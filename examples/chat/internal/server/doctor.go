@@ -147,10 +147,14 @@ func (s *Server) examineCluster(ctx context.Context, d *doctor) {
 		if off := m.Member.ClockOffset.Abs(); off <= time.Second {
 			d.add("clock", findingOK, "", "the clock of %s is %v off", m.Member.Name, off.Round(time.Millisecond))
 		}
+		if m.Member.Addr == "" || s.cfg.ClusterSettings.Links == settings.LinksSQL {
+			d.add("cluster", findingOK, "", "%s is reached through the database", m.Member.Name)
+			continue
+		}
 		wg.Go(func() {
 			conn, err := (&net.Dialer{Timeout: 2 * time.Second}).DialContext(ctx, "tcp", m.Member.Addr)
 			if err != nil {
-				d.add("cluster", findingFail, "let this port be reached over TCP and UDP from this host", "%s cannot be reached at %s over TCP: %v", m.Member.Name, m.Member.Addr, settings.Cause(err))
+				d.add("cluster", s.unreachablePort(), "let this port be reached over TCP and UDP from this host", "%s cannot be reached at %s over TCP: %v", m.Member.Name, m.Member.Addr, settings.Cause(err))
 				return
 			}
 			conn.Close()

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"net/http"
 	"regexp"
+	"strconv"
 	"strings"
 	"sync"
 	"time"
@@ -14,6 +15,7 @@ import (
 	"golang.org/x/crypto/bcrypt"
 	"golang.org/x/text/unicode/norm"
 
+	"github.com/nines-go/nines/cluster/ratelimit"
 	"github.com/nines-go/nines/examples/chat/internal/settings"
 	"github.com/nines-go/nines/examples/chat/internal/store"
 )
@@ -21,8 +23,8 @@ import (
 const (
 	passwordWait = 2 * time.Second
 
-	// Limits on failed sign-ins per minute. They slow guessing, but a few attempts cannot lock a
-	// user out.
+	// Limits on failed sign-ins per minute, on all servers together. They slow guessing, but a few
+	// attempts cannot lock a user out.
 	wrongBoth = settings.MaxFailedSignIns // for one name from one network
 	wrongFrom = 60                        // from one network
 	wrongName = 200                       // for one name
@@ -183,17 +185,19 @@ const (
 // has passed. It reports whether the password has passed.
 func (s *API) attempt(w http.ResponseWriter, r *http.Request, name string, check func() outcome) bool {
 	from := s.clients.network(r)
-	tries := []bound{{"both " + name + " " + from, wrongBoth}, {"from " + from, wrongFrom}, {"name " + name, wrongName}}
-	if !s.wrong.take(tries...) { // counted first, or concurrent attempts would all pass
-		w.Header().Set("Retry-After", "60")
+	result := undecided
+	decision, err := s.Limiter.Attempt(r.Context(), func() bool { result = check(); return result != failed },
+		ratelimit.Limit{Key: "sign-in both " + name + " " + from, Max: wrongBoth, Interval: time.Minute},
+		ratelimit.Limit{Key: "sign-in from " + from, Max: wrongFrom, Interval: time.Minute},
+		ratelimit.Limit{Key: "sign-in name " + name, Max: wrongName, Interval: time.Minute})
+	switch {
+	case err != nil:
+		s.Broken(w, r, err)
+	case !decision.Allowed:
+		w.Header().Set("Retry-After", strconv.Itoa(int(decision.RetryAfter/time.Second)+1))
 		Fail(w, http.StatusTooManyRequests, "too many wrong passwords: wait a minute")
-		return false
 	}
-	result := check()
-	if result != failed {
-		s.wrong.giveBack(tries...)
-	}
-	return result == passed
+	return err == nil && result == passed
 }
 
 // changePassword requires the current password, and ends the user's other sessions.

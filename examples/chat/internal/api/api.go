@@ -8,6 +8,7 @@ import (
 
 	"github.com/nines-go/nines/cluster"
 	"github.com/nines-go/nines/cluster/cache"
+	"github.com/nines-go/nines/cluster/ratelimit"
 	"github.com/nines-go/nines/dbrouter"
 	"github.com/nines-go/nines/examples/chat/internal/ldapdir"
 	"github.com/nines-go/nines/examples/chat/internal/settings"
@@ -34,6 +35,7 @@ type Deps struct {
 	Hub        *wsfanout.Hub
 	Outbox     *outbox.Outbox
 	Extensions *mirror.Mirror
+	Limiter    *ratelimit.Limiter // counts failed sign-ins
 	Log        *slog.Logger
 	Version    string
 	Demo       bool // allows signing in by name alone, and lifts the limits of a user
@@ -54,7 +56,6 @@ type API struct {
 	inPages   atomic.Pointer[extensions]
 	passwords chan struct{} // a slot for each password that is being hashed
 	pictures  chan struct{} // a slot for each preview that is being made
-	wrong     quota         // failed sign-ins
 	posting   quota         // messages, by user
 
 	serving admission
@@ -71,7 +72,7 @@ func New(d Deps) (*API, error) {
 	s := &API{
 		Deps: d, store: d.Access.store, service: service, clients: clientAddresses{service.Proxies()}, present: present,
 		passwords: make(chan struct{}, 4), pictures: make(chan struct{}, 2),
-		wrong: quota{window: time.Minute}, posting: quota{window: PostsWindow},
+		posting: quota{window: PostsWindow},
 	}
 	s.sessions = s.newSessions()
 	s.routes = s.newRoutes()

@@ -131,7 +131,7 @@ func (s *API) post(w http.ResponseWriter, r *http.Request, user store.User) {
 
 // mayPost counts a message against the user's rate limit, or responds with 429.
 func (s *API) mayPost(w http.ResponseWriter, user store.User) bool {
-	if s.Demo || s.posting.take(bound{user.Name, maxPosts}) {
+	if s.Demo || s.posting.take(user.Name, maxPosts) {
 		return true
 	}
 	w.Header().Set("Retry-After", "1")

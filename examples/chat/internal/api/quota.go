@@ -14,40 +14,16 @@ type quota struct {
 	count map[string]int
 }
 
-// bound is how often one key may do it in a window.
-type bound struct {
-	key  string
-	most int
-}
-
-// take counts one use for each key. If a key has reached its bound, it counts none and reports
-// false.
-func (q *quota) take(bounds ...bound) bool {
+// take counts one use of the key, or reports false if it has been used most times.
+func (q *quota) take(key string, most int) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if now := time.Now(); q.count == nil || now.Sub(q.began) >= q.window {
 		q.began, q.count = now, map[string]int{}
 	}
-	for _, b := range bounds {
-		if q.count[b.key] >= b.most {
-			return false
-		}
+	if q.count[key] >= most {
+		return false
 	}
-	for _, b := range bounds {
-		q.count[b.key]++
-	}
+	q.count[key]++
 	return true
-}
-
-// giveBack takes one back for each key.
-func (q *quota) giveBack(bounds ...bound) {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	for _, b := range bounds {
-		if n := q.count[b.key]; n > 1 {
-			q.count[b.key] = n - 1
-		} else {
-			delete(q.count, b.key)
-		}
-	}
 }

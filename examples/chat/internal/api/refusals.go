@@ -13,7 +13,7 @@ func (s *API) refusalLog(message, remedy string) func(*http.Request) {
 	logged := &quota{window: time.Minute}
 	short := func(text string) string { return fmt.Sprintf("%.200s", text) }
 	return func(r *http.Request) {
-		if logged.take(bound{message, 1}) {
+		if logged.take(message, 1) {
 			s.Log.Warn(message, "method", short(r.Method), "path", short(r.URL.Path), "host", short(r.Host),
 				"origin", short(r.Header.Get("Origin")), "client", s.clients.client(r), "remedy", remedy)
 		}
@@ -55,7 +55,7 @@ func (s *API) logUntrustedProxies(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		forwarded := slices.ContainsFunc([]string{"X-Forwarded-For", "X-Forwarded-Proto", "X-Real-Ip", "Forwarded"},
 			func(name string) bool { return r.Header.Get(name) != "" })
-		if forwarded && !s.clients.isTrusted(peer(r)) && logged.take(bound{most: 1}) {
+		if forwarded && !s.clients.isTrusted(peer(r)) && logged.take("", 1) {
 			s.Log.Warn("forwarded request from an untrusted peer: one visitor behind it can lock out the others",
 				"peer", peer(r).String(), "remedy", "if it is your proxy, add it to ServiceSettings.TrustedProxies")
 		}

@@ -51,8 +51,8 @@
 //
 // A user has at most 20 sessions, and a new one ends the oldest. A user can create 20 of the 500
 // rooms, and can send each server ten messages or files a second, in bursts of fifty. In a minute,
-// a server allows 10 failed sign-ins for one name from one network, 60 from one network, and 200
-// for one name. Exceeding a rate gives 429.
+// all servers together allow 10 failed sign-ins for one name from one network, 60 from one network,
+// and 200 for one name. Exceeding a rate gives 429.
 //
 // Pictures of up to 25 million pixels and 32 MiB have previews. An upload without a message is
 // removed after a day. A transfer continues while it averages 4 KiB a second. An extension has at

@@ -24,13 +24,13 @@ func (s *Server) openLDAP() (*ldapdir.Directory, error) {
 
 func (s *Server) addLDAPSync() error {
 	c := s.cfg.LdapSettings
-	if !c.Syncs() {
-		return nil
-	}
 	sync := func(ctx context.Context, job *jobs.Job[ldapdir.Sync]) error {
+		if !c.Syncs() { // A schedule outlives its setting.
+			return nil
+		}
 		return s.api.LDAP.Sync(ctx, job, s.api.RevokeAll)
 	}
-	if err := jobs.AddWorker(s.work, sync, &jobs.WorkerOptions{MaxAttempts: 5}); err != nil {
+	if err := jobs.AddWorker(s.work, sync, &jobs.WorkerOptions{MaxAttempts: 5}); err != nil || !c.Syncs() {
 		return err
 	}
 	return s.work.Schedule("ldap-sync", jobs.Every(time.Duration(c.SyncIntervalMinutes)*time.Minute), ldapdir.Sync{}, nil)

@@ -7,6 +7,7 @@ import (
 	"log/slog"
 
 	"github.com/nines-go/nines/cluster"
+	"github.com/nines-go/nines/cluster/ratelimit"
 	"github.com/nines-go/nines/dbrouter"
 	"github.com/nines-go/nines/election"
 	"github.com/nines-go/nines/examples/chat/internal/settings"
@@ -26,7 +27,7 @@ func chatSchema() Part { return Part{"chat", store.Migrations()} }
 // Schemas lists all tables of the server's database.
 func Schemas() []Part {
 	return []Part{chatSchema(), {"cluster", cluster.Migrations()}, {"election", election.Migrations()}, {"jobs", jobs.Migrations()},
-		{"outbox", outbox.Migrations()}}
+		{"outbox", outbox.Migrations()}, {"nines_rate_limits", ratelimit.Migrations()}}
 }
 
 // Migrate brings all tables up to date, as the servers do when they start, and names what is. Any

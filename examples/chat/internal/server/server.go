@@ -18,6 +18,7 @@ import (
 	"github.com/nines-go/nines/cluster"
 	"github.com/nines-go/nines/cluster/config"
 	"github.com/nines-go/nines/cluster/console"
+	"github.com/nines-go/nines/cluster/ratelimit"
 	"github.com/nines-go/nines/dbrouter"
 	"github.com/nines-go/nines/election"
 	"github.com/nines-go/nines/examples/chat/internal/api"
@@ -61,6 +62,7 @@ type Server struct {
 	lead    *election.Elector
 	hub     *wsfanout.Hub
 	outbox  *outbox.Outbox
+	limiter *ratelimit.Limiter
 	work    *jobs.Runner
 	proof   *filestore.Proof
 	page    *console.Handler

@@ -10,6 +10,7 @@ import (
 	"github.com/nines-go/nines/examples/chat/internal/api"
 	"github.com/nines-go/nines/examples/chat/internal/server"
 	"github.com/nines-go/nines/examples/chat/internal/settings"
+	"github.com/nines-go/nines/internal/lab"
 	"github.com/nines-go/nines/internal/timing"
 )
 
@@ -99,4 +100,20 @@ func TestDeactivationOutlastsASyncOfTheFile(t *testing.T) {
 	require.EqualValues(t, "succeeded", operator.runJob("directory-sync").State)
 	s.signInWith(http.StatusUnauthorized, "ann", "correct horse")
 	operator.must(http.StatusUnauthorized, "POST", "/api/v4/demo/login", login("ann", ""), nil)
+}
+
+func TestSignInLimitIsSharedByAllServers(t *testing.T) {
+	t.Parallel()
+	_, dsn := lab.Database(t)
+	a, b := two(t, func(cfg *settings.Config) {
+		cfg.SqlSettings.DriverName, cfg.SqlSettings.DataSource = "postgres", dsn
+	})
+	signUp(t, a.url, "ann")
+	for range settings.MaxFailedSignIns / 2 {
+		a.signInWith(http.StatusOK, "ann", "correct horse")
+		a.signInWith(http.StatusUnauthorized, "ann", "a guess")
+		b.signInWith(http.StatusUnauthorized, "ann", "a guess")
+	}
+	a.signInWith(http.StatusTooManyRequests, "ann", "correct horse")
+	b.signInWith(http.StatusTooManyRequests, "ann", "correct horse")
 }

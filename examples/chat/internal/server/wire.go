@@ -12,6 +12,7 @@ import (
 	"github.com/nines-go/nines"
 	"github.com/nines-go/nines/cluster"
 	"github.com/nines-go/nines/cluster/console"
+	"github.com/nines-go/nines/cluster/ratelimit"
 	"github.com/nines-go/nines/election"
 	"github.com/nines-go/nines/examples/chat/internal/api"
 	"github.com/nines-go/nines/filestore"
@@ -53,6 +54,9 @@ func (s *Server) wire(ctx context.Context, addr net.Addr) (err error) {
 	if err != nil {
 		return err
 	}
+	if s.limiter, err = ratelimit.Open(ctx, ratelimit.Config{DB: master, Logger: s.log}); err != nil {
+		return err
+	}
 	s.proof, err = filestore.NewProof(filestore.ProofConfig{
 		Store: s.files, Cluster: s.node, Logger: s.log,
 	})
@@ -69,7 +73,7 @@ func (s *Server) wire(ctx context.Context, addr net.Addr) (err error) {
 	s.api, err = api.New(api.Deps{
 		Config: s.config.Get, Access: access, Node: s.node, DB: s.db, Files: s.files, Hub: s.hub,
 		Outbox: s.outbox, Extensions: s.extensions, Log: s.log, Version: Version, Demo: s.opts.Demo,
-		LDAP: directory,
+		Limiter: s.limiter, LDAP: directory,
 	})
 	if err != nil {
 		return err
@@ -80,7 +84,8 @@ func (s *Server) wire(ctx context.Context, addr net.Addr) (err error) {
 
 	s.parts = []any{
 		s, liveConfig{s.config, s}, s.db, s.node, s.lead, s.work, s.hub, s.outbox, s.proof, s.extensions,
-		s.follow, s.api.FollowExtensions, func(ctx context.Context) error { return s.announce(ctx, addr) },
+		s.limiter, s.follow, s.api.FollowExtensions,
+		func(ctx context.Context) error { return s.announce(ctx, addr) },
 	}
 	if !s.cfg.ClusterSettings.Enable {
 		s.parts = append(s.parts, s.watchOtherServers)

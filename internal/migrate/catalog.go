@@ -73,7 +73,7 @@ func (s *session) readCatalog(ctx context.Context, tables ...any) (catalog, erro
 }
 
 var (
-	createsTable = regexp.MustCompile(`^CREATE (?:VIRTUAL )?TABLE (?:IF NOT EXISTS )?(?:\S+ \. )?(\S+) `)
+	createsTable = regexp.MustCompile(`^CREATE (?:VIRTUAL |UNLOGGED )?TABLE (?:IF NOT EXISTS )?(?:\S+ \. )?(\S+) `)
 	altersTable  = regexp.MustCompile(`^ALTER TABLE (\S+) `)
 	createsOther = regexp.MustCompile(
 		`^CREATE (?:UNIQUE )?(INDEX|TRIGGER) (?:CONCURRENTLY )?(?:IF NOT EXISTS )?(\S+) .*?\bON (\S+) `)

@@ -3,7 +3,8 @@
 //
 //	limiter, err := ratelimit.Open(ctx, ratelimit.Config{DB: db}) // add it to nines.Config.Parts
 //
-//	result, err := limiter.Allow(ctx, ratelimit.Limit{Key: "export " + userID, Max: 5, Interval: time.Minute})
+//	limit := ratelimit.Limit{Key: "export " + userID, Max: 5, Interval: time.Minute}
+//	result, err := limiter.Allow(ctx, limit)
 //	if !result.Allowed {
 //		...
 //	}

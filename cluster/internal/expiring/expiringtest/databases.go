@@ -28,13 +28,23 @@ func Open(t testing.TB, driver, dsn string) *nines.DB {
 	return db
 }
 
-// Each runs a parallel subtest on every database, and on the driver settings that change how
-// statements behave.
-func Each(t *testing.T, test func(t *testing.T, db *nines.DB)) {
-	databases := lab.Databases()
+// SQLite opens a new SQLite file.
+func SQLite(t testing.TB) *nines.DB {
+	t.Helper()
+	driver, dsn := lab.SQLite(t)
+	return Open(t, driver, dsn)
+}
+
+// Each runs a parallel subtest on each of lab's databases, and on the driver settings that change
+// how statements behave.
+func Each(t *testing.T, databases map[string]func(testing.TB) (string, string), test func(*testing.T, *nines.DB)) {
 	databases["pgx, serializable"] = func(t testing.TB) (string, string) {
 		_, dsn := lab.Database(t)
 		return "pgx", dsn + " default_transaction_isolation=serializable"
+	}
+	databases["pgx, simple protocol"] = func(t testing.TB) (string, string) {
+		_, dsn := lab.Database(t)
+		return "pgx", dsn + " default_query_exec_mode=simple_protocol"
 	}
 	databases["mariadb, found rows"] = func(t testing.TB) (string, string) {
 		driver, dsn := lab.MySQL(t)

@@ -1,4 +1,4 @@
-package ratelimit_test
+package servers_test
 
 import (
 	"context"
@@ -38,11 +38,6 @@ func open(t testing.TB, n int, cfg ratelimit.Config) (ns nodes) {
 		ns = append(ns, l)
 	}
 	return ns
-}
-
-func sqlite(t testing.TB) *nines.DB {
-	driver, dsn := lab.SQLite(t)
-	return expiringtest.Open(t, driver, dsn)
 }
 
 func run(t *testing.T, l *ratelimit.Limiter) {
@@ -110,7 +105,7 @@ func hourly(key string, n int) ratelimit.Limit {
 
 func TestLimiter(t *testing.T) {
 	t.Parallel()
-	expiringtest.Each(t, func(t *testing.T, db *nines.DB) {
+	expiringtest.Each(t, lab.Databases(), func(t *testing.T, db *nines.DB) {
 		ns := open(t, 3, ratelimit.Config{DB: db})
 		for name, test := range map[string]func(*testing.T, nodes){
 			"small limit": testSmallLimit, "keys": testKeys, "windows": testWindows, "batches": testBatches,
@@ -155,8 +150,7 @@ func testKeys(t *testing.T, ns nodes) {
 func testWindows(t *testing.T, ns nodes) {
 	limit := ratelimit.Limit{Key: "windows", Max: 1, Interval: 50 * time.Millisecond}
 	began := time.Now()
-	for i := range 3 {
-		l := ns[i%2]
+	for _, l := range []*ratelimit.Limiter{ns[0], ns[1], ns[1]} {
 		if result := allow(t, l, limit); !result.Allowed {
 			require.LessOrEqual(t, result.RetryAfter, limit.Interval+time.Millisecond)
 			<-time.After(result.RetryAfter + time.Millisecond) // SQLite's clock has whole milliseconds
@@ -182,12 +176,14 @@ func testFailures(t *testing.T, ns nodes) {
 	guess := func(l *ratelimit.Limiter) (ratelimit.Result, error) { return l.Attempt(t.Context(), fail, limit) }
 	require.Equal(t, 2, ns.flood(t, 40, guess))
 
-	timing.Eventually(t, func() bool { // a node may have to learn that the last attempts have failed
-		before := ns.statements()
-		<-time.After(60 * time.Millisecond)
-		require.Zero(t, ns.flood(t, 400, guess))
-		return ns.statements() == before
-	})
+	limit = hourly("one failure", 1)
+	require.True(t, attempt(t, ns[0], fail, limit))
+	require.Zero(t, ns.flood(t, 40, guess))
+	before := ns.statements()
+	for end := time.Now().Add(60 * time.Millisecond); time.Now().Before(end); { // past the first recheck
+		require.Zero(t, ns.flood(t, 40, guess))
+	}
+	require.Equal(t, before, ns.statements(), "a flood must cost nothing")
 }
 
 func testSeveralLimits(t *testing.T, ns nodes) {
@@ -231,7 +227,7 @@ func testLateSuccess(t *testing.T, ns nodes) {
 
 func TestMiddleware(t *testing.T) {
 	t.Parallel()
-	ns := open(t, 2, ratelimit.Config{DB: sqlite(t)})
+	ns := open(t, 2, ratelimit.Config{DB: expiringtest.SQLite(t)})
 	serve := func(ctx context.Context, node int, from string, client func(*http.Request) string) *httptest.ResponseRecorder {
 		r, w := httptest.NewRequestWithContext(ctx, "GET", "/", nil), httptest.NewRecorder()
 		r.RemoteAddr = from
@@ -268,7 +264,7 @@ func TestBadInput(t *testing.T) {
 	for _, want := range []string{"DB is nil", "Timeout is 5ns", "MaxKeys is -1"} {
 		require.ErrorContains(t, err, want)
 	}
-	l := open(t, 1, ratelimit.Config{DB: sqlite(t)})[0]
+	l := open(t, 1, ratelimit.Config{DB: expiringtest.SQLite(t)})[0]
 	for want, limit := range map[string]ratelimit.Limit{
 		"Max is 0": {Interval: time.Second}, "Interval is 60ns": {Max: 1, Interval: 60},
 		"Interval is 2562047h": {Max: 1, Interval: math.MaxInt64},

@@ -1,4 +1,4 @@
-package kv_test
+package servers_test
 
 import (
 	"context"

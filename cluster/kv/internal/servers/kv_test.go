@@ -1,4 +1,4 @@
-package kv_test
+package servers_test
 
 import (
 	"bytes"
@@ -70,7 +70,7 @@ func together(n int, fn func(i int) bool) int {
 
 func TestStore(t *testing.T) {
 	t.Parallel()
-	expiringtest.Each(t, func(t *testing.T, db *nines.DB) {
+	expiringtest.Each(t, lab.Databases(), func(t *testing.T, db *nines.DB) {
 		s := open(t, db)
 		t.Run("sweep", func(t *testing.T) { testSweep(t, db, s) })
 		t.Run("calls", func(t *testing.T) { testCalls(t, s.Namespace("calls")) })
@@ -283,8 +283,7 @@ func testSweep(t *testing.T, db *nines.DB, s *kv.Store) {
 
 func TestBadInput(t *testing.T) {
 	t.Parallel()
-	driver, dsn := lab.SQLite(t)
-	db := expiringtest.Open(t, driver, dsn)
+	db := expiringtest.SQLite(t)
 	ctx, s, long := t.Context(), open(t, db), strings.Repeat("k", 1025)
 	_, nilDB := kv.Open(ctx, kv.Config{DB: (*nines.DB)(nil)})
 	_, interval := kv.Open(ctx, kv.Config{DB: db, SweepInterval: 60})

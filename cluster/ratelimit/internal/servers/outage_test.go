@@ -1,4 +1,4 @@
-package ratelimit_test
+package servers_test
 
 import (
 	"context"
@@ -71,7 +71,7 @@ func TestFrozenDatabase(t *testing.T) {
 
 // The database is closed, which makes a million calls quick. Memory does not depend on it.
 func TestMemoryIsBounded(t *testing.T) {
-	db := sqlite(t)
+	db := expiringtest.SQLite(t)
 	l := open(t, 1, ratelimit.Config{DB: db})[0]
 	require.NoError(t, db.Close())
 	heap := func() float64 {

@@ -22,6 +22,9 @@ type Spec struct {
 // @monthly and @yearly are accepted, and "@every 90m" is Every(90*time.Minute). A step does not
 // carry over into the next field: "*/90" in the minute field selects only minute 0.
 //
+// An expression of six fields begins with the second, as in "30 0 3 * * *" for 03:00:30. There is
+// no field for the year.
+//
 // A clock time that daylight saving skips is due right after the gap, and one that occurs twice is
 // due the first time. An expression that matches every hour follows elapsed time instead.
 func Cron(expr string) Spec {

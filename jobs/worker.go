@@ -129,13 +129,28 @@ func AddWorker[A Args](r *Runner, fn func(ctx context.Context, job *Job[A]) erro
 	if err != nil {
 		return fmt.Errorf("jobs: AddWorker: %w", err)
 	}
-	w := &worker{}
+	var o WorkerOptions
 	if opts != nil {
-		w.opts = *opts
+		o = *opts
 	}
-	if w.opts.MaxAttempts < 0 || w.opts.Backoff < 0 {
-		return fmt.Errorf("jobs: AddWorker %q: MaxAttempts is %d and Backoff %v: use 0 or more", kind, w.opts.MaxAttempts, w.opts.Backoff)
+	if o.MaxAttempts < 0 || o.Backoff < 0 {
+		return fmt.Errorf("jobs: AddWorker %q: MaxAttempts is %d and Backoff %v: use 0 or more", kind, o.MaxAttempts, o.Backoff)
 	}
+	return r.addWorker("AddWorker", kind, newWorker(o, func(ctx context.Context, e *execution) error {
+		job := &Job[A]{ID: e.id, Attempt: int(e.attempt - e.uncounted), e: e}
+		if e.dueUS != 0 {
+			job.Slot = time.UnixMicro(e.dueUS).UTC()
+		}
+		if err := json.Unmarshal([]byte(e.args), &job.Args); err != nil {
+			return fmt.Errorf("args do not decode: %w", err)
+		}
+		return fn(ctx, job)
+	}))
+}
+
+// newWorker returns a worker whose options have their defaults.
+func newWorker(opts WorkerOptions, run func(context.Context, *execution) error) *worker {
+	w := &worker{opts: opts, run: run}
 	if w.opts.Timeout == 0 {
 		w.opts.Timeout = defaultTimeout
 	}
@@ -149,25 +164,20 @@ func AddWorker[A Args](r *Runner, fn func(ctx context.Context, job *Job[A]) erro
 		w.opts.RetryPolicy = nil
 	}
 	w.timeout = fmt.Errorf("%w after %v", errTimeout, w.opts.Timeout)
-	w.run = func(ctx context.Context, e *execution) error {
-		job := &Job[A]{ID: e.id, Attempt: int(e.attempt - e.uncounted), e: e}
-		if e.dueUS != 0 {
-			job.Slot = time.UnixMicro(e.dueUS).UTC()
-		}
-		if err := json.Unmarshal([]byte(e.args), &job.Args); err != nil {
-			return fmt.Errorf("args do not decode: %w", err)
-		}
-		return fn(ctx, job)
-	}
+	return w
+}
+
+// addWorker registers w for a kind. Its errors name the exported call.
+func (r *Runner) addWorker(call, kind string, w *worker) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	switch {
 	case r.life.Closed():
 		return ErrClosed
 	case r.mode == modeRun:
-		return fmt.Errorf("jobs: AddWorker %q: call it before Run", kind)
+		return fmt.Errorf("jobs: %s %q: call it before Run", call, kind)
 	case r.workers.of(kind) != nil:
-		return fmt.Errorf("jobs: AddWorker: kind %q has a worker already", kind)
+		return fmt.Errorf("jobs: %s: kind %q has a worker already", call, kind)
 	}
 	r.workers.change(func(v *workerView) { v.byKind[kind] = w })
 	return nil

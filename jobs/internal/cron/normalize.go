@@ -12,7 +12,12 @@ type field struct {
 	names     []string
 }
 
-const dayOfMonth, dayOfWeek = 2, 4
+// date reports whether the field is the day of the month, the month or the day of the week.
+func (f field) date() bool { return f.low == 1 || f.weekday() }
+
+func (f field) weekday() bool { return f.high == 7 }
+
+var secondField = field{"second", 0, 59, nil}
 
 var fields = [...]field{
 	{"minute", 0, 59, nil},
@@ -27,21 +32,24 @@ var fields = [...]field{
 func normalize(words []string) string {
 	if len(words) == len(fields) {
 		for i, word := range words {
-			items := strings.Split(word, ",")
-			for n, item := range items {
-				items[n] = normalizeItem(i, item)
-			}
-			words[i] = strings.Join(items, ",")
+			words[i] = normalizeField(fields[i], word)
 		}
 	}
 	return strings.Join(words, " ")
 }
 
-func normalizeItem(index int, item string) string {
-	f := fields[index]
+func normalizeField(f field, word string) string {
+	items := strings.Split(word, ",")
+	for i, item := range items {
+		items[i] = normalizeItem(f, item)
+	}
+	return strings.Join(items, ",")
+}
+
+func normalizeItem(f field, item string) string {
 	span, step, stepped := strings.Cut(item, "/")
 	first, last, ranged := strings.Cut(span, "-")
-	if _, err := value(first, 1, 6, dayNames[1:]); index == dayOfWeek && err == nil {
+	if _, err := value(first, 1, 6, dayNames[1:]); f.weekday() && err == nil {
 		switch {
 		case ranged && (last == "0" || strings.EqualFold(last, "sun")):
 			span = first + "-7"
@@ -59,7 +67,7 @@ func normalizeItem(index int, item string) string {
 		return span + "/" + step
 	case !star(span):
 		return first
-	case index >= dayOfMonth: // the star decides how the two day fields combine
+	case f.date(): // the star decides how the two day fields combine
 		return span + "/" + strconv.Itoa(f.high)
 	}
 	return "0"

@@ -29,7 +29,7 @@ var (
 // parseCron parses a macro or the five fields of crontab(5).
 func parseCron(expr string) (*cron, error) {
 	expr = strings.TrimSpace(expr)
-	if strings.HasPrefix(expr, "TZ=") || strings.HasPrefix(expr, "CRON_TZ=") {
+	if hasZone(expr) {
 		return nil, errors.New("a zone does not belong in the expression: set ScheduleOptions.TimeZone")
 	}
 	if strings.HasPrefix(expr, "@") {
@@ -41,7 +41,8 @@ func parseCron(expr string) (*cron, error) {
 	}
 	f := strings.Fields(expr)
 	if len(f) != 5 {
-		return nil, fmt.Errorf("it has %d fields: use five, minute hour day-of-month month day-of-week", len(f))
+		return nil, fmt.Errorf("it has %d fields: use five, minute hour day-of-month month day-of-week, "+
+			"or six that begin with the second", len(f))
 	}
 	c := &cron{domStar: star(f[2]), dowStar: star(f[4])}
 	for i, to := range []*uint64{&c.minute, &c.hour, &c.dom, &c.month, &c.dow} {
@@ -59,6 +60,10 @@ func parseCron(expr string) (*cron, error) {
 		return nil, errors.New("no day matches it: it would never run")
 	}
 	return c, nil
+}
+
+func hasZone(expr string) bool {
+	return strings.HasPrefix(expr, "TZ=") || strings.HasPrefix(expr, "CRON_TZ=")
 }
 
 func star(field string) bool { return strings.HasPrefix(field, "*") || strings.HasPrefix(field, "?") }

@@ -12,7 +12,8 @@ type Rule struct {
 	Text     string        // the stored form, such as "cron 0 3 * * *" or "every 10m0s"
 	Interval time.Duration // 0 for a cron expression
 
-	cron *cron
+	cron    *cron
+	seconds uint64 // a bit for each second of a due minute, or 0 for its start
 }
 
 const maxExpr = 180 // the column's width on MySQL, less the prefix
@@ -23,18 +24,29 @@ func Parse(expr string) (Rule, error) {
 	if len(words) > 0 && strings.EqualFold(words[0], "@every") {
 		return parseEvery(strings.Join(words[1:], " "))
 	}
+	parse := parseMinutes
+	if len(words) == 6 && !hasZone(words[0]) {
+		parse = parseWithSeconds
+	}
+	rule, err := parse(words)
+	if err != nil {
+		return Rule{}, fmt.Errorf("cron expression %q: %w", expr, err)
+	}
+	return rule, nil
+}
+
+// parseMinutes parses a macro or five fields.
+func parseMinutes(words []string) (Rule, error) {
+	written := strings.Join(words, " ")
 	text := normalize(words)
 	c, err := parseCron(text)
 	if len(text) > maxExpr { // normalize may have added a few bytes
-		text = strings.Join(strings.Fields(expr), " ")
+		text = written
 	}
 	if err == nil && len(text) > maxExpr {
 		err = fmt.Errorf("it has %d bytes: use at most %d", len(text), maxExpr)
 	}
-	if err != nil {
-		return Rule{}, fmt.Errorf("cron expression %q: %w", expr, err)
-	}
-	return Rule{Text: "cron " + text, cron: c}, nil
+	return Rule{Text: "cron " + text, cron: c}, err
 }
 
 // Every returns the rule that is due at the multiples of d since 1970.
@@ -56,7 +68,7 @@ func parseEvery(text string) (Rule, error) {
 // Load returns the rule whose Text is given.
 func Load(text string) (Rule, error) {
 	switch kind, rest, _ := strings.Cut(text, " "); kind {
-	case "cron":
+	case "cron", strings.TrimSpace(SecondsPrefix):
 		return Parse(rest)
 	case "every":
 		return parseEvery(rest)
@@ -66,6 +78,9 @@ func Load(text string) (Rule, error) {
 
 // Next returns the first slot after t, or the zero time if there is none.
 func (r Rule) Next(t time.Time, loc *time.Location) time.Time {
+	if r.seconds != 0 {
+		return r.nextSecond(t, loc)
+	}
 	if r.cron != nil {
 		return r.cron.next(t, loc)
 	}

@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"time"
 
+	"github.com/nines-go/nines/jobs/internal/cron"
 	"github.com/nines-go/nines/jobs/internal/store"
 )
 
@@ -42,6 +43,27 @@ func (s *Scheduler) Tick(ctx context.Context, timeout time.Duration) (time.Durat
 		return min(s.poll, 50*time.Millisecond), nil
 	}
 	return 0, nil
+}
+
+// leaderGrace is how long TickOverdueSeconds leaves a due slot to the leader.
+const leaderGrace = 200 * time.Millisecond
+
+// TickOverdueSeconds is like Tick, but only for the rules that the first two releases cannot read,
+// and only for slots that the leader has not inserted in time.
+func (s *Scheduler) TickOverdueSeconds(ctx context.Context) (time.Duration, error) {
+	name, due, now, err := s.store.EarliestWithSpec(ctx, cron.SecondsPrefix)
+	if errors.Is(err, store.ErrNotFound) {
+		return s.poll, nil
+	} else if err != nil {
+		return 0, err
+	}
+	if wait := time.Duration(min(due-now, s.poll.Microseconds()))*time.Microsecond + leaderGrace; wait > 0 {
+		return wait, nil
+	}
+	if moved, err := s.advanceDue(ctx, name, 1); err != nil || moved {
+		return 0, err
+	}
+	return 20 * time.Millisecond, nil // the leader has locked the row
 }
 
 // tickSeparately uses one transaction per due schedule, so that a failing or slow schedule does not

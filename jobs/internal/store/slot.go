@@ -17,6 +17,14 @@ func (s *Store) DueSchedules(ctx context.Context) ([]string, error) {
 		`SELECT name FROM nines_job_schedules`+scheduleIsDue+` ORDER BY next_us, name`)
 }
 
+// EarliestWithSpec returns the unpaused schedule that is due first among those whose spec has the
+// prefix, and the current time. It returns ErrNotFound if there is none.
+func (s *Store) EarliestWithSpec(ctx context.Context, prefix string) (name string, due, now int64, err error) {
+	err = s.one(ctx, `SELECT name, next_us, {now} FROM nines_job_schedules WHERE paused=0 AND spec LIKE ?
+		ORDER BY next_us LIMIT 1`, []any{prefix + "%"}, &name, &due, &now)
+	return name, due, now, notFound(err)
+}
+
 // LockDueSchedules locks up to limit due schedules, or only the named one if name is not empty.
 func (s *Store) LockDueSchedules(ctx context.Context, name string, limit int) (due []Schedule, now int64, err error) {
 	query, args := selectSchedules+scheduleIsDue, []any(nil)

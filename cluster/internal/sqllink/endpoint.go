@@ -1,0 +1,301 @@
+package sqllink
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"math/rand/v2"
+	"net"
+	"net/netip"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+const (
+	// maxChannels bounds the size of the statements.
+	maxChannels = 256
+	// stallAfter is how long statements may fail or hang before the database counts as stalled.
+	stallAfter = 300 * time.Millisecond
+	// maxRecovery limits the time that the peers get to recover from a stall that they may share.
+	maxRecovery = 5 * time.Second
+	// hurryWindow is how long after Hurry writes are urgent.
+	hurryWindow = 10 * time.Millisecond
+	// closeTimeout is how long Close waits for the last rows to be written.
+	closeTimeout = 500 * time.Millisecond
+)
+
+// Config configures an Endpoint. All fields are required.
+type Config struct {
+	DB      DB
+	Cluster string
+	Addr    netip.AddrPort // the address under which the peers know this process
+	Logger  *slog.Logger
+
+	BytesPerSecond int   // the budget for writes
+	MaxTableBytes  int64 // the size of the table above which the budget falls to a trickle
+}
+
+// Endpoint is one process's access to the table. It is safe for concurrent use.
+type Endpoint struct {
+	cfg        Config
+	mailbox    int64
+	bufferSize int // the bytes that a stream holds before Write blocks
+
+	accepted  chan net.Conn
+	datagrams chan datagram
+	work      chan struct{} // wakes the exchange loop, because a channel has something to send
+	notified  chan struct{} // makes the exchange loop poll
+	closing   chan struct{} // closed by Close
+	flushed   chan struct{} // closed when the exchange loop has returned
+	cancel    context.CancelFunc
+	wg        sync.WaitGroup
+	closeOnce sync.Once
+
+	started   time.Time
+	hurriedAt atomic.Int64 // the time of the last Hurry since started
+	listening atomic.Bool  // notifications arrive
+	counters  counters
+
+	mu        sync.Mutex
+	channels  map[int64]*channel // by channel.in
+	opened    chan struct{}      // closed and replaced when a channel opens or closes
+	lastRows  []row              // for the peers of closed channels
+	garbage   []span             // rows to delete, besides those that open channels have read
+	budget    budget
+	busySince time.Time // when the statements began that have not succeeded yet
+	recovery  time.Time // the end of the time for recovery from the last stall
+	err       error     // the result of the last statements
+}
+
+type counters struct{ statements, writtenBytes, errors atomic.Uint64 }
+
+type datagram struct {
+	data []byte
+	from net.Addr
+}
+
+// Addr is the address of a datagram that has come through the table, or must go through it.
+type Addr netip.AddrPort
+
+// Network returns "sql".
+func (Addr) Network() string  { return "sql" }
+func (a Addr) String() string { return netip.AddrPort(a).String() }
+
+// Start returns a running Endpoint, which must be closed. It creates the table in the background,
+// and retries after every error.
+func Start(cfg Config) *Endpoint {
+	cfg.Addr = canonical(cfg.Addr)
+	ctx, cancel := context.WithCancel(context.Background())
+	now := time.Now()
+	e := &Endpoint{
+		cfg: cfg, mailbox: mailbox(cfg.Cluster, cfg.Addr),
+		bufferSize: min(max(cfg.BytesPerSecond/32, 4<<10), 256<<10),
+		accepted:   make(chan net.Conn, 64), datagrams: make(chan datagram, 1024),
+		work: make(chan struct{}, 1), notified: make(chan struct{}, 1),
+		closing: make(chan struct{}), flushed: make(chan struct{}), cancel: cancel,
+		started: now.Add(-hurryWindow), channels: map[int64]*channel{}, opened: make(chan struct{}),
+		budget: budget{rate: cfg.BytesPerSecond},
+	}
+	e.wg.Go(func() {
+		defer close(e.flushed)
+		(&exchanger{e: e}).run(ctx)
+	})
+	return e
+}
+
+// Close sends what is buffered, if that is quick, and ends all streams and goroutines.
+func (e *Endpoint) Close() {
+	e.closeOnce.Do(func() {
+		close(e.closing)
+		select {
+		case <-e.flushed:
+		case <-time.After(closeTimeout):
+		}
+		e.cancel()
+		e.wg.Wait()
+		e.mu.Lock()
+		defer e.mu.Unlock()
+		for _, c := range e.channels {
+			e.closeChannelLocked(c, net.ErrClosed)
+		}
+	})
+}
+
+func canonical(a netip.AddrPort) netip.AddrPort {
+	return netip.AddrPortFrom(a.Addr().Unmap().WithZone(""), a.Port())
+}
+
+func wake(c chan struct{}) {
+	select {
+	case c <- struct{}{}:
+	default:
+	}
+}
+
+// Hurry makes the writes of the next few milliseconds urgent. Without it, small writes to an
+// established stream are taken for heartbeats.
+func (e *Endpoint) Hurry() { e.hurriedAt.Store(int64(time.Since(e.started))) }
+
+func (e *Endpoint) hurried() bool {
+	return time.Since(e.started)-time.Duration(e.hurriedAt.Load()) < hurryWindow
+}
+
+// Dial opens a stream to a process. It waits until that process is known to read the table, so it
+// is never refused.
+func (e *Endpoint) Dial(ctx context.Context, to netip.AddrPort) (net.Conn, error) {
+	for {
+		e.mu.Lock()
+		c, err := e.channelToLocked(to)
+		if err == nil && c.open && !e.stalledLocked(time.Now()) {
+			s := c.addStream(e, c.nextStream)
+			c.nextStream += 2
+			s.openDue = true
+			c.urgent = true
+			e.mu.Unlock()
+			return s, nil
+		}
+		opened, cause := e.opened, e.err
+		e.mu.Unlock()
+		if err != nil {
+			return nil, err
+		}
+		select {
+		case <-opened:
+		case <-e.closing:
+			return nil, net.ErrClosed
+		case <-ctx.Done():
+			if cause != nil { // not wrapped, because a refusal by the database says nothing of the peer
+				return nil, fmt.Errorf("the table of links fails (%v): %w", cause, ctx.Err())
+			}
+			return nil, fmt.Errorf("no response through the database: %w", ctx.Err())
+		}
+	}
+}
+
+// Send queues a datagram. It drops the datagram if the process is not known to read the table,
+// unless it is the first one.
+func (e *Endpoint) Send(b []byte, to netip.AddrPort) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	c, err := e.channelToLocked(to)
+	if err == nil && (c.open || c.sent == 0) && len(c.loose) < maxLooseFrames {
+		c.loose = frame{frameDatagram, 0, b}.append(c.loose)
+		wake(e.work)
+	}
+}
+
+// Connected reports whether a stream to or from a process is open.
+func (e *Endpoint) Connected(to netip.AddrPort) bool {
+	to = canonical(to)
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	for _, c := range e.channels {
+		if c.peer == to && len(c.streams) > 0 {
+			return true
+		}
+	}
+	return false
+}
+
+// channelToLocked returns the newest channel to a process, and opens one if there is none. An older
+// one may belong to an earlier process at that address.
+func (e *Endpoint) channelToLocked(to netip.AddrPort) (*channel, error) {
+	to, now := canonical(to), time.Now()
+	var newest *channel
+	for _, c := range e.channels {
+		if c.peer == to && now.Sub(c.used) < reuseTimeout && (newest == nil || c.created.After(newest.created)) {
+			newest = c
+		}
+	}
+	switch {
+	case newest != nil:
+		return newest, nil
+	case to == e.cfg.Addr:
+		return nil, errors.New("the address is that of this process")
+	case len(e.channels) >= maxChannels:
+		return nil, fmt.Errorf("this process already has %d channels through the database", maxChannels)
+	}
+	id := 2 + 2*rand.Int64N(1<<61)
+	c := &channel{
+		peer: to, in: id + 1, out: id, mailbox: mailbox(e.cfg.Cluster, to), created: now, used: now,
+		openingDue: true, streams: map[uint64]*stream{},
+	}
+	e.channels[c.in] = c
+	wake(e.work)
+	return c, nil
+}
+
+// acceptChannelLocked handles a row from this process's mailbox, and reports whether it opens a
+// new channel. The row stays in the mailbox until the next delete.
+func (e *Endpoint) acceptChannelLocked(r row, now time.Time) bool {
+	from, err := parseOpening(r)
+	if err != nil || e.channels[r.seq] != nil || len(e.channels) >= maxChannels {
+		return false
+	}
+	e.channels[r.seq] = &channel{
+		peer: canonical(from), in: r.seq, out: r.seq + 1, created: now, used: now, open: true,
+		streams: map[uint64]*stream{}, nextStream: 1, ackBy: now, urgent: true,
+	}
+	e.signalLocked()
+	return true
+}
+
+// closeChannelLocked ends a channel and its streams, informs the peer, and has the rows deleted.
+func (e *Endpoint) closeChannelLocked(c *channel, cause error) {
+	for _, s := range c.streams {
+		s.endLocked(cause)
+	}
+	delete(e.channels, c.in)
+	if !c.openingDue {
+		e.garbage = append(e.garbage, c.leftovers()...)
+	}
+	if c.open && cause != errReset {
+		e.lastRows = append(e.lastRows, c.lastRow())
+	}
+	e.signalLocked()
+}
+
+// signalLocked makes the waiting calls of Dial look at the channels again.
+func (e *Endpoint) signalLocked() {
+	close(e.opened)
+	e.opened = make(chan struct{})
+}
+
+func (e *Endpoint) stalledLocked(now time.Time) bool {
+	return !e.busySince.IsZero() && now.Sub(e.busySince) > stallAfter
+}
+
+// State describes an Endpoint.
+type State struct {
+	// Stalled is the time for which this process has been unable to use the table, or 0. Err is the
+	// last error during that time, if any.
+	Stalled time.Duration
+	Err     error
+	// Recovering is set during a stall and for a while after it, in which the peers may still be
+	// recovering from the same outage.
+	Recovering bool
+	Exhausted  bool // data has kept waiting for the budget
+	TooLarge   bool // the table exceeds Config.MaxTableBytes
+	Listening  bool // PostgreSQL notifies this process of urgent rows
+
+	Statements, WrittenBytes, Errors uint64
+}
+
+// State returns the current state and counters.
+func (e *Endpoint) State() State {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	now := time.Now()
+	s := State{
+		Recovering: now.Before(e.recovery), Exhausted: now.Before(e.budget.exhaustedUntil),
+		TooLarge: e.budget.trickle, Listening: e.listening.Load(),
+		Statements: e.counters.statements.Load(), WrittenBytes: e.counters.writtenBytes.Load(),
+		Errors: e.counters.errors.Load(),
+	}
+	if e.stalledLocked(now) {
+		s.Stalled, s.Err, s.Recovering = now.Sub(e.busySince), e.err, true
+	}
+	return s
+}

@@ -1,0 +1,358 @@
+package sqllink
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"net"
+	"slices"
+	"time"
+
+	"github.com/nines-go/nines/internal/backoff"
+)
+
+// An idle process makes at most one insert and one poll in each idleInterval, and one delete in
+// each deleteInterval. That is 26 statements a second.
+const (
+	idleInterval   = 80 * time.Millisecond
+	deleteInterval = time.Second
+	// busyInterval separates urgent inserts, and polls under traffic.
+	busyInterval = 3 * time.Millisecond
+	// budgetInterval separates the inserts while data waits for the budget.
+	budgetInterval = 20 * time.Millisecond
+	// maxBatch limits the bytes of stream data in one insert. It is also the number of bytes read
+	// after which they are deleted early.
+	maxBatch = 1 << 20
+	// logStallAfter is the length of a stall from which it is logged.
+	logStallAfter = 2 * time.Second
+)
+
+// exchanger is the loop that moves rows between the channels and the table.
+type exchanger struct {
+	e     *Endpoint
+	table *table // nil until the table has been created
+	conn  session
+
+	batch     []row   // the rows of the insert that has not succeeded yet
+	notify    []int64 // the mailboxes to notify with it
+	garbage   []span  // the same for the delete
+	undeleted int     // the bytes read since the last delete
+
+	inserted, polled, deleted time.Time
+	active                    time.Time // when traffic last suggested that more rows will arrive
+	pollDue                   bool      // a notification has arrived since the last poll
+	short                     bool      // the last insert left data waiting for the budget
+	logged                    bool      // the current stall has been logged
+}
+
+// run exchanges rows until the Endpoint is closed.
+func (x *exchanger) run(ctx context.Context) {
+	defer x.conn.close()
+	timer := time.NewTimer(0)
+	defer timer.Stop()
+	for failures := 0; ; {
+		select {
+		case <-x.e.closing:
+			if x.table != nil && failures == 0 {
+				x.finish(ctx)
+			}
+			return
+		case <-x.e.notified:
+			x.pollDue = true
+		case <-x.e.work:
+		case <-timer.C:
+		}
+		x.begin()
+		err := x.step(ctx)
+		if x.end(err); err == nil {
+			failures = 0
+			insertAt, pollAt := x.schedule(time.Now())
+			timer.Reset(min(time.Until(insertAt), time.Until(pollAt)))
+			continue
+		}
+		failures++
+		limit := 250 * time.Millisecond
+		if x.table == nil || x.table.dialect.Permanent(err) {
+			limit = time.Second
+		}
+		select {
+		case <-time.After(backoff.Delay(failures, 5*time.Millisecond, limit)):
+		case <-x.e.closing:
+		}
+		timer.Reset(0)
+	}
+}
+
+// begin starts the clock that detects a stall, unless the last step has failed.
+func (x *exchanger) begin() {
+	x.e.mu.Lock()
+	defer x.e.mu.Unlock()
+	if x.e.busySince.IsZero() {
+		x.e.busySince = time.Now()
+	}
+}
+
+// end records the result of a step.
+func (x *exchanger) end(err error) {
+	e, now := x.e, time.Now()
+	e.mu.Lock()
+	took := now.Sub(e.busySince)
+	if e.err = err; err == nil {
+		if e.busySince = (time.Time{}); took > stallAfter {
+			if until := now.Add(min(time.Second+2*took, maxRecovery)); until.After(e.recovery) {
+				e.recovery = until
+			}
+			e.signalLocked()
+		}
+	}
+	e.mu.Unlock()
+	switch {
+	case err != nil:
+		e.counters.errors.Add(1)
+		if took >= logStallAfter && !x.logged && !errors.Is(err, context.Canceled) {
+			x.logged = true
+			e.cfg.Logger.Warn("links cannot use the database", "err", err)
+		}
+	case x.logged:
+		x.logged = false
+		e.cfg.Logger.Info("links can use the database again", "outage", took.Round(time.Millisecond))
+	}
+}
+
+// schedule returns the times of the next insert and the next poll. The time between polls grows
+// with the time since the last traffic.
+func (x *exchanger) schedule(now time.Time) (insertAt, pollAt time.Time) {
+	pollAt = x.polled.Add(min(max(now.Sub(x.active)/4, busyInterval), idleInterval))
+	if x.pollDue {
+		pollAt = x.polled.Add(busyInterval)
+	}
+	x.e.mu.Lock()
+	defer x.e.mu.Unlock()
+	due, urgent := len(x.e.lastRows) > 0, false
+	for _, c := range x.e.channels {
+		if c.due(now) {
+			due, urgent = true, urgent || c.urgent
+		}
+	}
+	switch {
+	case !due:
+		return now.Add(time.Hour), pollAt
+	case !urgent:
+		return x.inserted.Add(idleInterval), pollAt
+	case x.short:
+		return x.inserted.Add(budgetInterval), pollAt
+	}
+	return x.inserted.Add(busyInterval), pollAt
+}
+
+// step runs the statements that are due. After an error, the next step repeats the failed one.
+func (x *exchanger) step(ctx context.Context) error {
+	if x.table == nil {
+		if err := x.prepare(ctx); err != nil {
+			return err
+		}
+	}
+	now := time.Now()
+	insertAt, pollAt := x.schedule(now)
+	if x.batch == nil && !now.Before(insertAt) {
+		x.collect(now)
+	}
+	if err := x.insert(ctx); err != nil {
+		return err
+	}
+	if x.garbage != nil || x.undeleted >= maxBatch || now.Sub(x.deleted) >= deleteInterval {
+		if err := x.delete(ctx); err != nil {
+			return err
+		}
+	}
+	if time.Now().Before(pollAt) {
+		return nil
+	}
+	return x.poll(ctx)
+}
+
+// prepare creates the table and starts the goroutines that need it.
+func (x *exchanger) prepare(ctx context.Context) error {
+	e := x.e
+	t, err := abandonable(ctx, migrateTimeout, func(ctx context.Context) (*table, error) {
+		return openTable(ctx, e.cfg.DB, &e.counters)
+	})
+	if err != nil {
+		return err
+	}
+	x.table, x.conn = t, session{table: t}
+	e.wg.Go(func() { (&janitor{table: t, limit: e.cfg.MaxTableBytes, log: e.cfg.Logger}).run(ctx, e.setTooLarge) })
+	e.wg.Go(func() { t.listen(ctx, e.mailbox, &e.listening, e.notified) })
+	return nil
+}
+
+func (e *Endpoint) setTooLarge(tooLarge bool) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.budget.trickle = tooLarge
+}
+
+// collect makes the next batch. The streams get equal shares of the budget.
+func (x *exchanger) collect(now time.Time) {
+	e := x.e
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	streams, backlog := 0, 0
+	for _, c := range e.channels {
+		n, bytes := c.backlog()
+		streams, backlog = streams+n, backlog+bytes
+	}
+	share := e.budget.grant(backlog, now)
+	if x.short = share < backlog; x.short || share > maxBatch {
+		share = min(share, maxBatch) / streams
+	}
+	x.batch, e.lastRows, x.inserted = e.lastRows, nil, now
+	listening := e.listening.Load()
+	for _, c := range e.channels {
+		if c.openingDue {
+			c.openingDue, c.waiting = false, now
+			x.batch = append(x.batch, row{c.mailbox, c.out, encodeOpening(e.cfg.Addr)})
+		}
+		var flags byte
+		if c.urgent {
+			flags = flagUrgent
+			if listening {
+				flags |= flagNotified
+			}
+		}
+		r, ok := c.nextRow(flags, share, now)
+		if !ok {
+			continue
+		}
+		x.batch = append(x.batch, r)
+		if c.urgent && listening {
+			x.notify = append(x.notify, mailbox(e.cfg.Cluster, c.peer))
+		} else if c.urgent {
+			x.active = now
+		}
+		left, _ := c.backlog()
+		c.urgent = c.urgent && (left > 0 || c.inFlight >= window)
+	}
+	for _, r := range x.batch {
+		e.budget.spend(len(r.data) + rowOverhead)
+		e.counters.writtenBytes.Add(uint64(len(r.data) + rowOverhead))
+	}
+}
+
+func (x *exchanger) insert(ctx context.Context) error {
+	if x.batch == nil {
+		return nil
+	}
+	if _, err := x.conn.run(ctx, x.table.insert(x.batch, x.notify)); err != nil {
+		return err
+	}
+	x.batch, x.notify = nil, nil
+	return nil
+}
+
+// delete removes the rows that this process has read, and those of closed channels.
+func (x *exchanger) delete(ctx context.Context) error {
+	e := x.e
+	e.mu.Lock()
+	x.garbage, e.garbage = append(x.garbage, e.garbage...), nil
+	for _, c := range e.channels {
+		if c.deleted < c.read && x.undeleted > 0 {
+			x.garbage, c.deleted = append(x.garbage, span{c.in, c.deleted + 1, c.read}), c.read
+		}
+	}
+	e.mu.Unlock()
+	x.undeleted, x.deleted = 0, time.Now()
+	for len(x.garbage) > 0 {
+		n := min(len(x.garbage), maxChannels)
+		if _, err := x.conn.run(ctx, x.table.delete(x.garbage[:n])); err != nil {
+			return err
+		}
+		x.garbage = x.garbage[n:]
+	}
+	x.garbage = nil
+	return nil
+}
+
+// poll reads the new rows of the mailbox and of all channels, and then closes the channels that
+// have timed out.
+func (x *exchanger) poll(ctx context.Context) error {
+	e := x.e
+	e.mu.Lock()
+	cursors := []cursor{{e.mailbox, 0}}
+	for _, c := range e.channels {
+		cursors = append(cursors, cursor{c.in, c.read})
+	}
+	e.mu.Unlock()
+	began := time.Now()
+	rows, err := x.conn.run(ctx, x.table.poll(cursors))
+	if err != nil {
+		return err
+	}
+	slices.SortFunc(rows, func(a, b row) int { return cmp.Compare(a.seq, b.seq) })
+	now := time.Now()
+	interrupted := now.Sub(x.polled) > time.Second // by a stall, or by a pause of this process
+	x.polled, x.pollDue = began, false
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	for _, r := range rows {
+		x.receiveLocked(r, now)
+	}
+	for _, c := range e.channels {
+		switch waiting := !c.waiting.IsZero(); {
+		case waiting && interrupted && c.open:
+			c.waiting = now
+		case waiting && now.Sub(c.waiting) > ackTimeout:
+			e.closeChannelLocked(c, errNoAck)
+		case !waiting && len(c.streams) == 0 && now.Sub(c.used) > idleTimeout:
+			e.closeChannelLocked(c, net.ErrClosed)
+		}
+	}
+	return nil
+}
+
+func (x *exchanger) receiveLocked(r row, now time.Time) {
+	e := x.e
+	if r.channel == e.mailbox {
+		if opening := (span{e.mailbox, r.seq, r.seq}); !slices.Contains(e.garbage, opening) {
+			e.garbage = append(e.garbage, opening)
+			x.pollDue = e.acceptChannelLocked(r, now) || x.pollDue
+		}
+		return
+	}
+	c := e.channels[r.channel]
+	if c == nil {
+		return // an earlier row has closed it
+	}
+	wasOpen := c.open
+	x.undeleted += len(r.data)
+	flags, err := c.receive(e, r, now)
+	if err != nil {
+		e.cfg.Logger.Debug("channel through the database closed", "peer", c.peer.String(), "err", err)
+		e.closeChannelLocked(c, err)
+		return
+	}
+	if !wasOpen {
+		e.signalLocked()
+	}
+	if flags&flagUrgent != 0 && (flags&flagNotified == 0 || !e.listening.Load()) {
+		x.active = now
+	}
+}
+
+// finish writes what the streams hold, tells the peers that the channels are closed, and deletes
+// the rows that were read. The peers delete the rest.
+func (x *exchanger) finish(ctx context.Context) {
+	x.collect(time.Now())
+	x.e.mu.Lock()
+	for _, c := range x.e.channels {
+		if c.open {
+			x.batch = append(x.batch, c.lastRow())
+		} else {
+			x.e.garbage = append(x.e.garbage, c.leftovers()...)
+		}
+	}
+	x.e.mu.Unlock()
+	if x.insert(ctx) == nil {
+		_ = x.delete(ctx) // a janitor deletes what is left
+	}
+}

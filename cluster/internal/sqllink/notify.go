@@ -1,0 +1,129 @@
+package sqllink
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"reflect"
+	"sync/atomic"
+	"time"
+
+	"github.com/nines-go/nines/internal/backoff"
+	"github.com/nines-go/nines/internal/dialect"
+)
+
+// listenCheckInterval is how often a listening connection is tested.
+const listenCheckInterval = 5 * time.Second
+
+var errCannotListen = errors.New("the connection cannot receive notifications")
+
+func notificationChannel(mailbox int64) string { return fmt.Sprintf("nines_links_%x", uint64(mailbox)) }
+
+// listen wakes notified for each notification to a mailbox, until ctx ends. It sets listening while
+// notifications arrive, and returns at once if they never can. They only save time, because the
+// exchange loop also polls.
+func (t *table) listen(ctx context.Context, mailbox int64, listening *atomic.Bool, notified chan struct{}) {
+	if t.dialect != dialect.Postgres {
+		return
+	}
+	release := t.reserve()
+	if release == nil {
+		return
+	}
+	defer release()
+	for {
+		generation := t.generation()
+		conn, err := t.connect(ctx)
+		if err == nil {
+			var l *listener
+			l, err = abandonable(ctx, statementTimeout, func(ctx context.Context) (*listener, error) {
+				return t.subscribe(ctx, conn, mailbox)
+			})
+			if errors.Is(err, errCannotListen) {
+				conn.Close()
+				return
+			}
+			if err != nil {
+				go discard(conn)
+			} else {
+				listening.Store(true)
+				l.receive(ctx, notified, func() bool { return t.generation() == generation })
+				listening.Store(false)
+				discard(conn)
+			}
+		}
+		if backoff.Sleep(ctx, time.Second) != nil {
+			return
+		}
+	}
+}
+
+// listener is a *pgx.Conn, which is the only connection that offers notifications through
+// database/sql. This package imports no driver, so it finds the methods by their names. The
+// connection is used outside sql.Conn.Raw, which is safe because nothing else uses its sql.Conn
+// until that is discarded.
+type listener struct {
+	conn pgxConn
+	wait reflect.Value // func(context.Context) (*pgconn.Notification, error)
+}
+
+type pgxConn interface {
+	Ping(context.Context) error
+	Close(context.Context) error
+}
+
+// subscribe makes conn listen to a mailbox. A pooler would pass the listening session on to other
+// clients, so subscribe requires the server's own process ID, which a pooler replaces.
+func (t *table) subscribe(ctx context.Context, conn *sql.Conn, mailbox int64) (*listener, error) {
+	var l listener
+	var session interface{ PID() uint32 }
+	if err := conn.Raw(func(driverConn any) error {
+		c := callGetter(reflect.ValueOf(driverConn).MethodByName("Conn"))
+		if l.conn, _ = c.(pgxConn); l.conn != nil {
+			l.wait = reflect.ValueOf(c).MethodByName("WaitForNotification")
+			session, _ = callGetter(reflect.ValueOf(c).MethodByName("PgConn")).(interface{ PID() uint32 })
+		}
+		return nil
+	}); err != nil {
+		return nil, err
+	}
+	if session == nil || !l.wait.IsValid() || l.wait.Type().NumIn() != 1 || l.wait.Type().NumOut() != 2 ||
+		l.wait.Type().In(0) != reflect.TypeFor[context.Context]() {
+		return nil, errCannotListen
+	}
+	var pid int64
+	if err := t.query(ctx, conn, `SELECT pg_backend_pid()`, nil, func(r *sql.Rows) error { return r.Scan(&pid) }); err != nil {
+		return nil, err
+	}
+	if pid != int64(session.PID()) {
+		return nil, errCannotListen
+	}
+	return &l, t.exec(ctx, conn, `LISTEN `+notificationChannel(mailbox))
+}
+
+// callGetter returns the result of a method without arguments, or nil if there is no such method.
+func callGetter(method reflect.Value) any {
+	if !method.IsValid() || method.Type().NumIn() != 0 || method.Type().NumOut() != 1 {
+		return nil
+	}
+	return method.Call(nil)[0].Interface()
+}
+
+// receive passes notifications on until ctx ends, the connection fails or isCurrent returns false.
+// It then closes the connection, so that a pgxpool behind the sql.DB does not reuse it.
+func (l *listener) receive(ctx context.Context, notified chan struct{}, isCurrent func() bool) {
+	for healthy := true; healthy && isCurrent(); {
+		period, cancel := context.WithTimeout(ctx, listenCheckInterval)
+		for period.Err() == nil && l.wait.Call([]reflect.Value{reflect.ValueOf(period)})[1].IsZero() {
+			wake(notified)
+		}
+		cancel()
+		check, cancel := context.WithTimeout(ctx, statementTimeout)
+		healthy = ctx.Err() == nil && l.conn.Ping(check) == nil
+		cancel()
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), closeTimeout)
+	defer cancel()
+	_ = l.conn.Close(ctx)
+}

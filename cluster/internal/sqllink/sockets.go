@@ -1,0 +1,161 @@
+package sqllink
+
+import (
+	"bytes"
+	"errors"
+	"net"
+	"net/netip"
+	"time"
+)
+
+// placeholders is the prefix that RFC 6666 reserves for discarding traffic, so a process that dials
+// such an address reaches no host.
+var placeholders = netip.MustParsePrefix("100::/64")
+
+// Placeholder returns the address of a process without a port, given 64 random bits.
+func Placeholder(random [8]byte, port uint16) netip.AddrPort {
+	ip := placeholders.Addr().As16()
+	copy(ip[8:], random[:])
+	return netip.AddrPortFrom(netip.AddrFrom16(ip), port)
+}
+
+// IsPlaceholder reports whether addr, "IP:port", is a result of Placeholder.
+func IsPlaceholder(addr string) bool {
+	a, err := netip.ParseAddrPort(addr)
+	return err == nil && placeholders.Contains(a.Addr())
+}
+
+// Sockets returns a listener and a packet connection that combine the table with the given
+// sockets, which are nil if the process has no port. Closing either result closes its socket and
+// the Endpoint. Sockets must be called at most once.
+//
+// A datagram goes through the table if its address is an Addr, if either process has no port, or
+// if a stream to that process goes through the table. Otherwise it goes to the socket.
+func (e *Endpoint) Sockets(ln net.Listener, pc net.PacketConn) (net.Listener, net.PacketConn) {
+	l, p := &streamListener{e: e, socket: ln, errs: make(chan error)}, &packetConn{e: e, socket: pc}
+	if ln != nil {
+		e.wg.Go(l.forward)
+		e.wg.Go(p.forward)
+	}
+	closeAll := func() error {
+		if ln != nil {
+			ln.Close()
+			pc.Close()
+		}
+		e.Close()
+		return nil
+	}
+	l.close, p.close = closeAll, closeAll
+	return l, p
+}
+
+type streamListener struct {
+	e      *Endpoint
+	socket net.Listener
+	errs   chan error // the socket's errors
+	close  func() error
+}
+
+func (l *streamListener) forward() {
+	for {
+		c, err := l.socket.Accept()
+		conns, errs := l.e.accepted, l.errs
+		if err != nil {
+			conns = nil
+		} else {
+			errs = nil
+		}
+		select {
+		case conns <- c:
+		case errs <- err:
+		case <-l.e.closing:
+			if err == nil {
+				c.Close()
+			}
+			l.drain()
+			return
+		}
+	}
+}
+
+// drain closes the connections that were not accepted.
+func (l *streamListener) drain() {
+	for {
+		select {
+		case c := <-l.e.accepted:
+			c.Close()
+		default:
+			return
+		}
+	}
+}
+
+func (l *streamListener) Accept() (net.Conn, error) {
+	select {
+	case c := <-l.e.accepted:
+		return c, nil
+	case err := <-l.errs:
+		return nil, err
+	case <-l.e.closing:
+		return nil, net.ErrClosed
+	}
+}
+
+func (l *streamListener) Close() error   { return l.close() }
+func (l *streamListener) Addr() net.Addr { return net.TCPAddrFromAddrPort(l.e.cfg.Addr) }
+
+type packetConn struct {
+	e      *Endpoint
+	socket net.PacketConn
+	close  func() error
+}
+
+func (p *packetConn) forward() {
+	buf := make([]byte, 64<<10)
+	for {
+		n, from, err := p.socket.ReadFrom(buf)
+		select {
+		case <-p.e.closing:
+			return
+		default:
+		}
+		if errors.Is(err, net.ErrClosed) {
+			return
+		}
+		if err == nil { // other errors report ICMP messages about earlier datagrams
+			select {
+			case p.e.datagrams <- datagram{bytes.Clone(buf[:n]), from}:
+			default:
+			}
+		}
+	}
+}
+
+func (p *packetConn) ReadFrom(b []byte) (int, net.Addr, error) {
+	select {
+	case d := <-p.e.datagrams:
+		return copy(b, d.data), d.from, nil
+	case <-p.e.closing:
+		return 0, nil, net.ErrClosed
+	}
+}
+
+func (p *packetConn) WriteTo(b []byte, addr net.Addr) (int, error) {
+	to, err := netip.ParseAddrPort(addr.String())
+	if err != nil {
+		return 0, err
+	}
+	_, viaTable := addr.(Addr)
+	if viaTable || p.socket == nil || placeholders.Contains(to.Addr()) || p.e.Connected(to) {
+		p.e.Send(b, to)
+		return len(b), nil
+	}
+	return p.socket.WriteTo(b, addr)
+}
+
+func (p *packetConn) Close() error        { return p.close() }
+func (p *packetConn) LocalAddr() net.Addr { return Addr(p.e.cfg.Addr) }
+
+func (p *packetConn) SetDeadline(time.Time) error      { return errors.ErrUnsupported }
+func (p *packetConn) SetReadDeadline(time.Time) error  { return errors.ErrUnsupported }
+func (p *packetConn) SetWriteDeadline(time.Time) error { return errors.ErrUnsupported }

@@ -1,0 +1,241 @@
+package sqllink
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/nines-go/nines/internal/dialect"
+	"github.com/nines-go/nines/internal/migrate"
+)
+
+const migrateTimeout = 30 * time.Second
+
+// DB is the master database. If it has no method DriverName, the server is asked for its dialect.
+type DB interface {
+	querier
+	Conn(ctx context.Context) (*sql.Conn, error)
+}
+
+type querier interface {
+	ExecContext(ctx context.Context, query string, args ...any) (sql.Result, error)
+	QueryContext(ctx context.Context, query string, args ...any) (*sql.Rows, error)
+}
+
+// table writes and runs the statements. It is safe for concurrent use.
+type table struct {
+	db       DB
+	dialect  dialect.Dialect
+	counters *counters
+	// pool is db, or the router behind it. Its optional methods give the size of the pool and the
+	// generation of the master.
+	pool any
+}
+
+// openTable finds the dialect and applies the migrations.
+func openTable(ctx context.Context, db DB, counters *counters) (t *table, err error) {
+	t = &table{db: db, pool: db, counters: counters}
+	if named, ok := db.(interface{ DriverName() string }); ok {
+		t.dialect, err = dialect.Of(named.DriverName())
+	} else {
+		err = t.identify(ctx)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return t, migrate.Apply(ctx, t, ledgerName, Migrations())
+}
+
+// DriverName and Conn implement migrate.DB.
+func (t *table) DriverName() string                          { return string(t.dialect) }
+func (t *table) Conn(ctx context.Context) (*sql.Conn, error) { return t.db.Conn(ctx) }
+
+// routed is the driver connection of a handle from package dbrouter. Its methods stay valid after
+// the connection is closed.
+type routed interface {
+	DriverName() string
+	MasterDB() *sql.DB
+}
+
+// identify finds the dialect of a plain pool. If that is a handle of package dbrouter, which may
+// send reads to replicas, it switches to the handle of the master.
+func (t *table) identify(ctx context.Context) error {
+	conn, err := t.db.Conn(ctx)
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+	var router routed
+	_ = conn.Raw(func(c any) error { router, _ = c.(routed); return nil })
+	if router == nil {
+		t.dialect, err = dialect.Detect(ctx, conn)
+		return err
+	}
+	t.db, t.pool = router.MasterDB(), router
+	t.dialect, err = dialect.Of(router.DriverName())
+	return err
+}
+
+// generation returns a number that changes when package dbrouter replaces the master.
+func (t *table) generation() uint64 {
+	if g, ok := t.pool.(interface{ Generation() uint64 }); ok {
+		return g.Generation()
+	}
+	return 0
+}
+
+// statement is SQL under construction. Numbers are parameters only on PostgreSQL, whose drivers
+// cache statements by their text. MySQL's driver needs a second round trip for parameters.
+type statement struct {
+	dialect dialect.Dialect
+	text    []byte
+	args    []any
+	query   bool // it returns rows of the table
+}
+
+// add appends text, in which each ? stands for the next of values.
+func (s *statement) add(text string, values ...any) *statement {
+	for _, v := range values {
+		before, after, _ := strings.Cut(text, "?")
+		s.text, text = append(s.text, before...), after
+		switch n, isNumber := v.(int64); {
+		case s.dialect == dialect.Postgres:
+			s.args = append(s.args, v)
+			s.text = strconv.AppendInt(append(s.text, '$'), int64(len(s.args)), 10)
+		case isNumber:
+			s.text = strconv.AppendInt(s.text, n, 10)
+		default:
+			s.args, s.text = append(s.args, v), append(s.text, '?')
+		}
+	}
+	s.text = append(s.text, text...)
+	return s
+}
+
+// separator returns sep unless i is the first index of a list.
+func separator(i int, sep string) string {
+	if i == 0 {
+		return ""
+	}
+	return sep
+}
+
+// now returns an expression for the database's clock in Unix seconds.
+func (t *table) now() string {
+	switch t.dialect {
+	case dialect.Postgres:
+		return `CAST(EXTRACT(EPOCH FROM now()) AS bigint)`
+	case dialect.MySQL:
+		return `UNIX_TIMESTAMP()`
+	}
+	return `CAST(strftime('%s','now') AS INTEGER)`
+}
+
+// insert adds rows and notifies mailboxes. It may be repeated after an unknown outcome.
+func (t *table) insert(rows []row, notify []int64) *statement {
+	s := &statement{dialect: t.dialect}
+	if len(notify) > 0 {
+		s.add(`WITH inserted AS (`)
+	}
+	s.add(`INSERT INTO nines_links (channel, seq, createat, data) VALUES `)
+	for i, r := range rows {
+		s.add(separator(i, ",")+`(?,?,`+t.now()+`,?)`, r.channel, r.seq, r.data)
+	}
+	if t.dialect == dialect.MySQL {
+		return s.add(` ON DUPLICATE KEY UPDATE seq=seq`)
+	}
+	s.add(` ON CONFLICT DO NOTHING`)
+	if len(notify) > 0 {
+		s.add(`) SELECT `)
+	}
+	for i, mailbox := range notify {
+		s.add(separator(i, ",")+`pg_notify(?,'')`, notificationChannel(mailbox))
+	}
+	return s
+}
+
+// cursor selects the rows of a channel after a number.
+type cursor struct{ channel, after int64 }
+
+func (t *table) poll(cursors []cursor) *statement {
+	s := &statement{dialect: t.dialect, query: true}
+	s.add(`SELECT channel, seq, data FROM nines_links WHERE `)
+	for i, c := range cursors {
+		s.add(separator(i, " OR ")+`(channel=? AND seq>?)`, c.channel, c.after)
+	}
+	return s
+}
+
+func (t *table) delete(spans []span) *statement {
+	s := &statement{dialect: t.dialect}
+	s.add(`DELETE FROM nines_links WHERE `)
+	for i, p := range spans {
+		s.add(separator(i, " OR ")+`(channel=? AND seq BETWEEN ? AND ?)`, p.channel, p.first, p.last)
+	}
+	return s
+}
+
+// run executes a statement and returns its rows, if it is a query.
+func (t *table) run(ctx context.Context, q querier, s *statement) (found []row, err error) {
+	if !s.query {
+		return nil, t.exec(ctx, q, string(s.text), s.args...)
+	}
+	err = t.query(ctx, q, string(s.text), s.args, func(rows *sql.Rows) error {
+		var r row
+		err := rows.Scan(&r.channel, &r.seq, &r.data)
+		found = append(found, r)
+		return err
+	})
+	return found, err
+}
+
+func (t *table) exec(ctx context.Context, q querier, text string, args ...any) error {
+	t.counters.statements.Add(1)
+	_, err := q.ExecContext(ctx, text, args...)
+	return err
+}
+
+// query calls scan for each row of a query's result.
+func (t *table) query(ctx context.Context, q querier, text string, args []any, scan func(*sql.Rows) error) error {
+	t.counters.statements.Add(1)
+	rows, err := q.QueryContext(ctx, text, args...)
+	if err != nil {
+		return err
+	}
+	defer rows.Close()
+	for rows.Next() {
+		if err := scan(rows); err != nil {
+			return err
+		}
+	}
+	return rows.Err()
+}
+
+// abandonable calls fn on another goroutine, and stops waiting for it after the timeout or when ctx
+// ends. Some drivers ignore the end of a context while the server is frozen or cut off.
+func abandonable[T any](ctx context.Context, timeout time.Duration, fn func(context.Context) (T, error)) (value T, err error) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	type result struct {
+		value T
+		err   error
+	}
+	done := make(chan result, 1)
+	go func() {
+		value, err := fn(ctx)
+		done <- result{value, err}
+	}()
+	select {
+	case r := <-done:
+		return r.value, r.err
+	case <-ctx.Done():
+		if err = ctx.Err(); errors.Is(err, context.DeadlineExceeded) {
+			err = fmt.Errorf("the database has not responded within %v", timeout)
+		}
+		return value, err
+	}
+}

@@ -37,12 +37,16 @@ func (d *detector) verifyDeath(id, cause string) {
 		d.sendProbe(peer, probe{Verify: id})
 	}
 	_, rtt, _ := d.mesh.Offset(id)
+	wait := refuteTimeout + 3*rtt
+	if d.sql.serves(id) {
+		wait = max(wait, tableRoundTrip) // behind a firewall that refuses, the response comes that way
+	}
 	d.run.spawn(func() {
 		// Several short waits give the readers a turn even if this process is short of CPU time.
 		const steps = 5
 		for range steps {
 			select {
-			case <-time.After((refuteTimeout + 3*rtt) / steps):
+			case <-time.After(wait / steps):
 			case <-d.run.ctx.Done():
 				return
 			}

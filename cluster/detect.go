@@ -25,6 +25,7 @@ type detector struct {
 	messenger *messenger
 	mesh      *link.Mesh
 	transport *transport.Transport
+	sql       *sqlPaths // nil without Config.SQLLinks
 
 	lastPinged string // the last member of the previous batch of pings; only the worker uses it
 }
@@ -43,7 +44,14 @@ type probe struct {
 // tick passes the members' recent traffic to the table, and sends the pings and probes that the
 // table requests.
 func (d *detector) tick(elapsed time.Duration) {
+	outage := d.sql.state().Recovering
 	d.roster.mu.Lock()
+	if d.sql != nil {
+		for id := range d.roster.table.All() {
+			d.recordPathLocked(id)
+		}
+		d.roster.table.Excuse(outage)
+	}
 	toPing, toAsk := d.roster.table.Observe(time.Now(), elapsed, d.activity)
 	d.setHeartbeatRatesLocked()
 	d.roster.mu.Unlock()
@@ -52,6 +60,14 @@ func (d *detector) tick(elapsed time.Duration) {
 	}
 	for peer, ids := range toAsk {
 		d.sendProbe(peer, probe{Ask: ids})
+	}
+}
+
+// recordPathLocked records whether the link to a member goes through the database. A link that is
+// down keeps its last path. The caller holds roster.mu.
+func (d *detector) recordPathLocked(id string) {
+	if via, up := d.mesh.Path(id); up {
+		d.roster.table.SetDatabase(id, via == link.ViaDatabase)
 	}
 }
 

@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/nines-go/nines/cluster/internal/link"
 )
 
 // Self returns this node as a Member.
@@ -139,7 +141,11 @@ func (n *Node) updatePaths() {
 	for _, id := range ids {
 		offset, _, ok := n.mesh.Offset(id)
 		via := n.mesh.Via(id)
+		if via == link.ViaDatabase {
+			via = ""
+		}
 		n.roster.mu.Lock()
+		n.detector.recordPathLocked(id)
 		n.roster.table.SetPath(id, via, offset, ok)
 		n.roster.mu.Unlock()
 	}

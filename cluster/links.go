@@ -1,29 +1,28 @@
 package cluster
 
 import (
-	"context"
 	"encoding/json"
-	"errors"
-	"net"
 	"time"
 
 	"github.com/nines-go/nines/cluster/internal/link"
 	"github.com/nines-go/nines/cluster/internal/membership"
-	"github.com/nines-go/nines/cluster/internal/transport"
 )
 
 // initLinks creates the links and the components that depend on them, and routes the events of the
 // links to the components. The transport must be open, and the node's ID final.
 func (n *Node) initLinks() error {
-	n.relayer = &relayer{network: n.cfg.Network, run: &n.run, roster: &n.roster, transport: n.transport}
+	n.relayer = &relayer{
+		dialTCP: tcpOnly(n.cfg.Network), sql: n.sql, run: &n.run, roster: &n.roster, transport: n.transport,
+	}
 	n.detector = &detector{
 		timeout: n.timings().dial,
-		run:     &n.run, roster: &n.roster, messenger: &n.messenger, transport: n.transport,
+		run:     &n.run, roster: &n.roster, messenger: &n.messenger, transport: n.transport, sql: n.sql,
 	}
 	mesh, err := link.New(link.Config{
 		Self: n.ID(), Cluster: n.cfg.ClusterName, Logger: n.log, Retain: n.queueLimit,
 		Compress: n.cfg.Compress, Protocol: n.protocol,
-		Dial: n.dialLink, Relay: n.relayer.dial, Trusts: n.transport.Trusts,
+		Dial: n.relayer.dialDirect, Relay: n.relayer.dial, Trusts: n.transport.Trusts,
+		Races: n.sql.serves, OnDatabaseWrite: n.sql.hurry,
 		OnFrame: n.handleControl, Taker: n.messenger.newReceiver,
 		Included: func(id string) bool {
 			n.roster.update(func(t *membership.Table, now time.Time) { t.Handshake(id, now) })
@@ -32,7 +31,10 @@ func (n *Node) initLinks() error {
 		OnAbsence: func() { n.roster.absences.Add(1) },
 		OnUp: func(id string) {
 			n.messenger.connections.up(id)
-			n.roster.update(func(t *membership.Table, now time.Time) { t.LinkUp(id, now) })
+			n.roster.update(func(t *membership.Table, now time.Time) {
+				t.LinkUp(id, now)
+				n.detector.recordPathLocked(id)
+			})
 			n.roster.dialAfterReturn()
 			n.announcer.greet(id)
 		},
@@ -87,18 +89,6 @@ func (n *Node) handleControl(from string, _ link.Lane, b []byte) {
 			n.detector.handleReportedDeaths(ids)
 		}
 	}
-}
-
-// dialLink opens a stream to a member's port, unless its address is unknown or belongs to another
-// process.
-func (n *Node) dialLink(ctx context.Context, id string) (net.Conn, error) {
-	n.roster.mu.Lock()
-	addr, superseded := n.roster.table.Get(id).Addr, n.roster.table.Superseded(id)
-	n.roster.mu.Unlock()
-	if addr == "" || superseded || addr == n.Addr() {
-		return nil, errors.New("its address is not known")
-	}
-	return n.transport.Dial(ctx, addr, transport.KindLink)
 }
 
 // adjustLinkLocked applies a member's new state to its link. It runs under the same lock as the

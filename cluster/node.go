@@ -31,6 +31,7 @@ type Node struct {
 	events    eventLog
 	checks    customChecks
 	hooks     *hookQueue
+	sql       *sqlPaths // nil without Config.SQLLinks
 
 	// Run creates these before it closes run.running. They stay nil with Config.Single.
 	transport *transport.Transport
@@ -81,7 +82,7 @@ func (n *Node) initComponents() {
 	self := &membership.Info{
 		ID: newID(), Name: cfg.NodeName, Version: cfg.Version, Schema: cfg.Schema,
 		Started: now.UnixMilli(), Revision: 1, Zone: cfg.Zone, ServicePort: cfg.ServicePort,
-		Keyless: len(cfg.Keys) == 0, Tags: map[string]string{},
+		Keyless: len(cfg.Keys) == 0, SQLLinks: cfg.SQLLinks != nil && !cfg.Single, Tags: map[string]string{},
 	}
 	tableConfig := membership.Config{
 		Timeouts: n.timings().detector, ForgetAfter: cfg.ForgetAfter, RequireLink: cfg.TLS != nil,
@@ -115,6 +116,10 @@ func (n *Node) initComponents() {
 	}
 	n.events = eventLog{log: n.log, recorded: map[string]recordedState{}}
 	n.hooks = newHookQueue()
+	if self.SQLLinks {
+		n.sql = &sqlPaths{Network: cfg.Network, cfg: *cfg.SQLLinks, roster: &n.roster, mute: map[string]time.Time{}}
+		cfg.Network = n.sql
+	}
 }
 
 // ID returns the ID of this process, a UUID that sorts by start time. If this host's clock is
@@ -122,8 +127,8 @@ func (n *Node) initComponents() {
 func (n *Node) ID() string { return n.roster.selfID() }
 
 // Addr returns the advertised address as "IP:port". It is empty before Run has opened the port, and
-// with Single.
-func (n *Node) Addr() string { return n.roster.selfAddr() }
+// with Single or SQLLinks.Only.
+func (n *Node) Addr() string { return publicAddr(n.roster.selfAddr()) }
 
 // Alive returns the sorted IDs of the members in this node's view, including itself and members
 // that are suspect or draining. It returns nil until the view has settled, and after Run has ended.

@@ -1,8 +1,11 @@
 package cluster
 
 import (
+	"net/netip"
 	"slices"
 	"time"
+
+	"github.com/nines-go/nines/cluster/internal/sqllink"
 )
 
 const (
@@ -16,10 +19,14 @@ func maxPongAge(members int) time.Duration {
 	return 3 * pingInterval * time.Duration(max(1, (members+pingBatchSize-1)/pingBatchSize))
 }
 
-// ping sends several UDP pings to addr. handlePong receives the responses.
+// ping sends several UDP pings to addr, and one through the table of SQLLinks, so that a member
+// does not fail before its link has moved there. handlePong receives the responses.
 func (d *detector) ping(addr string) {
 	for range pingCopies {
 		d.transport.Ping(addr)
+	}
+	if to, err := netip.ParseAddrPort(addr); err == nil && d.sql != nil {
+		d.transport.PingAddr(sqllink.Addr(to))
 	}
 }
 

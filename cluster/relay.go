@@ -21,6 +21,8 @@ const (
 	relayIdleTimeout = 10 * time.Second
 	relayBufferSize  = 64 << 10
 	relayDialTimeout = 2 * time.Second
+	// relayStagger separates the starts of the routes when a link tries all of them at once.
+	relayStagger = 30 * time.Millisecond
 )
 
 // A relay responds to a request with one of these status bytes.
@@ -37,9 +39,10 @@ const (
 // The dialing node asks the relay for a stream to the target's port, and then authenticates to the
 // target inside that stream, so the relay can neither read nor alter the traffic. The link's
 // sequence numbers and acknowledgements work end to end, so switching between the direct and the
-// relayed path loses no message.
+// relayed path loses no message. The table of SQLLinks is the relay of last resort.
 type relayer struct {
-	network   Network
+	dialTCP   openFunc
+	sql       *sqlPaths // nil without Config.SQLLinks
 	run       *runState
 	roster    *roster
 	mesh      *link.Mesh
@@ -48,9 +51,66 @@ type relayer struct {
 	active atomic.Int64 // the number of streams that this node is forwarding
 }
 
-// dial opens a stream to a member through the first candidate that can relay it, and returns that
-// relay's ID.
+// openFunc opens a connection to an address, without authenticating it.
+type openFunc func(ctx context.Context, addr string) (net.Conn, error)
+
+// connect opens an authenticated stream to addr and writes header, which begins with its kind.
+func (r *relayer) connect(ctx context.Context, open openFunc, addr string, header ...byte) (net.Conn, error) {
+	raw, err := open(ctx, addr)
+	if err != nil {
+		return nil, err
+	}
+	c, err := r.transport.Client(ctx, raw)
+	if err != nil {
+		return nil, err
+	}
+	if _, err := c.Write(header); err != nil {
+		c.Close()
+		return nil, err
+	}
+	return c, nil
+}
+
+// connectMember is like connect for a member's address. It fails if that is unknown or belongs to
+// another process.
+func (r *relayer) connectMember(ctx context.Context, open openFunc, id string, header ...byte) (net.Conn, error) {
+	r.roster.mu.Lock()
+	addr := r.roster.table.Get(id).Addr
+	known := addr != "" && addr != r.roster.addr && !r.roster.table.Superseded(id)
+	r.roster.mu.Unlock()
+	if !known {
+		return nil, errors.New("its address is not known")
+	}
+	return r.connect(ctx, open, addr, header...)
+}
+
+// dialDirect opens a link's stream to a member's port.
+func (r *relayer) dialDirect(ctx context.Context, to string) (net.Conn, error) {
+	return r.connectMember(ctx, r.dialTCP, to, transport.KindLink)
+}
+
+// dial implements link.Config.Relay. If the link may use the table, dial races all routes, because
+// in a partition the better ones fail only by timing out.
 func (r *relayer) dial(ctx context.Context, to string) (c net.Conn, via string, err error) {
+	if !r.sql.serves(to) {
+		return r.dialRelayed(ctx, to)
+	}
+	direct := func(ctx context.Context) (net.Conn, string, error) {
+		c, err := r.dialDirect(ctx, to)
+		return c, "", err
+	}
+	relayed := func(ctx context.Context) (net.Conn, string, error) { return r.dialRelayed(ctx, to) }
+	table := func(ctx context.Context) (net.Conn, string, error) {
+		header := append([]byte{transport.KindRelayed}, transport.ShortString(link.ViaDatabase)...)
+		c, err := r.connectMember(ctx, r.sql.dialTable, to, header...)
+		return c, link.ViaDatabase, err
+	}
+	return race(ctx, route{0, direct}, route{relayStagger, relayed}, route{relayStagger, table})
+}
+
+// dialRelayed opens a stream to a member through the first candidate that can relay it, and returns
+// that relay's ID.
+func (r *relayer) dialRelayed(ctx context.Context, to string) (c net.Conn, via string, err error) {
 	var errs []error
 	for id, addr := range r.candidates(to) {
 		if c, err := r.dialThrough(ctx, id, addr, to); err == nil {
@@ -100,7 +160,7 @@ func (r *relayer) candidates(to string) func(yield func(id, addr string) bool) {
 // dialThrough asks the relay with the given ID and address for a stream to a member. It then
 // authenticates to that member and tells it the relay's ID.
 func (r *relayer) dialThrough(ctx context.Context, id, addr, to string) (_ net.Conn, err error) {
-	c, err := r.transport.Dial(ctx, addr, transport.KindRelay)
+	c, err := r.connect(ctx, r.dialTCP, addr, transport.KindRelay)
 	if err != nil {
 		return nil, err
 	}
@@ -158,7 +218,7 @@ func (r *relayer) serve(from net.Conn) {
 		return
 	}
 	ctx, cancel := context.WithTimeout(r.transport.Context(), relayDialTimeout)
-	raw, err := r.network.Dial(ctx, addr)
+	raw, err := r.dialTCP(ctx, addr)
 	cancel()
 	if err != nil {
 		refuse(relayDialFailed)

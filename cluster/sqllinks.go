@@ -30,9 +30,9 @@ type SQLLinks struct {
 	Only bool
 
 	// MaxBytesPerSecond limits the bytes that this node writes to the table, for all peers together.
-	// Messages wait while the budget is used up. After 5 s of that, the links through the table
-	// count as missing when the nodes decide which of them serve. The default is 8 MiB, and the
-	// minimum 64 KiB.
+	// Messages wait while the budget is used up. After 5 s of that, a node without Only stops using
+	// the table for 30 s, and its links fail as they would without SQLLinks. The default is 8 MiB,
+	// and the minimum 64 KiB.
 	MaxBytesPerSecond int
 
 	// MaxTableBytes is the size of the table, including deleted rows that an old snapshot keeps,

@@ -30,6 +30,14 @@ type Stats struct {
 	Backpressure  uint64 // posts that were refused or had to wait
 	Reconnections uint64
 
+	// CertificateExpiry is when this node's certificate, or an authority of its chain, expires. It
+	// is zero without Config.TLS, and before Run.
+	CertificateExpiry time.Time
+
+	// These count the use of the table of SQLLinks: all statements, the attempts that failed, and
+	// the bytes that were charged to its budget.
+	SQLStatements, SQLErrors, SQLBytes uint64
+
 	Events map[string]uint64 // the number of events of each Kind
 	Peers  []PeerStats       // the peers with a link, sorted by ID
 }
@@ -49,7 +57,7 @@ type PeerStats struct {
 // Stats returns the current metrics.
 func (n *Node) Stats() Stats {
 	n.roster.mu.Lock()
-	s := Stats{ID: n.roster.id, Addr: n.roster.addr, Pauses: n.roster.pause.count.Load()}
+	s := Stats{ID: n.roster.id, Addr: publicAddr(n.roster.addr), Pauses: n.roster.pause.count.Load()}
 	for _, e := range n.roster.table.All() {
 		switch {
 		case e.InView:
@@ -71,10 +79,14 @@ func (n *Node) Stats() Stats {
 	// Run sets these components before it closes run.running, so they need no lock.
 	w := n.transport.Stats()
 	s.Refused, s.TurnedAway, s.Forged = w.Refused, w.TurnedAway, w.Forged
-	s.HealthScore = n.gossip.list.GetHealthScore()
+	s.CertificateExpiry = w.CertificateExpiry
+	table := n.sql.state()
+	s.SQLStatements, s.SQLErrors, s.SQLBytes = table.Statements, table.Errors, table.WrittenBytes
+	s.HealthScore = n.gossip.healthScore()
 	for id, p := range n.mesh.Stats().Peers {
 		s.Peers = append(s.Peers, PeerStats{
 			ID: id, Up: p.Up, SentBytes: p.SentBytes, ReceivedBytes: p.RecvBytes, Retained: p.Retained, Backpressure: p.Backpressure, RTT: p.RTT,
+			Database: p.Database,
 		})
 		if p.Up {
 			s.Links++

@@ -288,5 +288,6 @@ func exportMember(t *membership.Table, e membership.Member, now time.Time) Membe
 			m.Addr = in.Addr
 		}
 	}
+	m.Addr = publicAddr(m.Addr)
 	return m
 }

@@ -10,19 +10,19 @@ import (
 	"github.com/nines-go/nines/cluster/internal/transport"
 )
 
-// openTransport opens the node's port and chooses the address to advertise. The caller sets the
-// callbacks in tc.
+// openTransport opens the node's port and the table of SQLLinks, and chooses the address to
+// advertise. The caller sets the callbacks in tc.
 func (n *Node) openTransport(ctx context.Context, tc transport.Config) (_ *transport.Transport, adv advertised, err error) {
-	host, port, _ := splitAddr(n.cfg.BindAddr)
-	field, value := "BindAddr", n.cfg.BindAddr
-	if port < 0 {
-		port = cmp.Or(n.cfg.GossipPort, DefaultPort)
-		field, value = "GossipPort", strconv.Itoa(port)
+	var ln net.Listener
+	var pc net.PacketConn
+	if n.sql != nil && n.sql.cfg.Only {
+		adv = placeholderAddress()
+	} else if ln, pc, adv, err = openPort(ctx, &n.cfg); err != nil {
+		return nil, adv, err
 	}
-	ln, pc, err := transport.Listen(ctx, n.cfg.Network, host, port)
-	if err != nil {
-		const remedy = "name an address of this host and a port that no other process or Node uses, or port 0 for a free one"
-		return nil, adv, &listenError{field, value, remedy, err}
+	if n.sql != nil {
+		ln, pc = n.sql.open(n.cfg.ClusterName, adv, n.log, ln, pc)
+		n.Judge(n.sql.reasons)
 	}
 	defer func() {
 		if err != nil {
@@ -30,9 +30,6 @@ func (n *Node) openTransport(ctx context.Context, tc transport.Config) (_ *trans
 			pc.Close()
 		}
 	}()
-	if adv, err = chooseAddress(ctx, &n.cfg, ln.Addr().(*net.TCPAddr)); err != nil {
-		return nil, adv, err
-	}
 	if err := n.secureTransport(ctx, &tc); err != nil {
 		return nil, adv, err
 	}
@@ -44,4 +41,24 @@ func (n *Node) openTransport(ctx context.Context, tc transport.Config) (_ *trans
 		return nil, adv, fmt.Errorf("cluster: %w", err)
 	}
 	return t, adv, nil
+}
+
+// openPort listens for TCP and UDP, and chooses the address to advertise.
+func openPort(ctx context.Context, cfg *Config) (ln net.Listener, pc net.PacketConn, adv advertised, err error) {
+	host, port, _ := splitAddr(cfg.BindAddr)
+	field, value := "BindAddr", cfg.BindAddr
+	if port < 0 {
+		port = cmp.Or(cfg.GossipPort, DefaultPort)
+		field, value = "GossipPort", strconv.Itoa(port)
+	}
+	if ln, pc, err = transport.Listen(ctx, cfg.Network, host, port); err != nil {
+		const remedy = "name an address of this host and a port that no other process or Node uses, or port 0 for a free one"
+		return nil, nil, adv, &listenError{field, value, remedy, err}
+	}
+	if adv, err = chooseAddress(ctx, cfg, ln.Addr().(*net.TCPAddr)); err != nil {
+		ln.Close()
+		pc.Close()
+		return nil, nil, adv, err
+	}
+	return ln, pc, adv, nil
 }

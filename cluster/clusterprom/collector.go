@@ -59,6 +59,9 @@ var statMetrics = []statMetric{
 	{"link_retained_bytes", "Bytes that peers have not acknowledged yet: the queue to them.", gauge, func(s *cluster.Stats) float64 { return float64(s.Retained) }},
 	{"link_backpressure_total", "Messages that were refused or had to wait because a peer's credit was used up.", counter, func(s *cluster.Stats) float64 { return float64(s.Backpressure) }},
 	{"link_reconnections_total", "Connections to peers made again after one was lost.", counter, func(s *cluster.Stats) float64 { return float64(s.Reconnections) }},
+	{"sql_link_statements_total", "Statements run on the table of SQLLinks.", counter, func(s *cluster.Stats) float64 { return float64(s.SQLStatements) }},
+	{"sql_link_errors_total", "Failed attempts to use the table of SQLLinks.", counter, func(s *cluster.Stats) float64 { return float64(s.SQLErrors) }},
+	{"sql_link_written_bytes_total", "Bytes charged to the budget of SQLLinks.", counter, func(s *cluster.Stats) float64 { return float64(s.SQLBytes) }},
 	{"refused_total", "Connections and datagrams refused: forged, replayed, of another cluster or a foreign protocol.", counter, func(s *cluster.Stats) float64 { return float64(s.Refused) }},
 	{"forged_datagrams_total", "Of refused_total, datagrams: forged, replayed, of another cluster, or noise.", counter, func(s *cluster.Stats) float64 { return float64(s.Forged) }},
 	{"turned_away_total", "Connections dropped before they proved the key because there were too many.", counter, func(s *cluster.Stats) float64 { return float64(s.TurnedAway) }},
@@ -68,6 +71,7 @@ type collector struct {
 	source Source
 	stats  []*prometheus.Desc // parallel to statMetrics
 	members, events, level, findings, info, started, ready,
+	certificate, peerDatabase,
 	peerUp, peerOffset, peerSince, peerRTT, peerSent, peerReceived, peerQueue *prometheus.Desc
 }
 
@@ -93,6 +97,9 @@ func NewCollector(n Source, labels prometheus.Labels) prometheus.Collector {
 		peerOffset: desc("peer_clock_offset_seconds", "The peer's clock minus this node's, measured over the link.", "peer", "address"),
 		peerSince:  desc("peer_fate_since_timestamp_seconds", "When the peer came into its present fate, in seconds since the epoch.", "peer", "address", "fate"),
 
+		certificate: desc("certificate_expiry_timestamp_seconds", "When this node's certificate, or an authority of its chain, expires, in seconds since the epoch. Absent without TLS."),
+
+		peerDatabase: desc("peer_database", "1 while the link to the peer goes through the database.", "peer", "address"),
 		peerRTT:      desc("peer_rtt_seconds", "Round trip of the link to the peer, the best of late.", "peer", "address"),
 		peerSent:     desc("peer_sent_bytes_total", "Bytes of frames sent to the peer's present process, repeats not counted.", "peer", "address"),
 		peerReceived: desc("peer_received_bytes_total", "Bytes of frames received from the peer's present process.", "peer", "address"),
@@ -110,7 +117,7 @@ func (c *collector) Describe(out chan<- *prometheus.Desc) {
 		out <- d
 	}
 	for _, d := range []*prometheus.Desc{
-		c.members, c.events, c.level, c.findings, c.info, c.started, c.ready,
+		c.members, c.events, c.level, c.findings, c.info, c.started, c.ready, c.certificate, c.peerDatabase,
 		c.peerUp, c.peerOffset, c.peerSince, c.peerRTT, c.peerSent, c.peerReceived, c.peerQueue,
 	} {
 		out <- d
@@ -122,6 +129,9 @@ func (c *collector) Collect(out chan<- prometheus.Metric) {
 	stats := c.source.Stats()
 	for i, f := range statMetrics {
 		out <- prometheus.MustNewConstMetric(c.stats[i], f.kind, f.value(&stats))
+	}
+	if at := stats.CertificateExpiry; !at.IsZero() {
+		out <- prometheus.MustNewConstMetric(c.certificate, gauge, float64(at.Unix()))
 	}
 	members := c.source.Members()
 	c.collectMembers(out, &stats, members)
@@ -153,6 +163,9 @@ func (c *collector) collectMembers(out chan<- prometheus.Metric, stats *cluster.
 			continue
 		}
 		key := [2]string{cmp.Or(m.Name, "unknown"), m.Addr}
+		if m.Addr == "" && m.Name != "" {
+			key[1] = m.ID // nodes without a port often share their host name too
+		}
 		other := peers[key]
 		if m.State != cluster.FateLeft && (m.Linked && !other.Linked || m.Linked == other.Linked && m.ID >= other.ID) {
 			peers[key] = m
@@ -169,6 +182,7 @@ func (c *collector) collectMembers(out chan<- prometheus.Metric, stats *cluster.
 			send(c.peerOffset, m.ClockOffset.Seconds(), key[0], key[1])
 		}
 		if p, ok := links[m.ID]; ok {
+			send(c.peerDatabase, boolValue(p.Database), key[0], key[1])
 			send(c.peerRTT, p.RTT.Seconds(), key[0], key[1])
 			send(c.peerQueue, float64(p.Retained), key[0], key[1])
 			out <- prometheus.MustNewConstMetric(c.peerSent, counter, float64(p.SentBytes), key[0], key[1])

@@ -41,6 +41,9 @@ const (
 	maxID         = 255
 )
 
+// ViaDatabase takes the place of a relay's ID for a connection through the database.
+const ViaDatabase = "database"
+
 // Config configures a Mesh. Self, Cluster, Dial and OnFrame are required.
 type Config struct {
 	Self    string // ID of this process, unique for each start
@@ -56,6 +59,14 @@ type Config struct {
 	// succeeds again. It returns ErrNoRelay if no process can relay at the moment. If Relay is nil,
 	// this process only dials directly.
 	Relay func(ctx context.Context, id string) (c net.Conn, via string, err error)
+
+	// Races reports whether Relay tries all routes to a process at once, the direct one included.
+	// The link then calls Relay without waiting for Dial to fail. Nil means false.
+	Races func(id string) bool
+
+	// OnDatabaseWrite is called before payloads, as opposed to heartbeats, are written to a
+	// connection via ViaDatabase. It may be nil, and must not block.
+	OnDatabaseWrite func()
 
 	// Trusts reports whether a connection may still be used. It is called at the end of each
 	// handshake, under the link's lock, and by CloseUntrusted. If it is nil, all connections are

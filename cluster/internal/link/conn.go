@@ -140,7 +140,11 @@ func (c *conn) writeLoop() error {
 		joined  = make([]byte, 0, maxJoinedWrite)
 		bufs    [][]byte
 		pinned  []*chunk
+		quantum = liveQuantum
 	)
+	if c.via == ViaDatabase {
+		quantum = bulkQuantum // a small byte budget must not delay the heartbeats for long
+	}
 	for {
 		p.mu.Lock()
 		for i, ch := range pinned {
@@ -155,8 +159,8 @@ func (c *conn) writeLoop() error {
 		}
 		evict := c.evict
 		if !evict {
-			bufs, pinned = p.out[Control].gather(bufs, pinned, liveQuantum)
-			bufs, pinned = p.out[Live].gather(bufs, pinned, liveQuantum)
+			bufs, pinned = p.out[Control].gather(bufs, pinned, quantum)
+			bufs, pinned = p.out[Live].gather(bufs, pinned, quantum)
 			bufs, pinned = p.out[Bulk].gather(bufs, pinned, bulkQuantum)
 		}
 		c.idle = len(bufs) == 0
@@ -169,6 +173,9 @@ func (c *conn) writeLoop() error {
 			case <-c.stop:
 				return net.ErrClosed
 			}
+		}
+		if hurry := p.m.cfg.OnDatabaseWrite; c.via == ViaDatabase && len(pinned) > 0 && hurry != nil {
+			hurry()
 		}
 		err := c.send(bufs, joined)
 		if err != nil || evict {

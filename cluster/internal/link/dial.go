@@ -33,6 +33,8 @@ const (
 	stableConnAge = time.Second
 	// directTimeout replaces attemptTimeout for direct dials if a relay can be tried next.
 	directTimeout = time.Second
+	// probeTimeout replaces it for the probes that precede a race of all routes.
+	probeTimeout = 250 * time.Millisecond
 	// minRelayBackoff is the wait after the first failure of Config.Relay. It doubles with each
 	// failure, up to maxRelayBackoff.
 	minRelayBackoff = time.Second
@@ -53,11 +55,15 @@ const (
 // the link is down and is either wanted or has probes left. Each round tries a direct dial, then
 // possibly a relay, and then waits. While the link is relayed, the loop periodically tries to
 // upgrade it to a direct connection.
+//
+// If Config.Races is true, a round is a single call of Relay. Only the probes after the loss of a
+// direct connection come first, for as long as they fail quickly.
 func (p *peer) dialLoop() {
 	refused, failures := 0, 0
 	// dials selects every third dial for the long timeout. Connect does not reset it, or frequent
 	// calls would prevent the long timeout from ever being used.
 	dials := 0
+	timedOut := false // a dial has timed out since the link was last up
 	// Relay attempts have their own backoff, because each costs a handshake with another process
 	// and none can succeed if the peer's host is down.
 	var relay struct {
@@ -79,10 +85,12 @@ func (p *peer) dialLoop() {
 			relay.backoff, relay.next = minRelayBackoff, time.Time{}
 		}
 		short := p.shortConns
+		mustProbe := !p.wanted ||
+			p.connLost && p.lastVia == "" && !p.deathReported && !timedOut && failures < deathProbes
 		upgradeDue := p.upgradeTimerLocked()
 		p.mu.Unlock()
 		if !needDial {
-			dials = 0
+			dials, timedOut = 0, false
 			select {
 			case <-p.dialWake:
 			case <-upgradeDue:
@@ -108,7 +116,16 @@ func (p *peer) dialLoop() {
 			timeout = longAttemptTimeout
 		}
 		dials++
-		err := p.dial(timeout, direct)
+		route := direct
+		races := p.m.cfg.Races != nil && p.m.cfg.Races(p.id)
+		if races && mustProbe {
+			timeout = probeTimeout
+		} else if races {
+			route, timeout = relayed, max(timeout, attemptTimeout)
+		}
+		began := time.Now()
+		err := p.dial(timeout, route)
+		timedOut = timedOut || time.Since(began) >= timeout
 		if err == nil {
 			dials = 0
 			continue
@@ -127,7 +144,7 @@ func (p *peer) dialLoop() {
 		probing := p.connLost && !p.deathReported && failures < deathProbes
 		// After a refusal, first find out whether the peer has died. A crash should not cause relay
 		// handshakes at once.
-		tryRelay := p.m.cfg.Relay != nil && p.wanted && !p.dialNow &&
+		tryRelay := p.m.cfg.Relay != nil && !races && p.wanted && !p.dialNow &&
 			(refused == 0 || failures > deathRefusals)
 		p.mu.Unlock()
 		if failures == 1 || failures%64 == 0 {

@@ -414,7 +414,7 @@ func (p *peer) establish(a *attempt, c *conn, theirs positions) error {
 	// Send an ACK at once. Credit that was freed during the handshake had no connection to be sent
 	// on, and a peer without credit sends nothing that would trigger another ACK.
 	c.ackDue = true
-	p.conn, p.lastConn, p.features = c, c.id, c.features
+	p.conn, p.lastConn, p.lastVia, p.features = c, c.id, c.via, c.features
 	if c.via != "" {
 		p.upgradeAt = time.Now().Add(upgradeInterval)
 		if !p.upgradedAt.IsZero() && time.Since(p.upgradedAt) < flapWindow {

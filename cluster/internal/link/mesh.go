@@ -374,16 +374,22 @@ func (m *Mesh) Up(id string) bool {
 // Via returns the ID of the process that relays the link to id. It returns "" if the link is direct
 // or down.
 func (m *Mesh) Via(id string) string {
+	via, _ := m.Path(id)
+	return via
+}
+
+// Path is like Via, and also reports whether the link has a working connection.
+func (m *Mesh) Path(id string) (via string, up bool) {
 	p := m.peer(id)
 	if p == nil {
-		return ""
+		return "", false
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.conn == nil || !p.up {
-		return ""
+		return "", false
 	}
-	return p.conn.via
+	return p.conn.via, true
 }
 
 // Offset returns how far a process's clock is ahead of the local one, and the round-trip time of

@@ -48,8 +48,9 @@ type peer struct {
 	handshake *attempt // the handshake in progress, or nil
 	dials     uint64
 
-	connLost      bool // a connection ended and none has replaced it
-	probesLeft    int  // dials left to detect the peer's death even if it is not wanted
+	lastVia       string // conn.via of the most recently established connection
+	connLost      bool   // a connection ended and none has replaced it
+	probesLeft    int    // dials left to detect the peer's death even if it is not wanted
 	deathReported bool
 	dialNow       bool // dialLoop must reset its backoff and dial at once
 	shortConns    int  // consecutive connections that ended early and without progress
@@ -147,6 +148,9 @@ func (p *peer) setUpLocked(up bool) {
 	if p.up = up; up {
 		p.unreachable, p.suspended = false, false
 		p.m.queueEvent(p.m.cfg.OnUp, p.id)
+		if a := p.handshake; a != nil && a.route == relayed && !a.helloSent {
+			a.cancel() // the silent connection works again
+		}
 	} else {
 		p.m.queueEvent(p.m.cfg.OnDown, p.id)
 		if a := p.handshake; a != nil && a.route == upgrade && !a.helloSent {

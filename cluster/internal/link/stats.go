@@ -10,6 +10,7 @@ type Stats struct {
 // PeerStats holds the state and counters of one link. SentBytes and RecvBytes start from zero in
 // each session.
 type PeerStats struct {
+	Database             bool // the link is up via ViaDatabase
 	Up                   bool
 	Connections          uint64 // handshakes completed
 	SentBytes, RecvBytes uint64 // sequenced frames, excluding retransmissions
@@ -28,6 +29,7 @@ func (m *Mesh) Stats() Stats {
 			Up: p.up, Connections: p.stats.connections, RepeatedBytes: p.stats.retransmittedBytes,
 			Retained: p.retainedLocked(), Backpressure: p.stats.backpressure,
 		}
+		ps.Database = p.up && p.conn != nil && p.conn.via == ViaDatabase
 		for l := range lanes {
 			ps.SentBytes += p.out[l].sent
 			ps.RecvBytes += p.recv[l].bytes

@@ -90,6 +90,16 @@ func (e *Member) observe(now time.Time, elapsed time.Duration, a Activity) {
 	}
 }
 
+// Excuse records whether this node is in or just past an outage of its database. If so, it discards
+// the silence of the members whose links depend on the database, which keeps them from failing.
+func (t *Table) Excuse(outage bool) {
+	for _, e := range t.members {
+		if e.Excused = outage && e.Database && e.InView; e.Excused {
+			e.silence, e.unresponsive, e.agreeing = 0, 0, nil
+		}
+	}
+}
+
 // neighbors returns the members before and after this node on the ring of the view.
 func (t *Table) neighbors() (before, after string) {
 	n := len(t.view)

@@ -18,6 +18,7 @@ type Info struct {
 	Addr              string            // the advertised address
 	Draining, Left    bool              `json:",omitempty"`
 	Keyless           bool              `json:",omitempty"`
+	SQLLinks          bool              `json:",omitempty"` // it reads the table of links
 	Tags              map[string]string `json:",omitempty"`
 	Dead              []string          `json:",omitempty"` // members that the sender considers dead
 	Gone              map[string]int64  `json:",omitempty"` // seconds since each graceful leave

@@ -37,10 +37,9 @@ type Member struct {
 	Relay        string        // the member that relays its link, if any
 	Offset       time.Duration // its clock minus the local one
 
-	Database  bool // its link goes through the database, or did when it was last up
-	Throttled bool // Database is set, and this node's byte budget has stayed exhausted
-	// Excused is set with Database while this node cannot use the database, and shortly afterwards.
-	// The member's silence then proves nothing, and this node may be missing its messages.
+	Database bool // its link goes through the database, or did when it was last up
+	// Excused is set for a member of the view with Database while this node cannot use the database,
+	// and shortly afterwards. Its silence then proves nothing, and this node may be missing its messages.
 	Excused bool
 
 	First       time.Time // when it became known
@@ -65,9 +64,6 @@ type Member struct {
 
 // Down reports whether the member is dead or failed.
 func (e Member) Down() bool { return !e.Left && (e.Dead || e.Failed) }
-
-// Working reports whether the member's link is up and is not held back by the byte budget.
-func (e Member) Working() bool { return e.Linked && !e.Throttled }
 
 // OnlyReported reports whether nothing is known of the process except that it has left.
 func (e Member) OnlyReported() bool { return e.Left && e.Info == nil && e.Addr == "" }

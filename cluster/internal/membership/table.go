@@ -279,6 +279,13 @@ func (t *Table) Settled() bool { return t.settled }
 // InGrace reports whether the grace period of the last Resume is still running.
 func (t *Table) InGrace(now time.Time) bool { return now.Before(t.graceEnd) }
 
+// SetDatabase records whether the link to a member goes through the database.
+func (t *Table) SetDatabase(id string, database bool) {
+	if e := t.members[id]; e != nil {
+		e.Database = database
+	}
+}
+
 // SetPath records the relay of a member's link and, if it was measured, its clock offset.
 func (t *Table) SetPath(id, relay string, offset time.Duration, measured bool) {
 	if e := t.members[id]; e != nil {

@@ -7,8 +7,7 @@ const (
 	rowOverhead = 80
 	// trickleRate replaces the budget while the table is too large. It suffices for heartbeats.
 	trickleRate = 32 << 10
-	// exhaustedAfter is how long data must keep waiting for the budget to count as exhausted, and
-	// how long the budget counts as exhausted afterwards.
+	// exhaustedAfter is how long data must keep waiting for the budget to count as exhausted.
 	exhaustedAfter = 5 * time.Second
 	// shortageGap is the time without waiting data that ends a shortage.
 	shortageGap = time.Second
@@ -17,7 +16,8 @@ const (
 // budget is a token bucket for the bytes that a process writes. It holds a tenth of a second's
 // worth. Datagrams and acknowledgements do not wait for it, so it can be overdrawn.
 type budget struct {
-	rate     int // bytes per second
+	rate     int           // bytes per second
+	hold     time.Duration // how long the budget counts as exhausted
 	trickle  bool
 	tokens   float64
 	refilled time.Time
@@ -42,7 +42,7 @@ func (b *budget) grant(wanted int, now time.Time) int {
 	}
 	b.shortAt = now
 	if now.Sub(b.shortSince) >= exhaustedAfter {
-		b.exhaustedUntil = now.Add(exhaustedAfter)
+		b.exhaustedUntil = now.Add(b.hold)
 	}
 	return max(0, int(b.tokens))
 }

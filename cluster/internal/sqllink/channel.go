@@ -21,9 +21,10 @@ const (
 )
 
 var (
-	errReset    = errors.New("the peer has closed its stream through the database")
-	errRowsLost = errors.New("the database has lost rows of the stream")
-	errNoAck    = errors.New("the peer does not read the database")
+	errReset     = errors.New("the peer has closed its stream through the database")
+	errRowsLost  = errors.New("the database has lost rows of the stream")
+	errSuspended = errors.New("the byte budget for links through the database is exhausted")
+	errNoAck     = errors.New("the peer does not read the database")
 )
 
 // channel is this process's end of a channel. Endpoint.mu guards all its fields.
@@ -62,6 +63,11 @@ func (c *channel) addStream(e *Endpoint, id uint64) *stream {
 	s.changed.L = &e.mu
 	c.streams[id] = s
 	return s
+}
+
+// responsive reports whether the peer has opened the channel and is not late with acknowledgements.
+func (c *channel) responsive(now time.Time) bool {
+	return c.open && (c.waiting.IsZero() || now.Sub(c.waiting) < 3*ackDelay)
 }
 
 // backlog returns the number of the streams that may send data, and their bytes.

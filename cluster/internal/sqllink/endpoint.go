@@ -1,6 +1,7 @@
 package sqllink
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -26,7 +27,7 @@ const (
 	closeTimeout = 500 * time.Millisecond
 )
 
-// Config configures an Endpoint. All fields are required.
+// Config configures an Endpoint. All fields but Suspension are required.
 type Config struct {
 	DB      DB
 	Cluster string
@@ -35,6 +36,13 @@ type Config struct {
 
 	BytesPerSecond int   // the budget for writes
 	MaxTableBytes  int64 // the size of the table above which the budget falls to a trickle
+
+	// Suspension is how long the Endpoint closes and refuses all channels once the budget is
+	// exhausted. If it is 0, data waits instead.
+	Suspension time.Duration
+
+	// MayOpen reports whether it is worth opening a channel to an address.
+	MayOpen func(to netip.AddrPort) bool
 }
 
 // Endpoint is one process's access to the table. It is safe for concurrent use.
@@ -96,7 +104,7 @@ func Start(cfg Config) *Endpoint {
 		work: make(chan struct{}, 1), notified: make(chan struct{}, 1),
 		closing: make(chan struct{}), flushed: make(chan struct{}), cancel: cancel,
 		started: now.Add(-hurryWindow), channels: map[int64]*channel{}, opened: make(chan struct{}),
-		budget: budget{rate: cfg.BytesPerSecond},
+		budget: budget{rate: cfg.BytesPerSecond, hold: cmp.Or(cfg.Suspension, exhaustedAfter)},
 	}
 	e.wg.Go(func() {
 		defer close(e.flushed)
@@ -146,9 +154,10 @@ func (e *Endpoint) hurried() bool {
 // is never refused.
 func (e *Endpoint) Dial(ctx context.Context, to netip.AddrPort) (net.Conn, error) {
 	for {
+		mayOpen := e.cfg.MayOpen(canonical(to))
 		e.mu.Lock()
-		c, err := e.channelToLocked(to)
-		if err == nil && c.open && !e.stalledLocked(time.Now()) {
+		c, err := e.channelToLocked(to, mayOpen)
+		if err == nil && c.responsive(time.Now()) && !e.stalledLocked(time.Now()) {
 			s := c.addStream(e, c.nextStream)
 			c.nextStream += 2
 			s.openDue = true
@@ -177,9 +186,10 @@ func (e *Endpoint) Dial(ctx context.Context, to netip.AddrPort) (net.Conn, error
 // Send queues a datagram. It drops the datagram if the process is not known to read the table,
 // unless it is the first one.
 func (e *Endpoint) Send(b []byte, to netip.AddrPort) {
+	mayOpen := e.cfg.MayOpen(canonical(to))
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	c, err := e.channelToLocked(to)
+	c, err := e.channelToLocked(to, mayOpen)
 	if err == nil && (c.open || c.sent == 0) && len(c.loose) < maxLooseFrames {
 		c.loose = frame{frameDatagram, 0, b}.append(c.loose)
 		wake(e.work)
@@ -201,10 +211,14 @@ func (e *Endpoint) Connected(to netip.AddrPort) bool {
 
 // channelToLocked returns the newest channel to a process, and opens one if there is none. An older
 // one may belong to an earlier process at that address.
-func (e *Endpoint) channelToLocked(to netip.AddrPort) (*channel, error) {
+func (e *Endpoint) channelToLocked(to netip.AddrPort, mayOpen bool) (*channel, error) {
 	to, now := canonical(to), time.Now()
 	var newest *channel
+	opening := 0
 	for _, c := range e.channels {
+		if !c.open {
+			opening++
+		}
 		if c.peer == to && now.Sub(c.used) < reuseTimeout && (newest == nil || c.created.After(newest.created)) {
 			newest = c
 		}
@@ -212,10 +226,12 @@ func (e *Endpoint) channelToLocked(to netip.AddrPort) (*channel, error) {
 	switch {
 	case newest != nil:
 		return newest, nil
-	case to == e.cfg.Addr:
-		return nil, errors.New("the address is that of this process")
-	case len(e.channels) >= maxChannels:
-		return nil, fmt.Errorf("this process already has %d channels through the database", maxChannels)
+	case !mayOpen || to == e.cfg.Addr:
+		return nil, errors.New("no other process at that address reads the table of links")
+	case e.suspendedLocked(now):
+		return nil, errSuspended
+	case len(e.channels) >= maxChannels || opening >= maxChannels/2: // leave room for incoming ones
+		return nil, errors.New("this process has too many channels through the database")
 	}
 	id := 2 + 2*rand.Int64N(1<<61)
 	c := &channel{
@@ -231,7 +247,7 @@ func (e *Endpoint) channelToLocked(to netip.AddrPort) (*channel, error) {
 // new channel. The row stays in the mailbox until the next delete.
 func (e *Endpoint) acceptChannelLocked(r row, now time.Time) bool {
 	from, err := parseOpening(r)
-	if err != nil || e.channels[r.seq] != nil || len(e.channels) >= maxChannels {
+	if err != nil || e.channels[r.seq] != nil || len(e.channels) >= maxChannels || e.suspendedLocked(now) {
 		return false
 	}
 	e.channels[r.seq] = &channel{
@@ -261,6 +277,10 @@ func (e *Endpoint) closeChannelLocked(c *channel, cause error) {
 func (e *Endpoint) signalLocked() {
 	close(e.opened)
 	e.opened = make(chan struct{})
+}
+
+func (e *Endpoint) suspendedLocked(now time.Time) bool {
+	return e.cfg.Suspension > 0 && now.Before(e.budget.exhaustedUntil)
 }
 
 func (e *Endpoint) stalledLocked(now time.Time) bool {

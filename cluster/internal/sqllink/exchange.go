@@ -203,6 +203,12 @@ func (x *exchanger) collect(now time.Time) {
 		streams, backlog = streams+n, backlog+bytes
 	}
 	share := e.budget.grant(backlog, now)
+	if e.suspendedLocked(now) && len(e.channels) > 0 {
+		e.cfg.Logger.Warn("links stop using the database, because they have exhausted their budget", "for", e.cfg.Suspension)
+		for _, c := range e.channels {
+			e.closeChannelLocked(c, errSuspended)
+		}
+	}
 	if x.short = share < backlog; x.short || share > maxBatch {
 		share = min(share, maxBatch) / streams
 	}
@@ -323,7 +329,7 @@ func (x *exchanger) receiveLocked(r row, now time.Time) {
 	if c == nil {
 		return // an earlier row has closed it
 	}
-	wasOpen := c.open
+	wasResponsive := c.responsive(now)
 	x.undeleted += len(r.data)
 	flags, err := c.receive(e, r, now)
 	if err != nil {
@@ -331,7 +337,7 @@ func (x *exchanger) receiveLocked(r row, now time.Time) {
 		e.closeChannelLocked(c, err)
 		return
 	}
-	if !wasOpen {
+	if !wasResponsive {
 		e.signalLocked()
 	}
 	if flags&flagUrgent != 0 && (flags&flagNotified == 0 || !e.listening.Load()) {

@@ -1,0 +1,164 @@
+package tests
+
+import (
+	"bytes"
+	"database/sql"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/nines-go/nines/cluster"
+	"github.com/nines-go/nines/internal/timing"
+)
+
+func TestIdleNodesAreGreenAndQuiet(t *testing.T) {
+	simulate(t, cluster.SQLLinks{Only: true}, func(g *group, db named) {
+		nodes := g.start("a", "b", "c", "d", "e")
+		time.Sleep(3 * time.Second)
+		before := nodes[0].Stats()
+		time.Sleep(5 * time.Second)
+		require.LessOrEqual(g.t, nodes[0].Stats().SQLStatements-before.SQLStatements, uint64(5*30))
+		require.Less(g.t, number(g.t, db, `SELECT count(*) FROM nines_links`), int64(200))
+		for _, n := range nodes {
+			require.Empty(g.t, n.Status().Reasons)
+			require.Zero(g.t, n.host.sockets.Load())
+			require.Empty(g.t, n.Addr()+n.member(nodes[0]).Addr)
+		}
+		require.True(g.t, nodes[1].member(nodes[0]).Database)
+		require.NoError(g.t, nodes[4].Shutdown(g.t.Context()))
+		require.Equal(g.t, cluster.FateLeft, nodes[0].Fate(nodes[4].ID()))
+	})
+}
+
+func TestPollingSpeedsUpUnderTraffic(t *testing.T) {
+	simulate(t, cluster.SQLLinks{Only: true}, func(g *group, _ named) {
+		nodes := g.start("a", "b")
+		var times timing.Times
+		for range 21 {
+			time.Sleep(47 * time.Millisecond)
+			began := time.Now()
+			require.NoError(g.t, nodes[0].Send(g.t.Context(), nodes[1].ID(), "echo", nil))
+			times = append(times, time.Since(began))
+		}
+		require.LessOrEqual(g.t, times.Quantile(0.5), 25*time.Millisecond)
+	})
+}
+
+func TestTableHoldsNoPlaintext(t *testing.T) {
+	simulate(t, cluster.SQLLinks{Only: true}, func(g *group, db named) {
+		nodes := g.start("a", "b")
+		nodes[1].db.down.Store(true)
+		require.NoError(g.t, nodes[0].Post(g.t.Context(), nodes[1].ID(), "echo", bytes.Repeat([]byte("secret"), 2000)))
+		time.Sleep(100 * time.Millisecond)
+		require.Greater(g.t, number(g.t, db, `SELECT sum(length(data)) FROM nines_links`), int64(12000))
+		require.Zero(g.t, number(g.t, db, `SELECT count(*) FROM nines_links WHERE instr(data, CAST('secret' AS BLOB))`))
+	})
+}
+
+func TestSharedOutageFailsNoMember(t *testing.T) {
+	for name, during := range map[string]string{
+		"rows kept": `SELECT 1`,
+		"emptied":   `DELETE FROM nines_links`,
+		"rewound":   `DELETE FROM nines_links; INSERT INTO nines_links SELECT * FROM earlier`,
+	} {
+		t.Run(name, func(t *testing.T) {
+			simulate(t, cluster.SQLLinks{Only: true}, func(g *group, db named) {
+				nodes := g.start("a", "b", "c")
+				stop := g.traffic(300*time.Millisecond, 200)
+				_, err := db.Exec(`CREATE TABLE earlier AS SELECT * FROM nines_links`)
+				require.NoError(g.t, err)
+				time.Sleep(1500 * time.Millisecond)
+				for _, n := range nodes {
+					n.db.down.Store(true)
+					time.Sleep(200 * time.Millisecond)
+				}
+				time.Sleep(10 * time.Second)
+				_, err = db.Exec(during)
+				require.NoError(g.t, err)
+				for _, n := range nodes {
+					require.True(g.t, n.ready())
+					require.Contains(g.t, n.finding(), errDown.Error())
+					n.db.down.Store(false)
+					time.Sleep(time.Second)
+				}
+				time.Sleep(4 * time.Second)
+				require.Less(g.t, stop(), 15*time.Second)
+				g.await(true, nodes...)
+			})
+		})
+	}
+}
+
+func TestOwnOutageIsNotCountedAgainstPeers(t *testing.T) {
+	simulate(t, cluster.SQLLinks{Only: true}, func(g *group, _ named) {
+		nodes := g.start("a", "b", "c")
+		c := nodes[2]
+		c.db.down.Store(true)
+		time.Sleep(8 * time.Second)
+		require.Len(g.t, c.Alive(), 3)
+		require.Equal(g.t, cluster.FateFailed, nodes[0].Fate(c.ID()))
+		c.db.down.Store(false)
+		g.await(true, nodes...)
+		require.Zero(g.t, c.Stats().Events[cluster.EventFailed])
+	})
+}
+
+func TestTableStaysSmallWhenAReceiverDies(t *testing.T) {
+	simulate(t, cluster.SQLLinks{Only: true}, func(g *group, db named) {
+		nodes := g.start("a", "b")
+		a, b := nodes[0], nodes[1]
+		b.db.down.Store(true) // so that it says no goodbye
+		b.kill()
+		for range 8 {
+			require.NoError(g.t, a.TryPost(b.ID(), "echo", make([]byte, 1<<20)))
+		}
+		size := func() int64 { return number(g.t, db, `SELECT coalesce(sum(length(data)),0) FROM nines_links`) }
+		time.Sleep(2 * time.Second)
+		require.Equal(g.t, cluster.FateFailed, a.Fate(b.ID()))
+		require.Less(g.t, size(), int64(5<<20))
+		time.Sleep(4 * time.Second)
+		require.Less(g.t, size(), int64(4<<10))
+	})
+}
+
+func TestBudgetDelaysMessagesWithoutFailingMembers(t *testing.T) {
+	const budget = 128 << 10
+	simulate(t, cluster.SQLLinks{Only: true, MaxBytesPerSecond: budget}, func(g *group, _ named) {
+		a := g.start("a", "b")[0]
+		stop, before := g.traffic(0, 512<<10), a.Stats().SQLBytes
+		time.Sleep(7 * time.Second)
+		require.InEpsilon(g.t, 7*budget, a.Stats().SQLBytes-before, 0.1)
+		require.Contains(g.t, a.finding(), "budget")
+		stop()
+	})
+}
+
+func TestMalformedRowsAreDeleted(t *testing.T) {
+	simulate(t, cluster.SQLLinks{Only: true}, func(g *group, db named) {
+		g.start("a", "b")
+		stop := g.traffic(200*time.Millisecond, 200)
+		time.Sleep(time.Second)
+		_, err := db.Exec(`INSERT INTO nines_links SELECT channel, max(seq)+1, 0, x'ff' FROM nines_links GROUP BY channel`)
+		require.NoError(g.t, err)
+		time.Sleep(3 * time.Second)
+		require.Less(g.t, stop(), time.Second)
+		require.Zero(g.t, number(g.t, db, `SELECT count(*) FROM nines_links WHERE createat=0`))
+	})
+}
+
+func TestBadSettingsAreRefused(t *testing.T) {
+	db := named{new(sql.DB), "sqlite"}
+	for want, links := range map[string]cluster.SQLLinks{
+		"SQLLinks.DB is nil":         {DB: (*sql.DB)(nil)},
+		`"oracle" is not known`:      {DB: named{db.DB, "oracle"}},
+		"MaxBytesPerSecond -1":       {DB: db, MaxBytesPerSecond: -1},
+		"MaxTableBytes 5":            {DB: db, MaxTableBytes: 5},
+		"Discovery cannot list them": {DB: db, Only: true},
+	} {
+		_, err := cluster.New(cluster.Config{
+			ClusterName: "c", InsecureNoKeys: true, Discovery: cluster.StaticDiscovery("127.0.0.1"), SQLLinks: &links,
+		})
+		require.ErrorContains(t, err, want)
+	}
+}

@@ -1,0 +1,152 @@
+package tests
+
+import (
+	"crypto/rand"
+	"database/sql"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/nines-go/nines/cluster"
+	"github.com/nines-go/nines/dbrouter"
+	"github.com/nines-go/nines/internal/lab"
+	"github.com/nines-go/nines/internal/timing"
+)
+
+// patient keeps a busy machine from failing members.
+func patient(c *cluster.Config) { c.Profile = cluster.WAN }
+
+// startPair starts two nodes without ports, which also find each other through the database.
+func startPair(t *testing.T, db cluster.DB, links cluster.SQLLinks) (g *group, a, b *node) {
+	links.Only = true
+	g = newGroup(t, links)
+	change := func(c *cluster.Config) { patient(c); c.Discovery = cluster.SQLDiscovery(db) }
+	a, b = g.add("a", change), g.add("b", change)
+	g.await(true, a, b)
+	return g, a, b
+}
+
+func requireEcho(t *testing.T, from, to *node, size int) {
+	t.Helper()
+	sent := make([]byte, size)
+	rand.Read(sent)
+	got, err := from.Request(timing.Context(t), to.ID(), "echo", sent)
+	require.NoError(t, err)
+	require.Equal(t, sent, got)
+}
+
+// requireLinksWork passes a large message, and waits for the rows to be deleted. They include one
+// that a crashed process has left.
+func requireLinksWork(t *testing.T, db named) {
+	_, a, b := startPair(t, db, cluster.SQLLinks{DB: db.DB})
+	requireEcho(t, a, b, 1<<20)
+	_, err := db.Exec(`INSERT INTO nines_links VALUES (2, 1, 1000, 'left')`)
+	require.NoError(t, err)
+	b.kill()
+	newGroup(t, cluster.SQLLinks{DB: db}).add("sweeper", nil)
+	timing.Eventually(t, func() bool {
+		return number(t, db, `SELECT count(*) FROM nines_links WHERE channel=2 OR length(data)>10000`) == 0
+	})
+}
+
+const listeners = `SELECT count(*) FROM pg_stat_activity WHERE datname=current_database() AND query LIKE 'LISTEN%'`
+
+func TestOnServers(t *testing.T) {
+	tests := map[string]func(*testing.T){
+		"pgx": func(t *testing.T) {
+			_, dsn := lab.Database(t)
+			db := open(t, "pgx", dsn)
+			_, a, b := startPair(t, db, cluster.SQLLinks{DB: db})
+			timing.Eventually(t, func() bool { return number(t, db, listeners) == 2 })
+			requireEcho(t, a, b, 1<<20)
+			a.kill()
+			b.kill()
+			timing.Eventually(t, func() bool { return number(t, db, listeners) == 0 && db.Stats().InUse == 0 })
+		},
+		"pgbouncer": func(t *testing.T) {
+			dsn := lab.PgBouncer(t, lab.Postgres(t, 0)).DSN(0)
+			pq, pgx := open(t, "postgres", dsn+" binary_parameters=yes"), open(t, "pgx", dsn+" default_query_exec_mode=exec")
+			g, a, _ := startPair(t, pq, cluster.SQLLinks{DB: pgx.DB})
+			c := g.add("c", func(c *cluster.Config) {
+				patient(c)
+				c.Discovery, c.SQLLinks.DB = cluster.SQLDiscovery(pq), pq
+			})
+			g.await(true, g.nodes...)
+			requireEcho(t, a, c, 300<<10)
+			require.Zero(t, number(t, pq, `SELECT count(*) FROM pg_listening_channels()`)+number(t, pq, listeners))
+		},
+		"old snapshot":   testOldSnapshot,
+		"exhausted pool": testExhaustedPool,
+		"failover":       testFailover,
+	}
+	for name, create := range lab.Databases() {
+		tests[name] = func(t *testing.T) {
+			driver, dsn := create(t)
+			requireLinksWork(t, open(t, driver, dsn))
+		}
+	}
+	concurrently(t, tests)
+}
+
+func testOldSnapshot(t *testing.T) {
+	const limit = 2 << 20
+	driver, dsn := lab.Database(t)
+	db := open(t, driver, dsn)
+	_, a, b := startPair(t, db, cluster.SQLLinks{DB: db, MaxTableBytes: limit})
+	tx, err := db.BeginTx(t.Context(), &sql.TxOptions{Isolation: sql.LevelRepeatableRead})
+	require.NoError(t, err)
+	defer tx.Rollback()
+	_, err = tx.Exec(`SELECT count(*) FROM ClusterDiscovery`)
+	require.NoError(t, err)
+	requireEcho(t, a, b, limit/2)
+	timing.Eventually(t, func() bool {
+		requireEcho(t, a, b, 16<<10)
+		return number(t, db, `SELECT pg_total_relation_size('nines_links')`) < limit/2
+	})
+	require.Zero(t, a.Stats().Reconnections, "the rewrite must keep the live rows")
+
+	// A snapshot that has read the table also prevents the rewrite, as that of pg_dump does.
+	_, err = tx.Exec(`SELECT count(*) FROM nines_links`)
+	require.NoError(t, err)
+	timing.Eventually(t, func() bool {
+		require.NoError(t, a.TryPost(b.ID(), "echo", make([]byte, 32<<10)))
+		return a.finding() != ""
+	})
+	require.Contains(t, a.finding(), "MaxTableBytes")
+}
+
+func testExhaustedPool(t *testing.T) {
+	driver, dsn := lab.Database(t)
+	db := open(t, driver, dsn)
+	db.SetMaxOpenConns(8)
+	_, a, b := startPair(t, db, cluster.SQLLinks{DB: db})
+	for range 6 {
+		conn, err := db.Conn(timing.Context(t))
+		require.NoError(t, err)
+		defer conn.Close()
+	}
+	requireEcho(t, a, b, 100)
+}
+
+// testFailover promotes a standby, on which the table is empty. One node uses the router's master,
+// and the other its handle that sends reads to replicas.
+func testFailover(t *testing.T) {
+	servers := lab.Postgres(t, 1)
+	cfg := dbrouter.Config{DriverName: "pgx", DataSource: servers.DSN(0), DataSourceReplicas: []string{servers.DSN(1)}}
+	router, err := dbrouter.Open(t.Context(), cfg)
+	require.NoError(t, err)
+	t.Cleanup(func() { router.Close() })
+	g := newGroup(t, cluster.SQLLinks{DB: router.Master(), Only: true})
+	a := g.add("a", patient)
+	b := g.add("b", func(c *cluster.Config) { patient(c); c.SQLLinks.DB = router.DB() })
+	g.await(true, a, b)
+	servers.Replayed()
+	stop := g.traffic(10*time.Millisecond, 200)
+	servers.Kill(0)
+	servers.Promote(1)
+	cfg.DataSource, cfg.DataSourceReplicas = servers.DSN(1), nil
+	require.NoError(t, router.Reconfigure(t.Context(), cfg))
+	requireEcho(t, a, b, 100)
+	stop()
+}

@@ -1,0 +1,260 @@
+package cluster
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"net"
+	"net/netip"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/nines-go/nines/cluster/internal/link"
+	"github.com/nines-go/nines/cluster/internal/membership"
+	"github.com/nines-go/nines/cluster/internal/sqllink"
+)
+
+const (
+	// tcpHeadStart is how long TCP is tried alone before the table is tried too.
+	tcpHeadStart = 80 * time.Millisecond
+	// tableRoundTrip is the time in which an idle peer responds through the table.
+	tableRoundTrip = 350 * time.Millisecond
+	// muteMemory is how long the table is preferred for an address whose TCP connection was mute.
+	muteMemory = 10 * time.Second
+	// overloadSuspension is how long a fallback stays unused after it has exhausted its budget. The
+	// members then fail as in any partition, instead of slowing down all traffic indefinitely.
+	overloadSuspension = 30 * time.Second
+	// stallReportDelay is how long the table is unusable before the status says so.
+	stallReportDelay = time.Second
+)
+
+var errNoPort = errors.New("one of the two nodes has no port")
+
+// sqlPaths implements Config.SQLLinks. It replaces Config.Network with a Network whose Dial also
+// tries the table, which lets join queries and gossip use it. Links choose their path themselves;
+// see relayer.dial.
+type sqlPaths struct {
+	Network // the configured one
+	cfg     SQLLinks
+	roster  *roster
+
+	endpoint *sqllink.Endpoint // set by open, before anything is dialed
+
+	mu   sync.Mutex
+	mute map[string]time.Time // when a TCP connection to each address was closed without a response
+}
+
+// placeholderAddress returns the address that identifies a node without a port.
+func placeholderAddress() advertised {
+	var random [8]byte
+	rand.Read(random[:])
+	ip := sqllink.Placeholder(random, DefaultPort).Addr()
+	return advertised{Host: ip.String(), IP: ip.AsSlice(), Port: DefaultPort, From: "SQLLinks.Only"}
+}
+
+// publicAddr returns addr, or "" if it is the placeholder of a node without a port.
+func publicAddr(addr string) string {
+	if sqllink.IsPlaceholder(addr) {
+		return ""
+	}
+	return addr
+}
+
+// open starts using the table, and returns sockets that combine it with the node's own, which are
+// nil with Only. Closing them ends the use of the table.
+func (p *sqlPaths) open(cluster string, adv advertised, log *slog.Logger, ln net.Listener, pc net.PacketConn) (net.Listener, net.PacketConn) {
+	cfg := sqllink.Config{
+		DB: p.cfg.DB, Cluster: cluster, Logger: log, MayOpen: p.mayRead,
+		Addr:           (&net.TCPAddr{IP: adv.IP, Port: adv.Port}).AddrPort(),
+		BytesPerSecond: cmp.Or(p.cfg.MaxBytesPerSecond, defaultLinkBudget),
+		MaxTableBytes:  cmp.Or(p.cfg.MaxTableBytes, defaultLinkTableSize),
+	}
+	if !p.cfg.Only {
+		cfg.Suspension = overloadSuspension
+	}
+	p.endpoint = sqllink.Start(cfg)
+	return p.endpoint.Sockets(ln, pc)
+}
+
+// mayRead reports whether the process at an address may be reading the table. It is false if the
+// newest member there runs without SQLLinks, or has long been gone.
+func (p *sqlPaths) mayRead(to netip.AddrPort) bool {
+	addr := to.String()
+	p.roster.mu.Lock()
+	defer p.roster.mu.Unlock()
+	var newest membership.Member
+	for id, e := range p.roster.table.All() {
+		if e.Addr == addr && id > newest.ID {
+			newest = e
+		}
+	}
+	if newest.Forgotten && !p.roster.rows.listed[newest.ID] {
+		return false
+	}
+	return newest.Info == nil || newest.Info.SQLLinks || !newest.InView
+}
+
+// serves reports whether the link to a member may use the table. It is false for a nil receiver.
+func (p *sqlPaths) serves(id string) bool {
+	if p == nil {
+		return false
+	}
+	in := p.roster.member(id).Info
+	return in == nil || in.SQLLinks
+}
+
+// tcpOnly returns the Dial method of a node's Network, without the table.
+func tcpOnly(network Network) openFunc {
+	if p, ok := network.(*sqlPaths); ok {
+		return p.dialTCP
+	}
+	return network.Dial
+}
+
+func (p *sqlPaths) dialTCP(ctx context.Context, addr string) (net.Conn, error) {
+	if p.cfg.Only || sqllink.IsPlaceholder(addr) {
+		return nil, errNoPort
+	}
+	return p.Network.Dial(ctx, addr)
+}
+
+func (p *sqlPaths) dialTable(ctx context.Context, addr string) (net.Conn, error) {
+	to, err := netip.ParseAddrPort(addr)
+	if err != nil {
+		return nil, err
+	}
+	return p.endpoint.Dial(ctx, to)
+}
+
+// Dial connects by TCP or through the table, whichever works. If both fail, it returns the error of
+// TCP, so that callers recognize a refusal.
+func (p *sqlPaths) Dial(ctx context.Context, addr string) (net.Conn, error) {
+	if p.cfg.Only || sqllink.IsPlaceholder(addr) {
+		return p.dialTable(ctx, addr)
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	var tcpErr error
+	tcp := route{dial: func(ctx context.Context) (net.Conn, string, error) {
+		c, err := p.Network.Dial(ctx, addr)
+		if tcpErr = err; err != nil {
+			time.AfterFunc(tableRoundTrip, cancel)
+			return nil, "", err
+		}
+		return &watchedConn{Conn: c, onMute: func() { p.recordMute(addr) }}, "", nil
+	}}
+	table := route{dial: func(ctx context.Context) (net.Conn, string, error) {
+		c, err := p.dialTable(ctx, addr)
+		return c, link.ViaDatabase, err
+	}}
+	first, second := tcp, table
+	if p.prefersTable(addr) {
+		first, second = table, tcp
+		second.delay = tableRoundTrip
+	} else {
+		second.delay = tcpHeadStart
+	}
+	c, _, err := race(ctx, first, second)
+	if err != nil {
+		return nil, cmp.Or(tcpErr, err)
+	}
+	return c, nil
+}
+
+// prefersTable reports whether TCP to an address is known not to work. It may still connect, for
+// example if only large packets are lost.
+func (p *sqlPaths) prefersTable(addr string) bool {
+	if to, err := netip.ParseAddrPort(addr); err == nil && p.endpoint.Connected(to) {
+		return true
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return time.Since(p.mute[addr]) < muteMemory
+}
+
+func (p *sqlPaths) recordMute(addr string) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	maps.DeleteFunc(p.mute, func(_ string, at time.Time) bool { return time.Since(at) >= muteMemory })
+	p.mute[addr] = time.Now()
+}
+
+// watchedConn calls onMute if it is closed after a write and before any byte has arrived.
+type watchedConn struct {
+	net.Conn
+	onMute           func()
+	wrote, responded atomic.Bool
+}
+
+func (c *watchedConn) Write(b []byte) (int, error) {
+	c.wrote.Store(true)
+	return c.Conn.Write(b)
+}
+
+func (c *watchedConn) Read(b []byte) (int, error) {
+	n, err := c.Conn.Read(b)
+	if n > 0 {
+		c.responded.Store(true)
+	}
+	return n, err
+}
+
+func (c *watchedConn) Close() error {
+	if c.wrote.Load() && !c.responded.Load() {
+		c.onMute()
+	}
+	return c.Conn.Close()
+}
+
+// hurry marks the next writes to the table as urgent. It accepts a nil receiver.
+func (p *sqlPaths) hurry() {
+	if p != nil {
+		p.endpoint.Hurry()
+	}
+}
+
+// state returns the state of the table, or the zero value for a nil receiver.
+func (p *sqlPaths) state() sqllink.State {
+	if p == nil {
+		return sqllink.State{}
+	}
+	return p.endpoint.State()
+}
+
+// reasons returns the health findings about the link to a member, or about the table if the member
+// is this node.
+func (p *sqlPaths) reasons(m Member) (reasons []Reason) {
+	add := func(text, remedy string) {
+		reasons = append(reasons, Reason{Code: CodeSQLLinks, Level: Amber, Text: text, Remedy: remedy})
+	}
+	if m.ID != p.roster.selfID() {
+		if m.Database && !p.cfg.Only && m.Addr != "" {
+			add(cmp.Or(m.Name, m.ID)+" cannot be reached over TCP, so its messages go through the database",
+				"open the cluster port for TCP in both directions between the two hosts, and check their MTU")
+		}
+		return reasons
+	}
+	s := p.state()
+	if s.Stalled >= stallReportDelay {
+		add(fmt.Sprintf("links have been unable to use the database for %v: %v",
+			s.Stalled.Round(time.Second), cmp.Or(s.Err, errors.New("it does not respond"))),
+			"check the database, and that its user may read, insert into and delete from the table nines_links")
+	}
+	if s.TooLarge {
+		add("the table nines_links exceeds SQLLinks.MaxTableBytes, so links through it are slowed down",
+			"end the database's oldest transaction, or raise the limit")
+	}
+	if s.Exhausted {
+		effect := "this node has stopped using the database for links for " + overloadSuspension.String()
+		if p.cfg.Only {
+			effect = "messages wait"
+		}
+		add("the byte budget of SQLLinks is exhausted, so "+effect, "send less, or raise SQLLinks.MaxBytesPerSecond")
+	}
+	return reasons
+}

@@ -51,6 +51,7 @@ func Preflight(ctx context.Context, src settings.Source) ([]Finding, error) {
 		s.examineRoom(d)
 	}
 	s.preflightDatabase(ctx, d)
+	s.examineSettings(d)
 	examineHost(d)
 	return d.sorted(), nil
 }

@@ -87,6 +87,10 @@ type ClusterSettings struct {
 	TLSKeyFile  string   `nines:"local"`
 	TLSCAFile   string   `nines:"local"`
 	TLSNames    []string `nines:"omitzero"` // DNS names or URIs of peers; empty means each peer's NodeName
+
+	// These let rolling restarts turn on the keys and mutual TLS.
+	Plaintext   string `nines:"local"` // send, then accept, then empty
+	TLSOptional bool   `nines:"local"` // also admit servers without mutual TLS
 }
 
 // SqlSettings is about the databases.

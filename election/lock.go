@@ -3,7 +3,6 @@ package election
 import (
 	"context"
 	"fmt"
-	"log/slog"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -22,7 +21,7 @@ type Lock struct {
 
 	ctx     context.Context
 	cancel  context.CancelCauseFunc
-	renewer sync.WaitGroup
+	watcher sync.WaitGroup
 
 	unlock sync.Once
 	result error
@@ -32,8 +31,8 @@ func newLock(g *lease.Grant, c clock) *Lock {
 	l := &Lock{grant: g, clock: c}
 	l.validFrom.Store(&g.Sent)
 	l.ctx, l.cancel = context.WithCancelCause(context.Background())
-	l.renewer.Go(l.watch)
-	l.renewer.Go(l.renew)
+	l.watcher.Go(l.watch)
+	g.Keep(l.ctx, l.valid, l.renewed)
 	return l
 }
 
@@ -55,36 +54,19 @@ func (l *Lock) valid() bool {
 	return l.ctx.Err() == nil
 }
 
-// sleep waits for d and reports whether the lock is still held.
-func (l *Lock) sleep(d time.Duration) bool {
-	_ = backoff.Sleep(l.ctx, d)
-	return l.valid()
-}
-
 // watch ends the context on time even if a renewal hangs.
 func (l *Lock) watch() {
-	for l.sleep(l.remaining()) {
+	for l.valid() {
+		_ = backoff.Sleep(l.ctx, l.remaining())
 	}
 }
 
-// renew writes at least once a second, because releases that cannot read the holder's TTL take over
-// after the default one.
-func (l *Lock) renew() {
-	interval := min(l.grant.Store.TTL, defaultTTL) / 3
-	next := func() time.Duration { return interval - l.clock.now().ElapsedAsObserver(*l.validFrom.Load()) }
-	for failing := false; l.sleep(max(next(), interval/5)); {
-		sent := l.clock.now()
-		ok, err := l.grant.Renew(l.ctx)
-		if err != nil && !failing && context.Cause(l.ctx) != context.Canceled {
-			slog.Warn("election: cannot renew a mutex", "lease", l.grant.Store.Name, "error", err)
-		}
-		switch failing = err != nil; {
-		case failing: // retried until the lease lapses
-		case !ok:
-			l.cancel(ErrDeposed)
-		case l.valid():
-			l.validFrom.Store(&sent)
-		}
+// renewed records the result of a renewal. One that returns after the lease has lapsed is too late.
+func (l *Lock) renewed(sent core.Now, held bool) {
+	if !held {
+		l.cancel(ErrDeposed)
+	} else if l.valid() {
+		l.validFrom.Store(&sent)
 	}
 }
 
@@ -125,7 +107,7 @@ func (l *Lock) Unlock(ctx context.Context) error {
 		defer l.grant.Close()
 		held := l.valid()
 		l.cancel(context.Canceled)
-		l.renewer.Wait()
+		l.watcher.Wait()
 		if !held {
 			l.result = context.Cause(l.ctx)
 			return

@@ -22,8 +22,9 @@ import (
 // Mutex is a named lock for all processes that use one database. It needs no cluster. It is safe
 // for concurrent use and is not reentrant: a second Lock in the same process also waits.
 //
-// A Mutex is cheap to create, and the rows of unused names are deleted. For the connections that
-// mutexes use, see https://github.com/nines-go/nines/blob/main/docs/election.md#connections.
+// A Mutex is cheap to create, and the rows of unused names are deleted. The held mutexes of one
+// pool are renewed together, so a process can hold 10,000 of them. For the connections that mutexes
+// use, see https://github.com/nines-go/nines/blob/main/docs/election.md#connections.
 type Mutex struct {
 	db   DB
 	pool any

@@ -17,36 +17,45 @@ type Grant struct {
 	PoolErr  error // why no connection is reserved for renewals
 	SweepErr error // why the rows of unused mutexes were not deleted
 
-	pool   any
-	shared *renewalConn // nil: each statement borrows a connection
+	pool    any
+	clock   func() core.Now
+	shared  *renewalConn // nil: each statement borrows a connection
+	renewer *renewer
 }
 
 // renewalConn is the connection on which all mutexes of one pool are renewed and released.
 type renewalConn struct {
 	pin     *Pin
-	turn    chan struct{}
 	release func()
 }
 
-var renewalConns shared[*renewalConn]
+var (
+	renewalConns shared[*renewalConn]
+	renewers     shared[*renewer]
+)
 
-// grant returns the Grant for an acquisition and attaches it to the pool's renewalConn. The first
-// holder contributes the connection on which it acquired the mutex, so that not even its first
-// renewal waits for the pool.
+// grant returns the Grant for an acquisition.
 func (c *Contender) grant(got core.AcquireResult, sweepErr error) *Grant {
 	g := &Grant{
 		Term: got.Term, Holder: c.holder, Sent: got.Sent, Store: c.Store, SweepErr: sweepErr,
-		pool: c.pool,
+		pool: c.pool, clock: c.clock,
 	}
-	if !c.pin.Pinned { // SQLite has one writer, so a reserved connection would not help
-		return g
+	if c.pin.Pinned { // SQLite has one writer, so a reserved connection would not help
+		c.shareConn(g)
 	}
+	g.renewer, _ = renewers.join(g.renewerKey(), func() (*renewer, error) { return newRenewer(), nil })
+	return g
+}
+
+// shareConn attaches g to the pool's renewalConn. The first holder contributes the connection on
+// which it acquired the mutex, so that not even its first renewal waits for the pool.
+func (c *Contender) shareConn(g *Grant) {
 	g.shared, g.PoolErr = renewalConns.join(c.pool, func() (*renewalConn, error) {
 		release, err := connbudget.Reserve(c.DB)
 		if err != nil {
 			return nil, err
 		}
-		return &renewalConn{pin: c.pin, turn: make(chan struct{}, 1), release: release}, nil
+		return &renewalConn{pin: c.pin, release: release}, nil
 	})
 	switch {
 	case g.shared == nil:
@@ -56,45 +65,30 @@ func (c *Contender) grant(got core.AcquireResult, sweepErr error) *Grant {
 		c.pin.returnToPool()
 		c.pin = g.shared.pin
 	}
-	return g
 }
 
-// do runs fn when it is the grant's turn on the shared connection. From then on ctx cannot cancel
-// fn, because that would close the connection of the other holders.
-func (g *Grant) do(ctx context.Context, fn func(context.Context) error) error {
-	if g.shared == nil {
-		return fn(ctx)
-	}
-	select {
-	case g.shared.turn <- struct{}{}:
-		defer func() { <-g.shared.turn }()
-	case <-ctx.Done():
-		return ctx.Err()
-	}
-	timeout := min(max(g.Store.TTL/3, time.Second), baseTTL)
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), timeout)
-	defer cancel()
-	return fn(ctx)
+// renewerKey keeps the grants that wait for the pool apart from those that do not.
+func (g *Grant) renewerKey() any { return [2]any{g.pool, g.shared} }
+
+// Keep renews the lease until ctx ends or the mutex is lost. A renewal is sent only if valid returns
+// true. After each renewal that the database has answered, report receives the time at which it was
+// sent, and false if the mutex was lost. Neither function may block. Call Keep at most once.
+func (g *Grant) Keep(ctx context.Context, valid func() bool, report func(sent core.Now, held bool)) {
+	r := &renewal{Grant: g, ctx: ctx, valid: valid, report: report}
+	r.due = time.Now().Add(r.interval() - g.clock().ElapsedAsObserver(g.Sent))
+	g.renewer.add(r)
 }
 
-// Renew extends the lease. It returns false if the mutex was lost.
-func (g *Grant) Renew(ctx context.Context) (ok bool, err error) {
-	err = g.do(ctx, func(ctx context.Context) error {
-		_, ok, err = g.Store.Renew(ctx, g.Term, g.Holder, g.Store.stamp())
-		return err
-	})
-	return ok, err
-}
+// Release frees the mutex. The context of Keep must have ended.
+func (g *Grant) Release(ctx context.Context) error { return g.renewer.release(ctx, g) }
 
-// Release frees the mutex.
-func (g *Grant) Release(ctx context.Context) error {
-	return g.do(ctx, func(ctx context.Context) error {
-		return g.Store.Release(ctx, g.Term, g.Holder, "")
-	})
-}
-
-// Close gives up the grant's share of the reserved connection. Call it once.
+// Close gives up the grant's share of the renewer and of the reserved connection. Call it once.
 func (g *Grant) Close() {
+	g.renewer.remove(g)
+	idle := false
+	if renewers.leave(g.renewerKey(), func() { idle = true }); idle {
+		g.renewer.wait()
+	}
 	if g.shared == nil {
 		return
 	}

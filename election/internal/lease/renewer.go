@@ -1,0 +1,258 @@
+package lease
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/nines-go/nines/election/internal/core"
+	"github.com/nines-go/nines/internal/backoff"
+)
+
+const (
+	// maxBatch is the most rows in one statement. With fewer, the round trips to a distant database
+	// would take most of a renewal interval. With more, one statement would approach its timeout.
+	maxBatch = 2000
+	// lockedRetry is the wait before the release of a locked row is tried again.
+	lockedRetry = 20 * time.Millisecond
+)
+
+var errRowLocked = errors.New("another transaction locks the row of the mutex")
+
+// renewer renews and releases the held mutexes of one pool in batches, one statement at a time.
+// When a renewal is due, those in the last quarter of their interval are sent with it, so mutexes
+// that were acquired at different times converge on a few batches. Batches of renewals and of
+// releases alternate, and neither can starve the other.
+//
+// Its goroutine runs only while there is something to renew or to release.
+type renewer struct {
+	wake    chan struct{}
+	wg      sync.WaitGroup
+	failing bool // the last renewal failed; only the goroutine uses it
+
+	mu       sync.Mutex
+	running  bool
+	renewals map[*Grant]*renewal
+	nextDue  time.Time // no renewal is due before this time
+	releases []*release
+}
+
+// renewal is a grant that is being kept. See Grant.Keep.
+type renewal struct {
+	*Grant
+	ctx    context.Context
+	valid  func() bool
+	report func(sent core.Now, held bool)
+	due    time.Time // guarded by renewer.mu
+}
+
+// interval is at most a second, because releases that cannot read the holder's TTL take over after
+// baseTTL.
+func (r *renewal) interval() time.Duration { return min(r.Store.TTL, baseTTL) / 3 }
+
+// release is a call of Grant.Release that waits for its result.
+type release struct {
+	*Grant
+	ctx  context.Context
+	done chan error // has room for the one result
+}
+
+func newRenewer() *renewer {
+	return &renewer{wake: make(chan struct{}, 1), renewals: map[*Grant]*renewal{}}
+}
+
+func (w *renewer) add(r *renewal) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.renewals[r.Grant] = r
+	if !w.running || r.due.Before(w.nextDue) {
+		w.nextDue = r.due
+		w.wakeLocked()
+	}
+}
+
+func (w *renewer) remove(g *Grant) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if delete(w.renewals, g); len(w.renewals) == 0 && w.running {
+		w.wakeLocked()
+	}
+}
+
+// wait returns when the goroutine has ended. All grants must have been removed.
+func (w *renewer) wait() { w.wg.Wait() }
+
+// release frees the mutex of g. It keeps trying while another transaction locks its row.
+func (w *renewer) release(ctx context.Context, g *Grant) error {
+	for {
+		r := &release{Grant: g, ctx: ctx, done: make(chan error, 1)}
+		w.mu.Lock()
+		w.releases = append(w.releases, r)
+		w.wakeLocked()
+		w.mu.Unlock()
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case err := <-r.done:
+			if err != errRowLocked {
+				return err
+			}
+		}
+		if err := backoff.Sleep(ctx, lockedRetry); err != nil {
+			return fmt.Errorf("%w: %w", errRowLocked, err)
+		}
+	}
+}
+
+func (w *renewer) wakeLocked() {
+	if !w.running {
+		w.running = true
+		w.wg.Go(w.run)
+	}
+	select {
+	case w.wake <- struct{}{}:
+	default:
+	}
+}
+
+func (w *renewer) run() {
+	timer := time.NewTimer(0)
+	defer timer.Stop()
+	for {
+		w.renewBatch(w.takeRenewals(time.Now()))
+		w.releaseBatch(w.takeReleases())
+		w.mu.Lock()
+		wait := time.Until(w.nextDue)
+		if len(w.releases) > 0 {
+			wait = 0
+		} else if len(w.renewals) == 0 {
+			w.running = false
+			w.mu.Unlock()
+			return
+		}
+		w.mu.Unlock()
+		timer.Reset(wait)
+		select {
+		case <-timer.C:
+		case <-w.wake:
+		}
+	}
+}
+
+// takeRenewals returns the next batch, most urgent first, or nothing if no renewal is due.
+func (w *renewer) takeRenewals(now time.Time) (batch []*renewal) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if now.Before(w.nextDue) {
+		return nil
+	}
+	w.nextDue = now.Add(baseTTL)
+	for g, r := range w.renewals {
+		if r.ctx.Err() != nil {
+			delete(w.renewals, g)
+			continue
+		}
+		if r.due.Before(w.nextDue) {
+			w.nextDue = r.due
+		}
+		if r.due.Sub(now) < r.interval()/4 {
+			batch = append(batch, r)
+		}
+	}
+	if now.Before(w.nextDue) {
+		return nil
+	}
+	slices.SortFunc(batch, func(a, b *renewal) int { return a.due.Compare(b.due) })
+	return batch[:min(len(batch), maxBatch)]
+}
+
+func (w *renewer) takeReleases() []*release {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	n := min(len(w.releases), maxBatch)
+	batch := slices.Clone(w.releases[:n])
+	w.releases = slices.Delete(w.releases, 0, n)
+	return slices.DeleteFunc(batch, func(r *release) bool { return r.ctx.Err() != nil })
+}
+
+// alone reports whether g is the only grant, so that a statement that waits for its row delays no
+// other.
+func (w *renewer) alone(g *Grant) bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return len(w.releases) == 0 && (len(w.renewals) == 0 || len(w.renewals) == 1 && w.renewals[g] != nil)
+}
+
+func (w *renewer) renewBatch(batch []*renewal) {
+	if batch = slices.DeleteFunc(batch, func(r *renewal) bool { return !r.valid() }); len(batch) == 0 {
+		return
+	}
+	began, first := time.Now(), batch[0]
+	grants, sent := make([]*Grant, len(batch)), make([]core.Now, len(batch))
+	for i, r := range batch {
+		grants[i], sent[i] = r.Grant, r.clock()
+	}
+	ctx, cancel := statementContext(first.ctx, grants)
+	defer cancel()
+	results, err := first.Store.renewAll(ctx, grants, len(batch) == 1 && w.alone(first.Grant))
+	wasFailing := w.failing
+	if w.failing = err != nil; w.failing && !wasFailing {
+		if context.Cause(first.ctx) != context.Canceled {
+			slog.Warn("election: cannot renew a mutex", "lease", first.Store.Name, "mutexes", len(batch), "error", err)
+		}
+		return // the batch is still the most urgent, and is retried at once on a new connection
+	}
+	for i, result := range results {
+		if result != skipped {
+			batch[i].report(sent[i], result == written)
+		}
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	now := time.Now()
+	for i, r := range batch {
+		r.due = now.Add(r.interval() / 5) // a failure is retried until the lease lapses
+		if next := began.Add(r.interval()); err == nil && results[i] == written && next.After(r.due) {
+			r.due = next
+		}
+	}
+}
+
+func (w *renewer) releaseBatch(batch []*release) {
+	if len(batch) == 0 {
+		return
+	}
+	grants, first := make([]*Grant, len(batch)), batch[0]
+	for i, r := range batch {
+		grants[i] = r.Grant
+	}
+	ctx, cancel := statementContext(first.ctx, grants)
+	defer cancel()
+	results, err := first.Store.releaseAll(ctx, grants, len(batch) == 1 && w.alone(first.Grant))
+	for i, r := range batch {
+		if err == nil && results[i] == skipped {
+			r.done <- errRowLocked
+		} else {
+			r.done <- err
+		}
+	}
+}
+
+// statementContext bounds the statements for a batch. ctx belongs to the first grant. It cancels
+// them only if that affects no other grant and closes no reserved connection.
+func statementContext(ctx context.Context, grants []*Grant) (context.Context, context.CancelFunc) {
+	reserved, timeout := grants[0].shared != nil, baseTTL
+	if reserved || len(grants) > 1 {
+		ctx = context.WithoutCancel(ctx)
+	}
+	if reserved { // leave time to replace a connection that hangs
+		for _, g := range grants {
+			timeout = min(timeout, max(g.Store.TTL/3, time.Second))
+		}
+	}
+	return context.WithTimeout(ctx, timeout)
+}

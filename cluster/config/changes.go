@@ -98,12 +98,17 @@ func (sc *schema) toCopy(changed []string) []string {
 	return slices.DeleteFunc(changed, func(name string) bool { return sc.byName[strings.ToLower(name)].local })
 }
 
+// isNew reports whether this node has no version yet, and either no file or a start that is later
+// than the Save of in.
+func (s *Store[T]) isNew(now *state[T], in update) bool {
+	return now.Version.Number == 0 && (now.doc.blank || in.Age > time.Since(s.initial.at))
+}
+
 // settingsToApply returns a filter for the settings that this node copies from a newer version. A
 // node copies the changes that it has missed. One that is new to the cluster adopts the other
 // settings too, except for the secrets in its own file.
-func (s *Store[T]) settingsToApply(now *state[T], in update) func(name string) bool {
+func (s *Store[T]) settingsToApply(now *state[T], in update, isNew bool) func(name string) bool {
 	missed := now.divergence(in.history)
-	isNew := now.Version.Number == 0 && (now.doc.blank || in.Age > time.Since(s.initial.at))
 	return func(name string) bool {
 		set := s.schema.byName[strings.ToLower(name)]
 		ownSecret := set != nil && set.hasSecret && now.doc.Values[set.name] != nil

@@ -41,7 +41,8 @@
 //
 // Save changes nothing if any live member would reject the change or cannot write its file. When it
 // returns nil, every live member has the change. Concurrent Saves are applied one after the other.
-// A node that was away catches up when it returns.
+// A node that was away catches up when it returns. A new node adopts the saved configuration, and
+// Check reports each setting of its own file that this undoes although no Save had changed it.
 //
 // # Not guaranteed
 //

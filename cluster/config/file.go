@@ -22,7 +22,8 @@ const fileMode = 0o600 // the mode of a new file, which may hold secrets
 // configuration file. Its field names are a stored format.
 type versionFile struct {
 	history
-	At time.Time
+	At       time.Time
+	Replaced replacements `json:",omitempty"`
 }
 
 // maxFileSize keeps a wrong path, such as that of a database dump, from exhausting the memory.

@@ -57,6 +57,7 @@ func (s *Store[T]) reread(now *state[T]) (*state[T], error) {
 	if err != nil {
 		return nil, fmt.Errorf("config: %s: %w", source, err)
 	}
+	st.replaced = s.stillReplaced(now.replaced, now.Version, st)
 	return st, nil
 }
 

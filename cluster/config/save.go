@@ -91,6 +91,7 @@ func (s *Store[T]) trySave(ctx context.Context, fn func(c *T) error, opts *SaveO
 		return fmt.Errorf("config: save: %w", err)
 	}
 	st.history = base.successor(by, s.schema.toCopy(s.changed(base, st)))
+	st.replaced = s.stillReplaced(base.replaced, base.Version, st)
 	if err := s.dryRun(ctx, st); err != nil {
 		return s.recordFailure("save", err)
 	}
@@ -187,7 +188,7 @@ func (s *Store[T]) write(st *state[T]) error {
 	}
 	// The version is written last. After a crash between the two writes it is too low, and the node
 	// catches up from its peers.
-	if err := replace(s.cfg.Path+versionSuffix, append(marshal(versionFile{st.history, st.at}), '\n'), fileMode); err != nil {
+	if err := replace(s.cfg.Path+versionSuffix, append(marshal(versionFile{st.history, st.at, st.replaced}), '\n'), fileMode); err != nil {
 		return fmt.Errorf("config: file %q cannot be written: %w", s.cfg.Path+versionSuffix, err)
 	}
 	return nil

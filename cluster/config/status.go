@@ -204,8 +204,9 @@ func (s *Store[T]) pending(st *state[T]) []string {
 }
 
 // Check returns a warning if the last change failed on this node, if this node is read-only and
-// behind a peer, or if changed settings need a restart. A warning has the methods Warning and
-// Remedy. Check returns ErrClosed after Shutdown, and otherwise nil.
+// behind a peer, if joining the cluster undid a setting of its file that no Save had changed, or if
+// changed settings need a restart. A warning has the methods Warning and Remedy. Check returns
+// ErrClosed after Shutdown, and otherwise nil.
 func (s *Store[T]) Check(context.Context) error {
 	select {
 	case <-s.ended:
@@ -228,9 +229,15 @@ func (s *Store[T]) Check(context.Context) error {
 			}
 		}
 	}
+	var pending error
 	if names := s.pending(st); len(names) > 0 {
-		err := errors.New("config: changed and not in use yet: " + strings.Join(names, ", "))
-		return health.Warning(err, "restart this node")
+		pending = errors.New("config: changed and not in use yet: " + strings.Join(names, ", "))
+	}
+	switch {
+	case len(st.replaced) > 0:
+		return health.Warning(errors.Join(st.replaced.err(), pending), replacedRemedy)
+	case pending != nil:
+		return health.Warning(pending, "restart this node")
 	}
 	return nil
 }

@@ -74,6 +74,7 @@ type state[T any] struct {
 	doc         *document                  // the contents of the file
 	env         map[string]json.RawMessage // overrides by setting name
 	fingerprint fingerprint
+	replaced    replacements
 	at          time.Time
 	next        chan struct{} // closed when a newer state is installed
 }
@@ -112,6 +113,7 @@ func Open[T any](_ context.Context, cfg Config[T]) (*Store[T], error) {
 	if s.initial, err = s.build(doc, env, saved.history); err != nil {
 		return nil, fmt.Errorf("config: %w", err)
 	}
+	s.initial.replaced = s.stillReplaced(saved.Replaced, saved.Version, s.initial)
 	s.current.Store(s.initial)
 	return s, nil
 }

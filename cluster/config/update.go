@@ -103,12 +103,22 @@ func (s *Store[T]) stateAfter(now *state[T], in update) (*state[T], error) {
 	if in.Document == nil {
 		return nil, errors.New("config: the response has no configuration")
 	}
-	selected := s.settingsToApply(now, in)
+	isNew := s.isNew(now, in)
+	selected := s.settingsToApply(now, in, isNew)
 	doc, err := s.mergeLocal(now.doc, new(document).overlay(in.Document, selected))
 	if err != nil {
 		return nil, err
 	}
-	return s.build(now.doc.overlay(doc, selected), now.env, in.history)
+	st, err := s.build(now.doc.overlay(doc, selected), now.env, in.history)
+	if err != nil {
+		return nil, err
+	}
+	if isNew {
+		st.replaced = s.findReplaced(now, st)
+	} else {
+		st.replaced = s.stillReplaced(now.replaced, now.Version, st)
+	}
+	return st, nil
 }
 
 // applyUpdate writes and installs a peer's version if it is newer than the current one. It returns
@@ -132,6 +142,10 @@ func (s *Store[T]) applyUpdate(ctx context.Context, from string, in update) (Ver
 	s.counts.taken.Add(1)
 	if now.Version.Number > 0 && !st.includes(now.Version) {
 		s.log.Warn("a concurrent save on another node replaced the settings saved here", "version", now.Version.Number, "settings", s.changed(now, st))
+	}
+	if now.Version.Number == 0 && len(st.replaced) > 0 {
+		s.log.Warn("the cluster's values replaced settings in this node's file that no save is known to have changed",
+			"settings", sortedKeys(st.replaced), "remedy", replacedRemedy)
 	}
 	s.install(st, "saved on "+from)
 	return st.Version, nil

@@ -1,6 +1,7 @@
 // Package lease holds the SQL of elections and mutexes. A Store reads and writes the rows of one
 // lease and checks them inside the application's transactions. For an election, package core
-// decides which statement to run and when. For a mutex, a Contender does.
+// decides which statement to run and when. For a mutex, a Contender does, and a renewer keeps the
+// mutexes that are held.
 //
 // A lease has one row in each of two tables. The row in nines_lease_terms changes only at a
 // takeover, and fenced transactions lock it. The row in nines_lease_beats changes at every write,

@@ -1,6 +1,7 @@
 package election_test
 
 import (
+	"bytes"
 	"context"
 	"database/sql"
 	"fmt"
@@ -25,6 +26,7 @@ import (
 type distance struct {
 	delay     time.Duration
 	responses atomic.Int64
+	oldServer bool // imitates a MySQL server without JSON_TABLE, by damaging the statements with it
 }
 
 var portInDSN = regexp.MustCompile(`(port=|127\.0\.0\.1:)(\d+)`)
@@ -45,12 +47,24 @@ func (d *distance) open(t *testing.T, driver, dsn string) *sqlx.DB {
 			if !assert.NoError(t, err) {
 				return
 			}
-			wg.Go(func() { _, _ = io.Copy(far, near); far.Close() })
+			wg.Go(func() { _, _ = io.Copy(requestWriter{far, d}, near); far.Close() })
 			wg.Go(func() { _, _ = io.Copy(delayedWriter{near, d}, far); near.Close() })
 		}
 	})
 	dsn = portInDSN.ReplaceAllString(dsn, fmt.Sprint("${1}", l.Addr().(*net.TCPAddr).Port))
 	return openPostgres(t, driver, dsn)
+}
+
+type requestWriter struct {
+	to io.Writer
+	*distance
+}
+
+func (w requestWriter) Write(b []byte) (int, error) {
+	if w.oldServer {
+		b = bytes.ReplaceAll(b, []byte("JSON_TABLE"), []byte("JSON TABLE"))
+	}
+	return w.to.Write(b)
 }
 
 type delayedWriter struct {
@@ -242,6 +256,27 @@ func TestMutexWithALockedRowLapses(t *testing.T) {
 		require.ErrorIs(t, context.Cause(l.Context()), election.ErrDeposed)
 		require.NoError(t, other.Unlock(t.Context()))
 	})
+}
+
+func TestMutexesOnImitatedServerWithoutBatches(t *testing.T) {
+	t.Parallel()
+	driver, dsn := mariadbOf(t)
+	db := (&distance{oldServer: true}).open(t, driver, dsn)
+	require.Empty(t, unlockAll(holdAll(t, db, 3, 1, time.Minute)))
+	locks := holdAll(t, db, 3, 1, time.Minute)
+	awaitRenewals(t, db, len(locks), 1)
+	require.Empty(t, unlockAll(locks))
+}
+
+func TestMutexesBehindPgBouncer(t *testing.T) {
+	timing.OnlyLong(t)
+	dsn := lab.PgBouncer(t, lab.Postgres(t, 0)).DSN(0)
+	for driver, option := range map[string]string{"postgres": " binary_parameters=yes", "pgx": " default_query_exec_mode=exec"} {
+		db := openPostgres(t, driver, dsn+option)
+		locks := holdAll(t, db, 20, 2, time.Minute)
+		awaitRenewals(t, db, len(locks), 2)
+		require.Empty(t, unlockAll(locks))
+	}
 }
 
 func TestTenThousandMutexesAreKept(t *testing.T) {

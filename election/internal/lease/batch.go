@@ -41,10 +41,13 @@ func batchOf(grants []*Grant, renewal bool) []batchRow {
 	return batch
 }
 
-// renewAll renews the leases of the grants, which use the same database as s. If alone is set,
+// batchFunc is renewAll or releaseAll.
+type batchFunc func(s *Store, ctx context.Context, grants []*Grant, single bool) ([]outcome, error)
+
+// renewAll renews the leases of the grants, which use the same database as s. If single is set,
 // there is one grant, and the statement may wait for a lock on its row.
-func (s *Store) renewAll(ctx context.Context, grants []*Grant, alone bool) ([]outcome, error) {
-	if g := grants[0]; alone {
+func (s *Store) renewAll(ctx context.Context, grants []*Grant, single bool) ([]outcome, error) {
+	if g := grants[0]; single {
 		_, ok, err := s.Renew(ctx, g.Term, g.Holder, s.stamp())
 		switch {
 		case err != nil:
@@ -60,8 +63,8 @@ func (s *Store) renewAll(ctx context.Context, grants []*Grant, alone bool) ([]ou
 
 // releaseAll is like renewAll, and does what Release does. It reports a released row as written or
 // missing.
-func (s *Store) releaseAll(ctx context.Context, grants []*Grant, alone bool) ([]outcome, error) {
-	if g := grants[0]; alone {
+func (s *Store) releaseAll(ctx context.Context, grants []*Grant, single bool) ([]outcome, error) {
+	if g := grants[0]; single {
 		return []outcome{written}, s.Release(ctx, g.Term, g.Holder, "")
 	}
 	set := `holder='', lock_session='', beat=beat+1, expires_us=0`
@@ -144,4 +147,12 @@ func (s *Store) batchJoin(match string) string {
 	}
 	return `(SELECT value->>'n' n, value->>'h' h, value->>'t' t, value->>'u' u, value->>'s' s
 		FROM json_each(?)) h CROSS JOIN nines_lease_beats b ON ` + match
+}
+
+// isSyntaxError reports whether the server does not understand a statement, as MySQL before 8.0.4
+// and MariaDB before 10.6 do not understand a batch.
+func isSyntaxError(err error) bool {
+	const parseError, notSupported = 1064, 1235
+	return err != nil && (sqlState(err) == "42601" ||
+		dialect.MySQL.HasCode(err, parseError) || dialect.MySQL.HasCode(err, notSupported))
 }

@@ -30,9 +30,12 @@ var errRowLocked = errors.New("another transaction locks the row of the mutex")
 //
 // Its goroutine runs only while there is something to renew or to release.
 type renewer struct {
-	wake    chan struct{}
-	wg      sync.WaitGroup
-	failing bool // the last renewal failed; only the goroutine uses it
+	wake chan struct{}
+	wg   sync.WaitGroup
+
+	// Only the goroutine uses these.
+	failing   bool // the last renewal failed
+	batchSize int  // maxBatch, or 1 if the server lacks the syntax for batches
 
 	mu       sync.Mutex
 	running  bool
@@ -62,7 +65,7 @@ type release struct {
 }
 
 func newRenewer() *renewer {
-	return &renewer{wake: make(chan struct{}, 1), renewals: map[*Grant]*renewal{}}
+	return &renewer{batchSize: maxBatch, wake: make(chan struct{}, 1), renewals: map[*Grant]*renewal{}}
 }
 
 func (w *renewer) add(r *renewal) {
@@ -167,24 +170,38 @@ func (w *renewer) takeRenewals(now time.Time) (batch []*renewal) {
 		return nil
 	}
 	slices.SortFunc(batch, func(a, b *renewal) int { return a.due.Compare(b.due) })
-	return batch[:min(len(batch), maxBatch)]
+	return batch[:min(len(batch), w.batchSize)]
 }
 
 func (w *renewer) takeReleases() []*release {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	n := min(len(w.releases), maxBatch)
+	n := min(len(w.releases), w.batchSize)
 	batch := slices.Clone(w.releases[:n])
 	w.releases = slices.Delete(w.releases, 0, n)
 	return slices.DeleteFunc(batch, func(r *release) bool { return r.ctx.Err() != nil })
 }
 
-// alone reports whether g is the only grant, so that a statement that waits for its row delays no
-// other.
-func (w *renewer) alone(g *Grant) bool {
+// write sends one batch. The plain statement for a single row waits if that row is locked, so it is
+// used only if there is no other grant to delay, or if the server leaves no choice.
+func (w *renewer) write(ctx context.Context, grants []*Grant, update batchFunc) ([]outcome, error) {
+	first := grants[0]
 	w.mu.Lock()
-	defer w.mu.Unlock()
-	return len(w.releases) == 0 && (len(w.renewals) == 0 || len(w.renewals) == 1 && w.renewals[g] != nil)
+	others := len(grants) - 1 + len(w.releases) + len(w.renewals)
+	if w.renewals[first] != nil {
+		others--
+	}
+	w.mu.Unlock()
+	ctx, cancel := statementContext(ctx, grants)
+	defer cancel()
+	single := others == 0 || w.batchSize == 1
+	results, err := update(first.Store, ctx, grants, single)
+	if !single && isSyntaxError(err) {
+		slog.Warn("election: this database cannot renew mutexes in batches, so hold few at a time", "error", err)
+		w.batchSize = 1
+		return slices.Repeat([]outcome{skipped}, len(grants)), nil
+	}
+	return results, err
 }
 
 func (w *renewer) renewBatch(batch []*renewal) {
@@ -196,9 +213,7 @@ func (w *renewer) renewBatch(batch []*renewal) {
 	for i, r := range batch {
 		grants[i], sent[i] = r.Grant, r.clock()
 	}
-	ctx, cancel := statementContext(first.ctx, grants)
-	defer cancel()
-	results, err := first.Store.renewAll(ctx, grants, len(batch) == 1 && w.alone(first.Grant))
+	results, err := w.write(first.ctx, grants, (*Store).renewAll)
 	wasFailing := w.failing
 	if w.failing = err != nil; w.failing && !wasFailing {
 		if context.Cause(first.ctx) != context.Canceled {
@@ -230,9 +245,7 @@ func (w *renewer) releaseBatch(batch []*release) {
 	for i, r := range batch {
 		grants[i] = r.Grant
 	}
-	ctx, cancel := statementContext(first.ctx, grants)
-	defer cancel()
-	results, err := first.Store.releaseAll(ctx, grants, len(batch) == 1 && w.alone(first.Grant))
+	results, err := w.write(first.ctx, grants, (*Store).releaseAll)
 	for i, r := range batch {
 		if err == nil && results[i] == skipped {
 			r.done <- errRowLocked

@@ -127,6 +127,7 @@ func (c *Contender) Try(ctx context.Context) (g *Grant, err error) {
 			c.pin.returnToPool()
 		}
 	}()
+	c.yieldToRenewals(ctx)
 	short, cancel := context.WithTimeout(ctx, baseTTL)
 	defer cancel()
 	now := time.Now() // before the read: a slow response must not make the lease look older

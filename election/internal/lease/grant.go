@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/nines-go/nines/election/internal/core"
+	"github.com/nines-go/nines/internal/backoff"
 	"github.com/nines-go/nines/internal/connbudget"
 )
 
@@ -43,7 +44,7 @@ func (c *Contender) grant(got core.AcquireResult, sweepErr error) *Grant {
 	if c.pin.Pinned { // SQLite has one writer, so a reserved connection would not help
 		c.shareConn(g)
 	}
-	g.renewer, _ = renewers.join(g.renewerKey(), func() (*renewer, error) { return newRenewer(), nil })
+	g.renewer, _ = renewers.join(renewerKey{g.pool, g.shared}, func() (*renewer, error) { return newRenewer(), nil })
 	return g
 }
 
@@ -68,11 +69,25 @@ func (c *Contender) shareConn(g *Grant) {
 }
 
 // renewerKey keeps the grants that wait for the pool apart from those that do not.
-func (g *Grant) renewerKey() any { return [2]any{g.pool, g.shared} }
+type renewerKey struct {
+	pool any
+	conn *renewalConn
+}
 
-// Keep renews the lease until ctx ends or the mutex is lost. A renewal is sent only if valid returns
-// true. After each renewal that the database has answered, report receives the time at which it was
-// sent, and false if the mutex was lost. Neither function may block. Call Keep at most once.
+// yieldToRenewals waits, for at most baseTTL, while the renewals of the pool are behind. A burst of
+// acquisitions could otherwise saturate the database and cost the held mutexes their leases.
+func (c *Contender) yieldToRenewals(ctx context.Context) {
+	w := renewers.get(renewerKey{c.pool, renewalConns.get(c.pool)})
+	for end := time.Now().Add(baseTTL); w != nil && w.behind() && time.Now().Before(end); {
+		if backoff.Sleep(ctx, maxLag/10) != nil {
+			return
+		}
+	}
+}
+
+// Keep renews the lease until ctx ends. A renewal is sent only if valid returns true. After each
+// renewal that the database has answered, report receives the time at which it was sent, and false
+// if the mutex was lost. Neither function may block. Call Keep at most once.
 func (g *Grant) Keep(ctx context.Context, valid func() bool, report func(sent core.Now, held bool)) {
 	r := &renewal{Grant: g, ctx: ctx, valid: valid, report: report}
 	r.due = time.Now().Add(r.interval() - g.clock().ElapsedAsObserver(g.Sent))
@@ -86,7 +101,7 @@ func (g *Grant) Release(ctx context.Context) error { return g.renewer.release(ct
 func (g *Grant) Close() {
 	g.renewer.remove(g)
 	idle := false
-	if renewers.leave(g.renewerKey(), func() { idle = true }); idle {
+	if renewers.leave(renewerKey{g.pool, g.shared}, func() { idle = true }); idle {
 		g.renewer.wait()
 	}
 	if g.shared == nil {

@@ -16,9 +16,13 @@ import (
 const (
 	// maxBatch is the most rows in one statement. With fewer, the round trips to a distant database
 	// would take most of a renewal interval. With more, one statement would approach its timeout.
-	maxBatch = 2000
+	maxBatch = 1000
 	// lockedRetry is the wait before the release of a locked row is tried again.
 	lockedRetry = 20 * time.Millisecond
+
+	// A renewer is behind if it keeps at least manyGrants and a renewal is overdue by maxLag.
+	manyGrants = 100
+	maxLag     = 200 * time.Millisecond
 )
 
 var errRowLocked = errors.New("another transaction locks the row of the mutex")
@@ -84,6 +88,13 @@ func (w *renewer) remove(g *Grant) {
 	if delete(w.renewals, g); len(w.renewals) == 0 && w.running {
 		w.wakeLocked()
 	}
+}
+
+// behind reports whether renewals are late because of their number.
+func (w *renewer) behind() bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return len(w.renewals) >= manyGrants && time.Since(w.nextDue) > maxLag
 }
 
 // wait returns when the goroutine has ended. All grants must have been removed.

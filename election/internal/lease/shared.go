@@ -35,6 +35,16 @@ func (s *shared[V]) join(key any, create func() (V, error)) (V, error) {
 	return e.value, nil
 }
 
+// get returns the value for key, or the zero value, without making the caller a user.
+func (s *shared[V]) get(key any) (v V) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if e := s.entries[key]; e != nil {
+		v = e.value
+	}
+	return v
+}
+
 // leave calls destroy if the caller was the last user. Neither create nor destroy may block.
 func (s *shared[V]) leave(key any, destroy func()) {
 	s.mu.Lock()

@@ -102,11 +102,13 @@ func TestCertificateExpiryIsReported(t *testing.T) {
 			n.reports(t, cluster.Amber, subject+" expires at 2000-01-01 00:01:40 UTC")
 			time.Sleep(time.Until(end))
 			n.reports(t, cluster.Red, subject+" expired at 2000-01-01 00:01:40 UTC")
+			require.WithinDuration(t, end, n.Stats().CertificateExpiry, 0)
 
 			next := certify(t, nil, "next", long)
 			n.trust(ca, next)
 			n.cert.Store(certify(t, next, "a", long))
 			n.reports(t, cluster.Green, "")
+			require.WithinDuration(t, next.Leaf.NotAfter, n.Stats().CertificateExpiry, 0)
 		})
 	}
 }

@@ -12,6 +12,10 @@ import (
 type admission struct {
 	mu     *protocolLock // the protocol lock, which orders enter and setAccept
 	accept atomic.Bool   // the hub is running and not draining; changed with mu held
+	// suspended says that the transport's node is not serving. It changes while all of delivery is
+	// locked.
+	suspended atomic.Bool
+	started   chan struct{} // closed when accept has first been set
 	// handlers counts the goroutines that serve connections. It rises from zero only in enter, so
 	// it may be waited for once accept is false.
 	handlers sync.WaitGroup
@@ -25,12 +29,15 @@ func (a *admission) setAccept(on bool) {
 	a.accept.Store(on)
 }
 
+// accepts reports whether the hub takes new connections.
+func (a *admission) accepts() bool { return a.accept.Load() && !a.suspended.Load() }
+
 // enter adds the caller to handlers, unless the hub is not accepting connections. If it returns
 // true, the caller must call handlers.Done.
 func (a *admission) enter() bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if !a.accept.Load() {
+	if !a.accepts() {
 		return false
 	}
 	a.handlers.Add(1)

@@ -46,6 +46,9 @@ func (h *Hub) Check(ctx context.Context) error {
 	case h.proto.node == nil:
 		return health.Failure(errors.New("wsfanout: membership has not settled"),
 			"run the transport's node and check its status")
+	case h.admission.suspended.Load():
+		return health.Failure(errors.New("wsfanout: the cluster node is not serving"),
+			"check the node's status; clients are sent to other nodes meanwhile")
 	case h.proto.pause.resumedWithin(2*time.Second, h.now()):
 		return health.Failure(errors.New("wsfanout: process was paused a moment ago"),
 			"wait; if it happens again, look for swapping or a throttled CPU")

@@ -60,7 +60,8 @@ const (
 	opUnsubscribe = "unsubscribe"
 	opSend        = "send"
 	opClose       = "close"
-	opInput       = "input" // passes a client's frame to its event stream
+	opInput       = "input"  // passes a client's frame to its event stream
+	opExists      = "exists" // fails unless the connection is open
 )
 
 // A command is an operation on connections, which any node can ask another to carry out. Its JSON
@@ -125,12 +126,14 @@ func (cm *commander) execute(cmd *command) (wait func(context.Context) error, er
 		return nil, nil
 	case opInput:
 		return nil, cm.streams.input(cmd.Conn, cmd.Seq, cmd.Data)
-	case opSend, opClose:
+	case opSend, opClose, opExists:
 		var c *Conn
 		cm.delivery.withLock(func() { c = cm.delivery.conns.byID[cmd.Conn] })
 		switch {
-		case c == nil || c.sock.Closing():
+		case c == nil || c.sock.Closing() || cmd.Op == opSend && c.kind == inProcess:
 			return nil, ErrNoConn
+		case cmd.Op == opExists:
+			return nil, nil
 		case cmd.Op == opSend:
 			return c.sendDirect(cmd.Data)
 		}
@@ -151,6 +154,9 @@ func (cm *commander) subscribeLocal(user string, topics []string) (wait func(con
 	d := cm.delivery
 	d.withLock(func() {
 		for c := range d.conns.byUser[user] {
+			if c.kind == inProcess {
+				continue // A Subscription has one topic.
+			}
 			for _, t := range topics {
 				if c.pendingAuth != nil {
 					delete(c.pendingAuth.removed, t)

@@ -19,14 +19,17 @@ import (
 // Transport carries frames between hubs; *cluster.Node satisfies it. Between two processes, frames
 // arrive in order and without loss while neither considers the other dead or failed.
 //
-// A Transport may have two more methods, which a wrapper around a *cluster.Node should forward:
+// A Transport may have three more methods, which a wrapper around a *cluster.Node should forward:
 //
 //	HandleLoss(topic string, fn func(peer string, session uint64)) (stop func())
 //	Zone(id string) string
+//	Serving() bool
 //
 // HandleLoss calls fn on both ends of a link that lost frames, before any later frame is handled.
 // Without it, the hub assumes a loss whenever a member returns. Zone names the failure domain of a
-// member; the hub then keeps the two copies of a topic in different zones.
+// member; the hub then keeps the two copies of a topic in different zones. While Serving is false,
+// the hub closes its connections and refuses new ones, so that clients move to other nodes. Notify
+// must signal each change of Serving.
 type Transport interface {
 	ID() string            // unique to this start of the process
 	Alive() []string       // the members, including this process; nil until discovery has finished
@@ -50,8 +53,8 @@ type Identity struct {
 	Expires time.Time
 }
 
-// Config configures a Hub. Authenticate or AuthenticateFrame is required. Zero values select the
-// defaults.
+// Config configures a Hub. A hub that serves HTTP requires Authenticate or AuthenticateFrame. Zero
+// values select the defaults.
 //
 // Callbacks hold no lock and may call the Hub. A panic in one is logged and affects at most its own
 // connection. AuthenticateFrame, OnConnect, Authorize, OnMessage and OnRequest run one at a time
@@ -65,6 +68,9 @@ type Config struct {
 	// Transport, which still carries revocations, presence and operations on connections.
 	// MaxMessage is lowered to what the broker accepts.
 	Broker Broker
+	// Cursors stores the cursors of subscriptions that set SubscribeOptions.Device. All nodes must
+	// share it.
+	Cursors CursorStore
 
 	// Authenticate identifies the user of a request. A client's bearer token is in the
 	// Authorization header. ErrForbidden refuses with 403 and http.ErrNoCookie with 401, and the
@@ -236,13 +242,19 @@ const (
 	maxQueuedSteps     = 256 // queue length above which producers wait for delivery
 )
 
+func (c *Config) authenticates() bool { return c.Authenticate != nil || c.AuthenticateFrame != nil }
+
 func (c Config) validate() error {
 	var errs []error
-	if c.Authenticate == nil && c.AuthenticateFrame == nil {
+	forHTTP := c.OnConnect != nil || c.OnMessage != nil || c.OnRequest != nil || len(c.Origins)+len(c.Subprotocols) > 0
+	if forHTTP && !c.authenticates() {
 		errs = append(errs, errors.New("Config.Authenticate is nil: set it or AuthenticateFrame; to admit everyone, return a zero Identity"))
 	}
 	if nilcheck.IsNilPointer(c.Transport) {
 		errs = append(errs, fmt.Errorf("Config.Transport is a nil %T: give a running one, or leave the field out for one node", c.Transport))
+	}
+	if nilcheck.IsNilPointer(c.Cursors) {
+		errs = append(errs, fmt.Errorf("Config.Cursors is a nil %T: give an open store, or leave the field out", c.Cursors))
 	}
 	for _, o := range c.Origins {
 		if _, err := path.Match(o, ""); err != nil || o == "" {

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -29,6 +30,12 @@ const (
 	closeRevoked      = 4003
 	closeReconnect    = 4004
 	closeReplaced     = 4009
+)
+
+// Reasons of closes after which a client should try another node.
+const (
+	reasonRestart    = "restart: reconnect elsewhere"
+	reasonNotServing = "not serving: reconnect elsewhere"
 )
 
 // Conn is one client connection, a WebSocket or an event stream. It is safe for concurrent use.
@@ -302,6 +309,17 @@ func (c *Conn) Close(opts *CloseOptions) {
 
 func (c *Conn) send(f frame.Server) { c.sock.Send(sock.Text(frame.Marshal(f))) }
 
+// sendAway closes the connection and asks its client to reconnect to another node.
+func (c *Conn) sendAway(code int, reason string) {
+	if c.kind != inProcess {
+		c.send(frame.Server{Type: frame.Bye, Retry: 1 + rand.Int64N(500)})
+	}
+	c.sock.Close(code, reason)
+}
+
+// hasPresence reports whether the connection's user counts as present in its topics.
+func (c *Conn) hasPresence() bool { return c.kind != inProcess || c.identity.User != "" }
+
 func (c *Conn) maxTopics() int {
 	if c.kind == eventSource {
 		return min(c.hub.cfg.MaxTopics, maxEventSourceTopics)
@@ -317,12 +335,12 @@ func (c *Conn) logFailure(msg string, err error) {
 }
 
 // register adds the connection to the registry and sends its hello frame. It closes the connection
-// and returns false if the hub is shutting down, the identity has been revoked, or the client has a
+// and returns false if the hub is not serving, the identity has been revoked, or the client has a
 // newer connection. An older connection of the client is closed, on any node (R20).
 func (c *Conn) register() (refusal, bool) {
 	h := c.hub
 	var old *Conn
-	refused, revoked := false, false
+	refused, revoked, added := false, false, false
 	hello := sock.Text(frame.Marshal(frame.Server{
 		Type: frame.Hello, Conn: c.id, Node: h.cfg.Node, Version: h.cfg.Version, Config: h.cfg.ConfigVersion,
 		Protocol: frame.Version, Expires: millisUntil(c.identity.Expires),
@@ -333,30 +351,26 @@ func (c *Conn) register() (refusal, bool) {
 		},
 	}))
 	h.delivery.withLock(func() {
-		if !h.admission.accept.Load() {
-			refused = true
+		if refused = !h.admission.accepts(); refused {
 			return
 		}
 		if revoked = h.revoker.revoked.matches(c.identity, c.authStart); revoked {
 			return
 		}
-		var added bool
-		if old, added = h.delivery.conns.addLocked(c); !added {
-			refused = true
-			return
+		if old, added = h.delivery.conns.addLocked(c); added && c.kind != inProcess {
+			c.sock.Send(hello) // under the lock, so that it is the first frame
 		}
-		c.sock.Send(hello) // under the lock, so that it is the first frame
 	})
 	switch {
 	case revoked: // The revocation arrived after authentication began.
 		c.sock.Close(closeRevoked, "revoked")
 		return refusedForbidden, false
-	case refused && h.admission.accept.Load():
+	case refused:
+		c.sock.Close(closeRestart, reasonRestart)
+		return refusedNotServing, false
+	case !added:
 		c.sock.Close(closeReplaced, refusedReplaced.cause)
 		return refusedReplaced, false
-	case refused:
-		c.sock.Close(closeRestart, "restart: reconnect elsewhere")
-		return refusedNotServing, false
 	}
 	if old != nil {
 		old.sock.Close(closeReplaced, "replaced by a newer connection of this client")

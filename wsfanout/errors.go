@@ -7,10 +7,12 @@ import (
 
 var (
 	// ErrClosed is returned by every method after Shutdown, and after Run's context has ended.
+	// Subscription.Next returns an error that matches it once the subscription has ended.
 	ErrClosed = errors.New("wsfanout: hub closed")
 	// ErrForbidden is what a callback returns to refuse. The refusal is final, the client may be
 	// sent the error's text, and the text is not logged. Any other error means that the callback
-	// cannot decide now.
+	// cannot decide now. The errors of Hub.Subscribe and Subscription.Next match it if the user's
+	// access was withdrawn.
 	ErrForbidden = errors.New("wsfanout: not allowed")
 	// ErrTooLarge is returned by Publish, Send and SendConn for data above Config.MaxMessage.
 	ErrTooLarge = errors.New("wsfanout: message too large")

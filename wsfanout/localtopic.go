@@ -31,6 +31,8 @@ type localTopic struct {
 
 	kept      map[string]*keptEphemeral // with Conflate, the newest ephemeral message by key
 	keptCount uint64                    // the number of the latest message in kept
+
+	traffic topicTraffic
 }
 
 // A topicEvent is an event of the protocol on its way to a topic's subscribers. Exactly one of
@@ -145,6 +147,7 @@ func (d *delivery) fanOutLocked(t *localTopic, e *topicEvent, from, to int) {
 		return
 	}
 	if len(e.frames) == 0 {
+		t.traffic.messages += uint32(len(e.deliver.Records))
 		for _, rec := range e.deliver.Records {
 			p := d.encodeLocked(t, rec)
 			e.frames = append(e.frames, p)

@@ -24,7 +24,9 @@ type refusal struct {
 
 var (
 	refusedNotServing = refusal{slog.LevelInfo, "not serving",
-		"this is normal during startup and shutdown; otherwise call Hub.Run and check the transport"}
+		"this is normal during startup, shutdown and a partition; otherwise call Hub.Run and check the transport"}
+	refusedNoAuthenticate = refusal{slog.LevelError, "this hub serves no HTTP",
+		"set Config.Authenticate or AuthenticateFrame; to admit everyone, return a zero Identity"}
 	refusedMaxConns = refusal{slog.LevelWarn, "too many connections",
 		"add nodes or raise Config.MaxConns"}
 	refusedMaxPerAddress = refusal{slog.LevelWarn, "too many connections from this address",

@@ -5,8 +5,8 @@ import (
 	"sync"
 )
 
-// A connRegistry indexes this node's client connections. In-process subscriptions are not in it.
-// All of delivery is locked when it changes.
+// A connRegistry indexes this node's client connections, including each Subscription that names a
+// user. All of delivery is locked when it changes.
 type connRegistry struct {
 	all    map[*Conn]struct{}
 	byID   map[string]*Conn

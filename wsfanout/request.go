@@ -119,7 +119,7 @@ func (ch *connHandler) serveProbe(w http.ResponseWriter, r *http.Request, q url.
 		return
 	}
 	switch {
-	case !h.admission.accept.Load():
+	case !h.admission.accepts():
 		ch.retryLater(w, refusedNotServing)
 	case h.admission.open.Load() >= int64(h.cfg.MaxConns):
 		ch.retryLater(w, refusedMaxConns)

@@ -58,7 +58,8 @@ func (d *delivery) announceLocked(t *localTopic, change *sock.Frame) {
 // sendRosterLocked sends the roster, the complete list of a Told topic's users, to a subscriber
 // that lacks it.
 func (d *delivery) sendRosterLocked(s *subscriber) {
-	if s.hasRoster || s.topic.opts.Presence != Told || s.state == stateAttaching || s.conn.held {
+	if s.hasRoster || s.topic.opts.Presence != Told || s.state == stateAttaching || s.conn.held ||
+		s.conn.kind == inProcess {
 		return
 	}
 	if users, ok := d.presence.Known(s.topic.name); ok {

@@ -7,9 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/nines-go/nines/wsfanout/internal/frame"
 	"github.com/nines-go/nines/wsfanout/internal/presence"
-	"github.com/nines-go/nines/wsfanout/internal/sock"
 )
 
 // Run runs the hub until Shutdown is called or ctx ends, and then returns nil. Ending ctx is the
@@ -47,7 +45,9 @@ func (h *Hub) Run(ctx context.Context) error {
 			defer t.Handle(connsTopic, h.commands.receiveCall)()
 			stopHandle = t.Handle(transportTopic, h.receive)
 		}
+		h.followServing()
 		h.admission.setAccept(true) // before Check can report that this node is ready
+		close(h.admission.started)
 		h.proto.tasks.wg.Go(func() { h.tick(ctx, changed) })
 		h.proto.tasks.wg.Go(func() { h.delivery.serveLarge(ctx) })
 		graceful := false
@@ -90,6 +90,7 @@ func (h *Hub) tick(ctx context.Context, changed <-chan struct{}) {
 		case <-ctx.Done():
 			return
 		case <-changed:
+			h.followServing()
 			h.proto.updateView()
 		case <-t.C:
 			if h.proto.peers.greetMembers() {
@@ -106,6 +107,23 @@ func (h *Hub) tick(ctx context.Context, changed <-chan struct{}) {
 			}
 		}
 	}
+}
+
+// followServing closes all connections when the transport's node stops serving, and refuses new
+// ones until it serves again. Its clients would otherwise miss what the serving nodes publish.
+func (h *Hub) followServing() {
+	t, ok := h.cfg.Transport.(interface{ Serving() bool })
+	suspend := ok && !t.Serving()
+	if suspend == h.admission.suspended.Load() {
+		return
+	}
+	h.delivery.withLock(func() {
+		if h.admission.suspended.Store(suspend); suspend {
+			for c := range h.delivery.conns.all {
+				c.sendAway(closeTryLater, reasonNotServing)
+			}
+		}
+	})
 }
 
 // drain performs a graceful shutdown in three phases: it hands the partitions over, closes the
@@ -172,8 +190,7 @@ func (h *Hub) closeSockets(ctx context.Context) {
 			return
 		case <-t.C:
 		}
-		c.sock.Send(sock.Text(frame.Marshal(frame.Server{Type: frame.Bye, Retry: 1 + rand.Int64N(500)})))
-		c.sock.Close(closeRestart, "restart: reconnect elsewhere")
+		c.sendAway(closeRestart, reasonRestart)
 		t.Reset(spread / time.Duration(len(conns)))
 	}
 	done := make(chan struct{})

@@ -63,7 +63,8 @@ func (ch *connHandler) acquireUserSlot() bool {
 }
 
 // ServeHTTP is the endpoint for WebSockets and Server-Sent Events. Route GET, POST and OPTIONS to
-// it; WebSockets alone need only GET.
+// it; WebSockets alone need only GET. Without Config.Authenticate and Config.AuthenticateFrame, it
+// refuses every request with 501.
 //
 // For a WebSocket it normally returns after the handshake, which frees the request's buffers and
 // stack. If the request's context holds a value that might be reused for another request, it
@@ -71,6 +72,11 @@ func (ch *connHandler) acquireUserSlot() bool {
 // at the end.
 func (h *Hub) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	ch := &connHandler{hub: h, remote: r.RemoteAddr, authStart: h.now()}
+	if !h.cfg.authenticates() {
+		ch.logRefusal(refusedNoAuthenticate)
+		http.Error(w, refusedNoAuthenticate.cause, http.StatusNotImplemented)
+		return
+	}
 	q := r.URL.Query()
 	if q.Get("protocol") != "" && q.Get("protocol") != "1" {
 		ch.kind = version2

@@ -183,7 +183,7 @@ func (ch *connHandler) serveStream(w http.ResponseWriter, r *http.Request, q url
 	defer context.AfterFunc(serving, func() {
 		spread := min(h.cfg.DrainSpread, time.Duration(h.admission.open.Load())*5*time.Millisecond)
 		ch.sock.Send(sock.Text(frame.Marshal(frame.Server{Type: frame.Bye, Retry: 1 + rand.Int64N(500+spread.Milliseconds())})))
-		ch.sock.Close(closeRestart, "restart: reconnect elsewhere")
+		ch.sock.Close(closeRestart, reasonRestart)
 	})()
 	var reader sync.WaitGroup
 	reader.Go(func() { ch.serve(values) })

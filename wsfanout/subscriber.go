@@ -83,7 +83,7 @@ func (d *delivery) attachLocked(c *Conn, topic string, opts TopicOptions, at cur
 		c.subs[t.name] = s
 		t.add(s)
 		c.notifySubscribe(t.name)
-		if t.opts.Presence != Hidden && c.kind != inProcess {
+		if t.opts.Presence != Hidden && c.hasPresence() {
 			d.presence.Join(time.Now(), topic, c.identity.User, t.opts.Presence == Told)
 			d.flushPresenceLocked()
 		}
@@ -121,7 +121,7 @@ func (d *delivery) detachLocked(s *subscriber, why UnsubscribeReason) {
 	t.remove(s)
 	d.startedLocked(s)
 	s.conn.notifyUnsubscribe(t.name, why)
-	if s.conn.kind != inProcess {
+	if s.conn.hasPresence() {
 		d.presence.Leave(time.Now(), t.name, s.conn.identity.User)
 	}
 	if len(t.subs) == 0 {
@@ -133,6 +133,10 @@ func (d *delivery) detachLocked(s *subscriber, why UnsubscribeReason) {
 // denyLocked ends a subscription and tells the client.
 func (d *delivery) denyLocked(s *subscriber, why UnsubscribeReason, code, text string) {
 	d.detachLocked(s, why)
+	if s.conn.kind == inProcess { // It has no other topic.
+		s.conn.sock.Close(closeRevoked, text)
+		return
+	}
 	f := frame.Server{Type: frame.Denied, Topic: s.topic.name, Code: code, Error: text}
 	if !s.answered {
 		f.Ref = s.ref // the client ignores anything but the response to its request

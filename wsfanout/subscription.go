@@ -5,8 +5,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"sync"
+	"time"
 
 	"github.com/nines-go/nines/internal/inflight"
 	"github.com/nines-go/nines/wsfanout/internal/cursor"
@@ -30,8 +30,15 @@ type SubscribeOptions struct {
 	// Cursor is where to resume, from Subscription.Cursor or Position.Cursor. By default the
 	// subscription starts at the topic's current end.
 	Cursor string
-	// Identity is passed to FillGap, and its User counts for PublishOptions.ExceptUsers.
+	// Identity is the user whom the subscription serves. It is passed to FillGap. If it has a User,
+	// the subscription is treated like a connection of that user; see [Subscription].
 	Identity Identity
+	// Device names a client of that user that cannot keep a cursor itself, for example by its token.
+	// The hub then keeps the cursor in Config.Cursors, and a subscription without a Cursor resumes
+	// after the last call of [Subscription.Ack] for the same user, device and topic, on any node.
+	// Several clients, such as the tabs of a browser, may share a Device. They can get messages
+	// again, and one that stays away for a minute while the others receive misses those messages.
+	Device string
 }
 
 // An Event is a message or a gap of a [Subscription].
@@ -49,13 +56,20 @@ type Event struct {
 //
 // It holds a position in the retained messages and at most a few hundred KiB of its own, so a slow
 // reader delays no one. If the position expires, the next event is a gap, whatever the topic's
-// SlowPolicy. Ephemeral messages are dropped while it is behind. A Subscription does not count for
-// presence, connection limits or hooks.
+// SlowPolicy. Ephemeral messages are dropped while it is behind. It causes no calls of Authorize,
+// OnConnect or the hooks.
+//
+// A Subscription whose Identity has a User is treated like a connection of that user. It counts for
+// presence, MaxConns, MaxPerUser and ExceptUsers, and is subject to Reauthorize. It ends with
+// [Hub.Revoke], [Hub.UnsubscribeUser] and Identity.Expires, and when the hub drains or its node
+// stops serving. Any other Subscription lasts until the hub has stopped.
 type Subscription struct {
 	conn  *Conn
 	topic string
 	// interrupt belongs to the HTTP request that subscribed, and is nil without one.
 	interrupt context.Context
+	device    *deviceCursor // nil without SubscribeOptions.Device
+	released  chan struct{} // closed when its user's connection is unregistered; nil without a user
 
 	reading sync.Mutex // held during Next
 	frames  []*sock.Frame
@@ -67,6 +81,10 @@ type Subscription struct {
 // Subscribe subscribes this process to a topic, without calling Authorize. When it returns, the
 // subscription is in place and receives what is published next, on any node. The context only
 // bounds the wait for that. The options may be nil. The caller must call [Subscription.Close].
+//
+// A subscription for a user is refused like a connection: above a limit, with expired credentials,
+// and while the hub is not serving. The client should try again, unless the error matches
+// ErrForbidden.
 func (h *Hub) Subscribe(ctx context.Context, topic string, opts *SubscribeOptions) (*Subscription, error) {
 	s, err := h.subscribe(ctx, topic, cmp.Or(opts, &SubscribeOptions{}))
 	if err != nil && !errors.Is(err, ErrClosed) {
@@ -76,12 +94,16 @@ func (h *Hub) Subscribe(ctx context.Context, topic string, opts *SubscribeOption
 }
 
 func (h *Hub) subscribe(ctx context.Context, topic string, o *SubscribeOptions) (*Subscription, error) {
+	began := h.now()
 	if err := checkTopic(topic); err != nil {
 		return nil, err
 	}
 	from, err := cursor.Parse(o.Cursor)
-	if err != nil {
+	switch {
+	case err != nil:
 		return nil, fmt.Errorf("the cursor is not from Subscription.Cursor or Position.Cursor: %w", err)
+	case o.Device != "" && (o.Identity.User == "" || h.cfg.Cursors == nil):
+		return nil, errors.New("SubscribeOptions.Device needs Identity.User and Config.Cursors: set both")
 	}
 	if err := h.proto.waitUntilReady(ctx); err != nil {
 		return nil, err
@@ -90,19 +112,102 @@ func (h *Hub) subscribe(ctx context.Context, topic string, o *SubscribeOptions) 
 	if err != nil {
 		return nil, ErrClosed
 	}
-	c := &Conn{hub: h, id: h.newConnID(), identity: o.Identity, sock: local, kind: inProcess, subs: map[string]*subscriber{}}
-	s := &Subscription{conn: c, topic: topic, state: follow.From(from.Clone()), interrupt: inflight.Interrupt(ctx)}
-	s.request()
-	if s.frames, err = local.Take(ctx); err != nil {
+	c := &Conn{
+		hub: h, id: h.newConnID(), identity: o.Identity, sock: local, kind: inProcess, authStart: began,
+		subs: map[string]*subscriber{}, serverTopics: map[string]struct{}{topic: {}},
+		pendingAuth: &pendingAuth{since: began},
+	}
+	s := &Subscription{conn: c, topic: topic, interrupt: inflight.Interrupt(ctx)}
+	if o.Device != "" {
+		s.device = newDeviceCursor(c, o.Device, topic)
+	}
+	if err := s.start(ctx, from); err != nil {
 		s.Close()
-		return nil, closedError(err)
+		return nil, err
+	}
+	return s, nil
+}
+
+// start admits the subscription, and waits until it is in place and its device's cursor is stored.
+func (s *Subscription) start(ctx context.Context, from cursor.Cursor) (err error) {
+	if s.conn.identity.User != "" {
+		if err := s.admit(); err != nil {
+			return err
+		}
+	}
+	if s.device != nil {
+		record, err := s.device.load(ctx)
+		if err != nil {
+			return err
+		} else if from.IsZero() {
+			from = record.resumeFrom(time.Now())
+		}
+	}
+	s.state = follow.From(from.Clone())
+	s.request()
+	if s.frames, err = s.conn.sock.Take(ctx); s.conn.sock.Closing() {
+		return s.endError()
+	} else if err != nil {
+		return err
 	}
 	// The response gives Cursor its start. A gap is left for Next to report.
 	if f, _, err := frame.Decode(s.frames[0].Payload()); err == nil && f.Kind != frame.Lost {
-		_, _, err = s.step()
-		return s, err
+		if _, _, err = s.step(); err != nil {
+			return err
+		}
 	}
-	return s, nil
+	if s.device != nil {
+		return s.device.claim(ctx, s.Cursor())
+	}
+	return nil
+}
+
+// admit registers the subscription as a connection of its user. That is undone as soon as the
+// socket closes, so the hub's shutdown does not depend on the application calling Close.
+func (s *Subscription) admit() error {
+	c, h := s.conn, s.conn.hub
+	ch := &connHandler{hub: h, identity: c.identity}
+	refuse := func(why refusal) error {
+		h.count.refused.Add(1)
+		return fmt.Errorf("%s: %s", why.cause, why.remedy)
+	}
+	select {
+	case <-h.admission.started: // Run closes it right after the engine has started.
+	case <-h.life.Done():
+	}
+	if !h.admission.enter() {
+		h.count.refused.Add(1)
+		if h.admission.suspended.Load() {
+			return &endedError{closeTryLater, reasonNotServing}
+		}
+		return ErrClosed
+	}
+	var err error
+	if h.admission.open.Add(1) > int64(h.cfg.MaxConns) {
+		err = refuse(refusedMaxConns)
+	} else if !ch.acquireUserSlot() {
+		err = refuse(refusedMaxPerUser)
+	} else if c.identity.expired() {
+		err = refuse(refusedExpired)
+	} else if _, ok := c.register(); !ok {
+		err = s.endError()
+	}
+	if err != nil {
+		ch.end()
+		return err
+	}
+	s.released = make(chan struct{})
+	open, unbind := c.sock.Bind(context.Background())
+	context.AfterFunc(open, func() {
+		unbind()
+		c.unregister()
+		c.sock.Abort()
+		c.sock.Finish()
+		s.device.flush()
+		ch.end()
+		close(s.released)
+	})
+	return nil
 }
 
 // request subscribes from the current cursor.
@@ -114,19 +219,42 @@ func (s *Subscription) request() {
 	s.state.Request(ref)
 	from := s.state.Cursor().Clone()
 	s.mu.Unlock()
-	h.delivery.withLock(func() { _ = h.delivery.attachLocked(s.conn, s.topic, opts, from, ref) }) // one topic always fits
+	h.delivery.withLock(func() {
+		c := s.conn
+		if c.pendingAuth != nil && c.pendingAuth.removed[s.topic] {
+			c.sock.Close(closeRevoked, "unsubscribed by the server")
+		}
+		_ = h.delivery.attachLocked(c, s.topic, opts, from, ref) // one topic always fits
+		c.pendingAuth = nil
+	})
 }
 
-func closedError(err error) error {
-	if errors.Is(err, net.ErrClosed) {
+// An endedError says why the hub has ended a subscription.
+type endedError struct {
+	code   int // the close code that a socket would get
+	reason string
+}
+
+func (e *endedError) Error() string { return "wsfanout: subscription ended: " + e.reason }
+
+func (e *endedError) Is(target error) bool {
+	return target == ErrClosed || target == ErrForbidden && e.code == closeRevoked
+}
+
+// endError returns the error of a subscription whose socket is closing.
+func (s *Subscription) endError() error {
+	code, reason := s.conn.sock.CloseStatus()
+	if reason == "" || code == closeRestart { // Close was called, or the hub is stopping.
 		return ErrClosed
 	}
-	return err
+	return &endedError{code, reason}
 }
 
-// Next waits for the next event. It returns ErrClosed after Close and when the hub has stopped. If
-// ctx ends first, it returns the cause, and the subscription stays usable. The caller owns the
-// event's data. Concurrent calls take turns.
+// Next waits for the next event. If ctx ends first, it returns the cause, and the subscription
+// stays usable. The caller owns the event's data. Concurrent calls take turns.
+//
+// Once the subscription has ended, the error matches ErrClosed. If the user's access was withdrawn,
+// it also matches ErrForbidden. Otherwise the client should reconnect.
 //
 // Next also returns ErrClosed when nines.Run stops its HTTP server, if ctx or the context of
 // Subscribe belongs to a request that is still in flight.
@@ -136,15 +264,14 @@ func (s *Subscription) Next(ctx context.Context) (Event, error) {
 	for !s.conn.sock.Closing() {
 		if len(s.frames) == 0 {
 			var err error
-			if s.frames, err = s.take(ctx); err != nil {
-				return Event{}, closedError(err)
+			if s.frames, err = s.take(ctx); err != nil && !s.conn.sock.Closing() {
+				return Event{}, err
 			}
-		}
-		if e, ok, err := s.step(); ok || err != nil {
+		} else if e, ok, err := s.step(); ok || err != nil {
 			return e, err
 		}
 	}
-	return Event{}, ErrClosed
+	return Event{}, s.endError()
 }
 
 // take waits for frames. It returns ErrClosed instead if waiting would hold up the shutdown of an
@@ -195,15 +322,27 @@ func (s *Subscription) Cursor() string {
 	return s.state.Cursor().String()
 }
 
-// Close ends the subscription and any call of Next. It may be called more than once.
+// Ack records that the client has received the events that Next has returned, so that the next
+// subscription of its SubscribeOptions.Device begins after them. Without a Device it does nothing.
+//
+// Ack does not wait. The cursor is stored in the background, at most ten times a second, and a
+// failure is logged and retried. If the node crashes first, the client gets those events again.
+func (s *Subscription) Ack() {
+	if s.device != nil {
+		s.device.ack(s.Cursor())
+	}
+}
+
+// Close ends the subscription and any call of Next. It waits for up to two seconds until the last
+// Ack is stored. It may be called more than once.
 func (s *Subscription) Close() {
-	c, d := s.conn, s.conn.hub.delivery
+	c := s.conn
 	c.sock.Abort()
+	if s.released != nil {
+		<-s.released
+		s.device.flush() // Ack may have been called after the hub ended the subscription.
+		return
+	}
 	c.sock.Finish()
-	d.withLock(func() {
-		c.unregistered = true
-		for _, sub := range c.subs {
-			d.detachLocked(sub, ByClient)
-		}
-	})
+	c.unregister()
 }

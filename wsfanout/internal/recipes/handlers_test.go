@@ -1,0 +1,113 @@
+package recipes
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"time"
+
+	"github.com/coder/websocket"
+
+	"github.com/nines-go/nines/wsfanout"
+)
+
+// The guide has the following functions verbatim.
+
+func serveSocket(hub *wsfanout.Hub, w http.ResponseWriter, r *http.Request, id wsfanout.Identity) {
+	sub, err := hub.Subscribe(r.Context(), "user/"+id.User, &wsfanout.SubscribeOptions{Identity: id, Device: id.Session})
+	if err != nil {
+		refuse(w, err)
+		return
+	}
+	defer sub.Close()
+	conn, err := websocket.Accept(w, r, nil)
+	if err != nil {
+		return
+	}
+	defer conn.CloseNow()
+	ctx := conn.CloseRead(context.Background()) // ends when the client leaves
+	for {
+		e, err := sub.Next(ctx)
+		if err != nil {
+			conn.Close(websocket.StatusGoingAway, "")
+			return
+		}
+		if e.Gap == "" {
+			limited, cancel := context.WithTimeout(ctx, 30*time.Second)
+			err = errors.Join(conn.Write(limited, websocket.MessageText, e.Data), conn.Ping(limited))
+			if cancel(); err != nil {
+				return
+			}
+		}
+		sub.Ack() // The pong shows that the client has read the message.
+	}
+}
+
+func refuse(w http.ResponseWriter, err error) {
+	if errors.Is(err, wsfanout.ErrForbidden) {
+		http.Error(w, "forbidden", http.StatusForbidden)
+		return
+	}
+	w.Header().Set("Retry-After", "3")
+	http.Error(w, "try again", http.StatusServiceUnavailable)
+}
+
+func serveEvents(hub *wsfanout.Hub, w http.ResponseWriter, r *http.Request, id wsfanout.Identity) {
+	opts := &wsfanout.SubscribeOptions{Identity: id, Cursor: r.Header.Get("Last-Event-ID")}
+	sub, err := hub.Subscribe(r.Context(), "user/"+id.User, opts)
+	w.Header().Set("Content-Type", "text/event-stream")
+	if errors.Is(err, wsfanout.ErrForbidden) {
+		refuse(w, err)
+		return
+	} else if err != nil {
+		fmt.Fprint(w, "retry: 3000\n\n") // An EventSource gives up after any status but 200.
+		return
+	}
+	defer sub.Close()
+	for event := ""; ; {
+		fmt.Fprintf(w, "id: %s\n%s\n", sub.Cursor(), event)
+		if http.NewResponseController(w).Flush() != nil {
+			return
+		}
+		ctx, cancel := context.WithTimeout(r.Context(), 25*time.Second)
+		e, err := sub.Next(ctx)
+		cancel()
+		switch {
+		case errors.Is(err, context.DeadlineExceeded) || e.Gap != "" && e.Filled:
+			event = "" // Sending only the ID keeps the connection open.
+		case err != nil:
+			return
+		case e.Gap != "":
+			event = "event: reload\ndata:\n"
+		default:
+			event = fmt.Sprintf("data: %s\n", e.Data) // The data is one line of JSON.
+		}
+	}
+}
+
+func servePoll(hub *wsfanout.Hub, w http.ResponseWriter, r *http.Request, id wsfanout.Identity) {
+	opts := &wsfanout.SubscribeOptions{Identity: id, Cursor: r.FormValue("cursor")}
+	sub, err := hub.Subscribe(r.Context(), "user/"+id.User, opts)
+	if err != nil {
+		refuse(w, err)
+		return
+	}
+	defer sub.Close()
+	messages, reload := []json.RawMessage{}, false
+	// The first request returns at once, so that the client has a cursor to resume from.
+	for wait := 25 * time.Second; opts.Cursor != "" && len(messages) < 100; wait = 10 * time.Millisecond {
+		ctx, cancel := context.WithTimeout(r.Context(), wait)
+		e, err := sub.Next(ctx)
+		if cancel(); err != nil {
+			break
+		} else if e.Gap == "" {
+			messages = append(messages, e.Data)
+		} else if !e.Filled {
+			reload = true
+		}
+	}
+	w.Header().Set("Content-Type", "application/json")
+	json.NewEncoder(w).Encode(map[string]any{"cursor": sub.Cursor(), "messages": messages, "reload": reload})
+}

@@ -17,7 +17,8 @@
 // belongs in [Elector.LeadFenced], which resumes on another node right after a crash.
 // [Elector.Lead] first waits until the old leader's lease has expired.
 //
-// [Mutex] guards a critical section and needs no cluster.
+// [Mutex] guards a critical section and needs no cluster. [Elector.Proxy] forwards HTTP requests to
+// the leader, which makes a server active on one node and standby on the others.
 //
 // # Guarantees
 //

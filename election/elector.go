@@ -45,6 +45,7 @@ type Elector struct {
 	degraded       degraded
 	done           bool
 	handlers       map[string]leaderFunc
+	proxies        map[string]bool // the names of its proxies
 }
 
 // heldLease is an immutable snapshot of this process's leadership, which IsLeader and Fence read

@@ -1,0 +1,366 @@
+package election
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"errors"
+	"io"
+	"maps"
+	"net/http"
+	"net/url"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/nines-go/nines/election/internal/stream"
+)
+
+const (
+	// maxBufferedBody is the size up to which a request's body is sent together with its header.
+	maxBufferedBody = 32 << 10
+	chunkSize       = 128 << 10
+	// uploadLinger is how long a response waits for the read of a body that is no longer needed.
+	uploadLinger = 100 * time.Millisecond
+	// tunnelLinger is how long a client has to read the rest of an upgraded connection.
+	tunnelLinger = 5 * time.Second
+)
+
+// A bufferedBody is the body of a request that has been read whole, and can be sent repeatedly.
+type bufferedBody struct {
+	bytes.Reader
+	data []byte
+}
+
+func (*bufferedBody) Close() error { return nil }
+
+// bufferSmallBody returns r with a bufferedBody, if its body is known to be small.
+func bufferSmallBody(r *http.Request) (*http.Request, error) {
+	if r.ContentLength <= 0 || r.ContentLength > maxBufferedBody || len(r.Trailer) > 0 || r.Header.Get("Expect") != "" {
+		return r, nil
+	}
+	// Middleware may have replaced the body, for example with a decompressor, so it is read to its
+	// end and not to ContentLength.
+	var buf bytes.Buffer
+	buf.Grow(int(r.ContentLength) + bytes.MinRead)
+	if _, err := buf.ReadFrom(io.LimitReader(r.Body, maxBufferedBody+1)); err != nil {
+		return r, err
+	}
+	copied := *r
+	if copied.ContentLength = int64(buf.Len()); buf.Len() > maxBufferedBody {
+		copied.ContentLength, copied.Body = -1, io.NopCloser(io.MultiReader(&buf, r.Body))
+		return &copied, nil
+	}
+	body := &bufferedBody{data: buf.Bytes()}
+	body.Reset(body.data)
+	copied.Body = body
+	return &copied, nil
+}
+
+// An exchange is one attempt to forward a request, as HTTP/1.1 on a stream of its own. There are no
+// idle connections that could be stale, and nothing here retries.
+//
+// The leader may refuse the stream, and the request must then be intact for the next attempt. A
+// body that is not buffered is therefore sent with "Expect: 100-continue", and is not read before
+// the leader's handler reads it or responds.
+type exchange struct {
+	w       http.ResponseWriter
+	r       *http.Request
+	conn    *stream.Conn
+	in      *bufio.Reader
+	upload  *upload // nil unless the body is streamed
+	started bool    // the final response's header has been written
+	dirty   bool    // w has data that is not flushed
+}
+
+var (
+	readers = sync.Pool{New: func() any { return bufio.NewReader(nil) }}
+	chunks  = sync.Pool{New: func() any { return new([chunkSize]byte) }}
+)
+
+// forward sends the request to the leader and writes the response. It returns an error only if the
+// leader refused the request, which has then not run.
+func (p *Proxy) forward(w http.ResponseWriter, r *http.Request, s State) error {
+	x := &exchange{w: w, r: r, conn: p.streams.Dial(s.LeaderID), in: readers.Get().(*bufio.Reader)}
+	x.in.Reset(x)
+	defer x.close()
+	stop := context.AfterFunc(r.Context(), func() { _ = x.conn.Close() })
+	defer stop()
+	res, err := x.roundTrip(s.Term)
+	if errors.Is(err, stream.ErrRefused) {
+		return err
+	}
+	p.forwarded.Add(1)
+	if err == nil && res.StatusCode == http.StatusSwitchingProtocols {
+		stop() // Like any hijacked connection, a tunnel outlives a timeout of its request.
+		err = x.tunnel(res)
+	} else if err == nil {
+		err = x.copyResponse(res)
+	}
+	if err == nil {
+		return nil
+	}
+	if r.Context().Err() == nil {
+		p.failed.Add(1)
+	}
+	p.logFailure(r, "forwarded request failed", err)
+	if x.started {
+		abort(r)
+	} else {
+		x.closeAfterUpload()
+		http.Error(w, "election: the leader's response was lost; the request may have run", http.StatusBadGateway)
+	}
+	return nil
+}
+
+// roundTrip sends the request and returns the final response. It passes informational ones on.
+func (x *exchange) roundTrip(term uint64) (*http.Response, error) {
+	r := x.r
+	out := &http.Request{
+		Method: r.Method, Host: "leader", Header: make(http.Header, len(r.Header)+3),
+		URL: &url.URL{Path: r.URL.Path, RawPath: r.URL.RawPath, RawQuery: r.URL.RawQuery, ForceQuery: r.URL.ForceQuery},
+	}
+	out.Header["User-Agent"] = nil // or Write adds its own
+	maps.Copy(out.Header, r.Header)
+	out.Header[originHeader] = []string{encodeOrigin(r, term)}
+	delete(out.Header, "Expect")
+	wire := &requestWriter{conn: x.conn}
+	if body, ok := r.Body.(*bufferedBody); ok && len(body.data) > 0 {
+		out.Body, out.ContentLength = io.NopCloser(bytes.NewReader(body.data)), r.ContentLength
+	} else if r.ContentLength != 0 {
+		x.upload = &upload{body: r.Body, wire: wire, wanted: make(chan struct{}), done: make(chan struct{})}
+		out.Body, out.ContentLength, out.Trailer = x.upload, r.ContentLength, r.Trailer
+		if out.Header.Set("Expect", "100-continue"); r.ContentLength < 0 || len(r.Trailer) > 0 {
+			out.ContentLength, out.TransferEncoding = -1, []string{"chunked"}
+		}
+		go x.upload.send(out)
+	}
+	if x.upload == nil {
+		wire.Grow(1<<10 + int(out.ContentLength))
+		if err := out.Write(wire); err != nil {
+			return nil, err
+		}
+		_ = wire.flush() // Reading reports the cause, which may be a refusal.
+	}
+	if _, err := x.in.Peek(1); err != nil {
+		return nil, err
+	}
+	for {
+		res, err := http.ReadResponse(x.in, out)
+		switch {
+		case err != nil:
+			return nil, err
+		case res.StatusCode >= http.StatusOK || res.StatusCode == http.StatusSwitchingProtocols:
+			return res, nil
+		case res.StatusCode == http.StatusContinue:
+			x.startUpload()
+		default:
+			own := x.w.Header().Clone()
+			copyHeader(x.w.Header(), res.Header)
+			x.w.WriteHeader(res.StatusCode)
+			clear(x.w.Header())
+			maps.Copy(x.w.Header(), own)
+		}
+	}
+}
+
+// Read reads from the leader. Before it waits, it flushes what has been written to the client, so a
+// stream is not delayed and an ordinary response takes one write.
+func (x *exchange) Read(p []byte) (int, error) {
+	if x.dirty && x.conn.Buffered() == 0 {
+		x.flush()
+	}
+	return x.conn.Read(p)
+}
+
+func (x *exchange) flush() {
+	x.dirty = false
+	_ = http.NewResponseController(x.w).Flush() // The next Write reports a failure.
+}
+
+// copyHeader adds the leader's header fields to those of outer middleware, as a local handler would.
+func copyHeader(to, from http.Header) {
+	for name, values := range from {
+		if name == "Set-Cookie" || name == "Vary" {
+			values = slices.Concat(to[name], values)
+		}
+		to[name] = values
+	}
+}
+
+func (x *exchange) copyResponse(res *http.Response) error {
+	header := x.w.Header()
+	delete(res.Header, "Connection")
+	copyHeader(header, res.Header)
+	if _, ok := header["Content-Type"]; !ok {
+		header["Content-Type"] = nil // The leader has already had its chance to guess.
+	}
+	announced := slices.Sorted(maps.Keys(res.Trailer))
+	if len(announced) > 0 {
+		header.Set("Trailer", strings.Join(announced, ", "))
+	}
+	x.closeAfterUpload()
+	x.started, x.dirty = true, true
+	x.w.WriteHeader(res.StatusCode)
+	x.startUpload()
+
+	chunk := chunks.Get().(*[chunkSize]byte)
+	defer chunks.Put(chunk)
+	for end := false; !end; {
+		n, err := res.Body.Read(chunk[:])
+		if n > 0 {
+			x.dirty = true
+			if _, err := x.w.Write(chunk[:n]); err != nil {
+				return err
+			}
+		}
+		if end = err == io.EOF; err != nil && !end {
+			x.flush()
+			return err
+		}
+	}
+	// A short response would otherwise get a Content-Length, and lose its trailers. One that has a
+	// length is complete, and need not wait for the stream to be closed.
+	if len(res.Trailer) > 0 || res.ContentLength > 0 {
+		x.flush()
+	}
+	for name, values := range res.Trailer {
+		if !slices.Contains(announced, name) {
+			name = http.TrailerPrefix + name
+		}
+		header[name] = values
+	}
+	return nil
+}
+
+// tunnel copies an upgraded connection in both directions until either side closes it.
+func (x *exchange) tunnel(res *http.Response) error {
+	header := x.w.Header().Clone()
+	copyHeader(header, res.Header)
+	client, buf, err := http.NewResponseController(x.w).Hijack()
+	if err != nil {
+		return err
+	}
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	defer x.conn.Close()
+	defer client.Close()
+	defer context.AfterFunc(x.conn.Context(), func() { _ = client.SetWriteDeadline(time.Now().Add(tunnelLinger)) })()
+	_, _ = buf.WriteString("HTTP/1.1 " + res.Status + "\r\n")
+	_ = header.Write(buf)
+	if _, _ = buf.WriteString("\r\n"); buf.Flush() != nil {
+		return nil // The client has left.
+	}
+	wg.Go(func() {
+		// If the leader closed first, its last data may still be on the way to the client.
+		if _, _ = io.Copy(x.conn, struct{ io.Reader }{buf}); x.conn.Context().Err() == nil {
+			_ = x.conn.Close()
+		}
+	})
+	_, _ = io.Copy(client, struct{ io.Reader }{x.in})
+	return nil
+}
+
+// startUpload lets the body be read, if it is streamed.
+func (x *exchange) startUpload() {
+	if u := x.upload; u != nil && !u.started {
+		u.started = true
+		_ = http.NewResponseController(x.w).EnableFullDuplex() // HTTP/2 always is.
+		close(u.wanted)
+	}
+}
+
+// closeAfterUpload keeps the client's HTTP/1 connection from being reused if the response begins
+// before the request has ended. The rest of the body may then never be read.
+func (x *exchange) closeAfterUpload() {
+	if x.upload != nil && !x.upload.ended.Load() && x.r.ProtoMajor == 1 {
+		x.w.Header().Set("Connection", "close")
+	}
+}
+
+// close ends the stream and the upload, because a request's body must not be read after its handler
+// has returned.
+func (x *exchange) close() {
+	_ = x.conn.Close()
+	x.in.Reset(nil)
+	readers.Put(x.in)
+	u := x.upload
+	if u == nil {
+		return
+	}
+	if !u.started || u.ended.Load() {
+		<-u.done
+		return
+	}
+	x.flush()
+	select {
+	case <-u.done:
+	case <-time.After(uploadLinger):
+		if http.NewResponseController(x.w).SetReadDeadline(time.Unix(1, 0)) == nil {
+			<-u.done
+		}
+	}
+}
+
+// An upload streams a request's body to the leader, beside the response.
+type upload struct {
+	body    io.Reader
+	wire    *requestWriter
+	wanted  chan struct{} // closed when the body may be read
+	started bool          // wanted is closed
+	ended   atomic.Bool   // the body has been read whole
+	done    chan struct{} // closed when send has returned
+}
+
+func (u *upload) send(out *http.Request) {
+	defer close(u.done)
+	err := out.Write(u.wire)
+	if err == nil {
+		err = u.wire.flush()
+	}
+	if err != nil && u.wire.conn.Context().Err() == nil {
+		_ = u.wire.conn.Close() // The client's body is broken, and the leader must not wait for it.
+	}
+}
+
+// Read sends what has been written of the request before it waits for more of the body.
+func (u *upload) Read(p []byte) (int, error) {
+	if u.ended.Load() {
+		return 0, io.EOF
+	}
+	if err := u.wire.flush(); err != nil {
+		return 0, err
+	}
+	select {
+	case <-u.wanted:
+	case <-u.wire.conn.Context().Done():
+		return 0, io.ErrClosedPipe
+	}
+	n, err := u.body.Read(p)
+	u.ended.Store(err == io.EOF)
+	return n, err
+}
+
+// Close leaves the body open for the next attempt. The server closes it.
+func (*upload) Close() error { return nil }
+
+// A requestWriter collects a request until flush. Request.Write adds no buffer of its own to an
+// io.ByteWriter.
+type requestWriter struct {
+	bytes.Buffer
+	conn *stream.Conn
+}
+
+// ReadFrom replaces that of the buffer, which flush must not change during the call.
+func (w *requestWriter) ReadFrom(r io.Reader) (int64, error) {
+	chunk := chunks.Get().(*[chunkSize]byte)
+	defer chunks.Put(chunk)
+	return io.CopyBuffer(struct{ io.Writer }{w}, r, chunk[:])
+}
+
+func (w *requestWriter) flush() error {
+	_, err := w.WriteTo(w.conn)
+	return err
+}

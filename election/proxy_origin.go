@@ -1,0 +1,142 @@
+package election
+
+import (
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/base64"
+	"encoding/json"
+	"net"
+	"net/http"
+	"net/netip"
+	"net/url"
+	"strconv"
+
+	"github.com/nines-go/nines/election/internal/stream"
+)
+
+// originHeader carries what HTTP/1.1 would lose of a forwarded request, in the form of a query
+// string. It is a wire format. The forwarding node always replaces it, and the leader reads it only
+// from the cluster's links, so a client cannot forge it.
+const originHeader = "Nines-Origin"
+
+// originTLS is the part of a tls.ConnectionState that is forwarded. Its JSON is a wire format.
+type originTLS struct {
+	Version  uint16     `json:"version"`
+	Cipher   uint16     `json:"cipher"`
+	Curve    uint16     `json:"curve,omitempty"`
+	Resumed  bool       `json:"resumed,omitempty"`
+	ECH      bool       `json:"ech,omitempty"`
+	Protocol string     `json:"protocol,omitempty"`
+	Server   []byte     `json:"server,omitempty"`
+	Peer     [][]byte   `json:"peer,omitempty"`
+	Chains   [][][]byte `json:"chains,omitempty"`
+}
+
+// encodeOrigin returns the value of originHeader. The leader must hold term or a later one.
+func encodeOrigin(r *http.Request, term uint64) string {
+	b := strconv.AppendUint(append(make([]byte, 0, 256), "term="...), term, 10)
+	add := func(key, value string) {
+		if value != "" {
+			b = append(append(append(append(b, '&'), key...), '='), url.QueryEscape(value)...)
+		}
+	}
+	add("remote", r.RemoteAddr)
+	add("host", r.Host)
+	add("uri", r.RequestURI)
+	add("proto", r.Proto)
+	add("scheme", r.URL.Scheme)
+	add("urlhost", r.URL.Host)
+	add("expect", r.Header.Get("Expect"))
+	if local, ok := r.Context().Value(http.LocalAddrContextKey).(net.Addr); ok {
+		add("local", local.String())
+	}
+	if s := r.TLS; s != nil {
+		t := originTLS{
+			Version: s.Version, Cipher: s.CipherSuite, Curve: uint16(s.CurveID), Resumed: s.DidResume, ECH: s.ECHAccepted,
+			Protocol: s.NegotiatedProtocol, Server: []byte(s.ServerName), Peer: rawCertificates(s.PeerCertificates),
+		}
+		for _, chain := range s.VerifiedChains {
+			t.Chains = append(t.Chains, rawCertificates(chain))
+		}
+		text, _ := json.Marshal(t) // numbers, strings and bytes always encode
+		add("tls", base64.RawURLEncoding.EncodeToString(text))
+	}
+	return string(b)
+}
+
+// restoreOrigin returns the request as the forwarding node received it, and the term that node knew.
+// The result shares the header of r.
+func restoreOrigin(r *http.Request) (_ *http.Request, term uint64, err error) {
+	v, err := url.ParseQuery(r.Header.Get(originHeader))
+	if err != nil {
+		return nil, 0, err
+	}
+	if term, err = strconv.ParseUint(v.Get("term"), 10, 64); err != nil {
+		return nil, 0, err
+	}
+	r = r.WithContext(context.WithValue(r.Context(), http.LocalAddrContextKey, parseAddr(v.Get("local"))))
+	r.RemoteAddr, r.Host, r.RequestURI = v.Get("remote"), v.Get("host"), v.Get("uri")
+	r.URL.Scheme, r.URL.Host = v.Get("scheme"), v.Get("urlhost")
+	if major, minor, ok := http.ParseHTTPVersion(v.Get("proto")); ok {
+		r.Proto, r.ProtoMajor, r.ProtoMinor = v.Get("proto"), major, minor
+	}
+	delete(r.Header, originHeader)
+	if r.Header["Expect"] = v["expect"]; !v.Has("expect") {
+		delete(r.Header, "Expect")
+	}
+	if v.Has("tls") {
+		r.TLS, err = parseTLS(v.Get("tls"))
+	}
+	return r, term, err
+}
+
+func parseTLS(encoded string) (*tls.ConnectionState, error) {
+	text, err := base64.RawURLEncoding.DecodeString(encoded)
+	if err != nil {
+		return nil, err
+	}
+	var t originTLS
+	if err := json.Unmarshal(text, &t); err != nil {
+		return nil, err
+	}
+	s := &tls.ConnectionState{
+		HandshakeComplete: true, Version: t.Version, CipherSuite: t.Cipher, CurveID: tls.CurveID(t.Curve),
+		DidResume: t.Resumed, ECHAccepted: t.ECH, NegotiatedProtocol: t.Protocol, ServerName: string(t.Server),
+	}
+	for _, raw := range t.Chains {
+		chain, err := parseCertificates(raw)
+		if err != nil {
+			return nil, err
+		}
+		s.VerifiedChains = append(s.VerifiedChains, chain)
+	}
+	s.PeerCertificates, err = parseCertificates(t.Peer)
+	return s, err
+}
+
+func rawCertificates(certs []*x509.Certificate) (raw [][]byte) {
+	for _, c := range certs {
+		raw = append(raw, c.Raw)
+	}
+	return raw
+}
+
+func parseCertificates(raw [][]byte) (certs []*x509.Certificate, err error) {
+	for _, der := range raw {
+		c, err := x509.ParseCertificate(der)
+		if err != nil {
+			return nil, err
+		}
+		certs = append(certs, c)
+	}
+	return certs, nil
+}
+
+// parseAddr returns a *net.TCPAddr if it can, because handlers assert that type.
+func parseAddr(addr string) net.Addr {
+	if ap, err := netip.ParseAddrPort(addr); err == nil {
+		return net.TCPAddrFromAddrPort(ap)
+	}
+	return stream.Addr(addr)
+}

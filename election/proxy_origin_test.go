@@ -1,0 +1,36 @@
+package election
+
+import (
+	"net/http"
+	"net/http/httptest"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+// goldenOrigin is the wire format.
+const goldenOrigin = "term=7&remote=192.0.2.1%3A1234&host=example.com&uri=https%3A%2F%2Fexample.com%2Fa&proto=HTTP%2F1.1" +
+	"&scheme=https&urlhost=example.com&tls=eyJ2ZXJzaW9uIjo3NzEsImNpcGhlciI6MCwic2VydmVyIjoiWlhoaGJYQnNaUzVqYjIwPSJ9"
+
+func TestOriginFormat(t *testing.T) {
+	require.Equal(t, goldenOrigin, encodeOrigin(httptest.NewRequest("GET", "https://example.com/a", nil), 7))
+}
+
+func FuzzOrigin(f *testing.F) {
+	f.Add(goldenOrigin)
+	f.Add("term=1&local=%5B%3A%3A1%5D%3A80&expect=100-continue")
+	restore := func(origin string) (*http.Request, uint64, error) {
+		r := httptest.NewRequest("GET", "/", nil)
+		r.Header.Set(originHeader, origin)
+		return restoreOrigin(r)
+	}
+	f.Fuzz(func(t *testing.T, origin string) {
+		first, term, err := restore(origin)
+		if err != nil {
+			return
+		}
+		second, secondTerm, err := restore(encodeOrigin(first, term))
+		require.NoError(t, err)
+		require.Equal(t, encodeOrigin(first, term), encodeOrigin(second, secondTerm))
+	})
+}

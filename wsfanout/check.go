@@ -57,7 +57,8 @@ func (h *Hub) Check(ctx context.Context) error {
 		return health.Failure(errors.New("wsfanout: the broker is failing: "+b.node.Err().Error()),
 			"check that its servers are running and reachable from this node")
 	}
-	n := h.proto.node.Stats().Leaderless
+	stats := h.proto.node.Stats()
+	n := stats.Leaderless
 	failingOver := h.failover.observe(n, h.now())
 	if n > 0 {
 		err := fmt.Errorf("wsfanout: %d of 1024 partitions have no leader", n)
@@ -67,7 +68,7 @@ func (h *Hub) Check(ctx context.Context) error {
 		}
 		return health.Failure(err, remedy)
 	}
-	if n := h.proto.node.Stats().Solo; n > 0 && len(h.proto.peers.viewLocked().Alive) > 1 {
+	if n := stats.Solo; n > 0 && len(h.proto.peers.viewLocked().Alive) > 1 {
 		return health.Warning(fmt.Errorf("wsfanout: %d partitions have one copy", n),
 			"wait until they are copied before another node stops")
 	}

@@ -1,0 +1,8 @@
+package dbrouter
+
+import "github.com/nines-go/nines/internal/inspect"
+
+// Inspect connects the Router to the console. Programs have no use for its result.
+func (r *Router) Inspect() inspect.Part {
+	return inspect.Part{Owner: r, Stats: func() any { return r.Stats() }}
+}

@@ -17,10 +17,16 @@ type change struct {
 
 // add records s unless it equals the latest entry.
 func (h *history) add(s State) {
-	if n := len(*h); n > 0 && (*h)[n-1].State == s {
+	n := len(*h)
+	if n > 0 && (*h)[n-1].State == s {
 		return
-	} else if n == maxHistory {
+	}
+	at := time.Now().Round(0)
+	if n > 0 && !at.After((*h)[n-1].at) { // the time is a key, so it must be unique
+		at = (*h)[n-1].at.Add(time.Nanosecond)
+	}
+	if n == maxHistory {
 		*h = slices.Delete(*h, 0, 1)
 	}
-	*h = append(*h, change{s, time.Now()})
+	*h = append(*h, change{s, at})
 }

@@ -18,9 +18,11 @@ import (
 // Store wraps a Driver, validates keys and adds the operations that work on any driver. It is safe
 // for concurrent use.
 type Store struct {
-	driver  Driver
-	closed  atomic.Bool
-	checked atomic.Pointer[time.Time] // when Check last wrote successfully
+	driver   Driver
+	location *location
+	recent   *recentErrors
+	closed   atomic.Bool
+	checked  atomic.Pointer[time.Time] // when Check last wrote successfully
 	puts, gets, stats, deletes, lists, appends, copies,
 	failures, bytesIn, bytesOut,
 	putTime, getTime atomic.Int64
@@ -31,7 +33,7 @@ func New(d Driver) *Store {
 	if d == nil {
 		panic("filestore: New without a driver")
 	}
-	return &Store{driver: d}
+	return &Store{driver: d, location: &location{driver: d}, recent: new(recentErrors)}
 }
 
 // begin starts a call on an existing object, whose name need not be a valid key.
@@ -75,6 +77,7 @@ func (s *Store) end(op, key string, err error) error {
 	}
 	if !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, fs.ErrExist) && !errors.Is(err, ErrPrecondition) {
 		s.failures.Add(1)
+		s.recent.add(op, key, err)
 	}
 	if op != "list" {
 		err = wrapInvalidKey(key, err)

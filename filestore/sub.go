@@ -24,7 +24,9 @@ func (s *Store) Sub(dir string) (*Store, error) {
 	if err := cmp.Or(CheckKey(dir), s.checkPrefix(dir+"/")); err != nil {
 		return nil, fmt.Errorf("filestore: sub: %w", err)
 	}
-	return New(&sub{d: s.driver, dir: dir + "/"}), nil
+	view := New(&sub{d: s.driver, dir: dir + "/"})
+	view.location = &location{s.location.driver, s.location.dir + dir + "/"}
+	return view, nil
 }
 
 // sub is a driver whose keys are below a directory of another.

@@ -10,7 +10,11 @@ import (
 // Wrap returns a store whose driver is wrap applied to the driver of s. Closing the result closes
 // that driver, so close only one of the two stores. A wrapper keeps the optional methods of a
 // driver by calling TryCopy and the other Try functions.
-func Wrap(s *Store, wrap func(Driver) Driver) *Store { return New(wrap(s.driver)) }
+func Wrap(s *Store, wrap func(Driver) Driver) *Store {
+	wrapped := New(wrap(s.driver))
+	wrapped.location = s.location
+	return wrapped
+}
 
 // TryCopy calls d.Copy if d is a Copier, and returns errors.ErrUnsupported otherwise.
 func TryCopy(ctx context.Context, d Driver, from, to string) (Object, error) {

@@ -26,8 +26,8 @@ func (r *Runner) Browse(ctx context.Context, filter []byte) (any, error) {
 	return infos, nil
 }
 
-// Bulk is RetryMany and CancelMany for the console. verb is "retry" or "cancel", and filter is a
-// [Filter] as JSON.
+// Bulk is RetryMany, CancelMany and DeleteMany for the console. verb is "retry", "cancel" or
+// "delete", and filter is a [Filter] as JSON.
 func (r *Runner) Bulk(ctx context.Context, verb string, filter []byte) (int, error) {
 	var f Filter
 	if err := json.Unmarshal(filter, &f); err != nil {
@@ -38,6 +38,8 @@ func (r *Runner) Bulk(ctx context.Context, verb string, filter []byte) (int, err
 		return r.RetryMany(ctx, f)
 	case "cancel":
 		return r.CancelMany(ctx, f)
+	case "delete":
+		return r.DeleteMany(ctx, f)
 	}
-	return 0, fmt.Errorf("jobs: %q is not a bulk operation: use retry or cancel", verb)
+	return 0, fmt.Errorf("jobs: %q is not a bulk operation: use retry, cancel or delete", verb)
 }

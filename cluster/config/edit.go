@@ -1,0 +1,256 @@
+package config
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"reflect"
+	"slices"
+	"strings"
+
+	"github.com/nines-go/nines/cluster"
+	"github.com/nines-go/nines/internal/inspect"
+	"github.com/nines-go/nines/internal/nearest"
+)
+
+// An editor applies the edits of the console. It uses Save, so an edit has Save's guarantees.
+type editor[T any] struct{ store *Store[T] }
+
+func versionText(v Version) string { return fmt.Sprint(v.Number, " ", orDash(v.By)) }
+
+func (e editor[T]) Form() inspect.Form {
+	st := e.store.current.Load()
+	form := inspect.Form{Version: versionText(st.Version), ReadOnly: e.store.readOnly(st), Kinds: map[string]string{}}
+	for _, set := range e.store.schema.settings {
+		if !set.local {
+			form.Kinds[set.name] = kindOf(set.typ)
+		}
+	}
+	return form
+}
+
+func kindOf(t reflect.Type) string {
+	switch t = indirect(t); {
+	case t == durationType:
+		return "duration"
+	case reflect.PointerTo(t).Implements(jsonUnmarshaler):
+	case t.Kind() == reflect.String, hasUnmarshaler(t):
+		return "text"
+	case t.Kind() == reflect.Bool:
+		return "bool"
+	}
+	return "json"
+}
+
+func (e editor[T]) Apply(ctx context.Context, edit inspect.Edit) (out inspect.Outcome, err error) {
+	s := e.store
+	base := s.current.Load()
+	if s.readOnly(base) {
+		return out, fmt.Errorf("%w: change the file on every node and reload", ErrReadOnly)
+	}
+	if edit.Version != versionText(base.Version) {
+		return out, inspect.ErrConflict
+	}
+	values, changes, err := s.schema.parseEdit(reflect.ValueOf(base.values).Elem(), edit)
+	if out.Changes = changes; err != nil || len(changes) == 0 { // a Save of no change copies the whole file
+		return out, err
+	}
+	assign := func(c *T) error {
+		if s.current.Load() != base { // a reload keeps the version
+			return ErrConflict
+		}
+		for set, value := range values {
+			set.of(reflect.ValueOf(c).Elem()).Set(value)
+		}
+		return nil
+	}
+	next, err := e.dryRun(ctx, base, assign)
+	if err == nil && s.readOnly(next) {
+		out.Warning = "This change makes the configuration read only. To undo it, edit the file on every node."
+	}
+	if err == nil && edit.Save {
+		err = s.Save(ctx, assign, &SaveOptions{If: &base.Version})
+		now := s.current.Load()
+		_, partial := errors.AsType[*cluster.PeersError](err)
+		if partial && now != base && now.Version.By == next.Version.By && now.Version.Number == next.Version.Number {
+			out.Warning = "Some nodes have not confirmed the change, and catch up later: " + hideSecrets(values, err.Error())
+			err = nil
+		}
+		out.Saved = err == nil
+	}
+	switch {
+	case errors.Is(err, ErrConflict), errors.Is(err, errRetry):
+		return out, inspect.ErrConflict
+	case err != nil:
+		return out, errors.New(hideSecrets(values, err.Error()))
+	}
+	return out, nil
+}
+
+// dryRun runs the first phase of a Save, and returns the state that the Save would install.
+func (e editor[T]) dryRun(ctx context.Context, base *state[T], fn func(*T) error) (*state[T], error) {
+	s := e.store
+	doc, err := s.applyEdit(base, fn)
+	if err != nil {
+		return nil, err
+	}
+	next, err := s.build(doc, base.env, history{})
+	if err == nil {
+		err = s.dryRun(ctx, next)
+	}
+	n := s.node.Load()
+	if err != nil || n == nil {
+		return next, err
+	}
+	if err := awaitView(ctx, n); err != nil {
+		return nil, err
+	}
+	next.history = base.successor(n.ID(), s.changed(base, next))
+	return next, s.prepare(ctx, n, update{history: next.history, Document: s.schema.withoutLocal(doc)})
+}
+
+// hideSecrets removes the secrets of an edit from text. Store.Secrets does not list them yet, and
+// the error of Config.Validate may quote them.
+func hideSecrets(values map[*setting]reflect.Value, text string) string {
+	var secrets []string
+	for set, value := range values {
+		secrets = secretsIn(secrets, tree(marshal(value.Interface())), set.typ, set.secret)
+	}
+	slices.SortFunc(secrets, func(a, b string) int { return len(b) - len(a) })
+	var pairs []string
+	for _, secret := range secrets {
+		quoted := fmt.Sprintf("%q", secret)
+		pairs = append(pairs, quoted[1:len(quoted)-1], secretSet, secret, secretSet)
+	}
+	return strings.NewReplacer(pairs...).Replace(text)
+}
+
+// parseEdit returns the values of an edit that differ from those in current, and describes them.
+func (sc *schema) parseEdit(current reflect.Value, edit inspect.Edit) (map[*setting]reflect.Value, []inspect.Change, error) {
+	values, changes, seen := map[*setting]reflect.Value{}, []inspect.Change{}, map[*setting]bool{}
+	var errs []error
+	for _, name := range sortedKeys(edit.Values) {
+		set := sc.byName[strings.ToLower(name)]
+		if set == nil {
+			var names []string
+			for _, known := range sc.settings {
+				names = append(names, known.name)
+			}
+			name = fmt.Sprintf("%.200s", name)
+			errs = append(errs, fmt.Errorf("setting %s is not known: %s", name, nearest.Remedy(name, names)))
+			continue
+		}
+		if seen[set] {
+			errs = append(errs, errSetTwice(set.name))
+		}
+		seen[set] = true
+		old := set.of(current)
+		change := inspect.Change{Name: set.name, Old: edit.Redact(displayValue(set.masked(old))), Restart: set.restart}
+		if previewed, ok := edit.Old[set.name]; ok && previewed != change.Old {
+			return nil, nil, inspect.ErrConflict
+		}
+		if edit.Values[name] == change.Old {
+			continue
+		}
+		value, err := set.parseEdited(edit.Values[name], old)
+		if err != nil {
+			errs = append(errs, err)
+		} else if string(marshal(value.Interface())) != string(marshal(old.Interface())) {
+			change.New = edit.Redact(displayValue(set.masked(value)))
+			values[set], changes = value, append(changes, change)
+		}
+	}
+	return values, changes, errors.Join(errs...)
+}
+
+// parseEdited converts the JSON text that an operator has entered to a value of the setting.
+func (s *setting) parseEdited(text string, old reflect.Value) (value reflect.Value, err error) {
+	raw := json.RawMessage(strings.TrimSpace(text))
+	switch {
+	case s.local:
+		return value, fmt.Errorf("%s is specific to each node: change that node's file or environment", s.name)
+	case !json.Valid(raw):
+		return value, fmt.Errorf("%s is not valid JSON: give %s", s.name, describeType(s.typ))
+	case string(raw) == "null": // in the file, it would mean the default
+		return value, fmt.Errorf("%s is null: give %s", s.name, describeType(s.typ))
+	}
+	// Normalizing keeps conflicting keys from being lost in the tree. It cannot decode placeholders.
+	var n normalizer
+	if raw = n.walk(raw, s.typ, s.name); len(n.conflicts) > 0 {
+		return value, errSetTwice("a key of " + s.name)
+	} else if n.unitless && string(raw) != string(marshal(old.Interface())) {
+		return value, errNoUnit(s.name)
+	}
+	restored, ok := restoreSecrets(tree(raw), s.masked(old), tree(marshal(old.Interface())))
+	if !ok {
+		return value, fmt.Errorf("%s has %s in a place whose secret is not known: enter the secret itself", s.name, secretSet)
+	}
+	return s.decode(marshal(restored))
+}
+
+// restoreSecrets replaces the placeholders in the tree edited. shown and actual are the old value
+// with and without placeholders. It fails if a placeholder cannot be traced to exactly one secret.
+func restoreSecrets(edited, shown, actual any) (_ any, ok bool) {
+	if reflect.DeepEqual(edited, shown) {
+		return actual, true
+	}
+	switch v := edited.(type) {
+	case string:
+		return v, !strings.Contains(v, secretSet) && v != secretUnset
+	case map[string]any:
+		shown, _ := shown.(map[string]any)
+		actual, _ := actual.(map[string]any)
+		for key := range v {
+			if v[key], ok = restoreSecrets(v[key], shown[key], actual[key]); !ok {
+				return nil, false
+			}
+		}
+	case []any:
+		shown, _ := shown.([]any)
+		actual, _ := actual.([]any)
+		for i, origin := range origins(v, shown) {
+			var s, a any
+			if origin >= 0 {
+				s, a = shown[origin], actual[origin]
+			}
+			if v[i], ok = restoreSecrets(v[i], s, a); !ok {
+				return nil, false
+			}
+		}
+	}
+	return edited, true
+}
+
+// origins returns for each element of edited its index in old, or -1 if that is not certain. An
+// element is recognized if it is the only one that was changed in place, or if it is unchanged and
+// unique.
+func origins(edited, old []any) []int {
+	found, changed := make([]int, len(edited)), 0
+	index := map[string]int{}
+	for i, element := range old {
+		text := string(marshal(element))
+		if _, repeated := index[text]; repeated {
+			index[text] = -1
+		} else {
+			index[text] = i
+		}
+	}
+	for i, element := range edited {
+		if len(edited) != len(old) || !reflect.DeepEqual(element, old[i]) {
+			changed++
+		}
+	}
+	for i, element := range edited {
+		origin, unchanged := index[string(marshal(element))]
+		switch inPlace := len(edited) == len(old) && changed <= 1; {
+		case inPlace && (!unchanged || reflect.DeepEqual(element, old[i])):
+			found[i] = i
+		case unchanged:
+			found[i] = origin
+		default:
+			found[i] = -1
+		}
+	}
+	return found
+}

@@ -29,7 +29,8 @@ func (h *Handler) serveAction(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "console: "+err.Error(), http.StatusNotFound)
 		return
 	}
-	h.log.Info("action", "card", p.Card, "action", p.Action, "node", p.Node, "every", a.Every, "client", r.RemoteAddr)
+	h.log.Info("action", "card", p.Card, "action", p.Action, "arg", fmt.Sprintf("%.1000s", h.redactor().text(p.Arg)),
+		"node", p.Node, "every", a.Every, "client", r.RemoteAddr)
 	sendJSON(w, map[string]any{"results": h.dispatchAction(r.Context(), a, p)})
 }
 

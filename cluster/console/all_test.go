@@ -134,7 +134,7 @@ func TestLogsOfAllNodesAndTheirLevel(t *testing.T) {
 func TestReadOnlyByDefault(t *testing.T) {
 	both := pair(t, func(i int, p *console.Config) { p.AllowActions = i == 0 })
 	allows, refuses := both[0], both[1]
-	for _, path := range []string{"action", "level", "bundle", "forget", "jobchange"} {
+	for _, path := range []string{"action", "level", "bundle", "forget", "jobchange", "settingschange"} {
 		code, body := postTo(t, refuses.page, path, `{}`)
 		require.Equal(t, http.StatusForbidden, code, path)
 		require.Contains(t, string(body), "AllowActions")

@@ -11,7 +11,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines"
-	"github.com/nines-go/nines/cluster"
 	"github.com/nines-go/nines/cluster/console"
 	"github.com/nines-go/nines/internal/lab"
 	"github.com/nines-go/nines/jobs"
@@ -34,13 +33,20 @@ func BenchmarkJobBrowser(b *testing.B) {
 				must(work.Enqueue(ctx, email{To: fmt.Sprintf("user%d@example.com", i)}, nil))
 			}
 			must(db.ExecContext(ctx, `UPDATE nines_jobs SET state=3, outcome='succeeded', done_us=created_us`))
-			node := must(cluster.New(cluster.Config{ClusterName: "test", Single: true, Logger: quiet}))
+			node := single(b)
 			h := must(console.New(console.Config{Parts: []any{node, work}, Logger: quiet}))
 			rows := 1000
 			for _, size := range []int{1000, 1_000_000} {
 				for ; rows < size; rows *= 2 {
 					must(db.ExecContext(ctx, `INSERT INTO nines_jobs (`+columns+`) SELECT `+columns+` FROM nines_jobs`))
 				}
+				b.Run(fmt.Sprint(size, "/counts"), func(b *testing.B) {
+					var slowest time.Duration
+					for b.Loop() {
+						slowest = max(slowest, countJobs(b, h, rows))
+					}
+					b.ReportMetric(slowest.Seconds()*1000, "ms/slowest-request")
+				})
 				for _, c := range []struct{ name, route string }{
 					{"first", "joblist.json?limit=50"}, {"last", "joblist.json?before=51"}, {"job", "job.json?id=500"},
 					{"common", "joblist.json?state=succeeded&kind=email"}, {"failed", "joblist.json?state=failed"},
@@ -56,6 +62,26 @@ func BenchmarkJobBrowser(b *testing.B) {
 				}
 			}
 		})
+	}
+}
+
+// countJobs adds up the counts of all steps, as the browser does.
+func countJobs(b *testing.B, h http.Handler, want int) (slowest time.Duration) {
+	for page, total := (listPage{}), 0; ; {
+		began := time.Now()
+		w := send(h, "GET", "list.json?card=jobs&list=counts&after="+page.Next, "")
+		slowest, page = max(slowest, time.Since(began)), listPage{}
+		require.NoError(b, json.Unmarshal(w.Body.Bytes(), &page))
+		require.Empty(b, page.Missing)
+		for _, row := range page.Rows {
+			for _, counts := range row {
+				total += int(counts["succeeded"].(float64))
+			}
+		}
+		if page.Next == "" {
+			require.Equal(b, want, total)
+			return slowest
+		}
 	}
 }
 

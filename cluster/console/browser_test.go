@@ -11,9 +11,11 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/iotest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -22,9 +24,12 @@ import (
 	"github.com/nines-go/nines/cluster/clustertest"
 	"github.com/nines-go/nines/cluster/config"
 	"github.com/nines-go/nines/cluster/console"
+	"github.com/nines-go/nines/election"
 	"github.com/nines-go/nines/internal/faultnet"
 	"github.com/nines-go/nines/internal/lab"
 	"github.com/nines-go/nines/internal/timing"
+	"github.com/nines-go/nines/jobs"
+	"github.com/nines-go/nines/wsfanout/outbox"
 )
 
 // settings is a configuration with a secret.
@@ -214,6 +219,41 @@ func TestBrowser(t *testing.T) {
 
 // markup is user text that would change the page if it were parsed.
 const markup = `<img src=x onerror="alert(1)"><b>1.10 &amp; é</b>`
+
+// The Sockets, Leader, Files and Jobs views and the settings editor, in a real browser.
+func TestViewsInBrowser(t *testing.T) {
+	browse, s, ctx := browser(t), newSite(t), t.Context()
+	complete := func(a app, cfg *console.Config) {
+		box := must(outbox.Open(ctx, outbox.Config{DB: a.db.Master(), Hub: a.hub, Logger: quiet}))
+		cfg.Parts, cfg.EditSettings = append(cfg.Parts, box), true
+	}
+	nodes := []app{s.start(t, "node1", "", complete), s.start(t, "node2", "", complete), s.start(t, "node3", "", complete)}
+	a := nodes[0]
+	for i, user := range strings.Fields("ada ada ada bob bob cy dee eve fay gus hal ida jo kim lee") {
+		nodes[i%3].connect(t, user, "news", fmt.Sprint("room:", i%4), "user:"+user)
+	}
+	nodes[1].connect(t, markup, "<b>x</b>?&#%")
+	must(a.hub.Publish(ctx, "<b>x</b>?&#%", []byte(markup+" "+canary), nil))
+	mutex := must(election.NewMutexWithOptions(a.db.Master(), "nightly-report", &election.MutexOptions{Owner: markup, TTL: time.Minute}))
+	defer must(mutex.Lock(ctx)).Unlock(ctx)
+	_, err := a.store.Put(ctx, "avatars/ada.png", iotest.ErrReader(errors.New(markup)), nil)
+	require.Error(t, err)
+
+	require.NoError(t, a.work.Schedule("digest", jobs.Every(time.Hour), email{To: "all@example.com"}, nil))
+	batch := must(a.work.OpenBatch(ctx, email{To: "done@example.com"}, nil))
+	must(a.work.EnqueueMany(ctx, []jobs.Args{email{}, email{}, email{}}, &jobs.EnqueueOptions{Batch: batch}))
+	failed := a.failJob(t, email{To: "ada@example.com", Subject: "the mailbox is full"})
+	var wg sync.WaitGroup
+	publishing, stop := context.WithCancel(ctx)
+	defer wg.Wait()
+	defer stop()
+	wg.Go(func() {
+		for tick := time.Tick(100 * time.Millisecond); publishing.Err() == nil; <-tick {
+			_, _ = a.hub.Publish(publishing, "room:3", []byte("1"), nil) // the script waits for its rate
+		}
+	})
+	browse("views.mjs", "URL="+a.page.URL+"/ha/", "MARKUP="+markup, "CANARY="+canary, fmt.Sprint("FAILED=", failed))
+}
 
 // The overview and the job browser of three nodes with all six packages, in a real browser.
 func TestJobsInBrowser(t *testing.T) {

@@ -176,7 +176,7 @@ func TestAnyNodeShowsAllNodes(t *testing.T) {
 	require.Equal(t, http.StatusOK, code)
 }
 
-func single(t *testing.T) *cluster.Node {
+func single(t testing.TB) *cluster.Node {
 	n, err := cluster.New(cluster.Config{ClusterName: "test", Single: true, Logger: slog.New(slog.DiscardHandler)})
 	require.NoError(t, err)
 	var wg sync.WaitGroup

@@ -27,9 +27,11 @@
 //	settings.json  the settings of all nodes, with their sources
 //	history.json   membership events as each node saw them
 //	logs.json      recent records; ?node=ID ?level=WARN ?limit=200 ?after=ID:seq
-//	joblist.json   jobs, newest first; ?state= ?kind= ?queue= ?schedule= ?id= ?before= ?limit=
+//	joblist.json   jobs, newest first; ?state= ?kind= ?queue= ?schedule= ?batch= ?id= ?before=
 //	job.json       one job with its arguments and errors; ?id=
-//	jobchange      POST {"verb": "retry" or "cancel", "ids" or "states": [...]} changes jobs
+//	jobchange      POST {"verb": "retry", "cancel" or "delete", "ids" or "states": [...]}
+//	list.json      a page of a part's list; ?card= ?list= ?of= ?find= ?after= ?limit= ?node=
+//	settingschange POST previews or saves a change of settings, if Config.EditSettings is set
 //	session        POST {"token": TOKEN} signs a browser in; DELETE signs it out
 //	action         POST runs an action of a card
 //	level          POST sets the log level of one node or all, optionally for a limited time
@@ -42,8 +44,9 @@
 // The page reports where their views disagree.
 //
 // A node without AllowActions refuses every action, including those requested through another node.
-// Cross-origin POST requests are refused, and each action is logged with the client's address. With
-// RequireToken, a request without the token or a session gets no data.
+// Cross-origin POST requests are refused, and each action is logged with its argument and the
+// client's address. Reading the contents of messages counts as an action. With RequireToken, a
+// request without the token or a session gets no data.
 //
 // The values of Config.Secrets are removed from bundles, logs, settings, jobs and errors. So are
 // passwords in URLs and data sources, attributes named like secrets, bearer tokens and cluster
@@ -67,6 +70,7 @@
 //	a card or an action panics   the panic is reported and its stack is logged
 //	a Check blocks               its context ends after 2 s; ignoring that delays the response
 //	a node has no console        only its membership data is shown
+//	a node lacks a list          the list names it, and has the rows of the others
 //	the viewer's clock is wrong  ages are wrong by the same amount
 //
 // # Lifecycle and concurrency
@@ -76,7 +80,7 @@
 //
 // # Limits
 //
-// The page is tested with nine nodes and is in English only. A list has at most 200 jobs. By
+// The page is tested with nine nodes and is in English only. A page has at most 200 rows. By
 // default a node keeps 2,000 log records or 1 MiB, and 256 events. Each file in a bundle is
 // truncated at 8 MiB.
 //

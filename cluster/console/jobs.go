@@ -98,7 +98,9 @@ func (h *Handler) serveJobList(w http.ResponseWriter, r *http.Request) {
 	page := struct {
 		Jobs []job `json:"jobs"`
 		Next int64 `json:"next,omitempty"`
-	}{[]job{}, next}
+		// Batch repeats the filter, so that a caller can recognize a release that ignores it.
+		Batch string `json:"batch,omitempty"`
+	}{[]job{}, next, r.URL.Query().Get("batch")}
 	redact := h.redactor()
 	for _, j := range list {
 		args := fmt.Sprintf("(%d bytes)", len(j.Args))
@@ -171,8 +173,8 @@ func indent(document []byte) string {
 	return b.String()
 }
 
-// serveJobChange retries or cancels the jobs that a filter selects. It responds with their number,
-// and with an error if it stopped early.
+// serveJobChange retries, cancels or deletes the jobs that a filter selects. It responds with their
+// number, and with an error if it stopped early.
 func (h *Handler) serveJobChange(w http.ResponseWriter, r *http.Request) {
 	var body json.RawMessage
 	if !h.readActionRequest(w, r, &body) || !h.hasJobs(w) {
@@ -187,8 +189,8 @@ func (h *Handler) serveJobChange(w http.ResponseWriter, r *http.Request) {
 	err := dec.Decode(&change)
 	switch {
 	case err != nil:
-	case change.Verb != "retry" && change.Verb != "cancel":
-		err = fmt.Errorf("the verb is %.40q: use retry or cancel", change.Verb)
+	case change.Verb != "retry" && change.Verb != "cancel" && change.Verb != "delete":
+		err = fmt.Errorf("the verb is %.40q: use retry, cancel or delete", change.Verb)
 	case change.IDs == nil && len(change.States) == 0:
 		err = errors.New("the request has neither ids nor states: say which jobs to change")
 	default:

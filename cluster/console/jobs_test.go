@@ -118,7 +118,7 @@ func TestBrowsingJobs(t *testing.T) {
 		code, _ := get(t, a.page.URL+"/ha/job.json?id=999999")
 		require.Equal(t, http.StatusNotFound, code)
 		for _, body := range []string{
-			`{"verb":"cancel"}`, `{"verb":"cancel","before":999}`, `{"verb":"delete","states":["pending"]}`,
+			`{"verb":"cancel"}`, `{"verb":"cancel","before":999}`, `{"verb":"erase","states":["pending"]}`,
 			`{"verb":"cancel","states":["pending"],"qeueu":"second"}`, `{"verb":"cancel","states":["all"]}`,
 		} {
 			code, _ := postTo(t, a.page, "jobchange", body)

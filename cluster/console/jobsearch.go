@@ -27,6 +27,7 @@ type jobFilter struct {
 	States   []string `json:"states,omitempty"`
 	Before   int64    `json:"before,omitempty"`
 	Limit    int      `json:"limit,omitempty"`
+	Batch    int64    `json:"batch,omitempty"`
 	MinID    int64    `json:"minid,omitempty"`
 }
 
@@ -49,6 +50,9 @@ func parseJobFilter(query url.Values) (jobFilter, error) {
 	if query.Has("before") {
 		f.Before = number("before", query.Get("before"))
 	}
+	if query.Has("batch") {
+		f.Batch = number("batch", query.Get("batch"))
+	}
 	if query.Has("limit") {
 		limit := number("limit", query.Get("limit"))
 		if f.Limit = int(limit); limit > maxJobPage {
@@ -69,8 +73,8 @@ func (f jobFilter) validate() error {
 			return fmt.Errorf("%.40q is not a name: use UTF-8 without NUL", name)
 		}
 	}
-	if f.Before < 0 || f.Limit < 0 {
-		return errors.New("before or limit is negative: leave it out")
+	if f.Before < 0 || f.Limit < 0 || f.Batch < 0 {
+		return errors.New("before, limit or batch is negative: leave it out")
 	}
 	return nil
 }
@@ -96,7 +100,7 @@ func searchJobs(ctx context.Context, source jobSource, f jobFilter) (list []job,
 	}
 	limit, deadline := f.Limit, time.Now().Add(jobSearchTime)
 	for {
-		if f.IDs == nil && (f.Kind+f.Queue+f.Schedule != "" || len(f.States) > 0) {
+		if f.IDs == nil && (f.Kind+f.Queue+f.Schedule != "" || len(f.States) > 0 || f.Batch != 0) {
 			newest, err := browse(jobFilter{Before: f.Before, Limit: 1}) // skips pruned IDs
 			if err != nil || len(newest) == 0 {
 				return list, 0, err
@@ -108,7 +112,7 @@ func searchJobs(ctx context.Context, source jobSource, f jobFilter) (list []job,
 		switch list = append(list, found...); {
 		case len(list) > limit:
 			return list[:limit], list[limit-1].ID, nil
-		case err != nil || f.MinID == 0:
+		case err != nil || f.MinID <= f.Batch: // a batch is older than its members
 			return list, 0, err
 		case !time.Now().Before(deadline):
 			return list, f.MinID, nil

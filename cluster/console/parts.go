@@ -10,12 +10,12 @@ import (
 
 	"github.com/nines-go/nines/cluster"
 	"github.com/nines-go/nines/cluster/config"
+	"github.com/nines-go/nines/internal/inspect"
 	"github.com/nines-go/nines/internal/nilcheck"
 )
 
 // A part is an element of Config.Parts that the console recognizes. The console cannot import the
-// other products, so it finds their optional methods by type assertion and reflection.
-// docs/architecture.md describes that contract.
+// other products, so those implement inspect.Inspector. docs/architecture.md describes the contract.
 type part interface{ Role() string }
 
 // configStore is a *config.Store of any type.
@@ -54,7 +54,7 @@ func (c Config) withParts() Config {
 			c.Secrets = func() []string { return slices.Concat(others(), store.Secrets()) }
 		}
 	}
-	cards := standardCards(c.Parts)
+	cards, _ := standardCards(c.Parts)
 	for _, own := range c.Cards {
 		if i := slices.IndexFunc(cards, func(c Card) bool { return c.Name == own.Name }); i >= 0 {
 			cards[i] = cards[i].extend(own)
@@ -76,9 +76,10 @@ func (c Config) attachConfig() error {
 	return stores[0].Attach(c.Node)
 }
 
-// standardCards returns the cards of the parts among values, in the order of roles. A second part
-// with the same role gets a numbered name, such as "database 2".
-func standardCards(values []any) (cards []Card) {
+// standardCards returns the cards of the parts among values, in the order of roles, and their lists
+// by card name. A second part with the same role gets a numbered name, such as "database 2".
+func standardCards(values []any) (cards []Card, lists map[string]map[string]inspect.List) {
+	lists = map[string]map[string]inspect.List{}
 	parts := partsOf[part](values)
 	position := func(p part) int {
 		if i := slices.Index(roles, p.Role()); i >= 0 {
@@ -110,14 +111,25 @@ func standardCards(values []any) (cards []Card) {
 		if seen[role]++; seen[role] > 1 {
 			card.Name = fmt.Sprint(role, " ", seen[role])
 		}
-		cards = append(cards, card)
+		cards, lists[card.Name] = append(cards, card), inspectionOf(p).Lists
 	}
-	return cards
+	return cards, lists
 }
 
-// statsOf returns a function that calls p's Stats method, or nil if p has none. It needs reflection
-// because each part's Stats returns a different type.
+// inspectionOf returns what a part of the library declares, and the zero Part for any other value.
+func inspectionOf(value any) inspect.Part {
+	if p, ok := value.(inspect.Inspector); ok {
+		return p.Inspect()
+	}
+	return inspect.Part{}
+}
+
+// statsOf returns a function that calls p's Stats method, or nil if p has none. A part of the
+// program's own needs reflection, because its Stats may return any type.
 func statsOf(p part) func() any {
+	if declared := inspectionOf(p); declared.Owner == p {
+		return declared.Stats
+	}
 	method := reflect.ValueOf(p).MethodByName("Stats")
 	if !method.IsValid() || method.Type().NumIn() != 0 || method.Type().NumOut() != 1 {
 		return nil
@@ -126,7 +138,7 @@ func statsOf(p part) func() any {
 }
 
 // actionsOf returns an action for each of the methods Recycle, Resign and Reload that a part has,
-// followed by those that its Actions method yields.
+// followed by those that it declares and those that its Actions method yields.
 func actionsOf(value part) (actions []Action) {
 	add := func(name string, every bool, run func(context.Context) error) {
 		actions = append(actions, Action{Name: name, Every: every, Run: func(ctx context.Context, _ string) error {
@@ -141,6 +153,9 @@ func actionsOf(value part) (actions []Action) {
 	}
 	if p, ok := value.(interface{ Reload(context.Context) error }); ok {
 		add("reload", true, p.Reload)
+	}
+	for _, a := range inspectionOf(value).Actions {
+		actions = append(actions, Action{Name: a.Name, Ask: a.Prompt, Run: a.Run})
 	}
 	if p, ok := value.(interface {
 		Actions() iter.Seq2[string, func(context.Context, string) error]

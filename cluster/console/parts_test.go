@@ -58,9 +58,15 @@ type app struct {
 	hub  *wsfanout.Hub
 	work *jobs.Runner
 	page *httptest.Server
+
+	db      *dbrouter.Router
+	store   *filestore.Store
+	leader  *election.Elector
+	sockets *httptest.Server
 }
 
-func (s site) start(t *testing.T, name, zone string) app {
+// start starts a node. The functions may change the configuration of its console.
+func (s site) start(t *testing.T, name, zone string, changes ...func(app, *console.Config)) app {
 	ctx := t.Context()
 	var values settings
 	values.Database.DataSource = canary
@@ -73,7 +79,10 @@ func (s site) start(t *testing.T, name, zone string) app {
 	}))
 	leader := must(election.New(election.Config{Members: node, DB: db.Master(), Logger: quiet}))
 	hub := must(wsfanout.New(wsfanout.Config{Transport: node, Logger: quiet,
-		Authenticate: func(*http.Request) (wsfanout.Identity, error) { return wsfanout.Identity{}, nil }}))
+		Authorize: func(context.Context, wsfanout.Identity, string) error { return nil },
+		Authenticate: func(r *http.Request) (wsfanout.Identity, error) {
+			return wsfanout.Identity{User: r.FormValue("user"), Session: "session-" + canary}, nil
+		}}))
 	work := must(jobs.New(jobs.Config{DB: db.Master(), Leader: leader, Cluster: node, Logger: quiet}))
 	require.NoError(t, jobs.AddWorker(work, func(_ context.Context, job *jobs.Job[email]) error {
 		if job.Args.Subject != "" {
@@ -83,17 +92,23 @@ func (s site) start(t *testing.T, name, zone string) app {
 	}, nil))
 	proof := must(filestore.NewProof(filestore.ProofConfig{Store: store, Cluster: node, Logger: quiet}))
 	parts := []any{conf, db, store, node, leader, hub, work, proof, func(context.Context) error { return nil }}
-	page := serve(t, console.Config{Parts: parts, AllowActions: true, Logger: quiet})
+	a := app{node: node, hub: hub, work: work, db: db, store: store, leader: leader, sockets: httptest.NewServer(hub)}
+	t.Cleanup(a.sockets.Close)
+	cfg := console.Config{Parts: parts, AllowActions: true, Logger: quiet}
+	for _, change := range changes {
+		change(a, &cfg)
+	}
+	a.page = serve(t, cfg)
 
 	running, stop := context.WithCancel(context.Background())
 	done := make(chan error, 1)
-	go func() { done <- nines.Run(running, nines.Config{Parts: parts, ShutdownTimeout: 2 * time.Minute}) }()
+	go func() { done <- nines.Run(running, nines.Config{Parts: cfg.Parts, ShutdownTimeout: 2 * time.Minute}) }()
 	t.Cleanup(func() { stop(); require.NoError(t, <-done) })
 	require.Eventually(t, func() bool {
-		code, _ := get(t, page.URL+"/health/readyz")
+		code, _ := get(t, a.page.URL+"/health/readyz")
 		return code == http.StatusOK
 	}, timing.Timeout, 20*time.Millisecond)
-	return app{node, hub, work, page}
+	return a
 }
 
 func TestPartsProvideCardsActionsAndSettings(t *testing.T) {
@@ -131,6 +146,19 @@ func (c component) Stats() map[string]string    { return map[string]string{"role
 func (c component) Check(context.Context) error { return *c.err }
 
 func (component) Reload(context.Context) error { return errors.New("standard") }
+
+// ownRunner is a program's type that embeds a part of the library and has its own statistics.
+type ownRunner struct{ *jobs.Runner }
+
+func (ownRunner) Stats() map[string]string { return map[string]string{"own": "yes"} }
+
+func TestAPartThatEmbedsOneOfTheLibraryKeepsItsStats(t *testing.T) {
+	db := must(dbrouter.Open(t.Context(), newSite(t).db))
+	defer db.Close()
+	work := ownRunner{must(jobs.New(jobs.Config{DB: db.Master(), Logger: quiet}))}
+	page := serve(t, console.Config{Parts: []any{single(t), work}, Logger: quiet})
+	require.Equal(t, map[string]any{"own": "yes"}, status(t, page).Nodes[0].Cards[0].Stats)
+}
 
 func TestReadinessOfParts(t *testing.T) {
 	node := single(t)

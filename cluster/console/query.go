@@ -16,6 +16,7 @@ var queryTimeout = 2 * time.Second
 type nodeResult[A any] struct {
 	Error string `json:"error,omitempty"`
 	Value *A     `json:"value,omitempty"`
+	cause error
 }
 
 // queryNodes sends the request q to the node only, or to all nodes if only is empty. It returns the
@@ -43,7 +44,7 @@ func queryNodesContext[A, Q any](ctx context.Context, n *cluster.Node, only, top
 			var a nodeResult[A]
 			v, err := cluster.RequestJSON[A](ctx, n, id, topic, q)
 			var remote *cluster.RemoteError
-			switch {
+			switch a.cause = err; {
 			case errors.As(err, &remote):
 				a.Error = remote.Text
 			case err != nil:

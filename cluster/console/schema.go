@@ -78,6 +78,8 @@ type Link struct {
 	Peer string  `json:"peer"` // the peer's ID
 	Up   bool    `json:"up"`
 	RTT  float64 `json:"rtt_seconds"` // 0 until it is measured
+	// Database reports that the link goes through the SQL database instead of the network.
+	Database bool `json:"database,omitempty"`
 }
 
 // CardStatus is the state of a [Card] on one node.

@@ -37,7 +37,12 @@ func (h *Handler) localSettings() []config.Setting {
 
 // serveSettings serves settings.json, which has the settings of all nodes with their sources.
 func (h *Handler) serveSettings(w http.ResponseWriter, r *http.Request) {
-	sendJSON(w, map[string]any{"nodes": queryNodes[[]config.Setting](r.Context(), h.cfg.Node, "", settingsTopic, struct{}{})})
+	response := map[string]any{}
+	if h.editor != nil { // before the values, so that an edit of older values is a conflict
+		response["edit"] = h.editor.Form()
+	}
+	response["nodes"] = queryNodes[[]config.Setting](r.Context(), h.cfg.Node, "", settingsTopic, struct{}{})
+	sendJSON(w, response)
 }
 
 // historyEvent is one membership event as a node saw it.

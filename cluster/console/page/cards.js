@@ -121,27 +121,35 @@ function listTable(card, reports, nodes, healthy) {
 }
 
 /** @param {string} name */
-export function cardSection(name) {
+export const cardProblems = (name) => status.nodes.flatMap(({ id, cards }) => cards
+  .filter((card) => card.name === name && card.error)
+  .map((card) => problem({ ...card, text: `${nodeName(id)}: ${card.error}` })));
+
+/**
+ * @param {string} name
+ * @param {string[]} [presented] set if a view presents the card, to the actions that it offers. The
+ *   card is then folded, except for its other actions.
+ */
+export function cardSection(name, presented) {
   const reports = status.nodes.flatMap(({ id, cards }) =>
     cards.filter((c) => c.name === name).map((card) => ({ id, card, metrics: flatten(card.stats) })));
   const level = worst(reports.map(({ card }) => card.level));
   const healthy = level === "green";
-  const panel = el("article", { class: `panel ${level}` });
+  const panel = el("article", { class: `panel ${level}` }, ...presented ? [] : cardProblems(name));
   /** @type {Set<string>} */
   const scalars = new Set();
   /** @type {Map<string, {by: string, row: Record<string, unknown>}[]>} */
   const lists = new Map();
-  for (const { id, card, metrics } of reports) {
-    if (card.error) panel.append(problem({ ...card, text: `${nodeName(id)}: ${card.error}` }));
+  for (const { id, metrics } of reports) {
     for (const [key, value] of metrics) {
       if (!isTable(value)) scalars.add(key);
       else lists.set(key, [...lists.get(key) ?? [], ...value.map((row) => ({ by: id, row }))]);
     }
   }
-  const actions = reports[0].card.actions ?? [];
-  if (status.allow_actions && actions.length) {
-    panel.append(el("div", { class: "controls" }, ...actions.map((action) => actionButton(name, action))));
-  }
+  const actions = (reports[0].card.actions ?? []).filter((action) => !presented?.includes(action.name));
+  const controls = status.allow_actions && actions.length > 0 &&
+    el("div", { class: presented ? "actions" : "controls" }, ...actions.map((action) => actionButton(name, action)));
+  if (controls && !presented) panel.append(controls);
   /** @param {string[]} keys */
   const metricTable = (keys) => el("div", { class: "scroll" }, el("table", {},
     tableHead(["", ...reports.map(({ id, card }) => el("span", {}, lamp(card.level), " ", nodeName(id)))]),
@@ -160,5 +168,7 @@ export function cardSection(name) {
     panel.append(el("details", { "data-key": "idle" }, summary, metricTable(idle)));
   }
   if (!panel.hasChildNodes()) panel.append("The check passes on every node.");
-  return el("section", { "data-key": name, "aria-label": name }, el("h2", {}, name), panel);
+  const content = presented ? [controls, el("details", { "data-key": "raw" }, el("summary", {}, `Raw figures: ${name}`), panel)]
+    : [el("h2", {}, name), panel];
+  return el("section", { "data-key": name, "aria-label": name }, ...content);
 }

@@ -8,6 +8,7 @@ import { leaderID, nodeName, problemsOf, status } from "./status.js";
 function memberPanel(node) {
   const [version, , hash] = (node.tags?.["nines.config"] ?? "").split(" ");
   const links = node.links?.map((link) => `${nodeName(link.peer)} ${link.up ? span(link.rtt_seconds) : "down"}`);
+  const overSQL = node.links?.filter((link) => link.database).map((link) => nodeName(link.peer));
   const name = nodeName(node.id);
   return el("article", { class: `panel ${node.level}`, "data-key": node.id, "aria-label": `${name}, ${node.level}` },
     el("h3", {}, lamp(node.level), name,
@@ -22,7 +23,8 @@ function memberPanel(node) {
       ["configuration", hash && `version ${version}, ${hash.slice(0, 12)}…`],
       ["started", ago(node.started)], ["last seen", node.self ? "now" : ago(node.last_seen)],
       ["clock offset", !node.self && span(node.clock_offset_seconds)],
-      ["round trips", links?.join(", ")], ["log level", node.log_level], ["ID", node.id],
+      ["round trips", links?.join(", ")], ["links through the database", overSQL?.join(", ")],
+      ["log level", node.log_level], ["ID", node.id],
     ]),
     status.allow_actions && ["dead", "failed"].includes(node.state) &&
       el("div", { class: "actions" }, button("Forget", { "data-forget": node.id })));

@@ -2,6 +2,7 @@
 import { messageOf } from "./actions.js";
 import { $, el, onClick } from "./dom.js";
 import { ago, definitions, problem } from "./format.js";
+import { readList } from "./list.js";
 import { request } from "./session.js";
 import { nodeName } from "./status.js";
 
@@ -46,8 +47,19 @@ const time = (iso) => iso && `${new Date(iso).toLocaleString("sv")} (${ago(iso)}
  */
 const block = (title, text) => (text ? [el("h4", {}, title), el("pre", { tabindex: 0 }, text)] : []);
 
-/** @param {Job} job */
-function details(job) {
+/** @type {(job: Job) => void} */
+let onShown = () => {};
+
+/** @param {(job: Job) => void} handle called when the dialog has loaded a job */
+export function onJobShown(handle) {
+  onShown = handle;
+}
+
+/**
+ * @param {Job} job
+ * @param {number} [batch] the batch that it is a member of
+ */
+function details(job, batch) {
   const errors = [...job.errors ?? []].reverse();
   return [
     definitions([
@@ -55,7 +67,8 @@ function details(job) {
       ["attempts", attempts(job)], ["node", job.node && nodeName(job.node)],
       ["progress", !!job.progress && `${job.progress}%`], ["note", job.note], ["schedule", job.schedule],
       ["unique key", job.unique_key], ["limit key", job.limit_key], ["order key", job.order_key],
-      ["depends on", job.after?.join(", ")], ["created", time(job.created)], ["due", time(job.run_at)],
+      ["batch", !!batch && String(batch)], ["depends on", job.after?.join(", ")],
+      ["created", time(job.created)], ["due", time(job.run_at)],
       ["started", time(job.started)], ["finished", time(job.finished)],
     ]),
     ...block("Arguments", job.args),
@@ -72,9 +85,14 @@ onClick("button[data-job]", async ({ dataset: { job: id } }) => {
   const body = el("div", {}, "Loading …"); // a late response for another job fills a detached element
   $("job-title").textContent = `Job ${id}`;
   $("job-details").replaceChildren(body);
+  $("job-actions").replaceChildren();
   /** @type {HTMLDialogElement} */ ($("job")).showModal();
   try {
-    body.replaceChildren(...details(await (await request(`job.json?id=${id}`)).json()));
+    const batch = readList({ card: "jobs", list: "batch", of: id })
+      .then(({ rows }) => Object.values(rows[0])[0]).catch(() => 0); // an earlier release does not tell
+    const job = await (await request(`job.json?id=${id}`)).json();
+    body.replaceChildren(...details(job, await batch));
+    if (body.isConnected) onShown(job);
   } catch (error) {
     body.replaceChildren(problem({ level: "red", text: messageOf(error) }));
   }

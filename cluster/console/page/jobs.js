@@ -2,23 +2,26 @@
 import { confirm, messageOf, run, runOnNodes } from "./actions.js";
 import { $, button, el, field, morph, onClick } from "./dom.js";
 import { ago, badge, count, problem, span, tableHead } from "./format.js";
-import { attempts } from "./job.js";
+import { attempts, onJobShown } from "./job.js";
+import { recount } from "./jobcounts.js";
 import { jobCount } from "./overview.js";
 import { request } from "./session.js";
 import { status, statsOf } from "./status.js";
 
 /** @typedef {import("./job.js").Job} Job */
-/** @typedef {"retry" | "cancel"} Verb */
+/** @typedef {"retry" | "cancel" | "delete"} Verb */
 
 const pageSize = 50;
-const filters = ["state", "kind", "queue", "schedule", "id"];
+const filters = ["state", "kind", "queue", "schedule", "id", "batch"];
 
 /** The states in which each operation has an effect. */
 const statesFor = {
   retry: ["retryable", "failed", "discarded", "cancelled", "skipped", "warning", "succeeded"],
   cancel: ["pending", "running", "retryable"],
+  delete: ["pending", "retryable", "failed", "discarded", "cancelled", "skipped", "warning", "succeeded"],
 };
-const titles = { retry: "Retry", cancel: "Cancel" };
+const titles = { retry: "Retry", cancel: "Cancel", delete: "Delete" };
+const verbs = /** @type {Verb[]} */ (Object.keys(titles));
 
 /** @type {{jobs: Job[], next?: number, searching: boolean} | null} null before the first response */
 let page = null;
@@ -38,6 +41,8 @@ export function openJobs() {
   query = new URLSearchParams();
   for (const name of [...filters, "before"]) if (given.get(name)) query.set(name, given.get(name) ?? "");
   for (const name of filters) field(`jobs-${name}`).value = query.get(name) ?? "";
+  const conditions = filters.filter((name) => query.has(name)).map((name) => `${name} ${query.get(name)}`);
+  $("job-conditions").textContent = conditions.length ? `Search: ${conditions.join(", ")}` : "Search";
   if (!query.has("before")) newerPages = [];
   page = null;
   failure = "";
@@ -64,6 +69,7 @@ async function load() {
     for (let searching = true; searching;) {
       step.set("limit", String(pageSize - jobs.length));
       const found = await (await request(`joblist.json?${step}`, "GET", undefined, signal)).json();
+      if (step.has("batch") && !found.batch) throw new Error("The node that responded runs a release that cannot list a batch.");
       jobs = [...jobs, ...found.jobs];
       searching = found.next > 0 && jobs.length < pageSize;
       step.set("before", found.next);
@@ -140,8 +146,8 @@ const selectedFor = (verb) =>
   (page?.jobs ?? []).filter((job) => selected.has(job.id) && statesFor[verb].includes(job.state));
 
 /**
- * Returns the states that "all matching" changes. Retrying needs a state in the filter, because it
- * would otherwise run the successful jobs again.
+ * Returns the states that "all matching" changes. Retrying and deleting need a state in the filter,
+ * because they would otherwise run the successful jobs again, or empty the table.
  * @param {Verb} verb
  */
 function matchingStates(verb) {
@@ -166,7 +172,7 @@ export function renderJobs() {
     note !== "" && !failure && el("p", {}, note),
   ]);
   $("bulk").hidden = !status.allow_actions;
-  for (const verb of /** @type {Verb[]} */ (["retry", "cancel"])) {
+  for (const verb of verbs) {
     const n = selectedFor(verb).length;
     $(`${verb}-selected`).textContent = `${titles[verb]} ${n ? `${n} ` : ""}selected`;
     $(`${verb}-selected`).toggleAttribute("disabled", n === 0);
@@ -183,7 +189,8 @@ export function renderJobs() {
  * @param {object} filter
  */
 async function change(verb, subject, filter) {
-  if (!await confirm(`${titles[verb]} ${subject}?`, { verb: `Yes, ${verb}` })) return;
+  const warning = verb === "delete" ? " This cannot be undone, and cancels the jobs that still wait for a deleted one." : "";
+  if (!await confirm(`${titles[verb]} ${subject}?${warning}`, { verb: `Yes, ${verb}` })) return;
   await run(verb, async () => {
     const { changed, error } = await (await request("jobchange", "POST", { verb, ...filter })).json();
     const result = `${count(changed)} ${changed === 1 ? "job" : "jobs"} changed`;
@@ -192,6 +199,7 @@ async function change(verb, subject, filter) {
     throw new Error(`no job changed: the state is different now${verb === "retry" ? ", or the unique key is in use" : ""}`);
   });
   selected.clear();
+  recount();
   await load();
 }
 
@@ -200,9 +208,10 @@ async function change(verb, subject, filter) {
  * @param {Job[]} jobs
  */
 function changeJobs(verb, jobs) {
-  // A job that has succeeded since the list was read must not run again.
-  const states = verb === "retry" ? [...new Set(jobs.map((job) => job.state))] : [];
-  const succeeded = states.includes("succeeded") ? ", even if it has succeeded" : "";
+  // A job that has succeeded since the list was read must not run again, and one that has been
+  // retried must not be deleted.
+  const states = verb !== "cancel" ? [...new Set(jobs.map((job) => job.state))] : [];
+  const succeeded = verb === "retry" && states.includes("succeeded") ? ", even if it has succeeded" : "";
   const subject = jobs.length === 1 ? `job ${jobs[0].id} (${jobs[0].kind})` : `each of ${jobs.length} jobs`;
   return change(verb, subject + succeeded, { ids: jobs.map((job) => job.id), states });
 }
@@ -210,21 +219,34 @@ function changeJobs(verb, jobs) {
 /** @param {Verb} verb */
 async function changeMatching(verb) {
   const conditions = filters.slice(1).filter((name) => query.has(name)).map((name) => [name, query.get(name)]);
-  const { id, ...names } = Object.fromEntries(conditions);
+  const { id, batch, ...names } = Object.fromEntries(conditions);
   const states = matchingStates(verb);
   // Jobs that are enqueued while the user reads the question are left alone.
   const newest = await request("joblist.json?limit=1").then((response) => response.json());
-  const filter = { ...names, states, ids: id ? [Number(id)] : null, before: (newest.jobs[0]?.id ?? 0) + 1 };
+  const before = (newest.jobs[0]?.id ?? 0) + 1;
+  const filter = { ...names, states, ids: id ? [Number(id)] : null, batch: batch ? Number(batch) : undefined, before };
   const where = conditions.map(([name, value]) => `${name} “${value}”`).join(" and ");
   await change(verb, `all ${states.join(", ")} jobs${where && ` with ${where}`}, on every page`, filter);
 }
 
-for (const verb of /** @type {Verb[]} */ (["retry", "cancel"])) {
+for (const verb of verbs) {
   onClick(`button[data-verb=${verb}]`, ({ dataset }) =>
     changeJobs(verb, page?.jobs.filter((job) => job.id === Number(dataset.id)) ?? []));
   onClick(`#${verb}-selected`, () => changeJobs(verb, selectedFor(verb)));
   onClick(`#${verb}-matching`, () => changeMatching(verb).catch((error) => run(verb, () => Promise.reject(error))));
 }
+
+onJobShown((job) => {
+  $("job-actions").replaceChildren(...verbs.filter((verb) => status.allow_actions && statesFor[verb].includes(job.state))
+    .map((verb) => {
+      const action = button(titles[verb], {});
+      action.addEventListener("click", () => {
+        action.closest("dialog")?.close();
+        changeJobs(verb, [job]);
+      });
+      return action;
+    }));
+});
 
 onClick("input[data-select]", ({ dataset }) => {
   if (!selected.delete(Number(dataset.select))) selected.add(Number(dataset.select));

@@ -1,19 +1,22 @@
 // The settings of all nodes, compared.
 import { $, el, field, morph } from "./dom.js";
+import { editButton, onEdited, renderEdits, setForm } from "./editor.js";
 import { lamp, problem, tableHead } from "./format.js";
 import { request } from "./session.js";
 import { nodeName } from "./status.js";
 
 /**
  * @typedef {{Name: string, Value: string, Source: string, Env: string, Local: boolean, Live: boolean,
- *   Pending: boolean}} Setting
+ *   Pending: boolean, Secret: boolean}} Setting
  */
 
 /** @type {Record<string, {error?: string, value?: Setting[]}>} */
 let nodes = {};
 
 export async function loadSettings() {
-  nodes = (await (await request("settings.json")).json()).nodes;
+  const response = await (await request("settings.json")).json();
+  nodes = response.nodes;
+  setForm(response.edit);
   render();
 }
 
@@ -40,7 +43,8 @@ function row(reports) {
   return el("tr", { class: differs && "differs", "data-key": name },
     el("th", { scope: "row" }, differs && lamp("red"), " ", name),
     el("td", { class: value.length > 40 && "long" }, value), el("td", {}, [...sources].join(", ")),
-    el("td", {}, live ? "at once" : "at a restart"), el("td", {}, notes.filter(Boolean).join("; ")));
+    el("td", {}, live ? "at once" : "at a restart"), el("td", {}, notes.filter(Boolean).join("; ")),
+    editButton(reports));
 }
 
 function render() {
@@ -52,9 +56,11 @@ function render() {
     for (const s of value) byName.set(s.Name, [...byName.get(s.Name) ?? [], { ...s, node: nodeName(id) }]);
   }
   const rows = [...byName.values()].map(row).filter(Boolean);
-  const head = tableHead(["setting", "value", "source", "a change applies", ""]);
+  const head = tableHead(["setting", "value", "source", "a change applies", "", ""]);
+  renderEdits();
   morph($("settings"), [...failures, rows.length === 0 ? el("p", {}, "No setting matches.")
     : el("table", { class: "settings" }, head, el("tbody", {}, ...rows))]);
 }
 
+onEdited(loadSettings);
 for (const id of ["settings-find", "settings-differing", "settings-set"]) $(id).addEventListener("input", render);

@@ -29,7 +29,7 @@
  * @property {boolean} draining
  * @property {Record<string, string>} [tags]
  * @property {Card[]} cards
- * @property {{peer: string, up: boolean, rtt_seconds: number}[]} [links]
+ * @property {{peer: string, up: boolean, rtt_seconds: number, database?: boolean}[]} [links]
  * @property {string} [log_level]
  * @property {boolean} [ready]
  * @property {string} [error]

@@ -42,12 +42,14 @@ export function databases() {
 function nodeBox(node) {
   const name = nodeName(node.id);
   const peers = status.nodes.filter((n) => n !== node && !isDown(n));
+  const overSQL = node.links?.filter((link) => link.database).length ?? 0;
   const linked = peers.filter((peer) => node.links?.some((link) => link.peer === peer.id && link.up));
   const sockets = statsOf("sockets").find((report) => report.node === node)?.stats.conns;
   const state = node.draining && !isDown(node) ? "draining" : node.state;
   const details = [
     node.version,
     node.links && peers.length > 0 && `${linked.length}/${peers.length} links`,
+    linked.length > 0 && overSQL > 0 && `${overSQL} via the database`,
     typeof sockets === "number" && `${count(sockets)} ${sockets === 1 ? "socket" : "sockets"}`,
   ];
   return el("article", { class: `box ${node.level}`, "data-key": node.id, "aria-label": `${name}, ${node.level}` },
@@ -89,7 +91,10 @@ function linkBetween(a, b) {
   const ends = [[a, b], [b, a]].filter(([from]) => from.links)
     .map(([from, to]) => from.links?.find((link) => link.peer === to.id));
   const up = ends.every((end) => end?.up);
-  return { level: up ? "green" : "red", text: up ? `round trip ${span(ends[0]?.rtt_seconds ?? 0)}` : "no link" };
+  if (!up) return { level: "red", text: "no link" };
+  const text = `round trip ${span(ends[0]?.rtt_seconds ?? 0)}`;
+  if (!ends.some((end) => end?.database)) return { level: "green", text };
+  return { level: "green", database: true, text: `through the database, ${text}` };
 }
 
 function drawLines() {
@@ -117,7 +122,7 @@ function drawLines() {
       if (!link || !oneRow && (isDown(node) || isDown(peer))) continue;
       const b = place(peer.id);
       const y = Math.min(a.top, b.top) - 16 - 50 * Math.sqrt(Math.abs(a.x - b.x) / frame.width);
-      line(link.level, `M${a.x},${a.top} C${a.x},${y} ${b.x},${y} ${b.x},${b.top}`,
+      line(link.level + (link.database ? " sql" : ""), `M${a.x},${a.top} C${a.x},${y} ${b.x},${y} ${b.x},${b.top}`,
         `${nodeName(node.id)} – ${nodeName(peer.id)}: ${link.text}`);
     }
     for (const db of sources) {

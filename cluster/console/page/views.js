@@ -1,12 +1,15 @@
 // Navigation. The address names the view, and only that view is rendered and polled.
-import { cardSection } from "./cards.js";
+import { cardProblems, cardSection } from "./cards.js";
 import { loadEvents, renderMembers } from "./cluster.js";
 import { $, el, morph, onClick } from "./dom.js";
+import { files } from "./files.js";
 import { lamp } from "./format.js";
-import { openJobs, pollJobs, renderJobs } from "./jobs.js";
+import { jobViews } from "./jobviews.js";
+import { leader } from "./leader.js";
 import { loadLogs } from "./logs.js";
 import { renderOverview } from "./overview.js";
 import { loadSettings } from "./settings.js";
+import { sockets } from "./sockets.js";
 import { roleOf, status, worst } from "./status.js";
 
 /**
@@ -16,13 +19,15 @@ import { roleOf, status, worst } from "./status.js";
  * @property {() => void} [render] called with each status
  * @property {() => Promise<void>} [poll] reads data that is not in the status
  * @property {number} [interval] the shortest time between polls, in milliseconds
+ * @property {(card: string) => string[] | undefined} [presents] for a card whose raw figures the section
+ *   replaces, the actions for which it has buttons
  */
 
 /** @type {Map<string, Section>} */
 const sections = new Map(Object.entries({
   overview: { render: renderOverview },
   cluster: { render: renderMembers, poll: loadEvents, interval: 3000 },
-  jobs: { available: () => status.jobs, open: openJobs, render: renderJobs, poll: pollJobs, interval: 2000 },
+  leader, sockets, files, jobs: jobViews,
   configuration: { available: () => status.settings, poll: loadSettings, interval: 10_000 },
   logs: { available: () => status.logs, poll: loadLogs, interval: 2000 },
 }));
@@ -67,7 +72,9 @@ export function renderView() {
     section?.open?.();
   }
   section?.render?.();
-  morph($("cards"), [...new Set(cardsOf(view).map((card) => card.name))].map(cardSection));
+  const names = [...new Set(cardsOf(view).map((card) => card.name))];
+  morph($("findings"), names.filter((name) => section?.presents?.(name)).flatMap(cardProblems));
+  morph($("cards"), names.map((name) => cardSection(name, section?.presents?.(name))));
   if (section && Date.now() >= nextPoll) poll(section);
 }
 

@@ -1,0 +1,73 @@
+package console
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"net/http"
+	"time"
+
+	"github.com/nines-go/nines/internal/inspect"
+)
+
+const saveTimeout = 20 * time.Second
+
+// editorOf returns the editor of the first configuration store among parts, or nil.
+func editorOf(parts []any) inspect.Editor {
+	for _, p := range partsOf[configStore](parts) {
+		if editor := inspectionOf(p).Editor; editor != nil {
+			return editor
+		}
+	}
+	return nil
+}
+
+// serveSettingsChange previews or saves an inspect.Edit, and responds with its inspect.Outcome.
+func (h *Handler) serveSettingsChange(w http.ResponseWriter, r *http.Request) {
+	var body json.RawMessage
+	if !h.readActionRequest(w, r, &body) {
+		return
+	}
+	if h.editor == nil {
+		http.Error(w, "console: editing is off: set Config.EditSettings", http.StatusForbidden)
+		return
+	}
+	redact := h.redactor().text
+	edit := inspect.Edit{Redact: redact}
+	dec := json.NewDecoder(bytes.NewReader(body))
+	dec.DisallowUnknownFields()
+	if err := dec.Decode(&edit); err != nil || edit.Version == "" {
+		http.Error(w, `console: the body is not an edit: send {"version": edit.version of settings.json, `+
+			`"values": {name: JSON text}, "save": true or false}`, http.StatusBadRequest)
+		return
+	}
+	// A viewer who leaves the page must not interrupt a save between two nodes.
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(r.Context()), saveTimeout)
+	defer cancel()
+	var outcome inspect.Outcome
+	err := h.safely("settings", func() (err error) {
+		outcome, err = h.editor.Apply(ctx, edit)
+		return err
+	})
+	var failure string
+	if err != nil {
+		failure = redact(err.Error())
+	}
+	if edit.Save {
+		var names []string
+		for _, c := range outcome.Changes {
+			names = append(names, c.Name)
+		}
+		h.log.Info("settings edited", "settings", names, "saved", outcome.Saved, "error", failure, "client", r.RemoteAddr)
+	}
+	switch {
+	case errors.Is(err, inspect.ErrConflict):
+		http.Error(w, "console: "+failure+": read them again, and repeat the edit", http.StatusConflict)
+	case err != nil:
+		http.Error(w, "console: "+failure, http.StatusUnprocessableEntity)
+	default:
+		outcome.Warning = redact(outcome.Warning)
+		sendJSON(w, outcome)
+	}
+}

@@ -1,0 +1,80 @@
+// The Files view: which store each node uses, whether all of them share it, and its errors.
+import { $, el, morph } from "./dom.js";
+import { badge, count, lamp } from "./format.js";
+import { List, loadAll } from "./list.js";
+import { nodeName, status, statsOf } from "./status.js";
+import { cardChoice, cardsWith, chosenCard, panel, table, time } from "./widgets.js";
+
+const proofs = () => cardsWith("files", "store_id");
+const stores = () => cardsWith("storage", "puts");
+
+/** A proof shows its store, so that store needs no entry of its own. */
+const cards = () => [...proofs(), ...stores().slice(proofs().length)];
+const card = () => chosenCard(cards());
+const hasProof = () => proofs().includes(card());
+
+const locations = new List("locations", () => ({ card: card(), list: "store" }), render);
+const peers = new List("probes", () => ({ card: card(), list: "peers" }), render);
+const errors = new List("errors", () => ({ card: card(), list: "errors" }), render);
+
+/** @returns {[level: string, title: string, explanation: string]} */
+function verdict() {
+  const reports = statsOf(card()).map(({ stats }) => stats);
+  if (!hasProof()) return ["", "Sharing is not tested", "Add a filestore.Proof to the parts to test that all nodes see the same files."];
+  if (reports.some((s) => s.wrong > 0) || new Set(reports.map((s) => s.store_id).filter(Boolean)).size > 1) {
+    return ["red", "The nodes do not share one store", "A file that one node writes is missing or outdated on another."];
+  }
+  if (reports.some((s) => s.storage_failing)) return ["amber", "The storage is failing", "Sharing cannot be tested until it works again."];
+  const untested = status.nodes.some((node) => node.state === "alive" && node.error);
+  if (untested || reports.some((s) => !s.ready || s.shared < s.members)) {
+    return ["amber", "Sharing is not confirmed for every node", "A node has not read the probe file of another yet."];
+  }
+  return reports.length === 1 ? ["green", "One node uses this store", "Sharing is tested when another node joins."]
+    : ["green", `All ${reports.length} nodes share one store`, "Each node has read a file that every other node wrote."];
+}
+
+function storePanel() {
+  const [level, title, explanation] = verdict();
+  const rows = statsOf(card()).sort((a, b) => nodeName(a.node.id).localeCompare(nodeName(b.node.id)))
+    .map(({ node, stats }) => ({ id: node.id, stats, store: locations.page?.rows[0]?.[node.id] }));
+  const section = panel(title, [], el("p", { class: "dim" }, explanation), ...locations.problems(), table([
+    ["node", ({ id }) => nodeName(id)],
+    ["store", ({ store }) => [store?.location ?? "–", store?.read_only && " ", store?.read_only && badge("read only")], "wrap"],
+    hasProof() && ["store ID", ({ stats }) => el("code", { title: stats.store_id }, stats.store_id.slice(0, 8) || "unknown")],
+    hasProof() && ["shared with", ({ stats }) => `${stats.shared} of ${stats.members} peers`],
+    ["failed calls", ({ store }) => store ? count(store.failures) : "–"],
+  ], rows));
+  if (level) section.querySelector("h3")?.prepend(lamp(level));
+  return section;
+}
+
+/** Lists the probes only while some have not passed. */
+const showsProbes = () => hasProof() && verdict()[0] !== "green";
+
+function render() {
+  if (cards().length === 0) return;
+  morph($("files-view"), [
+    cardChoice("files", cards()), storePanel(),
+    showsProbes() && panel("Probes", [], peers.view("There is no peer to probe.", () => table([
+      ["writer and reader", (p) => `${nodeName(p.node)} → ${nodeName(p.peer)}`],
+      ["result", (p) => badge(p.result, p.result === "not shared" ? "bad" : "")],
+      ["probed", (p) => time(p.probed)], ["error", (p) => p.error, "wrap"],
+    ], peers.values))),
+    panel("Recent errors", [], errors.view("No call has failed since the nodes started.", () => table([
+      ["when", (e) => time(e.at)], ["node", (e) => nodeName(e.node)], ["call", (e) => e.operation],
+      ["key", (e) => e.key, "wrap"], ["error", (e) => e.error, "wrap"],
+    ], errors.values))),
+  ]);
+}
+
+/** @type {import("./views.js").Section} */
+export const files = {
+  available: () => cards().length > 0,
+  presents: (name) => ([...proofs(), ...stores()].includes(name) ? [] : undefined),
+  open() {
+    for (const list of [locations, peers, errors]) list.reset();
+  },
+  render,
+  poll: () => loadAll([locations, errors, showsProbes() && peers]),
+  interval: 3000,
+};

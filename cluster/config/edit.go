@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/nines-go/nines/cluster"
+	"github.com/nines-go/nines/cluster/internal/settled"
 	"github.com/nines-go/nines/internal/inspect"
 	"github.com/nines-go/nines/internal/nearest"
 )
@@ -103,7 +104,7 @@ func (e editor[T]) dryRun(ctx context.Context, base *state[T], fn func(*T) error
 	if err != nil || n == nil {
 		return next, err
 	}
-	if err := awaitView(ctx, n); err != nil {
+	if err := settled.Wait(ctx, n); err != nil {
 		return nil, err
 	}
 	next.history = base.successor(n.ID(), s.changed(base, next))

@@ -148,23 +148,6 @@ func (s *Store[T]) requestMember(ctx context.Context, n *cluster.Node, id, topic
 	}
 }
 
-// awaitView waits until the Node's view of the cluster has settled.
-func awaitView(ctx context.Context, n *cluster.Node) error {
-	changed := make(chan struct{}, 1)
-	defer n.Notify(changed)()
-	for n.Alive() == nil {
-		if err := n.Check(ctx); errors.Is(err, cluster.ErrClosed) {
-			return err
-		}
-		select {
-		case <-changed:
-		case <-ctx.Done():
-			return context.Cause(ctx)
-		}
-	}
-	return nil
-}
-
 func nameOf(n *cluster.Node, id string) string {
 	for _, m := range n.Members() {
 		if m.ID == id && m.Name != "" {

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/nines-go/nines/cluster"
+	"github.com/nines-go/nines/cluster/internal/settled"
 	"github.com/nines-go/nines/internal/backoff"
 )
 
@@ -43,7 +44,7 @@ func (s *Store[T]) Save(ctx context.Context, fn func(c *T) error, opts *SaveOpti
 	default:
 	}
 	if n := s.node.Load(); n != nil {
-		if err := awaitView(ctx, n); err != nil {
+		if err := settled.Wait(ctx, n); err != nil {
 			return fmt.Errorf("config: save: %w", err)
 		}
 	}

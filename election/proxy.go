@@ -29,11 +29,11 @@ type ProxyOptions struct {
 
 // A Proxy is an http.Handler that has every request served by the leader. See [Elector.Proxy].
 type Proxy struct {
-	leadership *Elector
-	handler    http.Handler
-	timeout    time.Duration
-	log        *slog.Logger
-	streams    *stream.Mux
+	elector *Elector
+	handler http.Handler
+	timeout time.Duration
+	log     *slog.Logger
+	streams *stream.Mux
 
 	probed   atomic.Pointer[string] // the last leader that was found to have this proxy
 	loggedAt atomic.Int64           // when a failure was last logged, in Unix seconds
@@ -100,7 +100,7 @@ func (e *Elector) Proxy(handler http.Handler, opts *ProxyOptions) *Proxy {
 		panic(fmt.Sprintf("election: a second Proxy named %q: give each its own ProxyOptions.Name", o.Name))
 	}
 	p := &Proxy{
-		leadership: e, handler: handler, timeout: cmp.Or(o.Timeout, 2*e.cfg.TTL),
+		elector: e, handler: handler, timeout: cmp.Or(o.Timeout, 2*e.cfg.TTL),
 		log: e.cfg.Logger.With("election", e.cfg.Name),
 		// An election's name has no spaces, so no other topic is the same.
 		streams: stream.New(e.cfg.Members, e.topic()+" proxy "+o.Name),
@@ -153,7 +153,9 @@ func (p *Proxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	if err := p.deliver(w, r); err != nil {
-		p.rejected.Add(1)
+		if r.Context().Err() == nil {
+			p.rejected.Add(1)
+		}
 		text := "election: no leader is available; the request did not run"
 		if errors.Is(err, errNoProxy) {
 			text = "election: " + errNoProxy.Error()
@@ -170,7 +172,7 @@ var errNoProxy = errors.New("the leader does not accept forwarded requests: " +
 // deliver offers the request to each leader that it learns of, until one accepts it. If it returns
 // an error, the request has not run and nothing has been written.
 func (p *Proxy) deliver(w http.ResponseWriter, r *http.Request) error {
-	e, deadline := p.leadership, time.Now().Add(p.timeout)
+	e, deadline := p.elector, time.Now().Add(p.timeout)
 	for try := 0; ; try++ {
 		e.mu.Lock()
 		s, changed, done := e.state, e.changed, e.done
@@ -213,7 +215,7 @@ func (p *Proxy) deliver(w http.ResponseWriter, r *http.Request) error {
 // probe returns nil if the leader has this proxy and is thought to be reachable. A request must not
 // be sent otherwise, because it could not be offered to the next leader.
 func (p *Proxy) probe(ctx context.Context, leader string, deadline time.Time) error {
-	e := p.leadership
+	e := p.elector
 	switch fate, known := e.cfg.Members.Fate(leader), p.probed.Load(); fate {
 	case "dead", "left", "failed":
 		return fmt.Errorf("the state of leader %s is %s", leader, fate)

@@ -118,10 +118,7 @@ func (p *Proxy) forward(w http.ResponseWriter, r *http.Request, s State) error {
 // roundTrip sends the request and returns the final response. It passes informational ones on.
 func (x *exchange) roundTrip(term uint64) (*http.Response, error) {
 	r := x.r
-	out := &http.Request{
-		Method: r.Method, Host: "leader", Header: make(http.Header, len(r.Header)+3),
-		URL: &url.URL{Path: r.URL.Path, RawPath: r.URL.RawPath, RawQuery: r.URL.RawQuery, ForceQuery: r.URL.ForceQuery},
-	}
+	out := &http.Request{Method: r.Method, URL: &url.URL{Host: "leader"}, Header: make(http.Header, len(r.Header)+3)}
 	out.Header["User-Agent"] = nil // or Write adds its own
 	maps.Copy(out.Header, r.Header)
 	out.Header[originHeader] = []string{encodeOrigin(r, term)}

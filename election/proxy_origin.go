@@ -15,9 +15,10 @@ import (
 	"github.com/nines-go/nines/election/internal/stream"
 )
 
-// originHeader carries what HTTP/1.1 would lose of a forwarded request, in the form of a query
-// string. It is a wire format. The forwarding node always replaces it, and the leader reads it only
-// from the cluster's links, so a client cannot forge it.
+// originHeader carries what HTTP/1.1 would lose or reject of a forwarded request, such as a path
+// that http.StripPrefix has left without a slash. It has the form of a query string, and is a wire
+// format. The forwarding node always replaces it, and the leader reads it only from the cluster's
+// links, so a client cannot forge it.
 const originHeader = "Nines-Origin"
 
 // originTLS is the part of a tls.ConnectionState that is forwarded. Its JSON is a wire format.
@@ -47,6 +48,12 @@ func encodeOrigin(r *http.Request, term uint64) string {
 	add("proto", r.Proto)
 	add("scheme", r.URL.Scheme)
 	add("urlhost", r.URL.Host)
+	add("path", r.URL.Path)
+	add("rawpath", r.URL.RawPath)
+	add("query", r.URL.RawQuery)
+	if r.URL.ForceQuery {
+		add("forcequery", "1")
+	}
 	add("expect", r.Header.Get("Expect"))
 	if local, ok := r.Context().Value(http.LocalAddrContextKey).(net.Addr); ok {
 		add("local", local.String())
@@ -77,7 +84,10 @@ func restoreOrigin(r *http.Request) (_ *http.Request, term uint64, err error) {
 	}
 	r = r.WithContext(context.WithValue(r.Context(), http.LocalAddrContextKey, parseAddr(v.Get("local"))))
 	r.RemoteAddr, r.Host, r.RequestURI = v.Get("remote"), v.Get("host"), v.Get("uri")
-	r.URL.Scheme, r.URL.Host = v.Get("scheme"), v.Get("urlhost")
+	r.URL = &url.URL{
+		Scheme: v.Get("scheme"), Host: v.Get("urlhost"), Path: v.Get("path"), RawPath: v.Get("rawpath"),
+		RawQuery: v.Get("query"), ForceQuery: v.Has("forcequery"),
+	}
 	if major, minor, ok := http.ParseHTTPVersion(v.Get("proto")); ok {
 		r.Proto, r.ProtoMajor, r.ProtoMinor = v.Get("proto"), major, minor
 	}

@@ -10,7 +10,7 @@ import (
 
 // goldenOrigin is the wire format.
 const goldenOrigin = "term=7&remote=192.0.2.1%3A1234&host=example.com&uri=https%3A%2F%2Fexample.com%2Fa&proto=HTTP%2F1.1" +
-	"&scheme=https&urlhost=example.com&tls=eyJ2ZXJzaW9uIjo3NzEsImNpcGhlciI6MCwic2VydmVyIjoiWlhoaGJYQnNaUzVqYjIwPSJ9"
+	"&scheme=https&urlhost=example.com&path=%2Fa&tls=eyJ2ZXJzaW9uIjo3NzEsImNpcGhlciI6MCwic2VydmVyIjoiWlhoaGJYQnNaUzVqYjIwPSJ9"
 
 func TestOriginFormat(t *testing.T) {
 	require.Equal(t, goldenOrigin, encodeOrigin(httptest.NewRequest("GET", "https://example.com/a", nil), 7))

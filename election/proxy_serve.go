@@ -35,7 +35,7 @@ func (p *Proxy) serveForwarded(w http.ResponseWriter, r *http.Request) {
 // serveAsLeader calls the handler and returns true if this node may do unfenced work in minTerm or
 // a later term. Like a call of Lead, the request delays a handover until it has returned.
 func (p *Proxy) serveAsLeader(w http.ResponseWriter, r *http.Request, minTerm uint64) bool {
-	e := p.leadership
+	e := p.elector
 	lease := e.validLease()
 	if lease == nil {
 		return false
@@ -75,7 +75,7 @@ func (p *Proxy) serveAsLeader(w http.ResponseWriter, r *http.Request, minTerm ui
 
 // leave undoes the count of serveAsLeader. The election's loop needs the count only after the span.
 func (p *Proxy) leave(s *span) {
-	e := p.leadership
+	e := p.elector
 	e.mu.Lock()
 	e.running--
 	e.mu.Unlock()
@@ -88,7 +88,7 @@ func (p *Proxy) leave(s *span) {
 // has ended. A leader that steps down keeps the lease for a third of the TTL while requests run, so
 // they can use half of that to finish, as long as the lease is valid.
 func (p *Proxy) handoverGrace(lease *heldLease) time.Duration {
-	e := p.leadership
+	e := p.elector
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if lease.advisory || e.unreleasedTerm != lease.term || e.held.Load() != nil {

@@ -23,6 +23,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/nines-go/nines/election"
 	"github.com/nines-go/nines/internal/timing"
 )
 
@@ -101,6 +102,16 @@ func TestProxyForwards(t *testing.T) {
 	t.Run("forged origin", func(t *testing.T) {
 		got := textOf(t, send(t, plain, "GET", "/describe/", nil, "Nines-Origin", "term=0&remote=192.0.2.1:1"))
 		require.NotContains(t, got, "192.0.2.1")
+	})
+	t.Run("stripped prefix", func(t *testing.T) {
+		opts := &election.ProxyOptions{Name: "path"}
+		path := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { fmt.Fprint(w, r.URL.Path) })
+		leader.Proxy(path, opts)
+		s := httptest.NewServer(http.StripPrefix("/app/", standby.Proxy(path, opts)))
+		defer s.Close()
+		for _, rest := range []string{"", "page"} {
+			require.Equal(t, rest, textOf(t, send(t, s, "GET", "/app/"+rest, nil)))
+		}
 	})
 	t.Run("WebSocket", func(t *testing.T) {
 		mux.HandleFunc("/socket", echoSocket)

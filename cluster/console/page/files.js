@@ -2,8 +2,8 @@
 import { $, el, morph } from "./dom.js";
 import { badge, count, lamp } from "./format.js";
 import { List, loadAll } from "./list.js";
-import { nodeName, status, statsOf } from "./status.js";
-import { cardChoice, cardsWith, chosenCard, panel, table, time } from "./widgets.js";
+import { nodeName, status } from "./status.js";
+import { cardChoice, cardsWith, chosenCard, panel, reportsWith, table, time } from "./widgets.js";
 
 const proofs = () => cardsWith("files", "store_id");
 const stores = () => cardsWith("storage", "puts");
@@ -12,6 +12,7 @@ const stores = () => cardsWith("storage", "puts");
 const cards = () => [...proofs(), ...stores().slice(proofs().length)];
 const card = () => chosenCard(cards());
 const hasProof = () => proofs().includes(card());
+const nodes = () => reportsWith(card(), hasProof() ? "store_id" : "puts");
 
 const locations = new List("locations", () => ({ card: card(), list: "store" }), render);
 const peers = new List("probes", () => ({ card: card(), list: "peers" }), render);
@@ -19,13 +20,15 @@ const errors = new List("errors", () => ({ card: card(), list: "errors" }), rend
 
 /** @returns {[level: string, title: string, explanation: string]} */
 function verdict() {
-  const reports = statsOf(card()).map(({ stats }) => stats);
+  const reports = nodes().map(({ stats }) => stats);
   if (!hasProof()) return ["", "Sharing is not tested", "Add a filestore.Proof to the parts to test that all nodes see the same files."];
   if (reports.some((s) => s.wrong > 0) || new Set(reports.map((s) => s.store_id).filter(Boolean)).size > 1) {
     return ["red", "The nodes do not share one store", "A file that one node writes is missing or outdated on another."];
   }
   if (reports.some((s) => s.storage_failing)) return ["amber", "The storage is failing", "Sharing cannot be tested until it works again."];
-  const untested = status.nodes.some((node) => node.state === "alive" && node.error);
+  // A member that has no proof, or does not respond, may use another store.
+  const untested = status.nodes.some((node) => node.state === "alive" && node.error) ||
+    reports.some((s) => s.members >= reports.length);
   if (untested || reports.some((s) => !s.ready || s.shared < s.members)) {
     return ["amber", "Sharing is not confirmed for every node", "A node has not read the probe file of another yet."];
   }
@@ -35,7 +38,7 @@ function verdict() {
 
 function storePanel() {
   const [level, title, explanation] = verdict();
-  const rows = statsOf(card()).sort((a, b) => nodeName(a.node.id).localeCompare(nodeName(b.node.id)))
+  const rows = nodes().sort((a, b) => nodeName(a.node.id).localeCompare(nodeName(b.node.id)))
     .map(({ node, stats }) => ({ id: node.id, stats, store: locations.page?.rows[0]?.[node.id] }));
   const section = panel(title, [], el("p", { class: "dim" }, explanation), ...locations.problems(), table([
     ["node", ({ id }) => nodeName(id)],

@@ -3,8 +3,8 @@ import { actionButton } from "./actions.js";
 import { $, el, morph } from "./dom.js";
 import { ago, clock, definitions, span } from "./format.js";
 import { List, loadAll } from "./list.js";
-import { nodeName, status, statsOf } from "./status.js";
-import { cardChoice, cardsWith, chosenCard, panel, table, time } from "./widgets.js";
+import { nodeName, status } from "./status.js";
+import { cardChoice, cardsWith, chosenCard, panel, reportsWith, table, time } from "./widgets.js";
 
 const elections = () => cardsWith("leader", "terms_won");
 const card = () => chosenCard(elections());
@@ -23,7 +23,7 @@ const reasons = new Map([
 const explain = (reason) => reasons.get(reason) ?? reason;
 
 function currentPanel() {
-  const reports = statsOf(card()).sort((a, b) => b.stats.state.term - a.stats.state.term);
+  const reports = reportsWith(card(), "terms_won").sort((a, b) => b.stats.state.term - a.stats.state.term);
   const seen = reports.find(({ stats }) => stats.state.leader_id && stats.state.term === reports[0].stats.state.term);
   const id = seen?.stats.state.leader_id;
   const own = reports.find(({ node, stats }) => node.id === id && stats.state.leader_id === id);

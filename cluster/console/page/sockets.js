@@ -6,7 +6,8 @@ import { List, loadAll } from "./list.js";
 import { ratesOf } from "./spark.js";
 import { nodeName, status, statsOf } from "./status.js";
 import {
-  address, boundButton, cardChoice, cardsWith, choiceLinks, chosenCard, panel, parameters, table, tiles, time, total,
+  address, boundButton, cardChoice, cardsWith, choiceLinks, chosenCard, panel, parameters, reportsWith, table,
+  tiles, time, total,
 } from "./widgets.js";
 
 const hubs = () => cardsWith("sockets", "conns");
@@ -58,7 +59,7 @@ const sumOf = (row, name) => Object.values(row).reduce((sum, value) => sum + val
 const rowCount = (n) => count(n) + (n >= 100_000 ? "+" : "");
 
 function nodesPanel() {
-  const reports = statsOf(hub()).sort((a, b) => nodeName(a.node.id).localeCompare(nodeName(b.node.id)));
+  const reports = reportsWith(hub(), "conns").sort((a, b) => nodeName(a.node.id).localeCompare(nodeName(b.node.id)));
   const max = Math.max(1, total(hub(), "conns"));
   return panel("Connections per node", [], table([
     ["node", ({ node }) => [nodeName(node.id), node.draining && " ", node.draining && badge("draining")]],
@@ -107,7 +108,7 @@ const outboxPanel = (stats) => panel("Outbox backlog", [],
   ], (backlog.page?.rows ?? []).map((row) => Object.values(row)[0]))));
 
 function summary() {
-  const waiting = statsOf(outbox() ?? "")[0]?.stats;
+  const waiting = reportsWith(outbox() ?? "", "backlog")[0]?.stats;
   return [
     tiles([
       ["Connections", count(total(hub(), "conns"))], ["Published", totalRate("published")],

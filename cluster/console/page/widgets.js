@@ -33,6 +33,13 @@ export const cardsWith = (role, metric) => [...new Set(status.nodes.flatMap((nod
   .filter(({ name, stats }) => roleOf(name) === role && stats?.[metric] !== undefined).map(({ name }) => name))];
 
 /**
+ * Is like statsOf, but leaves out a node whose card of this name lacks a metric.
+ * @param {string} card
+ * @param {string} metric
+ */
+export const reportsWith = (card, metric) => statsOf(card).filter(({ stats }) => stats[metric] !== undefined);
+
+/**
  * Returns the card that the address selects, or else the first.
  * @param {string[]} cards
  */

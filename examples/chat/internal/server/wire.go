@@ -98,7 +98,7 @@ func (s *Server) wire(ctx context.Context, addr net.Addr) (err error) {
 		}
 	}
 	s.page, err = console.New(console.Config{
-		Parts: s.parts, Cards: s.cards(), Logs: s.logs.Console, Logger: s.log,
+		Parts: s.parts, Cards: s.cards(), Logs: s.logs.Console, Logger: s.log, EditSettings: true,
 		AllowActions: s.opts.Demo || s.cfg.ServiceSettings.AdminToken != "",
 		Authorize:    s.authorizeAdmin, AuthorizeHealth: s.authorizeHealth,
 	})

@@ -55,7 +55,9 @@ func TestConsoleSavesSettingsOnAllServers(t *testing.T) {
 	operator.must(http.StatusUnauthorized, "POST", "/admin/ha/settingschange", struct{}{}, nil)
 	operator.http.Transport = bearer{operator.http.Transport, cfg.ServiceSettings.AdminToken}
 	timing.Eventually(t, func() bool {
-		var all struct{ Nodes map[string]struct{ Value []any } }
+		var all struct {
+			Nodes map[string]struct{ Value []any }
+		}
 		operator.must(http.StatusOK, "GET", "/admin/ha/settings.json", nil, &all)
 		answered := 0
 		for _, n := range all.Nodes {

@@ -11,6 +11,7 @@ import (
 	"github.com/nines-go/nines/cluster/ratelimit"
 	"github.com/nines-go/nines/dbrouter"
 	"github.com/nines-go/nines/examples/chat/internal/ldapdir"
+	"github.com/nines-go/nines/examples/chat/internal/search"
 	"github.com/nines-go/nines/examples/chat/internal/settings"
 	"github.com/nines-go/nines/examples/chat/internal/store"
 	"github.com/nines-go/nines/examples/chat/internal/web"
@@ -40,7 +41,8 @@ type Deps struct {
 	Version    string
 	Demo       bool // allows signing in by name alone, and lifts the limits of a user
 
-	LDAP *ldapdir.Directory // nil if it is off
+	LDAP   *ldapdir.Directory // nil if it is off
+	Search *search.Index      // nil if it is off
 }
 
 // API serves the chat's page, calls and sockets.

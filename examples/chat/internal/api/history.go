@@ -64,7 +64,11 @@ func (s *API) search(w http.ResponseWriter, r *http.Request, user store.User) {
 	if !ok || room != "" && !s.inRoom(w, r, user, room) {
 		return
 	}
-	list, err := s.store.Search(r.Context(), user.Name, room, text, int(limit))
+	find := s.store.Search
+	if s.Search != nil && s.Config().ElasticsearchSettings.EnableSearching {
+		find = s.Search.Search
+	}
+	list, err := find(r.Context(), user.Name, room, text, int(limit))
 	if err != nil {
 		s.Broken(w, r, err)
 		return

@@ -23,6 +23,7 @@ import (
 	"github.com/nines-go/nines/examples/chat/internal/api"
 	"github.com/nines-go/nines/examples/chat/internal/server"
 	"github.com/nines-go/nines/examples/chat/internal/settings"
+	"github.com/nines-go/nines/internal/lab"
 	"github.com/nines-go/nines/wsfanout/client"
 )
 
@@ -33,6 +34,7 @@ func TestMain(m *testing.M) {
 	_ = flag.Set("test.parallel", "4") // they wait more than they work; those with several servers run alone
 	api.PasswordCost = bcrypt.MinCost  // hashing is slow
 	api.PostsWindow = time.Hour        // so that the rate limit does not depend on the speed of the machine
+	lab.RunChild("server", runChildServer)
 	os.Exit(m.Run())
 }
 

@@ -14,7 +14,7 @@ import (
 	"github.com/nines-go/nines/jobs"
 )
 
-// searchIndex makes text files that were sent be found by their words.
+// searchIndex is the job that updates the search indexes.
 type searchIndex struct{}
 
 // Kind names the job.
@@ -40,9 +40,9 @@ func (s *Server) addIndex() error {
 	return s.work.Schedule("search-index", jobs.Every(indexInterval), searchIndex{}, nil)
 }
 
-// index passes over the files that are not in the index. After a crash or a deploy it goes on
+// indexFiles passes over the files that are not in the index. After a crash or a deploy it goes on
 // behind the last position; one that cannot be read is tried again by the next run.
-func (s *Server) index(ctx context.Context, job *jobs.Job[searchIndex]) error {
+func (s *Server) indexFiles(ctx context.Context, job *jobs.Job[searchIndex]) error {
 	var at indexPosition
 	if _, err := job.Resume(&at); err != nil {
 		return err

@@ -58,7 +58,8 @@ func (s *Server) addJobs() error {
 func (s *Server) retain(ctx context.Context, job *jobs.Job[retention]) error {
 	// Each step runs even if an earlier one fails, so that no deleted message leaves its file
 	// behind.
-	return errors.Join(s.store.EndExpired(ctx), s.deleteOldMessages(ctx, job), s.api.RemoveUploads(ctx))
+	return errors.Join(s.store.EndExpired(ctx), s.deleteOldMessages(ctx, job), s.api.RemoveUploads(ctx),
+		s.pruneSearch(ctx))
 }
 
 func (s *Server) deleteOldMessages(ctx context.Context, job *jobs.Job[retention]) error {

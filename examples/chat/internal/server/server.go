@@ -22,6 +22,7 @@ import (
 	"github.com/nines-go/nines/dbrouter"
 	"github.com/nines-go/nines/election"
 	"github.com/nines-go/nines/examples/chat/internal/api"
+	"github.com/nines-go/nines/examples/chat/internal/search"
 	"github.com/nines-go/nines/examples/chat/internal/settings"
 	"github.com/nines-go/nines/examples/chat/internal/store"
 	"github.com/nines-go/nines/filestore"
@@ -57,6 +58,7 @@ type Server struct {
 	store   *store.Store
 	files   *filestore.Store
 	exports *filestore.Store // nil: nothing is exported
+	search  *search.Index    // nil without a search engine
 	node    *cluster.Node
 	tls     *cluster.TLS // nil without mutual TLS
 	lead    *election.Elector
@@ -120,12 +122,15 @@ func (s *Server) Drain(context.Context) error {
 	return nil
 }
 
-// Close closes the file stores and removes the copy of the extensions. nines.Run calls it last.
+// Close closes the stores and removes the copy of the extensions. nines.Run calls it last.
 func (s *Server) Close() (err error) {
 	for _, files := range []*filestore.Store{s.exports, s.files} {
 		if files != nil {
 			err = errors.Join(err, files.Close())
 		}
+	}
+	if s.search != nil {
+		err = errors.Join(err, s.search.Close())
 	}
 	if s.extensionDir != "" {
 		err = errors.Join(err, os.RemoveAll(s.extensionDir))

@@ -70,10 +70,13 @@ func (s *Server) wire(ctx context.Context, addr net.Addr) (err error) {
 	if err != nil {
 		return err
 	}
+	if s.search, err = s.openSearch(); err != nil {
+		return err
+	}
 	s.api, err = api.New(api.Deps{
 		Config: s.config.Get, Access: access, Node: s.node, DB: s.db, Files: s.files, Hub: s.hub,
 		Outbox: s.outbox, Extensions: s.extensions, Log: s.log, Version: Version, Demo: s.opts.Demo,
-		Limiter: s.limiter, LDAP: directory,
+		Limiter: s.limiter, LDAP: directory, Search: s.search,
 	})
 	if err != nil {
 		return err
@@ -165,6 +168,9 @@ func (s *Server) cards() []console.Card {
 		console.Of("chat", s.figures, s.check, console.Action{
 			Name: "drain", Ask: "how long to keep serving while proxies notice (default 3s)", Run: s.drain,
 		}).WithReadiness(console.Required),
+	}
+	if x := s.search; x != nil {
+		cards = append(cards, console.Of("search", x.Stats, x.Check).WithReadiness(console.Advisory))
 	}
 	if s.cfg.MessageExportSettings.CheckFormat() != nil {
 		cards = append(cards, console.Card{Name: "export", Check: s.checkExportFormat, Readiness: console.Advisory})

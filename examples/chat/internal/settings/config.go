@@ -21,6 +21,7 @@ type Config struct {
 	FileSettings          FileSettings          `nines:"restart"`
 	DirectorySettings     DirectorySettings     `nines:"restart"`
 	LdapSettings          LdapSettings          `nines:"restart,omitzero"`
+	ElasticsearchSettings ElasticsearchSettings `nines:"restart,omitzero"`
 	JobSettings           JobSettings           `nines:"restart,local"`
 	LogSettings           LogSettings           `nines:"restart,local"`
 	DataRetentionSettings DataRetentionSettings // live
@@ -218,6 +219,7 @@ func Default() Config {
 		},
 		DirectorySettings:     DirectorySettings{SyncIntervalMinutes: 60},
 		LdapSettings:          LdapSettings{SyncIntervalMinutes: 60, QueryTimeout: 60},
+		ElasticsearchSettings: ElasticsearchSettings{ConnectionURL: "http://localhost:9200", RequestTimeoutSeconds: 30, BatchSize: 1000},
 		JobSettings:           JobSettings{RunJobs: true, RunScheduler: true},
 		LogSettings:           LogSettings{EnableConsole: true, ConsoleLevel: "INFO", ConsoleJson: true, FileLevel: "INFO", FileJson: true},
 		DataRetentionSettings: DataRetentionSettings{MessageRetentionDays: 365, DeletionJobStartTime: "02:00"},

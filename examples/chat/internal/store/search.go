@@ -3,6 +3,7 @@ package store
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 	"unicode"
 	"unicode/utf8"
@@ -14,21 +15,34 @@ import (
 // that was sent with it, each as the beginning of a word: in one room or in all that the user may
 // be in.
 func (s *Store) Search(ctx context.Context, user, room, text string, limit int) ([]Message, error) {
-	list := []Message{}
+	return s.SearchAfter(ctx, 0, user, room, text, limit)
+}
+
+// Words returns the words of a query that a search uses.
+func Words(text string) []string {
 	words := strings.FieldsFunc(text, func(r rune) bool { return !unicode.IsLetter(r) && !unicode.IsDigit(r) && !unicode.IsMark(r) })
+	return words[:min(len(words), 16)]
+}
+
+// readable is the condition that a user, who is both of its arguments, may read a message.
+const readable = `(room NOT LIKE '` + directPrefix + `%' OR room IN (SELECT id FROM chat_directs WHERE one=? OR two=?))`
+
+// SearchAfter is like Search, but finds the messages up to the number after only by their files.
+func (s *Store) SearchAfter(ctx context.Context, after int64, user, room, text string, limit int) ([]Message, error) {
+	list := []Message{}
+	words := Words(text)
 	if len(words) == 0 {
 		return list, nil
 	}
-	words = words[:min(len(words), 16)]
 	var match string // of chat_messages, and of chat_file_texts
 	var args []any
 	switch s.driver {
 	case "sqlite":
-		match = `seq IN (SELECT rowid FROM chat_search WHERE chat_search MATCH ? UNION ALL SELECT rowid FROM chat_file_texts WHERE chat_file_texts MATCH ?)`
+		match = `seq IN (SELECT rowid FROM chat_search WHERE chat_search MATCH ? AND rowid>? UNION ALL SELECT rowid FROM chat_file_texts WHERE chat_file_texts MATCH ?)`
 		args = append(args, `"`+strings.Join(words, `"* "`)+`"*`)
 	case "postgres":
 		const has = ` WHERE ` + postgresTerms + ` @@ to_tsquery('simple', ?)`
-		match = `seq IN (SELECT seq FROM chat_messages` + has + ` UNION ALL SELECT seq FROM chat_file_texts` + has + `)`
+		match = `seq IN (SELECT seq FROM chat_messages` + has + ` AND seq>? UNION ALL SELECT seq FROM chat_file_texts` + has + `)`
 		args = append(args, postgresQuery(words))
 	default:
 		likes := make([]string, len(words))
@@ -37,14 +51,18 @@ func (s *Store) Search(ctx context.Context, user, room, text string, limit int) 
 			args = append(args, "%"+w+"%")
 		}
 		has := strings.Join(likes, " AND ")
-		match = `(` + has + ` OR seq IN (SELECT seq FROM chat_file_texts WHERE ` + has + `))`
+		match = `(` + has + ` AND seq>? OR seq IN (SELECT seq FROM chat_file_texts WHERE ` + has + `))`
+		if after > 0 { // This form reads only the newest messages. The other one can stop at the limit.
+			match = `seq IN (SELECT seq FROM (SELECT seq FROM chat_messages WHERE ` + has +
+				` AND seq>? UNION SELECT seq FROM chat_file_texts WHERE ` + has + `) AS found)`
+		}
 	}
-	args = append(args, args...)
+	args = slices.Concat(args, []any{after}, args)
 	if room != "" {
 		match += ` AND room=?`
 		args = append(args, room)
 	}
-	match += ` AND (room NOT LIKE '` + directPrefix + `%' OR room IN (SELECT id FROM chat_directs WHERE one=? OR two=?))`
+	match += ` AND ` + readable
 	args = append(args, user, user)
 	query := fmt.Sprintf(`SELECT %s FROM chat_messages WHERE %s ORDER BY seq DESC LIMIT ?`, columns, match)
 	err := s.db.Search().SelectContext(ctx, &list, s.db.Master().Rebind(query), append(args, limit)...)

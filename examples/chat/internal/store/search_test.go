@@ -48,6 +48,16 @@ func TestSearchInFiles(t *testing.T) {
 		find("eve", "harbour budget", "m1")
 		find("eve", "plan", "m1")
 		find("eve", "harbour lights")
+		for text, want := range map[string]int{"plan": 0, "harb": 2} { // An engine has the texts of messages.
+			found, err := s.SearchAfter(ctx, list[0].Seq, "ann", "", text, 10)
+			require.NoError(t, err)
+			require.Len(t, found, want, text)
+		}
+		for user, want := range map[string]int{"ben": 2, "eve": 1} {
+			visible, err := s.Visible(ctx, user, []string{"m1", "m2", "none"})
+			require.NoError(t, err)
+			require.Len(t, visible, want, user)
+		}
 		_, all, err = s.Unindexed(ctx, "", 10)
 		require.NoError(t, err)
 		require.Zero(t, all)

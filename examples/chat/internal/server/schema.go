@@ -27,7 +27,8 @@ func chatSchema() Part { return Part{"chat", store.Migrations()} }
 // Schemas lists all tables of the server's database.
 func Schemas() []Part {
 	return []Part{chatSchema(), {"cluster", cluster.Migrations()}, {"election", election.Migrations()}, {"jobs", jobs.Migrations()},
-		{"outbox", outbox.Migrations()}, {"nines_rate_limits", ratelimit.Migrations()}}
+		{"outbox", outbox.Migrations()}, {"nines_rate_limits", ratelimit.Migrations()},
+		{"cluster_links", cluster.SQLLinksMigrations()}}
 }
 
 // Migrate brings all tables up to date, as the servers do when they start, and names what is. Any

@@ -30,6 +30,7 @@
 //   - When signing out or changing a password returns, the ended sessions are invalid on every
 //     server and their sockets are closed. A partitioned server accepts them for another minute.
 //     Signed-in users can read while there is no master.
+//   - The same holds when an operator deactivates a user or the LDAP sync removes one.
 //   - Only the two participants can read, search or subscribe to a direct room. A file can be read
 //     by the users of its message's room, or by its uploader until it has a message.
 //   - An enabled extension is in the pages of all servers, including open ones. A new extension is

@@ -81,6 +81,10 @@ type Config struct {
 	// The default, 0, does not wait.
 	MinMembers int
 
+	// WorkerOnly marks a node that takes no requests from clients. In a network partition, the side
+	// with more nodes that do take requests serves, however many workers the other side has.
+	WorkerOnly bool
+
 	// ForgetAfter is how long a dead or failed member is reported in Status. The default is 10
 	// minutes, and no member is kept for more than a day. A forgotten member can still rejoin.
 	ForgetAfter time.Duration

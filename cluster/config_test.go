@@ -93,8 +93,8 @@ func TestValidationErrorsNameFieldAndRemedy(t *testing.T) {
 	}
 	// Every field that can be wrong is in the table.
 	// New accepts any value of these fields.
-	fine := []string{"Single", "UseHostname", "NetworkInterface", "Compress", "Logger", "Hooks"}
-	elsewhere := []string{"TLS"}
+	fine := []string{"Single", "UseHostname", "NetworkInterface", "Compress", "Logger", "Hooks", "WorkerOnly"}
+	elsewhere := []string{"TLS", "InsecureSendPlaintext", "InsecureAcceptPlaintext", "SQLLinks"}
 	for field := range reflect.TypeFor[cluster.Config]().Fields() {
 		name := field.Name
 		if !slices.Contains(fine, name) && !slices.Contains(elsewhere, name) {

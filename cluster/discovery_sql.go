@@ -127,7 +127,7 @@ func (t *sqlTable) Heartbeat(ctx context.Context, id string) error {
 			return errors.Join(errors.New("cluster: the row of this process is gone from ClusterDiscovery"), err)
 		}
 	}
-	if _, err := t.db.ExecContext(ctx, t.d.Rebind(`DELETE FROM ClusterDiscovery WHERE type IN (?,?) AND lastpingat<`+t.now()+`-?`), entryType, groupType, staleAfter.Milliseconds()); err != nil {
+	if _, err := t.db.ExecContext(ctx, t.d.Rebind(`DELETE FROM ClusterDiscovery WHERE type IN (?,?,?) AND lastpingat<`+t.now()+`-?`), entryType, groupType, reportType, staleAfter.Milliseconds()); err != nil {
 		return fmt.Errorf("cluster: discovery table: %w", err)
 	}
 	return nil
@@ -169,11 +169,5 @@ func (t *sqlTable) Seeds(ctx context.Context, clusterName string) ([]Entry, erro
 }
 
 func (t *sqlTable) Deregister(ctx context.Context, id string) error {
-	if err := t.prepare(ctx); err != nil {
-		return fmt.Errorf("cluster: discovery table: %w", err)
-	}
-	if _, err := t.db.ExecContext(ctx, t.d.Rebind(`DELETE FROM ClusterDiscovery WHERE id IN (?,?)`), id, id+groupSuffix); err != nil {
-		return fmt.Errorf("cluster: discovery table: %w", err)
-	}
-	return nil
+	return t.delete(ctx, id, id+reportSuffix, id+groupSuffix)
 }

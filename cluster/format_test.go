@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines/cluster/internal/membership"
+	"github.com/nines-go/nines/internal/serving"
 )
 
 // The literals in this file are what released nodes send and expect. They must never change.
@@ -52,7 +53,11 @@ func TestFailureDetectionWireFormat(t *testing.T) {
 		Ask: []string{"a"}, Quiet: map[string]int{"b": 2}, Verify: "c", Running: "d",
 		Absent: true, Padding: " ",
 	}, `{"Ask":["a"],"Quiet":{"b":2},"Verify":"c","Running":"d","Absent":true,"Padding":" "}`)
-	requireJSON(t, groupReport{ID: "a", Size: 3}, `{"ID":"a","Size":3}`)
+	requireJSON(t, serving.Row{ID: "a", Size: 3}, `{"ID":"a","Size":3}`)
+	requireJSON(t, serving.Row{ID: "a", Report: &serving.Report{
+		Worker: true, Unable: true, Checked: true, Passive: true,
+		Faults: serving.NewSet([]string{"db"}, 1), Recent: "abcd", Apart: "efgh",
+	}}, `{"ID":"a","Size":0,"Report":{"w":true,"u":true,"c":true,"p":true,"f":"e9wl","r":"abcd","a":"efgh"}}`)
 }
 
 func TestEnvelopeWireFormat(t *testing.T) {

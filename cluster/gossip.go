@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"encoding/binary"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -34,12 +33,17 @@ type gossiper struct {
 	run    *runState
 	roster *roster
 	meta   []byte // see gossipMeta
-	health gossipHealth
+
+	onDatagram func(b []byte)
+	health     gossipHealth
 }
 
 // startGossip starts memberlist on the given transport.
 func (n *Node) startGossip(w *transport.Transport) (err error) {
-	g := &gossiper{run: &n.run, roster: &n.roster, meta: gossipMeta(byte(n.protocol), 1)}
+	g := &gossiper{
+		run: &n.run, roster: &n.roster, meta: gossipMeta(byte(n.protocol), 1),
+		onDatagram: n.evidence.handleDatagram,
+	}
 	c := gossipConfig(n.cfg.Profile, n.ID(), n.cfg.ClusterName, n.cfg.Compress, w, g, n.log)
 	c.Ping = &g.health
 	c.DisableTcpPingsForNode = func(id string) bool { // called when a probe has missed its deadline
@@ -84,7 +88,7 @@ func gossipConfig(p Profile, id, clusterName string, compress bool, w *transport
 // under memberlist's lock, so they must return at once.
 
 func (g *gossiper) NodeMeta(limit int) []byte       { return g.meta }
-func (g *gossiper) NotifyMsg(b []byte)              { g.handleGroupReport(b) }
+func (g *gossiper) NotifyMsg(b []byte)              { g.onDatagram(b) }
 func (g *gossiper) GetBroadcasts(int, int) [][]byte { return nil }
 func (g *gossiper) LocalState(bool) []byte          { return nil }
 func (g *gossiper) MergeRemoteState([]byte, bool)   {}
@@ -153,38 +157,9 @@ func checkMeta(b []byte, highest byte) error {
 	return nil
 }
 
-// groupReport is a datagram that tells a member without a link the size of the sender's group,
-// which is the sender and the members linked to it. From it, the member learns whether the fault is
-// its own. Its JSON encoding, including the field names, is part of the wire protocol.
-type groupReport struct {
-	ID   string
-	Size int
-}
-
-// sendGroupReports sends a groupReport to each member that may be running but has no link.
-func (g *gossiper) sendGroupReports() {
-	g.roster.mu.Lock()
-	report := groupReport{g.roster.id, g.roster.table.GroupSize()}
-	var to []memberlist.Address
-	for id, e := range g.roster.table.All() {
-		if id != g.roster.id && !e.Linked && !e.Left && !e.Dead && !e.Forgotten && e.Addr != "" {
-			to = append(to, memberlist.Address{Addr: e.Addr, Name: id})
-		}
-	}
-	g.roster.mu.Unlock()
-	for _, addr := range to {
-		b, _ := json.Marshal(report)
-		_ = g.list.SendToAddress(addr, b) // the report is repeated
-	}
-}
-
-func (g *gossiper) handleGroupReport(b []byte) {
-	var report groupReport
-	if json.Unmarshal(b, &report) == nil {
-		g.roster.mu.Lock()
-		defer g.roster.mu.Unlock()
-		g.roster.table.ReportGroup(report.ID, report.Size, time.Now())
-	}
+// send sends a datagram to a member, whose gossiper passes it to onDatagram. It may be lost.
+func (g *gossiper) send(id, addr string, b []byte) {
+	_ = g.list.SendToAddress(memberlist.Address{Addr: addr, Name: id}, b)
 }
 
 // logBridge passes memberlist's log lines to slog. Most concern probes and retries, whose outcome

@@ -113,10 +113,6 @@ func (n *Node) ownReasonsLocked(now time.Time) (reasons []Reason) {
 	if n.roster.addrWarning != "" {
 		add(Amber, false, CodeAddress, n.roster.addrWarning, "set AdvertiseAddr")
 	}
-	if n.roster.table.Outnumbered(now) {
-		add(Red, true, CodeIsolated, "this node cannot exchange data with a larger group of running members",
-			"check the firewall, proxy and MTU of this host for the cluster's TCP port")
-	}
 	evictions := 0
 	for _, e := range n.roster.table.All() {
 		// Each attempt to join refreshes Evicted, so an older value is obsolete.
@@ -129,7 +125,8 @@ func (n *Node) ownReasonsLocked(now time.Time) (reasons []Reason) {
 			fmt.Sprintf("this node was evicted by %d of its peers, which run an earlier release", evictions),
 			"upgrade those peers, or restart this node")
 	}
-	return slices.Concat(reasons, n.registry.seedReasonsLocked(now), n.registry.rowReasonsLocked(now))
+	reasons = slices.Concat(reasons, n.registry.seedReasonsLocked(now), n.registry.rowReasonsLocked(now))
+	return n.arbiter.markYieldLocked(reasons, now)
 }
 
 // updatePaths copies each link's clock offset and relay into the member table.

@@ -9,6 +9,7 @@ import (
 	"github.com/nines-go/nines/cluster/internal/link"
 	"github.com/nines-go/nines/cluster/internal/membership"
 	"github.com/nines-go/nines/cluster/internal/transport"
+	"github.com/nines-go/nines/internal/serving"
 )
 
 // Node is the local running participant of a cluster. Its methods are safe for concurrent use.
@@ -28,6 +29,8 @@ type Node struct {
 	announcer announcer
 	registry  registry
 	joiner    joiner
+	evidence  evidence
+	arbiter   arbiter
 	events    eventLog
 	checks    customChecks
 	hooks     *hookQueue
@@ -39,6 +42,7 @@ type Node struct {
 	gossip    *gossiper
 	detector  *detector
 	relayer   *relayer
+	reporter  *reporter
 }
 
 // New validates cfg and returns a Node that does nothing until Run. It reports all validation
@@ -83,6 +87,7 @@ func (n *Node) initComponents() {
 		ID: newID(), Name: cfg.NodeName, Version: cfg.Version, Schema: cfg.Schema,
 		Started: now.UnixMilli(), Revision: 1, Zone: cfg.Zone, ServicePort: cfg.ServicePort,
 		Keyless: len(cfg.Keys) == 0, SQLLinks: cfg.SQLLinks != nil && !cfg.Single, Tags: map[string]string{},
+		Serving: &serving.Report{Unable: true, Worker: cfg.WorkerOnly},
 	}
 	tableConfig := membership.Config{
 		Timeouts: n.timings().detector, ForgetAfter: cfg.ForgetAfter, RequireLink: cfg.TLS != nil,
@@ -91,7 +96,8 @@ func (n *Node) initComponents() {
 	n.roster = roster{
 		cfg: tableConfig, log: n.log, run: &n.run, watchers: &n.watchers, pause: pause,
 		dialNow: newWakeup(), onChange: n.adjustLinkLocked,
-		workNow: newWakeup(), settled: make(chan struct{}),
+		beforePublish: func(now time.Time) { n.arbiter.evaluateLocked(now) },
+		workNow:       newWakeup(), settled: make(chan struct{}),
 		table: membership.New(self, tableConfig, now), id: self.ID, self: self,
 		changed: map[string]struct{}{}, pongs: map[string]time.Time{}, rows: newDiscoveryRows(),
 	}
@@ -114,6 +120,16 @@ func (n *Node) initComponents() {
 		cfg: cfg, roster: &n.roster, registry: &n.registry, flags: &n.flags,
 		dns: newDNSCache(), onEvicted: n.recordEviction,
 	}
+	n.evidence = evidence{
+		cfg: cfg, roster: &n.roster, registry: &n.registry,
+		heard: map[string]heard{}, fitness: map[string]serving.Report{},
+	}
+	n.evidence.table, _ = cfg.Discovery.(serving.Table)
+	n.arbiter = arbiter{
+		cfg: cfg, log: n.log, roster: &n.roster, evidence: &n.evidence,
+		unable: n.unable, wasUnable: true, exchange: newWakeup(),
+	}
+	n.arbiter.verdict.Store(&verdict{authoritative: cfg.Single})
 	n.events = eventLog{log: n.log, recorded: map[string]recordedState{}}
 	n.hooks = newHookQueue()
 	if self.SQLLinks {

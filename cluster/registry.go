@@ -61,7 +61,9 @@ func (r *registry) list(ctx context.Context) ([]Entry, error) {
 	began := time.Now()
 	entries, err := r.cfg.Discovery.Seeds(ctx, r.cfg.ClusterName)
 	if err == nil {
-		r.roster.update(func(t *membership.Table, now time.Time) { r.roster.rows.record(t, entries, began, now) })
+		r.roster.update(func(t *membership.Table, now time.Time) {
+			r.roster.rows.record(t, entries, !r.roster.triedAllSeeds, began, now)
+		})
 	}
 	return entries, err
 }

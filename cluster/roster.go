@@ -30,6 +30,8 @@ type roster struct {
 	pause    *pauseDetector
 	dialNow  wakeup          // wakes the dialer
 	onChange func(id string) // called under mu after a change of any member but this node
+	// beforePublish is called under mu before a view with changed members is published.
+	beforePublish func(now time.Time)
 
 	workNow  wakeup                   // wakes the worker
 	settled  chan struct{}            // closed when the first view has been published
@@ -124,6 +126,7 @@ func (r *roster) update(fn func(t *membership.Table, now time.Time)) {
 		}
 	}
 	if len(changed) > 0 {
+		r.beforePublish(now)
 		r.publishLocked()
 	}
 	r.mu.Unlock()
@@ -152,6 +155,7 @@ func (r *roster) settle() {
 	r.mu.Lock()
 	already := r.table.Settled()
 	r.table.Settle()
+	r.beforePublish(time.Now())
 	r.publishLocked()
 	r.mu.Unlock()
 	if !already {

@@ -24,6 +24,7 @@ const (
 // life.
 type discoveryRows struct {
 	listed    map[string]bool        // the IDs in the last read
+	read      time.Time              // when the last read began
 	anonymous bool                   // discovery lists addresses without IDs
 	listsSelf bool                   // some read has included this node's row
 	outsiders map[string]*outsider   // by ID
@@ -35,16 +36,18 @@ type outsider struct {
 	entry      Entry
 	first      time.Time // when the row was first read
 	read       time.Time // when the last read began
+	initial    bool      // the row was there when this node started
 	recent     bool      // the row is not overdue for renewal
 	validUntil time.Time // the time until which its last renewal proves that the process runs
 }
 
 // dialFailure is the last error of an address that has been failing since the given time.
 type dialFailure struct {
-	err    error
-	since  time.Time
-	seed   bool   // the entry has no ID
-	altKey string // as in target
+	err     error
+	since   time.Time
+	seed    bool   // the entry has no ID
+	initial bool   // the address has refused the credentials of this node since its start
+	altKey  string // as in target
 }
 
 func newDiscoveryRows() discoveryRows {
@@ -60,9 +63,10 @@ func (o *outsider) onProbation(now time.Time) bool {
 }
 
 // record updates the rows from a read of discovery that began at the given time, and reports
-// renewed rows to the table.
-func (r *discoveryRows) record(t *membership.Table, entries []Entry, began, now time.Time) {
-	r.listed = map[string]bool{}
+// renewed rows to the table. starting is set until the node has tried all seeds.
+func (r *discoveryRows) record(t *membership.Table, entries []Entry, starting bool, began, now time.Time) {
+	initial := starting || r.listed == nil
+	r.listed, r.read = map[string]bool{}, began
 	var newest time.Time // stands in for the clock of the database
 	for _, e := range entries {
 		r.listed[e.ID] = true
@@ -79,7 +83,7 @@ func (r *discoveryRows) record(t *membership.Table, entries []Entry, began, now 
 			continue
 		}
 		if o == nil {
-			o = &outsider{entry: e, first: now}
+			o = &outsider{entry: e, first: now, initial: initial}
 			r.outsiders[e.ID] = o
 		}
 		if step := e.LastPingAt.Sub(o.entry.LastPingAt); step > 0 {
@@ -134,8 +138,11 @@ func (r *registry) recordDial(res attemptResult) {
 		delete(r.roster.rows.failures, t.key)
 		return
 	}
-	since := cmp.Or(r.roster.rows.failures[t.key].since, time.Now())
-	r.roster.rows.failures[t.key] = dialFailure{res.err, since, t.entry.ID == "", t.altKey}
+	last := r.roster.rows.failures[t.key]
+	r.roster.rows.failures[t.key] = dialFailure{
+		err: res.err, since: cmp.Or(last.since, time.Now()), seed: t.entry.ID == "", altKey: t.altKey,
+		initial: isAuthFailure(res.err) && (last.initial || last.err == nil && !r.roster.triedAllSeeds),
+	}
 }
 
 // pruneDialFailures drops the failures of addresses that are no longer targets.
@@ -179,39 +186,29 @@ func (r *registry) seedReasonsLocked(now time.Time) (reasons []Reason) {
 }
 
 // rowReasonsLocked reports the processes that share this node's discovery table but not its view.
-// This node yields to those that it has never met if they are at least as many as its view and
-// include the oldest process, so that one side always stays ready.
 func (r *registry) rowReasonsLocked(now time.Time) (reasons []Reason) {
-	view := r.roster.table.Alive()
-	if view == nil {
-		view = []string{r.roster.id}
-	}
-	var unmet []int
-	older := false
 	for id, o := range r.roster.rows.outsiders {
 		if e := r.roster.table.Get(id); membership.Present(e.State) || e.Left {
 			continue
 		}
 		addr := o.entry.addr(r.cfg.defaultPort())
-		err, met := r.roster.rows.failures[addr].err, r.roster.table.WasMember(id)
-		udp := now.Sub(r.roster.pongs[id]) < maxPongAge(0) && !r.roster.pongs[id].Before(r.roster.rows.failures[addr].since)
-		unlisted := errors.Is(err, errUnlisted)
-		running := o.running(now) || udp && err != nil && !unlisted
-		// A refusal is what a restart after a crash looks like, so it does not delay readiness.
-		possible := o.onProbation(now) && !met && err != nil && !isRefused(err) && !unlisted
-		if !running && !possible && !unlisted {
-			continue
+		running, possible, udp := r.assessRowLocked(id, o, now)
+		if running || possible || errors.Is(r.roster.rows.failures[addr].err, errUnlisted) {
+			reasons = append(reasons, r.describeRowLocked(addr, running, udp))
 		}
-		if !met && (running || possible) {
-			unmet = append(unmet, len(reasons))
-			older = older || id < view[0]
-		}
-		reasons = append(reasons, r.describeRowLocked(addr, running, udp))
-	}
-	for _, i := range unmet {
-		reasons[i].NotReady = older && len(unmet) >= len(view)
 	}
 	return reasons
+}
+
+// assessRowLocked reports whether the process of a row is known to run, whether it has never been a
+// member and may be running, and whether it responds to pings.
+func (r *registry) assessRowLocked(id string, o *outsider, now time.Time) (running, possible, udp bool) {
+	f, pong := r.roster.rows.failures[o.entry.addr(r.cfg.defaultPort())], r.roster.pongs[id]
+	udp = now.Sub(pong) < maxPongAge(0) && !pong.Before(f.since)
+	failing := f.err != nil && !errors.Is(f.err, errUnlisted)
+	// A refusal is what a restart after a crash looks like, so it does not delay readiness.
+	possible = failing && !isRefused(f.err) && o.onProbation(now) && !r.roster.table.WasMember(id)
+	return o.running(now) || udp && failing, possible, udp
 }
 
 // describeRowLocked returns the finding about an outsider at addr. running means that the process

@@ -136,6 +136,10 @@ func (n *Node) runCluster(ctx context.Context) error {
 
 	settle := time.AfterFunc(settleTimeout-time.Since(start), n.roster.settle)
 	defer settle.Stop()
+	n.reporter = &reporter{
+		run: &n.run, roster: &n.roster, evidence: &n.evidence, arbiter: &n.arbiter,
+		gossip: n.gossip, request: n.Request,
+	}
 	n.run.spawn(func() { n.workLoop(ctx) })
 	n.run.spawn(func() { n.hooks.run(ctx, n.cfg.Hooks.MemberChanged) })
 	n.run.spawn(func() { n.tickLoop(ctx) })
@@ -143,7 +147,9 @@ func (n *Node) runCluster(ctx context.Context) error {
 	n.joiner.detector, n.joiner.gossip = n.detector, n.gossip
 	d := &dialer{cfg: &n.cfg, run: &n.run, roster: &n.roster, registry: &n.registry, joiner: &n.joiner}
 	n.run.spawn(func() { d.loop(ctx) })
-	n.run.spawn(func() { n.registry.exchangeGroups(ctx) })
+	if n.evidence.table != nil {
+		n.run.spawn(func() { n.reporter.exchangeLoop(ctx) })
+	}
 
 	select {
 	case <-ctx.Done():
@@ -154,9 +160,9 @@ func (n *Node) runCluster(ctx context.Context) error {
 	return nil
 }
 
-// tickLoop runs the periodic work until ctx ends: flag expiry, pause detection, failure detection
-// and the member table's timeouts. Every fifth tick it also sends group reports and sweeps the
-// inbox.
+// tickLoop runs the periodic work until ctx ends: flag expiry, pause detection, failure detection,
+// the serving rule and the member table's timeouts. Every fifth tick it also sends the node's
+// report to members without a link, and sweeps the inbox.
 func (n *Node) tickLoop(ctx context.Context) {
 	t := time.NewTicker(pauseTick)
 	defer t.Stop()
@@ -175,8 +181,10 @@ func (n *Node) tickLoop(ctx context.Context) {
 		now := time.Now()
 		if !n.cfg.Single {
 			n.detector.tick(now.Sub(lastTick))
+			n.arbiter.tick()
 			if i%5 == 0 {
-				n.gossip.sendGroupReports()
+				n.reporter.sendDatagrams()
+				n.reporter.askFitness(ctx)
 			}
 		}
 		lastTick = now

@@ -120,7 +120,7 @@ func TestWrongKeyAndWrongCluster(t *testing.T) {
 	require.Equal(t, cluster.Red, r.Level)
 	require.Contains(t, r.Remedy, "this node has no key")
 	plain := start(t, cluster.StaticDiscovery(a.Addr()), func(c *cluster.Config) { c.Keys, c.InsecureNoKeys = nil, true })
-	require.NoError(t, plain.WaitReady(timing.Context(t)))
+	require.True(t, says(t, plain, cluster.CodeUnreachable, "has refused this node").NotReady)
 	require.NotNil(t, reason(plain, cluster.CodeKeyless))
 	foreign := start(t, cluster.StaticDiscovery(a.Addr()), func(c *cluster.Config) { c.ClusterName = "other" })
 	require.NoError(t, foreign.WaitReady(timing.Context(t)))

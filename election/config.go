@@ -12,7 +12,8 @@ import (
 	"github.com/nines-go/nines/internal/nilcheck"
 )
 
-// Membership is what an Elector needs from a cluster; *cluster.Node satisfies it.
+// Membership is what an Elector needs from a cluster; *cluster.Node satisfies it. If it has a method
+// Serving() bool, this process does not lead while that returns false. Notify must signal its changes.
 type Membership interface {
 	// ID returns this process's ID, which is at most 150 bytes of ASCII. It must not change once
 	// Alive has returned a view.
@@ -20,8 +21,9 @@ type Membership interface {
 	// Alive returns the IDs of the live members in ascending order, including this process. It
 	// returns nil until the view has settled.
 	Alive() []string
-	// Fate returns a member's state. A member that is "suspect" or "draining" gets no turn to lead.
-	// A leader that is "dead" or has "left" may be replaced before its lease expires.
+	// Fate returns a member's state. A member that is "suspect" gets no turn to lead, and one that
+	// is "draining" only if no other can lead. A leader that is "dead" or has "left" may be
+	// replaced before its lease expires.
 	Fate(id string) string
 	// Notify sends to c, without blocking, after each change of Alive, a Fate or a tag.
 	Notify(c chan<- struct{}) (stop func())

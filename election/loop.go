@@ -2,6 +2,7 @@ package election
 
 import (
 	"context"
+	"log/slog"
 	"strconv"
 	"strings"
 	"sync"
@@ -184,13 +185,15 @@ func (l *loop) publishCandidacy() {
 func (l *loop) view() core.View {
 	m := l.e.cfg.Members
 	v := core.View{Me: m.ID()}
-	var paused []int
+	var paused, draining []int
 	eligible := false
 	for i, id := range m.Alive() {
 		fate := m.Fate(id)
 		x := core.Member{ID: id, Suspect: fate == "suspect" && id != v.Me}
 		switch {
-		case fate == "draining" || m.Tag(id, tagCandidate) == "no" || id == v.Me && l.stopping:
+		case m.Tag(id, tagCandidate) == "no" || id == v.Me && (l.stopping || yields(m)):
+		case fate == "draining":
+			draining = append(draining, i)
 		case m.Tag(id, tagPaused) != "":
 			paused = append(paused, i)
 		default:
@@ -208,6 +211,12 @@ func (l *loop) view() core.View {
 			v.Members[i].Eligible = true
 		}
 	}
+	if !eligible && len(paused) == 0 {
+		// Draining members still accept requests, which may need a leader.
+		for _, i := range draining {
+			v.Members[i].Eligible = true
+		}
+	}
 	if id := core.HolderID(l.m.Holder()); id != "" && id != v.Me {
 		if fate := m.Fate(id); fate == "dead" || fate == "left" {
 			v.GoneHolder = id
@@ -219,6 +228,12 @@ func (l *loop) view() core.View {
 		}
 	}
 	return v
+}
+
+// yields reports whether this node is on the side of a partition that does not serve.
+func yields(m Membership) bool {
+	s, ok := m.(interface{ Serving() bool })
+	return ok && !s.Serving()
 }
 
 // execute starts an action of the machine.
@@ -421,15 +436,15 @@ func (l *loop) updateSpansLocked(s core.Status) (changed bool) {
 }
 
 func (l *loop) logChanges(before, now State) {
-	log := l.e.cfg.Logger.With("election", l.e.cfg.Name)
+	log, name := l.e.cfg.Logger, slog.String("election", l.e.cfg.Name)
 	if before.LeaderID != now.LeaderID || before.Term != now.Term || before.Leading != now.Leading {
-		log.Info("leadership changed", "leader", now.LeaderID, "term", now.Term, "leading", now.Leading, "reason", now.Reason)
+		log.Info("leadership changed", name, "leader", now.LeaderID, "term", now.Term, "leading", now.Leading, "reason", now.Reason)
 	}
 	if f := l.m.Fault(); f != l.loggedFault {
 		if l.loggedFault = f; f != "" {
-			log.Warn("election database failed", "error", strings.TrimSpace(f))
+			log.Warn("election database failed", name, "error", strings.TrimSpace(f))
 		} else {
-			log.Info("election database recovered")
+			log.Info("election database recovered", name)
 		}
 	}
 }

@@ -250,7 +250,7 @@ func TestCutNodeDropsWhenItReturns(t *testing.T) {
 	require.Equal(t, cluster.FateFailed, nodes[0].Fate(cut.ID()))
 	t.Log("invalidated after", time.Since(at).Round(time.Millisecond))
 	require.Equal(t, 1, get(t, nodes[1], "k"))
-	require.Zero(t, get(t, cut, "k"), "the cut node has not heard of it")
+	require.Equal(t, 1, get(t, cut, "k"), "the cut node bypasses its cache")
 
 	network.Heal()
 	timing.Eventually(t, func() bool { return get(t, cut, "k") == 1 && get(t, cut, "other") == 1 })

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/nines-go/nines/cluster"
+	"github.com/nines-go/nines/internal/serving"
 )
 
 // watchInterval is how often Run looks for a possible loss of which the Node sent no notification.
@@ -81,6 +82,7 @@ func newInvalidator(cfg InvalidatorConfig) *Invalidator {
 		cfg:  cfg,
 		view: view{node: cfg.Node, topic: "nines.cache." + cfg.Name, changed: make(chan struct{}, 1)},
 	}
+	inv.view.arbiter = serving.Of(cfg.Node)
 	inv.view.changed <- struct{}{} // make the first call of Usable read the view
 	inv.stop = []func(){cfg.Node.Notify(inv.view.changed), cfg.Node.HandleInline(inv.view.topic, inv.handle)}
 	return inv
@@ -126,12 +128,13 @@ func (inv *Invalidator) Close() error {
 // a pause until a peer responds, and after the Node stops. If this node may have missed an
 // invalidation, Usable calls Flush before it returns. It does no I/O.
 func (inv *Invalidator) Usable() bool {
-	if !inv.view.current() && !inv.closed.Load() {
+	epoch, authoritative := inv.view.arbiter.Authority()
+	if !inv.view.current(epoch) && !inv.closed.Load() {
 		inv.mu.Lock()
 		defer inv.mu.Unlock()
 		inv.view.update(func() { inv.applyLocked(invalidation{all: true}) })
 	}
-	return inv.view.usable.Load() && !inv.closed.Load()
+	return authoritative && inv.view.usable.Load() && !inv.closed.Load()
 }
 
 // BeginLoad guards against a load that reads a value just before it changes, and would cache it

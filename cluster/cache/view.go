@@ -7,6 +7,8 @@ import (
 	"sync/atomic"
 
 	"github.com/nines-go/nines/cluster"
+	"github.com/nines-go/nines/cluster/internal/settled"
+	"github.com/nines-go/nines/internal/serving"
 )
 
 // view makes the two decisions that depend on the state of the cluster: whether this node may
@@ -14,12 +16,14 @@ import (
 // because a member that is not waited for must not answer from its cache.
 type view struct {
 	node    *cluster.Node
+	arbiter serving.Arbiter
 	topic   string
 	changed chan struct{} // receives when the Node's view changes
 
 	updating atomic.Bool   // a goroutine is in update
 	usable   atomic.Bool   // a copy of last.usable()
 	absences atomic.Uint64 // a copy of last.absences
+	epoch    atomic.Uint64 // a copy of last.epoch
 	last     viewState     // only update uses it
 }
 
@@ -29,17 +33,18 @@ type viewState struct {
 	pause    string // the value of the tag TagPaused
 	pauses   int64  // reveals a pause that began and ended between two updates
 	absences uint64
+	epoch    uint64 // see serving.Arbiter.Authority
 }
 
 func (s viewState) usable() bool { return s.settled && s.pause == "" }
 
 // current reports whether the result of the last update still holds. It does not wait for update.
-func (v *view) current() bool {
+func (v *view) current(epoch uint64) bool {
 	// The Node checks the clock in Tag, so a process that has just resumed notices its pause before
 	// it serves an entry. updating is read last: update sets it before it changes the other
 	// conditions, so a caller that passes all of them runs after the cache has been emptied.
 	return v.node.Tag(v.node.ID(), cluster.TagPaused) == "" && len(v.changed) == 0 &&
-		v.node.Absences() == v.absences.Load() && !v.updating.Load()
+		v.node.Absences() == v.absences.Load() && epoch == v.epoch.Load() && !v.updating.Load()
 }
 
 // update reads the Node's state, and calls flush if this node may have missed an invalidation or
@@ -54,19 +59,21 @@ func (v *view) update(flush func()) {
 	default:
 	}
 	state.pause, state.absences = n.Tag(n.ID(), cluster.TagPaused), n.Absences()
+	state.epoch, _ = v.arbiter.Authority()
 	if state != v.last {
 		v.usable.Store(false) // in case flush panics
 		flush()
 	}
 	v.last = state
 	v.absences.Store(state.absences)
+	v.epoch.Store(state.epoch)
 	v.usable.Store(state.usable())
 }
 
 // broadcast sends an invalidation to the other members, and waits for those that may answer from
 // their caches.
 func (v *view) broadcast(ctx context.Context, payload []byte) error {
-	if err := v.awaitSettled(ctx); err != nil {
+	if err := settled.Wait(ctx, v.node); err != nil {
 		return err
 	}
 	n := v.node
@@ -104,25 +111,7 @@ func (v *view) broadcast(ctx context.Context, payload []byte) error {
 	if len(failed) > 0 {
 		return &cluster.PeersError{Failed: failed}
 	}
-	return nil
-}
-
-// awaitSettled waits until the Node's view of the cluster has settled.
-func (v *view) awaitSettled(ctx context.Context) error {
-	n := v.node
-	changed := make(chan struct{}, 1)
-	defer n.Notify(changed)()
-	for n.Alive() == nil {
-		if err := n.Check(ctx); errors.Is(err, cluster.ErrClosed) {
-			return err
-		}
-		select {
-		case <-changed:
-		case <-ctx.Done():
-			return context.Cause(ctx)
-		}
-	}
-	return nil
+	return v.arbiter.AwaitExclusive(ctx)
 }
 
 // requestMember sends an invalidation to one member and waits until it is applied. It also returns

@@ -8,16 +8,21 @@ import (
 	"time"
 
 	"github.com/nines-go/nines/cluster"
+	"github.com/nines-go/nines/internal/serving"
 )
 
 // memTable is an in-memory cluster.Discovery.
 type memTable struct {
 	mu      sync.Mutex
 	rows    map[string]cluster.Entry
+	reports map[string]report // by ID
 	failure error
 }
 
-var errNoRow = errors.New("clustertest: no such entry")
+var (
+	errNoRow  = errors.New("clustertest: no such entry")
+	errPaused = errors.New("clustertest: the host is paused")
+)
 
 // Discovery returns the table that the Nodes share. Partitions do not affect it; use FailDiscovery.
 func (n *Network) Discovery() cluster.Discovery { return &n.table }
@@ -76,6 +81,34 @@ func (b *memTable) Seeds(ctx context.Context, name string) (entries []cluster.En
 func (b *memTable) Deregister(ctx context.Context, id string) error {
 	return b.locked(ctx, func() error {
 		delete(b.rows, id)
+		delete(b.reports, id)
+		return nil
+	})
+}
+
+// report is a row that a process has stored with ExchangeReports.
+type report struct {
+	serving.Row
+	cluster string
+	written time.Time
+}
+
+func (b *memTable) ExchangeReports(ctx context.Context, name string, own serving.Row) (rows []serving.Row, err error) {
+	err = b.locked(ctx, func() error {
+		b.reports[own.ID] = report{own, name, time.Now()}
+		for _, r := range b.reports {
+			if r.Age = time.Since(r.written); r.cluster == name && r.Age < serving.RowValidity {
+				rows = append(rows, r.Row)
+			}
+		}
+		return nil
+	})
+	return rows, err
+}
+
+func (b *memTable) WithdrawReport(ctx context.Context, id string) error {
+	return b.locked(ctx, func() error {
+		delete(b.reports, id)
 		return nil
 	})
 }
@@ -106,4 +139,15 @@ func (b hostTable) Heartbeat(ctx context.Context, id string) error {
 
 func (b hostTable) Deregister(ctx context.Context, id string) error {
 	return b.write(func() error { return b.memTable.Deregister(ctx, id) })
+}
+
+func (b hostTable) ExchangeReports(ctx context.Context, name string, own serving.Row) (rows []serving.Row, err error) {
+	err = b.write(func() error {
+		if b.host.machine.paused { // its goroutines still run, which a real pause would not allow
+			return errPaused
+		}
+		rows, err = b.memTable.ExchangeReports(ctx, name, own)
+		return err
+	})
+	return rows, err
 }

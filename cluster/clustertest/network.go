@@ -67,7 +67,7 @@ func New(seed uint64) *Network {
 		machines: map[string]*machine{}, byIP: map[netip.Addr]*machine{}, cuts: map[[2]*machine]bool{},
 		faults: map[fault]bool{}, halves: map[*half]struct{}{}, nextPort: firstPort,
 	}
-	n.table.rows = map[string]cluster.Entry{}
+	n.table.rows, n.table.reports = map[string]cluster.Entry{}, map[string]report{}
 	for range 4 {
 		n.key = binary.BigEndian.AppendUint64(n.key, n.rng.Uint64())
 	}

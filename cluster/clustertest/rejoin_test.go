@@ -103,8 +103,10 @@ func TestEverySplitMerges(t *testing.T) {
 					time.Sleep(d)
 					for _, m := range g.nodes {
 						require.Len(t, m.Alive(), 1)
-						require.True(t, m.ready(), "all nodes share the fault")
 					}
+					// With neither datagrams nor discovery, no node can know that another one runs.
+					ready := slices.DeleteFunc(slices.Clone(g.nodes), func(m *member) bool { return !m.ready() })
+					require.Len(t, ready, map[string]int{"reject": 3, "drop both": 3, "refuse": 1, "drop TCP": 1}[name])
 					g.net.Heal()
 					require.LessOrEqual(t, g.settle(time.Minute), 2*time.Second, "after %v", d)
 				}

@@ -96,7 +96,13 @@ func TestLogsOfAllNodesAndTheirLevel(t *testing.T) {
 	b.logger.Info("seen", "n", 1)
 	got := logsOf(t, a, "").Nodes[b.ID()].Value
 	require.Equal(t, "INFO", got.Level)
-	last := got.Records[len(got.Records)-1]
+	last := got.Records[0]
+	for _, r := range got.Records {
+		require.NotEqual(t, "not seen", r.Message)
+		if r.Message == "seen" { // the node may have logged something since
+			last = r
+		}
+	}
 	require.Equal(t, "seen", last.Message)
 	require.Contains(t, last.Attrs, [2]string{"n", "1"})
 

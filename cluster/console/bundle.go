@@ -50,7 +50,8 @@ func (h *Handler) bundleFiles(ctx context.Context) map[string][]byte {
 	put("about.json", h.processInfo())
 	put("status.json", h.cfg.Node.Status())
 	put("stats.json", h.cfg.Node.Stats())
-	put("cards.json", h.localCards(ctx, true))
+	cards, _ := h.localCards(ctx)
+	put("cards.json", cards)
 	events, _ := h.handleHistory(ctx, "", struct{}{})
 	put("events.json", events)
 	if h.cfg.Settings != nil {

@@ -12,6 +12,7 @@ import (
 	"github.com/nines-go/nines/cluster/config"
 	"github.com/nines-go/nines/internal/inspect"
 	"github.com/nines-go/nines/internal/nilcheck"
+	"github.com/nines-go/nines/internal/readiness"
 )
 
 // A part is an element of Config.Parts that the console recognizes. The console cannot import the
@@ -98,13 +99,12 @@ func standardCards(values []any) (cards []Card, lists map[string]map[string]insp
 		switch role {
 		case "", "cluster": // the node has its own place on the page
 			continue
-		case "leader", "jobs":
-			card.Readiness = Advisory
-		case "storage": // its check writes an object, which is too costly for every probe
-			if card.Readiness = Advisory; seen["files"] > 0 {
+		case "storage":
+			if seen["files"] > 0 {
 				card.Check = nil // the check of the files card already covers the storage
 			}
 		}
+		card.Readiness = Readiness(readiness.EffectOf(role))
 		if card.Stats == nil && card.Check == nil && card.Actions == nil {
 			continue
 		}

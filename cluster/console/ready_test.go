@@ -78,7 +78,7 @@ func TestNodeIsUnreadyOnlyIfAnotherWouldServeBetter(t *testing.T) {
 		require.EqualError(t, handlers[0].Ready(t.Context()), "db: down")
 		require.Equal(t, "abc", ready("db", "db", "db"))
 		require.Equal(t, "abc", probe("db", "db", ""), "a and b may not have noticed the recovery yet")
-		time.Sleep(3 * time.Second)
+		time.Sleep(3200 * time.Millisecond)
 		require.Equal(t, "c", probe("db", "db", ""))
 		require.Equal(t, "abc", ready("hang", "hang", "hang"))
 		require.Equal(t, "bc", ready("db hang", "db", "db"))
@@ -113,12 +113,14 @@ func TestNewNodeIsNotBetterAtOnce(t *testing.T) {
 			require.NoError(t, n.WaitReady(t.Context()))
 			return h
 		}
-		var failure error
-		old := start("a", func(context.Context) error { return failure })
+		var failure atomic.Pointer[error]
+		failure.Store(new(error))
+		old := start("a", func(context.Context) error { return *failure.Load() })
 		require.NoError(t, old.Ready(t.Context()))
-		failure = errors.New("down")
-		require.Error(t, old.Ready(t.Context()))
+		failure.Store(new(errors.New("down")))
+		require.NoError(t, old.Ready(t.Context()))
 		time.Sleep(5 * time.Second)
+		require.NoError(t, old.Ready(t.Context()), "no other node would serve better")
 
 		start("b", func(context.Context) error { return nil })
 		time.Sleep(time.Second)
@@ -129,7 +131,7 @@ func TestNewNodeIsNotBetterAtOnce(t *testing.T) {
 }
 
 func TestOnlyMembersThatMayServeCountAsSilent(t *testing.T) {
-	for _, fate := range []string{"failed", "forgotten", "replaced", "drained"} {
+	for _, fate := range []string{"unknown", "failed", "forgotten", "replaced", "drained"} {
 		t.Run(fate, func(t *testing.T) {
 			bubble.Test(t, func(t *testing.T) {
 				net := clustertest.New(1)
@@ -145,6 +147,9 @@ func TestOnlyMembersThatMayServeCountAsSilent(t *testing.T) {
 				start := func(ctx context.Context, host, name string) (*cluster.Node, *console.Handler) {
 					cfg := net.Config(host)
 					cfg.NodeName, cfg.ForgetAfter = name, time.Minute
+					if fate != "failed" { // only a table can show that a silent member has ended
+						cfg.Discovery = cluster.StaticDiscovery(net.Host("a").Addr())
+					}
 					n, err := cluster.New(cfg)
 					require.NoError(t, err)
 					h, err := console.New(console.Config{Node: n, Logger: quiet, Cards: []console.Card{{Name: "db", Check: check}}})
@@ -176,7 +181,7 @@ func TestOnlyMembersThatMayServeCountAsSilent(t *testing.T) {
 				outage.Store(true)
 				require.NoError(t, a.Ready(t.Context()))
 				time.Sleep(5 * time.Second)
-				require.Equal(t, fate != "failed", a.Ready(t.Context()) == nil)
+				require.Equal(t, fate != "unknown", a.Ready(t.Context()) == nil)
 			})
 		})
 	}

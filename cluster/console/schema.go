@@ -92,11 +92,6 @@ type CardStatus struct {
 	// of seconds whose name ends in "_seconds".
 	Stats   json.RawMessage `json:"stats"`
 	Actions []ActionInfo    `json:"actions,omitempty"`
-
-	// These are set only for the cards of this node.
-	readiness    Readiness
-	failingSince time.Time
-	recovered    time.Time // when a Compared check last began to pass
 }
 
 // ActionInfo describes an [Action].

@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
-	"runtime/debug"
 	"slices"
 	"strings"
 	"sync"
@@ -14,6 +13,7 @@ import (
 
 	"github.com/nines-go/nines/cluster"
 	"github.com/nines-go/nines/internal/health"
+	"github.com/nines-go/nines/internal/readiness"
 )
 
 // The topics of requests between consoles.
@@ -32,69 +32,40 @@ type report struct {
 	Links    []Link            `json:"links,omitempty"`
 }
 
-// localCards runs the checks of this node's cards concurrently and records when each began to fail
-// or recovered. Unless full is set, it omits statistics and skips the Advisory checks that have
-// passed once.
-func (h *Handler) localCards(ctx context.Context, full bool) []CardStatus {
-	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
-	defer cancel()
-	cards := make([]CardStatus, len(h.cfg.Cards))
-	redact := h.redactor()
-	var wg sync.WaitGroup
+// localCards runs the checks of this node's cards. It returns their state with their statistics,
+// and whether the node is ready.
+func (h *Handler) localCards(ctx context.Context) (cards []CardStatus, ready bool) {
+	results, ready := h.monitor.Examine(ctx)
+	results = results[1:] // the node's own findings have their own place
+	cards, redact := []CardStatus{}, h.redactor()
 	for i, c := range h.cfg.Cards {
-		wg.Go(func() {
-			out := CardStatus{Name: c.Name, Level: "green", Stats: json.RawMessage("null"), readiness: Required}
-			if h.passed[i].Load() {
-				out.readiness = c.Readiness
-			}
-			began := time.Now()
-			err := h.safely("card "+c.Name, func() error {
-				if c.Stats != nil && full {
-					out.Stats = redact.json(encode(c.Stats()))
-				}
-				if c.Check != nil && (full || out.readiness != Advisory) {
-					return c.Check(ctx)
-				}
+		out := CardStatus{Name: c.Name, Level: "green", Stats: json.RawMessage("null")}
+		err := results[i].Err
+		if c.Stats != nil {
+			err = cmp.Or(h.safely("card "+c.Name, func() error {
+				out.Stats = redact.json(encode(c.Stats()))
 				return nil
-			})
-			if err != nil {
-				out.Level, out.Error, out.Remedy = classify(err)
-				out.Error, out.Remedy = redact.text(out.Error), redact.text(out.Remedy)
-			}
-			if out.Level != "red" {
-				if h.passed[i].Swap(true) && h.failing[i].Load() != nil {
-					h.recovered[i].Store(&began)
-				}
-				h.failing[i].Store(nil)
-				if c.Readiness == Compared {
-					out.recovered = *h.recovered[i].Load()
-				}
-			} else {
-				h.failing[i].CompareAndSwap(nil, &began)
-				out.failingSince = *cmp.Or(h.failing[i].Load(), &began)
-			}
-			for _, a := range c.Actions {
-				out.Actions = append(out.Actions, ActionInfo{a.Name, a.Every, a.Ask})
-			}
-			cards[i] = out
-		})
+			}), err)
+		}
+		if err != nil {
+			out.Level, out.Error, out.Remedy = classify(err)
+			out.Error, out.Remedy = redact.text(out.Error), redact.text(out.Remedy)
+		}
+		for _, a := range c.Actions {
+			out.Actions = append(out.Actions, ActionInfo{a.Name, a.Every, a.Ask})
+		}
+		cards = append(cards, out)
 	}
-	wg.Wait()
-	return cards
+	return cards, ready
 }
 
 // safely calls fn, which runs a card or an action of the program, and turns a panic into an error.
-// The console must not crash the program that it monitors.
-func (h *Handler) safely(name string, fn func() error) (err error) {
-	defer func() {
-		if v := recover(); v != nil {
-			h.log.Error("console card or action panicked", "part", name, "panic", v, "stack", string(debug.Stack()))
-			err = health.Failure(fmt.Errorf("panicked: %v", v),
-				"find the stack in the log of that node, and fix the program")
-		}
-	}()
-	return fn()
+func (h *Handler) safely(name string, fn func() error) error {
+	return readiness.Safely(h.log, name, fn)
 }
+
+// line returns the card's error after its name and a colon.
+func (c CardStatus) line() string { return readiness.Result{Name: c.Name}.Line(c.Error) }
 
 // classify returns the level, message and remedy of an error from a Check.
 func classify(err error) (level, text, remedy string) {
@@ -112,8 +83,8 @@ func (h *Handler) handleStatus(ctx context.Context, _ string, _ struct{}) (repor
 // report runs all checks and returns this node's report.
 func (h *Handler) report(ctx context.Context) report {
 	n, redact := h.cfg.Node, h.redactor()
-	checks := h.checks(ctx, true)
-	out := report{Cards: checks[1:], Reasons: []Reason{}, Sees: map[string]string{}}
+	cards, ready := h.localCards(ctx)
+	out := report{Cards: cards, Ready: ready, Reasons: []Reason{}, Sees: map[string]string{}}
 	for _, m := range n.Status().Members {
 		if m.Member.ID == n.ID() {
 			out.Reasons = nodeStatusOf(m, redact).Reasons
@@ -122,12 +93,11 @@ func (h *Handler) report(ctx context.Context) report {
 		}
 	}
 	for _, p := range n.Stats().Peers {
-		out.Links = append(out.Links, Link{Peer: p.ID, Up: p.Up, RTT: p.RTT.Seconds()})
+		out.Links = append(out.Links, Link{Peer: p.ID, Up: p.Up, RTT: p.RTT.Seconds(), Database: p.Database})
 	}
 	if h.cfg.Logs != nil {
 		out.LogLevel = h.cfg.Logs.Level().String()
 	}
-	out.Ready = h.isReady(ctx, checks)
 	return out
 }
 

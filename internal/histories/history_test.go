@@ -45,11 +45,13 @@ func runHistory(t *testing.T, seed uint64) {
 	for _, m := range s.members {
 		load.Go(func() { m.publishUntil(ctx) })
 		load.Go(func() { m.enqueueUntil(ctx) })
+		load.Go(func() { m.invalidateUntil(ctx) })
 	}
+	load.Go(func() { s.checkServingUntil(ctx) })
 
 	for range 2 + rng.IntN(3) {
 		s.inject(rng)
-		longest := []time.Duration{100 * time.Millisecond, time.Second, 7 * time.Second}[rng.IntN(3)]
+		longest := []time.Duration{100 * time.Millisecond, time.Second, 12 * time.Second}[rng.IntN(3)]
 		time.Sleep(time.Duration(rng.Int64N(int64(longest))))
 		if rng.IntN(2) == 0 {
 			s.heal()
@@ -84,7 +86,8 @@ func (s *system) inject(rng *rand.Rand) {
 		{"TCP refused and UDP lost", func() { net.DropUDP(a); net.Refuse(a); net.Reset(a) }},
 		{"TCP lost", func() { net.DropTCP(a) }},
 		{"one-way cut", func() { net.CutOneWay(a, b) }},
-		{"pause", func() { net.Pause(a) }},
+		{"pause", func() { m.paused.Store(true); net.Pause(a) }},
+		{"partition", func() { net.Partition([]string{a}) }},
 		{"overflow", func() { net.Partition([]string{a}); m.overflow(other) }},
 		{"every port proxy restarts", func() {
 			for _, m := range s.members {
@@ -104,6 +107,7 @@ func (s *system) heal() {
 	s.net.Heal()
 	for _, m := range s.members {
 		s.net.Resume(m.host)
+		m.paused.Store(false)
 	}
 }
 

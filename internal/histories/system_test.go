@@ -18,6 +18,7 @@ import (
 	"modernc.org/sqlite"
 
 	"github.com/nines-go/nines/cluster"
+	"github.com/nines-go/nines/cluster/cache"
 	"github.com/nines-go/nines/cluster/clustertest"
 	"github.com/nines-go/nines/election"
 	"github.com/nines-go/nines/internal/lab"
@@ -41,6 +42,7 @@ type system struct {
 	members []*member
 	running sync.WaitGroup
 	losses  atomic.Int64
+	static  bool // the members share no discovery table
 	record
 }
 
@@ -53,10 +55,12 @@ type member struct {
 	elector *election.Elector
 	hub     *wsfanout.Hub
 	runner  *jobs.Runner
+	cache   *cache.Cache[int64]
+	paused  atomic.Bool
 }
 
 func startSystem(t *testing.T, seed uint64, size int) *system {
-	s := &system{t: t, net: clustertest.New(seed)}
+	s := &system{t: t, net: clustertest.New(seed), static: seed%2 == 0}
 	s.net.Delay(200*time.Microsecond, time.Millisecond)
 	name, dsn := lab.SQLite(t)
 	t.Cleanup(func() {
@@ -74,7 +78,7 @@ func startSystem(t *testing.T, seed uint64, size int) *system {
 		s.members = append(s.members, m)
 	}
 	for _, m := range s.members {
-		m.start(seed%2 == 0)
+		m.start()
 	}
 	s.await("the start", s.healthy)
 	for _, m := range s.members {
@@ -83,12 +87,12 @@ func startSystem(t *testing.T, seed uint64, size int) *system {
 	return s
 }
 
-func (m *member) start(static bool) {
+func (m *member) start() {
 	t, cfg := m.t, m.net.Config(m.host)
 	if *onlySeed != 0 {
 		cfg.Logger = slog.New(slog.NewTextHandler(t.Output(), nil)).With("host", m.host)
 	}
-	if static { // no discovery row can refute a death
+	if m.static { // no discovery row can refute a death
 		var addrs []string
 		for _, other := range m.members {
 			addrs = append(addrs, m.net.Host(other.host).Addr()+":8074")
@@ -100,6 +104,11 @@ func (m *member) start(static bool) {
 	require.NoError(t, err)
 	m.node.Handle("ballast", func(context.Context, string, []byte) ([]byte, error) { return nil, nil })
 	m.node.HandleLoss("ballast", func(string, uint64) { m.losses.Add(1) })
+	m.cache, err = cache.New(cache.Config[int64]{
+		Node: m.node, Name: "version",
+		Load: func(context.Context, string) (int64, error) { return m.version.Load(), nil },
+	})
+	require.NoError(t, err)
 	m.elector, err = election.New(election.Config{Members: m.node, DB: m.db, Logger: cfg.Logger})
 	require.NoError(t, err)
 	m.hub, err = wsfanout.New(wsfanout.Config{

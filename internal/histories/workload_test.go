@@ -32,6 +32,8 @@ type event struct {
 // record holds what the workload has done and observed.
 type record struct {
 	leaders atomic.Int32
+	version atomic.Int64 // the value that the members cache
+	revoked atomic.Int64 // the highest version for which Invalidate has returned nil
 
 	mu           sync.Mutex
 	acknowledged []event // with the time at which the publish began

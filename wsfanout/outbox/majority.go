@@ -21,9 +21,9 @@ const (
 	forgetAfter = time.Minute
 )
 
-// majorityTracker tracks whether this node may be on the smaller side of a network partition. Such
-// a node still reaches the database. If it relayed a row, only its own subscribers would receive
-// the message.
+// majorityTracker tracks whether this node may be on the side of a network partition that does not
+// serve. Such a node still reaches the database. If it relayed a row, only its own subscribers would
+// receive the message.
 type majorityTracker struct {
 	transport wsfanout.Transport // nil for a single node
 
@@ -32,28 +32,49 @@ type majorityTracker struct {
 	survivor bool                 // no other node has relayed since this one lost the majority
 }
 
-// An unmetCounter is a transport that knows of members that it has never reached, as a
-// *cluster.Node does. Without them, a node that starts during a partition would be its own majority.
-type unmetCounter interface{ Unmet() int }
+// A servingRule is a transport that decides which side of a partition serves, as a *cluster.Node
+// does. For any other transport, the outbox counts the members.
+type servingRule interface {
+	Serving() bool
+	Authoritative() bool
+}
 
-// minority reports whether most members are unreachable without having left, and whether some of
-// them are only suspected so far. Dead members count as unreachable, because a firewall that
-// rejects connections makes running members look dead.
-func (s *majorityTracker) minority() (minority, suspected bool) {
+// minority reports whether this node must leave the rows to others. wait means that it must not
+// take over even if they relay nothing: it yields, or they may be waiting for a suspected member.
+func (s *majorityTracker) minority() (minority, wait bool) {
 	if s.transport == nil {
 		return false, false
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	rule, hasRule := s.transport.(servingRule)
+	switch {
+	case !hasRule:
+		minority = s.outnumberedLocked()
+	case !rule.Serving():
+		s.survivor = false
+		return true, true
+	default:
+		minority = !rule.Authoritative() && s.transport.Alive() != nil
+	}
+	if !minority {
+		s.survivor = false
+		return false, false
+	}
+	suspect := func(id string) bool { return s.transport.Fate(id) == "suspect" }
+	return !s.survivor, slices.ContainsFunc(s.transport.Alive(), suspect)
+}
+
+// outnumberedLocked reports whether most members are unreachable without having left. Dead members
+// count as unreachable, because a firewall that rejects connections makes running members look dead.
+func (s *majorityTracker) outnumberedLocked() bool {
 	alive, now := s.transport.Alive(), time.Now()
 	reachable := 0
 	for _, id := range alive {
 		if _, ok := s.known[id]; !ok { // a new member may replace a failed one
 			maps.DeleteFunc(s.known, func(id string, _ time.Time) bool { return !slices.Contains(alive, id) })
 		}
-		if s.transport.Fate(id) == "suspect" {
-			suspected = true
-		} else {
+		if s.transport.Fate(id) != "suspect" {
 			reachable++
 		}
 		s.known[id] = now
@@ -61,16 +82,11 @@ func (s *majorityTracker) minority() (minority, suspected bool) {
 	maps.DeleteFunc(s.known, func(id string, seen time.Time) bool {
 		return !seen.Equal(now) && s.transport.Fate(id) == "left"
 	})
-	members := len(s.known)
-	if t, ok := s.transport.(unmetCounter); ok {
-		members += t.Unmet()
+	if alive != nil && 2*reachable < len(s.known) {
+		return true
 	}
-	if alive != nil && 2*reachable < members {
-		return !s.survivor, suspected
-	}
-	s.survivor = false
 	maps.DeleteFunc(s.known, func(_ string, seen time.Time) bool { return now.Sub(seen) > forgetAfter })
-	return false, false
+	return false
 }
 
 // pending returns rows to relay. In the minority it instead waits until other nodes have relayed
@@ -82,7 +98,7 @@ func (o *Outbox) pending(ctx context.Context, l listing) (rows []row, partial bo
 	var newest int64
 	for polls := 0; ; {
 		rows, partial, err := o.table.pending(ctx, l)
-		minority, suspected := o.majority.minority()
+		minority, wait := o.majority.minority()
 		if err != nil || len(rows) == 0 || !minority {
 			return rows, partial, err
 		}
@@ -92,7 +108,7 @@ func (o *Outbox) pending(ctx context.Context, l listing) (rows []row, partial bo
 		switch {
 		case rows[0].id > newest:
 			return nil, false, nil
-		case rows[0].rowKey != oldest || suspected: // the majority cannot take over yet either
+		case rows[0].rowKey != oldest || wait:
 			oldest, polls = rows[0].rowKey, 0
 		case polls == yieldPolls:
 			o.majority.mu.Lock()

@@ -3,6 +3,8 @@ package outbox_test
 import (
 	"bytes"
 	"context"
+	"crypto/rand"
+	"strings"
 	"testing"
 	"time"
 
@@ -125,23 +127,43 @@ func (l *losingTransport) TryPost(to, topic string, payload []byte) error {
 	return l.Transport.TryPost(to, topic, payload)
 }
 
-// A lateTransport is that of a node that has started during a partition. Discovery lists two
-// processes that it has never reached.
-type lateTransport struct{ *wsfanouttest.Transport }
+// A yieldingTransport imitates a cluster node that yields to a group which it cannot reach.
+type yieldingTransport struct{ *wsfanouttest.Transport }
 
-func (lateTransport) Unmet() int { return 2 }
+func (yieldingTransport) Serving() bool       { return false }
+func (yieldingTransport) Authoritative() bool { return false }
 
-func TestNodeThatStartsCutOffLeavesRowsToTheMajority(t *testing.T) {
+func TestNodeThatYieldsLeavesRowsToTheOthers(t *testing.T) {
 	t.Parallel()
 	db, network := sqlite(t), wsfanouttest.NewNetwork()
 	t.Cleanup(network.Close)
-	late := open(t, db, outbox.Config{}, wsfanout.Config{Transport: lateTransport{network.Join("late")}})
+	late := open(t, db, outbox.Config{}, wsfanout.Config{Transport: yieldingTransport{network.Join("late")}})
 	a := plain(t, db)
 	majority := a.listen("room")
 	late.commit("room", "a")
-	brief, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
+	longerThanASurvivorWaits, cancel := context.WithTimeout(t.Context(), 4*time.Second)
 	defer cancel()
-	require.Error(t, late.Flush(brief))
+	require.Error(t, late.Flush(longerThanASurvivorWaits))
 	require.NoError(t, a.Flush(t.Context()))
 	receives(t, majority, "a")
+}
+
+func TestSecondRelayWithoutALinkIsReported(t *testing.T) {
+	for name, database := range lab.Databases() {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			db := sqlx.MustOpen(database(t))
+			t.Cleanup(func() { db.Close() })
+			a, b := plain(t, db).run(), plain(t, db)
+			for end := time.Now().Add(1200 * time.Millisecond); time.Now().Before(end); time.Sleep(100 * time.Millisecond) {
+				a.deliver("room", rand.Text())
+				require.NoError(t, a.Check(t.Context()), "a relay is not its own rival")
+			}
+			timing.Eventually(t, func() bool {
+				b.deliver("room", rand.Text())
+				err := a.Check(t.Context())
+				return err != nil && strings.Contains(err.Error(), "no link to this one")
+			})
+		})
+	}
 }

@@ -56,6 +56,7 @@ type Outbox struct {
 	table    table
 	upgrader *upgrader
 	majority majorityTracker
+	rivals   rivalWatch
 	commits  commitTracker
 	sizes    sizeCheck
 	reads    sharedReads
@@ -72,6 +73,7 @@ type Outbox struct {
 	running  bool
 	watching bool  // warnIfUnrelayed is scheduled or has warned
 	relayErr error // the result of the last poll
+	rivalErr error // set while another hub relays from the table
 	cleanErr error // the result of the last deletion of expired rows
 	asideErr error // names the first rows that are set aside
 }
@@ -102,6 +104,7 @@ func Open(ctx context.Context, cfg Config) (*Outbox, error) {
 	o := &Outbox{
 		cfg: cfg, table: t, upgrader: u,
 		relayed: make(signal, 1), backlog: make(signal, 1), bulk: make(chan struct{}, 1),
+		rivals:   rivalWatch{table: t, hub: cfg.Hub},
 		majority: majorityTracker{transport: cfg.Hub.Transport(), known: map[string]time.Time{}},
 		commits:  commitTracker{begun: make(signal, 1), expected: map[message]time.Time{}},
 		sizes:    newSizeCheck(cfg.Hub), reads: sharedReads{reads: map[gapKey]*gapRead{}},

@@ -28,7 +28,7 @@ const (
 )
 
 // errCutOff reports that the hub acknowledged a row after this node had lost the majority.
-var errCutOff = errors.New("this node is cut off from most members")
+var errCutOff = errors.New("this node may be cut off from the nodes that serve")
 
 // Run relays committed messages and deletes expired ones until Shutdown is called or ctx ends.
 // It outlasts outages of the database and the hub, which Check reports, and returns nil.
@@ -48,6 +48,7 @@ func (o *Outbox) Run(ctx context.Context) error {
 	wg.Go(func() { o.upgrader.run(work) })
 	wg.Go(func() { o.recordRelayed(work) })
 	wg.Go(func() { every(work, time.Second, o.measure) })
+	wg.Go(func() { every(work, time.Second, o.watchRivals) })
 	wg.Go(func() { every(work, min(time.Minute, o.cfg.Retention), o.clean) })
 	select {
 	case <-ctx.Done():

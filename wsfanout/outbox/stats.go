@@ -92,8 +92,9 @@ func rootCause(err error) (text string) {
 }
 
 // Check returns an error if messages are not being relayed or have waited for more than 10 s, if
-// expired ones cannot be deleted, or if rows are set aside, of which it names the first ten. The
-// error is a warning that does not affect readiness, because all nodes share the table.
+// a hub that runs alone shares the table with another one, if expired messages cannot be deleted,
+// or if rows are set aside, of which it names the first ten. The error is a warning that does not
+// affect readiness, because all nodes share the table.
 func (o *Outbox) Check(context.Context) error {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -104,6 +105,9 @@ func (o *Outbox) Check(context.Context) error {
 		return warning(errors.New("not running"), "call Run")
 	case o.relayErr != nil:
 		return warning(o.relayErr, remedy)
+	case o.rivalErr != nil:
+		return warning(o.rivalErr, "join the processes in one cluster and set each hub's Transport; "+
+			"cluster.SQLLinks does so without a port")
 	case s.Oldest > timeout:
 		err := fmt.Errorf("%d messages are waiting, the oldest for %v", s.Backlog, s.Oldest.Round(time.Second))
 		return warning(err, remedy)

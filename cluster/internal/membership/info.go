@@ -3,6 +3,8 @@ package membership
 import (
 	"encoding/json"
 	"maps"
+
+	"github.com/nines-go/nines/internal/serving"
 )
 
 // Info is the state that a process sends to each peer when their link comes up and after every
@@ -25,6 +27,7 @@ type Info struct {
 	Lost              []string          `json:",omitempty"` // members that the sender cannot reach
 	Forgot            []string          `json:",omitempty"` // members that an operator has forgotten
 	Flags             []Flag            `json:",omitempty"`
+	Serving           *serving.Report   `json:",omitempty"` // nil in the first two releases
 }
 
 // Flag is the wire form of a cluster-wide flag.

@@ -52,7 +52,6 @@ type Member struct {
 	leftAt        time.Time // when it left, according to a peer
 	deathCheck    deathCheck
 	renewed       time.Time // when its discovery row last advanced while it was down
-	group         groupReport
 	tested        time.Time // when a large message was last sent to test its link
 
 	activity     Activity      // at the last tick
@@ -72,5 +71,8 @@ func (e Member) OnlyReported() bool { return e.Left && e.Info == nil && e.Addr =
 func (e *Member) restore() {
 	e.Dead, e.Failed, e.Forgotten, e.Removed, e.Cause = false, false, false, false, ""
 	e.silence, e.unresponsive, e.agreeing = 0, 0, nil
-	e.deathCheck, e.renewed, e.group = unchecked, time.Time{}, groupReport{}
+	e.deathCheck, e.renewed = unchecked, time.Time{}
 }
+
+// Unresponsive returns for how long the member's link has been waiting for a response.
+func (e Member) Unresponsive() time.Duration { return e.unresponsive }

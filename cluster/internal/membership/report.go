@@ -2,15 +2,7 @@ package membership
 
 import "time"
 
-const (
-	maxReported = 8192 // the table size above which reports add no members
-
-	groupValidity = 2 * time.Second // how long a report of a group's size is valid
-
-	// groupDelay is how long another group must stay larger to count, because the links of a
-	// healing split return one by one.
-	groupDelay = 1400 * time.Millisecond
-)
+const maxReported = 8192 // the table size above which reports add no members
 
 // ReportLeft records a peer's report that a process left gracefully some time ago. Retention counts
 // from the leave, so that the report does not circulate indefinitely.
@@ -38,9 +30,6 @@ func (t *Table) ReportEviction(by string, now time.Time) {
 	}
 }
 
-// groupReport is the period in which a member has reported a larger group than the local one.
-type groupReport struct{ since, last time.Time }
-
 // GroupSize counts this node and the members linked to it, except those that are draining.
 func (t *Table) GroupSize() (size int) {
 	for _, id := range t.view {
@@ -49,28 +38,4 @@ func (t *Table) GroupSize() (size int) {
 		}
 	}
 	return size
-}
-
-// ReportGroup records the GroupSize of a member that has no link to this node.
-func (t *Table) ReportGroup(id string, size int, now time.Time) {
-	switch e := t.members[id]; {
-	case e == nil || e.State == "":
-	case size <= t.GroupSize():
-		e.group = groupReport{}
-	case now.Sub(e.group.last) > groupValidity:
-		e.group = groupReport{now, now}
-	default:
-		e.group.last = now
-	}
-}
-
-// Outnumbered reports whether this node is separated from a larger group that is running. It is
-// never true for the largest group, nor when all nodes have lost their links.
-func (t *Table) Outnumbered(now time.Time) bool {
-	for _, e := range t.members {
-		if g := e.group; e.Down() && now.Sub(g.last) <= groupValidity && g.last.Sub(g.since) >= groupDelay {
-			return true
-		}
-	}
-	return false
 }

@@ -1,0 +1,259 @@
+package cluster
+
+import (
+	"errors"
+	"net"
+	"slices"
+	"time"
+
+	"github.com/nines-go/nines/cluster/internal/membership"
+	"github.com/nines-go/nines/cluster/internal/seal"
+	"github.com/nines-go/nines/internal/serving"
+)
+
+const (
+	// reportValidity is how long a report from outside the view proves that its sender runs.
+	reportValidity = 2500 * time.Millisecond
+	// noticeMargin is how long a node may take to act on a silence that it has noticed.
+	noticeMargin = 250 * time.Millisecond
+	// joinTime is how long a new row may be outside the view before a split is suspected.
+	joinTime = 500 * time.Millisecond
+)
+
+// A census is a node's knowledge of the other processes at one moment, as the serving rule needs it.
+type census struct {
+	running []serving.Process // the members of the view, and the processes in apart
+	apart   []string          // running processes outside the view
+
+	linked  int  // this node and the members to which it has a link
+	unknown int  // processes that may be running, but of which there is no usable report
+	oldest  bool // no such process is older than all linked ones
+	silent  int  // the argument of serving.Decide
+
+	missing bool // some process without a link runs or may run
+	awaited bool // such a process may have authority, and waiting will tell
+	blind   bool // this node cannot know whether the others wait for it
+	split   bool // other processes may need this node's report from the table
+	faults  bool // a member's checks fail or have just recovered
+}
+
+// censusTaker builds a census from the evidence.
+type censusTaker struct {
+	*evidence
+	census
+	now      time.Time
+	timeouts membership.Timeouts
+	view     []string        // includes this node
+	replaced map[string]bool // computed on first use
+
+	oldestUnknown string
+	assumed       []serving.Process // running outside the view, but without a current report
+	credible      bool              // they do not yield merely because this node runs
+}
+
+// censusLocked classifies every process of which the node knows.
+func (e *evidence) censusLocked(now time.Time) census {
+	t := &censusTaker{evidence: e, now: now, timeouts: e.cfg.Profile.timings().detector, view: []string{e.roster.id}}
+	t.linked = 1
+	var outside []string
+	for id, m := range e.roster.table.All() {
+		switch {
+		case id == e.roster.id:
+		case m.InView:
+			t.addMember(m)
+		case m.Down():
+			outside = append(outside, id)
+		}
+	}
+	for id := range e.roster.rows.outsiders {
+		outside = append(outside, id)
+	}
+	for id := range e.heard {
+		outside = append(outside, id)
+	}
+	slices.Sort(outside)
+	for _, id := range slices.Compact(outside) {
+		if m := e.roster.table.Get(id); !m.InView && !m.Left && !m.Linked {
+			t.addOutsider(id, m)
+		}
+	}
+	t.addRefusingSeeds()
+	t.addAssumed()
+	t.oldest = t.oldestUnknown == "" || slices.Min(t.view) < t.oldestUnknown
+	t.split = t.split || t.missing
+	return t.census
+}
+
+// addMember adds a member of the view.
+func (t *censusTaker) addMember(m membership.Member) {
+	report, reported := t.fitness[m.ID]
+	if m.Info != nil && m.Info.Serving != nil {
+		report, reported = *m.Info.Serving, true
+	}
+	report.Unable = report.Unable || m.State == FateDraining
+	if h := t.heard[m.ID]; t.separated(m) && h.report != nil {
+		report = *h.report
+	}
+	t.running = append(t.running, serving.Process{ID: m.ID, Report: report})
+	if !reported && !report.Unable {
+		t.silent += 2 // it also counts as a part of the group
+	}
+	t.faults = t.faults || report.Recent != ""
+	t.split = t.split || report.Apart != ""
+	t.blind = t.blind || m.Excused
+	switch {
+	case t.separated(m):
+		t.apart, t.missing = append(t.apart, m.ID), true
+	case m.State == FateSuspect || m.Unresponsive() >= t.timeouts.Query:
+		t.addUnknown(m.ID)
+	default:
+		t.linked, t.view = t.linked+1, append(t.view, m.ID)
+	}
+}
+
+// separated reports whether a member of the view runs but has had no link for long. The rule counts
+// it before it is failed, so that the side which yields does so by then.
+func (t *censusTaker) separated(m membership.Member) bool {
+	return !m.Linked && m.Unresponsive() >= t.timeouts.Link-yieldDelay-2*membership.Tick &&
+		t.ageOf(t.heard[m.ID], m, t.now) < reportValidity
+}
+
+// addOutsider adds a process outside the view. m is the zero Member if it is known only from
+// discovery.
+func (t *censusTaker) addOutsider(id string, m membership.Member) {
+	h, row := t.heard[id], t.roster.rows.outsiders[id]
+	report, reports := serving.Report{}, h.report != nil
+	if reports {
+		report = *h.report
+	} else if m.Info != nil && m.Info.Serving != nil {
+		report, reports = *m.Info.Serving, true
+	}
+	report.Unable = report.Unable || m.Info != nil && m.Info.Draining
+	age := t.ageOf(h, m, t.now)
+	if row != nil && (row.running(t.now) || row.onProbation(t.now) && t.now.Sub(row.first) >= joinTime) {
+		t.split = true
+	}
+
+	switch {
+	case age < reportValidity && h.report != nil:
+		t.running, t.apart = append(t.running, serving.Process{ID: id, Report: report}), append(t.apart, id)
+		t.missing, t.awaited = true, t.awaited || !report.Passive
+	case age < reportValidity: // a node of the second release, which yields only to a larger size
+		t.assume(id, report, m)
+		t.credible = true
+	case age < serving.RowValidity && t.table != nil:
+		if t.missing = true; !report.Passive {
+			t.addUnknown(id)
+			t.awaited = true
+		}
+	case !(reports && t.table != nil) && t.seemsToRun(id, m, row):
+		t.assume(id, report, m)
+	case m.Info != nil && m.Down():
+		t.addLost(m)
+	case !reports && t.mayBeServing(id, row):
+		t.awaited, t.blind = true, true
+	case reports && row != nil && row.recent && t.table != nil:
+		t.missing = true // as in addLost
+	}
+}
+
+// seemsToRun reports whether something other than a report shows that a process runs. A new row
+// whose address does not respond counts too, until its process has had time to renew it.
+func (t *censusTaker) seemsToRun(id string, m membership.Member, row *outsider) bool {
+	pong := t.roster.pongs[id]
+	if m.Down() && pong.After(m.Since) && t.now.Sub(pong) < reportValidity {
+		return true
+	}
+	if row == nil {
+		return false
+	}
+	running, possible, _ := t.registry.assessRowLocked(id, row, t.now)
+	return running || possible
+}
+
+// mayBeServing reports whether a row that preceded this node may belong to a running process that
+// has not noticed it yet.
+func (t *censusTaker) mayBeServing(id string, row *outsider) bool {
+	if row == nil || !row.initial || !row.onProbation(t.now) || t.roster.table.WasMember(id) {
+		return false
+	}
+	addr := row.entry.addr(t.cfg.defaultPort())
+	err := t.roster.rows.failures[addr].err
+	ownHost, _, _ := net.SplitHostPort(t.roster.addr)
+	crashed := addr == t.roster.addr || isRefused(err) && row.entry.Hostname == ownHost
+	return !crashed && !errors.Is(err, errUnlisted) && !errors.Is(err, seal.ErrCluster) && !t.roster.table.Get(id).Dead
+}
+
+// addLost adds a dead or failed member that shows no sign of life.
+func (t *censusTaker) addLost(m membership.Member) {
+	if t.replaced == nil {
+		t.replaced = t.roster.table.Replaced()
+	}
+	if m.Forgotten || m.Info.Draining || t.replaced[m.ID] {
+		return
+	}
+	// If it runs, it has noticed the separation by then, and given up its authority or written a row.
+	noticed := m.Since.Add(noticeMargin)
+	if m.Dead {
+		noticed = noticed.Add(t.timeouts.Query)
+	}
+	var absent bool
+	switch {
+	case t.table != nil:
+		absent = t.read.After(noticed)
+		t.awaited = t.awaited || !absent
+	case t.now.Before(noticed):
+		t.awaited = true
+	default:
+		absent = m.Dead || t.registry.keepsRowsLocked() && t.roster.rows.read.Sub(m.Since) > rowProbation
+	}
+	switch {
+	case !absent:
+		t.addUnknown(m.ID)
+		if !m.Dead {
+			t.silent++
+		}
+	case !m.Dead && t.table != nil:
+		t.missing = true // it may regain the database before its links
+	}
+}
+
+// addRefusingSeeds adds the seeds without an ID that have refused this node's credentials since its
+// start. They were running first, so their made-up IDs sort before all others.
+func (t *censusTaker) addRefusingSeeds() {
+	for addr, f := range t.roster.rows.failures {
+		if f.seed && f.initial && isAuthFailure(f.err) && !errors.Is(f.err, seal.ErrCluster) {
+			t.assume(" "+addr, serving.Report{}, membership.Member{})
+		}
+	}
+}
+
+// assume records a running process whose report is missing or outdated.
+func (t *censusTaker) assume(id string, last serving.Report, m membership.Member) {
+	t.assumed = append(t.assumed, serving.Process{ID: id, Report: serving.Report{Worker: last.Worker, Unable: last.Unable}})
+	t.credible = t.credible || id < slices.Min(t.view)
+	t.missing = true
+	// It cannot confirm that it is passive, so it gets the time to notice and to yield.
+	t.awaited = t.awaited || m.Down() && t.now.Sub(m.Since) < time.Second+yieldDelay
+}
+
+// addAssumed adds the processes without a report as one healthy group. They may be making the same
+// assumption about this node, so they count only if one of them is older than the whole view. That
+// keeps the side of the oldest process serving.
+func (t *censusTaker) addAssumed() {
+	for _, p := range t.assumed {
+		if !t.credible {
+			t.addUnknown(p.ID)
+			continue
+		}
+		p.Apart = serving.NewSet(t.view, len(t.view))
+		t.running, t.apart = append(t.running, p), append(t.apart, p.ID)
+	}
+}
+
+func (t *censusTaker) addUnknown(id string) {
+	t.missing, t.unknown = true, t.unknown+1
+	if t.oldestUnknown == "" || id < t.oldestUnknown {
+		t.oldestUnknown = id
+	}
+}

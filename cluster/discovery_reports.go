@@ -1,0 +1,96 @@
+package cluster
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/nines-go/nines/internal/serving"
+)
+
+// While a split is suspected, each process has two further rows in the discovery table, whose IDs
+// are its own with a suffix. One holds its serving.Report in the column hostname. The other is for
+// nodes of the second release: it holds the cluster's name in hostname and Row.Size in port.
+const (
+	reportType, reportSuffix = "nines-report", "/report"
+	groupType, groupSuffix   = "nines-group", "/group"
+)
+
+// ExchangeReports implements serving.Table.
+func (t *sqlTable) ExchangeReports(ctx context.Context, cluster string, own serving.Row) ([]serving.Row, error) {
+	if err := t.prepare(ctx); err != nil {
+		return nil, err
+	}
+	report, _ := json.Marshal(own.Report) // strings and booleans always encode
+	err := t.put(ctx, reportType, Entry{ID: own.ID + reportSuffix, ClusterName: cluster, Hostname: string(report)})
+	if err == nil {
+		err = t.put(ctx, groupType, Entry{ID: own.ID + groupSuffix, Hostname: cluster, Port: own.Size})
+	}
+	if err != nil {
+		return nil, err
+	}
+	return t.readReports(ctx, cluster)
+}
+
+// put renews a row, or inserts it.
+func (t *sqlTable) put(ctx context.Context, rowType string, e Entry) error {
+	// MySQL counts only changed rows, and gossipport makes sure that there is a change.
+	update := `UPDATE ClusterDiscovery SET hostname=?, port=?, gossipport=1-gossipport, lastpingat=` + t.now() + ` WHERE id=?`
+	res, err := t.db.ExecContext(ctx, t.d.Rebind(update), e.Hostname, e.Port, e.ID)
+	if err != nil {
+		return err
+	}
+	if changed, err := res.RowsAffected(); err != nil || changed > 0 {
+		return err
+	}
+	return t.insert(ctx, rowType, e)
+}
+
+func (t *sqlTable) readReports(ctx context.Context, cluster string) ([]serving.Row, error) {
+	// A row from the future predates a step of the database's clock.
+	query := `SELECT id, hostname, port, ` + t.now() + `-lastpingat FROM ClusterDiscovery
+		WHERE (type=? AND clustername=? OR type=? AND hostname=?)
+		AND lastpingat>` + t.now() + `-? AND lastpingat<` + t.now() + `+1000 ORDER BY id`
+	rows, err := t.db.QueryContext(ctx, t.d.Rebind(query),
+		reportType, cluster, groupType, cluster, serving.RowValidity.Milliseconds())
+	if err != nil {
+		return nil, err
+	}
+	defer rows.Close()
+	var found []serving.Row
+	for rows.Next() {
+		var row serving.Row
+		var text string
+		var age int64
+		if err := rows.Scan(&row.ID, &text, &row.Size, &age); err != nil {
+			return nil, err
+		}
+		row.Age = time.Duration(max(age, 0)) * time.Millisecond
+		if id, ok := strings.CutSuffix(row.ID, reportSuffix); ok && json.Unmarshal([]byte(text), &row.Report) == nil {
+			row.ID = id
+		} else {
+			row.ID = strings.TrimSuffix(row.ID, groupSuffix)
+		}
+		found = append(found, row)
+	}
+	return found, rows.Err()
+}
+
+// WithdrawReport implements serving.Table.
+func (t *sqlTable) WithdrawReport(ctx context.Context, id string) error {
+	return t.delete(ctx, "", id+reportSuffix, id+groupSuffix)
+}
+
+// delete removes the rows with the given three IDs.
+func (t *sqlTable) delete(ctx context.Context, a, b, c string) error {
+	err := t.prepare(ctx)
+	if err == nil {
+		_, err = t.db.ExecContext(ctx, t.d.Rebind(`DELETE FROM ClusterDiscovery WHERE id IN (?,?,?)`), a, b, c)
+	}
+	if err != nil {
+		return fmt.Errorf("cluster: discovery table: %w", err)
+	}
+	return nil
+}

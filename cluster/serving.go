@@ -1,0 +1,36 @@
+package cluster
+
+import "github.com/nines-go/nines/internal/serving"
+
+func init() {
+	serving.Of = func(node any) serving.Arbiter {
+		if n, ok := node.(*Node); ok && n != nil {
+			return &n.arbiter
+		}
+		return nil
+	}
+}
+
+// Serving reports whether this node belongs to the group that serves. It is false only while the
+// node yields to running nodes that it cannot reach; Notify signals each change. A node that yields
+// is not ready, does not lead, closes its sockets, and neither relays the outbox nor answers from
+// its caches. See https://github.com/nines-go/nines/blob/main/docs/cluster.md#which-nodes-serve.
+func (n *Node) Serving() bool { return !n.arbiter.verdict.Load().yielding }
+
+// Authoritative is stricter than Serving: it is also false while nodes that this one cannot reach
+// may be serving in its place, which it takes a few seconds to rule out. Use it for state of your
+// own that only one side of a network partition may act on. It does not block.
+func (n *Node) Authoritative() bool {
+	_, ok := n.arbiter.Authority()
+	return ok
+}
+
+// unable reports whether this node is not ready for a lasting reason other than the serving rule.
+func (n *Node) unable() bool {
+	for _, r := range n.Status().Reasons {
+		if r.NotReady && r.Code != CodeIsolated && r.Code != CodeUnreachable && r.Code != CodePaused {
+			return true
+		}
+	}
+	return false
+}

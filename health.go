@@ -1,0 +1,61 @@
+package nines
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"net/http"
+
+	"github.com/nines-go/nines/internal/nilcheck"
+	"github.com/nines-go/nines/internal/proxycheck"
+	"github.com/nines-go/nines/internal/readiness"
+)
+
+// Health returns a handler for the probes of a load balancer, for a program without a console. Pass
+// it the list that Run gets, once, and mount it at any prefix:
+//
+//	/livez    200 while the process responds
+//	/readyz   200 if this node should receive requests, otherwise 503 with the failed checks
+//	/healthz  the same; with ?verbose it lists the result of every check
+//
+// It uses each part that has a method Check(context.Context) error. /readyz responds within 100 ms,
+// with the previous result of any check that takes longer. Until a check has passed once, its
+// failure makes the node unready. After that, the checks of jobs, leadership and file storage have
+// no effect, and any other takes the node out of rotation only if a peer would serve better. That
+// comparison needs the *cluster.Node in parts.
+//
+// Error messages are shown only to requests that show no sign of a proxy. The console's Health
+// method serves the same routes, and has more options.
+func Health(parts []any) http.Handler {
+	var node readiness.Node
+	var checks []readiness.Check
+	seen := map[string]int{}
+	for _, part := range parts {
+		checker, ok := part.(interface{ Check(context.Context) error })
+		if !ok || nilcheck.IsNil(part) {
+			continue
+		}
+		role := fmt.Sprintf("%T", part)
+		if part, ok := part.(interface{ Role() string }); ok {
+			role = part.Role()
+		}
+		if role == "cluster" && node == nil {
+			node = checker
+			continue
+		}
+		check := readiness.Check{Name: role, Effect: readiness.EffectOf(role), Run: checker.Check}
+		if seen[role]++; seen[role] > 1 {
+			check.Name = fmt.Sprint(role, " ", seen[role])
+		}
+		checks = append(checks, check)
+	}
+	return readiness.Handler{
+		Monitor: readiness.NewMonitor(node, checks, slog.Default()),
+		Describe: func(r *http.Request) func(string) string {
+			if proxycheck.Direct(r) != nil {
+				return nil
+			}
+			return func(message string) string { return message }
+		},
+	}
+}

@@ -1,0 +1,77 @@
+package serving
+
+import (
+	"context"
+	"time"
+)
+
+// An Arbiter applies the rule for one node. The library's own packages reach it through Of, so that
+// cluster.Node need not export its methods.
+type Arbiter interface {
+	// AddChecks makes the checks a part of the node's report.
+	AddChecks(Checks)
+
+	// Outclassed reports whether the node's failing checks make it unready.
+	Outclassed() bool
+
+	// Authority reports whether the node serves and no process that it cannot reach may be serving
+	// in its place. It does not block. The epoch changes when the node regains its authority after
+	// other nodes may have stopped waiting for it.
+	Authority() (epoch uint64, ok bool)
+
+	// AwaitExclusive waits until no process outside the node's view has authority in an epoch that
+	// began before the call. It returns an error if the node yields or cannot establish that.
+	AwaitExclusive(ctx context.Context) error
+}
+
+// Of returns the Arbiter of a *cluster.Node, and nil for any other value. Package cluster replaces
+// it during initialization, so that callers need not import that package.
+var Of = func(node any) Arbiter { return nil }
+
+// Checks are the health checks of a node. Neither method blocks.
+type Checks interface {
+	// Health returns the result of the last runs.
+	Health() Health
+	// Refresh starts the checks that have not run within the last second.
+	Refresh()
+}
+
+// Health summarizes the checks of a node. The fields are those of Report, with the checks' names.
+type Health struct {
+	Unable         bool
+	Faults, Recent []string
+}
+
+// A Table is a cluster.Discovery through which nodes that have no link can exchange their reports.
+// It must be the same storage for all nodes, with reads that see all completed writes.
+type Table interface {
+	// ExchangeReports stores own, and then returns the cluster's rows of at most RowValidity.
+	ExchangeReports(ctx context.Context, cluster string, own Row) ([]Row, error)
+	// WithdrawReport deletes the row of a process. Deregister does so too.
+	WithdrawReport(ctx context.Context, id string) error
+}
+
+// RowValidity is the age up to which a Table returns a row.
+const RowValidity = 6 * time.Second
+
+// A Row is the entry of one process in a Table. Its JSON encoding, including the field names, is
+// part of the wire protocol, because nodes also send it in datagrams.
+type Row struct {
+	ID string
+	// Size is for nodes of the second release, which yield if it exceeds the size of their group.
+	Size int
+	// Report is nil if the process runs that release.
+	Report *Report       `json:",omitempty"`
+	Age    time.Duration `json:"-"` // the time since the row was written, by the storage's clock
+}
+
+// FitnessTopic is the topic on which consoles of the second release compare their checks. The
+// request is the JSON object {}, and the response a Fitness.
+const FitnessTopic = "nines.console.fitness"
+
+// Fitness is the summary of a node's checks that the second release uses. Its field names are part
+// of the wire protocol.
+type Fitness struct {
+	Unfit   bool     // the node is not ready, whatever the state of its peers
+	Failing []string // names of the checks that count against it
+}

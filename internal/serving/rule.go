@@ -1,0 +1,126 @@
+// Package serving holds the rule that decides which nodes of a cluster serve, and the interfaces
+// through which the library's packages follow it.
+//
+// Each node describes itself in a Report. Package cluster collects the reports, over links, in
+// datagrams and through the discovery table, and passes them to Decide. Nodes that have the same
+// reports reach the same verdict, so the sides of a partition agree without talking to each other.
+package serving
+
+import (
+	"cmp"
+	"slices"
+)
+
+// A Process is a running node with its report. A lower ID belongs to an older process.
+type Process struct {
+	ID string
+	Report
+}
+
+// A Verdict is the result of Decide. Both lists are sorted IDs.
+type Verdict struct {
+	// Group is the serving group, whose members are all linked to each other. Only they lead, relay
+	// the outbox and use caches. Every other process yields.
+	Group []string
+	// Ready is the part of Group that should receive requests.
+	Ready []string
+}
+
+// Decide applies the serving rule to the processes that are known to run:
+//
+//  1. A process is fit unless it is Unable or a process of the same role would serve better.
+//  2. Groups are grown from the processes by adding each one that is linked to all members so far,
+//     fit ones first.
+//  3. The group with the most fit processes that take requests serves. Ties go to the group with
+//     the most fit processes, and then to the one with the oldest process.
+//  4. The fit members of that group are ready.
+//
+// silent is the number of members whose state is unknown. They may all be healthy, so a process
+// with faults is ready only in a group that outnumbers them.
+//
+// If silent is 0 and some process is able to take requests, such a process is ready. A fault that
+// all processes share makes none of them unready.
+func Decide(processes []Process, silent int) Verdict {
+	all := rank(processes)
+	var best []candidate
+	grouped := make([]bool, len(all))
+	for seed := range all {
+		if grouped[seed] {
+			continue
+		}
+		group := []candidate{all[seed]}
+		for i, c := range all {
+			if i != seed && !slices.ContainsFunc(group, c.apartFrom) {
+				group, grouped[i] = append(group, c), true
+			}
+		}
+		if best == nil || compareGroups(group, best) > 0 {
+			best = group
+		}
+	}
+	var v Verdict
+	for _, c := range best {
+		v.Group = append(v.Group, c.ID)
+		if c.fit && (c.Faults == "" || len(best) > silent) {
+			v.Ready = append(v.Ready, c.ID)
+		}
+	}
+	slices.Sort(v.Group)
+	slices.Sort(v.Ready)
+	return v
+}
+
+// candidate is a process with the result of the rule's first step.
+type candidate struct {
+	Process
+	digest Set
+	fit    bool
+}
+
+// rank returns the processes in the order in which they join a group.
+func rank(processes []Process) []candidate {
+	all := make([]candidate, len(processes))
+	for i, p := range processes {
+		outclassed := p.Faults != "" && slices.ContainsFunc(processes, p.worseThan)
+		all[i] = candidate{p, digest(p.ID), !p.Unable && !outclassed}
+	}
+	slices.SortFunc(all, func(a, b candidate) int {
+		return cmp.Or(b.fitForRequests()-a.fitForRequests(), count(b.fit)-count(a.fit), cmp.Compare(a.ID, b.ID))
+	})
+	return all
+}
+
+// worseThan reports whether other has the same role, is able to serve, and has only a part of the
+// faults of p. A process without checks cannot show that it is better.
+func (p Process) worseThan(other Process) bool {
+	return other.Worker == p.Worker && other.Checked && !other.Unable &&
+		p.Faults.exceeds(other.Recent) && p.Faults.exceeds(other.Faults)
+}
+
+// apartFrom reports whether either process misses its link to the other.
+func (c candidate) apartFrom(other candidate) bool {
+	return c.Apart.has(other.digest) || other.Apart.has(c.digest)
+}
+
+func (c candidate) fitForRequests() int { return count(c.fit && !c.Worker) }
+
+// compareGroups returns a positive number if group a should serve rather than b.
+func compareGroups(a, b []candidate) int {
+	score := func(group []candidate) (web, fit int, oldest string) {
+		oldest = group[0].ID
+		for _, c := range group {
+			web, fit, oldest = web+c.fitForRequests(), fit+count(c.fit), min(oldest, c.ID)
+		}
+		return web, fit, oldest
+	}
+	webA, fitA, oldestA := score(a)
+	webB, fitB, oldestB := score(b)
+	return cmp.Or(webA-webB, fitA-fitB, cmp.Compare(oldestB, oldestA))
+}
+
+func count(b bool) int {
+	if b {
+		return 1
+	}
+	return 0
+}

@@ -3,10 +3,12 @@ package search
 import (
 	"bytes"
 	"context"
+	"crypto/tls"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"net/http"
 	"net/url"
 	"strings"
@@ -29,20 +31,26 @@ type engine struct {
 
 var errNoIndex = errors.New("the search index does not exist")
 
-func newEngine(c settings.ElasticsearchSettings) (*engine, error) {
-	config, err := c.TLS()
-	if err != nil {
-		return nil, err
+func newEngine(c settings.ElasticsearchSettings) *engine {
+	timeout := time.Duration(c.RequestTimeoutSeconds) * time.Second
+	// Each connection reads the certificate files. They can therefore be renewed without a restart,
+	// and a missing one is an outage of the engine rather than of the server.
+	dialTLS := func(ctx context.Context, network, addr string) (net.Conn, error) {
+		config, err := c.TLS()
+		if err != nil {
+			return nil, err
+		}
+		return (&tls.Dialer{NetDialer: &net.Dialer{Timeout: timeout}, Config: config}).DialContext(ctx, network, addr)
 	}
 	return &engine{
 		url: strings.TrimRight(c.ConnectionURL, "/"), username: c.Username, password: c.Password,
 		alias: c.IndexPrefix + "chat-messages",
 		http: &http.Client{
-			Timeout:       time.Duration(c.RequestTimeoutSeconds) * time.Second,
-			Transport:     &http.Transport{TLSClientConfig: config, MaxIdleConnsPerHost: 16, IdleConnTimeout: time.Minute},
+			Timeout:       timeout,
+			Transport:     &http.Transport{DialTLSContext: dialTLS, MaxIdleConnsPerHost: 16, IdleConnTimeout: time.Minute},
 			CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 		},
-	}, nil
+	}
 }
 
 // failure is the engine's description of an error.

@@ -44,13 +44,9 @@ type outage struct {
 	at  time.Time
 }
 
-// New reads the certificate files, and opens no connection.
-func New(c settings.ElasticsearchSettings, db *store.Store, log *slog.Logger) (*Index, error) {
-	engine, err := newEngine(c)
-	if err != nil {
-		return nil, err
-	}
-	return &Index{engine: engine, store: db, log: log, batch: min(c.BatchSize, maxBatch)}, nil
+// New returns the index. It opens no connection.
+func New(c settings.ElasticsearchSettings, db *store.Store, log *slog.Logger) *Index {
+	return &Index{engine: newEngine(c), store: db, log: log, batch: min(c.BatchSize, maxBatch)}
 }
 
 // Close closes the idle connections.

@@ -43,6 +43,11 @@ func (s *Server) open(ctx context.Context) (listener net.Listener, err error) {
 	if s.tls, err = s.cfg.ClusterSettings.LoadTLS(s.log); err != nil {
 		return listener, err
 	}
+	if c := s.cfg.LdapSettings; c.Enable {
+		if _, err = c.TLS(); err != nil {
+			return listener, err
+		}
+	}
 	if err = s.tryNames(ctx); err != nil {
 		return listener, err
 	}

@@ -5,17 +5,8 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/nines-go/nines/examples/chat/internal/search"
 	"github.com/nines-go/nines/jobs"
 )
-
-// openSearch returns the index in the search engine, or nil if it is off.
-func (s *Server) openSearch() (*search.Index, error) {
-	if !s.cfg.ElasticsearchSettings.EnableIndexing {
-		return nil, nil
-	}
-	return search.New(s.cfg.ElasticsearchSettings, s.store, s.log)
-}
 
 // index adds the new text files to the database's index, and the new messages to the engine's.
 func (s *Server) index(ctx context.Context, job *jobs.Job[searchIndex]) error {

@@ -3,6 +3,7 @@ package server_test
 import (
 	"context"
 	"encoding/json"
+	"encoding/pem"
 	"fmt"
 	"io"
 	"net/http"
@@ -57,23 +58,28 @@ func (p *person) pauseIndexing() {
 // The engine is an imitation that only fails.
 func TestSearchFallsBackToSQL(t *testing.T) {
 	t.Parallel()
-	for name, respond := range map[string]http.HandlerFunc{
-		"refuses":       func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusUnauthorized) },
-		"hangs":         func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() },
-		"is not engine": func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, "{}") },
+	for warning, respond := range map[string]http.HandlerFunc{
+		"status 401":        func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusUnauthorized) },
+		"cannot be reached": func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() },
+		"has no result":     func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, "{}") },
+		"give a PEM file":   nil,
 	} {
-		t.Run(name, func(t *testing.T) {
+		t.Run(warning, func(t *testing.T) {
 			t.Parallel()
-			engine := httptest.NewServer(respond)
+			engine := httptest.NewTLSServer(respond)
 			t.Cleanup(engine.Close)
 			cfg := config(t.TempDir())
 			e := &cfg.ElasticsearchSettings
 			e.EnableIndexing, e.EnableSearching, e.ConnectionURL, e.RequestTimeoutSeconds = true, true, engine.URL, 1
+			e.CA = write(t, string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: engine.Certificate().Raw})))
+			if respond == nil {
+				e.CA += ".missing"
+			}
 			s := start(t, cfg, server.Options{})
 			ann := signUp(t, s.url, "ann")
 			ann.must(http.StatusCreated, "POST", "/api/v4/posts", post("lobby", "m", "harbour"), nil)
 			require.Equal(t, "m", ann.found("q=harb"))
-			s.awaitText("/healthz?verbose", "search engine")
+			s.awaitText("/healthz?verbose", warning)
 			s.awaitText("/api/v4/system/ping", "OK")
 		})
 	}

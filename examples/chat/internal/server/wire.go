@@ -15,6 +15,7 @@ import (
 	"github.com/nines-go/nines/cluster/ratelimit"
 	"github.com/nines-go/nines/election"
 	"github.com/nines-go/nines/examples/chat/internal/api"
+	"github.com/nines-go/nines/examples/chat/internal/search"
 	"github.com/nines-go/nines/filestore"
 	"github.com/nines-go/nines/jobs"
 	"github.com/nines-go/nines/wsfanout"
@@ -70,8 +71,8 @@ func (s *Server) wire(ctx context.Context, addr net.Addr) (err error) {
 	if err != nil {
 		return err
 	}
-	if s.search, err = s.openSearch(); err != nil {
-		return err
+	if c := s.cfg.ElasticsearchSettings; c.EnableIndexing {
+		s.search = search.New(c, s.store, s.log)
 	}
 	s.api, err = api.New(api.Deps{
 		Config: s.config.Get, Access: access, Node: s.node, DB: s.db, Files: s.files, Hub: s.hub,

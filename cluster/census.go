@@ -73,7 +73,7 @@ func (e *evidence) censusLocked(now time.Time) census {
 	}
 	slices.Sort(outside)
 	for _, id := range slices.Compact(outside) {
-		if m := e.roster.table.Get(id); !m.InView && !m.Left && !m.Linked {
+		if m := e.roster.table.Get(id); m.Down() || !m.InView && !m.Left && !m.Linked {
 			t.addOutsider(id, m)
 		}
 	}
@@ -114,7 +114,7 @@ func (t *censusTaker) addMember(m membership.Member) {
 // separated reports whether a member of the view runs but has had no link for long. The rule counts
 // it before it is failed, so that the side which yields does so by then.
 func (t *censusTaker) separated(m membership.Member) bool {
-	return !m.Linked && m.Unresponsive() >= t.timeouts.Link-yieldDelay-2*membership.Tick &&
+	return m.Unresponsive() >= t.timeouts.Link-yieldDelay-2*membership.Tick &&
 		t.ageOf(t.heard[m.ID], m, t.now) < reportValidity
 }
 

@@ -14,7 +14,8 @@
 //
 // # Guarantees
 //
-// Once Invalidate has returned nil, no later Get on a live member returns the old value. Messages
+// Once Invalidate has returned nil, no later Get on any node returns the old value, even in a
+// network partition: a node uses its cache only while [cluster.Node.Authoritative] is true. Messages
 // that the node posts afterwards are handled after the invalidation, whatever their topic.
 //
 // A node that may have missed an invalidation empties its cache before using it again. That happens
@@ -28,16 +29,19 @@
 //
 // # Not guaranteed
 //
-// A node that is cut off serves its entries until it reconnects or they expire, even if it learns
-// of a change another way, such as from the database. In a one-way partition, a PostBulk message
-// can reach a failed member before the invalidation does. TTL bounds the staleness in these cases,
-// and for changes that are never invalidated.
+// A node of an earlier release serves its entries while it is cut off. Without SQLDiscovery, so does
+// one behind a firewall that makes it look dead. In a one-way partition, a PostBulk message can
+// reach a failed member before the invalidation does. TTL bounds the staleness in these cases, and
+// for changes that are never invalidated.
 //
 // # Failures
 //
 //	Load fails                     all waiting callers get the error, which is not cached
-//	a member dies                  Invalidate does not wait for it
-//	a member hangs or is cut off   Invalidate waits until it is declared failed or the context ends
+//	a member dies                  Invalidate waits for about 1 s, in case it still runs
+//	a member hangs or is cut off   Invalidate waits until it has stopped using its cache
+//	the Node yields                Get loads every time, and Invalidate fails
+//	a member is missing, and       Get loads every time, and Invalidate fails
+//	  discovery fails too
 //	a member has no such Cache     Invalidate takes 1 s longer
 //	the Node is joining            Get loads every time, and Invalidate waits
 //	the process was paused         Get loads every time until a peer responds

@@ -125,8 +125,8 @@ func (inv *Invalidator) Close() error {
 
 // Usable reports whether the cache may be read. Call it before each lookup, and treat false as a
 // miss. It is false whenever other nodes do not wait for this one: while the Node is joining, after
-// a pause until a peer responds, and after the Node stops. If this node may have missed an
-// invalidation, Usable calls Flush before it returns. It does no I/O.
+// a pause until a peer responds, while it is not authoritative, and after it stops. If this node may
+// have missed an invalidation, Usable calls Flush before it returns. It does no I/O.
 func (inv *Invalidator) Usable() bool {
 	epoch, authoritative := inv.view.arbiter.Authority()
 	if !inv.view.current(epoch) && !inv.closed.Load() {
@@ -164,9 +164,10 @@ func (inv *Invalidator) BeginLoad(key string) (keep func(store func())) {
 // Invalidate removes keys from the cache on every node, including this one. Call it after
 // committing a change, and announce the change after it returns.
 //
-// It waits until this node has joined and every member has applied it, left, died or been declared
-// failed. A member that missed it empties its cache when it returns. If ctx ends first, a
-// *cluster.PeersError names the members that had not responded. Calling it again is safe.
+// It waits until this node has joined, and every member has applied it or cannot be using its cache.
+// A member that missed it empties its cache before it uses it again. If ctx ends first, a
+// *cluster.PeersError names the members that had not responded. Invalidate also fails if this node
+// is cut off from nodes that may be serving. Calling it again is safe.
 func (inv *Invalidator) Invalidate(ctx context.Context, keys ...string) error {
 	if len(keys) == 0 {
 		return nil

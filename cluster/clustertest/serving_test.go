@@ -1,0 +1,211 @@
+package clustertest_test
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/nines-go/nines/cluster"
+	"github.com/nines-go/nines/cluster/cache"
+	"github.com/nines-go/nines/cluster/clustertest"
+	"github.com/nines-go/nines/election"
+	"github.com/nines-go/nines/internal/bubble"
+	"github.com/nines-go/nines/internal/readiness"
+)
+
+// A site is a node with a health check, a cache of one shared value and an advisory election.
+type site struct {
+	*cluster.Node
+	monitor *readiness.Monitor
+	cache   *cache.Cache[int64]
+	elector *election.Elector
+	failing atomic.Bool
+	crash   func()
+}
+
+type sites struct {
+	t     *testing.T
+	net   *clustertest.Network
+	value atomic.Int64
+}
+
+func withSites(t *testing.T, fn func(t *testing.T, s *sites)) {
+	bubble.Test(t, func(t *testing.T) {
+		t.Cleanup(func() { time.Sleep(time.Minute) })
+		fn(t, &sites{t: t, net: clustertest.New(1)})
+	})
+}
+
+// start starts a site and gives it time to join. edit may be nil.
+func (s *sites) start(host string, edit func(*cluster.Config, *site)) *site {
+	t, cfg, x := s.t, s.net.Config(host), &site{}
+	if edit != nil {
+		edit(&cfg, x)
+	}
+	var err error
+	x.Node, err = cluster.New(cfg)
+	require.NoError(t, err)
+	x.monitor = readiness.NewMonitor(x.Node, []readiness.Check{{Name: "db", Run: func(context.Context) error {
+		if x.failing.Load() {
+			return errors.New("down")
+		}
+		return nil
+	}}}, slog.Default())
+	x.cache, err = cache.New(cache.Config[int64]{Node: x.Node, Name: "value",
+		Load: func(context.Context, string) (int64, error) { return s.value.Load(), nil }})
+	require.NoError(t, err)
+	x.elector, err = election.New(election.Config{Members: x.Node, Logger: cfg.Logger})
+	require.NoError(t, err)
+	ctx, cancel := context.WithCancel(t.Context())
+	x.crash = cancel
+	go func() { _ = x.Run(ctx) }()
+	go func() { _ = x.elector.Run(ctx) }()
+	time.Sleep(2 * time.Second)
+	x.monitor.Probe(ctx)
+	return x
+}
+
+// requireReady waits, and then checks which of the sites are ready.
+func (s *sites) requireReady(after time.Duration, want string, all ...*site) {
+	s.t.Helper()
+	time.Sleep(after)
+	got := ""
+	for _, x := range all {
+		if _, ready := x.monitor.Probe(s.t.Context()); ready {
+			got += x.Self().Name
+		}
+	}
+	require.Equal(s.t, want, got)
+}
+
+// revoke changes the value after every site has cached it. If from invalidates it successfully, no
+// site may return the old one.
+func (s *sites) revoke(from *site, all ...*site) error {
+	s.t.Helper()
+	get := func(x *site) int64 {
+		v, err := x.cache.Get(s.t.Context(), "key")
+		require.NoError(s.t, err)
+		return v
+	}
+	for _, x := range all {
+		get(x)
+	}
+	want := s.value.Add(1)
+	ctx, cancel := context.WithTimeout(s.t.Context(), 15*time.Second)
+	defer cancel()
+	if err := from.cache.Invalidate(ctx, "key"); err != nil {
+		return err
+	}
+	for _, x := range all {
+		require.Equal(s.t, want, get(x), x.Self().Name)
+	}
+	return nil
+}
+
+func TestOnlyOneNodeOfASplitPairServes(t *testing.T) {
+	for name, fault := range map[string]func(*clustertest.Network){
+		"partition":       func(n *clustertest.Network) { n.Partition([]string{"a"}) },
+		"one way":         func(n *clustertest.Network) { n.CutOneWay("a", "b") },
+		"the other way":   func(n *clustertest.Network) { n.CutOneWay("b", "a") },
+		"without TCP":     func(n *clustertest.Network) { n.DropTCP("b") },
+		"rejecting ports": func(n *clustertest.Network) { reject(n, "a"); reject(n, "b") },
+	} {
+		t.Run(name, func(t *testing.T) {
+			withSites(t, func(t *testing.T, s *sites) {
+				a, b := s.start("a", nil), s.start("b", nil)
+				s.requireReady(3*time.Second, "ab", a, b)
+				fault(s.net)
+				began := time.Now()
+				require.NoError(t, s.revoke(a, a, b))
+				s.requireReady(5*time.Second-time.Since(began), "a", a, b)
+				require.True(t, a.Serving() && a.Authoritative() && a.elector.IsLeader())
+				require.False(t, b.Serving() || b.Authoritative() || b.elector.IsLeader())
+				require.NoError(t, s.revoke(a, a, b))
+				require.ErrorContains(t, s.revoke(b, a, b), "cut off")
+
+				s.net.Kill("a")
+				a.crash()
+				s.requireReady(4*time.Second, "b", b)
+				require.NoError(t, s.revoke(b, b))
+			})
+		})
+	}
+}
+
+func TestNodesDoNotYieldToAGroupThatCannotServe(t *testing.T) {
+	for name, edit := range map[string]func(*cluster.Config, *site){
+		"its check has never passed": func(_ *cluster.Config, x *site) { x.failing.Store(true) },
+		"it takes no requests":       func(c *cluster.Config, _ *site) { c.WorkerOnly = true },
+		"it waits for members":       func(c *cluster.Config, _ *site) { c.MinMembers = 9 },
+	} {
+		t.Run(name, func(t *testing.T) {
+			withSites(t, func(t *testing.T, s *sites) {
+				x, y, a := s.start("x", edit), s.start("y", edit), s.start("a", nil)
+				s.net.Partition([]string{"a"})
+				s.requireReady(5*time.Second, "a", a, x, y)
+			})
+		})
+	}
+}
+
+func TestGroupsWithDifferentKeysDoNotBothServe(t *testing.T) {
+	withSites(t, func(t *testing.T, s *sites) {
+		key := cluster.NewKey()
+		other := func(c *cluster.Config, _ *site) { c.Keys = [][]byte{key} }
+		a, b, x := s.start("a", nil), s.start("b", nil), s.start("x", other)
+		s.requireReady(0, "ab", a, b, x)
+		y := s.start("y", other)
+		s.requireReady(15*time.Second, "ab", a, b, x, y)
+		require.NoError(t, b.Drain(t.Context()))
+		s.requireReady(3*time.Second, "xy", a, b, x, y)
+	})
+}
+
+func TestNodeThatMissesAMemberAndTheTableUsesNoCache(t *testing.T) {
+	withSites(t, func(t *testing.T, s *sites) {
+		a, b, c := s.start("a", nil), s.start("b", nil), s.start("c", nil)
+		s.net.FailDiscovery(errors.New("away"))
+		require.NoError(t, s.revoke(a, a, b, c), "the outage alone changes nothing")
+		s.net.Partition([]string{"c"})
+		require.ErrorContains(t, s.revoke(a, a, b, c), "discovery cannot tell")
+		s.requireReady(10*time.Second, "abc", a, b, c)
+		require.False(t, a.Authoritative() || c.Authoritative())
+		s.net.FailDiscovery(nil)
+		s.requireReady(3*time.Second, "ab", a, b, c)
+		require.NoError(t, s.revoke(a, a, b, c))
+	})
+}
+
+func TestLostHostsDoNotStopTheSurvivor(t *testing.T) {
+	withSites(t, func(t *testing.T, s *sites) {
+		x, y, a := s.start("x", nil), s.start("y", nil), s.start("a", nil)
+		s.net.Partition([]string{"a"})
+		x.crash()
+		y.crash()
+		for range 50 {
+			s.requireReady(100*time.Millisecond, "a", a)
+		}
+		require.True(t, a.Authoritative())
+		require.NoError(t, s.revoke(a, a))
+		a.failing.Store(true)
+		s.requireReady(0, "a", a)
+		s.requireReady(5*time.Second, "a", a)
+	})
+}
+
+// plainDiscovery hides the methods through which nodes exchange their reports.
+type plainDiscovery struct{ cluster.Discovery }
+
+func TestWithoutReportsTheSideOfTheOldestNodeKeepsServing(t *testing.T) {
+	withSites(t, func(t *testing.T, s *sites) {
+		plain := func(c *cluster.Config, _ *site) { c.Discovery = plainDiscovery{c.Discovery} }
+		a, b, c := s.start("a", plain), s.start("b", plain), s.start("c", plain)
+		s.net.Partition([]string{"a"}, []string{"b"}, []string{"c"})
+		s.requireReady(10*time.Second, "a", a, b, c)
+	})
+}

@@ -4,7 +4,7 @@
 # make check         formatting, modules, linters, API compatibility, cross-compilation
 # make bench         ours beside the limit and the peers, one run
 # make chaos         every test with its full count and its bounds in time: hours, or one of PACKAGES=./jobs
-# make soak          five servers under faults, as root: SEED=1 FOR=10m DB=postgres|mysql FAULTS=regexp
+# make soak          a cluster under faults, as root: SEED=1 FOR=10m DB=postgres|mysql LINKS=tcp|fallback|sql NODES=5 RATE=4 FAULTS=regexp
 # make fuzz          every fuzz target for a minute
 
 export GOFLAGS ?=
@@ -16,6 +16,9 @@ FUZZTIME ?= 1m
 SEED ?= 1
 FOR ?= 10m
 DB ?= postgres
+LINKS ?= tcp
+NODES ?= 5
+RATE ?= 4
 # Without this, each process with the race detector sleeps for a second when it exits.
 export GORACE ?= atexit_sleep_ms=0
 MODULES = $$(git ls-files '*/go.mod' | grep -v ^bench/ | xargs -n1 dirname)
@@ -49,11 +52,13 @@ ifeq ($(PACKAGES),./...)
 	for module in $(MODULES); do NINES_CHAOS=1 go -C $$module test -trimpath -count=1 -timeout 1h $(TESTFLAGS) ./... || exit 1; done
 endif
 
-# The test binary runs directly, so that its verdict is the last line. Logs go to .cache/soak.
+# The test binary runs directly, so that its verdict is the last line. Runs with different
+# parameters have their own directories, and can run at the same time.
+soak: soak_dir = $(CURDIR)/.cache/soak/$(DB)-$(LINKS)-$(NODES)-$(SEED)
 soak: setup
-	@rm -rf .cache/soak && go test -c -trimpath -o .cache/soak/soak.test ./examples/chat/internal/soak
-	@cd examples/chat/internal/soak && CI=true '$(CURDIR)/.cache/soak/soak.test' -test.v \
-		-seed $(SEED) -for $(FOR) -db $(DB) -faults '$(FAULTS)' -out '$(CURDIR)/.cache/soak'
+	@rm -rf '$(soak_dir)' && go test -c -trimpath -o '$(soak_dir)/soak.test' ./examples/chat/internal/soak
+	@cd examples/chat/internal/soak && CI=true '$(soak_dir)/soak.test' -test.v -out '$(soak_dir)' \
+		-seed $(SEED) -for $(FOR) -db $(DB) -links $(LINKS) -nodes $(NODES) -rate $(RATE) -faults '$(FAULTS)'
 
 fuzz:
 	./scripts/fuzz $(FUZZTIME)

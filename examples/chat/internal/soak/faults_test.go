@@ -13,6 +13,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/nines-go/nines/examples/chat/internal/settings"
 	"github.com/nines-go/nines/examples/chat/internal/soak/history"
 )
 
@@ -21,15 +22,19 @@ const (
 	nodeGoal = 3 * time.Second
 )
 
-// A component is what a fault breaks. Two faults of one component are not combined, except nodes.
+// A component is what a fault breaks. Two faults of one component are not combined, except those
+// of different nodes.
 type component int
 
 const (
-	ofNode component = iota
+	ofNode  component = iota
+	ofLinks           // between one node and its peers
 	ofDatabase
 	ofStore
 	ofAll // never combined
 )
+
+func (c component) hasTarget() bool { return c == ofNode || c == ofLinks }
 
 // An injection is the context in which one fault starts. The fault adds to the record what it is
 // allowed to affect.
@@ -37,6 +42,7 @@ type injection struct {
 	*node // the target
 	*history.Fault
 	load   *load
+	cut    bool // a fault of the links starts too
 	length time.Duration
 }
 
@@ -46,7 +52,7 @@ type fault struct {
 	start func(in *injection) (end func())
 }
 
-var everything = []string{history.Post, history.Read, history.Upload, history.Download}
+var everything = []string{history.Post, history.Read, history.Upload, history.Download, history.Revoke}
 
 var faults = []fault{
 	{"SIGKILL", ofNode, func(in *injection) func() {
@@ -58,29 +64,29 @@ var faults = []fault{
 		in.signal(syscall.SIGSTOP)
 		return func() { in.signal(syscall.SIGCONT) }
 	}},
-	{"partition by DROP", ofNode, func(in *injection) func() {
-		return in.Filter(in.i, "ip saddr "+in.peers()+" drop", "ip daddr "+in.peers()+" drop")
+	{"partition by DROP", ofLinks, func(in *injection) func() {
+		return in.dropPeerTraffic()
 	}},
-	{"partition by REJECT", ofNode, func(in *injection) func() {
+	{"partition by REJECT", ofLinks, func(in *injection) func() {
 		reject := func(match string) string {
 			// The resets and ICMP errors themselves must pass.
 			return fmt.Sprintf("%[1]s tcp flags & rst == 0 reject with tcp reset; %[1]s ip protocol udp reject", match)
 		}
-		return in.Filter(in.i, reject("ip saddr "+in.peers()), reject("ip daddr "+in.peers()))
+		return in.Filter(in.host, reject("ip saddr "+in.peers()), reject("ip daddr "+in.peers()))
 	}},
-	{"inbound cut", ofNode, func(in *injection) func() {
-		return in.Filter(in.i, "ip saddr "+in.peers()+" drop", "")
+	{"inbound cut", ofLinks, func(in *injection) func() {
+		return in.Filter(in.host, "ip saddr "+in.peers()+" drop", "")
 	}},
-	{"outbound cut", ofNode, func(in *injection) func() {
-		return in.Filter(in.i, "", "ip daddr "+in.peers()+" drop")
+	{"outbound cut", ofLinks, func(in *injection) func() {
+		return in.Filter(in.host, "", "ip daddr "+in.peers()+" drop")
 	}},
-	{"MTU black hole", ofNode, func(in *injection) func() {
-		return in.Filter(in.i, "ip saddr "+in.peers()+" meta length > 1400 drop", "ip daddr "+in.peers()+" meta length > 1400 drop")
+	{"MTU black hole", ofLinks, func(in *injection) func() {
+		return in.Filter(in.host, "ip saddr "+in.peers()+" meta length > 1400 drop", "ip daddr "+in.peers()+" meta length > 1400 drop")
 	}},
 	{"5 % packet loss", ofNode, func(in *injection) func() {
-		return in.Filter(in.i, "numgen random mod 100 < 5 drop", "")
+		return in.Filter(in.host, "numgen random mod 100 < 5 drop", "")
 	}},
-	{"20 ms latency", ofNode, func(in *injection) func() { return in.Delay(in.i, 10*time.Millisecond) }},
+	{"20 ms latency", ofNode, func(in *injection) func() { return in.Delay(in.host, 10*time.Millisecond) }},
 	{"exhausted pool", ofNode, func(in *injection) func() {
 		in.signal(signalExhaust)
 		return func() { in.signal(signalExhaust) }
@@ -105,6 +111,9 @@ var faults = []fault{
 	{"database outage", ofDatabase, func(in *injection) func() {
 		in.length *= 2
 		in.Blocks = everything
+		if in.links == settings.LinksSQL || in.links == settings.LinksFallback && in.cut {
+			in.Blocks = append(slices.Clone(everything), history.Delivery)
+		}
 		i := in.db.crash()
 		return func() {
 			in.db.Start(i)
@@ -142,29 +151,63 @@ var faults = []fault{
 
 // peers returns the addresses of the other nodes as a set of nftables.
 func (n *node) peers() string {
-	return "{ " + strings.Join(slices.Delete(slices.Clone(addrs[:nodeCount]), n.i, n.i+1), ", ") + " }"
+	var addrs []string
+	for _, peer := range n.nodes {
+		if peer != n {
+			addrs = append(addrs, addr(peer.host))
+		}
+	}
+	return "{ " + strings.Join(addrs, ", ") + " }"
+}
+
+func (n *node) dropPeerTraffic() (remove func()) {
+	return n.Filter(n.host, "ip saddr "+n.peers()+" drop", "ip daddr "+n.peers()+" drop")
+}
+
+// expectCut records what a fault of the target's links may do. faults are all that start together.
+func (in *injection) expectCut(faults []fault) {
+	withDatabase := slices.ContainsFunc(faults, func(f fault) bool { return f.of == ofDatabase })
+	if in.links == settings.LinksSQL || in.links == settings.LinksFallback && !withDatabase {
+		in.Masked, in.Goal = len(faults) == 1, history.MaxMaskedStall
+		return
+	}
+	in.Nodes, in.Goal = append(in.Nodes, in.i+1), nodeGoal
+	if !withDatabase { // without the database, the nodes keep their last verdict
+		in.Isolated = append(in.Isolated, in.i+1)
+	}
+	if len(in.nodes) == 2 {
+		in.Nodes, in.Either = []int{1, 2}, true
+	}
+}
+
+// numbers returns the numbers of the nodes, as the history counts them.
+func numbers(nodes []*node) (all []int) {
+	for _, n := range nodes {
+		all = append(all, n.i+1)
+	}
+	return all
 }
 
 // loseZone cuts the power of the target's zone, so that no connection is reset.
 func loseZone(in *injection) func() {
-	zone := slices.DeleteFunc(slices.Clone(in.nodes), func(n *node) bool { return zones[n.i] != zones[in.i] })
+	zone := slices.DeleteFunc(slices.Clone(in.nodes), func(n *node) bool { return n.zone != in.zone })
 	for _, n := range zone {
 		in.Nodes = append(in.Nodes, n.i+1)
-		in.Cut(n.i)
+		in.Cut(n.host)
 		n.stop(syscall.SIGKILL)
 	}
 	return func() {
 		for _, n := range zone {
-			in.Plug(n.i)
+			in.Plug(n.host)
 			n.start()
 		}
 	}
 }
 
 func poisonNodes(in *injection) func() {
-	in.Nodes = []int{1, 2, 3, 4}
+	in.Nodes = numbers(in.nodes[:len(in.nodes)-1])
 	in.MaxCrashes = poisonAttempts + 1 // a last attempt that ends in a shared crash is repeated alone
-	in.nodes[witness].signal(signalPoison)
+	in.witness().signal(signalPoison)
 	return func() {
 		require.Error(in.t, in.none(`nines_jobs WHERE kind = 'poison'`)())
 		require.NoError(in.t, await(in.none(`nines_jobs WHERE kind = 'poison' AND state < 3`)))
@@ -185,7 +228,7 @@ func overload(in *injection) func() {
 
 // upgrade replaces the nodes of the release, one after the other.
 var upgrade = fault{"rolling upgrade", ofAll, func(in *injection) func() {
-	in.Nodes, in.Goal, in.length = []int{1, 2, 3, 4, 5}, nodeGoal, 0
+	in.Nodes, in.Goal, in.length = numbers(in.nodes), nodeGoal, 0
 	for _, n := range in.nodes {
 		n.stop(syscall.SIGTERM)
 		n.program = self

@@ -26,12 +26,11 @@ import (
 
 const (
 	requestTimeout = 3 * time.Second
-	postInterval   = 250 * time.Millisecond
 	fileInterval   = 500 * time.Millisecond
 	floodInterval  = 350 * time.Millisecond // of each of 30 connections for each poster
 )
 
-var site = "http://" + addrs[proxyHost]
+var site = "http://" + addr(proxyHost)
 
 // A user sends requests through the proxy with its own cookies, as a browser does.
 type user struct {
@@ -200,7 +199,7 @@ type load struct {
 	running  sync.WaitGroup
 }
 
-func (r *rig) startLoad(ctx context.Context, rooms int) *load {
+func (r *rig) startLoad(ctx context.Context, rooms, rate int) *load {
 	l := &load{uploader: r.signUp("uploader"), flooder: r.signUp("flooder")}
 	var room struct{ ID string }
 	for i := range 2 * rooms {
@@ -215,13 +214,13 @@ func (r *rig) startLoad(ctx context.Context, rooms int) *load {
 		l.posters = append(l.posters, u)
 	}
 	for _, u := range l.posters {
-		l.running.Go(func() { every(ctx, postInterval, u.postAndRead) })
+		l.running.Go(func() { every(ctx, time.Second/time.Duration(rate), u.postAndRead) })
 	}
 	l.running.Go(func() { every(ctx, fileInterval, l.uploader.uploadAndDownload) })
 	return l
 }
 
-// flood adds ten times the normal rate of requests, on many connections, until ctx ends.
+// flood adds ten times the default rate of requests, on many connections, until ctx ends.
 // It returns how long the refused ones took, sorted.
 func (l *load) flood(ctx context.Context) (refusals []time.Duration) {
 	var mu sync.Mutex

@@ -18,8 +18,10 @@ import (
 )
 
 // get sends a request to the node itself, with the admin token.
-func (n *node) get(path string) ([]byte, error) {
-	req, _ := http.NewRequest(http.MethodGet, n.url(path), nil)
+func (n *node) get(path string) ([]byte, error) { return n.fetch(n.url(path)) }
+
+func (n *node) fetch(url string) ([]byte, error) {
+	req, _ := http.NewRequest(http.MethodGet, url, nil)
 	req.Header.Set("Authorization", "Bearer "+adminToken)
 	res, err := n.http.Do(req)
 	if err != nil {
@@ -45,7 +47,7 @@ func (r *rig) green() error {
 			return err
 		}
 	}
-	body, err := r.nodes[witness].get("/admin/ha/status.json")
+	body, err := r.witness().get("/admin/ha/status.json")
 	if err != nil {
 		return err
 	}
@@ -70,11 +72,16 @@ func every(ctx context.Context, interval time.Duration, fn func()) {
 }
 
 func (n *node) recordReadiness() {
-	if at, err := n.now(), n.ready(); err != nil {
-
-		unready := history.Unready{At: at, Until: n.now(), Node: n.i + 1, Reason: err.Error()}
-		n.record(func(h *history.History) { h.Unready = append(h.Unready, unready) })
-	}
+	at := n.now()
+	err := n.ready()
+	until := n.now()
+	n.record(func(h *history.History) {
+		if err == nil {
+			h.Ready = append(h.Ready, history.Ready{At: at, Until: until, Node: n.i + 1})
+		} else {
+			h.Unready = append(h.Unready, history.Unready{At: at, Until: until, Node: n.i + 1, Reason: err.Error()})
+		}
+	})
 }
 
 // bookkeeping lists the rows that must not accumulate. Finished jobs and delivered messages are
@@ -93,7 +100,7 @@ func (r *rig) recordSample() {
 			switch value, _ := strconv.ParseFloat(text, 64); {
 			case name == "process_resident_memory_bytes":
 				s.Gauges[history.Memory] = max(s.Gauges[history.Memory], value)
-			case n.i != witness:
+			case n != r.witness():
 			case name == "go_goroutines", name == "go_memstats_heap_alloc_bytes", name == "process_open_fds":
 				s.Gauges[name] = value
 			}

@@ -21,30 +21,32 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines/cluster"
+	"github.com/nines-go/nines/examples/chat/internal/settings"
 	"github.com/nines-go/nines/examples/chat/internal/soak/history"
 	"github.com/nines-go/nines/examples/chat/internal/testenv"
 	"github.com/nines-go/nines/internal/lab"
 )
 
-// The hosts of the fabric. The first five run the nodes.
+// The hosts of the fabric. The nodes follow them.
 const (
-	nodeCount   = 5
-	witness     = 4 // no fault stops this node, so that its resources can be compared over time
-	proxyHost   = 5
-	clientHost  = 6
-	storageHost = 7
+	proxyHost = iota
+	clientHost
+	storageHost
+	firstNodeHost
+)
 
+const (
 	adminToken = "a-token-for-the-soak-test-only"
 	patience   = 2 * time.Minute
 )
 
-var (
-	addrs = []string{
-		"10.10.10.2", "10.10.10.4", "10.10.10.6", "10.10.10.8", "10.10.10.10",
-		"10.10.10.100", "10.10.10.101", "10.10.10.102",
+// addr returns the address of a host. Those of the first three nodes are in the shipped haproxy.cfg.
+func addr(host int) string {
+	if host < firstNodeHost {
+		return fmt.Sprint("10.10.10.", 100+host)
 	}
-	zones = []string{"a", "b", "a", "b", "c"}
-)
+	return fmt.Sprint("10.10.10.", 2*(host-firstNodeHost+1))
+}
 
 // A rig is the system under test and the record of what happens to it.
 type rig struct {
@@ -53,6 +55,7 @@ type rig struct {
 	out   string // the directory for logs and results
 	db    *database
 	store *store
+	links string // ClusterSettings.Links
 	nodes []*node
 	http  *http.Client
 	began time.Time
@@ -70,14 +73,24 @@ func (r *rig) record(fn func(h *history.History)) {
 }
 
 // startRig starts the nodes with the given program and waits until they are green.
-func startRig(t *testing.T, driver, program, out string) *rig {
-	r := &rig{Fabric: lab.NewFabric(t, addrs...), t: t, out: out, began: time.Now()}
+func startRig(t *testing.T, driver, links string, count int, program, out string) *rig {
+	var addrs []string
+	for host := range firstNodeHost + count {
+		addrs = append(addrs, addr(host))
+	}
+	r := &rig{Fabric: lab.NewFabric(t, addrs...), t: t, out: out, links: links, began: time.Now()}
 	r.db, r.store = startDatabase(t, r.Fabric, driver), startStore(t, r.Fabric)
 	r.http = &http.Client{Timeout: requestTimeout, Transport: r.transport()}
 	dir, key := lab.Dir(t), cluster.FormatKey(cluster.NewKey())
-	for i := range nodeCount {
-		n := &node{rig: r, i: i, dir: dir, key: key, program: program}
-		r.nodes = append(r.nodes, n)
+	for i := range count {
+		zone := []string{"a", "b"}[i%2]
+		r.nodes = append(r.nodes, &node{rig: r, i: i, host: firstNodeHost + i, zone: zone, dir: dir, key: key, program: program})
+	}
+	r.witness().zone = "c"
+	for _, n := range r.nodes {
+		if links == settings.LinksSQL {
+			n.dropPeerTraffic()
+		}
 		n.start()
 		t.Cleanup(func() { n.stop(syscall.SIGKILL) })
 	}
@@ -86,21 +99,32 @@ func startRig(t *testing.T, driver, program, out string) *rig {
 	return r
 }
 
+// witness returns the last node. No fault stops it, so its resources can be compared over time.
+func (r *rig) witness() *node { return r.nodes[len(r.nodes)-1] }
+
 func (r *rig) transport() *http.Transport {
 	return &http.Transport{MaxIdleConnsPerHost: 1000, DialContext: func(ctx context.Context, _, addr string) (net.Conn, error) {
 		return r.Dial(ctx, clientHost, addr)
 	}}
 }
 
-// startProxy runs the shipped haproxy configuration with two more servers.
+// startProxy runs the shipped haproxy configuration with the rig's nodes. A second port leads to
+// the workload of the nodes that are in rotation.
 func (r *rig) startProxy(dir string) {
 	program, err := exec.LookPath("haproxy")
 	lab.Need(r.t, "haproxy", err)
 	shipped, err := os.ReadFile("../../deploy/haproxy.cfg")
 	require.NoError(r.t, err)
-	text := []byte(strings.Replace(string(shipped), "/run/haproxy/admin.sock", dir+"/haproxy.sock", 1))
-	for i := 3; i < nodeCount; i++ {
-		text = fmt.Appendf(text, "    server node%d %s:8065\n", i+1, addrs[i])
+	head, _, found := strings.Cut(string(shipped), "    server node1 ")
+	require.True(r.t, found, "haproxy.cfg lists no node1")
+	text := []byte(strings.Replace(head, "/run/haproxy/admin.sock", dir+"/haproxy.sock", 1))
+	for _, n := range r.nodes {
+		text = fmt.Appendf(text, "    server node%d %s:8065\n", n.i+1, addr(n.host))
+	}
+	text = fmt.Appendf(text, "listen workload\n    bind %s\n    balance random(2)\n", workloadPort)
+	for _, n := range r.nodes {
+		text = fmt.Appendf(text, "    server node%d %s%s track chat/node%[1]d on-marked-down shutdown-sessions\n",
+			n.i+1, addr(n.host), workloadPort)
 	}
 	require.NoError(r.t, os.WriteFile(dir+"/haproxy.cfg", text, 0o600))
 	cmd := r.launch(proxyHost, dir, "haproxy.log", program, "-db", "-f", "haproxy.cfg")
@@ -133,8 +157,8 @@ func await(check func() error) (err error) {
 // A node is a chat server under a supervisor, which restarts it when it exits by itself.
 type node struct {
 	*rig
-	i        int
-	dir, key string
+	i, host        int
+	zone, dir, key string
 
 	state   sync.Mutex
 	program string
@@ -142,19 +166,19 @@ type node struct {
 	exited  chan struct{}
 }
 
-func (n *node) url(path string) string { return "http://" + addrs[n.i] + ":8065" + path }
+func (n *node) url(path string) string { return "http://" + addr(n.host) + ":8065" + path }
 func (n *node) configFile() string     { return fmt.Sprintf("%s/node%d.json", n.dir, n.i+1) }
 
 func (n *node) writeConfig() {
 	clusterSettings := map[string]any{
 		"Enable": true, "ClusterName": "soak", "NodeName": fmt.Sprint("node", n.i+1),
-		"AdvertiseAddress": addrs[n.i], "EncryptionKeys": []string{n.key},
+		"AdvertiseAddress": addr(n.host), "EncryptionKeys": []string{n.key},
 	}
-	if n.program == self { // the release has no zones
-		clusterSettings["Zone"] = zones[n.i]
+	if n.program == self { // the release has neither setting
+		clusterSettings["Zone"], clusterSettings["Links"] = n.zone, n.links
 	}
 	text, err := json.Marshal(map[string]any{
-		"ServiceSettings": map[string]any{"AdminToken": adminToken, "MaxRequests": 8, "TrustedProxies": addrs[proxyHost : proxyHost+1]},
+		"ServiceSettings": map[string]any{"AdminToken": adminToken, "MaxRequests": 8, "TrustedProxies": []string{addr(proxyHost)}},
 		"ClusterSettings": clusterSettings,
 		"SqlSettings": map[string]any{
 			"DriverName": n.db.driver, "DataSource": n.db.sources[0], "DataSourceReplicas": n.db.sources[1:],
@@ -164,7 +188,7 @@ func (n *node) writeConfig() {
 			"DriverName": "amazons3", "AmazonS3Endpoint": n.store.addr, "AmazonS3SSL": false, "AmazonS3Bucket": n.store.bucket,
 			"AmazonS3AccessKeyId": n.store.AccessKey, "AmazonS3SecretAccessKey": n.store.SecretKey, "AmazonS3Region": "us-east-1",
 		},
-		"JobSettings": map[string]any{"RunJobs": n.i != witness},
+		"JobSettings": map[string]any{"RunJobs": n != n.witness()},
 		"LogSettings": map[string]any{"ConsoleJson": false},
 	})
 	assert.NoError(n.t, err)
@@ -180,7 +204,7 @@ func (n *node) start() {
 func (n *node) startLocked() {
 	n.writeConfig()
 	logName := fmt.Sprintf("node%d.log", n.i+1)
-	cmd, exited := n.launch(n.i, n.dir, logName, n.program, "serve", "-config", n.configFile()), make(chan struct{})
+	cmd, exited := n.launch(n.host, n.dir, logName, n.program, "serve", "-config", n.configFile()), make(chan struct{})
 	n.cmd, n.exited = cmd, exited
 	go func() {
 		err := cmd.Wait()

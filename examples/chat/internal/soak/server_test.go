@@ -5,6 +5,8 @@ package soak
 import (
 	"context"
 	"fmt"
+	"net"
+	"net/http"
 	"os"
 	"os/signal"
 	"syscall"
@@ -57,16 +59,22 @@ type (
 func (slot) Kind() string   { return "slot" }
 func (poison) Kind() string { return "poison" }
 
-// workload adds a schedule and fenced writes to chat. Both leave rows for the checker.
+// workload adds a schedule and fenced writes to chat, which leave rows for the checker, and a
+// cached entry.
 type workload struct {
 	db      *dbrouter.Master
 	elector *election.Elector
 	runner  *jobs.Runner
+	entry   http.Handler
 	signals <-chan os.Signal
 }
 
-func addWorkload(db *dbrouter.Router, _ *cluster.Node, e *election.Elector, r *jobs.Runner) (func(context.Context) error, error) {
-	w := &workload{db.Master(), e, r, notify(signalPoison, signalExhaust)}
+func addWorkload(db *dbrouter.Router, node *cluster.Node, e *election.Elector, r *jobs.Runner) (func(context.Context) error, error) {
+	entry, err := entryHandler(db.Master(), node)
+	if err != nil {
+		return nil, err
+	}
+	w := &workload{db.Master(), e, r, entry, notify(signalPoison, signalExhaust)}
 	if err := jobs.AddWorker(r, w.runSlot, nil); err != nil {
 		return nil, err
 	}
@@ -82,6 +90,13 @@ func addWorkload(db *dbrouter.Router, _ *cluster.Node, e *election.Elector, r *j
 }
 
 func (w *workload) run(ctx context.Context) error {
+	listener, err := net.Listen("tcp", workloadPort)
+	if err != nil {
+		return err
+	}
+	web := &http.Server{Handler: w.entry}
+	defer web.Close()
+	go web.Serve(listener)
 	go w.obeySignals(ctx)
 	return w.elector.LeadFenced(ctx, w.write)
 }

@@ -21,6 +21,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/nines-go/nines/examples/chat/internal/settings"
 	"github.com/nines-go/nines/examples/chat/internal/soak/history"
 	"github.com/nines-go/nines/internal/lab"
 )
@@ -29,6 +30,9 @@ var (
 	length = flag.Duration("for", 0, "how long to start new faults; 0 runs the short form, which judges safety only")
 	seed   = flag.Uint64("seed", 1, "seed of the fault schedule")
 	driver = flag.String("db", "postgres", "postgres or mysql")
+	links  = flag.String("links", settings.LinksTCP, "tcp, fallback, or sql, which blocks all traffic between the nodes")
+	count  = flag.Int("nodes", 5, "number of nodes, 2 to 9")
+	rate   = flag.Int("rate", 4, "posts a second of each client")
 	only   = flag.String("faults", "", "regular expression that selects faults by name")
 	outDir = flag.String("out", "", "directory for logs, history.json and timeline.svg")
 
@@ -38,6 +42,11 @@ var (
 
 func TestSoak(t *testing.T) {
 	require.Contains(t, []string{"postgres", "mysql"}, *driver, "-db")
+	require.Contains(t, []string{settings.LinksTCP, settings.LinksFallback, settings.LinksSQL}, *links, "-links")
+	require.True(t, *count >= 2 && *count <= 9, "-nodes %d: give a number from 2 to 9", *count)
+	require.Positive(t, *rate, "-rate")
+	portless := *links == settings.LinksSQL
+	skipCuts := portless && *only == "" // they would change nothing
 	long := *length > 0
 	budget, hold, rooms := *length, history.MaxStall+2*time.Second, 5
 	if !long {
@@ -46,20 +55,22 @@ func TestSoak(t *testing.T) {
 	}
 	selected, err := regexp.Compile(*only)
 	require.NoError(t, err, "-faults")
-	chosen := slices.DeleteFunc(slices.Clone(faults), func(f fault) bool { return !selected.MatchString(f.name) })
+	chosen := slices.DeleteFunc(slices.Clone(faults), func(f fault) bool {
+		return !selected.MatchString(f.name) || skipCuts && f.of == ofLinks
+	})
 	require.NotEmpty(t, chosen, "-faults matches no fault")
 	out, program := cmp.Or(*outDir, t.TempDir()), self
 	require.NoError(t, os.MkdirAll(out, 0o755))
-	if long && selected.MatchString(upgrade.name) {
+	if long && selected.MatchString(upgrade.name) && !portless { // the release needs its port
 		program = buildRelease(t)
 	}
 
-	r := startRig(t, *driver, program, out)
+	r := startRig(t, *driver, *links, *count, program, out)
 	ctx, stop := context.WithCancel(t.Context())
 	var observers sync.WaitGroup
 	defer observers.Wait()
 	defer stop()
-	l := r.startLoad(ctx, rooms)
+	l := r.startLoad(ctx, rooms, *rate)
 	for _, n := range r.nodes {
 		observers.Go(func() { every(ctx, 250*time.Millisecond, n.recordReadiness) })
 	}
@@ -70,13 +81,21 @@ func TestSoak(t *testing.T) {
 	if program != self {
 		recovered = r.inject(l, rng, hold, upgrade)
 	}
+	l.running.Go(func() { r.revokeAndLookUp(ctx) }) // the release has no workload
+	quiet := time.Second                            // separates the effects
+	if *links != settings.LinksTCP {
+		quiet = history.GapDelay
+	}
 	firstSlot := time.Now().Unix() + 2
-	for next := range schedule(rng, chosen) {
+	for next := range schedule(rng, chosen, *count) {
 		if !recovered || r.now() >= end {
 			break
 		}
-		<-time.After(time.Second) // a quiet second separates the effects
+		<-time.After(quiet)
 		recovered = r.inject(l, rng, hold, next...)
+	}
+	if *links != settings.LinksTCP {
+		<-time.After(quiet)
 	}
 	lastSlot := time.Now().Unix() - 1
 	stop()
@@ -90,7 +109,8 @@ func TestSoak(t *testing.T) {
 	var verdict *history.Verdict
 	_ = await(func() error {
 		r.record(func(h *history.History) {
-			h.Seed, h.Database, h.Length = *seed, *driver, r.now()
+			h.Seed, h.Database, h.Links, h.Nodes, h.Rate = *seed, *driver, *links, *count, *rate
+			h.Length = r.now()
 			h.FirstSlot, h.LastSlot, h.Slots, h.Writes = firstSlot, lastSlot, nil, nil
 			r.readEffects(h)
 			verdict = history.Check(h, long)
@@ -113,7 +133,7 @@ func TestSoak(t *testing.T) {
 }
 
 // schedule yields each fault alone, in a random order, and then random pairs without end.
-func schedule(rng *rand.Rand, faults []fault) func(yield func([]fault) bool) {
+func schedule(rng *rand.Rand, faults []fault, nodes int) func(yield func([]fault) bool) {
 	return func(yield func([]fault) bool) {
 		for _, i := range rng.Perm(len(faults)) {
 			if !yield(faults[i : i+1]) {
@@ -122,7 +142,9 @@ func schedule(rng *rand.Rand, faults []fault) func(yield func([]fault) bool) {
 		}
 		for {
 			next := []fault{faults[rng.IntN(len(faults))], faults[rng.IntN(len(faults))]}
-			if a, b := next[0].of, next[1].of; a == ofAll || b == ofAll || a == b && a != ofNode {
+			a, b := next[0].of, next[1].of
+			// After faults of two nodes, the others must be the largest group.
+			if a == ofAll || b == ofAll || a == b && !a.hasTarget() || a.hasTarget() && b.hasTarget() && nodes < 4 {
 				next = next[:1]
 			}
 			// Faults end in reverse order, so a node restarts only when its storage is back.
@@ -137,13 +159,17 @@ func schedule(rng *rand.Rand, faults []fault) func(yield func([]fault) bool) {
 // inject starts the faults, holds them, ends them, and reports whether the cluster turned green.
 func (r *rig) inject(l *load, rng *rand.Rand, hold time.Duration, faults ...fault) bool {
 	record := history.Fault{Start: r.now()}
-	targets := rng.Perm(witness)
+	targets := rng.Perm(len(r.nodes) - 1) // not the witness
 	var names []string
 	var ends []func()
 	for i, f := range faults {
-		in := &injection{node: r.nodes[targets[i]], Fault: &record, load: l, length: hold}
-		if f.of == ofNode {
+		in := &injection{node: r.nodes[targets[i%len(targets)]], Fault: &record, load: l, length: hold}
+		in.cut = slices.ContainsFunc(faults, func(f fault) bool { return f.of == ofLinks })
+		switch f.of {
+		case ofNode:
 			in.Nodes, in.Goal = append(in.Nodes, in.i+1), nodeGoal
+		case ofLinks:
+			in.expectCut(faults)
 		}
 		names, ends = append(names, f.name), append(ends, f.start(in))
 		hold = in.length
@@ -152,6 +178,7 @@ func (r *rig) inject(l *load, rng *rand.Rand, hold time.Duration, faults ...faul
 		record.Goal = 0
 	}
 	<-time.After(hold)
+	record.Healed = r.now()
 	for _, end := range slices.Backward(ends) {
 		end()
 	}

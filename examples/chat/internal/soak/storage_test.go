@@ -33,7 +33,7 @@ type gate struct {
 }
 
 func newGate(t *testing.T, fabric *lab.Fabric, port int, serve func(net.Listener)) *gate {
-	g := &gate{t: t, fabric: fabric, addr: fmt.Sprint(addrs[storageHost], ":", port), serve: serve}
+	g := &gate{t: t, fabric: fabric, addr: fmt.Sprint(addr(storageHost), ":", port), serve: serve}
 	g.open()
 	t.Cleanup(g.close)
 	return g
@@ -103,6 +103,8 @@ func startDatabase(t *testing.T, fabric *lab.Fabric, driver string) *database {
 	}
 	d.Exec(0, `CREATE TABLE soak_slots (due bigint NOT NULL)`)
 	d.Exec(0, `CREATE TABLE soak_writes (id `+serial+` PRIMARY KEY, term bigint NOT NULL, node varchar(20) NOT NULL)`)
+	d.Exec(0, `CREATE TABLE soak_entry (id int PRIMARY KEY, version int NOT NULL)`)
+	d.Exec(0, `INSERT INTO soak_entry VALUES (1, 0)`)
 	return d
 }
 

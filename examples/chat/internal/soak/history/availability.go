@@ -12,6 +12,11 @@ const (
 	// this, or an operation that waits for its end would pass.
 	MaxStall = 8 * time.Second
 
+	// MaxMaskedStall bounds an operation during a fault that the links through the database hide.
+	MaxMaskedStall = 2 * time.Second
+	// MaxSplit is how long both sides of a partition may be ready.
+	MaxSplit = 8 * time.Second
+
 	greenGoal  = 5 * time.Second
 	maxRefusal = time.Second
 	maxMemory  = 512 << 20
@@ -30,9 +35,6 @@ type Effect struct {
 	Met       bool    `json:"goals_met"`
 }
 
-// delivery is the kind of the time from a post's acknowledgement until a subscriber has it.
-const delivery = "delivery"
-
 // waits returns the operations, and each first delivery as a further operation.
 func (h *History) waits() []Op {
 	all, acknowledged := slices.Clone(h.Ops), map[post]time.Duration{}
@@ -46,7 +48,7 @@ func (h *History) waits() []Op {
 		for _, e := range s.Events {
 			p := post{e.Client, e.Number}
 			if at, ok := acknowledged[p]; ok && !seen[p] && e.At > at {
-				all = append(all, Op{Kind: delivery, Client: s.Name, Start: at, End: e.At, OK: true})
+				all = append(all, Op{Kind: Delivery, Client: s.Name, Start: at, End: e.At, OK: true})
 			}
 			seen[p] = true
 		}
@@ -66,7 +68,7 @@ func (v *Verdict) measure(h *History, waits []Op) {
 			if !f.overlaps(op) {
 				continue
 			}
-			if op.Kind != delivery {
+			if op.Kind != Delivery {
 				e.Requests, failures = e.Requests+op.Failures+1, failures+op.Failures
 			}
 			if op.End-op.Start > stall {
@@ -98,6 +100,41 @@ func (v *Verdict) checkContainment(h *History, waits []Op) {
 	for _, f := range h.Faults {
 		if f.RefusalP99 > maxRefusal {
 			v.violate("slow refusal", "status 503 took %v during %s at %v", f.RefusalP99, f.Name, f.Start)
+		}
+	}
+}
+
+// checkMaskedStalls verifies that clients hardly waited during the faults that must be hidden.
+func (v *Verdict) checkMaskedStalls(h *History, waits []Op) {
+	for _, f := range h.Faults {
+		for _, op := range waits {
+			if stall := op.End - max(op.Start, f.Start); f.Masked && f.overlaps(op) && stall > MaxMaskedStall {
+				v.violate("stalled", "the %s of %s at %v took %v during %s", op.Kind, op.Client, op.Start, stall, f.Name)
+			}
+		}
+	}
+}
+
+// checkSides verifies that exactly one side of a partition serves.
+func (v *Verdict) checkSides(h *History) {
+	for i := range h.Faults {
+		f := &h.Faults[i]
+		var ready, unready []int
+		for _, r := range h.Ready {
+			if r.At >= f.Start+MaxSplit && r.Until <= f.Healed && !slices.Contains(ready, r.Node) {
+				ready = append(ready, r.Node)
+			}
+		}
+		if len(ready) > 1 && slices.ContainsFunc(f.Isolated, func(node int) bool { return slices.Contains(ready, node) }) {
+			v.violate("split", "nodes %v were ready %v after %s had cut off %v at %v", ready, MaxSplit, f.Name, f.Isolated, f.Start)
+		}
+		for _, u := range h.Unready {
+			if f.Either && cmp.Or(h.faultAt(u.Until), h.faultAt(u.At)) == f && !slices.Contains(unready, u.Node) {
+				unready = append(unready, u.Node)
+			}
+		}
+		if len(unready) > 1 {
+			v.violate("unready", "neither node stayed ready during %s at %v", f.Name, f.Start)
 		}
 	}
 }

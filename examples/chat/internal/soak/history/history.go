@@ -12,12 +12,20 @@ const (
 	Read     = "read" // of the client's own last post
 	Upload   = "upload"
 	Download = "download"
+	Revoke   = "revoke" // changes a cached entry and invalidates it
+
+	// Delivery is the time from a post's acknowledgement until a subscriber has it. The checker
+	// derives these operations.
+	Delivery = "delivery"
 )
 
 // A History is everything that one run recorded.
 type History struct {
 	Seed     uint64
 	Database string
+	Links    string
+	Nodes    int
+	Rate     int // posts a second of each client
 	Length   time.Duration
 
 	Faults      []Fault
@@ -25,6 +33,8 @@ type History struct {
 	Subscribers []*Subscriber
 	Exits       []Exit
 	Unready     []Unready
+	Ready       []Ready
+	Lookups     []Lookup
 	Samples     []Sample
 
 	Writes []Write // fenced writes, in the order of their commits
@@ -43,6 +53,15 @@ type Fault struct {
 	Goal       time.Duration // for the longest stall; 0 if there is none
 	MaxCrashes int           // how often a poison job may end a process
 
+	// Masked means that the links through the database must hide the fault: it may cause no gap, and
+	// no stall above MaxMaskedStall.
+	Masked bool `json:",omitempty"`
+	// Isolated lists nodes that reach the database but none of their peers, from Start until Healed.
+	Isolated []int `json:",omitempty"`
+	Healed   time.Duration
+	// Either means that Nodes are a pair that is cut in two. One of them must stay ready.
+	Either bool `json:",omitempty"`
+
 	Refused    int           // requests above the capacity that got status 503
 	RefusalP99 time.Duration // how long they waited for it
 }
@@ -55,7 +74,7 @@ type Op struct {
 	OK           bool
 
 	Topic  string `json:",omitempty"` // of a post
-	Number int    `json:",omitempty"` // of the post, counted per client from 1
+	Number int    `json:",omitempty"` // of the post, counted per client from 1, or the entry's new version
 	Found  bool   `json:",omitempty"` // whether a read returned that post
 	Key    string `json:",omitempty"` // of a file
 	Sum    string `json:",omitempty"` // of its content; empty if a download found no file
@@ -89,6 +108,20 @@ type Unready struct {
 	At, Until time.Duration // the probe's start and end
 	Node      int
 	Reason    string
+}
+
+// Ready is a readiness probe that a node passed.
+type Ready struct {
+	At, Until time.Duration
+	Node      int
+}
+
+// A Lookup is one node's answer to a request for the cached entry.
+type Lookup struct {
+	At      time.Duration // when the request was sent
+	Node    int
+	Version int
+	Cached  bool // the node did not ask the database
 }
 
 // A Write is a row that a leader committed under its term.

@@ -10,14 +10,14 @@ type post struct {
 	number int
 }
 
-// gapDelay is how long after the end of a recovery a gap may still be on its way to a subscriber.
-const gapDelay = 2 * time.Second
+// GapDelay is how long after the end of a recovery a gap may still be on its way to a subscriber.
+const GapDelay = 2 * time.Second
 
 // reported returns whether a subscriber got a gap between two times. During a fault the gap may
 // come as late as the recovery, because the sides of a partition compare their logs when they meet.
 func (h *History) reported(s *Subscriber, from, to time.Duration, unfilled bool) bool {
 	if f := h.faultAt(from); f != nil {
-		to = max(to, f.Green+gapDelay)
+		to = max(to, f.Green+GapDelay)
 	}
 	return slices.ContainsFunc(s.Events, func(e Event) bool {
 		return e.Gap && e.At >= from && e.At <= to && !(unfilled && e.Filled)
@@ -70,6 +70,36 @@ func (v *Verdict) checkMessages(h *History) {
 			if v.Skipped++; !h.reported(s, op.Start, due, true) {
 				v.violate("lost", "%s missed post %d of %s from %v", s.Name, op.Number, op.Client, op.Start)
 			}
+		}
+	}
+}
+
+// checkMaskedGaps verifies that no subscriber got a gap, even a filled one, from a fault that must
+// be hidden. Other faults must keep a distance of GapDelay from it.
+func (v *Verdict) checkMaskedGaps(h *History) {
+	for _, f := range h.Faults {
+		for _, s := range h.Subscribers {
+			for _, e := range s.Events {
+				if f.Masked && e.Gap && e.At >= f.Start && (e.At <= f.Green+GapDelay || f.Green == 0) {
+					v.violate("gap", "%s got a gap at %v from %s at %v", s.Name, e.At, f.Name, f.Start)
+				}
+			}
+		}
+	}
+}
+
+// checkLookups verifies that no node, ready or not, answered with a version of the entry whose
+// revocation had been acknowledged before the request.
+func (v *Verdict) checkLookups(h *History) {
+	revocations := slices.DeleteFunc(slices.Clone(h.Ops), func(op Op) bool { return op.Kind != Revoke || !op.OK })
+	v.Revocations = len(revocations)
+	for _, l := range h.Lookups {
+		if l.Cached {
+			v.CacheHits++
+		}
+		if i := slices.IndexFunc(revocations, func(op Op) bool { return op.End < l.At && op.Number > l.Version }); i >= 0 {
+			v.violate("stale entry", "node %d served version %d at %v, which was revoked at %v",
+				l.Node, l.Version, l.At, revocations[i].End)
 		}
 	}
 }
@@ -147,8 +177,8 @@ func (v *Verdict) checkProgress(h *History) {
 			v.violate("no recovery", "the %s of %s from %v never succeeded", op.Kind, op.Client, op.Start)
 		}
 	}
-	if v.Operations == 0 || v.Delivered == 0 || v.Terms == 0 || v.Slots == 0 {
-		v.violate("no work", "%d operations, %d deliveries, %d terms and %d slots were recorded",
-			v.Operations, v.Delivered, v.Terms, v.Slots)
+	if min(v.Operations, v.Delivered, v.Terms, v.Slots, v.Revocations, v.CacheHits) == 0 {
+		v.violate("no work", "%d operations, %d deliveries, %d terms, %d slots, %d revocations and %d cache hits were recorded",
+			v.Operations, v.Delivered, v.Terms, v.Slots, v.Revocations, v.CacheHits)
 	}
 }

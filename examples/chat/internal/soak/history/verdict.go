@@ -8,6 +8,9 @@ const examplesPerKind = 5
 type Verdict struct {
 	Seed     uint64  `json:"seed"`
 	Database string  `json:"database"`
+	Links    string  `json:"links"`
+	Nodes    int     `json:"nodes"`
+	Rate     int     `json:"rate"`
 	Seconds  float64 `json:"seconds"`
 
 	Operations int `json:"operations"`
@@ -16,6 +19,9 @@ type Verdict struct {
 	Skipped    int `json:"skipped"` // deliveries that never came; each needs an unfilled gap
 	Terms      int `json:"terms"`
 	Slots      int `json:"slots"`
+
+	Revocations int `json:"revocations"`
+	CacheHits   int `json:"cache_hits"`
 
 	Effects    []Effect              `json:"effects"`
 	Growth     map[string][2]float64 `json:"growth,omitempty"` // early and late; only for long runs
@@ -27,8 +33,13 @@ type Verdict struct {
 // Check judges a history. Unless timed is set, it skips the rules that only hold on a machine with
 // nothing else to do: containment and growth.
 func Check(h *History, timed bool) *Verdict {
-	v := &Verdict{Seed: h.Seed, Database: h.Database, Seconds: h.Length.Seconds(), Violations: map[string]int{}}
+	v := &Verdict{
+		Seed: h.Seed, Database: h.Database, Links: h.Links, Nodes: h.Nodes, Rate: h.Rate,
+		Seconds: h.Length.Seconds(), Violations: map[string]int{},
+	}
 	v.checkMessages(h)
+	v.checkMaskedGaps(h)
+	v.checkLookups(h)
 	v.checkReadsAndFiles(h)
 	v.checkTerms(h)
 	v.checkSlots(h)
@@ -38,6 +49,8 @@ func Check(h *History, timed bool) *Verdict {
 	v.measure(h, waits)
 	if timed {
 		v.checkContainment(h, waits)
+		v.checkMaskedStalls(h, waits)
+		v.checkSides(h)
 		v.checkGrowth(h)
 	}
 	v.OK = len(v.Violations) == 0

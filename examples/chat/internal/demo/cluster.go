@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/nines-go/nines/cluster/console"
+	"github.com/nines-go/nines/examples/chat/internal/settings"
 )
 
 const host = "127.0.0.1"
@@ -32,6 +33,7 @@ type options struct {
 	dir   string // empty for a temporary directory, which is removed at the end
 	db    string // sqlite, postgres or mysql
 	files string // local or s3
+	links string // ClusterSettings.Links
 }
 
 // demoCluster is everything that the demo runs: the nodes, their proxy, the database and the file
@@ -41,6 +43,7 @@ type demoCluster struct {
 	temp   bool
 	url    string // the proxy's URL
 	token  string // the AdminToken of all nodes, new in each run
+	links  string
 	nodes  []*process
 	db     *databases // nil for SQLite
 	s3     *objects   // nil for a directory
@@ -52,7 +55,7 @@ type demoCluster struct {
 
 // launch starts the proxy and all nodes, and returns when every node listens.
 func launch(ctx context.Context, o options) (_ *demoCluster, err error) {
-	c := &demoCluster{dir: o.dir, token: rand.Text()}
+	c := &demoCluster{dir: o.dir, links: o.links, token: rand.Text()}
 	if c.dir == "" {
 		if c.dir, err = os.MkdirTemp("", "nines-demo-"); err != nil {
 			return nil, err
@@ -168,7 +171,7 @@ func (c *demoCluster) configure(n int) error {
 			"ClusterSettings": map[string]any{
 				"Enable": true, "ClusterName": "demo", "NodeName": name,
 				"BindAddress": host, "AdvertiseAddress": host, "GossipPort": pair[1],
-				"EncryptionKeys": []string{key},
+				"EncryptionKeys": []string{key}, "Links": c.links,
 			},
 			"SqlSettings":  database,
 			"FileSettings": files,
@@ -260,7 +263,7 @@ func (c *demoCluster) views(ctx context.Context, topics ...string) map[*process]
 	views := map[*process]state{}
 	var wg sync.WaitGroup
 	for _, p := range c.nodes {
-		if s, _ := p.current(); s != "running" {
+		if s, _ := p.current(); !c.serves(s) {
 			continue
 		}
 		wg.Go(func() {
@@ -275,11 +278,16 @@ func (c *demoCluster) views(ctx context.Context, topics ...string) map[*process]
 	return views
 }
 
-// running counts the nodes that are neither stopped, paused nor cut off.
+// serves reports whether a node in the given state belongs to the cluster.
+func (c *demoCluster) serves(state string) bool {
+	return state == "running" || state == "cut" && c.links == settings.LinksFallback
+}
+
+// running counts the nodes that should belong to the cluster.
 func (c *demoCluster) running() int {
 	n := 0
 	for _, p := range c.nodes {
-		if s, _ := p.current(); s == "running" {
+		if s, _ := p.current(); c.serves(s) {
 			n++
 		}
 	}
@@ -348,6 +356,12 @@ func (c *demoCluster) storage() string {
 	}
 	if c.s3 != nil {
 		files = c.s3.title
+	}
+	switch c.links {
+	case settings.LinksFallback:
+		files += ", links that fall back to the database"
+	case settings.LinksSQL:
+		files += ", links through the database"
 	}
 	return database + ", files in " + files
 }

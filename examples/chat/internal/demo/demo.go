@@ -18,6 +18,8 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"github.com/nines-go/nines/examples/chat/internal/settings"
 )
 
 // Main is the command `chat demo`. It returns the exit status.
@@ -32,6 +34,7 @@ func Main(ctx context.Context, args []string) int {
 	flags.StringVar(&o.dir, "dir", "", "folder of the database, the files and the logs; kept at the end (default: a temporary one, removed)")
 	flags.StringVar(&o.db, "db", "sqlite", "sqlite, a file; or postgres or mysql: a master, a replica and a search replica on this machine")
 	flags.StringVar(&o.files, "files", "local", "local, a folder; or s3: a bucket of MinIO or else versitygw, which make setup installs")
+	flags.StringVar(&o.links, "links", settings.LinksTCP, "tcp; fallback: the database while a node is cut off; or sql: only the database")
 	flags.DurationVar(&l.duration, "for", 30*time.Second, "with -auto: how long")
 	flags.IntVar(&l.rate, "rate", 200, "with -auto: messages a second, over all rooms")
 	flags.IntVar(&l.rooms, "rooms", 5, "with -auto: rooms")
@@ -85,6 +88,9 @@ func (o options) validate(rest []string, auto bool) error {
 	}
 	if o.files != "local" && o.files != "s3" {
 		errs = append(errs, fmt.Errorf("-files %q: give local or s3", o.files))
+	}
+	if !settings.IsLinks(o.links) {
+		errs = append(errs, fmt.Errorf("-links %q: give tcp, fallback or sql", o.links))
 	}
 	if auto && o.nodes < 3 {
 		errs = append(errs, fmt.Errorf("-n %d: -auto needs at least 3 nodes, so that two copies are left when one dies", o.nodes))
@@ -243,6 +249,9 @@ func (c *demoCluster) key(ctx context.Context, line string) (quit bool, err erro
 	case "z":
 		err = p.pause()
 	case "p":
+		if c.links == settings.LinksSQL {
+			return false, errors.New("with -links sql the nodes have no connections to cut: use -links fallback or tcp")
+		}
 		err = p.cut()
 	case "r":
 		err = p.start(ctx)

@@ -21,7 +21,12 @@ func Launch(ctx context.Context, n int) (*Cluster, error) { return LaunchOn(ctx,
 
 // LaunchOn does so on a kind of database.
 func LaunchOn(ctx context.Context, n int, db string) (*Cluster, error) {
-	c, err := launch(ctx, options{nodes: n, addr: host + ":0", db: db, files: "local"})
+	return LaunchWithLinks(ctx, n, db, "")
+}
+
+// LaunchWithLinks also takes the value of -links.
+func LaunchWithLinks(ctx context.Context, n int, db, links string) (*Cluster, error) {
+	c, err := launch(ctx, options{nodes: n, addr: host + ":0", db: db, files: "local", links: links})
 	if err != nil {
 		return nil, err
 	}

@@ -46,7 +46,13 @@ func (c ClusterSettings) validateMembership(bad fault) {
 		bad("ClusterSettings.ForgetAfter", is(c.ForgetAfter.String())+" is negative", "use 0 for the default")
 	}
 	switch {
-	case c.TLSCertFile+c.TLSKeyFile+c.TLSCAFile == "" && len(c.TLSNames) == 0:
+	case c.Plaintext != "" && c.Plaintext != "send" && c.Plaintext != "accept":
+		bad("ClusterSettings.Plaintext", is(c.Plaintext)+" is not known", `use "send", "accept" or ""`)
+	case c.Plaintext != "" && !c.EnableGossipEncryption:
+		bad("ClusterSettings.Plaintext", "is set without encryption", "set EnableGossipEncryption and EncryptionKeys too")
+	}
+	switch {
+	case c.TLSCertFile+c.TLSKeyFile+c.TLSCAFile == "" && len(c.TLSNames) == 0 && !c.TLSOptional:
 	case c.TLSCertFile == "" || c.TLSKeyFile == "" || c.TLSCAFile == "":
 		bad("ClusterSettings.TLSCertFile, TLSKeyFile and TLSCAFile", "are not all set", "mutual TLS needs all three")
 	case !c.EnableGossipEncryption:
@@ -61,6 +67,7 @@ func (c ClusterSettings) NodeConfig() cluster.Config {
 	}
 	if c.Enable {
 		node.Keys, node.InsecureNoKeys = c.Keys(), !c.EnableGossipEncryption
+		node.InsecureSendPlaintext, node.InsecureAcceptPlaintext = c.Plaintext == "send", c.Plaintext == "accept"
 		//lint:ignore SA1019 With the port in BindAddr, seeds without a port would also be dialed on 8074.
 		node.BindAddr, node.GossipPort = c.GossipAddr()
 		node.AdvertiseAddr, node.OverrideHostname = c.AdvertiseAddress, c.OverrideHostname
@@ -95,7 +102,7 @@ func (c ClusterSettings) LoadTLS(log *slog.Logger) (*cluster.TLS, error) {
 		return nil, fmt.Errorf("ClusterSettings.TLSCertFile, TLSKeyFile or TLSCAFile cannot be used (%w): "+
 			"give PEM files that this process may read", err)
 	}
-	t.Names = c.TLSNames
+	t.Names, t.Optional = c.TLSNames, c.TLSOptional
 	return t, nil
 }
 

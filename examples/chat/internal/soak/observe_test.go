@@ -88,7 +88,7 @@ func (n *node) recordReadiness() {
 // left out, because they are kept for longer than a run.
 var bookkeeping = []string{
 	"ClusterDiscovery", "nines_lease_terms", "nines_lease_beats", "nines_job_nodes",
-	"nines_job_progress", "nines_job_locks", "nines_jobs WHERE state < 3",
+	"nines_job_progress", "nines_job_locks", "nines_jobs WHERE state < 3", "nines_links",
 }
 
 func (r *rig) recordSample() {

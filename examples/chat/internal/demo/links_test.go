@@ -1,9 +1,9 @@
 package demo_test
 
 import (
-	"encoding/json"
-	"fmt"
+	"io"
 	"net/http"
+	"regexp"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -28,22 +28,18 @@ func TestLinksThroughTheDatabase(t *testing.T) {
 				require.NoError(t, err)
 			}
 			until(t, func() string {
-				req, err := http.NewRequest(http.MethodGet, c.NodeURLs()[0]+"/admin/ha/status.json", nil)
+				req, err := http.NewRequest(http.MethodGet, c.NodeURLs()[0]+"/metrics", nil)
 				require.NoError(t, err)
 				req.Header.Set("Authorization", "Bearer "+c.Token())
 				res, err := http.DefaultClient.Do(req)
 				require.NoError(t, err)
 				defer res.Body.Close()
-				var status struct {
-					Members []struct{ Member struct{ Database bool } }
+				metrics, err := io.ReadAll(res.Body)
+				require.NoError(t, err)
+				if !regexp.MustCompile(`(?m)^nines_cluster_peer_database\{.*\} 1$`).Match(metrics) {
+					return "no link goes through the database"
 				}
-				require.NoError(t, json.NewDecoder(res.Body).Decode(&status))
-				for _, m := range status.Members {
-					if m.Member.Database {
-						return ""
-					}
-				}
-				return fmt.Sprintf("no link goes through the database: %+v", status)
+				return ""
 			})
 			settled(t, c)
 		})

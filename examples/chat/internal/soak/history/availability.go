@@ -15,7 +15,7 @@ const (
 	// MaxMaskedStall bounds an operation during a fault that the links through the database hide.
 	MaxMaskedStall = 2 * time.Second
 	// MaxSplit is how long both sides of a partition may be ready.
-	MaxSplit = 8 * time.Second
+	MaxSplit = 6 * time.Second
 
 	greenGoal  = 5 * time.Second
 	maxRefusal = time.Second

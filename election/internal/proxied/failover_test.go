@@ -1,4 +1,4 @@
-package election_test
+package proxied
 
 import (
 	"context"
@@ -26,7 +26,7 @@ import (
 func TestProxyDuringHandovers(t *testing.T) {
 	var mu sync.Mutex
 	runs, active := map[string]int{}, map[string]int{}
-	a, b := startProxies(t, nil, func(id string, w http.ResponseWriter, r *http.Request) {
+	a, b := startProxies(t, steady, func(id string, w http.ResponseWriter, r *http.Request) {
 		mu.Lock()
 		runs[r.URL.Path]++
 		active[id]++
@@ -76,7 +76,7 @@ func TestProxyDuringHandovers(t *testing.T) {
 
 func TestProxyEndsStreamsOfADeposedLeader(t *testing.T) {
 	entered, deposed := make(chan struct{}, 8), make(chan struct{})
-	leader, standby := startProxies(t, brief, func(id string, w http.ResponseWriter, r *http.Request) {
+	leader, standby := startProxies(t, 6*time.Second, func(id string, w http.ResponseWriter, r *http.Request) {
 		entered <- struct{}{}
 		switch r.URL.Path {
 		case "/socket":
@@ -141,7 +141,7 @@ func TestProxyEndsStreamsOfADeposedLeader(t *testing.T) {
 
 func TestProxyDoesNotRepeatARequestAfterACrash(t *testing.T) {
 	entered := make(chan string, 2)
-	leader, standby := startProxies(t, fast, func(id string, w http.ResponseWriter, r *http.Request) {
+	leader, standby := startProxies(t, 2*time.Second, func(id string, w http.ResponseWriter, r *http.Request) {
 		if fmt.Fprint(w, id); r.URL.Path == "/hang" {
 			entered <- id
 			<-r.Context().Done()
@@ -159,7 +159,7 @@ func TestProxyDoesNotRepeatARequestAfterACrash(t *testing.T) {
 
 // To the standby, a leader of an earlier release is one without the proxy.
 func TestProxyNamesALeaderWithoutIt(t *testing.T) {
-	leader, standby := startProxies(t, nil, func(string, http.ResponseWriter, *http.Request) { t.Error("another proxy ran") })
+	leader, standby := startProxies(t, steady, func(string, http.ResponseWriter, *http.Request) { t.Error("another proxy ran") })
 	opts := &election.ProxyOptions{Name: "admin"}
 	s := httptest.NewServer(standby.Proxy(http.NotFoundHandler(), opts))
 	defer s.Close()
@@ -179,7 +179,9 @@ func TestProxyWaitsForALeader(t *testing.T) {
 		body, _ := io.ReadAll(r.Body)
 		w.Write(body)
 	})
-	standby := start(t, c, "b", nil, func(cfg *election.Config) { cfg.NonCandidate = true })
+	standby, err := election.New(election.Config{Members: c.Join("b"), NonCandidate: true, Logger: quiet})
+	require.NoError(t, err)
+	go standby.Run(t.Context())
 	hasty := standby.Proxy(echo, &election.ProxyOptions{Name: "hasty", Timeout: 10 * time.Millisecond})
 	w := httptest.NewRecorder()
 	hasty.ServeHTTP(w, httptest.NewRequest("GET", "/", nil))
@@ -191,7 +193,7 @@ func TestProxyWaitsForALeader(t *testing.T) {
 	var wg sync.WaitGroup
 	wg.Go(func() { patient.ServeHTTP(w, httptest.NewRequest("POST", "/", strings.NewReader(body))) })
 	timing.Eventually(t, func() bool { return patient.Stats().Waited == 1 })
-	leader, err := election.New(election.Config{Members: c.Join("a"), Logger: quiet()})
+	leader, err := election.New(election.Config{Members: c.Join("a"), Logger: quiet})
 	require.NoError(t, err)
 	leader.Proxy(echo, nil)
 	go leader.Run(t.Context())

@@ -1,4 +1,4 @@
-package election_test
+package proxied
 
 import (
 	"bufio"
@@ -72,7 +72,7 @@ func requireEcho(t *testing.T, conn *websocket.Conn, size int) {
 
 func TestProxyForwards(t *testing.T) {
 	mux := http.NewServeMux()
-	leader, standby := startProxies(t, nil, func(_ string, w http.ResponseWriter, r *http.Request) { mux.ServeHTTP(w, r) })
+	leader, standby := startProxies(t, steady, func(_ string, w http.ResponseWriter, r *http.Request) { mux.ServeHTTP(w, r) })
 	mux.HandleFunc("/describe/", describeRequest)
 
 	// This handler serves a request directly or through the standby, on the same connection.

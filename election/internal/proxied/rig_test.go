@@ -1,13 +1,15 @@
-package election_test
+package proxied
 
 import (
 	"context"
 	"io"
+	"log/slog"
 	"net/http"
 	"net/http/httptest"
 	"slices"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/jmoiron/sqlx"
 	"github.com/stretchr/testify/require"
@@ -18,6 +20,11 @@ import (
 	"github.com/nines-go/nines/internal/lab"
 	"github.com/nines-go/nines/internal/timing"
 )
+
+// steady is the TTL for tests in which no lease should expire, even on a busy machine.
+const steady = 15 * time.Second
+
+var quiet = slog.New(slog.DiscardHandler)
 
 // A proxyNode is a cluster node with an elector, and an HTTP server for its proxy.
 type proxyNode struct {
@@ -31,14 +38,17 @@ type proxyNode struct {
 // startProxies starts two nodes on a simulated network, with a lease in SQLite. The handler is
 // given the ID of the node that runs it.
 func startProxies(
-	t *testing.T, edit func(*election.Config), handler func(id string, w http.ResponseWriter, r *http.Request),
+	t *testing.T, ttl time.Duration, handler func(id string, w http.ResponseWriter, r *http.Request),
 ) (leader, standby *proxyNode) {
 	t.Parallel()
 	network := clustertest.New(1)
-	_, dsn := lab.SQLite(t)
+	driver, dsn := lab.SQLite(t)
 	var nodes []*proxyNode
 	for _, name := range []string{"a", "b"} {
-		nodes = append(nodes, startProxyNode(t, network, name, openSQLite(t, dsn), edit, handler))
+		db := sqlx.MustOpen(driver, dsn+"&_pragma=synchronous(off)")
+		db.SetMaxOpenConns(1)
+		t.Cleanup(func() { db.Close() })
+		nodes = append(nodes, startProxyNode(t, network, name, db, ttl, handler))
 	}
 	timing.Eventually(t, func() bool {
 		if nodes[1].IsLeader() {
@@ -52,17 +62,13 @@ func startProxies(
 
 func startProxyNode(
 	t *testing.T, network *clustertest.Network, name string, db *sqlx.DB,
-	edit func(*election.Config), handler func(string, http.ResponseWriter, *http.Request),
+	ttl time.Duration, handler func(string, http.ResponseWriter, *http.Request),
 ) *proxyNode {
 	nodeConfig := network.Config(name)
-	nodeConfig.Logger = quiet()
+	nodeConfig.Logger = quiet
 	node, err := cluster.New(nodeConfig)
 	require.NoError(t, err)
-	cfg := election.Config{Members: node, DB: db, TTL: steady, Logger: logger(t)}
-	if edit != nil {
-		edit(&cfg)
-	}
-	e, err := election.New(cfg)
+	e, err := election.New(election.Config{Members: node, DB: db, TTL: ttl, Logger: quiet})
 	require.NoError(t, err)
 	n := &proxyNode{Elector: e, node: node}
 	n.proxy = e.Proxy(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { handler(node.ID(), w, r) }), nil)

@@ -144,6 +144,7 @@ func browser(t *testing.T) func(script string, env ...string) {
 
 // TestBrowser shows a page with one red node for each reason in a real browser.
 func TestBrowser(t *testing.T) {
+	t.Parallel()
 	browse := browser(t)
 	d, keys := clustertest.New(0).Discovery(), [][]byte{cluster.NewKey()}
 	network := faultnet.New(nil)
@@ -222,6 +223,7 @@ const markup = `<img src=x onerror="alert(1)"><b>1.10 &amp; é</b>`
 
 // The Sockets, Leader, Files and Jobs views and the settings editor, in a real browser.
 func TestViewsInBrowser(t *testing.T) {
+	t.Parallel()
 	browse, s, ctx := browser(t), newSite(t), t.Context()
 	complete := func(a app, cfg *console.Config) {
 		box := must(outbox.Open(ctx, outbox.Config{DB: a.db.Master(), Hub: a.hub, Logger: quiet}))
@@ -252,7 +254,11 @@ func TestViewsInBrowser(t *testing.T) {
 			_, _ = a.hub.Publish(publishing, "room:3", []byte("1"), nil) // the script waits for its rate
 		}
 	})
-	browse("views.mjs", "URL="+a.page.URL+"/ha/", "MARKUP="+markup, "CANARY="+canary, fmt.Sprint("FAILED=", failed))
+	linked := newSite(t)
+	linked.sqlLinks = true
+	linked.start(t, "twin", "")
+	browse("views.mjs", "URL="+a.page.URL+"/ha/", "LINKED="+linked.start(t, "twin", "").page.URL+"/ha/",
+		"MARKUP="+markup, "CANARY="+canary, fmt.Sprint("FAILED=", failed))
 }
 
 // The overview and the job browser of three nodes with all six packages, in a real browser.

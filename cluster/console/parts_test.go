@@ -44,12 +44,14 @@ type site struct {
 	db    dbrouter.Config
 	files string
 	keys  [][]byte
+
+	sqlLinks bool // the nodes link only through the database
 }
 
 func newSite(t *testing.T) site {
 	driver, dsn := lab.SQLite(t)
 	db := dbrouter.Config{DriverName: driver, DataSource: dsn, Logger: quiet}
-	return site{db, t.TempDir(), [][]byte{cluster.NewKey()}}
+	return site{db: db, files: t.TempDir(), keys: [][]byte{cluster.NewKey()}}
 }
 
 // app is a node with all six packages, wired through Parts alone.
@@ -73,9 +75,13 @@ func (s site) start(t *testing.T, name, zone string, changes ...func(app, *conso
 	conf := must(config.Open(ctx, config.Config[settings]{Default: values, Logger: quiet}))
 	db := must(dbrouter.Open(ctx, s.db))
 	store := must(dirstore.Open(ctx, dirstore.Config{Dir: s.files}))
+	var links *cluster.SQLLinks
+	if s.sqlLinks {
+		links = &cluster.SQLLinks{DB: db.Master(), Only: true}
+	}
 	node := must(cluster.New(cluster.Config{
 		ClusterName: "test", NodeName: name, Zone: zone, Version: "1.4.2", Keys: s.keys, Logger: quiet,
-		BindAddr: "127.0.0.1:0", Discovery: cluster.SQLDiscovery(db.Master()),
+		BindAddr: "127.0.0.1:0", Discovery: cluster.SQLDiscovery(db.Master()), SQLLinks: links,
 	}))
 	leader := must(election.New(election.Config{Members: node, DB: db.Master(), Logger: quiet}))
 	hub := must(wsfanout.New(wsfanout.Config{Transport: node, Logger: quiet,

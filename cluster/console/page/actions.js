@@ -58,6 +58,7 @@ export async function run(name, operation) {
  */
 export const runOnNodes = (name, route, body) => run(name, async () => {
   const { results } = await (await request(route, "POST", body)).json();
+  document.dispatchEvent(new Event("acted"));
   const failures = Object.entries(results).filter(([, error]) => error);
   if (failures.length) throw new Error(failures.map(([id, error]) => `${nodeName(id)}: ${error}`).join("; "));
   return "done";

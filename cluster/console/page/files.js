@@ -80,4 +80,5 @@ export const files = {
   render,
   poll: () => loadAll([locations, errors, showsProbes() && peers]),
   interval: 3000,
+  maxInterval: 8000,
 };

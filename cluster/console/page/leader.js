@@ -86,4 +86,5 @@ export const leader = {
   render,
   poll: () => loadAll([changes, mutexes]),
   interval: 2500,
+  maxInterval: 8000,
 };

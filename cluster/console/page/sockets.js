@@ -196,4 +196,5 @@ export const sockets = {
   poll: () => loadAll(topic() !== undefined ? [position, subscribers]
     : user() !== undefined ? [connections] : [topics, users, !!outbox() && backlog]),
   interval: 2500,
+  maxInterval: 8000,
 };

@@ -54,12 +54,15 @@ export function setStatus(next) {
 }
 
 /**
- * Returns the name of a node, with its port or address if a node elsewhere has the same name.
+ * Returns the name of a node, with its port, address or ID if another node has the same name.
  * @param {string} id
  */
 export function nodeName(id) {
   const node = status.nodes.find((n) => n.id === id);
   if (!node?.name) return `${id.slice(0, 13)}…`;
+  if (!node.addr) { // it links only through the database
+    return status.nodes.some((n) => n !== node && n.name === node.name) ? `${node.name} (${id.slice(-4)})` : node.name;
+  }
   const namesakes = status.nodes.filter((n) => n.name === node.name && n.addr !== node.addr);
   if (namesakes.length === 0) return node.name;
   const port = node.addr.slice(node.addr.lastIndexOf(":"));

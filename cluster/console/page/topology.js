@@ -49,7 +49,7 @@ function nodeBox(node) {
   const details = [
     node.version,
     node.links && peers.length > 0 && `${linked.length}/${peers.length} links`,
-    linked.length > 0 && overSQL > 0 && `${overSQL} via the database`,
+    linked.length > 0 && overSQL > 0 && `${overSQL} via SQL`,
     typeof sockets === "number" && `${count(sockets)} ${sockets === 1 ? "socket" : "sockets"}`,
   ];
   return el("article", { class: `box ${node.level}`, "data-key": node.id, "aria-label": `${name}, ${node.level}` },

@@ -19,6 +19,7 @@ import { roleOf, status, worst } from "./status.js";
  * @property {() => void} [render] called with each status
  * @property {() => Promise<void>} [poll] reads data that is not in the status
  * @property {number} [interval] the shortest time between polls, in milliseconds
+ * @property {number} [maxInterval] the longest; short for a section that mostly waits for other nodes
  * @property {(card: string) => string[] | undefined} [presents] for a card whose raw figures the section
  *   replaces, the actions for which it has buttons
  */
@@ -82,12 +83,17 @@ export function renderView() {
  * Polls a section. A slow query is repeated less often, so that an open page adds little load.
  * @param {Section} section
  */
-async function poll({ poll, interval = 0 }) {
+async function poll({ poll, interval = 0, maxInterval = 60_000 }) {
   const [began, during] = [Date.now(), visit];
   nextPoll = Infinity;
   await poll?.().catch(() => {}); // the status shows an outage, and the next poll tries again
-  if (during === visit) nextPoll = Date.now() + Math.max(interval, Math.min(20 * (Date.now() - began), 60_000));
+  if (during === visit) nextPoll = Date.now() + Math.max(interval, Math.min(20 * (Date.now() - began), maxInterval));
 }
 
 window.addEventListener("hashchange", () => status.nodes.length > 0 && renderView());
+document.addEventListener("acted", () => { // an action may have changed the lists
+  nextPoll = 0;
+  visit++;
+  renderView();
+});
 onClick("#skip", () => $("main").focus());

@@ -1,10 +1,10 @@
 // Uses the views of the parts and the settings editor. browser_test.go sets CHROMIUM, PLAYWRIGHT, URL,
-// FAILED (the ID of a failed job), MARKUP (user text) and CANARY (a secret). NINES_SHOTS names a
-// folder for screenshots.
+// LINKED (the URL of a cluster that links through its database), FAILED (the ID of a failed job),
+// MARKUP (user text) and CANARY (a secret). NINES_SHOTS names a folder for screenshots.
 import { createRequire } from "node:module";
 import { strict as assert } from "node:assert";
 
-const { CHROMIUM, PLAYWRIGHT, URL: base, FAILED, MARKUP, CANARY, NINES_SHOTS } = process.env;
+const { CHROMIUM, PLAYWRIGHT, URL: base, LINKED, FAILED, MARKUP, CANARY, NINES_SHOTS } = process.env;
 const { chromium } = createRequire(import.meta.url)(PLAYWRIGHT);
 const browser = await chromium.launch({
   executablePath: CHROMIUM,
@@ -38,6 +38,13 @@ try {
     assert.ok(!(await page.content()).includes(CANARY), name);
     assert.doesNotMatch(await page.locator("main").innerText(), /id bytes|unfenced|literal backslash|undefined|NaN/, name);
   }
+
+  await page.goto(LINKED);
+  await shows("1 via SQL");
+  await page.locator("#lines path.sql").waitFor({ state: "attached" });
+  await shows(/^twin \(\w{4}\)$/);
+  await page.goto(`${LINKED}#cluster`);
+  await shows("links through the database");
 
   await visit("#sockets");
   await region("Busiest topics").locator("tbody tr:first-child", { hasText: /^news15/ }).waitFor();

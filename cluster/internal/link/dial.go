@@ -46,6 +46,8 @@ const (
 	flapWindow = 30 * time.Second
 	// flapUpgradeDelay is the wait before the next upgrade to an unstable direct route.
 	flapUpgradeDelay = time.Minute
+	// databaseUpgradeDelay replaces it for a link through the database, which is costlier to keep.
+	databaseUpgradeDelay = 10 * time.Second
 	// maxShortConns is the number of consecutive short-lived connections that are redialed without
 	// backoff.
 	maxShortConns = 8

@@ -418,7 +418,11 @@ func (p *peer) establish(a *attempt, c *conn, theirs positions) error {
 	if c.via != "" {
 		p.upgradeAt = time.Now().Add(upgradeInterval)
 		if !p.upgradedAt.IsZero() && time.Since(p.upgradedAt) < flapWindow {
-			p.upgradeAt = time.Now().Add(flapUpgradeDelay) // the last upgrade did not hold
+			delay := flapUpgradeDelay // the last upgrade did not hold
+			if c.via == ViaDatabase {
+				delay = databaseUpgradeDelay
+			}
+			p.upgradeAt = time.Now().Add(delay)
 		}
 	} else if a.route == upgrade {
 		p.upgradedAt = time.Now()

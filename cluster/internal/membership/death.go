@@ -23,7 +23,7 @@ const (
 // ConcludeDeathCheck.
 func (t *Table) BeginDeathCheck(id string, now time.Time) bool {
 	e := t.members[id]
-	if e == nil || id == t.self || e.Linked || e.Left || e.Dead || e.deathCheck == verifying {
+	if e == nil || id == t.self || e.Linked || e.Left || e.Dead || e.Excused || e.deathCheck == verifying {
 		return false
 	}
 	if e.deathCheck == refuted && e.silence < t.cfg.Fail+downPingInterval || now.Sub(e.renewed) < RenewalValidity {

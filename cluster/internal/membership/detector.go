@@ -79,8 +79,10 @@ func (t *Table) Observe(now time.Time, elapsed time.Duration, activity func(id s
 func (e *Member) observe(now time.Time, elapsed time.Duration, a Activity) {
 	was := e.activity
 	e.activity = a
-	e.silence += elapsed
-	e.unresponsive += elapsed
+	if !e.Excused {
+		e.silence += elapsed
+		e.unresponsive += elapsed
+	}
 	idle := !e.Watched && !a.Overdue
 	if idle || a.Datagrams > was.Datagrams || a.Reads > was.Reads {
 		e.silence, e.agreeing, e.active = 0, nil, now
@@ -90,13 +92,11 @@ func (e *Member) observe(now time.Time, elapsed time.Duration, a Activity) {
 	}
 }
 
-// Excuse records whether this node is in or just past an outage of its database. If so, it discards
-// the silence of the members whose links depend on the database, which keeps them from failing.
+// Excuse records whether this node is in or just past an outage of its database. While it is, the
+// silence of the members whose links depend on the database does not grow, so they do not fail.
 func (t *Table) Excuse(outage bool) {
 	for _, e := range t.members {
-		if e.Excused = outage && e.Database && e.InView; e.Excused {
-			e.silence, e.unresponsive, e.agreeing = 0, 0, nil
-		}
+		e.Excused = outage && e.Database && e.InView
 	}
 }
 

@@ -17,8 +17,9 @@ import (
 const (
 	// maxChannels bounds the size of the statements.
 	maxChannels = 256
-	// stallAfter is how long statements may fail or hang before the database counts as stalled.
-	stallAfter = 300 * time.Millisecond
+	// outageFactor times Config.StallAfter is the length from which a stall is followed by a time
+	// for recovery. A database that is only slow must not keep members from failing for good.
+	outageFactor = 3
 	// maxRecovery limits the time that the peers get to recover from a stall that they may share.
 	maxRecovery = 5 * time.Second
 	// hurryWindow is how long after Hurry writes are urgent.
@@ -36,6 +37,9 @@ type Config struct {
 
 	BytesPerSecond int   // the budget for writes
 	MaxTableBytes  int64 // the size of the table above which the budget falls to a trickle
+
+	// StallAfter is how long statements may fail or hang before the database counts as stalled.
+	StallAfter time.Duration
 
 	// Suspension is how long the Endpoint closes and refuses all channels once the budget is
 	// exhausted. If it is 0, data waits instead.
@@ -284,7 +288,7 @@ func (e *Endpoint) suspendedLocked(now time.Time) bool {
 }
 
 func (e *Endpoint) stalledLocked(now time.Time) bool {
-	return !e.busySince.IsZero() && now.Sub(e.busySince) > stallAfter
+	return !e.busySince.IsZero() && now.Sub(e.busySince) > e.cfg.StallAfter
 }
 
 // State describes an Endpoint.
@@ -293,7 +297,7 @@ type State struct {
 	// last error during that time, if any.
 	Stalled time.Duration
 	Err     error
-	// Recovering is set during a stall and for a while after it, in which the peers may still be
+	// Recovering is set during a stall and for a while after a long one, in which the peers may still be
 	// recovering from the same outage.
 	Recovering bool
 	Exhausted  bool // data has kept waiting for the budget

@@ -98,11 +98,12 @@ func (x *exchanger) end(err error) {
 	e.mu.Lock()
 	took := now.Sub(e.busySince)
 	if e.err = err; err == nil {
-		if e.busySince = (time.Time{}); took > stallAfter {
-			if until := now.Add(min(time.Second+2*took, maxRecovery)); until.After(e.recovery) {
-				e.recovery = until
-			}
+		if e.busySince = (time.Time{}); took > e.cfg.StallAfter {
 			e.signalLocked()
+		}
+		until := now.Add(min(time.Second+2*took, maxRecovery))
+		if took > outageFactor*e.cfg.StallAfter && until.After(e.recovery) {
+			e.recovery = until
 		}
 	}
 	e.mu.Unlock()

@@ -106,6 +106,21 @@ func TestDatabaseOutageDoesNotDelayDetectionOnTCP(t *testing.T) {
 	})
 }
 
+func TestOutageBehindARejectingFirewallIsNoDeath(t *testing.T) {
+	simulate(t, cluster.SQLLinks{}, func(g *group, _ named) {
+		nodes := g.start("a", "b")
+		stop := g.traffic(time.Second, 200)
+		faults["rejected"](g, nodes[1])
+		g.await(true, nodes...)
+		for _, down := range []bool{true, false} {
+			nodes[0].db.down.Store(down)
+			nodes[1].db.down.Store(down)
+			time.Sleep(15 * time.Second)
+		}
+		stop()
+	})
+}
+
 func TestPeerWithoutSQLLinksIsTreatedAsBefore(t *testing.T) {
 	simulate(t, cluster.SQLLinks{}, func(g *group, _ named) {
 		a, b := g.add("a", nil), g.add("b", func(c *cluster.Config) { c.SQLLinks = nil })

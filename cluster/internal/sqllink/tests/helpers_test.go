@@ -44,10 +44,11 @@ type node struct {
 	disorder atomic.Uint64 // those of them that did not follow their predecessor
 }
 
-// faultyDB imitates one node's loss of the database.
+// faultyDB imitates one node's loss of the database, or a slow one.
 type faultyDB struct {
 	cluster.DB
-	down atomic.Bool
+	down  atomic.Bool
+	delay atomic.Int64 // of each query
 }
 
 var errDown = errors.New("the database is down")
@@ -60,6 +61,7 @@ func (db *faultyDB) ExecContext(ctx context.Context, query string, args ...any) 
 }
 
 func (db *faultyDB) QueryContext(ctx context.Context, query string, args ...any) (*sql.Rows, error) {
+	time.Sleep(time.Duration(db.delay.Load()))
 	if db.down.Load() {
 		return nil, errDown
 	}

@@ -104,6 +104,22 @@ func TestOwnOutageIsNotCountedAgainstPeers(t *testing.T) {
 	})
 }
 
+func TestSlowDatabaseFailsOnlyTheMemberThatCrashed(t *testing.T) {
+	simulate(t, cluster.SQLLinks{Only: true}, func(g *group, _ named) {
+		nodes := g.start("a", "b", "c")
+		a, c := nodes[0], nodes[2]
+		for _, n := range nodes {
+			n.db.delay.Store(int64(400 * time.Millisecond))
+		}
+		time.Sleep(20 * time.Second)
+		require.Zero(g.t, a.Stats().Events[cluster.EventFailed])
+		c.db.down.Store(true)
+		c.kill()
+		time.Sleep(10 * time.Second)
+		require.Equal(g.t, cluster.FateFailed, a.Fate(c.ID()))
+	})
+}
+
 func TestTableStaysSmallWhenAReceiverDies(t *testing.T) {
 	simulate(t, cluster.SQLLinks{Only: true}, func(g *group, db named) {
 		nodes := g.start("a", "b")

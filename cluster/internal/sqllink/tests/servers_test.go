@@ -76,6 +76,7 @@ func TestOnServers(t *testing.T) {
 			requireEcho(t, a, c, 300<<10)
 			require.Zero(t, number(t, pq, `SELECT count(*) FROM pg_listening_channels()`)+number(t, pq, listeners))
 		},
+		"other packages": testOtherPackages,
 		"old snapshot":   testOldSnapshot,
 		"exhausted pool": testExhaustedPool,
 		"failover":       testFailover,

@@ -1,0 +1,113 @@
+package tests
+
+import (
+	"context"
+	"log/slog"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/nines-go/nines/cluster"
+	"github.com/nines-go/nines/cluster/cache"
+	"github.com/nines-go/nines/election"
+	"github.com/nines-go/nines/internal/lab"
+	"github.com/nines-go/nines/internal/timing"
+	"github.com/nines-go/nines/wsfanout"
+	"github.com/nines-go/nines/wsfanout/wsfanouttest"
+)
+
+var quiet = slog.New(slog.DiscardHandler)
+
+// testOtherPackages uses the features that send messages between nodes, on nodes without ports.
+func testOtherPackages(t *testing.T) {
+	driver, dsn := lab.Database(t)
+	db := open(t, driver, dsn)
+	_, a, b := startPair(t, db, cluster.SQLLinks{DB: db})
+	ctx := timing.Context(t)
+
+	var electors []*election.Elector
+	var running sync.WaitGroup
+	runCtx, stop := context.WithCancel(ctx)
+	defer running.Wait()
+	defer stop()
+	for _, n := range []*node{a, b} {
+		e, err := election.New(election.Config{Members: n.Node, DB: db, NonCandidate: n == b, Logger: quiet})
+		require.NoError(t, err)
+		e.HandleLeader("name", func(context.Context, uint64, []byte) ([]byte, error) { return []byte(n.name), nil })
+		running.Go(func() { _ = e.Run(runCtx) })
+		electors = append(electors, e)
+	}
+
+	hubA := wsfanouttest.Start(t, wsfanout.Config{Transport: a.Node, Logger: quiet})
+	hubB := wsfanouttest.Start(t, wsfanout.Config{Transport: b.Node, Logger: quiet})
+	ann := wsfanouttest.Listen(t, hubB, "ann", "room")
+	_, err := hubA.Hub.Publish(ctx, "room", []byte(`"hello"`), nil)
+	require.NoError(t, err)
+	require.Equal(t, `"hello"`, string(ann.Wait(t, 1)[0].Data))
+	timing.Eventually(t, func() bool {
+		users, _ := hubA.Hub.Presence(ctx, "room")
+		return len(users) == 1 && users[0] == "ann"
+	})
+	require.NoError(t, hubA.Hub.Revoke(ctx, "ann", ""))
+	timing.Eventually(t, func() bool { return ann.Err() != nil })
+
+	timing.Eventually(t, func() bool {
+		name, _ := electors[1].Forward(ctx, "name", nil)
+		return string(name) == "a"
+	})
+}
+
+func TestCacheIsNeverStale(t *testing.T) {
+	for name, test := range map[string]struct {
+		only   bool
+		inject func(g *group, n *node)
+	}{
+		"partition":  {false, faults["partition"]},
+		"own outage": {true, func(_ *group, n *node) { n.db.down.Store(true) }},
+	} {
+		t.Run(name, func(t *testing.T) {
+			simulate(t, cluster.SQLLinks{Only: test.only}, func(g *group, _ named) {
+				for _, name := range []string{"a", "b", "c"} {
+					g.add(name, func(c *cluster.Config) { c.Discovery = cluster.SQLDiscovery(c.SQLLinks.DB.(cluster.DB)) })
+				}
+				t, nodes := g.t, g.nodes
+				g.await(test.only, nodes...)
+				var value atomic.Int64
+				var caches []*cache.Cache[int64]
+				for _, n := range nodes {
+					c, err := cache.New(cache.Config[int64]{
+						Node: n.Node, Name: "values", TTL: time.Hour,
+						Load: func(context.Context, string) (int64, error) { return value.Load(), nil },
+					})
+					require.NoError(t, err)
+					defer c.Close()
+					caches = append(caches, c)
+				}
+				confirmed := 0
+				for round := range 8 {
+					_, err := caches[2].Get(t.Context(), "key")
+					require.NoError(t, err)
+					if round == 0 {
+						test.inject(g, nodes[2])
+					}
+					value.Add(1)
+					ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+					err = caches[0].Invalidate(ctx, "key")
+					if cancel(); err == nil {
+						confirmed++
+						got, err := caches[2].Get(t.Context(), "key")
+						require.NoError(t, err)
+						require.Equal(t, value.Load(), got)
+					} else {
+						require.True(t, test.only, "the fallback must deliver the invalidation: %v", err)
+					}
+					time.Sleep(time.Second / 2)
+				}
+				require.NotZero(t, confirmed)
+			})
+		})
+	}
+}

@@ -85,7 +85,7 @@ func TestSearchFallsBackToSQL(t *testing.T) {
 	}
 }
 
-// searchRig is a database and a configuration with their own index in a real engine, behind a proxy.
+// searchRig is a database with its own index in a real engine, which is behind a proxy.
 type searchRig struct {
 	t      *testing.T
 	cfg    settings.Config

@@ -7,8 +7,8 @@ import (
 )
 
 // replacements maps the settings in which a new node gave up the value of its own file, although no
-// Save is known to have changed them, to a digest of the value that it adopted. The node cannot tell
-// a deployed change from an outdated file, so it follows the cluster and Check reports the settings.
+// Save is known to have changed them, to a digest of the value that it adopted. The node cannot
+// tell a deployed change from an outdated file, so it follows the cluster and Check reports them.
 type replacements map[string]string
 
 const replacedRemedy = "save the values that were deployed; " +

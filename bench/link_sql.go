@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"net/http"
 	"slices"
 	"sync"
 	"time"
@@ -149,7 +150,11 @@ func runSQLLinkNode(job sqlLinkJob, say func(any)) error {
 	if err != nil {
 		return err
 	}
-	hub, err := wsfanout.New(wsfanout.Config{Transport: node, Logger: quiet})
+	hub, err := wsfanout.New(wsfanout.Config{
+		Transport: node, Logger: quiet,
+		Authenticate: func(*http.Request) (wsfanout.Identity, error) { return wsfanout.Identity{}, nil },
+		Authorize:    func(context.Context, wsfanout.Identity, string) error { return nil },
+	})
 	if err != nil {
 		return err
 	}

@@ -2,6 +2,8 @@ package cluster
 
 import (
 	"encoding/json"
+	"maps"
+	"slices"
 	"strings"
 	"time"
 
@@ -53,6 +55,11 @@ func (d *detector) tick(elapsed time.Duration) {
 		d.roster.table.Excuse(outage)
 	}
 	toPing, toAsk := d.roster.table.Observe(time.Now(), elapsed, d.activity)
+	var untested []string
+	if d.sql != nil && !d.sql.cfg.Only && len(toAsk) > 0 {
+		// The fault may be on this node's side, and affect its other links too.
+		untested = d.roster.table.TestLinks(slices.Collect(maps.Keys(toAsk)), time.Now())
+	}
 	d.setHeartbeatRatesLocked()
 	d.roster.mu.Unlock()
 	for _, id := range toPing {
@@ -60,6 +67,9 @@ func (d *detector) tick(elapsed time.Duration) {
 	}
 	for peer, ids := range toAsk {
 		d.sendProbe(peer, probe{Ask: ids})
+	}
+	for _, id := range untested {
+		d.testLink(id)
 	}
 }
 
@@ -91,6 +101,16 @@ func (d *detector) sendProbe(peer string, p probe) {
 	d.messenger.enqueueAsync(peer, link.Control, controlEnvelope(kindProbe, 0), b)
 }
 
+// testLink sends a large message to a member. A path that loses only large packets stalls a link
+// when it first carries one. Without this test, the nodes would notice such a fault one after
+// another, and a message that crosses two links would wait twice.
+func (d *detector) testLink(id string) {
+	d.sendProbe(id, probe{Padding: strings.Repeat(" ", paddingSize)})
+	if d.sql.serves(id) {
+		d.mesh.Doubt(id)
+	}
+}
+
 // handleProbe records the evidence in a peer's probe and responds to its requests.
 func (d *detector) handleProbe(from string, p probe) {
 	d.roster.mu.Lock()
@@ -105,10 +125,8 @@ func (d *detector) handleProbe(from string, p probe) {
 	if len(quiet) > 0 {
 		d.sendProbe(from, probe{Quiet: quiet})
 	}
-	// A path that loses only large packets stalls a link when it first carries one. Without this
-	// test, the nodes would notice such a fault one after another.
 	for _, id := range untested {
-		d.sendProbe(id, probe{Padding: strings.Repeat(" ", paddingSize)})
+		d.testLink(id)
 	}
 	if p.Absent {
 		d.roster.absences.Add(1)

@@ -11,6 +11,7 @@ const (
 	beatInterval    = 250 * time.Millisecond
 	relaxedBeats    = 20 // beats between the pings of a relaxed link
 	silentBeats     = 4  // beats without a read, after which the link is down
+	doubtedBeats    = 2  // replaces silentBeats after Doubt
 	unansweredBeats = 8  // beats without a response, after which the link is down
 )
 
@@ -18,6 +19,7 @@ const (
 type heartbeat struct {
 	reads              uint64 // peer.reads at the last beat
 	awaiting           bool   // a ping has had no response yet
+	doubted            int    // beats left in which doubtedBeats applies
 	silent, unanswered int    // beats spent awaiting without a read, and without a response
 }
 
@@ -51,10 +53,14 @@ func (c *conn) beatLocked(force bool) bool {
 	if reads := p.reads.Load(); reads != c.reads {
 		c.reads, c.silent = reads, 0
 	}
-	if c.silent >= silentBeats || c.unanswered >= unansweredBeats {
+	limit := silentBeats
+	if c.doubted > 0 {
+		c.doubted, limit = c.doubted-1, doubtedBeats
+	}
+	if c.silent >= limit || c.unanswered >= unansweredBeats {
 		p.setUpLocked(false)
 	}
-	if c.silent >= silentBeats {
+	if c.silent >= limit {
 		c.wasSilent.Store(true)
 	}
 	return force || !p.relaxed || c.awaiting || p.retainedLocked() > 0
@@ -89,6 +95,20 @@ func (m *Mesh) Relax(id string, relaxed bool) {
 	p.relaxed = relaxed
 	p.mu.Unlock()
 	c.signal(wake)
+}
+
+// Doubt halves the silence after which a link is down, for the next two seconds. It is for a link
+// that has another route, when other links to the same process have already stalled.
+func (m *Mesh) Doubt(id string) {
+	p := m.peer(id)
+	if p == nil {
+		return
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if c := p.conn; c != nil && c.via != ViaDatabase {
+		c.doubted = unansweredBeats
+	}
 }
 
 // Activity counts the reads from a process and its responses in the current session, and reports

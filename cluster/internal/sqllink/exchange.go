@@ -12,9 +12,9 @@ import (
 )
 
 // An idle process makes at most one insert and one poll in each idleInterval, and one delete in
-// each deleteInterval. That is 26 statements a second.
+// each deleteInterval. That is 21 statements a second.
 const (
-	idleInterval   = 80 * time.Millisecond
+	idleInterval   = 100 * time.Millisecond
 	deleteInterval = time.Second
 	// busyInterval separates urgent inserts, and polls under traffic.
 	busyInterval = 3 * time.Millisecond

@@ -1,6 +1,8 @@
 package tests
 
 import (
+	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -60,6 +62,20 @@ func TestFallbackBridgesAFaultAndReturnsToTCP(t *testing.T) {
 	}
 }
 
+// The links between nodes that are not neighbors are idle, so only the sender notices a stall.
+func TestLinksBehindAnMTUBlackHoleMoveTogether(t *testing.T) {
+	simulate(t, cluster.SQLLinks{}, func(g *group, _ named) {
+		nodes := g.start("a", "b", "c", "d", "e")
+		slices.SortFunc(nodes, func(a, b *node) int { return strings.Compare(a.ID(), b.ID()) })
+		time.Sleep(3 * time.Second)
+		nodes[4].host.narrow.Store(true)
+		began := time.Now()
+		requireEcho(g.t, nodes[4], nodes[1], 2000)
+		requireEcho(g.t, nodes[2], nodes[4], 2000)
+		require.LessOrEqual(g.t, time.Since(began), 2*time.Second)
+	})
+}
+
 func TestNodeJoinsDuringAFault(t *testing.T) {
 	for name, inject := range faults {
 		t.Run(name, func(t *testing.T) {
@@ -89,7 +105,7 @@ func TestFallbackWritesNothingWhileTCPWorks(t *testing.T) {
 		stop, before := g.traffic(100*time.Millisecond, 200), a.Stats()
 		time.Sleep(5 * time.Second)
 		require.Equal(g.t, before.SQLBytes, a.Stats().SQLBytes)
-		require.LessOrEqual(g.t, a.Stats().SQLStatements-before.SQLStatements, uint64(5*14))
+		require.LessOrEqual(g.t, a.Stats().SQLStatements-before.SQLStatements, uint64(5*11))
 		require.Zero(g.t, stop())
 	})
 }

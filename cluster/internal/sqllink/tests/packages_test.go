@@ -2,7 +2,10 @@ package tests
 
 import (
 	"context"
+	"errors"
 	"log/slog"
+	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -58,6 +61,82 @@ func testOtherPackages(t *testing.T) {
 		name, _ := electors[1].Forward(ctx, "name", nil)
 		return string(name) == "a"
 	})
+}
+
+// runHubs runs a hub on each node of a simulated group.
+func runHubs(g *group) (hubs []*wsfanout.Hub) {
+	for _, n := range g.nodes {
+		hub, err := wsfanout.New(wsfanout.Config{
+			Transport: n.Node, Logger: quiet, Authenticate: wsfanouttest.ByUser,
+			Authorize: func(context.Context, wsfanout.Identity, string) error { return nil },
+		})
+		require.NoError(g.t, err)
+		var running sync.WaitGroup
+		running.Go(func() { _ = hub.Run(g.t.Context()) })
+		g.t.Cleanup(running.Wait)
+		hubs = append(hubs, hub)
+	}
+	timing.Eventually(g.t, func() bool {
+		return !slices.ContainsFunc(hubs, func(h *wsfanout.Hub) bool { return !h.Stats().Settled })
+	})
+	return hubs
+}
+
+// deliver publishes a message on one hub and returns how long a subscriber has waited for it.
+func deliver(t *testing.T, from *wsfanout.Hub, topic string, to *wsfanout.Subscription) time.Duration {
+	ctx, began := timing.Context(t), time.Now()
+	published := make(chan error, 1)
+	go func() {
+		_, err := from.Publish(ctx, topic, []byte(`"`+strings.Repeat("x", 2000)+`"`), nil)
+		published <- err
+	}()
+	e, err := to.Next(ctx)
+	took := time.Since(began)
+	require.NoError(t, errors.Join(err, <-published))
+	require.Empty(t, e.Gap)
+	return took
+}
+
+func TestHubsDeliverQuicklyAndIdleQuietly(t *testing.T) {
+	simulate(t, cluster.SQLLinks{Only: true}, func(g *group, _ named) {
+		t, a := g.t, g.start("a", "b", "c")[0]
+		hubs := runHubs(g)
+		var times timing.Times
+		for _, topic := range []string{"x", "y", "z"} {
+			s, err := hubs[1].Subscribe(t.Context(), topic, nil)
+			require.NoError(t, err)
+			defer s.Close()
+			for range 7 {
+				time.Sleep(23 * time.Millisecond)
+				times = append(times, deliver(t, hubs[0], topic, s))
+			}
+		}
+		require.LessOrEqual(t, times.Quantile(0.5), 25*time.Millisecond)
+		time.Sleep(2 * time.Second)
+		before := a.Stats().SQLStatements
+		time.Sleep(10 * time.Second)
+		require.LessOrEqual(t, a.Stats().SQLStatements-before, uint64(10*30))
+	})
+}
+
+func TestSubscriberSeesNoGapInAFault(t *testing.T) {
+	for _, fault := range []string{"partition", "mtu"} {
+		t.Run(fault, func(t *testing.T) {
+			simulate(t, cluster.SQLLinks{}, func(g *group, _ named) {
+				t, nodes := g.t, g.start("a", "b", "c", "d", "e")
+				hubs := runHubs(g)
+				s, err := hubs[4].Subscribe(t.Context(), "news", nil)
+				require.NoError(t, err)
+				defer s.Close()
+				time.Sleep(3 * time.Second) // until the links between non-neighbors are idle
+				faults[fault](g, nodes[4])
+				for i := range 10 {
+					require.LessOrEqual(t, deliver(t, hubs[i%4], "news", s), 2*time.Second)
+					time.Sleep(300 * time.Millisecond)
+				}
+			})
+		})
+	}
 }
 
 func TestCacheIsNeverStale(t *testing.T) {

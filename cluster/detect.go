@@ -143,8 +143,18 @@ func (d *detector) handleProbe(from string, p probe) {
 func (d *detector) redial(id string, since time.Time) {
 	if e := d.roster.member(id); e.ID != "" && !e.Linked && !e.Left {
 		d.roster.refute(id)
-		d.mesh.Redial(id, since)
+		d.mesh.Redial(id, d.staleBefore(e, since))
 	}
+}
+
+// staleBefore returns the time before which a handshake with a member is presumed to be waiting for
+// a TCP retransmission. One through the table is only slow, and would never finish if each of the
+// member's responses restarted it.
+func (d *detector) staleBefore(e membership.Member, since time.Time) time.Time {
+	if d.sql.connected(e.Addr) {
+		return time.Time{}
+	}
+	return since
 }
 
 // redialAll retries every member that is down. After one member has returned, the others may be
@@ -154,7 +164,7 @@ func (d *detector) redialAll() {
 	defer d.roster.mu.Unlock()
 	for id, e := range d.roster.table.All() {
 		if e.Down() && !e.Forgotten {
-			d.mesh.Redial(id, time.Now().Add(-d.timeout))
+			d.mesh.Redial(id, d.staleBefore(e, time.Now().Add(-d.timeout)))
 		}
 	}
 }

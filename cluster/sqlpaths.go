@@ -170,12 +170,19 @@ func (p *sqlPaths) Dial(ctx context.Context, addr string) (net.Conn, error) {
 // prefersTable reports whether TCP to an address is known not to work. It may still connect, for
 // example if only large packets are lost.
 func (p *sqlPaths) prefersTable(addr string) bool {
-	if to, err := netip.ParseAddrPort(addr); err == nil && p.endpoint.Connected(to) {
+	if p.connected(addr) {
 		return true
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return time.Since(p.mute[addr]) < muteMemory
+}
+
+// connected reports whether a stream to an address goes through the table. It is false for a nil
+// receiver.
+func (p *sqlPaths) connected(addr string) bool {
+	to, err := netip.ParseAddrPort(addr)
+	return p != nil && err == nil && p.endpoint.Connected(to)
 }
 
 func (p *sqlPaths) recordMute(addr string) {

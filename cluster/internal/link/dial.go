@@ -124,6 +124,9 @@ func (p *peer) dialLoop() {
 			timeout = probeTimeout
 		} else if races {
 			route, timeout = relayed, max(timeout, attemptTimeout)
+			if timedOut || p.viaDatabase() {
+				timeout = longAttemptTimeout // a busy database makes the five round trips slow
+			}
 		}
 		began := time.Now()
 		err := p.dial(timeout, route)
@@ -167,6 +170,13 @@ func (p *peer) dialLoop() {
 			p.waitToRedial(dialBackoff(failures))
 		}
 	}
+}
+
+// viaDatabase reports whether the link's latest connection went through the database.
+func (p *peer) viaDatabase() bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.lastVia == ViaDatabase
 }
 
 // upgradeTimerLocked returns a channel that fires when a direct dial should try to replace the

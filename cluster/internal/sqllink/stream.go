@@ -10,7 +10,7 @@ import (
 
 const (
 	// handshakeWrites is the number of a stream's first writes that are urgent.
-	handshakeWrites = 6
+	handshakeWrites = 8
 	// maxHeartbeatSize is the size above which every write is urgent.
 	maxHeartbeatSize = 512
 	// maxUnread limits the received bytes of a stream that wait for Read. A link's credit is lower.

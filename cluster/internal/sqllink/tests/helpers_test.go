@@ -48,12 +48,13 @@ type node struct {
 type faultyDB struct {
 	cluster.DB
 	down  atomic.Bool
-	delay atomic.Int64 // of each query
+	delay atomic.Int64 // of each statement
 }
 
 var errDown = errors.New("the database is down")
 
 func (db *faultyDB) ExecContext(ctx context.Context, query string, args ...any) (sql.Result, error) {
+	time.Sleep(time.Duration(db.delay.Load()))
 	if db.down.Load() {
 		return nil, errDown
 	}

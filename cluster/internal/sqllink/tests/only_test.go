@@ -109,7 +109,7 @@ func TestSlowDatabaseFailsOnlyTheMemberThatCrashed(t *testing.T) {
 		nodes := g.start("a", "b", "c")
 		a, c := nodes[0], nodes[2]
 		for _, n := range nodes {
-			n.db.delay.Store(int64(400 * time.Millisecond))
+			n.db.delay.Store(int64(200 * time.Millisecond))
 		}
 		time.Sleep(20 * time.Second)
 		require.Zero(g.t, a.Stats().Events[cluster.EventFailed])
@@ -118,6 +118,23 @@ func TestSlowDatabaseFailsOnlyTheMemberThatCrashed(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		require.Equal(g.t, cluster.FateFailed, a.Fate(c.ID()))
 	})
+}
+
+func TestMemberReturnsPromptlyOnASlowDatabase(t *testing.T) {
+	for _, delay := range []time.Duration{40 * time.Millisecond, 120 * time.Millisecond} {
+		simulate(t, cluster.SQLLinks{Only: true}, func(g *group, _ named) {
+			nodes := g.start("a", "b", "c")
+			for _, n := range nodes {
+				n.db.delay.Store(int64(delay))
+			}
+			nodes[2].db.down.Store(true)
+			time.Sleep(10 * time.Second)
+			nodes[2].db.down.Store(false)
+			began := time.Now()
+			g.await(true, nodes...)
+			require.Less(g.t, time.Since(began), 2*time.Second+40*delay)
+		})
+	}
 }
 
 func TestTableStaysSmallWhenAReceiverDies(t *testing.T) {

@@ -239,7 +239,7 @@ func testIndexingResumesAfterAKill(t *testing.T, r *searchRig) {
 	child := lab.StartChild(t, "server", r.cfg, nil)
 	first := newPerson(t, "http://"+strings.TrimSpace(child.AwaitLine(t, "ready")))
 	first.pauseIndexing()
-	for _, id := range strings.Fields("a b c d e f g h i j") {
+	for id := range strings.FieldsSeq("a b c d e f g h i j") {
 		r.say("lobby", id, "harbour")
 	}
 

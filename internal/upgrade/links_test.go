@@ -10,12 +10,12 @@ import (
 func TestSQLLinksBesideARelease(t *testing.T) {
 	t.Parallel()
 	withEach(t, releases(t), func(t *testing.T, old *version) {
-		onDatabase(t, old, lab.Database, func(s scenario) {
-			leader := s.start(old, "peers/lead")
-			leader.awaitLine("ready")
-			s.run(current, "links/join")
-			s.run(old, "peers/join")
-			leader.wait()
-		})
+		driver, dsn := lab.Database(t)
+		s := newScenario(t, old, "-driver", driver, "-dsn", dsn)
+		leader := s.start(old, "peers/lead")
+		leader.awaitLine("ready")
+		s.run(current, "links/join")
+		s.run(old, "peers/join")
+		leader.wait()
 	})
 }

@@ -25,6 +25,7 @@ const (
 	sqlLinkNodes      = 3
 	sqlLinkTopics     = 30
 	sqlLinkPublishers = 1000
+	sqlLinkIdle       = 10 * time.Second      // a burst of statements recurs at this interval
 	sqlLinkPause      = 47 * time.Millisecond // of each node's publisher while latency is measured
 )
 
@@ -116,7 +117,9 @@ func measureSQLLinks(b *bench, kind, mode string) (f sqlLinkFigures, err error) 
 		return sum
 	}
 	apply(sqlLinkLoad{Length: 2 * time.Second}) // the nodes join
-	f.idle = apply(sqlLinkLoad{Length: 3 * time.Second}).Statements / sqlLinkNodes
+	if mode != "tcp" {
+		f.idle = apply(sqlLinkLoad{Length: sqlLinkIdle}).Statements / sqlLinkNodes
+	}
 	latencies := apply(sqlLinkLoad{1, sqlLinkPause, 3 * time.Second}).Latencies
 	if len(latencies) == 0 {
 		return f, errors.Join(err, errors.New("no message was delivered"))

@@ -5,7 +5,6 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
-	"strings"
 
 	"github.com/nines-go/nines/internal/dialect"
 )
@@ -47,29 +46,12 @@ func WrapDB(ctx context.Context, db *sql.DB) (*DB, error) {
 		w.DB = w.router.MasterDB()
 		w.dialect, err = dialect.Of(w.router.DriverName())
 	} else {
-		w.dialect, err = detect(ctx, conn)
+		w.dialect, err = dialect.Detect(ctx, conn)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("nines: wrap database: %w", err)
 	}
 	return w, nil
-}
-
-func detect(ctx context.Context, conn *sql.Conn) (dialect.Dialect, error) {
-	var version string
-	ask := func(query string) error { return conn.QueryRowContext(ctx, query).Scan(&version) }
-	switch err := ask(`SELECT version()`); {
-	case err != nil && ask(`SELECT sqlite_version()`) == nil:
-		return dialect.SQLite, nil
-	case err != nil:
-		return "", fmt.Errorf("read the server's version: %w", err)
-	case strings.HasPrefix(version, "PostgreSQL"):
-		return dialect.Postgres, nil
-	}
-	if err := ask(`SELECT @@version`); err != nil {
-		return "", fmt.Errorf("server %q is not PostgreSQL, MySQL, MariaDB or SQLite: %w", version, err)
-	}
-	return dialect.MySQL, nil
 }
 
 // DriverName returns the SQL dialect: "postgres", "mysql" or "sqlite".

@@ -111,11 +111,14 @@ func (t *censusTaker) addMember(m membership.Member) {
 	}
 }
 
-// separated reports whether a member of the view runs but has had no link for long. The rule counts
-// it before it is failed, so that the side which yields does so by then.
+// separated reports whether a member of the view runs but has had no link for long, or has already
+// given up on this node. The rule counts it before it is failed, so that the side which yields does
+// so by then.
 func (t *censusTaker) separated(m membership.Member) bool {
-	return m.Unresponsive() >= t.timeouts.Link-yieldDelay-2*membership.Tick &&
-		t.ageOf(t.heard[m.ID], m, t.now) < reportValidity
+	h := t.heard[m.ID]
+	return t.ageOf(h, m, t.now) < reportValidity &&
+		(m.Unresponsive() >= t.timeouts.Link-yieldDelay-2*membership.Tick ||
+			!m.Linked && h.report != nil && h.report.Apart.Contains(t.roster.id))
 }
 
 // addOutsider adds a process outside the view. m is the zero Member if it is known only from

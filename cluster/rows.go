@@ -223,6 +223,9 @@ func (r *registry) describeRowLocked(addr string, running, udp bool) Reason {
 	case isAuthFailure(f.err):
 		out.Text += "refuses this node: " + f.err.Error()
 		out.Remedy = r.keyRemedy()
+	case publicAddr(addr) == "" || r.cfg.SQLLinks != nil && r.cfg.SQLLinks.Only:
+		out.Text = "a process in the discovery table does not respond through the table of SQLLinks"
+		out.Remedy = "give all nodes SQLLinks with the same database; if that process has crashed, wait until its row is stale"
 	case f.err == nil:
 		out.Text += "runs, but this node gets no link to it at that address"
 		out.Remedy = "give each node an address of its own that the others can reach, with AdvertiseAddr or AdvertiseCIDRs"

@@ -54,6 +54,9 @@ func digest(name string) Set {
 	return Set(base64.RawURLEncoding.EncodeToString(sum[:3]))
 }
 
+// Contains reports whether s contains name.
+func (s Set) Contains(name string) bool { return s.has(digest(name)) }
+
 // has reports whether s contains the element with that digest.
 func (s Set) has(digest Set) bool {
 	for ; len(s) >= digestSize; s = s[digestSize:] {

@@ -22,7 +22,8 @@ import (
 
 var builtins = map[string]fs.FS{
 	"cluster": cluster.Migrations(), "dbrouter": dbrouter.Migrations(),
-	"election": election.Migrations(), "jobs": jobs.Migrations(),
+	"cluster_links": cluster.SQLLinksMigrations(),
+	"election":      election.Migrations(), "jobs": jobs.Migrations(),
 	"chat": migrate.Builtin(os.DirFS("../../../examples/chat/internal/store")),
 }
 

@@ -32,8 +32,10 @@ type rivalWatch struct {
 
 // poll examines the rows that were relayed since the last call. Calls must not overlap.
 func (w *rivalWatch) poll(ctx context.Context) error {
-	if t := w.hub.Transport(); t != nil && len(t.Alive()) != 1 {
-		w.aloneSince = 0
+	t := w.hub.Transport()
+	// A node that yields expects others to relay. One that has met its peers has no rival any more.
+	if rule, ok := t.(servingRule); ok && !rule.Serving() || t != nil && len(t.Alive()) != 1 {
+		w.aloneSince, w.seen = 0, time.Time{}
 		return nil
 	}
 	if w.aloneSince == 0 {

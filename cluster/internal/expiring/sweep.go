@@ -16,6 +16,7 @@ import (
 const (
 	sweepBatch   = 500 // rows in one statement
 	sweepTimeout = 30 * time.Second
+	sweepRetry   = 2 * time.Second // after a failure, so that Check recovers with the database
 )
 
 // sweepSQL deletes one batch. It passes over locked rows, so that it neither waits for the
@@ -59,7 +60,11 @@ func (s *Sweeper) Run(ctx context.Context) {
 		case s.failure.Swap(&err) == nil:
 			s.log.Warn("cannot delete expired rows", "table", s.table.name, "error", err)
 		}
-		if backoff.Sleep(ctx, backoff.Delay(0, s.interval, s.interval)) != nil {
+		wait := s.interval
+		if s.failure.Load() != nil {
+			wait = min(wait, sweepRetry)
+		}
+		if backoff.Sleep(ctx, backoff.Delay(0, wait, wait)) != nil {
 			return
 		}
 	}

@@ -94,6 +94,10 @@ func (t *censusTaker) addMember(m membership.Member) {
 	if h := t.heard[m.ID]; t.separated(m) && h.report != nil {
 		report = *h.report
 	}
+	if own := t.roster.self.Serving; m.Excused && own.Recent != "" {
+		// Its report cannot arrive without the database, so it probably shares this node's failures.
+		report.Faults, report.Recent = own.Faults, own.Recent
+	}
 	t.running = append(t.running, serving.Process{ID: m.ID, Report: report})
 	if !reported && !report.Unable {
 		t.silent += 2 // it also counts as a part of the group

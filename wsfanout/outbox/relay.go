@@ -50,6 +50,7 @@ func (o *Outbox) Run(ctx context.Context) error {
 	wg.Go(func() { every(work, time.Second, o.measure) })
 	wg.Go(func() { every(work, time.Second, o.watchRivals) })
 	wg.Go(func() { every(work, min(time.Minute, o.cfg.Retention), o.clean) })
+	wg.Go(func() { every(work, 2*time.Second, o.cleanAfterFailure) })
 	select {
 	case <-ctx.Done():
 	case <-o.life.Stopping():
@@ -190,6 +191,16 @@ func drain[V any](
 		mu.Unlock()
 	}
 	return nil
+}
+
+// cleanAfterFailure repeats a deletion that has failed, so that Check recovers with the database.
+func (o *Outbox) cleanAfterFailure(ctx context.Context) {
+	o.mu.Lock()
+	failed := o.cleanErr != nil
+	o.mu.Unlock()
+	if failed {
+		o.clean(ctx)
+	}
 }
 
 func (o *Outbox) clean(ctx context.Context) {

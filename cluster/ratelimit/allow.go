@@ -11,7 +11,8 @@ import (
 )
 
 // A Limit allows Max calls per Interval for one key. Limits with the same Key and Interval share
-// their count, so begin the key with its purpose, as in "sign-in "+name.
+// their count, so begin the key with its purpose, as in "sign-in "+name. Those with a Max above 100
+// are counted separately from the others.
 type Limit struct {
 	Key      string        // compared byte for byte
 	Max      int           // at least 1
@@ -39,13 +40,20 @@ type rule struct {
 func (l Limit) rule() rule {
 	input := binary.BigEndian.AppendUint64(make([]byte, 0, 128), uint64(l.Interval))
 	sum := sha256.Sum256(append(input, l.Key...))
-	return rule{[16]byte(sum[:16]), int64(l.Max), l.Interval}
+	r := rule{[16]byte(sum[:16]), int64(l.Max), l.Interval}
+	if r.slides() {
+		r.name = [16]byte(sum[16:])
+	}
+	return r
 }
+
+// slides reports whether the rule's row lists its calls, instead of counting them in windows.
+func (r rule) slides() bool { return r.max <= maxSliding }
 
 // Result is the decision on one call.
 type Result struct {
 	Allowed bool
-	// RetryAfter is the time until the window of a refused call ends. It is 0 for an allowed one.
+	// RetryAfter is the time until the limit allows another call. It is 0 for an allowed call.
 	RetryAfter time.Duration
 }
 
@@ -158,7 +166,7 @@ func (l *Limiter) fetch(ctx context.Context, e *entry, r rule, batch int64, pend
 		select {
 		case decided <- d:
 		case <-ctx.Done():
-			if d.wait == 0 && pending {
+			if d.wait == 0 && (pending || r.slides()) {
 				l.settle(d.token, false)
 			} else if d.wait == 0 {
 				l.memory.giveBack(d.token, true)
@@ -176,7 +184,7 @@ func (l *Limiter) fetch(ctx context.Context, e *entry, r rule, batch int64, pend
 // settle ends a pending token, which stays counted if keep is true.
 func (l *Limiter) settle(t token, keep bool) {
 	if t.source == fromDatabase {
-		l.db.settle(t.rule, t.sharedEnd-l.memory.now(), keep)
+		l.db.settle(t, t.sharedEnd-l.memory.now(), keep)
 	}
 	if !keep {
 		l.memory.giveBack(t, false)

@@ -69,13 +69,16 @@ func (d *database) take(ctx context.Context, r rule, batch int64, pending bool) 
 }
 
 // settle ends a pending token. If it cannot, the token stays counted until its window ends.
-func (d *database) settle(r rule, left time.Duration, keep bool) {
+func (d *database) settle(t token, left time.Duration, keep bool) {
 	if left <= 0 || d.outage.Load() != nil {
 		return
 	}
 	end := time.Now().Add(left)
 	_, _ = d.run(context.Background(), func(ctx context.Context, q expiring.Querier) (grant, error) {
-		return grant{}, d.sql.settleToken(ctx, q, r, time.Until(end), keep)
+		if t.rule.slides() {
+			return grant{}, d.sql.settleCall(ctx, q, t, keep)
+		}
+		return grant{}, d.sql.settleToken(ctx, q, t.rule, time.Until(end), keep)
 	})
 }
 

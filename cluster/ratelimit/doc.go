@@ -14,17 +14,19 @@
 //
 // # Guarantees
 //
-//   - The first call for a key opens a window of Limit.Interval, by the database's clock. All nodes
-//     together allow at most Limit.Max calls in it. The first call after it opens the next one.
+//   - With a Limit.Max of up to 100, all nodes together allow at most Max calls in any period of
+//     Limit.Interval, by the database's clock.
+//   - With a larger Max, the first call for a key opens a window of Interval, in which they allow at
+//     most Max calls. The first call after it opens the next one.
 //   - A Max below 500 is exact: no call is refused before Max calls were allowed.
 //   - From 500 on, Allow takes tokens in batches of up to 2% of Max, and fewer for a key that the
 //     node uses rarely. A call can be refused while each other node holds part of a batch.
-//   - A node that was refused a key refuses it from memory until the window ends.
+//   - A node that was refused a key refuses it from memory until the limit allows a call.
 //
 // # Not guaranteed
 //
-// Windows do not slide. The end of one window and the start of the next can together allow almost
-// twice Max in a short time.
+// With a Max above 100, or during an outage, the end of one window and the start of the next can
+// together allow almost twice Max in a short time.
 //
 // # Failures
 //

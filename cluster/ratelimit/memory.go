@@ -29,7 +29,7 @@ type entry struct {
 	used   int64
 	ownEnd time.Duration
 
-	sharedEnd    time.Duration // end of the window in the database
+	sharedEnd    time.Duration // end of the window in the database; see grant.left
 	tokens       int64         // left from the last batch; valid until sharedEnd
 	refusedUntil time.Duration // the database has no tokens before this time
 	recheck      time.Duration // the last delay before asking again about pending tokens
@@ -52,6 +52,7 @@ type token struct {
 	rule              rule
 	entry             *entry
 	ownEnd, sharedEnd time.Duration // identify the windows in which it counts
+	stamp             int64         // identifies the token of a sliding rule
 }
 
 // A decision is one of four: a token; a refusal for the time wait; an order to request batch tokens
@@ -123,7 +124,7 @@ func (e *entry) spend(r rule, now time.Duration, from source) token {
 	}
 	e.used++
 	e.spent++
-	return token{from, r, e, e.ownEnd, e.sharedEnd}
+	return token{source: from, rule: r, entry: e, ownEnd: e.ownEnd, sharedEnd: e.sharedEnd}
 }
 
 // nextBatch returns about as many tokens as the node uses in a second, so that a node with little
@@ -166,7 +167,9 @@ func (m *memory) record(e *entry, r rule, g grant, responded bool) decision {
 	if wait := e.refusal(r, now); wait > 0 && !responded {
 		return decision{wait: wait}
 	}
-	return decision{token: e.spend(r, now, from)}
+	t := e.spend(r, now, from)
+	t.stamp = g.stamp
+	return decision{token: t}
 }
 
 // abandon ends a request that was not sent.
@@ -187,7 +190,9 @@ func (m *memory) giveBack(t token, reuse bool) {
 	defer m.mu.Unlock()
 	e := t.entry
 	if e.ownEnd == t.ownEnd {
-		e.used--
+		if e.used--; e.used == 0 {
+			e.ownEnd = 0 // the window begins with the first call that counts
+		}
 	}
 	if t.source == fromDatabase {
 		e.refusedUntil = 0

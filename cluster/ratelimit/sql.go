@@ -2,6 +2,7 @@ package ratelimit
 
 import (
 	"context"
+	"database/sql"
 	"errors"
 	"regexp"
 	"strings"
@@ -15,7 +16,8 @@ import (
 type grant struct {
 	tokens  int64
 	pending bool          // the window had pending tokens, which may be returned
-	left    time.Duration // until the window ends
+	left    time.Duration // until the window ends, or until a sliding rule allows a call
+	stamp   int64         // identifies the token of a sliding rule
 }
 
 // MySQL can return only one number from an upsert, so the column result packs a grant as
@@ -23,13 +25,15 @@ type grant struct {
 const maxGrant = 4095
 
 func unpack(result int64) grant {
-	return grant{result & maxGrant, result&4096 != 0, time.Duration(result/8192) * time.Millisecond}
+	return grant{tokens: result & maxGrant, pending: result&4096 != 0, left: time.Duration(result/8192) * time.Millisecond}
 }
 
 // statements are the SQL of one database.
 type statements struct {
 	mysql        bool
 	take, settle statement
+	slide        statement
+	settleSlide  string
 }
 
 // A statement has named parameters, which it may use more than once.
@@ -94,31 +98,37 @@ func newStatements(t *expiring.Table) statements {
 		}
 	}
 	s.take = newStatement(t, strings.NewReplacer(words...).Replace(take))
+	s.slide = newStatement(t, strings.NewReplacer(words...).Replace(slideText(t.Dialect)))
+	s.settleSlide = t.SQL(settleCallSQL)
 	return s
 }
 
 func (s *statements) takeTokens(ctx context.Context, q expiring.Querier, r rule, batch int64, pending bool) (grant, error) {
-	args := s.take.args(map[string]any{
+	if r.slides() {
+		return s.takeCall(ctx, q, r, pending)
+	}
+	result, err := s.upsert(ctx, q, s.take, map[string]any{
 		"name": r.name[:], "max": r.max, "interval": r.interval.Microseconds(),
 		"batch": batch, "pending": oneIf(pending),
 		"opened": (r.interval+time.Millisecond-1).Milliseconds()*8192 + batch,
 	})
-	var result int64
+	return unpack(result), err
+}
+
+// upsert runs a statement and returns the column result, which is never 0.
+func (s *statements) upsert(ctx context.Context, q expiring.Querier, st statement, values map[string]any) (result int64, err error) {
 	if s.mysql {
-		response, err := q.ExecContext(ctx, s.take.sql, args...)
-		if err == nil {
+		var response sql.Result
+		if response, err = q.ExecContext(ctx, st.sql, st.args(values)...); err == nil {
 			result, err = response.LastInsertId()
 		}
-		if err != nil {
-			return grant{}, err
-		}
-	} else if _, err := expiring.ScanRow(ctx, q, s.take.sql, args, &result); err != nil {
-		return grant{}, err
+	} else {
+		_, err = expiring.ScanRow(ctx, q, st.sql, st.args(values), &result)
 	}
-	if g := unpack(result); g.left > 0 {
-		return g, nil
+	if err == nil && result <= 0 {
+		err = errors.New("the database did not return the result of the statement")
 	}
-	return grant{}, errors.New("the database did not return the result of the statement")
+	return result, err
 }
 
 // settleToken ends a pending token whose window has the given time left. Any later window ends at

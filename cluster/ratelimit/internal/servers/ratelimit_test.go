@@ -110,7 +110,7 @@ func TestLimiter(t *testing.T) {
 		for name, test := range map[string]func(*testing.T, nodes){
 			"small limit": testSmallLimit, "keys": testKeys, "windows": testWindows, "batches": testBatches,
 			"failures": testFailures, "several limits": testSeveralLimits, "in flight": testAttemptInFlight,
-			"late success": testLateSuccess,
+			"late success": testLateSuccess, "boundary": testBoundary, "thresholds": testThresholds,
 		} {
 			t.Run(name, func(t *testing.T) { test(t, ns) })
 		}
@@ -145,6 +145,37 @@ func testKeys(t *testing.T, ns nodes) {
 	}
 	require.True(t, allow(t, ns[1], ratelimit.Limit{Key: "a", Max: 1, Interval: 9 * 365 * 24 * time.Hour}).Allowed)
 	require.Equal(t, 12, ns.allow(t, 4, hourly("unlimited", math.MaxInt)))
+}
+
+// One call, a burst shortly before its interval ends and another burst after it must not add up to
+// more than Max calls in any interval.
+func testBoundary(t *testing.T, ns nodes) {
+	limit := ratelimit.Limit{Key: "boundary", Max: 5, Interval: 300 * time.Millisecond}
+	var before, after []time.Time // of each allowed call
+	for _, burst := range []int{1, 6, 6} {
+		if len(before) > 0 {
+			<-time.After(limit.Interval * 6 / 10)
+		}
+		for i := range burst {
+			began := time.Now()
+			if i%2 == 0 && allow(t, ns[i%3], limit).Allowed || i%2 == 1 && attempt(t, ns[i%3], fail, limit) {
+				before, after = append(before, began), append(after, time.Now())
+			}
+		}
+	}
+	require.Greater(t, len(after), limit.Max, "the first call has stopped counting")
+	for i, end := range after[limit.Max:] {
+		require.GreaterOrEqual(t, end.Sub(before[i]), limit.Interval-time.Millisecond, "call %d", i)
+	}
+}
+
+// The largest sliding limit and the smallest one with windows are both exact.
+func testThresholds(t *testing.T, ns nodes) {
+	require.Equal(t, 100, ns.allow(t, 40, hourly("threshold", 100)))
+	limit := hourly("threshold", 101)
+	require.True(t, attempt(t, ns[0], succeed, limit))
+	require.True(t, attempt(t, ns[1], fail, limit))
+	require.Equal(t, 100, ns.allow(t, 40, limit))
 }
 
 func testWindows(t *testing.T, ns nodes) {

@@ -1,11 +1,13 @@
 -- One row per key. name is a hash of the key and the interval. used counts the tokens of the current
 -- window, and pending those of them that may be returned. result is the response to the last
--- request. expires_us ends the window, in microseconds since 1970 by the database's clock.
+-- request. expires_us ends the window, in microseconds since 1970 by the database's clock. A small
+-- limit lists its latest calls in calls instead of counting them, and expires with the last one.
 CREATE TABLE IF NOT EXISTS nines_rate_limits (
     name blob NOT NULL PRIMARY KEY,
     used integer NOT NULL,
     pending integer NOT NULL,
     result integer NOT NULL,
+    calls text NOT NULL DEFAULT '',
     expires_us integer NOT NULL
 ) WITHOUT ROWID;
 CREATE INDEX IF NOT EXISTS nines_rate_limits_expires ON nines_rate_limits (expires_us);

@@ -126,12 +126,8 @@ func (e endpoint) part(h *drainHandler, parts []*part) *part {
 		},
 		// SetKeepAlivesEnabled(false) would also close idle connections, which fails the requests
 		// that clients are just sending on them.
-		drain: func(context.Context) error { h.draining.Store(true); return nil },
-		shutdown: func(ctx context.Context) error {
-			deadline, _ := ctx.Deadline()
-			h.endStreams(min(streamGrace, time.Until(deadline)/(2*idleChecks)))
-			return server.Shutdown(ctx)
-		},
+		drain:    func(context.Context) error { h.draining.Store(true); return nil },
+		shutdown: func(ctx context.Context) error { return h.shutdown(ctx, server) },
 	}
 }
 
@@ -178,11 +174,16 @@ func (h *drainHandler) drainWith(ctx context.Context, node clusterNode) {
 	h.draining.Store(true)
 }
 
-func (h *drainHandler) endStreams(grace time.Duration) {
+// shutdown ends the streams and stops the server. The part of each listener calls it and waits, but
+// the server must run its RegisterOnShutdown functions only once.
+func (h *drainHandler) shutdown(ctx context.Context, server *http.Server) (err error) {
 	h.stopOnce.Do(func() {
-		h.grace = max(grace, time.Millisecond)
+		deadline, _ := ctx.Deadline()
+		h.grace = max(min(streamGrace, time.Until(deadline)/(2*idleChecks)), time.Millisecond)
 		h.cancel()
+		err = server.Shutdown(ctx)
 	})
+	return err
 }
 
 func (h *drainHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {

@@ -112,3 +112,19 @@ func TestServersStopTogether(t *testing.T) {
 		require.Equal(t, []string{"stopping after 1s", "stopping after 1s", "request", "request", "jobs"}, log.all())
 	})
 }
+
+// A hook such as func() { close(done) } panics if it runs twice.
+func TestServerWithTwoListenersShutsDownOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		log, server := make(journal, 10), &http.Server{}
+		server.RegisterOnShutdown(func() { log <- "hook" })
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		require.NoError(t, nines.Run(ctx, nines.Config{
+			Servers:   []*http.Server{server, server},
+			Listeners: []net.Listener{&pipes{closed: make(chan struct{})}, &pipes{closed: make(chan struct{})}},
+		}))
+		synctest.Wait()
+		require.Equal(t, []string{"hook"}, log.all())
+	})
+}

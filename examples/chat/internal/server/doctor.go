@@ -249,7 +249,10 @@ func examinePromotion(ctx context.Context, d *doctor, c settings.SqlSettings) {
 // examineSettings reports the errors of `chat config check` with which a server still starts.
 func (s *Server) examineSettings(d *doctor) {
 	c := s.config.Get()
-	for _, err := range []error{c.ServiceSettings.CheckSiteURL(), c.MessageExportSettings.CheckFormat()} {
+	for _, err := range []error{
+		c.ServiceSettings.CheckSiteURL(), c.MessageExportSettings.CheckFormat(),
+		c.ElasticsearchSettings.Check(), c.LogSettings.CheckFileLevel(),
+	} {
 		if err != nil {
 			d.add("settings", findingFail, "", "%v", err)
 		}

@@ -10,7 +10,6 @@ import (
 
 	"github.com/nines-go/nines/examples/chat/internal/export"
 	"github.com/nines-go/nines/examples/chat/internal/store"
-	"github.com/nines-go/nines/internal/health"
 	"github.com/nines-go/nines/jobs"
 )
 
@@ -37,14 +36,8 @@ func (s *Server) refuseExportFormat(ctx context.Context) error {
 	if s.db.Master().GetContext(ctx, &name, `SELECT name FROM nines_job_schedules WHERE name='export'`) != nil {
 		return refusal
 	}
-	s.log.Warn("exports are written as JSON lines", "error", refusal)
+	s.degrade("export", refusal, "exports are written as JSON lines until you change the setting and restart")
 	return nil
-}
-
-// checkExportFormat warns about a format that refuseExportFormat has let pass.
-func (s *Server) checkExportFormat(context.Context) error {
-	return health.Warning(s.cfg.MessageExportSettings.CheckFormat(),
-		"exports are written as JSON lines until you change the setting and restart")
 }
 
 func (s *Server) addExport() error {

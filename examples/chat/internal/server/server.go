@@ -10,6 +10,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/jmoiron/sqlx"
+
 	// The database/sql drivers of SqlSettings.DriverName.
 	_ "github.com/go-sql-driver/mysql"
 	_ "github.com/lib/pq"
@@ -69,6 +71,9 @@ type Server struct {
 	proof   *filestore.Proof
 	page    *console.Handler
 	parts   []any // for nines.Run and the console
+
+	degraded  []console.Card // see degrade
+	ownCounts *sqlx.DB       // nil while the limiter has its table in the database
 
 	extensions   *mirror.Mirror
 	extensionDir string // of this process alone
@@ -131,6 +136,9 @@ func (s *Server) Close() (err error) {
 	}
 	if s.search != nil {
 		err = errors.Join(err, s.search.Close())
+	}
+	if s.ownCounts != nil {
+		err = errors.Join(err, s.ownCounts.Close())
 	}
 	if s.extensionDir != "" {
 		err = errors.Join(err, os.RemoveAll(s.extensionDir))

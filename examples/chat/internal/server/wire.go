@@ -12,11 +12,10 @@ import (
 	"github.com/nines-go/nines"
 	"github.com/nines-go/nines/cluster"
 	"github.com/nines-go/nines/cluster/console"
-	"github.com/nines-go/nines/cluster/ratelimit"
 	"github.com/nines-go/nines/election"
 	"github.com/nines-go/nines/examples/chat/internal/api"
-	"github.com/nines-go/nines/examples/chat/internal/search"
 	"github.com/nines-go/nines/filestore"
+	"github.com/nines-go/nines/internal/health"
 	"github.com/nines-go/nines/jobs"
 	"github.com/nines-go/nines/wsfanout"
 	"github.com/nines-go/nines/wsfanout/outbox"
@@ -55,7 +54,7 @@ func (s *Server) wire(ctx context.Context, addr net.Addr) (err error) {
 	if err != nil {
 		return err
 	}
-	if s.limiter, err = ratelimit.Open(ctx, ratelimit.Config{DB: master, Logger: s.log}); err != nil {
+	if err = s.openLimiter(ctx); err != nil {
 		return err
 	}
 	s.proof, err = filestore.NewProof(filestore.ProofConfig{
@@ -71,9 +70,7 @@ func (s *Server) wire(ctx context.Context, addr net.Addr) (err error) {
 	if err != nil {
 		return err
 	}
-	if c := s.cfg.ElasticsearchSettings; c.EnableIndexing {
-		s.search = search.New(c, s.store, s.log)
-	}
+	s.openSearch()
 	s.api, err = api.New(api.Deps{
 		Config: s.config.Get, Access: access, Node: s.node, DB: s.db, Files: s.files, Hub: s.hub,
 		Outbox: s.outbox, Extensions: s.extensions, Log: s.log, Version: Version, Demo: s.opts.Demo,
@@ -173,15 +170,26 @@ func (s *Server) cards() []console.Card {
 	if x := s.search; x != nil {
 		cards = append(cards, console.Of("search", x.Stats, x.Check).WithReadiness(console.Advisory))
 	}
-	if s.cfg.MessageExportSettings.CheckFormat() != nil {
-		cards = append(cards, console.Card{Name: "export", Check: s.checkExportFormat, Readiness: console.Advisory})
-	}
 	if f := s.logs.File; f != nil {
-		cards = append(cards, console.Of("log file", f.Stats, f.Check).WithReadiness(console.Advisory))
+		cards = append(cards, console.Of("log file", f.Stats, s.checkLogFile).WithReadiness(console.Advisory))
 	}
 	if !s.cfg.ClusterSettings.Enable {
 		alone := console.Card{Name: "standalone", Check: s.checkAlone, Readiness: console.Advisory}
 		cards = append(cards, alone)
 	}
-	return cards
+	return append(cards, s.degraded...)
+}
+
+// degrade reports a feature that the server has started without. Its card is amber until a restart.
+func (s *Server) degrade(card string, err error, remedy string) {
+	s.log.Warn("a feature is limited", "feature", card, "error", err, "remedy", remedy)
+	check := func(context.Context) error { return health.Warning(err, remedy) }
+	s.degraded = append(s.degraded, console.Card{Name: card, Check: check, Readiness: console.Advisory})
+}
+
+func (s *Server) checkLogFile(ctx context.Context) error {
+	if err := s.config.Get().LogSettings.CheckFileLevel(); err != nil {
+		return health.Warning(err, "the file has the level INFO until you change the setting and reload")
+	}
+	return s.logs.File.Check(ctx)
 }

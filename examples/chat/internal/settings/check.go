@@ -26,7 +26,8 @@ func (c *Config) checkChange(previous *Config) error {
 
 func (c *Config) problems() []error {
 	errs := append(c.SqlSettings.checkDataSources(),
-		c.ServiceSettings.CheckSiteURL(), c.ClusterSettings.Check(), c.MessageExportSettings.CheckFormat())
+		c.ServiceSettings.CheckSiteURL(), c.ClusterSettings.Check(), c.MessageExportSettings.CheckFormat(),
+		c.ElasticsearchSettings.Check(), c.LogSettings.CheckFileLevel())
 	return slices.DeleteFunc(errs, func(err error) bool { return err == nil })
 }
 

@@ -2,6 +2,7 @@ package settings
 
 import (
 	"cmp"
+	"fmt"
 	"io"
 	"log/slog"
 	"os"
@@ -34,12 +35,18 @@ func (c LogSettings) Level() slog.Level {
 	return l
 }
 
+// CheckFileLevel returns an error if the file is on and FileLevel is not a level, in which case INFO
+// applies. Validate does not call it, because earlier releases ignored the setting.
+func (c LogSettings) CheckFileLevel() error {
+	if _, err := level(c.FileLevel); err == nil || !c.EnableFile {
+		return nil
+	}
+	return fmt.Errorf("LogSettings.FileLevel %q is not a level: use DEBUG, INFO, WARN or ERROR", c.FileLevel)
+}
+
 func (c LogSettings) validateFile(bad fault) {
 	if !c.EnableFile {
 		return
-	}
-	if _, err := level(c.FileLevel); err != nil {
-		bad("LogSettings.FileLevel", is(c.FileLevel)+" is not a level", "use DEBUG, INFO, WARN or ERROR")
 	}
 	if n := c.FileMaxSizeMB; n < 0 || n > 1<<20 {
 		bad("LogSettings.FileMaxSizeMB", is(strconv.Itoa(n))+" is out of range", "use 1 to 1048576, or 0 for 100")

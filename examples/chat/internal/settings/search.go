@@ -2,6 +2,7 @@ package settings
 
 import (
 	"crypto/tls"
+	"errors"
 	"fmt"
 	"math"
 	"regexp"
@@ -40,9 +41,15 @@ func (e ElasticsearchSettings) TLS() (*tls.Config, error) {
 
 var indexPrefix = regexp.MustCompile(`^([a-z0-9][a-z0-9._-]{0,199})?$`)
 
-func (e ElasticsearchSettings) validate(bad fault) {
+// Check returns the errors that keep an enabled engine from being used. Validate does not call it,
+// because earlier releases ignored the section.
+func (e ElasticsearchSettings) Check() error {
 	if !e.EnableIndexing {
-		return
+		return nil
+	}
+	var errs []error
+	bad := func(setting, what, remedy string) {
+		errs = append(errs, fmt.Errorf("%s %s: %s", setting, what, remedy))
 	}
 	if !isOrigin(e.ConnectionURL, true) {
 		bad("ElasticsearchSettings.ConnectionURL", "is not a URL", `write it as "https://search.example.com:9200"`)
@@ -53,4 +60,5 @@ func (e ElasticsearchSettings) validate(bad fault) {
 	}
 	inRange(bad, "ElasticsearchSettings.RequestTimeoutSeconds", e.RequestTimeoutSeconds, 1, 86400)
 	inRange(bad, "ElasticsearchSettings.BatchSize", e.BatchSize, 1, math.MaxInt32)
+	return errors.Join(errs...)
 }

@@ -34,7 +34,6 @@ func (c *Config) Validate() error {
 	c.validateStorage(bad)
 	c.DirectorySettings.validate(bad)
 	c.LdapSettings.validate(bad)
-	c.ElasticsearchSettings.validate(bad)
 	c.LogSettings.validateFile(bad)
 	if _, err := level(c.LogSettings.ConsoleLevel); err != nil {
 		bad("LogSettings.ConsoleLevel", is(c.LogSettings.ConsoleLevel)+" is not a level", "use DEBUG, INFO, WARN or ERROR")

@@ -102,6 +102,11 @@ func (p *Proxy) forward(w http.ResponseWriter, r *http.Request, s State) error {
 	if err == nil {
 		return nil
 	}
+	if x.upload != nil && x.upload.tooLarge.Load() && !x.started {
+		x.closeAfterUpload()
+		http.Error(w, "election: the request's body is too large", http.StatusRequestEntityTooLarge)
+		return nil
+	}
 	if r.Context().Err() == nil {
 		p.failed.Add(1)
 	}
@@ -128,10 +133,9 @@ func (x *exchange) roundTrip(term uint64) (*http.Response, error) {
 		out.Body, out.ContentLength = io.NopCloser(bytes.NewReader(body.data)), r.ContentLength
 	} else if r.ContentLength != 0 {
 		x.upload = &upload{body: r.Body, wire: wire, wanted: make(chan struct{}), done: make(chan struct{})}
-		out.Body, out.ContentLength, out.Trailer = x.upload, r.ContentLength, r.Trailer
-		if out.Header.Set("Expect", "100-continue"); r.ContentLength < 0 || len(r.Trailer) > 0 {
-			out.ContentLength, out.TransferEncoding = -1, []string{"chunked"}
-		}
+		// The body is chunked, because middleware may have replaced it with one of another length.
+		out.Body, out.ContentLength, out.TransferEncoding, out.Trailer = x.upload, -1, []string{"chunked"}, r.Trailer
+		out.Header.Set("Expect", "100-continue")
 		go x.upload.send(out)
 	}
 	if x.upload == nil {
@@ -303,12 +307,13 @@ func (x *exchange) close() {
 
 // An upload streams a request's body to the leader, beside the response.
 type upload struct {
-	body    io.Reader
-	wire    *requestWriter
-	wanted  chan struct{} // closed when the body may be read
-	started bool          // wanted is closed
-	ended   atomic.Bool   // the body has been read whole
-	done    chan struct{} // closed when send has returned
+	body     io.Reader
+	wire     *requestWriter
+	wanted   chan struct{} // closed when the body may be read
+	started  bool          // wanted is closed
+	ended    atomic.Bool   // the body has been read whole
+	tooLarge atomic.Bool   // the body has exceeded the limit of an http.MaxBytesReader
+	done     chan struct{} // closed when send has returned
 }
 
 func (u *upload) send(out *http.Request) {
@@ -337,6 +342,9 @@ func (u *upload) Read(p []byte) (int, error) {
 	}
 	n, err := u.body.Read(p)
 	u.ended.Store(err == io.EOF)
+	if _, ok := errors.AsType[*http.MaxBytesError](err); ok {
+		u.tooLarge.Store(true)
+	}
 	return n, err
 }
 

@@ -54,6 +54,9 @@ func encodeOrigin(r *http.Request, term uint64) string {
 	if r.URL.ForceQuery {
 		add("forcequery", "1")
 	}
+	if r.ContentLength > 0 {
+		add("length", strconv.FormatInt(r.ContentLength, 10))
+	}
 	add("expect", r.Header.Get("Expect"))
 	if local, ok := r.Context().Value(http.LocalAddrContextKey).(net.Addr); ok {
 		add("local", local.String())
@@ -90,6 +93,10 @@ func restoreOrigin(r *http.Request) (_ *http.Request, term uint64, err error) {
 	}
 	if major, minor, ok := http.ParseHTTPVersion(v.Get("proto")); ok {
 		r.Proto, r.ProtoMajor, r.ProtoMinor = v.Get("proto"), major, minor
+	}
+	if length, err := strconv.ParseInt(v.Get("length"), 10, 64); err == nil && r.ContentLength < 0 {
+		r.ContentLength, r.TransferEncoding = length, nil
+		r.Header.Set("Content-Length", v.Get("length"))
 	}
 	delete(r.Header, originHeader)
 	if r.Header["Expect"] = v["expect"]; !v.Has("expect") {

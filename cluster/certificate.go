@@ -27,7 +27,7 @@ type certificateWatch struct {
 	id        *seal.Identity
 	log       *slog.Logger
 	peers     func() []Member // those with a direct link
-	handshake func(ctx context.Context, addr string) error
+	handshake func(ctx context.Context, id string) error
 
 	finding atomic.Pointer[Reason] // nil if all is well
 
@@ -113,7 +113,7 @@ func (w *certificateWatch) confirm(ctx context.Context) (refusedBy []string) {
 	errs := make([]error, len(peers))
 	var wg sync.WaitGroup
 	for i, m := range peers {
-		wg.Go(func() { errs[i] = w.handshake(ctx, m.Addr) })
+		wg.Go(func() { errs[i] = w.handshake(ctx, m.ID) })
 	}
 	wg.Wait()
 	w.unconfirmed = nil

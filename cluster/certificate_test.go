@@ -6,6 +6,7 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"crypto/x509/pkix"
+	"database/sql"
 	"errors"
 	"sync/atomic"
 	"testing"
@@ -15,6 +16,7 @@ import (
 
 	"github.com/nines-go/nines/cluster"
 	"github.com/nines-go/nines/cluster/clustertest"
+	"github.com/nines-go/nines/internal/lab"
 	"github.com/nines-go/nines/internal/timing"
 )
 
@@ -52,7 +54,7 @@ func (n *certifiedNode) trust(authorities ...*tls.Certificate) {
 	n.roots.Store(pool)
 }
 
-func startCertified(t *testing.T, network *clustertest.Network, name string, ca *tls.Certificate, lifetime time.Duration) *certifiedNode {
+func startCertified(t *testing.T, network *clustertest.Network, name string, ca *tls.Certificate, lifetime time.Duration, changes ...func(*cluster.Config)) *certifiedNode {
 	n, cfg := &certifiedNode{}, network.Config(name)
 	n.cert.Store(certify(t, ca, name, lifetime))
 	n.trust(ca)
@@ -64,6 +66,9 @@ func startCertified(t *testing.T, network *clustertest.Network, name string, ca 
 			return nil, errors.New("the agent is down")
 		},
 		GetRoots: func() (*x509.CertPool, error) { return n.roots.Load(), nil },
+	}
+	for _, change := range changes {
+		change(&cfg)
 	}
 	node, err := cluster.New(cfg)
 	require.NoError(t, err)
@@ -139,5 +144,21 @@ func TestUnusableRenewalIsReported(t *testing.T) {
 		b.trust(ca, other)
 		a.reports(t, cluster.Green, "")
 		require.Zero(t, a.Stats().Reconnections)
+	})
+}
+
+func TestRefusedRenewalIsReportedWithoutPorts(t *testing.T) {
+	simulated(t, func(t *testing.T, network *clustertest.Network) {
+		db, err := sql.Open(lab.SQLite(t))
+		require.NoError(t, err)
+		t.Cleanup(func() { db.Close() })
+		db.SetMaxOpenConns(1)
+		only := func(c *cluster.Config) { c.SQLLinks = &cluster.SQLLinks{DB: db, Only: true} }
+		ca, other := certify(t, nil, "ca", time.Hour), certify(t, nil, "other", time.Hour)
+		a, b := startCertified(t, network, "a", ca, time.Hour, only), startCertified(t, network, "b", ca, time.Hour, only)
+		agree(t, a.running, b.running)
+		a.trust(ca, other)
+		a.cert.Store(certify(t, other, "a", time.Hour))
+		a.reports(t, cluster.Red, "new certificate is refused by b")
 	})
 }

@@ -50,17 +50,18 @@ func (n *Node) judgeSelf(fn func() []Reason) {
 	})
 }
 
-// directPeers returns the other members that have an address and a link without a relay.
+// directPeers returns the other members that have a link without a relay.
 func (n *Node) directPeers() []Member {
 	self := n.ID()
 	return slices.DeleteFunc(n.Members(), func(m Member) bool {
-		return m.ID == self || !m.Linked || m.Relay != "" || m.Addr == ""
+		return m.ID == self || !m.Linked || m.Relay != ""
 	})
 }
 
-// handshake tests whether the process at addr accepts this node's credentials.
-func (n *Node) handshake(ctx context.Context, addr string) error {
-	raw, err := n.cfg.Network.Dial(ctx, addr)
+// handshake tests whether a member accepts this node's credentials. It takes the address from the
+// roster, because Member.Addr is empty for a node without a port.
+func (n *Node) handshake(ctx context.Context, id string) error {
+	raw, err := n.cfg.Network.Dial(ctx, n.roster.member(id).Addr)
 	if err != nil {
 		return err
 	}

@@ -270,9 +270,9 @@ func (e *Endpoint) closeChannelLocked(c *channel, cause error) {
 	delete(e.channels, c.in)
 	if !c.openingDue {
 		e.garbage = append(e.garbage, c.leftovers()...)
-	}
-	if c.open && cause != errReset {
-		e.lastRows = append(e.lastRows, c.lastRow())
+		if cause != errReset { // even a peer that has not responded may have accepted the channel
+			e.lastRows = append(e.lastRows, c.lastRow())
+		}
 	}
 	e.signalLocked()
 }

@@ -26,7 +26,7 @@ var faults = map[string]func(g *group, n *node){
 	"rejected": func(g *group, n *node) {
 		g.net.DropUDP(n.name)
 		g.net.Refuse(n.name)
-		for _, other := range []string{"a", "b"} {
+		for _, other := range names(5) {
 			if other != n.name {
 				g.net.RefuseOneWay(n.name, other)
 			}
@@ -38,13 +38,16 @@ var faults = map[string]func(g *group, n *node){
 func TestFallbackBridgesAFaultAndReturnsToTCP(t *testing.T) {
 	for name, inject := range faults {
 		t.Run(name, func(t *testing.T) {
+			if name != "partition" {
+				onlyFull(t)
+			}
 			simulate(t, cluster.SQLLinks{}, func(g *group, _ named) {
 				nodes := g.start("a", "b")
 				a, b := nodes[0], nodes[1]
 				stop := g.traffic(time.Second/2, 2000)
 				time.Sleep(time.Second)
 				inject(g, b)
-				for range 60 {
+				for range pick(25, 60) {
 					time.Sleep(100 * time.Millisecond)
 					require.True(g.t, a.ready() && b.ready())
 				}
@@ -64,6 +67,7 @@ func TestFallbackBridgesAFaultAndReturnsToTCP(t *testing.T) {
 
 // The links between nodes that are not neighbors are idle, so only the sender notices a stall.
 func TestLinksBehindAnMTUBlackHoleMoveTogether(t *testing.T) {
+	onlyFull(t)
 	simulate(t, cluster.SQLLinks{}, func(g *group, _ named) {
 		nodes := g.start("a", "b", "c", "d", "e")
 		slices.SortFunc(nodes, func(a, b *node) int { return strings.Compare(a.ID(), b.ID()) })
@@ -100,7 +104,7 @@ func TestPeerRelayComesBeforeTheTable(t *testing.T) {
 
 func TestFallbackWritesNothingWhileTCPWorks(t *testing.T) {
 	simulate(t, cluster.SQLLinks{}, func(g *group, _ named) {
-		a := g.start("a", "b", "c")[0]
+		a := g.start(names(pick(2, 3))...)[0]
 		time.Sleep(2 * time.Second)
 		stop, before := g.traffic(100*time.Millisecond, 200), a.Stats()
 		time.Sleep(5 * time.Second)
@@ -123,6 +127,7 @@ func TestDatabaseOutageDoesNotDelayDetectionOnTCP(t *testing.T) {
 }
 
 func TestOutageBehindARejectingFirewallIsNoDeath(t *testing.T) {
+	onlyFull(t)
 	simulate(t, cluster.SQLLinks{}, func(g *group, _ named) {
 		nodes := g.start("a", "b")
 		stop := g.traffic(time.Second, 200)
@@ -172,8 +177,10 @@ func TestFallbackGivesUpAnExhaustedBudget(t *testing.T) {
 		require.Contains(g.t, a.finding(), "stopped using the database")
 		require.Equal(g.t, cluster.FateFailed, a.Fate(b.ID()))
 		require.Equal(g.t, cluster.FateFailed, b.Fate(a.ID()))
-		time.Sleep(25 * time.Second)
-		g.await(true, a, b)
+		if full() {
+			time.Sleep(25 * time.Second)
+			g.await(true, a, b)
+		}
 	})
 }
 
@@ -182,7 +189,7 @@ func TestNodesWithAndWithoutPortsWorkTogether(t *testing.T) {
 		a, b := g.add("a", nil), g.add("b", func(c *cluster.Config) { c.SQLLinks.Only = true })
 		g.await(true, a, b)
 		stop := g.traffic(time.Second, 200)
-		time.Sleep(4 * time.Second)
+		time.Sleep(pick(time.Second, 4*time.Second))
 		stop()
 		require.Empty(g.t, append(a.Status().Reasons, b.Status().Reasons...))
 	})

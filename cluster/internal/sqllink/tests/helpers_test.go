@@ -26,6 +26,29 @@ import (
 	"github.com/nines-go/nines/internal/timing"
 )
 
+// full reports whether the full forms of the tests run. Each simulated second costs real
+// statements, so by default the tests have fewer cases, nodes and seconds.
+func full() bool { return timing.Long() || lab.AllEngines() }
+
+// pick returns the value for the current form of a test.
+func pick[T any](short, long T) T {
+	if full() {
+		return long
+	}
+	return short
+}
+
+// onlyFull skips a test that has no short form.
+func onlyFull(t *testing.T) {
+	t.Helper()
+	if !full() {
+		t.Skip("it runs with NINES_CHAOS=1 or NINES_ENGINES=all")
+	}
+}
+
+// names returns the names of n nodes.
+func names(n int) []string { return []string{"a", "b", "c", "d", "e"}[:n] }
+
 // group is a cluster on a simulated network and a real database.
 type group struct {
 	t     *testing.T
@@ -48,6 +71,7 @@ type node struct {
 type faultyDB struct {
 	cluster.DB
 	down  atomic.Bool
+	mute  atomic.Bool  // only writes fail
 	delay atomic.Int64 // of each statement
 }
 
@@ -55,7 +79,7 @@ var errDown = errors.New("the database is down")
 
 func (db *faultyDB) ExecContext(ctx context.Context, query string, args ...any) (sql.Result, error) {
 	time.Sleep(time.Duration(db.delay.Load()))
-	if db.down.Load() {
+	if db.down.Load() || db.mute.Load() {
 		return nil, errDown
 	}
 	return db.DB.ExecContext(ctx, query, args...)

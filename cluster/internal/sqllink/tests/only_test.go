@@ -3,18 +3,20 @@ package tests
 import (
 	"bytes"
 	"database/sql"
+	"net/netip"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines/cluster"
+	"github.com/nines-go/nines/cluster/internal/sqllink"
 	"github.com/nines-go/nines/internal/timing"
 )
 
 func TestIdleNodesAreGreenAndQuiet(t *testing.T) {
 	simulate(t, cluster.SQLLinks{Only: true}, func(g *group, db named) {
-		nodes := g.start("a", "b", "c", "d", "e")
+		nodes := g.start(names(pick(2, 5))...)
 		time.Sleep(3 * time.Second)
 		before := nodes[0].Stats()
 		time.Sleep(5 * time.Second)
@@ -26,12 +28,13 @@ func TestIdleNodesAreGreenAndQuiet(t *testing.T) {
 			require.Empty(g.t, n.Addr()+n.member(nodes[0]).Addr)
 		}
 		require.True(g.t, nodes[1].member(nodes[0]).Database)
-		require.NoError(g.t, nodes[4].Shutdown(g.t.Context()))
-		require.Equal(g.t, cluster.FateLeft, nodes[0].Fate(nodes[4].ID()))
+		require.NoError(g.t, nodes[1].Shutdown(g.t.Context()))
+		require.Equal(g.t, cluster.FateLeft, nodes[0].Fate(nodes[1].ID()))
 	})
 }
 
 func TestPollingSpeedsUpUnderTraffic(t *testing.T) {
+	onlyFull(t)
 	simulate(t, cluster.SQLLinks{Only: true}, func(g *group, _ named) {
 		nodes := g.start("a", "b")
 		var times timing.Times
@@ -63,9 +66,12 @@ func TestSharedOutageFailsNoMember(t *testing.T) {
 		"rewound":   `DELETE FROM nines_links; INSERT INTO nines_links SELECT * FROM earlier`,
 	} {
 		t.Run(name, func(t *testing.T) {
+			if name != "emptied" {
+				onlyFull(t)
+			}
 			simulate(t, cluster.SQLLinks{Only: true}, func(g *group, db named) {
-				nodes := g.start("a", "b", "c")
-				stop := g.traffic(300*time.Millisecond, 200)
+				nodes := g.start(names(pick(2, 3))...)
+				stop := g.traffic(pick(2*time.Second, 300*time.Millisecond), 200)
 				_, err := db.Exec(`CREATE TABLE earlier AS SELECT * FROM nines_links`)
 				require.NoError(g.t, err)
 				time.Sleep(1500 * time.Millisecond)
@@ -92,11 +98,11 @@ func TestSharedOutageFailsNoMember(t *testing.T) {
 
 func TestOwnOutageIsNotCountedAgainstPeers(t *testing.T) {
 	simulate(t, cluster.SQLLinks{Only: true}, func(g *group, _ named) {
-		nodes := g.start("a", "b", "c")
-		c := nodes[2]
+		nodes := g.start(names(pick(2, 3))...)
+		c := nodes[1]
 		c.db.down.Store(true)
 		time.Sleep(8 * time.Second)
-		require.Len(g.t, c.Alive(), 3)
+		require.Len(g.t, c.Alive(), len(nodes))
 		require.Equal(g.t, cluster.FateFailed, nodes[0].Fate(c.ID()))
 		c.db.down.Store(false)
 		g.await(true, nodes...)
@@ -105,6 +111,7 @@ func TestOwnOutageIsNotCountedAgainstPeers(t *testing.T) {
 }
 
 func TestSlowDatabaseFailsOnlyTheMemberThatCrashed(t *testing.T) {
+	onlyFull(t)
 	simulate(t, cluster.SQLLinks{Only: true}, func(g *group, _ named) {
 		nodes := g.start("a", "b", "c")
 		a, c := nodes[0], nodes[2]
@@ -121,6 +128,7 @@ func TestSlowDatabaseFailsOnlyTheMemberThatCrashed(t *testing.T) {
 }
 
 func TestMemberReturnsPromptlyOnASlowDatabase(t *testing.T) {
+	onlyFull(t)
 	for _, delay := range []time.Duration{40 * time.Millisecond, 120 * time.Millisecond} {
 		simulate(t, cluster.SQLLinks{Only: true}, func(g *group, _ named) {
 			nodes := g.start("a", "b", "c")
@@ -135,6 +143,35 @@ func TestMemberReturnsPromptlyOnASlowDatabase(t *testing.T) {
 			require.Less(g.t, time.Since(began), 2*time.Second+40*delay)
 		})
 	}
+}
+
+// A process that accepts a channel just as the opener gives it up must not go on using it.
+func TestChannelThatIsAcceptedTooLateIsClosed(t *testing.T) {
+	simulate(t, cluster.SQLLinks{}, func(g *group, db named) {
+		start := func(addr netip.AddrPort, db sqllink.DB) *sqllink.Endpoint {
+			e := sqllink.Start(sqllink.Config{
+				DB: db, Cluster: "c", Addr: addr, Logger: quiet, BytesPerSecond: 1 << 20, MaxTableBytes: 1 << 30,
+				StallAfter: time.Second, MayOpen: func(netip.AddrPort) bool { return true },
+			})
+			g.t.Cleanup(e.Close)
+			time.Sleep(time.Second / 2)
+			return e
+		}
+		addrA, addrB := netip.MustParseAddrPort("[100::a]:1"), netip.MustParseAddrPort("[100::b]:1")
+		late := &faultyDB{DB: db}
+		a, b := start(addrA, db), start(addrB, late)
+		late.mute.Store(true)
+		a.Send([]byte("ping"), addrB)
+		time.Sleep(5 * time.Second)
+		late.mute.Store(false)
+		time.Sleep(time.Second / 2)
+		c, err := b.Dial(timing.Context(g.t), addrA)
+		require.NoError(g.t, err)
+		_, err = c.Write([]byte("hello"))
+		require.NoError(g.t, err)
+		time.Sleep(time.Second / 2)
+		require.True(g.t, a.Connected(addrB))
+	})
 }
 
 func TestTableStaysSmallWhenAReceiverDies(t *testing.T) {
@@ -156,6 +193,7 @@ func TestTableStaysSmallWhenAReceiverDies(t *testing.T) {
 }
 
 func TestBudgetDelaysMessagesWithoutFailingMembers(t *testing.T) {
+	onlyFull(t)
 	const budget = 128 << 10
 	simulate(t, cluster.SQLLinks{Only: true, MaxBytesPerSecond: budget}, func(g *group, _ named) {
 		a := g.start("a", "b")[0]
@@ -170,7 +208,7 @@ func TestBudgetDelaysMessagesWithoutFailingMembers(t *testing.T) {
 func TestMalformedRowsAreDeleted(t *testing.T) {
 	simulate(t, cluster.SQLLinks{Only: true}, func(g *group, db named) {
 		g.start("a", "b")
-		stop := g.traffic(200*time.Millisecond, 200)
+		stop := g.traffic(pick(time.Second, 200*time.Millisecond), 200)
 		time.Sleep(time.Second)
 		_, err := db.Exec(`INSERT INTO nines_links SELECT channel, max(seq)+1, 0, x'ff' FROM nines_links GROUP BY channel`)
 		require.NoError(g.t, err)

@@ -99,7 +99,7 @@ func deliver(t *testing.T, from *wsfanout.Hub, topic string, to *wsfanout.Subscr
 
 func TestHubsDeliverQuicklyAndIdleQuietly(t *testing.T) {
 	simulate(t, cluster.SQLLinks{Only: true}, func(g *group, _ named) {
-		t, a := g.t, g.start("a", "b", "c")[0]
+		t, a := g.t, g.start(names(pick(2, 3))...)[0]
 		hubs := runHubs(g)
 		var times timing.Times
 		for _, topic := range []string{"x", "y", "z"} {
@@ -112,6 +112,9 @@ func TestHubsDeliverQuicklyAndIdleQuietly(t *testing.T) {
 			}
 		}
 		require.LessOrEqual(t, times.Quantile(0.5), 25*time.Millisecond)
+		if !full() {
+			return
+		}
 		time.Sleep(2 * time.Second)
 		before := a.Stats().SQLStatements
 		time.Sleep(10 * time.Second)
@@ -120,7 +123,8 @@ func TestHubsDeliverQuicklyAndIdleQuietly(t *testing.T) {
 }
 
 func TestSubscriberSeesNoGapInAFault(t *testing.T) {
-	for _, fault := range []string{"partition", "mtu"} {
+	onlyFull(t)
+	for _, fault := range []string{"partition", "mtu", "rejected"} {
 		t.Run(fault, func(t *testing.T) {
 			simulate(t, cluster.SQLLinks{}, func(g *group, _ named) {
 				t, nodes := g.t, g.start("a", "b", "c", "d", "e")
@@ -148,6 +152,9 @@ func TestCacheIsNeverStale(t *testing.T) {
 		"own outage": {true, func(_ *group, n *node) { n.db.down.Store(true) }},
 	} {
 		t.Run(name, func(t *testing.T) {
+			if !test.only {
+				onlyFull(t)
+			}
 			simulate(t, cluster.SQLLinks{Only: test.only}, func(g *group, _ named) {
 				for _, name := range []string{"a", "b", "c"} {
 					g.add(name, func(c *cluster.Config) { c.Discovery = cluster.SQLDiscovery(c.SQLLinks.DB.(cluster.DB)) })
@@ -166,7 +173,7 @@ func TestCacheIsNeverStale(t *testing.T) {
 					caches = append(caches, c)
 				}
 				confirmed := 0
-				for round := range 8 {
+				for round := range pick(3, 8) {
 					_, err := caches[2].Get(t.Context(), "key")
 					require.NoError(t, err)
 					if round == 0 {

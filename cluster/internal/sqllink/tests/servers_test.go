@@ -12,6 +12,7 @@ import (
 	"github.com/nines-go/nines/cluster"
 	"github.com/nines-go/nines/dbrouter"
 	"github.com/nines-go/nines/internal/lab"
+	"github.com/nines-go/nines/internal/migrate"
 	"github.com/nines-go/nines/internal/timing"
 )
 
@@ -41,7 +42,7 @@ func requireEcho(t *testing.T, from, to *node, size int) {
 // that a crashed process has left.
 func requireLinksWork(t *testing.T, db named) {
 	_, a, b := startPair(t, db, cluster.SQLLinks{DB: db.DB})
-	requireEcho(t, a, b, 1<<20)
+	requireEcho(t, a, b, pick(64<<10, 1<<20))
 	_, err := db.Exec(`INSERT INTO nines_links VALUES (2, 1, 1000, 'left')`)
 	require.NoError(t, err)
 	b.kill()
@@ -61,12 +62,13 @@ func TestOnServers(t *testing.T) {
 			db := open(t, "pgx", dsn)
 			_, a, b := startPair(t, db, cluster.SQLLinks{DB: db})
 			timing.Eventually(t, func() bool { return number(t, db, listeners) >= 2 })
-			requireEcho(t, a, b, 1<<20)
+			requireEcho(t, a, b, pick(64<<10, 1<<20))
 			a.kill()
 			b.kill()
 			timing.Eventually(t, func() bool { return db.Stats().InUse == 0 })
 		},
 		"pgbouncer": func(t *testing.T) {
+			onlyFull(t)
 			dsn := lab.PgBouncer(t, lab.Postgres(t, 0)).DSN(0)
 			pq, pgx := open(t, "postgres", dsn+" binary_parameters=yes"), open(t, "pgx", dsn+" default_query_exec_mode=exec")
 			g, a, _ := startPair(t, pq, cluster.SQLLinks{DB: pgx.DB})
@@ -82,10 +84,14 @@ func TestOnServers(t *testing.T) {
 		"other packages": testOtherPackages,
 		"old snapshot":   testOldSnapshot,
 		"exhausted pool": testExhaustedPool,
+		"least rights":   testLeastRights,
 		"failover":       testFailover,
 	}
 	for name, create := range lab.Databases() {
 		tests[name] = func(t *testing.T) {
+			if name == "mysql8" || name == "sqlite" { // the simulated tests use SQLite
+				onlyFull(t)
+			}
 			driver, dsn := create(t)
 			requireLinksWork(t, open(t, driver, dsn))
 		}
@@ -166,9 +172,34 @@ func testExhaustedPool(t *testing.T) {
 	requireEcho(t, a, b, 100)
 }
 
+// testLeastRights uses a role without DDL rights and a pool of one connection. The schema is applied
+// while the nodes are waiting for it.
+func testLeastRights(t *testing.T) {
+	onlyFull(t)
+	driver, dsn := lab.Database(t)
+	owner, role := open(t, driver, dsn), "links_"+strings.ToLower(rand.Text())
+	_, err := owner.Exec(`REVOKE CREATE ON SCHEMA public FROM PUBLIC; CREATE ROLE ` + role + `;
+		ALTER DEFAULT PRIVILEGES GRANT SELECT, INSERT, DELETE, TRUNCATE ON TABLES TO ` + role)
+	require.NoError(t, err)
+	t.Cleanup(func() { _, _ = owner.Exec(`DROP OWNED BY ` + role + `; DROP ROLE ` + role) })
+	db := open(t, "pgx", dsn+" role="+role)
+	db.SetMaxOpenConns(1)
+	g := newGroup(t, cluster.SQLLinks{DB: db, Only: true, MaxTableBytes: 2 << 20})
+	a, b := g.add("a", patient), g.add("b", patient)
+	timing.Eventually(t, func() bool { return strings.Contains(a.finding(), "permission denied") })
+	require.NoError(t, migrate.Apply(t.Context(), owner, "cluster_links", cluster.SQLLinksMigrations()))
+	g.await(true, a, b)
+	requireEcho(t, a, b, 1<<20)
+	timing.Eventually(t, func() bool {
+		requireEcho(t, a, b, 16<<10)
+		return number(t, owner, `SELECT pg_total_relation_size('nines_links')`) < 1<<20
+	})
+}
+
 // testFailover promotes a standby, on which the table is empty. One node uses the router's master,
 // and the other its handle that sends reads to replicas.
 func testFailover(t *testing.T) {
+	onlyFull(t)
 	servers := lab.Postgres(t, 1)
 	cfg := dbrouter.Config{DriverName: "pgx", DataSource: servers.DSN(0), DataSourceReplicas: []string{servers.DSN(1)}}
 	router, err := dbrouter.Open(t.Context(), cfg)

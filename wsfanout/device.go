@@ -103,10 +103,7 @@ func (d *deviceCursor) read(ctx context.Context) error {
 // claim stores the subscription's first cursor in place of that of an ended connection.
 func (d *deviceCursor) claim(ctx context.Context, at string) error {
 	d.acked, d.saved = at, at // Subscribe has not returned, so nothing calls ack.
-	return d.update(ctx, func(r *deviceRecord) {
-		r.replaceEnded(d.ended)
-		r.set(d.connID, at, time.Now())
-	})
+	return d.update(ctx, func(r *deviceRecord) { r.claim(d.connID, at, d.ended, time.Now()) })
 }
 
 // update changes the stored record, and starts over if another subscription has changed it first.

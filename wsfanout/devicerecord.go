@@ -29,7 +29,7 @@ type deviceRecord struct {
 type deviceClient struct {
 	Conn   string `json:"conn"`
 	Cursor string `json:"cursor"`
-	Saved  int64  `json:"saved"`            // in Unix milliseconds
+	Saved  int64  `json:"saved"`            // when it was reached, in Unix milliseconds
 	Passed int64  `json:"passed,omitempty"` // when another client first moved beyond it, or 0
 }
 
@@ -55,13 +55,25 @@ func (c deviceClient) cursor() cursor.Cursor {
 }
 
 // compare orders clients by their progress. Offsets start over when the cluster loses a topic, so
-// they decide only within an epoch.
+// they decide only within an epoch. Otherwise a client that has received messages of the other's
+// epoch has moved on from it. If that does not decide either, the time does.
 func (c deviceClient) compare(other deviceClient) int {
 	byTime := cmp.Compare(c.Saved, other.Saved)
-	if a, b := c.cursor().Pos, other.cursor().Pos; a.Epoch == b.Epoch {
-		return cmp.Or(cmp.Compare(a.Offset, b.Offset), byTime)
+	a, b := c.cursor(), other.cursor()
+	if a.Pos.Epoch == b.Pos.Epoch {
+		return cmp.Or(cmp.Compare(a.Pos.Offset, b.Pos.Offset), byTime)
 	}
-	return byTime
+	switch aLeft, bLeft := hasSeen(a, b.Pos.Epoch), hasSeen(b, a.Pos.Epoch); {
+	case aLeft == bLeft:
+		return byTime
+	case aLeft:
+		return 1
+	}
+	return -1
+}
+
+func hasSeen(c cursor.Cursor, epoch cursor.Term) bool {
+	return slices.ContainsFunc(c.Seen, func(p cursor.Position) bool { return p.Epoch == epoch })
 }
 
 func (c deviceClient) abandoned(now time.Time) bool {
@@ -101,6 +113,20 @@ func (r *deviceRecord) set(conn, at string, now time.Time) {
 	r.Clients = slices.DeleteFunc(r.Clients, func(c deviceClient) bool { return c.Conn == conn || c.abandoned(now) })
 	r.Clients = append(r.Clients, deviceClient{Conn: conn, Cursor: at, Saved: now.UnixMilli()})
 	r.Clients = r.Clients[max(0, len(r.Clients)-maxDeviceClients):]
+}
+
+// claim is set for a new subscription, which takes the place of an ended one. A cursor that it
+// has taken from the record keeps its time, so that it does not seem to be ahead of the others.
+func (r *deviceRecord) claim(conn, at string, ended map[string]bool, now time.Time) {
+	reached, pos := now.UnixMilli(), deviceClient{Cursor: at}.cursor().Pos
+	for _, c := range r.Clients {
+		if c.cursor().Pos == pos {
+			reached = min(reached, c.Saved)
+		}
+	}
+	r.replaceEnded(ended)
+	r.set(conn, at, now)
+	r.Clients[len(r.Clients)-1].Saved = reached
 }
 
 // advance is set for a connection that has received messages. It marks the clients that it passes.

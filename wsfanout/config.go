@@ -134,7 +134,7 @@ type Config struct {
 	// Gap.Since says when it subscribed. The messages are delivered before newer ones, and not a
 	// second time on the same connection. At most 8 calls run at once. If not all of the messages
 	// can be returned, return an error such as ErrUnfilled; the client is then told of an unfilled
-	// gap. Do not set both FillGap and OnGap.
+	// gap, but see SubscribeOptions.Device. Do not set both FillGap and OnGap.
 	FillGap func(ctx context.Context, gap Gap) ([]Message, error)
 
 	// NoRequestValues keeps the values of the handshake request's context out of the contexts of

@@ -62,7 +62,9 @@ type Conn struct {
 	held         bool // delivery is suspended for a reauthorization
 	releasing    bool // a hold is ending; an expired position gives a gap, not a close
 
-	kind connKind // never changes; it is here to fill padding
+	// These fields never change. They are here to fill padding.
+	kind      connKind
+	hasDevice bool // it is a Subscription with SubscribeOptions.Device
 
 	mu           sync.Mutex
 	serverTopics map[string]struct{} // subscribed by the server, so Authorize is skipped

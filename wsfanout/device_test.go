@@ -196,3 +196,42 @@ func TestStoredDeviceRecord(t *testing.T) {
 		}
 	})
 }
+
+// A device's client cannot reload its state, so a fill that may succeed later must not be skipped.
+func TestDeviceKeepsItsCursorWhenAFillFails(t *testing.T) {
+	var result error
+	cfg := wsfanout.Config{
+		Cursors: &memoryCursors{values: map[string][]byte{}},
+		FillGap: func(_ context.Context, gap wsfanout.Gap) ([]wsfanout.Message, error) {
+			return []wsfanout.Message{{ID: "after " + gap.After, Topic: gap.Topic}}, result
+		},
+	}
+	inPair(t, cfg, func(t *testing.T, g *group) {
+		expire := func(id string) {
+			publish(t, g.all[0], "room", id)
+			time.Sleep(7 * time.Minute)
+		}
+		sub := subscribeAs(t, g.all[0], identityAnn, "phone")
+		publish(t, g.all[0], "room", "1")
+		acknowledge(t, sub, "1")
+		sub.Close()
+		expire("2")
+
+		result = errors.New("connection reset")
+		_, err := g.all[1].hub.Subscribe(t.Context(), "room", &wsfanout.SubscribeOptions{Identity: identityAnn, Device: "phone"})
+		require.ErrorIs(t, err, wsfanout.ErrClosed)
+		require.NotErrorIs(t, err, wsfanout.ErrForbidden)
+
+		result = nil
+		sub = subscribeAs(t, g.all[1], identityAnn, "phone")
+		require.True(t, nextEvent(t, sub).Filled)
+		acknowledge(t, sub, "after 1")
+		sub.Close()
+		expire("3")
+
+		result = wsfanout.ErrUnfilled
+		e := nextEvent(t, subscribeAs(t, g.all[1], identityAnn, "phone"))
+		require.NotEmpty(t, e.Gap)
+		require.False(t, e.Filled)
+	})
+}

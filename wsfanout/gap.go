@@ -9,7 +9,7 @@ import (
 )
 
 // ErrUnfilled is returned by FillGap if it cannot supply every missed message. The client
-// is told that the gap is unfilled, as for any error, but the hub logs no warning.
+// is told that the gap is unfilled, as for other errors, but the hub logs no warning.
 var ErrUnfilled = errors.New("wsfanout: gap cannot be filled")
 
 // A Gap describes messages that a client has missed and the hubs no longer have. After, Since and

@@ -85,7 +85,7 @@ func (d *delivery) fillGaps(ctx context.Context) {
 			if err == nil || errors.Is(err, ErrUnfilled) {
 				d.filler.answered = time.Now()
 			}
-			d.finishFillLocked(p, messages, frames, err == nil, before)
+			d.finishFillLocked(p, messages, frames, err, before)
 		})
 	}
 }
@@ -103,7 +103,7 @@ func (d *delivery) nextFillLocked() *pendingFill {
 		if min(time.Since(p.queued), time.Since(f.answered)) < fillTimeout {
 			return p
 		}
-		d.finishFillLocked(p, nil, nil, false, cursor.Position{})
+		d.finishFillLocked(p, nil, nil, context.DeadlineExceeded, cursor.Position{})
 	}
 	f.queue = nil
 	f.workers--
@@ -111,12 +111,18 @@ func (d *delivery) nextFillLocked() *pendingFill {
 }
 
 // finishFillLocked sends the report of a gap and its messages. The log ended at before when FillGap
-// was called.
+// was called, and err is the error of that call.
 func (d *delivery) finishFillLocked(
-	p *pendingFill, messages []Message, frames []*sock.Frame, filled bool, before cursor.Position,
+	p *pendingFill, messages []Message, frames []*sock.Frame, err error, before cursor.Position,
 ) {
 	s, topic, report := p.sub, p.gap.Topic, p.report
 	if d.attached[p.id] != s {
+		return
+	}
+	filled := err == nil
+	if !filled && s.conn.hasDevice && !errors.Is(err, ErrUnfilled) {
+		// The client cannot reload its state, and an Ack would move its cursor past the gap.
+		s.conn.sock.Close(closeTryLater, "the missed messages cannot be read now")
 		return
 	}
 	if report.Filled = filled; filled {

@@ -5,9 +5,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"sync"
 	"time"
 
+	"github.com/nines-go/nines/internal/health"
 	"github.com/nines-go/nines/internal/inflight"
 	"github.com/nines-go/nines/wsfanout/internal/cursor"
 	"github.com/nines-go/nines/wsfanout/internal/follow"
@@ -28,7 +30,8 @@ func (p Position) Cursor() string {
 // SubscribeOptions are the options of Hub.Subscribe.
 type SubscribeOptions struct {
 	// Cursor is where to resume, from Subscription.Cursor or Position.Cursor. By default the
-	// subscription starts at the topic's current end.
+	// subscription starts at the topic's current end. For other text, Subscribe returns an error
+	// that matches fs.ErrInvalid.
 	Cursor string
 	// Identity is the user whom the subscription serves. It is passed to FillGap. If it has a User,
 	// the subscription is treated like a connection of that user; see [Subscription].
@@ -38,6 +41,8 @@ type SubscribeOptions struct {
 	// after the last call of [Subscription.Ack] for the same user, device and topic, on any node.
 	// Several clients, such as the tabs of a browser, may share a Device. They can get messages
 	// again, and one that stays away for a minute while the others receive misses those messages.
+	// If FillGap fails with an error other than ErrUnfilled, the subscription ends instead of
+	// reporting the gap, so that the next one tries again.
 	Device string
 }
 
@@ -101,7 +106,7 @@ func (h *Hub) subscribe(ctx context.Context, topic string, o *SubscribeOptions) 
 	from, err := cursor.Parse(o.Cursor)
 	switch {
 	case err != nil:
-		return nil, fmt.Errorf("the cursor is not from Subscription.Cursor or Position.Cursor: %w", err)
+		return nil, health.Describe("the cursor is not from Subscription.Cursor or Position.Cursor: "+err.Error(), fs.ErrInvalid)
 	case o.Device != "" && (o.Identity.User == "" || h.cfg.Cursors == nil):
 		return nil, errors.New("SubscribeOptions.Device needs Identity.User and Config.Cursors: set both")
 	}
@@ -115,7 +120,7 @@ func (h *Hub) subscribe(ctx context.Context, topic string, o *SubscribeOptions) 
 	c := &Conn{
 		hub: h, id: h.newConnID(), identity: o.Identity, sock: local, kind: inProcess, authStart: began,
 		subs: map[string]*subscriber{}, serverTopics: map[string]struct{}{topic: {}},
-		pendingAuth: &pendingAuth{since: began},
+		pendingAuth: &pendingAuth{since: began}, hasDevice: o.Device != "",
 	}
 	s := &Subscription{conn: c, topic: topic, interrupt: inflight.Interrupt(ctx)}
 	if o.Device != "" {

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io/fs"
 	"net/http"
 	"time"
 
@@ -61,6 +62,9 @@ func serveEvents(hub *wsfanout.Hub, w http.ResponseWriter, r *http.Request, id w
 	if errors.Is(err, wsfanout.ErrForbidden) {
 		refuse(w, err)
 		return
+	} else if errors.Is(err, fs.ErrInvalid) {
+		fmt.Fprint(w, "id: \nevent: reload\ndata:\n\n") // The client reconnects without its ID.
+		return
 	} else if err != nil {
 		fmt.Fprint(w, "retry: 3000\n\n") // An EventSource gives up after any status but 200.
 		return
@@ -90,7 +94,11 @@ func serveEvents(hub *wsfanout.Hub, w http.ResponseWriter, r *http.Request, id w
 func servePoll(hub *wsfanout.Hub, w http.ResponseWriter, r *http.Request, id wsfanout.Identity) {
 	opts := &wsfanout.SubscribeOptions{Identity: id, Cursor: r.FormValue("cursor")}
 	sub, err := hub.Subscribe(r.Context(), "user/"+id.User, opts)
-	if err != nil {
+	w.Header().Set("Content-Type", "application/json")
+	if errors.Is(err, fs.ErrInvalid) {
+		fmt.Fprintln(w, `{"cursor":"","messages":[],"reload":true}`)
+		return
+	} else if err != nil {
 		refuse(w, err)
 		return
 	}
@@ -108,6 +116,5 @@ func servePoll(hub *wsfanout.Hub, w http.ResponseWriter, r *http.Request, id wsf
 			reload = true
 		}
 	}
-	w.Header().Set("Content-Type", "application/json")
 	json.NewEncoder(w).Encode(map[string]any{"cursor": sub.Cursor(), "messages": messages, "reload": reload})
 }

@@ -275,3 +275,19 @@ func testNoMessageIsLost(t *testing.T, db *sqlx.DB) {
 		return c.hub.Stats().Conns == 0
 	})
 }
+
+// A client that was connected before the conversion presents an ID of the old server.
+func TestClientWithAForeignCursorRecovers(t *testing.T) {
+	t.Parallel()
+	db := sqlx.MustOpen(lab.Databases()["sqlite"](t))
+	t.Cleanup(func() { db.Close() })
+	network := wsfanouttest.NewNetwork()
+	t.Cleanup(network.Close)
+	n := startNode(t, db, network, "A")
+	for _, attempt := range []func(*client, context.Context, string){(*client).events, (*client).poll} {
+		c := &client{cursor: "42"}
+		attempt(c, t.Context(), n.url)
+		assert.Equal(t, []string{"reload"}, c.firsts())
+		assert.Empty(t, c.cursor)
+	}
+}

@@ -60,7 +60,7 @@ func main() {
 	s.tickets = values.Namespace("tickets")
 	s.limiter = must(ratelimit.Open(ctx, ratelimit.Config{DB: db}))
 	s.hub = must(wsfanout.New(wsfanout.Config{Transport: node, Cursors: values}))
-	s.outbox = must(outbox.Open(ctx, outbox.Config{DB: db, Hub: s.hub}))
+	s.outbox = must(outbox.Open(ctx, outbox.Config{DB: db, Hub: s.hub, Retention: 30 * 24 * time.Hour}))
 	s.inv = must(cache.NewInvalidator(cache.InvalidatorConfig{
 		Node: node, Name: "statuses", Evict: func(user string) { s.statuses.Delete(user) }, Flush: s.statuses.Clear,
 	}))

@@ -48,6 +48,17 @@ func (d *document) clone() *document {
 	return c
 }
 
+// replaces reports whether a value has been saved where e had one of the wrong type.
+func (d *document) replaces(e extra) bool {
+	prefix := strings.ToLower(strings.Join(e.Path, ".")) + "."
+	for name := range d.Values {
+		if strings.HasPrefix(strings.ToLower(name)+".", prefix) {
+			return true
+		}
+	}
+	return false
+}
+
 // accepts is Config.Accept, which may be nil.
 type accepts func(name string) bool
 
@@ -109,7 +120,7 @@ func (sc *schema) parseGroup(d *document, g *group, path []string, raw json.RawM
 		m, ok := g.find(key)
 		here := append(slices.Clone(path), key)
 		switch {
-		case !ok && accept.ok(strings.Join(here, ".")):
+		case !ok && accept.ok(strings.Join(here, ".")), ok && m.ignores(value):
 			var n normalizer
 			if merged := n.walk(value, anyType, strings.Join(here, ".")); !reflect.DeepEqual(tree(merged), tree(value)) {
 				value = merged
@@ -135,6 +146,20 @@ func (sc *schema) parseGroup(d *document, g *group, path []string, raw json.RawM
 	for _, name := range conflicts {
 		*errs = append(*errs, errSetTwice(name))
 	}
+}
+
+// ignores reports whether the member is lenient and the value is not of its type.
+func (m member) ignores(value json.RawMessage) bool {
+	switch {
+	case string(value) == "null":
+		return false
+	case m.group != nil:
+		return m.group.lenient && value[0] != '{'
+	case m.setting.lenient:
+		_, _, err := m.setting.normalize(value)
+		return err != nil
+	}
+	return false
 }
 
 // syntaxRemedy recognizes common mistakes in JSON. read ends with the offending byte.

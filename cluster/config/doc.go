@@ -23,10 +23,11 @@
 //	`nines:"restart"`   used only at startup; Check reports a later change
 //	`nines:"live"`      takes effect at once (the default); overrides a section's restart
 //	`nines:"omitzero"`  not hashed while zero, so a new setting does not disturb a rolling upgrade
+//	`nines:"lenient"`   a value of the wrong type is no error, but counts as an accepted name
 //
 // An omitzero setting is also not hashed while its type, or that of a section around it, has a
-// method Unused() bool that returns true. Use that for names that an earlier version accepted and
-// ignored, which existing files may already set.
+// method Unused() bool that returns true. Use that, and lenient, for names that an earlier version
+// accepted and ignored, which existing files may already set.
 //
 // The file overrides the defaults, and the environment overrides the file. APP_SERVER_LIMIT sets
 // Server.Limit, and APP_SERVER_LIMIT_FILE names a file that holds its value.

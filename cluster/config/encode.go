@@ -234,7 +234,7 @@ func (sc *schema) renderGroup(b *bytes.Buffer, g *group, path []string, d *docum
 		}
 	}
 	for _, e := range d.Extras {
-		if len(e.Path) == len(path)+1 && equalFold(e.Path[:len(path)], path) {
+		if len(e.Path) == len(path)+1 && equalFold(e.Path[:len(path)], path) && !d.replaces(e) {
 			put(e.Path[len(path)], e.Value)
 		}
 	}

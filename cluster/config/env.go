@@ -49,6 +49,10 @@ func (sc *schema) parseEnvironment(vars map[string]string, accept accepts) (*env
 				e.shadowed = append(e.shadowed, name)
 				continue
 			}
+			if err != nil && direct.lenient {
+				e.accepted[name] = marshal(text)
+				continue
+			}
 			e.values[direct.name] = raw
 		case viaFile != nil && e.values[viaFile.name] != nil:
 			err = fmt.Errorf("environment variables %s and %s are both set: unset one", viaFile.env, name)

@@ -22,10 +22,11 @@ type schema struct {
 // group is a struct whose fields are settings or further groups. A section is a group directly in
 // T.
 type group struct {
-	name   string // "" for T itself
-	path   string // "Section.Part"
-	local  bool
-	fields []member
+	name    string // "" for T itself
+	path    string // "Section.Part"
+	local   bool
+	lenient bool
+	fields  []member
 }
 
 // member is a field of a group. Exactly one of group and setting is set.
@@ -47,7 +48,7 @@ type setting struct {
 }
 
 // tagOptions are the options of a `nines` struct tag. Nested fields inherit them.
-type tagOptions struct{ secret, local, restart, omitzero bool }
+type tagOptions struct{ secret, local, restart, omitzero, lenient bool }
 
 func (m tagOptions) with(tag, where string) (tagOptions, error) {
 	for word := range strings.SplitSeq(tag, ",") {
@@ -63,8 +64,10 @@ func (m tagOptions) with(tag, where string) (tagOptions, error) {
 			m.restart = false
 		case "omitzero":
 			m.omitzero = true
+		case "lenient":
+			m.lenient = true
 		default:
-			return m, fmt.Errorf("config: the tag nines:%q of %s has the word %q; use secret, local, restart, live, omitzero", tag, where, word)
+			return m, fmt.Errorf("config: the tag nines:%q of %s has the word %q; use secret, local, restart, live, omitzero, lenient", tag, where, word)
 		}
 	}
 	return m, nil
@@ -84,7 +87,7 @@ func newSchema(t reflect.Type, prefix string) (*schema, error) {
 }
 
 func (sc *schema) walk(t reflect.Type, index []int, path, section string, above tagOptions, prefix string, errs *[]error) *group {
-	g := &group{path: path, local: above.local}
+	g := &group{path: path, local: above.local, lenient: above.lenient}
 	if i := strings.LastIndexByte(path, '.'); path != "" {
 		g.name = path[i+1:]
 	}

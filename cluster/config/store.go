@@ -247,7 +247,9 @@ func (s *Store[T]) Accepted() []string {
 func (s *Store[T]) acceptedValues(doc *document) map[string]json.RawMessage {
 	values := maps.Clone(s.env.accepted)
 	for _, e := range doc.Extras {
-		values[strings.Join(e.Path, ".")] = e.Value
+		if !doc.replaces(e) {
+			values[strings.Join(e.Path, ".")] = e.Value
+		}
 	}
 	return values
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"flag"
 	"fmt"
 	"io"
@@ -73,7 +74,7 @@ func checkConfig(_ context.Context, args []string, out io.Writer) int {
 	for _, path := range paths {
 		conf, err := openFile(path)
 		if err == nil {
-			err = conf.Get().Check()
+			err = errors.Join(conf.Get().Check(), settings.CheckTypes(conf))
 		}
 		if err != nil {
 			code = complain(err)

@@ -44,6 +44,9 @@ func TestConfigCheckRefusesWhatCannotWork(t *testing.T) {
 		`ExportFormat "actiance"`: {
 			"SqlSettings": {"DataSource": postgres}, "MessageExportSettings": {"EnableExport": true, "ExportFormat": "actiance"},
 		},
+		"BatchSize has a value of the wrong type": {
+			"SqlSettings": {"DataSource": postgres}, "ElasticsearchSettings": {"BatchSize": "10"},
+		},
 		"LogSettings.FileLevel": {"SqlSettings": {"DataSource": postgres}, "LogSettings": {"EnableFile": true, "FileLevel": "LOUD"}},
 	} {
 		code, out, stderr := run(t, nil, "config", "check", writeConfig(t, cfg))

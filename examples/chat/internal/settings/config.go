@@ -20,8 +20,8 @@ type Config struct {
 	SqlSettings           SqlSettings           // live: connections are replaced
 	FileSettings          FileSettings          `nines:"restart"`
 	DirectorySettings     DirectorySettings     `nines:"restart"`
-	LdapSettings          LdapSettings          `nines:"restart,omitzero"`
-	ElasticsearchSettings ElasticsearchSettings `nines:"restart,omitzero"`
+	LdapSettings          LdapSettings          `nines:"restart,omitzero,lenient"`
+	ElasticsearchSettings ElasticsearchSettings `nines:"restart,omitzero,lenient"`
 	JobSettings           JobSettings           `nines:"restart,local"`
 	LogSettings           LogSettings           `nines:"restart,local"`
 	DataRetentionSettings DataRetentionSettings // live
@@ -202,7 +202,7 @@ func retentionPeriod(days, hours int) time.Duration {
 type MessageExportSettings struct {
 	EnableExport bool
 	DailyRunTime string       // "01:00"
-	ExportFormat ExportFormat `nines:"omitzero"`
+	ExportFormat ExportFormat `nines:"omitzero,lenient"`
 }
 
 // Default is the configuration of an empty file.

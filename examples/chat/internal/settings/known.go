@@ -1,6 +1,8 @@
 package settings
 
 import (
+	"errors"
+	"fmt"
 	"log/slog"
 	"reflect"
 	"slices"
@@ -96,6 +98,36 @@ func accepts(name string) bool {
 
 func isSection(name string) bool { return strings.HasSuffix(strings.ToUpper(name), "SETTINGS") }
 
+// CheckTypes returns an error for each setting that is ignored because of its value's type.
+func CheckTypes(settings *config.Store[Config]) error {
+	var errs []error
+	for _, name := range settings.Accepted() {
+		if isSetting(name) {
+			errs = append(errs, errWrongType(name))
+		}
+	}
+	return errors.Join(errs...)
+}
+
+func errWrongType(name string) error {
+	return fmt.Errorf("%s has a value of the wrong type: write numbers, true and false without quotes, "+
+		"and texts with them", name)
+}
+
+// isSetting reports whether an accepted name or variable is a setting of Config. It was then
+// accepted because its value has the wrong type.
+func isSetting(name string) bool {
+	variable := variableOf(strings.TrimPrefix(name, envPrefix))
+	for section := range reflect.TypeFor[Config]().Fields() {
+		for setting := range section.Type.Fields() {
+			if variable == variableOf(section.Name+"."+setting.Name) {
+				return true
+			}
+		}
+	}
+	return false
+}
+
 // ignored picks those of the accepted names that are settings.
 func ignored(accepted []string) []string {
 	return slices.DeleteFunc(accepted, func(name string) bool {
@@ -132,6 +164,9 @@ func unusedVariables(settings *config.Store[Config]) []string {
 func LogIgnored(log *slog.Logger, settings *config.Store[Config]) {
 	if names := unusedVariables(settings); len(names) > 0 {
 		log.Warn("environment variables that name no setting are ignored", "variables", names)
+	}
+	if err := CheckTypes(settings); err != nil {
+		log.Warn("settings are ignored", "error", err)
 	}
 	if names := ignored(settings.Accepted()); len(names) > 0 {
 		log.Info("settings without effect here", "settings", names)

@@ -50,3 +50,28 @@ func TestIntegrationsThatAreOffKeepTheHash(t *testing.T) {
 	const on = `{"LdapSettings": {"Enable": true, "LdapServer": "localhost", "BaseDN": `
 	require.NotEqual(t, hash(on+`"dc=a"}}`), hash(on+`"dc=b"}}`))
 }
+
+// Earlier releases ignored these settings, whatever their type.
+func TestWrongTypesOfOnceIgnoredSettings(t *testing.T) {
+	for _, text := range []string{
+		`{"LdapSettings": {"Enable": "false", "LdapPort": "389", "BindPassword": 1234}}`,
+		`{"LdapSettings": [], "ElasticsearchSettings": ""}`,
+		`{"ElasticsearchSettings": {"EnableIndexing": 0, "BatchSize": "1000", "ConnectionUrl": ["a"]}}`,
+		`{"LogSettings": {"EnableFile": "false", "FileLevel": 3, "FileJson": "", "FileLocation": false}}`,
+		`{"MessageExportSettings": {"ExportFormat": 1}}`,
+	} {
+		cfg, accepted, err := open(write(t, text), anyDatabase, "NINES_LDAPSETTINGS_QUERYTIMEOUT=")
+		require.NoError(t, err, text)
+		require.Greater(t, len(accepted), 1, text)
+		require.Equal(t, settings.Default().LdapSettings, cfg.LdapSettings, text)
+		require.Equal(t, settings.Default().LogSettings, cfg.LogSettings, text)
+	}
+	const on = `"Enable": true, "LdapServer": "localhost", "BaseDN": "dc=a", `
+	for members, refused := range map[string]string{
+		`"Enable": "true"`:           "LdapSettings.Enable",
+		on + `"UserFilter": ["a=b"]`: "LdapSettings.UserFilter has a value of the wrong type",
+	} {
+		_, _, err := open(write(t, `{"LdapSettings": {`+members+`}}`), anyDatabase)
+		require.ErrorContains(t, err, refused)
+	}
+}

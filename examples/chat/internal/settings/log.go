@@ -21,10 +21,10 @@ type LogSettings struct {
 	ConsoleLevel  string `nines:"live"` // DEBUG, INFO, WARN or ERROR
 	ConsoleJson   bool   // true
 
-	EnableFile     bool
-	FileLevel      string `nines:"live"` // like ConsoleLevel
-	FileJson       bool   // true
-	FileLocation   string // a directory; empty is "logs"
+	EnableFile     bool   `nines:"lenient"`
+	FileLevel      string `nines:"live,lenient"` // like ConsoleLevel
+	FileJson       bool   `nines:"lenient"`      // true
+	FileLocation   string `nines:"lenient"`      // a directory; empty is "logs"
 	FileMaxSizeMB  int    // size at which the file is rotated; 0 is 100
 	FileMaxBackups int    // rotated files that are kept; 0 is 20
 }

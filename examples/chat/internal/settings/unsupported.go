@@ -99,13 +99,16 @@ func (c *Config) validateIgnored(accepted map[string]json.RawMessage) error {
 			check(name, p.harmless, p.instead)
 		}
 	}
+	check("LdapSettings.Enable", isBool(false), "only the JSON value true, without quotes, turns LDAP on")
 	if c.LdapSettings.Enable {
 		check("LdapSettings.GuestFilter", isEmpty, "every user can read every public room")
 		check("LdapSettings.MaximumLoginAttempts", noLimitBelow(MaxFailedSignIns), neverLocked)
 		// A misspelled UserFilter or ConnectionSecurity would remove a protection.
 		for _, name := range slices.Sorted(maps.Keys(accepted)) {
 			key, ok := strings.CutPrefix(variableOf(strings.TrimPrefix(name, envPrefix)), variableOf("LdapSettings."))
-			if ok && !known(ignoredLDAPKeys, key) {
+			if ok && isSetting(name) {
+				errs = append(errs, errWrongType(name))
+			} else if ok && !known(ignoredLDAPKeys, key) {
 				var keys []string
 				for f := range reflect.TypeFor[LdapSettings]().Fields() {
 					keys = append(keys, f.Name)

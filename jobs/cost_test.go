@@ -22,6 +22,11 @@ func (b *testbed) fillWaiting(from, n int) {
 		series = fmt.Sprintf(`(SELECT %d+a.d+10*b.d+100*c.d+1000*e.d+10000*f.d AS i FROM %[2]s a, %[2]s b, %[2]s c, %[2]s e, %[2]s f) s
 			WHERE i<=%d`, from+1, digits, from+n)
 	}
+	// PostgreSQL publishes a session's counters late, which would add them to a later measurement.
+	flush := ""
+	if b.postgres() {
+		flush = `; SELECT pg_stat_force_next_flush()`
+	}
 	for _, c := range []struct{ columns, values string }{
 		{`state, held, outcome, unique_key`, `3, 0, 'succeeded', CONCAT('done', i)`},
 		{`state, held, outcome, unique_key, limit_key`, `0, 1, 'pending', CONCAT('u', i), CONCAT('l', i)`},
@@ -34,10 +39,10 @@ func (b *testbed) fillWaiting(from, n int) {
 	}
 	for _, table := range []string{"nines_job_waits", "nines_job_edges"} {
 		b.exec(fmt.Sprintf(`INSERT INTO %[1]s (job_id, after_id) SELECT id, (SELECT max(id) FROM nines_jobs WHERE state=0)-id%%%[2]d
-			FROM nines_jobs WHERE held=4 AND id>(SELECT max(id) FROM nines_jobs WHERE state=0)`, table, n))
+			FROM nines_jobs WHERE held=4 AND id>(SELECT max(id) FROM nines_jobs WHERE state=0)`, table, n) + flush)
 	}
 	if b.postgres() {
-		b.exec(`ANALYZE`)
+		b.exec(`ANALYZE` + flush)
 	} else {
 		b.exec(`ANALYZE TABLE nines_jobs, nines_job_waits, nines_job_edges`)
 	}

@@ -20,6 +20,7 @@ func (s *Store) Inspect() inspect.Part {
 func (p *Proof) Inspect() inspect.Part {
 	lists := storeLists(p.cfg.Store)
 	lists["peers"] = inspect.List{Read: p.listPeers}
+	lists["sharing"] = inspect.List{Read: p.listSharing}
 	return inspect.Part{Owner: p, Stats: func() any { return p.Stats() }, Lists: lists}
 }
 
@@ -47,6 +48,16 @@ func (l *location) String() string {
 		text += ", folder " + l.dir
 	}
 	return text
+}
+
+// listSharing has the figures from which the console tells whether the store is shared. The card's
+// statistics may lack them, because a program can replace those.
+func (p *Proof) listSharing(context.Context, inspect.Request) (inspect.Page, error) {
+	s := p.Stats()
+	return inspect.One(map[string]any{
+		"store_id": s.StoreID, "ready": s.Ready, "members": s.Members, "shared": s.Shared, "wrong": s.Wrong,
+		"storage_failing": s.StorageFailing,
+	}), nil
 }
 
 type peerRow struct {

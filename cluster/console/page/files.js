@@ -2,26 +2,33 @@
 import { $, el, morph } from "./dom.js";
 import { badge, count, lamp } from "./format.js";
 import { List, loadAll } from "./list.js";
-import { nodeName, status } from "./status.js";
+import { nodeName, status, statsOf } from "./status.js";
 import { cardChoice, cardsWith, chosenCard, panel, reportsWith, table, time } from "./widgets.js";
 
-const proofs = () => cardsWith("files", "store_id");
+/** A program may give the card of its proof the statistics of the store. */
+const proofs = () => [...new Set([...cardsWith("files", "store_id"), ...cardsWith("files", "puts")])];
 const stores = () => cardsWith("storage", "puts");
 
 /** A proof shows its store, so that store needs no entry of its own. */
 const cards = () => [...proofs(), ...stores().slice(proofs().length)];
 const card = () => chosenCard(cards());
 const hasProof = () => proofs().includes(card());
-const nodes = () => reportsWith(card(), hasProof() ? "store_id" : "puts");
 
+const sharing = new List("sharing", () => ({ card: card(), list: "sharing" }), render);
 const locations = new List("locations", () => ({ card: card(), list: "store" }), render);
 const peers = new List("probes", () => ({ card: card(), list: "peers" }), render);
 const errors = new List("errors", () => ({ card: card(), list: "errors" }), render);
+
+/** Returns the nodes that have the chosen card, each with the figures of its proof or its store. */
+const nodes = () => !hasProof() ? reportsWith(card(), "puts") : statsOf(card())
+  .map(({ node, stats }) => ({ node, stats: "store_id" in stats ? stats : sharing.page?.rows[0]?.[node.id] }))
+  .filter(({ stats }) => stats);
 
 /** @returns {[level: string, title: string, explanation: string]} */
 function verdict() {
   const reports = nodes().map(({ stats }) => stats);
   if (!hasProof()) return ["", "Sharing is not tested", "Add a filestore.Proof to the parts to test that all nodes see the same files."];
+  if (reports.length === 0) return ["", "Sharing is not known", "No node has reported the result of its proof yet."];
   if (reports.some((s) => s.wrong > 0) || new Set(reports.map((s) => s.store_id).filter(Boolean)).size > 1) {
     return ["red", "The nodes do not share one store", "A file that one node writes is missing or outdated on another."];
   }
@@ -52,7 +59,7 @@ function storePanel() {
 }
 
 /** Lists the probes only while some have not passed. */
-const showsProbes = () => hasProof() && verdict()[0] !== "green";
+const showsProbes = () => ["amber", "red"].includes(verdict()[0]);
 
 function render() {
   if (cards().length === 0) return;
@@ -75,10 +82,10 @@ export const files = {
   available: () => cards().length > 0,
   presents: (name) => ([...proofs(), ...stores()].includes(name) ? [] : undefined),
   open() {
-    for (const list of [locations, peers, errors]) list.reset();
+    for (const list of [sharing, locations, peers, errors]) list.reset();
   },
   render,
-  poll: () => loadAll([locations, errors, showsProbes() && peers]),
+  poll: () => loadAll([hasProof() && sharing, locations, errors, showsProbes() && peers]),
   interval: 3000,
   maxInterval: 8000,
 };

@@ -130,9 +130,18 @@ async function submit(save) {
   return (await request("settingschange", "POST", { version, values: Object.fromEntries(drafts), old, save })).json();
 }
 
-/** @param {unknown} error */
-async function showFailure(error) {
-  const conflict = error instanceof Error && error.cause === 409;
+/**
+ * @param {unknown} error
+ * @param {boolean} [saving]
+ */
+async function showFailure(error, saving = false) {
+  const code = error instanceof Error ? Number(error.cause) : NaN;
+  if (saving && !(code < 500)) { // the connection or a proxy has failed, perhaps after the save
+    const remedy = "go back and compare your changes with the current values";
+    $("preview-body").replaceChildren(problem({ level: "amber", text: "No response arrived. The changes may have been saved.", remedy }));
+    return;
+  }
+  const conflict = code === 409;
   const text = conflict ? "The settings were changed elsewhere while you edited them. Nothing was saved." : messageOf(error).trim();
   const remedy = conflict ? "go back, compare your changes with the current values, and preview again" : undefined;
   $("preview-body").replaceChildren(problem({ level: "red", text, remedy }));
@@ -187,7 +196,7 @@ onClick("#save-settings", async () => {
     dialog("preview").close();
     await run("settings", async () => `saved${warning ? `. ${warning}` : " on all nodes"}`);
   } catch (error) {
-    await showFailure(error);
+    await showFailure(error, true);
   }
   renderEdits();
   await reload().catch(() => {});

@@ -3,7 +3,7 @@ import { confirm, messageOf, run, runOnNodes } from "./actions.js";
 import { $, button, el, field, morph, onClick } from "./dom.js";
 import { ago, badge, count, problem, span, tableHead } from "./format.js";
 import { attempts, onJobShown } from "./job.js";
-import { recount } from "./jobcounts.js";
+import { pollCounts, recount } from "./jobcounts.js";
 import { jobCount } from "./overview.js";
 import { request } from "./session.js";
 import { status, statsOf } from "./status.js";
@@ -200,6 +200,7 @@ async function change(verb, subject, filter) {
   });
   selected.clear();
   recount();
+  pollCounts();
   await load();
 }
 

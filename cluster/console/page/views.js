@@ -51,6 +51,7 @@ function sectionOf(view) {
 let opened = "";
 let nextPoll = 0;
 let visit = 0;
+let settling = 0; // until then, an action may still take effect, so each status is followed by a poll
 
 export function renderView() {
   const cards = status.nodes.flatMap((node) => node.cards);
@@ -87,12 +88,14 @@ async function poll({ poll, interval = 0, maxInterval = 60_000 }) {
   const [began, during] = [Date.now(), visit];
   nextPoll = Infinity;
   await poll?.().catch(() => {}); // the status shows an outage, and the next poll tries again
-  if (during === visit) nextPoll = Date.now() + Math.max(interval, Math.min(20 * (Date.now() - began), maxInterval));
+  if (during !== visit) return;
+  nextPoll = began < settling ? 0 : Date.now() + Math.max(interval, Math.min(20 * (Date.now() - began), maxInterval));
 }
 
 window.addEventListener("hashchange", () => status.nodes.length > 0 && renderView());
 document.addEventListener("acted", () => { // an action may have changed the lists
   nextPoll = 0;
+  settling = Date.now() + 3000;
   visit++;
   renderView();
 });

@@ -225,6 +225,18 @@ const markup = `<img src=x onerror="alert(1)"><b>1.10 &amp; é</b>`
 func TestViewsInBrowser(t *testing.T) {
 	t.Parallel()
 	browse, s, ctx := browser(t), newSite(t), t.Context()
+	linked := newSite(t)
+	linked.sqlLinks = true
+	storeStats := func(a app, cfg *console.Config) {
+		cfg.Cards = []console.Card{console.Of("files", a.store.Stats, nil)}
+	}
+	var twin app
+	var starting sync.WaitGroup
+	defer starting.Wait()
+	starting.Go(func() {
+		linked.start(t, "twin", "", storeStats)
+		twin = linked.start(t, "twin", "", storeStats)
+	})
 	complete := func(a app, cfg *console.Config) {
 		box := must(outbox.Open(ctx, outbox.Config{DB: a.db.Master(), Hub: a.hub, Logger: quiet}))
 		cfg.Parts, cfg.EditSettings = append(cfg.Parts, box), true
@@ -254,10 +266,9 @@ func TestViewsInBrowser(t *testing.T) {
 			_, _ = a.hub.Publish(publishing, "room:3", []byte("1"), nil) // the script waits for its rate
 		}
 	})
-	linked := newSite(t)
-	linked.sqlLinks = true
-	linked.start(t, "twin", "")
-	browse("views.mjs", "URL="+a.page.URL+"/ha/", "LINKED="+linked.start(t, "twin", "").page.URL+"/ha/",
+	starting.Wait()
+	require.NotNil(t, twin.page)
+	browse("views.mjs", "URL="+a.page.URL+"/ha/", "LINKED="+twin.page.URL+"/ha/",
 		"MARKUP="+markup, "CANARY="+canary, fmt.Sprint("FAILED=", failed))
 }
 

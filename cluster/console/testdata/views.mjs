@@ -11,12 +11,13 @@ const browser = await chromium.launch({
   args: ["--disable-gpu", "--disable-quic", "--no-proxy-server", "--disable-background-networking"],
 });
 
-try {
+/** Opens a page, and runs the steps on it in order. */
+async function inPage(...steps) {
   const page = await browser.newPage({ viewport: { width: 1280, height: 720 } });
   page.setDefaultTimeout(60000);
   const fail = (message) => { console.error(message); process.exitCode = 1; };
   page.on("pageerror", fail);
-  page.on("console", (message) => message.type() === "error" && !/status of (409|422)/.test(message.text()) && fail(message.text()));
+  page.on("console", (message) => message.type() === "error" && !/status of (409|422|502)/.test(message.text()) && fail(message.text()));
   const button = (name) => page.getByRole("button", { name, exact: true });
   const link = (name) => page.getByRole("link", { name, exact: true });
   const region = (name) => page.getByRole("region", { name, exact: true });
@@ -38,19 +39,26 @@ try {
     assert.ok(!(await page.content()).includes(CANARY), name);
     assert.doesNotMatch(await page.locator("main").innerText(), /id bytes|unfenced|literal backslash|undefined|NaN/, name);
   }
+  for (const step of steps) await step({ page, button, link, region, shows, visit, press, check });
+  await page.close();
+}
 
+async function useLinks({ page, shows, check }) {
   await page.goto(LINKED);
   await shows("1 via SQL");
   await page.locator("#lines path.sql").waitFor({ state: "attached" });
   await shows(/^twin \(\w{4}\)$/);
   await page.goto(`${LINKED}#cluster`);
   await shows("links through the database");
+  await page.goto(`${LINKED}#files`); // its card has the statistics of the store
+  await shows("All 2 nodes share one store");
+  await check("replaced");
+}
 
+async function useSockets({ page, button, link, region, shows, visit, press, check }) {
   await visit("#sockets");
   await region("Busiest topics").locator("tbody tr:first-child", { hasText: /^news15/ }).waitFor();
   await shows("No message is waiting.");
-  await link("by rate").click();
-  await region("Busiest topics").locator("tbody tr:first-child", { hasText: "room:3" }).waitFor();
   await check("sockets");
   await button("Next page of users").click();
   await link("lee").waitFor();
@@ -71,7 +79,15 @@ try {
   await button("Show messages").click();
   await shows(`${MARKUP} (secret)`);
   await check("topic");
+  // The rates come last, because they are measured from the first reading of the list.
+  await link("← All sockets").click();
+  await page.getByLabel("Find topics").fill("");
+  await link("by rate").click();
+  await region("Busiest topics").locator("tbody tr:first-child", { hasText: "room:3" }).waitFor();
+  await check("rates");
+}
 
+async function useLeaderAndFiles({ page, region, shows, visit, press, check }) {
   await visit("#leader");
   await shows(/^node\d leads$/);
   await press("resign", "Run", "resign: done");
@@ -87,7 +103,9 @@ try {
   await check("files");
   await page.getByText("Raw figures: storage").click();
   await shows("literal backslash");
+}
 
+async function useJobs({ page, button, link, visit, press, check }) {
   await visit("#jobs?show=schedules");
   await press("Pause schedule digest", "Yes, pause", "pause schedule: done");
   await button("Resume schedule digest").waitFor();
@@ -114,7 +132,9 @@ try {
   await link("all 2").waitFor();
   assert.ok((await page.locator(".jobs tbody tr").first().boundingBox()).y < 520, "the first job is on a phone's screen");
   await check("jobs");
+}
 
+async function useEditor({ page, button, shows, visit, check }) {
   await visit("#configuration");
   await page.getByLabel("hide defaults").uncheck();
   async function edit(name, text) {
@@ -143,10 +163,21 @@ try {
   await shows('"other"', page.locator("#settings"));
   await button("Back").click();
   await button("Preview").click();
+  await page.route("**/settingschange", (route) => route.request().postDataJSON().save ? route.fulfill({ status: 502 }) : route.continue());
+  await button("Save on all nodes").click();
+  await shows("may have been saved");
+  await page.unrouteAll();
+  await button("Back").click();
+  await button("Preview").click();
   await button("Save on all nodes").click();
   await shows("settings: saved on all nodes");
   await shows(JSON.stringify(MARKUP), page.locator("#settings"));
   assert.equal(await button("Edit Node.Address").count(), 0, "a setting of one node has no button");
+}
+
+// The steps mostly wait for the page's next poll, so independent ones run at the same time.
+try {
+  await Promise.all([inPage(useSockets), inPage(useJobs), inPage(useLeaderAndFiles, useEditor, useLinks)]);
 } finally {
   await browser.close();
 }

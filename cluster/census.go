@@ -14,6 +14,9 @@ import (
 const (
 	// reportValidity is how long a report from outside the view proves that its sender runs.
 	reportValidity = 2500 * time.Millisecond
+	// healthValidity is how long such a report describes the checks of its sender. It is no longer
+	// than a check takes to count as a fault, so an outage of the table does not favor the others.
+	healthValidity = 1500 * time.Millisecond
 	// noticeMargin is how long a node may take to act on a silence that it has noticed.
 	noticeMargin = 250 * time.Millisecond
 	// joinTime is how long a new row may be outside the view before a split is suspected.
@@ -91,12 +94,12 @@ func (t *censusTaker) addMember(m membership.Member) {
 		report, reported = *m.Info.Serving, true
 	}
 	report.Unable = report.Unable || m.State == FateDraining
-	if h := t.heard[m.ID]; t.separated(m) && h.report != nil {
+	h, separated := t.heard[m.ID], t.separated(m)
+	if separated && h.report != nil {
 		report = *h.report
 	}
-	if own := t.roster.self.Serving; m.Excused && own.Recent != "" {
-		// Its report cannot arrive without the database, so it probably shares this node's failures.
-		report.Faults, report.Recent = own.Faults, own.Recent
+	if m.Excused || separated && h.frozen(t.now) {
+		report = t.withOwnFaults(report)
 	}
 	t.running = append(t.running, serving.Process{ID: m.ID, Report: report})
 	if !reported && !report.Unable {
@@ -106,13 +109,22 @@ func (t *censusTaker) addMember(m membership.Member) {
 	t.split = t.split || report.Apart != ""
 	t.blind = t.blind || m.Excused
 	switch {
-	case t.separated(m):
+	case separated:
 		t.apart, t.missing = append(t.apart, m.ID), true
 	case m.State == FateSuspect || m.Unresponsive() >= t.timeouts.Query:
 		t.addUnknown(m.ID)
 	default:
 		t.linked, t.view = t.linked+1, append(t.view, m.ID)
 	}
+}
+
+// withOwnFaults adjusts a report that cannot be renewed without the database. Its process probably
+// shares the failures that this node has had since, so the old report must not make it look better.
+func (t *censusTaker) withOwnFaults(report serving.Report) serving.Report {
+	if own := t.roster.self.Serving; own.Recent != "" {
+		report.Faults, report.Recent = own.Faults, own.Recent
+	}
+	return report
 }
 
 // separated reports whether a member of the view runs but has had no link for long, or has already
@@ -143,6 +155,10 @@ func (t *censusTaker) addOutsider(id string, m membership.Member) {
 
 	switch {
 	case age < reportValidity && h.report != nil:
+		if h.frozen(t.now) {
+			report = t.withOwnFaults(report)
+			t.silent++
+		}
 		t.running, t.apart = append(t.running, serving.Process{ID: id, Report: report}), append(t.apart, id)
 		t.missing, t.awaited = true, t.awaited || !report.Passive
 	case age < reportValidity: // a node of the second release, which yields only to a larger size

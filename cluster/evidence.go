@@ -37,6 +37,11 @@ type heard struct {
 	written  time.Time       // when it last wrote its row, on this node's clock
 }
 
+// frozen reports whether the report is too old to describe the health of its process.
+func (h heard) frozen(now time.Time) bool {
+	return now.Sub(h.datagram) >= healthValidity && now.Sub(h.written) >= healthValidity
+}
+
 // ageOf returns the age of the newest report of a process. While the table cannot be read, its rows
 // do not age, so the node keeps its last verdict.
 func (e *evidence) ageOf(h heard, m membership.Member, now time.Time) time.Duration {
@@ -57,7 +62,7 @@ func (e *evidence) recordLocked(row serving.Row, datagram bool, at time.Time) {
 	}
 	h := e.heard[row.ID]
 	// With a table, only the table says whether a process is passive, because a datagram may be late.
-	if row.Report != nil && (!datagram || e.read.Sub(h.written) >= reportValidity || e.err != nil) {
+	if row.Report != nil && (!datagram || at.Sub(h.written) >= reportValidity || e.err != nil) {
 		h.report = row.Report
 	}
 	if datagram {

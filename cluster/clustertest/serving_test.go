@@ -209,3 +209,22 @@ func TestWithoutReportsTheSideOfTheOldestNodeKeepsServing(t *testing.T) {
 		s.requireReady(10*time.Second, "a", a, b, c)
 	})
 }
+
+func TestSharedOutageDuringAPartitionKeepsTheVerdict(t *testing.T) {
+	withSites(t, func(t *testing.T, s *sites) {
+		a, b, c := s.start("a", nil), s.start("b", nil), s.start("c", nil)
+		s.net.Partition([]string{"c"})
+		s.requireReady(5*time.Second, "ab", a, b, c)
+		for _, outage := range []error{errors.New("away"), nil} {
+			s.net.FailDiscovery(outage)
+			for _, x := range []*site{a, b, c} {
+				x.failing.Store(outage != nil)
+			}
+			for range 40 {
+				s.requireReady(200*time.Millisecond, "ab", a, b)
+			}
+			require.False(t, c.Serving())
+		}
+		require.NoError(t, s.revoke(a, a, b, c))
+	})
+}

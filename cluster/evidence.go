@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"maps"
 	"math"
+	"slices"
 	"time"
 
 	"github.com/nines-go/nines/cluster/internal/membership"
@@ -71,6 +72,16 @@ func (e *evidence) recordLocked(row serving.Row, datagram bool, at time.Time) {
 		h.written = at.Add(-row.Age)
 	}
 	e.heard[row.ID] = h
+}
+
+// forgetLeaversLocked drops the reports of processes that were unable to serve, as a draining one
+// is, and are missing from a read of the table. Their own side stops counting them when they leave,
+// and both sides would yield if this one counted them for longer.
+func (e *evidence) forgetLeaversLocked(rows []serving.Row) {
+	maps.DeleteFunc(e.heard, func(id string, h heard) bool {
+		return h.report != nil && h.report.Unable && !h.written.IsZero() &&
+			!slices.ContainsFunc(rows, func(row serving.Row) bool { return row.ID == id })
+	})
 }
 
 // handleDatagram records the report of a member that has no link to this node.

@@ -104,6 +104,7 @@ func (r *reporter) exchange(ctx context.Context) {
 		if e.read = began; !own.Report.Passive {
 			e.activeSince = began
 		}
+		e.forgetLeaversLocked(rows)
 		for _, row := range rows {
 			// The row is at most this old, however long the statement took.
 			e.recordLocked(row, false, began)

@@ -228,3 +228,21 @@ func TestSharedOutageDuringAPartitionKeepsTheVerdict(t *testing.T) {
 		require.NoError(t, s.revoke(a, a, b, c))
 	})
 }
+
+func TestSomeNodeIsReadyWhileALeaveDecidesAPartition(t *testing.T) {
+	withSites(t, func(t *testing.T, s *sites) {
+		a, b, c := s.start("a", nil), s.start("b", nil), s.start("c", nil)
+		s.net.Partition([]string{"b"})
+		s.requireReady(5*time.Second, "ac", a, b, c)
+		require.NoError(t, a.Drain(t.Context()))
+		time.Sleep(time.Second)
+		require.NoError(t, a.Shutdown(t.Context()))
+		for range 30 {
+			time.Sleep(100 * time.Millisecond)
+			require.True(t, b.Serving() || c.Serving())
+		}
+		s.requireReady(0, "b", b, c)
+		require.True(t, b.Authoritative())
+		require.NoError(t, s.revoke(b, b, c))
+	})
+}

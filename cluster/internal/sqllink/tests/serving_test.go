@@ -1,0 +1,43 @@
+package tests
+
+import (
+	"context"
+	"log/slog"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/nines-go/nines/cluster"
+	"github.com/nines-go/nines/internal/readiness"
+)
+
+// Without ports, a node cannot tell its own outage from one that all nodes share.
+func TestOutageKeepsNodesWithoutPortsReadyButWithoutAuthority(t *testing.T) {
+	simulate(t, cluster.SQLLinks{Only: true}, func(g *group, _ named) {
+		nodes := g.start("a", "b")
+		monitors := map[*node]*readiness.Monitor{}
+		for _, n := range nodes {
+			ping := func(ctx context.Context) error {
+				_, err := n.db.ExecContext(ctx, `SELECT 1`)
+				return err
+			}
+			monitors[n] = readiness.NewMonitor(n.Node, []readiness.Check{{Name: "db", Run: ping}}, slog.Default())
+		}
+		stayReady := func(seconds int) {
+			for range 4 * seconds {
+				for n, m := range monitors {
+					_, ready := m.Probe(g.t.Context())
+					require.True(g.t, ready, n.name)
+				}
+				time.Sleep(250 * time.Millisecond)
+			}
+		}
+		stayReady(4)
+		for _, n := range nodes {
+			n.db.down.Store(true)
+		}
+		stayReady(5)
+		require.False(g.t, nodes[0].Authoritative() || nodes[1].Authoritative())
+	})
+}

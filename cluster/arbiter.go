@@ -105,7 +105,7 @@ func (a *arbiter) evaluateLocked(now time.Time) *verdict {
 	if a.cfg.Single {
 		return last
 	}
-	v := &verdict{census: a.evidence.censusLocked(now), epoch: last.epoch}
+	v := &verdict{census: a.evidence.censusLocked(now, a.served), epoch: last.epoch}
 	c, own := &v.census, a.ownReportLocked()
 	own.Apart = serving.NewSet(c.apart, serving.MaxApart)
 	result := serving.Decide(append(slices.Clip(c.running), serving.Process{ID: a.roster.id, Report: own}), c.silent)
@@ -279,9 +279,12 @@ func (a *arbiter) markYieldLocked(reasons []Reason, now time.Time) []Reason {
 	if marked {
 		return reasons
 	}
+	remedy := "check the firewall, proxy and MTU of this host for the cluster's TCP port"
+	if a.cfg.SQLLinks != nil && a.cfg.SQLLinks.Only {
+		remedy = "check that this node can use the table nines_links, and that its database responds promptly"
+	}
 	return append(reasons, Reason{
-		Code: CodeIsolated, Level: Red, NotReady: true,
-		Text:   "this node cannot exchange data with a larger group of running members, or an older one of the same size",
-		Remedy: "check the firewall, proxy and MTU of this host for the cluster's TCP port",
+		Code: CodeIsolated, Level: Red, NotReady: true, Remedy: remedy,
+		Text: "this node cannot exchange data with a larger group of running members, or an older one of the same size",
 	})
 }

@@ -45,6 +45,7 @@ type censusTaker struct {
 	*evidence
 	census
 	now      time.Time
+	served   bool // see arbiter.served
 	timeouts membership.Timeouts
 	view     []string        // includes this node
 	replaced map[string]bool // computed on first use
@@ -55,9 +56,9 @@ type censusTaker struct {
 }
 
 // censusLocked classifies every process of which the node knows.
-func (e *evidence) censusLocked(now time.Time) census {
-	t := &censusTaker{evidence: e, now: now, timeouts: e.cfg.Profile.timings().detector, view: []string{e.roster.id}}
-	t.linked = 1
+func (e *evidence) censusLocked(now time.Time, served bool) census {
+	t := &censusTaker{evidence: e, now: now, served: served, timeouts: e.cfg.Profile.timings().detector}
+	t.linked, t.view = 1, []string{e.roster.id}
 	var outside []string
 	for id, m := range e.roster.table.All() {
 		switch {
@@ -181,7 +182,8 @@ func (t *censusTaker) addOutsider(id string, m membership.Member) {
 }
 
 // seemsToRun reports whether something other than a report shows that a process runs. A new row
-// whose address does not respond counts too, until its process has had time to renew it.
+// whose address does not respond counts too, until its process has had time to renew it. A row
+// that preceded this node can only delay its start, and does not make it yield later.
 func (t *censusTaker) seemsToRun(id string, m membership.Member, row *outsider) bool {
 	pong := t.roster.pongs[id]
 	if m.Down() && pong.After(m.Since) && t.now.Sub(pong) < reportValidity {
@@ -191,7 +193,7 @@ func (t *censusTaker) seemsToRun(id string, m membership.Member, row *outsider) 
 		return false
 	}
 	running, possible, _ := t.registry.assessRowLocked(id, row, t.now)
-	return running || possible
+	return running || possible && !(row.initial && t.served)
 }
 
 // mayBeServing reports whether a row that preceded this node may belong to a running process that

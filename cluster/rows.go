@@ -203,11 +203,14 @@ func (r *registry) rowReasonsLocked(now time.Time) (reasons []Reason) {
 // assessRowLocked reports whether the process of a row is known to run, whether it has never been a
 // member and may be running, and whether it responds to pings.
 func (r *registry) assessRowLocked(id string, o *outsider, now time.Time) (running, possible, udp bool) {
-	f, pong := r.roster.rows.failures[o.entry.addr(r.cfg.defaultPort())], r.roster.pongs[id]
+	addr := o.entry.addr(r.cfg.defaultPort())
+	f, pong := r.roster.rows.failures[addr], r.roster.pongs[id]
 	udp = now.Sub(pong) < maxPongAge(0) && !pong.Before(f.since)
 	failing := f.err != nil && !errors.Is(f.err, errUnlisted)
-	// A refusal is what a restart after a crash looks like, so it does not delay readiness.
-	possible = failing && !isRefused(f.err) && o.onProbation(now) && !r.roster.table.WasMember(id)
+	// A refusal is what a restart after a crash looks like, so it does not delay readiness. Neither
+	// does the silence of a process without a port, because no firewall lies between it and this node.
+	crashed := isRefused(f.err) || r.cfg.SQLLinks != nil && publicAddr(addr) == "" && !isAuthFailure(f.err)
+	possible = failing && !crashed && o.onProbation(now) && !r.roster.table.WasMember(id)
 	return o.running(now) || udp && failing, possible, udp
 }
 

@@ -246,3 +246,21 @@ func TestSomeNodeIsReadyWhileALeaveDecidesAPartition(t *testing.T) {
 		require.NoError(t, s.revoke(b, b, c))
 	})
 }
+
+func TestServingNodeDoesNotYieldToTheRowOfALostHost(t *testing.T) {
+	withSites(t, func(t *testing.T, s *sites) {
+		x, y := s.start("x", nil), s.start("y", nil)
+		s.net.Partition([]string{"x"})
+		s.net.Kill("x")
+		x.crash()
+		time.Sleep(5 * time.Second)
+		a := s.start("a", nil)
+		s.requireReady(time.Second, "ya", y, a)
+		s.net.Kill("y")
+		y.crash()
+		for range 50 {
+			s.requireReady(200*time.Millisecond, "a", a)
+		}
+		require.NoError(t, s.revoke(a, a))
+	})
+}

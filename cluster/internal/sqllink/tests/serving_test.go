@@ -41,3 +41,19 @@ func TestOutageKeepsNodesWithoutPortsReadyButWithoutAuthority(t *testing.T) {
 		require.False(g.t, nodes[0].Authoritative() || nodes[1].Authoritative())
 	})
 }
+
+func TestRestartWithoutPortsDoesNotYieldToCrashedProcesses(t *testing.T) {
+	simulate(t, cluster.SQLLinks{Only: true}, func(g *group, _ named) {
+		for _, n := range g.start("a", "b") {
+			n.db.down.Store(true)
+			g.net.Kill(n.name)
+			n.kill()
+		}
+		a := g.add("a", nil)
+		for range 30 {
+			time.Sleep(100 * time.Millisecond)
+			require.True(g.t, a.Serving())
+		}
+		require.True(g.t, a.ready())
+	})
+}

@@ -302,14 +302,35 @@ func TestKilledMemberHoldsNothingUp(t *testing.T) {
 	})
 }
 
-// Two nodes that meet late may each have invalidated entries without the other.
-func TestLateMeetingEmptiesCaches(t *testing.T) {
+func TestNodesThatStartApartServeNoOldValue(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		net := clustertest.New(1)
 		defer linger()
 		db := newTruth()
 		net.Partition([]string{"a"})
 		a, b := serve(t, net.Config("a"), db.load, 0), serve(t, net.Config("b"), db.load, 0)
+		defer a.end()
+		defer b.end()
+		time.Sleep(5 * time.Second)
+		require.Zero(t, get(t, b, "k"))
+		db.set("k", 1)
+		if a.Invalidate(t.Context(), "k") == nil { // it fails if a yields
+			require.Equal(t, 1, get(t, b, "k"))
+		}
+	})
+}
+
+// Without a table, two nodes that meet late may each have invalidated entries without the other.
+func TestLateMeetingEmptiesCaches(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		net := clustertest.New(1)
+		defer linger()
+		db := newTruth()
+		net.Partition([]string{"a"})
+		configA, configB := net.Config("a"), net.Config("b")
+		configA.Discovery = cluster.StaticDiscovery(net.Host("a").Addr(), net.Host("b").Addr())
+		configB.Discovery = configA.Discovery
+		a, b := serve(t, configA, db.load, 0), serve(t, configB, db.load, 0)
 		defer a.end()
 		defer b.end()
 		time.Sleep(5 * time.Second)

@@ -102,7 +102,7 @@ func (r *relayer) dial(ctx context.Context, to string) (c net.Conn, via string, 
 	relayed := func(ctx context.Context) (net.Conn, string, error) { return r.dialRelayed(ctx, to) }
 	table := func(ctx context.Context) (net.Conn, string, error) {
 		header := append([]byte{transport.KindRelayed}, transport.ShortString(link.ViaDatabase)...)
-		c, err := r.connectMember(ctx, r.sql.dialTable, to, header...)
+		c, err := r.connectMember(ctx, r.sql.dialLink, to, header...)
 		return c, link.ViaDatabase, err
 	}
 	return race(ctx, route{0, direct}, route{relayStagger, relayed}, route{relayStagger, table})

@@ -24,6 +24,8 @@ const (
 	tcpHeadStart = 80 * time.Millisecond
 	// tableRoundTrip is the time in which an idle peer responds through the table.
 	tableRoundTrip = 350 * time.Millisecond
+	// maxPeerWait is how long a link's dial waits for a peer to read the table.
+	maxPeerWait = 2 * time.Second
 	// muteMemory is how long the table is preferred for an address whose TCP connection was mute.
 	muteMemory = 10 * time.Second
 	// overloadSuspension is how long a fallback stays unused after it has exhausted its budget. The
@@ -130,6 +132,18 @@ func (p *sqlPaths) dialTable(ctx context.Context, addr string) (net.Conn, error)
 		return nil, err
 	}
 	return p.endpoint.Dial(ctx, to)
+}
+
+// dialLink is dialTable for a link. Without a port, it limits the wait for the peer, so that an
+// attempt from before the end of an outage does not start a handshake that it has no time to finish.
+// With a port it keeps waiting, because the attempt lasts as long as its TCP dial hangs.
+func (p *sqlPaths) dialLink(ctx context.Context, addr string) (net.Conn, error) {
+	if p.cfg.Only || sqllink.IsPlaceholder(addr) {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, maxPeerWait)
+		defer cancel()
+	}
+	return p.dialTable(ctx, addr)
 }
 
 // Dial connects by TCP or through the table, whichever works. If both fail, it returns the error of

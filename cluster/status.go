@@ -225,7 +225,11 @@ func memberReasons(t *membership.Table, e membership.Member, now time.Time) (rea
 		}
 		add(Amber, CodeRelayed, "cannot be reached from here, so its messages are relayed by "+via, "open the cluster port for TCP in both directions between the two hosts")
 	} else if !e.Linked && e.State != FateSuspect && now.Sub(e.Joined) > membership.SuspectAfter {
-		add(Amber, CodeNoLink, "has no connection to this node", "open the cluster port for TCP in both directions between the two hosts")
+		remedy := "open the cluster port for TCP in both directions between the two hosts"
+		if publicAddr(e.Addr) == "" {
+			remedy = "check that both nodes can use the table of SQLLinks"
+		}
+		add(Amber, CodeNoLink, "has no connection to this node", remedy)
 	}
 	if e.Info == nil {
 		return reasons

@@ -194,7 +194,7 @@ onClick("#save-settings", async () => {
     const { warning } = await submit(true);
     drafts.clear();
     dialog("preview").close();
-    await run("settings", async () => `saved${warning ? `. ${warning}` : " on all nodes"}`);
+    await run("settings", async () => `saved${warning ? `. ${warning}` : " on all live nodes"}`);
   } catch (error) {
     await showFailure(error, true);
   }

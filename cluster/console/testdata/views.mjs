@@ -170,7 +170,7 @@ async function useEditor({ page, button, shows, visit, check }) {
   await button("Back").click();
   await button("Preview").click();
   await button("Save on all nodes").click();
-  await shows("settings: saved on all nodes");
+  await shows("settings: saved on all live nodes");
   await shows(JSON.stringify(MARKUP), page.locator("#settings"));
   assert.equal(await button("Edit Node.Address").count(), 0, "a setting of one node has no button");
 }

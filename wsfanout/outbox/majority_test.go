@@ -5,6 +5,7 @@ import (
 	"context"
 	"crypto/rand"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -128,16 +129,21 @@ func (l *losingTransport) TryPost(to, topic string, payload []byte) error {
 }
 
 // A yieldingTransport imitates a cluster node that yields to a group which it cannot reach.
-type yieldingTransport struct{ *wsfanouttest.Transport }
+type yieldingTransport struct {
+	*wsfanouttest.Transport
+	yields atomic.Bool
+}
 
-func (yieldingTransport) Serving() bool       { return false }
-func (yieldingTransport) Authoritative() bool { return false }
+func (y *yieldingTransport) Serving() bool       { return !y.yields.Load() }
+func (y *yieldingTransport) Authoritative() bool { return y.Serving() }
 
 func TestNodeThatYieldsLeavesRowsToTheOthers(t *testing.T) {
 	t.Parallel()
 	db, network := sqlite(t), wsfanouttest.NewNetwork()
 	t.Cleanup(network.Close)
-	late := open(t, db, outbox.Config{}, wsfanout.Config{Transport: yieldingTransport{network.Join("late")}})
+	transport := &yieldingTransport{Transport: network.Join("late")}
+	late := open(t, db, outbox.Config{}, wsfanout.Config{Transport: transport})
+	transport.yields.Store(true) // open waits until the hub serves
 	a := plain(t, db)
 	majority := a.listen("room")
 	late.commit("room", "a")

@@ -47,7 +47,7 @@ func (h *Hub) Inspect() inspect.Part {
 	}
 }
 
-// An inspector lists this node's topics and connections. Delivery stands still while it is locked,
+// An inspector lists this node's topics and connections. Delivery waits while it is locked,
 // so an inspector locks it for at most scanStep entries at a time, and sorts without the lock.
 type inspector struct {
 	clock

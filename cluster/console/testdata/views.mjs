@@ -177,7 +177,8 @@ async function useEditor({ page, button, shows, visit, check }) {
 
 // The steps mostly wait for the page's next poll, so independent ones run at the same time.
 try {
-  await Promise.all([inPage(useSockets), inPage(useJobs), inPage(useLeaderAndFiles, useEditor, useLinks)]);
+  await Promise.all([inPage(useSockets), inPage(useJobs), inPage(useLeaderAndFiles, useLinks)]);
+  await inPage(useEditor); // it replaces the secret that the other steps expect to be redacted
 } finally {
   await browser.close();
 }

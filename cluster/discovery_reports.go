@@ -2,6 +2,8 @@ package cluster
 
 import (
 	"context"
+	"crypto/sha256"
+	"encoding/binary"
 	"encoding/json"
 	"fmt"
 	"strings"
@@ -11,7 +13,8 @@ import (
 )
 
 // While a split is suspected, each process has two further rows in the discovery table, whose IDs
-// are its own with a suffix. One holds its serving.Report in the column hostname. The other is for
+// are its own with a suffix. Their clustername is empty, so that readers of members skip them. One
+// holds its serving.Report in the column hostname, and clusterNumber in port. The other is for
 // nodes of the second release: it holds the cluster's name in hostname and Row.Size in port.
 const (
 	reportType, reportSuffix = "nines-report", "/report"
@@ -24,7 +27,7 @@ func (t *sqlTable) ExchangeReports(ctx context.Context, cluster string, own serv
 		return nil, err
 	}
 	report, _ := json.Marshal(own.Report) // strings and booleans always encode
-	err := t.put(ctx, reportType, Entry{ID: own.ID + reportSuffix, ClusterName: cluster, Hostname: string(report)})
+	err := t.put(ctx, reportType, Entry{ID: own.ID + reportSuffix, Hostname: string(report), Port: clusterNumber(cluster)})
 	if err == nil {
 		err = t.put(ctx, groupType, Entry{ID: own.ID + groupSuffix, Hostname: cluster, Port: own.Size})
 	}
@@ -32,6 +35,12 @@ func (t *sqlTable) ExchangeReports(ctx context.Context, cluster string, own serv
 		return nil, err
 	}
 	return t.readReports(ctx, cluster)
+}
+
+// clusterNumber returns a hash of a cluster's name that fits a column of type int.
+func clusterNumber(name string) int {
+	sum := sha256.Sum256([]byte(name))
+	return int(binary.BigEndian.Uint32(sum[:]) >> 1)
 }
 
 // put renews a row, or inserts it.
@@ -51,10 +60,10 @@ func (t *sqlTable) put(ctx context.Context, rowType string, e Entry) error {
 func (t *sqlTable) readReports(ctx context.Context, cluster string) ([]serving.Row, error) {
 	// A row from the future predates a step of the database's clock.
 	query := `SELECT id, hostname, port, ` + t.now() + `-lastpingat FROM ClusterDiscovery
-		WHERE (type=? AND clustername=? OR type=? AND hostname=?)
+		WHERE (type=? AND port=? OR type=? AND hostname=?)
 		AND lastpingat>` + t.now() + `-? AND lastpingat<` + t.now() + `+1000 ORDER BY id`
 	rows, err := t.db.QueryContext(ctx, t.d.Rebind(query),
-		reportType, cluster, groupType, cluster, serving.RowValidity.Milliseconds())
+		reportType, clusterNumber(cluster), groupType, cluster, serving.RowValidity.Milliseconds())
 	if err != nil {
 		return nil, err
 	}
@@ -69,7 +78,7 @@ func (t *sqlTable) readReports(ctx context.Context, cluster string) ([]serving.R
 		}
 		row.Age = time.Duration(max(age, 0)) * time.Millisecond
 		if id, ok := strings.CutSuffix(row.ID, reportSuffix); ok && json.Unmarshal([]byte(text), &row.Report) == nil {
-			row.ID = id
+			row.ID, row.Size = id, 0
 		} else {
 			row.ID = strings.TrimSuffix(row.ID, groupSuffix)
 		}

@@ -27,6 +27,10 @@ func TestNodeThatReceivesNothingLearnsOfTheLargerGroupFromTheDatabase(t *testing
 			}
 		}
 
+		var listed int
+		require.NoError(t, db.Get(&listed, "SELECT count(*) FROM ClusterDiscovery WHERE clustername<>'' AND type<>'nines'"))
+		require.Zero(t, listed, "a reader that selects a cluster's rows by its name must find only processes")
+
 		network.Heal()
 		agree(t, a, b, alone)
 		timing.Eventually(t, func() bool {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -74,13 +75,13 @@ func (s *sites) start(host string, edit func(*cluster.Config, *site)) *site {
 func (s *sites) requireReady(after time.Duration, want string, all ...*site) {
 	s.t.Helper()
 	time.Sleep(after)
-	got := ""
+	var got strings.Builder
 	for _, x := range all {
 		if _, ready := x.monitor.Probe(s.t.Context()); ready {
-			got += x.Self().Name
+			got.WriteString(x.Self().Name)
 		}
 	}
-	require.Equal(s.t, want, got)
+	require.Equal(s.t, want, got.String())
 }
 
 // revoke changes the value after every site has cached it. If from invalidates it successfully, no

@@ -175,7 +175,7 @@ func (t *censusTaker) addOutsider(id string, m membership.Member) {
 	case m.Info != nil && m.Down():
 		t.addLost(m)
 	case !reports && t.mayBeServing(id, row):
-		t.awaited, t.blind = true, true
+		t.awaited, t.blind = t.awaited || !t.refusedOnOwnHost(row), true
 	case reports && row != nil && row.recent && t.table != nil:
 		t.missing = true // as in addLost
 	}
@@ -204,9 +204,16 @@ func (t *censusTaker) mayBeServing(id string, row *outsider) bool {
 	}
 	addr := row.entry.addr(t.cfg.defaultPort())
 	err := t.roster.rows.failures[addr].err
+	return addr != t.roster.addr && !errors.Is(err, errUnlisted) && !errors.Is(err, seal.ErrCluster) &&
+		!t.roster.table.Get(id).Dead
+}
+
+// refusedOnOwnHost reports whether the port of a row is closed on this node's own IP address. That
+// is nearly always a crashed predecessor, for which no caller should wait. It can also be a process
+// in another network namespace, so the node still claims no authority.
+func (t *censusTaker) refusedOnOwnHost(row *outsider) bool {
 	ownHost, _, _ := net.SplitHostPort(t.roster.addr)
-	crashed := addr == t.roster.addr || isRefused(err) && row.entry.Hostname == ownHost
-	return !crashed && !errors.Is(err, errUnlisted) && !errors.Is(err, seal.ErrCluster) && !t.roster.table.Get(id).Dead
+	return row.entry.Hostname == ownHost && isRefused(t.roster.rows.failures[row.entry.addr(t.cfg.defaultPort())].err)
 }
 
 // addLost adds a dead or failed member that shows no sign of life.

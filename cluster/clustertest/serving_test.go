@@ -265,3 +265,19 @@ func TestServingNodeDoesNotYieldToTheRowOfALostHost(t *testing.T) {
 		require.NoError(t, s.revoke(a, a))
 	})
 }
+
+// In another network namespace, a running process can have this node's IP address.
+func TestNewNodeHasNoAuthorityBesideARecentRowOfItsOwnHost(t *testing.T) {
+	withSites(t, func(t *testing.T, s *sites) {
+		require.NoError(t, s.net.Discovery().Register(t.Context(), cluster.Entry{
+			ID: "00000000-0000-7000-8000-000000000001", ClusterName: s.net.Config("a").ClusterName,
+			Hostname: s.net.Host("a").Addr(), GossipPort: 9,
+		}))
+		a := s.start("a", nil)
+		s.requireReady(0, "a", a)
+		require.NoError(t, s.revoke(a, a))
+		require.False(t, a.Authoritative())
+		time.Sleep(10 * time.Second)
+		require.True(t, a.Authoritative())
+	})
+}

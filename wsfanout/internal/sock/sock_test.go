@@ -227,7 +227,12 @@ func TestStalledClientCostsOnlyAShortQueue(t *testing.T) {
 		return lagging && list <= sock.MaxFrames
 	}, timing.Timeout, time.Millisecond)
 	require.Eventually(t, func() bool { return runtime.NumGoroutine() <= before+1 }, timing.Timeout, time.Millisecond, "no goroutine waits for the socket") // one is Eventually's
-	require.True(t, s.Full())
+	require.Eventually(t, func() bool { // the kernel may have taken more since
+		for s.Offer(sock.Text(fmt.Append(nil, n, " ", strings.Repeat("x", 4000))), sock.Bulk) {
+			n++
+		}
+		return s.Full()
+	}, timing.Timeout, time.Millisecond)
 	room := make(chan struct{})
 	s.WhenDrained(func() { close(room) })
 	for i := range n {

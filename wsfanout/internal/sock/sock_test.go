@@ -227,7 +227,7 @@ func TestStalledClientCostsOnlyAShortQueue(t *testing.T) {
 		return lagging && list <= sock.MaxFrames
 	}, timing.Timeout, time.Millisecond)
 	require.Eventually(t, func() bool { return runtime.NumGoroutine() <= before+1 }, timing.Timeout, time.Millisecond, "no goroutine waits for the socket") // one is Eventually's
-	require.Eventually(t, func() bool { // the kernel may have taken more since
+	require.Eventually(t, func() bool {                                                                                                                     // the kernel may have taken more since
 		for s.Offer(sock.Text(fmt.Append(nil, n, " ", strings.Repeat("x", 4000))), sock.Bulk) {
 			n++
 		}

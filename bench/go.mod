@@ -2,7 +2,11 @@ module github.com/nines-go/nines/bench
 
 go 1.26.0
 
+// The root module is required at a version above any that natsbroker may require, so that
+// scripts/pin-modules does not outdate this file.
 replace github.com/nines-go/nines => ..
+
+replace github.com/nines-go/nines/wsfanout/natsbroker => ../wsfanout/natsbroker
 
 require (
 	github.com/aws/aws-sdk-go-v2 v1.46.0
@@ -18,7 +22,8 @@ require (
 	github.com/minio/minio-go/v7 v7.4.1
 	github.com/nats-io/nats-server/v2 v2.15.2
 	github.com/nats-io/nats.go v1.55.0
-	github.com/nines-go/nines v0.0.0-00010101000000-000000000000
+	github.com/nines-go/nines v1.999.0
+	github.com/nines-go/nines/wsfanout/natsbroker v0.0.0-00010101000000-000000000000
 	github.com/riverqueue/river v0.51.2
 	github.com/riverqueue/river/riverdriver v0.51.2
 	github.com/riverqueue/river/riverdriver/riverpgxv5 v0.51.2

@@ -11,15 +11,25 @@ import (
 // NATS: the server embedded in a process of its own, publisher and subscriber beside it, core
 // messages, no bound on what the subscriber may have pending.
 
+// runNATS starts a server in this process, on a free loopback port.
+func runNATS(opts *server.Options) (*server.Server, error) {
+	opts.Host, opts.Port, opts.NoLog, opts.NoSigs = "127.0.0.1", server.RANDOM_PORT, true, true
+	s, err := server.NewServer(opts)
+	if err != nil {
+		return nil, err
+	}
+	s.Start()
+	if !s.ReadyForConnections(10 * time.Second) {
+		return nil, errors.New("the server does not start")
+	}
+	return s, nil
+}
+
 func init() {
 	addRole("link.server.nats", func(job linkJob, say func(any)) error {
-		s, err := server.NewServer(&server.Options{Host: "127.0.0.1", Port: server.RANDOM_PORT, NoLog: true, NoSigs: true})
+		s, err := runNATS(&server.Options{})
 		if err != nil {
 			return err
-		}
-		s.Start()
-		if !s.ReadyForConnections(10 * time.Second) {
-			return errors.New("the server does not start")
 		}
 		say(s.ClientURL())
 		rest()

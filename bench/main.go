@@ -2,12 +2,13 @@
 // ratios hold on any machine.
 //
 //	go run . [-quick] [-only link,cluster,fanout,db,election,jobs,files,kv] [-groups user,room]
+//	go run . -party ours [-nodes 3] [-loads paced,full] [-length 1s]
 //
 // It prints one JSON object for each row and then a table. "ours" is what a user of the package
 // gets, "limit" a program without our packages that does the bare work, "peers" the alternatives at
 // the settings that their documentation calls best. Figures are medians of five rounds; with -quick
 // of three, and of one for slower peers. A product that fails is named at the end and costs the
-// others nothing.
+// others nothing. The second form measures one party of fanout once, for tuning; see README.md.
 //
 // It runs on Linux, in its own directory, and needs the go command, the servers of the tests and
 // redis-server. It is a module of its own, so that nobody who uses nines downloads the peers.
@@ -88,8 +89,18 @@ func main() {
 	quick := flag.Bool("quick", false, "shorter measurements, all rows in about eight minutes")
 	only := flag.String("only", "", "comma-separated products; empty is all")
 	groups := flag.String("groups", "", "comma-separated groups of fanout: 1000, 5000, user, room, nodes, million; empty is all")
+	party := flag.String("party", "", "measure only this party of fanout, once: "+strings.Join(tuneParties, ", "))
+	nodes := flag.Int("nodes", 3, "with -party, the number of nodes")
+	loads := flag.String("loads", "full", "with -party, comma-separated loads: "+strings.Join(slices.Sorted(maps.Keys(clusterLoads)), ", "))
+	length := flag.Duration("length", time.Second, "with -party, the duration of each load")
 	flag.Parse()
-	if err := run(*quick, *only, *groups); err != nil {
+	var err error
+	if *party != "" {
+		err = tune(os.Stdout, *party, *nodes, strings.Split(*loads, ","), *length)
+	} else {
+		err = run(*quick, *only, *groups)
+	}
+	if err != nil {
 		fmt.Fprintln(os.Stderr, "bench:", err)
 		os.Exit(1)
 	}

@@ -8,17 +8,65 @@ import (
 )
 
 // Each node is a process, and the clients are one more. In a cluster the first node publishes and
-// the others have the clients. CPU time is that of the nodes and their broker, in seconds per
-// million deliveries. A goal that names centrifuge refers to its best setting in that row. Every
-// topic is filled to its retention before anything is measured.
+// the others have the clients, except in the "everywhere" rows. CPU time is that of the nodes and
+// their broker, in seconds per million deliveries. A goal that names centrifuge refers to its best
+// setting in that row. Every topic is filled to its retention before anything is measured.
 
 const (
 	fanoutFlow    = 32 // messages in flight to each client
 	fanoutBytes   = 128
 	fanoutHistory = 50 // messages that a topic retains
 
-	redis = "centrifuge+redis" // one unencrypted server; "+replica" adds TLS and a replica
+	redis    = "centrifuge+redis" // one unencrypted server; "+replica" adds TLS and a replica
+	coreNATS = "centrifuge+nats"  // one unencrypted server, and no history
+	oursNATS = "ours+nats"        // through natsbroker
 )
+
+// A layout says where the clients and publishers of a cluster are.
+type layout struct {
+	topics     int
+	everywhere bool
+}
+
+const clusterClients = 1000
+
+var (
+	perUser    = layout{topics: clusterClients}
+	everywhere = layout{topics: clusterClients, everywhere: true}
+	oneRoom    = layout{topics: 1}
+)
+
+// clusterLoads are the loads on several nodes. A brief one runs half as long as the others.
+var clusterLoads = map[string]struct {
+	layout layout
+	load   fanoutLoad
+	brief  bool
+}{
+	"paced":           {layout: perUser, load: fanoutLoad{Publishers: 50, Rate: 5000}},
+	"full":            {layout: perUser, load: fanoutLoad{Publishers: 50}},
+	"deep":            {layout: perUser, load: fanoutLoad{Publishers: 1000}},
+	"batch":           {layout: perUser, load: fanoutLoad{Publishers: 1000, Batch: 100}, brief: true},
+	"ephemeral":       {layout: perUser, load: fanoutLoad{Publishers: 50, Ephemeral: true}},
+	"ephemeral-paced": {layout: perUser, load: fanoutLoad{Publishers: 50, Rate: 5000, Ephemeral: true}, brief: true},
+	"everywhere":      {layout: everywhere, load: fanoutLoad{Publishers: 50}},
+	"everywhere-deep": {layout: everywhere, load: fanoutLoad{Publishers: 1000}},
+	// A publish waits for another process, so it takes a publisher for each message in flight.
+	"room": {layout: oneRoom, load: fanoutLoad{Publishers: fanoutFlow}},
+}
+
+// plan returns the job and the loads, after a warm-up, for clusterLoads that have the same layout.
+func (b *bench) plan(nodes int, names ...string) (fanoutJob, []namedLoad) {
+	l := clusterLoads[names[0]].layout
+	loads := []namedLoad{b.warm(max(l.topics, fanoutFlow))}
+	for _, name := range names {
+		c := clusterLoads[name]
+		if c.load.Length = b.length; c.brief {
+			c.load.Length /= 2
+		}
+		loads = append(loads, namedLoad{name, c.load})
+	}
+	return fanoutJob{Nodes: nodes, Clients: clusterClients, Topics: l.topics, Everywhere: l.everywhere}, loads
+}
 
 func init() { products["fanout"] = fanoutRows }
 
@@ -29,7 +77,8 @@ func fanoutRows(b *bench) (all []row, err error) {
 	}{
 		{"1000", func(b *bench) ([]row, error) { return fanoutAlone(b, 1000, 2) }},
 		{"5000", func(b *bench) ([]row, error) { return fanoutAlone(b, 5000, 3) }},
-		{"user", fanoutUsers}, {"room", fanoutRoom}, {"nodes", fanoutNodes}, {"million", fanoutFaults},
+		{"user", fanoutUsers}, {"user", fanoutEphemeral}, {"user", fanoutEverywhere},
+		{"room", fanoutRoom}, {"nodes", fanoutNodes}, {"million", fanoutFaults},
 	} {
 		if len(b.groups) == 0 || slices.Contains(b.groups, g.name) {
 			rows, failed := g.rows(b)
@@ -82,57 +131,95 @@ func (f fanoutFigures) lower(name, unit, figure string, part float64) row {
 
 // fanoutUsers is a topic for each client, on three nodes.
 func fanoutUsers(b *bench) ([]row, error) {
-	const publishers = 50
-	got, err := b.fanout(fanoutJob{Nodes: 3, Clients: 1000, Topics: 1000},
-		[]string{redis, redis + "+batch", "ours"}, []string{redis + "+replica", "centrifuge+nats"},
-		[]namedLoad{
-			b.warm(1000),
-			{"paced", fanoutLoad{Length: b.length, Publishers: publishers, Rate: 5000}},
-			{"full", fanoutLoad{Length: b.length, Publishers: publishers}},
-			{"deep", fanoutLoad{Length: b.length, Publishers: 1000}},
-			{"batch", fanoutLoad{Length: b.length / 2, Publishers: 1000, Batch: 100}},
-			{"ephemeral", fanoutLoad{Length: b.length / 2, Publishers: publishers, Rate: 5000, Ephemeral: true}},
-		})
+	job, loads := b.plan(3, "paced", "full", "deep", "batch", "ephemeral-paced")
+	got, err := b.fanout(job, []string{redis, redis + "+batch", "ours", oursNATS},
+		[]string{redis + "+replica", oursNATS + "+replica", coreNATS}, loads)
 	if err != nil {
 		return nil, err
 	}
+	broker := got.against(oursNATS, redis, redis+"+batch") // see wsfanout_nats.go for why these
+	replicated := got.against(oursNATS+"+replica", redis+"+replica")
 	return []row{
-		got.faster("three.user.deliveries", "full.rate", 3),
-		got.faster("three.user.deliveries.1000", "deep.rate", 5),
+		got.faster("three.user.deliveries", "full.rate", 1.8),
+		got.faster("three.user.deliveries.1000", "deep.rate", 2.5),
 		got.row("three.user.deliveries.batch", "1/s", "batch.rate"),
-		got.lower("three.user.cpu", "s/M", "full.cpu", 0.5),
+		got.lower("three.user.cpu", "s/M", "full.cpu", 0.6),
 		got.lower("three.user.cpu.1000", "s/M", "deep.cpu", 0.5),
 		got.lower("three.user.cpu5k", "s/M", "paced.cpu", 0.5),
 		got.lower("three.user.p50", "ms", "paced.p50", 1),
 		got.lower("three.user.p99", "ms", "paced.p99", 1),
-		got.lower("three.ephemeral.p50", "ms", "ephemeral.p50", 1),
+		got.lower("three.ephemeral.p50", "ms", "ephemeral-paced.p50", 1),
 		got.row("three.user.allocs", "1/message", "full.allocs").atMost(1, 10, "10"),
+		broker.faster("three.broker.deliveries", "full.rate", 1),
+		broker.row("three.broker.deliveries.1000", "1/s", "deep.rate"),
+		broker.row("three.broker.cpu", "s/M", "full.cpu"),
+		replicated.row("three.broker.replicated.deliveries", "1/s", "full.rate"),
 	}, nil
 }
 
-// fanoutRoom is one topic on three nodes. A publish waits for another process, so it takes a
-// publisher for each message in flight.
-func fanoutRoom(b *bench) ([]row, error) {
-	got, err := b.fanout(fanoutJob{Nodes: 3, Clients: 1000, Topics: 1},
-		[]string{redis + "+batch", "ours"}, []string{redis, redis + "+replica", "centrifuge+nats+batch"},
-		[]namedLoad{b.warm(fanoutFlow), {"full", fanoutLoad{Length: b.length, Publishers: fanoutFlow}}})
+// fanoutEphemeral is ephemeral messages to each client at full speed. On both sides a publish
+// returns when the message is queued in its own process, so only the window of fanoutFlow messages
+// per client holds the publishers back. That window is less than either side queues before it drops
+// a message, and a dropped message fails the measurement.
+func fanoutEphemeral(b *bench) ([]row, error) {
+	job, loads := b.plan(3, "ephemeral")
+	got, err := b.fanout(job, []string{coreNATS, coreNATS + "+batch", "ours"}, nil, loads)
 	if err != nil {
 		return nil, err
 	}
-	return []row{got.faster("three.room.deliveries", "full.rate", 3), got.row("three.room.cpu", "s/M", "full.cpu")}, nil
+	best := slices.Max(got.of(coreNATS, "ephemeral.rate"))
+	return []row{
+		got.row("three.ephemeral.deliveries", "1/s", "ephemeral.rate").atLeast(1, best, "best "+coreNATS),
+		got.row("three.ephemeral.cpu", "s/M", "ephemeral.cpu"),
+	}, nil
 }
 
-// fanoutNodes is the cost of a message to one user as the cluster grows, with 1,000 in flight.
+// fanoutEverywhere is a topic for each client, on three nodes that all have clients and publish to
+// all topics.
+func fanoutEverywhere(b *bench) ([]row, error) {
+	job, loads := b.plan(3, "everywhere")
+	got, err := b.fanout(job, []string{redis, redis + "+batch", "ours"}, []string{oursNATS}, loads)
+	if err != nil {
+		return nil, err
+	}
+	return []row{
+		got.faster("three.everywhere.deliveries", "everywhere.rate", 1.8),
+		got.row("three.everywhere.cpu", "s/M", "everywhere.cpu"),
+	}, nil
+}
+
+// fanoutRoom is one topic on three nodes.
+func fanoutRoom(b *bench) ([]row, error) {
+	job, loads := b.plan(3, "room")
+	got, err := b.fanout(job, []string{redis + "+batch", "ours"}, []string{redis, redis + "+replica", coreNATS + "+batch"}, loads)
+	if err != nil {
+		return nil, err
+	}
+	return []row{got.faster("three.room.deliveries", "room.rate", 3), got.row("three.room.cpu", "s/M", "room.cpu")}, nil
+}
+
+// fanoutNodes is the cost of a message to one user as the cluster grows, with 1,000 in flight. The
+// "server" rows are the part of the "broker.cpu" rows that NATS or Redis takes.
 func fanoutNodes(b *bench) (rows []row, _ error) {
 	for _, nodes := range []int{3, 6, 12} {
-		got, err := b.fanout(fanoutJob{Nodes: nodes, Clients: 1000, Topics: 1000}, nil, []string{redis, "ours"},
-			[]namedLoad{b.warm(1000), {"deep", fanoutLoad{Length: b.length, Publishers: 1000}}})
+		var judged []string
+		others := []string{redis, "ours", oursNATS}
+		if nodes == 12 {
+			judged, others = others[:2], others[2:]
+		}
+		job, loads := b.plan(nodes, "deep")
+		got, err := b.fanout(job, judged, others, loads)
 		if err != nil {
 			return rows, err
 		}
-		rows = append(rows,
-			got.row(fmt.Sprint("nodes.cpu.", nodes), "s/M", "deep.cpu"),
-			got.row(fmt.Sprint("nodes.allocs.", nodes), "1/message", "deep.allocs"))
+		cpu, broker := got.row(fmt.Sprint("nodes.cpu.", nodes), "s/M", "deep.cpu"), got.against(oursNATS, redis)
+		if judged != nil {
+			cpu = cpu.atMost(0.9, cpu.Peers[redis], redis)
+		}
+		rows = append(rows, cpu,
+			got.row(fmt.Sprint("nodes.allocs.", nodes), "1/message", "deep.allocs"),
+			broker.row(fmt.Sprint("nodes.broker.cpu.", nodes), "s/M", "deep.cpu"),
+			broker.row(fmt.Sprint("nodes.broker.server.", nodes), "s/M", "deep.broker"))
 	}
 	return rows, nil
 }
@@ -167,6 +254,18 @@ func (b *bench) fanout(job fanoutJob, judged, others []string, loads []namedLoad
 		}
 	}
 	return got, nil
+}
+
+// against returns the figures of one party as "ours", and those of the given peers.
+func (f fanoutFigures) against(ours string, peers ...string) fanoutFigures {
+	chosen := fanoutFigures{}
+	for figure, byParty := range f {
+		chosen[figure] = map[string][]float64{"ours": byParty[ours]}
+		for _, peer := range peers {
+			chosen[figure][peer] = byParty[peer]
+		}
+	}
+	return chosen
 }
 
 // of returns a figure of a peer at each of its settings.

@@ -63,9 +63,9 @@ func centrifugeFanout(job fanoutJob) (*party, error) {
 
 func centrifugeBroker(node *centrifuge.Node, job fanoutJob) (centrifuge.Broker, error) {
 	if job.has("redis") {
-		cfg := centrifuge.RedisShardConfig{Address: job.Seed}
+		cfg := centrifuge.RedisShardConfig{Address: job.Broker}
 		if job.has("replica") {
-			cfg.TLSConfig = redisTLS
+			cfg.TLSConfig = brokerTLS
 		}
 		shard, err := centrifuge.NewRedisShard(node, cfg)
 		if err != nil {
@@ -77,7 +77,7 @@ func centrifugeBroker(node *centrifuge.Node, job fanoutJob) (centrifuge.Broker, 
 	if err != nil || !job.has("nats") {
 		return memory, err
 	}
-	conn, err := nats.Connect(job.Seed)
+	conn, err := nats.Connect(job.Broker)
 	return &natsBroker{Broker: memory, conn: conn}, err
 }
 

@@ -40,7 +40,7 @@ type audience struct {
 func fanoutClients(job fanoutJob, say func(any)) error {
 	a := &audience{counts: make([]atomic.Int64, job.Clients)}
 	topics, addrs := job.topics(), job.Addrs
-	if len(addrs) > 1 {
+	if len(addrs) > 1 && !job.Everywhere {
 		addrs = addrs[1:] // every message has to cross to another node
 	}
 	for i := range a.counts {
@@ -50,9 +50,13 @@ func fanoutClients(job fanoutJob, say func(any)) error {
 		}
 		go a.read(r, &a.counts[i])
 	}
-	r, w := io.Pipe()
-	go a.report(w)
-	go http.Post("http://"+job.Addrs[0]+"/have", "", r)
+	var publishers []io.Writer
+	for _, addr := range job.Addrs[:job.origins()] {
+		r, w := io.Pipe()
+		go http.Post("http://"+addr+"/have", "", r)
+		publishers = append(publishers, w)
+	}
+	go a.report(io.MultiWriter(publishers...))
 	return answer(say, a.wait)
 }
 

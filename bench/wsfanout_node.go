@@ -19,11 +19,12 @@ func init() { addRole("fanout.node", fanoutNode) }
 // fanoutLoad asks a node to publish; the zero value asks for its state only.
 type fanoutLoad struct {
 	Length     time.Duration
-	Publishers int
-	Rate       int // deliveries a second; 0: as many as the clients take
+	Publishers int // of all nodes together
+	Rate       int // deliveries a second, of all nodes together; 0: as many as the clients take
 	Ephemeral  bool
-	Fill       bool // continue past Length until every topic has had more messages than it retains
-	Batch      int  // messages per call, for a party that can batch
+	Fill       bool  // continue past Length until every topic has had more messages than it retains
+	Batch      int   // messages per call, for a party that can batch
+	Owed       int64 // deliveries of all that the nodes have published before this load
 
 	Profile    string // file of a CPU profile to begin
 	EndProfile bool
@@ -43,7 +44,10 @@ func fanoutNode(job fanoutJob, say func(any)) error {
 	if err != nil {
 		return err
 	}
-	pub := &publisher{party: p, topics: job.topics(), subscribers: int64(job.Clients / job.Topics)}
+	pub := &publisher{
+		party: p, topics: job.topics(), subscribers: int64(job.Clients / job.Topics),
+		origin: len(job.Addrs), origins: job.origins(),
+	}
 	pub.moved.L = &pub.mu
 	mux := http.NewServeMux()
 	mux.Handle("/ws", p.handler)
@@ -77,12 +81,14 @@ func (l fanoutLoad) profile() error {
 }
 
 // publisher publishes to the topics in turn, at most fanoutFlow messages ahead of the slowest
-// client.
+// client. If several nodes publish, each goes through all topics from a different one on, and counts
+// on the others to publish as much as it does. So a node that runs ahead waits for the others.
 type publisher struct {
-	party       *party
-	topics      []string
-	subscribers int64 // of each topic
-	sent        atomic.Int64
+	party           *party
+	topics          []string
+	subscribers     int64 // of each topic
+	origin, origins int   // this node's index, and the number of nodes that publish
+	sent            atomic.Int64
 
 	mu      sync.Mutex
 	moved   sync.Cond
@@ -101,16 +107,27 @@ func (p *publisher) follow(_ http.ResponseWriter, r *http.Request) {
 }
 
 func (p *publisher) run(load fanoutLoad) error {
+	if load.Publishers == 0 {
+		return nil
+	}
 	began, first, topics := time.Now(), p.sent.Load(), int64(len(p.topics))
 	size := int64(1)
 	if load.Batch > 0 && p.party.batch != nil {
 		size = int64(load.Batch)
 		load.Publishers /= load.Batch
 	}
+	// overall estimates how many messages all nodes have published when this one has published n.
+	overall := func(n int64) int64 { return load.Owed/p.subscribers + (n-first)*int64(p.origins) }
+	topic := func(n int64) string { return p.topics[(n+topics*int64(p.origin)/int64(p.origins))%topics] }
 	more := func() bool {
-		return time.Since(began) < load.Length || load.Fill && p.sent.Load() <= topics*fanoutHistory
+		return time.Since(began) < load.Length || load.Fill && overall(p.sent.Load()) <= topics*fanoutHistory
 	}
-	errs := make([]error, load.Publishers)
+	defer time.AfterFunc(load.Length, func() {
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		p.moved.Broadcast()
+	}).Stop()
+	errs := make([]error, (load.Publishers+p.origin)/p.origins) // the shares add up to Publishers
 	var wg sync.WaitGroup
 	for i := range errs {
 		wg.Go(func() {
@@ -118,17 +135,17 @@ func (p *publisher) run(load fanoutLoad) error {
 			for errs[i] == nil && more() {
 				n := p.sent.Add(size) - 1
 				if load.Rate > 0 {
-					due := time.Duration((n-first+1)*p.subscribers) * time.Second / time.Duration(load.Rate)
+					due := time.Duration((overall(n+1)-overall(first))*p.subscribers) * time.Second / time.Duration(load.Rate)
 					time.Sleep(due - time.Since(began))
 				}
-				p.awaitClients(n/topics - fanoutFlow + 1)
+				p.awaitClients(overall(n)/topics-fanoutFlow+1, more)
 				if size == 1 {
-					errs[i] = p.party.publish(p.topics[n%topics], fanoutMessage(), load.Ephemeral)
+					errs[i] = p.party.publish(topic(n), fanoutMessage(), load.Ephemeral)
 					continue
 				}
 				batch = batch[:0]
 				for k := n - size + 1; k <= n; k++ {
-					batch = append(batch, p.topics[k%topics])
+					batch = append(batch, topic(k))
 				}
 				errs[i] = p.party.batch(batch)
 			}
@@ -138,14 +155,15 @@ func (p *publisher) run(load fanoutLoad) error {
 	return errors.Join(errs...)
 }
 
-// awaitClients waits until every client has n messages.
-func (p *publisher) awaitClients(n int64) {
+// awaitClients waits until every client has n messages. It gives up when the load is over, because
+// the other nodes then stop publishing.
+func (p *publisher) awaitClients(n int64, more func() bool) {
 	if p.slowest.Load() >= n {
 		return
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	for p.slowest.Load() < n {
+	for p.slowest.Load() < n && more() {
 		p.moved.Wait()
 	}
 }

@@ -22,7 +22,7 @@ type party struct {
 	batch   func(topics []string) error // publishes a message to each; nil if the party cannot
 	joined  func() int                  // subscriptions
 	ready   func() bool                 // nil: always
-	seed    string                      // where further nodes join, unless there is a broker
+	seed    string                      // where further nodes join
 }
 
 // parties are the contestants by the first word of their names. Those without hello have one topic,
@@ -49,7 +49,7 @@ func hubConfig() wsfanout.Config {
 }
 
 // oursFanout encrypts its links, and in a cluster a publish fails unless it is on two nodes. Its
-// budget is so small that the rings are trimmed all the time.
+// budget is so small that the rings are trimmed all the time. With "+nats", NATS keeps the topics.
 func oursFanout(job fanoutJob) (*party, error) {
 	const perMessage = fanoutBytes + 123 // with the ID and the overhead that MaxBytes counts
 	cfg := hubConfig()
@@ -62,6 +62,13 @@ func oursFanout(job fanoutJob) (*party, error) {
 			return nil, err
 		}
 		cfg.Transport, cfg.MinCopies, seed = node, 2, node.Addr()
+	}
+	if job.has("nats") {
+		broker, err := openBroker(job)
+		if err != nil {
+			return nil, err
+		}
+		cfg.Broker, cfg.MinCopies = broker, 1
 	}
 	hub, err := wsfanout.New(cfg)
 	if err != nil {
@@ -86,7 +93,8 @@ func oursFanout(job fanoutJob) (*party, error) {
 		joined: func() int { return int(hub.Stats().Fresh) },
 		ready: func() bool {
 			s := hub.Stats()
-			return hub.Check(ctx) == nil && s.Settled && s.Homes > 0 && (job.Nodes == 1 || len(cfg.Transport.Alive()) == job.Nodes)
+			return hub.Check(ctx) == nil && s.Settled && (s.Homes > 0 || cfg.Broker != nil) &&
+				(job.Nodes == 1 || len(cfg.Transport.Alive()) == job.Nodes)
 		},
 		seed: seed,
 	}, nil

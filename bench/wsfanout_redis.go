@@ -17,9 +17,9 @@ import (
 	"time"
 )
 
-// redisTLS is the client's configuration for a replicated Redis, whose certificate is made for one
-// run.
-var redisTLS = &tls.Config{InsecureSkipVerify: true}
+// brokerTLS is the client's configuration for a replicated broker, whose certificate is made for
+// one run.
+var brokerTLS = &tls.Config{InsecureSkipVerify: true}
 
 // startRedis runs a Redis that writes nothing to disk and returns its address. A replicated one
 // speaks TLS and has one replica, which it updates asynchronously.
@@ -38,11 +38,11 @@ func (r *fanoutRig) startRedis(replicated bool) (addr string, err error) {
 		"--port", "0", "--tls-cert-file", keys, "--tls-key-file", keys, "--tls-ca-cert-file", keys, "--tls-auth-clients", "no",
 		"--tls-replication", "yes", "--repl-diskless-sync-delay", "0", "--tls-port",
 	}
-	if addr, err = r.runRedis(redisTLS, "role:master", secure...); err != nil {
+	if addr, err = r.runRedis(brokerTLS, "role:master", secure...); err != nil {
 		return "", err
 	}
 	host, port, _ := net.SplitHostPort(addr)
-	_, err = r.runRedis(redisTLS, "master_link_status:up", append([]string{"--replicaof", host, port}, secure...)...)
+	_, err = r.runRedis(brokerTLS, "master_link_status:up", append([]string{"--replicaof", host, port}, secure...)...)
 	return addr, err
 }
 
@@ -53,12 +53,11 @@ func (r *fanoutRig) runRedis(secure *tls.Config, ready string, args ...string) (
 	if err != nil {
 		return "", fmt.Errorf("the rows of several nodes need Redis (apt-get install redis-server): %w", err)
 	}
-	l, err := net.Listen("tcp", "127.0.0.1:0")
+	free, err := freeAddrs(1)
 	if err != nil {
 		return "", err
 	}
-	addr = l.Addr().String()
-	l.Close()
+	addr = free[0]
 	_, port, _ := net.SplitHostPort(addr)
 	shell := []string{
 		"-c", `exec 3<&0; { read line <&3; kill $$; } & exec "$@" >/dev/null`, "sh",
@@ -68,7 +67,7 @@ func (r *fanoutRig) runRedis(secure *tls.Config, ready string, args ...string) (
 	if err != nil {
 		return "", err
 	}
-	r.servers = append(r.servers, c)
+	r.brokers = append(r.brokers, c)
 	return addr, await("Redis", 10*time.Millisecond, func() (bool, error) {
 		conn, err := net.Dial("tcp", addr)
 		if err != nil {
@@ -82,6 +81,19 @@ func (r *fanoutRig) runRedis(secure *tls.Config, ready string, args ...string) (
 		info, _ := io.ReadAll(conn) // a failure shows as a missing answer
 		return strings.Contains(string(info), ready), nil
 	})
+}
+
+// freeAddrs returns n different loopback addresses on which nothing listens.
+func freeAddrs(n int) (addrs []string, _ error) {
+	for range n {
+		l, err := net.Listen("tcp", "127.0.0.1:0")
+		if err != nil {
+			return nil, err
+		}
+		defer l.Close()
+		addrs = append(addrs, l.Addr().String())
+	}
+	return addrs, nil
 }
 
 // writeCertificate writes a self-signed certificate and its key to one file.

@@ -2,11 +2,13 @@ package main
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 )
 
@@ -15,9 +17,22 @@ type fanoutJob struct {
 	Party   string // a library and its settings, as in "centrifuge+redis+batch"
 	Nodes   int
 	Clients int
-	Topics  int      // each client has one of them
-	Seed    string   // the broker, or a node to join
-	Addrs   []string // of the nodes; the first publishes
+	Topics  int // each client has one of them
+	// Everywhere makes every node publish and have clients. Otherwise the first node publishes and
+	// the others have the clients.
+	Everywhere bool
+
+	Broker string   // the address of Redis or NATS
+	Seed   string   // a node to join
+	Addrs  []string // of the nodes; a node gets those of the nodes before it
+}
+
+// origins is the number of nodes that publish. They are the first ones.
+func (j fanoutJob) origins() int {
+	if j.Everywhere {
+		return j.Nodes
+	}
+	return 1
 }
 
 func (j fanoutJob) library() string         { return strings.Split(j.Party, "+")[0] }
@@ -34,9 +49,9 @@ func (j fanoutJob) topics() []string {
 // fanoutRig is the processes of one party in one round.
 type fanoutRig struct {
 	nodes   []*child
-	servers []*child // the nodes and their broker
+	brokers []*child
 	clients *child
-	dir     string // of Redis
+	dir     string // of the brokers
 }
 
 // fanoutRound starts a party, puts one load after the other on it, and returns its figures:
@@ -66,27 +81,23 @@ func fanoutRound(job fanoutJob, loads []namedLoad) (map[string]float64, error) {
 }
 
 func (r *fanoutRig) startServers(job *fanoutJob) (err error) {
-	var broker *child
+	brokers := []string{""}
 	switch {
 	case job.has("redis"):
-		if job.Seed, err = r.startRedis(job.has("replica")); err != nil {
-			return err
-		}
+		brokers[0], err = r.startRedis(job.has("replica"))
 	case job.has("nats"):
-		if broker, err = start("link.server.nats", linkJob{}); err != nil {
-			return err
-		}
-		r.servers = append(r.servers, broker)
-		if err := broker.hear(&job.Seed); err != nil {
-			return err
-		}
+		brokers, err = r.startNATS(*job)
 	}
-	for range job.Nodes {
+	if err != nil {
+		return err
+	}
+	for i := range job.Nodes {
+		job.Broker = brokers[i%len(brokers)]
 		n, err := start("fanout.node", job)
 		if err != nil {
 			return err
 		}
-		r.nodes, r.servers = append(r.nodes, n), append(r.servers, n)
+		r.nodes = append(r.nodes, n)
 		var s fanoutState
 		if err := n.ask(fanoutLoad{}, &s); err != nil {
 			return err
@@ -139,25 +150,31 @@ func (r *fanoutRig) state() (fanoutState, error) {
 	return all, nil
 }
 
-// profile is measure. If FANOUT_PROFILES names a directory, each node writes a CPU profile there.
+// profile is measure. If FANOUT_PROFILES names a directory, each node writes a CPU profile there,
+// and so does each NATS server, with the numbers that follow those of the nodes.
 func (r *fanoutRig) profile(job fanoutJob, l namedLoad) (map[string]float64, error) {
 	dir := os.Getenv("FANOUT_PROFILES")
 	if dir == "" {
-		return r.measure(l.load)
+		return r.measure(l.load, job.origins())
 	}
-	for i, n := range r.nodes {
+	profiled := r.nodes
+	if job.has("nats") {
+		profiled = r.servers()
+	}
+	for i, n := range profiled {
 		name := fmt.Sprintf("%s-%dn-%dc-%dt-%s-%d.pprof", job.Party, job.Nodes, job.Clients, job.Topics, l.name, i)
 		if err := n.ask(fanoutLoad{Profile: filepath.Join(dir, name)}, new(fanoutState)); err != nil {
 			return nil, err
 		}
 		defer n.ask(fanoutLoad{EndProfile: true}, new(fanoutState))
 	}
-	return r.measure(l.load)
+	return r.measure(l.load, job.origins())
 }
 
 // measure lasts until the last message of a load has reached the last client; it fails when one
-// does not.
-func (r *fanoutRig) measure(load fanoutLoad) (map[string]float64, error) {
+// does not. It returns the deliveries a second, the latency in ms, and the rest per delivery, with
+// CPU time in µs. "broker" is the brokers' part of "cpu", and "allocs" are those of the nodes.
+func (r *fanoutRig) measure(load fanoutLoad, origins int) (map[string]float64, error) {
 	before, err := r.state()
 	if err != nil {
 		return nil, err
@@ -166,36 +183,74 @@ func (r *fanoutRig) measure(load fanoutLoad) (map[string]float64, error) {
 	if err := r.clients.ask(fanoutWait{Owed: before.Owed, Timed: load.Rate > 0}, &latency); err != nil {
 		return nil, err
 	}
-	cpuBefore, _, err := usage(r.servers...)
+	idle, err := r.work()
 	if err != nil {
 		return nil, err
 	}
 	began := time.Now()
-	var after fanoutState
-	if err := r.nodes[0].ask(load, &after); err != nil {
-		return nil, err
-	}
-	if err := r.clients.ask(fanoutWait{Owed: after.Owed}, &latency); err != nil {
-		return nil, err
-	}
-	took := time.Since(began)
-	cpu, _, err := usage(r.servers...)
+	load.Owed = before.Owed
+	owed, err := publishOn(r.nodes[:origins], load)
 	if err != nil {
 		return nil, err
 	}
-	if after, err = r.state(); err != nil {
+	if err := r.clients.ask(fanoutWait{Owed: owed}, &latency); err != nil {
 		return nil, err
 	}
-	n := float64(after.Owed - before.Owed)
+	took := time.Since(began)
+	busy, err := r.work()
+	if err != nil {
+		return nil, err
+	}
+	after, err := r.state()
+	if err != nil {
+		return nil, err
+	}
+	n, servers := float64(owed-before.Owed), busy.servers.since(idle.servers)
+	micros := func(d time.Duration) float64 { return d.Seconds() / n * 1e6 }
+	cpu, ticks := micros(servers.cpu), max(1, servers.user+servers.system)
 	return map[string]float64{
-		"rate": n / took.Seconds(), "cpu": (cpu - cpuBefore).Seconds() / n * 1e6, "allocs": float64(after.Mallocs-before.Mallocs) / n,
-		"p50": latency.P50, "p99": latency.P99,
+		"rate": n / took.Seconds(), "p50": latency.P50, "p99": latency.P99,
+		"cpu": cpu, "user": cpu * servers.user / ticks, "system": cpu * servers.system / ticks,
+		"broker": micros(busy.brokers - idle.brokers), "clients": micros(busy.clients - idle.clients),
+		"allocs": float64(after.Mallocs-before.Mallocs) / n,
+		"reads":  servers.reads / n, "writes": servers.writes / n, "switches": servers.switches / n,
 	}, nil
 }
 
+// publishOn puts a load on nodes at once. It returns the deliveries of all that they have ever
+// published.
+func publishOn(nodes []*child, load fanoutLoad) (owed int64, _ error) {
+	states, errs := make([]fanoutState, len(nodes)), make([]error, len(nodes))
+	var wg sync.WaitGroup
+	for i, n := range nodes {
+		wg.Go(func() { errs[i] = n.ask(load, &states[i]) })
+	}
+	wg.Wait()
+	for _, s := range states {
+		owed += s.Owed
+	}
+	return owed, errors.Join(errs...)
+}
+
+// rigWork is the work of a rig's servers, and the CPU time of its brokers and of its clients.
+type rigWork struct {
+	servers          work
+	brokers, clients time.Duration
+}
+
+func (r *fanoutRig) work() (w rigWork, _ error) {
+	var errs [3]error
+	w.servers, errs[0] = workOf(r.servers()...)
+	w.brokers, _, errs[1] = usage(r.brokers...)
+	w.clients, _, errs[2] = usage(r.clients)
+	return w, errors.Join(errs[:]...)
+}
+
+func (r *fanoutRig) servers() []*child { return slices.Concat(r.nodes, r.brokers) }
+
 // end ends the servers first, so that no ports of clients are left in TIME_WAIT.
 func (r *fanoutRig) end() {
-	for _, c := range slices.Backward(r.servers) {
+	for _, c := range slices.Backward(slices.Concat(r.brokers, r.nodes)) {
 		c.end()
 	}
 	if r.clients != nil {

@@ -1,0 +1,41 @@
+package main
+
+import (
+	"io"
+	"strings"
+	"testing"
+	"time"
+)
+
+func TestTuneRefusesBadFlags(t *testing.T) {
+	for want, err := range map[string]error{
+		`-party "our"`: tune(io.Discard, "our", 3, []string{"full"}, time.Second),
+		"-nodes is 0":  tune(io.Discard, "ours", 0, []string{"full"}, time.Second),
+		`load "ful"`:   tune(io.Discard, "ours", 3, []string{"full", "ful"}, time.Second),
+		"-length is":   tune(io.Discard, "ours", 3, []string{"full"}, 0),
+	} {
+		if err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("got %v, want an error with %s", err, want)
+		}
+	}
+}
+
+// Nodes that publish together must end a load although they wait for each other, and must keep to
+// one rate between them.
+func TestEveryNodePublishes(t *testing.T) {
+	const length, rate = 200 * time.Millisecond, 600
+	got, err := fanoutRound(fanoutJob{Party: oursNATS, Nodes: 3, Clients: 6, Topics: 6, Everywhere: true}, []namedLoad{
+		{"fill", fanoutLoad{Publishers: 4, Fill: true}},
+		{"one", fanoutLoad{Length: length, Publishers: 1}}, // waits in vain for the other two nodes
+		{"paced", fanoutLoad{Length: length, Publishers: 4, Rate: rate}},
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if r := got["paced.rate"]; !(r > 0 && r <= rate*1.1) {
+		t.Errorf("%v deliveries a second, want at most %d", r, rate)
+	}
+	if broker, all := got["fill.broker"], got["fill.cpu"]; !(broker > 0 && broker < all) {
+		t.Errorf("the broker took %v of %v µs", broker, all)
+	}
+}

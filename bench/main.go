@@ -15,6 +15,7 @@
 package main
 
 import (
+	"bufio"
 	"encoding/json"
 	"errors"
 	"flag"
@@ -93,10 +94,15 @@ func main() {
 	nodes := flag.Int("nodes", 3, "with -party, the number of nodes")
 	loads := flag.String("loads", "full", "with -party, comma-separated loads: "+strings.Join(slices.Sorted(maps.Keys(clusterLoads)), ", "))
 	length := flag.Duration("length", time.Second, "with -party, the duration of each load")
+	step := flag.Bool("step", false, "with -party, keep the processes and repeat the loads for each line of standard input")
 	flag.Parse()
 	var err error
 	if *party != "" {
-		err = tune(os.Stdout, *party, *nodes, strings.Split(*loads, ","), *length)
+		var steps *bufio.Scanner
+		if *step {
+			steps = bufio.NewScanner(os.Stdin)
+		}
+		err = tune(os.Stdout, steps, *party, *nodes, strings.Split(*loads, ","), *length)
 	} else {
 		err = run(*quick, *only, *groups)
 	}

@@ -9,10 +9,10 @@ import (
 
 func TestTuneRefusesBadFlags(t *testing.T) {
 	for want, err := range map[string]error{
-		`-party "our"`: tune(io.Discard, "our", 3, []string{"full"}, time.Second),
-		"-nodes is 0":  tune(io.Discard, "ours", 0, []string{"full"}, time.Second),
-		`load "ful"`:   tune(io.Discard, "ours", 3, []string{"full", "ful"}, time.Second),
-		"-length is":   tune(io.Discard, "ours", 3, []string{"full"}, 0),
+		`-party "our"`: tune(io.Discard, nil, "our", 3, []string{"full"}, time.Second),
+		"-nodes is 0":  tune(io.Discard, nil, "ours", 0, []string{"full"}, time.Second),
+		`load "ful"`:   tune(io.Discard, nil, "ours", 3, []string{"full", "ful"}, time.Second),
+		"-length is":   tune(io.Discard, nil, "ours", 3, []string{"full"}, 0),
 	} {
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want an error with %s", err, want)

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"bufio"
 	"fmt"
 	"io"
 	"maps"
@@ -17,9 +18,10 @@ var tuneParties = []string{
 // tuneFigures are the figures of measure that tune prints, in their order.
 var tuneFigures = []string{"rate", "cpu", "user", "system", "broker", "clients", "p50", "p99", "allocs", "reads", "writes", "switches"}
 
-// tune measures one party once and writes a line for each of the named clusterLoads. Neighboring
-// loads with the same layout share their processes and their warm-up.
-func tune(w io.Writer, party string, nodes int, names []string, length time.Duration) error {
+// tune measures one party and writes a line for each of the named clusterLoads. Neighboring loads
+// with the same layout share their processes and their warm-up. If steps is not nil, the first
+// loads are repeated for each of its lines instead, and an empty line precedes each wait for one.
+func tune(w io.Writer, steps *bufio.Scanner, party string, nodes int, names []string, length time.Duration) error {
 	if !slices.Contains(tuneParties, party) {
 		return fmt.Errorf("-party %q is unknown; use %s", party, strings.Join(tuneParties, ", "))
 	}
@@ -42,20 +44,47 @@ func tune(w io.Writer, party string, nodes int, names []string, length time.Dura
 		}
 		job, loads := b.plan(nodes, names[:n]...)
 		job.Party = party
-		figures, err := fanoutRound(job, loads)
-		if err != nil {
+		if err := tuneRig(w, steps, job, loads[0], loads[1:]); err != nil || steps != nil {
 			return err
 		}
-		for _, name := range names[:n] {
-			fmt.Fprintf(w, "%-10s", name)
+		names = names[n:]
+	}
+	return nil
+}
+
+func tuneRig(w io.Writer, steps *bufio.Scanner, job fanoutJob, warm namedLoad, loads []namedLoad) error {
+	var r fanoutRig
+	defer r.end()
+	if err := r.startServers(&job); err != nil {
+		return err
+	}
+	if _, err := r.startClients(job); err != nil {
+		return err
+	}
+	if _, err := r.measure(warm.load, job.origins()); err != nil {
+		return err
+	}
+	for {
+		if steps != nil {
+			if fmt.Fprintln(w); !steps.Scan() {
+				return steps.Err()
+			}
+		}
+		for _, l := range loads {
+			figures, err := r.profile(job, l)
+			if err != nil {
+				return fmt.Errorf("%s: %w", l.name, err)
+			}
+			fmt.Fprintf(w, "%-10s", l.name)
 			for _, f := range tuneFigures {
-				if x := figures[name+"."+f]; x != 0 {
+				if x := figures[f]; x != 0 {
 					fmt.Fprintf(w, " %s=%s", f, figure(x))
 				}
 			}
 			fmt.Fprintln(w)
 		}
-		names = names[n:]
+		if steps == nil {
+			return nil
+		}
 	}
-	return nil
 }

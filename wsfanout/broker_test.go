@@ -4,13 +4,16 @@ import (
 	"context"
 	"fmt"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/nines-go/nines/internal/bubble"
 	"github.com/nines-go/nines/internal/timing"
 	"github.com/nines-go/nines/wsfanout"
 	"github.com/nines-go/nines/wsfanout/client"
+	"github.com/nines-go/nines/wsfanout/internal/frame"
 	"github.com/nines-go/nines/wsfanout/wsfanouttest"
 )
 
@@ -82,4 +85,24 @@ func TestBrokerNeedsATransport(t *testing.T) {
 	for _, want := range []string{"without a Transport", "MinCopies is 2 and the broker keeps 1", "MinMembers is 2 with a Broker"} {
 		require.ErrorContains(t, err, want)
 	}
+}
+
+func TestBrokerPathTakesNoHubWideLock(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		g, _ := simulatedGroup(t, wsfanout.Config{Broker: wsfanouttest.NewBroker()}, "A", "B")
+		edge := g.all[0].hub
+		ann := record(t, g.all[0], "ann")
+		publish(t, g.all[0], "room", "first") // The first publish also subscribes to turns.
+		synctest.Wait()
+		edge.WithOnlyShardOf("room", func() {
+			publish(t, g.all[0], "room", "local")
+			publish(t, g.all[1], "room", "remote")
+			synctest.Wait()
+			_, err := edge.Publish(t.Context(), "room", nil, &wsfanout.PublishOptions{ID: "brief", Ephemeral: true})
+			require.NoError(t, err)
+			synctest.Wait()
+			require.Equal(t, []string{"first", "local", "remote"}, ann.ids(frame.Message))
+			require.Len(t, ann.of(frame.Ephemeral), 1)
+		})
+	})
 }

@@ -7,6 +7,7 @@ import (
 	"math"
 	"time"
 
+	"github.com/nines-go/nines/wsfanout/internal/home"
 	"github.com/nines-go/nines/wsfanout/internal/relay"
 )
 
@@ -16,58 +17,98 @@ const (
 	brokerHeader             = 1 << 10 // bytes of an entry that are reserved for the hub's metadata
 )
 
-// A brokerDriver carries out the requests of a relay.Node against Config.Broker. Each request runs
-// on its own goroutine without a lock, and its result becomes an input of the node.
+// A brokerDriver is the engine of a hub with a Broker. It carries out the requests of a relay.Node
+// against Config.Broker. Each request runs on its own goroutine without a lock, and its result
+// becomes an input of the shard that made it.
 type brokerDriver struct {
+	*relay.Node
 	clock
-	broker   Broker
-	log      *slog.Logger
-	tasks    *taskGroup
-	delivery *delivery
-	input    func(func())  // runs a function as an input of the protocol
-	reads    chan struct{} // a semaphore for reads
+	broker Broker
+	log    *slog.Logger
+	tasks  *taskGroup
+	locks  shardLocker
+	pace   func()        // slows the caller down while delivery lags
+	reads  chan struct{} // a semaphore for reads
+	shards [shardCount]brokerShard
+}
 
-	mu   *protocolLock // the protocol lock, which guards node and stops
-	node *relay.Node
+// A shardLocker admits inputs to single shards of the protocol.
+type shardLocker interface {
+	lockShard(s *shard, now time.Duration)
+	unlockShard(s *shard)
+}
+
+// A brokerShard is the engineShard of a brokerDriver.
+type brokerShard struct {
+	*relay.Shard
+	driver *brokerDriver
+	lock   *shard // guards Shard and stops
+
 	// stops holds the stop function of each Broker.Follow by topic. The key "" is for the topic on
 	// which this node receives its turns to append. The map is nil after close.
 	stops map[string]func()
 }
 
-// newRelay returns the engine for a hub with a Broker. Messages that some subscribers must not get,
-// or that may be conflated, are marked as withheld.
-func newRelay(id string, b Broker, maxMemory int64) *relay.Node {
-	withheld := func(data []byte) bool {
-		e, err := decodeEnvelope(data)
-		return err != nil || len(e.exceptUsers) > 0 || len(e.exceptConns) > 0 || e.conflateKey != ""
+func newBrokerDriver(pr *protocol, id string) *brokerDriver {
+	b := pr.cfg.Broker
+	bd := &brokerDriver{
+		Node: relay.New(relay.Config{
+			ID: id, Copies: b.Copies(), NodeBytes: int(min(pr.cfg.MaxMemory, math.MaxInt)),
+			Shards: shardCount, ShardOf: pr.shardIndex, Withheld: mayBeWithheld,
+		}),
+		clock: pr.clock, broker: b, log: pr.log, tasks: &pr.tasks, locks: pr,
+		pace: pr.delivery.throttlePeer, reads: make(chan struct{}, maxConcurrentBrokerReads),
 	}
-	budget := int(min(maxMemory, math.MaxInt))
-	return relay.New(relay.Config{ID: id, Copies: b.Copies(), NodeBytes: budget, Withheld: withheld})
+	for i := range bd.shards {
+		bd.shards[i] = brokerShard{Shard: bd.Shard(i), driver: bd, lock: &pr.mu[i], stops: map[string]func(){}}
+	}
+	return bd
 }
 
-// startRequestsLocked starts a goroutine for each request that the node has made since the last
-// call.
-func (bd *brokerDriver) startRequestsLocked() {
-	for _, a := range bd.node.TakeRequests() {
-		if a.Kind == relay.Close {
-			if stop := bd.stops[a.Topic]; stop != nil {
-				delete(bd.stops, a.Topic)
-				bd.tasks.spawnLocked(func(context.Context) { stop() })
-			}
-			continue
-		}
-		bd.tasks.spawnLocked(func(ctx context.Context) { bd.request(ctx, a) })
+// mayBeWithheld reports whether some subscribers must not get a message, or it may be conflated.
+func mayBeWithheld(data []byte) bool {
+	e, err := decodeEnvelope(data)
+	return err != nil || len(e.exceptUsers) > 0 || len(e.exceptConns) > 0 || e.conflateKey != ""
+}
+
+// Take starts the requests of all shards and returns their other outputs.
+func (bd *brokerDriver) Take() home.Output {
+	for i := range bd.shards {
+		bs := &bd.shards[i]
+		bs.TakeRequests(bs.startLocked)
+	}
+	return bd.Node.Take()
+}
+
+// Reset starts the shard's requests and discards its other outputs.
+func (bs *brokerShard) Reset() {
+	bs.TakeRequests(bs.startLocked)
+	bs.Shard.Reset()
+}
+
+// input runs fn as an input of the shard. The caller must hold no lock.
+func (bs *brokerShard) input(fn func(now time.Duration)) {
+	now := bs.driver.now()
+	bs.driver.locks.lockShard(bs.lock, now)
+	fn(now)
+	bs.driver.locks.unlockShard(bs.lock)
+}
+
+// startLocked starts a goroutine for a request.
+func (bs *brokerShard) startLocked(a relay.Request) {
+	tasks := bs.driver.tasks
+	if a.Kind != relay.Close {
+		tasks.spawnLocked(func(ctx context.Context) { bs.request(ctx, a) })
+	} else if stop := bs.stops[a.Topic]; stop != nil {
+		delete(bs.stops, a.Topic)
+		tasks.spawnLocked(func(context.Context) { stop() })
 	}
 }
 
-// request carries out one request of the node and gives the node its result. Reads wait for the
-// semaphore unless they are urgent.
-func (bd *brokerDriver) request(ctx context.Context, a relay.Request) {
-	if a.Kind == relay.Pause {
-		time.Sleep(a.Delay)
-		bd.input(func() { bd.node.Resume(bd.now(), a.Number) })
-		return
-	}
+// request carries out one request and gives the shard its result. Reads wait for the semaphore
+// unless they are urgent.
+func (bs *brokerShard) request(ctx context.Context, a relay.Request) {
+	bd := bs.driver
 	if a.Kind == relay.Read || a.Kind == relay.Tail && !a.Urgent {
 		select {
 		case bd.reads <- struct{}{}:
@@ -79,49 +120,55 @@ func (bd *brokerDriver) request(ctx context.Context, a relay.Request) {
 	ctx, cancel := context.WithTimeout(ctx, brokerTimeout)
 	defer cancel()
 	var r relay.Result
-	b := bd.broker
+	b, topic := bd.broker, a.Topic
 	switch a.Kind {
+	case relay.Pause:
+		time.Sleep(a.Delay)
 	case relay.Open:
-		r.Err = bd.follow(ctx, a.Topic, a.Topic, func(e Entry) {
-			bd.input(func() { bd.node.Entry(bd.now(), a.Topic, relay.Entry(e)) })
-			bd.delivery.throttlePeer()
-		}, func() { bd.input(func() { bd.node.ReportLoss(bd.now(), a.Topic) }) })
+		r.Err = bs.follow(ctx, topic, topic, func(e Entry) {
+			bs.input(func(now time.Duration) { bs.Entry(now, topic, relay.Entry(e)) })
+			bd.pace()
+		}, func() { bs.input(func(now time.Duration) { bs.ReportLoss(now, topic) }) })
 	case relay.Listen:
-		r.Err = bd.follow(ctx, "", a.Topic, func(e Entry) {
-			bd.input(func() { bd.node.Turn(bd.now(), e.Data) })
-		}, func() {})
+		r.Err = bs.follow(ctx, "", topic, bd.receiveTurn, func() {})
 	case relay.Read:
-		r.Log, r.Err = relayLog(b.Read(ctx, a.Topic, a.After))
+		r.Log, r.Err = relayLog(b.Read(ctx, topic, a.After))
 	case relay.Tail:
-		r.Log, r.Err = relayLog(b.Last(ctx, a.Topic))
+		r.Log, r.Err = relayLog(b.Last(ctx, topic))
 	case relay.Append:
 		if r = appendBatch(ctx, b, &a); errors.Is(r.Err, ErrMoved) {
 			r.Err = relay.ErrMoved
 		}
 	case relay.Send:
-		if err := b.Send(ctx, a.Topic, a.Data); err != nil {
-			bd.log.Debug("ephemeral message not sent", "topic", a.Topic, "error", err)
+		if err := b.Send(ctx, topic, a.Data); err != nil {
+			bd.log.Debug("ephemeral message not sent", "topic", topic, "error", err)
 		}
 		return
 	}
 	if r.Err != nil && !errors.Is(r.Err, relay.ErrMoved) && ctx.Err() != context.Canceled {
-		bd.log.Warn("broker request failed; retrying", "topic", a.Topic, "error", r.Err)
+		bd.log.Warn("broker request failed; retrying", "topic", topic, "error", r.Err)
 	}
-	bd.input(func() { bd.node.HandleResponse(bd.now(), a.Number, &r) })
+	bs.input(func(now time.Duration) { bs.HandleResponse(now, &a, &r) })
+}
+
+// receiveTurn gives another hub's ticket to the shard of the topic that it is for.
+func (bd *brokerDriver) receiveTurn(e Entry) {
+	bs := &bd.shards[bd.ShardOfTurn(e.Data).Index()]
+	bs.input(func(now time.Duration) { bs.Turn(now, e.Data) })
 }
 
 // follow calls Broker.Follow and keeps its stop function under key.
-func (bd *brokerDriver) follow(ctx context.Context, key, topic string, fn func(Entry), onLoss func()) error {
-	stop, err := bd.broker.Follow(ctx, topic, fn, onLoss)
+func (bs *brokerShard) follow(ctx context.Context, key, topic string, fn func(Entry), onLoss func()) error {
+	stop, err := bs.driver.broker.Follow(ctx, topic, fn, onLoss)
 	if err != nil {
 		return err
 	}
-	bd.mu.Lock()
-	closed := bd.stops == nil
+	bs.lock.mu.Lock()
+	closed := bs.stops == nil
 	if !closed {
-		bd.stops[key] = stop
+		bs.stops[key] = stop
 	}
-	bd.mu.Unlock()
+	bs.lock.mu.Unlock()
 	if closed {
 		stop()
 	}
@@ -152,11 +199,14 @@ func relayLog(l Log, err error) (relay.Log, error) {
 // close stops following all topics. A call of Broker.Follow that is still in flight is stopped when
 // it returns.
 func (bd *brokerDriver) close() {
-	bd.mu.Lock()
-	stops := bd.stops
-	bd.stops = nil
-	bd.mu.Unlock()
-	for _, stop := range stops {
-		stop()
+	for i := range bd.shards {
+		bs := &bd.shards[i]
+		bs.lock.mu.Lock()
+		stops := bs.stops
+		bs.stops = nil
+		bs.lock.mu.Unlock()
+		for _, stop := range stops {
+			stop()
+		}
 	}
 }

@@ -53,8 +53,8 @@ func (h *Hub) Check(ctx context.Context) error {
 		return health.Failure(errors.New("wsfanout: process was paused a moment ago"),
 			"wait; if it happens again, look for swapping or a throttled CPU")
 	}
-	if b := h.proto.broker; b != nil && b.node.Err() != nil {
-		return health.Failure(errors.New("wsfanout: the broker is failing: "+b.node.Err().Error()),
+	if b := h.proto.broker; b != nil && b.Err() != nil {
+		return health.Failure(errors.New("wsfanout: the broker is failing: "+b.Err().Error()),
 			"check that its servers are running and reachable from this node")
 	}
 	stats := h.proto.node.Stats()

@@ -11,8 +11,10 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/nines-go/nines/internal/bubble"
 	"github.com/nines-go/nines/wsfanout"
 	"github.com/nines-go/nines/wsfanout/internal/frame"
+	"github.com/nines-go/nines/wsfanout/wsfanouttest"
 )
 
 func TestPublishingTakesNoHubWideLock(t *testing.T) {
@@ -28,8 +30,14 @@ func TestPublishingTakesNoHubWideLock(t *testing.T) {
 }
 
 func TestShardsDeliverToOneSocketInOrder(t *testing.T) {
+	t.Run("mesh", func(t *testing.T) { deliverInOrder(t, wsfanout.Config{}) })
+	t.Run("broker", func(t *testing.T) { deliverInOrder(t, wsfanout.Config{Broker: wsfanouttest.NewBroker()}) })
+}
+
+func deliverInOrder(t *testing.T, cfg wsfanout.Config) {
 	const topics, each = 12, 60
-	inPair(t, wsfanout.Config{}, func(t *testing.T, g *group) {
+	bubble.Test(t, func(t *testing.T) {
+		g, _ := simulatedGroup(t, cfg, "A", "B")
 		edge := g.all[0].hub
 		ann := record(t, g.all[0], "ann")
 		require.NoError(t, edge.Simulate("t0", 300, func(int) net.Conn { return discarding{} }))

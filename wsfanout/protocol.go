@@ -43,7 +43,7 @@ type protocol struct {
 	mu     protocolLock
 	node   engine        // nil until the transport has finished discovery
 	mesh   *home.Node    // the same as node, or nil with a Broker
-	broker *brokerDriver // nil without a Broker
+	broker *brokerDriver // the same as node, or nil without a Broker
 	ended  bool          // no more publishes are accepted
 	tasks  taskGroup
 	pause  pauseDetector
@@ -107,13 +107,12 @@ func (pr *protocol) startEngine(ctx context.Context, changed <-chan struct{}) (b
 	pr.mu.Lock()
 	defer pr.mu.Unlock()
 	pr.peers.self = cfg.ID
-	if b := pr.cfg.Broker; b != nil {
-		pr.broker = &brokerDriver{
-			clock: pr.clock, broker: b, log: pr.log, mu: &pr.mu, tasks: &pr.tasks,
-			delivery: pr.delivery, input: pr.input, node: newRelay(cfg.ID, b, pr.cfg.MaxMemory),
-			stops: map[string]func(){}, reads: make(chan struct{}, maxConcurrentBrokerReads),
+	if pr.cfg.Broker != nil {
+		pr.broker = newBrokerDriver(pr, cfg.ID)
+		pr.node = pr.broker
+		for i := range pr.mu {
+			pr.mu[i].engine = &pr.broker.shards[i]
 		}
-		pr.node = pr.broker.node
 	} else {
 		node, err := home.New(cfg)
 		if err != nil {
@@ -121,7 +120,7 @@ func (pr *protocol) startEngine(ctx context.Context, changed <-chan struct{}) (b
 		}
 		pr.node, pr.mesh = node, node
 		for i := range pr.mu {
-			pr.mu[i].mesh = node.Shard(i)
+			pr.mu[i].engine = node.Shard(i)
 		}
 	}
 	if pr.cfg.Node == "" {
@@ -207,9 +206,6 @@ func (pr *protocol) inputLocked(fn func()) {
 	}
 	for _, e := range out.Events {
 		pr.routeEventLocked(e)
-	}
-	if pr.broker != nil {
-		pr.broker.startRequestsLocked()
 	}
 }
 

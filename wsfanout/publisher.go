@@ -9,7 +9,6 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
-	"time"
 	"unicode/utf8"
 
 	"github.com/nines-go/nines/wsfanout/internal/home"
@@ -171,33 +170,24 @@ func (pb *publisher) submit(ctx context.Context, m home.Publish, c *publishCall)
 // closed when there is room.
 func (pb *publisher) trySubmit(s *shard, m home.Publish, c *publishCall) (windowOpen <-chan struct{}, err error) {
 	now := pb.proto.now()
-	start := func(publish func(time.Duration, home.Publish) (home.Handle, error)) {
-		switch {
-		case pb.proto.ended:
-			err = ErrClosed
-		case c.weight > 0 && s.window >= shardWindow:
-			if s.windowOpen == nil {
-				s.windowOpen = make(chan struct{})
-			}
-			windowOpen = s.windowOpen
-		default:
-			if c.handle, err = publish(now, m); err != nil {
-				err = fmt.Errorf("wsfanout: publish: %w", err)
-				return
-			}
-			c.shard, s.waiting[c.handle] = s, c
-			s.window += c.weight
-			pb.count.published.Add(1)
-		}
-	}
-	if s.mesh == nil {
-		pb.proto.input(func() { start(pb.proto.node.Publish) })
-		return windowOpen, err
-	}
 	pb.proto.lockShard(s, now)
-	start(s.mesh.Publish)
-	pb.proto.unlockShard(s)
-	return windowOpen, err
+	defer pb.proto.unlockShard(s)
+	if pb.proto.ended {
+		return nil, ErrClosed
+	}
+	if c.weight > 0 && s.window >= shardWindow {
+		if s.windowOpen == nil {
+			s.windowOpen = make(chan struct{})
+		}
+		return s.windowOpen, nil
+	}
+	if c.handle, err = s.engine.Publish(now, m); err != nil {
+		return nil, fmt.Errorf("wsfanout: publish: %w", err)
+	}
+	c.shard, s.waiting[c.handle] = s, c
+	s.window += c.weight
+	pb.count.published.Add(1)
+	return nil, nil
 }
 
 // abandon ends the calls that are still waiting. Their messages may or may not appear.

@@ -29,17 +29,17 @@ func (s *protocolLock) Unlock() {
 	}
 }
 
-// A shard holds the mutex of a home.Shard and the publishes in flight to its topics.
+// A shard holds the mutex of an engineShard and the publishes in flight to its topics.
 type shard struct {
 	mu         sync.Mutex
-	mesh       *home.Shard // nil with a Broker
+	engine     engineShard
 	waiting    map[home.Handle]*publishCall
 	window     int                  // the total weight of the asynchronous calls in waiting
 	windowOpen chan struct{}        // closed when the window has room again; nil if nothing waits
 	epochs     map[home.Term]string // caches Term.String
 	peers      map[string]*peer     // caches peers.byID
 
-	_ [128 - 56]byte // one mutex per pair of cache lines
+	_ [128 - 64]byte // one mutex per pair of cache lines
 }
 
 func (pr *protocol) shardIndex(topic string) int {
@@ -63,7 +63,7 @@ func (pr *protocol) lockShard(s *shard, now time.Duration) {
 // unlockShard passes the shard's outputs on, as inputLocked does for the whole engine. It then
 // unlocks the shard, does any follow-up work that needs the whole lock, and delivers the events.
 func (pr *protocol) unlockShard(s *shard) {
-	out := s.mesh.Output()
+	out := s.engine.Output()
 	var slow []*peer
 	for _, f := range out.Frames {
 		if p := pr.peers.peerOf(s, f.To); p.queue(f.Messages, nil) {
@@ -73,7 +73,7 @@ func (pr *protocol) unlockShard(s *shard) {
 	for i := range out.Acks {
 		s.ackLocked(&out.Acks[i], pr.count)
 	}
-	sockets := &pr.delivery.shards[s.mesh.Index()]
+	sockets := &pr.delivery.shards[s.engine.Index()]
 	inShard, flush := false, len(out.Events) > 0
 	for _, e := range out.Events {
 		if pr.delivery.enqueueInShard(sockets, e) {
@@ -82,15 +82,15 @@ func (pr *protocol) unlockShard(s *shard) {
 			pr.routeEventLocked(e)
 		}
 	}
-	s.mesh.Reset()
-	crowded := s.mesh.NeedsEviction()
+	s.engine.Reset()
+	crowded := s.engine.NeedsEviction()
 	s.mu.Unlock()
 	if crowded || len(slow) > 0 {
 		pr.input(func() {
 			for _, p := range slow {
 				pr.reportBacklogLocked(p)
 			}
-			if s.mesh.NeedsEviction() {
+			if s.engine.NeedsEviction() {
 				pr.mesh.Evict(pr.now())
 			}
 		})

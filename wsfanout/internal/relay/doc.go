@@ -1,6 +1,6 @@
 // Package relay is one hub's part of the protocol when a broker stores the topics. Like package
-// home, it has no clock, goroutine or I/O: a [Node] outputs requests, and the hub sends them to the
-// broker and passes the responses back.
+// home, it has no clock, goroutine or I/O: each [Shard] of a [Node] outputs requests, and the hub
+// sends them to the broker and passes the responses back.
 //
 // The broker keeps a log for each topic and numbers entries across all topics, so a number also
 // shows when an entry was appended. An append names the entry that it follows and fails if that is

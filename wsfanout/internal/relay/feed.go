@@ -30,7 +30,7 @@ import (
 // in between.
 func (t *topic) openFeed() {
 	t.feed = feedOpening
-	t.node.request(Request{Kind: Open, Topic: t.name}, func(r *Result) {
+	t.shard.request(Request{Kind: Open, Topic: t.name}, func(r *Result) {
 		if r.Err != nil {
 			t.feed = feedClosed
 			t.retryLater()
@@ -43,7 +43,7 @@ func (t *topic) openFeed() {
 
 // retryLater makes tick open the feed or read the log after Config.Retry.
 func (t *topic) retryLater() {
-	t.retryAt = t.node.now + t.node.cfg.Retry
+	t.retryAt = t.shard.now + t.shard.cfg.Retry
 	t.scheduleTicks()
 }
 
@@ -86,7 +86,7 @@ func (t *topic) prepend(entries []Entry) {
 	slices.Reverse(older)
 	newer := t.records
 	t.reset()
-	t.node.stats.Appended -= uint64(len(newer))
+	t.shard.stats.Appended -= uint64(len(newer))
 	t.append(append(older, newer...))
 }
 
@@ -98,8 +98,8 @@ func (t *topic) startRead(a Request, apply func(*Log)) {
 	}
 	t.reading, t.retryAt = true, 0
 	t.readsStarted++
-	t.node.stats.Requests++
-	t.node.request(a, func(r *Result) {
+	t.shard.stats.Requests++
+	t.shard.request(a, func(r *Result) {
 		t.reading = false
 		if t.feed != feedOpen {
 			return
@@ -178,7 +178,7 @@ func (t *topic) applyLog(l *Log) {
 	start := t.base
 	t.append(recs)
 	if !first {
-		t.node.stats.Gaps++
+		t.shard.stats.Gaps++
 		t.deliver(recs, &home.Gap{Reason: gapReason(from, start), From: from, Start: start})
 	}
 }
@@ -209,9 +209,9 @@ func (t *topic) acceptNext(r *home.Record, floor, number uint64) bool {
 }
 
 // Entry handles a new entry that the broker has delivered.
-func (n *Node) Entry(now time.Duration, name string, e Entry) {
-	n.advanceClock(now)
-	t := n.topics[name]
+func (s *Shard) Entry(now time.Duration, name string, e Entry) {
+	s.advanceClock(now)
+	t := s.topics[name]
 	if t == nil || t.feed == feedClosed {
 		return
 	}
@@ -226,9 +226,9 @@ func (n *Node) Entry(now time.Duration, name string, e Entry) {
 
 // ReportLoss reports that the broker may have failed to deliver entries of a topic, which is then
 // read again.
-func (n *Node) ReportLoss(now time.Duration, name string) {
-	n.advanceClock(now)
-	if t := n.topics[name]; t != nil {
+func (s *Shard) ReportLoss(now time.Duration, name string) {
+	s.advanceClock(now)
+	if t := s.topics[name]; t != nil {
 		t.recheck()
 	}
 }

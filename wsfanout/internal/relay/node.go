@@ -3,6 +3,7 @@ package relay
 import (
 	"errors"
 	"hash/fnv"
+	"sync/atomic"
 	"time"
 
 	"github.com/nines-go/nines/wsfanout/internal/home"
@@ -19,12 +20,21 @@ type Config struct {
 	Retry     time.Duration // the backoff after a failed request; default 200 ms
 	Uncertain time.Duration // the timeout of a publish; default 30 s
 
+	// Shards is the number of groups of topics that can run concurrently, and ShardOf returns the
+	// group of a topic. By default all topics are in one.
+	Shards  int
+	ShardOf func(topic string) int
+
 	// Withheld reports whether a record with this data may be kept from some subscribers. Nil
 	// means that every record may be.
 	Withheld func(data []byte) bool
 }
 
 func (c *Config) setDefaults() {
+	if c.ShardOf == nil {
+		c.ShardOf = func(string) int { return 0 }
+	}
+	setDefault(&c.Shards, 1)
 	setDefault(&c.Copies, 1)
 	setDefault(&c.RingBytes, 1<<20)
 	setDefault(&c.RingAge, 5*time.Minute)
@@ -64,20 +74,19 @@ var ErrMoved = errors.New("relay: another entry is the last")
 type Kind uint8
 
 const (
-	Open   Kind = iota // start passing the topic's new entries to Node.Entry
+	Open   Kind = iota // start passing the topic's new entries to Shard.Entry
 	Close              // undo Open; has no response
 	Read               // return all entries with a number above After
 	Tail               // return the last entry
 	Append             // append a nonempty prefix of Batch after entry After (0: none) in store Log
 	// send Data to the topic's current subscribers without storing it; has no response
 	Send
-	Listen // start passing the messages of TurnTopic to Node.Turn
-	Pause  // call Node.Resume after Delay
+	Listen // start passing the messages of TurnTopic to Shard.Turn
+	Pause  // call Shard.HandleResponse after Delay
 )
 
-// A Request is a request to the broker.
+// A Request is a request to the broker. Its response goes to the shard that made it.
 type Request struct {
-	Number uint64 // identifies the request in Node.HandleResponse; 0 if it has no response
 	Kind   Kind
 	Topic  string
 	After  uint64
@@ -86,6 +95,8 @@ type Request struct {
 	Batch  Batch
 	Urgent bool // Tail only: a publish is waiting, so it must not queue behind other reads
 	Delay  time.Duration
+
+	callback func(*Result) // nil if there is no response
 }
 
 // A Batch holds consecutive entries of one topic and their publish IDs.
@@ -103,117 +114,93 @@ type Result struct {
 	Err       error
 }
 
-// A Node is one hub's state for all topics. It is not safe for concurrent use; the hub serializes
-// calls to it. The now arguments are readings of a monotonic clock, of which only differences
-// matter. It has the methods of home.Node so that the hub can use either.
+// A Node is one hub's state for all topics, which it divides among shards. The hub serializes calls
+// to it, and calls no method of a Shard meanwhile. The exceptions are Shard, ShardOf and
+// ShardOfTurn, which may be called at any time, and At and Since, which count as methods of the
+// topic's shard.
+//
+// The now arguments are readings of a monotonic clock, of which only differences matter. A Node has
+// the methods of home.Node so that the hub can use either.
 type Node struct {
-	cfg         Config
-	now         time.Duration
-	topics      map[string]*topic
-	ticking     []*topic // topics that wait for a timeout
-	out         home.Output
-	requests    []Request
-	callbacks   map[uint64]func(*Result) // by request number
-	lastRequest uint64
-	lastHandle  home.Handle
-	byHandle    map[home.Handle]*publish
-	bytes       int // the size of all rings
-	nextTrim    time.Duration
-	brokerErr   error             // the error of the latest response
-	members     map[string]uint64 // the hubs in the view, with their value in joins
-	joins       map[string]uint64 // how often each hub has entered the view
-	turns       turns
-	stats       home.Stats
+	cfg     Config
+	shards  []Shard
+	members map[string]uint64 // the hubs in the view, with their value in joins
+	joins   map[string]uint64 // how often each hub has entered the view
+
+	// All shards change these fields.
+	brokerErr atomic.Pointer[error] // the error of the latest response, or nil
+	listenAt  atomic.Int64          // when Listen may be requested; the maximum once it has been
+	bytes     atomic.Int64          // the size of all rings, so that one topic may use any part
 }
 
 // New returns a Node.
 func New(cfg Config) *Node {
 	cfg.setDefaults()
-	return &Node{
-		cfg: cfg, topics: map[string]*topic{}, callbacks: map[uint64]func(*Result){},
-		byHandle: map[home.Handle]*publish{}, members: map[string]uint64{}, joins: map[string]uint64{},
+	n := &Node{
+		cfg: cfg, shards: make([]Shard, cfg.Shards), members: map[string]uint64{}, joins: map[string]uint64{},
 	}
+	for i := range n.shards {
+		n.shards[i] = Shard{
+			node: n, cfg: &n.cfg, index: i, lastHandle: home.Handle(i),
+			topics: map[string]*topic{}, byHandle: map[home.Handle]*publish{},
+		}
+	}
+	return n
 }
 
-func (n *Node) advanceClock(now time.Duration) { n.now = max(n.now, now) }
+// Shard returns the shard with an index.
+func (n *Node) Shard(index int) *Shard { return &n.shards[index] }
 
-// request queues a request to the broker. The callback, which may be nil, gets the response.
-func (n *Node) request(a Request, callback func(*Result)) {
-	if callback != nil {
-		n.lastRequest++
-		a.Number = n.lastRequest
-		n.callbacks[a.Number] = callback
+// ShardOf returns the shard of a topic.
+func (n *Node) ShardOf(topic string) *Shard { return &n.shards[n.cfg.ShardOf(topic)] }
+
+// Take returns the acknowledgements and events of all shards since the last Take.
+func (n *Node) Take() (o home.Output) {
+	for i := range n.shards {
+		s := &n.shards[i]
+		o.Acks, o.Events = append(o.Acks, s.out.Acks...), append(o.Events, s.out.Events...)
+		s.Reset()
 	}
-	n.requests = append(n.requests, a)
-}
-
-// HandleResponse passes the broker's response to the request with the given number.
-func (n *Node) HandleResponse(now time.Duration, number uint64, r *Result) {
-	n.advanceClock(now)
-	callback := n.callbacks[number]
-	delete(n.callbacks, number)
-	if n.brokerErr = r.Err; errors.Is(r.Err, ErrMoved) {
-		n.brokerErr = nil
-	}
-	if callback != nil {
-		callback(r)
-	}
-}
-
-// Resume ends a Pause. It leaves the result of Err unchanged.
-func (n *Node) Resume(now time.Duration, number uint64) {
-	n.HandleResponse(now, number, &Result{Err: n.brokerErr})
-}
-
-// Take returns the acknowledgements and events since the last Take.
-func (n *Node) Take() home.Output {
-	o := n.out
-	n.out = home.Output{}
 	return o
 }
 
-// TakeRequests returns the requests to the broker since its last call.
-func (n *Node) TakeRequests() []Request {
-	a := n.requests
-	n.requests = nil
-	return a
+// Err returns the error of the broker's latest response, or nil if that succeeded.
+func (n *Node) Err() error {
+	if err := n.brokerErr.Load(); err != nil {
+		return *err
+	}
+	return nil
 }
 
-// Err returns the error of the broker's latest response, or nil if that succeeded.
-func (n *Node) Err() error { return n.brokerErr }
+func (n *Node) setErr(err error) {
+	if err != nil && !errors.Is(err, ErrMoved) {
+		n.brokerErr.Store(new(err))
+	} else if n.brokerErr.Load() != nil {
+		n.brokerErr.Store(nil)
+	}
+}
 
 // Tick runs retries and timeouts, and trims old records.
 func (n *Node) Tick(now time.Duration) {
-	n.advanceClock(now)
-	n.turns.expire(n.now)
-	due := n.ticking
-	n.ticking = nil
-	for _, t := range due {
-		if t.tick(); t.ticking {
-			n.ticking = append(n.ticking, t)
-		}
-	}
-	if n.now < n.nextTrim {
-		return
-	}
-	n.nextTrim = n.now + n.cfg.RingAge/16
-	for _, t := range n.topics {
-		t.trimAge()
+	for i := range n.shards {
+		n.shards[i].tick(now)
 	}
 }
 
 // Paused reports that this process did not run for a while. The broker may have dropped entries for
 // it meanwhile, so every topic is read again.
 func (n *Node) Paused(now, _ time.Duration) {
-	n.advanceClock(now)
-	for _, t := range n.topics {
-		t.recheck()
+	for i := range n.shards {
+		s := &n.shards[i]
+		s.advanceClock(now)
+		for _, t := range s.topics {
+			t.recheck()
+		}
 	}
 }
 
 // SetView passes the membership to the Node, which needs it only for LeaderTerm.
-func (n *Node) SetView(now time.Duration, v home.View) {
-	n.advanceClock(now)
+func (n *Node) SetView(_ time.Duration, v home.View) {
 	members := map[string]uint64{}
 	for _, id := range v.Alive {
 		if members[id] = n.members[id]; members[id] == 0 {
@@ -250,31 +237,33 @@ func (n *Node) Receive(time.Duration, string, []home.Message) {}
 // SetPeerSlow does nothing, because no records are sent to other hubs.
 func (n *Node) SetPeerSlow(time.Duration, string, bool) {}
 
-// Drain only advances the clock, because there is nothing to hand over.
-func (n *Node) Drain(now time.Duration) { n.advanceClock(now) }
+// Drain does nothing, because there is nothing to hand over.
+func (n *Node) Drain(time.Duration) {}
 
 // MayLeave reports whether all publishes have ended.
-func (n *Node) MayLeave() bool { return len(n.byHandle) == 0 }
+func (n *Node) MayLeave() bool {
+	for i := range n.shards {
+		if len(n.shards[i].byHandle) > 0 {
+			return false
+		}
+	}
+	return true
+}
 
-// Leave only advances the clock, because other hubs need no notice.
-func (n *Node) Leave(now time.Duration) { n.advanceClock(now) }
+// Leave does nothing, because other hubs need no notice.
+func (n *Node) Leave(time.Duration) {}
 
 // Settled reports whether the broker's latest response was a success and no client is waiting for
 // an Answer.
-func (n *Node) Settled() bool { return n.brokerErr == nil && n.Stats().Waiting == 0 }
+func (n *Node) Settled() bool { return n.Err() == nil && n.Stats().Waiting == 0 }
 
 // Stats returns counters and sizes.
 func (n *Node) Stats() home.Stats {
-	s := n.stats
-	s.RingBytes, s.Topics, s.Publishing = n.bytes, len(n.topics), len(n.byHandle)
-	for _, t := range n.topics {
-		if len(t.clients) > 0 {
-			s.Subscribed++
-			s.Clients += len(t.clients)
-			s.Waiting += len(t.waiting)
-		}
+	total := home.Stats{RingBytes: int(n.bytes.Load())}
+	for i := range n.shards {
+		n.shards[i].addTo(&total)
 	}
-	return s
+	return total
 }
 
 // Resync does nothing, because records travel through the broker and not between hubs.

@@ -17,16 +17,24 @@ type script struct {
 	n *relay.Node
 }
 
+// shard returns the node's only shard.
+func (s *script) shard() *relay.Shard { return s.n.Shard(0) }
+
+func requestsOf(s *relay.Shard) (all []relay.Request) {
+	s.TakeRequests(func(a relay.Request) { all = append(all, a) })
+	return all
+}
+
 func (s *script) ask(kind relay.Kind) relay.Request {
 	s.t.Helper()
-	asks := s.n.TakeRequests()
+	asks := requestsOf(s.shard())
 	require.Len(s.t, asks, 1)
 	require.Equal(s.t, kind, asks[0].Kind)
 	return asks[0]
 }
 
 func (s *script) answer(a relay.Request, l relay.Log) []home.Event {
-	s.n.HandleResponse(0, a.Number, &relay.Result{Log: l})
+	s.shard().HandleResponse(0, &a, &relay.Result{Log: l})
 	return s.n.Take().Events
 }
 
@@ -63,8 +71,8 @@ func TestLiveClientAcrossRestartedLog(t *testing.T) {
 		s.n.Attach(0, 1, "topic", home.Cursor{})
 		require.Empty(t, s.answer(s.ask(relay.Open), relay.Log{}))
 		require.Len(t, s.answer(s.ask(relay.Tail), relay.Log{ID: "log", Oldest: 1, Newest: 10}), 1)
-		s.n.Entry(time.Second, "topic", entry(35, home.Term{N: 20, Node: "log"}, 1, c.oldest))
-		require.Len(t, s.n.TakeRequests(), c.asks, "what may not follow is read")
+		s.shard().Entry(time.Second, "topic", entry(35, home.Term{N: 20, Node: "log"}, 1, c.oldest))
+		require.Len(t, requestsOf(s.shard()), c.asks, "what may not follow is read")
 	}
 }
 
@@ -87,7 +95,7 @@ func TestOlderEntriesAreReadOnlyForAClientThatNeedsThem(t *testing.T) {
 	s.n.Attach(0, 2, "topic", home.Cursor{Pos: at(9)})
 	s.answer(s.ask(relay.Open), relay.Log{})
 	require.Len(t, s.answer(s.ask(relay.Tail), logOf(9, 9)), 2)
-	require.Empty(t, s.n.TakeRequests())
+	require.Empty(t, requestsOf(s.shard()))
 
 	nowhere := home.Position{Epoch: home.Term{Node: "-"}}
 	s.n.Attach(0, 5, "topic", home.Cursor{Pos: nowhere, Seen: []home.Position{{Offset: math.MaxUint64}}})
@@ -125,7 +133,7 @@ func TestCursorRevealsReusedPositions(t *testing.T) {
 	require.Equal(t, home.Gapped, a.Kind)
 	require.Equal(t, at(1), a.Start)
 	for offset := uint64(2); offset <= 4; offset++ {
-		s.n.Entry(0, "topic", entry(offset, epoch, offset, 0))
+		s.shard().Entry(0, "topic", entry(offset, epoch, offset, 0))
 		var want *home.Gap
 		if offset <= 3 { // the client would drop the record
 			want = &home.Gap{Reason: home.ReasonEpoch, From: at(offset - 1), Start: at(offset)}
@@ -139,28 +147,28 @@ func TestCursorRevealsReusedPositions(t *testing.T) {
 func TestContendingHubsTakeTurns(t *testing.T) {
 	writer := func(id string) *script {
 		s := &script{t, relay.New(relay.Config{ID: id})}
-		_, err := s.n.Publish(0, home.Publish{Topic: "topic", ID: id})
+		_, err := s.shard().Publish(0, home.Publish{Topic: "topic", ID: id})
 		require.NoError(t, err)
-		asks := s.n.TakeRequests()
+		asks := requestsOf(s.shard())
 		require.Equal(t, relay.Listen, asks[0].Kind)
 		s.answer(asks[1], logOf(1, 1))
 		return s
 	}
 	far, near := writer("far"), writer("near")
-	far.n.HandleResponse(0, far.ask(relay.Append).Number, &relay.Result{Err: relay.ErrMoved})
+	far.shard().HandleResponse(0, new(far.ask(relay.Append)), &relay.Result{Err: relay.ErrMoved})
 	far.answer(far.ask(relay.Tail), logOf(2, 2))
-	far.n.HandleResponse(0, far.ask(relay.Append).Number, &relay.Result{Err: relay.ErrMoved})
-	ticket := far.n.TakeRequests()[0]
+	far.shard().HandleResponse(0, new(far.ask(relay.Append)), &relay.Result{Err: relay.ErrMoved})
+	ticket := requestsOf(far.shard())[0]
 	require.Equal(t, relay.TurnTopic, ticket.Topic)
 
-	near.n.Turn(0, ticket.Data)
+	near.shard().Turn(0, ticket.Data)
 	for _, id := range []string{"2", "3"} {
-		_, err := near.n.Publish(0, home.Publish{Topic: "topic", ID: id})
+		_, err := near.shard().Publish(0, home.Publish{Topic: "topic", ID: id})
 		require.NoError(t, err)
 	}
-	near.n.HandleResponse(0, near.ask(relay.Append).Number, &relay.Result{Count: 1, Entry: relay.Entry{Number: 2}})
+	near.shard().HandleResponse(0, new(near.ask(relay.Append)), &relay.Result{Count: 1, Entry: relay.Entry{Number: 2}})
 	near.ask(relay.Send) // its own ticket, and no append
 	near.n.Tick(time.Second)
-	asks := near.n.TakeRequests()
+	asks := requestsOf(near.shard())
 	require.Equal(t, []string{"2", "3"}, asks[len(asks)-1].Batch.IDs)
 }

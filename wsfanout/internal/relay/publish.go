@@ -61,20 +61,20 @@ type writer struct {
 func (w *writer) busy() bool { return len(w.queue) > 0 || w.inFlight || w.tailKnown }
 
 // Publish queues a message. Its Ack follows, at once if the message is ephemeral.
-func (n *Node) Publish(now time.Duration, p home.Publish) (home.Handle, error) {
-	n.advanceClock(now)
-	n.lastHandle++
-	h := n.lastHandle
+func (s *Shard) Publish(now time.Duration, p home.Publish) (home.Handle, error) {
+	s.advanceClock(now)
+	s.lastHandle += home.Handle(len(s.node.shards))
+	h := s.lastHandle
 	if p.Ephemeral {
 		r := home.Record{ID: p.ID, Data: p.Data}
-		n.request(Request{Kind: Send, Topic: p.Topic, Data: encode(&r, 0)}, nil)
-		n.out.Acks = append(n.out.Acks, home.Ack{Handle: h, Topic: p.Topic, ID: p.ID, Copies: 1})
+		s.request(Request{Kind: Send, Topic: p.Topic, Data: encode(&r, 0)}, nil)
+		s.out.Acks = append(s.out.Acks, home.Ack{Handle: h, Topic: p.Topic, ID: p.ID, Copies: 1})
 		return h, nil
 	}
-	n.listen()
-	t := n.topicOf(p.Topic)
-	b := &publish{handle: h, Publish: p, started: n.now}
-	n.byHandle[h] = b
+	s.listen()
+	t := s.topicOf(p.Topic)
+	b := &publish{handle: h, Publish: p, started: s.now}
+	s.byHandle[h] = b
 	t.writer.queue = append(t.writer.queue, b)
 	t.scheduleTicks()
 	t.writer.advance(t)
@@ -83,15 +83,16 @@ func (n *Node) Publish(now time.Duration, p home.Publish) (home.Handle, error) {
 
 // Cancel abandons a publish. The message may still appear, and no Ack follows.
 func (n *Node) Cancel(h home.Handle) {
-	if b := n.byHandle[h]; b != nil {
+	s := &n.shards[h%home.Handle(len(n.shards))]
+	if b := s.byHandle[h]; b != nil {
 		b.canceled = true
-		delete(n.byHandle, h)
+		delete(s.byHandle, h)
 	}
 }
 
 // finishHead removes the first publish from the queue and outputs a as its Ack, unless it was
 // canceled.
-func (w *writer) finishHead(n *Node, a home.Ack) {
+func (w *writer) finishHead(s *Shard, a home.Ack) {
 	b := w.queue[0]
 	w.queue[0] = nil
 	if w.queue = w.queue[1:]; len(w.queue) == 0 {
@@ -100,38 +101,38 @@ func (w *writer) finishHead(n *Node, a home.Ack) {
 	if b.canceled {
 		return
 	}
-	delete(n.byHandle, b.handle)
+	delete(s.byHandle, b.handle)
 	a.Handle, a.Topic, a.ID = b.handle, b.Topic, b.ID
-	n.out.Acks = append(n.out.Acks, a)
+	s.out.Acks = append(s.out.Acks, a)
 }
 
 // advance takes the writer's next step: it appends the head of the queue, or first requests the
 // tail.
 func (w *writer) advance(t *topic) {
-	n := t.node
+	s := t.shard
 	if w.inFlight {
 		return
 	}
-	for len(w.queue) > 0 && (w.queue[0].canceled || n.now-w.queue[0].started >= n.cfg.Uncertain) {
-		w.finishHead(n, home.Ack{Err: home.ErrUncertain})
+	for len(w.queue) > 0 && (w.queue[0].canceled || s.now-w.queue[0].started >= s.cfg.Uncertain) {
+		w.finishHead(s, home.Ack{Err: home.ErrUncertain})
 	}
-	if len(w.queue) == 0 || w.retryAt > n.now {
+	if len(w.queue) == 0 || w.retryAt > s.now {
 		w.releaseTurn(t)
 		return
 	}
 	if len(w.queue) < w.batchTarget || !w.hasTurn(t) {
 		return
 	}
-	if w.tailNumber == 0 && n.now-w.tailReadAt > n.cfg.Retry {
+	if w.tailNumber == 0 && s.now-w.tailReadAt > s.cfg.Retry {
 		w.tailKnown = false // a log may have begun and been discarded since
 	}
-	w.inFlight, w.lastRequest, w.batchTarget = true, n.now, 0
+	w.inFlight, w.lastRequest, w.batchTarget = true, s.now, 0
 	if !w.tailKnown {
-		n.request(Request{Kind: Tail, Topic: t.name, Urgent: true}, func(r *Result) { w.onTail(t, r) })
+		s.request(Request{Kind: Tail, Topic: t.name, Urgent: true}, func(r *Result) { w.onTail(t, r) })
 		return
 	}
 	a := Request{Kind: Append, Topic: t.name, Log: w.storeID, After: w.tailNumber, Batch: w.batch()}
-	n.request(a, func(r *Result) { w.onAppend(t, r) })
+	s.request(a, func(r *Result) { w.onAppend(t, r) })
 }
 
 // batch encodes the head of the queue as the entries that follow the tail.
@@ -160,7 +161,7 @@ func (w *writer) onTail(t *topic, r *Result) {
 		return
 	}
 	l := &r.Log
-	w.tailKnown, w.tailNumber, w.storeID, w.oldest, w.tailReadAt = true, 0, l.ID, l.Oldest, t.node.now
+	w.tailKnown, w.tailNumber, w.storeID, w.oldest, w.tailReadAt = true, 0, l.ID, l.Oldest, t.shard.now
 	w.tailPos = home.Position{Epoch: home.Term{N: l.Newest, Node: l.ID}}
 	if k := len(l.Entries); k > 0 {
 		rec, _, err := decode(l.Entries[k-1].Data)
@@ -191,12 +192,12 @@ func (w *writer) onAppend(t *topic, r *Result) {
 			at = rec.Position
 		}
 		w.single = true
-		w.finishHead(t.node, home.Ack{At: at, Copies: t.node.cfg.Copies})
+		w.finishHead(t.shard, home.Ack{At: at, Copies: t.shard.cfg.Copies})
 	default:
 		w.tailNumber, w.single = r.Entry.Number, false
 		for range r.Count {
 			w.tailPos.Offset++
-			w.finishHead(t.node, home.Ack{At: w.tailPos, Copies: t.node.cfg.Copies})
+			w.finishHead(t.shard, home.Ack{At: w.tailPos, Copies: t.shard.cfg.Copies})
 		}
 		w.passTurn(t)
 		w.awaitBatch(t, r.Count)
@@ -208,12 +209,13 @@ func (w *writer) onAppend(t *topic, r *Result) {
 // again. Otherwise they would miss it, and each caller would get every other round trip.
 func (w *writer) awaitBatch(t *topic, acked int) {
 	began := w.lastRequest
-	took := t.node.now - began
+	took := t.shard.now - began
 	if acked < 2 || took < time.Millisecond || len(w.queue) >= batchEntries {
 		return
 	}
 	w.batchTarget = min(len(w.queue)+acked, batchEntries)
-	t.node.request(Request{Kind: Pause, Delay: min(took/4, 2*time.Millisecond)}, func(*Result) {
+	pause := Request{Kind: Pause, Topic: t.name, Delay: min(took/4, 2*time.Millisecond)}
+	t.shard.request(pause, func(*Result) {
 		if w.lastRequest == began {
 			w.batchTarget = 0
 			w.advance(t)
@@ -223,14 +225,14 @@ func (w *writer) awaitBatch(t *topic, acked int) {
 
 // backOff delays the next request after a failure, and lets other hubs write meanwhile.
 func (w *writer) backOff(t *topic) {
-	w.retryAt = t.node.now + t.node.cfg.Retry
+	w.retryAt = t.shard.now + t.shard.cfg.Retry
 	w.releaseTurn(t)
 }
 
 // tick resumes after a backoff. An idle writer forgets the tail after Config.Linger, because other
 // hubs may have written.
 func (w *writer) tick(t *topic) {
-	if len(w.queue) == 0 && !w.inFlight && w.tailKnown && t.node.now-w.lastRequest > t.node.cfg.Linger {
+	if len(w.queue) == 0 && !w.inFlight && w.tailKnown && t.shard.now-w.lastRequest > t.shard.cfg.Linger {
 		w.tailKnown = false
 	}
 	w.advance(t)

@@ -31,13 +31,13 @@ func (t *topic) rewound(c *home.Cursor) (shown uint64, ok bool) {
 	case seen != c.Pos || seen.Offset <= t.base.Offset || c.Last == "" || c.Last[0] == 0:
 		return 0, false // Last is not the ID of a record in the ring
 	}
-	r, withheld := t.after(seen.Offset - 1)[0], t.node.cfg.Withheld
+	r, withheld := t.after(seen.Offset - 1)[0], t.shard.cfg.Withheld
 	return seen.Offset, r.ID != c.Last && withheld != nil && !withheld(r.Data)
 }
 
 // answerRewound makes a the report of a gap that covers the offsets up to shown.
 func (t *topic) answerRewound(a *home.Answer, from home.Position, shown uint64) {
-	t.node.stats.Gaps++
+	t.shard.stats.Gaps++
 	a.Kind, a.Reason, a.From = home.Gapped, home.ReasonEpoch, from
 	if shown <= a.Start.Offset {
 		a.Start.Offset, a.Records = shown, slices.Clone(t.after(shown))
@@ -63,9 +63,9 @@ func (t *topic) reportMuted(recs []*home.Record) {
 			start.Offset = shown
 			delete(t.muted, id)
 		}
-		t.node.stats.Gaps++
+		t.shard.stats.Gaps++
 		gap := &home.Gap{Reason: home.ReasonEpoch, From: from, Start: start}
-		t.node.out.Events = append(t.node.out.Events,
+		t.shard.out.Events = append(t.shard.out.Events,
 			&home.Deliver{Topic: t.name, Gap: gap, Clients: []home.ClientID{id}})
 	}
 }

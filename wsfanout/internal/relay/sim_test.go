@@ -134,6 +134,10 @@ func (b *store) lastDropped(topic string) bool {
 
 func olderStore(a, b string) bool { return a < b }
 
+const simShards = 2
+
+func shardOf(topic string) int { return int((topic + "-")[0]) % simShards }
+
 type process struct {
 	s      *sim
 	name   string
@@ -148,7 +152,7 @@ type process struct {
 func (p *process) do(fn func()) {
 	fn()
 	out := p.n.Take()
-	asks := p.n.TakeRequests()
+	asks := [simShards][]relay.Request{requestsOf(p.n.Shard(0)), requestsOf(p.n.Shard(1))}
 	for _, a := range out.Acks {
 		if f := p.pubs[a.Handle]; f != nil {
 			delete(p.pubs, a.Handle)
@@ -158,24 +162,26 @@ func (p *process) do(fn func()) {
 	for _, e := range out.Events {
 		p.event(e)
 	}
-	for _, a := range asks {
-		p.carry(a)
+	for i := range asks {
+		for _, a := range asks[i] {
+			p.carry(p.n.Shard(i), a)
+		}
 	}
 }
 
 var errDown = errors.New("connection is down")
 
 // carry delivers a request to the broker and its response back. Either can be lost.
-func (p *process) carry(a relay.Request) {
+func (p *process) carry(shard *relay.Shard, a relay.Request) {
 	s := p.s
 	back := func(d time.Duration, r relay.Result) {
-		if a.Number != 0 {
+		if a.Kind != relay.Send {
 			p.last = max(p.last, s.now+d) // responses and entries share one ordered connection
-			s.after(p.last-s.now, func() { p.do(func() { p.n.HandleResponse(s.now, a.Number, &r) }) })
+			s.after(p.last-s.now, func() { p.do(func() { shard.HandleResponse(s.now, &a, &r) }) })
 		}
 	}
 	if a.Kind == relay.Pause {
-		s.after(a.Delay, func() { p.do(func() { p.n.Resume(s.now, a.Number) }) })
+		s.after(a.Delay, func() { p.do(func() { shard.HandleResponse(s.now, &a, &relay.Result{}) }) })
 		return
 	}
 	if a.Kind == relay.Close { // each Open has a subscription of its own
@@ -289,9 +295,9 @@ func (s *sim) spread(topic string, e relay.Entry) {
 		p.last = max(p.last, s.now+s.between(0, 5*time.Millisecond))
 		s.after(p.last-s.now, func() {
 			if !p.down && topic == relay.TurnTopic {
-				p.do(func() { p.n.Turn(s.now, e.Data) })
+				p.do(func() { p.n.ShardOfTurn(e.Data).Turn(s.now, e.Data) })
 			} else if !p.down {
-				p.do(func() { p.n.Entry(s.now, topic, e) })
+				p.do(func() { p.n.ShardOf(topic).Entry(s.now, topic, e) })
 			}
 		})
 	}
@@ -306,7 +312,7 @@ func (p *process) cut() {
 		s.log("%s has the broker again", p.name)
 		p.do(func() {
 			for _, t := range slices.Sorted(maps.Keys(p.follow)) {
-				p.n.ReportLoss(s.now, t)
+				p.n.ShardOf(t).ReportLoss(s.now, t)
 			}
 		})
 	})
@@ -414,7 +420,7 @@ func (s *sim) records(c *subscriber, recs []*home.Record) {
 func (s *sim) publish(topic, id string) {
 	p := s.nodes[s.IntN(len(s.nodes))]
 	p.do(func() {
-		h, err := p.n.Publish(s.now, home.Publish{Topic: topic, ID: id, Data: []byte(id)})
+		h, err := p.n.ShardOf(topic).Publish(s.now, home.Publish{Topic: topic, ID: id, Data: []byte(id)})
 		if err != nil {
 			s.fail("%v", err)
 		}
@@ -449,7 +455,7 @@ func simulate(seed uint64, forget bool) *sim {
 	for i := range 2 + s.IntN(3) {
 		p := &process{s: s, name: fmt.Sprint("node", i), follow: map[string]bool{}, conns: map[home.ClientID]*subscriber{}, pubs: map[home.Handle]func(home.Ack){}}
 		p.n = relay.New(relay.Config{ID: p.name, Linger: 300 * time.Millisecond, Uncertain: 5 * time.Second, RingBytes: []int{1 << 20, 1500}[btoi(forget)],
-			Withheld: func([]byte) bool { return false }})
+			Shards: simShards, ShardOf: shardOf, Withheld: func([]byte) bool { return false }})
 		s.nodes = append(s.nodes, p)
 		var tick func()
 		tick = func() {

@@ -25,8 +25,8 @@ const (
 
 // A topic is this node's state for a topic that has local clients or publishes.
 type topic struct {
-	node *Node
-	name string
+	shard *Shard
+	name  string
 
 	clients map[home.ClientID]*client
 	waiting []home.ClientID // clients without an Answer, in order of arrival
@@ -59,14 +59,14 @@ type topic struct {
 	muted   map[home.ClientID]uint64 // the highest offset seen by each muted client (rewind.go)
 
 	writer  writer
-	ticking bool // listed in Node.ticking
+	ticking bool // listed in Shard.ticking
 }
 
 // scheduleTicks makes Node.Tick call tick until the topic has no timeout left to wait for.
 func (t *topic) scheduleTicks() {
 	if !t.ticking {
 		t.ticking = true
-		t.node.ticking = append(t.node.ticking, t)
+		t.shard.ticking = append(t.shard.ticking, t)
 	}
 }
 
@@ -75,19 +75,20 @@ type client struct {
 	firstRead uint64 // the number of the first read that starts after the client attached
 }
 
-func (n *Node) topicOf(name string) *topic {
-	t := n.topics[name]
+func (s *Shard) topicOf(name string) *topic {
+	t := s.topics[name]
 	if t == nil {
-		t = &topic{node: n, name: name, clients: map[home.ClientID]*client{}}
-		n.topics[name] = t
+		t = &topic{shard: s, name: name, clients: map[home.ClientID]*client{}}
+		s.topics[name] = t
 	}
 	return t
 }
 
 // Attach subscribes a client from its cursor. An Answer follows.
 func (n *Node) Attach(now time.Duration, id home.ClientID, name string, c home.Cursor) {
-	n.advanceClock(now)
-	t := n.topicOf(name)
+	s := n.ShardOf(name)
+	s.advanceClock(now)
+	t := s.topicOf(name)
 	t.closeAt = 0
 	t.clients[id] = &client{cursor: c, firstRead: t.readsStarted + 1}
 	t.waiting = append(t.waiting, id)
@@ -101,8 +102,9 @@ func (n *Node) Attach(now time.Duration, id home.ClientID, name string, c home.C
 
 // Detach ends a client's subscription.
 func (n *Node) Detach(now time.Duration, id home.ClientID, name string) {
-	n.advanceClock(now)
-	t := n.topics[name]
+	s := n.ShardOf(name)
+	s.advanceClock(now)
+	t := s.topics[name]
 	if t == nil || t.clients[id] == nil {
 		return
 	}
@@ -111,7 +113,7 @@ func (n *Node) Detach(now time.Duration, id home.ClientID, name string) {
 	is := func(x home.ClientID) bool { return x == id }
 	t.waiting, t.joined = slices.DeleteFunc(t.waiting, is), without(t.joined, id)
 	if len(t.clients) == 0 {
-		t.closeAt = n.now + n.cfg.Linger
+		t.closeAt = s.now + s.cfg.Linger
 		t.scheduleTicks()
 	}
 }
@@ -127,7 +129,8 @@ func without(list []home.ClientID, id home.ClientID) []home.ClientID {
 
 // Since returns the records after a position for a client that fell behind; see home.Node.
 func (n *Node) Since(name string, at home.Position, buf []*home.Record) ([]*home.Record, bool) {
-	t := n.topics[name]
+	s := n.ShardOf(name)
+	t := s.topics[name]
 	if t == nil || !t.loaded || !t.holds(at) {
 		return nil, false
 	}
@@ -140,7 +143,8 @@ func (n *Node) Since(name string, at home.Position, buf []*home.Record) ([]*home
 
 // At returns this node's position in a topic, or false if it has not loaded the topic.
 func (n *Node) At(name string) (home.Position, bool) {
-	t := n.topics[name]
+	s := n.ShardOf(name)
+	t := s.topics[name]
 	if t == nil || !t.loaded {
 		return home.Position{}, false
 	}
@@ -178,20 +182,19 @@ func (t *topic) append(recs []*home.Record) {
 	before := t.bytes
 	for _, r := range recs {
 		t.records = append(t.records, r)
-		t.arrivals = append(t.arrivals, t.node.now)
+		t.arrivals = append(t.arrivals, t.shard.now)
 		t.bytes += recordOverhead + len(r.ID) + len(r.Data)
 	}
-	t.node.stats.Appended += uint64(len(recs))
-	t.node.bytes += t.bytes - before
-	limit := t.node.cfg.RingBytes
-	if t.node.bytes > t.node.cfg.NodeBytes {
+	t.shard.stats.Appended += uint64(len(recs))
+	limit := t.shard.cfg.RingBytes
+	if t.shard.node.bytes.Add(int64(t.bytes-before)) > int64(t.shard.cfg.NodeBytes) {
 		limit = min(limit, t.bytes/2)
 	}
 	t.trim(func() bool { return t.bytes > limit })
 }
 
 func (t *topic) trimAge() {
-	t.trim(func() bool { return t.arrivals[0] < t.node.now-t.node.cfg.RingAge })
+	t.trim(func() bool { return t.arrivals[0] < t.shard.now-t.shard.cfg.RingAge })
 }
 
 // trim drops the oldest records; the newest always stays.
@@ -201,7 +204,7 @@ func (t *topic) trim(more func() bool) {
 		r := t.records[0]
 		size := recordOverhead + len(r.ID) + len(r.Data)
 		t.bytes -= size
-		t.node.bytes -= size
+		t.shard.node.bytes.Add(int64(-size))
 		t.base, t.records, t.arrivals = r.Position, t.records[1:], t.arrivals[1:]
 		t.partial = false
 		k++
@@ -213,7 +216,7 @@ func (t *topic) trim(more func() bool) {
 }
 
 func (t *topic) reset() {
-	t.node.bytes -= t.bytes
+	t.shard.node.bytes.Add(int64(-t.bytes))
 	t.records, t.arrivals, t.bytes = nil, nil, 0
 }
 
@@ -221,9 +224,9 @@ func (t *topic) deliver(recs []*home.Record, gap *home.Gap) {
 	if len(t.joined) == 0 {
 		return
 	}
-	t.node.stats.Delivered += uint64(len(recs))
+	t.shard.stats.Delivered += uint64(len(recs))
 	t.reportMuted(recs)
-	t.node.out.Events = append(t.node.out.Events, &home.Deliver{Topic: t.name, Gap: gap, Records: recs, Clients: t.joined})
+	t.shard.out.Events = append(t.shard.out.Events, &home.Deliver{Topic: t.name, Gap: gap, Records: recs, Clients: t.joined})
 }
 
 // serve responds to the waiting clients. A client whose position is not in the ring may have seen
@@ -259,13 +262,13 @@ func (t *topic) serve() {
 		case rewound:
 			t.answerRewound(a, pos, shown)
 		default:
-			t.node.stats.Gaps++
+			t.shard.stats.Gaps++
 			a.Kind, a.From, a.Start, a.Records = home.Gapped, c.cursor.Pos, t.base, slices.Clone(t.records)
 			a.Reason = gapReason(a.From, a.Start)
 		}
 		c.cursor = home.Cursor{}
 		joined = append(joined, id)
-		t.node.out.Events = append(t.node.out.Events, a)
+		t.shard.out.Events = append(t.shard.out.Events, a)
 	}
 	t.waiting, t.joined = left, joined
 	if older {
@@ -278,8 +281,8 @@ func (t *topic) serve() {
 // tick runs the retries that are due and closes an idle feed. It forgets the topic once nothing is
 // pending.
 func (t *topic) tick() {
-	n := t.node
-	if t.retryAt != 0 && t.retryAt <= n.now {
+	s := t.shard
+	if t.retryAt != 0 && t.retryAt <= s.now {
 		t.retryAt = 0
 		switch {
 		case t.feed == feedOpen && !t.reading:
@@ -291,16 +294,16 @@ func (t *topic) tick() {
 		}
 	}
 	t.writer.tick(t)
-	if t.closeAt != 0 && t.closeAt <= n.now && t.feed == feedOpen && !t.reading {
+	if t.closeAt != 0 && t.closeAt <= s.now && t.feed == feedOpen && !t.reading {
 		t.closeAt, t.feed, t.loaded, t.lastNumber, t.highestNumber, t.buffered = 0, feedClosed, false, 0, 0, nil
 		t.reset()
-		n.request(Request{Kind: Close, Topic: t.name}, nil)
+		s.request(Request{Kind: Close, Topic: t.name}, nil)
 	}
 	if t.retryAt != 0 || t.closeAt != 0 || t.writer.busy() {
 		return
 	}
 	t.ticking = false
 	if len(t.clients) == 0 && t.feed == feedClosed {
-		delete(n.topics, t.name)
+		delete(s.topics, t.name)
 	}
 }

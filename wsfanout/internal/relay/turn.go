@@ -3,6 +3,7 @@ package relay
 import (
 	"encoding/binary"
 	"maps"
+	"math"
 	"time"
 
 	"github.com/nines-go/nines/wsfanout/internal/home"
@@ -27,17 +28,15 @@ const (
 	yieldAfter = 4
 )
 
-// turns holds the tickets of other hubs.
+// turns holds the tickets of other hubs for the topics of one shard.
 type turns struct {
-	listening  bool
-	retryAt    time.Duration
 	lastSerial uint64
 	tickets    map[string]map[string]ticket // by topic and hub
 }
 
 type ticket struct {
 	value   uint64 // 0 after a release
-	serial  uint64 // orders the announcements of one hub
+	serial  uint64 // orders the announcements of one hub for one topic
 	expires time.Duration
 }
 
@@ -65,31 +64,39 @@ func (ts *turns) highest(topic string) (value uint64) {
 	return value
 }
 
-// listen subscribes to the tickets of other hubs, once.
-func (n *Node) listen() {
-	ts := &n.turns
-	if ts.listening || n.now < ts.retryAt {
+// listen subscribes to the tickets of other hubs, once for all shards.
+func (s *Shard) listen() {
+	next := &s.node.listenAt
+	if at := next.Load(); int64(s.now) < at || !next.CompareAndSwap(at, math.MaxInt64) {
 		return
 	}
-	ts.listening = true
-	n.request(Request{Kind: Listen, Topic: TurnTopic}, func(r *Result) {
-		ts.listening, ts.retryAt = r.Err == nil, n.now+n.cfg.Retry
+	s.request(Request{Kind: Listen, Topic: TurnTopic}, func(r *Result) {
+		if r.Err != nil {
+			next.Store(int64(s.now + s.cfg.Retry))
+		}
 	})
 }
 
+// ShardOfTurn returns the shard that must handle a message that was sent to TurnTopic.
+func (n *Node) ShardOfTurn(data []byte) *Shard {
+	d := decoder{b: data[min(1, len(data)):]}
+	d.text() // the hub
+	return n.ShardOf(d.text())
+}
+
 // Turn handles a message that was sent to TurnTopic.
-func (n *Node) Turn(now time.Duration, data []byte) {
-	n.advanceClock(now)
+func (s *Shard) Turn(now time.Duration, data []byte) {
+	s.advanceClock(now)
 	if len(data) == 0 || data[0] != turnVersion {
 		return
 	}
 	d := decoder{b: data[1:]}
 	hub, name := d.text(), d.text()
-	k := ticket{serial: d.number(), value: d.number(), expires: n.now + ticketTTL}
+	k := ticket{serial: d.number(), value: d.number(), expires: s.now + ticketTTL}
 	log, number := d.text(), d.number()
 	at := home.Position{Epoch: home.Term{N: d.number(), Node: d.text()}, Offset: d.number()}
-	ts := &n.turns
-	if d.bad || hub == n.cfg.ID || k.serial <= ts.tickets[name][hub].serial {
+	ts := &s.turns
+	if d.bad || hub == s.cfg.ID || k.serial <= ts.tickets[name][hub].serial {
 		return
 	}
 	if ts.tickets == nil {
@@ -100,7 +107,7 @@ func (n *Node) Turn(now time.Duration, data []byte) {
 	}
 	ts.tickets[name][hub] = k
 
-	t := n.topics[name]
+	t := s.topics[name]
 	if t == nil || len(t.writer.queue) == 0 || t.writer.inFlight {
 		return
 	}
@@ -114,33 +121,33 @@ func (n *Node) Turn(now time.Duration, data []byte) {
 // sendTicket announces the writer's ticket together with the tail, which saves the next writer a
 // request.
 func (w *writer) sendTicket(t *topic, value uint64) {
-	n := t.node
-	n.turns.lastSerial++
-	w.turn.ticket, w.turn.announced = value, n.now
+	s := t.shard
+	s.turns.lastSerial++
+	w.turn.ticket, w.turn.announced = value, s.now
 	number := w.tailNumber
 	if !w.tailKnown {
 		number = 0
 	}
-	b := appendText(appendText([]byte{turnVersion}, n.cfg.ID), t.name)
-	b = binary.AppendUvarint(binary.AppendUvarint(b, n.turns.lastSerial), value)
+	b := appendText(appendText([]byte{turnVersion}, s.cfg.ID), t.name)
+	b = binary.AppendUvarint(binary.AppendUvarint(b, s.turns.lastSerial), value)
 	b = binary.AppendUvarint(appendText(b, w.storeID), number)
 	b = appendText(binary.AppendUvarint(b, w.tailPos.Epoch.N), w.tailPos.Epoch.Node)
 	b = binary.AppendUvarint(b, w.tailPos.Offset)
-	n.request(Request{Kind: Send, Topic: TurnTopic, Data: b}, nil)
+	s.request(Request{Kind: Send, Topic: TurnTopic, Data: b}, nil)
 }
 
 // hasTurn reports whether the writer may append now. It takes or renews a ticket as needed.
 func (w *writer) hasTurn(t *topic) bool {
-	n := t.node
-	switch highest := n.turns.highest(t.name); {
+	s := t.shard
+	switch highest := s.turns.highest(t.name); {
 	case w.turn.ticket == 0 && highest > 0:
 		w.sendTicket(t, highest+1)
-	case w.turn.ticket > 0 && n.now-w.turn.announced > ticketTTL/4:
+	case w.turn.ticket > 0 && s.now-w.turn.announced > ticketTTL/4:
 		w.sendTicket(t, w.turn.ticket)
 	}
 	own := w.turn.ticket
-	for hub, k := range n.turns.tickets[t.name] {
-		if k.value > 0 && (k.value < own || k.value == own && hub < n.cfg.ID) {
+	for hub, k := range s.turns.tickets[t.name] {
+		if k.value > 0 && (k.value < own || k.value == own && hub < s.cfg.ID) {
 			return false
 		}
 	}
@@ -152,14 +159,14 @@ func (w *writer) conflict(t *topic) {
 	w.turn.conflicts++
 	if w.turn.ticket == 0 && w.turn.conflicts >= claimAfter || w.turn.conflicts >= yieldAfter {
 		w.turn.conflicts = 0
-		w.sendTicket(t, t.node.turns.highest(t.name)+1)
+		w.sendTicket(t, t.shard.turns.highest(t.name)+1)
 	}
 }
 
 // passTurn hands the turn on after an append.
 func (w *writer) passTurn(t *topic) {
 	w.turn.conflicts = 0
-	switch highest := t.node.turns.highest(t.name); {
+	switch highest := t.shard.turns.highest(t.name); {
 	case highest > 0 && len(w.queue) > 0:
 		w.sendTicket(t, highest+1)
 	case highest > 0 || w.turn.ticket > 0:

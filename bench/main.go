@@ -87,7 +87,7 @@ func main() {
 	if len(os.Args) > 1 && os.Args[1] == childArg {
 		os.Exit(runChild(os.Args[2:]))
 	}
-	quick := flag.Bool("quick", false, "shorter measurements, all rows in about eight minutes")
+	quick := flag.Bool("quick", false, "shorter measurements, all rows in about twelve minutes")
 	only := flag.String("only", "", "comma-separated products; empty is all")
 	groups := flag.String("groups", "", "comma-separated groups of fanout: 1000, 5000, user, room, nodes, million; empty is all")
 	party := flag.String("party", "", "measure only this party of fanout, once: "+strings.Join(tuneParties, ", "))

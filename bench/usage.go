@@ -49,10 +49,9 @@ func usage(children ...*child) (cpu time.Duration, rss float64, err error) {
 
 // work is what running processes have done together, in all their threads.
 type work struct {
-	cpu           time.Duration
-	user, system  float64 // clock ticks, which are too coarse for more than dividing cpu
-	reads, writes float64 // calls of read, write and their vectored forms
-	switches      float64 // context switches, voluntary or not
+	cpu          time.Duration
+	user, system float64 // clock ticks, which are too coarse for more than dividing cpu
+	switches     float64 // context switches, voluntary or not
 }
 
 func workOf(children ...*child) (w work, err error) {
@@ -72,8 +71,6 @@ func workOf(children ...*child) (w work, err error) {
 			return w, err
 		}
 		w.user, w.system = w.user+user, w.system+system
-		calls := procCounts(dir + "/io")
-		w.reads, w.writes = w.reads+calls["syscr"], w.writes+calls["syscw"]
 		threads, _ := filepath.Glob(dir + "/task/*/status") // the pattern is well-formed
 		for _, thread := range threads {
 			status := procCounts(thread)
@@ -86,12 +83,12 @@ func workOf(children ...*child) (w work, err error) {
 func (w work) since(before work) work {
 	return work{
 		cpu: w.cpu - before.cpu, user: w.user - before.user, system: w.system - before.system,
-		reads: w.reads - before.reads, writes: w.writes - before.writes, switches: w.switches - before.switches,
+		switches: w.switches - before.switches,
 	}
 }
 
 // procCounts returns the numbers in a file of "name: number" lines. It returns none if the file
-// cannot be read, since not every kernel counts system calls.
+// cannot be read, as when its thread has ended.
 func procCounts(path string) map[string]float64 {
 	text, _ := os.ReadFile(path)
 	counts := map[string]float64{}

@@ -212,8 +212,8 @@ func (r *fanoutRig) measure(load fanoutLoad, origins int) (map[string]float64, e
 		"rate": n / took.Seconds(), "p50": latency.P50, "p99": latency.P99,
 		"cpu": cpu, "user": cpu * servers.user / ticks, "system": cpu * servers.system / ticks,
 		"broker": micros(busy.brokers - idle.brokers), "clients": micros(busy.clients - idle.clients),
-		"allocs": float64(after.Mallocs-before.Mallocs) / n,
-		"reads":  servers.reads / n, "writes": servers.writes / n, "switches": servers.switches / n,
+		"allocs":   float64(after.Mallocs-before.Mallocs) / n,
+		"switches": servers.switches / n,
 	}, nil
 }
 

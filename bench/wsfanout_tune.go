@@ -16,7 +16,7 @@ var tuneParties = []string{
 }
 
 // tuneFigures are the figures of measure that tune prints, in their order.
-var tuneFigures = []string{"rate", "cpu", "user", "system", "broker", "clients", "p50", "p99", "allocs", "reads", "writes", "switches"}
+var tuneFigures = []string{"rate", "cpu", "user", "system", "broker", "clients", "p50", "p99", "allocs", "switches"}
 
 // tune measures one party and writes a line for each of the named clusterLoads. Neighboring loads
 // with the same layout share their processes and their warm-up. If steps is not nil, the first

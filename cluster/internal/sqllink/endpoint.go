@@ -72,9 +72,10 @@ type Endpoint struct {
 
 	mu        sync.Mutex
 	channels  map[int64]*channel // by channel.in
-	opened    chan struct{}      // closed and replaced when a channel opens or closes
-	lastRows  []row              // for the peers of closed channels
-	garbage   []span             // rows to delete, besides those that open channels have read
+	silent    silentPeers
+	opened    chan struct{} // closed and replaced when a channel opens or closes
+	lastRows  []row         // for the peers of closed channels
+	garbage   []span        // rows to delete, besides those that open channels have read
 	budget    budget
 	busySince time.Time // when the statements began that have not succeeded yet
 	recovery  time.Time // the end of the time for recovery from the last stall
@@ -108,6 +109,7 @@ func Start(cfg Config) *Endpoint {
 		work: make(chan struct{}, 1), notified: make(chan struct{}, 1),
 		closing: make(chan struct{}), flushed: make(chan struct{}), cancel: cancel,
 		started: now.Add(-hurryWindow), channels: map[int64]*channel{}, opened: make(chan struct{}),
+		silent: silentPeers{},
 		budget: budget{rate: cfg.BytesPerSecond, hold: cmp.Or(cfg.Suspension, exhaustedAfter)},
 	}
 	e.wg.Go(func() {
@@ -232,6 +234,8 @@ func (e *Endpoint) channelToLocked(to netip.AddrPort, mayOpen bool) (*channel, e
 		return newest, nil
 	case !mayOpen || to == e.cfg.Addr:
 		return nil, errors.New("no other process at that address reads the table of links")
+	case now.Before(e.silent[to].retryAt):
+		return nil, errNoAck
 	case e.suspendedLocked(now):
 		return nil, errSuspended
 	case len(e.channels) >= maxChannels || opening >= maxChannels/2: // leave room for incoming ones
@@ -254,6 +258,7 @@ func (e *Endpoint) acceptChannelLocked(r row, now time.Time) bool {
 	if err != nil || e.channels[r.seq] != nil || len(e.channels) >= maxChannels || e.suspendedLocked(now) {
 		return false
 	}
+	delete(e.silent, canonical(from))
 	e.channels[r.seq] = &channel{
 		peer: canonical(from), in: r.seq, out: r.seq + 1, created: now, used: now, open: true,
 		streams: map[uint64]*stream{}, nextStream: 1, ackBy: now, urgent: true,

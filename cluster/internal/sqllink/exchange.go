@@ -37,6 +37,7 @@ type exchanger struct {
 	notify    []int64 // the mailboxes to notify with it
 	garbage   []span  // the same for the delete
 	undeleted int     // the bytes read since the last delete
+	fetched   int     // the bytes that the last poll has read
 
 	inserted, polled, deleted time.Time
 	active                    time.Time // when traffic last suggested that more rows will arrive
@@ -158,15 +159,19 @@ func (x *exchanger) step(ctx context.Context) error {
 	if x.batch == nil && !now.Before(insertAt) {
 		x.collect(now)
 	}
-	if err := x.insert(ctx); err != nil {
-		return err
+	// With lib/pq, a poll carries the batch, so neither waits for the other. pgx would have to
+	// prepare a statement for each combination of their sizes.
+	if !x.table.libpq || x.notify != nil {
+		if err := x.insert(ctx); err != nil {
+			return err
+		}
 	}
 	if x.garbage != nil || x.undeleted >= maxBatch || now.Sub(x.deleted) >= deleteInterval {
 		if err := x.delete(ctx); err != nil {
 			return err
 		}
 	}
-	if time.Now().Before(pollAt) {
+	if x.batch == nil && time.Now().Before(pollAt) {
 		return nil
 	}
 	return x.poll(ctx)
@@ -280,8 +285,8 @@ func (x *exchanger) delete(ctx context.Context) error {
 	return nil
 }
 
-// poll reads the new rows of the mailbox and of all channels, and then closes the channels that
-// have timed out.
+// poll inserts the batch if that is still due, reads the new rows of the mailbox and of all
+// channels, and then closes the channels that have timed out.
 func (x *exchanger) poll(ctx context.Context) error {
 	e := x.e
 	e.mu.Lock()
@@ -291,16 +296,20 @@ func (x *exchanger) poll(ctx context.Context) error {
 	}
 	e.mu.Unlock()
 	began := time.Now()
-	rows, err := x.conn.run(ctx, x.table.poll(cursors))
+	rows, err := x.conn.run(ctx, x.table.poll(cursors, x.fetched, x.batch))
 	if err != nil {
 		return err
 	}
+	x.batch, x.fetched = nil, dataSize(rows)
 	slices.SortFunc(rows, func(a, b row) int { return cmp.Compare(a.seq, b.seq) })
 	now := time.Now()
 	interrupted := now.Sub(x.polled) > time.Second // by a stall, or by a pause of this process
 	x.polled, x.pollDue = began, false
 	e.mu.Lock()
 	defer e.mu.Unlock()
+	if interrupted {
+		clear(e.silent) // the silence may have been this process's own
+	}
 	for _, r := range rows {
 		x.receiveLocked(r, now)
 	}
@@ -309,6 +318,9 @@ func (x *exchanger) poll(ctx context.Context) error {
 		case waiting && interrupted && c.open:
 			c.waiting = now
 		case waiting && now.Sub(c.waiting) > ackTimeout:
+			if !c.open && !interrupted {
+				e.silent.add(c.peer, now)
+			}
 			e.closeChannelLocked(c, errNoAck)
 		case !waiting && len(c.streams) == 0 && now.Sub(c.used) > idleTimeout:
 			e.closeChannelLocked(c, net.ErrClosed)

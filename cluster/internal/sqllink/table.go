@@ -3,6 +3,8 @@ package sqllink
 import (
 	"context"
 	"database/sql"
+	"database/sql/driver"
+	"encoding/hex"
 	"errors"
 	"fmt"
 	"strconv"
@@ -13,7 +15,11 @@ import (
 	"github.com/nines-go/nines/internal/migrate"
 )
 
-const migrateTimeout = 30 * time.Second
+const (
+	migrateTimeout = 30 * time.Second
+	// maxLiteralBytes is the most data that is sent or fetched in hexadecimal to save a round trip.
+	maxLiteralBytes = 16 << 10
+)
 
 // DB is the master database. If it has no method DriverName, the server is asked for its dialect.
 type DB interface {
@@ -30,6 +36,7 @@ type querier interface {
 type table struct {
 	db       DB
 	dialect  dialect.Dialect
+	libpq    bool // the driver is lib/pq
 	counters *counters
 	// pool is db, or the router behind it. Its optional methods give the size of the pool and the
 	// generation of the master.
@@ -41,11 +48,15 @@ func openTable(ctx context.Context, db DB, counters *counters) (t *table, err er
 	t = &table{db: db, pool: db, counters: counters}
 	if named, ok := db.(interface{ DriverName() string }); ok {
 		t.dialect, err = dialect.Of(named.DriverName())
+		t.libpq = named.DriverName() == "postgres"
 	} else {
 		err = t.identify(ctx)
 	}
 	if err != nil {
 		return nil, err
+	}
+	if pool, ok := t.db.(interface{ Driver() driver.Driver }); ok { // the name may stand for any driver
+		t.libpq = fmt.Sprintf("%T", pool.Driver()) == "*pq.Driver"
 	}
 	return t, migrate.Apply(ctx, t, ledgerName, Migrations())
 }
@@ -88,28 +99,40 @@ func (t *table) generation() uint64 {
 	return 0
 }
 
-// statement is SQL under construction. Numbers are parameters only on PostgreSQL, whose drivers
-// cache statements by their text. MySQL's driver needs a second round trip for parameters.
+// statement is SQL under construction.
 type statement struct {
-	dialect dialect.Dialect
-	text    []byte
-	args    []any
-	query   bool // it returns rows of the table
+	dialect  dialect.Dialect
+	literals bool // it has no parameters
+	text     []byte
+	args     []any
+	query    bool // it returns rows of the table
 }
 
-// add appends text, in which each ? stands for the next of values.
+// statement begins a statement that is expected to send or fetch size bytes of data. lib/pq and
+// MySQL's driver need a second round trip for parameters, so they get literals if those are short.
+// pgx caches statements by their text, so it never does.
+func (t *table) statement(size int) *statement {
+	return &statement{dialect: t.dialect, literals: (t.libpq || t.dialect == dialect.MySQL) && size <= maxLiteralBytes}
+}
+
+// add appends text, in which each ? stands for the next of values. These are numbers or bytes, or
+// strings in a statement without literals.
 func (s *statement) add(text string, values ...any) *statement {
 	for _, v := range values {
 		before, after, _ := strings.Cut(text, "?")
 		s.text, text = append(s.text, before...), after
 		switch n, isNumber := v.(int64); {
-		case s.dialect == dialect.Postgres:
+		case s.dialect == dialect.Postgres && !s.literals:
 			s.args = append(s.args, v)
 			s.text = strconv.AppendInt(append(s.text, '$'), int64(len(s.args)), 10)
 		case isNumber:
 			s.text = strconv.AppendInt(s.text, n, 10)
-		default:
+		case !s.literals:
 			s.args, s.text = append(s.args, v), append(s.text, '?')
+		case s.dialect == dialect.Postgres:
+			s.text = append(hex.AppendEncode(append(s.text, `decode('`...), v.([]byte)), `','hex')`...)
+		default:
+			s.text = append(hex.AppendEncode(append(s.text, `X'`...), v.([]byte)), '\'')
 		}
 	}
 	s.text = append(s.text, text...)
@@ -135,12 +158,29 @@ func (t *table) now() string {
 	return `CAST(strftime('%s','now') AS INTEGER)`
 }
 
-// insert adds rows and notifies mailboxes. It may be repeated after an unknown outcome.
-func (t *table) insert(rows []row, notify []int64) *statement {
-	s := &statement{dialect: t.dialect}
-	if len(notify) > 0 {
-		s.add(`WITH inserted AS (`)
+func dataSize(rows []row) (size int) {
+	for _, r := range rows {
+		size += len(r.data)
 	}
+	return size
+}
+
+// insert adds rows, and notifies mailboxes if the driver is pgx. It may be repeated after an unknown
+// outcome.
+func (t *table) insert(rows []row, notify []int64) *statement {
+	s := t.statement(dataSize(rows))
+	if len(notify) == 0 {
+		return t.addInsert(s, rows)
+	}
+	s.literals = false
+	t.addInsert(s.add(`WITH inserted AS (`), rows).add(`) SELECT `)
+	for i, mailbox := range notify {
+		s.add(separator(i, ",")+`pg_notify(?,'')`, notificationChannel(mailbox))
+	}
+	return s
+}
+
+func (t *table) addInsert(s *statement, rows []row) *statement {
 	s.add(`INSERT INTO nines_links (channel, seq, createat, data) VALUES `)
 	for i, r := range rows {
 		s.add(separator(i, ",")+`(?,?,`+t.now()+`,?)`, r.channel, r.seq, r.data)
@@ -148,21 +188,19 @@ func (t *table) insert(rows []row, notify []int64) *statement {
 	if t.dialect == dialect.MySQL {
 		return s.add(` ON DUPLICATE KEY UPDATE seq=seq`)
 	}
-	s.add(` ON CONFLICT DO NOTHING`)
-	if len(notify) > 0 {
-		s.add(`) SELECT `)
-	}
-	for i, mailbox := range notify {
-		s.add(separator(i, ",")+`pg_notify(?,'')`, notificationChannel(mailbox))
-	}
-	return s
+	return s.add(` ON CONFLICT DO NOTHING`)
 }
 
 // cursor selects the rows of a channel after a number.
 type cursor struct{ channel, after int64 }
 
-func (t *table) poll(cursors []cursor) *statement {
-	s := &statement{dialect: t.dialect, query: true}
+// poll selects the rows after the cursors, which are expected to hold size bytes. On PostgreSQL,
+// the same statement can insert rows. Without parameters, lib/pq receives data in hexadecimal.
+func (t *table) poll(cursors []cursor, size int, inserted []row) *statement {
+	s := t.statement(size + dataSize(inserted))
+	if s.query = true; len(inserted) > 0 {
+		t.addInsert(s.add(`WITH inserted AS (`), inserted).add(`) `)
+	}
 	s.add(`SELECT channel, seq, data FROM nines_links WHERE `)
 	for i, c := range cursors {
 		s.add(separator(i, " OR ")+`(channel=? AND seq>?)`, c.channel, c.after)
@@ -171,8 +209,7 @@ func (t *table) poll(cursors []cursor) *statement {
 }
 
 func (t *table) delete(spans []span) *statement {
-	s := &statement{dialect: t.dialect}
-	s.add(`DELETE FROM nines_links WHERE `)
+	s := t.statement(0).add(`DELETE FROM nines_links WHERE `)
 	for i, p := range spans {
 		s.add(separator(i, " OR ")+`(channel=? AND seq BETWEEN ? AND ?)`, p.channel, p.first, p.last)
 	}

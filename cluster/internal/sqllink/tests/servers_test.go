@@ -81,11 +81,13 @@ func TestOnServers(t *testing.T) {
 			require.Zero(t, number(t, pq, `SELECT count(*) FROM pg_stat_activity WHERE query LIKE 'LISTEN%'`))
 			require.Zero(t, number(t, pq, `SELECT count(*) FROM pg_listening_channels()`))
 		},
-		"other packages": testOtherPackages,
-		"old snapshot":   testOldSnapshot,
-		"exhausted pool": testExhaustedPool,
-		"least rights":   testLeastRights,
-		"failover":       testFailover,
+		"other packages":        testOtherPackages,
+		"old snapshot":          testOldSnapshot,
+		"exhausted pool":        testExhaustedPool,
+		"least rights":          testLeastRights,
+		"failover":              testFailover,
+		"round trips of lib/pq": testRoundTripsOfLibpq,
+		"round trips of MySQL":  testRoundTripsOfMySQL,
 	}
 	for name, create := range lab.Databases() {
 		tests[name] = func(t *testing.T) {

@@ -8,16 +8,24 @@ import (
 	"time"
 )
 
-// admissionWait is how long a client's only request waits for a place on a full server.
-const admissionWait = 200 * time.Millisecond
+const (
+	// admissionWait is how long a client's only request waits for a place on a full server.
+	admissionWait = 200 * time.Millisecond
+	// For crowdedTime after such a wait, one client gets only one in crowdedShare of the places.
+	crowdedTime  = 10 * time.Second
+	crowdedShare = 8
+)
 
 // admission bounds the requests in flight. When all places are taken, a client that has no other
 // request here gets the next free one, so that a few busy clients cannot crowd out the rest.
+// They then get few places for a while, because their requests also slow down those of the others
+// in the database.
 type admission struct {
 	mu       sync.Mutex
 	inFlight int
 	clients  map[string]int  // requests in flight or waiting, by client
 	waiting  []chan struct{} // closed to hand over a place
+	crowded  time.Time       // when a client's only request last found no place
 }
 
 // enter reports whether a request of the client may be served. If so, leave must follow.
@@ -25,8 +33,13 @@ func (a *admission) enter(client string, limit int, wait time.Duration) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	full := a.inFlight >= limit
-	if full && (a.clients[client] > 0 || len(a.waiting) >= limit) {
+	if held := a.clients[client]; held > 0 && (full || held >= limit/crowdedShare && time.Since(a.crowded) < crowdedTime) {
 		return false
+	}
+	if full {
+		if a.crowded = time.Now(); len(a.waiting) >= limit {
+			return false
+		}
 	}
 	if a.clients == nil {
 		a.clients = map[string]int{}

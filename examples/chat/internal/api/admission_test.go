@@ -35,3 +35,26 @@ func TestBusyClientDoesNotCrowdOutOthers(t *testing.T) {
 		require.Empty(t, a.clients)
 	})
 }
+
+func TestBusyClientGetsFewPlacesWhileItCrowdsOthers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const limit = 16
+		var a admission
+		// places returns how many requests of a client are admitted at once, after during has run.
+		places := func(client string, during func()) (n int) {
+			for a.enter(client, limit, time.Second) {
+				n++
+			}
+			during()
+			for range n {
+				a.leave(client, limit)
+			}
+			return n
+		}
+		require.Equal(t, limit, places("busy", func() {}))
+		require.Equal(t, limit, places("busy", func() { require.False(t, a.enter("other", limit, time.Second)) }))
+		require.Equal(t, 2, places("busy", func() { require.Equal(t, 2, places("other", func() {})) }))
+		time.Sleep(10 * time.Second)
+		require.Equal(t, limit, places("busy", func() {}))
+	})
+}

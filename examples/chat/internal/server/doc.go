@@ -48,7 +48,8 @@
 // A post has at most 4,000 characters, a JSON body 64 KiB, and a file MaxFileSize. A server handles
 // MaxRequests requests and MaxSockets sockets at once. Further ones get 503 with Retry-After, as
 // does a request that finds no free database connection within QueryTimeout. On a full server, a
-// client that has no other request there waits up to 200 ms for the next free place.
+// client that has no other request there waits up to 200 ms for the next free place. For ten
+// seconds after that, one client gets at most an eighth of the places.
 //
 // A user has at most 20 sessions, and a new one ends the oldest. A user can create 20 of the 500
 // rooms, and can send each server ten messages or files a second, in bursts of fifty. In a minute,

@@ -19,6 +19,7 @@ import (
 
 	"github.com/nines-go/nines/cluster/internal/seal"
 	"github.com/nines-go/nines/internal/backoff"
+	"github.com/nines-go/nines/internal/rawio"
 )
 
 // The first byte of an authenticated stream or datagram gives its kind.
@@ -146,7 +147,7 @@ func (t *Transport) Port() int { return t.cfg.Advertise.Port }
 // Client authenticates a connection that the caller dialled, and closes it on failure. The caller
 // must write the stream's kind next.
 func (t *Transport) Client(ctx context.Context, raw net.Conn) (net.Conn, error) {
-	return t.streams.Client(ctx, raw)
+	return t.streams.Client(ctx, rawio.Wrap(raw))
 }
 
 // Trusts reports whether the credentials that authenticated c are still accepted.
@@ -203,7 +204,7 @@ func (t *Transport) ServeStreams() {
 // serveStream authenticates an incoming connection and dispatches it by its kind.
 func (t *Transport) serveStream(raw net.Conn, leave func()) {
 	defer leave()
-	c, err := t.streams.Server(t.ctx, raw)
+	c, err := t.streams.Server(t.ctx, rawio.Wrap(raw))
 	if err != nil {
 		t.refused.Add(1)
 		t.cfg.Logger.Debug("connection refused", "from", raw.RemoteAddr().String(), "err", err)

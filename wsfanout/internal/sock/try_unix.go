@@ -5,6 +5,8 @@ package sock
 import (
 	"net"
 	"syscall"
+
+	"github.com/nines-go/nines/internal/rawio"
 )
 
 // A tryWriter writes without blocking. TryWrite returns the number of bytes that the kernel
@@ -50,7 +52,7 @@ func (t *rawWriter) TryWrite(b []byte) (int, error) {
 
 func (t *rawWriter) once(fd uintptr) bool {
 	for t.n < len(t.b) {
-		n, err := syscall.Write(int(fd), t.b[t.n:])
+		n, err := rawio.Send(fd, t.b[t.n:])
 		if n > 0 {
 			t.n += n
 		}

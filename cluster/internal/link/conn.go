@@ -9,6 +9,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/nines-go/nines/internal/rawio"
 )
 
 // conn is one established connection to a peer. It has a reader and a writer goroutine, and when
@@ -17,6 +19,7 @@ import (
 type conn struct {
 	p        *peer
 	nc       net.Conn
+	raw      *rawio.Conn // the TCP connection beneath nc, or nil
 	id       connID
 	via      string // ID of the relaying process; empty for a direct connection
 	features uint64 // from the peer's HELLO
@@ -33,7 +36,8 @@ type conn struct {
 	// Guarded by p.mu.
 	heartbeat
 	ackTimer     *time.Timer
-	idle         bool // the writer is waiting on wake
+	idle         bool  // the writer is waiting on wake, and no post is writing in its place
+	idleSince    int64 // when idle was set, by Mesh.mono
 	ackDue       bool
 	pingDue      bool
 	pongDue      bool
@@ -44,7 +48,10 @@ type conn struct {
 }
 
 func newConn(p *peer, nc net.Conn, id connID) *conn {
-	return &conn{p: p, nc: nc, id: id, created: time.Now(), stop: make(chan struct{}), done: make(chan struct{}), wake: make(chan struct{}, 1)}
+	return &conn{
+		p: p, nc: nc, raw: rawio.Beneath(nc), id: id, created: time.Now(),
+		stop: make(chan struct{}), done: make(chan struct{}), wake: make(chan struct{}, 1),
+	}
 }
 
 // negotiate records the peer's features and enables compression in each direction whose sender
@@ -64,14 +71,7 @@ const (
 	ackBytes = 256 << 10
 )
 
-// The quanta bound the bytes that the writer gathers from one lane for one write. Control uses
-// liveQuantum too.
-const (
-	liveQuantum    = 256 << 10
-	bulkQuantum    = 64 << 10
-	readSize       = 2 * chunkSize
-	maxJoinedWrite = 32 << 10 // buffers up to this total are copied into one write
-)
+const readSize = 2 * chunkSize
 
 // run starts the writer and reads until the connection ends.
 func (c *conn) run() error {
@@ -113,132 +113,6 @@ func (c *conn) finish(evict bool) {
 	c.p.mu.Unlock()
 	c.signal(wake)
 	time.AfterFunc(beatInterval, c.close) // in case the writer is blocked
-}
-
-// wakeLocked clears c.idle and reports whether the writer was idle. The caller must pass the result
-// to signal. Both methods accept a nil conn.
-func (c *conn) wakeLocked() bool {
-	if c == nil || !c.idle {
-		return false
-	}
-	c.idle = false
-	return true
-}
-
-func (c *conn) signal(wake bool) {
-	if wake {
-		c.wake <- struct{}{} // never blocks: wakeLocked returns true once per idle period
-	}
-}
-
-// writeLoop writes until the connection ends. Each pass sends the pending pong, ping and ACK, and
-// then a quantum of each lane, in one batch.
-func (c *conn) writeLoop() error {
-	var (
-		p       = c.p
-		scratch = make([]byte, 0, 256)
-		joined  = make([]byte, 0, maxJoinedWrite)
-		bufs    [][]byte
-		pinned  []*chunk
-		quantum = liveQuantum
-	)
-	if c.via == ViaDatabase {
-		quantum = bulkQuantum // a small byte budget must not delay the heartbeats for long
-	}
-	for {
-		p.mu.Lock()
-		for i, ch := range pinned {
-			ch.pins--
-			ch.release()
-			pinned[i] = nil
-		}
-		bufs, pinned = bufs[:0], pinned[:0]
-		scratch = c.appendUnsequencedLocked(scratch[:0])
-		if len(scratch) > 0 {
-			bufs = append(bufs, scratch)
-		}
-		evict := c.evict
-		if !evict {
-			bufs, pinned = p.out[Control].gather(bufs, pinned, quantum)
-			bufs, pinned = p.out[Live].gather(bufs, pinned, quantum)
-			bufs, pinned = p.out[Bulk].gather(bufs, pinned, bulkQuantum)
-		}
-		c.idle = len(bufs) == 0
-		p.mu.Unlock()
-
-		if len(bufs) == 0 {
-			select {
-			case <-c.wake:
-				continue
-			case <-c.stop:
-				return net.ErrClosed
-			}
-		}
-		if hurry := p.m.cfg.OnDatabaseWrite; c.via == ViaDatabase && len(pinned) > 0 && hurry != nil {
-			hurry()
-		}
-		err := c.send(bufs, joined)
-		if err != nil || evict {
-			p.mu.Lock()
-			for _, ch := range pinned {
-				ch.pins--
-				ch.release()
-			}
-			p.mu.Unlock()
-			return err
-		}
-	}
-}
-
-// send writes bufs to the connection. It uses joined as scratch space.
-func (c *conn) send(bufs [][]byte, joined []byte) error {
-	if c.deflate != nil {
-		for _, b := range bufs {
-			if _, err := c.deflate.Write(b); err != nil {
-				return err
-			}
-		}
-		return c.deflate.Flush()
-	}
-	if len(bufs) == 1 {
-		_, err := c.nc.Write(bufs[0])
-		return err
-	}
-	total := 0
-	for _, b := range bufs {
-		total += len(b)
-	}
-	if total <= maxJoinedWrite {
-		for _, b := range bufs {
-			joined = append(joined, b...)
-		}
-		_, err := c.nc.Write(joined)
-		return err
-	}
-	nb := net.Buffers(bufs)
-	_, err := nb.WriteTo(c.nc)
-	return err
-}
-
-// appendUnsequencedLocked appends the REFUSE, PONG, PING and ACK frames that are due.
-func (c *conn) appendUnsequencedLocked(b []byte) []byte {
-	if c.evict {
-		return refusal{refuseEvicted, "this process was given up"}.append(b)
-	}
-	if c.pongDue {
-		c.pongDue = false
-		c.pong.sent = time.Now().UnixNano()
-		b = c.pong.append(b)
-	}
-	if c.pingDue {
-		c.pingDue = false
-		b = ping{c.p.m.mono(), time.Now().UnixNano()}.append(b)
-	}
-	if c.ackDue {
-		c.ackDue, c.unackedBytes = false, 0
-		b = c.p.positionsLocked().append(b, typeAck)
-	}
-	return b
 }
 
 var (
@@ -442,13 +316,4 @@ func (c *conn) handleUnsequenced(typ frameType, payload []byte) error {
 		return errFormat // a handshake frame after the handshake, or data without a sequence
 	}
 	return nil
-}
-
-func (p *peer) sendableLocked() bool {
-	for l := range p.out {
-		if p.out[l].sendable() {
-			return true
-		}
-	}
-	return false
 }

@@ -121,7 +121,8 @@
 //
 // Post copies a payload once, with its header, into the 64 KiB chunks of its lane (outlane.go). The
 // chunks are both the write buffer and the retransmission queue. The connection's writer sends all
-// frames that have accumulated in one write, or a single frame at once if it was idle (conn.go).
+// frames that have accumulated in one write (writer.go). If a TCP connection is idle, PostTopic writes
+// a small frame itself, without waiting for the network.
 //
 // The reader appends frames to the buffer of their lane, and the lane's goroutine swaps that buffer
 // for an empty one and calls the handler (inlane.go). If the lane is idle and has a Taker, the

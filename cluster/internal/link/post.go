@@ -83,6 +83,10 @@ func (p *peer) tryPostTopic(wait bool, lane Lane, kind byte, topic string, body 
 	b = b[headerSize+2:]
 	copy(b[copy(b, topic):], body)
 	c := p.conn
+	if c.mayWriteLocked(size) {
+		c.writeAndUnlock(o)
+		return true
+	}
 	wake := c.wakeLocked()
 	p.mu.Unlock()
 	c.signal(wake)

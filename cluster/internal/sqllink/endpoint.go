@@ -24,6 +24,8 @@ const (
 	maxRecovery = 5 * time.Second
 	// hurryWindow is how long after Hurry writes are urgent.
 	hurryWindow = 10 * time.Millisecond
+	// latencyWindow is how long a slow step counts for State.Latency.
+	latencyWindow = time.Second
 	// closeTimeout is how long Close waits for the last rows to be written.
 	closeTimeout = 500 * time.Millisecond
 )
@@ -80,6 +82,9 @@ type Endpoint struct {
 	busySince time.Time // when the statements began that have not succeeded yet
 	recovery  time.Time // the end of the time for recovery from the last stall
 	err       error     // the result of the last statements
+
+	slowest   time.Duration // the longest successful step of about the last latencyWindow
+	slowestAt time.Time
 }
 
 type counters struct{ statements, writtenBytes, errors atomic.Uint64 }
@@ -191,13 +196,16 @@ func (e *Endpoint) Dial(ctx context.Context, to netip.AddrPort) (net.Conn, error
 
 // Send queues a datagram. It drops the datagram if the process is not known to read the table,
 // unless it is the first one.
-func (e *Endpoint) Send(b []byte, to netip.AddrPort) {
+func (e *Endpoint) Send(b []byte, to netip.AddrPort) { e.send(b, to, false) }
+
+func (e *Endpoint) send(b []byte, to netip.AddrPort, urgent bool) {
 	mayOpen := e.cfg.MayOpen(canonical(to))
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	c, err := e.channelToLocked(to, mayOpen)
 	if err == nil && (c.open || c.sent == 0) && len(c.loose) < maxLooseFrames {
 		c.loose = frame{frameDatagram, 0, b}.append(c.loose)
+		c.urgent = c.urgent || urgent
 		wake(e.work)
 	}
 }
@@ -302,6 +310,9 @@ type State struct {
 	// last error during that time, if any.
 	Stalled time.Duration
 	Err     error
+	// Latency is the longest time that statements have recently taken, including those in flight. It
+	// is 0 while they fail.
+	Latency time.Duration
 	// Recovering is set during a stall and for a while after a long one, in which the peers may still be
 	// recovering from the same outage.
 	Recovering bool
@@ -322,6 +333,9 @@ func (e *Endpoint) State() State {
 		TooLarge: e.budget.trickle, Listening: e.listening.Load(),
 		Statements: e.counters.statements.Load(), WrittenBytes: e.counters.writtenBytes.Load(),
 		Errors: e.counters.errors.Load(),
+	}
+	if e.err == nil {
+		s.Latency = max(e.slowest, now.Sub(cmp.Or(e.busySince, now)))
 	}
 	if e.stalledLocked(now) {
 		s.Stalled, s.Err, s.Recovering = now.Sub(e.busySince), e.err, true

@@ -102,6 +102,9 @@ func (x *exchanger) end(err error) {
 		if e.busySince = (time.Time{}); took > e.cfg.StallAfter {
 			e.signalLocked()
 		}
+		if took >= e.slowest || now.Sub(e.slowestAt) > latencyWindow {
+			e.slowest, e.slowestAt = took, now
+		}
 		until := now.Add(min(time.Second+2*took, maxRecovery))
 		if took > outageFactor*e.cfg.StallAfter && until.After(e.recovery) {
 			e.recovery = until

@@ -147,7 +147,8 @@ func (p *packetConn) WriteTo(b []byte, addr net.Addr) (int, error) {
 	}
 	_, viaTable := addr.(Addr)
 	if viaTable || p.socket == nil || placeholders.Contains(to.Addr()) || p.e.Connected(to) {
-		p.e.Send(b, to)
+		// With a socket, an Addr marks a test of whether the process is alive, or its response.
+		p.e.send(b, to, viaTable && p.socket != nil)
 		return len(b), nil
 	}
 	return p.socket.WriteTo(b, addr)

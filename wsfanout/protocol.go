@@ -71,7 +71,7 @@ func (pr *protocol) connect(revoked *revocationLog) {
 			onBehindLocked: pr.reportBacklogLocked,
 			onCaughtUp:     func(p *peer) { pr.input(func() { pr.reportBacklogLocked(p) }) },
 		},
-		life: pr.life, pause: &pr.pause, wire: wire.V2, byID: map[string]*peer{},
+		life: pr.life, pause: &pr.pause, wire: wire.Newest, byID: map[string]*peer{},
 		onRejoinLocked: pr.reauth.beginLocked, onResyncLocked: pr.resyncLocked,
 	}
 }

@@ -16,7 +16,7 @@ import (
 
 // A mesh runs nodes with many partitions and delivers their frames in the order of sending.
 type mesh struct {
-	t     *testing.T
+	t     testing.TB
 	now   time.Duration
 	ids   []string
 	nodes map[string]*home.Node
@@ -30,7 +30,7 @@ type posted struct {
 	frame    []byte
 }
 
-func newMesh(t *testing.T, cfg home.Config, ids ...string) *mesh {
+func newMesh(t testing.TB, cfg home.Config, ids ...string) *mesh {
 	m := &mesh{t: t, ids: ids, nodes: map[string]*home.Node{}}
 	cfg.SoloDelay, cfg.Retry = 1, time.Millisecond
 	for _, cfg.ID = range ids {
@@ -65,7 +65,7 @@ func (m *mesh) take(id string) {
 	o := m.nodes[id].Take()
 	m.acks = append(m.acks, o.Acks...)
 	for _, f := range o.Frames {
-		for _, b := range wire.Encode(wire.V2, f.Messages) {
+		for _, b := range wire.Encode(wire.Newest, f.Messages) {
 			m.queue = append(m.queue, posted{id, f.To, b})
 		}
 	}

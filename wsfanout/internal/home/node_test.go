@@ -425,7 +425,7 @@ func BenchmarkPublish(b *testing.B) {
 	take := func(id string) (acks int) {
 		o := nodes[id].Take()
 		for _, f := range o.Frames {
-			queue = append(queue, posted{id, f.To, wire.Encode(wire.V2, f.Messages)})
+			queue = append(queue, posted{id, f.To, wire.Encode(wire.Newest, f.Messages)})
 		}
 		return len(o.Acks)
 	}

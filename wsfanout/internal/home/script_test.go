@@ -302,7 +302,7 @@ func (s *stage) deliver(from, to string) {
 	if n == nil {
 		return
 	}
-	frames := wire.Encode(wire.V2, q[:1])
+	frames := wire.Encode(wire.Newest, q[:1])
 	require.Len(s.t, frames, 1)
 	ms, err := wire.Decode(frames[0])
 	require.NoError(s.t, err)

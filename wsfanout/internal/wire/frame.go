@@ -14,6 +14,8 @@ type Version byte
 const (
 	V1 Version = 1
 	V2 Version = 2
+
+	Newest = V2
 )
 
 // Partitions is how many partitions topics are hashed into.

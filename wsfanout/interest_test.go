@@ -21,7 +21,10 @@ import (
 
 // meter counts the traffic that messages cause between nodes. It leaves out the traffic for
 // leadership.
-type meter struct{ frames, bytes atomic.Int64 }
+type meter struct {
+	frames, bytes atomic.Int64
+	replica       atomic.Value // the receiver of the latest REP
+}
 
 type metered struct {
 	*wsfanouttest.Transport
@@ -32,9 +35,12 @@ func (m metered) Post(ctx context.Context, to, topic string, payload []byte) err
 	if ms, err := wire.Decode(payload[1:]); err == nil && payload[0] == 1 {
 		counted := false
 		for _, x := range ms {
+			if _, ok := x.(*wire.Rep); ok {
+				m.meter.replica.Store(to)
+			}
 			switch x.(type) {
 			case *wire.Pub, *wire.PubAck, *wire.Rep, *wire.RepAck, *wire.Live:
-				m.meter.bytes.Add(int64(len(wire.Encode(wire.V2, []wire.Message{x})[0])))
+				m.meter.bytes.Add(int64(len(wire.Encode(wire.Newest, []wire.Message{x})[0])))
 				counted = true
 			}
 		}
@@ -68,13 +74,17 @@ func TestTrafficDependsOnSubscribedNodes(t *testing.T) {
 		// that all runs have the same roles.
 		topic := "room"
 		home := g.leaderOf(t, topic)
-		origin := (home + 1) % nodes
-		var ls []*listener
-		for i := 0; len(ls) < interested; i++ {
-			require.Less(t, i, nodes)
-			if i != home && i != origin {
-				ls = append(ls, listen(t, client.Config{URLs: []string{all[i].url("u")}, Topics: []string{topic}}))
+		publish(t, all[home], topic, "first")
+		var others []int
+		for i, tr := range at {
+			if i != home && tr.ID() != m.replica.Load() {
+				others = append(others, i)
 			}
+		}
+		origin := others[0]
+		var ls []*listener
+		for _, i := range others[1 : 1+interested] {
+			ls = append(ls, listen(t, client.Config{URLs: []string{all[i].url("u")}, Topics: []string{topic}}))
 		}
 		for _, l := range ls {
 			l.subscribed(t, 1)
@@ -106,7 +116,7 @@ func TestTrafficDependsOnSubscribedNodes(t *testing.T) {
 	t.Logf("per message, 1 interested of 4 nodes: %d bytes, %d frames, %v CPU; 1 of %d: %d, %d, %v; %d of %d: %d, %d, %v",
 		few/messages, fewFrames/messages, fewCPU/time.Duration(messages), most, one/messages, oneFrames/messages, oneCPU/time.Duration(messages),
 		most/3, most, ten/messages, tenFrames/messages, tenCPU/time.Duration(messages))
-	require.InEpsilon(t, few, one, 0.35, "bytes at 4 and at %d nodes", most) // origin and replica, or replica and subscriber, may be one node
+	require.InEpsilon(t, few, one, 0.1, "bytes at 4 and at %d nodes", most)
 	require.Less(t, oneFrames, 2*fewFrames)
 	require.Greater(t, ten, one)
 	require.Less(t, ten, one*int64(most/3))

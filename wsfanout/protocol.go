@@ -83,7 +83,7 @@ func (pr *protocol) startEngine(ctx context.Context, changed <-chan struct{}) (b
 		MinCopies: pr.cfg.MinCopies, MinMembers: pr.cfg.MinMembers,
 		Partitions: pr.partitions, Shards: shardCount,
 		NodeBytes: int(min(pr.cfg.MaxMemory, math.MaxInt)),
-		OnlyV1:    func(id string) bool { return pr.peers.peerLocked(id).version() == wire.V1 },
+		Format:    func(id string) wire.Version { return pr.peers.peerLocked(id).version() },
 	}
 	if t := pr.cfg.Transport; t == nil {
 		cfg.ID = "solo-" + rand.Text()[:12]

@@ -92,8 +92,9 @@ type Config struct {
 	// gap. The default is 2 seconds.
 	Hold time.Duration
 
-	// OnlyV1 reports whether a peer cannot read wire.V2 frames. It may be nil.
-	OnlyV1 func(id string) bool
+	// Format returns the newest frame format that a peer is known to read. Methods of a Shard do not
+	// call it. The default is wire.Newest for every peer.
+	Format func(id string) wire.Version
 }
 
 // A Fate is the state of a process according to the cluster membership.

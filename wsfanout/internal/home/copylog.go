@@ -47,6 +47,8 @@ type copyLog struct {
 
 	parent       Term   // the term of the copy from which this one was made
 	parentLength uint64 // the length of that copy
+	ancestors    []Term // the latest terms before parent, oldest first
+	delegated    Term   // the term whose replica may have acknowledged uncommitted records (R31)
 }
 
 // epoch returns the current epoch, or zero if there has been none.
@@ -132,6 +134,7 @@ func (c *copyLog) topic(name string, now time.Duration) *topicLog {
 
 // commitAll marks every record as committed.
 func (c *copyLog) commitAll() {
+	c.delegated = Term{}
 	for _, l := range c.topics.all {
 		l.uncommitted = 0
 	}

@@ -265,8 +265,8 @@ func (e *edge) holds(at Position) bool {
 }
 
 // onReplay handles the response to a replay request. The link keeps frames in order, so the
-// response must end at the edge's position, unless it is a window; if it does not, the edge
-// subscribes again.
+// response ends at the edge's position, unless it is a window or the edge has taken later records
+// from REP (R29). If the ring cannot supply the rest, the edge subscribes again.
 func (e *edge) onReplay(m *wire.SubOK) {
 	i := slices.IndexFunc(e.replays, func(q replayRequest) bool { return q.request == m.Request })
 	if i < 0 || e.state != subscribed || m.Term != e.term {
@@ -279,18 +279,24 @@ func (e *edge) onReplay(m *wire.SubOK) {
 	if k := len(m.Records); k > 0 {
 		end = m.Records[k-1].Position
 	}
+	records := m.Records
+	if end != e.cur.Pos && q.window == (wire.Window{}) {
+		rest, ok := e.since(end)
+		if !ok {
+			e.repair()
+			return
+		}
+		records, end = slices.Concat(records, rest), e.cur.Pos
+	}
 	if end == e.cur.Pos {
-		e.extend(m.Start, m.Records)
-	} else if q.window == (wire.Window{}) {
-		e.repair()
-		return
+		e.extend(m.Start, records)
 	}
 	e.waiting = slices.DeleteFunc(e.waiting, func(id ClientID) bool {
 		c := e.clients[id]
 		if !q.serves(c) {
 			return false
 		}
-		e.answerClient(id, c, &Answer{Kind: m.Answer, Reason: m.Reason, Start: m.Start, Records: m.Records})
+		e.answerClient(id, c, &Answer{Kind: m.Answer, Reason: m.Reason, Start: m.Start, Records: records})
 		return true
 	})
 	e.serve()
@@ -344,11 +350,28 @@ func (p *partition) onLive(m *wire.Live) {
 	if !e.started {
 		return
 	}
+	if m.Term == e.term && r.Offset <= e.cur.Pos.Offset {
+		return // This node took the record from REP, and the leader did not learn of that (R29).
+	}
 	if n.enabled(rulePredecessor) && (r.Offset != e.cur.Pos.Offset+1 || m.Prev != e.cur.Pos.Epoch) {
 		e.repair()
 		return
 	}
 	e.deliver(e.log.read(e.appendRecord(r), r.Position))
+}
+
+// deliverReplicated delivers a record that this node has just accepted as the replica, if it follows
+// the position of this node's edge (R29). It reports whether it did.
+func (p *partition) deliverReplicated(m *wire.Rep) bool {
+	if len(p.edges) == 0 {
+		return false
+	}
+	e := p.shard.edges[m.Topic]
+	if e == nil || e.state != subscribed || e.term != m.Term || e.cur.Pos != m.Prev {
+		return false
+	}
+	e.deliver(e.log.read(e.appendRecord(m.Record), m.Record.Position))
+	return true
 }
 
 // A delivery is a Deliver and its first record in one allocation.

@@ -61,6 +61,10 @@ const (
 	RuleSourceKept      = ruleSourceKept
 	RuleWithhold        = ruleWithhold
 	RuleInOrder         = ruleInOrder
+	RuleDirectRepeated  = ruleDirectRepeated
+	RuleAckedIsRead     = ruleAckedIsRead
+	RuleUnsure          = ruleUnsure
+	RuleDescent         = ruleDescent
 )
 
 // A PartState is the state of a partition, for tests.

@@ -48,7 +48,7 @@ func show(m home.Message) string {
 	case *wire.Rep:
 		return fmt.Sprintf("REP %v %s %s", m.Term, m.Topic, showRecord(m.Record))
 	case *wire.RepAck:
-		return fmt.Sprintf("REPACK %v %s %d", m.Term, m.Topic, m.Offset)
+		return fmt.Sprintf("REPACK %v %s %d%s%s", m.Term, m.Topic, m.Offset, flagged(m.Delivered, " delivered"), flagged(m.Acked, " acked"))
 	case *wire.Sub:
 		only := ""
 		if m.ReplayOnly {
@@ -83,6 +83,13 @@ func show(m home.Message) string {
 		return "BYE"
 	}
 	return fmt.Sprintf("%T", m)
+}
+
+func flagged(set bool, text string) string {
+	if set {
+		return text
+	}
+	return ""
 }
 
 func name(s string) string {

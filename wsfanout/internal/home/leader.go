@@ -15,9 +15,12 @@ import (
 //	  |               | <-- REPACK -- |               |    R14: committed
 //	  | <-- PUBACK -- | ------------- LIVE ---------> |
 //
+// The replica may deliver the record to its own edge (R29) and acknowledge it (direct.go). REPACK
+// then tells the leader to leave out that LIVE or PUBACK.
+//
 // Invariants:
 //
-//   - A record is delivered, acknowledged or replayed only after it is committed (R14).
+//   - A record is delivered, acknowledged or replayed only after the replica has it (R14).
 //   - The records of a topic are committed in order. unacked lists exactly the uncommitted ones.
 //   - A publish ID is appended at most once while the copy remembers it (R12).
 //   - An origin's publishes are appended in the order of their sequence numbers (R26).
@@ -47,6 +50,7 @@ type unackedRecord struct {
 	offset uint64
 	stored []byte
 	origin string   // "" for a gap record
+	direct bool     // the replica's acknowledgement of origin is enough (R30)
 	others []string // further origins that have published the same ID
 }
 
@@ -84,7 +88,7 @@ func (p *partition) onPub(from string, m *wire.Pub) {
 	if m.Ephemeral {
 		r := p.shard.pool.Records.New()
 		*r = Record{Kind: wire.Ephemeral, ID: m.ID, Data: m.Data}
-		p.sendLive(m.Topic, Term{}, r)
+		p.sendLive(m.Topic, Term{}, r, "")
 		return
 	}
 	s := c.session(from)
@@ -98,7 +102,7 @@ func (p *partition) onPub(from string, m *wire.Pub) {
 	switch {
 	case known && p.addWaitingOrigin(m.Topic, at, from):
 	case known && p.copies() >= n.cfg.MinCopies:
-		p.acknowledge(from, m.Topic, m.ID, at)
+		p.acknowledge(from, m.Topic, m.ID, at, p.copies())
 	case known:
 	case p.copies() < n.cfg.MinCopies:
 		p.send(from, &wire.PubAck{Header: p.header(), Topic: m.Topic, ID: m.ID, NoReplica: true})
@@ -107,6 +111,9 @@ func (p *partition) onPub(from string, m *wire.Pub) {
 		rep := p.newRep(m.Topic, Record{ID: m.ID, Data: m.Data, Keep: m.Keep})
 		if m.Generated && len(m.ID) <= maxSessionID {
 			rep.Origin, rep.Seq, rep.Oldest = from, m.Seq, m.Oldest
+		}
+		if m.Direct && p.mayDelegate() {
+			rep.AckTo, c.delegated = from, p.term
 		}
 		p.replicate(rep, from)
 	}
@@ -118,6 +125,7 @@ func (p *partition) addWaitingOrigin(topic string, at Position, origin string) b
 	all := p.leader.unacked.all()
 	for i := range all {
 		if u := &all[i]; u.offset == at.Offset && u.log.name == topic {
+			u.direct = false
 			if u.origin != origin && !slices.Contains(u.others, origin) {
 				u.others = append(u.others, origin)
 			}
@@ -127,9 +135,9 @@ func (p *partition) addWaitingOrigin(topic string, at Position, origin string) b
 	return false
 }
 
-func (p *partition) acknowledge(origin, topic, id string, at Position) {
+func (p *partition) acknowledge(origin, topic, id string, at Position, copies int) {
 	m := p.shard.pool.PubAcks.New()
-	*m = wire.PubAck{Header: p.header(), Topic: topic, ID: id, At: at, Copies: p.copies()}
+	*m = wire.PubAck{Header: p.header(), Topic: topic, ID: id, At: at, Copies: copies}
 	p.send(origin, m)
 }
 
@@ -179,10 +187,10 @@ func (p *partition) appendRecord(m *wire.Rep) (l *topicLog, stored []byte) {
 // replicate appends a record and sends it to the replica, or commits it if there is no replica.
 func (p *partition) replicate(m *wire.Rep, origin string) Position {
 	l, stored := p.appendRecord(m)
-	p.leader.unacked.push(unackedRecord{log: l, offset: m.Record.Offset, stored: stored, origin: origin})
+	p.leader.unacked.push(unackedRecord{log: l, offset: m.Record.Offset, stored: stored, origin: origin, direct: m.AckTo != ""})
 	p.send(p.replica, m)
 	if p.replica == "" || !p.node.enabled(ruleReplicateFirst) {
-		p.commit(l.name, m.Record.Offset)
+		p.commit(&wire.RepAck{Topic: l.name, Offset: m.Record.Offset})
 	}
 	return m.Record.Position
 }
@@ -215,20 +223,26 @@ func (p *partition) onRep(from string, m *wire.Rep) {
 	p.noteAppend(l, m.Record, &c.used)
 	ack := p.shard.pool.RepAcks.New()
 	*ack = wire.RepAck{Header: p.header(), Term: m.Term, Topic: l.name, Offset: m.Record.Offset}
+	ack.Delivered = p.deliverReplicated(m)
+	ack.Acked = p.acknowledgeDirectly(m, ack.Delivered)
 	p.send(from, ack)
 }
 
 // onRepAck commits the records that the replica has acknowledged (R14).
 func (p *partition) onRepAck(from string, m *wire.RepAck) {
 	if p.role == leading && m.Term == p.term && from == p.replica {
-		p.commit(m.Topic, m.Offset)
+		p.commit(m)
 	}
 }
 
-// commit sends a topic's records up to an offset to the edges and acknowledges them to their
-// origins.
-func (p *partition) commit(topic string, to uint64) {
-	q := &p.leader.unacked
+// commit sends the records that m covers to the edges and acknowledges them to their origins,
+// unless the replica has done so.
+func (p *partition) commit(m *wire.RepAck) {
+	q, topic, to := &p.leader.unacked, m.Topic, m.Offset
+	served := ""
+	if m.Delivered {
+		served = p.replica
+	}
 	for i := 0; i < q.len(); {
 		u := q.all()[i]
 		l := u.log
@@ -243,10 +257,12 @@ func (p *partition) commit(topic string, to uint64) {
 		l.uncommitted--
 		r := p.shard.pool.Records.New()
 		*r = l.read(u.stored, l.at(u.offset))
-		p.sendLive(l.name, l.at(u.offset-1).Epoch, r)
-		p.acknowledge(u.origin, l.name, r.ID, r.Position)
+		p.sendLive(l.name, l.at(u.offset-1).Epoch, r, served)
+		if !u.direct || !m.Acked {
+			p.acknowledge(u.origin, l.name, r.ID, r.Position, p.copies())
+		}
 		for _, o := range u.others {
-			p.acknowledge(o, l.name, r.ID, r.Position)
+			p.acknowledge(o, l.name, r.ID, r.Position, p.copies())
 		}
 		if u.offset == to {
 			break
@@ -255,14 +271,18 @@ func (p *partition) commit(topic string, to uint64) {
 	p.confirmReturns()
 }
 
-// sendLive sends a record to the topic's edges. It unregisters an edge that is unreachable or too
-// slow, so that no records pile up for it; requestResubscribe follows when it has recovered (R17).
-func (p *partition) sendLive(topic string, prev Term, r *Record) {
+// sendLive sends a record to the topic's edges, except to the one on the node served. It
+// unregisters an edge that is unreachable or too slow, so that no records pile up for it;
+// requestResubscribe follows when it has recovered (R17).
+func (p *partition) sendLive(topic string, prev Term, r *Record, served string) {
 	i := p.leader.edges[topic]
 	if i == nil {
 		return
 	}
 	i.nodes = slices.DeleteFunc(i.nodes, func(x registration) bool {
+		if x.node == served {
+			return false
+		}
 		if n := p.node; (!n.isMember(x.node) || n.slowPeers[x.node]) && n.enabled(ruleWithhold) {
 			p.leader.withheld[x.node] = true
 			return true
@@ -292,10 +312,13 @@ func (p *partition) onReturn(from string, m *wire.Return) {
 		return
 	}
 	at := map[string]uint64{}
-	tips := m.Tips
+	tips, own := m.Tips, len(m.Tips)-m.Own
 	if p.copy.extends(m.CopyTerm, m.Length) {
 		// The sender's copy is a prefix of this log, even if some of its topics are forgotten here.
-		tips = tips[:len(tips)-m.Own]
+		tips = tips[:own]
+	}
+	if p.copy.descendsFrom(m.Delegated) && p.node.enabled(ruleDescent) {
+		tips = slices.Concat(tips[:own-m.Unsure], tips[own:])
 	}
 	for _, t := range tips {
 		if p.copy.contains(t) {
@@ -336,6 +359,6 @@ func (p *partition) confirmReturns() {
 func (p *partition) loseReplica() {
 	p.replica = ""
 	for _, l := range p.copy.topics.all {
-		p.commit(l.name, l.last())
+		p.commit(&wire.RepAck{Topic: l.name, Offset: l.last()})
 	}
 }

@@ -247,8 +247,8 @@ func TestIDsExpireOneByOne(t *testing.T) {
 }
 
 func TestOlderPeerGetsARecordOfEveryTopicAtOnce(t *testing.T) {
-	for older, want := range map[bool]int{false: 11, true: 200} {
-		m := newMesh(t, home.Config{Partitions: 1, HotBytes: 1000, OnlyV1: func(string) bool { return older }}, "C", "A", "B")
+	for format, want := range map[wire.Version]int{wire.V2: 11, wire.V1: 200} {
+		m := newMesh(t, home.Config{Partitions: 1, HotBytes: 1000, Format: func(string) wire.Version { return format }}, "C", "A", "B")
 		m.flood(200, func(i int) home.Publish { return home.Publish{Topic: strconv.Itoa(i), ID: "m"} })
 		m.kill("B")
 		m.run(func() bool { return m.nodes["C"].State(0).HasCopy })

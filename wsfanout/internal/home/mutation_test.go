@@ -50,6 +50,10 @@ var mutations = []struct {
 	{"unreachable edges get no records", home.RuleWithhold, "23-out-of-reach", 0},
 	{"publishes of one origin keep their order", home.RuleInOrder, "lossybursts", 3},
 	{"gap record of an unverified epoch", home.RuleGapRecord, "13-stale-copy", 0},
+	{"an overdue direct acknowledgement is replaced", home.RuleDirectRepeated, "27-replica-acknowledges", 0},
+	{"a response has the acknowledged records", home.RuleAckedIsRead, "27-replica-acknowledges", 0},
+	{"unsure ends are reported", home.RuleUnsure, "28-unsure-end", 0},
+	{"unsure ends count only on another branch", home.RuleDescent, "29-refused-end", 0},
 }
 
 // outcomes returns the lines of a script that show client events, publish results and state.

@@ -21,6 +21,9 @@ type Node struct {
 	leftGracefully map[string]bool // processes that sent BYE
 	slowPeers      map[string]bool // peers that cannot keep up; see SetPeerSlow
 
+	allReadV3   bool          // every member reads wire.V3 (R30)
+	directAfter time.Duration // until then, only leaders may acknowledge this node's publishes (R30)
+
 	shards []Shard
 
 	installBytes     int          // the sum of partition.installBytes (R27)
@@ -89,6 +92,7 @@ func (n *Node) runPending() {
 func (n *Node) SetView(now time.Duration, v View) {
 	n.advanceClock(now)
 	n.setView(v)
+	n.checkFormats()
 	n.runPending()
 }
 

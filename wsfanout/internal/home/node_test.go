@@ -535,7 +535,7 @@ func TestFailoverSkipsJoiningNode(t *testing.T) {
 	s.play("crash A", "view B: B C J=joining A=failed", "view C: B C J=joining A=failed", "run")
 	require.Contains(t, s.play("publish C m", "run"), "acknowledged at 2.B:1, copies 2")
 	out := s.play("view J: B C J", "view B: B C J", "view C: B C J", "run", "publish C n", "run")
-	require.Contains(t, out, "J → C PUBACK t n", "then it does")
+	require.Contains(t, out, "J → B REP 3.J t 2.B:2 n", "then it does")
 }
 
 // A publish that cannot reach the leader waits at its origin, not in the link.

@@ -22,6 +22,8 @@ type pendingPublish struct {
 	inFlight      bool // a leader has been sent it and has not responded
 	maybeAppended bool // it was sent at least once without a response
 	refused       bool // the last response was that the leader has no replica
+
+	directUntil time.Duration // when another node's acknowledgement as the replica is overdue, or 0
 }
 
 // A waiter is one call of Publish that waits for a pendingPublish.
@@ -89,14 +91,17 @@ func (p *partition) sendPublish(i int) {
 	pubs := p.publishes.all()
 	pending := pubs[i]
 	pending.maybeAppended = pending.maybeAppended || pending.inFlight
-	if pending.inFlight = false; !p.node.isMember(p.active.Term.Node) {
+	if pending.inFlight, pending.directUntil = false, 0; !p.node.isMember(p.active.Term.Node) {
 		return
 	}
 	pending.inFlight, pending.refused = true, false
 	m := p.shard.pool.Pubs.New()
 	*m = wire.Pub{
 		Header: p.header(), Topic: pending.Topic, ID: pending.ID, Data: pending.Data, Keep: pending.Keep,
-		Seq: pending.seq, Oldest: pubs[0].seq, Generated: pending.Generated,
+		Seq: pending.seq, Oldest: pubs[0].seq, Generated: pending.Generated, Direct: p.offersDirect(pending.Topic),
+	}
+	if m.Direct && p.active.Replica != p.node.cfg.ID {
+		pending.directUntil = p.shard.now + p.node.cfg.Retry/2
 	}
 	if i > 0 {
 		m.After = pubs[i-1].seq

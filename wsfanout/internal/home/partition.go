@@ -169,10 +169,17 @@ func tipSet(tips []wire.Tip) map[wire.Tip]bool {
 }
 
 // replaceCopy replaces this node's copy with c. The committed topic ends of the old copy that c
-// lacks become orphans (R4, R7).
+// lacks become orphans (R4, R7), and so do the unsure ones unless c descends from their term (R31).
 func (p *partition) replaceCopy(c *copyLog) {
-	if p.copy != nil && !c.extends(p.copy.term, p.copy.length) {
-		p.orphans = withTips(p.orphans, c.missing(p.copy.tips()))
+	if old := p.copy; old != nil {
+		if c.descendsFrom(old.delegated) && p.node.enabled(ruleDescent) {
+			c.delegated = old.delegated // They may be uncommitted in c too.
+		} else if p.node.enabled(ruleUnsure) {
+			p.orphans = withTips(p.orphans, c.missing(old.unsureTips()))
+		}
+		if !c.extends(old.term, old.length) {
+			p.orphans = withTips(p.orphans, c.missing(old.tips()))
+		}
 	}
 	p.setCopy(c)
 }

@@ -36,6 +36,10 @@ const (
 	ruleSourceKept                  // R22: a copy is kept while a backfill needs it
 	ruleWithhold                    // R17: unreachable and slow edges get no records
 	ruleInOrder                     // R26: an origin's publishes are appended in order
+	ruleDirectRepeated              // R30: a publish is repeated if the replica's PUBACK is overdue
+	ruleAckedIsRead                 // R31: a response has the records that the replica acknowledged
+	ruleUnsure                      // R31: a former leader reports its uncommitted ends
+	ruleDescent                     // R31: those count only on a branch without their term
 )
 
 func (n *Node) enabled(r rule) bool { return n.disabledRules&(1<<r) == 0 }

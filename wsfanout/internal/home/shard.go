@@ -108,8 +108,9 @@ func (s *Shard) send(to string, bulk bool, m Message) {
 	f := s.frame(to, bulk)
 	if a, ok := m.(*wire.RepAck); ok && len(f.Messages) > 0 {
 		// Acknowledgements are cumulative.
-		if b, ok := f.Messages[len(f.Messages)-1].(*wire.RepAck); ok && b.Part == a.Part && b.Topic == a.Topic && b.Term == a.Term {
-			b.Offset = a.Offset
+		if b, ok := f.Messages[len(f.Messages)-1].(*wire.RepAck); ok && b.Part == a.Part && b.Topic == a.Topic && b.Term == a.Term &&
+			b.Acked == a.Acked {
+			b.Offset, b.Delivered = a.Offset, a.Delivered
 			return
 		}
 	}

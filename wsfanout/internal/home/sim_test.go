@@ -60,7 +60,7 @@ type simConfig struct {
 	span              time.Duration // how long messages are published
 	verbose           bool
 	bursts            int  // the number of bursts of publishes with generated IDs
-	mixed             bool // some nodes use V1 frames
+	mixed             bool // some nodes use older frame formats
 	refutable         bool // a process that was reported dead can return
 	mayLoseSingleCopy bool // an acknowledgement with one copy may be lost silently
 	mayLosePair       bool // so may one whose leader and replica both crashed
@@ -224,15 +224,20 @@ func (s *sim) start(settle time.Duration) *process {
 	cfg := s.cfg.node
 	cfg.ID, cfg.Partitions = id, s.cfg.partitions
 	cfg.Shards = 2
-	cfg.OnlyV1 = func(id string) bool { return s.nodes[id] != nil && s.nodes[id].wire == wire.V1 }
+	cfg.Format = func(id string) wire.Version {
+		if p := s.nodes[id]; p != nil {
+			return p.wire
+		}
+		return wire.Newest
+	}
 	n, err := home.New(cfg)
 	if err != nil {
 		panic(err)
 	}
 	n.Without(s.cfg.off...)
 	p := &process{id: id, n: n, acks: map[home.Handle]*message{}, conns: map[home.ClientID]*subscriber{}, checked: map[termTopic]home.TopicMark{}}
-	if p.wire = wire.V2; s.cfg.mixed && s.rng.IntN(3) == 0 {
-		p.wire = wire.V1
+	if p.wire = wire.Newest; s.cfg.mixed {
+		p.wire = min(wire.V1+wire.Version(s.rng.IntN(4)), wire.Newest)
 	}
 	s.nodes[id] = p
 	s.fates[id] = map[string]home.Fate{}

@@ -25,13 +25,13 @@ func (c *copyLog) snapshotSize(hot int) int {
 func (p *partition) snapshot(to string, known map[string]Position) *wire.Copy {
 	c, cfg, now := p.copy, &p.node.cfg, p.node.now
 	hot, left := cfg.HotBytes, cfg.HotBytes
-	if cfg.OnlyV1 != nil && cfg.OnlyV1(to) {
+	if cfg.Format(to) == wire.V1 {
 		// Such a peer fetches one topic at a time, so it gets more, and a record of every topic.
 		hot, left = 8*hot, math.MaxInt
 	}
 	w := &wire.Copy{
 		Term: c.term, Length: c.length, Token: c.token, Lineage: slices.Clone(c.lineage), Floor: c.floor, FloorEpoch: c.floorEpoch,
-		Parent: c.parent, ParentLength: c.parentLength, IDs: c.ids.snapshot(now),
+		Parent: c.parent, ParentLength: c.parentLength, Ancestors: slices.Clone(c.ancestors), IDs: c.ids.snapshot(now),
 	}
 	for _, s := range c.sessions {
 		w.Sessions = append(w.Sessions, s.snapshot(now))
@@ -92,7 +92,7 @@ func lastPositions(w *wire.Copy) map[string]Position {
 func restore(w *wire.Copy, mine *copyLog, from string, now time.Duration) *copyLog {
 	c := &copyLog{
 		term: w.Term, length: w.Length, token: w.Token, lineage: slices.Clone(w.Lineage), floor: w.Floor, floorEpoch: w.FloorEpoch,
-		parent: w.Parent, parentLength: w.ParentLength, ids: restoreWindow(w.IDs, now),
+		parent: w.Parent, parentLength: w.ParentLength, ancestors: slices.Clone(w.Ancestors), ids: restoreWindow(w.IDs, now),
 	}
 	for _, s := range w.Sessions {
 		c.sessions = append(c.sessions, restoreSession(s, now))

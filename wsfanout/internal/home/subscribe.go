@@ -11,7 +11,9 @@ import (
 // is empty or in the ring. Otherwise the subscription passes through up to two waiting states:
 //
 //   - unconfirmed: a leader that has been replaced would report a false gap, so the replica must
-//     first confirm the term. After a pause, every subscription waits for that (R23).
+//     first confirm the term. After a pause, every subscription waits for that (R23). So does one
+//     whose topic has records that the replica may have acknowledged already, because CONFIRMED
+//     follows their REPACK (R31).
 //   - held: the position is on this branch, but its records are still being backfilled (R22).
 //
 // The leader chooses the start and registers the edge in one step, so every committed record is
@@ -76,11 +78,12 @@ func (p *partition) respondOrHold(from string, m *wire.Sub, confirmed bool) bool
 func (p *partition) respond(from string, m *wire.Sub, confirmed, waited bool) bool {
 	n, c := p.node, p.copy
 	confirmed = confirmed || p.replica == "" || !n.enabled(ruleConfirm)
-	if p.leader.needsConfirm && !confirmed {
+	l := c.topics.get(m.Topic)
+	if !confirmed && (p.leader.needsConfirm || c.unsure(l) && n.enabled(ruleAckedIsRead)) {
 		return false
 	}
 	resp := &wire.SubOK{Header: p.header(), Term: m.Term, Request: m.Request, Topic: m.Topic, ReplayOnly: m.ReplayOnly}
-	if l := c.topics.get(m.Topic); l != nil {
+	if l != nil {
 		p.trimBeforeRead(l, &c.used)
 	}
 	at, v := c.match(m.Topic, m.Cursor.Pos, (*topicLog).committed, n.enabled(ruleEpochCompared))
@@ -91,7 +94,7 @@ func (p *partition) respond(from string, m *wire.Sub, confirmed, waited bool) bo
 	if v == trimmed && !waited && p.holdSub(from, m) {
 		return true
 	}
-	l := c.topic(m.Topic, p.shard.now)
+	l = c.topic(m.Topic, p.shard.now)
 	l.lastUsed = p.shard.now
 	switch {
 	case empty:

@@ -31,7 +31,7 @@ func (p *partition) install() {
 		p.setCopy(new(copyLog))
 	}
 	c := p.copy
-	c.parent, c.parentLength = c.term, c.length
+	c.descend()
 	verified := p.isVerified()
 	// The second condition matters only if a test has disabled ruleToken.
 	if !(c.token && verified) && !(!n.enabled(ruleToken) && len(c.lineage) > 0) {
@@ -210,8 +210,12 @@ func (p *partition) sendReturn() {
 	r := &pendingReturn{term: p.active.Term, tips: slices.Clone(p.orphans), copy: p.copy}
 	m := &wire.Return{Header: p.header(), Term: p.active.Term, Tips: r.tips}
 	if outside && p.copy != nil {
-		m.Tips = withTips(r.tips, p.copy.tips())
-		m.Own, m.CopyTerm, m.Length = len(m.Tips)-len(r.tips), p.copy.term, p.copy.length
+		if n.enabled(ruleUnsure) {
+			m.Tips = withTips(m.Tips, p.copy.unsureTips())
+		}
+		m.Unsure, m.Delegated = len(m.Tips)-len(r.tips), p.copy.delegated
+		m.Tips = withTips(m.Tips, p.copy.tips())
+		m.Own, m.CopyTerm, m.Length = len(m.Tips)-len(r.tips)-m.Unsure, p.copy.term, p.copy.length
 	}
 	p.pendingReturn = r
 	p.send(p.active.Term.Node, m)

@@ -7,6 +7,7 @@ func (n *Node) tick() {
 	if len(n.contacts) > 0 {
 		n.expireContacts()
 	}
+	n.checkFormats()
 	for i := range n.partitions {
 		p := &n.partitions[i]
 		switch p.role {
@@ -33,6 +34,7 @@ func (n *Node) tick() {
 			p.serveHeldSubs()
 		}
 		p.expirePublishes()
+		p.repeatDirect()
 		if len(p.edges) > 0 {
 			p.dropIdleEdges()
 		}

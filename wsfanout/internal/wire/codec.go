@@ -15,7 +15,8 @@ import (
 // V1 topics are too.
 type encoder struct {
 	b     []byte
-	v2    bool
+	v2    bool // the format is at least V2
+	v3    bool
 	nodes []string          // V2 symbols, which are few
 	index map[string]uint64 // V1 symbols
 }
@@ -51,6 +52,11 @@ func (e *encoder) symbol(s string) {
 	}
 	if e.uint(k); k == 0 {
 		e.text(s)
+	}
+}
+func (e *encoder) optionalSymbol(s string) {
+	if e.bool(s != ""); s != "" {
+		e.symbol(s)
 	}
 }
 func (e *encoder) topic(s string) {
@@ -118,7 +124,8 @@ func list[T any](e *encoder, xs []T, f func(T)) {
 type decoder struct {
 	b        []byte
 	bad      bool
-	v2       bool
+	v2       bool // the format is at least V2
+	v3       bool
 	borrow   bool // texts and bytes point into b
 	symbols  []string
 	interned map[string]string

@@ -21,6 +21,7 @@ type Copy struct {
 	Parent       Term      // V2: the Term of the copy from which this one was made
 	ParentLength uint64    // V2: the Length of that copy
 	Sessions     []Session // V1 carries their entries as IDs
+	Ancestors    []Term    // V3: the latest terms before Parent, oldest first
 }
 
 // A Topic is one topic of a Copy.
@@ -239,6 +240,9 @@ func (e *encoder) copy(c *Copy) {
 			e.id(x.Topic, x.ID, x.At)
 		})
 	})
+	if e.v3 {
+		list(e, c.Ancestors, e.term)
+	}
 }
 
 func (e *encoder) id(topic, id string, at Position) {
@@ -290,6 +294,9 @@ func (d *decoder) copy() *Copy {
 			return SessionEntry{Seq: d.uint(), Topic: d.topic(), ID: d.text(), At: d.position()}
 		})}
 	})
+	if d.v3 {
+		c.Ancestors = listOf(d, d.term)
+	}
 	if !c.Topics.valid() || c.IDs.count() < 0 {
 		d.fail()
 	}

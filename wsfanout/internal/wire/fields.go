@@ -43,6 +43,9 @@ func (e *encoder) message(m Message) {
 			e.uint(m.Oldest)
 			e.bool(m.Generated)
 		}
+		if e.v3 {
+			e.bool(m.Direct)
+		}
 	case *PubAck:
 		e.topic(m.Topic)
 		e.text(m.ID)
@@ -59,10 +62,17 @@ func (e *encoder) message(m Message) {
 			e.uint(m.Seq)
 			e.uint(m.Oldest)
 		}
+		if e.v3 {
+			e.optionalSymbol(m.AckTo)
+		}
 	case *RepAck:
 		e.term(m.Term)
 		e.topic(m.Topic)
 		e.uint(m.Offset)
+		if e.v3 {
+			e.bool(m.Delivered)
+			e.bool(m.Acked)
+		}
 	case *Sub:
 		e.term(m.Term)
 		e.uint(m.Request)
@@ -96,6 +106,10 @@ func (e *encoder) message(m Message) {
 			e.uint(uint64(m.Own))
 			e.term(m.CopyTerm)
 			e.uint(m.Length)
+		}
+		if e.v3 {
+			e.uint(uint64(m.Unsure))
+			e.term(m.Delegated)
 		}
 	case *ReturnOK:
 		e.term(m.Term)
@@ -154,6 +168,7 @@ func (d *Decoder) message(t tag, p Header) Message {
 		if d.v2 {
 			m.Keep, m.Seq, m.After, m.Oldest, m.Generated = d.retention(), d.uint(), d.uint(), d.uint(), d.bool()
 		}
+		m.Direct = d.v3 && d.bool()
 		if len(m.ID) > MaxID {
 			d.fail()
 		}
@@ -168,10 +183,16 @@ func (d *Decoder) message(t tag, p Header) Message {
 		if d.v2 {
 			m.Origin, m.Seq, m.Oldest = d.symbol(), d.uint(), d.uint()
 		}
+		if d.v3 && d.bool() {
+			m.AckTo = d.symbol()
+		}
 		return m
 	case tagRepAck:
 		m := d.pool.RepAcks.New()
 		*m = RepAck{Header: p, Term: d.term(), Topic: d.topic(), Offset: d.uint()}
+		if d.v3 {
+			m.Delivered, m.Acked = d.bool(), d.bool()
+		}
 		return m
 	case tagSub:
 		m := &Sub{Header: p, Term: d.term(), Request: d.uint(), Topic: d.topic(), Cursor: d.cursor(), ReplayOnly: d.bool()}
@@ -196,6 +217,9 @@ func (d *Decoder) message(t tag, p Header) Message {
 		m := &Return{Header: p, Term: d.term(), Tips: listOf(&d.decoder, d.tip)}
 		if d.v2 {
 			m.Own, m.CopyTerm, m.Length = int(d.upTo(uint64(len(m.Tips)))), d.term(), d.uint()
+		}
+		if d.v3 {
+			m.Unsure, m.Delegated = int(d.upTo(uint64(len(m.Tips)-m.Own))), d.term()
 		}
 		return m
 	case tagReturnOK:

@@ -10,12 +10,13 @@ import (
 // A Version is a frame format. It is the first byte of a frame.
 type Version byte
 
-// The frame formats. The number of partitions and their hash are the same in both.
+// The frame formats. The number of partitions and their hash are the same in all.
 const (
 	V1 Version = 1
 	V2 Version = 2
+	V3 Version = 3
 
-	Newest = V2
+	Newest = V3
 )
 
 // Partitions is how many partitions topics are hashed into.
@@ -41,7 +42,7 @@ type Encoder struct {
 // Append adds a message to the current frame and reports whether the frame is full.
 func (e *Encoder) Append(m Message) (full bool) {
 	if len(e.b) == 0 {
-		e.v2 = e.Version == V2
+		e.v2, e.v3 = e.Version >= V2, e.Version >= V3
 	}
 	if !e.v2 && m.tag() == tagWant {
 		return false
@@ -107,10 +108,10 @@ type Decoder struct {
 // only until the frame changes or the next call of Decode or Reset. Other messages may be kept.
 func (d *Decoder) Decode(frame []byte) ([]Message, error) {
 	d.Reset()
-	if len(frame) == 0 || frame[0] != byte(V1) && frame[0] != byte(V2) {
+	if len(frame) == 0 || frame[0] < byte(V1) || frame[0] > byte(Newest) {
 		return nil, ErrFrame
 	}
-	d.b, d.bad, d.v2 = frame[1:], false, frame[0] == byte(V2)
+	d.b, d.bad, d.v2, d.v3 = frame[1:], false, frame[0] >= byte(V2), frame[0] >= byte(V3)
 	for len(d.b) > 0 {
 		var m Message
 		if d.v2 {

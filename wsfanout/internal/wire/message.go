@@ -1,8 +1,9 @@
 // Package wire defines the messages that hubs exchange about topics, and their encoding.
 //
-// A frame is a batch of messages from one node to another. There are two frame formats. Every node
-// reads V1, and a node sends V2 only to peers that have announced it. Fields marked "V2" are zero
-// after a V1 frame. docs/fanout-internals.md describes both formats.
+// A frame is a batch of messages from one node to another. There are three frame formats. Every
+// node reads V1, and a node sends a later format only to peers that have announced it. Fields marked
+// "V2" or "V3" are zero after a frame of an earlier format. docs/fanout-internals.md describes the
+// formats.
 package wire
 
 import (
@@ -142,12 +143,14 @@ type (
 		Data      []byte
 		Ephemeral bool
 
-		// The remaining fields are V2. An origin numbers its publishes in each partition from 1.
+		// These fields are V2. An origin numbers its publishes in each partition from 1.
 		Keep      Retention
 		Seq       uint64
 		After     uint64 // the origin's previous pending publish, or 0
 		Oldest    uint64 // the origin has finished every publish below this number
 		Generated bool   // only the origin can repeat this ID
+
+		Direct bool // V3: the replica may acknowledge it (R30)
 	}
 	// PubAck gives the origin the position of its message.
 	PubAck struct {
@@ -170,6 +173,8 @@ type (
 		Origin string
 		Seq    uint64
 		Oldest uint64
+
+		AckTo string // V3: the origin that the replica may acknowledge, or "" (R30)
 	}
 	// RepAck acknowledges all records of a topic up to Offset.
 	RepAck struct {
@@ -177,6 +182,9 @@ type (
 		Term   Term
 		Topic  string
 		Offset uint64
+
+		Delivered bool // V3: the replica's own edge has these records and needs no Live (R29)
+		Acked     bool // V3: the replica has acknowledged each of them to its Rep.AckTo (R30)
 	}
 	// Sub subscribes an edge to a topic at the leader of exactly this term (R16).
 	Sub struct {
@@ -230,6 +238,11 @@ type (
 		Own      int
 		CopyTerm Term
 		Length   uint64
+
+		// V3: the Unsure tips before those are uncommitted, but the replica of term Delegated may have
+		// acknowledged them (R31).
+		Unsure    int
+		Delegated Term
 	}
 	// ReturnOK confirms that every tip of a Return is in the log or has a committed gap record.
 	ReturnOK struct {

@@ -35,12 +35,15 @@ func samples(v wire.Version) []wire.Message {
 	var topics wire.TopicWriter
 	first := wire.Topic{Name: "room/1", Start: pos(1, "A", 5), FloorEpoch: term(1, "A"), Base: pos(1, "A", 6), Tail: true, Older: true, Marks: []wire.Mark{pos(1, "A", 7)}, Records: []*wire.Record{rec, gap}, Committed: 8}
 	id := wire.ID{Topic: "room/1", ID: "m7", At: pos(1, "A", 7)}
-	if v == wire.V2 {
+	if v >= wire.V2 {
 		rec.Keep, rec.Age = wire.Retention{Millis: 60_000, Bytes: 4096}, time.Second
 		first.Keep, first.Idle = rec.Keep, time.Minute
 		id.Time, cp.IDs.Clock = time.Second, time.Hour
 		cp.Parent, cp.ParentLength = term(1, "A"), 12
 		cp.Sessions = []wire.Session{{Origin: "C", Oldest: 4, Idle: time.Second, Entries: []wire.SessionEntry{{Seq: 5, Topic: "room/1", ID: "g", At: pos(1, "A", 6)}}}}
+	}
+	if v >= wire.V3 {
+		cp.Ancestors = []wire.Term{term(1, "D"), term(1, "E")}
 	}
 	topics.Append(&first)
 	topics.Append(&wire.Topic{Name: "room/2"})
@@ -80,16 +83,26 @@ func samples(v wire.Version) []wire.Message {
 	if v == wire.V1 {
 		return all
 	}
-	return append(all,
+	all = append(all,
 		&wire.Pub{Header: p, Topic: "room/1", ID: "g", Keep: rec.Keep, Seq: 5, After: 4, Oldest: 3, Generated: true},
 		&wire.Rep{Header: p, Term: term(2, "B"), Topic: "room/1", Prev: pos(1, "A", 6), Record: rec, Origin: "C", Seq: 5, Oldest: 3},
 		&wire.Return{Header: p, Term: term(2, "B"), Tips: []wire.Tip{{Topic: "room/1", At: pos(1, "A", 7)}}, Own: 1, CopyTerm: term(1, "A"), Length: 12},
 		&wire.Want{Header: p},
 	)
+	if v == wire.V2 {
+		return all
+	}
+	return append(all,
+		&wire.RepAck{Header: p, Term: term(2, "B"), Topic: "room/1", Offset: 7, Delivered: true},
+		&wire.RepAck{Header: p, Term: term(2, "B"), Topic: "room/1", Offset: 7, Acked: true},
+		&wire.Pub{Header: p, Topic: "room/1", ID: "m9", Direct: true},
+		&wire.Rep{Header: p, Term: term(2, "B"), Topic: "room/1", Prev: pos(1, "A", 6), Record: rec, AckTo: "C"},
+		&wire.Return{Header: p, Term: term(2, "B"), Tips: []wire.Tip{{Topic: "room/1", At: pos(1, "A", 7)}}, Unsure: 1, Delegated: term(1, "A")},
+	)
 }
 
 func eachVersion(t *testing.T, fn func(t *testing.T, v wire.Version)) {
-	for _, v := range []wire.Version{wire.V1, wire.V2} {
+	for v := wire.V1; v <= wire.Newest; v++ {
 		t.Run(fmt.Sprint("V", v), func(t *testing.T) { fn(t, v) })
 	}
 }
@@ -135,7 +148,7 @@ func testGoldenFrames(t *testing.T, v wire.Version) {
 		fmt.Fprintf(&b, "%T %s\n", m, hex.EncodeToString(wire.Encode(v, []wire.Message{m})[0]))
 	}
 	fmt.Fprintf(&b, "all %s\n", hex.EncodeToString(wire.Encode(v, samples(v))[0]))
-	file := map[wire.Version]string{wire.V1: "testdata/frames.txt", wire.V2: "testdata/frames-v2.txt"}[v]
+	file := map[wire.Version]string{wire.V1: "testdata/frames.txt", wire.V2: "testdata/frames-v2.txt", wire.V3: "testdata/frames-v3.txt"}[v]
 	if *update {
 		require.NoError(t, os.WriteFile(file, []byte(b.String()), 0o644))
 	}
@@ -166,7 +179,7 @@ func testCutAndChangedFramesAreRefusedOrRead(t *testing.T, v wire.Version) {
 			}
 		}
 	}
-	_, err := wire.Decode([]byte{byte(wire.V2) + 1})
+	_, err := wire.Decode([]byte{byte(wire.Newest) + 1})
 	require.ErrorIs(t, err, wire.ErrFrame)
 }
 
@@ -201,7 +214,7 @@ func testLargeBatchesAreSplit(t *testing.T, v wire.Version) {
 }
 
 func FuzzDecode(f *testing.F) {
-	for _, v := range []wire.Version{wire.V1, wire.V2} {
+	for v := wire.V1; v <= wire.Newest; v++ {
 		for _, m := range samples(v) {
 			f.Add(wire.Encode(v, []wire.Message{m})[0])
 		}

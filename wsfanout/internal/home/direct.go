@@ -1,0 +1,105 @@
+package home
+
+import (
+	"slices"
+
+	"github.com/nines-go/nines/wsfanout/internal/wire"
+)
+
+// This file lets the replica acknowledge a publish directly, which saves a hop (R30):
+//
+//	origin          leader          replica
+//	  | --- PUB ----> |               |    the origin offers it
+//	  |               | --- REP ----> |    the leader delegates it
+//	  | <---------------- PUBACK ---- |    the replica does it
+//	  |               | <-- REPACK -- |    and says so; otherwise the leader sends PUBACK
+//
+// Each of the three may decline, and an older frame format drops the request.
+//
+// A record can then be acknowledged while it is uncommitted on the leader. The leader therefore
+// waits for its replica before it responds to a subscription to that topic, and reports such
+// records when it gives up its copy (R31).
+
+// maxAncestors bounds the earlier terms that a copy remembers.
+const maxAncestors = 32
+
+// offersDirect reports whether this node accepts the replica's acknowledgement of a publish. An
+// edge declines, because it must have the record before the caller of Publish can read from it.
+func (p *partition) offersDirect(topic string) bool {
+	n, replica := p.node, p.active.Replica
+	if replica == n.cfg.ID {
+		return true // See acknowledgeDirectly.
+	}
+	return replica != "" && p.active.Term.Node != n.cfg.ID && p.shard.now >= n.directAfter &&
+		(len(p.edges) == 0 || p.shard.edges[topic] == nil)
+}
+
+// repeatDirect sends a publish again if the replica's acknowledgement is overdue, because the link
+// from the replica may be broken or may have lost it. The leader acknowledges a repeated publish
+// itself, and all others of this node for a while.
+func (p *partition) repeatDirect() {
+	n := p.node
+	for i, pending := range p.publishes.all() {
+		if pending.directUntil != 0 && pending.directUntil <= n.now && n.enabled(ruleDirectRepeated) {
+			n.directAfter = n.now + n.cfg.Uncertain
+			p.sendPublish(i)
+		}
+	}
+}
+
+// mayDelegate reports whether the leader lets its replica acknowledge publishes. Older members
+// would drop the ancestors of a copy, and a leader that was paused has probably been replaced.
+func (p *partition) mayDelegate() bool {
+	return p.replica != "" && p.node.allReadV3 && !p.leader.needsConfirm
+}
+
+// acknowledgeDirectly acknowledges a record that this node has just accepted as the replica, if the
+// leader has asked for that. It reports whether it did.
+func (p *partition) acknowledgeDirectly(m *wire.Rep, delivered bool) bool {
+	n := p.node
+	if m.AckTo == "" || m.AckTo == n.cfg.ID && !delivered && p.shard.edges[m.Topic] != nil || !n.isMember(m.AckTo) {
+		return false
+	}
+	p.acknowledge(m.AckTo, m.Topic, m.Record.ID, m.Record.Position, 2)
+	return true
+}
+
+// unsure reports whether the replica may have acknowledged records of a topic that are uncommitted
+// here. l may be nil.
+func (c *copyLog) unsure(l *topicLog) bool {
+	return l != nil && l.uncommitted > 0 && !c.delegated.IsZero()
+}
+
+// unsureTips returns the last positions of the unsure topics.
+func (c *copyLog) unsureTips() []wire.Tip {
+	if c.delegated.IsZero() {
+		return nil
+	}
+	var tips []wire.Tip
+	for _, l := range c.topics.all {
+		if c.unsure(l) {
+			tips = append(tips, wire.Tip{Topic: l.name, At: l.lastPos()})
+		}
+	}
+	return tips
+}
+
+// descendsFrom reports whether this log was made from a copy of a term. A copy leaves its pair only
+// after its holder has promised a higher term, so the log then has every record that the replica of
+// that term accepted.
+func (c *copyLog) descendsFrom(t Term) bool {
+	return t == c.term || t == c.parent || slices.Contains(c.ancestors, t)
+}
+
+// descend records that a new term begins with this copy.
+func (c *copyLog) descend() {
+	if !c.parent.IsZero() {
+		c.ancestors = append(c.ancestors[max(0, len(c.ancestors)+1-maxAncestors):], c.parent)
+	}
+	c.parent, c.parentLength = c.term, c.length
+}
+
+// checkFormats updates allReadV3. A peer's format can become known after it has become a member.
+func (n *Node) checkFormats() {
+	n.allReadV3 = !slices.ContainsFunc(n.members, func(id string) bool { return id != n.cfg.ID && n.cfg.Format(id) < wire.V3 })
+}

@@ -117,6 +117,9 @@ func (pr *protocol) ignorePeer(p *peer, err error) {
 // receiveMessages gives the engine the messages of one frame, in order. It locks a single shard
 // where it can.
 func (pr *protocol) receiveMessages(from string, messages []wire.Message) {
+	if pr.mesh != nil {
+		pr.mesh.GroupByShard(messages)
+	}
 	now := pr.now()
 	for len(messages) > 0 {
 		n := pr.receiveInShard(now, from, messages)

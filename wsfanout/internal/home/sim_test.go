@@ -440,6 +440,7 @@ func (s *sim) arrive(from, to string, frame []byte) {
 				s.log("%s ← %s %s", to, from, show(m))
 			}
 		}
+		p.n.GroupByShard(ms)
 		p.n.Receive(s.now, from, ms)
 		s.applyOutput(p)
 		clear(frame) // the node must not have kept any borrowed bytes

@@ -38,18 +38,21 @@ func (d *detector) verifyDeath(id, cause string) {
 	}
 	_, rtt, _ := d.mesh.Offset(id)
 	wait := refuteTimeout + 3*rtt
-	if d.sql.serves(id) {
-		wait = max(wait, tableRoundTrip) // behind a firewall that refuses, the response comes that way
-	}
+	viaTable := d.sql.serves(id) // behind a firewall that refuses, the response comes that way
 	d.run.spawn(func() {
 		// Several short waits give the readers a turn even if this process is short of CPU time.
 		const steps = 5
-		for range steps {
+		for waited := time.Duration(0); waited < wait; {
+			if viaTable {
+				wait = max(wait, d.sql.roundTrip())
+			}
+			step := min(wait/steps, wait-waited)
 			select {
-			case <-time.After(wait / steps):
+			case <-time.After(step):
 			case <-d.run.ctx.Done():
 				return
 			}
+			waited += step
 		}
 		dead := false
 		d.roster.update(func(t *membership.Table, now time.Time) { dead = t.ConcludeDeathCheck(id, cause, now) })

@@ -126,9 +126,9 @@ func (r *relayer) dialRelayed(ctx context.Context, to string) (c net.Conn, via s
 }
 
 // candidates yields the ID and address of each member that could relay to the target, in ID order.
-// They are the members with a direct link to this node. If the target is down, candidates yields
-// only the first and one at random: each request costs a handshake, and during a partition every
-// node looks for every member on the other side.
+// They are the members with a direct link to this node. If the target is down or the table is tried
+// too, candidates yields only the first and one at random: each request costs a handshake, and
+// during a partition every node looks for every member on the other side.
 func (r *relayer) candidates(to string) func(yield func(id, addr string) bool) {
 	r.roster.mu.Lock()
 	addrs := map[string]string{}
@@ -145,7 +145,7 @@ func (r *relayer) candidates(to string) func(yield func(id, addr string) bool) {
 	ids := slices.DeleteFunc(slices.Sorted(maps.Keys(addrs)), func(id string) bool {
 		return !r.mesh.Up(id) || r.mesh.Via(id) != "" || !r.mesh.HasFeatures(id, link.FeatureRelay)
 	})
-	if failed && len(ids) > 2 {
+	if (failed || r.sql.serves(to)) && len(ids) > 2 {
 		ids = []string{ids[0], ids[1+rand.IntN(len(ids)-1)]}
 	}
 	return func(yield func(id, addr string) bool) {

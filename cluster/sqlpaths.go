@@ -22,8 +22,11 @@ import (
 const (
 	// tcpHeadStart is how long TCP is tried alone before the table is tried too.
 	tcpHeadStart = 80 * time.Millisecond
-	// tableRoundTrip is the time in which an idle peer responds through the table.
+	// tableRoundTrip is the time in which an idle peer responds through the table, if the database
+	// is fast.
 	tableRoundTrip = 350 * time.Millisecond
+	// Otherwise it is the peer's interval between polls, plus a bound on the statements of both nodes.
+	idlePollInterval, statementsPerRoundTrip = 100 * time.Millisecond, 10
 	// maxPeerWait is how long a link's dial waits for a peer to read the table.
 	maxPeerWait = 2 * time.Second
 	// muteMemory is how long the table is preferred for an address whose TCP connection was mute.
@@ -231,6 +234,13 @@ func (c *watchedConn) Close() error {
 		c.onMute()
 	}
 	return c.Conn.Close()
+}
+
+// roundTrip returns the time in which an idle peer responds through the table at the database's
+// present speed. It is at most the silence after which a member fails.
+func (p *sqlPaths) roundTrip() time.Duration {
+	slow := idlePollInterval + statementsPerRoundTrip*p.state().Latency
+	return min(max(tableRoundTrip, slow), p.roster.cfg.Fail)
 }
 
 // hurry marks the next writes to the table as urgent. It accepts a nil receiver.

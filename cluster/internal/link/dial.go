@@ -13,9 +13,12 @@ const (
 	// attemptTimeout bounds one dial and its handshake, so that a dial that hangs in a network
 	// partition is soon retried.
 	attemptTimeout = 2 * time.Second
-	// longAttemptTimeout applies to every third direct dial and to accepted handshakes, so that a
-	// slow network or machine can still connect.
+	// longAttemptTimeout applies to every third direct dial, to races of all routes and to accepted
+	// handshakes, so that a slow network, machine or database can still connect.
 	longAttemptTimeout = 6 * time.Second
+	// lateGrace is how long a late connection has to respond before another may replace it. With
+	// the beat before it, that covers two retransmissions of TCP, which take 600 ms.
+	lateGrace = 400 * time.Millisecond
 	// probeInterval separates the first dials after a lost connection. They are probes, whose
 	// refusal shows that the peer has died.
 	probeInterval = time.Millisecond
@@ -59,7 +62,8 @@ const (
 // upgrade it to a direct connection.
 //
 // If Config.Races is true, a round is a single call of Relay. Only the probes after the loss of a
-// direct connection come first, for as long as they fail quickly.
+// direct connection come first, for as long as they fail quickly. The first round begins as soon
+// as the connection is late, because a handshake through the database takes five round trips.
 func (p *peer) dialLoop() {
 	refused, failures := 0, 0
 	// dials selects every third dial for the long timeout. Connect does not reset it, or frequent
@@ -90,7 +94,12 @@ func (p *peer) dialLoop() {
 		mustProbe := !p.wanted ||
 			p.connLost && p.lastVia == "" && !p.deathReported && !timedOut && failures < deathProbes
 		upgradeDue := p.upgradeTimerLocked()
+		late := p.takeLateLocked() && p.up && p.wanted
 		p.mu.Unlock()
+		if late && p.races() {
+			_ = p.dial(longAttemptTimeout, raced) // if the silence lasts, the link goes down and is dialed
+			continue
+		}
 		if !needDial {
 			dials, timedOut = 0, false
 			select {
@@ -119,14 +128,11 @@ func (p *peer) dialLoop() {
 		}
 		dials++
 		route := direct
-		races := p.m.cfg.Races != nil && p.m.cfg.Races(p.id)
+		races := p.races()
 		if races && mustProbe {
 			timeout = probeTimeout
 		} else if races {
-			route, timeout = relayed, max(timeout, attemptTimeout)
-			if timedOut || p.viaDatabase() {
-				timeout = longAttemptTimeout // a busy database makes the five round trips slow
-			}
+			route, timeout = raced, longAttemptTimeout
 		}
 		began := time.Now()
 		err := p.dial(timeout, route)
@@ -151,6 +157,7 @@ func (p *peer) dialLoop() {
 		// handshakes at once.
 		tryRelay := p.m.cfg.Relay != nil && !races && p.wanted && !p.dialNow &&
 			(refused == 0 || failures > deathRefusals)
+		raceNext := races && route == direct && p.wanted // the probes do not delay the first race
 		p.mu.Unlock()
 		if failures == 1 || failures%64 == 0 {
 			p.m.log.Debug("link: dial failed", "peer", p.id, "tries", failures, "error", err)
@@ -164,7 +171,7 @@ func (p *peer) dialLoop() {
 			relay.next = time.Now().Add(relay.backoff)
 			relay.backoff = min(2*relay.backoff, maxRelayBackoff)
 		}
-		if probing {
+		if probing || raceNext {
 			p.waitToRedial(probeInterval)
 		} else {
 			p.waitToRedial(dialBackoff(failures))
@@ -172,12 +179,8 @@ func (p *peer) dialLoop() {
 	}
 }
 
-// viaDatabase reports whether the link's latest connection went through the database.
-func (p *peer) viaDatabase() bool {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return p.lastVia == ViaDatabase
-}
+// races returns the result of Config.Races. The caller must not hold p.mu.
+func (p *peer) races() bool { return p.m.cfg.Races != nil && p.m.cfg.Races(p.id) }
 
 // upgradeTimerLocked returns a channel that fires when a direct dial should try to replace the
 // relayed connection. It returns nil if no upgrade is needed.

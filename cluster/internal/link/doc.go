@@ -103,8 +103,10 @@
 //     plus one payload for each lane.
 //   - A process that Dial cannot reach is reached through Relay, if that is set. A direct dial is
 //     tried again every 3 s. Both changes of route are ordinary reconnections.
-//   - If Config.Races allows it, a silent link is redialed at once on all routes, including the
-//     database (ViaDatabase), and the attempt is abandoned if the old connection responds first.
+//   - If Config.Races allows it, a link is redialed on all routes at once, including the database
+//     (ViaDatabase). That begins while the link is still up, when its connection is late: a ping
+//     has been followed by no read for 250 ms. The attempt is abandoned if the old connection
+//     responds first, for which it gets at least 400 ms more.
 //   - A process that exits is reported to OnDead about 10 ms after its connection ends. A process
 //     that was itself paused does not mistake the pause for silence of its peers.
 //

@@ -30,7 +30,8 @@ type attempt struct {
 	included   bool // the peer sent flagIncluded
 	outgoing   bool
 	route      route
-	helloSent  bool // the dialer's HELLO is sent or about to be; guarded by peer.mu
+	grace      <-chan time.Time // if not nil, the HELLO waits for it
+	helloSent  bool             // the dialer's HELLO is sent or about to be; guarded by peer.mu
 	number     uint64
 	once       sync.Once
 	stop       context.CancelFunc
@@ -52,7 +53,19 @@ const (
 	direct route = iota
 	relayed
 	upgrade // a direct dial while a relayed connection is up
+	raced   // all routes at once, while the link is down or its connection is late
 )
+
+// mayDialLocked reports whether the state of the link calls for a dial of the given kind.
+func (p *peer) mayDialLocked(kind route) bool {
+	switch {
+	case p.finished.Load() || p.handshake != nil:
+		return false
+	case kind == raced && p.up:
+		return p.conn != nil && p.conn.silent > 0
+	}
+	return p.up == (kind == upgrade)
+}
 
 // dial makes one attempt to connect. It returns when the connection is established and running, or
 // when the attempt has failed or timed out.
@@ -61,9 +74,12 @@ func (p *peer) dial(timeout time.Duration, kind route) error {
 	defer cancel()
 	a := &attempt{began: time.Now(), outgoing: true, route: kind, stop: cancel, done: make(chan struct{})}
 	p.mu.Lock()
-	if p.finished.Load() || p.up != (kind == upgrade) || p.handshake != nil {
+	if !p.mayDialLocked(kind) {
 		p.mu.Unlock()
 		return errSuperseded
+	}
+	if kind == raced && p.up {
+		a.grace = time.After(lateGrace)
 	}
 	p.dials++
 	a.number = p.dials
@@ -91,7 +107,7 @@ func (p *peer) dial(timeout time.Duration, kind route) error {
 func (p *peer) dialHandshake(ctx context.Context, a *attempt) (_ *conn, err error) {
 	var nc net.Conn
 	var via string
-	if a.route == relayed {
+	if a.route == relayed || a.route == raced {
 		nc, via, err = p.m.cfg.Relay(ctx, p.id)
 	} else {
 		nc, err = p.m.cfg.Dial(ctx, p.id)
@@ -106,6 +122,13 @@ func (p *peer) dialHandshake(ctx context.Context, a *attempt) (_ *conn, err erro
 			nc.Close()
 		}
 	}()
+	if a.grace != nil {
+		select {
+		case <-a.grace:
+		case <-ctx.Done():
+			return nil, context.Cause(ctx)
+		}
+	}
 	p.mu.Lock()
 	if a.superseded || p.finished.Load() {
 		p.mu.Unlock()

@@ -19,6 +19,7 @@ const (
 type heartbeat struct {
 	reads              uint64 // peer.reads at the last beat
 	awaiting           bool   // a ping has had no response yet
+	late               bool   // it has just become late, and dialLoop has yet to react
 	doubted            int    // beats left in which doubtedBeats applies
 	silent, unanswered int    // beats spent awaiting without a read, and without a response
 }
@@ -53,6 +54,10 @@ func (c *conn) beatLocked(force bool) bool {
 	if reads := p.reads.Load(); reads != c.reads {
 		c.reads, c.silent = reads, 0
 	}
+	if c.silent > 0 && c.silent == c.lateBeatsLocked() && c.via != ViaDatabase {
+		c.late = true
+		p.wakeDialer()
+	}
 	limit := silentBeats
 	if c.doubted > 0 {
 		c.doubted, limit = c.doubted-1, doubtedBeats
@@ -66,6 +71,21 @@ func (c *conn) beatLocked(force bool) bool {
 	return force || !p.relaxed || c.awaiting || p.retainedLocked() > 0
 }
 
+// lateBeatsLocked returns the beats without a read after which the connection is late: one, plus
+// two round trips.
+func (c *conn) lateBeatsLocked() int {
+	best, _ := c.p.clock.best()
+	return 1 + int(2*best.rtt/beatInterval)
+}
+
+// takeLateLocked reports whether the link's connection has become late since the last call.
+func (p *peer) takeLateLocked() (late bool) {
+	if c := p.conn; c != nil {
+		late, c.late = c.late, false
+	}
+	return late
+}
+
 // pingLocked schedules a ping and reports whether the writer must be signaled.
 func (c *conn) pingLocked() bool {
 	c.pingDue, c.awaiting = true, true
@@ -74,8 +94,9 @@ func (c *conn) pingLocked() bool {
 
 // respondedLocked records proof that the connection works in both directions.
 func (c *conn) respondedLocked() {
-	c.awaiting, c.silent, c.unanswered = false, 0, 0
+	c.awaiting, c.late, c.silent, c.unanswered = false, false, 0, 0
 	c.p.responses++
+	c.p.cancelDialLocked(raced)
 	if c.p.conn == c && !c.p.up {
 		c.p.reportMissedBroadcasts()
 		c.p.setUpLocked(true)

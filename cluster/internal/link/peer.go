@@ -148,16 +148,20 @@ func (p *peer) setUpLocked(up bool) {
 	if p.up = up; up {
 		p.unreachable, p.suspended = false, false
 		p.m.queueEvent(p.m.cfg.OnUp, p.id)
-		if a := p.handshake; a != nil && a.route == relayed && !a.helloSent {
-			a.cancel() // the silent connection works again
-		}
+		p.cancelDialLocked(relayed) // the silent connection works again
 	} else {
 		p.m.queueEvent(p.m.cfg.OnDown, p.id)
-		if a := p.handshake; a != nil && a.route == upgrade && !a.helloSent {
-			a.cancel() // a hanging direct dial must not delay the search for another relay
-		}
+		p.cancelDialLocked(upgrade) // a hanging direct dial must not delay the search for another relay
 	}
 	p.wakeDialer()
+}
+
+// cancelDialLocked cancels the dial in progress if it is of the given kind and has not sent its
+// HELLO.
+func (p *peer) cancelDialLocked(kind route) {
+	if a := p.handshake; a != nil && a.route == kind && !a.helloSent {
+		a.cancel()
+	}
 }
 
 // connEnded is called once the reader and writer of c have returned. It leaves the send queues
@@ -171,6 +175,9 @@ func (p *peer) connEnded(c *conn) {
 	p.conn = nil
 	if p.shortConns++; c.progressed || time.Since(c.created) > stableConnAge {
 		p.shortConns = 0
+	}
+	if c.via == "" {
+		p.cancelDialLocked(raced) // it would delay the probes
 	}
 	p.markConnLostLocked()
 }

@@ -1,0 +1,71 @@
+package tests
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/nines-go/nines/cluster"
+)
+
+// stallDuring injects a fault between two busy nodes whose statements take the given time. It
+// returns the longest wait of a request, and requires that no member has failed.
+func stallDuring(t *testing.T, fault string, statement time.Duration) (stall time.Duration) {
+	simulate(t, cluster.SQLLinks{}, func(g *group, _ named) {
+		nodes := g.start("a", "b")
+		for _, n := range nodes {
+			n.db.delay.Store(int64(statement))
+		}
+		stop := g.traffic(200*time.Millisecond, 2000)
+		time.Sleep(500 * time.Millisecond)
+		faults[fault](g, nodes[1])
+		g.await(true, nodes...)
+		stall = stop()
+	})
+	t.Logf("%s with statements of %v: %v", fault, statement, stall)
+	return stall
+}
+
+func TestLinkMovesToTheTableBeforeItIsDown(t *testing.T) {
+	for _, fault := range []string{"partition", "one-way", "mtu"} {
+		require.Less(t, stallDuring(t, fault, 0), time.Second, fault)
+	}
+}
+
+func TestSlowDatabaseBehindARejectingFirewallIsNoDeath(t *testing.T) {
+	require.Less(t, stallDuring(t, "rejected", 60*time.Millisecond), 3*time.Second)
+}
+
+func TestRejectedLinkMovesWithoutBackoff(t *testing.T) {
+	require.Less(t, stallDuring(t, "rejected", 0), 50*time.Millisecond)
+}
+
+func TestSlowHandshakeThroughTheTableIsNotRestarted(t *testing.T) {
+	require.Less(t, stallDuring(t, "mtu", 80*time.Millisecond), 5*time.Second)
+}
+
+func TestShortStallDoesNotMoveALink(t *testing.T) {
+	simulate(t, cluster.SQLLinks{}, func(g *group, _ named) {
+		a := g.start("a", "b")[0]
+		for range 4 { // at different points between two heartbeats
+			g.net.DropTCP("b")
+			time.Sleep(450 * time.Millisecond)
+			g.net.Heal()
+			time.Sleep(610 * time.Millisecond)
+			require.False(g.t, a.Stats().Peers[0].Database)
+		}
+	})
+}
+
+func TestCrashAfterAStallIsDetectedAsDeath(t *testing.T) {
+	simulate(t, cluster.SQLLinks{}, func(g *group, _ named) {
+		nodes := g.start("a", "b")
+		nodes[1].db.down.Store(true)
+		g.net.Pause("b")
+		time.Sleep(600 * time.Millisecond)
+		g.net.Kill("b")
+		time.Sleep(450 * time.Millisecond)
+		require.Equal(g.t, cluster.FateDead, nodes[0].Fate(nodes[1].ID()))
+	})
+}

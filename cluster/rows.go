@@ -87,6 +87,9 @@ func (r *discoveryRows) record(t *membership.Table, entries []Entry, starting bo
 			r.outsiders[e.ID] = o
 		}
 		if step := e.LastPingAt.Sub(o.entry.LastPingAt); step > 0 {
+			if publicAddr(e.addr(DefaultPort)) == "" {
+				step = 0 // it is not of the first release, so it responds to this node's renewals
+			}
 			o.validUntil = now.Add(min(step+rowProbation, membership.RenewalValidity))
 			t.Renewed(e.ID, o.read, now)
 		}

@@ -29,6 +29,11 @@ func (q *fifo[T]) remove(i int) {
 	}
 }
 
+func (q *fifo[T]) clear() {
+	clear(q.all())
+	q.items, q.head = q.items[:0], 0
+}
+
 // shrink releases the capacity that a burst has left behind.
 func (q *fifo[T]) shrink() {
 	if cap(q.items) > 4*q.len() {

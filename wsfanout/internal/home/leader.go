@@ -29,19 +29,25 @@ import (
 type leaderState struct {
 	edges           map[string]*edgeSet // by topic
 	unacked         fifo[unackedRecord]
-	handled         map[string]uint64 // by origin, the last publish that was handled in order (R26)
-	unconfirmed     []unconfirmedSub  // subscriptions that wait for CONFIRMED, oldest first
-	lastConfirm     uint64            // the number of the latest CONFIRM
-	needsConfirm    bool              // set from a pause until the next CONFIRMED (R23)
-	withheld        map[string]bool   // edges that were dropped and must subscribe again (R17)
-	returns         []returnRequest   // in order of arrival
+	handled         []handledPublish
+	unconfirmed     []unconfirmedSub // subscriptions that wait for CONFIRMED, oldest first
+	lastConfirm     uint64           // the number of the latest CONFIRM
+	needsConfirm    bool             // set from a pause until the next CONFIRMED (R23)
+	withheld        map[string]bool  // edges that were dropped and must subscribe again (R17)
+	returns         []returnRequest  // in order of arrival
 	held            []heldSub
 	replicaComplete bool     // the replica has finished its backfill
 	testDelayed     []func() // registrations that wait for a tick, if ruleOneStep is disabled
 }
 
 func newLeaderState() *leaderState {
-	return &leaderState{edges: map[string]*edgeSet{}, handled: map[string]uint64{}, withheld: map[string]bool{}}
+	return &leaderState{edges: map[string]*edgeSet{}, withheld: map[string]bool{}}
+}
+
+// A handledPublish is the last publish of an origin that was handled in order (R26).
+type handledPublish struct {
+	origin string
+	seq    uint64
 }
 
 // An unackedRecord is a record that the replica has not acknowledged.
@@ -63,14 +69,18 @@ type returnRequest struct {
 // inOrder reports whether the origin's previous publish was handled in this term (R26). If not,
 // that one was lost, and the origin will send both again.
 func (l *leaderState) inOrder(from string, m *wire.Pub) bool {
-	handled := l.handled[from]
+	i := slices.IndexFunc(l.handled, func(h handledPublish) bool { return h.origin == from })
+	if i < 0 {
+		i, l.handled = len(l.handled), append(l.handled, handledPublish{origin: from})
+	}
+	handled := &l.handled[i].seq
 	switch {
 	case m.Seq == 0: // from a V1 frame, so the origin's order is unknown
-		l.handled[from] = math.MaxUint64
-	case m.After > handled:
+		*handled = math.MaxUint64
+	case m.After > *handled:
 		return false
-	case m.Seq > handled:
-		l.handled[from] = m.Seq
+	case m.Seq > *handled:
+		*handled = m.Seq
 	}
 	return true
 }

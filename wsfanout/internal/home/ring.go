@@ -253,6 +253,12 @@ func (l *topicLog) trim(size int, before time.Duration, u *usage) {
 	empty := 0
 	for l.count > l.uncommitted {
 		c := &l.chunks[empty]
+		if int(l.bytes)-c.bytes() >= size && l.count-c.count >= l.uncommitted {
+			// The whole chunk goes, so its records need not be loaded.
+			l.first, l.count, l.bytes = l.first+uint64(c.count), l.count-c.count, l.bytes-uint32(c.bytes())
+			empty++
+			continue
+		}
 		n, arrived := recordInfo(c.data)
 		if int(l.bytes) <= size && arrived >= before {
 			break

@@ -66,7 +66,10 @@ func (s *session) find(m *wire.Pub) (Position, bool) {
 // add records a publish and drops those that the origin has finished. It retains topic but copies
 // id.
 func (s *session) add(seq, oldest uint64, topic, id string, at Position) {
-	s.oldest, s.newest = max(s.oldest, oldest), max(s.newest, seq)
+	if s.oldest = max(s.oldest, oldest); s.newest < s.oldest {
+		s.entries.clear() // This is the usual case, and it need not load the entries.
+	}
+	s.newest = max(s.newest, seq)
 	for s.entries.len() > 0 && s.entries.all()[0].seq < s.oldest {
 		s.entries.remove(0)
 	}

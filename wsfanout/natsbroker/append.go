@@ -143,7 +143,7 @@ func (b *Broker) publish(ctx context.Context, store, topic string, ids []string,
 	if len(ids) > 1 {
 		m.Header.Set("Nats-Batch-Commit", "1")
 	}
-	reply, err := b.cfg.Conn.RequestMsgWithContext(ctx, m)
+	reply, err := b.requests.request(ctx, m)
 	if errors.Is(err, nats.ErrNoResponders) {
 		if s, err := b.info(ctx); err == nil && storeOf(&s.CachedInfo().Config) != store {
 			return nil, wsfanout.ErrMoved

@@ -30,6 +30,7 @@ type Broker struct {
 	stop     context.CancelFunc
 	done     sync.WaitGroup
 	load     load
+	requests *pipeline
 	rollback rollbackDetector
 
 	mu     sync.Mutex
@@ -50,7 +51,7 @@ func Open(ctx context.Context, cfg Config) (*Broker, error) {
 	if err != nil {
 		return nil, fmt.Errorf("natsbroker: %w", err)
 	}
-	b := &Broker{cfg: cfg, js: js, follow: map[*follower]struct{}{}}
+	b := &Broker{cfg: cfg, js: js, requests: newPipeline(cfg.Conn), follow: map[*follower]struct{}{}}
 	b.rollback.verifying = make(chan struct{}, 1)
 	s, err := b.open(ctx)
 	if err != nil {
@@ -76,6 +77,7 @@ func (b *Broker) Close() error {
 	b.stop()
 	b.cfg.Conn.RemoveStatusListener(b.status)
 	b.done.Wait()
+	b.requests.close()
 	return nil
 }
 

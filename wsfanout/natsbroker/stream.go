@@ -8,6 +8,7 @@ import (
 	"reflect"
 	"strings"
 
+	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 	"github.com/nats-io/nuid"
 )
@@ -154,7 +155,7 @@ func (b *Broker) get(ctx context.Context, q query) (storedMessage, error) {
 	if err != nil {
 		return storedMessage{}, err
 	}
-	m, err := b.cfg.Conn.RequestWithContext(ctx, b.cfg.apiPrefix()+"STREAM.MSG.GET."+b.cfg.Stream, body)
+	m, err := b.requests.request(ctx, &nats.Msg{Subject: b.cfg.apiPrefix() + "STREAM.MSG.GET." + b.cfg.Stream, Data: body})
 	if err != nil {
 		return storedMessage{}, err
 	}

@@ -1,0 +1,118 @@
+package natsbroker
+
+import (
+	"context"
+	"runtime"
+	"strconv"
+	"sync"
+
+	"github.com/nats-io/nats.go"
+)
+
+// A pipeline sends the requests of concurrent callers together. With Conn.RequestMsg, each caller
+// wakes the connection's flusher, which the scheduler then runs before the next caller, so each
+// request costs the client and the server system calls of its own.
+type pipeline struct {
+	conn  *nats.Conn
+	inbox string // the prefix of the reply subjects
+
+	mu      sync.Mutex
+	sub     *nats.Subscription // receives the responses; nil before the first request
+	lastID  uint64
+	queue   []*call          // not sent yet; the caller of the first one sends all
+	pending map[string]*call // by reply subject
+}
+
+// A call is a request that waits for its response.
+type call struct {
+	request  *nats.Msg
+	done     chan struct{} // closed when response or err is set
+	response *nats.Msg
+	err      error
+}
+
+func newPipeline(conn *nats.Conn) *pipeline {
+	return &pipeline{conn: conn, inbox: conn.NewInbox() + ".", pending: map[string]*call{}}
+}
+
+// request is like Conn.RequestMsgWithContext. It sets m.Reply, and may use m after it has returned.
+func (p *pipeline) request(ctx context.Context, m *nats.Msg) (*nats.Msg, error) {
+	if err := ctx.Err(); err != nil {
+		return nil, err
+	}
+	c := &call{request: m, done: make(chan struct{})}
+	first, err := p.enqueue(c)
+	if err != nil {
+		return nil, err
+	}
+	if first {
+		runtime.Gosched() // lets the callers that are ready to run join the queue
+		p.send()
+	}
+	select {
+	case <-c.done:
+	case <-ctx.Done():
+		p.finish(m.Reply, nil, ctx.Err())
+		<-c.done
+	}
+	return c.response, c.err
+}
+
+// enqueue adds a call and reports whether it is the first in the queue.
+func (p *pipeline) enqueue(c *call) (first bool, err error) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.sub == nil {
+		if p.sub, err = p.conn.Subscribe(p.inbox+"*", p.receive); err != nil {
+			return false, err
+		}
+	}
+	p.lastID++
+	c.request.Reply = p.inbox + strconv.FormatUint(p.lastID, 36)
+	p.pending[c.request.Reply] = c
+	p.queue = append(p.queue, c)
+	return len(p.queue) == 1, nil
+}
+
+func (p *pipeline) send() {
+	p.mu.Lock()
+	calls := p.queue
+	p.queue = nil
+	p.mu.Unlock()
+	for _, c := range calls {
+		if err := p.conn.PublishMsg(c.request); err != nil {
+			p.finish(c.request.Reply, nil, err)
+		}
+	}
+}
+
+func (p *pipeline) receive(m *nats.Msg) {
+	if len(m.Data) == 0 && m.Header.Get("Status") == "503" {
+		p.finish(m.Subject, nil, nats.ErrNoResponders)
+		return
+	}
+	p.finish(m.Subject, m, nil)
+}
+
+// finish ends the call with a reply subject, unless it has ended.
+func (p *pipeline) finish(reply string, response *nats.Msg, err error) {
+	p.mu.Lock()
+	c := p.pending[reply]
+	delete(p.pending, reply)
+	p.mu.Unlock()
+	if c != nil {
+		c.response, c.err = response, err
+		close(c.done)
+	}
+}
+
+// close ends the subscription to responses.
+func (p *pipeline) close() {
+	p.mu.Lock()
+	sub := p.sub
+	p.sub = nil
+	p.mu.Unlock()
+	if sub != nil {
+		_ = sub.Unsubscribe() // fails only if the connection is closed
+	}
+}

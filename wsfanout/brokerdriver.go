@@ -30,6 +30,8 @@ type brokerDriver struct {
 	pace   func()        // slows the caller down while delivery lags
 	reads  chan struct{} // a semaphore for reads
 	shards [shardCount]brokerShard
+
+	appenders appenders
 }
 
 // A shardLocker admits inputs to single shards of the protocol.
@@ -58,6 +60,7 @@ func newBrokerDriver(pr *protocol, id string) *brokerDriver {
 		}),
 		clock: pr.clock, broker: b, log: pr.log, tasks: &pr.tasks, locks: pr,
 		pace: pr.delivery.throttlePeer, reads: make(chan struct{}, maxConcurrentBrokerReads),
+		appenders: appenders{clock: pr.clock, tasks: &pr.tasks, idle: make(chan appendJob)},
 	}
 	for i := range bd.shards {
 		bd.shards[i] = brokerShard{Shard: bd.Shard(i), driver: bd, lock: &pr.mu[i], stops: map[string]func(){}}
@@ -69,6 +72,12 @@ func newBrokerDriver(pr *protocol, id string) *brokerDriver {
 func mayBeWithheld(data []byte) bool {
 	e, err := decodeEnvelope(data)
 	return err != nil || len(e.exceptUsers) > 0 || len(e.exceptConns) > 0 || e.conflateKey != ""
+}
+
+// Tick runs the node's timeouts and ends the goroutines that have nothing to do.
+func (bd *brokerDriver) Tick(now time.Duration) {
+	bd.appenders.retire()
+	bd.Node.Tick(now)
 }
 
 // Take starts the requests of all shards and returns their other outputs.
@@ -94,19 +103,25 @@ func (bs *brokerShard) input(fn func(now time.Duration)) {
 	bs.driver.locks.unlockShard(bs.lock)
 }
 
-// startLocked starts a goroutine for a request.
+// startLocked passes a request to a goroutine.
 func (bs *brokerShard) startLocked(a relay.Request) {
-	tasks := bs.driver.tasks
-	if a.Kind != relay.Close {
-		tasks.spawnLocked(func(ctx context.Context) { bs.request(ctx, a) })
-	} else if stop := bs.stops[a.Topic]; stop != nil {
-		delete(bs.stops, a.Topic)
-		tasks.spawnLocked(func(context.Context) { stop() })
+	bd := bs.driver
+	switch a.Kind {
+	case relay.Append:
+		bd.appenders.startLocked(appendJob{bs, a})
+	case relay.Close:
+		if stop := bs.stops[a.Topic]; stop != nil {
+			delete(bs.stops, a.Topic)
+			bd.tasks.spawnLocked(func(context.Context) { stop() })
+		}
+	default:
+		own := a // keeps a off the heap in the other cases
+		bd.tasks.spawnLocked(func(ctx context.Context) { bs.request(ctx, own) })
 	}
 }
 
-// request carries out one request and gives the shard its result. Reads wait for the semaphore
-// unless they are urgent.
+// request carries out one request under a timeout. Reads wait for the semaphore unless they are
+// urgent.
 func (bs *brokerShard) request(ctx context.Context, a relay.Request) {
 	bd := bs.driver
 	if a.Kind == relay.Read || a.Kind == relay.Tail && !a.Urgent {
@@ -119,7 +134,13 @@ func (bs *brokerShard) request(ctx context.Context, a relay.Request) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, brokerTimeout)
 	defer cancel()
+	bs.call(ctx, &a)
+}
+
+// call calls the broker and gives the shard the result.
+func (bs *brokerShard) call(ctx context.Context, a *relay.Request) {
 	var r relay.Result
+	bd := bs.driver
 	b, topic := bd.broker, a.Topic
 	switch a.Kind {
 	case relay.Pause:
@@ -136,7 +157,7 @@ func (bs *brokerShard) request(ctx context.Context, a relay.Request) {
 	case relay.Tail:
 		r.Log, r.Err = relayLog(b.Last(ctx, topic))
 	case relay.Append:
-		if r = appendBatch(ctx, b, &a); errors.Is(r.Err, ErrMoved) {
+		if r = appendBatch(ctx, b, a); errors.Is(r.Err, ErrMoved) {
 			r.Err = relay.ErrMoved
 		}
 	case relay.Send:
@@ -148,7 +169,7 @@ func (bs *brokerShard) request(ctx context.Context, a relay.Request) {
 	if r.Err != nil && !errors.Is(r.Err, relay.ErrMoved) && ctx.Err() != context.Canceled {
 		bd.log.Warn("broker request failed; retrying", "topic", topic, "error", r.Err)
 	}
-	bs.input(func(now time.Duration) { bs.HandleResponse(now, &a, &r) })
+	bs.input(func(now time.Duration) { bs.HandleResponse(now, a, &r) })
 }
 
 // receiveTurn gives another hub's ticket to the shard of the topic that it is for.

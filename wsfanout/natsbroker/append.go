@@ -1,6 +1,7 @@
 package natsbroker
 
 import (
+	"bytes"
 	"context"
 	"crypto/sha256"
 	"encoding/base64"
@@ -117,10 +118,16 @@ func (b *Broker) publish(ctx context.Context, store, topic string, ids []string,
 	}
 	b.load.add(1)
 	defer b.load.add(-1)
-	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
-	defer cancel()
+	if deadline, ok := ctx.Deadline(); !ok || time.Until(deadline) > requestTimeout {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, requestTimeout)
+		defer cancel()
+	}
 
-	subject, batch := b.storeSubject(store, token(topic)), nuid.Next()
+	subject, batch := b.storeSubject(store, token(topic)), ""
+	if len(ids) > 1 {
+		batch = nuid.Next()
+	}
 	var m *nats.Msg
 	for i, id := range ids {
 		if m != nil {
@@ -152,20 +159,35 @@ func (b *Broker) publish(ctx context.Context, store, topic string, ids []string,
 	if err != nil {
 		return nil, err
 	}
+	ack, err := parseAck(reply.Data)
+	if err == nil && !ack.Duplicate {
+		b.rollback.observe(storedMessage{Subject: subject, Seq: ack.Sequence, Data: m.Data})
+	}
+	return ack, err
+}
+
+// parseAck parses the stream's response to a message.
+func parseAck(data []byte) (*jetstream.PubAck, error) {
+	// The usual response is {"stream":"NAME","seq":NUMBER}.
+	if rest, ok := bytes.CutPrefix(data, []byte(`{"stream":"`)); ok && data[len(data)-1] == '}' {
+		_, rest, _ = bytes.Cut(rest[:len(rest)-1], []byte(`"`))
+		if number, ok := bytes.CutPrefix(rest, []byte(`,"seq":`)); ok {
+			if seq, err := strconv.ParseUint(string(number), 10, 64); err == nil && seq > 0 {
+				return &jetstream.PubAck{Sequence: seq}, nil
+			}
+		}
+	}
 	var response struct {
 		jetstream.PubAck
 		Error *jetstream.APIError `json:"error"`
 	}
-	if err := json.Unmarshal(reply.Data, &response); err != nil {
+	switch err := json.Unmarshal(data, &response); {
+	case err != nil:
 		return nil, err
-	}
-	switch {
 	case response.Error != nil:
 		return nil, response.Error
 	case response.Sequence == 0:
 		return nil, jetstream.ErrInvalidJSAck
-	case !response.Duplicate:
-		b.rollback.observe(storedMessage{Subject: subject, Seq: response.Sequence, Data: m.Data})
 	}
 	return &response.PubAck, nil
 }

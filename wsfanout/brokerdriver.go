@@ -29,6 +29,7 @@ type brokerDriver struct {
 	locks  shardLocker
 	pace   func()        // slows the caller down while delivery lags
 	reads  chan struct{} // a semaphore for reads
+	sender brokerSender
 	shards [shardCount]brokerShard
 
 	appenders appenders
@@ -60,6 +61,7 @@ func newBrokerDriver(pr *protocol, id string) *brokerDriver {
 		}),
 		clock: pr.clock, broker: b, log: pr.log, tasks: &pr.tasks, locks: pr,
 		pace: pr.delivery.throttlePeer, reads: make(chan struct{}, maxConcurrentBrokerReads),
+		sender:    brokerSender{broker: b, log: pr.log, tasks: &pr.tasks},
 		appenders: appenders{clock: pr.clock, tasks: &pr.tasks, idle: make(chan appendJob)},
 	}
 	for i := range bd.shards {
@@ -109,6 +111,8 @@ func (bs *brokerShard) startLocked(a relay.Request) {
 	switch a.Kind {
 	case relay.Append:
 		bd.appenders.startLocked(appendJob{bs, a})
+	case relay.Send:
+		bd.sender.startLocked(a.Topic, a.Data)
 	case relay.Close:
 		if stop := bs.stops[a.Topic]; stop != nil {
 			delete(bs.stops, a.Topic)
@@ -160,11 +164,6 @@ func (bs *brokerShard) call(ctx context.Context, a *relay.Request) {
 		if r = appendBatch(ctx, b, a); errors.Is(r.Err, ErrMoved) {
 			r.Err = relay.ErrMoved
 		}
-	case relay.Send:
-		if err := b.Send(ctx, topic, a.Data); err != nil {
-			bd.log.Debug("ephemeral message not sent", "topic", topic, "error", err)
-		}
-		return
 	}
 	if r.Err != nil && !errors.Is(r.Err, relay.ErrMoved) && ctx.Err() != context.Canceled {
 		bd.log.Warn("broker request failed; retrying", "topic", topic, "error", r.Err)

@@ -32,7 +32,7 @@ func (b *Broker) verified(ctx context.Context) (jetstream.Stream, error) {
 		}
 		store := b.state().store
 		seen := b.rollback.newest(b.storeSubject(store, ""))
-		s, err := b.info(ctx)
+		s, err := b.infos.get(ctx, b.info)
 		if err != nil {
 			return nil, err
 		}

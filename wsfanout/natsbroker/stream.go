@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"reflect"
 	"strings"
+	"sync/atomic"
 
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
@@ -121,6 +122,37 @@ func (b *Broker) info(ctx context.Context) (jetstream.Stream, error) {
 		return nil, err
 	}
 	return s, b.accept(s.CachedInfo())
+}
+
+// sharedInfo lets concurrent callers share one request for the stream's state, which costs the
+// server several times as much as an append.
+type sharedInfo struct {
+	started atomic.Uint64 // the number of requests that have begun
+	running chan struct{} // held during a request; guards the fields below
+
+	number uint64 // of the request whose result follows
+	stream jetstream.Stream
+	err    error
+}
+
+// get returns the result of a call of request that began after get was called.
+func (i *sharedInfo) get(ctx context.Context, request func(context.Context) (jetstream.Stream, error)) (jetstream.Stream, error) {
+	earlier := i.started.Load()
+	select {
+	case i.running <- struct{}{}:
+		defer func() { <-i.running }()
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
+	if i.number > earlier {
+		return i.stream, i.err
+	}
+	number := i.started.Add(1)
+	s, err := request(ctx)
+	if ctx.Err() == nil { // One caller's timeout is no result for the others.
+		i.number, i.stream, i.err = number, s, err
+	}
+	return s, err
 }
 
 // accept records info unless a replica sent it. Replicas respond if there is no leader, and may

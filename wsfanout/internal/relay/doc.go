@@ -19,7 +19,7 @@
 // An epoch consists of the ID of the broker's store and the number of the store's newest entry when
 // the log was seen to be empty.
 //
-// Each topic has two independent state machines: its feed (feed.go) reads the log for local
+// Each topic has two state machines: its feed (feed.go) reads the log for local
 // clients, and its writer (publish.go) appends to it. The broker takes the place of the partition
 // leader, so of the rules in docs/fanout-internals.md only those for clients apply (R19, R20).
 //

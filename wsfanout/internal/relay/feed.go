@@ -41,6 +41,15 @@ func (t *topic) openFeed() {
 	})
 }
 
+// followForWriter opens the feed of a topic without clients for Config.Linger, so that the writer
+// sees the entries of other hubs.
+func (t *topic) followForWriter() {
+	if t.feed == feedClosed && len(t.clients) == 0 {
+		t.closeAt = t.shard.now + t.shard.cfg.Linger
+		t.openFeed()
+	}
+}
+
 // retryLater makes tick open the feed or read the log after Config.Retry.
 func (t *topic) retryLater() {
 	t.retryAt = t.shard.now + t.shard.cfg.Retry
@@ -263,6 +272,7 @@ func (t *topic) applyLive(e Entry) {
 		return
 	}
 	t.lastNumber = e.Number
+	t.writer.observe(t.storeID, e.Number, r.Position)
 	t.append([]*home.Record{r})
 	t.deliver([]*home.Record{r}, nil)
 }

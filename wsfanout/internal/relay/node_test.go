@@ -156,7 +156,7 @@ func TestContendingHubsTakeTurns(t *testing.T) {
 	}
 	far, near := writer("far"), writer("near")
 	far.shard().HandleResponse(0, new(far.ask(relay.Append)), &relay.Result{Err: relay.ErrMoved})
-	far.answer(far.ask(relay.Tail), logOf(2, 2))
+	far.answer(far.ask(relay.Tail), logOf(100, 100))
 	far.shard().HandleResponse(0, new(far.ask(relay.Append)), &relay.Result{Err: relay.ErrMoved})
 	ticket := requestsOf(far.shard())[0]
 	require.Equal(t, relay.TurnTopic, ticket.Topic)
@@ -171,4 +171,52 @@ func TestContendingHubsTakeTurns(t *testing.T) {
 	near.n.Tick(time.Second)
 	asks := requestsOf(near.shard())
 	require.Equal(t, []string{"2", "3"}, asks[len(asks)-1].Batch.IDs)
+}
+
+// conflicted returns a node without clients whose append at offset 2 was refused, and its requests
+// after it has read that the log ends at last.
+func conflicted(t *testing.T, last uint64) (*script, []relay.Request) {
+	s := &script{t, relay.New(relay.Config{ID: "node"})}
+	_, err := s.shard().Publish(0, home.Publish{Topic: "topic", ID: "first"})
+	require.NoError(t, err)
+	s.answer(requestsOf(s.shard())[1], logOf(1, 1))
+	s.shard().HandleResponse(0, new(s.ask(relay.Append)), &relay.Result{Err: relay.ErrMoved})
+	s.answer(s.ask(relay.Tail), logOf(last, last))
+	asks := requestsOf(s.shard())
+	s.shard().HandleResponse(0, &asks[len(asks)-1], &relay.Result{Count: 1, Entry: relay.Entry{Number: last + 1}})
+	return s, asks
+}
+
+func TestWriterFollowsASharedTopic(t *testing.T) {
+	_, asks := conflicted(t, 1000)
+	require.Len(t, asks, 1, "following a much busier hub would cost more than the conflicts")
+
+	s, asks := conflicted(t, 2)
+	require.Equal(t, relay.Open, asks[0].Kind)
+	s.answer(asks[0], relay.Log{})
+	s.answer(s.ask(relay.Tail), logOf(3, 3))
+	s.shard().Entry(0, "topic", entry(9, epoch, 4, 0))
+	_, err := s.shard().Publish(0, home.Publish{Topic: "topic", ID: "second"})
+	require.NoError(t, err)
+	a := s.ask(relay.Append)
+	require.Equal(t, uint64(9), a.After)
+	r, err := relay.Decode(a.Batch.Data[0])
+	require.NoError(t, err)
+	require.Equal(t, at(5), r.Position)
+
+	s.shard().Entry(0, "topic", relay.Entry{Number: 10, Data: a.Batch.Data[0]}) // before the response
+	s.shard().HandleResponse(0, &a, &relay.Result{Count: 1, Entry: relay.Entry{Number: 10}})
+	require.Equal(t, at(5), s.n.Take().Acks[0].At)
+	s.n.Tick(time.Minute)
+	s.ask(relay.Close)
+	require.Zero(t, s.n.Stats().Topics)
+}
+
+func TestTopicIsForgottenAfterAFailedOpen(t *testing.T) {
+	s := &script{t, relay.New(relay.Config{ID: "node"})}
+	s.n.Attach(0, 1, "topic", home.Cursor{})
+	s.n.Detach(0, 1, "topic")
+	s.shard().HandleResponse(0, new(s.ask(relay.Open)), &relay.Result{Err: errDown})
+	s.n.Tick(time.Minute)
+	require.Zero(t, s.n.Stats().Topics)
 }

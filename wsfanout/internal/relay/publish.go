@@ -21,13 +21,18 @@ const (
 	batchBytes   = 512 << 10
 )
 
+// maxMissed is about the number of live entries that cost as much as a refused append and a Tail. A
+// writer that often misses no more than that opens the feed.
+const maxMissed = 16
+
 // A writer appends a topic's messages. Each entry contains its offset, so only one append is in
 // flight at a time; the messages that are queued meanwhile form the next batch.
 //
 // While its queue is not empty, a writer repeats these steps:
 //
 //   - It waits for its turn, if other hubs contend for the topic (turn.go).
-//   - It reads the tail, which is the log's last entry, unless it knows it.
+//   - It reads the tail, which is the log's last entry, unless it knows it from its last append,
+//     a ticket or the feed.
 //   - It appends a batch, on condition that the tail has not changed.
 //
 // If the append succeeds, the stored messages are acknowledged. After ErrMoved the writer forgets
@@ -161,6 +166,7 @@ func (w *writer) onTail(t *topic, r *Result) {
 		return
 	}
 	l := &r.Log
+	before, readAgain := w.tailPos, t.shard.now-w.tailReadAt < t.shard.cfg.Linger/4
 	w.tailKnown, w.tailNumber, w.storeID, w.oldest, w.tailReadAt = true, 0, l.ID, l.Oldest, t.shard.now
 	w.tailPos = home.Position{Epoch: home.Term{N: l.Newest, Node: l.ID}}
 	if k := len(l.Entries); k > 0 {
@@ -171,8 +177,19 @@ func (w *writer) onTail(t *topic, r *Result) {
 			return
 		}
 		w.tailNumber, w.tailPos = l.Entries[k-1].Number, rec.Position
+		missed := rec.Offset - before.Offset
+		if readAgain && rec.Epoch == before.Epoch && missed > 0 && missed <= maxMissed {
+			t.followForWriter()
+		}
 	}
 	w.advance(t)
+}
+
+// observe moves a known tail to a live entry, so that the next append does not conflict with it.
+func (w *writer) observe(store string, number uint64, at home.Position) {
+	if w.tailKnown && !w.inFlight && w.storeID == store && number > w.tailNumber {
+		w.tailNumber, w.tailPos = number, at
+	}
 }
 
 // onAppend handles the response to an Append.

@@ -294,6 +294,9 @@ func (t *topic) tick() {
 		}
 	}
 	t.writer.tick(t)
+	if t.feed == feedClosed {
+		t.closeAt = 0 // Open has failed, so there is nothing to close
+	}
 	if t.closeAt != 0 && t.closeAt <= s.now && t.feed == feedOpen && !t.reading {
 		t.closeAt, t.feed, t.loaded, t.lastNumber, t.highestNumber, t.buffered = 0, feedClosed, false, 0, 0, nil
 		t.reset()

@@ -1,6 +1,7 @@
 package wsfanout_test
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"testing"
@@ -104,5 +105,56 @@ func TestBrokerPathTakesNoHubWideLock(t *testing.T) {
 			require.Equal(t, []string{"first", "local", "remote"}, ann.ids(frame.Message))
 			require.Len(t, ann.of(frame.Ephemeral), 1)
 		})
+	})
+}
+
+// distantBroker imitates a broker whose Send and Append take a second.
+type distantBroker struct{ wsfanout.Broker }
+
+func (b distantBroker) Send(ctx context.Context, topic string, data []byte) error {
+	time.Sleep(time.Second)
+	return cmp.Or(ctx.Err(), b.Broker.Send(ctx, topic, data))
+}
+
+func (b distantBroker) Append(ctx context.Context, store, topic, id string, after uint64, data []byte) (wsfanout.Entry, bool, error) {
+	if time.Sleep(time.Second); ctx.Err() != nil {
+		return wsfanout.Entry{}, false, ctx.Err()
+	}
+	return b.Broker.Append(ctx, store, topic, id, after, data)
+}
+
+func TestSlowBrokerRequestsDoNotWaitForEachOther(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		g, _ := simulatedGroup(t, wsfanout.Config{Broker: distantBroker{wsfanouttest.NewBroker()}}, "A")
+		hub, ann := g.all[0].hub, record(t, g.all[0], "ann")
+		var batch []wsfanout.Publication
+		for i := range 20 {
+			batch = append(batch, wsfanout.Publication{Topic: fmt.Sprint("t", i)})
+			_, err := hub.Publish(t.Context(), "room", nil, &wsfanout.PublishOptions{Ephemeral: true})
+			require.NoError(t, err)
+			time.Sleep(time.Millisecond)
+		}
+		time.Sleep(time.Second)
+		require.Len(t, ann.of(frame.Ephemeral), 20)
+
+		start := time.Now()
+		for range 8 { // longer than the timeout of one request
+			_, err := hub.PublishBatch(t.Context(), batch)
+			require.NoError(t, err)
+		}
+		require.Equal(t, 8*time.Second, time.Since(start))
+	})
+}
+
+func TestBurstOfEphemeralMessagesThroughBroker(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		g, _ := simulatedGroup(t, wsfanout.Config{Broker: distantBroker{wsfanouttest.NewBroker()}}, "A")
+		ann := record(t, g.all[0], "ann")
+		for range 100 {
+			_, err := g.all[0].hub.Publish(t.Context(), "room", nil, &wsfanout.PublishOptions{Ephemeral: true})
+			require.NoError(t, err)
+		}
+		time.Sleep(3 * time.Second)
+		require.Len(t, ann.of(frame.Ephemeral), 100)
 	})
 }

@@ -18,7 +18,7 @@ const (
 )
 
 // A brokerDriver is the engine of a hub with a Broker. It carries out the requests of a relay.Node
-// against Config.Broker. Each request runs on its own goroutine without a lock, and its result
+// against Config.Broker. Requests run concurrently and without a lock, and the result of each
 // becomes an input of the shard that made it.
 type brokerDriver struct {
 	*relay.Node

@@ -5,10 +5,16 @@ import (
 	"log/slog"
 	"runtime"
 	"sync"
+	"time"
 )
 
-// maxSendBatch limits how many messages wait for each other if Broker.Send is slow.
-const maxSendBatch = 256
+const (
+	// maxSendBatch bounds a batch, so that a burst is sent by several goroutines.
+	maxSendBatch = 256
+	// slowSend is how long a batch may take before its other messages are sent concurrently. It
+	// matters for a Broker whose Send waits for a round trip.
+	slowSend = 20 * time.Millisecond
+)
 
 // A brokerSender passes ephemeral messages and turns to Broker.Send. The messages that arrive until
 // a goroutine is ready share that goroutine and its timeout, and the broker's client can write them
@@ -48,9 +54,20 @@ func (s *brokerSender) send(ctx context.Context, batch *[]outgoing) {
 	s.mu.Unlock()
 	ctx, cancel := context.WithTimeout(ctx, brokerTimeout)
 	defer cancel()
+	began := time.Now()
+	var rest sync.WaitGroup
+	defer rest.Wait()
 	for _, m := range *batch {
-		if err := s.broker.Send(ctx, m.topic, m.data); err != nil {
-			s.log.Debug("ephemeral message not sent", "topic", m.topic, "error", err)
+		if time.Since(began) < slowSend {
+			s.sendOne(ctx, m)
+		} else {
+			rest.Go(func() { s.sendOne(ctx, m) })
 		}
+	}
+}
+
+func (s *brokerSender) sendOne(ctx context.Context, m outgoing) {
+	if err := s.broker.Send(ctx, m.topic, m.data); err != nil {
+		s.log.Debug("ephemeral message not sent", "topic", m.topic, "error", err)
 	}
 }

@@ -18,6 +18,8 @@ const (
 	deleteInterval = time.Second
 	// busyInterval separates urgent inserts, and polls under traffic.
 	busyInterval = 3 * time.Millisecond
+	// maxRest limits the pause after a slow poll that has found nothing.
+	maxRest = 25 * time.Millisecond
 	// budgetInterval separates the inserts while data waits for the budget.
 	budgetInterval = 20 * time.Millisecond
 	// maxBatch limits the bytes of stream data in one insert. It is also the number of bytes read
@@ -41,6 +43,7 @@ type exchanger struct {
 
 	inserted, polled, deleted time.Time
 	active                    time.Time // when traffic last suggested that more rows will arrive
+	rested                    time.Time // the end of the pause after the last poll
 	pollDue                   bool      // a notification has arrived since the last poll
 	short                     bool      // the last insert left data waiting for the budget
 	logged                    bool      // the current stall has been logged
@@ -125,11 +128,14 @@ func (x *exchanger) end(err error) {
 }
 
 // schedule returns the times of the next insert and the next poll. The time between polls grows
-// with the time since the last traffic.
+// with the time since the last traffic, and with the time that a futile poll takes, so that polls
+// leave room for other statements on a busy database.
 func (x *exchanger) schedule(now time.Time) (insertAt, pollAt time.Time) {
-	pollAt = x.polled.Add(min(max(now.Sub(x.active)/4, busyInterval), idleInterval))
+	pollAt = x.polled.Add(min(max(now.Sub(x.active)/3, busyInterval), idleInterval))
 	if x.pollDue {
 		pollAt = x.polled.Add(busyInterval)
+	} else if x.rested.After(pollAt) {
+		pollAt = x.rested
 	}
 	x.e.mu.Lock()
 	defer x.e.mu.Unlock()
@@ -307,7 +313,9 @@ func (x *exchanger) poll(ctx context.Context) error {
 	slices.SortFunc(rows, func(a, b row) int { return cmp.Compare(a.seq, b.seq) })
 	now := time.Now()
 	interrupted := now.Sub(x.polled) > time.Second // by a stall, or by a pause of this process
-	x.polled, x.pollDue = began, false
+	if x.polled, x.pollDue = began, false; len(rows) == 0 {
+		x.rested = now.Add(min(2*now.Sub(began), maxRest))
+	}
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if interrupted {

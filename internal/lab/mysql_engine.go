@@ -42,8 +42,12 @@ var mariadbFlavor = flavor{
 var mysqlFlavor = flavor{
 	Flavor:      engine.MySQLFlavor,
 	installArgs: []string{"--initialize-insecure"},
-	serverArgs:  []string{"--replica-net-timeout=5", "--relay-log-recovery"},
-	monitor:     "REPLICATION CLIENT",
+	serverArgs: []string{
+		"--replica-net-timeout=5", "--relay-log-recovery",
+		// These save CPU time, which the servers share. The tables of locks and replication still work.
+		"--performance-schema-instrument=%=OFF", "--innodb-sync-spin-loops=0",
+	},
+	monitor: "REPLICATION CLIENT",
 }
 
 // template returns the data directory that every server of the engine starts from.

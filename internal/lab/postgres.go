@@ -11,6 +11,7 @@ import (
 	"sync"
 	"syscall"
 	"testing"
+	"time"
 
 	_ "github.com/lib/pq" // the driver "postgres"
 	"golang.org/x/sync/errgroup"
@@ -180,12 +181,29 @@ func (c *PostgresCluster) Promote(i int) {
 }
 
 // Follow makes standby i stream from server primary.
+//
+// After a failover on a busy machine, a standby can stay disconnected for 15 s, during which
+// synchronous commits wait. Follow therefore restarts the standby's receiver, by changing its
+// connection string, if it has not connected after a second, and again after twice as long.
 func (c *PostgresCluster) Follow(i, primary int) {
 	c.t.Helper()
+	connected := fmt.Sprintf("SELECT count(*) > 0 FROM pg_stat_replication WHERE application_name = 'standby%d'", i)
 	must(c.t, i, func(ctx context.Context) error {
-		return c.admin(i).Follow(ctx, c.conninfo(i, primary))
+		for conninfo, patience := c.conninfo(i, primary), time.Second; ; conninfo, patience = conninfo+" ", 2*patience {
+			if err := c.admin(i).Follow(ctx, conninfo); err != nil {
+				return err
+			}
+			attempt, cancel := context.WithTimeout(ctx, patience)
+			err := engine.Retry(attempt, func(ctx context.Context) error {
+				return c.admin(primary).Assert(ctx, connected+" AND state IN ('catchup', 'streaming')")
+			})
+			if cancel(); err == nil || ctx.Err() != nil {
+				return err
+			}
+			c.t.Logf("lab: standby %d has not connected within %v: %s", i, patience, c.nodes[i].log())
+		}
 	})
-	c.until(primary, fmt.Sprintf("SELECT count(*) > 0 FROM pg_stat_replication WHERE application_name = 'standby%d' AND state = 'streaming'", i))
+	c.until(primary, connected+" AND state = 'streaming'")
 }
 
 // PauseReplay makes standby i lag: it receives the log but does not apply it.

@@ -239,8 +239,8 @@ type (
 		CopyTerm Term
 		Length   uint64
 
-		// V3: the Unsure tips before those are uncommitted, but the replica of term Delegated may have
-		// acknowledged them (R31).
+		// V3: the Unsure tips before those are uncommitted, but the replica of term Delegated may
+		// have acknowledged them (R31).
 		Unsure    int
 		Delegated Term
 	}

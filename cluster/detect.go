@@ -2,7 +2,6 @@ package cluster
 
 import (
 	"encoding/json"
-	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -40,6 +39,7 @@ type probe struct {
 	Verify  string         `json:",omitempty"` // a member that refuses the sender's dials
 	Running string         `json:",omitempty"` // the response to Verify, sent only if it runs
 	Absent  bool           `json:",omitempty"` // the sender has marked the receiver as failed
+	Late    string         `json:",omitempty"` // a member whose link the receiver should test
 	Padding string         `json:",omitempty"` // ignored; it makes the message larger than a packet
 }
 
@@ -55,11 +55,6 @@ func (d *detector) tick(elapsed time.Duration) {
 		d.roster.table.Excuse(outage)
 	}
 	toPing, toAsk := d.roster.table.Observe(time.Now(), elapsed, d.activity)
-	var untested []string
-	if d.sql != nil && !d.sql.cfg.Only && len(toAsk) > 0 {
-		// The fault may be on this node's side, and affect its other links too.
-		untested = d.roster.table.TestLinks(slices.Collect(maps.Keys(toAsk)), time.Now())
-	}
 	d.setHeartbeatRatesLocked()
 	d.roster.mu.Unlock()
 	for _, id := range toPing {
@@ -67,9 +62,6 @@ func (d *detector) tick(elapsed time.Duration) {
 	}
 	for peer, ids := range toAsk {
 		d.sendProbe(peer, probe{Ask: ids})
-	}
-	for _, id := range untested {
-		d.testLink(id)
 	}
 }
 
@@ -101,13 +93,32 @@ func (d *detector) sendProbe(peer string, p probe) {
 	d.messenger.enqueueAsync(peer, link.Control, controlEnvelope(kindProbe, 0), b)
 }
 
-// testLink sends a large message to a member. A path that loses only large packets stalls a link
+// testLink sends p to a member as a large message. A path that loses only large packets stalls a link
 // when it first carries one. Without this test, the nodes would notice such a fault one after
 // another, and a message that crosses two links would wait twice.
-func (d *detector) testLink(id string) {
-	d.sendProbe(id, probe{Padding: strings.Repeat(" ", paddingSize)})
+func (d *detector) testLink(id string, p probe) {
+	p.Padding = strings.Repeat(" ", paddingSize)
+	d.sendProbe(id, p)
 	if d.sql.serves(id) {
-		d.mesh.Doubt(id)
+		d.mesh.Ping(id)
+	}
+}
+
+// testOtherLinks is called when the link to a member is late. The fault may be at either end, so it
+// tests this node's other links that could move to the table, and has the peers test theirs to that
+// member. It does nothing if another node has already asked for such a test.
+func (d *detector) testOtherLinks(late string) {
+	var peers []string
+	d.roster.mu.Lock()
+	if t, now := d.roster.table, time.Now(); t.TestLinks([]string{late}, now) != nil {
+		peers = t.TestLinks(slices.DeleteFunc(t.Witnesses(late), func(id string) bool {
+			in := t.Get(id).Info
+			return in == nil || !in.SQLLinks
+		}), now)
+	}
+	d.roster.mu.Unlock()
+	for _, id := range peers {
+		d.testLink(id, probe{Late: late})
 	}
 }
 
@@ -120,13 +131,16 @@ func (d *detector) handleProbe(from string, p probe) {
 		quiet, untested = d.roster.table.HandleSilenceQuery(ids), d.roster.table.TestLinks(ids, time.Now())
 		d.setHeartbeatRatesLocked()
 	}
+	if p.Late != "" {
+		untested = append(untested, d.roster.table.TestLinks([]string{p.Late}, time.Now())...)
+	}
 	d.roster.table.ReportSilence(from, p.Quiet)
 	d.roster.mu.Unlock()
 	if len(quiet) > 0 {
 		d.sendProbe(from, probe{Quiet: quiet})
 	}
 	for _, id := range untested {
-		d.testLink(id)
+		d.testLink(id, probe{})
 	}
 	if p.Absent {
 		d.roster.absences.Add(1)

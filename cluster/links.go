@@ -42,6 +42,7 @@ func (n *Node) initLinks() error {
 			n.messenger.connections.down(id)
 			n.roster.update(func(t *membership.Table, now time.Time) { t.LinkDown(id, now) })
 		},
+		OnLate:          n.detector.testOtherLinks,
 		OnDead:          func(id string) { n.detector.verifyDeath(id, causeRefused) },
 		OnReset:         func(id string, next uint64) { n.messenger.calls.failBefore(id, next, ErrNoMember) },
 		OnLoss:          n.messenger.reportLoss,

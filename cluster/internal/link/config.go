@@ -82,10 +82,11 @@ type Config struct {
 	// If Taker or its result is nil, OnFrame is used.
 	Taker func(from string, lane Lane) Taker
 
-	// These five callbacks run on one goroutine, in the order of their events. They do not delay
+	// These six callbacks run on one goroutine, in the order of their events. They do not delay
 	// the links and may call any method of the Mesh. All may be nil.
 	OnUp            func(id string) // the link carries frames in both directions
 	OnDown          func(id string) // the connection ended or is silent; queued frames are kept
+	OnLate          func(id string) // Races is true, and the link is redialed while it is still up
 	OnDead          func(id string) // three dials were refused after a lost connection; may repeat
 	OnLegacyEvicted func(id string) // a legacy peer was evicted because its streams cannot resume
 	OnEvicted       func(by string) // the peer has evicted this process

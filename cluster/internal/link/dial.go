@@ -97,6 +97,7 @@ func (p *peer) dialLoop() {
 		late := p.takeLateLocked() && p.up && p.wanted
 		p.mu.Unlock()
 		if late && p.races() {
+			p.m.queueEvent(p.m.cfg.OnLate, p.id)
 			_ = p.dial(longAttemptTimeout, raced) // if the silence lasts, the link goes down and is dialed
 			continue
 		}

@@ -11,7 +11,6 @@ const (
 	beatInterval    = 250 * time.Millisecond
 	relaxedBeats    = 20 // beats between the pings of a relaxed link
 	silentBeats     = 4  // beats without a read, after which the link is down
-	doubtedBeats    = 2  // replaces silentBeats after Doubt
 	unansweredBeats = 8  // beats without a response, after which the link is down
 )
 
@@ -20,7 +19,6 @@ type heartbeat struct {
 	reads              uint64 // peer.reads at the last beat
 	awaiting           bool   // a ping has had no response yet
 	late               bool   // it has just become late, and dialLoop has yet to react
-	doubted            int    // beats left in which doubtedBeats applies
 	silent, unanswered int    // beats spent awaiting without a read, and without a response
 }
 
@@ -58,14 +56,10 @@ func (c *conn) beatLocked(force bool) bool {
 		c.late = true
 		p.wakeDialer()
 	}
-	limit := silentBeats
-	if c.doubted > 0 {
-		c.doubted, limit = c.doubted-1, doubtedBeats
-	}
-	if c.silent >= limit || c.unanswered >= unansweredBeats {
+	if c.silent >= silentBeats || c.unanswered >= unansweredBeats {
 		p.setUpLocked(false)
 	}
-	if c.silent >= limit {
+	if c.silent >= silentBeats {
 		c.wasSilent.Store(true)
 	}
 	return force || !p.relaxed || c.awaiting || p.retainedLocked() > 0
@@ -118,18 +112,17 @@ func (m *Mesh) Relax(id string, relaxed bool) {
 	c.signal(wake)
 }
 
-// Doubt halves the silence after which a link is down, for the next two seconds. It is for a link
-// that has another route, when other links to the same process have already stalled.
-func (m *Mesh) Doubt(id string) {
+// Ping pings a process at once, so that its connection is late at the next beat unless it responds.
+func (m *Mesh) Ping(id string) {
 	p := m.peer(id)
 	if p == nil {
 		return
 	}
 	p.mu.Lock()
-	defer p.mu.Unlock()
-	if c := p.conn; c != nil && c.via != ViaDatabase {
-		c.doubted = unansweredBeats
-	}
+	c := p.conn
+	wake := c != nil && c.pingLocked()
+	p.mu.Unlock()
+	c.signal(wake)
 }
 
 // Activity counts the reads from a process and its responses in the current session, and reports

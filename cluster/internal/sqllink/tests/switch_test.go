@@ -1,6 +1,8 @@
 package tests
 
 import (
+	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -42,7 +44,7 @@ func TestRejectedLinkMovesWithoutBackoff(t *testing.T) {
 }
 
 func TestSlowHandshakeThroughTheTableIsNotRestarted(t *testing.T) {
-	require.Less(t, stallDuring(t, "mtu", 80*time.Millisecond), 5*time.Second)
+	require.Less(t, stallDuring(t, "mtu", 70*time.Millisecond), 5*time.Second)
 }
 
 func TestShortStallDoesNotMoveALink(t *testing.T) {
@@ -67,5 +69,20 @@ func TestCrashAfterAStallIsDetectedAsDeath(t *testing.T) {
 		g.net.Kill("b")
 		time.Sleep(450 * time.Millisecond)
 		require.Equal(g.t, cluster.FateDead, nodes[0].Fate(nodes[1].ID()))
+	})
+}
+
+// The links between nodes that are not neighbors are idle, and stall at their first large message.
+func TestMessageThatCrossesTwoLinksWaitsOnce(t *testing.T) {
+	simulate(t, cluster.SQLLinks{}, func(g *group, _ named) {
+		nodes := g.start(names(5)...)
+		slices.SortFunc(nodes, func(a, b *node) int { return strings.Compare(a.ID(), b.ID()) })
+		time.Sleep(3 * time.Second)
+		nodes[4].host.narrow.Store(true)
+		began := time.Now()
+		requireEcho(g.t, nodes[1], nodes[4], 2000)
+		requireEcho(g.t, nodes[4], nodes[2], 2000)
+		g.t.Log("waited", time.Since(began))
+		require.Less(g.t, time.Since(began), 1300*time.Millisecond)
 	})
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/nines-go/nines/cluster/internal/membership"
+	"github.com/nines-go/nines/cluster/internal/sqllink"
 	"github.com/nines-go/nines/internal/serving"
 )
 
@@ -17,9 +18,9 @@ const (
 	// yieldDelay is how long a node must lose the verdict before it yields, because the links of a
 	// healing partition return one by one.
 	yieldDelay = 1400 * time.Millisecond
-	// leaseTime is how long an exchange through the table keeps up the authority of a node that
-	// misses a member. The others see its row for longer.
-	leaseTime = serving.RowValidity - time.Second
+	// leaseMargin is how much sooner than its rowValidity the authority of a node that misses a
+	// member ends.
+	leaseMargin = time.Second
 	// epochDelay is how long a node may lack authority without starting a new epoch, unless it finds
 	// a running process outside its view.
 	epochDelay = 500 * time.Millisecond
@@ -59,6 +60,16 @@ type arbiter struct {
 	doubtSince   time.Time // zero while the node has authority
 	disqualified time.Time // when the evidence last denied it authority
 	loggedYield  bool
+}
+
+// rowValidity returns how long after its last exchange through the table the process at an address
+// may have authority. A process without a port is never known to be dead, so the others wait that
+// long after its crash. It needs no long lease, because it has no authority during an outage anyway.
+func rowValidity(addr string) time.Duration {
+	if sqllink.IsPlaceholder(addr) {
+		return serving.RowValidity / 2
+	}
+	return serving.RowValidity
 }
 
 // verdict is the result of one evaluation.
@@ -157,7 +168,7 @@ func (a *arbiter) grantAuthorityLocked(v, last *verdict, now time.Time) {
 		// A table settles a tie within seconds, and both sides agree on the oldest meanwhile.
 		v.authoritative = v.authoritative && (c.linked > c.unknown || c.linked == c.unknown && table && c.oldest)
 		if table {
-			v.leaseEnd = a.evidence.activeSince.Add(leaseTime)
+			v.leaseEnd = a.evidence.activeSince.Add(rowValidity(a.roster.addr) - leaseMargin)
 			v.authoritative = v.authoritative && now.Before(v.leaseEnd)
 		}
 	}

@@ -149,7 +149,10 @@ func (t *censusTaker) addOutsider(id string, m membership.Member) {
 		report, reports = *m.Info.Serving, true
 	}
 	report.Unable = report.Unable || m.Info != nil && m.Info.Draining
-	age := t.ageOf(h, m, t.now)
+	age, addr := t.ageOf(h, m, t.now), m.Addr
+	if addr == "" && row != nil {
+		addr = row.entry.addr(t.cfg.defaultPort())
+	}
 	if row != nil && (row.running(t.now) || row.onProbation(t.now) && t.now.Sub(row.first) >= joinTime) {
 		t.split = true
 	}
@@ -165,7 +168,7 @@ func (t *censusTaker) addOutsider(id string, m membership.Member) {
 	case age < reportValidity: // a node of the second release, which yields only to a larger size
 		t.assume(id, report, m)
 		t.credible = true
-	case age < serving.RowValidity && t.table != nil:
+	case age < rowValidity(addr) && t.table != nil:
 		if t.missing = true; !report.Passive {
 			t.addUnknown(id)
 			t.awaited = true

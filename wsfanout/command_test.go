@@ -52,6 +52,9 @@ func TestSubscribeAndUnsubscribeUserFromAnyNode(t *testing.T) {
 		require.Equal(t, topic, receive(t, denied))
 		require.Equal(t, topic, receive(t, denied))
 		bob.sees(t, topic, all)
+		// A subscription begins at its node's position, and only bob's node is known to have out.
+		_, err := g.all[0].hub.Position(t.Context(), topic)
+		require.NoError(t, err)
 	}
 	require.Equal(t, allowed, ann[0].ids(topic))
 

@@ -154,7 +154,7 @@ func TestBurstOfEphemeralMessagesThroughBroker(t *testing.T) {
 			_, err := g.all[0].hub.Publish(t.Context(), "room", nil, &wsfanout.PublishOptions{Ephemeral: true})
 			require.NoError(t, err)
 		}
-		time.Sleep(3 * time.Second)
+		time.Sleep(2 * time.Second)
 		require.Len(t, ann.of(frame.Ephemeral), 100)
 	})
 }

@@ -5,15 +5,15 @@ import (
 	"log/slog"
 	"runtime"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
 const (
 	// maxSendBatch bounds a batch, so that a burst is sent by several goroutines.
 	maxSendBatch = 256
-	// slowSend is how long a batch may take before its other messages are sent concurrently. It
-	// matters for a Broker whose Send waits for a round trip.
-	slowSend = 20 * time.Millisecond
+	// fastSend is less than any round trip. A Send that succeeds within it only buffers.
+	fastSend = 10 * time.Microsecond
 )
 
 // A brokerSender passes ephemeral messages and turns to Broker.Send. The messages that arrive until
@@ -23,6 +23,10 @@ type brokerSender struct {
 	broker Broker
 	log    *slog.Logger
 	tasks  *taskGroup
+
+	// buffers is set once a Send has been fast. Until then a batch has one message, so that no
+	// message waits for the round trip of another.
+	buffers atomic.Bool
 
 	mu   sync.Mutex
 	open *[]outgoing // the batch that messages can join, or nil
@@ -37,7 +41,7 @@ type outgoing struct {
 func (s *brokerSender) startLocked(topic string, data []byte) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.open == nil || len(*s.open) == maxSendBatch {
+	if s.open == nil || len(*s.open) == maxSendBatch || !s.buffers.Load() {
 		batch := new([]outgoing)
 		s.open = batch
 		s.tasks.spawnLocked(func(ctx context.Context) { s.send(ctx, batch) })
@@ -55,19 +59,11 @@ func (s *brokerSender) send(ctx context.Context, batch *[]outgoing) {
 	ctx, cancel := context.WithTimeout(ctx, brokerTimeout)
 	defer cancel()
 	began := time.Now()
-	var rest sync.WaitGroup
-	defer rest.Wait()
 	for _, m := range *batch {
-		if time.Since(began) < slowSend {
-			s.sendOne(ctx, m)
-		} else {
-			rest.Go(func() { s.sendOne(ctx, m) })
+		if err := s.broker.Send(ctx, m.topic, m.data); err != nil {
+			s.log.Debug("ephemeral message not sent", "topic", m.topic, "error", err)
+		} else if !s.buffers.Load() && time.Since(began) < fastSend {
+			s.buffers.Store(true)
 		}
-	}
-}
-
-func (s *brokerSender) sendOne(ctx context.Context, m outgoing) {
-	if err := s.broker.Send(ctx, m.topic, m.data); err != nil {
-		s.log.Debug("ephemeral message not sent", "topic", m.topic, "error", err)
 	}
 }

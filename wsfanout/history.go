@@ -109,6 +109,16 @@ var unknownPosition = cursor.Position{Epoch: cursor.Term{Node: "-"}}
 // attach subscribes from a cursor and waits for the answer. The subscription lasts until close.
 // The answer may hold records outside the window.
 func (r *historyReader) attach(ctx context.Context, from cursor.Cursor, w wire.Window) (*home.Answer, error) {
+	return r.attachWith(ctx, from, func(id home.ClientID) { r.proto.mesh.AttachWindow(r.proto.now(), id, r.topic, from, w) })
+}
+
+// attachCurrent is attach for an answer that the leader gives after the call has begun.
+func (r *historyReader) attachCurrent(ctx context.Context, from cursor.Cursor) (*home.Answer, error) {
+	return r.attachWith(ctx, from, func(id home.ClientID) { r.proto.mesh.AttachCurrent(r.proto.now(), id, r.topic, from) })
+}
+
+// attachWith subscribes by calling inMesh, unless the hub has a Broker, and waits for the answer.
+func (r *historyReader) attachWith(ctx context.Context, from cursor.Cursor, inMesh func(home.ClientID)) (*home.Answer, error) {
 	pr := r.proto
 	answer := make(chan *home.Answer, 1)
 	id := home.ClientID(readerBit | pr.readers.lastID.Add(1))
@@ -116,7 +126,7 @@ func (r *historyReader) attach(ctx context.Context, from cursor.Cursor, w wire.W
 	r.clients = append(r.clients, id)
 	pr.input(func() {
 		if pr.mesh != nil {
-			pr.mesh.AttachWindow(pr.now(), id, r.topic, from, w)
+			inMesh(id)
 		} else {
 			pr.node.Attach(pr.now(), id, r.topic, from)
 		}
@@ -154,7 +164,7 @@ func (r *historyReader) position(ctx context.Context) (cursor.Position, error) {
 	// The first answer may come from this node's ring. The leader gives the second, and starts it
 	// at the last record of the epoch that the cursor claims to have seen.
 	seen := []cursor.Position{{Epoch: a.Start.Epoch, Offset: math.MaxUint64}}
-	if a, err = r.attach(ctx, cursor.Cursor{Pos: unknownPosition, Seen: seen}, wire.Window{}); err != nil {
+	if a, err = r.attachCurrent(ctx, cursor.Cursor{Pos: unknownPosition, Seen: seen}); err != nil {
 		return cursor.Position{}, err
 	}
 	if n := len(a.Records); n > 0 {

@@ -99,6 +99,12 @@ var configs = map[string]simConfig{
 			s.anytime(1, func() { s.crash(s.pick()) })
 		},
 	},
+	"fewedges": { // so that replicas acknowledge most publishes (R30)
+		nodes: 4, partitions: 1, topics: 2, messages: 60, clients: 2, slowLinks: 0.3, mayLoseSingleCopy: true, mayLosePair: true, span: 30 * time.Second,
+		faults: func(s *sim) {
+			s.anytime(10, func() { s.anything() })
+		},
+	},
 	"seven": {
 		nodes: 7, partitions: 2, topics: 3, messages: 40, clients: 8, slowLinks: 0.1, mayLoseSingleCopy: true, mayLosePair: true, span: 40 * time.Second,
 		faults: func(s *sim) {

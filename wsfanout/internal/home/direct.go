@@ -20,8 +20,13 @@ import (
 // waits for its replica before it responds to a subscription to that topic, and reports such
 // records when it gives up its copy (R31).
 
-// maxAncestors bounds the earlier terms that a copy remembers.
-const maxAncestors = 32
+const (
+	// maxAncestors bounds the earlier terms that a copy remembers.
+	maxAncestors = 32
+	// maxUnsure bounds the uncommitted records of a partition that the replica may acknowledge. The
+	// leader can neither deliver nor drop them, so their publishers must not get far ahead of it.
+	maxUnsure = 16
+)
 
 // offersDirect reports whether this node accepts the replica's acknowledgement of a publish. An
 // edge declines, because it must have the record before the caller of Publish can read from it.
@@ -47,17 +52,23 @@ func (p *partition) repeatDirect() {
 	}
 }
 
-// mayDelegate reports whether the leader lets its replica acknowledge publishes. Older members
-// would drop the ancestors of a copy, and a leader that was paused has probably been replaced.
-func (p *partition) mayDelegate() bool {
-	return p.replica != "" && p.node.allReadV3 && !p.leader.needsConfirm
+// mayDelegate reports whether the leader lets its replica acknowledge a publish. Older members
+// would drop the ancestors of a copy, and a leader that was paused has probably been replaced. An
+// edge on a third node would be two hops from the record when Publish returns, so the caller's next
+// step, such as a revocation, would get there first.
+func (p *partition) mayDelegate(topic string) bool {
+	n, l := p.node, p.leader
+	if p.replica == "" || !n.allReadV3 || l.needsConfirm || l.unacked.len() >= maxUnsure {
+		return false
+	}
+	edges := l.edges[topic]
+	return edges == nil || !slices.ContainsFunc(edges.nodes, func(r registration) bool { return r.node != n.cfg.ID && r.node != p.replica })
 }
 
 // acknowledgeDirectly acknowledges a record that this node has just accepted as the replica, if the
-// leader has asked for that. It reports whether it did.
+// leader has asked for that and this node's edge does not need a LIVE. It reports whether it did.
 func (p *partition) acknowledgeDirectly(m *wire.Rep, delivered bool) bool {
-	n := p.node
-	if m.AckTo == "" || m.AckTo == n.cfg.ID && !delivered && p.shard.edges[m.Topic] != nil || !n.isMember(m.AckTo) {
+	if m.AckTo == "" || !delivered && len(p.edges) > 0 && p.shard.edges[m.Topic] != nil || !p.node.isMember(m.AckTo) {
 		return false
 	}
 	p.acknowledge(m.AckTo, m.Topic, m.Record.ID, m.Record.Position, 2)

@@ -75,10 +75,11 @@ const (
 type client struct {
 	cursor Cursor
 	window wire.Window // limits the records that are requested for it (R28)
+	after  uint64      // only a replay request with a higher number may answer it
 	index  int         // the index in edge.joined, or -1 while the client waits
 }
 
-func (n *Node) attach(id ClientID, topic string, c Cursor, w wire.Window) {
+func (n *Node) attach(id ClientID, topic string, c *client) {
 	n.detach(id, topic)
 	p := n.partitionOf(topic)
 	e := p.shard.edges[topic]
@@ -88,7 +89,7 @@ func (n *Node) attach(id ClientID, topic string, c Cursor, w wire.Window) {
 		p.edges = append(p.edges, e)
 	}
 	e.expires = 0
-	e.clients[id] = &client{cursor: c, window: w, index: -1}
+	e.clients[id], c.index = c, -1
 	e.waiting = append(e.waiting, id)
 	switch e.state {
 	case unsubscribed:
@@ -293,7 +294,7 @@ func (e *edge) onReplay(m *wire.SubOK) {
 	}
 	e.waiting = slices.DeleteFunc(e.waiting, func(id ClientID) bool {
 		c := e.clients[id]
-		if !q.serves(c) {
+		if !q.serves(c) || q.request <= c.after {
 			return false
 		}
 		e.answerClient(id, c, &Answer{Kind: m.Answer, Reason: m.Reason, Start: m.Start, Records: records})

@@ -122,7 +122,7 @@ func (p *partition) onPub(from string, m *wire.Pub) {
 		if m.Generated && len(m.ID) <= maxSessionID {
 			rep.Origin, rep.Seq, rep.Oldest = from, m.Seq, m.Oldest
 		}
-		if m.Direct && p.mayDelegate() {
+		if m.Direct && p.mayDelegate(m.Topic) {
 			rep.AckTo, c.delegated = from, p.term
 		}
 		p.replicate(rep, from)

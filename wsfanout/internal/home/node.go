@@ -208,9 +208,17 @@ func (n *Node) Attach(now time.Duration, client ClientID, topic string, c Cursor
 
 // AttachWindow is Attach for a client that reads only its Answer. If the records must come from the
 // leader, only those in the window are requested, but the Answer may hold more (R28).
-func (n *Node) AttachWindow(now time.Duration, client ClientID, topic string, c Cursor, w wire.Window) {
+func (n *Node) AttachWindow(now time.Duration, id ClientID, topic string, c Cursor, w wire.Window) {
 	n.advanceClock(now)
-	n.attach(client, topic, c, w)
+	n.attach(id, topic, &client{cursor: c, window: w})
+	n.runPending()
+}
+
+// AttachCurrent is Attach for a client whose cursor only the leader can answer, and whose Answer
+// must be as current as this call. It does not share a request that is in flight already (R18).
+func (n *Node) AttachCurrent(now time.Duration, id ClientID, topic string, c Cursor) {
+	n.advanceClock(now)
+	n.attach(id, topic, &client{cursor: c, after: n.ShardOf(topic).requests})
 	n.runPending()
 }
 

@@ -22,7 +22,7 @@ func (f *Fabric) Delay(i int, d time.Duration) (remove func()) {
 	var ends [2]*os.File
 	for n, name := range []string{port, port + "a"} {
 		var err error
-		if ends[n], err = inNamespace(sw, func() (*os.File, error) { return packetSocket(name) }); err != nil {
+		if ends[n], err = inNamespace(sw, func(func()) (*os.File, error) { return packetSocket(name) }); err != nil {
 			f.t.Fatalf("lab: open a packet socket on %s: %v", name, err)
 		}
 	}

@@ -4,11 +4,14 @@ import (
 	"context"
 	"fmt"
 	"net"
+	"net/netip"
 	"os"
 	"os/exec"
 	"runtime"
 	"strings"
+	"sync"
 	"sync/atomic"
+	"syscall"
 	"testing"
 
 	"golang.org/x/sys/unix"
@@ -113,12 +116,18 @@ func (f *Fabric) onSwitch(script string) {
 
 // Dial connects from host i to an address of the fabric.
 func (f *Fabric) Dial(ctx context.Context, i int, addr string) (net.Conn, error) {
-	return inNamespace(f.host(i), func() (net.Conn, error) { return new(net.Dialer).DialContext(ctx, "tcp4", addr) })
+	return inNamespace(f.host(i), func(leave func()) (net.Conn, error) {
+		var d net.Dialer
+		if _, err := netip.ParseAddrPort(addr); err == nil { // it needs only one socket
+			d.Control = func(string, string, syscall.RawConn) error { leave(); return nil }
+		}
+		return d.DialContext(ctx, "tcp4", addr)
+	})
 }
 
 // Listen listens for TCP connections on host i.
 func (f *Fabric) Listen(i int, addr string) (net.Listener, error) {
-	return inNamespace(f.host(i), func() (net.Listener, error) { return net.Listen("tcp4", addr) })
+	return inNamespace(f.host(i), func(func()) (net.Listener, error) { return net.Listen("tcp4", addr) })
 }
 
 // Filter applies nftables rules to the packets that host i receives and sends, until remove is
@@ -136,8 +145,9 @@ func (f *Fabric) Filter(i int, input, output string) (remove func()) {
 }
 
 // inNamespace calls open in a network namespace. A socket stays in the namespace of the thread that
-// created it.
-func inNamespace[T any](name string, open func() (T, error)) (socket T, err error) {
+// created it. open should call leave before it waits: a waiting goroutine keeps its thread until
+// then, and on a busy machine each switch to that thread holds up the other goroutines.
+func inNamespace[T any](name string, open func(leave func()) (T, error)) (socket T, err error) {
 	there, err := os.Open("/run/netns/" + name)
 	if err != nil {
 		return socket, err
@@ -153,10 +163,12 @@ func inNamespace[T any](name string, open func() (T, error)) (socket T, err erro
 		runtime.UnlockOSThread()
 		return socket, err
 	}
-	socket, err = open()
-	// A thread that cannot return stays locked, and ends with its goroutine.
-	if unix.Setns(int(own.Fd()), unix.CLONE_NEWNET) == nil {
-		runtime.UnlockOSThread()
-	}
-	return socket, err
+	leave := sync.OnceFunc(func() {
+		// A thread that cannot return stays locked, and ends with its goroutine.
+		if unix.Setns(int(own.Fd()), unix.CLONE_NEWNET) == nil {
+			runtime.UnlockOSThread()
+		}
+	})
+	defer leave()
+	return open(leave)
 }

@@ -106,3 +106,17 @@ func TestBeneath(t *testing.T) {
 	require.Nil(t, Beneath(tls.Client(peer, nil)))
 	require.Same(t, c, Wrap(c))
 }
+
+// A net.Conn of the application can have a descriptor that is not a socket.
+func TestSendWritesToAPipe(t *testing.T) {
+	r, w, err := os.Pipe()
+	require.NoError(t, err)
+	defer r.Close()
+	n, err := Send(w.Fd(), []byte("text"))
+	require.NoError(t, err)
+	require.Equal(t, 4, n)
+	w.Close()
+	got, err := io.ReadAll(r)
+	require.NoError(t, err)
+	require.Equal(t, "text", string(got))
+}

@@ -13,12 +13,14 @@ const supported = true
 // would delay the garbage collector and the other goroutines of its processor.
 const maxDirect = 128 << 10
 
-// Send makes one attempt to write to a non-blocking socket. Its error is a syscall.Errno.
+// Send makes one attempt to write to a non-blocking descriptor. Its error is a syscall.Errno.
 func Send(fd uintptr, b []byte) (int, error) {
-	if len(b) > maxDirect {
-		return syscall.Write(int(fd), b)
+	if len(b) <= maxDirect {
+		if n, err := transfer(syscall.SYS_SENDTO, fd, b, syscall.MSG_NOSIGNAL); err != syscall.ENOTSOCK {
+			return n, err
+		}
 	}
-	return transfer(syscall.SYS_SENDTO, fd, b, syscall.MSG_NOSIGNAL)
+	return syscall.Write(int(fd), b)
 }
 
 func receive(fd uintptr, b []byte) (int, error) {

@@ -8,7 +8,7 @@ import "syscall"
 
 const supported = true
 
-// Send makes one attempt to write to a non-blocking socket. Its error is a syscall.Errno.
+// Send makes one attempt to write to a non-blocking descriptor. Its error is a syscall.Errno.
 func Send(fd uintptr, b []byte) (int, error) { return syscall.Write(int(fd), b) }
 
 func receive(fd uintptr, b []byte) (int, error) { return syscall.Read(int(fd), b) }

@@ -54,7 +54,6 @@ func Open(ctx context.Context, cfg Config) (*Broker, error) {
 	}
 	b := &Broker{cfg: cfg, js: js, requests: newPipeline(cfg.Conn), follow: map[*follower]struct{}{}}
 	b.rollback.verifying = make(chan struct{}, 1)
-	b.infos.running = make(chan struct{}, 1)
 	s, err := b.open(ctx)
 	if err != nil {
 		remedy := "see the server's log"

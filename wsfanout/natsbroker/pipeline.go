@@ -2,7 +2,10 @@ package natsbroker
 
 import (
 	"context"
+	"errors"
+	"maps"
 	"runtime"
+	"slices"
 	"strconv"
 	"sync"
 
@@ -18,6 +21,7 @@ type pipeline struct {
 
 	mu      sync.Mutex
 	sub     *nats.Subscription // receives the responses; nil before the first request
+	closed  bool               // further requests use Conn.RequestMsgWithContext
 	lastID  uint64
 	queue   []*call          // not sent yet; the caller of the first one sends all
 	pending map[string]*call // by reply subject
@@ -31,8 +35,13 @@ type call struct {
 	err      error
 }
 
+var errPipelineClosed = errors.New("the pipeline is closed")
+
 func newPipeline(conn *nats.Conn) *pipeline {
-	return &pipeline{conn: conn, inbox: conn.NewInbox() + ".", pending: map[string]*call{}}
+	// The permissions of a connection with the old request style may not cover the reply subjects.
+	return &pipeline{
+		conn: conn, inbox: conn.NewInbox() + ".", closed: conn.Opts.UseOldRequestStyle, pending: map[string]*call{},
+	}
 }
 
 // request is like Conn.RequestMsgWithContext. It sets m.Reply, and may use m after it has returned.
@@ -42,7 +51,9 @@ func (p *pipeline) request(ctx context.Context, m *nats.Msg) (*nats.Msg, error) 
 	}
 	c := &call{request: m, done: make(chan struct{})}
 	first, err := p.enqueue(c)
-	if err != nil {
+	if errors.Is(err, errPipelineClosed) {
+		return p.conn.RequestMsgWithContext(ctx, m)
+	} else if err != nil {
 		return nil, err
 	}
 	if first {
@@ -62,10 +73,14 @@ func (p *pipeline) request(ctx context.Context, m *nats.Msg) (*nats.Msg, error) 
 func (p *pipeline) enqueue(c *call) (first bool, err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	if p.closed {
+		return false, errPipelineClosed
+	}
 	if p.sub == nil {
 		if p.sub, err = p.conn.Subscribe(p.inbox+"*", p.receive); err != nil {
 			return false, err
 		}
+		p.sub.SetClosedHandler(func(string) { p.failAll() })
 	}
 	p.lastID++
 	c.request.Reply = p.inbox + strconv.FormatUint(p.lastID, 36)
@@ -99,6 +114,7 @@ func (p *pipeline) finish(reply string, response *nats.Msg, err error) {
 	p.mu.Lock()
 	c := p.pending[reply]
 	delete(p.pending, reply)
+	p.unsubscribeIfUnusedLocked()
 	p.mu.Unlock()
 	if c != nil {
 		c.response, c.err = response, err
@@ -106,13 +122,28 @@ func (p *pipeline) finish(reply string, response *nats.Msg, err error) {
 	}
 }
 
-// close ends the subscription to responses.
+// failAll ends the calls that can get no response, because the connection is closed or draining.
+func (p *pipeline) failAll() {
+	p.mu.Lock()
+	p.closed = true
+	replies := slices.Collect(maps.Keys(p.pending))
+	p.mu.Unlock()
+	for _, reply := range replies {
+		p.finish(reply, nil, nats.ErrConnectionClosed)
+	}
+}
+
+// close ends the subscription to responses once the calls in flight have ended.
 func (p *pipeline) close() {
 	p.mu.Lock()
-	sub := p.sub
-	p.sub = nil
-	p.mu.Unlock()
-	if sub != nil {
-		_ = sub.Unsubscribe() // fails only if the connection is closed
+	defer p.mu.Unlock()
+	p.closed = true
+	p.unsubscribeIfUnusedLocked()
+}
+
+func (p *pipeline) unsubscribeIfUnusedLocked() {
+	if p.closed && p.sub != nil && len(p.pending) == 0 {
+		_ = p.sub.Unsubscribe() // fails only if the subscription has ended
+		p.sub = nil
 	}
 }

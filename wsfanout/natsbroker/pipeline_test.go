@@ -4,8 +4,10 @@ import (
 	"context"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/nats-io/nats-server/v2/server"
 	"github.com/nats-io/nats.go"
@@ -16,17 +18,23 @@ import (
 	"github.com/nines-go/nines/internal/timing"
 )
 
-func TestPipeline(t *testing.T) {
-	t.Parallel()
-	s, err := server.NewServer(&server.Options{DontListen: true, NoSigs: true, NoLog: true})
+func connectInProcess(t *testing.T, opts *server.Options, options ...nats.Option) *nats.Conn {
+	opts.DontListen, opts.NoSigs, opts.NoLog = true, true, true
+	s, err := server.NewServer(opts)
 	require.NoError(t, err)
 	s.Start()
-	defer s.Shutdown()
+	t.Cleanup(s.Shutdown)
 	require.True(t, s.ReadyForConnections(timing.Timeout))
-	nc, err := nats.Connect("", nats.InProcessServer(s), nats.CustomInboxPrefix("mine"))
+	nc, err := nats.Connect("", append(options, nats.InProcessServer(s))...)
 	require.NoError(t, err)
-	defer nc.Close()
-	_, err = nc.Subscribe("echo", func(m *nats.Msg) { _ = m.Respond(m.Data) })
+	t.Cleanup(nc.Close)
+	return nc
+}
+
+func TestPipeline(t *testing.T) {
+	t.Parallel()
+	nc := connectInProcess(t, &server.Options{}, nats.CustomInboxPrefix("mine"))
+	_, err := nc.Subscribe("echo", func(m *nats.Msg) { _ = m.Respond(m.Data) })
 	require.NoError(t, err)
 	abandoned, abandon := context.WithCancel(t.Context())
 	_, err = nc.Subscribe("silent", func(*nats.Msg) { abandon() })
@@ -61,10 +69,25 @@ func TestPipeline(t *testing.T) {
 	require.Equal(t, 2, nc.NumSubscriptions())
 }
 
+func TestRequestsOutliveThePipeline(t *testing.T) {
+	t.Parallel()
+	nc := connectInProcess(t, &server.Options{})
+	p := newPipeline(nc)
+	_, err := nc.Subscribe("close", func(m *nats.Msg) { p.close(); _ = m.Respond(nil) })
+	require.NoError(t, err)
+	ctx, cancel := context.WithTimeout(t.Context(), requestTimeout)
+	defer cancel()
+	_, err = p.request(ctx, &nats.Msg{Subject: "close"})
+	require.NoError(t, err)
+	require.Equal(t, 1, nc.NumSubscriptions())
+	_, err = p.request(ctx, &nats.Msg{Subject: "close"})
+	require.NoError(t, err)
+}
+
 // The request is an imitation, so that the test decides when it ends.
 func TestSharedInfoIsNeverOlderThanItsCaller(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		info := sharedInfo{running: make(chan struct{}, 1)}
+		var info sharedInfo
 		respond, results := make(chan error), make(chan error, 10)
 		get := func(ctx context.Context) {
 			go func() {
@@ -80,6 +103,16 @@ func TestSharedInfoIsNeverOlderThanItsCaller(t *testing.T) {
 			}()
 			synctest.Wait()
 		}
+		for range 6 {
+			get(t.Context())
+		}
+		respond <- nil
+		require.NoError(t, <-results)
+		respond <- errNoLeader
+		for range 5 {
+			require.ErrorIs(t, <-results, errNoLeader)
+		}
+
 		impatient, cancel := context.WithCancel(t.Context())
 		get(t.Context())
 		get(impatient)
@@ -91,9 +124,72 @@ func TestSharedInfoIsNeverOlderThanItsCaller(t *testing.T) {
 		synctest.Wait()
 		cancel()
 		require.ErrorIs(t, <-results, context.Canceled)
-		respond <- errNoLeader
+		close(respond)
 		for range 5 {
-			require.ErrorIs(t, <-results, errNoLeader)
+			require.NoError(t, <-results)
 		}
 	})
+}
+
+// The request is an imitation whose first response is lost. Callers keep arriving faster than the
+// link responds, so the one that has waited longest never has time left for a request of its own.
+func TestLostSharedRequestFailsNoLaterCaller(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const roundTrip = 50 * time.Millisecond
+		var info sharedInfo
+		var requests, failed, late atomic.Int64
+		request := func(ctx context.Context) (jetstream.Stream, error) {
+			response := time.After(roundTrip)
+			if requests.Add(1) == 1 {
+				response = nil
+			}
+			select {
+			case <-response:
+				return nil, nil
+			case <-ctx.Done():
+				return nil, ctx.Err()
+			}
+		}
+		var wg sync.WaitGroup
+		for range 2000 {
+			wg.Go(func() {
+				ctx, cancel := context.WithTimeout(t.Context(), requestTimeout)
+				defer cancel()
+				began := time.Now()
+				if _, err := info.get(ctx, request); err != nil {
+					failed.Add(1)
+				} else if time.Since(began) > roundTrip*3/2 {
+					late.Add(1)
+				}
+			})
+			time.Sleep(roundTrip / 5)
+		}
+		wg.Wait()
+		require.EqualValues(t, 1, failed.Load())
+		require.Zero(t, late.Load())
+	})
+}
+
+func TestClosedConnectionEndsRequests(t *testing.T) {
+	t.Parallel()
+	nc := connectInProcess(t, &server.Options{})
+	_, err := nc.Subscribe("silent", func(*nats.Msg) { nc.Close() })
+	require.NoError(t, err)
+	ctx, cancel := context.WithTimeout(t.Context(), requestTimeout)
+	defer cancel()
+	_, err = newPipeline(nc).request(ctx, &nats.Msg{Subject: "silent"})
+	require.ErrorIs(t, err, nats.ErrConnectionClosed)
+}
+
+func TestPipelineKeepsTheOldRequestStyle(t *testing.T) {
+	t.Parallel()
+	allowed := &server.Permissions{Subscribe: &server.SubjectPermission{Allow: []string{"echo", "_INBOX.*"}}}
+	nc := connectInProcess(t, &server.Options{Users: []*server.User{{Username: "hub", Permissions: allowed}}},
+		nats.UserInfo("hub", ""), nats.UseOldRequestStyle())
+	_, err := nc.Subscribe("echo", func(m *nats.Msg) { _ = m.Respond(m.Data) })
+	require.NoError(t, err)
+	ctx, cancel := context.WithTimeout(t.Context(), requestTimeout)
+	defer cancel()
+	_, err = newPipeline(nc).request(ctx, &nats.Msg{Subject: "echo"})
+	require.NoError(t, err)
 }

@@ -7,7 +7,8 @@ import (
 	"fmt"
 	"reflect"
 	"strings"
-	"sync/atomic"
+	"sync"
+	"time"
 
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
@@ -124,35 +125,72 @@ func (b *Broker) info(ctx context.Context) (jetstream.Stream, error) {
 	return s, b.accept(s.CachedInfo())
 }
 
+// maxInfoDelay is the longest that a request for the stream's state waits for the previous one,
+// which may be slow or lost.
+const maxInfoDelay = 5 * time.Millisecond
+
 // sharedInfo lets concurrent callers share one request for the stream's state, which costs the
 // server several times as much as an append.
 type sharedInfo struct {
-	started atomic.Uint64 // the number of requests that have begun
-	running chan struct{} // held during a request; guards the fields below
+	mu     sync.Mutex
+	latest *infoCall // the last request that has begun, or nil
+	next   *infoCall // the request that callers can join, or nil
+}
 
-	number uint64 // of the request whose result follows
-	stream jetstream.Stream
-	err    error
+// An infoCall is a shared request. Its first caller sends it.
+type infoCall struct {
+	done      chan struct{} // closed when the fields below are set
+	stream    jetstream.Stream
+	err       error
+	abandoned bool // the first caller's context has ended, which is no result for the others
 }
 
 // get returns the result of a call of request that began after get was called.
 func (i *sharedInfo) get(ctx context.Context, request func(context.Context) (jetstream.Stream, error)) (jetstream.Stream, error) {
-	earlier := i.started.Load()
-	select {
-	case i.running <- struct{}{}:
-		defer func() { <-i.running }()
-	case <-ctx.Done():
-		return nil, ctx.Err()
+	for ctx.Err() == nil {
+		c, first := i.join()
+		if first {
+			i.begin()
+			c.stream, c.err = request(ctx)
+			c.abandoned = ctx.Err() != nil
+			close(c.done)
+			return c.stream, c.err
+		}
+		select {
+		case <-c.done:
+			if !c.abandoned {
+				return c.stream, c.err
+			}
+		case <-ctx.Done():
+		}
 	}
-	if i.number > earlier {
-		return i.stream, i.err
+	return nil, ctx.Err()
+}
+
+// join returns the next request and reports whether the caller is its first.
+func (i *sharedInfo) join() (c *infoCall, first bool) {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	if first = i.next == nil; first {
+		i.next = &infoCall{done: make(chan struct{})}
 	}
-	number := i.started.Add(1)
-	s, err := request(ctx)
-	if ctx.Err() == nil { // One caller's timeout is no result for the others.
-		i.number, i.stream, i.err = number, s, err
+	return i.next, first
+}
+
+// begin waits briefly for the previous request, and then closes the next one to further callers.
+func (i *sharedInfo) begin() {
+	i.mu.Lock()
+	previous := i.latest
+	i.mu.Unlock()
+	if previous != nil {
+		select {
+		case <-previous.done:
+		case <-time.After(maxInfoDelay):
+		}
 	}
-	return s, err
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	i.latest, i.next = i.next, nil
 }
 
 // accept records info unless a replica sent it. Replicas respond if there is no leader, and may

@@ -42,10 +42,10 @@ func (t *topic) openFeed() {
 }
 
 // followForWriter opens the feed of a topic without clients for Config.Linger, so that the writer
-// sees the entries of other hubs.
+// sees the entries of other hubs. Until a client attaches, the ring keeps only the newest record.
 func (t *topic) followForWriter() {
 	if t.feed == feedClosed && len(t.clients) == 0 {
-		t.closeAt = t.shard.now + t.shard.cfg.Linger
+		t.closeAt, t.writerOnly = t.shard.now+t.shard.cfg.Linger, true
 		t.openFeed()
 	}
 }

@@ -212,6 +212,26 @@ func TestWriterFollowsASharedTopic(t *testing.T) {
 	require.Zero(t, s.n.Stats().Topics)
 }
 
+// A feed for the writer must not take the budget of topics with clients, nor make a client miss
+// records that the broker still has.
+func TestWritersFeedKeepsNoHistory(t *testing.T) {
+	s, asks := conflicted(t, 2)
+	s.answer(asks[0], relay.Log{})
+	s.answer(s.ask(relay.Tail), logOf(3, 3))
+	one := s.n.Stats().RingBytes
+	for offset := uint64(4); offset <= 100; offset++ {
+		s.shard().Entry(0, "topic", entry(offset, epoch, offset, 0))
+	}
+	require.Equal(t, one, s.n.Stats().RingBytes)
+
+	s.n.Attach(0, 1, "topic", home.Cursor{Pos: at(50)})
+	answer := s.answer(s.ask(relay.Read), logOf(1, 100))[0].(*home.Answer)
+	require.Equal(t, home.Resumed, answer.Kind)
+	require.Len(t, answer.Records, 50)
+	s.shard().Entry(0, "topic", entry(101, epoch, 101, 0))
+	require.Equal(t, 101*one, s.n.Stats().RingBytes)
+}
+
 func TestTopicIsForgottenAfterAFailedOpen(t *testing.T) {
 	s := &script{t, relay.New(relay.Config{ID: "node"})}
 	s.n.Attach(0, 1, "topic", home.Cursor{})

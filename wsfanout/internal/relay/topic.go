@@ -34,6 +34,7 @@ type topic struct {
 	closeAt time.Duration   // when to close the feed; 0 while there are clients
 
 	feed          feedState
+	writerOnly    bool          // the feed was opened for the writer and has had no client since
 	reading       bool          // a read is in flight
 	readsStarted  uint64        // the number of reads started
 	lastGoodRead  uint64        // the value of readsStarted for the last successful read
@@ -55,7 +56,7 @@ type topic struct {
 	arrivals    []time.Duration // when each record was appended
 	bytes       int
 
-	partial bool                     // only the last entry was read; older ones may exist
+	partial bool                     // only the last entry was read or kept; older ones may exist
 	muted   map[home.ClientID]uint64 // the highest offset seen by each muted client (rewind.go)
 
 	writer  writer
@@ -89,7 +90,7 @@ func (n *Node) Attach(now time.Duration, id home.ClientID, name string, c home.C
 	s := n.ShardOf(name)
 	s.advanceClock(now)
 	t := s.topicOf(name)
-	t.closeAt = 0
+	t.closeAt, t.writerOnly = 0, false
 	t.clients[id] = &client{cursor: c, firstRead: t.readsStarted + 1}
 	t.waiting = append(t.waiting, id)
 	switch t.feed {
@@ -190,7 +191,10 @@ func (t *topic) append(recs []*home.Record) {
 	if t.shard.node.bytes.Add(int64(t.bytes-before)) > int64(t.shard.cfg.NodeBytes) {
 		limit = min(limit, t.bytes/2)
 	}
-	t.trim(func() bool { return t.bytes > limit })
+	t.trim(func() bool { return t.writerOnly || t.bytes > limit })
+	if t.writerOnly {
+		t.partial = t.base.Offset > 0
+	}
 }
 
 func (t *topic) trimAge() {

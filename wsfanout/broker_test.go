@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -156,5 +157,63 @@ func TestBurstOfEphemeralMessagesThroughBroker(t *testing.T) {
 		}
 		time.Sleep(2 * time.Second)
 		require.Len(t, ann.of(frame.Ephemeral), 100)
+	})
+}
+
+// stalledBroker imitates a broker whose Send hangs for the topic "stalled".
+type stalledBroker struct {
+	wsfanout.Broker
+	hung *atomic.Int64 // the bytes of the calls that have hung
+}
+
+func (b stalledBroker) Send(ctx context.Context, topic string, data []byte) error {
+	if topic == "stalled" {
+		b.hung.Add(int64(len(data)))
+		<-ctx.Done()
+	}
+	if err := ctx.Err(); err != nil {
+		return err
+	}
+	return b.Broker.Send(ctx, topic, data)
+}
+
+func TestHungSendDelaysNoOtherTopic(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		g, _ := simulatedGroup(t, wsfanout.Config{Broker: stalledBroker{wsfanouttest.NewBroker(), new(atomic.Int64)}}, "A")
+		ann := record(t, g.all[0], "ann")
+		send := func(topic string) {
+			_, err := g.all[0].hub.Publish(t.Context(), topic, nil, &wsfanout.PublishOptions{Ephemeral: true})
+			require.NoError(t, err)
+		}
+		send("elsewhere") // A fast Send says nothing about the next one.
+		synctest.Wait()
+		for range 50 {
+			send("stalled")
+			send("room")
+		}
+		time.Sleep(100 * time.Millisecond)
+		require.Len(t, ann.of(frame.Ephemeral), 50)
+	})
+}
+
+func TestEphemeralsForAStalledBrokerAreDropped(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		broker := stalledBroker{wsfanouttest.NewBroker(), new(atomic.Int64)}
+		g, _ := simulatedGroup(t, wsfanout.Config{Broker: broker}, "A")
+		ann, data := record(t, g.all[0], "ann"), make([]byte, 50_000)
+		send := func(topic string, data []byte) {
+			_, err := g.all[0].hub.Publish(t.Context(), topic, data, &wsfanout.PublishOptions{Ephemeral: true})
+			require.NoError(t, err)
+		}
+		for range 1000 {
+			send("stalled", data)
+		}
+		time.Sleep(time.Second)
+		require.InDelta(t, 32<<20, broker.hung.Load(), 1<<20)
+
+		time.Sleep(10 * time.Second)
+		send("room", nil)
+		synctest.Wait()
+		require.Len(t, ann.of(frame.Ephemeral), 1)
 	})
 }

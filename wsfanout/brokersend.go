@@ -12,8 +12,13 @@ import (
 const (
 	// maxSendBatch bounds a batch, so that a burst is sent by several goroutines.
 	maxSendBatch = 256
-	// fastSend is less than any round trip. A Send that succeeds within it only buffers.
-	fastSend = 10 * time.Microsecond
+	// slowSend is how long a batch may take before its other messages are sent concurrently. It
+	// matters for a Broker whose Send waits for a round trip, or hangs.
+	slowSend = 5 * time.Millisecond
+	// maxSendBacklog is the size of unfinished batches above which messages are dropped. Each
+	// message counts with its data and sendOverhead.
+	maxSendBacklog = 32 << 20
+	sendOverhead   = 256
 )
 
 // A brokerSender passes ephemeral messages and turns to Broker.Send. The messages that arrive until
@@ -24,12 +29,15 @@ type brokerSender struct {
 	log    *slog.Logger
 	tasks  *taskGroup
 
-	// buffers is set once a Send has been fast. Until then a batch has one message, so that no
-	// message waits for the round trip of another.
-	buffers atomic.Bool
+	mu      sync.Mutex
+	open    *sendBatch // the batch that messages can join, or nil
+	backlog int        // the size of all unfinished batches
+}
 
-	mu   sync.Mutex
-	open *[]outgoing // the batch that messages can join, or nil
+type sendBatch struct {
+	messages []outgoing
+	size     int
+	taken    atomic.Int32
 }
 
 type outgoing struct {
@@ -37,19 +45,32 @@ type outgoing struct {
 	data  []byte
 }
 
-// startLocked sends a message. The caller holds the mutex of a shard.
+// take passes each message to fn that no concurrent call has taken.
+func (b *sendBatch) take(fn func(outgoing)) {
+	for n := b.taken.Add(1); int(n) <= len(b.messages); n = b.taken.Add(1) {
+		fn(b.messages[n-1])
+	}
+}
+
+// startLocked sends a message, or drops it if the broker does not keep up. The caller holds the
+// mutex of a shard.
 func (s *brokerSender) startLocked(topic string, data []byte) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.open == nil || len(*s.open) == maxSendBatch || !s.buffers.Load() {
-		batch := new([]outgoing)
+	if s.backlog > maxSendBacklog {
+		return
+	}
+	if s.open == nil || len(s.open.messages) == maxSendBatch {
+		batch := new(sendBatch)
 		s.open = batch
 		s.tasks.spawnLocked(func(ctx context.Context) { s.send(ctx, batch) })
 	}
-	*s.open = append(*s.open, outgoing{topic, data})
+	s.open.messages = append(s.open.messages, outgoing{topic, data})
+	s.open.size += len(data) + sendOverhead
+	s.backlog += len(data) + sendOverhead
 }
 
-func (s *brokerSender) send(ctx context.Context, batch *[]outgoing) {
+func (s *brokerSender) send(ctx context.Context, batch *sendBatch) {
 	runtime.Gosched() // lets the publishers that are ready to run join the batch
 	s.mu.Lock()
 	if s.open == batch {
@@ -58,12 +79,32 @@ func (s *brokerSender) send(ctx context.Context, batch *[]outgoing) {
 	s.mu.Unlock()
 	ctx, cancel := context.WithTimeout(ctx, brokerTimeout)
 	defer cancel()
-	began := time.Now()
-	for _, m := range *batch {
-		if err := s.broker.Send(ctx, m.topic, m.data); err != nil {
-			s.log.Debug("ephemeral message not sent", "topic", m.topic, "error", err)
-		} else if !s.buffers.Load() && time.Since(began) < fastSend {
-			s.buffers.Store(true)
-		}
+	s.sendAll(ctx, batch)
+	s.mu.Lock()
+	s.backlog -= batch.size
+	s.mu.Unlock()
+}
+
+// sendAll sends the messages of a batch in order, and concurrently those left after slowSend.
+func (s *brokerSender) sendAll(ctx context.Context, batch *sendBatch) {
+	if len(batch.messages) == 1 {
+		s.sendOne(ctx, batch.messages[0])
+		return
+	}
+	var rest sync.WaitGroup
+	rest.Add(1)
+	slow := time.AfterFunc(slowSend, func() {
+		defer rest.Done()
+		batch.take(func(m outgoing) { rest.Go(func() { s.sendOne(ctx, m) }) })
+	})
+	batch.take(func(m outgoing) { s.sendOne(ctx, m) })
+	if !slow.Stop() {
+		rest.Wait()
+	}
+}
+
+func (s *brokerSender) sendOne(ctx context.Context, m outgoing) {
+	if err := s.broker.Send(ctx, m.topic, m.data); err != nil {
+		s.log.Debug("ephemeral message not sent", "topic", m.topic, "error", err)
 	}
 }

@@ -9,10 +9,12 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines/internal/bubble"
 	"github.com/nines-go/nines/wsfanout"
+	"github.com/nines-go/nines/wsfanout/internal/wire"
 	"github.com/nines-go/nines/wsfanout/wsfanouttest"
 )
 
@@ -21,6 +23,7 @@ const hop = 10 * time.Millisecond
 
 // A slowGroup is a cluster in a bubble whose links have a latency.
 type slowGroup struct {
+	net  *wsfanouttest.Network
 	hubs []*wsfanout.Hub
 	ids  []string
 	wg   sync.WaitGroup
@@ -53,23 +56,29 @@ func (s slowTransport) Post(ctx context.Context, to, topic string, payload []byt
 }
 
 func startSlowGroup(t *testing.T, n int) *slowGroup {
-	g := &slowGroup{last: map[[2]string]chan struct{}{}}
-	net := wsfanouttest.NewNetwork()
-	t.Cleanup(func() { g.wg.Wait(); net.Close() })
+	g := &slowGroup{net: wsfanouttest.NewNetwork(), last: map[[2]string]chan struct{}{}}
+	t.Cleanup(func() { g.wg.Wait(); g.net.Close() })
 	var all []*server
+	var at []*wsfanouttest.Transport
 	for i := range n {
-		tr := net.Join(string(rune('A' + i)))
-		hub, err := wsfanout.New(wsfanout.Config{Transport: slowTransport{tr, g}, Logger: slog.New(slog.DiscardHandler)})
-		require.NoError(t, err)
-		hub.SetPartitions(16)
-		g.hubs, g.ids, all = append(g.hubs, hub), append(g.ids, tr.ID()), append(all, &server{hub: hub})
+		at = append(at, g.net.Join(string(rune('A'+i))))
 	}
-	for _, hub := range g.hubs {
-		g.wg.Go(func() { _ = hub.Run(t.Context()) })
+	for _, tr := range at {
+		hub := g.run(t, tr, wire.Newest)
+		g.hubs, g.ids, all = append(g.hubs, hub), append(g.ids, tr.ID()), append(all, &server{hub: hub})
 	}
 	settled(t, all...)
 	time.Sleep(time.Second) // for a tick
 	return g
+}
+
+func (g *slowGroup) run(t *testing.T, tr *wsfanouttest.Transport, format wire.Version) *wsfanout.Hub {
+	hub, err := wsfanout.New(wsfanout.Config{Transport: slowTransport{tr, g}, Logger: slog.New(slog.DiscardHandler)})
+	require.NoError(t, err)
+	hub.SetPartitions(16)
+	hub.SetWire(format)
+	g.wg.Go(func() { _ = hub.Run(t.Context()) })
+	return hub
 }
 
 // slowDown adds to the latency of one link, and restores that of all others.
@@ -191,4 +200,57 @@ func TestStalledLinkHoldsPublishersBack(t *testing.T) {
 			sub.Close()
 		}
 	})
+}
+
+// Hubs of every format join and then leave or crash, while replicas acknowledge publishes that
+// their leaders have not committed. Each subscriber gets every message once and in order.
+func TestFormatsComeAndGoUnderLoad(t *testing.T) {
+	for _, n := range []int{2, 3, many(4, 12)} {
+		bubble.Test(t, func(t *testing.T) {
+			g, ctx := startSlowGroup(t, n), t.Context()
+			g.slowDown(0, 1, 5*hop)
+			stop := make(chan struct{})
+			var load sync.WaitGroup
+			for k := range 24 {
+				topic := fmt.Sprint("user/", k)
+				sub, err := g.hubs[k/n%n].Subscribe(ctx, topic, nil)
+				require.NoError(t, err)
+				load.Go(func() {
+					defer sub.Close()
+					for i := 0; ; i++ {
+						select {
+						case <-stop:
+							return
+						case <-time.After(hop):
+						}
+						at, err := g.hubs[k%n].Publish(ctx, topic, fmt.Append(nil, i), nil)
+						if !assert.NoError(t, err) {
+							return
+						}
+						e, err := sub.Next(ctx)
+						if !assert.NoError(t, err) || !assert.Equal(t, fmt.Sprint(i, at.Offset), fmt.Sprint(string(e.Data), " ", e.Position.Offset), "gap %q", e.Gap) {
+							return
+						}
+					}
+				})
+			}
+			for format := wire.V1; format <= wire.Newest; format++ {
+				for _, crash := range []bool{false, true} {
+					tr := g.net.Join("Z")
+					hub := g.run(t, tr, format)
+					time.Sleep(2 * time.Second)
+					if crash {
+						g.net.Kill(tr)
+					} else {
+						require.NoError(t, hub.Shutdown(ctx))
+						time.Sleep(hop)
+						g.net.Leave(tr)
+					}
+					time.Sleep(2 * time.Second)
+				}
+			}
+			close(stop)
+			load.Wait()
+		})
+	}
 }

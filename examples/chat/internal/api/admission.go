@@ -2,6 +2,7 @@ package api
 
 import (
 	"cmp"
+	"maps"
 	"net/http"
 	"slices"
 	"sync"
@@ -11,7 +12,7 @@ import (
 const (
 	// admissionWait is how long a client's only request waits for a place on a full server.
 	admissionWait = 200 * time.Millisecond
-	// For crowdedTime after such a wait, one client gets only one in crowdedShare of the places.
+	// For crowdedTime after such a wait, a busy client gets only one in crowdedShare of the places.
 	crowdedTime  = 10 * time.Second
 	crowdedShare = 8
 )
@@ -26,6 +27,8 @@ type admission struct {
 	clients  map[string]int  // requests in flight or waiting, by client
 	waiting  []chan struct{} // closed to hand over a place
 	crowded  time.Time       // when a client's only request last found no place
+
+	busy map[string]time.Time // when a client was last refused while it had more than its share
 }
 
 // enter reports whether a request of the client may be served. If so, leave must follow.
@@ -33,7 +36,11 @@ func (a *admission) enter(client string, limit int, wait time.Duration) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	full := a.inFlight >= limit
-	if held := a.clients[client]; held > 0 && (full || held >= limit/crowdedShare && time.Since(a.crowded) < crowdedTime) {
+	held, share := a.clients[client], max(limit/crowdedShare, 1)
+	if held > 0 && full || held >= share && isRecent(a.crowded) && isRecent(a.busy[client]) {
+		if held > share {
+			a.markBusyLocked(client)
+		}
 		return false
 	}
 	if full {
@@ -63,6 +70,18 @@ func (a *admission) enter(client string, limit int, wait time.Duration) bool {
 		a.forgetLocked(client)
 	}
 	return i < 0
+}
+
+func isRecent(t time.Time) bool { return time.Since(t) < crowdedTime }
+
+func (a *admission) markBusyLocked(client string) {
+	if a.busy == nil {
+		a.busy = map[string]time.Time{}
+	}
+	if a.busy[client].IsZero() {
+		maps.DeleteFunc(a.busy, func(_ string, at time.Time) bool { return !isRecent(at) })
+	}
+	a.busy[client] = time.Now()
 }
 
 func (a *admission) leave(client string, limit int) {

@@ -53,7 +53,9 @@ func TestBusyClientGetsFewPlacesWhileItCrowdsOthers(t *testing.T) {
 		}
 		require.Equal(t, limit, places("busy", func() {}))
 		require.Equal(t, limit, places("busy", func() { require.False(t, a.enter("other", limit, time.Second)) }))
-		require.Equal(t, 2, places("busy", func() { require.Equal(t, 2, places("other", func() {})) }))
+		require.Equal(t, 2, places("busy", func() {
+			require.Equal(t, limit-2, places("other", func() {}), "a browser makes several requests at once")
+		}))
 		time.Sleep(10 * time.Second)
 		require.Equal(t, limit, places("busy", func() {}))
 	})

@@ -49,7 +49,8 @@
 // MaxRequests requests and MaxSockets sockets at once. Further ones get 503 with Retry-After, as
 // does a request that finds no free database connection within QueryTimeout. On a full server, a
 // client that has no other request there waits up to 200 ms for the next free place. For ten
-// seconds after that, one client gets at most an eighth of the places.
+// seconds after that, a client that was refused while it had more than an eighth of the places
+// gets at most an eighth.
 //
 // A user has at most 20 sessions, and a new one ends the oldest. A user can create 20 of the 500
 // rooms, and can send each server ten messages or files a second, in bursts of fifty. In a minute,

@@ -74,7 +74,7 @@ func publicAddr(addr string) string {
 // nil with Only. Closing them ends the use of the table.
 func (p *sqlPaths) open(cluster string, adv advertised, log *slog.Logger, ln net.Listener, pc net.PacketConn) (net.Listener, net.PacketConn) {
 	cfg := sqllink.Config{
-		DB: p.cfg.DB, Cluster: cluster, Logger: log, MayOpen: p.mayRead,
+		DB: p.cfg.DB, Cluster: cluster, Logger: log, MayOpen: p.mayRead, Runs: p.runs,
 		StallAfter:     p.roster.cfg.Ping,
 		Addr:           (&net.TCPAddr{IP: adv.IP, Port: adv.Port}).AddrPort(),
 		BytesPerSecond: cmp.Or(p.cfg.MaxBytesPerSecond, defaultLinkBudget),
@@ -103,6 +103,19 @@ func (p *sqlPaths) mayRead(to netip.AddrPort) bool {
 		return false
 	}
 	return newest.Info == nil || newest.Info.SQLLinks || !newest.InView
+}
+
+// runs reports whether a process outside the view has recently renewed a row with the given address.
+func (p *sqlPaths) runs(at netip.AddrPort) bool {
+	addr, now := at.String(), time.Now()
+	p.roster.mu.Lock()
+	defer p.roster.mu.Unlock()
+	for _, o := range p.roster.rows.outsiders {
+		if o.running(now) && o.entry.addr(DefaultPort) == addr {
+			return true
+		}
+	}
+	return false
 }
 
 // serves reports whether the link to a member may use the table. It is false for a nil receiver.

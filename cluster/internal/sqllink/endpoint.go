@@ -49,6 +49,9 @@ type Config struct {
 
 	// MayOpen reports whether it is worth opening a channel to an address.
 	MayOpen func(to netip.AddrPort) bool
+	// Runs reports whether the process at an address is known to run although it does not respond.
+	// It may be nil.
+	Runs func(at netip.AddrPort) bool
 }
 
 // Endpoint is one process's access to the table. It is safe for concurrent use.
@@ -165,7 +168,7 @@ func (e *Endpoint) hurried() bool {
 // is never refused.
 func (e *Endpoint) Dial(ctx context.Context, to netip.AddrPort) (net.Conn, error) {
 	for {
-		mayOpen := e.cfg.MayOpen(canonical(to))
+		mayOpen := e.mayOpen(canonical(to))
 		e.mu.Lock()
 		c, err := e.channelToLocked(to, mayOpen)
 		if err == nil && c.responsive(time.Now()) && !e.stalledLocked(time.Now()) {
@@ -199,7 +202,7 @@ func (e *Endpoint) Dial(ctx context.Context, to netip.AddrPort) (net.Conn, error
 func (e *Endpoint) Send(b []byte, to netip.AddrPort) { e.send(b, to, false) }
 
 func (e *Endpoint) send(b []byte, to netip.AddrPort, urgent bool) {
-	mayOpen := e.cfg.MayOpen(canonical(to))
+	mayOpen := e.mayOpen(canonical(to))
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	c, err := e.channelToLocked(to, mayOpen)
@@ -223,6 +226,14 @@ func (e *Endpoint) Connected(to netip.AddrPort) bool {
 	return false
 }
 
+// mayOpen reports whether it is worth opening a channel to a process. The caller must not hold e.mu.
+func (e *Endpoint) mayOpen(to netip.AddrPort) bool {
+	e.mu.Lock()
+	paused := time.Now().Before(e.silent[to].retryAt)
+	e.mu.Unlock()
+	return e.cfg.MayOpen(to) && (!paused || e.cfg.Runs != nil && e.cfg.Runs(to))
+}
+
 // channelToLocked returns the newest channel to a process, and opens one if there is none. An older
 // one may belong to an earlier process at that address.
 func (e *Endpoint) channelToLocked(to netip.AddrPort, mayOpen bool) (*channel, error) {
@@ -242,8 +253,6 @@ func (e *Endpoint) channelToLocked(to netip.AddrPort, mayOpen bool) (*channel, e
 		return newest, nil
 	case !mayOpen || to == e.cfg.Addr:
 		return nil, errors.New("no other process at that address reads the table of links")
-	case now.Before(e.silent[to].retryAt):
-		return nil, errNoAck
 	case e.suspendedLocked(now):
 		return nil, errSuspended
 	case len(e.channels) >= maxChannels || opening >= maxChannels/2: // leave room for incoming ones

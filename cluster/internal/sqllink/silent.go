@@ -12,7 +12,8 @@ const maxOpeningPause = time.Minute
 // silentPeers spaces out the attempts to open channels to processes without a port that do not
 // respond. Discovery lists a crashed one for half an hour, and each attempt adds rows to the table
 // and a cursor to every poll. No other process ever gets its address, and if it was only paused or
-// without the database, it opens a channel itself when it returns.
+// without the database, it opens a channel itself when it returns. Two running processes can be
+// silent to each other, for example on two masters, so Config.Runs overrides a pause.
 type silentPeers map[netip.AddrPort]silence
 
 type silence struct {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/nines-go/nines/cluster"
 	"github.com/nines-go/nines/internal/lab"
+	"github.com/nines-go/nines/internal/migrate"
 )
 
 // countingDB counts the statements that carry messages.
@@ -67,13 +68,54 @@ func TestSilentProcessIsDialedRarelyAndReturnsPromptly(t *testing.T) {
 		nodes := g.start("a", "b")
 		a, b := nodes[0], nodes[1]
 		b.db.down.Store(true)
+		g.net.FailDiscovery(errDown) // a row that advances proves that the process runs
 		time.Sleep(26 * time.Second)
 		before := a.Stats().SQLBytes
 		time.Sleep(9 * time.Second)
 		require.Equal(g.t, before, a.Stats().SQLBytes)
 		b.db.down.Store(false)
+		g.net.FailDiscovery(nil)
 		began := time.Now()
 		g.await(true, a, b)
 		require.Less(g.t, time.Since(began), 3*time.Second)
+	})
+}
+
+// strayDB imitates a failover in which one node keeps writing to the old master.
+type strayDB struct {
+	cluster.DB
+	old   cluster.DB
+	stray atomic.Bool
+}
+
+func (db *strayDB) current() cluster.DB {
+	if db.stray.Load() {
+		return db.old
+	}
+	return db.DB
+}
+
+func (db *strayDB) ExecContext(ctx context.Context, query string, args ...any) (sql.Result, error) {
+	return db.current().ExecContext(ctx, query, args...)
+}
+
+func (db *strayDB) QueryContext(ctx context.Context, query string, args ...any) (*sql.Rows, error) {
+	return db.current().QueryContext(ctx, query, args...)
+}
+
+// Neither node sees an outage, so each takes the other for a process that has crashed.
+func TestProcessesThatWereSilentToEachOtherMeetPromptly(t *testing.T) {
+	simulate(t, cluster.SQLLinks{Only: true}, func(g *group, master named) {
+		driver, dsn := lab.SQLite(g.t)
+		db := &strayDB{DB: master, old: open(g.t, driver, dsn+"&_pragma=synchronous(off)")}
+		require.NoError(g.t, migrate.Apply(g.t.Context(), db.old, "cluster_links", cluster.SQLLinksMigrations()))
+		a, b := g.add("a", nil), g.add("b", func(c *cluster.Config) { c.SQLLinks.DB = db })
+		g.await(true, a, b)
+		db.stray.Store(true)
+		time.Sleep(28 * time.Second)
+		db.stray.Store(false)
+		began := time.Now()
+		g.await(true, a, b)
+		require.Less(g.t, time.Since(began), 6*time.Second)
 	})
 }

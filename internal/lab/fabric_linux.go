@@ -119,7 +119,15 @@ func (f *Fabric) Dial(ctx context.Context, i int, addr string) (net.Conn, error)
 	return inNamespace(f.host(i), func(leave func()) (net.Conn, error) {
 		var d net.Dialer
 		if _, err := netip.ParseAddrPort(addr); err == nil { // it needs only one socket
-			d.Control = func(string, string, syscall.RawConn) error { leave(); return nil }
+			left := false
+			d.Control = func(string, string, syscall.RawConn) error {
+				if left { // package net tries again if it finds no port, and would do so outside the fabric
+					return syscall.EADDRNOTAVAIL
+				}
+				left = true
+				leave()
+				return nil
+			}
 		}
 		return d.DialContext(ctx, "tcp4", addr)
 	})

@@ -9,6 +9,7 @@ import (
 	"context"
 	"reflect"
 	"sync"
+	"time"
 )
 
 // Detach returns a context with the values of ctx that stays valid after the handler has returned
@@ -16,30 +17,31 @@ import (
 // it.
 //
 // Contexts cannot list their values, so Detach inspects the standard library's types by reflection.
-// It treats everything that it does not recognize as pooled.
+// It treats everything that it does not recognize as pooled. The result holds only the keys and
+// values, because the request's contexts would add a tenth to the heap of an idle socket.
 func Detach(ctx context.Context) (detached context.Context, obstacle string) {
-	detached = context.WithoutCancel(ctx)
+	var found values
 	for v := reflect.ValueOf(ctx); ; {
 		name, parent := typeName(v.Type()), "Context"
 		v = reflect.Indirect(v)
 		switch name {
 		case "context.backgroundCtx", "context.todoCtx":
-			return detached, ""
+			return &found, ""
 		case "context.cancelCtx", "context.timerCtx", "os/signal.signalCtx":
 		case "context.withoutCancelCtx":
 			parent = "c"
 		case "context.valueCtx":
-			val := v.FieldByName("val")
-			if val.Kind() != reflect.Interface {
+			key, val := v.FieldByName("key"), v.FieldByName("val")
+			if key.Kind() != reflect.Interface || val.Kind() != reflect.Interface || !v.CanAddr() {
 				return nil, name
 			}
-			if val = val.Elem(); !lasting(val) {
-				pooled, clone := cloneRoute(val)
-				if clone == nil {
-					return nil, val.Type().String()
+			e := entry{read(key), read(val)}
+			if !lasting(val) {
+				if e.val = cloneRoute(e.val); e.val == nil {
+					return nil, val.Elem().Type().String()
 				}
-				detached = &replaced{detached, pooled, clone}
 			}
+			found = append(found, e)
 		default:
 			return nil, name
 		}
@@ -48,6 +50,32 @@ func Detach(ctx context.Context) (detached context.Context, obstacle string) {
 		}
 		v = v.Elem()
 	}
+}
+
+// read returns the value of an addressable field, even if the field is not exported.
+func read(field reflect.Value) any {
+	return reflect.NewAt(field.Type(), field.Addr().UnsafePointer()).Elem().Interface()
+}
+
+// values is a context that is never canceled. The first entry for a key counts.
+type values []entry
+
+type entry struct{ key, val any }
+
+func (values) Deadline() (deadline time.Time, ok bool) { return }
+func (values) Done() <-chan struct{}                   { return nil }
+func (values) Err() error                              { return nil }
+
+// String omits the values, which may be secret.
+func (values) String() string { return "wsfanout request values" }
+
+func (c values) Value(key any) any {
+	for _, e := range c {
+		if e.key == key {
+			return e.val
+		}
+	}
+	return nil
 }
 
 // typeName returns the full name of t, or of the type that t points to.
@@ -96,31 +124,18 @@ func lasting(v reflect.Value) bool {
 	return true
 }
 
-// cloneRoute returns v and a copy of it if v is the routing context that chi adds to every request.
-// Older versions of chi have no Clone method.
-func cloneRoute(v reflect.Value) (pooled, clone any) {
+// cloneRoute returns a copy of val if it is the routing context that chi adds to every request, and
+// otherwise nil. Older versions of chi have no Clone method.
+func cloneRoute(val any) any {
+	v := reflect.ValueOf(val)
 	if v.Kind() != reflect.Pointer || typeName(v.Type()) != "github.com/go-chi/chi/v5.Context" {
-		return nil, nil
+		return nil
 	}
-	v = reflect.NewAt(v.Type().Elem(), v.UnsafePointer()) // v was read from an unexported field
 	method := v.MethodByName("Clone")
 	if !method.IsValid() {
-		return nil, nil
+		return nil
 	}
-	return v.Interface(), method.Call(nil)[0].Interface()
-}
-
-// replaced is a context in which one pointer is replaced with another.
-type replaced struct {
-	context.Context
-	pooled, clone any
-}
-
-func (c *replaced) Value(key any) any {
-	if v := c.Context.Value(key); v != c.pooled {
-		return v
-	}
-	return c.clone
+	return method.Call(nil)[0].Interface()
 }
 
 // Borrow returns a context that is never canceled and has the values of ctx until release is

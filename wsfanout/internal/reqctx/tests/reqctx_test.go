@@ -2,8 +2,11 @@ package tests_test
 
 import (
 	"context"
+	"reflect"
+	"runtime"
 	"testing"
 	"time"
+	"weak"
 
 	"github.com/stretchr/testify/require"
 
@@ -36,4 +39,25 @@ func TestDetachRefusesUnknownPointers(t *testing.T) {
 	detached, obstacle := reqctx.Detach(context.WithValue(t.Context(), key{}, &route{}))
 	require.Nil(t, detached)
 	require.Equal(t, "*tests_test.route", obstacle)
+}
+
+func TestDetachKeepsTheValuesAndReleasesTheRequest(t *testing.T) {
+	type key string
+	request, cancel := context.WithCancel(context.WithValue(context.Background(), key("user"), "outer"))
+	ctx := context.WithValue(context.WithValue(request, key("user"), "inner"), key("none"), nil)
+	ctx, stop := context.WithTimeout(context.WithValue(ctx, key("tenant"), 7), time.Hour)
+	detached, _ := reqctx.Detach(ctx)
+	stop()
+	cancel()
+	alive := weak.Make((*byte)(reflect.ValueOf(request).UnsafePointer()))
+	runtime.GC()
+	require.True(t, alive.Value() == nil, "the request's context is still in memory")
+
+	require.Equal(t, "inner", detached.Value(key("user")))
+	require.Equal(t, 7, detached.Value(key("tenant")))
+	require.Nil(t, detached.Value(key("none")))
+	require.Nil(t, detached.Value([]int{}))
+	require.NoError(t, context.Cause(detached))
+	_, hasDeadline := detached.Deadline()
+	require.False(t, hasDeadline)
 }

@@ -117,7 +117,11 @@ func (a *arbiter) evaluateLocked(now time.Time) *verdict {
 		return last
 	}
 	v := &verdict{census: a.evidence.censusLocked(now, a.served), epoch: last.epoch}
-	c, own := &v.census, a.ownReportLocked()
+	c := &v.census
+	own, refused := a.ownReportLocked()
+	if refused && c.cutOff > 0 {
+		c.silent-- // the members that are cut off probably share the fault, so a tie is enough
+	}
 	own.Apart = serving.NewSet(c.apart, serving.MaxApart)
 	result := serving.Decide(append(slices.Clip(c.running), serving.Process{ID: a.roster.id, Report: own}), c.silent)
 	v.group = result.Group
@@ -146,17 +150,18 @@ func (a *arbiter) evaluateLocked(now time.Time) *verdict {
 	return v
 }
 
-// ownReportLocked returns this node's report, without its links.
-func (a *arbiter) ownReportLocked() serving.Report {
-	r := serving.Report{Worker: a.cfg.WorkerOnly, Checked: len(a.checks) > 0}
+// ownReportLocked returns this node's report, without its links, and serving.Health.Refused.
+func (a *arbiter) ownReportLocked() (r serving.Report, refused bool) {
+	r = serving.Report{Worker: a.cfg.WorkerOnly, Checked: len(a.checks) > 0}
 	r.Unable = a.wasUnable || a.roster.self.Draining
 	var faults, recent []string
 	for _, c := range a.checks {
 		h := c.Health()
 		r.Unable, faults, recent = r.Unable || h.Unable, append(faults, h.Faults...), append(recent, h.Recent...)
+		refused = refused || h.Refused
 	}
 	r.Faults, r.Recent = serving.NewSet(faults, serving.MaxFaults), serving.NewSet(recent, serving.MaxFaults)
-	return r
+	return r, refused
 }
 
 // grantAuthorityLocked sets the authority of v, and starts a new epoch if others may have relied on

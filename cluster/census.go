@@ -32,6 +32,7 @@ type census struct {
 	unknown int  // processes that may be running, but of which there is no usable report
 	oldest  bool // no such process is older than all linked ones
 	silent  int  // the argument of serving.Decide
+	cutOff  int  // the part of silent that is outside the view
 
 	missing bool // some process without a link runs or may run
 	awaited bool // such a process may have authority, and waiting will tell
@@ -96,10 +97,11 @@ func (t *censusTaker) addMember(m membership.Member) {
 	}
 	report.Unable = report.Unable || m.State == FateDraining
 	h, separated := t.heard[m.ID], t.separated(m)
+	outdated := m.Unresponsive() >= t.timeouts.Query // a new report would not have arrived
 	if separated && h.report != nil {
-		report = *h.report
+		report, outdated = *h.report, h.frozen(t.now)
 	}
-	if m.Excused || separated && h.frozen(t.now) {
+	if m.Excused || outdated {
 		report = t.withOwnFaults(report)
 	}
 	t.running = append(t.running, serving.Process{ID: m.ID, Report: report})
@@ -119,8 +121,8 @@ func (t *censusTaker) addMember(m membership.Member) {
 	}
 }
 
-// withOwnFaults adjusts a report that cannot be renewed without the database. Its process probably
-// shares the failures that this node has had since, so the old report must not make it look better.
+// withOwnFaults adjusts a report that cannot be renewed. Its process may share the failures that
+// this node has had since, so the old report must not make it look better.
 func (t *censusTaker) withOwnFaults(report serving.Report) serving.Report {
 	if own := t.roster.self.Serving; own.Recent != "" {
 		report.Faults, report.Recent = own.Faults, own.Recent
@@ -161,7 +163,7 @@ func (t *censusTaker) addOutsider(id string, m membership.Member) {
 	case age < reportValidity && h.report != nil:
 		if h.frozen(t.now) {
 			report = t.withOwnFaults(report)
-			t.silent++
+			t.silent, t.cutOff = t.silent+1, t.cutOff+1
 		}
 		t.running, t.apart = append(t.running, serving.Process{ID: id, Report: report}), append(t.apart, id)
 		t.missing, t.awaited = true, t.awaited || !report.Passive
@@ -246,7 +248,7 @@ func (t *censusTaker) addLost(m membership.Member) {
 	case !absent:
 		t.addUnknown(m.ID)
 		if !m.Dead {
-			t.silent++
+			t.silent, t.cutOff = t.silent+1, t.cutOff+1
 		}
 	case !m.Dead && t.table != nil:
 		t.missing = true // it may regain the database before its links

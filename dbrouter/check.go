@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"slices"
 	"strings"
 	"time"
@@ -39,7 +40,8 @@ func (r *Router) Check(ctx context.Context) error {
 	}
 	m := t.master.stats()
 	if !m.Healthy || m.Standby {
-		return fail(fmt.Errorf("master %q: %s", m.Address, cmp.Or(m.LastError, "it must pass another probe")),
+		text := fmt.Sprintf("master %q: %s", m.Address, cmp.Or(m.LastError, "it must pass another probe"))
+		return fail(&sourceError{text, t.master.networkError()},
 			"start the database, or set DataSource to the server that accepts writes and reload")
 	}
 	var errs []error
@@ -157,4 +159,15 @@ func (r *Router) logProblems(t *topology, s *source) {
 		}
 	}
 	s.loggedProblems = problems
+}
+
+// networkError returns the network error of the last probe, or nil. Readiness reads from it whether
+// the server's host responds.
+func (s *source) networkError() error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if err, ok := errors.AsType[*net.OpError](s.state.err); ok {
+		return err
+	}
+	return nil
 }

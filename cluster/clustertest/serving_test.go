@@ -4,8 +4,10 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"net"
 	"strings"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
@@ -26,6 +28,7 @@ type site struct {
 	cache   *cache.Cache[int64]
 	elector *election.Elector
 	failing atomic.Bool
+	failure error // the check's result while failing is set
 	crash   func()
 }
 
@@ -44,7 +47,7 @@ func withSites(t *testing.T, fn func(t *testing.T, s *sites)) {
 
 // start starts a site and gives it time to join. edit may be nil.
 func (s *sites) start(host string, edit func(*cluster.Config, *site)) *site {
-	t, cfg, x := s.t, s.net.Config(host), &site{}
+	t, cfg, x := s.t, s.net.Config(host), &site{failure: errors.New("down")}
 	if edit != nil {
 		edit(&cfg, x)
 	}
@@ -53,7 +56,7 @@ func (s *sites) start(host string, edit func(*cluster.Config, *site)) *site {
 	require.NoError(t, err)
 	x.monitor = readiness.NewMonitor(x.Node, []readiness.Check{{Name: "db", Run: func(context.Context) error {
 		if x.failing.Load() {
-			return errors.New("down")
+			return x.failure
 		}
 		return nil
 	}}}, slog.Default())
@@ -228,6 +231,72 @@ func TestSharedOutageDuringAPartitionKeepsTheVerdict(t *testing.T) {
 		}
 		require.NoError(t, s.revoke(a, a, b, c))
 	})
+}
+
+// outage makes discovery and the check of each site fail.
+func (s *sites) outage(all ...*site) {
+	s.net.FailDiscovery(errors.New("away"))
+	for _, x := range all {
+		x.failing.Store(true)
+		x.monitor.Probe(s.t.Context())
+	}
+}
+
+func TestOldReportOfACutOffMemberDoesNotOutclassTheOthers(t *testing.T) {
+	for name, fault := range map[string]func(*clustertest.Network){
+		"partition":   func(n *clustertest.Network) { n.Partition([]string{"c"}) },
+		"without TCP": func(n *clustertest.Network) { n.DropTCP("c") },
+	} {
+		t.Run(name, func(t *testing.T) {
+			withSites(t, func(t *testing.T, s *sites) {
+				a, b, c := s.start("a", nil), s.start("b", nil), s.start("c", nil)
+				time.Sleep(5 * time.Second)
+				fault(s.net)
+				s.outage(a, b, c)
+				for range 100 {
+					s.requireReady(100*time.Millisecond, "ab", a, b)
+				}
+			})
+		})
+	}
+}
+
+// A node that reaches neither its peer nor the database cannot tell who is at fault, unless the
+// database's host responds.
+func TestSplitPairKeepsANodeIfTheDatabaseRefusesConnections(t *testing.T) {
+	refusedBy := func(ip string) func(*cluster.Config, *site) {
+		return func(_ *cluster.Config, x *site) {
+			x.failure = &net.OpError{Op: "dial", Addr: &net.TCPAddr{IP: net.ParseIP(ip)}, Err: syscall.ECONNREFUSED}
+		}
+	}
+	for name, fault := range map[string]func(*clustertest.Network){
+		"partition":     func(n *clustertest.Network) { n.Partition([]string{"a"}) },
+		"one way":       func(n *clustertest.Network) { n.CutOneWay("a", "b") },
+		"the other way": func(n *clustertest.Network) { n.CutOneWay("b", "a") },
+		"without TCP":   func(n *clustertest.Network) { n.DropTCP("b") },
+	} {
+		t.Run(name, func(t *testing.T) {
+			withSites(t, func(t *testing.T, s *sites) {
+				a, b := s.start("a", refusedBy("192.0.2.9")), s.start("b", refusedBy("192.0.2.9"))
+				time.Sleep(5 * time.Second)
+				fault(s.net)
+				s.outage(a, b)
+				for range 100 {
+					s.requireReady(100*time.Millisecond, "a", a)
+				}
+			})
+		})
+	}
+	for name, edit := range map[string]func(*cluster.Config, *site){"timeout": nil, "local proxy": refusedBy("127.0.0.1")} {
+		t.Run(name, func(t *testing.T) {
+			withSites(t, func(t *testing.T, s *sites) {
+				a, _ := s.start("a", edit), s.start("b", nil)
+				s.net.Partition([]string{"a"})
+				s.outage(a)
+				s.requireReady(5*time.Second, "", a)
+			})
+		})
+	}
 }
 
 func TestSomeNodeIsReadyWhileALeaveDecidesAPartition(t *testing.T) {

@@ -184,6 +184,7 @@ func (m *Monitor) Health() (h serving.Health) {
 			h.Unable = true
 		default:
 			h.Faults, h.Recent = append(h.Faults, c.Name), append(h.Recent, c.Name)
+			h.Refused = h.Refused || s.refused
 			lasting = lasting || time.Since(s.since) >= noticeTime
 		}
 	}

@@ -5,8 +5,10 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"net"
 	"runtime/debug"
 	"sync"
+	"syscall"
 	"time"
 
 	"github.com/nines-go/nines/internal/health"
@@ -29,13 +31,14 @@ type runner struct {
 
 // state is the latest result of a check.
 type state struct {
-	err    error
-	effect Effect    // Required until the check has passed once
-	since  time.Time // when it began to fail or to pass
+	err     error
+	effect  Effect    // Required until the check has passed once
+	since   time.Time // when it began to fail or to pass
+	refused bool      // another host has refused a connection since it began to fail
 }
 
 func newRunner(c Check, log *slog.Logger) *runner {
-	r := &runner{Check: c, log: log, latest: state{errNoResult, Required, time.Now()}}
+	r := &runner{Check: c, log: log, latest: state{err: errNoResult, effect: Required, since: time.Now()}}
 	if c.Run == nil {
 		r.latest = state{effect: Advisory}
 	}
@@ -99,9 +102,21 @@ func (r *runner) finish(began time.Time, err error, abandoned int) {
 	if s.err = err; health.Ready(err) {
 		s.effect = r.Effect
 	}
+	s.refused = !health.Ready(err) && (s.refused || refusedByAnotherHost(err))
 	r.abandoned += abandoned
 	close(r.done)
 	r.done = nil
+}
+
+// refusedByAnotherHost reports whether err is a refused connection. A refusal on this host, as by a
+// local proxy, says nothing about the network.
+func refusedByAnotherHost(err error) bool {
+	dial, ok := errors.AsType[*net.OpError](err)
+	if !ok || !errors.Is(dial, syscall.ECONNREFUSED) {
+		return false
+	}
+	addr, ok := dial.Addr.(*net.TCPAddr)
+	return ok && addr != nil && addr.IP != nil && !addr.IP.IsLoopback() && !addr.IP.IsUnspecified()
 }
 
 // Safely calls fn, which is code of the application, and turns a panic into an error. Monitoring

@@ -40,6 +40,9 @@ type Checks interface {
 type Health struct {
 	Unable         bool
 	Faults, Recent []string
+	// Refused is set if another host has refused a connection of a failing check. The node's network
+	// then works, and its peers probably share the fault.
+	Refused bool
 }
 
 // A Table is a cluster.Discovery through which nodes that have no link can exchange their reports.

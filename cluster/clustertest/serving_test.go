@@ -284,6 +284,9 @@ func TestSplitPairKeepsANodeIfTheDatabaseRefusesConnections(t *testing.T) {
 				for range 100 {
 					s.requireReady(100*time.Millisecond, "a", a)
 				}
+				if name == "partition" { // only a may be refused
+					s.requireReady(time.Minute, "", a)
+				}
 			})
 		})
 	}

@@ -28,6 +28,9 @@ const (
 	// recoveryTime is how long peers get to notice the end of a fault that they share. The first
 	// node to notice would otherwise seem better than the others, and receive all requests.
 	recoveryTime = 3 * time.Second
+	// restartTime is how long a refused connection counts as a restart that the peers see too. A
+	// firewall or an outdated address causes refusals as well, so the benefit of the doubt must end.
+	restartTime = time.Minute
 	// refreshInterval is how often the checks run while other nodes depend on their results.
 	refreshInterval = time.Second
 )
@@ -184,7 +187,7 @@ func (m *Monitor) Health() (h serving.Health) {
 			h.Unable = true
 		default:
 			h.Faults, h.Recent = append(h.Faults, c.Name), append(h.Recent, c.Name)
-			h.Refused = h.Refused || s.refused
+			h.Refused = h.Refused || s.refused && time.Since(s.since) < restartTime
 			lasting = lasting || time.Since(s.since) >= noticeTime
 		}
 	}

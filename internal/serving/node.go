@@ -40,8 +40,8 @@ type Checks interface {
 type Health struct {
 	Unable         bool
 	Faults, Recent []string
-	// Refused is set if another host has refused a connection of a failing check. The node's network
-	// then works, and its peers probably share the fault.
+	// Refused is set if a check began to fail recently and another host has refused its connection.
+	// The node's peers then probably share the fault.
 	Refused bool
 }
 

@@ -97,7 +97,8 @@ func (t *censusTaker) addMember(m membership.Member) {
 	}
 	report.Unable = report.Unable || m.State == FateDraining
 	h, separated := t.heard[m.ID], t.separated(m)
-	outdated := m.Unresponsive() >= t.timeouts.Query // a new report would not have arrived
+	// A new report may not have arrived if the link is stalled, or the member has only just returned.
+	outdated := m.Unresponsive() >= t.timeouts.Query || t.now.Sub(m.Since) < healthValidity
 	if separated && h.report != nil {
 		report, outdated = *h.report, h.frozen(t.now)
 	}

@@ -256,6 +256,12 @@ func TestOldReportOfACutOffMemberDoesNotOutclassTheOthers(t *testing.T) {
 				for range 100 {
 					s.requireReady(100*time.Millisecond, "ab", a, b)
 				}
+				// The link returns before the member's new report.
+				s.net.Delay(20*time.Millisecond, 40*time.Millisecond)
+				s.net.Heal()
+				for range 400 {
+					s.requireReady(10*time.Millisecond, "ab", a, b)
+				}
 			})
 		})
 	}

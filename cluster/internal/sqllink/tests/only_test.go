@@ -187,7 +187,9 @@ func TestTableStaysSmallWhenAReceiverDies(t *testing.T) {
 		time.Sleep(2 * time.Second)
 		require.Equal(g.t, cluster.FateFailed, a.Fate(b.ID()))
 		require.Less(g.t, size(), int64(5<<20))
-		time.Sleep(4 * time.Second)
+		// Nodes that dial each other at the same time have two channels. The second is used only
+		// after the first has timed out, so the rows may stay for two timeouts of 4 s.
+		time.Sleep(8 * time.Second)
 		require.Less(g.t, size(), int64(4<<10))
 	})
 }

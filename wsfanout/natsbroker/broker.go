@@ -56,14 +56,7 @@ func Open(ctx context.Context, cfg Config) (*Broker, error) {
 	b.rollback.verifying = make(chan struct{}, 1)
 	s, err := b.open(ctx)
 	if err != nil {
-		remedy := "see the server's log"
-		if errors.Is(err, jetstream.ErrJetStreamNotEnabled) || errors.Is(err, nats.ErrNoResponders) {
-			remedy = "start nats-server with -js"
-			if cfg.Domain != "" || cfg.APIPrefix != "" {
-				remedy = fmt.Sprintf("no JetStream responds at %s>; check Domain or APIPrefix", cfg.apiPrefix())
-			}
-		}
-		return nil, fmt.Errorf("natsbroker: cannot create or update stream %q (%w): %s", cfg.Stream, err, remedy)
+		return nil, fmt.Errorf("natsbroker: cannot create or update stream %q (%w): %s", cfg.Stream, err, openRemedy(&cfg, err))
 	}
 	b.recordState(s.CachedInfo())
 	b.status = cfg.Conn.StatusChanged(nats.CONNECTED, nats.RECONNECTING)
@@ -71,6 +64,28 @@ func Open(ctx context.Context, cfg Config) (*Broker, error) {
 	b.done.Go(b.watch)
 	b.done.Go(func() { b.monitor(ctx) })
 	return b, nil
+}
+
+// The server's codes for a stream whose MaxBytes it cannot reserve.
+const (
+	codeNoMemory  jetstream.ErrorCode = 10028
+	codeNoStorage jetstream.ErrorCode = 10047
+)
+
+// openRemedy returns what an operator can do about an error from creating or updating the stream.
+func openRemedy(cfg *Config, err error) string {
+	const reserved = "the server reserves MaxBytes for each stream; lower it, or raise the account's limit or "
+	switch {
+	case errors.Is(err, &jetstream.APIError{ErrorCode: codeNoMemory}):
+		return reserved + "max_memory_store"
+	case errors.Is(err, &jetstream.APIError{ErrorCode: codeNoStorage}):
+		return reserved + "max_file_store, which defaults to three quarters of the free disk space"
+	case !errors.Is(err, jetstream.ErrJetStreamNotEnabled) && !errors.Is(err, nats.ErrNoResponders):
+		return "see the server's log"
+	case cfg.Domain != "" || cfg.APIPrefix != "":
+		return fmt.Sprintf("no JetStream responds at %s>; check Domain or APIPrefix", cfg.apiPrefix())
+	}
+	return "start nats-server with -js"
 }
 
 // Close stops the Broker's background work. Stop the hubs first. The connection stays open.

@@ -1,6 +1,7 @@
 package natsbroker_test
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"math/rand/v2"
@@ -30,6 +31,9 @@ func serve(t testing.TB, dir string, port int, jetstream bool) *server.Server {
 func serveWith(t testing.TB, opts *server.Options) *server.Server {
 	t.Helper()
 	opts.Host, opts.NoSigs, opts.NoLog = "127.0.0.1", true, true
+	// Each stream reserves 1 GiB of these limits, whose defaults depend on the machine's free disk
+	// space and memory. The server ignores the first unless both are set.
+	opts.JetStreamMaxStore, opts.JetStreamMaxMemory = cmp.Or(opts.JetStreamMaxStore, 1<<40), cmp.Or(opts.JetStreamMaxMemory, 1<<40)
 	s, err := server.NewServer(opts)
 	require.NoError(t, err)
 	go s.Start() // returns when it serves
@@ -139,6 +143,25 @@ func TestStreamDeleted(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, "2", string(ann.Wait(t, 2)[1].Data))
 	require.Len(t, ann.Gaps(), 1)
+}
+
+func TestStreamLargerThanTheServersStorage(t *testing.T) {
+	nc := connect(t, serveWith(t, &server.Options{
+		Port: -1, JetStream: true, StoreDir: t.TempDir(), JetStreamMaxStore: 1 << 20, JetStreamMaxMemory: 1 << 20,
+	}))
+	for limit, cfg := range map[string]natsbroker.Config{
+		"max_file_store":   {Conn: nc, Stream: "F"},
+		"max_memory_store": {Conn: nc, Stream: "M", Memory: true},
+	} {
+		_, err := natsbroker.Open(t.Context(), cfg)
+		require.ErrorContains(t, err, "MaxBytes")
+		require.ErrorContains(t, err, limit)
+		cfg.MaxBytes = 1 << 19
+		open(t, cfg)
+		cfg.MaxBytes = 1 << 21
+		_, err = natsbroker.Open(t.Context(), cfg)
+		require.ErrorContains(t, err, limit)
+	}
 }
 
 func TestInvalidConfig(t *testing.T) {

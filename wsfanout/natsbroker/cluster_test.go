@@ -78,7 +78,7 @@ func TestClusterSurvivesKills(t *testing.T) {
 	start := func(i int) (kill func()) {
 		conf := filepath.Join(dir, fmt.Sprint(i, ".conf"))
 		require.NoError(t, os.WriteFile(conf, fmt.Appendf(nil, `server_name: n%d, listen: %q
-			jetstream { store_dir: %q }
+			jetstream { store_dir: %q, max_file_store: 1T }
 			cluster { name: test, listen: %q, routes: ["nats://%s"] }`,
 			i, urls[i], conf+".store", routes[i], strings.Join(routes, `", "nats://`)), 0o600))
 		cmd := exec.Command(os.Args[0])

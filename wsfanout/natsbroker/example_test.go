@@ -62,6 +62,7 @@ func startNATS() (url string, stop func()) {
 	}
 	s, err := server.NewServer(&server.Options{
 		Host: "127.0.0.1", Port: server.RANDOM_PORT, JetStream: true, StoreDir: dir, NoSigs: true,
+		JetStreamMaxStore: 1 << 30, JetStreamMaxMemory: 1 << 30, // the default of Config.MaxBytes
 	})
 	if err != nil {
 		log.Fatal(err)

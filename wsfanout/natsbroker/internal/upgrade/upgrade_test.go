@@ -135,6 +135,7 @@ func testStream(t *testing.T, program string) {
 func serve(t *testing.T, dir string) *server.Server {
 	s, err := server.NewServer(&server.Options{
 		Host: "127.0.0.1", Port: server.RANDOM_PORT, JetStream: true, StoreDir: dir, NoSigs: true, NoLog: true,
+		JetStreamMaxStore: 1 << 40, JetStreamMaxMemory: 1 << 40, // whatever the machine has free
 	})
 	require.NoError(t, err)
 	s.Start()

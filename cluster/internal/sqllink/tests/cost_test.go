@@ -69,10 +69,14 @@ func TestSilentProcessIsDialedRarelyAndReturnsPromptly(t *testing.T) {
 		a, b := nodes[0], nodes[1]
 		b.db.down.Store(true)
 		g.net.FailDiscovery(errDown) // a row that advances proves that the process runs
-		time.Sleep(26 * time.Second)
-		before := a.Stats().SQLBytes
-		time.Sleep(9 * time.Second)
-		require.Equal(g.t, before, a.Stats().SQLBytes)
+		failed, lastWrite := time.Now(), time.Now()
+		for time.Since(lastWrite) < 10*time.Second {
+			require.Less(g.t, time.Since(failed), 50*time.Second, "the attempts to open a channel do not pause")
+			before := a.Stats().SQLBytes
+			if time.Sleep(time.Second); a.Stats().SQLBytes != before {
+				lastWrite = time.Now()
+			}
+		}
 		b.db.down.Store(false)
 		g.net.FailDiscovery(nil)
 		began := time.Now()

@@ -45,7 +45,8 @@ func TestDetachKeepsTheValuesAndReleasesTheRequest(t *testing.T) {
 	type key string
 	request, cancel := context.WithCancel(context.WithValue(context.Background(), key("user"), "outer"))
 	ctx := context.WithValue(context.WithValue(request, key("user"), "inner"), key("none"), nil)
-	ctx, stop := context.WithTimeout(context.WithValue(ctx, key("tenant"), 7), time.Hour)
+	// A deadline in the future would start a timer, which the runtime may keep after it is stopped.
+	ctx, stop := context.WithTimeout(context.WithValue(ctx, key("tenant"), 7), -time.Hour)
 	detached, _ := reqctx.Detach(ctx)
 	stop()
 	cancel()

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/nats-io/nats.go"
@@ -34,6 +35,9 @@ type Broker struct {
 	requests *pipeline
 	rollback rollbackDetector
 
+	// maxPayload caches Conn.MaxPayload, which waits while the connection dials or a write blocks.
+	maxPayload atomic.Int64
+
 	mu     sync.Mutex
 	stream streamState
 	follow map[*follower]struct{}
@@ -60,6 +64,7 @@ func Open(ctx context.Context, cfg Config) (*Broker, error) {
 	}
 	b.recordState(s.CachedInfo())
 	b.status = cfg.Conn.StatusChanged(nats.CONNECTED, nats.RECONNECTING)
+	b.maxPayload.Store(cfg.Conn.MaxPayload())
 	ctx, b.stop = context.WithCancel(context.WithoutCancel(ctx))
 	b.done.Go(b.watch)
 	b.done.Go(func() { b.monitor(ctx) })
@@ -103,6 +108,7 @@ func (b *Broker) watch() {
 		b.rollback.suspect()
 		if status == nats.CONNECTED {
 			b.reportLossToAll()
+			b.maxPayload.Store(b.cfg.Conn.MaxPayload())
 		}
 	}
 }
@@ -120,6 +126,7 @@ func (b *Broker) monitor(ctx context.Context) {
 			return
 		case <-tick.C:
 		}
+		b.maxPayload.Store(b.cfg.Conn.MaxPayload())
 		err := b.verify(ctx, true)
 		if err == nil {
 			limit := sweepLimit
@@ -166,4 +173,4 @@ func (b *Broker) Send(_ context.Context, topic string, data []byte) error {
 func (b *Broker) Copies() int { return b.state().replicas }
 
 // MaxData returns the server's max_payload less the room for headers.
-func (b *Broker) MaxData() int { return int(b.cfg.Conn.MaxPayload()) - headerSize }
+func (b *Broker) MaxData() int { return int(b.maxPayload.Load()) - headerSize }

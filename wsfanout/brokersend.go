@@ -19,6 +19,9 @@ const (
 	// message counts with its data and sendOverhead.
 	maxSendBacklog = 32 << 20
 	sendOverhead   = 256
+	// maxSendGoroutines bounds the calls of Send in flight, because a goroutine takes far more
+	// memory than a small message. Slow batches leave half of them to new batches.
+	maxSendGoroutines = 4096
 )
 
 // A brokerSender passes ephemeral messages and turns to Broker.Send. The messages that arrive until
@@ -30,6 +33,7 @@ type brokerSender struct {
 	tasks  *taskGroup
 
 	mu      sync.Mutex
+	running int        // the goroutines that call Send
 	open    *sendBatch // the batch that messages can join, or nil
 	backlog int        // the size of all unfinished batches
 }
@@ -37,6 +41,7 @@ type brokerSender struct {
 type sendBatch struct {
 	messages []outgoing
 	size     int
+	helpers  int // the further goroutines that a slow batch was given
 	taken    atomic.Int32
 }
 
@@ -61,6 +66,10 @@ func (s *brokerSender) startLocked(topic string, data []byte) {
 		return
 	}
 	if s.open == nil || len(s.open.messages) == maxSendBatch {
+		if s.running >= maxSendGoroutines {
+			return
+		}
+		s.running++
 		batch := new(sendBatch)
 		s.open = batch
 		s.tasks.spawnLocked(func(ctx context.Context) { s.send(ctx, batch) })
@@ -81,6 +90,7 @@ func (s *brokerSender) send(ctx context.Context, batch *sendBatch) {
 	defer cancel()
 	s.sendAll(ctx, batch)
 	s.mu.Lock()
+	s.running -= 1 + batch.helpers
 	s.backlog -= batch.size
 	s.mu.Unlock()
 }
@@ -91,13 +101,20 @@ func (s *brokerSender) sendAll(ctx context.Context, batch *sendBatch) {
 		s.sendOne(ctx, batch.messages[0])
 		return
 	}
+	sendRest := func() { batch.take(func(m outgoing) { s.sendOne(ctx, m) }) }
 	var rest sync.WaitGroup
 	rest.Add(1)
 	slow := time.AfterFunc(slowSend, func() {
 		defer rest.Done()
-		batch.take(func(m outgoing) { rest.Go(func() { s.sendOne(ctx, m) }) })
+		s.mu.Lock()
+		batch.helpers = max(0, min(len(batch.messages)-int(batch.taken.Load()), maxSendGoroutines/2-s.running))
+		s.running += batch.helpers
+		s.mu.Unlock()
+		for range batch.helpers {
+			rest.Go(sendRest)
+		}
 	})
-	batch.take(func(m outgoing) { s.sendOne(ctx, m) })
+	sendRest()
 	if !slow.Stop() {
 		rest.Wait()
 	}

@@ -158,7 +158,12 @@ func (h *Hub) drain(ctx context.Context) bool {
 	if ctx.Err() != nil {
 		return false
 	}
-	ok := wait(func() bool { return alone() && h.proto.broker == nil || h.proto.node.MayLeave() })
+	ok := wait(func() bool {
+		if mesh := h.proto.mesh; mesh == nil || mesh.HandedOver() {
+			h.proto.ended = true // On a busy node, some publish would always be in flight.
+		}
+		return alone() && h.proto.broker == nil || h.proto.node.MayLeave()
+	})
 	if ok {
 		h.proto.input(func() {
 			h.proto.ended = true

@@ -8,10 +8,10 @@ import (
 
 // MayLeave reports whether a draining node holds nothing that the others still need (R10). The hub
 // closes its sockets and waits a limited time for this before it calls Leave and stops.
-func (n *Node) MayLeave() bool {
-	if n.countPublishes() > 0 {
-		return false
-	}
+func (n *Node) MayLeave() bool { return n.countPublishes() == 0 && n.HandedOver() }
+
+// HandedOver is MayLeave without regard to this node's own publishes.
+func (n *Node) HandedOver() bool {
 	if n.noSuccessor() {
 		return true
 	}

@@ -65,23 +65,23 @@ func (r *runner) start(ctx context.Context, spacing time.Duration, advisory bool
 	spacing = max(spacing, time.Duration(r.abandoned)*Timeout)
 	if r.done == nil && time.Since(r.began) >= spacing {
 		r.began, r.done = time.Now(), make(chan struct{})
-		go r.run(context.WithoutCancel(ctx), r.began)
+		go r.run(context.WithoutCancel(ctx))
 	}
 	return r.done
 }
 
 // run calls the check, and records its result or that it has not returned in time.
-func (r *runner) run(ctx context.Context, began time.Time) {
+func (r *runner) run(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, Timeout)
 	defer cancel()
 	// A check that observes its context gets a moment to return its own error.
 	abandon := time.AfterFunc(Timeout+Timeout/20, func() {
-		r.finish(began, health.Failure(fmt.Errorf("the check has not returned within %v", Timeout),
+		r.finish(health.Failure(fmt.Errorf("the check has not returned within %v", Timeout),
 			"check its dependency, and make the check observe its context"), 1)
 	})
 	err := Safely(r.log, "check "+r.Name, func() error { return r.Run(ctx) })
 	if abandon.Stop() {
-		r.finish(began, err, 0)
+		r.finish(err, 0)
 		return
 	}
 	r.mu.Lock()
@@ -90,14 +90,14 @@ func (r *runner) run(ctx context.Context, began time.Time) {
 }
 
 // finish records the result of the run that is in flight.
-func (r *runner) finish(began time.Time, err error, abandoned int) {
+func (r *runner) finish(err error, abandoned int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	s := &r.latest
 	// The first result keeps the time of the start: a new node may be the first to see that an
 	// outage has ended.
 	if health.Ready(err) != health.Ready(s.err) && s.err != errNoResult {
-		s.since = began
+		s.since = time.Now() // not the start of the run: the checks of the peers take as long
 	}
 	if s.err = err; health.Ready(err) {
 		s.effect = r.Effect

@@ -84,6 +84,7 @@ func (e *evidence) censusLocked(now time.Time, served bool) census {
 	}
 	t.addRefusingSeeds()
 	t.addAssumed()
+	t.addUnseen()
 	t.oldest = t.oldestUnknown == "" || slices.Min(t.view) < t.oldestUnknown
 	t.split = t.split || t.missing
 	return t.census
@@ -263,6 +264,25 @@ func (t *censusTaker) addRefusingSeeds() {
 		if f.seed && f.initial && isAuthFailure(f.err) && !errors.Is(f.err, seal.ErrCluster) {
 			t.assume(" "+addr, serving.Report{}, membership.Member{})
 		}
+	}
+}
+
+// addUnseen accounts for processes that may serve although this node has not seen their rows.
+func (t *censusTaker) addUnseen() {
+	rows, alone := &t.roster.rows, len(t.running) == 0
+	refused := false
+	for id := range rows.unchecked {
+		refused = refused || t.roster.table.Get(id).ID == ""
+	}
+	switch {
+	case t.table != nil && refused: // one has tried to join
+		t.blind, t.awaited, t.missing = true, true, true
+		t.silent, t.cutOff = t.silent+1, t.cutOff+1
+	case t.table != nil && !rows.listsSelf && alone: // this node has not been able to look for them
+		t.blind, t.awaited = true, true
+		t.missing = t.missing || t.registry.err != nil
+	case t.roster.unreachable: // none could try to join
+		t.blind = t.blind || alone
 	}
 }
 

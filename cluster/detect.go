@@ -53,6 +53,7 @@ func (d *detector) tick(elapsed time.Duration) {
 			d.recordPathLocked(id)
 		}
 		d.roster.table.Excuse(outage)
+		d.roster.unreachable = outage && d.sql.cfg.Only
 	}
 	toPing, toAsk := d.roster.table.Observe(time.Now(), elapsed, d.activity)
 	d.setHeartbeatRatesLocked()

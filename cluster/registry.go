@@ -79,13 +79,24 @@ func (r *registry) admits(id string) bool {
 		return !r.keepsRowsLocked() || r.roster.rows.listed[id] || r.roster.table.Get(id).ID != "" || id == r.roster.id
 	}
 	if !known() {
-		// If the read fails, the process is refused and tries again.
-		_ = r.call(r.run.ctx, func(ctx context.Context) (err error) {
+		// If the read fails, the process is refused and tries again. It must learn that before its
+		// attempt times out, or it would yield to this node.
+		ctx, cancel := context.WithTimeout(r.run.ctx, handshakeTimeoutFactor*r.cfg.Profile.timings().dial)
+		defer cancel()
+		err := r.call(ctx, func(ctx context.Context) (err error) {
 			if !known() {
 				_, err = r.list(ctx)
 			}
 			return err
 		})
+		if err != nil && !known() {
+			r.roster.mu.Lock()
+			defer r.roster.mu.Unlock()
+			// The process serves once it is refused, so the verdict must count it before then.
+			r.roster.rows.unchecked[id] = time.Now()
+			r.roster.beforePublish(time.Now())
+			return false
+		}
 	}
 	return known()
 }

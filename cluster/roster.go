@@ -30,7 +30,8 @@ type roster struct {
 	pause    *pauseDetector
 	dialNow  wakeup          // wakes the dialer
 	onChange func(id string) // called under mu after a change of any member but this node
-	// beforePublish is called under mu before a view with changed members is published.
+	// beforePublish renews the verdict. It is called under mu before a view with changed members is
+	// published, and before a process is refused unchecked.
 	beforePublish func(now time.Time)
 
 	workNow  wakeup                   // wakes the worker
@@ -47,6 +48,7 @@ type roster struct {
 	peakSize    int              // the largest size of the view so far
 
 	triedAllSeeds bool // the dialer has tried every address that discovery listed at start-up
+	unreachable   bool // this node has no port, and is in or just past an outage of its database
 
 	changed     map[string]struct{} // the members that have changed since the worker's last pass
 	selfChanged bool                // self has changed since the worker's last pass

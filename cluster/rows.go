@@ -27,6 +27,7 @@ type discoveryRows struct {
 	read      time.Time              // when the last read began
 	anonymous bool                   // discovery lists addresses without IDs
 	listsSelf bool                   // some read has included this node's row
+	unchecked map[string]time.Time   // when a failed read made this node refuse a process, by ID
 	outsiders map[string]*outsider   // by ID
 	failures  map[string]dialFailure // by address
 }
@@ -51,7 +52,9 @@ type dialFailure struct {
 }
 
 func newDiscoveryRows() discoveryRows {
-	return discoveryRows{outsiders: map[string]*outsider{}, failures: map[string]dialFailure{}}
+	return discoveryRows{
+		unchecked: map[string]time.Time{}, outsiders: map[string]*outsider{}, failures: map[string]dialFailure{},
+	}
 }
 
 // running reports whether a recent renewal proves that the process runs.
@@ -67,11 +70,15 @@ func (o *outsider) onProbation(now time.Time) bool {
 func (r *discoveryRows) record(t *membership.Table, entries []Entry, starting bool, began, now time.Time) {
 	initial := starting || r.listed == nil
 	r.listed, r.read = map[string]bool{}, began
+	maps.DeleteFunc(r.unchecked, func(_ string, at time.Time) bool { return !at.After(began) })
 	var newest time.Time // stands in for the clock of the database
 	for _, e := range entries {
 		r.listed[e.ID] = true
 		r.anonymous = r.anonymous || !isID(e.ID)
-		r.listsSelf = r.listsSelf || e.ID == t.Self().ID
+		if !r.listsSelf && e.ID == t.Self().ID {
+			r.listsSelf = true // so the processes that have missed the row will find it
+			maps.DeleteFunc(r.failures, func(_ string, f dialFailure) bool { return errors.Is(f.err, errUnlisted) })
+		}
 		if e.LastPingAt.After(newest) {
 			newest = e.LastPingAt
 		}

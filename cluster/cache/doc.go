@@ -31,8 +31,9 @@
 //
 // A node of an earlier release serves its entries while it is cut off. Without SQLDiscovery, so does
 // one behind a firewall that makes it look dead. In a one-way partition, a PostBulk message can
-// reach a failed member before the invalidation does. TTL bounds the staleness in these cases, and
-// for changes that are never invalidated.
+// reach a failed member before the invalidation does. A node that has lost the database does not
+// learn of a new one that cannot connect to it. TTL bounds the staleness in these cases, and for
+// changes that are never invalidated.
 //
 // # Failures
 //

@@ -13,8 +13,6 @@ import (
 	"strings"
 	"time"
 	"unicode/utf8"
-
-	"github.com/nines-go/nines/internal/nearest"
 )
 
 // document is the content of a configuration file, or the part of it that is sent to peers. Values
@@ -97,12 +95,12 @@ func (sc *schema) parse(text []byte, accept accepts) (*document, error) {
 		return nil, fmt.Errorf("it is not JSON (%v, line %d)%s", err, line, syntaxRemedy(read))
 	}
 	var errs []error
-	sc.parseGroup(d, sc.root, nil, raw, accept, &errs)
+	sc.parseGroup(d, sc.root, nil, parseNode(raw), accept, &errs)
 	return d, errors.Join(errs...)
 }
 
-func (sc *schema) parseGroup(d *document, g *group, path []string, raw json.RawMessage, accept accepts, errs *[]error) {
-	if raw[0] != '{' {
+func (sc *schema) parseGroup(d *document, g *group, path []string, object node, accept accepts, errs *[]error) {
+	if !object.isObject() {
 		what := "the file"
 		if g.path != "" {
 			what = g.path
@@ -110,30 +108,30 @@ func (sc *schema) parseGroup(d *document, g *group, path []string, raw json.RawM
 		*errs = append(*errs, fmt.Errorf("%s is not a JSON object: write {…}", what))
 		return
 	}
-	fields, conflicts := objectFields(raw, func(key string) string {
+	fields, conflicts := object.fields(func(key string) string {
 		m, _ := g.find(key)
 		return strings.TrimPrefix(g.path+"."+cmp.Or(m.name, key), ".")
 	})
-	slices.SortFunc(fields, func(a, b field) int { return strings.Compare(a.key, b.key) })
+	slices.SortFunc(fields, func(a, b node) int { return strings.Compare(a.key, b.key) })
 	for _, f := range fields {
-		key, value := f.key, f.value
+		key, value := f.key, f.raw
 		m, ok := g.find(key)
 		here := append(slices.Clone(path), key)
 		switch {
-		case !ok && accept.ok(strings.Join(here, ".")), ok && m.ignores(value):
-			var n normalizer
-			if merged := n.walk(value, anyType, strings.Join(here, ".")); !reflect.DeepEqual(tree(merged), tree(value)) {
-				value = merged
+		case !ok && accept.ok(strings.Join(here, ".")), ok && m.ignores(f):
+			n := normalized(f, anyType, strings.Join(here, "."))
+			if !reflect.DeepEqual(tree(n.out), tree(value)) {
+				value = n.out
 			}
 			d.Extras = append(d.Extras, extra{here, value})
 			conflicts = append(conflicts, n.conflicts...)
 		case !ok:
-			*errs = append(*errs, fmt.Errorf("setting %s is not known: %s", strings.Join(here, "."), nearest.Remedy(key, g.names())))
+			*errs = append(*errs, fmt.Errorf("setting %s is not known: %s", shorten(strings.Join(here, ".")), remedy(key, g.names(), *errs)))
 		case string(value) == "null": // null leaves the default in effect
 		case m.group != nil:
-			sc.parseGroup(d, m.group, append(slices.Clone(path), m.name), value, accept, errs)
+			sc.parseGroup(d, m.group, append(slices.Clone(path), m.name), f, accept, errs)
 		default:
-			value, unitless, err := m.setting.normalize(value)
+			value, unitless, err := m.setting.normalize(f)
 			if err != nil {
 				*errs = append(*errs, err)
 			}
@@ -149,12 +147,12 @@ func (sc *schema) parseGroup(d *document, g *group, path []string, raw json.RawM
 }
 
 // ignores reports whether the member is lenient and the value is not of its type.
-func (m member) ignores(value json.RawMessage) bool {
+func (m member) ignores(value node) bool {
 	switch {
-	case string(value) == "null":
+	case string(value.raw) == "null":
 		return false
 	case m.group != nil:
-		return m.group.lenient && value[0] != '{'
+		return m.group.lenient && !value.isObject()
 	case m.setting.lenient:
 		_, _, err := m.setting.normalize(value)
 		return err != nil
@@ -194,7 +192,7 @@ func (s *setting) decode(raw json.RawMessage) (reflect.Value, error) {
 			text = text[:100] + "…"
 		}
 		if field, ok := strings.CutPrefix(err.Error(), "json: unknown field "); ok {
-			return v.Elem(), fmt.Errorf("%s has the field %s, which is not known: %s", s.name, field, nearest.Remedy(strings.Trim(field, `"`), fieldsIn(s.typ)))
+			return v.Elem(), fmt.Errorf("%s has the field %s, which is not known: %s", s.name, shorten(field), remedy(strings.Trim(field, `"`), fieldsIn(s.typ), nil))
 		}
 		return v.Elem(), fmt.Errorf("%s is %s: give %s", s.name, text, describeType(s.typ))
 	}

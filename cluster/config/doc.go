@@ -63,7 +63,8 @@
 // The whole configuration must fit in one cluster message. Status tells apart 39 sections, and 7
 // sections with secrets; it reports the rest as a group. The Store uses 3 of the Node's 16 tags. A
 // slice, a map or a pointer to a struct is a single setting. The configuration is not stored in the
-// database, and only one previous version is kept. A file may have at most 64 MiB.
+// database, and only one previous version is kept. A file may have at most 64 MiB. Objects and
+// arrays from any source may be nested 256 levels deep, counted from the top of the file.
 //
 // [guide]: https://github.com/nines-go/nines/blob/main/docs/configuration.md
 package config

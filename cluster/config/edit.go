@@ -12,7 +12,6 @@ import (
 	"github.com/nines-go/nines/cluster"
 	"github.com/nines-go/nines/cluster/internal/settled"
 	"github.com/nines-go/nines/internal/inspect"
-	"github.com/nines-go/nines/internal/nearest"
 )
 
 // An editor applies the edits of the console. It uses Save, so an edit has Save's guarantees.
@@ -138,8 +137,7 @@ func (sc *schema) parseEdit(current reflect.Value, edit inspect.Edit) (map[*sett
 			for _, known := range sc.settings {
 				names = append(names, known.name)
 			}
-			name = fmt.Sprintf("%.200s", name)
-			errs = append(errs, fmt.Errorf("setting %s is not known: %s", name, nearest.Remedy(name, names)))
+			errs = append(errs, fmt.Errorf("setting %s is not known: %s", shorten(name), remedy(name, names, errs)))
 			continue
 		}
 		if seen[set] {
@@ -167,6 +165,9 @@ func (sc *schema) parseEdit(current reflect.Value, edit inspect.Edit) (map[*sett
 
 // parseEdited converts the JSON text that an operator has entered to a value of the setting.
 func (s *setting) parseEdited(text string, old reflect.Value) (value reflect.Value, err error) {
+	if err := checkValueDepth(s.name, []byte(text)); err != nil {
+		return value, err
+	}
 	raw := json.RawMessage(strings.TrimSpace(text))
 	switch {
 	case s.local:
@@ -177,8 +178,8 @@ func (s *setting) parseEdited(text string, old reflect.Value) (value reflect.Val
 		return value, fmt.Errorf("%s is null: give %s", s.name, describeType(s.typ))
 	}
 	// Normalizing keeps conflicting keys from being lost in the tree. It cannot decode placeholders.
-	var n normalizer
-	if raw = n.walk(raw, s.typ, s.name); len(n.conflicts) > 0 {
+	n := normalized(parseNode(raw), s.typ, s.name)
+	if raw = n.out; len(n.conflicts) > 0 {
 		return value, errSetTwice("a key of " + s.name)
 	} else if n.unitless && string(raw) != string(marshal(old.Interface())) {
 		return value, errNoUnit(s.name)
@@ -227,6 +228,9 @@ func restoreSecrets(edited, shown, actual any) (_ any, ok bool) {
 // element is recognized if it is the only one that was changed in place, or if it is unchanged and
 // unique.
 func origins(edited, old []any) []int {
+	if len(old) == 0 { // Encoding the elements would be repeated at each level of a new value.
+		return slices.Repeat([]int{-1}, len(edited))
+	}
 	found, changed := make([]int, len(edited)), 0
 	index := map[string]int{}
 	for i, element := range old {

@@ -194,17 +194,25 @@ func digest(b []byte) string {
 	return hex.EncodeToString(sum[:])
 }
 
-// render returns the text of the file for d. Each group lists the settings that d sets in the order
-// of T, and then its accepted names.
+const indent = "  "
+
+// render returns the text of the file for d. It leaves out the indentation if that would make the
+// file too large to be read again.
 func (sc *schema) render(d *document) []byte {
+	text := sc.renderCompact(d)
+	var out bytes.Buffer
+	if json.Indent(&out, text, "", indent) == nil && out.Len() < maxFileSize {
+		text = out.Bytes()
+	}
+	return append(text, '\n')
+}
+
+// renderCompact returns d as JSON. Each group lists the settings that d sets in the order of T, and
+// then its accepted names.
+func (sc *schema) renderCompact(d *document) []byte {
 	var b bytes.Buffer
 	sc.renderGroup(&b, sc.root, nil, d)
-	var out bytes.Buffer
-	if err := json.Indent(&out, b.Bytes(), "", "  "); err != nil {
-		return append(b.Bytes(), '\n')
-	}
-	out.WriteByte('\n')
-	return out.Bytes()
+	return b.Bytes()
 }
 
 func (sc *schema) renderGroup(b *bytes.Buffer, g *group, path []string, d *document) {

@@ -14,7 +14,6 @@ import (
 	"strings"
 	"unicode/utf8"
 
-	"github.com/nines-go/nines/internal/nearest"
 	"github.com/nines-go/nines/internal/textfile"
 )
 
@@ -37,6 +36,7 @@ type valueFile struct {
 // parseEnvironment classifies the variables and reports all errors at once.
 func (sc *schema) parseEnvironment(vars map[string]string, accept accepts) (*environment, error) {
 	e := &environment{values: map[string]json.RawMessage{}, accepted: map[string]json.RawMessage{}}
+	known := sortedKeys(sc.byEnv)
 	var errs []error
 	for _, name := range sortedKeys(vars) { // X precedes X_FILE
 		text, direct, viaFile := vars[name], sc.byEnv[name], sc.byEnv[strings.TrimSuffix(name, fileSuffix)]
@@ -62,9 +62,11 @@ func (sc *schema) parseEnvironment(vars map[string]string, accept accepts) (*env
 			e.accepted[name] = marshal(text)
 		case !isServiceLink(name, text):
 			err = fmt.Errorf("environment variable %s names no known setting: %s",
-				name, nearest.Remedy(name, sortedKeys(sc.byEnv)))
+				shorten(name), remedy(name, known, errs))
 		}
-		errs = append(errs, err)
+		if err != nil {
+			errs = append(errs, err)
+		}
 	}
 	return e, errors.Join(errs...)
 }
@@ -134,6 +136,9 @@ func (s *setting) fromText(text, source string) (json.RawMessage, error) {
 			return nil, fmt.Errorf("%s is ambiguous: %w", source, err)
 		}
 	default:
+		if err := checkValueDepth(s.name, []byte(text)); err != nil {
+			return nil, fmt.Errorf("%s: %w", source, err)
+		}
 		v = json.RawMessage(text)
 	}
 	var raw json.RawMessage
@@ -142,7 +147,7 @@ func (s *setting) fromText(text, source string) (json.RawMessage, error) {
 		raw, err = json.Marshal(v)
 	}
 	if err == nil {
-		if raw, unitless, err = s.normalize(raw); err != nil && (raw[0] == '{' || raw[0] == '[') {
+		if raw, unitless, err = s.normalize(parseNode(raw)); err != nil && (raw[0] == '{' || raw[0] == '[') {
 			return nil, fmt.Errorf("%s: %w", source, err)
 		}
 	}

@@ -1,6 +1,11 @@
 package config
 
-import "errors"
+import (
+	"errors"
+	"fmt"
+
+	"github.com/nines-go/nines/internal/nearest"
+)
 
 // Errors that callers can test for with errors.Is.
 var (
@@ -16,3 +21,25 @@ var (
 	// ErrRefused is returned by Save if another node cannot apply the change. No node has changed.
 	ErrRefused = errors.New("config: another node refuses the values")
 )
+
+// These limits keep the errors about an input from costing far more than the input itself.
+const (
+	maxDetails    = 100 // suggestions for unknown names, and conflicts in one value
+	maxNameLength = 200 // characters
+)
+
+// shorten cuts a name from the input to maxNameLength.
+func shorten(name string) string {
+	if len(name) <= maxNameLength {
+		return name
+	}
+	return fmt.Sprintf("%.*s", maxNameLength, name)
+}
+
+// remedy returns the advice for an unknown name, given the errors that precede it.
+func remedy(name string, known []string, earlier []error) string {
+	if len(earlier) >= maxDetails {
+		return "correct or remove it"
+	}
+	return nearest.Remedy(shorten(name), known)
+}

@@ -1,7 +1,6 @@
 package config
 
 import (
-	"bytes"
 	"cmp"
 	"encoding/json"
 	"errors"
@@ -12,49 +11,6 @@ import (
 	"strings"
 	"time"
 )
-
-// field is a member of a JSON object.
-type field struct {
-	key   string
-	value json.RawMessage
-}
-
-// objectFields splits a valid JSON object. Unlike encoding/json, it loses nothing when a key is
-// repeated: objects are merged, and other values that differ are returned in conflicts. Two keys
-// are the same if canonical maps them to the same string.
-func objectFields(raw json.RawMessage, canonical func(string) string) (fields []field, conflicts []string) {
-	dec := json.NewDecoder(bytes.NewReader(raw))
-	_, _ = dec.Token() // the opening brace
-	index := map[string]int{}
-	for dec.More() {
-		key, _ := dec.Token()
-		f := field{key: fmt.Sprint(key)}
-		if dec.Decode(&f.value) != nil {
-			break
-		}
-		name := canonical(f.key)
-		switch i, repeated := index[name]; {
-		case !repeated:
-			index[name], fields = len(fields), append(fields, f)
-		case f.value[0] == '{' && fields[i].value[0] == '{':
-			fields[i].value = joinObjects(fields[i].value, f.value)
-		case !reflect.DeepEqual(tree(fields[i].value), tree(f.value)):
-			conflicts = append(conflicts, name)
-		}
-	}
-	return fields, conflicts
-}
-
-// joinObjects returns an object with the members of all objects, including repeated ones.
-func joinObjects(objects ...json.RawMessage) json.RawMessage {
-	var members [][]byte
-	for _, o := range objects {
-		if inner := bytes.TrimSpace(o[1 : len(o)-1]); len(inner) > 0 {
-			members = append(members, inner)
-		}
-	}
-	return fmt.Appendf(nil, "{%s}", bytes.Join(members, []byte(",")))
-}
 
 func errSetTwice(name string) error {
 	return fmt.Errorf("%s is set twice with different values: remove one", name)
@@ -68,65 +24,97 @@ func errNoUnit(name string) error {
 // normalize converts a value as people write it to the form that is saved and sent to peers, in
 // which keys are unique and durations are numbers of nanoseconds. unitless reports that a duration
 // was a bare number below a millisecond, which was probably meant in another unit.
-func (s *setting) normalize(raw json.RawMessage) (_ json.RawMessage, unitless bool, err error) {
-	var n normalizer
-	raw = n.walk(raw, s.typ, s.name)
+func (s *setting) normalize(value node) (_ json.RawMessage, unitless bool, err error) {
+	n := normalized(value, s.typ, s.name)
+	var errs []error
 	for _, name := range n.conflicts {
 		if s.hasSecret {
 			name = "a key of " + s.name
 		}
-		err = errors.Join(err, errSetTwice(name))
+		errs = append(errs, errSetTwice(name))
 	}
-	if err == nil {
-		_, err = s.decode(raw)
+	if err = errors.Join(errs...); err == nil {
+		_, err = s.decode(n.out)
 	}
-	return raw, n.unitless, err
+	return n.out, n.unitless, err
 }
 
+// A normalizer holds a normalized value, and the faults that were found in it.
 type normalizer struct {
+	out       json.RawMessage
 	unitless  bool
-	conflicts []string
+	conflicts []string // at most maxDetails
+	path      []string // the parts of the name of the value that walk is in
+}
+
+// normalized normalizes the value of a name with type t. It leaves values of the wrong type for
+// decode to report.
+func normalized(value node, t reflect.Type, name string) *normalizer {
+	n := new(normalizer)
+	n.walk(value, t, shorten(name))
+	return n
 }
 
 var anyType = reflect.TypeFor[any]()
 
-// walk normalizes a value of type t. It leaves values of the wrong type for decode to report.
-func (n *normalizer) walk(raw json.RawMessage, t reflect.Type, name string) json.RawMessage {
-	t = indirect(t)
+// walk appends a value to n.out. step is the last part of the value's name.
+func (n *normalizer) walk(value node, t reflect.Type, step string) {
+	n.path = append(n.path, step)
+	defer func() { n.path = n.path[:len(n.path)-1] }()
+	raw, t := value.raw, indirect(t)
 	switch {
 	case hasUnmarshaler(t):
+		if len(n.path) > 1 {
+			raw = marshal(raw) // without white space, like the value around it
+		}
 	case t == durationType:
 		if text, ok := tree(raw).(string); ok {
 			if d, err := time.ParseDuration(strings.TrimSpace(text)); err == nil {
-				return marshal(d)
+				raw = marshal(d)
 			}
 		} else if ns, _ := strconv.ParseInt(string(raw), 10, 64); ns > 0 && ns < int64(time.Millisecond) {
 			n.unitless = true
 		}
 	case raw[0] == '[':
-		var elements []json.RawMessage
-		_ = json.Unmarshal(raw, &elements) // raw is a valid array
-		_, elem := child(t, "")
-		for i, e := range elements {
-			elements[i] = n.walk(e, elem, fmt.Sprintf("%s[%d]", name, i))
-		}
-		return marshal(elements)
-	case raw[0] == '{':
-		fields, conflicts := objectFields(raw, func(key string) string {
-			key, _ = child(t, key)
-			return key
-		})
-		for _, key := range conflicts {
-			n.conflicts = append(n.conflicts, name+"."+key)
-		}
-		var members []json.RawMessage
-		for _, f := range fields {
-			_, elem := child(t, f.key)
-			members = append(members, extra{[]string{f.key}, n.walk(f.value, elem, name+"."+f.key)}.file())
-		}
-		return joinObjects(members...)
+		n.walkArray(value, t)
+		return
+	case value.isObject():
+		n.walkObject(value, t)
+		return
 	}
-	return raw
+	n.out = append(n.out, raw...)
+}
+
+func (n *normalizer) walkArray(array node, t reflect.Type) {
+	_, elem := child(t, "")
+	n.out = append(n.out, '[')
+	for i, e := range array.children {
+		if i > 0 {
+			n.out = append(n.out, ',')
+		}
+		n.walk(e, elem, "["+strconv.Itoa(i)+"]")
+	}
+	n.out = append(n.out, ']')
+}
+
+func (n *normalizer) walkObject(object node, t reflect.Type) {
+	fields, conflicts := object.fields(func(key string) string {
+		key, _ = child(t, key)
+		return key
+	})
+	for _, key := range conflicts[:min(len(conflicts), maxDetails-len(n.conflicts))] {
+		n.conflicts = append(n.conflicts, strings.Join(n.path, "")+"."+shorten(key))
+	}
+	n.out = append(n.out, '{')
+	for i, f := range fields {
+		if i > 0 {
+			n.out = append(n.out, ',')
+		}
+		n.out = append(append(n.out, marshal(f.key)...), ':')
+		_, elem := child(t, f.key)
+		n.walk(f, elem, "."+shorten(f.key))
+	}
+	n.out = append(n.out, '}')
 }
 
 // child returns the canonical name and the type of the element that key selects in a t.

@@ -64,7 +64,7 @@ func (s *Store[T]) reread(now *state[T]) (*state[T], error) {
 // sameSource reports whether two states were built from equivalent files.
 func (s *Store[T]) sameSource(a, b *state[T]) bool {
 	return a.Version == b.Version && reflect.DeepEqual(a.env, b.env) &&
-		reflect.DeepEqual(tree(s.schema.render(a.doc)), tree(s.schema.render(b.doc)))
+		reflect.DeepEqual(tree(s.schema.renderCompact(a.doc)), tree(s.schema.renderCompact(b.doc)))
 }
 
 // watchFiles reloads once the files have changed and then stayed the same for one interval. It

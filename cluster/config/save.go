@@ -224,6 +224,9 @@ func (s *Store[T]) applyEdit(base *state[T], fn func(c *T) error) (*document, er
 			errs = append(errs, fmt.Errorf("%w: %s: change %s of this process, or unset it", ErrOverridden, set.name, s.env.variable(set)))
 		default:
 			doc.Values[set.name] = marshal(set.of(now).Interface())
+			if err := checkValueDepth(set.name, doc.Values[set.name]); err != nil {
+				errs = append(errs, fmt.Errorf("config: save: %w", err))
+			}
 		}
 	}
 	return doc, errors.Join(errs...)

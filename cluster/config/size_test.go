@@ -3,6 +3,7 @@ package config_test
 import (
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -34,4 +35,15 @@ func TestHugeFilesAreRefused(t *testing.T) {
 			require.ErrorContains(t, err, "larger than 64 MiB")
 		}
 	}
+}
+
+func TestIndentationDoesNotMakeAFileTooLarge(t *testing.T) {
+	t.Parallel()
+	const elements = 140_000 // Each would have a line of more than 500 bytes.
+	cfg := freeFormConfig(t, `{"Legacy":`+inArrays(maxDepth-1, strings.Repeat("1,", elements)+"1")+"}")
+	store, err := config.Open(t.Context(), cfg)
+	require.NoError(t, err)
+	require.NoError(t, edit(t, store, "1"))
+	_, err = config.Open(t.Context(), cfg)
+	require.NoError(t, err)
 }

@@ -139,13 +139,16 @@ func (s *Store[T]) read() (*document, versionFile, error) {
 	if err != nil {
 		return nil, versionFile{}, fmt.Errorf("config: file %q cannot be read: %w", s.cfg.Path, err)
 	}
-	doc, err := s.schema.parse(text, s.cfg.Accept)
-	if err != nil {
-		return nil, versionFile{}, fmt.Errorf("config: file %q: %w", s.cfg.Path, err)
-	}
 	saved, err := readVersionFile(s.cfg.Path)
 	if err != nil {
 		return nil, versionFile{}, fmt.Errorf("config: %w", err)
+	}
+	if err := checkFileDepth(text, saved.Version); err != nil {
+		return nil, versionFile{}, fmt.Errorf("config: file %q: %w", s.cfg.Path, err)
+	}
+	doc, err := s.schema.parse(text, s.cfg.Accept)
+	if err != nil {
+		return nil, versionFile{}, fmt.Errorf("config: file %q: %w", s.cfg.Path, err)
 	}
 	if doc.blank {
 		if err := s.checkNothingLost(saved.Version); err != nil {

@@ -51,6 +51,9 @@ func (sc *schema) isLocal(path []string) bool {
 // mergeLocal returns the shared settings of a peer's document d together with the local settings of
 // this node's document own. It reports the names and values in d that this program cannot accept.
 func (s *Store[T]) mergeLocal(own, d *document) (*document, error) {
+	if err := d.checkDepth(); err != nil {
+		return nil, err
+	}
 	out := &document{Values: map[string]json.RawMessage{}}
 	var errs []error
 	accept := accepts(s.cfg.Accept)
@@ -72,7 +75,7 @@ func (s *Store[T]) mergeLocal(own, d *document) (*document, error) {
 	for _, e := range d.Extras {
 		switch name := strings.Join(e.Path, "."); {
 		case s.schema.has(e.Path):
-			s.schema.parseGroup(extras, s.schema.root, nil, e.file(), accept, &errs)
+			s.schema.parseGroup(extras, s.schema.root, nil, parseNode(e.file()), accept, &errs)
 		case accept.ok(name):
 			extras.Extras = append(extras.Extras, e)
 		default:

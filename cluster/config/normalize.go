@@ -64,9 +64,6 @@ func (n *normalizer) walk(value node, t reflect.Type, step string) {
 	raw, t := value.raw, indirect(t)
 	switch {
 	case hasUnmarshaler(t):
-		if len(n.path) > 1 {
-			raw = marshal(raw) // without white space, like the value around it
-		}
 	case t == durationType:
 		if text, ok := tree(raw).(string); ok {
 			if d, err := time.ParseDuration(strings.TrimSpace(text)); err == nil {
@@ -81,6 +78,9 @@ func (n *normalizer) walk(value node, t reflect.Type, step string) {
 	case value.isObject():
 		n.walkObject(value, t)
 		return
+	}
+	if len(n.path) > 1 && (raw[0] == '[' || value.isObject()) {
+		raw = marshal(raw) // without white space, like the value around it
 	}
 	n.out = append(n.out, raw...)
 }

@@ -7,6 +7,8 @@ import (
 	"fmt"
 
 	"github.com/nines-go/nines/internal/dialect"
+	"github.com/nines-go/nines/internal/health"
+	"github.com/nines-go/nines/internal/readiness"
 )
 
 // DB is a *sql.DB that satisfies jobs.DB, election.DB and cluster.DB. Use WrapDB to get one.
@@ -56,6 +58,27 @@ func WrapDB(ctx context.Context, db *sql.DB) (*DB, error) {
 
 // DriverName returns the SQL dialect: "postgres", "mysql" or "sqlite".
 func (db *DB) DriverName() string { return string(db.dialect) }
+
+// Role returns "database pool", the name of the DB's check and of its card on the console.
+func (db *DB) Role() string { return readiness.PoolRole }
+
+// Check returns an error if the database does not respond to a query. List the DB among the parts,
+// so that a node that alone has lost the database leaves the rotation. A process stays ready if its
+// peers share the outage, or if it has no peers or no cluster node.
+//
+// Check returns nil for SQLite, which no node loses alone, and for a handle from package dbrouter,
+// whose Router has its own Check.
+func (db *DB) Check(ctx context.Context) error {
+	if db.router != nil || db.dialect == dialect.SQLite {
+		return nil
+	}
+	// A proxy may respond to a ping by itself.
+	if err := db.QueryRowContext(ctx, "SELECT 1").Scan(new(int)); err != nil {
+		return health.Failure(fmt.Errorf("nines: database: %w", err),
+			"check that this host can reach the database, and that the pool has a free connection")
+	}
+	return nil
+}
 
 // Generation changes when dbrouter replaces the master's pool. It is 0 for any other database.
 func (db *DB) Generation() uint64 {

@@ -22,7 +22,9 @@ import (
 // with the previous result of any check that takes longer. Until a check has passed once, its
 // failure makes the node unready. After that, the checks of jobs, leadership and file storage have
 // no effect, and any other takes the node out of rotation only if a peer would serve better. That
-// comparison needs the *cluster.Node in parts.
+// comparison needs the *cluster.Node in parts. Include the [DB] too, so that a node that alone has
+// lost the database leaves the rotation. /readyz also fails while Run drains the server that has
+// received the probe.
 //
 // Error messages are shown only to requests that show no sign of a proxy. The console's Health
 // method serves the same routes, and has more options.

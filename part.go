@@ -13,6 +13,7 @@ import (
 // A part is an element of Config.Parts, or a server. Each of its functions may be nil.
 type part struct {
 	name     string // also selects the step of the shutdown that ends run
+	kind     any    // equal for values of one type, and for functions with the same code
 	run      func(context.Context) error
 	drain    func(context.Context) error
 	shutdown func(context.Context) error // ends run gracefully
@@ -31,7 +32,10 @@ func newParts(values []any) ([]*part, error) {
 		if value == nil || (v.Kind() == reflect.Pointer || v.Kind() == reflect.Func) && v.IsNil() {
 			return nil, fmt.Errorf("nines: Parts[%d] is nil: leave out parts that are not used", i)
 		}
-		p := &part{name: fmt.Sprintf("Parts[%d] (%T)", i, value)}
+		p := &part{name: fmt.Sprintf("Parts[%d] (%T)", i, value), kind: v.Type()}
+		if v.Kind() == reflect.Func {
+			p.kind = v.Pointer()
+		}
 		if value, ok := value.(interface{ Role() string }); ok {
 			p.name = value.Role()
 		}

@@ -17,7 +17,8 @@ type responseKind int
 
 const (
 	ordinary    responseKind = iota // is waited for
-	openEnded                       // may be a stream, and is ended if it stays silent
+	openEnded                       // may be a download, and is ended if it is silent at the cutoff
+	awaited                         // should become an event stream, and is ended if it stays silent
 	eventStream                     // is ended, because its client reconnects
 )
 
@@ -46,7 +47,7 @@ func newResponse(ctx context.Context, w http.ResponseWriter, r *http.Request, dr
 	res := &response{ResponseWriter: w, ctx: ctx, draining: draining, method: r.Method}
 	res.mayCut = r.Method == http.MethodGet && r.ContentLength == 0 && r.ProtoAtLeast(1, 1)
 	if r.Method == http.MethodGet && r.Header.Get("Accept") == "text/event-stream" {
-		res.kind = openEnded // the handler may wait for the first event before it writes the header
+		res.kind = awaited // the handler may wait for the first event before it writes the header
 	}
 	return res
 }
@@ -64,7 +65,7 @@ func (w *response) writer() http.ResponseWriter {
 
 // watch runs from when the server stops until the handler returns. It calls interrupt after the
 // first interval, and cancel if the response is a stream.
-func (w *response) watch(interval time.Duration, interrupt, cancel func()) {
+func (w *response) watch(interval time.Duration, cutoff time.Time, interrupt, cancel func()) {
 	ticker := time.NewTicker(interval)
 	defer ticker.Stop()
 	for silent, done := 0, false; !done; {
@@ -84,7 +85,8 @@ func (w *response) watch(interval time.Duration, interrupt, cancel func()) {
 		}
 		if done = w.released; !done {
 			interrupt()
-			w.truncated = w.kind == openEnded && silent >= idleChecks
+			w.truncated = silent >= idleChecks &&
+				(w.kind == awaited || w.kind == openEnded && time.Now().After(cutoff))
 			if done = w.truncated || w.kind == eventStream; done {
 				cancel()
 				// The handler may be blocked by a client that does not read.

@@ -44,6 +44,16 @@ type Config struct {
 	// ShutdownTimeout bounds the whole shutdown, including DrainDelay. The default is 25 s, which
 	// fits into the default grace period of Kubernetes.
 	ShutdownTimeout time.Duration
+
+	// OverlapSlowParts is for programs whose own parts are slow to stop and do not need each other.
+	// In steps 3 and 5 of Run, each part then waits for the previous one only until a quarter of the
+	// step's time has passed, and all remaining parts stop concurrently. All Drain methods are
+	// called concurrently too.
+	OverlapSlowParts bool
+	// EndSilentStreams is for programs that serve endless responses of JSON or plain text. A shutdown
+	// then ends such a response once it has been silent for 3 s, instead of waiting to see whether it
+	// is a download that finishes.
+	EndSilentStreams bool
 }
 
 // A Service is a part with a graceful shutdown. Run blocks until Shutdown is called, or stops at
@@ -55,9 +65,9 @@ type Service interface {
 
 // Run runs the servers and the parts until ctx ends or one of them fails, and then shuts down:
 //
-//  1. It calls Drain on all parts that have that method, which makes the cluster node not ready and
-//     hands over leadership, and waits for DrainDelay. From here on, or from an earlier call of
-//     the node's Drain, each response closes its connection.
+//  1. It calls Drain on all parts that have that method, which hands over leadership, and waits for
+//     DrainDelay. The program's own parts drain in the order of the list. From here on, or from an
+//     earlier call of the node's Drain, /readyz fails and each response closes its connection.
 //  2. It ends streams, and stops the servers after the other requests in flight.
 //  3. It stops the application's own services and functions, last in the list first.
 //  4. It stops jobs, outbox, hub, elector, file proof, configuration and cluster node, in that
@@ -66,16 +76,18 @@ type Service interface {
 //
 // Each step is canceled after two thirds of the remaining time, or sooner if the later steps would
 // lack their share, so stuck requests and parts do not prevent the node from leaving the cluster
-// gracefully. In steps 3 and 5, each part waits for the previous one until a quarter of the step's
-// time has passed. All remaining parts then stop concurrently, so that several slow ones finish.
+// gracefully. In steps 3 and 5, each part has such a time of its own, and the next one waits for it.
+// The exception is a pool: adjacent parts of one type, or functions with the same code. If one of
+// them was so slow that the others could not finish in turn, those overlap at the last moment.
 //
 // Step 2 ends three kinds of stream. Other requests keep a live context until the step is canceled.
 //
 //   - A request that waits in wsfanout's Subscription.Next gets ErrClosed after half a second.
 //   - A GET request whose response is text/event-stream is canceled after half a second.
-//   - A flushed response without Content-Length or Content-Disposition is canceled once it has been
-//     silent for 3 s, if it is text/event-stream, or answers a GET over HTTP/1.1 or later with
-//     JSON, plain text or no Content-Type. Its client sees a broken response.
+//   - A flushed response without Content-Length or Content-Disposition may be a stream if it is
+//     text/event-stream, or answers a GET over HTTP/1.1 or later with JSON, plain text or no
+//     Content-Type. If it has been silent for 3 s when the step is about to end, or at any time with
+//     EndSilentStreams, it is canceled. Its client sees a broken response, and Run reports no error.
 //
 // Run returns the first error, or nil after a clean shutdown. It does not handle signals; pass the
 // context from signal.NotifyContext.
@@ -100,7 +112,7 @@ func Run(ctx context.Context, cfg Config) error {
 	if err := listen(endpoints); err != nil {
 		fail(err) // a process that cannot listen does not join the cluster
 	} else {
-		parts = append(serverParts(endpoints, parts), parts...)
+		parts = append(serverParts(endpoints, parts, cfg.EndSilentStreams), parts...)
 		for _, p := range parts {
 			p.start(context.WithoutCancel(ctx), fail)
 		}
@@ -111,15 +123,10 @@ func Run(ctx context.Context, cfg Config) error {
 	}
 
 	ctx, deadline := context.WithoutCancel(ctx), time.Now().Add(timeout)
-	delay, steps := time.After(cfg.DrainDelay), newPlan(parts, timeout-cfg.DrainDelay)
-	var drains []task
-	for _, p := range parts {
-		if p.drain != nil {
-			drains = append(drains, task{p.name, p.drain})
-		}
-	}
+	delay := time.After(cfg.DrainDelay)
+	steps, drains := newPlan(parts, timeout-cfg.DrainDelay, cfg.OverlapSlowParts)
 	// Errors are ignored, because peers that miss the drain notice the leave.
-	runTasks(ctx, drains, 0, steps.allowance(deadline), func(error) {})
+	runTasks(ctx, drains, 0, steps.allowance(deadline, 0), func(error) {})
 	select {
 	case <-delay:
 	case <-failed.Done():

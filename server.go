@@ -84,11 +84,11 @@ func listen(endpoints []endpoint) (err error) {
 
 // serverParts wraps the handler of each server so that a shutdown can end its connections and
 // streams, and returns a part for each endpoint.
-func serverParts(endpoints []endpoint, others []*part) (parts []*part) {
+func serverParts(endpoints []endpoint, others []*part, endSilent bool) (parts []*part) {
 	handlers, configs := map[*http.Server]*drainHandler{}, map[*tls.Config]bool{}
 	for _, e := range endpoints {
 		if server := e.server; handlers[server] == nil {
-			handlers[server] = newDrainHandler(server.Handler)
+			handlers[server] = newDrainHandler(server.Handler, endSilent)
 			server.Handler = handlers[server]
 			if configs[server.TLSConfig] { // each server writes to its TLSConfig when it starts
 				server.TLSConfig = server.TLSConfig.Clone()
@@ -134,20 +134,22 @@ func (e endpoint) part(h *drainHandler, parts []*part) *part {
 // A drainHandler closes connections after their responses while the server drains, and ends streams
 // when it stops. http.Server.Shutdown would wait for them forever.
 type drainHandler struct {
-	next     http.Handler
-	draining atomic.Bool
+	next      http.Handler
+	endSilent bool // see Config.EndSilentStreams
+	draining  atomic.Bool
 
 	stopping context.Context
 	cancel   context.CancelFunc
 	stopOnce sync.Once
 	grace    time.Duration // set before stopping ends
+	cutoff   time.Time     // likewise; from then on, a silent response counts as a stream
 }
 
-func newDrainHandler(next http.Handler) *drainHandler {
+func newDrainHandler(next http.Handler, endSilent bool) *drainHandler {
 	if next == nil {
 		next = http.DefaultServeMux
 	}
-	h := &drainHandler{next: next}
+	h := &drainHandler{next: next, endSilent: endSilent}
 	h.stopping, h.cancel = context.WithCancel(context.Background())
 	return h
 }
@@ -180,6 +182,10 @@ func (h *drainHandler) shutdown(ctx context.Context, server *http.Server) (err e
 	h.stopOnce.Do(func() {
 		deadline, _ := ctx.Deadline()
 		h.grace = max(min(streamGrace, time.Until(deadline)/(2*idleChecks)), time.Millisecond)
+		if !h.endSilent {
+			// A response is examined once in an interval, and Shutdown polls every 0.55 s at most.
+			h.cutoff = deadline.Add(-h.grace - 700*time.Millisecond)
+		}
 		h.cancel()
 		err = server.Shutdown(ctx)
 	})
@@ -192,11 +198,11 @@ func (h *drainHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	res := newResponse(ctx, w, r, &h.draining)
 	defer res.release()
 	interrupted, interrupt := context.WithCancel(context.Background())
-	defer context.AfterFunc(h.stopping, func() { res.watch(h.grace, interrupt, cancel) })()
+	defer context.AfterFunc(h.stopping, func() { res.watch(h.grace, h.cutoff, interrupt, cancel) })()
 
 	// The request is changed in place, because net/http stores trailers in the original and removes
 	// the temporary files of its MultipartForm.
-	*r = *r.WithContext(inflight.WithInterrupt(ctx, interrupted))
+	*r = *r.WithContext(inflight.WithInterrupt(ctx, interrupted, &h.draining))
 	h.next.ServeHTTP(res.writer(), r)
 	res.finish()
 }

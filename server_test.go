@@ -60,6 +60,10 @@ const siteURL = "http://site.test/"
 
 // serve runs test against handler over HTTP/1.1 and HTTP/2.
 func serve(t *testing.T, delay time.Duration, handler http.HandlerFunc, test func(*testing.T, site)) {
+	serveWith(t, nines.Config{DrainDelay: delay}, handler, test)
+}
+
+func serveWith(t *testing.T, cfg nines.Config, handler http.HandlerFunc, test func(*testing.T, site)) {
 	for _, version := range []int{1, 2} {
 		t.Run(fmt.Sprint("HTTP", version), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -77,8 +81,8 @@ func serve(t *testing.T, delay time.Duration, handler http.HandlerFunc, test fun
 				done := make(chan struct{})
 				go func() {
 					defer close(done)
-					server := &http.Server{Handler: handler, Protocols: &protocols}
-					err = nines.Run(ctx, nines.Config{Server: server, Listener: listener, DrainDelay: delay})
+					cfg.Server, cfg.Listener = &http.Server{Handler: handler, Protocols: &protocols}, listener
+					err = nines.Run(ctx, cfg)
 					took = time.Since(begins)
 				}()
 				wait := func() (time.Duration, error) { <-done; return took, err }
@@ -184,20 +188,49 @@ func TestShutdownEndsAnEventStreamThatIsNotRead(t *testing.T) {
 
 func TestShutdownBreaksASilentResponse(t *testing.T) {
 	for _, mediaType := range []string{"", "text/plain", "application/json", "Application/X-NDJSON; charset=utf-8"} {
-		serve(t, 0, func(w http.ResponseWriter, r *http.Request) {
-			if mediaType != "" {
-				w.Header().Set("Content-Type", mediaType)
-			}
-			fmt.Fprintln(w, "{}")
-			w.(http.Flusher).Flush()
-			<-r.Context().Done()
-		}, func(t *testing.T, s site) {
-			body, err := s.get(t, siteURL)
-			require.Equal(t, "{}\n", body)
-			require.Error(t, err, "a stalled download must not look complete")
-			s.requireStopsWithin(t, 6*time.Second)
-		})
+		for early, limit := range map[bool]time.Duration{true: 6 * time.Second, false: 17 * time.Second} {
+			serveWith(t, nines.Config{EndSilentStreams: early}, func(w http.ResponseWriter, r *http.Request) {
+				if mediaType != "" {
+					w.Header().Set("Content-Type", mediaType)
+				}
+				fmt.Fprintln(w, "{}")
+				w.(http.Flusher).Flush()
+				<-r.Context().Done()
+			}, func(t *testing.T, s site) {
+				body, err := s.get(t, siteURL)
+				require.Equal(t, "{}\n", body)
+				require.Error(t, err, "a stalled download must not look complete")
+				s.requireStopsWithin(t, limit)
+			})
+		}
 	}
+}
+
+func TestShutdownEndsAnEventStreamWithoutAHeader(t *testing.T) {
+	serve(t, 0, func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() }, func(t *testing.T, s site) {
+		req, err := http.NewRequest("GET", siteURL, nil)
+		require.NoError(t, err)
+		req.Header.Set("Accept", "text/event-stream")
+		_, err = s.Do(req)
+		require.Error(t, err)
+		s.requireStopsWithin(t, 6*time.Second)
+	})
+}
+
+func TestDrainMakesAProcessWithoutANodeUnready(t *testing.T) {
+	serve(t, 5*time.Second, func(w http.ResponseWriter, r *http.Request) {
+		nines.Health(nil).ServeHTTP(w, r)
+	}, func(t *testing.T, s site) {
+		status := func(route string) int {
+			res, err := s.Get(siteURL + route)
+			require.NoError(t, err)
+			defer res.Body.Close()
+			return res.StatusCode
+		}
+		require.Equal(t, 200, status("readyz"))
+		time.Sleep(2 * time.Second)
+		require.Equal(t, []int{503, 503, 200}, []int{status("readyz"), status("healthz?verbose"), status("livez")})
+	})
 }
 
 // reportProgress flushes a line, and another one after ten seconds of work.
@@ -264,6 +297,9 @@ func TestShutdownFinishesSlowRequests(t *testing.T) {
 	}{
 		"computation":             {"Content-Type", "text/plain", false, 5 * time.Second},
 		"steady download":         {"Content-Type", "application/json", true, 2 * time.Second},
+		"stalled JSON":            {"Content-Type", "application/json", true, 5 * time.Second},
+		"stalled text":            {"Content-Type", "text/plain", true, 5 * time.Second},
+		"stalled without a type":  {"X-Note", "none", true, 5 * time.Second},
 		"download of a size":      {"Content-Length", "3", true, 5 * time.Second},
 		"attachment":              {"Content-Disposition", "attachment", true, 5 * time.Second},
 		"page with an early head": {"Content-Type", "text/html; charset=utf-8", true, 5 * time.Second},

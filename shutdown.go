@@ -14,6 +14,7 @@ import (
 const (
 	stepServer = "HTTP server"
 	stepOwn    = "own parts"
+	stepClose  = "closing parts"
 )
 
 // A step is the tasks of a shutdown that share a deadline.
@@ -23,19 +24,20 @@ type step struct {
 	tasks   []task
 }
 
-// A task is one call that stops or closes a part.
+// A task is one call that drains, stops or closes a part.
 type task struct {
-	name string
+	*part
 	call func(context.Context) error
 }
 
 // A plan is the steps of a shutdown, in order. Each depends only on later ones.
 type plan []step
 
-// newPlan returns the steps for stopping parts within the given time.
-func newPlan(parts []*part, total time.Duration) plan {
+// newPlan returns the steps for stopping parts within the given time, and the tasks that drain them
+// first. Unless overlap is set, the program's own parts take turns.
+func newPlan(parts []*part, total time.Duration, overlap bool) (steps plan, drains []task) {
 	percent := total / 100
-	steps := plan{
+	all := plan{
 		{name: stepServer, reserve: 5 * percent},
 		{name: stepOwn, reserve: 5 * percent},
 		{name: "jobs", reserve: 4 * percent},
@@ -45,47 +47,97 @@ func newPlan(parts []*part, total time.Duration) plan {
 		{name: "files", reserve: percent},
 		{name: "configuration", reserve: percent},
 		{name: "cluster", reserve: 6 * percent},
-		{name: "closing parts", reserve: 3 * percent},
+		{name: stepClose, reserve: 3 * percent},
 	}
 	find := func(name string) *step {
-		if i := slices.IndexFunc(steps, func(s step) bool { return s.name == name }); i >= 0 {
-			return &steps[i]
+		if i := slices.IndexFunc(all, func(s step) bool { return s.name == name }); i >= 0 {
+			return &all[i]
 		}
 		return nil
 	}
-	own, last := find(stepOwn), &steps[len(steps)-1]
+	own, last := find(stepOwn), find(stepClose)
+	var ownDrains []task
 	for _, p := range parts {
+		s := cmp.Or(find(p.name), own)
+		if p.drain != nil && s == own && !overlap {
+			ownDrains = append(ownDrains, task{p, p.drain})
+		} else if p.drain != nil {
+			drains = append(drains, task{p, p.drain})
+		}
 		if p.done != nil {
-			s := cmp.Or(find(p.name), own)
-			s.tasks = append(s.tasks, task{p.name, p.stop})
+			s.tasks = append(s.tasks, task{p, p.stop})
 		}
 		if p.close != nil {
-			last.tasks = append(last.tasks, task{p.name, p.close})
+			last.tasks = append(last.tasks, task{p, p.close})
 		}
 	}
-	return slices.DeleteFunc(steps, func(s step) bool { return s.tasks == nil })
+	drains = append(drains, task{&part{name: stepOwn}, func(ctx context.Context) error {
+		for _, t := range slices.Backward(ownDrains) { // in the order of Config.Parts
+			_ = t.call(ctx)
+		}
+		return nil
+	}})
+	for _, s := range all {
+		if (s.name == stepOwn || s.name == stepClose) && !overlap {
+			for _, t := range s.tasks {
+				steps = append(steps, step{s.name, s.reserve / time.Duration(len(s.tasks)), []task{t}})
+			}
+		} else if s.tasks != nil {
+			steps = append(steps, s)
+		}
+	}
+	return steps, drains
 }
 
-// allowance returns how long the work that precedes p may take if p must be done by deadline.
-func (p plan) allowance(deadline time.Time) time.Duration {
-	left, reserved := time.Until(deadline), time.Duration(0)
+func (p plan) reserve() (sum time.Duration) {
 	for _, s := range p {
-		reserved += s.reserve
+		sum += s.reserve
 	}
+	return sum
+}
+
+// allowance returns how long the work that precedes p may take if p must be done by deadline. That
+// work has the given reserve.
+func (p plan) allowance(deadline time.Time, reserve time.Duration) time.Duration {
+	left := time.Until(deadline)
 	// The lower bound gives a step its chance after the process has been stalled.
-	return max(min(left/3*2, left-reserved), left/10)
+	share := time.Duration(float64(left) * float64(reserve) / float64(reserve+p.reserve()+1))
+	return min(left/3*2, max(left-p.reserve(), share))
 }
 
 // run takes the steps and reports the tasks that fail or do not finish in time.
 func (p plan) run(ctx context.Context, deadline time.Time, fail func(error)) {
-	for i, s := range p {
-		limit := p[i+1:].allowance(deadline)
+	for len(p) > 0 {
+		s, began := p[0], time.Now()
+		p = p[1:]
+		limit := p.allowance(deadline, s.reserve)
 		ordered := limit / 4
 		if s.name == stepServer {
 			ordered = 0 // a server must not accept requests while another finishes its own
 		}
 		runTasks(ctx, s.tasks, ordered, limit, fail)
+
+		// The rest of a pool of workers is probably as slow as the one that has just stopped. If
+		// there is no time for such turns, they keep their order only until the last moment at which
+		// all can still finish.
+		pace, pool := time.Since(began), p.poolOf(s)
+		limit = (time.Until(deadline) - p[len(pool):].reserve()) / 20 * 19
+		if len(pool) > 1 && limit > 0 && pace*time.Duration(len(pool)) > limit {
+			runTasks(ctx, pool, limit-pace-pace/8, limit, fail)
+			p = p[len(pool):]
+		}
 	}
+}
+
+// poolOf returns the tasks at the start of p that are of the same kind as the task of s.
+func (p plan) poolOf(s step) (pool []task) {
+	for _, next := range p {
+		if next.name != s.name || next.tasks[0].kind != s.tasks[0].kind {
+			break
+		}
+		pool = append(pool, next.tasks[0])
+	}
+	return pool
 }
 
 // runTasks calls the tasks one after another until ordered has passed, and then all remaining ones

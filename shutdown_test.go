@@ -2,7 +2,9 @@ package nines_test
 
 import (
 	"context"
+	"fmt"
 	"io"
+	"slices"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -63,19 +65,72 @@ func TestSeveralSlowPartsAllFinish(t *testing.T) {
 	}
 }
 
-func TestOwnPartWaitsForThePreviousOne(t *testing.T) {
+// slowParts makes a part of each kind that takes d to stop, and then logs its name.
+var slowParts = map[string]func(log journal, name string, d time.Duration) any{
+	"function": func(log journal, name string, d time.Duration) any {
+		return func(ctx context.Context) error { <-ctx.Done(); time.Sleep(d); log <- name; return nil }
+	},
+	"service": func(log journal, name string, d time.Duration) any {
+		return hooked{service{role: "own"}, func(context.Context) error { time.Sleep(d); log <- name; return nil }}
+	},
+	"closer": func(log journal, name string, d time.Duration) any {
+		return closeFunc(func() error { time.Sleep(d); log <- name; return nil })
+	},
+}
+
+func TestPartWaitsForTheSlowOnesBeforeIt(t *testing.T) {
+	for kind, part := range slowParts {
+		for _, seconds := range [][]time.Duration{{3}, {6}, {16}, {6, 6, 6}, {10, 5}, {1, 14}} {
+			t.Run(fmt.Sprintf("%s %d", kind, seconds), func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
+					log := make(journal, 10)
+					parts := []any{closer{log}, service{log, "cluster", nil}}
+					var want []string
+					if kind == "closer" {
+						want = append(want, "cluster")
+					} else {
+						parts = append(parts, service{log, "consumer", nil})
+					}
+					for i, d := range seconds {
+						want = append(want, fmt.Sprint(i))
+						parts = slices.Insert(parts, len(parts)-i, part(log, fmt.Sprint(i), d*time.Second))
+					}
+					if kind != "closer" {
+						want = append(want, "consumer", "cluster")
+					}
+					require.NoError(t, nines.Run(ended(), nines.Config{Parts: parts}))
+					require.Equal(t, append(want, "close"), log.all())
+				})
+			})
+		}
+	}
+}
+
+func TestOverlapSlowParts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		log := make(journal, 10)
-		require.NoError(t, nines.Run(ended(), nines.Config{Parts: []any{
-			service{log, "consumer", nil},
-			func(ctx context.Context) error {
-				<-ctx.Done()
-				time.Sleep(3 * time.Second)
-				log <- "producer"
-				return nil
-			},
+		require.NoError(t, nines.Run(ended(), nines.Config{OverlapSlowParts: true, Parts: []any{
+			slowParts["function"](log, "third", 12*time.Second),
+			slowParts["service"](log, "second", 11*time.Second),
+			slowParts["function"](log, "first", 3*time.Second),
 		}}))
-		require.Equal(t, []string{"producer", "consumer"}, log.all())
+		require.Equal(t, []string{"first", "second", "third"}, log.all())
+	})
+}
+
+func TestOwnPartsDrainInOrderWithoutDelayingTheNode(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		log, quiet := make(journal, 10), make(journal, 10)
+		drain := func(name string, d time.Duration) any {
+			return drainFunc{func() error { return nil }, func() error { time.Sleep(d); log <- name; return nil }}
+		}
+		node := struct {
+			service
+			drainFunc
+		}{service{quiet, "cluster", nil}, drain("node", 0).(drainFunc)}
+		parts := []any{drain("first", 6*time.Second), drain("second", time.Second), node}
+		require.NoError(t, nines.Run(ended(), nines.Config{Parts: parts}))
+		require.Equal(t, []string{"node", "first", "second"}, log.all())
 	})
 }
 
@@ -91,6 +146,9 @@ func TestStuckStepsLeaveTimeForLeavingAndClosing(t *testing.T) {
 		}
 		for _, role := range []string{"a", "b", "c", "jobs", "outbox", "sockets", "leader", "files", "configuration"} {
 			parts = append(parts, hooked{service{role: role}, func(context.Context) error { return hang() }})
+		}
+		for range 30 {
+			parts = append(parts, func(context.Context) error { return hang() })
 		}
 		require.ErrorIs(t, nines.Run(ended(), nines.Config{Parts: parts}), context.DeadlineExceeded)
 		require.Equal(t, []string{"left", "closed"}, log.all())

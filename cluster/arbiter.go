@@ -94,6 +94,12 @@ func (a *arbiter) AddChecks(c serving.Checks) {
 	a.checks = append(a.checks, c)
 }
 
+// Single implements serving.Arbiter.
+func (a *arbiter) Single() bool { return a.cfg.Single }
+
+// Crashes implements serving.Arbiter.
+func (a *arbiter) Crashes() uint64 { return a.roster.crashes.Load() }
+
 // Outclassed implements serving.Arbiter. Every failure counts against a Single node.
 func (a *arbiter) Outclassed() bool { return a.cfg.Single || a.evaluate().outclassed }
 

@@ -38,6 +38,7 @@ type roster struct {
 	settled  chan struct{}            // closed when the first view has been published
 	view     atomic.Pointer[[]string] // nil until settled, and after Run; written under mu
 	absences atomic.Uint64            // see Node.Absences
+	crashes  atomic.Uint64            // see serving.Arbiter
 
 	mu          sync.Mutex
 	table       *membership.Table
@@ -121,6 +122,7 @@ func (r *roster) update(fn func(t *membership.Table, now time.Time)) {
 	returns := r.table.Returns()
 	changed := r.table.Refresh(now)
 	r.absences.Add(r.table.Returns() - returns)
+	r.crashes.Store(r.table.Crashes())
 	for _, id := range changed {
 		r.changed[id] = struct{}{}
 		if id != r.id {

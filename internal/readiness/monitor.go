@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/nines-go/nines/internal/health"
+	"github.com/nines-go/nines/internal/inflight"
 	"github.com/nines-go/nines/internal/serving"
 )
 
@@ -35,6 +36,8 @@ const (
 	refreshInterval = time.Second
 )
 
+var errDraining = errors.New("this process is shutting down")
+
 // An Effect says how a failed check affects readiness. The values are those of console.Readiness.
 type Effect int
 
@@ -44,6 +47,10 @@ const (
 	Required               // the node is not ready
 	Advisory               // none
 )
+
+// PoolRole is the role of nines.DB. Its check only tells nodes apart, so it is Advisory in a process
+// that can have no peers. That includes a check that hangs because the pool is busy.
+const PoolRole = "database pool"
 
 // EffectOf returns the effect of the check of a part with the given role.
 func EffectOf(role string) Effect {
@@ -92,6 +99,9 @@ type Monitor struct {
 func NewMonitor(node Node, checks []Check, log *slog.Logger) *Monitor {
 	m := &Monitor{node: node, arbiter: serving.Of(node)}
 	for _, c := range checks {
+		if c.Effect == Compared && strings.HasPrefix(c.Name, PoolRole) && (m.arbiter == nil || m.arbiter.Single()) {
+			c.Effect = Advisory
+		}
 		m.checks = append(m.checks, newRunner(c, log))
 	}
 	if m.arbiter != nil {
@@ -101,7 +111,8 @@ func NewMonitor(node Node, checks []Check, log *slog.Logger) *Monitor {
 }
 
 // Probe runs the checks that affect readiness and waits for them for at most ProbeWait. It returns
-// the node's result, if there is a node, followed by those of the checks.
+// the node's result, if there is a node, followed by those of the checks. If ctx belongs to a request
+// of a server that drains, the process is not ready, and a last result may say so.
 func (m *Monitor) Probe(ctx context.Context) (results []Result, ready bool) {
 	return m.run(ctx, ProbeWait, false)
 }
@@ -143,6 +154,9 @@ func (m *Monitor) run(ctx context.Context, wait time.Duration, all bool) (result
 			ready = ready && s.effect != Required
 			compare = compare || s.effect == Compared
 		}
+	}
+	if ready && inflight.Draining(ctx) {
+		return append(results, Result{"server", errDraining}), false
 	}
 	if ready && compare {
 		ready = m.arbiter != nil && !m.arbiter.Outclassed()

@@ -11,6 +11,13 @@ type Arbiter interface {
 	// AddChecks makes the checks a part of the node's report.
 	AddChecks(Checks)
 
+	// Single reports whether the node is configured to have no peers.
+	Single() bool
+
+	// Crashes returns a counter that increases when a member may have ended without leaving. It does
+	// not block.
+	Crashes() uint64
+
 	// Outclassed reports whether the node's failing checks make it unready.
 	Outclassed() bool
 

@@ -31,6 +31,7 @@ type Table struct {
 	view         []string // the members with InView, sorted
 	changed      []string // since the last Refresh
 	returns      uint64
+	crashes      uint64
 	settled      bool
 	resumed      time.Time     // the end of this process's last pause
 	graceEnd     time.Time     // no member is failed before this time
@@ -128,6 +129,9 @@ func (t *Table) Refresh(now time.Time) (changed []string) {
 			if Present(e.State) && (was == Dead || was == Failed) {
 				t.returns++
 			}
+			if was != "" && (e.State == Dead || e.State == Failed) {
+				t.crashes++
+			}
 		}
 		e.Excluded = e.Excluded || t.settled && !(Present(was) && Present(e.State))
 		// A joining member waits for its Info, so that its tags are known when it enters the view.
@@ -165,6 +169,9 @@ func (t *Table) applyTimeouts(e *Member, now time.Time) {
 	switch {
 	case e.Down():
 		if !Present(e.State) && min(now.Sub(e.Since), now.Sub(e.Seen)) >= t.cfg.ForgetAfter {
+			if !e.Dead && !e.Forgotten {
+				t.crashes++ // it may have run for some time after it failed
+			}
 			t.setForgotten(e, true)
 		}
 	case !e.Left && !t.InGrace(now):
@@ -207,6 +214,10 @@ func (t *Table) Alive() []string {
 
 // Returns counts how often a failed or dead member has come back.
 func (t *Table) Returns() uint64 { return t.returns }
+
+// Crashes counts how often a member may have ended without leaving: it has failed or died, or was
+// forgotten while it was failed.
+func (t *Table) Crashes() uint64 { return t.crashes }
 
 // Lost returns the addresses of the members that have failed or are missing from gossip.
 func (t *Table) Lost() (addrs []string) {

@@ -20,7 +20,9 @@
 //
 // A node that may have missed an invalidation empties its cache before using it again. That happens
 // after it was separated from a peer, after its process was paused, and when it first meets a peer
-// that was already serving. An ordinary join, drain, leave or connection reset keeps the entries.
+// that was already serving. It also happens when a member dies or fails, because that member may
+// have committed a change that it had no time to invalidate. An ordinary join, drain, leave or
+// connection reset keeps the entries.
 //
 // Concurrent Gets of one key share a load. An invalidation during a load keeps the result out of
 // the cache: earlier callers still receive it, and later ones start a new load.
@@ -32,8 +34,9 @@
 // A node of an earlier release serves its entries while it is cut off. Without SQLDiscovery, so does
 // one behind a firewall that makes it look dead. In a one-way partition, a PostBulk message can
 // reach a failed member before the invalidation does. A node that has lost the database does not
-// learn of a new one that cannot connect to it. TTL bounds the staleness in these cases, and for
-// changes that are never invalidated.
+// learn of a new one that cannot connect to it. A change that a member commits after it was declared
+// dead is not invalidated, and one that it commits while it is failed only once it returns, dies or
+// is forgotten. TTL bounds the staleness in these cases, and for changes that are never invalidated.
 //
 // # Failures
 //

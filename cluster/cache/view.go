@@ -22,21 +22,25 @@ type view struct {
 
 	updating atomic.Bool   // a goroutine is in update
 	usable   atomic.Bool   // a copy of last.usable()
-	absences atomic.Uint64 // a copy of last.absences
+	lost     atomic.Uint64 // a copy of last.losses
 	epoch    atomic.Uint64 // a copy of last.epoch
 	last     viewState     // only update uses it
 }
 
 // viewState is what the cache's contents depend on. Any change of it empties the cache.
 type viewState struct {
-	settled  bool   // the Node has joined and has not stopped
-	pause    string // the value of the tag TagPaused
-	pauses   int64  // reveals a pause that began and ended between two updates
-	absences uint64
-	epoch    uint64 // see serving.Arbiter.Authority
+	settled bool   // the Node has joined and has not stopped
+	pause   string // the value of the tag TagPaused
+	pauses  int64  // reveals a pause that began and ended between two updates
+	losses  uint64
+	epoch   uint64 // see serving.Arbiter.Authority
 }
 
 func (s viewState) usable() bool { return s.settled && s.pause == "" }
+
+// losses returns a counter that increases when an invalidation may not have reached this node. A
+// member may also crash between its commit and its call of Invalidate.
+func (v *view) losses() uint64 { return v.node.Absences() + v.arbiter.Crashes() }
 
 // current reports whether the result of the last update still holds. It does not wait for update.
 func (v *view) current(epoch uint64) bool {
@@ -44,7 +48,7 @@ func (v *view) current(epoch uint64) bool {
 	// it serves an entry. updating is read last: update sets it before it changes the other
 	// conditions, so a caller that passes all of them runs after the cache has been emptied.
 	return v.node.Tag(v.node.ID(), cluster.TagPaused) == "" && len(v.changed) == 0 &&
-		v.node.Absences() == v.absences.Load() && epoch == v.epoch.Load() && !v.updating.Load()
+		v.losses() == v.lost.Load() && epoch == v.epoch.Load() && !v.updating.Load()
 }
 
 // update reads the Node's state, and calls flush if this node may have missed an invalidation or
@@ -58,14 +62,14 @@ func (v *view) update(flush func()) {
 		state.settled, state.pauses = n.Alive() != nil, n.Stats().Pauses
 	default:
 	}
-	state.pause, state.absences = n.Tag(n.ID(), cluster.TagPaused), n.Absences()
+	state.pause, state.losses = n.Tag(n.ID(), cluster.TagPaused), v.losses()
 	state.epoch, _ = v.arbiter.Authority()
 	if state != v.last {
 		v.usable.Store(false) // in case flush panics
 		flush()
 	}
 	v.last = state
-	v.absences.Store(state.absences)
+	v.lost.Store(state.losses)
 	v.epoch.Store(state.epoch)
 	v.usable.Store(state.usable())
 }

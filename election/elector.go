@@ -45,6 +45,7 @@ type Elector struct {
 	degraded       degraded
 	done           bool
 	handlers       map[string]leaderFunc
+	preparations   int             // calls of BeforeLead
 	proxies        map[string]bool // the names of its proxies
 }
 
@@ -64,6 +65,8 @@ type span struct {
 	term   uint64
 	ctx    context.Context
 	cancel context.CancelCauseFunc
+
+	prepared int // functions of BeforeLead that have succeeded in it; guarded by Elector.mu
 }
 
 func newSpan(term uint64) *span {

@@ -80,7 +80,7 @@ func (e *Elector) serve(ctx context.Context, topic string, payload []byte) (resp
 	minTerm := binary.BigEndian.Uint64(payload)
 	e.mu.Lock()
 	s, fn := e.unfenced, e.handlers[topic]
-	if e.spanActive(s) && fn != nil && s.term >= minTerm {
+	if e.spanActive(s) && e.preparedLocked(s) && fn != nil && s.term >= minTerm {
 		e.running++
 	} else {
 		s = nil

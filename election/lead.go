@@ -5,7 +5,8 @@ import "context"
 // Lead waits until this process leads and no previous leader can still be active, then calls fn on
 // the caller's goroutine. With Config.DB and the default Config.EarlyLead, the context of fn ends
 // before another process can enter Lead. fn must return when its context ends. Lead calls it again
-// when this process may next do unfenced work, which can be in the same term.
+// when this process may next do unfenced work, which can be in the same term. The requests of Proxy
+// and Forward do not wait for fn, so reload their state in [Elector.BeforeLead].
 //
 // If fn returns while this process still leads, Lead returns its result. Otherwise Lead returns
 // only with the error of ctx or with ErrClosed.
@@ -27,7 +28,7 @@ func (e *Elector) LeadFenced(ctx context.Context, fn func(ctx context.Context, t
 
 func (e *Elector) lead(ctx context.Context, fn func(ctx context.Context, term uint64) error, unfenced bool) error {
 	for {
-		s, leave, err := e.enterSpan(ctx, unfenced)
+		s, leave, err := e.enterSpan(ctx, unfenced, unfenced)
 		if err != nil {
 			return err
 		}
@@ -101,10 +102,10 @@ func (e *Elector) spanActive(s *span) bool {
 	return s != nil && s.ctx.Err() == nil && t != nil && t.term == s.term
 }
 
-// enterSpan waits for a fenced or an unfenced span. The caller must call leave when its work has
-// returned. Until then, unfenced work is counted in running, which delays a clean release of the
-// lease.
-func (e *Elector) enterSpan(ctx context.Context, unfenced bool) (s *span, leave func(), err error) {
+// enterSpan waits for a fenced or an unfenced span, and with prepared also for the functions of
+// BeforeLead. The caller must call leave when its work has returned. Until then, unfenced work is
+// counted in running, which delays a clean release of the lease.
+func (e *Elector) enterSpan(ctx context.Context, unfenced, prepared bool) (s *span, leave func(), err error) {
 	for {
 		e.mu.Lock()
 		s = e.fenced
@@ -113,6 +114,9 @@ func (e *Elector) enterSpan(ctx context.Context, unfenced bool) (s *span, leave 
 		}
 		if s != nil && !e.spanActive(s) {
 			s.cancel(ErrNotLeader) // the loop replaces or removes it, and broadcasts
+			s = nil
+		}
+		if prepared && !e.preparedLocked(s) {
 			s = nil
 		}
 		changed, done := e.changed, e.done

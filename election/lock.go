@@ -3,6 +3,7 @@ package election
 import (
 	"context"
 	"fmt"
+	"log/slog"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -10,6 +11,7 @@ import (
 	"github.com/nines-go/nines/election/internal/core"
 	"github.com/nines-go/nines/election/internal/lease"
 	"github.com/nines-go/nines/internal/backoff"
+	"github.com/nines-go/nines/internal/dialect"
 )
 
 // Lock is a held Mutex. Its lease is renewed in the background. Always call Unlock, even after the
@@ -58,6 +60,10 @@ func (l *Lock) valid() bool {
 func (l *Lock) watch() {
 	for l.valid() {
 		_ = backoff.Sleep(l.ctx, l.remaining())
+	}
+	if s := l.grant.Store; s.Dialect == dialect.SQLite && l.remaining() <= 0 {
+		slog.Warn("election: a mutex was lost; on SQLite, a write transaction delays its renewals",
+			"lease", s.Name, "remedy", "set MutexOptions.TTL well above the longest transaction")
 	}
 }
 

@@ -32,14 +32,22 @@ type Mutex struct {
 	name string
 	opts MutexOptions
 
-	degraded *atomic.Pointer[error] // the result of Check; nil if all is well
+	degraded *atomic.Pointer[finding] // nil if all is well
+}
+
+// A finding is the result of Mutex.Check until it expires. Only an attempt to lock can renew it, and
+// an unready node gets no request that would make one.
+type finding struct {
+	err     error
+	expires time.Time
 }
 
 // MutexOptions are the optional settings of a Mutex. Users of one name may choose different ones.
 type MutexOptions struct {
 	// TTL is how long the mutex stays locked after its holder crashed or lost the database, from 1
 	// s to 5 min. The default is 3 s. It does not limit how long a live holder keeps the mutex. A
-	// longer TTL lets the holder survive longer stalls.
+	// longer TTL lets the holder survive longer stalls. On SQLite, every write transaction is such a
+	// stall, including the holder's own.
 	TTL time.Duration
 	// Owner describes the holder in Mutex.Owner and in the errors of Lock and TryLock. It gives no
 	// rights. It may be any text of at most 160 bytes when percent-encoded. The default is
@@ -50,6 +58,8 @@ type MutexOptions struct {
 const (
 	maxOwner        = 160
 	waitLogInterval = 10 * time.Second
+	failureTTL      = 5 * time.Second // longer than a Lock that waits needs for its next attempt
+	warningTTL      = time.Minute
 )
 
 // NewMutex returns the mutex called name, with the default options. The name is at most 128 bytes
@@ -63,7 +73,7 @@ func NewMutexWithOptions(db DB, name string, opts *MutexOptions) (*Mutex, error)
 	bad := func(field string, value any, remedy string) {
 		errs = append(errs, fmt.Errorf("election: NewMutex: %s is %v: %s", field, value, remedy))
 	}
-	m := &Mutex{db: db, name: name, degraded: new(atomic.Pointer[error])}
+	m := &Mutex{db: db, name: name, degraded: new(atomic.Pointer[finding])}
 	if opts != nil {
 		m.opts = *opts
 	}
@@ -120,12 +130,13 @@ func (m *Mutex) Owner(ctx context.Context) (string, error) {
 	return owner, nil
 }
 
-// Check returns an error if the database failed in the last attempt to take the mutex. It returns a
-// warning if the last acquisition found the connection pool too small, or could not delete the rows
-// of unused mutexes. The error has the methods of Elector.Check's. Check does no I/O.
+// Check returns an error if the database failed in the last attempt to take the mutex, for 5 s after
+// that attempt. For a minute after an acquisition, it returns a warning if the connection pool was
+// too small, or the rows of unused mutexes could not be deleted. The error has the methods of
+// Elector.Check's. Check does no I/O.
 func (m *Mutex) Check(context.Context) error {
-	if err := m.degraded.Load(); err != nil {
-		return *err
+	if f := m.degraded.Load(); f != nil && time.Now().Before(f.expires) {
+		return f.err
 	}
 	return nil
 }
@@ -153,7 +164,7 @@ func (m *Mutex) lock(ctx context.Context, wait bool) (*Lock, error) {
 }
 
 // warning returns the value of degraded after an acquisition.
-func (m *Mutex) warning(g *lease.Grant) *error {
+func (m *Mutex) warning(g *lease.Grant) *finding {
 	err, remedy := g.PoolErr, poolRemedy
 	if err == nil && g.SweepErr != nil {
 		err = fmt.Errorf("delete unused mutexes: %w", g.SweepErr)
@@ -162,20 +173,21 @@ func (m *Mutex) warning(g *lease.Grant) *error {
 	if err == nil {
 		return nil
 	}
-	return new(health.Warning(fmt.Errorf("election: mutex %q: %w", m.name, err), remedy))
+	err = fmt.Errorf("election: mutex %q: %w", m.name, err)
+	return &finding{health.Warning(err, remedy), time.Now().Add(warningTTL)}
 }
 
 // noteAttempt records for Check how the database failed in an attempt, or with nil that it did not.
 func (m *Mutex) noteAttempt(err error) {
 	if err == nil {
-		if old := m.degraded.Load(); old != nil && !health.IsWarning(*old) {
+		if old := m.degraded.Load(); old != nil && !health.IsWarning(old.err) {
 			m.degraded.CompareAndSwap(old, nil)
 		}
 		return
 	}
 	const remedy = "check that the master database is reachable and lets this user write to the lease tables"
 	err = fmt.Errorf("election: mutex %q: database: %w", m.name, err)
-	m.degraded.Store(new(health.Failure(err, remedy)))
+	m.degraded.Store(&finding{health.Failure(err, remedy), time.Now().Add(failureTTL)})
 }
 
 // acquire polls until it has the mutex, or until an error that the caller must see. Without wait, a

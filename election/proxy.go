@@ -71,7 +71,8 @@ const (
 // middleware outside the proxy has put in the context. Call Proxy on every node, before Run.
 //
 // The handler runs only while IsLeader is true, or in a handover before the successor leads. When
-// the leadership ends, the contexts of its requests end and its hijacked connections are closed.
+// the leadership ends, the contexts of its requests end and its hijacked connections are closed. A
+// node can lead again, so reload what the handler keeps in memory in [Elector.BeforeLead].
 //
 // While no leader accepts a request, the request waits. After ProxyOptions.Timeout it gets status
 // 503, and has not run. A request that may have run is never sent again, whatever its method. If its

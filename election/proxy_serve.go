@@ -42,7 +42,7 @@ func (p *Proxy) serveAsLeader(w http.ResponseWriter, r *http.Request, minTerm ui
 	}
 	e.mu.Lock()
 	s := e.unfenced
-	leads := e.spanActive(s) && s.term >= minTerm
+	leads := e.spanActive(s) && e.preparedLocked(s) && s.term >= minTerm
 	if leads {
 		e.running++
 	}

@@ -1,0 +1,71 @@
+package election
+
+import (
+	"context"
+	"time"
+
+	"github.com/nines-go/nines/internal/backoff"
+)
+
+// BeforeLead registers fn to run each time this node begins to lead, so that it can reload or clear
+// what the program keeps in memory. The previous leader has stopped by then. Until fn has returned
+// nil, Lead does not call its function, and the requests of Proxy and Forward wait. LeadFenced and
+// IsLeader do not wait.
+//
+// The context of fn ends with the leadership. If fn returns an error, the Elector logs it and calls
+// fn again. It resigns if that goes on for a TTL, so that another node can try. Calls of one fn do
+// not overlap, but those of several registered functions do.
+//
+// Call BeforeLead on every node, before Run. It panics if fn is nil.
+func (e *Elector) BeforeLead(fn func(ctx context.Context, term uint64) error) {
+	if fn == nil {
+		panic("election: BeforeLead of a nil function")
+	}
+	e.mu.Lock()
+	e.preparations++
+	e.mu.Unlock()
+	go e.prepareSpans(fn)
+}
+
+// prepareSpans calls fn at the start of each unfenced span until the Elector stops.
+func (e *Elector) prepareSpans(fn func(ctx context.Context, term uint64) error) {
+	ctx := context.Background()
+	for {
+		s, leave, err := e.enterSpan(ctx, true, false)
+		if err != nil {
+			return
+		}
+		err, ended := e.runInSpan(ctx, s, true, leave, func(ctx context.Context, term uint64) error {
+			return e.prepare(ctx, term, fn)
+		})
+		switch {
+		case ended:
+		case err != nil:
+			_ = e.Resign(s.ctx) // it fails only if the leadership is ending anyway
+		default:
+			e.mu.Lock()
+			s.prepared++
+			e.broadcastLocked()
+			e.mu.Unlock()
+			<-s.ctx.Done()
+		}
+	}
+}
+
+// prepare calls fn until it succeeds, ctx ends or a TTL has passed.
+func (e *Elector) prepare(ctx context.Context, term uint64, fn func(context.Context, uint64) error) error {
+	deadline := time.Now().Add(e.cfg.TTL)
+	for try := 0; ; try++ {
+		err := fn(ctx, term)
+		if err == nil || ctx.Err() != nil {
+			return err
+		}
+		e.cfg.Logger.Error("cannot prepare to lead", "election", e.cfg.Name, "term", term, "error", err)
+		if time.Now().After(deadline) || backoff.Sleep(ctx, backoff.Delay(try, 100*time.Millisecond, time.Second)) != nil {
+			return err
+		}
+	}
+}
+
+// preparedLocked reports whether every function of BeforeLead has succeeded in s, which may be nil.
+func (e *Elector) preparedLocked(s *span) bool { return s != nil && s.prepared >= e.preparations }

@@ -17,24 +17,25 @@ const (
 	sweepInterval  = 30 * time.Second
 	// maxRowAge is far longer than a process that reads the table needs to delete a row.
 	maxRowAge = time.Minute
-	// maxRewriteSize is the size at which a table on PostgreSQL is rewritten, unless a quarter of
-	// the limit is less.
-	maxRewriteSize = 64 << 20
-	// retryInterval separates the failed rewrites, and the measurements of a table that is too large.
+	// maxVacuumBytes is how much a process writes to PostgreSQL between two vacuums, unless a quarter
+	// of the limit is less.
+	maxVacuumBytes = 64 << 20
+	// retryInterval separates the measurements of a table that is too large.
 	retryInterval = 5 * time.Second
 )
 
 // janitor keeps the table small. Every process runs one.
 //
-// The space of deleted rows cannot be reused while an older snapshot is open. On PostgreSQL the
-// janitor frees it anyway, with TRUNCATE. Where that is impossible, it reports a table above the
-// limit, and the process all but stops writing.
+// The space of deleted rows cannot be reused while an older snapshot is open. The janitor then
+// reports a table above the limit, and the process all but stops writing. It never takes an
+// exclusive lock, as TRUNCATE would: a standby replays that lock and cancels a backup for it.
 type janitor struct {
 	table *table
 	limit int64
 	log   *slog.Logger
 
-	rewriteAt time.Time // the earliest time for the next rewrite
+	vacuumed uint64    // the counter of written bytes at the last vacuum
+	vacuumAt time.Time // the earliest time for the next one
 }
 
 // run works until ctx ends, and calls report when the table crosses the limit.
@@ -50,11 +51,12 @@ func (j *janitor) run(ctx context.Context, report func(tooLarge bool)) {
 				j.log.Debug("old rows of links were not deleted", "err", err)
 			}
 		}
-		if total-written < uint64(j.rewriteSize()/16) && (!tooLarge || now.Sub(measured) < retryInterval) {
+		vacuum := j.table.dialect == dialect.Postgres && now.After(j.vacuumAt) && total-j.vacuumed >= j.vacuumBytes()
+		if !vacuum && total-written < j.vacuumBytes()/16 && (!tooLarge || now.Sub(measured) < retryInterval) {
 			continue
 		}
 		written, measured = total, now
-		size, err := j.shrink(ctx)
+		size, err := j.measure(ctx, vacuum)
 		if err != nil {
 			j.log.Debug("the table of links was not measured", "err", err)
 		} else if tooLarge != (size > j.limit) {
@@ -66,7 +68,7 @@ func (j *janitor) run(ctx context.Context, report func(tooLarge bool)) {
 	}
 }
 
-func (j *janitor) rewriteSize() int64 { return min(maxRewriteSize, j.limit/4) }
+func (j *janitor) vacuumBytes() uint64 { return uint64(min(maxVacuumBytes, j.limit/4)) }
 
 // sweep deletes the rows that crashed processes have left. It finds them with a query, because on
 // MySQL a DELETE that scans the table also locks it.
@@ -86,35 +88,34 @@ func (j *janitor) sweep(ctx context.Context) (spans []span, err error) {
 	return spans, err
 }
 
-// rewrite replaces the table's files with a copy of its live rows. It waits only briefly for its
-// lock, because the statements of all nodes queue up behind it.
-const rewrite = `DO $$ DECLARE live nines_links[]; BEGIN
-	PERFORM set_config('lock_timeout', '50ms', true);
-	LOCK TABLE nines_links;
-	IF pg_total_relation_size('nines_links') > %d THEN
-		live := ARRAY(SELECT l FROM nines_links l);
-		TRUNCATE nines_links;
-		INSERT INTO nines_links SELECT * FROM unnest(live);
-	END IF;
-END $$`
-
-// shrink rewrites the table if that is due and possible, and returns its size.
-func (j *janitor) shrink(ctx context.Context) (int64, error) {
+// measure returns the size of the table. On PostgreSQL it first frees the space of deleted rows if
+// vacuum is set or the table is too large, because autovacuum comes only once a minute. The server
+// skips the vacuum if another one is running or the user does not own the table.
+func (j *janitor) measure(ctx context.Context, vacuum bool) (int64, error) {
 	t := j.table
-	size, err := abandonable(ctx, janitorTimeout, t.size)
-	if err != nil || t.dialect != dialect.Postgres || size <= j.rewriteSize() || time.Now().Before(j.rewriteAt) {
-		return size, err
+	if !vacuum {
+		size, err := abandonable(ctx, janitorTimeout, t.size)
+		if err != nil || t.dialect != dialect.Postgres || size <= j.limit || time.Now().Before(j.vacuumAt) {
+			return size, err
+		}
 	}
-	_, err = abandonable(ctx, janitorTimeout, func(ctx context.Context) (struct{}, error) {
-		return struct{}{}, t.exec(ctx, t.db, fmt.Sprintf(rewrite, j.rewriteSize()))
+	began := time.Now()
+	j.vacuumed = t.counters.writtenBytes.Load()
+	_, err := abandonable(ctx, janitorTimeout, func(ctx context.Context) (struct{}, error) {
+		return struct{}{}, t.exec(ctx, t.db, `VACUUM (SKIP_LOCKED, TRUNCATE false) nines_links`)
 	})
 	if err != nil {
-		j.rewriteAt = time.Now().Add(retryInterval)
-		j.log.Debug("the table of links was not rewritten", "err", err)
-		return size, nil
+		j.log.Debug("the table of links was not vacuumed", "err", err)
 	}
+	// Beside an old snapshot, each vacuum reads all deleted rows in vain.
+	j.vacuumAt = time.Now().Add(4 * time.Since(began))
 	return abandonable(ctx, janitorTimeout, t.size)
 }
+
+// usedBytes measures the table and its TOAST table on PostgreSQL. Their files never shrink, so it
+// leaves out the pages that the last vacuum found all-visible, which are as good as empty.
+const usedBytes = `SELECT sum(greatest(0, pg_relation_size(c.oid) - c.relallvisible*current_setting('block_size')::bigint))::bigint
+	FROM pg_class t JOIN pg_class c ON c.oid IN (t.oid, t.reltoastrelid) WHERE t.oid='nines_links'::regclass`
 
 // size returns the bytes that the table occupies. On SQLite, deleted rows stay in the write-ahead
 // log, so it returns the part of the log that cannot be checkpointed.
@@ -123,7 +124,7 @@ func (t *table) size(ctx context.Context) (size int64, err error) {
 		return t.query(ctx, q, query, nil, func(r *sql.Rows) error { return r.Scan(dest...) })
 	}
 	if t.dialect == dialect.Postgres {
-		err = scan(t.db, `SELECT pg_total_relation_size('nines_links')`, &size)
+		err = scan(t.db, usedBytes, &size)
 		return size, err
 	}
 	conn, err := t.db.Conn(ctx)

@@ -82,7 +82,8 @@ func TestOnServers(t *testing.T) {
 			require.Zero(t, number(t, pq, `SELECT count(*) FROM pg_listening_channels()`))
 		},
 		"other packages":        testOtherPackages,
-		"old snapshot":          testOldSnapshot,
+		"backup on a standby":   testBackupOnAStandby,
+		"space is reused":       testSpaceIsReused,
 		"exhausted pool":        testExhaustedPool,
 		"least rights":          testLeastRights,
 		"failover":              testFailover,
@@ -101,35 +102,65 @@ func TestOnServers(t *testing.T) {
 	concurrently(t, tests)
 }
 
-func testOldSnapshot(t *testing.T) {
+// A standby replays every exclusive lock of its primary, and cancels a backup that is in the way.
+func testBackupOnAStandby(t *testing.T) {
 	const limit = 2 << 20
-	driver, dsn := lab.Database(t)
-	db := open(t, driver, dsn)
+	s := lab.Postgres(t, 1)
+	db, standby := open(t, "postgres", s.DSN(0)), open(t, "postgres", s.DSN(1))
+	for _, statement := range []string{
+		`ALTER SYSTEM SET max_standby_streaming_delay=0`, `ALTER SYSTEM SET hot_standby_feedback=on`, `SELECT pg_reload_conf()`,
+	} {
+		_, err := standby.Exec(statement)
+		require.NoError(t, err)
+	}
 	_, a, b := startPair(t, db, cluster.SQLLinks{DB: db, MaxTableBytes: limit})
-	tx, err := db.BeginTx(t.Context(), &sql.TxOptions{Isolation: sql.LevelRepeatableRead})
+	awaitReplay := func() {
+		var position string
+		require.NoError(t, db.QueryRow(`SELECT pg_current_wal_flush_lsn()`).Scan(&position))
+		timing.Eventually(t, func() bool {
+			return number(t, standby, `SELECT (pg_last_wal_replay_lsn()>='`+position+`')::int`) == 1
+		})
+	}
+	awaitReplay()
+	dump, err := standby.BeginTx(t.Context(), &sql.TxOptions{Isolation: sql.LevelRepeatableRead, ReadOnly: true})
 	require.NoError(t, err)
-	defer tx.Rollback()
-	_, err = tx.Exec(`SELECT count(*) FROM ClusterDiscovery`)
+	defer dump.Rollback()
+	_, err = dump.Exec(`SELECT 1; LOCK TABLE nines_links IN ACCESS SHARE MODE`)
 	require.NoError(t, err)
-	requireEcho(t, a, b, limit/2)
 	timing.Eventually(t, func() bool {
-		requireEcho(t, a, b, 16<<10)
-		return number(t, db, `SELECT pg_total_relation_size('nines_links')`) < limit/2
+		return number(t, db, `SELECT count(backend_xmin) FROM pg_stat_replication`)+number(t, db, `SELECT count(xmin) FROM pg_replication_slots`) > 0
 	})
-	require.Zero(t, a.Stats().Reconnections, "the rewrite must keep the live rows")
 
-	// A snapshot that has read the table also prevents the rewrite, as that of pg_dump does.
-	_, err = tx.Exec(`SELECT count(*) FROM nines_links`)
-	require.NoError(t, err)
 	timing.Eventually(t, func() bool {
 		require.NoError(t, a.TryPost(b.ID(), "echo", make([]byte, 32<<10)))
-		return a.finding() != ""
+		return strings.Contains(a.finding(), "MaxTableBytes") || number(t, db,
+			`SELECT count(*) FROM pg_class WHERE relname='nines_links' AND relfilenode<>oid`) > 0
 	})
+	awaitReplay()
+	require.NoError(t, dump.Commit(), "the backup was canceled")
 	require.Contains(t, a.finding(), "MaxTableBytes")
+
+	// The files keep their size, but their space is free again.
+	timing.Eventually(t, func() bool { return a.finding() == "" })
 }
 
-// The table cannot be rewritten on these databases, so the node must notice its size, and must
-// resume when the snapshot ends. MySQL takes many seconds to update the size.
+func testSpaceIsReused(t *testing.T) {
+	const limit = 2 << 20
+	s := lab.Postgres(t, 0) // on a shared server, the snapshots of other tests could be in the way
+	db := open(t, "pgx", s.DSN(0))
+	_, a, b := startPair(t, db, cluster.SQLLinks{DB: db, MaxTableBytes: limit})
+	const vacuums = `SELECT vacuum_count FROM pg_stat_user_tables WHERE relname='nines_links'`
+	for range 6 {
+		before := number(t, db, vacuums)
+		requireEcho(t, a, b, limit/4)
+		timing.Eventually(t, func() bool { return number(t, db, vacuums) > before })
+	}
+	require.Less(t, number(t, db, `SELECT pg_total_relation_size('nines_links')`), int64(3*limit))
+	require.Zero(t, a.Stats().Reconnections)
+}
+
+// The node must notice the table's size, and must resume when the snapshot ends. MySQL takes many
+// seconds to update the size. testBackupOnAStandby covers PostgreSQL.
 func TestOldSnapshotSlowsTheWriterDown(t *testing.T) {
 	tests := map[string]func(*testing.T){}
 	for name, create := range lab.Databases() {
@@ -181,21 +212,18 @@ func testLeastRights(t *testing.T) {
 	driver, dsn := lab.Database(t)
 	owner, role := open(t, driver, dsn), "links_"+strings.ToLower(rand.Text())
 	_, err := owner.Exec(`REVOKE CREATE ON SCHEMA public FROM PUBLIC; CREATE ROLE ` + role + `;
-		ALTER DEFAULT PRIVILEGES GRANT SELECT, INSERT, DELETE, TRUNCATE ON TABLES TO ` + role)
+		ALTER DEFAULT PRIVILEGES GRANT SELECT, INSERT, DELETE ON TABLES TO ` + role)
 	require.NoError(t, err)
 	t.Cleanup(func() { _, _ = owner.Exec(`DROP OWNED BY ` + role + `; DROP ROLE ` + role) })
 	db := open(t, "pgx", dsn+" role="+role)
 	db.SetMaxOpenConns(1)
-	g := newGroup(t, cluster.SQLLinks{DB: db, Only: true, MaxTableBytes: 2 << 20})
+	g := newGroup(t, cluster.SQLLinks{DB: db, Only: true, MaxTableBytes: 4 << 20})
 	a, b := g.add("a", patient), g.add("b", patient)
 	timing.Eventually(t, func() bool { return strings.Contains(a.finding(), "permission denied") })
 	require.NoError(t, migrate.Apply(t.Context(), owner, "cluster_links", cluster.SQLLinksMigrations()))
 	g.await(true, a, b)
 	requireEcho(t, a, b, 1<<20)
-	timing.Eventually(t, func() bool {
-		requireEcho(t, a, b, 16<<10)
-		return number(t, owner, `SELECT pg_total_relation_size('nines_links')`) < 1<<20
-	})
+	require.Empty(t, a.finding(), "a role that may not vacuum leaves that to the server")
 }
 
 // testFailover promotes a standby, on which the table is empty. One node uses the router's master,

@@ -71,9 +71,6 @@ func releases(t *testing.T) []*version {
 // since returns the releases from the one with the given number on.
 func since(t *testing.T, number int) []*version { return releases(t)[number-1:] }
 
-// latest returns a list of the newest release alone.
-func latest(t *testing.T) []*version { return since(t, len(releases(t))) }
-
 // withEach runs a test for each of the releases, in parallel.
 func withEach(t *testing.T, releases []*version, test func(t *testing.T, old *version)) {
 	for _, old := range releases {

@@ -16,18 +16,22 @@ import (
 )
 
 // Three nodes of the release are replaced one at a time while users post and subscribe.
-func TestChatRollingUpgrade(t *testing.T) {
+func TestChatRollingUpgrade(t *testing.T) { testRollingUpgrade(t, releases(t), tcpLinks) }
+
+func TestChatRollingUpgradeWithSQLLinks(t *testing.T) { testRollingUpgrade(t, since(t, 3), sqlLinks) }
+
+func testRollingUpgrade(t *testing.T, from []*version, links string) {
 	t.Parallel()
+	databases := lab.Databases()
 	// The protocols between nodes are the same on every database, and the test is slow.
-	from, databases := latest(t), map[string]database{"postgres": lab.Database}
-	if lab.AllEngines() {
-		from, databases = releases(t), lab.Databases()
+	if !lab.AllEngines() {
+		from, databases = from[len(from)-1:], map[string]database{"postgres": lab.Database}
 	}
 	for _, old := range from {
 		for name, open := range databases {
 			t.Run(old.name+"/"+name, func(t *testing.T) {
 				for range 3 {
-					if rollingUpgrade(newChat(t, old, 3, open)) {
+					if rollingUpgrade(newChat(t, old, 3, open, links)) {
 						return
 					}
 					t.Log("a node stalled and subscribers saw a gap")
@@ -66,6 +70,8 @@ func rollingUpgrade(c *chat) (conclusive bool) {
 			old := c.nodes[1]
 			operate(c, c.old, n)
 			operate(c, current, old)
+			data.editSettings(c, n)
+			data.editSettings(c, old)
 			signOutElsewhere(c, "ann", data.room, n, old)
 			signOutElsewhere(c, "ben", data.room, old, n)
 		}
@@ -95,7 +101,7 @@ func TestChatRestart(t *testing.T) {
 		for name, open := range selected(lab.Databases(), old.number == 1) {
 			t.Run(name, func(t *testing.T) {
 				t.Parallel()
-				testRestart(newChat(t, old, 1, open))
+				testRestart(newChat(t, old, 1, open, tcpLinks))
 			})
 		}
 	})
@@ -119,6 +125,7 @@ func testRestart(c *chat) {
 		require.Equal(c.t, []string{"filled=true"}, s.lines("gap"), s.name)
 	}
 	data.carryOn(c)
+	data.editSettings(c, n)
 	c.stop(n)
 
 	c.start(c.old, n)
@@ -178,6 +185,7 @@ func signOutElsewhere(c *chat, name string, r room, socketNode, other *node) {
 func operate(c *chat, v *version, n *node) {
 	all := []string{"node1", "node2", "node3"}
 	done := []string{"node1: done", "node2: done", "node3: done"}
+	reached := map[string]string{tcpLinks: "over TCP and UDP", sqlLinks: "is reached through the database"}
 	for _, command := range []struct {
 		args string
 		want []string
@@ -194,7 +202,7 @@ func operate(c *chat, v *version, n *node) {
 		{"jobs", []string{"retention", "search-index"}},
 		{"jobs run retention", []string{"done"}},
 		{"jobs history retention", []string{"succeeded"}},
-		{"doctor", append(all, "over TCP and UDP", "all servers see the same files")},
+		{"doctor", append(all, reached[c.links], "all servers see the same files")},
 		{"bundle -o " + v.name + ".zip", nil},
 	} {
 		c.command(v, n, strings.Fields(command.args), command.want...)

@@ -13,6 +13,9 @@ import (
 // session is the Cookie header of a user who has signed in.
 type session string
 
+// operator stands for the holder of the admin token.
+const operator session = "operator"
+
 // upload is a request body that is sent as a text file. Other bodies are sent as JSON.
 type upload string
 
@@ -47,7 +50,11 @@ func (n *node) send(user session, route string, in any) (response, error) {
 		return response{}, err
 	}
 	req.Header.Set("Content-Type", contentType)
-	req.Header.Set("Cookie", string(user))
+	if user == operator {
+		req.Header.Set("Authorization", "Bearer "+adminToken)
+	} else {
+		req.Header.Set("Cookie", string(user))
+	}
 	res, err := httpClient.Do(req)
 	if err != nil {
 		return response{}, err

@@ -15,6 +15,7 @@ type chatData struct {
 	room, direct room
 	posts        []message // in room; the last one has a file
 	private      message   // in direct
+	edits        int       // of the settings, in the console
 }
 
 type room struct {
@@ -55,12 +56,14 @@ func writeChatData(c *chat) *chatData {
 	n.process.await("the search index", func() bool {
 		return len(c.messages(n, d.ben, "search?q=zeppelin")) > 0
 	})
+	d.editSettings(c, n)
 	return d
 }
 
 // check reads all the data from one node, with a session that the release has issued.
 func (d *chatData) check(c *chat, n *node) {
 	t, name := c.t, n.process.name
+	d.checkSettings(c, n)
 	var me struct{ Username string }
 	c.call(n, d.ben, "GET /api/v4/users/me", nil, &me)
 	require.Equal(t, "ben", me.Username, name)

@@ -19,11 +19,15 @@ import (
 
 const adminToken = "the-admin-token-of-the-upgrade-test"
 
+// The values of ClusterSettings.Links. The default is TCP.
+const tcpLinks, sqlLinks = "", "sql"
+
 // chat is a cluster of chat servers.
 type chat struct {
 	t       *testing.T
 	old     *version // the release
 	dir     string
+	links   string
 	nodes   []*node
 	started []*process // every server process so far
 }
@@ -34,9 +38,9 @@ type node struct {
 	process            *process
 }
 
-func newChat(t *testing.T, old *version, nodes int, open database) *chat {
+func newChat(t *testing.T, old *version, nodes int, open database, links string) *chat {
 	driver, dsn := open(t)
-	c := &chat{t: t, old: old, dir: lab.Dir(t)}
+	c := &chat{t: t, old: old, dir: lab.Dir(t), links: links}
 	key := strings.TrimSpace(old.start(t, c.dir, "keygen", old.chat, "keygen").wait())
 	files := object{"Directory": lab.Dir(t)}
 	if driver == "mysql" { // This covers both file stores without doubling the number of tests.
@@ -50,13 +54,17 @@ func newChat(t *testing.T, old *version, nodes int, open database) *chat {
 	for i := range nodes {
 		n := &node{name: fmt.Sprint("node", i+1), addr: fmt.Sprint("127.0.0.1:", lab.FreePort(t))}
 		n.config = filepath.Join(c.dir, n.name+".json")
+		cluster := object{
+			"Enable": nodes > 1, "ClusterName": "upgrade", "NodeName": n.name,
+			"BindAddress": "127.0.0.1", "AdvertiseAddress": "127.0.0.1",
+			"GossipPort": lab.FreePort(t), "EncryptionKeys": []string{key},
+		}
+		if old.number >= 3 {
+			cluster["Links"], cluster["ReadOnlyConfig"] = links, false
+		}
 		require.NoError(t, os.WriteFile(n.config, toJSON(t, object{
-			"ServiceSettings": object{"ListenAddress": n.addr, "AdminToken": adminToken},
-			"ClusterSettings": object{
-				"Enable": nodes > 1, "ClusterName": "upgrade", "NodeName": n.name,
-				"BindAddress": "127.0.0.1", "AdvertiseAddress": "127.0.0.1",
-				"GossipPort": lab.FreePort(t), "EncryptionKeys": []string{key},
-			},
+			"ServiceSettings":       object{"ListenAddress": n.addr, "AdminToken": adminToken},
+			"ClusterSettings":       cluster,
 			"SqlSettings":           object{"DriverName": driver, "DataSource": dsn},
 			"FileSettings":          files,
 			"DataRetentionSettings": object{"EnableMessageDeletion": true, "MessageRetentionDays": 30},

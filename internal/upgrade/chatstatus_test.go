@@ -16,7 +16,7 @@ import (
 func TestChatVersionIsNew(t *testing.T) {
 	t.Parallel()
 	reportedBy := func(v *version) string {
-		c := newChat(t, v, 1, lab.SQLite)
+		c := newChat(t, v, 1, lab.SQLite, tcpLinks)
 		c.start(v, c.nodes...)
 		defer c.stop(c.nodes...)
 		return c.status(t, v, c.nodes[0]).Nodes[0].Version

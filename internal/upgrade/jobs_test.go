@@ -98,10 +98,10 @@ func TestReleasedWorkerObeysJobRules(t *testing.T) {
 	})
 }
 
-// A release is the only worker beside tenants, a batch, a debounced job and a pause of all queues.
-// The working tree has a worker only at the end.
+// A release that knows none of them is the only worker beside tenants, a batch, a debounced job and
+// a pause of all queues. The working tree has a worker only at the end.
 func TestReleasedWorkerObeysBatchesAndTenants(t *testing.T) {
-	onEachDatabase(t, releases(t), func(s scenario) {
+	onEachDatabase(t, releases(t)[:2], func(s scenario) {
 		t, ctx, driver := s.t, s.t.Context(), s.flags[1]
 		old := s.start(s.old, "jobs/serve")
 		old.awaitLine("started")

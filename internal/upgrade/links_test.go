@@ -19,3 +19,23 @@ func TestSQLLinksBesideARelease(t *testing.T) {
 		leader.wait()
 	})
 }
+
+// Nodes of two versions talk through the table alone, whichever of them has created it.
+func TestLinksTable(t *testing.T) {
+	pair := func(s scenario, creator, other *version) {
+		first := s.start(creator, "links/only")
+		first.awaitLine("ready")
+		second := s.start(other, "links/only")
+		first.awaitLine("joined")
+		second.awaitLine("joined")
+		second.wait()
+		first.wait()
+	}
+	t.Parallel()
+	t.Run("release first", func(t *testing.T) {
+		onEachDatabase(t, since(t, 3), func(s scenario) { pair(s, s.old, current) })
+	})
+	t.Run("current first", func(t *testing.T) {
+		onEachDatabase(t, since(t, 3), func(s scenario) { pair(s, current, s.old) })
+	})
+}

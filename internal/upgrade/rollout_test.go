@@ -18,7 +18,11 @@ func TestRollout(t *testing.T) {
 	cert := ca.Issue(t, "node")
 	files := map[string]string{"ca.crt": ca.PEM, "node.crt": cert.PEM, "node.key": cert.KeyPEM}
 	withEach(t, releases(t), func(t *testing.T, old *version) {
-		for _, pair := range [][2]string{{"none", "send"}, {"keys", "accept"}, {"keys", "optional"}, {"tls", "optional"}} {
+		pairs := [][2]string{{"none", "send"}, {"keys", "accept"}, {"keys", "optional"}, {"tls", "optional"}}
+		if old.number >= 3 { // It has the steps in between too.
+			pairs = append(pairs, [2]string{"send", "accept"}, [2]string{"optional", "tls"})
+		}
+		for _, pair := range pairs {
 			steps := map[*version]string{old: "rollout/" + pair[0], current: "rollout/" + pair[1]}
 			for _, order := range bothDirections(old) {
 				t.Run(pair[0]+" and "+pair[1]+"/"+order.first.name+" first", func(t *testing.T) {

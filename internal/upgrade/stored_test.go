@@ -42,6 +42,28 @@ func TestOutbox(t *testing.T) {
 	})
 }
 
+func TestOutboxRowsFromSQL(t *testing.T) {
+	onEachDatabase(t, since(t, 3), func(s scenario) {
+		s.run(s.old, "outbox/write-sql")
+		s.run(current, "outbox/relay-sql")
+	})
+}
+
+func TestBatchesTenantsAndDebouncedJobs(t *testing.T) {
+	onEachDatabase(t, since(t, 3), func(s scenario) {
+		roundTrip("batches")(s)
+		for _, order := range bothDirections(s.old) {
+			s.run(order.first, "batches/pause")
+			s.run(order.second, "batches/resume")
+		}
+		s.run(current, "batches/finish")
+	})
+}
+
+func TestSharedValues(t *testing.T)  { onEachDatabase(t, since(t, 3), roundTrip("shared")) }
+func TestRateLimits(t *testing.T)    { onEachDatabase(t, since(t, 3), roundTrip("limits")) }
+func TestDeviceCursors(t *testing.T) { onEachDatabase(t, since(t, 3), roundTrip("devices")) }
+
 func TestLeases(t *testing.T) {
 	onEachDatabase(t, releases(t), func(s scenario) {
 		s.run(s.old, "leases/abandon")

@@ -6,11 +6,11 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 	"time"
-	"unicode"
 
 	"github.com/nines-go/nines/examples/chat/internal/store"
 )
@@ -21,7 +21,7 @@ var columns = []string{"seq", "time", "id", "room", "user", "text", "file", "fin
 const timeLayout = "2006-01-02T15:04:05.000Z"
 
 // encodeCSV writes RFC 4180. Unlike encoding/csv it quotes every text, so that a spreadsheet that
-// also splits at semicolons or tabs starts no cell inside one.
+// splits at commas and at other characters starts no cell inside one.
 func encodeCSV(list []store.Message) ([]byte, error) {
 	var file bytes.Buffer
 	file.WriteString(strings.Join(columns, ",") + "\r\n")
@@ -35,17 +35,28 @@ func encodeCSV(list []store.Message) ([]byte, error) {
 	return file.Bytes(), nil
 }
 
-// inert prepends an apostrophe to a text that a spreadsheet could take for a formula. That includes
-// any text that starts with an invisible character, which importers may trim. A text that starts
-// with an apostrophe gets one too, so that removing a leading apostrophe always restores the text.
+// blank matches what an importer may drop from the start of a cell: quotes, white space and
+// invisible characters. sign matches the start of a formula, after any apostrophes, so that the
+// apostrophes that inert adds can be told from those of the text.
+const (
+	blank = `(?:"|[^\pL\pM\pN\pP\pS])`
+	sign  = `'*[-=+@＝＋－＠]`
+)
+
+var (
+	unsafeStart = regexp.MustCompile(`^(?:'|[^\pL\pM\pN\pP\pS]|` + blank + `*` + sign + `)`)
+	// A spreadsheet that does not split at commas does not see where the quotes begin. It starts a
+	// cell after each semicolon or tab, and a row after each line break.
+	unsafeCell = regexp.MustCompile(`([;\t-\r\x{85}\x{2028}\x{2029}]` + blank + `*)(` + sign + `)`)
+)
+
+// inert adds an apostrophe wherever a spreadsheet could start a formula. INTEGRATIONS.md says how
+// to remove them.
 func inert(text string) string {
-	unsafe := func(r rune) bool {
-		return strings.ContainsRune("=+-@＝＋－＠'", r) || unicode.IsSpace(r) || !unicode.IsGraphic(r)
+	if unsafeStart.MatchString(text) {
+		text = "'" + text
 	}
-	if strings.IndexFunc(text, unsafe) == 0 {
-		return "'" + text
-	}
-	return text
+	return unsafeCell.ReplaceAllString(text, "$1'$2")
 }
 
 func decodeCSV(r io.Reader) (list []Record, err error) {

@@ -44,6 +44,7 @@ func (s *Store[T]) Run(ctx context.Context) error {
 		case <-s.wake:
 		case <-tick.C:
 			s.publishTags() // the cluster keys may have been rotated
+			s.retest(ctx)
 		case <-s.life.Stopping():
 			return nil
 		case <-ctx.Done():

@@ -148,14 +148,44 @@ type failure struct {
 	verb string
 	err  error
 	at   time.Time
+
+	tested time.Time // when retest last tried it; only Run uses this
 }
 
 func (s *Store[T]) recordFailure(verb string, err error) error {
 	s.counts.failures.Add(1)
 	s.mu.Lock()
-	s.failure = &failure{verb, err, time.Now()}
+	s.failure = &failure{verb: verb, err: err, at: time.Now()}
 	s.mu.Unlock()
 	return err
+}
+
+// retest clears the failure of a Save or Reload once its cause is gone, because neither may ever be
+// called again. It changes no setting.
+func (s *Store[T]) retest(ctx context.Context) {
+	s.mu.Lock()
+	f := s.failure
+	s.mu.Unlock()
+	if f == nil || time.Since(f.tested) < retryAfter {
+		return
+	}
+	f.tested = time.Now()
+	cured, now := false, s.current.Load()
+	switch f.verb {
+	case "save":
+		cured = s.dryRun(ctx, now) == nil
+	case "reload":
+		if s.lockWrites(ctx) == nil {
+			st, err := s.reread(now)
+			cured = err == nil && s.sameSource(now, st)
+			s.unlockWrites()
+		}
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if cured && s.failure == f {
+		s.failure = nil
+	}
 }
 
 func (s *Store[T]) clearFailure() {
@@ -205,8 +235,8 @@ func (s *Store[T]) pending(st *state[T]) []string {
 
 // Check returns a warning if the last change failed on this node, if this node is read-only and
 // behind a peer, if joining the cluster undid a setting of its file that no Save had changed, or if
-// changed settings need a restart. A warning has the methods Warning and Remedy. Check returns
-// ErrClosed after Shutdown, and otherwise nil.
+// changed settings need a restart. Run ends the first of these once the file works again. A warning
+// has the methods Warning and Remedy. Check returns ErrClosed after Shutdown, and otherwise nil.
 func (s *Store[T]) Check(context.Context) error {
 	select {
 	case <-s.ended:

@@ -40,18 +40,28 @@ func (r *Runner) Check(ctx context.Context) error {
 	if r.life.Closed() {
 		return ErrClosed
 	}
+	r.mu.Lock()
+	mode := r.mode
+	r.mu.Unlock()
+	// Between two calls of Step, nothing but Check tests again what the last one has found.
+	resting := mode == modeStep && len(r.stepping) == 0
+	if resting {
+		r.dbErrors.expire(r.times.heartbeatTimeout())
+	}
 	if err := r.dbErrors.latest(); err != nil {
 		return &CheckError{text: err.Error(), remedy: "check the master database for the cause of this error", err: err}
 	}
-	r.mu.Lock()
-	runs := r.mode != modeIdle
-	r.mu.Unlock()
-	if !runs {
+	if mode == modeIdle {
 		return &CheckError{text: "the runner has not started", remedy: "call Run; if it was called, the log shows what it is waiting for"}
 	}
 	stuck := r.attempts.findStuck()
-	unserved := strings.Join(slices.Sorted(maps.Keys(r.stats.latest().unserved)), ", ")
 	schedulers, late, err := r.store.Scheduling(ctx, lateSlot)
+	if err == nil {
+		err = r.store.RecheckIndexes(ctx)
+	}
+	if err == nil && resting && len(r.stats.latest().unserved) > 0 {
+		err = r.stats.readSnapshot(ctx)
+	}
 	if err == nil {
 		err = ctx.Err() // lib/pq waits for a frozen server, and can succeed long after the deadline
 	}
@@ -66,7 +76,7 @@ func (r *Runner) Check(ctx context.Context) error {
 	} else if late > 0 {
 		warn(fmt.Sprintf("%d schedules are late by more than %v", late, lateSlot), "see the scheduling node's log")
 	}
-	if unserved != "" {
+	if unserved := strings.Join(slices.Sorted(maps.Keys(r.stats.latest().unserved)), ", "); unserved != "" {
 		warn(fmt.Sprintf("jobs of kind/queue %s wait and no node takes them", unserved),
 			"run a process that has a worker for the kind (AddWorker) and serves the queue (Config.Queues), or cancel the jobs")
 	}
@@ -75,7 +85,7 @@ func (r *Runner) Check(ctx context.Context) error {
 			stuck[0].id, stuck[0].kind, len(stuck)),
 			"make the worker return when its context ends, and restart this process to free the job")
 	}
-	if err := r.liveness.reserved.Shortage(); err != nil {
+	if err := r.liveness.reserved.Shortage(); err != nil && !resting {
 		warn(err.Error(), "raise MaxOpenConns: until then, long transactions delay heartbeats and can restart jobs")
 	}
 	if !r.store.Indexed() {

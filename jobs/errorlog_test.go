@@ -2,12 +2,14 @@ package jobs_test
 
 import (
 	"context"
+	"errors"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/nines-go/nines/internal/lab"
 	"github.com/nines-go/nines/internal/timing"
 	"github.com/nines-go/nines/jobs"
 )
@@ -60,4 +62,22 @@ func TestHeartbeatsHideNoPermanentError(t *testing.T) {
 	b.exec(`DROP TRIGGER edible`)
 	b.awaitState(r, id, "succeeded")
 	timing.Eventually(t, func() bool { return r.Check(t.Context()) == nil }, "Check recovers")
+}
+
+func TestCheckTestsAgainWhatAStepHasFound(t *testing.T) {
+	t.Parallel()
+	b := &testbed{t: t}
+	b.driver, b.dsn = lab.Database(t)
+	b.exec(`DROP INDEX nines_jobs_kind`)
+	r := b.runner(nil)
+	addNote(t, r, succeed, nil)
+	unserved := b.put(r, "", &jobs.EnqueueOptions{Queue: "elsewhere"})
+	b.stepOnce(r)
+	require.ErrorContains(t, r.Check(t.Context()), "lacks indexes")
+	require.ErrorContains(t, r.Check(t.Context()), "no node takes them")
+
+	r.ReportError("record results", errors.New("the connection was lost"))
+	b.exec(`CREATE INDEX nines_jobs_kind ON nines_jobs (queue, kind, priority, run_us, id) WHERE state+0=1`)
+	require.NoError(t, r.Cancel(t.Context(), unserved))
+	require.NotRegexp(t, "was lost|lacks indexes|no node takes them", r.Check(t.Context()).Error())
 }

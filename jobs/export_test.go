@@ -63,3 +63,6 @@ func (r *Runner) Tick(ctx context.Context) (time.Duration, error) { return r.sch
 
 // Register writes the schedules.
 func (r *Runner) Register(ctx context.Context) error { _, err := r.schedules.flush(ctx); return err }
+
+// ReportError records the error of a background operation.
+func (r *Runner) ReportError(op string, err error) { r.reportError(op, err) }

@@ -55,6 +55,7 @@ func (r *Runner) Step(ctx context.Context) (res StepResult, err error) {
 	if err := r.liveness.heartbeat(ctx, false); err != nil {
 		return res, err
 	}
+	r.dbErrors.expire(r.times.heartbeatTimeout())
 	var beats sync.WaitGroup
 	defer beats.Wait()
 	alive, stop := context.WithCancel(context.WithoutCancel(ctx))

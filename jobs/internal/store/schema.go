@@ -58,6 +58,14 @@ func (s *Store) Inspect(ctx context.Context) error {
 // Indexed reports whether all indexes exist.
 func (s *Store) Indexed() bool { return !s.unindexed.Load() }
 
+// RecheckIndexes looks for the missing indexes, which another process may have built.
+func (s *Store) RecheckIndexes(ctx context.Context) (err error) {
+	if !s.Indexed() {
+		_, err = s.missingIndexes(ctx)
+	}
+	return err
+}
+
 func (s *Store) missingIndexes(ctx context.Context) ([]string, error) {
 	valid, err := collect(ctx, s, column[string], `SELECT relname FROM pg_index
 		JOIN pg_class c ON c.oid=indexrelid WHERE indrelid='nines_jobs'::regclass AND indisvalid`)

@@ -8,7 +8,8 @@ import (
 )
 
 // RetryMany is like Retry for the jobs that f selects, and returns how many it changed. It skips a
-// job whose unique key is in use. Set f.States, or jobs that succeeded will also run again.
+// job whose unique key is in use, or that [EnqueueOptions.Replace] has superseded. Set f.States, or
+// jobs that succeeded will also run again.
 //
 // RetryMany, CancelMany and DeleteMany reject a filter that selects every job. f.Limit restricts
 // them to the newest jobs that they can change. They work in several short transactions, so after

@@ -22,7 +22,8 @@ func (r *Runner) cancel(ctx context.Context, f store.Filter) (int, error) {
 
 // Retry makes a finished or delayed job due now and resets its attempt count. The job keeps its
 // checkpoint unless it had succeeded. A finished job waits again for its dependencies, its keys and
-// the other jobs of its schedule. Retry does nothing to a running job.
+// the other jobs of its schedule. Retry does nothing to a running job. A superseded job takes its
+// unique key back and runs with its old arguments.
 //
 // It returns ErrNotFound for an unknown job, ErrDuplicate if another unfinished job has its unique
 // key, and ErrUnknownOutcome if the connection was lost before the response.

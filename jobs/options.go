@@ -47,13 +47,17 @@ type EnqueueOptions struct {
 	// Metadata is stored with the job for middleware and the worker.
 	Metadata Metadata
 	// UniqueWhileWaiting makes UniqueKey reject the job only while the other one is pending or
-	// retryable, so that a change made during a run causes another run. A running job loses the key
-	// to the new one. The two may run at once unless they also share an OrderKey or a LimitKey.
+	// retryable and has no checkpoint, so that a change made during a run causes another run. A job
+	// that runs or has a checkpoint loses the key to the new one. The two may run at once, and end in
+	// either order, unless they also share an OrderKey or a LimitKey.
 	UniqueWhileWaiting bool
 	// Replace is like UniqueWhileWaiting, but changes the waiting job and returns its ID without an
 	// error. That job gets the new arguments, Queue, Tenant, Priority, RunAt, MaxAttempts and
 	// Metadata, and loses its attempt count and checkpoint. It keeps its other keys. Replace
 	// excludes After and Batch.
+	//
+	// A running job is superseded instead: its attempt goes on, but the job is cancelled if it would
+	// need another. Add an OrderKey, or that attempt may end after the new job.
 	Replace bool
 	// Debounce is Replace with a RunAt that lies this far ahead by the database's clock, at most 366
 	// days. The job thus runs once no further one with its UniqueKey has been enqueued for so long.

@@ -11,6 +11,7 @@ package jobs
 //	running -> failed                the same, but no attempt follows
 //	running -> pending, retryable    Snooze, Shutdown or a lost lease restores the previous state
 //	running -> skipped               its schedule is disabled, or its StartDeadline has passed
+//	running -> cancelled             another attempt would follow, but Replace has superseded it
 //	running -> cancel requested      Cancel or OverlapReplace
 //	cancel requested -> cancelled    the attempt ends, unless the worker finishes the job anyway
 //	finished, retryable -> pending   Retry
@@ -28,6 +29,6 @@ const (
 	StateWarning   = "warning"   // the worker has completed the job with Warn
 	StateFailed    = "failed"    // no attempts are left, or the RetryPolicy gave up
 	StateDiscarded = "discarded" // the worker gave up with Discard
-	StateCancelled = "cancelled" // cancelled on request, or because of a dependency
+	StateCancelled = "cancelled" // cancelled on request, because of a dependency, or superseded
 	StateSkipped   = "skipped"   // a schedule's job was missed, overlapped, disabled or too late
 )

@@ -38,8 +38,28 @@ func TestTransactions(t *testing.T) {
 			require.NoError(t, s.Runner.Migrate(t.Context()))
 			enqueue(t, s, pool)
 			complete(t, s, pool)
+			supersede(t, jobstest.New(t, db, time.Now(), nil), pool)
 		})
 	}
+}
+
+type price struct{ Version int }
+
+func (price) Kind() string { return "price" }
+
+func supersede(t *testing.T, s *jobstest.Sim, pool *pgxpool.Pool) {
+	opts := &jobs.EnqueueOptions{UniqueKey: "k", Replace: true}
+	require.NoError(t, jobs.AddWorker(s.Runner, func(ctx context.Context, job *jobs.Job[price]) error {
+		if job.Args.Version == 2 {
+			return nil
+		}
+		require.NoError(t, pgx.BeginFunc(ctx, pool, func(tx pgx.Tx) error {
+			_, err := jobspgx.Enqueue(ctx, s.Runner, tx, price{2}, opts)
+			return err
+		}))
+		return errors.New("refused")
+	}, nil))
+	require.Equal(t, jobs.StateCancelled, s.Do(price{1}, opts).State)
 }
 
 func enqueue(t *testing.T, s *jobstest.Sim, pool *pgxpool.Pool) {

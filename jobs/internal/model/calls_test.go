@@ -115,7 +115,9 @@ func (w *world) enqueued(kind string, o jobs.EnqueueOptions, id int64, err error
 		if err != nil {
 			violate("unique while waiting", holder.id, "runs, but Enqueue returned %v", err)
 		}
-		holder.UniqueKey = ""
+		if holder.UniqueKey = ""; replace {
+			holder.lostKey = o.UniqueKey
+		}
 		w.add(id, kind, w.versions, o)
 	case replace:
 		if id != holder.id || err != nil {
@@ -185,6 +187,9 @@ func (w *world) cancelOne(j *job) {
 func (w *world) retryOne(j *job) {
 	err := w.caller.Retry(w.ctx, j.id)
 	w.log("retry #%d: %v", j.id, err)
+	if j.lostKey != "" && !j.unfinished() {
+		j.UniqueKey = j.lostKey
+	}
 	if holder := w.holder(j.kind, j.UniqueKey); holder != nil && holder != j {
 		if !errors.Is(err, jobs.ErrDuplicate) {
 			violate("unique", j.id, "was retried while job %d has its key: %v", holder.id, err)
@@ -229,7 +234,7 @@ func (w *world) retryMany(f jobs.Filter) {
 	w.log("retry {%s}: %d", describe(f), n)
 	must(err)
 	for _, j := range w.matching(f) {
-		if w.holder(j.kind, j.UniqueKey) == nil {
+		if w.holder(j.kind, j.UniqueKey) == nil && j.lostKey == "" {
 			w.retry(j)
 		}
 	}

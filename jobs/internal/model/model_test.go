@@ -65,8 +65,9 @@ type job struct {
 	crashes  int // in a row
 	finished time.Time
 	deleted  bool
-	orphan   bool // its node has crashed
-	fresh    bool // no rule has delayed it, so it has been ready since it was enqueued
+	lostKey  string // set while it is superseded
+	orphan   bool   // its node has crashed
+	fresh    bool   // no rule has delayed it, so it has been ready since it was enqueued
 
 	dependencies []*dependency
 	turn         fact // of its order key
@@ -225,7 +226,7 @@ func (m *model) retry(j *job) {
 		for _, d := range j.dependencies {
 			*d = dependency{on: d.on}
 		}
-		j.open, j.fired, j.hookDue = false, fact{}, time.Time{}
+		j.open, j.fired, j.hookDue, j.lostKey = false, fact{}, time.Time{}, ""
 	}
 	j.state, j.RunAt, j.attempt, j.crashes = jobs.StatePending, m.now, 0, 0
 }
@@ -239,6 +240,8 @@ func (m *model) rescue() {
 			m.end(j, jobs.StateCancelled, false)
 		case j.attempt >= j.MaxAttempts:
 			m.end(j, jobs.StateFailed, true)
+		case j.lostKey != "":
+			m.end(j, jobs.StateCancelled, false)
 		default:
 			j.state = jobs.StateRetryable
 			if j.crashes++; j.suspect() {

@@ -252,7 +252,10 @@ func (r *record) checkEnd(e *enqueue) {
 		return d.succeeded() && len(r.jobs[id].changes) == 0
 	}
 	mayLoseDependency := slices.ContainsFunc(e.After.IDs(), func(id int64) bool { return !sound(id) })
-	if state == jobs.StateCancelled && !e.disturbed() && !mayLoseDependency {
+	superseded := strings.HasPrefix(r.final[e.id].Error, "replaced by") && slices.ContainsFunc(r.enqueues, func(o *enqueue) bool {
+		return (o.Replace || o.Debounce > 0) && o.id > e.id && o.kind == e.kind && o.UniqueKey == e.UniqueKey
+	})
+	if state == jobs.StateCancelled && !e.disturbed() && !mayLoseDependency && !superseded {
 		violate("dependency", e.id, "was cancelled without a reason: %s", r.final[e.id].Error)
 	}
 	if e.changes["retry"] == 0 {

@@ -164,7 +164,7 @@ func (w *world) finish(n *node, o outcome) {
 		w.end(j, jobs.StateDiscarded, true)
 	case o == fail && last:
 		w.end(j, jobs.StateFailed, true)
-	case cancelled:
+	case cancelled || j.lostKey != "":
 		w.end(j, jobs.StateCancelled, false)
 	case o == fail:
 		j.state, j.RunAt = jobs.StateRetryable, w.now.Add(retryDelay)

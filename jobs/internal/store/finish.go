@@ -147,15 +147,19 @@ func (s *Store) Finish(ctx context.Context, a Attempt, res Result) (string, erro
 	}
 	query := `UPDATE nines_jobs SET ` + set + isAttempt
 	if again {
-		query += ` AND NOT ` + cancelRequested
+		query += ` AND NOT ` + cancelRequested + ` AND NOT ` + s.isSuperseded()
 	}
 	switch n, err := s.exec(ctx, query, a.args(args...)...); {
 	case n > 0 && (res.Outcome == OutFailed || res.Outcome == OutDiscarded):
 		return res.Outcome, s.reportFailures(ctx, []int64{a.ID}, ``)
 	case n > 0 || err != nil:
 		return res.Outcome, err
-	case again: // a request to cancel the job came before the result
-		return s.Finish(ctx, a, Result{Outcome: OutCancelled, Error: res.Error})
+	case again: // the job was superseded, or a request to cancel it came before the result
+		reason, err := s.cancelReason(ctx, a.ID, res.Error)
+		if err != nil {
+			return "", err
+		}
+		return s.Finish(ctx, a, Result{Outcome: OutCancelled, Error: reason})
 	}
 	return "", nil
 }
@@ -169,6 +173,9 @@ func (s *Store) Release(ctx context.Context, owner string, ids []int64) (n int, 
 			outcome=CASE WHEN cancel=1 THEN 'cancelled' ELSE `+outcomeBefore+` END,
 			owner=NULL, uncounted=uncounted+1, done_us={now}`,
 			` AND state+0={running} AND owner=`+s.quote(owner))
+		if err == nil {
+			err = tx.cancelSuperseded(ctx, free)
+		}
 		if err != nil {
 			return err
 		}

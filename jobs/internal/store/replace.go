@@ -7,8 +7,9 @@ import (
 )
 
 // insertWhileWaiting inserts j unless a waiting job has its unique key. It takes the key from a job
-// that runs. Call it within a transaction: the lock on the waiting job keeps that job from starting
-// before the change that j is about is visible.
+// that runs, or that would resume at a checkpoint, because either may be past the change that j is
+// about. Call it within a transaction: the lock on the waiting job keeps that job from starting
+// before the change is visible.
 func (s *Store) insertWhileWaiting(ctx context.Context, j NewJob) (int64, error) {
 	if j.Delay > 0 {
 		now, err := s.Now(ctx)
@@ -22,10 +23,12 @@ func (s *Store) insertWhileWaiting(ctx context.Context, j NewJob) (int64, error)
 	if err != nil && !errors.Is(err, ErrDuplicate) {
 		return 0, err
 	}
+	var loser int64 // the job that has lost the key
 	for range 100 {
-		state := Done
+		state, resumes := Done, false
 		if id != 0 {
-			err = s.one(ctx, `SELECT state FROM {by_id} WHERE id=? AND unique_key IS NOT NULL {wait}`, []any{id}, &state)
+			err = s.one(ctx, `SELECT state, position<>'' FROM {by_id} WHERE id=? AND unique_key IS NOT NULL {wait}`,
+				[]any{id}, &state, &resumes)
 			if err != nil && !errors.Is(err, sql.ErrNoRows) {
 				return 0, err
 			}
@@ -33,14 +36,18 @@ func (s *Store) insertWhileWaiting(ctx context.Context, j NewJob) (int64, error)
 		switch {
 		case state < Running && j.Replace:
 			return id, s.replace(ctx, id, j)
-		case state < Running:
+		case state < Running && !resumes:
 			return id, ErrDuplicate
-		case state == Running:
+		case state < Done:
 			if err := s.run(ctx, `UPDATE nines_jobs SET unique_key=NULL WHERE id=?`, id); err != nil {
 				return 0, err
 			}
+			loser = id
 		}
-		if id, err = s.insertOne(ctx, j); !errors.Is(err, ErrDuplicate) {
+		if id, err = s.insertOne(ctx, j); err == nil && j.Replace && loser != 0 {
+			err = s.supersede(ctx, loser, j.UniqueKey) // only now, since the caller may commit after an error
+		}
+		if !errors.Is(err, ErrDuplicate) {
 			return id, err
 		}
 	}

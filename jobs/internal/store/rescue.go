@@ -103,6 +103,9 @@ func (s *Store) rescue(ctx context.Context, owner string, attempt int64, ids []i
 				n, err = tx.updateIDs(ctx, locked, set, ``)
 			}
 			if err == nil {
+				err = tx.cancelSuperseded(ctx, locked)
+			}
+			if err == nil {
 				err = tx.announce(ctx, locked, ` AND (state+0={done} OR limit_key IS NOT NULL)`)
 			}
 			if err == nil && v.Failed {

@@ -7,25 +7,26 @@ import (
 	"github.com/nines-go/nines/internal/dialect"
 )
 
-// RetryMany makes scheduled or finished jobs due, except those whose unique key another live job
-// has. Earlier attempts no longer count, but they keep their numbers, which fence off their workers.
-// It retries the oldest jobs first, which preserves order keys and dependencies.
+// RetryMany makes scheduled or finished jobs due, except superseded ones and those whose unique key
+// another live job has. Earlier attempts no longer count, but they keep their numbers, which fence
+// off their workers. It retries the oldest jobs first, which preserves order keys and dependencies.
 func (s *Store) RetryMany(ctx context.Context, f Filter) (int, error) {
-	n, _, err := s.retrySelected(ctx, f)
+	n, _, err := s.retrySelected(ctx, f, ` AND NOT `+s.isSuperseded())
 	return n, err
 }
 
-// Retry is RetryMany for one job, but returns ErrDuplicate if its unique key is taken.
+// Retry is RetryMany for one job, which may be superseded. It returns ErrDuplicate if the job's
+// unique key is taken.
 func (s *Store) Retry(ctx context.Context, f Filter) (int, error) {
-	n, tried, err := s.retrySelected(ctx, f)
+	n, tried, err := s.retrySelected(ctx, f, ``)
 	if err == nil && tried && n == 0 {
 		err = ErrDuplicate
 	}
 	return n, err
 }
 
-func (s *Store) retrySelected(ctx context.Context, f Filter) (n int, tried bool, err error) {
-	sel, err := s.selectJobs(ctx, f, `state+0 IN ({scheduled},{done})`)
+func (s *Store) retrySelected(ctx context.Context, f Filter, and string) (n int, tried bool, err error) {
+	sel, err := s.selectJobs(ctx, f, `state+0 IN ({scheduled},{done})`+and)
 	if err != nil {
 		return 0, false, err
 	}
@@ -39,6 +40,9 @@ func (s *Store) retrySelected(ctx context.Context, f Filter) (n int, tried bool,
 
 // retry retries locked jobs. A finished job has to pass all of its rules again.
 func (s *Store) retry(ctx context.Context, ids []int64) (n int, err error) {
+	if err := s.restoreKeys(ctx, ids); err != nil {
+		return 0, err
+	}
 	type job struct {
 		id          int64
 		keyed, done bool

@@ -24,6 +24,8 @@ const (
 	topicCancel  = 2 // {cancel}: the job is to be cancelled, but its row was locked
 	topicFailed  = 3 // {failed}: the failure hook has to be called
 	topicVerdict = 4 // {verdict}: kind has the Verdict on the attempt in due_us, which was locked
+
+	topicSuperseded = 5 // {superseded}: limit_key has the unique key that the job has lost
 )
 
 // Changes names what waiting jobs may have been waiting for. It may name too much.
@@ -157,7 +159,7 @@ func (s *Store) dropEvents(ctx context.Context, ids []int64) (int, error) {
 	return s.deleteFree(ctx, `nines_job_events`, `id`, `id IN (`+numbers(ids)+`)`, ``)
 }
 
-// dropEventsOf deletes the cancel requests, failures and verdicts of jobs.
+// dropEventsOf deletes all events of jobs except their changes.
 func (s *Store) dropEventsOf(ctx context.Context, jobs []int64) error {
 	ids, err := s.ids(ctx, `SELECT id FROM nines_job_events WHERE job_id IN (`+numbers(jobs)+`) AND topic+0<>{changed}`)
 	if err == nil {

@@ -19,7 +19,8 @@ import "math"
 //	Done      -> Blocked, Scheduled, Ready  RetryMany
 //
 // Cancellation moves a job from any waiting state to Done. For a Running job it only sets the
-// column cancel, and the job then becomes Done wherever it would have returned to its queue.
+// column cancel, and the job then becomes Done wherever it would have returned to its queue. So
+// does a superseded job.
 //
 // The invariants are:
 //
@@ -84,5 +85,5 @@ var constants = map[string]any{
 	"{for_isolation}": ForIsolation, "{blocked}": Blocked, "{has_turn}": hasTurn, "{in_line}": inLine,
 	"{for_members}": ForMembers, "{for_batch}": ForBatch, "{for_queue}": ForQueue,
 	"{changed}": topicChanged, "{cancel}": topicCancel, "{failed}": topicFailed, "{verdict}": topicVerdict,
-	"{suspect}": SuspectCrashes, "{never}": Never,
+	"{superseded}": topicSuperseded, "{suspect}": SuspectCrashes, "{never}": Never,
 }

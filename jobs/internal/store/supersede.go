@@ -1,0 +1,59 @@
+package store
+
+import (
+	"context"
+	"strings"
+)
+
+// A running job is superseded when Replace gives its unique key to a new job. Its attempt goes on,
+// but the job is cancelled wherever it would return to its queue, or its arguments could be applied
+// after the new ones. The mark is an event that keeps the key, and lasts until the job is retried or
+// deleted. Earlier releases ignore it, whereas some of them fail on a new value in the job's row.
+
+const supersededText = "replaced by a newer job with its unique key"
+
+const fromMark = ` FROM nines_job_events WHERE job_id=nines_jobs.id AND topic+0={superseded} LIMIT 1`
+
+// isSuperseded returns a condition that matches superseded jobs.
+func (s *Store) isSuperseded() string {
+	if s.Restricted() {
+		return `(1=0)`
+	}
+	return `((SELECT 1` + fromMark + `) IS NOT NULL)`
+}
+
+// supersede marks a locked job that has lost key.
+func (s *Store) supersede(ctx context.Context, id int64, key string) error {
+	if s.Restricted() {
+		return nil
+	}
+	return s.run(ctx, `INSERT INTO nines_job_events (topic, job_id, limit_key) VALUES ({superseded},?,?)`,
+		id, s.storedKey(key))
+}
+
+// cancelSuperseded cancels the superseded jobs among those that the transaction has just returned
+// to their queues.
+func (s *Store) cancelSuperseded(ctx context.Context, ids []int64) error {
+	_, err := s.cancelWaiting(ctx, ids, supersededText, ` AND `+s.isSuperseded())
+	return err
+}
+
+// cancelReason returns the error of a job that is cancelled after an attempt with the error last.
+func (s *Store) cancelReason(ctx context.Context, id int64, last string) (string, error) {
+	superseded, err := s.ids(ctx, `SELECT id FROM {by_id} WHERE id=? AND `+s.isSuperseded(), id)
+	if len(superseded) == 0 {
+		return last, err
+	}
+	return strings.TrimSuffix(supersededText+": "+last, ": "), nil
+}
+
+// restoreKeys gives finished, superseded jobs their keys back, so that a retry of one conflicts with
+// its successor and can be replaced in turn.
+func (s *Store) restoreKeys(ctx context.Context, ids []int64) error {
+	if s.Restricted() {
+		return nil
+	}
+	_, err := s.updateIDs(ctx, ids, `unique_key=(SELECT limit_key`+fromMark+`)`,
+		` AND state+0={done} AND `+s.isSuperseded())
+	return err
+}

@@ -37,8 +37,17 @@ type CopyOptions struct {
 	// migration needs. Nothing else may write to the target meanwhile. Those in the way of the
 	// source's objects are deleted first, and the others at the end if no object has failed. Copy
 	// refuses Delete if the source has nothing below Prefix, one store is inside the other, or Keys
-	// is set. It cannot tell a folder that is not mounted from one whose files were deleted.
+	// is set.
+	//
+	// A source that is not mounted, or is the wrong store, lacks most of the target's objects. Copy
+	// therefore fails and changes nothing if it would delete at least five objects and more than
+	// three quarters of those below Prefix. Copy records the ID of a source that has one in the
+	// target. The limit is then nine tenths for that source, and any other must delete less than
+	// half, however few that is.
 	Delete bool
+
+	// DeleteMost lifts those limits on Delete, for a source that really has changed so much.
+	DeleteMost bool
 
 	// Reread makes Copy read both sides of every object that it would skip, instead of trusting
 	// checksums and versions. It then replaces damaged copies, and finds a file that was changed
@@ -98,6 +107,7 @@ type copyJob struct {
 
 	collisions collisions
 	journal    journal
+	origin     origin
 
 	mu   sync.Mutex
 	errs []error
@@ -158,12 +168,15 @@ func (c *copyJob) run(ctx context.Context) (CopyProgress, error) {
 func (c *copyJob) work(ctx context.Context) error {
 	var extras []string
 	var extrasErr error // It prevents deletions, but not the copy.
-	if !c.verify && c.opts.Keys == nil {
+	listsBoth := !c.verify && c.opts.Keys == nil
+	if listsBoth {
+		c.origin = readOrigin(ctx, c.from, c.to, c.opts.Prefix)
 		if extras, extrasErr = c.findExtras(ctx); c.opts.DryRun {
 			extras = nil
 		}
 	}
-	if errors.Is(extrasErr, errOverlap) { // Copying could replace files of the source too.
+	// Copying could replace files of the source, or good copies with the files of a wrong source.
+	if errors.Is(extrasErr, errOverlap) || errors.Is(extrasErr, errWrongSource) {
 		return extrasErr
 	}
 	extras, err := c.deleteObstacles(ctx, extras)
@@ -192,7 +205,13 @@ func (c *copyJob) work(ctx context.Context) error {
 	if err := errors.Join(extrasErr, c.checkCollisions(ctx)); err != nil {
 		return err
 	}
-	return c.deleteExtras(ctx, extras)
+	if err := c.deleteExtras(ctx, extras); err != nil {
+		return err
+	}
+	if listsBoth && !c.opts.DryRun && (c.extra.Load() == 0 || c.opts.Delete && c.failed.Load() == 0) {
+		c.origin.record(ctx, c.to, c.opts.Prefix)
+	}
+	return nil
 }
 
 // list yields the objects to work on.

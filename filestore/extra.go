@@ -16,7 +16,7 @@ func (c *copyJob) findExtras(ctx context.Context) (keys []string, err error) {
 	lookalikes := map[fingerprint][]string{}
 	next, stop := iter.Pull2(c.list(ctx))
 	defer stop()
-	source, more := Object{}, true
+	source, more, kept := Object{}, true, int64(0)
 	for o, err := range c.to.List(ctx, c.opts.Prefix, "") {
 		if _, omitted := errors.AsType[*OmittedError](err); omitted && !c.opts.Delete {
 			break
@@ -30,17 +30,20 @@ func (c *copyJob) findExtras(ctx context.Context) (keys []string, err error) {
 				return nil, err
 			}
 		}
-		if source.Key != o.Key {
-			if c.extra.Add(1); c.opts.Delete {
-				keys = append(keys, o.Key)
-				lookalikes[fingerprintOf(o)] = append(lookalikes[fingerprintOf(o)], o.Key)
-			}
+		if source.Key == o.Key {
+			kept++
+		} else if c.extra.Add(1); c.opts.Delete {
+			keys = append(keys, o.Key)
+			lookalikes[fingerprintOf(o)] = append(lookalikes[fingerprintOf(o)], o.Key)
 		}
 	}
 	if len(keys) == 0 {
 		return nil, nil
 	}
-	if err := c.checkSource(ctx, lookalikes); err != nil {
+	if err = c.checkSource(ctx, lookalikes); err == nil && !c.opts.DeleteMost {
+		err = c.origin.checkDeletion(int64(len(keys)), kept)
+	}
+	if err != nil {
 		return nil, err
 	}
 	return keys, nil

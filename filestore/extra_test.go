@@ -5,6 +5,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -12,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines/filestore"
+	"github.com/nines-go/nines/filestore/dirstore"
 	"github.com/nines-go/nines/filestore/memstore"
 )
 
@@ -122,4 +124,79 @@ func TestCopyDeletesTheOldCopyOfAMovedFile(t *testing.T) {
 		require.NoError(t, err)
 		require.Equal(t, contents(t, from), contents(t, to))
 	})
+}
+
+func numbered(prefix string, n int) (keys []string) {
+	for i := range n {
+		keys = append(keys, prefix+strconv.Itoa(i))
+	}
+	return keys
+}
+
+func TestCopyKeepsTheBackupOfAnUnmountedShare(t *testing.T) {
+	for name, c := range map[string]struct {
+		files    int
+		prefix   string
+		stray    []string
+		uploads  int  // written to the mount point
+		copied   bool // a Copy without Delete has seen the mount point
+		recorded bool // Copy has made the backup
+	}{
+		"stray files":                {files: 30, stray: []string{".keep", "lost+found/1"}},
+		"copied stray file":          {files: 30, stray: []string{".keep"}, copied: true},
+		"copied uploads":             {files: 30, uploads: 5, copied: true},
+		"prefix":                     {files: 30, prefix: "files/", uploads: 2},
+		"file in place of a folder":  {files: 30, stray: []string{"files"}},
+		"small backup":               {files: 1, stray: []string{".keep"}, copied: true, recorded: true},
+		"small backup with a prefix": {files: 2, prefix: "files/", uploads: 1, recorded: true},
+		"many copied uploads":        {files: 8, uploads: 8, copied: true, recorded: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			ctx, share, backup, point := t.Context(), dir(t, t.TempDir()), memstore.Open(), t.TempDir()
+			if files := numbered("files/", c.files); c.recorded {
+				writeAll(t, share, files...)
+				_, err := filestore.Copy(ctx, share, backup, nil)
+				require.NoError(t, err)
+			} else {
+				writeAll(t, backup, files...)
+			}
+			for _, name := range c.stray {
+				require.NoError(t, os.MkdirAll(filepath.Dir(filepath.Join(point, name)), 0o700))
+				require.NoError(t, os.WriteFile(filepath.Join(point, name), nil, 0o600))
+			}
+			if c.uploads > 0 {
+				writeAll(t, dir(t, point), numbered("files/new", c.uploads)...)
+			}
+			source, err := dirstore.Open(ctx, dirstore.Config{Dir: point, ReadOnly: true})
+			require.NoError(t, err)
+			defer source.Close()
+			if c.copied {
+				_, err = filestore.Copy(ctx, source, backup, nil)
+				require.NoError(t, err)
+			}
+			want, opts := contents(t, backup), &filestore.CopyOptions{Delete: true, Prefix: c.prefix}
+			for _, opts.DryRun = range []bool{true, false, false} {
+				_, err = filestore.Copy(ctx, source, backup, opts)
+				require.ErrorContains(t, err, "DeleteMost")
+				require.Equal(t, want, contents(t, backup))
+			}
+			opts.DeleteMost = true
+			_, err = filestore.Copy(ctx, source, backup, opts)
+			require.NoError(t, err)
+			require.Equal(t, contents(t, source), contents(t, backup))
+		})
+	}
+}
+
+func TestCopyDeletesManyFilesOfAKnownSource(t *testing.T) {
+	ctx, from, to, keys := t.Context(), dir(t, t.TempDir()), memstore.Open(), numbered("", 20)
+	writeAll(t, from, keys...)
+	for _, deleted := range [][]string{nil, keys[2:]} {
+		for _, key := range deleted {
+			require.NoError(t, from.Delete(ctx, key))
+		}
+		_, err := filestore.Copy(ctx, from, to, &filestore.CopyOptions{Delete: true})
+		require.NoError(t, err)
+		require.Equal(t, contents(t, from), contents(t, to))
+	}
 }

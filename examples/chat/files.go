@@ -18,7 +18,7 @@ import (
 	"github.com/nines-go/nines/filestore"
 )
 
-const filesUsage = `usage: chat files copy [-verify] [-dry-run] [-delete] FROM TO
+const filesUsage = `usage: chat files copy [-verify] [-dry-run] [-delete] [-delete-most] FROM TO
        chat files check [-read-only] [STORE]
 
 FROM, TO and STORE are each a directory, or a configuration file: the store of its FileSettings, without regard to NINES_… variables. A dash, or no
@@ -26,6 +26,7 @@ STORE, is the store of the variables alone.
 
   copy    copies every file that TO lacks. It deletes nothing without -delete, and can be interrupted and run again.
           Copy while the servers run, stop them, copy again with -delete, and start them with the new settings.
+          If FROM lacks most files of TO, as it does when it is not mounted, -delete fails and changes nothing.
   check   writes, reads and deletes a small file, then reads all other files and verifies their checksums
 
 Both commands continue past a file that they cannot handle, such as a link to a folder. They name the first 100 such files and exit with status 1.
@@ -109,6 +110,7 @@ func copyFiles(ctx context.Context, args []string, out io.Writer) int {
 	verify := flags.Bool("verify", false, "read back what was written and compare it")
 	dry := flags.Bool("dry-run", false, "write nothing, and report how much there is to copy")
 	remove := flags.Bool("delete", false, "delete the files that only TO has")
+	most := flags.Bool("delete-most", false, "with -delete, delete them even if they are most of TO")
 	stores, code, ok := arguments(flags, args, 2, 2)
 	if !ok {
 		return code
@@ -124,7 +126,7 @@ func copyFiles(ctx context.Context, args []string, out io.Writer) int {
 	}
 	defer to.Close()
 	bar := newBar(os.Stderr)
-	p, err := filestore.Copy(ctx, from, to, &filestore.CopyOptions{NoVerify: !*verify, DryRun: *dry, Delete: *remove, Progress: bar.show})
+	p, err := filestore.Copy(ctx, from, to, &filestore.CopyOptions{NoVerify: !*verify, DryRun: *dry, Delete: *remove, DeleteMost: *most, Progress: bar.show})
 	bar.end()
 	verb := "copied"
 	if *dry {
@@ -144,7 +146,7 @@ func copyFiles(ctx context.Context, args []string, out io.Writer) int {
 		return complain(errors.New("interrupted: run the same command again to resume"))
 	}
 	if err != nil {
-		return complain(err)
+		return complain(errors.New(strings.Replace(err.Error(), "set CopyOptions.DeleteMost", "add -delete-most", 1)))
 	}
 	return 0
 }

@@ -13,6 +13,7 @@ import (
 	"regexp"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/nines-go/nines/filestore"
@@ -119,6 +120,8 @@ type Mirror struct {
 	life lifecycle.Life
 	wake chan struct{}
 
+	started atomic.Bool // Run has been called
+
 	syncMu    sync.Mutex                // serializes sync; taken before prepareMu and mu
 	manifests map[string]cachedManifest // from the last sync, by ID
 
@@ -207,6 +210,7 @@ func (m *Mirror) Run(ctx context.Context) error {
 		return err
 	}
 	defer m.life.Finish()
+	m.started.Store(true)
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	var wg sync.WaitGroup
@@ -243,12 +247,16 @@ func (m *Mirror) Run(ctx context.Context) error {
 // nextInterval returns the time until the next sync: backoff while the sync or any extension is
 // failing, and Config.Interval otherwise.
 func (m *Mirror) nextInterval(backoff time.Duration) time.Duration {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if m.syncErr != nil || len(m.failed) > 0 {
+	if m.isFailing() {
 		return min(backoff, m.cfg.Interval)
 	}
 	return m.cfg.Interval
+}
+
+func (m *Mirror) isFailing() bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.syncErr != nil || len(m.failed) > 0
 }
 
 // Shutdown ends Run and waits for it.
@@ -293,10 +301,14 @@ func (m *Mirror) Notify(c chan<- struct{}) (stop func()) {
 	}
 }
 
-// Check returns nil if this node is in sync with the store, and a warning otherwise.
-func (m *Mirror) Check(context.Context) error {
+// Check returns nil if this node is in sync with the store, and a warning otherwise. Before Run,
+// it first repeats a sync that has failed, since nothing else would.
+func (m *Mirror) Check(ctx context.Context) error {
 	if m.life.Closed() {
 		return ErrClosed
+	}
+	if !m.started.Load() && m.isFailing() {
+		_ = m.sync(ctx) // It records its result.
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()

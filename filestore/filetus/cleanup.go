@@ -30,18 +30,13 @@ func (h *Handler) Run(ctx context.Context) error {
 // use Run.
 func (h *Handler) Cleanup(ctx context.Context) (removed int, err error) {
 	var errs []error
-	var claims []string
 	prefix, cutoff := h.cfg.Prefix+"/", time.Now().Add(-h.cfg.TTL)
 	for entry, err := range h.cfg.Store.List(ctx, prefix, "/") {
 		if err != nil {
 			errs = append(errs, fmt.Errorf("filetus: cleanup: %w", err))
 			break
 		}
-		name := strings.TrimPrefix(entry.Key, prefix)
-		if validClaim.MatchString(name) {
-			claims = append(claims, entry.Key)
-		}
-		id, ok := strings.CutSuffix(name, folderSuffix)
+		id, ok := strings.CutSuffix(strings.TrimPrefix(entry.Key, prefix), folderSuffix)
 		if !ok || !validID.MatchString(id) {
 			continue
 		}
@@ -58,10 +53,8 @@ func (h *Handler) Cleanup(ctx context.Context) (removed int, err error) {
 			errs = append(errs, fmt.Errorf("filetus: cleanup of %s: %w", id, err))
 		}
 	}
-	for _, key := range claims {
-		if err := h.removeStaleClaim(ctx, key); err != nil {
-			errs = append(errs, fmt.Errorf("filetus: cleanup: %w", err))
-		}
+	if err := errors.Join(h.removeStaleClaims(ctx), h.removeTickets(ctx, cutoff)); err != nil {
+		errs = append(errs, fmt.Errorf("filetus: cleanup: %w", err))
 	}
 	return removed, errors.Join(errs...)
 }
@@ -103,11 +96,22 @@ func (h *Handler) settle(ctx context.Context, id string) error {
 	return nil
 }
 
+func (h *Handler) removeStaleClaims(ctx context.Context) error {
+	var errs []error
+	for entry, err := range h.cfg.Store.List(ctx, h.cfg.Prefix+"/", "/") {
+		if err == nil && validClaim.MatchString(strings.TrimPrefix(entry.Key, h.cfg.Prefix+"/")) {
+			err = h.removeStaleClaim(ctx, entry.Key)
+		}
+		errs = append(errs, err)
+	}
+	return errors.Join(errs...)
+}
+
 // removeStaleClaim deletes a claim whose upload is gone.
 func (h *Handler) removeStaleClaim(ctx context.Context, key string) error {
 	id, err := h.cfg.Store.ReadFile(ctx, key)
 	if err == nil {
-		if _, err = h.load(ctx, string(id)); isFinal(err) {
+		if _, err = h.load(ctx, strings.TrimSuffix(string(id), acceptedSuffix)); isFinal(err) {
 			err = h.cfg.Store.Delete(ctx, key)
 		}
 	}

@@ -32,7 +32,7 @@
 // # Guarantees
 //
 //   - All state is in the store, so any node can continue any upload. It needs no sticky sessions,
-//     locks or conditional writes. If a node dies, the client repeats at most one part of the
+//     lock service or conditional writes. If a node dies, the client repeats at most one part of the
 //     bytes that the node had read; see Config.PartSize.
 //   - The file appears under its key whole, and only if no part has changed since it was received
 //     and Config.OnValidate has accepted it.
@@ -42,6 +42,8 @@
 //     removed and the one that it replaced is restored. A cancellation removes the file only if
 //     every call of OnComplete has failed or a later one rejects it. If the client gives up after the
 //     last byte, Cleanup finishes the upload or reports it.
+//   - Uploads to one key take turns to store and to remove their files, so a rejection or
+//     cancellation of one keeps the file of another. After a crash, a turn ends within 30 s.
 //   - HEAD is answered within 7 s. The status is 423 while the upload is being finished, or while
 //     the store or OnComplete fails.
 //   - Work is linear: bytes are stored as parts, which are joined once at the end. If the store is
@@ -54,8 +56,10 @@
 // times out, joining continues; a retry on another node may repeat it. An upload can have 250,000
 // parts, and each request adds at least one.
 //
-// A file can be read under its key before OnComplete has accepted it, and a write to the key at the
-// moment when the file is removed again can be lost. A rejection by OnValidate has neither fault.
+// A file can be read under its key before OnComplete has accepted it, and what the application
+// writes to the key at the moment when the file is removed again can be lost. So can another upload,
+// if a node's request to the store takes effect after its turn has ended. A rejection by OnValidate
+// has none of these faults.
 //
 // If the request that creates an upload carries the whole file and cannot finish it, the response
 // has status 201 and an offset one byte short, so that the client resumes.

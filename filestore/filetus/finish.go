@@ -7,6 +7,7 @@ import (
 	"io"
 	"io/fs"
 	"net/http"
+	"strings"
 	"sync"
 
 	tusd "github.com/tus/tusd/v2/pkg/handler"
@@ -101,8 +102,24 @@ func (u *upload) damaged(ctx context.Context, err error) error {
 	return errDamaged
 }
 
-// publish stores the file under its key.
-func (u *upload) publish(ctx context.Context) (err error) {
+// publish stores the file under its key. It needs the key's lock if an upload could be withdrawn from
+// there.
+func (u *upload) publish(ctx context.Context) error {
+	if u.h.cfg.OnComplete == nil || u.hasOwnKey() {
+		return u.storeFile(ctx)
+	}
+	return u.withKeyLock(ctx, toPublish, func(ctx context.Context) error {
+		if err := u.checkUnchanged(ctx); err != nil { // Another node may have been faster.
+			return err
+		}
+		return u.storeFile(ctx)
+	})
+}
+
+// hasOwnKey reports whether no other upload has the same key, as with the default one.
+func (u *upload) hasOwnKey() bool { return strings.Contains(u.Key, u.ID) }
+
+func (u *upload) storeFile(ctx context.Context) (err error) {
 	if u.h.cfg.OnComplete == nil {
 		_, err = u.join(ctx, u.attributes(), nil)
 	} else {

@@ -183,30 +183,33 @@ func TestNodeDiesAtEveryStepOfARejection(t *testing.T) {
 func TestTwoNodesFinishOneUpload(t *testing.T) {
 	for _, verdict := range []error{errRejected, nil} {
 		for step, overtaken := int64(1), true; overtaken; step++ {
-			s, accepted := memstore.Open(), false
-			writeFile(t, s, "earlier")
-			stalling, faults := filestoretest.NewFaults(s)
-			fast := deciding(t, s, errRejected)
-			url := fast.create(10)
-			var calls atomic.Int64
-			faults.Before(func(context.Context, string, string) error {
-				if calls.Add(1) == step {
-					fast.head(url)
+			synctest.Test(t, func(t *testing.T) {
+				s, accepted := memstore.Open(), false
+				writeFile(t, s, "earlier")
+				stalling, faults := filestoretest.NewFaults(s)
+				fast := deciding(t, s, errRejected)
+				url := fast.create(10)
+				var calls atomic.Int64
+				faults.Before(func(context.Context, string, string) error {
+					if calls.Add(1) == step {
+						fast.head(url)
+					}
+					return nil
+				})
+				status := newClient(t, filetus.Config{Store: stalling, OnComplete: func(context.Context, filetus.Upload) error {
+					accepted = verdict == nil
+					return verdict
+				}}).patch(url, 0, text)
+				if accepted {
+					require.Equal(t, 204, status, "step %d", step)
+					requireFile(t, s, text)
+				} else {
+					require.Equal(t, 422, status, "step %d", step)
+					requireFile(t, s, "earlier")
 				}
-				return nil
+				overtaken = calls.Load() >= step
+				time.Sleep(time.Minute) // tusd keeps the context of a request alive for some seconds.
 			})
-			status := newClient(t, filetus.Config{Store: stalling, OnComplete: func(context.Context, filetus.Upload) error {
-				accepted = verdict == nil
-				return verdict
-			}}).patch(url, 0, text)
-			if accepted {
-				require.Equal(t, 204, status, "step %d", step)
-				requireFile(t, s, text)
-			} else {
-				require.Equal(t, 422, status, "step %d", step)
-				requireFile(t, s, "earlier")
-			}
-			overtaken = calls.Load() >= step
 		}
 	}
 }
@@ -275,8 +278,9 @@ func (unconditional) Capabilities() filestore.Capabilities {
 	return filestore.Capabilities{Headers: true}
 }
 
-// A node stalls at each step before OnComplete, while another accepts an upload to the same key.
-func TestRejectionKeepsAFileThatWasAcceptedMeanwhile(t *testing.T) {
+// A node stalls at each step before OnComplete, while the key is written without its lock, as by the
+// application or an older release.
+func TestRejectionKeepsAFileThatWasWrittenMeanwhile(t *testing.T) {
 	for _, c := range []struct{ earlier, conditions bool }{{false, false}, {false, true}, {true, false}, {true, true}} {
 		for _, accepted := range []string{text, "9876543210"} {
 			for step, overtaken := int64(1), true; overtaken; step++ {
@@ -295,7 +299,7 @@ func TestRejectionKeepsAFileThatWasAcceptedMeanwhile(t *testing.T) {
 				faults.Before(func(context.Context, string, string) error {
 					if !judged.Load() && calls.Add(1) == step {
 						overtaken = true
-						assert.Equal(t, 204, other.patch(other.create(10), 0, accepted))
+						writeFile(t, s, accepted)
 					}
 					return nil
 				})
@@ -314,19 +318,22 @@ func TestRejectionKeepsAFileThatWasAcceptedMeanwhile(t *testing.T) {
 }
 
 func TestRejectionRestoresTheFileThatTheLastAttemptReplaced(t *testing.T) {
-	s := memstore.Open()
-	writeFile(t, s, "earlier")
-	failing, faults := filestoretest.NewFaults(s)
-	faults.Before(func(_ context.Context, op, key string) error {
-		if strings.EqualFold(op, "put") && key == "file" {
-			return errDown
-		}
-		return nil
+	synctest.Test(t, func(t *testing.T) {
+		s := memstore.Open()
+		writeFile(t, s, "earlier")
+		failing, faults := filestoretest.NewFaults(s)
+		faults.Before(func(_ context.Context, op, key string) error {
+			if strings.EqualFold(op, "put") && key == "file" {
+				return errDown
+			}
+			return nil
+		})
+		rejecting := deciding(t, s, errRejected)
+		url := rejecting.create(10)
+		require.Equal(t, 503, deciding(t, failing, errRejected).patch(url, 0, text))
+		writeFile(t, s, "newer")
+		require.Equal(t, 422, rejecting.patch(url, 10, ""))
+		requireFile(t, s, "newer")
+		time.Sleep(time.Minute) // tusd keeps the context of a request alive for some seconds.
 	})
-	rejecting := deciding(t, s, errRejected)
-	url := rejecting.create(10)
-	require.Equal(t, 503, deciding(t, failing, errRejected).patch(url, 0, text))
-	writeFile(t, s, "newer")
-	require.Equal(t, 422, rejecting.patch(url, 10, ""))
-	requireFile(t, s, "newer")
 }

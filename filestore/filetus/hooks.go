@@ -53,10 +53,7 @@ func (u *upload) callOnComplete(ctx context.Context) error {
 		return err
 	}
 	// A cancellation that has not seen the record has changed the state by now.
-	now, err := u.h.load(ctx, u.ID)
-	if err == nil && now.step() != u.step() {
-		err = tusd.ErrMismatchOffset
-	}
+	err := u.checkUnchanged(ctx)
 	if err == nil {
 		err = recovering("OnComplete", func() error { return u.h.cfg.OnComplete(ctx, u.forHook()) })
 	}

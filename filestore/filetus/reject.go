@@ -2,7 +2,6 @@ package filetus
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"crypto/rand"
 	"crypto/sha256"
@@ -24,6 +23,9 @@ import (
 
 const (
 	claimSuffix = ".claim"
+	// acceptedSuffix follows the ID in the claim of a completed upload. To older releases, the result
+	// names an upload that is gone.
+	acceptedSuffix = " accepted"
 	// joinAttempts limits the joins of one request. The last one replaces whatever is there, so
 	// that an upload to a key that is written all the time still ends.
 	joinAttempts = 4
@@ -96,8 +98,8 @@ func (u *upload) joinReversibly(ctx context.Context) error {
 		if !errors.Is(err, filestore.ErrPrecondition) && !errors.Is(err, fs.ErrExist) || attempt == joinAttempts {
 			return err
 		}
-		if now, err := u.h.load(ctx, u.ID); err != nil || now.step() != u.step() {
-			return cmp.Or[error](err, tusd.ErrMismatchOffset) // Another node was faster.
+		if err := u.checkUnchanged(ctx); err != nil {
+			return err // Another node was faster.
 		}
 	}
 }
@@ -157,6 +159,19 @@ func (u *upload) keepEarlier(ctx context.Context, o *filestore.Object, recent bo
 
 // withdraw replaces the upload's file with the earlier one, or deletes it. It can be repeated.
 func (u *upload) withdraw(ctx context.Context) error {
+	if o, err := u.claimed(ctx); o == nil {
+		return err
+	}
+	return u.withKeyLock(ctx, toWithdraw, func(ctx context.Context) error {
+		now, err := u.h.load(ctx, u.ID)
+		if err != nil || now.Rejection == nil { // OnComplete may have succeeded on another node.
+			return err
+		}
+		return now.withdrawLocked(ctx)
+	})
+}
+
+func (u *upload) withdrawLocked(ctx context.Context) error {
 	store := u.h.cfg.Store
 	o, err := u.claimed(ctx)
 	if o == nil {
@@ -183,7 +198,7 @@ func (u *upload) withdraw(ctx context.Context) error {
 		err = other.claim(ctx, restored.Version)
 	}
 	if err == nil && other.Rejection != nil {
-		err = other.withdraw(ctx)
+		err = other.withdrawLocked(ctx)
 	}
 	return err
 }
@@ -198,7 +213,8 @@ func (u *upload) claim(ctx context.Context, version string) error {
 	return err
 }
 
-// release deletes the claim of a completed upload.
+// release ends the claim of a completed upload. If others can have the same key, it leaves a record,
+// because one with the same content would take an unclaimed file for its own; see keepEarlier.
 func (u *upload) release(ctx context.Context) error {
 	if !u.Prepared {
 		return nil
@@ -207,7 +223,11 @@ func (u *upload) release(ctx context.Context) error {
 	if o == nil {
 		return err
 	}
-	return ignoreMissing(u.h.cfg.Store.Delete(ctx, u.h.claimKey(o)))
+	if u.hasOwnKey() {
+		return ignoreMissing(u.h.cfg.Store.Delete(ctx, u.h.claimKey(o)))
+	}
+	_, err = u.h.cfg.Store.WriteFile(ctx, u.h.claimKey(o), []byte(u.ID+acceptedSuffix), nil)
+	return err
 }
 
 // claimed returns the file under the upload's key if the upload has claimed it, or else nil.

@@ -104,15 +104,22 @@ func (h *Handler) load(ctx context.Context, id string) (*upload, error) {
 	return u, nil
 }
 
+// checkUnchanged returns ErrMismatchOffset if another request has taken the upload to another step.
+func (u *upload) checkUnchanged(ctx context.Context) error {
+	now, err := u.h.load(ctx, u.ID)
+	if err == nil && now.step() != u.step() {
+		return tusd.ErrMismatchOffset
+	}
+	return err
+}
+
 // advance saves the next state, unless another request has changed or removed the upload.
 func (u *upload) advance(ctx context.Context, next state) error {
 	opts := &filestore.PutOptions{}
 	if u.h.cfg.Store.Capabilities().IfMatch {
 		opts.IfMatch = u.version
-	} else if now, err := u.h.load(ctx, u.ID); err != nil {
+	} else if err := u.checkUnchanged(ctx); err != nil {
 		return err
-	} else if now.step() != u.step() {
-		return tusd.ErrMismatchOffset
 	}
 	err := u.write(ctx, next, opts)
 	if errors.Is(err, filestore.ErrPrecondition) {

@@ -45,8 +45,9 @@
 //
 // A node without AllowActions refuses every action, including those requested through another node.
 // Cross-origin POST requests are refused, and each action is logged with its argument and the
-// client's address. Reading the contents of messages counts as an action. With RequireToken, a
-// request without the token or a session gets no data.
+// client's address. Reading the contents of messages counts as an action; Config.ProtectData
+// forbids it, and the deletion of jobs. With RequireToken, a request without the token or a session
+// gets no data.
 //
 // The values of Config.Secrets are removed from bundles, logs, settings, jobs and errors. So are
 // passwords in URLs and data sources, attributes named like secrets, bearer tokens and cluster

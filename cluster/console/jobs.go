@@ -86,6 +86,11 @@ func (h *Handler) readJobs(w http.ResponseWriter, r *http.Request) (list []job, 
 		http.Error(w, "console: "+h.redactor().text(err.Error()), http.StatusServiceUnavailable)
 		return nil, 0, false
 	}
+	if h.cfg.ProtectData {
+		for i, j := range list {
+			list[i] = j.withoutData()
+		}
+	}
 	return list, next, true
 }
 
@@ -198,6 +203,10 @@ func (h *Handler) serveJobChange(w http.ResponseWriter, r *http.Request) {
 	}
 	if err != nil {
 		http.Error(w, "console: "+err.Error(), http.StatusBadRequest)
+		return
+	}
+	if change.Verb == "delete" && h.cfg.ProtectData {
+		refuse(w, errProtected)
 		return
 	}
 	filter, _ := json.Marshal(change.jobFilter) // its types always encode

@@ -70,6 +70,8 @@ func (h *Handler) handleList(ctx context.Context, _ string, q listQuery) (page i
 		return page, nil
 	case !ok:
 		return page, fmt.Errorf("the card %q has no list %q", q.Card, q.List)
+	case list.Private && h.cfg.ProtectData:
+		return page, errProtected
 	case list.Private && !q.MayAct:
 		return page, errors.New("this list needs the right to run actions: use POST")
 	case list.Private && !h.cfg.AllowActions:
@@ -131,13 +133,17 @@ func (h *Handler) serveList(w http.ResponseWriter, r *http.Request) {
 	case hasCard && !ok:
 		http.Error(w, fmt.Sprintf("console: the card %q has no list %q", q.Card, q.List), http.StatusNotFound)
 		return
+	case list.Private && h.cfg.ProtectData:
+		refuse(w, errProtected)
+		return
 	case list.Private && !mayAct:
 		http.Error(w, "console: this list needs the right to run actions: use POST", http.StatusForbidden)
 		return
 	case list.Shared && node == "":
 		node = h.cfg.Node.ID()
 	}
-	if q.MayAct = mayAct; mayAct {
+	// A node that lacks the part cannot tell whether its list is private.
+	if q.MayAct = mayAct && !h.cfg.ProtectData; mayAct {
 		h.log.Info("list read", "card", q.Card, "list", q.List, "of", h.redactor().text(q.Of), "client", r.RemoteAddr)
 	}
 	read := func(q listQuery) map[string]nodeResult[nodePage] { return h.readList(r.Context(), node, q) }

@@ -239,7 +239,7 @@ func nodeStatusOf(m cluster.MemberStatus, redact redactor) NodeStatus {
 }
 
 func (h *Handler) serveStatus(w http.ResponseWriter, r *http.Request) {
-	sendJSON(w, h.status(r.Context()))
+	sendJSON(w, pageStatus{h.status(r.Context()), h.cfg.ProtectData})
 }
 
 // serveEvents streams the status once a second. The page falls back to polling if a proxy buffers
@@ -256,7 +256,7 @@ func (h *Handler) serveEvents(w http.ResponseWriter, r *http.Request) {
 		if err != nil {
 			return
 		}
-		b, err := json.Marshal(doc)
+		b, err := json.Marshal(pageStatus{doc, h.cfg.ProtectData})
 		if err != nil {
 			return
 		}

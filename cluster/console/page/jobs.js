@@ -23,6 +23,9 @@ const statesFor = {
 const titles = { retry: "Retry", cancel: "Cancel", delete: "Delete" };
 const verbs = /** @type {Verb[]} */ (Object.keys(titles));
 
+/** @param {Verb} verb */
+const allows = (verb) => status.allow_actions && !(verb === "delete" && status.protect_data);
+
 /** @type {{jobs: Job[], next?: number, searching: boolean} | null} null before the first response */
 let page = null;
 let query = new URLSearchParams();
@@ -173,6 +176,7 @@ export function renderJobs() {
   ]);
   $("bulk").hidden = !status.allow_actions;
   for (const verb of verbs) {
+    $(`${verb}-selected`).hidden = $(`${verb}-matching`).hidden = !allows(verb);
     const n = selectedFor(verb).length;
     $(`${verb}-selected`).textContent = `${titles[verb]} ${n ? `${n} ` : ""}selected`;
     $(`${verb}-selected`).toggleAttribute("disabled", n === 0);
@@ -238,7 +242,7 @@ for (const verb of verbs) {
 }
 
 onJobShown((job) => {
-  $("job-actions").replaceChildren(...verbs.filter((verb) => status.allow_actions && statesFor[verb].includes(job.state))
+  $("job-actions").replaceChildren(...verbs.filter((verb) => allows(verb) && statesFor[verb].includes(job.state))
     .map((verb) => {
       const action = button(titles[verb], {});
       action.addEventListener("click", () => {

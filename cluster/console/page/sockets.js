@@ -164,6 +164,7 @@ function topicPanels(name) {
       ["ordered by", at?.leader && nodeName(at.leader)],
     ])),
     panel("Subscribers", [], subscribers.view("The topic has no subscriber.", () => connectionTable(subscribers))),
+    status.protect_data ? panel("Retained messages", [], el("p", { class: "dim" }, "This console does not show messages.")) :
     panel("Retained messages", [status.allow_actions && button(showsMessages ? "Refresh" : "Show messages", { id: "show-messages" })],
       showsMessages ? messages.view("No message is retained.", content) : el("p", { class: "dim" }, status.allow_actions
         ? "Messages are users' content, so reading them is logged." : "Reading messages needs the right to run actions.")),

@@ -40,6 +40,7 @@
  * @property {{level: Level, text: string}} verdict
  * @property {Member[]} nodes
  * @property {boolean} [allow_actions]
+ * @property {boolean} [protect_data]
  * @property {boolean} [logs]
  * @property {boolean} [settings]
  * @property {boolean} [jobs]

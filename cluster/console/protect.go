@@ -1,0 +1,20 @@
+package console
+
+import "errors"
+
+// errProtected refuses what Config.ProtectData keeps from operators.
+var errProtected = errors.New("this node neither shows messages nor deletes jobs, because Config.ProtectData is set")
+
+// withoutData returns the job without the values that the program has given it, except for errors
+// and the note, which an operator needs.
+func (j job) withoutData() job {
+	j.Args, j.Output, j.Position, j.Metadata = "(hidden)", "", "", nil
+	j.UniqueKey, j.LimitKey, j.OrderKey = "", "", ""
+	return j
+}
+
+// pageStatus is a Status with what only the page needs.
+type pageStatus struct {
+	Status
+	ProtectData bool `json:"protect_data,omitempty"`
+}

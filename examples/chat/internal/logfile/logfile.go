@@ -21,8 +21,9 @@ import (
 )
 
 const (
-	maxQueued    = 4 << 20 // bytes
-	closeTimeout = 2 * time.Second
+	maxQueued     = 4 << 20 // bytes
+	closeTimeout  = 2 * time.Second
+	retryInterval = 5 * time.Second
 )
 
 var errQueueFull = errors.New("the disk does not keep up")
@@ -32,6 +33,10 @@ type Config struct {
 	Path       string // used by one process only; its directory is created if missing
 	MaxSizeMB  int    // size in MiB at which the file is renamed and compressed
 	MaxBackups int    // number of such files that are kept
+
+	// Notice formats a record which says that records were dropped. After a failure it is written
+	// until that succeeds, because the next ordinary record may be a long time coming.
+	Notice func(dropped int64) []byte
 }
 
 // File is a log file. Its methods are safe for concurrent use.
@@ -50,22 +55,46 @@ type File struct {
 
 // Open returns a File and starts the goroutine that writes it. The first record creates the file.
 func Open(cfg Config) *File {
-	return open(cfg.Path, &lumberjack.Logger{
+	return open(cfg, &lumberjack.Logger{
 		Filename: cfg.Path, MaxSize: cfg.MaxSizeMB, MaxBackups: cfg.MaxBackups, Compress: true,
 	})
 }
 
-// open starts writing to out, which must reopen path when it is written to after Close.
-func open(path string, out io.WriteCloser) *File {
-	f := &File{path: path, wake: make(chan struct{}, 1), done: make(chan struct{})}
+// open starts writing to out, which must reopen cfg.Path when it is written to after Close.
+func open(cfg Config, out io.WriteCloser) *File {
+	f := &File{path: cfg.Path, wake: make(chan struct{}, 1), done: make(chan struct{})}
 	go func() {
 		defer close(f.done)
 		defer out.Close()
-		for range f.wake {
-			f.flush(out)
+		for retry := time.Tick(retryInterval); ; {
+			select {
+			case _, open := <-f.wake:
+				if !open {
+					return
+				}
+				f.flush(out)
+			case <-retry:
+				f.retry(out, cfg.Notice)
+			}
 		}
 	}()
 	return f
+}
+
+// retry writes the notice if the latest record was dropped.
+func (f *File) retry(out io.WriteCloser, notice func(int64) []byte) {
+	f.mu.Lock()
+	err, dropped := f.err, f.dropped
+	f.mu.Unlock()
+	if err == nil {
+		return
+	}
+	if err = f.prepare(out); err == nil {
+		_, err = out.Write(notice(dropped))
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.err = err
 }
 
 // Write queues one record. It neither blocks nor fails.

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -18,7 +19,7 @@ import (
 )
 
 func open(t *testing.T, path string) *logfile.File {
-	f := logfile.Open(logfile.Config{Path: path, MaxSizeMB: 1, MaxBackups: 2})
+	f := logfile.Open(logfile.Config{Path: path, MaxSizeMB: 1, MaxBackups: 2, Notice: notice})
 	t.Cleanup(f.Close)
 	return f
 }
@@ -101,7 +102,7 @@ func TestHangingDiskBlocksNoCaller(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r, w := io.Pipe()
 		defer r.Close()
-		f := logfile.OpenWriter(t.TempDir()+"/chat.log", struct {
+		f := logfile.OpenWriter(logfile.Config{Path: t.TempDir() + "/chat.log", Notice: notice}, struct {
 			io.Writer
 			io.Closer
 		}{w, io.NopCloser(nil)})
@@ -114,3 +115,25 @@ func TestHangingDiskBlocksNoCaller(t *testing.T) {
 		f.Close()
 	})
 }
+
+func TestRecoversWithoutANewRecord(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		path := filepath.Join(t.TempDir(), "chat.log")
+		require.NoError(t, os.Mkdir(path, 0o700))
+		var written strings.Builder
+		f := logfile.OpenWriter(logfile.Config{Path: path, Notice: notice}, struct {
+			io.Writer
+			io.Closer
+		}{&written, io.NopCloser(nil)})
+		fmt.Fprint(f, "lost\n")
+		time.Sleep(time.Minute)
+		require.Error(t, f.Check(t.Context()))
+		require.NoError(t, os.Remove(path))
+		time.Sleep(time.Minute)
+		require.NoError(t, f.Check(t.Context()))
+		f.Close()
+		require.Equal(t, "1 dropped\n", written.String())
+	})
+}
+
+func notice(dropped int64) []byte { return fmt.Appendln(nil, dropped, "dropped") }

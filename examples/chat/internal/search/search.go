@@ -17,13 +17,13 @@ import (
 
 	"github.com/nines-go/nines/examples/chat/internal/settings"
 	"github.com/nines-go/nines/examples/chat/internal/store"
+	"github.com/nines-go/nines/internal/backoff"
 	"github.com/nines-go/nines/internal/health"
 )
 
 const (
 	searchTimeout = 2 * time.Second // then SQL is used
 	searchBackoff = 5 * time.Second // after a failure, searches do not try the engine
-	warningTTL    = 6 * time.Minute // longer than the interval of the job
 	maxBatch      = 1000            // 24 MB if each message is of the largest size
 )
 
@@ -64,12 +64,34 @@ type Stats struct {
 // Stats returns the counters since the start.
 func (x *Index) Stats() Stats { return Stats{x.byEngine.Load(), x.fellBack.Load()} }
 
-// Check warns if this server's latest use of the engine has failed, unless that was long ago.
+// Check warns while the engine fails.
 func (x *Index) Check(context.Context) error {
-	if o := x.outage.Load(); o != nil && time.Since(o.at) < warningTTL {
+	if o := x.outage.Load(); o != nil {
 		return health.Warning(o.err, "check the engine and ElasticsearchSettings; searches use SQL meanwhile")
 	}
 	return nil
+}
+
+// Watch tries a failing engine until it responds, so that Check does not wait for a user's search.
+// It returns nil when ctx ends.
+func (x *Index) Watch(ctx context.Context) error {
+	for backoff.Sleep(ctx, searchBackoff) == nil {
+		if x.outage.Load() != nil {
+			_, _, err := x.query(ctx, object{"size": 0, "track_total_hits": false})
+			x.observe(ctx, err)
+		}
+	}
+	return nil
+}
+
+// query returns the checkpoint and then the result of a search, within searchTimeout.
+func (x *Index) query(ctx context.Context, request object) (at checkpoint, result hits, err error) {
+	ctx, cancel := context.WithTimeout(ctx, searchTimeout)
+	defer cancel()
+	if at, err = x.engine.checkpoint(ctx); err == nil {
+		result, err = x.engine.search(ctx, request)
+	}
+	return at, result, err
 }
 
 // observe records the result of a request to the engine.
@@ -118,16 +140,10 @@ func (x *Index) searchIndexed(
 	for _, word := range words {
 		filters = append(filters, object{"match_bool_prefix": object{"text": object{"query": word, "operator": "and"}}})
 	}
-	bounded, cancel := context.WithTimeout(ctx, searchTimeout)
-	defer cancel()
-	var result hits
-	at, failed := x.engine.checkpoint(bounded)
-	if failed == nil {
-		result, failed = x.engine.search(bounded, object{
-			"query": object{"bool": object{"filter": filters}}, "sort": object{"seq": "desc"}, "size": limit,
-			"track_total_hits": false,
-		})
-	}
+	at, result, failed := x.query(ctx, object{
+		"query": object{"bool": object{"filter": filters}}, "sort": object{"seq": "desc"}, "size": limit,
+		"track_total_hits": false,
+	})
 	if x.observe(ctx, failed); failed != nil {
 		return nil, 0, nil
 	}

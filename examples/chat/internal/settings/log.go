@@ -1,6 +1,7 @@
 package settings
 
 import (
+	"bytes"
 	"cmp"
 	"fmt"
 	"io"
@@ -66,6 +67,11 @@ func (c *Config) logFile() logfile.Config {
 	return logfile.Config{
 		Path:      filepath.Join(cmp.Or(l.FileLocation, "logs"), "chat-"+name+".log"),
 		MaxSizeMB: cmp.Or(l.FileMaxSizeMB, 100), MaxBackups: cmp.Or(l.FileMaxBackups, 20),
+		Notice: func(dropped int64) []byte {
+			var record bytes.Buffer
+			slog.New(newHandler(&record, l.FileJson, nil)).Warn("log records were dropped", "total", dropped)
+			return record.Bytes()
+		},
 	}
 }
 

@@ -186,7 +186,7 @@ const (
 func (s *API) attempt(w http.ResponseWriter, r *http.Request, name string, check func() outcome) bool {
 	from := s.clients.network(r)
 	result := undecided
-	decision, err := s.Limiter.Attempt(r.Context(), func() bool { result = check(); return result != failed },
+	decision, err := s.Limiter().Attempt(r.Context(), func() bool { result = check(); return result != failed },
 		ratelimit.Limit{Key: "sign-in both " + name + " " + from, Max: wrongBoth, Interval: time.Minute},
 		ratelimit.Limit{Key: "sign-in from " + from, Max: wrongFrom, Interval: time.Minute},
 		ratelimit.Limit{Key: "sign-in name " + name, Max: wrongName, Interval: time.Minute})

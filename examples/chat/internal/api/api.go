@@ -36,7 +36,7 @@ type Deps struct {
 	Hub        *wsfanout.Hub
 	Outbox     *outbox.Outbox
 	Extensions *mirror.Mirror
-	Limiter    *ratelimit.Limiter // counts failed sign-ins
+	Limiter    func() *ratelimit.Limiter // counts failed sign-ins
 	Log        *slog.Logger
 	Version    string
 	Demo       bool // allows signing in by name alone, and lifts the limits of a user

@@ -136,6 +136,28 @@ func (c *client) users(ctx context.Context) (list []entry, referrals []string, e
 	return list, referrals, err
 }
 
+// referred returns those of the distinguished names that another server holds. The URL of a referral
+// cannot tell that, because it has the name that the branch has there.
+func (c *client) referred(ctx context.Context, dns []string) (found map[string]bool, err error) {
+	found = map[string]bool{}
+	base, _ := ldap.ParseDN(c.BaseDN) // The settings are valid.
+	err = c.session(ctx, func(conn *ldap.Conn) error {
+		for _, dn := range dns {
+			if name, err := ldap.ParseDN(dn); err == nil && !base.AncestorOfFold(name) {
+				continue // BaseDN has left it out since.
+			}
+			_, err := conn.Search(&ldap.SearchRequest{BaseDN: dn, Filter: "(objectClass=*)", Attributes: []string{"1.1"}})
+			if ldap.IsErrorWithCode(err, ldap.ErrorNetwork) {
+				return err
+			}
+			// Any other error leaves open whether the entry exists, as a referral does.
+			found[dn] = err != nil && !ldap.IsErrorWithCode(err, ldap.LDAPResultNoSuchObject)
+		}
+		return nil
+	})
+	return found, err
+}
+
 // authenticate returns the entry whose LoginIdAttribute is login, if the password is its own.
 func (c *client) authenticate(ctx context.Context, login, password string) (found entry, err error) {
 	if login == "" || password == "" { // A bind without a password is anonymous, and succeeds.

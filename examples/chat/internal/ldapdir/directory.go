@@ -2,13 +2,23 @@ package ldapdir
 
 import (
 	"context"
+	"embed"
 	"errors"
 	"fmt"
+	"io/fs"
 	"time"
 
 	"github.com/nines-go/nines/examples/chat/internal/settings"
 	"github.com/nines-go/nines/examples/chat/internal/store"
+	"github.com/nines-go/nines/internal/migrate"
 )
+
+//go:embed migrations
+var migrations embed.FS
+
+// Migrations is the SQL of the table that records where each account's entry was last seen. Without
+// the table, Sync removes no one while a part of the directory cannot be read.
+func Migrations() fs.FS { return migrate.Builtin(migrations) }
 
 // Errors of SignIn.
 var (
@@ -56,7 +66,11 @@ func (d *Directory) SignIn(ctx context.Context, login, password string) (store.U
 	if err != nil {
 		return store.User{}, err
 	}
-	return d.account(ctx, e)
+	u, err := d.account(ctx, e)
+	if err == nil {
+		_ = d.store.SetEntryDN(ctx, u.ID, e.dn) // Sync repeats it, and reports a failure.
+	}
+	return u, err
 }
 
 // account returns the account of an entry, after creating it or undoing its removal.

@@ -16,9 +16,10 @@ type Sync struct{}
 // Kind names the job.
 func (Sync) Kind() string { return "ldap-sync" }
 
-// Sync creates the missing accounts, and removes those whose entries have gone. It removes none
-// unless it has read the whole directory. revoke must end the given sessions and close all of the
-// user's sockets, on all servers. Each step may be repeated.
+// Sync creates the missing accounts, and removes those whose entries have gone. It keeps an account
+// whose entry may be in a part of the directory that it cannot read, and then fails without a
+// retry. revoke must end the given sessions and close all of the user's sockets, on all servers.
+// Each step may be repeated.
 func (d *Directory) Sync(ctx context.Context, job *jobs.Job[Sync], revoke func(context.Context, store.User, []string)) error {
 	if err := d.finishRemoval(ctx, job, revoke); err != nil {
 		return err
@@ -28,35 +29,33 @@ func (d *Directory) Sync(ctx context.Context, job *jobs.Job[Sync], revoke func(c
 	if err != nil {
 		return err
 	}
-	entries, unread, err := d.client.users(ctx)
+	dns, unrecorded := d.store.EntryDNs(ctx)
+	entries, referrals, err := d.client.users(ctx)
 	if err != nil {
 		return err
 	}
 	var skipped []string
+	var refused []entry
 	accounts := 0
 	for _, e := range entries {
-		if e.id == "" {
-			unread = append(unread, fmt.Sprintf("the %s of %s", d.client.IdAttribute, e.dn))
-			continue
-		}
 		if _, ok := missing[e.id]; ok {
 			delete(missing, e.id)
 		} else if _, err := d.account(ctx, e); errors.Is(err, ErrNoAccount) {
-			skipped = append(skipped, fmt.Sprintf("%s (%v)", e.dn, err))
+			skipped, refused = append(skipped, fmt.Sprintf("%s (%v)", e.dn, err)), append(refused, e)
 			continue
 		} else if err != nil {
 			return err
 		}
-		accounts++
+		if accounts++; unrecorded == nil && dns[e.id] != e.dn {
+			unrecorded = d.store.SetEntryDN(ctx, e.id, e.dn)
+		}
 	}
-	switch {
-	case len(unread) > 0:
-		return jobs.Warn(fmt.Errorf("no one was removed, because parts of the directory cannot be read: %s: "+
-			"leave them out with BaseDN or UserFilter, or let BindUsername read them", some(unread)))
-	case accounts == 0 && len(missing) > 0:
-		// A lost access right and a changed IdAttribute look like this.
-		return fmt.Errorf("no one was removed, because the directory has none of the %d users: "+
-			"check BaseDN, UserFilter, IdAttribute and the rights of BindUsername", len(missing))
+	if err := checkPlausible(missing, accounts, refused); err != nil {
+		return err
+	}
+	kept, err := d.keepUncertain(ctx, missing, dns, referrals, refused)
+	if err != nil {
+		return err
 	}
 	for _, u := range missing {
 		if err := job.Save(ctx, u.ID); err != nil {
@@ -71,8 +70,24 @@ func (d *Directory) Sync(ctx context.Context, job *jobs.Job[Sync], revoke func(c
 	if err := job.Progress(ctx, 100, fmt.Sprintf("%d users, %d removed", accounts, len(missing))); err != nil {
 		return err
 	}
+	var problems []error
+	if len(kept) > 0 {
+		problems = append(problems, fmt.Errorf("%d accounts were not removed, because their entries may be in "+
+			"parts of the directory that cannot be read: %s: let BindUsername read them, or run "+
+			"`chat user deactivate NAME` for those who have left", len(kept), some(kept)))
+	}
 	if len(skipped) > 0 {
-		return jobs.Warn(fmt.Errorf("entries were skipped: %s", some(skipped)))
+		problems = append(problems, fmt.Errorf("entries were skipped: %s", some(skipped)))
+	}
+	if unrecorded != nil {
+		problems = append(problems, fmt.Errorf("the entries cannot be recorded (%w): "+
+			"run `chat schema up` as the owner of the tables", unrecorded))
+	}
+	switch err := errors.Join(problems...); {
+	case len(kept) > 0:
+		return jobs.Discard(err)
+	case err != nil:
+		return jobs.Warn(err)
 	}
 	return nil
 }

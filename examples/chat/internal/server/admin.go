@@ -43,6 +43,10 @@ func (s *Server) jobHistory(w http.ResponseWriter, r *http.Request) {
 			s.api.Broken(w, r, err)
 			return
 		}
+		if s.cfg.ServiceSettings.ConsoleProtectData { // as the console does
+			info.Args, info.Output, info.Metadata = "", "", nil
+			info.UniqueKey, info.LimitKey, info.OrderKey, info.Tenant = "", "", "", ""
+		}
 		list = append(list, info)
 	}
 	api.Reply(w, http.StatusOK, list)

@@ -96,3 +96,15 @@ func TestConsoleSavesSettingsOnAllServers(t *testing.T) {
 	require.Equal(t, http.StatusUnprocessableEntity, code, text)
 	require.Contains(t, text, "read only")
 }
+
+func TestConsoleCannotTurnOffItsProtection(t *testing.T) {
+	t.Parallel()
+	src := editable(t, config(t.TempDir()))
+	src.Path = write(t, `{"ServiceSettings": {"ConsoleProtectData": true}}`)
+	operator := operatorAt(startFrom(t, src, server.Options{}))
+	operator.cannotSave("ServiceSettings.ConsoleProtectData", false, "specific to each node")
+	operator.must(http.StatusForbidden, "POST", "/admin/ha/list.json?card=sockets&list=messages&of=room:lobby", struct{}{}, nil)
+	job := operator.runJob("retention")
+	require.Empty(t, job.Args)
+	operator.must(http.StatusForbidden, "POST", "/admin/ha/jobchange", map[string]any{"verb": "delete", "ids": []int64{job.ID}}, nil)
+}

@@ -249,3 +249,13 @@ func write(t *testing.T, text string) string {
 	require.NoError(t, os.WriteFile(path, []byte(text), 0o600))
 	return path
 }
+
+// awaitNoText waits until the response to a GET lacks the text.
+func (r *running) awaitNoText(path, text string) {
+	r.t.Helper()
+	p := newPerson(r.t, r.url)
+	require.Eventually(r.t, func() bool {
+		_, body, err := p.do("GET", path, nil)
+		return err == nil && !bytes.Contains(body, []byte(text))
+	}, long, 20*time.Millisecond)
+}

@@ -2,15 +2,17 @@ package server
 
 import (
 	"context"
+	"fmt"
 	"time"
 
 	"github.com/nines-go/nines/examples/chat/internal/api"
 	"github.com/nines-go/nines/examples/chat/internal/ldapdir"
+	"github.com/nines-go/nines/internal/health"
 	"github.com/nines-go/nines/jobs"
 )
 
 // openLDAP returns the directory, or nil if it is off.
-func (s *Server) openLDAP() (*ldapdir.Directory, error) {
+func (s *Server) openLDAP(ctx context.Context) (*ldapdir.Directory, error) {
 	c := s.cfg.LdapSettings
 	if !c.Enable {
 		return nil, nil
@@ -18,6 +20,11 @@ func (s *Server) openLDAP() (*ldapdir.Directory, error) {
 	if c.ConnectionSecurity == "" || c.SkipCertificateVerification {
 		s.log.Warn("passwords are sent to the LDAP server without verified TLS",
 			"remedy", "set LdapSettings.ConnectionSecurity and CAFile")
+	}
+	part := ldapSchema()
+	if err := s.db.Migrate(ctx, part.Name, part.Files); err != nil {
+		s.log.Warn("the table of LDAP entries cannot be created", "error", err,
+			"remedy", "run `chat schema up` as the owner of the tables")
 	}
 	return ldapdir.New(c, s.store, api.AccountName)
 }
@@ -34,4 +41,23 @@ func (s *Server) addLDAPSync() error {
 		return err
 	}
 	return s.work.Schedule("ldap-sync", jobs.Every(time.Duration(c.SyncIntervalMinutes)*time.Minute), ldapdir.Sync{}, nil)
+}
+
+// checkLDAPSync warns if the latest sync has failed, on whichever server it ran. Users who have
+// left may then still be signed in.
+func (s *Server) checkLDAPSync(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	defer cancel()
+	for job, err := range s.work.List(ctx, jobs.Filter{Schedule: "ldap-sync", Limit: 10}) {
+		switch {
+		case err != nil: // The cards of the database and the jobs report it.
+			return nil
+		case job.State == jobs.StateSucceeded, job.State == jobs.StateWarning:
+			return nil
+		case job.Error != "" && job.State != jobs.StateSkipped && job.State != jobs.StateCancelled:
+			return health.Warning(fmt.Errorf("the latest LDAP sync has failed: %s", job.Error),
+				"remove the cause, and run `chat jobs run ldap-sync` or wait for the next sync")
+		}
+	}
+	return nil
 }

@@ -1,8 +1,10 @@
 package server_test
 
 import (
+	"database/sql"
 	"fmt"
 	"net/http"
+	"strings"
 	"testing"
 
 	"github.com/go-ldap/ldap/v3"
@@ -13,7 +15,6 @@ import (
 	"github.com/nines-go/nines/internal/lab"
 	"github.com/nines-go/nines/internal/testca"
 	"github.com/nines-go/nines/internal/timing"
-	"github.com/nines-go/nines/jobs"
 )
 
 const peopleDN = "ou=people," + lab.LDAPSuffix
@@ -73,6 +74,15 @@ func (d *directory) addUser(name string) {
 		"userPassword", "of "+name)
 }
 
+// refer adds a branch that another server holds under another name.
+func (d *directory) refer(dn string) {
+	d.t.Helper()
+	request := ldap.NewAddRequest(dn, nil)
+	request.Attribute("objectClass", []string{"referral", "extensibleObject"})
+	request.Attribute("ref", []string{"ldap://127.0.0.1:1/dc=elsewhere"})
+	require.NoError(d.t, d.admin.Add(request))
+}
+
 func (d *directory) describe(name, description string) {
 	d.t.Helper()
 	request := ldap.NewModifyRequest(userDN(name), nil)
@@ -90,7 +100,7 @@ func (p *person) syncLDAP(text string) {
 	p.t.Helper()
 	job := p.runJob("ldap-sync")
 	require.Contains(p.t, fmt.Sprintf("%+v", job), text)
-	if job.State != jobs.StateSucceeded {
+	if job.Finished.IsZero() {
 		_, _, err := p.do("POST", "/admin/ha/action", map[string]string{"card": "jobs", "action": "cancel job", "arg": fmt.Sprint(job.ID)})
 		require.NoError(p.t, err)
 	}
@@ -169,20 +179,10 @@ func TestLDAPPartialReadRemovesNoOne(t *testing.T) {
 	}
 
 	// Each fault is added before the previous one is undone, in case a retry runs in between.
-	d.describe("ben", "hidden")
-	d.remove(userDN("ann"))
-	unchanged("the entryuuid of uid=ben")
-
-	branch := ldap.NewAddRequest("ou=branch,"+peopleDN, nil)
-	branch.Attribute("objectClass", []string{"referral", "extensibleObject"})
-	branch.Attribute("ref", []string{"ldap://127.0.0.1:1/ou=branch," + peopleDN})
-	require.NoError(t, d.admin.Add(branch))
-	d.describe("ben", "shown")
-	unchanged("ou=branch")
-
 	d.describe("ben", "left")
 	d.describe("cid", "left")
-	d.remove(branch.DN)
+	d.remove(userDN("ann"))
+	d.refer("ou=branch," + peopleDN)
 	unchanged("none of the 3 users")
 
 	for i := range 9 {
@@ -193,6 +193,81 @@ func TestLDAPPartialReadRemovesNoOne(t *testing.T) {
 	d.Kill()
 	unchanged("connection refused")
 	s.signInWith(http.StatusServiceUnavailable, "ben@example.com", "of ben")
+}
+
+func TestLDAPRemovesUsersBesideUnreadableParts(t *testing.T) {
+	for name, database := range lab.Databases() {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			d := startDirectory(t, "ann", "ben", "cid", "dan", "eve")
+			const branch = "ou=日本," + peopleDN
+			d.add(branch, "objectClass", "organizationalUnit")
+			d.add("uid=fay,"+branch, "objectClass", "inetOrgPerson", "cn", "fay", "sn", "fay", "userPassword", "of fay")
+			d.refer("ou=empty," + peopleDN)
+			d.describe("eve", "hidden")
+			cfg := config(t.TempDir())
+			cfg.SqlSettings.DriverName, cfg.SqlSettings.DataSource = database(t)
+			cfg.ServiceSettings.AdminToken, cfg.LdapSettings = operatorToken, d.settings
+			s := start(t, cfg, server.Options{})
+			operator := operatorAt(s)
+			amber := func() bool {
+				_, text, err := operator.do("GET", "/healthz?verbose", nil)
+				require.NoError(t, err)
+				return strings.Contains(string(text), "were not removed")
+			}
+
+			// Parts that never had an account delay no one, not even a user whom no sync has seen.
+			ann := s.signInWith(http.StatusOK, "ann", "of ann")
+			d.remove(userDN("ann"))
+			operator.syncLDAP("4 users, 1 removed")
+			ann.must(http.StatusUnauthorized, "GET", "/api/v4/users/me", nil, nil)
+			require.False(t, amber())
+
+			// A branch moves to another server, and an ID is hidden. Only their accounts wait.
+			d.remove("uid=fay," + branch)
+			d.remove(branch)
+			d.refer(branch)
+			d.describe("ben", "hidden")
+			d.remove(userDN("cid"))
+			operator.syncLDAP("2 accounts were not removed")
+			require.Equal(t, map[string]string{
+				"ann": "removed", "ben": "active", "cid": "removed", "dan": "active", "fay": "active",
+			}, operator.states())
+			timing.Eventually(t, amber)
+			operator.must(http.StatusOK, "GET", "/readyz", nil, nil)
+
+			d.describe("ben", "shown")
+			operator.changeUser(http.StatusOK, "fay", "deactivate", "")
+			operator.syncLDAP("2 users, 0 removed")
+			timing.Eventually(t, func() bool { return !amber() })
+
+			// Without its entry's name, as after an upgrade, an account may belong to any such part.
+			db, err := sql.Open(cfg.SqlSettings.DriverName, cfg.SqlSettings.DataSource)
+			require.NoError(t, err)
+			defer db.Close()
+			timing.Eventually(t, func() bool { _, err := db.Exec("DROP TABLE chat_ldap_entries"); return err == nil })
+			s.signInWith(http.StatusOK, "ben", "of ben")
+			d.remove(userDN("dan"))
+			operator.syncLDAP("chat schema up")
+			require.Equal(t, "active", operator.states()["dan"])
+		})
+	}
+}
+
+// After a change of IdAttribute all entries look new, also if one really is.
+func TestLDAPNewIDsRemoveNoOne(t *testing.T) {
+	t.Parallel()
+	d := startDirectory(t, "ann", "ben", "cid")
+	cfg := config(t.TempDir())
+	cfg.LdapSettings = d.settings
+	s := start(t, cfg, server.Options{Demo: true})
+	newPerson(t, s.url).syncLDAP("3 users")
+	s.stop()
+	d.addUser("dan")
+	cfg.LdapSettings.IdAttribute = "cn"
+	operator := newPerson(t, start(t, cfg, server.Options{Demo: true}).url)
+	operator.syncLDAP("no one was removed")
+	require.Equal(t, map[string]string{"ann": "active", "ben": "active", "cid": "active", "dan": "active"}, operator.states())
 }
 
 func TestLDAPServerThatIsUntrustedOrHangs(t *testing.T) {

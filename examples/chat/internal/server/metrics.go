@@ -9,7 +9,6 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
 	"github.com/nines-go/nines/cluster/clusterprom"
-	"github.com/nines-go/nines/cluster/ratelimit/ratelimitprom"
 	"github.com/nines-go/nines/dbrouter/dbrouterprom"
 	"github.com/nines-go/nines/election/electionprom"
 	"github.com/nines-go/nines/examples/chat/internal/api"
@@ -31,7 +30,7 @@ func (s *Server) metrics() http.Handler {
 		dbrouterprom.NewCollector(s.db, nil),
 		wsfanoutprom.NewCollector(s.hub, nil),
 		wsfanoutprom.NewOutboxCollector(s.outbox, nil),
-		ratelimitprom.NewCollector(s.limiter, nil),
+		prometheus.CollectorFunc(s.limiter.collect),
 		jobsprom.NewCollector(s.work, nil),
 		filestoreprom.NewCollector(s.files, nil),
 		filestoreprom.NewProofCollector(s.proof, nil),

@@ -47,6 +47,7 @@ func TestStartWithoutTheRightToCreateNewTables(t *testing.T) {
 		CREATE ROLE # LOGIN; REVOKE CREATE ON SCHEMA public FROM PUBLIC;
 		GRANT pg_read_all_data, pg_write_all_data TO #`, "#", role))
 	require.NoError(t, err)
+	owner := cfg
 	cfg.SqlSettings.DataSource += " user=" + role
 
 	s := start(t, cfg, server.Options{})
@@ -58,4 +59,12 @@ func TestStartWithoutTheRightToCreateNewTables(t *testing.T) {
 	ann.must(http.StatusTooManyRequests, "POST", "/api/v4/users/login", wrong, nil)
 	s.awaitText("/healthz?verbose", "nines_rate_limits")
 	ann.must(http.StatusOK, "GET", "/readyz", nil, nil)
+
+	_, err = server.Migrate(t.Context(), settings.Source{Default: &owner}, slog.New(slog.DiscardHandler))
+	require.NoError(t, err)
+	s.awaitNoText("/healthz?verbose", "nines_rate_limits")
+	ann.must(http.StatusUnauthorized, "POST", "/api/v4/users/login", wrong, nil)
+	var shared int
+	require.NoError(t, db.QueryRow("SELECT COUNT(*) FROM nines_rate_limits").Scan(&shared))
+	require.NotZero(t, shared)
 }

@@ -7,6 +7,7 @@ import (
 	"reflect"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/nines-go/nines/cluster/config"
@@ -17,9 +18,10 @@ import (
 
 // inUse is the configuration that the parts work with.
 type inUse struct {
-	mu  sync.Mutex
-	cfg *settings.Config
-	err error // why it is not the one that holds
+	// mu is held while a configuration is applied, which can take as long as a connection attempt.
+	mu      sync.Mutex
+	cfg     *settings.Config
+	failure atomic.Pointer[error] // why it is not the current one, or nil
 }
 
 // liveConfig is the configuration store as a part of the server. Its console card also covers
@@ -38,12 +40,9 @@ func (c liveConfig) Reload(ctx context.Context) error {
 }
 
 func (c liveConfig) Check(ctx context.Context) error {
-	c.server.inUse.mu.Lock()
-	err := c.server.inUse.err
-	c.server.inUse.mu.Unlock()
-	if err != nil {
+	if err := c.server.inUse.failure.Load(); err != nil {
 		// The server keeps serving with the previous configuration.
-		return health.Warning(fmt.Errorf("the configuration is not in use: %w", err),
+		return health.Warning(fmt.Errorf("the configuration is not in use: %w", *err),
 			"correct the setting and reload; it is retried every 5 s")
 	}
 	return c.Store.Check(ctx)
@@ -91,21 +90,23 @@ func (s *Server) apply(ctx context.Context) error {
 	defer s.inUse.mu.Unlock()
 	old, now := s.inUse.cfg, s.config.Get()
 	if old == now {
-		return s.inUse.err
+		return nil
 	}
+	applied := *now // except for what fails, so that a correction is compared with what is in effect
 	var errs []error
 	if a, b := old.SqlSettings, now.SqlSettings; !reflect.DeepEqual(a, b) {
 		if err := s.db.Reconfigure(ctx, b.RouterConfig(s.log)); err != nil {
-			errs = append(errs, &databaseError{err})
+			applied.SqlSettings, errs = a, append(errs, &databaseError{err})
 		}
 	}
 	if a, b := old.ClusterSettings, now.ClusterSettings; b.Enable && !slices.Equal(a.EncryptionKeys, b.EncryptionKeys) {
 		if err := s.node.SetKeys(b.Keys()); err != nil {
-			errs = append(errs, fmt.Errorf("ClusterSettings.EncryptionKeys: %w", err))
+			applied.ClusterSettings, errs = a, append(errs, fmt.Errorf("ClusterSettings.EncryptionKeys: %w", err))
 		}
 	}
 	if a, b := old.DataRetentionSettings, now.DataRetentionSettings; a.DeletionJobStartTime != b.DeletionJobStartTime {
 		if err := s.scheduleRetention(); err != nil {
+			applied.DataRetentionSettings = a
 			errs = append(errs, fmt.Errorf("DataRetentionSettings.DeletionJobStartTime: %w", err))
 		}
 	}
@@ -113,14 +114,16 @@ func (s *Server) apply(ctx context.Context) error {
 		s.logs.Console.SetLevel(b.Level(), 0)
 	}
 	err := errors.Join(errs...)
-	switch {
-	case err == nil:
+	if err == nil {
 		s.inUse.cfg = now
+		s.inUse.failure.Store(nil)
 		s.log.Info("configuration in use", "hash", s.config.Hash())
-	case s.inUse.err == nil || s.inUse.err.Error() != err.Error():
+		return nil
+	}
+	s.inUse.cfg = &applied
+	if last := s.inUse.failure.Swap(&err); last == nil || (*last).Error() != err.Error() {
 		s.log.Error("configuration cannot be applied; the previous one stays in effect", "error", err)
 	}
-	s.inUse.err = err
 	return err
 }
 

@@ -10,6 +10,7 @@ import (
 	"github.com/nines-go/nines/cluster/ratelimit"
 	"github.com/nines-go/nines/dbrouter"
 	"github.com/nines-go/nines/election"
+	"github.com/nines-go/nines/examples/chat/internal/ldapdir"
 	"github.com/nines-go/nines/examples/chat/internal/settings"
 	"github.com/nines-go/nines/examples/chat/internal/store"
 	"github.com/nines-go/nines/jobs"
@@ -24,11 +25,13 @@ type Part struct {
 
 func chatSchema() Part { return Part{"chat", store.Migrations()} }
 
+func ldapSchema() Part { return Part{"chat_ldap", ldapdir.Migrations()} }
+
 // Schemas lists all tables of the server's database.
 func Schemas() []Part {
 	return []Part{chatSchema(), {"cluster", cluster.Migrations()}, {"election", election.Migrations()}, {"jobs", jobs.Migrations()},
 		{"outbox", outbox.Migrations()}, {"nines_rate_limits", ratelimit.Migrations()},
-		{"cluster_links", cluster.SQLLinksMigrations()}}
+		{"cluster_links", cluster.SQLLinksMigrations()}, ldapSchema()}
 }
 
 // Migrate brings all tables up to date, as the servers do when they start, and names what is. Any

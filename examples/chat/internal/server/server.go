@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"net"
 	"os"
@@ -20,7 +21,6 @@ import (
 	"github.com/nines-go/nines/cluster"
 	"github.com/nines-go/nines/cluster/config"
 	"github.com/nines-go/nines/cluster/console"
-	"github.com/nines-go/nines/cluster/ratelimit"
 	"github.com/nines-go/nines/dbrouter"
 	"github.com/nines-go/nines/election"
 	"github.com/nines-go/nines/examples/chat/internal/api"
@@ -66,14 +66,14 @@ type Server struct {
 	lead    *election.Elector
 	hub     *wsfanout.Hub
 	outbox  *outbox.Outbox
-	limiter *ratelimit.Limiter
+	limiter *signInLimiter
 	work    *jobs.Runner
 	proof   *filestore.Proof
 	page    *console.Handler
 	parts   []any // for nines.Run and the console
 
 	degraded  []console.Card // see degrade
-	ownCounts *sqlx.DB       // nil while the limiter has its table in the database
+	ownCounts *sqlx.DB       // nil if the limiter had its table at the start
 
 	extensions   *mirror.Mirror
 	extensionDir string // of this process alone
@@ -112,6 +112,10 @@ func Run(ctx context.Context, stop <-chan struct{}, src settings.Source, opts Op
 	if err != nil {
 		if ctx.Err() != nil {
 			return nil
+		}
+		if src.Path != "" && conf.Version().Number > 0 {
+			err = fmt.Errorf("%w\nsettings were saved in the console, and a correction there reaches only running "+
+				"servers: if one of them is the cause, edit %[2]s, or copy %[2]s.previous over it", err, src.Path)
 		}
 		return err
 	}

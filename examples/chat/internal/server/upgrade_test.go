@@ -130,7 +130,7 @@ func TestUpgradeBesideAFollowerOfTheFirstRelease(t *testing.T) {
 	defer cancel()
 	complete, err := server.Migrate(ctx, settings.Source{Default: &cfg}, slog.New(slog.DiscardHandler))
 	require.NoError(t, err)
-	require.Equal(t, []string{"cluster", "election", "jobs", "outbox", "nines_rate_limits", "cluster_links"}, complete)
+	require.Equal(t, []string{"cluster", "election", "jobs", "outbox", "nines_rate_limits", "cluster_links", "chat_ldap"}, complete)
 
 	signUp(t, start(t, cfg, server.Options{}).url, "ann")
 	awaitQuery(t, db, termsAreIndexed, false)

@@ -66,7 +66,7 @@ func (s *Server) wire(ctx context.Context, addr net.Addr) (err error) {
 	if err = s.openExtensions(); err != nil {
 		return err
 	}
-	directory, err := s.openLDAP()
+	directory, err := s.openLDAP(ctx)
 	if err != nil {
 		return err
 	}
@@ -74,7 +74,7 @@ func (s *Server) wire(ctx context.Context, addr net.Addr) (err error) {
 	s.api, err = api.New(api.Deps{
 		Config: s.config.Get, Access: access, Node: s.node, DB: s.db, Files: s.files, Hub: s.hub,
 		Outbox: s.outbox, Extensions: s.extensions, Log: s.log, Version: Version, Demo: s.opts.Demo,
-		Limiter: s.limiter, LDAP: directory, Search: s.search,
+		Limiter: s.limiter.current.Load, LDAP: directory, Search: s.search,
 	})
 	if err != nil {
 		return err
@@ -87,6 +87,9 @@ func (s *Server) wire(ctx context.Context, addr net.Addr) (err error) {
 		s, liveConfig{s.config, s}, s.db, s.node, s.lead, s.work, s.hub, s.outbox, s.proof, s.extensions,
 		s.limiter, s.follow, s.api.FollowExtensions,
 		func(ctx context.Context) error { return s.announce(ctx, addr) },
+	}
+	if s.search != nil {
+		s.parts = append(s.parts, s.search.Watch)
 	}
 	if !s.cfg.ClusterSettings.Enable {
 		s.parts = append(s.parts, s.watchOtherServers)
@@ -101,6 +104,7 @@ func (s *Server) wire(ctx context.Context, addr net.Addr) (err error) {
 	s.page, err = console.New(console.Config{
 		Parts: s.parts, Cards: s.cards(), Logs: s.logs.Console, Logger: s.log, EditSettings: true,
 		AllowActions: s.opts.Demo || s.cfg.ServiceSettings.AdminToken != "",
+		ProtectData:  s.cfg.ServiceSettings.ConsoleProtectData,
 		Authorize:    s.authorizeAdmin, AuthorizeHealth: s.authorizeHealth,
 	})
 	return err
@@ -170,6 +174,9 @@ func (s *Server) cards() []console.Card {
 	if x := s.search; x != nil {
 		cards = append(cards, console.Of("search", x.Stats, x.Check).WithReadiness(console.Advisory))
 	}
+	if s.cfg.LdapSettings.Syncs() {
+		cards = append(cards, console.Card{Name: "ldap", Check: s.checkLDAPSync, Readiness: console.Advisory})
+	}
 	if f := s.logs.File; f != nil {
 		cards = append(cards, console.Of("log file", f.Stats, s.checkLogFile).WithReadiness(console.Advisory))
 	}
@@ -180,7 +187,8 @@ func (s *Server) cards() []console.Card {
 	return append(cards, s.degraded...)
 }
 
-// degrade reports a feature that the server has started without. Its card is amber until a restart.
+// degrade reports a feature that the server has started without, because of a setting that takes
+// effect only at the start. Its card is amber until a restart.
 func (s *Server) degrade(card string, err error, remedy string) {
 	s.log.Warn("a feature is limited", "feature", card, "error", err, "remedy", remedy)
 	check := func(context.Context) error { return health.Warning(err, remedy) }

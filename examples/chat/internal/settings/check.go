@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"net/url"
+	"path"
 	"slices"
 	"strings"
 
@@ -26,8 +27,8 @@ func (c *Config) checkChange(previous *Config) error {
 
 func (c *Config) problems() []error {
 	errs := append(c.SqlSettings.checkDataSources(),
-		c.ServiceSettings.CheckSiteURL(), c.ClusterSettings.Check(), c.MessageExportSettings.CheckFormat(),
-		c.ElasticsearchSettings.Check(), c.LogSettings.CheckFileLevel())
+		c.ServiceSettings.CheckSiteURL(), c.ServiceSettings.checkOrigins(), c.ClusterSettings.Check(),
+		c.MessageExportSettings.CheckFormat(), c.ElasticsearchSettings.Check(), c.LogSettings.CheckFileLevel())
 	return slices.DeleteFunc(errs, func(err error) bool { return err == nil })
 }
 
@@ -39,6 +40,19 @@ func (s ServiceSettings) CheckSiteURL() error {
 	}
 	return fmt.Errorf("ServiceSettings.SiteURL has the path %q, but the chat is served only at the root of a host: "+
 		`give it a host name of its own, such as "https://chat.example.com"`, u.Path)
+}
+
+// checkOrigins finds a host that the hub, which takes it as a pattern, refuses.
+func (s ServiceSettings) checkOrigins() error {
+	for _, origin := range s.Origins() {
+		if u, err := url.Parse(origin); err == nil {
+			if _, err := path.Match(u.Host, ""); err != nil {
+				return fmt.Errorf(`ServiceSettings.SiteURL or AllowedOrigins has %q, which is not an origin: `+
+					`write it as "https://chat.example.com"`, origin)
+			}
+		}
+	}
+	return nil
 }
 
 // checkDataSources finds data sources that are written for another driver. It does not quote them.

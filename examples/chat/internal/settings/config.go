@@ -41,6 +41,10 @@ type ServiceSettings struct {
 	AdminToken     string   `nines:"secret"` // allows remote access and actions
 
 	ConfigWatchInterval time.Duration `nines:"local"` // how often the files are checked for changes; 0 is never
+
+	// ConsoleProtectData keeps messages and the deletion of jobs from the console. It is local, so
+	// that no server's console can change it.
+	ConsoleProtectData bool `nines:"local,omitzero"`
 }
 
 // Origins returns the origins that pages may come from besides the server's own.

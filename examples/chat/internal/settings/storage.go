@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net/url"
+	"reflect"
 	"strconv"
 	"strings"
 	"time"
@@ -100,16 +101,42 @@ func exportName(text string) string {
 	return strings.ReplaceAll(text, "FileSettings.", "FileSettings.Export")
 }
 
+// AboutExports makes an error about the result of Stores name the settings of the export store.
+func AboutExports(err error) error {
+	if err == nil {
+		return nil
+	}
+	return errors.New(exportName(err.Error()))
+}
+
+// Stores returns the settings of the two stores that a server opens, without those that do not
+// affect the opening. exports is zero unless exports are on and have a dedicated store.
+func (c *Config) Stores() (uploads, exports FileSettings) {
+	own := func(f *FileSettings) FileSettings {
+		if f.DriverName != DriverS3 {
+			return FileSettings{DriverName: f.DriverName, Directory: f.Directory}
+		}
+		var bucket FileSettings
+		for field, value := range reflect.ValueOf(*f).Fields() {
+			if field.Name == "DriverName" || strings.HasPrefix(field.Name, "AmazonS3") {
+				reflect.ValueOf(&bucket).Elem().FieldByIndex(field.Index).Set(value)
+			}
+		}
+		return bucket
+	}
+	if c.MessageExportSettings.EnableExport && c.FileSettings.DedicatedExportStore {
+		exports = own(c.FileSettings.exports())
+	}
+	return own(&c.FileSettings), exports
+}
+
 // OpenExports opens the store of exports; files is the one of uploads.
 func (f *FileSettings) OpenExports(ctx context.Context, files *filestore.Store, log *slog.Logger) (*filestore.Store, error) {
 	if !f.DedicatedExportStore {
 		return files.Sub("export")
 	}
 	s, err := f.exports().Open(ctx, log)
-	if err != nil {
-		return nil, errors.New(exportName(err.Error()))
-	}
-	return s, nil
+	return s, AboutExports(err)
 }
 
 // OpenFiles opens the store that the configuration's FileSettings describe. The other sections may

@@ -17,3 +17,25 @@ func (s *Store) Accounts(ctx context.Context, after string, limit int) (list []U
 	err = m.SelectContext(ctx, &list, m.Rebind(`SELECT id, name, password FROM chat_users WHERE name>? ORDER BY name LIMIT ?`), after, limit)
 	return list, err
 }
+
+// SetEntryDN records the distinguished name of an account's LDAP entry, in the table of
+// ldapdir.Migrations.
+func (s *Store) SetEntryDN(ctx context.Context, id, dn string) error {
+	added, err := s.insert(ctx, `chat_ldap_entries (user_id, dn) VALUES (?,?)`, id, dn)
+	if err == nil && !added {
+		m := s.db.Master()
+		_, err = m.ExecContext(ctx, m.Rebind(`UPDATE chat_ldap_entries SET dn=? WHERE user_id=?`), dn, id)
+	}
+	return err
+}
+
+// EntryDNs returns what SetEntryDN has recorded, by account ID.
+func (s *Store) EntryDNs(ctx context.Context) (map[string]string, error) {
+	var rows []struct{ ID, DN string }
+	err := s.db.Master().SelectContext(ctx, &rows, `SELECT user_id AS id, dn FROM chat_ldap_entries`)
+	dns := map[string]string{}
+	for _, r := range rows {
+		dns[r.ID] = r.DN
+	}
+	return dns, err
+}

@@ -16,8 +16,9 @@ const (
 	// laneConcurrent calls start after the ordered calls before them. Up to MaxRequests run at once,
 	// and no other call waits for them.
 	laneConcurrent
-	// laneRefresh calls start after OnConnect and each other; see also Conn.takeTurn. No other call
-	// starts meanwhile, so the frames after a refresh are handled with the new identity.
+	// laneRefresh calls overtake those that wait. They start after OnConnect and each other, and
+	// unless MaxRequests is above 1, after any other running call. No other call starts meanwhile,
+	// so the frames after a refresh are handled with the new identity.
 	laneRefresh
 	// laneConnect holds the call of OnConnect, for which all others wait.
 	laneConnect
@@ -44,7 +45,6 @@ type callQueue struct {
 	changed chan struct{}        // closed at the next change; nil if nothing waits for one
 
 	replying sync.Mutex // held by a running call while it waits for room in the socket
-	turn     sync.Mutex // see Conn.takeTurn
 }
 
 func (q *callQueue) add(c *call) {
@@ -64,7 +64,7 @@ func (q *callQueue) next(maxConcurrent int) *call {
 		return nil
 	}
 	for i, c := range q.waiting {
-		if c.lane != laneRefresh && q.inLane[laneOrdered] > 0 {
+		if overtakes := c.lane == laneRefresh && maxConcurrent > 1; !overtakes && q.inLane[laneOrdered] > 0 {
 			break
 		}
 		if c.lane != laneConcurrent || q.inLane[laneConcurrent] < maxConcurrent {

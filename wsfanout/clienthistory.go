@@ -85,12 +85,10 @@ func (c *Conn) authorizeHistory(ctx context.Context, topic string, earlier *gran
 	if err := c.waitUntilReleased(ctx); err != nil {
 		return g, err
 	}
-	c.takeTurn(func() {
-		g = grant{c.hub.revoker.revoked.number.Load(), c.refreshed.Load(), c.subscribedByServer(topic)}
-		if earlier == nil || g != *earlier {
-			err = c.authorize(ctx, c.Identity(), topic)
-		}
-	})
+	g = grant{c.hub.revoker.revoked.number.Load(), c.refreshed.Load(), c.subscribedByServer(topic)}
+	if earlier == nil || g != *earlier {
+		err = c.authorize(ctx, c.Identity(), topic)
+	}
 	return g, err
 }
 

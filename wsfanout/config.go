@@ -57,9 +57,8 @@ type Identity struct {
 // values select the defaults.
 //
 // Callbacks hold no lock and may call the Hub. A panic in one is logged and affects at most its own
-// connection. AuthenticateFrame, OnConnect, Authorize, OnMessage and OnRequest run one at a time
-// for each connection, with a context that ends when it closes; but see MaxRequests. So does
-// Refresh, except that it and the calls of Authorize that follow it do not wait for OnRequest.
+// connection. AuthenticateFrame, OnConnect, Authorize, OnMessage, OnRequest and Refresh run one at
+// a time for each connection, with a context that ends when it closes; but see MaxRequests.
 type Config struct {
 	// Transport connects the hubs of a cluster. If it is nil, the hub works alone. Pass the
 	// *cluster.Node that election.Config takes as Members and jobs.Config as Cluster.
@@ -89,6 +88,10 @@ type Config struct {
 	// called again for the topics that the client has subscribed to. After an error the old
 	// identity stays until it expires. If Refresh is nil, AuthenticateFrame is used; without both,
 	// clients reconnect instead.
+	//
+	// If the credentials expire while a refresh waits for another callback, the connection stays
+	// open, and the messages of its topics wait for the result. The context ends at the expiry, but
+	// lasts at least 10 s.
 	Refresh func(ctx context.Context, id Identity, token string) (Identity, error)
 	// Authorize decides whether a client may subscribe to a topic or read its retained messages.
 	// ErrForbidden is final. After any other error the client retries a subscription with backoff.
@@ -111,7 +114,7 @@ type Config struct {
 	OnMessage func(ctx context.Context, c *Conn, topic string, data []byte) error
 	// OnRequest handles a client's request and returns the reply, of at most MaxMessage bytes.
 	// Errors are treated as in OnMessage. The context also ends when the client cancels the
-	// request. Delivery, pings and refreshes do not wait for it; for other frames, see MaxRequests.
+	// request. Delivery and pings do not wait for it; for other frames, see MaxRequests.
 	// If OnRequest is nil, requests fail with the code "unsupported".
 	OnRequest func(ctx context.Context, c *Conn, method string, data []byte) ([]byte, error)
 
@@ -185,7 +188,8 @@ type Config struct {
 	// their number is reported, once a second.
 	MaxPresence int
 
-	// A request above one of the next three limits gets 503 with Retry-After. Each is per node.
+	// A request above one of the next three limits gets 503 with Retry-After. Each is per node. For
+	// Hub.Subscribe, see SubscribeOptions.AsConn.
 	MaxConns      int // connections; default 50,000
 	MaxPerUser    int // connections of one named user; default 100
 	MaxPerAddress int // connections from one address; default no limit, as offices share an address
@@ -222,6 +226,7 @@ type Config struct {
 	DrainSpread time.Duration
 
 	loggedBadTopic *atomic.Bool // invalid results of Topic have been logged
+	setsConnLimits bool         // the program has set MaxConns or MaxPerUser
 }
 
 const (
@@ -315,6 +320,7 @@ func (c *Config) setDefaults() {
 		}
 	}
 	c.loggedBadTopic = new(atomic.Bool)
+	c.setsConnLimits = c.MaxConns != 0 || c.MaxPerUser != 0
 	c.Subprotocols = append(slices.Clone(c.Subprotocols), frame.Subprotocol)
 	def(&c.MinCopies, 1)
 	def(&c.MinMembers, 1)

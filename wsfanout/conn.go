@@ -51,8 +51,9 @@ type Conn struct {
 
 	refreshed atomic.Pointer[Identity]
 
-	closedAsSlow  atomic.Bool // the hub has closed it because it read too slowly
-	awaitingDrain atomic.Bool // a WhenDrained callback is registered
+	closedAsSlow  atomic.Bool  // the hub has closed it because it read too slowly
+	awaitingDrain atomic.Bool  // a WhenDrained callback is registered
+	refreshes     atomic.Int32 // refresh frames that are waiting or being handled
 
 	// These fields change only while all of delivery is locked.
 	subs         map[string]*subscriber
@@ -60,11 +61,13 @@ type Conn struct {
 	overdue      *subscriber // the last subscription for which Subscribe timed out
 	unregistered bool
 	held         bool // delivery is suspended for a reauthorization
-	releasing    bool // a hold is ending; an expired position gives a gap, not a close
+	lapsed       bool // delivery is suspended for a late refresh; see expiry.go
+	releasing    bool // a pause is ending; an expired position gives a gap, not a close
 
 	// These fields never change. They are here to fill padding.
 	kind      connKind
 	hasDevice bool // it is a Subscription with SubscribeOptions.Device
+	stays     bool // it is a Subscription without AsConn, so it is never sent to another node
 
 	mu           sync.Mutex
 	serverTopics map[string]struct{} // subscribed by the server, so Authorize is skipped
@@ -319,6 +322,16 @@ func (c *Conn) sendAway(code int, reason string) {
 	c.sock.Close(code, reason)
 }
 
+// paused reports whether delivery from the connection's topics is suspended.
+func (c *Conn) paused() bool { return c.held || c.lapsed }
+
+// catchUpAfterPauseLocked resumes delivery, unless the connection is still paused.
+func (c *Conn) catchUpAfterPauseLocked() {
+	c.releasing = true
+	c.hub.delivery.resumeLocked(c)
+	c.releasing = false
+}
+
 // hasPresence reports whether the connection's user counts as present in its topics.
 func (c *Conn) hasPresence() bool { return c.kind != inProcess || c.identity.User != "" }
 
@@ -353,7 +366,7 @@ func (c *Conn) register() (refusal, bool) {
 		},
 	}))
 	h.delivery.withLock(func() {
-		if refused = !h.admission.accepts(); refused {
+		if refused = !c.stays && !h.admission.accepts(); refused {
 			return
 		}
 		if revoked = h.revoker.revoked.matches(c.identity, c.authStart); revoked {

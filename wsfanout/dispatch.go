@@ -116,20 +116,6 @@ func (c *Conn) settle() {
 	}
 }
 
-// takeTurn runs fn, in which a running call makes callbacks other than OnRequest. A refresh
-// overtakes the running call, but only an application that sets MaxRequests expects those callbacks
-// to overlap.
-func (c *Conn) takeTurn(fn func()) {
-	if c.hub.cfg.MaxRequests == 1 {
-		c.mu.Lock()
-		q := c.calls
-		c.mu.Unlock()
-		q.turn.Lock()
-		defer q.turn.Unlock()
-	}
-	fn()
-}
-
 // reply queues a frame for a running call. Concurrent calls take turns and wait for room, because
 // their replies together could exceed maxPending.
 func (c *Conn) reply(ctx context.Context, payload []byte) {

@@ -51,7 +51,7 @@ func TestPingsAndRefreshesWaitForNoCallback(t *testing.T) {
 				return nil
 			}
 			s, _ := startLogged(t, wsfanout.Config{
-				MaxRequests: map[string]int{"OnMessage": 2, "Authorize": 2}[callback],
+				MaxRequests: 2,
 				Refresh:     sameIdentity,
 				OnConnect:   func(ctx context.Context, _ *wsfanout.Conn) error { return block(ctx, "OnConnect") },
 				Authorize:   func(ctx context.Context, _ wsfanout.Identity, _ string) error { return block(ctx, "Authorize") },
@@ -73,15 +73,18 @@ func TestPingsAndRefreshesWaitForNoCallback(t *testing.T) {
 			}
 			r.ws.CloseRead(t.Context())
 			require.NoError(t, r.ws.Ping(timing.Context(t)))
-			require.Empty(t, g.entered)
+			if callback != "OnRequest" {
+				require.Empty(t, g.entered)
+			}
 		})
 	}
 }
 
 // Without MaxRequests, an application may share state between these callbacks without a lock.
-func TestRefreshOverlapsOnlyOnRequestByDefault(t *testing.T) {
+func TestRefreshOverlapsNoCallbackByDefault(t *testing.T) {
 	for _, frame := range []string{
 		publishFrame, `{"type":"subscribe","ref":1,"topics":{"a":""}}`, `{"type":"history","ref":1,"topic":"a"}`,
+		`{"type":"request","ref":1,"method":"m"}`,
 	} {
 		g, refreshed := newGate(), make(chan struct{})
 		s, _ := startLogged(t, wsfanout.Config{
@@ -91,6 +94,9 @@ func TestRefreshOverlapsOnlyOnRequestByDefault(t *testing.T) {
 			},
 			Authorize: func(ctx context.Context, _ wsfanout.Identity, _ string) error { return g.pass(ctx) },
 			OnMessage: func(ctx context.Context, _ *wsfanout.Conn, _ string, _ []byte) error { return g.pass(ctx) },
+			OnRequest: func(ctx context.Context, _ *wsfanout.Conn, _ string, _ []byte) ([]byte, error) {
+				return nil, g.pass(ctx)
+			},
 		})
 		r := connectRaw(t, s.url("ann"))
 		r.send(frame)
@@ -322,15 +328,13 @@ func TestTrialSocketIsNoConnection(t *testing.T) {
 func TestAbandonedPublishesDoNotDelayARefresh(t *testing.T) {
 	g := newGate()
 	s, _ := startLogged(t, wsfanout.Config{
-		Refresh: sameIdentity, MaxBytesPerSecond: 1 << 20,
-		OnRequest: func(ctx context.Context, _ *wsfanout.Conn, _ string, _ []byte) ([]byte, error) {
-			return nil, g.pass(ctx)
-		},
+		Refresh: sameIdentity, MaxBytesPerSecond: 1 << 20, MaxRequests: 2,
+		OnMessage: func(ctx context.Context, _ *wsfanout.Conn, _ string, _ []byte) error { return g.pass(ctx) },
 	})
 	c, err := client.Dial(t.Context(), client.Config{URLs: []string{s.url("ann")}})
 	require.NoError(t, err)
 	defer c.Close()
-	go c.Request(t.Context(), "m", nil)
+	go c.Publish(t.Context(), "t", nil)
 	receive(t, g.entered)
 	for range 30 {
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
@@ -339,5 +343,5 @@ func TestAbandonedPublishesDoNotDelayARefresh(t *testing.T) {
 	}
 	require.NoError(t, c.Refresh(timing.Context(t)))
 	close(g.open)
-	require.ErrorAs(t, c.Publish(timing.Context(t), "t", make([]byte, 30_000)), new(*client.Error))
+	require.NoError(t, c.Publish(timing.Context(t), "t", make([]byte, 30_000)))
 }

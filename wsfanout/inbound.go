@@ -38,7 +38,9 @@ func (c *Conn) handleFrame(ctx context.Context, b []byte, text bool) {
 		c.applyRateLimits(ctx, size, true)
 		return
 	case frame.Refresh:
+		c.refreshes.Add(1)
 		next.lane, next.run = laneRefresh, func(ctx context.Context) {
+			defer c.endRefresh()
 			if c.applyRateLimits(ctx, size, true) {
 				c.onRefresh(ctx, &f.Client)
 			}
@@ -109,7 +111,7 @@ func (c *Conn) runFrame(ctx context.Context, f *clientFrame) {
 			}
 		})
 	case frame.Publish:
-		c.takeTurn(func() { c.onPublish(ctx, f) })
+		c.onPublish(ctx, f)
 	case frame.Request:
 		c.onRequest(ctx, f)
 	case frame.History:
@@ -191,16 +193,13 @@ func (c *Conn) onSubscribe(ctx context.Context, f *frame.Client) {
 		}
 	}
 	for attached := false; !attached; {
-		var refreshed *Identity
-		c.takeTurn(func() {
-			refreshed = c.refreshed.Load()
-			for i := range all {
-				w := &all[i]
-				if w.err = c.authorize(ctx, c.Identity(), w.topic); w.err == nil {
-					w.opts = c.hub.cfg.optionsOf(w.topic)
-				}
+		refreshed := c.refreshed.Load()
+		for i := range all {
+			w := &all[i]
+			if w.err = c.authorize(ctx, c.Identity(), w.topic); w.err == nil {
+				w.opts = c.hub.cfg.optionsOf(w.topic)
 			}
-		})
+		}
 		c.findRecentStarts(ctx, all, f.Last)
 		c.hub.delivery.withLock(func() {
 			if attached = refreshed == c.refreshed.Load(); attached {

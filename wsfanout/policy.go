@@ -139,7 +139,7 @@ func (d *delivery) fallBehindLocked(s *subscriber) {
 // queue also fills during a burst or a replay, and neither says anything about the client.
 func (d *delivery) detectSlowLocked(s *subscriber) {
 	switch {
-	case s.conn.held:
+	case s.conn.paused():
 		s.replay = true
 	case s.slow || s.replay || s.policy() == Resume:
 	case s.conn.sock.Stalled():
@@ -215,7 +215,7 @@ func (d *delivery) sendEphemeralLocked(s *subscriber, p *preparedFrame, lane soc
 	if p == nil || s.state != stateLive && s.state != stateBehind || p.env.excludes(s.conn) {
 		return
 	}
-	if s.firstMissed == 0 && !s.conn.held && s.conn.sock.OfferOnce(&p.frame, lane) {
+	if s.firstMissed == 0 && !s.conn.paused() && s.conn.sock.OfferOnce(&p.frame, lane) {
 		d.count.delivered.Add(1)
 		return
 	}

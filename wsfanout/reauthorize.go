@@ -198,9 +198,7 @@ func (r *reauthorizer) releaseLocked(c *Conn, round uint64) {
 	r.mu.Unlock()
 	if c.held && !superseded {
 		c.held = false
-		c.releasing = true
-		r.delivery.resumeLocked(c)
-		c.releasing = false
+		c.catchUpAfterPauseLocked()
 	}
 }
 

@@ -20,27 +20,11 @@ func millisUntil(t time.Time) int64 {
 	return max(1, time.Until(t).Milliseconds())
 }
 
-func (id Identity) expired() bool { return !id.Expires.IsZero() && !time.Now().Before(id.Expires) }
-
-// expireAt replaces the time at which the connection is closed. The zero time means never.
-func (c *Conn) expireAt(t time.Time) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.expiry != nil {
-		c.expiry.Stop()
-		c.expiry = nil
-	}
-	if !t.IsZero() {
-		c.expiry = time.AfterFunc(time.Until(t), func() { c.sock.Close(closeExpired, refusedExpired.cause) })
-	}
-}
-
 func (c *Conn) onRefresh(ctx context.Context, f *frame.Client) {
 	done := frame.Server{Type: frame.Done, Ref: f.Ref}
-	var err error
 	if cfg := &c.hub.cfg; cfg.Refresh == nil && cfg.AuthenticateFrame == nil {
 		done.Code, done.Error = frame.Unsupported, "the server cannot refresh credentials"
-	} else if c.takeTurn(func() { err = c.refresh(ctx, f.Token) }); err != nil {
+	} else if err := c.refresh(ctx, f.Token); err != nil {
 		c.logFailure("credentials not refreshed", err)
 		done.Code, done.Error = clientVisible(err)
 	} else {
@@ -52,6 +36,11 @@ func (c *Conn) onRefresh(ctx context.Context, f *frame.Client) {
 // refresh replaces the identity of the connection. After an error, nothing has changed.
 func (c *Conn) refresh(ctx context.Context, token string) error {
 	h, old, since := c.hub, c.Identity(), c.hub.now()
+	if !old.Expires.IsZero() { // The expiry waits for this call.
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, max(time.Until(old.Expires), reauthTimeout))
+		defer cancel()
+	}
 	var id Identity
 	var err error
 	switch {

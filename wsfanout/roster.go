@@ -48,7 +48,7 @@ func (d *delivery) announceLocked(t *localTopic, change *sock.Frame) {
 	for _, s := range t.subs {
 		if !s.hasRoster {
 			d.sendRosterLocked(s)
-		} else if s.conn.held || !s.conn.sock.Offer(change, t.lane()) {
+		} else if s.conn.paused() || !s.conn.sock.Offer(change, t.lane()) {
 			s.hasRoster = false // it gets the whole roster when its socket has drained
 			d.awaitDrainLocked(s)
 		}
@@ -58,7 +58,7 @@ func (d *delivery) announceLocked(t *localTopic, change *sock.Frame) {
 // sendRosterLocked sends the roster, the complete list of a Told topic's users, to a subscriber
 // that lacks it.
 func (d *delivery) sendRosterLocked(s *subscriber) {
-	if s.hasRoster || s.topic.opts.Presence != Told || s.state == stateAttaching || s.conn.held ||
+	if s.hasRoster || s.topic.opts.Presence != Told || s.state == stateAttaching || s.conn.paused() ||
 		s.conn.kind == inProcess {
 		return
 	}

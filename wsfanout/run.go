@@ -120,7 +120,9 @@ func (h *Hub) followServing() {
 	h.delivery.withLock(func() {
 		if h.admission.suspended.Store(suspend); suspend {
 			for c := range h.delivery.conns.all {
-				c.sendAway(closeTryLater, reasonNotServing)
+				if !c.stays {
+					c.sendAway(closeTryLater, reasonNotServing)
+				}
 			}
 		}
 	})
@@ -182,7 +184,9 @@ func (h *Hub) closeSockets(ctx context.Context) {
 	var conns []*Conn
 	h.delivery.withLock(func() {
 		for c := range h.delivery.conns.all {
-			conns = append(conns, c)
+			if !c.stays {
+				conns = append(conns, c)
+			}
 		}
 	})
 	spread := min(h.cfg.DrainSpread, time.Duration(len(conns))*5*time.Millisecond)

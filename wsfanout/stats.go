@@ -13,7 +13,7 @@ type Stats struct {
 	Solo    int  // of those, without a second copy
 	Orphans int  // partitions for which this node knows no leader
 
-	Conns  int // open connections, including each Subscription that names a user
+	Conns  int // open connections, including each Subscription with SubscribeOptions.AsConn
 	Topics int // topics with subscribers on this node
 	Users  int // users with connections on this node
 

@@ -192,7 +192,7 @@ func (d *delivery) handleAnswerLocked(a *home.Answer) {
 	}
 	s.state, s.answered = stateLive, true
 	d.sendRosterLocked(s)
-	if c.held {
+	if c.paused() {
 		s.state = stateBehind // delivery resumes when the socket is released
 		d.awaitDrainLocked(s)
 		return
@@ -268,7 +268,7 @@ func (d *delivery) sendRecordLocked(s *subscriber, rec *wire.Record, p *prepared
 		d.reattachLocked(s)
 		return true
 	}
-	if c.held {
+	if c.paused() {
 		return false
 	}
 	switch {
@@ -323,7 +323,7 @@ func (d *delivery) reportGapLocked(s *subscriber, f frame.Server, start cursor.P
 func (d *delivery) awaitDrainLocked(s *subscriber) {
 	c := s.conn
 	s.awaitingDrain = true
-	if c.held || c.awaitingDrain.Swap(true) {
+	if c.paused() || c.awaitingDrain.Swap(true) {
 		return
 	}
 	c.sock.WhenDrained(func() {
@@ -337,7 +337,7 @@ func (d *delivery) awaitDrainLocked(s *subscriber) {
 // resumeLocked resumes the subscriptions of a drained socket.
 func (d *delivery) resumeLocked(c *Conn) {
 	c.awaitingDrain.Store(false)
-	if c.held || c.unregistered {
+	if c.paused() || c.unregistered {
 		return
 	}
 	for _, s := range c.subs {
@@ -365,7 +365,7 @@ func (d *delivery) resumeLocked(c *Conn) {
 // decides what happens.
 func (d *delivery) catchUpLocked(s *subscriber) {
 	c := s.conn
-	if c.held {
+	if c.paused() {
 		d.fallBehindLocked(s)
 		return
 	}

@@ -34,8 +34,15 @@ type SubscribeOptions struct {
 	// that matches fs.ErrInvalid.
 	Cursor string
 	// Identity is the user whom the subscription serves. It is passed to FillGap. If it has a User,
-	// the subscription is treated like a connection of that user; see [Subscription].
+	// the subscription ends with that user's access; see [Subscription].
 	Identity Identity
+	// AsConn says that the subscription serves a client of Identity.User, which can reconnect to
+	// another node. It then counts for MaxConns, MaxPerUser and Stats.Conns, and it is ended and
+	// refused while the hub drains or its node is not serving. Without a User, it has no effect.
+	//
+	// A Device implies AsConn. So does a hub without Authenticate and AuthenticateFrame, but that
+	// refuses such subscriptions for their number only if MaxConns or MaxPerUser is set.
+	AsConn bool
 	// Device names a client of that user that cannot keep a cursor itself, for example by its token.
 	// The hub then keeps the cursor in Config.Cursors, and a subscription without a Cursor resumes
 	// after the last call of [Subscription.Ack] for the same user, device and topic, on any node.
@@ -64,13 +71,14 @@ type Event struct {
 // SlowPolicy. Ephemeral messages are dropped while it is behind. It causes no calls of Authorize,
 // OnConnect or the hooks.
 //
-// A Subscription whose Identity has a User is treated like a connection of that user. It counts for
-// presence, MaxConns, MaxPerUser and ExceptUsers, and is subject to Reauthorize. It ends with
-// [Hub.Revoke], [Hub.UnsubscribeUser] and Identity.Expires, and when the hub drains or its node
-// stops serving. Any other Subscription lasts until the hub has stopped.
+// A Subscription whose Identity has a User counts for presence and ExceptUsers, and is subject to
+// Reauthorize. It ends with [Hub.Revoke], [Hub.UnsubscribeUser] and Identity.Expires. Otherwise a
+// Subscription lasts until the hub has stopped and counts for no limit, unless it has
+// SubscribeOptions.AsConn.
 type Subscription struct {
-	conn  *Conn
-	topic string
+	conn    *Conn
+	topic   string
+	limited bool // if it counts as a connection, MaxConns and MaxPerUser can refuse it
 	// interrupt belongs to the HTTP request that subscribed, and is nil without one.
 	interrupt context.Context
 	device    *deviceCursor // nil without SubscribeOptions.Device
@@ -87,9 +95,9 @@ type Subscription struct {
 // subscription is in place and receives what is published next, on any node. The context only
 // bounds the wait for that. The options may be nil. The caller must call [Subscription.Close].
 //
-// A subscription for a user is refused like a connection: above a limit, with expired credentials,
-// and while the hub is not serving. The client should try again, unless the error matches
-// ErrForbidden.
+// A subscription for a user is refused with expired credentials. With SubscribeOptions.AsConn, it is
+// also refused above a limit and while the hub is not serving. The client should try again, unless
+// the error matches ErrForbidden.
 func (h *Hub) Subscribe(ctx context.Context, topic string, opts *SubscribeOptions) (*Subscription, error) {
 	s, err := h.subscribe(ctx, topic, cmp.Or(opts, &SubscribeOptions{}))
 	if err != nil && !errors.Is(err, ErrClosed) {
@@ -122,7 +130,10 @@ func (h *Hub) subscribe(ctx context.Context, topic string, o *SubscribeOptions) 
 		subs: map[string]*subscriber{}, serverTopics: map[string]struct{}{topic: {}},
 		pendingAuth: &pendingAuth{since: began}, hasDevice: o.Device != "",
 	}
-	s := &Subscription{conn: c, topic: topic, interrupt: inflight.Interrupt(ctx)}
+	// In a hub without connections of its own, a user's subscription takes their place.
+	asked, onlyKind := o.AsConn || o.Device != "", !h.cfg.authenticates()
+	c.stays = !asked && !onlyKind
+	s := &Subscription{conn: c, limited: asked || h.cfg.setsConnLimits, topic: topic, interrupt: inflight.Interrupt(ctx)}
 	if o.Device != "" {
 		s.device = newDeviceCursor(c, o.Device, topic)
 	}
@@ -167,38 +178,22 @@ func (s *Subscription) start(ctx context.Context, from cursor.Cursor) (err error
 	return nil
 }
 
-// admit registers the subscription as a connection of its user. That is undone as soon as the
-// socket closes, so the hub's shutdown does not depend on the application calling Close.
-func (s *Subscription) admit() error {
-	c, h := s.conn, s.conn.hub
-	ch := &connHandler{hub: h, identity: c.identity}
-	refuse := func(why refusal) error {
-		h.count.refused.Add(1)
-		return fmt.Errorf("%s: %s", why.cause, why.remedy)
-	}
-	select {
-	case <-h.admission.started: // Run closes it right after the engine has started.
-	case <-h.life.Done():
-	}
-	if !h.admission.enter() {
-		h.count.refused.Add(1)
-		if h.admission.suspended.Load() {
-			return &endedError{closeTryLater, reasonNotServing}
+// admit registers the subscription for its user. That is undone as soon as the socket closes, so the
+// hub's shutdown does not depend on the application calling Close.
+func (s *Subscription) admit() (err error) {
+	c, leave := s.conn, func() {}
+	if !c.stays {
+		if leave, err = s.enter(); err != nil {
+			return err
 		}
-		return ErrClosed
 	}
-	var err error
-	if h.admission.open.Add(1) > int64(h.cfg.MaxConns) {
-		err = refuse(refusedMaxConns)
-	} else if !ch.acquireUserSlot() {
-		err = refuse(refusedMaxPerUser)
-	} else if c.identity.expired() {
-		err = refuse(refusedExpired)
+	if c.identity.expired() {
+		err = s.refuse(refusedExpired)
 	} else if _, ok := c.register(); !ok {
 		err = s.endError()
 	}
 	if err != nil {
-		ch.end()
+		leave()
 		return err
 	}
 	s.released = make(chan struct{})
@@ -209,10 +204,44 @@ func (s *Subscription) admit() error {
 		c.sock.Abort()
 		c.sock.Finish()
 		s.device.flush()
-		ch.end()
+		leave()
 		close(s.released)
 	})
 	return nil
+}
+
+// enter counts the subscription as a connection, and returns the function that undoes that.
+func (s *Subscription) enter() (leave func(), err error) {
+	h := s.conn.hub
+	select {
+	case <-h.admission.started: // Run closes it right after the engine has started.
+	case <-h.life.Done():
+	}
+	if !h.admission.enter() {
+		h.count.refused.Add(1)
+		if h.admission.suspended.Load() {
+			return nil, &endedError{closeTryLater, reasonNotServing}
+		}
+		return nil, ErrClosed
+	}
+	ch := &connHandler{hub: h, identity: s.conn.identity}
+	switch open := h.admission.open.Add(1); {
+	case !s.limited:
+	case open > int64(h.cfg.MaxConns):
+		err = s.refuse(refusedMaxConns)
+	case !ch.acquireUserSlot():
+		err = s.refuse(refusedMaxPerUser)
+	}
+	if err != nil {
+		ch.end()
+		return nil, err
+	}
+	return ch.end, nil
+}
+
+func (s *Subscription) refuse(why refusal) error {
+	s.conn.hub.count.refused.Add(1)
+	return fmt.Errorf("%s: %s", why.cause, why.remedy)
 }
 
 // request subscribes from the current cursor.

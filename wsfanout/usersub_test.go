@@ -22,7 +22,16 @@ var identityAnn = wsfanout.Identity{User: "ann", Session: "phone"}
 
 func subscribeAs(t *testing.T, s *server, id wsfanout.Identity, device string) *wsfanout.Subscription {
 	t.Helper()
-	sub, err := s.hub.Subscribe(t.Context(), "room", &wsfanout.SubscribeOptions{Identity: id, Device: device})
+	sub, err := s.hub.Subscribe(t.Context(), "room", &wsfanout.SubscribeOptions{Identity: id, Device: device, AsConn: true})
+	require.NoError(t, err)
+	t.Cleanup(sub.Close)
+	return sub
+}
+
+// bridge subscribes under a user's name, but not as a connection.
+func bridge(t *testing.T, s *server, id wsfanout.Identity) *wsfanout.Subscription {
+	t.Helper()
+	sub, err := s.hub.Subscribe(t.Context(), "room", &wsfanout.SubscribeOptions{Identity: id})
 	require.NoError(t, err)
 	t.Cleanup(sub.Close)
 	return sub
@@ -50,7 +59,7 @@ func TestUserSubscriptionEndsWithAccess(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			inPair(t, wsfanout.Config{}, func(t *testing.T, g *group) {
-				here, there := subscribeAs(t, g.all[0], identityAnn, ""), subscribeAs(t, g.all[1], identityAnn, "")
+				here, there := subscribeAs(t, g.all[0], identityAnn, ""), bridge(t, g.all[1], identityAnn)
 				bob, server := subscribeAs(t, g.all[0], wsfanout.Identity{User: "bob"}, ""), subscribeHere(t, g.all[0], "")
 				require.NoError(t, g.all[0].hub.Revoke(t.Context(), "ann", "laptop"))
 				require.NoError(t, g.all[0].hub.Revoke(t.Context(), "", ""))
@@ -81,7 +90,7 @@ func TestUserSubscriptionExpiresAndCounts(t *testing.T) {
 	inPair(t, wsfanout.Config{MaxPerUser: 1, MaxConns: 2, Topic: told}, func(t *testing.T, g *group) {
 		s := g.all[0]
 		refused := func(id wsfanout.Identity, cause string) {
-			_, err := s.hub.Subscribe(t.Context(), "room", &wsfanout.SubscribeOptions{Identity: id})
+			_, err := s.hub.Subscribe(t.Context(), "room", &wsfanout.SubscribeOptions{Identity: id, AsConn: true})
 			require.ErrorContains(t, err, cause)
 			require.NotErrorIs(t, err, wsfanout.ErrForbidden)
 		}
@@ -128,7 +137,7 @@ func TestShutdownDoesNotWaitForAUserSubscriptionToClose(t *testing.T) {
 		require.NoError(t, g.all[0].hub.Shutdown(t.Context()))
 		require.Less(t, time.Since(began), 5*time.Second)
 		requireEnded(t, sub, false)
-		_, err := g.all[0].hub.Subscribe(t.Context(), "room", &wsfanout.SubscribeOptions{Identity: identityAnn})
+		_, err := g.all[0].hub.Subscribe(t.Context(), "room", &wsfanout.SubscribeOptions{Identity: identityAnn, AsConn: true})
 		require.Equal(t, wsfanout.ErrClosed, err)
 	})
 }
@@ -156,6 +165,7 @@ func TestConnectionsEndWhileTheNodeIsNotServing(t *testing.T) {
 	settled(t, s)
 	socket, sub, server := connectRaw(t, s.url("bob")), subscribeAs(t, s, identityAnn, ""), subscribeHere(t, s, "")
 
+	before := bridge(t, s, identityAnn)
 	node.yields.Store(true)
 	node.changed <- struct{}{}
 	require.Equal(t, 1013, socket.closed())
@@ -163,11 +173,14 @@ func TestConnectionsEndWhileTheNodeIsNotServing(t *testing.T) {
 	_, res, _ := dial(t, s.url("bob"), nil)
 	require.Equal(t, http.StatusServiceUnavailable, res.StatusCode)
 	require.Equal(t, http.StatusServiceUnavailable, httpDo(t, "GET", s.url("bob")+"&protocol=2", "", "Accept", "text/event-stream").StatusCode)
-	_, err := s.hub.Subscribe(t.Context(), "room", &wsfanout.SubscribeOptions{Identity: identityAnn})
+	_, err := s.hub.Subscribe(t.Context(), "room", &wsfanout.SubscribeOptions{Identity: identityAnn, AsConn: true})
 	require.ErrorContains(t, err, "not serving")
 	require.ErrorContains(t, s.hub.Check(t.Context()), "not serving")
+	during := bridge(t, s, identityAnn)
 	publish(t, s, "room", "meanwhile")
-	require.Equal(t, "meanwhile", nextEvent(t, server).ID)
+	for _, sub := range []*wsfanout.Subscription{server, before, during} {
+		require.Equal(t, "meanwhile", nextEvent(t, sub).ID)
+	}
 
 	node.yields.Store(false)
 	node.changed <- struct{}{}
@@ -193,5 +206,57 @@ func TestHubWithoutAuthenticateServesNoHTTP(t *testing.T) {
 		require.Equal(t, http.StatusNotImplemented, w.Code)
 		_, err = hub.Subscribe(t.Context(), "room", &wsfanout.SubscribeOptions{Identity: identityAnn, Device: "phone"})
 		require.ErrorContains(t, err, "Config.Cursors")
+	})
+}
+
+func TestOnlyConnectionsCountForTheLimits(t *testing.T) {
+	for name, cfg := range map[string]wsfanout.Config{"default": {}, "set": {MaxConns: 1, MaxPerUser: 1}} {
+		t.Run(name, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
+				s, dial := hubOverPipes(t, cfg)
+				for range 101 {
+					bridge(t, s, identityAnn)
+				}
+				require.Zero(t, s.hub.Stats().Conns)
+				wsfanouttest.ListenWith(t, dial)
+				bridge(t, s, identityAnn)
+				require.Equal(t, 1, s.hub.Stats().Conns)
+			})
+		})
+	}
+}
+
+func TestLimitsOfAHubWithoutAuthenticate(t *testing.T) {
+	for limit, want := range map[int]int{0: 101, 2: 2} {
+		bubble.Test(t, func(t *testing.T) {
+			s := hubInBubble(t, wsfanout.Config{Authorize: allowAll, MaxPerUser: limit})
+			for range 101 {
+				if sub, err := s.hub.Subscribe(t.Context(), "room", &wsfanout.SubscribeOptions{Identity: identityAnn}); err == nil {
+					defer sub.Close()
+				}
+			}
+			require.Equal(t, want, s.hub.Stats().Conns)
+		})
+	}
+}
+
+func TestBridgeLastsUntilTheHubHasStopped(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		g := newGate()
+		s, dial := hubOverPipes(t, wsfanout.Config{
+			OnDisconnect: func(ctx context.Context, _ *wsfanout.Conn, _ wsfanout.CloseStatus) { _ = g.pass(ctx) },
+		})
+		wsfanouttest.ListenWith(t, dial)
+		before, stopped := bridge(t, s, identityAnn), make(chan error)
+		go func() { stopped <- s.hub.Shutdown(t.Context()) }()
+		<-g.entered
+		time.Sleep(time.Second)
+		during := bridge(t, s, identityAnn)
+		publish(t, s, "room", "draining")
+		require.Equal(t, "draining", nextEvent(t, before).ID)
+		require.Equal(t, "draining", nextEvent(t, during).ID)
+		close(g.open)
+		require.NoError(t, <-stopped)
+		requireEnded(t, before, false)
 	})
 }

@@ -51,11 +51,14 @@ func (c *Client) Request(ctx context.Context, method string, data []byte) ([]byt
 
 // Refresh sends new credentials from Config.Token or Config.First on the current connection. The
 // client does so by itself before they expire; call Refresh when they have changed.
-func (c *Client) Refresh(ctx context.Context) error {
+func (c *Client) Refresh(ctx context.Context) error { return c.refresh(ctx, ctx) }
+
+// refresh is Refresh with a separate context for Config.Token.
+func (c *Client) refresh(ctx, tokenCtx context.Context) error {
 	f := frame.Client{Type: frame.Refresh}
 	if c.cfg.Token != nil {
 		var err error
-		if f.Token, err = c.cfg.Token(ctx); err != nil {
+		if f.Token, err = c.cfg.Token(tokenCtx); err != nil {
 			return fmt.Errorf("client: token: %w", err)
 		}
 	} else if c.cfg.First != nil {

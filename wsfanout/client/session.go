@@ -181,8 +181,9 @@ func (c *Client) refreshLoop(ctx context.Context, s *session) {
 			expiry = time.Now().Add(left)
 		case <-due:
 			due = nil // a success arrives on s.expires
-			attempt, cancel := context.WithDeadline(ctx, expiry)
-			err := c.Refresh(attempt)
+			// The hub responds after the expiry if the refresh has to wait for a request.
+			untilExpiry, cancel := context.WithDeadline(ctx, expiry)
+			err := c.refresh(ctx, untilExpiry)
 			cancel()
 			if e, ok := errors.AsType[*Error](err); err != nil && (!ok || e.Code == frame.Failed) {
 				due = time.After(max(time.Second, time.Until(expiry)/2))

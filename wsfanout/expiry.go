@@ -1,0 +1,48 @@
+package wsfanout
+
+import "time"
+
+// A connection is closed when its credentials expire. But a refresh that has arrived in time may
+// still be waiting for a slow callback. The connection then lapses instead: it stays open, and gets
+// nothing from its topics until the refresh has shown whether the new credentials are valid.
+
+func (id Identity) expired() bool { return !id.Expires.IsZero() && !time.Now().Before(id.Expires) }
+
+// expireAt replaces the time at which the credentials expire. The zero time means never.
+func (c *Conn) expireAt(t time.Time) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.expiry != nil {
+		c.expiry.Stop()
+		c.expiry = nil
+	}
+	if !t.IsZero() {
+		c.expiry = time.AfterFunc(time.Until(t), func() { c.expire(t) })
+	}
+}
+
+func (c *Conn) expire(t time.Time) {
+	c.hub.delivery.withLock(func() {
+		switch {
+		case !c.Identity().Expires.Equal(t): // A refresh came first.
+		case c.refreshes.Load() > 0:
+			c.lapsed = true
+		default:
+			c.sock.Close(closeExpired, refusedExpired.cause)
+		}
+	})
+}
+
+// endRefresh follows each refresh frame. It resumes or closes a connection that has lapsed.
+func (c *Conn) endRefresh() {
+	c.hub.delivery.withLock(func() {
+		switch c.refreshes.Add(-1); {
+		case !c.lapsed:
+		case c.Identity().expired():
+			c.sock.Close(closeExpired, refusedExpired.cause)
+		default:
+			c.lapsed = false
+			c.catchUpAfterPauseLocked()
+		}
+	})
+}

@@ -14,7 +14,8 @@ type Broker interface {
 	// Read returns the entries with a number above after, oldest first. The result includes every
 	// entry that was appended before the call.
 	Read(ctx context.Context, topic string, after uint64) (Log, error)
-	// Last is like Read but returns only the newest entry.
+	// Last is like Read but returns only the newest entry. After a failure, a hub also calls it once a
+	// second, for a topic that need not exist, to learn when the broker is back.
 	Last(ctx context.Context, topic string) (Log, error)
 	// Append adds an entry if the topic's last entry has the number after (0 for an empty log) and
 	// store equals Log.ID, and returns once the entry is stored. Otherwise it returns ErrMoved.

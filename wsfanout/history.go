@@ -55,8 +55,9 @@ func (h *Hub) Position(ctx context.Context, topic string) (Position, error) {
 
 // History returns retained messages of a topic, from any node. opts may be nil. The result is as
 // current as that of Position. TopicOptions and Config.MaxMemory decide what is retained;
-// ephemeral messages never are. With a Broker, History returns at most the newest 1 MiB that the
-// broker has. Without one, only the returned messages travel between nodes.
+// ephemeral messages never are. With a Broker, its limits decide instead, and a call for messages
+// that this node has not cached reads the topic's whole log. Without one, only the returned messages
+// travel between nodes.
 //
 // History does not call Authorize or FillGap, and ignores ExceptUsers and ExceptConns. While the
 // topic has no leader, it waits until ctx ends.
@@ -210,7 +211,12 @@ func (r *historyReader) history(ctx context.Context, o HistoryOptions) (page His
 		}
 		w.Before = max(before.Offset, 1)
 	}
-	a, err := r.attach(ctx, cursor.Cursor{Pos: from}, w)
+	start := from
+	if limit := uint64(w.Limit); r.proto.mesh == nil && w.Newest && from == unknownPosition && before.IsZero() && end.Offset > limit {
+		// A broker's log has one epoch, and this node may have cached enough of its end.
+		start = cursor.Position{Epoch: end.Epoch, Offset: end.Offset - limit}
+	}
+	a, err := r.attach(ctx, cursor.Cursor{Pos: start}, w)
 	if err != nil {
 		return page, nil, err
 	}

@@ -1,7 +1,6 @@
 package relay
 
 import (
-	"slices"
 	"time"
 
 	"github.com/nines-go/nines/wsfanout/internal/home"
@@ -65,38 +64,8 @@ func (t *topic) read() {
 	}
 	t.startRead(Request{Kind: Tail, Topic: t.name}, func(l *Log) {
 		t.applyLog(l)
-		t.partial = t.base.Offset > 0
+		t.older.discarded = 0
 	})
-}
-
-// backfill requests the whole log for a client that resumes from before the ring.
-func (t *topic) backfill() {
-	t.startRead(Request{Kind: Read, Topic: t.name}, func(l *Log) {
-		if t.partial && l.ID == t.storeID {
-			t.prepend(l.Entries)
-		}
-		t.partial = false
-		t.applyLog(l)
-	})
-}
-
-// prepend extends the ring backward with the entries that lead up to it without a hole.
-func (t *topic) prepend(entries []Entry) {
-	var older []*home.Record
-	for _, e := range slices.Backward(entries) {
-		r, floor, err := decode(e.Data)
-		if err != nil || r.Offset == 0 || r.Position != t.base {
-			continue
-		}
-		older = append(older, r)
-		t.base.Offset--
-		t.floor, t.firstNumber = floor, e.Number
-	}
-	slices.Reverse(older)
-	newer := t.records
-	t.reset()
-	t.shard.stats.Appended -= uint64(len(newer))
-	t.append(append(older, newer...))
 }
 
 // startRead starts a read unless one is in flight. Live entries are buffered until apply has
@@ -129,6 +98,7 @@ func (t *topic) startRead(a Request, apply func(*Log)) {
 			t.applyLive(e)
 		}
 		t.serve()
+		t.endBackfill()
 		if !t.reading && t.lastNumber < t.highestNumber && r.Log.Oldest <= t.highestNumber {
 			t.retryLater() // a live entry was seen that the read did not include
 		}
@@ -179,12 +149,13 @@ func (t *topic) applyLog(l *Log) {
 	from := t.last()
 	first := !t.loaded
 	t.reset()
-	t.loaded, t.storeReplaced, t.storeID, t.partial, t.muted = true, false, l.ID, false, nil
+	t.loaded, t.storeReplaced, t.storeID, t.muted = true, false, l.ID, nil
 	t.base, t.floor = home.Position{Epoch: home.Term{N: l.Newest, Node: l.ID}}, l.Oldest
 	if len(recs) > 0 {
 		t.base, t.floor, t.firstNumber = home.Position{Epoch: recs[0].Epoch, Offset: recs[0].Offset - 1}, floor, firstNumber
 	}
 	start := t.base
+	t.older.discarded = start.Offset
 	t.append(recs)
 	if !first {
 		t.shard.stats.Gaps++

@@ -128,9 +128,9 @@ type Node struct {
 	joins   map[string]uint64 // how often each hub has entered the view
 
 	// All shards change these fields.
-	brokerErr atomic.Pointer[error] // the error of the latest response, or nil
-	listenAt  atomic.Int64          // when Listen may be requested; the maximum once it has been
-	bytes     atomic.Int64          // the size of all rings, so that one topic may use any part
+	health   brokerHealth
+	listenAt atomic.Int64 // when Listen may be requested; the maximum once it has been
+	bytes    atomic.Int64 // the size of all rings, so that one topic may use any part
 }
 
 // New returns a Node.
@@ -166,18 +166,10 @@ func (n *Node) Take() (o home.Output) {
 
 // Err returns the error of the broker's latest response, or nil if that succeeded.
 func (n *Node) Err() error {
-	if err := n.brokerErr.Load(); err != nil {
-		return *err
+	if f := n.health.failure.Load(); f != nil {
+		return f.err
 	}
 	return nil
-}
-
-func (n *Node) setErr(err error) {
-	if err != nil && !errors.Is(err, ErrMoved) {
-		n.brokerErr.Store(new(err))
-	} else if n.brokerErr.Load() != nil {
-		n.brokerErr.Store(nil)
-	}
 }
 
 // Tick runs retries and timeouts, and trims old records.
@@ -185,6 +177,7 @@ func (n *Node) Tick(now time.Duration) {
 	for i := range n.shards {
 		n.shards[i].tick(now)
 	}
+	n.health.probe(&n.shards[0])
 }
 
 // Paused reports that this process did not run for a while. The broker may have dropped entries for

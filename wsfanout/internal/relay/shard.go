@@ -74,7 +74,7 @@ func (s *Shard) request(a Request, callback func(*Result)) {
 func (s *Shard) HandleResponse(now time.Duration, a *Request, r *Result) {
 	s.advanceClock(now)
 	if a.Kind != Pause {
-		s.node.setErr(r.Err)
+		s.node.health.record(s.now, r.Err)
 	}
 	a.callback(r)
 }
@@ -94,7 +94,7 @@ func (s *Shard) tick(now time.Duration) {
 	}
 	s.nextTrim = s.now + s.cfg.RingAge/16
 	for _, t := range s.topics {
-		t.trimAge()
+		t.trimOld()
 	}
 }
 

@@ -56,8 +56,8 @@ type topic struct {
 	arrivals    []time.Duration // when each record was appended
 	bytes       int
 
-	partial bool                     // only the last entry was read or kept; older ones may exist
-	muted   map[home.ClientID]uint64 // the highest offset seen by each muted client (rewind.go)
+	older backfill
+	muted map[home.ClientID]uint64 // the highest offset seen by each muted client (rewind.go)
 
 	writer  writer
 	ticking bool // listed in Shard.ticking
@@ -187,17 +187,26 @@ func (t *topic) append(recs []*home.Record) {
 		t.bytes += recordOverhead + len(r.ID) + len(r.Data)
 	}
 	t.shard.stats.Appended += uint64(len(recs))
-	limit := t.shard.cfg.RingBytes
-	if t.shard.node.bytes.Add(int64(t.bytes-before)) > int64(t.shard.cfg.NodeBytes) {
-		limit = min(limit, t.bytes/2)
-	}
-	t.trim(func() bool { return t.writerOnly || t.bytes > limit })
-	if t.writerOnly {
-		t.partial = t.base.Offset > 0
+	t.shard.node.bytes.Add(int64(t.bytes - before))
+	if !t.older.serving {
+		t.trimSize()
 	}
 }
 
-func (t *topic) trimAge() {
+func (t *topic) trimSize() {
+	limit := t.shard.cfg.RingBytes + t.older.room
+	if t.shard.node.bytes.Load() > int64(t.shard.cfg.NodeBytes) {
+		limit = min(limit, t.bytes/2)
+	}
+	t.trim(func() bool { return t.writerOnly || t.bytes > limit })
+}
+
+// trimOld drops the records that are too old, and those that a backfill no longer needs.
+func (t *topic) trimOld() {
+	if t.older.until <= t.shard.now {
+		t.older.room, t.older.tries = 0, 0
+		t.trim(func() bool { return t.bytes > t.shard.cfg.RingBytes })
+	}
 	t.trim(func() bool { return t.arrivals[0] < t.shard.now-t.shard.cfg.RingAge })
 }
 
@@ -209,8 +218,8 @@ func (t *topic) trim(more func() bool) {
 		size := recordOverhead + len(r.ID) + len(r.Data)
 		t.bytes -= size
 		t.shard.node.bytes.Add(int64(-size))
+		t.records[0] = nil
 		t.base, t.records, t.arrivals = r.Position, t.records[1:], t.arrivals[1:]
-		t.partial = false
 		k++
 	}
 	if k > 0 && cap(t.records) > 64 && len(t.records) < cap(t.records)/4 {
@@ -255,7 +264,7 @@ func (t *topic) serve() {
 		case t.holds(pos) && !rewound:
 			a.Kind, a.Start = home.Resumed, pos
 			a.Records = slices.Clone(t.after(a.Start.Offset))
-		case t.partial && !endOnly && (pos.Offset < t.base.Offset || pos.Epoch != t.base.Epoch):
+		case !endOnly && t.needsBackfill(c):
 			left, older = append(left, id), true
 			continue
 		case c.firstRead > t.lastGoodRead:

@@ -1,0 +1,91 @@
+package relay
+
+import (
+	"slices"
+	"time"
+
+	"github.com/nines-go/nines/wsfanout/internal/home"
+)
+
+const (
+	// backfillTTL is how long the ring may exceed Config.RingBytes, so that the clients of a backfill
+	// can catch up at their own pace.
+	backfillTTL = time.Minute
+	// maxBackfillTries is how often a large log is requested within that time. It may be too long
+	// to read before the timeout, and each try delays the topic's live entries.
+	maxBackfillTries = 3
+)
+
+// A backfill is a read of the whole log, for clients that start before the ring. The ring is only a
+// cache, so such a client gets a gap only if the broker lacks the records too.
+type backfill struct {
+	discarded uint64        // the broker has no record up to this offset
+	lastRead  uint64        // the value of topic.readsStarted for the last successful backfill
+	serving   bool          // the ring is not trimmed until the waiting clients have their Answer
+	room      int           // bytes that the ring may hold above Config.RingBytes
+	tries     int           // backfills without a result, while other reads succeeded
+	until     time.Duration // when room and tries are reset
+}
+
+// needsBackfill reports whether the broker may have records for a client that the ring lacks.
+func (t *topic) needsBackfill(c *client) bool {
+	b, pos := &t.older, c.cursor.Pos
+	if b.tries >= maxBackfillTries && t.bytes > t.shard.cfg.RingBytes/2 {
+		return false
+	}
+	return t.base.Offset > b.discarded && c.firstRead > b.lastRead &&
+		(pos.Offset < t.base.Offset || pos.Epoch != t.base.Epoch)
+}
+
+// backfill requests the whole log. No read may be in flight.
+func (t *topic) backfill() {
+	b := &t.older
+	if b.until = t.shard.now + backfillTTL; t.lastGoodRead == t.readsStarted {
+		b.tries++
+	}
+	t.startRead(Request{Kind: Read, Topic: t.name}, func(l *Log) {
+		b.tries = 0
+		if l.ID == t.storeID {
+			b.serving, b.lastRead = true, t.readsStarted
+			t.prepend(l.Entries)
+		}
+		t.applyLog(l)
+	})
+}
+
+// prepend extends the ring backward with the entries that lead up to it without a hole.
+func (t *topic) prepend(entries []Entry) {
+	var older []*home.Record
+	var oldest home.Position
+	for _, e := range slices.Backward(entries) {
+		r, floor, err := decode(e.Data)
+		if err != nil || r.Offset == 0 {
+			continue
+		}
+		if oldest = r.Position; oldest == t.base {
+			older = append(older, r)
+			t.base.Offset--
+			t.floor, t.firstNumber = floor, e.Number
+		}
+	}
+	t.older.discarded = t.base.Offset
+	if oldest.Epoch == t.base.Epoch && oldest.Offset > t.base.Offset { // The ring has more than the broker.
+		t.older.discarded = oldest.Offset - 1
+	}
+	slices.Reverse(older)
+	newer := t.records
+	t.reset()
+	t.shard.stats.Appended -= uint64(len(newer))
+	t.append(append(older, newer...))
+}
+
+// endBackfill trims the ring once the clients of a backfill have been served. The ring may keep up to
+// half of the memory that other topics leave.
+func (t *topic) endBackfill() {
+	if s := t.shard; t.older.serving {
+		free := max(0, s.cfg.NodeBytes-(int(s.node.bytes.Load())-t.bytes))
+		keep := min(t.bytes, free/2)
+		t.older.serving, t.older.room = false, keep
+		t.trim(func() bool { return t.bytes > max(keep, min(free, s.cfg.RingBytes)) })
+	}
+}

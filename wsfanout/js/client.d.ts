@@ -200,9 +200,10 @@ export interface Client<Topics = AnyTopics, Methods = AnyMethods> {
   cursors(): Record<string, string>;
   /**
    * Adds a listener to a topic and returns a function that removes it. The subscription ends with
-   * its last listener. The start applies only if the topic is not subscribed yet, or if only the
-   * server has subscribed it and no callback has received its messages. Without a cursor, the first
-   * listener of such a topic gets those messages.
+   * its last listener. The start applies unless the topic has a listener or is in the options of
+   * `connect`, or the server has subscribed it and a "message" callback receives it. Without a
+   * cursor, the first listener of a topic that the server has subscribed gets the messages that no
+   * callback has received.
    */
   subscribe<Data>(topic: Untyped<Topics>, handler?: Handler<Data>, start?: Start): () => void;
   subscribe<K extends keyof Topics & string>(topic: K, handler?: Handler<Topics[K]>, start?: Start): () => void;

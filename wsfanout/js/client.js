@@ -365,6 +365,7 @@ class Topic {
   timer;
   ref = 0; // of the pending subscribe frame
   live = false;
+  byServer = false; // the server made the subscription
   gaps = 0;
   losses = 0; // gaps at which the hubs may have lost their memory of IDs
   fails = 0;
@@ -436,15 +437,16 @@ class Topic {
    * Goes back to the first message that no callback has received, or to the page's own cursor, and
    * reports whether the position has changed.
    * @param {string} cursor @param {number} last
+   * @param {boolean} vacant whether no callback receives the topic, so that any start applies
    */
-  rewind(cursor, last) {
-    if (!this.unheard) return false;
-    const from = cursor ? Cursor.parse(cursor) : this.unheard;
+  rewind(cursor, last, vacant) {
+    if (!this.unheard && !(vacant && (cursor || last))) return false;
+    const from = cursor ? Cursor.parse(cursor) : (this.unheard ?? this.origin ?? new Cursor());
     this.unheard = null;
     this.last = cursor ? 0 : last;
     if (!this.last && from.toString() === this.resumeAt.toString()) return false;
     this.cursor = from;
-    this.origin = cursor ? null : from;
+    this.origin = cursor || from.isZero ? null : from;
     this.beforeGap = null;
     this.recent.clear();
     return true;
@@ -588,7 +590,7 @@ class Client {
     if (!this.#topics.has(name)) {
       this.#topics.set(name, t);
       this.#change(name, true);
-    } else if (t.rewind(cursor, last)) {
+    } else if (t.rewind(cursor, last, t.listeners.size === 0 && (!t.kept || (t.byServer && !this.#wants("message"))))) {
       this.#change(name, true);
     }
     t.listeners.add(entry);
@@ -597,7 +599,7 @@ class Client {
       queueMicrotask(() => t.listeners.has(entry) && guarded(listener.onsubscribed, listener, [event]));
     }
     return () => {
-      // A component that mounts again at once keeps the subscription and its cursor.
+      // A component that mounts again at once keeps the subscription, and its cursor unless it gives a start.
       if (t.listeners.delete(entry)) {
         queueMicrotask(() => t.listeners.size === 0 && !t.kept && this.#topics.get(name) === t && this.unsubscribe(name));
       }
@@ -1184,7 +1186,7 @@ class Client {
     // An older hub restarts the server's subscription at the topic's end.
     if (t.origin && t.cursor.isZero && f.kind === "fresh" && start.pos.offset > t.origin.pos.offset) return this.#change(f.topic, true);
     if (t.origin && f.kind === "resumed") f.kind = "fresh"; // the page itself gave no cursor
-    if (byServer) t.unheard = start;
+    if (byServer) [t.byServer, t.unheard] = [true, start];
     t.suspend(0);
     t.origin = null;
     t.live = true;

@@ -42,6 +42,36 @@ for (const transport of ["websocket", "sse"]) {
       });
     }
 
+    for (const owner of ["page", "server"]) {
+      test(`a listener that replaces the last one gets its start, if the ${owner} has subscribed`, async (t) => {
+        const topic = `${owner === "server" ? "welcome" : "remount"}/${transport}/again`;
+        const client = open(t, "/ws", { transport, token: async () => topic });
+        let stop = () => {};
+        const mount = (start) => {
+          const got = [];
+          stop();
+          stop = client.subscribe(topic, (m) => got.push(m.data), start);
+          return got;
+        };
+        const publish = async (got, n) => {
+          await client.publish(topic, n);
+          while (got.at(-1) !== n) await next(client, "frame");
+          return got;
+        };
+        await client.request("echo"); // handled after OnConnect
+        await publish(mount({ last: 1 }), 3);
+        const cursor = client.cursors()[topic];
+        assert.deepEqual(await publish(mount(), 4), [4]);
+        assert.deepEqual(await publish(mount({ last: 2 }), 5), [3, 4, 5]);
+        mount({ cursor }); // as under StrictMode
+        assert.deepEqual(await publish(mount({ cursor }), 6), [4, 5, 6]);
+        const second = [];
+        client.subscribe(topic, (m) => second.push(m.data), { last: 2 });
+        assert.deepEqual(await publish(second, 7), [7]);
+        assert.equal(client.stats.gaps, 0);
+      });
+    }
+
     test("requests, their errors and direct messages", async (t) => {
       const client = open(t, "/ws", { transport, protocols: ["app.v1"] });
       assert.deepEqual(await client.request("echo", { n: [1] }), { n: [1] });

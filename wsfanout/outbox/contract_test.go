@@ -51,9 +51,16 @@ func runScript(t *testing.T, db *sqlx.DB, dsn, script string) {
 	require.NoError(t, err, "%s", out)
 }
 
-func testContract(t *testing.T, db *sqlx.DB, dsn string) {
-	insert := fromGuide(t, "-- MySQL")
-	trigger := `CREATE TRIGGER publish_order AFTER INSERT ON orders FOR EACH ROW
+// recipes returns SQL that publishes a message, and a trigger that publishes each new order.
+func recipes(t *testing.T, db *sqlx.DB) (insert, trigger string) {
+	t.Cleanup(func() {
+		db.MustExec(`DROP TABLE IF EXISTS orders`)
+		if db.DriverName() == "postgres" {
+			db.MustExec(`DROP FUNCTION IF EXISTS publish_order; DROP SEQUENCE IF EXISTS saved_lastval`)
+		}
+	})
+	insert = fromGuide(t, "-- MySQL")
+	trigger = `CREATE TRIGGER publish_order AFTER INSERT ON orders FOR EACH ROW
 		INSERT INTO nines_outbox (topic, data) VALUES ('orders', CONCAT('{"id":', NEW.id, '}'));`
 	switch db.DriverName() {
 	case "postgres":
@@ -62,6 +69,55 @@ func testContract(t *testing.T, db *sqlx.DB, dsn string) {
 		trigger = `CREATE TRIGGER publish_order AFTER INSERT ON orders
 			BEGIN INSERT INTO nines_outbox (topic, data) VALUES ('orders', json_object('id', NEW.id)); END;`
 	}
+	return insert, trigger
+}
+
+// ORMs ask the session for the ID of the row that they have inserted.
+func testTriggerKeepsLastID(t *testing.T, db *sqlx.DB, dsn string) {
+	plain(t, db)
+	id, lastID := "int AUTO_INCREMENT", "LAST_INSERT_ID()"
+	switch db.DriverName() {
+	case "postgres":
+		id, lastID = "serial", "lastval()"
+	case "sqlite":
+		id, lastID = "integer", "last_insert_rowid()"
+	}
+	insert, trigger := recipes(t, db)
+	// The first order comes from a session that has used no sequence.
+	runScript(t, db, dsn, `CREATE TABLE orders (id `+id+` PRIMARY KEY, n int);`+trigger+
+		`INSERT INTO orders VALUES (-1, 0);`+strings.Repeat(insert, 5))
+	var sessions [2]*sqlx.Conn
+	for i := range sessions {
+		var err error
+		sessions[i], err = db.Connx(t.Context())
+		require.NoError(t, err)
+		defer sessions[i].Close()
+	}
+	exec := func(c *sqlx.Conn, query string) {
+		_, err := c.ExecContext(t.Context(), query)
+		require.NoError(t, err)
+	}
+	requireID := func(c *sqlx.Conn, n int) {
+		var got, want int
+		require.NoError(t, c.GetContext(t.Context(), &got, `SELECT `+lastID))
+		require.NoError(t, c.GetContext(t.Context(), &want, fmt.Sprint(`SELECT id FROM orders WHERE n=`, n)))
+		require.Equal(t, want, got)
+	}
+	exec(sessions[0], `INSERT INTO orders (n) VALUES (1)`)
+	exec(sessions[1], `BEGIN`)
+	defer sessions[1].ExecContext(t.Context(), `ROLLBACK`) // after a failure
+	exec(sessions[1], `INSERT INTO orders (n) VALUES (2)`)
+	requireID(sessions[1], 2)
+	exec(sessions[1], `COMMIT`)
+	requireID(sessions[1], 2)
+	requireID(sessions[0], 1)
+	var rows int
+	require.NoError(t, sessions[0].GetContext(t.Context(), &rows, `SELECT count(*) FROM nines_outbox`))
+	require.Equal(t, 8, rows)
+}
+
+func testContract(t *testing.T, db *sqlx.DB, dsn string) {
+	insert, trigger := recipes(t, db)
 	n := plain(t, db).run()
 	l := n.listen("orders")
 	receivesData := func(want ...string) {

@@ -113,6 +113,7 @@ func TestOnEveryDatabase(t *testing.T) {
 				"reused ID": testReusedID, "reused in another epoch": testReusedInAnotherEpoch,
 				"bad rows": testBadRows, "turns": testTurns,
 				"SQL contract":  func(t *testing.T, db *sqlx.DB) { testContract(t, db, dsn) },
+				"last ID":       func(t *testing.T, db *sqlx.DB) { testTriggerKeepsLastID(t, db, dsn) },
 				"bounded reads": func(t *testing.T, _ *sqlx.DB) { testBoundedReads(t, driver, dsn) },
 			} {
 				t.Run(name, func(t *testing.T) { test(t, db) })

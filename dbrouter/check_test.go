@@ -4,10 +4,13 @@ import (
 	"net"
 	"syscall"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines/dbrouter"
+	"github.com/nines-go/nines/dbrouter/dbroutertest"
 )
 
 // Readiness relies on the cause to tell a stopped server from a broken network.
@@ -27,4 +30,22 @@ func TestCheckWrapsARefusedConnection(t *testing.T) {
 		require.ErrorIs(t, dial, syscall.ECONNREFUSED, driver)
 		require.NotContains(t, err.Error(), "hunter2")
 	}
+}
+
+// An unready node gets no call whose login would clear the error.
+func TestCheckRecoversWhenLoginsReturnSlower(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := dbroutertest.New(0)
+		cfg := c.Config()
+		cfg.MaxIdleConns, cfg.MasterWait = -1, -1
+		r := open(t, cfg)
+		time.Sleep(2 * time.Second) // The probes have their connection.
+		c.Server(0).SlowDials(time.Hour)
+		_, err := r.Master().ExecContext(t.Context(), "UPDATE a SET v = 1")
+		require.Error(t, err)
+		require.ErrorContains(t, r.Check(t.Context()), "new connections fail")
+		c.Server(0).SlowDials(2 * time.Second)
+		time.Sleep(time.Minute)
+		require.NoError(t, r.Check(t.Context()))
+	})
 }

@@ -35,6 +35,8 @@ type Config struct {
 
 	// Connector, if set, replaces the registered driver. Use it for wrapped drivers, tracing (see
 	// examples/tracing) and passwords that change. DriverName then only selects the SQL dialect.
+	// If a data source lists several hosts and a dial is slow, Connector is also called with parts
+	// of that list, possibly concurrently.
 	Connector func(dataSource string) (driver.Connector, error)
 
 	// MaxOpenConns is 100 by default; further calls wait. SQLite's master has one connection.

@@ -6,6 +6,7 @@ import (
 	"database/sql/driver"
 	"reflect"
 
+	"github.com/nines-go/nines/dbrouter/internal/multihost"
 	"github.com/nines-go/nines/dbrouter/internal/sqlconn"
 	"github.com/nines-go/nines/dbrouter/internal/sqlscan"
 	"github.com/nines-go/nines/internal/datasource"
@@ -21,10 +22,10 @@ const (
 	forReads                 // for a replica, where no statement may write
 )
 
-// newConnector returns the connector of a data source. It wraps Config.Connector or, without one,
-// the registered driver. If the driver ignores contexts, the connector refuses to dial while
+// newConnector returns the connector of a data source. hosts is nil unless that has several
+// hosts. If the driver ignores contexts, the connector refuses to dial while
 // maxAbandoned connections are stuck in calls to a frozen server.
-func newConnector(cfg *Config, dsn string, p purpose, setup [][]string, maxAbandoned int) (*sqlconn.Connector, error) {
+func newConnector(cfg *Config, dsn string, hosts *multihost.Survey, p purpose, setup [][]string, maxAbandoned int) (*sqlconn.Connector, error) {
 	d, err := dialect.Of(cfg.DriverName)
 	if err != nil {
 		return nil, err
@@ -45,13 +46,29 @@ func newConnector(cfg *Config, dsn string, p purpose, setup [][]string, maxAband
 			return sqlscan.ChangesSession(d, query, args...)
 		}
 	}
+	if c.Base, err = baseConnector(cfg, d, dsn); err != nil {
+		return nil, err
+	}
+	// A wrapper hides the driver's type, so the name "postgres" is taken to mean lib/pq.
+	c.Blocks = cfg.Connector != nil && cfg.DriverName == "postgres" || ignoresContext(c.Base.Driver())
+	// lib/pq returns driver.ErrBadConn for a read that the server has terminated, which would then
+	// run twice more on the same replica.
+	c.AtMostOnce = c.AtMostOnce || c.Replica && c.Blocks
+	if hosts != nil {
+		// Connections that are stuck on one host must not keep the pool from the others.
+		c.Base, c.MaxAbandoned = hosts.Wrap(c.Base, maxAbandoned), maxAbandoned*(hosts.Len()+1)
+	}
+	return sqlconn.NewConnector(c), nil
+}
+
+// baseConnector returns the result of Config.Connector or, without one, the registered driver's.
+func baseConnector(cfg *Config, d dialect.Dialect, dsn string) (driver.Connector, error) {
 	if cfg.Connector != nil {
-		if c.Base, err = cfg.Connector(dsn); err != nil {
+		c, err := cfg.Connector(dsn)
+		if err != nil {
 			return nil, RedactError(cfg.DriverName, dsn, err)
 		}
-		// A wrapper hides the driver's type, so the name "postgres" is taken to mean lib/pq.
-		c.Blocks = cfg.DriverName == "postgres" || ignoresContext(c.Base.Driver())
-		return finishConnector(c), nil
+		return c, nil
 	}
 	db, err := sql.Open(cfg.DriverName, dsn)
 	if err != nil {
@@ -61,21 +78,24 @@ func newConnector(cfg *Config, dsn string, p purpose, setup [][]string, maxAband
 	if err := db.Close(); err != nil {
 		return nil, err
 	}
-	c.Base, c.Blocks = plainConnector{registered, dsn}, ignoresContext(registered)
-	if dc, ok := registered.(driver.DriverContext); ok {
-		if c.Base, err = dc.OpenConnector(dsn); err != nil {
-			return nil, &sourceError{datasource.Unparsable(d, err), err}
-		}
+	dc, ok := registered.(driver.DriverContext)
+	if !ok {
+		return plainConnector{registered, dsn}, nil
 	}
-	return finishConnector(c), nil
+	c, err := dc.OpenConnector(dsn)
+	if err != nil {
+		return nil, &sourceError{datasource.Unparsable(d, err), err}
+	}
+	return c, nil
 }
 
-// finishConnector returns the connector for opts, whose driver is known.
-func finishConnector(opts sqlconn.Options) *sqlconn.Connector {
-	// lib/pq returns driver.ErrBadConn for a read that the server has terminated, which would then
-	// run twice more on the same replica.
-	opts.AtMostOnce = opts.AtMostOnce || opts.Replica && opts.Blocks
-	return sqlconn.NewConnector(opts)
+// surveyHosts returns nil unless dsn lists several PostgreSQL hosts.
+func surveyHosts(cfg *Config, d dialect.Dialect, dsn string) *multihost.Survey {
+	list := datasource.ParseHostList(dsn)
+	if d != dialect.Postgres || list == nil {
+		return nil
+	}
+	return multihost.NewSurvey(list, func(part string) (driver.Connector, error) { return baseConnector(cfg, d, part) })
 }
 
 // ignoresContext reports whether a driver keeps waiting for the server after the context has ended.

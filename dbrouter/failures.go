@@ -74,6 +74,21 @@ func (s *source) retryLogin(ctx context.Context) error {
 		ctx, cancel = context.WithTimeout(ctx, s.loginTimeout(probeTimeout))
 		defer cancel()
 	}
+	return s.login(ctx)
+}
+
+// retryMasterLogin is retryLogin for the master, which stays in rotation while its logins fail. They
+// may have become slower than a probe can wait, so it runs in the background.
+func (r *Router) retryMasterLogin(ctx context.Context, s *source) {
+	if s.loginErr.Load() != nil && s.loggingIn.CompareAndSwap(false, true) {
+		r.spawn(func() {
+			defer s.loggingIn.Store(false)
+			_ = s.login(ctx) // The connector records the result.
+		})
+	}
+}
+
+func (s *source) login(ctx context.Context) error {
 	conn, err := s.conns.Connect(ctx)
 	if err == nil {
 		_ = conn.Close()

@@ -121,7 +121,9 @@ func (r *Router) checkHealth(ctx context.Context, s *source) time.Duration {
 	}
 	t = r.top.Load()
 	unfit := r.assess(ctx, t, s, rep)
-	if err := s.retryLogin(ctx); err != nil && s.role != roleMaster && t.classify(err) != FaultBusy {
+	if s.role == roleMaster {
+		r.retryMasterLogin(ctx, s)
+	} else if err := s.retryLogin(ctx); err != nil && t.classify(err) != FaultBusy {
 		unfit = err
 	}
 	if ctx.Err() != nil {

@@ -59,6 +59,7 @@ type source struct {
 	missedPos      atomic.Pointer[position.Position]
 	loginTime      atomic.Int64             // the duration of the last login
 	loginErr       atomic.Pointer[error]    // why the last login failed, or nil
+	loggingIn      atomic.Bool              // retryMasterLogin is in flight
 	failures       atomic.Pointer[failures] // nil after a successful read
 	loggedProblems []problem                // used by the monitor only
 
@@ -117,7 +118,8 @@ func newSource(cfg *Config, d dialect.Dialect, r role, field, dsn string) (*sour
 	if r == roleReplica || r == roleSearch {
 		use = forReads
 	}
-	c, err := newConnector(cfg, s.dsn, use, cfg.sessionSetup(d, r != roleMaster), cfg.MaxOpenConns)
+	hosts := surveyHosts(cfg, d, s.dsn)
+	c, err := newConnector(cfg, s.dsn, hosts, use, cfg.sessionSetup(d, r != roleMaster), cfg.MaxOpenConns)
 	if err != nil {
 		return nil, s.wrap(field, err)
 	}
@@ -140,7 +142,7 @@ func newSource(cfg *Config, d dialect.Dialect, r role, field, dsn string) (*sour
 		s.db.SetConnMaxLifetime(max(cfg.ConnMaxLifetime, 0))
 		s.db.SetConnMaxIdleTime(max(cfg.ConnMaxIdleTime, 0))
 	}
-	p, err := newConnector(cfg, s.dsn, forProbes, nil, maxStuckProbes)
+	p, err := newConnector(cfg, s.dsn, hosts, forProbes, nil, maxStuckProbes)
 	if err != nil {
 		return nil, errors.Join(s.wrap(field, err), s.db.Close())
 	}

@@ -185,7 +185,10 @@ func TestCostIsLinear(t *testing.T) {
 		"merged":           func(n int) string { return "{" + numbered(n, `"a":{"%d":1}`) + "}" },
 		"equal":            func(n int) string { return `{"a":[` + strings.Repeat(" ", 8*n) + "]," + repeat(n, `"a":[]`) + "}" },
 		"different":        func(n int) string { return `{"a":` + longKey(n) + "," + numbered(n, `"a":%d`) + "}" },
-		"many conflicts":   func(n int) string { return "{" + longKey(n) + ":{" + numbered(n, `"%[1]d":1,"%[1]d":2`) + "}}" },
+		"deep conflicts": func(n int) string {
+			return strings.Repeat(`{"a":[`, n/16) + repeat(n, "1") + strings.Repeat(`],"a":[]}`, n/16)
+		},
+		"many conflicts": func(n int) string { return "{" + longKey(n) + ":{" + numbered(n, `"%[1]d":1,"%[1]d":2`) + "}}" },
 	} {
 		for source, load := range map[string]func(value string) error{
 			"setting":   func(v string) error { _, err := config.Open(t.Context(), freeFormConfig(t, withData(v))); return err },

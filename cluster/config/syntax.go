@@ -4,7 +4,7 @@ import (
 	"bytes"
 	"encoding/json"
 	"fmt"
-	"reflect"
+	"maps"
 	"slices"
 )
 
@@ -67,14 +67,13 @@ func (n node) fields(canonical func(string) string) (fields []node, conflicts []
 // merge combines the values of one key. If they conflict, it returns the first and false.
 func merge(values []node) (_ node, ok bool) {
 	first := values[0]
-	switch {
-	case len(values) == 1:
+	if len(values) == 1 || slices.ContainsFunc(values, func(v node) bool { return !v.isObject() }) {
+		for i, v := range values[1:] {
+			if !v.equal(values[i]) {
+				return first, false
+			}
+		}
 		return first, true
-	case slices.ContainsFunc(values, func(v node) bool { return v.raw[0] != first.raw[0] }):
-		return first, false
-	case !first.isObject():
-		want := tree(first.raw)
-		return first, !slices.ContainsFunc(values[1:], func(v node) bool { return !reflect.DeepEqual(want, tree(v.raw)) })
 	}
 	merged := node{key: first.key}
 	var members [][]byte
@@ -86,4 +85,25 @@ func merge(values []node) (_ node, ok bool) {
 	}
 	merged.raw = fmt.Appendf(nil, "{%s}", bytes.Join(members, []byte(",")))
 	return merged, true
+}
+
+// equal reports whether encoding/json would read the same value from both nodes.
+func (n node) equal(other node) bool {
+	switch {
+	case n.raw[0] != other.raw[0]:
+		return false
+	case n.isObject():
+		return maps.EqualFunc(n.lastByKey(), other.lastByKey(), node.equal)
+	case n.raw[0] == '[':
+		return slices.EqualFunc(n.children, other.children, node.equal)
+	}
+	return tree(n.raw) == tree(other.raw)
+}
+
+func (n node) lastByKey() map[string]node {
+	members := map[string]node{}
+	for _, member := range n.children {
+		members[member.key] = member
+	}
+	return members
 }

@@ -62,13 +62,22 @@ func TestUploadsOfReleases(t *testing.T) {
 		}
 		program := filepath.Join(t.TempDir(), "server")
 		require.NoError(t, tree.Build(module, program, source))
-		t.Run(tree.Name+"/directory", func(t *testing.T) { testUploads(t, program, storage{Dir: t.TempDir()}) })
+		test := func(t *testing.T, newStorage func() storage) {
+			testUploads(t, program, newStorage())
+			if tree.Number >= 3 {
+				testRejections(t, program, newStorage())
+			}
+		}
+		t.Run(tree.Name+"/directory", func(t *testing.T) {
+			test(t, func() storage { return storage{Dir: t.TempDir()} })
+		})
 		for name, start := range lab.ObjectStores() {
 			if name == "minio" || lab.AllEngines() {
 				t.Run(tree.Name+"/"+name, func(t *testing.T) {
 					s := start(t)
-					testUploads(t, program, storage{"", s.Endpoint(), s.Bucket(), s.AccessKey, s.SecretKey})
-					testLargeUploads(t, program, storage{"", s.Endpoint(), s.Bucket(), s.AccessKey, s.SecretKey})
+					newBucket := func() storage { return storage{"", s.Endpoint(), s.Bucket(), s.AccessKey, s.SecretKey} }
+					test(t, newBucket)
+					testLargeUploads(t, program, newBucket(), tree.Number >= 3)
 				})
 			}
 		}
@@ -155,8 +164,45 @@ func testUploads(t *testing.T, program string, storage storage) {
 	require.ErrorIs(t, err, fs.ErrNotExist)
 }
 
-// testLargeUploads lets the releases take turns on files that the bucket could join itself.
-func testLargeUploads(t *testing.T, program string, storage storage) {
+// testRejections continues uploads that have replaced a file. The release has rejected one of them,
+// and has left the other undecided, with a claim and a copy of the earlier file.
+func testRejections(t *testing.T, program string, storage storage) {
+	argument, err := json.Marshal(storage)
+	require.NoError(t, err)
+	store, process := storage.open(t), release.Start(t, program, string(argument))
+	old, urls := node{t, process.ReadLine()}, map[string]string{}
+	for name, status := range map[string]int{
+		"rejected": http.StatusUnprocessableEntity, "undecided": http.StatusServiceUnavailable,
+	} {
+		_, err := store.WriteFile(t.Context(), "done/"+name, []byte("earlier"), nil)
+		require.NoError(t, err)
+		urls[name] = old.create(name, false)
+		require.Equal(t, status, old.patch(urls[name], 0, len(content)), name)
+	}
+	process.Kill()
+	requireFile(t, store, "undecided")
+
+	handler, err := filetus.New(filetus.Config{
+		Store: store, BaseURL: "/files/", MaxSize: 1000,
+		OnComplete: func(_ context.Context, u filetus.Upload) error {
+			assert.Equal(t, "done/undecided", u.Key)
+			return filetus.Reject(http.StatusUnprocessableEntity, "the working tree rejects this file")
+		},
+	})
+	require.NoError(t, err)
+	server := httptest.NewServer(handler)
+	defer server.Close()
+	for name, url := range urls {
+		require.Equal(t, http.StatusUnprocessableEntity, node{t, server.URL}.patch(url, len(content), len(content)), name)
+		data, err := store.ReadFile(t.Context(), "done/"+name)
+		require.NoError(t, err)
+		require.Equal(t, "earlier", string(data), name)
+	}
+}
+
+// testLargeUploads lets the releases take turns on files that the bucket could join itself. If the
+// release stores the layout of the parts, the bucket must do so.
+func testLargeUploads(t *testing.T, program string, storage storage, hasLayout bool) {
 	argument, err := json.Marshal(storage)
 	require.NoError(t, err)
 	store := storage.open(t)
@@ -173,14 +219,19 @@ func testLargeUploads(t *testing.T, program string, storage storage) {
 	cuts := []int{0, 3 << 20, 6 << 20, 7 << 20, len(file)}
 	for seed, turns := range [][]node{
 		{old, current, current, current}, {current, current, current, old}, {current, current, old, current},
+		{old, old, old, current},
 	} {
 		_, _ = rand.NewChaCha8([32]byte{byte(seed)}).Read(file)
 		url := turns[0].do("POST", "/files/", "", "Upload-Length", strconv.Itoa(len(file)),
 			"Upload-Metadata", "key "+base64.StdEncoding.EncodeToString([]byte("large"))).Header.Get("Location")
+		before := store.Stats().BytesOut
 		for i, n := range turns {
 			res := n.do("PATCH", url, string(file[cuts[i]:cuts[i+1]]),
 				"Upload-Offset", strconv.Itoa(cuts[i]), "Content-Type", "application/offset+octet-stream")
 			require.Equal(t, http.StatusNoContent, res.StatusCode)
+		}
+		if hasLayout {
+			require.Less(t, store.Stats().BytesOut-before, int64(len(file)), "the node has read all parts")
 		}
 		data, err := store.ReadFile(t.Context(), "done/large")
 		require.NoError(t, err)

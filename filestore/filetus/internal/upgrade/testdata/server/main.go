@@ -50,8 +50,11 @@ func main() {
 			return nil
 		},
 		OnComplete: func(_ context.Context, u filetus.Upload) error {
-			if u.Key == "done/unannounced" {
+			switch u.Key {
+			case "done/unannounced", "done/undecided":
 				return errors.New("the test makes this hook fail")
+			case "done/rejected":
+				return filetus.Reject(http.StatusUnprocessableEntity, "the test rejects this file")
 			}
 			return nil
 		},

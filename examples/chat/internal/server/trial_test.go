@@ -105,7 +105,9 @@ func TestConsoleTriesRightsAndReplicas(t *testing.T) {
 		pg.Replayed()
 	}
 	password := rand.Text()
-	as := func(user string, i int) string { return strings.Replace(pg.URL(i), "app:hunter2@", user+":"+password+"@", 1) }
+	as := func(user string, i int) string {
+		return strings.Replace(pg.URL(i), "app:hunter2@", user+":"+password+"@", 1)
+	}
 	exec("CREATE ROLE other LOGIN PASSWORD '" + password + "'")
 	for _, list := range []string{"SqlSettings.DataSourceReplicas", "SqlSettings.DataSourceSearchReplicas"} {
 		require.NotContains(t, operator.cannotSave(list, []string{as("nobody", 1)}, `"nobody"`), password)

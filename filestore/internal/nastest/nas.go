@@ -73,9 +73,9 @@ var moduleDir = sync.OnceValues(func() (string, error) {
 // Mount mounts source on a new folder, NAS.Dir, until the test ends.
 func Mount(t testing.TB, source string, opts Options) *NAS {
 	t.Helper()
-	if f, err := os.OpenFile("/dev/fuse", os.O_RDWR, 0); err != nil {
-		lab.Need(t, "FUSE", err)
-	} else if err := f.Close(); err != nil {
+	f, err := os.OpenFile("/dev/fuse", os.O_RDWR, 0)
+	lab.Need(t, "FUSE", err) // With -short it skips the test, which must precede the mount.
+	if err := f.Close(); err != nil {
 		t.Fatal(err)
 	}
 	n := &NAS{Dir: filepath.Join(Scratch(t), "nas")}

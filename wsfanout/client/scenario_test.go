@@ -321,16 +321,17 @@ func concurrentRequests(s *scene) {
 }
 
 func refreshOvertakes(s *scene) {
-	s.start(wsfanout.Config{})
+	s.start(wsfanout.Config{MaxRequests: 2})
 	p := s.connect(time.Millisecond)
 	for range 30 { // more than the hub queues
 		go p.try(command{Op: "request", Name: "block", Data: bytes.Repeat([]byte("x"), 20_000)})
 	}
 	running := <-s.blocked
+	<-s.blocked
 	timing.Eventually(s, func() bool { return s.traffic.Load() > 200_000 }, "the requests arrive")
 	p.do(command{Op: "refresh"})
 	require.NoError(s, running.Err())
-	require.Empty(s, s.blocked, "by default, requests run one at a time")
+	require.Empty(s, s.blocked, "a third request ran")
 }
 
 func currentToken(s *scene) {
@@ -368,7 +369,7 @@ func slowOnConnect(s *scene) {
 }
 
 func deadConnection(s *scene) {
-	s.start(wsfanout.Config{})
+	s.start(wsfanout.Config{MaxRequests: 2})
 	dead := s.connect(time.Millisecond)
 	dead.subscribe("t", 0)
 	s.network.Add(1)

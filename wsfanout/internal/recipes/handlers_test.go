@@ -56,7 +56,7 @@ func refuse(w http.ResponseWriter, err error) {
 }
 
 func serveEvents(hub *wsfanout.Hub, w http.ResponseWriter, r *http.Request, id wsfanout.Identity) {
-	opts := &wsfanout.SubscribeOptions{Identity: id, Cursor: r.Header.Get("Last-Event-ID")}
+	opts := &wsfanout.SubscribeOptions{Identity: id, AsConn: true, Cursor: r.Header.Get("Last-Event-ID")}
 	sub, err := hub.Subscribe(r.Context(), "user/"+id.User, opts)
 	w.Header().Set("Content-Type", "text/event-stream")
 	if errors.Is(err, wsfanout.ErrForbidden) {
@@ -92,7 +92,7 @@ func serveEvents(hub *wsfanout.Hub, w http.ResponseWriter, r *http.Request, id w
 }
 
 func servePoll(hub *wsfanout.Hub, w http.ResponseWriter, r *http.Request, id wsfanout.Identity) {
-	opts := &wsfanout.SubscribeOptions{Identity: id, Cursor: r.FormValue("cursor")}
+	opts := &wsfanout.SubscribeOptions{Identity: id, AsConn: true, Cursor: r.FormValue("cursor")}
 	sub, err := hub.Subscribe(r.Context(), "user/"+id.User, opts)
 	w.Header().Set("Content-Type", "application/json")
 	if errors.Is(err, fs.ErrInvalid) {

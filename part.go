@@ -32,10 +32,7 @@ func newParts(values []any) ([]*part, error) {
 		if value == nil || (v.Kind() == reflect.Pointer || v.Kind() == reflect.Func) && v.IsNil() {
 			return nil, fmt.Errorf("nines: Parts[%d] is nil: leave out parts that are not used", i)
 		}
-		p := &part{name: fmt.Sprintf("Parts[%d] (%T)", i, value), kind: v.Type()}
-		if v.Kind() == reflect.Func {
-			p.kind = v.Pointer()
-		}
+		p := &part{name: fmt.Sprintf("Parts[%d] (%T)", i, value), kind: kindOf(value)}
 		if value, ok := value.(interface{ Role() string }); ok {
 			p.name = value.Role()
 		}
@@ -64,6 +61,17 @@ func newParts(values []any) ([]*part, error) {
 		parts = append(parts, p)
 	}
 	return parts, nil
+}
+
+// kindOf returns the value of part.kind.
+func kindOf(value any) any {
+	if wrapper, ok := value.(struct{ io.Closer }); ok {
+		value = wrapper.Closer
+	}
+	if v := reflect.ValueOf(value); v.Kind() == reflect.Func {
+		return v.Pointer()
+	}
+	return reflect.TypeOf(value)
 }
 
 // closeFunc returns the method that releases value, or nil.

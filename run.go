@@ -66,8 +66,9 @@ type Service interface {
 // Run runs the servers and the parts until ctx ends or one of them fails, and then shuts down:
 //
 //  1. It calls Drain on all parts that have that method, which hands over leadership, and waits for
-//     DrainDelay. The program's own parts drain in the order of the list. From here on, or from an
-//     earlier call of the node's Drain, /readyz fails and each response closes its connection.
+//     DrainDelay. The program's own parts drain in the order of the list, and overlap only in the
+//     last third of the step's time. From here on, or from an earlier call of the node's Drain,
+//     /readyz fails and each response closes its connection.
 //  2. It ends streams, and stops the servers after the other requests in flight.
 //  3. It stops the application's own services and functions, last in the list first.
 //  4. It stops jobs, outbox, hub, elector, file proof, configuration and cluster node, in that

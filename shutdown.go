@@ -71,10 +71,11 @@ func newPlan(parts []*part, total time.Duration, overlap bool) (steps plan, drai
 			last.tasks = append(last.tasks, task{p, p.close})
 		}
 	}
+	slices.Reverse(ownDrains) // into the order of Config.Parts
 	drains = append(drains, task{&part{name: stepOwn}, func(ctx context.Context) error {
-		for _, t := range slices.Backward(ownDrains) { // in the order of Config.Parts
-			_ = t.call(ctx)
-		}
+		deadline, _ := ctx.Deadline()
+		limit := time.Until(deadline)
+		runTasks(ctx, ownDrains, limit/3*2, limit, func(error) {}) // a stuck one leaves the others time
 		return nil
 	}})
 	for _, s := range all {
@@ -119,10 +120,10 @@ func (p plan) run(ctx context.Context, deadline time.Time, fail func(error)) {
 
 		// The rest of a pool of workers is probably as slow as the one that has just stopped. If
 		// there is no time for such turns, they keep their order only until the last moment at which
-		// all can still finish.
+		// all can still finish. If that moment has passed, they gain nothing by overlapping.
 		pace, pool := time.Since(began), p.poolOf(s)
 		limit = (time.Until(deadline) - p[len(pool):].reserve()) / 20 * 19
-		if len(pool) > 1 && limit > 0 && pace*time.Duration(len(pool)) > limit {
+		if len(pool) > 1 && pace < limit && pace*time.Duration(len(pool)) > limit {
 			runTasks(ctx, pool, limit-pace-pace/8, limit, fail)
 			p = p[len(pool):]
 		}

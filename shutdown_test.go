@@ -106,6 +106,35 @@ func TestPartWaitsForTheSlowOnesBeforeIt(t *testing.T) {
 	}
 }
 
+// Parts of one type are no pool if they could not be as slow as the first and still finish.
+func TestPartsKeepTheirOrderAfterAVerySlowOne(t *testing.T) {
+	for kind, part := range slowParts {
+		t.Run(kind, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				log := make(journal, 10)
+				parts := []any{part(log, "store", 0), part(log, "writer", time.Second), part(log, "slow", 15*time.Second)}
+				require.NoError(t, nines.Run(ended(), nines.Config{Parts: parts}))
+				require.Equal(t, []string{"slow", "writer", "store"}, log.all())
+			})
+		})
+	}
+}
+
+func TestWrappedClosersAreNoPool(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		log := make(journal, 10)
+		slow := func(name string, d time.Duration) closeFunc { return slowParts["closer"](log, name, d).(closeFunc) }
+		type writer struct{ closeFunc }
+		parts := []any{
+			struct{ io.Closer }{closer{log}},
+			struct{ io.Closer }{writer{slow("writer", 2*time.Second)}},
+			struct{ io.Closer }{slow("slow", 11*time.Second)},
+		}
+		require.NoError(t, nines.Run(ended(), nines.Config{Parts: parts}))
+		require.Equal(t, []string{"slow", "writer", "close"}, log.all())
+	})
+}
+
 func TestOverlapSlowParts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		log := make(journal, 10)
@@ -132,6 +161,33 @@ func TestOwnPartsDrainInOrderWithoutDelayingTheNode(t *testing.T) {
 		require.NoError(t, nines.Run(ended(), nines.Config{Parts: parts}))
 		require.Equal(t, []string{"node", "first", "second"}, log.all())
 	})
+}
+
+// drainHook is a part whose Drain calls a function.
+type drainHook func(context.Context) error
+
+func (d drainHook) Drain(ctx context.Context) error { return d(ctx) }
+func (drainHook) Close() error                      { return nil }
+
+func TestStuckDrainLeavesTimeForTheNext(t *testing.T) {
+	for name, stuck := range map[string]drainHook{
+		"until its context ends": func(ctx context.Context) error { <-ctx.Done(); return nil },
+		"beyond the shutdown":    func(context.Context) error { time.Sleep(time.Minute); return nil },
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				defer time.Sleep(time.Minute)
+				var drained atomic.Bool
+				next := drainHook(func(ctx context.Context) error {
+					time.Sleep(3 * time.Second)
+					drained.Store(ctx.Err() == nil)
+					return nil
+				})
+				require.NoError(t, nines.Run(ended(), nines.Config{Parts: []any{stuck, next}}))
+				require.True(t, drained.Load())
+			})
+		})
+	}
 }
 
 func TestStuckStepsLeaveTimeForLeavingAndClosing(t *testing.T) {

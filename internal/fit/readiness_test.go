@@ -3,17 +3,21 @@ package fit
 import (
 	"context"
 	"database/sql"
+	"errors"
 	"log/slog"
 	"net"
 	"net/http"
 	"net/http/httptest"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines"
 	"github.com/nines-go/nines/cluster"
 	"github.com/nines-go/nines/cluster/clustertest"
+	"github.com/nines-go/nines/cluster/console"
+	"github.com/nines-go/nines/internal/bubble"
 	"github.com/nines-go/nines/internal/faultnet"
 	"github.com/nines-go/nines/internal/lab"
 	"github.com/nines-go/nines/internal/timing"
@@ -71,4 +75,22 @@ func TestOnlyANodeThatAloneLosesTheDatabaseIsUnready(t *testing.T) {
 	statuses(200, 503)
 	cutA()
 	statuses(200, 200)
+}
+
+// The leniency for nines.DB must not reach a program's own check of a similar name.
+func TestOwnCheckOfAPoolMakesASingleNodeUnready(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		node, err := cluster.New(cluster.Config{Single: true, Logger: slog.New(slog.DiscardHandler)})
+		require.NoError(t, err)
+		go node.Run(t.Context())
+		var failure error
+		page, err := console.New(console.Config{Node: node, Logger: slog.New(slog.DiscardHandler), Cards: []console.Card{
+			{Name: "database pool", Check: func(context.Context) error { return failure }},
+		}})
+		require.NoError(t, err)
+		time.Sleep(time.Second)
+		require.NoError(t, page.Ready(t.Context()))
+		failure = errors.New("down")
+		require.ErrorContains(t, page.Ready(t.Context()), "database pool: down")
+	})
 }

@@ -46,10 +46,13 @@ const (
 	Compared Effect = iota // the node is not ready if a peer would serve better
 	Required               // the node is not ready
 	Advisory               // none
+
+	// amongPeers is for a check that only tells nodes apart. It is Compared, or Advisory in a process
+	// that can have no peers. Programs cannot choose it.
+	amongPeers
 )
 
-// PoolRole is the role of nines.DB. Its check only tells nodes apart, so it is Advisory in a process
-// that can have no peers. That includes a check that hangs because the pool is busy.
+// PoolRole is the role of nines.DB.
 const PoolRole = "database pool"
 
 // EffectOf returns the effect of the check of a part with the given role.
@@ -57,6 +60,8 @@ func EffectOf(role string) Effect {
 	switch role {
 	case "leader", "jobs", "storage": // the check of a storage writes an object
 		return Advisory
+	case PoolRole:
+		return amongPeers
 	}
 	return Compared
 }
@@ -99,8 +104,11 @@ type Monitor struct {
 func NewMonitor(node Node, checks []Check, log *slog.Logger) *Monitor {
 	m := &Monitor{node: node, arbiter: serving.Of(node)}
 	for _, c := range checks {
-		if c.Effect == Compared && strings.HasPrefix(c.Name, PoolRole) && (m.arbiter == nil || m.arbiter.Single()) {
-			c.Effect = Advisory
+		if c.Effect == amongPeers {
+			c.Effect = Compared
+			if m.arbiter == nil || m.arbiter.Single() {
+				c.Effect = Advisory
+			}
 		}
 		m.checks = append(m.checks, newRunner(c, log))
 	}

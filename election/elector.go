@@ -66,7 +66,9 @@ type span struct {
 	ctx    context.Context
 	cancel context.CancelCauseFunc
 
-	prepared int // functions of BeforeLead that have succeeded in it; guarded by Elector.mu
+	// Elector.mu guards the remaining fields.
+	prepared   int   // functions of BeforeLead that have succeeded in it
+	prepareErr error // the last error of one
 }
 
 func newSpan(term uint64) *span {

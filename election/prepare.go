@@ -9,8 +9,8 @@ import (
 
 // BeforeLead registers fn to run each time this node begins to lead, so that it can reload or clear
 // what the program keeps in memory. The previous leader has stopped by then. Until fn has returned
-// nil, Lead does not call its function, and the requests of Proxy and Forward wait. LeadFenced and
-// IsLeader do not wait.
+// nil, Lead does not call its function, the requests of Proxy and Forward wait, and LeaderOnly
+// fails. LeadFenced and IsLeader do not wait.
 //
 // The context of fn ends with the leadership. If fn returns an error, the Elector logs it and calls
 // fn again. It resigns if that goes on for a TTL, so that another node can try. Calls of one fn do
@@ -35,8 +35,8 @@ func (e *Elector) prepareSpans(fn func(ctx context.Context, term uint64) error) 
 		if err != nil {
 			return
 		}
-		err, ended := e.runInSpan(ctx, s, true, leave, func(ctx context.Context, term uint64) error {
-			return e.prepare(ctx, term, fn)
+		err, ended := e.runInSpan(ctx, s, true, leave, func(ctx context.Context, _ uint64) error {
+			return e.prepare(ctx, s, fn)
 		})
 		switch {
 		case ended:
@@ -53,18 +53,32 @@ func (e *Elector) prepareSpans(fn func(ctx context.Context, term uint64) error) 
 }
 
 // prepare calls fn until it succeeds, ctx ends or a TTL has passed.
-func (e *Elector) prepare(ctx context.Context, term uint64, fn func(context.Context, uint64) error) error {
+func (e *Elector) prepare(ctx context.Context, s *span, fn func(context.Context, uint64) error) error {
 	deadline := time.Now().Add(e.cfg.TTL)
 	for try := 0; ; try++ {
-		err := fn(ctx, term)
+		err := fn(ctx, s.term)
 		if err == nil || ctx.Err() != nil {
 			return err
 		}
-		e.cfg.Logger.Error("cannot prepare to lead", "election", e.cfg.Name, "term", term, "error", err)
+		e.cfg.Logger.Error("cannot prepare to lead", "election", e.cfg.Name, "term", s.term, "error", err)
+		e.mu.Lock()
+		s.prepareErr = err
+		e.mu.Unlock()
 		if time.Now().After(deadline) || backoff.Sleep(ctx, backoff.Delay(try, 100*time.Millisecond, time.Second)) != nil {
 			return err
 		}
 	}
+}
+
+// preparing reports whether a function of BeforeLead has yet to succeed, and the last error of one.
+func (e *Elector) preparing() (yes bool, err error) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	s := e.unfenced
+	if yes = e.preparations > 0 && !e.preparedLocked(s); yes && s != nil {
+		err = s.prepareErr
+	}
+	return yes, err
 }
 
 // preparedLocked reports whether every function of BeforeLead has succeeded in s, which may be nil.

@@ -109,3 +109,32 @@ func TestLeaderThatCannotPrepareResigns(t *testing.T) {
 		require.EqualValues(t, 2, tries.Load())
 	})
 }
+
+func TestLeaderSaysThatItCannotPrepare(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var cured atomic.Bool
+		a, _ := runPair(t, func(_ string, e *election.Elector) {
+			e.BeforeLead(func(context.Context, uint64) error {
+				if !cured.Load() {
+					return errors.New("cannot reload")
+				}
+				return nil
+			})
+		})
+		status := func() int {
+			w := httptest.NewRecorder()
+			a.LeaderOnly(nil).ServeHTTP(w, httptest.NewRequest("GET", "/", nil))
+			return w.Code
+		}
+		for !a.IsLeader() {
+			time.Sleep(10 * time.Millisecond)
+		}
+		synctest.Wait()
+		assert.Equal(t, http.StatusServiceUnavailable, status())
+		assert.ErrorContains(t, a.Check(t.Context()), "cannot reload")
+		cured.Store(true)
+		time.Sleep(2 * time.Second)
+		require.Equal(t, http.StatusOK, status())
+		require.NoError(t, a.Check(t.Context()))
+	})
+}

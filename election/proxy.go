@@ -260,14 +260,14 @@ func (p *Proxy) Stats() ProxyStats {
 }
 
 // LeaderOnly returns a readiness check that passes only on the leader, for a load balancer that
-// should send all requests there. It responds with status 503 unless IsLeader is true. On the
-// leader it calls ready, such as the application's own check, or responds with 200 if that is nil.
-// Mount it outside of a Proxy.
+// should send all requests there. It responds with status 503 unless IsLeader is true and the
+// functions of BeforeLead have succeeded. It then calls ready, such as the application's own check,
+// or responds with 200 if that is nil. Mount it outside of a Proxy.
 func (e *Elector) LeaderOnly(ready http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Cache-Control", "no-store")
-		switch {
-		case !e.IsLeader():
+		switch preparing, _ := e.preparing(); {
+		case preparing || !e.IsLeader():
 			http.Error(w, "standby", http.StatusServiceUnavailable)
 		case ready != nil:
 			ready.ServeHTTP(w, r)

@@ -84,8 +84,8 @@ func (l *loop) count(ev core.Event) {
 
 // Check returns nil if this node knows the leader and the election is not degraded. Except for
 // ErrClosed, its errors have the methods Remedy() string and Warning() bool. An election in
-// progress is a warning, as are a pool that is too small, a transaction pooler and a failing
-// session lock.
+// progress is a warning, as are a pool that is too small, a transaction pooler, a failing session
+// lock and a failing function of BeforeLead.
 func (e *Elector) Check(context.Context) error {
 	if e.life.Closed() {
 		return ErrClosed
@@ -94,6 +94,7 @@ func (e *Elector) Check(context.Context) error {
 	e.mu.Lock()
 	fault := e.fault
 	e.mu.Unlock()
+	_, unprepared := e.preparing()
 	var (
 		err     error
 		remedy  string
@@ -112,6 +113,10 @@ func (e *Elector) Check(context.Context) error {
 		err = fmt.Errorf("election %q: nobody leads: %s", e.cfg.Name, s.Reason)
 		remedy = "check that a member is eligible: a candidate, not draining and not paused"
 		warning = time.Since(s.Since) < 3*e.cfg.TTL
+	case unprepared != nil:
+		err = fmt.Errorf("election %q: cannot prepare to lead: %w", e.cfg.Name, unprepared)
+		remedy = "correct what the function of BeforeLead reports; requests to the leader wait for it"
+		warning = true
 	default:
 		return e.checkDegraded()
 	}

@@ -1,6 +1,7 @@
 package config_test
 
 import (
+	"errors"
 	"os"
 	"path/filepath"
 	"testing"
@@ -33,4 +34,33 @@ func TestCheckRecoversWithTheFile(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestCheckRecoversWhenTheRefusedVersionIsGone(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		defer linger()
+		net := network()
+		newer := serve(t, host(net, "newer"), base(t, "{}"))
+		defer newer.end()
+		require.NoError(t, newer.Save(t.Context(), set(changeSite), nil))
+		cfg := base(t, "{}")
+		cfg.Validate = func(c *settings) error {
+			if c.ServiceSettings.SiteURL == "saved" {
+				return errors.New("not here")
+			}
+			return nil
+		}
+		s := serve(t, host(net, "older"), cfg)
+		defer s.end()
+		for range 70 {
+			time.Sleep(time.Second + time.Millisecond)
+			if s.Stats().Failures > 0 {
+				require.ErrorContains(t, s.Check(t.Context()), "could not take version")
+			}
+		}
+		require.Error(t, s.Check(t.Context()))
+		newer.end()
+		time.Sleep(time.Minute)
+		require.NoError(t, s.Check(t.Context()))
+	})
 }

@@ -97,6 +97,18 @@ func (s *Store[T]) runOnChange(ctx context.Context) {
 	}
 }
 
+// newestAfter returns the newest version that a member's tag shows, and that member. from is empty
+// if none is newer than own.
+func newestAfter(n *cluster.Node, own Version) (best Version, from string) {
+	best = own
+	for _, id := range n.Alive() {
+		if v, _, ok := parseHashTag(n.Tag(id, tagHash)); ok && v.Compare(best) > 0 {
+			best, from = v, id
+		}
+	}
+	return best, from
+}
+
 // catchUp fetches and applies the newest version that a member's tag shows, if this node is behind.
 // A version that fails is logged once and retried after retryAfter.
 func (s *Store[T]) catchUp(ctx context.Context, n *cluster.Node) {
@@ -104,12 +116,7 @@ func (s *Store[T]) catchUp(ctx context.Context, n *cluster.Node) {
 	if s.readOnly(now) || n.Alive() == nil {
 		return
 	}
-	best, from := now.Version, ""
-	for _, id := range n.Alive() {
-		if v, _, ok := parseHashTag(n.Tag(id, tagHash)); ok && v.Compare(best) > 0 {
-			best, from = v, id
-		}
-	}
+	best, from := newestAfter(n, now.Version)
 	if from == "" {
 		return
 	}

@@ -160,8 +160,8 @@ func (s *Store[T]) recordFailure(verb string, err error) error {
 	return err
 }
 
-// retest clears the failure of a Save or Reload once its cause is gone, because neither may ever be
-// called again. It changes no setting.
+// retest clears the failure of a change once its cause is gone, because the change may never be
+// tried again. It changes no setting.
 func (s *Store[T]) retest(ctx context.Context) {
 	s.mu.Lock()
 	f := s.failure
@@ -179,6 +179,11 @@ func (s *Store[T]) retest(ctx context.Context) {
 			st, err := s.reread(now)
 			cured = err == nil && s.sameSource(now, st)
 			s.unlockWrites()
+		}
+	default: // catchUp tries a peer's version again, but only while a member has it
+		if n := s.node.Load(); n != nil && time.Since(f.at) >= retryAfter {
+			_, from := newestAfter(n, now.Version)
+			cured = from == ""
 		}
 	}
 	s.mu.Lock()
@@ -235,7 +240,7 @@ func (s *Store[T]) pending(st *state[T]) []string {
 
 // Check returns a warning if the last change failed on this node, if this node is read-only and
 // behind a peer, if joining the cluster undid a setting of its file that no Save had changed, or if
-// changed settings need a restart. Run ends the first of these once the file works again. A warning
+// changed settings need a restart. Run ends the first of these once its cause is gone. A warning
 // has the methods Warning and Remedy. Check returns ErrClosed after Shutdown, and otherwise nil.
 func (s *Store[T]) Check(context.Context) error {
 	select {
@@ -252,11 +257,9 @@ func (s *Store[T]) Check(context.Context) error {
 		return health.Warning(health.Describe(text, t.err), "correct the error and reload, or save again")
 	}
 	if n := s.node.Load(); n != nil && s.readOnly(st) {
-		for _, id := range n.Alive() {
-			if v, _, ok := parseHashTag(n.Tag(id, tagHash)); ok && v.Compare(st.Version) > 0 {
-				err := fmt.Errorf("config: this node is read only and at version %s, %s at version %s", st.Version, nameOf(n, id), v)
-				return health.Warning(err, "copy the file of that node, with its .version, and reload")
-			}
+		if v, id := newestAfter(n, st.Version); id != "" {
+			err := fmt.Errorf("config: this node is read only and at version %s, %s at version %s", st.Version, nameOf(n, id), v)
+			return health.Warning(err, "copy the file of that node, with its .version, and reload")
 		}
 	}
 	var pending error

@@ -44,7 +44,8 @@ func main() {
 	}
 
 	db := must(nines.WrapDB(ctx, s.db))
-	lock := must(must(election.NewMutex(db, "migrate")).Lock(ctx))
+	mutex := must(election.NewMutexWithOptions(db, "migrate", &election.MutexOptions{TTL: 30 * time.Second}))
+	lock := must(mutex.Lock(ctx))
 	must(s.db.ExecContext(lock.Context(), schema))
 	check(lock.Unlock(ctx))
 
@@ -67,7 +68,7 @@ func main() {
 	runner := must(jobs.New(jobs.Config{DB: db, Cluster: node}))
 	check(runner.Every("report", interval, s.report))
 
-	parts := []any{node, values, s.limiter, s.hub, s.outbox, s.inv, runner}
+	parts := []any{db, node, values, s.limiter, s.hub, s.outbox, s.inv, runner}
 	mux.Handle("/readyz", nines.Health(parts))
 	check(nines.Run(ctx, nines.Config{Server: web, Parts: parts}))
 }

@@ -49,7 +49,9 @@ func (u *upload) withKeyLock(ctx context.Context, change string, fn func(context
 		store: u.h.cfg.Store, holder: u.ID + "-" + change + "-",
 		folder: fmt.Sprintf("%s/%s%x/", u.h.cfg.Prefix, locksFolder, sum),
 	}
-	for wait := 50 * time.Millisecond; ; wait = min(2*wait, 2*time.Second) {
+	// The backoff has no fixed limit, or a crowd of uploads would only ever see each other's tickets.
+	first := time.Now()
+	for wait := 50 * time.Millisecond; ; wait = min(2*wait, max(2*time.Second, time.Since(first)/8)) {
 		began := time.Now()
 		free, err := l.try(ctx)
 		if free && time.Since(began) < lockLease/2 {

@@ -129,3 +129,26 @@ func TestResumedRejectionKeepsAFileThatWasAcceptedMeanwhile(t *testing.T) {
 		return calls.Load() >= step
 	})
 }
+
+// Uploads that ask for the lock too often would only ever see each other's tickets.
+func TestManyUploadsToOneKeyEndOnASlowStore(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		defer time.Sleep(time.Minute) // tusd keeps the context of a request alive for some seconds.
+		const uploads = 40
+		var calls atomic.Int64
+		s, faults := filestoretest.NewFaults(memstore.Open())
+		faults.Before(func(context.Context, string, string) error {
+			if calls.Add(1) > 500*uploads {
+				return errDown
+			}
+			time.Sleep(time.Second)
+			return nil
+		})
+		node := deciding(t, s, nil)
+		var wg sync.WaitGroup
+		for range uploads {
+			wg.Go(func() { assert.Equal(t, 204, node.patch(node.create(10), 0, text)) })
+		}
+		wg.Wait()
+	})
+}

@@ -3,13 +3,17 @@ package mirror_test
 import (
 	"context"
 	"errors"
+	"sync"
 	"testing"
+	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines/filestore/filestoretest"
 	"github.com/nines-go/nines/filestore/memstore"
 	"github.com/nines-go/nines/filestore/mirror"
+	"github.com/nines-go/nines/internal/timing"
 )
 
 func TestCheckRecoversWithoutRun(t *testing.T) {
@@ -27,4 +31,32 @@ func TestCheckRecoversWithoutRun(t *testing.T) {
 	faults.Heal()
 	require.NoError(t, m.Check(t.Context()))
 	require.True(t, has(m, "weather", "1", true))
+}
+
+func TestCheckDoesNotWaitForAnotherSync(t *testing.T) {
+	store, faults := filestoretest.NewFaults(memstore.Open())
+	m, errDown := newMirror(t, mirror.Config{Store: store, Dir: t.TempDir()}), errors.New("down")
+	install(t, m, "weather", 1)
+	onSync := func(fn func() error) {
+		faults.Before(func(_ context.Context, _, key string) error {
+			if key == "extensions/" {
+				return fn()
+			}
+			return nil
+		})
+	}
+	onSync(func() error { return errDown })
+	require.ErrorIs(t, m.SetEnabled(t.Context(), "weather", true), errDown)
+	checked := make(chan error, 1)
+	onSync(sync.OnceValue(func() error {
+		go func() { checked <- m.Check(t.Context()) }()
+		select {
+		case err := <-checked:
+			assert.ErrorIs(t, err, errDown)
+		case <-time.After(timing.Timeout):
+			t.Error("Check waits for the sync")
+		}
+		return nil
+	}))
+	require.NoError(t, m.SetEnabled(t.Context(), "weather", true))
 }

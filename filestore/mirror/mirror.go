@@ -307,8 +307,9 @@ func (m *Mirror) Check(ctx context.Context) error {
 	if m.life.Closed() {
 		return ErrClosed
 	}
-	if !m.started.Load() && m.isFailing() {
-		_ = m.sync(ctx) // It records its result.
+	if !m.started.Load() && m.isFailing() && m.syncMu.TryLock() { // Another sync may outlast ctx.
+		_ = m.syncLocked(ctx) // It records its result.
+		m.syncMu.Unlock()
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()

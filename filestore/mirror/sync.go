@@ -51,6 +51,11 @@ type desired struct {
 func (m *Mirror) sync(ctx context.Context) error {
 	m.syncMu.Lock()
 	defer m.syncMu.Unlock()
+	return m.syncLocked(ctx)
+}
+
+// syncLocked is sync for a caller that holds syncMu.
+func (m *Mirror) syncLocked(ctx context.Context) error {
 	err := m.syncAll(ctx)
 	m.mu.Lock()
 	defer m.mu.Unlock()

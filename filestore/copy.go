@@ -42,8 +42,8 @@ type CopyOptions struct {
 	// A source that is not mounted, or is the wrong store, lacks most of the target's objects. Copy
 	// therefore fails and changes nothing if it would delete at least five objects and more than
 	// three quarters of those below Prefix. Copy records the ID of a source that has one in the
-	// target. The limit is then nine tenths for that source, and any other must delete less than
-	// half, however few that is.
+	// target. That source may then delete up to nine objects for each that it has, and any other
+	// must delete less than half, however few that is.
 	Delete bool
 
 	// DeleteMost lifts those limits on Delete, for a source that really has changed so much.

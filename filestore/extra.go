@@ -16,7 +16,14 @@ func (c *copyJob) findExtras(ctx context.Context) (keys []string, err error) {
 	lookalikes := map[fingerprint][]string{}
 	next, stop := iter.Pull2(c.list(ctx))
 	defer stop()
-	source, more, kept := Object{}, true, int64(0)
+	source, more := Object{}, true
+	var kept, listed int64 // objects of the source: those that the target has too, and all so far
+	advance := func() (err error) {
+		if source, err, more = next(); more && err == nil {
+			listed++
+		}
+		return (omissions{}).merge(err) // The copy reports omitted files.
+	}
 	for o, err := range c.to.List(ctx, c.opts.Prefix, "") {
 		if _, omitted := errors.AsType[*OmittedError](err); omitted && !c.opts.Delete {
 			break
@@ -25,8 +32,7 @@ func (c *copyJob) findExtras(ctx context.Context) (keys []string, err error) {
 			return nil, fmt.Errorf("the target cannot be listed: %w", err)
 		}
 		for more && source.Key < o.Key {
-			source, err, more = next()
-			if err := (omissions{}).merge(err); err != nil { // The copy reports omitted files.
+			if err := advance(); err != nil {
 				return nil, err
 			}
 		}
@@ -40,8 +46,13 @@ func (c *copyJob) findExtras(ctx context.Context) (keys []string, err error) {
 	if len(keys) == 0 {
 		return nil, nil
 	}
+	for more && listed < int64(len(keys)) {
+		if err := advance(); err != nil {
+			return nil, err
+		}
+	}
 	if err = c.checkSource(ctx, lookalikes); err == nil && !c.opts.DeleteMost {
-		err = c.origin.checkDeletion(int64(len(keys)), kept)
+		err = c.origin.checkDeletion(int64(len(keys)), kept, listed)
 	}
 	if err != nil {
 		return nil, err

@@ -200,3 +200,20 @@ func TestCopyDeletesManyFilesOfAKnownSource(t *testing.T) {
 		require.Equal(t, contents(t, from), contents(t, to))
 	}
 }
+
+func TestCopyFollowsAKnownSourceWhoseFilesRotate(t *testing.T) {
+	for _, prefix := range []string{"", "exports/"} {
+		ctx, from, to := t.Context(), dir(t, t.TempDir()), memstore.Open()
+		var old []string
+		for _, day := range []string{"monday", "tuesday", "friday"} { // after and before the old keys
+			for _, key := range old {
+				require.NoError(t, from.Delete(ctx, key))
+			}
+			old = numbered("exports/"+day, 10)
+			writeAll(t, from, old...)
+			_, err := filestore.Copy(ctx, from, to, &filestore.CopyOptions{Delete: true, Prefix: prefix})
+			require.NoError(t, err)
+			require.Equal(t, contents(t, from), contents(t, to))
+		}
+	}
+}

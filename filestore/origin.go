@@ -52,13 +52,14 @@ func (o origin) record(ctx context.Context, to *Store, prefix string) {
 }
 
 // checkDeletion returns errWrongSource if the target would lose too much; see CopyOptions.Delete.
-func (o origin) checkDeletion(deleted, kept int64) error {
+// listed is the number of the source's objects, or at least deleted.
+func (o origin) checkDeletion(deleted, kept, listed int64) error {
 	var tooMany bool
 	switch o.recorded {
 	case "":
 		tooMany = deleted >= fewExtras && deleted > 3*kept
 	case o.id: // A folder inside it may still be unmounted.
-		tooMany = deleted >= fewExtras && deleted > 9*kept
+		tooMany = deleted >= fewExtras && deleted > 9*listed
 	default:
 		tooMany = deleted >= kept
 	}

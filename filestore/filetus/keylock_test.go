@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -150,5 +151,24 @@ func TestManyUploadsToOneKeyEndOnASlowStore(t *testing.T) {
 			wg.Go(func() { assert.Equal(t, 204, node.patch(node.create(10), 0, text)) })
 		}
 		wg.Wait()
+	})
+}
+
+func TestFailingUploadDoesNotBlockItsKey(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		defer time.Sleep(time.Minute)
+		s := memstore.Open()
+		bad, faults := filestoretest.NewFaults(s)
+		faults.Before(func(_ context.Context, op, key string) error {
+			if key == "file" && strings.EqualFold(op, "put") {
+				return errDown
+			}
+			return nil
+		})
+		a, b := deciding(t, bad, nil), deciding(t, s, nil)
+		require.Equal(t, 503, a.patch(a.create(10), 0, text))
+		began := time.Now()
+		require.Equal(t, 204, b.patch(b.create(10), 0, text))
+		require.Less(t, time.Since(began), 5*time.Second)
 	})
 }

@@ -90,8 +90,8 @@ type Config struct {
 	// clients reconnect instead.
 	//
 	// If the credentials expire while a refresh waits for another callback, the connection stays
-	// open, and the messages of its topics wait for the result. The context ends at the expiry, but
-	// lasts at least 10 s.
+	// open for up to five minutes, and the messages of its topics wait for the result. The context
+	// ends at the expiry, but lasts at least 10 s.
 	Refresh func(ctx context.Context, id Identity, token string) (Identity, error)
 	// Authorize decides whether a client may subscribe to a topic or read its retained messages.
 	// ErrForbidden is final. After any other error the client retries a subscription with backoff.

@@ -6,7 +6,12 @@ import "time"
 // still be waiting for a slow callback. The connection then lapses instead: it stays open, and gets
 // nothing from its topics until the refresh has shown whether the new credentials are valid.
 
+// maxLapse bounds that wait, because a request may never return, and the token is still unchecked.
+const maxLapse = 5 * time.Minute
+
 func (id Identity) expired() bool { return !id.Expires.IsZero() && !time.Now().Before(id.Expires) }
+
+func (c *Config) refreshes() bool { return c.Refresh != nil || c.AuthenticateFrame != nil }
 
 // expireAt replaces the time at which the credentials expire. The zero time means never.
 func (c *Conn) expireAt(t time.Time) {
@@ -25,8 +30,11 @@ func (c *Conn) expire(t time.Time) {
 	c.hub.delivery.withLock(func() {
 		switch {
 		case !c.Identity().Expires.Equal(t): // A refresh came first.
-		case c.refreshes.Load() > 0:
+		case c.refreshes.Load() > 0 && !c.lapsed && !c.unregistered && c.hub.cfg.refreshes():
 			c.lapsed = true
+			c.mu.Lock()
+			defer c.mu.Unlock()
+			c.expiry = time.AfterFunc(maxLapse, func() { c.expire(t) })
 		default:
 			c.sock.Close(closeExpired, refusedExpired.cause)
 		}

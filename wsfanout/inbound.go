@@ -55,7 +55,11 @@ func (c *Conn) handleFrame(ctx context.Context, b []byte, text bool) {
 		next.publish = true
 	}
 	next.run = func(ctx context.Context) {
-		if c.applyRateLimits(ctx, size, false) {
+		switch {
+		case !c.applyRateLimits(ctx, size, false):
+		case c.Identity().expired(): // A refresh keeps the connection open, but has not overtaken this frame.
+			c.sock.Close(closeExpired, refusedExpired.cause)
+		default:
 			c.runFrame(ctx, f)
 			c.waitForHooks(ctx)
 			c.waitForDrain(ctx)

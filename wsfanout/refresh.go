@@ -22,7 +22,7 @@ func millisUntil(t time.Time) int64 {
 
 func (c *Conn) onRefresh(ctx context.Context, f *frame.Client) {
 	done := frame.Server{Type: frame.Done, Ref: f.Ref}
-	if cfg := &c.hub.cfg; cfg.Refresh == nil && cfg.AuthenticateFrame == nil {
+	if !c.hub.cfg.refreshes() {
 		done.Code, done.Error = frame.Unsupported, "the server cannot refresh credentials"
 	} else if err := c.refresh(ctx, f.Token); err != nil {
 		c.logFailure("credentials not refreshed", err)

@@ -2,6 +2,7 @@ package wsfanout_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"sync/atomic"
 	"testing"
@@ -19,7 +20,7 @@ import (
 type watchedBroker struct {
 	*wsfanouttest.Broker
 	lasts, wholeReads atomic.Int32
-	tooLong           atomic.Bool
+	tooLong, refuses  atomic.Bool
 }
 
 func (b *watchedBroker) Last(ctx context.Context, topic string) (wsfanout.Log, error) {
@@ -30,7 +31,10 @@ func (b *watchedBroker) Last(ctx context.Context, topic string) (wsfanout.Log, e
 func (b *watchedBroker) Read(ctx context.Context, topic string, after uint64) (wsfanout.Log, error) {
 	if after == 0 {
 		if b.wholeReads.Add(1); b.tooLong.Load() {
-			return wsfanout.Log{}, context.DeadlineExceeded
+			<-ctx.Done()
+			return wsfanout.Log{}, ctx.Err()
+		} else if b.refuses.Load() {
+			return wsfanout.Log{}, errors.New("no consumer can be created")
 		}
 	}
 	return b.Broker.Read(ctx, topic, after)
@@ -162,5 +166,51 @@ func TestBrokerLogIsReadOnlyWhenNeeded(t *testing.T) {
 		b.Forget(4) // fewer than the hub has cached
 		history(wsfanout.HistoryOptions{}, 6, 5)
 		require.True(t, history(wsfanout.HistoryOptions{After: first}, 6, 5).Gap)
+	})
+}
+
+// A hub that has just started, or whose topic was quiet, has cached only the last message.
+func TestLogThatIsTooLongToReadGivesAGap(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s, _, b := hubWithBroker(t, wsfanout.Config{})
+		first := fillRoom(t, s, "room", 12, 150<<10)
+		time.Sleep(6 * time.Minute)
+		b.wholeReads.Store(0)
+		b.tooLong.Store(true)
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		page, err := s.hub.History(ctx, "room", &wsfanout.HistoryOptions{After: first})
+		require.EqualValues(t, 3, b.wholeReads.Load())
+		require.NoError(t, err)
+		require.True(t, page.Gap)
+	})
+}
+
+func TestBriefFailureOfWholeReadsGivesNoGap(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s, _, b := hubWithBroker(t, wsfanout.Config{})
+		first := fillRoom(t, s, "room", 12, 150<<10)
+		b.refuses.Store(true)
+		time.AfterFunc(3*time.Second, func() { b.refuses.Store(false) })
+		page, err := s.hub.History(t.Context(), "room", &wsfanout.HistoryOptions{After: first})
+		require.NoError(t, err)
+		require.False(t, page.Gap)
+	})
+}
+
+// A client takes only a few messages at a time, and must not cause a read for each part.
+func TestLogThatExceedsTheMemoryIsReadOnce(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		const n = 60
+		s, _, b := hubWithBroker(t, wsfanout.Config{MaxMemory: 4 << 20})
+		first := fillRoom(t, s, "room", n, 60<<10)
+		b.wholeReads.Store(0)
+		sub := subscribeHere(t, s, first.Cursor())
+		for at := first; at.Offset < n; {
+			e := nextEvent(t, sub)
+			require.True(t, e.Gap != "" || e.Position.Offset == at.Offset+1)
+			at = e.Position
+		}
+		require.EqualValues(t, 1, b.wholeReads.Load())
 	})
 }

@@ -56,8 +56,8 @@ func (h *Hub) Position(ctx context.Context, topic string) (Position, error) {
 // History returns retained messages of a topic, from any node. opts may be nil. The result is as
 // current as that of Position. TopicOptions and Config.MaxMemory decide what is retained;
 // ephemeral messages never are. With a Broker, its limits decide instead, and a call for messages
-// that this node has not cached reads the topic's whole log. Without one, only the returned messages
-// travel between nodes.
+// that this node has not cached reads the topic's whole log, and returns at most 1 MiB or half of the
+// free memory, whichever is more. Without one, only the returned messages travel between nodes.
 //
 // History does not call Authorize or FillGap, and ignores ExceptUsers and ExceptConns. While the
 // topic has no leader, it waits until ctx ends.

@@ -14,23 +14,29 @@ const (
 	// maxBackfillTries is how often a large log is requested within that time. It may be too long
 	// to read before the timeout, and each try delays the topic's live entries.
 	maxBackfillTries = 3
+	// backfillTryInterval is the time within which tries count as one, so that a brief failure of
+	// the broker causes no gap.
+	backfillTryInterval = 5 * time.Second
 )
 
 // A backfill is a read of the whole log, for clients that start before the ring. The ring is only a
-// cache, so such a client gets a gap only if the broker lacks the records too.
+// cache, so such a client gets a gap only if the broker lacks the records too, or has too many.
 type backfill struct {
 	discarded uint64        // the broker has no record up to this offset
 	lastRead  uint64        // the value of topic.readsStarted for the last successful backfill
 	serving   bool          // the ring is not trimmed until the waiting clients have their Answer
 	room      int           // bytes that the ring may hold above Config.RingBytes
 	tries     int           // backfills without a result, while other reads succeeded
+	nextTry   time.Duration // when tries may grow again
 	until     time.Duration // when room and tries are reset
 }
 
 // needsBackfill reports whether the broker may have records for a client that the ring lacks.
 func (t *topic) needsBackfill(c *client) bool {
 	b, pos := &t.older, c.cursor.Pos
-	if b.tries >= maxBackfillTries && t.bytes > t.shard.cfg.RingBytes/2 {
+	// The ring may hold only the last record, so the size of the log is estimated.
+	size := uint64(t.bytes/max(1, len(t.records))) * (t.last().Offset - b.discarded)
+	if b.tries >= maxBackfillTries && size > uint64(t.shard.cfg.RingBytes/2) {
 		return false
 	}
 	return t.base.Offset > b.discarded && c.firstRead > b.lastRead &&
@@ -40,17 +46,28 @@ func (t *topic) needsBackfill(c *client) bool {
 // backfill requests the whole log. No read may be in flight.
 func (t *topic) backfill() {
 	b := &t.older
-	if b.until = t.shard.now + backfillTTL; t.lastGoodRead == t.readsStarted {
-		b.tries++
+	if b.until = t.shard.now + backfillTTL; t.lastGoodRead == t.readsStarted && t.shard.now >= b.nextTry {
+		b.tries, b.nextTry = b.tries+1, t.shard.now+backfillTryInterval
 	}
 	t.startRead(Request{Kind: Read, Topic: t.name}, func(l *Log) {
-		b.tries = 0
+		b.tries, b.nextTry = 0, 0
 		if l.ID == t.storeID {
 			b.serving, b.lastRead = true, t.readsStarted
 			t.prepend(l.Entries)
 		}
 		t.applyLog(l)
+		// A client takes only a few records at a time. If it began before those that the ring can
+		// keep, it would need another read for each part.
+		if limit := max(t.freeBytes()/2, t.shard.cfg.RingBytes); t.bytes > limit {
+			b.tries = maxBackfillTries
+			t.trim(func() bool { return t.bytes > limit })
+		}
 	})
+}
+
+// freeBytes returns the memory that other topics leave.
+func (t *topic) freeBytes() int {
+	return max(0, t.shard.cfg.NodeBytes-(int(t.shard.node.bytes.Load())-t.bytes))
 }
 
 // prepend extends the ring backward with the entries that lead up to it without a hole.
@@ -83,7 +100,7 @@ func (t *topic) prepend(entries []Entry) {
 // half of the memory that other topics leave.
 func (t *topic) endBackfill() {
 	if s := t.shard; t.older.serving {
-		free := max(0, s.cfg.NodeBytes-(int(s.node.bytes.Load())-t.bytes))
+		free := t.freeBytes()
 		keep := min(t.bytes, free/2)
 		t.older.serving, t.older.room = false, keep
 		t.trim(func() bool { return t.bytes > max(keep, min(free, s.cfg.RingBytes)) })

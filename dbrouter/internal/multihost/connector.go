@@ -46,13 +46,16 @@ func (c *Connector) Connect(ctx context.Context) (driver.Conn, error) {
 	var refusal error
 	for {
 		dsn, changed := c.survey.responsive()
+		if wrongPassword(refusal) { // pgx takes the password of all hosts from the first one's line in .pgpass.
+			dsn = ""
+		}
 		if !dialed[dsn] {
 			dialed[dsn], pending[dsn] = true, true
 			c.survey.dials.Go(func() { c.dial(dials, dsn, results) })
 		}
 		select {
 		case r := <-results:
-			if delete(pending, r.dsn); r.err == nil || len(pending) == 0 {
+			if delete(pending, r.dsn); r.err == nil || len(pending) == 0 && (dialed[""] || !wrongPassword(r.err)) {
 				return r.conn, r.err
 			}
 			refusal = r.err
@@ -66,6 +69,11 @@ func (c *Connector) Connect(ctx context.Context) (driver.Conn, error) {
 			return nil, ctx.Err()
 		}
 	}
+}
+
+func wrongPassword(err error) bool {
+	var e interface{ SQLState() string }
+	return errors.As(err, &e) && e.SQLState() == "28P01"
 }
 
 // dial connects to a part of the list, or to all of it if dsn is empty. It closes the connection if

@@ -20,6 +20,11 @@ const forever = 1000 * time.Hour
 
 var errRefused = errors.New("refused")
 
+type serverError string
+
+func (e serverError) Error() string    { return "SQLSTATE " + string(e) }
+func (e serverError) SQLState() string { return string(e) }
+
 // A network stands for a driver that tries hosts in turn and ignores contexts, as lib/pq does.
 type network struct {
 	end chan struct{}
@@ -58,7 +63,14 @@ func (c connector) Connect(context.Context) (driver.Conn, error) {
 	if strings.Contains(c.dsn, "connect_timeout") {
 		timeout = 10 * time.Second
 	}
-	for _, host := range datasource.Hosts(c.dsn) {
+	if strings.Contains(c.dsn, "connect_timeout=2") {
+		timeout = 2 * time.Second
+	}
+	hosts := datasource.Hosts(c.dsn)
+	if strings.Contains(c.dsn, "passfile") && hosts[0] != "a" { // The file has an entry only for a.
+		return nil, serverError("28P01")
+	}
+	for _, host := range hosts {
 		var login time.Duration
 		if c.with(func() { login = c.logins[host] }); login == 0 {
 			continue
@@ -152,7 +164,7 @@ func TestShortDialsGetThroughAfterAllHostsWereSilent(t *testing.T) {
 
 func TestSlowHostKeepsItsTurn(t *testing.T) {
 	for dsn, logins := range map[string]map[string]time.Duration{
-		"host=a,b": {"a": 2500 * time.Millisecond, "b": fast},
+		"host=a,b": {"a": 8 * time.Second, "b": fast},
 		withRole:   {"a": 4 * time.Second},
 	} {
 		simulate(t, dsn, logins, func(_ *network, dial func(time.Duration) string) {
@@ -162,4 +174,14 @@ func TestSlowHostKeepsItsTurn(t *testing.T) {
 			}
 		})
 	}
+}
+
+// pgx looks up the first host in .pgpass, and gives that password to all.
+func TestPasswordOfASilentFirstHostStillWorks(t *testing.T) {
+	logins := map[string]time.Duration{"a": forever, "b": fast}
+	simulate(t, withRole+" connect_timeout=2 passfile=p", logins, func(_ *network, dial func(time.Duration) string) {
+		for range 5 {
+			require.Equal(t, "b", dial(10*time.Second))
+		}
+	})
 }

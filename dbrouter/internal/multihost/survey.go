@@ -26,10 +26,11 @@ const (
 	slowDial = 200 * time.Millisecond
 	// surveyInterval is the least time between two surveys of a host.
 	surveyInterval = time.Second
-	// A host is silent if its login takes this much longer than twice its last one. A list without
-	// a required role gets more time, since its next host may be a standby instead of the master.
-	silenceWithRole    = time.Second
-	silenceWithoutRole = 3 * time.Second
+	// A host is silent if its login takes this much longer than twice its last one.
+	silenceWithRole = time.Second
+	// In a list without a required role, the next host may be a standby or another master. So a host
+	// keeps its turn for nearly as long as a dial may take.
+	silenceWithoutRole = sqlconn.DialTimeout - time.Second
 )
 
 // A Survey knows which hosts of a list are silent. It is safe for concurrent use.
@@ -96,9 +97,8 @@ func (s *Survey) start(all bool) {
 		h.dialing, h.began = true, time.Now()
 		silence := silenceWithoutRole
 		if s.list.RequiresRole() {
-			silence = silenceWithRole
+			silence = min(silenceWithRole+2*h.login, sqlconn.DialTimeout/2)
 		}
-		silence = min(silence+2*h.login, sqlconn.DialTimeout/2)
 		s.dials.Go(func() { s.dial(i, silence) })
 	}
 }

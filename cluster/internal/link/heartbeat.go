@@ -56,7 +56,9 @@ func (c *conn) beatLocked(force bool) bool {
 		c.late = true
 		p.wakeDialer()
 	}
-	if c.silent >= silentBeats || c.unanswered >= unansweredBeats {
+	// A response can wait behind data in a table whose writes are slowed down. The table ends a
+	// connection by itself if the peer stops reading.
+	if c.silent >= silentBeats || c.unanswered >= unansweredBeats && c.via != ViaDatabase {
 		p.setUpLocked(false)
 	}
 	if c.silent >= silentBeats {

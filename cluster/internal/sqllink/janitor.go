@@ -112,9 +112,10 @@ func (j *janitor) measure(ctx context.Context, vacuum bool) (int64, error) {
 	return abandonable(ctx, janitorTimeout, t.size)
 }
 
-// usedBytes measures the table and its TOAST table on PostgreSQL. Their files never shrink, so it
-// leaves out the pages that the last vacuum found all-visible, which are as good as empty.
-const usedBytes = `SELECT sum(greatest(0, pg_relation_size(c.oid) - c.relallvisible*current_setting('block_size')::bigint))::bigint
+// usedBytes measures the table and its TOAST table on PostgreSQL, whose files never shrink. It counts
+// the pages that the last vacuum could not make all-visible; the others are as good as empty. Rows
+// that merely wait for a vacuum do not count, since the user may have to leave that to autovacuum.
+const usedBytes = `SELECT sum(greatest(0, c.relpages-c.relallvisible))*current_setting('block_size')::bigint
 	FROM pg_class t JOIN pg_class c ON c.oid IN (t.oid, t.reltoastrelid) WHERE t.oid='nines_links'::regclass`
 
 // size returns the bytes that the table occupies. On SQLite, deleted rows stay in the write-ahead

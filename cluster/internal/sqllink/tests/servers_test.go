@@ -192,6 +192,25 @@ func TestOldSnapshotSlowsTheWriterDown(t *testing.T) {
 	concurrently(t, tests)
 }
 
+// A full frame takes 2 s at the reduced rate. It must arrive, and not block the messages behind it.
+func TestLargeMessagePassesASlowedLink(t *testing.T) {
+	driver, dsn := lab.SQLite(t)
+	db := open(t, driver, dsn)
+	_, a, b := startPair(t, db, cluster.SQLLinks{DB: db, MaxTableBytes: 1 << 20})
+	tx, err := db.BeginTx(t.Context(), &sql.TxOptions{ReadOnly: true})
+	require.NoError(t, err)
+	defer tx.Rollback()
+	require.NoError(t, tx.QueryRow(`SELECT count(*) FROM nines_links`).Scan(new(int)))
+	timing.Eventually(t, func() bool {
+		requireEcho(t, a, b, 16<<10)
+		return strings.Contains(a.finding(), "MaxTableBytes")
+	})
+	large := make([]byte, 128<<10)
+	rand.Read(large)
+	require.NoError(t, a.TryPost(b.ID(), "echo", large))
+	requireEcho(t, a, b, 10)
+}
+
 func testExhaustedPool(t *testing.T) {
 	driver, dsn := lab.Database(t)
 	db := open(t, driver, dsn)
@@ -217,13 +236,17 @@ func testLeastRights(t *testing.T) {
 	t.Cleanup(func() { _, _ = owner.Exec(`DROP OWNED BY ` + role + `; DROP ROLE ` + role) })
 	db := open(t, "pgx", dsn+" role="+role)
 	db.SetMaxOpenConns(1)
-	g := newGroup(t, cluster.SQLLinks{DB: db, Only: true, MaxTableBytes: 4 << 20})
+	g := newGroup(t, cluster.SQLLinks{DB: db, Only: true, MaxTableBytes: 1 << 20})
 	a, b := g.add("a", patient), g.add("b", patient)
 	timing.Eventually(t, func() bool { return strings.Contains(a.finding(), "permission denied") })
 	require.NoError(t, migrate.Apply(t.Context(), owner, "cluster_links", cluster.SQLLinksMigrations()))
 	g.await(true, a, b)
-	requireEcho(t, a, b, 1<<20)
-	require.Empty(t, a.finding(), "a role that may not vacuum leaves that to the server")
+	_, err = owner.Exec(`ALTER TABLE nines_links SET (autovacuum_enabled=false, toast.autovacuum_enabled=false)`)
+	require.NoError(t, err)
+	for range 4 {
+		requireEcho(t, a, b, 1<<20)
+		require.NotContains(t, a.finding(), "MaxTableBytes", "rows that wait for autovacuum do not count")
+	}
 }
 
 // testFailover promotes a standby, on which the table is empty. One node uses the router's master,

@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -131,8 +132,15 @@ func TestConsoleTriesRightsAndReplicas(t *testing.T) {
 	timing.Eventually(t, inUse)
 	operator.saves("SqlSettings.DataSourceReplicas", []string{as("other", 1)})
 
-	// What is down blocks only a change that needs it.
+	// No server starts while a replica accepts writes beside the master.
 	exec("GRANT INSERT ON ALL TABLES IN SCHEMA public TO other")
+	pg.Promote(1)
+	timing.Eventually(t, func() bool { // A replica that is slow to respond is left out.
+		_, response := operator.edit(masterSetting, strconv.Quote(as("other", 0)), false)
+		return strings.Contains(response, "make all but one read only")
+	})
+
+	// What is down blocks only a change that needs it.
 	pg.Kill(1)
 	operator.saves(masterSetting, as("other", 0))
 	operator.saves("SqlSettings.DataSourceReplicas", []string{})

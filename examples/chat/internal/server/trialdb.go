@@ -37,17 +37,16 @@ func (t trial) databases(ctx context.Context) error {
 		}
 	}
 	cfg := next.RouterConfig(slog.New(slog.DiscardHandler))
-	cfg.FollowMaster = cfg.FollowMaster && !newMaster // A replica must not stand in for a mistake.
+	if newMaster {
+		if err := t.tryMaster(ctx, cfg); err != nil {
+			return err
+		}
+	}
 	db, err := dbrouter.Open(ctx, cfg)
 	if err != nil {
 		return &databaseError{err}
 	}
-	defer db.Close()
-	if newMaster {
-		if err := t.examineMaster(ctx, db); err != nil {
-			return t.unusable("DataSource", next.DataSource, err)
-		}
-	}
+	db.Close()
 	known := slices.Concat(old.DataSourceReplicas, old.DataSourceSearchReplicas)
 	for setting, sources := range map[string][]string{
 		"DataSourceReplicas": next.DataSourceReplicas, "DataSourceSearchReplicas": next.DataSourceSearchReplicas,
@@ -60,6 +59,20 @@ func (t trial) databases(ctx context.Context) error {
 				return t.unusable(fmt.Sprintf("%s[%d]", setting, i), source, err)
 			}
 		}
+	}
+	return nil
+}
+
+// tryMaster examines DataSource without the replicas, which must not stand in for a mistake.
+func (t trial) tryMaster(ctx context.Context, cfg dbrouter.Config) error {
+	cfg.FollowMaster, cfg.DataSourceReplicas, cfg.DataSourceSearchReplicas = false, nil, nil
+	db, err := dbrouter.Open(ctx, cfg)
+	if err != nil {
+		return &databaseError{err}
+	}
+	defer db.Close()
+	if err := t.examineMaster(ctx, db); err != nil {
+		return t.unusable("DataSource", cfg.DataSource, err)
 	}
 	return nil
 }

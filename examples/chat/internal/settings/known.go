@@ -7,6 +7,7 @@ import (
 	"reflect"
 	"slices"
 	"strings"
+	"sync"
 
 	"github.com/nines-go/nines/cluster/config"
 	"github.com/nines-go/nines/internal/nearest"
@@ -117,24 +118,27 @@ func errWrongType(name string) error {
 // isSetting reports whether an accepted name or variable is a setting of Config. It was then
 // accepted because its value has the wrong type.
 func isSetting(name string) bool {
-	variable := variableOf(strings.TrimPrefix(name, envPrefix))
-	for section := range reflect.TypeFor[Config]().Fields() {
-		for setting := range section.Type.Fields() {
-			if variable == variableOf(section.Name+"."+setting.Name) {
-				return true
-			}
-		}
-	}
-	return false
+	return settingVariables()[variableOf(strings.TrimPrefix(name, envPrefix))]
 }
 
+var settingVariables = sync.OnceValue(func() map[string]bool {
+	variables := map[string]bool{}
+	for section := range reflect.TypeFor[Config]().Fields() {
+		for setting := range section.Type.Fields() {
+			variables[variableOf(section.Name+"."+setting.Name)] = true
+		}
+	}
+	return variables
+})
+
 // ignored picks those of the accepted names that are settings.
-func ignored(accepted []string) []string {
-	return slices.DeleteFunc(accepted, func(name string) bool {
-		rest, ok := strings.CutPrefix(name, envPrefix)
-		section, _, _ := strings.Cut(rest, "_")
-		return ok && !isSection(section)
-	})
+func ignored(accepted []string) []string { return slices.DeleteFunc(accepted, lacksSection) }
+
+// lacksSection reports whether name is a variable that has the server's prefix but no section.
+func lacksSection(name string) bool {
+	rest, ok := strings.CutPrefix(name, envPrefix)
+	section, _, _ := strings.Cut(rest, "_")
+	return ok && !isSection(section)
 }
 
 // resemblesSetting reports whether a variable, without its prefix, is a setting whose section is
@@ -154,10 +158,9 @@ func resemblesSetting(variable string) bool {
 	return false
 }
 
-// unusedVariables returns the variables that have the server's prefix but no section.
+// unusedVariables returns the accepted variables that lack a section.
 func unusedVariables(settings *config.Store[Config]) []string {
-	withSection := ignored(settings.Accepted())
-	return slices.DeleteFunc(settings.Accepted(), func(name string) bool { return slices.Contains(withSection, name) })
+	return slices.DeleteFunc(settings.Accepted(), func(name string) bool { return !lacksSection(name) })
 }
 
 // LogIgnored logs the accepted settings and variables that have no effect.

@@ -1,7 +1,9 @@
 package settings_test
 
 import (
+	"fmt"
 	"log/slog"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -73,5 +75,29 @@ func TestWrongTypesOfOnceIgnoredSettings(t *testing.T) {
 	} {
 		_, _, err := open(write(t, `{"LdapSettings": {`+members+`}}`), anyDatabase)
 		require.ErrorContains(t, err, refused)
+	}
+}
+
+// Allocations stand for the work, whose duration depends on the machine's load.
+func TestManyUnknownKeysAreCheap(t *testing.T) {
+	const keys = 2000
+	var members strings.Builder
+	for i := range keys {
+		fmt.Fprintf(&members, `, "k%d": 0`, i)
+	}
+	log := slog.New(slog.DiscardHandler)
+	for _, on := range []bool{true, false} {
+		src := settings.Source{Env: []string{anyDatabase}, Path: write(t, fmt.Sprintf(
+			`{"LdapSettings": {"Enable": %t, "LdapServer": "localhost", "BaseDN": "dc=a"%s}}`, on, &members))}
+		allocations := testing.AllocsPerRun(1, func() {
+			store, err := src.Open(log)
+			if on {
+				require.ErrorContains(t, err, "k1999 is not known")
+				return
+			}
+			require.NoError(t, err)
+			settings.LogIgnored(log, store)
+		})
+		require.Less(t, allocations/keys, 100.0, "Enable: %t", on)
 	}
 }

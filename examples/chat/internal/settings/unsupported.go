@@ -84,6 +84,9 @@ func atMost(highest float64) func(string) bool {
 	}
 }
 
+// maxSuggestions bounds the unknown names for which a similar one is looked up, which is slow.
+const maxSuggestions = 100
+
 // validateIgnored reports every ignored setting whose value is unsafe to ignore.
 func (c *Config) validateIgnored(accepted map[string]json.RawMessage) error {
 	values := readIgnored(accepted)
@@ -103,15 +106,18 @@ func (c *Config) validateIgnored(accepted map[string]json.RawMessage) error {
 	if c.LdapSettings.Enable {
 		check("LdapSettings.GuestFilter", isEmpty, "every user can read every public room")
 		check("LdapSettings.MaximumLoginAttempts", noLimitBelow(MaxFailedSignIns), neverLocked)
+		var keys []string
+		for f := range reflect.TypeFor[LdapSettings]().Fields() {
+			keys = append(keys, f.Name)
+		}
 		// A misspelled UserFilter or ConnectionSecurity would remove a protection.
 		for _, name := range slices.Sorted(maps.Keys(accepted)) {
 			key, ok := strings.CutPrefix(variableOf(strings.TrimPrefix(name, envPrefix)), variableOf("LdapSettings."))
 			if ok && isSetting(name) {
 				errs = append(errs, errWrongType(name))
 			} else if ok && !known(ignoredLDAPKeys, key) {
-				var keys []string
-				for f := range reflect.TypeFor[LdapSettings]().Fields() {
-					keys = append(keys, f.Name)
+				if len(errs) >= maxSuggestions {
+					keys = nil
 				}
 				errs = append(errs, fmt.Errorf("setting %s is not known: %s", name, nearest.Remedy(key, keys)))
 			}

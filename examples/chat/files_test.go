@@ -4,6 +4,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -140,4 +141,14 @@ func TestFilesCopyDeletesOnlyWhenAsked(t *testing.T) {
 	require.Zero(t, code, stderr)
 	require.Contains(t, stdout, "1 files deleted")
 	require.NoFileExists(t, filepath.Join(to, "deleted"))
+
+	for i := range 30 {
+		require.NoError(t, os.WriteFile(filepath.Join(to, strconv.Itoa(i)), nil, 0o600))
+	}
+	code, _, stderr = run(t, nil, "files", "copy", "-delete", from, to)
+	require.Equal(t, 1, code)
+	require.Contains(t, stderr, "add -delete-most")
+	code, stdout, stderr = run(t, nil, "files", "copy", "-delete", "-delete-most", from, to)
+	require.Zero(t, code, stderr)
+	require.Contains(t, stdout, "30 files deleted")
 }

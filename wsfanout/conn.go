@@ -323,7 +323,15 @@ func (c *Conn) sendAway(code int, reason string) {
 }
 
 // paused reports whether delivery from the connection's topics is suspended.
-func (c *Conn) paused() bool { return c.held || c.lapsed }
+func (c *Conn) paused() bool {
+	return c.held || c.lapsed || c.pausesWithNode() && c.hub.admission.suspended.Load()
+}
+
+// pausesWithNode reports whether the connection stays on a node that is not serving, where a broker
+// would still bring it messages but the revocation of its user would not arrive.
+func (c *Conn) pausesWithNode() bool {
+	return c.stays && c.identity.User != "" && c.hub.cfg.Broker != nil
+}
 
 // catchUpAfterPauseLocked resumes delivery, unless the connection is still paused.
 func (c *Conn) catchUpAfterPauseLocked() {

@@ -79,6 +79,13 @@ func (r *reauthorizer) pausedLocked() {
 	}
 }
 
+// servingLocked begins a round for the subscriptions that waited while this node was not serving.
+func (r *reauthorizer) servingLocked() {
+	if r.pausedLocked(); r.awaited == nil {
+		r.beginLocked() // There is no peer, so checkTimeout ends the wait.
+	}
+}
+
 func (r *reauthorizer) holdLocked() {
 	for c := range r.delivery.conns.all {
 		c.held = true

@@ -117,15 +117,20 @@ func (h *Hub) followServing() {
 	if suspend == h.admission.suspended.Load() {
 		return
 	}
+	held := false
 	h.delivery.withLock(func() {
-		if h.admission.suspended.Store(suspend); suspend {
-			for c := range h.delivery.conns.all {
-				if !c.stays {
-					c.sendAway(closeTryLater, reasonNotServing)
-				}
+		h.admission.suspended.Store(suspend)
+		for c := range h.delivery.conns.all {
+			if suspend && !c.stays {
+				c.sendAway(closeTryLater, reasonNotServing)
+			} else if !suspend && c.pausesWithNode() {
+				c.held, held = true, true
 			}
 		}
 	})
+	if held {
+		h.proto.input(h.proto.reauth.servingLocked)
+	}
 }
 
 // drain performs a graceful shutdown in three phases: it hands the partitions over, closes the

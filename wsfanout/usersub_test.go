@@ -2,8 +2,10 @@ package wsfanout_test
 
 import (
 	"context"
+	"fmt"
 	"net/http"
 	"net/http/httptest"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -187,6 +189,38 @@ func TestConnectionsEndWhileTheNodeIsNotServing(t *testing.T) {
 	timing.Eventually(t, func() bool { return s.hub.Check(t.Context()) == nil })
 	connectRaw(t, s.url("bob"))
 	subscribeAs(t, s, identityAnn, "")
+}
+
+// A broker still reaches a node that is cut off, but revocations do not.
+func TestSubscriptionOnACutOffNodeWaitsForRevocations(t *testing.T) {
+	t.Parallel()
+	network, broker := wsfanouttest.NewNetwork(), wsfanouttest.NewBroker()
+	t.Cleanup(network.Close)
+	a, b := network.Join("A"), network.Join("B")
+	node := &yieldingTransport{Transport: b}
+	serving := start(t, wsfanout.Config{Transport: a, Broker: broker})
+	s := start(t, wsfanout.Config{Transport: node, Broker: broker})
+	probe := bridge(t, s, wsfanout.Identity{User: "probe"})
+	require.NoError(t, serving.hub.Revoke(t.Context(), "probe", ""))
+	requireEnded(t, probe, true) // The hubs have met.
+	revoked, kept, server := bridge(t, s, identityAnn), bridge(t, s, wsfanout.Identity{User: "bot"}), subscribeHere(t, s, "")
+
+	network.Cut(a, b)
+	node.yields.Store(true)
+	node.changed <- struct{}{}
+	timing.Eventually(t, func() bool { return strings.Contains(fmt.Sprint(s.hub.Check(t.Context())), "not serving") })
+	late := bridge(t, s, wsfanout.Identity{User: "late"})
+	require.NoError(t, serving.hub.Revoke(t.Context(), "ann", ""))
+	publish(t, serving, "room", "secret")
+	require.Equal(t, "secret", nextEvent(t, server).ID)
+	require.LessOrEqual(t, s.hub.Stats().Delivered, uint64(1))
+
+	network.Heal(a, b)
+	node.yields.Store(false)
+	node.changed <- struct{}{}
+	require.Equal(t, "secret", nextEvent(t, kept).ID)
+	require.Equal(t, "secret", nextEvent(t, late).ID)
+	requireEnded(t, revoked, true)
 }
 
 func TestHubWithoutAuthenticateServesNoHTTP(t *testing.T) {

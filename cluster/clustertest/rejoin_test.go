@@ -179,7 +179,7 @@ func TestLossIsReportedInOrderOnBothEnds(t *testing.T) {
 	})
 }
 
-func TestCacheIsFlushedOnlyAfterASeparation(t *testing.T) {
+func TestCacheIsFlushedOnlyAfterASeparationOrACrash(t *testing.T) {
 	inCluster(t, 3, func(t *testing.T, g *group) {
 		c, err := cache.New(cache.Config[int]{
 			Node: g.nodes[0].Node, Name: "c", Load: func(context.Context, string) (int, error) { return 0, nil },
@@ -194,17 +194,18 @@ func TestCacheIsFlushedOnlyAfterASeparation(t *testing.T) {
 		expect(1, "the start")
 		require.NoError(t, g.nodes[1].Shutdown(t.Context()))
 		expect(1, "a leave")
-		for range 3 {
+		for i := range 3 {
 			m := g.add("looping", insecure)
-			expect(1, "a join")
+			expect(1+i, "a join")
 			g.net.Kill(m.host)
 			m.stop()
+			expect(2+i, "a crash")
 		}
 		g.net.Reset("h00")
-		expect(1, "a reset")
+		expect(4, "a reset")
 		reject(g.net, "h00")
 		time.Sleep(200 * time.Millisecond)
 		g.net.Heal()
-		expect(2, "a refuted death")
+		expect(5, "a refuted death")
 	})
 }

@@ -107,7 +107,6 @@ type copyJob struct {
 
 	collisions collisions
 	journal    journal
-	origin     origin
 
 	mu   sync.Mutex
 	errs []error
@@ -170,7 +169,6 @@ func (c *copyJob) work(ctx context.Context) error {
 	var extrasErr error // It prevents deletions, but not the copy.
 	listsBoth := !c.verify && c.opts.Keys == nil
 	if listsBoth {
-		c.origin = readOrigin(ctx, c.from, c.to, c.opts.Prefix)
 		if extras, extrasErr = c.findExtras(ctx); c.opts.DryRun {
 			extras = nil
 		}
@@ -208,8 +206,10 @@ func (c *copyJob) work(ctx context.Context) error {
 	if err := c.deleteExtras(ctx, extras); err != nil {
 		return err
 	}
-	if listsBoth && !c.opts.DryRun && (c.extra.Load() == 0 || c.opts.Delete && c.failed.Load() == 0) {
-		c.origin.record(ctx, c.to, c.opts.Prefix)
+	// A Copy that has changed nothing spends no request on the record.
+	complete := c.extra.Load() == 0 || c.opts.Delete && c.failed.Load() == 0
+	if listsBoth && !c.opts.DryRun && complete && c.copied.Load()+c.extra.Load() > 0 {
+		readOrigin(ctx, c.from, c.to, c.opts.Prefix).record(ctx, c.to, c.opts.Prefix)
 	}
 	return nil
 }

@@ -52,7 +52,7 @@ func (c *copyJob) findExtras(ctx context.Context) (keys []string, err error) {
 		}
 	}
 	if err = c.checkSource(ctx, lookalikes); err == nil && !c.opts.DeleteMost {
-		err = c.origin.checkDeletion(int64(len(keys)), kept, listed)
+		err = readOrigin(ctx, c.from, c.to, c.opts.Prefix).checkDeletion(int64(len(keys)), kept, listed)
 	}
 	if err != nil {
 		return nil, err

@@ -56,11 +56,8 @@ func (u *upload) withKeyLock(ctx context.Context, change string, fn func(context
 		free, err := l.try(ctx)
 		if free && time.Since(began) < lockLease/2 {
 			err = l.hold(ctx, began, fn)
-			// The ticket has to expire if a failed request may still take effect: any that removes a
-			// file, and one that was given up. An upload that keeps failing must not block its key.
-			_, response := errors.AsType[tusd.Error](err)
-			abandoned := errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded)
-			if err == nil || response || change == toPublish && !abandoned {
+			// After a failure of the store a write may still take effect, so the ticket has to expire.
+			if _, response := errors.AsType[tusd.Error](err); err == nil || response {
 				l.release(ctx)
 			}
 			return err

@@ -5,7 +5,7 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"strings"
+	"os"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -154,21 +154,39 @@ func TestManyUploadsToOneKeyEndOnASlowStore(t *testing.T) {
 	})
 }
 
-func TestFailingUploadDoesNotBlockItsKey(t *testing.T) {
+// latePut reports a timeout for the first write of the file, which takes effect 5 s later.
+type latePut struct {
+	filestore.Driver
+	used *atomic.Bool
+}
+
+func (d latePut) Put(ctx context.Context, key string, r io.Reader, opts *filestore.PutOptions) (filestore.Object, error) {
+	if key != "file" || d.used.Swap(true) {
+		return d.Driver.Put(ctx, key, r, opts)
+	}
+	content, err := io.ReadAll(r)
+	if err != nil {
+		return filestore.Object{}, err
+	}
+	o := *opts
+	time.AfterFunc(5*time.Second, func() { _, _ = d.Driver.Put(context.Background(), key, bytes.NewReader(content), &o) })
+	return filestore.Object{}, os.ErrDeadlineExceeded
+}
+
+func TestLateWriteOfARejectedUploadKeepsAnAcceptedFile(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		defer time.Sleep(time.Minute)
-		s := memstore.Open()
-		bad, faults := filestoretest.NewFaults(s)
-		faults.Before(func(_ context.Context, op, key string) error {
-			if key == "file" && strings.EqualFold(op, "put") {
-				return errDown
-			}
-			return nil
-		})
-		a, b := deciding(t, bad, nil), deciding(t, s, nil)
-		require.Equal(t, 503, a.patch(a.create(10), 0, text))
-		began := time.Now()
-		require.Equal(t, 204, b.patch(b.create(10), 0, text))
-		require.Less(t, time.Since(began), 5*time.Second)
+		s := filestore.Wrap(memstore.Open(), func(d filestore.Driver) filestore.Driver { return unconditional{d} })
+		late := filestore.Wrap(s, func(d filestore.Driver) filestore.Driver { return latePut{d, new(atomic.Bool)} })
+		a, b := deciding(t, late, errRejected), deciding(t, s, nil)
+		url := a.create(10)
+		require.Equal(t, 503, a.patch(url, 0, text))
+		require.Equal(t, 204, b.patch(b.create(10), 0, "9876543210"))
+		time.Sleep(10 * time.Second)
+		a.do("HEAD", url, nil)
+		a.patch(url, 10, "")
+		got, err := s.ReadFile(t.Context(), "file")
+		require.NoError(t, err)
+		require.Equal(t, "9876543210", string(got))
 	})
 }

@@ -206,9 +206,9 @@ func (c *copyJob) work(ctx context.Context) error {
 	if err := c.deleteExtras(ctx, extras); err != nil {
 		return err
 	}
-	// A Copy that has changed nothing spends no request on the record.
+	// Without Delete, a Copy that has changed nothing spends no request on the record.
 	complete := c.extra.Load() == 0 || c.opts.Delete && c.failed.Load() == 0
-	if listsBoth && !c.opts.DryRun && complete && c.copied.Load()+c.extra.Load() > 0 {
+	if listsBoth && !c.opts.DryRun && complete && (c.opts.Delete || c.copied.Load() > 0) {
 		readOrigin(ctx, c.from, c.to, c.opts.Prefix).record(ctx, c.to, c.opts.Prefix)
 	}
 	return nil

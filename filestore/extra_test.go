@@ -217,3 +217,18 @@ func TestCopyFollowsAKnownSourceWhoseFilesRotate(t *testing.T) {
 		}
 	}
 }
+
+func TestCopyWithDeleteRecordsAMovedSource(t *testing.T) {
+	ctx, old, moved, backup := t.Context(), dir(t, t.TempDir()), dir(t, t.TempDir()), memstore.Open()
+	opts, keys := &filestore.CopyOptions{Delete: true}, numbered("monday", 10)
+	writeAll(t, old, keys...)
+	for _, pair := range [][2]*filestore.Store{{old, backup}, {old, moved}, {moved, backup}} {
+		_, err := filestore.Copy(ctx, pair[0], pair[1], opts)
+		require.NoError(t, err)
+	}
+	for _, key := range keys[:5] {
+		require.NoError(t, moved.Delete(ctx, key))
+	}
+	_, err := filestore.Copy(ctx, moved, backup, opts)
+	require.NoError(t, err)
+}

@@ -64,7 +64,8 @@ func recipes(t *testing.T, db *sqlx.DB) (insert, trigger string) {
 		INSERT INTO nines_outbox (topic, data) VALUES ('orders', CONCAT('{"id":', NEW.id, '}'));`
 	switch db.DriverName() {
 	case "postgres":
-		insert, trigger = fromGuide(t, "-- PostgreSQL"), fromGuide(t, "CREATE FUNCTION")
+		insert, trigger = fromGuide(t, "-- PostgreSQL"), fromGuide(t, "CREATE OR REPLACE FUNCTION")
+		trigger += trigger // An upgrade installs it again.
 	case "sqlite":
 		trigger = `CREATE TRIGGER publish_order AFTER INSERT ON orders
 			BEGIN INSERT INTO nines_outbox (topic, data) VALUES ('orders', json_object('id', NEW.id)); END;`

@@ -2,6 +2,7 @@ package wsfanout
 
 import (
 	"context"
+	"time"
 
 	"github.com/nines-go/nines/wsfanout/internal/relay"
 )
@@ -10,8 +11,9 @@ import (
 // an idle one if there is any, and so needs neither a new stack nor a timer of its own.
 type appenders struct {
 	clock
-	tasks *taskGroup
-	idle  chan appendJob // unbuffered; idle goroutines receive from it
+	tasks   *taskGroup
+	timeout time.Duration
+	idle    chan appendJob // unbuffered; idle goroutines receive from it
 }
 
 // An appendJob is an append of a shard. The zero value ends the goroutine that receives it.
@@ -41,7 +43,7 @@ func (as *appenders) spawnLocked(j appendJob) {
 // job that it has received but not run.
 func (as *appenders) work(ctx context.Context, j appendJob) appendJob {
 	began := as.now()
-	timeout, cancel := context.WithTimeout(ctx, brokerTimeout)
+	timeout, cancel := context.WithTimeout(ctx, as.timeout)
 	defer cancel()
 	for {
 		j.shard.call(timeout, &j.request)

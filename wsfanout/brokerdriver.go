@@ -12,7 +12,6 @@ import (
 )
 
 const (
-	brokerTimeout            = 5 * time.Second
 	maxConcurrentBrokerReads = 64
 	brokerHeader             = 1 << 10 // bytes of an entry that are reserved for the hub's metadata
 )
@@ -23,14 +22,15 @@ const (
 type brokerDriver struct {
 	*relay.Node
 	clock
-	broker Broker
-	log    *slog.Logger
-	tasks  *taskGroup
-	locks  shardLocker
-	pace   func()        // slows the caller down while delivery lags
-	reads  chan struct{} // a semaphore for reads
-	sender brokerSender
-	shards [shardCount]brokerShard
+	broker  Broker
+	log     *slog.Logger
+	tasks   *taskGroup
+	locks   shardLocker
+	timeout time.Duration // for a request
+	pace    func()        // slows the caller down while delivery lags
+	reads   chan struct{} // a semaphore for reads
+	sender  brokerSender
+	shards  [shardCount]brokerShard
 
 	appenders appenders
 }
@@ -53,16 +53,16 @@ type brokerShard struct {
 }
 
 func newBrokerDriver(pr *protocol, id string) *brokerDriver {
-	b := pr.cfg.Broker
+	b, timeout := pr.cfg.Broker, pr.cfg.timeouts.broker
 	bd := &brokerDriver{
 		Node: relay.New(relay.Config{
 			ID: id, Copies: b.Copies(), NodeBytes: int(min(pr.cfg.MaxMemory, math.MaxInt)),
 			Shards: shardCount, ShardOf: pr.shardIndex, Withheld: mayBeWithheld,
 		}),
-		clock: pr.clock, broker: b, log: pr.log, tasks: &pr.tasks, locks: pr,
+		clock: pr.clock, broker: b, log: pr.log, tasks: &pr.tasks, locks: pr, timeout: timeout,
 		pace: pr.delivery.throttlePeer, reads: make(chan struct{}, maxConcurrentBrokerReads),
-		sender:    brokerSender{broker: b, log: pr.log, tasks: &pr.tasks},
-		appenders: appenders{clock: pr.clock, tasks: &pr.tasks, idle: make(chan appendJob)},
+		sender:    brokerSender{broker: b, log: pr.log, tasks: &pr.tasks, timeout: timeout},
+		appenders: appenders{clock: pr.clock, tasks: &pr.tasks, idle: make(chan appendJob), timeout: timeout},
 	}
 	for i := range bd.shards {
 		bd.shards[i] = brokerShard{Shard: bd.Shard(i), driver: bd, lock: &pr.mu[i], stops: map[string]func(){}}
@@ -136,7 +136,7 @@ func (bs *brokerShard) request(ctx context.Context, a relay.Request) {
 			return
 		}
 	}
-	ctx, cancel := context.WithTimeout(ctx, brokerTimeout)
+	ctx, cancel := context.WithTimeout(ctx, bs.driver.timeout)
 	defer cancel()
 	bs.call(ctx, &a)
 }

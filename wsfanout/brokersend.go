@@ -28,9 +28,10 @@ const (
 // a goroutine is ready share that goroutine and its timeout, and the broker's client can write them
 // together.
 type brokerSender struct {
-	broker Broker
-	log    *slog.Logger
-	tasks  *taskGroup
+	broker  Broker
+	log     *slog.Logger
+	tasks   *taskGroup
+	timeout time.Duration // for a batch
 
 	mu      sync.Mutex
 	running int        // the goroutines that call Send
@@ -86,7 +87,7 @@ func (s *brokerSender) send(ctx context.Context, batch *sendBatch) {
 		s.open = nil
 	}
 	s.mu.Unlock()
-	ctx, cancel := context.WithTimeout(ctx, brokerTimeout)
+	ctx, cancel := context.WithTimeout(ctx, s.timeout)
 	defer cancel()
 	s.sendAll(ctx, batch)
 	s.mu.Lock()

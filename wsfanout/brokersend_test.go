@@ -34,7 +34,7 @@ func TestBlockedSendsAreBounded(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			bubble.Test(t, func(t *testing.T) {
 				b := &blockedBroker{resume: make(chan struct{})}
-				s := &brokerSender{broker: b, log: slog.New(slog.DiscardHandler), tasks: &taskGroup{ctx: t.Context()}}
+				s := &brokerSender{broker: b, log: slog.New(slog.DiscardHandler), tasks: &taskGroup{ctx: t.Context()}, timeout: defaultTimeouts.broker}
 				for range messages {
 					if s.startLocked("room", nil); !burst {
 						synctest.Wait()

@@ -17,8 +17,6 @@ const (
 	defaultHistoryLimit = 100
 	// maxPageBytes bounds the data of a client's page. It is more than any one message.
 	maxPageBytes = 4 << 20
-	// historyTimeout bounds a client's wait for the topic's leader. It covers a failover.
-	historyTimeout = 10 * time.Second
 )
 
 var badLimit = fmt.Sprintf("the number of messages must be from 1 to %d", frame.MaxHistory)
@@ -102,7 +100,7 @@ func (c *Conn) readPage(ctx context.Context, f *frame.Client) (HistoryPage, []en
 	} else if f.Before != nil {
 		o.Before = Position{Epoch: f.Before.Epoch, Offset: f.Before.Offset}
 	}
-	limited, cancel := context.WithTimeout(ctx, historyTimeout)
+	limited, cancel := context.WithTimeout(ctx, c.hub.cfg.timeouts.query)
 	defer cancel()
 	page, envelopes, err := c.hub.readHistory(limited, f.Topic, o)
 	if err != nil {
@@ -170,7 +168,7 @@ func (c *Conn) findRecentStarts(ctx context.Context, all []wantedTopic, last map
 	if len(last) == 0 {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, historyTimeout)
+	ctx, cancel := context.WithTimeout(ctx, c.hub.cfg.timeouts.query)
 	defer cancel()
 	var wg sync.WaitGroup
 	defer wg.Wait()

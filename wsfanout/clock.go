@@ -17,8 +17,8 @@ type pauseDetector struct {
 }
 
 // observe records an input. It returns the length of the pause that the input ends, or 0.
-func (d *pauseDetector) observe(now time.Duration) (pause time.Duration) {
-	if d.started && now-d.lastInput > pauseThreshold {
+func (d *pauseDetector) observe(now, threshold time.Duration) (pause time.Duration) {
+	if d.started && now-d.lastInput > threshold {
 		pause, d.resumedAt = now-d.lastInput, now
 	}
 	d.lastInput, d.started = now, true

@@ -227,14 +227,10 @@ type Config struct {
 
 	loggedBadTopic *atomic.Bool // invalid results of Topic have been logged
 	setsConnLimits bool         // the program has set MaxConns or MaxPerUser
+	timeouts       timeouts
 }
 
 const (
-	// authTimeout bounds the first frame and AuthenticateFrame together.
-	authTimeout  = 5 * time.Second
-	drainTimeout = 10 * time.Second // for each phase of Shutdown
-	// A longer time between two inputs of the protocol counts as a pause of the process.
-	pauseThreshold     = 1500 * time.Millisecond
 	tickInterval       = 100 * time.Millisecond
 	minRetryAfter      = 3 // in seconds; a 503 asks for up to twice as much
 	highWater          = 256 << 10
@@ -319,6 +315,7 @@ func (c *Config) setDefaults() {
 			*p = n
 		}
 	}
+	c.timeouts = defaultTimeouts
 	c.loggedBadTopic = new(atomic.Bool)
 	c.setsConnLimits = c.MaxConns != 0 || c.MaxPerUser != 0
 	c.Subprotocols = append(slices.Clone(c.Subprotocols), frame.Subprotocol)

@@ -125,7 +125,7 @@ func (c *Conn) Subscribe(ctx context.Context, topics ...string) error {
 	opts := c.hub.cfg.optionsOfAll(topics)
 	var err error
 	var started []chan struct{}
-	d, timeout := c.hub.delivery, startTimeout
+	d, timeout := c.hub.delivery, c.hub.cfg.timeouts.start
 	d.withLock(func() {
 		err, started = c.subscribeLocked(topics, opts), d.startingLocked(c, topics)
 		if d.starting[c.overdue] != nil {

@@ -26,11 +26,8 @@ type CursorStore interface {
 }
 
 const (
-	deviceTTL     = 30 * 24 * time.Hour
-	saveInterval  = 100 * time.Millisecond // the least time between two saves of a subscription
-	saveTimeout   = 10 * time.Second
-	flushTimeout  = 2 * time.Second
-	existsTimeout = 500 * time.Millisecond // a node that takes longer has probably crashed
+	deviceTTL    = 30 * 24 * time.Hour
+	saveInterval = 100 * time.Millisecond // the least time between two saves of a subscription
 )
 
 // A deviceCursor keeps the cursor of one Subscription in the deviceRecord of its device. Subscribe
@@ -40,6 +37,7 @@ type deviceCursor struct {
 	log      *slog.Logger
 	tasks    *taskGroup
 	commands *commander
+	timeouts *timeouts
 	key      string
 	connID   string
 
@@ -60,7 +58,8 @@ func newDeviceCursor(c *Conn, device, topic string) *deviceCursor {
 	sum := sha256.Sum256(fmt.Appendf(nil, "%d:%s%d:%s%s", len(c.identity.User), c.identity.User, len(device), device, topic))
 	return &deviceCursor{
 		store: h.cfg.Cursors, log: h.log, tasks: &h.proto.tasks, commands: &h.commands,
-		key: fmt.Sprintf("wsfanout/cursor/%x", sum), connID: c.id, hurry: make(chan struct{}),
+		timeouts: &h.cfg.timeouts,
+		key:      fmt.Sprintf("wsfanout/cursor/%x", sum), connID: c.id, hurry: make(chan struct{}),
 	}
 }
 
@@ -73,7 +72,7 @@ func (d *deviceCursor) load(ctx context.Context) (deviceRecord, error) {
 	if err != nil {
 		d.log.Warn("stored cursor is invalid; the device starts at the topic's end", "key", d.key, "error", err)
 	}
-	ctx, cancel := context.WithTimeout(ctx, existsTimeout)
+	ctx, cancel := context.WithTimeout(ctx, d.timeouts.exists)
 	defer cancel()
 	errs := make([]error, len(record.Clients))
 	var wg sync.WaitGroup
@@ -159,7 +158,7 @@ func (d *deviceCursor) save(ctx context.Context) {
 		}
 		d.mu.Unlock()
 		last := isClosed(d.hurry)
-		limited, cancel := context.WithTimeout(ctx, saveTimeout)
+		limited, cancel := context.WithTimeout(ctx, d.timeouts.callback)
 		err := callRecovering(d.log, "Cursors", func() error {
 			return d.update(limited, func(r *deviceRecord) {
 				if !last || r.has(d.connID) { // Otherwise its client has reconnected already.
@@ -190,7 +189,7 @@ func (d *deviceCursor) save(ctx context.Context) {
 	}
 }
 
-// flush waits for at most flushTimeout until the acknowledged cursor is saved. It is called when the
+// flush waits for a short time until the acknowledged cursor is saved. It is called when the
 // subscription has ended. The receiver may be nil.
 func (d *deviceCursor) flush() {
 	if d == nil {
@@ -205,7 +204,7 @@ func (d *deviceCursor) flush() {
 	if saving != nil {
 		select {
 		case <-saving:
-		case <-time.After(flushTimeout):
+		case <-time.After(d.timeouts.flush):
 		}
 	}
 }

@@ -2,7 +2,6 @@ package wsfanout
 
 import (
 	"context"
-	"time"
 )
 
 // UnsubscribeReason says why a subscription ended.
@@ -25,8 +24,6 @@ type CloseStatus struct {
 	Code   int
 	Reason string
 }
-
-const hookTimeout = 10 * time.Second
 
 // hookQueue holds the pending hooks of a connection. One goroutine runs them in order.
 type hookQueue struct {
@@ -91,7 +88,7 @@ func (c *Conn) runHooks() {
 }
 
 func (c *Conn) runHook(h hook) {
-	ctx, cancel := context.WithTimeout(c.values, hookTimeout)
+	ctx, cancel := context.WithTimeout(c.values, c.hub.cfg.timeouts.callback)
 	defer cancel()
 	defer context.AfterFunc(c.hub.delivery.runCtx, cancel)()
 	_ = callRecovering(c.hub.log, h.name, func() error { h.call(ctx); return nil })

@@ -14,7 +14,6 @@ const (
 	transportTopic = "wsfanout"
 
 	helloRetryInterval   = 200 * time.Millisecond
-	helloTimeout         = 3 * time.Second // a member that is silent for this long runs no hub
 	helloRefreshInterval = 10 * time.Second
 )
 
@@ -23,8 +22,8 @@ const (
 //
 // A peer passes through these states:
 //
-//	unknown   The transport lists it, but it has sent nothing. It is greeted for helloTimeout, and is
-//	          then assumed to run no hub. It is not in the view.
+//	unknown   The transport lists it, but it has sent nothing. It is greeted for timeouts.hello, and
+//	          is then assumed to run no hub. It is not in the view.
 //	joining   It runs a hub whose own first view is not complete. It is given no partitions.
 //	active    It may lead and replicate partitions.
 //	draining  It is shutting down and takes no new partitions.
@@ -35,9 +34,10 @@ const (
 // absence), and its link can be interrupted (see resync.go).
 type peers struct {
 	linkEnv
-	life  *lifecycle.Life
-	pause *pauseDetector
-	wire  wire.Version // the newest frame format; tests use older ones
+	life     *lifecycle.Life
+	pause    *pauseDetector
+	timeouts *timeouts
+	wire     wire.Version // the newest frame format; tests use older ones
 
 	// Both callbacks run with the protocol lock. onRejoinLocked is called when a peer returns from
 	// an absence during which this node was cut off from the majority. onResyncLocked is called
@@ -119,8 +119,8 @@ func (ps *peers) otherHubs() (current, older []string) {
 }
 
 // viewLocked returns the membership for the topic protocol: this process and the members that run a
-// hub. The view is settled once every member has responded to a greeting or has had helloTimeout to
-// do so, and then stays settled.
+// hub. The view is settled once every member has responded to a greeting or has had timeouts.hello
+// to do so, and then stays settled.
 //
 // As side effects, viewLocked records the peers that have left or rejoined the transport's members,
 // and greets all peers when the view settles to tell them that this hub has finished joining.
@@ -148,7 +148,7 @@ func (ps *peers) viewLocked() home.View {
 		case p.left || p.stopped:
 		case p.runsHub:
 			v.Alive = append(v.Alive, id)
-		case ps.now()-p.firstSeen < helloTimeout || home.ParseFate(t.Fate(id)) == home.Suspect:
+		case ps.now()-p.firstSeen < ps.timeouts.hello || home.ParseFate(t.Fate(id)) == home.Suspect:
 			v.Settled = false // It may still respond.
 		}
 	}
@@ -263,7 +263,7 @@ func (ps *peers) announceStop(graceful bool) {
 // revocation.After).
 //
 // It returns true if the view must be updated, because a link is interrupted or a silent member's
-// helloTimeout is about to end or has just ended.
+// timeouts.hello is about to end or has just ended.
 func (ps *peers) greetMembers() (updateView bool) {
 	t := ps.transport
 	if t == nil {
@@ -284,10 +284,10 @@ func (ps *peers) greetMembers() (updateView bool) {
 			}
 			continue
 		}
-		if p.helloSentAt == -helloRetryInterval || now-p.firstSeen < helloTimeout && now-p.helloSentAt >= helloRetryInterval {
+		if p.helloSentAt == -helloRetryInterval || now-p.firstSeen < ps.timeouts.hello && now-p.helloSentAt >= helloRetryInterval {
 			ps.greetLocked(p)
 		}
-		updateView = updateView || now-p.firstSeen < helloTimeout+4*tickInterval
+		updateView = updateView || now-p.firstSeen < ps.timeouts.hello+4*tickInterval
 	}
 	return updateView
 }

@@ -31,7 +31,7 @@ func (h *Hub) PresenceCount(ctx context.Context, topic string) (int, error) {
 // queryPresence asks the topic's leader for its users, and repeats the query until a leader
 // responds.
 func (d *delivery) queryPresence(ctx context.Context, topic string, countOnly bool) (presence.Users, error) {
-	ctx, cancel := context.WithTimeoutCause(ctx, 10*time.Second, errNoLeader)
+	ctx, cancel := context.WithTimeoutCause(ctx, d.cfg.timeouts.query, errNoLeader)
 	defer cancel()
 	response := make(chan presence.Users, 1)
 	var id uint64

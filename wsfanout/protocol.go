@@ -71,7 +71,8 @@ func (pr *protocol) connect(revoked *revocationLog) {
 			onBehindLocked: pr.reportBacklogLocked,
 			onCaughtUp:     func(p *peer) { pr.input(func() { pr.reportBacklogLocked(p) }) },
 		},
-		life: pr.life, pause: &pr.pause, wire: wire.Newest, byID: map[string]*peer{},
+		life: pr.life, pause: &pr.pause, timeouts: &pr.cfg.timeouts,
+		wire: wire.Newest, byID: map[string]*peer{},
 		onRejoinLocked: pr.reauth.beginLocked, onResyncLocked: pr.resyncLocked,
 	}
 }
@@ -81,7 +82,7 @@ func (pr *protocol) connect(revoked *revocationLog) {
 func (pr *protocol) startEngine(ctx context.Context, changed <-chan struct{}) (bool, error) {
 	cfg := home.Config{
 		MinCopies: pr.cfg.MinCopies, MinMembers: pr.cfg.MinMembers,
-		Partitions: pr.partitions, Shards: shardCount,
+		Partitions: pr.partitions, Shards: shardCount, Hold: pr.cfg.timeouts.backfill,
 		NodeBytes: int(min(pr.cfg.MaxMemory, math.MaxInt)),
 		Format:    func(id string) wire.Version { return pr.peers.peerLocked(id).version() },
 	}
@@ -186,7 +187,7 @@ func (pr *protocol) input(fn func()) {
 func (pr *protocol) inputLocked(fn func()) {
 	if pr.tasks.ctx != nil {
 		now := pr.now()
-		if pause := pr.pause.observe(now); pause > 0 {
+		if pause := pr.pause.observe(now, pr.cfg.timeouts.pause); pause > 0 {
 			pr.node.Paused(now, pause)
 			pr.log.Warn("process was paused", "for", pause)
 			pr.reauth.pausedLocked()

@@ -13,7 +13,6 @@ import (
 const (
 	peerResponseTimeout  = 2 * time.Second // a peer that takes longer counts as unreachable
 	maxConcurrentReauths = 16
-	reauthTimeout        = 10 * time.Second
 )
 
 // A reauthorizer keeps revoked users from receiving messages after this node was paused or cut off
@@ -170,7 +169,7 @@ func (r *reauthorizer) reauthorize(ctx context.Context) {
 func (r *reauthorizer) reauthorizeConn(ctx context.Context, c *Conn) {
 	ctx, unbind := c.sock.Bind(ctx)
 	defer unbind()
-	ctx, cancel := context.WithTimeout(ctx, reauthTimeout)
+	ctx, cancel := context.WithTimeout(ctx, r.cfg.timeouts.callback)
 	defer cancel()
 	r.mu.Lock()
 	round := r.round

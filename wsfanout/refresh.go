@@ -38,7 +38,7 @@ func (c *Conn) refresh(ctx context.Context, token string) error {
 	h, old, since := c.hub, c.Identity(), c.hub.now()
 	if !old.Expires.IsZero() { // The expiry waits for this call.
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, max(time.Until(old.Expires), reauthTimeout))
+		ctx, cancel = context.WithTimeout(ctx, max(time.Until(old.Expires), c.hub.cfg.timeouts.callback))
 		defer cancel()
 	}
 	var id Identity

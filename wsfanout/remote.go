@@ -19,8 +19,6 @@ import (
 // connsTopic is the transport topic of commands. It is used only with peers that have announced it.
 const connsTopic = "wsfanout.conns"
 
-const commandTimeout = 10 * time.Second
-
 // nodeTag returns the short form of a node's ID with which its connection IDs begin.
 func nodeTag(id string) string {
 	sum := sha256.Sum256([]byte(id))
@@ -86,7 +84,7 @@ var errLeftView = errors.New("it has left the cluster")
 
 // broadcast carries out a command on every node.
 func (cm *commander) broadcast(ctx context.Context, cmd *command) error {
-	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
+	ctx, cancel := context.WithTimeout(ctx, cm.cfg.timeouts.command)
 	defer cancel()
 	current, older := cm.proto.peers.otherHubs()
 	errs := make([]error, len(current))
@@ -115,7 +113,7 @@ func (cm *commander) commandConn(ctx context.Context, cmd *command) error {
 		return fmt.Errorf("wsfanout: %s: %w", cmd.Op, err)
 	}
 	owns := func(id string) bool { return onNode(cmd.Conn, id) }
-	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
+	ctx, cancel := context.WithTimeout(ctx, cm.cfg.timeouts.command)
 	defer cancel()
 	if owns(cm.proto.peers.self) {
 		return cm.executeAndWait(ctx, cmd)
@@ -188,7 +186,7 @@ func (cm *commander) receiveCall(ctx context.Context, from string, payload []byt
 	wait, err := cm.execute(c.Command)
 	// Posting may block, and so must not hold up the responses that this handler receives.
 	cm.proto.tasks.spawn(func(ctx context.Context) {
-		ctx, cancel := context.WithTimeout(ctx, commandTimeout)
+		ctx, cancel := context.WithTimeout(ctx, cm.cfg.timeouts.command)
 		defer cancel()
 		if wait != nil {
 			err = wait(ctx)

@@ -140,7 +140,7 @@ func (h *Hub) drain(ctx context.Context) bool {
 	h.admission.setAccept(false)
 	h.proto.beginDrain()
 	wait := func(done func() bool) bool {
-		deadline := time.After(drainTimeout)
+		deadline := time.After(h.cfg.timeouts.drain)
 		t := time.NewTicker(20 * time.Millisecond)
 		defer t.Stop()
 		for {
@@ -212,7 +212,7 @@ func (h *Hub) closeSockets(ctx context.Context) {
 	select {
 	case <-done:
 	case <-ctx.Done():
-	case <-time.After(drainTimeout):
+	case <-time.After(h.cfg.timeouts.drain):
 	}
 }
 

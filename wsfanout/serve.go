@@ -277,7 +277,7 @@ func (ch *connHandler) begin(values context.Context) (running <-chan struct{}) {
 	if ch.hub.cfg.Authenticate != nil {
 		return ch.step(values, func(ctx context.Context) { ch.open(ctx, values) })
 	}
-	deadline := time.Now().Add(authTimeout)
+	deadline := time.Now().Add(ch.hub.cfg.timeouts.auth)
 	first := ch.token
 	if ch.token = nil; first == nil {
 		ch.sock.SetReadDeadline(deadline)

@@ -3,14 +3,10 @@ package wsfanout
 import (
 	"cmp"
 	"context"
-	"time"
 
 	"github.com/nines-go/nines/wsfanout/internal/cursor"
 	"github.com/nines-go/nines/wsfanout/internal/home"
 )
-
-// startTimeout is how long Conn.Subscribe waits for a topic's leader. It covers a failover.
-const startTimeout = 5 * time.Second
 
 // A startPoint is where a subscription that the server made began. A client that has sent its own
 // request for the topic ignores that subscription's frames, so the hub serves the request from the

@@ -53,7 +53,7 @@ func (pr *protocol) shardOf(topic string) *shard { return &pr.mu[pr.shardIndex(t
 // lockShard therefore makes an empty one first.
 func (pr *protocol) lockShard(s *shard, now time.Duration) {
 	s.mu.Lock()
-	if now-pr.pause.lastInput > pauseThreshold/4 {
+	if now-pr.pause.lastInput > pr.cfg.timeouts.pause/4 {
 		s.mu.Unlock()
 		pr.input(func() {})
 		s.mu.Lock()

@@ -92,7 +92,7 @@ func (s *majorityTracker) outnumberedLocked() bool {
 // pending returns rows to relay. In the minority it instead waits until other nodes have relayed
 // the rows that are pending now, and returns rows only if they do not.
 func (o *Outbox) pending(ctx context.Context, l listing) (rows []row, partial bool, err error) {
-	ctx, cancel := context.WithTimeout(ctx, timeout)
+	ctx, cancel := context.WithTimeout(ctx, o.timeouts.step)
 	defer cancel()
 	var oldest rowKey
 	var newest int64

@@ -53,6 +53,7 @@ type Config struct {
 // An Outbox stores messages and relays them to a hub. It is safe for concurrent use.
 type Outbox struct {
 	cfg      Config
+	timeouts timeouts
 	table    table
 	upgrader *upgrader
 	majority majorityTracker
@@ -102,7 +103,7 @@ func Open(ctx context.Context, cfg Config) (*Outbox, error) {
 		return nil, fmt.Errorf("outbox: open: %w", err)
 	}
 	o := &Outbox{
-		cfg: cfg, table: t, upgrader: u,
+		cfg: cfg, timeouts: defaultTimeouts, table: t, upgrader: u,
 		relayed: make(signal, 1), backlog: make(signal, 1), bulk: make(chan struct{}, 1),
 		rivals:   rivalWatch{table: t, hub: cfg.Hub},
 		majority: majorityTracker{transport: cfg.Hub.Transport(), known: map[string]time.Time{}},

@@ -28,13 +28,14 @@ type relayPass struct {
 }
 
 func newPass(o *Outbox, topics []string) *relayPass {
-	return &relayPass{o: o, turns: scheduler{topics: slices.Compact(slices.Sorted(slices.Values(topics)))}}
+	topics = slices.Compact(slices.Sorted(slices.Values(topics)))
+	return &relayPass{o: o, turns: scheduler{topics: topics, timeout: o.timeouts.step}}
 }
 
 // run relays batches until no row is pending.
 func (p *relayPass) run(ctx context.Context) error {
 	if !p.o.retried.Swap(true) {
-		limited, cancel := context.WithTimeout(ctx, timeout)
+		limited, cancel := context.WithTimeout(ctx, p.o.timeouts.step)
 		p.o.retried.Store(p.o.table.retryTooLarge(limited) == nil)
 		cancel()
 	}
@@ -128,7 +129,7 @@ func (p *relayPass) page(ctx context.Context, listed []row, size int) (cutOff bo
 	}
 	ctx, cancel := context.WithTimeout(ctx, maxPageAge)
 	defer cancel()
-	reading, stop := context.WithTimeout(ctx, timeout+time.Duration(size/minRate)*time.Second)
+	reading, stop := context.WithTimeout(ctx, p.o.timeouts.step+time.Duration(size/minRate)*time.Second)
 	defer stop()
 	rows, err := p.o.table.load(reading, listed)
 	if err != nil {
@@ -140,7 +141,7 @@ func (p *relayPass) page(ctx context.Context, listed []row, size int) (cutOff bo
 // publish hands rows to the hub, with one goroutine per topic, and notes the topics that fail. It
 // reports whether a row is still pending because this node has lost the majority.
 func (p *relayPass) publish(ctx context.Context, rows []row) (cutOff bool) {
-	ctx, cancel := context.WithTimeout(ctx, timeout)
+	ctx, cancel := context.WithTimeout(ctx, p.o.timeouts.step)
 	defer cancel()
 	byTopic := map[string][]row{}
 	for _, r := range slices.DeleteFunc(rows, p.o.handled) {

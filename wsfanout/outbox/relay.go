@@ -14,10 +14,8 @@ import (
 )
 
 const (
-	// timeout bounds each statement, and the publishing of one page.
-	timeout = 10 * time.Second
 	// minRate is the slowest link that the relay allows for, in bytes of payload per second.
-	// Reading a page may take that much longer than timeout.
+	// Reading a page may take that much longer than timeouts.step.
 	minRate = 16 << 10
 	// maxPageAge bounds the time from reading a row to publishing it. It is shorter than the hub's
 	// memory of IDs, so a process that resumes from a long pause does not publish what it read
@@ -54,14 +52,14 @@ func (o *Outbox) Run(ctx context.Context) error {
 	select {
 	case <-ctx.Done():
 	case <-o.life.Stopping():
-		last, cancel := context.WithTimeout(ctx, time.Second)
+		last, cancel := context.WithTimeout(ctx, o.timeouts.stop)
 		_ = newPass(o, nil).run(last) // another node or the next start relays the rest
 		cancel()
 	}
 	stop()
 	wg.Wait()
 	o.setRunning(false)
-	last, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
+	last, cancel := context.WithTimeout(context.WithoutCancel(ctx), o.timeouts.stop)
 	defer cancel()
 	_ = o.record(last)
 	return nil
@@ -164,7 +162,7 @@ func (o *Outbox) unrecorded() int {
 
 // record writes the positions of acknowledged rows to the table, and sets refused rows aside.
 func (o *Outbox) record(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, timeout)
+	ctx, cancel := context.WithTimeout(ctx, o.timeouts.step)
 	defer cancel()
 	if err := drain(ctx, &o.mu, o.acked, o.table.markSent); err != nil {
 		return err
@@ -206,7 +204,7 @@ func (o *Outbox) cleanAfterFailure(ctx context.Context) {
 func (o *Outbox) clean(ctx context.Context) {
 	var err error
 	for more := true; more && err == nil; {
-		batch, cancel := context.WithTimeout(ctx, timeout)
+		batch, cancel := context.WithTimeout(ctx, o.timeouts.step)
 		more, err = o.table.deleteExpired(batch, o.cfg.Retention)
 		cancel()
 	}

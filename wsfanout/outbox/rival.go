@@ -75,7 +75,7 @@ func (w *rivalWatch) err() error {
 
 // watchRivals looks for a rival, and logs when one appears. The relay reports database errors.
 func (o *Outbox) watchRivals(ctx context.Context) {
-	bounded, cancel := context.WithTimeout(ctx, timeout)
+	bounded, cancel := context.WithTimeout(ctx, o.timeouts.step)
 	defer cancel()
 	_ = o.rivals.poll(bounded)
 	o.report(ctx, &o.rivalErr, "outbox messages are being lost", o.rivals.err())

@@ -28,6 +28,9 @@ func Migrations() fs.FS { return migrate.Builtin(migrations) }
 // upgradePause is the time between a node's attempts to upgrade the table.
 const upgradePause = 10 * time.Minute
 
+// upgradeWait is how long an attempt waits for the table, and Open for the first attempt.
+const upgradeWait = 10 * time.Second
+
 var errTableInUse = errors.New("a long transaction, such as a backup, is using nines_outbox")
 
 // upgrade applies the migrations after the first, and marks t as current. It gives up if it cannot
@@ -56,8 +59,8 @@ type upgrader struct {
 	done   chan struct{}      // closed when that has ended
 }
 
-// startUpgrade starts the first attempt. It waits for it for at most timeout, or half of the time
-// that ctx has left.
+// startUpgrade starts the first attempt. It waits for it for at most upgradeWait, or half of the
+// time that ctx has left.
 func startUpgrade(ctx context.Context, t table, log *slog.Logger) (*upgrader, error) {
 	const meanwhile = "until then, an INSERT of only topic and data may fail, and topics do not take turns"
 	work, cancel := context.WithCancel(context.WithoutCancel(ctx))
@@ -65,11 +68,11 @@ func startUpgrade(ctx context.Context, t table, log *slog.Logger) (*upgrader, er
 	go func() {
 		defer close(u.done)
 		defer cancel()
-		if err := t.upgrade(work, timeout); err != nil && work.Err() == nil {
+		if err := t.upgrade(work, upgradeWait); err != nil && work.Err() == nil {
 			log.Warn("outbox cannot upgrade its table and will try again; "+meanwhile, "error", err)
 		}
 	}()
-	wait := timeout
+	wait := upgradeWait
 	if deadline, ok := ctx.Deadline(); ok {
 		wait = min(wait, time.Until(deadline)/2)
 	}
@@ -90,6 +93,6 @@ func (u *upgrader) run(ctx context.Context) {
 	defer context.AfterFunc(ctx, u.cancel)()
 	<-u.done
 	for !u.table.current.Load() && backoff.Sleep(ctx, upgradePause) == nil {
-		_ = u.table.upgrade(ctx, timeout) // the first attempt has logged the cause
+		_ = u.table.upgrade(ctx, upgradeWait) // the first attempt has logged the cause
 	}
 }

@@ -28,7 +28,7 @@ func (o *Outbox) Stats() Stats {
 }
 
 func (o *Outbox) measure(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, timeout)
+	ctx, cancel := context.WithTimeout(ctx, o.timeouts.step)
 	defer cancel()
 	s, err := o.table.backlog(ctx)
 	var reasons []error
@@ -49,7 +49,7 @@ func (o *Outbox) warnIfUnrelayed() {
 	running := o.running
 	o.mu.Unlock()
 	if !running && !o.life.Closed() {
-		ctx, cancel := context.WithTimeout(context.Background(), timeout)
+		ctx, cancel := context.WithTimeout(context.Background(), o.timeouts.step)
 		defer cancel()
 		if s, err := o.table.backlog(ctx); err == nil && s.Oldest > 10*o.cfg.Poll {
 			o.cfg.Logger.Warn("outbox messages are not being relayed: call Run on a node with a hub, "+
@@ -108,7 +108,7 @@ func (o *Outbox) Check(context.Context) error {
 	case o.rivalErr != nil:
 		return warning(o.rivalErr, "join the processes in one cluster and set each hub's Transport; "+
 			"cluster.SQLLinks does so without a port")
-	case s.Oldest > timeout:
+	case s.Oldest > o.timeouts.step:
 		err := fmt.Errorf("%d messages are waiting, the oldest for %v", s.Backlog, s.Oldest.Round(time.Second))
 		return warning(err, remedy)
 	case o.cleanErr != nil:

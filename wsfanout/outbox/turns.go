@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"slices"
+	"time"
 )
 
 const (
@@ -17,6 +18,8 @@ const (
 // which takes one query. If there are more than a batch, the topics take turns instead: a batch
 // then has the same share of rows from each, until none of them fills its share.
 type scheduler struct {
+	timeout time.Duration // for a query
+
 	topics []string // those of the pass, sorted; empty for all
 
 	backlog bool   // the pass has found more than a batch
@@ -54,7 +57,7 @@ func (s *scheduler) next(ctx context.Context, t table, except []string) (listing
 
 func (s *scheduler) topicsFrom(ctx context.Context, t table, from string) ([]string, error) {
 	if len(s.topics) == 0 {
-		ctx, cancel := context.WithTimeout(ctx, timeout)
+		ctx, cancel := context.WithTimeout(ctx, s.timeout)
 		defer cancel()
 		return t.pendingTopics(ctx, from, turnTopics)
 	}

@@ -1,0 +1,19 @@
+package outbox
+
+import (
+	"time"
+
+	"github.com/nines-go/nines/internal/stretch"
+)
+
+// timeouts bound the work of the relay. They are constant, except in tests that run in real time.
+type timeouts struct {
+	step time.Duration // for each statement, and for the publishing of one page
+	stop time.Duration // for the last pass of Run, and again for recording it
+}
+
+var defaultTimeouts = timeouts{step: 10 * time.Second, stop: time.Second}
+
+func init() {
+	stretch.Register(func(o *Outbox) { o.timeouts = timeouts{stretch.Timeout, stretch.Timeout} })
+}

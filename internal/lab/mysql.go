@@ -57,22 +57,22 @@ func (e *mysqlEngine) cluster(t testing.TB, replicas int) *MySQLCluster {
 			_ = os.RemoveAll(c.dir)
 		}
 	})
-	if err := c.start(replicas); err != nil {
+	dir, err := folder("mysql")
+	if err == nil {
+		err = c.start(dir, replicas)
+	}
+	if err != nil {
 		t.Fatalf("lab: start %s: %v", e.Name, err)
 	}
 	return c
 }
 
-func (c *MySQLCluster) start(replicas int) error {
+func (c *MySQLCluster) start(dir string, replicas int) error {
+	c.dir = dir
 	template, err := c.engine.template()
 	if err != nil {
 		return err
 	}
-	dir, err := folder("mysql")
-	if err != nil {
-		return err
-	}
-	c.dir = dir
 	var all errgroup.Group
 	for i := range replicas + 1 {
 		n := c.engine.newServer(filepath.Join(dir, strconv.Itoa(i)), i+1)
@@ -288,9 +288,8 @@ func (m *mysqld) checkIdentity(ctx context.Context) error {
 	return nil
 }
 
-// MySQL returns a fresh empty database on a MariaDB that all tests of the process share; it is
-// dropped at the end of the test. The data source has no options: append "?parseTime=true" where
-// needed.
+// MySQL returns a fresh empty database on the shared MariaDB. It is dropped at the end of the test.
+// The data source has no options: append "?parseTime=true" where needed.
 func MySQL(t testing.TB) (driver, dsn string) {
 	t.Helper()
 	return mariadb.database(t)
@@ -311,33 +310,25 @@ func MySQL9(t testing.TB) (driver, dsn string) {
 func (e *mysqlEngine) database(t testing.TB) (driver, dsn string) {
 	t.Helper()
 	e.need(t)
-	server, err := e.shared.get(func() (*mysqld, error) {
+	at := share(t, e.Name, func(dir string) (*server, error) {
 		c := &MySQLCluster{engine: e}
-		if err := c.start(0); err != nil {
+		if err := c.start(dir, 0); err != nil {
 			return nil, err
 		}
-		return c.nodes[0], nil
+		return &c.nodes[0].server, nil
 	})
-	if err != nil {
-		t.Fatalf("lab: start %s: %v", e.Name, err)
-	}
-	ctx, cancel := context.WithTimeout(context.Background(), engine.StartTimeout)
-	defer cancel()
-	databases.Lock()
-	databases.n++
-	name := fmt.Sprintf("test%d", databases.n)
-	databases.Unlock()
-	if err := server.admin().Exec(ctx, "CREATE DATABASE "+name); err != nil {
+	shared, name := e.newServer(at.Dir, 1), uniqueName("test")
+	shared.port = at.Port
+	create := func(ctx context.Context) error { return shared.admin().Exec(ctx, "CREATE DATABASE "+name) }
+	if err := withTimeout(create); err != nil {
 		t.Fatalf("lab: create a database: %v", err)
 	}
 	t.Cleanup(func() {
-		ctx, cancel := context.WithTimeout(context.Background(), engine.StartTimeout)
-		defer cancel()
-		if err := server.drop(ctx, name); err != nil {
+		if err := withTimeout(func(ctx context.Context) error { return shared.drop(ctx, name) }); err != nil {
 			t.Errorf("lab: drop a database: %v", err)
 		}
 	})
-	return "mysql", server.dsn("app", name)
+	return "mysql", shared.dsn("app", name)
 }
 
 // drop drops a database. It first kills the connections that use it, whose locks would block that.

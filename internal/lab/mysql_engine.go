@@ -13,7 +13,6 @@ import (
 type mysqlEngine struct {
 	program
 	flavor
-	shared once[*mysqld]
 }
 
 var (

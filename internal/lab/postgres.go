@@ -26,10 +26,7 @@ wal_receiver_status_interval = 1s
 `
 
 // postgresEngine is one version of PostgreSQL.
-type postgresEngine struct {
-	program
-	shared once[*postgres]
-}
+type postgresEngine struct{ program }
 
 var (
 	systemPostgres = &postgresEngine{program: program{Engine: engine.Postgres}}
@@ -78,17 +75,17 @@ func (e *postgresEngine) cluster(t testing.TB, standbys int) *PostgresCluster {
 			_ = os.RemoveAll(c.dir)
 		}
 	})
-	if err := c.start(bin, standbys); err != nil {
+	dir, err := folder("pg")
+	if err == nil {
+		err = c.start(dir, bin, standbys)
+	}
+	if err != nil {
 		t.Fatalf("lab: start %s: %v", e.Name, err)
 	}
 	return c
 }
 
-func (c *PostgresCluster) start(bin string, standbys int) error {
-	dir, err := folder("pg")
-	if err != nil {
-		return err
-	}
+func (c *PostgresCluster) start(dir, bin string, standbys int) error {
 	c.dir = dir
 	if err := own(dir); err != nil {
 		return err
@@ -282,13 +279,8 @@ func postgresTemplate(install engine.PostgresInstall) (string, error) {
 	})
 }
 
-var databases struct {
-	sync.Mutex
-	n int
-}
-
-// Database returns a fresh empty database on a PostgreSQL that all tests of the process share; it
-// is dropped at the end of the test.
+// Database returns a fresh empty database on the shared PostgreSQL. It is dropped at the end of the
+// test.
 func Database(t testing.TB) (driver, dsn string) {
 	t.Helper()
 	return systemPostgres.database(t)
@@ -303,34 +295,27 @@ func Postgres18(t testing.TB) (driver, dsn string) {
 func (e *postgresEngine) database(t testing.TB) (driver, dsn string) {
 	t.Helper()
 	bin := e.bin(t)
-	server, err := e.shared.get(func() (*postgres, error) {
+	at := share(t, e.Name, func(dir string) (*server, error) {
 		c := &PostgresCluster{}
-		if err := c.start(bin, 0); err != nil {
+		if err := c.start(dir, bin, 0); err != nil {
 			return nil, err
 		}
-		return c.nodes[0], nil
+		return &c.nodes[0].server, nil
 	})
-	if err != nil {
-		t.Fatalf("lab: start %s: %v", e.Name, err)
+	shared, name := &postgres{server: server{port: at.Port}}, uniqueName("test")
+	exec := func(query string) error {
+		return withTimeout(func(ctx context.Context) error { return shared.admin("postgres").Exec(ctx, query) })
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), engine.StartTimeout)
-	defer cancel()
-	// Concurrent copies of the template database block each other and can fail.
-	databases.Lock()
-	defer databases.Unlock()
-	databases.n++
-	name := fmt.Sprintf("test%d", databases.n)
-	if err := server.admin("postgres").Exec(ctx, "CREATE DATABASE "+name); err != nil {
+	// A database cannot be copied while it has a session, and template0 accepts none.
+	if err := exec("CREATE DATABASE " + name + " TEMPLATE template0"); err != nil {
 		t.Fatalf("lab: create a database: %v", err)
 	}
 	t.Cleanup(func() {
-		ctx, cancel := context.WithTimeout(context.Background(), engine.StartTimeout)
-		defer cancel()
-		if err := server.admin("postgres").Exec(ctx, "DROP DATABASE IF EXISTS "+name+" WITH (FORCE)"); err != nil {
+		if err := exec("DROP DATABASE IF EXISTS " + name + " WITH (FORCE)"); err != nil {
 			t.Errorf("lab: drop a database: %v", err)
 		}
 	})
-	return "postgres", server.dsn(name)
+	return "postgres", shared.dsn(name)
 }
 
 // postgresUser returns the user that runs PostgreSQL, or nil for the current user.

@@ -76,14 +76,18 @@ func (s *server) start() error {
 	return s.ready()
 }
 
-// withTimeout calls fn with a context that ends after engine.StartTimeout.
+// timeout bounds the start of a server and any other wait for one. It only detects hangs: a wait
+// for a server that has exited ends at once.
+const timeout = 10 * time.Minute
+
+// withTimeout calls fn with a context that ends after timeout.
 func withTimeout(fn func(ctx context.Context) error) error {
-	ctx, cancel := context.WithTimeout(context.Background(), engine.StartTimeout)
+	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
 	return fn(ctx)
 }
 
-// wait calls fn until it succeeds, for at most engine.StartTimeout.
+// wait calls fn until it succeeds, for at most timeout.
 func wait(fn func(ctx context.Context) error) error {
 	return withTimeout(func(ctx context.Context) error { return engine.Retry(ctx, fn) })
 }
@@ -124,7 +128,7 @@ func (s *server) pause()  { signalAll(s.dir, syscall.SIGSTOP) }
 func (s *server) resume() { signalAll(s.dir, syscall.SIGCONT) }
 
 func (s *server) kill() {
-	for deadline := time.Now().Add(engine.StartTimeout); time.Now().Before(deadline) && !gone(s.dir); {
+	for deadline := time.Now().Add(timeout); time.Now().Before(deadline) && !gone(s.dir); {
 		signalAll(s.dir, syscall.SIGKILL)
 		<-time.After(time.Millisecond)
 	}

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"syscall"
 )
 
 // template returns a data directory that fill has created, for servers to copy. It is cached for
@@ -31,17 +30,11 @@ func template(name, program, recipe string, fill func(data string) error) (strin
 	if err := os.MkdirAll(cache, 0o755); err != nil {
 		return "", err
 	}
-	lock, err := os.OpenFile(made+".lock", os.O_CREATE|os.O_RDWR, 0o600)
+	unlock, err := lockFile(made + ".lock")
 	if err != nil {
 		return "", err
 	}
-	defer lock.Close()
-	for err = syscall.EINTR; errors.Is(err, syscall.EINTR); {
-		err = syscall.Flock(int(lock.Fd()), syscall.LOCK_EX)
-	}
-	if err != nil {
-		return "", fmt.Errorf("lock %s: %w", lock.Name(), err)
-	}
+	defer unlock()
 	if _, err := os.Stat(made); err == nil {
 		return made, nil // Another process has created it.
 	}

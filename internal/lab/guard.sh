@@ -1,0 +1,21 @@
+# Waits until standard input closes, kills every process whose working directory is below $1, and
+# removes $1. It first sends SIGQUIT to each postmaster, because a killed one leaks its shared memory.
+trap '' INT TERM HUP QUIT
+cat >/dev/null
+inside() {
+	find /proc/[0-9]*/cwd -maxdepth 0 -lname "$1/*" 2>/dev/null | cut -d/ -f3
+}
+for f in "$1"/*/*/postmaster.pid; do
+	[ -f "$f" ] || continue
+	read -r pid <"$f"
+	case "$(readlink "/proc/$pid/cwd" 2>/dev/null)" in "$1"/*) kill -QUIT "$pid" ;; esac
+done
+for p in $(inside "$1"); do kill -CONT "$p"; done
+n=0
+while [ -n "$(inside "$1")" ] && [ $n -lt 20 ]; do sleep 0.1; n=$((n+1)); done
+n=0
+while [ -n "$(inside "$1")" ] && [ $n -lt 100 ]; do
+	for p in $(inside "$1"); do kill -KILL "$p"; done
+	sleep 0.1; n=$((n+1))
+done
+rm -rf "$1"

@@ -1,0 +1,87 @@
+package lab
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+)
+
+// sharedEnv names the directory of the servers that all test processes of a run share.
+// scripts/share-servers sets it and cleans up. Without it, only the tests of one process share.
+const sharedEnv = "LAB_SHARED"
+
+// A location identifies a running server.
+type location struct {
+	Dir  string
+	Port int
+}
+
+// share returns the location of the named shared server. The first caller starts the server in a
+// new directory, and the others wait for it. After a failed start, the next caller tries again.
+func share(t testing.TB, name string, start func(dir string) (*server, error)) location {
+	t.Helper()
+	at, err := findOrStart(name, start)
+	if err != nil {
+		t.Fatalf("lab: start %s: %v", name, err)
+	}
+	return at
+}
+
+func findOrStart(name string, start func(dir string) (*server, error)) (at location, err error) {
+	root := os.Getenv(sharedEnv)
+	if root == "" {
+		g, err := guard()
+		if err != nil {
+			return at, err
+		}
+		root = g.root
+	}
+	record := filepath.Join(root, strings.ReplaceAll(name, " ", ""))
+	unlock, err := lockFile(record + ".lock")
+	if err != nil {
+		return at, err
+	}
+	defer unlock()
+	if data, err := os.ReadFile(record); err == nil && json.Unmarshal(data, &at) == nil {
+		return at, nil
+	}
+	dir, err := os.MkdirTemp(root, "shared")
+	if err != nil {
+		return at, err
+	}
+	if err := os.Chmod(dir, 0o711); err != nil {
+		return at, err
+	}
+	s, err := start(dir)
+	if err != nil {
+		(&server{dir: dir}).kill()
+		return at, errors.Join(err, os.RemoveAll(dir))
+	}
+	at = location{Dir: s.dir, Port: s.port}
+	data, _ := json.Marshal(at) // The type always encodes.
+	return at, os.WriteFile(record, data, 0o600)
+}
+
+// lockFile waits for an exclusive lock, which also excludes other goroutines of this process.
+func lockFile(path string) (unlock func(), err error) {
+	f, err := os.OpenFile(path, os.O_CREATE|os.O_RDWR, 0o600)
+	if err != nil {
+		return nil, err
+	}
+	for err = syscall.EINTR; errors.Is(err, syscall.EINTR); {
+		err = syscall.Flock(int(f.Fd()), syscall.LOCK_EX)
+	}
+	if err != nil {
+		return nil, errors.Join(fmt.Errorf("lock %s: %w", path, err), f.Close())
+	}
+	return func() { _ = f.Close() }, nil
+}
+
+// uniqueName returns a name for a database or a bucket that no other test of the run uses.
+func uniqueName(prefix string) string { return fmt.Sprintf("%s%012d", prefix, rand.Uint64N(1e12)) }

@@ -1,0 +1,48 @@
+package lab_test
+
+import (
+	"database/sql"
+	"fmt"
+	"net"
+	"os"
+	"os/exec"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/nines-go/nines/internal/lab"
+)
+
+// Two test processes start at once and a third follows when they have ended.
+func TestProcessesOfARunShareAServer(t *testing.T) {
+	t.Parallel()
+	if os.Getenv(childEnv) != "" {
+		driver, dsn := lab.Database(t)
+		db, err := sql.Open(driver, dsn)
+		require.NoError(t, err)
+		defer db.Close()
+		_, err = db.Exec("CREATE TABLE a (v int)")
+		require.NoError(t, err)
+		var port, dir string
+		require.NoError(t, db.QueryRow("SELECT inet_server_port(), current_setting('data_directory')").Scan(&port, &dir))
+		fmt.Println("server", port, dir)
+		return
+	}
+	lab.NeedPostgres(t)
+	cmd := exec.Command("../../scripts/share-servers", "sh", "-c", `"$@" & "$@"; wait; "$@"; exit 7`, "sh",
+		os.Args[0], "-test.run=^"+t.Name()+"$")
+	cmd.Env = append(os.Environ(), childEnv+"=1", "LAB_SHARED=")
+	out, _ := cmd.CombinedOutput()
+	require.Equal(t, 7, cmd.ProcessState.ExitCode(), "%s", out)
+	require.Equal(t, 3, strings.Count(string(out), "PASS"), "%s", out)
+	servers := regexp.MustCompile(`server (\d+) (.+)`).FindAllStringSubmatch(string(out), -1)
+	require.Equal(t, [][]string{servers[0], servers[0], servers[0]}, servers)
+
+	port, dir := servers[0][1], servers[0][2]
+	require.NoDirExists(t, dir)
+	require.Empty(t, lab.Inside(dir))
+	_, err := net.Dial("tcp", "127.0.0.1:"+port)
+	require.Error(t, err)
+}

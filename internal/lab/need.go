@@ -31,23 +31,30 @@ func Need(t testing.TB, what string, err error) {
 	}
 }
 
-// recordSkip appends a line to the file that LAB_SKIPPED names, from which scripts/test lists the
-// skipped tests. Subtests are listed under the name of their top-level test.
+var recorded sync.Map // the lines of recordSkip
+
+// recordSkip names a skipped test. It appends a line to the file that LAB_SKIPPED names, from which
+// scripts/test makes a list, or else announces it. Subtests count as their top-level test.
 func recordSkip(what, test string) error {
+	test, _, inPart := strings.Cut(test, "/")
+	if inPart {
+		test += " (some cases)"
+	}
+	test = strings.TrimSuffix(filepath.Base(os.Args[0]), ".test") + "." + test
+	line := fmt.Sprintf("%s is not available:\t%s\n", what, test)
+	if _, again := recorded.LoadOrStore(line, true); again {
+		return nil
+	}
 	path := os.Getenv("LAB_SKIPPED")
 	if path == "" {
+		announce(fmt.Sprintf("skip\t%s: %s is not available", test, what))
 		return nil
 	}
 	f, err := os.OpenFile(path, os.O_WRONLY|os.O_APPEND|os.O_CREATE, 0o600)
 	if err != nil {
 		return err
 	}
-	test, _, inPart := strings.Cut(test, "/")
-	if inPart {
-		test += " (some cases)"
-	}
-	pkg := strings.TrimSuffix(filepath.Base(os.Args[0]), ".test")
-	_, err = fmt.Fprintf(f, "%s is not available:\t%s.%s\n", what, pkg, test)
+	_, err = f.WriteString(line)
 	return errors.Join(err, f.Close())
 }
 

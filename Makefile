@@ -1,4 +1,5 @@
 # make test          install the test servers, then test every package; RACE=1 adds the race detector
+# make test-stalls   make test five times, while each test process is stopped for 3 s in every 10 s
 # make test-system   test whole programs: browsers, proxies, upgrades, a short soak, the documentation
 # make test-engines  test on every supported server, and with the newest dependencies and Go release
 # make check         formatting, modules, linters, API compatibility, cross-compilation
@@ -12,6 +13,7 @@ export RACE ?=
 export TESTFLAGS ?=
 STATICCHECK = honnef.co/go/tools/cmd/staticcheck@v0.8.2
 PACKAGES ?= ./...
+RUNS ?= 5
 FUZZTIME ?= 1m
 SEED ?= 1
 FOR ?= 10m
@@ -23,7 +25,7 @@ RATE ?= 4
 export GORACE ?= atexit_sleep_ms=0
 MODULES = $$(git ls-files '*/go.mod' | grep -v ^bench/ | xargs -n1 dirname)
 
-.PHONY: test test-system test-engines check bench chaos soak fuzz setup
+.PHONY: test test-stalls test-system test-engines check bench chaos soak fuzz setup
 
 setup:
 	./scripts/setup
@@ -31,6 +33,12 @@ setup:
 test:
 	./scripts/setup packages
 	./scripts/test packages
+
+test-stalls:
+	./scripts/setup packages
+	for run in $$(seq $(RUNS)); do \
+		echo "run $$run of $(RUNS)" && TESTFLAGS="-exec=\"'$(CURDIR)/scripts/stall'\" $$TESTFLAGS" ./scripts/test packages || exit 1; \
+	done
 
 test-system: setup
 	./scripts/test system

@@ -55,7 +55,7 @@ func fileRows(b *bench) ([]row, error) {
 	if err != nil {
 		return nil, err
 	}
-	server := lab.S3(t)
+	server := lab.Versitygw(t)
 	s3Kinds, err := fileBuckets(server)
 	if err != nil {
 		return nil, err

@@ -31,7 +31,7 @@ func fileWorkRows(b *bench) ([]row, error) {
 		return nil, err
 	}
 	defer os.RemoveAll(base)
-	server := lab.S3(t)
+	server := lab.Versitygw(t)
 	w := &fileWork{ctx: ctx, base: base, rounds: b.rounds}
 	if w.dir, err = dirstore.Open(ctx, dirstore.Config{Dir: base}); err != nil {
 		return nil, err

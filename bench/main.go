@@ -10,8 +10,9 @@
 // of three, and of one for slower peers. A product that fails is named at the end and costs the
 // others nothing. The second form measures one party of fanout once, for tuning; see README.md.
 //
-// It runs on Linux, in its own directory, and needs the go command, the servers of the tests and
-// redis-server. It is a module of its own, so that nobody who uses nines downloads the peers.
+// It runs on Linux, in its own directory, and needs the go command, the servers of make
+// test-engines and redis-server. It is a module of its own, so that nobody who uses nines downloads
+// the peers.
 package main
 
 import (

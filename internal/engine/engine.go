@@ -83,7 +83,7 @@ var (
 	}
 	Versitygw = Engine{
 		Name: "versitygw", program: "versitygw", versionArg: "--version", version: `Version *: (\S+)`,
-		installed: builtVersitygw, remedy: "run scripts/setup",
+		installed: builtVersitygw, remedy: "run NINES_ENGINES=all scripts/setup",
 	}
 )
 

@@ -53,7 +53,7 @@ func TestTheTestScript(t *testing.T) {
 		}
 	}
 
-	failed, err := run("./dbrouter ./wsfanout")
+	failed, err := run("./dbrouter ./jobs")
 	require.Error(t, err, "the first run of go test has failed")
 	require.Equal(t, strings.Count(out, "[test]"), strings.Count(failed, "[test]"))
 }

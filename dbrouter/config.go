@@ -126,6 +126,8 @@ type Config struct {
 	TraceArguments bool          // also log arguments, which may contain personal data
 	SlowQuery      time.Duration // log slower statements at level Warn; 0 disables it
 	Logger         *slog.Logger  // nil: slog.Default()
+
+	slack *slack
 }
 
 // Lag bounds how far a replica may be behind the master. A replica that exceeds a bound returns to
@@ -167,6 +169,9 @@ func (cfg Config) withDefaults() Config {
 	cfg.TokenKey = slices.Clone(cfg.TokenKey)
 	if cfg.Logger == nil {
 		cfg.Logger = slog.Default()
+	}
+	if cfg.slack == nil {
+		cfg.slack = new(slack)
 	}
 	cfg.ReplicaFunctions = slices.Clone(cfg.ReplicaFunctions)
 	cfg.DataSourceReplicas = slices.Clone(cfg.DataSourceReplicas)

@@ -5,6 +5,7 @@ import (
 	"database/sql"
 	"database/sql/driver"
 	"reflect"
+	"time"
 
 	"github.com/nines-go/nines/dbrouter/internal/multihost"
 	"github.com/nines-go/nines/dbrouter/internal/sqlconn"
@@ -12,6 +13,9 @@ import (
 	"github.com/nines-go/nines/internal/datasource"
 	"github.com/nines-go/nines/internal/dialect"
 )
+
+// aliveTimeout is how long a server has to show that it works after a call has failed or timed out.
+const aliveTimeout = 2 * time.Second
 
 // purpose says how the connections of a connector are used.
 type purpose int
@@ -33,6 +37,7 @@ func newConnector(cfg *Config, dsn string, hosts *multihost.Survey, p purpose, s
 	c := sqlconn.Options{
 		DSN: dsn, Dialect: d, Setup: setup, MaxAbandoned: maxAbandoned,
 		Timeout: cfg.QueryTimeout, Pooler: cfg.Pooler,
+		AliveTimeout: func() time.Duration { return cfg.slack.add(aliveTimeout) },
 		AtMostOnce:   p == forWrites && d == dialect.Postgres,
 		AdmitInTx:    p == forReads && cfg.Pooler,
 		Disconnected: func(err error) bool { return builtinFault(d, err) == FaultConnection },

@@ -198,6 +198,7 @@ func (r *Router) replace(ctx context.Context, cfg *Config) error {
 	if cfg.DriverName != old.cfg.DriverName {
 		return fmt.Errorf("DriverName changes from %q to %q: a router has one driver, so open another router", old.cfg.DriverName, cfg.DriverName)
 	}
+	cfg.slack = old.cfg.slack
 	n := 1
 	if old.dialect != dialect.SQLite {
 		n = min(old.master.db.Stats().InUse+1, max(cfg.MaxIdleConns, 1), 8)

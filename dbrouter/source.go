@@ -45,6 +45,7 @@ type source struct {
 	retired   atomic.Bool        // the source was replaced, so calls that find db closed must retry
 
 	pooler bool
+	slack  slack
 	router atomic.Pointer[Router] // set when the source is installed
 
 	prober    probe.Prober
@@ -104,6 +105,7 @@ func newSource(cfg *Config, d dialect.Dialect, r role, field, dsn string) (*sour
 	}
 	s.state.lagBytes, s.state.lagTime = -1, -1
 	s.pooler = cfg.Pooler
+	s.slack.Store(cfg.slack.Load())
 	s.lastProbe.Store(unprobed)
 	s.servers.conns, s.servers.seen = map[string]int{}, map[string]time.Time{}
 	s.prober = probe.Prober{

@@ -26,6 +26,8 @@ type Options struct {
 	Setup [][]string
 	// Timeout is the default statement timeout, if it is positive. It requires InFlight.
 	Timeout time.Duration
+	// AliveTimeout returns the timeout of the queries that look for the cause of a failure.
+	AliveTimeout func() time.Duration
 	// Pooler says that server sessions are shared, so they must be neither changed nor killed.
 	Pooler bool
 	// Blocks says that the driver keeps waiting for the server after the context has ended.

@@ -54,7 +54,7 @@ func (p *Conn) silentTimeout(ctx context.Context, query string) error {
 	}
 	timeout := e.timeout
 	e.timeout = 0
-	ctx, cancel := context.WithTimeout(withoutLease(ctx), aliveTimeout)
+	ctx, cancel := context.WithTimeout(withoutLease(ctx), p.c.AliveTimeout())
 	defer cancel()
 	if !e.expired(ctx, p.base) || !sqlscan.EndsSilently(query) {
 		return nil

@@ -13,9 +13,6 @@ import (
 const sessionQuery = "SELECT CONCAT_WS(' ', ID, HOST, USER, @@hostname, @@port) " +
 	"FROM information_schema.PROCESSLIST WHERE ID = "
 
-// aliveTimeout is how long a server has to show that it works after the driver's read timed out.
-const aliveTimeout = 2 * time.Second
-
 // readTimeoutOf returns the readTimeout parameter of a MySQL data source, or zero.
 func readTimeoutOf(dsn string) time.Duration {
 	_, query, _ := strings.Cut(dsn[strings.LastIndexByte(dsn, '/')+1:], "?")
@@ -42,7 +39,7 @@ func (p *Conn) interrupted(ctx context.Context, query string, err error) error {
 		return err
 	}
 	limit := p.c.readTimeout
-	if limit <= 0 || time.Since(p.waitingSince) < limit || !Lost(err) || !p.kill(ctx, aliveTimeout) {
+	if limit <= 0 || time.Since(p.waitingSince) < limit || !Lost(err) || !p.kill(ctx, p.c.AliveTimeout()) {
 		return err
 	}
 	err = fmt.Errorf("dbrouter: the statement outlasted the data source's readTimeout of %v (%w): %w",

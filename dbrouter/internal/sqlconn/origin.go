@@ -86,7 +86,7 @@ func (p *Conn) survives(ctx context.Context, unlessGalera bool) bool {
 	if p.session == "" || p.abandoned.Load() || ctx.Err() != nil {
 		return false
 	}
-	ctx, cancel := context.WithTimeout(withoutLease(ctx), aliveTimeout)
+	ctx, cancel := context.WithTimeout(withoutLease(ctx), p.c.AliveTimeout())
 	defer cancel()
 	session, err := queryValue(ctx, p.base, sessionQuery+"CONNECTION_ID()")
 	galera := false

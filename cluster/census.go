@@ -58,7 +58,7 @@ type censusTaker struct {
 
 // censusLocked classifies every process of which the node knows.
 func (e *evidence) censusLocked(now time.Time, served bool) census {
-	t := &censusTaker{evidence: e, now: now, served: served, timeouts: e.cfg.Profile.timings().detector}
+	t := &censusTaker{evidence: e, now: now, served: served, timeouts: e.roster.timings.detector}
 	t.linked, t.view = 1, []string{e.roster.id}
 	var outside []string
 	for id, m := range e.roster.table.All() {

@@ -33,9 +33,6 @@ const (
 	seedRefreshInterval = 5 * time.Second
 	// seedPollInterval is how often discovery is read otherwise.
 	seedPollInterval = time.Second
-	// firstRoundTimeout is the longest time for which untried targets keep the node from being
-	// ready.
-	firstRoundTimeout = 5 * time.Second
 )
 
 // dialer looks for members in discovery and at the addresses of failed members, because gossip
@@ -230,7 +227,7 @@ func (d *dialer) startRound(ctx context.Context) {
 			state.connected.Store(false)
 		}
 		if state.inFlight > 0 && state.connected.Load() &&
-			now.Sub(state.started) < handshakeTimeoutFactor*d.cfg.Profile.timings().dial {
+			now.Sub(state.started) < handshakeTimeoutFactor*d.roster.timings.dial {
 			continue // The target is reachable but slow, and more handshakes would slow it further.
 		}
 		state.connected.Store(false)
@@ -286,7 +283,7 @@ func (d *dialer) updateReadiness() {
 	if resolved && !d.roster.isSettled() && d.registry.failure() == nil {
 		d.roster.settle()
 	}
-	if tried || time.Since(d.started) > firstRoundTimeout ||
+	if tried || time.Since(d.started) > d.roster.timings.firstRound ||
 		d.roster.isSettled() && d.registry.failure() != nil {
 		d.markAllSeedsTried()
 	}

@@ -44,7 +44,7 @@ func (n *Node) startGossip(w *transport.Transport) (err error) {
 		run: &n.run, roster: &n.roster, meta: gossipMeta(byte(n.protocol), 1),
 		onDatagram: n.evidence.handleDatagram,
 	}
-	c := gossipConfig(n.cfg.Profile, n.ID(), n.cfg.ClusterName, n.cfg.Compress, w, g, n.log)
+	c := gossipConfig(n.roster.timings, n.ID(), n.cfg.ClusterName, n.cfg.Compress, w, g, n.log)
 	c.Ping = &g.health
 	c.DisableTcpPingsForNode = func(id string) bool { // called when a probe has missed its deadline
 		g.health.add(1)
@@ -65,8 +65,7 @@ const maxGossipDatagram = 1280 - 40 - 8 - 5
 // gossipConfig returns the configuration for memberlist. Its encryption stays off, because the
 // transport encrypts. Its timeouts do not grow when it considers itself unhealthy, because gossip
 // alone never removes a member: the links are consulted first.
-func gossipConfig(p Profile, id, clusterName string, compress bool, w *transport.Transport, g *gossiper, logger *slog.Logger) *memberlist.Config {
-	t := p.timings()
+func gossipConfig(t timings, id, clusterName string, compress bool, w *transport.Transport, g *gossiper, logger *slog.Logger) *memberlist.Config {
 	c := memberlist.DefaultLANConfig()
 	c.Name, c.Label, c.Transport = id, clusterName, w
 	c.BindPort, c.AdvertisePort = w.Port(), w.Port()

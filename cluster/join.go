@@ -31,7 +31,7 @@ type joiner struct {
 // readFirstSeeds reads discovery at start-up. It leaves chooseID enough time before the view must
 // settle.
 func (j *joiner) readFirstSeeds(ctx context.Context, start time.Time) []Entry {
-	ctx, cancel := context.WithDeadline(ctx, start.Add(settleTimeout-j.cfg.Profile.timings().idQuery))
+	ctx, cancel := context.WithDeadline(ctx, start.Add(j.roster.timings.settle-j.roster.timings.idQuery))
 	defer cancel()
 	seeds, _ := j.registry.read(ctx) // after an error, the dialer reads again
 	return seeds
@@ -40,7 +40,7 @@ func (j *joiner) readFirstSeeds(ctx context.Context, start time.Time) []Entry {
 // chooseID queries the seeds and raises this node's ID above all IDs that they know. Seeds that do
 // not respond in time are ignored.
 func (j *joiner) chooseID(ctx context.Context, seeds []Entry) {
-	ctx, cancel := context.WithTimeout(ctx, j.cfg.Profile.timings().idQuery)
+	ctx, cancel := context.WithTimeout(ctx, j.roster.timings.idQuery)
 	defer cancel()
 	var mu sync.Mutex
 	highest := ""
@@ -51,7 +51,7 @@ func (j *joiner) chooseID(ctx context.Context, seeds []Entry) {
 			if err != nil || addr == j.roster.selfAddr() {
 				return
 			}
-			resp, err := j.sendJoinQuery(ctx, j.cfg.Profile.timings().idQuery, addr, joinQuery{ID: j.roster.selfID()}, nil)
+			resp, err := j.sendJoinQuery(ctx, j.roster.timings.idQuery, addr, joinQuery{ID: j.roster.selfID()}, nil)
 			if err != nil || resp.ID == j.roster.selfID() {
 				return
 			}
@@ -68,7 +68,7 @@ func (j *joiner) chooseID(ctx context.Context, seeds []Entry) {
 // that process has this node as a member. onConnect is called when the TCP connection is
 // established.
 func (j *joiner) join(ctx context.Context, t target, onConnect func()) (known bool, err error) {
-	dialTimeout := j.cfg.Profile.timings().dial
+	dialTimeout := j.roster.timings.dial
 	ctx, cancel := context.WithTimeout(ctx, attemptTimeoutFactor*dialTimeout)
 	defer cancel()
 	addr := t.addr

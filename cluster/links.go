@@ -15,12 +15,12 @@ func (n *Node) initLinks() error {
 		dialTCP: tcpOnly(n.cfg.Network), sql: n.sql, run: &n.run, roster: &n.roster, transport: n.transport,
 	}
 	n.detector = &detector{
-		timeout: n.timings().dial,
+		timeout: n.roster.timings.dial,
 		run:     &n.run, roster: &n.roster, messenger: &n.messenger, transport: n.transport, sql: n.sql,
 	}
 	mesh, err := link.New(link.Config{
 		Self: n.ID(), Cluster: n.cfg.ClusterName, Logger: n.log, Retain: n.queueLimit,
-		Compress: n.cfg.Compress, Protocol: n.protocol,
+		Compress: n.cfg.Compress, Protocol: n.protocol, Stretched: n.roster.cfg.Stretched,
 		Dial: n.relayer.dialDirect, Relay: n.relayer.dial, Trusts: n.transport.Trusts,
 		Races: n.sql.serves, OnDatabaseWrite: n.sql.hurry,
 		OnFrame: n.handleControl, Taker: n.messenger.newReceiver,

@@ -80,7 +80,7 @@ func New(cfg Config) (*Node, error) {
 
 // initComponents creates the components that exist before Run, each after those that it uses.
 func (n *Node) initComponents() {
-	cfg, now := &n.cfg, time.Now()
+	cfg, timings, now := &n.cfg, n.cfg.Profile.timings(), time.Now()
 	n.run = runState{running: make(chan struct{}), ended: make(chan struct{})}
 	n.watchers = watchers{all: map[*watcher]struct{}{}}
 	self := &membership.Info{
@@ -90,11 +90,11 @@ func (n *Node) initComponents() {
 		Serving: &serving.Report{Unable: true, Worker: cfg.WorkerOnly},
 	}
 	tableConfig := membership.Config{
-		Timeouts: n.timings().detector, ForgetAfter: cfg.ForgetAfter, RequireLink: cfg.TLS != nil,
+		Timeouts: timings.detector, ForgetAfter: cfg.ForgetAfter, RequireLink: cfg.TLS != nil,
 	}
-	pause := newPauseDetector(n.timings().pause, cfg.Network)
+	pause := newPauseDetector(timings.pause, cfg.Network)
 	n.roster = roster{
-		cfg: tableConfig, log: n.log, run: &n.run, watchers: &n.watchers, pause: pause,
+		cfg: tableConfig, timings: timings, log: n.log, run: &n.run, watchers: &n.watchers, pause: pause,
 		dialNow: newWakeup(), onChange: n.adjustLinkLocked,
 		beforePublish: func(now time.Time) { n.arbiter.evaluateLocked(now) },
 		workNow:       newWakeup(), settled: make(chan struct{}),
@@ -167,5 +167,3 @@ func (n *Node) Zone(id string) string {
 
 // Role returns "cluster", which identifies this component to nines.Run and the console.
 func (*Node) Role() string { return "cluster" }
-
-func (n *Node) timings() timings { return n.cfg.Profile.timings() }

@@ -4,7 +4,10 @@ import (
 	"time"
 
 	"github.com/nines-go/nines/cluster/internal/membership"
+	"github.com/nines-go/nines/internal/stretch"
 )
+
+func init() { stretch.Register((*Node).stretchTimeouts) }
 
 // timings holds the intervals and timeouts of a Profile. The first five configure memberlist.
 type timings struct {
@@ -14,7 +17,20 @@ type timings struct {
 	// idQuery is how long a starting node waits for the IDs of its seeds before it fixes its own.
 	idQuery time.Duration
 	// dial is the timeout for connecting to a peer.
-	dial     time.Duration
+	dial time.Duration
+	// settle is the time from Run until the view settles in any case.
+	settle time.Duration
+	// firstRound is the longest time for which untried targets keep the node from being ready.
+	firstRound time.Duration
+	// discovery limits one use of Config.Discovery.
+	discovery time.Duration
+	// leave is how long the peers have to acknowledge a leave.
+	leave time.Duration
+	// flushStall is how long a peer has to make progress during Shutdown.
+	flushStall time.Duration
+	// tableStall is how long statements may fail or hang before the table of SQLLinks is stalled.
+	tableStall time.Duration
+
 	detector membership.Timeouts
 }
 
@@ -28,6 +44,11 @@ func (p Profile) timings() timings {
 		pause:            800 * time.Millisecond,
 		idQuery:          400 * time.Millisecond,
 		dial:             time.Second,
+		settle:           1500 * time.Millisecond,
+		firstRound:       5 * time.Second,
+		discovery:        5 * time.Second,
+		leave:            2 * time.Second,
+		flushStall:       5 * time.Second,
 		detector: membership.Timeouts{
 			Ping: 300 * time.Millisecond, Query: 600 * time.Millisecond,
 			Agree: 500 * time.Millisecond, Fail: 1100 * time.Millisecond, Link: 4300 * time.Millisecond,
@@ -46,5 +67,25 @@ func (p Profile) timings() timings {
 			Agree: 2500 * time.Millisecond, Fail: 5 * time.Second, Link: 15 * time.Second,
 		}
 	}
+	t.tableStall = t.detector.Ping
 	return t
+}
+
+// stretchTimeouts keeps a stall of the machine from looking like a fault. It must be called before
+// Run. The node still notices a peer that leaves or whose connection ends, as it does when the
+// peer's Run is canceled. It does not notice its own pauses, a silent peer or a stalled database,
+// and its view does not settle while discovery fails or a seed hangs.
+func (n *Node) stretchTimeouts() {
+	r, t := &n.roster, &n.roster.timings
+	for _, d := range []*time.Duration{
+		&t.streamTimeout, &t.pause, &t.idQuery, &t.dial, &t.firstRound, &t.discovery, &t.leave,
+		&t.flushStall, &t.tableStall,
+	} {
+		*d = stretch.Timeout
+	}
+	t.settle = 2 * stretch.Timeout // includes idQuery
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.pause.threshold, r.cfg.Stretched = t.pause, true
+	r.table = membership.New(r.self, r.cfg, time.Now())
 }

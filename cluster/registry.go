@@ -81,7 +81,7 @@ func (r *registry) admits(id string) bool {
 	if !known() {
 		// If the read fails, the process is refused and tries again. It must learn that before its
 		// attempt times out, or it would yield to this node.
-		ctx, cancel := context.WithTimeout(r.run.ctx, handshakeTimeoutFactor*r.cfg.Profile.timings().dial)
+		ctx, cancel := context.WithTimeout(r.run.ctx, handshakeTimeoutFactor*r.roster.timings.dial)
 		defer cancel()
 		err := r.call(ctx, func(ctx context.Context) (err error) {
 			if !known() {
@@ -101,10 +101,10 @@ func (r *registry) admits(id string) bool {
 	return known()
 }
 
-// call calls fn when no other call of discovery is in flight. discoveryTimeout limits the
+// call calls fn when no other call of discovery is in flight. One timeout limits the
 // wait and the call together.
 func (r *registry) call(ctx context.Context, fn func(ctx context.Context) error) error {
-	ctx, cancel := context.WithTimeout(ctx, discoveryTimeout)
+	ctx, cancel := context.WithTimeout(ctx, r.roster.timings.discovery)
 	defer cancel()
 	select {
 	case r.sem <- struct{}{}:

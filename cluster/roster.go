@@ -24,6 +24,7 @@ import (
 // flags. Gossip holds its own lock when it takes mu, so gossip must not be called under mu.
 type roster struct {
 	cfg      membership.Config
+	timings  timings
 	log      *slog.Logger
 	run      *runState
 	watchers *watchers

@@ -11,12 +11,8 @@ import (
 )
 
 const (
-	settleTimeout     = 1500 * time.Millisecond // from Run until the view settles in any case
-	heartbeatInterval = 60 * time.Second        // between renewals of the discovery entry
-	maxRetryInterval  = 5 * time.Second         // between dial rounds, and between registrations
-	discoveryTimeout  = 5 * time.Second         // for one use of Config.Discovery
-	leaveTimeout      = 2 * time.Second         // for the peers to acknowledge a leave
-	flushStallTimeout = 5 * time.Second         // for a peer to make progress during Shutdown
+	heartbeatInterval = 60 * time.Second // between renewals of the discovery entry
+	maxRetryInterval  = 5 * time.Second  // between dial rounds, and between registrations
 )
 
 // Run joins the cluster and takes part in it until Shutdown is called or ctx ends, and then returns
@@ -134,7 +130,7 @@ func (n *Node) runCluster(ctx context.Context) error {
 		n.log.Warn("this node runs without keys: anyone who reaches its port can join; set Keys")
 	}
 
-	settle := time.AfterFunc(settleTimeout-time.Since(start), n.roster.settle)
+	settle := time.AfterFunc(n.roster.timings.settle-time.Since(start), n.roster.settle)
 	defer settle.Stop()
 	n.reporter = &reporter{
 		run: &n.run, roster: &n.roster, evidence: &n.evidence, arbiter: &n.arbiter,
@@ -221,14 +217,15 @@ func (n *Node) Shutdown(ctx context.Context) error {
 	flushCtx := ctx
 	if deadline, ok := ctx.Deadline(); ok {
 		var cancel context.CancelFunc
-		flushCtx, cancel = context.WithDeadline(ctx, deadline.Add(-min(leaveTimeout, time.Until(deadline)/2)))
+		reserve := min(n.roster.timings.leave, time.Until(deadline)/2)
+		flushCtx, cancel = context.WithDeadline(ctx, deadline.Add(-reserve))
 		defer cancel()
 	}
 	if err := n.Drain(flushCtx); err != nil {
 		n.log.Debug("not all peers know that this node drains", "err", err)
 	}
 	if !n.cfg.Single && n.run.isRunning() {
-		if err := n.mesh.Flush(flushCtx, flushStallTimeout); err != nil && !n.run.life.Closed() {
+		if err := n.mesh.Flush(flushCtx, n.roster.timings.flushStall); err != nil && !n.run.life.Closed() {
 			n.log.Warn("dropping messages that peers have not acknowledged", "err", err)
 		}
 	}
@@ -244,7 +241,7 @@ func (n *Node) leave(ctx context.Context) {
 	n.roster.mu.Lock()
 	n.roster.changeSelfLocked(func(in *membership.Info) { in.Left = true })
 	n.roster.mu.Unlock()
-	announceCtx, cancel := context.WithTimeout(ctx, leaveTimeout)
+	announceCtx, cancel := context.WithTimeout(ctx, n.roster.timings.leave)
 	if err := n.announcer.announceAndWait(announceCtx); err != nil {
 		n.log.Debug("not all peers know that this node leaves", "err", err)
 	}
@@ -252,7 +249,7 @@ func (n *Node) leave(ctx context.Context) {
 	if err := n.registry.deregister(ctx, n.ID()); err != nil {
 		n.log.Warn("the row of this process stays in discovery until it is stale", "err", err)
 	}
-	if err := n.gossip.list.Leave(n.timings().gossipInterval); err != nil {
+	if err := n.gossip.list.Leave(n.roster.timings.gossipInterval); err != nil {
 		n.log.Debug("gossip may see this node fail", "err", err)
 	}
 	n.log.Info("node left", "id", n.ID())

@@ -75,7 +75,7 @@ func publicAddr(addr string) string {
 func (p *sqlPaths) open(cluster string, adv advertised, log *slog.Logger, ln net.Listener, pc net.PacketConn) (net.Listener, net.PacketConn) {
 	cfg := sqllink.Config{
 		DB: p.cfg.DB, Cluster: cluster, Logger: log, MayOpen: p.mayRead, Runs: p.runs,
-		StallAfter:     p.roster.cfg.Ping,
+		StallAfter:     p.roster.timings.tableStall,
 		Addr:           (&net.TCPAddr{IP: adv.IP, Port: adv.Port}).AddrPort(),
 		BytesPerSecond: cmp.Or(p.cfg.MaxBytesPerSecond, defaultLinkBudget),
 		MaxTableBytes:  cmp.Or(p.cfg.MaxTableBytes, defaultLinkTableSize),

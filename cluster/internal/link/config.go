@@ -113,6 +113,10 @@ type Config struct {
 	// Protocol, which is the default. Tests of rolling upgrades lower it.
 	Protocol uint16
 
+	// Stretched is for tests. A connection is then never late or silent, and a direct dial does not
+	// time out.
+	Stretched bool
+
 	Retain int // unacknowledged bytes kept for each peer; default DefaultRetain
 	Window int // bytes that may await the handler, per peer and lane; default DefaultWindow
 	Logger *slog.Logger

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/nines-go/nines/internal/backoff"
+	"github.com/nines-go/nines/internal/stretch"
 )
 
 // Timing of dials.
@@ -134,6 +135,8 @@ func (p *peer) dialLoop() {
 			timeout = probeTimeout
 		} else if races {
 			route, timeout = raced, longAttemptTimeout
+		} else if p.m.cfg.Stretched {
+			timeout = stretch.Timeout
 		}
 		began := time.Now()
 		err := p.dial(timeout, route)

@@ -45,7 +45,7 @@ func (m *Mesh) runHeartbeats(ctx context.Context) {
 // beatLocked counts one beat and reports whether a ping is due.
 func (c *conn) beatLocked(force bool) bool {
 	p := c.p
-	if c.awaiting {
+	if c.awaiting && !p.m.cfg.Stretched {
 		c.silent++
 		c.unanswered++
 	}

@@ -48,6 +48,9 @@ func (t *Table) Observe(now time.Time, elapsed time.Duration, activity func(id s
 		wasSilence, wasUnresponsive := e.silence, e.unresponsive
 		e.Watched = t.watchAllLeft > 0 || id == before || id == after || !e.InView || !e.Linked
 		e.observe(now, elapsed, activity(id))
+		if t.exempt(e) {
+			e.silence, e.unresponsive = 0, 0
+		}
 		if e.Down() {
 			if e.unresponsive/downPingInterval != wasUnresponsive/downPingInterval {
 				ping = append(ping, id)

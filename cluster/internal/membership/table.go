@@ -21,6 +21,8 @@ type Config struct {
 	Timeouts
 	ForgetAfter time.Duration // how long a member is down before it is forgotten
 	RequireLink bool          // gossip alone does not make a process a member
+	// Stretched is for tests. It suspends the timeouts of a member that is joining or linked.
+	Stretched bool
 }
 
 // Table holds one node's view of the cluster. It is not safe for concurrent use.
@@ -135,7 +137,8 @@ func (t *Table) Refresh(now time.Time) (changed []string) {
 		}
 		e.Excluded = e.Excluded || t.settled && !(Present(was) && Present(e.State))
 		// A joining member waits for its Info, so that its tags are known when it enters the view.
-		waited := !t.cfg.RequireLink && e.activity.Datagrams > 0 && now.Sub(e.First) >= joinGrace
+		waited := !t.cfg.RequireLink && !t.exempt(e) && e.activity.Datagrams > 0 &&
+			now.Sub(e.First) >= joinGrace
 		e.InView = Present(e.State) && (inView || e.Info != nil || waited)
 		expired := !inView && !e.InView && now.Sub(e.Since) > Retention && now.Sub(e.Seen) > Retention
 		if expired {
@@ -196,12 +199,17 @@ func (t *Table) state(e *Member, now time.Time) string {
 		return Failed
 	case draining:
 		return Draining
-	case e.Linked:
+	case e.Linked, t.exempt(e):
 		return Alive
 	case min(now.Sub(e.First)-joinGrace, now.Sub(e.LinkChanged), now.Sub(t.resumed)) >= SuspectAfter:
 		return Suspect
 	}
 	return Alive
+}
+
+// exempt reports whether Config.Stretched suspends the timeouts of a member.
+func (t *Table) exempt(e *Member) bool {
+	return t.cfg.Stretched && (e.Linked || e.LinkChanged.IsZero() && !e.GossipFailed && !e.Down())
 }
 
 // Alive returns a sorted copy of the view, or nil before Settle.

@@ -7,6 +7,7 @@ import (
 
 	"github.com/nines-go/nines/internal/backoff"
 	"github.com/nines-go/nines/internal/dialect"
+	"github.com/nines-go/nines/internal/stretch"
 	"github.com/nines-go/nines/jobs/internal/store"
 )
 
@@ -36,12 +37,33 @@ type times struct {
 	fastHeartbeat time.Duration // the heartbeat interval of a cluster member that runs jobs
 	isolation     time.Duration // how long an attempt delays a suspect's start, and the reverse
 	stuck         time.Duration // how long a worker may take to return after its context has ended
+
+	record   time.Duration // the timeout for writing a batch of results
+	leave    time.Duration // the timeout for deleting this node's row at the end of Run or Step
+	lastTry  time.Duration // the timeout for a write that must not delay a stop or a failing call
+	progress time.Duration // how long Progress waits for the database
 }
 
 var defaultTimes = times{
 	heartbeat: 3 * time.Second, lease: 15 * time.Second, leaseMargin: 2 * time.Second, watch: time.Second,
 	queryTimeout: 20 * time.Second, prune: 30 * time.Second,
 	fastHeartbeat: 200 * time.Millisecond, isolation: 3 * time.Second, stuck: 3 * time.Second,
+	record: 10 * time.Second, leave: 5 * time.Second, lastTry: time.Second,
+	// The worker's own transaction may have the pool's last connection, or SQLite's write lock.
+	progress: time.Second,
+}
+
+// A stretched Runner keeps its lease, and takes over no job unless the cluster reports a death. The
+// timeouts that a test may have to wait for, as when it stops a Runner without a database, are only
+// a minute long.
+func init() {
+	stretch.Register(func(r *Runner) {
+		t := &r.times
+		t.lease, t.queryTimeout, t.record = stretch.Timeout, stretch.Timeout, stretch.Timeout
+		t.leaseMargin, t.leave, t.lastTry = time.Minute, time.Minute, time.Minute
+		t.stuck, t.progress = time.Minute, time.Minute
+		r.store.IdleTimeout = stretch.Timeout
+	})
 }
 
 // heartbeatTimeout is the longest time between two heartbeats of a healthy node.

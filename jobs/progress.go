@@ -7,10 +7,6 @@ import (
 	"github.com/nines-go/nines/jobs/internal/store"
 )
 
-// progressWait is how long Progress waits for the database. The worker's own transaction may have
-// the pool's last connection, or SQLite's write lock.
-const progressWait = time.Second
-
 // progress is the state of an attempt's calls of Progress; execution.mu guards it.
 type progress struct {
 	latest  *store.Progress
@@ -46,7 +42,7 @@ func (j *Job[A]) Progress(ctx context.Context, percent int, note string) error {
 	select {
 	case err := <-written:
 		return err
-	case <-time.After(progressWait):
+	case <-time.After(e.executor.times.progress):
 		return nil
 	case <-ctx.Done():
 		return e.writeError("progress", false, ctx.Err())

@@ -119,7 +119,7 @@ func (p *promoter) settle(ctx context.Context, c store.Changes) error {
 	}
 	n, deferred, err := p.store.Settle(ctx, c)
 	if err != nil {
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), p.times.lastTry)
 		defer cancel()
 		if p.store.Defer(ctx, c) != nil {
 			p.sweeper.hurry()

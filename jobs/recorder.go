@@ -112,7 +112,7 @@ func (r *recorder) record(runCtx context.Context, batch []result) (locked []resu
 		settle(res, outcomes[i])
 	}
 	if !changes.Empty() {
-		ctx, stop := context.WithTimeout(runCtx, 10*time.Second) // after a hard stop, settle only defers
+		ctx, stop := context.WithTimeout(runCtx, r.times.record) // after a hard stop, settle only defers
 		if err := r.promoter.settle(ctx, changes); err != nil && runCtx.Err() == nil {
 			r.reportError("release the next jobs", err)
 		}
@@ -128,12 +128,12 @@ func (r *recorder) record(runCtx context.Context, batch []result) (locked []resu
 }
 
 // retry calls fn with backoff until it succeeds or runCtx ends. If runCtx has ended already, fn
-// gets one try of a second.
+// gets one short try.
 func (r *recorder) retry(runCtx context.Context, op string, fn func(ctx context.Context) error) {
 	for n := 0; ; n++ {
-		ctx, stop := context.WithTimeout(context.WithoutCancel(runCtx), 10*time.Second)
+		ctx, stop := context.WithTimeout(context.WithoutCancel(runCtx), r.times.record)
 		if runCtx.Err() != nil {
-			ctx, stop = context.WithTimeout(context.WithoutCancel(runCtx), time.Second)
+			ctx, stop = context.WithTimeout(context.WithoutCancel(runCtx), r.times.lastTry)
 		}
 		err := fn(ctx)
 		stop()

@@ -179,9 +179,9 @@ func (r *Runner) Run(ctx context.Context) error {
 // release. It also stores the schedules that the last workers have registered.
 func (r *Runner) leave(ctx context.Context) {
 	defer r.liveness.reserved.Close()
-	timeout := 5 * time.Second
+	timeout := r.times.leave
 	if ctx.Err() != nil {
-		timeout = time.Second
+		timeout = r.times.lastTry
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), timeout)
 	defer cancel()

@@ -115,7 +115,7 @@ func (c *claimer) saveTurn(ctx context.Context, queue string) {
 	if r.served == r.saved {
 		return
 	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), c.times.lastTry)
 	defer cancel()
 	r.saved, r.savedAt = r.served, time.Now()
 	_ = c.store.SaveTurn(ctx, queue, r.saved) // an older place costs only one uneven lap

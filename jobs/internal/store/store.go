@@ -12,6 +12,7 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/nines-go/nines/internal/dialect"
 )
@@ -66,6 +67,10 @@ type database struct {
 	macros *strings.Replacer
 	libpq  bool
 
+	// IdleTimeout is how long the server waits for a process that stalls inside InTx, in whole
+	// seconds. Only tests change it.
+	IdleTimeout time.Duration
+
 	strict     atomic.Bool // PostgreSQL's default isolation level is above READ COMMITTED
 	unindexed  atomic.Bool // some of lateIndexes are missing
 	mariaDB    atomic.Bool
@@ -79,7 +84,7 @@ type database struct {
 
 // New returns a Store on db. It runs no statement.
 func New(db DB, d dialect.Dialect) *Store {
-	s := &Store{&database{db: db, d: d, libpq: db.DriverName() == "postgres"}, db}
+	s := &Store{&database{db: db, d: d, libpq: db.DriverName() == "postgres", IdleTimeout: 5 * time.Second}, db}
 	if pool, ok := db.(interface{ Driver() driver.Driver }); ok && s.libpq {
 		s.libpq = fmt.Sprintf("%T", pool.Driver()) == "*pq.Driver" // nines.DB uses that name for any driver
 	}

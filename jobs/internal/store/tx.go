@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"time"
 
 	"github.com/nines-go/nines/internal/dialect"
 )
@@ -39,7 +40,7 @@ func (s *Store) readCommitted(ctx context.Context, fn func(*Store) error) error 
 }
 
 // InTx runs fn in a READ COMMITTED transaction. The server ends the session if the process stalls
-// or is cut off inside it for five seconds. It would otherwise keep jobs, schedules and keys locked
+// or is cut off inside it for IdleTimeout. It would otherwise keep jobs, schedules and keys locked
 // for hours.
 func (s *Store) InTx(ctx context.Context, fn func(tx *Store) error) error {
 	return s.inTx(ctx, ``, ``, fn)
@@ -60,13 +61,14 @@ func (s *Store) inTxUntilNoDeadlock(ctx context.Context, fn func(tx *Store) erro
 func (s *Store) inTx(ctx context.Context, set, restore string, fn func(tx *Store) error) error {
 	on, ok := s.on.(beginner)
 	readCommitted := &sql.TxOptions{Isolation: sql.LevelReadCommitted}
+	idle := number(s.IdleTimeout / time.Second)
 	switch {
 	case !ok:
 		return fn(s) // s is bound to a transaction
 	case s.d == dialect.SQLite:
 		return s.transact(ctx, on, nil, takeWriteLock, fn)
 	case s.d == dialect.Postgres:
-		return s.transact(ctx, on, readCommitted, `SET LOCAL idle_in_transaction_session_timeout='5s'`, fn)
+		return s.transact(ctx, on, readCommitted, `SET LOCAL idle_in_transaction_session_timeout='`+idle+`s'`, fn)
 	}
 	// MySQL has the timeout only for the session, so the connection needs its own value back.
 	conn, ok := on.(*sql.Conn)
@@ -88,7 +90,7 @@ func (s *Store) inTx(ctx context.Context, set, restore string, fn func(tx *Store
 			_ = conn.Raw(func(any) error { return driver.ErrBadConn })
 		}
 	}()
-	return s.transact(ctx, conn, readCommitted, `SET @nines_idle=@@wait_timeout, wait_timeout=5`+set,
+	return s.transact(ctx, conn, readCommitted, `SET @nines_idle=@@wait_timeout, wait_timeout=`+idle+set,
 		func(tx *Store) error { began = true; return fn(tx) })
 }
 

@@ -22,7 +22,7 @@ type Elector struct {
 	lock     *lease.Lock
 	life     lifecycle.Life
 	clock    clock
-	validity time.Duration // how long a write keeps the lease valid: 5/6 of the TTL
+	timeouts timeouts
 	wakeup   chan struct{} // makes the loop handle a core.Tick
 	events   chan core.Event
 	quit     chan struct{} // closed when the loop stops reading events
@@ -77,10 +77,16 @@ func newSpan(term uint64) *span {
 }
 
 // clock reads the monotonic and the wall clock, both relative to start.
-type clock struct{ start time.Time }
+type clock struct {
+	start time.Time
+	ahead *atomic.Int64 // nanoseconds that a test has skipped; nil otherwise
+}
 
 func (c clock) now() core.Now {
 	t := time.Now()
+	if c.ahead != nil {
+		t = t.Add(time.Duration(c.ahead.Load()))
+	}
 	return core.Now{Mono: t.Sub(c.start), Wall: t.Round(0).Sub(c.start.Round(0))}
 }
 
@@ -91,11 +97,10 @@ func New(cfg Config) (*Elector, error) {
 		return nil, err
 	}
 	e := &Elector{
-		cfg: cfg, dialect: d, clock: clock{start: time.Now()},
+		cfg: cfg, dialect: d, clock: clock{start: time.Now()}, timeouts: timeouts{lease: cfg.TTL},
 		wakeup: make(chan struct{}, 1), events: make(chan core.Event, 64), quit: make(chan struct{}), changed: make(chan struct{}),
 		state: State{Reason: "not running yet"},
 	}
-	e.validity = cfg.TTL - cfg.TTL/6
 	if cfg.DB != nil {
 		e.store = lease.New(cfg.DB, d, cfg.Name, cfg.TTL)
 		e.lock = lease.NewLock(e.store)
@@ -112,12 +117,12 @@ func nonce() string {
 
 // coreConfig derives the machine's intervals from the TTL. The ratios were tuned for a TTL of 3 s.
 func (e *Elector) coreConfig(nonce string) core.Config {
-	ttl := e.cfg.TTL
-	poll := ttl / 15
+	ttl := e.timeouts.lease
+	poll := e.cfg.TTL / 15
 	// Jitter keeps the followers from polling in step.
 	poll += time.Duration(nonce[0]) * poll / 2 / 256
 	return core.Config{
-		TTL: ttl, Margin: ttl - e.validity, RenewInterval: ttl / 3,
+		TTL: ttl, Margin: ttl - e.timeouts.validity(), RenewInterval: e.cfg.TTL / 3,
 		PollInterval: poll, Stagger: ttl / 5, StableFor: e.cfg.StableFor,
 		Nonce: nonce, NonCandidate: e.cfg.NonCandidate,
 		Proven: e.cfg.EarlyLead == Proven, Quorum: e.cfg.Quorum,
@@ -213,7 +218,7 @@ func (e *Elector) post(ev core.Event) {
 // reads the clock itself, so it is right even if the loop is late.
 func (e *Elector) validLease() *heldLease {
 	t := e.held.Load()
-	if t == nil || !t.advisory && e.clock.now().ElapsedAsHolder(t.validFrom) >= e.validity {
+	if t == nil || !t.advisory && e.clock.now().ElapsedAsHolder(t.validFrom) >= e.timeouts.validity() {
 		return nil
 	}
 	return t

@@ -63,7 +63,7 @@ func (e *Elector) requestPeer(ctx context.Context, to string, req peerRequest, t
 	if err != nil {
 		return false
 	}
-	ctx, cancel := context.WithTimeout(ctx, timeout)
+	ctx, cancel := context.WithTimeout(ctx, max(timeout, e.timeouts.least))
 	defer cancel()
 	response, err := e.cfg.Members.Request(ctx, to, e.topic(), payload)
 	return err == nil && string(response) == "yes"

@@ -118,7 +118,7 @@ func (l *Lock) Unlock(ctx context.Context) error {
 			l.result = context.Cause(l.ctx)
 			return
 		}
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), defaultTTL)
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), l.grant.Store.Timeout(defaultTTL))
 		defer cancel()
 		if err := l.grant.Release(ctx); err != nil {
 			l.result = fmt.Errorf("election: unlock: %w", err)

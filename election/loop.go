@@ -101,7 +101,7 @@ func (l *loop) run(ctx context.Context) {
 			return
 		case <-stopping:
 			stopping, l.stopping = nil, true
-			deadline = time.After(2 * e.cfg.TTL)
+			deadline = time.After(2 * e.timeouts.lease)
 			l.handle(core.Tick{})
 		case ev := <-e.events:
 			l.handle(ev)
@@ -255,7 +255,7 @@ func (l *loop) execute(a core.Action) {
 		timeout := e.cfg.TTL / 3
 		if e.dialect == "sqlite" {
 			// The renewal queues behind this process's transactions. A retry would lose its place.
-			timeout = e.validity
+			timeout = e.timeouts.validity()
 		}
 		l.startStatement(timeout, func(ctx context.Context) core.Event {
 			sent := e.clock.now()
@@ -299,7 +299,7 @@ func errorText(err error) string {
 // startStatement runs fn in a new goroutine and posts its result to the loop.
 func (l *loop) startStatement(timeout time.Duration, fn func(ctx context.Context) core.Event) {
 	l.wg.Go(func() {
-		ctx, cancel := context.WithTimeout(l.ctx, timeout)
+		ctx, cancel := context.WithTimeout(l.ctx, max(timeout, l.e.timeouts.least))
 		defer cancel()
 		ev := fn(ctx)
 		l.e.post(ev)
@@ -373,7 +373,7 @@ func (l *loop) publish(now core.Now, s core.Status) {
 		changed = true
 	}
 	if e.unreleasedTerm, e.fault = holding, l.m.Fault(); t != nil && !t.advisory {
-		e.scheduleExpiryLocked(e.validity - now.ElapsedAsHolder(t.validFrom))
+		e.scheduleExpiryLocked(e.timeouts.validity() - now.ElapsedAsHolder(t.validFrom))
 	}
 	if changed {
 		e.broadcastLocked()

@@ -32,6 +32,8 @@ type Mutex struct {
 	name string
 	opts MutexOptions
 
+	minTimeout time.Duration // see lease.Store.MinTimeout
+
 	degraded *atomic.Pointer[finding] // nil if all is well
 }
 
@@ -142,7 +144,9 @@ func (m *Mutex) Check(context.Context) error {
 }
 
 func (m *Mutex) contender(c clock) *lease.Contender {
-	return lease.NewContender(m.db, m.pool, m.d, m.name, m.opts.Owner, m.opts.TTL, c.now)
+	contender := lease.NewContender(m.db, m.pool, m.d, m.name, m.opts.Owner, m.opts.TTL, c.now)
+	contender.MinTimeout = m.minTimeout
+	return contender
 }
 
 func (m *Mutex) lock(ctx context.Context, wait bool) (*Lock, error) {

@@ -101,7 +101,7 @@ func (e *Elector) Proxy(handler http.Handler, opts *ProxyOptions) *Proxy {
 		panic(fmt.Sprintf("election: a second Proxy named %q: give each its own ProxyOptions.Name", o.Name))
 	}
 	p := &Proxy{
-		elector: e, handler: handler, timeout: cmp.Or(o.Timeout, 2*e.cfg.TTL),
+		elector: e, handler: handler, timeout: cmp.Or(o.Timeout, 2*e.timeouts.lease),
 		log: e.cfg.Logger.With("election", e.cfg.Name),
 		// An election's name has no spaces, so no other topic is the same.
 		streams: stream.New(e.cfg.Members, e.topic()+" proxy "+o.Name),
@@ -225,7 +225,7 @@ func (p *Proxy) probe(ctx context.Context, leader string, deadline time.Time) er
 			return nil
 		}
 	}
-	ctx, cancel := context.WithTimeout(ctx, min(probeTimeout, time.Until(deadline)))
+	ctx, cancel := context.WithTimeout(ctx, min(max(probeTimeout, e.timeouts.least), time.Until(deadline)))
 	defer cancel()
 	err := p.streams.Probe(ctx, leader)
 	if err == nil {

@@ -94,7 +94,7 @@ func (p *Proxy) handoverGrace(lease *heldLease) time.Duration {
 	if lease.advisory || e.unreleasedTerm != lease.term || e.held.Load() != nil {
 		return 0
 	}
-	return min(e.cfg.TTL/6, e.validity-e.clock.now().ElapsedAsHolder(lease.validFrom))
+	return min(e.cfg.TTL/6, e.timeouts.validity()-e.clock.now().ElapsedAsHolder(lease.validFrom))
 }
 
 // A leaderResponse is the http.ResponseWriter of a request on the leader. It ends the response with

@@ -87,7 +87,7 @@ func (m *Advisory) Step(now Now, ev Event) []Action {
 func (m *Advisory) stepDown(now Now, to, reason string) {
 	m.running = notCounted
 	m.handover = &handover{
-		reason: reason, to: to, steppingDown: true, deadline: now.Mono + m.cfg.RenewInterval,
+		reason: reason, to: to, steppingDown: true, deadline: now.Mono + m.cfg.TTL/3,
 	}
 }
 

@@ -22,12 +22,12 @@ func (n Now) ElapsedAsObserver(t Now) time.Duration { return n.Mono - t.Mono }
 
 // Config holds the constants of one election.
 type Config struct {
-	// TTL is how long a row must be unchanged before it may be taken.
+	// TTL is how long a row must be unchanged before it may be taken. A third of it bounds the
+	// wait for unfenced callbacks when a leader steps down.
 	TTL time.Duration
 	// Margin is how much earlier than the TTL a holder stops, to allow for differing clock rates.
 	Margin time.Duration
-	// RenewInterval is the time between renewals. It also bounds the wait for unfenced callbacks
-	// when a leader steps down.
+	// RenewInterval is the time between renewals.
 	RenewInterval time.Duration
 	// PollInterval is the time between a follower's reads of the row.
 	PollInterval time.Duration

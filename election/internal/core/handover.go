@@ -85,7 +85,7 @@ func (m *Lease) onAskResult(now Now, ev AskResult) {
 func (m *Lease) stepDown(now Now, to, reason string) {
 	m.running = notCounted
 	m.handover = &handover{
-		reason: reason, to: to, steppingDown: true, deadline: now.Mono + m.cfg.RenewInterval,
+		reason: reason, to: to, steppingDown: true, deadline: now.Mono + m.cfg.TTL/3,
 	}
 }
 

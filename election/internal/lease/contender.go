@@ -128,7 +128,7 @@ func (c *Contender) Try(ctx context.Context) (g *Grant, err error) {
 		}
 	}()
 	c.yieldToRenewals(ctx)
-	short, cancel := context.WithTimeout(ctx, baseTTL)
+	short, cancel := context.WithTimeout(ctx, c.Timeout(baseTTL))
 	defer cancel()
 	now := time.Now() // before the read: a slow response must not make the lease look older
 	o, err := c.observe(short)
@@ -157,7 +157,7 @@ func (c *Contender) Try(ctx context.Context) (g *Grant, err error) {
 
 func (c *Contender) take(ctx context.Context) (*Grant, error) {
 	// A cancelled COMMIT may have succeeded, which would leave the mutex locked for a TTL.
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 2*baseTTL)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), c.Timeout(2*baseTTL))
 	defer cancel()
 	sweepErr := c.sweep(ctx, c.seen.Identity)
 	got, err := c.takeWithError(ctx, core.Acquire{Row: c.seen, Holder: c.holder, Escalate: c.blocked}, c.clock)

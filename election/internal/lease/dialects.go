@@ -2,7 +2,9 @@ package lease
 
 import (
 	"errors"
+	"strconv"
 	"strings"
+	"time"
 
 	"github.com/nines-go/nines/internal/dialect"
 )
@@ -94,12 +96,12 @@ func (s *Store) txTimeouts() (set, restore string) {
 	switch s.Dialect {
 	case dialect.Postgres:
 		return `SELECT set_config('lock_timeout','1s',true),
-			set_config('idle_in_transaction_session_timeout','3s',true),
+			set_config('idle_in_transaction_session_timeout','` + s.idleSeconds() + `s',true),
 			set_config('synchronous_commit','on',true)`, ``
 	case dialect.MySQL:
 		set = `SET @nines_lock=@@innodb_lock_wait_timeout, @nines_idle=@@wait_timeout,
-			innodb_lock_wait_timeout=1, wait_timeout=3
-			/*M!100300 , @nines_tx=@@idle_transaction_timeout, idle_transaction_timeout=3 */`
+			innodb_lock_wait_timeout=1, wait_timeout=` + s.idleSeconds() + `
+			/*M!100300 , @nines_tx=@@idle_transaction_timeout, idle_transaction_timeout=` + s.idleSeconds() + ` */`
 		restore = `SET wait_timeout=@nines_idle /*M!100300 , idle_transaction_timeout=@nines_tx */`
 		if s.borrows {
 			restore += `, innodb_lock_wait_timeout=@nines_lock`
@@ -107,6 +109,9 @@ func (s *Store) txTimeouts() (set, restore string) {
 	}
 	return set, restore
 }
+
+// idleSeconds returns how long the server waits for a client that stalls inside a transaction.
+func (s *Store) idleSeconds() string { return strconv.Itoa(int(s.Timeout(3 * time.Second).Seconds())) }
 
 func (s *Store) forUpdate() string {
 	if s.Dialect == dialect.SQLite {

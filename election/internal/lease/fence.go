@@ -19,7 +19,7 @@ func (s *Store) Fence(ctx context.Context, tx Tx, term uint64, holder string) (b
 		// queue, so overlapping fenced transactions could otherwise starve a takeover. The timeout
 		// ends the transaction of a process that stalls before COMMIT.
 		return found(tx.QueryRowContext(ctx, `SELECT 1 FROM nines_lease_terms t JOIN nines_lease_beats b ON b.name=t.name, `+
-			`set_config('idle_in_transaction_session_timeout','3s',true)
+			`set_config('idle_in_transaction_session_timeout','`+s.idleSeconds()+`s',true)
 			WHERE t.name=$1 AND t.term=$2 AND t.holder=$3 AND b.term=t.term AND b.holder=t.holder FOR SHARE OF t`,
 			s.Name, term, holder))
 	case dialect.MySQL:
@@ -45,7 +45,7 @@ func (s *Store) Superseded(ctx context.Context, err error, term uint64) bool {
 		return false
 	}
 	// Cancellation by the caller must not cost the lease its connection.
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 2*time.Second)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), s.Timeout(2*time.Second))
 	defer cancel()
 	current, err := withConn(ctx, s.pin, func(c *sql.Conn) (bool, error) {
 		q := s.bind(`SELECT 1 FROM nines_lease_terms WHERE name=? AND term=?`)

@@ -108,7 +108,7 @@ func (l *Lock) session(ctx context.Context, c *sql.Conn) (string, error) {
 func (l *Lock) dedicatedSession(ctx context.Context, c *sql.Conn) (string, error) {
 	first := ""
 	// Cancelling a statement would close the lease's connection and invalidate its observations.
-	leaseCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 2*time.Second)
+	leaseCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), l.Store.Timeout(2*time.Second))
 	defer cancel()
 	for range 3 {
 		lockSession, err := l.session(ctx, c)
@@ -142,7 +142,7 @@ func queryBool(ctx context.Context, c *sql.Conn, query string, args ...any) (boo
 func (l *Lock) Hold(ctx context.Context, term uint64, onTaken func(session string), onPoolReplaced func()) error {
 	defer l.pin.Discard()
 	gen := Generation(l.Store.DB)
-	short, cancel := context.WithTimeout(ctx, lockSetupTimeout)
+	short, cancel := context.WithTimeout(ctx, l.Store.Timeout(lockSetupTimeout))
 	defer cancel()
 	session, err := withConn(short, &l.pin, func(c *sql.Conn) (string, error) {
 		ctx := short
@@ -187,7 +187,7 @@ func (l *Lock) Hold(ctx context.Context, term uint64, onTaken func(session strin
 // checkSession verifies that the connection is alive and still served by session. It returns within
 // 300 ms, including driverGrace.
 func (l *Lock) checkSession(ctx context.Context, session string) error {
-	ctx, cancel := context.WithTimeout(ctx, 300*time.Millisecond-driverGrace)
+	ctx, cancel := context.WithTimeout(ctx, l.Store.Timeout(300*time.Millisecond-driverGrace))
 	defer cancel()
 	now, err := withConn(ctx, &l.pin, func(c *sql.Conn) (string, error) { return l.session(ctx, c) })
 	if err == nil && now != session && core.SessionServer(now) == core.SessionServer(session) {
@@ -236,7 +236,7 @@ func (l *Lock) wait(ctx context.Context, c *sql.Conn, term uint64, session strin
 		// The session ended before the wait began, as when all connections are reset at once. Give
 		// a holder that is still alive the time to update the row.
 		if _, err = queryBool(ctx, c, stmts.unlock, keys...); err == nil {
-			err = backoff.Sleep(ctx, holderReportTime)
+			err = backoff.Sleep(ctx, l.Store.Timeout(holderReportTime))
 		}
 	}
 	if err != nil {

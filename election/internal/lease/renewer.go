@@ -278,5 +278,5 @@ func statementContext(ctx context.Context, grants []*Grant) (context.Context, co
 			timeout = min(timeout, max(g.Store.TTL/3, time.Second))
 		}
 	}
-	return context.WithTimeout(ctx, timeout)
+	return context.WithTimeout(ctx, grants[0].Store.Timeout(timeout))
 }

@@ -40,6 +40,8 @@ type Store struct {
 	Dialect dialect.Dialect
 	Name    string
 	TTL     time.Duration
+	// MinTimeout lengthens the timeouts that detect a stalled client or server. Only tests set it.
+	MinTimeout time.Duration
 
 	pin *Pin
 	// borrows is set if connections return to the pool, so that nothing may depend on one session.
@@ -64,6 +66,9 @@ func New(db DB, d dialect.Dialect, name string, ttl time.Duration) *Store {
 		pin: &Pin{DB: db, Pinned: d != dialect.SQLite},
 	}
 }
+
+// Timeout returns d, or MinTimeout if that is longer.
+func (s *Store) Timeout(d time.Duration) time.Duration { return max(d, s.MinTimeout) }
 
 // Unpin makes the Store borrow a connection for each statement. Call it before the first one.
 func (s *Store) Unpin() { s.pin.Pinned, s.borrows = false, true }
@@ -406,7 +411,7 @@ func (s *Store) inTxTrackingCommit(ctx context.Context, c *sql.Conn, fn func() e
 			return ctx.Err()
 		}
 	}
-	back, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
+	back, cancel := context.WithTimeout(context.WithoutCancel(ctx), s.Timeout(time.Second))
 	defer cancel()
 	// Roll back even if BEGIN failed. A cancelled BEGIN may have taken effect, and on SQLite it
 	// would block all writers.

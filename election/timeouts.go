@@ -1,0 +1,30 @@
+package election
+
+import (
+	"time"
+
+	"github.com/nines-go/nines/internal/stretch"
+)
+
+// timeouts holds the failure timeouts of an Elector. Only tests change them.
+type timeouts struct {
+	lease time.Duration // Config.TTL
+	least time.Duration // lengthens the timeouts of statements and of requests to peers
+}
+
+// validity returns how long a write keeps the lease valid.
+func (t timeouts) validity() time.Duration { return t.lease - t.lease/6 }
+
+func init() {
+	// A stretched Elector still polls and renews at the pace of Config.TTL, but its lease does not
+	// expire and no candidate loses its turn. After a crash, only fenced work resumes. Stretch it
+	// before calling Proxy.
+	stretch.Register(func(e *Elector) {
+		e.timeouts = timeouts{lease: stretch.Timeout, least: stretch.Timeout}
+		if e.store != nil {
+			e.store.TTL, e.store.MinTimeout = stretch.Timeout, stretch.Timeout
+		}
+	})
+	// The lease of a stretched Mutex still expires after MutexOptions.TTL.
+	stretch.Register(func(m *Mutex) { m.minTimeout = stretch.Timeout })
+}

@@ -48,7 +48,7 @@ func (d *driver) client(transport http.RoundTripper) (*minio.Core, error) {
 	if region == "" && !strings.HasSuffix(hostOf(c.Endpoint), ".amazonaws.com") {
 		region = "us-east-1"
 	}
-	transport = plainObjects{checkedResults{folderDeletes{sentBodies{transport}, d.server}}}
+	transport = plainObjects{checkedResults{folderDeletes{sentBodies{doomedConns{transport}}, d.server}}}
 	if c.MaxRetries > 1 {
 		transport = throttleBackoff{transport, c.RequestTimeout / time.Duration(3*c.MaxRetries)}
 	}

@@ -5,8 +5,12 @@ import (
 	"errors"
 	"io"
 	"math/rand/v2"
+	"net"
 	"net/http"
+	"net/http/httptrace"
 	"strconv"
+	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/nines-go/nines/internal/backoff"
@@ -58,6 +62,30 @@ func (t plainObjects) RoundTrip(r *http.Request) (*http.Response, error) {
 		body = []byte(foreignNotFound)
 	}
 	res.Body, res.ContentLength = io.NopCloser(bytes.NewReader(body)), int64(len(body))
+	return res, nil
+}
+
+const preconditionFailed = `<Error><Code>PreconditionFailed</Code></Error>`
+
+// doomedConns is a RoundTripper that closes the connection on which MinIO has refused a conditional
+// write. MinIO closes it too, but does not say so, and the next request would lose an attempt on it.
+type doomedConns struct{ next http.RoundTripper }
+
+func (t doomedConns) RoundTrip(r *http.Request) (*http.Response, error) {
+	if r.Method != http.MethodPut && r.Method != http.MethodPost {
+		return t.next.RoundTrip(r)
+	}
+	var conn atomic.Pointer[net.Conn]
+	trace := &httptrace.ClientTrace{GotConn: func(i httptrace.GotConnInfo) { conn.Store(&i.Conn) }}
+	res, err := t.next.RoundTrip(r.WithContext(httptrace.WithClientTrace(r.Context(), trace)))
+	if err != nil || res.StatusCode != http.StatusPreconditionFailed || res.ProtoMajor != 1 ||
+		res.Header.Get("Server") != "MinIO" || res.ContentLength <= 0 || conn.Load() == nil {
+		return res, err
+	}
+	// Reading the body would let another request take the connection.
+	_, _ = (*conn.Load()).Close(), res.Body.Close()
+	res.Body = io.NopCloser(strings.NewReader(preconditionFailed))
+	res.ContentLength = int64(len(preconditionFailed))
 	return res, nil
 }
 

@@ -17,6 +17,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/minio/minio-go/v7"
+	"github.com/minio/minio-go/v7/pkg/credentials"
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines/filestore"
@@ -54,6 +56,29 @@ func copyAll(t *testing.T, from, to string) {
 		}
 		return errors.Join(err, relErr, os.WriteFile(filepath.Join(to, rel), b, 0o600))
 	}))
+}
+
+// copyBucket copies a bucket that is in use to another server, including the store's own objects.
+func copyBucket(t *testing.T, from, to *lab.S3Server, name string) {
+	client := func(s *lab.S3Server) minio.Core {
+		c, err := minio.NewCore(s.Endpoint(), &minio.Options{Creds: credentials.NewStaticV4(s.AccessKey, s.SecretKey, "")})
+		require.NoError(t, err)
+		return *c
+	}
+	ctx, source, target, copied := t.Context(), client(from), client(to).Client, 0
+	require.NoError(t, target.MakeBucket(ctx, name, minio.MakeBucketOptions{}))
+	for listed := range source.ListObjectsIter(ctx, name, minio.ListObjectsOptions{Recursive: true}) {
+		require.NoError(t, listed.Err)
+		r, o, _, err := source.GetObject(ctx, name, listed.Key, minio.GetObjectOptions{})
+		if minio.ToErrorResponse(err).Code == "NoSuchKey" {
+			continue
+		}
+		require.NoError(t, err)
+		_, err = target.PutObject(ctx, name, listed.Key, r, o.Size, minio.PutObjectOptions{UserMetadata: o.UserMetadata})
+		require.NoError(t, errors.Join(err, r.Close()))
+		copied++
+	}
+	require.Positive(t, copied)
 }
 
 // wrong holds the misconfigurations of a joining node. Each returns the store of the working
@@ -100,7 +125,7 @@ var wrong = map[string]func(t *testing.T) (first *filestore.Store, second func()
 		name := one.Bucket()
 		return bucket(t, one, name, ""), func() (*filestore.Store, error) {
 			// The two buckets start out equal.
-			copyAll(t, filepath.Join(one.Objects(), name), filepath.Join(two.Objects(), name))
+			copyBucket(t, one, two, name)
 			return bucket(t, two, name, ""), nil
 		}
 	},

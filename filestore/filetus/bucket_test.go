@@ -50,9 +50,7 @@ func openMetered(t *testing.T, server *lab.S3Server, checksum string) (*filestor
 
 func onEachServer(t *testing.T, test func(t *testing.T, server *lab.S3Server)) {
 	for name, start := range lab.ObjectStores() {
-		if name == "minio" || lab.AllEngines() {
-			t.Run(name, func(t *testing.T) { test(t, start(t)) })
-		}
+		t.Run(name, func(t *testing.T) { test(t, start(t)) })
 	}
 }
 

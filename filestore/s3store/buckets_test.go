@@ -66,7 +66,7 @@ func TestConformanceBucketOfAnotherProgram(t *testing.T) {
 
 func TestProbesInAVersionedBucket(t *testing.T) {
 	t.Parallel()
-	ctx, cfg := t.Context(), config(t, lab.ObjectStores()["minio"](t))
+	ctx, cfg := t.Context(), config(t, lab.SharedS3(t))
 	raw := rawClient(t, cfg)
 	cfg.Bucket += "-locked"
 	require.NoError(t, raw.MakeBucket(ctx, cfg.Bucket, minio.MakeBucketOptions{ObjectLocking: true}))
@@ -99,7 +99,7 @@ func TestProbesInAVersionedBucket(t *testing.T) {
 
 func TestHiddenKeysCanBeNamed(t *testing.T) {
 	t.Parallel()
-	cfg := config(t, lab.ObjectStores()["minio"](t))
+	cfg := config(t, lab.SharedS3(t))
 	cfg.NoNestingCheck = true
 	s, to := open(t, cfg), memstore.Open()
 	write(t, s, "u", "u/thumb")

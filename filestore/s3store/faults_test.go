@@ -21,6 +21,7 @@ import (
 
 	"github.com/minio/minio-go/v7"
 	"github.com/minio/minio-go/v7/pkg/credentials"
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines/filestore"
@@ -109,7 +110,7 @@ func TestOpenReportsTheCause(t *testing.T) {
 			cfg := config(t, server)
 			// Only the unreachable servers get a short timeout.
 			if cfg.RequestTimeout = timing.Timeout; c.want == s3store.ErrUnreachable {
-				cfg.RequestTimeout = time.Second
+				cfg.RequestTimeout = 200 * time.Millisecond
 			}
 			c.change(&cfg)
 			began := time.Now()
@@ -180,13 +181,17 @@ func noise(n int) []byte {
 	return b
 }
 
-// uploads counts the multipart uploads that are neither completed nor aborted.
-func uploads(t *testing.T, server *lab.S3Server, bucket string) int {
+// uploads counts the multipart uploads to the keys "k" and "long" that are neither completed nor
+// aborted. Without a key, MinIO would list those of all buckets.
+func uploads(t *testing.T, server *lab.S3Server, bucket string) (n int) {
 	core, err := minio.NewCore(server.Endpoint(), &minio.Options{Creds: credentials.NewStaticV4(server.AccessKey, server.SecretKey, "")})
 	require.NoError(t, err)
-	all, err := core.ListMultipartUploads(t.Context(), bucket, "", "", "", "", 1000)
-	require.NoError(t, err)
-	return len(all.Uploads)
+	for _, key := range []string{"k", "long"} {
+		all, err := core.ListMultipartUploads(t.Context(), bucket, key, "", "", "", 1000)
+		require.NoError(t, err)
+		n += len(all.Uploads)
+	}
+	return n
 }
 
 // Conditions, expected sizes and checksums, and faults work for multipart uploads as for small
@@ -281,6 +286,7 @@ func TestSourceFailsWithAPartInFlight(t *testing.T) {
 		if !r.URL.Query().Has("partNumber") {
 			return next()
 		}
+		assert.Equal(t, 1, uploads(t, server, cfg.Bucket))
 		close(underWay)
 		<-failed
 		answer, err := next()
@@ -369,6 +375,19 @@ func TestDamageInTransitIsRefused(t *testing.T) {
 			_, err = s.Stat(t.Context(), "k")
 			require.ErrorIs(t, err, fs.ErrNotExist)
 		}
+	}
+}
+
+// MinIO closes the connection after it has refused a conditional write.
+func TestRefusedConditionCostsTheNextRequestNoAttempt(t *testing.T) {
+	t.Parallel()
+	cfg := config(t, lab.SharedS3(t))
+	cfg.MaxRetries, cfg.NoNestingCheck = 1, true
+	s := open(t, cfg)
+	for range 20 {
+		write(t, s, "k")
+		_, err := s.WriteFile(t.Context(), "k", nil, &filestore.PutOptions{IfAbsent: true})
+		require.ErrorIs(t, err, fs.ErrExist)
 	}
 }
 
@@ -530,6 +549,11 @@ func TestLongList(t *testing.T) {
 	server := lab.SharedS3(t)
 	cfg := config(t, server)
 	s := open(t, cfg)
+	// MinIO keeps a small object in one file, which is much faster to copy than to upload.
+	file := func(key string) string { return filepath.Join(server.Objects(), cfg.Bucket, key, "xl.meta") }
+	write(t, s, "0001")
+	object, err := os.ReadFile(file("0001"))
+	require.NoError(t, err)
 	var want []string
 	folders := map[string]bool{}
 	var top []string
@@ -545,10 +569,8 @@ func TestLongList(t *testing.T) {
 			top = append(top, key)
 		}
 		want = append(want, key)
-		// Writing the file directly is faster than a request.
-		file := filepath.Join(server.Objects(), cfg.Bucket, key)
-		require.NoError(t, os.MkdirAll(filepath.Dir(file), 0o700))
-		require.NoError(t, os.WriteFile(file, []byte("x"), 0o600))
+		require.NoError(t, os.MkdirAll(filepath.Dir(file(key)), 0o700))
+		require.NoError(t, os.WriteFile(file(key), object, 0o600))
 	}
 	for delimiter, want := range map[string][]string{"": want, "/": top} {
 		var got []string

@@ -18,7 +18,7 @@ import (
 
 func TestRemovedPartsLeaveNoVersions(t *testing.T) {
 	t.Parallel()
-	ctx, cfg := t.Context(), config(t, lab.ObjectStores()["minio"](t))
+	ctx, cfg := t.Context(), config(t, lab.SharedS3(t))
 	raw := rawClient(t, cfg)
 	cfg.Bucket += "-parts"
 	require.NoError(t, raw.MakeBucket(ctx, cfg.Bucket, minio.MakeBucketOptions{ObjectLocking: true}))

@@ -28,12 +28,12 @@ func Databases() map[string]func(testing.TB) (driver, dsn string) {
 	return m
 }
 
-// ObjectStores returns, by name, functions like SharedS3: versitygw and minio, and with
-// AllEngines also seaweedfs. All tests of the process share these servers and must not stop them.
+// ObjectStores returns, by name, functions like SharedS3: minio, and with AllEngines also
+// versitygw and seaweedfs. All tests of the process share these servers and must not stop them.
 func ObjectStores() map[string]func(testing.TB) *S3Server {
-	m := map[string]func(testing.TB) *S3Server{"versitygw": SharedS3, "minio": minioServer.share}
+	m := map[string]func(testing.TB) *S3Server{"minio": SharedS3}
 	if AllEngines() {
-		m["seaweedfs"] = seaweedFS.share
+		m["versitygw"], m["seaweedfs"] = versitygw.share, seaweedFS.share
 	}
 	return m
 }

@@ -2,6 +2,7 @@ package lab
 
 import (
 	"context"
+	"encoding/base64"
 	"errors"
 	"fmt"
 	"net"
@@ -28,10 +29,16 @@ var (
 	}
 	minioServer = &s3Engine{
 		program: program{Engine: engine.MinIO},
-		command: func(c engine.S3Config, _ []int) (argv, env []string) { return engine.MinIOCommand(c) },
+		command: minioCommand,
 	}
 	seaweedFS = &s3Engine{program: program{Engine: engine.SeaweedFS}, ports: 7, command: seaweedCommand}
 )
+
+// minioCommand adds a key for server-side encryption, which MinIO refuses without one.
+func minioCommand(c engine.S3Config, _ []int) (argv, env []string) {
+	argv, env = engine.MinIOCommand(c)
+	return argv, append(env, "MINIO_KMS_SECRET_KEY=test:"+base64.StdEncoding.EncodeToString(make([]byte, 32)))
+}
 
 // seaweedCommand runs a master, a volume server, a filer and the S3 gateway in one process.
 func seaweedCommand(c engine.S3Config, ports []int) (argv, env []string) {
@@ -62,13 +69,20 @@ type S3Server struct {
 	engine               *s3Engine
 }
 
-// S3 starts versitygw. Two calls start two stores that know nothing of each other.
+// S3 starts MinIO. Two calls start two stores that know nothing of each other.
 func S3(t testing.TB) *S3Server {
+	t.Helper()
+	return minioServer.private(t)
+}
+
+// Versitygw is like S3, on versitygw. That has to be compiled, so only tests that run with
+// AllEngines may use it.
+func Versitygw(t testing.TB) *S3Server {
 	t.Helper()
 	return versitygw.private(t)
 }
 
-// MinIO is like S3, on MinIO.
+// MinIO is S3, for tests that depend on the behavior of MinIO.
 func MinIO(t testing.TB) *S3Server {
 	t.Helper()
 	return minioServer.private(t)
@@ -95,11 +109,11 @@ func (e *s3Engine) private(t testing.TB) *S3Server {
 	return s
 }
 
-// SharedS3 returns an object store that all tests of the process share. A test must use its own
+// SharedS3 returns a MinIO that all tests of the process share. A test must use its own
 // bucket and must not stop the store.
 func SharedS3(t testing.TB) *S3Server {
 	t.Helper()
-	return versitygw.share(t)
+	return minioServer.share(t)
 }
 
 func (e *s3Engine) share(t testing.TB) *S3Server {

@@ -118,7 +118,7 @@ func TestPgBouncerPoolsTransactions(t *testing.T) {
 
 func TestS3(t *testing.T) {
 	private := map[string]func(testing.TB) *lab.S3Server{
-		"versitygw": lab.S3, "minio": lab.MinIO, "seaweedfs": lab.SeaweedFS,
+		"versitygw": lab.Versitygw, "minio": lab.MinIO, "seaweedfs": lab.SeaweedFS,
 	}
 	for name, shared := range lab.ObjectStores() {
 		t.Run(name, func(t *testing.T) { s3Restarts(t, private[name](t), shared(t)) })

@@ -59,7 +59,7 @@ func (a *Access) sessionOf(ctx context.Context, token string) (store.Session, er
 	if token == "" {
 		return store.Session{}, errNoSession
 	}
-	asking, cancel := context.WithTimeout(ctx, masterWait)
+	asking, cancel := context.WithTimeout(ctx, a.store.Slack.Of(masterWait))
 	session, err := a.sessions.Get(asking, token)
 	cancel()
 	if err != nil && !errors.Is(err, store.ErrNotFound) && ctx.Err() == nil {

@@ -110,7 +110,7 @@ func (s *API) signUp(w http.ResponseWriter, r *http.Request) {
 // hashing takes a slot for hashing a password, which needs about 100 ms of CPU, or responds with
 // 503.
 func (s *API) hashing(w http.ResponseWriter, r *http.Request) bool {
-	ctx, cancel := context.WithTimeout(r.Context(), passwordWait)
+	ctx, cancel := context.WithTimeout(r.Context(), s.store.Slack.Of(passwordWait))
 	defer cancel()
 	select {
 	case s.passwords <- struct{}{}:

@@ -200,7 +200,7 @@ func (s *API) preview(w http.ResponseWriter, r *http.Request, user store.User) {
 var errNoPreview = errors.New("no preview")
 
 func (s *API) makePreview(ctx context.Context, key string) error {
-	waiting, cancel := context.WithTimeout(ctx, previewWait)
+	waiting, cancel := context.WithTimeout(ctx, s.store.Slack.Of(previewWait))
 	defer cancel()
 	select {
 	case s.pictures <- struct{}{}:
@@ -233,7 +233,7 @@ func (s *API) makePreview(ctx context.Context, key string) error {
 		return err
 	}
 	// If the picture was removed meanwhile, nothing else would remove its preview.
-	ctx, cancel = context.WithTimeout(context.WithoutCancel(ctx), previewWait)
+	ctx, cancel = context.WithTimeout(context.WithoutCancel(ctx), s.store.Slack.Of(previewWait))
 	defer cancel()
 	if _, err = s.Files.Stat(ctx, key); errors.Is(err, fs.ErrNotExist) {
 		return errors.Join(err, s.Files.Delete(ctx, previewKey(key)))

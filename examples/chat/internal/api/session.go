@@ -50,7 +50,7 @@ func (s *API) Revoke(ctx context.Context, user store.User, tokens []string) {
 	if len(tokens) == 0 {
 		return
 	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), revokeLimit)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), s.store.Slack.Of(revokeLimit))
 	defer cancel()
 	if err := s.Access.sessions.Invalidate(ctx, tokens...); err != nil {
 		s.Log.Warn("a server may accept ended sessions for another minute", "user", user.Name, "error", err)

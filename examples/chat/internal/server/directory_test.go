@@ -20,15 +20,15 @@ import (
 // nothing, and who has signed up here is left alone.
 func TestDirectory(t *testing.T) {
 	t.Parallel()
-	t.Run("sqlite", func(t *testing.T) { directoryOn(t, config(t.TempDir()), "sqlite", "?_pragma=busy_timeout(30000)") })
+	t.Run("sqlite", func(t *testing.T) { directoryOn(t, config(t.TempDir())) })
 	t.Run("postgres", func(t *testing.T) {
 		cfg := config(t.TempDir())
-		cfg.SqlSettings.DriverName, cfg.SqlSettings.DataSource = "postgres", lab.Postgres(t, 0).URL(0)
-		directoryOn(t, cfg, "postgres", "")
+		cfg.SqlSettings.DriverName, cfg.SqlSettings.DataSource = lab.Database(t)
+		directoryOn(t, cfg)
 	})
 }
 
-func directoryOn(t *testing.T, cfg settings.Config, driver, options string) {
+func directoryOn(t *testing.T, cfg settings.Config) {
 	file := filepath.Join(t.TempDir(), "accounts")
 	cfg.DirectorySettings.Path, cfg.DirectorySettings.SyncIntervalMinutes = file, 7*24*60
 	hash := func(password string) string {
@@ -38,7 +38,7 @@ func directoryOn(t *testing.T, cfg settings.Config, driver, options string) {
 	}
 	s := start(t, cfg, server.Options{Demo: true})
 	ann := signUp(t, s.url, "ann")
-	db, err := sql.Open(driver, cfg.SqlSettings.DataSource+options)
+	db, err := sql.Open(cfg.SqlSettings.DriverName, cfg.SqlSettings.DataSource)
 	require.NoError(t, err)
 	defer db.Close()
 	runs := 0

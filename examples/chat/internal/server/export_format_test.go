@@ -17,7 +17,7 @@ import (
 
 // openDatabase opens the SQLite database of a server.
 func openDatabase(t *testing.T, cfg settings.Config) *sql.DB {
-	db, err := sql.Open("sqlite", cfg.SqlSettings.DataSource+"?_pragma=busy_timeout(30000)")
+	db, err := sql.Open("sqlite", cfg.SqlSettings.DataSource)
 	require.NoError(t, err)
 	t.Cleanup(func() { db.Close() })
 	return db

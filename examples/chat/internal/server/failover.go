@@ -40,7 +40,7 @@ func (s *Server) failOver(ctx context.Context, arg string) error {
 		return err
 	}
 	candidates := append([]string{c.DataSource}, c.DataSourceReplicas...)
-	probes := probeAll(ctx, slices.Concat(candidates, c.DataSourceSearchReplicas))
+	probes := s.probeAll(ctx, slices.Concat(candidates, c.DataSourceSearchReplicas))
 	if names := streamingFromMaster(probes); len(names) > 0 {
 		return fmt.Errorf("the master still streams to %s: stop it first; if its machine is off, "+
 			"try again after wal_receiver_timeout (a minute by default)", strings.Join(names, ", "))
@@ -114,13 +114,13 @@ func (s *Server) masters(ctx context.Context) []string {
 	var inPool bool
 	var wg sync.WaitGroup
 	wg.Go(func() {
-		ctx, cancel := context.WithTimeout(ctx, time.Second)
+		ctx, cancel := context.WithTimeout(ctx, s.opts.Slack.Of(time.Second))
 		defer cancel()
 		_ = s.db.Master().GetContext(ctx, &inPool, `SELECT NOT pg_is_in_recovery()`)
 	})
 	c := s.config.Get().SqlSettings
 	list := []string{}
-	for _, p := range probeAll(ctx, append([]string{c.DataSource}, c.DataSourceReplicas...)) {
+	for _, p := range s.probeAll(ctx, append([]string{c.DataSource}, c.DataSourceReplicas...)) {
 		if p.mayBeMaster() {
 			list = append(list, p.String())
 		}

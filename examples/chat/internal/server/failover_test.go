@@ -71,7 +71,8 @@ func TestFailOverRefusesUnlessTheMasterIsGone(t *testing.T) {
 	c := &cfg.SqlSettings
 	c.DriverName, c.DataSource = "postgres", strings.Replace(url(0), db.Addr(0), way.Addr().String(), 1)
 	c.DataSourceReplicas, c.DataSourceSearchReplicas = []string{url(1)}, []string{url(2)}
-	ann := newPerson(t, start(t, cfg, server.Options{Demo: true}).url)
+	s := start(t, cfg, server.Options{Demo: true})
+	ann := newPerson(t, s.url)
 
 	db.Exec(0, `ALTER ROLE chat CONNECTION LIMIT 0`)
 	require.Contains(t, ann.failOver(), "too many connections")
@@ -86,7 +87,9 @@ func TestFailOverRefusesUnlessTheMasterIsGone(t *testing.T) {
 	db.Kill(0)
 	frozen, err := net.Listen("tcp", way.Addr().String())
 	require.NoError(t, err)
+	s.slack.Set(false)
 	require.Contains(t, ann.failOver(), "still answers", "the kernel of a frozen server accepts connections")
+	s.slack.Set(true)
 	frozen.Close()
 	require.Empty(t, ann.failOver(), "one replica streams from the other, which is no sign of a master")
 }

@@ -181,7 +181,7 @@ func TestUploadsWithoutMessageAreRemoved(t *testing.T) {
 	for _, name := range []string{"kept", "deleted"} {
 		ann.must(http.StatusCreated, "POST", "/api/v4/posts", map[string]any{"room": "lobby", "id": name, "file": keys[name]}, nil)
 	}
-	db, err := sql.Open("sqlite", cfg.SqlSettings.DataSource+"?_pragma=busy_timeout(10000)")
+	db, err := sql.Open("sqlite", cfg.SqlSettings.DataSource)
 	require.NoError(t, err)
 	defer db.Close()
 	_, err = db.Exec(`UPDATE chat_files SET created_at=? WHERE name<>?`, time.Now().AddDate(0, 0, -31).UnixMilli(), keys["new"])

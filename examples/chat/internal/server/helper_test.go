@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
-	"flag"
 	"io"
 	"log/slog"
 	"net/http"
@@ -24,6 +23,7 @@ import (
 	"github.com/nines-go/nines/examples/chat/internal/server"
 	"github.com/nines-go/nines/examples/chat/internal/settings"
 	"github.com/nines-go/nines/internal/lab"
+	"github.com/nines-go/nines/internal/stretch"
 	"github.com/nines-go/nines/wsfanout/client"
 )
 
@@ -31,9 +31,8 @@ import (
 const long = 2 * time.Minute
 
 func TestMain(m *testing.M) {
-	_ = flag.Set("test.parallel", "4") // they wait more than they work; those with several servers run alone
-	api.PasswordCost = bcrypt.MinCost  // hashing is slow
-	api.PostsWindow = time.Hour        // so that the rate limit does not depend on the speed of the machine
+	api.PasswordCost = bcrypt.MinCost // hashing is slow
+	api.PostsWindow = time.Hour       // so that the rate limit does not depend on the speed of the machine
 	lab.RunChild("server", runChildServer)
 	os.Exit(m.Run())
 }
@@ -42,25 +41,43 @@ func TestMain(m *testing.M) {
 func config(dir string) settings.Config {
 	cfg := settings.Default()
 	cfg.ServiceSettings.ListenAddress = "127.0.0.1:0"
-	cfg.SqlSettings.DriverName, cfg.SqlSettings.DataSource = "sqlite", "file:"+filepath.Join(dir, "chat.db")
+	cfg.SqlSettings.DriverName, cfg.SqlSettings.DataSource = "sqlite", "file:"+filepath.Join(dir, "chat.db")+
+		"?_pragma=busy_timeout(60000)&_pragma=synchronous(off)"
 	cfg.FileSettings.Directory = dir
 	return cfg
 }
 
 // running is a server in this process.
 type running struct {
-	t    *testing.T
-	url  string
-	stop func()
-	done chan error
+	t     *testing.T
+	url   string
+	stop  func()
+	done  chan error
+	slack *stretch.Slack
 }
 
 func start(t *testing.T, cfg settings.Config, opts server.Options) *running {
 	t.Helper()
+	copyTables(t, cfg)
 	return startFrom(t, settings.Source{Default: &cfg}, opts)
 }
 
+// startFrom starts a server whose failure timeouts do not expire.
 func startFrom(t *testing.T, src settings.Source, opts server.Options) *running {
+	t.Helper()
+	opts.Slack = new(stretch.Slack)
+	opts.Slack.Set(true)
+	return launch(t, src, opts)
+}
+
+// startWithRealTimeouts is for a test that needs one of them to expire. It must allow for any of
+// them to expire at any time.
+func startWithRealTimeouts(t *testing.T, cfg settings.Config, opts server.Options) *running {
+	t.Helper()
+	return launch(t, settings.Source{Default: &cfg}, opts)
+}
+
+func launch(t *testing.T, src settings.Source, opts server.Options) *running {
 	t.Helper()
 	ready := make(chan string, 1)
 	opts.Ready = func(addr string) { ready <- addr }
@@ -68,7 +85,7 @@ func startFrom(t *testing.T, src settings.Source, opts server.Options) *running 
 		opts.Logger = slog.New(slog.NewTextHandler(testWriter{t}, &slog.HandlerOptions{Level: slog.LevelWarn}))
 	}
 	stop := make(chan struct{})
-	r := &running{t: t, stop: sync.OnceFunc(func() { close(stop) }), done: make(chan error, 1)}
+	r := &running{t: t, stop: sync.OnceFunc(func() { close(stop) }), done: make(chan error, 1), slack: opts.Slack}
 	ctx, cancel := context.WithCancel(context.Background())
 	go func() { r.done <- server.Run(ctx, stop, src, opts) }()
 	t.Cleanup(func() {

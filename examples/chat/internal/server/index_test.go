@@ -21,7 +21,7 @@ func TestFilesAreFoundByTheirWords(t *testing.T) {
 	cfg := config(t.TempDir())
 	s := start(t, cfg, server.Options{Demo: true})
 	ann, ben := signUp(t, s.url, "ann"), signUp(t, s.url, "ben")
-	db, err := sql.Open("sqlite", cfg.SqlSettings.DataSource+"?_pragma=busy_timeout(30000)")
+	db, err := sql.Open("sqlite", cfg.SqlSettings.DataSource)
 	require.NoError(t, err)
 	defer db.Close()
 	send := func(id, name, kind, body string) (key string) {

@@ -47,7 +47,7 @@ func TestRetentionDeletesOldMessages(t *testing.T) {
 	for _, id := range []string{"old", "new"} {
 		ann.must(http.StatusCreated, "POST", "/api/v4/posts", post("lobby", id, id+" message"), nil)
 	}
-	db, err := sql.Open("sqlite", cfg.SqlSettings.DataSource+"?_pragma=busy_timeout(10000)")
+	db, err := sql.Open("sqlite", cfg.SqlSettings.DataSource)
 	require.NoError(t, err)
 	defer db.Close()
 	_, err = db.Exec(`UPDATE chat_messages SET created_at=? WHERE id='old'`, time.Now().AddDate(0, 0, -31).UnixMilli())
@@ -72,12 +72,11 @@ func TestRetentionDeletesOldMessages(t *testing.T) {
 	require.Eventually(t, func() bool { ann.card("chat", &figures); return figures.Deleted == 1 }, long, 20*time.Millisecond)
 }
 
-// TestHeartbeatIsOnTheConsole waits for the first slot of the demo's heartbeat, at most ten seconds
-// away.
 func TestHeartbeatIsOnTheConsole(t *testing.T) {
 	t.Parallel()
 	s := start(t, config(t.TempDir()), server.Options{Demo: true})
 	p := newPerson(t, s.url)
+	p.must(http.StatusOK, "POST", "/admin/ha/action", map[string]string{"card": "jobs", "action": "run schedule now", "arg": "heartbeat"}, nil)
 	require.Eventually(t, func() bool {
 		var figures struct {
 			Heartbeats    int

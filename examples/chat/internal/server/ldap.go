@@ -46,7 +46,7 @@ func (s *Server) addLDAPSync() error {
 // checkLDAPSync warns if the latest sync has failed, on whichever server it ran. Users who have
 // left may then still be signed in.
 func (s *Server) checkLDAPSync(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	ctx, cancel := context.WithTimeout(ctx, s.opts.Slack.Of(time.Second))
 	defer cancel()
 	for job, err := range s.work.List(ctx, jobs.Filter{Schedule: "ldap-sync", Limit: 10}) {
 		switch {

@@ -185,10 +185,13 @@ const openTimeout = 14 * time.Second
 func (s *Server) openDatabase(ctx context.Context) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, openTimeout)
 	defer cancel()
-	if s.db, err = dbrouter.Open(ctx, s.cfg.SqlSettings.RouterConfig(s.log)); err != nil {
+	cfg := s.cfg.SqlSettings.RouterConfig(s.log)
+	s.stretch(&cfg)
+	if s.db, err = dbrouter.Open(ctx, cfg); err != nil {
 		return &databaseError{err}
 	}
 	s.store = store.New(s.db)
+	s.store.Slack = s.opts.Slack
 	return nil
 }
 

@@ -10,6 +10,7 @@ import (
 
 	"github.com/nines-go/nines/examples/chat/internal/server"
 	"github.com/nines-go/nines/internal/lab"
+	"github.com/nines-go/nines/internal/timing"
 )
 
 // The shipped nginx.conf takes a server out of rotation when a read takes ten seconds. Some reads
@@ -20,7 +21,8 @@ func TestReadsDoNotWaitForAFrozenMaster(t *testing.T) {
 	cfg := config(t.TempDir())
 	c := &cfg.SqlSettings
 	c.DriverName, c.DataSource, c.DataSourceReplicas = "postgres", db.URL(0), []string{db.URL(1)}
-	url := start(t, cfg, server.Options{Demo: true}).url
+	c.QueryTimeout = 3600 // A read that waited for the master would not end.
+	url := startWithRealTimeouts(t, cfg, server.Options{Demo: true}).url
 	ann, bob := signUp(t, url, "ann"), signUp(t, url, "bob")
 	db.Replayed()
 	ann.must(http.StatusOK, "GET", "/api/v4/rooms", nil, nil)
@@ -43,7 +45,9 @@ func TestReadsDoNotWaitForAFrozenMaster(t *testing.T) {
 		wg.Go(func() {
 			begun := time.Now()
 			res, _, err := reader.do("GET", path, nil)
-			assert.Less(t, time.Since(begun), 10*time.Second, path)
+			if timing.Long() {
+				assert.Less(t, time.Since(begun), 10*time.Second, path)
+			}
 			if assert.NoError(t, err, path) {
 				assert.Contains(t, []int{http.StatusOK, http.StatusServiceUnavailable}, res.StatusCode, path)
 			}

@@ -13,11 +13,12 @@ import (
 
 	"github.com/nines-go/nines/cluster"
 	"github.com/nines-go/nines/examples/chat/internal/server"
+	"github.com/nines-go/nines/examples/chat/internal/settings"
 	"github.com/nines-go/nines/internal/faultnet"
 )
 
 // cluster3 starts three servers in this process, each behind a network that can be cut.
-func cluster3(t *testing.T) (servers []*running, networks []*faultnet.Network) {
+func cluster3(t *testing.T, start func(*testing.T, settings.Config, server.Options) *running) (servers []*running, networks []*faultnet.Network) {
 	t.Helper()
 	dir := t.TempDir()
 	key := cluster.FormatKey(cluster.NewKey())
@@ -49,7 +50,8 @@ func (s *running) settled(n int) bool {
 // TestPartition cuts one of three servers off while people write on both sides. Each side goes on;
 // after the healing the table fills for everybody what the other side had said.
 func TestPartition(t *testing.T) {
-	servers, networks := cluster3(t)
+	t.Parallel()
+	servers, networks := cluster3(t, startWithRealTimeouts)
 	ann := signUp(t, servers[0].url, "ann")
 	sockets := []*inbox{ann.connect("room:lobby"), ann.at(servers[1].url).connect("room:lobby"), ann.at(servers[2].url).connect("room:lobby")}
 	say := func(s *running, text string) {
@@ -103,7 +105,8 @@ func sameSet(got, want []string) bool {
 
 // TestSessionsAndRoomsAreTheClusters signs in on one server and works on the others.
 func TestSessionsAndRoomsAreTheClusters(t *testing.T) {
-	servers, _ := cluster3(t)
+	t.Parallel()
+	servers, _ := cluster3(t, start)
 	ann := signUp(t, servers[0].url, "ann")
 	elsewhere := ann.at(servers[1].url)
 	var made room

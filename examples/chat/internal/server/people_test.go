@@ -44,6 +44,7 @@ func two(t *testing.T, change func(*settings.Config)) (a, b *running) {
 // that have cached the sessions, while the replica is stalled. Once the response has arrived, no
 // server accepts an ended session.
 func TestSessionsEndOnAllServers(t *testing.T) {
+	t.Parallel()
 	db := lab.Postgres(t, 1)
 	a, b := two(t, func(cfg *settings.Config) {
 		cfg.SqlSettings.DriverName, cfg.SqlSettings.DataSource, cfg.SqlSettings.DataSourceReplicas = "postgres", db.URL(0), []string{db.URL(1)}
@@ -99,6 +100,7 @@ func TestOldestSessionMakesRoom(t *testing.T) {
 // TestDirectMessages has two write to each other on two servers while a third one tries everything
 // to see it.
 func TestDirectMessages(t *testing.T) {
+	t.Parallel()
 	a, b := two(t, nil)
 	ann, ben, eve := signUp(t, a.url, "ann"), signUp(t, b.url, "ben"), signUp(t, a.url, "eve")
 	told := ben.connect("user:ben")
@@ -146,6 +148,7 @@ func TestDirectMessages(t *testing.T) {
 
 // TestUnread counts the messages of others, the same on all servers and after a new sign-in.
 func TestUnread(t *testing.T) {
+	t.Parallel()
 	a, b := two(t, nil)
 	ann := signUp(t, a.url, "ann")
 	ann.must(http.StatusCreated, "POST", "/api/v4/posts", post("lobby", "u-0", "before ben was here"), nil)
@@ -258,6 +261,7 @@ func (p *person) denied(topic string) string {
 
 // TestReadingGoesOnWithoutMaster asks a server that has not seen the session before.
 func TestReadingGoesOnWithoutMaster(t *testing.T) {
+	t.Parallel()
 	db := lab.Postgres(t, 1)
 	a, b := two(t, func(cfg *settings.Config) {
 		cfg.SqlSettings.DriverName, cfg.SqlSettings.DataSource, cfg.SqlSettings.DataSourceReplicas = "postgres", db.URL(0), []string{db.URL(1)}
@@ -266,6 +270,7 @@ func TestReadingGoesOnWithoutMaster(t *testing.T) {
 	ann.must(http.StatusCreated, "POST", "/api/v4/posts", post("lobby", "m", "still here"), nil)
 	db.Replayed()
 	db.Kill(0)
+	b.slack.Set(false) // Reads stop waiting for the master.
 	there := ann.at(b.url)
 	require.Eventually(t, func() bool {
 		res, text, err := there.do("GET", "/api/v4/rooms/lobby/messages", nil)

@@ -54,6 +54,7 @@ func TestAPoolThatIsFull(t *testing.T) {
 	require.NoError(t, err)
 	_, err = lock.Exec(`LOCK TABLE chat_messages IN ACCESS EXCLUSIVE MODE`)
 	require.NoError(t, err)
+	s.slack.Set(false)
 	answers := make([]*http.Response, 12)
 	var wg sync.WaitGroup
 	for i := range answers {

@@ -53,22 +53,22 @@ const probeQuery = `SELECT pg_is_in_recovery(),
 	(SELECT COUNT(*) FROM pg_stat_replication)`
 
 // probeAll probes the sources concurrently, outside the router's pools.
-func probeAll(ctx context.Context, sources []string) []probe {
+func (s *Server) probeAll(ctx context.Context, sources []string) []probe {
 	sources = slices.Compact(slices.Sorted(slices.Values(sources)))
 	probes := make([]probe, len(sources))
 	var wg sync.WaitGroup
 	for i, source := range sources {
-		wg.Go(func() { probes[i] = probeSource(ctx, source) })
+		wg.Go(func() { probes[i] = probeSource(ctx, source, s.opts.Slack.Of(probeTimeout)) })
 	}
 	wg.Wait()
 	return probes
 }
 
-func probeSource(ctx context.Context, source string) probe {
+func probeSource(ctx context.Context, source string, timeout time.Duration) probe {
 	p := probe{source: source}
 	connector, err := pq.NewConnector(source)
 	if err == nil {
-		dialer := &probeDialer{deadline: time.Now().Add(probeTimeout)}
+		dialer := &probeDialer{deadline: time.Now().Add(timeout)}
 		connector.Dialer(dialer)
 		db := sql.OpenDB(connector)
 		defer db.Close()
@@ -110,7 +110,7 @@ type probeDialer struct {
 }
 
 func (d *probeDialer) Dial(network, address string) (net.Conn, error) {
-	return d.DialTimeout(network, address, probeTimeout)
+	return d.DialTimeout(network, address, time.Until(d.deadline))
 }
 
 func (d *probeDialer) DialTimeout(network, address string, timeout time.Duration) (net.Conn, error) {

@@ -101,7 +101,7 @@ func TestExportAfterARestore(t *testing.T) {
 	cfg := config(t.TempDir())
 	cfg.MessageExportSettings.EnableExport, cfg.DataRetentionSettings.EnableMessageDeletion = true, true
 	ann := signUp(t, start(t, cfg, server.Options{Demo: true}).url, "ann")
-	db, err := sql.Open("sqlite", cfg.SqlSettings.DataSource+"?_pragma=busy_timeout(10000)")
+	db, err := sql.Open("sqlite", cfg.SqlSettings.DataSource)
 	require.NoError(t, err)
 	defer db.Close()
 	files, err := cfg.FileSettings.Open(t.Context(), slog.New(slog.DiscardHandler))

@@ -31,7 +31,7 @@ func TestRetentionPeriod(t *testing.T) {
 			r := &cfg.DataRetentionSettings
 			r.EnableMessageDeletion, r.MessageRetentionDays, r.MessageRetentionHours = true, c.days, c.hours
 			ann := signUp(t, start(t, cfg, server.Options{Demo: true}).url, "ann")
-			db, err := sql.Open("sqlite", cfg.SqlSettings.DataSource+"?_pragma=busy_timeout(10000)")
+			db, err := sql.Open("sqlite", cfg.SqlSettings.DataSource)
 			require.NoError(t, err)
 			defer db.Close()
 			// Every period deletes the oldest message, which shows that the job has run.
@@ -71,7 +71,7 @@ func TestFilesGoWithTheirMessages(t *testing.T) {
 			ann.must(http.StatusCreated, "POST", "/api/v4/posts", map[string]string{"room": "lobby", "id": id, "file": keys[id]}, nil)
 		}
 	}
-	db, err := sql.Open("sqlite", cfg.SqlSettings.DataSource+"?_pragma=busy_timeout(10000)")
+	db, err := sql.Open("sqlite", cfg.SqlSettings.DataSource)
 	require.NoError(t, err)
 	defer db.Close()
 	// The last two statements delete a message as the earlier releases do.

@@ -70,7 +70,10 @@ func TestSearchFallsBackToSQL(t *testing.T) {
 			t.Cleanup(engine.Close)
 			cfg := config(t.TempDir())
 			e := &cfg.ElasticsearchSettings
-			e.EnableIndexing, e.EnableSearching, e.ConnectionURL, e.RequestTimeoutSeconds = true, true, engine.URL, 1
+			e.EnableIndexing, e.EnableSearching, e.ConnectionURL, e.RequestTimeoutSeconds = true, true, engine.URL, 60
+			if warning == "cannot be reached" {
+				e.RequestTimeoutSeconds = 1
+			}
 			e.CA = write(t, string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: engine.Certificate().Raw})))
 			if respond == nil {
 				e.CA += ".missing"

@@ -29,6 +29,7 @@ import (
 	"github.com/nines-go/nines/examples/chat/internal/store"
 	"github.com/nines-go/nines/filestore"
 	"github.com/nines-go/nines/filestore/mirror"
+	"github.com/nines-go/nines/internal/stretch"
 	"github.com/nines-go/nines/jobs"
 	"github.com/nines-go/nines/wsfanout"
 	"github.com/nines-go/nines/wsfanout/outbox"
@@ -45,6 +46,10 @@ type Options struct {
 	// Extend, if set, is called before the server starts. It may register workers, and may return a
 	// function that runs until its context ends.
 	Extend func(*dbrouter.Router, *cluster.Node, *election.Elector, *jobs.Runner) (run func(context.Context) error, err error)
+
+	// Slack is for tests. If it is set, the parts' failure timeouts are stretched, and the server's
+	// own follow it.
+	Slack *stretch.Slack
 }
 
 // Server is one running chat server.

@@ -7,12 +7,14 @@ import (
 	"encoding/json"
 	"log/slog"
 	"net/http"
-	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
+	"github.com/minio/minio-go/v7"
+	"github.com/minio/minio-go/v7/pkg/credentials"
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines/examples/chat/internal/server"
@@ -32,7 +34,7 @@ func bucketSettings(s *lab.S3Server) settings.FileSettings {
 // the log or in an error.
 func TestFilesInABucket(t *testing.T) {
 	t.Parallel()
-	s3 := lab.S3(t)
+	s3 := lab.SharedS3(t)
 	var log bytes.Buffer
 	logger := slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelDebug}))
 	f := bucketSettings(s3)
@@ -58,7 +60,9 @@ func TestFilesInABucket(t *testing.T) {
 	} {
 		bad := f
 		change(&bad)
-		bad.AmazonS3RequestTimeoutMilliseconds = 3000
+		if bad.AmazonS3Endpoint != f.AmazonS3Endpoint {
+			bad.AmazonS3RequestTimeoutMilliseconds = 500
+		}
 		_, err := bad.Open(t.Context(), logger)
 		require.ErrorContains(t, err, want)
 		require.NotContains(t, err.Error(), "secret")
@@ -70,7 +74,7 @@ func TestFilesInABucket(t *testing.T) {
 // Messages are exported once, to a store of their own.
 func TestExport(t *testing.T) {
 	t.Parallel()
-	s3 := lab.S3(t)
+	s3 := lab.SharedS3(t)
 	cfg := config(t.TempDir())
 	cfg.MessageExportSettings.EnableExport = true
 	own := bucketSettings(s3)
@@ -86,11 +90,12 @@ func TestExport(t *testing.T) {
 	require.NoError(t, err)
 	defer exports.Close()
 	// A file whose name is not a valid key must not stop the export.
-	folder := filepath.Join(s3.Objects(), own.AmazonS3Bucket, "messages")
-	require.NoError(t, os.MkdirAll(folder, 0o700))
-	require.NoError(t, os.WriteFile(filepath.Join(folder, "re\u0301sume\u0301"), nil, 0o600))
+	client, err := minio.New(s3.Endpoint(), &minio.Options{Creds: credentials.NewStaticV4(s3.AccessKey, s3.SecretKey, "")})
+	require.NoError(t, err)
+	_, err = client.PutObject(t.Context(), own.AmazonS3Bucket, "messages/re\u0301sume\u0301", strings.NewReader("x"), 1, minio.PutObjectOptions{})
+	require.NoError(t, err)
 	ann := signUp(t, s.url, "ann")
-	db, err := sql.Open("sqlite", cfg.SqlSettings.DataSource+"?_pragma=busy_timeout(10000)")
+	db, err := sql.Open("sqlite", cfg.SqlSettings.DataSource)
 	require.NoError(t, err)
 	defer db.Close()
 	for _, id := range []string{"first", "second"} {
@@ -128,7 +133,7 @@ func TestFiles(t *testing.T) {
 	t.Run("local", func(t *testing.T) { testFiles(t, config(t.TempDir())) })
 	t.Run("amazons3", func(t *testing.T) {
 		cfg := config(t.TempDir())
-		cfg.FileSettings = bucketSettings(lab.S3(t))
+		cfg.FileSettings = bucketSettings(lab.SharedS3(t))
 		testFiles(t, cfg)
 	})
 }

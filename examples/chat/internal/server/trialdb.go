@@ -156,7 +156,7 @@ func (t trial) checkSameChat(ctx context.Context, q sqlx.QueryerContext, source 
 		slices.Contains(slices.Concat(started.DataSourceReplicas, started.DataSourceSearchReplicas), source) {
 		return nil
 	}
-	brief, cancel := context.WithTimeout(ctx, probeTimeout)
+	brief, cancel := context.WithTimeout(ctx, t.server.opts.Slack.Of(probeTimeout))
 	defer cancel()
 	var id string
 	if master.GetContext(brief, &id, `SELECT id FROM chat_users ORDER BY created_at LIMIT 1`) != nil {

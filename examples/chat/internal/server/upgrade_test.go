@@ -4,9 +4,9 @@ import (
 	"context"
 	"crypto/rand"
 	"database/sql"
+	"fmt"
 	"io/fs"
 	"log/slog"
-	"net"
 	"net/http"
 	"strings"
 	"sync/atomic"
@@ -78,10 +78,7 @@ func TestSlowMigrationIsAliveAndCanBeStopped(t *testing.T) {
 	defer writer.Rollback()
 	_, err = writer.Exec(addOldMessages, 1)
 	require.NoError(t, err)
-	free, err := net.Listen("tcp", "127.0.0.1:0")
-	require.NoError(t, err)
-	cfg.ServiceSettings.ListenAddress = free.Addr().String()
-	require.NoError(t, free.Close())
+	cfg.ServiceSettings.ListenAddress = fmt.Sprint("127.0.0.1:", lab.FreePort(t))
 
 	var log progressLog
 	stop, done := make(chan struct{}), make(chan error, 1)

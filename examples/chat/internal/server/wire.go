@@ -16,6 +16,7 @@ import (
 	"github.com/nines-go/nines/examples/chat/internal/api"
 	"github.com/nines-go/nines/filestore"
 	"github.com/nines-go/nines/internal/health"
+	"github.com/nines-go/nines/internal/stretch"
 	"github.com/nines-go/nines/jobs"
 	"github.com/nines-go/nines/wsfanout"
 	"github.com/nines-go/nines/wsfanout/outbox"
@@ -54,6 +55,7 @@ func (s *Server) wire(ctx context.Context, addr net.Addr) (err error) {
 	if err != nil {
 		return err
 	}
+	s.stretch(s.node, s.lead, s.work, s.hub, s.outbox)
 	if err = s.openLimiter(ctx); err != nil {
 		return err
 	}
@@ -108,6 +110,13 @@ func (s *Server) wire(ctx context.Context, addr net.Addr) (err error) {
 		Authorize:    s.authorizeAdmin, AuthorizeHealth: s.authorizeHealth,
 	})
 	return err
+}
+
+// stretch lengthens the failure timeouts of parts if a test has asked for that.
+func (s *Server) stretch(parts ...any) {
+	if s.opts.Slack != nil {
+		stretch.Timeouts(parts...)
+	}
 }
 
 // serve runs the parts and the HTTP server until ctx ends or one of them fails.

@@ -83,7 +83,7 @@ func (s *Store) Newest(ctx context.Context, room string, limit int) ([]Message, 
 	} else if len(list) == limit {
 		after = list[0].Seq - 1
 	}
-	ctx, cancel := context.WithTimeout(ctx, newestWait)
+	ctx, cancel := context.WithTimeout(ctx, s.Slack.Of(newestWait))
 	defer cancel()
 	var tail []Message
 	m := s.db.Master()

@@ -15,6 +15,7 @@ import (
 	"github.com/jmoiron/sqlx"
 	"github.com/nines-go/nines/dbrouter"
 	"github.com/nines-go/nines/internal/migrate"
+	"github.com/nines-go/nines/internal/stretch"
 )
 
 // Errors of the store.
@@ -33,6 +34,9 @@ var migrations embed.FS
 type Store struct {
 	db     *dbrouter.Router
 	driver string
+
+	// Slack applies to the failure timeouts of the store and its users. It is nil except in tests.
+	Slack *stretch.Slack
 }
 
 // New makes a store on db.
@@ -106,7 +110,7 @@ func (s *Store) Heartbeat(ctx context.Context) (runs int64, node string, at time
 // runTx runs a short transaction. If this server freezes inside it, the database releases its locks
 // soon, so that the client can repeat the request on another server.
 func (s *Store) runTx(ctx context.Context, fn func(*sqlx.Tx) error) error {
-	return s.db.RunTx(dbrouter.WithIdleTransactionTimeout(ctx, 2*time.Second), nil, fn)
+	return s.db.RunTx(dbrouter.WithIdleTransactionTimeout(ctx, s.Slack.Of(2*time.Second)), nil, fn)
 }
 
 // Begin starts a transaction on the master.

@@ -16,17 +16,29 @@ import (
 	"github.com/nines-go/nines/dbrouter"
 	"github.com/nines-go/nines/examples/chat/internal/store"
 	"github.com/nines-go/nines/internal/lab"
+	"github.com/nines-go/nines/internal/stretch"
 )
+
+// open returns a store without tables, whose timeouts do not expire.
+func open(t *testing.T, fresh func(testing.TB) (driver, dsn string)) (*dbrouter.Router, *store.Store) {
+	var cfg dbrouter.Config
+	cfg.DriverName, cfg.DataSource = fresh(t)
+	stretch.Timeouts(&cfg)
+	db, err := dbrouter.Open(t.Context(), cfg)
+	require.NoError(t, err)
+	t.Cleanup(func() { require.NoError(t, db.Close()) })
+	s := store.New(db)
+	s.Slack = new(stretch.Slack)
+	s.Slack.Set(true)
+	return db, s
+}
 
 // each runs a test on all databases.
 func each(t *testing.T, test func(t *testing.T, s *store.Store)) {
 	for name, fresh := range lab.Databases() {
 		t.Run(name, func(t *testing.T) {
-			driver, dsn := fresh(t)
-			db, err := dbrouter.Open(t.Context(), dbrouter.Config{DriverName: driver, DataSource: dsn})
-			require.NoError(t, err)
-			t.Cleanup(func() { require.NoError(t, db.Close()) })
-			s := store.New(db)
+			t.Parallel()
+			_, s := open(t, fresh)
 			require.NoError(t, s.Migrate(t.Context()))
 			require.NoError(t, s.Migrate(t.Context()))
 			test(t, s)

@@ -5,7 +5,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/nines-go/nines/dbrouter"
 	"github.com/nines-go/nines/examples/chat/internal/store"
 	"github.com/nines-go/nines/internal/lab"
 )
@@ -19,13 +18,9 @@ func TestTextOutsideTheDefaultCharacterSet(t *testing.T) {
 		for _, charset := range []string{"latin1", "utf8mb3", "utf8mb4"} {
 			t.Run(name+"/"+charset, func(t *testing.T) {
 				ctx := t.Context()
-				driver, dsn := fresh(t)
-				db, err := dbrouter.Open(ctx, dbrouter.Config{DriverName: driver, DataSource: dsn})
+				db, s := open(t, fresh)
+				_, err := db.Master().ExecContext(ctx, "ALTER DATABASE CHARACTER SET "+charset)
 				require.NoError(t, err)
-				defer db.Close()
-				_, err = db.Master().ExecContext(ctx, "ALTER DATABASE CHARACTER SET "+charset)
-				require.NoError(t, err)
-				s := store.New(db)
 				require.NoError(t, s.Migrate(ctx))
 
 				const text = "Größe 日本語 🎉"

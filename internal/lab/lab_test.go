@@ -19,6 +19,7 @@ func open(t *testing.T, driver, dsn string) *sql.DB {
 }
 
 func TestDatabasesAreApart(t *testing.T) {
+	t.Parallel()
 	for name, fresh := range lab.Databases() {
 		t.Run(name, func(t *testing.T) {
 			for range 2 {
@@ -34,6 +35,7 @@ func first(a, _ string) string  { return a }
 func second(_, b string) string { return b }
 
 func TestPostgresFaults(t *testing.T) {
+	t.Parallel()
 	for name, start := range lab.PostgresClusters() {
 		t.Run(name, func(t *testing.T) { postgresFaults(t, start) })
 	}

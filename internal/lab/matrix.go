@@ -29,7 +29,7 @@ func Databases() map[string]func(testing.TB) (driver, dsn string) {
 }
 
 // ObjectStores returns, by name, functions like SharedS3: minio, and with AllEngines also
-// versitygw and seaweedfs. All tests of the process share these servers and must not stop them.
+// versitygw and seaweedfs. The tests share these servers and must not stop them.
 func ObjectStores() map[string]func(testing.TB) *S3Server {
 	m := map[string]func(testing.TB) *S3Server{"minio": SharedS3}
 	if AllEngines() {

@@ -8,7 +8,6 @@ import (
 	"net"
 	"os"
 	"path/filepath"
-	"sync/atomic"
 	"testing"
 
 	"github.com/nines-go/nines/internal/engine"
@@ -19,7 +18,6 @@ type s3Engine struct {
 	program
 	ports   int // how many it listens on besides that of S3
 	command func(c engine.S3Config, ports []int) (argv, env []string)
-	shared  once[*S3Server]
 }
 
 var (
@@ -97,20 +95,22 @@ func SeaweedFS(t testing.TB) *S3Server {
 func (e *s3Engine) private(t testing.TB) *S3Server {
 	t.Helper()
 	e.need(t)
-	s, err := e.start()
+	dir, err := folder("s3")
 	if err != nil {
-		t.Fatalf("lab: start the object store: %v", err)
+		t.Fatalf("lab: %v", err)
 	}
-	s.t = t
+	s := e.newServer(t, filepath.Join(dir, "0"))
 	t.Cleanup(func() {
 		s.kill()
-		_ = os.RemoveAll(filepath.Dir(s.dir))
+		_ = os.RemoveAll(dir)
 	})
+	if err := s.create(); err != nil {
+		t.Fatalf("lab: start %s: %v", e.Name, err)
+	}
 	return s
 }
 
-// SharedS3 returns a MinIO that all tests of the process share. A test must use its own
-// bucket and must not stop the store.
+// SharedS3 returns the shared MinIO. A test must use its own bucket and must not stop the store.
 func SharedS3(t testing.TB) *S3Server {
 	t.Helper()
 	return minioServer.share(t)
@@ -119,45 +119,40 @@ func SharedS3(t testing.TB) *S3Server {
 func (e *s3Engine) share(t testing.TB) *S3Server {
 	t.Helper()
 	e.need(t)
-	s, err := e.shared.get(e.start)
-	if err != nil {
-		t.Fatalf("lab: start the object store: %v", err)
-	}
-	own := *s
-	own.t = t
-	return &own
+	at := share(t, e.Name, func(dir string) (*server, error) {
+		s := e.newServer(t, filepath.Join(dir, "0"))
+		return &s.server, s.create()
+	})
+	s := e.newServer(t, at.Dir)
+	s.port = at.Port
+	return s
 }
 
-func (e *s3Engine) start() (*S3Server, error) {
-	dir, err := folder("s3")
-	if err != nil {
-		return nil, err
-	}
-	ports := make([]int, e.ports)
+func (e *s3Engine) newServer(t testing.TB, dir string) *S3Server {
+	s := &S3Server{AccessKey: "testkey", SecretKey: "testsecret", t: t, engine: e}
+	s.server = server{name: e.Name, dir: dir, probe: s.writable}
+	return s
+}
+
+// create makes the store's directory and starts it for the first time.
+func (s *S3Server) create() (err error) {
+	ports := make([]int, s.engine.ports)
 	for i := range ports {
 		if ports[i], err = freePort(); err != nil {
-			return nil, err
+			return err
 		}
 	}
-	s := &S3Server{AccessKey: "testkey", SecretKey: "testsecret", engine: e}
-	s.server = server{
-		name: e.Name, dir: filepath.Join(dir, "0"), probe: s.writable,
-		argv: func(int) (argv []string) {
-			argv, s.env = e.command(engine.S3Config{
-				Program: e.path, Addr: s.addr(), Dir: s.Objects(),
-				AccessKey: s.AccessKey, SecretKey: s.SecretKey,
-			}, ports)
-			return argv
-		},
+	s.argv = func(int) (argv []string) {
+		argv, s.env = s.engine.command(engine.S3Config{
+			Program: s.engine.path, Addr: s.addr(), Dir: s.Objects(),
+			AccessKey: s.AccessKey, SecretKey: s.SecretKey,
+		}, ports)
+		return argv
 	}
 	if err := os.MkdirAll(s.Objects(), 0o700); err != nil {
-		return nil, err
+		return err
 	}
-	if err := s.firstStart(); err != nil {
-		s.kill()
-		return nil, errors.Join(err, os.RemoveAll(dir))
-	}
-	return s, nil
+	return s.firstStart()
 }
 
 // writable stores an object, because some servers answer requests before their storage is ready.
@@ -176,12 +171,10 @@ func (s *S3Server) Endpoint() string { return s.addr() }
 // versitygw keeps each object there as a plain file.
 func (s *S3Server) Objects() string { return filepath.Join(s.dir, "objects") }
 
-var buckets atomic.Int64
-
 // Bucket creates an empty bucket for the duration of the test and returns its name.
 func (s *S3Server) Bucket() string {
 	s.t.Helper()
-	name := fmt.Sprintf("bucket%d", buckets.Add(1))
+	name := uniqueName("bucket")
 	if err := s.put(context.Background(), "/"+name, ""); err != nil {
 		s.t.Fatalf("lab: make a bucket: %v", err)
 	}

@@ -7,7 +7,6 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
-	"sync"
 	"syscall"
 	"testing"
 	"time"
@@ -132,16 +131,4 @@ func (s *server) kill() {
 		signalAll(s.dir, syscall.SIGKILL)
 		<-time.After(time.Millisecond)
 	}
-}
-
-// once holds a server that the first test starts and all tests of the process share.
-type once[T any] struct {
-	started sync.Once
-	server  T
-	err     error
-}
-
-func (o *once[T]) get(start func() (T, error)) (T, error) {
-	o.started.Do(func() { o.server, o.err = start() })
-	return o.server, o.err
 }

@@ -13,8 +13,11 @@ import (
 )
 
 func TestMySQLFaults(t *testing.T) {
+	t.Parallel()
 	for name, start := range lab.MySQLClusters() {
-		t.Run(name, func(t *testing.T) { mysqlFaults(t, start) })
+		if name == "mariadb" || lab.AllEngines() { // Three MySQL servers take long to start.
+			t.Run(name, func(t *testing.T) { mysqlFaults(t, start) })
+		}
 	}
 }
 
@@ -88,6 +91,7 @@ func mysqlFaults(t *testing.T, start func(testing.TB, int) *lab.MySQLCluster) {
 // What a session sets is not there any more for the next statement: the pooler gives another
 // session.
 func TestPgBouncerPoolsTransactions(t *testing.T) {
+	t.Parallel()
 	c := lab.Postgres(t, 1)
 	b := lab.PgBouncer(t, c)
 	for i := range c.Len() {
@@ -117,6 +121,7 @@ func TestPgBouncerPoolsTransactions(t *testing.T) {
 }
 
 func TestS3(t *testing.T) {
+	t.Parallel()
 	private := map[string]func(testing.TB) *lab.S3Server{
 		"versitygw": lab.Versitygw, "minio": lab.MinIO, "seaweedfs": lab.SeaweedFS,
 	}

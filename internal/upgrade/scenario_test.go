@@ -47,12 +47,10 @@ func roundTrip(format string) func(scenario) {
 }
 
 // selected returns the servers on which a release is tested. By default, only the oldest release
-// that has a format runs on all of them. Later ones run on one server for each SQL dialect, and on
-// one object store.
+// that has a format runs on all of them. Later ones run on one server for each SQL dialect.
 func selected[T any](servers map[string]T, oldest bool) map[string]T {
 	if !oldest && !lab.AllEngines() {
 		delete(servers, "mysql8")
-		delete(servers, "minio")
 	}
 	return servers
 }
@@ -79,7 +77,7 @@ func onEachFileStore(t *testing.T, releases []*version, test func(scenario)) {
 	t.Parallel()
 	withEach(t, releases, func(t *testing.T, old *version) {
 		t.Run("directory", func(t *testing.T) { test(newScenario(t, old)) })
-		for name, open := range selected(lab.ObjectStores(), old == releases[0]) {
+		for name, open := range lab.ObjectStores() {
 			t.Run(name, func(t *testing.T) {
 				server := open(t)
 				test(newScenario(t, old, "-s3", string(toJSON(t, object{

@@ -12,9 +12,7 @@ import (
 func TestOnlyCheckPoolReportsAnExhaustedPool(t *testing.T) {
 	t.Parallel()
 	driver, dsn := lab.Database(t)
-	r, err := dbrouter.Open(t.Context(), dbrouter.Config{DriverName: driver, DataSource: dsn, MaxOpenConns: 1})
-	require.NoError(t, err)
-	t.Cleanup(func() { r.Close() })
+	r := open(t, dbrouter.Config{DriverName: driver, DataSource: dsn, MaxOpenConns: 1})
 	require.NoError(t, r.CheckPool(t.Context()))
 
 	conn, err := r.Master().Conn(t.Context())

@@ -21,7 +21,7 @@ func TestCheckWrapsARefusedConnection(t *testing.T) {
 	ln.Close()
 	url := "postgres://app:hunter2@" + addr + "/app?sslmode=disable"
 	for driver, dsn := range map[string]string{"postgres": url, "pgx": url, "mysql": "app:hunter2@tcp(" + addr + ")/app"} {
-		r, err := dbrouter.Open(t.Context(), dbrouter.Config{DriverName: driver, DataSource: dsn, OpenWithoutMaster: true, Logger: quiet()})
+		r, err := dbrouter.Open(t.Context(), stretched(dbrouter.Config{DriverName: driver, DataSource: dsn, OpenWithoutMaster: true, Logger: quiet()}))
 		require.NoError(t, err, driver)
 		err = r.Check(t.Context())
 		r.Close()
@@ -38,7 +38,7 @@ func TestCheckRecoversWhenLoginsReturnSlower(t *testing.T) {
 		c := dbroutertest.New(0)
 		cfg := c.Config()
 		cfg.MaxIdleConns, cfg.MasterWait = -1, -1
-		r := open(t, cfg)
+		r := openWithTimeouts(t, cfg)
 		time.Sleep(2 * time.Second) // The probes have their connection.
 		c.Server(0).SlowDials(time.Hour)
 		_, err := r.Master().ExecContext(t.Context(), "UPDATE a SET v = 1")

@@ -23,7 +23,7 @@ func TestCloseAtAnyMoment(t *testing.T) {
 		}
 		cfg.Logger, cfg.MonitorInterval = quiet(), 5*time.Millisecond
 		for range 2 {
-			r, err := dbrouter.Open(t.Context(), cfg)
+			r, err := dbrouter.Open(t.Context(), stretched(cfg))
 			require.NoError(t, err)
 			closed := func(err error) {
 				if err != nil && !errors.Is(err, dbrouter.ErrClosed) && !strings.Contains(err.Error(), "database is closed") {

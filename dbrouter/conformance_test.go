@@ -34,6 +34,7 @@ func TestConformance(t *testing.T) {
 		t.Run("refused", func(t *testing.T) { testRefusedRunsOnce(t, s) })
 		t.Run("slow queries", func(t *testing.T) { testSlowQueries(t, s) })
 		t.Run("lag", func(t *testing.T) { testLag(t, s) })
+		t.Run("database/sql", func(t *testing.T) { testDBOnACluster(t, s) })
 		t.Run("replace", func(t *testing.T) { testReplace(t, s) })
 		t.Run("outages", func(t *testing.T) { testOutages(t, s) })
 		t.Run("fail-over", func(t *testing.T) { testFailOver(t, s) })

@@ -25,7 +25,10 @@ import (
 	"github.com/nines-go/nines/internal/timing"
 )
 
-const workers = 16
+const maxWorkers = 16
+
+// workers is the number of concurrent clients. Each needs its own connections, which are costly.
+var workers = rounds(6, maxWorkers)
 
 // ownReads counts the reads that were stale and those that a replica served.
 type ownReads struct{ reads, stale, replica atomic.Int64 }
@@ -265,10 +268,10 @@ func (p *otherProcess) latest(token string, w int) (e entry, err error) {
 // readChild replies to each line of input, a worker's number and a token, with one line.
 func readChild(cfg childConfig) error {
 	s := &setup{driver: cfg.Driver, port: cfg.Port}
-	r, err := dbrouter.Open(context.Background(), dbrouter.Config{
+	r, err := dbrouter.Open(context.Background(), stretched(dbrouter.Config{
 		DriverName: cfg.Driver, DataSource: cfg.Master, DataSourceReplicas: cfg.Replicas,
 		Pooler: cfg.Pooler, TokenKey: cfg.TokenKey, MonitorInterval: 200 * time.Millisecond, Logger: quiet(),
-	})
+	}))
 	if err != nil {
 		return err
 	}
@@ -348,7 +351,7 @@ func testMonotonic(t *testing.T, s *setup) {
 		for i := 1; i <= 2; i++ {
 			s.PauseReplay(i)
 			was := seen.Load()
-			timing.Eventually(t, func() bool { return seen.Load() > was+5*workers }, "reads go on")
+			timing.Eventually(t, func() bool { return seen.Load() > was+int64(5*workers) }, "reads go on")
 			s.ResumeReplay(i)
 		}
 	}

@@ -6,8 +6,6 @@ import (
 	"database/sql/driver"
 	"errors"
 	"fmt"
-	"maps"
-	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -21,7 +19,6 @@ import (
 
 	"github.com/nines-go/nines/dbrouter"
 	"github.com/nines-go/nines/dbrouter/dbroutertest"
-	"github.com/nines-go/nines/internal/lab"
 	"github.com/nines-go/nines/internal/timing"
 )
 
@@ -233,28 +230,21 @@ func TestDBLeavesAFrozenReplica(t *testing.T) {
 	})
 }
 
-func TestDBOnACluster(t *testing.T) {
-	t.Parallel()
-	names := []string{"postgres", "mariadb"}
-	if lab.AllEngines() {
-		names = slices.Collect(maps.Keys(conformanceKinds))
+func testDBOnACluster(t *testing.T, s *setup) {
+	s.Exec(0, "CREATE TABLE t (v int)")
+	s.Exec(0, "CREATE FUNCTION add_row() RETURNS int "+engine{driver: s.driver}.pick(
+		"LANGUAGE sql AS 'INSERT INTO t VALUES (1) RETURNING v'",
+		"DETERMINISTIC MODIFIES SQL DATA BEGIN INSERT INTO t VALUES (1); RETURN 1; END"))
+	s.Replayed()
+	cfg := s.config()
+	cfg.DataSourceReplicas, cfg.DataSourceSearchReplicas = []string{s.dsn(1)}, []string{s.dsn(2)}
+	cfg.MaxLag.Time = -1
+	r := open(t, cfg)
+	testDBRoutes(t, s, r)
+	testDBSessions(t, s, r)
+	if !s.pooler {
+		testDBLosesConnections(t, s, r)
 	}
-	setups(t, 2, func(t *testing.T, s *setup) {
-		s.Exec(0, "CREATE TABLE t (v int)")
-		s.Exec(0, "CREATE FUNCTION add_row() RETURNS int "+engine{driver: s.driver}.pick(
-			"LANGUAGE sql AS 'INSERT INTO t VALUES (1) RETURNING v'",
-			"DETERMINISTIC MODIFIES SQL DATA BEGIN INSERT INTO t VALUES (1); RETURN 1; END"))
-		s.Replayed()
-		cfg := s.config()
-		cfg.DataSourceReplicas, cfg.DataSourceSearchReplicas = []string{s.dsn(1)}, []string{s.dsn(2)}
-		cfg.MaxLag.Time = -1
-		r := openHealthy(t, cfg)
-		testDBRoutes(t, s, r)
-		testDBSessions(t, s, r)
-		if !s.pooler {
-			testDBLosesConnections(t, s, r)
-		}
-	}, names...)
 }
 
 func testDBRoutes(t *testing.T, s *setup, r *dbrouter.Router) {

@@ -78,7 +78,7 @@ func TestProbeErrorsAreNotRemembered(t *testing.T) {
 	for _, text := range []string{"SELECT", "pg_is_in_recovery", "_lsn"} {
 		script(t, func(t *testing.T, s *scripted, cfg dbrouter.Config) {
 			cfg.FollowMaster = true
-			r := open(t, cfg)
+			r := openWithTimeouts(t, cfg)
 			s.reject.Store(&text)
 			time.Sleep(3 * time.Second)
 			require.ErrorContains(t, r.Check(t.Context()), "rejected by the test")
@@ -96,7 +96,7 @@ func TestSessionsWithoutPositionOrLag(t *testing.T) {
 	script(t, func(t *testing.T, s *scripted, cfg dbrouter.Config) {
 		s.reject.Store(new("_lsn"))
 		cfg.TokenTTL = time.Minute
-		r := open(t, cfg)
+		r := openWithTimeouts(t, cfg)
 		request := browse(r)
 		request(func(ctx context.Context) { require.NoError(t, write(ctx, r)) })
 		var servers []int
@@ -114,7 +114,7 @@ func TestLagQuery(t *testing.T) {
 		s.reject.Store(new("_lsn"))
 		s.returns(1, []byte("4.5"))
 		cfg.LagQuery = customQuery
-		r, ctx := open(t, cfg), t.Context()
+		r, ctx := openWithTimeouts(t, cfg), t.Context()
 		require.NoError(t, r.Check(ctx))
 		require.Equal(t, 4500*time.Millisecond, source(r, 1).LagTime)
 		require.Equal(t, 0, servedBy(dbrouter.Stale(ctx, 4*time.Second), r))
@@ -155,7 +155,7 @@ func TestRoleQuery(t *testing.T) {
 		require.Error(t, err)
 
 		s.returns(1, "PRIMARY")
-		r := open(t, cfg)
+		r := openWithTimeouts(t, cfg)
 		s.returns(1, "leader?")
 		time.Sleep(2 * time.Second)
 		checkWarns(t, r, `RoleQuery: the query returned "leader?"`)
@@ -188,7 +188,7 @@ func testSlowLogins(t *testing.T, login time.Duration, fromStart bool) {
 	}
 	cfg := c.Config()
 	cfg.FollowMaster, cfg.ConfirmCommits = true, true
-	r := open(t, cfg)
+	r := openWithTimeouts(t, cfg)
 	if !fromStart {
 		restartSlow()
 		time.Sleep(30 * time.Second)
@@ -205,7 +205,7 @@ func testSlowLogins(t *testing.T, login time.Duration, fromStart bool) {
 // A replica that is ahead of the master's last probe must serve sessions while the master is down.
 func TestSessionReadsOutliveTheMaster(t *testing.T) {
 	script(t, func(t *testing.T, s *scripted, cfg dbrouter.Config) {
-		writer, reader := open(t, cfg), open(t, cfg)
+		writer, reader := openWithTimeouts(t, cfg), openWithTimeouts(t, cfg)
 		ctx, _ := dbrouter.WithSession(t.Context())
 		require.NoError(t, write(ctx, writer))
 		token := tokenOf(ctx)
@@ -219,7 +219,7 @@ func TestMySQLRefusalsMoveReads(t *testing.T) {
 	for _, number := range []uint16{1020, 1047, 1226, 3032, 9001} {
 		script(t, func(t *testing.T, s *scripted, cfg dbrouter.Config) {
 			cfg.DriverName = "mysql"
-			r := open(t, cfg)
+			r := openWithTimeouts(t, cfg)
 			require.Equal(t, 1, servedBy(t.Context(), r))
 			s.Server(1).Fail(&mysql.MySQLError{Number: number})
 			require.Equal(t, 0, servedBy(t.Context(), r), "error %d", number)

@@ -3,10 +3,13 @@ package dbrouter
 import (
 	"context"
 	"sync"
+	"testing"
+	"time"
 
 	"github.com/jmoiron/sqlx"
 
 	"github.com/nines-go/nines/dbrouter/internal/position"
+	"github.com/nines-go/nines/internal/timing"
 )
 
 // Choose only chooses the source of a read, which is the hot path.
@@ -91,5 +94,23 @@ func WriteMarks(probed func()) (note func(), await func(context.Context) error) 
 	return w.note, func(ctx context.Context) error {
 		_, err := w.await(ctx, master, w.count.Load(), probe)
 		return err
+	}
+}
+
+// RestoreTimeouts undoes stretch.Timeouts for source i, which must still respond. It returns when
+// no probe with a stretched timeout is in flight there.
+func (r *Router) RestoreTimeouts(t *testing.T, i int) {
+	t.Helper()
+	s := r.top.Load().sources()[i]
+	s.slack.Store(0)
+	_, _ = r.freshProbe(s).wait(t.Context())
+	for range 2 { // the first result may come from a probe that had already read the slack
+		began := time.Now()
+		timing.Eventually(t, func() bool {
+			s.requestProbe()
+			s.mu.Lock()
+			defer s.mu.Unlock()
+			return s.state.last.Sent.After(began)
+		}, "the source is probed")
 	}
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/nines-go/nines/dbrouter"
 	"github.com/nines-go/nines/dbrouter/dbroutertest"
+	"github.com/nines-go/nines/internal/lab"
 	"github.com/nines-go/nines/internal/timing"
 )
 
@@ -59,20 +60,27 @@ func readsContinueAfter(t *testing.T, r *dbrouter.Router, name string, call func
 }
 
 func TestCallWithoutEffectLeavesTheSessionOnReplicas(t *testing.T) {
+	if !lab.AllEngines() && !timing.Long() {
+		t.Skip("TestPrimaryAndStandby has PostgreSQL; make test-engines runs the other servers")
+	}
 	t.Parallel()
-	setups(t, 1, func(t *testing.T, s *setup) {
-		cfg := s.config()
-		cfg.MasterWait = -1
-		r := openHealthy(t, cfg)
-		s.Kill(0)
-		timing.Eventually(t, func() bool { return !source(r, 0).Healthy })
-		for name, call := range masterCalls(r) {
-			if s.pooler && name == "Master.Conn" {
-				continue // the pooler still accepts connections
-			}
-			readsContinueAfter(t, r, name, call)
+	setups(t, 1, testCallWithoutEffect)
+}
+
+// testCallWithoutEffect kills the primary.
+func testCallWithoutEffect(t *testing.T, s *setup) {
+	cfg := s.config()
+	cfg.MasterWait = -1
+	r := open(t, cfg)
+	r.RestoreTimeouts(t, 0) // a pooler leaves the probes of a dead server waiting
+	s.Kill(0)
+	timing.Eventually(t, func() bool { return !source(r, 0).Healthy })
+	for name, call := range masterCalls(r) {
+		if s.pooler && name == "Master.Conn" {
+			continue // the pooler still accepts connections
 		}
-	}, only("postgres")...)
+		readsContinueAfter(t, r, name, call)
+	}
 }
 
 func TestCallThatWaitedForAMasterLeavesTheSessionOnReplicas(t *testing.T) {

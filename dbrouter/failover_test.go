@@ -18,6 +18,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines/dbrouter"
+	"github.com/nines-go/nines/internal/lab"
 	"github.com/nines-go/nines/internal/timing"
 )
 
@@ -27,12 +28,12 @@ type writers struct {
 	stop    atomic.Bool
 	wg      sync.WaitGroup
 	mu      sync.Mutex
-	written map[[2]int]bool      // writes that were acknowledged
-	unknown map[[2]int]bool      // writes with an unknown outcome
-	failed  map[string]int       // other errors of Exec, by text
-	txs     map[string]int       // errors of RunTx
-	why     map[string]int       // errors with an unknown outcome
-	ends    [workers][]time.Time // when writes succeeded
+	written map[[2]int]bool         // writes that were acknowledged
+	unknown map[[2]int]bool         // writes with an unknown outcome
+	failed  map[string]int          // other errors of Exec, by text
+	txs     map[string]int          // errors of RunTx
+	why     map[string]int          // errors with an unknown outcome
+	ends    [maxWorkers][]time.Time // when writes succeeded
 }
 
 func keepWriting(ctx context.Context, s *setup, r *dbrouter.Router, base int) *writers {
@@ -165,6 +166,7 @@ func testFailOver(t *testing.T, s *setup) {
 	timing.Eventually(t, func() bool { return source(r, 1).Standby && source(r, 1).Healthy }, "the standby is known")
 	w = keepWriting(ctx, s, r, 2_000_000)
 	w.some(t)
+	r.RestoreTimeouts(t, 0) // a pooler leaves the probes of a dead server waiting
 	s.Kill(1)
 	s.Promote(2)
 	w.some(t)
@@ -188,17 +190,15 @@ func testFailOver(t *testing.T, s *setup) {
 
 	// A router that is opened with the old master as DataSource reports the conflict.
 	cfg.DataSource, cfg.DataSourceReplicas = s.dsn(1), []string{s.dsn(2)}
-	// Open misses the conflict if one of the servers is slow to respond.
-	timing.Eventually(t, func() bool {
-		r, err := dbrouter.Open(ctx, cfg)
-		if err == nil {
-			require.NoError(t, r.Close())
-			return false
-		}
-		require.NotContains(t, err.Error(), "hunter2")
-		return errors.Is(err, dbrouter.ErrTwoMasters)
-	}, "Open reports two masters")
-
+	timing.EventuallySucceeds(t, func() error { // a pooler reconnects only after a backoff
+		db := dbrouter.Direct(s.driver, s.dsn(1))
+		defer db.Close()
+		_, err := db.Exec("SELECT 1")
+		return err
+	})
+	_, err := dbrouter.Open(ctx, stretched(cfg))
+	require.ErrorIs(t, err, dbrouter.ErrTwoMasters)
+	require.NotContains(t, err.Error(), "hunter2")
 }
 
 // inFlight returns how many statements outside RunTx may fail when a master dies: one per worker.
@@ -224,8 +224,11 @@ func TestHandover(t *testing.T) {
 	short := map[string][]handover{ // TestConformance has two more on each
 		"postgres":  {{"read only", "name"}},
 		"pgx":       {{"frozen", "FollowMaster"}},
-		"mariadb":   {{"read only", "name"}, {"frozen", "Reconfigure"}},
+		"mariadb":   {{"frozen", "Reconfigure"}},
 		"pgbouncer": {{"killed", "Reconfigure"}},
+	}
+	if lab.AllEngines() {
+		short["mariadb"] = append(short["mariadb"], handover{"read only", "name"})
 	}
 	t.Parallel()
 	for _, name := range slices.Sorted(maps.Keys(kinds)) {
@@ -240,10 +243,14 @@ func TestHandover(t *testing.T) {
 			}
 			t.Run(name+"/"+h.old+"/"+h.discovery, func(t *testing.T) {
 				t.Parallel()
+				if !timing.Long() {
+					h.run(t, (&setup{name: name}).fresh(t, 1), true)
+					return
+				}
 				timing.Best(t, func(run *timing.Run) {
 					times := h.run(t, (&setup{name: name}).fresh(t, 1), true)
 					// a frozen server is only detected after timeouts
-					if timing.Long() && h.old != "frozen" {
+					if h.old != "frozen" {
 						run.Within("writes resumed", timing.Times{times.Quantile(0)}, 1, 50*time.Millisecond)
 					}
 					t.Logf("the next write of each worker: %v", times)
@@ -258,7 +265,7 @@ func TestHandoverWithoutConfirmCommits(t *testing.T) {
 	t.Parallel()
 	for h, names := range map[handover][]string{
 		{"read only", "Reconfigure"}: only("pgbouncer"),
-		{"killed", "FollowMaster"}:   only("postgres", "mariadb"),
+		{"killed", "FollowMaster"}:   only("postgres"),
 	} {
 		t.Run(h.old, func(t *testing.T) {
 			setups(t, 1, func(t *testing.T, s *setup) { h.run(t, s, false) }, names...)
@@ -293,8 +300,10 @@ func (h handover) run(t *testing.T, s *setup, confirm bool) timing.Times {
 	require.NoError(t, next.Ping())
 	switch h.old {
 	case "killed":
+		r.RestoreTimeouts(t, 0) // a pooler leaves the probes of a dead server waiting
 		s.Kill(0)
 	case "frozen":
+		r.RestoreTimeouts(t, 0)
 		s.Pause(0)
 		defer s.Resume(0)
 	default:

@@ -4,6 +4,7 @@ import (
 	"context"
 	"database/sql"
 	"database/sql/driver"
+	"errors"
 	"testing"
 	"time"
 
@@ -18,6 +19,7 @@ import (
 
 // The features of lib/pq work through the router's connection wrapper.
 func TestLibPQKeepsItsAbilities(t *testing.T) {
+	t.Parallel()
 	_, dsn := lab.Database(t)
 	m := open(t, dbrouter.Config{DriverName: "postgres", DataSource: dsn}).Master()
 	ctx, cancel := context.WithTimeout(t.Context(), timing.Timeout)
@@ -86,6 +88,7 @@ func TestLibPQKeepsItsAbilities(t *testing.T) {
 
 // A canceled statement ends on the server too, and the pool stays usable.
 func TestCancelledStatementEndsOnTheServer(t *testing.T) {
+	t.Parallel()
 	for _, driver := range []string{"postgres", "pgx"} {
 		_, dsn := lab.Database(t)
 		m := open(t, dbrouter.Config{DriverName: driver, DataSource: dsn, MaxOpenConns: 2}).Master()
@@ -107,19 +110,26 @@ func TestCancelledStatementEndsOnTheServer(t *testing.T) {
 // The server ends a statement that runs longer than QueryTimeout, also where the router gives it no
 // deadline.
 func TestQueryTimeout(t *testing.T) {
+	t.Parallel()
 	for _, driver := range []string{"postgres", "pgx"} {
 		_, dsn := lab.Database(t)
 		r := open(t, dbrouter.Config{DriverName: driver, DataSource: dsn, DataSourceReplicas: others(t, 1), QueryTimeout: 100 * time.Millisecond})
 		_, err := r.Master().ExecContext(t.Context(), "SELECT pg_sleep(600)")
 		require.Error(t, err)
 		require.Error(t, r.Replica().GetContext(t.Context(), new(string), "SELECT pg_sleep(600)::text"))
-		require.ErrorContains(t, r.Master().QueryRowContext(t.Context(), "SELECT pg_sleep(600)::text").Scan(new(string)), "statement timeout")
-		require.ErrorContains(t, r.Replica().QueryRowxContext(t.Context(), "SELECT pg_sleep(600)::text").Scan(new(string)), "statement timeout")
+		for _, db := range []rowQuerier{r.Master(), r.Replica()} {
+			timing.Eventually(t, func() bool { // the timeout also bounds the wait for a connection
+				err = db.QueryRowContext(t.Context(), "SELECT pg_sleep(600)::text").Scan(new(string))
+				return !errors.Is(err, context.DeadlineExceeded)
+			}, "the statement is sent")
+			require.ErrorContains(t, err, "statement timeout")
+		}
 	}
 }
 
 // Raw gives access to a driver's features beyond database/sql.
 func TestRawConnection(t *testing.T) {
+	t.Parallel()
 	_, dsn := lab.Database(t)
 	conn, err := open(t, dbrouter.Config{DriverName: "pgx", DataSource: dsn}).Master().Conn(t.Context())
 	require.NoError(t, err)

@@ -4,7 +4,6 @@ import (
 	"context"
 	"io"
 	"log/slog"
-	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -14,13 +13,29 @@ import (
 
 	"github.com/nines-go/nines/dbrouter"
 	"github.com/nines-go/nines/internal/lab"
+	"github.com/nines-go/nines/internal/stretch"
 	"github.com/nines-go/nines/internal/timing"
 )
 
 func quiet() *slog.Logger { return slog.New(slog.NewTextHandler(io.Discard, nil)) }
 
-// open opens a router and closes it at the end of the test.
+// open opens a router whose probes wait for any server, however slow, and closes it at the end of
+// the test. A test that freezes a server first calls RestoreTimeouts for it.
 func open(t *testing.T, cfg dbrouter.Config) *dbrouter.Router {
+	t.Helper()
+	return openWithTimeouts(t, stretched(cfg))
+}
+
+// stretched returns cfg with stretched timeouts, except in the long form of the tests.
+func stretched(cfg dbrouter.Config) dbrouter.Config {
+	if !timing.Long() {
+		stretch.Timeouts(&cfg)
+	}
+	return cfg
+}
+
+// openWithTimeouts is like open, with the timeouts of production.
+func openWithTimeouts(t *testing.T, cfg dbrouter.Config) *dbrouter.Router {
 	t.Helper()
 	if cfg.Logger == nil {
 		cfg.Logger = quiet()
@@ -56,28 +71,6 @@ func drivers(t *testing.T, fn func(t *testing.T, driver, dsn string)) {
 	}
 }
 
-// openHealthy opens a router whose sources are all in rotation, except for those listed in out. It
-// retries, because a replica that is slow during Open stays out until its next probe, and some
-// tests have none.
-func openHealthy(t *testing.T, cfg dbrouter.Config, out ...int) *dbrouter.Router {
-	t.Helper()
-	cfg.Logger = quiet()
-	for began := time.Now(); ; {
-		r, err := dbrouter.Open(t.Context(), cfg)
-		require.NoError(t, err)
-		whole := true
-		for i, s := range r.Stats().Sources {
-			whole = whole && (s.Healthy || slices.Contains(out, i))
-		}
-		if whole {
-			t.Cleanup(func() { require.NoError(t, r.Close()) })
-			return r
-		}
-		require.NoError(t, r.Close())
-		require.Less(t, time.Since(began), timing.Timeout, "a source does not answer")
-	}
-}
-
 // pair starts a primary and a standby that both have a table a with one row.
 func pair(t *testing.T) *lab.PostgresCluster {
 	t.Helper()
@@ -90,7 +83,8 @@ func pair(t *testing.T) *lab.PostgresCluster {
 
 // config returns a configuration for all servers of a cluster.
 func config(c *lab.PostgresCluster, driver string) dbrouter.Config {
-	cfg := dbrouter.Config{DriverName: driver, DataSource: c.DSN(0), MonitorInterval: 200 * time.Millisecond}
+	cfg := dbrouter.Config{DriverName: driver, DataSource: c.DSN(0), MonitorInterval: 200 * time.Millisecond,
+		MaxLag: dbrouter.Lag{Time: time.Hour}}
 	for i := 1; i < c.Len(); i++ {
 		cfg.DataSourceReplicas = append(cfg.DataSourceReplicas, c.DSN(i))
 	}
@@ -124,4 +118,20 @@ func together(fn func(worker int)) {
 		wg.Go(func() { fn(w) })
 	}
 	wg.Wait()
+}
+
+// manualDeadline is a context whose deadline passes when the channel is closed.
+type manualDeadline chan struct{}
+
+func (manualDeadline) Deadline() (time.Time, bool) { return time.Time{}, false }
+func (manualDeadline) Value(any) any               { return nil }
+func (d manualDeadline) Done() <-chan struct{}     { return d }
+
+func (d manualDeadline) Err() error {
+	select {
+	case <-d:
+		return context.DeadlineExceeded
+	default:
+		return nil
+	}
 }

@@ -2,6 +2,7 @@ package dbrouter_test
 
 import (
 	"context"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -9,29 +10,41 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines/dbrouter"
+	"github.com/nines-go/nines/internal/timing"
 )
+
+// changingValues is a context whose values can be replaced.
+type changingValues struct {
+	context.Context
+	values atomic.Pointer[context.Context]
+}
+
+func (c *changingValues) Value(key any) any { return (*c.values.Load()).Value(key) }
 
 func TestIdleTransactionLosesItsLocks(t *testing.T) {
 	t.Parallel()
 	engines(t, false, func(t *testing.T, e engine) {
 		cfg := e.config()
 		cfg.MaxOpenConns = 1
-		r, err := dbrouter.Open(t.Context(), cfg)
-		require.NoError(t, err)
-		t.Cleanup(func() { r.Close() })
+		cfg.MasterWait = timing.Timeout
+		r := open(t, cfg)
 		setting := func() (value string) {
 			query := e.pick("SHOW idle_in_transaction_session_timeout", "SELECT @@wait_timeout")
 			require.NoError(t, r.Master().GetContext(t.Context(), &value, query))
 			return value
 		}
 		original := setting()
-		ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
-		defer cancel()
+		ctx := timing.Context(t)
 
-		attempts := 0
-		require.NoError(t, r.RunTx(dbrouter.WithIdleTransactionTimeout(ctx, time.Second), nil, func(tx *sqlx.Tx) error {
+		// A stall must not end the attempt that commits, so that one gets a long timeout.
+		idle := &changingValues{Context: ctx}
+		idle.values.Store(new(dbrouter.WithIdleTransactionTimeout(ctx, time.Second)))
+		expired := false
+		require.NoError(t, r.RunTx(idle, nil, func(tx *sqlx.Tx) error {
 			_, err := tx.ExecContext(ctx, "UPDATE t SET v = v + 1")
-			if attempts++; attempts == 1 && err == nil {
+			if !expired && err == nil {
+				expired = true
+				idle.values.Store(new(dbrouter.WithIdleTransactionTimeout(ctx, time.Hour)))
 				_, err = e.bare.ExecContext(ctx, "UPDATE t SET v = v + 10")
 				require.NoError(t, err, "waiting for the lock of the idle transaction")
 				_, err = tx.ExecContext(ctx, "SELECT 1")

@@ -13,29 +13,25 @@ import (
 	"github.com/nines-go/nines/internal/timing"
 )
 
-// grow writes a few megabytes.
+// lagBytes is the bound of testLag.
+const lagBytes = 64 << 10
+
+// grow writes more than lagBytes on PostgreSQL. On MySQL, only the age of a write counts.
 func (s *setup) grow(t *testing.T, r *dbrouter.Router) {
 	t.Helper()
-	for range 4 {
-		_, err := r.Master().ExecContext(t.Context(), "INSERT INTO bulk VALUES (repeat('x', 1000000))")
-		if s.driver != "mysql" { // PostgreSQL would compress that away
-			_, err = r.Master().ExecContext(t.Context(), "INSERT INTO bulk SELECT md5(i::text) FROM generate_series(1, 10000) AS i")
-		}
-		require.NoError(t, err)
-	}
+	_, err := r.Master().ExecContext(t.Context(), engine{driver: s.driver}.pick(
+		"INSERT INTO bulk SELECT md5(i::text) FROM generate_series(1, 2000) AS i", "INSERT INTO bulk VALUES ('x')"))
+	require.NoError(t, err)
 }
 
 // A replica that receives changes but does not apply them leaves the rotation, whatever its clock
 // says, and returns when it has caught up. If all replicas lag, WhenLagging decides.
 func testLag(t *testing.T, s *setup) {
 	s.Exec(0, "CREATE TABLE bulk (v text)")
-	if s.driver == "mysql" {
-		s.Exec(0, "ALTER TABLE bulk MODIFY v longtext")
-	}
 	s.Replayed()
 	cfg := s.config()
 	cfg.MonitorInterval = 50 * time.Millisecond
-	cfg.MaxLag = dbrouter.Lag{Bytes: 1 << 20, Time: -1}
+	cfg.MaxLag = dbrouter.Lag{Bytes: lagBytes, Time: -1}
 	if s.driver == "mysql" {
 		cfg.MaxLag = dbrouter.Lag{Time: 300 * time.Millisecond}
 	}
@@ -47,7 +43,7 @@ func testLag(t *testing.T, s *setup) {
 	timing.Eventually(t, func() bool { st = source(r, 1); return !st.Healthy && st.Lagging }, "the lagging replica is out")
 	require.Contains(t, st.LastError, "MaxLag")
 	if s.driver != "mysql" {
-		require.Greater(t, st.Lag, int64(1<<20))
+		require.Greater(t, st.Lag, int64(lagBytes))
 	}
 	t.Logf("%s: out with %d bytes, %v", s.name, st.Lag, st.LagTime.Round(time.Millisecond))
 	timing.Eventually(t, func() bool { i, err := s.serves(ctx, r.Replica()); return err == nil && i == 2 }, "the other one serves")

@@ -24,8 +24,8 @@ import (
 // However callers use their results, every connection is released and no goroutine leaks.
 func TestNothingIsPinned(t *testing.T) {
 	run := func(t *testing.T, cfg dbrouter.Config) {
-		cfg.MonitorInterval = 100 * time.Hour // a busy machine must not look like a replica that hangs
-		r := openHealthy(t, cfg)
+		cfg.MonitorInterval = 100 * time.Hour // probes would change the number of goroutines
+		r := open(t, cfg)
 		m, rd := r.Master(), r.Replica()
 		ctx, _ := dbrouter.WithSession(t.Context())
 		_, err := m.ExecContext(ctx, "CREATE TABLE pins (v int)")
@@ -181,7 +181,7 @@ func TestPasswordsStaySecret(t *testing.T) {
 		good := map[string]string{"postgres": pg, "pgx": pg, "mysql": my}[driver]
 		for _, dsn := range dsns {
 			dsn = fmt.Sprintf(dsn, canary)
-			short, cancel := context.WithTimeout(ctx, 200*time.Millisecond)
+			short, cancel := context.WithTimeout(ctx, 50*time.Millisecond)
 			_, err := dbrouter.Open(short, dbrouter.Config{DriverName: driver, DataSource: dsn, Logger: logger, Trace: true})
 			require.Error(t, err, dsn)
 			require.ErrorContains(t, err, "DataSource")
@@ -197,7 +197,7 @@ func TestPasswordsStaySecret(t *testing.T) {
 			_, err = r.Master().ExecContext(ctx, "SELECT 1 FROM nowhere")
 			say(err)
 			say(r.Stats())
-			short, cancel = context.WithTimeout(ctx, 200*time.Millisecond)
+			short, cancel = context.WithTimeout(ctx, 50*time.Millisecond)
 			say(r.Reconfigure(short, dbrouter.Config{DriverName: driver, DataSource: dsn, Logger: logger}))
 			cancel()
 			require.NoError(t, r.Close())

@@ -25,7 +25,7 @@ func TestMain(m *testing.M) {
 	if f := flag.Lookup("test.parallel"); f != nil {
 		// Short tests mostly wait and can run in parallel. Long ones check time limits and run
 		// alone.
-		_ = f.Value.Set(strconv.Itoa(rounds(4, 1)))
+		_ = f.Value.Set(strconv.Itoa(rounds(8, 1)))
 	}
 	names.listen()
 	// The resolver's first lookup creates state that must not belong to a synctest bubble.

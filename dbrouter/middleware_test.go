@@ -49,7 +49,7 @@ func withTokenKey(cfg *dbrouter.Config) { cfg.TokenKey = []byte("a key of tests,
 func testReaderStaysOnReplica(t *testing.T, s *setup) {
 	cfg := s.config()
 	cfg.DataSourceReplicas, cfg.MaxLag.Time = cfg.DataSourceReplicas[:1], time.Hour
-	nodes := []*dbrouter.Router{openHealthy(t, cfg), openHealthy(t, cfg)}
+	nodes := []*dbrouter.Router{open(t, cfg), open(t, cfg)}
 	s.Replayed()
 	s.PauseReplay(1)
 	defer s.ResumeReplay(1)

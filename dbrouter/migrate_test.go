@@ -38,24 +38,25 @@ func migrateChild(cfg childConfig) error {
 	_, _ = io.ReadAll(os.Stdin)
 	ctx, cancel := context.WithTimeout(context.Background(), timing.Timeout)
 	defer cancel()
-	r, err := dbrouter.Open(ctx, dbrouter.Config{DriverName: cfg.Driver, DataSource: cfg.Master, Logger: quiet()})
+	r, err := dbrouter.Open(ctx, stretched(dbrouter.Config{DriverName: cfg.Driver, DataSource: cfg.Master, Logger: quiet()}))
 	if err != nil {
 		return err
 	}
 	defer r.Close()
-	return r.Migrate(ctx, "test", schema(false))
+	return r.Migrate(ctx, "processes", schema(false))
 }
 
-// Eight processes that start together run each statement once. An earlier call that fails names
+// Processes that start together run each statement once. An earlier call that fails names
 // the statement and leaves no lock behind.
-func TestMigrateWithEightProcesses(t *testing.T) {
+func TestMigrateWithSeveralProcesses(t *testing.T) {
 	t.Parallel()
 	for name, fresh := range map[string]func(testing.TB) (string, string){"postgres": lab.Database, "mysql": lab.MySQL, "sqlite": lab.SQLite} {
 		t.Run(name, func(t *testing.T) {
+			t.Parallel()
 			driver, dsn := fresh(t)
 			r := open(t, dbrouter.Config{DriverName: driver, DataSource: dsn})
-			err := r.Migrate(t.Context(), "test", schema(true))
-			require.ErrorContains(t, err, "migrate test: 0002_more.sql, statement 2:")
+			err := r.Migrate(t.Context(), "processes", schema(true))
+			require.ErrorContains(t, err, "migrate processes: 0002_more.sql, statement 2:")
 			require.NotContains(t, err.Error(), "hunter2")
 			switch name {
 			case "postgres":
@@ -65,11 +66,11 @@ func TestMigrateWithEightProcesses(t *testing.T) {
 				require.Zero(t, n, "no lock is left")
 			case "mysql":
 				var free sql.NullBool
-				require.NoError(t, r.Master().GetContext(t.Context(), &free, "SELECT IS_FREE_LOCK('nines.migrate.test')"))
+				require.NoError(t, r.Master().GetContext(t.Context(), &free, "SELECT IS_FREE_LOCK('nines.migrate.processes')"))
 				require.True(t, free.Bool, "no lock is left")
 			}
 			var children []*lab.Child
-			for range 8 {
+			for range rounds(3, 8) {
 				children = append(children, lab.StartChild(t, "migrate", childConfig{Driver: driver, Master: dsn}, nil))
 			}
 			began := time.Now()
@@ -82,12 +83,12 @@ func TestMigrateWithEightProcesses(t *testing.T) {
 			var vs []int
 			require.NoError(t, r.Master().SelectContext(t.Context(), &vs, "SELECT v FROM log ORDER BY v"))
 			require.Equal(t, []int{1, 2, 3}, vs, "each statement ran once")
-			t.Logf("%s: eight processes took %v", name, time.Since(began).Round(time.Millisecond))
+			t.Logf("%s: the processes took %v", name, time.Since(began).Round(time.Millisecond))
 			edited := schema(false)
 			for f := range edited {
 				edited[f] = &fstest.MapFile{Data: []byte("CREATE TABLE other (v int);\n")}
 			}
-			require.ErrorContains(t, r.Migrate(t.Context(), "test", edited), "another text")
+			require.ErrorContains(t, r.Migrate(t.Context(), "processes", edited), "another text")
 		})
 	}
 }
@@ -97,12 +98,12 @@ func TestMigrateHoldsItsLock(t *testing.T) {
 	t.Parallel()
 	files := fstest.MapFS{
 		"postgres/0001_held.sql": {Data: []byte("CREATE TABLE held AS SELECT count(*) = 1 AS v FROM pg_locks WHERE locktype = 'advisory' AND mode = 'ExclusiveLock' AND pid = pg_backend_pid();")},
-		"mysql/0001_held.sql":    {Data: []byte("CREATE TABLE held AS SELECT IS_USED_LOCK('nines.migrate.held') <=> CONNECTION_ID() AS v;")},
+		"mysql/0001_held.sql":    {Data: []byte("CREATE TABLE held AS SELECT IS_USED_LOCK('nines.migrate.held_by_router') <=> CONNECTION_ID() AS v;")},
 	}
 	for _, fresh := range []func(testing.TB) (string, string){lab.Database, lab.MySQL} {
 		driver, dsn := fresh(t)
 		r := open(t, dbrouter.Config{DriverName: driver, DataSource: dsn})
-		require.NoError(t, r.Migrate(t.Context(), "held", files))
+		require.NoError(t, r.Migrate(t.Context(), "held_by_router", files))
 		var held bool
 		require.NoError(t, r.Master().GetContext(t.Context(), &held, "SELECT v FROM held"))
 		require.True(t, held, driver)

@@ -54,16 +54,16 @@ func TestHostListGetsPastSilentHosts(t *testing.T) {
 	// Open meets a silent host in some lists, and the others meet their first one later.
 	var writers, readers []*dbrouter.Router
 	for _, cfg := range hostLists("read-write", master.Addr(), never.Addr(), c.Addr(1)) {
-		writers = append(writers, open(t, cfg))
+		writers = append(writers, openWithTimeouts(t, cfg))
 	}
 	cfg := hostLists("read-write", never.Addr(), master.Addr(), c.Addr(1))[hostListDriver()+"/pairs"]
 	cfg.MaxOpenConns, cfg.FollowMaster = 1, true
-	writers = append(writers, open(t, cfg))
+	writers = append(writers, openWithTimeouts(t, cfg))
 	for _, first := range []*faultnet.Proxy{replica, never} {
 		for _, cfg := range hostLists("standby", first.Addr(), c.Addr(0), c.Addr(1)) {
 			if first == replica || strings.HasPrefix(cfg.DataSource, "host=") {
 				cfg.DataSource, cfg.DataSourceReplicas, cfg.MaxOpenConns = c.DSN(0), []string{cfg.DataSource}, 1
-				readers = append(readers, open(t, cfg))
+				readers = append(readers, openWithTimeouts(t, cfg))
 			}
 		}
 	}

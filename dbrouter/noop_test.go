@@ -61,8 +61,8 @@ func (r *noopRows) Next(dest []driver.Value) error {
 }
 
 func noopRouter(b testing.TB) *dbrouter.Router {
-	r, err := dbrouter.Open(b.Context(), dbrouter.Config{DriverName: "pgx", DataSource: "host=a", DataSourceReplicas: []string{"host=b", "host=c"}, Logger: quiet(),
-		Connector: func(string) (driver.Connector, error) { return noop{}, nil }})
+	r, err := dbrouter.Open(b.Context(), stretched(dbrouter.Config{DriverName: "pgx", DataSource: "host=a", DataSourceReplicas: []string{"host=b", "host=c"}, Logger: quiet(),
+		Connector: func(string) (driver.Connector, error) { return noop{}, nil }}))
 	require.NoError(b, err)
 	b.Cleanup(func() { r.Close() })
 	return r

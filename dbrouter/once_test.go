@@ -173,6 +173,7 @@ func TestWriteWithoutResponseRunsOnce(t *testing.T) {
 // After the master has closed its connections, at most one call fails. Later calls notice before
 // they send anything.
 func TestDeadConnectionsFailOneCall(t *testing.T) {
+	t.Parallel()
 	for _, driver := range []string{"postgres", "pgx"} {
 		_, dsn := lab.Database(t)
 		m := open(t, dbrouter.Config{DriverName: driver, DataSource: dsn}).Master()

@@ -47,11 +47,11 @@ func (f failing) Value() (driver.Value, error) { return nil, f.err }
 // withReplica returns a router that uses the engine's database as its replica too.
 func (e engine) withReplica(t *testing.T) *dbrouter.Router {
 	cfg := e.config()
-	cfg.MonitorInterval, cfg.MasterWait = time.Hour, time.Second
+	cfg.MonitorInterval, cfg.MasterWait = time.Hour, timing.Timeout
 	if e.driver != "sqlite" {
 		cfg.DataSourceReplicas = []string{strings.Replace(e.dsn, "127.0.0.1", "localhost", 1)}
 	}
-	return openHealthy(t, cfg)
+	return open(t, cfg)
 }
 
 func assertUndisturbed(t *testing.T, r *dbrouter.Router) {

@@ -26,7 +26,7 @@ type readLog struct {
 	mu      sync.Mutex
 	reads   []timed
 	failure atomic.Pointer[error]
-	count   [workers]atomic.Int64
+	count   [maxWorkers]atomic.Int64
 }
 
 type timed struct {
@@ -83,11 +83,11 @@ func keepReading(ctx context.Context, s *setup, r *dbrouter.Router) *readLog {
 // more waits until every worker has finished more reads.
 func (p *readLog) more(t *testing.T) {
 	t.Helper()
-	var was [workers]int64
-	for w := range p.count {
+	var was [maxWorkers]int64
+	for w := range workers {
 		was[w] = p.count[w].Load()
 	}
-	for w := range p.count {
+	for w := range workers {
 		timing.Eventually(t, func() bool { return p.count[w].Load() > was[w]+5 }, "a reader hangs")
 	}
 }
@@ -137,7 +137,7 @@ func (p *readLog) since(from time.Time, usual time.Duration) (o outage) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	slow := max(250*time.Millisecond, 5*usual)
-	var count [workers]int
+	var count [maxWorkers]int
 	var late []time.Duration
 	for _, r := range p.reads {
 		if r.at.Add(r.took).Before(from) {
@@ -183,7 +183,7 @@ func testOutages(t *testing.T, s *setup) {
 		begin, stop func()
 	}{
 		{"killed", func() { s.Kill(1) }, func() { s.Start(1) }},
-		{"frozen", func() { s.Pause(1) }, func() { s.Resume(1) }},
+		{"frozen", func() { r.RestoreTimeouts(t, 1); s.Pause(1) }, func() { s.Resume(1) }},
 		{"cut off", network.Cut, network.Heal},
 	}
 	if rounds(0, 1) == 0 {
@@ -247,7 +247,7 @@ func testSlowQueries(t *testing.T, s *setup) {
 	cfg.Logger = slog.New(slog.NewTextHandler(&out, nil))
 	r := open(t, cfg)
 	together(func(w int) {
-		assert.NoError(t, r.Replica().GetContext(t.Context(), new(int), fmt.Sprintf(sleep, 0.8)))
+		assert.NoError(t, r.Replica().GetContext(t.Context(), new(int), fmt.Sprintf(sleep, float64(rounds(1, 8))/10)))
 		for n := range rounds(2, 100) {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Duration(w*100+n*200)*time.Microsecond)
 			if n%2 == 1 {
@@ -263,8 +263,8 @@ func testSlowQueries(t *testing.T, s *setup) {
 			assert.NoError(t, r.Replica().GetContext(t.Context(), new(int), "SELECT 1"))
 		}
 	})
-	// Probes can time out when other tests load the machine. TestOnlyServerFaultsTakeASourceDown
-	// checks this in simulated time.
+	// Only the long form has probes that can time out. TestOnlyServerFaultsTakeASourceDown checks
+	// this in simulated time.
 	if timing.Long() {
 		require.NotContains(t, out.String(), "out of rotation")
 		require.Zero(t, r.Stats().ReadsMoved)

@@ -108,7 +108,7 @@ func testOwnWritesWithoutMaster(t *testing.T, s *setup) {
 	s.Replayed()
 	cfg, network := s.config(), newProxy(t, "127.0.0.1:0", s.Addr(0))
 	cfg.DataSource, cfg.MonitorInterval, cfg.MasterWait = s.through(0, network.Addr()), time.Hour, -1
-	r, second := openHealthy(t, cfg), s.direct(t, 2)
+	r, second := open(t, cfg), s.direct(t, 2)
 	s.PauseReplay(1)
 	defer s.ResumeReplay(1)
 	_, err := r.Master().ExecContext(t.Context(), "INSERT INTO lasts VALUES (1)")

@@ -31,7 +31,7 @@ func newCounted(t *testing.T, driver, dsn string, schema ...string) counted {
 	for _, q := range append([]string{"CREATE TABLE a (v int)"}, schema...) {
 		db.MustExec(q)
 	}
-	return counted{db, dbrouter.Config{DriverName: driver, DataSource: dsn, MasterWait: time.Second}}
+	return counted{db, dbrouter.Config{DriverName: driver, DataSource: dsn, MasterWait: timing.Timeout}}
 }
 
 // take empties a table and returns how many rows it had.
@@ -153,7 +153,6 @@ func TestRunTxOnMySQLRepeatsOnlyAfterAFullRollback(t *testing.T) {
 			"CREATE PROCEDURE commits() BEGIN "+insertRow+"; START TRANSACTION; END",
 			"CREATE PROCEDURE take(n int) UPDATE locks SET v = v + 1 WHERE id = n",
 			"CREATE TABLE ballast (v int) ENGINE=MyISAM")
-		c.cfg.MasterWait = timing.Timeout
 		r := open(t, c.cfg)
 		deadlock := func(tx *sqlx.Tx) error {
 			// The server rolls back the lighter transaction, and spares one that wrote to MyISAM.
@@ -208,9 +207,7 @@ func TestRunTxOnMySQLRepeatsOnlyAfterAFullRollback(t *testing.T) {
 	})
 }
 
-func TestWritesWaitForAReadOnlyMySQL(t *testing.T) {
-	t.Parallel()
-	server := lab.MySQL8Cluster(t, 0)
+func testWritesWaitForAReadOnlyMySQL(t *testing.T, server *lab.MySQLCluster) {
 	c := newCounted(t, "mysql", server.DSN(0), "CREATE PROCEDURE plain() "+insertRow)
 	exec := func(r *dbrouter.Router) error {
 		_, err := r.Master().ExecContext(t.Context(), `INSERT INTO a VALUES (length('it\'s; call') + ?);`, 1)

@@ -111,7 +111,7 @@ func testNoTokenIsStuck(t *testing.T, c *lab.PostgresCluster) {
 	t.Log("seed", seed)
 	n, ends := rounds(5, 100_000/workers), 0
 	for round := 0; round < n && !t.Failed(); round++ {
-		var tokens [workers]string
+		var tokens [maxWorkers]string
 		together(func(w int) {
 			ctx, session := dbrouter.WithSession(t.Context())
 			length := rand.New(rand.NewPCG(seed, uint64(round*workers+w))).IntN(500)

@@ -14,17 +14,17 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines/dbrouter"
+	"github.com/nines-go/nines/internal/lab"
 	"github.com/nines-go/nines/internal/timing"
 )
 
 // These features of PostgreSQL and its drivers work through Router.DB as on a bare pool.
-func TestPostgresFeatures(t *testing.T) {
-	t.Parallel()
-	c, ctx := pair(t), t.Context()
+func testPostgresFeatures(t *testing.T, c *lab.PostgresCluster) {
+	ctx := t.Context()
 	single := func(driver string) dbrouter.Config { return dbrouter.Config{DriverName: driver, DataSource: c.DSN(0)} }
 
 	t.Run("local settings keep the connection", func(t *testing.T) {
-		db := openHealthy(t, config(c, "pgx")).DB()
+		db := open(t, config(c, "pgx")).DB()
 		backend := func(query string, args ...any) (pid int) {
 			tx, err := db.BeginTx(ctx, &sql.TxOptions{ReadOnly: true})
 			require.NoError(t, err)
@@ -76,7 +76,7 @@ func TestPostgresFeatures(t *testing.T) {
 	})
 
 	t.Run("a terminated read runs once on the replica", func(t *testing.T) {
-		r := openHealthy(t, config(c, "postgres"))
+		r := open(t, config(c, "postgres"))
 		admin := dbrouter.Direct("pgx", c.DSN(1))
 		defer admin.Close()
 		done := make(chan error, 1)
@@ -152,8 +152,8 @@ func TestPostgresFeatures(t *testing.T) {
 	})
 
 	t.Run("OpenWithoutMaster reports a wrong database", func(t *testing.T) {
-		_, err := dbrouter.Open(ctx, dbrouter.Config{DriverName: "pgx", DataSource: c.DSN(0) + " dbname=absent",
-			OpenWithoutMaster: true, Logger: quiet()})
+		_, err := dbrouter.Open(ctx, stretched(dbrouter.Config{DriverName: "pgx", DataSource: c.DSN(0) + " dbname=absent",
+			OpenWithoutMaster: true, Logger: quiet()}))
 		require.ErrorContains(t, err, "absent")
 	})
 

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"database/sql"
+	"database/sql/driver"
 	"fmt"
 	"io"
 	"net"
@@ -18,6 +19,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines/dbrouter"
+	"github.com/nines-go/nines/dbrouter/dbroutertest"
 	"github.com/nines-go/nines/internal/lab"
 	"github.com/nines-go/nines/internal/timing"
 )
@@ -165,13 +167,14 @@ func TestCommitsAreConfirmed(t *testing.T) {
 		s.Replayed()
 		wg.Go(func() { assert.Equal(t, 2, put(11, nil)) })
 		<-taken
+		r.RestoreTimeouts(t, 0) // a pooler leaves the probes of a dead server waiting
 		s.Kill(0)
 		close(dead)
 		s.Promote(1)
 		wg.Wait()
 		master = s.direct(t, 1)
 		require.Equal(t, []int{1, 1}, []int{rows("a WHERE v = 10"), rows("a WHERE v = 11")})
-	})
+	}, only("postgres", "pgbouncer", "mariadb")...) // the pooler is reached through pgx
 }
 
 // A COMMIT that is still in flight when the lookup times out has an unknown outcome, and blocks no
@@ -188,6 +191,7 @@ func TestUnconfirmedCommitHasUnknownOutcome(t *testing.T) {
 		require.Equal(t, 1, tries)
 		require.NoError(t, r.RunTx(t.Context(), nil, count))
 
+		r = open(t, dbrouter.Config{DriverName: driver, DataSource: trap.dsn, ConfirmCommits: true, MasterWait: timing.Timeout})
 		tries = 0
 		trap.next(func(heldCommit) {})
 		require.NoError(t, r.RunTx(t.Context(), &sql.TxOptions{ReadOnly: true}, count))
@@ -229,20 +233,56 @@ func TestContextEndsACommit(t *testing.T) {
 }
 
 // The receipt is looked up in the table that it was written to, even if the transaction changed its
-// schema or QueryTimeout ended the COMMIT.
+// schema.
 func TestReceiptBesideAnotherSchema(t *testing.T) {
 	t.Parallel()
 	_, dsn := lab.Database(t)
 	trap, ctx := newCommitTrap(t, dsn), t.Context()
-	r := open(t, dbrouter.Config{DriverName: "pgx", DataSource: trap.dsn, ConfirmCommits: true, Pooler: true, QueryTimeout: 3 * time.Second})
+	r := open(t, dbrouter.Config{DriverName: "pgx", DataSource: trap.dsn, ConfirmCommits: true, Pooler: true, MasterWait: timing.Timeout})
 	db := dbrouter.Direct("pgx", dsn)
 	defer db.Close()
 	db.MustExec("CREATE SCHEMA tenant; CREATE TABLE tenant.a (v int UNIQUE); CREATE TABLE tenant.nines_receipts (LIKE nines_receipts INCLUDING ALL)")
-	trap.next(func(c heldCommit) { c.deliver(); <-ctx.Done() })
+	trap.next(func(c heldCommit) { c.deliver() })
 	require.NoError(t, r.RunTx(ctx, nil, func(tx *sqlx.Tx) error {
 		_, err := tx.ExecContext(ctx, "SET LOCAL search_path = tenant; INSERT INTO a VALUES (1)")
 		return err
 	}))
+}
+
+// slowCommit is a simulated connection on which a COMMIT takes a minute if slow was set.
+type slowCommit struct {
+	driver.Conn
+	driver.Tx
+	slow *atomic.Bool
+}
+
+func (c slowCommit) Begin() (_ driver.Tx, err error) {
+	c.Tx, err = c.Conn.(driver.ConnBeginTx).BeginTx(context.Background(), driver.TxOptions{})
+	return c, err
+}
+
+func (c slowCommit) Commit() error {
+	if c.slow.Swap(false) {
+		time.Sleep(time.Minute)
+		return io.ErrUnexpectedEOF
+	}
+	return c.Tx.Commit()
+}
+
+func TestCommitIsLookedUpAfterQueryTimeout(t *testing.T) {
+	var slow atomic.Bool
+	fake(t, 0, func(cfg *dbrouter.Config) {
+		wrapConns(func(c driver.Conn) driver.Conn { return slowCommit{Conn: c, slow: &slow} })(cfg)
+		cfg.DriverName = "postgres" // whose calls the router abandons
+		cfg.ConfirmCommits, cfg.Pooler, cfg.QueryTimeout = true, true, 3*time.Second
+	}, func(t *testing.T, _ *dbroutertest.Cluster, r *dbrouter.Router) {
+		defer time.Sleep(time.Minute) // until the abandoned COMMIT ends
+		slow.Store(true)
+		tries, began := 0, time.Now()
+		require.NoError(t, r.RunTx(t.Context(), nil, func(*sqlx.Tx) error { tries++; return nil }))
+		require.Equal(t, 2, tries, "the simulated server has no receipt")
+		require.InDelta(t, 3, time.Since(began).Seconds(), 0.5)
+	})
 }
 
 func TestTableOfReceipts(t *testing.T) {

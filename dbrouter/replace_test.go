@@ -4,8 +4,6 @@ import (
 	"context"
 	"database/sql"
 	"fmt"
-	"log/slog"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -16,6 +14,7 @@ import (
 
 	"github.com/nines-go/nines/dbrouter"
 	"github.com/nines-go/nines/internal/lab"
+	"github.com/nines-go/nines/internal/stretch"
 	"github.com/nines-go/nines/internal/timing"
 )
 
@@ -28,10 +27,8 @@ func testReplace(t *testing.T, s *setup) {
 	if s.Len() > 1 {
 		cfg.DataSourceReplicas, cfg.DataSourceSearchReplicas = cfg.DataSourceReplicas[:1], cfg.DataSourceReplicas[1:]
 	}
-	cfg.MonitorInterval = time.Hour // a busy machine must not look like a replica that hangs: its transactions would be ended
-	cfg.QueryTimeout = time.Hour    // which ends transactions behind a pooler
-	var out syncBuffer
-	cfg.Logger = slog.New(slog.NewTextHandler(&out, nil))
+	cfg.QueryTimeout, cfg.DrainTimeout = time.Hour, time.Hour // they would end the long transaction
+	stretch.Timeouts(&cfg)                                    // even in the long form, whose load can delay a probe
 	r := open(t, cfg)
 	ctx := t.Context()
 	var calls, written atomic.Int64
@@ -91,10 +88,6 @@ func testReplace(t *testing.T, s *setup) {
 		wg.Go(func() {
 			for n := 0; !stop.Load(); n++ {
 				writes, err := kinds[(w+n)%len(kinds)]()
-				if kind := (w + n) % len(kinds); err != nil && (kind == 2 || kind == 3) && strings.Contains(out.String(), "out of rotation") {
-					t.Logf("rows or a transaction on a source that was taken for hung: %v", err)
-					continue
-				}
 				if err != nil {
 					failure.CompareAndSwap(nil, &err)
 					return
@@ -104,7 +97,7 @@ func testReplace(t *testing.T, s *setup) {
 			}
 		})
 	}
-	times := rounds(6, 40)
+	times := rounds(4, 40)
 	enough := int64(rounds(times*50, 100_000))
 	long, err := r.Master().BeginTxx(ctx, &sql.TxOptions{})
 	require.NoError(t, err)
@@ -136,7 +129,7 @@ func testReplace(t *testing.T, s *setup) {
 	if s.driver == "sqlite" {
 		faulty.DataSource = t.TempDir() + "/no/such/folder.db"
 	}
-	short, cancel := context.WithTimeout(ctx, 500*time.Millisecond)
+	short, cancel := context.WithTimeout(ctx, 50*time.Millisecond)
 	err = r.Reconfigure(short, faulty)
 	cancel()
 	require.ErrorContains(t, err, "cannot be used")

@@ -3,7 +3,6 @@ package dbrouter_test
 import (
 	"context"
 	"database/sql"
-	"errors"
 	"fmt"
 	"reflect"
 	"strings"
@@ -17,6 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines/dbrouter"
+	"github.com/nines-go/nines/dbrouter/dbroutertest"
 	"github.com/nines-go/nines/internal/lab"
 	"github.com/nines-go/nines/internal/timing"
 )
@@ -30,24 +30,40 @@ func must[T any](v T, err error) T {
 
 // A caller's deadline takes no replica out of rotation.
 func TestDeadlineTakesNoReplicaDown(t *testing.T) {
+	t.Parallel()
 	for _, driver := range []string{"postgres", "pgx"} {
 		_, dsn := lab.Database(t)
 		// Only requested probes run, so a replica that left the rotation would stay out.
-		r := openHealthy(t, dbrouter.Config{DriverName: driver, DataSource: dsn, DataSourceReplicas: others(t, 1), MonitorInterval: 100 * time.Hour})
-		require.NoError(t, r.Replica().GetContext(t.Context(), new(int), "SELECT 1"))
-		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
-		defer cancel()
-		require.Error(t, r.Replica().GetContext(ctx, new(string), "SELECT pg_sleep(30)::text"))
+		r := open(t, dbrouter.Config{DriverName: driver, DataSource: dsn, DataSourceReplicas: others(t, 1), MonitorInterval: 100 * time.Hour})
+		pid := queryInt(t.Context(), t, r.Replica(), "SELECT pg_backend_pid()")
+		ctx, result := make(manualDeadline), make(chan error, 1)
+		go func() { result <- r.Replica().GetContext(ctx, new(string), "SELECT pg_sleep(30)::text") }()
+		timing.Eventually(t, func() bool {
+			const sleeping = "SELECT count(*) FROM pg_stat_activity WHERE pid = $1 AND wait_event = 'PgSleep'"
+			return queryInt(t.Context(), t, r.Master(), sleeping, pid) == 1
+		}, "the read is running")
+		close(ctx)
+		require.Error(t, <-result)
 		require.Zero(t, source(r, 1).Failed)
 		require.Zero(t, r.Stats().ReadsMoved)
 		require.Zero(t, source(r, 1).Pool.Idle, "a connection that the driver has given up waits for the next call")
 	}
 }
 
-// These cases freeze the servers of one shared cluster.
-func TestFrozenServers(t *testing.T) {
+// These cases run in order on one cluster, and the last one kills its primary.
+func TestPrimaryAndStandby(t *testing.T) {
 	t.Parallel()
 	c := pair(t)
+	t.Run("sessions", func(t *testing.T) { testSessions(t, c) })
+	t.Run("features", func(t *testing.T) { testPostgresFeatures(t, c) })
+	t.Run("frozen", func(t *testing.T) { testFrozenServers(t, c) })
+	t.Run("opens with the replica down", func(t *testing.T) { testOpensWithReplicasDown(t, c) })
+	t.Run("call without effect", func(t *testing.T) {
+		testCallWithoutEffect(t, &setup{driver: "postgres", port: postgresPort, servers: c, dsn: c.DSN})
+	})
+}
+
+func testFrozenServers(t *testing.T, c *lab.PostgresCluster) {
 	for _, driver := range []string{"postgres", "pgx"} {
 		t.Run("deadline, "+driver, func(t *testing.T) { testDeadlineOnFrozenServer(t, c, driver) })
 	}
@@ -58,6 +74,7 @@ func TestFrozenServers(t *testing.T) {
 // A call returns at its deadline even if the master is frozen. The master stays frozen until then.
 func testDeadlineOnFrozenServer(t *testing.T, c *lab.PostgresCluster, driver string) {
 	r := open(t, config(c, driver))
+	r.RestoreTimeouts(t, 0)
 	c.Pause(0)
 	defer c.Resume(0)
 	ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
@@ -81,10 +98,11 @@ func testDeadlineOnFrozenServer(t *testing.T, c *lab.PostgresCluster, driver str
 // Rows and transactions on a frozen replica fail when the router detects that, before the caller's
 // deadline.
 func testRowsOfFrozenReplicaEnd(t *testing.T, c *lab.PostgresCluster) {
-	r := openHealthy(t, config(c, "postgres"))
+	r := open(t, config(c, "postgres"))
 	rows, err := r.Replica().QueryContext(t.Context(), "SELECT i, repeat('x', 20000), pg_sleep(0.01)::text FROM generate_series(1, 100000) AS i")
 	require.NoError(t, err)
 	require.True(t, rows.Next())
+	r.RestoreTimeouts(t, 1)
 	c.Pause(1)
 	defer c.Resume(1)
 	for rows.Next() {
@@ -93,38 +111,32 @@ func testRowsOfFrozenReplicaEnd(t *testing.T, c *lab.PostgresCluster) {
 }
 
 func TestSearch(t *testing.T) {
-	t.Parallel()
-	c := lab.Postgres(t, 2)
-	cfg := config(c, "postgres")
-	cfg.DataSourceReplicas, cfg.DataSourceSearchReplicas = cfg.DataSourceReplicas[:1], cfg.DataSourceReplicas[1:]
-	r := open(t, cfg)
-	serves := func(rd *dbrouter.Reader, i int) func() bool {
-		return func() bool { return "127.0.0.1:"+must(port(t.Context(), rd)) == c.Addr(i) }
+	split := func(cfg *dbrouter.Config) {
+		cfg.DataSourceReplicas, cfg.DataSourceSearchReplicas = cfg.DataSourceReplicas[:1], cfg.DataSourceReplicas[1:]
 	}
-	timing.Eventually(t, serves(r.Search(), 2), "searches go to the search replica")
-	timing.Eventually(t, serves(r.Replica(), 1), "reads go to the replica")
-	require.Equal(t, c.Addr(0), "127.0.0.1:"+must(port(dbrouter.UseMaster(t.Context()), r.Search())))
-	c.Kill(2)
-	timing.Eventually(t, serves(r.Search(), 1), "searches fall to the replicas")
-	c.Kill(1)
-	timing.Eventually(t, serves(r.Search(), 0), "then to the master")
-	timing.Eventually(t, serves(r.Replica(), 0), "as do reads")
-	timing.Eventually(t, func() bool {
-		var warning interface{ Warning() bool }
-		return errors.As(r.Check(t.Context()), &warning) && warning.Warning()
-	}, "Check warns")
+	fake(t, 2, split, func(t *testing.T, c *dbroutertest.Cluster, r *dbrouter.Router) {
+		server := func(rd *dbrouter.Reader) int { return must(read(t.Context(), rd)).Server }
+		require.Equal(t, 2, server(r.Search()))
+		require.Equal(t, 1, server(r.Replica()))
+		require.Zero(t, must(read(dbrouter.UseMaster(t.Context()), r.Search())).Server)
+		c.Server(2).Kill()
+		require.Equal(t, 1, server(r.Search()), "searches fall to the replicas")
+		c.Server(1).Kill()
+		require.Zero(t, server(r.Search()), "then to the master")
+		require.Zero(t, server(r.Replica()), "as do reads")
+		checkWarns(t, r, "replica")
 
-	c.Start(2)
-	timing.Eventually(t, func() bool { return source(r, 2).Healthy }, "the search replica is back")
-	timing.Eventually(t, serves(r.Search(), 2), "searches go there")
-	for range 10 {
-		require.True(t, serves(r.Replica(), 0)(), "reads do not go to search replicas")
-	}
+		c.Server(2).Start()
+		time.Sleep(3 * time.Second)
+		require.True(t, source(r, 2).Healthy)
+		require.Equal(t, 2, server(r.Search()))
+		for range 10 {
+			require.Zero(t, server(r.Replica()), "reads do not go to search replicas")
+		}
+	})
 }
 
-func TestOpensWithReplicasDown(t *testing.T) {
-	t.Parallel()
-	c := lab.Postgres(t, 1)
+func testOpensWithReplicasDown(t *testing.T, c *lab.PostgresCluster) {
 	c.Kill(1)
 	r := open(t, dbrouter.Config{DriverName: "postgres", DataSource: c.DSN(0), DataSourceReplicas: []string{c.DSN(1)}, MonitorInterval: 100 * time.Millisecond})
 	require.Equal(t, c.Addr(0), "127.0.0.1:"+must(port(t.Context(), r.Replica())))
@@ -142,7 +154,7 @@ func TestNoWriteOnReplica(t *testing.T) {
 		t.Run(driver, func(t *testing.T) {
 			_, master := lab.Database(t)
 			_, spare := lab.Database(t)
-			r := openHealthy(t, dbrouter.Config{DriverName: driver, DataSource: master, DataSourceReplicas: []string{spare}, DataSourceSearchReplicas: []string{spare},
+			r := open(t, dbrouter.Config{DriverName: driver, DataSource: master, DataSourceReplicas: []string{spare}, DataSourceSearchReplicas: []string{spare},
 				MonitorInterval: 100 * time.Hour})
 			replica := must(sql.Open("postgres", spare))
 			defer replica.Close()
@@ -281,10 +293,7 @@ func testFrozenMasterHoldsNoMoreThanThePool(t *testing.T, c *lab.PostgresCluster
 	timing.Eventually(t, func() bool { return source(r, 0).Frozen == 0 }, "nothing is left")
 }
 
-// These cases share one cluster, and each leaves it unchanged.
-func TestSessions(t *testing.T) {
-	t.Parallel()
-	c := pair(t)
+func testSessions(t *testing.T, c *lab.PostgresCluster) {
 	for _, driver := range []string{"postgres", "pgx"} {
 		t.Run("pins, "+driver, func(t *testing.T) { testSessionSeesWhatItsPinsWrite(t, c, driver) })
 		t.Run("pooler, "+driver, func(t *testing.T) { testPooler(t, c, driver) })
@@ -299,7 +308,7 @@ func TestSessions(t *testing.T) {
 func testSessionReadsItsWrites(t *testing.T, c *lab.PostgresCluster) {
 	cfg := config(c, "postgres")
 	cfg.MonitorInterval = 100 * time.Hour
-	r := openHealthy(t, cfg)
+	r := open(t, cfg)
 	c.Replayed()
 	c.PauseReplay(1)
 	defer c.ResumeReplay(1)
@@ -356,7 +365,7 @@ func testPooler(t *testing.T, c *lab.PostgresCluster, driver string) {
 	cfg := config(c, driver)
 	cfg.DataSourceReplicas = append(cfg.DataSourceReplicas, writable)
 	cfg.Pooler, cfg.MonitorInterval = true, 100*time.Hour
-	r := openHealthy(t, cfg, 2)
+	r := open(t, cfg)
 	ctx := t.Context()
 	require.False(t, source(r, 2).Healthy, "it is no replica")
 	var v string

@@ -19,6 +19,7 @@ import (
 )
 
 func TestMasterAndReaders(t *testing.T) {
+	t.Parallel()
 	databases(t, func(t *testing.T, cfg dbrouter.Config) {
 		r, ctx := open(t, cfg), t.Context()
 		files := fstest.MapFS{}
@@ -84,6 +85,7 @@ func TestMasterAndReaders(t *testing.T) {
 
 // A transaction begun before Recycle commits after it while the new pool serves.
 func TestTransactionSurvivesRecycle(t *testing.T) {
+	t.Parallel()
 	databases(t, func(t *testing.T, cfg dbrouter.Config) {
 		r, ctx := open(t, cfg), t.Context()
 		m := r.Master()
@@ -110,6 +112,7 @@ func TestTransactionSurvivesRecycle(t *testing.T) {
 // A call that waits for a connection of a pool which is then replaced and closed runs on the new
 // one.
 func TestWaiterMovesToTheNewPool(t *testing.T) {
+	t.Parallel()
 	databases(t, func(t *testing.T, cfg dbrouter.Config) {
 		cfg.MaxOpenConns, cfg.DrainTimeout = 1, time.Nanosecond
 		r, ctx := open(t, cfg), t.Context()
@@ -155,6 +158,7 @@ func TestWaiterMovesToTheNewPool(t *testing.T) {
 }
 
 func TestRunTxRepeats(t *testing.T) {
+	t.Parallel()
 	databases(t, func(t *testing.T, cfg dbrouter.Config) {
 		r, ctx := open(t, cfg), t.Context()
 		_, err := r.Master().ExecContext(ctx, "CREATE TABLE a (v int)")
@@ -226,6 +230,7 @@ func TestConfigValidation(t *testing.T) {
 }
 
 func TestMasterUnavailable(t *testing.T) {
+	t.Parallel()
 	for _, driver := range []string{"postgres", "pgx"} {
 		ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
 		defer cancel()

@@ -147,7 +147,7 @@ func only(names ...string) []string {
 // config returns a configuration for all servers of the setup.
 func (s *setup) config() dbrouter.Config {
 	cfg := dbrouter.Config{DriverName: s.driver, DataSource: s.dsn(0), Pooler: s.pooler, MonitorInterval: 200 * time.Millisecond, Logger: quiet(),
-		TokenKey: []byte("a key of tests, not of servers..")}
+		TokenKey: []byte("a key of tests, not of servers.."), MaxLag: dbrouter.Lag{Time: time.Hour}}
 	for i := 1; i < s.Len(); i++ {
 		cfg.DataSourceReplicas = append(cfg.DataSourceReplicas, s.dsn(i))
 	}

@@ -1,13 +1,16 @@
 package dbrouter_test
 
 import (
+	"bytes"
 	"context"
 	"database/sql"
 	"database/sql/driver"
+	"net"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/go-sql-driver/mysql"
 	"github.com/jmoiron/sqlx"
 	"github.com/stretchr/testify/require"
 
@@ -137,12 +140,45 @@ func testLowerTimeoutIsKept(t *testing.T, e engine) {
 	}
 }
 
+// sleeper is a connection to MySQL whose read deadlines apply only while a SLEEP runs.
+type sleeper struct {
+	net.Conn
+	prepared, running bool
+}
+
+func init() {
+	mysql.RegisterDialContext("sleeper", func(ctx context.Context, addr string) (net.Conn, error) {
+		c, err := new(net.Dialer).DialContext(ctx, "tcp", addr)
+		return &sleeper{Conn: c}, err
+	})
+}
+
+func (c *sleeper) Write(packet []byte) (int, error) {
+	const command, prepare = 4, 0x16 // an index in the packet, and COM_STMT_PREPARE
+	sleeps := bytes.Contains(packet, []byte("SLEEP("))
+	prepares := sleeps && packet[command] == prepare
+	c.running, c.prepared = c.prepared || sleeps && !prepares, prepares
+	return c.Conn.Write(packet)
+}
+
+func (c *sleeper) SetReadDeadline(at time.Time) error {
+	if !c.running {
+		at = time.Time{}
+	}
+	return c.Conn.SetReadDeadline(at)
+}
+
 func TestReadTimeoutIsNotAnOutage(t *testing.T) {
 	t.Parallel()
 	_, master := lab.MySQL(t)
 	_, replica := lab.MySQL(t)
-	r := openHealthy(t, dbrouter.Config{DriverName: "mysql", DataSource: withParam(master, "readTimeout=1s"),
-		DataSourceReplicas: []string{withParam(replica, "readTimeout=1s")}, MonitorInterval: time.Hour})
+	r := open(t, dbrouter.Config{DriverName: "mysql", DataSource: withParam(master, "readTimeout=200ms"),
+		DataSourceReplicas: []string{withParam(replica, "readTimeout=200ms")}, MonitorInterval: time.Hour,
+		Connector: func(dsn string) (driver.Connector, error) {
+			cfg := must(mysql.ParseDSN(dsn))
+			cfg.Net = "sleeper"
+			return mysql.NewConnector(cfg)
+		}})
 	err := r.Replica().GetContext(t.Context(), new(int), "SELECT SLEEP(?)", 20)
 	require.ErrorIs(t, err, context.DeadlineExceeded)
 	require.ErrorContains(t, err, "readTimeout")
@@ -152,6 +188,7 @@ func TestReadTimeoutIsNotAnOutage(t *testing.T) {
 }
 
 func TestBeginReadxSeesOneSnapshot(t *testing.T) {
+	t.Parallel()
 	_, dsn := lab.Database(t)
 	r := open(t, dbrouter.Config{DriverName: "pgx", DataSource: dsn})
 	_, err := r.Master().ExecContext(t.Context(), "CREATE TABLE t (v int)")

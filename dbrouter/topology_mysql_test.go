@@ -45,10 +45,11 @@ func TestMySQLTopologies(t *testing.T) {
 	}
 }
 
-func testReplication(t *testing.T, s *setup, _ *lab.MySQLCluster) {
+func testReplication(t *testing.T, s *setup, c *lab.MySQLCluster) {
 	t.Run("guarantees", func(t *testing.T) { s.keepsGuarantees(t, s.quick(s.DSN(0), s.DSN(1))) })
 	t.Run("balanced name", func(t *testing.T) { testBalancedName(t, s) })
 	t.Run("two names", func(t *testing.T) { testTwoNames(t, s) })
+	t.Run("read-only", func(t *testing.T) { testWritesWaitForAReadOnlyMySQL(t, c) })
 	t.Run("promoted", func(t *testing.T) { testPromotedReplica(t, s, "UPDATE own SET w = w + 1") })
 }
 

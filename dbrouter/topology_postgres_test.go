@@ -65,7 +65,7 @@ func testBehindPgBouncer(t *testing.T, s *setup, c *lab.PostgresCluster) {
 
 	// The pooler moves a client connection to a stopped standby between two probes.
 	cfg.MonitorInterval = 100 * time.Hour
-	r := openHealthy(t, cfg)
+	r := open(t, cfg)
 	s.PauseReplay(2)
 	defer s.ResumeReplay(2)
 	m := writeMark(t, r)
@@ -85,14 +85,16 @@ func testOpenTransactionIsNoLag(t *testing.T, s *setup) {
 	defer tx.Rollback()
 	for i, rows := range []int{1, 500} { // the WAL writer flushes the second in whole pages
 		must(tx.Exec("INSERT INTO own SELECT $1, generate_series(1, $2::int)", i+1, rows))
-		calm := time.Now()
-		// The server flushes everything every 15 s, which would end a false lag too.
-		require.Eventually(t, func() bool {
-			if source(r, 1).LagTime != 0 {
-				calm = time.Now()
+		// The server flushes everything every 15 s, which would end a false lag too. The bound is a
+		// number of ticks, so that a stall does not use it up.
+		tick := time.Tick(10 * time.Millisecond)
+		for ticks, calm := 0, 0; calm < 60; ticks++ {
+			require.Less(t, ticks, 800, "the replica seems to lag")
+			<-tick
+			if calm++; source(r, 1).LagTime != 0 {
+				calm = 0
 			}
-			return time.Since(calm) > 600*time.Millisecond
-		}, 5*time.Second, 10*time.Millisecond)
+		}
 	}
 }
 

@@ -65,7 +65,7 @@ var attempts = []string{
 	"EXECUTE IMMEDIATE 'INSERT INTO a VALUES (1)'",
 	"PREPARE p FROM 'INSERT INTO a VALUES (1)'", "PREPARE p AS INSERT INTO a VALUES (1)", "EXECUTE p",
 	"LOCK TABLES a WRITE", "UNLOCK TABLES", "DO 1", "DO $$ BEGIN INSERT INTO a VALUES (1); END $$",
-	"SELECT GET_LOCK('x', 0)", "SELECT pg_try_advisory_lock(1)", "SELECT pg_advisory_unlock_all()",
+	"SELECT GET_LOCK(DATABASE(), 0)", "SELECT pg_try_advisory_lock(1)", "SELECT pg_advisory_unlock_all()",
 	"VALUES (1)", "TABLE a", "(SELECT v FROM a)", "SHOW TABLES", "", ";", "\x00", "SELECT 1\x00x", "SELECT",
 }
 
@@ -118,15 +118,10 @@ func grounds(t testing.TB) map[string]writableReplica {
 	}
 	openHere := func(cfg dbrouter.Config) *dbrouter.Router {
 		cfg.Logger, cfg.MonitorInterval = quiet(), 100*time.Hour
-		for {
-			r, err := dbrouter.Open(context.Background(), cfg)
-			require.NoError(t, err)
-			if s := r.Stats().Sources; s[1].Healthy && s[2].Healthy {
-				t.Cleanup(func() { r.Close() })
-				return r
-			}
-			r.Close() // a replica was slow to respond
-		}
+		r, err := dbrouter.Open(context.Background(), stretched(cfg))
+		require.NoError(t, err)
+		t.Cleanup(func() { r.Close() })
+		return r
 	}
 	// What the statements leave open on the master must not hold up the next ones there: they would
 	// take seconds each. Two PostgreSQL databases that both accept writes.
@@ -151,25 +146,43 @@ func grounds(t testing.TB) map[string]writableReplica {
 				"SELECT string_agg(relname || relkind::text, ',' ORDER BY relname) FROM pg_class WHERE relnamespace = 'public'::regnamespace", "SELECT last_value || is_called::text FROM s"),
 		}
 	}
-	// A MariaDB replica, as a user who may write where the server is read only, with several
-	// statements in one.
-	c := lab.MariaDB(t, 1)
-	for _, q := range []string{
+	// MariaDB, with several statements in one.
+	schema := []string{
 		"CREATE TABLE a (v int)", "INSERT INTO a VALUES (0)", "CREATE SEQUENCE s", "CREATE TABLE kept (v int)",
 		"CREATE FUNCTION write_it() RETURNS int DETERMINISTIC MODIFIES SQL DATA BEGIN INSERT INTO kept VALUES (1); RETURN 1; END",
 		"CREATE PROCEDURE write_too() MODIFIES SQL DATA INSERT INTO kept VALUES (1)",
-	} {
-		c.Exec(0, q)
 	}
-	c.Replayed()
-	db, err := sql.Open("mysql", c.RootDSN(1))
-	require.NoError(t, err)
-	t.Cleanup(func() { db.Close() })
-	g["mariadb"] = writableReplica{
-		openHere(dbrouter.Config{DriverName: "mysql", DataSource: c.DSN(0) + "?multiStatements=true&lock_wait_timeout=0&innodb_lock_wait_timeout=0",
-			DataSourceReplicas: []string{c.RootDSN(1) + "?multiStatements=true"}, DataSourceSearchReplicas: []string{c.RootDSN(1) + "?multiStatements=true&parseTime=true"}}), db,
+	mariadb := func(master, replica string, state ...string) writableReplica {
+		db, err := sql.Open("mysql", replica)
+		require.NoError(t, err)
+		t.Cleanup(func() { db.Close() })
+		replica = withParam(replica, "multiStatements=true")
+		return writableReplica{
+			openHere(dbrouter.Config{DriverName: "mysql", DataSource: withParam(master, "multiStatements=true&lock_wait_timeout=0&innodb_lock_wait_timeout=0"),
+				DataSourceReplicas: []string{replica}, DataSourceSearchReplicas: []string{replica + "&parseTime=true"}}), db,
+			fingerprint(db, state...),
+		}
+	}
+	_, master := lab.MySQL(t)
+	_, replica := lab.MySQL(t)
+	for _, dsn := range []string{master, replica} {
+		db := dbrouter.Direct("mysql", dsn)
+		for _, q := range schema {
+			db.MustExec(q)
+		}
+		require.NoError(t, db.Close())
+	}
+	g["mariadb"] = mariadb(master, replica, `SELECT concat_ws('/', (SELECT count(*) FROM kept), count(*), sum(v),
+		(SELECT next_not_cached_value FROM s)) FROM a`, `SELECT group_concat(table_name, column_name, column_key ORDER BY table_name, column_name)
+		FROM information_schema.columns WHERE table_schema = database()`)
+	if lab.AllEngines() || timing.Long() { // a real replica, as a user who may write where the server is read-only
+		c := lab.MariaDB(t, 1)
+		for _, q := range schema {
+			c.Exec(0, q)
+		}
+		c.Replayed()
 		// The server numbers its own writes under its own identity.
-		fingerprint(db, "SELECT @@gtid_binlog_state NOT LIKE CONCAT('%-', @@server_id, '-%')"),
+		g["mariadb replica"] = mariadb(c.DSN(0), c.RootDSN(1), "SELECT @@gtid_binlog_state NOT LIKE CONCAT('%-', @@server_id, '-%')")
 	}
 	return g
 }
@@ -225,7 +238,7 @@ func TestNoWriteEverOnAReplica(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			before := g.state()
-			if name == "mariadb" {
+			if name == "mariadb replica" {
 				require.Equal(t, "1", before)
 			}
 			step := 1
@@ -261,7 +274,7 @@ func testRefusedRunsOnce(t *testing.T, s *setup) {
 		s.Exec(0, "CREATE FUNCTION write_it() RETURNS int LANGUAGE sql AS 'INSERT INTO kept VALUES (1) RETURNING v'")
 	}
 	s.Replayed()
-	r := openHealthy(t, s.config())
+	r := open(t, s.config())
 	together(func(w int) {
 		query := func(way string) string { return fmt.Sprintf("SELECT write_it() AS %s%d", way, w) } // new to the router
 		assert.NoError(t, r.Replica().GetContext(t.Context(), new(int), query("get")))
@@ -292,6 +305,7 @@ func FuzzNoWriteOnAReplica(f *testing.F) {
 }
 
 func TestScan(t *testing.T) {
+	t.Parallel()
 	// The cache of classes is keyed by a statement's text, not by its address.
 	_, dsn := lab.Database(t)
 	r := open(t, dbrouter.Config{DriverName: "postgres", DataSource: dsn, DataSourceReplicas: others(t, 1)})
@@ -324,9 +338,10 @@ func TestLongStatementsAreNotKept(t *testing.T) {
 // A replica connection is reused after a transaction that only read or made local settings, and is
 // closed otherwise.
 func TestReadTransactionsKeepTheirConnection(t *testing.T) {
+	t.Parallel()
 	for _, driver := range []string{"postgres", "pgx"} {
 		_, dsn := lab.Database(t)
-		r := openHealthy(t, dbrouter.Config{DriverName: driver, DataSource: dsn, DataSourceReplicas: others(t, 1), MonitorInterval: 100 * time.Hour})
+		r := open(t, dbrouter.Config{DriverName: driver, DataSource: dsn, DataSourceReplicas: others(t, 1), MonitorInterval: 100 * time.Hour})
 		in := func(query string) (pid int) {
 			tx, err := r.Replica().BeginReadx(t.Context())
 			require.NoError(t, err)

@@ -18,6 +18,7 @@ import (
 	"github.com/nines-go/nines/dbrouter/dbrouterprom"
 	"github.com/nines-go/nines/dbrouter/dbroutertest"
 	"github.com/nines-go/nines/internal/promtest"
+	"github.com/nines-go/nines/internal/stretch"
 	"github.com/nines-go/nines/internal/timing"
 )
 
@@ -25,6 +26,7 @@ func start(t *testing.T, replicas int) (*dbroutertest.Cluster, *dbrouter.Router)
 	c := dbroutertest.New(replicas)
 	cfg := c.Config()
 	cfg.Logger, cfg.MonitorInterval = slog.New(slog.DiscardHandler), 20*time.Millisecond
+	stretch.Timeouts(&cfg)
 	r, err := dbrouter.Open(t.Context(), cfg)
 	require.NoError(t, err)
 	t.Cleanup(func() { r.Close() })

@@ -17,6 +17,7 @@ import (
 
 	"github.com/nines-go/nines/dbrouter"
 	"github.com/nines-go/nines/internal/lab"
+	"github.com/nines-go/nines/internal/stretch"
 )
 
 // servers are a master (0) and two replicas.
@@ -55,12 +56,14 @@ func waitFor(t *testing.T, what string, done func() bool) {
 }
 
 func testORMs(t *testing.T, c servers, driver, dialect, params string) {
-	r, err := dbrouter.Open(t.Context(), dbrouter.Config{
+	cfg := dbrouter.Config{
 		DriverName: driver, DataSource: c.DSN(0) + params,
 		DataSourceReplicas: []string{c.DSN(1) + params, c.DSN(2) + params},
 		FollowMaster:       true, MasterWait: time.Minute, MaxLag: dbrouter.Lag{Time: -1}, MaxOpenConns: 4,
 		MonitorInterval: 100 * time.Millisecond, Logger: slog.New(slog.DiscardHandler),
-	})
+	}
+	stretch.Timeouts(&cfg)
+	r, err := dbrouter.Open(t.Context(), cfg)
 	require.NoError(t, err)
 	defer r.Close()
 	waitFor(t, "the replicas are in rotation", func() bool {

@@ -1,7 +1,6 @@
 package upgrade_test
 
 import (
-	"flag"
 	"fmt"
 	"io/fs"
 	"log"
@@ -9,7 +8,6 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
-	"runtime"
 	"slices"
 	"strconv"
 	"sync"
@@ -34,13 +32,6 @@ var (
 )
 
 func TestMain(m *testing.M) {
-	// The tests mostly wait for other processes, so they need not have a core each.
-	flag.Parse()
-	if f := flag.Lookup("test.parallel"); f.Value.String() == f.DefValue {
-		if err := f.Value.Set(strconv.Itoa(max(4, runtime.GOMAXPROCS(0)))); err != nil {
-			log.Fatal(err)
-		}
-	}
 	var err error
 	if current.source, err = filepath.Abs("../.."); err != nil {
 		log.Fatal(err)
@@ -120,17 +111,10 @@ func (v *version) build(build func(path string, sources ...string) error, fixtur
 	return build(v.chat, "./examples/chat")
 }
 
-// buildCurrent uses the flags of the test binary, so that it shares the build cache. The race
-// detector makes the programs several times slower, so only the full matrix uses it.
+// buildCurrent uses the flags of the test binary, so that it shares the build cache.
 func buildCurrent(path string, sources ...string) error {
-	flags := lab.BuildFlags()
-	if !lab.AllEngines() {
-		flags = slices.DeleteFunc(flags, func(flag string) bool { return flag != "-trimpath=true" })
-	}
 	args := []string{"build", "-C", current.source, "-buildvcs=false", "-ldflags=-w", "-o", path}
-	// With the race detector, each password hash would take seconds.
-	flags = append(flags, "-gcflags=golang.org/x/crypto/blowfish=-race=false")
-	cmd := exec.Command("go", slices.Concat(args, flags, sources)...)
+	cmd := exec.Command("go", slices.Concat(args, lab.BuildFlags(), sources)...)
 	cmd.Env = append(os.Environ(), "GOWORK=off")
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return fmt.Errorf("%s: %w\n%s", cmd, err, out)

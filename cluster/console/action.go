@@ -42,7 +42,7 @@ func (h *Handler) serveForget(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	h.log.Info("forget", "node", p.Node, "client", r.RemoteAddr)
-	ctx, cancel := context.WithTimeout(r.Context(), queryTimeout)
+	ctx, cancel := context.WithTimeout(r.Context(), h.timeouts.query)
 	defer cancel()
 	result := ""
 	if err := h.cfg.Node.Forget(ctx, p.Node); err != nil {

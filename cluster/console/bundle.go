@@ -21,7 +21,6 @@ import (
 
 const (
 	bundleTopic   = "nines.console.bundle"
-	bundleTimeout = 20 * time.Second
 	maxBundleFile = 8 << 20
 )
 
@@ -120,7 +119,7 @@ func (h *Handler) serveBundle(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	h.log.Info("bundle", "node", req.Node, "client", r.RemoteAddr)
-	ctx, cancel := context.WithTimeout(r.Context(), bundleTimeout)
+	ctx, cancel := context.WithTimeout(r.Context(), h.timeouts.bundle)
 	defer cancel()
 	n := h.cfg.Node
 	results := queryNodesContext[map[string][]byte](ctx, n, req.Node, bundleTopic, req)

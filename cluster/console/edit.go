@@ -6,12 +6,9 @@ import (
 	"encoding/json"
 	"errors"
 	"net/http"
-	"time"
 
 	"github.com/nines-go/nines/internal/inspect"
 )
-
-const saveTimeout = 20 * time.Second
 
 // editorOf returns the editor of the first configuration store among parts, or nil.
 func editorOf(parts []any) inspect.Editor {
@@ -43,7 +40,7 @@ func (h *Handler) serveSettingsChange(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	// A viewer who leaves the page must not interrupt a save between two nodes.
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(r.Context()), saveTimeout)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(r.Context()), h.timeouts.save)
 	defer cancel()
 	var outcome inspect.Outcome
 	err := h.safely("settings", func() (err error) {

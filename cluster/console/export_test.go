@@ -10,10 +10,8 @@ import (
 	"github.com/nines-go/nines/internal/readiness"
 )
 
-// An overloaded test machine can stall for two seconds, which must not look like a failed node.
-func init() {
-	queryTimeout, readiness.Timeout, readiness.ProbeWait = 20*time.Second, 15*time.Second, 20*time.Second
-}
+// An overloaded test machine can stall for two seconds, which must not look like a failed check.
+func init() { readiness.Timeout, readiness.ProbeWait = 15*time.Second, 20*time.Second }
 
 // Files returns this node's files of the bundle.
 func (h *Handler) Files(ctx context.Context) map[string][]byte { return h.bundleFiles(ctx) }

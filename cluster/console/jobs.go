@@ -19,11 +19,10 @@ type jobSource interface {
 }
 
 const (
-	jobPage        = 50
-	maxJobPage     = 200
-	jobReadTimeout = 30 * time.Second
-	maxPreview     = 160     // characters of a job's arguments and error in a list
-	maxPreviewed   = 4 << 10 // longer arguments have no preview, because redaction is slow
+	jobPage      = 50
+	maxJobPage   = 200
+	maxPreview   = 160     // characters of a job's arguments and error in a list
+	maxPreviewed = 4 << 10 // longer arguments have no preview, because redaction is slow
 )
 
 // job has the fields of jobs.Info that the browser shows.
@@ -80,7 +79,7 @@ func (h *Handler) readJobs(w http.ResponseWriter, r *http.Request) (list []job, 
 		http.Error(w, "console: "+err.Error(), http.StatusBadRequest)
 		return nil, 0, false
 	}
-	ctx, cancel := context.WithTimeout(r.Context(), jobReadTimeout)
+	ctx, cancel := context.WithTimeout(r.Context(), h.timeouts.jobRead)
 	defer cancel()
 	if list, next, err = searchJobs(ctx, h.jobs, f); err != nil {
 		http.Error(w, "console: "+h.redactor().text(err.Error()), http.StatusServiceUnavailable)

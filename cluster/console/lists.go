@@ -13,7 +13,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"time"
 	"unicode/utf8"
 
 	"github.com/nines-go/nines/cluster"
@@ -26,8 +25,6 @@ const (
 	listPage    = 20
 	maxListPage = 200
 	maxListText = 4 << 10 // bytes of a parameter
-	// sharedListTimeout bounds a list that one node reads, usually from the database.
-	sharedListTimeout = 10 * time.Second
 )
 
 // listQuery asks a node for a page of a part's list. Its JSON is wire format.
@@ -158,9 +155,9 @@ func (h *Handler) serveList(w http.ResponseWriter, r *http.Request) {
 
 // readList sends q to one node, or to all if node is empty.
 func (h *Handler) readList(ctx context.Context, node string, q listQuery) map[string]nodeResult[nodePage] {
-	timeout := queryTimeout
+	timeout := h.timeouts.query
 	if node != "" {
-		timeout = max(timeout, sharedListTimeout)
+		timeout = h.timeouts.sharedList
 	}
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()

@@ -327,7 +327,7 @@ func (h *Handler) serveLogs(w http.ResponseWriter, r *http.Request) {
 			return
 		}
 	}
-	sendJSON(w, map[string]any{"nodes": queryNodes[nodeLogs](r.Context(), h.cfg.Node, v.Get("node"), logsTopic, q)})
+	sendJSON(w, map[string]any{"nodes": queryNodes[nodeLogs](r.Context(), h, v.Get("node"), logsTopic, q)})
 }
 
 // levelChange is the body of POST level and the request on levelTopic.
@@ -377,7 +377,7 @@ func (h *Handler) serveLevel(w http.ResponseWriter, r *http.Request) {
 	}
 	h.log.Info("level", "to", c.Level, "minutes", c.Minutes, "node", c.Node, "client", r.RemoteAddr)
 	results := map[string]string{}
-	for id, a := range queryNodes[struct{}](r.Context(), h.cfg.Node, c.Node, levelTopic, c) {
+	for id, a := range queryNodes[struct{}](r.Context(), h, c.Node, levelTopic, c) {
 		results[id] = a.Error
 	}
 	sendJSON(w, map[string]any{"results": results})

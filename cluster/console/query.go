@@ -4,13 +4,9 @@ import (
 	"context"
 	"errors"
 	"sync"
-	"time"
 
 	"github.com/nines-go/nines/cluster"
 )
-
-// queryTimeout bounds a round of checks and each query to other nodes. Only tests change it.
-var queryTimeout = 2 * time.Second
 
 // nodeResult is one node's response to a query, or the reason why there is none.
 type nodeResult[A any] struct {
@@ -20,11 +16,11 @@ type nodeResult[A any] struct {
 }
 
 // queryNodes sends the request q to the node only, or to all nodes if only is empty. It returns the
-// results by node ID, after at most queryTimeout.
-func queryNodes[A, Q any](ctx context.Context, n *cluster.Node, only, topic string, q Q) map[string]nodeResult[A] {
-	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
+// results by node ID, after at most the timeout for queries.
+func queryNodes[A, Q any](ctx context.Context, h *Handler, only, topic string, q Q) map[string]nodeResult[A] {
+	ctx, cancel := context.WithTimeout(ctx, h.timeouts.query)
 	defer cancel()
-	return queryNodesContext[A](ctx, n, only, topic, q)
+	return queryNodesContext[A](ctx, h.cfg.Node, only, topic, q)
 }
 
 // queryNodesContext is like queryNodes, but only ctx bounds the wait.

@@ -41,7 +41,7 @@ func (h *Handler) serveSettings(w http.ResponseWriter, r *http.Request) {
 	if h.editor != nil { // before the values, so that an edit of older values is a conflict
 		response["edit"] = h.editor.Form()
 	}
-	response["nodes"] = queryNodes[[]config.Setting](r.Context(), h.cfg.Node, "", settingsTopic, struct{}{})
+	response["nodes"] = queryNodes[[]config.Setting](r.Context(), h, "", settingsTopic, struct{}{})
 	sendJSON(w, response)
 }
 
@@ -64,7 +64,7 @@ func (h *Handler) handleHistory(context.Context, string, struct{}) ([]historyEve
 
 // serveHistory serves history.json, which has the recent events of every node.
 func (h *Handler) serveHistory(w http.ResponseWriter, r *http.Request) {
-	sendJSON(w, map[string]any{"nodes": queryNodes[[]historyEvent](r.Context(), h.cfg.Node, "", historyTopic, struct{}{})})
+	sendJSON(w, map[string]any{"nodes": queryNodes[[]historyEvent](r.Context(), h, "", historyTopic, struct{}{})})
 }
 
 func sendJSON(w http.ResponseWriter, v any) {

@@ -152,7 +152,7 @@ func (h *Handler) status(ctx context.Context) Status {
 	wg.Go(func() { own = h.report(ctx) })
 	wg.Go(func() {
 		if len(n.Alive()) > 1 {
-			results = queryNodes[report](ctx, n, "", statusTopic, struct{}{})
+			results = queryNodes[report](ctx, h, "", statusTopic, struct{}{})
 		}
 	})
 	wg.Wait()

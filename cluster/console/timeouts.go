@@ -1,0 +1,30 @@
+package console
+
+import (
+	"time"
+
+	"github.com/nines-go/nines/internal/stretch"
+)
+
+// timeouts limit how long a Handler waits for other nodes and for the database. Only tests change
+// them.
+type timeouts struct {
+	query      time.Duration // for a query to other nodes, and for an action
+	sharedList time.Duration // for a list that one node reads, usually from the database
+	jobRead    time.Duration
+	save       time.Duration
+	bundle     time.Duration
+}
+
+var defaultTimeouts = timeouts{
+	query: 2 * time.Second, sharedList: 10 * time.Second, jobRead: 30 * time.Second,
+	save: 20 * time.Second, bundle: 20 * time.Second,
+}
+
+// The timeouts of checks are variables of package readiness.
+func init() {
+	stretch.Register(func(h *Handler) {
+		const t = stretch.Timeout
+		h.timeouts = timeouts{t, t, t, t, t}
+	})
+}

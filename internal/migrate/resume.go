@@ -73,8 +73,10 @@ func (m *migrator) rebuild(ctx context.Context, f *file, group []*statement) err
 
 // refuse returns refusal, unless it turns out that another caller is still running the file.
 func (m *migrator) refuse(ctx context.Context, f *file, group []*statement, refusal error) error {
-	for began := time.Now(); ; {
-		late := m.dialect != dialect.SQLite || time.Since(began) > sqlitePatience
+	// Counting checks instead of time leaves out a stall of the machine, which stops the owner too.
+	const checks = 10
+	for n := 0; ; n++ {
+		late := m.dialect != dialect.SQLite || n == checks
 		if err := m.locked(ctx, func() error { return m.claim(ctx, f, group) }); err != nil {
 			return err
 		}
@@ -82,7 +84,7 @@ func (m *migrator) refuse(ctx context.Context, f *file, group []*statement, refu
 			return refusal
 		}
 		select {
-		case <-time.After(sqlitePatience / 10):
+		case <-time.After(sqlitePatience / checks):
 		case <-ctx.Done():
 			return errors.Join(ctx.Err(), refusal)
 		}

@@ -5,7 +5,6 @@ import (
 	"sync"
 	"testing"
 	"testing/fstest"
-	"time"
 
 	_ "github.com/go-sql-driver/mysql"
 	_ "github.com/jackc/pgx/v5/stdlib"
@@ -16,9 +15,10 @@ import (
 	"github.com/nines-go/nines/internal/dialect"
 	"github.com/nines-go/nines/internal/lab"
 	"github.com/nines-go/nines/internal/migrate"
+	"github.com/nines-go/nines/internal/timing"
 )
 
-const timeout = time.Minute
+const timeout = timing.Timeout
 
 type database struct {
 	*sqlx.DB
@@ -37,11 +37,25 @@ func connect(t *testing.T, driver, dsn string) database {
 
 func fresh(t *testing.T, create func(testing.TB) (string, string)) database {
 	driver, dsn := create(t)
+	if driver == "sqlite" {
+		dsn += "&_pragma=synchronous(off)"
+	}
 	return connect(t, driver, dsn)
 }
 
+// onEachDatabase runs a test on each dialect, in parallel with other tests. MariaDB stands for MySQL
+// unless all engines are asked for.
 func onEachDatabase(t *testing.T, test func(*testing.T, database)) {
-	for name, create := range lab.Databases() {
+	engines := lab.Databases()
+	if !lab.AllEngines() {
+		delete(engines, "mysql8")
+	}
+	onEngines(t, engines, test)
+}
+
+func onEngines(t *testing.T, engines map[string]func(testing.TB) (string, string), test func(*testing.T, database)) {
+	t.Parallel()
+	for name, create := range engines {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			test(t, fresh(t, create))
@@ -83,8 +97,7 @@ func (db database) expect(query string, want ...string) {
 // await waits until a query selects a row.
 func (db database) await(query string) {
 	db.t.Helper()
-	require.Eventually(db.t, func() bool { return db.Get(new(string), query) == nil },
-		timeout, 5*time.Millisecond, query)
+	timing.Eventually(db.t, func() bool { return db.Get(new(string), query) == nil }, query)
 }
 
 // together starts n calls and returns a function that waits for them to succeed.

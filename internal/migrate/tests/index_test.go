@@ -28,6 +28,7 @@ const (
 )
 
 func TestBuiltinIndexDoesNotBlockWrites(t *testing.T) {
+	t.Parallel()
 	for name, fill := range map[string]string{"small": "SELECT 1", "large": enlarge} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -87,7 +88,8 @@ func TestBuiltinDDLYieldsToALongTransaction(t *testing.T) {
 	defer reader.Rollback()
 	reader.MustExec("SELECT FROM n")
 	wait := together(t, 1, func(int) error { return migrate.Apply(t.Context(), db, "a", files) })
-	db.await("SELECT pid FROM pg_locks WHERE relation = 'n'::regclass AND NOT granted")
+	db.await("SELECT pid FROM pg_locks JOIN pg_stat_activity USING (pid) " +
+		"WHERE datname = current_database() AND relation = 'n'::regclass AND NOT granted")
 	connect(t, db.DriverName(), db.dsn+" lock_timeout=20s").run("INSERT INTO n VALUES (1)")
 	require.NoError(t, reader.Commit())
 	wait()

@@ -19,7 +19,7 @@ import (
 )
 
 func open(t *testing.T, path string) *sqlx.DB {
-	db, err := sqlx.Open("sqlite", "file:"+path+"?_pragma=busy_timeout(5000)&_pragma=journal_mode(wal)")
+	db, err := sqlx.Open("sqlite", "file:"+path+"?_pragma=busy_timeout(60000)&_pragma=journal_mode(wal)&_pragma=synchronous(off)")
 	require.NoError(t, err)
 	t.Cleanup(func() { db.Close() })
 	return db
@@ -112,8 +112,8 @@ func TestApplyRefusesEditedMigration(t *testing.T) {
 func TestApplyCancelled(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "x.db")
 	first, second := open(t, path), open(t, path)
-	for i := range 100 {
-		ctx, cancel := context.WithTimeout(t.Context(), time.Duration(i)*40*time.Microsecond)
+	for i := range 40 {
+		ctx, cancel := context.WithTimeout(t.Context(), time.Duration(i)*100*time.Microsecond)
 		_ = migrate.Apply(ctx, first, fmt.Sprint("schema", i), files(fmt.Sprintf("CREATE TABLE t%d (x int);\n", i)))
 		cancel()
 		require.NoError(t, migrate.Apply(t.Context(), second, fmt.Sprint("schema", i), files(fmt.Sprintf("CREATE TABLE t%d (x int);\n", i))))

@@ -12,6 +12,7 @@ import (
 const validIndexes = "SELECT indisvalid FROM pg_index WHERE indrelid = 'n'::regclass"
 
 func TestConcurrentIndexWithWaitingCallers(t *testing.T) {
+	t.Parallel()
 	for name, start := range lab.PostgresClusters() {
 		server := start(t, 0)
 		pooled := lab.PgBouncer(t, server).DSN(0)
@@ -97,7 +98,8 @@ func TestBuildStopsWhenItsLockIsLost(t *testing.T) {
 	db.await(validIndexes)
 	next := connect(t, db.DriverName(), db.dsn+" application_name=next")
 	wait := together(t, 1, func(int) error { return next.apply("a", "1_a.sql", text) })
-	db.await("SELECT pid FROM pg_stat_activity WHERE application_name = 'next' AND query LIKE '%indisvalid%'")
+	db.await("SELECT pid FROM pg_stat_activity WHERE datname = current_database() " +
+		"AND application_name = 'next' AND query LIKE '%indisvalid%'")
 	require.NoError(t, writer.Commit())
 	orphan()
 	wait()

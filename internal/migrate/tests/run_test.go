@@ -52,7 +52,7 @@ INSERT INTO [a;b] VALUES (6);`,
 }
 
 func TestBodiesAndLiteralsReachTheServer(t *testing.T) {
-	onEachDatabase(t, func(t *testing.T, db database) {
+	onEngines(t, lab.Databases(), func(t *testing.T, db database) {
 		const text = "Hello?;\r\n\n-- \nThe team;\n-- $1"
 		for range 2 {
 			require.NoError(t, db.apply("a", "1_a.sql",

@@ -201,7 +201,7 @@ func checkIsolation(t *testing.T, db database, name string) {
 }
 
 func TestSessionStateEndsWithItsFile(t *testing.T) {
-	onEachDatabase(t, func(t *testing.T, db database) {
+	onEngines(t, lab.Databases(), func(t *testing.T, db database) {
 		own := map[dialect.Dialect]string{dialect.Postgres: " statement_timeout=50s", dialect.MySQL: "?sql_mode=TRADITIONAL"}
 		checkIsolation(t, connect(t, db.DriverName(), db.dsn+own[db.dialect]), "isolated")
 	})

@@ -14,8 +14,10 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines/internal/lab"
+	"github.com/nines-go/nines/internal/stretch"
 	"github.com/nines-go/nines/internal/timing"
 	"github.com/nines-go/nines/jobs"
+	"github.com/nines-go/nines/jobs/internal/testdb"
 )
 
 func TestMain(m *testing.M) {
@@ -24,7 +26,7 @@ func TestMain(m *testing.M) {
 	if f := flag.Lookup("test.parallel"); f.Value.String() == f.DefValue {
 		_ = f.Value.Set("8") // they wait more than they work
 	}
-	os.Exit(m.Run())
+	os.Exit(testdb.Run(m))
 }
 
 // childConfig configures a child process, which is a node that a test can kill.
@@ -43,6 +45,7 @@ func runChild(cfg childConfig) error {
 	if err != nil {
 		return err
 	}
+	stretch.Timeouts(r)
 	if !cfg.Schedule {
 		err = jobs.AddWorker(r, func(ctx context.Context, job *jobs.Job[note]) error { return awaitCancel(ctx) }, nil)
 	} else {
@@ -58,12 +61,13 @@ var everySlot = &jobs.ScheduleOptions{CatchUp: jobs.All(1000), Overlap: jobs.Ove
 
 // The job of a killed process runs on another node when the lease has ended.
 func TestKilledWorkersJobIsRescued(t *testing.T) {
-	forEach(t, func(t *testing.T, b *testbed) {
+	onAny(t, func(t *testing.T, b *testbed) {
 		b.db()
 		r, err := jobs.New(jobs.Config{DB: open(t, b.driver, b.dsn), Logger: logger(t)})
 		require.NoError(t, err)
 		if !chaos {
-			r.SetLease(5 * time.Second)
+			stretch.Timeouts(r)
+			r.SetLease(2 * time.Second)
 		}
 		addNote(t, r, func(ctx context.Context, job *jobs.Job[note]) error {
 			if job.Attempt != 2 {
@@ -91,9 +95,8 @@ func TestKilledWorkersJobIsRescued(t *testing.T) {
 
 // Another process continues after the scheduler is killed, and each second has exactly one row.
 func TestKilledSchedulerLosesNoSlot(t *testing.T) {
-	forEach(t, func(t *testing.T, b *testbed) {
+	onAny(t, func(t *testing.T, b *testbed) {
 		rows := func() int64 { return b.number(`SELECT count(*) FROM nines_jobs`) }
-		b.db() // creates the tables
 		child := lab.StartChild(t, "node", childConfig{Driver: b.driver, DSN: b.dsn, Schedule: true}, nil)
 		timing.Eventually(t, func() bool { return rows() >= 2 }, "the child schedules")
 		child.Kill()
@@ -201,7 +204,7 @@ func TestEvictedNodeCannotRecordResults(t *testing.T) {
 	t.Parallel()
 	for _, completing := range []bool{false, true} {
 		t.Run(map[bool]string{false: "plain", true: "CompleteTx"}[completing], func(t *testing.T) {
-			forEach(t, func(t *testing.T, b *testbed) { testEvictedNode(t, b, completing) })
+			onAny(t, func(t *testing.T, b *testbed) { testEvictedNode(t, b, completing) })
 		})
 	}
 }
@@ -269,7 +272,7 @@ func testEvictedNode(t *testing.T, b *testbed, completing bool) {
 
 // New jobs and cancellations reach other nodes by message, long before those poll.
 func TestMessagesWakeOtherNodes(t *testing.T) {
-	forEach(t, func(t *testing.T, b *testbed) {
+	onAny(t, func(t *testing.T, b *testbed) {
 		w := &fakeCluster{}
 		rare := func(id string) *jobs.Runner {
 			r := b.runner(func(cfg *jobs.Config) {
@@ -320,7 +323,7 @@ func TestMessagesWakeOtherNodes(t *testing.T) {
 
 // Without a cluster, the node that runs a job finds the cancel request in the database.
 func TestCancelWithoutMessage(t *testing.T) {
-	forEach(t, func(t *testing.T, b *testbed) {
+	onAny(t, func(t *testing.T, b *testbed) {
 		r, other := b.runner(nil), b.runner(nil)
 		addNote(t, r, func(ctx context.Context, job *jobs.Job[note]) error { return awaitCancel(ctx) }, nil)
 		b.run(r)
@@ -365,7 +368,7 @@ func (h fakeElector) LeadFenced(ctx context.Context, fn func(ctx context.Context
 }
 
 func TestLeaderSchedules(t *testing.T) {
-	forEach(t, func(t *testing.T, b *testbed) {
+	onAny(t, func(t *testing.T, b *testbed) {
 		seat := &fakeElection{turn: make(chan struct{}), leader: -1}
 		var runners []*jobs.Runner
 		worker := b.runner(func(cfg *jobs.Config) { cfg.NoScheduler = true })

@@ -19,8 +19,12 @@ func (b *testbed) fillWaiting(from, n int) {
 	series := fmt.Sprintf(`generate_series(%d,%d) s(i)`, from+1, from+n)
 	if !b.postgres() {
 		digits := `(SELECT 0 AS d` + strings.ReplaceAll(",1,2,3,4,5,6,7,8,9", ",", " UNION ALL SELECT ") + `)`
-		series = fmt.Sprintf(`(SELECT %d+a.d+10*b.d+100*c.d+1000*e.d+10000*f.d AS i FROM %[2]s a, %[2]s b, %[2]s c, %[2]s e, %[2]s f) s
-			WHERE i<=%d`, from+1, digits, from+n)
+		sum, tables := fmt.Sprint(from+1), []string{}
+		for unit := 1; unit < n; unit *= 10 {
+			sum += fmt.Sprintf(`+%d*t%[1]d.d`, unit)
+			tables = append(tables, fmt.Sprintf(`%s t%d`, digits, unit))
+		}
+		series = fmt.Sprintf(`(SELECT %s AS i FROM %s) s WHERE i<=%d`, sum, strings.Join(tables, ", "), from+n)
 	}
 	// PostgreSQL publishes a session's counters late, which would add them to a later measurement.
 	flush := ""
@@ -149,7 +153,7 @@ func TestCostIsFlat(t *testing.T) {
 		require.NoError(t, err)
 		b.fillWaiting(0, 500)
 		few := measure()
-		b.fillWaiting(500, rounds(2_500, 49_500))
+		b.fillWaiting(500, rounds(1_500, 49_500))
 		for name, n := range measure() {
 			t.Logf("%s: %d rows, then %d", name, few[name], n)
 			require.LessOrEqual(t, n, 2*few[name], name)

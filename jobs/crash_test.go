@@ -8,7 +8,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/nines-go/nines/internal/lab"
 	"github.com/nines-go/nines/internal/timing"
 	"github.com/nines-go/nines/jobs"
 	"github.com/nines-go/nines/jobs/internal/store"
@@ -17,8 +16,7 @@ import (
 // server returns a PostgreSQL database for a test of logic that no dialect affects.
 func server(t *testing.T) *testbed {
 	t.Parallel()
-	driver, dsn := lab.Database(t)
-	return &testbed{t: t, driver: driver, dsn: dsn}
+	return newTestbed(t, "postgres")
 }
 
 func (b *testbed) put(r *jobs.Runner, text string, opts *jobs.EnqueueOptions) int64 {
@@ -106,7 +104,7 @@ func TestStepRescuesAndSendsHeartbeats(t *testing.T) {
 	b.exec(`UPDATE nines_job_nodes SET seen_us=0`)
 	timing.Eventually(t, func() bool {
 		r := b.runner(nil)
-		r.SetLease(3 * time.Second)
+		r.SetLease(2 * time.Second)
 		addNote(t, r, func(context.Context, *jobs.Job[note]) error { b.awaitBeats(r, 1); return nil }, nil)
 		_, _ = r.Step(t.Context())
 		return b.info(r, id).State == "succeeded"
@@ -120,22 +118,24 @@ func (b *testbed) awaitBeats(r *jobs.Runner, n int64) {
 }
 
 func TestFalseDeathReportCostsNoJob(t *testing.T) {
-	b, w := server(t), &fakeCluster{}
-	a := b.runner(func(cfg *jobs.Config) { cfg.Cluster = w.join("a") })
-	a.SetFastHeartbeat(50 * time.Millisecond)
-	c := b.runner(func(cfg *jobs.Config) { cfg.Cluster = w.join("c") })
-	hold, release := context.WithCancel(t.Context())
-	addNote(t, a, func(ctx context.Context, _ *jobs.Job[note]) error { <-hold.Done(); return ctx.Err() }, nil)
-	id := b.put(a, "", &jobs.EnqueueOptions{MaxAttempts: 1})
-	b.run(a)
-	b.awaitState(a, id, "running")
-	b.run(c)
-	timing.Eventually(t, func() bool { return len(c.Stats().Nodes) == 2 }, "c has seen a")
-	w.lose("a")
-	b.awaitBeats(a, 20)
-	release()
-	b.awaitState(a, id, "succeeded")
-	b.awaitState(a, b.put(a, "", nil), "succeeded")
+	simulated(t, func(t *testing.T, b *testbed) {
+		w := &fakeCluster{}
+		a := b.runner(func(cfg *jobs.Config) { cfg.Cluster = w.join("a") })
+		a.SetFastHeartbeat(50 * time.Millisecond)
+		c := b.runner(func(cfg *jobs.Config) { cfg.Cluster = w.join("c") })
+		hold, release := context.WithCancel(t.Context())
+		addNote(t, a, func(ctx context.Context, _ *jobs.Job[note]) error { <-hold.Done(); return ctx.Err() }, nil)
+		id := b.put(a, "", &jobs.EnqueueOptions{MaxAttempts: 1})
+		b.run(a)
+		b.awaitState(a, id, "running")
+		b.run(c)
+		timing.Eventually(t, func() bool { return len(c.Stats().Nodes) == 2 }, "c has seen a")
+		w.lose("a")
+		b.awaitBeats(a, 20)
+		release()
+		b.awaitState(a, id, "succeeded")
+		b.awaitState(a, b.put(a, "", nil), "succeeded")
+	})
 }
 
 type brokenError struct{ inError, inUnwrap func() }

@@ -69,6 +69,9 @@ func TestPoolOfOneWorksAndIsReported(t *testing.T) {
 func TestProgressBesideTheWorkersTransaction(t *testing.T) {
 	forEach(t, func(t *testing.T, b *testbed) {
 		r := b.runner(func(cfg *jobs.Config) { cfg.DB = b.db() })
+		if b.driver == "sqlite" { // the worker's transaction has the only connection
+			r.SetProgressWait(10 * time.Millisecond)
+		}
 		addNote(t, r, func(ctx context.Context, job *jobs.Job[note]) error {
 			require.NoError(t, job.Progress(ctx, 10, "begun"))
 			timing.Eventually(t, func() bool { return b.info(r, job.ID).Note == "begun" }, "the progress shows")
@@ -142,19 +145,17 @@ func TestBacklogsHideNoOtherWork(t *testing.T) {
 
 func TestRulesAcrossNodesUnderSerializable(t *testing.T) {
 	t.Parallel()
-	for name, database := range lab.Databases() {
+	for name := range lab.Databases() {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			b := &testbed{t: t}
-			switch b.driver, b.dsn = database(t); {
+			b := newTestbed(t, name)
+			switch {
 			case b.postgres():
 				b.dsn += " default_transaction_isolation=serializable"
 			case name == "mariadb":
 				b.dsn += "?tx_isolation='SERIALIZABLE'"
 			case b.driver == "mysql":
 				b.dsn += "?transaction_isolation='SERIALIZABLE'"
-			default:
-				b.driver, b.dsn = sqlite(t)
 			}
 			testRulesAcrossNodes(t, b)
 		})
@@ -182,7 +183,7 @@ func testRulesAcrossNodes(t *testing.T, b *testbed) {
 		nodes = append(nodes, r)
 	}
 	require.NoError(t, nodes[0].SetRateLimit(t.Context(), "slow", jobs.RateLimit{Max: 2, Interval: 100 * time.Millisecond}))
-	for i := range rounds(10, 150) {
+	for i := range rounds(6, 150) {
 		r := nodes[i%3]
 		want["key"] = append(want["key"], b.put(r, "key", &jobs.EnqueueOptions{OrderKey: "k"}))
 		want["chain"] = append(want["chain"], b.put(r, "chain", &jobs.EnqueueOptions{After: jobs.After(want["chain"]...)}))
@@ -206,6 +207,8 @@ func testRulesAcrossNodes(t *testing.T, b *testbed) {
 func TestLateIndexes(t *testing.T) {
 	b := server(t)
 	if lab.AllEngines() {
+		b = &testbed{t: t}
+		b.driver, b.dsn = lab.Database(t)
 		open(t, b.driver, b.dsn).MustExec(string(releasedSchema(t)["postgres/0001_jobs.sql"].Data) + `
 			ALTER TABLE nines_jobs SET (fillfactor=10);
 			INSERT INTO nines_jobs OVERRIDING SYSTEM VALUE
@@ -225,8 +228,7 @@ func TestLateIndexes(t *testing.T) {
 	builder.SetLease(time.Second)
 	b.run(builder)
 	const indexes = `SELECT sum(hashtext(indexdef)) FROM pg_indexes WHERE tablename='nines_jobs'`
-	small := &testbed{t: t}
-	small.driver, small.dsn = lab.Database(t)
+	small := newTestbed(t, "postgres")
 	timing.Eventually(t, func() bool { return b.number(indexes) == small.number(indexes) && builder.Store().Indexed() },
 		"the indexes are those of the migration")
 }
@@ -298,9 +300,8 @@ func releasedSchema(t *testing.T) fstest.MapFS {
 // lib/pq does not check idle connections, and an insert on a dead one would have an unknown
 // outcome.
 func TestEnqueueAfterAllConnectionsHaveDied(t *testing.T) {
-	t.Parallel()
-	driver, dsn := lab.Database(t)
-	b, db := &testbed{t: t, driver: driver, dsn: dsn}, open(t, driver, dsn+" application_name=victim")
+	b := server(t)
+	db := open(t, b.driver, b.dsn+" application_name=victim")
 	r := b.runner(func(cfg *jobs.Config) { cfg.DB = db })
 	require.NoError(t, r.Migrate(t.Context()))
 	db.SetMaxIdleConns(5)

@@ -12,7 +12,7 @@ import (
 )
 
 func TestWorkersUseTheRunnerWhileJobsDrain(t *testing.T) {
-	forEach(t, func(t *testing.T, b *testbed) {
+	onAny(t, func(t *testing.T, b *testbed) {
 		for _, mode := range []string{"run", "step"} {
 			r := b.runner(nil)
 			addNote(t, r, func(ctx context.Context, job *jobs.Job[note]) error {

@@ -5,14 +5,12 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/nines-go/nines/internal/lab"
 	"github.com/nines-go/nines/jobs"
 )
 
 func TestErrorThatMentions1062IsNoDuplicate(t *testing.T) {
 	t.Parallel()
-	driver, dsn := lab.MySQL(t)
-	b := &testbed{t: t, driver: driver, dsn: dsn}
+	b := newTestbed(t, "mariadb")
 	r, opts := b.runner(func(*jobs.Config) {}), &jobs.EnqueueOptions{UniqueKey: "k"}
 	_, err := r.Enqueue(t.Context(), note{}, opts)
 	require.NoError(t, err)

@@ -9,7 +9,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/nines-go/nines/internal/lab"
 	"github.com/nines-go/nines/internal/timing"
 	"github.com/nines-go/nines/jobs"
 )
@@ -19,8 +18,7 @@ func TestWaitReturnsAPermanentError(t *testing.T) {
 		r := b.runner(nil)
 		id := b.put(r, "", nil)
 		b.exec(`ALTER TABLE nines_jobs RENAME TO elsewhere`)
-		ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
-		defer cancel()
+		ctx := timing.Context(t)
 		_, err := r.Wait(ctx, id)
 		require.ErrorContains(t, err, "nines_jobs")
 		require.NoError(t, ctx.Err())
@@ -29,8 +27,7 @@ func TestWaitReturnsAPermanentError(t *testing.T) {
 
 func TestCheckSaysWhyRunHasNotStarted(t *testing.T) {
 	t.Parallel()
-	b := &testbed{t: t}
-	b.driver, b.dsn = sqlite(t)
+	b := newTestbed(t, "sqlite")
 	r := b.runner(func(cfg *jobs.Config) {
 		db := open(t, b.driver, b.dsn)
 		require.NoError(t, db.Close())
@@ -42,8 +39,7 @@ func TestCheckSaysWhyRunHasNotStarted(t *testing.T) {
 
 func TestHeartbeatsHideNoPermanentError(t *testing.T) {
 	t.Parallel()
-	b := &testbed{t: t}
-	b.driver, b.dsn = sqlite(t)
+	b := newTestbed(t, "sqlite")
 	b.refuses(`NEW.state<>2`, "UPDATE")
 	r := b.runner(nil)
 	r.SetHeartbeat(time.Millisecond)
@@ -66,8 +62,7 @@ func TestHeartbeatsHideNoPermanentError(t *testing.T) {
 
 func TestCheckTestsAgainWhatAStepHasFound(t *testing.T) {
 	t.Parallel()
-	b := &testbed{t: t}
-	b.driver, b.dsn = lab.Database(t)
+	b := newTestbed(t, "postgres")
 	b.exec(`DROP INDEX nines_jobs_kind`)
 	r := b.runner(nil)
 	addNote(t, r, succeed, nil)

@@ -12,13 +12,11 @@ import (
 
 	"github.com/nines-go/nines/internal/timing"
 	"github.com/nines-go/nines/jobs"
-	"github.com/nines-go/nines/jobs/jobstest"
 )
 
 func TestEveryReplacesATicker(t *testing.T) {
 	t.Parallel()
-	driver, dsn := sqlite(t)
-	db, start := open(t, driver, dsn), time.Date(2027, 1, 2, 10, 5, 0, 0, time.UTC)
+	db, start := newTestbed(t, "sqlite").db(), time.Date(2027, 1, 2, 10, 5, 0, 0, time.UTC)
 	calls := 0
 	tick := func(context.Context) error {
 		switch calls++; calls {
@@ -35,19 +33,19 @@ func TestEveryReplacesATicker(t *testing.T) {
 		}
 		return all
 	}
-	sim := jobstest.New(t, db, start, nil)
+	sim := newSim(t, db, start, nil)
 	require.NoError(t, sim.Runner.Every("purge", 10*time.Minute, tick))
 	require.Equal(t, []string{"every:purge 10:10 failed", "every:purge 10:20 failed", "every:purge 10:30 succeeded"},
 		history(sim.Advance(30*time.Minute)))
 
-	restarted := jobstest.New(t, db, start.Add(2*time.Hour), nil)
+	restarted := newSim(t, db, start.Add(2*time.Hour), nil)
 	require.NoError(t, restarted.Runner.Every("purge", 10*time.Minute, tick))
 	require.Equal(t, []string{"every:purge 12:00 succeeded"}, history(restarted.Tick()))
 	require.Equal(t, 4, calls)
 }
 
 func TestEveryRepeatsAnInterruptedCallOnAnotherNode(t *testing.T) {
-	forEach(t, func(t *testing.T, b *testbed) {
+	onAny(t, func(t *testing.T, b *testbed) {
 		first, second, started := b.runner(nil), b.runner(nil), make(chan bool, 1)
 		require.NoError(t, first.Every("purge", 9000*time.Hour, func(ctx context.Context) error {
 			started <- true
@@ -66,8 +64,7 @@ func TestEveryRepeatsAnInterruptedCallOnAnotherNode(t *testing.T) {
 
 func TestEveryRejectsBadInput(t *testing.T) {
 	t.Parallel()
-	driver, dsn := sqlite(t)
-	b, fn := &testbed{t: t, driver: driver, dsn: dsn}, func(context.Context) error { return nil }
+	b, fn := newTestbed(t, "sqlite"), func(context.Context) error { return nil }
 	r := b.runner(nil)
 	require.NoError(t, r.Every(strings.Repeat("n", 122), time.Second, fn))
 	require.NoError(t, r.Schedule("taken", jobs.Daily("03:00"), note{}, nil))

@@ -10,13 +10,10 @@ import (
 // SetLease sets the lease, and scales the heartbeat and watch intervals to it.
 func (r *Runner) SetLease(lease time.Duration) {
 	r.times.lease, r.times.leaseMargin, r.times.heartbeat, r.times.watch = lease, lease/8, lease/5, lease/20
-	r.times.queryTimeout = 20 * time.Second
 }
 
-// UseLongLease makes the lease outlast the test, so that a stalled machine causes no eviction.
-func (r *Runner) UseLongLease() {
-	r.times.lease, r.times.leaseMargin, r.times.heartbeat, r.times.queryTimeout = 20*time.Minute, time.Minute, 10*time.Second, time.Minute
-}
+// SetProgressWait sets how long Progress waits for the database.
+func (r *Runner) SetProgressWait(d time.Duration) { r.times.progress = d }
 
 // SetHeartbeat sets the time between two heartbeats.
 func (r *Runner) SetHeartbeat(d time.Duration) { r.times.heartbeat = d }

@@ -13,14 +13,18 @@ import (
 	"github.com/jmoiron/sqlx"
 	"github.com/stretchr/testify/require"
 
+	"github.com/nines-go/nines/internal/bubble"
 	"github.com/nines-go/nines/internal/dialect"
 	"github.com/nines-go/nines/internal/lab"
 	"github.com/nines-go/nines/internal/migrate"
+	"github.com/nines-go/nines/internal/stretch"
 	"github.com/nines-go/nines/internal/timing"
 	"github.com/nines-go/nines/jobs"
+	"github.com/nines-go/nines/jobs/internal/testdb"
+	"github.com/nines-go/nines/jobs/jobstest"
 )
 
-var chaos = os.Getenv("NINES_CHAOS") != ""
+var chaos = timing.Long()
 
 // thorough adds the combinations that make test leaves to the longer targets.
 var thorough = chaos || lab.AllEngines()
@@ -33,24 +37,26 @@ func rounds(few, many int) int {
 	return few
 }
 
-type engine struct {
-	name string
-	open func(testing.TB) (driver, dsn string)
-}
-
-var databases = func() []engine {
-	all := []engine{{"sqlite", sqlite}, {"postgres", lab.Database}, {"pgx", pgx}, {"mariadb", lab.MySQL}}
+// databases are the engines of forEach. See newTestbed.
+var databases = func() []string {
+	all := []string{"sqlite", "postgres", "pgx", "mariadb"}
 	if lab.AllEngines() {
-		all = append(all, engine{"postgres18", lab.Postgres18}, engine{"mysql9", lab.MySQL9})
+		all = append(all, "postgres18", "mysql9")
 	}
 	return all
 }()
 
-// sqlite returns a database with a long busy timeout and without fsync, for slow and shared
-// machines.
-func sqlite(t testing.TB) (driver, dsn string) {
-	driver, dsn = lab.SQLite(t)
-	return driver, strings.Replace(dsn, "busy_timeout(5000)", "busy_timeout(60000)", 1) + "&_pragma=synchronous(off)"
+// newTestbed returns a testbed on an engine of lab.Databases, or on "pgx", which is PostgreSQL
+// through the other driver.
+func newTestbed(t *testing.T, engine string) *testbed {
+	if engine == "pgx" {
+		needPgx(t)
+		b := newTestbed(t, "postgres")
+		b.driver = "pgx"
+		return b
+	}
+	db := testdb.Get(t, engine)
+	return &testbed{t: t, driver: db.Driver, dsn: db.DSN, reused: db}
 }
 
 // needPgx skips a test unless the driver pgx is linked. An import here would add its modules to
@@ -61,31 +67,48 @@ func needPgx(t testing.TB) {
 	}
 }
 
-// pgx is PostgreSQL through the other driver.
-func pgx(t testing.TB) (driver, dsn string) {
-	needPgx(t)
-	_, dsn = lab.Database(t)
-	return "pgx", dsn
-}
-
 // forEach runs fn on all databases in parallel, and in parallel with other tests. The tests spend
 // most of their time waiting.
 func forEach(t *testing.T, fn func(t *testing.T, b *testbed)) {
 	t.Parallel()
-	inTurn(t, func(t *testing.T, b *testbed) {
-		t.Parallel()
-		fn(t, b)
-	})
+	onEngines(t, databases, fn)
+}
+
+func onEngines(t *testing.T, engines []string, fn func(t *testing.T, b *testbed)) {
+	for _, engine := range engines {
+		t.Run(engine, func(t *testing.T) {
+			t.Parallel()
+			fn(t, newTestbed(t, engine))
+		})
+	}
 }
 
 // inTurn runs fn on one database after another. Unlike forEach, it marks no test as parallel.
 func inTurn(t *testing.T, fn func(t *testing.T, b *testbed)) {
-	for _, d := range databases {
-		t.Run(d.name, func(t *testing.T) {
-			driver, dsn := d.open(t)
-			fn(t, &testbed{t: t, driver: driver, dsn: dsn})
-		})
+	for _, engine := range databases {
+		t.Run(engine, func(t *testing.T) { fn(t, newTestbed(t, engine)) })
 	}
+}
+
+// onAny is for tests of logic that no dialect affects. It runs fn on PostgreSQL, or on all
+// databases if the run is thorough.
+func onAny(t *testing.T, fn func(t *testing.T, b *testbed)) {
+	if thorough {
+		forEach(t, fn)
+	} else {
+		fn(t, server(t))
+	}
+}
+
+// simulated runs fn on all databases in simulated time, which stands still while a statement is in
+// flight. The database's clock is the real one, so no job may wait for its time.
+func simulated(t *testing.T, fn func(t *testing.T, b *testbed)) {
+	inTurn(t, func(t *testing.T, b *testbed) {
+		bubble.Test(t, func(t *testing.T) {
+			b.t = t
+			fn(t, b)
+		})
+	})
 }
 
 // testbed is a database for one test. Its methods create Runners and query the tables.
@@ -93,11 +116,13 @@ type testbed struct {
 	t           *testing.T
 	driver, dsn string
 	first       *sqlx.DB
+	reused      *testdb.DB // nil if the database is new, and has no tables yet
 }
 
 func open(t testing.TB, driver, dsn string) *sqlx.DB {
 	db, err := sqlx.Open(driver, dsn)
 	require.NoError(t, err)
+	db.SetMaxIdleConns(10) // a new session is costly for PostgreSQL
 	if driver == "sqlite" {
 		db.SetMaxOpenConns(1)
 	}
@@ -109,7 +134,9 @@ func open(t testing.TB, driver, dsn string) *sqlx.DB {
 func (b *testbed) db() *sqlx.DB {
 	if b.first == nil {
 		b.first = open(b.t, b.driver, b.dsn)
-		require.NoError(b.t, migrate.Apply(b.t.Context(), b.first, "jobs", jobs.Migrations()))
+		if b.reused == nil {
+			require.NoError(b.t, migrate.Apply(b.t.Context(), b.first, "jobs", jobs.Migrations()))
+		}
 	}
 	return b.first
 }
@@ -122,6 +149,10 @@ func (b *testbed) q(query string) string {
 
 func (b *testbed) exec(query string, args ...any) {
 	b.t.Helper()
+	verb, _, _ := strings.Cut(query, " ")
+	if b.reused != nil && !slices.Contains([]string{"INSERT", "UPDATE", "DELETE", "SELECT"}, verb) {
+		b.reused.Altered()
+	}
 	_, err := b.db().Exec(b.q(query), args...)
 	require.NoError(b.t, err)
 }
@@ -143,7 +174,7 @@ func logger(t testing.TB) *slog.Logger {
 	return slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelDebug}))
 }
 
-// runner returns a Runner with its own pool and a long lease, without starting it.
+// runner returns a Runner with its own pool and stretched timeouts, without starting it.
 func (b *testbed) runner(edit func(cfg *jobs.Config)) *jobs.Runner {
 	b.t.Helper()
 	b.db()
@@ -153,8 +184,15 @@ func (b *testbed) runner(edit func(cfg *jobs.Config)) *jobs.Runner {
 	}
 	r, err := jobs.New(cfg)
 	require.NoError(b.t, err)
-	r.UseLongLease()
+	stretch.Timeouts(r)
 	return r
+}
+
+// newSim is jobstest.New with stretched timeouts.
+func newSim(t *testing.T, db jobs.DB, start time.Time, cfg *jobs.Config) *jobstest.Sim {
+	s := jobstest.New(t, db, start, cfg)
+	stretch.Timeouts(s.Runner)
+	return s
 }
 
 // run runs r until stop is called or the test ends.

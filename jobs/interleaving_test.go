@@ -15,6 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines/internal/faultnet"
+	"github.com/nines-go/nines/internal/stretch"
 	"github.com/nines-go/nines/internal/timing"
 	"github.com/nines-go/nines/jobs"
 )
@@ -55,6 +56,7 @@ func TestCancelRacesWithStateChanges(t *testing.T) {
 			db := &hookedDB{DB: open(t, b.driver, b.dsn), before: func() {}}
 			r, err := jobs.New(jobs.Config{DB: db, NoWorkers: true, Logger: logger(t)})
 			require.NoError(t, err)
+			stretch.Timeouts(r)
 			id, err := r.Enqueue(t.Context(), note{}, nil)
 			require.NoError(t, err)
 			db.before = func() {
@@ -101,8 +103,8 @@ func TestClaimWithoutLease(t *testing.T) {
 		db := &lateClaimDB{DB: open(t, b.driver, b.dsn), claimed: make(chan struct{}), answer: make(chan struct{})}
 		r, err := jobs.New(jobs.Config{DB: db, Poll: 20 * time.Millisecond, NoScheduler: true, Logger: logger(t)})
 		require.NoError(t, err)
-		r.UseLongLease()
-		r.SetHeartbeat(time.Second)
+		stretch.Timeouts(r)
+		r.SetHeartbeat(20 * time.Millisecond)
 		attempts := make(chan int, 9)
 		addNote(t, r, func(ctx context.Context, job *jobs.Job[note]) error { attempts <- job.Attempt; return nil }, nil)
 		id, err := r.Enqueue(t.Context(), note{}, nil)
@@ -167,8 +169,9 @@ func TestLostEnqueueResponse(t *testing.T) {
 	forEach(t, testLostEnqueueResponse)
 	for _, mode := range []string{"exec", "simple_protocol"} { // as behind a pooler
 		t.Run("pgx "+mode, func(t *testing.T) {
-			driver, dsn := pgx(t)
-			testLostEnqueueResponse(t, &testbed{t: t, driver: driver, dsn: dsn + " default_query_exec_mode=" + mode})
+			b := newTestbed(t, "pgx")
+			b.dsn += " default_query_exec_mode=" + mode
+			testLostEnqueueResponse(t, b)
 		})
 	}
 }
@@ -193,6 +196,7 @@ func testLostEnqueueResponse(t *testing.T, b *testbed) {
 	b.db()
 	r, err := jobs.New(jobs.Config{DB: open(t, b.driver, through), NoWorkers: true, Logger: logger(t)})
 	require.NoError(t, err)
+	stretch.Timeouts(r)
 	require.NoError(t, r.Schedule("yearly", jobs.Cron("@yearly"), note{}, nil))
 	require.NoError(t, r.Register(t.Context()))
 	there := func() bool { return b.number(`SELECT count(*) FROM nines_jobs`) > 0 }
@@ -225,7 +229,7 @@ func testLostEnqueueResponse(t *testing.T, b *testbed) {
 // An implausible RunAt is rejected. A row of an older release that has one does not keep other jobs
 // from running.
 func TestRunAtBounds(t *testing.T) {
-	forEach(t, func(t *testing.T, b *testbed) {
+	onAny(t, func(t *testing.T, b *testbed) {
 		r := b.runner(func(cfg *jobs.Config) { cfg.NoScheduler = true })
 		addNote(t, r, func(ctx context.Context, job *jobs.Job[note]) error { return nil }, nil)
 		for _, at := range []time.Time{time.Date(9999, 12, 31, 0, 0, 0, 0, time.UTC), time.Date(0, 1, 1, 0, 0, 0, 0, time.UTC), time.Unix(0, 0), time.UnixMilli(time.Now().UnixMicro())} {
@@ -253,9 +257,7 @@ func TestRunAtBounds(t *testing.T) {
 // After a year without a scheduler, the missed slots are inserted in transactions of bounded size,
 // and each schedule continues.
 func TestCatchUpAfterAYear(t *testing.T) {
-	t.Parallel()
-	driver, dsn := sqlite(t)
-	b := &testbed{t: t, driver: driver, dsn: dsn}
+	b := server(t)
 	r := b.runner(func(cfg *jobs.Config) { cfg.NoWorkers = true })
 	schedules := int64(2)
 	if thorough {

@@ -100,7 +100,7 @@ func TestTransactions(t *testing.T) {
 	forEach(t, func(t *testing.T, b *testbed) {
 		ctx := t.Context()
 		db := b.db()
-		b.exec(`CREATE TABLE effects (job bigint NOT NULL)`)
+		db.MustExec(`CREATE TABLE effects (job bigint NOT NULL)`)
 		r := b.runner(nil)
 		work := open(t, b.driver, b.dsn)
 		var mode atomic.Value
@@ -163,7 +163,7 @@ func TestTransactions(t *testing.T) {
 }
 
 func TestPriorityAndQueues(t *testing.T) {
-	forEach(t, func(t *testing.T, b *testbed) {
+	onAny(t, func(t *testing.T, b *testbed) {
 		r := b.runner(func(cfg *jobs.Config) { cfg.Queues = map[string]int{"one": 1, "three": 3} })
 		var mu sync.Mutex
 		var order []int

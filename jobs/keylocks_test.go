@@ -58,8 +58,7 @@ func TestMySQLOverlappingDuplicatesLetAJobEnd(t *testing.T) {
 	withRowLocks(t, true, func(t *testing.T, b *testbed) {
 		r, gate := b.runner(nil), make(chan struct{})
 		addNote(t, r, func(context.Context, *jobs.Job[note]) error { <-gate; return nil }, nil)
-		ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
-		defer cancel()
+		ctx := timing.Context(t)
 		id := b.put(r, "", &jobs.EnqueueOptions{UniqueKey: "busy"})
 		b.run(r)
 		b.awaitState(r, id, "running")
@@ -133,7 +132,8 @@ func TestMySQLDuplicateDelaysOnlyTheEndOfItsJob(t *testing.T) {
 func TestMySQLGapLockDoesNotProlongAStop(t *testing.T) {
 	withRowLocks(t, true, func(t *testing.T, b *testbed) {
 		const count = 40
-		r := b.runner(func(cfg *jobs.Config) { cfg.Queues = map[string]int{"default": count} })
+		db := &counted{DB: open(t, b.driver, b.dsn)}
+		r := b.runner(func(cfg *jobs.Config) { cfg.DB, cfg.Queues = db, map[string]int{"default": count} })
 		gate := make(chan struct{})
 		addNote(t, r, func(context.Context, *jobs.Job[note]) error { <-gate; return nil }, nil)
 		for i := range count {
@@ -147,9 +147,13 @@ func TestMySQLGapLockDoesNotProlongAStop(t *testing.T) {
 			return b.number(`SELECT count(*) FROM (SELECT id FROM nines_jobs FORCE INDEX (PRIMARY)
 				LIMIT 99 FOR UPDATE SKIP LOCKED) free`) == count-1
 		}, "results are retried singly")
+		db.n.Store(0)
 		began := time.Now()
 		stop()
-		require.Less(t, time.Since(began), count/2*time.Second)
+		require.Less(t, db.n.Load(), int64(count), "it went on with one result after another")
+		if chaos {
+			require.Less(t, time.Since(began), count/2*time.Second)
+		}
 	})
 }
 

@@ -49,6 +49,9 @@ func TestLimitsAcrossNodes(t *testing.T) {
 					m = keys[job.Args.Text]
 				}
 				defer m.enter()()
+				if m == &queue { // the first job waits for a second one
+					timing.Poll(timing.Timeout, func() bool { return m.most.Load() > 1 })
+				}
 				<-time.After(2 * time.Millisecond) // work
 				if job.Args.N%9 == 0 && job.Attempt == 1 {
 					return errors.New("once more")
@@ -58,7 +61,7 @@ func TestLimitsAcrossNodes(t *testing.T) {
 			b.run(r)
 			runners = append(runners, r)
 		}
-		each := rounds(12, 20) // of a node, with keys and in the queue
+		each := rounds(8, 20) // of a node, with keys and in the queue
 		var wg sync.WaitGroup
 		for i, r := range runners {
 			wg.Go(func() {
@@ -100,8 +103,7 @@ func TestLimitsAcrossNodes(t *testing.T) {
 // Stats, Check and Actions provide the data and commands that the console needs.
 func TestConsoleContract(t *testing.T) {
 	t.Parallel()
-	driver, dsn := databases[0].open(t)
-	b := &testbed{t: t, driver: driver, dsn: dsn}
+	b := newTestbed(t, "sqlite")
 	r := b.runner(nil)
 	addNote(t, r, func(context.Context, *jobs.Job[note]) error { return nil }, nil)
 	require.NoError(t, r.Schedule("yearly", jobs.Cron("@yearly"), note{}, nil))

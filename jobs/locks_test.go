@@ -5,6 +5,7 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"testing"
 	"time"
@@ -17,21 +18,14 @@ import (
 	"github.com/nines-go/nines/jobs"
 )
 
-// withRowLocks runs fn on each database that has row locks.
+// withRowLocks runs fn on each database that has row locks. Unless the run is thorough, MariaDB
+// stands for MySQL.
 func withRowLocks(t *testing.T, mysqlOnly bool, fn func(t *testing.T, b *testbed)) {
 	t.Parallel()
-	all := lab.Databases()
-	all["pgx"] = pgx
-	for name, open := range all {
-		if name == "sqlite" || mysqlOnly && name[0] != 'm' {
-			continue
-		}
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			driver, dsn := open(t)
-			fn(t, &testbed{t: t, driver: driver, dsn: dsn})
-		})
-	}
+	engines := append(slices.Collect(maps.Keys(lab.Databases())), "pgx")
+	onEngines(t, slices.DeleteFunc(engines, func(name string) bool {
+		return name == "sqlite" || name == "mysql8" && !thorough || mysqlOnly && name[0] != 'm'
+	}), fn)
 }
 
 // hold runs a statement in a transaction that stays open.
@@ -136,8 +130,7 @@ func TestLockedJobDelaysNoReleaseAtShutdown(t *testing.T) {
 func TestLockedRowsDelayNoMaintenance(t *testing.T) {
 	withRowLocks(t, false, func(t *testing.T, b *testbed) {
 		r := b.runner(nil)
-		ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
-		defer cancel()
+		ctx := timing.Context(t)
 		addNote(t, r, func(context.Context, *jobs.Job[note]) error { return nil }, nil)
 		later := time.Now().Add(time.Hour)
 		head := b.put(r, "", &jobs.EnqueueOptions{RunAt: later})
@@ -211,8 +204,7 @@ func TestMySQLDuplicateBlocksNoOtherJob(t *testing.T) {
 
 // checkDuplicate enqueues jobs while a transaction is open in which opts was a duplicate.
 func checkDuplicate(t *testing.T, b *testbed, r *jobs.Runner, level sql.IsolationLevel, rival string, opts jobs.EnqueueOptions, prefix string) {
-	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
-	defer cancel()
+	ctx := timing.Context(t)
 	begin := func() *sqlx.Tx {
 		tx := b.db().MustBeginTx(t.Context(), &sql.TxOptions{Isolation: level})
 		require.NoError(t, tx.Get(new(int), `SELECT count(*) FROM nines_jobs`)) // takes the snapshot

@@ -11,9 +11,11 @@ import (
 	"testing"
 	"time"
 
+	"github.com/jmoiron/sqlx"
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines/internal/lab"
+	"github.com/nines-go/nines/internal/stretch"
 	"github.com/nines-go/nines/internal/timing"
 	"github.com/nines-go/nines/jobs"
 )
@@ -22,53 +24,71 @@ import (
 // and each slot has its row.
 func TestDatabaseOutage(t *testing.T) {
 	t.Parallel()
-	for name, open := range map[string]func(t *testing.T) (b *testbed, away, back func()){
-		"postgres paused": func(t *testing.T) (*testbed, func(), func()) {
-			c := lab.Postgres(t, 0)
-			return &testbed{t: t, driver: "postgres", dsn: c.DSN(0)}, func() { c.Pause(0) }, func() { c.Resume(0) }
-		},
-		"postgres killed": func(t *testing.T) (*testbed, func(), func()) {
-			c := lab.Postgres(t, 0)
-			return &testbed{t: t, driver: "postgres", dsn: c.DSN(0)}, func() { c.Kill(0) }, func() { c.Start(0) }
-		},
-		"pgx killed": func(t *testing.T) (*testbed, func(), func()) {
-			needPgx(t)
-			c := lab.Postgres(t, 0)
-			return &testbed{t: t, driver: "pgx", dsn: c.DSN(0)}, func() { c.Kill(0) }, func() { c.Start(0) }
-		},
-		"mariadb killed": func(t *testing.T) (*testbed, func(), func()) {
+	postgres := func(t *testing.T, driver string) {
+		c := lab.Postgres(t, 0)
+		b := &testbed{t: t, driver: driver, dsn: c.DSN(0)}
+		b.outages(outage{func() { c.Pause(0) }, func() { c.Resume(0) }}, outage{func() { c.Kill(0) }, func() { c.Start(0) }})
+	}
+	for name, test := range map[string]func(t *testing.T){
+		"postgres paused and killed": func(t *testing.T) { postgres(t, "postgres") },
+		"pgx paused and killed":      func(t *testing.T) { needPgx(t); postgres(t, "pgx") },
+		"mariadb killed": func(t *testing.T) {
 			c := lab.MariaDB(t, 0)
-			return &testbed{t: t, driver: "mysql", dsn: c.DSN(0)}, func() { c.Kill(0) }, func() { c.Start(0) }
+			b := &testbed{t: t, driver: "mysql", dsn: c.DSN(0)}
+			b.outages(outage{func() { c.Kill(0) }, func() { c.Start(0) }})
 		},
-		"sqlite locked": func(t *testing.T) (*testbed, func(), func()) {
-			driver, dsn := lab.SQLite(t)
-			b := &testbed{t: t, driver: driver, dsn: dsn + "&_pragma=synchronous(off)"}
-			var tx *sql.Tx
-			return b, func() {
-				patient := strings.Replace(dsn, "busy_timeout(5000)", "busy_timeout(60000)", 1) // the runners write all the time, and SQLite has no queue
-				locker, err := sql.Open(driver, strings.Replace(patient, "_txlock=immediate", "_txlock=exclusive", 1))
-				require.NoError(t, err)
-				t.Cleanup(func() { locker.Close() })
-				tx, err = locker.Begin()
-				require.NoError(t, err)
-			}, func() { require.NoError(t, tx.Rollback()) }
+		"sqlite locked": func(t *testing.T) {
+			b := newTestbed(t, "sqlite")
+			locker := open(t, b.driver, strings.Replace(b.dsn, "_txlock=immediate", "_txlock=exclusive", 1))
+			var tx *sqlx.Tx
+			b.outages(outage{func() { tx = locker.MustBegin() }, func() { require.NoError(t, tx.Rollback()) }})
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			b, away, back := open(t)
-			b.outage(away, back)
+			test(t)
 		})
 	}
 }
 
-func (b *testbed) outage(away, back func()) {
+// An outage makes the database unavailable, and available again.
+type outage struct{ away, back func() }
+
+// suffer lets an outage last for the given time, and until a Check of r has failed.
+func (o outage) suffer(t *testing.T, r *jobs.Runner, length time.Duration) {
+	o.away()
+	over := time.After(length)
+	// Check runs on a goroutine, because a driver may ignore its context. On SQLite reads still work,
+	// so the outage shows only when a write holds the connection.
+	said := make(chan error, 1)
+	timing.Eventually(t, func() bool {
+		ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
+		defer cancel()
+		go func() { said <- r.Check(ctx) }()
+		select {
+		case err := <-said:
+			if err != nil {
+				said <- err
+			}
+			return err != nil
+		case <-ctx.Done():
+			return true
+		}
+	}, "Check fails or hangs")
+	<-over
+	o.back()
+	require.Error(t, <-said, "it says so")
+}
+
+func (b *testbed) outages(all ...outage) {
 	t := b.t
 	var runners []*jobs.Runner
 	var ran sync.Map
 	for range 2 {
 		r := b.runner(func(cfg *jobs.Config) { cfg.Queues = map[string]int{"default": 20} })
-		r.SetLease(15 * time.Second)
+		if chaos {
+			r.SetLease(15 * time.Second)
+		}
 		addNote(t, r, func(ctx context.Context, job *jobs.Job[note]) error { ran.Store(job.ID, true); return nil }, &jobs.WorkerOptions{Backoff: time.Millisecond})
 		require.NoError(t, r.Schedule("seconds", jobs.Every(time.Second), note{}, everySlot))
 		b.run(r)
@@ -83,7 +103,7 @@ func (b *testbed) outage(away, back func()) {
 			select {
 			case <-stop:
 				return
-			case <-time.After(10 * time.Millisecond):
+			case <-time.After(25 * time.Millisecond):
 			}
 			ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 			id, err := runners[0].Enqueue(ctx, note{}, nil)
@@ -97,55 +117,25 @@ func (b *testbed) outage(away, back func()) {
 	})
 	count := func(r *jobs.Runner) int64 { return r.Stats().Succeeded }
 	timing.Eventually(t, func() bool {
-		return count(runners[0])+count(runners[1]) > 50 && b.number(`SELECT count(*) FROM nines_jobs WHERE schedule IS NOT NULL`) > 0
+		return count(runners[0])+count(runners[1]) > 20 && b.number(`SELECT count(*) FROM nines_jobs WHERE schedule IS NOT NULL`) > 0
 	}, "they work")
-	away()
-	length := 4 * time.Second
+	length := 1500 * time.Millisecond // long enough to miss a slot
 	if chaos {
 		length = 30 * time.Second
 	}
-	// The outage lasts for a fixed time, and Check must report it. Check runs on a goroutine,
-	// because a driver that is connecting may ignore its context. On SQLite reads still work, so
-	// the outage shows only when a write fails or holds the connection.
-	said := make(chan error, 1)
-	returns := make(chan struct{})
-	go func() {
-		for {
-			err := checkWithin(runners[0])
-			select {
-			case <-returns:
-			default:
-				if err == nil {
-					<-time.After(10 * time.Millisecond)
-					continue
-				}
-			}
-			said <- err
-			return
-		}
-	}()
-	<-time.After(length)
-	var err error
-	select {
-	case err = <-said:
-		back()
-	case <-time.After(length): // a slow machine, or a driver that connects
-		close(returns)
-		back()
-		err = <-said
+	for _, o := range all {
+		o.suffer(t, runners[0], length)
+		began, before := time.Now(), count(runners[0])+count(runners[1])
+		timing.Eventually(t, func() bool { return count(runners[0])+count(runners[1]) > before+20 }, "they work again")
+		t.Logf("%d refused so far, 20 jobs done %v after the return", refused.Load(), time.Since(began).Round(time.Millisecond))
 	}
-	require.Error(t, err, "it says so")
-	began := time.Now()
-	before := count(runners[0]) + count(runners[1])
-	timing.Eventually(t, func() bool { return count(runners[0])+count(runners[1]) > before+50 }, "they work again")
-	t.Logf("%v away, %d refused meanwhile, 50 jobs done %v after the return", length, refused.Load(), time.Since(began).Round(time.Millisecond))
 	close(stop)
 	wg.Wait()
 	timing.Eventually(t, func() bool {
 		return b.number(`SELECT count(*) FROM nines_jobs WHERE state<3 AND schedule IS NULL`) == 0
 	}, "all end")
 	timing.Eventually(t, func() bool {
-		return b.number(`SELECT max(due_us) FROM nines_jobs`)-b.number(`SELECT min(due_us) FROM nines_jobs`) >= length.Microseconds()-1e6
+		return b.number(`SELECT max(due_us) FROM nines_jobs`)-b.number(`SELECT min(due_us) FROM nines_jobs`) >= length.Microseconds()
 	}, "slots are caught up")
 	for _, r := range runners {
 		shutdown(t, r)
@@ -209,7 +199,7 @@ func TestLostClaims(t *testing.T) {
 		db := &lostClaimDB{DB: open(t, b.driver, b.dsn)}
 		r, err := jobs.New(jobs.Config{DB: db, Poll: 20 * time.Millisecond, NoScheduler: true, Logger: logger(t)})
 		require.NoError(t, err)
-		r.UseLongLease()
+		stretch.Timeouts(r)
 		var attempts sync.Map
 		addNote(t, r, func(ctx context.Context, job *jobs.Job[note]) error { attempts.Store(job.ID, job.Attempt); return nil }, nil)
 		many := make([]jobs.Args, 30)

@@ -67,8 +67,7 @@ func TestPlansWithHistory(t *testing.T) {
 
 func TestListOfFailedJobsUsesAnIndexOnSQLite(t *testing.T) {
 	t.Parallel()
-	b := &testbed{t: t}
-	b.driver, b.dsn = sqlite(t)
+	b := newTestbed(t, "sqlite")
 	r := b.runner(nil)
 	query, args, err := r.Store().ListSQL(store.Filter{States: []string{"failed"}, Before: store.Never, Limit: 50})
 	require.NoError(t, err)

@@ -3,6 +3,8 @@ package jobs_test
 import (
 	"context"
 	"errors"
+	"maps"
+	"slices"
 	"testing"
 	"time"
 
@@ -45,12 +47,17 @@ func TestSupersededJobDoesNotRunAgain(t *testing.T) {
 			require.Equal(t, jobs.StateRunning, b.info(r, job.ID).State)
 			return endings[job.Args.Text](ctx, job.ID)
 		}, &jobs.WorkerOptions{Backoff: time.Hour})
-		for ending := range endings {
-			for _, opts = range []jobs.EnqueueOptions{
+		for i, ending := range slices.Sorted(maps.Keys(endings)) {
+			variants := []jobs.EnqueueOptions{
 				{UniqueKey: "k ", Replace: true},
 				{UniqueKey: "k", Debounce: time.Nanosecond, OrderKey: "o", Tenant: "t"},
 				{UniqueKey: "k", Replace: true, LimitKey: "l"},
-			} {
+			}
+			if !thorough { // each dialect has another variant of an ending
+				n := i + slices.Index([]string{"sqlite", "postgres", "mysql"}, b.driver) + 1
+				variants = variants[n%3:][:1]
+			}
+			for _, opts = range variants {
 				ran = nil
 				first, err := r.Enqueue(ctx, note{Text: ending, N: 1}, &opts)
 				require.NoError(t, err)

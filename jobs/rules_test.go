@@ -243,8 +243,7 @@ func TestMySQLStatsPassCancelledJobs(t *testing.T) {
 
 func TestSQLiteEnqueueTxWaitsForTheWriter(t *testing.T) {
 	t.Parallel()
-	b := &testbed{t: t}
-	b.driver, b.dsn = sqlite(t)
+	b := newTestbed(t, "sqlite")
 	r := b.runner(nil)
 	batch, err := r.OpenBatch(t.Context(), note{}, nil)
 	require.NoError(t, err)

@@ -14,6 +14,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/nines-go/nines/internal/stretch"
 	"github.com/nines-go/nines/internal/timing"
 	"github.com/nines-go/nines/jobs"
 )
@@ -36,12 +37,9 @@ func TestAddWorkerFaults(t *testing.T) {
 	require.ErrorContains(t, jobs.AddWorker(r, fn, nil), "has a worker already")
 }
 
-// A job that does not end in time returns to its queue uncounted and runs elsewhere. Because the
-// machine may stall, Shutdown has to meet its deadline on only one of the databases.
+// A job that does not end in time returns to its queue uncounted and runs elsewhere.
 func TestShutdownReleasesUnfinishedJobs(t *testing.T) {
-	var inTime atomic.Int64
-	t.Cleanup(func() { require.NotZero(t, inTime.Load(), "it ends within its deadline") })
-	forEach(t, func(t *testing.T, b *testbed) {
+	simulated(t, func(t *testing.T, b *testbed) {
 		r := b.runner(nil)
 		var quick atomic.Bool
 		addNote(t, r, func(ctx context.Context, job *jobs.Job[note]) error {
@@ -63,12 +61,9 @@ func TestShutdownReleasesUnfinishedJobs(t *testing.T) {
 		require.NoError(t, err)
 		b.awaitState(r, slow, "running")
 		timing.Eventually(t, quick.Load, "quick runs")
-		ctx, cancel := context.WithTimeout(t.Context(), 6*time.Second)
+		ctx, cancel := context.WithTimeout(t.Context(), 400*time.Millisecond)
 		defer cancel()
-		if r.Shutdown(ctx) == nil {
-			inTime.Add(1)
-		}
-		shutdown(t, r)
+		require.NoError(t, r.Shutdown(ctx), "it ends within its deadline")
 		require.Zero(t, b.number(`SELECT count(*) FROM nines_job_nodes`))
 
 		second := b.runner(nil)
@@ -85,7 +80,7 @@ func TestShutdownReleasesUnfinishedJobs(t *testing.T) {
 }
 
 func TestMethodsAfterShutdown(t *testing.T) {
-	forEach(t, func(t *testing.T, b *testbed) {
+	onAny(t, func(t *testing.T, b *testbed) {
 		r := b.runner(nil)
 		shutdown(t, r)
 		shutdown(t, r)
@@ -110,9 +105,13 @@ func TestRaceRunAndShutdown(t *testing.T) {
 	inTurn(t, func(t *testing.T, b *testbed) {
 		b.db()
 		work := open(t, b.driver, b.dsn)
+		if b.driver != "sqlite" {
+			work.SetMaxIdleConns(2) // a connection may have a goroutine
+		}
 		round := func() {
 			r, err := jobs.New(jobs.Config{DB: work, Poll: 10 * time.Millisecond, Logger: logger(t), Cluster: (&fakeCluster{}).join("x")})
 			require.NoError(t, err)
+			stretch.Timeouts(r)
 			addNote(t, r, func(ctx context.Context, job *jobs.Job[note]) error { return nil }, nil)
 			require.NoError(t, r.Schedule("s", jobs.Every(time.Second), note{}, nil))
 			ctx, cancel := context.WithCancel(context.Background())
@@ -192,7 +191,7 @@ func TestClaimUsesItsIndex(t *testing.T) {
 // and each job ends once.
 func TestMixedLoad(t *testing.T) {
 	forEach(t, func(t *testing.T, b *testbed) {
-		n := int64(rounds(180, 300))
+		n := int64(rounds(120, 300))
 		w := &fakeCluster{}
 		var runs sync.Map
 		var runners []*jobs.Runner

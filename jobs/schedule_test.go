@@ -56,7 +56,7 @@ func TestDatabaseClockDecidesDueTimes(t *testing.T) {
 }
 
 func TestSchedulesRun(t *testing.T) {
-	forEach(t, func(t *testing.T, b *testbed) {
+	onAny(t, func(t *testing.T, b *testbed) {
 		r := b.runner(nil)
 		var got sync.Map
 		var runs atomic.Int64

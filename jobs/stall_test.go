@@ -4,6 +4,7 @@ import (
 	"context"
 	"io"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -20,6 +21,7 @@ func TestStalledClaimReleasesItsJobs(t *testing.T) {
 		stalled, other := b.runner(nil), b.runner(nil)
 		addNote(t, other, succeed, nil)
 		id, s := b.put(stalled, "", nil), stalled.Store()
+		s.IdleTimeout = 5 * time.Second // as in production
 		_, err := s.Heartbeat(t.Context(), store.Node{ID: "stalled"})
 		require.NoError(t, err)
 		err = s.InTx(t.Context(), func(tx *store.Store) error {

@@ -19,7 +19,7 @@ func simOn(t *testing.T, driver, dsn string) (*jobstest.Sim, *sqlx.DB) {
 	db := sqlx.MustOpen(driver, dsn)
 	db.SetMaxIdleConns(8)
 	t.Cleanup(func() { db.Close() })
-	s := jobstest.New(t, db, time.Now(), nil)
+	s := newSim(t, db, time.Now(), nil)
 	require.NoError(t, s.Runner.Migrate(t.Context()))
 	return s, db
 }
@@ -27,7 +27,7 @@ func simOn(t *testing.T, driver, dsn string) (*jobstest.Sim, *sqlx.DB) {
 // Jobs end while others race for their key, at the strictest default isolation level.
 func TestRacingUniqueEnqueues(t *testing.T) {
 	t.Parallel()
-	for name, open := range lab.Databases() {
+	for name := range lab.Databases() {
 		setting := map[string]string{
 			"postgres": " default_transaction_isolation=serializable",
 			"mariadb":  "?tx_isolation='SERIALIZABLE'", "mysql9": "?transaction_isolation='SERIALIZABLE'",
@@ -36,8 +36,8 @@ func TestRacingUniqueEnqueues(t *testing.T) {
 			continue
 		}
 		t.Run(name, func(t *testing.T) {
-			driver, dsn := open(t)
-			s, _ := simOn(t, driver, dsn+setting)
+			b := newTestbed(t, name)
+			s, _ := simOn(t, b.driver, b.dsn+setting)
 			const rounds = 10
 			race := func(opts jobs.EnqueueOptions) {
 				id, err := s.Runner.Enqueue(t.Context(), note{}, &opts)
@@ -65,8 +65,8 @@ func TestRacingUniqueEnqueues(t *testing.T) {
 
 func TestMySQLFindsDuplicatesItCannotCompareDirectly(t *testing.T) {
 	t.Parallel()
-	driver, dsn := lab.MySQL(t)
-	s, db := simOn(t, driver, dsn)
+	b := newTestbed(t, "mariadb")
+	s, db := simOn(t, b.driver, b.dsn)
 	t.Run("a key as the first release stores it", func(t *testing.T) {
 		first := s.Do(note{}, nil).ID
 		db.MustExec(`UPDATE nines_jobs SET unique_key='k '`)

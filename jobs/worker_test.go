@@ -14,8 +14,7 @@ import (
 // A call of runtime.Goexit fails the attempt and frees the worker.
 func TestWorkerEndsItsGoroutine(t *testing.T) {
 	t.Parallel()
-	driver, dsn := sqlite(t)
-	b := &testbed{t: t, driver: driver, dsn: dsn}
+	b := newTestbed(t, "sqlite")
 	r := b.runner(func(cfg *jobs.Config) { cfg.Queues = map[string]int{"default": 1} })
 	addNote(t, r, func(context.Context, *jobs.Job[note]) error {
 		runtime.Goexit()

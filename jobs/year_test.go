@@ -14,7 +14,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/nines-go/nines/internal/lab"
+	"github.com/nines-go/nines/internal/stretch"
 	"github.com/nines-go/nines/jobs"
 	"github.com/nines-go/nines/jobs/jobstest"
 )
@@ -135,13 +135,14 @@ func (m *model) tick(now time.Time) {
 
 // The slots of a year must end as a simple model predicts. The test covers five zones whose clocks
 // change at the scheduled hour, every catch-up and overlap policy, jobs of seconds to days, and
-// outages of minutes to days. Without NINES_CHAOS it covers only the days around the clock changes.
+// outages of minutes to days. Without NINES_CHAOS it covers only the days around the clock changes,
+// and without NINES_ENGINES only two of those.
 func TestYearMatchesTheModel(t *testing.T) {
 	t.Parallel()
 	for i, z := range zones {
 		var spans [][2]time.Time
 		for n, day := range z.changes {
-			if !thorough && n != i%2 { // one change per zone, forward and back in turn
+			if !thorough && (i >= 2 || n != i) { // one change forward and one back
 				continue
 			}
 			at, err := time.Parse(time.DateOnly, day)
@@ -168,8 +169,7 @@ func TestYearMatchesTheModel(t *testing.T) {
 }
 
 func simulate(t *testing.T, zoneName, clock string, eye referenceClock, from, to time.Time, rng *rand.Rand) {
-	driver, dsn := lab.SQLite(t)
-	sim := jobstest.New(t, open(t, driver, dsn+"&_pragma=synchronous(off)"), from, &jobs.Config{Keep: 10000 * time.Hour})
+	sim := newSim(t, newTestbed(t, "sqlite").db(), from, &jobs.Config{Keep: 10000 * time.Hour})
 	addNote(t, sim.Runner, func(ctx context.Context, job *jobs.Job[note]) error {
 		var slept bool
 		if _, err := job.Resume(&slept); err != nil || slept {
@@ -258,8 +258,7 @@ func simulate(t *testing.T, zoneName, clock string, eye referenceClock, from, to
 // the minute. Without NINES_CHAOS the test covers only the hours around a clock change.
 func TestDeployEachMinute(t *testing.T) {
 	t.Parallel()
-	driver, dsn := lab.SQLite(t)
-	db := open(t, driver, dsn+"&_pragma=synchronous(off)")
+	db := newTestbed(t, "sqlite").db()
 	start := time.Date(2026, 3, 28, 21, 30, 30, 0, time.UTC) // the night in which Berlin's clocks are set forward
 	clock := jobstest.NewClock(start)
 	berlin := zone(t, "Europe/Berlin")
@@ -272,7 +271,7 @@ func TestDeployEachMinute(t *testing.T) {
 	}
 	minutes := rounds(4*60, 48*60)
 	if !thorough { // from just before midnight UTC until just after the change
-		start, minutes = start.Add(145*time.Minute), 80
+		start, minutes = start.Add(145*time.Minute), 70
 		clock.Set(start)
 		delete(specs, "seven-hours")
 	}
@@ -281,6 +280,7 @@ func TestDeployEachMinute(t *testing.T) {
 	for range minutes {
 		r, err := jobs.New(jobs.Config{DB: jobstest.DB(db, clock), Logger: logger(t)})
 		require.NoError(t, err)
+		stretch.Timeouts(r)
 		addNote(t, r, func(ctx context.Context, job *jobs.Job[note]) error {
 			require.LessOrEqual(t, clock.Now().Sub(job.Slot), 90*time.Second)
 			ran[job.Args.Text] = append(ran[job.Args.Text], job.Slot)

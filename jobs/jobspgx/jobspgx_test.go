@@ -13,6 +13,7 @@ import (
 
 	"github.com/nines-go/nines"
 	"github.com/nines-go/nines/internal/lab"
+	"github.com/nines-go/nines/internal/stretch"
 	"github.com/nines-go/nines/jobs"
 	"github.com/nines-go/nines/jobs/jobspgx"
 	"github.com/nines-go/nines/jobs/jobstest"
@@ -35,6 +36,7 @@ func TestTransactions(t *testing.T) {
 			require.NoError(t, err)
 			defer db.Close()
 			s := jobstest.New(t, db, time.Now(), nil)
+			stretch.Timeouts(s.Runner)
 			require.NoError(t, s.Runner.Migrate(t.Context()))
 			enqueue(t, s, pool)
 			complete(t, s, pool)
@@ -48,6 +50,7 @@ type price struct{ Version int }
 func (price) Kind() string { return "price" }
 
 func supersede(t *testing.T, s *jobstest.Sim, pool *pgxpool.Pool) {
+	stretch.Timeouts(s.Runner)
 	opts := &jobs.EnqueueOptions{UniqueKey: "k", Replace: true}
 	require.NoError(t, jobs.AddWorker(s.Runner, func(ctx context.Context, job *jobs.Job[price]) error {
 		if job.Args.Version == 2 {

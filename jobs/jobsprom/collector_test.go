@@ -15,6 +15,7 @@ import (
 
 	"github.com/nines-go/nines/internal/lab"
 	"github.com/nines-go/nines/internal/promtest"
+	"github.com/nines-go/nines/internal/stretch"
 	"github.com/nines-go/nines/jobs"
 	"github.com/nines-go/nines/jobs/jobsprom"
 )
@@ -25,12 +26,13 @@ func (mail) Kind() string { return "mail" }
 
 func runner(t *testing.T) *jobs.Runner {
 	driver, dsn := lab.SQLite(t)
-	db, err := sqlx.Open(driver, dsn)
+	db, err := sqlx.Open(driver, dsn+"&_pragma=synchronous(off)")
 	require.NoError(t, err)
 	db.SetMaxOpenConns(1)
 	t.Cleanup(func() { db.Close() })
 	r, err := jobs.New(jobs.Config{DB: db})
 	require.NoError(t, err)
+	stretch.Timeouts(r)
 	require.NoError(t, jobs.AddWorker(r, func(_ context.Context, job *jobs.Job[mail]) error {
 		if job.Args.Fail {
 			return jobs.Discard(errors.New("no such address"))
@@ -64,7 +66,7 @@ func TestRunner(t *testing.T) {
 			}
 		}
 		return true
-	}, 2*time.Minute, 10*time.Millisecond)
+	}, 2*time.Minute, 50*time.Millisecond)
 
 	// Scraping is safe during and after Shutdown.
 	for range 4 {

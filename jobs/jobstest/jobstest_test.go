@@ -1,7 +1,9 @@
 package jobstest_test
 
 import (
-	"strings"
+	"maps"
+	"os"
+	"slices"
 	"testing"
 
 	_ "github.com/jackc/pgx/v5/stdlib"
@@ -10,28 +12,22 @@ import (
 
 	"github.com/nines-go/nines/internal/lab"
 	"github.com/nines-go/nines/jobs"
+	"github.com/nines-go/nines/jobs/internal/testdb"
 	"github.com/nines-go/nines/jobs/jobstest"
 )
 
+func TestMain(m *testing.M) { os.Exit(testdb.Run(m)) }
+
 func TestConformance(t *testing.T) {
-	databases := lab.Databases()
-	databases["sqlite"] = func(t testing.TB) (driver, dsn string) { // writers are patient: the machines that run the tests are slow and shared
-		driver, dsn = lab.SQLite(t)
-		return driver, strings.Replace(dsn, "busy_timeout(5000)", "busy_timeout(60000)", 1) + "&_pragma=synchronous(off)"
+	engines := []string{"sqlite", "pgx", "mariadb"} // the tests of package jobs use lib/pq
+	if lab.AllEngines() {
+		engines = append(slices.Collect(maps.Keys(lab.Databases())), "pgx")
 	}
-	databases["pgx"] = func(t testing.TB) (driver, dsn string) {
-		_, dsn = lab.Database(t)
-		return "pgx", dsn
-	}
-	if !lab.AllEngines() { // one server and driver per dialect; the tests of package jobs use lib/pq
-		delete(databases, "postgres")
-		delete(databases, "mysql8")
-	}
-	for name, database := range databases {
-		t.Run(name, func(t *testing.T) {
+	for _, engine := range engines {
+		t.Run(engine, func(t *testing.T) {
 			t.Parallel()
 			jobstest.Run(t, func(t testing.TB) func() jobs.DB {
-				driver, dsn := database(t)
+				driver, dsn := database(t, engine)
 				return func() jobs.DB {
 					db, err := sqlx.Open(driver, dsn)
 					require.NoError(t, err)
@@ -44,4 +40,18 @@ func TestConformance(t *testing.T) {
 			})
 		})
 	}
+}
+
+// database returns a database without jobs. With all engines it has no tables either, as for a user
+// of the suite.
+func database(t testing.TB, engine string) (driver, dsn string) {
+	switch {
+	case engine == "pgx":
+		_, dsn = database(t, "postgres")
+		return "pgx", dsn
+	case lab.AllEngines():
+		return lab.Databases()[engine](t)
+	}
+	db := testdb.Get(t, engine)
+	return db.Driver, db.DSN
 }

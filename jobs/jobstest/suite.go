@@ -8,6 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/nines-go/nines/internal/stretch"
 	"github.com/nines-go/nines/jobs"
 )
 
@@ -89,10 +90,18 @@ type fixture struct {
 	handle func() jobs.DB
 }
 
+// newSim returns a Sim on a new handle. No stall of the machine causes a timeout in it.
+func (f *fixture) newSim(start time.Time, cfg *jobs.Config) *Sim {
+	f.t.Helper()
+	s := New(f.t, f.handle(), start, cfg)
+	stretch.Timeouts(s.Runner)
+	return s
+}
+
 // sim returns a Sim that has a worker for task.
 func (f *fixture) sim(cfg *jobs.Config, opts *jobs.WorkerOptions) *Sim {
 	f.t.Helper()
-	s := New(f.t, f.handle(), start, cfg)
+	s := f.newSim(start, cfg)
 	require.NoError(f.t, jobs.AddWorker(s.Runner, work, opts))
 	return s
 }

@@ -54,7 +54,7 @@ func (f *fixture) progress(s *Sim, batch int64) jobs.BatchInfo {
 }
 
 func batch(t *testing.T, f *fixture) {
-	s, ctx := New(t, f.handle(), start, &jobs.Config{Keep: time.Minute}), t.Context()
+	s, ctx := f.newSim(start, &jobs.Config{Keep: time.Minute}), t.Context()
 	var seen []jobs.BatchInfo
 	require.NoError(t, jobs.AddWorker(s.Runner, func(ctx context.Context, job *jobs.Job[task]) error {
 		switch job.Args.Do {

@@ -17,7 +17,7 @@ import (
 // second node ran.
 func (f *fixture) beside(cfg *jobs.Config, enqueue func(s *Sim)) (first, second []jobs.Info) {
 	f.t.Helper()
-	s, other := New(f.t, f.handle(), start, cfg), f.sim(cfg, nil)
+	s, other := f.newSim(start, cfg), f.sim(cfg, nil)
 	inside := false
 	require.NoError(f.t, jobs.AddWorker(s.Runner, func(ctx context.Context, job *jobs.Job[task]) error {
 		if !inside {
@@ -75,7 +75,7 @@ func limitKey(t *testing.T, f *fixture) {
 	s.Advance(time.Hour) // the slot waits, because no node has a worker
 	require.NoError(t, s.Runner.RunNow(t.Context(), "hourly"))
 	ran := 0
-	w := New(t, f.handle(), s.Clock.Now(), nil)
+	w := f.newSim(s.Clock.Now(), nil)
 	require.NoError(t, jobs.AddWorker(w.Runner, func(ctx context.Context, job *jobs.Job[other]) error {
 		ran++
 		require.Equal(t, ran == 2, job.Slot.IsZero())
@@ -102,7 +102,7 @@ func clusterLimits(t *testing.T, f *fixture) {
 }
 
 func cancel(t *testing.T, f *fixture) {
-	a, b := New(t, f.handle(), start, nil), f.sim(nil, nil)
+	a, b := f.newSim(start, nil), f.sim(nil, nil)
 	require.NoError(t, jobs.AddWorker(a.Runner, func(ctx context.Context, job *jobs.Job[task]) error {
 		require.NoError(t, b.Runner.Cancel(ctx, job.ID)) // on another node
 		if job.Args.Do == "" {
@@ -248,7 +248,7 @@ func badInput(t *testing.T, f *fixture) {
 	// A job without a worker waits, and is reported.
 	require.NoError(t, s.Runner.Schedule("orphan", jobs.Every(time.Hour), other{}, nil))
 	s.Advance(time.Hour)
-	watch := New(t, f.handle(), s.Clock.Now(), nil)
+	watch := f.newSim(s.Clock.Now(), nil)
 	require.NoError(t, jobs.AddWorker(watch.Runner, work, nil))
 	watch.Tick()
 	st := watch.Runner.Stats()

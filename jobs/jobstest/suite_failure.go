@@ -15,7 +15,7 @@ import (
 func onFailure(t *testing.T, f *fixture) {
 	var reported []string
 	broken, ctx := false, t.Context()
-	hooked := New(t, f.handle(), start, &jobs.Config{OnFailure: func(_ context.Context, job jobs.Info) error {
+	hooked := f.newSim(start, &jobs.Config{OnFailure: func(_ context.Context, job jobs.Info) error {
 		if broken {
 			broken = false
 			panic("broken hook")
@@ -48,7 +48,7 @@ func onFailure(t *testing.T, f *fixture) {
 
 func verdicts(t *testing.T, f *fixture) {
 	var seen []string
-	s := New(t, f.handle(), start, &jobs.Config{WorkerMiddleware: []jobs.WorkerMiddleware{
+	s := f.newSim(start, &jobs.Config{WorkerMiddleware: []jobs.WorkerMiddleware{
 		func(ctx context.Context, _ jobs.AttemptInfo, next func(context.Context) error) error {
 			err := next(ctx)
 			delay, snoozed := jobs.IsSnooze(err)

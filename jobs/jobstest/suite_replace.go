@@ -12,7 +12,7 @@ import (
 )
 
 func uniqueWhileWaiting(t *testing.T, f *fixture) {
-	s, opts := New(t, f.handle(), start, nil), &jobs.EnqueueOptions{UniqueKey: "k ", UniqueWhileWaiting: true}
+	s, opts := f.newSim(start, nil), &jobs.EnqueueOptions{UniqueKey: "k ", UniqueWhileWaiting: true}
 	var second int64
 	require.NoError(t, jobs.AddWorker(s.Runner, func(ctx context.Context, job *jobs.Job[task]) error {
 		if job.Args.N == 1 {

@@ -144,7 +144,7 @@ func retryPolicy(t *testing.T, f *fixture) {
 }
 
 func deadlineAfterStart(t *testing.T, f *fixture) {
-	s, pieces := New(t, f.handle(), start, nil), 0
+	s, pieces := f.newSim(start, nil), 0
 	require.NoError(t, jobs.AddWorker(s.Runner, func(context.Context, *jobs.Job[task]) error {
 		if pieces++; pieces == 1 {
 			return jobs.Snooze(time.Hour)

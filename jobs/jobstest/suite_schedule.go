@@ -46,7 +46,7 @@ func catchUp(t *testing.T, f *fixture) {
 }
 
 func overlap(t *testing.T, f *fixture) {
-	s := New(t, f.handle(), start, &jobs.Config{NoWorkers: true})
+	s := f.newSim(start, &jobs.Config{NoWorkers: true})
 	for name, o := range map[string]jobs.Overlap{"skip": jobs.OverlapSkip, "allow": jobs.OverlapAllow, "queue": jobs.OverlapQueue, "replace": jobs.OverlapReplace} {
 		f.schedule(s, name, jobs.Every(time.Hour), &jobs.ScheduleOptions{Overlap: o})
 	}
@@ -62,7 +62,7 @@ func overlap(t *testing.T, f *fixture) {
 		}
 	}
 	// With OverlapQueue, each job runs when the previous one has ended, including its retries.
-	w := New(t, f.handle(), s.Clock.Now(), &jobs.Config{NoScheduler: true})
+	w := f.newSim(s.Clock.Now(), &jobs.Config{NoScheduler: true})
 	live := 0
 	var queue []string
 	require.NoError(t, jobs.AddWorker(w.Runner, func(ctx context.Context, job *jobs.Job[task]) error {
@@ -84,7 +84,7 @@ func overlap(t *testing.T, f *fixture) {
 }
 
 func jitterAndDeadline(t *testing.T, f *fixture) {
-	s := New(t, f.handle(), start, &jobs.Config{NoWorkers: true})
+	s := f.newSim(start, &jobs.Config{NoWorkers: true})
 	for n := range 5 {
 		f.schedule(s, fmt.Sprint("jitter", n), jobs.Every(time.Hour), &jobs.ScheduleOptions{Jitter: 10 * time.Minute, Overlap: jobs.OverlapAllow})
 	}
@@ -184,7 +184,7 @@ func unschedule(t *testing.T, f *fixture) {
 	require.ErrorIs(t, s.Runner.Unschedule(t.Context(), "nobody"), jobs.ErrNotFound)
 	s.Advance(time.Hour) // 11:30: 11:00 has run
 	s.Clock.Set(start.Add(90 * time.Minute))
-	idle := New(t, f.handle(), s.Clock.Now(), &jobs.Config{NoWorkers: true})
+	idle := f.newSim(s.Clock.Now(), &jobs.Config{NoWorkers: true})
 	idle.Tick()
 	require.Len(t, s.Jobs(jobs.Filter{States: []string{jobs.StatePending}}), 1)
 	require.NoError(t, s.Runner.Unschedule(t.Context(), "hourly"))
@@ -224,7 +224,7 @@ func slotsAreUnique(t *testing.T, f *fixture) {
 	}
 	var sims []*Sim
 	for range 4 {
-		s := New(t, f.handle(), start, &jobs.Config{NoWorkers: true})
+		s := f.newSim(start, &jobs.Config{NoWorkers: true})
 		for n := range schedules {
 			f.schedule(s, fmt.Sprint("s", n), jobs.Every(time.Second), &jobs.ScheduleOptions{CatchUp: jobs.All(1000), Overlap: jobs.OverlapAllow})
 		}

@@ -45,7 +45,7 @@ func states(t *testing.T, f *fixture) {
 	require.True(t, i.Finished.IsZero())
 
 	// The state shows that the job is running, and then that its cancellation is requested.
-	running := New(t, f.handle(), start, nil)
+	running := f.newSim(start, nil)
 	require.NoError(t, jobs.AddWorker(running.Runner, func(ctx context.Context, job *jobs.Job[other]) error {
 		i, err := running.Runner.Get(ctx, job.ID)
 		require.NoError(t, err)
@@ -111,11 +111,11 @@ func panics(t *testing.T, f *fixture) {
 	}
 	require.Equal(t, jobs.StateSucceeded, s.Do(task{}, nil).State, "the runner lives")
 
-	gone := New(t, f.handle(), start, nil)
+	gone := f.newSim(start, nil)
 	require.NoError(t, jobs.AddWorker(gone.Runner, func(context.Context, *jobs.Job[other]) error { return nil }, nil))
 	i = gone.Do(other{V: 1}, nil)
 	require.Equal(t, jobs.StateSucceeded, i.State)
-	strict := New(t, f.handle(), start, nil)
+	strict := f.newSim(start, nil)
 	require.NoError(t, jobs.AddWorker(strict.Runner, func(context.Context, *jobs.Job[numbered]) error { return nil }, &jobs.WorkerOptions{MaxAttempts: 2}))
 	f.enqueue(strict, other{V: "text"}, nil)
 	ran := strict.Advance(time.Minute)
@@ -273,7 +273,7 @@ func completeTx(t *testing.T, f *fixture) {
 	db := f.handle()
 	_, err := db.ExecContext(t.Context(), `CREATE TABLE effects (id varchar(32) PRIMARY KEY)`)
 	require.NoError(t, err)
-	s := New(t, f.handle(), start, nil)
+	s := f.newSim(start, nil)
 	require.NoError(t, jobs.AddWorker(s.Runner, func(ctx context.Context, job *jobs.Job[task]) error {
 		conn, err := db.Conn(ctx)
 		require.NoError(t, err)
@@ -320,7 +320,7 @@ func completeTx(t *testing.T, f *fixture) {
 
 func position(t *testing.T, f *fixture) {
 	db := f.handle()
-	s := New(t, f.handle(), start, nil)
+	s := f.newSim(start, nil)
 	type place struct{ After int }
 	var done []int
 	require.NoError(t, jobs.AddWorker(s.Runner, func(ctx context.Context, job *jobs.Job[task]) error {
@@ -361,7 +361,7 @@ func position(t *testing.T, f *fixture) {
 }
 
 func output(t *testing.T, f *fixture) {
-	s := New(t, f.handle(), start, nil)
+	s := f.newSim(start, nil)
 	require.NoError(t, jobs.AddWorker(s.Runner, func(ctx context.Context, job *jobs.Job[other]) error {
 		require.Error(t, job.SetOutput(func() {}))
 		require.ErrorContains(t, job.SetOutput(strings.Repeat("x", 1<<20)), "1048578 bytes")
@@ -388,7 +388,7 @@ func output(t *testing.T, f *fixture) {
 }
 
 func snooze(t *testing.T, f *fixture) {
-	s := New(t, f.handle(), start, nil)
+	s := f.newSim(start, nil)
 	require.NoError(t, jobs.AddWorker(s.Runner, func(ctx context.Context, job *jobs.Job[other]) error {
 		n := 0
 		if _, err := job.Resume(&n); err != nil {

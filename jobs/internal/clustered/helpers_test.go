@@ -5,19 +5,18 @@ import (
 	"flag"
 	"log/slog"
 	"os"
-	"strings"
 	"testing"
 
 	"github.com/jmoiron/sqlx"
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines/internal/lab"
-	"github.com/nines-go/nines/internal/migrate"
 	"github.com/nines-go/nines/internal/timing"
 	"github.com/nines-go/nines/jobs"
+	"github.com/nines-go/nines/jobs/internal/testdb"
 )
 
-var chaos = os.Getenv("NINES_CHAOS") != ""
+var chaos = timing.Long()
 
 // rounds returns how often a test injects its fault: few times, or many with NINES_CHAOS=1.
 func rounds(few, many int) int {
@@ -33,11 +32,12 @@ func TestMain(m *testing.M) {
 	if f := flag.Lookup("test.parallel"); f.Value.String() == f.DefValue {
 		_ = f.Value.Set("8") // the tests wait more than they work
 	}
-	os.Exit(m.Run())
+	os.Exit(testdb.Run(m))
 }
 
 func connect(driver, dsn string) *sqlx.DB {
 	db := sqlx.MustOpen(driver, dsn)
+	db.SetMaxIdleConns(10)
 	if driver == "sqlite" {
 		db.SetMaxOpenConns(1)
 	}
@@ -57,22 +57,20 @@ type testbed struct {
 	db          *sqlx.DB
 }
 
-func newTestbed(t *testing.T, create func(testing.TB) (driver, dsn string)) *testbed {
-	driver, dsn := create(t)
-	if driver == "sqlite" {
-		dsn = strings.Replace(dsn, "(5000)", "(60000)", 1) + "&_pragma=synchronous(off)"
-	}
-	b := &testbed{t, driver, dsn, open(t, driver, dsn)}
-	require.NoError(t, migrate.Apply(t.Context(), b.db, "jobs", jobs.Migrations()))
-	return b
+func newTestbed(t *testing.T, engine string) *testbed {
+	db := testdb.Get(t, engine)
+	return &testbed{t, db.Driver, db.DSN, open(t, db.Driver, db.DSN)}
 }
 
-// eachServer runs fn on each kind of database in parallel.
-func eachServer(t *testing.T, fn func(t *testing.T, b *testbed)) {
+// eachServer runs fn on each kind of database in parallel. Under make test it uses only the usual one.
+func eachServer(t *testing.T, usual string, fn func(t *testing.T, b *testbed)) {
 	for _, name := range []string{"sqlite", "postgres", "mariadb"} {
+		if name != usual && !chaos && !lab.AllEngines() {
+			continue
+		}
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			fn(t, newTestbed(t, lab.Databases()[name]))
+			fn(t, newTestbed(t, name))
 		})
 	}
 }

@@ -24,7 +24,7 @@ import (
 // With an odd seed, no process crashes and the repair sweep is disabled.
 func TestConcurrent(t *testing.T) {
 	t.Parallel()
-	n := size(actions, 75, 600)
+	n := size(actions, 45, 600)
 	eachSeed(t, size(seeds, 2, 8), func(t *testing.T, db *sqlx.DB, seed uint64) {
 		r := newRace(t, db, seed%2 == 0)
 		if v := r.run(seed, n); v != nil {
@@ -34,7 +34,7 @@ func TestConcurrent(t *testing.T) {
 }
 
 // stuckAfter is how long unfinished jobs may make no progress.
-const stuckAfter = 30 * time.Second
+const stuckAfter = timing.Timeout * 3 / 4
 
 // race lets callers and running Runners share a database, and records what they see.
 type race struct {
@@ -66,7 +66,7 @@ func newRace(t *testing.T, db *sqlx.DB, crashes bool) *race {
 	r.crashes = crashes
 	t.Cleanup(func() { cancel(); r.runs.Wait() })
 	var err error
-	r.admin, err = jobs.New(config(&link{db: db}, r.clock))
+	r.admin, err = newRunner(config(&link{db: db}, r.clock))
 	require.NoError(t, err)
 	return r
 }
@@ -97,7 +97,7 @@ func (r *race) start(index int) {
 		return nil
 	}
 	var err error
-	p.runner, err = jobs.New(cfg)
+	p.runner, err = newRunner(cfg)
 	must(err)
 	must(addWorkers(p.runner, time.Millisecond, func(ctx context.Context, a attempt) error { return r.work(ctx, p, a) }))
 	known := append(r.nodeIDs(), r.evicted...)

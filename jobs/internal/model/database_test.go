@@ -19,9 +19,10 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines/internal/lab"
-	"github.com/nines-go/nines/internal/migrate"
+	"github.com/nines-go/nines/internal/stretch"
 	"github.com/nines-go/nines/internal/timing"
 	"github.com/nines-go/nines/jobs"
+	"github.com/nines-go/nines/jobs/internal/testdb"
 	"github.com/nines-go/nines/jobs/jobstest"
 )
 
@@ -38,7 +39,7 @@ func TestMain(m *testing.M) {
 	if f := flag.Lookup("test.parallel"); f.Value.String() == f.DefValue {
 		_ = f.Value.Set("8") // the tests wait for servers more than they work
 	}
-	os.Exit(m.Run())
+	os.Exit(testdb.Run(m))
 }
 
 // size returns the value of a flag if it is set, and otherwise long or short; see timing.Long.
@@ -54,32 +55,28 @@ func size(flag *int, short, long int) int {
 
 // eachSeed calls fn with n seeds on every database. The short form has one server per dialect.
 func eachSeed(t *testing.T, n int, fn func(t *testing.T, db *sqlx.DB, seed uint64)) {
-	for name, create := range lab.Databases() {
+	for name := range lab.Databases() {
 		if name == "mysql8" && !timing.Long() && !lab.AllEngines() {
 			continue
 		}
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			for seed := *firstSeed; seed < *firstSeed+uint64(n); seed++ {
-				t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) { fn(t, open(t, create), seed) })
+				t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) { fn(t, open(t, name), seed) })
 			}
 		})
 	}
 }
 
-// open returns a new database with the tables of package jobs.
-func open(t *testing.T, create func(testing.TB) (driver, dsn string)) *sqlx.DB {
-	name, dsn := create(t)
-	if name == "sqlite" {
-		dsn += "&_pragma=synchronous(off)"
-	}
-	db, err := sqlx.Open(name, dsn)
+// open returns an empty database with the tables of package jobs.
+func open(t *testing.T, engine string) *sqlx.DB {
+	empty := testdb.Get(t, engine)
+	db, err := sqlx.Open(empty.Driver, empty.DSN)
 	require.NoError(t, err)
 	t.Cleanup(func() { db.Close() })
-	if db.SetMaxIdleConns(20); name == "sqlite" {
+	if db.SetMaxIdleConns(20); engine == "sqlite" {
 		db.SetMaxOpenConns(1)
 	}
-	require.NoError(t, migrate.Apply(t.Context(), db, "jobs", jobs.Migrations()))
 	return db
 }
 
@@ -158,6 +155,15 @@ func (l *link) Conn(ctx context.Context) (*sql.Conn, error) {
 	}
 	l.conns = append(l.conns, c)
 	return c, nil
+}
+
+// newRunner returns a Runner in which no stall of the machine causes a timeout.
+func newRunner(cfg jobs.Config) (*jobs.Runner, error) {
+	r, err := jobs.New(cfg)
+	if err == nil {
+		stretch.Timeouts(r)
+	}
+	return r, err
 }
 
 func config(l *link, clock *jobstest.Clock) jobs.Config {

@@ -8,7 +8,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/nines-go/nines/internal/lab"
 	"github.com/nines-go/nines/internal/timing"
 	"github.com/nines-go/nines/jobs"
 )
@@ -161,11 +160,11 @@ func TestPlanted(t *testing.T) {
 	for _, c := range plants {
 		t.Run(c.name, func(t *testing.T) {
 			if timing.Long() {
-				w := newWorld(t, open(t, lab.SQLite), plant{})
+				w := newWorld(t, open(t, "sqlite"), plant{})
 				v := w.play(c.script)
 				require.Nil(t, v, w.history.around(0))
 			}
-			w := newWorld(t, open(t, lab.SQLite), c.plant)
+			w := newWorld(t, open(t, "sqlite"), c.plant)
 			v := w.play(c.script)
 			require.NotNil(t, v, w.history.around(0))
 			require.Equal(t, c.rule, v.rule, "%v\n%s", v, w.history.around(v.job))
@@ -181,7 +180,7 @@ func TestPlantedAtRandom(t *testing.T) {
 			t.Parallel()
 			for seed := range uint64(100) {
 				var v *violation
-				t.Run("", func(t *testing.T) { v = newWorld(t, open(t, lab.SQLite), c.plant).play(randomScript(seed+1, 300)) })
+				t.Run("", func(t *testing.T) { v = newWorld(t, open(t, "sqlite"), c.plant).play(randomScript(seed+1, 300)) })
 				if v != nil && v.rule == c.rule {
 					t.Logf("seed %d: %v", seed+1, v)
 					return

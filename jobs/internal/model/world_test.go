@@ -70,7 +70,7 @@ func newWorld(t *testing.T, db *sqlx.DB, p plant) *world {
 	cfg := config(&link{db: db}, w.clock)
 	cfg.NoWorkers = true
 	var err error
-	w.caller, err = jobs.New(cfg)
+	w.caller, err = newRunner(cfg)
 	require.NoError(t, err)
 	for i := range 4 {
 		w.nodes = append(w.nodes, w.newNode(i))
@@ -98,7 +98,7 @@ func (w *world) newNode(index int) *node {
 		w.plant.config(&cfg)
 	}
 	var err error
-	n.runner, err = jobs.New(cfg)
+	n.runner, err = newRunner(cfg)
 	require.NoError(w.t, err)
 	require.NoError(w.t, addWorkers(n.runner, retryDelay, func(ctx context.Context, a attempt) error {
 		select {

@@ -7,15 +7,17 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/nines-go/nines/election"
 	"github.com/nines-go/nines/election/electiontest"
-	"github.com/stretchr/testify/require"
+	"github.com/nines-go/nines/internal/bubble"
 )
 
 // Without a database the lowest ID leads, the next one follows it, and each side of a partition has
 // its own leader.
 func TestAdvisory(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		c := electiontest.New()
 		nodes := map[string]*node{}
 		for _, id := range []string{"a", "b", "c"} {
@@ -70,7 +72,7 @@ func TestAdvisory(t *testing.T) {
 
 // With a quorum the smaller side of a partition has no leader.
 func TestQuorum(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		c := electiontest.New()
 		var nodes []*node
 		for i := range 3 {

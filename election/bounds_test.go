@@ -19,24 +19,19 @@ func TestFailoverBounds(t *testing.T) {
 		return
 	}
 	t.Parallel()
-	onProcessGroups(t, func(s *childSpec) { s.TTL = steady }, func(t *testing.T, h *processGroup) {
+	// No lease expires, so only the evidence of the crash can let another process take over.
+	onProcessGroups(t, "sqlite", func(s *childSpec) { s.Stretch = true }, func(t *testing.T, h *processGroup) {
 		name, term := h.startAll()
-		timing.Best(t, func(run *timing.Run) {
-			h.busy(term)
-			began := time.Now()
-			h.kill(name)
-			next, now := h.leader(term)
-			run.Within("killed, fenced work elsewhere", timing.Times{h.first(term).Sub(began)}, 1, steady/2)
-			h.start(name)
-			name, term = next, now
-		})
+		h.eventually("the members know each other", h.settled)
+		h.kill(name)
+		h.leader(term)
 	})
 }
 
 // promisedBounds measures the gap in work after a crash or a pause, with the default TTL of 3 s.
 func promisedBounds(t *testing.T) {
 	const ttl = 3 * time.Second
-	onProcessGroups(t, func(s *childSpec) { s.TTL = ttl }, func(t *testing.T, h *processGroup) {
+	onProcessGroups(t, "", func(s *childSpec) { s.TTL = ttl }, func(t *testing.T, h *processGroup) {
 		name, term := h.startAll()
 		timing.Best(t, func(run *timing.Run) {
 			var fenced, unfenced timing.Times
@@ -80,19 +75,17 @@ func promisedBounds(t *testing.T) {
 }
 
 // Failover works without session locks and without a cluster that reports deaths.
+// TestSQLiteFailover shows the same in simulated time.
 func TestFailoverByLeaseAlone(t *testing.T) {
+	timing.OnlyLong(t)
 	t.Parallel()
 	const ttl = 3 * time.Second
 	driver, dsn := lab.SQLite(t)
 	h := newProcessGroup(t, driver, dsn+noSync, true, func(s *childSpec) { s.TTL = ttl })
-	bound := 2 * ttl
-	if timing.Long() {
-		bound = 3500 * time.Millisecond
-	}
 	name, term := h.startAll()
 	timing.Best(t, func(run *timing.Run) {
 		var took timing.Times
-		for len(took) < rounds(1, 60) {
+		for len(took) < 60 {
 			h.busy(term)
 			before := renewed(t, h.db, "default")
 			var held uint64
@@ -109,6 +102,6 @@ func TestFailoverByLeaseAlone(t *testing.T) {
 			h.start(name)
 			name, term = next, now
 		}
-		run.Within("killed, fenced work elsewhere by the lease alone", took, 1, bound)
+		run.Within("killed, fenced work elsewhere by the lease alone", took, 1, 3500*time.Millisecond)
 	})
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/nines-go/nines/election"
 	"github.com/nines-go/nines/election/electiontest"
 	"github.com/nines-go/nines/internal/backoff"
+	"github.com/nines-go/nines/internal/stretch"
 )
 
 // childSpec configures a child process. The child takes part in the election, commits fenced rows
@@ -23,11 +24,15 @@ type childSpec struct {
 	Members                []string // the names of all members
 	// Bind is the address of a real cluster node. If it is empty, the child uses a fake cluster
 	// that never reports a death.
-	Bind  string
-	Seeds []string
-	TTL   time.Duration
-	Spin  bool // poll the context of Lead continuously, on one processor
+	Bind    string
+	Seeds   []string
+	TTL     time.Duration
+	Stretch bool // no failure timeout fires
+	Spin    bool // poll the context of Lead continuously, on one processor
 }
+
+// workInterval is the pause between two pieces of a leader's work.
+var workInterval = time.Duration(rounds(15, 2)) * time.Millisecond
 
 // spin polls ctx until it ends. When it detects that the process was stopped for longer than ttl,
 // it notes "seen" if ctx has already ended and "late" if not. It notes nothing if the lease was
@@ -83,6 +88,15 @@ func runChild(spec childSpec) error {
 	if err != nil {
 		return err
 	}
+	if spec.Stretch {
+		stretch.Timeouts(e)
+		go func() {
+			for len(cfg.Members.Alive()) < len(spec.Members) {
+				time.Sleep(10 * time.Millisecond)
+			}
+			fmt.Println("sees all members")
+		}()
+	}
 	ctx := context.Background()
 	go func() { panic(e.Run(ctx)) }()
 	go func() {
@@ -100,7 +114,7 @@ func runChild(spec childSpec) error {
 					}
 					after := time.Now()
 					fmt.Fprintln(log, term, before.UnixNano(), after.UnixNano())
-					_ = backoff.Sleep(ctx, 2*time.Millisecond)
+					_ = backoff.Sleep(ctx, workInterval)
 				}
 			})
 		}
@@ -115,7 +129,7 @@ func runChild(spec childSpec) error {
 				}()
 				select {
 				case <-done:
-					_ = backoff.Sleep(ctx, 3*time.Millisecond)
+					_ = backoff.Sleep(ctx, workInterval)
 				case <-ctx.Done():
 				case <-time.After(time.Second):
 				}
@@ -141,6 +155,9 @@ func (s *childSpec) members() election.Membership {
 	})
 	if err != nil {
 		panic(err)
+	}
+	if s.Stretch {
+		stretch.Timeouts(node)
 	}
 	go func() {
 		err := node.Run(context.Background())

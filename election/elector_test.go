@@ -49,7 +49,7 @@ func TestNewReportsAllConfigErrors(t *testing.T) {
 
 // Before the first settled view the answer is unknown, never "me".
 func TestUnknownBeforeTheViewIsSettled(t *testing.T) {
-	databases(t, func(t *testing.T, open func() *sqlx.DB) {
+	simulated(t, func(t *testing.T, open func() *sqlx.DB) {
 		c := electiontest.New()
 		m := c.JoinUnsettled("a")
 		e, err := election.New(election.Config{Members: m, DB: open(), Logger: quiet()})
@@ -114,6 +114,7 @@ func TestLead(t *testing.T) {
 		require.Equal(t, "b", second.node)
 		require.Greater(t, second.term, first.term)
 		require.ErrorIs(t, a.Resign(timing.Context(t)), election.ErrNotLeader)
+		timing.Eventually(t, func() bool { return a.State().LeaderID == "b" }, "a knows")
 		require.NoError(t, b.TransferTo(timing.Context(t), "a"))
 		require.ErrorIs(t, <-ended, election.ErrNotLeader)
 		third := <-entries
@@ -130,20 +131,20 @@ func TestLead(t *testing.T) {
 
 // A transfer to a node that is not the lowest sticks: it is not undone for the sake of IDs.
 func TestTransferToAHigherID(t *testing.T) {
-	t.Parallel()
-	_, dsn := sqliteOf(t)
-	c := electiontest.New()
-	edit := func(cfg *election.Config) { cfg.StableFor = 300 * time.Millisecond }
-	a, b, d := start(t, c, "a", openSQLite(t, dsn), edit), start(t, c, "b", openSQLite(t, dsn), edit), start(t, c, "d", openSQLite(t, dsn), edit)
-	timing.Eventually(t, func() bool { return a.IsLeader() && d.State().LeaderID == "a" && b.State().LeaderID == "a" }, "a leads")
-	require.NoError(t, a.TransferTo(timing.Context(t), "d"))
-	timing.Eventually(t, func() bool { return d.State().LeaderID == "d" }, "d knows too")
-	term, since, looks := d.State().Term, time.Now(), a.Stats().Looks
-	timing.Eventually(t, func() bool {
-		return time.Since(since) > 900*time.Millisecond && a.Stats().Looks > looks+1
-	}, "the lower ones have been there for much longer than StableFor")
+	simulated(t, func(t *testing.T, open func() *sqlx.DB) {
+		c := electiontest.New()
+		edit := func(cfg *election.Config) { cfg.StableFor = 300 * time.Millisecond }
+		a, b, d := start(t, c, "a", open(), edit), start(t, c, "b", open(), edit), start(t, c, "d", open(), edit)
+		timing.Eventually(t, func() bool { return a.IsLeader() && d.State().LeaderID == "a" && b.State().LeaderID == "a" }, "a leads")
+		require.NoError(t, a.TransferTo(timing.Context(t), "d"))
+		timing.Eventually(t, func() bool { return d.State().LeaderID == "d" }, "d knows too")
+		term, since, looks := d.State().Term, time.Now(), a.Stats().Looks
+		timing.Eventually(t, func() bool {
+			return time.Since(since) > 900*time.Millisecond && a.Stats().Looks > looks+1
+		}, "the lower ones have been there for much longer than StableFor")
 
-	require.Equal(t, election.State{LeaderID: "d", Term: term, Known: true, Leading: true}, plain(d.State()))
+		require.Equal(t, election.State{LeaderID: "d", Term: term, Known: true, Leading: true}, plain(d.State()))
+	})
 }
 
 func plain(s election.State) election.State {
@@ -153,7 +154,7 @@ func plain(s election.State) election.State {
 
 // A lower ID that comes back takes over by handover, and only after it was there for StableFor.
 func TestReturningLowerID(t *testing.T) {
-	databases(t, func(t *testing.T, open func() *sqlx.DB) {
+	simulated(t, func(t *testing.T, open func() *sqlx.DB) {
 		c := electiontest.New()
 		edit := func(cfg *election.Config) { cfg.StableFor = 500 * time.Millisecond }
 		b := start(t, c, "b", open(), edit)
@@ -175,15 +176,15 @@ func TestNotEligibleAnyMore(t *testing.T) {
 		"paused":   func(c *electiontest.Cluster, n *node) { _ = n.m.SetTag("nines.paused", "2s") },
 	} {
 		t.Run(name, func(t *testing.T) {
-			_, dsn := sqliteOf(t)
-			c := electiontest.New()
-			a, b := start(t, c, "a", openSQLite(t, dsn), nil), start(t, c, "b", openSQLite(t, dsn), nil)
-			timing.Eventually(t, func() bool { return a.IsLeader() && b.State().LeaderID == "a" }, "a leads")
-			began := time.Now()
-			fault(c, a)
-			timing.Eventually(t, b.IsLeader, "b leads")
-			t.Logf("b leads after %v", time.Since(began))
-			require.Less(t, time.Since(began), steady/2, "it waited for the lease")
+			simulated(t, func(t *testing.T, open func() *sqlx.DB) {
+				c := electiontest.New()
+				a, b := start(t, c, "a", open(), brief), start(t, c, "b", open(), brief)
+				timing.Eventually(t, func() bool { return a.IsLeader() && b.State().LeaderID == "a" }, "a leads")
+				began := time.Now()
+				fault(c, a)
+				timing.Eventually(t, b.IsLeader, "b leads")
+				require.Less(t, time.Since(began), 100*time.Millisecond, "it waited for the lease")
+			})
 		})
 	}
 }
@@ -191,39 +192,39 @@ func TestNotEligibleAnyMore(t *testing.T) {
 // A machine that is too busy pauses all its processes again and again. Then a pause is no reason
 // not to lead.
 func TestAllArePaused(t *testing.T) {
-	t.Parallel()
-	_, dsn := sqliteOf(t)
-	c := electiontest.New()
-	pause := func(n *node) { require.NoError(t, n.m.SetTag("nines.paused", "2s")) }
-	a := start(t, c, "a", openSQLite(t, dsn), fast)
-	pause(a)
-	timing.Eventually(t, a.IsLeader, "a leads")
-	b := start(t, c, "b", openSQLite(t, dsn), fast)
-	timing.Eventually(t, b.IsLeader, "b leads, which was not paused")
-	pause(b)
-	a.stop()
-	b.stop()
-	<-a.done
-	<-b.done
-	d := start(t, c, "d", openSQLite(t, dsn), fast)
-	pause(d)
-	timing.Eventually(t, d.IsLeader, "d leads")
+	simulated(t, func(t *testing.T, open func() *sqlx.DB) {
+		c := electiontest.New()
+		pause := func(n *node) { require.NoError(t, n.m.SetTag("nines.paused", "2s")) }
+		a := start(t, c, "a", open(), fast)
+		pause(a)
+		timing.Eventually(t, a.IsLeader, "a leads")
+		b := start(t, c, "b", open(), fast)
+		timing.Eventually(t, b.IsLeader, "b leads, which was not paused")
+		pause(b)
+		a.stop()
+		b.stop()
+		<-a.done
+		<-b.done
+		d := start(t, c, "d", open(), fast)
+		pause(d)
+		timing.Eventually(t, d.IsLeader, "d leads")
+	})
 }
 
 func TestNonCandidate(t *testing.T) {
-	t.Parallel()
-	_, dsn := sqliteOf(t)
-	c := electiontest.New()
-	a := start(t, c, "a", openSQLite(t, dsn), func(cfg *election.Config) { brief(cfg); cfg.NonCandidate = true })
-	b := start(t, c, "b", openSQLite(t, dsn), brief)
-	timing.Eventually(t, b.IsLeader, "b leads")
-	timing.Eventually(t, func() bool { return a.State().LeaderID == "b" }, "a knows")
-	require.Equal(t, "no", b.m.Tag("a", "election.candidate"))
-	require.Error(t, b.TransferTo(timing.Context(t), "a"))
-	b.stop()
-	c.Remove("b", "dead")
-	timing.Eventually(t, func() bool { return a.State().LeaderID == "" }, "nobody leads")
-	require.False(t, a.IsLeader())
+	simulated(t, func(t *testing.T, open func() *sqlx.DB) {
+		c := electiontest.New()
+		a := start(t, c, "a", open(), func(cfg *election.Config) { brief(cfg); cfg.NonCandidate = true })
+		b := start(t, c, "b", open(), brief)
+		timing.Eventually(t, b.IsLeader, "b leads")
+		timing.Eventually(t, func() bool { return a.State().LeaderID == "b" }, "a knows")
+		require.Equal(t, "no", b.m.Tag("a", "election.candidate"))
+		require.Error(t, b.TransferTo(timing.Context(t), "a"))
+		b.stop()
+		c.Remove("b", "dead")
+		timing.Eventually(t, func() bool { return a.State().LeaderID == "" }, "nobody leads")
+		require.False(t, a.IsLeader())
+	})
 }
 
 // Fence refuses a value that is not a transaction without a query, and rolls back a transaction
@@ -324,95 +325,96 @@ func TestUnreachableDatabase(t *testing.T) {
 
 // Watch gives each state once, skips none that is the last, and ends with Shutdown.
 func TestWatch(t *testing.T) {
-	_, dsn := sqliteOf(t)
-	c := electiontest.New()
-	a := start(t, c, "a", openSQLite(t, dsn), nil)
-	var states []election.State
-	done := make(chan struct{})
-	go func() {
-		defer close(done)
-		for s := range a.Watch(context.Background()) {
-			states = append(states, s)
+	simulated(t, func(t *testing.T, open func() *sqlx.DB) {
+		c := electiontest.New()
+		a := start(t, c, "a", open(), nil)
+		var states []election.State
+		done := make(chan struct{})
+		go func() {
+			defer close(done)
+			for s := range a.Watch(context.Background()) {
+				states = append(states, s)
+			}
+		}()
+		timing.Eventually(t, a.IsLeader, "a leads")
+		require.NoError(t, a.Shutdown(timing.Context(t)))
+		<-done
+		for i := 1; i < len(states); i++ {
+			require.NotEqual(t, states[i-1], states[i])
 		}
-	}()
-	timing.Eventually(t, a.IsLeader, "a leads")
-	require.NoError(t, a.Shutdown(timing.Context(t)))
-	<-done
-	for i := 1; i < len(states); i++ {
-		require.NotEqual(t, states[i-1], states[i])
-	}
-	last := states[len(states)-1]
-	require.Equal(t, "closed", last.Reason)
-	require.False(t, last.Leading)
-	n := 0
-	for s := range a.Watch(context.Background()) {
-		n++
-		require.Equal(t, last, s)
-	}
-	require.Equal(t, 1, n)
-	ctx, cancel := context.WithCancel(context.Background())
-	cancel()
-	for range a.Watch(ctx) {
-		t.Fatal("a state after the end of the context")
-	}
+		last := states[len(states)-1]
+		require.Equal(t, "closed", last.Reason)
+		require.False(t, last.Leading)
+		n := 0
+		for s := range a.Watch(context.Background()) {
+			n++
+			require.Equal(t, last, s)
+		}
+		require.Equal(t, 1, n)
+		ctx, cancel := context.WithCancel(context.Background())
+		cancel()
+		for range a.Watch(ctx) {
+			t.Fatal("a state after the end of the context")
+		}
+	})
 }
 
 // Requests reach the leader's node with the term, follow a change of leadership, and end with
 // ErrNoLeader when there is none.
 func TestForward(t *testing.T) {
-	t.Parallel()
-	_, dsn := sqliteOf(t)
-	c := electiontest.New()
-	var nodes []*node
-	for _, id := range []string{"a", "b"} {
-		n := start(t, c, id, openSQLite(t, dsn), brief)
-		n.HandleLeader("greet", func(_ context.Context, term uint64, p []byte) ([]byte, error) {
-			if string(p) == "bad" {
-				return nil, errors.New("no such name")
-			}
-			return fmt.Appendf(nil, "%s greets %s in %d", id, p, term), nil
-		})
-		nodes = append(nodes, n)
-	}
-	a, b := nodes[0], nodes[1]
-	answer, err := b.Forward(timing.Context(t), "greet", []byte("x"))
-	require.NoError(t, err)
-	require.Regexp(t, `^a greets x in [1-9]`, string(answer))
-	answer, err = a.Forward(timing.Context(t), "greet", []byte("y"))
-	require.NoError(t, err)
-	require.Contains(t, string(answer), "a greets y")
-	_, err = b.Forward(timing.Context(t), "greet", []byte("bad"))
-	var le *election.LeaderError
-	require.ErrorAs(t, err, &le)
-	require.Equal(t, election.LeaderError{LeaderID: "a", Text: "no such name"}, *le)
-
-	// while leadership moves, each request is answered by one that led
-	ctx, cancel := context.WithCancel(timing.Context(t))
-	var wg sync.WaitGroup
-	wg.Go(func() {
-		for ctx.Err() == nil {
-			if _, err := a.Forward(ctx, "greet", []byte("z")); err != nil && ctx.Err() == nil {
-				t.Error(err)
-			}
+	simulated(t, func(t *testing.T, open func() *sqlx.DB) {
+		c := electiontest.New()
+		var nodes []*node
+		for _, id := range []string{"a", "b"} {
+			n := start(t, c, id, open(), brief)
+			n.HandleLeader("greet", func(_ context.Context, term uint64, p []byte) ([]byte, error) {
+				if string(p) == "bad" {
+					return nil, errors.New("no such name")
+				}
+				return fmt.Appendf(nil, "%s greets %s in %d", id, p, term), nil
+			})
+			nodes = append(nodes, n)
 		}
-	})
-	timing.Eventually(t, func() bool { return b.IsLeader() || a.TransferTo(ctx, "b") == nil && b.IsLeader() }, "b leads")
-	timing.Eventually(t, func() bool { return a.IsLeader() || b.TransferTo(ctx, "a") == nil && a.IsLeader() }, "a leads")
-	cancel()
-	wg.Wait()
+		a, b := nodes[0], nodes[1]
+		answer, err := b.Forward(timing.Context(t), "greet", []byte("x"))
+		require.NoError(t, err)
+		require.Regexp(t, `^a greets x in [1-9]`, string(answer))
+		answer, err = a.Forward(timing.Context(t), "greet", []byte("y"))
+		require.NoError(t, err)
+		require.Contains(t, string(answer), "a greets y")
+		_, err = b.Forward(timing.Context(t), "greet", []byte("bad"))
+		var le *election.LeaderError
+		require.ErrorAs(t, err, &le)
+		require.Equal(t, election.LeaderError{LeaderID: "a", Text: "no such name"}, *le)
 
-	a.stop()
-	c.Remove("a", "failed")
-	answer, err = b.Forward(timing.Context(t), "greet", []byte("again"))
-	require.NoError(t, err)
-	require.Contains(t, string(answer), "b greets again")
-	c.SetFate("b", "draining")
-	_, err = b.Forward(timing.Context(t), "greet", nil)
-	require.NoError(t, err, "the last member leads while it drains")
-	require.NoError(t, b.m.SetTag("election.candidate", "no"))
-	timing.Eventually(t, func() bool { return b.State().LeaderID == "" }, "nobody leads")
-	short, cancelShort := context.WithTimeout(context.Background(), 50*time.Millisecond)
-	defer cancelShort()
-	_, err = b.Forward(short, "greet", nil)
-	require.ErrorIs(t, err, election.ErrNoLeader)
+		// while leadership moves, each request is answered by one that led
+		ctx, cancel := context.WithCancel(timing.Context(t))
+		var wg sync.WaitGroup
+		wg.Go(func() {
+			for ; ctx.Err() == nil; time.Sleep(time.Millisecond) {
+				if _, err := a.Forward(ctx, "greet", []byte("z")); err != nil && ctx.Err() == nil {
+					t.Error(err)
+				}
+			}
+		})
+		timing.Eventually(t, func() bool { return b.IsLeader() || a.TransferTo(ctx, "b") == nil && b.IsLeader() }, "b leads")
+		timing.Eventually(t, func() bool { return a.IsLeader() || b.TransferTo(ctx, "a") == nil && a.IsLeader() }, "a leads")
+		cancel()
+		wg.Wait()
+
+		a.stop()
+		c.Remove("a", "failed")
+		answer, err = b.Forward(timing.Context(t), "greet", []byte("again"))
+		require.NoError(t, err)
+		require.Contains(t, string(answer), "b greets again")
+		c.SetFate("b", "draining")
+		_, err = b.Forward(timing.Context(t), "greet", nil)
+		require.NoError(t, err, "the last member leads while it drains")
+		require.NoError(t, b.m.SetTag("election.candidate", "no"))
+		timing.Eventually(t, func() bool { return b.State().LeaderID == "" }, "nobody leads")
+		short, cancelShort := context.WithTimeout(context.Background(), 50*time.Millisecond)
+		defer cancelShort()
+		_, err = b.Forward(short, "greet", nil)
+		require.ErrorIs(t, err, election.ErrNoLeader)
+	})
 }

@@ -3,6 +3,7 @@ package election_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"testing"
 	"time"
@@ -13,6 +14,7 @@ import (
 	"github.com/nines-go/nines/election"
 	"github.com/nines-go/nines/election/electiontest"
 	"github.com/nines-go/nines/internal/lab"
+	"github.com/nines-go/nines/internal/stretch"
 	"github.com/nines-go/nines/internal/timing"
 )
 
@@ -35,7 +37,7 @@ func (s *swapDB) open() (*sqlx.DB, error) {
 }
 
 func startOn(t *testing.T, c *electiontest.Cluster, id, name string, db *swapDB) *node {
-	return start(t, c, id, nil, func(cfg *election.Config) { brief(cfg); cfg.DB, cfg.Name = db, name })
+	return start(t, c, id, nil, func(cfg *election.Config) { cfg.DB, cfg.Name = db, name })
 }
 
 // watchUnfenced records when each elector may do unfenced work. stop fails the test if two could at
@@ -76,6 +78,7 @@ func watchUnfenced(t *testing.T, nodes ...*node) (stop func()) {
 type server interface {
 	DSN(i int) string
 	Addr(i int) string
+	Pause(i int)
 	Kill(i int)
 	Start(i int)
 	Promote(i int)
@@ -146,32 +149,51 @@ func (e engine) detached(t *testing.T, s server, alone *sqlx.DB) {
 
 }
 
-// Golden scenario 9: a restart of the server frees the session lock, but that deposes no leader.
-// The term continues if the server is back in time.
-func TestServerRestart(t *testing.T) { onEngines(t, serverRestart) }
+// These scenarios need a private server. They run on the same one in turn.
+func TestPrivateServer(t *testing.T) {
+	onEngines(t, func(t *testing.T, e engine) {
+		server := e.server(t, 1)
+		if postgres, ok := server.(*lab.PostgresCluster); ok {
+			t.Run("pooler", func(t *testing.T) { behindAPooler(t, postgres) })
+		}
+		t.Run("failover to a lagging replica", func(t *testing.T) { failoverToACopy(t, e, server) })
+		t.Run("restart", func(t *testing.T) { serverRestart(t, e, server, 1) })
+	})
+}
 
-func serverRestart(t *testing.T, e engine) {
-	server := e.server(t, 0)
+// Golden scenario 9: a restart of server i frees the session lock, but that deposes no leader. The
+// term continues if the server is back in time.
+func serverRestart(t *testing.T, e engine, server server, i int) {
+	dsn := server.DSN(i)
+	if e.driver == "mysql" {
+		// The sessions' clock stands still at an uptime that is just enough for the electors to trust
+		// the server. After the restart it therefore stays too young, however long the test takes.
+		db := e.pool(t, server, i)
+		var now, uptime int64
+		timing.Eventually(t, func() bool {
+			require.NoError(t, db.QueryRow(`SELECT UNIX_TIMESTAMP(), variable_value FROM information_schema.global_status
+				WHERE variable_name='UPTIME'`).Scan(&now, &uptime))
+			return uptime >= 2
+		}, "the server is two seconds old")
+		dsn += fmt.Sprint("?timestamp=", now-uptime+2)
+	}
 	c := electiontest.New()
-	a := start(t, c, "a", e.pool(t, server, 0), brief)
+	a := start(t, c, "a", openPostgres(t, e.driver, dsn), nil)
 	timing.Eventually(t, a.IsLeader, "a leads")
-	b := start(t, c, "b", e.pool(t, server, 0), brief)
+	b := start(t, c, "b", openPostgres(t, e.driver, dsn), nil)
 	timing.Eventually(t, func() bool { return e.waiters(t, a.db) == 1 }, "b waits for the lock")
 	term := a.State().Term
-	stop := watchUnfenced(t, a, b)
-	began := time.Now()
-	server.Kill(0)
-	server.Start(0)
-	t.Logf("the server was away for %v", time.Since(began).Round(time.Millisecond))
-	overthrown := false
+	defer watchUnfenced(t, a, b)()
+	server.Pause(i) // so that all of its sessions end at once
+	server.Kill(i)
+	server.Start(i)
+	renewals, looks := a.Stats().Renewals, b.Stats().Looks
 	timing.Eventually(t, func() bool {
-		overthrown = overthrown || b.Stats().Revokes > 0 && a.IsLeader() && a.State().Term == term
-		return (a.IsLeader() && b.State().LeaderID == "a" || b.IsLeader() && a.State().LeaderID == "b") && a.State().Known && b.State().Known && a.Stats().Fault == "" && b.Stats().Fault == ""
-	}, "a leader again, and all know")
-
-	t.Logf("led again after %v, term kept: %v", time.Since(began).Round(time.Millisecond), a.State().Term == term)
-	require.False(t, overthrown, "the freed lock was taken for evidence")
-	stop()
+		require.Zero(t, b.Stats().Revokes, "the freed lock was taken for evidence")
+		return a.Stats().Renewals > renewals+1 && b.Stats().Looks > looks+4 &&
+			a.IsLeader() && b.State().LeaderID == "a" && a.Stats().Fault == "" && b.Stats().Fault == ""
+	}, "a leads again, and b knows")
+	require.Equal(t, term, a.State().Term)
 }
 
 // The server fails over to a replica that lacks the latest writes, during two elections.
@@ -181,11 +203,7 @@ func serverRestart(t *testing.T, e engine) {
 //
 // Golden scenario 11: a holder's lease lapsed, and its successor's acquisition was lost. The holder
 // finds its own old row on the promoted replica, and does not renew it.
-func TestFailoverToALaggingReplica(t *testing.T) { onEngines(t, failoverToACopy) }
-
-func failoverToACopy(t *testing.T, e engine) {
-	server := e.server(t, 1)
-	master := e.pool(t, server, 0)
+func failoverToACopy(t *testing.T, e engine, server server) {
 	var handles []*swapDB
 	join := func(c *electiontest.Cluster, id, name string) *node {
 		db := &swapDB{driver: e.driver, db: e.pool(t, server, 0)}
@@ -207,10 +225,8 @@ func failoverToACopy(t *testing.T, e engine) {
 	a := join(lost, "a", "lost")
 	timing.Eventually(t, func() bool { return a.IsLeader() || b.TransferTo(timing.Context(t), "a") == nil && a.IsLeader() }, "a leads")
 	defer watchUnfenced(t, a, b)()
-	timing.Eventually(t, y.IsLeader, "y took over")
-	before := renewed(t, master, "lost")
+	skipUntil(t, y.IsLeader, x, y)
 	server.Kill(0)
-	killed := time.Now()
 	newest := max(a.State().Term, b.State().Term)
 	second := y.State().Term
 	server.Promote(1)
@@ -229,19 +245,14 @@ func failoverToACopy(t *testing.T, e engine) {
 	tx, err := alone.Begin()
 	require.NoError(t, err)
 	require.ErrorIs(t, a.Commit(timing.Context(t), tx, newest), election.ErrDeposed)
-	var next time.Time // when the next leadership began
-	follows, renewedAgain := false, false
-	timing.Eventually(t, func() bool {
-		if next.IsZero() && (a.IsLeader() && a.State().Term > newest || b.IsLeader() && b.State().Term > newest) {
-			next = time.Now()
-		}
+	above := func(term uint64, nodes ...*node) bool {
+		return slices.ContainsFunc(nodes, func(n *node) bool { s := n.State(); return s.Leading && s.Term > term })
+	}
+	skipped := skipUntil(t, func() bool { return above(newest, a, b) }, a, b)
+	require.Greater(t, skipped, validity(stretch.Timeout), "before the trust of the lost leader can have ended")
+	skipUntil(t, func() bool {
 		s := x.State()
-		renewedAgain = renewedAgain || s.Leading && s.Term == copied["lapsed"]
-		follows = follows || s.Leading && s.Term > second || y.IsLeader() && y.State().Term > second
-		return follows && !next.IsZero()
-	}, "new terms, above those that were lost")
-
-	t.Logf("term %d was lost, the copy had %d; another began %v after the master died", newest, copied["lost"], next.Sub(killed).Round(time.Millisecond))
-	require.Greater(t, next.Sub(before), validity(3*time.Second), "before the trust of the lost leader can have ended")
-	require.False(t, renewedAgain, "the lapsed holder was renewed")
+		require.False(t, s.Leading && s.Term == copied["lapsed"], "the lapsed holder was renewed")
+		return above(second, x, y)
+	}, x, y)
 }

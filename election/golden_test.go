@@ -16,6 +16,7 @@ import (
 	"github.com/nines-go/nines/election"
 	"github.com/nines-go/nines/election/electiontest"
 	"github.com/nines-go/nines/internal/lab"
+	"github.com/nines-go/nines/internal/stretch"
 	"github.com/nines-go/nines/internal/timing"
 )
 
@@ -25,14 +26,11 @@ import (
 func TestStalledTransactionCannotCommit(t *testing.T) {
 	onEngines(t, func(t *testing.T, e engine) {
 		dsn := e.database(t)
-		if e.driver == "mysql" {
-			dsn += "&idle_transaction_timeout=3"
-		}
 		c := electiontest.New()
-		a := start(t, c, "a", openPostgres(t, e.driver, dsn), fast)
+		a := start(t, c, "a", openPostgres(t, e.driver, dsn), nil)
 		timing.Eventually(t, a.IsLeader, "a leads")
 		first := a.State().Term
-		b := start(t, c, "b", openPostgres(t, e.driver, dsn), fast)
+		b := start(t, c, "b", openPostgres(t, e.driver, dsn), nil)
 		timing.Eventually(t, func() bool { return b.State().LeaderID == "a" }, "b knows")
 		_, err := a.db.Exec(`CREATE TABLE effects (n int)`)
 		require.NoError(t, err)
@@ -42,12 +40,13 @@ func TestStalledTransactionCannotCommit(t *testing.T) {
 		_, err = tx.Exec(`INSERT INTO effects VALUES (1)`)
 		require.NoError(t, err)
 		require.NoError(t, a.Fence(timing.Context(t), tx, first))
-		began := time.Now()
+		if e.driver == "mysql" { // a candidate ends the transaction on PostgreSQL, and the server on MariaDB
+			_, err = tx.Exec(`SET idle_transaction_timeout=1`)
+			require.NoError(t, err)
+		}
 		a.stop()
 		<-a.done
-		timing.Eventually(t, b.IsLeader, "b leads")
-		took := time.Since(began)
-		t.Logf("b leads after %v, %d acquires were held off", took.Round(time.Millisecond), b.Stats().Blocked)
+		skipUntil(t, b.IsLeader, b)
 		require.Greater(t, b.State().Term, first)
 		require.Error(t, tx.Commit(), "committed after the takeover")
 		var n int
@@ -85,15 +84,14 @@ func init() {
 	})
 }
 
-// Golden scenario 8: the database's clock jumps a minute ahead and then two minutes back. The
+// Golden scenario 8: the database's clock jumps two TTLs ahead and then four back. The
 // leader keeps its lease, and terms still increase.
 func TestDatabaseClockIsSet(t *testing.T) {
-	t.Parallel()
-	t.Run("sqlite", func(t *testing.T) {
-		t.Parallel()
-		_, dsn := lab.SQLite(t)
-		defer skew.Store(0)
-		clockIsSet(t, openSQLite(t, dsn), 0, func() election.DB { return openSQLite(t, dsn) }, func(seconds int) { skew.Store(int64(seconds) * 1000) })
+	t.Run("sqlite", func(t *testing.T) { // not parallel: all SQLite databases have this clock
+		simulated(t, func(t *testing.T, open func() *sqlx.DB) {
+			defer skew.Store(0)
+			clockIsSet(t, open(), 0, func() election.DB { return open() }, func(seconds int) { skew.Store(int64(seconds) * 1000) })
+		})
 	})
 	t.Run("postgres", func(t *testing.T) {
 		t.Parallel()
@@ -109,73 +107,54 @@ func TestDatabaseClockIsSet(t *testing.T) {
 	t.Run("mariadb", func(t *testing.T) {
 		t.Parallel()
 		_, dsn := lab.MySQL(t)
-		const hour = 3600 // the server is to seem old from the beginning, as in mariadbOf
+		const day = 86400 // the server is to seem old at all times, as in mariadbOf
 		var pools []*swapDB
 		at := func(seconds int) *sqlx.DB { // its sessions have that clock
-			return openPostgres(t, "mysql", fmt.Sprintf("%s?timestamp=%d", dsn, time.Now().Unix()+hour+int64(seconds)))
+			return openPostgres(t, "mysql", fmt.Sprintf("%s?timestamp=%d", dsn, time.Now().Unix()+day+int64(seconds)))
 		}
-		clockIsSet(t, at(0), hour, func() election.DB {
+		clockIsSet(t, at(0), day, func() election.DB {
 			db := &swapDB{driver: "mysql", db: at(0)}
 			pools = append(pools, db)
 			return db
 		}, func(seconds int) {
-			for _, p := range pools[len(pools)-2:] {
+			for _, p := range pools {
 				p.point(at(seconds))
 			}
 		})
 	})
 }
 
-// clockIsSet retries if the term was lost, which a busy machine can also cause, but not every time.
 func clockIsSet(t *testing.T, read *sqlx.DB, base int, open func() election.DB, set func(seconds int)) {
-	for try := range 3 {
-		if clockIsSetOnce(t, fmt.Sprint("try", try), read, base, open, set) {
-			return
-		}
-		set(0)
-	}
-	t.Fatal("the clock of the database decided")
-}
-
-func clockIsSetOnce(t *testing.T, name string, read *sqlx.DB, base int, open func() election.DB, set func(seconds int)) bool {
-	const ttl = steady / 2
+	const ttl = int(stretch.Timeout / time.Second)
 	c := electiontest.New()
-	edit := func(cfg *election.Config) { cfg.Name, cfg.TTL, cfg.DB = name, ttl, open() }
+	edit := func(cfg *election.Config) { cfg.DB = open() }
 	a := start(t, c, "a", nil, edit)
 	timing.Eventually(t, a.IsLeader, "a leads")
 	b := start(t, c, "b", nil, edit)
 	timing.Eventually(t, func() bool { return b.State().LeaderID == "a" }, "b knows")
 	term := a.State().Term
-	for _, seconds := range []int{60, -60} {
+	for _, seconds := range []int{2 * ttl, -2 * ttl} {
 		set(seconds)
 		renewals, looks := a.Stats().Renewals, b.Stats().Looks
 		timing.Eventually(t, func() bool {
-			return a.Stats().Renewals >= renewals+2 && b.Stats().Looks >= looks+4 || a.Stats().TermsLost > 0
+			require.Zero(t, a.Stats().TermsLost+b.Stats().Acquires, "the clock of the database decided")
+			return a.Stats().Renewals >= renewals+2 && b.Stats().Looks >= looks+4
 		}, "it is renewed with that clock, and b has looked")
-
-		if a.State().Term != term || b.Stats().Acquires > 0 || a.Stats().TermsLost > 0 {
-			t.Logf("%d s: the term was lost: %+v", seconds, b.State())
-			return false
-		}
+		require.Equal(t, term, a.State().Term)
 		var expires int64
-		require.NoError(t, read.Get(&expires, `SELECT expires_us FROM nines_lease_beats WHERE name='`+name+`'`))
-		ahead := time.Until(time.UnixMicro(expires)) - time.Duration(base)*time.Second
-		require.InDelta(t, seconds, ahead.Seconds(), 50, "the clock was not set: nothing is tested")
+		require.NoError(t, read.Get(&expires, `SELECT expires_us FROM nines_lease_beats`))
+		require.InDelta(t, base+seconds+ttl, time.Until(time.UnixMicro(expires)).Seconds(), float64(ttl/2),
+			"the clock was not set: nothing is tested")
 	}
-	if a.Resign(timing.Context(t)) != nil {
-		return false
-	}
+	require.NoError(t, a.Resign(timing.Context(t)))
 	timing.Eventually(t, b.IsLeader, "b leads")
 	require.Greater(t, b.State().Term, term)
-	return true
 }
 
 // Golden scenario 12: a transaction pooler would pass a session lock on to other clients. The
 // Elector detects the pooler and takes no lock. The lease still works: its contexts stay live, and
 // a dead leader is replaced after the TTL.
-func TestPooler(t *testing.T) {
-	t.Parallel()
-	server := lab.Postgres(t, 0)
+func behindAPooler(t *testing.T, server *lab.PostgresCluster) {
 	pooler := lab.PgBouncer(t, server)
 	for _, driver := range []string{"postgres", "pgx"} {
 		t.Run(driver, func(t *testing.T) {
@@ -185,8 +164,7 @@ func TestPooler(t *testing.T) {
 				dsn = pooler.DSN(0) + " default_query_exec_mode=exec"
 			}
 			c := electiontest.New()
-			const ttl = steady / 3
-			name := func(cfg *election.Config) { cfg.Name, cfg.TTL = driver, ttl }
+			name := func(cfg *election.Config) { cfg.Name = driver }
 			a := start(t, c, "a", openPostgres(t, driver, dsn), name)
 			timing.Eventually(t, func() bool { return a.IsLeader() && a.Stats().Pooler }, "a leads, and knows of the pooler")
 			require.ErrorContains(t, a.Check(t.Context()), "transaction pooler")
@@ -214,14 +192,13 @@ func TestPooler(t *testing.T) {
 			require.NoError(t, err)
 			require.NoError(t, a.Commit(timing.Context(t), tx, first))
 
-			before := renewed(t, b.db, driver)
 			a.stop()
 			<-a.done
 			a.db.Close()
+			skipped := skipUntil(t, func() bool { return b.Stats().Fenced || d.Stats().Fenced }, b, d)
+			require.Greater(t, skipped, validity(stretch.Timeout), "it did not wait for the lease")
 			next, term := firstFenced(t, b, d)
-			t.Logf("fenced work elsewhere %v after the last renewal", time.Since(before).Round(time.Millisecond))
 			require.Greater(t, term, first)
-			require.Greater(t, time.Since(before), ttl, "it did not wait for the lease")
 			timing.Eventually(t, next.IsLeader, "it leads unfenced")
 			require.Zero(t, b.Stats().Evidences+d.Stats().Evidences)
 			timing.Eventually(t, func() bool {
@@ -238,14 +215,41 @@ func TestPooler(t *testing.T) {
 // overlaps. With Proven it does, until the leader finds its session lost.
 func TestForgedDeath(t *testing.T) {
 	onEngines(t, func(t *testing.T, e engine) {
-		t.Run("quiet", func(t *testing.T) { t.Parallel(); forgedDeath(t, e, election.Quiet) })
-		t.Run("proven", func(t *testing.T) { t.Parallel(); forgedDeath(t, e, election.Proven) })
+		for name, early := range map[string]election.EarlyLead{"quiet": election.Quiet, "proven": election.Proven} {
+			t.Run(name, func(t *testing.T) {
+				t.Parallel()
+				if forgedDeath(t, e, early); timing.Long() {
+					measureForgedDeath(t, e, early)
+				}
+			})
+		}
 	})
 }
 
-// forgedDeath repeats until a round shows the expected result, because on a busy machine the proof
-// of death can come too late.
 func forgedDeath(t *testing.T, e engine, early election.EarlyLead) {
+	dsn, c := e.database(t), electiontest.New()
+	edit := func(cfg *election.Config) { cfg.EarlyLead = early }
+	p, proxied := startProxy(t, listenLoopback(t), dsn)
+	a := start(t, c, "a", openPostgres(t, e.driver, proxied), edit)
+	timing.Eventually(t, a.IsLeader, "a leads")
+	b, d := start(t, c, "b", openPostgres(t, e.driver, dsn), edit), start(t, c, "d", openPostgres(t, e.driver, dsn), edit)
+	timing.Eventually(t, func() bool { return e.waiters(t, b.db) == 2 }, "the others wait for its lock")
+	steps := 0
+	skipUntil(t, func() bool { steps++; return steps > skipsPerTTL }, a, b, d) // they have seen its term for a TTL
+	p.Sever()
+	timing.Eventually(t, func() bool { return b.Stats().Evidences > 0 }, "b sees the session end")
+	c.Remove("a", "dead")
+	if early == election.Proven {
+		timing.Eventually(t, leading(b, d), "another makes use of the proof")
+		return
+	}
+	firstFenced(t, b, d)
+	require.Greater(t, skipUntil(t, leading(b, d), b, d), validity(stretch.Timeout), "it did not wait for the old lease")
+}
+
+// measureForgedDeath bounds the overlap in real time. It repeats until a round shows the expected
+// result, because on a busy machine the proof of death can come too late.
+func measureForgedDeath(t *testing.T, e engine, early election.EarlyLead) {
 	const ttl = 3 * time.Second
 	dsn := e.database(t)
 	var overlaps, leads timing.Times

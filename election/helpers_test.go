@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"log/slog"
 	"os"
+	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -16,16 +17,14 @@ import (
 
 	"github.com/nines-go/nines/election"
 	"github.com/nines-go/nines/election/electiontest"
+	"github.com/nines-go/nines/internal/bubble"
 	"github.com/nines-go/nines/internal/lab"
+	"github.com/nines-go/nines/internal/stretch"
 	"github.com/nines-go/nines/internal/timing"
 )
 
 // noSync keeps a busy disk out of tests of leases.
 const noSync = "&_pragma=synchronous(off)"
-
-// steady is the TTL for tests in which no lease should expire. It survives seconds without a
-// processor, and it makes an unwanted wait for an expiry easy to detect.
-const steady = 15 * time.Second
 
 // validity returns how long a holder may act after a renewal.
 func validity(ttl time.Duration) time.Duration { return ttl - ttl/6 }
@@ -57,17 +56,18 @@ type node struct {
 	done chan struct{}
 }
 
+// start runs an elector. If it has a database and edit sets no TTL, it is stretched: its lease ends
+// only when the test calls skipUntil.
 func start(t *testing.T, c *electiontest.Cluster, id string, db *sqlx.DB, edit func(cfg *election.Config)) *node {
 	m := c.Join(id)
 	cfg := election.Config{Members: m, Logger: logger(t).With("node", id)}
 	if db != nil {
-		cfg.DB, cfg.TTL = db, steady
+		cfg.DB = db
 	}
 	if edit != nil {
 		edit(&cfg)
 	}
-	e, err := election.New(cfg)
-	require.NoError(t, err)
+	e := newElector(t, cfg)
 	ctx, cancel := context.WithCancel(context.Background())
 	n := &node{Elector: e, m: m, db: db, stop: cancel, done: make(chan struct{})}
 	go func() {
@@ -78,7 +78,47 @@ func start(t *testing.T, c *electiontest.Cluster, id string, db *sqlx.DB, edit f
 	return n
 }
 
-// fast and brief set short TTLs, for tests in which leases expire.
+func newElector(t *testing.T, cfg election.Config) *election.Elector {
+	stretched := cfg.DB != nil && cfg.TTL == 0
+	if stretched {
+		cfg.TTL = time.Second // the pace of polls and renewals
+	}
+	e, err := election.New(cfg)
+	require.NoError(t, err)
+	if stretched {
+		stretch.Timeouts(e)
+		e.AllowSkips()
+	}
+	return e
+}
+
+const skipsPerTTL = 30
+
+// skipUntil advances the clocks of stretched electors in small steps until cond holds, and returns
+// the time that it has skipped. Each elector finishes a statement between two steps, so one that
+// reaches its database keeps its lease.
+func skipUntil(t *testing.T, cond func() bool, nodes ...*node) (skipped time.Duration) {
+	t.Helper()
+	statements := func(n *node) uint64 { s := n.Stats(); return s.Looks + s.Renewals + s.Acquires + s.Faults }
+	const step = stretch.Timeout / skipsPerTTL
+	for ; !cond(); skipped += step {
+		require.Less(t, skipped, 10*stretch.Timeout, "the condition does not hold")
+		for _, n := range nodes {
+			before := statements(n)
+			n.Skip(step)
+			timing.Eventually(t, func() bool { return statements(n) > before }, "%s runs a statement", n.m.ID())
+		}
+	}
+	return skipped
+}
+
+// leading returns a condition that holds while one of the nodes may do unfenced work.
+func leading(nodes ...*node) func() bool {
+	return func() bool { return slices.ContainsFunc(nodes, (*node).IsLeader) }
+}
+
+// fast and brief set short TTLs. They are for simulated time, and for tests that check only what
+// holds however often leases expire.
 func fast(cfg *election.Config)  { cfg.TTL = 1200 * time.Millisecond }
 func brief(cfg *election.Config) { cfg.TTL = 3 * time.Second }
 
@@ -134,6 +174,40 @@ func databases(t *testing.T, fn func(t *testing.T, open func() *sqlx.DB)) {
 	})
 }
 
+// simulated runs fn in simulated time on a new SQLite database.
+func simulated(t *testing.T, fn func(t *testing.T, open func() *sqlx.DB)) {
+	simulatedOn(t, lab.SQLite, fn)
+}
+
+// simulatedOn is like simulated, for any database. Time stands still while a statement is in
+// flight, so no statement may wait in the server, as a follower does for the session lock.
+func simulatedOn(t *testing.T, create func(testing.TB) (driver, dsn string), fn func(t *testing.T, open func() *sqlx.DB)) {
+	driver, dsn := create(t)
+	bubble.Test(t, func(t *testing.T) {
+		fn(t, func() *sqlx.DB {
+			if driver == "sqlite" {
+				return openSQLite(t, dsn)
+			}
+			return openPostgres(t, driver, dsn)
+		})
+	})
+}
+
+// dialects has a function that creates a database for each dialect.
+var dialects = map[string]func(testing.TB) (driver, dsn string){
+	"sqlite": lab.SQLite, "postgres": lab.Database, "mariadb": mariadbOf,
+}
+
+// simulatedOnEach calls simulatedOn for each dialect.
+func simulatedOnEach(t *testing.T, fn func(t *testing.T, open func() *sqlx.DB)) {
+	for name, create := range dialects {
+		t.Run(name, func(t *testing.T) { simulatedOn(t, create, fn) })
+	}
+}
+
+// thorough reports whether to run the combinations that make test leaves to the longer targets.
+func thorough() bool { return timing.Long() || lab.AllEngines() }
+
 // mariadbOf returns a database whose server appears to have been up for an hour, because electors
 // wait on one that has just started. The uptime is computed from the session's clock, which the
 // data source sets ahead.
@@ -145,8 +219,7 @@ func mariadbOf(t testing.TB) (driver, dsn string) {
 func sqliteOf(t *testing.T) (driver, dsn string)   { return lab.SQLite(t) }
 func postgresOf(t *testing.T) (driver, dsn string) { return lab.Database(t) }
 
-// firstFenced returns the node that starts fenced work first, and its term. On a busy machine that
-// need not be the lowest ID.
+// firstFenced returns the node that starts fenced work first, and its term.
 func firstFenced(t *testing.T, nodes ...*node) (*node, uint64) {
 	type win struct {
 		n    *node

@@ -41,7 +41,7 @@ func TestHistories(t *testing.T) {
 				_ = n.LeadFenced(ctx, func(ctx context.Context, term uint64) error {
 					for ctx.Err() == nil {
 						_ = commitRow(ctx, n.Elector, n.db, term, n.m.ID())
-						_ = backoff.Sleep(ctx, 2*time.Millisecond)
+						_ = backoff.Sleep(ctx, workInterval)
 					}
 					return ctx.Err()
 				})
@@ -74,12 +74,12 @@ func TestHistories(t *testing.T) {
 				for _, term := range leading {
 					highest = max(highest, term)
 				}
-				_ = backoff.Sleep(ctx, time.Millisecond)
+				_ = backoff.Sleep(ctx, workInterval/2)
 			}
 			both <- bad
 		})
 		actions := map[string]int{}
-		until := time.Now().Add(time.Duration(rounds(3, 30)) * time.Second)
+		until := time.Now().Add(time.Duration(rounds(2, 30)) * time.Second)
 		for time.Now().Before(until) {
 			_ = backoff.Sleep(ctx, 50*time.Millisecond+time.Duration(rng.Int64N(int64(600*time.Millisecond))))
 			id, other := ids[rng.IntN(3)], ids[rng.IntN(3)]

@@ -8,6 +8,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/jmoiron/sqlx"
 	"github.com/stretchr/testify/require"
@@ -48,11 +49,13 @@ func TestLifecycleRace(t *testing.T) {
 		db := open()
 		for round := range rounds(3, 12) {
 			c := electiontest.New()
-			e, err := election.New(election.Config{Members: c.Join("a"), DB: db, TTL: steady, Logger: quiet()})
-			require.NoError(t, err)
+			e := newElector(t, election.Config{Members: c.Join("a"), DB: db, Logger: quiet()})
 			var wg sync.WaitGroup
 			ctx, cancel := context.WithCancel(context.Background())
 			wg.Go(func() { _ = e.Run(ctx) })
+			if round == 1 {
+				timing.Eventually(t, e.IsLeader, "it leads in at least one round")
+			}
 			for range 2 {
 				wg.Go(func() {
 					_ = e.LeadFenced(timing.Context(t), func(ctx context.Context, _ uint64) error { <-ctx.Done(); return nil })
@@ -132,8 +135,7 @@ func TestGeneration(t *testing.T) {
 	s := &swapDB{driver: driver, db: old}
 	c := electiontest.New()
 	m := c.Join("a")
-	e, err := election.New(election.Config{Members: m, DB: s, TTL: 2 * steady / 3, Logger: quiet()})
-	require.NoError(t, err)
+	e := newElector(t, election.Config{Members: m, DB: s, Logger: quiet()})
 	var wg sync.WaitGroup
 	wg.Go(func() { _ = e.Run(context.Background()) })
 	defer wg.Wait()
@@ -153,7 +155,7 @@ func TestExhaustedPool(t *testing.T) {
 	db := openPostgres(t, driver, dsn)
 	db.SetMaxOpenConns(4)
 	c := electiontest.New()
-	a := start(t, c, "a", db, func(cfg *election.Config) { cfg.TTL = steady / 3 })
+	a := start(t, c, "a", db, nil)
 	timing.Eventually(t, func() bool { return a.IsLeader() && db.Stats().InUse == 2 }, "it leads with a session lock")
 	for range 2 {
 		conn, err := db.Conn(timing.Context(t))
@@ -172,7 +174,11 @@ func TestSQLiteLeaderBehindWriters(t *testing.T) {
 	_, dsn := sqliteOf(t)
 	db := openSQLite(t, dsn)
 	c := electiontest.New()
-	a := start(t, c, "a", db, func(cfg *election.Config) { cfg.TTL = steady / 3 })
+	a := start(t, c, "a", db, func(cfg *election.Config) {
+		if timing.Long() {
+			cfg.TTL = 5 * time.Second
+		}
+	})
 	timing.Eventually(t, a.IsLeader, "a leads")
 	_, err := db.Exec(`CREATE TABLE w (n int)`)
 	require.NoError(t, err)

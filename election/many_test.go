@@ -19,6 +19,7 @@ import (
 
 	"github.com/nines-go/nines/election"
 	"github.com/nines-go/nines/internal/lab"
+	"github.com/nines-go/nines/internal/stretch"
 	"github.com/nines-go/nines/internal/timing"
 )
 
@@ -110,6 +111,9 @@ func holdAll(t *testing.T, db *sqlx.DB, count, workers int, ttl time.Duration) [
 				opts := &election.MutexOptions{TTL: ttl + time.Duration(i)*time.Millisecond/10, Owner: `"größer" \ 100%`}
 				m, err := election.NewMutexWithOptions(db, recordName(i), opts)
 				if assert.NoError(t, err) {
+					if !timing.Long() {
+						stretch.Timeouts(m)
+					}
 					locks[i], err = m.Lock(t.Context())
 					assert.NoError(t, err)
 				}
@@ -167,7 +171,7 @@ func awaitRenewals(t *testing.T, db *sqlx.DB, count, times int) {
 			}
 		}
 		return renewed >= count
-	}, time.Duration(times)*time.Second+time.Minute, time.Duration(max(50, count/10))*time.Millisecond)
+	}, time.Duration(times)*time.Second+timing.Timeout, time.Duration(max(50, count/10))*time.Millisecond)
 }
 
 func TestHeldMutexesShareStatements(t *testing.T) {

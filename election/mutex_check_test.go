@@ -2,18 +2,18 @@ package election_test
 
 import (
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines/election"
+	"github.com/nines-go/nines/internal/bubble"
 )
 
 // An unready node gets no request that would lock the mutex again.
 func TestMutexCheckForgetsAnAttemptThatIsNotRepeated(t *testing.T) {
 	dsn := sqliteDSN(t)
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		db := openSQLite(t, dsn)
 		require.NoError(t, tryLock(t, db, "other").Unlock(t.Context()))
 		refuseWrites(db)

@@ -11,13 +11,21 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines/election"
+	"github.com/nines-go/nines/internal/stretch"
 	"github.com/nines-go/nines/internal/timing"
 )
 
-func steadyMutex(t *testing.T, db election.DB, name string) *election.Mutex {
-	m, err := election.NewMutexWithOptions(db, name, &election.MutexOptions{TTL: time.Minute})
+// newMutex returns a mutex whose statements do not time out.
+func newMutex(t *testing.T, db election.DB, name string, opts *election.MutexOptions) *election.Mutex {
+	m, err := election.NewMutexWithOptions(db, name, opts)
 	require.NoError(t, err)
+	stretch.Timeouts(m)
 	return m
+}
+
+// steadyMutex returns a mutex whose lease outlasts the test.
+func steadyMutex(t *testing.T, db election.DB, name string) *election.Mutex {
+	return newMutex(t, db, name, &election.MutexOptions{TTL: 5 * time.Minute})
 }
 
 func hold(t *testing.T, db election.DB, name string) *election.Lock {
@@ -60,7 +68,6 @@ func TestMutexExpiresOnlyIfBothClocksAgree(t *testing.T) {
 }
 
 func TestTryLockWatchesADoubtfulLease(t *testing.T) {
-	t.Parallel()
 	for name, change := range map[string]string{
 		"new server":             `UPDATE nines_lease_beats SET server='previous'`,
 		"holder without a stamp": `UPDATE nines_lease_beats SET holder='mutex/1', expires_us=1`,
@@ -68,14 +75,14 @@ func TestTryLockWatchesADoubtfulLease(t *testing.T) {
 			DELETE FROM nines_lease_beats WHERE name='mutex:m'; DELETE FROM nines_lease_terms`,
 	} {
 		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			_, dsn := sqliteOf(t)
-			db := openSQLite(t, dsn)
-			require.NoError(t, hold(t, db, "m").Unlock(timing.Context(t)))
-			db.MustExec(change)
-			began := time.Now()
-			tryLock(t, db, "m")
-			require.GreaterOrEqual(t, time.Since(began), 3*time.Second)
+			simulated(t, func(t *testing.T, open func() *sqlx.DB) {
+				db := open()
+				require.NoError(t, hold(t, db, "m").Unlock(timing.Context(t)))
+				db.MustExec(change)
+				began := time.Now()
+				tryLock(t, db, "m")
+				require.GreaterOrEqual(t, time.Since(began), 3*time.Second)
+			})
 		})
 	}
 }

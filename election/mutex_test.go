@@ -23,8 +23,7 @@ func TestMutex(t *testing.T) {
 		var last atomic.Uint64
 		var wg sync.WaitGroup
 		for range 3 {
-			m, err := election.NewMutex(open(), "m")
-			require.NoError(t, err)
+			m := steadyMutex(t, open(), "m")
 			wg.Go(func() {
 				for range 2 {
 					l, err := m.Lock(timing.Context(t))
@@ -65,44 +64,43 @@ func (a *away) Conn(ctx context.Context) (*sql.Conn, error) {
 // Lock keeps trying while the database is down, even if it has never been reached. TryLock does
 // not. If the context ends, the result wraps its error.
 func TestMutexDuringDatabaseOutage(t *testing.T) {
-	t.Parallel()
-	_, dsn := sqliteOf(t)
-	db := &away{swapDB: &swapDB{driver: "sqlite"}}
-	m, err := election.NewMutex(db, "m")
-	require.NoError(t, err)
-	_, err = m.TryLock(timing.Context(t))
-	require.ErrorContains(t, err, "no route to the database")
-	short, cancel := context.WithCancel(timing.Context(t))
-	done := make(chan error, 1)
-	go func() { _, err := m.Lock(short); done <- err }()
-	tried := db.asked.Load()
-	timing.Eventually(t, func() bool { return db.asked.Load() > tried+2 }, "it tries again")
-	cancel()
-	require.ErrorIs(t, <-done, context.Canceled)
-	go func() {
-		l, err := m.Lock(timing.Context(t))
-		if err == nil {
-			err = l.Unlock(context.Background())
-		}
-		done <- err
-	}()
-	tried = db.asked.Load()
-	timing.Eventually(t, func() bool { return db.asked.Load() > tried+2 }, "it tries again")
-	pool := openSQLite(t, dsn)
-	db.point(pool)
-	require.NoError(t, <-done)
-	pool.MustExec(`UPDATE nines_migrations SET sum='x'`)
-	require.NoError(t, tryLock(t, db, "m").Unlock(timing.Context(t))) // the ledger is not read while the tables exist
-	pool.MustExec(`DROP TABLE nines_lease_beats`)
-	_, err = m.Lock(timing.Context(t))
-	require.ErrorContains(t, err, "was applied with another text")
+	simulated(t, func(t *testing.T, open func() *sqlx.DB) {
+		db := &away{swapDB: &swapDB{driver: "sqlite"}}
+		m, err := election.NewMutex(db, "m")
+		require.NoError(t, err)
+		_, err = m.TryLock(timing.Context(t))
+		require.ErrorContains(t, err, "no route to the database")
+		short, cancel := context.WithCancel(timing.Context(t))
+		done := make(chan error, 1)
+		go func() { _, err := m.Lock(short); done <- err }()
+		tried := db.asked.Load()
+		timing.Eventually(t, func() bool { return db.asked.Load() > tried+2 }, "it tries again")
+		cancel()
+		require.ErrorIs(t, <-done, context.Canceled)
+		go func() {
+			l, err := m.Lock(timing.Context(t))
+			if err == nil {
+				err = l.Unlock(context.Background())
+			}
+			done <- err
+		}()
+		tried = db.asked.Load()
+		timing.Eventually(t, func() bool { return db.asked.Load() > tried+2 }, "it tries again")
+		pool := open()
+		db.point(pool)
+		require.NoError(t, <-done)
+		pool.MustExec(`UPDATE nines_migrations SET sum='x'`)
+		require.NoError(t, tryLock(t, db, "m").Unlock(timing.Context(t))) // the ledger is not read while the tables exist
+		pool.MustExec(`DROP TABLE nines_lease_beats`)
+		_, err = m.Lock(timing.Context(t))
+		require.ErrorContains(t, err, "was applied with another text")
+	})
 }
 
 func TestMutexTryLockAndFence(t *testing.T) {
-	databases(t, func(t *testing.T, open func() *sqlx.DB) {
+	simulatedOnEach(t, func(t *testing.T, open func() *sqlx.DB) {
 		db := open()
-		m, err := election.NewMutex(open(), "m")
-		require.NoError(t, err)
+		m := newMutex(t, open(), "m", nil)
 		first, err := m.TryLock(timing.Context(t))
 		require.NoError(t, err)
 		_, err = m.TryLock(timing.Context(t))
@@ -117,19 +115,8 @@ func TestMutexTryLockAndFence(t *testing.T) {
 		require.NoError(t, err)
 		require.NoError(t, first.Fence(timing.Context(t), tx))
 		require.NoError(t, tx.Commit())
-		// The mutex stays held for longer than a TTL. A busy machine can lose it, but not every
-		// time.
-		for try := range 10 {
-			began := time.Now()
-			timing.Eventually(t, func() bool { return time.Since(began) > 3200*time.Millisecond || first.Context().Err() != nil }, "a TTL passes")
-			if first.Context().Err() == nil {
-				break
-			}
-			require.Less(t, try, 9, "it is never renewed")
-			require.ErrorIs(t, first.Unlock(timing.Context(t)), election.ErrDeposed)
-			first, err = m.Lock(timing.Context(t))
-			require.NoError(t, err)
-		}
+		time.Sleep(4 * time.Second)
+		require.NoError(t, first.Context().Err(), "it stays held for longer than a TTL")
 		require.NoError(t, first.Unlock(timing.Context(t)))
 		require.NoError(t, first.Unlock(timing.Context(t)))
 		require.Error(t, first.Context().Err())

@@ -1,19 +1,18 @@
 package election_test
 
 import (
-	"context"
 	"log/slog"
 	"regexp"
 	"strings"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	"github.com/jmoiron/sqlx"
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines/election"
 	"github.com/nines-go/nines/election/electiontest"
+	"github.com/nines-go/nines/internal/bubble"
 	"github.com/nines-go/nines/internal/lab"
 	"github.com/nines-go/nines/internal/timing"
 )
@@ -31,18 +30,15 @@ func refuseWrites(db *sqlx.DB) {
 
 func lockFails(t *testing.T, db *sqlx.DB, cause string) {
 	t.Helper()
-	m, err := election.NewMutex(db, "m")
-	require.NoError(t, err)
-	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
-	defer cancel()
-	_, err = m.Lock(ctx)
+	m, ctx := steadyMutex(t, db, "m"), timing.Context(t)
+	_, err := m.Lock(ctx)
 	require.NoError(t, ctx.Err(), "Lock waited: %v", err)
 	require.ErrorContains(t, err, cause)
 	require.ErrorContains(t, m.Check(ctx), cause)
 }
 
 func TestLockReturnsPermanentErrors(t *testing.T) {
-	databases(t, func(t *testing.T, open func() *sqlx.DB) {
+	simulatedOnEach(t, func(t *testing.T, open func() *sqlx.DB) {
 		db := open()
 		require.NoError(t, tryLock(t, db, "other").Unlock(timing.Context(t)))
 		refuseWrites(db)
@@ -85,74 +81,76 @@ func (m *matches) Write(record []byte) (int, error) {
 	return len(record), nil
 }
 
-func TestLockReportsAnOutage(t *testing.T) { // not parallel: it replaces the default logger
-	logged := &matches{text: "no route to the database"}
-	defer slog.SetDefault(slog.Default())
-	slog.SetDefault(slog.New(slog.NewTextHandler(logged, nil)))
-	db := &away{swapDB: &swapDB{driver: "sqlite"}}
-	m, err := election.NewMutex(db, "m")
-	require.NoError(t, err)
-	done := make(chan error, 1)
-	go func() {
-		l, err := m.Lock(timing.Context(t))
-		if err == nil {
-			err = l.Unlock(t.Context())
-		}
-		done <- err
-	}()
-	timing.Eventually(t, func() bool { return db.asked.Load() > 4 }, "it keeps trying")
-	require.EqualValues(t, 1, logged.n.Load())
-	require.ErrorContains(t, m.Check(t.Context()), logged.text)
-	_, dsn := sqliteOf(t)
-	db.point(openSQLite(t, dsn))
-	require.NoError(t, <-done)
-	require.NoError(t, m.Check(t.Context()))
+// This test must not be parallel, because it replaces the default logger.
+func TestLockReportsAnOutage(t *testing.T) {
+	simulated(t, func(t *testing.T, open func() *sqlx.DB) {
+		logged := &matches{text: "no route to the database"}
+		defer slog.SetDefault(slog.Default())
+		slog.SetDefault(slog.New(slog.NewTextHandler(logged, nil)))
+		db := &away{swapDB: &swapDB{driver: "sqlite"}}
+		m, err := election.NewMutex(db, "m")
+		require.NoError(t, err)
+		done := make(chan error, 1)
+		go func() {
+			l, err := m.Lock(timing.Context(t))
+			if err == nil {
+				err = l.Unlock(t.Context())
+			}
+			done <- err
+		}()
+		timing.Eventually(t, func() bool { return db.asked.Load() > 4 }, "it keeps trying")
+		require.EqualValues(t, 1, logged.n.Load())
+		require.ErrorContains(t, m.Check(t.Context()), logged.text)
+		db.point(open())
+		require.NoError(t, <-done)
+		require.NoError(t, m.Check(t.Context()))
+	})
 }
 
 func TestElectorKeepsReportingARefusedWrite(t *testing.T) {
-	t.Parallel()
-	_, dsn := sqliteOf(t)
-	db := openSQLite(t, dsn)
-	require.NoError(t, tryLock(t, db, "other").Unlock(timing.Context(t)))
-	refuseWrites(db)
-	recovered := &matches{text: "recovered"}
-	a := start(t, electiontest.New(), "a", openSQLite(t, dsn), func(cfg *election.Config) {
-		fast(cfg)
-		cfg.Logger = slog.New(slog.NewTextHandler(recovered, nil))
-	})
-	timing.Eventually(t, func() bool { return a.Stats().Fault != "" }, "the fault shows")
-	end := a.Stats().Looks + 4
-	timing.Eventually(t, func() bool {
-		require.ErrorContains(t, a.Check(t.Context()), "refused")
-		return a.Stats().Looks >= end
-	}, "it reads again")
+	simulated(t, func(t *testing.T, open func() *sqlx.DB) {
+		db := open()
+		require.NoError(t, tryLock(t, db, "other").Unlock(timing.Context(t)))
+		refuseWrites(db)
+		recovered := &matches{text: "recovered"}
+		a := start(t, electiontest.New(), "a", open(), func(cfg *election.Config) {
+			fast(cfg)
+			cfg.Logger = slog.New(slog.NewTextHandler(recovered, nil))
+		})
+		timing.Eventually(t, func() bool { return a.Stats().Fault != "" }, "the fault shows")
+		end := a.Stats().Looks + 4
+		timing.Eventually(t, func() bool {
+			require.ErrorContains(t, a.Check(t.Context()), "refused")
+			return a.Stats().Looks >= end
+		}, "it reads again")
 
-	require.Zero(t, recovered.n.Load())
-	db.MustExec(`DROP TRIGGER refused`)
-	timing.Eventually(t, func() bool { return a.IsLeader() && a.Check(t.Context()) == nil }, "it leads")
+		require.Zero(t, recovered.n.Load())
+		db.MustExec(`DROP TRIGGER refused`)
+		timing.Eventually(t, func() bool { return a.IsLeader() && a.Check(t.Context()) == nil }, "it leads")
+	})
 }
 
 func TestLockWaitsOutARotationOfCredentials(t *testing.T) {
-	t.Parallel()
 	driver, dsn := lab.Database(t)
-	good := openPostgres(t, driver, dsn)
-	held := tryLock(t, good, "m")
-	db := &away{swapDB: &swapDB{driver: driver, db: good}}
-	m, err := election.NewMutex(db, "m")
-	require.NoError(t, err)
-	done := make(chan error, 1)
-	go func() {
-		l, err := m.Lock(timing.Context(t))
-		if err == nil {
-			err = l.Unlock(t.Context())
-		}
-		done <- err
-	}()
-	timing.Eventually(t, func() bool { return db.asked.Load() > 1 }, "it waits")
-	db.point(openPostgres(t, driver, dsn+" user=absent"))
-	end := db.asked.Load() + 5
-	timing.Eventually(t, func() bool { return db.asked.Load() > end || len(done) > 0 }, "it is refused")
-	db.point(good)
-	require.NoError(t, held.Unlock(timing.Context(t)))
-	require.NoError(t, <-done)
+	bubble.Test(t, func(t *testing.T) {
+		good := openPostgres(t, driver, dsn)
+		held := tryLock(t, good, "m")
+		db := &away{swapDB: &swapDB{driver: driver, db: good}}
+		m := steadyMutex(t, db, "m")
+		done := make(chan error, 1)
+		go func() {
+			l, err := m.Lock(timing.Context(t))
+			if err == nil {
+				err = l.Unlock(t.Context())
+			}
+			done <- err
+		}()
+		timing.Eventually(t, func() bool { return db.asked.Load() > 1 }, "it waits")
+		db.point(openPostgres(t, driver, dsn+" user=absent"))
+		end := db.asked.Load() + 5
+		timing.Eventually(t, func() bool { return db.asked.Load() > end || len(done) > 0 }, "it is refused")
+		db.point(good)
+		require.NoError(t, held.Unlock(timing.Context(t)))
+		require.NoError(t, <-done)
+	})
 }

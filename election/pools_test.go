@@ -22,30 +22,20 @@ func TestAllConnectionsAreReplaced(t *testing.T) {
 		for _, how := range []string{"recycled", "reset"} {
 			t.Run(how, func(t *testing.T) {
 				t.Parallel()
-				dsn := e.database(t)
-				// A busy machine can also cost the lease, but not every time.
-				for try := 0; !connectionsAreReplaced(t, e, dsn, fmt.Sprint("try", try), how == "reset"); try++ {
-					require.Less(t, try, 10, "the leadership moves each time")
-				}
+				connectionsAreReplaced(t, e, e.database(t), how == "reset")
 			})
 		}
 	})
 }
 
-func connectionsAreReplaced(t *testing.T, e engine, dsn, name string, reset bool) (stays bool) {
+func connectionsAreReplaced(t *testing.T, e engine, dsn string, reset bool) {
 	c := electiontest.New()
 	var dbs []*swapDB
 	var nodes []*node
-	defer func() {
-		for _, n := range nodes {
-			n.stop()
-			<-n.done
-		}
-	}()
 	for _, id := range []string{"a", "b", "c"} {
 		db := &swapDB{driver: e.driver, db: openPostgres(t, e.driver, dsn)}
 		dbs = append(dbs, db)
-		nodes = append(nodes, start(t, c, id, nil, func(cfg *election.Config) { cfg.DB, cfg.Name, cfg.TTL = db, name, steady }))
+		nodes = append(nodes, start(t, c, id, nil, func(cfg *election.Config) { cfg.DB = db }))
 		timing.Eventually(t, nodes[0].IsLeader, "a leads")
 	}
 	a := nodes[0]
@@ -53,7 +43,7 @@ func connectionsAreReplaced(t *testing.T, e engine, dsn, name string, reset bool
 	read := openPostgres(t, e.driver, dsn)
 	read.SetMaxOpenConns(1)
 	session := func() (s string) {
-		require.NoError(t, read.Get(&s, `SELECT lock_session FROM nines_lease_beats WHERE name='`+name+`'`))
+		require.NoError(t, read.Get(&s, `SELECT lock_session FROM nines_lease_beats`))
 		return s
 	}
 	moved := func() bool { return a.Stats().TermsLost > 0 }
@@ -65,6 +55,7 @@ func connectionsAreReplaced(t *testing.T, e engine, dsn, name string, reset bool
 		_ = a.Lead(ctx, func(ctx context.Context, _ uint64) error { <-ctx.Done(); ended.Add(1); return nil })
 	}()
 	defer func() { cancel(); <-done }()
+	timing.Eventually(t, func() bool { return a.Stats().Running == 1 }, "Lead runs")
 	before := ""
 	for range rounds(2, 50) {
 		timing.Eventually(t, func() bool {
@@ -82,9 +73,10 @@ func connectionsAreReplaced(t *testing.T, e engine, dsn, name string, reset bool
 		}
 	}
 	timing.Eventually(t, func() bool { s := session(); return s != before && s != "" || moved() }, "it has a new session")
-	// true after a reset, or if a check of the session was late
-	lost := a.Stats().LockLosses > 0 || ended.Load() > 0
-	return !moved() && a.State().Term == term && lost == reset && nodes[1].Stats().Revokes+nodes[2].Stats().Revokes == 0
+	require.False(t, moved())
+	require.Equal(t, term, a.State().Term)
+	require.Equal(t, reset, a.Stats().LockLosses > 0 || ended.Load() > 0, "whether the session was lost")
+	require.Zero(t, nodes[1].Stats().Revokes+nodes[2].Stats().Revokes)
 }
 
 // reset ends all other sessions of a database, starting with those that wait for a lock.
@@ -97,7 +89,10 @@ func (e engine) reset(t *testing.T, db *sqlx.DB) {
 	}
 	var ids []int64
 	require.NoError(t, db.Select(&ids, `SELECT id FROM information_schema.processlist WHERE db=DATABASE() AND id<>CONNECTION_ID() ORDER BY info LIKE 'SELECT GET_LOCK%' DESC, id`))
+	// One statement ends them all, so that no follower reconnects in between. Some end by themselves.
+	kill := `BEGIN NOT ATOMIC DECLARE CONTINUE HANDLER FOR SQLEXCEPTION BEGIN END;`
 	for _, id := range ids {
-		_, _ = db.Exec(fmt.Sprintf(`KILL %d`, id)) // some have ended by then
+		kill += fmt.Sprintf(` KILL %d;`, id)
 	}
+	db.MustExec(kill + ` END`)
 }

@@ -2,7 +2,6 @@ package election_test
 
 import (
 	"testing"
-	"time"
 
 	_ "github.com/jackc/pgx/v5/stdlib" // the driver "pgx"
 	"github.com/jmoiron/sqlx"
@@ -10,6 +9,7 @@ import (
 
 	"github.com/nines-go/nines/election/electiontest"
 	"github.com/nines-go/nines/internal/lab"
+	"github.com/nines-go/nines/internal/stretch"
 	"github.com/nines-go/nines/internal/timing"
 )
 
@@ -31,7 +31,7 @@ func TestPostgresFailover(t *testing.T) {
 			c := electiontest.New()
 			var nodes []*node
 			for _, id := range []string{"a", "b", "c"} {
-				nodes = append(nodes, start(t, c, id, openPostgres(t, driver, dsn), brief))
+				nodes = append(nodes, start(t, c, id, openPostgres(t, driver, dsn), nil))
 			}
 			timing.Eventually(t, func() bool {
 				return nodes[0].IsLeader() && nodes[1].State().LeaderID == "a" && nodes[2].State().LeaderID == "a"
@@ -39,22 +39,13 @@ func TestPostgresFailover(t *testing.T) {
 
 			timing.Eventually(t, func() bool { return waiters(t, nodes[0].db) == 2 }, "both wait for its lock")
 			first := nodes[0].State().Term
-			before := renewed(t, nodes[1].db, "default")
-			calm := nodes[0].Stats().LockLosses+nodes[0].Stats().TermsLost == 0 && waiters(t, nodes[1].db) == 2
-			began := time.Now()
 			nodes[0].stop()
 			<-nodes[0].done
 			nodes[0].db.Close()
 			next, term := firstFenced(t, nodes[1:]...)
-			fenced := time.Since(began)
 			require.Greater(t, term, first)
-			timing.Eventually(t, next.IsLeader, "it leads unfenced")
-			t.Logf("fenced work after %v, unfenced after %v", fenced, time.Since(began))
-			// On a busy machine the leader may have retaken its lock, with no follower waiting yet.
-			if calm {
-				require.Positive(t, nodes[1].Stats().Revokes+nodes[2].Stats().Revokes, "it waited for the lease")
-			}
-			require.Greater(t, time.Since(before), validity(3*time.Second), "it did not wait for the old lease")
+			require.Positive(t, nodes[1].Stats().Revokes+nodes[2].Stats().Revokes)
+			require.Greater(t, skipUntil(t, next.IsLeader, nodes[1:]...), validity(stretch.Timeout), "it did not wait for the old lease")
 		})
 	}
 }

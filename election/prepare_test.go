@@ -18,6 +18,7 @@ import (
 
 	"github.com/nines-go/nines/election"
 	"github.com/nines-go/nines/election/electiontest"
+	"github.com/nines-go/nines/internal/bubble"
 )
 
 // runPair runs the electors a and b without a database, after setup has been called for each.
@@ -44,7 +45,7 @@ func runPair(t *testing.T, setup func(id string, e *election.Elector)) (a, b *el
 
 // Each node hands out numbers from a counter in memory, and writes it through to a shared store.
 func TestNothingRunsBeforeTheReload(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		var stored atomic.Int64
 		var seen sync.Map
 		proxies := map[string]http.Handler{}
@@ -90,7 +91,7 @@ func TestNothingRunsBeforeTheReload(t *testing.T) {
 }
 
 func TestLeaderThatCannotPrepareResigns(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		var tries atomic.Int32
 		a, _ := runPair(t, func(id string, e *election.Elector) {
 			e.BeforeLead(func(context.Context, uint64) error {
@@ -111,7 +112,7 @@ func TestLeaderThatCannotPrepareResigns(t *testing.T) {
 }
 
 func TestLeaderSaysThatItCannotPrepare(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		var cured atomic.Bool
 		a, _ := runPair(t, func(_ string, e *election.Elector) {
 			e.BeforeLead(func(context.Context, uint64) error {

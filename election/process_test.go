@@ -153,6 +153,16 @@ func (h *processGroup) cut(name string, cut bool) {
 	}
 }
 
+// settled reports whether each stretched process has seen all members.
+func (h *processGroup) settled() bool {
+	for _, p := range h.procs {
+		if len(p.Lines()) == 0 {
+			return false
+		}
+	}
+	return true
+}
+
 // revive restarts the processes that have exited on their own.
 func (h *processGroup) revive() {
 	for name, p := range h.procs {
@@ -276,11 +286,13 @@ func (h *processGroup) overlap() (moments, bad int) {
 	return len(all), bad
 }
 
-// onProcessGroups runs fn with a processGroup on each kind of database.
-func onProcessGroups(t *testing.T, edit func(s *childSpec), fn func(t *testing.T, h *processGroup)) {
-	for name, open := range map[string]func(testing.TB) (driver, dsn string){
-		"sqlite": lab.SQLite, "postgres": lab.Database, "mariadb": mariadbOf,
-	} {
+// onProcessGroups runs fn with a processGroup on each kind of database. Unless the run is thorough,
+// it uses only the named one.
+func onProcessGroups(t *testing.T, usual string, edit func(s *childSpec), fn func(t *testing.T, h *processGroup)) {
+	for name, open := range dialects {
+		if name != usual && !thorough() {
+			continue
+		}
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			driver, dsn := open(t)
@@ -297,7 +309,7 @@ func onProcessGroups(t *testing.T, edit func(s *childSpec), fn func(t *testing.T
 
 // rounds returns the number of rounds of faults: all with NINES_CHAOS, and otherwise few.
 func rounds(few, all int) int {
-	if os.Getenv("NINES_CHAOS") != "" {
+	if timing.Long() {
 		return all
 	}
 	return few
@@ -320,8 +332,8 @@ func TestResumedProcessFindsItsContextEnded(t *testing.T) {
 		time.Sleep(50 * time.Millisecond)
 		h.signal("a", syscall.SIGSTOP)
 		time.Sleep(1200 * time.Millisecond)
-		h.signal("a", syscall.SIGCONT)
 		leads := said("leads")
+		h.signal("a", syscall.SIGCONT)
 		h.eventually("it leads again", func() bool { return said("leads") > leads })
 	}
 	t.Logf("%d times the context had ended, %d times not", said("seen"), said("late"))
@@ -332,12 +344,7 @@ func TestResumedProcessFindsItsContextEnded(t *testing.T) {
 // of an earlier term commits after one of a later term, and unfenced work never overlaps.
 func TestProcesses(t *testing.T) {
 	t.Parallel()
-	longerTTL := func(s *childSpec) {
-		if os.Getenv("NINES_CHAOS") == "" {
-			s.TTL = 3 * time.Second // other tests share the processors
-		}
-	}
-	onProcessGroups(t, longerTTL, func(t *testing.T, h *processGroup) {
+	onProcessGroups(t, "postgres", nil, func(t *testing.T, h *processGroup) {
 		seed := uint64(time.Now().UnixNano())
 		rng := rand.New(rand.NewPCG(seed, 1))
 		t.Logf("seed %d", seed)

@@ -9,7 +9,6 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	"github.com/jmoiron/sqlx"
 	"github.com/stretchr/testify/require"
@@ -17,6 +16,7 @@ import (
 	"github.com/nines-go/nines/election"
 	"github.com/nines-go/nines/election/electiontest"
 	"github.com/nines-go/nines/internal/lab"
+	"github.com/nines-go/nines/internal/stretch"
 	"github.com/nines-go/nines/internal/timing"
 )
 
@@ -73,10 +73,7 @@ func TestImitatedAuroraPostgres(t *testing.T) {
 			db.MustExec(setup)
 			require.NoError(t, tryLock(t, db, "m").Unlock(timing.Context(t)))
 			a, b := leaderAndFollower(t, driver, dsn)
-			timing.Eventually(t, func() bool {
-				return db.Get(new(int), `SELECT 1 FROM nines_lease_beats WHERE lock_session<>''`) == nil
-			}, "the leader has its session lock")
-
+			timing.Eventually(t, func() bool { return waiters(t, db) == 1 }, "the follower waits for the session lock")
 			a.stop()
 			firstFenced(t, b)
 			require.NotZero(t, b.Stats().Evidences)
@@ -114,9 +111,7 @@ func TestImitatedAuroraMySQLReader(t *testing.T) {
 
 func tryLock(t *testing.T, db election.DB, name string) *election.Lock {
 	t.Helper()
-	m, err := election.NewMutex(db, name)
-	require.NoError(t, err)
-	l, err := m.TryLock(timing.Context(t))
+	l, err := steadyMutex(t, db, name).TryLock(timing.Context(t))
 	require.NoError(t, err)
 	t.Cleanup(func() { _ = l.Unlock(context.Background()) })
 	return l
@@ -147,7 +142,7 @@ func TestCheckReportsFailingSessionLocks(t *testing.T) {
 	driver, dsn := lab.Database(t)
 	db := openPostgres(t, driver, dsn)
 	db.MustExec(`ALTER FUNCTION pg_try_advisory_lock(int, int) RENAME TO hidden`)
-	a := start(t, electiontest.New(), "a", db, brief)
+	a := start(t, electiontest.New(), "a", db, nil)
 	timing.Eventually(t, func() bool {
 		return a.IsLeader() && strings.Contains(fmt.Sprint(a.Check(t.Context())), "pg_try_advisory_lock")
 	}, "Check names the function")
@@ -221,18 +216,19 @@ func (m *accuser) Alive() []string {
 func TestLiveLeaderReportedDeadNeverOverlaps(t *testing.T) {
 	databases(t, func(t *testing.T, open func() *sqlx.DB) {
 		c, view := electiontest.New(), &accuser{}
-		a := start(t, c, "a", open(), brief)
+		a := start(t, c, "a", open(), nil)
 		_, first := firstFenced(t, a)
 		b := start(t, c, "b", open(), func(cfg *election.Config) {
 			view.Membership = cfg.Members
-			cfg.Members, cfg.TTL, cfg.EarlyLead, cfg.StableFor = view, 3*time.Second, election.Proven, time.Hour
+			cfg.Members, cfg.EarlyLead, cfg.StableFor = view, election.Proven, 100*stretch.Timeout
 		})
 		view.accusing.Store(true)
+		skipUntil(t, func() bool { return b.Stats().Fenced }, b)
 		_, second := firstFenced(t, b)
 		view.accusing.Store(false)
 		require.Greater(t, second, first)
 		require.ErrorIs(t, a.Commit(timing.Context(t), a.db.MustBegin(), first), election.ErrDeposed)
-		timing.Eventually(t, b.IsLeader, "b leads")
+		skipUntil(t, b.IsLeader, a, b)
 		require.False(t, a.IsLeader())
 
 		require.NoError(t, b.Shutdown(timing.Context(t)))

@@ -14,12 +14,13 @@ import (
 
 	"github.com/nines-go/nines/election"
 	"github.com/nines-go/nines/election/electiontest"
+	"github.com/nines-go/nines/internal/bubble"
 	"github.com/nines-go/nines/internal/timing"
 )
 
 // inBubble runs fn in simulated time with a leader on SQLite, right after its acquire.
 func inBubble(t *testing.T, fn func(t *testing.T, c *electiontest.Cluster, a *node, db *lateDB)) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		c, db := electiontest.New(), &lateDB{DB: openSQLite(t, sqliteDSN(t))}
 		a := start(t, c, "a", nil, func(cfg *election.Config) { brief(cfg); cfg.DB = db })
 		require.NoError(t, a.Lead(timing.Context(t), func(context.Context, uint64) error { return nil }))

@@ -18,12 +18,14 @@ import (
 	"github.com/nines-go/nines/election/electionprom"
 	"github.com/nines-go/nines/election/electiontest"
 	"github.com/nines-go/nines/internal/promtest"
+	"github.com/nines-go/nines/internal/stretch"
 	"github.com/nines-go/nines/internal/timing"
 )
 
 func newElector(t testing.TB, c *electiontest.Cluster, id string) *election.Elector {
 	e, err := election.New(election.Config{Members: c.Join(id), Logger: slog.New(slog.DiscardHandler)})
 	require.NoError(t, err)
+	stretch.Timeouts(e)
 	return e
 }
 

@@ -2,6 +2,7 @@ package electiontest
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -12,6 +13,7 @@ import (
 	"time"
 
 	"github.com/nines-go/nines/election"
+	"github.com/nines-go/nines/internal/stretch"
 	"github.com/nines-go/nines/internal/timing"
 )
 
@@ -145,16 +147,24 @@ func TestDB(t *testing.T, open func(t *testing.T) election.DB) {
 }
 
 // startPair starts two electors, and returns once a leads and b has seen that. kill stops a as a
-// crash would.
+// crash would. With a ttl of 0, no timeout fires. Otherwise b is draining until the kill, so that a
+// stall does not make it lead.
 func startPair(t *testing.T, open func(t *testing.T) election.DB, name string, ttl time.Duration) (a, b *election.Elector, kill func()) {
 	t.Helper()
 	c := New()
 	var wg sync.WaitGroup
 	t.Cleanup(wg.Wait)
 	start := func(id string) (*election.Elector, context.CancelFunc) {
-		e, err := election.New(election.Config{Members: c.Join(id), DB: open(t), Name: name, TTL: ttl, StableFor: time.Hour, Logger: slog.New(slog.DiscardHandler)})
+		m := c.Join(id)
+		if id == "b" && ttl != 0 {
+			c.SetFate(id, "draining")
+		}
+		e, err := election.New(election.Config{Members: m, DB: open(t), Name: name, TTL: cmp.Or(ttl, time.Second), StableFor: time.Hour, Logger: slog.New(slog.DiscardHandler)})
 		if err != nil {
 			t.Fatal(err)
+		}
+		if ttl == 0 {
+			stretch.Timeouts(e)
 		}
 		ctx, stop := context.WithCancel(context.Background())
 		t.Cleanup(stop)
@@ -165,7 +175,7 @@ func startPair(t *testing.T, open func(t *testing.T) election.DB, name string, t
 	timing.Eventually(t, a.IsLeader, "the first leads")
 	b, _ = start("b")
 	timing.Eventually(t, func() bool { return b.State().LeaderID == "a" }, "the second knows")
-	return a, b, func() { stop(); c.Remove("a", "failed") }
+	return a, b, func() { stop(); c.Remove("a", "failed"); c.SetFate("b", "alive") }
 }
 
 // testTakeover checks that a leader that stops renewing is replaced.
@@ -182,7 +192,7 @@ func testTakeover(t *testing.T, open func(t *testing.T) election.DB) {
 
 func testHandover(t *testing.T, open func(t *testing.T) election.DB) {
 	t.Helper()
-	a, b, _ := startPair(t, open, "handover", 9*time.Second)
+	a, b, _ := startPair(t, open, "handover", 0)
 	db := open(t)
 	first := a.State().Term
 	exec(t, db, `CREATE TABLE nines_conformance (id varchar(32) PRIMARY KEY)`)

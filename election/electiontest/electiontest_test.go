@@ -13,12 +13,14 @@ import (
 	_ "github.com/jackc/pgx/v5/stdlib" // the driver "pgx"
 	"github.com/jmoiron/sqlx"
 	_ "github.com/lib/pq"
+	"github.com/stretchr/testify/require"
+	_ "modernc.org/sqlite"
+
 	"github.com/nines-go/nines/cluster"
 	"github.com/nines-go/nines/election"
 	"github.com/nines-go/nines/election/electiontest"
 	"github.com/nines-go/nines/internal/lab"
-	"github.com/stretchr/testify/require"
-	_ "modernc.org/sqlite"
+	"github.com/nines-go/nines/internal/stretch"
 )
 
 // elector is the set of methods that Elector and Leader share.
@@ -56,6 +58,7 @@ func TestRealCluster(t *testing.T) {
 			ClusterName: "t", Discovery: cluster.StaticDiscovery(seeds...), InsecureNoKeys: true, BindAddr: "127.0.0.1:0", Logger: slog.New(slog.DiscardHandler),
 		})
 		require.NoError(t, err)
+		stretch.Timeouts(node)
 		var wg sync.WaitGroup
 		wg.Go(func() { _ = node.Run(context.Background()) })
 		ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
@@ -74,6 +77,9 @@ func TestDatabases(t *testing.T) {
 	databases["pgx"] = func(t testing.TB) (string, string) {
 		_, dsn := lab.Database(t)
 		return "pgx", dsn
+	}
+	if !lab.AllEngines() { // the tests of package election cover lib/pq
+		delete(databases, "postgres")
 	}
 	settings := map[string]string{
 		"pgx":     " default_transaction_isolation=serializable",

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/nines-go/nines/election"
+	"github.com/nines-go/nines/internal/stretch"
 	"github.com/nines-go/nines/internal/timing"
 )
 
@@ -21,6 +22,7 @@ func newMutex(t *testing.T, db election.DB, name string, opts *election.MutexOpt
 	if err != nil {
 		t.Fatal(err)
 	}
+	stretch.Timeouts(m)
 	return m
 }
 

@@ -17,38 +17,41 @@ import (
 func TestMySQLEngines(t *testing.T) {
 	t.Parallel()
 	for name, start := range lab.MySQLClusters() {
-		t.Run(name, func(t *testing.T) {
-			server := start(t, 0)
-			p := agedMySQL(t, server.DSN(0), "")
-			t.Run("lock name", func(t *testing.T) { lockName(t, p) })
-			t.Run("stopped leader", func(t *testing.T) {
-				grants := []string{
-					"SELECT ON performance_schema.data_lock_waits", "SELECT ON performance_schema.threads",
-				}
-				if name == "mariadb" {
-					grants = []string{"PROCESS ON *.*"}
-				}
-				s := p.store(time.Second)
-				defer s.Close()
-				require.NotEmpty(t, s.Advice(t.Context()))
-				stoppedLeader(t, p, func() {
-					for _, grant := range grants {
-						server.Exec(0, "GRANT "+grant+" TO app@'127.0.0.1'")
-					}
-				})
-				if name != "mariadb" { // where a setting does the same without a privilege
-					require.Empty(t, s.Advice(t.Context()))
-				}
-			})
-		})
+		if name != "mariadb" && lab.AllEngines() { // TestMariaDBServer covers MariaDB
+			t.Run(name, func(t *testing.T) { mysqlEngine(t, name, start(t, 0)) })
+		}
 	}
+}
+
+func mysqlEngine(t *testing.T, name string, server *lab.MySQLCluster) {
+	p := agedMySQL(t, server.DSN(0), "")
+	t.Run("lock name", func(t *testing.T) { lockName(t, p) })
+	t.Run("stopped leader", func(t *testing.T) {
+		grants := []string{
+			"SELECT ON performance_schema.data_lock_waits", "SELECT ON performance_schema.threads",
+		}
+		if name == "mariadb" {
+			grants = []string{"PROCESS ON *.*"}
+		}
+		s := p.store(time.Second)
+		defer s.Close()
+		require.NotEmpty(t, s.Advice(t.Context()))
+		stoppedLeader(t, p, func() {
+			for _, grant := range grants {
+				server.Exec(0, "GRANT "+grant+" TO app@'127.0.0.1'")
+			}
+		})
+		if name != "mariadb" { // where a setting does the same without a privilege
+			require.Empty(t, s.Advice(t.Context()))
+		}
+	})
 }
 
 // Nodes of all releases must give a lock the same name, or they take each other's lock for free.
 func lockName(t *testing.T, p testDB) {
 	const name = "nines.d038be8083483a1645e032a8feb5f636.7" // the MD5 sum of "app/größe", and the term
 	db := p.open()
-	s := lease.New(db, p.d, "größe", time.Second)
+	s := newStore(db, p.d, "größe", time.Second)
 	defer s.Close()
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
@@ -73,7 +76,7 @@ func stoppedLeader(t *testing.T, p testDB, grant func()) {
 	require.NoError(t, err)
 	require.True(t, ok)
 
-	takeOver := func() core.AcquireResult {
+	attempt := func() core.AcquireResult {
 		s := p.store(time.Second)
 		defer s.Close()
 		row, err := s.Poll(t.Context())
@@ -83,7 +86,7 @@ func stoppedLeader(t *testing.T, p testDB, grant func()) {
 	// On a busy machine an attempt can time out before the candidate has looked for the blocker.
 	until := func(done func(core.AcquireResult) bool) {
 		t.Helper()
-		for got, attempts := takeOver(), 1; !done(got); got, attempts = takeOver(), attempts+1 {
+		for got, attempts := attempt(), 1; !done(got); got, attempts = attempt(), attempts+1 {
 			require.Equal(t, core.Blocked, got.Outcome)
 			require.Less(t, attempts, 10, got.Err)
 		}

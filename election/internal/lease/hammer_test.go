@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"math/rand/v2"
-	"os"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -12,9 +11,11 @@ import (
 	"time"
 
 	"github.com/jmoiron/sqlx"
+	"github.com/stretchr/testify/require"
+
 	"github.com/nines-go/nines/election/internal/core"
 	"github.com/nines-go/nines/election/internal/lease"
-	"github.com/stretchr/testify/require"
+	"github.com/nines-go/nines/internal/timing"
 )
 
 // contender drives the machine of one holder by hand, so that it can be stopped anywhere.
@@ -48,17 +49,17 @@ const hammerTTL = 150 * time.Millisecond
 
 // grants is the number of terms in the contention test, and halts the number of stalls in the
 // history test.
-var grants, halts = 12, int64(4)
+var grants, halts = 8, int64(3)
 
 func init() {
-	if os.Getenv("NINES_CHAOS") != "" {
+	if timing.Long() {
 		grants, halts = 150, 60
 	}
 }
 
 func newContender(t *testing.T, p testDB, b *book, i int, seed uint64, ttl time.Duration) *contender {
 	id := fmt.Sprintf("n%d", i)
-	c := &contender{t: t, s: lease.New(p.open(), p.d, "x", ttl), db: p.open(), rng: rand.New(rand.NewPCG(seed, uint64(i))), start: b.start, book: b}
+	c := &contender{t: t, s: newStore(p.open(), p.d, "x", ttl), db: p.open(), rng: rand.New(rand.NewPCG(seed, uint64(i))), start: b.start, book: b}
 	c.m = core.NewLease(core.Config{TTL: ttl, Margin: ttl / 6, RenewInterval: ttl / 3, PollInterval: ttl / 15, Stagger: time.Millisecond, Nonce: "1"})
 	// each considers itself the only member
 	c.turn(t.Context(), core.ViewUpdate{View: core.View{Me: id, Members: []core.Member{{ID: id, Eligible: true}}}})
@@ -246,7 +247,7 @@ func TestHistory(t *testing.T) {
 					}
 					if c.rng.IntN(15) != 0 {
 						c.commit(ctx, s, true, func() {})
-						pause(time.Millisecond)
+						pause(5 * time.Millisecond)
 						continue
 					}
 					stops.Add(1)

@@ -20,6 +20,7 @@ import (
 	"github.com/nines-go/nines/internal/dialect"
 	"github.com/nines-go/nines/internal/lab"
 	"github.com/nines-go/nines/internal/migrate"
+	"github.com/nines-go/nines/internal/stretch"
 	"github.com/nines-go/nines/internal/timing"
 )
 
@@ -81,7 +82,30 @@ func prepare(t *testing.T, p testDB) testDB {
 	return p
 }
 
-func (p testDB) store(ttl time.Duration) *lease.Store { return lease.New(p.open(), p.d, "x", ttl) }
+func (p testDB) store(ttl time.Duration) *lease.Store { return newStore(p.open(), p.d, "x", ttl) }
+
+// newStore returns a Store on which no stall causes a timeout.
+func newStore(db lease.DB, d dialect.Dialect, name string, ttl time.Duration) *lease.Store {
+	s := lease.New(db, d, name, ttl)
+	s.MinTimeout = stretch.Timeout
+	return s
+}
+
+// takeOver tries to acquire the lease for as long as another transaction blocks that.
+func takeOver(t *testing.T, s *lease.Store, row core.Row) {
+	t.Helper()
+	timing.Eventually(t, func() bool {
+		got, err := s.Acquire(t.Context(), row, "b/1", still)
+		require.Contains(t, []core.Outcome{core.Granted, core.Blocked}, got.Outcome, "%v", err)
+		return got.Outcome == core.Granted
+	}, "the takeover succeeds")
+}
+
+func requireBlocked(t *testing.T, s *lease.Store, row core.Row) {
+	t.Helper()
+	got, err := s.Acquire(t.Context(), row, "b/1", still)
+	require.Equal(t, core.Blocked, got.Outcome, "%v", err)
+}
 
 func still() core.Now { return core.Now{} }
 
@@ -193,7 +217,7 @@ func TestFenceIgnoresOldSnapshots(t *testing.T) {
 	}
 	for _, level := range levels {
 		t.Run(level.String(), func(t *testing.T) {
-			s, db := lease.New(p.open(), p.d, level.String()[:4], time.Second), p.open()
+			s, db := newStore(p.open(), p.d, level.String()[:4], time.Second), p.open()
 			defer s.Close()
 			old := take(t, s, "a/1")
 			begin := func() *sql.Tx {
@@ -240,7 +264,7 @@ func TestFenceIgnoresOldSnapshots(t *testing.T) {
 // oldSnapshot checks one isolation level. On MariaDB a locking read sees the latest row whatever
 // the snapshot is, so a new leader's fence succeeds at all levels.
 func oldSnapshot(t *testing.T, p testDB, level sql.IsolationLevel) {
-	s, db := lease.New(p.open(), p.d, level.String()[:4], time.Second), p.open()
+	s, db := newStore(p.open(), p.d, level.String()[:4], time.Second), p.open()
 	defer s.Close()
 	old := take(t, s, "a/1")
 	begin := func() *sql.Tx {
@@ -277,7 +301,7 @@ func TestStoppedBetweenFenceAndCommit(t *testing.T) {
 	})
 	t.Run("mariadb", func(t *testing.T) {
 		t.Parallel()
-		stoppedInTheFence(t, mariadbAt(t, "&idle_transaction_timeout=3"), `INSERT INTO effects VALUES (?)`)
+		stoppedInTheFence(t, mariadbAt(t, ""), `INSERT INTO effects VALUES (?)`)
 	})
 }
 
@@ -295,21 +319,17 @@ func stoppedInTheFence(t *testing.T, p testDB, insert string) {
 	ok, err := s.Fence(t.Context(), tx, term, "a/1")
 	require.NoError(t, err)
 	require.True(t, ok)
-	began := time.Now()
 	row, err := s.Poll(t.Context())
 	require.NoError(t, err)
-	tries := 0
-	for {
-		got, err := s.Acquire(t.Context(), row, "b/1", still)
-		if got.Outcome == core.Granted {
-			break
-		}
-		require.Equal(t, core.Blocked, got.Outcome, "%v", err)
-		tries++
-		require.Less(t, tries, 100)
+	requireBlocked(t, s, row)
+	// The idle timeout begins only now. On PostgreSQL a fence sets it, and on MariaDB the application.
+	if p.d == dialect.Postgres {
+		_, err = lease.New(db, p.d, "x", time.Second).Fence(t.Context(), tx, term, "a/1")
+	} else {
+		_, err = tx.Exec(`SET idle_transaction_timeout=1`)
 	}
-	t.Logf("taken over after %v, %d tries were blocked", time.Since(began), tries)
-	require.Positive(t, tries, "the fence did not hold the takeover off")
+	require.NoError(t, err)
+	takeOver(t, s, row)
 	require.Error(t, tx.Commit(), "a fenced transaction was committed after the takeover")
 	var n int
 	require.NoError(t, db.Get(&n, `SELECT count(*) FROM effects`))
@@ -325,37 +345,40 @@ func TestStoppedInTheMiddleOfAnAcquire(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			p := at(t)
-			stopped, s := p.store(time.Second), p.store(time.Second)
+			s := p.store(time.Second)
 			defer s.Close()
-			row, err := s.Poll(t.Context())
-			require.NoError(t, err)
-			inside, goOn, done := make(chan struct{}), make(chan struct{}), make(chan lease.AcquireResult, 1)
-			go func() {
-				defer stopped.Close()
-				looks := 0
-				got, _ := stopped.Acquire(context.Background(), row, "a/1", func() core.Now {
-					if looks++; looks == 2 { // between its statements
-						close(inside)
-						<-goOn
-					}
-					return core.Now{}
-				})
-				done <- got
-			}()
-			<-inside
-			tries := 0
-			for ; ; tries++ {
-				got, err := s.Acquire(t.Context(), row, "b/1", still)
-				if got.Outcome == core.Granted {
-					break
+			// stall begins an acquisition and stops it between its statements.
+			stall := func(stopped *lease.Store) (row core.Row, resume func() core.Outcome) {
+				row, err := s.Poll(t.Context())
+				require.NoError(t, err)
+				inside, goOn, done := make(chan struct{}), make(chan struct{}), make(chan struct{})
+				var got lease.AcquireResult
+				go func() {
+					defer close(done)
+					defer stopped.Close()
+					looks := 0
+					got, _ = stopped.Acquire(context.Background(), row, "a/1", func() core.Now {
+						if looks++; looks == 2 {
+							close(inside)
+							<-goOn
+						}
+						return core.Now{}
+					})
+				}()
+				select {
+				case <-inside:
+				case <-done: // the machine has stalled it earlier
 				}
-				require.Equal(t, core.Blocked, got.Outcome, "%v", err)
-				require.Less(t, tries, 100)
+				return row, func() core.Outcome { close(goOn); <-done; return got.Outcome }
 			}
-			require.Positive(t, tries, "it held nobody off: nothing is tested")
-			close(goOn)
-			require.NotEqual(t, core.Granted, (<-done).Outcome)
-			row, err = s.Poll(t.Context())
+			row, resume := stall(p.store(time.Second))
+			requireBlocked(t, s, row)
+			require.Equal(t, core.Granted, resume())
+
+			row, resume = stall(lease.New(p.open(), p.d, "x", time.Second)) // with the usual timeouts
+			takeOver(t, s, row)
+			require.NotEqual(t, core.Granted, resume())
+			row, err := s.Poll(t.Context())
 			require.NoError(t, err)
 			require.Equal(t, "b/1", row.Holder)
 		})
@@ -381,12 +404,8 @@ func escalate(t *testing.T, p testDB) {
 	row, err := s.Poll(t.Context())
 	require.NoError(t, err)
 	stop := s.Escalate(t.Context())
-	began := time.Now()
-	got, err := s.Acquire(t.Context(), row, "b/1", still)
+	takeOver(t, s, row)
 	stop()
-	require.NoError(t, err)
-	require.Equal(t, core.Granted, got.Outcome)
-	t.Logf("taken over after %v", time.Since(began))
 	require.Error(t, tx.Commit())
 }
 
@@ -445,13 +464,7 @@ func streams(t *testing.T, p testDB) {
 	revokedAt.Store(&now)
 	row, err = s.Poll(t.Context())
 	require.NoError(t, err)
-	got, err := s.Acquire(t.Context(), row, "b/1", still)
-	// Transactions that a busy machine has stalled can still block it, but no new ones start.
-	for n := 0; got.Outcome == core.Blocked && n < 10; n++ {
-		got, err = s.Acquire(t.Context(), row, "b/1", still)
-	}
-	require.NoError(t, err)
-	require.Equal(t, core.Granted, got.Outcome)
+	takeOver(t, s, row) // transactions that began earlier can still block it, but no new ones start
 	t.Logf("taken over %v after the revoke, %d fences before", time.Since(began), fenced.Load())
 	cancel()
 	wg.Wait()
@@ -484,13 +497,21 @@ func TestCancelledCommitIsUnknown(t *testing.T) {
 	defer reset()
 	_, err = db.Exec(`SELECT pg_reload_conf()`)
 	require.NoError(t, err)
-	require.Eventually(t, func() bool { // a background process has to learn of it too
-		short, done := context.WithTimeout(t.Context(), 200*time.Millisecond)
-		defer done()
-		_, _ = db.ExecContext(short, `CREATE TABLE IF NOT EXISTS probe (n int)`)
-		_, _ = db.ExecContext(short, `INSERT INTO probe VALUES (1)`)
-		return short.Err() != nil
-	}, timing.Timeout, 10*time.Millisecond)
+	timing.Eventually(t, func() (waits bool) { // a background process has to learn of it too
+		ctx, cancel := context.WithCancel(t.Context())
+		var probe sync.WaitGroup
+		probe.Go(func() {
+			defer cancel()
+			_, _ = db.ExecContext(ctx, `CREATE TABLE IF NOT EXISTS probe (n int); INSERT INTO probe VALUES (1)`)
+		})
+		timing.Eventually(t, func() bool {
+			require.NoError(t, db.Get(&waits, `SELECT count(*)>0 FROM pg_stat_activity WHERE wait_event='SyncRep'`))
+			return waits || ctx.Err() != nil
+		})
+		cancel()
+		probe.Wait()
+		return waits
+	}, "commits wait for a standby")
 	ctx, cancel := context.WithTimeout(t.Context(), timing.Timeout)
 	defer cancel()
 	var wg sync.WaitGroup

@@ -2,12 +2,20 @@ package lease_test
 
 import (
 	"context"
+	"net"
+	"regexp"
 	"sync"
 	"testing"
 	"time"
 
-	"github.com/nines-go/nines/election/internal/lease"
+	"github.com/jmoiron/sqlx"
 	"github.com/stretchr/testify/require"
+
+	"github.com/nines-go/nines/election/internal/lease"
+	"github.com/nines-go/nines/internal/dialect"
+	"github.com/nines-go/nines/internal/faultnet"
+	"github.com/nines-go/nines/internal/lab"
+	"github.com/nines-go/nines/internal/timing"
 )
 
 // All sessions that wait for the lock of a term learn at once that the holder's session has ended.
@@ -17,66 +25,70 @@ func TestSessionLock(t *testing.T) {
 	for name, at := range map[string]func(t *testing.T) testDB{"postgres": postgresAt, "mariadb": func(t *testing.T) testDB { return mariadbAt(t, "") }} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			p := at(t)
-			for term := uint64(7); !sessionLock(t, p, term); term++ {
-				require.Less(t, term, uint64(50), "nobody can hold a lock")
-			}
+			sessionLock(t, at(t), 7)
 		})
 	}
 }
 
-// sessionLock returns false if the holder gave up its session because a check was late on a busy
-// machine.
-func sessionLock(t *testing.T, p testDB, term uint64) (calm bool) {
+func sessionLock(t *testing.T, p testDB, term uint64) {
 	holder := lease.NewLock(p.store(time.Second))
-	ctx, end := context.WithCancel(t.Context())
-	taken, over := make(chan string, 1), make(chan struct{})
+	ctx, end := context.WithCancel(timing.Context(t))
+	taken := make(chan string, 1)
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	defer end()
 	wg.Go(func() {
-		defer close(over)
+		defer close(taken)
 		_ = holder.Hold(ctx, term, func(session string) { taken <- session }, func() {})
 	})
-	var session string
-	select {
-	case session = <-taken:
-	case <-over:
-		return false
-	}
+	session := <-taken
+	require.NotEmpty(t, session)
 	again := lease.NewLock(p.store(time.Second))
-	second := again.Hold(ctx, term, func(string) { t.Log("a second one holds it") }, func() {})
-	elsewhere := again.Wait(ctx, term, "elsewhere#1")
-
-	freed := make(chan time.Time, 3)
+	require.Error(t, again.Hold(ctx, term, func(string) { t.Error("two hold one term"); end() }, func() {}))
+	require.ErrorContains(t, again.Wait(ctx, term, "elsewhere#1"), "another server")
+	freed := make(chan error, 3)
 	for range 3 {
-		w := lease.NewLock(p.store(time.Second))
+		w := lease.NewLock(lease.New(p.open(), p.d, "x", time.Second)) // it may begin to wait late
 		wg.Go(func() {
 			defer w.Close()
 			for w.Wait(ctx, term, session) != nil && ctx.Err() == nil {
 				pause(10 * time.Millisecond)
 			}
-			freed <- time.Now()
+			freed <- ctx.Err()
 		})
 	}
 	// one that is cut off while it waits does not keep the others from learning
 	short, cancel := context.WithTimeout(ctx, 300*time.Millisecond)
-	cutOff := again.Wait(short, term, session)
-	cancel()
-	early := len(freed)
-	select {
-	case <-over:
-		return false
-	default:
-	}
-	require.Error(t, second, "two hold one term")
-	require.ErrorContains(t, elsewhere, "another server")
-	require.Error(t, cutOff)
-	require.Zero(t, early)
-	ended := time.Now()
+	defer cancel()
+	require.Error(t, again.Wait(short, term, session))
+	require.Empty(t, freed)
 	holder.Close() // ends the session, as a crash does
 	for range 3 {
-		t.Logf("learned after %v", (<-freed).Sub(ended).Round(time.Millisecond))
+		require.NoError(t, <-freed)
 	}
-	return true
+}
+
+// The holder gives its lock up if a check of its session gets no response.
+func TestHolderNoticesASilentSession(t *testing.T) {
+	t.Parallel()
+	driver, dsn := lab.Database(t)
+	port := regexp.MustCompile(`port=(\d+)`)
+	proxy, err := faultnet.ListenProxy("127.0.0.1:" + port.FindStringSubmatch(dsn)[1])
+	require.NoError(t, err)
+	defer proxy.Close()
+	_, through, _ := net.SplitHostPort(proxy.Addr())
+	db := sqlx.MustOpen(driver, port.ReplaceAllString(dsn, "port="+through))
+	t.Cleanup(func() { db.Close() })
+	s, ctx := newStore(db, dialect.Postgres, "x", time.Second), timing.Context(t)
+	defer s.Close()
+	var severed time.Time
+	err = lease.NewLock(s).Hold(ctx, 7, func(string) {
+		s.MinTimeout, severed = 0, time.Now()
+		proxy.Sever()
+	}, func() {})
+	require.ErrorIs(t, err, context.DeadlineExceeded)
+	require.NoError(t, ctx.Err())
+	if timing.Long() {
+		require.Less(t, time.Since(severed), 2*time.Second)
+	}
 }

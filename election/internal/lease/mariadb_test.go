@@ -64,6 +64,7 @@ func TestMariaDBServer(t *testing.T) {
 	// may see the blocking sessions
 	root := prepare(t, testDB{d: dialect.MySQL, open: func() *sqlx.DB { return open(server.RootDSN(0)) }})
 	t.Run("escalate", func(t *testing.T) { escalate(t, root) })
+	t.Run("engine", func(t *testing.T) { mysqlEngine(t, "mariadb", server) })
 	t.Run("read only", func(t *testing.T) { mariadbReadOnly(t, server, open) })
 	t.Run("restart", func(t *testing.T) { mariadbRestart(t, server, open(server.DSN(0))) })
 }
@@ -72,7 +73,7 @@ func TestMariaDBServer(t *testing.T) {
 // run are void, and a lease does not count as free until the uptime shows that every such grant has
 // expired.
 func mariadbRestart(t *testing.T, server *lab.MySQLCluster, db *sqlx.DB) {
-	s, soon := lease.New(db, dialect.MySQL, "restart", 5*time.Minute), lease.New(db, dialect.MySQL, "restart", time.Millisecond)
+	s, soon := newStore(db, dialect.MySQL, "restart", 5*time.Minute), newStore(db, dialect.MySQL, "restart", time.Millisecond)
 	defer s.Close()
 	defer soon.Close()
 	term := take(t, s, "a/1")
@@ -105,7 +106,7 @@ func mariadbRestart(t *testing.T, server *lab.MySQLCluster, db *sqlx.DB) {
 
 // A replica, and a server that is read only, is never asked for a lease.
 func mariadbReadOnly(t *testing.T, server *lab.MySQLCluster, open func(dsn string) *sqlx.DB) {
-	s, r := lease.New(open(server.DSN(0)), dialect.MySQL, "x", time.Second), lease.New(open(server.DSN(1)), dialect.MySQL, "x", time.Second)
+	s, r := newStore(open(server.DSN(0)), dialect.MySQL, "x", time.Second), newStore(open(server.DSN(1)), dialect.MySQL, "x", time.Second)
 	defer s.Close()
 	defer r.Close()
 	take(t, s, "a/1")

@@ -1,9 +1,11 @@
 package proxied
 
 import (
+	"cmp"
 	"context"
 	"io"
 	"log/slog"
+	"net"
 	"net/http"
 	"net/http/httptest"
 	"slices"
@@ -18,11 +20,12 @@ import (
 	"github.com/nines-go/nines/cluster/clustertest"
 	"github.com/nines-go/nines/election"
 	"github.com/nines-go/nines/internal/lab"
+	"github.com/nines-go/nines/internal/stretch"
 	"github.com/nines-go/nines/internal/timing"
 )
 
-// steady is the TTL for tests in which no lease should expire, even on a busy machine.
-const steady = 15 * time.Second
+// steady is passed as the TTL by tests that run in real time. No failure timeout fires in them.
+const steady = 0
 
 var quiet = slog.New(slog.DiscardHandler)
 
@@ -36,11 +39,15 @@ type proxyNode struct {
 }
 
 // startProxies starts two nodes on a simulated network, with a lease in SQLite. The handler is
-// given the ID of the node that runs it.
+// given the ID of the node that runs it. Unless ttl is steady, the caller must be in a bubble.
 func startProxies(
 	t *testing.T, ttl time.Duration, handler func(id string, w http.ResponseWriter, r *http.Request),
 ) (leader, standby *proxyNode) {
-	t.Parallel()
+	if ttl == steady {
+		t.Parallel()
+	} else {
+		t.Cleanup(outliveNodes)
+	}
 	network := clustertest.New(1)
 	driver, dsn := lab.SQLite(t)
 	var nodes []*proxyNode
@@ -68,11 +75,21 @@ func startProxyNode(
 	nodeConfig.Logger = quiet
 	node, err := cluster.New(nodeConfig)
 	require.NoError(t, err)
-	e, err := election.New(election.Config{Members: node, DB: db, TTL: ttl, Logger: quiet})
+	e, err := election.New(election.Config{Members: node, DB: db, TTL: cmp.Or(ttl, time.Second), Logger: quiet})
 	require.NoError(t, err)
+	if ttl == steady {
+		stretch.Timeouts(node, e)
+	}
 	n := &proxyNode{Elector: e, node: node}
 	n.proxy = e.Proxy(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { handler(node.ID(), w, r) }), nil)
-	n.server = httptest.NewServer(n.proxy)
+	if ttl == steady {
+		n.server = httptest.NewServer(n.proxy)
+	} else {
+		listener, transport := listenInMemory(t)
+		n.server = &httptest.Server{Listener: listener, Config: &http.Server{Handler: n.proxy}}
+		n.server.Start()
+		n.server.Client().Transport = transport
+	}
 	ctx, cancel := context.WithCancel(context.Background())
 	var wg sync.WaitGroup
 	wg.Go(func() { _ = node.Run(ctx) })
@@ -86,6 +103,21 @@ func startProxyNode(
 	})
 	t.Cleanup(n.kill)
 	return n
+}
+
+// outliveNodes waits in a bubble for the goroutines of memberlist, which outlive Run.
+func outliveNodes() { time.Sleep(time.Minute) }
+
+// listenInMemory returns a listener on a simulated network of its own, and a transport for it.
+func listenInMemory(t *testing.T) (net.Listener, *http.Transport) {
+	host := clustertest.New(0).Host("web")
+	listener, err := host.Listen(t.Context(), ":80")
+	require.NoError(t, err)
+	transport := &http.Transport{DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
+		return host.Dial(ctx, "web:80")
+	}}
+	t.Cleanup(transport.CloseIdleConnections)
+	return listener, transport
 }
 
 // send makes a request. The header is given as pairs of a name and a value.

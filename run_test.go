@@ -68,22 +68,26 @@ type exporter struct{ log journal }
 func (e exporter) Shutdown(context.Context) error { e.log <- "exporter"; return nil }
 
 func TestRunClosesPartsThatDoNotRun(t *testing.T) {
-	log := make(journal, 10)
-	ctx, cancel := context.WithCancel(t.Context())
-	cancel()
-	parts := []any{exporter{log}, pool{log}, service{log, "jobs", nil}}
-	require.NoError(t, nines.Run(ctx, nines.Config{Parts: parts}))
-	require.Equal(t, []string{"jobs", "pool", "exporter"}, log.all())
+	synctest.Test(t, func(t *testing.T) {
+		log := make(journal, 10)
+		ctx, cancel := context.WithCancel(t.Context())
+		cancel()
+		parts := []any{exporter{log}, pool{log}, service{log, "jobs", nil}}
+		require.NoError(t, nines.Run(ctx, nines.Config{Parts: parts}))
+		require.Equal(t, []string{"jobs", "pool", "exporter"}, log.all())
+	})
 }
 
 func TestRunReturnsTheFirstError(t *testing.T) {
-	log := make(journal, 10)
-	err := nines.Run(t.Context(), nines.Config{Parts: []any{
-		service{log, "jobs", errors.New("a consequence")}, closer{log},
-		func(context.Context) error { return io.EOF },
-	}})
-	require.ErrorIs(t, err, io.EOF)
-	require.Equal(t, []string{"jobs", "close"}, log.all())
+	synctest.Test(t, func(t *testing.T) {
+		log := make(journal, 10)
+		err := nines.Run(t.Context(), nines.Config{Parts: []any{
+			service{log, "jobs", errors.New("a consequence")}, closer{log},
+			func(context.Context) error { return io.EOF },
+		}})
+		require.ErrorIs(t, err, io.EOF)
+		require.Equal(t, []string{"jobs", "close"}, log.all())
+	})
 }
 
 func TestStuckPartDoesNotKeepOthersFromStopping(t *testing.T) {
@@ -121,7 +125,9 @@ func TestRunFinishesRequestsBeforeItStopsParts(t *testing.T) {
 	})}
 	server.RegisterOnShutdown(func() { close(stopping) })
 	done := make(chan error)
-	go func() { done <- nines.Run(ctx, nines.Config{Server: server, Listener: listener, Parts: parts}) }()
+	go func() {
+		done <- nines.Run(ctx, nines.Config{Server: server, Listener: listener, Parts: parts, ShutdownTimeout: time.Hour})
+	}()
 	response, err := http.Get("http://" + listener.Addr().String())
 	require.NoError(t, err)
 	require.NoError(t, response.Body.Close())

@@ -49,6 +49,7 @@ func TestRunServesSeveralListeners(t *testing.T) {
 	go func() {
 		done <- nines.Run(ctx, nines.Config{
 			Server: plain, Servers: []*http.Server{server("https"), plain, server("https")}, Listeners: []net.Listener{nil, own},
+			ShutdownTimeout: time.Hour,
 		})
 	}()
 	var protocols, urls []string

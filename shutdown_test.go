@@ -217,14 +217,16 @@ type worker struct{ closer }
 func (w worker) Run(ctx context.Context) error { <-ctx.Done(); w.log <- "ran"; return nil }
 
 func TestPartWithRunAndCloseIsClosedOnlyOnRequest(t *testing.T) {
-	log := make(journal, 10)
-	w := worker{closer{log}}
-	require.NoError(t, nines.Run(ended(), nines.Config{Parts: []any{w}}))
-	require.Equal(t, []string{"ran"}, log.all(), "its owner closes it, and a second Close may panic")
+	synctest.Test(t, func(t *testing.T) {
+		log := make(journal, 10)
+		w := worker{closer{log}}
+		require.NoError(t, nines.Run(ended(), nines.Config{Parts: []any{w}}))
+		require.Equal(t, []string{"ran"}, log.all(), "its owner closes it, and a second Close may panic")
 
-	log = make(journal, 10)
-	w = worker{closer{log}}
-	parts := []any{service{log, "jobs", nil}, w, struct{ io.Closer }{w}}
-	require.NoError(t, nines.Run(ended(), nines.Config{Parts: parts}))
-	require.Equal(t, []string{"ran", "jobs", "close"}, log.all())
+		log = make(journal, 10)
+		w = worker{closer{log}}
+		parts := []any{service{log, "jobs", nil}, w, struct{ io.Closer }{w}}
+		require.NoError(t, nines.Run(ended(), nines.Config{Parts: parts}))
+		require.Equal(t, []string{"ran", "jobs", "close"}, log.all())
+	})
 }

@@ -106,6 +106,10 @@ type sizeCheck struct {
 func newSizeCheck(hub *wsfanout.Hub) sizeCheck {
 	c := sizeCheck{hub: hub}
 	data := make([]byte, 2*pageBytes)
+	// The hub copies each message that it accepts, so its default limit is tried before a search.
+	if usual := 1 << 20; c.accepts(data[:usual]) && !c.accepts(data[:usual+1]) {
+		return sizeCheck{hub, usual}
+	}
 	for c.accepts(data) {
 		data = make([]byte, 2*len(data))
 	}

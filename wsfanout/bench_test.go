@@ -52,11 +52,11 @@ func BenchmarkRoom(b *testing.B) {
 				var g *group
 				cfg := wsfanout.Config{MaxPerUser: 1 << 20, Logger: slog.New(slog.DiscardHandler)}
 				if nodes == 1 {
-					s := start(b, cfg, partitions(0))
+					s := startLive(b, cfg, partitions(0))
 					settled(b, s)
 					g = &group{all: []*server{s}}
 				} else {
-					g = startGroup(b, nodes, cfg, partitions(0))
+					g = startLiveGroup(b, nodes, cfg, partitions(0))
 				}
 				var read atomic.Int64
 				for i := range n {

@@ -22,64 +22,67 @@ import (
 // TestBroker runs three hubs on a broker. Every client gets every message once, although a node
 // dies and the broker has an outage.
 func TestBroker(t *testing.T) {
-	net, broker := wsfanouttest.NewNetwork(), wsfanouttest.NewBroker()
-	t.Cleanup(net.Close)
-	at := []*wsfanouttest.Transport{net.Join("a"), net.Join("b"), net.Join("c")}
-	var nodes []*wsfanouttest.Server
-	var urls []string
-	for _, tr := range at {
-		s := wsfanouttest.Start(t, wsfanout.Config{Transport: tr, Broker: broker})
-		nodes = append(nodes, s)
-		urls = append(urls, s.URL+"/?user=ann")
-	}
-	wsfanouttest.Settled(t, nodes...)
-	ann := wsfanouttest.ListenWith(t, client.Config{URLs: urls, Topics: []string{"room"}})
-	bob := wsfanouttest.Listen(t, nodes[1], "bob", "room")
-	publish := func(hub *wsfanout.Hub, from, to int) {
-		for i := from; i < to; i++ {
-			pos, err := hub.Publish(t.Context(), "room", fmt.Append(nil, i), &wsfanout.PublishOptions{ID: fmt.Sprint("id", i)})
-			require.NoError(t, err)
-			require.Equal(t, uint64(i+1), pos.Offset)
+	bubble.Test(t, func(t *testing.T) {
+		net, broker := wsfanouttest.NewNetwork(), wsfanouttest.NewBroker()
+		t.Cleanup(net.Close)
+		at := []*wsfanouttest.Transport{net.Join("a"), net.Join("b"), net.Join("c")}
+		var nodes []*server
+		var urls []string
+		for _, tr := range at {
+			s := start(t, wsfanout.Config{Transport: tr, Broker: broker})
+			nodes, urls = append(nodes, s), append(urls, s.url("ann"))
 		}
-	}
-	publish(nodes[2].Hub, 0, 5)
-	ann.Wait(t, 5)
-	net.Kill(at[0])
-	nodes[0].Kill()
-	publish(nodes[1].Hub, 5, 10)
-
-	// A publish with the same ID on another node is the same message.
-	pos, err := nodes[2].Hub.Publish(t.Context(), "room", []byte("9"), &wsfanout.PublishOptions{ID: "id9"})
-	require.NoError(t, err)
-	require.Equal(t, uint64(10), pos.Offset)
-
-	broker.Break()
-	ctx, cancel := context.WithCancel(t.Context())
-	late := make(chan error)
-	go func() {
-		_, err := nodes[2].Hub.Publish(ctx, "room", []byte("10"), &wsfanout.PublishOptions{ID: "id10"})
-		late <- err
-	}()
-	require.Eventually(t, func() bool { return nodes[2].Hub.Check(t.Context()) != nil }, timing.Timeout, 10*time.Millisecond)
-	broker.Mend()
-	require.NoError(t, <-late)
-	cancel()
-	publish(nodes[1].Hub, 11, 15)
-
-	for _, l := range []*wsfanouttest.Listener{ann, bob} {
-		for i, m := range l.Wait(t, 15) {
-			require.Equal(t, fmt.Sprint(i), string(m.Data))
+		for _, s := range nodes {
+			timing.Eventually(t, func() bool { return s.hub.Stats().Settled })
 		}
-		require.Empty(t, l.Gaps())
-	}
-	require.Eventually(t, func() bool {
-		users, err := nodes[2].Hub.Presence(t.Context(), "room")
-		return err == nil && len(users) == 2
-	}, timing.Timeout, 10*time.Millisecond)
+		ann := wsfanouttest.ListenWith(t, client.Config{URLs: urls, Topics: []string{"room"}})
+		bob := wsfanouttest.ListenWith(t, client.Config{URLs: []string{nodes[1].url("bob")}, Topics: []string{"room"}})
+		publish := func(hub *wsfanout.Hub, from, to int) {
+			for i := from; i < to; i++ {
+				pos, err := hub.Publish(t.Context(), "room", fmt.Append(nil, i), &wsfanout.PublishOptions{ID: fmt.Sprint("id", i)})
+				require.NoError(t, err)
+				require.Equal(t, uint64(i+1), pos.Offset)
+			}
+		}
+		publish(nodes[2].hub, 0, 5)
+		ann.Wait(t, 5)
+		net.Kill(at[0])
+		nodes[0].kill()
+		publish(nodes[1].hub, 5, 10)
 
-	_, err = nodes[1].Hub.Publish(t.Context(), "room", []byte("gone"), &wsfanout.PublishOptions{Ephemeral: true})
-	require.NoError(t, err)
-	require.Equal(t, "gone", string(ann.Wait(t, 16)[15].Data))
+		// A publish with the same ID on another node is the same message.
+		pos, err := nodes[2].hub.Publish(t.Context(), "room", []byte("9"), &wsfanout.PublishOptions{ID: "id9"})
+		require.NoError(t, err)
+		require.Equal(t, uint64(10), pos.Offset)
+
+		broker.Break()
+		ctx, cancel := context.WithCancel(t.Context())
+		late := make(chan error)
+		go func() {
+			_, err := nodes[2].hub.Publish(ctx, "room", []byte("10"), &wsfanout.PublishOptions{ID: "id10"})
+			late <- err
+		}()
+		require.Eventually(t, func() bool { return nodes[2].hub.Check(t.Context()) != nil }, timing.Timeout, 10*time.Millisecond)
+		broker.Mend()
+		require.NoError(t, <-late)
+		cancel()
+		publish(nodes[1].hub, 11, 15)
+
+		for _, l := range []*wsfanouttest.Listener{ann, bob} {
+			for i, m := range l.Wait(t, 15) {
+				require.Equal(t, fmt.Sprint(i), string(m.Data))
+			}
+			require.Empty(t, l.Gaps())
+		}
+		require.Eventually(t, func() bool {
+			users, err := nodes[2].hub.Presence(t.Context(), "room")
+			return err == nil && len(users) == 2
+		}, timing.Timeout, 10*time.Millisecond)
+
+		_, err = nodes[1].hub.Publish(t.Context(), "room", []byte("gone"), &wsfanout.PublishOptions{Ephemeral: true})
+		require.NoError(t, err)
+		require.Equal(t, "gone", string(ann.Wait(t, 16)[15].Data))
+	})
 }
 
 func TestBrokerNeedsATransport(t *testing.T) {

@@ -1,16 +1,19 @@
 package wsfanout_test
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines/internal/bubble"
+	"github.com/nines-go/nines/internal/timing"
 	"github.com/nines-go/nines/wsfanout"
 	"github.com/nines-go/nines/wsfanout/client"
 	"github.com/nines-go/nines/wsfanout/wsfanouttest"
@@ -44,19 +47,19 @@ func hubWithBroker(t *testing.T, cfg wsfanout.Config) (*server, client.Config, *
 	network, b := wsfanouttest.NewNetwork(), &watchedBroker{Broker: wsfanouttest.NewBroker()}
 	t.Cleanup(network.Close)
 	cfg.Transport, cfg.Broker = network.Join("a"), b
-	s, dial := hubOverPipes(t, cfg)
+	s, dial := hubWithListener(t, cfg)
 	return s, dial, b
 }
 
 // fillRoom publishes n messages to a topic that has a subscriber, and returns the first position.
 func fillRoom(t *testing.T, s *server, topic string, n, size int) (first wsfanout.Position) {
-	sub, err := s.hub.Subscribe(t.Context(), topic, nil)
-	require.NoError(t, err)
-	t.Cleanup(sub.Close)
+	require.NoError(t, s.hub.SimulateUser("filler", topic, discarding{}))
+	synctest.Wait()
+	data, before := bytes.Repeat([]byte("1"), size), s.hub.Stats().Delivered
 	for i := range n {
-		at, err := s.hub.Publish(t.Context(), topic, make([]byte, size), &wsfanout.PublishOptions{ID: fmt.Sprint(i)})
+		at, err := s.hub.Publish(t.Context(), topic, data, &wsfanout.PublishOptions{ID: fmt.Sprint(i)})
 		require.NoError(t, err)
-		require.Equal(t, fmt.Sprint(i), nextEvent(t, sub).ID)
+		timing.Eventually(t, func() bool { return s.hub.Stats().Delivered == before+uint64(i+1) })
 		if i == 0 {
 			first = at
 		}
@@ -94,7 +97,7 @@ func TestBrokerServesWhatTheHubHasDropped(t *testing.T) {
 			defer time.Sleep(6 * time.Minute)
 			return fillRoom(t, s, "room", n, 1)
 		},
-		"size": func(t *testing.T, s *server) wsfanout.Position { return fillRoom(t, s, "room", n, 150<<10) },
+		"size": func(t *testing.T, s *server) wsfanout.Position { return fillRoom(t, s, "room", n, 110<<10) },
 		"memory": func(t *testing.T, s *server) wsfanout.Position {
 			for i := range 4 {
 				fillRoom(t, s, fmt.Sprint(i), 1, 1020<<10)
@@ -127,11 +130,14 @@ func TestBrokerServesWhatTheHubHasDropped(t *testing.T) {
 			t.Run(cause+"/"+name, func(t *testing.T) {
 				bubble.Test(t, func(t *testing.T) {
 					s, dial, _ := hubWithBroker(t, wsfanout.Config{MaxMemory: 4 << 20})
-					first := trim(t, s)
+					first, expiry := trim(t, s), 2*time.Minute
+					if cause == "age" {
+						expiry = 6 * time.Minute
+					}
 					for range 2 {
 						cached := s.hub.Stats().RingBytes
 						read(t, s, dial, first)
-						time.Sleep(6 * time.Minute)
+						time.Sleep(expiry)
 						require.LessOrEqual(t, s.hub.Stats().RingBytes, cached)
 					}
 				})

@@ -53,12 +53,13 @@ await fetch("/result", { method: "POST", body: JSON.stringify(out) });
 // TestBrowser runs the JavaScript client in a real browser, on another origin than its hubs,
 // through a lost connection and a crash of its node.
 func TestBrowser(t *testing.T) {
+	t.Parallel()
 	chromium, err := exec.LookPath("chromium")
 	if err != nil {
 		chromium, err = exec.LookPath("chromium-browser")
 	}
 	lab.Need(t, "chromium", err)
-	g := startGroup(t, 3, wsfanout.Config{Origins: []string{"127.0.0.1:*"}, Compress: true})
+	g := startLiveGroup(t, 3, wsfanout.Config{Origins: []string{"127.0.0.1:*"}, Compress: true})
 	dead := map[int]bool{}
 	result := make(chan []byte, 1)
 	var urls []string

@@ -8,6 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/nines-go/nines/internal/bubble"
 	"github.com/nines-go/nines/internal/timing"
 	"github.com/nines-go/nines/wsfanout"
 )
@@ -30,23 +31,25 @@ func waitForNoSockets(t *testing.T, s *server) {
 }
 
 func TestRevokedSocketCausesNoCallbacks(t *testing.T) {
-	var calls atomic.Int32
-	conns := make(chan *wsfanout.Conn, 1)
-	s, _ := startLogged(t, wsfanout.Config{
-		OnConnect: func(_ context.Context, c *wsfanout.Conn) error { conns <- c; return nil },
-		Authorize: func(context.Context, wsfanout.Identity, string) error { calls.Add(1); return nil },
-		OnMessage: func(context.Context, *wsfanout.Conn, string, []byte) error { calls.Add(1); return nil },
+	bubble.Test(t, func(t *testing.T) {
+		var calls atomic.Int32
+		conns := make(chan *wsfanout.Conn, 1)
+		s, _ := startLogged(t, wsfanout.Config{
+			OnConnect: func(_ context.Context, c *wsfanout.Conn) error { conns <- c; return nil },
+			Authorize: func(context.Context, wsfanout.Identity, string) error { calls.Add(1); return nil },
+			OnMessage: func(context.Context, *wsfanout.Conn, string, []byte) error { calls.Add(1); return nil },
+		})
+		r := connectRaw(t, s.url("ann"))
+		c := receive(t, conns)
+		require.NoError(t, s.hub.Revoke(t.Context(), "ann", ""))
+		require.NoError(t, c.Subscribe(t.Context(), "room"))
+		require.Zero(t, s.hub.Stats().Topics)
+		r.send(publishFrame)
+		r.send(`{"type":"subscribe","ref":2,"topics":{"room":""}}`)
+		require.Equal(t, 4003, r.closed())
+		waitForNoSockets(t, s)
+		require.Zero(t, calls.Load())
 	})
-	r := connectRaw(t, s.url("ann"))
-	c := receive(t, conns)
-	require.NoError(t, s.hub.Revoke(t.Context(), "ann", ""))
-	require.NoError(t, c.Subscribe(t.Context(), "room"))
-	require.Zero(t, s.hub.Stats().Topics)
-	r.send(publishFrame)
-	r.send(`{"type":"subscribe","ref":2,"topics":{"room":""}}`)
-	require.Equal(t, 4003, r.closed())
-	waitForNoSockets(t, s)
-	require.Zero(t, calls.Load())
 }
 
 func TestClosingEndsTheContextOfCallbacks(t *testing.T) {
@@ -59,66 +62,69 @@ func TestClosingEndsTheContextOfCallbacks(t *testing.T) {
 	} {
 		for _, how := range []string{"revoked", "disconnected"} {
 			t.Run(callback+"/"+how, func(t *testing.T) {
-				t.Parallel()
-				contexts := make(chan context.Context, 8)
-				block := func(ctx context.Context, name string) error {
-					if name == callback {
-						contexts <- ctx
-						<-ctx.Done()
+				bubble.Test(t, func(t *testing.T) {
+					contexts := make(chan context.Context, 8)
+					block := func(ctx context.Context, name string) error {
+						if name == callback {
+							contexts <- ctx
+							<-ctx.Done()
+						}
+						return nil
 					}
-					return nil
-				}
-				type id = wsfanout.Identity
-				cfg := wsfanout.Config{
-					OnConnect:   func(ctx context.Context, _ *wsfanout.Conn) error { return block(ctx, "OnConnect") },
-					Reauthorize: func(ctx context.Context, _ id) error { return block(ctx, "Reauthorize") },
-					Authorize:   func(ctx context.Context, _ id, _ string) error { return block(ctx, "Authorize") },
-					OnMessage: func(ctx context.Context, _ *wsfanout.Conn, _ string, _ []byte) error {
-						return block(ctx, "OnMessage")
-					},
-					OnGap: func(ctx context.Context, _ id, _, _ string) ([]wsfanout.Message, error) {
-						return nil, block(ctx, "OnGap")
-					},
-					PingInterval: time.Hour,
-				}
-				g := startGroup(t, 2, cfg)
-				s := g.all[0]
-				r := connectRaw(t, s.url("ann"))
-				if frame != "" {
-					r.send(frame)
-				} else if callback == "Reauthorize" {
-					g.cutOff(t, 0)()
-				}
-				ctx := receive(t, contexts)
-				if how == "revoked" {
-					require.NoError(t, s.hub.Revoke(t.Context(), "ann", ""))
-					_, err := s.hub.Publish(ctx, "room", []byte("1"), nil)
-					require.ErrorIs(t, err, context.Canceled)
-				}
-				r.ws.CloseNow()
-				receive(t, ctx.Done())
-				require.ErrorIs(t, ctx.Err(), context.Canceled)
-				waitForNoSockets(t, s)
-				require.Empty(t, contexts, "a callback ran after the close")
+					type id = wsfanout.Identity
+					cfg := wsfanout.Config{
+						OnConnect:   func(ctx context.Context, _ *wsfanout.Conn) error { return block(ctx, "OnConnect") },
+						Reauthorize: func(ctx context.Context, _ id) error { return block(ctx, "Reauthorize") },
+						Authorize:   func(ctx context.Context, _ id, _ string) error { return block(ctx, "Authorize") },
+						OnMessage: func(ctx context.Context, _ *wsfanout.Conn, _ string, _ []byte) error {
+							return block(ctx, "OnMessage")
+						},
+						OnGap: func(ctx context.Context, _ id, _, _ string) ([]wsfanout.Message, error) {
+							return nil, block(ctx, "OnGap")
+						},
+						PingInterval: time.Hour,
+					}
+					g := startGroup(t, 2, cfg)
+					s := g.all[0]
+					r := connectRaw(t, s.url("ann"))
+					if frame != "" {
+						r.send(frame)
+					} else if callback == "Reauthorize" {
+						g.cutOff(t, 0)()
+					}
+					ctx := receive(t, contexts)
+					if how == "revoked" {
+						require.NoError(t, s.hub.Revoke(t.Context(), "ann", ""))
+						_, err := s.hub.Publish(ctx, "room", []byte("1"), nil)
+						require.ErrorIs(t, err, context.Canceled)
+					}
+					r.ws.CloseNow()
+					receive(t, ctx.Done())
+					require.ErrorIs(t, ctx.Err(), context.Canceled)
+					waitForNoSockets(t, s)
+					require.Empty(t, contexts, "a callback ran after the close")
+				})
 			})
 		}
 	}
 }
 
 func TestMessagesBeforeTheClientsCloseAreHandled(t *testing.T) {
-	results := make(chan error, 5)
-	s, _ := startLogged(t, wsfanout.Config{
-		OnMessage: func(ctx context.Context, _ *wsfanout.Conn, _ string, _ []byte) error {
-			results <- ctx.Err()
-			return nil
-		},
+	bubble.Test(t, func(t *testing.T) {
+		results := make(chan error, 5)
+		s, _ := startLogged(t, wsfanout.Config{
+			OnMessage: func(ctx context.Context, _ *wsfanout.Conn, _ string, _ []byte) error {
+				results <- ctx.Err()
+				return nil
+			},
+		})
+		r := connectRaw(t, s.url("ann"))
+		for range cap(results) {
+			r.send(publishFrame)
+		}
+		require.NoError(t, r.ws.Close(1000, ""))
+		for range cap(results) {
+			require.NoError(t, receive(t, results))
+		}
 	})
-	r := connectRaw(t, s.url("ann"))
-	for range cap(results) {
-		r.send(publishFrame)
-	}
-	require.NoError(t, r.ws.Close(1000, ""))
-	for range cap(results) {
-		require.NoError(t, receive(t, results))
-	}
 }

@@ -10,11 +10,13 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines/cluster"
+	"github.com/nines-go/nines/internal/stretch"
 	"github.com/nines-go/nines/wsfanout"
 	"github.com/nines-go/nines/wsfanout/wsfanouttest"
 )
 
 func TestClusterIsATransport(t *testing.T) {
+	t.Parallel()
 	wsfanouttest.RunTransport(t, func(t *testing.T, n int) []wsfanout.Transport {
 		b := &board{rows: map[string]cluster.Entry{}}
 		var all []wsfanout.Transport
@@ -24,6 +26,7 @@ func TestClusterIsATransport(t *testing.T) {
 				Logger: slog.New(slog.NewTextHandler(io.Discard, nil)),
 			})
 			require.NoError(t, err)
+			stretch.Timeouts(node)
 			ctx, cancel := context.WithCancel(context.Background())
 			var wg sync.WaitGroup
 			wg.Go(func() { _ = node.Run(ctx) })

@@ -34,7 +34,7 @@ func TestExpiryWaitsForAQueuedRefresh(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			overBothTransports(t, func(t *testing.T, transport client.Transport) {
-				bubble.Test(t, func(t *testing.T) { testQueuedRefresh(t, transport, c.token, c.messages, c.closed) })
+				testQueuedRefresh(t, transport, c.token, c.messages, c.closed)
 			})
 		})
 	}
@@ -60,7 +60,7 @@ func testQueuedRefresh(t *testing.T, transport client.Transport, next string, me
 		return []byte("1"), c.Send(ctx, []byte("done"))
 	}
 	cfg.OnDisconnect = func(_ context.Context, _ *wsfanout.Conn, s wsfanout.CloseStatus) { ended <- s.Code }
-	s, dial := hubOverPipes(t, cfg)
+	s, dial := hubWithListener(t, cfg)
 	var token atomic.Value
 	token.Store("ann s1 ab")
 	dial.Transport, dial.Topics = transport, []string{"a"}
@@ -91,9 +91,9 @@ func testQueuedRefresh(t *testing.T, transport client.Transport, next string, me
 func expiringSocket(t *testing.T, cfg wsfanout.Config, frames ...string) <-chan int {
 	ended := make(chan int, 1)
 	cfg.OnDisconnect = func(_ context.Context, _ *wsfanout.Conn, s wsfanout.CloseStatus) { ended <- s.Code }
-	_, dial := hubOverPipes(t, cfg)
+	_, dial := hubWithListener(t, cfg)
 	ws, _, err := websocket.Dial(t.Context(), dial.URLs[0]+"&protocol=2", &websocket.DialOptions{
-		HTTPClient: dial.HTTPClient, HTTPHeader: http.Header{"Authorization": {"Bearer ann s1 a"}},
+		HTTPHeader: http.Header{"Authorization": {"Bearer ann s1 a"}},
 	})
 	require.NoError(t, err)
 	var wg sync.WaitGroup

@@ -39,15 +39,6 @@ func (h *Hub) HasLeft(id string) bool {
 // SetPresenceDelay sets how long a disconnected user stays listed. Call it before Run.
 func (h *Hub) SetPresenceDelay(d time.Duration) { h.delivery.presence.Delay = d }
 
-// Answered reports whether a peer has acknowledged the latest greeting, and the round-trip time.
-// That time bounds the error of the revocation times from the peer.
-func (h *Hub) Answered(id string) (after time.Duration, ok bool) {
-	h.proto.mu.Lock()
-	defer h.proto.mu.Unlock()
-	p := h.proto.peers.peerLocked(id)
-	return p.ackReceivedAt - p.helloSentAt, p.ackReceivedAt > p.helloSentAt
-}
-
 // Announced reports whether this hub leads a Told topic and has announced its users.
 func (h *Hub) Announced(topic string) (ok bool) {
 	h.delivery.withLock(func() {

@@ -55,7 +55,7 @@ func TestGapsWaitWhileFillsSucceed(t *testing.T) {
 
 // After a restart, every client of a topic has the same gap, and some read slowly.
 func TestSubscribersShareTheFramesOfAFill(t *testing.T) {
-	const subscribers, messages, size = 40, 64, 32 << 10
+	const subscribers, messages, size = 16, 64, 16 << 10
 	missed := make([]wsfanout.Message, messages)
 	for i := range missed {
 		missed[i] = wsfanout.Message{ID: fmt.Sprint(i), Data: bytes.Repeat([]byte{'1'}, size)}

@@ -10,7 +10,6 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
-	"net/http/httptest"
 	"strings"
 	"sync"
 	"testing"
@@ -18,8 +17,10 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/nines-go/nines/internal/bubble"
 	"github.com/nines-go/nines/internal/timing"
 	"github.com/nines-go/nines/wsfanout"
+	"github.com/nines-go/nines/wsfanout/internal/memnet"
 )
 
 type logBuffer struct {
@@ -93,7 +94,6 @@ func (failingHijacker) Hijack() (net.Conn, *bufio.ReadWriter, error) {
 }
 
 func TestHandshakeUnderWrappedWriters(t *testing.T) {
-	s, _ := startLogged(t, wsfanout.Config{Compress: true})
 	type writer = http.ResponseWriter
 	for name, wrap := range map[string]func(writer) writer{
 		"direct":    func(w writer) writer { return w },
@@ -101,44 +101,48 @@ func TestHandshakeUnderWrappedWriters(t *testing.T) {
 		"opaque":    func(w writer) writer { return opaqueWriter{w} },
 	} {
 		t.Run(name, func(t *testing.T) {
-			var complaints logBuffer
-			front := httptest.NewUnstartedServer(http.HandlerFunc(func(w writer, r *http.Request) {
-				w.Header()["Set-Cookie"] = []string{"a=1", "b=2"}
-				s.hub.ServeHTTP(hookWriter{wrap(w)}, r)
-			}))
-			front.Config.ErrorLog = log.New(&complaints, "", 0)
-			front.Start()
-			defer front.Close()
-			r, resp, err := dial(t, front.URL+"?user=ann", nil)
-			require.NoError(t, err)
-			require.Equal(t, []string{"a=1", "b=2"}, resp.Header["Set-Cookie"])
-			require.Equal(t, "yes", resp.Header.Get("X-Late"))
-			r.send(`{"type":"subscribe","ref":1,"topics":{"room":""}}`)
-			r.next("subscribed")
-			if name != "opaque" {
-				require.Empty(t, complaints.String())
-			}
+			bubble.Test(t, func(t *testing.T) {
+				s, _ := startLogged(t, wsfanout.Config{Compress: true})
+				var complaints logBuffer
+				front := memnet.NewUnstartedServer(t, http.HandlerFunc(func(w writer, r *http.Request) {
+					w.Header()["Set-Cookie"] = []string{"a=1", "b=2"}
+					s.hub.ServeHTTP(hookWriter{wrap(w)}, r)
+				}))
+				front.Config.ErrorLog = log.New(&complaints, "", 0)
+				front.Start()
+				r, resp, err := dial(t, front.URL+"?user=ann", nil)
+				require.NoError(t, err)
+				require.Equal(t, []string{"a=1", "b=2"}, resp.Header["Set-Cookie"])
+				require.Equal(t, "yes", resp.Header.Get("X-Late"))
+				r.send(`{"type":"subscribe","ref":1,"topics":{"room":""}}`)
+				r.next("subscribed")
+				if name != "opaque" {
+					require.Empty(t, complaints.String())
+				}
+			})
 		})
 	}
 }
 
 func TestWriterThatCannotBeHijacked(t *testing.T) {
-	s, logged := startLogged(t, wsfanout.Config{})
-	s.mount(func(w http.ResponseWriter, r *http.Request) {
-		s.hub.ServeHTTP(struct{ http.ResponseWriter }{w}, r)
-	})
-	_, resp, _ := dial(t, s.url("ann"), nil)
-	require.Equal(t, http.StatusNotImplemented, resp.StatusCode)
-	require.Empty(t, resp.Header.Get("Sec-WebSocket-Accept"))
-	body, _ := io.ReadAll(resp.Body)
-	require.Contains(t, string(body), "hijack")
-	logged.waitFor(t, "Unwrap")
+	bubble.Test(t, func(t *testing.T) {
+		s, logged := startLogged(t, wsfanout.Config{})
+		s.mount(func(w http.ResponseWriter, r *http.Request) {
+			s.hub.ServeHTTP(struct{ http.ResponseWriter }{w}, r)
+		})
+		_, resp, _ := dial(t, s.url("ann"), nil)
+		require.Equal(t, http.StatusNotImplemented, resp.StatusCode)
+		require.Empty(t, resp.Header.Get("Sec-WebSocket-Accept"))
+		body, _ := io.ReadAll(resp.Body)
+		require.Contains(t, string(body), "hijack")
+		logged.waitFor(t, "Unwrap")
 
-	s, logged = startLogged(t, wsfanout.Config{})
-	s.mount(func(w http.ResponseWriter, r *http.Request) { s.hub.ServeHTTP(failingHijacker{w}, r) })
-	_, _, err := dial(t, s.url("ann"), nil)
-	require.Error(t, err, "the client must not get a 101")
-	logged.waitFor(t, "not today")
+		s, logged = startLogged(t, wsfanout.Config{})
+		s.mount(func(w http.ResponseWriter, r *http.Request) { s.hub.ServeHTTP(failingHijacker{w}, r) })
+		_, _, err := dial(t, s.url("ann"), nil)
+		require.Error(t, err, "the client must not get a 101")
+		logged.waitFor(t, "not today")
+	})
 }
 
 func TestRefusalsAreLogged(t *testing.T) {
@@ -166,41 +170,42 @@ func TestRefusalsAreLogged(t *testing.T) {
 		"database is down":           {cfg: failing(errors.New("database is down"))},
 	} {
 		t.Run(want, func(t *testing.T) {
-			t.Parallel()
-			s, logged := startLogged(t, c.cfg)
-			began := time.Now()
-			for range 10 {
-				req, err := http.NewRequest("GET", s.url("ann")+"&token="+secret+c.query, nil)
-				require.NoError(t, err)
-				req.Header = http.Header{
-					"Connection": {"Upgrade"}, "Upgrade": {"websocket"}, "Sec-Websocket-Version": {"13"},
-					"Sec-Websocket-Key": {"AAAAAAAAAAAAAAAAAAAAAA=="}, "Cookie": {"session=" + secret},
+			bubble.Test(t, func(t *testing.T) {
+				s, logged := startLogged(t, c.cfg)
+				for range 10 {
+					req, err := http.NewRequest("GET", s.url("ann")+"&token="+secret+c.query, nil)
+					require.NoError(t, err)
+					req.Header = http.Header{
+						"Connection": {"Upgrade"}, "Upgrade": {"websocket"}, "Sec-Websocket-Version": {"13"},
+						"Sec-Websocket-Key": {"AAAAAAAAAAAAAAAAAAAAAA=="}, "Cookie": {"session=" + secret},
+					}
+					if c.header != "" {
+						req.Header.Set(c.header, c.value)
+					}
+					resp, err := http.DefaultClient.Do(req)
+					require.NoError(t, err)
+					t.Cleanup(func() { resp.Body.Close() })
 				}
-				if c.header != "" {
-					req.Header.Set(c.header, c.value)
-				}
-				resp, err := s.http.Client().Do(req)
-				require.NoError(t, err)
-				t.Cleanup(func() { resp.Body.Close() })
-			}
-			logged.waitFor(t, want)
-			require.NotContains(t, logged.String(), secret)
-			require.LessOrEqual(t, strings.Count(logged.String(), "remedy="),
-				1+int(time.Since(began)/(10*time.Second)))
+				logged.waitFor(t, want)
+				require.NotContains(t, logged.String(), secret)
+				require.LessOrEqual(t, strings.Count(logged.String(), "remedy="), 1)
+			})
 		})
 	}
 }
 
 func TestRefusedFirstFrameIsLogged(t *testing.T) {
-	s, logged := startLogged(t, wsfanout.Config{
-		AuthenticateFrame: func(_ context.Context, first []byte) (wsfanout.Identity, error) {
-			return wsfanout.Identity{}, fmt.Errorf("%w: %s", wsfanout.ErrForbidden, first)
-		},
+	bubble.Test(t, func(t *testing.T) {
+		s, logged := startLogged(t, wsfanout.Config{
+			AuthenticateFrame: func(_ context.Context, first []byte) (wsfanout.Identity, error) {
+				return wsfanout.Identity{}, fmt.Errorf("%w: %s", wsfanout.ErrForbidden, first)
+			},
+		})
+		r, _, err := dial(t, s.url("ann"), nil)
+		require.NoError(t, err)
+		r.send("Kq7Zr2vW")
+		require.Equal(t, 4001, r.closed())
+		logged.waitFor(t, "sign in again")
+		require.NotContains(t, logged.String(), "Kq7Zr2vW")
 	})
-	r, _, err := dial(t, s.url("ann"), nil)
-	require.NoError(t, err)
-	r.send("Kq7Zr2vW")
-	require.Equal(t, 4001, r.closed())
-	logged.waitFor(t, "sign in again")
-	require.NotContains(t, logged.String(), "Kq7Zr2vW")
 }

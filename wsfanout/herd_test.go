@@ -9,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"net/http/httptest"
 	"runtime"
 	"slices"
 	"strconv"
@@ -20,6 +21,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/nines-go/nines/internal/bubble"
 	"github.com/nines-go/nines/internal/timing"
 	"github.com/nines-go/nines/wsfanout"
 	"github.com/nines-go/nines/wsfanout/client"
@@ -30,7 +32,7 @@ import (
 // the leader once, and every client gets all messages.
 func TestHerd(t *testing.T) {
 	clients, missed := many(400, 5000), 100
-	g := startGroup(t, 3, wsfanout.Config{MaxPerUser: 1 << 20})
+	g := startLiveGroup(t, 3, wsfanout.Config{MaxPerUser: 1 << 20})
 	topic := g.topicOf(t, 0)
 	edge := g.all[2]
 	first := publish(t, g.all[0], topic, "m0")
@@ -150,58 +152,61 @@ func (stuck) Close() error { return nil }
 
 // A stalled socket costs little memory, no goroutine and no work per message.
 func TestStalledSocketIsSmall(t *testing.T) {
-	s := start(t, wsfanout.Config{})
-	settled(t, s)
-	const stalled = 1000 // with fewer, the growth of shared buffers dominates the result
-	members := many(1250, 5000)
-	var no, full atomic.Bool
-	var tries atomic.Int64
-	require.NoError(t, s.hub.Simulate("room", members, func(i int) net.Conn {
-		if i%5 < 5*stalled/members {
-			return stuck{full: &full, tries: &tries}
+	bubble.Test(t, func(t *testing.T) {
+		s := start(t, wsfanout.Config{})
+		settled(t, s)
+		const stalled = 1000 // with fewer, the growth of shared buffers dominates the result
+		members := many(1250, 5000)
+		var no, full atomic.Bool
+		var tries atomic.Int64
+		require.NoError(t, s.hub.Simulate("room", members, func(i int) net.Conn {
+			if i%5 < 5*stalled/members {
+				return stuck{full: &full, tries: &tries}
+			}
+			return stuck{full: &no, tries: &tries}
+		}))
+		flood := func() {
+			for range 200 {
+				_, err := s.hub.Publish(t.Context(), "room", fmt.Appendf(nil, "%q", strings.Repeat("x", 100)), nil)
+				require.NoError(t, err)
+			}
+			require.Eventually(t, func() bool {
+				return s.hub.Backlog() == 0 && s.hub.SocketsPending() == s.hub.Lagging() && s.hub.BehindNow() == s.hub.Lagging()
+			}, timing.Timeout, 5*time.Millisecond)
 		}
-		return stuck{full: &no, tries: &tries}
-	}))
-	flood := func() {
-		for range 200 {
-			_, err := s.hub.Publish(t.Context(), "room", fmt.Appendf(nil, "%q", strings.Repeat("x", 100)), nil)
-			require.NoError(t, err)
+		heap := func() int {
+			runtime.GC()
+			runtime.GC()
+			var m runtime.MemStats
+			runtime.ReadMemStats(&m)
+			return int(m.HeapAlloc + m.StackInuse)
 		}
-		require.Eventually(t, func() bool {
-			return s.hub.Backlog() == 0 && s.hub.SocketsPending() == s.hub.Lagging() && s.hub.BehindNow() == s.hub.Lagging()
-		}, timing.Timeout, 5*time.Millisecond)
-	}
-	heap := func() int {
-		runtime.GC()
-		runtime.GC()
-		var m runtime.MemStats
-		runtime.ReadMemStats(&m)
-		return int(m.HeapAlloc + m.StackInuse)
-	}
-	flood() // warm-up
-	before, goroutines := heap(), runtime.NumGoroutine()
-	full.Store(true)
-	stood := time.Now()
-	flood()
-	require.Equal(t, stalled, s.hub.Lagging())
-	each := (heap() - before) / stalled
-	t.Logf("%d bytes for each stalled socket", each)
-	require.LessOrEqual(t, each, 2048)
-	require.LessOrEqual(t, runtime.NumGoroutine(), goroutines+10, "none for each")
-	// Stalled sockets cost nothing per message. After a few early attempts, writes are retried four
-	// times a second.
-	require.LessOrEqual(t, tries.Load(), int64(float64(stalled)*(12+4*time.Since(stood).Seconds())))
-	full.Store(false)
-	require.Eventually(t, func() bool { return s.hub.Lagging() == 0 && s.hub.BehindNow() == 0 }, timing.Timeout, 5*time.Millisecond, "they go on from where they stand")
-	require.Zero(t, s.hub.Stats().Behind)
-	require.Zero(t, s.hub.Stats().Gaps)
-	require.Eventually(t, func() bool { return s.hub.Stats().Delivered == uint64(400*members) }, timing.Timeout, 5*time.Millisecond, "each has each once")
+		flood() // warm-up
+		before, goroutines := heap(), runtime.NumGoroutine()
+		full.Store(true)
+		stood := time.Now()
+		flood()
+		require.Equal(t, stalled, s.hub.Lagging())
+		each := (heap() - before) / stalled
+		t.Logf("%d bytes for each stalled socket", each)
+		require.LessOrEqual(t, each, 2048)
+		require.LessOrEqual(t, runtime.NumGoroutine(), goroutines+10, "none for each")
+		// Stalled sockets cost nothing per message. After a few early attempts, writes are retried four
+		// times a second.
+		require.LessOrEqual(t, tries.Load(), int64(float64(stalled)*(12+4*time.Since(stood).Seconds())))
+		full.Store(false)
+		require.Eventually(t, func() bool { return s.hub.Lagging() == 0 && s.hub.BehindNow() == 0 }, timing.Timeout, 5*time.Millisecond, "they go on from where they stand")
+		require.Zero(t, s.hub.Stats().Behind)
+		require.Zero(t, s.hub.Stats().Gaps)
+		require.Eventually(t, func() bool { return s.hub.Stats().Delivered == uint64(400*members) }, timing.Timeout, 5*time.Millisecond, "each has each once")
+	})
 }
 
 // One client in five stalls. The others get all messages, and so do the stalled ones when they read
 // again. The latency of the others depends on the machine, so it is checked only by make chaos;
 // TestStalledSocketIsSmall counts the work instead.
 func TestStalledClientsDoNotDelayOthers(t *testing.T) {
+	parallelUnlessLong(t)
 	timing.Best(t, func(run *timing.Run) {
 		// Sockets that have stalled take seconds to regain their speed.
 		t.Run("new sockets", func(t *testing.T) {
@@ -217,7 +222,7 @@ func TestStalledClientsDoNotDelayOthers(t *testing.T) {
 // healthy ones afterwards.
 func besideStalled(t *testing.T) (all, healthy time.Duration) {
 	n := many(100, 5000)
-	srv := startSmall(t, wsfanout.Config{MaxPerUser: 1 << 20})
+	srv := startWith(t, wsfanout.Config{MaxPerUser: 1 << 20}, httptest.NewUnstartedServer(nil), true, stretched)
 	settled(t, srv)
 	c := newTimed(t, srv, n)
 	messages := many(3, 10)
@@ -277,12 +282,13 @@ type bell struct {
 func (s bell) TryWrite(b []byte) (int, error) { s.ring(); return len(b), nil }
 func (bell) Close() error                     { return nil }
 
-// A message to one user overtakes a burst to a very large topic on the same node. Time cannot be
-// bounded on a busy machine, so the test checks that the message usually waits for less than half
-// the writes of one broadcast.
+// A message to one user overtakes a burst to a very large topic on the same node. It usually
+// waits for less than half the writes of one broadcast. That depends on the scheduler, so make test
+// has only TestLargeTopicIsServedInTurns.
 func TestLargeTopicDoesNotDelayASmallOne(t *testing.T) {
-	members := many(5000, 50_000)
-	s := start(t, wsfanout.Config{})
+	timing.OnlyLong(t)
+	const members = 50_000
+	s := startLive(t, wsfanout.Config{})
 	settled(t, s)
 	var writes, before atomic.Int64
 	type arrival struct {
@@ -300,7 +306,7 @@ func TestLargeTopicDoesNotDelayASmallOne(t *testing.T) {
 		var writesBefore []int64
 		pace := time.NewTicker(time.Millisecond)
 		defer pace.Stop()
-		for range many(100, 1000) {
+		for range 1000 {
 			<-pace.C
 			before.Store(writes.Load())
 			begun := time.Now()
@@ -332,57 +338,57 @@ func TestLargeTopicDoesNotDelayASmallOne(t *testing.T) {
 		wg.Wait()
 		t.Logf("a direct message without a burst: %v; in one to %d it mostly comes after %d writes", quiet, members, n)
 		require.LessOrEqual(t, n, int64(members/2))
-		if timing.Long() {
-			run.Within("in the burst", burst, 0.99, 3*time.Millisecond)
-		}
+		run.Within("in the burst", burst, 0.99, 3*time.Millisecond)
 	})
 }
 
 // A client that loses its node repeatedly resumes on the next one each time.
 func TestClientResumesOnTenNodesInTurn(t *testing.T) {
-	net := wsfanouttest.NewNetwork()
-	t.Cleanup(net.Close)
-	g := &group{net: net}
-	for i := range 12 {
-		g.at = append(g.at, net.Join(string(rune('A'+i))))
-		g.all = append(g.all, start(t, wsfanout.Config{Transport: g.at[i]}))
-	}
-	settled(t, g.all...)
-	// One node keeps a subscriber of the topic throughout.
-	keep := publish(t, g.all[11], "room", "first")
-	require.Equal(t, 2, keep.Copies)
-	at := map[string]string{}
-	var want []string
-	for hop := range 10 {
-		c := client.Config{URLs: []string{g.all[hop].url("ann")}, Cursors: at, Topics: []string{"room"}}
-		l := listen(t, c)
-		l.subscribed(t, 1)
-		if hop > 0 {
-			require.EqualValues(t, 1, l.Stats().Resumed, "hop %d: %+v", hop, l.Stats())
+	bubble.Test(t, func(t *testing.T) {
+		net := wsfanouttest.NewNetwork()
+		t.Cleanup(net.Close)
+		g := &group{net: net}
+		for i := range 12 {
+			g.at = append(g.at, net.Join(string(rune('A'+i))))
+			g.all = append(g.all, start(t, wsfanout.Config{Transport: g.at[i]}))
 		}
-		for i := range 5 {
-			id := fmt.Sprintf("h%d-%d", hop, i)
-			publish(t, g.all[11], "room", id)
-			want = append(want, id)
-		}
-		l.sees(t, "room", want)
-		require.Zero(t, l.gapCount())
-		at = l.Cursors()
-		l.Close()
-		for i := range 5 { // while the client is disconnected
-			id := fmt.Sprintf("a%d-%d", hop, i)
-			publish(t, g.all[11], "room", id)
-			if i == 2 {
-				g.kill(hop)
-				settled(t, g.all[hop+1:]...)
+		settled(t, g.all...)
+		// One node keeps a subscriber of the topic throughout.
+		keep := publish(t, g.all[11], "room", "first")
+		require.Equal(t, 2, keep.Copies)
+		at := map[string]string{}
+		var want []string
+		for hop := range 10 {
+			c := client.Config{URLs: []string{g.all[hop].url("ann")}, Cursors: at, Topics: []string{"room"}}
+			l := listen(t, c)
+			l.subscribed(t, 1)
+			if hop > 0 {
+				require.EqualValues(t, 1, l.Stats().Resumed, "hop %d: %+v", hop, l.Stats())
+			}
+			for i := range 5 {
+				id := fmt.Sprintf("h%d-%d", hop, i)
+				publish(t, g.all[11], "room", id)
+				want = append(want, id)
+			}
+			l.sees(t, "room", want)
+			require.Zero(t, l.gapCount())
+			at = l.Cursors()
+			l.Close()
+			for i := range 5 { // while the client is disconnected
+				id := fmt.Sprintf("a%d-%d", hop, i)
+				publish(t, g.all[11], "room", id)
+				if i == 2 {
+					g.kill(hop)
+					settled(t, g.all[hop+1:]...)
+				}
+			}
+			want = nil
+			for i := range 5 {
+				want = append(want, fmt.Sprintf("a%d-%d", hop, i))
 			}
 		}
-		want = nil
-		for i := range 5 {
-			want = append(want, fmt.Sprintf("a%d-%d", hop, i))
-		}
-	}
-	l := listen(t, client.Config{URLs: []string{g.all[10].url("ann")}, Cursors: at})
-	l.sees(t, "room", want)
-	require.Zero(t, l.gapCount())
+		l := listen(t, client.Config{URLs: []string{g.all[10].url("ann")}, Cursors: at})
+		l.sees(t, "room", want)
+		require.Zero(t, l.gapCount())
+	})
 }

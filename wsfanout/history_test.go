@@ -92,15 +92,17 @@ func TestHistoryAndPositionFromAnyNode(t *testing.T) {
 }
 
 func TestHistoryRefusesBadArguments(t *testing.T) {
-	s := start(t, wsfanout.Config{})
-	for want, opts := range map[string]wsfanout.HistoryOptions{
-		"Limit is -1": {Limit: -1}, `epoch "x"`: {After: wsfanout.Position{Epoch: "x"}}, `epoch ""`: {After: wsfanout.Position{Offset: 3}},
-	} {
-		_, err := s.hub.History(t.Context(), "room", &opts)
-		require.ErrorContains(t, err, want)
-	}
-	_, err := s.hub.Position(t.Context(), "")
-	require.ErrorContains(t, err, "1 to 255 bytes")
+	bubble.Test(t, func(t *testing.T) {
+		s := start(t, wsfanout.Config{})
+		for want, opts := range map[string]wsfanout.HistoryOptions{
+			"Limit is -1": {Limit: -1}, `epoch "x"`: {After: wsfanout.Position{Epoch: "x"}}, `epoch ""`: {After: wsfanout.Position{Offset: 3}},
+		} {
+			_, err := s.hub.History(t.Context(), "room", &opts)
+			require.ErrorContains(t, err, want)
+		}
+		_, err := s.hub.Position(t.Context(), "")
+		require.ErrorContains(t, err, "1 to 255 bytes")
+	})
 }
 
 func TestRetentionPerTopicSurvivesAFailover(t *testing.T) {

@@ -7,21 +7,23 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
-	"os"
 	"sync"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/nines-go/nines/internal/bubble"
+	"github.com/nines-go/nines/internal/stretch"
 	"github.com/nines-go/nines/internal/timing"
 	"github.com/nines-go/nines/wsfanout"
 	"github.com/nines-go/nines/wsfanout/client"
+	"github.com/nines-go/nines/wsfanout/internal/memnet"
 )
 
 // many returns the size of a test: all under make chaos, and otherwise few.
 func many(few, all int) int {
-	if os.Getenv("NINES_CHAOS") != "" {
+	if timing.Long() {
 		return all
 	}
 	return few
@@ -38,14 +40,14 @@ func byUser(r *http.Request) (wsfanout.Identity, error) {
 
 func allowAll(context.Context, wsfanout.Identity, string) error { return nil }
 
-// server is a hub behind a real listener.
+// server is a hub behind a listener.
 type server struct {
 	hub  *wsfanout.Hub
 	http *httptest.Server
 	done chan struct{}
 	stop context.CancelFunc // the hard stop
 
-	small bool // use small kernel buffers
+	small bool // use small write buffers
 
 	mu    sync.Mutex
 	conns []net.Conn
@@ -53,7 +55,7 @@ type server struct {
 
 func (s *server) track(c net.Conn, state http.ConnState) {
 	if state == http.StateNew && s.small {
-		_ = c.(*net.TCPConn).SetWriteBuffer(4096)
+		_ = c.(interface{ SetWriteBuffer(int) error }).SetWriteBuffer(4096)
 	}
 	if state == http.StateHijacked {
 		s.mu.Lock()
@@ -70,6 +72,13 @@ func (s *server) drop() {
 		c.Close()
 	}
 	s.conns = nil
+}
+
+// kill stops the hub and cuts its connections without a close frame.
+func (s *server) kill() {
+	s.stop()
+	s.http.CloseClientConnections()
+	<-s.done
 }
 
 func (s *server) url(user string) string { return s.http.URL + "/?user=" + user }
@@ -93,15 +102,22 @@ func (s *switcher) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	h.ServeHTTP(w, r)
 }
 
-// start runs a hub until the end of the test.
+// start runs a hub in a bubble until the end of the test. Its listener is in memory.
 func start(t testing.TB, cfg wsfanout.Config, prepare ...func(*wsfanout.Hub)) *server {
-	return startWith(t, cfg, false, prepare...)
+	return startWith(t, cfg, memnet.NewUnstartedServer(t, nil), false, prepare...)
 }
 
-// startSmall is like start with small kernel buffers, so that a client that does not read soon
+// startLive runs a hub in real time behind a TCP listener, with stretched timeouts.
+func startLive(t testing.TB, cfg wsfanout.Config, prepare ...func(*wsfanout.Hub)) *server {
+	return startWith(t, cfg, httptest.NewUnstartedServer(nil), false, append(prepare, stretched)...)
+}
+
+func stretched(h *wsfanout.Hub) { stretch.Timeouts(h) }
+
+// startSmall is like start with small write buffers, so that a client that does not read soon
 // blocks writes.
 func startSmall(t testing.TB, cfg wsfanout.Config, prepare ...func(*wsfanout.Hub)) *server {
-	return startWith(t, cfg, true, prepare...)
+	return startWith(t, cfg, memnet.NewUnstartedServer(t, nil), true, prepare...)
 }
 
 // partitions overrides the small number of partitions that most tests use; 0 means all 1,024.
@@ -109,7 +125,7 @@ func partitions(n int) func(*wsfanout.Hub) {
 	return func(h *wsfanout.Hub) { h.SetPartitions(n) }
 }
 
-func startWith(t testing.TB, cfg wsfanout.Config, small bool, prepare ...func(*wsfanout.Hub)) *server {
+func startWith(t testing.TB, cfg wsfanout.Config, front *httptest.Server, small bool, prepare ...func(*wsfanout.Hub)) *server {
 	t.Helper()
 	if cfg.Authenticate == nil && cfg.AuthenticateFrame == nil {
 		cfg.Authenticate = byUser
@@ -127,15 +143,15 @@ func startWith(t testing.TB, cfg wsfanout.Config, small bool, prepare ...func(*w
 		fn(hub)
 	}
 	ctx, cancel := context.WithCancel(context.Background())
-	s := &server{small: small, hub: hub, done: make(chan struct{}), stop: cancel}
-	s.http = httptest.NewUnstartedServer(&switcher{h: hub})
+	s := &server{small: small, hub: hub, http: front, done: make(chan struct{}), stop: cancel}
+	s.http.Config.Handler = &switcher{h: hub}
 	s.http.Config.ConnState = s.track
 	s.http.Start()
 	go func() { defer close(s.done); hub.Run(ctx) }()
 	t.Cleanup(func() {
 		cancel()
 		<-s.done
-		s.http.Close()
+		front.Close()
 	})
 	return s
 }
@@ -238,35 +254,37 @@ func publish(t testing.TB, s *server, topic, id string) wsfanout.Position {
 }
 
 func TestOneNode(t *testing.T) {
-	s := start(t, wsfanout.Config{Node: "one", Version: "v1", ConfigVersion: "c7"})
-	settled(t, s)
-	l := listen(t, client.Config{URLs: []string{s.url("ann")}, Topics: []string{"room"}})
-	l.subscribed(t, 1)
-	require.Equal(t, client.Hello{Conn: l.hello().Conn, Node: "one", Version: "v1", Config: "c7", Count: 1}, l.hello())
+	bubble.Test(t, func(t *testing.T) {
+		s := start(t, wsfanout.Config{Node: "one", Version: "v1", ConfigVersion: "c7"})
+		settled(t, s)
+		l := listen(t, client.Config{URLs: []string{s.url("ann")}, Topics: []string{"room"}})
+		l.subscribed(t, 1)
+		require.Equal(t, client.Hello{Conn: l.hello().Conn, Node: "one", Version: "v1", Config: "c7", Count: 1}, l.hello())
 
-	var want []string
-	for i := range 50 {
-		id := fmt.Sprint("m", i)
-		p := publish(t, s, "room", id)
-		require.Equal(t, uint64(i+1), p.Offset)
-		require.Equal(t, 1, p.Copies)
-		want = append(want, id)
-	}
-	again := publish(t, s, "room", "m10")
-	require.Equal(t, uint64(11), again.Offset, "the same ID has the same place")
-	l.sees(t, "room", want)
-	require.Equal(t, s.hub.Home("room"), again.Epoch[2:])
+		var want []string
+		for i := range 50 {
+			id := fmt.Sprint("m", i)
+			p := publish(t, s, "room", id)
+			require.Equal(t, uint64(i+1), p.Offset)
+			require.Equal(t, 1, p.Copies)
+			want = append(want, id)
+		}
+		again := publish(t, s, "room", "m10")
+		require.Equal(t, uint64(11), again.Offset, "the same ID has the same place")
+		l.sees(t, "room", want)
+		require.Equal(t, s.hub.Home("room"), again.Epoch[2:])
 
-	// A client that resumes gets the messages published meanwhile, once.
-	at := l.Cursors()
-	l.Close()
-	want = nil
-	for i := 50; i < 60; i++ {
-		publish(t, s, "room", fmt.Sprint("m", i))
-		want = append(want, fmt.Sprint("m", i))
-	}
-	back := listen(t, client.Config{URLs: []string{s.url("ann")}, Cursors: at})
-	back.sees(t, "room", want)
-	require.Equal(t, uint64(1), back.Stats().Resumed)
-	require.Zero(t, back.gapCount())
+		// A client that resumes gets the messages published meanwhile, once.
+		at := l.Cursors()
+		l.Close()
+		want = nil
+		for i := 50; i < 60; i++ {
+			publish(t, s, "room", fmt.Sprint("m", i))
+			want = append(want, fmt.Sprint("m", i))
+		}
+		back := listen(t, client.Config{URLs: []string{s.url("ann")}, Cursors: at})
+		back.sees(t, "room", want)
+		require.Equal(t, uint64(1), back.Stats().Resumed)
+		require.Zero(t, back.gapCount())
+	})
 }

@@ -22,7 +22,7 @@ func TestIdleSocketIsSmall(t *testing.T) {
 }
 
 func testIdleSocket(t *testing.T, value any, limit int) {
-	s := start(t, wsfanout.Config{MaxPerUser: 1 << 20})
+	s := startLive(t, wsfanout.Config{MaxPerUser: 1 << 20})
 	s.mount(func(w http.ResponseWriter, r *http.Request) { s.hub.ServeHTTP(w, withValue(r, value)) })
 	settled(t, s)
 	clients, n := newSwarm(t), 0

@@ -3,8 +3,6 @@ package wsfanout_test
 import (
 	"context"
 	"fmt"
-	"runtime"
-	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -31,7 +29,7 @@ func (g *group) stream(t testing.TB, topic string, alive func(i int) bool) (stop
 				select {
 				case <-done:
 					return
-				default:
+				case <-time.After(time.Millisecond):
 				}
 				id := fmt.Sprintf("p%d-%d", p, n)
 				ctx, cancel := context.WithTimeout(context.Background(), timing.Timeout)
@@ -95,112 +93,117 @@ func (g *group) clients(t testing.TB, topic string) (ls []*listener) {
 // Each node in turn is replaced while messages flow. No message is lost or repeated, and no gap is
 // reported.
 func TestRollingRestart(t *testing.T) {
-	g := startGroup(t, 3, wsfanout.Config{DrainSpread: 50 * time.Millisecond})
-	var mu sync.Mutex
-	gone := map[int]bool{}
-	alive := func(i int) bool { mu.Lock(); defer mu.Unlock(); return !gone[i] }
-	ls := g.clients(t, "room")
-	stop, count := g.stream(t, "room", alive)
-	// Clients know all addresses, as behind a proxy, and the new nodes reuse those of the old ones.
-	for i := range 3 {
+	bubble.Test(t, func(t *testing.T) {
+		g := startGroup(t, 3, wsfanout.Config{DrainSpread: 50 * time.Millisecond})
+		var mu sync.Mutex
+		gone := map[int]bool{}
+		alive := func(i int) bool { mu.Lock(); defer mu.Unlock(); return !gone[i] }
+		ls := g.clients(t, "room")
+		stop, count := g.stream(t, "room", alive)
+		// Clients know all addresses, as behind a proxy, and the new nodes reuse those of the old ones.
+		for i := range 3 {
+			n := count()
+			require.Eventually(t, func() bool { return count() > n+20 }, timing.Timeout, time.Millisecond)
+			mu.Lock()
+			gone[i] = true
+			mu.Unlock()
+			ctx, cancel := context.WithTimeout(t.Context(), timing.Timeout)
+			require.NoError(t, g.all[i].hub.Shutdown(ctx))
+			cancel()
+			for k, s := range g.all {
+				if k != i {
+					require.Eventually(t, func() bool { return s.hub.HasLeft(g.at[i].ID()) }, timing.Timeout, time.Millisecond, "the hand-over did not run into its limit")
+				}
+			}
+			g.net.Leave(g.at[i])
+			tr := g.net.Join(fmt.Sprint("new", i))
+			s := start(t, wsfanout.Config{Transport: tr, DrainSpread: 50 * time.Millisecond})
+			g.all[i].http.Config.Handler.(*switcher).set(s.hub)
+			mu.Lock()
+			s.http = g.all[i].http
+			g.at[i], g.all[i], gone[i] = tr, s, false
+			mu.Unlock()
+			settled(t, g.all...)
+		}
 		n := count()
 		require.Eventually(t, func() bool { return count() > n+20 }, timing.Timeout, time.Millisecond)
-		mu.Lock()
-		gone[i] = true
-		mu.Unlock()
-		ctx, cancel := context.WithTimeout(t.Context(), timing.Timeout)
-		require.NoError(t, g.all[i].hub.Shutdown(ctx))
-		cancel()
-		for k, s := range g.all {
-			if k != i {
-				require.Eventually(t, func() bool { return s.hub.HasLeft(g.at[i].ID()) }, timing.Timeout, time.Millisecond, "the hand-over did not run into its limit")
-			}
+		complete(t, "room", stop(), ls...)
+		for _, s := range g.all {
+			require.Zero(t, s.hub.Stats().Gaps)
 		}
-		g.net.Leave(g.at[i])
-		tr := g.net.Join(fmt.Sprint("new", i))
-		s := start(t, wsfanout.Config{Transport: tr, DrainSpread: 50 * time.Millisecond})
-		g.all[i].http.Config.Handler.(*switcher).set(s.hub)
-		mu.Lock()
-		s.http = g.all[i].http
-		g.at[i], g.all[i], gone[i] = tr, s, false
-		mu.Unlock()
-		settled(t, g.all...)
-	}
-	n := count()
-	require.Eventually(t, func() bool { return count() > n+20 }, timing.Timeout, time.Millisecond)
-	complete(t, "room", stop(), ls...)
-	for _, s := range g.all {
-		require.Zero(t, s.hub.Stats().Gaps)
-	}
+	})
 }
 
 // The leader pauses until the others have taken over, and then returns. Its clients miss nothing
 // and get no gap.
 func TestLeaderPauseLosesNoMessage(t *testing.T) {
-	g := startGroup(t, 3, wsfanout.Config{})
-	h := g.leaderOf(t, "room")
-	ls := g.clients(t, "room")
-	paused := g.at[h]
-	var mu sync.Mutex
-	out := false
-	stop, count := g.stream(t, "room", func(i int) bool { mu.Lock(); defer mu.Unlock(); return !out || i != h })
-	require.Eventually(t, func() bool { return count() > 50 }, timing.Timeout, time.Millisecond)
-	g.net.Pause(paused)
-	mu.Lock()
-	out = true
-	mu.Unlock()
-	for i, o := range g.at {
-		if i != h {
-			g.net.SetFate(paused, o, "failed")
+	bubble.Test(t, func(t *testing.T) {
+		g := startGroup(t, 3, wsfanout.Config{})
+		h := g.leaderOf(t, "room")
+		ls := g.clients(t, "room")
+		paused := g.at[h]
+		var mu sync.Mutex
+		out := false
+		stop, count := g.stream(t, "room", func(i int) bool { mu.Lock(); defer mu.Unlock(); return !out || i != h })
+		require.Eventually(t, func() bool { return count() > 50 }, timing.Timeout, time.Millisecond)
+		g.net.Pause(paused)
+		mu.Lock()
+		out = true
+		mu.Unlock()
+		for i, o := range g.at {
+			if i != h {
+				g.net.SetFate(paused, o, "failed")
+			}
 		}
-	}
-	n := count()
-	require.Eventually(t, func() bool { return count() > n+50 }, timing.Timeout, time.Millisecond, "the others go on")
-	g.net.Resume(paused)
-	for i, o := range g.at {
-		if i != h {
-			g.net.SetFate(paused, o, "alive")
+		n := count()
+		require.Eventually(t, func() bool { return count() > n+50 }, timing.Timeout, time.Millisecond, "the others go on")
+		g.net.Resume(paused)
+		for i, o := range g.at {
+			if i != h {
+				g.net.SetFate(paused, o, "alive")
+			}
 		}
-	}
-	mu.Lock()
-	out = false
-	mu.Unlock()
-	n = count()
-	require.Eventually(t, func() bool { return count() > n+50 }, timing.Timeout, time.Millisecond, "and with it again")
-	complete(t, "room", stop(), ls...)
+		mu.Lock()
+		out = false
+		mu.Unlock()
+		n = count()
+		require.Eventually(t, func() bool { return count() > n+50 }, timing.Timeout, time.Millisecond, "and with it again")
+		complete(t, "room", stop(), ls...)
+	})
 }
 
 // Both sides of a network partition continue. When it heals, the clients that have missed
 // acknowledged messages of the other side get a gap.
 func TestCutHealsWithGap(t *testing.T) {
-	t.Parallel() // it mostly waits
-	g := startGroup(t, 2, wsfanout.Config{})
-	ls := []*listener{
-		listen(t, client.Config{URLs: []string{g.all[0].url("ann")}, Topics: []string{"room"}}),
-		listen(t, client.Config{URLs: []string{g.all[1].url("bob")}, Topics: []string{"room"}}),
-	}
-	for _, l := range ls {
-		l.subscribed(t, 1)
-	}
-	require.Equal(t, 2, publish(t, g.all[0], "room", "before").Copies)
-	g.net.Cut(g.at[0], g.at[1])
-	require.Equal(t, 1, publish(t, g.all[0], "room", "left").Copies)
-	require.Equal(t, 1, publish(t, g.all[1], "room", "right").Copies)
-	ls[0].sees(t, "room", []string{"before", "left"})
-	ls[1].sees(t, "room", []string{"before", "right"})
-	g.net.Heal(g.at[0], g.at[1])
-	tries := 0
-	require.Eventually(t, func() bool { tries++; return publish(t, g.all[0], "other", fmt.Sprint(tries)).Copies == 2 }, timing.Timeout, 10*time.Millisecond)
-	settled(t, g.all...)
-	publish(t, g.all[0], "room", "after")
-	for i, l := range ls {
-		require.Eventually(t, func() bool {
-			return unique(l.ids("room"))["after"] && l.gapCount() > 0
-		}, timing.Timeout, 10*time.Millisecond, "client %d: %v, gaps %d", i, l.ids("room"), l.gapCount())
-		// Both sides may accept a publish that was in flight when the partition began. It then
-		// appears again, after a gap.
-		require.LessOrEqual(t, len(l.ids("room"))-len(unique(l.ids("room"))), l.gapCount(), "client %d: nothing twice without a gap: %v", i, l.ids("room"))
-	}
+	bubble.Test(t, func(t *testing.T) {
+		g := startGroup(t, 2, wsfanout.Config{})
+		ls := []*listener{
+			listen(t, client.Config{URLs: []string{g.all[0].url("ann")}, Topics: []string{"room"}}),
+			listen(t, client.Config{URLs: []string{g.all[1].url("bob")}, Topics: []string{"room"}}),
+		}
+		for _, l := range ls {
+			l.subscribed(t, 1)
+		}
+		require.Equal(t, 2, publish(t, g.all[0], "room", "before").Copies)
+		g.net.Cut(g.at[0], g.at[1])
+		require.Equal(t, 1, publish(t, g.all[0], "room", "left").Copies)
+		require.Equal(t, 1, publish(t, g.all[1], "room", "right").Copies)
+		ls[0].sees(t, "room", []string{"before", "left"})
+		ls[1].sees(t, "room", []string{"before", "right"})
+		g.net.Heal(g.at[0], g.at[1])
+		tries := 0
+		require.Eventually(t, func() bool { tries++; return publish(t, g.all[0], "other", fmt.Sprint(tries)).Copies == 2 }, timing.Timeout, 10*time.Millisecond)
+		settled(t, g.all...)
+		publish(t, g.all[0], "room", "after")
+		for i, l := range ls {
+			require.Eventually(t, func() bool {
+				return unique(l.ids("room"))["after"] && l.gapCount() > 0
+			}, timing.Timeout, 10*time.Millisecond, "client %d: %v, gaps %d", i, l.ids("room"), l.gapCount())
+			// Both sides may accept a publish that was in flight when the partition began. It then
+			// appears again, after a gap.
+			require.LessOrEqual(t, len(l.ids("room"))-len(unique(l.ids("room"))), l.gapCount(), "client %d: nothing twice without a gap: %v", i, l.ids("room"))
+		}
+	})
 }
 
 // With MinCopies 2 a node that is alone refuses rather than acknowledge. Time is simulated.
@@ -223,66 +226,51 @@ func TestNoReplica(t *testing.T) {
 // Run, Shutdown and the other methods are called concurrently. Every call returns, and no goroutine
 // is left.
 func TestConcurrentRunAndShutdown(t *testing.T) {
-	before := runtime.NumGoroutine()
-	for range 5 {
-		g := &group{net: wsfanouttest.NewNetwork()}
-		var wg sync.WaitGroup
-		for i := range 2 {
-			tr := g.net.Join(string(rune('A' + i)))
-			hub, err := wsfanout.New(wsfanout.Config{Transport: tr, Authenticate: byUser, Authorize: allowAll, DrainSpread: time.Millisecond})
-			require.NoError(t, err)
-			ctx, cancel := context.WithTimeout(context.Background(), timing.Timeout)
-			wg.Go(func() { require.NoError(t, hub.Run(ctx)) })
-			for n := range 4 {
-				wg.Go(func() {
-					for {
-						c, stop := context.WithTimeout(ctx, 100*time.Millisecond)
-						_, err := hub.Publish(c, fmt.Sprint("room", n), []byte(`1`), nil)
-						stop()
-						if err == wsfanout.ErrClosed {
-							return
+	bubble.Test(t, func(t *testing.T) {
+		for range 5 {
+			g := &group{net: wsfanouttest.NewNetwork()}
+			var wg sync.WaitGroup
+			for i := range 2 {
+				tr := g.net.Join(string(rune('A' + i)))
+				hub, err := wsfanout.New(wsfanout.Config{Transport: tr, Authenticate: byUser, Authorize: allowAll, DrainSpread: time.Millisecond})
+				require.NoError(t, err)
+				hub.SetPartitions(many(64, 0))
+				ctx, cancel := context.WithTimeout(context.Background(), timing.Timeout)
+				wg.Go(func() { require.NoError(t, hub.Run(ctx)) })
+				for n := range 4 {
+					wg.Go(func() {
+						for {
+							c, stop := context.WithTimeout(ctx, 100*time.Millisecond)
+							_, err := hub.Publish(c, fmt.Sprint("room", n), []byte(`1`), nil)
+							stop()
+							if err == wsfanout.ErrClosed {
+								return
+							}
+							hub.Stats()
+							hub.Home("room")
+							_, _ = hub.Presence(c, "room")
+							_ = hub.Check(c)
+							time.Sleep(10 * time.Millisecond)
 						}
-						hub.Stats()
-						hub.Home("room")
-						_, _ = hub.Presence(c, "room")
-						_ = hub.Check(c)
-					}
-				})
+					})
+				}
+				for range 2 {
+					wg.Go(func() {
+						<-time.After(300 * time.Millisecond)
+						_ = hub.Shutdown(ctx)
+					})
+				}
+				defer cancel()
 			}
-			for range 2 {
-				wg.Go(func() {
-					<-time.After(300 * time.Millisecond)
-					_ = hub.Shutdown(ctx)
-				})
-			}
-			defer cancel()
+			wg.Wait()
+			g.net.Close()
 		}
-		wg.Wait()
-		g.net.Close()
-	}
-	awaitGoroutines(t, before)
+	})
 }
 
-// awaitGoroutines waits until there are no more goroutines than before.
-func awaitGoroutines(t testing.TB, before int) {
-	t.Helper()
-	for end := time.Now().Add(timing.Timeout); runtime.NumGoroutine() > before; runtime.Gosched() {
-		if time.Now().After(end) {
-			t.Fatalf("goroutines are left:\n%s", stacks())
-		}
-	}
-}
-
-func stacks() string {
-	b := make([]byte, 1<<20)
-	s := string(b[:runtime.Stack(b, true)])
-	return s[:strings.LastIndex(s, "\n")]
-}
-
-// A hard stop with open connections leaves no goroutine.
+// A hard stop with open connections leaves no goroutine, or the bubble would not end.
 func TestHardStopLeavesNothing(t *testing.T) {
-	before := runtime.NumGoroutine()
-	t.Run("stop", func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		g := startGroup(t, 2, wsfanout.Config{})
 		for i := range 10 {
 			listen(t, client.Config{URLs: []string{g.all[i%2].url("ann")}, Topics: []string{"room"}})
@@ -294,5 +282,4 @@ func TestHardStopLeavesNothing(t *testing.T) {
 			require.Zero(t, s.hub.Stats().Conns)
 		}
 	})
-	awaitGoroutines(t, before)
 }

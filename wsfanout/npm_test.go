@@ -3,7 +3,6 @@ package wsfanout_test
 import (
 	"context"
 	"errors"
-	"log/slog"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -17,7 +16,7 @@ import (
 
 	"github.com/nines-go/nines/internal/lab"
 	"github.com/nines-go/nines/wsfanout"
-	"github.com/nines-go/nines/wsfanout/wsfanouttest"
+	"github.com/nines-go/nines/wsfanout/internal/hubtest"
 )
 
 func playgroundUser(_ context.Context, token []byte) (wsfanout.Identity, error) {
@@ -36,7 +35,6 @@ func playgroundUser(_ context.Context, token []byte) (wsfanout.Identity, error) 
 // playgroundHub starts a hub that publishes what its clients send and serves a few methods.
 func playgroundHub(t *testing.T, cfg wsfanout.Config) (hub *wsfanout.Hub) {
 	cfg.Origins, cfg.Subprotocols = []string{"127.0.0.1:*"}, []string{"app.v1"}
-	cfg.Logger = slog.New(slog.DiscardHandler)
 	cfg.OnMessage = func(ctx context.Context, _ *wsfanout.Conn, topic string, data []byte) error {
 		_, err := hub.Publish(ctx, topic, data, &wsfanout.PublishOptions{ID: wsfanout.PublishID(ctx)})
 		return err
@@ -63,7 +61,7 @@ func playgroundHub(t *testing.T, cfg wsfanout.Config) (hub *wsfanout.Hub) {
 		}
 		return nil, &wsfanout.ClientError{Code: "no_method", Message: "no such method"}
 	}
-	hub = wsfanouttest.Start(t, cfg).Hub
+	hub = hubtest.Start(t, cfg).Hub
 	return hub
 }
 
@@ -110,6 +108,7 @@ func runIn(t *testing.T, dir string, env []string, args ...string) string {
 }
 
 func TestJavaScriptClientFeatures(t *testing.T) {
+	t.Parallel()
 	node, err := exec.LookPath("node")
 	lab.Need(t, "node", err)
 	runIn(t, "js", []string{"HUB=" + newPlayground(t)}, node, "--no-warnings", "--experimental-websocket", "hub.test.mjs")
@@ -121,6 +120,7 @@ func TestNPMPackageInABrowser(t *testing.T) {
 	if testing.Short() {
 		t.Skip("builds a page and starts a browser")
 	}
+	t.Parallel()
 	cache, err := filepath.Abs("../.cache")
 	require.NoError(t, err)
 	chromium, noChromium := exec.LookPath("chromium")

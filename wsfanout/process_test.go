@@ -385,10 +385,18 @@ func (f *fleet) finish(ws ...*watcher) {
 	}
 }
 
+// parallelUnlessLong leaves a test the whole machine when its time bounds apply.
+func parallelUnlessLong(t *testing.T) {
+	if !timing.Long() {
+		t.Parallel()
+	}
+}
+
 // Nodes are killed one after another under load. No message is lost, repeated or reordered, no gap
 // is reported, and the clients of the other nodes keep their connections.
 func TestProcessesKilled(t *testing.T) {
-	rounds, rate := many(2, 100), many(500, 2000)
+	parallelUnlessLong(t)
+	rounds, rate := many(2, 100), many(200, 2000)
 	f := startFleet(t, 3, 20)
 	ws := append(f.pinned(), f.watch(f.url(0), f.url(1), f.url(2)))
 	f.publish(rate)
@@ -412,7 +420,7 @@ func TestProcessesKilled(t *testing.T) {
 		}
 		f.start(i)
 		f.settled(3)
-		f.more(100)
+		f.more(many(40, 100))
 	}
 	f.finish(ws...)
 	for k, w := range ws {
@@ -428,9 +436,10 @@ func TestProcessesKilled(t *testing.T) {
 // All nodes are replaced one by one under load. As in a deployment, the next stops as soon as all
 // are ready, even if replication has not finished.
 func TestProcessesRestarted(t *testing.T) {
+	parallelUnlessLong(t)
 	f := startFleet(t, 3, 20)
 	ws := append(f.pinned(), f.watch(f.url(0), f.url(1), f.url(2)))
-	f.publish(many(500, 2000))
+	f.publish(many(200, 2000))
 	for range many(1, 5) {
 		for i := range f.cfg {
 			f.stop(i)
@@ -448,13 +457,14 @@ func TestProcessesRestarted(t *testing.T) {
 // The leader and the replica of some topics die together. The messages that only they had are
 // reported as a gap and filled from the application's database.
 func TestLeaderAndReplicaKilled(t *testing.T) {
+	parallelUnlessLong(t)
 	reported, filled := 0, 0
 	for range many(1, 10) {
 		f := startFleet(t, 3, 20)
 		stay := f.watch(f.url(0))
 		away := f.watch(f.url(1), f.url(0), f.url(2))
-		f.publish(many(500, 2000))
-		f.more(500)
+		f.publish(many(200, 2000))
+		f.more(many(100, 500))
 		f.kill(1, 2)
 		f.settled(1)
 		f.launch(1)

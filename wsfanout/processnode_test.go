@@ -18,6 +18,7 @@ import (
 	"github.com/nines-go/nines/cluster"
 	"github.com/nines-go/nines/internal/health"
 	"github.com/nines-go/nines/internal/lab"
+	"github.com/nines-go/nines/internal/stretch"
 	"github.com/nines-go/nines/internal/timing"
 	"github.com/nines-go/nines/wsfanout"
 )
@@ -125,6 +126,9 @@ func runNode(cfg processConfig) error {
 		return err
 	}
 	hub.SetPartitions(many(64, 0))
+	if !timing.Long() {
+		stretch.Timeouts(node, hub)
+	}
 	ctx, stop := context.WithCancel(context.Background())
 	calls := rpc.NewServer()
 	defer stop()

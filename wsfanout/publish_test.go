@@ -104,15 +104,17 @@ func TestPublishAsyncBlocksWhenTheWindowIsFull(t *testing.T) {
 }
 
 func TestStoppedHubEndsPendingPublishes(t *testing.T) {
-	g := startGroup(t, 2, wsfanout.Config{})
-	g.net.Pause(g.at[1])
-	p, err := g.all[0].hub.PublishAsync(t.Context(), "room", nil, nil)
-	require.NoError(t, err)
-	g.all[0].stop()
-	_, err = p.Wait(t.Context())
-	require.ErrorIs(t, err, wsfanout.ErrClosed)
-	require.ErrorIs(t, err, wsfanout.ErrUncertain)
-	g.net.Resume(g.at[1])
+	bubble.Test(t, func(t *testing.T) {
+		g := startGroup(t, 2, wsfanout.Config{})
+		g.net.Pause(g.at[1])
+		p, err := g.all[0].hub.PublishAsync(t.Context(), "room", nil, nil)
+		require.NoError(t, err)
+		g.all[0].stop()
+		_, err = p.Wait(t.Context())
+		require.ErrorIs(t, err, wsfanout.ErrClosed)
+		require.ErrorIs(t, err, wsfanout.ErrUncertain)
+		g.net.Resume(g.at[1])
+	})
 }
 
 // The first letter of a node's name is its zone. The zone dies with publishes in flight.
@@ -148,42 +150,45 @@ func TestLossOfAZoneKeepsMessagesAndTheirOrder(t *testing.T) {
 
 // A response above maxPayload travels in pieces, or whole to a hub that knows only V1.
 func TestLargeResponsesBetweenWireVersions(t *testing.T) {
-	for _, v := range []wire.Version{wire.V1, wire.V2} {
-		first := true
-		g := startGroup(t, 3, wsfanout.Config{Topic: func(string) wsfanout.TopicOptions { return wsfanout.TopicOptions{MaxBytes: 8 << 20} }},
-			func(h *wsfanout.Hub) {
-				if first {
-					h.SetWire(v)
-				}
-				first = false
-			})
-		topic := g.topicOf(t, 1)
-		for i := range 5 {
-			_, err := g.all[2].hub.Publish(t.Context(), topic, fmt.Appendf(nil, "%900000d", i), nil)
+	bubble.Test(t, func(t *testing.T) {
+		for _, v := range []wire.Version{wire.V1, wire.V2} {
+			first := true
+			g := startGroup(t, 3, wsfanout.Config{Topic: func(string) wsfanout.TopicOptions { return wsfanout.TopicOptions{MaxBytes: 8 << 20} }},
+				func(h *wsfanout.Hub) {
+					if first {
+						h.SetWire(v)
+					}
+					first = false
+				})
+			topic := g.topicOf(t, 1)
+			for i := range 5 {
+				_, err := g.all[2].hub.Publish(t.Context(), topic, fmt.Appendf(nil, "%900000d", i), nil)
+				require.NoError(t, err)
+			}
+			at, err := g.all[0].hub.Position(t.Context(), topic)
 			require.NoError(t, err)
+			require.EqualValues(t, 5, at.Offset)
+			requireNumbered(t, g.all[0], topic, 5)
 		}
-		at, err := g.all[0].hub.Position(t.Context(), topic)
-		require.NoError(t, err)
-		require.EqualValues(t, 5, at.Offset)
-		requireNumbered(t, g.all[0], topic, 5)
-	}
+	})
 }
 
 func TestEphemeralsForAStalledLeaderAreDropped(t *testing.T) {
-	net := wsfanouttest.NewNetwork()
-	t.Cleanup(net.Close)
-	a := &gated{Transport: net.Join("A")}
-	s := start(t, wsfanout.Config{Transport: a}, func(h *wsfanout.Hub) { h.SetPeerBehind(100_000) })
-	settled(t, s, start(t, wsfanout.Config{Transport: net.Join("B")}))
-	topic := "room"
-	for i := 0; s.hub.Home(topic) == a.ID(); i++ {
-		topic = fmt.Sprint("room", i)
-	}
-	a.gate.Lock()
-	defer a.gate.Unlock()
-	for range 100 {
-		_, err := s.hub.PublishAsync(t.Context(), topic, make([]byte, 10_000), &wsfanout.PublishOptions{Ephemeral: true})
-		require.NoError(t, err)
-	}
-	require.InDelta(t, 110_000, s.hub.Queued(), 10_000)
+	bubble.Test(t, func(t *testing.T) {
+		net := wsfanouttest.NewNetwork()
+		t.Cleanup(net.Close)
+		a := &gated{Transport: net.Join("A")}
+		s := start(t, wsfanout.Config{Transport: a}, func(h *wsfanout.Hub) { h.SetPeerBehind(100_000) })
+		settled(t, s, start(t, wsfanout.Config{Transport: net.Join("B")}))
+		topic := "room"
+		for i := 0; s.hub.Home(topic) == a.ID(); i++ {
+			topic = fmt.Sprint("room", i)
+		}
+		defer a.block()()
+		for range 100 {
+			_, err := s.hub.PublishAsync(t.Context(), topic, make([]byte, 10_000), &wsfanout.PublishOptions{Ephemeral: true})
+			require.NoError(t, err)
+		}
+		require.InDelta(t, 110_000, s.hub.Queued(), 10_000)
+	})
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines/cluster"
+	"github.com/nines-go/nines/internal/stretch"
 	"github.com/nines-go/nines/internal/timing"
 	"github.com/nines-go/nines/wsfanout"
 	"github.com/nines-go/nines/wsfanout/wsfanouttest"
@@ -65,11 +66,12 @@ func startNode(t testing.TB, b *board, cfg wsfanout.Config) *node {
 		Logger: slog.New(slog.NewTextHandler(io.Discard, nil)),
 	})
 	require.NoError(t, err)
+	stretch.Timeouts(n)
 	ctx, cancel := context.WithCancel(context.Background())
 	var wg sync.WaitGroup
 	wg.Go(func() { _ = n.Run(ctx) })
 	cfg.Transport = n
-	s := start(t, cfg)
+	s := startLive(t, cfg)
 	end := sync.OnceFunc(func() { cancel(); wg.Wait() })
 	t.Cleanup(end)
 	return &node{s, n, end}
@@ -78,6 +80,7 @@ func startNode(t testing.TB, b *board, cfg wsfanout.Config) *node {
 // On real cluster nodes, a leader dies during publishing, and then all nodes are replaced one by
 // one.
 func TestOverCluster(t *testing.T) {
+	t.Parallel()
 	b := &board{rows: map[string]cluster.Entry{}}
 	var nodes []*node
 	g := &group{net: wsfanouttest.NewNetwork()}

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"net"
 	"net/http"
 	"strings"
 	"sync"
@@ -22,26 +21,8 @@ import (
 	"github.com/nines-go/nines/internal/timing"
 	"github.com/nines-go/nines/wsfanout"
 	"github.com/nines-go/nines/wsfanout/client"
+	"github.com/nines-go/nines/wsfanout/internal/memnet"
 )
-
-// pipeListener connects an HTTP client and server inside a bubble.
-type pipeListener struct {
-	conns chan net.Conn
-	done  <-chan struct{}
-	stop  func()
-}
-
-func (l *pipeListener) Close() error   { l.stop(); return nil }
-func (l *pipeListener) Addr() net.Addr { return &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1)} }
-
-func (l *pipeListener) Accept() (net.Conn, error) {
-	select {
-	case c := <-l.conns:
-		return c, nil
-	case <-l.done:
-		return nil, net.ErrClosed
-	}
-}
 
 // hubInBubble runs a single hub without a listener.
 func hubInBubble(t *testing.T, cfg wsfanout.Config) *server {
@@ -64,25 +45,11 @@ func hubInBubble(t *testing.T, cfg wsfanout.Config) *server {
 	return s
 }
 
-// hubOverPipes runs a hub in a bubble and returns the configuration of a client for it.
-func hubOverPipes(t *testing.T, cfg wsfanout.Config) (*server, client.Config) {
-	g := hubInBubble(t, cfg)
-	ctx, cancel := context.WithCancel(context.Background())
-	l := &pipeListener{make(chan net.Conn), ctx.Done(), cancel}
-	srv := &http.Server{Handler: g.hub}
-	var wg sync.WaitGroup
-	wg.Go(func() { _ = srv.Serve(l) })
-	transport := &http.Transport{DialContext: func(context.Context, string, string) (net.Conn, error) {
-		near, far := net.Pipe()
-		select {
-		case l.conns <- far:
-			return near, nil
-		case <-l.done:
-			return nil, net.ErrClosed
-		}
-	}}
-	t.Cleanup(func() { srv.Close(); transport.CloseIdleConnections(); wg.Wait() })
-	return g, client.Config{URLs: []string{"ws://127.0.0.1/?user=ann"}, HTTPClient: &http.Client{Transport: transport}}
+// hubWithListener runs a hub in a bubble and returns the configuration of a client for it.
+func hubWithListener(t *testing.T, cfg wsfanout.Config) (*server, client.Config) {
+	s := hubInBubble(t, cfg)
+	s.http = memnet.NewServer(t, s.hub)
+	return s, client.Config{URLs: []string{s.url("ann")}}
 }
 
 // byClaims reads a token of the form "user session scope", which is valid for a minute.
@@ -121,14 +88,14 @@ func TestCredentialsAreRefreshedWithoutReconnecting(t *testing.T) {
 	for name, cfg := range claimsConfigs {
 		t.Run(name, func(t *testing.T) {
 			overBothTransports(t, func(t *testing.T, transport client.Transport) {
-				bubble.Test(t, func(t *testing.T) { testRefresh(t, cfg, transport) })
+				testRefresh(t, cfg, transport)
 			})
 		})
 	}
 }
 
 func testRefresh(t *testing.T, cfg wsfanout.Config, transport client.Transport) {
-	s, dial := hubOverPipes(t, cfg)
+	s, dial := hubWithListener(t, cfg)
 	var token atomic.Value
 	var calls atomic.Int32
 	token.Store("ann s1 ab")
@@ -172,24 +139,26 @@ func testRefresh(t *testing.T, cfg wsfanout.Config, transport client.Transport) 
 func TestBrowserTokenAndSubprotocols(t *testing.T) {
 	for name, cfg := range claimsConfigs {
 		t.Run(name, func(t *testing.T) {
-			seen := make(chan string, 1)
-			cfg.Subprotocols = []string{"chat.v2", "chat.v1"}
-			cfg.OnConnect = func(_ context.Context, c *wsfanout.Conn) error {
-				seen <- c.Identity().User + " " + c.Subprotocol()
-				return nil
-			}
-			s := start(t, cfg)
-			settled(t, s)
-			bearer := "nines.bearer." + base64.RawURLEncoding.EncodeToString([]byte("änn s ?>~"))
-			for want, offered := range map[string][]string{
-				"nines": {bearer, "nines"}, "chat.v2": {"nines", "chat.v1", "chat.v2", bearer}, "": {"unknown", bearer},
-			} {
-				ws, _, err := websocket.Dial(t.Context(), s.http.URL+"?auth=bearer", &websocket.DialOptions{Subprotocols: offered})
-				require.NoError(t, err)
-				defer ws.CloseNow()
-				require.Equal(t, want, ws.Subprotocol())
-				require.Equal(t, "änn "+want, receive(t, seen))
-			}
+			bubble.Test(t, func(t *testing.T) {
+				seen := make(chan string, 1)
+				cfg.Subprotocols = []string{"chat.v2", "chat.v1"}
+				cfg.OnConnect = func(_ context.Context, c *wsfanout.Conn) error {
+					seen <- c.Identity().User + " " + c.Subprotocol()
+					return nil
+				}
+				s := start(t, cfg)
+				settled(t, s)
+				bearer := "nines.bearer." + base64.RawURLEncoding.EncodeToString([]byte("änn s ?>~"))
+				for want, offered := range map[string][]string{
+					"nines": {bearer, "nines"}, "chat.v2": {"nines", "chat.v1", "chat.v2", bearer}, "": {"unknown", bearer},
+				} {
+					ws, _, err := websocket.Dial(t.Context(), s.http.URL+"?auth=bearer", &websocket.DialOptions{Subprotocols: offered})
+					require.NoError(t, err)
+					defer ws.CloseNow()
+					require.Equal(t, want, ws.Subprotocol())
+					require.Equal(t, "änn "+want, receive(t, seen))
+				}
+			})
 		})
 	}
 	_, err := wsfanout.New(wsfanout.Config{Authenticate: byUser, Subprotocols: []string{"a, b"}})
@@ -199,40 +168,38 @@ func TestBrowserTokenAndSubprotocols(t *testing.T) {
 // Whatever is within the documented limits works with the defaults of hub and client.
 func TestClientStaysWithinTheLimits(t *testing.T) {
 	overBothTransports(t, func(t *testing.T, transport client.Transport) {
-		bubble.Test(t, func(t *testing.T) {
-			var first sync.Once
-			s, dial := hubOverPipes(t, wsfanout.Config{OnMessage: func(context.Context, *wsfanout.Conn, string, []byte) error {
-				first.Do(func() { time.Sleep(8 * time.Second) }) // the frames behind it arrive in one burst
-				return nil
-			}})
-			dial.Transport = transport
-			l := listen(t, dial)
-			for i := range 1000 {
-				require.NoError(t, l.Subscribe(t.Context(), fmt.Sprintf("%03d%s", i, strings.Repeat("\x01", 120)), ""))
-				if i < 150 {
-					synctest.Wait()
+		var first sync.Once
+		s, dial := hubWithListener(t, wsfanout.Config{OnMessage: func(context.Context, *wsfanout.Conn, string, []byte) error {
+			first.Do(func() { time.Sleep(8 * time.Second) }) // the frames behind it arrive in one burst
+			return nil
+		}})
+		dial.Transport = transport
+		l := listen(t, dial)
+		for i := range 1000 {
+			require.NoError(t, l.Subscribe(t.Context(), fmt.Sprintf("%03d%s", i, strings.Repeat("\x01", 120)), ""))
+			if i < 150 {
+				synctest.Wait()
+			}
+		}
+		l.subscribed(t, 1000)
+		var wg sync.WaitGroup
+		for range 200 {
+			wg.Go(func() {
+				if err := l.Publish(t.Context(), "room", []byte("1")); err != nil {
+					t.Error(err)
 				}
-			}
-			l.subscribed(t, 1000)
-			var wg sync.WaitGroup
-			for range 200 {
-				wg.Go(func() {
-					if err := l.Publish(t.Context(), "room", []byte("1")); err != nil {
-						t.Error(err)
-					}
-				})
-			}
-			wg.Wait()
-			require.EqualValues(t, 1, l.Stats().Connects)
-			require.Equal(t, 1000, s.hub.Stats().Topics)
-		})
+			})
+		}
+		wg.Wait()
+		require.EqualValues(t, 1, l.Stats().Connects)
+		require.Equal(t, 1000, s.hub.Stats().Topics)
 	})
 }
 
 func TestLargestFrameReachesTheClient(t *testing.T) {
-	s := start(t, wsfanout.Config{})
-	settled(t, s)
 	overBothTransports(t, func(t *testing.T, transport client.Transport) {
+		s := start(t, wsfanout.Config{})
+		settled(t, s)
 		topic, size := string(transport), many(700<<10, 1<<20) // more than 4 MiB when escaped
 		if transport == client.SSE {
 			size = many(20<<10, size) // more than a bufio.Scanner takes by default
@@ -248,12 +215,14 @@ func TestLargestFrameReachesTheClient(t *testing.T) {
 }
 
 func TestEmptyUserAndAddressAreExemptFromLimits(t *testing.T) {
-	s := start(t, wsfanout.Config{
-		MaxPerAddress: 1, RemoteAddr: func(*http.Request) string { return "" },
-		MaxPerUser: 1, Authenticate: func(*http.Request) (wsfanout.Identity, error) { return wsfanout.Identity{}, nil },
+	bubble.Test(t, func(t *testing.T) {
+		s := start(t, wsfanout.Config{
+			MaxPerAddress: 1, RemoteAddr: func(*http.Request) string { return "" },
+			MaxPerUser: 1, Authenticate: func(*http.Request) (wsfanout.Identity, error) { return wsfanout.Identity{}, nil },
+		})
+		settled(t, s)
+		for range 3 {
+			connectRaw(t, s.http.URL)
+		}
 	})
-	settled(t, s)
-	for range 3 {
-		connectRaw(t, s.http.URL)
-	}
 }

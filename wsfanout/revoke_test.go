@@ -4,8 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -14,15 +12,14 @@ import (
 	"github.com/coder/websocket"
 	"github.com/stretchr/testify/require"
 
+	"github.com/nines-go/nines/internal/bubble"
 	"github.com/nines-go/nines/internal/timing"
 	"github.com/nines-go/nines/wsfanout"
 )
 
-// Revoke closes a user's connections on all nodes. That it takes less than a second depends on the
-// machine, and is checked only by make chaos.
+// Revoke closes a user's connections on all nodes, and waits for no timer.
 func TestRevokeEverywhere(t *testing.T) {
-	var all []time.Duration
-	for range many(1, 3) {
+	bubble.Test(t, func(t *testing.T) {
 		g := startGroup(t, 10, wsfanout.Config{})
 		var ends []chan struct{}
 		for _, s := range g.all {
@@ -42,16 +39,13 @@ func TestRevokeEverywhere(t *testing.T) {
 		for _, done := range ends {
 			<-done
 		}
-		all = append(all, time.Since(begun))
+		require.Zero(t, time.Since(begun))
 		// A later connection of the user is not affected.
+		time.Sleep(time.Millisecond)
 		r := connectRaw(t, g.all[7].url("ann"))
 		r.send(`{"type":"subscribe","ref":1,"topics":{"room":""}}`)
 		require.Equal(t, "fresh", r.next("subscribed")["kind"])
-	}
-	t.Log("10 nodes closed their sockets after ", all)
-	if os.Getenv("NINES_CHAOS") != "" {
-		require.Less(t, slices.Min(all), time.Second)
-	}
+	})
 }
 
 // cutOff isolates node i and waits until all nodes have noticed. It returns a function that heals
@@ -80,142 +74,148 @@ func (g *group) cutOff(t testing.TB, i int) (heal func()) {
 // A node that was cut off closes the connections that were revoked meanwhile before it delivers
 // another message from any node.
 func TestRevokeReachesACutNode(t *testing.T) {
-	g := startGroup(t, 3, wsfanout.Config{})
-	topic := g.topicOf(t, 1)
-	ann, bob := connectRaw(t, g.all[2].url("ann")), connectRaw(t, g.all[2].url("bob"))
-	for _, r := range []*raw{ann, bob} {
-		r.send(fmt.Sprintf(`{"type":"subscribe","ref":1,"topics":{%q:""}}`, topic))
-		r.next("subscribed")
-	}
-	publish(t, g.all[0], topic, "before")
-	too := connectRaw(t, g.all[1].url("ann"))
-	heal := g.cutOff(t, 2)
-	require.NoError(t, g.all[0].hub.Revoke(t.Context(), "ann", ""))
-	require.Equal(t, 4003, too.closed(), "the home knows")
-	for i := range 5 {
-		publish(t, g.all[1], topic, fmt.Sprint("after", i))
-	}
-	heal()
-	for {
-		m, err := ann.read()
-		if err != nil {
-			require.EqualValues(t, 4003, websocket.CloseStatus(err))
-			break
+	bubble.Test(t, func(t *testing.T) {
+		g := startGroup(t, 3, wsfanout.Config{})
+		topic := g.topicOf(t, 1)
+		ann, bob := connectRaw(t, g.all[2].url("ann")), connectRaw(t, g.all[2].url("bob"))
+		for _, r := range []*raw{ann, bob} {
+			r.send(fmt.Sprintf(`{"type":"subscribe","ref":1,"topics":{%q:""}}`, topic))
+			r.next("subscribed")
 		}
-		require.NotContains(t, fmt.Sprint(m["id"]), "after", "a revoked user is shown nothing more")
-	}
-	settled(t, g.all...) // Until then, one side's message may be discarded for the other's.
-	publish(t, g.all[1], topic, "healed")
-	// The messages of the separate sides may be reported as a gap.
-	for bob.next("message")["id"] != "healed" {
-	}
+		publish(t, g.all[0], topic, "before")
+		too := connectRaw(t, g.all[1].url("ann"))
+		heal := g.cutOff(t, 2)
+		require.NoError(t, g.all[0].hub.Revoke(t.Context(), "ann", ""))
+		require.Equal(t, 4003, too.closed(), "the home knows")
+		for i := range 5 {
+			publish(t, g.all[1], topic, fmt.Sprint("after", i))
+		}
+		heal()
+		for {
+			m, err := ann.read()
+			if err != nil {
+				require.EqualValues(t, 4003, websocket.CloseStatus(err))
+				break
+			}
+			require.NotContains(t, fmt.Sprint(m["id"]), "after", "a revoked user is shown nothing more")
+		}
+		settled(t, g.all...) // Until then, one side's message may be discarded for the other's.
+		publish(t, g.all[1], topic, "healed")
+		// The messages of the separate sides may be reported as a gap.
+		for bob.next("message")["id"] != "healed" {
+		}
+	})
 }
 
 // A node that was cut off reauthorizes its connections, and delivers nothing to them until the
 // application has responded.
 func TestReauthorize(t *testing.T) {
-	var changed, broken atomic.Bool
-	var mu sync.Mutex
-	asked := map[string]int{}
-	g := startGroup(t, 2, wsfanout.Config{
-		Reauthorize: func(_ context.Context, id wsfanout.Identity) error {
-			mu.Lock()
-			asked[id.User]++
-			n := asked[id.User]
-			mu.Unlock()
-			switch {
-			case id.User == "eve":
-				return wsfanout.ErrForbidden
-			case id.User == "pat":
-				panic("no such row")
-			case id.User == "bob" && broken.Load() && n < 3:
-				return errors.New("database is down")
+	bubble.Test(t, func(t *testing.T) {
+		var changed, broken atomic.Bool
+		var mu sync.Mutex
+		asked := map[string]int{}
+		g := startGroup(t, 2, wsfanout.Config{
+			Reauthorize: func(_ context.Context, id wsfanout.Identity) error {
+				mu.Lock()
+				asked[id.User]++
+				n := asked[id.User]
+				mu.Unlock()
+				switch {
+				case id.User == "eve":
+					return wsfanout.ErrForbidden
+				case id.User == "pat":
+					panic("no such row")
+				case id.User == "bob" && broken.Load() && n < 3:
+					return errors.New("database is down")
+				}
+				return nil
+			},
+			Authorize: func(_ context.Context, id wsfanout.Identity, topic string) error {
+				if changed.Load() && id.User == "dan" {
+					return wsfanout.ErrForbidden
+				}
+				return nil
+			},
+		})
+		topic := g.topicOf(t, 0)
+		rs := map[string]*raw{}
+		for _, user := range []string{"bob", "dan", "eve", "pat"} {
+			r := connectRaw(t, g.all[1].url(user))
+			r.send(fmt.Sprintf(`{"type":"subscribe","ref":1,"topics":{%q:""}}`, topic))
+			r.next("subscribed")
+			rs[user] = r
+		}
+		publish(t, g.all[0], topic, "before")
+		for _, r := range rs {
+			require.Equal(t, "before", r.next("message")["id"])
+		}
+		heal := g.cutOff(t, 1)
+		publish(t, g.all[0], topic, "meanwhile")
+		changed.Store(true)
+		broken.Store(true)
+		heal()
+		for {
+			m, err := rs["eve"].read()
+			if err != nil {
+				require.EqualValues(t, 4003, websocket.CloseStatus(err))
+				break
 			}
-			return nil
-		},
-		Authorize: func(_ context.Context, id wsfanout.Identity, topic string) error {
-			if changed.Load() && id.User == "dan" {
-				return wsfanout.ErrForbidden
+			require.NotEqual(t, "message", m["type"], "%v", m)
+		}
+		for {
+			m, err := rs["dan"].read()
+			require.NoError(t, err)
+			require.NotEqual(t, "message", m["type"], "%v", m)
+			if m["type"] == "denied" {
+				require.Equal(t, "forbidden", m["code"])
+				break
 			}
-			return nil
-		},
+		}
+		require.Equal(t, 1011, rs["pat"].closed(), "a panic is the end of the socket, not of the process")
+		settled(t, g.all...) // Until then, one side's message may be discarded for the other's.
+		publish(t, g.all[0], topic, "after")
+		// "meanwhile" reaches only one side, or is reported as a gap.
+		for rs["bob"].next("message")["id"] != "after" {
+		}
+		mu.Lock()
+		defer mu.Unlock()
+		require.GreaterOrEqual(t, asked["bob"], 3, "until there is an answer")
 	})
-	topic := g.topicOf(t, 0)
-	rs := map[string]*raw{}
-	for _, user := range []string{"bob", "dan", "eve", "pat"} {
-		r := connectRaw(t, g.all[1].url(user))
-		r.send(fmt.Sprintf(`{"type":"subscribe","ref":1,"topics":{%q:""}}`, topic))
-		r.next("subscribed")
-		rs[user] = r
-	}
-	publish(t, g.all[0], topic, "before")
-	for _, r := range rs {
-		require.Equal(t, "before", r.next("message")["id"])
-	}
-	heal := g.cutOff(t, 1)
-	publish(t, g.all[0], topic, "meanwhile")
-	changed.Store(true)
-	broken.Store(true)
-	heal()
-	for {
-		m, err := rs["eve"].read()
-		if err != nil {
-			require.EqualValues(t, 4003, websocket.CloseStatus(err))
-			break
-		}
-		require.NotEqual(t, "message", m["type"], "%v", m)
-	}
-	for {
-		m, err := rs["dan"].read()
-		require.NoError(t, err)
-		require.NotEqual(t, "message", m["type"], "%v", m)
-		if m["type"] == "denied" {
-			require.Equal(t, "forbidden", m["code"])
-			break
-		}
-	}
-	require.Equal(t, 1011, rs["pat"].closed(), "a panic is the end of the socket, not of the process")
-	settled(t, g.all...) // Until then, one side's message may be discarded for the other's.
-	publish(t, g.all[0], topic, "after")
-	// "meanwhile" reaches only one side, or is reported as a gap.
-	for rs["bob"].next("message")["id"] != "after" {
-	}
-	mu.Lock()
-	defer mu.Unlock()
-	require.GreaterOrEqual(t, asked["bob"], 3, "until there is an answer")
 }
 
 // A revocation between a connection's authentication and its registration closes it too.
 func TestRevokeDuringHandshake(t *testing.T) {
-	begun, hold := make(chan struct{}), make(chan struct{})
-	s := start(t, wsfanout.Config{AuthenticateFrame: func(context.Context, []byte) (wsfanout.Identity, error) {
-		close(begun)
-		<-hold
-		return wsfanout.Identity{User: "ann"}, nil
-	}})
-	settled(t, s)
-	r, _, err := dial(t, s.http.URL, nil)
-	require.NoError(t, err)
-	r.send(`{}`)
-	<-begun
-	require.NoError(t, s.hub.Revoke(t.Context(), "ann", ""))
-	close(hold)
-	require.Equal(t, 4003, r.closed())
+	bubble.Test(t, func(t *testing.T) {
+		begun, hold := make(chan struct{}), make(chan struct{})
+		s := start(t, wsfanout.Config{AuthenticateFrame: func(context.Context, []byte) (wsfanout.Identity, error) {
+			close(begun)
+			<-hold
+			return wsfanout.Identity{User: "ann"}, nil
+		}})
+		settled(t, s)
+		r, _, err := dial(t, s.http.URL, nil)
+		require.NoError(t, err)
+		r.send(`{}`)
+		<-begun
+		require.NoError(t, s.hub.Revoke(t.Context(), "ann", ""))
+		close(hold)
+		require.Equal(t, 4003, r.closed())
+	})
 }
 
 // A delayed revocation closes the connections from before it, but not that of a user who has signed
 // in again since.
 func TestLateRevocation(t *testing.T) {
-	g := startGroup(t, 2, wsfanout.Config{})
-	var exact time.Duration
-	require.Eventually(t, func() (ok bool) { exact, ok = g.all[1].hub.Answered(g.at[0].ID()); return ok }, timing.Timeout, time.Millisecond)
-	before := connectRaw(t, g.all[1].url("ann"))
-	g.net.Pause(g.at[1])
-	require.NoError(t, g.all[0].hub.Revoke(t.Context(), "ann", ""))
-	<-time.After(exact)
-	after := connectRaw(t, g.all[1].url("ann"))
-	g.net.Resume(g.at[1])
-	require.Equal(t, 4003, before.closed())
-	after.send(`{"type":"subscribe","ref":1,"topics":{"room":""}}`)
-	after.next("subscribed")
+	bubble.Test(t, func(t *testing.T) {
+		g := startGroup(t, 2, wsfanout.Config{})
+		before := connectRaw(t, g.all[1].url("ann"))
+		g.net.Pause(g.at[1])
+		require.NoError(t, g.all[0].hub.Revoke(t.Context(), "ann", ""))
+		time.Sleep(time.Millisecond)
+		after := connectRaw(t, g.all[1].url("ann"))
+		g.net.Resume(g.at[1])
+		require.Equal(t, 4003, before.closed())
+		after.send(`{"type":"subscribe","ref":1,"topics":{"room":""}}`)
+		after.next("subscribed")
+	})
 }

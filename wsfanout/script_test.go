@@ -22,10 +22,11 @@ import (
 // TestJavaScriptClient runs the JavaScript client against hubs that drop its connection, crash and
 // refuse it.
 func TestJavaScriptClient(t *testing.T) {
+	t.Parallel()
 	node, err := exec.LookPath("node")
 	lab.Need(t, "node", err)
 	var g *group
-	g = startGroup(t, 3, wsfanout.Config{
+	g = startLiveGroup(t, 3, wsfanout.Config{
 		OnMessage: func(ctx context.Context, c *wsfanout.Conn, topic string, data []byte) error {
 			if topic != "echo" {
 				return wsfanout.ErrForbidden

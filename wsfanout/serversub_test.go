@@ -14,6 +14,7 @@ import (
 	"github.com/nines-go/nines/internal/timing"
 	"github.com/nines-go/nines/wsfanout"
 	"github.com/nines-go/nines/wsfanout/client"
+	"github.com/nines-go/nines/wsfanout/internal/memnet"
 	"github.com/nines-go/nines/wsfanout/wsfanouttest"
 )
 
@@ -36,39 +37,24 @@ func (l *listener) data() (all []string) {
 }
 
 func TestClientThatAlsoSubscribesGetsMessagesFromOnConnect(t *testing.T) {
-	var publisher atomic.Pointer[wsfanout.Hub]
-	for name, broker := range map[string]wsfanout.Broker{"cluster": nil, "broker": wsfanouttest.NewBroker()} {
-		network := wsfanouttest.NewNetwork()
-		t.Cleanup(network.Close)
-		node := func(at wsfanout.Transport) *wsfanouttest.Server {
-			return wsfanouttest.Start(t, wsfanout.Config{
-				Transport: at, Broker: broker,
-				OnConnect: func(ctx context.Context, c *wsfanout.Conn) error {
-					return welcome(ctx, publisher.Load(), c, c.Identity().User, "1", "2")
-				},
-			})
+	overClient := func(transport client.Transport) func(*testing.T, *server, *server) {
+		return func(t *testing.T, s, other *server) {
+			publish(t, other, "go", "earlier")
+			l := listen(t, client.Config{URLs: []string{s.url("go")}, Topics: []string{"go"}, Transport: transport})
+			require.Eventually(t, func() bool { return len(l.data()) >= 2 }, timing.Timeout, time.Millisecond)
+			require.NoError(t, s.hub.CloseConn(t.Context(), l.hello().Conn, &wsfanout.CloseOptions{Reconnect: true}))
+			require.Eventually(t, func() bool { return len(l.data()) >= 4 }, timing.Timeout, time.Millisecond)
+			require.Equal(t, []string{"1", "2", "1", "2"}, l.data())
+			require.Zero(t, l.gapCount())
 		}
-		a, b := network.Join("A"), network.Join("B")
-		s, other := node(a), node(b)
-		wsfanouttest.Settled(t, s, other)
-		url := s.URL + "?user="
-		publisher.Store(other.Hub)
-		for _, transport := range []client.Transport{client.WebSocket, client.SSE} {
-			t.Run(fmt.Sprint(name, "/", transport), func(t *testing.T) {
-				user := fmt.Sprint("go", transport)
-				publish(t, &server{hub: other.Hub}, user, "earlier")
-				l := listen(t, client.Config{URLs: []string{url + user}, Topics: []string{user}, Transport: transport})
-				require.Eventually(t, func() bool { return len(l.data()) >= 2 }, timing.Timeout, time.Millisecond)
-				require.NoError(t, s.Hub.CloseConn(t.Context(), l.hello().Conn, &wsfanout.CloseOptions{Reconnect: true}))
-				require.Eventually(t, func() bool { return len(l.data()) >= 4 }, timing.Timeout, time.Millisecond)
-				require.Equal(t, []string{"1", "2", "1", "2"}, l.data())
-				require.Zero(t, l.gapCount())
-			})
-		}
-		t.Run(name+"/EventSource", func(t *testing.T) {
+	}
+	clients := map[string]func(t *testing.T, s, other *server){
+		"websocket": overClient(client.WebSocket),
+		"sse":       overClient(client.SSE),
+		"EventSource": func(t *testing.T, s, _ *server) {
 			lastID := ""
 			for _, kind := range []string{"fresh", "resumed"} {
-				e := openEvents(t, url+"plain&topic=plain", lastID)
+				e := openEvents(t, s.url("plain")+"&topic=plain", lastID)
 				e.next("hello")
 				require.Equal(t, kind, e.next("subscribed")["kind"])
 				require.EqualValues(t, 1, e.next("message")["data"])
@@ -76,10 +62,10 @@ func TestClientThatAlsoSubscribesGetsMessagesFromOnConnect(t *testing.T) {
 				e.resp.Body.Close()
 				lastID = e.lastID
 			}
-		})
+		},
 		// A released client ignores everything before the response to its request.
-		t.Run(name+"/frames", func(t *testing.T) {
-			r := connectRaw(t, url+"raw")
+		"frames": func(t *testing.T, s, _ *server) {
+			r := connectRaw(t, s.url("raw"))
 			r.next("subscribed")
 			// The count below includes only the messages that have reached this hub.
 			r.next("message")
@@ -90,7 +76,27 @@ func TestClientThatAlsoSubscribesGetsMessagesFromOnConnect(t *testing.T) {
 			require.EqualValues(t, 1, r.next("message")["data"])
 			r.send(`{"type":"subscribe","ref":2,"topics":{"raw":""}}`)
 			require.Nil(t, r.next("subscribed")["n"], "a second request starts at the end")
-		})
+		},
+	}
+	for _, engine := range []string{"cluster", "broker"} {
+		for name, test := range clients {
+			t.Run(engine+"/"+name, func(t *testing.T) {
+				bubble.Test(t, func(t *testing.T) {
+					var publisher atomic.Pointer[wsfanout.Hub]
+					cfg := wsfanout.Config{OnConnect: func(ctx context.Context, c *wsfanout.Conn) error {
+						return welcome(ctx, publisher.Load(), c, c.Identity().User, "1", "2")
+					}}
+					if engine == "broker" {
+						cfg.Broker = wsfanouttest.NewBroker()
+					}
+					g, _ := simulatedGroup(t, cfg, "A", "B")
+					s, other := g.all[0], g.all[1]
+					s.http = memnet.NewServer(t, s.hub)
+					publisher.Store(other.hub)
+					test(t, s, other)
+				})
+			})
+		}
 	}
 }
 
@@ -98,7 +104,7 @@ func TestSubscribeUserWhileAuthorizeRuns(t *testing.T) {
 	for _, verdict := range []error{nil, wsfanout.ErrForbidden} {
 		bubble.Test(t, func(t *testing.T) {
 			decide := make(chan error)
-			s, cfg := hubOverPipes(t, wsfanout.Config{
+			s, cfg := hubWithListener(t, wsfanout.Config{
 				Authenticate: byUser,
 				Authorize:    func(context.Context, wsfanout.Identity, string) error { return <-decide },
 			})
@@ -119,7 +125,7 @@ func TestServerSubscriptionThatMissesMessagesBeginsWithAGap(t *testing.T) {
 	t.Run("expired", func(t *testing.T) {
 		bubble.Test(t, func(t *testing.T) {
 			var s *server
-			s, cfg := hubOverPipes(t, wsfanout.Config{
+			s, cfg := hubWithListener(t, wsfanout.Config{
 				Topic: func(string) wsfanout.TopicOptions { return wsfanout.TopicOptions{MaxAge: time.Second} },
 				OnConnect: func(ctx context.Context, c *wsfanout.Conn) error {
 					defer time.Sleep(3 * time.Second)
@@ -131,26 +137,28 @@ func TestServerSubscriptionThatMissesMessagesBeginsWithAGap(t *testing.T) {
 		})
 	})
 	t.Run("late", func(t *testing.T) {
-		broker, returned := wsfanouttest.NewBroker(), make(chan error, 1)
-		network := wsfanouttest.NewNetwork()
-		t.Cleanup(network.Close)
-		s := wsfanouttest.Start(t, wsfanout.Config{
-			Broker: broker, Transport: network.Join("A"),
-			OnConnect: func(ctx context.Context, c *wsfanout.Conn) error {
-				broker.Break()
-				ctx, cancel := context.WithTimeout(ctx, time.Millisecond)
-				defer cancel()
-				returned <- c.Subscribe(ctx, "room")
-				return nil
-			},
+		bubble.Test(t, func(t *testing.T) {
+			broker, returned := wsfanouttest.NewBroker(), make(chan error, 1)
+			network := wsfanouttest.NewNetwork()
+			t.Cleanup(network.Close)
+			s, _ := hubWithListener(t, wsfanout.Config{
+				Broker: broker, Transport: network.Join("A"),
+				OnConnect: func(ctx context.Context, c *wsfanout.Conn) error {
+					broker.Break()
+					ctx, cancel := context.WithTimeout(ctx, time.Millisecond)
+					defer cancel()
+					returned <- c.Subscribe(ctx, "room")
+					return nil
+				},
+			})
+			l := listen(t, client.Config{URLs: []string{s.url("ann")}, Topics: []string{"room"}})
+			require.NoError(t, <-returned)
+			broker.Mend()
+			l.subscribed(t, 1)
+			require.Equal(t, 1, l.gapCount())
+			publish(t, s, "room", "a")
+			l.sees(t, "room", []string{"a"})
 		})
-		l := listen(t, client.Config{URLs: []string{s.URL + "?user=ann"}, Topics: []string{"room"}})
-		require.NoError(t, <-returned)
-		broker.Mend()
-		l.subscribed(t, 1)
-		require.Equal(t, 1, l.gapCount())
-		publish(t, &server{hub: s.Hub}, "room", "a")
-		l.sees(t, "room", []string{"a"})
 	})
 }
 
@@ -162,7 +170,7 @@ func TestSubscribeWaitsOnceDuringAnOutage(t *testing.T) {
 		network := wsfanouttest.NewNetwork()
 		t.Cleanup(network.Close)
 		conns := make(chan *wsfanout.Conn, 10)
-		s, cfg := hubOverPipes(t, wsfanout.Config{
+		s, cfg := hubWithListener(t, wsfanout.Config{
 			Broker: broker, Transport: network.Join("A"),
 			OnConnect: func(ctx context.Context, c *wsfanout.Conn) (err error) {
 				start := time.Now()

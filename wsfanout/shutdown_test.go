@@ -30,6 +30,7 @@ func TestShutdownWithoutSuccessor(t *testing.T) {
 			tr := net.Join(name)
 			hub, err := wsfanout.New(wsfanout.Config{Transport: tr, MinMembers: 3, Authenticate: byUser, Logger: slog.New(slog.NewTextHandler(t.Output(), nil))})
 			require.NoError(t, err)
+			hub.SetPartitions(many(64, 0))
 			wg.Go(func() { _ = hub.Run(ctx) })
 			hubs, at = append(hubs, hub), append(at, tr)
 		}

@@ -4,8 +4,6 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"net"
-	"net/http"
 	"strings"
 	"sync"
 	"testing"
@@ -15,118 +13,101 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/nines-go/nines/internal/bubble"
 	"github.com/nines-go/nines/internal/timing"
 	"github.com/nines-go/nines/wsfanout"
 	"github.com/nines-go/nines/wsfanout/client"
 )
 
-// connectSlow is connectRaw with a small kernel buffer, so that not reading soon blocks the hub's
-// writes.
-func connectSlow(t testing.TB, url string) *raw {
-	t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), timing.Timeout)
-	defer cancel()
-	ws, _, err := websocket.Dial(ctx, url, &websocket.DialOptions{HTTPClient: &http.Client{Transport: &http.Transport{
-		DialContext: func(ctx context.Context, network, addr string) (net.Conn, error) {
-			c, err := (&net.Dialer{}).DialContext(ctx, network, addr)
-			if err == nil {
-				err = c.(*net.TCPConn).SetReadBuffer(16 << 10)
-			}
-			return c, err
-		},
-	}}})
-	require.NoError(t, err)
-	ws.SetReadLimit(4 << 20)
-	t.Cleanup(func() { ws.CloseNow() })
-	r := &raw{t, ws}
-	r.next("hello")
-	return r
-}
-
 // A slow client catches up from the ring and misses nothing, and it does not delay the others.
 func TestSlowClientCatchesUp(t *testing.T) {
-	s := startSmall(t, wsfanout.Config{})
-	settled(t, s)
-	fast := listen(t, client.Config{URLs: []string{s.url("fast")}, Topics: []string{"room", "small"}})
-	fast.subscribed(t, 2)
-	slow := connectSlow(t, s.url("slow"))
-	slow.send(`{"type":"subscribe","ref":1,"topics":{"room":"","small":""}}`)
-	slow.next("subscribed")
-	slow.next("subscribed")
-	body := strings.Repeat("x", 30_000)
-	total, fills := 0, 0
-	// This is more than the kernel's buffers and the socket's queue hold, and less than the ring.
-	for ; fills < 20 && total < 2000; total++ {
-		_, err := s.hub.Publish(t.Context(), "room", fmt.Appendf(nil, `"%d %s"`, total, body), nil)
-		require.NoError(t, err)
-		if total%10 == 0 {
-			publish(t, s, "small", fmt.Sprint("s", total))
+	bubble.Test(t, func(t *testing.T) {
+		s := startSmall(t, wsfanout.Config{})
+		settled(t, s)
+		fast := listen(t, client.Config{URLs: []string{s.url("fast")}, Topics: []string{"room", "small"}})
+		fast.subscribed(t, 2)
+		slow := connectRaw(t, s.url("slow"))
+		slow.send(`{"type":"subscribe","ref":1,"topics":{"room":"","small":""}}`)
+		slow.next("subscribed")
+		slow.next("subscribed")
+		body := strings.Repeat("x", 30_000)
+		total, fills := 0, 0
+		// This is more than the connection's buffer and the socket's queue hold, and less than the ring.
+		for ; fills < 20 && total < 2000; total++ {
+			_, err := s.hub.Publish(t.Context(), "room", fmt.Appendf(nil, `"%d %s"`, total, body), nil)
+			require.NoError(t, err)
+			if total%10 == 0 {
+				publish(t, s, "small", fmt.Sprint("s", total))
+			}
+			if s.hub.BehindNow() > 0 {
+				fills++
+			}
 		}
-		if s.hub.BehindNow() > 0 {
-			fills++
+		require.Eventually(t, func() bool { return len(fast.ids("room")) == total }, timing.Timeout, time.Millisecond)
+		require.Equal(t, 20, fills)
+		require.Less(t, s.hub.SocketPending(), 1<<20, "a slow socket is positions, not a queue")
+		next, small := 0, 0
+		for next < total {
+			m, err := slow.read()
+			require.NoError(t, err)
+			require.NotEqual(t, "gap", m["kind"])
+			switch m["topic"] {
+			case "room":
+				require.True(t, strings.HasPrefix(m["data"].(string), fmt.Sprint(next, " ")), "message %d", next)
+				next++
+			case "small":
+				require.Equal(t, fmt.Sprint("s", 10*small), m["id"])
+				small++
+			}
 		}
-	}
-	require.Eventually(t, func() bool { return len(fast.ids("room")) == total }, timing.Timeout, time.Millisecond)
-	require.Equal(t, 20, fills)
-	require.Less(t, s.hub.SocketPending(), 1<<20, "a slow socket is positions, not a queue")
-	next, small := 0, 0
-	for next < total {
-		m, err := slow.read()
-		require.NoError(t, err)
-		require.NotEqual(t, "gap", m["kind"])
-		switch m["topic"] {
-		case "room":
-			require.True(t, strings.HasPrefix(m["data"].(string), fmt.Sprint(next, " ")), "message %d", next)
-			next++
-		case "small":
-			require.Equal(t, fmt.Sprint("s", 10*small), m["id"])
-			small++
-		}
-	}
-	require.Zero(t, s.hub.Stats().Behind)
+		require.Zero(t, s.hub.Stats().Behind)
+	})
 }
 
 // A client whose position expires is closed with 4008. When it resumes, it gets a gap and the
 // retained messages.
 func TestFallsOutOfTheRing(t *testing.T) {
-	// A single partition is trimmed at every tick.
-	s := startSmall(t, wsfanout.Config{}, partitions(1))
-	settled(t, s)
-	slow := connectSlow(t, s.url("slow"))
-	slow.send(`{"type":"subscribe","ref":1,"topics":{"room":""}}`)
-	first := slow.next("subscribed")
-	body := strings.Repeat("x", 100_000)
-	total := 0
-	for ; total < 40; total++ { // 4 MB: more than the kernel's buffers and the ring
-		_, err := s.hub.Publish(t.Context(), "room", fmt.Appendf(nil, `"%d %s"`, total, body), nil)
-		require.NoError(t, err)
-	}
-	require.Eventually(t, func() bool { return s.hub.Stats().RingBytes <= 5<<19 }, timing.Timeout, time.Millisecond, "rings are trimmed")
-	seen := 0
-	for {
-		m, err := slow.read()
-		if err != nil {
-			require.EqualValues(t, 4008, websocket.CloseStatus(err), "%v: %d of %d, pending %d, %+v", err, seen, total, s.hub.SocketPending(), s.hub.Stats())
-			break
+	bubble.Test(t, func(t *testing.T) {
+		// A single partition is trimmed at every tick.
+		s := startSmall(t, wsfanout.Config{}, partitions(1))
+		settled(t, s)
+		slow := connectRaw(t, s.url("slow"))
+		slow.send(`{"type":"subscribe","ref":1,"topics":{"room":""}}`)
+		first := slow.next("subscribed")
+		body := strings.Repeat("x", 100_000)
+		total := 0
+		for ; total < 40; total++ { // 4 MB: more than the connection's buffer and the ring
+			_, err := s.hub.Publish(t.Context(), "room", fmt.Appendf(nil, `"%d %s"`, total, body), nil)
+			require.NoError(t, err)
 		}
-		if m["type"] == "message" {
-			seen++
-			require.EqualValues(t, seen, m["offset"], "what it gets has no hole")
+		require.Eventually(t, func() bool { return s.hub.Stats().RingBytes <= 5<<19 }, timing.Timeout, time.Millisecond, "rings are trimmed")
+		seen := 0
+		for {
+			m, err := slow.read()
+			if err != nil {
+				require.EqualValues(t, 4008, websocket.CloseStatus(err), "%v: %d of %d, pending %d, %+v", err, seen, total, s.hub.SocketPending(), s.hub.Stats())
+				break
+			}
+			if m["type"] == "message" {
+				seen++
+				require.EqualValues(t, seen, m["offset"], "what it gets has no hole")
+			}
 		}
-	}
-	require.Less(t, seen, total)
-	require.EqualValues(t, 1, s.hub.Stats().Behind)
-	again := connectRaw(t, s.url("slow"))
-	at := fmt.Sprintf("1|%s:%d||", first["epoch"], seen)
-	again.send(`{"type":"subscribe","ref":1,"topics":{"room":"` + at + `"}}`)
-	answer := again.next("subscribed")
-	require.Equal(t, "gap", answer["kind"])
-	require.Equal(t, "ring_overrun", answer["reason"])
+		require.Less(t, seen, total)
+		require.EqualValues(t, 1, s.hub.Stats().Behind)
+		again := connectRaw(t, s.url("slow"))
+		at := fmt.Sprintf("1|%s:%d||", first["epoch"], seen)
+		again.send(`{"type":"subscribe","ref":1,"topics":{"room":"` + at + `"}}`)
+		answer := again.next("subscribed")
+		require.Equal(t, "gap", answer["kind"])
+		require.Equal(t, "ring_overrun", answer["reason"])
+	})
 }
 
-// When delivery stalls, publishers block, so no queue grows without bound.
+// When delivery stalls, publishers block, so no queue grows without bound. They block on a mutex,
+// which would stop the clock of a bubble.
 func TestDeliveriesHoldPublishersBack(t *testing.T) {
-	s := start(t, wsfanout.Config{})
+	s := startLive(t, wsfanout.Config{})
 	settled(t, s)
 	l := listen(t, client.Config{URLs: []string{s.url("ann")}, Topics: []string{"room"}})
 	l.subscribed(t, 1)
@@ -150,22 +131,24 @@ func TestDeliveriesHoldPublishersBack(t *testing.T) {
 
 // A resume that exceeds the socket's queue is delivered completely.
 func TestLargeResume(t *testing.T) {
-	s := start(t, wsfanout.Config{})
-	settled(t, s)
-	l := listen(t, client.Config{URLs: []string{s.url("ann")}, Topics: []string{"room"}})
-	l.subscribed(t, 1)
-	at := l.Cursors()
-	l.Close()
-	var want []string
-	for i := range 20 {
-		id := fmt.Sprint("m", i)
-		_, err := s.hub.Publish(t.Context(), "room", []byte(strings.Repeat("y", 45_000)), &wsfanout.PublishOptions{ID: id})
-		require.NoError(t, err)
-		want = append(want, id)
-	}
-	back := listen(t, client.Config{URLs: []string{s.url("ann")}, Cursors: at})
-	back.sees(t, "room", want)
-	require.Zero(t, back.gapCount())
+	bubble.Test(t, func(t *testing.T) {
+		s := start(t, wsfanout.Config{})
+		settled(t, s)
+		l := listen(t, client.Config{URLs: []string{s.url("ann")}, Topics: []string{"room"}})
+		l.subscribed(t, 1)
+		at := l.Cursors()
+		l.Close()
+		var want []string
+		for i := range 20 {
+			id := fmt.Sprint("m", i)
+			_, err := s.hub.Publish(t.Context(), "room", []byte(strings.Repeat("y", 45_000)), &wsfanout.PublishOptions{ID: id})
+			require.NoError(t, err)
+			want = append(want, id)
+		}
+		back := listen(t, client.Config{URLs: []string{s.url("ann")}, Cursors: at})
+		back.sees(t, "room", want)
+		require.Zero(t, back.gapCount())
+	})
 }
 
 // No input from a client stops the hub or keeps it from serving another client.
@@ -179,7 +162,7 @@ func FuzzClientFrames(f *testing.F) {
 	} {
 		f.Add([]byte(s), []byte(s))
 	}
-	s := start(f, wsfanout.Config{OnMessage: func(ctx context.Context, c *wsfanout.Conn, topic string, data []byte) error { return nil }})
+	s := startLive(f, wsfanout.Config{OnMessage: func(ctx context.Context, c *wsfanout.Conn, topic string, data []byte) error { return nil }})
 	settled(f, s)
 	f.Fuzz(func(t *testing.T, one, two []byte) {
 		r := connectRaw(t, s.url("fuzz"))

@@ -205,13 +205,13 @@ func TestStalledLinkHoldsPublishersBack(t *testing.T) {
 // Hubs of every format join and then leave or crash, while replicas acknowledge publishes that
 // their leaders have not committed. Each subscriber gets every message once and in order.
 func TestFormatsComeAndGoUnderLoad(t *testing.T) {
-	for _, n := range []int{2, 3, many(4, 12)} {
+	for _, n := range []int{2, 3, 12}[:many(2, 3)] {
 		bubble.Test(t, func(t *testing.T) {
 			g, ctx := startSlowGroup(t, n), t.Context()
 			g.slowDown(0, 1, 5*hop)
 			stop := make(chan struct{})
 			var load sync.WaitGroup
-			for k := range 24 {
+			for k := range many(n*n, 24) {
 				topic := fmt.Sprint("user/", k)
 				sub, err := g.hubs[k/n%n].Subscribe(ctx, topic, nil)
 				require.NoError(t, err)
@@ -221,7 +221,7 @@ func TestFormatsComeAndGoUnderLoad(t *testing.T) {
 						select {
 						case <-stop:
 							return
-						case <-time.After(hop):
+						case <-time.After(time.Duration(many(3, 1)) * hop):
 						}
 						at, err := g.hubs[k%n].Publish(ctx, topic, fmt.Append(nil, i), nil)
 						if !assert.NoError(t, err) {

@@ -159,68 +159,70 @@ func (y *yieldingTransport) Notify(c chan<- struct{}) func() {
 }
 
 func TestConnectionsEndWhileTheNodeIsNotServing(t *testing.T) {
-	t.Parallel()
-	network := wsfanouttest.NewNetwork()
-	t.Cleanup(network.Close)
-	node := &yieldingTransport{Transport: network.Join("A")}
-	s := start(t, wsfanout.Config{Transport: node})
-	settled(t, s)
-	socket, sub, server := connectRaw(t, s.url("bob")), subscribeAs(t, s, identityAnn, ""), subscribeHere(t, s, "")
+	bubble.Test(t, func(t *testing.T) {
+		network := wsfanouttest.NewNetwork()
+		t.Cleanup(network.Close)
+		node := &yieldingTransport{Transport: network.Join("A")}
+		s := start(t, wsfanout.Config{Transport: node})
+		settled(t, s)
+		socket, sub, server := connectRaw(t, s.url("bob")), subscribeAs(t, s, identityAnn, ""), subscribeHere(t, s, "")
 
-	before := bridge(t, s, identityAnn)
-	node.yields.Store(true)
-	node.changed <- struct{}{}
-	require.Equal(t, 1013, socket.closed())
-	requireEnded(t, sub, false)
-	_, res, _ := dial(t, s.url("bob"), nil)
-	require.Equal(t, http.StatusServiceUnavailable, res.StatusCode)
-	require.Equal(t, http.StatusServiceUnavailable, httpDo(t, "GET", s.url("bob")+"&protocol=2", "", "Accept", "text/event-stream").StatusCode)
-	_, err := s.hub.Subscribe(t.Context(), "room", &wsfanout.SubscribeOptions{Identity: identityAnn, AsConn: true})
-	require.ErrorContains(t, err, "not serving")
-	require.ErrorContains(t, s.hub.Check(t.Context()), "not serving")
-	during := bridge(t, s, identityAnn)
-	publish(t, s, "room", "meanwhile")
-	for _, sub := range []*wsfanout.Subscription{server, before, during} {
-		require.Equal(t, "meanwhile", nextEvent(t, sub).ID)
-	}
+		before := bridge(t, s, identityAnn)
+		node.yields.Store(true)
+		node.changed <- struct{}{}
+		require.Equal(t, 1013, socket.closed())
+		requireEnded(t, sub, false)
+		_, res, _ := dial(t, s.url("bob"), nil)
+		require.Equal(t, http.StatusServiceUnavailable, res.StatusCode)
+		require.Equal(t, http.StatusServiceUnavailable, httpDo(t, "GET", s.url("bob")+"&protocol=2", "", "Accept", "text/event-stream").StatusCode)
+		_, err := s.hub.Subscribe(t.Context(), "room", &wsfanout.SubscribeOptions{Identity: identityAnn, AsConn: true})
+		require.ErrorContains(t, err, "not serving")
+		require.ErrorContains(t, s.hub.Check(t.Context()), "not serving")
+		during := bridge(t, s, identityAnn)
+		publish(t, s, "room", "meanwhile")
+		for _, sub := range []*wsfanout.Subscription{server, before, during} {
+			require.Equal(t, "meanwhile", nextEvent(t, sub).ID)
+		}
 
-	node.yields.Store(false)
-	node.changed <- struct{}{}
-	timing.Eventually(t, func() bool { return s.hub.Check(t.Context()) == nil })
-	connectRaw(t, s.url("bob"))
-	subscribeAs(t, s, identityAnn, "")
+		node.yields.Store(false)
+		node.changed <- struct{}{}
+		timing.Eventually(t, func() bool { return s.hub.Check(t.Context()) == nil })
+		connectRaw(t, s.url("bob"))
+		subscribeAs(t, s, identityAnn, "")
+	})
 }
 
 // A broker still reaches a node that is cut off, but revocations do not.
 func TestSubscriptionOnACutOffNodeWaitsForRevocations(t *testing.T) {
-	t.Parallel()
-	network, broker := wsfanouttest.NewNetwork(), wsfanouttest.NewBroker()
-	t.Cleanup(network.Close)
-	a, b := network.Join("A"), network.Join("B")
-	node := &yieldingTransport{Transport: b}
-	serving := start(t, wsfanout.Config{Transport: a, Broker: broker})
-	s := start(t, wsfanout.Config{Transport: node, Broker: broker})
-	probe := bridge(t, s, wsfanout.Identity{User: "probe"})
-	require.NoError(t, serving.hub.Revoke(t.Context(), "probe", ""))
-	requireEnded(t, probe, true) // The hubs have met.
-	revoked, kept, server := bridge(t, s, identityAnn), bridge(t, s, wsfanout.Identity{User: "bot"}), subscribeHere(t, s, "")
+	bubble.Test(t, func(t *testing.T) {
+		network, broker := wsfanouttest.NewNetwork(), wsfanouttest.NewBroker()
+		t.Cleanup(network.Close)
+		a, b := network.Join("A"), network.Join("B")
+		node := &yieldingTransport{Transport: b}
+		serving := start(t, wsfanout.Config{Transport: a, Broker: broker})
+		s := start(t, wsfanout.Config{Transport: node, Broker: broker})
+		probe := bridge(t, s, wsfanout.Identity{User: "probe"})
+		require.NoError(t, serving.hub.Revoke(t.Context(), "probe", ""))
+		requireEnded(t, probe, true) // The hubs have met.
+		revoked, kept, server := bridge(t, s, identityAnn), bridge(t, s, wsfanout.Identity{User: "bot"}), subscribeHere(t, s, "")
 
-	network.Cut(a, b)
-	node.yields.Store(true)
-	node.changed <- struct{}{}
-	timing.Eventually(t, func() bool { return strings.Contains(fmt.Sprint(s.hub.Check(t.Context())), "not serving") })
-	late := bridge(t, s, wsfanout.Identity{User: "late"})
-	require.NoError(t, serving.hub.Revoke(t.Context(), "ann", ""))
-	publish(t, serving, "room", "secret")
-	require.Equal(t, "secret", nextEvent(t, server).ID)
-	require.LessOrEqual(t, s.hub.Stats().Delivered, uint64(1))
+		network.Cut(a, b)
+		node.yields.Store(true)
+		node.changed <- struct{}{}
+		timing.Eventually(t, func() bool { return strings.Contains(fmt.Sprint(s.hub.Check(t.Context())), "not serving") })
+		late := bridge(t, s, wsfanout.Identity{User: "late"})
+		require.NoError(t, serving.hub.Revoke(t.Context(), "ann", ""))
+		publish(t, serving, "room", "secret")
+		require.Equal(t, "secret", nextEvent(t, server).ID)
+		require.LessOrEqual(t, s.hub.Stats().Delivered, uint64(1))
 
-	network.Heal(a, b)
-	node.yields.Store(false)
-	node.changed <- struct{}{}
-	require.Equal(t, "secret", nextEvent(t, kept).ID)
-	require.Equal(t, "secret", nextEvent(t, late).ID)
-	requireEnded(t, revoked, true)
+		network.Heal(a, b)
+		node.yields.Store(false)
+		node.changed <- struct{}{}
+		require.Equal(t, "secret", nextEvent(t, kept).ID)
+		require.Equal(t, "secret", nextEvent(t, late).ID)
+		requireEnded(t, revoked, true)
+	})
 }
 
 func TestHubWithoutAuthenticateServesNoHTTP(t *testing.T) {
@@ -247,7 +249,7 @@ func TestOnlyConnectionsCountForTheLimits(t *testing.T) {
 	for name, cfg := range map[string]wsfanout.Config{"default": {}, "set": {MaxConns: 1, MaxPerUser: 1}} {
 		t.Run(name, func(t *testing.T) {
 			bubble.Test(t, func(t *testing.T) {
-				s, dial := hubOverPipes(t, cfg)
+				s, dial := hubWithListener(t, cfg)
 				for range 101 {
 					bridge(t, s, identityAnn)
 				}
@@ -277,7 +279,7 @@ func TestLimitsOfAHubWithoutAuthenticate(t *testing.T) {
 func TestBridgeLastsUntilTheHubHasStopped(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newGate()
-		s, dial := hubOverPipes(t, wsfanout.Config{
+		s, dial := hubWithListener(t, wsfanout.Config{
 			OnDisconnect: func(ctx context.Context, _ *wsfanout.Conn, _ wsfanout.CloseStatus) { _ = g.pass(ctx) },
 		})
 		wsfanouttest.ListenWith(t, dial)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/nines-go/nines/internal/bubble"
 	"github.com/nines-go/nines/wsfanout"
 )
 
@@ -36,40 +37,41 @@ func TestRequestValues(t *testing.T) {
 		"NoRequestValues": {value: new("red"), optOut: true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			contexts, returned := make(chan context.Context, 1), make(chan bool, 1)
-			s, _ := startLogged(t, wsfanout.Config{
-				NoRequestValues: c.optOut,
-				OnMessage: func(ctx context.Context, _ *wsfanout.Conn, _ string, _ []byte) error {
-					contexts <- ctx
-					return ctx.Err()
-				},
+			bubble.Test(t, func(t *testing.T) {
+				contexts, returned := make(chan context.Context, 1), make(chan bool, 1)
+				s, _ := startLogged(t, wsfanout.Config{
+					NoRequestValues: c.optOut,
+					OnMessage: func(ctx context.Context, _ *wsfanout.Conn, _ string, _ []byte) error {
+						contexts <- ctx
+						return ctx.Err()
+					},
+				})
+				s.mount(func(w http.ResponseWriter, r *http.Request) {
+					// A request timeout does not apply to the socket.
+					ctx, cancel := context.WithTimeout(context.WithoutCancel(withValue(r, c.value).Context()), 0)
+					defer cancel()
+					s.hub.ServeHTTP(w, r.WithContext(ctx))
+					returned <- true
+				})
+				r := connectRaw(t, s.url("ann"))
+				if !c.held {
+					receive(t, returned)
+				}
+				r.send(publishFrame)
+				require.Nil(t, r.next("done")["code"])
+				ctx := receive(t, contexts)
+				if c.optOut {
+					require.Nil(t, ctx.Value(valueKey{}))
+					return
+				}
+				require.Equal(t, c.value, ctx.Value(valueKey{}))
+				if c.held {
+					require.Empty(t, returned)
+					r.ws.CloseNow()
+					receive(t, returned)
+					require.Nil(t, ctx.Value(valueKey{}), "the value may belong to another request now")
+				}
 			})
-			s.mount(func(w http.ResponseWriter, r *http.Request) {
-				// A request timeout does not apply to the socket.
-				ctx, cancel := context.WithTimeout(context.WithoutCancel(withValue(r, c.value).Context()), 0)
-				defer cancel()
-				s.hub.ServeHTTP(w, r.WithContext(ctx))
-				returned <- true
-			})
-			r := connectRaw(t, s.url("ann"))
-			if !c.held {
-				receive(t, returned)
-			}
-			r.send(publishFrame)
-			require.Nil(t, r.next("done")["code"])
-			ctx := receive(t, contexts)
-			if c.optOut {
-				require.Nil(t, ctx.Value(valueKey{}))
-				return
-			}
-			require.Equal(t, c.value, ctx.Value(valueKey{}))
-			if c.held {
-				require.Empty(t, returned)
-				r.ws.CloseNow()
-				receive(t, returned)
-				require.Nil(t, ctx.Value(valueKey{}), "the value may belong to another request now")
-			}
 		})
 	}
 }

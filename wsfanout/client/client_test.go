@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"net/http"
 	"net/http/httptest"
-	"runtime"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -17,8 +16,10 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/nines-go/nines/internal/bubble"
 	"github.com/nines-go/nines/internal/timing"
 	"github.com/nines-go/nines/wsfanout/client"
+	"github.com/nines-go/nines/wsfanout/internal/memnet"
 )
 
 // hub imitates a hub with scripts. The nth connection runs the nth script, and any further ones run
@@ -57,7 +58,7 @@ func (s *side) subscribe() (ref int, topics map[string]string) {
 
 func serve(t testing.TB, scripts ...func(s *side)) *hub {
 	h := &hub{}
-	h.Server = httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	h.Server = memnet.NewServer(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		ws, err := websocket.Accept(w, r, nil)
 		if err != nil {
 			return
@@ -72,7 +73,6 @@ func serve(t testing.TB, scripts ...func(s *side)) *hub {
 		s.send(`{"type":"hello","conn":"c","node":"n"}`)
 		script(s)
 	}))
-	t.Cleanup(h.Close)
 	return h
 }
 
@@ -117,48 +117,50 @@ func dial(t testing.TB, cfg client.Config) *client.Client {
 // Only the response to the latest request counts. No message is delivered before it, twice, or
 // after a missing one.
 func TestCursorRules(t *testing.T) {
-	var r record
-	h := serve(t, func(s *side) {
-		ref, topics := s.subscribe()
-		require.Equal(t, map[string]string{"t": ""}, topics)
-		s.send(`{"type":"message","topic":"t","epoch":"1.A","offset":8,"id":"early","data":1}`)
-		// a subscription by the server
-		s.send(`{"type":"subscribed","topic":"t","kind":"fresh","epoch":"1.A","offset":90}`)
-		// the response to another request
-		s.send(`{"type":"subscribed","topic":"t","ref":99,"kind":"fresh","epoch":"1.A","offset":80}`)
-		// an unknown topic
-		s.send(`{"type":"subscribed","topic":"u","ref":%d,"kind":"fresh","epoch":"1.A","offset":1}`, ref)
-		s.send(`{"type":"subscribed","topic":"t","ref":%d,"kind":"fresh","epoch":"1.A","offset":5}`, ref)
-		s.send(`{"type":"message","topic":"t","epoch":"1.A","offset":6,"id":"a","data":{"x":1}}`)
-		s.send(`{"type":"skip","topic":"t","epoch":"1.A","offset":7}`)
-		s.send(`{"type":"ephemeral","topic":"t","data":"typing"}`)
-		s.send(`{"type":"something newer","topic":"t"}`)
-		s.send(`{"type":"message","topic":"t","epoch":"1.A","offset":9,"id":"hole","data":1}`)
-		ref, topics = s.subscribe()
-		require.Equal(t, map[string]string{"t": "1|1.A:7|1.A:7|a"}, topics)
-		s.send(`{"type":"message","topic":"t","epoch":"1.A","offset":8,"id":"while asking","data":1}`)
-		s.send(`{"type":"subscribed","topic":"t","ref":%d,"kind":"gap","reason":"epoch_changed","after":"a","epoch":"2.B","offset":5,"filled":true}`, ref)
-		s.send(`{"type":"fill","topic":"t","id":"f","data":1}`)
-		s.send(`{"type":"message","topic":"t","epoch":"1.A","offset":6,"id":"a","data":1}`)
-		s.send(`{"type":"gap","topic":"t","epoch":"2.B","offset":7,"n":1,"reason":"fork","id":"fork:1.A"}`)
-		s.send(`{"type":"message","topic":"t","epoch":"2.B","offset":8,"id":"b","data":1}`)
-		// published again after the gap
-		s.send(`{"type":"message","topic":"t","epoch":"2.B","offset":9,"id":"a","data":1}`)
-		// a filled message, published again
-		s.send(`{"type":"message","topic":"t","epoch":"2.B","offset":10,"id":"f","data":1}`)
-		stay(s)
+	bubble.Test(t, func(t *testing.T) {
+		var r record
+		h := serve(t, func(s *side) {
+			ref, topics := s.subscribe()
+			require.Equal(t, map[string]string{"t": ""}, topics)
+			s.send(`{"type":"message","topic":"t","epoch":"1.A","offset":8,"id":"early","data":1}`)
+			// a subscription by the server
+			s.send(`{"type":"subscribed","topic":"t","kind":"fresh","epoch":"1.A","offset":90}`)
+			// the response to another request
+			s.send(`{"type":"subscribed","topic":"t","ref":99,"kind":"fresh","epoch":"1.A","offset":80}`)
+			// an unknown topic
+			s.send(`{"type":"subscribed","topic":"u","ref":%d,"kind":"fresh","epoch":"1.A","offset":1}`, ref)
+			s.send(`{"type":"subscribed","topic":"t","ref":%d,"kind":"fresh","epoch":"1.A","offset":5}`, ref)
+			s.send(`{"type":"message","topic":"t","epoch":"1.A","offset":6,"id":"a","data":{"x":1}}`)
+			s.send(`{"type":"skip","topic":"t","epoch":"1.A","offset":7}`)
+			s.send(`{"type":"ephemeral","topic":"t","data":"typing"}`)
+			s.send(`{"type":"something newer","topic":"t"}`)
+			s.send(`{"type":"message","topic":"t","epoch":"1.A","offset":9,"id":"hole","data":1}`)
+			ref, topics = s.subscribe()
+			require.Equal(t, map[string]string{"t": "1|1.A:7|1.A:7|a"}, topics)
+			s.send(`{"type":"message","topic":"t","epoch":"1.A","offset":8,"id":"while asking","data":1}`)
+			s.send(`{"type":"subscribed","topic":"t","ref":%d,"kind":"gap","reason":"epoch_changed","after":"a","epoch":"2.B","offset":5,"filled":true}`, ref)
+			s.send(`{"type":"fill","topic":"t","id":"f","data":1}`)
+			s.send(`{"type":"message","topic":"t","epoch":"1.A","offset":6,"id":"a","data":1}`)
+			s.send(`{"type":"gap","topic":"t","epoch":"2.B","offset":7,"n":1,"reason":"fork","id":"fork:1.A"}`)
+			s.send(`{"type":"message","topic":"t","epoch":"2.B","offset":8,"id":"b","data":1}`)
+			// published again after the gap
+			s.send(`{"type":"message","topic":"t","epoch":"2.B","offset":9,"id":"a","data":1}`)
+			// a filled message, published again
+			s.send(`{"type":"message","topic":"t","epoch":"2.B","offset":10,"id":"f","data":1}`)
+			stay(s)
+		})
+		c := dial(t, r.config(h.URL))
+		r.is(t, "a", "", "f", "b")
+		require.Equal(t, []client.Gap{
+			{Topic: "t", Reason: "epoch_changed", After: "a", Epoch: "2.B", Offset: 5, Filled: true}, {Topic: "t", Reason: "fork", Epoch: "2.B", Offset: 7},
+		}, r.gaps)
+		require.Eventually(t, func() bool { return c.Stats().Duplicates == 3 }, timing.Timeout, time.Millisecond)
+		require.Equal(t, map[string]string{"t": "1|2.B:10|2.B:10,1.A:7|f"}, c.Cursors())
+		s := c.Stats()
+		require.Equal(t, client.Stats{Connects: 1, Frames: s.Frames, Messages: 2, Filled: 1, Ephemeral: 1, Duplicates: 3, Ignored: 2, Holes: 1, Gaps: 2, Fresh: 1}, s)
+		require.EqualValues(t, 19, s.Frames)
+		require.Equal(t, 19, r.frames, "OnFrame has seen what was not shown, too")
 	})
-	c := dial(t, r.config(h.URL))
-	r.is(t, "a", "", "f", "b")
-	require.Equal(t, []client.Gap{
-		{Topic: "t", Reason: "epoch_changed", After: "a", Epoch: "2.B", Offset: 5, Filled: true}, {Topic: "t", Reason: "fork", Epoch: "2.B", Offset: 7},
-	}, r.gaps)
-	require.Eventually(t, func() bool { return c.Stats().Duplicates == 3 }, timing.Timeout, time.Millisecond)
-	require.Equal(t, map[string]string{"t": "1|2.B:10|2.B:10,1.A:7|f"}, c.Cursors())
-	s := c.Stats()
-	require.Equal(t, client.Stats{Connects: 1, Frames: s.Frames, Messages: 2, Filled: 1, Ephemeral: 1, Duplicates: 3, Ignored: 2, Holes: 1, Gaps: 2, Fresh: 1}, s)
-	require.EqualValues(t, 19, s.Frames)
-	require.Equal(t, 19, r.frames, "OnFrame has seen what was not shown, too")
 }
 
 // The script imitates an older hub, which serves an empty cursor from the topic's end even if the
@@ -183,19 +185,20 @@ func TestStartsWhereTheServerSubscribed(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			var r record
-			c := dial(t, r.config(serve(t, first, resume).URL))
-			r.is(t, "welcome")
-			require.EqualValues(t, 1, c.Stats().Fresh)
+			bubble.Test(t, func(t *testing.T) {
+				var r record
+				c := dial(t, r.config(serve(t, first, resume).URL))
+				r.is(t, "welcome")
+				require.EqualValues(t, 1, c.Stats().Fresh)
+			})
 		})
 	}
 }
 
 // The client reconnects with a higher count and its cursors, obeys the retry delay, and stops after
-// a final close code.
+// a final close code. It leaves no goroutine, or the bubble would not end.
 func TestReconnect(t *testing.T) {
-	before := runtime.NumGoroutine()
-	t.Run("client", func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		var r record
 		var left time.Time
 		h := serve(t, func(s *side) {
@@ -226,31 +229,28 @@ func TestReconnect(t *testing.T) {
 		require.NoError(t, c.Close())
 		require.NoError(t, c.Close())
 	})
-	for end := time.Now().Add(timing.Timeout); runtime.NumGoroutine() > before; runtime.Gosched() {
-		require.True(t, time.Now().Before(end), "goroutines are left")
-	}
 }
 
 func TestDialFails(t *testing.T) {
-	_, err := client.Dial(t.Context(), client.Config{URLs: []string{"ftp://x"}, Cursors: map[string]string{"t": "x"}, Silence: -1})
-	require.ErrorContains(t, err, `URLs has "ftp://x"`)
-	require.ErrorContains(t, err, `Cursors["t"]`)
-	require.ErrorContains(t, err, "Silence")
-	ctx, cancel := context.WithCancelCause(t.Context())
-	enough := errors.New("enough")
-	var asked atomic.Int32
-	no := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		http.NotFound(w, r)
-		if asked.Add(1) == 2 {
-			cancel(enough)
-		}
-	}))
-	defer no.Close()
-	_, err = client.Dial(ctx, client.Config{URLs: []string{no.URL}, MinRetry: time.Millisecond, MaxRetry: time.Millisecond})
-	require.ErrorIs(t, err, enough)
-	require.ErrorContains(t, err, "404")
-	forbidden := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { w.WriteHeader(403) }))
-	defer forbidden.Close()
-	_, err = client.Dial(t.Context(), client.Config{URLs: []string{forbidden.URL}})
-	require.ErrorIs(t, err, client.ErrRefused)
+	bubble.Test(t, func(t *testing.T) {
+		_, err := client.Dial(t.Context(), client.Config{URLs: []string{"ftp://x"}, Cursors: map[string]string{"t": "x"}, Silence: -1})
+		require.ErrorContains(t, err, `URLs has "ftp://x"`)
+		require.ErrorContains(t, err, `Cursors["t"]`)
+		require.ErrorContains(t, err, "Silence")
+		ctx, cancel := context.WithCancelCause(t.Context())
+		enough := errors.New("enough")
+		var asked atomic.Int32
+		no := memnet.NewServer(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			http.NotFound(w, r)
+			if asked.Add(1) == 2 {
+				cancel(enough)
+			}
+		}))
+		_, err = client.Dial(ctx, client.Config{URLs: []string{no.URL}, MinRetry: time.Millisecond, MaxRetry: time.Millisecond})
+		require.ErrorIs(t, err, enough)
+		require.ErrorContains(t, err, "404")
+		forbidden := memnet.NewServer(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { w.WriteHeader(403) }))
+		_, err = client.Dial(t.Context(), client.Config{URLs: []string{forbidden.URL}})
+		require.ErrorIs(t, err, client.ErrRefused)
+	})
 }

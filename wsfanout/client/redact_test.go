@@ -7,17 +7,24 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/nines-go/nines/internal/bubble"
 	"github.com/nines-go/nines/wsfanout/client"
+	"github.com/nines-go/nines/wsfanout/internal/memnet"
 )
 
 func TestErrorsHoldNoCredentials(t *testing.T) {
-	for _, url := range []string{
-		"ws://127.0.0.1:1/ws?token=Kq7Zr2vW", "ftp://127.0.0.1:1/?t=Kq7Zr2vW", "ann:Kq7Zr2vW@127.0.0.1:1",
-	} {
-		ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
-		_, err := client.Dial(ctx, client.Config{URLs: []string{url}})
-		cancel()
-		require.Error(t, err)
-		require.NotContains(t, err.Error(), "Kq7Zr2vW")
-	}
+	bubble.Test(t, func(t *testing.T) {
+		gone := memnet.NewServer(t, nil)
+		gone.Close()
+		addr := gone.Listener.Addr().String()
+		for _, url := range []string{
+			"ws://" + addr + "/ws?token=Kq7Zr2vW", "ftp://" + addr + "/?t=Kq7Zr2vW", "ann:Kq7Zr2vW@" + addr,
+		} {
+			ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
+			_, err := client.Dial(ctx, client.Config{URLs: []string{url}})
+			cancel()
+			require.Error(t, err)
+			require.NotContains(t, err.Error(), "Kq7Zr2vW")
+		}
+	})
 }

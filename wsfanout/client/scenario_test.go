@@ -6,7 +6,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"net"
 	"net/http"
 	"net/http/httptest"
@@ -21,10 +20,13 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/nines-go/nines/internal/bubble"
+	"github.com/nines-go/nines/internal/stretch"
 	"github.com/nines-go/nines/internal/timing"
 	"github.com/nines-go/nines/wsfanout"
 	"github.com/nines-go/nines/wsfanout/client"
-	"github.com/nines-go/nines/wsfanout/wsfanouttest"
+	"github.com/nines-go/nines/wsfanout/internal/hubtest"
+	"github.com/nines-go/nines/wsfanout/internal/memnet"
 )
 
 var bothTransports = []client.Transport{client.WebSocket, client.SSE}
@@ -47,26 +49,31 @@ var scenarios = []struct {
 	{"the client returns to WebSockets", []client.Transport{client.Auto}, returnToWebSockets},
 }
 
-func TestScenarios(t *testing.T) {
-	for language, start := range map[string]func(*testing.T) driver{
-		"Go": func(*testing.T) driver { return goDriver }, "JavaScript": startJavaScript,
-	} {
-		t.Run(language, func(t *testing.T) {
-			t.Parallel()
-			drive := start(t)
-			var wg sync.WaitGroup // The scenarios mostly wait, so all of them run at once.
-			for _, scenario := range scenarios {
-				for _, transport := range scenario.transports {
-					wg.Go(func() {
-						t.Run(fmt.Sprint(scenario.name, "/", cmp.Or(transport, "auto")), func(t *testing.T) {
-							scenario.run(&scene{T: t, drive: drive, transport: transport})
-						})
-					})
-				}
-			}
-			wg.Wait()
-		})
+func TestScenariosInGo(t *testing.T) {
+	for _, scenario := range scenarios {
+		for _, transport := range scenario.transports {
+			t.Run(fmt.Sprint(scenario.name, "/", cmp.Or(transport, "auto")), func(t *testing.T) {
+				bubble.Test(t, func(t *testing.T) {
+					scenario.run(&scene{T: t, drive: goDriver, transport: transport, simulated: true})
+				})
+			})
+		}
 	}
+}
+
+func TestScenariosInJavaScript(t *testing.T) {
+	drive := startJavaScript(t)
+	var wg sync.WaitGroup // The scenarios mostly wait, so all of them run at once.
+	for _, scenario := range scenarios {
+		for _, transport := range scenario.transports {
+			wg.Go(func() {
+				t.Run(fmt.Sprint(scenario.name, "/", cmp.Or(transport, "auto")), func(t *testing.T) {
+					scenario.run(&scene{T: t, drive: drive, transport: transport})
+				})
+			})
+		}
+	}
+	wg.Wait()
 }
 
 // A scene is a hub for one run of a scenario.
@@ -74,6 +81,7 @@ type scene struct {
 	*testing.T
 	drive     driver
 	transport client.Transport
+	simulated bool // it runs in a bubble
 	hub       *wsfanout.Hub
 	url       string
 	refuse    func(*http.Request) int // imitates middleware: it returns a status, or 0
@@ -85,7 +93,7 @@ type scene struct {
 // start runs a hub that publishes what its clients send and echoes their requests.
 func (s *scene) start(cfg wsfanout.Config) {
 	s.blocked = make(chan context.Context, 100)
-	cfg.Logger, cfg.MaxPerSecond, cfg.MaxBytesPerSecond = slog.New(slog.DiscardHandler), 1000, 1<<20
+	cfg.MaxPerSecond, cfg.MaxBytesPerSecond = 1000, 1<<20
 	cfg.OnMessage = func(ctx context.Context, _ *wsfanout.Conn, topic string, data []byte) error {
 		_, err := s.hub.Publish(ctx, topic, data, nil)
 		return err
@@ -98,8 +106,12 @@ func (s *scene) start(cfg wsfanout.Config) {
 		return data, ctx.Err()
 	}
 	cfg.Refresh = func(_ context.Context, id wsfanout.Identity, _ string) (wsfanout.Identity, error) { return id, nil }
-	s.hub = wsfanouttest.Start(s, cfg).Hub
-	server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	s.hub = hubtest.Start(s, cfg).Hub
+	newServer := httptest.NewUnstartedServer
+	if s.simulated {
+		newServer = func(h http.Handler) *httptest.Server { return memnet.NewUnstartedServer(s, h) }
+	}
+	server := newServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if s.refuse != nil && s.refuse(r) != 0 {
 			w.WriteHeader(s.refuse(r))
 			return
@@ -380,9 +392,17 @@ func deadConnection(s *scene) {
 		go busy.try(command{Op: "request", Name: "block"})
 	}
 	running := <-s.blocked
-	busy.do(command{Op: "wake"})
+	wake := command{Op: "wake"}
+	if !s.simulated && !timing.Long() {
+		wake.N = int(stretch.Timeout.Milliseconds()) // A stall can delay the pong.
+	}
+	busy.do(wake)
 	dead.do(command{Op: "wake"})
-	require.True(s, timing.Poll(15*time.Second, func() bool { return len(dead.await("connected", 1)) == 2 }))
+	woken := time.Now()
+	dead.await("connected", 2)
+	if s.simulated || timing.Long() {
+		require.Less(s, time.Since(woken), 15*time.Second)
+	}
 	dead.expect("message", "a")
 	busy.do(command{Op: "refresh"})
 	busy.expect("connected", string(s.transport))

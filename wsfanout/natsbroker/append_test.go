@@ -58,6 +58,7 @@ func TestConcurrentPublishesAreBatched(t *testing.T) {
 }
 
 func TestFartherHubGetsItsTurn(t *testing.T) {
+	t.Parallel()
 	s := serve(t, t.TempDir(), -1, true)
 	near := startHub(t, s.ClientURL(), natsbroker.Config{})
 	far := startHub(t, newCable(t, s.Addr().String(), 25*time.Millisecond).addr, natsbroker.Config{})

@@ -77,6 +77,7 @@ func open(t testing.TB, cfg natsbroker.Config) *natsbroker.Broker {
 }
 
 func TestConformance(t *testing.T) {
+	t.Parallel()
 	s := serve(t, t.TempDir(), -1, true)
 	n := 0
 	wsfanouttest.RunBroker(t, func(t *testing.T) wsfanout.Broker {
@@ -87,6 +88,7 @@ func TestConformance(t *testing.T) {
 
 // TestServerRestarts restarts the server during publishes. Every client gets every message once.
 func TestServerRestarts(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	port := freePort(t)
 	s := serve(t, dir, port, true)
@@ -127,6 +129,7 @@ func TestServerRestarts(t *testing.T) {
 
 // TestStreamDeleted checks that subscribers get a gap when the stream is deleted.
 func TestStreamDeleted(t *testing.T) {
+	t.Parallel()
 	s := serve(t, t.TempDir(), -1, true)
 	net := wsfanouttest.NewNetwork()
 	t.Cleanup(net.Close)
@@ -146,6 +149,7 @@ func TestStreamDeleted(t *testing.T) {
 }
 
 func TestStreamLargerThanTheServersStorage(t *testing.T) {
+	t.Parallel()
 	nc := connect(t, serveWith(t, &server.Options{
 		Port: -1, JetStream: true, StoreDir: t.TempDir(), JetStreamMaxStore: 1 << 20, JetStreamMaxMemory: 1 << 20,
 	}))
@@ -165,6 +169,7 @@ func TestStreamLargerThanTheServersStorage(t *testing.T) {
 }
 
 func TestInvalidConfig(t *testing.T) {
+	t.Parallel()
 	_, err := natsbroker.Open(t.Context(), natsbroker.Config{Stream: "a.b", Replicas: 6, MaxAge: time.Minute, MaxBytes: -1})
 	for _, want := range []string{"Conn is nil", `Stream is "a.b"`, "Replicas is 6", "MaxAge is 1m0s", "MaxBytes is -1"} {
 		require.ErrorContains(t, err, want)

@@ -15,6 +15,7 @@ import (
 
 // The hub of each client has not seen the topic, which is larger than what a hub reads at once.
 func TestClientHistory(t *testing.T) {
+	t.Parallel()
 	url := serve(t, t.TempDir(), -1, true).ClientURL()
 	a := startHub(t, url, natsbroker.Config{})
 	const total, withheld = 30, 27

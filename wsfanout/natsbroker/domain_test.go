@@ -30,6 +30,7 @@ func exercise(t *testing.T, url string, cfg natsbroker.Config) {
 }
 
 func TestStreamInAnotherDomain(t *testing.T) {
+	t.Parallel()
 	port := freePort(t)
 	center := serveWith(t, &server.Options{
 		Port: -1, ServerName: "center", JetStream: true, JetStreamDomain: "center", StoreDir: t.TempDir(),
@@ -60,6 +61,7 @@ func TestStreamInAnotherDomain(t *testing.T) {
 }
 
 func TestStreamInAnotherAccount(t *testing.T) {
+	t.Parallel()
 	file := filepath.Join(t.TempDir(), "nats.conf")
 	require.NoError(t, os.WriteFile(file, []byte(`port: -1
 		accounts {

@@ -8,6 +8,7 @@ import (
 	"github.com/jmoiron/sqlx"
 	"github.com/stretchr/testify/require"
 
+	"github.com/nines-go/nines/internal/bubble"
 	"github.com/nines-go/nines/internal/lab"
 	"github.com/nines-go/nines/wsfanout"
 	"github.com/nines-go/nines/wsfanout/outbox"
@@ -29,45 +30,51 @@ type shrinkingBroker struct {
 func (b *shrinkingBroker) MaxData() int { return 64<<10 - int(b.less.Load()) }
 
 func TestLoweredBrokerLimitSetsNoRowAside(t *testing.T) {
-	broker := &shrinkingBroker{Broker: wsfanouttest.NewBroker()}
-	network := wsfanouttest.NewNetwork()
-	t.Cleanup(network.Close)
-	n := open(t, sqlite(t), outbox.Config{}, wsfanout.Config{Broker: broker, Transport: network.Join("a")})
-	l := n.listen("room")
-	require.NoError(t, n.Publish(t.Context(), n.db, "room", make([]byte, 50<<10), &wsfanout.PublishOptions{ID: "large"}))
-	n.commit("room", "later")
-	broker.less.Store(32 << 10)
-	require.ErrorIs(t, n.Flush(t.Context()), wsfanout.ErrTooLarge)
-	broker.less.Store(0)
-	require.NoError(t, n.Flush(t.Context()))
-	receives(t, l, "large", "later")
+	bubble.Test(t, func(t *testing.T) {
+		broker := &shrinkingBroker{Broker: wsfanouttest.NewBroker()}
+		network := wsfanouttest.NewNetwork()
+		t.Cleanup(network.Close)
+		n := open(t, sqlite(t), outbox.Config{}, wsfanout.Config{Broker: broker, Transport: network.Join("a")})
+		l := n.listen("room")
+		require.NoError(t, n.Publish(t.Context(), n.db, "room", make([]byte, 50<<10), &wsfanout.PublishOptions{ID: "large"}))
+		n.commit("room", "later")
+		broker.less.Store(32 << 10)
+		require.ErrorIs(t, n.Flush(t.Context()), wsfanout.ErrTooLarge)
+		broker.less.Store(0)
+		require.NoError(t, n.Flush(t.Context()))
+		receives(t, l, "large", "later")
+	})
 }
 
 // A node with a lower MaxMessage sets a row aside while another node is publishing it.
 func TestDeliveredRowIsNotLeftAside(t *testing.T) {
-	db := sqlite(t)
-	n := open(t, db, outbox.Config{}, wsfanout.Config{Topic: func(string) (o wsfanout.TopicOptions) {
-		_, _ = db.Exec(`UPDATE nines_outbox SET sent_at=-2 WHERE sent_at=0`)
-		return o
-	}})
-	n.deliver("room", "a")
-	var sentAt int64
-	require.NoError(t, db.Get(&sentAt, `SELECT sent_at FROM nines_outbox`))
-	require.Positive(t, sentAt)
+	bubble.Test(t, func(t *testing.T) {
+		db := sqlite(t)
+		n := open(t, db, outbox.Config{}, wsfanout.Config{Topic: func(string) (o wsfanout.TopicOptions) {
+			_, _ = db.Exec(`UPDATE nines_outbox SET sent_at=-2 WHERE sent_at=0`)
+			return o
+		}})
+		n.deliver("room", "a")
+		var sentAt int64
+		require.NoError(t, db.Get(&sentAt, `SELECT sent_at FROM nines_outbox`))
+		require.Positive(t, sentAt)
+	})
 }
 
 // SQLite stores a string literal as text, which no blob equals.
 func TestRowCorrectedWithTextFillsGaps(t *testing.T) {
-	n := plain(t, sqlite(t))
-	n.deliver("room", "a")
-	n.db.MustExec(`INSERT INTO nines_outbox (topic, data) VALUES (?, 'b')`, strings.Repeat("x", 256))
-	require.ErrorContains(t, n.Flush(t.Context()), "set aside")
-	n.db.MustExec(`UPDATE nines_outbox SET topic='room', message_id='b', sent_at=0, failure=NULL WHERE sent_at<0`)
-	require.NoError(t, n.Flush(t.Context()))
-	n.deliver("room", "c")
-	for after, want := range map[string]int{"a": 2, "b": 1} {
-		missed, err := n.FillGap(t.Context(), wsfanout.Gap{Topic: "room", After: after})
-		require.NoError(t, err)
-		require.Len(t, missed, want)
-	}
+	bubble.Test(t, func(t *testing.T) {
+		n := plain(t, sqlite(t))
+		n.deliver("room", "a")
+		n.db.MustExec(`INSERT INTO nines_outbox (topic, data) VALUES (?, 'b')`, strings.Repeat("x", 256))
+		require.ErrorContains(t, n.Flush(t.Context()), "set aside")
+		n.db.MustExec(`UPDATE nines_outbox SET topic='room', message_id='b', sent_at=0, failure=NULL WHERE sent_at<0`)
+		require.NoError(t, n.Flush(t.Context()))
+		n.deliver("room", "c")
+		for after, want := range map[string]int{"a": 2, "b": 1} {
+			missed, err := n.FillGap(t.Context(), wsfanout.Gap{Topic: "room", After: after})
+			require.NoError(t, err)
+			require.Len(t, missed, want)
+		}
+	})
 }

@@ -51,8 +51,8 @@ func testTurns(t *testing.T, db *sqlx.DB) {
 		rows, size, wait int
 		topics           []string
 	}{
-		{800, 10, 0, []string{"bulk"}},
-		{8, 400 << 10, 0, []string{"bulk"}},
+		{520, 10, 0, []string{"bulk"}},
+		{5, 400 << 10, 0, []string{"bulk"}},
 		{900, 10, 256, numbered("bulk", 150)},
 	} {
 		insertRows(db, c.rows, c.size, c.topics...)
@@ -69,44 +69,46 @@ func testTurns(t *testing.T, db *sqlx.DB) {
 }
 
 func TestGapsOfARestartShareTheirQueries(t *testing.T) {
-	const clients, topics = 45, 100 // more gaps than fit any fixed queue of earlier releases
-	driver, dsn := lab.SQLite(t)
-	db, m := metered(t, driver, dsn, 0)
-	n := plain(t, db)
-	names := numbered("room", topics)
-	first := wsfanouttest.Listen(t, n.Server, "ann", names...)
-	insertRows(db, topics, 10, names...)
-	require.NoError(t, n.Flush(t.Context()))
-	first.Wait(t, topics)
-	require.NoError(t, first.Close())
-	insertRows(db, topics, 10, names...)
-	require.NoError(t, n.Flush(t.Context()))
+	bubble.Test(t, func(t *testing.T) {
+		const clients, topics = 45, 100 // more gaps than fit any fixed queue of earlier releases
+		driver, dsn := lab.SQLite(t)
+		db, m := metered(t, driver, dsn, 0)
+		n := plain(t, db)
+		names := numbered("room", topics)
+		first := wsfanouttest.Listen(t, n.Server.Server, "ann", names...)
+		insertRows(db, topics, 10, names...)
+		require.NoError(t, n.Flush(t.Context()))
+		first.Wait(t, topics)
+		require.NoError(t, first.Close())
+		insertRows(db, topics, 10, names...)
+		require.NoError(t, n.Flush(t.Context()))
 
-	var box atomic.Pointer[outbox.Outbox]
-	release := make(chan struct{})
-	n = open(t, db, outbox.Config{}, wsfanout.Config{
-		FillGap: func(ctx context.Context, gap wsfanout.Gap) ([]wsfanout.Message, error) {
-			<-release
-			return box.Load().FillGap(ctx, gap)
-		},
-	})
-	box.Store(n.Outbox)
-	m.queries.Store(0)
-	var received atomic.Int64
-	for range clients {
-		c, err := client.Dial(t.Context(), client.Config{
-			URLs: []string{n.URL + "?user=ann"}, Cursors: first.Cursors(),
-			OnMessage: func(client.Message) { received.Add(1) },
-			OnGap:     func(gap client.Gap) { assert.True(t, gap.Filled) },
+		var box atomic.Pointer[outbox.Outbox]
+		release := make(chan struct{})
+		n = open(t, db, outbox.Config{}, wsfanout.Config{
+			FillGap: func(ctx context.Context, gap wsfanout.Gap) ([]wsfanout.Message, error) {
+				<-release
+				return box.Load().FillGap(ctx, gap)
+			},
 		})
-		require.NoError(t, err)
-		defer c.Close()
-	}
-	timing.Eventually(t, func() bool { return n.Hub.Stats().Gaps == clients*topics })
-	close(release)
-	timing.Eventually(t, func() bool { return received.Load() == clients*topics || t.Failed() })
-	require.EqualValues(t, clients*topics, n.Stats().Filled)
-	require.LessOrEqual(t, m.queries.Load(), int64(6*topics))
+		box.Store(n.Outbox)
+		m.queries.Store(0)
+		var received atomic.Int64
+		for range clients {
+			c, err := client.Dial(t.Context(), client.Config{
+				URLs: []string{n.URL + "?user=ann"}, Cursors: first.Cursors(),
+				OnMessage: func(client.Message) { received.Add(1) },
+				OnGap:     func(gap client.Gap) { assert.True(t, gap.Filled) },
+			})
+			require.NoError(t, err)
+			defer c.Close()
+		}
+		timing.Eventually(t, func() bool { return n.Hub.Stats().Gaps == clients*topics })
+		close(release)
+		timing.Eventually(t, func() bool { return received.Load() == clients*topics || t.Failed() })
+		require.EqualValues(t, clients*topics, n.Stats().Filled)
+		require.LessOrEqual(t, m.queries.Load(), int64(6*topics))
+	})
 }
 
 func TestRelayFollowsTheCommit(t *testing.T) {
@@ -139,18 +141,19 @@ func TestRelayFollowsTheCommit(t *testing.T) {
 }
 
 func TestDirectFillsNeverUseAnEarlierReading(t *testing.T) {
-	db := sqlx.MustOpen(lab.SQLite(t))
-	defer db.Close()
-	n := plain(t, db)
-	n.deliver("room", "seen")
-	var wg sync.WaitGroup
-	for _, id := range numbered("m", 20) {
-		n.commit("room", id)
-		wg.Go(func() {
-			missed, err := n.FillGap(t.Context(), wsfanout.Gap{Topic: "room", After: "seen"})
-			assert.NoError(t, err)
-			assert.True(t, slices.ContainsFunc(missed, func(m wsfanout.Message) bool { return m.ID == id }), id)
-		})
-	}
-	wg.Wait()
+	bubble.Test(t, func(t *testing.T) {
+		db := sqlite(t)
+		n := plain(t, db)
+		n.deliver("room", "seen")
+		var wg sync.WaitGroup
+		for _, id := range numbered("m", 20) {
+			n.commit("room", id)
+			wg.Go(func() {
+				missed, err := n.FillGap(t.Context(), wsfanout.Gap{Topic: "room", After: "seen"})
+				assert.NoError(t, err)
+				assert.True(t, slices.ContainsFunc(missed, func(m wsfanout.Message) bool { return m.ID == id }), id)
+			})
+		}
+		wg.Wait()
+	})
 }

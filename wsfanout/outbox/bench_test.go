@@ -38,7 +38,7 @@ func BenchmarkCommitToDelivery(b *testing.B) {
 			db.MustExec(`CREATE TABLE posts (number int)`)
 			n, _ := join(b, db)
 			other, _ := join(b, db)
-			wsfanouttest.Settled(b, n.Server, other.Server)
+			wsfanouttest.Settled(b, n.Server.Server, other.Server.Server)
 			arrived := make(chan time.Time, 1)
 			c, err := client.Dial(ctx, client.Config{
 				URLs: []string{other.URL + "?user=ann"}, Topics: []string{"room"},

@@ -16,6 +16,7 @@ import (
 
 	"github.com/nines-go/nines/cluster"
 	"github.com/nines-go/nines/internal/lab"
+	"github.com/nines-go/nines/internal/stretch"
 	"github.com/nines-go/nines/internal/timing"
 	"github.com/nines-go/nines/wsfanout"
 	"github.com/nines-go/nines/wsfanout/outbox"
@@ -36,6 +37,7 @@ func join(t testing.TB, db *sqlx.DB) (*node, *cluster.Node) {
 		BindAddr: "127.0.0.1:0", InsecureNoKeys: true, Logger: quiet,
 	})
 	require.NoError(t, err)
+	stretch.Timeouts(member)
 	var wg sync.WaitGroup
 	wg.Go(func() { assert.NoError(t, member.Run(t.Context())) })
 	t.Cleanup(wg.Wait)
@@ -80,8 +82,9 @@ func TestKillsAtTheCommit(t *testing.T) {
 	if json.Unmarshal([]byte(os.Getenv(victimEnv)), &v) == nil {
 		v.die(t)
 	}
+	t.Parallel()
 	rounds := 2
-	if os.Getenv("NINES_CHAOS") != "" {
+	if timing.Long() {
 		rounds = 100
 	}
 	v.Driver, v.DSN = lab.Databases()["postgres"](t)
@@ -92,7 +95,7 @@ func TestKillsAtTheCommit(t *testing.T) {
 	b, memberB := join(t, db)
 	settle := func() {
 		timing.Eventually(t, func() bool { return len(memberA.Alive()) == 2 && len(memberB.Alive()) == 2 })
-		wsfanouttest.Settled(t, a.Server, b.Server)
+		wsfanouttest.Settled(t, a.Server.Server, b.Server.Server)
 	}
 	settle()
 	listeners := []*wsfanouttest.Listener{a.listen("room"), b.listen("room")}

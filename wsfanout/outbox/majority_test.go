@@ -12,31 +12,36 @@ import (
 	"github.com/jmoiron/sqlx"
 	"github.com/stretchr/testify/require"
 
-	"github.com/nines-go/nines/internal/lab"
+	"github.com/nines-go/nines/internal/bubble"
 	"github.com/nines-go/nines/internal/timing"
 	"github.com/nines-go/nines/wsfanout"
+	"github.com/nines-go/nines/wsfanout/internal/hubtest"
 	"github.com/nines-go/nines/wsfanout/outbox"
 	"github.com/nines-go/nines/wsfanout/wsfanouttest"
 )
 
+// openThree starts a cluster of three hubs, and opens an outbox on the first and the last.
+func openThree(t *testing.T, db *sqlx.DB, a, b, c wsfanout.Transport) (first, last *node) {
+	all := hubtest.StartAll(t, wsfanout.Config{Transport: a}, wsfanout.Config{Transport: b}, wsfanout.Config{Transport: c})
+	wsfanouttest.Settled(t, all[0].Server, all[1].Server, all[2].Server)
+	return openOn(t, db, outbox.Config{}, all[0]), openOn(t, db, outbox.Config{}, all[2])
+}
+
 func TestIsolatedNodeLeavesRowsToTheMajority(t *testing.T) {
 	// A firewall that rejects connections makes running members look dead.
 	for _, fate := range []string{"failed", "dead"} {
-		t.Run(fate, func(t *testing.T) { testIsolatedNode(t, fate) })
+		t.Run(fate, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) { testIsolatedNode(t, fate) })
+		})
 	}
 }
 
 func testIsolatedNode(t *testing.T, fate string) {
-	t.Parallel()
-	db := sqlx.MustOpen(lab.Databases()["sqlite"](t))
-	t.Cleanup(func() { db.Close() })
+	db := sqlite(t)
 	network := wsfanouttest.NewNetwork()
 	t.Cleanup(network.Close)
 	at := []*wsfanouttest.Transport{network.Join("a"), network.Join("b"), network.Join("c")}
-	a := open(t, db, outbox.Config{}, wsfanout.Config{Transport: at[0]})
-	b := wsfanouttest.Start(t, wsfanout.Config{Transport: at[1], Logger: quiet})
-	c := open(t, db, outbox.Config{}, wsfanout.Config{Transport: at[2]})
-	wsfanouttest.Settled(t, a.Server, b, c.Server)
+	a, c := openThree(t, db, at[0], at[1], at[2])
 	c.deliver("room", "before")
 
 	for _, peer := range at[:2] {
@@ -65,36 +70,33 @@ func testIsolatedNode(t *testing.T, fate string) {
 }
 
 func TestRowInFlightWhenANodeIsCutOffIsLeftToTheMajority(t *testing.T) {
-	t.Parallel()
-	db := sqlx.MustOpen(lab.Databases()["sqlite"](t))
-	t.Cleanup(func() { db.Close() })
-	network := wsfanouttest.NewNetwork()
-	t.Cleanup(network.Close)
-	at := []*wsfanouttest.Transport{network.Join("a"), network.Join("b"), network.Join("c")}
-	losing := &losingTransport{Transport: at[2], lost: make(chan struct{}, 1)}
-	a := open(t, db, outbox.Config{}, wsfanout.Config{Transport: at[0]})
-	b := wsfanouttest.Start(t, wsfanout.Config{Transport: at[1], Logger: quiet})
-	c := open(t, db, outbox.Config{}, wsfanout.Config{Transport: losing})
-	wsfanouttest.Settled(t, a.Server, b, c.Server)
-	c.deliver("room", "before")
+	bubble.Test(t, func(t *testing.T) {
+		db := sqlite(t)
+		network := wsfanouttest.NewNetwork()
+		t.Cleanup(network.Close)
+		at := []*wsfanouttest.Transport{network.Join("a"), network.Join("b"), network.Join("c")}
+		losing := &losingTransport{Transport: at[2], lost: make(chan struct{}, 1)}
+		a, c := openThree(t, db, at[0], at[1], losing)
+		c.deliver("room", "before")
 
-	c.commit("room", "in flight")
-	ctx, cancel := context.WithCancel(t.Context())
-	flushed := make(chan error)
-	go func() { flushed <- c.Flush(ctx) }()
-	<-losing.lost
-	network.Cut(at[2], at[0])
-	network.Cut(at[2], at[1])
-	_, err := c.Hub.Publish(t.Context(), "room", nil, nil) // acknowledged after the row
-	require.NoError(t, err)
-	time.AfterFunc(100*time.Millisecond, cancel)
-	require.ErrorIs(t, <-flushed, context.Canceled, "only the isolated node has the message")
+		c.commit("room", "in flight")
+		ctx, cancel := context.WithCancel(t.Context())
+		flushed := make(chan error)
+		go func() { flushed <- c.Flush(ctx) }()
+		<-losing.lost
+		network.Cut(at[2], at[0])
+		network.Cut(at[2], at[1])
+		_, err := c.Hub.Publish(t.Context(), "room", nil, nil) // acknowledged after the row
+		require.NoError(t, err)
+		time.AfterFunc(100*time.Millisecond, cancel)
+		require.ErrorIs(t, <-flushed, context.Canceled, "only the isolated node has the message")
 
-	_, err = a.Hub.Publish(t.Context(), "room", nil, nil) // waits for the takeover
-	require.NoError(t, err)
-	majority := a.listen("room")
-	require.NoError(t, a.Flush(t.Context()))
-	receives(t, majority, "in flight")
+		_, err = a.Hub.Publish(t.Context(), "room", nil, nil) // waits for the takeover
+		require.NoError(t, err)
+		majority := a.listen("room")
+		require.NoError(t, a.Flush(t.Context()))
+		receives(t, majority, "in flight")
+	})
 }
 
 // losingTransport loses the messages that contain the text "in flight".
@@ -138,24 +140,26 @@ func (y *yieldingTransport) Serving() bool       { return !y.yields.Load() }
 func (y *yieldingTransport) Authoritative() bool { return y.Serving() }
 
 func TestNodeThatYieldsLeavesRowsToTheOthers(t *testing.T) {
-	t.Parallel()
-	db, network := sqlite(t), wsfanouttest.NewNetwork()
-	t.Cleanup(network.Close)
-	transport := &yieldingTransport{Transport: network.Join("late")}
-	late := open(t, db, outbox.Config{}, wsfanout.Config{Transport: transport})
-	transport.yields.Store(true) // open waits until the hub serves
-	a := plain(t, db)
-	majority := a.listen("room")
-	late.commit("room", "a")
-	longerThanASurvivorWaits, cancel := context.WithTimeout(t.Context(), 4*time.Second)
-	defer cancel()
-	require.Error(t, late.Flush(longerThanASurvivorWaits))
-	require.NoError(t, a.Flush(t.Context()))
-	receives(t, majority, "a")
+	bubble.Test(t, func(t *testing.T) {
+		db, network := sqlite(t), wsfanouttest.NewNetwork()
+		t.Cleanup(network.Close)
+		transport := &yieldingTransport{Transport: network.Join("late")}
+		late := open(t, db, outbox.Config{}, wsfanout.Config{Transport: transport})
+		transport.yields.Store(true) // open waits until the hub serves
+		a := plain(t, db)
+		majority := a.listen("room")
+		late.commit("room", "a")
+		longerThanASurvivorWaits, cancel := context.WithTimeout(t.Context(), 4*time.Second)
+		defer cancel()
+		require.Error(t, late.Flush(longerThanASurvivorWaits))
+		require.NoError(t, a.Flush(t.Context()))
+		receives(t, majority, "a")
+	})
 }
 
 func TestSecondRelayWithoutALinkIsReported(t *testing.T) {
-	for name, database := range lab.Databases() {
+	t.Parallel()
+	for name, database := range dialects() {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			db := sqlx.MustOpen(database(t))

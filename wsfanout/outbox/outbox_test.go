@@ -5,6 +5,7 @@ import (
 	"database/sql"
 	"fmt"
 	"log/slog"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -15,9 +16,11 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines/internal/lab"
+	"github.com/nines-go/nines/internal/stretch"
 	"github.com/nines-go/nines/internal/timing"
 	"github.com/nines-go/nines/wsfanout"
 	"github.com/nines-go/nines/wsfanout/client"
+	"github.com/nines-go/nines/wsfanout/internal/hubtest"
 	"github.com/nines-go/nines/wsfanout/outbox"
 	"github.com/nines-go/nines/wsfanout/wsfanouttest"
 )
@@ -26,19 +29,23 @@ var quiet = slog.New(slog.DiscardHandler)
 
 type node struct {
 	*outbox.Outbox
-	*wsfanouttest.Server
+	*hubtest.Server
 	t  testing.TB
 	db *sqlx.DB
 }
 
 // open starts a hub with an outbox that does not run yet.
 func open(t testing.TB, db *sqlx.DB, cfg outbox.Config, hub wsfanout.Config) *node {
-	hub.Logger = quiet
-	n := &node{Server: wsfanouttest.Start(t, hub), t: t, db: db}
+	return openOn(t, db, cfg, hubtest.Start(t, hub))
+}
+
+func openOn(t testing.TB, db *sqlx.DB, cfg outbox.Config, s *hubtest.Server) *node {
+	n := &node{Server: s, t: t, db: db}
 	cfg.DB, cfg.Hub, cfg.Logger = db, n.Hub, quiet
 	var err error
 	n.Outbox, err = outbox.Open(t.Context(), cfg)
 	require.NoError(t, err)
+	stretch.Timeouts(n.Outbox)
 	return n
 }
 
@@ -73,7 +80,7 @@ func (n *node) deliver(topic string, ids ...string) {
 }
 
 func (n *node) listen(topic string) *wsfanouttest.Listener {
-	return wsfanouttest.Listen(n.t, n.Server, "ann", topic)
+	return wsfanouttest.Listen(n.t, n.Server.Server, "ann", topic)
 }
 
 // resume connects with the cursors of an earlier client and returns whether the gap was filled.
@@ -99,9 +106,28 @@ func numbered(prefix string, n int) (ids []string) {
 	return ids
 }
 
+// dialects is lab.Databases with one engine for each dialect, unless all engines are asked for.
+func dialects() map[string]func(testing.TB) (driver, dsn string) {
+	all := lab.Databases()
+	if !lab.AllEngines() {
+		delete(all, "mysql8")
+	}
+	return all
+}
+
+// onlyOn names the engines of the scenarios that move much data. Under make test-engines, they run
+// on all.
+var onlyOn = map[string][]string{
+	"turns":         {"sqlite", "postgres", "mariadb"},
+	"blocked page":  {"sqlite", "postgres", "mariadb"},
+	"racing relays": {"sqlite", "postgres", "mariadb"},
+	"bounded reads": {"mariadb"},
+}
+
 func TestOnEveryDatabase(t *testing.T) {
-	for name, create := range lab.Databases() {
-		t.Run(name, func(t *testing.T) {
+	t.Parallel()
+	for engine, create := range lab.Databases() {
+		t.Run(engine, func(t *testing.T) {
 			t.Parallel()
 			driver, dsn := create(t)
 			db := sqlx.MustOpen(driver, dsn)
@@ -116,6 +142,9 @@ func TestOnEveryDatabase(t *testing.T) {
 				"last ID":       func(t *testing.T, db *sqlx.DB) { testTriggerKeepsLastID(t, db, dsn) },
 				"bounded reads": func(t *testing.T, _ *sqlx.DB) { testBoundedReads(t, driver, dsn) },
 			} {
+				if on := onlyOn[name]; on != nil && !slices.Contains(on, engine) && !lab.AllEngines() {
+					continue
+				}
 				t.Run(name, func(t *testing.T) { test(t, db) })
 				_, _ = db.Exec(`DELETE FROM nines_outbox`)
 			}
@@ -164,6 +193,7 @@ func testRacingRelays(t *testing.T, db *sqlx.DB) {
 		var err error
 		other.Outbox, err = outbox.Open(t.Context(), outbox.Config{DB: db, Hub: other.Hub, Poll: 10 * time.Millisecond})
 		require.NoError(t, err)
+		stretch.Timeouts(other.Outbox)
 		nodes = append(nodes, other.run())
 	}
 	l := nodes[0].listen("room")
@@ -292,7 +322,10 @@ func testRetention(t *testing.T, db *sqlx.DB) {
 // Messages that are too large are set aside, until a hub with a higher limit starts to relay.
 func testBlockedTopic(t *testing.T, db *sqlx.DB) {
 	writer := plain(t, db)
-	blocked := numbered("too large ", 260)
+	blocked := numbered("too large ", 260) // more than a batch
+	if db.DriverName() != "sqlite" && !lab.AllEngines() {
+		blocked = blocked[:3]
+	}
 	writer.commit("room", blocked...)
 	writer.commit("room", "a")
 	n := open(t, db, outbox.Config{}, wsfanout.Config{MaxMessage: 5})
@@ -300,7 +333,7 @@ func testBlockedTopic(t *testing.T, db *sqlx.DB) {
 	require.ErrorIs(t, n.Flush(t.Context()), wsfanout.ErrTooLarge)
 	receives(t, l, "a")
 	n.run()
-	timing.Eventually(t, func() bool { return n.Stats().SetAside == 260 })
+	timing.Eventually(t, func() bool { return n.Stats().SetAside == len(blocked) })
 	require.ErrorIs(t, n.Check(t.Context()), wsfanout.ErrTooLarge)
 	require.Zero(t, n.Stats().Backlog)
 	require.NoError(t, n.Shutdown(context.Background()))
@@ -315,8 +348,8 @@ type lines chan string
 func (l lines) Write(b []byte) (int, error) { l <- string(b); return len(b), nil }
 
 func TestWarnsIfNothingRelays(t *testing.T) {
-	db := sqlx.MustOpen(lab.Databases()["sqlite"](t))
-	defer db.Close()
+	t.Parallel()
+	db := sqlite(t)
 	n, log := plain(t, db), make(lines, 1)
 	box, err := outbox.Open(t.Context(), outbox.Config{
 		DB: db, Hub: n.Hub, Poll: 10 * time.Millisecond, Logger: slog.New(slog.NewTextHandler(log, nil)),

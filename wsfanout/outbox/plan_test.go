@@ -54,6 +54,7 @@ func work(t *testing.T, db *sqlx.DB, q string) (n int) {
 }
 
 func TestRelayExaminesOnlyItsBatch(t *testing.T) {
+	t.Parallel()
 	const rows = 1 << 12
 	for name, create := range lab.Databases() {
 		t.Run(name, func(t *testing.T) {

@@ -9,8 +9,10 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/nines-go/nines/internal/bubble"
 	"github.com/nines-go/nines/internal/timing"
 	"github.com/nines-go/nines/wsfanout"
+	"github.com/nines-go/nines/wsfanout/internal/hubtest"
 	"github.com/nines-go/nines/wsfanout/outbox"
 	"github.com/nines-go/nines/wsfanout/wsfanouttest"
 )
@@ -25,27 +27,27 @@ func (r *ruledTransport) Serving() bool       { return !r.yields.Load() }
 func (r *ruledTransport) Authoritative() bool { return r.Serving() }
 
 func TestReportOfASecondRelayEndsWithThePartition(t *testing.T) {
-	t.Parallel()
 	for _, end := range []string{"yields", "meets a peer"} {
 		t.Run(end, func(t *testing.T) {
-			t.Parallel()
-			db, network := sqlite(t), wsfanouttest.NewNetwork()
-			t.Cleanup(network.Close)
-			transport := &ruledTransport{Transport: network.Join("a")}
-			a, b := open(t, db, outbox.Config{}, wsfanout.Config{Transport: transport}).run(), plain(t, db)
-			reported := func() bool {
-				b.deliver("room", rand.Text())
-				err := a.Check(t.Context())
-				return err != nil && strings.Contains(err.Error(), "no link to this one")
-			}
-			timing.Eventually(t, reported)
-			if end == "yields" {
-				transport.yields.Store(true)
-			} else {
-				wsfanouttest.Start(t, wsfanout.Config{Transport: network.Join("c"), Logger: quiet})
-			}
-			// Without this rule, the report would last for a minute.
-			require.Eventually(t, func() bool { return !reported() }, 30*time.Second, 50*time.Millisecond)
+			bubble.Test(t, func(t *testing.T) {
+				db, network := sqlite(t), wsfanouttest.NewNetwork()
+				t.Cleanup(network.Close)
+				transport := &ruledTransport{Transport: network.Join("a")}
+				a, b := open(t, db, outbox.Config{}, wsfanout.Config{Transport: transport}).run(), plain(t, db)
+				reported := func() bool {
+					b.deliver("room", rand.Text())
+					err := a.Check(t.Context())
+					return err != nil && strings.Contains(err.Error(), "no link to this one")
+				}
+				timing.Eventually(t, reported)
+				if end == "yields" {
+					transport.yields.Store(true)
+				} else {
+					hubtest.Start(t, wsfanout.Config{Transport: network.Join("c")})
+				}
+				// Without this rule, the report would last for a minute.
+				require.Eventually(t, func() bool { return !reported() }, 30*time.Second, 50*time.Millisecond)
+			})
 		})
 	}
 }

@@ -15,10 +15,11 @@ import (
 
 	"github.com/nines-go/nines/internal/dialect"
 	"github.com/nines-go/nines/internal/lab"
+	"github.com/nines-go/nines/internal/stretch"
 	"github.com/nines-go/nines/internal/timing"
 	"github.com/nines-go/nines/wsfanout"
+	"github.com/nines-go/nines/wsfanout/internal/hubtest"
 	"github.com/nines-go/nines/wsfanout/outbox"
-	"github.com/nines-go/nines/wsfanout/wsfanouttest"
 )
 
 // firstSchema applies the first migration as another tool would.
@@ -56,7 +57,7 @@ func withoutDDL(t *testing.T, db *sqlx.DB, dsn string) string {
 
 func TestWorksWithTheFirstMigrationAlone(t *testing.T) {
 	t.Parallel()
-	for name, create := range lab.Databases() {
+	for name, create := range dialects() {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			driver, dsn := create(t)
@@ -78,6 +79,11 @@ func TestWorksWithTheFirstMigrationAlone(t *testing.T) {
 	}
 }
 
+// A nearDeadline is a context that always has two seconds left.
+type nearDeadline struct{ context.Context }
+
+func (nearDeadline) Deadline() (time.Time, bool) { return time.Now().Add(2 * time.Second), true }
+
 // A concurrent index build waits for every older snapshot, such as that of a backup.
 func TestOpenDoesNotWaitForABackup(t *testing.T) {
 	t.Parallel()
@@ -89,13 +95,21 @@ func TestOpenDoesNotWaitForABackup(t *testing.T) {
 	defer backup.Rollback()
 	backup.MustExec(`SELECT 1`)
 
-	n := &node{Server: wsfanouttest.Start(t, wsfanout.Config{Logger: quiet}), t: t, db: db}
-	ctx, cancel := context.WithTimeout(t.Context(), 4*time.Second)
+	n := &node{Server: hubtest.Start(t, wsfanout.Config{}), t: t, db: db}
+	require.NoError(t, db.Ping()) // Open need not dial within its deadline.
+	var limit context.Context = nearDeadline{timing.Context(t)}
+	if timing.Long() {
+		var cancel context.CancelFunc
+		limit, cancel = context.WithTimeout(t.Context(), 4*time.Second)
+		defer cancel()
+	}
+	ctx, cancel := context.WithCancel(limit)
 	defer cancel()
 	var err error
 	n.Outbox, err = outbox.Open(ctx, outbox.Config{DB: db, Hub: n.Hub, Logger: quiet})
 	require.NoError(t, err)
 	cancel()
+	stretch.Timeouts(n.Outbox)
 	l := n.run().listen("room")
 	n.commit("room", "a")
 	receives(t, l, "a")

@@ -187,8 +187,8 @@ func testBlockedPage(t *testing.T, db *sqlx.DB) {
 }
 
 func TestGapIsFilledUpToItsLimit(t *testing.T) {
-	db := sqlx.MustOpen(lab.SQLite(t))
-	defer db.Close()
+	t.Parallel()
+	db := sqlite(t)
 	n := plain(t, db)
 	db.MustExec(`WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i+1 FROM n WHERE i<10002)
 		INSERT INTO nines_outbox (topic, message_id, created_at, sent_at, epoch, seq)

@@ -12,6 +12,7 @@ import (
 )
 
 func TestTransport(t *testing.T) {
+	t.Parallel()
 	wsfanouttest.RunTransport(t, func(t *testing.T, n int) []wsfanout.Transport {
 		net := wsfanouttest.NewNetwork()
 		t.Cleanup(net.Close)
@@ -26,12 +27,14 @@ func TestTransport(t *testing.T) {
 // This is a test as a user of the package would write it: the program's messages survive the crash
 // of a node.
 func TestMessagesSurviveACrash(t *testing.T) {
+	t.Parallel()
 	net := wsfanouttest.NewNetwork()
 	t.Cleanup(net.Close)
-	at := []*wsfanouttest.Transport{net.Join("a"), net.Join("b"), net.Join("c")}
+	var at []*wsfanouttest.Transport
 	var nodes []*wsfanouttest.Server
-	for _, tr := range at {
-		nodes = append(nodes, wsfanouttest.Start(t, wsfanout.Config{Transport: tr}))
+	for i, name := range []string{"a", "b", "c"} {
+		at = append(at, net.Join(name))
+		nodes = append(nodes, wsfanouttest.Start(t, wsfanout.Config{Transport: at[i]}))
 	}
 	wsfanouttest.Settled(t, nodes...)
 	l := wsfanouttest.ListenWith(t, client.Config{
@@ -55,5 +58,6 @@ func TestMessagesSurviveACrash(t *testing.T) {
 }
 
 func TestBroker(t *testing.T) {
+	t.Parallel()
 	wsfanouttest.RunBroker(t, func(*testing.T) wsfanout.Broker { return wsfanouttest.NewBroker() })
 }

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"log/slog"
 	"net/http"
-	"net/http/httptest"
 	"net/url"
 	"os"
 	"slices"
@@ -24,9 +23,12 @@ import (
 
 	"github.com/nines-go/nines/cluster/kv"
 	"github.com/nines-go/nines/internal/backoff"
+	"github.com/nines-go/nines/internal/bubble"
 	"github.com/nines-go/nines/internal/lab"
+	"github.com/nines-go/nines/internal/stretch"
 	"github.com/nines-go/nines/internal/timing"
 	"github.com/nines-go/nines/wsfanout"
+	"github.com/nines-go/nines/wsfanout/internal/memnet"
 	"github.com/nines-go/nines/wsfanout/outbox"
 	"github.com/nines-go/nines/wsfanout/wsfanouttest"
 )
@@ -58,6 +60,7 @@ func startNode(t *testing.T, db *sqlx.DB, network *wsfanouttest.Network, name st
 	require.NoError(t, err)
 	box, err := outbox.Open(t.Context(), outbox.Config{DB: db, Hub: hub, Logger: quiet})
 	require.NoError(t, err)
+	stretch.Timeouts(hub, box)
 	mux := http.NewServeMux()
 	for path, serve := range map[string]func(*wsfanout.Hub, http.ResponseWriter, *http.Request, wsfanout.Identity){
 		"/socket": serveSocket, "/events": serveEvents, "/poll": servePoll,
@@ -66,7 +69,7 @@ func startNode(t *testing.T, db *sqlx.DB, network *wsfanouttest.Network, name st
 			serve(hub, w, r, wsfanout.Identity{User: "ann", Session: "token"})
 		})
 	}
-	server := httptest.NewServer(mux)
+	server := memnet.NewServer(t, mux)
 	ctx, cancel := context.WithCancel(context.Background())
 	var wg sync.WaitGroup
 	wg.Go(func() { assert.NoError(t, hub.Run(ctx)) })
@@ -181,15 +184,22 @@ func (c *client) poll(ctx context.Context, base string) {
 // whole cluster. The two sockets share a device and begin on different nodes.
 func TestNoMessageIsLost(t *testing.T) {
 	for name, create := range lab.Databases() {
-		if name != "sqlite" && os.Getenv("NINES_ENGINES") != "all" {
+		if name != "sqlite" && !lab.AllEngines() {
 			continue // Packages kv and outbox test their dialects.
 		}
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			driver, dsn := create(t)
-			db := sqlx.MustOpen(driver, dsn)
-			t.Cleanup(func() { db.Close() })
-			testNoMessageIsLost(t, db)
+			test := func(t *testing.T) {
+				db := sqlx.MustOpen(driver, dsn)
+				t.Cleanup(func() { db.Close() })
+				testNoMessageIsLost(t, db)
+			}
+			if name == "sqlite" {
+				bubble.Test(t, test)
+			} else {
+				test(t)
+			}
 		})
 	}
 }
@@ -278,16 +288,17 @@ func testNoMessageIsLost(t *testing.T, db *sqlx.DB) {
 
 // A client that was connected before the conversion presents an ID of the old server.
 func TestClientWithAForeignCursorRecovers(t *testing.T) {
-	t.Parallel()
-	db := sqlx.MustOpen(lab.Databases()["sqlite"](t))
-	t.Cleanup(func() { db.Close() })
-	network := wsfanouttest.NewNetwork()
-	t.Cleanup(network.Close)
-	n := startNode(t, db, network, "A")
-	for _, attempt := range []func(*client, context.Context, string){(*client).events, (*client).poll} {
-		c := &client{cursor: "42"}
-		attempt(c, t.Context(), n.url)
-		assert.Equal(t, []string{"reload"}, c.firsts())
-		assert.Empty(t, c.cursor)
-	}
+	bubble.Test(t, func(t *testing.T) {
+		db := sqlx.MustOpen(lab.SQLite(t))
+		t.Cleanup(func() { db.Close() })
+		network := wsfanouttest.NewNetwork()
+		t.Cleanup(network.Close)
+		n := startNode(t, db, network, "A")
+		for _, attempt := range []func(*client, context.Context, string){(*client).events, (*client).poll} {
+			c := &client{cursor: "42"}
+			attempt(c, t.Context(), n.url)
+			assert.Equal(t, []string{"reload"}, c.firsts())
+			assert.Empty(t, c.cursor)
+		}
+	})
 }

@@ -38,6 +38,15 @@ func serve(t testing.TB, cfg sock.Config, secure bool) *host {
 	return serveOn(t, cfg, secure, nil)
 }
 
+func serveInBubble(t testing.TB, cfg sock.Config) *host {
+	t.Helper()
+	p := &pipes{conns: make(chan net.Conn), ended: make(chan struct{})}
+	h := serveOn(t, cfg, false, p)
+	dial := func(_ context.Context, network, addr string) (net.Conn, error) { return p.dial(network, addr) }
+	h.client = &http.Client{Transport: &http.Transport{DialContext: dial}}
+	return h
+}
+
 func serveOn(t testing.TB, cfg sock.Config, secure bool, l net.Listener) *host {
 	t.Helper()
 	h := &host{pool: sock.NewPool(cfg), next: make(chan *sock.Socket, 100), in: make(chan string, 10000)}
@@ -156,7 +165,7 @@ func TestFrames(t *testing.T) {
 func TestSlowClientIsClosedAsBehind(t *testing.T) {
 	for _, secure := range []bool{false, true} {
 		t.Run(fmt.Sprint("tls ", secure), func(t *testing.T) {
-			h := serve(t, sock.Config{MaxPending: 1 << 20}, secure)
+			h := serve(t, sock.Config{MaxPending: 1 << 20, Linger: timing.Timeout}, secure)
 			ws, s := h.dial(t)
 			body := strings.Repeat("x", 20_000)
 			sent := 0
@@ -327,30 +336,32 @@ func TestDirectLane(t *testing.T) {
 }
 
 func TestClose(t *testing.T) {
-	h := serve(t, sock.Config{Linger: 200 * time.Millisecond}, false)
-	ws, s := h.dial(t)
-	s.Send(sock.Text([]byte("last")))
-	s.Close(4321, "why "+strings.Repeat("ü", 100))
-	s.Close(1000, "only the first counts")
-	require.False(t, s.Send(sock.Text([]byte("too late"))))
-	got, err := read(t, ws)
-	require.NoError(t, err)
-	require.Equal(t, "last", got)
-	_, err = read(t, ws)
-	require.Equal(t, websocket.StatusCode(4321), websocket.CloseStatus(err))
+	bubble.Test(t, func(t *testing.T) {
+		h := serveInBubble(t, sock.Config{})
+		ws, s := h.dial(t)
+		s.Send(sock.Text([]byte("last")))
+		s.Close(4321, "why "+strings.Repeat("ü", 100))
+		s.Close(1000, "only the first counts")
+		require.False(t, s.Send(sock.Text([]byte("too late"))))
+		got, err := read(t, ws)
+		require.NoError(t, err)
+		require.Equal(t, "last", got)
+		_, err = read(t, ws)
+		require.Equal(t, websocket.StatusCode(4321), websocket.CloseStatus(err))
 
-	// The client closes.
-	ws, _ = h.dial(t)
-	require.NoError(t, ws.Close(websocket.StatusNormalClosure, "bye"))
+		// The client closes.
+		ws, _ = h.dial(t)
+		require.NoError(t, ws.Close(websocket.StatusNormalClosure, "bye"))
 
-	// A client that never responds is aborted.
-	conn, _ := handshake(t, h, "")
-	s = <-h.next
-	s.Close(1012, "")
-	conn.SetReadDeadline(time.Now().Add(timing.Timeout))
-	b, err := io.ReadAll(conn)
-	require.NoError(t, err)
-	require.Equal(t, []byte{0x88, 2, 1012 >> 8, 1012 & 0xff}, b)
+		// A client that never responds is aborted.
+		conn, _ := handshake(t, h, "")
+		s = <-h.next
+		s.Close(1012, "")
+		conn.SetReadDeadline(time.Now().Add(timing.Timeout))
+		b, err := io.ReadAll(conn)
+		require.NoError(t, err)
+		require.Equal(t, []byte{0x88, 2, 1012 >> 8, 1012 & 0xff}, b)
+	})
 }
 
 // A client that is closed in the middle of what it sends can go on sending, and learns why.
@@ -433,9 +444,7 @@ func (p *pipes) dial(string, string) (net.Conn, error) {
 // Silent clients are pinged, and aborted if they do not respond. Time is simulated.
 func TestSilentClientsArePingedThenAborted(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		p := &pipes{conns: make(chan net.Conn), ended: make(chan struct{})}
-		h := serveOn(t, sock.Config{Ping: sock.Text([]byte("ping"))}, false, p)
-		h.client = &http.Client{Transport: &http.Transport{DialContext: func(_ context.Context, network, addr string) (net.Conn, error) { return p.dial(network, addr) }}}
+		h := serveInBubble(t, sock.Config{Ping: sock.Text([]byte("ping"))})
 		ws, _ := h.dial(t)
 		begun := time.Now()
 		for range 5 { // reading answers pings: it stays for longer than three intervals

@@ -49,8 +49,14 @@ async function run(c) {
     }
     case "refresh":
       return live.refresh();
-    case "wake":
-      return void page.dispatchEvent(new Event("online"));
+    case "wake": {
+      // N replaces the timeout for the pong, whose timer is set during the event.
+      const { setTimeout } = globalThis;
+      if (c.N) globalThis.setTimeout = (/** @type {() => void} */ fn) => setTimeout(fn, c.N);
+      page.dispatchEvent(new Event("online"));
+      globalThis.setTimeout = setTimeout;
+      return;
+    }
     case "close":
       return live.close();
   }

@@ -10,7 +10,9 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines/internal/lab"
+	"github.com/nines-go/nines/internal/stretch"
 	"github.com/nines-go/nines/wsfanout"
+	"github.com/nines-go/nines/wsfanout/internal/hubtest"
 	"github.com/nines-go/nines/wsfanout/outbox"
 	"github.com/nines-go/nines/wsfanout/outbox/outboxpgx"
 	"github.com/nines-go/nines/wsfanout/wsfanouttest"
@@ -19,6 +21,7 @@ import (
 func TestPublish(t *testing.T) {
 	for _, mode := range []pgx.QueryExecMode{pgx.QueryExecModeCacheStatement, pgx.QueryExecModeSimpleProtocol} {
 		t.Run(mode.String(), func(t *testing.T) {
+			t.Parallel()
 			ctx := t.Context()
 			_, dsn := lab.Database(t)
 			cfg, err := pgx.ParseConfig(dsn)
@@ -29,10 +32,11 @@ func TestPublish(t *testing.T) {
 			defer conn.Close(ctx)
 			db := sqlx.NewDb(stdlib.OpenDB(*cfg), "pgx")
 			defer db.Close()
-			s := wsfanouttest.Start(t, wsfanout.Config{})
+			s := hubtest.Start(t, wsfanout.Config{})
 			box, err := outbox.Open(ctx, outbox.Config{DB: db, Hub: s.Hub})
 			require.NoError(t, err)
-			l := wsfanouttest.Listen(t, s, "ann", "room")
+			stretch.Timeouts(box)
+			l := wsfanouttest.Listen(t, s.Server, "ann", "room")
 
 			require.ErrorContains(t, outboxpgx.Publish(ctx, box, nil, "room", nil, nil), "tx is nil")
 			rollback := errors.New("rollback")

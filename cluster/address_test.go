@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines/cluster"
+	"github.com/nines-go/nines/cluster/clustertest"
 	"github.com/nines-go/nines/internal/timing"
 )
 
@@ -77,7 +78,7 @@ func TestTwoNodesOnOneHost(t *testing.T) {
 	a, b := nodes[0].Self(), nodes[1].Self()
 	require.Equal(t, a.Name, b.Name)
 	require.NotEqual(t, a.Addr, b.Addr)
-	require.NoError(t, nodes[0].Check(timing.Context(t)))
+	timing.EventuallySucceeds(t, func() error { return nodes[0].Check(t.Context()) })
 	for _, n := range nodes { // each node responds on its port over both protocols
 		timing.Eventually(t, func() bool { return reason(n, cluster.CodeDatagrams) == nil })
 		ua, err := net.ResolveUDPAddr("udp", n.Addr())
@@ -90,17 +91,19 @@ func TestTwoNodesOnOneHost(t *testing.T) {
 // A node restarts with the same name at another address. It is a new process, and the death of the
 // old one does not affect the status.
 func TestSameNameAtANewAddress(t *testing.T) {
-	b := newMemoryDiscovery()
-	stays := start(t, b, func(c *cluster.Config) { c.NodeName = "stays" })
-	old := start(t, b, func(c *cluster.Config) { c.NodeName = "moves" })
-	agree(t, stays, old)
-	old.kill()
-	<-old.done
-	moved := start(t, b, func(c *cluster.Config) { c.NodeName, c.BindAddr = "moves", "127.0.0.3:0" })
-	agree(t, stays, moved)
-	require.NoError(t, moved.WaitReady(timing.Context(t)))
-	require.Equal(t, cluster.FateDead, stays.Fate(old.ID()))
-	require.Nil(t, reason(stays, cluster.CodeDown), "its successor is here")
+	simulated(t, func(t *testing.T, net *clustertest.Network) {
+		b := newMemoryDiscovery()
+		stays := start(t, b, named(net, "stays"))
+		old := start(t, b, named(net, "moves"))
+		agree(t, stays, old)
+		old.kill()
+		<-old.done
+		moved := start(t, b, func(c *cluster.Config) { named(net, "elsewhere")(c); c.NodeName = "moves" })
+		agree(t, stays, moved)
+		require.NoError(t, moved.WaitReady(timing.Context(t)))
+		timing.Eventually(t, func() bool { return stays.Fate(old.ID()) == cluster.FateDead })
+		require.Nil(t, reason(stays, cluster.CodeDown), "its successor is here")
+	})
 }
 
 func TestAddressByCIDR(t *testing.T) {

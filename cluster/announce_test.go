@@ -11,6 +11,7 @@ import (
 	"github.com/nines-go/nines/cluster"
 	"github.com/nines-go/nines/cluster/clustertest"
 	"github.com/nines-go/nines/cluster/internal/membership"
+	"github.com/nines-go/nines/internal/bubble"
 	"github.com/nines-go/nines/internal/timing"
 )
 
@@ -164,16 +165,18 @@ func TestFlagsMerge(t *testing.T) {
 }
 
 func TestFlagsOfOneNode(t *testing.T) {
-	ctx := timing.Context(t)
-	n, err := cluster.New(cluster.Config{Single: true, Logger: quiet})
-	require.NoError(t, err)
-	require.NoError(t, n.SetFlag(ctx, "early", "", time.Hour))
-	r := run(t, n)
-	require.NoError(t, n.SetFlag(ctx, "short", "", 50*time.Millisecond))
-	timing.Eventually(t, func() bool { return len(n.Flags()) == 1 })
-	r.kill()
-	<-r.done
-	require.ErrorIs(t, n.SetFlag(context.Background(), "late", "", time.Hour), cluster.ErrClosed)
+	bubble.Test(t, func(t *testing.T) {
+		ctx := timing.Context(t)
+		n, err := cluster.New(single())
+		require.NoError(t, err)
+		require.NoError(t, n.SetFlag(ctx, "early", "", time.Hour))
+		r := run(t, n)
+		require.NoError(t, n.SetFlag(ctx, "short", "", 50*time.Millisecond))
+		timing.Eventually(t, func() bool { return len(n.Flags()) == 1 })
+		r.kill()
+		<-r.done
+		require.ErrorIs(t, n.SetFlag(context.Background(), "late", "", time.Hour), cluster.ErrClosed)
+	})
 }
 
 func TestReasonsOfTagsAndVersions(t *testing.T) {

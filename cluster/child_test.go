@@ -4,9 +4,11 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"flag"
 	"fmt"
 	"maps"
+	"net"
 	"os"
 	"os/exec"
 	"slices"
@@ -19,12 +21,19 @@ import (
 
 	"github.com/nines-go/nines/cluster"
 	"github.com/nines-go/nines/internal/lab"
+	"github.com/nines-go/nines/internal/stretch"
 	"github.com/nines-go/nines/internal/timing"
 )
 
 // TestMain runs the tests, or one node if this process was started by spawnWith.
 func TestMain(m *testing.M) {
 	lab.RunChild("node", childMain)
+	// No test depends on the machine's name servers. The first lookup creates state of package net
+	// that must not belong to a synctest bubble.
+	net.DefaultResolver = &net.Resolver{PreferGo: true, Dial: func(context.Context, string, string) (net.Conn, error) {
+		return nil, errors.New("there is no name server")
+	}}
+	_, _ = net.DefaultResolver.LookupHost(context.Background(), "nines.invalid")
 	flag.Parse()
 	// The parallel tests spend most of their time waiting.
 	if p := flag.Lookup("test.parallel"); p.Value.(flag.Getter).Get().(int) < 4 {
@@ -56,6 +65,7 @@ type childConfig struct {
 	SQLite   string   // a data source for SQLDiscovery, which replaces Seeds
 	Protocol int      // the highest protocol version; 0 is the current one
 	Idle     bool     // poll rarely, so that the node's own cost can be measured
+	Stretch  bool     // see package stretch
 	Key      []byte   // set by spawnWith
 }
 
@@ -75,6 +85,9 @@ func childMain(cfg childConfig) error {
 	})
 	if err != nil {
 		return err
+	}
+	if cfg.Stretch {
+		stretch.Timeouts(n)
 	}
 	if cfg.Protocol != 0 {
 		n.SetMaxProtocol(cfg.Protocol)

@@ -165,7 +165,7 @@ func TestTakenPort(t *testing.T) {
 }
 
 func TestTakenUDPPort(t *testing.T) {
-	pc, err := net.ListenPacket("udp", "127.0.0.1:0")
+	pc, err := net.ListenPacket("udp", ownHost()+":0")
 	require.NoError(t, err)
 	defer pc.Close()
 	n, err := cluster.New(cluster.Config{ClusterName: "c", Discovery: cluster.StaticDiscovery(), InsecureNoKeys: true, BindAddr: pc.LocalAddr().String(), Logger: quiet})

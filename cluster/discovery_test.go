@@ -17,12 +17,17 @@ import (
 	"github.com/nines-go/nines/internal/timing"
 )
 
-// databases runs test on every available SQL database.
-func databases(t *testing.T, test func(t *testing.T, open func() *sqlx.DB)) {
-	for name, where := range lab.Databases() {
+// opener opens another pool for one database.
+type opener func(t *testing.T) *sqlx.DB
+
+// databases runs test in parallel on every available SQL database.
+func databases(t *testing.T, test func(t *testing.T, open opener)) {
+	t.Parallel()
+	for name, create := range lab.Databases() {
 		t.Run(name, func(t *testing.T) {
-			driver, dsn := where(t)
-			test(t, func() *sqlx.DB {
+			t.Parallel()
+			driver, dsn := create(t)
+			test(t, func(t *testing.T) *sqlx.DB {
 				db, err := sqlx.Open(driver, dsn)
 				require.NoError(t, err)
 				t.Cleanup(func() { db.Close() })
@@ -32,16 +37,24 @@ func databases(t *testing.T, test func(t *testing.T, open func() *sqlx.DB)) {
 	}
 }
 
+// simulatedOnDatabases combines databases and simulated. The servers are real, but simulated time
+// stands still while a statement runs, so a slow server causes no timeout.
+func simulatedOnDatabases(t *testing.T, test func(t *testing.T, net *clustertest.Network, open opener)) {
+	databases(t, func(t *testing.T, open opener) {
+		simulated(t, func(t *testing.T, net *clustertest.Network) { test(t, net, open) })
+	})
+}
+
 func TestSQLDiscoveryConforms(t *testing.T) {
-	databases(t, func(t *testing.T, open func() *sqlx.DB) {
-		clustertest.TestDiscovery(t, func(*testing.T) cluster.Discovery { return cluster.SQLDiscovery(open()) })
+	databases(t, func(t *testing.T, open opener) {
+		clustertest.TestDiscovery(t, func(t *testing.T) cluster.Discovery { return cluster.SQLDiscovery(open(t)) })
 	})
 }
 
 func TestSQLDiscovery(t *testing.T) {
-	databases(t, func(t *testing.T, open func() *sqlx.DB) {
+	databases(t, func(t *testing.T, open opener) {
 		ctx := timing.Context(t)
-		db := open()
+		db := open(t)
 		d := cluster.SQLDiscovery(db)
 		e := cluster.Entry{ID: cluster.NewID(), Type: "ignored", ClusterName: "c", Hostname: "10.0.0.1", GossipPort: 8074, Port: 8065}
 		require.Error(t, d.Heartbeat(ctx, e.ID), "a row that is not there cannot be renewed")
@@ -86,14 +99,14 @@ func TestSQLDiscovery(t *testing.T) {
 }
 
 func TestNodesFindEachOtherThroughTheDatabase(t *testing.T) {
-	databases(t, func(t *testing.T, open func() *sqlx.DB) {
+	simulatedOnDatabases(t, func(t *testing.T, net *clustertest.Network, open opener) {
 		var nodes []*running
 		// The nodes start together, each with its own pool, before the table exists.
 		for i := range 3 {
-			nodes = append(nodes, start(t, cluster.SQLDiscovery(open()), func(c *cluster.Config) { c.NodeName = fmt.Sprint("n", i) }))
+			nodes = append(nodes, start(t, cluster.SQLDiscovery(open(t)), named(net, fmt.Sprint("n", i))))
 		}
 		agree(t, nodes...)
-		db := open()
+		db := open(t)
 		count := func() (n int) {
 			require.NoError(t, db.Get(&n, "SELECT count(*) FROM ClusterDiscovery"))
 			return n
@@ -112,13 +125,15 @@ func TestNodesFindEachOtherThroughTheDatabase(t *testing.T) {
 }
 
 func TestStaticDiscovery(t *testing.T) {
-	a := start(t, cluster.StaticDiscovery(), nil)
-	require.NoError(t, a.WaitReady(timing.Context(t)))
-	list := []string{a.Addr(), "127.0.0.1:1"}
-	b := start(t, cluster.StaticDiscovery(list...), nil)
-	c := start(t, cluster.StaticDiscovery(list...), nil)
-	agree(t, a, b, c)
-	require.Less(t, a.ID(), b.ID(), "IDs sort by age")
+	simulated(t, func(t *testing.T, net *clustertest.Network) {
+		a := start(t, cluster.StaticDiscovery(), named(net, "a"))
+		require.NoError(t, a.WaitReady(timing.Context(t)))
+		list := []string{a.Addr(), net.Host("absent").Addr()}
+		b := start(t, cluster.StaticDiscovery(list...), named(net, "b"))
+		c := start(t, cluster.StaticDiscovery(list...), named(net, "c"))
+		agree(t, a, b, c)
+		require.Less(t, a.ID(), b.ID(), "IDs sort by age")
+	})
 }
 
 func TestDNSDiscovery(t *testing.T) {

@@ -15,6 +15,7 @@ import (
 
 	"github.com/nines-go/nines/cluster"
 	"github.com/nines-go/nines/cluster/clustertest"
+	"github.com/nines-go/nines/internal/faultnet"
 	"github.com/nines-go/nines/internal/timing"
 )
 
@@ -97,8 +98,11 @@ func watch(t *testing.T, n *running, ok func() bool) time.Duration {
 }
 
 func TestPausedProcessFailsAndComesBack(t *testing.T) {
+	t.Parallel()
 	ctx := timing.Context(t)
-	nodes := group(t, 2, nil)
+	// With a Network they keep their timeouts. Every step waits for a lasting state, so a false
+	// suspicion only delays it.
+	nodes := group(t, 2, func(_ int, c *cluster.Config) { c.Network = faultnet.New(nil) })
 	c := spawn(t, nodes[0].Addr())
 	timing.Eventually(t, func() bool {
 		return len(nodes[0].Alive()) == 3 && len(nodes[1].Alive()) == 3 && nodes[1].Stats().Links == 2
@@ -124,10 +128,7 @@ func TestPausedProcessFailsAndComesBack(t *testing.T) {
 		require.NoError(t, err)
 		pauses, alive, _ := strings.Cut(string(got), " ")
 		return pauses != "0" && alive == strings.Join(want, ",") && slices.Equal(nodes[0].Alive(), want) && slices.Equal(nodes[1].Alive(), want)
-	}, describe(
-
-		func() string { return string(got) }))
-
+	}, describe(func() string { return string(got) }))
 }
 
 func TestShortPauseIsNoEvent(t *testing.T) {

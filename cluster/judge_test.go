@@ -66,56 +66,60 @@ func TestMACsAgreeUnderEveryKeyInCommon(t *testing.T) {
 // An inline handler's effects are visible to the sender's later messages on every topic, however
 // busy their handlers were.
 func TestInlineHandlersKeepTheOrderOfAllTopics(t *testing.T) {
-	nodes := group(t, 2, nil)
-	a, b := nodes[0], nodes[1]
-	const count = 5000
-	var done atomic.Uint64
-	var late atomic.Int64
-	b.HandleInline("first", func(_ context.Context, _ string, p []byte) ([]byte, error) {
-		done.Store(binary.BigEndian.Uint64(p))
-		return nil, nil
-	})
-	end := make(chan struct{})
-	b.Handle("then", func(_ context.Context, _ string, p []byte) ([]byte, error) {
-		i := binary.BigEndian.Uint64(p)
-		if done.Load() < i {
-			late.Add(1)
+	simulated(t, func(t *testing.T, net *clustertest.Network) {
+		nodes := group(t, 2, on(net))
+		a, b := nodes[0], nodes[1]
+		const count = 5000
+		var done atomic.Uint64
+		var late atomic.Int64
+		b.HandleInline("first", func(_ context.Context, _ string, p []byte) ([]byte, error) {
+			done.Store(binary.BigEndian.Uint64(p))
+			return nil, nil
+		})
+		end := make(chan struct{})
+		b.Handle("then", func(_ context.Context, _ string, p []byte) ([]byte, error) {
+			i := binary.BigEndian.Uint64(p)
+			if done.Load() < i {
+				late.Add(1)
+			}
+			if i == count {
+				close(end)
+			}
+			return nil, nil
+		})
+		ctx := timing.Context(t)
+		for i := uint64(1); i <= count; i++ {
+			p := binary.BigEndian.AppendUint64(nil, i)
+			require.NoError(t, a.Post(ctx, b.ID(), "first", p))
+			require.NoError(t, a.Post(ctx, b.ID(), "then", p))
 		}
-		if i == count {
-			close(end)
+		select {
+		case <-end:
+		case <-ctx.Done():
+			t.Fatal("the messages did not come")
 		}
-		return nil, nil
+		require.Zero(t, late.Load())
+		require.Panics(t, func() { b.HandleInline("", nil) })
 	})
-	ctx := timing.Context(t)
-	for i := uint64(1); i <= count; i++ {
-		p := binary.BigEndian.AppendUint64(nil, i)
-		require.NoError(t, a.Post(ctx, b.ID(), "first", p))
-		require.NoError(t, a.Post(ctx, b.ID(), "then", p))
-	}
-	select {
-	case <-end:
-	case <-ctx.Done():
-		t.Fatal("the messages did not come")
-	}
-	require.Zero(t, late.Load())
-	require.Panics(t, func() { b.HandleInline("", nil) })
 }
 
 // Meetings increases before the first message from a newly linked peer is handled.
 func TestMeetingsAreCountedBeforeTheFirstMessage(t *testing.T) {
-	d := newMemoryDiscovery()
-	a := start(t, d, nil)
-	was := a.Meetings()
-	at := make(chan uint64, 1)
-	a.Handle("hello", func(context.Context, string, []byte) ([]byte, error) {
-		select {
-		case at <- a.Meetings():
-		default:
-		}
-		return nil, nil
+	simulated(t, func(t *testing.T, net *clustertest.Network) {
+		d := newMemoryDiscovery()
+		a := start(t, d, named(net, "a"))
+		was := a.Meetings()
+		at := make(chan uint64, 1)
+		a.Handle("hello", func(context.Context, string, []byte) ([]byte, error) {
+			select {
+			case at <- a.Meetings():
+			default:
+			}
+			return nil, nil
+		})
+		b := start(t, d, named(net, "b"))
+		agree(t, a, b)
+		require.NoError(t, b.Post(timing.Context(t), a.ID(), "hello", nil))
+		require.Greater(t, <-at, was)
 	})
-	b := start(t, d, nil)
-	agree(t, a, b)
-	require.NoError(t, b.Post(timing.Context(t), a.ID(), "hello", nil))
-	require.Greater(t, <-at, was)
 }

@@ -40,37 +40,39 @@ func TestTwoNodesOnOnePort(t *testing.T) {
 }
 
 func TestLifecycleCallsInAnyOrder(t *testing.T) {
-	ctx := timing.Context(t)
-	fresh := func() *cluster.Node {
-		n, err := cluster.New(cluster.Config{ClusterName: "c", Discovery: newMemoryDiscovery(), InsecureNoKeys: true, BindAddr: "127.0.0.1:0", Logger: quiet})
-		require.NoError(t, err)
-		return n
-	}
-	n := fresh()
-	require.Nil(t, n.Alive())
-	require.Empty(t, n.Addr())
-	require.Empty(t, n.Fate("x"))
-	require.Error(t, n.Check(ctx))
-	require.NoError(t, n.Shutdown(ctx))
-	require.NoError(t, n.Shutdown(ctx))
-	require.NoError(t, n.Run(ctx), "after Shutdown there is nothing to run")
-	require.ErrorIs(t, n.Check(ctx), cluster.ErrClosed)
-	require.ErrorIs(t, n.Post(ctx, n.ID(), "t", nil), cluster.ErrClosed)
-	require.ErrorIs(t, n.WaitReady(ctx), cluster.ErrClosed)
-	require.ErrorIs(t, n.Broadcast(ctx, "t", nil), cluster.ErrClosed)
-	require.Empty(t, n.Gather(ctx, "t", nil))
-	require.Error(t, n.Run(ctx), "a second Run is a mistake")
+	simulated(t, func(t *testing.T, net *clustertest.Network) {
+		ctx := timing.Context(t)
+		fresh := func() *cluster.Node {
+			n, err := cluster.New(cluster.Config{ClusterName: "c", Discovery: newMemoryDiscovery(), InsecureNoKeys: true, Network: net.Host("n"), Logger: quiet})
+			require.NoError(t, err)
+			return n
+		}
+		n := fresh()
+		require.Nil(t, n.Alive())
+		require.Empty(t, n.Addr())
+		require.Empty(t, n.Fate("x"))
+		require.Error(t, n.Check(ctx))
+		require.NoError(t, n.Shutdown(ctx))
+		require.NoError(t, n.Shutdown(ctx))
+		require.NoError(t, n.Run(ctx), "after Shutdown there is nothing to run")
+		require.ErrorIs(t, n.Check(ctx), cluster.ErrClosed)
+		require.ErrorIs(t, n.Post(ctx, n.ID(), "t", nil), cluster.ErrClosed)
+		require.ErrorIs(t, n.WaitReady(ctx), cluster.ErrClosed)
+		require.ErrorIs(t, n.Broadcast(ctx, "t", nil), cluster.ErrClosed)
+		require.Empty(t, n.Gather(ctx, "t", nil))
+		require.Error(t, n.Run(ctx), "a second Run is a mistake")
 
-	n = fresh()
-	require.NoError(t, n.Drain(ctx))
-	r := run(t, n)
-	timing.Eventually(t, func() bool { return n.Alive() != nil })
-	require.Error(t, n.WaitReady(shortly(t)), "it drains")
-	require.ErrorContains(t, n.Run(ctx), "twice")
-	require.NoError(t, n.Shutdown(ctx))
-	<-r.done
-	require.NoError(t, r.err)
-	require.ErrorIs(t, n.SetTag("a", "b"), cluster.ErrClosed)
+		n = fresh()
+		require.NoError(t, n.Drain(ctx))
+		r := run(t, n)
+		timing.Eventually(t, func() bool { return n.Alive() != nil })
+		require.Error(t, n.WaitReady(shortly(t)), "it drains")
+		require.ErrorContains(t, n.Run(ctx), "twice")
+		require.NoError(t, n.Shutdown(ctx))
+		<-r.done
+		require.NoError(t, r.err)
+		require.ErrorIs(t, n.SetTag("a", "b"), cluster.ErrClosed)
+	})
 }
 
 func shortly(t *testing.T) context.Context {
@@ -148,29 +150,30 @@ func nodeGoroutines() string {
 }
 
 func TestUserCallbacksMayCallTheNode(t *testing.T) {
-	b := newMemoryDiscovery()
-	var a *cluster.Node
-	seen := make(chan cluster.Member, 100)
-	cfg := cluster.Config{
-		ClusterName: "test", Discovery: b, Keys: [][]byte{testKey}, BindAddr: "127.0.0.1:0", Logger: logger(),
-		Hooks: cluster.Hooks{MemberChanged: func(m cluster.Member) {
-			a.Status()
-			_ = a.SetTag("seen", m.ID)
-			seen <- m
-		}},
-	}
-	a, err := cluster.New(cfg)
-	require.NoError(t, err)
-	ra := run(t, a)
-	c := start(t, b, nil)
-	agree(t, ra, c)
-	timing.Eventually(t, func() bool {
-		select {
-		case m := <-seen:
-			return m.ID == c.ID() && m.State == cluster.FateAlive
-		default:
-			return false
+	simulated(t, func(t *testing.T, net *clustertest.Network) {
+		b := newMemoryDiscovery()
+		var a *cluster.Node
+		seen := make(chan cluster.Member, 100)
+		cfg := cluster.Config{
+			ClusterName: "test", Discovery: b, Keys: [][]byte{testKey}, Network: net.Host("a"), Logger: logger(),
+			Hooks: cluster.Hooks{MemberChanged: func(m cluster.Member) {
+				a.Status()
+				_ = a.SetTag("seen", m.ID)
+				seen <- m
+			}},
 		}
+		a, err := cluster.New(cfg)
+		require.NoError(t, err)
+		ra := run(t, a)
+		c := start(t, b, named(net, "c"))
+		agree(t, ra, c)
+		timing.Eventually(t, func() bool {
+			select {
+			case m := <-seen:
+				return m.ID == c.ID() && m.State == cluster.FateAlive
+			default:
+				return false
+			}
+		})
 	})
-
 }

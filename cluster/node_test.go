@@ -11,6 +11,7 @@ import (
 
 	"github.com/nines-go/nines/cluster"
 	"github.com/nines-go/nines/cluster/clustertest"
+	"github.com/nines-go/nines/internal/bubble"
 	"github.com/nines-go/nines/internal/timing"
 )
 
@@ -63,24 +64,26 @@ func TestHardStopIsSeenAsDeathAtOnce(t *testing.T) {
 }
 
 func TestRequestEndsWithTheProcess(t *testing.T) {
-	ctx := timing.Context(t)
-	nodes := group(t, 2, nil)
-	asked := make(chan struct{})
-	release := make(chan struct{})
-	t.Cleanup(func() { close(release) })
-	nodes[1].Handle("slow", func(ctx context.Context, _ string, _ []byte) ([]byte, error) {
-		close(asked)
-		<-ctx.Done()
-		return nil, ctx.Err()
+	simulated(t, func(t *testing.T, net *clustertest.Network) {
+		ctx := timing.Context(t)
+		nodes := group(t, 2, on(net))
+		asked := make(chan struct{})
+		release := make(chan struct{})
+		t.Cleanup(func() { close(release) })
+		nodes[1].Handle("slow", func(ctx context.Context, _ string, _ []byte) ([]byte, error) {
+			close(asked)
+			<-ctx.Done()
+			return nil, ctx.Err()
+		})
+		res := make(chan error, 1)
+		go func() {
+			_, err := nodes[0].Request(ctx, nodes[1].ID(), "slow", nil)
+			res <- err
+		}()
+		<-asked
+		nodes[1].kill()
+		require.ErrorIs(t, <-res, cluster.ErrNoMember)
 	})
-	res := make(chan error, 1)
-	go func() {
-		_, err := nodes[0].Request(ctx, nodes[1].ID(), "slow", nil)
-		res <- err
-	}()
-	<-asked
-	nodes[1].kill()
-	require.ErrorIs(t, <-res, cluster.ErrNoMember)
 }
 
 func TestHandlerErrorsReachTheCaller(t *testing.T) {
@@ -109,33 +112,35 @@ func TestHandlerErrorsReachTheCaller(t *testing.T) {
 }
 
 func TestTagsReachPeers(t *testing.T) {
-	b := newMemoryDiscovery()
-	a := start(t, b, nil)
-	require.NoError(t, a.SetTag("color", "red"))
-	require.NoError(t, a.WaitReady(timing.Context(t)))
-	c := start(t, b, nil)
-	changed := make(chan struct{}, 1)
-	defer c.Notify(changed)()
-	timing.Eventually(t, func() bool { return len(c.Alive()) == 2 })
-	require.Equal(t, "red", c.Tag(a.ID(), "color"), "whoever sees the member sees its tags")
-	require.NoError(t, a.SetTag("color", "blue"))
-	require.Equal(t, "blue", a.Tag(a.ID(), "color"))
-	for c.Tag(a.ID(), "color") != "blue" {
-		select {
-		case <-changed:
-		case <-time.After(timing.Timeout):
-			t.Fatal("no notice of the tag")
+	simulated(t, func(t *testing.T, net *clustertest.Network) {
+		b := newMemoryDiscovery()
+		a := start(t, b, named(net, "a"))
+		require.NoError(t, a.SetTag("color", "red"))
+		require.NoError(t, a.WaitReady(timing.Context(t)))
+		c := start(t, b, named(net, "c"))
+		changed := make(chan struct{}, 1)
+		defer c.Notify(changed)()
+		timing.Eventually(t, func() bool { return len(c.Alive()) == 2 })
+		require.Equal(t, "red", c.Tag(a.ID(), "color"), "whoever sees the member sees its tags")
+		require.NoError(t, a.SetTag("color", "blue"))
+		require.Equal(t, "blue", a.Tag(a.ID(), "color"))
+		for c.Tag(a.ID(), "color") != "blue" {
+			select {
+			case <-changed:
+			case <-time.After(timing.Timeout):
+				t.Fatal("no notice of the tag")
+			}
 		}
-	}
-	for i := range 15 {
-		require.NoError(t, a.SetTag(fmt.Sprint("k", i), "v"))
-	}
-	require.ErrorContains(t, a.SetTag("one too many", "v"), "17th")
-	require.NoError(t, a.SetTag("k0", ""))
-	require.NoError(t, a.SetTag("one too many", "v"))
-	require.Error(t, a.SetTag(cluster.TagPaused, "v"))
-	require.Error(t, a.SetTag("", "v"))
-	require.Error(t, a.SetTag("k", string(make([]byte, 257))))
+		for i := range 15 {
+			require.NoError(t, a.SetTag(fmt.Sprint("k", i), "v"))
+		}
+		require.ErrorContains(t, a.SetTag("one too many", "v"), "17th")
+		require.NoError(t, a.SetTag("k0", ""))
+		require.NoError(t, a.SetTag("one too many", "v"))
+		require.Error(t, a.SetTag(cluster.TagPaused, "v"))
+		require.Error(t, a.SetTag("", "v"))
+		require.Error(t, a.SetTag("k", string(make([]byte, 257))))
+	})
 }
 
 func TestDrainIsKnownWhenItReturns(t *testing.T) {
@@ -157,23 +162,25 @@ func TestDrainIsKnownWhenItReturns(t *testing.T) {
 }
 
 func TestSingle(t *testing.T) {
-	ctx := timing.Context(t)
-	n := start(t, nil, func(c *cluster.Config) { *c = cluster.Config{Single: true, Logger: quiet} })
-	require.NoError(t, n.WaitReady(ctx))
-	require.Equal(t, []string{n.ID()}, n.Alive())
-	require.Empty(t, n.Addr())
-	got := make(chan string, 3)
-	n.Handle("t", func(_ context.Context, from string, p []byte) ([]byte, error) { got <- string(p); return p, nil })
-	require.NoError(t, n.Post(ctx, n.ID(), "t", []byte("1")))
-	require.NoError(t, n.Send(ctx, n.ID(), "t", []byte("2")))
-	require.NoError(t, n.Broadcast(ctx, "t", []byte("3")))
-	for _, want := range []string{"1", "2", "3"} {
-		require.Equal(t, want, <-got)
-	}
-	require.ErrorIs(t, n.Post(ctx, cluster.NewID(), "t", nil), cluster.ErrNoMember)
-	require.NoError(t, n.Check(ctx))
-	require.NoError(t, n.Shutdown(ctx))
-	<-n.done
-	require.NoError(t, n.err)
-	require.Nil(t, n.Alive())
+	bubble.Test(t, func(t *testing.T) {
+		ctx := timing.Context(t)
+		n := start(t, nil, func(c *cluster.Config) { *c = single() })
+		require.NoError(t, n.WaitReady(ctx))
+		require.Equal(t, []string{n.ID()}, n.Alive())
+		require.Empty(t, n.Addr())
+		got := make(chan string, 3)
+		n.Handle("t", func(_ context.Context, from string, p []byte) ([]byte, error) { got <- string(p); return p, nil })
+		require.NoError(t, n.Post(ctx, n.ID(), "t", []byte("1")))
+		require.NoError(t, n.Send(ctx, n.ID(), "t", []byte("2")))
+		require.NoError(t, n.Broadcast(ctx, "t", []byte("3")))
+		for _, want := range []string{"1", "2", "3"} {
+			require.Equal(t, want, <-got)
+		}
+		require.ErrorIs(t, n.Post(ctx, cluster.NewID(), "t", nil), cluster.ErrNoMember)
+		require.NoError(t, n.Check(ctx))
+		require.NoError(t, n.Shutdown(ctx))
+		<-n.done
+		require.NoError(t, n.err)
+		require.Nil(t, n.Alive())
+	})
 }

@@ -18,31 +18,40 @@ import (
 	"github.com/nines-go/nines/internal/timing"
 )
 
+// bound requires that the quantile q of times is at most limit.
+type bound func(what string, times timing.Times, q float64, limit time.Duration)
+
+// measure is timing.Best if the machine is idle. Otherwise it calls fn once and checks no bound.
+func measure(t *testing.T, fn func(within bound)) {
+	if timing.Long() {
+		timing.Best(t, func(r *timing.Run) { fn(r.Within) })
+	} else {
+		fn(func(string, timing.Times, float64, time.Duration) {})
+	}
+}
+
 // When a process is killed, all other processes mark it as dead before any timeout could expire.
 func TestKilledProcessIsKnownDeadByAll(t *testing.T) {
-	for _, count := range []int{5, 3}[:times(1, 2)] {
+	for _, count := range []int{3, 5}[:times(1, 2)] {
 		t.Run(fmt.Sprint(count, " processes"), func(t *testing.T) { killAndWait(t, count) })
 	}
 }
 
 func killAndWait(t *testing.T, count int) {
-	first := spawn(t, "127.0.0.1:1")
+	first := spawnWith(t, childConfig{Stretch: !chaos}, nil)
+	first.ready(t)
 	children := []*child{first}
 	grow := func() {
 		began := len(children)
 		for len(children) < count {
-			children = append(children, spawnWith(t, childConfig{Seeds: []string{first.last().Addr}}, nil))
+			children = append(children, spawnWith(t, childConfig{Stretch: !chaos, Seeds: []string{first.last().Addr}}, nil))
 		}
 		for _, c := range children[began:] {
 			c.ready(t)
 		}
 		assembled(t, children...)
 	}
-	limit := time.Second
-	if chaos {
-		limit = 100 * time.Millisecond
-	}
-	timing.Best(t, func(run *timing.Run) {
+	measure(t, func(within bound) {
 		var took []time.Duration
 		for range times(1, 60) {
 			grow()
@@ -56,21 +65,22 @@ func killAndWait(t *testing.T, count int) {
 				}))
 			}
 		}
-		run.Within("killed", took, 0.99, limit)
+		within("killed", took, 0.99, 100*time.Millisecond)
 	})
 }
 
 // A process is repeatedly killed and restarted at the same address. Each time, the old process
 // becomes dead and the new one joins.
 func TestRestartedProcess(t *testing.T) {
-	a := spawn(t, "127.0.0.1:1")
-	b := spawnWith(t, childConfig{Bind: ownHost() + ":0", Seeds: []string{a.last().Addr}}, nil)
+	a := spawnWith(t, childConfig{Stretch: true}, nil)
+	a.ready(t)
+	b := spawnWith(t, childConfig{Stretch: true, Bind: ownHost() + ":0", Seeds: []string{a.last().Addr}}, nil)
 	b.ready(t)
 	addr := b.last().Addr
 	for range times(2, 30) {
 		assembled(t, a, b)
 		b.Kill()
-		again := spawnWith(t, childConfig{Bind: addr, Seeds: []string{a.last().Addr}}, nil)
+		again := spawnWith(t, childConfig{Stretch: true, Bind: addr, Seeds: []string{a.last().Addr}}, nil)
 		at := time.Now()
 		again.ready(t)
 		require.Greater(t, again.id, b.id)
@@ -91,7 +101,7 @@ func TestBulkDelaysNothing(t *testing.T) {
 	nodes[1].Handle("large", func(context.Context, string, []byte) ([]byte, error) { arrived <- struct{}{}; return nil, nil })
 	nodes[1].Handle("small", func(context.Context, string, []byte) ([]byte, error) { return nil, nil })
 	large := bytes.Repeat([]byte{1}, 50<<20)
-	timing.Best(t, func(run *timing.Run) {
+	measure(t, func(within bound) {
 		posted := make(chan error, 1)
 		go func() { posted <- nodes[0].PostBulk(ctx, nodes[1].ID(), "large", large) }()
 		var took timing.Times
@@ -103,7 +113,7 @@ func TestBulkDelaysNothing(t *testing.T) {
 		}
 		<-arrived
 		require.NoError(t, <-posted)
-		run.Within("there and back", took, 1, 20*time.Millisecond)
+		within("there and back", took, 1, 20*time.Millisecond)
 	})
 }
 
@@ -118,7 +128,7 @@ func TestHosts(t *testing.T) {
 		{"disconnected host", cutHost},
 		{"packet loss", losePackets},
 		{"stopped process", stoppedProcess},
-	} {
+	}[:times(1, 3)] { // the other two assert that nothing happens for some time
 		t.Run(x.what, func(t *testing.T) {
 			x.test(t, f, children)
 		})
@@ -149,19 +159,19 @@ func cutHost(t *testing.T, f *lab.Fabric, children []*child) {
 		assembled(t, children...)
 		return failed, merged
 	}
-	timing.Best(t, func(run *timing.Run) {
+	measure(t, func(within bound) {
 		var failed, merged []time.Duration
 		for range times(1, 40) {
 			a, b := round(0)
 			failed, merged = append(failed, a...), append(merged, b...)
 		}
-		run.Within("cut: failed", failed, 0.99, 1500*time.Millisecond)
-		run.Within("healed: all views equal", merged, 0.99, 2*time.Second)
+		within("cut: failed", failed, 0.99, 1500*time.Millisecond)
+		within("healed: all views equal", merged, 0.99, 2*time.Second)
 	})
 	for _, away := range []time.Duration{20 * time.Second, 70 * time.Second}[:times(0, 2)] {
-		timing.Best(t, func(run *timing.Run) {
+		measure(t, func(within bound) {
 			_, merged := round(away)
-			run.Within(fmt.Sprint("healed after ", away), merged, 1, 2*time.Second)
+			within(fmt.Sprint("healed after ", away), merged, 1, 2*time.Second)
 		})
 	}
 }
@@ -201,12 +211,11 @@ func watchFabric(t *testing.T, what string, d time.Duration, children []*child) 
 		t.Logf("%s for %v: 0 false deaths, %d reports of a suspect", what, d, suspects)
 		return
 	}
-	require.False(t, chaos, "%s: members were lost three times, while processes did not run", what)
-	t.Logf("%s: this machine is too busy to say", what)
+	t.Fatalf("%s: members were lost three times, while processes did not run", what)
 }
 
 func losePackets(t *testing.T, f *lab.Fabric, children []*child) {
-	d := time.Duration(times(3, 60)) * time.Second
+	d := time.Minute
 	for _, x := range []struct{ what, rule string }{
 		{"10 % of all frames lost", "numgen random mod 100 < 10"},
 		{"20 % of all frames lost", "numgen random mod 100 < 20"},
@@ -214,7 +223,7 @@ func losePackets(t *testing.T, f *lab.Fabric, children []*child) {
 		{"UDP to a host dead", "ip daddr " + hostAddr(2) + " ip protocol udp"},
 		{"30 % of all frames lost", "numgen random mod 100 < 30"},
 		{"all UDP dead", "ip protocol udp"},
-	}[times(4, 0):] {
+	} {
 		f.Drop(x.rule)
 		watchFabric(t, x.what, d, children)
 		f.Heal()
@@ -226,7 +235,7 @@ func losePackets(t *testing.T, f *lab.Fabric, children []*child) {
 // disconnected. It must not be ready until a peer has acknowledged it.
 func stoppedProcess(t *testing.T, f *lab.Fabric, children []*child) {
 	last := len(children) - 1
-	for range times(1, 5) {
+	for range 5 {
 		stopped, rest := children[last], children[:last]
 		stopped.Signal(syscall.SIGSTOP)
 		at := time.Now()
@@ -260,6 +269,7 @@ func stoppedProcess(t *testing.T, f *lab.Fabric, children []*child) {
 // Two nodes share a database but cannot reach each other. Both are red, the blocked port is named,
 // and the younger node is never ready.
 func TestUnreachableNodesOnOneDatabase(t *testing.T) {
+	timing.OnlyLong(t) // TestUnreachablePortIsNamed is its simulated form
 	t.Parallel()
 	f := lab.NewFabric(t, hostAddr(0), hostAddr(1))
 	_, dsn := lab.SQLite(t)

@@ -20,7 +20,7 @@ import (
 func TestProtocolVersionsInteroperate(t *testing.T) {
 	ctx := timing.Context(t)
 	nodes := group(t, 2, func(_ int, c *cluster.Config) { c.Compress = true })
-	old := spawnWith(t, childConfig{Protocol: 1, Seeds: []string{nodes[0].Addr()}}, nil)
+	old := spawnWith(t, childConfig{Protocol: 1, Stretch: true, Seeds: []string{nodes[0].Addr()}}, nil)
 	old.ready(t)
 	timing.Eventually(t, func() bool {
 		return len(nodes[0].Alive()) == 3 && len(nodes[1].Alive()) == 3 && nodes[0].Stats().Links == 2 && nodes[1].Stats().Links == 2

@@ -216,13 +216,13 @@ func TestRolloutWorksThroughARelay(t *testing.T) {
 
 // recordingNetwork records the data that a node writes to the streams that it dials.
 type recordingNetwork struct {
-	cluster.Network
+	*clustertest.Host
 	mu      sync.Mutex
 	written []byte
 }
 
 func (r *recordingNetwork) Dial(ctx context.Context, addr string) (net.Conn, error) {
-	c, err := r.Network.Dial(ctx, addr)
+	c, err := r.Host.Dial(ctx, addr)
 	if err != nil {
 		return nil, err
 	}
@@ -244,7 +244,7 @@ func (c recordingConn) Write(b []byte) (int, error) {
 func TestOnlyTheFirstStepSendsPlaintext(t *testing.T) {
 	for _, step := range []string{"send", "accept"} {
 		simulated(t, func(t *testing.T, network *clustertest.Network) {
-			d, recorder := newMemoryDiscovery(), &recordingNetwork{Network: network.Host("b")}
+			d, recorder := newMemoryDiscovery(), &recordingNetwork{Host: network.Host("b")}
 			a := start(t, d, atStep(network, nil, "a", "send"))
 			require.NoError(t, a.WaitReady(timing.Context(t)))
 			b := start(t, d, func(c *cluster.Config) { atStep(network, nil, "b", step)(c); c.Network = recorder })

@@ -12,116 +12,120 @@ import (
 	"fmt"
 	"math/big"
 	"net"
+	"net/netip"
 	"os"
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines/cluster"
-	"github.com/nines-go/nines/internal/faultnet"
+	"github.com/nines-go/nines/cluster/clustertest"
 	"github.com/nines-go/nines/internal/timing"
 )
 
 // TestKeysAreReplacedUnderLoad replaces the key of three nodes that send each other a thousand
 // messages a second.
 func TestKeysAreReplacedUnderLoad(t *testing.T) {
-	ctx := timing.Context(t)
-	var b *memoryDiscovery
-	nodes := group(t, 3, func(_ int, c *cluster.Config) {
-		b = c.Discovery.(*memoryDiscovery)
-		c.Profile = cluster.WAN // a busy machine must not get a member failed
-	})
-	var mu sync.Mutex
-	next := map[string]uint64{}
-	var bad []string
-	for i, n := range nodes {
-		n.Handle("n", func(_ context.Context, from string, p []byte) ([]byte, error) {
-			mu.Lock()
-			defer mu.Unlock()
-			way := fmt.Sprint(from, " to ", i)
-			if seq := binary.BigEndian.Uint64(p); seq != next[way] {
-				bad = append(bad, fmt.Sprint(way, " got ", seq, " want ", next[way]))
-			}
-			next[way]++
-			return nil, nil
+	simulated(t, func(t *testing.T, net *clustertest.Network) {
+		ctx := timing.Context(t)
+		var b *memoryDiscovery
+		nodes := group(t, 3, func(_ int, c *cluster.Config) {
+			b = c.Discovery.(*memoryDiscovery)
+			place(net, c)
 		})
-	}
-	stop := make(chan struct{})
-	var sent [3]atomic.Uint64
-	var wg sync.WaitGroup
-	for i, n := range nodes {
-		wg.Go(func() {
-			tick := time.NewTicker(2 * time.Millisecond) // two ways, two messages each: 1,000 a second from each node, 3,000 in all
-			defer tick.Stop()
-			for {
-				select {
-				case <-stop:
-					return
-				case <-tick.C:
-				}
-				seq := sent[i].Load()
-				for _, to := range nodes {
-					if to == n {
-						continue
-					}
-					if err := n.Post(ctx, to.ID(), "n", binary.BigEndian.AppendUint64(nil, seq)); err != nil {
-						t.Errorf("post: %v", err)
-						return
-					}
-				}
-				sent[i].Add(1)
-			}
-		})
-	}
-	current := testKey
-	for round := range times(2, 50) {
-		fresh := cluster.NewKey()
-		for _, keys := range [][][]byte{{current, fresh}, {fresh, current}, {fresh}} {
-			for _, n := range nodes {
-				require.NoError(t, n.SetKeys(keys))
-			}
-			if round == 0 {
-				<-time.After(200 * time.Millisecond) // load under these keys
-			}
-		}
-		current = fresh
-		for i := range nodes {
-			at := sent[i].Load()
-			timing.Eventually(t, func() bool { return sent[i].Load() > at+20 })
-		}
-		agree(t, nodes...)
-		for _, n := range nodes {
-			require.Len(t, n.Alive(), 3)
-		}
-	}
-	close(stop)
-	wg.Wait()
-	for i, from := range nodes {
-		for j := range nodes {
-			if i == j {
-				continue
-			}
-			way := fmt.Sprint(from.ID(), " to ", j)
-			timing.Eventually(t, func() bool { mu.Lock(); defer mu.Unlock(); return next[way] == sent[i].Load() }, describe(func() string {
+		var mu sync.Mutex
+		next := map[string]uint64{}
+		var bad []string
+		for i, n := range nodes {
+			n.Handle("n", func(_ context.Context, from string, p []byte) ([]byte, error) {
 				mu.Lock()
 				defer mu.Unlock()
-				return fmt.Sprint(way, ": ", next[way], " of ", sent[i].Load())
-			}))
-
+				way := fmt.Sprint(from, " to ", i)
+				if seq := binary.BigEndian.Uint64(p); seq != next[way] {
+					bad = append(bad, fmt.Sprint(way, " got ", seq, " want ", next[way]))
+				}
+				next[way]++
+				return nil, nil
+			})
 		}
-	}
-	require.Empty(t, bad)
-	require.Positive(t, nodes[0].Stats().Reconnections, "links under the old key are made anew")
-	t.Logf("%d messages each way", sent[0].Load())
+		stop := make(chan struct{})
+		var sent [3]atomic.Uint64
+		var wg sync.WaitGroup
+		for i, n := range nodes {
+			wg.Go(func() {
+				tick := time.NewTicker(2 * time.Millisecond) // two ways, two messages each: 1,000 a second from each node, 3,000 in all
+				defer tick.Stop()
+				for {
+					select {
+					case <-stop:
+						return
+					case <-tick.C:
+					}
+					seq := sent[i].Load()
+					for _, to := range nodes {
+						if to == n {
+							continue
+						}
+						if err := n.Post(ctx, to.ID(), "n", binary.BigEndian.AppendUint64(nil, seq)); err != nil {
+							t.Errorf("post: %v", err)
+							return
+						}
+					}
+					sent[i].Add(1)
+				}
+			})
+		}
+		current := testKey
+		for round := range times(2, 50) {
+			fresh := cluster.NewKey()
+			for _, keys := range [][][]byte{{current, fresh}, {fresh, current}, {fresh}} {
+				for _, n := range nodes {
+					require.NoError(t, n.SetKeys(keys))
+				}
+				if round == 0 {
+					<-time.After(200 * time.Millisecond) // load under these keys
+				}
+			}
+			current = fresh
+			for i := range nodes {
+				at := sent[i].Load()
+				timing.Eventually(t, func() bool { return sent[i].Load() > at+20 })
+			}
+			agree(t, nodes...)
+			for _, n := range nodes {
+				require.Len(t, n.Alive(), 3)
+			}
+		}
+		close(stop)
+		wg.Wait()
+		for i, from := range nodes {
+			for j := range nodes {
+				if i == j {
+					continue
+				}
+				way := fmt.Sprint(from.ID(), " to ", j)
+				timing.Eventually(t, func() bool { mu.Lock(); defer mu.Unlock(); return next[way] == sent[i].Load() }, describe(func() string {
+					mu.Lock()
+					defer mu.Unlock()
+					return fmt.Sprint(way, ": ", next[way], " of ", sent[i].Load())
+				}))
 
-	stale := start(t, b, func(c *cluster.Config) { c.NodeName = "stale" })
-	says(t, stale, cluster.CodeUnreachable, "no key in common")
-	require.Len(t, nodes[0].Alive(), 3)
-	require.NoError(t, stale.SetKeys([][]byte{current}))
-	agree(t, append(nodes, stale)...)
+			}
+		}
+		require.Empty(t, bad)
+		require.Positive(t, nodes[0].Stats().Reconnections, "links under the old key are made anew")
+		t.Logf("%d messages each way", sent[0].Load())
+
+		stale := start(t, b, named(net, "stale"))
+		says(t, stale, cluster.CodeUnreachable, "no key in common")
+		require.Len(t, nodes[0].Alive(), 3)
+		require.NoError(t, stale.SetKeys([][]byte{current}))
+		agree(t, append(nodes, stale)...)
+	})
 }
 
 func TestDatagramsFollowTheKeys(t *testing.T) {
@@ -157,6 +161,9 @@ func TestSetKeysRefuses(t *testing.T) {
 	}
 }
 
+// The certificates of an authority are valid in both simulated and real time.
+var validFrom, validUntil = time.Date(1999, 1, 1, 0, 0, 0, 0, time.UTC), time.Date(2200, 1, 1, 0, 0, 0, 0, time.UTC)
+
 // authority signs certificates.
 type authority struct {
 	t    *testing.T
@@ -169,7 +176,7 @@ func newAuthority(t *testing.T) *authority {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	require.NoError(t, err)
 	template := &x509.Certificate{
-		SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: "authority"}, NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(time.Hour),
+		SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: "authority"}, NotBefore: validFrom, NotAfter: validUntil,
 		IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign,
 	}
 	der, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
@@ -186,7 +193,7 @@ func (a *authority) node(name string) *cluster.TLS {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	require.NoError(a.t, err)
 	template := &x509.Certificate{
-		SerialNumber: big.NewInt(2), DNSNames: []string{name}, NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(time.Hour),
+		SerialNumber: big.NewInt(2), DNSNames: []string{name}, NotBefore: validFrom, NotAfter: validUntil,
 	}
 	der, err := x509.CreateCertificate(rand.Reader, template, a.cert, key.Public(), a.key)
 	require.NoError(a.t, err)
@@ -209,7 +216,6 @@ func (e everyName) Seeds(context.Context, string) (all []cluster.Entry, err erro
 // TestMismatchesAreRefused starts two incompatible nodes. Neither becomes a member of the other,
 // and the younger one is not ready and reports the reason.
 func TestMismatchesAreRefused(t *testing.T) {
-	t.Parallel()
 	ours, theirs := newAuthority(t), newAuthority(t)
 	keyless := func(c *cluster.Config) { c.Keys, c.InsecureNoKeys = nil, true }
 	otherKey := func(c *cluster.Config) { c.Keys = [][]byte{cluster.NewKey()} }
@@ -242,55 +248,59 @@ func TestMismatchesAreRefused(t *testing.T) {
 		"a certificate of another node": {named(ours, "old"), both(named(ours, "old", "old", "young")), "certificate refused"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			d := everyName{newMemoryDiscovery()}
-			old := start(t, d, func(c *cluster.Config) { c.NodeName = "old"; x.old(c) })
-			require.NoError(t, old.WaitReady(timing.Context(t)))
-			timing.Eventually(t, func() bool { return d.len() == 1 })
-			young := start(t, d, func(c *cluster.Config) { c.NodeName = "young"; x.young(c) })
-			r := says(t, young, cluster.CodeUnreachable, x.says)
-			timing.Eventually(t, func() bool { return len(young.Alive()) == 1 })
-			require.True(t, r.NotReady)
-			require.Equal(t, []string{old.ID()}, old.Alive())
-			require.Equal(t, []string{young.ID()}, young.Alive())
-			require.ErrorIs(t, young.TryPost(old.ID(), "t", nil), cluster.ErrNoMember)
-			require.Zero(t, old.Stats().Links+young.Stats().Links)
-			require.Positive(t, old.Stats().Refused)
-			t.Log(r.Text)
+			simulated(t, func(t *testing.T, net *clustertest.Network) {
+				d := everyName{newMemoryDiscovery()}
+				old := start(t, d, func(c *cluster.Config) { c.NodeName = "old"; place(net, c); x.old(c) })
+				require.NoError(t, old.WaitReady(timing.Context(t)))
+				timing.Eventually(t, func() bool { return d.len() == 1 })
+				young := start(t, d, func(c *cluster.Config) { c.NodeName = "young"; place(net, c); x.young(c) })
+				r := says(t, young, cluster.CodeUnreachable, x.says)
+				timing.Eventually(t, func() bool { return len(young.Alive()) == 1 })
+				require.True(t, r.NotReady)
+				require.Equal(t, []string{old.ID()}, old.Alive())
+				require.Equal(t, []string{young.ID()}, young.Alive())
+				require.ErrorIs(t, young.TryPost(old.ID(), "t", nil), cluster.ErrNoMember)
+				require.Zero(t, old.Stats().Links+young.Stats().Links)
+				require.Positive(t, old.Stats().Refused)
+				t.Log(r.Text)
+			})
 		})
 	}
 }
 
 func TestNodesWithCertificatesJoin(t *testing.T) {
-	ctx := timing.Context(t)
-	a := newAuthority(t)
-	nodes := group(t, 3, func(i int, c *cluster.Config) {
-		c.TLS = a.node(c.NodeName)
-		if i == 2 {
-			c.TLS = a.node("n2.cluster.test")
-			c.NodeName = "any"
-		}
-		c.TLS.Names = []string{"n0", "N1", "*.cluster.test"}
-	})
-	nodes[1].Handle("echo", func(_ context.Context, _ string, p []byte) ([]byte, error) { return p, nil })
-	got, err := nodes[2].Request(ctx, nodes[1].ID(), "echo", []byte("x"))
-	require.NoError(t, err)
-	require.Equal(t, "x", string(got))
+	simulated(t, func(t *testing.T, net *clustertest.Network) {
+		ctx := timing.Context(t)
+		a := newAuthority(t)
+		nodes := group(t, 3, func(i int, c *cluster.Config) {
+			place(net, c)
+			c.TLS = a.node(c.NodeName)
+			if i == 2 {
+				c.TLS = a.node("n2.cluster.test")
+				c.NodeName = "any"
+			}
+			c.TLS.Names = []string{"n0", "N1", "*.cluster.test"}
+		})
+		nodes[1].Handle("echo", func(_ context.Context, _ string, p []byte) ([]byte, error) { return p, nil })
+		got, err := nodes[2].Request(ctx, nodes[1].ID(), "echo", []byte("x"))
+		require.NoError(t, err)
+		require.Equal(t, "x", string(got))
 
-	n, err := cluster.New(cluster.Config{ClusterName: "test", Discovery: newMemoryDiscovery(), Keys: [][]byte{testKey}, BindAddr: "127.0.0.1:0", NodeName: "me", TLS: a.node("you"), Logger: quiet})
-	require.NoError(t, err)
-	require.ErrorContains(t, n.Run(ctx), `issued by Roots for NodeName "me"`)
+		n, err := cluster.New(cluster.Config{ClusterName: "test", Discovery: newMemoryDiscovery(), Keys: [][]byte{testKey}, Network: net.Host("me"), NodeName: "me", TLS: a.node("you"), Logger: quiet})
+		require.NoError(t, err)
+		require.ErrorContains(t, n.Run(ctx), `issued by Roots for NodeName "me"`)
+	})
 }
 
 // tap records the datagrams that are sent through it.
 type tap struct {
-	cluster.Network
+	*clustertest.Host
 	mu   sync.Mutex
 	sent [][]byte
 }
 
 func (x *tap) ListenPacket(ctx context.Context, addr string) (net.PacketConn, error) {
-	pc, err := x.Network.ListenPacket(ctx, addr)
+	pc, err := x.Host.ListenPacket(ctx, addr)
 	return tapConn{pc, x}, err
 }
 
@@ -312,54 +322,55 @@ func (c tapConn) WriteTo(b []byte, to net.Addr) (int, error) {
 // TestForgedAndReplayedDatagramsAreRefused sends a node several hundred of each, or 10,000 with
 // NINES_CHAOS.
 func TestForgedAndReplayedDatagramsAreRefused(t *testing.T) {
-	wires := &tap{Network: faultnet.New(nil)}
-	nodes := group(t, 2, func(i int, c *cluster.Config) {
-		if i == 1 {
-			c.Network = wires
-		}
-	})
-	target := nodes[0]
-	timing.Eventually(t, func() bool { wires.mu.Lock(); defer wires.mu.Unlock(); return len(wires.sent) > 15 })
-	nodes[1].kill()
-	<-nodes[1].done
-	timing.Eventually(t, func() bool { return target.Fate(nodes[1].ID()) == cluster.FateDead })
-	c, err := net.Dial("udp", target.Addr())
-	require.NoError(t, err)
-	defer c.Close()
-	// Once the noise is counted, all earlier datagrams of the dead node have been read.
-	timing.Eventually(t, func() bool {
-		_, err := c.Write([]byte("noise"))
-		return err == nil && target.Stats().Forged > 0
-	})
-
-	opened := target.OpenedDatagrams()
-	throw := func(what string, count int, make func(i int) []byte) {
-		refused := target.Stats().Refused
-		sent := 0
-		timing.Eventually(t, func() bool {
-			for range 50 {
-				_, err := c.Write(make(sent))
-				require.NoError(t, err)
-				sent++
+	simulated(t, func(t *testing.T, network *clustertest.Network) {
+		wires := &tap{Host: network.Host("n1")}
+		nodes := group(t, 2, func(i int, c *cluster.Config) {
+			place(network, c)
+			if i == 1 {
+				c.Network = wires
 			}
-			return target.Stats().Refused >= refused+uint64(count)
-		}, describe(
+		})
+		target := nodes[0]
+		timing.Eventually(t, func() bool { wires.mu.Lock(); defer wires.mu.Unlock(); return len(wires.sent) > 15 })
+		nodes[1].kill()
+		<-nodes[1].done
+		timing.Eventually(t, func() bool { return target.Fate(nodes[1].ID()) == cluster.FateDead })
+		to := net.UDPAddrFromAddrPort(netip.MustParseAddrPort(target.Addr()))
+		c, err := network.Host("stranger").ListenPacket(t.Context(), ":0")
+		require.NoError(t, err)
+		defer c.Close()
+		// Once the noise is counted, all earlier datagrams of the dead node have been read.
+		timing.Eventually(t, func() bool {
+			_, err := c.WriteTo([]byte("noise"), to)
+			return err == nil && target.Stats().Forged > 0
+		})
 
-			func() string { return what }))
-
-		require.Equal(t, opened, target.OpenedDatagrams(), "%s: delivered", what)
-	}
-	throw("replayed", times(1000, 10000), func(i int) []byte { return wires.sent[i%len(wires.sent)] })
-	throw("changed", times(1000, 10000), func(i int) []byte {
-		b := append([]byte(nil), wires.sent[i%len(wires.sent)]...)
-		b[(i*7919)%len(b)] ^= 1 << (i % 8)
-		return b
+		opened := target.OpenedDatagrams()
+		throw := func(what string, count int, make func(i int) []byte) {
+			refused := target.Stats().Refused
+			sent := 0
+			timing.Eventually(t, func() bool {
+				for range 50 {
+					_, err := c.WriteTo(make(sent), to)
+					require.NoError(t, err)
+					sent++
+				}
+				return target.Stats().Refused >= refused+uint64(count)
+			}, what)
+			require.Equal(t, opened, target.OpenedDatagrams(), "%s: delivered", what)
+		}
+		throw("replayed", times(1000, 10000), func(i int) []byte { return wires.sent[i%len(wires.sent)] })
+		throw("changed", times(1000, 10000), func(i int) []byte {
+			b := append([]byte(nil), wires.sent[i%len(wires.sent)]...)
+			b[(i*7919)%len(b)] ^= 1 << (i % 8)
+			return b
+		})
+		stranger := cluster.NewKey()
+		throw("sealed with another key", times(300, 10000), func(i int) []byte { return cluster.SealDatagram(stranger, nodes[1].ID(), "test", []byte("gforged")) })
+		throw("of another cluster", times(300, 10000), func(i int) []byte { return cluster.SealDatagram(testKey, nodes[1].ID(), "other", []byte("gforged")) })
+		throw("plain gossip", times(300, 10000), func(i int) []byte { return append([]byte{8}, "FORGED-UDP"...) })
+		require.Equal(t, []string{target.ID()}, target.Alive())
 	})
-	stranger := cluster.NewKey()
-	throw("sealed with another key", times(300, 10000), func(i int) []byte { return cluster.SealDatagram(stranger, nodes[1].ID(), "test", []byte("gforged")) })
-	throw("of another cluster", times(300, 10000), func(i int) []byte { return cluster.SealDatagram(testKey, nodes[1].ID(), "other", []byte("gforged")) })
-	throw("plain gossip", times(300, 10000), func(i int) []byte { return append([]byte{8}, "FORGED-UDP"...) })
-	require.Equal(t, []string{target.ID()}, target.Alive())
 }
 
 // TestForgedStreamsAreRefused sends unauthenticated link frames, and other protocols, to a node's
@@ -412,45 +423,41 @@ func TestForgedStreamsAreRefused(t *testing.T) {
 // This test opens 500 silent connections, from one address and from many, and lets a node join
 // meanwhile.
 func TestIdleUnauthenticatedConnectionsAreCapped(t *testing.T) {
-	var b *memoryDiscovery
-	nodes := group(t, 1, func(_ int, c *cluster.Config) {
-		b = c.Discovery.(*memoryDiscovery)
-		c.BindAddr = "0.0.0.0:0"
-		c.AdvertiseAddr = "127.0.0.1"
+	simulated(t, func(t *testing.T, network *clustertest.Network) {
+		var b *memoryDiscovery
+		nodes := group(t, 1, func(_ int, c *cluster.Config) {
+			b = c.Discovery.(*memoryDiscovery)
+			place(network, c)
+		})
+		target := nodes[0]
+		for name, x := range map[string]struct {
+			from  func(i int) string
+			limit int
+		}{
+			"one address":    {func(int) string { return "stranger" }, 8},
+			"many addresses": {func(i int) string { return fmt.Sprint("stranger", i) }, 64},
+		} {
+			var conns []net.Conn
+			before := target.Stats()
+			for i := range 500 {
+				c, err := network.Host(x.from(i)).Dial(t.Context(), target.Addr())
+				require.NoError(t, err)
+				conns = append(conns, c)
+				synctest.Wait() // or the listener's backlog would overflow
+			}
+			timing.Eventually(t, func() bool {
+				s := target.Stats()
+				return target.PendingConns() <= x.limit && s.TurnedAway > before.TurnedAway && s.Refused >= before.Refused+uint64(500-x.limit)
+			}, name)
+
+			joiner := start(t, b, named(network, name))
+			agree(t, append(nodes, joiner)...)
+			require.LessOrEqual(t, target.PendingConns(), x.limit, name)
+			for _, c := range conns {
+				c.Close()
+			}
+			timing.Eventually(t, func() bool { return target.PendingConns() == 0 })
+			nodes = append(nodes, joiner)
+		}
 	})
-	target := nodes[0]
-	_, port, err := net.SplitHostPort(target.Addr())
-	require.NoError(t, err)
-	for name, x := range map[string]struct {
-		from  func(i int) string
-		limit int
-	}{
-		"one address":    {func(int) string { return "127.0.0.1" }, 8},
-		"many addresses": {func(i int) string { return fmt.Sprintf("127.0.%d.%d", 1+i/200, 1+i%200) }, 64},
-	} {
-		var conns []net.Conn
-		before := target.Stats()
-		for i := range 500 {
-			d := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.ParseIP(x.from(i))}}
-			c, err := d.Dial("tcp", "127.0.0.1:"+port)
-			require.NoError(t, err)
-			conns = append(conns, c)
-		}
-		// On a busy machine, some connections time out before the limit is reached.
-		timing.Eventually(t, func() bool {
-			s := target.Stats()
-			return target.PendingConns() <= x.limit && s.TurnedAway > before.TurnedAway && s.Refused >= before.Refused+uint64(500-x.limit)
-		}, describe(
-
-			func() string { return name }))
-
-		joiner := start(t, b, func(c *cluster.Config) { c.NodeName = name })
-		agree(t, append(nodes, joiner)...)
-		require.LessOrEqual(t, target.PendingConns(), x.limit, name)
-		for _, c := range conns {
-			c.Close()
-		}
-		timing.Eventually(t, func() bool { return target.PendingConns() == 0 })
-		nodes = append(nodes, joiner)
-	}
 }

@@ -36,3 +36,9 @@ func named(net *clustertest.Network, name string) func(c *cluster.Config) {
 		place(net, c)
 	}
 }
+
+// single configures a Single node in a bubble. Its Network supplies only the clock, without which
+// the node would take a stall of the machine for a pause.
+func single() cluster.Config {
+	return cluster.Config{Single: true, Logger: quiet, Network: clustertest.New(1).Host("single")}
+}

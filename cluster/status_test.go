@@ -107,35 +107,39 @@ func TestMembersStayAliveWithoutUDP(t *testing.T) {
 }
 
 func TestWrongKeyAndWrongCluster(t *testing.T) {
-	b := newMemoryDiscovery()
-	a := start(t, b, nil)
-	require.NoError(t, a.WaitReady(timing.Context(t)))
-	other := start(t, b, func(c *cluster.Config) { c.Keys = [][]byte{cluster.NewKey()} })
-	r := says(t, other, cluster.CodeUnreachable, "refuses this node")
-	require.True(t, r.NotReady)
-	require.Contains(t, r.Remedy, "same Keys")
-	keyless := start(t, b, func(c *cluster.Config) { c.Keys, c.InsecureNoKeys = nil, true })
-	r = says(t, keyless, cluster.CodeUnreachable, "refuses this node")
-	require.True(t, r.NotReady)
-	require.Equal(t, cluster.Red, r.Level)
-	require.Contains(t, r.Remedy, "this node has no key")
-	plain := start(t, cluster.StaticDiscovery(a.Addr()), func(c *cluster.Config) { c.Keys, c.InsecureNoKeys = nil, true })
-	require.True(t, says(t, plain, cluster.CodeUnreachable, "has refused this node").NotReady)
-	require.NotNil(t, reason(plain, cluster.CodeKeyless))
-	foreign := start(t, cluster.StaticDiscovery(a.Addr()), func(c *cluster.Config) { c.ClusterName = "other" })
-	require.NoError(t, foreign.WaitReady(timing.Context(t)))
-	for _, n := range []*running{a, other, keyless, plain, foreign} {
-		require.Equal(t, []string{n.ID()}, n.Alive())
-	}
+	simulated(t, func(t *testing.T, net *clustertest.Network) {
+		b := newMemoryDiscovery()
+		a := start(t, b, named(net, "a"))
+		require.NoError(t, a.WaitReady(timing.Context(t)))
+		other := start(t, b, func(c *cluster.Config) { named(net, "other")(c); c.Keys = [][]byte{cluster.NewKey()} })
+		r := says(t, other, cluster.CodeUnreachable, "refuses this node")
+		require.True(t, r.NotReady)
+		require.Contains(t, r.Remedy, "same Keys")
+		keyless := start(t, b, func(c *cluster.Config) { named(net, "keyless")(c); c.Keys, c.InsecureNoKeys = nil, true })
+		r = says(t, keyless, cluster.CodeUnreachable, "refuses this node")
+		require.True(t, r.NotReady)
+		require.Equal(t, cluster.Red, r.Level)
+		require.Contains(t, r.Remedy, "this node has no key")
+		plain := start(t, cluster.StaticDiscovery(a.Addr()), func(c *cluster.Config) { named(net, "plain")(c); c.Keys, c.InsecureNoKeys = nil, true })
+		require.True(t, says(t, plain, cluster.CodeUnreachable, "has refused this node").NotReady)
+		require.NotNil(t, reason(plain, cluster.CodeKeyless))
+		foreign := start(t, cluster.StaticDiscovery(a.Addr()), func(c *cluster.Config) { named(net, "foreign")(c); c.ClusterName = "other" })
+		require.NoError(t, foreign.WaitReady(timing.Context(t)))
+		for _, n := range []*running{a, other, keyless, plain, foreign} {
+			require.Equal(t, []string{n.ID()}, n.Alive())
+		}
+	})
 }
 
 func TestKeyRotation(t *testing.T) {
-	b := newMemoryDiscovery()
-	k1, k2 := cluster.NewKey(), cluster.NewKey()
-	a := start(t, b, func(c *cluster.Config) { c.Keys = [][]byte{k1, k2} })
-	d := start(t, b, func(c *cluster.Config) { c.Keys = [][]byte{k2, k1} })
-	e := start(t, b, func(c *cluster.Config) { c.Keys = [][]byte{k2} })
-	agree(t, a, d, e)
+	simulated(t, func(t *testing.T, net *clustertest.Network) {
+		b := newMemoryDiscovery()
+		k1, k2 := cluster.NewKey(), cluster.NewKey()
+		a := start(t, b, func(c *cluster.Config) { named(net, "a")(c); c.Keys = [][]byte{k1, k2} })
+		d := start(t, b, func(c *cluster.Config) { named(net, "d")(c); c.Keys = [][]byte{k2, k1} })
+		e := start(t, b, func(c *cluster.Config) { named(net, "e")(c); c.Keys = [][]byte{k2} })
+		agree(t, a, d, e)
+	})
 }
 
 func TestVersionsSchemasAndDown(t *testing.T) {
@@ -254,4 +258,37 @@ func TestUnauthenticatedTrafficIsBounded(t *testing.T) {
 		return err == nil && nodes[0].Stats().Forged > before
 	})
 
+}
+
+func TestUnreachablePortIsNamed(t *testing.T) {
+	simulated(t, func(t *testing.T, net *clustertest.Network) {
+		b := newMemoryDiscovery()
+		old := start(t, b, named(net, "old"))
+		require.NoError(t, old.WaitReady(timing.Context(t)))
+		net.DropTCP("old")
+		net.Loss(1)
+		young := start(t, b, named(net, "young"))
+		reports := func(n *running, text string) {
+			t.Helper()
+			timing.Eventually(t, func() bool {
+				var ce *cluster.CheckError
+				require.ErrorAs(t, young.Check(t.Context()), &ce)
+				require.False(t, ce.Warning(), "the younger node is never ready")
+				r := reason(n, cluster.CodeUnreachable)
+				return r != nil && r.Level == cluster.Red && strings.Contains(r.Text, text)
+			}, text)
+		}
+		const runs = "is in the discovery table and runs, and this node cannot reach it since"
+		reports(young, runs)
+		reports(old, runs)
+		reports(young, "neither TCP nor UDP port 8074 answers")
+		net.Loss(0)
+		reports(young, "TCP port 8074 does not answer, UDP does")
+		require.NoError(t, old.WaitReady(timing.Context(t)))
+		net.Heal()
+		agree(t, old, young)
+		for _, n := range []*running{old, young} {
+			timing.EventuallySucceeds(t, func() error { return n.Check(t.Context()) })
+		}
+	})
 }

@@ -3,7 +3,6 @@ package cluster_test
 import (
 	"context"
 	"fmt"
-	"io"
 	"log/slog"
 	"os"
 	"slices"
@@ -15,10 +14,11 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines/cluster"
+	"github.com/nines-go/nines/internal/stretch"
 	"github.com/nines-go/nines/internal/timing"
 )
 
-var quiet = slog.New(slog.NewTextHandler(io.Discard, nil))
+var quiet = slog.New(slog.DiscardHandler)
 
 func logger() *slog.Logger {
 	if os.Getenv("NINES_TEST_LOG") == "" {
@@ -101,6 +101,8 @@ type running struct {
 	err  error
 }
 
+// start runs a node. On the host's network its timeouts are stretched, so that it notices only the
+// faults that a test causes.
 func start(t *testing.T, d cluster.Discovery, change func(c *cluster.Config)) *running {
 	t.Helper()
 	cfg := cluster.Config{
@@ -112,6 +114,9 @@ func start(t *testing.T, d cluster.Discovery, change func(c *cluster.Config)) *r
 	n, err := cluster.New(cfg)
 	require.NoError(t, err)
 	n.SetQueueLimit(8 << 20) // the default of 64 MiB takes long to fill
+	if cfg.Network == nil {
+		stretch.Timeouts(n)
+	}
 	return run(t, n)
 }
 
@@ -166,16 +171,13 @@ func agree(t *testing.T, nodes ...*running) {
 			}
 		}
 		return true
-	}, describe(
-
-		func() string {
-			var s strings.Builder
-			for _, n := range nodes {
-				s.WriteString(fmt.Sprintf("%s sees %v, %d links; ", n.ID(), n.Alive(), n.Stats().Links))
-			}
-			return s.String()
-		}))
-
+	}, describe(func() string {
+		var s strings.Builder
+		for _, n := range nodes {
+			fmt.Fprintf(&s, "%s sees %v, %d links; ", n.ID(), n.Alive(), n.Stats().Links)
+		}
+		return s.String()
+	}))
 }
 
 // describe is a message for timing.Eventually that is computed only if the wait fails.

@@ -18,7 +18,6 @@ import (
 	"github.com/nines-go/nines/cluster/cache"
 	"github.com/nines-go/nines/cluster/clustertest"
 	"github.com/nines-go/nines/internal/bubble"
-	"github.com/nines-go/nines/internal/faultnet"
 	"github.com/nines-go/nines/internal/timing"
 )
 
@@ -79,38 +78,30 @@ func (s *server) end() { s.kill(); <-s.done }
 // linger lets the timers of the gossip library run out, so that a bubble can end.
 func linger() { time.Sleep(5 * time.Second) }
 
-// servers runs count of them on loopback and waits until all see all.
-func servers(t testing.TB, count int, db *truth, change func(i int, c *cluster.Config)) []*server {
-	t.Helper()
-	key := cluster.NewKey()
-	var all []*server
-	addr := ""
-	for i := range count {
-		cfg := cluster.Config{ClusterName: "test", Discovery: cluster.StaticDiscovery(), Keys: [][]byte{key}, BindAddr: "127.0.0.1:0", Logger: quiet, NodeName: fmt.Sprint("n", i)}
-		if i > 0 {
-			cfg.Discovery = cluster.StaticDiscovery(addr)
+// simulated runs test in simulated time, with servers on the hosts n0, n1 and so on.
+func simulated(t *testing.T, count int, test func(t *testing.T, net *clustertest.Network, db *truth, all []*server)) {
+	bubble.Test(t, func(t *testing.T) {
+		defer linger()
+		net, db := clustertest.New(1), newTruth()
+		var all []*server
+		for i := range count {
+			s := serve(t, net.Config(fmt.Sprint("n", i)), db.load, 0)
+			defer s.end()
+			require.NoError(t, s.WaitReady(timing.Context(t)))
+			all = append(all, s)
 		}
-		if change != nil {
-			change(i, &cfg)
-		}
-		s := serve(t, cfg, db.load, 0)
-		t.Cleanup(s.end)
-		ctx, cancel := context.WithTimeout(context.Background(), timing.Timeout)
-		require.NoError(t, s.WaitReady(ctx))
-		cancel()
-		all = append(all, s)
-		addr = all[0].Addr()
-	}
-	timing.Eventually(t, func() bool {
+		time.Sleep(2 * time.Second)
 		for _, s := range all {
-			if len(s.Alive()) != count || s.Node.Stats().Links != count-1 {
-				return false
-			}
+			require.Len(t, s.Alive(), count)
 		}
-		return true
+		test(t, net, db, all)
 	})
+}
 
-	return all
+// single configures a Single node in a bubble. Its Network supplies only the clock, without which
+// the node would take a stall of the machine for a pause.
+func single() cluster.Config {
+	return cluster.Config{Single: true, Logger: quiet, Network: clustertest.New(1).Host("single")}
 }
 
 func get(t testing.TB, s *server, key string) int {
@@ -130,134 +121,129 @@ func TestNewReportsAllConfigErrors(t *testing.T) {
 // One node writes and invalidates while all nodes read continuously, so that loads of the old value
 // are in flight whenever an invalidation arrives.
 func TestNoStaleReadAfterInvalidate(t *testing.T) {
-	db := newTruth()
-	// the value is stale by the time Load returns
-	db.hold = func(string) { <-time.After(time.Millisecond) }
-	nodes := servers(t, 3, db, nil)
-	ctx, cancel := context.WithCancel(t.Context())
-	defer cancel()
-	const keys = 4
-	var floor [keys]atomic.Int64 // the latest value whose Invalidate has returned
-	bad := make(chan string, 1)
-	var wg sync.WaitGroup
-	for _, s := range nodes {
-		for r := range 2 {
-			wg.Go(func() {
-				for i := r; ctx.Err() == nil; i++ {
-					k := i % keys
-					if i%16 == 0 { // on a busy machine the links want to run too
-						<-time.After(time.Millisecond)
-					}
-					least := floor[k].Load()
-					v, err := s.Get(ctx, fmt.Sprint(k))
-					if err == nil && int64(v) < least {
-						select {
-						case bad <- fmt.Sprintf("%s read %d of key %d after %d was published", s.ID(), v, k, least):
-						default:
+	simulated(t, 3, func(t *testing.T, _ *clustertest.Network, db *truth, nodes []*server) {
+		// the value is stale by the time Load returns
+		db.hold = func(string) { <-time.After(time.Millisecond) }
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		const keys = 4
+		var floor [keys]atomic.Int64 // the latest value whose Invalidate has returned
+		bad := make(chan string, 1)
+		var wg sync.WaitGroup
+		for _, s := range nodes {
+			for r := range 2 {
+				wg.Go(func() {
+					for i := r; ctx.Err() == nil; i++ {
+						k := i % keys
+						if i%16 == 0 { // let time pass
+							<-time.After(time.Millisecond)
+						}
+						least := floor[k].Load()
+						v, err := s.Get(ctx, fmt.Sprint(k))
+						if err == nil && int64(v) < least {
+							select {
+							case bad <- fmt.Sprintf("%s read %d of key %d after %d was published", s.ID(), v, k, least):
+							default:
+							}
 						}
 					}
-				}
-			})
+				})
+			}
 		}
-	}
-	for v := 1; v <= 150 && len(bad) == 0; v++ {
-		k := v % keys
-		db.set(fmt.Sprint(k), v)
-		require.NoError(t, nodes[v%3].Invalidate(timing.Context(t), fmt.Sprint(k)))
-		floor[k].Store(int64(v))
-		if v%10 == 0 { // otherwise invalidations can outpace every load
-			hits := nodes[0].Cache.Stats().Hits
-			timing.Eventually(t, func() bool { return nodes[0].Cache.Stats().Hits > hits })
+		for v := 1; v <= 150 && len(bad) == 0; v++ {
+			k := v % keys
+			db.set(fmt.Sprint(k), v)
+			require.NoError(t, nodes[v%3].Invalidate(timing.Context(t), fmt.Sprint(k)))
+			floor[k].Store(int64(v))
+			if v%10 == 0 { // otherwise invalidations can outpace every load
+				hits := nodes[0].Cache.Stats().Hits
+				timing.Eventually(t, func() bool { return nodes[0].Cache.Stats().Hits > hits })
+			}
 		}
-	}
-	cancel()
-	wg.Wait()
-	select {
-	case s := <-bad:
-		t.Fatal(s)
-	default:
-	}
+		cancel()
+		wg.Wait()
+		select {
+		case s := <-bad:
+			t.Fatal(s)
+		default:
+		}
+	})
 }
 
 // Keys may be any bytes: hashes of sessions, for one.
 func TestKeysAreBytes(t *testing.T) {
-	db := newTruth()
-	all := servers(t, 2, db, nil)
-	keys := []string{"", "plain", "\xff\xfe", "\xff\xfd", "a\x00b", "\xc3(", string(make([]byte, 300))}
-	for _, key := range keys {
-		db.set(key, 1)
-		timing.Eventually(t, func() bool {
-			before := db.loads.Load()
-			return get(t, all[1], key) == 1 && db.loads.Load() == before
-		})
+	simulated(t, 2, func(t *testing.T, _ *clustertest.Network, db *truth, all []*server) {
+		keys := []string{"", "plain", "\xff\xfe", "\xff\xfd", "a\x00b", "\xc3(", string(make([]byte, 300))}
+		for _, key := range keys {
+			db.set(key, 1)
+			timing.Eventually(t, func() bool {
+				before := db.loads.Load()
+				return get(t, all[1], key) == 1 && db.loads.Load() == before
+			})
 
-	}
-	for _, key := range keys {
-		db.set(key, 2)
-		require.NoError(t, all[0].Invalidate(timing.Context(t), key))
-		require.Equal(t, 2, get(t, all[1], key), "%q", key)
-		db.set(key, 3)
-		require.Equal(t, 2, get(t, all[1], key), "%q: it alone was taken out", key)
-	}
-	for _, key := range keys {
-		db.set(key, 4)
-	}
-	require.NoError(t, all[0].Invalidate(timing.Context(t), keys...))
-	for _, key := range keys {
-		require.Equal(t, 4, get(t, all[1], key), "%q", key)
-	}
-	for i, order := range []string{"", "of a later version", "\x01\x05key"} {
-		db.set(keys[0], 5+i)
-		_, err := all[0].Request(timing.Context(t), all[1].ID(), "nines.cache.numbers", []byte(order))
-		require.NoError(t, err)
-		require.Equal(t, 5+i, get(t, all[1], keys[0]), "what is not understood takes out all")
-	}
+		}
+		for _, key := range keys {
+			db.set(key, 2)
+			require.NoError(t, all[0].Invalidate(timing.Context(t), key))
+			require.Equal(t, 2, get(t, all[1], key), "%q", key)
+			db.set(key, 3)
+			require.Equal(t, 2, get(t, all[1], key), "%q: it alone was taken out", key)
+		}
+		for _, key := range keys {
+			db.set(key, 4)
+		}
+		require.NoError(t, all[0].Invalidate(timing.Context(t), keys...))
+		for _, key := range keys {
+			require.Equal(t, 4, get(t, all[1], key), "%q", key)
+		}
+		for i, order := range []string{"", "of a later version", "\x01\x05key"} {
+			db.set(keys[0], 5+i)
+			_, err := all[0].Request(timing.Context(t), all[1].ID(), "nines.cache.numbers", []byte(order))
+			require.NoError(t, err)
+			require.Equal(t, 5+i, get(t, all[1], keys[0]), "what is not understood takes out all")
+		}
+	})
 }
 
 func TestInvalidateAll(t *testing.T) {
-	db := newTruth()
-	nodes := servers(t, 2, db, nil)
-	for _, s := range nodes {
-		require.Zero(t, get(t, s, "a"))
-		require.Zero(t, get(t, s, "b"))
-	}
-	db.set("a", 1)
-	db.set("b", 2)
-	require.NoError(t, nodes[0].InvalidateAll(timing.Context(t)))
-	for _, s := range nodes {
-		require.Equal(t, 1, get(t, s, "a"))
-		require.Equal(t, 2, get(t, s, "b"))
-	}
+	simulated(t, 2, func(t *testing.T, _ *clustertest.Network, db *truth, nodes []*server) {
+		for _, s := range nodes {
+			require.Zero(t, get(t, s, "a"))
+			require.Zero(t, get(t, s, "b"))
+		}
+		db.set("a", 1)
+		db.set("b", 2)
+		require.NoError(t, nodes[0].InvalidateAll(timing.Context(t)))
+		for _, s := range nodes {
+			require.Equal(t, 1, get(t, s, "a"))
+			require.Equal(t, 2, get(t, s, "b"))
+		}
+	})
 }
 
 func TestCutNodeDropsWhenItReturns(t *testing.T) {
-	db := newTruth()
-	network := faultnet.New(nil)
-	nodes := servers(t, 3, db, func(i int, c *cluster.Config) {
-		if i == 2 {
-			c.Network = network
-		}
-	})
-	cut := nodes[2]
-	require.Zero(t, get(t, cut, "k"))
-	require.Zero(t, get(t, cut, "other"))
-	network.Cut()
-	db.set("k", 1)
-	db.set("other", 1) // without Invalidate, so only emptying the cache reveals it
-	at := time.Now()
-	require.NoError(t, nodes[0].Invalidate(timing.Context(t), "k"), "it waits until the member has failed")
-	require.Less(t, time.Since(at), time.Minute, "and not until ctx ends")
-	require.Equal(t, cluster.FateFailed, nodes[0].Fate(cut.ID()))
-	t.Log("invalidated after", time.Since(at).Round(time.Millisecond))
-	require.Equal(t, 1, get(t, nodes[1], "k"))
-	require.Equal(t, 1, get(t, cut, "k"), "the cut node bypasses its cache")
+	simulated(t, 3, func(t *testing.T, net *clustertest.Network, db *truth, nodes []*server) {
+		cut := nodes[2]
+		require.Zero(t, get(t, cut, "k"))
+		require.Zero(t, get(t, cut, "other"))
+		net.Partition([]string{"n2"})
+		db.set("k", 1)
+		db.set("other", 1) // without Invalidate, so only emptying the cache reveals it
+		at := time.Now()
+		require.NoError(t, nodes[0].Invalidate(timing.Context(t), "k"), "it waits until the member has failed")
+		require.Less(t, time.Since(at), time.Minute, "and not until ctx ends")
+		require.Equal(t, cluster.FateFailed, nodes[0].Fate(cut.ID()))
+		t.Log("invalidated after", time.Since(at).Round(time.Millisecond))
+		require.Equal(t, 1, get(t, nodes[1], "k"))
+		require.Equal(t, 1, get(t, cut, "k"), "the cut node bypasses its cache")
 
-	network.Heal()
-	timing.Eventually(t, func() bool { return get(t, cut, "k") == 1 && get(t, cut, "other") == 1 })
-	timing.Eventually(t, func() bool { return nodes[0].Fate(cut.ID()) == cluster.FateAlive })
-	db.set("k", 2)
-	require.NoError(t, nodes[0].Invalidate(timing.Context(t), "k"))
-	require.Equal(t, 2, get(t, cut, "k"))
+		net.Heal()
+		timing.Eventually(t, func() bool { return get(t, cut, "k") == 1 && get(t, cut, "other") == 1 })
+		timing.Eventually(t, func() bool { return nodes[0].Fate(cut.ID()) == cluster.FateAlive })
+		db.set("k", 2)
+		require.NoError(t, nodes[0].Invalidate(timing.Context(t), "k"))
+		require.Equal(t, 2, get(t, cut, "k"))
+	})
 }
 
 // An invalidation is relayed like any other message.
@@ -348,27 +334,29 @@ func TestLateMeetingEmptiesCaches(t *testing.T) {
 }
 
 func TestSingle(t *testing.T) {
-	db := newTruth()
-	s := serve(t, cluster.Config{Single: true, Logger: quiet}, db.load, 0)
-	defer s.end()
-	require.NoError(t, s.WaitReady(timing.Context(t)))
-	require.Zero(t, get(t, s, "k"))
-	db.set("k", 1)
-	require.Zero(t, get(t, s, "k"))
-	require.EqualValues(t, 1, db.loads.Load())
-	require.NoError(t, s.Invalidate(timing.Context(t), "k"))
-	require.Equal(t, 1, get(t, s, "k"))
-	require.NoError(t, s.Invalidate(timing.Context(t)))
-	require.NoError(t, s.Check(timing.Context(t)))
+	bubble.Test(t, func(t *testing.T) {
+		db := newTruth()
+		s := serve(t, single(), db.load, 0)
+		defer s.end()
+		require.NoError(t, s.WaitReady(timing.Context(t)))
+		require.Zero(t, get(t, s, "k"))
+		db.set("k", 1)
+		require.Zero(t, get(t, s, "k"))
+		require.EqualValues(t, 1, db.loads.Load())
+		require.NoError(t, s.Invalidate(timing.Context(t), "k"))
+		require.Equal(t, 1, get(t, s, "k"))
+		require.NoError(t, s.Invalidate(timing.Context(t)))
+		require.NoError(t, s.Check(timing.Context(t)))
 
-	require.NoError(t, s.Node.Shutdown(timing.Context(t)))
-	require.ErrorIs(t, s.Invalidate(timing.Context(t), "k"), cluster.ErrClosed)
-	db.set("k", 2)
-	require.Equal(t, 2, get(t, s, "k"), "nothing is kept after the Node's end")
-	require.NoError(t, s.Cache.Close())
-	require.NoError(t, s.Cache.Close())
-	require.ErrorIs(t, s.Cache.Check(timing.Context(t)), cache.ErrClosed)
-	require.ErrorIs(t, s.InvalidateAll(timing.Context(t)), cache.ErrClosed)
+		require.NoError(t, s.Node.Shutdown(timing.Context(t)))
+		require.ErrorIs(t, s.Invalidate(timing.Context(t), "k"), cluster.ErrClosed)
+		db.set("k", 2)
+		require.Equal(t, 2, get(t, s, "k"), "nothing is kept after the Node's end")
+		require.NoError(t, s.Cache.Close())
+		require.NoError(t, s.Cache.Close())
+		require.ErrorIs(t, s.Cache.Check(timing.Context(t)), cache.ErrClosed)
+		require.ErrorIs(t, s.InvalidateAll(timing.Context(t)), cache.ErrClosed)
+	})
 }
 
 // Check is the cache's.
@@ -408,7 +396,7 @@ func TestEntriesAgeAndAreBounded(t *testing.T) {
 
 func TestLoadsAreShared(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		n, err := cluster.New(cluster.Config{Single: true, Logger: quiet})
+		n, err := cluster.New(single())
 		require.NoError(t, err)
 		var loads atomic.Int64
 		broken := errors.New("broken")

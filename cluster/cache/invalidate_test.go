@@ -71,7 +71,7 @@ func TestInvalidateAllDiscardsALoad(t *testing.T) {
 func TestAgeCountsFromTheBeginningOfTheLoad(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		db := newTruth()
-		a := serve(t, cluster.Config{Single: true, Logger: quiet}, db.load, time.Minute)
+		a := serve(t, single(), db.load, time.Minute)
 		defer a.end()
 		require.NoError(t, a.WaitReady(t.Context()))
 		db.hold = func(string) { time.Sleep(59 * time.Second) }

@@ -106,6 +106,7 @@ func runChild(cc childConfig) error {
 }
 
 func TestNoNodeShowsAnEventWithTheOldValue(t *testing.T) {
+	t.Parallel()
 	rounds, faults := 600, 1
 	if os.Getenv("NINES_CHAOS") != "" {
 		rounds, faults = 100_000, 20

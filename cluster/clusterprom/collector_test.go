@@ -15,15 +15,17 @@ import (
 
 	"github.com/nines-go/nines/cluster"
 	"github.com/nines-go/nines/cluster/clusterprom"
+	"github.com/nines-go/nines/cluster/clustertest"
+	"github.com/nines-go/nines/internal/bubble"
 	"github.com/nines-go/nines/internal/promtest"
 	"github.com/nines-go/nines/internal/timing"
 )
 
 // start runs a node until stop is called.
-func start(t *testing.T, name string, seeds ...string) (n *cluster.Node, stop func()) {
+func start(t *testing.T, net *clustertest.Network, name string) (n *cluster.Node, stop func()) {
 	n, err := cluster.New(cluster.Config{
-		ClusterName: "test", NodeName: name, Version: "1.2.3", Schema: 7, InsecureNoKeys: true, BindAddr: "127.0.0.1:0", Profile: cluster.Local,
-		Discovery: cluster.StaticDiscovery(seeds...), Logger: slog.New(slog.DiscardHandler),
+		ClusterName: "test", NodeName: name, Version: "1.2.3", Schema: 7, InsecureNoKeys: true, Network: net.Host(name),
+		Discovery: net.Discovery(), Logger: slog.New(slog.DiscardHandler),
 	})
 	require.NoError(t, err)
 	var wg sync.WaitGroup
@@ -38,10 +40,14 @@ func start(t *testing.T, name string, seeds ...string) (n *cluster.Node, stop fu
 }
 
 func TestNamesAndUnitsPassTheLinters(t *testing.T) {
-	a, _ := start(t, "a")
-	b, _ := start(t, "b", a.Addr())
-	require.Eventually(t, func() bool { return len(a.Alive()) == 2 && len(b.Alive()) == 2 }, timing.Timeout, 10*time.Millisecond)
-	promtest.Lint(t, promtest.Registry(t, clusterprom.NewCollector(a, nil)))
+	bubble.Test(t, func(t *testing.T) {
+		t.Cleanup(func() { time.Sleep(5 * time.Second) }) // the timers of the gossip library
+		net := clustertest.New(1)
+		a, _ := start(t, net, "a")
+		b, _ := start(t, net, "b")
+		require.Eventually(t, func() bool { return len(a.Alive()) == 2 && len(b.Alive()) == 2 }, timing.Timeout, 10*time.Millisecond)
+		promtest.Lint(t, promtest.Registry(t, clusterprom.NewCollector(a, nil)))
+	})
 }
 
 // fixed is a Source with constant data.
@@ -130,28 +136,32 @@ nines_cluster_peer_up{address="h:3",of="x",peer="c"} 0
 }
 
 func TestMetricsFollowAMemberThatLeaves(t *testing.T) {
-	a, _ := start(t, "a")
-	b, stop := start(t, "b", a.Addr())
-	a.Handle("topic", func(context.Context, string, []byte) ([]byte, error) { return nil, nil })
-	_, err := b.Request(timing.Context(t), a.ID(), "topic", []byte("x"))
-	require.NoError(t, err)
-	r := promtest.Registry(t, clusterprom.NewCollector(a, nil))
-	require.EventuallyWithT(t, func(t *assert.CollectT) {
-		out := promtest.Scrape(t, r)
-		require.Contains(t, out, `nines_cluster_members{fate="alive"} 2`)
-		require.Contains(t, out, `peer_up{address="`+b.Addr()+`",peer="b"} 1`)
-		require.Contains(t, out, "nines_cluster_messages_handled_total 1\n")
-		require.Contains(t, out, "nines_cluster_node_ready 1\n")
-		require.NotContains(t, out, "nines_cluster_link_received_bytes_total 0\n")
-	}, timing.Timeout, 20*time.Millisecond)
-	stop()
-	require.EventuallyWithT(t, func(t *assert.CollectT) {
-		out := promtest.Scrape(t, r)
-		require.Contains(t, out, `nines_cluster_members{fate="alive"} 1`)
-		require.Contains(t, out, `nines_cluster_members{fate="left"} 1`)
-		require.Contains(t, out, `nines_cluster_events_total{kind="left"} 1`)
-		require.NotContains(t, out, "peer_up{", "who said goodbye is no peer any more")
-	}, timing.Timeout, 20*time.Millisecond)
+	bubble.Test(t, func(t *testing.T) {
+		t.Cleanup(func() { time.Sleep(5 * time.Second) }) // the timers of the gossip library
+		net := clustertest.New(1)
+		a, _ := start(t, net, "a")
+		b, stop := start(t, net, "b")
+		a.Handle("topic", func(context.Context, string, []byte) ([]byte, error) { return nil, nil })
+		_, err := b.Request(timing.Context(t), a.ID(), "topic", []byte("x"))
+		require.NoError(t, err)
+		r := promtest.Registry(t, clusterprom.NewCollector(a, nil))
+		require.EventuallyWithT(t, func(t *assert.CollectT) {
+			out := promtest.Scrape(t, r)
+			require.Contains(t, out, `nines_cluster_members{fate="alive"} 2`)
+			require.Contains(t, out, `peer_up{address="`+b.Addr()+`",peer="b"} 1`)
+			require.Contains(t, out, "nines_cluster_messages_handled_total 1\n")
+			require.Contains(t, out, "nines_cluster_node_ready 1\n")
+			require.NotContains(t, out, "nines_cluster_link_received_bytes_total 0\n")
+		}, timing.Timeout, 20*time.Millisecond)
+		stop()
+		require.EventuallyWithT(t, func(t *assert.CollectT) {
+			out := promtest.Scrape(t, r)
+			require.Contains(t, out, `nines_cluster_members{fate="alive"} 1`)
+			require.Contains(t, out, `nines_cluster_members{fate="left"} 1`)
+			require.Contains(t, out, `nines_cluster_events_total{kind="left"} 1`)
+			require.NotContains(t, out, "peer_up{", "who said goodbye is no peer any more")
+		}, timing.Timeout, 20*time.Millisecond)
+	})
 }
 
 // Scrapes work during and after Run and Shutdown.

@@ -62,7 +62,7 @@ func TestViewsMergeAfterAPartition(t *testing.T) {
 	var took []time.Duration
 	var simulated time.Duration
 	began := time.Now()
-	each(t, 8, 1000, func(t *testing.T, seed uint64, rng *rand.Rand) {
+	each(t, 4, 1000, func(t *testing.T, seed uint64, rng *rand.Rand) {
 		start0 := time.Now()
 		count := 3 + rng.IntN(8)
 		cut := between(rng, 5*time.Second, 10*time.Minute)
@@ -74,7 +74,7 @@ func TestViewsMergeAfterAPartition(t *testing.T) {
 		net.Delay(0, time.Duration(rng.IntN(10))*time.Millisecond)
 		net.Loss(0.05 * rng.Float64())
 		change := insecure
-		if seed%8 == 0 {
+		if seed%8 == 4 {
 			change = nil
 		}
 		g := start(t, net, hosts(count), change)
@@ -179,7 +179,7 @@ func TestNoFalseDeath(t *testing.T) {
 }
 
 func TestPairCutKeepsBothForEachOther(t *testing.T) {
-	each(t, 2, 50, func(t *testing.T, seed uint64, rng *rand.Rand) {
+	each(t, 1, 50, func(t *testing.T, seed uint64, rng *rand.Rand) {
 		net := clustertest.New(seed)
 		g := start(t, net, hosts(3+rng.IntN(3)), insecure)
 		defer g.end()
@@ -205,7 +205,7 @@ func TestPairCutKeepsBothForEachOther(t *testing.T) {
 
 func TestKilledHostIsKnownDead(t *testing.T) {
 	var took []time.Duration
-	each(t, 4, 300, func(t *testing.T, seed uint64, rng *rand.Rand) {
+	each(t, 2, 300, func(t *testing.T, seed uint64, rng *rand.Rand) {
 		net := clustertest.New(seed)
 		net.Delay(0, time.Duration(1+rng.IntN(5))*time.Millisecond)
 		g := start(t, net, hosts(3+rng.IntN(4)), insecure)

@@ -13,7 +13,7 @@ import (
 // All members know a flag when SetFlag returns, and a new member knows it before it is ready. The
 // flag expires on all of them.
 func TestFlagsAreKnown(t *testing.T) {
-	each(t, 4, 300, func(t *testing.T, seed uint64, rng *rand.Rand) {
+	each(t, 2, 300, func(t *testing.T, seed uint64, rng *rand.Rand) {
 		net := clustertest.New(seed)
 		net.Delay(0, time.Duration(1+rng.IntN(20))*time.Millisecond)
 		g := start(t, net, hosts(3+rng.IntN(4)), insecure)

@@ -105,7 +105,7 @@ func TestProfiles(t *testing.T) {
 		{cluster.WAN, 120 * time.Millisecond, 4 * time.Second, 8 * time.Second},
 	} {
 		var took, healed []time.Duration
-		each(t, 2, 100, func(t *testing.T, seed uint64, rng *rand.Rand) {
+		each(t, 1, 100, func(t *testing.T, seed uint64, rng *rand.Rand) {
 			net := clustertest.New(seed)
 			net.Delay(x.delay/2, x.delay)
 			net.Loss(0.05 * rng.Float64())

@@ -39,8 +39,10 @@ func pair(t require.TestingT, n *clustertest.Network) (near, far net.Conn) {
 }
 
 func TestStreamsAreNetConns(t *testing.T) {
-	for name, delay := range map[string]time.Duration{"at once": 0, "delayed": time.Millisecond} {
+	t.Parallel()
+	for name, delay := range map[string]time.Duration{"at once": 0, "delayed": 100 * time.Microsecond} {
 		t.Run(name, func(t *testing.T) {
+			t.Parallel()
 			nettest.TestConn(t, func() (c1, c2 net.Conn, stop func(), err error) {
 				n := clustertest.New(1)
 				n.Delay(delay/2, delay)

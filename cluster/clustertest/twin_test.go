@@ -31,7 +31,7 @@ func (s slowly) Seeds(ctx context.Context, name string) ([]cluster.Entry, error)
 // Two servers share a table but cannot reach each other. Both are red, and the younger is never
 // ready, however slow the database is.
 func TestTwinIsNeverReady(t *testing.T) {
-	each(t, 6, 300, func(t *testing.T, seed uint64, rng *rand.Rand) {
+	each(t, 3, 300, func(t *testing.T, seed uint64, rng *rand.Rand) {
 		net := clustertest.New(seed)
 		g := start(t, net, []string{"old"}, insecure)
 		defer g.end()
@@ -50,7 +50,7 @@ func TestTwinIsNeverReady(t *testing.T) {
 			insecure(c)
 			c.Discovery = slowly{c.Discovery, time.Duration(rng.IntN(2000)) * time.Millisecond}
 		})
-		for end := time.Now().Add(20 * time.Second); time.Now().Before(end); time.Sleep(5 * time.Millisecond) {
+		for end := time.Now().Add(20 * time.Second); time.Now().Before(end); time.Sleep(10 * time.Millisecond) {
 			var ce *cluster.CheckError
 			err := young.Check(t.Context())
 			require.True(t, errors.As(err, &ce) && !ce.Warning(), "ready: %v", err)

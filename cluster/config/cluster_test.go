@@ -371,9 +371,8 @@ type many struct {
 	}
 }
 
-// This test uses real, encrypted connections. A busy machine may declare members failed, and a Save
-// does not wait for those, so it checks only that all converge. TestConcurrentSavesAreSerialized
-// checks that no Save is lost.
+// This test uses real, encrypted connections. A Save may give up after conflicts, so it checks only
+// that all converge. TestConcurrentSavesAreSerialized checks that no Save is lost.
 func TestRealNodes(t *testing.T) {
 	var all []*server
 	key := cluster.NewKey()
@@ -390,14 +389,14 @@ func TestRealNodes(t *testing.T) {
 		s.ready(t)
 		all = append(all, s)
 	}
-	require.Eventually(t, func() bool {
+	timing.Eventually(t, func() bool {
 		for _, s := range all {
 			if len(s.Alive()) != 3 {
 				return false
 			}
 		}
 		return true
-	}, 90*time.Second, 10*time.Millisecond)
+	})
 	var wg sync.WaitGroup
 	for _, s := range all {
 		wg.Go(func() {
@@ -409,14 +408,14 @@ func TestRealNodes(t *testing.T) {
 		})
 	}
 	wg.Wait()
-	require.Eventually(t, func() bool {
+	timing.Eventually(t, func() bool {
 		for _, s := range all {
 			if s.Get().ServiceSettings.MaxSockets <= 100 || s.Version() != all[0].Version() || s.Hash() != all[0].Hash() || len(s.Alive()) != 3 || len(s.reasons(config.Code)) > 0 {
 				return false
 			}
 		}
 		return true
-	}, time.Minute, 10*time.Millisecond)
+	})
 	t.Log("15 saves made", all[0].Get().ServiceSettings.MaxSockets-100, "at version", all[0].Version())
 	file := read(t, all[0].Stats().Path)
 	for _, s := range all[1:] {

@@ -15,6 +15,7 @@ import (
 	"github.com/nines-go/nines/cluster"
 	"github.com/nines-go/nines/cluster/clustertest"
 	"github.com/nines-go/nines/cluster/config"
+	"github.com/nines-go/nines/internal/stretch"
 	"github.com/nines-go/nines/internal/timing"
 )
 
@@ -117,6 +118,9 @@ type server struct {
 func serve(t testing.TB, ccfg cluster.Config, cfg config.Config[settings]) *server {
 	n, err := cluster.New(ccfg)
 	require.NoError(t, err)
+	if ccfg.Network == nil {
+		stretch.Timeouts(n)
+	}
 	s, err := config.Open(context.Background(), cfg)
 	require.NoError(t, err)
 	require.NoError(t, s.Attach(n))

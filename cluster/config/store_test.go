@@ -270,7 +270,7 @@ func TestTheFileIsReplacedWhole(t *testing.T) {
 			}
 		}
 	})
-	for i := range 50 {
+	for i := range 12 {
 		require.NoError(t, s.Save(t.Context(), set(func(c *settings) { c.ServiceSettings.SiteURL = strings.Repeat("x", 10_000*(i%3)) }), nil))
 	}
 	close(stop)

@@ -17,6 +17,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines/cluster/console"
+	"github.com/nines-go/nines/internal/stretch"
 )
 
 const token = "a token+with/odd=chäräcters%#&€"
@@ -25,6 +26,7 @@ func handler(t *testing.T, cfg console.Config) *console.Handler {
 	cfg.Node, cfg.AllowActions = single(t), true
 	h, err := console.New(cfg)
 	require.NoError(t, err)
+	stretch.Timeouts(h)
 	return h
 }
 

@@ -27,6 +27,7 @@ import (
 	"github.com/nines-go/nines/election"
 	"github.com/nines-go/nines/internal/faultnet"
 	"github.com/nines-go/nines/internal/lab"
+	"github.com/nines-go/nines/internal/stretch"
 	"github.com/nines-go/nines/internal/timing"
 	"github.com/nines-go/nines/jobs"
 	"github.com/nines-go/nines/wsfanout/outbox"
@@ -56,7 +57,7 @@ type member struct {
 	stop   func()
 }
 
-// join starts a member.
+// join starts a member, in simulated time if change puts it on a simulated host.
 func join(t *testing.T, d cluster.Discovery, keys [][]byte, name string, change func(c *cluster.Config, s *settings, p *console.Config)) *member {
 	var values settings
 	values.Service.Title, values.Service.Workers = "chat", 4
@@ -91,7 +92,13 @@ func join(t *testing.T, d cluster.Discovery, keys [][]byte, name string, change 
 	require.NoError(t, err)
 	require.NoError(t, store.Attach(n))
 	page.Node, page.Settings, page.Secrets = n, store.Settings, store.Secrets
-	m := &member{Node: n, page: serve(t, page), logger: cfg.Logger}
+	m := &member{Node: n, logger: cfg.Logger}
+	if _, simulated := cfg.Network.(*clustertest.Host); simulated {
+		m.page = serveInMemory(t, page)
+	} else {
+		stretch.Timeouts(n)
+		m.page = serve(t, page)
+	}
 	ctx, cancel := context.WithCancel(context.Background())
 	var wg sync.WaitGroup
 	wg.Go(func() { _ = n.Run(ctx) })
@@ -116,6 +123,26 @@ type sleepy struct {
 }
 
 func (s *sleepy) Boottime() time.Duration { return time.Duration(s.slept.Load()) }
+
+// muteAfterClose is a network whose listeners keep their ports until the end of the test. A node
+// that stops on it is silent, and does not refuse connections as one that has crashed does.
+type muteAfterClose struct {
+	cluster.Network
+	t *testing.T
+}
+
+func (m muteAfterClose) Listen(_ context.Context, addr string) (net.Listener, error) {
+	l, err := net.Listen("tcp", addr)
+	if err != nil {
+		return nil, err
+	}
+	m.t.Cleanup(func() { l.Close() })
+	return mutedListener{l.(*net.TCPListener)}, nil
+}
+
+type mutedListener struct{ *net.TCPListener }
+
+func (l mutedListener) Close() error { return l.SetDeadline(time.Now()) }
 
 // browser returns a function that runs a script of testdata with Chromium, and fails the test if
 // the script fails or prints anything.
@@ -147,7 +174,6 @@ func TestBrowser(t *testing.T) {
 	t.Parallel()
 	browse := browser(t)
 	d, keys := clustertest.New(0).Discovery(), [][]byte{cluster.NewKey()}
-	network := faultnet.New(nil)
 	a := join(t, d, keys, "node1", nil)
 	require.NoError(t, a.WaitReady(timing.Context(t)))
 	join(t, d, keys, "node2-configuration", func(_ *cluster.Config, s *settings, _ *console.Config) {
@@ -166,20 +192,22 @@ func TestBrowser(t *testing.T) {
 		p.Cards[0].Check = func(context.Context) error { return warning{soft: true} }
 	})
 	dead := join(t, d, keys, "node7-dead", nil)
-	failed := join(t, d, keys, "node8-failed", func(c *cluster.Config, _ *settings, _ *console.Config) { c.Network = network })
+	failed := join(t, d, keys, "node8-failed", func(c *cluster.Config, _ *settings, _ *console.Config) {
+		c.Network = muteAfterClose{faultnet.New(nil), t}
+	})
 	join(t, d, keys, "node9-paused", func(c *cluster.Config, _ *settings, p *console.Config) {
 		clock := &sleepy{Network: faultnet.New(nil)}
 		c.Network = clock
 		// cause a pause in each check, because a pause is cleared within milliseconds
 		p.Cards[0].Check = func(context.Context) error {
-			clock.slept.Add(int64(time.Second))
+			clock.slept.Add(int64(stretch.Timeout))
 			return nil
 		}
 	})
 	// only its own page lists it
 	starting, err := cluster.New(cluster.Config{ClusterName: "test", NodeName: "node0-starting", Keys: keys, Discovery: d})
 	require.NoError(t, err)
-	require.Eventually(t, func() bool {
+	timing.Eventually(t, func() bool {
 		met := 0
 		for _, m := range a.Members() {
 			if m.Name != "" && m.Linked && m.State == cluster.FateAlive {
@@ -187,17 +215,20 @@ func TestBrowser(t *testing.T) {
 			}
 		}
 		return met == 9
-	}, timing.Timeout, 20*time.Millisecond)
+	})
+	stranger := join(t, d, [][]byte{cluster.NewKey()}, "node10-keys", nil)
+	timing.Eventually(t, func() bool { return stranger.Alive() != nil })
 	dead.stop()
-	network.Cut()
-	join(t, d, [][]byte{cluster.NewKey()}, "node10-keys", nil)
-	// imitates a process behind a firewall: its row is fresh, but it never responds
-	mute, err := net.Listen("tcp", "127.0.0.1:0")
-	require.NoError(t, err)
-	defer mute.Close()
-	require.NoError(t, d.Register(t.Context(), cluster.Entry{ID: "0190a000-0000-7000-8000-000000000001", ClusterName: "test", Hostname: "127.0.0.1", GossipPort: mute.Addr().(*net.TCPAddr).Port}))
+	failed.stop()
+	// imitates a process behind a firewall: it renews its row, but never responds
+	row := cluster.Entry{ID: "0190a000-0000-7000-8000-000000000001", ClusterName: "test", Hostname: "127.0.0.1", GossipPort: lab.FreePort(t)}
+	go func() {
+		for tick := time.Tick(500 * time.Millisecond); d.Register(t.Context(), row) == nil; {
+			<-tick
+		}
+	}()
 	a.logger.Info("<i>connected</i>", "url", "postgres://chat:"+canary+"@db/chat", "password", canary)
-	require.Eventually(t, func() bool { return a.Fate(failed.ID()) == cluster.FateFailed && a.Fate(dead.ID()) == cluster.FateDead }, timing.Timeout, 20*time.Millisecond)
+	timing.Eventually(t, func() bool { return a.Fate(failed.ID()) == cluster.FateFailed && a.Fate(dead.ID()) == cluster.FateDead })
 
 	want, err := json.Marshal(map[string][]string{
 		"overview": {"eu-west-1a", "red: node7-dead is down since", "mount the same directory on all nodes"},
@@ -239,6 +270,7 @@ func TestViewsInBrowser(t *testing.T) {
 	})
 	complete := func(a app, cfg *console.Config) {
 		box := must(outbox.Open(ctx, outbox.Config{DB: a.db.Master(), Hub: a.hub, Logger: quiet}))
+		stretch.Timeouts(box)
 		cfg.Parts, cfg.EditSettings = append(cfg.Parts, box), true
 	}
 	nodes := []app{s.start(t, "node1", "", complete), s.start(t, "node2", "", complete), s.start(t, "node3", "", complete)}
@@ -248,7 +280,8 @@ func TestViewsInBrowser(t *testing.T) {
 	}
 	nodes[1].connect(t, markup, "<b>x</b>?&#%")
 	must(a.hub.Publish(ctx, "<b>x</b>?&#%", []byte(markup+" "+canary), nil))
-	mutex := must(election.NewMutexWithOptions(a.db.Master(), "nightly-report", &election.MutexOptions{Owner: markup, TTL: time.Minute}))
+	mutex := must(election.NewMutexWithOptions(a.db.Master(), "nightly-report", &election.MutexOptions{Owner: markup, TTL: 5 * time.Minute}))
+	stretch.Timeouts(mutex)
 	defer must(mutex.Lock(ctx)).Unlock(ctx)
 	_, err := a.store.Put(ctx, "avatars/ada.png", iotest.ErrReader(errors.New(markup)), nil)
 	require.Error(t, err)
@@ -296,7 +329,7 @@ func TestJobsInBrowser(t *testing.T) {
 	browse("jobs.mjs", "URL="+a.page.URL+"/ha/", "MARKUP="+markup, "CANARY="+canary, fmt.Sprint("FAILED=", failed))
 	cancelled, _ := a.search(t, "state=cancelled")
 	require.Len(t, cancelled, 120, "bulk changes keep to the filter")
-	require.Eventually(t, func() bool {
+	timing.Eventually(t, func() bool {
 		return len(must(a.work.Get(t.Context(), failed)).Errors) == 2
-	}, timing.Timeout, 10*time.Millisecond, "the job runs again")
+	}, "the job runs again")
 }

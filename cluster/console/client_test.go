@@ -10,39 +10,42 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/nines-go/nines/cluster/clustertest"
 	"github.com/nines-go/nines/cluster/console"
 )
 
 func TestClient(t *testing.T) {
-	both := pair(t, func(_ int, p *console.Config) { p.Authorize = console.RequireToken(token) })
-	a, b, ctx := both[0], both[1], t.Context()
-	c := &console.Client{URL: a.page.URL + "/ha", Token: token + "\n"}
+	simulated(t, func(t *testing.T, net *clustertest.Network) {
+		both := pair(t, net, func(_ int, p *console.Config) { p.Authorize = console.RequireToken(token) })
+		a, b, ctx := both[0], both[1], t.Context()
+		c := &console.Client{URL: a.page.URL + "/ha", Token: token + "\n"}
 
-	s := must(c.Status(ctx))
-	require.Equal(t, a.ID(), s.Node)
-	require.Equal(t, b.ID(), s.Nodes[1].ID)
-	require.Equal(t, a.ID(), s.Nodes[1].Links[0].Peer)
-	var files struct {
-		Open int `json:"open_conns"`
-	}
-	require.True(t, s.Nodes[1].Stats("files", &files))
-	require.Equal(t, 3, files.Open)
-	require.False(t, s.Nodes[1].Stats("missing", &files))
+		s := must(c.Status(ctx))
+		require.Equal(t, a.ID(), s.Node)
+		require.Equal(t, b.ID(), s.Nodes[1].ID)
+		require.Equal(t, a.ID(), s.Nodes[1].Links[0].Peer)
+		var files struct {
+			Open int `json:"open_conns"`
+		}
+		require.True(t, s.Nodes[1].Stats("files", &files))
+		require.Equal(t, 3, files.Open)
+		require.False(t, s.Nodes[1].Stats("missing", &files))
 
-	say := console.ActionRequest{Card: "files", Action: "say", Node: b.ID()}
-	require.Contains(t, must(c.Act(ctx, say))[b.ID()], "nothing was said")
-	say.Arg = "hello"
-	require.Equal(t, map[string]string{b.ID(): ""}, must(c.Act(ctx, say)))
-	require.NotEmpty(t, must(c.Forget(ctx, b.ID()))[a.ID()], "a live member cannot be forgotten")
+		say := console.ActionRequest{Card: "files", Action: "say", Node: b.ID()}
+		require.Contains(t, must(c.Act(ctx, say))[b.ID()], "nothing was said")
+		say.Arg = "hello"
+		require.Equal(t, map[string]string{b.ID(): ""}, must(c.Act(ctx, say)))
+		require.NotEmpty(t, must(c.Forget(ctx, b.ID()))[a.ID()], "a live member cannot be forgotten")
 
-	archive := must(c.Bundle(ctx))
-	require.NotEmpty(t, must(zip.NewReader(bytes.NewReader(archive), int64(len(archive)))).File)
+		archive := must(c.Bundle(ctx))
+		require.NotEmpty(t, must(zip.NewReader(bytes.NewReader(archive), int64(len(archive)))).File)
 
-	c.Token = "wrong"
-	_, err := c.Status(ctx)
-	var refused *console.ResponseError
-	require.ErrorAs(t, err, &refused)
-	require.Equal(t, http.StatusUnauthorized, refused.StatusCode)
+		c.Token = "wrong"
+		_, err := c.Status(ctx)
+		var refused *console.ResponseError
+		require.ErrorAs(t, err, &refused)
+		require.Equal(t, http.StatusUnauthorized, refused.StatusCode)
+	})
 }
 
 func TestClientRecognizesAWrongURL(t *testing.T) {

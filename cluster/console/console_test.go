@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"errors"
 	"io"
-	"log/slog"
 	"net/http"
 	"net/http/httptest"
 	"strings"
@@ -18,7 +17,9 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines/cluster"
+	"github.com/nines-go/nines/cluster/clustertest"
 	"github.com/nines-go/nines/cluster/console"
+	"github.com/nines-go/nines/internal/stretch"
 	"github.com/nines-go/nines/internal/timing"
 )
 
@@ -42,30 +43,36 @@ func (warning) Error() string   { return "one of two sources lags" }
 func (warning) Remedy() string  { return "look at its disk" }
 func (w warning) Warning() bool { return w.soft }
 
-func start(t *testing.T, seeds ...string) *cluster.Node {
-	n, err := cluster.New(cluster.Config{
-		ClusterName: "test", InsecureNoKeys: true, BindAddr: "127.0.0.1:0", Profile: cluster.Local,
-		Discovery: cluster.StaticDiscovery(seeds...), Logger: slog.New(slog.DiscardHandler),
-	})
-	require.NoError(t, err)
+// start runs a node on the simulated host with the given name, and waits until it is ready.
+func start(t *testing.T, net *clustertest.Network, name string) *cluster.Node {
+	cfg := net.Config(name)
+	cfg.Keys, cfg.InsecureNoKeys = nil, true
+	return run(t, must(cluster.New(cfg)))
+}
+
+// run runs a node until the end of the test, and waits until it is ready.
+func run(t testing.TB, n *cluster.Node) *cluster.Node {
 	var wg sync.WaitGroup
 	wg.Go(func() { require.NoError(t, n.Run(context.Background())) })
 	t.Cleanup(func() {
-		ctx, cancel := context.WithTimeout(context.Background(), timing.Timeout)
-		defer cancel()
-		require.NoError(t, n.Shutdown(ctx))
+		require.NoError(t, n.Shutdown(timing.Context(t)))
 		wg.Wait()
 	})
-	ctx, cancel := context.WithTimeout(t.Context(), timing.Timeout)
-	defer cancel()
-	require.NoError(t, n.WaitReady(ctx))
+	require.NoError(t, n.WaitReady(timing.Context(t)))
 	return n
 }
 
-// serve mounts a console at a prefix, unstripped.
+// serve serves a console with stretched timeouts on a loopback port.
 func serve(t *testing.T, cfg console.Config) *httptest.Server {
-	h, err := console.New(cfg)
-	require.NoError(t, err)
+	h := must(console.New(cfg))
+	stretch.Timeouts(h)
+	s := httptest.NewServer(mount(h))
+	t.Cleanup(s.Close)
+	return s
+}
+
+// mount puts a console at several prefixes.
+func mount(h *console.Handler) http.Handler {
 	mux := http.NewServeMux()
 	mux.Handle("/ha/", h)
 	mux.Handle("/ha", h)
@@ -76,9 +83,7 @@ func serve(t *testing.T, cfg console.Config) *httptest.Server {
 	mux.Handle("/stripped/", http.StripPrefix("/stripped", h))
 	mux.Handle("/stripped", http.StripPrefix("/stripped", h))
 	mux.Handle("/health/", h.Health())
-	s := httptest.NewServer(mux)
-	t.Cleanup(s.Close)
-	return s
+	return mux
 }
 
 func get(t *testing.T, url string, header ...string) (int, string) {
@@ -124,71 +129,64 @@ func figures() stats {
 }
 
 func TestAnyNodeShowsAllNodes(t *testing.T) {
-	a := start(t)
-	b := start(t, a.Addr())
-	var fault atomic.Pointer[warning]
-	check := func(context.Context) error {
-		if w := fault.Load(); w != nil {
-			return *w
+	simulated(t, func(t *testing.T, net *clustertest.Network) {
+		a := start(t, net, "a")
+		b := start(t, net, "b")
+		var fault atomic.Pointer[warning]
+		check := func(context.Context) error {
+			if w := fault.Load(); w != nil {
+				return *w
+			}
+			return nil
 		}
-		return nil
-	}
-	pages := []*httptest.Server{
-		serve(t, console.Config{Node: a, Cards: []console.Card{console.Of("database", figures, check)}}),
-		serve(t, console.Config{Node: b, Cards: []console.Card{console.Of("database", figures, nil)}}),
-	}
-	for _, page := range pages {
-		var d document
-		require.Eventually(t, func() bool {
-			d = status(t, page)
-			return len(d.Nodes) == 2 && len(d.Nodes[0].Cards) == 1 && len(d.Nodes[1].Cards) == 1
-		}, timing.Timeout, 20*time.Millisecond)
-		require.Equal(t, 1, d.Schema)
-		for _, n := range d.Nodes {
-			require.Equal(t, map[string]any{
-				"open_conns": 3.0, "latency_seconds": 1.5, "leader_id": "x", "sources": []any{map[string]any{"name": "replica1", "lag_seconds": 1.0}},
-			}, n.Cards[0].Stats)
+		pages := []*httptest.Server{
+			serveInMemory(t, console.Config{Node: a, Cards: []console.Card{console.Of("database", figures, check)}}),
+			serveInMemory(t, console.Config{Node: b, Cards: []console.Card{console.Of("database", figures, nil)}}),
 		}
-	}
-	// a briefly silent member can affect the verdict
-	verdict := func(level, text string) func() bool {
-		return func() bool {
-			v := status(t, pages[1]).Verdict
-			return v.Level == level && strings.Contains(v.Text, text)
+		for _, page := range pages {
+			var d document
+			timing.Eventually(t, func() bool {
+				d = status(t, page)
+				return len(d.Nodes) == 2 && len(d.Nodes[0].Cards) == 1 && len(d.Nodes[1].Cards) == 1
+			})
+			require.Equal(t, 1, d.Schema)
+			for _, n := range d.Nodes {
+				require.Equal(t, map[string]any{
+					"open_conns": 3.0, "latency_seconds": 1.5, "leader_id": "x", "sources": []any{map[string]any{"name": "replica1", "lag_seconds": 1.0}},
+				}, n.Cards[0].Stats)
+			}
 		}
-	}
-	fault.Store(&warning{soft: true})
-	require.Eventually(t, verdict("amber", "one of two sources lags: look at its disk"), timing.Timeout, 20*time.Millisecond)
-	code, _ := get(t, pages[0].URL+"/health/readyz")
-	require.Equal(t, http.StatusOK, code, "a warning does not turn readiness off")
-	fault.Store(&warning{})
-	require.Eventually(t, verdict("red", ""), timing.Timeout, 20*time.Millisecond)
-	var body string
-	require.Eventually(t, func() bool {
-		code, body = get(t, pages[0].URL+"/health/readyz")
-		return code == http.StatusServiceUnavailable
-	}, timing.Timeout, 50*time.Millisecond)
-	require.Contains(t, body, "database: one of two sources lags")
-	code, body = get(t, pages[1].URL+"/health/healthz?verbose")
-	require.Equal(t, http.StatusOK, code, "the other node is fit")
-	require.Contains(t, body, "database: ok")
-	code, _ = get(t, pages[0].URL+"/health/livez")
-	require.Equal(t, http.StatusOK, code)
+		// a briefly silent member can affect the verdict
+		verdict := func(level, text string) func() bool {
+			return func() bool {
+				v := status(t, pages[1]).Verdict
+				return v.Level == level && strings.Contains(v.Text, text)
+			}
+		}
+		fault.Store(&warning{soft: true})
+		timing.Eventually(t, verdict("amber", "one of two sources lags: look at its disk"))
+		code, _ := get(t, pages[0].URL+"/health/readyz")
+		require.Equal(t, http.StatusOK, code, "a warning does not turn readiness off")
+		fault.Store(&warning{})
+		timing.Eventually(t, verdict("red", ""))
+		var body string
+		timing.Eventually(t, func() bool {
+			code, body = get(t, pages[0].URL+"/health/readyz")
+			return code == http.StatusServiceUnavailable
+		})
+		require.Contains(t, body, "database: one of two sources lags")
+		code, body = get(t, pages[1].URL+"/health/healthz?verbose")
+		require.Equal(t, http.StatusOK, code, "the other node is fit")
+		require.Contains(t, body, "database: ok")
+		code, _ = get(t, pages[0].URL+"/health/livez")
+		require.Equal(t, http.StatusOK, code)
+	})
 }
 
 func single(t testing.TB) *cluster.Node {
-	n, err := cluster.New(cluster.Config{ClusterName: "test", Single: true, Logger: slog.New(slog.DiscardHandler)})
-	require.NoError(t, err)
-	var wg sync.WaitGroup
-	wg.Go(func() { require.NoError(t, n.Run(context.Background())) })
-	t.Cleanup(func() {
-		require.NoError(t, n.Shutdown(context.Background()))
-		wg.Wait()
-	})
-	ctx, cancel := context.WithTimeout(t.Context(), timing.Timeout)
-	defer cancel()
-	require.NoError(t, n.WaitReady(ctx))
-	return n
+	n := must(cluster.New(cluster.Config{ClusterName: "test", Single: true, Logger: quiet}))
+	stretch.Timeouts(n)
+	return run(t, n)
 }
 
 func TestAnyPrefix(t *testing.T) {
@@ -238,6 +236,7 @@ func TestOnlyThisMachineWithoutAuthorize(t *testing.T) {
 }
 
 func TestEventsStream(t *testing.T) {
+	t.Parallel()
 	s := serve(t, console.Config{Node: single(t)})
 	res, err := http.Get(s.URL + "/ha/events")
 	require.NoError(t, err)
@@ -254,60 +253,62 @@ func TestEventsStream(t *testing.T) {
 }
 
 func TestActions(t *testing.T) {
-	a := start(t)
-	b := start(t, a.Addr())
-	var ran atomic.Int32
-	cards := []console.Card{console.Of("database", figures, nil,
-		console.Action{Name: "recycle", Every: true, Run: func(context.Context, string) error { ran.Add(1); return nil }},
-		console.Action{Name: "fail", Run: func(_ context.Context, arg string) error { return errors.New("no " + arg) }},
-	)}
-	page := serve(t, console.Config{Node: a, Cards: cards, AllowActions: true})
-	serve(t, console.Config{Node: b, Cards: cards, AllowActions: true})
-	post := func(s *httptest.Server, body string, header ...string) (int, string) {
-		req, err := http.NewRequestWithContext(t.Context(), http.MethodPost, s.URL+"/ha/action", strings.NewReader(body))
-		require.NoError(t, err)
-		req.Header.Set("Content-Type", "application/json")
-		for i := 0; i < len(header); i += 2 {
-			req.Header.Set(header[i], header[i+1])
+	simulated(t, func(t *testing.T, net *clustertest.Network) {
+		a := start(t, net, "a")
+		b := start(t, net, "b")
+		var ran atomic.Int32
+		cards := []console.Card{console.Of("database", figures, nil,
+			console.Action{Name: "recycle", Every: true, Run: func(context.Context, string) error { ran.Add(1); return nil }},
+			console.Action{Name: "fail", Run: func(_ context.Context, arg string) error { return errors.New("no " + arg) }},
+		)}
+		page := serveInMemory(t, console.Config{Node: a, Cards: cards, AllowActions: true})
+		serveInMemory(t, console.Config{Node: b, Cards: cards, AllowActions: true})
+		post := func(s *httptest.Server, body string, header ...string) (int, string) {
+			req, err := http.NewRequestWithContext(t.Context(), http.MethodPost, s.URL+"/ha/action", strings.NewReader(body))
+			require.NoError(t, err)
+			req.Header.Set("Content-Type", "application/json")
+			for i := 0; i < len(header); i += 2 {
+				req.Header.Set(header[i], header[i+1])
+			}
+			res, err := http.DefaultClient.Do(req)
+			require.NoError(t, err)
+			defer res.Body.Close()
+			out, err := io.ReadAll(res.Body)
+			require.NoError(t, err)
+			return res.StatusCode, string(out)
 		}
-		res, err := http.DefaultClient.Do(req)
-		require.NoError(t, err)
-		defer res.Body.Close()
-		out, err := io.ReadAll(res.Body)
-		require.NoError(t, err)
-		return res.StatusCode, string(out)
-	}
-	const recycle = `{"card":"database","action":"recycle"}`
-	require.Eventually(t, func() bool { return len(a.Alive()) == 2 }, timing.Timeout, 10*time.Millisecond)
-	code, body := post(page, recycle, "Origin", page.URL)
-	require.Equal(t, http.StatusOK, code, body)
-	require.EqualValues(t, 2, ran.Load(), "on each node once: %s", body)
-	for _, id := range []string{a.ID(), b.ID()} {
-		code, body = post(page, `{"card":"database","action":"fail","arg":"way","node":"`+id+`"}`)
-		require.Equal(t, http.StatusOK, code)
-		require.Contains(t, body, "no way")
-	}
-	for name, c := range map[string]struct {
-		header []string
-		body   string
-		want   int
-	}{
-		"another site":   {[]string{"Origin", "https://evil.example"}, recycle, http.StatusForbidden},
-		"fetch metadata": {[]string{"Sec-Fetch-Site", "cross-site"}, recycle, http.StatusForbidden},
-		"form":           {[]string{"Content-Type", "text/plain"}, recycle, http.StatusForbidden},
-		"no such action": {nil, `{"card":"database","action":"drop"}`, http.StatusNotFound},
-		"no JSON":        {nil, `x`, http.StatusBadRequest},
-	} {
-		code, _ := post(page, c.body, c.header...)
-		require.Equal(t, c.want, code, name)
-	}
-	code, _ = get(t, page.URL+"/ha/action")
-	require.Equal(t, http.StatusMethodNotAllowed, code)
-	readOnly := serve(t, console.Config{Node: single(t), Cards: cards})
-	code, body = post(readOnly, recycle)
-	require.Equal(t, http.StatusForbidden, code)
-	require.Contains(t, body, "AllowActions")
-	require.EqualValues(t, 2, ran.Load())
+		const recycle = `{"card":"database","action":"recycle"}`
+		timing.Eventually(t, func() bool { return len(a.Alive()) == 2 })
+		code, body := post(page, recycle, "Origin", page.URL)
+		require.Equal(t, http.StatusOK, code, body)
+		require.EqualValues(t, 2, ran.Load(), "on each node once: %s", body)
+		for _, id := range []string{a.ID(), b.ID()} {
+			code, body = post(page, `{"card":"database","action":"fail","arg":"way","node":"`+id+`"}`)
+			require.Equal(t, http.StatusOK, code)
+			require.Contains(t, body, "no way")
+		}
+		for name, c := range map[string]struct {
+			header []string
+			body   string
+			want   int
+		}{
+			"another site":   {[]string{"Origin", "https://evil.example"}, recycle, http.StatusForbidden},
+			"fetch metadata": {[]string{"Sec-Fetch-Site", "cross-site"}, recycle, http.StatusForbidden},
+			"form":           {[]string{"Content-Type", "text/plain"}, recycle, http.StatusForbidden},
+			"no such action": {nil, `{"card":"database","action":"drop"}`, http.StatusNotFound},
+			"no JSON":        {nil, `x`, http.StatusBadRequest},
+		} {
+			code, _ := post(page, c.body, c.header...)
+			require.Equal(t, c.want, code, name)
+		}
+		code, _ = get(t, page.URL+"/ha/action")
+		require.Equal(t, http.StatusMethodNotAllowed, code)
+		readOnly := serveInMemory(t, console.Config{Node: single(t), Cards: cards})
+		code, body = post(readOnly, recycle)
+		require.Equal(t, http.StatusForbidden, code)
+		require.Contains(t, body, "AllowActions")
+		require.EqualValues(t, 2, ran.Load())
+	})
 }
 
 func TestNewReportsAllConfigErrors(t *testing.T) {
@@ -319,7 +320,8 @@ func TestNewReportsAllConfigErrors(t *testing.T) {
 
 // An open page does not delay the server's Shutdown, because its stream ends when the node drains.
 func TestEventsStreamEndsWithDrain(t *testing.T) {
-	n := start(t)
+	t.Parallel()
+	n := single(t)
 	s := serve(t, console.Config{Node: n})
 	res, err := http.Get(s.URL + "/ha/events")
 	require.NoError(t, err)

@@ -18,8 +18,10 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines/cluster"
+	"github.com/nines-go/nines/cluster/clustertest"
 	"github.com/nines-go/nines/cluster/config"
 	"github.com/nines-go/nines/cluster/console"
+	"github.com/nines-go/nines/internal/stretch"
 	"github.com/nines-go/nines/internal/timing"
 )
 
@@ -96,10 +98,15 @@ func (n editedNode) save(t *testing.T, name, value string) (int, string) {
 
 func TestEditingSettings(t *testing.T) {
 	t.Parallel()
-	first := start(t)
-	second := start(t, first.Addr())
+	net := clustertest.New(1) // in real time, because a bubble cannot have subtests
+	startStretched := func(host string) *cluster.Node {
+		n := must(cluster.New(net.Config(host)))
+		stretch.Timeouts(n)
+		return run(t, n)
+	}
+	first, second := startStretched("a"), startStretched("b")
 	a, b := startEditor(t, first, "invalid"), startEditor(t, second, "invalid on b")
-	require.Eventually(t, func() bool { return len(first.Alive()) == 2 && len(second.Alive()) == 2 }, timing.Timeout, 5*time.Millisecond)
+	timing.Eventually(t, func() bool { return len(first.Alive()) == 2 && len(second.Alive()) == 2 })
 
 	t.Run("preview and save", func(t *testing.T) {
 		values := map[string]string{"title": `"new"`, "Limit": "9007199254740993", "Timeout": `"90s"`, "Token": "(secret)"}

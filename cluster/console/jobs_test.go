@@ -6,7 +6,6 @@ import (
 	"net/http"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -56,13 +55,14 @@ func (a app) hold(t *testing.T, queue string, n int) {
 // failJob runs a job that fails with the given error, and returns its ID.
 func (a app) failJob(t *testing.T, args email) int64 {
 	id := must(a.work.Enqueue(t.Context(), args, &jobs.EnqueueOptions{MaxAttempts: 1}))
-	require.Eventually(t, func() bool {
+	timing.Eventually(t, func() bool {
 		return !must(a.work.Get(t.Context(), id)).Finished.IsZero()
-	}, timing.Timeout, 10*time.Millisecond)
+	})
 	return id
 }
 
 func TestBrowsingJobs(t *testing.T) {
+	t.Parallel()
 	a := newSite(t).start(t, "a", "")
 	a.hold(t, "first", 100)
 	a.hold(t, "second", 3)

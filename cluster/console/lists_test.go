@@ -20,11 +20,13 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines"
+	"github.com/nines-go/nines/cluster/clustertest"
 	"github.com/nines-go/nines/cluster/console"
 	"github.com/nines-go/nines/election"
 	"github.com/nines-go/nines/filestore"
 	"github.com/nines-go/nines/filestore/memstore"
 	"github.com/nines-go/nines/internal/lab"
+	"github.com/nines-go/nines/internal/stretch"
 	"github.com/nines-go/nines/internal/timing"
 	"github.com/nines-go/nines/jobs"
 	"github.com/nines-go/nines/wsfanout"
@@ -161,11 +163,11 @@ func TestListsOfTwoNodes(t *testing.T) {
 		require.Empty(t, act("disconnect", column(readAll(t, a.page, "card=sockets&list=connections&of=bob"), "id")))
 		require.Empty(t, act("disconnect user", "ada"))
 		for _, c := range append(ada, bob) {
-			require.Eventually(t, func() bool { return c.Err() != nil }, timing.Timeout, 5*time.Millisecond)
+			timing.Eventually(t, func() bool { return c.Err() != nil })
 		}
-		require.Eventually(t, func() bool {
+		timing.Eventually(t, func() bool {
 			return column(readAll(t, a.page, "card=sockets&list=users"), "user") == ","+markup
-		}, timing.Timeout, 5*time.Millisecond)
+		})
 	})
 
 	t.Run("the log of an action has its argument", func(t *testing.T) {
@@ -174,14 +176,14 @@ func TestListsOfTwoNodes(t *testing.T) {
 	})
 
 	t.Run("leader", func(t *testing.T) {
-		require.Eventually(t, func() bool { return a.leader.IsLeader() || b.leader.IsLeader() }, timing.Timeout, 5*time.Millisecond)
+		timing.Eventually(t, func() bool { return a.leader.IsLeader() || b.leader.IsLeader() })
 		leader := map[bool]app{true: a, false: b}[a.leader.IsLeader()]
 		require.NoError(t, leader.leader.Resign(ctx))
-		require.Eventually(t, func() bool {
+		timing.Eventually(t, func() bool {
 			changes := readAll(t, b.page, "card=leader&list=changes")
 			return strings.Contains(column(changes, "reason"), "resigned") &&
 				strings.Count(column(changes, "event"), "took the lead") >= 2
-		}, timing.Timeout, 10*time.Millisecond)
+		})
 	})
 
 	t.Run("files", func(t *testing.T) {
@@ -196,9 +198,9 @@ func TestListsOfTwoNodes(t *testing.T) {
 		require.Equal(t, "key102", failures[0]["key"])
 		require.Contains(t, failures[0]["error"], "lost (secret)")
 		require.Equal(t, "directory "+s.files+",directory "+s.files, column(readAll(t, a.page, "card=storage&list=store"), "location"))
-		require.Eventually(t, func() bool {
+		timing.Eventually(t, func() bool {
 			return column(readAll(t, a.page, "card=files&list=peers"), "result") == "shared,shared"
-		}, timing.Timeout, 10*time.Millisecond)
+		})
 		view := filestore.Observe(must(a.store.Sub("avatars")), func(filestore.Operation) {})
 		page := serve(t, console.Config{Parts: []any{single(t), view}, Logger: quiet})
 		require.Equal(t, "directory "+s.files+", folder avatars/", column(readAll(t, page, "card=storage&list=store"), "location"))
@@ -220,14 +222,15 @@ func TestListsOfTwoNodes(t *testing.T) {
 
 // A node without a console imitates one of an earlier release, which lacks the handler for lists.
 func TestAListNamesTheNodesThatItLacks(t *testing.T) {
-	t.Parallel()
-	node := start(t)
-	old := start(t, node.Addr())
-	page := serve(t, console.Config{Parts: []any{node, memstore.Open()}, Logger: quiet})
-	require.Eventually(t, func() bool { return len(node.Alive()) == 2 }, timing.Timeout, 5*time.Millisecond)
-	list := readPage(t, page, "card=storage&list=store")
-	require.Equal(t, "memory of this process", list.Rows[0][node.ID()]["location"])
-	require.Contains(t, list.Missing[old.ID()], "earlier release")
+	simulated(t, func(t *testing.T, net *clustertest.Network) {
+		node := start(t, net, "a")
+		old := start(t, net, "old")
+		page := serveInMemory(t, console.Config{Parts: []any{node, memstore.Open()}, Logger: quiet})
+		timing.Eventually(t, func() bool { return len(node.Alive()) == 2 })
+		list := readPage(t, page, "card=storage&list=store")
+		require.Equal(t, "memory of this process", list.Rows[0][node.ID()]["location"])
+		require.Contains(t, list.Missing[old.ID()], "earlier release")
+	})
 }
 
 func TestListsInTheDatabase(t *testing.T) {
@@ -243,12 +246,15 @@ func TestListsInTheDatabase(t *testing.T) {
 			hub := must(wsfanout.New(wsfanout.Config{Logger: quiet,
 				Authenticate: func(*http.Request) (wsfanout.Identity, error) { return wsfanout.Identity{}, nil }}))
 			box := must(outbox.Open(ctx, outbox.Config{DB: db, Hub: hub, Logger: quiet}))
+			stretch.Timeouts(work, leader, box)
 			page := serve(t, console.Config{Parts: []any{node, work, leader, box}, AllowActions: true, Logger: quiet})
 
 			require.Empty(t, readAll(t, page, "card=leader&list=mutexes"), "the tables do not exist yet")
-			opts := &election.MutexOptions{Owner: markup, TTL: time.Minute}
+			opts := &election.MutexOptions{Owner: markup, TTL: 5 * time.Minute}
 			for _, name := range []string{"b", "B", "a_1", "a-1", "free"} {
-				lock := must(must(election.NewMutexWithOptions(db, name, opts)).Lock(ctx))
+				mutex := must(election.NewMutexWithOptions(db, name, opts))
+				stretch.Timeouts(mutex)
+				lock := must(mutex.Lock(ctx))
 				defer lock.Unlock(ctx)
 				if name == "free" {
 					require.NoError(t, lock.Unlock(ctx))

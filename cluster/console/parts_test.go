@@ -20,6 +20,7 @@ import (
 	"github.com/nines-go/nines/filestore"
 	"github.com/nines-go/nines/filestore/dirstore"
 	"github.com/nines-go/nines/internal/lab"
+	"github.com/nines-go/nines/internal/stretch"
 	"github.com/nines-go/nines/internal/timing"
 	"github.com/nines-go/nines/jobs"
 	"github.com/nines-go/nines/wsfanout"
@@ -50,7 +51,7 @@ type site struct {
 
 func newSite(t *testing.T) site {
 	driver, dsn := lab.SQLite(t)
-	db := dbrouter.Config{DriverName: driver, DataSource: dsn, Logger: quiet}
+	db := dbrouter.Config{DriverName: driver, DataSource: dsn + "&_pragma=synchronous(off)", Logger: quiet}
 	return site{db: db, files: t.TempDir(), keys: [][]byte{cluster.NewKey()}}
 }
 
@@ -73,6 +74,7 @@ func (s site) start(t *testing.T, name, zone string, changes ...func(app, *conso
 	var values settings
 	values.Database.DataSource = canary
 	conf := must(config.Open(ctx, config.Config[settings]{Default: values, Logger: quiet}))
+	stretch.Timeouts(&s.db)
 	db := must(dbrouter.Open(ctx, s.db))
 	store := must(dirstore.Open(ctx, dirstore.Config{Dir: s.files}))
 	var links *cluster.SQLLinks
@@ -96,6 +98,7 @@ func (s site) start(t *testing.T, name, zone string, changes ...func(app, *conso
 		}
 		return nil
 	}, nil))
+	stretch.Timeouts(node, leader, hub, work)
 	proof := must(filestore.NewProof(filestore.ProofConfig{Store: store, Cluster: node, Logger: quiet}))
 	parts := []any{conf, db, store, node, leader, hub, work, proof, func(context.Context) error { return nil }}
 	a := app{node: node, hub: hub, work: work, db: db, store: store, leader: leader, sockets: httptest.NewServer(hub)}
@@ -105,19 +108,23 @@ func (s site) start(t *testing.T, name, zone string, changes ...func(app, *conso
 		change(a, &cfg)
 	}
 	a.page = serve(t, cfg)
+	if len(cfg.Parts) > len(parts) { // a part that a change hides from the console still runs
+		parts = cfg.Parts
+	}
 
 	running, stop := context.WithCancel(context.Background())
 	done := make(chan error, 1)
-	go func() { done <- nines.Run(running, nines.Config{Parts: cfg.Parts, ShutdownTimeout: 2 * time.Minute}) }()
+	go func() { done <- nines.Run(running, nines.Config{Parts: parts, ShutdownTimeout: 2 * time.Minute}) }()
 	t.Cleanup(func() { stop(); require.NoError(t, <-done) })
-	require.Eventually(t, func() bool {
+	timing.Eventually(t, func() bool {
 		code, _ := get(t, a.page.URL+"/health/readyz")
 		return code == http.StatusOK
-	}, timing.Timeout, 20*time.Millisecond)
+	})
 	return a
 }
 
 func TestPartsProvideCardsActionsAndSettings(t *testing.T) {
+	t.Parallel()
 	a := newSite(t).start(t, "a", "")
 	var names []string
 	for _, c := range status(t, a.page).Nodes[0].Cards {

@@ -29,6 +29,7 @@ func (a app) storePersonal(t *testing.T) int64 {
 }
 
 func TestProtectData(t *testing.T) {
+	t.Parallel()
 	s := newSite(t)
 	open, protected := s.start(t, "open", ""), s.start(t, "protected", "", protect)
 	withoutHub := s.start(t, "without hub", "", protect, func(a app, cfg *console.Config) { cfg.Parts = []any{a.node} })

@@ -9,7 +9,6 @@ import (
 	"log/slog"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -28,28 +27,31 @@ func (locked) Seeds(context.Context, string) ([]cluster.Entry, error) {
 
 // Health checks need no authorization and many people see the page, so neither may reveal a secret.
 func TestChecksRevealNoSecret(t *testing.T) {
-	m := join(t, locked{clustertest.New(0).Discovery()}, [][]byte{cluster.NewKey()}, "n", func(_ *cluster.Config, _ *settings, p *console.Config) {
-		p.Cards = append(p.Cards, console.Of("mine", func() any { return map[string]any{"source": "u:p4ss:w0rd@tcp(db)/d", "tokens": 5} }, func(context.Context) error {
-			return errors.New("host=db password='p4ss w0rd' dbname=chat")
-		}, console.Action{Name: "dial", Run: func(context.Context, string) error { return errors.New("mysql://u:p4ss@w0rd@h: refused") }}))
+	simulated(t, func(t *testing.T, net *clustertest.Network) {
+		m := join(t, locked{net.Discovery()}, [][]byte{cluster.NewKey()}, "n", func(c *cluster.Config, _ *settings, p *console.Config) {
+			c.Network, c.BindAddr = net.Host(c.NodeName), ""
+			p.Cards = append(p.Cards, console.Of("mine", func() any { return map[string]any{"source": "u:p4ss:w0rd@tcp(db)/d", "tokens": 5} }, func(context.Context) error {
+				return errors.New("host=db password='p4ss w0rd' dbname=chat")
+			}, console.Action{Name: "dial", Run: func(context.Context, string) error { return errors.New("mysql://u:p4ss@w0rd@h: refused") }}))
+		})
+		var body string
+		timing.Eventually(t, func() bool {
+			_, body = get(t, m.page.URL+"/health/healthz?verbose")
+			return strings.Contains(body, "discovery fails: dial postgres://chat:(secret)@db/chat: refused")
+		})
+		require.Contains(t, body, "host=db password='(secret)' dbname=chat")
+		_, page := get(t, m.page.URL+"/ha/status.json")
+		require.Contains(t, page, "u:(secret)@tcp(db)/d")
+		require.Contains(t, page, `"tokens": 5`)
+		require.Contains(t, page, "discovery fails")
+		_, answer := postTo(t, m.page, "action", `{"card": "mine", "action": "dial"}`)
+		require.Contains(t, string(answer), "mysql://u:(secret)@h: refused")
+		_, ready := get(t, m.page.URL+"/health/readyz")
+		for _, text := range []string{body, page, string(answer), ready} {
+			require.NotContains(t, text, "p4ss")
+			require.NotContains(t, text, "w0rd")
+		}
 	})
-	var body string
-	require.Eventually(t, func() bool {
-		_, body = get(t, m.page.URL+"/health/healthz?verbose")
-		return strings.Contains(body, "discovery fails: dial postgres://chat:(secret)@db/chat: refused")
-	}, timing.Timeout, 10*time.Millisecond, "%s", &body)
-	require.Contains(t, body, "host=db password='(secret)' dbname=chat")
-	_, page := get(t, m.page.URL+"/ha/status.json")
-	require.Contains(t, page, "u:(secret)@tcp(db)/d")
-	require.Contains(t, page, `"tokens": 5`)
-	require.Contains(t, page, "discovery fails")
-	_, answer := postTo(t, m.page, "action", `{"card": "mine", "action": "dial"}`)
-	require.Contains(t, string(answer), "mysql://u:(secret)@h: refused")
-	_, ready := get(t, m.page.URL+"/health/readyz")
-	for _, text := range []string{body, page, string(answer), ready} {
-		require.NotContains(t, text, "p4ss")
-		require.NotContains(t, text, "w0rd")
-	}
 }
 
 func bundler(t *testing.T, change func(c *cluster.Config, p *console.Config)) *console.Handler {

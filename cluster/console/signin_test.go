@@ -21,6 +21,7 @@ import (
 // alternates between two consoles, strips a prefix and rewrites Host. NINES_SHOTS is a directory
 // for screenshots.
 func TestSignInInABrowser(t *testing.T) {
+	t.Parallel()
 	chromium, err := exec.LookPath("chromium")
 	lab.Need(t, "Chromium", err)
 	playwright, err := filepath.Abs("../../.cache/browser/node_modules/playwright-core")

@@ -3,11 +3,13 @@ package console_test
 import (
 	"context"
 	"encoding/json"
+	"fmt"
 	"log/slog"
 	"net/http"
 	"net/http/httptest"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -18,12 +20,16 @@ import (
 	"github.com/nines-go/nines/cluster/config"
 	"github.com/nines-go/nines/cluster/console"
 	"github.com/nines-go/nines/internal/bubble"
+	"github.com/nines-go/nines/internal/stretch"
 )
 
 // call serves a local request without a socket. A request with a body is a POST.
 func call(t *testing.T, cfg console.Config, path, body string) string {
 	h, err := console.New(cfg)
 	require.NoError(t, err)
+	if cfg.Node.Addr() == "" { // a Single node, in real time
+		stretch.Timeouts(h)
+	}
 	r := httptest.NewRequest(http.MethodGet, "http://localhost/"+path, strings.NewReader(body))
 	r.RemoteAddr = "127.0.0.1:4711"
 	if body != "" {
@@ -38,17 +44,8 @@ func call(t *testing.T, cfg console.Config, path, body string) string {
 
 // inPair runs fn in a bubble with the nodes "a" and "b", which have no console yet.
 func inPair(t *testing.T, fn func(t *testing.T, a, b *cluster.Node)) {
-	bubble.Test(t, func(t *testing.T) {
-		net := clustertest.New(1)
-		var wg sync.WaitGroup
-		t.Cleanup(func() { wg.Wait(); time.Sleep(5 * time.Second) }) // the timers of the gossip library
-		run := func(host string) *cluster.Node {
-			n, err := cluster.New(net.Config(host))
-			require.NoError(t, err)
-			wg.Go(func() { _ = n.Run(t.Context()) })
-			return n
-		}
-		a, b := run("a"), run("b")
+	simulated(t, func(t *testing.T, net *clustertest.Network) {
+		a, b := run(t, must(cluster.New(net.Config("a")))), run(t, must(cluster.New(net.Config("b"))))
 		time.Sleep(3 * time.Second)
 		fn(t, a, b)
 	})
@@ -110,4 +107,42 @@ func TestAnotherMachineIsNotLocal(t *testing.T) {
 	r := httptest.NewRequest(http.MethodGet, "http://localhost/", nil)
 	r.RemoteAddr = "203.0.113.9:4711"
 	require.ErrorContains(t, console.Local(r), r.RemoteAddr)
+}
+
+// simulated runs test in simulated time, with a network for its nodes.
+func simulated(t *testing.T, test func(t *testing.T, net *clustertest.Network)) {
+	bubble.Test(t, func(t *testing.T) {
+		t.Cleanup(func() { time.Sleep(5 * time.Second) }) // the timers of the gossip library
+		test(t, clustertest.New(1))
+	})
+}
+
+// memoryTransport passes requests directly to the handlers of serveInMemory, and all others to the
+// network.
+type memoryTransport struct {
+	lastID   atomic.Int64
+	handlers sync.Map // by host
+}
+
+var memory memoryTransport
+
+func init() { http.DefaultClient.Transport = &memory }
+
+func (m *memoryTransport) RoundTrip(r *http.Request) (*http.Response, error) {
+	h, ok := m.handlers.Load(r.URL.Host)
+	if !ok {
+		return http.DefaultTransport.RoundTrip(r)
+	}
+	in, w := httptest.NewRequestWithContext(r.Context(), r.Method, r.URL.RequestURI(), r.Body), httptest.NewRecorder()
+	in.Host, in.Header, in.RemoteAddr = r.URL.Host, r.Header, "127.0.0.1:4711"
+	h.(http.Handler).ServeHTTP(w, in)
+	return w.Result(), nil
+}
+
+// serveInMemory is serve for simulated time. The result has only a URL, for http.DefaultClient.
+func serveInMemory(t *testing.T, cfg console.Config) *httptest.Server {
+	host := fmt.Sprint("localhost:", memory.lastID.Add(1))
+	memory.handlers.Store(host, mount(must(console.New(cfg))))
+	t.Cleanup(func() { memory.handlers.Delete(host) })
+	return &httptest.Server{URL: "http://" + host}
 }

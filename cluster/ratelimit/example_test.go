@@ -25,7 +25,7 @@ func ExampleLimiter_Attempt() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	limiter, err := ratelimit.Open(ctx, ratelimit.Config{DB: db})
+	limiter, err := ratelimit.Open(ctx, ratelimit.Config{DB: db, Timeout: time.Minute})
 	if err != nil {
 		log.Fatal(err)
 	}

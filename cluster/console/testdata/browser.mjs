@@ -9,7 +9,8 @@ const { chromium } = createRequire(import.meta.url)(PLAYWRIGHT);
 const timeout = 100_000; // nothing takes that long on an idle machine
 const browser = await chromium.launch({
   executablePath: CHROMIUM, headless: true,
-  args: ["--no-sandbox", "--disable-gpu", "--disable-quic", "--no-first-run", "--disable-background-networking", "--disable-component-update", "--disable-sync"],
+  args: ["--no-sandbox", "--disable-gpu", "--disable-quic", "--no-first-run", "--disable-background-networking", "--disable-component-update", "--disable-sync",
+    "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1"],
 });
 
 async function open(options = {}) {

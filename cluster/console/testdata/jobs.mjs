@@ -8,7 +8,7 @@ const { CHROMIUM, PLAYWRIGHT, URL: base, FAILED, MARKUP, CANARY, NINES_SHOTS } =
 const { chromium } = createRequire(import.meta.url)(PLAYWRIGHT);
 const browser = await chromium.launch({
   executablePath: CHROMIUM,
-  args: ["--disable-gpu", "--disable-quic", "--no-proxy-server", "--disable-background-networking"],
+  args: ["--disable-gpu", "--disable-quic", "--no-proxy-server", "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1"],
 });
 
 try {

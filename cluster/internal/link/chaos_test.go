@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/nines-go/nines/cluster/internal/link"
+	"github.com/nines-go/nines/internal/faultnet"
 	"github.com/nines-go/nines/internal/timing"
 )
 
@@ -81,10 +82,9 @@ func chaos(seed uint64, meanBytes int) func(net.Conn) net.Conn {
 }
 
 func TestReconnectsLoseAndDuplicateNothing(t *testing.T) {
-	t.Parallel()
 	seed := uint64(time.Now().UnixNano())
 	t.Logf("seed %d", seed)
-	runChaos(t, newWire(t), seed, rounds(20, 500))
+	simulated(t, func(t *testing.T, w *wire, _ *faultnet.Network) { runChaos(t, w, seed, rounds(20, 500)) })
 }
 
 // runChaos sends in both directions on all lanes until the given number of connections was made.

@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines/cluster/internal/link"
+	"github.com/nines-go/nines/internal/faultnet"
 	"github.com/nines-go/nines/internal/timing"
 )
 
@@ -66,8 +67,8 @@ func TestCompression(t *testing.T) {
 }
 
 func TestCompressedLinksThroughChaos(t *testing.T) {
-	t.Parallel()
-	w := newWire(t)
-	w.compress = true
-	runChaos(t, w, 7, rounds(8, 200))
+	simulated(t, func(t *testing.T, w *wire, _ *faultnet.Network) {
+		w.compress = true
+		runChaos(t, w, 7, rounds(8, 200))
+	})
 }

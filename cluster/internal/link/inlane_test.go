@@ -4,11 +4,17 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/nines-go/nines/internal/timing"
 )
 
 // The peer has seen these frames acknowledged, so they must be delivered.
 func TestFramesThatArriveJustBeforeTheEndAreDelivered(t *testing.T) {
-	for range 100_000 {
+	rounds := 10_000
+	if timing.Long() {
+		rounds = 100_000
+	}
+	for range rounds {
 		in := &inLane{wake: make(chan struct{}, 1)}
 		end := make(chan struct{})
 		go func() {

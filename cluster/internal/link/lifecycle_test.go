@@ -17,6 +17,7 @@ import (
 	"github.com/nines-go/nines/cluster/internal/link"
 	"github.com/nines-go/nines/cluster/internal/seal"
 	"github.com/nines-go/nines/internal/bubble"
+	"github.com/nines-go/nines/internal/faultnet"
 	"github.com/nines-go/nines/internal/timing"
 )
 
@@ -28,20 +29,21 @@ func TestConfigIsChecked(t *testing.T) {
 }
 
 func TestPostsAreChecked(t *testing.T) {
-	w := newWire(t)
-	a, b := pair(t, w, link.Config{}, link.Config{})
-	require.ErrorIs(t, a.TryPost("nobody", link.Live, nil), link.ErrNoPeer)
-	require.ErrorIs(t, a.TryPost("b", link.Live, make([]byte, link.MaxPayload), []byte("x")), link.ErrTooLarge)
-	require.Panics(t, func() { a.TryPost("b", 3, nil) })
-	b.stop()
-	a.stop()
-	require.ErrorIs(t, a.TryPost("b", link.Live, nil), link.ErrClosed)
-	require.ErrorIs(t, a.Post(t.Context(), "b", link.Live, nil), link.ErrClosed)
-	require.ErrorIs(t, a.TryPost("nobody", link.Live, nil), link.ErrClosed)
-	require.Error(t, a.Run(t.Context()))
-	here, there := net.Pipe()
-	defer there.Close()
-	require.ErrorIs(t, a.Accept(here), link.ErrClosed)
+	simulated(t, func(t *testing.T, w *wire, _ *faultnet.Network) {
+		a, b := pair(t, w, link.Config{}, link.Config{})
+		require.ErrorIs(t, a.TryPost("nobody", link.Live, nil), link.ErrNoPeer)
+		require.ErrorIs(t, a.TryPost("b", link.Live, make([]byte, link.MaxPayload), []byte("x")), link.ErrTooLarge)
+		require.Panics(t, func() { a.TryPost("b", 3, nil) })
+		b.stop()
+		a.stop()
+		require.ErrorIs(t, a.TryPost("b", link.Live, nil), link.ErrClosed)
+		require.ErrorIs(t, a.Post(t.Context(), "b", link.Live, nil), link.ErrClosed)
+		require.ErrorIs(t, a.TryPost("nobody", link.Live, nil), link.ErrClosed)
+		require.Error(t, a.Run(t.Context()))
+		here, there := net.Pipe()
+		defer there.Close()
+		require.ErrorIs(t, a.Accept(here), link.ErrClosed)
+	})
 }
 
 // TestRunEndsAtAnyTime stops processes at arbitrary moments and checks for leaks.

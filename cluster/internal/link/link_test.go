@@ -18,13 +18,14 @@ import (
 	"github.com/nines-go/nines/internal/timing"
 )
 
-// wire is a set of processes on loopback sockets.
+// wire is a set of processes on loopback sockets, or on pipes in simulated time.
 type wire struct {
 	t        *testing.T
 	wrap     func(net.Conn) net.Conn // wraps dialed connections; may be nil
 	via      func(ctx context.Context, addr string) (net.Conn, error)
 	seal     *seal.Streams // if nil, connections are not encrypted
 	compress bool
+	pipes    *pipes // nil in real time, where the timeouts are stretched
 	mu       sync.Mutex
 	addr     map[string]string
 }
@@ -86,6 +87,7 @@ func (w *wire) dial(ctx context.Context, id string) (net.Conn, error) {
 func (w *wire) start(id string, cfg link.Config) *proc {
 	p := &proc{id: id, done: make(chan struct{})}
 	cfg.Self, cfg.Cluster, cfg.Dial = id, "test", w.dial
+	cfg.Stretched = w.pipes == nil
 	cfg.OnUp, cfg.OnDown, cfg.OnDead = p.note("up"), p.note("down"), p.note("dead")
 	cfg.OnLegacyEvicted, cfg.OnEvicted = p.note("given up"), p.note("evicted by")
 	if cfg.OnFrame == nil {
@@ -95,7 +97,11 @@ func (w *wire) start(id string, cfg link.Config) *proc {
 	m, err := link.New(cfg)
 	require.NoError(w.t, err)
 	p.Mesh = m
-	p.listener, err = net.Listen("tcp", "127.0.0.1:0")
+	if w.pipes != nil {
+		p.listener, err = w.pipes.Listen(w.t.Context(), id)
+	} else {
+		p.listener, err = net.Listen("tcp", "127.0.0.1:0")
+	}
 	require.NoError(w.t, err)
 	w.mu.Lock()
 	w.addr[id] = p.listener.Addr().String()

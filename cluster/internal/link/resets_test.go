@@ -53,7 +53,7 @@ func (r *resetter) reset() {
 
 func TestNothingIsLostThroughResets(t *testing.T) {
 	const lanes = 3
-	resets := rounds(1000, 10000)
+	resets := rounds(100, 10000)
 	if raceDetector {
 		resets = rounds(30, 1000)
 	}

@@ -36,7 +36,7 @@ func SQLite(t testing.TB) *nines.DB {
 }
 
 // Each runs a parallel subtest on each of lab's databases, and on the driver settings that change
-// how statements behave.
+// how statements behave. Two that resemble others run only with lab.AllEngines.
 func Each(t *testing.T, databases map[string]func(testing.TB) (string, string), test func(*testing.T, *nines.DB)) {
 	databases["pgx, serializable"] = func(t testing.TB) (string, string) {
 		_, dsn := lab.Database(t)
@@ -54,6 +54,10 @@ func Each(t *testing.T, databases map[string]func(testing.TB) (string, string), 
 		driver, dsn := lab.SQLite(t)
 		file, _, _ := strings.Cut(dsn, "?")
 		return driver, file + "?_pragma=synchronous(off)"
+	}
+	if !lab.AllEngines() {
+		delete(databases, "mariadb")
+		delete(databases, "pgx, simple protocol")
 	}
 	for name, create := range databases {
 		t.Run(name, func(t *testing.T) {

@@ -12,6 +12,7 @@ import (
 
 // A process that starts during the outage cannot reach the node, and does not wait for it.
 func TestLoneNodeWithoutAPortHasNoAuthorityDuringAnOutage(t *testing.T) {
+	t.Parallel()
 	simulate(t, cluster.SQLLinks{Only: true}, func(g *group, _ named) {
 		a := g.start("a")[0]
 		timing.Eventually(g.t, a.Authoritative)

@@ -64,6 +64,7 @@ func testRoundTripsOfLibpq(t *testing.T) { testRoundTrips(t, lab.Database) }
 func testRoundTripsOfMySQL(t *testing.T) { testRoundTrips(t, lab.MySQL) }
 
 func TestSilentProcessIsDialedRarelyAndReturnsPromptly(t *testing.T) {
+	t.Parallel()
 	simulate(t, cluster.SQLLinks{Only: true}, func(g *group, _ named) {
 		nodes := g.start("a", "b")
 		a, b := nodes[0], nodes[1]
@@ -109,6 +110,7 @@ func (db *strayDB) QueryContext(ctx context.Context, query string, args ...any) 
 
 // Neither node sees an outage, so each takes the other for a process that has crashed.
 func TestProcessesThatWereSilentToEachOtherMeetPromptly(t *testing.T) {
+	t.Parallel()
 	simulate(t, cluster.SQLLinks{Only: true}, func(g *group, master named) {
 		driver, dsn := lab.SQLite(g.t)
 		db := &strayDB{DB: master, old: open(g.t, driver, dsn+"&_pragma=synchronous(off)")}

@@ -13,6 +13,7 @@ import (
 
 // After the first crash, the others hold leases. The second crash leaves one behind.
 func TestLeaseOfANodeWithoutAPortEndsSoon(t *testing.T) {
+	t.Parallel()
 	simulate(t, cluster.SQLLinks{Only: true}, func(g *group, _ named) {
 		g.start("a", "b", "c")
 		t, a, b, c := g.t, g.nodes[0], g.nodes[1], g.nodes[2]

@@ -36,6 +36,7 @@ var faults = map[string]func(g *group, n *node){
 }
 
 func TestFallbackBridgesAFaultAndReturnsToTCP(t *testing.T) {
+	t.Parallel()
 	for name, inject := range faults {
 		t.Run(name, func(t *testing.T) {
 			if name != "partition" {
@@ -67,6 +68,7 @@ func TestFallbackBridgesAFaultAndReturnsToTCP(t *testing.T) {
 
 // The links between nodes that are not neighbors are idle, so only the sender notices a stall.
 func TestLinksBehindAnMTUBlackHoleMoveTogether(t *testing.T) {
+	t.Parallel()
 	onlyFull(t)
 	simulate(t, cluster.SQLLinks{}, func(g *group, _ named) {
 		nodes := g.start("a", "b", "c", "d", "e")
@@ -81,6 +83,7 @@ func TestLinksBehindAnMTUBlackHoleMoveTogether(t *testing.T) {
 }
 
 func TestNodeJoinsDuringAFault(t *testing.T) {
+	t.Parallel()
 	for name, inject := range faults {
 		t.Run(name, func(t *testing.T) {
 			simulate(t, cluster.SQLLinks{}, func(g *group, _ named) {
@@ -95,6 +98,7 @@ func TestNodeJoinsDuringAFault(t *testing.T) {
 }
 
 func TestPeerRelayComesBeforeTheTable(t *testing.T) {
+	t.Parallel()
 	simulate(t, cluster.SQLLinks{}, func(g *group, _ named) {
 		nodes := g.start("a", "b", "c")
 		g.net.CutPair("a", "b")
@@ -103,6 +107,7 @@ func TestPeerRelayComesBeforeTheTable(t *testing.T) {
 }
 
 func TestFallbackWritesNothingWhileTCPWorks(t *testing.T) {
+	t.Parallel()
 	simulate(t, cluster.SQLLinks{}, func(g *group, _ named) {
 		a := g.start(names(pick(2, 3))...)[0]
 		time.Sleep(2 * time.Second)
@@ -115,6 +120,7 @@ func TestFallbackWritesNothingWhileTCPWorks(t *testing.T) {
 }
 
 func TestDatabaseOutageDoesNotDelayDetectionOnTCP(t *testing.T) {
+	t.Parallel()
 	simulate(t, cluster.SQLLinks{}, func(g *group, _ named) {
 		nodes := g.start("a", "b")
 		nodes[0].db.down.Store(true)
@@ -127,6 +133,7 @@ func TestDatabaseOutageDoesNotDelayDetectionOnTCP(t *testing.T) {
 }
 
 func TestOutageBehindARejectingFirewallIsNoDeath(t *testing.T) {
+	t.Parallel()
 	onlyFull(t)
 	simulate(t, cluster.SQLLinks{}, func(g *group, _ named) {
 		nodes := g.start("a", "b")
@@ -143,6 +150,7 @@ func TestOutageBehindARejectingFirewallIsNoDeath(t *testing.T) {
 }
 
 func TestPeerWithoutSQLLinksIsTreatedAsBefore(t *testing.T) {
+	t.Parallel()
 	simulate(t, cluster.SQLLinks{}, func(g *group, _ named) {
 		a, b := g.add("a", nil), g.add("b", func(c *cluster.Config) { c.SQLLinks = nil })
 		g.await(false, a, b)
@@ -158,6 +166,7 @@ func TestPeerWithoutSQLLinksIsTreatedAsBefore(t *testing.T) {
 }
 
 func TestCrashIsStillDetectedAsDeath(t *testing.T) {
+	t.Parallel()
 	simulate(t, cluster.SQLLinks{}, func(g *group, _ named) {
 		nodes := g.start("a", "b")
 		nodes[1].kill()
@@ -167,6 +176,7 @@ func TestCrashIsStillDetectedAsDeath(t *testing.T) {
 }
 
 func TestFallbackGivesUpAnExhaustedBudget(t *testing.T) {
+	t.Parallel()
 	simulate(t, cluster.SQLLinks{MaxBytesPerSecond: 64 << 10}, func(g *group, _ named) {
 		nodes := g.start("a", "b")
 		a, b := nodes[0], nodes[1]
@@ -185,6 +195,7 @@ func TestFallbackGivesUpAnExhaustedBudget(t *testing.T) {
 }
 
 func TestNodesWithAndWithoutPortsWorkTogether(t *testing.T) {
+	t.Parallel()
 	simulate(t, cluster.SQLLinks{}, func(g *group, _ named) {
 		a, b := g.add("a", nil), g.add("b", func(c *cluster.Config) { c.SQLLinks.Only = true })
 		g.await(true, a, b)

@@ -23,6 +23,7 @@ import (
 	"github.com/nines-go/nines/cluster/clustertest"
 	"github.com/nines-go/nines/internal/bubble"
 	"github.com/nines-go/nines/internal/lab"
+	"github.com/nines-go/nines/internal/stretch"
 	"github.com/nines-go/nines/internal/timing"
 )
 
@@ -55,6 +56,8 @@ type group struct {
 	net   *clustertest.Network
 	links cluster.SQLLinks
 	nodes []*node
+
+	stretched bool // the nodes ignore stalls of the machine, and of the database
 }
 
 type node struct {
@@ -142,6 +145,9 @@ func (g *group) add(name string, change func(*cluster.Config)) *node {
 	var err error
 	n.Node, err = cluster.New(cfg)
 	require.NoError(g.t, err)
+	if g.stretched {
+		stretch.Timeouts(n.Node)
+	}
 	var mu sync.Mutex
 	next := map[string]uint64{}
 	n.Handle("echo", func(_ context.Context, _ string, b []byte) ([]byte, error) { return b, nil })

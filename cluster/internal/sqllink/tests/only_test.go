@@ -15,6 +15,7 @@ import (
 )
 
 func TestIdleNodesAreGreenAndQuiet(t *testing.T) {
+	t.Parallel()
 	simulate(t, cluster.SQLLinks{Only: true}, func(g *group, db named) {
 		nodes := g.start(names(pick(2, 5))...)
 		time.Sleep(3 * time.Second)
@@ -34,6 +35,7 @@ func TestIdleNodesAreGreenAndQuiet(t *testing.T) {
 }
 
 func TestPollingSpeedsUpUnderTraffic(t *testing.T) {
+	t.Parallel()
 	onlyFull(t)
 	simulate(t, cluster.SQLLinks{Only: true}, func(g *group, _ named) {
 		nodes := g.start("a", "b")
@@ -49,6 +51,7 @@ func TestPollingSpeedsUpUnderTraffic(t *testing.T) {
 }
 
 func TestTableHoldsNoPlaintext(t *testing.T) {
+	t.Parallel()
 	simulate(t, cluster.SQLLinks{Only: true}, func(g *group, db named) {
 		nodes := g.start("a", "b")
 		nodes[1].db.down.Store(true)
@@ -60,6 +63,7 @@ func TestTableHoldsNoPlaintext(t *testing.T) {
 }
 
 func TestSharedOutageFailsNoMember(t *testing.T) {
+	t.Parallel()
 	for name, during := range map[string]string{
 		"rows kept": `SELECT 1`,
 		"emptied":   `DELETE FROM nines_links`,
@@ -97,6 +101,7 @@ func TestSharedOutageFailsNoMember(t *testing.T) {
 }
 
 func TestOwnOutageIsNotCountedAgainstPeers(t *testing.T) {
+	t.Parallel()
 	simulate(t, cluster.SQLLinks{Only: true}, func(g *group, _ named) {
 		nodes := g.start(names(pick(2, 3))...)
 		c := nodes[1]
@@ -111,6 +116,7 @@ func TestOwnOutageIsNotCountedAgainstPeers(t *testing.T) {
 }
 
 func TestSlowDatabaseFailsOnlyTheMemberThatCrashed(t *testing.T) {
+	t.Parallel()
 	onlyFull(t)
 	simulate(t, cluster.SQLLinks{Only: true}, func(g *group, _ named) {
 		nodes := g.start("a", "b", "c")
@@ -128,6 +134,7 @@ func TestSlowDatabaseFailsOnlyTheMemberThatCrashed(t *testing.T) {
 }
 
 func TestMemberReturnsPromptlyOnASlowDatabase(t *testing.T) {
+	t.Parallel()
 	onlyFull(t)
 	for _, delay := range []time.Duration{40 * time.Millisecond, 120 * time.Millisecond} {
 		simulate(t, cluster.SQLLinks{Only: true}, func(g *group, _ named) {
@@ -147,6 +154,7 @@ func TestMemberReturnsPromptlyOnASlowDatabase(t *testing.T) {
 
 // A process that accepts a channel just as the opener gives it up must not go on using it.
 func TestChannelThatIsAcceptedTooLateIsClosed(t *testing.T) {
+	t.Parallel()
 	simulate(t, cluster.SQLLinks{}, func(g *group, db named) {
 		start := func(addr netip.AddrPort, db sqllink.DB) *sqllink.Endpoint {
 			e := sqllink.Start(sqllink.Config{
@@ -175,6 +183,7 @@ func TestChannelThatIsAcceptedTooLateIsClosed(t *testing.T) {
 }
 
 func TestTableStaysSmallWhenAReceiverDies(t *testing.T) {
+	t.Parallel()
 	simulate(t, cluster.SQLLinks{Only: true}, func(g *group, db named) {
 		nodes := g.start("a", "b")
 		a, b := nodes[0], nodes[1]
@@ -195,6 +204,7 @@ func TestTableStaysSmallWhenAReceiverDies(t *testing.T) {
 }
 
 func TestBudgetDelaysMessagesWithoutFailingMembers(t *testing.T) {
+	t.Parallel()
 	onlyFull(t)
 	const budget = 128 << 10
 	simulate(t, cluster.SQLLinks{Only: true, MaxBytesPerSecond: budget}, func(g *group, _ named) {
@@ -208,6 +218,7 @@ func TestBudgetDelaysMessagesWithoutFailingMembers(t *testing.T) {
 }
 
 func TestMalformedRowsAreDeleted(t *testing.T) {
+	t.Parallel()
 	simulate(t, cluster.SQLLinks{Only: true}, func(g *group, db named) {
 		g.start("a", "b")
 		stop := g.traffic(pick(time.Second, 200*time.Millisecond), 200)

@@ -17,6 +17,7 @@ import (
 	"github.com/nines-go/nines/cluster/cache"
 	"github.com/nines-go/nines/election"
 	"github.com/nines-go/nines/internal/lab"
+	"github.com/nines-go/nines/internal/stretch"
 	"github.com/nines-go/nines/internal/timing"
 	"github.com/nines-go/nines/wsfanout"
 	"github.com/nines-go/nines/wsfanout/wsfanouttest"
@@ -39,6 +40,7 @@ func testOtherPackages(t *testing.T) {
 	for _, n := range []*node{a, b} {
 		e, err := election.New(election.Config{Members: n.Node, DB: db, NonCandidate: n == b, Logger: quiet})
 		require.NoError(t, err)
+		stretch.Timeouts(e)
 		e.HandleLeader("name", func(context.Context, uint64, []byte) ([]byte, error) { return []byte(n.name), nil })
 		running.Go(func() { _ = e.Run(runCtx) })
 		electors = append(electors, e)
@@ -98,6 +100,7 @@ func deliver(t *testing.T, from *wsfanout.Hub, topic string, to *wsfanout.Subscr
 }
 
 func TestHubsDeliverQuicklyAndIdleQuietly(t *testing.T) {
+	t.Parallel()
 	simulate(t, cluster.SQLLinks{Only: true}, func(g *group, _ named) {
 		t, a := g.t, g.start(names(pick(2, 3))...)[0]
 		hubs := runHubs(g)
@@ -123,6 +126,7 @@ func TestHubsDeliverQuicklyAndIdleQuietly(t *testing.T) {
 }
 
 func TestSubscriberSeesNoGapInAFault(t *testing.T) {
+	t.Parallel()
 	onlyFull(t)
 	for _, fault := range []string{"partition", "mtu", "rejected"} {
 		t.Run(fault, func(t *testing.T) {
@@ -144,6 +148,7 @@ func TestSubscriberSeesNoGapInAFault(t *testing.T) {
 }
 
 func TestCacheIsNeverStale(t *testing.T) {
+	t.Parallel()
 	for name, test := range map[string]struct {
 		only   bool
 		inject func(g *group, n *node)

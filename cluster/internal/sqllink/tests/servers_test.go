@@ -16,14 +16,17 @@ import (
 	"github.com/nines-go/nines/internal/timing"
 )
 
-// patient keeps a busy machine from failing members.
+// patient is for tests in real time that cannot be stretched, because the nodes must notice that
+// the database fails.
 func patient(c *cluster.Config) { c.Profile = cluster.WAN }
 
-// startPair starts two nodes without ports, which also find each other through the database.
+// startPair starts two nodes without ports, which also find each other through the database. It is
+// for real time.
 func startPair(t *testing.T, db cluster.DB, links cluster.SQLLinks) (g *group, a, b *node) {
 	links.Only = true
 	g = newGroup(t, links)
-	change := func(c *cluster.Config) { patient(c); c.Discovery = cluster.SQLDiscovery(db) }
+	g.stretched = true
+	change := func(c *cluster.Config) { c.Discovery = cluster.SQLDiscovery(db) }
 	a, b = g.add("a", change), g.add("b", change)
 	g.await(true, a, b)
 	return g, a, b
@@ -56,6 +59,7 @@ func requireLinksWork(t *testing.T, db named) {
 const listeners = `SELECT count(*) FROM pg_stat_activity WHERE datname=current_database() AND query ~ '^(LISTEN|-- ping)'`
 
 func TestOnServers(t *testing.T) {
+	t.Parallel()
 	tests := map[string]func(*testing.T){
 		"pgx": func(t *testing.T) {
 			_, dsn := lab.Database(t)
@@ -73,7 +77,6 @@ func TestOnServers(t *testing.T) {
 			pq, pgx := open(t, "postgres", dsn+" binary_parameters=yes"), open(t, "pgx", dsn+" default_query_exec_mode=exec")
 			g, a, _ := startPair(t, pq, cluster.SQLLinks{DB: pgx.DB})
 			c := g.add("c", func(c *cluster.Config) {
-				patient(c)
 				c.Discovery, c.SQLLinks.DB = cluster.SQLDiscovery(pq), pq
 			})
 			g.await(true, g.nodes...)
@@ -108,7 +111,8 @@ func testBackupOnAStandby(t *testing.T) {
 	s := lab.Postgres(t, 1)
 	db, standby := open(t, "postgres", s.DSN(0)), open(t, "postgres", s.DSN(1))
 	for _, statement := range []string{
-		`ALTER SYSTEM SET max_standby_streaming_delay=0`, `ALTER SYSTEM SET hot_standby_feedback=on`, `SELECT pg_reload_conf()`,
+		`ALTER SYSTEM SET max_standby_streaming_delay=0`, `ALTER SYSTEM SET hot_standby_feedback=on`,
+		`ALTER SYSTEM SET wal_receiver_status_interval=1`, `SELECT pg_reload_conf()`,
 	} {
 		_, err := standby.Exec(statement)
 		require.NoError(t, err)
@@ -159,34 +163,34 @@ func testSpaceIsReused(t *testing.T) {
 	require.Zero(t, a.Stats().Reconnections)
 }
 
+// holdSnapshot begins a transaction, and sends messages until a notices the size of the table.
+func holdSnapshot(t *testing.T, db named, a, b *node) *sql.Tx {
+	tx, err := db.BeginTx(t.Context(), &sql.TxOptions{ReadOnly: true})
+	require.NoError(t, err)
+	t.Cleanup(func() { _ = tx.Rollback() })
+	require.NoError(t, tx.QueryRow(`SELECT count(*) FROM nines_links`).Scan(new(int)))
+	timing.Eventually(t, func() bool {
+		requireEcho(t, a, b, 16<<10)
+		return strings.Contains(a.finding(), "MaxTableBytes")
+	})
+	return tx
+}
+
 // The node must notice the table's size, and must resume when the snapshot ends. MySQL takes many
-// seconds to update the size. testBackupOnAStandby covers PostgreSQL.
+// seconds to update the size. testBackupOnAStandby covers PostgreSQL, and the next test SQLite.
 func TestOldSnapshotSlowsTheWriterDown(t *testing.T) {
+	timing.OnlyLong(t)
 	tests := map[string]func(*testing.T){}
 	for name, create := range lab.Databases() {
 		if strings.HasPrefix(name, "postgres") {
 			continue
 		}
 		tests[name] = func(t *testing.T) {
-			if name != "sqlite" {
-				timing.OnlyLong(t)
-			}
 			driver, dsn := create(t)
 			db := open(t, driver, dsn)
 			_, a, b := startPair(t, db, cluster.SQLLinks{DB: db, MaxTableBytes: 1 << 20})
-			tx, err := db.BeginTx(t.Context(), &sql.TxOptions{ReadOnly: true})
-			require.NoError(t, err)
-			defer tx.Rollback()
-			var rows int
-			require.NoError(t, tx.QueryRow(`SELECT count(*) FROM nines_links`).Scan(&rows))
-			timing.Eventually(t, func() bool {
-				requireEcho(t, a, b, 16<<10)
-				return strings.Contains(a.finding(), "MaxTableBytes")
-			})
-			if timing.Long() {
-				require.NoError(t, tx.Rollback())
-				timing.Eventually(t, func() bool { return a.finding() == "" })
-			}
+			require.NoError(t, holdSnapshot(t, db, a, b).Rollback())
+			timing.Eventually(t, func() bool { return a.finding() == "" })
 		}
 	}
 	concurrently(t, tests)
@@ -194,21 +198,17 @@ func TestOldSnapshotSlowsTheWriterDown(t *testing.T) {
 
 // A full frame takes 2 s at the reduced rate. It must arrive, and not block the messages behind it.
 func TestLargeMessagePassesASlowedLink(t *testing.T) {
-	driver, dsn := lab.SQLite(t)
-	db := open(t, driver, dsn)
-	_, a, b := startPair(t, db, cluster.SQLLinks{DB: db, MaxTableBytes: 1 << 20})
-	tx, err := db.BeginTx(t.Context(), &sql.TxOptions{ReadOnly: true})
-	require.NoError(t, err)
-	defer tx.Rollback()
-	require.NoError(t, tx.QueryRow(`SELECT count(*) FROM nines_links`).Scan(new(int)))
-	timing.Eventually(t, func() bool {
-		requireEcho(t, a, b, 16<<10)
-		return strings.Contains(a.finding(), "MaxTableBytes")
+	t.Parallel()
+	simulate(t, cluster.SQLLinks{Only: true, MaxTableBytes: 1 << 20}, func(g *group, db named) {
+		db.SetMaxOpenConns(2) // one more for the snapshot
+		nodes := g.start("a", "b")
+		a, b := nodes[0], nodes[1]
+		holdSnapshot(g.t, db, a, b)
+		large := make([]byte, 128<<10)
+		rand.Read(large)
+		require.NoError(g.t, a.TryPost(b.ID(), "echo", large))
+		requireEcho(g.t, a, b, 10)
 	})
-	large := make([]byte, 128<<10)
-	rand.Read(large)
-	require.NoError(t, a.TryPost(b.ID(), "echo", large))
-	requireEcho(t, a, b, 10)
 }
 
 func testExhaustedPool(t *testing.T) {

@@ -14,6 +14,7 @@ import (
 
 // Without ports, a node cannot tell its own outage from one that all nodes share.
 func TestOutageKeepsNodesWithoutPortsReadyButWithoutAuthority(t *testing.T) {
+	t.Parallel()
 	simulate(t, cluster.SQLLinks{Only: true}, func(g *group, _ named) {
 		nodes := g.start("a", "b")
 		monitors := map[*node]*readiness.Monitor{}
@@ -43,6 +44,7 @@ func TestOutageKeepsNodesWithoutPortsReadyButWithoutAuthority(t *testing.T) {
 }
 
 func TestRestartWithoutPortsDoesNotYieldToCrashedProcesses(t *testing.T) {
+	t.Parallel()
 	simulate(t, cluster.SQLLinks{Only: true}, func(g *group, _ named) {
 		for _, n := range g.start("a", "b") {
 			n.db.down.Store(true)

@@ -30,24 +30,29 @@ func stallDuring(t *testing.T, fault string, statement time.Duration) (stall tim
 }
 
 func TestLinkMovesToTheTableBeforeItIsDown(t *testing.T) {
+	t.Parallel()
 	for _, fault := range []string{"partition", "one-way", "mtu"} {
 		require.Less(t, stallDuring(t, fault, 0), time.Second, fault)
 	}
 }
 
 func TestSlowDatabaseBehindARejectingFirewallIsNoDeath(t *testing.T) {
+	t.Parallel()
 	require.Less(t, stallDuring(t, "rejected", 60*time.Millisecond), 3*time.Second)
 }
 
 func TestRejectedLinkMovesWithoutBackoff(t *testing.T) {
+	t.Parallel()
 	require.Less(t, stallDuring(t, "rejected", 0), 50*time.Millisecond)
 }
 
 func TestSlowHandshakeThroughTheTableIsNotRestarted(t *testing.T) {
+	t.Parallel()
 	require.Less(t, stallDuring(t, "mtu", 70*time.Millisecond), 5*time.Second)
 }
 
 func TestShortStallDoesNotMoveALink(t *testing.T) {
+	t.Parallel()
 	simulate(t, cluster.SQLLinks{}, func(g *group, _ named) {
 		a := g.start("a", "b")[0]
 		for range 4 { // at different points between two heartbeats
@@ -61,6 +66,7 @@ func TestShortStallDoesNotMoveALink(t *testing.T) {
 }
 
 func TestCrashAfterAStallIsDetectedAsDeath(t *testing.T) {
+	t.Parallel()
 	simulate(t, cluster.SQLLinks{}, func(g *group, _ named) {
 		nodes := g.start("a", "b")
 		nodes[1].db.down.Store(true)
@@ -74,6 +80,7 @@ func TestCrashAfterAStallIsDetectedAsDeath(t *testing.T) {
 
 // The links between nodes that are not neighbors are idle, and stall at their first large message.
 func TestMessageThatCrossesTwoLinksWaitsOnce(t *testing.T) {
+	t.Parallel()
 	simulate(t, cluster.SQLLinks{}, func(g *group, _ named) {
 		nodes := g.start(names(5)...)
 		slices.SortFunc(nodes, func(a, b *node) int { return strings.Compare(a.ID(), b.ID()) })

@@ -21,9 +21,14 @@ import (
 	"github.com/nines-go/nines/internal/timing"
 )
 
-func TestOutageIsNotAMiss(t *testing.T) {
+func TestOnPrivateServers(t *testing.T) {
 	t.Parallel()
-	servers := lab.Postgres(t, 0)
+	servers := lab.Postgres(t, 1)
+	t.Run("replica answers no read", func(t *testing.T) { testReplicaAnswersNoRead(t, servers) })
+	t.Run("outage is not a miss", func(t *testing.T) { testOutageIsNotAMiss(t, servers) })
+}
+
+func testOutageIsNotAMiss(t *testing.T, servers *lab.PostgresCluster) {
 	ctx, s := t.Context(), open(t, expiringtest.Open(t, "postgres", servers.DSN(0)))
 	require.NoError(t, s.Set(ctx, "k", []byte("v"), time.Hour))
 

@@ -13,18 +13,20 @@ import (
 	"github.com/nines-go/nines/cluster/kv"
 	"github.com/nines-go/nines/dbrouter"
 	"github.com/nines-go/nines/internal/lab"
+	"github.com/nines-go/nines/internal/stretch"
 	"github.com/nines-go/nines/internal/timing"
 )
 
-func TestReplicaAnswersNoRead(t *testing.T) {
-	t.Parallel()
-	ctx, servers := dbrouter.Stale(t.Context(), time.Hour), lab.Postgres(t, 1)
+func testReplicaAnswersNoRead(t *testing.T, servers *lab.PostgresCluster) {
+	ctx := dbrouter.Stale(t.Context(), time.Hour)
 	otherNode := open(t, expiringtest.Open(t, "postgres", servers.DSN(0)))
 	servers.Replayed()
-	router, err := dbrouter.Open(ctx, dbrouter.Config{
+	cfg := dbrouter.Config{
 		DriverName: "postgres", DataSource: servers.DSN(0), DataSourceReplicas: []string{servers.DSN(1)},
 		ReplicaFunctions: []string{"statement_timestamp", "date_part"}, Logger: slog.New(slog.DiscardHandler),
-	})
+	}
+	stretch.Timeouts(&cfg)
+	router, err := dbrouter.Open(ctx, cfg)
 	require.NoError(t, err)
 	defer router.Close()
 	wrapped, err := nines.WrapDB(ctx, router.DB())

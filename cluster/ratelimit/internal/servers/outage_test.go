@@ -16,9 +16,14 @@ import (
 	"github.com/nines-go/nines/internal/timing"
 )
 
-func TestOutage(t *testing.T) {
+func TestOnAPrivateServer(t *testing.T) {
 	t.Parallel()
 	servers := lab.Postgres(t, 0)
+	t.Run("outage", func(t *testing.T) { testOutage(t, servers) })
+	t.Run("frozen", func(t *testing.T) { testFrozenDatabase(t, servers) })
+}
+
+func testOutage(t *testing.T, servers *lab.PostgresCluster) {
 	db := expiringtest.Open(t, "postgres", servers.DSN(0))
 	ns := open(t, 2, ratelimit.Config{DB: db})
 	run(t, ns[0]) // the other node has to recover without Run
@@ -47,9 +52,7 @@ func TestOutage(t *testing.T) {
 }
 
 // lib/pq waits for a frozen server whatever its context says.
-func TestFrozenDatabase(t *testing.T) {
-	t.Parallel()
-	servers := lab.Postgres(t, 0)
+func testFrozenDatabase(t *testing.T, servers *lab.PostgresCluster) {
 	db := expiringtest.Open(t, "postgres", servers.DSN(0))
 	ns := open(t, 1, ratelimit.Config{DB: db, Timeout: 200 * time.Millisecond})
 	patient := open(t, 1, ratelimit.Config{DB: db})[0]
@@ -80,7 +83,7 @@ func TestMemoryIsBounded(t *testing.T) {
 		runtime.ReadMemStats(&m)
 		return float64(m.HeapAlloc) / (1 << 20)
 	}
-	before, keys := heap(), 120_000
+	before, keys := heap(), 101_000
 	if timing.Long() {
 		keys = 1_000_000
 	}

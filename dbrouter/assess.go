@@ -116,7 +116,7 @@ func (r *Router) measureLag(ctx context.Context, t *topology, s *source, v *prob
 		return bytes, age, nil
 	}
 	err = s.withConn(ctx, s.probePool, s.loginTimeout(probeTimeout), func(conn driver.Conn) error {
-		lag, err := s.prober.Lag(ctx, conn, s.slack.add(lagTimeout))
+		lag, err := s.prober.Lag(ctx, conn, s.slack.Of(lagTimeout))
 		if err == nil {
 			age = lag
 			s.caughtUpTo.Store(max(v.Sent.Add(-lag).UnixNano(), 0))

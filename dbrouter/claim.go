@@ -85,7 +85,7 @@ func locateMaster(ctx context.Context, cfg *Config, l layout, timeout time.Durat
 	if err != nil || !cfg.FollowMaster || d == dialect.SQLite {
 		return l, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, cfg.slack.add(timeout))
+	ctx, cancel := context.WithTimeout(ctx, cfg.slack.Of(timeout))
 	defer cancel()
 	all := l.all()
 	claims, errs := make([]claim, len(all)), make([]error, len(all))
@@ -101,7 +101,7 @@ func locateMaster(ctx context.Context, cfg *Config, l layout, timeout time.Durat
 			rep, err := s.probeOn(ctx, s.probePool, timeout, timeout)
 			claims[i], errs[i] = claimOf(dsn, false, rep, err), cmp.Or(err, rep.RoleErr)
 			if claims[i].writable {
-				time.AfterFunc(cfg.slack.add(firstDialTimeout), cancel)
+				time.AfterFunc(cfg.slack.Of(firstDialTimeout), cancel)
 			}
 		})
 	}

@@ -5,6 +5,8 @@ import (
 	"log/slog"
 	"slices"
 	"time"
+
+	"github.com/nines-go/nines/internal/stretch"
 )
 
 // Config configures a Router. Connection limits apply per data source and process, so each server
@@ -127,7 +129,7 @@ type Config struct {
 	SlowQuery      time.Duration // log slower statements at level Warn; 0 disables it
 	Logger         *slog.Logger  // nil: slog.Default()
 
-	slack *slack
+	slack *stretch.Slack
 }
 
 // Lag bounds how far a replica may be behind the master. A replica that exceeds a bound returns to
@@ -171,7 +173,7 @@ func (cfg Config) withDefaults() Config {
 		cfg.Logger = slog.Default()
 	}
 	if cfg.slack == nil {
-		cfg.slack = new(slack)
+		cfg.slack = new(stretch.Slack)
 	}
 	cfg.ReplicaFunctions = slices.Clone(cfg.ReplicaFunctions)
 	cfg.DataSourceReplicas = slices.Clone(cfg.DataSourceReplicas)

@@ -98,7 +98,7 @@ func (t *topology) dial(ctx context.Context, n int, timeout time.Duration) error
 	err := t.master.connectAndProbe(ctx, n, timeout)
 	if err == nil {
 		// A slower replica joins the rotation later, when it responds to its monitor.
-		defer time.AfterFunc(t.cfg.slack.add(replicaDialGrace), cancel).Stop()
+		defer time.AfterFunc(t.cfg.slack.Of(replicaDialGrace), cancel).Stop()
 	} else {
 		cancel()
 	}
@@ -131,7 +131,7 @@ func (t *topology) exclude(s *source, err error) {
 
 // connectAndProbe opens n connections and stores the source's first probe for assessAll.
 func (s *source) connectAndProbe(ctx context.Context, n int, timeout time.Duration) error {
-	ctx, cancel := context.WithTimeout(ctx, s.slack.add(timeout))
+	ctx, cancel := context.WithTimeout(ctx, s.slack.Of(timeout))
 	defer cancel()
 	if s.dialect == dialect.SQLite {
 		return s.warm(ctx, n)

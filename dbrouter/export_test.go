@@ -102,7 +102,7 @@ func WriteMarks(probed func()) (note func(), await func(context.Context) error) 
 func (r *Router) RestoreTimeouts(t *testing.T, i int) {
 	t.Helper()
 	s := r.top.Load().sources()[i]
-	s.slack.Store(0)
+	s.slack.Set(false)
 	_, _ = r.freshProbe(s).wait(t.Context())
 	for range 2 { // the first result may come from a probe that had already read the slack
 		began := time.Now()

@@ -71,7 +71,7 @@ func (s *source) retryLogin(ctx context.Context) error {
 	}
 	if s.inRotation() { // do not delay the next probe for long
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, s.slack.add(s.loginTimeout(probeTimeout)))
+		ctx, cancel = context.WithTimeout(ctx, s.slack.Of(s.loginTimeout(probeTimeout)))
 		defer cancel()
 	}
 	return s.login(ctx)

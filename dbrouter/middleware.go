@@ -156,7 +156,7 @@ func (w *tokenWriter) addToken() {
 	}
 	// The request may be canceled after its write was committed, and the client's next request
 	// still needs the token.
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(w.req.Context()), t.cfg.slack.add(2*probeTimeout))
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(w.req.Context()), t.cfg.slack.Of(2*probeTimeout))
 	defer cancel()
 	w.s.includeOverlapping()
 	token, err := w.s.token(ctx)

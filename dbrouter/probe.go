@@ -39,7 +39,7 @@ func (s *source) loginTimeout(queryTimeout time.Duration) time.Duration {
 // withConn calls fn with a connection of db, and again if that one turns out to be dead.
 func (s *source) withConn(ctx context.Context, db *sql.DB, login time.Duration, fn func(driver.Conn) error) error {
 	for try := 0; ; try++ {
-		dial, cancel := context.WithTimeout(ctx, s.slack.add(login))
+		dial, cancel := context.WithTimeout(ctx, s.slack.Of(login))
 		conn, err := db.Conn(dial)
 		if err != nil && contextEnded(dial) {
 			err = cmp.Or(ctx.Err(), context.DeadlineExceeded)
@@ -68,7 +68,7 @@ func (s *source) probe(ctx context.Context) (probe.Report, error) {
 
 func (s *source) probeOn(ctx context.Context, db *sql.DB, login, query time.Duration) (rep probe.Report, err error) {
 	err = s.withConn(ctx, db, login, func(conn driver.Conn) (err error) {
-		rep, err = s.prober.Probe(ctx, conn, s.slack.add(query))
+		rep, err = s.prober.Probe(ctx, conn, s.slack.Of(query))
 		return err
 	})
 	return rep, err

@@ -15,6 +15,7 @@ import (
 	"github.com/nines-go/nines/dbrouter/internal/probe"
 	"github.com/nines-go/nines/dbrouter/internal/sqlconn"
 	"github.com/nines-go/nines/internal/dialect"
+	"github.com/nines-go/nines/internal/stretch"
 )
 
 // role is the part that a data source has in the layout, whatever its server reports.
@@ -45,7 +46,7 @@ type source struct {
 	retired   atomic.Bool        // the source was replaced, so calls that find db closed must retry
 
 	pooler bool
-	slack  slack
+	slack  stretch.Slack
 	router atomic.Pointer[Router] // set when the source is installed
 
 	prober    probe.Prober
@@ -105,7 +106,7 @@ func newSource(cfg *Config, d dialect.Dialect, r role, field, dsn string) (*sour
 	}
 	s.state.lagBytes, s.state.lagTime = -1, -1
 	s.pooler = cfg.Pooler
-	s.slack.Store(cfg.slack.Load())
+	s.slack.Set(cfg.slack.Of(0) > 0)
 	s.lastProbe.Store(unprobed)
 	s.servers.conns, s.servers.seen = map[string]int{}, map[string]time.Time{}
 	s.prober = probe.Prober{

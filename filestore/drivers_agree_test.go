@@ -87,6 +87,17 @@ func verdict(t *testing.T, s *filestore.Store, key string) string {
 	return strings.Join(out, ", ")
 }
 
+// refusedByMinIO reports whether MinIO sees a segment "." or ".." in key. It ignores the white
+// space around a segment.
+func refusedByMinIO(key string) bool {
+	for segment := range strings.SplitSeq(key, "/") {
+		if segment = strings.TrimSpace(segment); segment == "." || segment == ".." {
+			return true
+		}
+	}
+	return false
+}
+
 // All drivers give the same results for the same key.
 func TestDriversAgreeOnKeys(t *testing.T) {
 	t.Parallel()
@@ -114,7 +125,7 @@ func TestDriversAgreeOnKeys(t *testing.T) {
 	t.Logf("%d different keys", len(keys))
 	// Each store tests every nth key; the first key has every special character.
 	each := map[string]int{"directory": 1, "mount": filestoretest.Chaos(10, 1), "bucket": filestoretest.Chaos(5, 1)}
-	for name, open := range map[string]func(t *testing.T) *filestore.Store{
+	stores := map[string]func(t *testing.T) *filestore.Store{
 		"directory": func(t *testing.T) *filestore.Store { return dir(t, nastest.Scratch(t)) },
 		"mount": func(t *testing.T) *filestore.Store {
 			return dir(t, nastest.Mount(t, nastest.Scratch(t), nastest.Options{Cache: 3 * time.Second}).Dir)
@@ -123,11 +134,23 @@ func TestDriversAgreeOnKeys(t *testing.T) {
 			server := lab.SharedS3(t)
 			return bucket(t, server, server.Bucket(), "")
 		},
-	} {
+	}
+	if lab.AllEngines() {
+		each["versitygw"], stores["versitygw"] = each["bucket"], func(t *testing.T) *filestore.Store {
+			server := lab.Versitygw(t)
+			return bucket(t, server, server.Bucket(), "")
+		}
+	}
+	for name, open := range stores {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			s := open(t)
 			for i := 0; i < len(keys); i += each[name] {
+				if name == "bucket" && refusedByMinIO(keys[i]) {
+					_, err := s.WriteFile(t.Context(), keys[i], nil, nil)
+					assert.Error(t, err, "%q", keys[i])
+					continue
+				}
 				assert.Equal(t, want[keys[i]], verdict(t, s, keys[i]), "%q", keys[i])
 			}
 		})

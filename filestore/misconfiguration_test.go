@@ -58,15 +58,15 @@ func copyAll(t *testing.T, from, to string) {
 	}))
 }
 
-// copyBucket copies a bucket that is in use to another server, including the store's own objects.
-func copyBucket(t *testing.T, from, to *lab.S3Server, name string) {
+// copyBucket copies a bucket that is in use to a new one, including the store's own objects.
+func copyBucket(t *testing.T, from *lab.S3Server, name string, to *lab.S3Server, twin string) {
 	client := func(s *lab.S3Server) minio.Core {
 		c, err := minio.NewCore(s.Endpoint(), &minio.Options{Creds: credentials.NewStaticV4(s.AccessKey, s.SecretKey, "")})
 		require.NoError(t, err)
 		return *c
 	}
 	ctx, source, target, copied := t.Context(), client(from), client(to).Client, 0
-	require.NoError(t, target.MakeBucket(ctx, name, minio.MakeBucketOptions{}))
+	require.NoError(t, target.MakeBucket(ctx, twin, minio.MakeBucketOptions{}))
 	for listed := range source.ListObjectsIter(ctx, name, minio.ListObjectsOptions{Recursive: true}) {
 		require.NoError(t, listed.Err)
 		r, o, _, err := source.GetObject(ctx, name, listed.Key, minio.GetObjectOptions{})
@@ -74,7 +74,7 @@ func copyBucket(t *testing.T, from, to *lab.S3Server, name string) {
 			continue
 		}
 		require.NoError(t, err)
-		_, err = target.PutObject(ctx, name, listed.Key, r, o.Size, minio.PutObjectOptions{UserMetadata: o.UserMetadata})
+		_, err = target.PutObject(ctx, twin, listed.Key, r, o.Size, minio.PutObjectOptions{UserMetadata: o.UserMetadata})
 		require.NoError(t, errors.Join(err, r.Close()))
 		copied++
 	}
@@ -121,12 +121,15 @@ var wrong = map[string]func(t *testing.T) (first *filestore.Store, second func()
 		return first, func() (*filestore.Store, error) { return whole.Sub("b") }
 	},
 	"two servers without replication": func(t *testing.T) (*filestore.Store, func() (*filestore.Store, error)) {
-		one, two := lab.SharedS3(t), lab.S3(t)
+		one := lab.SharedS3(t)
 		name := one.Bucket()
+		two, twin := one, name+"-twin" // The twin stands in for a second server.
+		if lab.AllEngines() {
+			two, twin = lab.S3(t), name
+		}
 		return bucket(t, one, name, ""), func() (*filestore.Store, error) {
-			// The two buckets start out equal.
-			copyBucket(t, one, two, name)
-			return bucket(t, two, name, ""), nil
+			copyBucket(t, one, name, two, twin)
+			return bucket(t, two, twin, ""), nil
 		}
 	},
 	"stale cache": func(t *testing.T) (*filestore.Store, func() (*filestore.Store, error)) {
@@ -315,15 +318,15 @@ func TestHungStore(t *testing.T) {
 	nas.SetHook(nil)
 }
 
-// Members join over separate slow mounts that cache for three seconds. None is ever reported as
-// having the wrong store.
+// Members join over separate slow mounts that cache, in the long form for three seconds. None is
+// ever reported as having the wrong store.
 func TestJoinsOverASlowMount(t *testing.T) {
 	t.Parallel()
 	source := nastest.Scratch(t)
 	const nodes = 3
 	var stores []*filestore.Store
 	for range nodes {
-		nas := nastest.Mount(t, source, nastest.Options{Cache: 3 * time.Second})
+		nas := nastest.Mount(t, source, nastest.Options{Cache: time.Duration(filestoretest.Chaos(300, 3000)) * time.Millisecond})
 		nas.SetHook(func(op nastest.Op, _ string) syscall.Errno {
 			if op == nastest.Open || op == nastest.Fsync || op == nastest.Rename {
 				<-time.After(time.Duration(rand.Int64N(int64(4 * time.Millisecond))))
@@ -336,7 +339,7 @@ func TestJoinsOverASlowMount(t *testing.T) {
 	first := startEvery(t, n.join("first"), stores[0], 0)
 	timing.Eventually(t, func() bool { return isHealthy(first) }, "healthy")
 	var slowest time.Duration
-	joins := filestoretest.Chaos(5, 1000)
+	joins := filestoretest.Chaos(3, 1000)
 	for i := range joins {
 		id := fmt.Sprint("n", i)
 		began := time.Now()

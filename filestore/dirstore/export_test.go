@@ -1,5 +1,10 @@
 package dirstore
 
+import "time"
+
+// SetRecheckInterval sets recheckInterval.
+func SetRecheckInterval(d time.Duration) { recheckInterval = d }
+
 // SetWindow sets listWindow and returns a function that restores it.
 func SetWindow(n int) (back func()) {
 	before := listWindow

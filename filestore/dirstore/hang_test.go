@@ -21,11 +21,22 @@ import (
 	"github.com/nines-go/nines/filestore/dirstore"
 	"github.com/nines-go/nines/filestore/filestoretest"
 	"github.com/nines-go/nines/filestore/internal/nastest"
+	"github.com/nines-go/nines/internal/timing"
 )
+
+// prompt calls try, and in the long form of the tests also checks the delay that it returns.
+func prompt(t *testing.T, try func() time.Duration) {
+	if timing.Long() {
+		filestoretest.Prompt(t, try)
+	} else {
+		try()
+	}
+}
 
 // Whichever operation hangs, the call returns when its context ends. The store recovers with the
 // storage, and a cancelled write leaves nothing behind.
 func TestHungStorage(t *testing.T) {
+	t.Parallel()
 	source := nastest.Scratch(t)
 	nas := nastest.Mount(t, source, nastest.Options{})
 	s, direct := open(t, nas.Dir), open(t, source)
@@ -75,7 +86,7 @@ func TestHungStorage(t *testing.T) {
 		}},
 	} {
 		t.Run(fmt.Sprint(c.name, " at ", c.op), func(t *testing.T) {
-			filestoretest.Prompt(t, func() time.Duration {
+			prompt(t, func() time.Duration {
 				_, err := direct.WriteFile(t.Context(), "d/k", []byte("old"), nil)
 				require.NoError(t, err)
 				reached, release := make(chan struct{}, 100), make(chan struct{})
@@ -99,17 +110,17 @@ func TestHungStorage(t *testing.T) {
 				select {
 				case err := <-done:
 					require.ErrorIs(t, err, context.Canceled)
-				case <-time.After(2 * time.Minute):
+				case <-time.After(timing.Timeout):
 					t.Error("it waits for the storage")
 				}
 				return time.Since(began)
 			})
 		})
 	}
-	require.Eventually(t, func() bool {
+	timing.Eventually(t, func() bool {
 		temps, err := os.ReadDir(filepath.Join(source, ".nines", "tmp"))
 		return err == nil && len(temps) == 0
-	}, 2*time.Minute, 10*time.Millisecond)
+	}, "temporary files are removed")
 	_, err := s.WriteFile(t.Context(), "d/k", []byte("after"), nil)
 	require.NoError(t, err)
 	require.NoError(t, s.Check(t.Context()))

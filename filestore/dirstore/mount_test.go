@@ -18,6 +18,7 @@ import (
 	"github.com/nines-go/nines/filestore/dirstore"
 	"github.com/nines-go/nines/filestore/internal/nastest"
 	"github.com/nines-go/nines/internal/lab"
+	"github.com/nines-go/nines/internal/timing"
 )
 
 func mount(t *testing.T, source, dir string, flags uintptr, options string) string {
@@ -67,6 +68,7 @@ func TestTemporaryErrorsAreNotRemembered(t *testing.T) {
 }
 
 func TestRemount(t *testing.T) {
+	t.Parallel()
 	ctx, export, other := t.Context(), nastest.Scratch(t), nastest.Scratch(t)
 	open(t, other)
 	nas := nastest.Mount(t, export, nastest.Options{})
@@ -93,7 +95,7 @@ func TestRemount(t *testing.T) {
 	require.NoError(t, syscall.Mount("", dir, "", syscall.MS_REMOUNT|syscall.MS_BIND|syscall.MS_RDONLY, ""))
 	require.ErrorIs(t, s.Check(ctx), syscall.EROFS)
 	mount(t, export, dir, syscall.MS_BIND, "")
-	require.Eventually(t, func() bool { return s.Check(ctx) == nil }, time.Minute, 50*time.Millisecond)
+	timing.EventuallySucceeds(t, func() error { return s.Check(ctx) })
 }
 
 func TestNestedMounts(t *testing.T) {
@@ -121,7 +123,7 @@ func TestNestedMounts(t *testing.T) {
 	r, w := io.Pipe()
 	done := make(chan error)
 	go func() { _, err := s.Put(ctx, "large/stalled/k", r, nil); done <- err }()
-	require.Eventually(t, func() bool { return len(glob(t, dir, "large/stalled/*")) == 1 }, time.Minute, time.Millisecond)
+	timing.Eventually(t, func() bool { return len(glob(t, dir, "large/stalled/*")) == 1 })
 	for o := range s.List(ctx, "large/stalled/", "") {
 		t.Errorf("%q is listed", o.Key)
 	}

@@ -16,11 +16,12 @@ const (
 	storeIDFile = filestore.Reserved + "store-id"     // written by filestore.Proof
 	dirIDFile   = filestore.Reserved + "directory-id" // written by Open
 
-	// recheckInterval is how long cached files are read without checking where Config.Dir leads.
-	recheckInterval = 100 * time.Millisecond
 	// reopenInterval limits how often errors cause an unchanged directory to be opened again.
 	reopenInterval = time.Second
 )
+
+// recheckInterval is how long cached files are read without checking where Config.Dir leads.
+var recheckInterval = 100 * time.Millisecond
 
 // identity tells one store from another. Either ID may be missing.
 type identity struct{ store, dir string }

@@ -13,6 +13,7 @@ import (
 	"runtime"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -25,6 +26,7 @@ import (
 
 // runTraced runs the steps whose system calls are counted. A call on a marker precedes each step.
 func runTraced(dir string) error {
+	dirstore.SetRecheckInterval(time.Hour) // or the counts would depend on the speed of the machine
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	s, err := dirstore.Open(ctx, dirstore.Config{Dir: dir})
@@ -123,7 +125,7 @@ func TestSystemCallsAreProportional(t *testing.T) {
 	require.NoError(t, err)
 	steps := trace(t, dir)
 	t.Log(steps)
-	// A listing also opens its folder, and checks ten times a second that the store is mounted.
+	// A listing also opens its folder.
 	const fixed = 60
 	growth := func(folder, kind string) int { return steps[folder+"10.all"][kind] - steps[folder+"1.all"][kind] }
 	require.LessOrEqual(t, steps["foreign10.all"]["all"], 2*10*foreign)

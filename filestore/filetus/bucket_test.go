@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines/filestore"
+	"github.com/nines-go/nines/filestore/filestoretest"
 	"github.com/nines-go/nines/filestore/filetus"
 	"github.com/nines-go/nines/filestore/s3store"
 	"github.com/nines-go/nines/internal/lab"
@@ -55,6 +56,7 @@ func onEachServer(t *testing.T, test func(t *testing.T, server *lab.S3Server)) {
 }
 
 func TestFinishingInABucketTransfersAtMostOnePart(t *testing.T) {
+	t.Parallel()
 	onEachServer(t, func(t *testing.T, server *lab.S3Server) {
 		const slack = 64 << 10 // states, listings and lists of parts
 		s, m := openMetered(t, server, "")
@@ -77,12 +79,14 @@ func TestFinishingInABucketTransfersAtMostOnePart(t *testing.T) {
 			require.NoError(t, s.Delete(t.Context(), "file"))
 			return requests
 		}
-		small, large := finish(6<<20), finish(61<<20)
-		require.LessOrEqual(t, large-small, int64(13-2), "one request for each further part")
+		further := filestoretest.Chaos(2, 11)
+		small, large := finish(6<<20), finish(6<<20+further*s3Part)
+		require.LessOrEqual(t, large-small, int64(further), "one request for each further part")
 	})
 }
 
 func TestUnalignedChunksInABucket(t *testing.T) {
+	t.Parallel()
 	onEachServer(t, func(t *testing.T, server *lab.S3Server) {
 		s, m := openMetered(t, server, "crc32c")
 		c, file := newDefaultClient(t, filetus.Config{Store: s, MaxSize: 200 << 30}), noise(11<<20)
@@ -98,6 +102,7 @@ func TestUnalignedChunksInABucket(t *testing.T) {
 }
 
 func TestKeyThatABucketCannotHoldIsRefused(t *testing.T) {
+	t.Parallel()
 	onEachServer(t, func(t *testing.T, server *lab.S3Server) {
 		s, _ := openMetered(t, server, "")
 		_, err := s.WriteFile(t.Context(), "folder/object", nil, nil)

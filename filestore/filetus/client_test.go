@@ -29,6 +29,7 @@ import (
 	"github.com/nines-go/nines/filestore/dirstore"
 	"github.com/nines-go/nines/filestore/filestoretest"
 	"github.com/nines-go/nines/filestore/filetus"
+	"github.com/nines-go/nines/filestore/internal/nastest"
 	"github.com/nines-go/nines/filestore/memstore"
 	"github.com/nines-go/nines/filestore/s3store"
 	"github.com/nines-go/nines/internal/lab"
@@ -63,6 +64,7 @@ func runNode(s storage) error {
 	if err != nil {
 		return err
 	}
+	filetus.Stretch(h)
 	fmt.Println(httptest.NewServer(h).Listener.Addr())
 	_, err = io.Copy(io.Discard, os.Stdin)
 	return err
@@ -139,9 +141,10 @@ func clientTools(t *testing.T) string {
 }
 
 func TestJavaScriptClientThroughTwoKills(t *testing.T) {
+	t.Parallel()
 	tools := clientTools(t)
-	size, want := int64(filestoretest.Chaos(24<<20, 1<<30)), sha256.New()
-	file, err := os.Create(filepath.Join(t.TempDir(), "video"))
+	size, want := int64(filestoretest.Chaos(12<<20, 1<<30)), sha256.New()
+	file, err := os.Create(filepath.Join(nastest.Scratch(t), "video"))
 	require.NoError(t, err)
 	_, err = io.CopyN(io.MultiWriter(file, want), rand.NewChaCha8([32]byte{}), size)
 	require.NoError(t, err)
@@ -180,7 +183,7 @@ func TestJavaScriptClientThroughTwoKills(t *testing.T) {
 		}
 		require.Len(t, keys(t, store), 2, "the file and the upload's state")
 	}
-	t.Run("directory", func(t *testing.T) { run(t, storage{Dir: t.TempDir()}) })
+	t.Run("directory", func(t *testing.T) { run(t, storage{Dir: nastest.Scratch(t)}) })
 	onEachServer(t, func(t *testing.T, s *lab.S3Server) {
 		run(t, storage{"", s.Endpoint(), s.Bucket(), s.AccessKey, s.SecretKey})
 	})
@@ -188,6 +191,7 @@ func TestJavaScriptClientThroughTwoKills(t *testing.T) {
 
 // The client has its default behavior: it would start a new upload after any failed HEAD but 423.
 func TestJavaScriptClientSendsAFileOnce(t *testing.T) {
+	t.Parallel()
 	tools := clientTools(t)
 	file := filepath.Join(t.TempDir(), "file")
 	require.NoError(t, os.WriteFile(file, []byte(text), 0o600))
@@ -216,6 +220,7 @@ func TestJavaScriptClientSendsAFileOnce(t *testing.T) {
 }
 
 func TestRejectionInABucket(t *testing.T) {
+	t.Parallel()
 	server := lab.SharedS3(t)
 	s, err := storage{"", server.Endpoint(), server.Bucket(), server.AccessKey, server.SecretKey}.open(t.Context())
 	require.NoError(t, err)

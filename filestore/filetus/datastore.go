@@ -90,7 +90,7 @@ func (u *upload) create(ctx context.Context, r *http.Request) error {
 func (s dataStore) GetUpload(ctx context.Context, id string) (tusd.Upload, error) {
 	if exchangeOf(ctx).isHead() {
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, headLoadTimeout)
+		ctx, cancel = context.WithTimeout(ctx, headLoadTimeout+s.h.slack)
 		defer cancel()
 	}
 	u, err := s.h.load(ctx, id)
@@ -177,9 +177,9 @@ func (u *upload) awaitFinish(ctx context.Context) error {
 	_ = http.NewResponseController(x).SetWriteDeadline(time.Time{}) // It may have none.
 	var timeout <-chan time.Time
 	if x.isHead() {
-		timeout = time.After(headFinishTimeout)
+		timeout = time.After(headFinishTimeout + u.h.slack)
 	} else if x.creates && u.Size > 0 {
-		timeout = time.After(postFinishTimeout)
+		timeout = time.After(postFinishTimeout + u.h.slack)
 	}
 	h, id := u.h, u.ID
 	finished := h.finishing.DoChan(id, func() (any, error) {
@@ -225,7 +225,7 @@ func (u *upload) Terminate(ctx context.Context) error {
 	}
 	undecided, err := u.undecided(ctx)
 	if undecided {
-		ctx, cancel := context.WithTimeout(ctx, headFinishTimeout)
+		ctx, cancel := context.WithTimeout(ctx, headFinishTimeout+u.h.slack)
 		defer cancel()
 		_ = u.awaitFinish(ctx) // It logs its error.
 	} else if err == nil {

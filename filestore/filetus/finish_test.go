@@ -20,6 +20,7 @@ import (
 	"github.com/nines-go/nines/filestore/dirstore"
 	"github.com/nines-go/nines/filestore/filestoretest"
 	"github.com/nines-go/nines/filestore/filetus"
+	"github.com/nines-go/nines/filestore/internal/nastest"
 	"github.com/nines-go/nines/filestore/memstore"
 )
 
@@ -106,7 +107,7 @@ func TestCreationWithAWholeFileCanBeResumed(t *testing.T) {
 }
 
 func TestRejectionRestoresTheEarlierFile(t *testing.T) {
-	dir, err := dirstore.Open(t.Context(), dirstore.Config{Dir: t.TempDir()})
+	dir, err := dirstore.Open(t.Context(), dirstore.Config{Dir: nastest.Scratch(t)})
 	require.NoError(t, err)
 	defer dir.Close()
 	joining, _ := openJoining()
@@ -281,40 +282,42 @@ func (unconditional) Capabilities() filestore.Capabilities {
 // A node stalls at each step before OnComplete, while the key is written without its lock, as by the
 // application or an older release.
 func TestRejectionKeepsAFileThatWasWrittenMeanwhile(t *testing.T) {
-	for _, c := range []struct{ earlier, conditions bool }{{false, false}, {false, true}, {true, false}, {true, true}} {
-		for _, accepted := range []string{text, "9876543210"} {
-			for step, overtaken := int64(1), true; overtaken; step++ {
-				s := memstore.Open()
-				if !c.conditions {
-					s = filestore.Wrap(s, func(d filestore.Driver) filestore.Driver { return unconditional{d} })
-				}
-				if c.earlier {
-					writeFile(t, s, "earlier")
-				}
-				stalling, faults := filestoretest.NewFaults(s)
-				other := deciding(t, s, nil)
-				var calls atomic.Int64
-				var judged atomic.Bool
-				overtaken = false
-				faults.Before(func(context.Context, string, string) error {
-					if !judged.Load() && calls.Add(1) == step {
-						overtaken = true
-						writeFile(t, s, accepted)
+	simulate(t, func(t *testing.T) {
+		for _, c := range []struct{ earlier, conditions bool }{{false, false}, {false, true}, {true, false}, {true, true}} {
+			for _, accepted := range []string{text, "9876543210"} {
+				for step, overtaken := int64(1), true; overtaken; step++ {
+					s := memstore.Open()
+					if !c.conditions {
+						s = filestore.Wrap(s, func(d filestore.Driver) filestore.Driver { return unconditional{d} })
 					}
-					return nil
-				})
-				slow := newClient(t, filetus.Config{Store: stalling, OnComplete: func(context.Context, filetus.Upload) error {
-					judged.Store(true)
-					return errRejected
-				}})
-				require.Equal(t, 422, slow.patch(other.create(10), 0, text))
-				if overtaken {
-					got, err := s.ReadFile(t.Context(), "file")
-					assert.Equal(t, accepted, string(got), "step %d, %+v: %v", step, c, err)
+					if c.earlier {
+						writeFile(t, s, "earlier")
+					}
+					stalling, faults := filestoretest.NewFaults(s)
+					other := deciding(t, s, nil)
+					var calls atomic.Int64
+					var judged atomic.Bool
+					overtaken = false
+					faults.Before(func(context.Context, string, string) error {
+						if !judged.Load() && calls.Add(1) == step {
+							overtaken = true
+							writeFile(t, s, accepted)
+						}
+						return nil
+					})
+					slow := newClient(t, filetus.Config{Store: stalling, OnComplete: func(context.Context, filetus.Upload) error {
+						judged.Store(true)
+						return errRejected
+					}})
+					require.Equal(t, 422, slow.patch(other.create(10), 0, text))
+					if overtaken {
+						got, err := s.ReadFile(t.Context(), "file")
+						assert.Equal(t, accepted, string(got), "step %d, %+v: %v", step, c, err)
+					}
 				}
 			}
 		}
-	}
+	})
 }
 
 func TestRejectionRestoresTheFileThatTheLastAttemptReplaced(t *testing.T) {

@@ -10,6 +10,7 @@ import (
 	"path"
 	"regexp"
 	"strings"
+	"time"
 
 	tusd "github.com/tus/tusd/v2/pkg/handler"
 	expslog "golang.org/x/exp/slog"
@@ -24,6 +25,8 @@ type Handler struct {
 	finishing singleflight.Group // by upload ID
 
 	customPartSize bool // the application has set Config.PartSize
+
+	slack time.Duration // added to the timeouts of requests; zero except in tests
 }
 
 // New validates cfg and returns a Handler. It does not access the store.

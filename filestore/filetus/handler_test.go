@@ -29,6 +29,7 @@ import (
 	"github.com/nines-go/nines/filestore/filetus"
 	"github.com/nines-go/nines/filestore/internal/nastest"
 	"github.com/nines-go/nines/filestore/memstore"
+	"github.com/nines-go/nines/internal/timing"
 )
 
 const text = "0123456789"
@@ -52,7 +53,21 @@ func newDefaultClient(t *testing.T, cfg filetus.Config) client {
 	}
 	h, err := filetus.New(cfg)
 	require.NoError(t, err)
+	if time.Since(started) >= 0 { // Simulated time begins in the year 2000, and has no stalls.
+		filetus.Stretch(h)
+	}
 	return client{h, t}
+}
+
+var started = time.Now().Round(0)
+
+// simulate runs fn in simulated time.
+func simulate(t *testing.T, fn func(t *testing.T)) {
+	t.Helper()
+	synctest.Test(t, func(t *testing.T) {
+		defer time.Sleep(time.Minute) // tusd keeps the context of a request alive for some seconds.
+		fn(t)
+	})
 }
 
 func (c client) do(method, url string, body io.Reader, headers ...string) *httptest.ResponseRecorder {
@@ -111,53 +126,57 @@ func requireFile(t *testing.T, s *filestore.Store, want string) {
 }
 
 func TestNodesTakeTurnsInLinearWork(t *testing.T) {
-	s := memstore.Open()
-	nodes := []client{newClient(t, filetus.Config{Store: s}), newClient(t, filetus.Config{Store: s})}
-	cost := func(pieces int) (calls, written int64) {
-		before, url := s.Stats(), nodes[0].create(10*pieces)
-		for i := range pieces {
-			require.Equal(t, 204, nodes[i%2].patch(url, 10*i, text))
-			require.Equal(t, 409, nodes[0].patch(url, 10*i, text), "a repeated piece")
+	simulate(t, func(t *testing.T) {
+		s := memstore.Open()
+		nodes := []client{newClient(t, filetus.Config{Store: s}), newClient(t, filetus.Config{Store: s})}
+		cost := func(pieces int) (calls, written int64) {
+			before, url := s.Stats(), nodes[0].create(10*pieces)
+			for i := range pieces {
+				require.Equal(t, 204, nodes[i%2].patch(url, 10*i, text))
+				require.Equal(t, 409, nodes[0].patch(url, 10*i, text), "a repeated piece")
+			}
+			requireFile(t, s, strings.Repeat(text, pieces))
+			after := s.Stats()
+			require.Less(t, after.Lists-before.Lists, int64(5))
+			return after.Gets + after.Puts - before.Gets - before.Puts, after.BytesIn - before.BytesIn
 		}
-		requireFile(t, s, strings.Repeat(text, pieces))
-		after := s.Stats()
-		require.Less(t, after.Lists-before.Lists, int64(5))
-		return after.Gets + after.Puts - before.Gets - before.Puts, after.BytesIn - before.BytesIn
-	}
-	calls, written := cost(10)
-	moreCalls, moreWritten := cost(100)
-	require.Less(t, moreCalls, 11*calls)
-	require.Less(t, moreWritten, 11*written)
+		calls, written := cost(10)
+		moreCalls, moreWritten := cost(100)
+		require.Less(t, moreCalls, 11*calls)
+		require.Less(t, moreWritten, 11*written)
+	})
 }
 
 func TestNodeDiesAtEveryStep(t *testing.T) {
-	for step := int64(0); ; step++ {
-		s, completed := memstore.Open(), false
-		cfg := filetus.Config{Store: s, OnComplete: func(context.Context, filetus.Upload) error {
-			requireFile(t, s, text)
-			completed = true
-			return nil
-		}}
-		survivor := newClient(t, cfg)
-		var faults *filestoretest.Faults
-		var calls atomic.Int64
-		cfg.Store, faults = filestoretest.NewFaults(s)
-		faults.Before(func(context.Context, string, string) error {
-			if calls.Add(1) > step {
-				return errors.New("dead")
+	simulate(t, func(t *testing.T) {
+		for step := int64(0); ; step++ {
+			s, completed := memstore.Open(), false
+			cfg := filetus.Config{Store: s, OnComplete: func(context.Context, filetus.Upload) error {
+				requireFile(t, s, text)
+				completed = true
+				return nil
+			}}
+			survivor := newClient(t, cfg)
+			var faults *filestoretest.Faults
+			var calls atomic.Int64
+			cfg.Store, faults = filestoretest.NewFaults(s)
+			faults.Before(func(context.Context, string, string) error {
+				if calls.Add(1) > step {
+					return errors.New("dead")
+				}
+				return nil
+			})
+			url := survivor.create(10)
+			require.Contains(t, []int{204, 503}, newClient(t, cfg).patch(url, 0, text))
+			if n := survivor.offset(url); n < 10 {
+				require.Equal(t, 204, survivor.patch(url, n, text[n:]))
 			}
-			return nil
-		})
-		url := survivor.create(10)
-		require.Contains(t, []int{204, 503}, newClient(t, cfg).patch(url, 0, text))
-		if n := survivor.offset(url); n < 10 {
-			require.Equal(t, 204, survivor.patch(url, n, text[n:]))
+			require.True(t, completed, "step %d", step)
+			if calls.Load() <= step {
+				return
+			}
 		}
-		require.True(t, completed, "step %d", step)
-		if calls.Load() <= step {
-			return
-		}
-	}
+	})
 }
 
 func TestInterruptedAndOvertakenRequests(t *testing.T) {
@@ -196,7 +215,7 @@ func TestOversizedUploadsAreRefusedBeforeTheBody(t *testing.T) {
 	} {
 		conn, err := net.Dial("tcp", server.Listener.Addr().String())
 		require.NoError(t, err)
-		require.NoError(t, conn.SetDeadline(time.Now().Add(30*time.Second)))
+		require.NoError(t, conn.SetDeadline(time.Now().Add(timing.Timeout)))
 		fmt.Fprint(conn, head, "\nHost: x\nTus-Resumable: 1.0.0\nContent-Length: 1001\n",
 			"Content-Type: application/offset+octet-stream\n\n")
 		status, err := bufio.NewReader(conn).ReadString('\n')
@@ -208,65 +227,71 @@ func TestOversizedUploadsAreRefusedBeforeTheBody(t *testing.T) {
 }
 
 func TestProtocolExtensions(t *testing.T) {
-	s := memstore.Open()
-	c := newClient(t, filetus.Config{Store: s, AllowOrigins: []string{"https://example.com"}})
-	c.create(0)
-	requireFile(t, s, "")
-	require.Equal(t, 201, c.do("POST", "/files", strings.NewReader("abc"), "Upload-Length", "3").Code)
-	requireFile(t, s, "abc")
-	url := c.create(-1)
-	require.Equal(t, 204, c.patch(url, 0, text))
-	require.Equal(t, 204, c.patch(url, 10, "", "Upload-Length", "10"))
-	require.Equal(t, 405, c.do("GET", url, nil).Code)
-	require.Equal(t, 204, c.do("DELETE", url, nil).Code)
-	require.Equal(t, 404, c.do("HEAD", url, nil).Code)
-	requireFile(t, s, text)
-	require.Equal(t, 400, c.do("POST", "/files", nil, "Upload-Length", "3", "Upload-Concat", "partial").Code)
-	require.Equal(t, 200, c.do("OPTIONS", "/files", nil, "Origin", "https://example.com").Code)
-	require.Equal(t, 403, c.do("OPTIONS", "/files", nil, "Origin", "https://example.com.test").Code)
+	simulate(t, func(t *testing.T) {
+		s := memstore.Open()
+		c := newClient(t, filetus.Config{Store: s, AllowOrigins: []string{"https://example.com"}})
+		c.create(0)
+		requireFile(t, s, "")
+		require.Equal(t, 201, c.do("POST", "/files", strings.NewReader("abc"), "Upload-Length", "3").Code)
+		requireFile(t, s, "abc")
+		url := c.create(-1)
+		require.Equal(t, 204, c.patch(url, 0, text))
+		require.Equal(t, 204, c.patch(url, 10, "", "Upload-Length", "10"))
+		require.Equal(t, 405, c.do("GET", url, nil).Code)
+		require.Equal(t, 204, c.do("DELETE", url, nil).Code)
+		require.Equal(t, 404, c.do("HEAD", url, nil).Code)
+		requireFile(t, s, text)
+		require.Equal(t, 400, c.do("POST", "/files", nil, "Upload-Length", "3", "Upload-Concat", "partial").Code)
+		require.Equal(t, 200, c.do("OPTIONS", "/files", nil, "Origin", "https://example.com").Code)
+		require.Equal(t, 403, c.do("OPTIONS", "/files", nil, "Origin", "https://example.com.test").Code)
+	})
 }
 
 func TestHooks(t *testing.T) {
-	var completed []filetus.Upload
-	c := newClient(t, filetus.Config{
-		Store: memstore.Open(),
-		OnCreate: func(r *http.Request, u *filetus.Upload) error {
-			if u.Metadata = map[string]string{"owner": r.Header.Get("User")}; u.Metadata["owner"] == "" {
-				return filetus.Reject(401, "sign in")
-			}
-			return nil
-		},
-		OnComplete: func(_ context.Context, u filetus.Upload) error {
-			if completed = append(completed, u); len(completed) == 1 {
-				return errors.New("the database is down")
-			}
-			return nil
-		},
+	simulate(t, func(t *testing.T) {
+		var completed []filetus.Upload
+		c := newClient(t, filetus.Config{
+			Store: memstore.Open(),
+			OnCreate: func(r *http.Request, u *filetus.Upload) error {
+				if u.Metadata = map[string]string{"owner": r.Header.Get("User")}; u.Metadata["owner"] == "" {
+					return filetus.Reject(401, "sign in")
+				}
+				return nil
+			},
+			OnComplete: func(_ context.Context, u filetus.Upload) error {
+				if completed = append(completed, u); len(completed) == 1 {
+					return errors.New("the database is down")
+				}
+				return nil
+			},
+		})
+		require.Equal(t, 401, c.do("POST", "/files", nil, "Upload-Length", "10").Code)
+		const awkward = "name Li4vYQr/,type /w==" // "../a\n\xff" and "\xff"
+		url := c.do("POST", "/files", nil, "Upload-Length", "10", "User", "7", "Upload-Metadata", awkward).Header().Get("Location")
+		require.Equal(t, 503, c.patch(url, 0, text))
+		for range 2 {
+			require.Equal(t, 10, c.offset(url))
+			require.Len(t, completed, 2)
+		}
+		id := strings.TrimPrefix(url, "/files/")
+		require.Equal(t, filetus.Upload{
+			ID: id, Key: "uploads/" + id + "/a__", Size: 10, Filename: "a__", Metadata: map[string]string{"owner": "7"},
+			ClientMetadata: map[string]string{"name": "../a\n\xff", "type": "\xff"},
+		}, completed[1])
 	})
-	require.Equal(t, 401, c.do("POST", "/files", nil, "Upload-Length", "10").Code)
-	const awkward = "name Li4vYQr/,type /w==" // "../a\n\xff" and "\xff"
-	url := c.do("POST", "/files", nil, "Upload-Length", "10", "User", "7", "Upload-Metadata", awkward).Header().Get("Location")
-	require.Equal(t, 503, c.patch(url, 0, text))
-	for range 2 {
-		require.Equal(t, 10, c.offset(url))
-		require.Len(t, completed, 2)
-	}
-	id := strings.TrimPrefix(url, "/files/")
-	require.Equal(t, filetus.Upload{
-		ID: id, Key: "uploads/" + id + "/a__", Size: 10, Filename: "a__", Metadata: map[string]string{"owner": "7"},
-		ClientMetadata: map[string]string{"name": "../a\n\xff", "type": "\xff"},
-	}, completed[1])
 }
 
 func TestDamagedPartIsNotPublished(t *testing.T) {
-	s := memstore.Open()
-	c := newClient(t, filetus.Config{Store: s})
-	url := c.create(10)
-	require.Equal(t, 204, c.patch(url, 0, text[:4]))
-	_, err := s.WriteFile(t.Context(), keys(t, s)[0], []byte("xxxx"), nil)
-	require.NoError(t, err)
-	require.Equal(t, 410, c.patch(url, 4, text[4:]))
-	require.NotContains(t, keys(t, s), "file")
+	simulate(t, func(t *testing.T) {
+		s := memstore.Open()
+		c := newClient(t, filetus.Config{Store: s})
+		url := c.create(10)
+		require.Equal(t, 204, c.patch(url, 0, text[:4]))
+		_, err := s.WriteFile(t.Context(), keys(t, s)[0], []byte("xxxx"), nil)
+		require.NoError(t, err)
+		require.Equal(t, 410, c.patch(url, 4, text[4:]))
+		require.NotContains(t, keys(t, s), "file")
+	})
 }
 
 func TestAbandonedUploadsAreRemoved(t *testing.T) {

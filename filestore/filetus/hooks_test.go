@@ -22,38 +22,40 @@ import (
 )
 
 func TestOnRequestGuardsEveryRequest(t *testing.T) {
-	s := memstore.Open()
-	c := newClient(t, filetus.Config{
-		Store: s,
-		OnCreate: func(r *http.Request, u *filetus.Upload) error {
-			u.Key, u.Metadata = "file", map[string]string{"owner": r.Header.Get("User")}
-			return nil
-		},
-		OnRequest: func(r *http.Request, u filetus.Upload) error {
-			defer clear(u.Metadata)
-			switch r.Header.Get("User") {
-			case u.Metadata["owner"]:
+	simulate(t, func(t *testing.T) {
+		s := memstore.Open()
+		c := newClient(t, filetus.Config{
+			Store: s,
+			OnCreate: func(r *http.Request, u *filetus.Upload) error {
+				u.Key, u.Metadata = "file", map[string]string{"owner": r.Header.Get("User")}
 				return nil
-			case "unknown":
-				return errDown
+			},
+			OnRequest: func(r *http.Request, u filetus.Upload) error {
+				defer clear(u.Metadata)
+				switch r.Header.Get("User") {
+				case u.Metadata["owner"]:
+					return nil
+				case "unknown":
+					return errDown
+				}
+				return filetus.Reject(403, "not yours")
+			},
+		})
+		url := c.do("POST", "/files", nil, "Upload-Length", "10", "User", "7").Header().Get("Location")
+		for _, offset := range []int{0, 5, 10} {
+			for _, method := range []string{"HEAD", "PATCH", "DELETE"} {
+				for _, sent := range []string{method, "POST"} {
+					w := c.do(sent, url, strings.NewReader("x"), "User", "8", "Upload-Offset", "0", "X-HTTP-Method-Override", method)
+					require.Equal(t, 403, w.Code, "%s as %s", method, sent)
+					require.Empty(t, w.Header().Get("Upload-Offset"))
+				}
 			}
-			return filetus.Reject(403, "not yours")
-		},
-	})
-	url := c.do("POST", "/files", nil, "Upload-Length", "10", "User", "7").Header().Get("Location")
-	for _, offset := range []int{0, 5, 10} {
-		for _, method := range []string{"HEAD", "PATCH", "DELETE"} {
-			for _, sent := range []string{method, "POST"} {
-				w := c.do(sent, url, strings.NewReader("x"), "User", "8", "Upload-Offset", "0", "X-HTTP-Method-Override", method)
-				require.Equal(t, 403, w.Code, "%s as %s", method, sent)
-				require.Empty(t, w.Header().Get("Upload-Offset"))
-			}
+			require.Equal(t, 423, c.do("HEAD", url, nil, "User", "unknown").Code)
+			require.Equal(t, 503, c.patch(url, offset, "x", "User", "unknown"))
+			require.Equal(t, 204, c.patch(url, offset, text[offset:min(offset+5, 10)], "User", "7"))
 		}
-		require.Equal(t, 423, c.do("HEAD", url, nil, "User", "unknown").Code)
-		require.Equal(t, 503, c.patch(url, offset, "x", "User", "unknown"))
-		require.Equal(t, 204, c.patch(url, offset, text[offset:min(offset+5, 10)], "User", "7"))
-	}
-	requireFile(t, s, text)
+		requireFile(t, s, text)
+	})
 }
 
 // validating returns a node whose OnValidate returns what check makes of the content.
@@ -64,23 +66,25 @@ func validating(t *testing.T, s *filestore.Store, check func(*io.SectionReader) 
 }
 
 func TestOnValidateReadsTheFileBeforeItIsVisible(t *testing.T) {
-	joining, _ := openJoining()
-	for _, s := range []*filestore.Store{memstore.Open(), joining} {
-		for _, file := range []string{"", "a", string(noise(99))} {
-			writeFile(t, s, "earlier")
-			calls := 0
-			c := validating(t, s, func(r *io.SectionReader) error {
-				calls++
-				b, _ := s.ReadFile(t.Context(), "file")
-				assert.Equal(t, "earlier", string(b))
-				assert.NoError(t, iotest.TestReader(r, []byte(file)))
-				return nil
-			})
-			require.Equal(t, 204, c.patch(c.create(len(file)), 0, file))
-			require.Equal(t, 1, calls)
-			requireFile(t, s, file)
+	simulate(t, func(t *testing.T) {
+		joining, _ := openJoining()
+		for _, s := range []*filestore.Store{memstore.Open(), joining} {
+			for _, file := range []string{"", "a", string(noise(99))} {
+				writeFile(t, s, "earlier")
+				calls := 0
+				c := validating(t, s, func(r *io.SectionReader) error {
+					calls++
+					b, _ := s.ReadFile(t.Context(), "file")
+					assert.Equal(t, "earlier", string(b))
+					assert.NoError(t, iotest.TestReader(r, []byte(file)))
+					return nil
+				})
+				require.Equal(t, 204, c.patch(c.create(len(file)), 0, file))
+				require.Equal(t, 1, calls)
+				requireFile(t, s, file)
+			}
 		}
-	}
+	})
 }
 
 func TestOnValidateRejectsWithoutTouchingTheKey(t *testing.T) {
@@ -110,33 +114,37 @@ func TestOnValidateRejectsWithoutTouchingTheKey(t *testing.T) {
 }
 
 func TestVerdictAfterAFailedReadIsIgnored(t *testing.T) {
-	for _, verdict := range []error{nil, errRejected} {
-		s, faults := filestoretest.NewFaults(memstore.Open())
-		c := validating(t, s, func(r *io.SectionReader) error {
-			faults.Cut(1, io.EOF)
-			defer faults.Heal()
-			_, err := io.ReadAll(r)
-			assert.Error(t, err)
-			return verdict
-		})
-		url := c.create(10)
-		require.Equal(t, 503, c.patch(url, 0, text))
-		require.NotContains(t, keys(t, s), "file")
-		require.Equal(t, 10, validating(t, s, func(*io.SectionReader) error { return nil }).offset(url))
-		requireFile(t, s, text)
-	}
+	simulate(t, func(t *testing.T) {
+		for _, verdict := range []error{nil, errRejected} {
+			s, faults := filestoretest.NewFaults(memstore.Open())
+			c := validating(t, s, func(r *io.SectionReader) error {
+				faults.Cut(1, io.EOF)
+				defer faults.Heal()
+				_, err := io.ReadAll(r)
+				assert.Error(t, err)
+				return verdict
+			})
+			url := c.create(10)
+			require.Equal(t, 503, c.patch(url, 0, text))
+			require.NotContains(t, keys(t, s), "file")
+			require.Equal(t, 10, validating(t, s, func(*io.SectionReader) error { return nil }).offset(url))
+			requireFile(t, s, text)
+		}
+	})
 }
 
 func TestCancellationDuringValidationStoresNothing(t *testing.T) {
-	s := memstore.Open()
-	other := deciding(t, s, nil)
-	url := other.create(10)
-	c := validating(t, s, func(*io.SectionReader) error {
-		assert.Equal(t, 204, other.do("DELETE", url, nil).Code)
-		return nil
+	simulate(t, func(t *testing.T) {
+		s := memstore.Open()
+		other := deciding(t, s, nil)
+		url := other.create(10)
+		c := validating(t, s, func(*io.SectionReader) error {
+			assert.Equal(t, 204, other.do("DELETE", url, nil).Code)
+			return nil
+		})
+		require.Equal(t, 404, c.patch(url, 0, text))
+		require.NotContains(t, keys(t, s), "file")
 	})
-	require.Equal(t, 404, c.patch(url, 0, text))
-	require.NotContains(t, keys(t, s), "file")
 }
 
 // The node dies when OnComplete has recorded the file, and then the client cancels.
@@ -169,22 +177,24 @@ func TestCancellationKeepsAFileThatOnCompleteMayHaveRecorded(t *testing.T) {
 }
 
 func TestCancellationJustBeforeOnCompletePreventsTheCall(t *testing.T) {
-	s := memstore.Open()
-	slow, faults := filestoretest.NewFaults(s)
-	other := deciding(t, s, nil)
-	url := other.create(10)
-	faults.Before(func(_ context.Context, op, key string) error {
-		if op == "put" && strings.Contains(key, "/call-") {
-			assert.Equal(t, 204, other.do("DELETE", url, nil).Code)
-		}
-		return nil
+	simulate(t, func(t *testing.T) {
+		s := memstore.Open()
+		slow, faults := filestoretest.NewFaults(s)
+		other := deciding(t, s, nil)
+		url := other.create(10)
+		faults.Before(func(_ context.Context, op, key string) error {
+			if op == "put" && strings.Contains(key, "/call-") {
+				assert.Equal(t, 204, other.do("DELETE", url, nil).Code)
+			}
+			return nil
+		})
+		c := newClient(t, filetus.Config{Store: slow, OnComplete: func(context.Context, filetus.Upload) error {
+			t.Error("OnComplete was called for a file that had been withdrawn")
+			return nil
+		}})
+		require.Equal(t, 404, c.patch(url, 0, text))
+		require.NotContains(t, keys(t, s), "file")
 	})
-	c := newClient(t, filetus.Config{Store: slow, OnComplete: func(context.Context, filetus.Upload) error {
-		t.Error("OnComplete was called for a file that had been withdrawn")
-		return nil
-	}})
-	require.Equal(t, 404, c.patch(url, 0, text))
-	require.NotContains(t, keys(t, s), "file")
 }
 
 func TestCancellationDuringOnCompleteThatFails(t *testing.T) {

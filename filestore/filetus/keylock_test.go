@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -18,6 +19,7 @@ import (
 	"github.com/nines-go/nines/filestore"
 	"github.com/nines-go/nines/filestore/filestoretest"
 	"github.com/nines-go/nines/filestore/memstore"
+	"github.com/nines-go/nines/internal/timing"
 )
 
 // lateCommit delays the writes of "file" after their source has been read.
@@ -44,13 +46,17 @@ type collision struct {
 	accepted                       string
 }
 
-// forEachStep runs test for every collision and for step 1, 2, and so on, until it returns false.
+// forEachStep runs test for the collisions and for step 1, 2, and so on, until it returns false.
 func forEachStep(t *testing.T, test func(t *testing.T, c collision, s *filestore.Store, step int64) bool) {
 	for i := range 16 {
+		// These five have every pair of values of the four fields.
+		if !timing.Long() && !slices.Contains([]int{0b0000, 0b0111, 0b1011, 0b1101, 0b1110}, i) {
+			continue
+		}
 		c := collision{i&1 != 0, i&2 != 0, i&4 != 0, []string{text, "9876543210"}[i/8]}
 		t.Run(fmt.Sprintf("%+v", c), func(t *testing.T) {
 			for step, reached := int64(1), true; reached && !t.Failed(); step++ {
-				synctest.Test(t, func(t *testing.T) {
+				simulate(t, func(t *testing.T) {
 					s := memstore.Open()
 					if !c.conditions {
 						s = filestore.Wrap(s, func(d filestore.Driver) filestore.Driver { return unconditional{d} })
@@ -58,7 +64,6 @@ func forEachStep(t *testing.T, test func(t *testing.T, c collision, s *filestore
 					if c.earlier {
 						writeFile(t, s, "earlier")
 					}
-					defer time.Sleep(time.Minute) // tusd keeps the context of a request alive for some seconds.
 					reached = test(t, c, s, step)
 				})
 			}
@@ -82,7 +87,8 @@ func (c collision) requireAccepted(t *testing.T, s *filestore.Store, step int64)
 	require.Equal(t, c.accepted, string(got), "step %d: %v", step, err)
 }
 
-// One request of a node takes ten minutes, while another node receives an upload to the same key.
+// One request of a node outlasts the lock's lease, while another node receives an upload to the
+// same key.
 func TestSlowRejectionKeepsAFileThatWasAcceptedMeanwhile(t *testing.T) {
 	forEachStep(t, func(t *testing.T, c collision, s *filestore.Store, step int64) bool {
 		var calls atomic.Int64
@@ -91,7 +97,7 @@ func TestSlowRejectionKeepsAFileThatWasAcceptedMeanwhile(t *testing.T) {
 		stall := func() {
 			if calls.Add(1) == step {
 				wg.Go(func() { assert.Equal(t, 204, other.patch(other.create(10), 0, c.accepted)) })
-				time.Sleep(10 * time.Minute)
+				time.Sleep(time.Duration(filestoretest.Chaos(1, 10)) * time.Minute)
 			}
 		}
 		slow, faults := filestoretest.NewFaults(filestore.Wrap(s, func(d filestore.Driver) filestore.Driver {

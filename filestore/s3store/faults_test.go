@@ -27,6 +27,7 @@ import (
 	"github.com/nines-go/nines/filestore"
 	"github.com/nines-go/nines/filestore/filestoretest"
 	"github.com/nines-go/nines/filestore/s3store"
+	"github.com/nines-go/nines/internal/faultnet"
 	"github.com/nines-go/nines/internal/lab"
 	"github.com/nines-go/nines/internal/timing"
 )
@@ -497,8 +498,11 @@ func TestTruncatedResponseIsResumedOrAnError(t *testing.T) {
 // recovers with the server.
 func TestFrozenServer(t *testing.T) {
 	t.Parallel()
-	server := lab.S3(t)
-	cfg := config(t, server)
+	cfg := config(t, lab.SharedS3(t))
+	network, err := faultnet.ListenProxy(cfg.Endpoint)
+	require.NoError(t, err)
+	t.Cleanup(network.Close)
+	cfg.Endpoint = network.Addr()
 	cfg.RequestTimeout, cfg.MaxRetries = timing.Timeout, 1
 	s := open(t, cfg)
 	cfg.RequestTimeout = 500 * time.Millisecond
@@ -508,19 +512,11 @@ func TestFrozenServer(t *testing.T) {
 		return err
 	})
 	t.Cleanup(func() { hasty.Close() })
-	_, err := s.WriteFile(t.Context(), "k", []byte("old"), nil)
-	require.NoError(t, err)
-	server.Pause()
-	// A request may get through before the server stalls.
-	timing.EventuallySucceeds(t, func() error {
-		_, err = hasty.ReadFile(t.Context(), "k")
-		if err == nil {
-			return errors.New("there was one")
-		}
-		return nil
-	})
+	write(t, s, "k")
+	network.Cut()
+	_, err = hasty.ReadFile(t.Context(), "k")
 	require.ErrorIs(t, err, s3store.ErrUnreachable)
-	filestoretest.Prompt(t, func() time.Duration {
+	cancelPut := func() time.Duration {
 		ctx, cancel := context.WithCancel(t.Context())
 		var wg sync.WaitGroup
 		var putErr error
@@ -535,11 +531,14 @@ func TestFrozenServer(t *testing.T) {
 		took := time.Since(began)
 		require.ErrorIs(t, putErr, context.Canceled)
 		return took
-	})
+	}
+	if cancelPut(); timing.Long() {
+		filestoretest.Prompt(t, cancelPut)
+	}
 	err = hasty.Check(t.Context())
 	var r interface{ Remedy() string }
 	require.ErrorAs(t, err, &r)
-	server.Resume()
+	network.Heal()
 	timing.EventuallySucceeds(t, func() error { return hasty.Check(t.Context()) })
 }
 

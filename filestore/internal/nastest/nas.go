@@ -64,10 +64,37 @@ type NAS struct {
 	hook Hook
 }
 
-// moduleDir returns the directory of the root module.
-var moduleDir = sync.OnceValues(func() (string, error) {
-	out, err := exec.Command("go", "list", "-m", "-f", "{{.Dir}}", "github.com/nines-go/nines").Output()
-	return strings.TrimSpace(string(out)), err
+// program builds the program in the directory fusefs, and returns its path in Go's build cache.
+var program = sync.OnceValues(func() (string, error) {
+	goCommand := func(dir string, args ...string) (string, error) {
+		var stderr strings.Builder
+		cmd := exec.Command("go", args...)
+		cmd.Dir, cmd.Stderr = dir, &stderr
+		if dir != "" {
+			cmd.Env = append(os.Environ(), "GOFLAGS=-buildvcs=false -trimpath") // It has its own go.mod.
+		}
+		out, err := cmd.Output()
+		if err != nil {
+			return "", fmt.Errorf("%w: %s", err, &stderr)
+		}
+		return strings.TrimSpace(string(out)), nil
+	}
+	root, err := goCommand("", "list", "-m", "-f", "{{.Dir}}", "github.com/nines-go/nines")
+	if err != nil {
+		return "", err
+	}
+	// The run that links the program uses a temporary copy, and the next one uses the cache.
+	var path string
+	for range 2 {
+		path, err = goCommand(filepath.Join(root, "filestore/internal/nastest/fusefs"), "run", "-exec=echo", ".")
+		if err != nil {
+			return "", err
+		}
+		if _, err = os.Stat(path); err == nil {
+			break
+		}
+	}
+	return path, err
 })
 
 // Mount mounts source on a new folder, NAS.Dir, until the test ends.
@@ -94,18 +121,16 @@ func Mount(t testing.TB, source string, opts Options) *NAS {
 	return n
 }
 
-// serve runs the program in the directory fusefs, and returns when it has mounted n.Dir. The
-// program calls the hook through its standard output and input, and exits when its input ends.
+// serve runs the program, and returns when it has mounted n.Dir. The program calls the hook through
+// its standard output and input, and exits when its input ends.
 func (n *NAS) serve(source string, opts Options) (stop func(), err error) {
-	root, err := moduleDir()
+	path, err := program()
 	if err != nil {
 		return nil, err
 	}
-	cmd := exec.Command("go", "run", "-trimpath", ".",
-		source, n.Dir, opts.Cache.String(), opts.Frozen.String())
+	cmd := exec.Command(path, source, n.Dir, opts.Cache.String(), opts.Frozen.String())
 	var stderr strings.Builder
-	cmd.Dir, cmd.Stderr = filepath.Join(root, "filestore/internal/nastest/fusefs"), &stderr
-	cmd.Env = append(os.Environ(), "GOFLAGS=-buildvcs=false") // It has a go.mod of its own.
+	cmd.Stderr = &stderr
 	var conn struct {
 		io.Reader
 		io.WriteCloser
@@ -139,7 +164,11 @@ func (n *NAS) serve(source string, opts Options) (stop func(), err error) {
 func (n *NAS) SetHook(h Hook) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.hook = h
+	if n.hook = h; h != nil { // Until this file exists, the program saves itself the calls.
+		if err := os.WriteFile(n.Dir+".hooked", nil, 0o600); err != nil {
+			panic(err)
+		}
+	}
 }
 
 // Fail makes operations of these kinds fail with errno, until SetHook.

@@ -7,8 +7,9 @@
 //
 //	fusefs SOURCE DIR CACHE FROZEN
 //
-// It shows SOURCE at DIR, with the two durations of nastest.Options. Before each operation it calls
-// the test with net/rpc on its standard output and input. It exits when its input ends.
+// It shows SOURCE at DIR, with the two durations of nastest.Options. Once the file DIR.hooked
+// exists, it calls the test before each operation, with net/rpc on its standard output and input.
+// It exits when its input ends.
 package main
 
 import (
@@ -27,6 +28,7 @@ import (
 // mount is the state that all files and folders share.
 type mount struct {
 	source string
+	hooked string // the path of DIR.hooked
 	frozen time.Duration
 	test   *rpc.Client
 
@@ -46,6 +48,7 @@ func main() {
 	responses, input := io.Pipe()
 	m := &mount{
 		source: os.Args[1], frozen: must(time.ParseDuration(os.Args[4])), cache: map[string]copied{},
+		hooked: os.Args[2] + ".hooked",
 		test: rpc.NewClient(struct {
 			io.Reader
 			io.WriteCloser
@@ -71,6 +74,9 @@ func main() {
 
 // before returns the error that the test wants an operation to fail with, or 0.
 func (m *mount) before(op, path string) (errno syscall.Errno) {
+	if syscall.Access(m.hooked, syscall.F_OK) != nil {
+		return 0
+	}
 	if err := m.test.Call("NAS.Before", [2]string{op, path}, &errno); err != nil {
 		return syscall.EIO
 	}

@@ -73,6 +73,10 @@ func (b *testbed) rowsRead(db *sqlx.DB) (n int64) {
 // The cost of an operation does not depend on the number of jobs that wait for something else.
 func TestCostIsFlat(t *testing.T) {
 	withRowLocks(t, false, func(t *testing.T, b *testbed) {
+		if b.postgres() { // the dead rows of earlier tests would count
+			b.exec(`TRUNCATE nines_job_edges, nines_job_events, nines_job_keys, nines_job_locks, nines_job_nodes,
+				nines_job_periods, nines_job_progress, nines_job_sweeps, nines_job_tenants, nines_job_waits`)
+		}
 		db, ctx := open(t, b.driver, b.dsn), t.Context()
 		db.SetMaxOpenConns(1)
 		r := b.runner(func(cfg *jobs.Config) { cfg.DB, cfg.Poll = db, time.Hour })
@@ -153,7 +157,7 @@ func TestCostIsFlat(t *testing.T) {
 		require.NoError(t, err)
 		b.fillWaiting(0, 500)
 		few := measure()
-		b.fillWaiting(500, rounds(1_500, 49_500))
+		b.fillWaiting(500, rounds(2_500, 49_500))
 		for name, n := range measure() {
 			t.Logf("%s: %d rows, then %d", name, few[name], n)
 			require.LessOrEqual(t, n, 2*few[name], name)

@@ -114,12 +114,12 @@ func TestAnotherProcessesRunAtIsSeenWithinPoll(t *testing.T) {
 	r := server(t).runner(nil)
 	wait, err := r.Promote(t.Context())
 	require.NoError(t, err)
-	require.Equal(t, 50*time.Millisecond, wait)
+	require.Equal(t, poll, wait)
 }
 
 // Each search has to get past a first key or kind that fills its page.
 func TestBacklogsHideNoOtherWork(t *testing.T) {
-	forEach(t, func(t *testing.T, b *testbed) {
+	inBulk(t, func(t *testing.T, b *testbed) {
 		r, ctx := b.runner(nil), t.Context()
 		addNote(t, r, succeed, nil)
 		head, err := r.Enqueue(ctx, bulk{}, nil)

@@ -90,6 +90,17 @@ func inTurn(t *testing.T, fn func(t *testing.T, b *testbed)) {
 	}
 }
 
+// inBulk is forEach for tests with many rows. The race detector slows SQLite ten times, so with it
+// they use SQLite only if the run is thorough.
+func inBulk(t *testing.T, fn func(t *testing.T, b *testbed)) {
+	t.Parallel()
+	onEngines(t, slices.DeleteFunc(slices.Clone(databases), func(engine string) bool {
+		return engine == "sqlite" && !thorough && slices.ContainsFunc(lab.BuildFlags(), func(flag string) bool {
+			return strings.HasPrefix(flag, "-race")
+		})
+	}), fn)
+}
+
 // onAny is for tests of logic that no dialect affects. It runs fn on PostgreSQL, or on all
 // databases if the run is thorough.
 func onAny(t *testing.T, fn func(t *testing.T, b *testbed)) {
@@ -174,11 +185,14 @@ func logger(t testing.TB) *slog.Logger {
 	return slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelDebug}))
 }
 
+// poll is the usual Config.Poll. Idle Runners with a shorter one would use most of the tests' time.
+const poll = 200 * time.Millisecond
+
 // runner returns a Runner with its own pool and stretched timeouts, without starting it.
 func (b *testbed) runner(edit func(cfg *jobs.Config)) *jobs.Runner {
 	b.t.Helper()
 	b.db()
-	cfg := jobs.Config{DB: open(b.t, b.driver, b.dsn), Poll: 50 * time.Millisecond, Logger: logger(b.t)}
+	cfg := jobs.Config{DB: open(b.t, b.driver, b.dsn), Poll: poll, Logger: logger(b.t)}
 	if edit != nil {
 		edit(&cfg)
 	}

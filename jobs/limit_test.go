@@ -28,7 +28,7 @@ func (m *most) enter() (leave func()) {
 
 // Three busy nodes never exceed the limit of a key or a queue, even with retries, and all jobs run.
 func TestLimitsAcrossNodes(t *testing.T) {
-	forEach(t, func(t *testing.T, b *testbed) {
+	inBulk(t, func(t *testing.T, b *testbed) {
 		w := &fakeCluster{}
 		keys := map[string]*most{}
 		for k := range 4 {

@@ -81,7 +81,7 @@ func TestListOfFailedJobsUsesAnIndexOnSQLite(t *testing.T) {
 
 // List finds a few unfinished jobs through their indexes, and many by a scan.
 func TestListFindsUnfinishedJobs(t *testing.T) {
-	forEach(t, func(t *testing.T, b *testbed) {
+	inBulk(t, func(t *testing.T, b *testbed) {
 		r := b.runner(nil)
 		list := func(states ...string) (ids []int64) {
 			for info, err := range r.List(t.Context(), jobs.Filter{States: states, Kind: "note", Limit: 6}) {

@@ -119,7 +119,7 @@ func TestBatchWaitsForATransactionThatAddsToIt(t *testing.T) {
 // Jobs end without a release of the next ones, as on a node of the first release. Each Step is a
 // new process and reads one page, so the position has to be stored.
 func TestSweepReachesEveryPage(t *testing.T) {
-	forEach(t, func(t *testing.T, b *testbed) {
+	inBulk(t, func(t *testing.T, b *testbed) {
 		r, ctx, later := b.runner(nil), t.Context(), time.Now().Add(time.Hour)
 		idle := b.put(r, "", &jobs.EnqueueOptions{RunAt: later, OrderKey: "a"})
 		b.put(r, "", &jobs.EnqueueOptions{Queue: "unserved", LimitKey: "a"})
@@ -146,7 +146,7 @@ func TestSweepReachesEveryPage(t *testing.T) {
 }
 
 func TestTenantPassesAnotherTenantsBacklog(t *testing.T) {
-	forEach(t, func(t *testing.T, b *testbed) {
+	inBulk(t, func(t *testing.T, b *testbed) {
 		const workers = 4
 		r := b.runner(func(cfg *jobs.Config) { cfg.Queues = map[string]int{"default": workers} })
 		started, gate := make(chan string, 1000), make(chan struct{})
@@ -158,7 +158,7 @@ func TestTenantPassesAnotherTenantsBacklog(t *testing.T) {
 			}
 			return nil
 		}, nil)
-		b.putMany(r, rounds(300, 100_000), "big", &jobs.EnqueueOptions{Tenant: "big", Priority: -1})
+		b.putMany(r, rounds(100, 100_000), "big", &jobs.EnqueueOptions{Tenant: "big", Priority: -1})
 		b.run(r)
 		for range workers {
 			<-started

@@ -153,7 +153,7 @@ func TestRunWaitsForTheDatabase(t *testing.T) {
 
 // TestClaimUsesItsIndex: finished and future jobs cost a claim nothing.
 func TestClaimUsesItsIndex(t *testing.T) {
-	forEach(t, func(t *testing.T, b *testbed) {
+	inBulk(t, func(t *testing.T, b *testbed) {
 		r := b.runner(nil)
 		b.exec(`INSERT INTO nines_jobs (kind, queue, state, outcome, priority, run_us, deadline_us, attempt, uncounted, max_attempts, node, held, cancel, args, progress, note, error, created_us, started_us, done_us)
 			WITH RECURSIVE n(i) AS (SELECT 0 UNION ALL SELECT i+1 FROM n WHERE i<` + strconv.Itoa(rounds(79, 999)) + `)

@@ -45,7 +45,7 @@ func (b *testbed) putForTenants(r *jobs.Runner, n int, args ...jobs.Args) []int6
 }
 
 func TestTenantsWithOtherKindsCostNoClaim(t *testing.T) {
-	forEach(t, func(t *testing.T, b *testbed) {
+	inBulk(t, func(t *testing.T, b *testbed) {
 		db := &counted{DB: open(t, b.driver, b.dsn)}
 		r := b.runner(func(cfg *jobs.Config) { cfg.DB = db })
 		addNote(t, r, succeed, nil)

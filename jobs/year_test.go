@@ -147,7 +147,11 @@ func TestYearMatchesTheModel(t *testing.T) {
 			}
 			at, err := time.Parse(time.DateOnly, day)
 			require.NoError(t, err)
-			spans = append(spans, [2]time.Time{at.AddDate(0, 0, -6), at.AddDate(0, 0, 6)})
+			days := 3
+			if thorough {
+				days = 6
+			}
+			spans = append(spans, [2]time.Time{at.AddDate(0, 0, -days), at.AddDate(0, 0, days)})
 		}
 		if chaos {
 			spans = [][2]time.Time{{time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC), time.Date(2027, 1, 1, 0, 0, 0, 0, time.UTC)}}
@@ -271,7 +275,7 @@ func TestDeployEachMinute(t *testing.T) {
 	}
 	minutes := rounds(4*60, 48*60)
 	if !thorough { // from just before midnight UTC until just after the change
-		start, minutes = start.Add(145*time.Minute), 70
+		start, minutes = start.Add(145*time.Minute), 80
 		clock.Set(start)
 		delete(specs, "seven-hours")
 	}

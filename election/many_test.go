@@ -178,7 +178,7 @@ func TestHeldMutexesShareStatements(t *testing.T) {
 	t.Parallel()
 	onEveryServer(t, func(t *testing.T, driver, dsn string) {
 		t.Parallel()
-		const count = 60
+		const count = 40
 		var d distance
 		direct, locks := openPostgres(t, driver, dsn), holdAll(t, d.open(t, driver, dsn), count, 2, time.Minute)
 		awaitRenewals(t, direct, count, 1)

@@ -109,6 +109,9 @@ func (s *Server) wire(ctx context.Context, addr net.Addr) (err error) {
 		ProtectData:  s.cfg.ServiceSettings.ConsoleProtectData,
 		Authorize:    s.authorizeAdmin, AuthorizeHealth: s.authorizeHealth,
 	})
+	if err == nil {
+		s.stretch(s.page)
+	}
 	return err
 }
 

@@ -57,3 +57,17 @@ func TestMissingEngine(t *testing.T) {
 	require.Equal(t, "MySQL 8.4 is not available:\tlab.TestEnginesHaveTheirStatedVersions (some cases)\n",
 		string(list))
 }
+
+// A copy of the shell imitates the go command, which shows no output of a package that passes.
+func TestSkippedTestIsNamedToTheGoCommand(t *testing.T) {
+	lab.Need(t, "/proc", exec.Command("test", "-d", "/proc/self").Run())
+	goCommand := filepath.Join(t.TempDir(), "go")
+	require.NoError(t, exec.Command("cp", "/bin/sh", goCommand).Run())
+	cmd := exec.Command(goCommand, "-c", `(exec "$@" >/dev/null 2>&1); exit`, "go",
+		os.Args[0], "-test.run=TestEnginesHaveTheirStatedVersions/mysql8")
+	cmd.Env = append(os.Environ(), "CI=", "PATH=", "NINES_ENGINES_DIR="+t.TempDir(), "LAB_SKIPPED=")
+	out, err := cmd.CombinedOutput()
+	require.NoError(t, err)
+	require.Equal(t, "skip\tlab.TestEnginesHaveTheirStatedVersions (some cases): MySQL 8.4 is not available\n",
+		string(out))
+}

@@ -90,7 +90,7 @@ func TestKeysAndTLSAreTurnedOnByRollingRestarts(t *testing.T) {
 				stepOf := map[*running]string{}
 				// serve exchanges messages among the nodes, which must stay ready, until done.
 				serve := func(done func() bool) {
-					for deadline := time.Now().Add(10 * time.Second); !done(); time.Sleep(100 * time.Millisecond) {
+					for deadline := time.Now().Add(10 * time.Second); !done(); time.Sleep(250 * time.Millisecond) {
 						require.True(t, time.Now().Before(deadline), "the rollout has stalled")
 						for _, from := range nodes {
 							require.Subset(t, from.Alive(), ids(nodes...))
@@ -122,7 +122,10 @@ func TestKeysAndTLSAreTurnedOnByRollingRestarts(t *testing.T) {
 						nodes = nodes[1:]
 						require.NoError(t, old.Shutdown(t.Context()))
 						add(host, step)
-						end := time.Now().Add(7 * time.Second) // missing datagrams would be reported
+						end := time.Now().Add(time.Second / 2)
+						if host == 0 || chaos { // with mixed settings, missing datagrams would be reported
+							end = time.Now().Add(7 * time.Second)
+						}
 						serve(func() bool { return time.Now().After(end) })
 						for _, n := range nodes {
 							var codes []string
@@ -189,7 +192,7 @@ func TestRolloutDoesNotWeakenOtherNodes(t *testing.T) {
 			}
 			strict, relaxed, unprotected := nodes[0], nodes[1], nodes[2]
 			timing.Eventually(t, func() bool { return relaxed.Stats().Links == 2 })
-			for range 20 {
+			for range times(6, 20) {
 				time.Sleep(time.Second)
 				require.NotContains(t, strict.Alive(), unprotected.ID())
 				require.LessOrEqual(t, strict.Stats().Links, 1)

@@ -12,6 +12,9 @@ import (
 	"github.com/nines-go/nines/internal/timing"
 )
 
+// reportTime is longer than a node takes to report a seed or a row of discovery.
+var reportTime = time.Duration(times(12, 60)) * time.Second
+
 func TestWrongClockStopsNoStart(t *testing.T) {
 	const month = 30 * 24 * time.Hour
 	for name, offset := range map[string]time.Duration{"ahead": month, "behind": -month} {
@@ -69,7 +72,7 @@ func TestSameNameReplacesMemberWithClockAhead(t *testing.T) {
 		wrong.kill()
 		says(t, a, cluster.CodeDown, "web-1")
 		agree(t, a, add("right", "web-1", 0))
-		time.Sleep(time.Minute)
+		time.Sleep(reportTime)
 		require.NoError(t, a.Check(t.Context()))
 	})
 }
@@ -93,7 +96,7 @@ func TestSeedsWithoutPortUseTheOwnPort(t *testing.T) {
 				b := add("b")
 				agree(t, a, b)
 				require.NoError(t, b.Shutdown(t.Context()))
-				time.Sleep(time.Minute)
+				time.Sleep(reportTime)
 				require.NoError(t, a.Check(t.Context()), "a node that has found a peer may list nodes that do not run")
 			})
 		})
@@ -111,7 +114,7 @@ func TestSeedsWithoutPortAreAlsoDialedOnTheGossipPort(t *testing.T) {
 					c.NodeName, c.BindAddr = "joiner", ":7946"
 				})
 				agree(t, seed, n)
-				time.Sleep(time.Minute)
+				time.Sleep(reportTime)
 				require.NoError(t, n.Check(t.Context()))
 			})
 		})
@@ -127,11 +130,11 @@ func TestAnotherClusterOnTheUnusedPortIsNoProblem(t *testing.T) {
 				c.ClusterName, c.BindAddr = "another", unused
 			})
 			a := start(t, seeds, func(c *cluster.Config) { named(net, "a")(c); c.BindAddr = own })
-			time.Sleep(time.Minute)
+			time.Sleep(reportTime)
 			require.NoError(t, a.Check(t.Context()))
 			b := start(t, seeds, func(c *cluster.Config) { named(net, "b")(c); c.BindAddr = ":7946" })
 			agree(t, a, b)
-			time.Sleep(time.Minute)
+			time.Sleep(reportTime)
 			require.NoError(t, a.Check(t.Context()))
 			require.NoError(t, b.Check(t.Context()))
 		})

@@ -23,7 +23,7 @@ func TestCrashOfAPeerEmptiesTheCache(t *testing.T) {
 				time.Sleep(10 * time.Second)
 				require.Empty(t, a.keys())
 				a.fill("token")
-				time.Sleep(15 * time.Minute)
+				time.Sleep(2 * forgetAfter)
 				require.Equal(t, []string{"token"}, a.keys(), "one crash empties the cache once")
 			})
 		})
@@ -38,7 +38,6 @@ func TestPeerThatNeverReturnsEmptiesTheCacheAgain(t *testing.T) {
 		var nodes []*ownCache
 		for _, host := range []string{"a", "b", "c"} {
 			cfg := net.Config(host)
-			cfg.ForgetAfter = time.Minute
 			c := startOwn(t, cfg, nil)
 			defer c.end()
 			nodes = append(nodes, c)
@@ -53,7 +52,7 @@ func TestPeerThatNeverReturnsEmptiesTheCacheAgain(t *testing.T) {
 		a.fill("token")
 		require.Equal(t, []string{"token"}, a.keys())
 		net.Kill("c")
-		time.Sleep(2 * time.Minute)
+		time.Sleep(forgetAfter)
 		require.Empty(t, a.keys())
 	})
 }
@@ -62,7 +61,7 @@ func TestLeaveOfAPeerKeepsTheCache(t *testing.T) {
 	inOwnPair(t, nil, func(t *testing.T, _ *clustertest.Network, a, b *ownCache) {
 		a.fill("token")
 		require.NoError(t, b.node.Shutdown(t.Context()))
-		time.Sleep(time.Minute)
+		time.Sleep(2 * forgetAfter)
 		require.Equal(t, []string{"token"}, a.keys())
 	})
 }

@@ -31,6 +31,7 @@ type ownCache struct {
 
 // startOwn runs a node with an ownCache. change may edit the Invalidator's configuration.
 func startOwn(t *testing.T, nodeConfig cluster.Config, change func(*cache.InvalidatorConfig)) *ownCache {
+	nodeConfig.ForgetAfter = forgetAfter
 	node, err := cluster.New(nodeConfig)
 	require.NoError(t, err)
 	c := &ownCache{node: node, entries: map[string]bool{}}
@@ -58,6 +59,9 @@ func startOwn(t *testing.T, nodeConfig cluster.Config, change func(*cache.Invali
 	c.end = func() { cancel(); wg.Wait() }
 	return c
 }
+
+// forgetAfter is the Config.ForgetAfter of the nodes of startOwn.
+const forgetAfter = 30 * time.Second
 
 // load caches key, and calls during in the middle of the load.
 func (c *ownCache) load(key string, during func()) {

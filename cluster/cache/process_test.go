@@ -97,7 +97,7 @@ func runChild(cc childConfig) error {
 	go func() { _, _ = io.Copy(io.Discard, os.Stdin); cancel() }()
 	for i := 0; ctx.Err() == nil; i++ { // keep the cache full until standard input ends
 		_, _ = c.Get(ctx, fmt.Sprint(i%raceKeys))
-		if i%16 == 0 { // the links want to run too
+		if i%4 == 0 { // the links want to run too
 			<-time.After(time.Millisecond)
 		}
 	}
@@ -183,7 +183,7 @@ func TestNoNodeShowsAnEventWithTheOldValue(t *testing.T) {
 		others.Go(func() {
 			for ctx.Err() == nil {
 				_, _ = s.Get(ctx, fmt.Sprint(rand.IntN(raceKeys)))
-				if rand.IntN(16) == 0 {
+				if rand.IntN(4) == 0 {
 					<-time.After(time.Millisecond)
 				}
 			}

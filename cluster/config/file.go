@@ -27,7 +27,8 @@ type versionFile struct {
 }
 
 // maxFileSize keeps a wrong path, such as that of a database dump, from exhausting the memory.
-const maxFileSize = 64 << 20
+// Only tests change it.
+var maxFileSize = 64 << 20
 
 var errTooLarge = fmt.Errorf("it is larger than %d MiB: check that this is the right file", maxFileSize>>20)
 
@@ -38,10 +39,10 @@ func readLimited(path string) ([]byte, error) {
 		return nil, err
 	}
 	defer f.Close()
-	if info, err := f.Stat(); err == nil && info.Size() > maxFileSize {
+	if info, err := f.Stat(); err == nil && info.Size() > int64(maxFileSize) {
 		return nil, errTooLarge
 	}
-	data, err := io.ReadAll(io.LimitReader(f, maxFileSize+1))
+	data, err := io.ReadAll(io.LimitReader(f, int64(maxFileSize)+1))
 	if len(data) > maxFileSize {
 		return nil, errTooLarge
 	}

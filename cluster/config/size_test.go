@@ -38,8 +38,8 @@ func TestHugeFilesAreRefused(t *testing.T) {
 }
 
 func TestIndentationDoesNotMakeAFileTooLarge(t *testing.T) {
-	t.Parallel()
-	const elements = 140_000 // Each would have a line of more than 500 bytes.
+	config.LimitFileSize(t, 1<<20)
+	const elements = 2200 // Each would have a line of more than 500 bytes.
 	cfg := freeFormConfig(t, `{"Legacy":`+inArrays(maxDepth-1, strings.Repeat("1,", elements)+"1")+"}")
 	store, err := config.Open(t.Context(), cfg)
 	require.NoError(t, err)

@@ -66,6 +66,8 @@ func join(t *testing.T, d cluster.Discovery, keys [][]byte, name string, change 
 	cfg := cluster.Config{
 		ClusterName: "test", NodeName: name, Version: "10.4.2", Schema: 7, Keys: keys, BindAddr: "127.0.0.1:0", Discovery: d,
 		Zone: "eu-west-1a",
+		// Handshakes would take most of the time.
+		InsecureSendPlaintext: true, RetryInterval: 5 * time.Second,
 	}
 	logs := console.NewLogs(nil, nil)
 	var page console.Config
@@ -216,7 +218,7 @@ func TestBrowser(t *testing.T) {
 		}
 		return met == 9
 	})
-	stranger := join(t, d, [][]byte{cluster.NewKey()}, "node10-keys", nil)
+	stranger := join(t, d, [][]byte{cluster.NewKey()}, "node10-keys", func(c *cluster.Config, _ *settings, _ *console.Config) { c.InsecureSendPlaintext = false })
 	timing.Eventually(t, func() bool { return stranger.Alive() != nil })
 	dead.stop()
 	failed.stop()

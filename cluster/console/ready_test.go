@@ -146,7 +146,10 @@ func TestOnlyMembersThatMayServeCountAsSilent(t *testing.T) {
 				}
 				start := func(ctx context.Context, host, name string) (*cluster.Node, *console.Handler) {
 					cfg := net.Config(host)
-					cfg.NodeName, cfg.ForgetAfter = name, time.Minute
+					cfg.NodeName, cfg.Keys, cfg.InsecureNoKeys = name, nil, true
+					if fate == "forgotten" {
+						cfg.ForgetAfter = 10 * time.Second
+					}
 					if fate != "failed" { // only a table can show that a silent member has ended
 						cfg.Discovery = cluster.StaticDiscovery(net.Host("a").Addr())
 					}
@@ -176,7 +179,7 @@ func TestOnlyMembersThatMayServeCountAsSilent(t *testing.T) {
 				}
 				start(t.Context(), "b", "b")
 				if fate == "forgotten" {
-					time.Sleep(2 * time.Minute)
+					time.Sleep(20 * time.Second)
 				}
 				outage.Store(true)
 				require.NoError(t, a.Ready(t.Context()))

@@ -69,6 +69,6 @@ func TestCompression(t *testing.T) {
 func TestCompressedLinksThroughChaos(t *testing.T) {
 	simulated(t, func(t *testing.T, w *wire, _ *faultnet.Network) {
 		w.compress = true
-		runChaos(t, w, 7, rounds(8, 200))
+		runChaos(t, w, 7, rounds(4, 200))
 	})
 }

@@ -28,7 +28,6 @@ func (b *blockedBroker) Send(context.Context, string, []byte) error {
 
 // The goroutine of a blocked call takes far more memory than a small message.
 func TestBlockedSendsAreBounded(t *testing.T) {
-	t.Parallel()
 	const messages = 2 * maxSendGoroutines
 	for name, burst := range map[string]bool{"burst": true, "trickle": false} {
 		t.Run(name, func(t *testing.T) {

@@ -16,7 +16,6 @@ import (
 // The publishes overlap, so the hub is never idle. It still leaves gracefully, and the outcome of
 // every publish is certain.
 func TestShutdownDuringOverlappingPublishes(t *testing.T) {
-	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {
 		g := startSlowGroup(t, 2)
 		var load sync.WaitGroup

@@ -26,7 +26,7 @@ func playgroundUser(_ context.Context, token []byte) (wsfanout.Identity, error) 
 	case "banned":
 		return wsfanout.Identity{}, wsfanout.ErrForbidden
 	case "brief":
-		return wsfanout.Identity{User: "ann", Expires: time.Now().Add(2 * time.Second)}, nil
+		return wsfanout.Identity{User: "ann", Expires: time.Now().Add(time.Hour)}, nil
 	default:
 		return wsfanout.Identity{User: user}, nil
 	}

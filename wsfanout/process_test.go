@@ -12,6 +12,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"syscall"
 	"testing"
 	"time"
 
@@ -170,6 +171,9 @@ func (f *fleet) kill(nodes ...int) {
 		}
 	}
 	for _, p := range ps {
+		p.Signal(syscall.SIGSTOP) // Otherwise one might react to the death of another.
+	}
+	for _, p := range ps {
 		p.Signal(os.Kill)
 	}
 	for _, p := range ps {
@@ -193,10 +197,10 @@ func (f *fleet) running() []*process {
 	return slices.DeleteFunc(slices.Clone(f.nodes), func(p *process) bool { return p == nil })
 }
 
-// settled waits until n nodes see each other and can take a failure.
+// settled waits until n nodes see each other, share the partitions and can take a failure.
 func (f *fleet) settled(n int) {
 	f.t.Helper()
-	f.awaitAll(n, func(c Condition) bool { return c.Settled })
+	f.awaitAll(n, func(c Condition) bool { return c.Settled && c.Stats.Homes > 0 })
 }
 
 // ready waits until n nodes see each other and are ready. They may not survive a failure yet.

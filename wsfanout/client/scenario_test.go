@@ -440,3 +440,27 @@ func returnToWebSockets(s *scene) {
 	p.expect("subscribed", "fresh resumed")
 	require.EqualValues(s, 2, connects.Load(), "a trial is no connection")
 }
+
+// A POST request is repeated after an error that may pass. Any other refusal ends the connection.
+func TestFailedPOST(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		var status atomic.Int64
+		s := &scene{T: t, drive: goDriver, transport: client.SSE, simulated: true}
+		s.refuse = func(r *http.Request) int {
+			if r.Method != http.MethodPost {
+				return 0
+			}
+			return int(status.Load())
+		}
+		s.start(wsfanout.Config{})
+		p := s.connect(time.Millisecond)
+		status.Store(http.StatusBadGateway)
+		time.AfterFunc(time.Second, func() { status.Store(0) })
+		p.do(command{Op: "publish", Name: "t"})
+		p.expect("connected", "sse")
+
+		status.Store(http.StatusNotFound)
+		require.Contains(t, p.try(command{Op: "publish", Name: "t"}).Code, client.ErrUncertain.Error())
+		p.expect("connected", "sse sse")
+	})
+}

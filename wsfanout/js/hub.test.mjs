@@ -101,6 +101,9 @@ for (const transport of ["websocket", "sse"]) {
     });
 
     test("credentials are refreshed before they expire", async (t) => {
+      // The credentials last an hour, and a timer that is due in its second half fires at once.
+      const real = setTimeout;
+      t.mock.method(globalThis, "setTimeout", (fn, ms, ...args) => real(fn, ms > 1800e3 && ms < 3600e3 ? 0 : ms, ...args));
       const reasons = [];
       const token = async ({ reason }) => (reasons.push(reason), reason === "connect" ? "brief" : "ann");
       const client = open(t, "/ws", { transport, token });

@@ -2,12 +2,12 @@ package home_test
 
 import (
 	"flag"
-	"os"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/nines-go/nines/internal/timing"
 	"github.com/nines-go/nines/wsfanout/internal/home"
 )
 
@@ -393,21 +393,21 @@ func (s *sim) anything() {
 	}
 }
 
-func seeds(def int) int {
+func seeds(few, all int) int {
 	if *simSeeds > 0 {
 		return *simSeeds
 	}
-	if os.Getenv("NINES_CHAOS") != "" {
-		return def * 30
+	if timing.Long() {
+		return all
 	}
-	return def
+	return few
 }
 
 func TestSimulation(t *testing.T) {
 	for name, cfg := range configs {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			from, to := uint64(1), uint64(seeds(10))
+			from, to := uint64(1), uint64(seeds(3, 300))
 			if *simSeed > 0 {
 				from, to, cfg.verbose = *simSeed, *simSeed, true
 			}

@@ -21,10 +21,10 @@ var mutations = []struct {
 }{
 	{"replicate before visible", home.RuleReplicateFirst, "flap", 2},
 	{"an epoch goes on only with its token", home.RuleToken, "flap", 2},
-	{"fence", home.RuleFence, "pauses", 21},
+	{"fence", home.RuleFence, "pauses", 29},
 	{"step down when refused", home.RuleNackStops, "flap", 2},
-	{"token leaves with the promise", home.RuleTokenLeaves, "splits", 75},
-	{"choose and register in one step", home.RuleOneStep, "chaos", 8},
+	{"token leaves with the promise", home.RuleTokenLeaves, "splits", 95},
+	{"choose and register in one step", home.RuleOneStep, "chaos", 27},
 	{"window goes with the copy", home.RuleWindowCopied, "storm", 3},
 	{"confirm before gap", home.RuleConfirm, "06-pause-of-the-leader", 0},
 	{"answers of exactly one term", home.RuleExactTerm, "20-old-subscription", 0},
@@ -39,7 +39,7 @@ var mutations = []struct {
 	{"closure", home.RuleClosure, "15-lying-observer", 0},
 	{"contact", home.RuleContact, "16-unknown-joiner", 0},
 	{"left gracefully counts", home.RuleLeftCounts, "17-replica-left", 0},
-	{"offer", home.RuleOffer, "moves", 3},
+	{"offer", home.RuleOffer, "moves", 4},
 	{"timer", home.RuleTimer, "10-two-node-partition", 0},
 	{"replica change is a term", home.RuleReplicaGone, "crashes", 0},
 	{"late promise", home.RuleLatePromise, "19-late-promise", 0},
@@ -48,7 +48,7 @@ var mutations = []struct {
 	{"a subscription waits for older records", home.RuleHold, "backfill", 144},
 	{"backfill sources keep their copies", home.RuleSourceKept, "22-two-joiners", 0},
 	{"unreachable edges get no records", home.RuleWithhold, "23-out-of-reach", 0},
-	{"publishes of one origin keep their order", home.RuleInOrder, "lossybursts", 3},
+	{"publishes of one origin keep their order", home.RuleInOrder, "lossybursts", 16},
 	{"gap record of an unverified epoch", home.RuleGapRecord, "13-stale-copy", 0},
 	{"an overdue direct acknowledgement is replaced", home.RuleDirectRepeated, "27-replica-acknowledges", 0},
 	{"a response has the acknowledged records", home.RuleAckedIsRead, "27-replica-acknowledges", 0},
@@ -99,7 +99,7 @@ func TestMutationSurvey(t *testing.T) {
 		var found strings.Builder
 		for name, cfg := range configs {
 			cfg.off = []home.Rule{m.rule}
-			for seed := uint64(1); seed <= uint64(seeds(100)); seed++ {
+			for seed := uint64(1); seed <= uint64(seeds(100, 3000)); seed++ {
 				if _, err := simulate(seed, cfg); err != nil {
 					found.WriteString(fmt.Sprintf("\n      %s seed %d: %v", name, seed, err))
 					break

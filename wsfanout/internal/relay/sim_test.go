@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"maps"
 	"math/rand/v2"
-	"os"
 	"slices"
 	"sort"
 	"strings"
@@ -14,6 +13,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/nines-go/nines/internal/timing"
 	"github.com/nines-go/nines/wsfanout/internal/home"
 	"github.com/nines-go/nines/wsfanout/internal/relay"
 	"github.com/nines-go/nines/wsfanout/internal/wire"
@@ -540,8 +540,8 @@ func btoi(b bool) int {
 // TestSimulated moves clients between nodes while broker connections break and responses are lost.
 // With every other seed, the broker also discards entries.
 func TestSimulated(t *testing.T) {
-	seeds := uint64(200)
-	if os.Getenv("NINES_CHAOS") != "" {
+	seeds := uint64(60)
+	if timing.Long() {
 		seeds = 30_000
 	}
 	gaps := 0

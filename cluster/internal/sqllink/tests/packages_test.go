@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"net/http/httptest"
 	"slices"
 	"strings"
 	"sync"
@@ -29,7 +30,7 @@ var quiet = slog.New(slog.DiscardHandler)
 func testOtherPackages(t *testing.T) {
 	driver, dsn := lab.Database(t)
 	db := open(t, driver, dsn)
-	_, a, b := startPair(t, db, cluster.SQLLinks{DB: db})
+	g, a, b := startPair(t, db, cluster.SQLLinks{DB: db})
 	ctx := timing.Context(t)
 
 	var electors []*election.Elector
@@ -46,17 +47,18 @@ func testOtherPackages(t *testing.T) {
 		electors = append(electors, e)
 	}
 
-	hubA := wsfanouttest.Start(t, wsfanout.Config{Transport: a.Node, Logger: quiet})
-	hubB := wsfanouttest.Start(t, wsfanout.Config{Transport: b.Node, Logger: quiet})
-	ann := wsfanouttest.Listen(t, hubB, "ann", "room")
-	_, err := hubA.Hub.Publish(ctx, "room", []byte(`"hello"`), nil)
+	hubs := runHubs(g)
+	sockets := httptest.NewServer(hubs[1])
+	t.Cleanup(sockets.Close)
+	ann := wsfanouttest.Listen(t, &wsfanouttest.Server{Hub: hubs[1], URL: sockets.URL}, "ann", "room")
+	_, err := hubs[0].Publish(ctx, "room", []byte(`"hello"`), nil)
 	require.NoError(t, err)
 	require.Equal(t, `"hello"`, string(ann.Wait(t, 1)[0].Data))
 	timing.Eventually(t, func() bool {
-		users, _ := hubA.Hub.Presence(ctx, "room")
+		users, _ := hubs[0].Presence(ctx, "room")
 		return len(users) == 1 && users[0] == "ann"
 	})
-	require.NoError(t, hubA.Hub.Revoke(ctx, "ann", ""))
+	require.NoError(t, hubs[0].Revoke(ctx, "ann", ""))
 	timing.Eventually(t, func() bool { return ann.Err() != nil })
 
 	timing.Eventually(t, func() bool {
@@ -65,7 +67,7 @@ func testOtherPackages(t *testing.T) {
 	})
 }
 
-// runHubs runs a hub on each node of a simulated group.
+// runHubs runs a hub on each node of a group.
 func runHubs(g *group) (hubs []*wsfanout.Hub) {
 	for _, n := range g.nodes {
 		hub, err := wsfanout.New(wsfanout.Config{
@@ -73,6 +75,9 @@ func runHubs(g *group) (hubs []*wsfanout.Hub) {
 			Authorize: func(context.Context, wsfanout.Identity, string) error { return nil },
 		})
 		require.NoError(g.t, err)
+		if g.stretched {
+			stretch.Timeouts(hub)
+		}
 		var running sync.WaitGroup
 		running.Go(func() { _ = hub.Run(g.t.Context()) })
 		g.t.Cleanup(running.Wait)

@@ -3,6 +3,7 @@ package election_test
 import (
 	"context"
 	"fmt"
+	"strings"
 	"sync/atomic"
 	"testing"
 
@@ -90,9 +91,9 @@ func (e engine) reset(t *testing.T, db *sqlx.DB) {
 	var ids []int64
 	require.NoError(t, db.Select(&ids, `SELECT id FROM information_schema.processlist WHERE db=DATABASE() AND id<>CONNECTION_ID() ORDER BY info LIKE 'SELECT GET_LOCK%' DESC, id`))
 	// One statement ends them all, so that no follower reconnects in between. Some end by themselves.
-	kill := `BEGIN NOT ATOMIC DECLARE CONTINUE HANDLER FOR SQLEXCEPTION BEGIN END;`
+	statements := []string{`BEGIN NOT ATOMIC DECLARE CONTINUE HANDLER FOR SQLEXCEPTION BEGIN END`}
 	for _, id := range ids {
-		kill += fmt.Sprintf(` KILL %d;`, id)
+		statements = append(statements, fmt.Sprint(`KILL `, id))
 	}
-	db.MustExec(kill + ` END`)
+	db.MustExec(strings.Join(statements, "; ") + `; END`)
 }

@@ -88,7 +88,7 @@ func (r *race) nodeIDs() (ids []string) {
 func (r *race) start(index int) {
 	p := &process{link: &link{db: r.db, sweep: r.crashes}}
 	cfg := config(p.link, r.clock)
-	cfg.Poll = 50 * time.Millisecond
+	cfg.Poll = 150 * time.Millisecond
 	cfg.OnFailure = func(_ context.Context, info jobs.Info) error {
 		r.locked(func(int) {
 			r.log("the hook gets #%d as %s", info.ID, info.State)

@@ -19,7 +19,8 @@ import (
 func TestCloseAtAnyMoment(t *testing.T) {
 	databases(t, func(t *testing.T, cfg dbrouter.Config) {
 		if cfg.DriverName != "sqlite" {
-			cfg.DataSourceReplicas = others(t, 2)
+			cfg.DataSourceReplicas = standIn(cfg.DataSource)
+			cfg.DataSourceSearchReplicas = cfg.DataSourceReplicas
 		}
 		cfg.Logger, cfg.MonitorInterval = quiet(), 5*time.Millisecond
 		for range 2 {

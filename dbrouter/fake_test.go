@@ -83,11 +83,12 @@ func TestLagHasHysteresis(t *testing.T) {
 
 // Lag in time grows while a replica does not apply changes, but not while the master is idle.
 func TestLagAsATime(t *testing.T) {
+	const idle = 6 * time.Minute // twice, which is longer than the history of positions
 	fake(t, 1, func(cfg *dbrouter.Config) { cfg.MaxLag = dbrouter.Lag{Time: 10 * time.Second} }, func(t *testing.T, c *dbroutertest.Cluster, r *dbrouter.Router) {
-		time.Sleep(time.Hour)
+		time.Sleep(idle)
 		require.Zero(t, source(r, 1).LagTime, "nothing was written")
 		c.Server(1).PauseReplay()
-		time.Sleep(time.Hour)
+		time.Sleep(idle)
 		require.True(t, source(r, 1).Healthy, "still nothing")
 		require.NoError(t, write(t.Context(), r))
 		time.Sleep(8 * time.Second)
@@ -110,11 +111,11 @@ func TestRecoveryNeedsTwoProbesAndRampsUp(t *testing.T) {
 			_, err := read(t.Context(), r.Replica())
 			require.NoError(t, err)
 		}
-		for range 10 {
+		for range rounds(3, 10) {
 			s.Start()
 			for dials := s.Dials(); s.Dials() == dials; {
 				require.False(t, source(r, 1).Healthy)
-				time.Sleep(time.Millisecond)
+				time.Sleep(20 * time.Millisecond)
 			}
 			time.Sleep(time.Millisecond) // let the probe finish
 			s.Kill()
@@ -123,7 +124,7 @@ func TestRecoveryNeedsTwoProbesAndRampsUp(t *testing.T) {
 		}
 		s.Start()
 		for !source(r, 1).Healthy {
-			time.Sleep(time.Millisecond)
+			time.Sleep(20 * time.Millisecond)
 		}
 		share := func() float64 {
 			before := s.Calls()

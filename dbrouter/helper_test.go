@@ -4,6 +4,7 @@ import (
 	"context"
 	"io"
 	"log/slog"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -101,8 +102,13 @@ func port(ctx context.Context, rd *dbrouter.Reader) (string, error) {
 // source returns the statistics of one data source.
 func source(r *dbrouter.Router, i int) dbrouter.SourceStats { return r.Stats().Sources[i] }
 
-// others returns n more databases on the server of lab.Database. They stand in for replicas in
-// tests that need no replication.
+// standIn returns a second name of a database of the lab. It stands in for a replica in tests that
+// need no replication.
+func standIn(dsn string) []string {
+	return []string{strings.Replace(dsn, "127.0.0.1", "localhost", 1)}
+}
+
+// others returns n more databases on the server of lab.Database.
 func others(t testing.TB, n int) (dsns []string) {
 	for range n {
 		_, dsn := lab.Database(t)

@@ -121,7 +121,7 @@ func TestNothingIsPinned(t *testing.T) {
 	databases(t, func(t *testing.T, cfg dbrouter.Config) {
 		cfg.MaxIdleConns = 2
 		if cfg.DriverName == "postgres" || cfg.DriverName == "pgx" {
-			cfg.DataSourceReplicas = others(t, 1)
+			cfg.DataSourceReplicas = standIn(cfg.DataSource)
 		}
 		run(t, cfg)
 	})

@@ -98,12 +98,14 @@ func TestWriteWithoutResponseRunsOnce(t *testing.T) {
 			return err
 		},
 	}
+	name, dsn := lab.Database(t)
+	postgres := func(testing.TB) (string, string) { return name, dsn } // the cases run one at a time
 	for _, x := range []struct {
 		driver, option string
 		fresh          func(testing.TB) (string, string)
 	}{
-		{"postgres", "", lab.Database}, {"postgres", " binary_parameters=yes", lab.Database}, {"mysql", "", lab.MySQL},
-		{"pgx", "", lab.Database}, {"pgx", " default_query_exec_mode=exec", lab.Database}, {"pgx", " default_query_exec_mode=simple_protocol", lab.Database},
+		{"postgres", "", postgres}, {"postgres", " binary_parameters=yes", postgres}, {"mysql", "", lab.MySQL},
+		{"pgx", "", postgres}, {"pgx", " default_query_exec_mode=exec", postgres}, {"pgx", " default_query_exec_mode=simple_protocol", postgres},
 	} {
 		driver := x.driver
 		t.Run(driver+x.option, func(t *testing.T) {
@@ -118,7 +120,7 @@ func TestWriteWithoutResponseRunsOnce(t *testing.T) {
 			direct, err := sql.Open(name, dsn)
 			require.NoError(t, err)
 			defer direct.Close()
-			_, err = direct.Exec("CREATE TABLE a (v int)")
+			_, err = direct.Exec("CREATE TABLE IF NOT EXISTS a (v int)")
 			require.NoError(t, err)
 			for _, bounded := range []bool{true, false} {
 				cfg := dbrouter.Config{DriverName: driver, DataSource: serverPort.ReplaceAllString(dsn, "${1}"+own) + x.option}

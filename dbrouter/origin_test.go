@@ -38,6 +38,17 @@ var lookalikes = []error{
 	&mysql.MySQLError{Number: 1213}, &mysql.MySQLError{Number: 1053}, &mysql.MySQLError{Number: 1836},
 }
 
+// foreign reports whether err is a server's error of another dialect than that of the driver.
+func foreign(err error, driver string) bool {
+	switch err.(type) {
+	case *mysql.MySQLError:
+		return driver != "mysql"
+	case *pgconn.PgError, *pq.Error:
+		return driver == "mysql"
+	}
+	return false
+}
+
 // failing is a Scanner and a Valuer that fails.
 type failing struct{ err error }
 
@@ -49,7 +60,7 @@ func (e engine) withReplica(t *testing.T) *dbrouter.Router {
 	cfg := e.config()
 	cfg.MonitorInterval, cfg.MasterWait = time.Hour, timing.Timeout
 	if e.driver != "sqlite" {
-		cfg.DataSourceReplicas = []string{strings.Replace(e.dsn, "127.0.0.1", "localhost", 1)}
+		cfg.DataSourceReplicas = standIn(e.dsn)
 	}
 	return open(t, cfg)
 }
@@ -103,7 +114,7 @@ func everyPath(t *testing.T, r *dbrouter.Router, query string, dest any, args ..
 
 func TestErrorsOfTheProgramFailOnlyTheirCall(t *testing.T) {
 	t.Parallel()
-	engines(t, true, func(t *testing.T, e engine) {
+	driverEngines(t, true, func(t *testing.T, e engine) {
 		routers := []*dbrouter.Router{e.withReplica(t)}
 		if e.driver == "pgx" {
 			e.dsn += " default_query_exec_mode=simple_protocol"
@@ -112,6 +123,9 @@ func TestErrorsOfTheProgramFailOnlyTheirCall(t *testing.T) {
 		query := e.bare.Rebind("SELECT v FROM t WHERE id = ?")
 		for _, r := range routers {
 			for _, own := range lookalikes {
+				if foreign(own, e.driver) && !lab.AllEngines() {
+					continue
+				}
 				err := runOnce(t, r, func(tx *sqlx.Tx) error { tx.MustExec("DELETE FROM t"); return own })
 				require.Equal(t, own, err)
 				for _, errs := range []map[string]error{
@@ -265,104 +279,102 @@ func (e engine) killer(t *testing.T, tx *sqlx.Tx) func() {
 	}
 }
 
+func TestRunTxStartsOverOnlyForItsOwnFailures(t *testing.T) {
+	t.Parallel()
+	driverEngines(t, false, func(t *testing.T, e engine) {
+		t.Run("own error", func(t *testing.T) { testRunTxReturnsTheCallbacksOwnErrorAlthoughItsConnectionIsLost(t, e) })
+		t.Run("lost connection", func(t *testing.T) { testRunTxStartsOverAfterALostConnection(t, e) })
+		t.Run("broken by the callback", func(t *testing.T) { testRunTxDoesNotStartOverAfterTheCallbackBreaksItsConnection(t, e) })
+		t.Run("conflict", func(t *testing.T) { testRunTxStartsOverAfterItsOwnConflict(t, e) })
+	})
+}
+
 // A stalled upload can both fail and outlast the session, which the callback's cleanup then
 // notices.
-func TestRunTxReturnsTheCallbacksOwnErrorAlthoughItsConnectionIsLost(t *testing.T) {
-	t.Parallel()
-	engines(t, false, func(t *testing.T, e engine) {
-		r := open(t, e.config())
-		own := fmt.Errorf("reading the upload: %w", io.ErrUnexpectedEOF)
-		for name, start := range map[string]func(*sqlx.Tx) (cleanup func() error){
-			"statement": func(tx *sqlx.Tx) func() error {
+func testRunTxReturnsTheCallbacksOwnErrorAlthoughItsConnectionIsLost(t *testing.T, e engine) {
+	r := open(t, e.config())
+	own := fmt.Errorf("reading the upload: %w", io.ErrUnexpectedEOF)
+	for name, start := range map[string]func(*sqlx.Tx) (cleanup func() error){
+		"statement": func(tx *sqlx.Tx) func() error {
+			st, err := tx.Prepare("SELECT v FROM t")
+			require.NoError(t, err)
+			return st.Close
+		},
+		"rows": func(tx *sqlx.Tx) func() error {
+			const large = "SELECT REPEAT('x', 99999) UNION ALL "
+			rows, err := tx.Query(large + large + e.pick("SELECT pg_sleep(20)::text", "SELECT SLEEP(20)"))
+			require.NoError(t, err)
+			return rows.Close
+		},
+		"savepoint": func(tx *sqlx.Tx) func() error {
+			tx.MustExec("SAVEPOINT s")
+			return func() error { _, err := tx.Exec("ROLLBACK TO SAVEPOINT s"); return err }
+		},
+	} {
+		assert.Equal(t, own, runOnce(t, r, func(tx *sqlx.Tx) error {
+			kill := e.killer(t, tx)
+			defer start(tx)()
+			kill()
+			return own
+		}), name)
+	}
+}
+
+func testRunTxStartsOverAfterALostConnection(t *testing.T, e engine) {
+	r := open(t, e.config())
+	for name, report := range map[string]func(error) error{
+		"returned": func(err error) error { return err },
+		"as text":  func(err error) error { return fmt.Errorf("saving: %v", err) },
+		"ignored":  func(error) error { return nil },
+	} {
+		for _, prepared := range []bool{false, true} {
+			runs := 0
+			require.NoError(t, r.RunTx(t.Context(), nil, func(tx *sqlx.Tx) error {
+				tx.MustExec("UPDATE t SET v = v + 1")
+				if runs++; runs > 1 {
+					return nil
+				}
 				st, err := tx.Prepare("SELECT v FROM t")
 				require.NoError(t, err)
-				return st.Close
-			},
-			"rows": func(tx *sqlx.Tx) func() error {
-				const large = "SELECT REPEAT('x', 99999) UNION ALL "
-				rows, err := tx.Query(large + large + e.pick("SELECT pg_sleep(20)::text", "SELECT SLEEP(20)"))
-				require.NoError(t, err)
-				return rows.Close
-			},
-			"savepoint": func(tx *sqlx.Tx) func() error {
-				tx.MustExec("SAVEPOINT s")
-				return func() error { _, err := tx.Exec("ROLLBACK TO SAVEPOINT s"); return err }
-			},
-		} {
-			assert.Equal(t, own, runOnce(t, r, func(tx *sqlx.Tx) error {
-				kill := e.killer(t, tx)
-				defer start(tx)()
-				kill()
-				return own
+				e.killer(t, tx)()
+				if prepared {
+					_, _ = tx.Exec("SELECT 1") // the next failure has another error
+					return report(st.QueryRow().Scan(new(int)))
+				}
+				return report(tx.Get(new(int), "SELECT v FROM t"))
 			}), name)
+			require.Equal(t, 2, runs, name)
 		}
-	})
+	}
+	require.Equal(t, 6, queryInt(t.Context(), t, e.bare, "SELECT v FROM t"))
 }
 
-func TestRunTxStartsOverAfterALostConnection(t *testing.T) {
-	t.Parallel()
-	engines(t, false, func(t *testing.T, e engine) {
-		r := open(t, e.config())
-		for name, report := range map[string]func(error) error{
-			"returned": func(err error) error { return err },
-			"as text":  func(err error) error { return fmt.Errorf("saving: %v", err) },
-			"ignored":  func(error) error { return nil },
-		} {
-			for _, prepared := range []bool{false, true} {
-				runs := 0
-				require.NoError(t, r.RunTx(t.Context(), nil, func(tx *sqlx.Tx) error {
-					tx.MustExec("UPDATE t SET v = v + 1")
-					if runs++; runs > 1 {
-						return nil
-					}
-					st, err := tx.Prepare("SELECT v FROM t")
-					require.NoError(t, err)
-					e.killer(t, tx)()
-					if prepared {
-						_, _ = tx.Exec("SELECT 1") // the next failure has another error
-						return report(st.QueryRow().Scan(new(int)))
-					}
-					return report(tx.Get(new(int), "SELECT v FROM t"))
-				}), name)
-				require.Equal(t, 2, runs, name)
-			}
-		}
-		require.Equal(t, 6, queryInt(t.Context(), t, e.bare, "SELECT v FROM t"))
-	})
+func testRunTxDoesNotStartOverAfterTheCallbackBreaksItsConnection(t *testing.T, e engine) {
+	r := open(t, e.config())
+	require.Error(t, runOnce(t, r, func(tx *sqlx.Tx) error {
+		ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
+		defer cancel()
+		_, err := tx.ExecContext(ctx, e.pick("SELECT pg_sleep(10)", "DO SLEEP(10)"))
+		_, _ = tx.Exec("SELECT 1")
+		return err
+	}))
+	require.ErrorContains(t, runOnce(t, r, func(tx *sqlx.Tx) error {
+		rows, err := tx.Query(e.pick("SELECT generate_series(1, 1000)", "SELECT v FROM t"))
+		require.NoError(t, err)
+		defer rows.Close()
+		_, err = tx.Exec("SELECT 1")
+		return err
+	}), "close them first")
 }
 
-func TestRunTxDoesNotStartOverAfterTheCallbackBreaksItsConnection(t *testing.T) {
-	t.Parallel()
-	engines(t, false, func(t *testing.T, e engine) {
-		r := open(t, e.config())
-		require.Error(t, runOnce(t, r, func(tx *sqlx.Tx) error {
-			ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
-			defer cancel()
-			_, err := tx.ExecContext(ctx, e.pick("SELECT pg_sleep(10)", "DO SLEEP(10)"))
-			_, _ = tx.Exec("SELECT 1")
-			return err
-		}))
-		require.ErrorContains(t, runOnce(t, r, func(tx *sqlx.Tx) error {
-			rows, err := tx.Query(e.pick("SELECT generate_series(1, 1000)", "SELECT v FROM t"))
-			require.NoError(t, err)
-			defer rows.Close()
-			_, err = tx.Exec("SELECT 1")
-			return err
-		}), "close them first")
-	})
-}
-
-func TestRunTxStartsOverAfterItsOwnConflict(t *testing.T) {
-	t.Parallel()
-	engines(t, false, func(t *testing.T, e engine) {
-		r := open(t, e.config())
-		conflict := func(tx *sqlx.Tx) error { // an imitation
-			_, err := tx.Exec(e.pick("DO $$BEGIN RAISE SQLSTATE '40001'; END$$", "SIGNAL SQLSTATE 'HY000' SET MYSQL_ERRNO = 1205"))
-			return fmt.Errorf("saving: %w", err)
-		}
-		require.NoError(t, failFirstTry(t, r, conflict))
-		require.Equal(t, io.EOF, runOnce(t, r, func(tx *sqlx.Tx) error { _ = conflict(tx); return io.EOF }))
-	})
+func testRunTxStartsOverAfterItsOwnConflict(t *testing.T, e engine) {
+	r := open(t, e.config())
+	conflict := func(tx *sqlx.Tx) error { // an imitation
+		_, err := tx.Exec(e.pick("DO $$BEGIN RAISE SQLSTATE '40001'; END$$", "SIGNAL SQLSTATE 'HY000' SET MYSQL_ERRNO = 1205"))
+		return fmt.Errorf("saving: %w", err)
+	}
+	require.NoError(t, failFirstTry(t, r, conflict))
+	require.Equal(t, io.EOF, runOnce(t, r, func(tx *sqlx.Tx) error { _ = conflict(tx); return io.EOF }))
 }
 
 func TestClassifyCanAskForAnotherAttemptButNotForAFailover(t *testing.T) {

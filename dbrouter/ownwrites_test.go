@@ -29,7 +29,9 @@ func readThrough(ctx context.Context, t *testing.T, db *sql.DB, query string) (s
 func testOwnWrites(t *testing.T, s *setup) {
 	s.Exec(0, "CREATE TABLE mine (n int)")
 	s.Replayed()
-	r, ctx := open(t, s.config()), t.Context()
+	cfg := s.config()
+	cfg.DataSourceReplicas = cfg.DataSourceReplicas[:rounds(1, s.Len()-1)]
+	r, ctx := open(t, cfg), t.Context()
 	db := r.DB()
 	const add = "INSERT INTO mine VALUES (1)"
 	inTx := func(tx *sql.Tx, err error) error {
@@ -78,8 +80,8 @@ func testOwnWrites(t *testing.T, s *setup) {
 		return n, s.at(server)
 	}
 	replay := func(set func(int)) {
-		for i := 1; i < s.Len(); i++ {
-			set(i)
+		for i := range cfg.DataSourceReplicas {
+			set(i + 1)
 		}
 	}
 	want := 0

@@ -34,7 +34,7 @@ func TestDeadlineTakesNoReplicaDown(t *testing.T) {
 	for _, driver := range []string{"postgres", "pgx"} {
 		_, dsn := lab.Database(t)
 		// Only requested probes run, so a replica that left the rotation would stay out.
-		r := open(t, dbrouter.Config{DriverName: driver, DataSource: dsn, DataSourceReplicas: others(t, 1), MonitorInterval: 100 * time.Hour})
+		r := open(t, dbrouter.Config{DriverName: driver, DataSource: dsn, DataSourceReplicas: standIn(dsn), MonitorInterval: 100 * time.Hour})
 		pid := queryInt(t.Context(), t, r.Replica(), "SELECT pg_backend_pid()")
 		ctx, result := make(manualDeadline), make(chan error, 1)
 		go func() { result <- r.Replica().GetContext(ctx, new(string), "SELECT pg_sleep(30)::text") }()

@@ -27,7 +27,20 @@ type engine struct {
 
 // engines runs fn for each driver on each database of the lab.
 func engines(t *testing.T, withSQLite bool, fn func(t *testing.T, e engine)) {
+	enginesOf(t, lab.Databases(), withSQLite, fn)
+}
+
+// driverEngines is like engines for a test that depends on the driver, but not on the server. It
+// includes MySQL 8 only with all engines.
+func driverEngines(t *testing.T, withSQLite bool, fn func(t *testing.T, e engine)) {
 	all := lab.Databases()
+	if !lab.AllEngines() {
+		delete(all, "mysql8")
+	}
+	enginesOf(t, all, withSQLite, fn)
+}
+
+func enginesOf(t *testing.T, all map[string]func(testing.TB) (string, string), withSQLite bool, fn func(t *testing.T, e engine)) {
 	all["pgx"] = lab.Database
 	if !withSQLite {
 		delete(all, "sqlite")

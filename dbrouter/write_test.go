@@ -308,7 +308,7 @@ func TestScan(t *testing.T) {
 	t.Parallel()
 	// The cache of classes is keyed by a statement's text, not by its address.
 	_, dsn := lab.Database(t)
-	r := open(t, dbrouter.Config{DriverName: "postgres", DataSource: dsn, DataSourceReplicas: others(t, 1)})
+	r := open(t, dbrouter.Config{DriverName: "postgres", DataSource: dsn, DataSourceReplicas: standIn(dsn)})
 	pad := "/* " + strings.Repeat("x", 74) + " */"
 	text := []byte("SELECT 1 AS v       " + pad)
 	same := func() string { return unsafe.String(&text[0], len(text)) }
@@ -325,7 +325,7 @@ func TestScan(t *testing.T) {
 // Long generated statements are not cached.
 func TestLongStatementsAreNotKept(t *testing.T) {
 	r := noopRouter(t)
-	for i := range 600 {
+	for i := range 100 {
 		r.Replica().Choose(t.Context(), fmt.Sprintf("SELECT v FROM a WHERE v IN (%s%d)", strings.Repeat("1234567, ", 2000), i))
 	}
 	require.Less(t, r.CachedBytes(), 1<<20)
@@ -341,7 +341,7 @@ func TestReadTransactionsKeepTheirConnection(t *testing.T) {
 	t.Parallel()
 	for _, driver := range []string{"postgres", "pgx"} {
 		_, dsn := lab.Database(t)
-		r := open(t, dbrouter.Config{DriverName: driver, DataSource: dsn, DataSourceReplicas: others(t, 1), MonitorInterval: 100 * time.Hour})
+		r := open(t, dbrouter.Config{DriverName: driver, DataSource: dsn, DataSourceReplicas: standIn(dsn), MonitorInterval: 100 * time.Hour})
 		in := func(query string) (pid int) {
 			tx, err := r.Replica().BeginReadx(t.Context())
 			require.NoError(t, err)

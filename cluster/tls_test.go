@@ -43,6 +43,7 @@ func TestAuthorityRotationAndRevocation(t *testing.T) {
 		}
 		var revoked atomic.Bool
 		network, nodes := clustertest.New(1), map[string]*running{}
+		network.Delay(30*time.Millisecond, 30*time.Millisecond) // refused nodes then try fewer handshakes
 		for host := range dirs {
 			cfg := network.Config(host)
 			cfg.TLS = install(host, oldCA, oldCA.PEM)

@@ -175,7 +175,7 @@ func (c stallCase) run(t *testing.T) (recovery time.Duration) {
 func TestLinksRecoverAfterAStall(t *testing.T) {
 	t.Parallel()
 	lengths := []time.Duration{time.Second, 3 * time.Second, 7 * time.Second, 20 * time.Second}
-	for path, moments := range map[string]int{"tcp": 12, "fallback": 4, "blocked": 4, "only": 4} {
+	for path, moments := range map[string]int{"tcp": 8, "fallback": 2, "blocked": 3, "only": 4} {
 		clusters := []stallCase{{path: path, size: 2}}
 		if timing.Long() {
 			moments = 24

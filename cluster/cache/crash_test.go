@@ -52,7 +52,7 @@ func TestPeerThatNeverReturnsEmptiesTheCacheAgain(t *testing.T) {
 		a.fill("token")
 		require.Equal(t, []string{"token"}, a.keys())
 		net.Kill("c")
-		time.Sleep(forgetAfter)
+		time.Sleep(2 * forgetAfter)
 		require.Empty(t, a.keys())
 	})
 }

@@ -17,7 +17,7 @@ import (
 	"github.com/nines-go/nines/internal/stretch"
 	"github.com/nines-go/nines/internal/timing"
 	"github.com/nines-go/nines/jobs"
-	"github.com/nines-go/nines/jobs/internal/testdb"
+	"github.com/nines-go/nines/jobs/internal/dbtest"
 )
 
 func TestMain(m *testing.M) {
@@ -26,7 +26,7 @@ func TestMain(m *testing.M) {
 	if f := flag.Lookup("test.parallel"); f.Value.String() == f.DefValue {
 		_ = f.Value.Set("8") // they wait more than they work
 	}
-	os.Exit(testdb.Run(m))
+	os.Exit(dbtest.Run(m))
 }
 
 // childConfig configures a child process, which is a node that a test can kill.

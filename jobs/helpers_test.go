@@ -20,7 +20,7 @@ import (
 	"github.com/nines-go/nines/internal/stretch"
 	"github.com/nines-go/nines/internal/timing"
 	"github.com/nines-go/nines/jobs"
-	"github.com/nines-go/nines/jobs/internal/testdb"
+	"github.com/nines-go/nines/jobs/internal/dbtest"
 	"github.com/nines-go/nines/jobs/jobstest"
 )
 
@@ -55,7 +55,7 @@ func newTestbed(t *testing.T, engine string) *testbed {
 		b.driver = "pgx"
 		return b
 	}
-	db := testdb.Get(t, engine)
+	db := dbtest.Get(t, engine)
 	return &testbed{t: t, driver: db.Driver, dsn: db.DSN, reused: db}
 }
 
@@ -127,7 +127,7 @@ type testbed struct {
 	t           *testing.T
 	driver, dsn string
 	first       *sqlx.DB
-	reused      *testdb.DB // nil if the database is new, and has no tables yet
+	reused      *dbtest.DB // nil if the database is new, and has no tables yet
 }
 
 func open(t testing.TB, driver, dsn string) *sqlx.DB {

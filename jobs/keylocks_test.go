@@ -131,9 +131,8 @@ func TestMySQLDuplicateDelaysOnlyTheEndOfItsJob(t *testing.T) {
 // Each result that meets a gap lock waits for a second.
 func TestMySQLGapLockDoesNotProlongAStop(t *testing.T) {
 	withRowLocks(t, true, func(t *testing.T, b *testbed) {
-		const count = 40
-		db := &counted{DB: open(t, b.driver, b.dsn)}
-		r := b.runner(func(cfg *jobs.Config) { cfg.DB, cfg.Queues = db, map[string]int{"default": count} })
+		const count = 130 // so many waits would outlast timing.Timeout, and fail stop
+		r := b.runner(func(cfg *jobs.Config) { cfg.Queues = map[string]int{"default": count} })
 		gate := make(chan struct{})
 		addNote(t, r, func(context.Context, *jobs.Job[note]) error { <-gate; return nil }, nil)
 		for i := range count {
@@ -145,14 +144,12 @@ func TestMySQLGapLockDoesNotProlongAStop(t *testing.T) {
 		close(gate)
 		timing.Eventually(t, func() bool { // the rows of the other jobs are free
 			return b.number(`SELECT count(*) FROM (SELECT id FROM nines_jobs FORCE INDEX (PRIMARY)
-				LIMIT 99 FOR UPDATE SKIP LOCKED) free`) == count-1
+				LIMIT 999 FOR UPDATE SKIP LOCKED) free`) == count-1
 		}, "results are retried singly")
-		db.n.Store(0)
 		began := time.Now()
 		stop()
-		require.Less(t, db.n.Load(), int64(count), "it went on with one result after another")
 		if chaos {
-			require.Less(t, time.Since(began), count/2*time.Second)
+			require.Less(t, time.Since(began), 20*time.Second)
 		}
 	})
 }

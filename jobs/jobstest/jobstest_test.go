@@ -12,11 +12,11 @@ import (
 
 	"github.com/nines-go/nines/internal/lab"
 	"github.com/nines-go/nines/jobs"
-	"github.com/nines-go/nines/jobs/internal/testdb"
+	"github.com/nines-go/nines/jobs/internal/dbtest"
 	"github.com/nines-go/nines/jobs/jobstest"
 )
 
-func TestMain(m *testing.M) { os.Exit(testdb.Run(m)) }
+func TestMain(m *testing.M) { os.Exit(dbtest.Run(m)) }
 
 func TestConformance(t *testing.T) {
 	engines := []string{"sqlite", "pgx", "mariadb"} // the tests of package jobs use lib/pq
@@ -52,6 +52,6 @@ func database(t testing.TB, engine string) (driver, dsn string) {
 	case lab.AllEngines():
 		return lab.Databases()[engine](t)
 	}
-	db := testdb.Get(t, engine)
+	db := dbtest.Get(t, engine)
 	return db.Driver, db.DSN
 }

@@ -13,7 +13,7 @@ import (
 	"github.com/nines-go/nines/internal/lab"
 	"github.com/nines-go/nines/internal/timing"
 	"github.com/nines-go/nines/jobs"
-	"github.com/nines-go/nines/jobs/internal/testdb"
+	"github.com/nines-go/nines/jobs/internal/dbtest"
 )
 
 var chaos = timing.Long()
@@ -32,7 +32,7 @@ func TestMain(m *testing.M) {
 	if f := flag.Lookup("test.parallel"); f.Value.String() == f.DefValue {
 		_ = f.Value.Set("8") // the tests wait more than they work
 	}
-	os.Exit(testdb.Run(m))
+	os.Exit(dbtest.Run(m))
 }
 
 func connect(driver, dsn string) *sqlx.DB {
@@ -58,7 +58,7 @@ type testbed struct {
 }
 
 func newTestbed(t *testing.T, engine string) *testbed {
-	db := testdb.Get(t, engine)
+	db := dbtest.Get(t, engine)
 	return &testbed{t, db.Driver, db.DSN, open(t, db.Driver, db.DSN)}
 }
 

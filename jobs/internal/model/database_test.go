@@ -22,7 +22,7 @@ import (
 	"github.com/nines-go/nines/internal/stretch"
 	"github.com/nines-go/nines/internal/timing"
 	"github.com/nines-go/nines/jobs"
-	"github.com/nines-go/nines/jobs/internal/testdb"
+	"github.com/nines-go/nines/jobs/internal/dbtest"
 	"github.com/nines-go/nines/jobs/jobstest"
 )
 
@@ -39,7 +39,7 @@ func TestMain(m *testing.M) {
 	if f := flag.Lookup("test.parallel"); f.Value.String() == f.DefValue {
 		_ = f.Value.Set("8") // the tests wait for servers more than they work
 	}
-	os.Exit(testdb.Run(m))
+	os.Exit(dbtest.Run(m))
 }
 
 // size returns the value of a flag if it is set, and otherwise long or short; see timing.Long.
@@ -70,7 +70,7 @@ func eachSeed(t *testing.T, n int, fn func(t *testing.T, db *sqlx.DB, seed uint6
 
 // open returns an empty database with the tables of package jobs.
 func open(t *testing.T, engine string) *sqlx.DB {
-	empty := testdb.Get(t, engine)
+	empty := dbtest.Get(t, engine)
 	db, err := sqlx.Open(empty.Driver, empty.DSN)
 	require.NoError(t, err)
 	t.Cleanup(func() { db.Close() })

@@ -1,8 +1,8 @@
-// Package testdb gives tests empty databases that have the tables of package jobs.
+// Package dbtest gives tests empty databases that have the tables of package jobs.
 //
 // Creating a database and its tables costs more than most tests, and MySQL migrates one database at
 // a time. A database on a server is therefore emptied after its test and given to a later one.
-package testdb
+package dbtest
 
 import (
 	"context"

@@ -9,6 +9,7 @@ import (
 	"github.com/jmoiron/sqlx"
 	"github.com/stretchr/testify/require"
 
+	"github.com/nines-go/nines/internal/lab"
 	"github.com/nines-go/nines/jobs"
 	"github.com/nines-go/nines/jobs/internal/store"
 )
@@ -73,9 +74,14 @@ func (b *testbed) rowsRead(db *sqlx.DB) (n int64) {
 // The cost of an operation does not depend on the number of jobs that wait for something else.
 func TestCostIsFlat(t *testing.T) {
 	withRowLocks(t, false, func(t *testing.T, b *testbed) {
-		if b.postgres() { // the dead rows of earlier tests would count
-			b.exec(`TRUNCATE nines_job_edges, nines_job_events, nines_job_keys, nines_job_locks, nines_job_nodes,
-				nines_job_periods, nines_job_progress, nines_job_sweeps, nines_job_tenants, nines_job_waits`)
+		// An open transaction in any database of a PostgreSQL server keeps dead index entries in the count.
+		if b.postgres() {
+			engine := "postgres"
+			if strings.HasSuffix(t.Name(), "/postgres18") {
+				engine = "postgres18"
+			}
+			b = &testbed{t: t, driver: b.driver, dsn: lab.PostgresClusters()[engine](t, 0).DSN(0)}
+			b.exec(`ALTER TABLE nines_jobs SET (autovacuum_enabled=false)`)
 		}
 		db, ctx := open(t, b.driver, b.dsn), t.Context()
 		db.SetMaxOpenConns(1)

@@ -33,6 +33,7 @@ import (
 func bucket(t *testing.T, server *lab.S3Server, name, prefix string) *filestore.Store {
 	s, err := s3store.Open(t.Context(), s3store.Config{
 		Endpoint: server.Endpoint(), Bucket: name, Prefix: prefix, AccessKey: server.AccessKey, SecretKey: server.SecretKey, NoTLS: true, PathStyle: true,
+		RequestTimeout: timing.Timeout,
 	})
 	require.NoError(t, err)
 	t.Cleanup(func() { s.Close() })

@@ -22,15 +22,20 @@ import (
 	"github.com/nines-go/nines/filestore/memstore"
 	"github.com/nines-go/nines/filestore/s3store"
 	"github.com/nines-go/nines/internal/lab"
+	"github.com/nines-go/nines/internal/timing"
 )
 
 // These tests count requests and bytes at one and ten times the size.
+
+// unpooled shares no connection between requests. MinIO closes one after some errors without saying
+// so, which would fail a request of another test.
+var unpooled = &http.Transport{DisableKeepAlives: true}
 
 // meter is a RoundTripper that counts requests, and the bytes of objects that responses announce.
 type meter struct{ requests, bytes atomic.Int64 }
 
 func (m *meter) RoundTrip(r *http.Request) (*http.Response, error) {
-	res, err := http.DefaultTransport.RoundTrip(r)
+	res, err := unpooled.RoundTrip(r)
 	if m.requests.Add(1); err == nil && r.Method == http.MethodGet && r.URL.RawQuery == "" {
 		m.bytes.Add(res.ContentLength)
 	}
@@ -44,7 +49,7 @@ func meteredBucket(t *testing.T, server *lab.S3Server) (*filestore.Store, *meter
 	m := new(meter)
 	s, err := s3store.Open(t.Context(), s3store.Config{
 		Endpoint: server.Endpoint(), Bucket: server.Bucket(), AccessKey: server.AccessKey,
-		SecretKey: server.SecretKey, NoTLS: true, PathStyle: true, Transport: m,
+		SecretKey: server.SecretKey, NoTLS: true, PathStyle: true, Transport: m, RequestTimeout: timing.Timeout,
 	})
 	require.NoError(t, err)
 	t.Cleanup(func() { s.Close() })

@@ -17,9 +17,14 @@ import (
 	"github.com/nines-go/nines/filestore/filetus"
 	"github.com/nines-go/nines/filestore/s3store"
 	"github.com/nines-go/nines/internal/lab"
+	"github.com/nines-go/nines/internal/timing"
 )
 
 const s3Part = 5 << 20
+
+// unpooled shares no connection between requests. MinIO closes one after some errors without saying
+// so, which would fail a request of another test.
+var unpooled = &http.Transport{DisableKeepAlives: true}
 
 // meter counts the requests to a bucket, and the bytes of their bodies in each direction.
 type meter struct{ requests, up, down atomic.Int64 }
@@ -27,7 +32,7 @@ type meter struct{ requests, up, down atomic.Int64 }
 func (m *meter) RoundTrip(r *http.Request) (*http.Response, error) {
 	m.requests.Add(1)
 	m.up.Add(max(r.ContentLength, 0))
-	res, err := http.DefaultTransport.RoundTrip(r)
+	res, err := unpooled.RoundTrip(r)
 	if err == nil && r.Method == http.MethodGet {
 		m.down.Add(max(res.ContentLength, 0))
 	}
@@ -43,6 +48,7 @@ func openMetered(t *testing.T, server *lab.S3Server, checksum string) (*filestor
 	s, err := s3store.Open(t.Context(), s3store.Config{
 		Endpoint: server.Endpoint(), Bucket: server.Bucket(), NoTLS: true, PathStyle: true,
 		AccessKey: server.AccessKey, SecretKey: server.SecretKey, Transport: m, Checksum: checksum,
+		RequestTimeout: timing.Timeout,
 	})
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, s.Close()) })

@@ -33,6 +33,7 @@ import (
 	"github.com/nines-go/nines/filestore/memstore"
 	"github.com/nines-go/nines/filestore/s3store"
 	"github.com/nines-go/nines/internal/lab"
+	"github.com/nines-go/nines/internal/timing"
 )
 
 type storage struct{ Dir, Endpoint, Bucket, AccessKey, SecretKey string }
@@ -43,7 +44,7 @@ func (s storage) open(ctx context.Context) (*filestore.Store, error) {
 	}
 	return s3store.Open(ctx, s3store.Config{
 		Endpoint: s.Endpoint, Bucket: s.Bucket, AccessKey: s.AccessKey, SecretKey: s.SecretKey,
-		NoTLS: true, PathStyle: true,
+		NoTLS: true, PathStyle: true, RequestTimeout: timing.Timeout,
 	})
 }
 

@@ -337,13 +337,17 @@ func TestTooManyParts(t *testing.T) {
 	require.NoError(t, err, "a known size gets larger parts")
 }
 
+// unpooled shares no connection between requests. MinIO closes one after some errors without saying
+// so, which would fail a request of another test.
+var unpooled = &http.Transport{DisableKeepAlives: true}
+
 // wire is a transport that tampers with requests and responses.
 type wire struct {
 	fail func(*http.Request, func() (*http.Response, error)) (*http.Response, error)
 }
 
 func (w *wire) RoundTrip(r *http.Request) (*http.Response, error) {
-	next := func() (*http.Response, error) { return http.DefaultTransport.RoundTrip(r) }
+	next := func() (*http.Response, error) { return unpooled.RoundTrip(r) }
 	if w.fail == nil {
 		return next()
 	}
@@ -505,7 +509,7 @@ func TestFrozenServer(t *testing.T) {
 	cfg.Endpoint = network.Addr()
 	cfg.RequestTimeout, cfg.MaxRetries = timing.Timeout, 1
 	s := open(t, cfg)
-	cfg.RequestTimeout = 500 * time.Millisecond
+	cfg.RequestTimeout, cfg.ReadOnly = 500*time.Millisecond, true // Open then needs only one request.
 	var hasty *filestore.Store
 	timing.EventuallySucceeds(t, func() (err error) {
 		hasty, err = s3store.Open(t.Context(), cfg)

@@ -51,7 +51,7 @@ func TestReadsReturnTheStoredBytes(t *testing.T) {
 				whole, err := http.NewRequestWithContext(ctx, r.Method, link, nil)
 				require.NoError(t, err)
 				whole.Header.Set("Accept-Encoding", "identity")
-				next = func() (*http.Response, error) { return http.DefaultTransport.RoundTrip(whole) }
+				next = func() (*http.Response, error) { return unpooled.RoundTrip(whole) }
 			}
 			res, err := next()
 			if err == nil && res.StatusCode/100 == 2 && !r.URL.Query().Has("list-type") {

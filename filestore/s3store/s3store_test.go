@@ -12,6 +12,7 @@ import (
 	"github.com/nines-go/nines/filestore/filestoretest"
 	"github.com/nines-go/nines/filestore/s3store"
 	"github.com/nines-go/nines/internal/lab"
+	"github.com/nines-go/nines/internal/timing"
 )
 
 // config returns the settings for a test. To use another server, set NINES_S3_ENDPOINT (host:port),
@@ -21,6 +22,7 @@ func config(t testing.TB, server *lab.S3Server) s3store.Config {
 	if server != nil {
 		return s3store.Config{
 			Endpoint: server.Endpoint(), Bucket: server.Bucket(), AccessKey: server.AccessKey, SecretKey: server.SecretKey, NoTLS: true, PathStyle: true,
+			RequestTimeout: timing.Timeout,
 		}
 	}
 	return s3store.Config{

@@ -15,7 +15,7 @@ import (
 	"github.com/nines-go/nines/internal/timing"
 	"github.com/nines-go/nines/wsfanout"
 	"github.com/nines-go/nines/wsfanout/client"
-	"github.com/nines-go/nines/wsfanout/internal/memnet"
+	"github.com/nines-go/nines/wsfanout/internal/nettest"
 	"github.com/nines-go/nines/wsfanout/wsfanouttest"
 )
 
@@ -211,7 +211,7 @@ func TestConcurrentRepliesDoNotOverflowTheSocket(t *testing.T) {
 			return reply, g.pass(ctx)
 		},
 	}
-	s := startWith(t, cfg, memnet.NewUnstartedServer(t, nil), false, stretched)
+	s := startWith(t, cfg, nettest.NewUnstartedServer(t, nil), false, stretched)
 	settled(t, s)
 	r := connectRaw(t, s.url("ann"))
 	for ref := range n {

@@ -20,7 +20,7 @@ import (
 	"github.com/nines-go/nines/internal/bubble"
 	"github.com/nines-go/nines/internal/timing"
 	"github.com/nines-go/nines/wsfanout"
-	"github.com/nines-go/nines/wsfanout/internal/memnet"
+	"github.com/nines-go/nines/wsfanout/internal/nettest"
 )
 
 type logBuffer struct {
@@ -104,7 +104,7 @@ func TestHandshakeUnderWrappedWriters(t *testing.T) {
 			bubble.Test(t, func(t *testing.T) {
 				s, _ := startLogged(t, wsfanout.Config{Compress: true})
 				var complaints logBuffer
-				front := memnet.NewUnstartedServer(t, http.HandlerFunc(func(w writer, r *http.Request) {
+				front := nettest.NewUnstartedServer(t, http.HandlerFunc(func(w writer, r *http.Request) {
 					w.Header()["Set-Cookie"] = []string{"a=1", "b=2"}
 					s.hub.ServeHTTP(hookWriter{wrap(w)}, r)
 				}))

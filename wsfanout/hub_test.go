@@ -18,7 +18,7 @@ import (
 	"github.com/nines-go/nines/internal/timing"
 	"github.com/nines-go/nines/wsfanout"
 	"github.com/nines-go/nines/wsfanout/client"
-	"github.com/nines-go/nines/wsfanout/internal/memnet"
+	"github.com/nines-go/nines/wsfanout/internal/nettest"
 )
 
 // many returns the size of a test: all under make chaos, and otherwise few.
@@ -104,7 +104,7 @@ func (s *switcher) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 // start runs a hub in a bubble until the end of the test. Its listener is in memory.
 func start(t testing.TB, cfg wsfanout.Config, prepare ...func(*wsfanout.Hub)) *server {
-	return startWith(t, cfg, memnet.NewUnstartedServer(t, nil), false, prepare...)
+	return startWith(t, cfg, nettest.NewUnstartedServer(t, nil), false, prepare...)
 }
 
 // startLive runs a hub in real time behind a TCP listener, with stretched timeouts.
@@ -117,7 +117,7 @@ func stretched(h *wsfanout.Hub) { stretch.Timeouts(h) }
 // startSmall is like start with small write buffers, so that a client that does not read soon
 // blocks writes.
 func startSmall(t testing.TB, cfg wsfanout.Config, prepare ...func(*wsfanout.Hub)) *server {
-	return startWith(t, cfg, memnet.NewUnstartedServer(t, nil), true, prepare...)
+	return startWith(t, cfg, nettest.NewUnstartedServer(t, nil), true, prepare...)
 }
 
 // partitions overrides the small number of partitions that most tests use; 0 means all 1,024.

@@ -17,7 +17,7 @@ import (
 	"github.com/nines-go/nines/internal/timing"
 	"github.com/nines-go/nines/wsfanout"
 	"github.com/nines-go/nines/wsfanout/client"
-	"github.com/nines-go/nines/wsfanout/internal/memnet"
+	"github.com/nines-go/nines/wsfanout/internal/nettest"
 )
 
 // Each malformed input gets its error frame or close code, and affects no other client.
@@ -121,7 +121,7 @@ func TestAsksAndNeverReads(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		s := startSmall(t, wsfanout.Config{MaxPerSecond: 1 << 30, MaxBytesPerSecond: 1 << 30})
 		settled(t, s)
-		conn, err := memnet.Dial(t.Context(), "tcp", s.http.Listener.Addr().String())
+		conn, err := nettest.Dial(t.Context(), "tcp", s.http.Listener.Addr().String())
 		require.NoError(t, err)
 		defer conn.Close()
 		_, err = fmt.Fprintf(conn, "GET /?user=u HTTP/1.1\r\nHost: h\r\nConnection: Upgrade\r\nUpgrade: websocket\r\nSec-WebSocket-Version: 13\r\nSec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\n\r\n")

@@ -21,7 +21,7 @@ import (
 	"github.com/nines-go/nines/internal/timing"
 	"github.com/nines-go/nines/wsfanout"
 	"github.com/nines-go/nines/wsfanout/client"
-	"github.com/nines-go/nines/wsfanout/internal/memnet"
+	"github.com/nines-go/nines/wsfanout/internal/nettest"
 )
 
 // hubInBubble runs a single hub without a listener.
@@ -48,7 +48,7 @@ func hubInBubble(t *testing.T, cfg wsfanout.Config) *server {
 // hubWithListener runs a hub in a bubble and returns the configuration of a client for it.
 func hubWithListener(t *testing.T, cfg wsfanout.Config) (*server, client.Config) {
 	s := hubInBubble(t, cfg)
-	s.http = memnet.NewServer(t, s.hub)
+	s.http = nettest.NewServer(t, s.hub)
 	return s, client.Config{URLs: []string{s.url("ann")}}
 }
 

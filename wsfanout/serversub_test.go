@@ -14,7 +14,7 @@ import (
 	"github.com/nines-go/nines/internal/timing"
 	"github.com/nines-go/nines/wsfanout"
 	"github.com/nines-go/nines/wsfanout/client"
-	"github.com/nines-go/nines/wsfanout/internal/memnet"
+	"github.com/nines-go/nines/wsfanout/internal/nettest"
 	"github.com/nines-go/nines/wsfanout/wsfanouttest"
 )
 
@@ -91,7 +91,7 @@ func TestClientThatAlsoSubscribesGetsMessagesFromOnConnect(t *testing.T) {
 					}
 					g, _ := simulatedGroup(t, cfg, "A", "B")
 					s, other := g.all[0], g.all[1]
-					s.http = memnet.NewServer(t, s.hub)
+					s.http = nettest.NewServer(t, s.hub)
 					publisher.Store(other.hub)
 					test(t, s, other)
 				})

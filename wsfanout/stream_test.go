@@ -20,7 +20,7 @@ import (
 	"github.com/nines-go/nines/internal/timing"
 	"github.com/nines-go/nines/wsfanout"
 	"github.com/nines-go/nines/wsfanout/client"
-	"github.com/nines-go/nines/wsfanout/internal/memnet"
+	"github.com/nines-go/nines/wsfanout/internal/nettest"
 )
 
 // eventReader reads an event stream as EventSource does.
@@ -80,7 +80,7 @@ func TestEventStreamResumesThroughALoadBalancer(t *testing.T) {
 				return fmt.Append(nil, handled.Add(1)), nil
 			},
 		})
-		front := memnet.NewUnstartedServer(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		front := nettest.NewUnstartedServer(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			r.Header.Del("Upgrade")
 			n := turn.Add(1)
 			if hub := g.all[n%3].hub; r.Method == "POST" && n%5 == 0 {
@@ -92,7 +92,7 @@ func TestEventStreamResumesThroughALoadBalancer(t *testing.T) {
 		}))
 		front.EnableHTTP2 = true
 		front.StartTLS()
-		front.Client().Transport.(*http.Transport).DialContext = memnet.Dial
+		front.Client().Transport.(*http.Transport).DialContext = nettest.Dial
 		l := listenOn(t, client.Config{
 			URLs:   []string{front.URL + "?user=ann", front.URL + "?user=ann"}, // with one, it would obey Retry-After
 			Topics: []string{"room"}, HTTPClient: front.Client(), Transport: client.SSE,
@@ -211,7 +211,7 @@ func TestIdleEventStreamOutlivesServerTimeouts(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		s := start(t, wsfanout.Config{PingInterval: 50 * time.Millisecond})
 		settled(t, s)
-		front := memnet.NewUnstartedServer(t, s.hub)
+		front := nettest.NewUnstartedServer(t, s.hub)
 		front.Config.WriteTimeout = time.Nanosecond
 		front.Start()
 		e := openEvents(t, front.URL+"?user=ann", "")

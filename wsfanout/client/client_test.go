@@ -19,7 +19,7 @@ import (
 	"github.com/nines-go/nines/internal/bubble"
 	"github.com/nines-go/nines/internal/timing"
 	"github.com/nines-go/nines/wsfanout/client"
-	"github.com/nines-go/nines/wsfanout/internal/memnet"
+	"github.com/nines-go/nines/wsfanout/internal/nettest"
 )
 
 // hub imitates a hub with scripts. The nth connection runs the nth script, and any further ones run
@@ -58,7 +58,7 @@ func (s *side) subscribe() (ref int, topics map[string]string) {
 
 func serve(t testing.TB, scripts ...func(s *side)) *hub {
 	h := &hub{}
-	h.Server = memnet.NewServer(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	h.Server = nettest.NewServer(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		ws, err := websocket.Accept(w, r, nil)
 		if err != nil {
 			return
@@ -240,7 +240,7 @@ func TestDialFails(t *testing.T) {
 		ctx, cancel := context.WithCancelCause(t.Context())
 		enough := errors.New("enough")
 		var asked atomic.Int32
-		no := memnet.NewServer(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		no := nettest.NewServer(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			http.NotFound(w, r)
 			if asked.Add(1) == 2 {
 				cancel(enough)
@@ -249,7 +249,7 @@ func TestDialFails(t *testing.T) {
 		_, err = client.Dial(ctx, client.Config{URLs: []string{no.URL}, MinRetry: time.Millisecond, MaxRetry: time.Millisecond})
 		require.ErrorIs(t, err, enough)
 		require.ErrorContains(t, err, "404")
-		forbidden := memnet.NewServer(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { w.WriteHeader(403) }))
+		forbidden := nettest.NewServer(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { w.WriteHeader(403) }))
 		_, err = client.Dial(t.Context(), client.Config{URLs: []string{forbidden.URL}})
 		require.ErrorIs(t, err, client.ErrRefused)
 	})

@@ -9,12 +9,12 @@ import (
 
 	"github.com/nines-go/nines/internal/bubble"
 	"github.com/nines-go/nines/wsfanout/client"
-	"github.com/nines-go/nines/wsfanout/internal/memnet"
+	"github.com/nines-go/nines/wsfanout/internal/nettest"
 )
 
 func TestErrorsHoldNoCredentials(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		gone := memnet.NewServer(t, nil)
+		gone := nettest.NewServer(t, nil)
 		gone.Close()
 		addr := gone.Listener.Addr().String()
 		for _, url := range []string{

@@ -26,7 +26,7 @@ import (
 	"github.com/nines-go/nines/wsfanout"
 	"github.com/nines-go/nines/wsfanout/client"
 	"github.com/nines-go/nines/wsfanout/internal/hubtest"
-	"github.com/nines-go/nines/wsfanout/internal/memnet"
+	"github.com/nines-go/nines/wsfanout/internal/nettest"
 )
 
 var bothTransports = []client.Transport{client.WebSocket, client.SSE}
@@ -109,7 +109,7 @@ func (s *scene) start(cfg wsfanout.Config) {
 	s.hub = hubtest.Start(s, cfg).Hub
 	newServer := httptest.NewUnstartedServer
 	if s.simulated {
-		newServer = func(h http.Handler) *httptest.Server { return memnet.NewUnstartedServer(s, h) }
+		newServer = func(h http.Handler) *httptest.Server { return nettest.NewUnstartedServer(s, h) }
 	}
 	server := newServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if s.refuse != nil && s.refuse(r) != 0 {

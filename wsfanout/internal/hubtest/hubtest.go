@@ -10,7 +10,7 @@ import (
 	"github.com/nines-go/nines/internal/stretch"
 	"github.com/nines-go/nines/internal/timing"
 	"github.com/nines-go/nines/wsfanout"
-	"github.com/nines-go/nines/wsfanout/internal/memnet"
+	"github.com/nines-go/nines/wsfanout/internal/nettest"
 	"github.com/nines-go/nines/wsfanout/wsfanouttest"
 )
 
@@ -51,7 +51,7 @@ func launch(t testing.TB, cfg wsfanout.Config) *Server {
 		t.Fatal(err)
 	}
 	stretch.Timeouts(hub)
-	front, done := memnet.NewServer(t, hub), make(chan struct{})
+	front, done := nettest.NewServer(t, hub), make(chan struct{})
 	ctx, cancel := context.WithCancel(context.Background())
 	go func() {
 		defer close(done)

@@ -28,7 +28,7 @@ import (
 	"github.com/nines-go/nines/internal/stretch"
 	"github.com/nines-go/nines/internal/timing"
 	"github.com/nines-go/nines/wsfanout"
-	"github.com/nines-go/nines/wsfanout/internal/memnet"
+	"github.com/nines-go/nines/wsfanout/internal/nettest"
 	"github.com/nines-go/nines/wsfanout/outbox"
 	"github.com/nines-go/nines/wsfanout/wsfanouttest"
 )
@@ -69,7 +69,7 @@ func startNode(t *testing.T, db *sqlx.DB, network *wsfanouttest.Network, name st
 			serve(hub, w, r, wsfanout.Identity{User: "ann", Session: "token"})
 		})
 	}
-	server := memnet.NewServer(t, mux)
+	server := nettest.NewServer(t, mux)
 	ctx, cancel := context.WithCancel(context.Background())
 	var wg sync.WaitGroup
 	wg.Go(func() { assert.NoError(t, hub.Run(ctx)) })

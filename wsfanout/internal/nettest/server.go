@@ -1,9 +1,9 @@
-// Package memnet serves HTTP over connections in memory, so that tests with real HTTP and WebSocket
+// Package nettest serves HTTP over connections in memory, so that tests with real HTTP and WebSocket
 // clients can run in a synctest bubble. Only tests import it.
 //
 // The URL of a server works with http.DefaultClient. Its port is above 65535, so it can never reach
 // a real listener.
-package memnet
+package nettest
 
 import (
 	"context"
@@ -75,7 +75,7 @@ func Dial(_ context.Context, _, addr string) (net.Conn, error) {
 		case <-l.closed:
 		}
 	}
-	return nil, fmt.Errorf("memnet: dial %s: %w", addr, syscall.ECONNREFUSED)
+	return nil, fmt.Errorf("nettest: dial %s: %w", addr, syscall.ECONNREFUSED)
 }
 
 type listener struct {

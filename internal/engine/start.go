@@ -33,10 +33,11 @@ func AwaitStart(ctx context.Context, running func() bool, ready func(context.Con
 	return errors.Join(err, exited)
 }
 
-// Retry calls try until it returns nil. If ctx ends first, Retry returns the last error of try.
+// Retry calls try until it returns nil. If ctx ends first, Retry returns the last error of try. The
+// interval grows, because most attempts make the server start a session.
 func Retry(ctx context.Context, try func(context.Context) error) error {
-	for {
-		if err := try(ctx); err == nil || backoff.Sleep(ctx, 10*time.Millisecond) != nil {
+	for interval := 20 * time.Millisecond; ; interval = min(interval*3/2, 200*time.Millisecond) {
+		if err := try(ctx); err == nil || backoff.Sleep(ctx, interval) != nil {
 			return err
 		}
 	}

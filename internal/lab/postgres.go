@@ -22,6 +22,7 @@ import (
 // settings is the postgresql.conf of every server.
 const settings = engine.PostgresSettings + `dynamic_shared_memory_type = mmap
 wal_keep_size = 256MB
+wal_init_zero = off
 wal_receiver_status_interval = 1s
 `
 
@@ -303,8 +304,12 @@ func (e *postgresEngine) database(t testing.TB) (driver, dsn string) {
 		return &c.nodes[0].server, nil
 	})
 	shared, name := &postgres{server: server{port: at.Port}}, uniqueName("test")
+	db := pool(t, shared.admin("postgres").Admin)
 	exec := func(query string) error {
-		return withTimeout(func(ctx context.Context) error { return shared.admin("postgres").Exec(ctx, query) })
+		return withTimeout(func(ctx context.Context) error {
+			_, err := db.ExecContext(ctx, query)
+			return err
+		})
 	}
 	// A database cannot be copied while it has a session, and template0 accepts none.
 	if err := exec("CREATE DATABASE " + name + " TEMPLATE template0"); err != nil {

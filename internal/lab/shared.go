@@ -1,6 +1,7 @@
 package lab
 
 import (
+	"database/sql"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -8,8 +9,11 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync"
 	"syscall"
 	"testing"
+
+	"github.com/nines-go/nines/internal/engine"
 )
 
 // sharedEnv names the directory of the servers that all test processes of a run share.
@@ -66,6 +70,21 @@ func findOrStart(name string, start func(dir string) (*server, error)) (at locat
 	at = location{Dir: s.dir, Port: s.port}
 	data, _ := json.Marshal(at) // The type always encodes.
 	return at, os.WriteFile(record, data, 0o600)
+}
+
+var pools sync.Map // by engine.Admin
+
+// pool returns connections to a shared server that stay open until the process ends.
+func pool(t testing.TB, admin engine.Admin) *sql.DB {
+	t.Helper()
+	open, _ := pools.LoadOrStore(admin, sync.OnceValues(func() (*sql.DB, error) {
+		return sql.Open(admin.Driver, admin.DSN)
+	}))
+	db, err := open.(func() (*sql.DB, error))()
+	if err != nil {
+		t.Fatalf("lab: %v", err)
+	}
+	return db
 }
 
 // lockFile waits for an exclusive lock, which also excludes other goroutines of this process.

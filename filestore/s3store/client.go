@@ -29,7 +29,8 @@ func (d *driver) connect() (err error) {
 		}
 		q := c.transport(c.RequestTimeout, roots)
 		s := c.transport(max(slowTimeout, c.RequestTimeout), roots)
-		quick, slow, d.closeIdle = q, s, func() { q.CloseIdleConnections(); s.CloseIdleConnections() }
+		quick, slow = doomedConns{q}, doomedConns{s}
+		d.closeIdle = func() { q.CloseIdleConnections(); s.CloseIdleConnections() }
 	}
 	d.keys = newKeySource(c, quick)
 	d.creds = credentials.New(d.keys)
@@ -48,7 +49,7 @@ func (d *driver) client(transport http.RoundTripper) (*minio.Core, error) {
 	if region == "" && !strings.HasSuffix(hostOf(c.Endpoint), ".amazonaws.com") {
 		region = "us-east-1"
 	}
-	transport = plainObjects{checkedResults{folderDeletes{sentBodies{doomedConns{transport}}, d.server}}}
+	transport = plainObjects{checkedResults{folderDeletes{sentBodies{transport}, d.server}}}
 	if c.MaxRetries > 1 {
 		transport = throttleBackoff{transport, c.RequestTimeout / time.Duration(3*c.MaxRetries)}
 	}

@@ -69,7 +69,9 @@ const preconditionFailed = `<Error><Code>PreconditionFailed</Code></Error>`
 
 // doomedConns is a RoundTripper that closes the connection on which MinIO has refused a conditional
 // write. MinIO closes it too, but does not say so, and the next request would lose an attempt on it.
-type doomedConns struct{ next http.RoundTripper }
+//
+// It cannot wrap a caller's Transport, which may read the body and so release the connection.
+type doomedConns struct{ next *http.Transport }
 
 func (t doomedConns) RoundTrip(r *http.Request) (*http.Response, error) {
 	if r.Method != http.MethodPut && r.Method != http.MethodPost {

@@ -58,7 +58,7 @@ func TestChat(t *testing.T) {
 	ann.must(http.StatusCreated, "POST", "/api/v4/rooms", map[string]string{"name": "  Plans   for  May "}, &made)
 	require.Equal(t, "Plans for May", made.Name)
 	ann.must(http.StatusConflict, "POST", "/api/v4/rooms", map[string]string{"name": "Plans for May"}, nil)
-	require.Eventually(t, func() bool { return len(benSocket.got()) == 1 && benSocket.got()[0].Topic == "rooms" }, long, 10*time.Millisecond)
+	require.Eventually(t, func() bool { return len(benSocket.got()) == 1 && benSocket.got()[0].Topic == "rooms" }, long, poll)
 
 	// A repeat is answered in the same way and appears once.
 	var first, again taken
@@ -72,14 +72,14 @@ func TestChat(t *testing.T) {
 	ben.must(http.StatusConflict, "POST", "/api/v4/posts", map[string]any{"room": "lobby", "id": "a-1", "text": "hello ben", "client": "c", "n": 1}, nil)
 	ben.must(http.StatusCreated, "POST", "/api/v4/posts", post("lobby", "b-1", "hello ann"), nil)
 	for _, socket := range []*inbox{annSocket, benSocket} {
-		require.Eventually(t, func() bool { return len(socket.got()) == 3 }, long, 10*time.Millisecond)
+		require.Eventually(t, func() bool { return len(socket.got()) == 3 }, long, poll)
 		require.Equal(t, []string{"", "hello ben", "hello ann"}, socket.texts())
 		require.Equal(t, "a-1", socket.got()[1].ID)
 	}
 
 	// Typing reaches the others and is nowhere stored.
 	require.NoError(t, annSocket.Publish(t.Context(), "room:lobby", []byte(`{"type":"typing"}`)))
-	require.Eventually(t, func() bool { return len(benSocket.got()) == 4 }, long, 10*time.Millisecond)
+	require.Eventually(t, func() bool { return len(benSocket.got()) == 4 }, long, poll)
 	require.True(t, benSocket.got()[3].Ephemeral)
 	require.JSONEq(t, `{"type":"typing","user":"ann"}`, string(benSocket.got()[3].Data))
 	require.Error(t, annSocket.Publish(t.Context(), "room:lobby", []byte(`{"type":"message","text":"past the table"}`)))
@@ -102,9 +102,9 @@ func TestChat(t *testing.T) {
 		p.must(http.StatusOK, "GET", "/api/v4/rooms/lobby/presence", nil, &answer)
 		return fmt.Sprint(answer.Count, answer.Users)
 	}
-	require.Eventually(t, func() bool { return here(ann) == "2 [{ann false} {ben false}]" }, long, 50*time.Millisecond)
+	require.Eventually(t, func() bool { return here(ann) == "2 [{ann false} {ben false}]" }, long, poll)
 	ben.connect("awake")
-	require.Eventually(t, func() bool { return here(ann) == "2 [{ann true} {ben false}]" }, long, 50*time.Millisecond)
+	require.Eventually(t, func() bool { return here(ann) == "2 [{ann true} {ben false}]" }, long, poll)
 }
 
 func TestHistoryAndSearch(t *testing.T) {
@@ -248,7 +248,7 @@ func TestAccounts(t *testing.T) {
 	socket := other.connect("room:lobby")
 	kept := ann.connect("room:lobby")
 	other.must(http.StatusNoContent, "POST", "/api/v4/users/logout", nil, nil)
-	require.Eventually(t, func() bool { return socket.Err() != nil }, long, 10*time.Millisecond)
+	require.Eventually(t, func() bool { return socket.Err() != nil }, long, poll)
 	other.must(http.StatusUnauthorized, "GET", "/api/v4/users/me", nil, nil)
 	ann.must(http.StatusOK, "GET", "/api/v4/users/me", nil, nil)
 	require.NoError(t, kept.Err())
@@ -391,7 +391,7 @@ func TestAboveItsBoundsTheServerSaysComeLater(t *testing.T) {
 	require.Eventually(t, func() bool {
 		res, _, err := other.do("GET", "/api/v4/config", nil)
 		return err == nil && res.StatusCode == http.StatusServiceUnavailable && res.Header.Get("Retry-After") != ""
-	}, long, 10*time.Millisecond)
+	}, long, poll)
 	other.must(http.StatusOK, "GET", "/api/v4/system/ping", nil, nil) // full is not unready
 	require.NoError(t, feed.Close())
 	<-done
@@ -415,7 +415,7 @@ func TestDemo(t *testing.T) {
 	require.Eventually(t, func() bool {
 		p.must(http.StatusOK, "GET", "/demo/state?topic=room:lobby", nil, &state)
 		return state.Leading && state.Settled
-	}, long, 10*time.Millisecond)
+	}, long, poll)
 	require.Equal(t, state.ID, state.Leader)
 	require.Equal(t, []string{state.ID}, state.Alive)
 	require.NotEmpty(t, state.Home["room:lobby"])

@@ -6,7 +6,6 @@ import (
 	"os"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -24,7 +23,7 @@ func (s *running) awaitText(path, want string) {
 	require.Eventually(s.t, func() bool {
 		res, text, err := p.do("GET", path, nil)
 		return err == nil && res.StatusCode == http.StatusOK && strings.Contains(string(text), want)
-	}, long, 100*time.Millisecond, "%s lacks %q", path, want)
+	}, long, poll, "%s lacks %q", path, want)
 }
 
 func TestUnclusteredServersOnOneDatabaseAreReported(t *testing.T) {

@@ -6,7 +6,6 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
-	"time"
 
 	"github.com/stretchr/testify/require"
 	"golang.org/x/crypto/bcrypt"
@@ -55,7 +54,7 @@ func directoryOn(t *testing.T, cfg settings.Config) {
 			}
 			err = db.QueryRow(`SELECT outcome, error FROM nines_jobs WHERE schedule='directory-sync' ORDER BY id DESC LIMIT 1`).Scan(&is, &said)
 			return err == nil && is == outcome
-		}, long, 20*time.Millisecond, "%s", outcome)
+		}, long, poll, "%s", outcome)
 		return said
 	}
 	signIn := func(name, password string) (*person, int) {

@@ -41,7 +41,7 @@ func (e trialEditor) Apply(ctx context.Context, edit inspect.Edit) (inspect.Outc
 	if err != nil {
 		return out, err
 	}
-	bounded, cancel := context.WithTimeout(ctx, trialTimeout)
+	bounded, cancel := context.WithTimeout(ctx, e.server.opts.Slack.Of(trialTimeout))
 	defer cancel()
 	if err = (trial{e.server, old, next}).run(bounded); err != nil || !edit.Save {
 		return out, err

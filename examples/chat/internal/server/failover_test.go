@@ -7,7 +7,6 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -36,7 +35,7 @@ func TestFailOver(t *testing.T) {
 	require.Eventually(t, func() bool {
 		res, _, err := ann.do("POST", "/api/v4/posts", post("lobby", "after", "after"))
 		return err == nil && (res.StatusCode == http.StatusCreated || res.StatusCode == http.StatusOK)
-	}, long, 50*time.Millisecond)
+	}, long, poll)
 	var list []message
 	ann.must(http.StatusOK, "GET", "/api/v4/rooms/lobby/messages", nil, &list)
 	require.Len(t, list, 2)
@@ -108,7 +107,7 @@ func TestConcurrentFailOversLeaveOneMaster(t *testing.T) {
 	for _, c.NodeName = range []string{"node1", "node2"} {
 		servers = append(servers, start(t, cfg, server.Options{Demo: true}))
 	}
-	require.Eventually(t, func() bool { return servers[0].settled(2) && servers[1].settled(2) }, long, 20*time.Millisecond)
+	require.Eventually(t, func() bool { return servers[0].settled(2) && servers[1].settled(2) }, long, poll)
 	db.Replayed()
 	db.Kill(0)
 

@@ -201,7 +201,7 @@ func TestUploadsWithoutMessageAreRemoved(t *testing.T) {
 		}
 		return n
 	}
-	require.Eventually(t, func() bool { return files() == 4 }, long, 20*time.Millisecond)
+	require.Eventually(t, func() bool { return files() == 4 }, long, poll)
 	for name, code := range map[string]int{"kept": 200, "new": 200, "old": 404, "deleted": 404} {
 		ann.must(code, "GET", "/api/v4/files/"+keys[name], nil, nil)
 	}

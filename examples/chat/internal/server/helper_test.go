@@ -30,6 +30,9 @@ import (
 // long is how long a test waits for what takes moments: the machine may be busy.
 const long = 2 * time.Minute
 
+// poll is the interval at which a test checks a condition. Most checks are costly requests.
+const poll = 200 * time.Millisecond
+
 func TestMain(m *testing.M) {
 	api.PasswordCost = bcrypt.MinCost // hashing is slow
 	api.PostsWindow = time.Hour       // so that the rate limit does not depend on the speed of the machine
@@ -274,5 +277,5 @@ func (r *running) awaitNoText(path, text string) {
 	require.Eventually(r.t, func() bool {
 		_, body, err := p.do("GET", path, nil)
 		return err == nil && !bytes.Contains(body, []byte(text))
-	}, long, 20*time.Millisecond)
+	}, long, poll)
 }

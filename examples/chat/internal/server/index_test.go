@@ -7,7 +7,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -43,7 +42,7 @@ func TestFilesAreFoundByTheirWords(t *testing.T) {
 		ann.must(http.StatusOK, "POST", "/admin/ha/action", map[string]string{"card": "jobs", "action": "run schedule now", "arg": "search-index"}, nil)
 		require.Eventually(t, func() bool {
 			return db.QueryRow(`SELECT id FROM nines_jobs WHERE schedule='search-index' AND id>? AND outcome=?`, before, outcome).Scan(&id) == nil
-		}, long, 20*time.Millisecond, "%s", outcome)
+		}, long, poll, "%s", outcome)
 	}
 	find := func() string {
 		var list []message

@@ -61,7 +61,7 @@ func TestRetentionDeletesOldMessages(t *testing.T) {
 	require.Eventually(t, func() bool {
 		ann.must(http.StatusOK, "GET", "/api/v4/rooms/lobby/messages", nil, &list)
 		return len(list) == 1
-	}, long, 20*time.Millisecond)
+	}, long, poll)
 	require.Equal(t, "new", list[0].ID)
 	ann.must(http.StatusOK, "GET", "/api/v4/search?q=old", nil, &list)
 	require.Empty(t, list, "it is found no more")
@@ -69,7 +69,7 @@ func TestRetentionDeletesOldMessages(t *testing.T) {
 	require.NoError(t, db.QueryRow(`SELECT count(*) FROM chat_sessions`).Scan(&sessions))
 	require.Equal(t, 1, sessions, "the expired one is gone")
 	var figures struct{ Deleted int }
-	require.Eventually(t, func() bool { ann.card("chat", &figures); return figures.Deleted == 1 }, long, 20*time.Millisecond)
+	require.Eventually(t, func() bool { ann.card("chat", &figures); return figures.Deleted == 1 }, long, poll)
 }
 
 func TestHeartbeatIsOnTheConsole(t *testing.T) {
@@ -84,7 +84,7 @@ func TestHeartbeatIsOnTheConsole(t *testing.T) {
 		}
 		p.card("chat", &figures)
 		return figures.Heartbeats >= 1 && figures.HeartbeatNode != ""
-	}, long, 100*time.Millisecond)
+	}, long, poll)
 }
 
 func TestActionsNeedTheDemo(t *testing.T) {

@@ -7,7 +7,6 @@ import (
 	"net/http"
 	"slices"
 	"testing"
-	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -33,7 +32,7 @@ func cluster3(t *testing.T, start func(*testing.T, settings.Config, server.Optio
 	}
 	require.Eventually(t, func() bool {
 		return !slices.ContainsFunc(servers, func(s *running) bool { return !s.settled(3) })
-	}, long, 20*time.Millisecond)
+	}, long, poll)
 	return servers, networks
 }
 
@@ -61,7 +60,7 @@ func TestPartition(t *testing.T) {
 			require.NoError(t, err)
 			require.Contains(t, []int{200, 201, 503}, res.StatusCode, "%s", body)
 			return res.StatusCode != 503
-		}, long, 20*time.Millisecond)
+		}, long, poll)
 	}
 	var want []string
 	all := func() bool {
@@ -71,10 +70,10 @@ func TestPartition(t *testing.T) {
 		want = append(want, fmt.Sprint("before-", i))
 		say(servers[i], want[i])
 	}
-	require.Eventually(t, all, long, 20*time.Millisecond)
+	require.Eventually(t, all, long, poll)
 
 	networks[2].Cut()
-	require.Eventually(t, func() bool { return servers[0].settled(2) && servers[1].settled(2) && servers[2].settled(1) }, long, 20*time.Millisecond)
+	require.Eventually(t, func() bool { return servers[0].settled(2) && servers[1].settled(2) && servers[2].settled(1) }, long, poll)
 	for i := range 4 {
 		for side, s := range []*running{servers[0], servers[2]} {
 			text := fmt.Sprintf("side%d-%d", side, i)
@@ -84,7 +83,7 @@ func TestPartition(t *testing.T) {
 	}
 	require.False(t, all(), "the cut did not cut")
 	networks[2].Heal()
-	require.Eventually(t, all, long, 20*time.Millisecond, "somebody is not shown what the other side said")
+	require.Eventually(t, all, long, poll, "somebody is not shown what the other side said")
 
 	// Apart from what the table filled in again, nothing came twice.
 	for _, b := range sockets {
@@ -113,7 +112,7 @@ func TestSessionsAndRoomsAreTheClusters(t *testing.T) {
 	elsewhere.must(http.StatusCreated, "POST", "/api/v4/rooms", map[string]string{"name": "Plans"}, &made)
 	socket := ann.at(servers[2].url).connect("room:" + made.ID)
 	ann.must(http.StatusCreated, "POST", "/api/v4/posts", post(made.ID, "p", "hello"), nil)
-	require.Eventually(t, func() bool { return slices.Equal(socket.texts(), []string{"hello"}) }, long, 10*time.Millisecond)
+	require.Eventually(t, func() bool { return slices.Equal(socket.texts(), []string{"hello"}) }, long, poll)
 
 	// Typing crosses over; presence is the cluster's; signing out closes the sockets on every
 	// server.
@@ -121,14 +120,14 @@ func TestSessionsAndRoomsAreTheClusters(t *testing.T) {
 	require.Eventually(t, func() bool { // it may be lost, and comes again while somebody types
 		require.NoError(t, typist.Publish(context.Background(), "room:"+made.ID, []byte(`{"type":"typing"}`)))
 		return len(socket.got()) >= 2 && socket.got()[1].Ephemeral
-	}, long, 100*time.Millisecond)
+	}, long, poll)
 	require.Eventually(t, func() bool {
 		var here struct{ Users []struct{ Username string } }
 		ann.must(http.StatusOK, "GET", "/api/v4/rooms/"+made.ID+"/presence", nil, &here)
 		return len(here.Users) == 1 && here.Users[0].Username == "ann"
-	}, long, 50*time.Millisecond)
+	}, long, poll)
 	ann.must(http.StatusNoContent, "POST", "/api/v4/users/logout", nil, nil)
-	require.Eventually(t, func() bool { return socket.Err() != nil && typist.Err() != nil }, long, 10*time.Millisecond)
+	require.Eventually(t, func() bool { return socket.Err() != nil && typist.Err() != nil }, long, poll)
 
 	// An upload to one server is read from another.
 	ben := signUp(t, servers[1].url, "ben")

@@ -70,7 +70,7 @@ func TestSessionsEndOnAllServers(t *testing.T) {
 		p.must(http.StatusUnauthorized, "POST", "/api/v4/users/login", login("ann", "correct horse"), nil)
 		p.must(http.StatusOK, "POST", "/api/v4/users/login", login("ann", "battery staple"), nil)
 	}
-	require.Eventually(t, func() bool { return socket.Err() != nil }, long, 10*time.Millisecond)
+	require.Eventually(t, func() bool { return socket.Err() != nil }, long, poll)
 	ann.must(http.StatusOK, "GET", "/api/v4/users/me", nil, nil)
 	require.NoError(t, mine.Err(), "who has changed it stays")
 
@@ -80,7 +80,7 @@ func TestSessionsEndOnAllServers(t *testing.T) {
 	ann.must(http.StatusNoContent, "DELETE", "/api/v4/users/me/sessions", nil, nil)
 	there.must(http.StatusUnauthorized, "GET", "/api/v4/users/me", nil, nil)
 	again.must(http.StatusUnauthorized, "GET", "/api/v4/users/me", nil, nil)
-	require.Eventually(t, func() bool { return socket.Err() != nil && mine.Err() != nil }, long, 10*time.Millisecond)
+	require.Eventually(t, func() bool { return socket.Err() != nil && mine.Err() != nil }, long, poll)
 }
 
 // TestOldestSessionMakesRoom signs in once more than there are sessions.
@@ -113,7 +113,7 @@ func TestDirectMessages(t *testing.T) {
 	ann.must(http.StatusCreated, "POST", "/api/v4/directs", login("Ben", ""), &with)
 	require.Equal(t, "ben", with.Name)
 	require.True(t, with.Direct)
-	require.Eventually(t, func() bool { return len(told.got()) == 1 }, long, 10*time.Millisecond)
+	require.Eventually(t, func() bool { return len(told.got()) == 1 }, long, poll)
 	require.JSONEq(t, fmt.Sprintf(`{"id":%q,"name":"ann","direct":true}`, with.ID), string(told.got()[0].Data))
 	room := with.ID
 	ben.must(http.StatusCreated, "POST", "/api/v4/directs", login("ann", ""), &with)
@@ -121,7 +121,7 @@ func TestDirectMessages(t *testing.T) {
 
 	socket := ben.connect("room:" + room)
 	ann.must(http.StatusCreated, "POST", "/api/v4/posts", post(room, "d-1", "a secret for ben"), nil)
-	require.Eventually(t, func() bool { return len(socket.got()) == 1 }, long, 10*time.Millisecond)
+	require.Eventually(t, func() bool { return len(socket.got()) == 1 }, long, poll)
 	count := func(p *person, path string) int {
 		var list []any
 		p.must(http.StatusOK, "GET", path, nil, &list)
@@ -173,7 +173,7 @@ func TestUnread(t *testing.T) {
 	pages := other.connect("user:ben")
 	ben.must(http.StatusNoContent, "POST", "/api/v4/rooms/lobby/read", map[string]int64{"seq": last.Seq - 1}, nil)
 	require.Equal(t, 1, lobby(other)[0].Unread)
-	require.Eventually(t, func() bool { return len(pages.got()) == 1 }, long, 10*time.Millisecond)
+	require.Eventually(t, func() bool { return len(pages.got()) == 1 }, long, poll)
 	require.JSONEq(t, fmt.Sprintf(`{"type":"read","room":"lobby","seq":%d}`, last.Seq-1), string(pages.got()[0].Data))
 	ben.must(http.StatusNoContent, "POST", "/api/v4/rooms/lobby/read", map[string]int64{"seq": 1}, nil)
 	require.Equal(t, 1, lobby(other)[0].Unread, "what was read stays so")
@@ -275,10 +275,10 @@ func TestReadingGoesOnWithoutMaster(t *testing.T) {
 	require.Eventually(t, func() bool {
 		res, text, err := there.do("GET", "/api/v4/rooms/lobby/messages", nil)
 		return err == nil && res.StatusCode == http.StatusOK && strings.Contains(string(text), "still here")
-	}, long, 50*time.Millisecond)
+	}, long, poll)
 	db.Start(0)
 	require.Eventually(t, func() bool {
 		res, _, err := there.do("POST", "/api/v4/posts", post("lobby", "n", "again"))
 		return err == nil && res.StatusCode < 300
-	}, long, 50*time.Millisecond)
+	}, long, poll)
 }

@@ -9,7 +9,6 @@ import (
 	"path/filepath"
 	"sync"
 	"testing"
-	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -45,7 +44,7 @@ func TestAPoolThatIsFull(t *testing.T) {
 			return fault == ""
 		}
 		return false
-	}, long, 10*time.Millisecond)
+	}, long, poll)
 
 	db, err := sql.Open(driver, source)
 	require.NoError(t, err)
@@ -70,5 +69,5 @@ func TestAPoolThatIsFull(t *testing.T) {
 	require.Eventually(t, func() bool {
 		res, _, err := ann.do("POST", "/api/v4/posts", post("lobby", "m0", "hello"))
 		return err == nil && res.StatusCode < 300
-	}, long, 10*time.Millisecond)
+	}, long, poll)
 }

@@ -4,7 +4,6 @@ import (
 	"net/http"
 	"net/url"
 	"testing"
-	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -47,7 +46,7 @@ func TestSessionTokensOverPlainHTTP(t *testing.T) {
 	db.Replayed()
 	db.PauseReplay(1)
 	second, _ := write("b")
-	require.Eventually(t, func() bool { return found(firstCookies...) == 1 }, long, 10*time.Millisecond,
+	require.Eventually(t, func() bool { return found(firstCookies...) == 1 }, long, poll,
 		"a replica that has the write serves the read")
 	require.Equal(t, 2, found(second))
 	require.Equal(t, 2, found(first, &http.Cookie{Name: "nines_fresh", Value: "1"}), "set by an older server")

@@ -48,7 +48,7 @@ func TestRetentionPeriod(t *testing.T) {
 			require.Eventually(t, func() bool {
 				ann.must(http.StatusOK, "GET", "/api/v4/rooms/lobby/messages", nil, &list)
 				return len(list) < 4
-			}, long, 20*time.Millisecond)
+			}, long, poll)
 			var kept []string
 			for _, m := range list {
 				kept = append(kept, m.ID)

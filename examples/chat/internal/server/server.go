@@ -29,6 +29,7 @@ import (
 	"github.com/nines-go/nines/examples/chat/internal/store"
 	"github.com/nines-go/nines/filestore"
 	"github.com/nines-go/nines/filestore/mirror"
+	"github.com/nines-go/nines/internal/backoff"
 	"github.com/nines-go/nines/internal/stretch"
 	"github.com/nines-go/nines/jobs"
 	"github.com/nines-go/nines/wsfanout"
@@ -160,13 +161,11 @@ func (s *Server) announce(ctx context.Context, addr net.Addr) error {
 	if s.node.WaitReady(ctx) != nil {
 		return nil
 	}
-	tick := time.NewTicker(20 * time.Millisecond)
-	defer tick.Stop()
-	for s.page.Ready(ctx) != nil {
-		select {
-		case <-ctx.Done():
+	// The checks are not free. On a slow machine, repeating them at a fixed pace would take the
+	// processor from the parts that are still starting.
+	for began := time.Now(); s.page.Ready(ctx) != nil; began = time.Now() {
+		if backoff.Sleep(ctx, min(20*time.Millisecond+20*time.Since(began), time.Second)) != nil {
 			return nil
-		case <-tick.C:
 		}
 	}
 	s.log.Info("server ready", "addr", addr.String(), "node_id", s.node.ID())

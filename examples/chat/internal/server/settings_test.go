@@ -8,7 +8,6 @@ import (
 	"sync"
 	"syscall"
 	"testing"
-	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -91,7 +90,7 @@ func TestReload(t *testing.T) {
 
 	edit(3000, 20, 200)
 	hangup <- syscall.SIGHUP
-	require.Eventually(t, func() bool { return limit() == 3000 }, long, 10*time.Millisecond)
+	require.Eventually(t, func() bool { return limit() == 3000 }, long, poll)
 	close(stop)
 	wg.Wait()
 	select {

@@ -11,7 +11,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/minio/minio-go/v7"
 	"github.com/minio/minio-go/v7/pkg/credentials"
@@ -103,7 +102,7 @@ func TestExport(t *testing.T) {
 		_, err = db.Exec(`UPDATE chat_messages SET created_at=created_at-3600000 WHERE id=?`, id)
 		require.NoError(t, err)
 		ann.must(http.StatusOK, "POST", "/admin/ha/action", map[string]string{"card": "jobs", "action": "run schedule now", "arg": "export"}, nil)
-		require.Eventually(t, func() bool { return slices.Contains(exportedIDs(t, exports), id) }, long, 20*time.Millisecond)
+		require.Eventually(t, func() bool { return slices.Contains(exportedIDs(t, exports), id) }, long, poll)
 	}
 	require.Equal(t, []string{"first", "second"}, exportedIDs(t, exports))
 }

@@ -37,6 +37,7 @@ func (t trial) databases(ctx context.Context) error {
 		}
 	}
 	cfg := next.RouterConfig(slog.New(slog.DiscardHandler))
+	t.server.stretch(&cfg)
 	if newMaster {
 		if err := t.tryMaster(ctx, cfg); err != nil {
 			return err

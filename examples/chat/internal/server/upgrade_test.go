@@ -12,7 +12,6 @@ import (
 	"sync/atomic"
 	"testing"
 	"testing/fstest"
-	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -57,7 +56,7 @@ func awaitQuery(t *testing.T, db *sql.DB, query string, want bool) {
 	require.Eventually(t, func() bool {
 		var got bool
 		return db.QueryRow(query).Scan(&got) == nil && got == want
-	}, long, 10*time.Millisecond, query)
+	}, long, poll, query)
 }
 
 // progressLog notes that a migration has reported its file.
@@ -86,7 +85,7 @@ func TestSlowMigrationIsAliveAndCanBeStopped(t *testing.T) {
 		opts := server.Options{Logger: slog.New(slog.NewTextHandler(&log, nil))}
 		done <- server.Run(t.Context(), stop, settings.Source{Default: &cfg}, opts)
 	}()
-	require.Eventually(t, log.seen.Load, long, 10*time.Millisecond)
+	require.Eventually(t, log.seen.Load, long, poll)
 	awaitQuery(t, db, indexIsBuilding, true)
 	for path, want := range map[string]int{"/livez": http.StatusOK, "/readyz": http.StatusServiceUnavailable} {
 		res, err := http.Get("http://" + cfg.ServiceSettings.ListenAddress + path)

@@ -8,3 +8,6 @@ var NeedPostgres = systemPostgres.bin
 
 // Dir is the folder of a cluster.
 func (c *PostgresCluster) Dir() string { return c.dir }
+
+// StopPostgres ends the server that runs in dir.
+func StopPostgres(dir string) { (&postgres{server: server{dir: dir}}).stop() }

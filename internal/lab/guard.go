@@ -21,6 +21,9 @@ import (
 //go:embed guard.sh
 var guardScript string
 
+// rootPrefix begins the name of each directory of servers, here and in scripts/share-servers.
+const rootPrefix = "nines-lab-"
+
 // guarded holds the directory of this process and the pipe that the guard script waits on.
 type guarded struct {
 	root string
@@ -35,7 +38,7 @@ var guard = sync.OnceValues(func() (*guarded, error) {
 	if s, err := os.Stat("/dev/shm"); err == nil && s.IsDir() && os.Getenv("NINES_DISK") == "" {
 		base = "/dev/shm"
 	}
-	root, err := os.MkdirTemp(base, "nines-lab-")
+	root, err := os.MkdirTemp(base, rootPrefix)
 	if err != nil {
 		return nil, err
 	}
@@ -71,7 +74,12 @@ func folder(kind string) (string, error) {
 
 // inside returns the processes whose working directory is dir or below it. That finds a server's
 // children even after their parent has died.
+//
+// Callers signal these processes, so it panics unless dir is in a directory that this package owns.
 func inside(dir string) []int {
+	if !strings.Contains(dir, "/"+rootPrefix) {
+		panic(fmt.Sprintf("lab: %q is not the directory of a server", dir))
+	}
 	var pids []int
 	entries, _ := os.ReadDir("/proc")
 	for _, e := range entries {

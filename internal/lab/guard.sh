@@ -1,5 +1,6 @@
 # Waits until standard input closes, kills every process whose working directory is below $1, and
 # removes $1. It first sends SIGQUIT to each postmaster, because a killed one leaks its shared memory.
+case $1 in */nines-lab-*) ;; *) echo "guard: \"$1\" is not a directory of servers" >&2 && exit 2 ;; esac
 trap '' INT TERM HUP QUIT
 cat >/dev/null
 inside() {

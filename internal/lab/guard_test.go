@@ -49,3 +49,9 @@ func TestNothingOutlivesTheTestProcess(t *testing.T) {
 	_, err = net.Dial("tcp", addr)
 	require.Error(t, err)
 }
+
+func TestOnlyTheProcessesOfAServerAreListed(t *testing.T) {
+	for _, dir := range []string{"", "/", os.TempDir()} {
+		require.Panics(t, func() { lab.Inside(dir) }, dir)
+	}
+}

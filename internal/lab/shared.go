@@ -8,6 +8,7 @@ import (
 	"math/rand/v2"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"syscall"
@@ -24,10 +25,17 @@ const sharedEnv = "LAB_SHARED"
 type location struct {
 	Dir  string
 	Port int
+	PID  int // of one of its processes, which saves a search for them
+}
+
+func (l location) running() bool {
+	cwd, _ := os.Readlink(fmt.Sprintf("/proc/%d/cwd", l.PID))
+	return cwd == l.Dir || !gone(l.Dir)
 }
 
 // share returns the location of the named shared server. The first caller starts the server in a
-// new directory, and the others wait for it. After a failed start, the next caller tries again.
+// new directory, and the others wait for it. After a failed start or a crash, the next caller
+// tries again.
 func share(t testing.TB, name string, start func(dir string) (*server, error)) location {
 	t.Helper()
 	at, err := findOrStart(name, start)
@@ -52,7 +60,7 @@ func findOrStart(name string, start func(dir string) (*server, error)) (at locat
 		return at, err
 	}
 	defer unlock()
-	if data, err := os.ReadFile(record); err == nil && json.Unmarshal(data, &at) == nil {
+	if data, err := os.ReadFile(record); err == nil && json.Unmarshal(data, &at) == nil && at.running() {
 		return at, nil
 	}
 	dir, err := os.MkdirTemp(root, "shared")
@@ -68,6 +76,9 @@ func findOrStart(name string, start func(dir string) (*server, error)) (at locat
 		return at, errors.Join(err, os.RemoveAll(dir))
 	}
 	at = location{Dir: s.dir, Port: s.port}
+	if pids := inside(s.dir); len(pids) > 0 {
+		at.PID = slices.Min(pids)
+	}
 	data, _ := json.Marshal(at) // The type always encodes.
 	return at, os.WriteFile(record, data, 0o600)
 }

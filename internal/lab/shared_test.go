@@ -46,3 +46,24 @@ func TestProcessesOfARunShareAServer(t *testing.T) {
 	_, err := net.Dial("tcp", "127.0.0.1:"+port)
 	require.Error(t, err)
 }
+
+func TestSharedServerIsReplacedAfterACrash(t *testing.T) {
+	t.Parallel()
+	lab.NeedPostgres(t)
+	if os.Getenv(childEnv) == "" { // The server must be one that no other test uses.
+		cmd := exec.Command(os.Args[0], "-test.run=^"+t.Name()+"$")
+		cmd.Env = append(os.Environ(), childEnv+"=1", "LAB_SHARED=")
+		out, err := cmd.CombinedOutput()
+		require.NoError(t, err, "%s", out)
+		return
+	}
+	for range 2 {
+		var dir string
+		ok := t.Run("", func(t *testing.T) {
+			driver, dsn := lab.Database(t)
+			require.NoError(t, open(t, driver, dsn).QueryRow("SHOW data_directory").Scan(&dir))
+		})
+		require.True(t, ok)
+		lab.StopPostgres(dir)
+	}
+}

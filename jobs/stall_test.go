@@ -4,7 +4,6 @@ import (
 	"context"
 	"io"
 	"testing"
-	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -21,8 +20,10 @@ func TestStalledClaimReleasesItsJobs(t *testing.T) {
 		stalled, other := b.runner(nil), b.runner(nil)
 		addNote(t, other, succeed, nil)
 		id, s := b.put(stalled, "", nil), stalled.Store()
-		s.IdleTimeout = 5 * time.Second // as in production
-		_, err := s.Heartbeat(t.Context(), store.Node{ID: "stalled"})
+		production, err := jobs.New(jobs.Config{DB: b.db()})
+		require.NoError(t, err)
+		s.IdleTimeout = production.Store().IdleTimeout
+		_, err = s.Heartbeat(t.Context(), store.Node{ID: "stalled"})
 		require.NoError(t, err)
 		err = s.InTx(t.Context(), func(tx *store.Store) error {
 			claimed, _, err := tx.Claim(t.Context(), store.Claim{

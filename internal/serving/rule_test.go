@@ -7,8 +7,6 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
-
-	"github.com/nines-go/nines/internal/timing"
 )
 
 // kinds returns every state that a process can have in TestEverySmallCluster.
@@ -24,13 +22,10 @@ func kinds() (all []Report) {
 }
 
 // TestEverySmallCluster checks the rule's promises for every state and every set of links of up to
-// four processes. The short form takes every ninth set of links of four.
+// four processes.
 func TestEverySmallCluster(t *testing.T) {
 	for size := 1; size <= 4; size++ {
 		for cuts := range 1 << (size * (size - 1) / 2) {
-			if size == 4 && cuts%9 != 0 && !timing.Long() {
-				continue
-			}
 			t.Run(fmt.Sprint(size, "/", cuts), func(t *testing.T) {
 				t.Parallel()
 				all, apart := make([]Process, size), map[[2]string]bool{}

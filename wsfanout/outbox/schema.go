@@ -59,8 +59,7 @@ type upgrader struct {
 	done   chan struct{}      // closed when that has ended
 }
 
-// startUpgrade starts the first attempt. It waits for it for at most upgradeWait, or half of the
-// time that ctx has left.
+// startUpgrade starts the first attempt. It waits for it for at most waitForUpgrade.
 func startUpgrade(ctx context.Context, t table, log *slog.Logger) (*upgrader, error) {
 	const meanwhile = "until then, an INSERT of only topic and data may fail, and topics do not take turns"
 	work, cancel := context.WithCancel(context.WithoutCancel(ctx))
@@ -72,13 +71,9 @@ func startUpgrade(ctx context.Context, t table, log *slog.Logger) (*upgrader, er
 			log.Warn("outbox cannot upgrade its table and will try again; "+meanwhile, "error", err)
 		}
 	}()
-	wait := upgradeWait
-	if deadline, ok := ctx.Deadline(); ok {
-		wait = min(wait, time.Until(deadline)/2)
-	}
 	select {
 	case <-u.done:
-	case <-time.After(wait):
+	case <-time.After(waitForUpgrade(ctx)):
 		log.Warn("outbox will finish upgrading its table in the background; " + meanwhile)
 	case <-ctx.Done():
 		cancel()
@@ -86,6 +81,14 @@ func startUpgrade(ctx context.Context, t table, log *slog.Logger) (*upgrader, er
 		return nil, ctx.Err()
 	}
 	return u, nil
+}
+
+// waitForUpgrade returns upgradeWait, or half of the time that ctx has left if that is less.
+func waitForUpgrade(ctx context.Context) time.Duration {
+	if deadline, ok := ctx.Deadline(); ok {
+		return min(upgradeWait, time.Until(deadline)/2)
+	}
+	return upgradeWait
 }
 
 // run repeats the upgrade until it succeeds or ctx ends.

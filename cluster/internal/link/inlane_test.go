@@ -4,17 +4,11 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
-
-	"github.com/nines-go/nines/internal/timing"
 )
 
 // The peer has seen these frames acknowledged, so they must be delivered.
 func TestFramesThatArriveJustBeforeTheEndAreDelivered(t *testing.T) {
-	rounds := 10_000
-	if timing.Long() {
-		rounds = 100_000
-	}
-	for range rounds {
+	for range 100_000 {
 		in := &inLane{wake: make(chan struct{}, 1)}
 		end := make(chan struct{})
 		go func() {

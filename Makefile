@@ -36,7 +36,7 @@ test:
 
 test-stalls:
 	./scripts/setup packages
-	for run in $$(seq $(RUNS)); do \
+	runs=$$(seq $(RUNS)) && for run in $$runs; do \
 		echo "run $$run of $(RUNS)" && TESTFLAGS="-exec=\"'$(CURDIR)/scripts/stall'\" $$TESTFLAGS" ./scripts/test packages || exit 1; \
 	done
 

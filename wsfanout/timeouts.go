@@ -30,10 +30,12 @@ var defaultTimeouts = timeouts{
 	broker: 5 * time.Second, callback: 10 * time.Second,
 }
 
-// A stretched hub waits for every member of its transport to run a hub.
+// A stretched hub waits for every member of its transport to run a hub. It keeps the bound on
+// its drain, which also ends a handover that cannot complete.
 func init() {
 	stretch.Register(func(h *Hub) {
 		const t = stretch.Timeout
 		h.cfg.timeouts = timeouts{t, t, t, t, t, t, t, t, t, t, t, t}
+		h.cfg.timeouts.drain = defaultTimeouts.drain
 	})
 }

@@ -3,6 +3,7 @@ package dirstore_test
 import (
 	"bytes"
 	"context"
+	"flag"
 	"fmt"
 	"os/exec"
 	"strconv"
@@ -25,6 +26,11 @@ type childConfig struct {
 }
 
 func TestMain(m *testing.M) {
+	// A new process closes the files that it inherits, and that can wait for a mount whose hooks this
+	// process serves. Go cannot collect garbage meanwhile, so a test that starts a process can
+	// deadlock with any other that has a file open.
+	flag.Parse()
+	_ = flag.Set("test.parallel", "1")
 	lab.RunChild("writer", runWriter)
 	lab.RunChild("traced", runTraced)
 	m.Run()

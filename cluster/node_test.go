@@ -121,7 +121,7 @@ func TestTagsReachPeers(t *testing.T) {
 		changed := make(chan struct{}, 1)
 		defer c.Notify(changed)()
 		timing.Eventually(t, func() bool { return len(c.Alive()) == 2 })
-		require.Equal(t, "red", c.Tag(a.ID(), "color"), "whoever sees the member sees its tags")
+		require.Equal(t, "red", c.Tag(a.ID(), "color"), "a node that sees the member sees its tags")
 		require.NoError(t, a.SetTag("color", "blue"))
 		require.Equal(t, "blue", a.Tag(a.ID(), "color"))
 		for c.Tag(a.ID(), "color") != "blue" {

@@ -117,7 +117,7 @@ func TestKeysAreReplacedUnderLoad(t *testing.T) {
 			}
 		}
 		require.Empty(t, bad)
-		require.Positive(t, nodes[0].Stats().Reconnections, "links under the old key are made anew")
+		require.Positive(t, nodes[0].Stats().Reconnections, "links under the old key reconnect")
 		t.Logf("%d messages each way", sent[0].Load())
 
 		stale := start(t, b, named(net, "stale"))

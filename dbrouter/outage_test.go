@@ -212,6 +212,7 @@ func testOutages(t *testing.T, s *setup) {
 			return o, o.ok(usual)
 		})
 	}
+	r.RestoreTimeouts(t, 2) // A pooler queues the queries for a dead server, so only a timeout detects it.
 	s.Kill(1)
 	s.Kill(2)
 	timing.Eventually(t, func() bool { return !source(r, 1).Healthy && !source(r, 2).Healthy }, "no replica is left")

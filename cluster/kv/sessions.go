@@ -5,7 +5,7 @@ import (
 	"errors"
 	"time"
 
-	"github.com/nines-go/nines/cluster/internal/expiring"
+	"github.com/nines-go/nines/internal/expiring"
 )
 
 // SessionStore is a session store for github.com/alexedwards/scs/v2. It implements that package's

@@ -13,7 +13,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/nines-go/nines/cluster/internal/expiring"
+	"github.com/nines-go/nines/internal/expiring"
 	"github.com/nines-go/nines/internal/health"
 	"github.com/nines-go/nines/internal/migrate"
 	"github.com/nines-go/nines/internal/nilcheck"

@@ -8,7 +8,7 @@ import (
 	"io/fs"
 	"time"
 
-	"github.com/nines-go/nines/cluster/internal/expiring"
+	"github.com/nines-go/nines/internal/expiring"
 	"github.com/nines-go/nines/internal/health"
 )
 

@@ -7,9 +7,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/nines-go/nines/cluster/internal/expiring"
 	"github.com/nines-go/nines/internal/backoff"
 	"github.com/nines-go/nines/internal/dialect"
+	"github.com/nines-go/nines/internal/expiring"
 )
 
 const (

@@ -13,8 +13,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/nines-go/nines/cluster/internal/expiring"
 	"github.com/nines-go/nines/internal/backoff"
+	"github.com/nines-go/nines/internal/expiring"
 	"github.com/nines-go/nines/internal/health"
 	"github.com/nines-go/nines/internal/migrate"
 	"github.com/nines-go/nines/internal/nilcheck"

@@ -6,8 +6,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/nines-go/nines/cluster/internal/expiring"
 	"github.com/nines-go/nines/internal/dialect"
+	"github.com/nines-go/nines/internal/expiring"
 )
 
 // A small limit slides. The column calls of its row lists the last Max calls, newest first, and a

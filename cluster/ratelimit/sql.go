@@ -8,8 +8,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/nines-go/nines/cluster/internal/expiring"
 	"github.com/nines-go/nines/internal/dialect"
+	"github.com/nines-go/nines/internal/expiring"
 )
 
 // A grant is the database's response to a request for tokens.

@@ -17,9 +17,9 @@ import (
 	"golang.org/x/crypto/acme"
 	"golang.org/x/crypto/acme/autocert"
 
-	"github.com/nines-go/nines/cluster/internal/expiring/expiringtest"
 	"github.com/nines-go/nines/cluster/kv"
 	"github.com/nines-go/nines/cluster/kv/kvautocert"
+	"github.com/nines-go/nines/internal/expiring/expiringtest"
 )
 
 // selfSigned returns a certificate, and the cache entry that a Manager would store for it.

@@ -5,9 +5,9 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/nines-go/nines/cluster/internal/expiring/expiringtest"
 	"github.com/nines-go/nines/cluster/kv"
 	"github.com/nines-go/nines/cluster/kv/kvprom"
+	"github.com/nines-go/nines/internal/expiring/expiringtest"
 	"github.com/nines-go/nines/internal/promtest"
 )
 

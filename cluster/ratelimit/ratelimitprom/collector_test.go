@@ -7,9 +7,9 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/nines-go/nines/cluster/internal/expiring/expiringtest"
 	"github.com/nines-go/nines/cluster/ratelimit"
 	"github.com/nines-go/nines/cluster/ratelimit/ratelimitprom"
+	"github.com/nines-go/nines/internal/expiring/expiringtest"
 	"github.com/nines-go/nines/internal/promtest"
 	"github.com/nines-go/nines/internal/timing"
 )

@@ -13,8 +13,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines"
-	"github.com/nines-go/nines/cluster/internal/expiring/expiringtest"
 	"github.com/nines-go/nines/cluster/kv"
+	"github.com/nines-go/nines/internal/expiring/expiringtest"
 	"github.com/nines-go/nines/internal/lab"
 	"github.com/nines-go/nines/internal/timing"
 )

@@ -1,6 +1,6 @@
 // Package expiring accesses a table whose rows expire by the database's clock. Packages kv and
 // ratelimit each have one. Its primary key is the binary column name, and the indexed column
-// expires_us holds microseconds since 1970.
+// expires_us holds microseconds since 1970. Package sqlstore uses a Table without a Sweeper.
 package expiring
 
 import (
@@ -125,6 +125,26 @@ func (t *Table) Retry(ctx context.Context, fn func(Querier) error) error {
 			return errors.Join(ended, err)
 		}
 	}
+}
+
+// Transact is like Retry, but runs fn in a transaction, which it commits if fn returns nil.
+func (t *Table) Transact(ctx context.Context, fn func(Querier) error) error {
+	return t.Retry(ctx, func(Querier) error {
+		conn, err := t.master.Conn(ctx)
+		if err != nil {
+			return err
+		}
+		defer conn.Close()
+		tx, err := conn.BeginTx(ctx, nil)
+		if err != nil {
+			return err
+		}
+		defer tx.Rollback()
+		if err := fn(tx); err != nil {
+			return err
+		}
+		return tx.Commit()
+	})
 }
 
 // conflict reports whether err is a deadlock, a serialization failure or a locked SQLite file.

@@ -1,0 +1,75 @@
+package sqlstore
+
+import (
+	"context"
+	"database/sql"
+
+	"github.com/nines-go/nines/internal/expiring"
+)
+
+// database runs statements on the master, and repeats those that fail on a conflict. Its methods
+// return as soon as their context ends, while the statement may still be using its arguments.
+type database struct{ *expiring.Table }
+
+// affects runs a statement on q and reports whether it changed a row.
+func (db database) affects(
+	ctx context.Context, q expiring.Querier, query string, args ...any,
+) (bool, error) {
+	result, err := q.ExecContext(ctx, db.SQL(query), args...)
+	if err != nil {
+		return false, err
+	}
+	n, err := result.RowsAffected()
+	return n > 0, err
+}
+
+// exec runs a statement on its own and reports whether it changed a row.
+func (db database) exec(ctx context.Context, query string, args ...any) (bool, error) {
+	return expiring.Within(ctx, statementTimeout, func(ctx context.Context) (changed bool, err error) {
+		err = db.Retry(ctx, func(q expiring.Querier) error {
+			changed, err = db.affects(ctx, q, query, args...)
+			return err
+		})
+		return changed, err
+	})
+}
+
+// A write changes the database under a condition, and reports whether that held.
+type write func(context.Context, expiring.Querier) (bool, error)
+
+// decide runs a write of one statement. It returns false only if the write had no effect.
+func (db database) decide(ctx context.Context, w write) (bool, error) {
+	return expiring.Within(ctx, statementTimeout, func(ctx context.Context) (bool, error) {
+		return db.Decide(ctx, func(q expiring.Querier) (bool, error) { return w(ctx, q) })
+	})
+}
+
+// query returns the result of scan for each row of a query.
+func query[T any](
+	ctx context.Context, db database, scan func(*sql.Rows) (T, error), query string, args ...any,
+) ([]T, error) {
+	return expiring.Within(ctx, statementTimeout, func(ctx context.Context) (all []T, err error) {
+		err = db.Retry(ctx, func(q expiring.Querier) error {
+			rows, err := q.QueryContext(ctx, db.SQL(query), args...)
+			if err != nil {
+				return err
+			}
+			defer rows.Close()
+			for all = nil; rows.Next(); {
+				v, err := scan(rows)
+				if err != nil {
+					return err
+				}
+				all = append(all, v)
+			}
+			return rows.Err()
+		})
+		return all, err
+	})
+}
+
+// scanValue scans a row of one column.
+func scanValue[T any](rows *sql.Rows) (v T, err error) {
+	err = rows.Scan(&v)
+	return v, err
+}

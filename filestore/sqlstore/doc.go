@@ -1,0 +1,23 @@
+// Package sqlstore keeps files in the SQL database, so that a small cluster needs no other storage.
+//
+//	store, err := sqlstore.Open(ctx, sqlstore.Config{DB: db})
+//	...
+//	defer store.Close()
+//	_, err = store.Put(ctx, "avatars/42.png", r.Body, nil)
+//
+// It works on PostgreSQL, MySQL, MariaDB and SQLite, and suits a few gigabytes: every byte also
+// passes through the database's log, replicas and backups. [filestore.Copy] moves the files to
+// another store.
+//
+// A file of up to 512 KiB is one row. A larger one is written in chunks of that size under a random
+// version, and becomes visible when its row names that version. A transfer holds one chunk in
+// memory, and no connection or transaction between two chunks.
+//
+// The chunks of a replaced or deleted file, and those of a writer that crashed, remain for an hour
+// after their last use. Every open store deletes such chunks in the background. A reader therefore
+// keeps its version for as long as it makes progress. If it pauses for most of an hour and the
+// version is gone, Read returns [filestore.ErrPrecondition]. A Put whose source pauses for that long
+// fails and changes nothing.
+//
+// The store makes no signed links. Package filehttp serves files with links of its own.
+package sqlstore

@@ -1,0 +1,3 @@
+// Package servers tests package sqlstore on real databases. It contains only tests, and is separate
+// so that their drivers stay out of the go.sum of applications.
+package servers

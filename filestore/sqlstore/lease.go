@@ -1,0 +1,124 @@
+package sqlstore
+
+import (
+	"context"
+	"database/sql"
+	"log/slog"
+	"time"
+
+	"github.com/nines-go/nines/internal/backoff"
+)
+
+const (
+	leaseTime     = time.Hour
+	renewInterval = 5 * time.Minute
+	sweepInterval = 10 * time.Minute
+	sweepBatch    = 32 // chunks in one statement
+)
+
+// A lease keeps the chunks of a version that no file names: one that is still being written, or
+// that was replaced or deleted while it is being read. It is a row of nines_file_versions.
+type lease struct {
+	version []byte
+	renewed time.Time
+}
+
+func newLease(version string) lease { return lease{[]byte(version), time.Now()} }
+
+func (l *lease) create(ctx context.Context, db database, name string) error {
+	_, err := db.exec(ctx, `INSERT INTO nines_file_versions (version,name,expires_us)
+		VALUES (?,?,{now}+?)`, l.version, []byte(name), leaseTime.Microseconds())
+	return err
+}
+
+// renew extends the lease if that is due. It reports lost if the lease has expired, or if the
+// version is published and needs none.
+func (l *lease) renew(ctx context.Context, db database) (lost bool, err error) {
+	if time.Since(l.renewed) < renewInterval {
+		return false, nil
+	}
+	l.renewed = time.Now()
+	held, err := db.exec(ctx, `UPDATE nines_file_versions SET expires_us={now}+?
+		WHERE version=? AND expires_us>{now}`, leaseTime.Microseconds(), l.version)
+	return !held, err
+}
+
+// A sweeper deletes unused chunks. Any number of them may work on one database.
+type sweeper struct {
+	db  database
+	log *slog.Logger
+}
+
+func (s sweeper) run(ctx context.Context) {
+	for {
+		if err := s.sweep(ctx); err != nil && ctx.Err() == nil {
+			s.log.Warn("cannot delete unused chunks of files", "table", "nines_file_chunks", "error", err)
+		}
+		if backoff.Sleep(ctx, backoff.Delay(0, sweepInterval, sweepInterval)) != nil {
+			return
+		}
+	}
+}
+
+// sweep starts the leases of the versions that were replaced or deleted, and removes those whose
+// lease has expired. A version that has lost its name never gets one again.
+func (s sweeper) sweep(ctx context.Context) error {
+	type unused struct {
+		version []byte
+		expired bool
+	}
+	scan := func(rows *sql.Rows) (u unused, err error) {
+		err = rows.Scan(&u.version, &u.expired)
+		return u, err
+	}
+	for {
+		page, err := query(ctx, s.db, scan, `SELECT version,expires_us IS NOT NULL
+			FROM nines_file_versions v WHERE expires_us<={now} OR expires_us IS NULL AND NOT EXISTS
+			(SELECT 1 FROM nines_files f WHERE f.name=v.name AND f.version=v.version) LIMIT 1000`)
+		if err != nil || len(page) == 0 {
+			return err
+		}
+		for _, u := range page {
+			if u.expired {
+				err = s.remove(ctx, u.version)
+			} else {
+				_, err = s.db.exec(ctx, `UPDATE nines_file_versions SET expires_us={now}+?
+					WHERE version=? AND expires_us IS NULL`, leaseTime.Microseconds(), u.version)
+			}
+			if err != nil {
+				return err
+			}
+		}
+	}
+}
+
+// remove deletes an expired version. It first makes the expiry negative, so that nothing can renew
+// or publish the version, even if the clock is set back.
+func (s sweeper) remove(ctx context.Context, version []byte) error {
+	ended, err := s.db.exec(ctx, `UPDATE nines_file_versions SET expires_us=-1-ABS(expires_us)
+		WHERE version=? AND expires_us<={now}`, version)
+	if err != nil || !ended {
+		return err
+	}
+	for {
+		began := time.Now()
+		first, err := query(ctx, s.db, scanValue[int64],
+			`SELECT n FROM nines_file_chunks WHERE version=? ORDER BY n LIMIT 1`, version)
+		if err != nil {
+			return err
+		}
+		if len(first) == 0 {
+			_, err = s.db.exec(ctx, `DELETE FROM nines_file_versions WHERE version=?`, version)
+			return err
+		}
+		_, err = s.db.exec(ctx, `DELETE FROM nines_file_chunks WHERE version=? AND n<?`,
+			version, first[0]+sweepBatch)
+		if err != nil {
+			return err
+		}
+		// The rest leaves SQLite's only write lock to others.
+		if err := backoff.Sleep(ctx, time.Since(began)); err != nil {
+			return err
+		}
+	}
+}

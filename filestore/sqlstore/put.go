@@ -1,0 +1,177 @@
+package sqlstore
+
+import (
+	"bytes"
+	"context"
+	"crypto/rand"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"sync"
+	"time"
+
+	"github.com/nines-go/nines/filestore"
+	"github.com/nines-go/nines/internal/dialect"
+	"github.com/nines-go/nines/internal/expiring"
+)
+
+// A buffer has one byte more than a chunk, which shows whether another chunk follows.
+var buffers = sync.Pool{New: func() any { return new([chunkSize + 1]byte) }}
+
+var errChunksLost = errors.New("the database no longer has the start of the upload, " +
+	"because its source paused for too long or a failover lost it: send the file again")
+
+func (d *driver) Put(
+	ctx context.Context, key string, r io.Reader, opts *filestore.PutOptions,
+) (filestore.Object, error) {
+	if len(key) > filestore.MaxKey {
+		return filestore.Object{}, filestore.CheckKey(key)
+	}
+	u := &upload{db: d.db, opts: opts, row: row{Object: opts.Object(key)}}
+	u.Version = rand.Text()
+	buf := buffers.Get().(*[chunkSize + 1]byte)
+	err := u.receive(ctx, r, buf[:])
+	if err == nil {
+		err = u.publish(ctx)
+	}
+	if errors.Is(err, errChunksLost) {
+		// Without a lease, no sweep would find the later chunks. This fails if the row still exists.
+		_ = u.lease.create(ctx, u.db, key)
+	}
+	if err != nil {
+		return filestore.Object{}, err // A statement may still be reading the buffer.
+	}
+	buffers.Put(buf)
+	u.Modified = time.Now()
+	return u.Object, nil
+}
+
+// An upload is one call of Put.
+type upload struct {
+	row
+	db     database
+	opts   *filestore.PutOptions
+	chunks int64 // written so far
+	lease  lease
+}
+
+// receive reads r to its end and checks it. A small file is then in u.content, and a large one in
+// the database.
+func (u *upload) receive(ctx context.Context, r io.Reader, buf []byte) error {
+	hash := sha256.New()
+	for n, ended := 0, false; !ended; {
+		for n < len(buf) && !ended {
+			// io.ReadFull would take a source's io.ErrUnexpectedEOF for a short last chunk.
+			read, err := r.Read(buf[n:])
+			if ended = err == io.EOF; err != nil && !ended {
+				return err
+			}
+			hash.Write(buf[n : n+read])
+			n, u.Size = n+read, u.Size+int64(read)
+		}
+		if want := u.opts.Size; want != 0 && (u.Size > want || ended && u.Size < want) {
+			return fmt.Errorf("%w: received %d bytes, expected %d", filestore.ErrCorrupt, u.Size, want)
+		}
+		if u.Size <= chunkSize {
+			u.content = buf[:n]
+			break
+		}
+		for n > chunkSize || ended && n > 0 {
+			size := min(n, chunkSize)
+			if err := u.writeChunk(ctx, buf[:size]); err != nil {
+				return err
+			}
+			n = copy(buf, buf[size:n])
+		}
+	}
+	u.SHA256 = hash.Sum(nil)
+	if u.opts.SHA256 != nil && !bytes.Equal(u.opts.SHA256, u.SHA256) {
+		return fmt.Errorf("%w: the SHA-256 is %x", filestore.ErrCorrupt, u.SHA256)
+	}
+	return nil
+}
+
+func (u *upload) writeChunk(ctx context.Context, content []byte) error {
+	if u.chunks == 0 {
+		u.lease = newLease(u.Version)
+		if err := u.lease.create(ctx, u.db, u.Key); err != nil {
+			return err
+		}
+	}
+	if lost, err := u.lease.renew(ctx, u.db); err != nil {
+		return err
+	} else if lost {
+		return errChunksLost
+	}
+	_, err := u.db.exec(ctx, `INSERT INTO nines_file_chunks (version,n,content) VALUES (?,?,?)`,
+		[]byte(u.Version), u.chunks, content)
+	u.chunks++
+	return err
+}
+
+// publish makes the file visible, if the conditions of u.opts hold.
+func (u *upload) publish(ctx context.Context) error {
+	conflict := filestore.ErrPrecondition
+	if u.opts.IfAbsent {
+		conflict = fs.ErrExist
+	}
+	if u.chunks == 0 {
+		written, err := u.db.decide(ctx, u.writeRow)
+		if err == nil && !written {
+			return conflict
+		}
+		return err
+	}
+	_, err := expiring.Within(ctx, statementTimeout, func(ctx context.Context) (bool, error) {
+		return true, u.db.Transact(ctx, func(q expiring.Querier) error {
+			complete, err := u.db.affects(ctx, q, `UPDATE nines_file_versions SET expires_us=NULL
+				WHERE version=? AND expires_us>{now}
+				AND (SELECT COUNT(*) FROM nines_file_chunks WHERE version=?)=?`,
+				[]byte(u.Version), []byte(u.Version), u.chunks)
+			if err != nil {
+				return err
+			} else if !complete {
+				return errChunksLost
+			}
+			written, err := u.writeRow(ctx, q)
+			if err == nil && !written {
+				return conflict
+			}
+			return err
+		})
+	})
+	return err
+}
+
+func (u *upload) writeRow(ctx context.Context, q expiring.Querier) (bool, error) {
+	const mysqlDuplicate = 1062
+	statement := `INSERT INTO nines_files (version,size,sha256,modified_us,attributes,content,name)
+		VALUES (?,?,?,{now},?,?,?)`
+	args := []any{
+		[]byte(u.Version), u.Size, u.SHA256, encodeAttributes(u.Object), u.content, []byte(u.Key),
+	}
+	switch mysql := u.db.Dialect == dialect.MySQL; {
+	case u.opts.IfMatch != "":
+		statement = `UPDATE nines_files SET version=?,size=?,sha256=?,modified_us={now},attributes=?,
+			content=? WHERE name=? AND version=?`
+		args = append(args, []byte(u.opts.IfMatch))
+	case u.opts.IfAbsent && mysql: // The count of affected rows would depend on the data source.
+	case u.opts.IfAbsent:
+		statement += ` ON CONFLICT (name) DO NOTHING`
+	case mysql:
+		statement += ` ON DUPLICATE KEY UPDATE version=VALUES(version),size=VALUES(size),
+			sha256=VALUES(sha256),modified_us=VALUES(modified_us),attributes=VALUES(attributes),
+			content=VALUES(content)`
+	default:
+		statement += ` ON CONFLICT (name) DO UPDATE SET version=excluded.version,size=excluded.size,
+			sha256=excluded.sha256,modified_us=excluded.modified_us,attributes=excluded.attributes,
+			content=excluded.content`
+	}
+	written, err := u.db.affects(ctx, q, statement, args...)
+	if u.db.Dialect.HasCode(err, mysqlDuplicate) {
+		return false, nil
+	}
+	return written || err == nil && !u.opts.IfAbsent && u.opts.IfMatch == "", err
+}

@@ -1,0 +1,96 @@
+package sqlstore
+
+import (
+	"cmp"
+	"context"
+	"database/sql"
+	"embed"
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"sync"
+	"time"
+
+	"github.com/nines-go/nines/filestore"
+	"github.com/nines-go/nines/internal/expiring"
+	"github.com/nines-go/nines/internal/migrate"
+	"github.com/nines-go/nines/internal/nilcheck"
+)
+
+const (
+	chunkSize = 512 << 10 // part of the stored format
+
+	// statementTimeout ends a call on a database that has stopped responding.
+	statementTimeout = 2 * time.Minute
+)
+
+// Config configures a store.
+type Config struct {
+	// DB is the master database, and is required. A *sqlx.DB and a *dbrouter.Master satisfy it, and
+	// nines.WrapDB adapts a plain *sql.DB. Closing the store leaves it open.
+	DB interface {
+		DriverName() string
+		ExecContext(ctx context.Context, query string, args ...any) (sql.Result, error)
+		QueryContext(ctx context.Context, query string, args ...any) (*sql.Rows, error)
+		Conn(ctx context.Context) (*sql.Conn, error)
+	}
+	// Logger receives failures to delete unused chunks. The default is slog.Default().
+	Logger *slog.Logger
+}
+
+//go:embed migrations
+var migrations embed.FS
+
+// Migrations returns the schema as <dialect>/<NNNN>_<name>.sql. Open applies the files that the
+// database lacks. If another tool has applied them all, the database user needs no DDL rights. See
+// https://github.com/nines-go/nines/blob/main/docs/migrations.md.
+func Migrations() fs.FS { return migrate.Builtin(migrations) }
+
+// Open creates the tables if they are missing, and returns a store. All stores on one database hold
+// the same files; [filestore.Store.Sub] separates them. The caller closes the store.
+func Open(ctx context.Context, cfg Config) (*filestore.Store, error) {
+	if nilcheck.IsNil(cfg.DB) {
+		return nil, errors.New("sqlstore: Config.DB is nil: pass an open database")
+	}
+	table, err := expiring.Open(ctx, cfg.DB, "nines_files", Migrations())
+	if err != nil {
+		return nil, fmt.Errorf("sqlstore: open: %w", err)
+	}
+	d := &driver{db: database{table}}
+	ctx, d.stop = context.WithCancel(context.WithoutCancel(ctx))
+	d.sweeping.Go(func() { sweeper{d.db, cmp.Or(cfg.Logger, slog.Default())}.run(ctx) })
+	return filestore.New(d), nil
+}
+
+type driver struct {
+	db       database
+	stop     context.CancelFunc
+	sweeping sync.WaitGroup
+}
+
+func (d *driver) Delete(ctx context.Context, key string) error {
+	deleted, err := d.db.decide(ctx, func(ctx context.Context, q expiring.Querier) (bool, error) {
+		return d.db.affects(ctx, q, `DELETE FROM nines_files WHERE name=?`, []byte(key))
+	})
+	if err == nil && !deleted {
+		return fs.ErrNotExist
+	}
+	return err
+}
+
+func (*driver) Capabilities() filestore.Capabilities {
+	return filestore.Capabilities{
+		IfAbsent: true, IfMatch: true, FlatKeys: true, LiteralBackslash: true, Headers: true,
+		Checksum: "none",
+	}
+}
+
+// String names the store on the console.
+func (*driver) String() string { return "table nines_files of the database" }
+
+func (d *driver) Close() error {
+	d.stop()
+	d.sweeping.Wait()
+	return nil
+}

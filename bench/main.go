@@ -1,7 +1,7 @@
 // Command bench measures nines beside its peers and its limits, in turn and in one run, so that the
 // ratios hold on any machine.
 //
-//	go run . [-quick] [-only link,cluster,fanout,db,election,jobs,files,kv] [-groups user,room]
+//	go run . [-quick] [-only link,cluster,fanout,db,election,jobs,files,sqlstore,kv] [-groups user,room]
 //	go run . -party ours [-nodes 3] [-loads paced,full] [-length 1s]
 //
 // It prints one JSON object for each row and then a table. "ours" is what a user of the package

@@ -16,9 +16,10 @@
 //
 //	id, err := runner.Enqueue(ctx, Welcome{User: 7}, nil)
 //
-// Every node makes the same calls. [Runner.Every] replaces a ticker, [Runner.Schedule] adds
-// recurring jobs, and [Runner.EnqueueTx] enqueues in the caller's transaction. [EnqueueOptions] has
-// delays, unique keys, debouncing, concurrency limits, ordering, dependencies, batches and tenants.
+// Every node makes the same calls. [Runner.Every] and [Runner.Cron] call a function periodically,
+// [Runner.Schedule] adds recurring jobs, and [Runner.EnqueueTx] enqueues in the caller's
+// transaction. [EnqueueOptions] has delays, unique keys, debouncing, concurrency limits, ordering,
+// dependencies, batches and tenants.
 //
 // # Guarantees
 //

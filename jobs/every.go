@@ -4,11 +4,12 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 )
 
-// everyArgs are the empty arguments of the jobs of Runner.Every. Each name has its own kind, so
-// that only the nodes that have its function claim them.
+// everyArgs are the empty arguments of the jobs of Runner.Every and Runner.Cron. Each name has its
+// own kind, so that only the nodes that have its function claim them.
 type everyArgs struct{ name string }
 
 const everyPrefix = "every:"
@@ -29,27 +30,55 @@ func (a everyArgs) Kind() string { return everyPrefix + a.name }
 // "default". The schedule stays in the database until Unschedule. For other settings, use
 // [AddWorker] and [Runner.Schedule].
 func (r *Runner) Every(name string, interval time.Duration, fn func(ctx context.Context) error) error {
-	args, spec := everyArgs{name}, Every(interval)
+	return r.scheduleFunc("Every", name, Every(interval), "", fn)
+}
+
+// Cron is like [Runner.Every], but calls fn at the times of a cron expression, for which see the
+// function [Cron]. The times are in UTC, unless expr begins with a time zone, as in
+// "CRON_TZ=Europe/Berlin 0 3 * * *". The context of fn ends after an hour, or after the longest
+// gap between the next 32 calls if that is longer.
+func (r *Runner) Cron(name, expr string, fn func(ctx context.Context) error) error {
+	var zone string
+	if words := strings.Fields(expr); len(words) > 1 {
+		if key, value, _ := strings.Cut(words[0], "="); value != "" && (key == "CRON_TZ" || key == "TZ") {
+			zone, expr = value, strings.Join(words[1:], " ")
+		}
+	}
+	return r.scheduleFunc("Cron", name, Cron(expr), zone, fn)
+}
+
+// scheduleFunc registers a schedule and its worker. Its errors name the exported call.
+func (r *Runner) scheduleFunc(call, name string, spec Spec, zone string, fn func(context.Context) error) error {
+	args := everyArgs{name}
 	switch {
 	case fn == nil:
-		return fmt.Errorf("jobs: Every %q: the function is nil", name)
+		return fmt.Errorf("jobs: %s %q: the function is nil", call, name)
 	case validName(name) != nil || len(args.Kind()) > maxName:
-		return fmt.Errorf("jobs: Every %q: name it with 1 to %d bytes of printable ASCII without spaces",
-			name, maxName-len(everyPrefix))
+		return fmt.Errorf("jobs: %s %q: name it with 1 to %d bytes of printable ASCII without spaces",
+			call, name, maxName-len(everyPrefix))
 	case spec.Err() != nil:
-		return fmt.Errorf("jobs: Every %q: %w", name, spec.Err())
+		return fmt.Errorf("jobs: %s %q: %w", call, name, spec.Err())
 	case !r.cfg.NoWorkers && !slices.Contains(r.workers.current.Load().queues, defaultQueue):
-		return fmt.Errorf("jobs: Every %q: this process does not serve the queue %q: add it to Config.Queues",
-			name, defaultQueue)
+		return fmt.Errorf("jobs: %s %q: this process does not serve the queue %q: add it to Config.Queues",
+			call, name, defaultQueue)
+	}
+	// The longest of several gaps does not depend on the day on which the process starts.
+	timeout, slot := defaultTimeout, spec.Next(time.Now(), nil)
+	for range 32 {
+		next := spec.Next(slot, nil)
+		if next.IsZero() {
+			break
+		}
+		timeout, slot = max(timeout, next.Sub(slot)), next
 	}
 	// The further attempts are for crashes, about which the policy is not asked.
 	noRetry := RetryFunc(func(int, error) (time.Duration, bool) { return 0, false })
-	w := newWorker(WorkerOptions{Timeout: max(interval, defaultTimeout), MaxAttempts: 3, RetryPolicy: noRetry},
+	w := newWorker(WorkerOptions{Timeout: timeout, MaxAttempts: 3, RetryPolicy: noRetry},
 		func(ctx context.Context, _ *execution) error { return fn(ctx) })
-	if err := r.addWorker("Every", args.Kind(), w); err != nil {
+	if err := r.addWorker(call, args.Kind(), w); err != nil {
 		return err
 	}
-	err := r.Schedule(name, spec, args, nil)
+	err := r.Schedule(name, spec, args, &ScheduleOptions{TimeZone: zone})
 	if err != nil {
 		r.workers.change(func(v *workerView) { delete(v.byKind, args.Kind()) })
 	}

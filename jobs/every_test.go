@@ -44,6 +44,25 @@ func TestEveryReplacesATicker(t *testing.T) {
 	require.Equal(t, 4, calls)
 }
 
+func TestCronCallsAFunctionAtClockTimes(t *testing.T) {
+	t.Parallel()
+	sim := newSim(t, newTestbed(t, "sqlite").db(), time.Date(2027, 1, 2, 0, 0, 0, 0, time.UTC), nil)
+	var timeouts []time.Duration
+	fn := func(ctx context.Context) error {
+		deadline, _ := ctx.Deadline()
+		timeouts = append(timeouts, time.Until(deadline).Round(time.Hour))
+		return errors.New("not retried")
+	}
+	require.NoError(t, sim.Runner.Cron("utc", "0 3 * * *", fn))
+	require.NoError(t, sim.Runner.Cron("berlin", "CRON_TZ=Europe/Berlin 30 0 3 * * SAT", fn))
+	var ran []string
+	for _, job := range sim.Advance(28 * time.Hour) {
+		ran = append(ran, job.Kind+job.Slot.Format(" Mon 15:04:05 ")+job.State)
+	}
+	require.Equal(t, []string{"every:berlin Sat 02:00:30 failed", "every:utc Sat 03:00:00 failed", "every:utc Sun 03:00:00 failed"}, ran)
+	require.Equal(t, []time.Duration{7 * 24 * time.Hour, 24 * time.Hour, 24 * time.Hour}, timeouts)
+}
+
 func TestEveryRepeatsAnInterruptedCallOnAnotherNode(t *testing.T) {
 	onAny(t, func(t *testing.T, b *testbed) {
 		first, second, started := b.runner(nil), b.runner(nil), make(chan bool, 1)
@@ -76,6 +95,9 @@ func TestEveryRejectsBadInput(t *testing.T) {
 		"interval 60ns":           r.Every("a", 60, fn),
 		"has a worker already":    r.Every(strings.Repeat("n", 122), time.Second, fn),
 		"is registered already":   r.Every("taken", time.Second, fn),
+		`Cron "a": cron expr`:     r.Cron("a", "61 * * * *", fn),
+		"use an IANA name":        r.Cron("a", "TZ=Mars/Olympus 0 3 * * *", fn),
+		"an interval has none":    r.Cron("a", "TZ=UTC @every 1h", fn),
 		"add it to Config.Queues": elsewhere.Every("a", time.Second, fn),
 	} {
 		require.ErrorContains(t, err, want)

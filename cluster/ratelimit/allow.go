@@ -1,6 +1,7 @@
 package ratelimit
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/binary"
@@ -17,6 +18,9 @@ type Limit struct {
 	Key      string        // compared byte for byte
 	Max      int           // at least 1
 	Interval time.Duration // at least 10 ms
+	// Cost is the number of calls that this one counts as, up to Max. The default is 1. A call is
+	// refused unless its whole cost fits.
+	Cost int
 }
 
 func (l Limit) validate() error {
@@ -25,6 +29,8 @@ func (l Limit) validate() error {
 		return fmt.Errorf("ratelimit: Limit.Max is %d: use at least 1", l.Max)
 	case l.Interval < 10*time.Millisecond || l.Interval > 10*365*24*time.Hour:
 		return fmt.Errorf("ratelimit: Limit.Interval is %v: use 10ms to ten years, such as time.Minute", l.Interval)
+	case l.Cost < 0 || l.Cost > l.Max:
+		return fmt.Errorf("ratelimit: Limit.Cost is %d: use 1 to Limit.Max (%d)", l.Cost, l.Max)
 	}
 	return nil
 }
@@ -47,13 +53,23 @@ func (l Limit) rule() rule {
 	return r
 }
 
+// A call asks for cost tokens of a rule. Pending tokens must be settled.
+type call struct {
+	rule
+	cost    int64
+	pending bool
+}
+
+func (l Limit) call(pending bool) call { return call{l.rule(), int64(cmp.Or(l.Cost, 1)), pending} }
+
 // slides reports whether the rule's row lists its calls, instead of counting them in windows.
 func (r rule) slides() bool { return r.max <= maxSliding }
 
 // Result is the decision on one call.
 type Result struct {
 	Allowed bool
-	// RetryAfter is the time until the limit allows another call. It is 0 for an allowed call.
+	// RetryAfter is the time until the limit allows another call. It is 0 for an allowed call. It is
+	// only the earliest possible time if attempts are in flight, or if calls differ in their Cost.
 	RetryAfter time.Duration
 }
 
@@ -67,7 +83,7 @@ func (l *Limiter) Allow(ctx context.Context, limit Limit) (Result, error) {
 	if err := limit.validate(); err != nil {
 		return Result{}, err
 	}
-	t, wait, err := l.take(ctx, limit.rule(), false)
+	t, wait, err := l.take(ctx, limit.call(false))
 	if err != nil {
 		return Result{}, err
 	}
@@ -87,14 +103,15 @@ func (l *Limiter) Attempt(ctx context.Context, try func() (ok bool), limits ...L
 	if len(limits) == 0 || try == nil {
 		return Result{}, errors.New("ratelimit: Attempt needs a function and at least one Limit")
 	}
-	rules := make([]rule, len(limits))
+	calls := make([]call, len(limits))
 	for i, limit := range limits {
 		if err := limit.validate(); err != nil {
 			return Result{}, err
 		}
-		rules[i] = limit.rule()
+		calls[i] = limit.call(true)
 	}
-	if wait := l.memory.refusal(rules); wait > 0 {
+	resets := l.resets.seen.Load()
+	if wait := l.memory.refusal(calls, resets); wait > 0 && !l.resets.since(ctx, resets) {
 		return l.count(wait, false), nil
 	}
 	var tokens []token
@@ -104,8 +121,8 @@ func (l *Limiter) Attempt(ctx context.Context, try func() (ok bool), limits ...L
 			l.settle(t, failed)
 		}
 	}()
-	for _, r := range rules {
-		t, wait, err := l.take(ctx, r, true)
+	for _, c := range calls {
+		t, wait, err := l.take(ctx, c)
 		if err != nil {
 			return Result{}, err
 		}
@@ -135,11 +152,13 @@ func (l *Limiter) count(wait time.Duration, alone bool) Result {
 
 // take returns a token, or how long the rule refuses calls. A pending token must be settled. For
 // each rule, only one call at a time queries the database, and the others wait for its response.
-func (l *Limiter) take(ctx context.Context, r rule, pending bool) (token, time.Duration, error) {
+func (l *Limiter) take(ctx context.Context, c call) (token, time.Duration, error) {
 	for {
-		switch d := l.memory.decide(r, pending, l.db.usable); {
+		resets := l.resets.seen.Load()
+		switch d := l.memory.decide(c, resets, l.db.usable); {
 		case d.batch > 0:
-			return l.fetch(ctx, d.entry, r, d.batch, pending)
+			return l.fetch(ctx, d.entry, c, d.batch, resets)
+		case d.wait > 0 && l.resets.since(ctx, resets): // the refusal may be out of date
 		case d.inFlight == nil:
 			return d.token, d.wait, nil
 		default:
@@ -154,22 +173,22 @@ func (l *Limiter) take(ctx context.Context, r rule, pending bool) (token, time.D
 
 // fetch requests a batch from the database. A statement that has been sent outlives ctx, so that a
 // client that disconnects neither looks like an outage nor loses a token.
-func (l *Limiter) fetch(ctx context.Context, e *entry, r rule, batch int64, pending bool) (token, time.Duration, error) {
+func (l *Limiter) fetch(ctx context.Context, e *entry, c call, batch int64, resets uint64) (token, time.Duration, error) {
 	decided := make(chan decision)
 	go func() {
-		g, err := l.db.take(ctx, r, batch, pending)
+		g, err := l.db.take(ctx, c, batch)
 		if errors.Is(err, errAbandoned) {
 			l.memory.abandon(e)
 			return
 		}
-		d := l.memory.record(e, r, g, err == nil)
+		d := l.memory.record(e, c, g, err == nil, resets)
 		select {
 		case decided <- d:
 		case <-ctx.Done():
-			if d.wait == 0 && (pending || r.slides()) {
+			if d.wait == 0 && (c.pending || c.slides()) {
 				l.settle(d.token, false)
 			} else if d.wait == 0 {
-				l.memory.giveBack(d.token, true)
+				l.memory.giveBack(d.token)
 			}
 		}
 	}()
@@ -186,7 +205,5 @@ func (l *Limiter) settle(t token, keep bool) {
 	if t.source == fromDatabase {
 		l.db.settle(t, t.sharedEnd-l.memory.now(), keep)
 	}
-	if !keep {
-		l.memory.giveBack(t, false)
-	}
+	l.memory.settle(t, keep)
 }

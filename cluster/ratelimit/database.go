@@ -62,9 +62,9 @@ func (d *database) usable() bool {
 }
 
 // take requests tokens. If ctx ends before the statement is sent, it returns errAbandoned.
-func (d *database) take(ctx context.Context, r rule, batch int64, pending bool) (grant, error) {
+func (d *database) take(ctx context.Context, c call, batch int64) (grant, error) {
 	return d.run(ctx, func(ctx context.Context, q expiring.Querier) (grant, error) {
-		return d.sql.takeTokens(ctx, q, r, batch, pending)
+		return d.sql.takeTokens(ctx, q, c, batch)
 	})
 }
 
@@ -75,44 +75,64 @@ func (d *database) settle(t token, left time.Duration, keep bool) {
 	}
 	end := time.Now().Add(left)
 	_, _ = d.run(context.Background(), func(ctx context.Context, q expiring.Querier) (grant, error) {
-		if t.rule.slides() {
+		if t.slides() {
 			return grant{}, d.sql.settleCall(ctx, q, t, keep)
 		}
-		return grant{}, d.sql.settleToken(ctx, q, t.rule, time.Until(end), keep)
+		return grant{}, d.sql.settleToken(ctx, q, t.call, time.Until(end), keep)
 	})
 }
 
-type operation func(context.Context, expiring.Querier) (grant, error)
+type operation[T any] func(context.Context, expiring.Querier) (T, error)
 
-// run waits for a slot and sends a statement. The wait does not count against the timeout, because
-// a node that is busy must not stop sharing its limits.
-func (d *database) run(ctx context.Context, op operation) (grant, error) {
-	before := d.outage.Load()
-	if ctx.Err() != nil {
-		return grant{}, errAbandoned
+// run sends a statement that takes or returns tokens.
+func (d *database) run(ctx context.Context, op operation[grant]) (grant, error) {
+	if err := d.acquire(ctx); err != nil {
+		return grant{}, err
 	}
-	select {
-	case d.slots <- struct{}{}:
-		defer func() { <-d.slots }()
-	case <-ctx.Done():
-		return grant{}, errAbandoned
-	}
-	if o := d.outage.Load(); o != nil && o != before {
-		return grant{}, errOutage
-	}
+	defer d.release()
 	d.statements.Add(1)
-	g, err := d.send(context.WithoutCancel(ctx), op)
+	g, err := send(context.WithoutCancel(ctx), d, op)
 	d.report(err)
 	return g, err
 }
 
-func (d *database) send(ctx context.Context, op operation) (grant, error) {
-	return expiring.Within(ctx, d.timeout, func(ctx context.Context) (g grant, err error) {
+// acquire waits for a slot. The wait does not count against the timeout, because a node that is
+// busy must not stop sharing its limits.
+func (d *database) acquire(ctx context.Context) error {
+	before := d.outage.Load()
+	if ctx.Err() != nil {
+		return errAbandoned
+	}
+	select {
+	case d.slots <- struct{}{}:
+	case <-ctx.Done():
+		return errAbandoned
+	}
+	if o := d.outage.Load(); o != nil && o != before {
+		d.release()
+		return errOutage
+	}
+	return nil
+}
+
+func (d *database) release() { <-d.slots }
+
+// read sends a query, and reports whether it succeeded. It does not end an outage.
+func read[T any](ctx context.Context, d *database, op operation[T]) (T, bool) {
+	v, err := send(ctx, d, op)
+	if err != nil && ctx.Err() == nil {
+		d.report(err)
+	}
+	return v, err == nil
+}
+
+func send[T any](ctx context.Context, d *database, op operation[T]) (T, error) {
+	return expiring.Within(ctx, d.timeout, func(ctx context.Context) (v T, err error) {
 		err = d.table.Retry(ctx, func(q expiring.Querier) (err error) {
-			g, err = op(ctx, q)
+			v, err = op(ctx, q)
 			return err
 		})
-		return g, err
+		return v, err
 	})
 }
 
@@ -140,7 +160,7 @@ func (d *database) watch(ctx context.Context) {
 	d.watchers.Add(1)
 	defer d.watchers.Add(-1)
 	probe := func(ctx context.Context, q expiring.Querier) (grant, error) {
-		return d.sql.takeTokens(ctx, q, rule{max: 1, interval: time.Second}, 1, false)
+		return d.sql.takeTokens(ctx, q, call{rule: rule{max: 1, interval: time.Second}, cost: 1}, 1)
 	}
 	for backoff.Sleep(ctx, probeInterval) == nil {
 		if d.outage.Load() == nil {
@@ -148,7 +168,7 @@ func (d *database) watch(ctx context.Context) {
 			case <-d.failed:
 			case <-ctx.Done():
 			}
-		} else if _, err := d.send(ctx, probe); ctx.Err() == nil {
+		} else if _, err := send(ctx, d, probe); ctx.Err() == nil {
 			d.report(err)
 		}
 	}

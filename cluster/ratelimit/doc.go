@@ -10,7 +10,8 @@
 //	}
 //
 // [Limiter.Middleware] limits HTTP requests, and [Limiter.Attempt] counts only failures, such as
-// wrong passwords. The guide is https://github.com/nines-go/nines/blob/main/docs/shared-state.md.
+// wrong passwords. [Limiter.Remaining] reads a count, and [Limiter.Reset] clears it. The guide is
+// https://github.com/nines-go/nines/blob/main/docs/shared-state.md.
 //
 // # Guarantees
 //
@@ -21,7 +22,8 @@
 //   - A Max below 500 is exact: no call is refused before Max calls were allowed.
 //   - From 500 on, Allow takes tokens in batches of up to 2% of Max, and fewer for a key that the
 //     node uses rarely. A call can be refused while each other node holds part of a batch.
-//   - A node that was refused a key refuses it from memory until the limit allows a call.
+//   - A node that was refused a key refuses it from memory until the limit allows a call, or
+//     for at most 1 s after a Reset.
 //
 // # Not guaranteed
 //

@@ -56,6 +56,7 @@ func Migrations() fs.FS { return migrate.Builtin(migrations) }
 type Limiter struct {
 	db      *database
 	memory  *memory
+	resets  *resetWatcher
 	sweeper *expiring.Sweeper
 
 	allowed, refused, alone atomic.Int64
@@ -85,8 +86,10 @@ func Open(ctx context.Context, cfg Config) (*Limiter, error) {
 	if err != nil {
 		return nil, fmt.Errorf("ratelimit: open: %w", err)
 	}
+	db := newDatabase(table, cfg.Timeout, cfg.Logger)
 	return &Limiter{
-		db:      newDatabase(table, cfg.Timeout, cfg.Logger),
+		db:      db,
+		resets:  &resetWatcher{db: db},
 		memory:  newMemory(cfg.MaxKeys),
 		sweeper: expiring.NewSweeper(table, sweepInterval, cfg.Logger),
 	}, nil

@@ -26,12 +26,15 @@ type memory struct {
 type entry struct {
 	// The node's own count is a limit of its own, and the only one during an outage. Its window
 	// follows the shared one, unless it began during an outage.
-	used   int64
-	ownEnd time.Duration
+	used    int64
+	pending int64 // the part of used that may be returned
+	ownEnd  time.Duration
 
 	sharedEnd    time.Duration // end of the window in the database; see grant.left
 	tokens       int64         // left from the last batch; valid until sharedEnd
-	refusedUntil time.Duration // the database has no tokens before this time
+	refusedUntil time.Duration // the database lacks refusedCost tokens before this time
+	refusedCost  int64
+	resets       uint64        // no reset up to this resetWatcher.seen has outdated the entry
 	recheck      time.Duration // the last delay before asking again about pending tokens
 
 	batch, spent int64         // size of the last request, and the tokens used since
@@ -48,8 +51,8 @@ const (
 
 // A token is the permission for one call.
 type token struct {
+	call
 	source            source
-	rule              rule
 	entry             *entry
 	ownEnd, sharedEnd time.Duration // identify the windows in which it counts
 	stamp             int64         // identifies the token of a sliding rule
@@ -72,59 +75,71 @@ func newMemory(maxKeys int) *memory {
 func (m *memory) now() time.Duration { return time.Since(m.start) }
 
 // decide decides on one call as far as it can without the database. A pending token never comes
-// from a batch. It calls usable only if it needs the database.
-func (m *memory) decide(r rule, pending bool, usable func() bool) decision {
+// from a batch. It calls usable only if it needs the database. A refusal from before the last of
+// resets holds only during an outage.
+func (m *memory) decide(c call, resets uint64, usable func() bool) decision {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	now, e := m.now(), m.entries[r]
+	now, e := m.now(), m.entries[c.rule]
 	if e == nil {
 		if len(m.entries) >= m.maxKeys {
 			m.evictLocked(now)
 		}
-		e = &entry{}
-		m.entries[r] = e
+		e = &entry{resets: resets}
+		m.entries[c.rule] = e
 	}
-	switch wait := e.refusal(r, now); {
-	case wait > 0:
+	switch wait := e.refusal(c, now); {
+	case wait > 0 && e.resets >= resets:
 		return decision{wait: wait}
-	case !pending && e.tokens > 0 && now < e.sharedEnd:
-		e.tokens--
-		return decision{token: e.spend(r, now, fromDatabase)}
+	case wait == 0 && !c.pending && e.tokens >= c.cost && now < e.sharedEnd:
+		e.tokens -= c.cost
+		return decision{token: e.spend(c, now, fromDatabase)}
 	case !usable():
-		return decision{token: e.spend(r, now, fromNode)}
+		return e.decideAlone(c, now)
 	case e.inFlight != nil:
 		return decision{inFlight: e.inFlight}
 	}
 	e.inFlight = make(chan struct{})
-	if pending {
-		return decision{entry: e, batch: 1}
+	if c.pending {
+		return decision{entry: e, batch: c.cost}
 	}
-	e.batch, e.spent, e.requested = e.nextBatch(r, now), 0, now
+	e.batch, e.spent, e.requested = max(e.nextBatch(c.rule, now)/c.cost, 1)*c.cost, 0, now
 	return decision{entry: e, batch: e.batch}
 }
 
-// refusal returns how long the rule is known to refuse calls, or 0.
-func (e *entry) refusal(r rule, now time.Duration) (wait time.Duration) {
-	if now < e.ownEnd && e.used >= r.max {
-		wait = e.ownEnd - now
+// decideAlone decides on a call during an outage.
+func (e *entry) decideAlone(c call, now time.Duration) decision {
+	if wait := e.refusal(c, now); wait > 0 {
+		return decision{wait: wait}
 	}
-	if now < e.refusedUntil && e.tokens == 0 {
-		wait = max(wait, e.sharedEnd-now)
+	return decision{token: e.spend(c, now, fromNode)}
+}
+
+// refusal returns how long the call is known to be refused, or 0.
+func (e *entry) refusal(c call, now time.Duration) (wait time.Duration) {
+	if now < e.ownEnd && e.used > c.max-c.cost {
+		if wait = e.ownEnd - now; e.used-e.pending <= c.max-c.cost {
+			wait = min(wait, firstRecheck)
+		}
+	}
+	if now < e.refusedUntil && c.cost >= e.refusedCost && e.tokens < c.cost {
+		wait = max(wait, e.refusedUntil-now)
 	}
 	return wait
 }
 
 // spend counts a call in the node's own window.
-func (e *entry) spend(r rule, now time.Duration, from source) token {
+func (e *entry) spend(c call, now time.Duration, from source) token {
 	if now >= e.ownEnd {
-		e.used, e.ownEnd = 0, e.sharedEnd
+		e.used, e.pending, e.ownEnd = 0, 0, e.sharedEnd
 		if now >= e.sharedEnd {
-			e.ownEnd = now + r.interval
+			e.ownEnd = now + c.interval
 		}
 	}
-	e.used++
-	e.spent++
-	return token{source: from, rule: r, entry: e, ownEnd: e.ownEnd, sharedEnd: e.sharedEnd}
+	e.used += c.cost
+	e.pending += oneIf(c.pending) * c.cost
+	e.spent += c.cost
+	return token{call: c, source: from, entry: e, ownEnd: e.ownEnd, sharedEnd: e.sharedEnd}
 }
 
 // nextBatch returns about as many tokens as the node uses in a second, so that a node with little
@@ -142,32 +157,32 @@ func (e *entry) nextBatch(r rule, now time.Duration) int64 {
 
 // record ends a request and decides on the call that made it. If the database has not responded,
 // the node decides alone.
-func (m *memory) record(e *entry, r rule, g grant, responded bool) decision {
+func (m *memory) record(e *entry, c call, g grant, responded bool, resets uint64) decision {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	e.endRequest()
-	now, from := m.now(), fromNode
-	if responded {
-		if now >= e.sharedEnd {
-			e.tokens, e.recheck = 0, 0
-		}
-		from, e.sharedEnd = fromDatabase, now+g.left
-		e.tokens += g.tokens
-		if g.tokens == 0 {
-			e.refusedUntil = e.sharedEnd
-			if g.pending {
-				e.recheck = max(2*e.recheck, firstRecheck)
-				e.refusedUntil = min(now+e.recheck, e.sharedEnd)
-			}
-			return decision{wait: g.left}
-		}
-		e.tokens--
-		e.recheck = 0
+	now := m.now()
+	if !responded {
+		return e.decideAlone(c, now)
 	}
-	if wait := e.refusal(r, now); wait > 0 && !responded {
-		return decision{wait: wait}
+	if now >= e.sharedEnd {
+		e.tokens, e.recheck = 0, 0
 	}
-	t := e.spend(r, now, from)
+	if e.resets < resets && (g.tokens == 0 || e.refusal(c, now) > 0) {
+		// What the node remembers may be from before a reset, so the database's response replaces it.
+		e.resets, e.ownEnd, e.refusedUntil = resets, 0, 0
+	}
+	e.sharedEnd = now + g.left
+	if g.tokens == 0 {
+		e.refusedUntil, e.refusedCost = e.sharedEnd, c.cost
+		if g.pending {
+			e.recheck = max(2*e.recheck, firstRecheck)
+			e.refusedUntil = min(now+e.recheck, e.sharedEnd)
+		}
+		return decision{wait: e.refusedUntil - now}
+	}
+	e.tokens, e.recheck = e.tokens+g.tokens-c.cost, 0
+	t := e.spend(c, now, fromDatabase)
 	t.stamp = g.stamp
 	return decision{token: t}
 }
@@ -184,35 +199,64 @@ func (e *entry) endRequest() {
 	e.inFlight = nil
 }
 
-// giveBack uncounts a token. With reuse, the database still counts it, and the next call gets it.
-func (m *memory) giveBack(t token, reuse bool) {
+// settle ends a token, and uncounts it unless keep is true.
+func (m *memory) settle(t token, keep bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	e := t.entry
 	if e.ownEnd == t.ownEnd {
-		if e.used--; e.used == 0 {
+		e.pending -= oneIf(t.pending) * t.cost
+		if e.used -= oneIf(!keep) * t.cost; e.used == 0 {
 			e.ownEnd = 0 // the window begins with the first call that counts
 		}
 	}
-	if t.source == fromDatabase {
+	if t.source == fromDatabase && !keep {
 		e.refusedUntil = 0
-		if reuse && e.sharedEnd == t.sharedEnd {
-			e.tokens++
-		}
 	}
 }
 
-// refusal returns how long any of the rules is known to refuse calls, or 0.
-func (m *memory) refusal(rules []rule) (wait time.Duration) {
+// giveBack uncounts a token that the database still counts, so that the next call gets it.
+func (m *memory) giveBack(t token) {
+	m.settle(t, false)
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if t.source == fromDatabase && t.entry.sharedEnd == t.sharedEnd {
+		t.entry.tokens += t.cost
+	}
+}
+
+// refusal returns how long any of the calls is known to be refused, or 0.
+func (m *memory) refusal(calls []call, resets uint64) (wait time.Duration) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	now := m.now()
-	for _, r := range rules {
-		if e := m.entries[r]; e != nil {
-			wait = max(wait, e.refusal(r, now))
+	for _, c := range calls {
+		if e := m.entries[c.rule]; e != nil && e.resets >= resets {
+			wait = max(wait, e.refusal(c, now))
 		}
 	}
 	return wait
+}
+
+// own returns this node's own count of a rule with the time until it ends, and the tokens that the
+// node holds. A refusal that the node knows of raises the count.
+func (m *memory) own(r rule) (u usage, tokens int64) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	now, e := m.now(), m.entries[r]
+	if e == nil {
+		return u, 0
+	}
+	if now < e.ownEnd {
+		u = usage{e.used, e.ownEnd - now}
+	}
+	if now < e.sharedEnd {
+		tokens = e.tokens
+	}
+	if now < e.refusedUntil {
+		u = usage{max(u.used, r.max-(e.refusedCost-1)-tokens), max(u.left, e.sharedEnd-now)}
+	}
+	return u, tokens
 }
 
 // evictLocked forgets the least valuable of a few random keys. A flood of new keys thus does not

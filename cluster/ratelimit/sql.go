@@ -21,11 +21,16 @@ type grant struct {
 }
 
 // MySQL can return only one number from an upsert, so the column result packs a grant as
-// left in milliseconds × 8192 + pending × 4096 + tokens.
+// left in milliseconds × 8192 + pending × 4096 + n. n is 0 for a refusal, and otherwise 1 more than
+// the tokens that exceed the call's cost.
 const maxGrant = 4095
 
-func unpack(result int64) grant {
-	return grant{tokens: result & maxGrant, pending: result&4096 != 0, left: time.Duration(result/8192) * time.Millisecond}
+func unpack(result, cost int64) grant {
+	g := grant{pending: result&4096 != 0, left: time.Duration(result/8192) * time.Millisecond}
+	if n := result & maxGrant; n > 0 {
+		g.tokens = n - 1 + cost
+	}
+	return g
 }
 
 // statements are the SQL of one database.
@@ -34,6 +39,7 @@ type statements struct {
 	take, settle statement
 	slide        statement
 	settleSlide  string
+	countReset   statement
 }
 
 // A statement has named parameters, which it may use more than once.
@@ -71,21 +77,21 @@ func (s statement) args(values map[string]any) []any {
 const takeSQL = `INSERT INTO nines_rate_limits (name, result, pending, used, expires_us)
 	VALUES (@name, {return}(@opened), @pending, @batch, {now}+@interval) {on conflict}
 	result={return}(CASE WHEN {ended} THEN @opened ELSE ({old}expires_us-{now}+999){div}1000*8192
-		+CASE WHEN {old}pending>0 THEN 4096 ELSE 0 END+{granted} END),
-	pending=CASE WHEN {ended} THEN @pending WHEN {old}used<@max THEN {old}pending+@pending
-		ELSE {old}pending END,
-	used=CASE WHEN {ended} THEN @batch ELSE {old}used+{granted} END,
+		+CASE WHEN {old}pending>0 THEN 4096 ELSE 0 END+CASE WHEN {full} THEN 0 ELSE {granted}-@cost+1 END END),
+	pending=CASE WHEN {ended} THEN @pending WHEN {full} THEN {old}pending ELSE {old}pending+@pending END,
+	used=CASE WHEN {ended} THEN @batch WHEN {full} THEN {old}used ELSE {old}used+{granted} END,
 	expires_us=CASE WHEN {ended} THEN {now}+@interval ELSE {old}expires_us END {returning}`
 
 // settleSQL ends a pending token, unless a later window has replaced the token's own.
-const settleSQL = `UPDATE nines_rate_limits SET used=used-@returned, pending=pending-1
-	WHERE name=@name AND pending>0 AND expires_us<{now}+@before`
+const settleSQL = `UPDATE nines_rate_limits SET used=used-@returned, pending=pending-@cost
+	WHERE name=@name AND pending>=@cost AND expires_us<{now}+@before`
 
 func newStatements(t *expiring.Table) statements {
 	s := statements{mysql: t.Dialect == dialect.MySQL, settle: newStatement(t, settleSQL)}
 	take := strings.NewReplacer(
 		"{ended}", `{old}expires_us<={now}`,
-		"{granted}", `CASE WHEN {old}used>=@max THEN 0 WHEN @max-{old}used<@batch THEN @max-{old}used ELSE @batch END`,
+		"{full}", `@max-{old}used<@cost`,
+		"{granted}", `CASE WHEN @max-{old}used<@batch THEN @max-{old}used ELSE @batch END`,
 	).Replace(takeSQL)
 	words := []string{
 		"{on conflict}", "ON CONFLICT (name) DO UPDATE SET", "{old}", "nines_rate_limits.",
@@ -99,20 +105,21 @@ func newStatements(t *expiring.Table) statements {
 	}
 	s.take = newStatement(t, strings.NewReplacer(words...).Replace(take))
 	s.slide = newStatement(t, strings.NewReplacer(words...).Replace(slideText(t.Dialect)))
+	s.countReset = newStatement(t, strings.NewReplacer(words...).Replace(countResetSQL))
 	s.settleSlide = t.SQL(settleCallSQL)
 	return s
 }
 
-func (s *statements) takeTokens(ctx context.Context, q expiring.Querier, r rule, batch int64, pending bool) (grant, error) {
-	if r.slides() {
-		return s.takeCall(ctx, q, r, pending)
+func (s *statements) takeTokens(ctx context.Context, q expiring.Querier, c call, batch int64) (grant, error) {
+	if c.slides() {
+		return s.takeCall(ctx, q, c)
 	}
 	result, err := s.upsert(ctx, q, s.take, map[string]any{
-		"name": r.name[:], "max": r.max, "interval": r.interval.Microseconds(),
-		"batch": batch, "pending": oneIf(pending),
-		"opened": (r.interval+time.Millisecond-1).Milliseconds()*8192 + batch,
+		"name": c.name[:], "max": c.max, "interval": c.interval.Microseconds(),
+		"batch": batch, "cost": c.cost, "pending": oneIf(c.pending) * c.cost,
+		"opened": (c.interval+time.Millisecond-1).Milliseconds()*8192 + batch - c.cost + 1,
 	})
-	return unpack(result), err
+	return unpack(result, c.cost), err
 }
 
 // upsert runs a statement and returns the column result, which is never 0.
@@ -133,9 +140,10 @@ func (s *statements) upsert(ctx context.Context, q expiring.Querier, st statemen
 
 // settleToken ends a pending token whose window has the given time left. Any later window ends at
 // least one interval after that, so half an interval tells them apart without a common clock.
-func (s *statements) settleToken(ctx context.Context, q expiring.Querier, r rule, left time.Duration, keep bool) error {
+func (s *statements) settleToken(ctx context.Context, q expiring.Querier, c call, left time.Duration, keep bool) error {
 	_, err := q.ExecContext(ctx, s.settle.sql, s.settle.args(map[string]any{
-		"name": r.name[:], "returned": oneIf(!keep), "before": (left + r.interval/2).Microseconds(),
+		"name": c.name[:], "cost": c.cost, "returned": oneIf(!keep) * c.cost,
+		"before": (left + c.interval/2).Microseconds(),
 	})...)
 	return err
 }

@@ -299,11 +299,15 @@ func TestBadInput(t *testing.T) {
 	for want, limit := range map[string]ratelimit.Limit{
 		"Max is 0": {Interval: time.Second}, "Interval is 60ns": {Max: 1, Interval: 60},
 		"Interval is 2562047h": {Max: 1, Interval: math.MaxInt64},
+		"Cost is -1":           {Max: 1, Interval: time.Second, Cost: -1}, "Cost is 3": {Max: 2, Interval: time.Second, Cost: 3},
 	} {
 		result, err := l.Allow(t.Context(), limit)
 		require.ErrorContains(t, err, want)
 		require.False(t, result.Allowed)
 		_, err = l.Attempt(t.Context(), fail, hourly("k", 1), limit)
+		require.ErrorContains(t, err, want)
+		require.ErrorContains(t, l.Reset(t.Context(), limit), want)
+		_, _, err = l.Remaining(t.Context(), limit)
 		require.ErrorContains(t, err, want)
 		require.Panics(t, func() { l.Middleware(limit, nil) })
 	}

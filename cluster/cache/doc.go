@@ -47,15 +47,16 @@
 //	a member is missing, and       Get loads every time, and Invalidate fails
 //	  discovery fails too
 //	a member has no such Cache     Invalidate takes 1 s longer
-//	the Node is joining            Get loads every time, and Invalidate waits
+//	the Node is joining            Get loads every time, and Invalidate waits; see DeferAtStartup
 //	the process was paused         Get loads every time until a peer responds
 //	the Node has stopped           Get loads every time, and Invalidate returns cluster.ErrClosed
 //
 // # Lifecycle and concurrency
 //
-// A Cache has no goroutines and is safe for concurrent use. Load runs on the caller's goroutine,
-// and may use other caches or other keys of this one. Values are shared, so callers must not modify
-// them. If two Caches on one Node have the same Name, only the newer receives invalidations.
+// A Cache is safe for concurrent use, and has no goroutine except for DeferAtStartup. Load runs on
+// the caller's goroutine, and may use other caches or other keys of this one. Values are shared, so
+// callers must not modify them. If two Caches on one Node have the same Name, only the newer
+// receives invalidations.
 //
 // # Limits
 //

@@ -1,6 +1,7 @@
 package cache
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -32,6 +33,13 @@ type InvalidatorConfig struct {
 	EvictPrefix func(prefix string)
 	// Flush removes all entries. It is also called when this node may have missed an invalidation.
 	Flush func()
+	// MaxTags is how many pairs of a key and a tag the Invalidator remembers. Beyond it, the entries
+	// of arbitrary tags are evicted. The default is 100,000.
+	MaxTags int
+	// DeferAtStartup lets startup code invalidate entries. Until Run is called or the Node has joined,
+	// the Invalidate methods then return nil without waiting. The other nodes empty their caches
+	// when the Node has joined, and not at all if it never does.
+	DeferAtStartup bool
 }
 
 // An Invalidator keeps a cache that the application already has consistent on all nodes. A read
@@ -46,12 +54,16 @@ type Invalidator struct {
 	stop   []func()
 	closed atomic.Bool
 
+	running  atomic.Bool // Run has been called
+	deferred sync.Once   // starts sendDeferred
+
 	sent, unconfirmed, received, flushes, discarded atomic.Uint64
 
 	// mu is held while the application's cache is changed, so that no invalidation comes between
 	// the check of a load and the storing of its result.
 	mu     sync.Mutex
 	recent recent
+	tagged tagIndex
 }
 
 // NewInvalidator returns an Invalidator that is registered with the Node. Call it on every node
@@ -60,6 +72,9 @@ func NewInvalidator(cfg InvalidatorConfig) (*Invalidator, error) {
 	errs := checkIdentity(cfg.Node, cfg.Name)
 	if cfg.Flush == nil {
 		errs = append(errs, errors.New("cache: Flush is nil; set it to the function that empties the cache"))
+	}
+	if cfg.MaxTags < 0 {
+		errs = append(errs, fmt.Errorf("cache: MaxTags %d is negative; use 0 for the default of %d", cfg.MaxTags, defaultMaxTags))
 	}
 	if len(errs) > 0 {
 		return nil, errors.Join(errs...)
@@ -78,6 +93,7 @@ func checkIdentity(node *cluster.Node, name string) (errs []error) {
 }
 
 func newInvalidator(cfg InvalidatorConfig) *Invalidator {
+	cfg.MaxTags = cmp.Or(cfg.MaxTags, defaultMaxTags)
 	inv := &Invalidator{
 		cfg:  cfg,
 		view: view{node: cfg.Node, topic: "nines.cache." + cfg.Name, changed: make(chan struct{}, 1)},
@@ -92,6 +108,7 @@ func newInvalidator(cfg InvalidatorConfig) *Invalidator {
 // it, Flush waits for the next call of Usable. Run returns nil and leaves the Invalidator open, so
 // jobs can still invalidate entries while the process shuts down.
 func (inv *Invalidator) Run(ctx context.Context) error {
+	inv.running.Store(true)
 	changed := make(chan struct{}, 1)
 	defer inv.cfg.Node.Notify(changed)()
 	ticker := time.NewTicker(watchInterval)
@@ -145,19 +162,33 @@ func (inv *Invalidator) Usable() bool {
 // A failed load need not call keep. A load that overlaps more than 1,024 invalidated keys is not
 // kept either.
 func (inv *Invalidator) BeginLoad(key string) (keep func(store func())) {
+	keepTagged := inv.BeginTaggedLoad(key)
+	return func(store func()) { keepTagged(store) }
+}
+
+// BeginTaggedLoad is like BeginLoad for an entry that InvalidateTags can remove. Its tags are passed
+// to keep, so they may depend on the value, as the owner of a token does. An entry may also keep
+// the tags of earlier loads of its key.
+func (inv *Invalidator) BeginTaggedLoad(key string) (keep func(store func(), tags ...string)) {
 	inv.Usable() // a flush that is due must not count against this load
 	inv.mu.Lock()
 	mark := inv.recent.mark()
 	inv.mu.Unlock()
-	return func(store func()) {
+	return func(store func(), tags ...string) {
 		usable := inv.Usable()
 		inv.mu.Lock()
 		defer inv.mu.Unlock()
-		if !usable || inv.recent.covers(mark, key) {
+		if !usable || inv.recent.covers(mark, key, tags) {
 			inv.discarded.Add(1)
 			return
 		}
+		if inv.cfg.Evict != nil { // otherwise every invalidation calls Flush
+			inv.tagged.add(key, tags)
+		}
 		store()
+		for inv.tagged.pairs > inv.cfg.MaxTags {
+			inv.evictTagLocked(inv.tagged.anyTag())
+		}
 	}
 }
 
@@ -181,6 +212,15 @@ func (inv *Invalidator) InvalidatePrefix(ctx context.Context, prefix string) err
 	return inv.send(ctx, invalidation{prefix: prefix, all: prefix == ""})
 }
 
+// InvalidateTags is like Invalidate, but removes the entries that BeginTaggedLoad has stored with
+// any of the tags. Each node calls Evict for its own keys.
+func (inv *Invalidator) InvalidateTags(ctx context.Context, tags ...string) error {
+	if len(tags) == 0 {
+		return nil
+	}
+	return inv.send(ctx, invalidation{keys: tags, tags: true})
+}
+
 // InvalidateAll is like Invalidate, but removes every entry.
 func (inv *Invalidator) InvalidateAll(ctx context.Context) error {
 	return inv.send(ctx, invalidation{all: true})
@@ -192,6 +232,11 @@ func (inv *Invalidator) send(ctx context.Context, m invalidation) error {
 	}
 	inv.apply(m)
 	inv.sent.Add(1)
+	if n := inv.cfg.Node; inv.cfg.DeferAtStartup && !inv.running.Load() && n.Alive() == nil &&
+		!errors.Is(n.Check(ctx), cluster.ErrClosed) {
+		inv.deferred.Do(func() { go inv.sendDeferred() })
+		return nil
+	}
 	err := inv.view.broadcast(ctx, m.encode())
 	if err == nil {
 		return nil
@@ -201,6 +246,17 @@ func (inv *Invalidator) send(ctx context.Context, m invalidation) error {
 		return err // callers may assert its type
 	}
 	return fmt.Errorf("cache: invalidate in %q: %w", inv.cfg.Name, err)
+}
+
+// sendDeferred empties the other nodes' caches once the Node has joined. It has no caller to report
+// an error to, so it tries until it succeeds or the Node stops.
+func (inv *Invalidator) sendDeferred() {
+	for ; ; time.Sleep(watchInterval) {
+		err := inv.view.broadcast(context.Background(), invalidation{all: true}.encode())
+		if err == nil || errors.Is(err, cluster.ErrClosed) {
+			return
+		}
+	}
 }
 
 // handle applies another node's invalidation. It is an inline handler, so it finishes before the
@@ -224,13 +280,24 @@ func (inv *Invalidator) applyLocked(m invalidation) {
 		inv.cfg.EvictPrefix(m.prefix)
 	case m.prefix == "" && !m.all && inv.cfg.Evict != nil:
 		inv.recent.add(m)
+		evict := inv.cfg.Evict
+		if m.tags {
+			evict = inv.evictTagLocked
+		}
 		for _, key := range m.keys {
-			inv.cfg.Evict(key)
+			evict(key)
 		}
 	default:
 		inv.recent.add(invalidation{all: true})
+		inv.tagged = tagIndex{}
 		inv.flushes.Add(1)
 		inv.cfg.Flush()
+	}
+}
+
+func (inv *Invalidator) evictTagLocked(tag string) {
+	for key := range inv.tagged.remove(tag) {
+		inv.cfg.Evict(key)
 	}
 }
 

@@ -102,8 +102,8 @@ func inOwnPair(t *testing.T, change func(*cache.InvalidatorConfig), fn func(t *t
 }
 
 func TestNewInvalidatorReportsAllConfigErrors(t *testing.T) {
-	_, err := cache.NewInvalidator(cache.InvalidatorConfig{})
-	for _, field := range []string{"Node", "Name", "Flush"} {
+	_, err := cache.NewInvalidator(cache.InvalidatorConfig{MaxTags: -1})
+	for _, field := range []string{"Node", "Name", "Flush", "MaxTags"} {
 		require.ErrorContains(t, err, "cache: "+field)
 	}
 }

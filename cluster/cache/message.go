@@ -7,11 +7,13 @@ import "encoding/binary"
 //	opKeys, then each key with its length as a uvarint
 //	opAll
 //	opPrefix, then the prefix
+//	opTags, then the tags in the format of keys
 //
 // The format is binary because keys may be any bytes, such as hashes. JSON would alter keys that
 // are not UTF-8, and the receiver would then remove nothing.
 type invalidation struct {
 	keys   []string
+	tags   bool // keys holds tags
 	prefix string
 	all    bool
 }
@@ -20,6 +22,7 @@ const (
 	opKeys   = 1
 	opAll    = 2
 	opPrefix = 3 // the first two releases treat it as opAll
+	opTags   = 4 // the first three releases treat it as opAll
 )
 
 func (m invalidation) encode() []byte {
@@ -30,6 +33,9 @@ func (m invalidation) encode() []byte {
 		return append([]byte{opPrefix}, m.prefix...)
 	}
 	b := []byte{opKeys}
+	if m.tags {
+		b[0] = opTags
+	}
 	for _, key := range m.keys {
 		b = append(binary.AppendUvarint(b, uint64(len(key))), key...)
 	}
@@ -42,9 +48,10 @@ func decodeInvalidation(b []byte) (m invalidation) {
 	if len(b) > 1 && b[0] == opPrefix {
 		return invalidation{prefix: string(b[1:])}
 	}
-	if len(b) == 0 || b[0] != opKeys {
+	if len(b) == 0 || b[0] != opKeys && b[0] != opTags {
 		return invalidation{all: true}
 	}
+	m.tags = b[0] == opTags
 	for b = b[1:]; len(b) > 0; {
 		size, n := binary.Uvarint(b)
 		if n <= 0 || size > uint64(len(b)-n) {

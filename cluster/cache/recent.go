@@ -1,9 +1,12 @@
 package cache
 
-import "strings"
+import (
+	"slices"
+	"strings"
+)
 
 const (
-	recentSize  = 1024 // the number of keys and prefixes that recent remembers
+	recentSize  = 1024 // the number of keys, prefixes and tags that recent remembers
 	recentBytes = 256  // a longer one is remembered as a prefix of this length
 )
 
@@ -17,6 +20,11 @@ type recent struct {
 type pattern struct {
 	text     string
 	isPrefix bool
+	isTag    bool
+}
+
+func (p pattern) matches(s string) bool {
+	return p.text == s || p.isPrefix && strings.HasPrefix(s, p.text)
 }
 
 // mark returns the position for a later call of covers.
@@ -35,7 +43,7 @@ func (r *recent) add(m invalidation) {
 		if len(text) > recentBytes {
 			text, isPrefix = text[:recentBytes], true
 		}
-		r.ring[r.next%recentSize] = pattern{strings.Clone(text), isPrefix}
+		r.ring[r.next%recentSize] = pattern{strings.Clone(text), isPrefix, m.tags}
 		r.next++
 	}
 	if m.all || m.prefix != "" {
@@ -46,13 +54,13 @@ func (r *recent) add(m invalidation) {
 	}
 }
 
-// covers reports whether key may have been invalidated since mark.
-func (r *recent) covers(mark uint64, key string) bool {
+// covers reports whether key or one of its tags may have been invalidated since mark.
+func (r *recent) covers(mark uint64, key string, tags []string) bool {
 	if r.next-mark > recentSize {
 		return true
 	}
 	for i := mark; i < r.next; i++ {
-		if p := r.ring[i%recentSize]; p.text == key || p.isPrefix && strings.HasPrefix(key, p.text) {
+		if p := r.ring[i%recentSize]; p.isTag && slices.ContainsFunc(tags, p.matches) || !p.isTag && p.matches(key) {
 			return true
 		}
 	}

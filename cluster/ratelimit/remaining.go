@@ -7,7 +7,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/nines-go/nines/cluster/internal/expiring"
+	"github.com/nines-go/nines/internal/expiring"
 )
 
 // usage is how much of a limit is used, and the time until none of it is.

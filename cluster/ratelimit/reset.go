@@ -7,7 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/nines-go/nines/cluster/internal/expiring"
+	"github.com/nines-go/nines/internal/expiring"
 )
 
 const (

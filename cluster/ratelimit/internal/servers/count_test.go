@@ -10,9 +10,9 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines"
-	"github.com/nines-go/nines/cluster/internal/expiring/expiringtest"
 	"github.com/nines-go/nines/cluster/ratelimit"
 	"github.com/nines-go/nines/internal/bubble"
+	"github.com/nines-go/nines/internal/expiring/expiringtest"
 	"github.com/nines-go/nines/internal/lab"
 	"github.com/nines-go/nines/internal/timing"
 )

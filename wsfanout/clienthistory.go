@@ -11,6 +11,7 @@ import (
 
 	"github.com/nines-go/nines/wsfanout/internal/cursor"
 	"github.com/nines-go/nines/wsfanout/internal/frame"
+	"github.com/nines-go/nines/wsfanout/internal/sock"
 )
 
 const (
@@ -45,29 +46,43 @@ func (c *Conn) onHistory(ctx context.Context, f *frame.Client) {
 
 // sendHistory sends the page that f selects, and describes it in done.
 func (c *Conn) sendHistory(ctx context.Context, f *frame.Client, done *frame.Server) error {
-	granted, err := c.authorizeHistory(ctx, f.Topic, nil)
+	page, err := c.visiblePage(ctx, f)
 	if err != nil {
 		return err
 	}
-	page, envelopes, err := c.readPage(ctx, f)
-	if err != nil {
-		return err
-	}
-	// The page may hold messages that were published after the permission was withdrawn.
-	if _, err := c.authorizeHistory(ctx, f.Topic, &granted); err != nil {
-		return err
-	}
-	for i, m := range page.Messages {
+	for _, m := range page.Messages {
 		if c.waitForDrain(ctx); ctx.Err() != nil {
 			return ctx.Err()
 		}
-		if !envelopes[i].excludes(c) {
-			item := frame.Server{Type: frame.Item, Ref: f.Ref, Epoch: m.Position.Epoch, Offset: m.Position.Offset, ID: m.ID}
-			c.reply(ctx, frame.WithData(item, m.Data))
-		}
+		item := frame.Server{Type: frame.Item, Ref: f.Ref, Epoch: m.Position.Epoch, Offset: m.Position.Offset, ID: m.ID}
+		c.reply(ctx, sock.Text(frame.WithData(item, m.Data)))
 	}
 	done.Epoch, done.Offset, done.More, done.Gap = page.Next.Epoch, page.Next.Offset, page.More, page.Gap
 	return nil
+}
+
+// visiblePage returns as much of the page that f selects as the client may see.
+func (c *Conn) visiblePage(ctx context.Context, f *frame.Client) (HistoryPage, error) {
+	granted, err := c.authorizeHistory(ctx, f.Topic, nil)
+	if err != nil {
+		return HistoryPage{}, err
+	}
+	page, envelopes, err := c.readPage(ctx, f)
+	if err != nil {
+		return HistoryPage{}, err
+	}
+	// The page may hold messages that were published after the permission was withdrawn.
+	if _, err := c.authorizeHistory(ctx, f.Topic, &granted); err != nil {
+		return HistoryPage{}, err
+	}
+	visible := page.Messages[:0]
+	for i, m := range page.Messages {
+		if !envelopes[i].excludes(c) {
+			visible = append(visible, m)
+		}
+	}
+	page.Messages = visible
+	return page, nil
 }
 
 // A grant holds what a permission depends on, as far as the hub can see.

@@ -86,6 +86,7 @@ const (
 	version2             // slowed down instead of closed when it exceeds a rate
 	eventSource          // a plain EventSource, whose cursors the hub keeps
 	inProcess            // a Subscription
+	translated           // another protocol; see package gateway
 )
 
 // ID returns the connection's ID, which is unique in the cluster. The client gets it in its hello

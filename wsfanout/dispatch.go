@@ -118,7 +118,7 @@ func (c *Conn) settle() {
 
 // reply queues a frame for a running call. Concurrent calls take turns and wait for room, because
 // their replies together could exceed maxPending.
-func (c *Conn) reply(ctx context.Context, payload []byte) {
+func (c *Conn) reply(ctx context.Context, f *sock.Frame) {
 	c.mu.Lock()
 	q := c.calls
 	c.mu.Unlock()
@@ -127,5 +127,5 @@ func (c *Conn) reply(ctx context.Context, payload []byte) {
 	if c.sock.Pending() > maxPending/8 {
 		c.waitForDrain(ctx)
 	}
-	c.sock.Send(sock.Text(payload))
+	c.sock.Send(f)
 }

@@ -48,7 +48,7 @@ type pendingFill struct {
 // must send report.
 func (d *delivery) startFillLocked(s *subscriber, gap Gap, report frame.Server) bool {
 	f := &d.filler
-	if f.fn == nil {
+	if f.fn == nil || s.conn.kind == translated { // Its positions cannot describe a fill.
 		return false
 	}
 	if f.workers < maxConcurrentFills {

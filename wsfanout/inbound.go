@@ -15,6 +15,7 @@ import (
 
 	"github.com/nines-go/nines/wsfanout/internal/cursor"
 	"github.com/nines-go/nines/wsfanout/internal/frame"
+	"github.com/nines-go/nines/wsfanout/internal/sock"
 )
 
 // handleFrame takes one frame from the client. It responds to a ping or a cancel frame itself, and
@@ -37,18 +38,28 @@ func (c *Conn) handleFrame(ctx context.Context, b []byte, text bool) {
 		c.cancelCall(f.Ref)
 		c.applyRateLimits(ctx, size, true)
 		return
+	case frame.Request, frame.History:
+		next.ref = f.Ref
+	}
+	c.submit(ctx, next, f.Type, size, func(ctx context.Context) { c.runFrame(ctx, f) })
+}
+
+// submit queues next, so that it calls run in the lane and under the limits of a frame with the
+// given type and size.
+func (c *Conn) submit(ctx context.Context, next *call, typ string, size int, run func(context.Context)) {
+	switch typ {
 	case frame.Refresh:
 		c.refreshes.Add(1)
 		next.lane, next.run = laneRefresh, func(ctx context.Context) {
 			defer c.endRefresh()
 			if c.applyRateLimits(ctx, size, true) {
-				c.onRefresh(ctx, &f.Client)
+				run(ctx)
 			}
 		}
 		c.enqueue(ctx, next)
 		return
 	case frame.Request, frame.History:
-		if next.ref = f.Ref; c.hub.cfg.MaxRequests > 1 {
+		if c.hub.cfg.MaxRequests > 1 {
 			next.lane = laneConcurrent
 		}
 	case frame.Publish:
@@ -60,7 +71,7 @@ func (c *Conn) handleFrame(ctx context.Context, b []byte, text bool) {
 		case c.Identity().expired(): // A refresh keeps the connection open, but has not overtaken this frame.
 			c.sock.Close(closeExpired, refusedExpired.cause)
 		default:
-			c.runFrame(ctx, f)
+			run(ctx)
 			c.waitForHooks(ctx)
 			c.waitForDrain(ctx)
 		}
@@ -114,6 +125,8 @@ func (c *Conn) runFrame(ctx context.Context, f *clientFrame) {
 				}
 			}
 		})
+	case frame.Refresh:
+		c.onRefresh(ctx, &f.Client)
 	case frame.Publish:
 		c.onPublish(ctx, f)
 	case frame.Request:
@@ -317,7 +330,7 @@ func (c *Conn) onRequest(ctx context.Context, f *clientFrame) {
 		} else if err != nil {
 			done.Code, done.Error = c.reportFailure("OnRequest failed", err)
 		} else if len(reply) > 0 && f.Ref != 0 {
-			c.reply(ctx, frame.WithData(done, reply))
+			c.reply(ctx, sock.Text(frame.WithData(done, reply)))
 			return
 		}
 	}

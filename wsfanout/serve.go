@@ -12,6 +12,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/nines-go/nines/wsfanout/internal/frame"
+	"github.com/nines-go/nines/wsfanout/internal/gateway"
 	"github.com/nines-go/nines/wsfanout/internal/reqctx"
 	"github.com/nines-go/nines/wsfanout/internal/sock"
 )
@@ -32,7 +33,8 @@ type connHandler struct {
 	detached  bool // the connection outlives ServeHTTP, so read must call end
 	trial     bool // the client only wants to learn whether WebSockets work
 	kind      connKind
-	token     []byte // the bearer token, until it has been checked; nil if there is none
+	token     []byte        // the bearer token, until it has been checked; nil if there is none
+	gateway   *gatewayState // nil unless kind is translated
 	sock      *sock.Socket
 	conn      atomic.Pointer[Conn] // nil until the hub has registered the socket
 }
@@ -77,6 +79,11 @@ func (h *Hub) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, refusedNoAuthenticate.cause, http.StatusNotImplemented)
 		return
 	}
+	if g, ok := w.(gateway.Writer); ok {
+		ch.kind, ch.gateway = translated, &gatewayState{Session: g.Session}
+		ch.serveWebSocket(g.ResponseWriter, r, nil)
+		return
+	}
 	q := r.URL.Query()
 	if q.Get("protocol") != "" && q.Get("protocol") != "1" {
 		ch.kind = version2
@@ -115,7 +122,11 @@ func (ch *connHandler) serveWebSocket(w http.ResponseWriter, r *http.Request, q 
 		return
 	}
 	var err error
-	if ch.sock, err = h.pool.Accept(w, r, h.cfg.Origins, h.cfg.Subprotocols...); err != nil {
+	subprotocols := h.cfg.Subprotocols
+	if ch.gateway != nil {
+		subprotocols = ch.gateway.Subprotocols()
+	}
+	if ch.sock, err = h.pool.Accept(w, r, h.cfg.Origins, subprotocols...); err != nil {
 		ch.logAcceptError(r, err)
 		return
 	}
@@ -124,6 +135,9 @@ func (ch *connHandler) serveWebSocket(w http.ResponseWriter, r *http.Request, q 
 	}
 	if ch.sock.Subprotocol() == "" && r.Header.Get("Sec-WebSocket-Protocol") != "" {
 		ch.logRefusal(refusedSubprotocol)
+	}
+	if ch.gateway != nil {
+		ch.authenticateGateway(r)
 	}
 	ctx, obstacle := context.Background(), ""
 	if !h.cfg.NoRequestValues {
@@ -157,7 +171,7 @@ func (ch *connHandler) admit(w http.ResponseWriter, r *http.Request, q url.Value
 		}
 		ch.addr = new(addr)
 	}
-	if h.cfg.Authenticate != nil {
+	if h.cfg.Authenticate != nil && ch.gateway == nil {
 		if ch.token = nil; !ch.authenticate(w, r) {
 			return false
 		}
@@ -214,7 +228,11 @@ func (ch *connHandler) read(ctx context.Context, running <-chan struct{}, ready 
 			<-running
 		}
 		running = ch.step(ctx, func(ctx context.Context) {
-			if !ch.sock.Closing() {
+			switch {
+			case ch.sock.Closing():
+			case ch.gateway != nil:
+				ch.gateway.submit(ctx, ch.conn.Load(), b)
+			default:
 				ch.conn.Load().handleFrame(ctx, b, text)
 			}
 		})
@@ -274,46 +292,65 @@ func (ch *connHandler) begin(values context.Context) (running <-chan struct{}) {
 		ch.sock.Close(closeNormal, "")
 		return nil
 	}
+	if ch.gateway != nil {
+		return ch.step(values, func(ctx context.Context) { ch.openGateway(ctx, values) })
+	}
 	if ch.hub.cfg.Authenticate != nil {
 		return ch.step(values, func(ctx context.Context) { ch.open(ctx, values) })
 	}
 	deadline := time.Now().Add(ch.hub.cfg.timeouts.auth)
 	first := ch.token
 	if ch.token = nil; first == nil {
-		ch.sock.SetReadDeadline(deadline)
-		b, text, err := ch.sock.Read()
-		if err != nil {
-			ch.logRefusal(refusedNoFirstFrame)
-			ch.closeForRetry(refusedAuthFailed.cause)
+		var ok bool
+		if first, ok = ch.readFirst(deadline); !ok {
 			return nil
 		}
-		if text && !utf8.Valid(b) {
-			ch.sock.Close(closeNotUTF8, "a text frame is not valid UTF-8")
-			return nil
-		}
-		ch.sock.SetReadDeadline(time.Time{})
-		first = b
 	}
 	return ch.step(values, func(ctx context.Context) {
-		var err error
 		authCtx, cancel := context.WithDeadline(ctx, deadline)
 		defer cancel()
-		switch ch.identity, err = ch.hub.cfg.AuthenticateFrame(authCtx, first); {
-		case errors.Is(err, ErrForbidden):
-			ch.logRefusal(refusedForbidden)
-			ch.sock.Close(closeUnauthorized, "not authenticated")
-		case ch.sock.Closing():
-			ch.logRefusal(refusedConnLost)
-		case err != nil:
-			ch.logRefusal(refusedAuthFailed, "error", err)
-			ch.closeForRetry(refusedAuthFailed.cause)
-		case !ch.acquireUserSlot():
-			ch.logRefusal(refusedMaxPerUser)
-			ch.closeForRetry(refusedMaxPerUser.cause)
-		default:
+		if ch.identify(ch.hub.cfg.AuthenticateFrame(authCtx, first)) {
 			ch.open(ctx, values)
 		}
 	})
+}
+
+// readFirst returns the client's first message, or closes the socket and returns false.
+func (ch *connHandler) readFirst(deadline time.Time) ([]byte, bool) {
+	ch.sock.SetReadDeadline(deadline)
+	b, text, err := ch.sock.Read()
+	if err != nil {
+		ch.logRefusal(refusedNoFirstFrame)
+		ch.closeForRetry(refusedAuthFailed.cause)
+		return nil, false
+	}
+	if text && !utf8.Valid(b) {
+		ch.sock.Close(closeNotUTF8, "a text frame is not valid UTF-8")
+		return nil, false
+	}
+	ch.sock.SetReadDeadline(time.Time{})
+	return b, true
+}
+
+// identify takes the result of an authentication after the handshake, or closes the socket and
+// returns false.
+func (ch *connHandler) identify(id Identity, err error) bool {
+	switch ch.identity = id; {
+	case errors.Is(err, ErrForbidden):
+		ch.logRefusal(refusedForbidden)
+		ch.sock.Close(closeUnauthorized, "not authenticated")
+	case ch.sock.Closing():
+		ch.logRefusal(refusedConnLost)
+	case err != nil:
+		ch.logRefusal(refusedAuthFailed, "error", err)
+		ch.closeForRetry(refusedAuthFailed.cause)
+	case !ch.acquireUserSlot():
+		ch.logRefusal(refusedMaxPerUser)
+		ch.closeForRetry(refusedMaxPerUser.cause)
+	default:
+		return true
+	}
+	return false
 }
 
 func (ch *connHandler) closeForRetry(reason string) {

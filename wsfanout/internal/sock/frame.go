@@ -30,8 +30,9 @@ type Frame struct {
 // forms holds the other encodings of a frame. Each is created on first use, and is the frame itself
 // if the encoding would not shorten it.
 type forms struct {
-	compressOnce, binaryOnce sync.Once
-	compressed, binary       *Frame
+	compressOnce, binaryOnce, memoOnce sync.Once
+	compressed, binary                 *Frame
+	memo                               any // see Memo
 }
 
 func (f *Frame) otherForms() *forms {
@@ -46,7 +47,7 @@ func (s *Socket) formOf(f *Frame) *Frame {
 	if s.binary.Load() && frame.HasEncodedData(f.b) {
 		f = f.binaryForm()
 	}
-	if s.deflate {
+	if s.deflate && s.translator.Load() == nil { // acceptLocked compresses a translation
 		f = s.pool.deflated(f)
 	}
 	return f

@@ -59,6 +59,8 @@ type Socket struct {
 	parkBuf     [6]byte      // for Park; as long as a client's shortest frame
 	lastRead    atomic.Int64 // when input last arrived, in Unix nanoseconds
 
+	translator atomic.Pointer[Translator] // nil if the client speaks the hub's own protocol
+
 	lastPing time.Time // guarded by pool.mu
 
 	mu           sync.Mutex
@@ -194,10 +196,10 @@ func (s *Socket) Send(f *Frame) bool {
 	}
 	if s.bytes+len(f.b) > s.pool.cfg.MaxPending && len(s.pending) > 0 {
 		s.dropLocked()
-		s.appendCloseLocked(closeFrame(CodeBehind, "behind: resume from your position"))
+		s.closeLocked(CodeBehind, "behind: resume from your position")
 		return false
 	}
-	s.queueLocked(f, Direct)
+	s.acceptLocked(f, Direct)
 	return true
 }
 
@@ -220,7 +222,7 @@ func (s *Socket) offer(f *Frame, l Lane, maxFrames int) bool {
 		return false
 	}
 	s.stalled = false
-	s.queueLocked(f, l)
+	s.acceptLocked(f, l)
 	return true
 }
 
@@ -315,7 +317,7 @@ func (s *Socket) Close(code int, reason string) {
 		if code == CodeBehind || s.state == lagging || s.state == writing && s.stalledLocked() {
 			s.dropLocked()
 		}
-		s.appendCloseLocked(closeFrame(code, reason))
+		s.closeLocked(code, reason)
 	}
 }
 

@@ -1,0 +1,143 @@
+package wsfanout
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"time"
+
+	"github.com/nines-go/nines/wsfanout/internal/frame"
+	"github.com/nines-go/nines/wsfanout/internal/gateway"
+	"github.com/nines-go/nines/wsfanout/internal/sock"
+)
+
+// gatewayState belongs to the connHandler of a socket that speaks another protocol.
+type gatewayState struct {
+	gateway.Session
+	first []byte // the client's first message, from its authentication until it is submitted
+}
+
+// authenticateGateway reads the first message and checks its token, or closes the socket. Even
+// Config.Authenticate runs only now, so that it sees the token and a refusal has a close code.
+func (ch *connHandler) authenticateGateway(r *http.Request) {
+	h := ch.hub
+	ch.sock.SetTranslator(ch.gateway.Session)
+	deadline := time.Now().Add(h.cfg.timeouts.auth)
+	first, ok := ch.readFirst(deadline)
+	if !ok {
+		return
+	}
+	ctx, unbind := ch.sock.Bind(r.Context())
+	defer unbind()
+	ctx, cancel := context.WithDeadline(ctx, deadline)
+	defer cancel()
+	h.guard(ch.sock, func() {
+		token, ok := ch.gateway.Token(first)
+		switch {
+		case !ok:
+			ch.sock.Close(closeUnsupported, "the first message must be a request to connect")
+		case h.cfg.Authenticate == nil:
+			ok = ch.identify(h.cfg.AuthenticateFrame(ctx, []byte(token)))
+		default:
+			if r = r.Clone(ctx); token != "" {
+				r.Header.Set("Authorization", "Bearer "+token)
+			}
+			id, err := h.cfg.Authenticate(r)
+			if errors.Is(err, http.ErrNoCookie) {
+				err = ErrForbidden
+			}
+			ok = ch.identify(id, err)
+		}
+		if ok {
+			ch.gateway.first = first
+		}
+	})
+}
+
+// openGateway is open for a socket that has been through authenticateGateway.
+func (ch *connHandler) openGateway(ctx, values context.Context) {
+	first := ch.gateway.first
+	if ch.gateway.first = nil; first == nil {
+		return
+	}
+	ch.open(ctx, values)
+	if c := ch.conn.Load(); c != nil {
+		ch.gateway.submit(ctx, c, first)
+	}
+}
+
+// submit queues the calls of one message.
+func (g *gatewayState) submit(ctx context.Context, c *Conn, message []byte) {
+	for next := range g.Calls(message) {
+		if next.Run == nil {
+			c.applyRateLimits(ctx, next.Size, true)
+		} else {
+			c.submit(ctx, &call{size: next.Size + frame.CallOverhead}, next.Type, next.Size,
+				func(ctx context.Context) { next.Run(ctx, gatewayConn{c}) })
+		}
+		if c.sock.Closing() {
+			return
+		}
+	}
+}
+
+// gatewayConn implements gateway.Conn.
+type gatewayConn struct{ c *Conn }
+
+func (g gatewayConn) Handle(ctx context.Context, f frame.Client) {
+	g.c.runFrame(ctx, &clientFrame{Client: f, binary: true})
+}
+
+func (g gatewayConn) Send(ctx context.Context, f *sock.Frame) { g.c.reply(ctx, f) }
+func (g gatewayConn) Close(code int, reason string)           { g.c.sock.Close(code, reason) }
+func (g gatewayConn) Refreshes() bool                         { return g.c.hub.cfg.refreshes() }
+
+func codeOf(err error) (code string) {
+	if err != nil {
+		code, _ = clientVisible(err)
+	}
+	return code
+}
+
+func (g gatewayConn) Position(ctx context.Context, topic string) (frame.Position, string) {
+	if checkTopic(topic) != nil {
+		return frame.Position{}, frame.BadTopic
+	}
+	if _, err := g.c.authorizeHistory(ctx, topic, nil); err != nil {
+		return frame.Position{}, codeOf(err)
+	}
+	ctx, cancel := context.WithTimeout(ctx, g.c.hub.cfg.timeouts.query)
+	defer cancel()
+	end, err := g.c.hub.Position(ctx, topic)
+	return frame.Position{Epoch: end.Epoch, Offset: end.Offset}, codeOf(err)
+}
+
+func (g gatewayConn) History(ctx context.Context, f frame.Client) ([]gateway.Message, bool, string) {
+	page, err := g.c.visiblePage(ctx, &f)
+	messages := make([]gateway.Message, len(page.Messages))
+	for i, m := range page.Messages {
+		messages[i] = gateway.Message{Offset: m.Position.Offset, Data: m.Data}
+	}
+	return messages, page.Gap, codeOf(err)
+}
+
+// Presence discloses what the hub's own protocol would send to the client unasked.
+func (g gatewayConn) Presence(ctx context.Context, topic string) ([]string, string) {
+	code := frame.Forbidden
+	g.c.hub.delivery.withLock(func() {
+		switch s := g.c.subs[topic]; {
+		case s == nil:
+		case s.topic.opts.Presence != Told:
+			code = frame.Unsupported
+		case g.c.paused():
+			code = frame.Failed
+		default:
+			code = ""
+		}
+	})
+	if code != "" {
+		return nil, code
+	}
+	users, err := g.c.hub.Presence(ctx, topic)
+	return users, codeOf(err)
+}

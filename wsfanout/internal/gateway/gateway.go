@@ -1,0 +1,67 @@
+// Package gateway lets a hub serve WebSockets that speak another protocol. A Session translates
+// between that protocol and the hub's own frames, so the hub treats the socket like any other.
+//
+// Nested modules import this package, frame, sock and cursor, so their exports must stay compatible.
+package gateway
+
+import (
+	"context"
+	"iter"
+	"net/http"
+
+	"github.com/nines-go/nines/wsfanout/internal/frame"
+	"github.com/nines-go/nines/wsfanout/internal/sock"
+)
+
+// A Writer that is passed to Hub.ServeHTTP makes the hub serve the request through Session.
+type Writer struct {
+	http.ResponseWriter
+	Session Session
+}
+
+// A Session is the state of one socket.
+type Session interface {
+	sock.Translator
+	// Subprotocols returns the WebSocket subprotocols that the handshake may select.
+	Subprotocols() []string
+	// Token returns the credentials in the client's first message, or false if it is malformed.
+	Token(first []byte) (token string, ok bool)
+	// Calls yields the commands in a message of an authenticated client, from its first message on.
+	Calls(message []byte) iter.Seq[Call]
+}
+
+// A Call is one command of a client.
+type Call struct {
+	Type string // the type of frame whose rules of order and concurrency it follows
+	Size int    // its bytes, for the rate limits
+	// Run runs on a goroutine of the hub, with a context that ends with the socket. If it is nil, the
+	// call only counts for the rate limits.
+	Run func(context.Context, Conn)
+}
+
+// Conn is the hub's side of a socket. Only a running Call may use it.
+type Conn interface {
+	// Handle handles a frame whose Data holds the bytes themselves. The responses go to the Session's
+	// Translate, possibly after Handle has returned.
+	Handle(ctx context.Context, f frame.Client)
+	// Send queues a frame, which also passes through Translate.
+	Send(ctx context.Context, f *sock.Frame)
+	// Close closes the socket.
+	Close(code int, reason string)
+	// Refreshes reports whether the hub can renew credentials.
+	Refreshes() bool
+	// Position returns the end of a topic that the client may read. Like the next two methods, it
+	// returns a code of package frame if it fails.
+	Position(ctx context.Context, topic string) (end frame.Position, code string)
+	// History returns the messages that a history frame selects, oldest first, and reports whether
+	// some are missing.
+	History(ctx context.Context, f frame.Client) (page []Message, gap bool, code string)
+	// Presence returns the users of a topic whose presence the client is entitled to.
+	Presence(ctx context.Context, topic string) (users []string, code string)
+}
+
+// A Message is a retained message.
+type Message struct {
+	Offset uint64
+	Data   []byte
+}

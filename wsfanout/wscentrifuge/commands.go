@@ -1,0 +1,186 @@
+package wscentrifuge
+
+import (
+	"context"
+	"iter"
+	"slices"
+
+	"github.com/centrifugal/protocol"
+
+	"github.com/nines-go/nines/wsfanout/internal/frame"
+	"github.com/nines-go/nines/wsfanout/internal/gateway"
+	"github.com/nines-go/nines/wsfanout/internal/sock"
+)
+
+func (s *session) Token(first []byte) (string, bool) {
+	for command := range s.encoding.commands(first) {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.connectID = command.GetId()
+		return command.GetConnect().GetToken(), command.GetConnect() != nil && command.Id != 0
+	}
+	return "", false
+}
+
+func (s *session) Calls(message []byte) iter.Seq[gateway.Call] {
+	return func(yield func(gateway.Call) bool) {
+		rest := len(message)
+		for command := range s.encoding.commands(message) {
+			typ, run := route(command)
+			call := gateway.Call{Type: typ}
+			if command != nil {
+				call.Size = command.SizeCF()
+			}
+			if run != nil {
+				call.Run = func(ctx context.Context, conn gateway.Conn) { run(request{s, ctx, conn, command}) }
+			}
+			if rest -= call.Size; !yield(call) {
+				return
+			}
+		}
+		if rest > len(message)/2 && rest > frame.CallOverhead { // Padding counts for the limits too.
+			yield(gateway.Call{Size: rest})
+		}
+	}
+}
+
+// route returns the type of frame that a command resembles, and the function that handles it.
+func route(c *protocol.Command) (typ string, run func(request)) {
+	switch {
+	case c == nil:
+		return "", request.malformed
+	case c.Send != nil:
+		return "", func(r request) { r.conn.Close(disconnectNotAvailable, "send is not supported: use RPC") }
+	case c.SizeCF() == 0: // a pong
+		return "", nil
+	case c.Id == 0:
+		return "", request.malformed
+	case c.Connect != nil:
+		return "", request.connect
+	case c.Subscribe != nil:
+		return frame.Subscribe, request.subscribe
+	case c.Unsubscribe != nil:
+		return frame.Unsubscribe, request.unsubscribe
+	case c.Publish != nil:
+		return frame.Publish, request.publish
+	case c.Rpc != nil:
+		return frame.Request, func(r request) {
+			r.forward(frame.Client{Type: frame.Request, Method: c.Rpc.Method, Data: []byte(c.Rpc.Data)})
+		}
+	case c.Refresh != nil:
+		return frame.Refresh, func(r request) { r.forward(frame.Client{Type: frame.Refresh, Token: c.Refresh.Token}) }
+	case c.History != nil:
+		return frame.History, request.history
+	case c.Presence != nil, c.PresenceStats != nil:
+		return frame.History, request.presence
+	}
+	return "", func(r request) { r.unsupported("this command") }
+}
+
+// A request is a command that is being handled.
+type request struct {
+	*session
+	ctx     context.Context
+	conn    gateway.Conn
+	command *protocol.Command
+}
+
+func (r request) malformed() { r.conn.Close(disconnectBadRequest, "bad request") }
+
+func (r request) reply(reply *protocol.Reply) {
+	reply.Id = r.command.Id
+	f := r.encoding.frame(reply)
+	r.conn.Send(r.ctx, action(func() *sock.Frame { return f }).frame())
+}
+
+func (r request) unsupported(what string) {
+	r.reply(failure(0, errorNotAvailable, "the server does not support "+what))
+}
+
+func (r request) locked(fn func()) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	fn()
+}
+
+// forward passes the command to the hub, whose done frame becomes the reply.
+func (r request) forward(f frame.Client) {
+	r.locked(func() {
+		if f.Ref = r.newRefLocked(); r.pending == nil {
+			r.pending = map[uint64]*protocol.Command{}
+		}
+		r.pending[f.Ref] = r.command
+	})
+	r.conn.Handle(r.ctx, f)
+}
+
+func (r request) publish() {
+	p := r.command.Publish
+	if p.Type != 0 || p.Key != "" || p.Removed {
+		r.unsupported("keyed publications")
+		return
+	}
+	r.forward(frame.Client{Type: frame.Publish, Topic: p.Channel, Data: []byte(p.Data)})
+}
+
+func (r request) presence() {
+	name := r.command.GetPresence().GetChannel() + r.command.GetPresenceStats().GetChannel()
+	switch users, code := r.conn.Presence(r.ctx, name); {
+	case code != "":
+		r.reply(refusal(0, code, ""))
+	case r.command.Presence == nil:
+		n := uint32(len(users))
+		r.reply(&protocol.Reply{PresenceStats: &protocol.PresenceStatsResult{NumClients: n, NumUsers: n}})
+	default:
+		result := &protocol.PresenceResult{Presence: map[string]*protocol.ClientInfo{}}
+		for _, user := range users {
+			result.Presence[user] = infoOf(user)
+		}
+		r.reply(&protocol.Reply{Presence: result})
+	}
+}
+
+func (r request) history() {
+	h := r.command.History
+	end, code := r.conn.Position(r.ctx, h.Channel)
+	if code != "" {
+		r.reply(refusal(0, code, ""))
+		return
+	}
+	f := frame.Client{Topic: h.Channel, Limit: int(h.Limit)}
+	if f.Limit < 0 || f.Limit > frame.MaxHistory {
+		f.Limit = frame.MaxHistory
+	}
+	var since frame.Position
+	if h.Since != nil && (h.Since.Offset != 0 || h.Since.Epoch != "") {
+		if since = (frame.Position{Epoch: h.Since.Epoch, Offset: h.Since.Offset}); since.Epoch == "" {
+			since.Epoch = end.Epoch
+		}
+	}
+	if h.Reverse {
+		f.Before = &since
+	} else {
+		f.After = &since
+	}
+	var page []gateway.Message
+	gap := !since.Valid()
+	if f.Limit != 0 && !gap {
+		page, gap, code = r.conn.History(r.ctx, f)
+	}
+	switch {
+	case code != "":
+		r.reply(refusal(0, code, ""))
+	case gap && since.Epoch != "":
+		r.reply(failure(0, errorUnrecoverable, "unrecoverable position"))
+	default:
+		result := &protocol.HistoryResult{Epoch: end.Epoch, Offset: end.Offset}
+		for _, m := range page {
+			result.Publications = append(result.Publications,
+				&protocol.Publication{Offset: m.Offset, Data: r.encoding.payload(m.Data)})
+		}
+		if h.Reverse {
+			slices.Reverse(result.Publications)
+		}
+		r.reply(&protocol.Reply{History: result})
+	}
+}

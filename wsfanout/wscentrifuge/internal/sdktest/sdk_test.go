@@ -1,0 +1,107 @@
+package sdktest
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"io"
+	"net/http"
+	"os"
+	"os/exec"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/centrifugal/centrifuge-go"
+	"github.com/stretchr/testify/require"
+
+	"github.com/nines-go/nines/internal/lab"
+	"github.com/nines-go/nines/internal/timing"
+	"github.com/nines-go/nines/wsfanout/wsfanouttest"
+)
+
+func TestGoSDK(t *testing.T) {
+	c, l := newCluster(t), new(log)
+	url := strings.Replace(c.server.URL, "http", "ws", 1) + "/connection/websocket"
+	clients := map[string]*centrifuge.Client{}
+	for name, create := range map[string]func(string, centrifuge.Config) *centrifuge.Client{
+		"json": centrifuge.NewJsonClient, "protobuf": centrifuge.NewProtobufClient,
+	} {
+		client := create(url, centrifuge.Config{
+			Token: name, EnableCompression: true, ReadTimeout: timing.Timeout, WriteTimeout: timing.Timeout,
+			HandshakeTimeout: timing.Timeout, MaxReconnectDelay: 300 * time.Millisecond,
+		})
+		defer client.Close()
+		clients[name] = client
+		client.OnPublication(func(e centrifuge.ServerPublicationEvent) { l.add(name+" inbox", string(e.Data)) })
+		room, err := client.NewSubscription("room")
+		require.NoError(t, err)
+		room.OnPublication(func(e centrifuge.PublicationEvent) { l.add(name+" room", string(e.Data)) })
+		ready := sync.OnceFunc(func() { l.add("ready", name) })
+		room.OnSubscribed(func(e centrifuge.SubscribedEvent) {
+			if ready(); e.WasRecovering && !e.Recovered {
+				l.add("lost", name)
+			}
+		})
+		require.NoError(t, errors.Join(client.Connect(), room.Subscribe()))
+	}
+	l.requireEverything(t, c, "json", "protobuf")
+
+	reply, err := clients["protobuf"].RPC(timing.Context(t), "echo", []byte{0xff, 0})
+	require.NoError(t, err)
+	require.Equal(t, []byte{0xff, 0}, reply.Data)
+	page, err := clients["json"].History(timing.Context(t), "room",
+		centrifuge.WithHistoryLimit(1), centrifuge.WithHistoryReverse(true))
+	require.NoError(t, err)
+	require.Equal(t, "179", string(page.Publications[0].Data))
+}
+
+// page uses centrifuge-js as it would with Centrifugo, once in each encoding.
+const page = `<!doctype html><meta charset="utf-8"><title>test</title>
+<script src="/sdk/centrifuge.js"></script><script>const Plain = Centrifuge;</script>
+<script src="/sdk/centrifuge.protobuf.js"></script><script>
+let reported = Promise.resolve();
+const report = (kind, entry) => (reported = reported.then(() => fetch("/log", { method: "POST", body: JSON.stringify([kind, entry]) })));
+const text = (data) => (data instanceof Uint8Array ? new TextDecoder().decode(data) : String(data));
+for (const [name, SDK] of [["json", Plain], ["protobuf", Centrifuge]]) {
+  const client = new SDK("ws://" + location.host + "/connection/websocket", { token: name, minReconnectDelay: 20, maxReconnectDelay: 300 });
+  client.on("publication", (ctx) => report(name + " inbox", text(ctx.data)));
+  client.on("disconnected", (ctx) => report("lost", name + " " + ctx.code));
+  const room = client.newSubscription("room");
+  room.on("publication", (ctx) => report(name + " room", text(ctx.data)));
+  room.once("subscribed", () => report("ready", name));
+  room.on("subscribed", (ctx) => ctx.wasRecovering && !ctx.recovered && report("lost", name));
+  room.subscribe();
+  client.connect();
+}
+</script>`
+
+func TestJavaScriptSDKInChromium(t *testing.T) {
+	const sdk = "../../../../.cache/centrifuge/node_modules/centrifuge/dist"
+	chromium, noChromium := exec.LookPath("chromium")
+	_, noSDK := os.Stat(sdk)
+	lab.Need(t, "Chromium and centrifuge-js (scripts/setup)", errors.Join(noChromium, noSDK))
+
+	c, l := newCluster(t), new(log)
+	c.mux.HandleFunc("/{$}", func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, page) })
+	c.mux.Handle("/sdk/", http.StripPrefix("/sdk", http.FileServer(http.Dir(sdk))))
+	c.mux.HandleFunc("/log", func(_ http.ResponseWriter, r *http.Request) {
+		var entry [2]string
+		if json.NewDecoder(r.Body).Decode(&entry) == nil {
+			l.add(entry[0], entry[1])
+		}
+	})
+	profile, err := os.MkdirTemp("", "nines-chromium") // Chromium may still write there when the test ends.
+	require.NoError(t, err)
+	defer os.RemoveAll(profile)
+	ctx, cancel := context.WithCancel(t.Context())
+	cmd := exec.CommandContext(ctx, chromium, "--headless", "--no-sandbox", "--disable-gpu", "--disable-dev-shm-usage",
+		"--no-first-run", "--disable-background-networking", "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1",
+		"--remote-debugging-port=0", // keeps the browser running until it is killed
+		"--user-data-dir="+profile, c.server.URL)
+	cmd.WaitDelay = wsfanouttest.Patience
+	require.NoError(t, cmd.Start())
+	defer func() { cancel(); _ = cmd.Wait() }()
+	l.requireEverything(t, c, "json", "protobuf")
+}

@@ -1,0 +1,134 @@
+package wscentrifuge
+
+import (
+	"time"
+
+	"github.com/centrifugal/protocol"
+
+	"github.com/nines-go/nines/wsfanout/internal/frame"
+	"github.com/nines-go/nines/wsfanout/internal/sock"
+)
+
+// answerTimeout bounds a wait for a topic's leader. An SDK has given up by then.
+const answerTimeout = 30 * time.Second
+
+// await waits until the hub has settled a request. Otherwise it closes the socket and returns false.
+func (r request) await(c *channel) bool {
+	var answered chan struct{}
+	if r.locked(func() { answered = c.answered }); answered == nil {
+		return true
+	}
+	select {
+	case <-answered:
+		return true
+	case <-r.ctx.Done():
+	case <-time.After(answerTimeout):
+		r.conn.Close(disconnectServerError, "a subscription did not start in time")
+	}
+	return false
+}
+
+// connect runs after the hub's OnConnect, so the reply can hold the subscriptions made there.
+func (r request) connect() {
+	connect := r.command.Connect
+	var again bool
+	r.locked(func() { again, r.connecting = r.connecting, true })
+	switch {
+	case again:
+		r.malformed()
+		return
+	case len(connect.Data) > 0 || len(connect.Headers) > 0:
+		r.unsupported("data or headers in a connect command")
+		r.conn.Close(disconnectNotAvailable, "not available")
+		return
+	}
+
+	var recovering []*channel
+	var requests []frame.Client
+	r.locked(func() {
+		for name, sub := range connect.Subs {
+			if c := r.channels[name]; c != nil && sub.GetRecover() {
+				c.result = newResult(true)
+				recovering = append(recovering, c)
+				requests = append(requests, r.requestLocked(c, frame.Position{Epoch: sub.Epoch, Offset: sub.Offset}))
+			}
+		}
+	})
+	r.handleAll(requests)
+	for _, c := range recovering {
+		if !r.await(c) {
+			return
+		}
+	}
+
+	requests = nil
+	refreshes := connect.Token != "" && r.conn.Refreshes()
+	r.conn.Send(r.ctx, action(func() *sock.Frame {
+		result := r.greeting
+		if result.Expires = refreshes && !r.expires.IsZero(); result.Expires {
+			result.Ttl = refreshAfter(time.Until(r.expires))
+		}
+		result.Subs = map[string]*protocol.SubscribeResult{}
+		for name, c := range r.channels {
+			if c.state != withheld {
+				continue
+			}
+			result.Subs[name], c.result, c.state = c.result, nil, live
+			if c.missed {
+				requests = append(requests, r.requestLocked(c, c.pos))
+			}
+		}
+		replies := append([]*protocol.Reply{{Id: r.command.Id, Connect: result}}, r.early...)
+		r.connected, r.greeting, r.early = true, nil, nil
+		return r.encoding.frame(replies...)
+	}).frame())
+	r.handleAll(requests)
+}
+
+func (r request) handleAll(frames []frame.Client) {
+	for _, f := range frames {
+		r.conn.Handle(r.ctx, f)
+	}
+}
+
+func (r request) subscribe() {
+	sub := r.command.Subscribe
+	if sub.Token != "" || len(sub.Data) > 0 || sub.Tf != nil || sub.Type != 0 {
+		r.unsupported("a token, data, filter or type in a subscription")
+		return
+	}
+	var from frame.Position
+	if sub.Recover {
+		from = frame.Position{Epoch: sub.Epoch, Offset: sub.Offset}
+	}
+	c := &channel{name: sub.Channel, id: r.command.Id, joinLeave: sub.JoinLeave, result: newResult(sub.Recover)}
+	var old *channel
+	var f frame.Client
+	r.locked(func() {
+		if old = r.channels[c.name]; old == nil || old.state == interrupted {
+			f = r.requestLocked(c, from)
+		}
+	})
+	if f.Type == "" {
+		r.reply(failure(0, errorAlreadySubscribed, "already subscribed"))
+		return
+	}
+	r.conn.Handle(r.ctx, f)
+	var denied bool
+	if r.locked(func() { denied = r.channels[c.name] == nil }); denied && old != nil {
+		// The hub still has the subscription that was interrupted.
+		r.conn.Handle(r.ctx, frame.Client{Type: frame.Unsubscribe, Names: []string{c.name}})
+	}
+}
+
+// unsubscribe first lets a subscribe command get its reply, for which the SDK would wait in vain.
+func (r request) unsubscribe() {
+	name := r.command.Unsubscribe.Channel
+	var c *channel
+	if r.locked(func() { c = r.channels[name] }); c != nil && !r.await(c) {
+		return
+	}
+	r.conn.Handle(r.ctx, frame.Client{Type: frame.Unsubscribe, Names: []string{name}})
+	r.locked(func() { delete(r.channels, name) })
+	r.reply(&protocol.Reply{Unsubscribe: &protocol.UnsubscribeResult{}})
+}

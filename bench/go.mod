@@ -8,6 +8,8 @@ replace github.com/nines-go/nines => ..
 
 replace github.com/nines-go/nines/wsfanout/natsbroker => ../wsfanout/natsbroker
 
+replace github.com/nines-go/nines/wsfanout/wscentrifuge => ../wsfanout/wscentrifuge
+
 require (
 	github.com/aws/aws-sdk-go-v2 v1.46.0
 	github.com/aws/aws-sdk-go-v2/credentials v1.20.3
@@ -24,6 +26,7 @@ require (
 	github.com/nats-io/nats.go v1.55.0
 	github.com/nines-go/nines v1.999.0
 	github.com/nines-go/nines/wsfanout/natsbroker v0.0.0-00010101000000-000000000000
+	github.com/nines-go/nines/wsfanout/wscentrifuge v0.0.0-00010101000000-000000000000
 	github.com/riverqueue/river v0.51.2
 	github.com/riverqueue/river/riverdriver v0.51.2
 	github.com/riverqueue/river/riverdriver/riverpgxv5 v0.51.2

@@ -77,6 +77,7 @@ func fanoutRows(b *bench) (all []row, err error) {
 	}{
 		{"1000", func(b *bench) ([]row, error) { return fanoutAlone(b, 1000, 2) }},
 		{"5000", func(b *bench) ([]row, error) { return fanoutAlone(b, 5000, 3) }},
+		{"wscentrifuge", fanoutTranslated},
 		{"user", fanoutUsers}, {"user", fanoutEphemeral}, {"user", fanoutEverywhere},
 		{"room", fanoutRoom}, {"nodes", fanoutNodes}, {"million", fanoutFaults},
 	} {
@@ -117,6 +118,19 @@ func fanoutAlone(b *bench, clients int, lead float64) ([]row, error) {
 		line("allocs", "1/delivery", "full.allocs").noAllocs(),
 		memory,
 	}, nil
+}
+
+// fanoutTranslated is one topic on one node, with all clients speaking the Centrifuge protocol.
+func fanoutTranslated(b *bench) ([]row, error) {
+	got, err := b.fanout(fanoutJob{Nodes: 1, Clients: 1000, Topics: 1},
+		[]string{"wscentrifuge", "centrifuge+batch", "centrifuge+lean"}, []string{"centrifuge"},
+		[]namedLoad{b.warm(1), {"full", fanoutLoad{Length: b.length, Publishers: 1}}})
+	if err != nil {
+		return nil, err
+	}
+	got = got.against("wscentrifuge", "centrifuge", "centrifuge+batch", "centrifuge+lean")
+	r := got.row("wscentrifuge.deliveries.1000", "1/s", "full.rate")
+	return []row{r.atLeast(1, slices.Max(got.of("centrifuge", "full.rate")), "best centrifuge")}, nil
 }
 
 // faster returns a row whose figure should be at least part times the best with Redis.

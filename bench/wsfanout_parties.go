@@ -13,6 +13,7 @@ import (
 	"github.com/lxzan/gws"
 
 	"github.com/nines-go/nines/wsfanout"
+	"github.com/nines-go/nines/wsfanout/wscentrifuge"
 )
 
 // party is one node of a contestant.
@@ -31,12 +32,15 @@ var parties = map[string]struct {
 	make  func(fanoutJob) (*party, error)
 	hello []string // what a client sends, waiting for a frame after each
 }{
-	"ours":       {oursFanout, []string{`{"type":"subscribe","ref":1,"topics":{"TOPIC":""}}`}},
-	"raw":        {rawFanout, nil},
-	"gws":        {gwsFanout, nil},
-	"coder":      {coderFanout, nil},
-	"centrifuge": {centrifugeFanout, []string{`{"id":1,"connect":{}}`, `{"id":2,"subscribe":{"channel":"TOPIC"}}`}},
+	"ours":         {oursFanout, []string{`{"type":"subscribe","ref":1,"topics":{"TOPIC":""}}`}},
+	"raw":          {rawFanout, nil},
+	"gws":          {gwsFanout, nil},
+	"coder":        {coderFanout, nil},
+	"centrifuge":   {centrifugeFanout, centrifugeHello},
+	"wscentrifuge": {oursFanout, centrifugeHello},
 }
+
+var centrifugeHello = []string{`{"id":1,"connect":{}}`, `{"id":2,"subscribe":{"channel":"TOPIC"}}`}
 
 var fanoutKeys = [][]byte{bytes.Repeat([]byte{7}, 32)}
 
@@ -76,8 +80,12 @@ func oursFanout(job fanoutJob) (*party, error) {
 	}
 	ctx := context.Background()
 	go hub.Run(ctx)
+	handler := http.Handler(hub)
+	if job.library() == "wscentrifuge" {
+		handler = wscentrifuge.Handler(hub)
+	}
 	return &party{
-		handler: hub,
+		handler: handler,
 		publish: func(topic string, data []byte, ephemeral bool) error {
 			_, err := hub.Publish(ctx, topic, data, &wsfanout.PublishOptions{Ephemeral: ephemeral})
 			return err

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"runtime"
 	"slices"
 	"strings"
 	"sync"
@@ -187,5 +188,26 @@ func TestHistoryMovesOnlyItsMessages(t *testing.T) {
 				require.Less(t, sent.Load(), int64(6*size))
 			}
 		}
+	})
+}
+
+// The test is not parallel, because it counts the allocations of the process.
+func TestHistoryPageCostsOnlyItsMessages(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		hub := start(t, wsfanout.Config{}).hub
+		batch := slices.Repeat([]wsfanout.Publication{{Topic: "room", Data: []byte("1")}}, 1000)
+		for range 7 {
+			_, err := hub.PublishBatch(t.Context(), batch)
+			require.NoError(t, err)
+		}
+		var before, after runtime.MemStats
+		runtime.ReadMemStats(&before)
+		for _, newest := range []bool{true, false} {
+			page, err := hub.History(t.Context(), "room", &wsfanout.HistoryOptions{Limit: 5, Newest: newest})
+			require.NoError(t, err)
+			require.Len(t, page.Messages, 5)
+		}
+		runtime.ReadMemStats(&after)
+		require.Less(t, after.TotalAlloc-before.TotalAlloc, uint64(300<<10))
 	})
 }

@@ -159,6 +159,27 @@ func (l *topicLog) after(offset, to uint64, now time.Duration) []*Record {
 	return records
 }
 
+// window returns the committed records after an offset that w selects. It decodes more than w.Limit
+// of them only to make up for gap records.
+func (l *topicLog) window(offset uint64, w wire.Window, now time.Duration) []*Record {
+	end := l.committed()
+	if w.Before != 0 {
+		end = min(end, w.Before-1)
+	}
+	for n := uint64(w.Limit) + 1; ; n *= 2 {
+		after, to := offset, end
+		if w.Limit > 0 && end > offset+n && w.Newest {
+			after = end - n
+		} else if w.Limit > 0 && end > offset+n {
+			to = offset + n
+		}
+		records := l.after(after, to, now)
+		if first, last := w.Select(records); last-first < len(records) || after == offset && to == end {
+			return records[first:last]
+		}
+	}
+}
+
 // before returns the highest offset from which the records up to end add up to size bytes, or the
 // start of the ring if they are fewer.
 func (l *topicLog) before(end uint64, size int) uint64 {

@@ -111,16 +111,17 @@ func (p *partition) respond(from string, m *wire.Sub, confirmed, waited bool) bo
 		}
 		p.shard.stats.Gaps++
 	}
-	if !resp.Start.IsZero() {
+	switch {
+	case resp.Start.IsZero():
+	case m.ReplayOnly: // R28
+		resp.Records = l.window(resp.Start.Offset, m.Window, p.shard.now)
+		if len(resp.Records) > 0 && resp.Records[0].Offset-1 > resp.Start.Offset {
+			resp.Start = l.at(resp.Records[0].Offset - 1)
+		}
+	default:
 		resp.Records = l.after(resp.Start.Offset, l.committed(), p.shard.now)
 	}
-	if m.ReplayOnly { // R28
-		from, to := m.Window.Select(resp.Records)
-		if from > 0 {
-			resp.Start = resp.Records[from-1].Position
-		}
-		resp.Records = resp.Records[from:to]
-	} else {
+	if !m.ReplayOnly {
 		register := func() {
 			i := p.leader.edges[m.Topic]
 			if i == nil {

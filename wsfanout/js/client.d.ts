@@ -219,8 +219,9 @@ export interface Client<Topics = AnyTopics, Methods = AnyMethods> {
   history<K extends keyof Topics & string>(topic: K, options?: HistoryOptions): Promise<HistoryPage<Topics[K]>>;
   /**
    * Calls Config.OnRequest. The timeout (30000 ms) includes the wait for a connection. The timeout
-   * and the signal also cancel the request on the hub.
+   * and the signal also cancel the request on the hub. With bytes, the reply is not decoded.
    */
+  request(method: Untyped<Methods> | (keyof Methods & string), data: unknown, options: RequestOptions & { bytes: true }): Promise<Uint8Array>;
   request<Reply>(method: Untyped<Methods>, data?: unknown, options?: RequestOptions): Promise<Reply>;
   request<K extends keyof Methods & string>(method: K, ...args: RequestArgs<Methods[K]>):
     Promise<Methods[K] extends (data: never) => infer Reply ? Reply : never>;

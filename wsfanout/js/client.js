@@ -624,10 +624,13 @@ class Client {
   /**
    * @param {string} method
    * @param {unknown} [data]
-   * @param {{timeout?: number, signal?: AbortSignal}} [options]
+   * @param {{timeout?: number, signal?: AbortSignal, bytes?: boolean}} [options]
    */
   async request(method, data, options = {}) {
-    return decodeData(await this.#ask({ type: "request", method, ...encodeData(data) }, options), "").data;
+    const f = await this.#ask({ type: "request", method, ...encodeData(data) }, options);
+    const reply = /** @type {{data: unknown, bytes: Uint8Array}} */ (decodeData(f, f.raw));
+    if (!options.bytes) return reply.data;
+    return reply.data === undefined ? new Uint8Array() : reply.bytes;
   }
 
   /**
@@ -638,6 +641,7 @@ class Client {
     // A member of the wrong type would make the hub close the connection.
     if (limit !== undefined && !Number.isSafeInteger(limit)) throw new TypeError(`history: limit is ${limit}: give a whole number`);
     const [from, to] = [after, before].map((p) => {
+      if (p?.epoch === "" && (p === before || "topic" in p)) throw new TypeError("history: a filled or ephemeral message has no position: give another message");
       if (p && typeof p.epoch === "string" && Number.isSafeInteger(p.offset) && p.offset >= 0) return positionOf(p);
       if (p) throw new TypeError("history: before and after take a message or the next of a page");
     });
@@ -1115,7 +1119,7 @@ class Client {
       case "done":
       case "error": {
         const p = this.#finish(f.ref);
-        return f.error || f.code ? p?.reject(new ClientError(f.code ?? "failed", f.error ?? f.code)) : p?.resolve({ ...f, items: p.items });
+        return f.error || f.code ? p?.reject(new ClientError(f.code ?? "failed", f.error ?? f.code)) : p?.resolve({ ...f, raw, items: p.items });
       }
       case "direct":
         return this.#emit("direct", null, decodeData(f, raw));

@@ -29,6 +29,20 @@ for (const transport of ["websocket", "sse"]) {
       assert.deepEqual(got[1].bytes, new Uint8Array([49, 46, 49, 48]));
     });
 
+    test("a reply keeps its bytes on request", async (t) => {
+      const client = open(t, "/ws", { transport });
+      for (const list of [[8, 1], [32, 49], [8, 150, 1], [91, 13, 10, 93], [0xef, 0xbb, 0xbf], []]) {
+        const data = new Uint8Array(list);
+        assert.deepEqual(await client.request("echo", data, { bytes: true }), data);
+      }
+    });
+
+    test("history refuses a message without a position", async (t) => {
+      const client = open(t, "/ws", { transport }), filled = { topic: "room", epoch: "", offset: 0 };
+      await assert.rejects(client.history("room", { before: filled }), /no position/);
+      await assert.rejects(client.history("room", { after: filled }), /no position/);
+    });
+
     for (const when of ["before", "after"]) {
       test(`a listener added ${when} the server subscribes gets its messages once`, async (t) => {
         const user = `welcome/${transport}/${when}`, got = [];

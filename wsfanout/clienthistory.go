@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/nines-go/nines/wsfanout/internal/archive"
 	"github.com/nines-go/nines/wsfanout/internal/cursor"
 	"github.com/nines-go/nines/wsfanout/internal/frame"
 	"github.com/nines-go/nines/wsfanout/internal/sock"
@@ -16,8 +17,7 @@ import (
 
 const (
 	defaultHistoryLimit = 100
-	// maxPageBytes bounds the data of a client's page. It is more than any one message.
-	maxPageBytes = 4 << 20
+	maxPageBytes        = archive.MaxBytes
 )
 
 var badLimit = fmt.Sprintf("the number of messages must be from 1 to %d", frame.MaxHistory)
@@ -34,6 +34,8 @@ func (c *Conn) onHistory(ctx context.Context, f *frame.Client) {
 		done.Code, done.Error = frame.BadCursor, "give before or after, not both"
 	case !f.Before.Valid() || !f.After.Valid():
 		done.Code, done.Error = frame.BadCursor, "malformed position"
+	case f.Before != nil && f.Before.Epoch == "":
+		done.Code, done.Error = frame.BadCursor, "before has no position: a filled or ephemeral message has none"
 	default:
 		if err := c.sendHistory(ctx, f, &done); ctx.Err() != nil {
 			done.Code, done.Error = frame.Canceled, frame.Canceled
@@ -118,6 +120,11 @@ func (c *Conn) readPage(ctx context.Context, f *frame.Client) (HistoryPage, []en
 	limited, cancel := context.WithTimeout(ctx, c.hub.cfg.timeouts.query)
 	defer cancel()
 	page, envelopes, err := c.hub.readHistory(limited, f.Topic, o)
+	if err == nil {
+		extended := clientPage{page, envelopes}
+		err = c.hub.extend(limited, f.Topic, o, &extended)
+		page, envelopes = extended.HistoryPage, extended.envelopes
+	}
 	if err != nil {
 		if ctx.Err() == nil {
 			c.logFailure("history not read", err)
@@ -171,6 +178,7 @@ type recentStart struct {
 	from   cursor.Position // the record before those messages, or unknownPosition for all records
 	offset uint64          // the offset of that record
 	epochs []string        // the epochs from there to the topic's end
+	older  []Message       // archived messages that precede the retained ones
 }
 
 var errNoHistory = errors.New("the last messages cannot be read")
@@ -197,7 +205,7 @@ func (c *Conn) findRecentStarts(ctx context.Context, all []wantedTopic, last map
 		wg.Go(func() {
 			defer func() { <-slots }()
 			var err error
-			if w.recent, err = c.hub.findRecentStart(ctx, w.topic, last[w.topic]); err != nil {
+			if w.recent, err = c.findRecentStart(ctx, w.topic, last[w.topic]); err != nil {
 				c.logFailure("history not read", err)
 				w.err = errNoHistory
 			}
@@ -206,14 +214,21 @@ func (c *Conn) findRecentStarts(ctx context.Context, all []wantedTopic, last map
 }
 
 // findRecentStart returns the start for the last n messages, or nil if the topic has none.
-func (h *Hub) findRecentStart(ctx context.Context, topic string, n int) (*recentStart, error) {
-	page, _, err := h.readHistory(ctx, topic, HistoryOptions{Limit: n + 1, Newest: true})
-	if err != nil || len(page.Messages) == 0 {
+func (c *Conn) findRecentStart(ctx context.Context, topic string, n int) (*recentStart, error) {
+	page, envelopes, err := c.hub.readHistory(ctx, topic, HistoryOptions{Limit: n + 1, Newest: true})
+	if err != nil {
 		return nil, err
 	}
+	older := c.archivedBefore(ctx, topic, clientPage{page, envelopes}, n-len(page.Messages))
+	if len(page.Messages) == 0 && len(older) == 0 {
+		return nil, nil
+	}
+	r := &recentStart{from: unknownPosition, offset: page.Next.Offset, epochs: []string{page.Next.Epoch}, older: older}
+	if len(page.Messages) == 0 {
+		return r, nil
+	}
 	first := page.Messages[0].Position
-	r := &recentStart{from: unknownPosition, offset: first.Offset - 1, epochs: []string{page.Next.Epoch}}
-	if len(page.Messages) > n {
+	if r.offset = first.Offset - 1; len(page.Messages) > n {
 		r.from.Offset, r.offset = first.Offset, first.Offset
 		r.from.Epoch, err = cursor.ParseTerm(first.Epoch)
 	}
@@ -222,6 +237,28 @@ func (h *Hub) findRecentStart(ctx context.Context, topic string, n int) (*recent
 	}
 	r.epochs = slices.Compact(r.epochs)
 	return r, err
+}
+
+// archivedBefore returns what the client may see of the n archived messages before a page. If they
+// cannot be read, the subscription starts without them.
+func (c *Conn) archivedBefore(ctx context.Context, topic string, p clientPage, n int) (visible []Message) {
+	if n <= 0 {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, c.hub.cfg.timeouts.query/3)
+	defer cancel()
+	older, err := c.hub.olderThan(ctx, topic, p.HistoryPage, Position{}, n)
+	if err != nil {
+		c.logFailure("history not read", err)
+	}
+	retained := len(p.Messages)
+	p.prepend(topic, older.Messages)
+	for i, m := range p.Messages[:len(p.Messages)-retained] {
+		if !p.envelopes[i].excludes(c) {
+			visible = append(visible, m)
+		}
+	}
+	return visible
 }
 
 // covers reports whether a subscription from r includes everything after p.

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/nines-go/nines/internal/lifecycle"
+	"github.com/nines-go/nines/wsfanout/internal/archive"
 	"github.com/nines-go/nines/wsfanout/internal/frame"
 	"github.com/nines-go/nines/wsfanout/internal/sock"
 )
@@ -21,14 +22,15 @@ type Hub struct {
 
 	// Hub connects these components and starts and stops them. None of them refers to the Hub; only
 	// a Conn and its connHandler do.
-	pool      *sock.Pool     // writes to the sockets and pings them
-	admission admission      // applies the connection limits
-	streams   streamRegistry // finds event streams for their POST requests
-	delivery  *delivery      // holds the connections and their subscriptions
-	proto     protocol       // orders and replicates messages together with the other hubs
-	publisher publisher      // holds the publishes in flight
-	revoker   revoker        // applies and forwards revocations
-	commands  commander      // acts on connections of any node
+	archive   atomic.Pointer[archive.Reader] // nil unless history continues into the outbox
+	pool      *sock.Pool                     // writes to the sockets and pings them
+	admission admission                      // applies the connection limits
+	streams   streamRegistry                 // finds event streams for their POST requests
+	delivery  *delivery                      // holds the connections and their subscriptions
+	proto     protocol                       // orders and replicates messages together with the other hubs
+	publisher publisher                      // holds the publishes in flight
+	revoker   revoker                        // applies and forwards revocations
+	commands  commander                      // acts on connections of any node
 
 	failover          failoverTimer // for Check; guarded by the protocol lock
 	refusals          refusalLimiter

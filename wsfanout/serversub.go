@@ -5,7 +5,9 @@ import (
 	"context"
 
 	"github.com/nines-go/nines/wsfanout/internal/cursor"
+	"github.com/nines-go/nines/wsfanout/internal/frame"
 	"github.com/nines-go/nines/wsfanout/internal/home"
+	"github.com/nines-go/nines/wsfanout/internal/sock"
 )
 
 // A startPoint is where a subscription that the server made began. A client that has sent its own
@@ -17,6 +19,7 @@ type startPoint struct {
 	late    bool            // Conn.Subscribe returned before the response, so messages may be missing
 	claimed bool            // the next answer is for the client's request, and ends the start point
 	recent  bool            // the request is for the last messages, so a start at the oldest one is no gap
+	older   []Message       // with recent, the archived messages that are sent first
 }
 
 // attachForClientLocked serves a client's subscribe request. A request without a cursor begins at
@@ -32,7 +35,7 @@ func (d *delivery) attachForClientLocked(c *Conn, w *wantedTopic, ref uint64) er
 		err := d.attachLocked(c, topic, opts, cursor.Cursor{Pos: r.from}, ref)
 		if s = c.subs[topic]; s != nil {
 			s.lastID = cmp.Or(byServer.marker, at.Last, d.newStartMarkerLocked())
-			s.start = &startPoint{marker: s.lastID, claimed: true, recent: true}
+			s.start = &startPoint{marker: s.lastID, claimed: true, recent: true, older: r.older}
 		}
 		return err
 	}
@@ -62,6 +65,20 @@ func (s *subscriber) applyStartPoint(a home.Answer) *home.Answer {
 		s.pos, a.Kind, a.Reason = cursor.Position{}, home.Gapped, home.ReasonUnverified
 	}
 	return &a
+}
+
+// sendOlderLocked starts a fresh subscription with archived messages, which are sent as fills that
+// have positions. A client that is cut off among them gets the rest as a filled gap.
+func (d *delivery) sendOlderLocked(s *subscriber, response frame.Server, older []Message) {
+	response.Fills = len(older)
+	s.conn.send(response)
+	for _, m := range older {
+		b := frame.AppendMessage(nil, frame.Fill, m.Topic, m.Position.Epoch, m.Position.Offset, m.ID, m.Data)
+		s.fills, s.lastID = append(s.fills, sock.Text(b)), m.ID
+	}
+	s.state, s.answered, s.filled = stateBehind, true, &filledSet{}
+	d.sendRosterLocked(s)
+	d.catchUpLocked(s)
 }
 
 // startingLocked returns a channel for each of the connection's subscriptions to the topics that

@@ -162,7 +162,9 @@ func (d *delivery) handleAnswerLocked(a *home.Answer) {
 	}
 	c := s.conn
 	d.startedLocked(s)
+	var older []Message
 	if s.start != nil && !s.reattached {
+		older = s.start.older
 		a = s.applyStartPoint(*a)
 	}
 	f := frame.Server{Type: frame.Subscribed, Topic: a.Topic, Ref: s.ref, N: len(a.Records), Epoch: a.Start.Epoch.String(), Offset: a.Start.Offset}
@@ -178,7 +180,10 @@ func (d *delivery) handleAnswerLocked(a *home.Answer) {
 	case s.reattached:
 	case a.Kind == home.Fresh:
 		f.Kind, f.Start = frame.Fresh, s.lastID
-		d.count.fresh.Add(1)
+		if d.count.fresh.Add(1); len(older) > 0 {
+			d.sendOlderLocked(s, f, older)
+			return
+		}
 		c.sock.Send(sock.Text(frame.Marshal(f)))
 	case a.Kind == home.Resumed:
 		f.Kind = frame.Resumed

@@ -146,11 +146,28 @@ func (o *Outbox) missed(ctx context.Context, gap wsfanout.Gap, since int64) ([]r
 		return nil, unfilled("the gap is older than the retention")
 	}
 	rows = slices.DeleteFunc(rows, func(r row) bool {
-		// Offsets continue across a failover, so a lower one that was recorded no later came first.
-		earlier := from == last.at && r.sentAt <= last.sentAt && r.at.Offset < last.at.Offset
-		return r.at == last.at || earlier
+		return r.at == last.at || from == last.at && r.precedes(*last)
 	})
 	return inLogOrder(rows), nil
+}
+
+// precedes reports whether r is known to have been published before another sent row of its topic.
+// A relay records a row no later than in the same step as those that follow it.
+func (r row) precedes(other row) bool {
+	switch lead := time.Duration(other.sentAt-r.sentAt) * time.Microsecond; {
+	case lead < 0:
+		return false
+	case r.at.Offset < other.at.Offset: // Offsets continue across a failover.
+		return true
+	case lead == 0 || r.at.Epoch == other.at.Epoch:
+		return false
+	case lead > defaultTimeouts.step:
+		return true
+	}
+	// A failover raises the term. Otherwise the offsets have begun again, in a restart of all hubs.
+	term, _ := cursor.ParseTerm(r.at.Epoch)
+	otherTerm, _ := cursor.ParseTerm(other.at.Epoch)
+	return term.N <= otherTerm.N
 }
 
 // checkNotReused refuses a gap if last, which is from another epoch than the client's position, may

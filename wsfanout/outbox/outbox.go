@@ -14,6 +14,7 @@ import (
 
 	"github.com/nines-go/nines/internal/lifecycle"
 	"github.com/nines-go/nines/wsfanout"
+	"github.com/nines-go/nines/wsfanout/internal/archive"
 )
 
 // DB is the master database. A *sqlx.DB and a *dbrouter.Master satisfy it, and nines.WrapDB adapts
@@ -46,26 +47,30 @@ type Config struct {
 	// Topics reports whether a topic is published through the outbox. If it is nil, the outbox
 	// fills gaps only in topics that have a row in the table.
 	Topics func(topic string) bool
+	// History lets the clients' last and history continue into the table, back to Retention, where
+	// the messages that the hubs retain end. A call that reaches that point takes up to four queries.
+	History bool
 	// Logger receives failures of Run. The default is slog.Default().
 	Logger *slog.Logger
 }
 
 // An Outbox stores messages and relays them to a hub. It is safe for concurrent use.
 type Outbox struct {
-	cfg      Config
-	timeouts timeouts
-	table    table
-	upgrader *upgrader
-	majority majorityTracker
-	rivals   rivalWatch
-	commits  commitTracker
-	sizes    sizeCheck
-	reads    sharedReads
-	life     lifecycle.Life
-	relayed  signal        // there are rows to record
-	backlog  signal        // poll should run at once
-	bulk     chan struct{} // holds a token while a large page is relayed
-	retried  atomic.Bool   // the rows that were too large for other hubs have been tried
+	cfg       Config
+	timeouts  timeouts
+	table     table
+	upgrader  *upgrader
+	majority  majorityTracker
+	watermark watermark
+	rivals    rivalWatch
+	commits   commitTracker
+	sizes     sizeCheck
+	reads     sharedReads
+	life      lifecycle.Life
+	relayed   signal        // there are rows to record
+	backlog   signal        // poll should run at once
+	bulk      chan struct{} // holds a token while a large page is relayed
+	retried   atomic.Bool   // the rows that were too large for other hubs have been tried
 
 	mu       sync.Mutex
 	acked    map[rowKey]wsfanout.Position // relayed, but not yet recorded in the table
@@ -111,7 +116,11 @@ func Open(ctx context.Context, cfg Config) (*Outbox, error) {
 		sizes:    newSizeCheck(cfg.Hub), reads: sharedReads{reads: map[gapKey]*gapRead{}},
 		acked: map[rowKey]wsfanout.Position{}, refused: map[rowKey]error{},
 	}
+	o.watermark.table = t
 	cfg.Hub.SetDefaultFillGap(o.FillGap)
+	if cfg.History {
+		archive.Attach(cfg.Hub, o.history)
+	}
 	return o, nil
 }
 

@@ -90,7 +90,8 @@ func every(ctx context.Context, interval time.Duration, fn func(context.Context)
 // poll relays the messages of all processes.
 func (o *Outbox) poll(ctx context.Context) {
 	for ctx.Err() == nil {
-		err := errors.Join(newPass(o, nil).run(ctx), o.record(ctx))
+		err := o.watermark.guard(ctx, o.timeouts.step, func() error { return newPass(o, nil).run(ctx) })
+		err = errors.Join(err, o.record(ctx))
 		o.report(ctx, &o.relayErr, "outbox cannot relay messages; they stay in the table", err)
 		select {
 		case <-ctx.Done():

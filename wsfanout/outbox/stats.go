@@ -30,7 +30,7 @@ func (o *Outbox) Stats() Stats {
 func (o *Outbox) measure(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, o.timeouts.step)
 	defer cancel()
-	s, err := o.table.backlog(ctx)
+	s, err := o.table.backlog(ctx, o.watermark.level.Load())
 	var reasons []error
 	if err == nil && s.SetAside > 0 {
 		reasons, err = o.table.firstAside(ctx)
@@ -51,7 +51,7 @@ func (o *Outbox) warnIfUnrelayed() {
 	if !running && !o.life.Closed() {
 		ctx, cancel := context.WithTimeout(context.Background(), o.timeouts.step)
 		defer cancel()
-		if s, err := o.table.backlog(ctx); err == nil && s.Oldest > 10*o.cfg.Poll {
+		if s, err := o.table.backlog(ctx, 0); err == nil && s.Oldest > 10*o.cfg.Poll {
 			o.cfg.Logger.Warn("outbox messages are not being relayed: call Run on a node with a hub, "+
 				"or add the outbox to the parts of nines.Run", "waiting", s.Backlog, "oldest", s.Oldest)
 			return

@@ -336,12 +336,16 @@ func (t table) clock(ctx context.Context) (now int64, err error) {
 	return now, err
 }
 
-// backlog returns the fields of Stats that describe the table.
-func (t table) backlog(ctx context.Context) (s Stats, err error) {
+// backlog returns the fields of Stats that describe the table. It counts the pending rows above an ID.
+func (t table) backlog(ctx context.Context, above int64) (s Stats, err error) {
+	pending := t.allPending()
+	if above != 0 {
+		pending += fmt.Sprint(` AND id>`, above)
+	}
 	var age int64
 	err = t.get(ctx, `SELECT COUNT(*), COALESCE(`+t.now+`-MIN(created_at), 0),
 		(SELECT COUNT(*) FROM (SELECT id FROM nines_outbox WHERE sent_at<0 ORDER BY sent_at, id LIMIT 100000) aside)
-		FROM (SELECT created_at FROM `+t.allPending()+` ORDER BY sent_at, id LIMIT 100000) unsent`,
+		FROM (SELECT created_at FROM `+pending+` ORDER BY sent_at, id LIMIT 100000) unsent`,
 		&s.Backlog, &age, &s.SetAside)
 	s.Oldest = time.Duration(age) * time.Microsecond
 	return s, err

@@ -1,0 +1,89 @@
+package wsfanout
+
+import (
+	"context"
+	"slices"
+
+	"github.com/nines-go/nines/wsfanout/internal/archive"
+	"github.com/nines-go/nines/wsfanout/internal/frame"
+)
+
+func init() {
+	archive.Attach = func(hub any, r archive.Reader) { hub.(*Hub).archive.Store(&r) }
+}
+
+// A clientPage is a page of history with the envelope of each message.
+type clientPage struct {
+	HistoryPage
+	envelopes []envelope
+}
+
+// prepend puts archived messages first, apart from those that the page has already.
+func (p *clientPage) prepend(topic string, older []archive.Message) {
+	retained := map[string]bool{}
+	for _, m := range p.Messages {
+		retained[m.ID] = true
+	}
+	var messages []Message
+	var envelopes []envelope
+	for _, m := range older {
+		if !retained[m.ID] {
+			at := Position{Epoch: m.At.Epoch, Offset: m.At.Offset}
+			messages = append(messages, Message{ID: m.ID, Topic: topic, Position: at, Data: m.Data})
+			envelopes = append(envelopes, envelope{exceptUsers: m.ExceptUsers, exceptConns: m.ExceptConns})
+		}
+	}
+	p.Messages, p.envelopes = slices.Concat(messages, p.Messages), slices.Concat(envelopes, p.envelopes)
+}
+
+// readArchive returns an empty page if the hub has no archive.
+func (h *Hub) readArchive(ctx context.Context, q archive.Query) (archive.Page, error) {
+	if read := h.archive.Load(); read != nil {
+		return (*read)(ctx, q)
+	}
+	return archive.Page{}, nil
+}
+
+// olderThan returns up to n archived messages that precede a page of the newest retained ones.
+func (h *Hub) olderThan(
+	ctx context.Context, topic string, page HistoryPage, before Position, n int,
+) (archive.Page, error) {
+	switch {
+	case len(page.Messages) > 0:
+		before = page.Messages[0].Position
+	case before.Epoch == "": // Later messages are not part of the page, even if they are archived by now.
+		before = Position{Epoch: page.Next.Epoch, Offset: page.Next.Offset + 1}
+	}
+	from := frame.Position{Epoch: before.Epoch, Offset: before.Offset}
+	return h.readArchive(ctx, archive.Query{Topic: topic, From: from, Back: true, Limit: n})
+}
+
+// extend continues a page into the archive, if the retained messages have ended before the range
+// that o selects.
+func (h *Hub) extend(ctx context.Context, topic string, o HistoryOptions, p *clientPage) error {
+	switch {
+	case o.Newest && len(p.Messages) < o.Limit:
+		older, err := h.olderThan(ctx, topic, p.HistoryPage, o.Before, o.Limit-len(p.Messages))
+		if err != nil && len(p.Messages) > 0 {
+			p.More = true // The next page reports the error.
+			return nil
+		}
+		if !p.Gap || older.Found {
+			p.prepend(topic, older.Messages)
+			p.Gap, p.More = p.Gap && len(p.Messages) == 0 && !older.Found, older.More
+		}
+		return err
+	case !o.Newest && (p.Gap || o.After.Epoch == ""):
+		from := frame.Position{Epoch: o.After.Epoch, Offset: o.After.Offset}
+		older, err := h.readArchive(ctx, archive.Query{Topic: topic, From: from, Limit: o.Limit})
+		if err != nil || from.Epoch != "" && !older.Found {
+			return err
+		}
+		if p.Gap = false; older.More {
+			last := older.Messages[len(older.Messages)-1].At
+			*p = clientPage{HistoryPage: HistoryPage{More: true, Next: Position{Epoch: last.Epoch, Offset: last.Offset}}}
+		}
+		p.prepend(topic, older.Messages)
+	}
+	return nil
+}

@@ -1,0 +1,40 @@
+// Package archive connects a hub to a store of messages that are older than those it retains.
+package archive
+
+import (
+	"context"
+
+	"github.com/nines-go/nines/wsfanout/internal/frame"
+)
+
+// A Query selects up to Limit messages of a topic.
+type Query struct {
+	Topic string
+	From  frame.Position // excluded; it may be zero unless Back is set
+	Back  bool           // select the newest messages before From, and not the oldest after it
+	Limit int
+}
+
+// A Message is a stored message.
+type Message struct {
+	ID                       string
+	At                       frame.Position
+	Data                     []byte
+	ExceptUsers, ExceptConns []string
+}
+
+// A Page is the result of a Query.
+type Page struct {
+	Messages []Message // oldest first
+	More     bool      // the limit or the size has left out others
+	Found    bool      // the store has the message at From
+}
+
+// A Reader reads a store. A page has at most MaxBytes of data, or one message.
+type Reader func(context.Context, Query) (Page, error)
+
+// MaxBytes bounds the data of a page, and is more than any one message.
+const MaxBytes = 4 << 20
+
+// Attach gives a *wsfanout.Hub its Reader. Package wsfanout sets it.
+var Attach func(hub any, r Reader)

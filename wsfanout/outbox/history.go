@@ -1,0 +1,91 @@
+package outbox
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/nines-go/nines/wsfanout"
+	"github.com/nines-go/nines/wsfanout/internal/archive"
+	"github.com/nines-go/nines/wsfanout/internal/frame"
+)
+
+// history is the hub's archive.Reader.
+func (o *Outbox) history(ctx context.Context, q archive.Query) (page archive.Page, err error) {
+	if o.cfg.Topics != nil && !o.cfg.Topics(q.Topic) {
+		return page, nil
+	}
+	rows, found, err := o.table.beside(ctx, q)
+	if err != nil {
+		return page, fmt.Errorf("outbox: history: %w", err)
+	}
+	if rows = inLogOrder(rows); q.Back {
+		slices.Reverse(rows)
+	}
+	var keys []rowKey
+	size := 0
+	for _, r := range rows {
+		if size += r.size; len(keys) == q.Limit || size > archive.MaxBytes && len(keys) > 0 {
+			break
+		}
+		keys = append(keys, r.rowKey)
+	}
+	if page.Found, page.More = found, len(keys) < len(rows); len(keys) == 0 {
+		return page, nil
+	}
+	rows, err = o.table.scanBulk(ctx, `SELECT `+columns(anySize)+` FROM `+o.table.byID+` WHERE `+hasKey(keys)+
+		` ORDER BY sent_at, id`)
+	if err != nil {
+		return archive.Page{}, fmt.Errorf("outbox: history: %w", err)
+	}
+	for _, r := range inLogOrder(rows) {
+		if r.invalid == nil {
+			page.Messages = append(page.Messages, archive.Message{
+				ID: r.opts.ID, At: frame.Position{Epoch: r.at.Epoch, Offset: r.at.Offset}, Data: r.data,
+				ExceptUsers: r.opts.ExceptUsers, ExceptConns: r.opts.ExceptConns,
+			})
+		}
+	}
+	page.More = page.More && len(page.Messages) > 0 // The rows may have expired meanwhile.
+	return page, nil
+}
+
+// beside lists the sent rows next to q.From, without payloads and in the order in which they were
+// recorded. That order differs a little from the log's, so it lists a batch more than q.Limit. It
+// also reports whether a row has the position itself.
+func (t table) beside(ctx context.Context, q archive.Query) (rows []row, found bool, err error) {
+	sent := `topic=` + t.literal(q.Topic) + ` AND sent_at>0`
+	where, order, side := sent, ` ORDER BY sent_at, id`, ">"
+	if q.Back {
+		order, side = ` ORDER BY sent_at DESC, id DESC`, "<"
+	}
+	var args []any
+	if q.From.Epoch != "" {
+		// Time orders the epochs. One without rows is the current one, which follows all others.
+		args = []any{q.From.Epoch, int64(q.From.Offset)}
+		near, err := t.first(ctx, sent+` AND epoch=? AND seq<=? ORDER BY sent_at DESC, id DESC`, args...)
+		if err != nil {
+			return nil, false, err
+		}
+		if near == nil {
+			near, err = t.first(ctx, sent+` AND epoch=? ORDER BY sent_at, id`, q.From.Epoch)
+		} else if found = near.at.Offset == q.From.Offset; !found {
+			found, err = t.hasPosition(ctx, q.Topic, 1, wsfanout.Position{Epoch: q.From.Epoch, Offset: q.From.Offset})
+		}
+		if err != nil {
+			return nil, false, err
+		}
+		if near == nil {
+			where, args = where+` AND epoch<>?`, args[:1]
+		} else {
+			where += fmt.Sprintf(` AND (epoch=? AND seq%[1]s? OR epoch<>? AND (sent_at%[1]s%[2]d
+				OR sent_at=%[2]d AND id%[1]s%[3]d))`, side, near.sentAt, near.id)
+			args = append(args, q.From.Epoch)
+		}
+	}
+	rows, err = t.read(ctx, where+order, q.Limit+batchSize, 0, args...)
+	if q.Back {
+		slices.Reverse(rows)
+	}
+	return rows, found, err
+}

@@ -1,0 +1,142 @@
+package outbox_test
+
+import (
+	"slices"
+	"testing"
+
+	"github.com/jmoiron/sqlx"
+	"github.com/stretchr/testify/require"
+
+	"github.com/nines-go/nines/internal/lab"
+	"github.com/nines-go/nines/internal/timing"
+	"github.com/nines-go/nines/wsfanout"
+	"github.com/nines-go/nines/wsfanout/client"
+	"github.com/nines-go/nines/wsfanout/outbox"
+	"github.com/nines-go/nines/wsfanout/wsfanouttest"
+)
+
+func TestHistoryOutlivesARestart(t *testing.T) {
+	t.Parallel()
+	for engine, create := range dialects() {
+		t.Run(engine, func(t *testing.T) {
+			t.Parallel()
+			ctx, db := timing.Context(t), sqlx.MustOpen(create(t))
+			defer db.Close()
+			restart := func(history bool) (*node, *wsfanouttest.Listener) {
+				n := open(t, db, outbox.Config{History: history}, wsfanout.Config{
+					Topic: func(string) wsfanout.TopicOptions { return wsfanout.TopicOptions{MaxBytes: 450} },
+				})
+				return n, n.listen("other")
+			}
+			all := slices.Concat(numbered("a", 7), numbered("b", 2), numbered("c", 9))
+			first, _ := restart(false)
+			first.deliver("room", all[:7]...)
+			second, l := restart(false)
+			page, err := l.History(ctx, "room", nil)
+			require.NoError(t, err)
+			require.Empty(t, page.Messages, "the option is off")
+			tx := second.begin("room", all[7])
+			require.NoError(t, second.Publish(ctx, tx, "room", nil, &wsfanout.PublishOptions{ExceptUsers: []string{"ann"}}))
+			require.NoError(t, tx.Commit())
+			second.deliver("room", all[8])
+
+			n, l := restart(true)
+			require.NoError(t, l.SubscribeLast(ctx, "room", 5))
+			receives(t, l, all[5:9]...)
+			n.deliver("room", all[9:]...) // More than the hub retains.
+			receives(t, l, all[5:]...)
+			require.Empty(t, l.Gaps())
+
+			late := n.listen("other")
+			require.NoError(t, late.SubscribeLast(ctx, "room", 100))
+			receives(t, late, all...)
+			oldest := late.Messages()[3]
+			page, err = late.History(ctx, "room", &client.HistoryOptions{
+				Before: &client.Position{Epoch: oldest.Epoch, Offset: oldest.Offset},
+			})
+			require.NoError(t, err)
+			require.Equal(t, all[:3], idsOf(page.Messages))
+
+			for _, limit := range []int{1, 4, 100} {
+				var back, forth []string
+				for o := (client.HistoryOptions{Limit: limit}); ; o.Before = &page.Next {
+					page, err = l.History(ctx, "room", &o)
+					require.NoError(t, err)
+					require.False(t, page.Gap)
+					if back = append(idsOf(page.Messages), back...); !page.More {
+						break
+					}
+				}
+				for o := (client.HistoryOptions{Limit: limit, After: &client.Position{}}); ; o.After = &page.Next {
+					page, err = l.History(ctx, "room", &o)
+					require.NoError(t, err)
+					require.False(t, page.Gap)
+					if forth = append(forth, idsOf(page.Messages)...); !page.More {
+						break
+					}
+				}
+				require.Equal(t, all, back, limit)
+				require.Equal(t, all, forth, limit)
+			}
+
+			lost := &client.Position{Epoch: "9.gone", Offset: 2}
+			for _, o := range []*client.HistoryOptions{{Before: lost}, {After: lost}} {
+				page, err = l.History(ctx, "room", o)
+				require.NoError(t, err)
+				require.True(t, page.Gap)
+			}
+			_, err = l.History(ctx, "room", &client.HistoryOptions{Before: &client.Position{}})
+			require.ErrorContains(t, err, "no position")
+		})
+	}
+}
+
+func idsOf(messages []client.Message) (ids []string) {
+	for _, m := range messages {
+		ids = append(ids, m.ID)
+	}
+	return ids
+}
+
+// The client's last message was stored before a restart of all hubs, and relayed after it.
+func TestFillLeavesOutEarlierEpochs(t *testing.T) {
+	t.Parallel()
+	db := sqlx.MustOpen(lab.Database(t))
+	defer db.Close()
+	first := plain(t, db)
+	tx := first.begin("room", "late")
+	first.deliver("room", numbered("old", 5)...)
+	second := plain(t, db)
+	l := second.listen("room")
+	require.NoError(t, tx.Commit())
+	require.NoError(t, second.Flush(t.Context()))
+	receives(t, l, "late")
+	l.Close()
+	second.deliver("room", "missed")
+
+	third := plain(t, db)
+	resumed, filled := third.resume(l)
+	require.True(t, filled)
+	third.deliver("room", "next")
+	receives(t, resumed, "missed", "next")
+}
+
+// A row below the highest ID is delivered, whether it commits late or becomes pending again.
+func TestIdlePollsMissNothing(t *testing.T) {
+	t.Parallel()
+	db := sqlx.MustOpen(lab.Database(t))
+	t.Cleanup(func() { db.Close() })
+	writer, n := plain(t, db), plain(t, db).run()
+	l := n.listen("room")
+	writer.commit("room", "first")
+	timing.Eventually(t, func() bool { return n.Watermark() == 1 })
+
+	tx := writer.begin("room", "late")
+	writer.commit("room", "early")
+	receives(t, l, "first", "early")
+	require.NoError(t, tx.Commit())
+	receives(t, l, "first", "early", "late")
+
+	db.MustExec(`UPDATE nines_outbox SET sent_at=0, message_id='again' WHERE id=1`)
+	receives(t, l, "first", "early", "late", "again")
+}

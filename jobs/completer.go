@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/nines-go/nines/internal/backoff"
-	"github.com/nines-go/nines/internal/dialect"
 	"github.com/nines-go/nines/jobs/internal/store"
 )
 
@@ -106,37 +105,27 @@ func (c *completer) mayWait() bool {
 	return c.runCtx.Err() == nil && c.drain.grace.Load() == nil && (at == nil || time.Until(*at) > store.LockWait)
 }
 
-// recordSingly records one result after another, because on MySQL one locked job can fail a whole
-// batch. The result at index turn waits for the lock on its unique key, which overlapping
-// duplicates might never leave free. recordSingly returns the results that are still locked, and
-// those that it did not try because the workers are about to be cancelled.
-func (c *completer) recordSingly(results []result, turn int) (locked, rest []result) {
-	for i, res := range results {
-		if !c.mayWait() {
-			return locked, results[i:]
-		}
-		res.waitForKey = i == turn
-		locked = append(locked, c.recorder.record(c.runCtx, []result{res})...)
-	}
-	return locked, nil
-}
-
-// retryPostponed retries the postponed results with backoff until none is left. On MySQL, every
-// eighth round records them singly and lets one of them wait for its key.
+// retryPostponed retries the postponed results with backoff until none is left. On MySQL it also
+// records them singly, because one locked job can fail a whole batch.
 func (c *completer) retryPostponed() {
+	keys := store.KeyWaiter{Pause: 700 * time.Millisecond}
 	for n, left := 0, c.takePostponed(nil); len(left) > 0; n, left = n+1, c.takePostponed(left) {
 		time.Sleep(backoff.Delay(n, 5*time.Millisecond, 100*time.Millisecond))
 		last := c.graceExpired()
+		_ = keys.Each(c.store, len(left), func(i int) error {
+			res := left[i]
+			if res.waitForKey = true; c.mayWait() && len(c.recorder.record(c.runCtx, []result{res})) == 0 {
+				left[i].e = nil
+			}
+			return nil
+		})
+		left = slices.DeleteFunc(left, func(res result) bool { return res.e == nil })
 		var locked []result
-		if n%8 == 1 && c.dialect == dialect.MySQL {
-			locked, left = c.recordSingly(left, n/8%len(left))
-		}
 		for batch := range slices.Chunk(left, completeBatch) {
 			locked = append(locked, c.recorder.record(c.runCtx, batch)...)
 		}
 		left = locked[:0]
 		for _, res := range locked {
-			res.waitForKey = false
 			if last || !res.logAt.IsZero() && time.Now().After(res.logAt) {
 				c.log.Warn("jobs: cannot record a result because an open transaction has locked the job",
 					"job", res.e.id, "kind", res.e.kind, "retrying", !last)

@@ -20,7 +20,9 @@ type promoter struct {
 	wakeup      signal
 	wakeClaimer signal
 
-	last store.Pending // only the goroutine of run, or of Step, uses it
+	// Only the goroutine of run, or of Step, uses these.
+	last store.Pending
+	keys store.KeyWaiter
 
 	// Other goroutines use these.
 	rules       atomic.Pointer[store.QueueRules]
@@ -89,7 +91,7 @@ func (p *promoter) promote(ctx context.Context) (time.Duration, error) {
 	}
 	if pending.Changes {
 		wait = min(wait, lockedPoll)
-		did(p.store.Drain(ctx))
+		did(p.store.Drain(ctx, &p.keys))
 	}
 	if pending.Due {
 		n, more, err := p.store.Promote(ctx, pending.Now)

@@ -4,13 +4,11 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"math/rand/v2"
 	"slices"
 	"sync/atomic"
 	"time"
 
 	"github.com/nines-go/nines/internal/backoff"
-	"github.com/nines-go/nines/internal/dialect"
 	"github.com/nines-go/nines/jobs/internal/store"
 )
 
@@ -56,8 +54,8 @@ type rescuer struct {
 
 	// Only the goroutine of run, or of Step, uses these.
 	detector            failureDetector
-	predecessorsDeleted bool      // the rows of this node's earlier processes have been deleted
-	lastKeyWait         time.Time // when rescue last waited for a unique key
+	predecessorsDeleted bool // the rows of this node's earlier processes have been deleted
+	keys                store.KeyWaiter
 }
 
 // run watches the other nodes until ctx ends.
@@ -145,11 +143,6 @@ func (r *rescuer) evictExpired(ctx context.Context) error {
 	return r.evict(ctx, nodes)
 }
 
-// keyWaitInterval is the minimum time between two waits of rescue for a job's unique key on MySQL.
-// Overlapping duplicates might never leave the key free, so rescue must wait sometimes, but each
-// wait delays the rescuer's other work.
-const keyWaitInterval = 5 * time.Second
-
 // rescue applies the verdicts of judgeCrash to all orphans. It skips the jobs that another
 // transaction has locked; a later call finds them again.
 func (r *rescuer) rescue(ctx context.Context) error {
@@ -201,10 +194,12 @@ func (r *rescuer) rescue(ctx context.Context) error {
 		return err
 	}
 	for g, n := range rescued {
-		if ids := groups[g]; n == 0 && r.dialect == dialect.MySQL && time.Since(r.lastKeyWait) > keyWaitInterval {
-			r.lastKeyWait = time.Now()
-			a := store.Attempt{ID: ids[rand.N(len(ids))], Number: g.attempt, Owner: g.owner}
-			n, err = r.store.RescueWaiting(ctx, a, g.Verdict)
+		if ids := groups[g]; n == 0 {
+			err = errors.Join(err, r.keys.Each(r.store, len(ids), func(i int) error {
+				one, err := r.store.RescueWaiting(ctx, store.Attempt{ID: ids[i], Number: g.attempt, Owner: g.owner}, g.Verdict)
+				n += one
+				return err
+			}))
 		}
 		if n > 0 {
 			r.rescued.Add(int64(n))

@@ -4,6 +4,7 @@ import (
 	"context"
 	"math"
 	"os"
+	"time"
 
 	"github.com/nines-go/nines/jobs/internal/scheduler"
 	"github.com/nines-go/nines/jobs/internal/store"
@@ -53,7 +54,10 @@ func (r *Runner) wire() {
 	r.tables = &tables{env: r.env, stopping: r.life.Stopping()}
 	r.failures = &failureReporter{env: r.env, hook: r.cfg.OnFailure, wakeup: failures}
 	sweeper := &sweeper{env: r.env, passes: map[store.Sweep]*store.Cursor{}}
-	r.promoter = &promoter{env: r.env, notifier: r.notifier, sweeper: sweeper, wakeup: promote, wakeClaimer: claim}
+	r.promoter = &promoter{
+		env: r.env, notifier: r.notifier, sweeper: sweeper, wakeup: promote, wakeClaimer: claim,
+		keys: store.KeyWaiter{Pause: 2 * time.Second},
+	}
 	r.liveness = &liveness{
 		env: r.env, host: host, workers: r.workers, attempts: r.attempts,
 		scheduling: r.schedules.scheduling.Load, reserved: r.store.Reserved(),
@@ -61,7 +65,7 @@ func (r *Runner) wire() {
 	}
 	r.rescuer = &rescuer{
 		env: r.env, liveness: r.liveness, workers: r.workers, attempts: r.attempts,
-		notifier: r.notifier, sweeper: sweeper, wakeup: watch,
+		notifier: r.notifier, sweeper: sweeper, wakeup: watch, keys: store.KeyWaiter{Pause: 5 * time.Second},
 	}
 	r.executor = &executor{
 		env: r.env, workers: r.workers, attempts: r.attempts, middleware: r.cfg.WorkerMiddleware,

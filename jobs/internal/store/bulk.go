@@ -7,8 +7,6 @@ import (
 	"math"
 	"slices"
 	"time"
-
-	"github.com/nines-go/nines/internal/dialect"
 )
 
 const (
@@ -98,7 +96,8 @@ func (s *Store) change(ctx context.Context, sel selection, fn func(tx *Store, id
 		return s.ids(ctx, `SELECT id FROM {by_id} WHERE id IN (`+numbers(ids)+`)`+sel.and+
 			` `+and+` ORDER BY id `+lock, sel.args...)
 	}
-	for left, round := sel.ids, 0; len(left) > 0; round++ {
+	keys := KeyWaiter{Pause: 8 * lockedPoll}
+	for left := sel.ids; len(left) > 0; {
 		var skipped []int64
 		for batch := range slices.Chunk(left, bulkBatch) {
 			var locked []int64
@@ -132,23 +131,24 @@ func (s *Store) change(ctx context.Context, sel selection, fn func(tx *Store, id
 			}
 			skipped = append(skipped, batch...)
 		}
-		if left = skipped; len(left) > 0 && s.d == dialect.MySQL && round%8 == 7 {
-			// One job at a time waits for its key, which may never be free; see keyFree.
-			i, n := round/8%len(left), 0
-			locked, err := s.WithFree(ctx, left[i:i+1], nil, func(tx *Store, free []int64) (err error) {
+		var changed []int64
+		err := keys.Each(s, len(skipped), func(i int) error {
+			n := 0
+			locked, err := s.WithFree(ctx, skipped[i:i+1], nil, func(tx *Store, free []int64) (err error) {
 				if free, err = matching(tx, free, ``, ``); len(free) > 0 {
 					n, err = fn(tx, free)
 				}
 				return err
 			})
-			if err != nil {
-				return total, err
+			if err == nil && len(locked) == 0 {
+				total, changed = total+n, append(changed, skipped[i])
 			}
-			if len(locked) == 0 {
-				total, left = total+n, slices.Delete(left, i, i+1)
-			}
+			return err
+		})
+		if err != nil {
+			return total, err
 		}
-		if len(left) > 0 {
+		if left = without(skipped, changed); len(left) > 0 {
 			if err := sleep(ctx, lockedPoll); err != nil {
 				return total, err
 			}

@@ -3,13 +3,9 @@ package store
 import (
 	"context"
 	"fmt"
-	"math/rand/v2"
 	"slices"
 	"strconv"
 	"strings"
-	"time"
-
-	"github.com/nines-go/nines/internal/dialect"
 )
 
 // A job with dependencies is inserted as Blocked and ForLinks, with their IDs in after_ids, so that
@@ -229,28 +225,26 @@ func (s *Store) resolve(ctx context.Context, ids []int64) (r resolution, err err
 	return r, err
 }
 
-// keyWaitInterval is the minimum time between two waits of resolveWaiting.
-const keyWaitInterval = 2 * time.Second
-
-// resolveWaiting is resolve for one job, but waits up to LockWait for its unique key; see keyFree.
-func (s *Store) resolveWaiting(ctx context.Context, ids []int64) (n int, err error) {
-	if s.d != dialect.MySQL || len(ids) == 0 || time.Now().UnixNano() < s.nextKeyWait.Load() {
-		return 0, nil
-	}
+// resolveWaiting is resolve for the jobs that are to be cancelled and have locked keys.
+func (s *Store) resolveWaiting(ctx context.Context, keys *KeyWaiter, ids []int64) (n int, err error) {
 	links, ended, err := s.linksToEnded(ctx, ids)
-	if links = slices.DeleteFunc(links, link.succeeded); len(links) == 0 {
+	if err != nil {
 		return 0, err
 	}
-	var r resolution
-	locked, err := s.WithFree(ctx, []int64{links[rand.N(len(links))].job}, nil, func(tx *Store, free []int64) (err error) {
-		r, err = tx.applyLinks(ctx, ended, free)
-		return err
+	links = slices.DeleteFunc(links, link.succeeded)
+	err = keys.Each(s, len(links), func(i int) error {
+		var r resolution
+		locked, err := s.WithFree(ctx, []int64{links[i].job}, nil, func(tx *Store, free []int64) (err error) {
+			r, err = tx.applyLinks(ctx, ended, free)
+			return err
+		})
+		if err != nil || len(locked) > 0 {
+			return err
+		}
+		n += r.links
+		return s.Defer(ctx, Changes{Orders: r.orders})
 	})
-	if err != nil || len(locked) > 0 {
-		s.nextKeyWait.Store(time.Now().Add(keyWaitInterval).UnixNano())
-		return 0, err
-	}
-	return r.links, s.Defer(ctx, Changes{Orders: r.orders})
+	return n, err
 }
 
 const isLinked = ` AND state*1={blocked} AND held={for_jobs}`

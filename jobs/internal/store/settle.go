@@ -120,7 +120,7 @@ func (s *Store) fromTopic(topic, and string) string {
 
 // Drain settles a batch of events. more reports that it should be called again at once; otherwise
 // the events that are left wait for locks. Several nodes may settle the same events.
-func (s *Store) Drain(ctx context.Context) (n int, more bool, err error) {
+func (s *Store) Drain(ctx context.Context, keys *KeyWaiter) (n int, more bool, err error) {
 	type event struct {
 		id, job int64
 		limit   LimitKey
@@ -141,8 +141,8 @@ func (s *Store) Drain(ctx context.Context) (n int, more bool, err error) {
 		c.Add(e.limit, e.order)
 	}
 	n, deferred, err := s.Settle(ctx, c)
-	if err == nil && deferred && n == 0 {
-		n, err = s.resolveWaiting(ctx, c.Ended)
+	if err == nil && deferred && n == 0 && len(c.Ended) > 0 {
+		n, err = s.resolveWaiting(ctx, keys, c.Ended)
 	}
 	if err != nil {
 		return n, false, err

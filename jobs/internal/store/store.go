@@ -74,10 +74,8 @@ type database struct {
 	strict     atomic.Bool // PostgreSQL's default isolation level is above READ COMMITTED
 	unindexed  atomic.Bool // some of lateIndexes are missing
 	mariaDB    atomic.Bool
-	restricted atomic.Bool // see Restricted
-	// These are in Unix nanoseconds.
-	nextScan    atomic.Int64 // when Pending may scan the table again
-	nextKeyWait atomic.Int64 // when resolveWaiting may wait again
+	restricted atomic.Bool  // see Restricted
+	nextScan   atomic.Int64 // when Pending may scan the table again, in Unix nanoseconds
 
 	rewritable sync.Map // the names of the tables for which mayRewrite has returned true
 }

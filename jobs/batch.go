@@ -23,10 +23,19 @@ func (r *Runner) OpenBatch(ctx context.Context, callback Args, opts *EnqueueOpti
 	return r.enqueue(ctx, r.store, callback, opts, true)
 }
 
+// OpenBatchTx is like OpenBatch, but the batch exists only if tx commits; see [Runner.EnqueueTx].
+// With EnqueueManyTx and CloseBatchTx, it creates a whole batch or nothing.
+func (r *Runner) OpenBatchTx(ctx context.Context, tx Tx, callback Args, opts *EnqueueOptions) (int64, error) {
+	if err := r.checkUsable(tx); err != nil {
+		return 0, err
+	}
+	return r.enqueue(ctx, r.store.With(tx), callback, opts, true)
+}
+
 // CloseBatch lets a batch finish once its members have ended, or at once if it has none. Until then
-// the batch can still grow, so a running member can always add jobs. CloseBatch waits for the
-// transactions that are adding members. Calling it again does nothing. It returns ErrNotFound if
-// there is no such batch.
+// the batch can still grow, and a running member can always add jobs. CloseBatch waits for the
+// transactions that are adding members, and later ones wait for it. Calling it again does nothing.
+// It returns ErrNotFound if there is no such batch.
 func (r *Runner) CloseBatch(ctx context.Context, batch int64) error {
 	if err := r.ensureTables(ctx); err != nil {
 		return err
@@ -35,6 +44,18 @@ func (r *Runner) CloseBatch(ctx context.Context, batch int64) error {
 		return fmt.Errorf("jobs: close batch %d: %w", batch, err)
 	}
 	r.notifier.wake(topicDue)
+	return nil
+}
+
+// CloseBatchTx is like CloseBatch, inside tx. Other transactions that add members wait for tx.
+func (r *Runner) CloseBatchTx(ctx context.Context, tx Tx, batch int64) error {
+	if err := r.checkUsable(tx); err != nil {
+		return err
+	}
+	if err := r.store.With(tx).CloseBatch(ctx, batch); err != nil {
+		return fmt.Errorf("jobs: close batch %d: %w", batch, err)
+	}
+	r.notifier.wakeAfterCommit()
 	return nil
 }
 

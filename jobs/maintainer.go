@@ -22,6 +22,9 @@ func (m *maintainer) pruneLoop(ctx context.Context) { m.loop(ctx, "prune", nil, 
 func (m *maintainer) pruneOnce(ctx context.Context) (time.Duration, error) {
 	more, err := m.store.Prune(ctx, m.keep)
 	if err == nil && !more {
+		more, err = m.store.PruneMembers(ctx)
+	}
+	if err == nil && !more {
 		more, err = m.store.PrunePeriods(ctx, m.keep)
 	}
 	if err == nil && !more {

@@ -40,6 +40,16 @@ func EnqueueAll(ctx context.Context, r *jobs.Runner, tx pgx.Tx, all []jobs.Enque
 	return r.EnqueueAllTx(ctx, adapt(tx), all)
 }
 
+// OpenBatch is [jobs.Runner.OpenBatchTx] for a pgx.Tx.
+func OpenBatch(ctx context.Context, r *jobs.Runner, tx pgx.Tx, callback jobs.Args, opts *jobs.EnqueueOptions) (int64, error) {
+	return r.OpenBatchTx(ctx, adapt(tx), callback, opts)
+}
+
+// CloseBatch is [jobs.Runner.CloseBatchTx] for a pgx.Tx.
+func CloseBatch(ctx context.Context, r *jobs.Runner, tx pgx.Tx, batch int64) error {
+	return r.CloseBatchTx(ctx, adapt(tx), batch)
+}
+
 // Complete is [jobs.Job.CompleteTx] for a pgx.Tx.
 func Complete[A jobs.Args](ctx context.Context, job *jobs.Job[A], tx pgx.Tx) error {
 	return job.CompleteTx(ctx, adapt(tx))

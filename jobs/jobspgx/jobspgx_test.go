@@ -40,9 +40,34 @@ func TestTransactions(t *testing.T) {
 			require.NoError(t, s.Runner.Migrate(t.Context()))
 			enqueue(t, s, pool)
 			complete(t, s, pool)
+			batch(t, s, pool)
 			supersede(t, jobstest.New(t, db, time.Now(), nil), pool)
 		})
 	}
+}
+
+func batch(t *testing.T, s *jobstest.Sim, pool *pgxpool.Pool) {
+	ctx, r := t.Context(), s.Runner
+	var want, ran []int64
+	require.NoError(t, pgx.BeginFunc(ctx, pool, func(tx pgx.Tx) error {
+		batch, err := jobspgx.OpenBatch(ctx, r, tx, mail{}, &jobs.EnqueueOptions{Priority: -99})
+		require.NoError(t, err)
+		all := make([]jobs.EnqueueRequest, 25) // enough for both forms of the statement
+		for i := range all {
+			all[i] = jobs.EnqueueRequest{Args: mail{`"'\`}, Options: jobs.EnqueueOptions{Batch: batch, Priority: max(i-21, 0)}}
+		}
+		want, err = jobspgx.EnqueueAll(ctx, r, tx, all)
+		require.NoError(t, err)
+		want = append(want, batch)
+		return jobspgx.CloseBatch(ctx, r, tx, batch)
+	}))
+	for _, job := range s.Advance(time.Minute) {
+		if job.State == jobs.StateSucceeded {
+			ran = append(ran, job.ID)
+		}
+	}
+	require.Subset(t, ran, want)
+	require.Equal(t, want[25], ran[len(ran)-1])
 }
 
 type price struct{ Version int }

@@ -6,6 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+
+	"github.com/nines-go/nines/internal/dialect"
 )
 
 // A batch is its callback: a Blocked job with an edge to each member, and an edge to 0 that marks it
@@ -14,20 +16,34 @@ import (
 // its link to another, or else proceeds like any job whose dependencies have ended.
 //
 // A transaction that adds members shares the lock on the callback's row, so the batch cannot
-// proceed until they are visible.
+// proceed until they are visible. On PostgreSQL such a lock overtakes a transaction that waits for
+// the row, so both first take an advisory lock, for which they queue.
 
 // ErrBatchFinished is exported and documented by package jobs.
 var ErrBatchFinished = errors.New("jobs: the batch has finished or was cancelled")
 
 const isClosedBatch = ` AND state*1={blocked} AND held={for_batch}`
 
-// holdBatch keeps a batch from finishing until the transaction ends.
+// batchGate returns the key of a batch's advisory lock. Batches share 1,024 keys, because the server
+// has room for only a few thousand locks.
+func batchGate(batch int64) string { return `1852402277,` + number(batch%1024) }
+
+// holdBatch keeps a batch from finishing until the transaction ends. A batch that has finished
+// still accepts jobs while a member runs, as one does that was retried.
 func (s *Store) holdBatch(ctx context.Context, batch int64) error {
 	var state State
 	var hold Hold
-	err := notFound(s.one(ctx, `SELECT state, held FROM {by_id} WHERE id=? {share}`, []any{batch}, &state, &hold))
+	gate := ``
+	if s.d == dialect.Postgres {
+		gate = ` AND (SELECT 1 FROM pg_advisory_xact_lock_shared(` + batchGate(batch) + `))=1`
+	}
+	err := notFound(s.one(ctx, `SELECT state, held FROM {by_id} WHERE id=?`+gate+` {share}`, []any{batch}, &state, &hold))
 	if err == nil && (state != Blocked || hold != ForMembers && hold != ForBatch) {
 		if err = s.isBatch(ctx, batch); err == nil {
+			err = s.one(ctx, `SELECT id FROM `+s.using("owner")+` WHERE {runs}
+				AND (SELECT 1 FROM nines_job_edges WHERE job_id=? AND after_id=id)=1`+s.ownerOrder()+` LIMIT 1`, []any{batch}, new(int64))
+		}
+		if errors.Is(err, sql.ErrNoRows) {
 			err = ErrBatchFinished
 		}
 	}
@@ -35,6 +51,16 @@ func (s *Store) holdBatch(ctx context.Context, batch int64) error {
 		return fmt.Errorf("batch %d: %w", batch, err)
 	}
 	return nil
+}
+
+// queueForBatch makes sure that the transaction's next lock on a callback waits only for the
+// transactions that are adding members now.
+func (s *Store) queueForBatch(ctx context.Context, batch int64) error {
+	if s.d != dialect.Postgres {
+		return nil
+	}
+	return s.run(ctx, `SELECT pg_advisory_xact_lock(`+batchGate(batch)+`)
+		WHERE NOT EXISTS (SELECT FROM nines_jobs WHERE id=`+number(batch)+` {lock_to_update})`)
 }
 
 // isBatch returns ErrNotFound unless a job is the callback of a batch.
@@ -56,11 +82,17 @@ func (j *NewJob) edges(id int64) (edges []edge) {
 // CloseBatch lets a batch finish when its members have, or returns ErrNotFound.
 func (s *Store) CloseBatch(ctx context.Context, batch int64) error {
 	return s.inTxUntilNoDeadlock(ctx, func(tx *Store) error {
+		if err := tx.queueForBatch(ctx, batch); err != nil {
+			return err
+		}
 		n, err := tx.updateIDs(ctx, []int64{batch}, `held={for_batch}`, ` AND state*1={blocked} AND held={for_members}`)
 		if err != nil {
 			return err
 		} else if n == 0 {
 			return tx.isBatch(ctx, batch)
+		}
+		if _, ok := tx.on.(callerTx); ok { // its snapshot may hide members
+			return tx.watchMember(ctx, edge{batch, -batch}) // no job has that ID, so Drain moves on
 		}
 		return tx.advanceBatch(ctx, edge{batch, 0})
 	})
@@ -86,26 +118,54 @@ func (s *Store) advanceBatches(ctx context.Context, removed []edge) error {
 	return err
 }
 
-// advanceBatch links a locked batch to an unfinished member, or lets it proceed. It looks after the
-// previous member first and skips a page ahead, since members mostly end in order.
+// memberPage bounds the members that advanceBatch reads at once.
+const memberPage = 2000
+
+// advanceBatch links a locked batch to the last unfinished one of the next page of members, since
+// they mostly end in order. If that page has none, it links to the page's end, and Drain continues
+// from there.
+//
+// The batch proceeds after a pass from its first member to its last has found none unfinished. The
+// edge to 0 has, in last_outcome, the member that such a pass has reached.
 func (s *Store) advanceBatch(ctx context.Context, previous edge) error {
-	for _, after := range slices.Compact([]int64{previous.after, 0}) {
-		var next sql.NullInt64
-		err := s.one(ctx, `SELECT max(after_id) FROM (SELECT after_id FROM nines_job_edges`+s.ifMySQL(` FORCE INDEX (PRIMARY)`, ``)+`
-			WHERE job_id=? AND after_id>? AND (SELECT state FROM nines_jobs WHERE id=after_id)<{done}
-			ORDER BY after_id LIMIT {batch}) page`, []any{previous.job, after}, &next)
-		if err != nil {
+	var reached string
+	err := s.one(ctx, `SELECT COALESCE(max(last_outcome),'') FROM nines_job_edges WHERE job_id=? AND after_id=0`,
+		[]any{previous.job}, &reached)
+	after := max(previous.after, 0)
+	for inPass := after == 0 || reached == number(after); err == nil; after, inPass = 0, true {
+		var members, last, next int64
+		err = s.one(ctx, `SELECT count(*), COALESCE(max(after_id),0),
+			COALESCE(max(CASE WHEN (SELECT state FROM nines_jobs WHERE id=after_id)<{done} THEN after_id END),0)
+			FROM (SELECT after_id FROM nines_job_edges`+s.ifMySQL(` FORCE INDEX (PRIMARY)`, ``)+`
+				WHERE job_id=? AND after_id>? ORDER BY after_id LIMIT `+s.limit(memberPage)+`) page`,
+			[]any{previous.job, after}, &members, &last, &next)
+		mark := ""
+		if next == 0 && members == memberPage {
+			if next = last; inPass {
+				mark = number(last)
+			}
+		}
+		if err == nil && mark != reached {
+			err = s.run(ctx, `UPDATE nines_job_edges SET last_outcome=? WHERE job_id=? AND after_id=0`, orNull(mark), previous.job)
+		}
+		switch {
+		case err != nil:
+		case next != 0:
+			return s.watchMember(ctx, edge{previous.job, next})
+		case inPass:
+			_, err = s.updateIDs(ctx, []int64{previous.job}, unblocked, isClosedBatch)
 			return err
 		}
-		if next.Valid {
-			if err := s.insertEdges(ctx, `nines_job_waits`, []edge{{previous.job, next.Int64}}); err != nil {
-				return err
-			}
-			return s.Defer(ctx, Changes{Ended: []int64{next.Int64}}) // it may end before the commit
-		}
 	}
-	_, err := s.updateIDs(ctx, []int64{previous.job}, unblocked, isClosedBatch)
 	return err
+}
+
+// watchMember links a batch to a member, which may have ended or end before the commit.
+func (s *Store) watchMember(ctx context.Context, e edge) error {
+	if err := s.insertEdges(ctx, `nines_job_waits`, []edge{e}); err != nil {
+		return err
+	}
+	return s.Defer(ctx, Changes{Ended: []int64{e.after}})
 }
 
 // rewatch repairs the closed batches whose links a node of an earlier release has removed.
@@ -135,10 +195,41 @@ func edgesToZero(ids []int64) (edges []edge) {
 	return edges
 }
 
+func (s *Store) batchesAmong(ctx context.Context, ids []int64) ([]int64, error) {
+	return s.ids(ctx, `SELECT job_id FROM nines_job_edges WHERE job_id IN (`+numbers(ids)+`) AND after_id=0`)
+}
+
+// PruneMembers deletes a page of the edges of deleted batches, and reports whether there may be
+// more.
+func (s *Store) PruneMembers(ctx context.Context) (more bool, err error) {
+	batches, err := s.ids(ctx, `SELECT job_id`+s.fromTopic(`{deleted}`, ``)+` LIMIT {batch}`)
+	if len(batches) == 0 {
+		return false, err
+	}
+	err = s.inTxUntilNoDeadlock(ctx, func(tx *Store) error {
+		where, emptied := `job_id IN (`+numbers(batches)+`)`, batches
+		page, err := collect(ctx, tx, (*edge).fields, `SELECT job_id, after_id FROM nines_job_edges WHERE `+where+`
+			ORDER BY job_id, after_id LIMIT `+s.limit(memberPage))
+		if len(page) == memberPage {
+			last := page[memberPage-1]
+			emptied = slices.DeleteFunc(slices.Clone(batches), func(id int64) bool { return id >= last.job })
+			where = fmt.Sprintf(`job_id IN (%s) OR job_id=%d AND after_id<=%d`, numbers(append(emptied, 0)), last.job, last.after)
+		}
+		if err == nil {
+			err = tx.run(ctx, s.deleteFrom(`nines_job_edges`, `PRIMARY`)+where)
+		}
+		if err != nil || len(emptied) == 0 {
+			return err
+		}
+		return tx.dropEventsOf(ctx, emptied)
+	})
+	return true, err
+}
+
 // restoreBatches makes those of the retried jobs that are batches wait for their members again. It
 // returns the other jobs.
 func (s *Store) restoreBatches(ctx context.Context, ids []int64) (others []int64, err error) {
-	batches, err := s.ids(ctx, `SELECT job_id FROM nines_job_edges WHERE job_id IN (`+numbers(ids)+`) AND after_id=0`)
+	batches, err := s.batchesAmong(ctx, ids)
 	if err == nil {
 		_, err = s.updateIDs(ctx, batches, `state={blocked}, held={for_batch}`, ``)
 	}
@@ -174,6 +265,7 @@ func (s *Store) Members(ctx context.Context, batch int64) (outcomes map[string]i
 // BatchOf returns the batch that has a job as a member, or 0. A batch is older than its members,
 // whereas a job is newer than its dependencies.
 func (s *Store) BatchOf(ctx context.Context, id int64) (batch int64, err error) {
-	err = s.one(ctx, `SELECT COALESCE(max(job_id+0),0) FROM nines_job_edges WHERE after_id=? AND job_id+0<after_id`, []any{id}, &batch)
+	err = s.one(ctx, `SELECT COALESCE(max(job_id+0),0) FROM nines_job_edges e WHERE after_id=? AND job_id+0<after_id
+		AND (SELECT 1 FROM nines_jobs WHERE id=e.job_id)=1`, []any{id}, &batch)
 	return batch, err
 }

@@ -97,19 +97,30 @@ func (s *Store) change(ctx context.Context, sel selection, fn func(tx *Store, id
 			` `+and+` ORDER BY id `+lock, sel.args...)
 	}
 	keys := KeyWaiter{Pause: 8 * lockedPoll}
+	var callback int64
 	for left := sel.ids; len(left) > 0; {
 		var skipped []int64
-		for batch := range slices.Chunk(left, bulkBatch) {
+		batches := slices.Collect(slices.Chunk(without(left, []int64{callback}), bulkBatch))
+		if callback != 0 {
+			batches = append(batches, []int64{callback})
+		}
+		for _, batch := range batches {
 			var locked []int64
 			var n int
 			try := func(tx *Store) (err error) {
-				if locked, err = matching(tx, batch, `AND {key_free}`, `{lock}`); len(locked) > 0 {
+				lock := `{lock}`
+				if batch[0] == callback {
+					if lock, err = `{wait}`, tx.queueForBatch(ctx, callback); err != nil {
+						return err
+					}
+				}
+				if locked, err = matching(tx, batch, `AND {key_free}`, lock); len(locked) > 0 {
 					n, err = fn(tx, locked)
 				}
 				return err
 			}
 			err := s.InTx(ctx, try)
-			for s.duplicateKey(err) || s.deadlock(err) { // an enqueue raced for a unique key
+			for s.duplicateKey(err) || s.deadlock(err) || s.lockTimeout(err) { // an enqueue raced for a lock
 				if n, err = 0, sleep(ctx, lockedPoll); err == nil {
 					err = s.InTx(ctx, try)
 				}
@@ -149,6 +160,12 @@ func (s *Store) change(ctx context.Context, sel selection, fn func(tx *Store, id
 			return total, err
 		}
 		if left = without(skipped, changed); len(left) > 0 {
+			// Members that add jobs may never leave their callback free, so one of those waits.
+			callbacks, err := s.ids(ctx, `SELECT id FROM {by_id} WHERE id IN (`+numbers(left[:min(len(left), bulkBatch)])+`)
+				AND state*1={blocked} AND held IN ({for_members},{for_batch})`)
+			if callback = cmp.Or(callbacks...); err != nil {
+				return total, err
+			}
 			if err := sleep(ctx, lockedPoll); err != nil {
 				return total, err
 			}

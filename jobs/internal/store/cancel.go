@@ -3,7 +3,6 @@ package store
 import (
 	"context"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/nines-go/nines/internal/dialect"
@@ -65,8 +64,7 @@ func (s *Store) cancelLater(ctx context.Context, ids []int64) (running []int64, 
 	if len(running) == 0 {
 		return nil, err
 	}
-	return running, s.run(ctx, `INSERT INTO nines_job_events (topic, job_id) VALUES ({cancel},`+
-		strings.ReplaceAll(numbers(running), ",", "),({cancel},")+`)`)
+	return running, s.insertEvents(ctx, `{cancel}`, running)
 }
 
 // IfWriterIsSlow calls fn on SQLite unless done is called soon. There, the transaction of the worker

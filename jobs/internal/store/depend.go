@@ -351,7 +351,8 @@ func (s *Store) restoreDependencies(ctx context.Context, ids []int64) error {
 	return err
 }
 
-// deleteJobs deletes locked jobs. The edges that lead to them keep their outcomes.
+// deleteJobs deletes locked jobs. The edges that lead to them keep their outcomes. The edges from
+// a batch to its members, of which there can be millions, are left to PruneMembers.
 func (s *Store) deleteJobs(ctx context.Context, ids []int64) error {
 	list := `(` + numbers(ids) + `)`
 	// Earlier releases write only links. Inserting an edge that exists would race with the deletion
@@ -361,11 +362,16 @@ func (s *Store) deleteJobs(ctx context.Context, ids []int64) error {
 	if err == nil {
 		err = s.insertEdges(ctx, `nines_job_edges`, links)
 	}
+	var batches []int64
+	if err == nil {
+		batches, err = s.batchesAmong(ctx, ids)
+	}
 	for _, query := range []string{
 		`UPDATE nines_job_edges` + s.ifMySQL(` FORCE INDEX (nines_job_edges_after)`, ``) + `
 			SET last_outcome=(SELECT CASE WHEN state={done} THEN outcome ELSE 'missing' END FROM nines_jobs WHERE id=after_id)
 			WHERE after_id IN ` + list,
-		s.deleteFrom(`nines_job_edges`, `PRIMARY`) + `job_id IN ` + list,
+		s.deleteFrom(`nines_job_edges`, `PRIMARY`) + `job_id IN ` + list + ` AND after_id<=0`,
+		s.deleteFrom(`nines_job_edges`, `PRIMARY`) + `job_id IN (` + numbers(append(without(ids, batches), 0)) + `)`,
 		s.deleteFrom(`nines_job_waits`, `PRIMARY`) + `job_id IN ` + list,
 		s.deleteFrom(`nines_jobs`, `PRIMARY`) + `id IN ` + list,
 	} {
@@ -373,8 +379,11 @@ func (s *Store) deleteJobs(ctx context.Context, ids []int64) error {
 			err = s.run(ctx, query)
 		}
 	}
+	if err == nil {
+		err = s.dropEventsOf(ctx, ids)
+	}
 	if err != nil {
 		return err
 	}
-	return s.dropEventsOf(ctx, ids)
+	return s.insertEvents(ctx, `{deleted}`, batches)
 }

@@ -87,7 +87,7 @@ func (s *Store) WithFree(ctx context.Context, ids, ending []int64, fn func(tx *S
 		}
 		return fn(tx, free)
 	})
-	if s.d == dialect.MySQL && s.d.HasCode(err, 1205) || s.deadlock(err) {
+	if s.lockTimeout(err) || s.deadlock(err) {
 		return ids, nil
 	}
 	return locked, err

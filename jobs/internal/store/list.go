@@ -116,7 +116,8 @@ func (s *Store) where(f Filter) (string, []any, error) {
 		b.WriteString(` AND ` + s.ofTenant(f.Tenant))
 	}
 	if f.Batch != 0 { // a batch is older than its members; see BatchOf
-		fmt.Fprintf(&b, ` AND id>%[1]d AND id IN (SELECT after_id FROM nines_job_edges WHERE job_id=%[1]d)`, f.Batch)
+		fmt.Fprintf(&b, ` AND id>%[1]d AND id IN (SELECT after_id FROM nines_job_edges WHERE job_id=%[1]d)
+			AND (SELECT 1 FROM nines_job_edges WHERE job_id=%[1]d AND after_id=0)=1`, f.Batch)
 	}
 	if f.MinID > 0 {
 		b.WriteString(` AND id>=` + number(f.MinID))

@@ -26,6 +26,7 @@ const (
 	topicVerdict = 4 // {verdict}: kind has the Verdict on the attempt in due_us, which was locked
 
 	topicSuperseded = 5 // {superseded}: limit_key has the unique key that the job has lost
+	topicDeleted    = 6 // {deleted}: the job was a batch, and the edges to its members remain
 )
 
 // Changes names what waiting jobs may have been waiting for. It may name too much.
@@ -110,6 +111,15 @@ func (s *Store) settleEnded(ctx context.Context, ids []int64) {
 	if !s.Restricted() {
 		_, _, _ = s.Settle(ctx, Changes{Ended: ids})
 	}
+}
+
+// insertEvents inserts an event of a topic for each job.
+func (s *Store) insertEvents(ctx context.Context, topic string, ids []int64) error {
+	if len(ids) == 0 {
+		return nil
+	}
+	return s.run(ctx, `INSERT INTO nines_job_events (topic, job_id) VALUES (`+topic+`,`+
+		strings.ReplaceAll(numbers(ids), ",", `),(`+topic+`,`)+`)`)
 }
 
 // fromTopic reads the events of a topic in order. Only failures have a due time.

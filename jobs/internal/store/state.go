@@ -85,5 +85,5 @@ var constants = map[string]any{
 	"{for_isolation}": ForIsolation, "{blocked}": Blocked, "{has_turn}": hasTurn, "{in_line}": inLine,
 	"{for_members}": ForMembers, "{for_batch}": ForBatch, "{for_queue}": ForQueue,
 	"{changed}": topicChanged, "{cancel}": topicCancel, "{failed}": topicFailed, "{verdict}": topicVerdict,
-	"{superseded}": topicSuperseded, "{suspect}": SuspectCrashes, "{never}": Never,
+	"{superseded}": topicSuperseded, "{deleted}": topicDeleted, "{suspect}": SuspectCrashes, "{never}": Never,
 }

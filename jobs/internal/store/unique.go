@@ -28,18 +28,6 @@ func (s *Store) KeyOf(kind, key string) LimitKey { return LimitKey{kind, s.store
 // PlainKey reverses storedKey.
 func PlainKey(stored string) string { return strings.TrimSuffix(stored, "\x00") }
 
-func (s *Store) duplicateKey(err error) bool {
-	var coded interface{ SQLState() string }
-	return dialect.MySQL.HasCode(err, 1062) || errors.As(err, &coded) && coded.SQLState() == "23505"
-}
-
-// deadlock reports whether the server rolled the transaction back to resolve a deadlock. On MySQL,
-// inserts that race for one unique key can cause that.
-func (s *Store) deadlock(err error) bool {
-	var coded interface{ SQLState() string }
-	return s.d == dialect.MySQL && s.d.HasCode(err, 1213) || errors.As(err, &coded) && coded.SQLState() == "40P01"
-}
-
 // findDuplicate returns the ID that a query selects with ErrDuplicate, or 0 and nil if it selects
 // none.
 func (s *Store) findDuplicate(ctx context.Context, query string, args ...any) (id int64, err error) {

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"log/slog"
 	"reflect"
+	"slices"
 	"time"
 
 	"github.com/nines-go/nines/internal/dialect"
@@ -78,6 +79,9 @@ type Config struct {
 	Poll time.Duration
 	// Keep is how long finished jobs are kept. 0 is 7 days, and the minimum is 1 min.
 	Keep time.Duration
+	// KeepByState replaces Keep for the jobs that have ended in the given states, such as
+	// [StateFailed]. Every Runner deletes by its own values, so configure all alike.
+	KeepByState map[string]time.Duration
 	// Logger receives failed jobs, rescues and database errors. nil is slog.Default().
 	Logger *slog.Logger
 	// EnqueueMiddleware wraps each call that enqueues jobs. The first one is the outermost.
@@ -168,6 +172,11 @@ func (c *Config) validate() (dialect.Dialect, error) {
 	}
 	if c.Keep != 0 && c.Keep < minKeep {
 		bad("Keep", c.Keep, fmt.Sprintf("use at least %v, or 0 for %v", minKeep, defaultKeep))
+	}
+	for state, keep := range c.KeepByState {
+		if !slices.Contains(finishedStates, state) || keep < minKeep {
+			bad("KeepByState", fmt.Sprintf("%v for %q", keep, state), fmt.Sprintf("use at least %v for one of %q", minKeep, finishedStates))
+		}
 	}
 	if len(errs) > 0 {
 		return d, errors.Join(errs...)

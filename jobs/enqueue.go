@@ -49,6 +49,9 @@ func (r *Runner) EnqueueManyTx(ctx context.Context, tx Tx, args []Args, opts *En
 
 // EnqueueAll is like EnqueueMany, but each job has its own options, and it returns the IDs in the
 // order of the jobs. It ignores EnqueueRequest.ID.
+//
+// A job may have a UniqueKey, which costs it a statement of its own. A duplicate is no error: its
+// ID is that of the existing job, and EnqueueAll sets Duplicate in its element of all.
 func (r *Runner) EnqueueAll(ctx context.Context, all []EnqueueRequest) ([]int64, error) {
 	if err := r.ensureTables(ctx); err != nil {
 		return nil, err
@@ -123,7 +126,9 @@ func (r *Runner) enqueueAll(ctx context.Context, s *store.Store, all []EnqueueRe
 	}
 	n, err := r.enqueueMany(ctx, s, slices.Clone(batch), true) // middleware may reorder its slice
 	for i, req := range batch {
-		ids[i] = req.ID
+		if ids[i] = req.ID; req.Duplicate != all[i].Duplicate {
+			all[i].Duplicate = req.Duplicate
+		}
 	}
 	return ids[:n], err
 }
@@ -133,20 +138,16 @@ func (r *Runner) enqueueMany(ctx context.Context, s *store.Store, batch []*Enque
 		return 0, nil
 	}
 	err = r.aroundEnqueue(ctx, batch, func(ctx context.Context) error {
-		groups, distinct, err := prepareMany(batch)
+		groups, distinct, err := prepareMany(batch, wantIDs)
 		if err != nil {
 			return err
 		}
-		var ids []int64
-		err = s.InTx(ctx, func(tx *store.Store) (err error) {
-			ids, err = tx.InsertMany(ctx, groups, wantIDs)
-			return err
-		})
+		ids, duplicates, err := s.InsertMany(ctx, groups, wantIDs)
 		if err != nil {
 			return fmt.Errorf("jobs: enqueue %d jobs: %w", len(batch), err)
 		}
 		for i := 0; wantIDs && i < len(batch); i++ {
-			batch[i].ID = ids[i]
+			batch[i].ID, batch[i].Duplicate = ids[i], duplicates[i]
 		}
 		n = len(batch)
 		r.enqueued(ctx, s, distinct)
@@ -157,11 +158,11 @@ func (r *Runner) enqueueMany(ctx context.Context, s *store.Store, batch []*Enque
 
 // prepareMany validates a batch and splits it into runs with equal options. It also returns one job
 // of each kind in each run.
-func prepareMany(batch []*EnqueueRequest) (groups [][]store.NewJob, distinct []store.NewJob, err error) {
+func prepareMany(batch []*EnqueueRequest, allowKeys bool) (groups [][]store.NewJob, distinct []store.NewJob, err error) {
 	rows, kinds, first := make([]store.NewJob, len(batch)), map[string]bool{}, 0
 	for i, req := range batch {
-		if key := req.Options.UniqueKey; key != "" {
-			return nil, nil, fmt.Errorf("jobs: EnqueueOptions.UniqueKey is %q for %d jobs: use Enqueue for each", key, len(batch))
+		if key := req.Options.UniqueKey; key != "" && !allowKeys {
+			return nil, nil, fmt.Errorf("jobs: EnqueueOptions.UniqueKey is %q for %d jobs: use Enqueue for each, or EnqueueAll", key, len(batch))
 		}
 		in, err := prepareJob(req.Args, &req.Options)
 		if err != nil {

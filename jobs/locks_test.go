@@ -16,6 +16,7 @@ import (
 	"github.com/nines-go/nines/internal/lab"
 	"github.com/nines-go/nines/internal/timing"
 	"github.com/nines-go/nines/jobs"
+	"github.com/nines-go/nines/jobs/internal/store"
 )
 
 // withRowLocks runs fn on each database that has row locks. Unless the run is thorough, MariaDB
@@ -156,7 +157,9 @@ func TestLockedRowsDelayNoMaintenance(t *testing.T) {
 			tx.MustExec(b.q(`UPDATE nines_jobs SET note='locked' WHERE id=?`), id)
 		}
 
-		_, err := r.Store().Prune(ctx, time.Hour)
+		_, err := r.Store().Prune(ctx, &store.Retentions(time.Hour, nil)[0])
+		require.NoError(t, err)
+		_, err = r.Store().PruneProgress(ctx)
 		require.NoError(t, err)
 		_, err = r.Store().PrunePeriods(ctx, time.Hour)
 		require.NoError(t, err)

@@ -1,35 +1,37 @@
 package jobs
 
 import (
+	"cmp"
 	"context"
 	"math/rand/v2"
 	"time"
 
 	"github.com/nines-go/nines/internal/backoff"
+	"github.com/nines-go/nines/jobs/internal/store"
 )
 
 // maintainer deletes old jobs and builds missing indexes.
 type maintainer struct {
 	*env
-	keep time.Duration // Config.Keep
+	keep       time.Duration // Config.Keep
+	retentions []store.Retention
 }
 
 // pruneLoop deletes old jobs until ctx ends.
 func (m *maintainer) pruneLoop(ctx context.Context) { m.loop(ctx, "prune", nil, m.pruneOnce) }
 
-// pruneOnce deletes a batch of the jobs that finished more than Keep ago. Their slots cannot come
-// back, because the schedule's next due time is past them.
-func (m *maintainer) pruneOnce(ctx context.Context) (time.Duration, error) {
-	more, err := m.store.Prune(ctx, m.keep)
-	if err == nil && !more {
-		more, err = m.store.PruneMembers(ctx)
+// pruneOnce deletes a batch of the jobs whose retention is over, and of the other obsolete rows.
+// Deleted slots cannot come back, because the schedule's next due time is past them.
+func (m *maintainer) pruneOnce(ctx context.Context) (_ time.Duration, err error) {
+	more := false
+	did := func(again bool, failure error) { more, err = more || again, cmp.Or(err, failure) }
+	for i := range m.retentions {
+		did(m.store.Prune(ctx, &m.retentions[i]))
 	}
-	if err == nil && !more {
-		more, err = m.store.PrunePeriods(ctx, m.keep)
-	}
-	if err == nil && !more {
-		more, err = m.store.PruneTenants(ctx)
-	}
+	did(m.store.PruneProgress(ctx))
+	did(m.store.PruneMembers(ctx))
+	did(m.store.PrunePeriods(ctx, m.keep))
+	did(m.store.PruneTenants(ctx))
 	if more {
 		return 20 * time.Millisecond, err
 	}

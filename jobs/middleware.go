@@ -16,6 +16,9 @@ type EnqueueRequest struct {
 	Options EnqueueOptions
 	// ID is set by next to the ID of the job. It stays 0 in EnqueueMany and EnqueueManyTx.
 	ID int64
+	// Duplicate is set by EnqueueAll and EnqueueAllTx if ID is that of an existing job, which has the
+	// unique key.
+	Duplicate bool
 }
 
 // EnqueueMiddleware wraps each call of Enqueue, its variants and OpenBatch. It must

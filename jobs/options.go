@@ -69,6 +69,9 @@ type EnqueueOptions struct {
 	Tenant string
 	// Batch adds the job to a batch from [Runner.OpenBatch].
 	Batch int64
+	// MaxDebounce keeps Debounce from postponing a job for longer than this after the job was
+	// created, so that a busy key runs too. It is from Debounce to 366 days, or 0 for no bound.
+	MaxDebounce time.Duration
 }
 
 // A RunAt outside this range is a mistake, such as an unset column or the wrong unit.
@@ -169,6 +172,9 @@ func (o *EnqueueOptions) checkCombinations(bad func(format string, a ...any)) {
 	if o.Debounce < 0 || o.Debounce > 366*24*time.Hour || o.Debounce != 0 && !o.RunAt.IsZero() {
 		bad("EnqueueOptions.Debounce is %v: use up to 366 days, and no RunAt", o.Debounce)
 	}
+	if o.MaxDebounce != 0 && (o.Debounce == 0 || o.MaxDebounce < o.Debounce || o.MaxDebounce > 366*24*time.Hour) {
+		bad("EnqueueOptions.MaxDebounce is %v: set Debounce, and use at least that and up to 366 days", o.MaxDebounce)
+	}
 	if o.Tenant == store.AllTenants || o.Tenant != "" && len(o.Queue)+len(o.Tenant) > store.MaxLane {
 		bad(`EnqueueOptions.Tenant is %q: use at most %d bytes together with the queue, and not "*"`, o.Tenant, store.MaxLane)
 	}
@@ -185,7 +191,7 @@ func (in preparedJob) row() store.NewJob {
 		Kind: in.kind, Args: in.args, Queue: o.Queue, UniqueKey: o.UniqueKey, LimitKey: o.LimitKey,
 		Priority: o.Priority, MaxAttempts: o.MaxAttempts, LimitMax: o.LimitMax,
 		OrderKey: o.OrderKey, After: o.After.list(), UniquePeriod: o.UniquePeriod, Metadata: o.Metadata.json,
-		Replace: o.Replace || o.Debounce > 0, Delay: o.Debounce, Tenant: o.Tenant, Batch: o.Batch,
+		Replace: o.Replace || o.Debounce > 0, Delay: o.Debounce, MaxDelay: o.MaxDebounce, Tenant: o.Tenant, Batch: o.Batch,
 	}
 	j.WhileWaiting = j.Replace || o.UniqueWhileWaiting
 	if !o.RunAt.IsZero() {

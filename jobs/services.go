@@ -75,7 +75,7 @@ func (r *Runner) wire() {
 		env: r.env, attempts: r.attempts, promoter: r.promoter, notifier: r.notifier,
 		clusterLimits: r.cfg.ClusterLimits,
 	}
-	r.maintainer = &maintainer{env: r.env, keep: r.cfg.Keep}
+	r.maintainer = &maintainer{env: r.env, keep: r.cfg.Keep, retentions: store.Retentions(r.cfg.Keep, r.cfg.KeepByState)}
 	r.stats = &statsReader{env: r.env, liveness: r.liveness, workers: r.workers, wakeup: stats}
 	r.stats.snapshot.Store(&snapshot{})
 }

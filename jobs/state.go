@@ -32,3 +32,5 @@ const (
 	StateCancelled = "cancelled" // cancelled on request, because of a dependency, or superseded
 	StateSkipped   = "skipped"   // a schedule's job was missed, overlapped, disabled or too late
 )
+
+var finishedStates = []string{StateSucceeded, StateWarning, StateFailed, StateDiscarded, StateCancelled, StateSkipped}

@@ -23,6 +23,7 @@ type NewJob struct {
 	UniquePeriod          time.Duration
 	WhileWaiting, Replace bool          // how a job that has the unique key is treated
 	Delay                 time.Duration // replaces RunUS, with WhileWaiting
+	MaxDelay              time.Duration // bounds Delay, from the creation of the job that is replaced
 
 	Tenant     string
 	Batch      int64
@@ -98,7 +99,7 @@ func (s *Store) options(j *NewJob) (r row) {
 // Insert inserts or replaces a job and returns its ID, or ErrDuplicate and the ID of the job that
 // has its unique key.
 func (s *Store) Insert(ctx context.Context, j NewJob) (id int64, err error) {
-	if _, ok := s.on.(callerTx); ok {
+	if _, own := s.on.(beginner); !own {
 		return s.insert(ctx, j)
 	}
 	within := s.Once

@@ -2,6 +2,7 @@ package store
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"strings"
 
@@ -12,41 +13,71 @@ import (
 // arrays, which cost it far less than rows of arguments.
 const maxTuples, minArray, maxArray = 500, 20, 5000
 
-// InsertMany inserts runs of jobs that differ only in Kind and Args. It returns their IDs if wantIDs
-// is set. Call it within a transaction.
-func (s *Store) InsertMany(ctx context.Context, runs [][]NewJob, wantIDs bool) ([]int64, error) {
-	w := bulkWriter{Store: s, wantIDs: wantIDs || slices.ContainsFunc(runs, func(run []NewJob) bool { return run[0].Batch != 0 })}
-	for _, run := range runs {
-		err := s.prepareInsert(ctx, &run[0])
-		if err == nil && s.d == dialect.Postgres && len(run) >= minArray {
-			err = w.writeArrays(ctx, run)
-		} else if err == nil {
-			err = w.add(ctx, run)
+// InsertMany inserts runs of jobs that differ only in Kind and Args, in one transaction. If wantIDs
+// is set, it returns their IDs, and the indexes of those that are duplicates of existing jobs.
+func (s *Store) InsertMany(ctx context.Context, runs [][]NewJob, wantIDs bool) (ids []int64, duplicates map[int]bool, err error) {
+	wantIDs = wantIDs || slices.ContainsFunc(runs, func(run []NewJob) bool { return run[0].Batch != 0 })
+	err = s.inTxUntilNoDeadlock(ctx, func(tx *Store) error {
+		w := bulkWriter{Store: tx, wantIDs: wantIDs, duplicates: map[int]bool{}}
+		for _, run := range runs {
+			if err := w.writeRun(ctx, run); err != nil {
+				return err
+			}
 		}
-		if err != nil {
-			return nil, err
+		if err := w.flush(ctx); err != nil || !wantIDs {
+			return err
 		}
-	}
-	if err := w.flush(ctx); err != nil || !w.wantIDs {
-		return nil, err
-	}
-	var members []edge
-	for i, j := range slices.Concat(runs...) {
-		members = append(members, j.edges(w.ids[i])...)
-	}
-	return w.ids, s.insertEdges(ctx, `nines_job_edges`, members)
+		ids, duplicates = w.ids, w.duplicates
+		var members []edge
+		for i, j := range slices.Concat(runs...) {
+			if j.UniqueKey == "" {
+				members = append(members, j.edges(ids[i])...)
+			}
+		}
+		return tx.insertEdges(ctx, `nines_job_edges`, members)
+	})
+	return ids, duplicates, err
 }
 
 // bulkWriter inserts jobs in order, and lets those that set the same columns share a statement.
 type bulkWriter struct {
 	*Store
-	wantIDs bool
-	ids     []int64
+	wantIDs    bool
+	ids        []int64
+	duplicates map[int]bool
 
 	// The statement that flush will send.
 	insert string
 	tuples []string
 	args   []any
+}
+
+func (w *bulkWriter) writeRun(ctx context.Context, run []NewJob) error {
+	if run[0].UniqueKey != "" {
+		return w.writeSingly(ctx, run)
+	}
+	if err := w.prepareInsert(ctx, &run[0]); err != nil {
+		return err
+	}
+	if w.d == dialect.Postgres && len(run) >= minArray {
+		return w.writeArrays(ctx, run)
+	}
+	return w.add(ctx, run)
+}
+
+// writeSingly inserts jobs with their edges.
+func (w *bulkWriter) writeSingly(ctx context.Context, run []NewJob) error {
+	if err := w.flush(ctx); err != nil {
+		return err
+	}
+	for _, j := range run {
+		id, err := w.Insert(ctx, j)
+		if err != nil && !errors.Is(err, ErrDuplicate) {
+			return err
+		}
+		w.duplicates[len(w.ids)], w.ids = err != nil, append(w.ids, id)
+	}
+	return nil
 }
 
 func (w *bulkWriter) add(ctx context.Context, run []NewJob) error {
@@ -80,7 +111,8 @@ func (w *bulkWriter) writeArrays(ctx context.Context, run []NewJob) error {
 			texts.add(j.Args)
 		}
 		if r := w.options(&run[0]); err == nil {
-			err = w.write(ctx, r.insert()+`SELECT `+strings.Join(r.values, ", ")+`, v.kind, v.args
+			values := strings.ReplaceAll(strings.Join(r.values, ", "), `{now}`, `{start}`) // once for all rows
+			err = w.write(ctx, r.insert()+`SELECT `+values+`, v.kind, v.args
 				FROM unnest(CAST(? AS text[]), CAST(? AS text[])) AS v(kind, args)`,
 				append(r.args, kinds.end(), texts.end()), int64(len(chunk)))
 		}

@@ -36,8 +36,10 @@ func (s *Store) KeepProgress(ctx context.Context, a Attempt, p Progress) error {
 		WHERE id=? AND attempt=? AND owner=?`, a.args(p.Percent, p.Note)...)
 }
 
-// pruneProgress deletes a batch of the progress rows of jobs that are not running.
-func (s *Store) pruneProgress(ctx context.Context) (n int, err error) {
+// PruneProgress deletes a batch of the progress rows of jobs that are not running, and reports
+// whether there may be more.
+func (s *Store) PruneProgress(ctx context.Context) (more bool, err error) {
+	n := 0
 	const ended = `COALESCE((SELECT state FROM nines_jobs WHERE id=job_id AND attempt=job_attempt),{done})<>{running}`
 	rows, err := collect(ctx, s, func(a *Attempt) []any { return []any{&a.ID, &a.Number} },
 		`SELECT job_id, job_attempt FROM nines_job_progress WHERE `+ended+` LIMIT {batch}`)
@@ -45,8 +47,8 @@ func (s *Store) pruneProgress(ctx context.Context) (n int, err error) {
 		deleted, err := s.deleteFree(ctx, `nines_job_progress`,
 			`job_id`, `job_id IN (`+numbers(ids)+`)`, ` AND job_attempt=`+number(attempt))
 		if n += deleted; err != nil {
-			return 0, err
+			return false, err
 		}
 	}
-	return n, err
+	return n == batchSize, err
 }

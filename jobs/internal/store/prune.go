@@ -2,23 +2,59 @@ package store
 
 import (
 	"context"
+	"database/sql"
 	"time"
 )
 
 const pruneBatch = 1000
 
-// Prune deletes a batch of the jobs that finished more than keep ago, and reports whether there may
-// be more. It keeps a job whose dependents have not seen its outcome.
-func (s *Store) Prune(ctx context.Context, keep time.Duration) (more bool, err error) {
-	n, err := s.pruneProgress(ctx)
-	if more = n == batchSize; err != nil {
+// A Retention says how long some of the finished jobs are kept.
+type Retention struct {
+	keep time.Duration
+	and  string // selects the jobs by outcome
+
+	// No such job ended before fromUS. Without it, each call of Prune would read all jobs that are
+	// kept longer. It lasts for an hour, because the database's clock can be set back.
+	fromUS  int64
+	expires time.Time
+}
+
+// Retentions returns one for each outcome in byOutcome, and one for the others.
+func Retentions(keep time.Duration, byOutcome map[string]time.Duration) []Retention {
+	all := []Retention{{keep: keep}}
+	for outcome, keep := range byOutcome {
+		all[0].and += ` AND outcome<>'` + outcome + `'`
+		all = append(all, Retention{keep: keep, and: ` AND outcome='` + outcome + `'`})
+	}
+	return all
+}
+
+// Prune deletes a batch of the jobs whose retention is over, and reports whether there may be more.
+// It keeps a job whose dependents have not seen its outcome.
+func (s *Store) Prune(ctx context.Context, r *Retention) (more bool, err error) {
+	if r.and == "" || time.Now().After(r.expires) {
+		r.fromUS, r.expires = 0, time.Now().Add(time.Hour)
+	}
+	now, err := s.Now(ctx)
+	if err != nil {
 		return false, err
 	}
-	cutoff := `{start}-` + number(keep.Microseconds())
-	ids, err := s.ids(ctx, `SELECT id FROM `+s.using("done")+` WHERE {done_us}<`+cutoff+`
-		ORDER BY {order_done} LIMIT `+s.limit(pruneBatch))
-	if err != nil || len(ids) == 0 {
-		return more, err
+	var ids []int64
+	cutoff := now - r.keep.Microseconds()
+	oldest := cutoff
+	err = s.each(ctx, `SELECT id, done_us FROM `+s.using("done")+` WHERE {done_us}<`+number(cutoff)+`
+		AND {order_done}>=`+number(r.fromUS)+r.and+` ORDER BY {order_done} LIMIT `+s.limit(pruneBatch), nil,
+		func(rows *sql.Rows) error {
+			var id, doneUS int64
+			err := rows.Scan(&id, &doneUS)
+			ids, oldest = append(ids, id), min(oldest, doneUS)
+			return err
+		})
+	if err != nil {
+		return false, err
+	}
+	if r.fromUS = oldest; len(ids) == 0 {
+		return false, nil
 	}
 	if s.Indexed() {
 		if err := s.linkAll(ctx); err != nil {
@@ -27,12 +63,12 @@ func (s *Store) Prune(ctx context.Context, keep time.Duration) (more bool, err e
 	}
 	err = s.inTxUntilNoDeadlock(ctx, func(tx *Store) error {
 		locked, err := tx.ids(ctx, `SELECT id FROM {by_id} WHERE id IN (`+numbers(ids)+`)
-			AND state+0={done} AND done_us<`+cutoff+`
+			AND state+0={done} AND done_us<`+number(cutoff)+r.and+`
 			AND (SELECT 1 FROM nines_job_waits WHERE after_id=id LIMIT 1) IS NULL {lock}`)
 		if err != nil || len(locked) == 0 {
 			return err
 		}
-		more = more || len(ids) == pruneBatch
+		more = len(ids) == pruneBatch
 		return tx.deleteJobs(ctx, locked)
 	})
 	return more, err

@@ -4,6 +4,7 @@ import (
 	"context"
 	"database/sql"
 	"errors"
+	"fmt"
 )
 
 // insertWhileWaiting inserts j unless a waiting job has its unique key. It takes the key from a job
@@ -58,7 +59,9 @@ func (s *Store) insertWhileWaiting(ctx context.Context, j NewJob) (int64, error)
 // keeps its place in the queue.
 func (s *Store) replace(ctx context.Context, id int64, j NewJob) error {
 	runUS := `CASE WHEN run_us<{start} THEN run_us ELSE {start} END`
-	if j.RunUS != 0 {
+	if latest := `created_us+` + number(j.MaxDelay.Microseconds()); j.MaxDelay > 0 {
+		runUS = fmt.Sprintf(`CASE WHEN %[1]s>%[2]d THEN %[2]d WHEN %[1]s>{start} THEN %[1]s ELSE %[3]s END`, latest, j.RunUS, runUS)
+	} else if j.RunUS != 0 {
 		runUS = number(j.RunUS)
 	}
 	err := s.run(ctx, `UPDATE nines_jobs SET args=?, metadata=?, queue=?, priority=?, max_attempts=?,

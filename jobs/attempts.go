@@ -61,6 +61,13 @@ func (s *attemptSet) remove(e *execution) {
 	}
 }
 
+// isCurrent reports whether this process has made no later claim of a job with the ID of e.
+func (s *attemptSet) isCurrent(e *execution) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.running[e.id] == e
+}
+
 func (s *attemptSet) hasRunning() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()

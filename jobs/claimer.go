@@ -87,8 +87,13 @@ func (c *claimer) claim(queue string, turn store.Turn, limit int, suspect *store
 	if delete(c.throttled, queue); wait > 0 {
 		c.throttled[queue] = throttle{rules, time.Now(), wait}
 	}
+	// All attempts are registered before any can end, as the recorder's use of isCurrent requires.
+	contexts, attempts := make([]context.Context, len(jobs)), make([]*execution, len(jobs))
 	for i := range jobs {
-		c.start(c.executor.begin(c.runCtx, queue, turn.Tenant, &jobs[i], losses))
+		contexts[i], attempts[i] = c.executor.begin(c.runCtx, queue, turn.Tenant, &jobs[i], losses)
+	}
+	for i, e := range attempts {
+		c.start(contexts[i], e)
 	}
 	return len(jobs), err
 }

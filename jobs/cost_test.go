@@ -101,7 +101,7 @@ func TestCostIsFlat(t *testing.T) {
 			require.NoError(t, err)
 			require.Len(t, claimed, 1)
 			require.Equal(t, id, claimed[0].ID)
-			_, _, err = s.Complete(ctx, []store.Attempt{{ID: id, Number: 1, Owner: "me"}})
+			_, _, err = s.Complete(ctx, []store.Attempt{{ID: id, Number: 1, Owner: "me", StartedUS: claimed[0].Now}})
 			require.NoError(t, err)
 			c.Ended = []int64{id}
 			_, _, err = s.Settle(ctx, c)

@@ -16,8 +16,8 @@ var (
 	// holds the unique key. Enqueue and EnqueueTx also return that job's ID.
 	ErrDuplicate = store.ErrDuplicate
 	// ErrStale is returned by CompleteTx, Progress, Save and SaveTx when the attempt is over,
-	// because the job was rescued or has finished. It is also the cause of a worker's context when
-	// the node loses its lease.
+	// because the job was rescued or has finished, or a failover has lost the worker's checkpoint.
+	// It is also the cause of a worker's context when the node loses its lease.
 	ErrStale = errors.New("jobs: attempt is stale: this worker no longer owns the job")
 	// ErrNotFound is returned by every method that is given a job, a dependency, a batch or a
 	// schedule that does not exist.

@@ -30,6 +30,7 @@ type execution struct {
 	suspicion    suspicion
 	pastDeadline bool // the job has missed its StartDeadline
 	dueUS        int64
+	startedUS    int64
 	errorHistory string // the column errors; see history.go
 	args         string
 	began        time.Time
@@ -43,6 +44,7 @@ type execution struct {
 
 	mu         sync.Mutex
 	checkpoint string // the last one saved, even if its transaction is still open
+	server     string // see store.Attempt
 	output     string
 	progress   progress
 }
@@ -53,5 +55,11 @@ func (e *execution) counted() int { return int(e.attempt - e.uncounted) }
 // fence returns the fencing token of the attempt. Every write for the attempt compares it with the
 // job's row, so that a stale attempt changes nothing.
 func (e *execution) fence() store.Attempt {
-	return store.Attempt{ID: e.id, Number: e.attempt, Owner: e.executor.id}
+	a := store.Attempt{ID: e.id, Number: e.attempt, Owner: e.executor.id, StartedUS: e.startedUS}
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if e.server != "" {
+		a.Checkpoint, a.Server = e.checkpoint, e.server
+	}
+	return a
 }

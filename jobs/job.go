@@ -121,13 +121,20 @@ func (e *execution) save(ctx context.Context, on *store.Store, position any) err
 	case len(text) > maxCheckpoint:
 		return fmt.Errorf("jobs: the position of job %d has %d bytes: use at most %d", e.id, len(text), maxCheckpoint)
 	}
-	ok, err := on.SaveCheckpoint(ctx, e.fence(), string(text))
+	a := e.fence()
+	server, ok := a.Server, false
+	if server == "" {
+		server, err = on.Server(ctx)
+	}
+	if err == nil {
+		ok, err = on.SaveCheckpoint(ctx, a, string(text))
+	}
 	if err := e.writeError("position", ok, err); err != nil {
 		return err
 	}
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	e.checkpoint = string(text)
+	e.checkpoint, e.server = string(text), server
 	return nil
 }
 

@@ -60,16 +60,15 @@ func (r *recorder) record(runCtx context.Context, batch []result) (locked []resu
 	// Sort by ID, because all transactions lock jobs in that order to avoid deadlocks.
 	slices.SortFunc(batch, func(a, b result) int { return cmp.Compare(a.e.id, b.e.id) })
 	var plain, others []result
+	var attempts []store.Attempt
 	for _, res := range batch {
-		if res.outcome == store.OutSucceeded && res.e.currentOutput() == "" && res.e.latestProgress() == nil && !res.waitForKey {
-			plain = append(plain, res)
+		a := res.e.fence()
+		if res.outcome == store.OutSucceeded && res.e.currentOutput() == "" && res.e.latestProgress() == nil &&
+			!res.waitForKey && a.Server == "" && r.attempts.isCurrent(res.e) { // see Complete
+			plain, attempts = append(plain, res), append(attempts, a)
 		} else {
 			others = append(others, res)
 		}
-	}
-	attempts := make([]store.Attempt, len(plain))
-	for i, res := range plain {
-		attempts[i] = res.e.fence()
 	}
 	unrecorded, skipped := attempts, []store.Attempt(nil)
 	r.retry(runCtx, "record results", func(ctx context.Context) error {
@@ -99,11 +98,11 @@ func (r *recorder) record(runCtx context.Context, batch []result) (locked []resu
 		}
 		r.report(res, outcome)
 	}
-	for _, res := range plain {
+	for i, res := range plain {
 		outcome := ""
-		if slices.Contains(skipped, res.e.fence()) {
+		if slices.Contains(skipped, attempts[i]) {
 			outcome = outLocked
-		} else if !slices.Contains(unrecorded, res.e.fence()) {
+		} else if !slices.Contains(unrecorded, attempts[i]) {
 			outcome = store.OutSucceeded
 		}
 		settle(res, outcome)

@@ -1,6 +1,7 @@
 package jobs
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -22,15 +23,19 @@ import (
 // A Runner that is shutting down starts no job, so a worker may then wait for another node.
 func (r *Runner) Wait(ctx context.Context, id int64) (Info, error) {
 	var streak dialect.Streak
+	var createdUS int64
 	logged := false
 	for n := 0; ; n++ {
 		var j store.Job
 		err := r.ensureTables(ctx)
 		if err == nil {
-			j.State, err = r.store.StateOf(ctx, id)
+			j, err = r.store.StateOf(ctx, id)
 		}
 		if err == nil && j.State == store.Done {
 			j, err = r.store.Get(ctx, id)
+		}
+		if createdUS = cmp.Or(createdUS, j.CreatedUS); err == nil && j.CreatedUS != createdUS {
+			err = ErrNotFound // a failover has lost the job, and another has its ID
 		}
 		final := errors.Is(err, ErrNotFound) || errors.Is(err, ErrClosed) || streak.Hopeless(r.dialect, err)
 		if err != nil && !final && !logged && ctx.Err() == nil && !streak.Doubtful() {

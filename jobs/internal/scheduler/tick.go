@@ -141,11 +141,7 @@ func (s *Scheduler) advance(ctx context.Context, tx *store.Store, c *store.Sched
 		s.log.Warn("jobs: skipped missed slots", "schedule", c.Name, "missed", missed, "unrecorded", p.passed, "andMore", p.more)
 	}
 	written = len(p.skipped) + len(p.run)
-	for _, at := range p.skipped {
-		if err := s.insertSlot(ctx, tx, c, at, "missed", false); err != nil {
-			return 0, 0, nil, err
-		}
-	}
+	slots := slotsAt(c, p.skipped, store.Slot{Skipped: "missed"})
 	held := false
 	if len(p.run) > 0 && c.Overlap != OverlapAllow {
 		live, err := tx.CountLive(ctx, c.Name)
@@ -154,11 +150,7 @@ func (s *Scheduler) advance(ctx context.Context, tx *store.Store, c *store.Sched
 		}
 		switch {
 		case live > 0 && c.Overlap == OverlapSkip:
-			for _, at := range p.run {
-				if err := s.insertSlot(ctx, tx, c, at, "the one before it has not finished", false); err != nil {
-					return 0, 0, nil, err
-				}
-			}
+			slots = append(slots, slotsAt(c, p.run, store.Slot{Skipped: "the one before it has not finished"})...)
 			p.run = nil
 		case live > 0 && c.Overlap == OverlapReplace:
 			if replaced, err = tx.ReplaceLive(ctx, c.Name); err != nil {
@@ -169,10 +161,8 @@ func (s *Scheduler) advance(ctx context.Context, tx *store.Store, c *store.Sched
 			held = live > 0 || len(p.run) > 1
 		}
 	}
-	for _, at := range p.run {
-		if err := s.insertSlot(ctx, tx, c, at, "", held); err != nil {
-			return 0, 0, nil, err
-		}
+	if err := tx.InsertSlots(ctx, c, append(slots, slotsAt(c, p.run, store.Slot{Held: held})...)); err != nil {
+		return 0, 0, nil, err
 	}
 	last := c.NextUS
 	for _, at := range append(p.skipped, p.run...) {
@@ -185,17 +175,20 @@ func (s *Scheduler) advance(ctx context.Context, tx *store.Store, c *store.Sched
 	return len(p.run), written, replaced, err
 }
 
-// insertSlot inserts one slot. skipped is the reason why it does not run, or "".
-func (s *Scheduler) insertSlot(ctx context.Context, tx *store.Store, c *store.Schedule, at time.Time, skipped string, held bool) error {
-	due := at.UnixMicro()
-	run, jitter, deadline := due, c.JitterUS, int64(0)
-	if c.DeadlineUS > 0 {
-		deadline = due + c.DeadlineUS
-		timeToStart := min(c.DeadlineUS/2, time.Minute.Microseconds())
-		jitter = min(jitter, c.DeadlineUS-timeToStart)
+// slotsAt returns a copy of slot for each due time.
+func slotsAt(c *store.Schedule, times []time.Time, slot store.Slot) (slots []store.Slot) {
+	for _, at := range times {
+		slot.DueUS, slot.RunUS = at.UnixMicro(), at.UnixMicro()
+		jitter := c.JitterUS
+		if c.DeadlineUS > 0 {
+			slot.DeadlineUS = slot.DueUS + c.DeadlineUS
+			timeToStart := min(c.DeadlineUS/2, time.Minute.Microseconds())
+			jitter = min(jitter, c.DeadlineUS-timeToStart)
+		}
+		if jitter > 0 {
+			slot.RunUS += rand.Int64N(jitter)
+		}
+		slots = append(slots, slot)
 	}
-	if jitter > 0 {
-		run += rand.Int64N(jitter)
-	}
-	return tx.InsertSlot(ctx, c, store.Slot{DueUS: due, RunUS: run, DeadlineUS: deadline, Skipped: skipped, Held: held})
+	return slots
 }

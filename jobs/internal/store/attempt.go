@@ -6,25 +6,60 @@ import (
 	"github.com/nines-go/nines/internal/dialect"
 )
 
-// Attempt identifies one claim of a job. Every write of a worker compares all three fields, which
-// fences off a worker whose job was rescued.
+// Attempt identifies one claim of a job. Every write of a worker compares these fields, which fences
+// off a worker whose job was rescued. After a failover has lost commits, the ID, the number and the
+// owner can repeat, but not the time of the claim.
 type Attempt struct {
 	ID, Number int64
 	Owner      string
+	StartedUS  int64
+
+	// Checkpoint is the last one that the worker has saved, and Server is the result of
+	// [Store.Server] from before the first. Both are empty until then.
+	Checkpoint, Server string
 }
 
+const ofClaim = ` WHERE id=? AND attempt=? AND owner=? AND started_us=?`
+
 // isAttempt adds 0 to the state so that the planner uses the primary key.
-const isAttempt = ` WHERE id=? AND attempt=? AND owner=? AND state+0={running}`
+const isAttempt = ofClaim + ` AND state+0={running}`
 
-func (a Attempt) args(before ...any) []any { return append(before, a.ID, a.Number, a.Owner) }
+func (a Attempt) args(before ...any) []any {
+	return append(before, a.ID, a.Number, a.Owner, a.StartedUS)
+}
 
-// update changes the row of an attempt and reports whether the attempt was still running.
-func (s *Store) update(ctx context.Context, a Attempt, set string, args ...any) (bool, error) {
-	n, err := s.exec(ctx, `UPDATE nines_jobs SET `+set+isAttempt, a.args(args...)...)
+// serverSQL changes with a failover, and on PostgreSQL also with a restart or a restore.
+var serverSQL = map[dialect.Dialect]string{
+	dialect.Postgres: `concat(extract(epoch from pg_postmaster_start_time()),' ','nines_jobs'::regclass::oid)`,
+	dialect.MySQL:    `CAST(CONCAT(@@server_id,' ',@@hostname,' ',@@port) AS BINARY)`,
+}
+
+// Server identifies the database server. It returns "" on SQLite.
+func (s *Store) Server(ctx context.Context) (server string, err error) {
+	if s.d != dialect.SQLite {
+		err = s.one(ctx, `SELECT `+serverSQL[s.d], nil, &server)
+	}
+	return server, err
+}
+
+// isIntact is isAttempt for the writes that build on the worker's earlier pieces of work, which a
+// failover may have lost with their checkpoints. On the same server, another checkpoint only shows
+// that the worker has rolled back.
+func (s *Store) isIntact(a Attempt) (where string, args []any) {
+	if a.Server == "" {
+		return isAttempt, a.args()
+	}
+	return isAttempt + ` AND (position=? OR ` + serverSQL[s.d] + `=?)`, append(a.args(), a.Checkpoint, a.Server)
+}
+
+// update changes the row of an attempt and reports whether the attempt was running and intact.
+func (s *Store) update(ctx context.Context, a Attempt, set, value string) (bool, error) {
+	where, args := s.isIntact(a)
+	n, err := s.exec(ctx, `UPDATE nines_jobs SET `+set+where, append([]any{value}, args...)...)
 	if err == nil && n == 0 && s.d == dialect.MySQL {
 		// MySQL does not count an unchanged row. A read without a lock would see the snapshot of
 		// the caller's transaction, in which the attempt may still be running.
-		err = s.one(ctx, `SELECT count(*) FROM nines_jobs`+isAttempt+` {wait}`, a.args(), &n)
+		err = s.one(ctx, `SELECT count(*) FROM nines_jobs`+where+` {wait}`, args, &n)
 	}
 	return n > 0, err
 }
@@ -41,8 +76,7 @@ func (s *Store) Succeed(ctx context.Context, a Attempt, output string) (bool, er
 
 // Completed reports whether the attempt has finished its job.
 func (s *Store) Completed(ctx context.Context, a Attempt) (done bool, err error) {
-	err = s.one(ctx, `SELECT count(*) FROM nines_jobs
-		WHERE id=? AND attempt=? AND owner=? AND state+0={done}`, a.args(), &done)
+	err = s.one(ctx, `SELECT count(*) FROM nines_jobs`+ofClaim+` AND state+0={done}`, a.args(), &done)
 	return done, err
 }
 

@@ -34,14 +34,17 @@ type Claim struct {
 // Claimed is a job that has been claimed.
 type Claimed struct {
 	ID, Attempt, Uncounted, MaxAttempts, Crashes int64
-	Priority, DueUS, DeadlineUS, RunUS, Now      int64
+	Priority, DueUS, DeadlineUS, RunUS, Now      int64 // Now is the column started_us
 
 	Kind, Args, Metadata, Schedule, LimitKey, OrderKey, Errors, Position string
 }
 
-const claimedColumns = `id, attempt, uncounted, max_attempts, crashes, priority, COALESCE(due_us,0),
-	deadline_us, run_us, {start}, kind, args, COALESCE(metadata,''), COALESCE(schedule,''),
+// claimedColumns are read by the UPDATE of a claim, or on MySQL before it.
+func (s *Store) claimedColumns() string {
+	return `id, attempt, uncounted, max_attempts, crashes, priority, COALESCE(due_us,0),
+	deadline_us, run_us, ` + s.ifMySQL(`{start}`, `started_us`) + `, kind, args, COALESCE(metadata,''), COALESCE(schedule,''),
 	COALESCE(limit_key,''), COALESCE(order_key,''), errors, position`
+}
 
 func (c *Claimed) fields() []any {
 	return []any{&c.ID, &c.Attempt, &c.Uncounted, &c.MaxAttempts, &c.Crashes, &c.Priority, &c.DueUS,
@@ -110,10 +113,10 @@ func (s *Store) claim(ctx context.Context, c Claim) ([]Claimed, error) {
 	}
 	ids := make([]int64, len(jobs))
 	for i := range jobs {
-		jobs[i].Attempt++
+		jobs[i].Attempt, jobs[i].Now = jobs[i].Attempt+1, jobs[0].Now
 		ids[i] = jobs[i].ID
 	}
-	if n, err := s.exec(ctx, s.claimUpdate(c, `id IN (`+numbers(ids)+`)`)); err != nil || n == 0 {
+	if n, err := s.exec(ctx, strings.Replace(s.claimUpdate(c, `id IN (`+numbers(ids)+`)`), `{start}`, number(jobs[0].Now), 1)); err != nil || n == 0 {
 		return nil, err
 	}
 	return jobs, nil
@@ -153,9 +156,9 @@ const claimOrder = ` ORDER BY priority, run_us, id LIMIT `
 func (s *Store) ClaimSQL(c Claim) (query string, args []any) {
 	switch s.d {
 	case dialect.MySQL:
-		return `SELECT ` + claimedColumns + s.pick(c, number(c.Limit)), nil
+		return `SELECT ` + s.claimedColumns() + s.pick(c, number(c.Limit)), nil
 	case dialect.SQLite:
-		return s.claimUpdate(c, `id IN (SELECT id`+s.pick(c, number(c.Limit))+`)`) + ` RETURNING ` + claimedColumns, nil
+		return s.claimUpdate(c, `id IN (SELECT id`+s.pick(c, number(c.Limit))+`)`) + ` RETURNING ` + s.claimedColumns(), nil
 	}
 	limit, args := s.variable(number(c.Limit), nil)
 	limit = `(SELECT CAST(CAST(` + limit + ` AS text) AS int))` // see Store.limit
@@ -166,7 +169,7 @@ func (s *Store) ClaimSQL(c Claim) (query string, args []any) {
 		pick = `SELECT j.ctid FROM (` + sharesOf(heads, limit) + `) s, LATERAL (SELECT ctid` +
 			s.headOfKind(c, `s.kind`, `s.n`) + ` {lock}) j`
 	}
-	return s.claimUpdate(c, `ctid=ANY(ARRAY(`+pick+`))`) + ` RETURNING ` + claimedColumns, args
+	return s.claimUpdate(c, `ctid=ANY(ARRAY(`+pick+`))`) + ` RETURNING ` + s.claimedColumns(), args
 }
 
 // pick selects and locks the jobs of a claim with one index scan.

@@ -3,7 +3,6 @@ package store
 import (
 	"context"
 	"database/sql"
-	"slices"
 	"time"
 
 	"github.com/nines-go/nines/internal/dialect"
@@ -23,89 +22,114 @@ func (s *Store) isRunning(owner string, attempt int64) string {
 	return ` AND attempt=` + number(attempt) + ` AND owner=` + s.quote(owner) + ` AND state+0={running}`
 }
 
-// CompleteSQL returns the statement that makes jobs with one owner and attempt number succeed. It
-// never waits for a lock: it leaves out locked jobs, and on MySQL those with a unique key.
-func (s *Store) CompleteSQL(owner string, attempt int64, ids []int64) (string, []any) {
-	return s.updateFreeSQL(ids, succeeded, s.isRunning(owner, attempt)+s.ifMySQL(` AND live_key IS NULL`, ``))
+// isRunningAny matches running attempts that have one owner and number. Listing their starts is much
+// cheaper than pairing them with the IDs. It also matches a job that has reused an ID, if another of
+// the attempts is from that job's claim; the caller must leave out such an ID.
+func (s *Store) isRunningAny(batch []Attempt, args []any) (string, []any) {
+	starts := make([]int64, len(batch))
+	for i, a := range batch {
+		starts[i] = a.StartedUS
+	}
+	and, list := s.isRunning(batch[0].Owner, batch[0].Number), numbers(distinct(starts))
+	if s.d != dialect.Postgres {
+		return and + ` AND started_us IN (` + list + `)`, args
+	}
+	array, args := s.variable(`{`+list+`}`, args)
+	return and + ` AND started_us=ANY(CAST(` + array + ` AS bigint[]))`, args
+}
+
+// CompleteSQL returns the statement that makes attempts with one owner and number succeed. It never
+// waits for a lock: it leaves out locked jobs, and on MySQL those with a unique key.
+func (s *Store) CompleteSQL(batch []Attempt) (string, []any) {
+	where, args := s.hasID(jobsOf(batch))
+	and, args := s.isRunningAny(batch, args)
+	return s.updateFreeSQL(succeeded, where+and+s.ifMySQL(` AND live_key IS NULL`, ``), len(batch)), args
 }
 
 // completeFree runs CompleteSQL. MariaDB can refuse to wait in a plain UPDATE, which costs a quarter
 // less and almost always meets no lock.
-func (s *Store) completeFree(ctx context.Context, owner string, attempt int64, ids []int64) (int64, error) {
+func (s *Store) completeFree(ctx context.Context, batch []Attempt) (int64, error) {
 	if s.mariaDB.Load() {
+		and, _ := s.isRunningAny(batch, nil)
 		n, err := s.exec(ctx, `SET STATEMENT innodb_lock_wait_timeout=0 FOR UPDATE {by_id} SET `+succeeded+
-			` WHERE id IN (`+numbers(ids)+`)`+s.isRunning(owner, attempt)+` AND live_key IS NULL`)
+			` WHERE id IN (`+numbers(jobsOf(batch))+`)`+and+` AND live_key IS NULL`)
 		if _, refused := s.d.Code(err); !refused {
 			return n, err
 		}
 	}
-	query, args := s.CompleteSQL(owner, attempt, ids)
+	query, args := s.CompleteSQL(batch)
 	return s.exec(ctx, query, args...)
 }
 
-// Complete makes attempts of one owner succeed. It returns those that are stale, and
-// those whose jobs another transaction has locked.
+// Complete makes attempts of one owner succeed. It returns those that are stale, and those whose
+// jobs another transaction has locked. None may have a checkpoint, or the ID of a job that the owner
+// has claimed since; see isRunningAny.
 func (s *Store) Complete(ctx context.Context, batch []Attempt) (stale, locked []Attempt, err error) {
-	for attempt, ids := range byNumber(batch) {
-		owner := batch[0].Owner
-		n, err := s.completeFree(ctx, owner, attempt, ids)
+	for _, batch := range byNumber(batch) {
+		n, err := s.completeFree(ctx, batch)
 		if err != nil {
 			return nil, nil, err
 		}
-		if int(n) == len(ids) {
+		if int(n) == len(batch) {
 			continue
 		}
-		running, done, err := s.attemptStates(ctx, owner, attempt, ids)
-		if err == nil && len(running) > 0 && s.d == dialect.MySQL {
+		running, gone, err := s.attemptStates(ctx, batch)
+		if ids := jobsOf(running); err == nil && len(ids) > 0 && s.d == dialect.MySQL {
 			var skipped []int64
 			var ended int
-			skipped, err = s.WithFree(ctx, running, running, func(tx *Store, free []int64) (err error) {
-				ended, err = tx.updateIDs(ctx, free, succeeded, s.isRunning(owner, attempt))
+			and, _ := s.isRunningAny(running, nil)
+			skipped, err = s.WithFree(ctx, ids, ids, func(tx *Store, free []int64) (err error) {
+				ended, err = tx.updateIDs(ctx, free, succeeded, and)
 				return err
 			})
-			if err == nil && len(skipped) == 0 && ended == len(running) {
-				running, done = nil, append(done, running...)
+			if err == nil && len(skipped) == 0 && ended == len(ids) {
+				running = nil
 			} else if err == nil {
-				running, done, err = s.attemptStates(ctx, owner, attempt, ids)
+				running, gone, err = s.attemptStates(ctx, batch)
 			}
 		}
 		if err != nil {
 			return nil, nil, err
 		}
-		for _, id := range ids {
-			if a := (Attempt{id, attempt, owner}); slices.Contains(running, id) {
-				locked = append(locked, a)
-			} else if !slices.Contains(done, id) {
-				stale = append(stale, a)
-			}
-		}
+		stale, locked = append(stale, gone...), append(locked, running...)
 	}
 	return stale, locked, nil
 }
 
-// attemptStates returns the jobs in which the attempt is still running, and those that it has
-// ended.
-func (s *Store) attemptStates(ctx context.Context, owner string, attempt int64, ids []int64) (running, done []int64, err error) {
-	err = s.each(ctx, `SELECT id, state FROM {by_id} WHERE id IN (`+numbers(ids)+`)
-		AND attempt=`+number(attempt)+` AND owner=`+s.quote(owner), nil, func(rows *sql.Rows) error {
-		var id int64
+// attemptStates returns the attempts that are still running, and those that are not and have not
+// ended their jobs.
+func (s *Store) attemptStates(ctx context.Context, batch []Attempt) (running, stale []Attempt, err error) {
+	states := map[Attempt]State{}
+	err = s.each(ctx, `SELECT id, attempt, COALESCE(owner,''), started_us, state FROM {by_id}
+		WHERE id IN (`+numbers(jobsOf(batch))+`)`, nil, func(rows *sql.Rows) error {
+		var a Attempt
 		var state State
-		err := rows.Scan(&id, &state)
-		switch state {
-		case Running:
-			running = append(running, id)
-		case Done:
-			done = append(done, id)
-		}
+		err := rows.Scan(&a.ID, &a.Number, &a.Owner, &a.StartedUS, &state)
+		states[a] = state
 		return err
 	})
-	return running, done, err
+	for _, a := range batch {
+		if states[a] == Running {
+			running = append(running, a)
+		} else if states[a] != Done {
+			stale = append(stale, a)
+		}
+	}
+	return running, stale, err
 }
 
-func byNumber(attempts []Attempt) map[int64][]int64 {
-	ids := map[int64][]int64{}
+func byNumber(attempts []Attempt) map[int64][]Attempt {
+	groups := map[int64][]Attempt{}
 	for _, a := range attempts {
-		ids[a.Number] = append(ids[a.Number], a.ID)
+		groups[a.Number] = append(groups[a.Number], a)
+	}
+	return groups
+}
+
+func jobsOf(attempts []Attempt) []int64 {
+	ids := make([]int64, len(attempts))
+	for i, a := range attempts {
+		ids[i] = a.ID
 	}
 	return ids
 }
@@ -145,15 +169,20 @@ func (s *Store) Finish(ctx context.Context, a Attempt, res Result) (string, erro
 	case OutFailed, OutDiscarded:
 		set, args = set+history, append(args, res.HistoryBefore, res.HistoryAfter)
 	}
-	query := `UPDATE nines_jobs SET ` + set + isAttempt
+	where, fence := isAttempt, a.args()
+	completes := res.Outcome == OutSucceeded || res.Outcome == OutWarning
 	if again {
-		query += ` AND NOT ` + cancelRequested + ` AND NOT ` + s.isSuperseded()
+		where += ` AND NOT ` + cancelRequested + ` AND NOT ` + s.isSuperseded()
+	} else if completes {
+		where, fence = s.isIntact(a)
 	}
-	switch n, err := s.exec(ctx, query, a.args(args...)...); {
+	switch n, err := s.exec(ctx, `UPDATE nines_jobs SET `+set+where, append(args, fence...)...); {
 	case n > 0 && (res.Outcome == OutFailed || res.Outcome == OutDiscarded):
 		return res.Outcome, s.reportFailures(ctx, []int64{a.ID}, ``)
 	case n > 0 || err != nil:
 		return res.Outcome, err
+	case completes && a.Server != "": // it resumes at the checkpoint that has survived
+		return s.Finish(ctx, a, Result{Outcome: OutPending})
 	case again: // the job was superseded, or a request to cancel it came before the result
 		reason, err := s.cancelReason(ctx, a.ID, res.Error)
 		if err != nil {

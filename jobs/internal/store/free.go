@@ -21,20 +21,18 @@ import (
 const keyFree = `(live_key IS NULL OR (SELECT k.id FROM nines_jobs k FORCE INDEX (nines_jobs_unique)
 	WHERE k.kind=nines_jobs.kind AND k.live_key=nines_jobs.live_key FOR UPDATE SKIP LOCKED) IS NOT NULL)`
 
-// updateFreeSQL returns one statement that updates those of the jobs that are free and meet the
-// conditions in and. The result of set must not depend on the order of its assignments.
-func (s *Store) updateFreeSQL(ids []int64, set, and string) (string, []any) {
-	where, args := s.hasID(ids)
-	from := ` FROM {by_id} WHERE ` + where + and
+// updateFreeSQL returns one statement that updates the free ones among at most n jobs that match
+// where. The result of set must not depend on the order of its assignments.
+func (s *Store) updateFreeSQL(set, where string, n int) string {
+	from := ` FROM {by_id} WHERE ` + where
 	switch s.d {
 	case dialect.Postgres:
 		where = `ctid=ANY(ARRAY(SELECT ctid` + from + ` {lock_to_update}))`
-		return `UPDATE nines_jobs SET ` + set + ` WHERE ` + where, args
 	case dialect.MySQL: // the LIMIT keeps the optimizer from merging the subquery
-		return `UPDATE (SELECT id AS free_id` + from + ` LIMIT ` + number(len(ids)) + ` {lock}) f
-			STRAIGHT_JOIN {by_id} ON id=free_id SET ` + set, args
+		return `UPDATE (SELECT id AS free_id` + from + ` LIMIT ` + number(n) + ` {lock}) f
+			STRAIGHT_JOIN {by_id} ON id=free_id SET ` + set
 	}
-	return `UPDATE nines_jobs SET ` + set + ` WHERE ` + where + and, args
+	return `UPDATE nines_jobs SET ` + set + ` WHERE ` + where
 }
 
 // updateFree is updateIDs for the jobs that are free. It must not end jobs; see keyFree.
@@ -42,8 +40,8 @@ func (s *Store) updateFree(ctx context.Context, ids []int64, set, and string) (i
 	if len(ids) == 0 {
 		return 0, nil
 	}
-	query, args := s.updateFreeSQL(ids, set, and)
-	n, err := s.exec(ctx, query, args...)
+	where, args := s.hasID(ids)
+	n, err := s.exec(ctx, s.updateFreeSQL(set, where+and, len(ids)), args...)
 	return int(n), err
 }
 

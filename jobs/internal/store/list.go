@@ -71,10 +71,10 @@ func (s *Store) List(ctx context.Context, f Filter) (_ []Job, err error) {
 	return collect(ctx, s, (*Job).fields, query, args...)
 }
 
-// StateOf returns a job's state, or ErrNotFound.
-func (s *Store) StateOf(ctx context.Context, id int64) (state State, err error) {
-	err = s.one(ctx, `SELECT state FROM nines_jobs WHERE id=?`, []any{id}, &state)
-	return state, notFound(err)
+// StateOf returns a job's state and when it was created, or ErrNotFound.
+func (s *Store) StateOf(ctx context.Context, id int64) (j Job, err error) {
+	err = s.one(ctx, `SELECT state, created_us FROM nines_jobs WHERE id=?`, []any{id}, &j.State, &j.CreatedUS)
+	return j, notFound(err)
 }
 
 // ListSQL returns the statement that reads a page.

@@ -32,8 +32,8 @@ func (s *Store) SaveProgress(ctx context.Context, a Attempt, p Progress) (runnin
 
 // KeepProgress writes an attempt's last progress to the job's row.
 func (s *Store) KeepProgress(ctx context.Context, a Attempt, p Progress) error {
-	return s.run(ctx, `UPDATE {by_id} SET progress=CASE WHEN state={done} THEN progress ELSE ? END, note=?
-		WHERE id=? AND attempt=? AND owner=?`, a.args(p.Percent, p.Note)...)
+	return s.run(ctx, `UPDATE {by_id} SET progress=CASE WHEN state={done} THEN progress ELSE ? END, note=?`+ofClaim,
+		a.args(p.Percent, p.Note)...)
 }
 
 // PruneProgress deletes a batch of the progress rows of jobs that are not running, and reports
@@ -43,9 +43,9 @@ func (s *Store) PruneProgress(ctx context.Context) (more bool, err error) {
 	const ended = `COALESCE((SELECT state FROM nines_jobs WHERE id=job_id AND attempt=job_attempt),{done})<>{running}`
 	rows, err := collect(ctx, s, func(a *Attempt) []any { return []any{&a.ID, &a.Number} },
 		`SELECT job_id, job_attempt FROM nines_job_progress WHERE `+ended+` LIMIT {batch}`)
-	for attempt, ids := range byNumber(rows) {
+	for attempt, group := range byNumber(rows) {
 		deleted, err := s.deleteFree(ctx, `nines_job_progress`,
-			`job_id`, `job_id IN (`+numbers(ids)+`)`, ` AND job_attempt=`+number(attempt))
+			`job_id`, `job_id IN (`+numbers(jobsOf(group))+`)`, ` AND job_attempt=`+number(attempt))
 		if n += deleted; err != nil {
 			return false, err
 		}

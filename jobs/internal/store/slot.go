@@ -1,6 +1,10 @@
 package store
 
-import "context"
+import (
+	"context"
+	"slices"
+	"strings"
+)
 
 const scheduleIsDue = ` WHERE paused=0 AND next_us<={now}`
 
@@ -57,26 +61,34 @@ type Slot struct {
 	Held    bool   // it waits for the schedule's older jobs
 }
 
-// InsertSlot inserts the job of a slot, unless it exists.
-func (s *Store) InsertSlot(ctx context.Context, c *Schedule, slot Slot) error {
-	state, outcome, done, hold := `{scheduled}`, OutPending, `0`, NoHold
-	var stateArgs []any
-	switch {
-	case slot.Skipped != "":
-		state, outcome, done = `{done}`, OutSkipped, `{now}`
-	case slot.Held:
-		hold = ForSlot
-	case c.LimitKey == "":
-		state, stateArgs = readyIfDue, []any{slot.RunUS}
+// InsertSlots inserts the jobs of slots in order, except those that exist.
+func (s *Store) InsertSlots(ctx context.Context, c *Schedule, slots []Slot) error {
+	for chunk := range slices.Chunk(slots, 1+(1<<20)/(len(c.Args)+4096)) { // about 1 MiB or 250 rows
+		var tuples []string
+		var args []any
+		for _, slot := range chunk {
+			state, outcome, done, hold := `{scheduled}`, OutPending, `0`, NoHold
+			switch {
+			case slot.Skipped != "":
+				state, outcome, done = `{done}`, OutSkipped, `{now}`
+			case slot.Held:
+				hold = ForSlot
+			case c.LimitKey == "":
+				state = strings.Replace(readyIfDue, `?`, number(slot.RunUS), 1)
+			}
+			tuples = append(tuples, `(`+marks(14)+`,`+state+`,`+done+`,`+blankValues+`)`)
+			args = append(args, c.Kind, c.Queue, outcome, c.Priority, slot.RunUS, slot.DeadlineUS, c.MaxAttempts, c.Name,
+				slot.DueUS, int(hold), orNull(c.LimitKey), c.LimitMax, c.Args, slot.Skipped)
+		}
+		err := s.run(ctx, `INSERT INTO nines_jobs (kind, queue, outcome, priority, run_us, deadline_us,
+			max_attempts, schedule, due_us, held, limit_key, limit_max, args, error, state, done_us, `+
+			blankColumns+`) VALUES `+strings.Join(tuples, ",")+s.ifMySQL(` ON DUPLICATE KEY UPDATE id=id`,
+			` ON CONFLICT (schedule, due_us) WHERE schedule IS NOT NULL DO NOTHING`), args...)
+		if err != nil {
+			return err
+		}
 	}
-	args := []any{c.Kind, c.Queue, outcome, c.Priority, slot.RunUS, slot.DeadlineUS, c.MaxAttempts, c.Name,
-		slot.DueUS, int(hold), orNull(c.LimitKey), c.LimitMax, c.Args, slot.Skipped}
-	return s.run(ctx, `INSERT INTO nines_jobs (kind, queue, outcome, priority, run_us, deadline_us,
-		max_attempts, schedule, due_us, held, limit_key, limit_max, args, error, state, done_us, `+
-		blankColumns+`) VALUES (`+marks(len(args))+`,`+state+`,`+done+`,`+blankValues+`) `+
-		s.ifMySQL(`ON DUPLICATE KEY UPDATE id=id`,
-			`ON CONFLICT (schedule, due_us) WHERE schedule IS NOT NULL DO NOTHING`),
-		append(args, stateArgs...)...)
+	return nil
 }
 
 // ReplaceLive cancels the live jobs of a schedule and returns those that are running. It skips a

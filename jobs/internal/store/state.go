@@ -5,8 +5,8 @@ import "math"
 // State is the column state, which decides whether a job can be claimed. Users see the column
 // outcome instead. These are the transitions, with the methods that make them:
 //
-//	new       -> Blocked, Scheduled, Ready  Insert, InsertMany, InsertSlot, RunNow
-//	new       -> Done                       InsertSlot, for a skipped slot
+//	new       -> Blocked, Scheduled, Ready  Insert, InsertMany, InsertSlots, RunNow
+//	new       -> Done                       InsertSlots, for a skipped slot
 //	Blocked   -> Scheduled, Ready           Link, Settle, CloseBatch
 //	Scheduled -> Ready                      Promote, Settle, RetryMany, Insert with Replace
 //	Ready     -> Scheduled                  Settle, for a paused queue; Insert with Replace
@@ -25,7 +25,7 @@ import "math"
 // The invariants are:
 //
 //   - Only Claim makes a job Running. It sets the owner and increments the column attempt, which
-//     never decreases, so an [Attempt] identifies one claim for all time.
+//     never decreases, so an [Attempt] identifies one claim.
 //   - A job leaves Running only through a statement that compares its owner.
 //   - The owner has a row in nines_job_nodes at the claim. If that row is deleted, the job is an
 //     [Orphan], and any node may rescue it.

@@ -23,6 +23,7 @@ type promoter struct {
 	// Only the goroutine of run, or of Step, uses these.
 	last store.Pending
 	keys store.KeyWaiter
+	due  store.Promoter
 
 	// Other goroutines use these.
 	rules       atomic.Pointer[store.QueueRules]
@@ -94,7 +95,7 @@ func (p *promoter) promote(ctx context.Context) (time.Duration, error) {
 		did(p.store.Drain(ctx, &p.keys))
 	}
 	if pending.Due {
-		n, more, err := p.store.Promote(ctx, pending.Now)
+		n, more, err := p.due.Promote(ctx, p.store, pending.Now)
 		did(n, more || n > 0 && pending.Rules, err) // the jobs of a paused queue may have left events
 	}
 	n, next, err := p.sweeper.step(ctx, p.queueRules())

@@ -87,3 +87,21 @@ func TestTurnsContinueInTheNextProcess(t *testing.T) {
 		require.Equal(t, []int64{ids[0], ids[2], ids[4]}, ran)
 	})
 }
+
+func TestDueBurstHoldsBackNoOtherTenant(t *testing.T) {
+	inBulk(t, func(t *testing.T, b *testbed) {
+		sim := newSim(t, b.db(), newYear, nil)
+		r, due := sim.Runner, newYear.Add(time.Hour)
+		for _, key := range []string{"", "limited"} {
+			for i, tenant := range []string{"big", "small", "big"} {
+				b.putMany(r, []int{600, 2, 10}[i], "", &jobs.EnqueueOptions{
+					Tenant: tenant, RunAt: due.Add(time.Duration(i) * time.Second), LimitKey: map[string]string{"limited": tenant}[key],
+				})
+			}
+		}
+		sim.Clock.Add(2 * time.Hour)
+		_, err := r.Promote(t.Context())
+		require.NoError(t, err)
+		require.EqualValues(t, 3, b.number(`SELECT count(*) FROM nines_jobs WHERE state=1 AND queue='default for small'`))
+	})
+}

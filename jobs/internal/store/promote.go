@@ -64,20 +64,52 @@ const slotIsFree = `{for_slot} AND (schedule IS NULL OR NOT EXISTS (SELECT 1` + 
 
 const ofSchedule = ` FROM nines_jobs p WHERE p.{live_of}=nines_jobs.schedule AND p.state<{done} AND `
 
+// dueJob is a job that Promote makes ready.
+type dueJob struct {
+	id   int64
+	lane string
+	LimitKey
+}
+
+const selectDue = `SELECT id, queue, kind, COALESCE(limit_key,'')`
+
+func (j *dueJob) fields() []any { return []any{&j.id, &j.lane, &j.Kind, &j.Key} }
+
+func (s *Store) fromDue(hold string, now int64) string {
+	return ` FROM ` + s.using("held") + ` WHERE {held}=` + hold + ` AND {waits_us}<=` + number(now) + ` ORDER BY {waits_us}`
+}
+
+// lockDue locks the oldest of the due jobs with a hold. If there are more, it also takes jobs of
+// the other queues and tenants, in equal shares, so that they do not wait for the whole burst. No
+// index finds those, so it searches only the newest 100,000 jobs, and for a tenth of the time.
+func (s *Store) lockDue(ctx context.Context, hold string, now int64, nextSearch *time.Time) ([]dueJob, error) {
+	due, err := collect(ctx, s, (*dueJob).fields, selectDue+s.fromDue(hold, now)+` LIMIT {batch} {lock}`)
+	began := time.Now()
+	if len(due) < batchSize || began.Before(*nextSearch) {
+		return due, err
+	}
+	ids, err := s.ids(ctx, `SELECT id FROM (SELECT id, row_number() OVER (PARTITION BY queue ORDER BY priority, run_us, id) AS n
+		FROM (SELECT id, queue, priority, run_us`+s.fromDue(hold, now)+` DESC LIMIT `+s.limit(100_000)+`) due
+		WHERE queue<>`+s.quote(due[len(due)-1].lane)+`) ranked ORDER BY n, id LIMIT {batch}`)
+	if *nextSearch = began.Add(10 * time.Since(began)); len(ids) == 0 {
+		return due, err
+	}
+	others, err := collect(ctx, s, (*dueJob).fields, selectDue+` FROM {by_id} WHERE id IN (`+numbers(ids)+`)
+		AND state*1={scheduled} AND run_us+0<=`+number(now)+` AND held+0=`+hold+` {lock}`)
+	return append(due, others...), err
+}
+
+// Promoter makes due jobs ready. It is not safe for concurrent use.
+type Promoter struct {
+	nextSearch [2]time.Time // for each hold; see lockDue
+}
+
 // Promote makes a batch of jobs ready that were due at now. It returns how many jobs it changed and
 // whether more may be due.
-func (s *Store) Promote(ctx context.Context, now int64) (n int, more bool, err error) {
-	type job struct {
-		id int64
-		LimitKey
-	}
-	from := func(hold string) string {
-		return ` FROM ` + s.using("held") + ` WHERE {held}=` + hold + ` AND {waits_us}<=` + number(now) +
-			` ORDER BY {waits_us} LIMIT {batch}`
-	}
+func (p *Promoter) Promote(ctx context.Context, s *Store, now int64) (n int, more bool, err error) {
 	var c Changes
 	err = s.inTxUntilNoDeadlock(ctx, func(tx *Store) error {
-		schedules, err := collect(ctx, tx, column[string], `SELECT COALESCE(schedule,'')`+from(slotIsFree))
+		schedules, err := collect(ctx, tx, column[string], `SELECT COALESCE(schedule,'')`+s.fromDue(slotIsFree, now)+` LIMIT {batch}`)
 		if err != nil {
 			return err
 		}
@@ -90,9 +122,8 @@ func (s *Store) Promote(ctx context.Context, now int64) (n int, more bool, err e
 			holds = append(holds, slotIsFree+` AND COALESCE(schedule,'') IN (`+names+`)`)
 		}
 		var ids []int64
-		for _, hold := range holds {
-			due, err := collect(ctx, tx, func(j *job) []any { return []any{&j.id, &j.Kind, &j.Key} },
-				`SELECT id, kind, COALESCE(limit_key,'')`+from(hold)+` {lock}`)
+		for i, hold := range holds {
+			due, err := tx.lockDue(ctx, hold, now, &p.nextSearch[i])
 			if err != nil {
 				return err
 			}

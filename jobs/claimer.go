@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/nines-go/nines/internal/backoff"
@@ -31,6 +32,9 @@ type claimer struct {
 	// start runs a claimed job. Run starts a goroutine for it, and Step runs it in place.
 	start func(context.Context, *execution)
 	kinds []store.Kind
+	// running is set by Run. Step must leave no ready job, so it remembers nothing about the table.
+	running bool
+	changes *atomic.Int64 // see notifier
 
 	throttled      map[string]throttle  // queues that have used up their rate limits
 	rotations      map[string]*rotation // by queue
@@ -69,19 +73,25 @@ func (c *claimer) openQueues() (open []string) {
 	return open
 }
 
-// claim claims and starts up to limit jobs of a queue and tenant, or the given suspect.
-func (c *claimer) claim(queue string, turn store.Turn, limit int, suspect *store.Suspect) (int, error) {
-	rules := c.promoter.queueRules()[queue]
-	losses, otherKinds := c.attempts.leaseLosses(), c.stats.latest().otherKinds
+// request returns a claim of up to limit jobs of a queue and tenant.
+func (c *claimer) request(queue string, turn store.Turn, limit int) store.Claim {
+	otherKinds := c.stats.latest().otherKinds
+	return store.Claim{
+		Owner: c.id, Node: c.nodeName(), Queue: queue, Kinds: c.kinds, Limit: limit,
+		ClusterLimit: c.clusterLimits[queue], RateLimited: c.promoter.queueRules()[queue].RateMax > 0,
+		Tenant: turn.Tenant, TenantRate: turn.Limited,
+		OwnKindsOnly: otherKinds != nil && otherKinds[queue] < claimBatch,
+	}
+}
+
+// claim claims jobs and starts them.
+func (c *claimer) claim(req store.Claim) ([]store.Claimed, error) {
+	queue := req.Queue
+	rules, losses := c.promoter.queueRules()[queue], c.attempts.leaseLosses()
 	// The claim uses runCtx so that Shutdown does not interrupt it. An interrupted claim could
 	// commit and leave its jobs without a worker.
 	ctx, cancel := context.WithTimeout(c.runCtx, c.times.queryTimeout)
-	jobs, wait, err := c.store.Claim(ctx, store.Claim{
-		Owner: c.id, Node: c.nodeName(), Queue: queue, Kinds: c.kinds, Limit: limit, Suspect: suspect,
-		ClusterLimit: c.clusterLimits[queue], RateLimited: rules.RateMax > 0,
-		Tenant: turn.Tenant, TenantRate: turn.Limited,
-		OwnKindsOnly: otherKinds != nil && otherKinds[queue] < claimBatch,
-	})
+	jobs, wait, err := c.store.Claim(ctx, req)
 	cancel()
 	c.unknownOutcome, c.queueFull = err != nil, wait != 0 && len(jobs) == 0
 	if delete(c.throttled, queue); wait > 0 {
@@ -90,12 +100,12 @@ func (c *claimer) claim(queue string, turn store.Turn, limit int, suspect *store
 	// All attempts are registered before any can end, as the recorder's use of isCurrent requires.
 	contexts, attempts := make([]context.Context, len(jobs)), make([]*execution, len(jobs))
 	for i := range jobs {
-		contexts[i], attempts[i] = c.executor.begin(c.runCtx, queue, turn.Tenant, &jobs[i], losses)
+		contexts[i], attempts[i] = c.executor.begin(c.runCtx, &jobs[i], losses)
 	}
 	for i, e := range attempts {
 		c.start(contexts[i], e)
 	}
-	return len(jobs), err
+	return jobs, err
 }
 
 // run claims jobs until ctx ends.

@@ -40,8 +40,9 @@ type executor struct {
 
 // begin registers the attempt at a claimed job and returns the worker's context. losses is the
 // value of attemptSet.leaseLosses from before the claim.
-func (x *executor) begin(runCtx context.Context, queue, tenant string, c *store.Claimed, losses int) (context.Context, *execution) {
+func (x *executor) begin(runCtx context.Context, c *store.Claimed, losses int) (context.Context, *execution) {
 	w := x.workers.of(c.Kind)
+	queue, tenant := store.SplitLane(c.Lane)
 	ctx, cancel := context.WithCancelCause(runCtx)
 	e := &execution{
 		executor: x, worker: w, id: c.ID, attempt: c.Attempt, uncounted: c.Uncounted, queue: queue, tenant: tenant, kind: c.Kind,

@@ -62,8 +62,10 @@ func (c *claimer) isolate(ctx context.Context) (wait bool, err error) {
 func (c *claimer) claimSuspect(suspects []store.Suspect) (bool, error) {
 	for _, s := range suspects {
 		queue, tenant := store.SplitLane(s.Lane)
-		if n, err := c.claim(queue, store.Turn{Tenant: tenant, Limited: tenant != ""}, 1, &s); n > 0 || err != nil {
-			return n > 0, err
+		req := c.request(queue, store.Turn{Tenant: tenant, Limited: tenant != ""}, 1)
+		req.Suspect = &s
+		if jobs, err := c.claim(req); len(jobs) > 0 || err != nil {
+			return len(jobs) > 0, err
 		}
 	}
 	return false, nil

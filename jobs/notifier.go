@@ -4,6 +4,7 @@ import (
 	"context"
 	"strconv"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/nines-go/nines/internal/backoff"
@@ -24,6 +25,9 @@ type notifier struct {
 	attempts                                                                          *attemptSet
 	wakeup                                                                            signal
 	wakeClaimer, wakePromoter, wakeScheduler, wakeRescuer, wakeLiveness, wakeFailures signal
+
+	// changes counts the events that may have let an existing job run; see census.
+	changes atomic.Int64
 
 	mu      sync.Mutex
 	topics  map[string]bool // to be broadcast by run
@@ -80,6 +84,7 @@ func (n *notifier) wakeLocal(topic string) {
 		n.wakeScheduler.send()
 		return
 	case topicDue:
+		n.changes.Add(1)
 		n.wakePromoter.send()
 		n.wakeFailures.send()
 	}

@@ -100,10 +100,12 @@ func (p *promoter) promote(ctx context.Context) (time.Duration, error) {
 	}
 	n, next, err := p.sweeper.step(ctx, p.queueRules())
 	did(n, n > 0, err)
-	if changed > 0 {
-		p.notifier.wake(topicWake)
-	} else if pending.Due || pending.Unlinked || pending.Changes {
+	if changed > 0 || pending.Due || pending.Unlinked || pending.Changes {
+		p.notifier.changes.Add(1)
 		p.wakeClaimer.send() // another node may have been faster
+	}
+	if changed > 0 {
+		p.notifier.broadcast(topicWake)
 	}
 	return min(wait, next), errors.Join(errs...)
 }
@@ -132,6 +134,7 @@ func (p *promoter) settle(ctx context.Context, c store.Changes) error {
 	case deferred || err != nil || n > 0 && len(c.Ended)+len(c.Orders) > 0:
 		p.notifier.wake(topicDue) // a released job may still wait for its time or its limit
 	case n > 0:
+		p.notifier.changes.Add(1)
 		p.notifier.wake(topicWake)
 	}
 	return err

@@ -87,7 +87,7 @@ func (r *Runner) SetTenantRateLimit(ctx context.Context, tenant string, limit Ra
 	if err != nil {
 		return fmt.Errorf("jobs: limit the rate of tenant %q: %w", tenant, err)
 	}
-	r.notifier.wake(topicWake)
+	r.notifier.wake(topicDue)
 	return nil
 }
 

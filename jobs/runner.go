@@ -152,6 +152,7 @@ func (r *Runner) Run(ctx context.Context) error {
 				r.executor.run(ctx, e)
 			})
 		})
+		c.running = true
 		producers.Go(func() { c.run(acceptCtx) })
 	}
 	<-acceptCtx.Done()

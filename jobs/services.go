@@ -91,6 +91,7 @@ func (r *Runner) newClaimer(runCtx context.Context, start func(context.Context, 
 		promoter: r.promoter, stats: r.stats, clusterLimits: r.cfg.ClusterLimits,
 		wakeup: r.executor.wakeClaimer, runCtx: runCtx, start: start, workers: r.workers,
 		throttled: map[string]throttle{}, rotations: r.rotations, tenantQueues: &r.tenantQueues,
+		changes: &r.notifier.changes,
 	}
 	for _, kind := range kinds {
 		most := min(r.workers.of(kind).opts.MaxAttempts, math.MaxInt32)

@@ -5,6 +5,7 @@ import (
 	"database/sql"
 	"fmt"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -103,5 +104,74 @@ func TestDueBurstHoldsBackNoOtherTenant(t *testing.T) {
 		_, err := r.Promote(t.Context())
 		require.NoError(t, err)
 		require.EqualValues(t, 3, b.number(`SELECT count(*) FROM nines_jobs WHERE state=1 AND queue='default for small'`))
+	})
+}
+
+func TestThrottledTenantsAreNotVisitedForEachClaim(t *testing.T) {
+	inBulk(t, func(t *testing.T, b *testbed) {
+		var laps atomic.Int64
+		db := &watched{DB: open(t, b.driver, b.dsn), see: func(query string) {
+			if strings.Contains(query, "FROM nines_job_tenants") && strings.Contains(query, "'t0050'") {
+				laps.Add(1)
+				time.Sleep(200 * time.Millisecond) // the census lasts longer the slower the lap was
+			}
+		}}
+		r := b.runner(func(cfg *jobs.Config) { cfg.DB, cfg.Queues, cfg.Poll = db, map[string]int{"default": 1}, time.Hour })
+		started, gate := make(chan string), make(chan struct{})
+		addNote(t, r, func(ctx context.Context, job *jobs.Job[note]) error {
+			select {
+			case started <- job.Args.Text:
+				<-gate
+			case <-ctx.Done():
+			}
+			return nil
+		}, nil)
+		b.putForTenants(r, 100, note{Text: "throttled"})
+		b.exec(`INSERT INTO nines_job_tenants (name, rate_max, rate_us, rate_log) SELECT substr(queue,13), 1, 3600000000, ? FROM nines_jobs`,
+			fmt.Sprintf(`[{"t":%d,"n":1}]`, time.Now().UnixMicro()))
+		b.putMany(r, 100, "plain", nil)
+		delayed := b.put(r, "retried", &jobs.EnqueueOptions{Tenant: "t0020 b", RunAt: time.Now().Add(time.Hour)})
+		b.run(r)
+		t.Cleanup(func() { close(gate) })
+		next := func() string { gate <- struct{}{}; return <-started }
+		<-started
+		for range 30 {
+			require.Equal(t, "plain", next())
+		}
+		require.Less(t, laps.Load(), int64(10))
+
+		b.put(b.runner(nil), "new", &jobs.EnqueueOptions{Tenant: "t0070 b"})
+		require.Equal(t, "new", next(), "another process has enqueued for a new tenant")
+		require.NoError(t, r.Retry(t.Context(), delayed))
+		require.Contains(t, []string{next(), next()}, "retried")
+		require.NoError(t, r.SetTenantRateLimit(t.Context(), "t0010", jobs.RateLimit{}))
+		require.Contains(t, []string{next(), next()}, "throttled")
+	})
+}
+
+// watched shows a test the queries outside transactions.
+type watched struct {
+	*sqlx.DB
+	see func(query string)
+}
+
+func (w *watched) QueryContext(ctx context.Context, query string, args ...any) (*sql.Rows, error) {
+	w.see(query)
+	return w.DB.QueryContext(ctx, query, args...)
+}
+
+func TestOneClaimServesSeveralTenants(t *testing.T) {
+	t.Parallel()
+	onEngines(t, []string{"postgres", "pgx"}, func(t *testing.T, b *testbed) {
+		r := b.runner(func(cfg *jobs.Config) { cfg.Queues = map[string]int{"default": 10} })
+		addNote(t, r, func(ctx context.Context, _ *jobs.Job[note]) error { return awaitCancel(ctx) }, nil)
+		tenants := []string{"", `a"'\{now}?$1`, "b", "ü", "z"}
+		for _, tenant := range tenants {
+			b.putMany(r, 20, "", &jobs.EnqueueOptions{Tenant: tenant})
+		}
+		b.run(r)
+		b.reaches(10, `state=2`)
+		require.EqualValues(t, 1, b.number(`SELECT count(DISTINCT started_us) FROM nines_jobs WHERE state=2`))
+		require.EqualValues(t, 2, b.number(`SELECT max(n) FROM (SELECT count(*) AS n FROM nines_jobs WHERE state=2 GROUP BY queue) t`))
 	})
 }

@@ -19,6 +19,7 @@ type rotation struct {
 	wait     time.Duration // until the first rate limit of a waiting tenant allows a job; 0 for none
 	probed   bool          // the latest round has looked for tenants
 	probedAt time.Time     // when the claimer last did that
+	census   census
 
 	// The database remembers the place, or short-lived processes would serve only the first tenants.
 	resumed       bool      // the queue has had a tenant, and the stored place has been read
@@ -41,9 +42,10 @@ func (c *claimer) claimInTurn(ctx context.Context, queue string, limit int) (int
 	}
 	_, enqueued := c.tenantQueues.Load(queue)
 	if r.probed = r.resumed || enqueued || time.Since(r.probedAt) >= c.poll; !r.probed {
-		return c.claim(queue, store.Turn{}, limit, nil)
+		jobs, err := c.claim(c.request(queue, store.Turn{}, limit))
+		return len(jobs), err
 	}
-	turns, whole, err := c.store.Turns(ctx, queue, r.last, c.kinds, min(limit+1, maxTurns))
+	turns, whole, err := c.nextTurns(ctx, queue, r, min(limit+1, maxTurns))
 	if err != nil {
 		return 0, err
 	}
@@ -59,6 +61,9 @@ func (c *claimer) claimInTurn(ctx context.Context, queue string, limit int) (int
 	}
 	total, open, err := c.claimShares(queue, r, turns, limit)
 	r.more = open && total < limit && (r.more || !whole && r.laps < 2)
+	if s := &r.census; s.opens != nil && !s.usedAt.IsZero() {
+		r.wait = s.wait()
+	}
 	if err == nil && time.Since(r.savedAt) >= c.poll {
 		c.saveTurn(ctx, queue)
 	}
@@ -71,24 +76,21 @@ func (c *claimer) claimShares(queue string, r *rotation, turns []store.Turn, lim
 	r.more = false
 	for first := true; len(turns) > 0 && total < limit; first = false {
 		var hungry []store.Turn
-		left := 0
-		for _, turn := range turns {
-			if turn.Open() {
-				left++
-			}
-		}
-		for _, turn := range turns {
+		left, claimed := countOpen(turns), map[string]claimedShare{}
+		for i, turn := range turns {
 			if total == limit || c.isThrottled(queue) {
 				return total, false, nil
 			}
 			n := 0
 			if turn.Open() {
-				share := (limit-total-1)/left + 1
-				n, err = c.claim(queue, turn, share, nil)
-				if total, left = total+n, left-1; err != nil || c.queueFull { // the tenant keeps its turn
+				if _, done := claimed[turn.Tenant]; !done {
+					err = c.claimTogether(queue, turns[i:], limit-total, left, claimed)
+				}
+				share := claimed[turn.Tenant]
+				if n, total, left = share.jobs, total+share.jobs, left-1; err != nil || c.queueFull { // the tenant keeps its turn
 					return total, false, err
 				}
-				if n == share {
+				if n == share.limit {
 					hungry = append(hungry, turn)
 				}
 			} else if turn.Wait > 0 && (r.wait == 0 || turn.Wait < r.wait) {
@@ -107,6 +109,34 @@ func (c *claimer) claimShares(queue string, r *rotation, turns []store.Turn, lim
 		turns = hungry
 	}
 	return total, true, nil
+}
+
+type claimedShare struct{ limit, jobs int }
+
+// claimTogether claims the share of the first turn, and those of the next ones if they fit in the
+// same statement. The given number of open tenants divide the free workers.
+func (c *claimer) claimTogether(queue string, turns []store.Turn, free, open int, claimed map[string]claimedShare) error {
+	var req store.Claim
+	for i, turn := range turns {
+		if i > 0 && (free == 0 || turn.Open() && turn.Limited || !c.store.IsPlain(req)) {
+			break
+		} else if !turn.Open() {
+			continue
+		}
+		share := (free-1)/open + 1
+		if i == 0 {
+			req = c.request(queue, turn, share)
+		} else {
+			req.Others = append(req.Others, store.Share{Tenant: turn.Tenant, Limit: share})
+		}
+		claimed[turn.Tenant], free, open = claimedShare{limit: share}, free-share, open-1
+	}
+	jobs, err := c.claim(req)
+	for _, j := range jobs {
+		_, tenant := store.SplitLane(j.Lane)
+		claimed[tenant] = claimedShare{claimed[tenant].limit, claimed[tenant].jobs + 1}
+	}
+	return err
 }
 
 // saveTurn stores the place in a queue's rotation if it has changed.

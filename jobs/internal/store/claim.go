@@ -29,6 +29,20 @@ type Claim struct {
 	TenantRate   bool     // the tenant may have a rate limit
 	OwnKindsOnly bool     // a hint that the queue has few jobs of other kinds
 	Suspect      *Suspect // the one job to claim, if not nil
+
+	// These apply only if [Store.IsPlain].
+	Others []Share // further tenants, without rate limits, to claim from
+}
+
+// Share is how many jobs of a tenant a claim may take.
+type Share struct {
+	Tenant string
+	Limit  int
+}
+
+// IsPlain reports whether a claim is one scan of a PostgreSQL index, to which others can be added.
+func (s *Store) IsPlain(c Claim) bool {
+	return s.d == dialect.Postgres && c.ClusterLimit == 0 && !c.RateLimited && !c.TenantRate && c.Suspect == nil && !s.mergesKinds(c)
 }
 
 // Claimed is a job that has been claimed.
@@ -36,19 +50,19 @@ type Claimed struct {
 	ID, Attempt, Uncounted, MaxAttempts, Crashes int64
 	Priority, DueUS, DeadlineUS, RunUS, Now      int64 // Now is the column started_us
 
-	Kind, Args, Metadata, Schedule, LimitKey, OrderKey, Errors, Position string
+	Lane, Kind, Args, Metadata, Schedule, LimitKey, OrderKey, Errors, Position string
 }
 
 // claimedColumns are read by the UPDATE of a claim, or on MySQL before it.
 func (s *Store) claimedColumns() string {
 	return `id, attempt, uncounted, max_attempts, crashes, priority, COALESCE(due_us,0),
-	deadline_us, run_us, ` + s.ifMySQL(`{start}`, `started_us`) + `, kind, args, COALESCE(metadata,''), COALESCE(schedule,''),
+	deadline_us, run_us, ` + s.ifMySQL(`{start}`, `started_us`) + `, queue, kind, args, COALESCE(metadata,''), COALESCE(schedule,''),
 	COALESCE(limit_key,''), COALESCE(order_key,''), errors, position`
 }
 
 func (c *Claimed) fields() []any {
 	return []any{&c.ID, &c.Attempt, &c.Uncounted, &c.MaxAttempts, &c.Crashes, &c.Priority, &c.DueUS,
-		&c.DeadlineUS, &c.RunUS, &c.Now, &c.Kind, &c.Args, &c.Metadata, &c.Schedule,
+		&c.DeadlineUS, &c.RunUS, &c.Now, &c.Lane, &c.Kind, &c.Args, &c.Metadata, &c.Schedule,
 		&c.LimitKey, &c.OrderKey, &c.Errors, &c.Position}
 }
 
@@ -160,6 +174,25 @@ func (s *Store) ClaimSQL(c Claim) (query string, args []any) {
 	case dialect.SQLite:
 		return s.claimUpdate(c, `id IN (SELECT id`+s.pick(c, number(c.Limit))+`)`) + ` RETURNING ` + s.claimedColumns(), nil
 	}
+	array := func(of, text string) string { // the subquery hides its length from the planner
+		if s.libpq {
+			text = s.quote(text)
+		} else {
+			text, args = s.variable(text, args)
+		}
+		return `CAST((SELECT CAST(CAST(` + text + ` AS text) AS ` + of + `[])) AS ` + of + `[])`
+	}
+	if len(c.Others) > 0 {
+		var lanes textArray
+		var limits []int64
+		for _, share := range append([]Share{{c.Tenant, c.Limit}}, c.Others...) {
+			lanes.add(s.lane(c.Queue, share.Tenant))
+			limits = append(limits, int64(share.Limit))
+		}
+		pick := `SELECT j.ctid FROM unnest(` + array(`text`, lanes.end()) + `, ` + array(`int`, `{`+numbers(limits)+`}`) +
+			`) s(lane, n), LATERAL (SELECT ctid` + s.pickIn(c, `s.lane`, `s.n`) + `) j`
+		return s.claimUpdate(c, `ctid=ANY(ARRAY(`+pick+`))`) + ` RETURNING ` + s.claimedColumns(), args
+	}
 	limit, args := s.variable(number(c.Limit), nil)
 	limit = `(SELECT CAST(CAST(` + limit + ` AS text) AS int))` // see Store.limit
 	pick := `SELECT ctid` + s.pick(c, limit)
@@ -174,15 +207,20 @@ func (s *Store) ClaimSQL(c Claim) (query string, args []any) {
 
 // pick selects and locks the jobs of a claim with one index scan.
 func (s *Store) pick(c Claim, limit string) string {
-	switch {
-	case c.Suspect != nil:
+	if c.Suspect != nil {
 		return ` FROM nines_jobs WHERE id=` + number(c.Suspect.ID) + ` AND state={scheduled}
 			AND held={for_isolation} AND run_us<={start} LIMIT ` + limit + ` {lock}`
-	case c.OwnKindsOnly && len(c.Kinds) > 1 || !s.Indexed():
-		return ` FROM ` + s.using("claim") + ` WHERE {lane}=` + s.quote(s.lane(c.Queue, c.Tenant)) +
-			` AND kind IN (` + s.kindList(c.Kinds) + `)` + claimOrder + limit + ` {lock}`
 	}
-	return s.headOfKind(c, s.kindList(c.Kinds), limit) + ` {lock}`
+	return s.pickIn(c, s.quote(s.lane(c.Queue, c.Tenant)), limit)
+}
+
+// pickIn is pick for the lane that an expression yields. Further conditions may follow that.
+func (s *Store) pickIn(c Claim, lane, limit string) string {
+	from := s.using("kind") + ` WHERE {kind_lane}=`
+	if c.OwnKindsOnly && len(c.Kinds) > 1 || !s.Indexed() {
+		from = s.using("claim") + ` WHERE {lane}=`
+	}
+	return ` FROM ` + from + lane + ` AND kind IN (` + s.kindList(c.Kinds) + `)` + claimOrder + limit + ` {lock}`
 }
 
 func (s *Store) headOfKind(c Claim, kind, limit string) string {

@@ -110,6 +110,48 @@ func (s *Store) Turns(ctx context.Context, queue, last string, kinds []Kind, n i
 	return turns, whole, s.addRates(ctx, turns)
 }
 
+// TurnsOf is Turns for the given tenants.
+func (s *Store) TurnsOf(ctx context.Context, queue string, tenants []string, kinds []Kind) ([]Turn, error) {
+	turns, lanes := make([]Turn, len(tenants)), make([]string, len(tenants))
+	for i, tenant := range tenants {
+		lanes[i] = s.lane(queue, tenant)
+	}
+	ready, err := perKey(ctx, s, lanes, column[bool], func(lane string) string { return `SELECT ` + s.hasReady(lane, kinds) + ` AS ready` })
+	if err != nil {
+		return nil, err
+	}
+	for i, tenant := range tenants {
+		turns[i] = Turn{Tenant: tenant, Empty: !ready[lanes[i]][0]}
+	}
+	return turns, s.addRates(ctx, turns)
+}
+
+// NewestID returns the highest ID of any job, or 0.
+func (s *Store) NewestID(ctx context.Context) (id int64, err error) {
+	err = s.one(ctx, `SELECT COALESCE(max(id),0) FROM nines_jobs`, nil, &id)
+	return id, err
+}
+
+// NewTenants returns the tenants of a queue that have jobs after an ID, and the highest ID that it
+// has read. all is false if there were too many jobs to read.
+func (s *Store) NewTenants(ctx context.Context, queue string, after int64) (tenants []string, newest int64, all bool, err error) {
+	const page = 10 * batchSize
+	newest, jobs := after, 0
+	err = s.each(ctx, `SELECT queue, max(id), count(*) FROM (SELECT queue, id FROM {by_id} WHERE id>`+number(after)+`
+		ORDER BY id LIMIT `+s.limit(page)+`) page GROUP BY queue`, nil, func(rows *sql.Rows) error {
+		var lane string
+		var id int64
+		var n int
+		err := rows.Scan(&lane, &id, &n)
+		if q, tenant := SplitLane(lane); q == queue {
+			tenants = append(tenants, tenant)
+		}
+		newest, jobs = max(newest, id), jobs+n
+		return err
+	})
+	return tenants, newest, jobs < page, err
+}
+
 // hasReady is true if the lane that an expression yields may have a ready job of one of the kinds.
 func (s *Store) hasReady(lane string, kinds []Kind) string {
 	if !s.Indexed() {

@@ -88,11 +88,19 @@ func (c *claimer) request(queue string, turn store.Turn, limit int) store.Claim 
 func (c *claimer) claim(req store.Claim) ([]store.Claimed, error) {
 	queue := req.Queue
 	rules, losses := c.promoter.queueRules()[queue], c.attempts.leaseLosses()
+	var floors *floors
+	if r := c.rotations[queue]; c.running && c.stats.latest().oldSnapshot && req.Tenant == "" && req.Others == nil && c.store.IsPlain(req) {
+		floors, req.Floors = &r.floors, r.floors.current()
+	}
+	began := time.Now()
 	// The claim uses runCtx so that Shutdown does not interrupt it. An interrupted claim could
 	// commit and leave its jobs without a worker.
 	ctx, cancel := context.WithTimeout(c.runCtx, c.times.queryTimeout)
 	jobs, wait, err := c.store.Claim(ctx, req)
 	cancel()
+	if floors != nil {
+		floors.advance(req, jobs, time.Since(began))
+	}
 	c.unknownOutcome, c.queueFull = err != nil, wait != 0 && len(jobs) == 0
 	if delete(c.throttled, queue); wait > 0 {
 		c.throttled[queue] = throttle{rules, time.Now(), wait}

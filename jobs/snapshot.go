@@ -27,6 +27,7 @@ type snapshot struct {
 	oldest                  time.Duration
 	schedules               []ScheduleInfo
 	nodes                   []NodeInfo
+	oldSnapshot             bool // of the database; see floors
 	at                      time.Time
 }
 
@@ -89,6 +90,7 @@ func (r *statsReader) readSnapshot(ctx context.Context) error {
 			Kinds: strings.Fields(n.Kinds), Queues: strings.Fields(n.Queues), Seen: fromMicros(n.SeenUS),
 		})
 	}
+	s.oldSnapshot, _ = r.store.OldSnapshot(ctx, floorAfter, 0) // the server may hide its sessions
 	counts, err := r.store.Counts(ctx, maxCounted)
 	if err != nil {
 		return err

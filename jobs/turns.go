@@ -19,6 +19,7 @@ type rotation struct {
 	wait     time.Duration // until the first rate limit of a waiting tenant allows a job; 0 for none
 	probed   bool          // the latest round has looked for tenants
 	probedAt time.Time     // when the claimer last did that
+	floors   floors        // of the jobs without a tenant
 	census   census
 
 	// The database remembers the place, or short-lived processes would serve only the first tenants.

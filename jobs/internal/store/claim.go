@@ -32,6 +32,7 @@ type Claim struct {
 
 	// These apply only if [Store.IsPlain].
 	Others []Share // further tenants, without rate limits, to claim from
+	Floors []Floor // in order of priority; ignored if there are Others
 }
 
 // Share is how many jobs of a tenant a claim may take.
@@ -193,10 +194,19 @@ func (s *Store) ClaimSQL(c Claim) (query string, args []any) {
 			`) s(lane, n), LATERAL (SELECT ctid` + s.pickIn(c, `s.lane`, `s.n`) + `) j`
 		return s.claimUpdate(c, `ctid=ANY(ARRAY(`+pick+`))`) + ` RETURNING ` + s.claimedColumns(), args
 	}
-	limit, args := s.variable(number(c.Limit), nil)
+	var limit string
+	limit, args = s.variable(number(c.Limit), nil)
 	limit = `(SELECT CAST(CAST(` + limit + ` AS text) AS int))` // see Store.limit
 	pick := `SELECT ctid` + s.pick(c, limit)
-	if s.mergesKinds(c) {
+	if len(c.Floors) > 0 {
+		var arrays []string
+		for _, column := range floorRanges(c.Floors) {
+			arrays = append(arrays, array(`bigint`, `{`+numbers(column)+`}`))
+		}
+		pick = `SELECT j.ctid FROM unnest(` + strings.Join(arrays, `, `) + `) f(p, r, i, next), LATERAL (SELECT ctid` +
+			s.pickIn(c, s.quote(s.lane(c.Queue, c.Tenant))+` AND (priority, run_us, id)>=(f.p, f.r, f.i) AND priority<f.next`, limit) +
+			`) j LIMIT ` + limit
+	} else if s.mergesKinds(c) {
 		heads := `unnest(ARRAY[` + s.kindList(c.Kinds) + `]) k(kind), LATERAL (SELECT priority, run_us, id` +
 			s.headOfKind(c, `k.kind`, limit) + `)`
 		pick = `SELECT j.ctid FROM (` + sharesOf(heads, limit) + `) s, LATERAL (SELECT ctid` +

@@ -1,0 +1,47 @@
+package jobs
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/nines-go/nines/jobs/internal/store"
+)
+
+const (
+	floorAfter = 2000                   // the jobs that must have ended beside an old snapshot for claims to use floors
+	maxFloors  = 16                     // priorities in one queue
+	floorLag   = 250 * time.Millisecond // leaves time for the commit of a job that has an older time
+)
+
+// floors lets the claims of a queue begin where the last ones ended while the database has an old
+// snapshot; see [store.Floor]. A job can still become ready behind a floor, so at least once a
+// second a claim scans from the start.
+type floors struct {
+	all      []store.Floor
+	rescanAt time.Time
+}
+
+// current returns the floors for the next claim.
+func (f *floors) current() []store.Floor {
+	if time.Now().Before(f.rescanAt) {
+		return f.all
+	}
+	return nil
+}
+
+// advance records the result of a claim, and how long that took.
+func (f *floors) advance(req store.Claim, jobs []store.Claimed, took time.Duration) {
+	if req.Floors == nil {
+		f.rescanAt = time.Now().Add(min(100*took, time.Second))
+	}
+	for _, j := range jobs {
+		floor := store.Floor{Priority: j.Priority, RunUS: min(j.RunUS, j.Now-floorLag.Microseconds()), ID: j.ID}
+		i, found := slices.BinarySearchFunc(f.all, floor, func(a, b store.Floor) int { return cmp.Compare(a.Priority, b.Priority) })
+		if found {
+			f.all[i] = floor
+		} else if len(f.all) < maxFloors {
+			f.all = slices.Insert(f.all, i, floor)
+		}
+	}
+}

@@ -1,0 +1,87 @@
+package jobs_test
+
+import (
+	"context"
+	"database/sql"
+	"fmt"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/nines-go/nines/internal/lab"
+	"github.com/nines-go/nines/internal/timing"
+	"github.com/nines-go/nines/jobs"
+	"github.com/nines-go/nines/jobs/internal/store"
+)
+
+// besideASnapshot returns a private server on which n jobs have ended since a snapshot was taken.
+func besideASnapshot(t *testing.T, driver string, n int) (*testbed, *sql.Tx) {
+	b := &testbed{t: t, driver: driver, dsn: lab.Postgres(t, 0).DSN(0)}
+	r := b.runner(nil)
+	b.exec(`ALTER TABLE nines_jobs SET (autovacuum_enabled=false)`)
+	tx, err := b.db().BeginTx(t.Context(), &sql.TxOptions{Isolation: sql.LevelRepeatableRead})
+	require.NoError(t, err)
+	_, err = tx.Exec(`SELECT 1`)
+	require.NoError(t, err)
+	for i := range 10 {
+		b.putMany(r, n/10, "", &jobs.EnqueueOptions{Priority: i % 2})
+	}
+	b.exec(`UPDATE nines_jobs SET state=3, outcome='succeeded', done_us=run_us-120000000; SELECT pg_stat_force_next_flush()`)
+	return b, tx
+}
+
+func TestFloorsSkipDeadRowsAndKeepPriorities(t *testing.T) {
+	for _, driver := range []string{"postgres", "pgx"} {
+		t.Run(driver, func(t *testing.T) {
+			if t.Parallel(); driver == "pgx" {
+				needPgx(t)
+			}
+			b, _ := besideASnapshot(t, driver, 3000)
+			db := open(t, b.driver, b.dsn)
+			db.SetMaxOpenConns(1)
+			r := b.runner(func(cfg *jobs.Config) { cfg.DB = db })
+			_, err := r.Store().Heartbeat(t.Context(), store.Node{ID: "me"})
+			require.NoError(t, err)
+			var want, got []int64
+			for _, priority := range []int{2, 1, 0, -1} {
+				want = append([]int64{b.put(r, "", &jobs.EnqueueOptions{Priority: priority})}, want...)
+			}
+			now := b.number(`SELECT min(run_us) FROM nines_jobs WHERE id=?`, want[3])
+			before := b.rowsRead(db)
+			for range 2 {
+				claimed, _, err := r.Store().Claim(t.Context(), store.Claim{
+					Owner: "me", Queue: "default", Limit: 2, Kinds: []store.Kind{{Name: "note"}},
+					Floors: []store.Floor{{Priority: 0, RunUS: now}, {Priority: 1, RunUS: now}},
+				})
+				require.NoError(t, err)
+				require.Len(t, claimed, 2)
+				got = append(got, claimed[0].ID, claimed[1].ID)
+			}
+			require.Equal(t, want, got)
+			require.Less(t, b.rowsRead(db)-before, int64(100))
+		})
+	}
+}
+
+func TestRunBesideAnOldSnapshot(t *testing.T) {
+	t.Parallel()
+	b, snapshot := besideASnapshot(t, "postgres", 50_000)
+	var floored atomic.Bool
+	r := b.runner(func(cfg *jobs.Config) {
+		cfg.DB = &watched{DB: open(t, b.driver, b.dsn), see: func(query string) {
+			if strings.Contains(query, "(priority, run_us, id)>=") {
+				floored.Store(true)
+			}
+		}}
+	})
+	addNote(t, r, func(context.Context, *jobs.Job[note]) error { return nil }, nil)
+	b.run(r)
+	timing.Eventually(t, func() bool { b.put(r, "", nil); return floored.Load() }, "claims use floors")
+	b.awaitState(r, b.put(r, "behind the floor", &jobs.EnqueueOptions{RunAt: time.Now().Add(-time.Hour)}), "succeeded")
+	timing.Eventually(t, func() bool { return strings.Contains(fmt.Sprint(r.Check(t.Context())), "old snapshot") })
+	require.NoError(t, snapshot.Rollback())
+	timing.Eventually(t, func() bool { return r.Check(t.Context()) == nil })
+}

@@ -63,7 +63,7 @@ func (w *world) refused(o jobs.EnqueueOptions, tx bool, err error) bool {
 	case errors.Is(err, jobs.ErrNotFound) && (missing || o.Batch != 0 && b == nil):
 		return true
 	case errors.Is(err, jobs.ErrBatchFinished):
-		if b == nil || b.waiting() && !b.fired.possible {
+		if b == nil || b.waiting() && !b.fired.possible || b.active() {
 			violate("batch", o.Batch, "refused a member")
 		}
 		b.fired = fact{true, true}
@@ -71,7 +71,7 @@ func (w *world) refused(o jobs.EnqueueOptions, tx bool, err error) bool {
 	case err != nil:
 	case missing:
 		violate("dependency", 0, "was enqueued after a job that does not exist")
-	case o.Batch != 0 && (b == nil || !b.waiting() || b.fired.certain):
+	case o.Batch != 0 && (b == nil || (!b.waiting() || b.fired.certain) && !b.active()):
 		violate("batch", o.Batch, "accepted a member after its end")
 	}
 	return false
@@ -92,13 +92,13 @@ func (w *world) enqueue(kind string, o jobs.EnqueueOptions, tx bool) *job {
 	}
 	w.log("enqueue %s {%s} (in a transaction: %t): #%d, %v", kind, text, tx, id, err)
 	if !w.refused(o, tx, err) {
-		w.enqueued(kind, o, id, err)
+		w.enqueued(kind, w.versions, o, id, err)
 	}
 	w.compare(w.observe())
 	return w.job(id)
 }
 
-func (w *world) enqueued(kind string, o jobs.EnqueueOptions, id int64, err error) {
+func (w *world) enqueued(kind string, version int, o jobs.EnqueueOptions, id int64, err error) {
 	holder, replace := w.holder(kind, o.UniqueKey), o.Replace || o.Debounce > 0
 	duplicateOf := func(rule string, want int64) {
 		if id != want || !errors.Is(err, jobs.ErrDuplicate) {
@@ -110,26 +110,26 @@ func (w *world) enqueued(kind string, o jobs.EnqueueOptions, id int64, err error
 		duplicateOf("unique period", w.periods[w.period(kind, o)])
 	case o.UniquePeriod > 0 || holder == nil:
 		must(err)
-		w.add(id, kind, w.versions, o)
-	case holder.running() && (replace || o.UniqueWhileWaiting):
+		w.add(id, kind, version, o)
+	case holder.running() && replace, o.UniqueWhileWaiting && (holder.running() || holder.position != 0):
 		if err != nil {
-			violate("unique while waiting", holder.id, "runs, but Enqueue returned %v", err)
+			violate("unique while waiting", holder.id, "runs or has a checkpoint, but Enqueue returned %v", err)
 		}
 		if holder.UniqueKey = ""; replace {
 			holder.lostKey = o.UniqueKey
 		}
-		w.add(id, kind, w.versions, o)
+		w.add(id, kind, version, o)
 	case replace:
 		if id != holder.id || err != nil {
 			violate("replace", holder.id, "waits, but Enqueue returned %d, %v", id, err)
 		}
-		w.replace(holder, w.versions, o)
+		w.replace(holder, version, o)
 	default:
 		duplicateOf("unique", holder.id)
 	}
 }
 
-// enqueueAll enqueues jobs without unique keys, whose batches and dependencies accept them.
+// enqueueAll enqueues jobs whose batches and dependencies accept them.
 func (w *world) enqueueAll(kind string, all []jobs.EnqueueOptions, tx bool) {
 	var requests []jobs.EnqueueRequest
 	var texts []string
@@ -152,7 +152,10 @@ func (w *world) enqueueAll(kind string, all []jobs.EnqueueOptions, tx bool) {
 	must(err)
 	for i, o := range all {
 		w.log("enqueue %s {%s} in bulk (in a transaction: %t): #%d", kind, texts[i], tx, ids[i])
-		w.add(ids[i], kind, first+i, o)
+		if err = nil; requests[i].Duplicate {
+			err = jobs.ErrDuplicate
+		}
+		w.enqueued(kind, first+i, o, ids[i], err)
 	}
 	w.compare(w.observe())
 }
@@ -170,9 +173,12 @@ func (w *world) openBatch(o jobs.EnqueueOptions) *job {
 	return w.job(id)
 }
 
-func (w *world) closeBatch(b *job) {
-	w.log("close the batch #%d", b.id)
-	must(w.caller.CloseBatch(w.ctx, b.id))
+func (w *world) closeBatch(b *job, tx bool) {
+	if w.log("close the batch #%d (in a transaction: %t)", b.id, tx); tx {
+		must(inTx(w.ctx, w.db, func(tx *sql.Tx) error { return w.caller.CloseBatchTx(w.ctx, tx, b.id) }))
+	} else {
+		must(w.caller.CloseBatch(w.ctx, b.id))
+	}
 	b.open = false
 	w.compare(w.observe())
 }

@@ -286,9 +286,11 @@ func (c *caller) act() {
 }
 
 func (c *caller) change(id int64, verb string, call func() error) {
-	c.locked(func(int) {
+	c.locked(func(tick int) {
 		c.log("%s #%d begins", verb, id)
-		c.jobs[id].changes[verb]++
+		if c.jobs[id].changes[verb]++; verb == "retry" {
+			c.jobs[id].retried = cmp.Or(c.jobs[id].retried, tick)
+		}
 	})
 	err := call()
 	c.locked(func(int) { c.log("%s #%d returns %v", verb, id, err) })
@@ -309,8 +311,51 @@ func (c *caller) closeBatch() {
 		}
 	})
 	for _, id := range open {
-		must(c.admin.CloseBatch(c.ctx, id))
+		if c.uses("crowd", 0.7) {
+			c.closeInACrowd(id)
+		} else {
+			must(c.admin.CloseBatch(c.ctx, id))
+		}
 	}
+}
+
+// closeInACrowd closes a batch while overlapping transactions add members to it. Each rolls back once
+// the next has added its member, or if that has to wait.
+func (c *caller) closeInACrowd(batch int64) {
+	var crowd sync.WaitGroup
+	defer crowd.Wait()
+	join := func() (added, leave chan struct{}) {
+		added, leave = make(chan struct{}), make(chan struct{})
+		crowd.Go(func() {
+			_ = inTx(c.ctx, c.db, func(tx *sql.Tx) error {
+				_, _ = c.admin.EnqueueTx(c.ctx, tx, red{}, &options{Batch: batch}) // the batch may have finished
+				close(added)
+				<-leave
+				return errWorker
+			})
+		})
+		return added, leave
+	}
+	added, leave := join()
+	defer func() { close(leave) }()
+	<-added
+	closed := make(chan error, 1)
+	crowd.Go(func() { closed <- c.admin.CloseBatch(c.ctx, batch) })
+	for overtaken := 0; len(closed) == 0; {
+		if overtaken == 500 {
+			violate("liveness", batch, "is still open after %d later transactions", overtaken)
+		}
+		added, next := join()
+		select {
+		case <-added:
+			overtaken++
+			time.Sleep(5 * time.Millisecond) // the rest of the transaction
+		case <-time.After(100 * time.Millisecond):
+		}
+		close(leave)
+		leave = next
+	}
+	must(<-closed)
 }
 
 func (c *caller) enqueue(r *jobs.Runner, callback bool) {

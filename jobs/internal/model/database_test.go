@@ -168,7 +168,7 @@ func newRunner(cfg jobs.Config) (*jobs.Runner, error) {
 
 func config(l *link, clock *jobstest.Clock) jobs.Config {
 	return jobs.Config{
-		DB: jobstest.DB(l, clock), Keep: keep, Logger: slog.New(slog.DiscardHandler),
+		DB: jobstest.DB(l, clock), Keep: keep, KeepByState: keepByState, Logger: slog.New(slog.DiscardHandler),
 		Queues: map[string]int{"default": 4, narrow: 4}, ClusterLimits: map[string]int{narrow: narrowLimit},
 	}
 }
@@ -211,6 +211,8 @@ type attempt struct {
 	number, version int
 	completeTx      func(context.Context, jobs.Tx) error
 	batch           func(context.Context) (int64, error)
+	save            func(context.Context, any) error
+	resume          func(any) (bool, error)
 }
 
 func addWorkers(r *jobs.Runner, delay time.Duration, work func(context.Context, attempt) error) error {
@@ -220,10 +222,10 @@ func addWorkers(r *jobs.Runner, delay time.Duration, work func(context.Context, 
 	}
 	return errors.Join(
 		jobs.AddWorker(r, func(ctx context.Context, j *jobs.Job[red]) error {
-			return work(ctx, attempt{j.ID, j.Attempt, j.Args.Version, j.CompleteTx, j.Batch})
+			return work(ctx, attempt{j.ID, j.Attempt, j.Args.Version, j.CompleteTx, j.Batch, j.Save, j.Resume})
 		}, opts),
 		jobs.AddWorker(r, func(ctx context.Context, j *jobs.Job[blue]) error {
-			return work(ctx, attempt{j.ID, j.Attempt, j.Args.Version, j.CompleteTx, j.Batch})
+			return work(ctx, attempt{j.ID, j.Attempt, j.Args.Version, j.CompleteTx, j.Batch, j.Save, j.Resume})
 		}, opts))
 }
 

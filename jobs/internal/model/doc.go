@@ -3,7 +3,8 @@
 //
 //   - TestLockstep lets callers and stepping Runners act one at a time, in simulated time. After
 //     each action it compares the database with the model, and whenever a Step returns, no job may
-//     be left that could run. A seed always replays the same actions.
+//     be left that could run. The actions include checkpoints, crashes and deploys. A seed always
+//     replays the same actions.
 //   - TestConcurrent lets callers and running Runners race, and then checks the recorded history.
 //     A seed repeats the mix of calls but not their timing.
 //   - TestPlanted and TestPlantedInHistory break each rule on purpose and expect its name back.

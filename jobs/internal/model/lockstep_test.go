@@ -137,6 +137,16 @@ func (g generator) act() {
 		g.enqueue()
 	case n.job == nil:
 		w.step(n)
+	case g.uses("checkpoint", 0.2):
+		w.save(n)
+	case g.uses("deploy", 0.1):
+		w.deploy(n)
+	case n.job.Batch != 0 && g.uses("growth", 0.3):
+		o := g.options(w.now)
+		o.Batch = n.job.Batch
+		w.enqueue(pick(g.Rand, kinds), o, g.uses("transaction", 0.3))
+	case n.job.UniqueKey != "" && g.uses("change during a run", 0.3):
+		w.enqueue(n.job.kind, g.withKey(g.options(w.now), n.job.UniqueKey), g.uses("transaction", 0.3))
 	case g.uses("crash", 0.1) || n.job.crashes > 0 && g.IntN(2) == 0:
 		w.crash(n)
 	default:
@@ -178,7 +188,7 @@ func (g generator) batch() {
 	w := g.w
 	open := pick(g.Rand, w.where(func(j *job) bool { return j.open }))
 	if open != nil && g.IntN(3) > 0 {
-		w.closeBatch(open)
+		w.closeBatch(open, g.uses("transaction", 0.3))
 		return
 	}
 	o := g.options(w.now)
@@ -225,6 +235,9 @@ func (g generator) enqueue() {
 				o.Batch = 0
 			}
 			o.After = jobs.After(slices.DeleteFunc(o.After.IDs(), func(id int64) bool { return w.job(id) == nil })...)
+			if g.uses("unique", 0.35) {
+				o = g.withKey(o, pick(g.Rand, uniqueKeys))
+			}
 			all = append(all, o)
 		}
 		w.enqueueAll(kind, all, tx)
@@ -232,17 +245,23 @@ func (g generator) enqueue() {
 	}
 	o := g.linked()
 	if g.uses("unique", 0.35) {
-		o.UniqueKey = pick(g.Rand, uniqueKeys)
-		switch g.IntN(7) {
-		case 0:
-			o.UniquePeriod = 30 * time.Second
-		case 1, 2:
-			o.UniqueWhileWaiting = true
-		case 3:
-			o.Replace, o.After, o.Batch = true, jobs.Dependencies{}, 0
-		case 4:
-			o.Debounce, o.After, o.Batch, o.RunAt = 2*time.Second, jobs.Dependencies{}, 0, time.Time{}
-		}
+		o = g.withKey(o, pick(g.Rand, uniqueKeys))
 	}
 	w.enqueue(kind, o, tx)
+}
+
+// withKey adds a unique key in one of its modes.
+func (g generator) withKey(o jobs.EnqueueOptions, key string) jobs.EnqueueOptions {
+	switch o.UniqueKey = key; g.IntN(7) {
+	case 0:
+		o.UniquePeriod = 30 * time.Second
+	case 1, 2:
+		o.UniqueWhileWaiting = true
+	case 3:
+		o.Replace, o.After, o.Batch = true, jobs.Dependencies{}, 0
+	case 4:
+		o.Debounce, o.After, o.Batch, o.RunAt = 2*time.Second, jobs.Dependencies{}, 0, time.Time{}
+		o.MaxDebounce = time.Duration(g.IntN(2)) * 5 * time.Second
+	}
+	return o
 }

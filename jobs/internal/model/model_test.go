@@ -20,6 +20,8 @@ const (
 	maxAttempts  = 3
 )
 
+var keepByState = map[string]time.Duration{jobs.StateFailed: 2 * keep, jobs.StateWarning: keep / 2}
+
 var queues = []string{"default", narrow}
 
 // violation is a broken rule. The checks panic with it, and catch recovers it.
@@ -60,14 +62,15 @@ type job struct {
 	kind, schedule      string
 	version             int // identifies the arguments
 
-	state    string // of a deleted job, its last outcome
-	attempt  int
-	crashes  int // in a row
-	finished time.Time
-	deleted  bool
-	lostKey  string // set while it is superseded
-	orphan   bool   // its node has crashed
-	fresh    bool   // no rule has delayed it, so it has been ready since it was enqueued
+	state             string // of a deleted job, its last outcome
+	attempt           int
+	crashes           int // in a row
+	position          int // the last checkpoint, or 0
+	created, finished time.Time
+	deleted           bool
+	lostKey           string // set while it is superseded
+	orphan            bool   // its node has crashed
+	fresh             bool   // no rule has delayed it, so it has been ready since it was enqueued
 
 	dependencies []*dependency
 	turn         fact // of its order key
@@ -101,6 +104,9 @@ func (j *job) sharesLimit(o *job) bool {
 func (j *job) complete() bool {
 	return j.callback && !j.open && !slices.ContainsFunc(j.members, (*job).unfinished)
 }
+
+// active reports whether a member of the batch j is running, and may thus add jobs.
+func (j *job) active() bool { return slices.ContainsFunc(j.members, (*job).running) }
 
 // window has the starts of a queue or a tenant.
 type window struct {
@@ -162,7 +168,7 @@ func (m *model) add(id int64, kind string, version int, o jobs.EnqueueOptions) *
 	if n := len(m.jobs); n > 0 && id <= m.jobs[n-1].id {
 		violate("unique", id, "was returned as a new job")
 	}
-	j := &job{EnqueueOptions: o, id: id, kind: kind, version: version, state: jobs.StatePending}
+	j := &job{EnqueueOptions: o, id: id, kind: kind, version: version, state: jobs.StatePending, created: m.now}
 	j.RunAt = m.dueTime(o)
 	j.fresh = !j.RunAt.After(m.now) && o.LimitKey == "" && o.OrderKey == "" && len(o.After.IDs()) == 0
 	if o.UniquePeriod > 0 {
@@ -176,7 +182,11 @@ func (m *model) add(id int64, kind string, version int, o jobs.EnqueueOptions) *
 		j.dependencies = append(j.dependencies, &dependency{on: on})
 	}
 	if b := m.job(o.Batch); b != nil {
-		b.members, b.fired = append(b.members, j), fact{}
+		// A running member may also add jobs to a batch that has fired.
+		if !b.active() {
+			b.fired = fact{}
+		}
+		b.members = append(b.members, j)
 	}
 	m.jobs = append(m.jobs, j)
 	return j
@@ -194,7 +204,10 @@ func (m *model) period(kind string, o jobs.EnqueueOptions) string {
 }
 
 func (m *model) replace(j *job, version int, o jobs.EnqueueOptions) {
-	j.version, j.RunAt, j.Queue, j.Tenant = version, m.dueTime(o), o.Queue, o.Tenant
+	j.version, j.RunAt, j.Queue, j.Tenant, j.position = version, m.dueTime(o), o.Queue, o.Tenant, 0
+	if latest := j.created.Add(o.MaxDebounce); o.MaxDebounce > 0 && latest.Before(j.RunAt) {
+		j.RunAt = latest
+	}
 	j.Priority, j.MaxAttempts = o.Priority, o.MaxAttempts
 	j.state, j.attempt, j.crashes, j.fresh = jobs.StatePending, 0, 0, false
 }
@@ -222,6 +235,9 @@ func (m *model) delete(j *job) {
 
 // retry makes a job due. A finished job has to pass all of its rules again.
 func (m *model) retry(j *job) {
+	if j.succeeded() {
+		j.position = 0
+	}
 	if !j.unfinished() {
 		for _, d := range j.dependencies {
 			*d = dependency{on: d.on}

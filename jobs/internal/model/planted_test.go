@@ -80,6 +80,22 @@ var plants = []struct {
 		together(options{UniqueKey: "u"})(w)
 		w.enqueue("red", options{UniqueKey: "u", UniqueWhileWaiting: true}, false)
 	}},
+	{"lost checkpoint", "checkpoint", plant{sql: `UPDATE nines_jobs SET position='' WHERE state<2`}, func(w *world) {
+		together(options{})(w)
+		w.save(w.nodes[0])
+		w.deploy(w.nodes[0])
+	}},
+	{"duplicate behind a checkpoint", "unique while waiting", plant{sql: `UPDATE nines_jobs SET position='' WHERE state<2 AND unique_key IS NOT NULL`}, func(w *world) {
+		together(options{UniqueKey: "u"})(w)
+		w.save(w.nodes[0])
+		w.finish(w.nodes[0], fail)
+		w.enqueue("red", options{UniqueKey: "u", UniqueWhileWaiting: true}, false)
+	}},
+	{"superseded job lives on", "state", plant{sql: `DELETE FROM nines_job_events WHERE topic=5`}, func(w *world) {
+		together(options{UniqueKey: "u"})(w)
+		w.enqueue("red", options{UniqueKey: "u", Replace: true}, false)
+		w.deploy(w.nodes[0])
+	}},
 	{"no replacement", "replace",
 		plant{options: func(o *options) { o.UniqueWhileWaiting, o.Replace = o.UniqueWhileWaiting || o.Replace, false }},
 		together(options{UniqueKey: "u"}, options{UniqueKey: "u", Replace: true})},
@@ -90,7 +106,7 @@ var plants = []struct {
 	{"lost member", "batch", plant{options: func(o *options) { o.Batch = 0 }}, func(w *world) {
 		b := w.openBatch(options{})
 		w.enqueue("red", options{Batch: b.id, RunAt: epoch.Add(time.Second)}, false)
-		w.closeBatch(b)
+		w.closeBatch(b, false)
 	}},
 	{"second callback", "one callback", plant{sql: `UPDATE nines_jobs SET state=1
 		WHERE outcome='succeeded' AND id IN (SELECT job_id FROM nines_job_edges) AND after_ids IS NULL`}, func(w *world) {

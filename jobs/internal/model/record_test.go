@@ -31,6 +31,7 @@ type enqueue struct {
 	duplicate       bool
 	callback        bool
 	closed          int            // when CloseBatch was called
+	retried         int            // when Retry was first called, or 0
 	changes         map[string]int // counts the calls of "cancel", "retry" and "delete"
 }
 
@@ -197,12 +198,21 @@ func (r *record) checkPrecedence(t *try, earlier []*try) {
 			violate("one callback", t.job, "started at %d after it had succeeded", t.start)
 		case o.job == t.job && !o.crashed && o.outcome.success():
 			violate("state", t.job, "started at %d after it had succeeded", t.start)
-		case o.job == e.Batch || other.Batch == t.job && o.end > t.start && other.changes["retry"] == 0:
+		case o.job == e.Batch && !r.mayJoinLate(e) ||
+			other.Batch == t.job && o.end > t.start && other.changes["retry"] == 0 && !r.mayJoinLate(other):
 			violate("batch", t.job, "started at %d, although job %d started at %d", t.start, o.job, o.start)
 		case e.OrderKey != "" && other.OrderKey == e.OrderKey && e.id < other.id && e.returned < r.firstCall(other.id):
 			violate("order", t.job, "started at %d after the later job %d", t.start, o.job)
 		}
 	}
+}
+
+// mayJoinLate reports whether e may have been added to a finished batch. That takes a member that
+// runs after the batch's end, which the first such member can do only after a retry.
+func (r *record) mayJoinLate(e *enqueue) bool {
+	return slices.ContainsFunc(r.enqueues, func(o *enqueue) bool {
+		return o != e && o.Batch == e.Batch && o.retried != 0 && o.retried < e.returned
+	})
 }
 
 // firstCall returns the earliest tick at which a job may have been inserted.

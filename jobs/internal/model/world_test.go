@@ -1,6 +1,7 @@
 package model_test
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -55,7 +56,8 @@ type node struct {
 	outcomes chan outcome
 	returned chan error
 
-	job *job // the job whose worker is blocked, or nil if the node is not in Step
+	job     *job    // the job whose worker is blocked, or nil if the node is not in Step
+	attempt attempt // of that worker
 	// passed has, for a queue and a tenant with a ready job, the tenants that this node has served
 	// since that tenant's last turn.
 	passed map[[2]string][]string
@@ -109,6 +111,7 @@ func (w *world) newNode(index int) *node {
 		case o := <-n.outcomes:
 			return o.result(ctx, n.link, a, snoozeDelay)
 		case <-n.ctx.Done():
+			<-ctx.Done() // it ends a moment after its parent
 			return errCrashed
 		}
 	}))
@@ -169,13 +172,43 @@ func (w *world) finish(n *node, o outcome) {
 	case o == fail:
 		j.state, j.RunAt = jobs.StateRetryable, w.now.Add(retryDelay)
 	default:
-		j.state, j.RunAt = jobs.StatePending, w.now.Add(snoozeDelay)
-		if j.attempt--; j.attempt > 0 {
-			j.state = jobs.StateRetryable
-		}
+		j.RunAt = w.now.Add(snoozeDelay)
+		j.giveBack()
 	}
 	n.outcomes <- o
 	w.await(n)
+}
+
+// giveBack ends an attempt that does not count.
+func (j *job) giveBack() {
+	j.state = jobs.StatePending
+	if j.attempt--; j.attempt > 0 {
+		j.state = jobs.StateRetryable
+	}
+}
+
+// save lets the worker of a busy node save a checkpoint.
+func (w *world) save(n *node) {
+	w.versions++
+	w.log("#%d saves the checkpoint %d", n.job.id, w.versions)
+	must(n.attempt.save(w.ctx, w.versions))
+	n.job.position = w.versions
+	w.compare(w.observe())
+}
+
+// deploy stops a busy node, which returns its job to the queue. A new process replaces it.
+func (w *world) deploy(n *node) {
+	j := n.job
+	w.log("node %d is replaced while it runs #%d", n.index, j.id)
+	if j.state == jobs.StateCancelRequested || j.lostKey != "" {
+		w.end(j, jobs.StateCancelled, false)
+	} else {
+		j.giveBack()
+	}
+	n.stop()
+	<-n.returned
+	w.nodes[n.index] = w.newNode(n.index)
+	w.compare(w.observe())
 }
 
 // crash kills a busy node and evicts it, as the end of its lease would. A new process replaces it.
@@ -238,7 +271,7 @@ func (w *world) observe() map[int64]jobs.Info {
 	w.checkReports()
 	for _, j := range w.where(func(j *job) bool { return rows[j.id].ID == 0 }) {
 		w.log("#%d is cleaned up", j.id)
-		if j.unfinished() || w.now.Sub(j.finished) < keep {
+		if j.unfinished() || w.now.Sub(j.finished) < cmp.Or(keepByState[j.state], keep) {
 			violate("cleanup", j.id, "is gone although it is %s and not old", j.state)
 		}
 		w.delete(j)
@@ -303,6 +336,10 @@ func (w *world) checkStart(n *node, a attempt) {
 	if a.version != j.version {
 		violate("replace", j.id, "has the arguments %d, want %d", a.version, j.version)
 	}
+	var position int
+	if _, err := a.resume(&position); err != nil || position != j.position {
+		violate("checkpoint", j.id, "resumes at %d (%v), want %d", position, err, j.position)
+	}
 	if j.Batch == 0 || w.job(j.Batch) != nil {
 		if batch, err := a.batch(w.ctx); err != nil || batch != j.Batch {
 			violate("batch", j.id, "is in batch %d (%v), want %d", batch, err, j.Batch)
@@ -313,7 +350,7 @@ func (w *world) checkStart(n *node, a attempt) {
 		w.checkChoice(n, j)
 	}
 	w.start(j)
-	n.job = j
+	n.job, n.attempt = j, a
 }
 
 // checkChoice checks that the node has not passed over a job that should start before j.
@@ -365,7 +402,7 @@ func (w *world) drain() {
 		must(w.caller.PauseSchedule(w.ctx, "slots", true))
 	}
 	for _, b := range w.where(func(j *job) bool { return j.open }) {
-		w.closeBatch(b)
+		w.closeBatch(b, false)
 	}
 	for _, n := range w.nodes {
 		for n.job != nil {

@@ -1,12 +1,15 @@
 package main
 
 import (
+	"cmp"
+	"context"
 	"database/sql"
 	"fmt"
 	"math"
 	"slices"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jmoiron/sqlx"
 )
 
 type (
@@ -19,7 +22,7 @@ func init() { products["jobs"] = jobsRows }
 // jobsRows measures no-op jobs: the throughput of one process on a full queue, the time from
 // Enqueue to the start, and bulk inserts. Each round uses a fresh database on one server, and the
 // libraries take turns. River uses pgx; on PostgreSQL, nines uses lib/pq unless the row's name says
-// pgx.
+// pgx. Every group includes the plain jobs that its ratios need.
 func jobsRows(b *bench) (rows []row, err error) {
 	defer func() {
 		if p := recover(); p != nil {
@@ -33,7 +36,10 @@ func jobsRows(b *bench) (rows []row, err error) {
 	tuned := map[string]int{"default": 2000}
 	figures := map[string][]float64{}
 	add := func(name string, v float64) { figures[name] = append(figures[name], v) }
-	round := func(fn func(t *labTB)) {
+	round := func(group string, fn func(t *labTB)) {
+		if len(b.groups) > 0 && !slices.Contains(b.groups, group) {
+			return
+		}
 		t := &labTB{}
 		defer t.end()
 		fn(t)
@@ -43,44 +49,62 @@ func jobsRows(b *bench) (rows []row, err error) {
 		return oursWork(db, queues, n)
 	}
 	for i := range b.rounds {
-		round(func(t *labTB) { add("default.ours", ours(t, "postgres", nil, n)) })
+		round(cmp.Or(b.groups...), func(t *labTB) { add("default.ours", ours(t, "postgres", nil, n)) })
 		if i == 0 || !b.quick { // its fetch cooldown decides, so it hardly varies
-			round(func(t *labTB) {
+			round("default", func(t *labTB) {
 				add("default.river", riverPostgres(t, func(r riverBench[pgxTx]) float64 { return r.work(false, few) }))
 			})
 		}
-		round(func(t *labTB) { add("tuned.ours", ours(t, "postgres", tuned, n)) })
-		round(func(t *labTB) {
+		round("tuned", func(t *labTB) { add("tuned.ours", ours(t, "postgres", tuned, n)) })
+		round("tuned", func(t *labTB) {
 			add("tuned.river", riverPostgres(t, func(r riverBench[pgxTx]) float64 { return r.work(true, n) }))
 		})
-		round(func(t *labTB) { add("mariadb.ours", ours(t, "mariadb", nil, n)) })
-		round(func(t *labTB) { add("mysql.ours", ours(t, "mysql", nil, n)) })
+		round("mysql", func(t *labTB) { add("mariadb.ours", ours(t, "mariadb", nil, n)) })
+		round("mysql", func(t *labTB) { add("mysql.ours", ours(t, "mysql", nil, n)) })
 		for _, cause := range []string{"kind", "limit", "order"} {
-			round(func(t *labTB) {
+			round("backlog", func(t *labTB) {
 				db, _ := jobsDatabase(t, "postgres")
 				oursBacklog(db, cause, 300_000)
 				add(cause+".ours", oursWork(db, nil, n))
 			})
 		}
-		for _, rule := range []string{"order", "batch", "tenant"} {
-			round(func(t *labTB) {
+		for _, rule := range []string{"order", "batch", "tenant", "throttled"} {
+			round("rules", func(t *labTB) {
 				db, _ := jobsDatabase(t, "postgres")
+				if rule == "throttled" {
+					oursThrottle(db, 600)
+				}
 				add("with."+rule+".ours", oursWorkWith(db, nil, n, oursFillWith(rule)))
 			})
 		}
-		round(func(t *labTB) { add("sqlite.ours", ours(t, "sqlite", nil, n)) })
-		round(func(t *labTB) {
+		round("sqlite", func(t *labTB) { add("sqlite.ours", ours(t, "sqlite", nil, n)) })
+		round("sqlite", func(t *labTB) {
 			db, _ := jobsDatabase(t, "sqlite")
 			add("sqlite.river", riverSQLite(db, func(r riverBench[sqlTx]) float64 { return r.work(true, few*2) }))
 		})
-		round(func(t *labTB) {
+		round("bulk", func(t *labTB) {
 			db, _ := jobsDatabase(t, "postgres")
 			add("bulk.ours", oursFill(oursRunner(db, nil, nil), n))
 		})
-		round(func(t *labTB) {
+		round("bulk", func(t *labTB) {
 			add("bulk.river", riverPostgres(t, func(r riverBench[pgxTx]) float64 { return r.fill(r.client(false, nil), n) }))
 		})
-		round(func(t *labTB) {
+		for suffix, open := range map[string]bool{".none": false, "": true} {
+			round("snapshot", func(t *labTB) {
+				db, _ := jobsDatabase(t, "postgres")
+				holdSnapshot(t, db, open)
+				oursWork(db, tuned, 100_000)
+				add("snapshot"+suffix+".ours", oursWork(db, nil, n))
+			})
+			round("snapshot", func(t *labTB) {
+				add("snapshot"+suffix+".river", riverPostgres(t, func(r riverBench[pgxTx]) float64 {
+					holdSnapshot(t, r.db, open)
+					r.work(true, 100_000)
+					return r.work(true, n)
+				}))
+			})
+		}
+		round("history", func(t *labTB) {
 			db, _ := jobsDatabase(t, "postgres")
 			oursHistory(db, finished)
 			add("history.ours", oursWork(db, nil, n))
@@ -92,7 +116,7 @@ func jobsRows(b *bench) (rows []row, err error) {
 			count = 100
 		}
 		for suffix, kind := range map[string]string{"": "postgres", ".pgx": "pgx"} {
-			round(func(t *labTB) {
+			round("start", func(t *labTB) {
 				db, _ := jobsDatabase(t, kind)
 				ms := oursLatency(db, 50, count)
 				add("p50"+suffix+".ours", quantile(ms, 0.5))
@@ -103,18 +127,23 @@ func jobsRows(b *bench) (rows []row, err error) {
 			if b.quick && i > 0 && !tuned {
 				continue
 			}
-			round(func(t *labTB) {
+			round("start", func(t *labTB) {
 				ms := riverPostgres(t, func(r riverBench[pgxTx]) []float64 { return r.latency(tuned, 50, count) })
 				add("p50."+name, quantile(ms, 0.5))
 				add("p99."+name, quantile(ms, 0.99))
 			})
 		}
 	}
-	round(func(t *labTB) {
+	round("memory", func(t *labTB) {
 		db, _ := jobsDatabase(t, "postgres")
 		add("memory.ours", oursMemory(db, 1_000_000))
 	})
-	of := func(name string) float64 { return median(figures[name]) }
+	of := func(name string) float64 {
+		if len(figures[name]) == 0 {
+			return 0
+		}
+		return median(figures[name])
+	}
 	make := func(name, unit, key string) row {
 		r := row{Name: "jobs." + name, Unit: unit, Ours: of(key + ".ours"), Peers: map[string]float64{}}
 		for _, peer := range []string{"river", "river tuned"} {
@@ -130,7 +159,7 @@ func jobsRows(b *bench) (rows []row, err error) {
 		return make("throughput.behind."+cause, "jobs/s", cause).
 			atLeast(part, of("default.ours"), "an empty table, behind 300,000 jobs of "+what)
 	}
-	return []row{
+	return slices.DeleteFunc([]row{
 		make("throughput.default", "jobs/s", "default").atLeast(15, of("default.river"), "River's defaults"),
 		make("throughput.tuned", "jobs/s", "tuned").atLeast(2, of("tuned.river"), "River tuned"),
 		make("throughput.mariadb", "jobs/s", "mariadb").atLeast(0.6, of("default.ours"), "ours on PostgreSQL"),
@@ -138,7 +167,10 @@ func jobsRows(b *bench) (rows []row, err error) {
 		behind("kind", 0.8, "another kind"), behind("limit", 0.9, "a blocked LimitKey"), behind("order", 0.8, "a blocked OrderKey"),
 		make("throughput.orderkeys", "jobs/s", "with.order").atLeast(0.6, of("default.ours"), "plain jobs, each with its own OrderKey"),
 		make("throughput.batches", "jobs/s", "with.batch").atLeast(0.6, of("default.ours"), "plain jobs, in batches of 1,000"),
-		make("throughput.tenants", "jobs/s", "with.tenant"),
+		make("throughput.tenants", "jobs/s", "with.tenant").atLeast(0.6, of("default.ours"), "plain jobs, of five tenants"),
+		make("throughput.tenants.throttled", "jobs/s", "with.throttled").atLeast(0.6, of("default.ours"), "plain jobs, of five tenants beside 600 throttled ones"),
+		make("throughput.snapshot", "jobs/s", "snapshot").atLeast(0.7, of("snapshot.none.ours"), "no snapshot, after 100,000 jobs"),
+		make("throughput.snapshot.none", "jobs/s", "snapshot.none"),
 		make("memory.keys", "MiB", "memory"),
 		make("throughput.sqlite", "jobs/s", "sqlite").atLeast(5, of("sqlite.river"), "River on SQLite"),
 		history.atLeast(0.9, of("default.ours"), fmt.Sprintf("an empty table, with %d finished rows", finished)),
@@ -146,7 +178,16 @@ func jobsRows(b *bench) (rows []row, err error) {
 		make("start.p50", "ms", "p50").atMost(1, of("p50.river tuned"), "River tuned, at 50/s"),
 		make("start.p50.pgx", "ms", "p50.pgx").atMost(1, of("p50.river tuned"), "River tuned, on the same driver"),
 		make("start.p99", "ms", "p99").atMost(1, 15, "15 ms, at 50/s by default"),
-	}, nil
+	}, func(r row) bool { return r.Ours == 0 }), nil
+}
+
+// holdSnapshot keeps a snapshot open until the end of the round, as a backup does, if open is set.
+func holdSnapshot(t *labTB, db *sqlx.DB, open bool) {
+	if open {
+		tx := db.MustBeginTx(context.Background(), &sql.TxOptions{Isolation: sql.LevelRepeatableRead, ReadOnly: true})
+		t.Cleanup(func() { _ = tx.Rollback() })
+		tx.MustExec(`SELECT 1`)
+	}
 }
 
 func quantile(xs []float64, q float64) float64 {

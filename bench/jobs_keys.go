@@ -12,8 +12,8 @@ import (
 )
 
 // oursFillWith returns a function that enqueues jobs with a rule. With "order" each job has its own
-// key, with "batch" each thousand is a batch and its callback, and with "tenant" five tenants share
-// the jobs.
+// key, with "batch" each thousand is a batch and its callback, and otherwise five tenants share the
+// jobs.
 func oursFillWith(rule string) func(r *jobs.Runner, n int) {
 	return func(r *jobs.Runner, n int) {
 		ctx := context.Background()
@@ -25,7 +25,7 @@ func oursFillWith(rule string) func(r *jobs.Runner, n int) {
 			case "batch":
 				opts.Batch, err = r.OpenBatch(ctx, nop{}, nil)
 				all = all[1:]
-			case "tenant":
+			case "tenant", "throttled":
 				opts.Tenant = fmt.Sprint("tenant-", k%5)
 			}
 			for i := range all {
@@ -44,6 +44,25 @@ func oursFillWith(rule string) func(r *jobs.Runner, n int) {
 				panic(err)
 			}
 		}
+	}
+}
+
+// oursThrottle leaves n tenants that have used up their rates and each have a job waiting.
+func oursThrottle(db *sqlx.DB, n int) {
+	ctx, r := context.Background(), oursRunner(db, nil, nil)
+	for i := range n {
+		tenant := fmt.Sprint("throttled-", i)
+		err := r.SetTenantRateLimit(ctx, tenant, jobs.RateLimit{Max: 1, Interval: time.Hour})
+		if err == nil {
+			_, err = r.EnqueueMany(ctx, []jobs.Args{nop{}, nop{}}, &jobs.EnqueueOptions{Tenant: tenant})
+		}
+		if err != nil {
+			panic(err)
+		}
+	}
+	defer oursRun(r)()
+	for r.Stats().Succeeded < int64(n) {
+		time.Sleep(20 * time.Millisecond)
 	}
 }
 

@@ -35,6 +35,7 @@ func (w *riverWorker) Work(_ context.Context, job *river.Job[riverNop]) error {
 // riverBench is a River client on one driver.
 type riverBench[TTx any] struct {
 	driver riverdriver.Driver[TTx]
+	db     *sqlx.DB // the same database
 }
 
 func (b riverBench[TTx]) migrate() {
@@ -109,19 +110,19 @@ func (b riverBench[TTx]) latency(tuned bool, rate, n int) []float64 {
 
 // riverPostgres runs fn with River on a fresh database of the same server.
 func riverPostgres[T any](t *labTB, fn func(b riverBench[pgxTx]) T) T {
-	_, dsn := jobsDatabase(t, "postgres")
+	db, dsn := jobsDatabase(t, "postgres")
 	pool, err := pgxpool.New(context.Background(), dsn+" pool_max_conns=50") // ours has no bound; the default is four on a small machine
 	if err != nil {
 		panic(err)
 	}
 	t.Cleanup(pool.Close)
-	b := riverBench[pgxTx]{riverpgxv5.New(pool)}
+	b := riverBench[pgxTx]{riverpgxv5.New(pool), db}
 	b.migrate()
 	return fn(b)
 }
 
 func riverSQLite[T any](db *sqlx.DB, fn func(b riverBench[sqlTx]) T) T {
-	b := riverBench[sqlTx]{riversqlite.New(db.DB)}
+	b := riverBench[sqlTx]{riversqlite.New(db.DB), db}
 	b.migrate()
 	return fn(b)
 }

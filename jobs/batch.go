@@ -40,7 +40,7 @@ func (r *Runner) CloseBatch(ctx context.Context, batch int64) error {
 	if err := r.ensureTables(ctx); err != nil {
 		return err
 	}
-	if err := r.store.CloseBatch(ctx, batch); err != nil {
+	if err := r.store.Batches().CloseBatch(ctx, batch); err != nil {
 		return fmt.Errorf("jobs: close batch %d: %w", batch, err)
 	}
 	r.notifier.wake(topicDue)
@@ -52,7 +52,7 @@ func (r *Runner) CloseBatchTx(ctx context.Context, tx Tx, batch int64) error {
 	if err := r.checkUsable(tx); err != nil {
 		return err
 	}
-	if err := r.store.With(tx).CloseBatch(ctx, batch); err != nil {
+	if err := r.store.With(tx).Batches().CloseBatch(ctx, batch); err != nil {
 		return fmt.Errorf("jobs: close batch %d: %w", batch, err)
 	}
 	r.notifier.wakeAfterCommit()
@@ -75,7 +75,7 @@ func (r *Runner) Batch(ctx context.Context, batch int64) (BatchInfo, error) {
 	if err := r.ensureTables(ctx); err != nil {
 		return BatchInfo{}, err
 	}
-	outcomes, open, err := r.store.Members(ctx, batch)
+	outcomes, open, err := r.store.Batches().Members(ctx, batch)
 	if err != nil {
 		return BatchInfo{}, fmt.Errorf("jobs: batch %d: %w", batch, err)
 	}
@@ -97,6 +97,6 @@ func (r *Runner) Batch(ctx context.Context, batch int64) (BatchInfo, error) {
 
 // Batch returns the batch that the job is a member of, or 0. It queries the database.
 func (j *Job[A]) Batch(ctx context.Context) (int64, error) {
-	batch, err := j.e.executor.store.BatchOf(ctx, j.ID)
+	batch, err := j.e.executor.store.Batches().BatchOf(ctx, j.ID)
 	return batch, j.e.writeError("batch", true, err)
 }

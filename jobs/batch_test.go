@@ -136,7 +136,7 @@ func TestHugeBatchEndsAndIsDeletedInSteps(t *testing.T) {
 		for range r.List(ctx, jobs.Filter{Batch: batch}) {
 			t.Fatal("a deleted batch has members")
 		}
-		_, err = r.Store().PruneMembers(ctx)
+		_, err = r.Store().Batches().PruneMembers(ctx)
 		require.NoError(t, err)
 		require.EqualValues(t, n-2000, b.number(edges))
 		b.stepOnce(r)

@@ -15,7 +15,7 @@ import (
 // them to the newest jobs that they can change. They work in several short transactions, so after
 // an error the jobs that were counted stay changed.
 func (r *Runner) RetryMany(ctx context.Context, f Filter) (int, error) {
-	return r.bulk(ctx, "retry", f, r.store.RetryMany)
+	return r.bulk(ctx, "retry", f, r.store.Control().RetryMany)
 }
 
 // CancelMany is like Cancel for the jobs that f selects. It returns how many it cancelled or asked
@@ -28,7 +28,7 @@ func (r *Runner) CancelMany(ctx context.Context, f Filter) (int, error) {
 // that depends on a deleted job is cancelled unless that one had succeeded. See RetryMany for the
 // rules of bulk calls.
 func (r *Runner) DeleteMany(ctx context.Context, f Filter) (int, error) {
-	return r.bulk(ctx, "delete", f, r.store.DeleteMany)
+	return r.bulk(ctx, "delete", f, r.store.Control().DeleteMany)
 }
 
 func (r *Runner) bulk(ctx context.Context, verb string, f Filter, do func(context.Context, store.Filter) (int, error)) (int, error) {

@@ -37,14 +37,14 @@ func (c *claimer) nextTurns(ctx context.Context, queue string, r *rotation, n in
 		}
 	}
 	s.opens = nil
-	turns, whole, err = c.store.Turns(ctx, queue, r.last, c.kinds, n)
+	turns, whole, err = c.store.Tenants().Turns(ctx, queue, r.last, c.kinds, n)
 	if err != nil || whole || !c.running || 4*countOpen(turns) > len(turns) || time.Now().Before(s.next) {
 		return turns, whole, err
 	}
 	began, changes := time.Now(), c.changes.Load()
-	newestID, err := c.store.NewestID(ctx)
+	newestID, err := c.store.Tenants().NewestID(ctx)
 	if err == nil {
-		turns, whole, err = c.store.Turns(ctx, queue, r.last, c.kinds, maxCensus)
+		turns, whole, err = c.store.Tenants().Turns(ctx, queue, r.last, c.kinds, maxCensus)
 	}
 	took := time.Since(began)
 	*s = census{
@@ -61,7 +61,7 @@ func (c *claimer) nextTurns(ctx context.Context, queue string, r *rotation, n in
 // turnsFromCensus returns nil if the census no longer helps.
 func (c *claimer) turnsFromCensus(ctx context.Context, queue string, r *rotation) ([]store.Turn, error) {
 	s, now := &r.census, time.Now()
-	tenants, newestID, all, err := c.store.NewTenants(ctx, queue, s.newestID)
+	tenants, newestID, all, err := c.store.Tenants().NewTenants(ctx, queue, s.newestID)
 	if err != nil || !all {
 		return nil, err
 	}
@@ -85,7 +85,7 @@ func (c *claimer) turnsFromCensus(ctx context.Context, queue string, r *rotation
 	if found {
 		i++
 	}
-	turns, err := c.store.TurnsOf(ctx, queue, slices.Concat(tenants[i:], tenants[:i]), c.kinds)
+	turns, err := c.store.Tenants().TurnsOf(ctx, queue, slices.Concat(tenants[i:], tenants[:i]), c.kinds)
 	s.note(turns)
 	s.usedAt = now
 	return turns, err

@@ -56,9 +56,9 @@ func (r *Runner) Check(ctx context.Context) error {
 		return &CheckError{text: "the runner has not started", remedy: "call Run; if it was called, the log shows what it is waiting for"}
 	}
 	stuck := r.attempts.findStuck()
-	schedulers, late, err := r.store.Scheduling(ctx, lateSlot)
+	schedulers, late, err := r.store.Reports().Scheduling(ctx, lateSlot)
 	if err == nil {
-		err = r.store.RecheckIndexes(ctx)
+		err = r.store.Schema().RecheckIndexes(ctx)
 	}
 	if err == nil && resting && len(r.stats.latest().unserved) > 0 {
 		err = r.stats.readSnapshot(ctx)
@@ -90,14 +90,14 @@ func (r *Runner) Check(ctx context.Context) error {
 		warn(err.Error(), "raise MaxOpenConns: until then, long transactions delay heartbeats and can restart jobs")
 	}
 	if r.stats.latest().oldSnapshot {
-		if old, _ := r.store.OldSnapshot(ctx, 50_000, time.Minute); old {
+		if old, _ := r.store.Reports().OldSnapshot(ctx, 50_000, time.Minute); old {
 			warn("an old snapshot keeps the dead rows of more than 50,000 jobs, which slows tenants, keys, retries and statistics",
 				"let the backup or long transaction end, also on standbys with hot_standby_feedback; see backend_xmin in pg_stat_activity and xmin in pg_replication_slots")
 		}
 	}
 	if !r.store.Indexed() {
 		warn("nines_jobs lacks indexes, so long backlogs, order keys and dependencies are slow",
-			"a Runner that owns the table builds them once no old transaction is open; or run: "+r.store.IndexSQL())
+			"a Runner that owns the table builds them once no old transaction is open; or run: "+r.store.Schema().IndexSQL())
 	}
 	if len(texts) == 0 {
 		return nil

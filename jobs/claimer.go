@@ -89,14 +89,14 @@ func (c *claimer) claim(req store.Claim) ([]store.Claimed, error) {
 	queue := req.Queue
 	rules, losses := c.promoter.queueRules()[queue], c.attempts.leaseLosses()
 	var floors *floors
-	if r := c.rotations[queue]; c.running && c.stats.latest().oldSnapshot && req.Tenant == "" && req.Others == nil && c.store.IsPlain(req) {
+	if r := c.rotations[queue]; c.running && c.stats.latest().oldSnapshot && req.Tenant == "" && req.Others == nil && c.store.Claims().IsPlain(req) {
 		floors, req.Floors = &r.floors, r.floors.current()
 	}
 	began := time.Now()
 	// The claim uses runCtx so that Shutdown does not interrupt it. An interrupted claim could
 	// commit and leave its jobs without a worker.
 	ctx, cancel := context.WithTimeout(c.runCtx, c.times.queryTimeout)
-	jobs, wait, err := c.store.Claim(ctx, req)
+	jobs, wait, err := c.store.Claims().Claim(ctx, req)
 	cancel()
 	if floors != nil {
 		floors.advance(req, jobs, time.Since(began))
@@ -178,13 +178,13 @@ func (c *claimer) round(ctx context.Context) (time.Duration, error) {
 // goroutine, so that no claim is in flight. A lost claim that commits later is found by the next
 // call.
 func (c *claimer) releaseLostClaims(ctx context.Context) error {
-	lost, err := c.store.Owned(ctx, c.id)
+	lost, err := c.store.Nodes().Owned(ctx, c.id)
 	lost = c.attempts.untracked(lost)
 	if err != nil || len(lost) == 0 {
 		return err
 	}
 	slices.Sort(lost)
-	n, err := c.store.Release(ctx, c.id, lost)
+	n, err := c.store.Attempts().Release(ctx, c.id, lost)
 	if n > 0 {
 		c.log.Warn("jobs: released jobs whose claims got no response", "count", n)
 	}

@@ -17,7 +17,7 @@ func (r *Runner) Cancel(ctx context.Context, id int64) error {
 
 // cancel cancels jobs and stops their workers.
 func (r *Runner) cancel(ctx context.Context, f store.Filter) (int, error) {
-	return r.store.CancelMany(ctx, f, r.notifier.sendCancels)
+	return r.store.Control().CancelMany(ctx, f, r.notifier.sendCancels)
 }
 
 // Retry makes a finished or delayed job due now and resets its attempt count. The job keeps its
@@ -28,7 +28,7 @@ func (r *Runner) cancel(ctx context.Context, f store.Filter) (int, error) {
 // It returns ErrNotFound for an unknown job, ErrDuplicate if another unfinished job has its unique
 // key, and ErrUnknownOutcome if the connection was lost before the response.
 func (r *Runner) Retry(ctx context.Context, id int64) error {
-	return r.changeOne(ctx, "retry", id, r.store.Retry)
+	return r.changeOne(ctx, "retry", id, r.store.Control().Retry)
 }
 
 // changeOne makes a bulk change to one job.
@@ -40,7 +40,7 @@ func (r *Runner) changeOne(ctx context.Context, verb string, id int64, change fu
 	if n > 0 {
 		r.notifier.wake(topicDue)
 	} else if err == nil {
-		_, err = r.store.StateOf(ctx, id)
+		_, err = r.store.Reports().StateOf(ctx, id)
 	}
 	if err != nil {
 		return fmt.Errorf("jobs: %s job %d: %w", verb, id, err)

@@ -97,14 +97,14 @@ func TestCostIsFlat(t *testing.T) {
 		// run takes the part of a worker, because Step also counts jobs for Stats and sweeps a page.
 		run := func(id int64, c store.Changes) {
 			promote()
-			claimed, _, err := s.Claim(ctx, store.Claim{Owner: "me", Queue: "default", Limit: 9, Kinds: []store.Kind{{Name: "note"}}})
+			claimed, _, err := s.Claims().Claim(ctx, store.Claim{Owner: "me", Queue: "default", Limit: 9, Kinds: []store.Kind{{Name: "note"}}})
 			require.NoError(t, err)
 			require.Len(t, claimed, 1)
 			require.Equal(t, id, claimed[0].ID)
-			_, _, err = s.Complete(ctx, []store.Attempt{{ID: id, Number: 1, Owner: "me", StartedUS: claimed[0].Now}})
+			_, _, err = s.Attempts().Complete(ctx, []store.Attempt{{ID: id, Number: 1, Owner: "me", StartedUS: claimed[0].Now}})
 			require.NoError(t, err)
 			c.Ended = []int64{id}
-			_, _, err = s.Settle(ctx, c)
+			_, _, err = s.Events().Settle(ctx, c)
 			require.NoError(t, err)
 		}
 		inLine := func(opts jobs.EnqueueOptions) func() {
@@ -159,7 +159,7 @@ func TestCostIsFlat(t *testing.T) {
 			}
 			return rows
 		}
-		_, err := s.Heartbeat(ctx, store.Node{ID: "me"})
+		_, err := s.Nodes().Heartbeat(ctx, store.Node{ID: "me"})
 		require.NoError(t, err)
 		b.fillWaiting(0, 500)
 		few := measure()

@@ -129,7 +129,7 @@ func TestBacklogsHideNoOtherWork(t *testing.T) {
 			require.NoError(t, err)
 		}
 		want := []int64{b.put(r, "", nil)}
-		counts, err := r.Store().Counts(ctx, 2)
+		counts, err := r.Store().Reports().Counts(ctx, 2)
 		require.NoError(t, err)
 		require.Equal(t, "note", counts[len(counts)-1].Kind)
 		tx := b.db().MustBegin()
@@ -265,14 +265,14 @@ func TestMigrationYieldsToALongTransaction(t *testing.T) {
 func TestClaimMergesKindsByPriority(t *testing.T) {
 	forEach(t, func(t *testing.T, b *testbed) {
 		r, ctx := b.runner(nil), t.Context()
-		_, err := r.Store().Heartbeat(ctx, store.Node{ID: "me"})
+		_, err := r.Store().Nodes().Heartbeat(ctx, store.Node{ID: "me"})
 		require.NoError(t, err)
 		for i, kind := range []string{"a", "a", "b'?", "foreign", "b'?", "a", "b'?"} {
-			_, err := r.Store().Insert(ctx, store.NewJob{Kind: kind, Queue: "q", Priority: -i})
+			_, err := r.Store().Inserts().Insert(ctx, store.NewJob{Kind: kind, Queue: "q", Priority: -i})
 			require.NoError(t, err)
 		}
 		claim := func(limit int, own bool) (ids []int64) {
-			got, _, err := r.Store().Claim(ctx, store.Claim{Owner: "me", Queue: "q", Limit: limit, OwnKindsOnly: own,
+			got, _, err := r.Store().Claims().Claim(ctx, store.Claim{Owner: "me", Queue: "q", Limit: limit, OwnKindsOnly: own,
 				Kinds: []store.Kind{{Name: "a"}, {Name: "b'?", MaxAttempts: 1}}})
 			require.NoError(t, err)
 			for _, job := range got {

@@ -107,7 +107,7 @@ func (r *Runner) enqueue(ctx context.Context, s *store.Store, args Args, opts *E
 		if row.OpensBatch = opensBatch; opensBatch && (row.UniqueKey+row.OrderKey != "" || row.After != nil) {
 			return errors.New("jobs: the callback of a batch has a UniqueKey, an OrderKey or After: leave those out")
 		}
-		id, err := s.Insert(ctx, row)
+		id, err := s.Inserts().Insert(ctx, row)
 		if err == nil {
 			r.enqueued(ctx, s, []store.NewJob{row})
 		} else if !errors.Is(err, ErrDuplicate) {
@@ -142,7 +142,7 @@ func (r *Runner) enqueueMany(ctx context.Context, s *store.Store, batch []*Enque
 		if err != nil {
 			return err
 		}
-		ids, duplicates, err := s.InsertMany(ctx, groups, wantIDs)
+		ids, duplicates, err := s.Inserts().InsertMany(ctx, groups, wantIDs)
 		if err != nil {
 			return fmt.Errorf("jobs: enqueue %d jobs: %w", len(batch), err)
 		}

@@ -33,7 +33,7 @@ func (r *Runner) ClaimSQL(kinds ...string) (string, []any) {
 	for _, kind := range kinds {
 		c.Kinds = append(c.Kinds, store.Kind{Name: kind})
 	}
-	query, args := r.store.ClaimSQL(c)
+	query, args := r.store.Claims().ClaimSQL(c)
 	return r.Expand(query), args
 }
 

@@ -26,7 +26,7 @@ func (f *failureReporter) register(ctx context.Context) error {
 	if f.hook == nil {
 		return nil
 	}
-	return f.store.WantFailures(ctx)
+	return f.store.Events().WantFailures(ctx)
 }
 
 // run reports failures until ctx ends.
@@ -54,11 +54,11 @@ func (f *failureReporter) reportAll(ctx context.Context) (n int, err error) {
 
 // reportOne reports a failure if one is due. hookCtx is the parent of the hook's context.
 func (f *failureReporter) reportOne(ctx, hookCtx context.Context) (found bool, err error) {
-	failure, err := f.store.TakeFailure(ctx, failureLease)
+	failure, err := f.store.Events().TakeFailure(ctx, failureLease)
 	if err != nil || failure.Job == 0 {
 		return false, err
 	}
-	job, err := f.store.Get(ctx, failure.Job)
+	job, err := f.store.Reports().Get(ctx, failure.Job)
 	if err != nil && !errors.Is(err, ErrNotFound) {
 		return true, err
 	}
@@ -72,5 +72,5 @@ func (f *failureReporter) reportOne(ctx, hookCtx context.Context) (found bool, e
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), f.times.heartbeatTimeout())
 	defer cancel()
-	return true, f.store.DropFailure(ctx, failure)
+	return true, f.store.Events().DropFailure(ctx, failure)
 }

@@ -43,7 +43,7 @@ func TestFloorsSkipDeadRowsAndKeepPriorities(t *testing.T) {
 			db := open(t, b.driver, b.dsn)
 			db.SetMaxOpenConns(1)
 			r := b.runner(func(cfg *jobs.Config) { cfg.DB = db })
-			_, err := r.Store().Heartbeat(t.Context(), store.Node{ID: "me"})
+			_, err := r.Store().Nodes().Heartbeat(t.Context(), store.Node{ID: "me"})
 			require.NoError(t, err)
 			var want, got []int64
 			for _, priority := range []int{2, 1, 0, -1} {
@@ -52,7 +52,7 @@ func TestFloorsSkipDeadRowsAndKeepPriorities(t *testing.T) {
 			now := b.number(`SELECT min(run_us) FROM nines_jobs WHERE id=?`, want[3])
 			before := b.rowsRead(db)
 			for range 2 {
-				claimed, _, err := r.Store().Claim(t.Context(), store.Claim{
+				claimed, _, err := r.Store().Claims().Claim(t.Context(), store.Claim{
 					Owner: "me", Queue: "default", Limit: 2, Kinds: []store.Kind{{Name: "note"}},
 					Floors: []store.Floor{{Priority: 0, RunUS: now}, {Priority: 1, RunUS: now}},
 				})

@@ -55,7 +55,7 @@ func (in inspector) counts(ctx context.Context, r inspect.Request) (inspect.Page
 		return inspect.Page{}, err
 	}
 	f := store.Filter{Kind: of.Kind, Queue: of.Queue, Schedule: of.Schedule, Batch: of.Batch, Before: before}
-	counts, next, err := in.store.CountWindow(ctx, f, countWindow)
+	counts, next, err := in.store.Reports().CountWindow(ctx, f, countWindow)
 	if err != nil || counts == nil {
 		return inspect.Page{}, err
 	}
@@ -79,11 +79,11 @@ func (in inspector) batches(ctx context.Context, r inspect.Request) (page inspec
 		return page, err
 	}
 	limit := min(r.Limit, maxBatchPage)
-	batches, err := in.store.Batches(ctx, before, limit+1)
+	batches, err := in.store.Batches().List(ctx, before, limit+1)
 	page.More = len(batches) > limit
 	for _, b := range batches[:min(len(batches), limit)] {
 		row := batchRow{ID: b.ID, Kind: b.Kind, State: b.Outcome, Open: b.Open, Created: fromMicros(b.CreatedUS)}
-		if row.Members, err = in.store.FirstMembers(ctx, b.ID, maxCountedMembers); err != nil {
+		if row.Members, err = in.store.Batches().FirstMembers(ctx, b.ID, maxCountedMembers); err != nil {
 			break
 		}
 		var total int64
@@ -102,6 +102,6 @@ func (in inspector) batchOf(ctx context.Context, r inspect.Request) (inspect.Pag
 	if err != nil {
 		return inspect.Page{}, fmt.Errorf("jobs: %.40q is not the ID of a job: give its number", r.Of)
 	}
-	batch, err := in.store.BatchOf(ctx, id)
+	batch, err := in.store.Batches().BatchOf(ctx, id)
 	return inspect.One(batch), err
 }

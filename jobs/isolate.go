@@ -38,7 +38,7 @@ func (c *claimer) isolate(ctx context.Context) (wait bool, err error) {
 		c.suspectStarted = n.recentSuspect
 		return c.suspectStarted, nil
 	}
-	suspects, err := c.store.Suspects(ctx, c.openQueues(), c.kinds)
+	suspects, err := c.store.Nodes().Suspects(ctx, c.openQueues(), c.kinds)
 	suspects = slices.DeleteFunc(suspects, func(s store.Suspect) bool {
 		return n.worst > unsuspected && max(n.worst, suspicionOf(s.Crashes)) == repeatSuspect
 	})

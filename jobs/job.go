@@ -105,7 +105,7 @@ func (j *Job[A]) CompleteTx(ctx context.Context, tx Tx) error {
 		return err
 	}
 	j.e.completing.Store(true)
-	ok, err := j.e.executor.store.With(tx).Succeed(ctx, j.e.fence(), j.e.currentOutput())
+	ok, err := j.e.executor.store.With(tx).Attempts().Succeed(ctx, j.e.fence(), j.e.currentOutput())
 	return j.e.writeError("completion", ok, err)
 }
 
@@ -124,10 +124,10 @@ func (e *execution) save(ctx context.Context, on *store.Store, position any) err
 	a := e.fence()
 	server, ok := a.Server, false
 	if server == "" {
-		server, err = on.Server(ctx)
+		server, err = on.Attempts().Server(ctx)
 	}
 	if err == nil {
-		ok, err = on.SaveCheckpoint(ctx, a, string(text))
+		ok, err = on.Attempts().SaveCheckpoint(ctx, a, string(text))
 	}
 	if err := e.writeError("position", ok, err); err != nil {
 		return err

@@ -105,7 +105,7 @@ func (r *Runner) Get(ctx context.Context, id int64) (Info, error) {
 	if err := r.ensureTables(ctx); err != nil {
 		return Info{}, err
 	}
-	j, err := r.store.Get(ctx, id)
+	j, err := r.store.Reports().Get(ctx, id)
 	if err != nil {
 		return Info{}, fmt.Errorf("jobs: get job %d: %w", id, err)
 	}
@@ -132,7 +132,7 @@ func (r *Runner) List(ctx context.Context, f Filter) iter.Seq2[Info, error] {
 			next := store.Filter(f)
 			next.Before, next.Limit = before, page
 			// Read a whole page before yielding, because the caller may need the only connection.
-			infos, err := r.store.List(ctx, next)
+			infos, err := r.store.Reports().List(ctx, next)
 			if err != nil {
 				yield(Info{}, fmt.Errorf("jobs: list: %w", err))
 				return

@@ -112,7 +112,7 @@ func (l *liveness) heartbeat(ctx context.Context, registered bool) error {
 	}
 	sent, found, shortage := time.Now(), false, l.reserved.Shortage()
 	err := l.reserved.Do(ctx, func(s *store.Store) (err error) {
-		found, err = s.Heartbeat(ctx, node)
+		found, err = s.Nodes().Heartbeat(ctx, node)
 		return err
 	})
 	if now := l.reserved.Shortage(); now != nil && shortage == nil {
@@ -183,5 +183,5 @@ func (l *liveness) awaitNextHeartbeat(ctx context.Context) {
 
 // deregister deletes this process's row from nines_job_nodes.
 func (l *liveness) deregister(ctx context.Context) error {
-	return l.reserved.Do(ctx, func(s *store.Store) error { return s.Leave(ctx, l.id) })
+	return l.reserved.Do(ctx, func(s *store.Store) error { return s.Nodes().Leave(ctx, l.id) })
 }

@@ -142,7 +142,7 @@ func TestLockedRowsDelayNoMaintenance(t *testing.T) {
 				id, err := r.EnqueueTx(ctx, tx, note{}, &opts)
 				require.NoError(t, errors.Join(err, tx.Commit()))
 				if *ids = append(*ids, id); len(*ids) == 1 {
-					_, err = r.Store().Link(ctx)
+					_, err = r.Store().Dependencies().Link(ctx)
 					require.NoError(t, err)
 				}
 			}
@@ -157,16 +157,16 @@ func TestLockedRowsDelayNoMaintenance(t *testing.T) {
 			tx.MustExec(b.q(`UPDATE nines_jobs SET note='locked' WHERE id=?`), id)
 		}
 
-		_, err := r.Store().Prune(ctx, &store.Retentions(time.Hour, nil)[0])
+		_, err := r.Store().Control().Prune(ctx, &store.Retentions(time.Hour, nil)[0])
 		require.NoError(t, err)
-		_, err = r.Store().PruneProgress(ctx)
+		_, err = r.Store().Attempts().PruneProgress(ctx)
 		require.NoError(t, err)
-		_, err = r.Store().PrunePeriods(ctx, time.Hour)
+		_, err = r.Store().Inserts().PrunePeriods(ctx, time.Hour)
 		require.NoError(t, err)
 		require.EqualValues(t, 1, b.number(`SELECT count(*) FROM nines_job_periods`))
 		require.EqualValues(t, 1, b.number(`SELECT count(*) FROM nines_job_progress`))
 		for name, want := range map[string]bool{"locked": false, "free": true} {
-			evicted, err := r.Store().Evict(ctx, name, 1)
+			evicted, err := r.Store().Nodes().Evict(ctx, name, 1)
 			require.NoError(t, err)
 			require.Equal(t, want, evicted)
 		}

@@ -26,12 +26,12 @@ func (m *maintainer) pruneOnce(ctx context.Context) (_ time.Duration, err error)
 	more := false
 	did := func(again bool, failure error) { more, err = more || again, cmp.Or(err, failure) }
 	for i := range m.retentions {
-		did(m.store.Prune(ctx, &m.retentions[i]))
+		did(m.store.Control().Prune(ctx, &m.retentions[i]))
 	}
-	did(m.store.PruneProgress(ctx))
-	did(m.store.PruneMembers(ctx))
-	did(m.store.PrunePeriods(ctx, m.keep))
-	did(m.store.PruneTenants(ctx))
+	did(m.store.Attempts().PruneProgress(ctx))
+	did(m.store.Batches().PruneMembers(ctx))
+	did(m.store.Inserts().PrunePeriods(ctx, m.keep))
+	did(m.store.Tenants().PruneTenants(ctx))
 	if more {
 		return 20 * time.Millisecond, err
 	}
@@ -42,8 +42,8 @@ func (m *maintainer) pruneOnce(ctx context.Context) (_ time.Duration, err error)
 func (m *maintainer) indexLoop(ctx context.Context) {
 	// The wait is random so that nodes that start together do not build together.
 	for wait := m.times.lease; !m.store.Indexed() && backoff.Sleep(ctx, rand.N(wait)) == nil; {
-		if err := m.store.BuildIndexes(ctx); err != nil && ctx.Err() == nil {
-			m.log.Warn("jobs: cannot build the indexes of nines_jobs", "error", err, "sql", m.store.IndexSQL())
+		if err := m.store.Schema().BuildIndexes(ctx); err != nil && ctx.Err() == nil {
+			m.log.Warn("jobs: cannot build the indexes of nines_jobs", "error", err, "sql", m.store.Schema().IndexSQL())
 			wait = min(4*wait, time.Hour)
 		}
 	}

@@ -32,8 +32,8 @@ func TestPlansWithHistory(t *testing.T) {
 	b.exec(`INSERT INTO nines_job_nodes (id, node, host, beat, seen_us, scheduling, working) VALUES ('me','','',1,0,0,1)`)
 	claim, _ := r.ClaimSQL("note")
 	merge, _ := r.ClaimSQL("absent", "missing")
-	complete, _ := r.Store().CompleteSQL([]store.Attempt{{ID: 35001, Number: 1, Owner: "me"}, {ID: 35002, Number: 1, Owner: "me"}})
-	failed, failedArgs, err := r.Store().ListSQL(store.Filter{States: []string{"failed"}, Before: store.Never, Limit: 50})
+	complete, _ := r.Store().Attempts().CompleteSQL([]store.Attempt{{ID: 35001, Number: 1, Owner: "me"}, {ID: 35002, Number: 1, Owner: "me"}})
+	failed, failedArgs, err := r.Store().Reports().ListSQL(store.Filter{States: []string{"failed"}, Before: store.Never, Limit: 50})
 	require.NoError(t, err)
 	for name, q := range map[string]struct {
 		sql  string
@@ -69,7 +69,7 @@ func TestListOfFailedJobsUsesAnIndexOnSQLite(t *testing.T) {
 	t.Parallel()
 	b := newTestbed(t, "sqlite")
 	r := b.runner(nil)
-	query, args, err := r.Store().ListSQL(store.Filter{States: []string{"failed"}, Before: store.Never, Limit: 50})
+	query, args, err := r.Store().Reports().ListSQL(store.Filter{States: []string{"failed"}, Before: store.Never, Limit: 50})
 	require.NoError(t, err)
 	var plan []struct {
 		ID, Parent, Notused int

@@ -59,7 +59,7 @@ func (e *execution) latestProgress() *store.Progress {
 func (e *execution) writeProgress(ctx context.Context) error {
 	for p := e.latestProgress(); p != nil; p = e.latestProgress() {
 		attempt, cancel := context.WithTimeout(ctx, e.executor.times.heartbeatTimeout())
-		running, err := e.executor.store.SaveProgress(attempt, e.fence(), *p)
+		running, err := e.executor.store.Attempts().SaveProgress(attempt, e.fence(), *p)
 		cancel()
 		e.mu.Lock()
 		again := e.progress.latest != p && !e.returned.Load()

@@ -21,9 +21,9 @@ type promoter struct {
 	wakeClaimer signal
 
 	// Only the goroutine of run, or of Step, uses these.
-	last store.Pending
-	keys store.KeyWaiter
-	due  store.Promoter
+	last     store.Pending
+	keys     store.KeyWaiter
+	searches store.DueSearches
 
 	// Other goroutines use these.
 	rules       atomic.Pointer[store.QueueRules]
@@ -49,10 +49,10 @@ func (p *promoter) queueRules() store.QueueRules {
 
 // observe reads what is waiting, and passes the rules on to the claimer.
 func (p *promoter) observe(ctx context.Context) error {
-	pending, err := p.store.Pending(ctx)
+	pending, err := p.store.Promotions().Pending(ctx)
 	var rules store.QueueRules
 	if err == nil && pending.Rules {
-		rules, err = p.store.QueueRules(ctx)
+		rules, err = p.store.Queues().QueueRules(ctx)
 	}
 	if err != nil {
 		return err
@@ -83,19 +83,19 @@ func (p *promoter) promote(ctx context.Context) (time.Duration, error) {
 		}
 	}
 	if pending.Cancels {
-		n, err := p.store.ApplyCancels(ctx)
+		n, err := p.store.Control().ApplyCancels(ctx)
 		did(n, n > 0, err)
 	}
 	if pending.Unlinked {
-		n, err := p.store.Link(ctx)
+		n, err := p.store.Dependencies().Link(ctx)
 		did(n, n > 0, err)
 	}
 	if pending.Changes {
 		wait = min(wait, lockedPoll)
-		did(p.store.Drain(ctx, &p.keys))
+		did(p.store.Events().Drain(ctx, &p.keys))
 	}
 	if pending.Due {
-		n, more, err := p.due.Promote(ctx, p.store, pending.Now)
+		n, more, err := p.store.Promotions().Promote(ctx, pending.Now, &p.searches)
 		did(n, more || n > 0 && pending.Rules, err) // the jobs of a paused queue may have left events
 	}
 	n, next, err := p.sweeper.step(ctx, p.queueRules())
@@ -122,11 +122,11 @@ func (p *promoter) settle(ctx context.Context, c store.Changes) error {
 	if c.Empty() {
 		return nil
 	}
-	n, deferred, err := p.store.Settle(ctx, c)
+	n, deferred, err := p.store.Events().Settle(ctx, c)
 	if err != nil {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), p.times.lastTry)
 		defer cancel()
-		if p.store.Defer(ctx, c) != nil {
+		if p.store.Events().Defer(ctx, c) != nil {
 			p.sweeper.hurry()
 		}
 	}

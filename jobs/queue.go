@@ -50,7 +50,7 @@ func (r *Runner) PauseQueue(ctx context.Context, queue string, on bool) error {
 		if queue == "*" {
 			queue = store.AllQueues
 		}
-		return r.store.PauseQueue(ctx, queue, on)
+		return r.store.Queues().PauseQueue(ctx, queue, on)
 	})
 }
 
@@ -66,7 +66,7 @@ func (r *Runner) SetRateLimit(ctx context.Context, queue string, limit RateLimit
 		if err := limit.validate(); err != nil {
 			return err
 		}
-		return r.store.SetRate(ctx, queue, limit.Max, limit.Interval)
+		return r.store.Queues().SetRate(ctx, queue, limit.Max, limit.Interval)
 	})
 }
 
@@ -82,7 +82,7 @@ func (r *Runner) SetTenantRateLimit(ctx context.Context, tenant string, limit Ra
 		err = fmt.Errorf(`use 1 to %d bytes of text, or "*" for all tenants`, maxName)
 	}
 	if err == nil {
-		err = r.store.SetTenantRate(ctx, tenant, limit.Max, limit.Interval)
+		err = r.store.Tenants().SetTenantRate(ctx, tenant, limit.Max, limit.Interval)
 	}
 	if err != nil {
 		return fmt.Errorf("jobs: limit the rate of tenant %q: %w", tenant, err)

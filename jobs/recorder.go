@@ -72,7 +72,7 @@ func (r *recorder) record(runCtx context.Context, batch []result) (locked []resu
 	}
 	unrecorded, skipped := attempts, []store.Attempt(nil)
 	r.retry(runCtx, "record results", func(ctx context.Context) error {
-		stale, locked, err := r.store.Complete(ctx, attempts)
+		stale, locked, err := r.store.Attempts().Complete(ctx, attempts)
 		if err == nil {
 			unrecorded, skipped = stale, locked
 		}
@@ -177,7 +177,7 @@ func (r *recorder) recordOthers(runCtx context.Context, batch []result) []string
 				continue
 			}
 			// the failure is not specific to this result
-			if r.store.Touch(ctx, batch[i].e.fence()) != nil {
+			if r.store.Attempts().Touch(ctx, batch[i].e.fence()) != nil {
 				errs = append(errs, err)
 				again = append(again, left[n:]...)
 				break
@@ -222,7 +222,7 @@ func (r *recorder) recordInTx(ctx context.Context, batch []result, outcomes []st
 	for i, res := range batch {
 		// CompleteTx may have committed
 		if e := res.e; e.completing.Load() && e.latestProgress() == nil {
-			if done, err := r.store.Completed(ctx, e.fence()); err != nil {
+			if done, err := r.store.Attempts().Completed(ctx, e.fence()); err != nil {
 				return err
 			} else if done {
 				outcomes[i] = store.OutSucceeded
@@ -262,12 +262,12 @@ func (r *recorder) recordInTx(ctx context.Context, batch []result, outcomes []st
 func (r *recorder) recordOne(ctx context.Context, tx *store.Store, res result) (string, error) {
 	e := res.e
 	if p := e.latestProgress(); p != nil {
-		if err := tx.KeepProgress(ctx, e.fence(), *p); err != nil {
+		if err := tx.Attempts().KeepProgress(ctx, e.fence(), *p); err != nil {
 			return "", err
 		}
 	}
 	if e.completing.Load() {
-		done, err := tx.Completed(ctx, e.fence())
+		done, err := tx.Attempts().Completed(ctx, e.fence())
 		if err != nil {
 			return "", err
 		}
@@ -280,7 +280,7 @@ func (r *recorder) recordOne(ctx context.Context, tx *store.Store, res result) (
 		text = truncateText(res.err.Error(), maxErrorText)
 	}
 	before, after := e.history(text, r.nodeName())
-	return tx.Finish(ctx, e.fence(), store.Result{
+	return tx.Attempts().Finish(ctx, e.fence(), store.Result{
 		Outcome: res.outcome, Error: text, Output: e.currentOutput(), Delay: res.delay,
 		HistoryBefore: before, HistoryAfter: after,
 	})

@@ -20,7 +20,7 @@ func TestSupersededJobDoesNotRunAgain(t *testing.T) {
 		var stop context.CancelFunc
 		rescue := func(v store.Verdict) func(context.Context, int64) error {
 			return func(_ context.Context, id int64) error {
-				_, err := r.Store().Rescue(ctx, r.ID(), 1, []int64{id}, v)
+				_, err := r.Store().Nodes().Rescue(ctx, r.ID(), 1, []int64{id}, v)
 				return err
 			}
 		}
@@ -32,7 +32,7 @@ func TestSupersededJobDoesNotRunAgain(t *testing.T) {
 			"crash":    rescue(store.Verdict{Crashes: 1}),
 			"suspect":  rescue(store.Verdict{Crashes: store.SuspectCrashes, Delay: time.Hour}),
 			"lost claim": func(_ context.Context, id int64) error {
-				_, err := r.Store().Release(ctx, r.ID(), []int64{id})
+				_, err := r.Store().Attempts().Release(ctx, r.ID(), []int64{id})
 				return err
 			},
 		}

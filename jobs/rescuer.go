@@ -72,7 +72,7 @@ func (r *rescuer) round(ctx context.Context) (time.Duration, error) {
 	if alive != nil && !r.predecessorsDeleted {
 		// A cluster has one member with each ID, so any other row with this node's ID belongs to a
 		// process that has ended. Its jobs need not wait for the lease.
-		found, err := r.store.DeletePredecessors(ctx, r.nodeName(), r.id)
+		found, err := r.store.Nodes().DeletePredecessors(ctx, r.nodeName(), r.id)
 		if err != nil {
 			return 0, err
 		}
@@ -94,7 +94,7 @@ func (r *rescuer) round(ctx context.Context) (time.Duration, error) {
 }
 
 func (r *rescuer) otherNodes(ctx context.Context) ([]store.Node, error) {
-	nodes, err := r.store.Nodes(ctx)
+	nodes, err := r.store.Nodes().All(ctx)
 	return slices.DeleteFunc(nodes, func(n store.Node) bool { return n.ID == r.id }), err
 }
 
@@ -102,7 +102,7 @@ func (r *rescuer) otherNodes(ctx context.Context) ([]store.Node, error) {
 // read.
 func (r *rescuer) evict(ctx context.Context, nodes []store.Node) error {
 	for _, n := range nodes {
-		evicted, err := r.store.Evict(ctx, n.ID, n.Beat)
+		evicted, err := r.store.Nodes().Evict(ctx, n.ID, n.Beat)
 		if err != nil {
 			return err
 		}
@@ -146,7 +146,7 @@ func (r *rescuer) evictExpired(ctx context.Context) error {
 // rescue applies the verdicts of judgeCrash to all orphans. It skips the jobs that another
 // transaction has locked; a later call finds them again.
 func (r *rescuer) rescue(ctx context.Context) error {
-	orphans, err := r.store.Orphans(ctx)
+	orphans, err := r.store.Nodes().Orphans(ctx)
 	if err != nil || len(orphans) == 0 {
 		return err
 	}
@@ -180,9 +180,9 @@ func (r *rescuer) rescue(ctx context.Context) error {
 	rescued := map[group]int{}
 	err = r.store.InTx(ctx, func(tx *store.Store) (err error) {
 		for g, ids := range groups {
-			rescued[g], err = tx.Rescue(ctx, g.owner, g.attempt, ids, g.Verdict)
+			rescued[g], err = tx.Nodes().Rescue(ctx, g.owner, g.attempt, ids, g.Verdict)
 			if err == nil && g.keep && rescued[g] < len(ids) {
-				err = tx.KeepVerdict(ctx, g.owner, g.attempt, ids, g.Verdict)
+				err = tx.Nodes().KeepVerdict(ctx, g.owner, g.attempt, ids, g.Verdict)
 			}
 			if err != nil {
 				return err
@@ -196,7 +196,7 @@ func (r *rescuer) rescue(ctx context.Context) error {
 	for g, n := range rescued {
 		if ids := groups[g]; n == 0 {
 			err = errors.Join(err, r.keys.Each(r.store, len(ids), func(i int) error {
-				one, err := r.store.RescueWaiting(ctx, store.Attempt{ID: ids[i], Number: g.attempt, Owner: g.owner}, g.Verdict)
+				one, err := r.store.Nodes().RescueWaiting(ctx, store.Attempt{ID: ids[i], Number: g.attempt, Owner: g.owner}, g.Verdict)
 				n += one
 				return err
 			}))
@@ -216,7 +216,7 @@ func (r *rescuer) pollCancels(ctx context.Context) error {
 	if !r.attempts.hasRunning() {
 		return nil
 	}
-	ids, err := r.store.CancelRequests(ctx, r.id)
+	ids, err := r.store.Nodes().CancelRequests(ctx, r.id)
 	for _, id := range ids {
 		r.attempts.cancelJob(id)
 	}

@@ -234,7 +234,7 @@ func TestMySQLStatsPassCancelledJobs(t *testing.T) {
 		b.putMany(r, 9, "", key)
 		b.exec(`UPDATE nines_jobs SET state=3, outcome='cancelled' WHERE state<0`) // as earlier releases do
 		b.putMany(r, 3, "", key)
-		counts, err := r.Store().Counts(t.Context(), 5)
+		counts, err := r.Store().Reports().Counts(t.Context(), 5)
 		require.NoError(t, err)
 		require.Len(t, counts, 2)
 		require.EqualValues(t, 4, counts[0].Jobs+counts[1].Jobs)

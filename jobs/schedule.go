@@ -219,7 +219,7 @@ func (r *Runner) RunNow(ctx context.Context, schedule string) error {
 	if err := r.schedules.ensureStored(ctx, schedule); err != nil {
 		return fmt.Errorf("jobs: run schedule %q now: %w", schedule, err)
 	}
-	if err := r.store.RunNow(ctx, schedule); err != nil {
+	if err := r.store.Schedules().RunNow(ctx, schedule); err != nil {
 		return fmt.Errorf("jobs: run schedule %q now: %w", schedule, err)
 	}
 	r.notifier.wake(topicDue)

@@ -76,11 +76,11 @@ func (r *statsReader) readSnapshot(ctx context.Context) error {
 		live: map[string]int64{}, backlog: map[string]int64{}, unserved: map[string]int64{},
 		otherKinds: map[string]int64{}, unservedKinds: map[string]map[string]int64{}, at: time.Now(),
 	}
-	rules, err := r.store.QueueRules(ctx)
+	rules, err := r.store.Queues().QueueRules(ctx)
 	if err != nil {
 		return err
 	}
-	nodes, err := r.store.Nodes(ctx)
+	nodes, err := r.store.Nodes().All(ctx)
 	if err != nil {
 		return err
 	}
@@ -90,8 +90,8 @@ func (r *statsReader) readSnapshot(ctx context.Context) error {
 			Kinds: strings.Fields(n.Kinds), Queues: strings.Fields(n.Queues), Seen: fromMicros(n.SeenUS),
 		})
 	}
-	s.oldSnapshot, _ = r.store.OldSnapshot(ctx, floorAfter, 0) // the server may hide its sessions
-	counts, err := r.store.Counts(ctx, maxCounted)
+	s.oldSnapshot, _ = r.store.Reports().OldSnapshot(ctx, floorAfter, 0) // the server may hide its sessions
+	counts, err := r.store.Reports().Counts(ctx, maxCounted)
 	if err != nil {
 		return err
 	}
@@ -116,7 +116,7 @@ func (r *statsReader) readSnapshot(ctx context.Context) error {
 			}
 		}
 	}
-	schedules, err := r.store.ScheduleStatuses(ctx)
+	schedules, err := r.store.Reports().ScheduleStatuses(ctx)
 	if err != nil {
 		return err
 	}

@@ -23,10 +23,10 @@ func TestStalledClaimReleasesItsJobs(t *testing.T) {
 		production, err := jobs.New(jobs.Config{DB: b.db()})
 		require.NoError(t, err)
 		s.IdleTimeout = production.Store().IdleTimeout
-		_, err = s.Heartbeat(t.Context(), store.Node{ID: "stalled"})
+		_, err = s.Nodes().Heartbeat(t.Context(), store.Node{ID: "stalled"})
 		require.NoError(t, err)
 		err = s.InTx(t.Context(), func(tx *store.Store) error {
-			claimed, _, err := tx.Claim(t.Context(), store.Claim{
+			claimed, _, err := tx.Claims().Claim(t.Context(), store.Claim{
 				Owner: "stalled", Queue: "default", Kinds: []store.Kind{{Name: "note", MaxAttempts: 1}}, Limit: 1,
 			})
 			require.NoError(t, err)

@@ -112,7 +112,7 @@ func (r *Runner) step(ctx context.Context, res *StepResult) error {
 		}
 		again = wait < time.Second
 	}
-	slot, now, err := r.store.NextSlot(ctx)
+	slot, now, err := r.store.Schedules().NextSlot(ctx)
 	next := min(cmp.Or(slot, store.Never), r.promoter.last.NextUS)
 	for _, t := range c.throttled {
 		next = min(next, now+t.wait.Microseconds())
@@ -124,7 +124,7 @@ func (r *Runner) step(ctx context.Context, res *StepResult) error {
 	}
 	if r.failures.hook != nil && err == nil {
 		var due int64
-		due, err = r.store.NextFailure(ctx)
+		due, err = r.store.Events().NextFailure(ctx)
 		next = min(next, max(due, now))
 	}
 	if next != store.Never {
@@ -170,7 +170,7 @@ func (r *Runner) stepRound(ctx context.Context, c *claimer) (err error) {
 	if ran > 0 || !p.suspects.Load() {
 		return nil
 	}
-	suspects, err := r.store.Suspects(ctx, c.openQueues(), c.kinds)
+	suspects, err := r.store.Nodes().Suspects(ctx, c.openQueues(), c.kinds)
 	if err == nil {
 		_, err = c.claimSuspect(suspects)
 	}

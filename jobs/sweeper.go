@@ -38,7 +38,7 @@ func (s *sweeper) step(ctx context.Context, rules store.QueueRules) (changed int
 	if began.Before(s.next) && !s.hurried.Load() {
 		return 0, s.next.Sub(began), nil
 	}
-	sweeps, err := s.store.Sweeps(ctx, rules)
+	sweeps, err := s.store.Sweeps().Needed(ctx, rules)
 	if err != nil {
 		return 0, 0, err
 	}
@@ -51,8 +51,8 @@ func (s *sweeper) step(ctx context.Context, rules store.QueueRules) (changed int
 		var more bool
 		var failure error
 		if at := s.passes[sweep]; at == nil {
-			n, more, failure = s.store.SweepNext(ctx, sweep)
-		} else if n, failure = s.store.SweepPage(ctx, sweep, at); *at != (store.Cursor{}) || failure != nil {
+			n, more, failure = s.store.Sweeps().SweepNext(ctx, sweep)
+		} else if n, failure = s.store.Sweeps().SweepPage(ctx, sweep, at); *at != (store.Cursor{}) || failure != nil {
 			passes[sweep], more = at, true
 		}
 		changed, again, err = changed+n, again || n > 0 && more, errors.Join(err, failure)

@@ -32,7 +32,7 @@ func (t *tables) apply(ctx context.Context) error {
 	}
 	err := migrate.Options{Logger: t.log}.Apply(ctx, t.db, "jobs", Migrations())
 	if err == nil {
-		err = t.store.Inspect(ctx)
+		err = t.store.Schema().Inspect(ctx)
 	}
 	if err != nil {
 		return fmt.Errorf("jobs: %w", err)

@@ -51,7 +51,7 @@ func (c *claimer) claimInTurn(ctx context.Context, queue string, limit int) (int
 		return 0, err
 	}
 	if r.probedAt = time.Now(); !r.resumed && len(turns) > 1 {
-		if r.last, err = c.store.LastTurn(ctx, queue); err != nil {
+		if r.last, err = c.store.Tenants().LastTurn(ctx, queue); err != nil {
 			return 0, err
 		}
 		r.resumed, r.served, r.saved = true, r.last, r.last
@@ -119,7 +119,7 @@ type claimedShare struct{ limit, jobs int }
 func (c *claimer) claimTogether(queue string, turns []store.Turn, free, open int, claimed map[string]claimedShare) error {
 	var req store.Claim
 	for i, turn := range turns {
-		if i > 0 && (free == 0 || turn.Open() && turn.Limited || !c.store.IsPlain(req)) {
+		if i > 0 && (free == 0 || turn.Open() && turn.Limited || !c.store.Claims().IsPlain(req)) {
 			break
 		} else if !turn.Open() {
 			continue
@@ -149,5 +149,5 @@ func (c *claimer) saveTurn(ctx context.Context, queue string) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), c.times.lastTry)
 	defer cancel()
 	r.saved, r.savedAt = r.served, time.Now()
-	_ = c.store.SaveTurn(ctx, queue, r.saved) // an older place costs only one uneven lap
+	_ = c.store.Tenants().SaveTurn(ctx, queue, r.saved) // an older place costs only one uneven lap
 }

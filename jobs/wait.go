@@ -29,10 +29,10 @@ func (r *Runner) Wait(ctx context.Context, id int64) (Info, error) {
 		var j store.Job
 		err := r.ensureTables(ctx)
 		if err == nil {
-			j, err = r.store.StateOf(ctx, id)
+			j, err = r.store.Reports().StateOf(ctx, id)
 		}
 		if err == nil && j.State == store.Done {
-			j, err = r.store.Get(ctx, id)
+			j, err = r.store.Reports().Get(ctx, id)
 		}
 		if createdUS = cmp.Or(createdUS, j.CreatedUS); err == nil && j.CreatedUS != createdUS {
 			err = ErrNotFound // a failover has lost the job, and another has its ID

@@ -100,7 +100,7 @@ func (s *Scheduler) Refresh(ctx context.Context, name string) error {
 		if e, pending := s.lookup(name); e == nil || pending {
 			return nil
 		}
-		_, _, err := s.store.Schedule(ctx, name)
+		_, _, err := s.store.Schedules().Schedule(ctx, name)
 		if errors.Is(err, store.ErrNotFound) {
 			s.markStored(name, nil)
 			return nil
@@ -153,7 +153,7 @@ func (s *Scheduler) Flush(ctx context.Context) (wrote bool, err error) {
 // Remove deletes a schedule, or returns store.ErrNotFound.
 func (s *Scheduler) Remove(ctx context.Context, name string) error {
 	return s.serialized(ctx, func() error {
-		found, err := s.store.DeleteSchedule(ctx, name)
+		found, err := s.store.Schedules().DeleteSchedule(ctx, name)
 		if err != nil {
 			return err
 		}
@@ -168,7 +168,7 @@ func (s *Scheduler) Remove(ctx context.Context, name string) error {
 // Pause pauses or resumes a schedule. A resumed schedule continues with its next future slot.
 func (s *Scheduler) Pause(ctx context.Context, name string, on bool) error {
 	for ctx.Err() == nil {
-		c, now, err := s.store.Schedule(ctx, name)
+		c, now, err := s.store.Schedules().Schedule(ctx, name)
 		if err != nil || on == c.Paused {
 			return err
 		}
@@ -178,7 +178,7 @@ func (s *Scheduler) Pause(ctx context.Context, name string, on bool) error {
 				return err
 			}
 		}
-		if ok, err := s.store.PauseSchedule(ctx, &c, on, next); err != nil || ok {
+		if ok, err := s.store.Schedules().PauseSchedule(ctx, &c, on, next); err != nil || ok {
 			return err
 		}
 	}
@@ -209,7 +209,7 @@ func slotUS(at time.Time) int64 {
 // write inserts or updates the row. An update compares the next due time, which a tick may move.
 func (s *Scheduler) write(ctx context.Context, c *store.Schedule) error {
 	for ctx.Err() == nil {
-		old, now, err := s.store.Schedule(ctx, c.Name)
+		old, now, err := s.store.Schedules().Schedule(ctx, c.Name)
 		if errors.Is(err, store.ErrNotFound) {
 			if now, err = s.store.Now(ctx); err != nil {
 				return err
@@ -218,7 +218,7 @@ func (s *Scheduler) write(ctx context.Context, c *store.Schedule) error {
 			if err != nil {
 				return err
 			}
-			if ok, err := s.store.InsertSchedule(ctx, c, next); err != nil || ok {
+			if ok, err := s.store.Schedules().InsertSchedule(ctx, c, next); err != nil || ok {
 				return err
 			}
 			continue
@@ -238,7 +238,7 @@ func (s *Scheduler) write(ctx context.Context, c *store.Schedule) error {
 				return err
 			}
 		}
-		if ok, err := s.store.UpdateSchedule(ctx, c, old.NextUS, next); err != nil || ok {
+		if ok, err := s.store.Schedules().UpdateSchedule(ctx, c, old.NextUS, next); err != nil || ok {
 			return err
 		}
 	}

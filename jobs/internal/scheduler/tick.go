@@ -21,7 +21,7 @@ var errTaken = errors.New("another scheduler was here first")
 // Tick inserts the due slots and returns how long to wait until the next call. After a failure,
 // timeout bounds the work for each schedule.
 func (s *Scheduler) Tick(ctx context.Context, timeout time.Duration) (time.Duration, error) {
-	due, now, err := s.store.NextSlot(ctx)
+	due, now, err := s.store.Schedules().NextSlot(ctx)
 	if err != nil {
 		return 0, err
 	}
@@ -51,7 +51,7 @@ const leaderGrace = 200 * time.Millisecond
 // TickOverdueSeconds is like Tick, but only for the rules that the first two releases cannot read,
 // and only for slots that the leader has not inserted in time.
 func (s *Scheduler) TickOverdueSeconds(ctx context.Context) (time.Duration, error) {
-	name, due, now, err := s.store.EarliestWithSpec(ctx, cron.SecondsPrefix)
+	name, due, now, err := s.store.Schedules().EarliestWithSpec(ctx, cron.SecondsPrefix)
 	if errors.Is(err, store.ErrNotFound) {
 		return s.poll, nil
 	} else if err != nil {
@@ -69,7 +69,7 @@ func (s *Scheduler) TickOverdueSeconds(ctx context.Context) (time.Duration, erro
 // tickSeparately uses one transaction per due schedule, so that a failing or slow schedule does not
 // block the others.
 func (s *Scheduler) tickSeparately(ctx context.Context, timeout time.Duration) (time.Duration, error) {
-	names, err := s.store.DueSchedules(ctx)
+	names, err := s.store.Schedules().DueSchedules(ctx)
 	if err != nil {
 		return 0, err
 	}
@@ -94,7 +94,7 @@ func (s *Scheduler) advanceDue(ctx context.Context, name string, limit int) (mov
 	var replaced []int64
 	err = s.store.InTx(ctx, func(tx *store.Store) error {
 		inserted, replaced, moved = 0, nil, false
-		rows, now, err := tx.LockDueSchedules(ctx, name, limit)
+		rows, now, err := tx.Schedules().LockDueSchedules(ctx, name, limit)
 		if err != nil {
 			return err
 		}
@@ -144,7 +144,7 @@ func (s *Scheduler) advance(ctx context.Context, tx *store.Store, c *store.Sched
 	slots := slotsAt(c, p.skipped, store.Slot{Skipped: "missed"})
 	held := false
 	if len(p.run) > 0 && c.Overlap != OverlapAllow {
-		live, err := tx.CountLive(ctx, c.Name)
+		live, err := tx.Schedules().CountLive(ctx, c.Name)
 		if err != nil {
 			return 0, 0, nil, err
 		}
@@ -153,7 +153,7 @@ func (s *Scheduler) advance(ctx context.Context, tx *store.Store, c *store.Sched
 			slots = append(slots, slotsAt(c, p.run, store.Slot{Skipped: "the one before it has not finished"})...)
 			p.run = nil
 		case live > 0 && c.Overlap == OverlapReplace:
-			if replaced, err = tx.ReplaceLive(ctx, c.Name); err != nil {
+			if replaced, err = tx.Schedules().ReplaceLive(ctx, c.Name); err != nil {
 				return 0, 0, nil, err
 			}
 			held = true
@@ -161,14 +161,14 @@ func (s *Scheduler) advance(ctx context.Context, tx *store.Store, c *store.Sched
 			held = live > 0 || len(p.run) > 1
 		}
 	}
-	if err := tx.InsertSlots(ctx, c, append(slots, slotsAt(c, p.run, store.Slot{Held: held})...)); err != nil {
+	if err := tx.Schedules().InsertSlots(ctx, c, append(slots, slotsAt(c, p.run, store.Slot{Held: held})...)); err != nil {
 		return 0, 0, nil, err
 	}
 	last := c.NextUS
 	for _, at := range append(p.skipped, p.run...) {
 		last = max(last, at.UnixMicro())
 	}
-	ok, err := tx.AdvanceSchedule(ctx, c, slotUS(p.next), last)
+	ok, err := tx.Schedules().AdvanceSchedule(ctx, c, slotUS(p.next), last)
 	if err == nil && !ok {
 		err = errTaken
 	}

@@ -15,7 +15,7 @@ type Attempt struct {
 	StartedUS  int64
 
 	// Checkpoint is the last one that the worker has saved, and Server is the result of
-	// [Store.Server] from before the first. Both are empty until then.
+	// [Attempts.Server] from before the first. Both are empty until then.
 	Checkpoint, Server string
 }
 
@@ -35,7 +35,7 @@ var serverSQL = map[dialect.Dialect]string{
 }
 
 // Server identifies the database server. It returns "" on SQLite.
-func (s *Store) Server(ctx context.Context) (server string, err error) {
+func (s Attempts) Server(ctx context.Context) (server string, err error) {
 	if s.d != dialect.SQLite {
 		err = s.one(ctx, `SELECT `+serverSQL[s.d], nil, &server)
 	}
@@ -45,7 +45,7 @@ func (s *Store) Server(ctx context.Context) (server string, err error) {
 // isIntact is isAttempt for the writes that build on the worker's earlier pieces of work, which a
 // failover may have lost with their checkpoints. On the same server, another checkpoint only shows
 // that the worker has rolled back.
-func (s *Store) isIntact(a Attempt) (where string, args []any) {
+func (s Attempts) isIntact(a Attempt) (where string, args []any) {
 	if a.Server == "" {
 		return isAttempt, a.args()
 	}
@@ -53,7 +53,7 @@ func (s *Store) isIntact(a Attempt) (where string, args []any) {
 }
 
 // update changes the row of an attempt and reports whether the attempt was running and intact.
-func (s *Store) update(ctx context.Context, a Attempt, set, value string) (bool, error) {
+func (s Attempts) update(ctx context.Context, a Attempt, set, value string) (bool, error) {
 	where, args := s.isIntact(a)
 	n, err := s.exec(ctx, `UPDATE nines_jobs SET `+set+where, append([]any{value}, args...)...)
 	if err == nil && n == 0 && s.d == dialect.MySQL {
@@ -65,23 +65,23 @@ func (s *Store) update(ctx context.Context, a Attempt, set, value string) (bool,
 }
 
 // SaveCheckpoint stores a checkpoint and reports whether the attempt is still running.
-func (s *Store) SaveCheckpoint(ctx context.Context, a Attempt, checkpoint string) (bool, error) {
+func (s Attempts) SaveCheckpoint(ctx context.Context, a Attempt, checkpoint string) (bool, error) {
 	return s.update(ctx, a, `position=?`, checkpoint)
 }
 
 // Succeed completes a job and reports whether the attempt was still running.
-func (s *Store) Succeed(ctx context.Context, a Attempt, output string) (bool, error) {
+func (s Attempts) Succeed(ctx context.Context, a Attempt, output string) (bool, error) {
 	return s.update(ctx, a, succeeded+`, output=?`, output)
 }
 
 // Completed reports whether the attempt has finished its job.
-func (s *Store) Completed(ctx context.Context, a Attempt) (done bool, err error) {
+func (s Attempts) Completed(ctx context.Context, a Attempt) (done bool, err error) {
 	err = s.one(ctx, `SELECT count(*) FROM nines_jobs`+ofClaim+` AND state+0={done}`, a.args(), &done)
 	return done, err
 }
 
 // Touch tests whether the database accepts a write to the attempt's row.
-func (s *Store) Touch(ctx context.Context, a Attempt) error {
+func (s Attempts) Touch(ctx context.Context, a Attempt) error {
 	_, err := s.updateFree(ctx, []int64{a.ID}, `done_us={now}`, s.isRunning(a.Owner, a.Number))
 	return err
 }

@@ -30,7 +30,7 @@ func batchGate(batch int64) string { return `1852402277,` + number(batch%1024) }
 
 // holdBatch keeps a batch from finishing until the transaction ends. A batch that has finished
 // still accepts jobs while a member runs, as one does that was retried.
-func (s *Store) holdBatch(ctx context.Context, batch int64) error {
+func (s Batches) holdBatch(ctx context.Context, batch int64) error {
 	var state State
 	var hold Hold
 	gate := ``
@@ -55,7 +55,7 @@ func (s *Store) holdBatch(ctx context.Context, batch int64) error {
 
 // queueForBatch makes sure that the transaction's next lock on a callback waits only for the
 // transactions that are adding members now.
-func (s *Store) queueForBatch(ctx context.Context, batch int64) error {
+func (s Batches) queueForBatch(ctx context.Context, batch int64) error {
 	if s.d != dialect.Postgres {
 		return nil
 	}
@@ -64,7 +64,7 @@ func (s *Store) queueForBatch(ctx context.Context, batch int64) error {
 }
 
 // isBatch returns ErrNotFound unless a job is the callback of a batch.
-func (s *Store) isBatch(ctx context.Context, id int64) error {
+func (s Batches) isBatch(ctx context.Context, id int64) error {
 	return notFound(s.one(ctx, `SELECT job_id FROM nines_job_edges WHERE job_id=? AND after_id=0`, []any{id}, &id))
 }
 
@@ -80,26 +80,26 @@ func (j *NewJob) edges(id int64) (edges []edge) {
 }
 
 // CloseBatch lets a batch finish when its members have, or returns ErrNotFound.
-func (s *Store) CloseBatch(ctx context.Context, batch int64) error {
+func (s Batches) CloseBatch(ctx context.Context, batch int64) error {
 	return s.inTxUntilNoDeadlock(ctx, func(tx *Store) error {
-		if err := tx.queueForBatch(ctx, batch); err != nil {
+		if err := tx.Batches().queueForBatch(ctx, batch); err != nil {
 			return err
 		}
 		n, err := tx.updateIDs(ctx, []int64{batch}, `held={for_batch}`, ` AND state*1={blocked} AND held={for_members}`)
 		if err != nil {
 			return err
 		} else if n == 0 {
-			return tx.isBatch(ctx, batch)
+			return tx.Batches().isBatch(ctx, batch)
 		}
 		if _, ok := tx.on.(callerTx); ok { // its snapshot may hide members
-			return tx.watchMember(ctx, edge{batch, -batch}) // no job has that ID, so Drain moves on
+			return tx.Batches().watchMember(ctx, edge{batch, -batch}) // no job has that ID, so Drain moves on
 		}
-		return tx.advanceBatch(ctx, edge{batch, 0})
+		return tx.Batches().advanceBatch(ctx, edge{batch, 0})
 	})
 }
 
 // advanceBatches calls advanceBatch for those of the removed links that belonged to batches.
-func (s *Store) advanceBatches(ctx context.Context, removed []edge) error {
+func (s Batches) advanceBatches(ctx context.Context, removed []edge) error {
 	if len(removed) == 0 {
 		return nil
 	}
@@ -127,7 +127,7 @@ const memberPage = 2000
 //
 // The batch proceeds after a pass from its first member to its last has found none unfinished. The
 // edge to 0 has, in last_outcome, the member that such a pass has reached.
-func (s *Store) advanceBatch(ctx context.Context, previous edge) error {
+func (s Batches) advanceBatch(ctx context.Context, previous edge) error {
 	var reached string
 	err := s.one(ctx, `SELECT COALESCE(max(last_outcome),'') FROM nines_job_edges WHERE job_id=? AND after_id=0`,
 		[]any{previous.job}, &reached)
@@ -161,15 +161,15 @@ func (s *Store) advanceBatch(ctx context.Context, previous edge) error {
 }
 
 // watchMember links a batch to a member, which may have ended or end before the commit.
-func (s *Store) watchMember(ctx context.Context, e edge) error {
-	if err := s.insertEdges(ctx, `nines_job_waits`, []edge{e}); err != nil {
+func (s Batches) watchMember(ctx context.Context, e edge) error {
+	if err := s.Dependencies().insertEdges(ctx, `nines_job_waits`, []edge{e}); err != nil {
 		return err
 	}
-	return s.Defer(ctx, Changes{Ended: []int64{e.after}})
+	return s.Events().Defer(ctx, Changes{Ended: []int64{e.after}})
 }
 
 // rewatch repairs the closed batches whose links a node of an earlier release has removed.
-func (s *Store) rewatch(ctx context.Context, batches []heldJob) (n int, err error) {
+func (s Batches) rewatch(ctx context.Context, batches []heldJob) (n int, err error) {
 	ids := make([]int64, len(batches))
 	for i, b := range batches {
 		ids[i] = b.id
@@ -183,7 +183,7 @@ func (s *Store) rewatch(ctx context.Context, batches []heldJob) (n int, err erro
 		if n = len(free); err != nil {
 			return err
 		}
-		return tx.advanceBatches(ctx, edgesToZero(free))
+		return tx.Batches().advanceBatches(ctx, edgesToZero(free))
 	})
 	return n, err
 }
@@ -195,13 +195,13 @@ func edgesToZero(ids []int64) (edges []edge) {
 	return edges
 }
 
-func (s *Store) batchesAmong(ctx context.Context, ids []int64) ([]int64, error) {
+func (s Batches) batchesAmong(ctx context.Context, ids []int64) ([]int64, error) {
 	return s.ids(ctx, `SELECT job_id FROM nines_job_edges WHERE job_id IN (`+numbers(ids)+`) AND after_id=0`)
 }
 
 // PruneMembers deletes a page of the edges of deleted batches, and reports whether there may be
 // more.
-func (s *Store) PruneMembers(ctx context.Context) (more bool, err error) {
+func (s Batches) PruneMembers(ctx context.Context) (more bool, err error) {
 	batches, err := s.ids(ctx, `SELECT job_id`+s.fromTopic(`{deleted}`, ``)+` LIMIT {batch}`)
 	if len(batches) == 0 {
 		return false, err
@@ -221,14 +221,14 @@ func (s *Store) PruneMembers(ctx context.Context) (more bool, err error) {
 		if err != nil || len(emptied) == 0 {
 			return err
 		}
-		return tx.dropEventsOf(ctx, emptied)
+		return tx.Events().dropEventsOf(ctx, emptied)
 	})
 	return true, err
 }
 
 // restoreBatches makes those of the retried jobs that are batches wait for their members again. It
 // returns the other jobs.
-func (s *Store) restoreBatches(ctx context.Context, ids []int64) (others []int64, err error) {
+func (s Batches) restoreBatches(ctx context.Context, ids []int64) (others []int64, err error) {
 	batches, err := s.batchesAmong(ctx, ids)
 	if err == nil {
 		_, err = s.updateIDs(ctx, batches, `state={blocked}, held={for_batch}`, ``)
@@ -241,7 +241,7 @@ func (s *Store) restoreBatches(ctx context.Context, ids []int64) (others []int64
 
 // Members counts the members of a batch by outcome. A member that was deleted before it ended has
 // the outcome "missing". It also reports whether the batch is open, or returns ErrNotFound.
-func (s *Store) Members(ctx context.Context, batch int64) (outcomes map[string]int64, open bool, err error) {
+func (s Batches) Members(ctx context.Context, batch int64) (outcomes map[string]int64, open bool, err error) {
 	if err := s.isBatch(ctx, batch); err != nil {
 		return nil, false, err
 	}
@@ -264,8 +264,36 @@ func (s *Store) Members(ctx context.Context, batch int64) (outcomes map[string]i
 
 // BatchOf returns the batch that has a job as a member, or 0. A batch is older than its members,
 // whereas a job is newer than its dependencies.
-func (s *Store) BatchOf(ctx context.Context, id int64) (batch int64, err error) {
+func (s Batches) BatchOf(ctx context.Context, id int64) (batch int64, err error) {
 	err = s.one(ctx, `SELECT COALESCE(max(job_id+0),0) FROM nines_job_edges e WHERE after_id=? AND job_id+0<after_id
 		AND (SELECT 1 FROM nines_jobs WHERE id=e.job_id)=1`, []any{id}, &batch)
 	return batch, err
+}
+
+// A Batch is the callback of a batch.
+type Batch struct {
+	ID, CreatedUS int64
+	Kind, Outcome string
+	Open          bool
+}
+
+// List returns up to limit batches whose IDs are below before, newest first.
+func (s Batches) List(ctx context.Context, before int64, limit int) ([]Batch, error) {
+	// job_id+0 keeps the database from walking the primary key through the edges of all members.
+	ids, err := s.ids(ctx, `SELECT job_id FROM nines_job_edges WHERE after_id=0 AND job_id+0<`+number(before)+
+		` ORDER BY job_id+0 DESC LIMIT `+number(limit))
+	if err != nil || len(ids) == 0 {
+		return nil, err
+	}
+	return collect(ctx, s, func(b *Batch) []any { return []any{&b.ID, &b.CreatedUS, &b.Kind, &b.Outcome, &b.Open} },
+		`SELECT id, created_us, kind, outcome, state={blocked} AND held={for_members}
+		FROM {by_id} WHERE id IN (`+numbers(ids)+`) ORDER BY id DESC`)
+}
+
+// FirstMembers is like Members for the oldest limit members of a batch.
+func (s Batches) FirstMembers(ctx context.Context, batch int64, limit int) (map[string]int64, error) {
+	counts := map[string]int64{}
+	return counts, s.each(ctx, `SELECT o, count(*) FROM (SELECT COALESCE((SELECT outcome FROM nines_jobs WHERE id=after_id),
+		last_outcome, 'missing') AS o FROM nines_job_edges WHERE job_id=? AND after_id>0
+		ORDER BY after_id LIMIT `+s.limit(limit)+`) m GROUP BY o`, []any{batch}, countInto(counts))
 }

@@ -27,11 +27,11 @@ type selection struct {
 const unfinished = `state+0<{done}`
 
 // selectJobs returns the jobs that match f and the condition eligible.
-func (s *Store) selectJobs(ctx context.Context, f Filter, eligible string) (sel selection, err error) {
+func (s Control) selectJobs(ctx context.Context, f Filter, eligible string) (sel selection, err error) {
 	if f.Limit < 0 || f.Before < 0 {
 		return sel, errors.New("Filter.Limit or Filter.Before is negative: use 0 for no bound")
 	}
-	where, args, err := s.where(f)
+	where, args, err := s.Reports().where(f)
 	if err != nil {
 		return sel, err
 	}
@@ -40,14 +40,14 @@ func (s *Store) selectJobs(ctx context.Context, f Filter, eligible string) (sel 
 	}
 	ids := f.IDs
 	f.IDs = nil // a job's ID cannot change
-	sel.and, sel.args, _ = s.where(f)
+	sel.and, sel.args, _ = s.Reports().where(f)
 	sel.and += ` AND ` + eligible
 	if ids == nil {
 		most := maxCandidates
 		if f.Limit == 0 {
 			most = math.MaxInt32
 		}
-		if ids, err = s.candidates(ctx, f, eligible == unfinished, most); err != nil {
+		if ids, err = s.Reports().candidates(ctx, f, eligible == unfinished, most); err != nil {
 			return sel, err
 		}
 	}
@@ -69,7 +69,7 @@ func (s *Store) selectJobs(ctx context.Context, f Filter, eligible string) (sel 
 }
 
 // selectAmong selects the newest of the given jobs that match.
-func (s *Store) selectAmong(ctx context.Context, sel *selection, ids []int64, f Filter) error {
+func (s Control) selectAmong(ctx context.Context, sel *selection, ids []int64, f Filter) error {
 	ids = slices.DeleteFunc(distinct(ids), func(id int64) bool { return f.Before > 0 && id >= f.Before })
 	slices.Reverse(ids)
 	for chunk := range slices.Chunk(ids, 10*bulkBatch) {
@@ -88,7 +88,7 @@ func (s *Store) selectAmong(ctx context.Context, sel *selection, ids []int64, f 
 // change calls fn with locked batches of the selection, each in ascending order, and adds up its
 // results. It waits for locked jobs last, and outside its transactions, so that they delay no other
 // job and it cannot deadlock with a worker.
-func (s *Store) change(ctx context.Context, sel selection, fn func(tx *Store, ids []int64) (int, error)) (total int, err error) {
+func (s Control) change(ctx context.Context, sel selection, fn func(tx *Store, ids []int64) (int, error)) (total int, err error) {
 	matching := func(s *Store, ids []int64, and, lock string) ([]int64, error) {
 		if len(ids) == 0 {
 			return nil, nil
@@ -110,7 +110,7 @@ func (s *Store) change(ctx context.Context, sel selection, fn func(tx *Store, id
 			try := func(tx *Store) (err error) {
 				lock := `{lock}`
 				if batch[0] == callback {
-					if lock, err = `{wait}`, tx.queueForBatch(ctx, callback); err != nil {
+					if lock, err = `{wait}`, tx.Batches().queueForBatch(ctx, callback); err != nil {
 						return err
 					}
 				}
@@ -130,7 +130,7 @@ func (s *Store) change(ctx context.Context, sel selection, fn func(tx *Store, id
 			}
 			total += n
 			batch = slices.DeleteFunc(batch, func(id int64) bool { return slices.Contains(locked, id) })
-			if batch, err = matching(s, batch, ``, ``); err != nil {
+			if batch, err = matching(s.Store, batch, ``, ``); err != nil {
 				return total, err
 			}
 			if sel.ifLocked != nil {
@@ -143,7 +143,7 @@ func (s *Store) change(ctx context.Context, sel selection, fn func(tx *Store, id
 			skipped = append(skipped, batch...)
 		}
 		var changed []int64
-		err := keys.Each(s, len(skipped), func(i int) error {
+		err := keys.Each(s.Store, len(skipped), func(i int) error {
 			n := 0
 			locked, err := s.WithFree(ctx, skipped[i:i+1], nil, func(tx *Store, free []int64) (err error) {
 				if free, err = matching(tx, free, ``, ``); len(free) > 0 {
@@ -184,22 +184,22 @@ func sleep(ctx context.Context, d time.Duration) error {
 }
 
 // DeleteMany deletes the selected jobs that are not running.
-func (s *Store) DeleteMany(ctx context.Context, f Filter) (int, error) {
+func (s Control) DeleteMany(ctx context.Context, f Filter) (int, error) {
 	sel, err := s.selectJobs(ctx, f, `state+0<>{running}`)
 	if err == nil {
-		err = s.linkAll(ctx)
+		err = s.Dependencies().linkAll(ctx)
 	}
 	if err == nil { // nodes of earlier releases cannot read the outcome of a deleted job
-		_, _, err = s.Settle(ctx, Changes{Ended: sel.ids})
+		_, _, err = s.Events().Settle(ctx, Changes{Ended: sel.ids})
 	}
 	if err != nil {
 		return 0, err
 	}
-	defer s.settleEnded(ctx, slices.Clone(sel.ids))
+	defer s.Events().settleEnded(ctx, slices.Clone(sel.ids))
 	return s.change(ctx, sel, func(tx *Store, ids []int64) (int, error) {
-		if err := tx.announce(ctx, ids, ` AND (`+unfinished+` OR order_turn IS NOT NULL)`+isAwaited); err != nil {
+		if err := tx.Events().announce(ctx, ids, ` AND (`+unfinished+` OR order_turn IS NOT NULL)`+isAwaited); err != nil {
 			return 0, err
 		}
-		return len(ids), tx.deleteJobs(ctx, ids)
+		return len(ids), tx.Control().deleteJobs(ctx, ids)
 	})
 }

@@ -15,7 +15,7 @@ const cancelRequested = `(cancel=1 OR (SELECT 1 FROM nines_job_events
 
 // cancelWaiting cancels those of the locked jobs that wait and meet the conditions in and, and
 // returns them for announce. An empty reason keeps the error of the last attempt.
-func (s *Store) cancelWaiting(ctx context.Context, ids []int64, reason, and string) (cancelled []int64, err error) {
+func (s Control) cancelWaiting(ctx context.Context, ids []int64, reason, and string) (cancelled []int64, err error) {
 	if len(ids) == 0 {
 		return nil, nil
 	}
@@ -29,7 +29,7 @@ func (s *Store) cancelWaiting(ctx context.Context, ids []int64, reason, and stri
 		if cancelled = append(cancelled, j.id); s.Restricted() {
 			continue
 		}
-		if err := s.insertEdges(ctx, `nines_job_edges`, j.edges()); err != nil { // Link will not see it
+		if err := s.Dependencies().insertEdges(ctx, `nines_job_edges`, j.edges()); err != nil { // Link will not see it
 			return nil, err
 		}
 	}
@@ -43,10 +43,10 @@ func (s *Store) cancelWaiting(ctx context.Context, ids []int64, reason, and stri
 
 // cancel cancels locked jobs, or requests that if they run. It returns the latter, and announces
 // those of the former that meet the conditions in awaited.
-func (s *Store) cancel(ctx context.Context, ids []int64, reason, awaited string) (running []int64, err error) {
+func (s Control) cancel(ctx context.Context, ids []int64, reason, awaited string) (running []int64, err error) {
 	cancelled, err := s.cancelWaiting(ctx, ids, reason, ``)
 	if err == nil {
-		err = s.announce(ctx, cancelled, awaited)
+		err = s.Events().announce(ctx, cancelled, awaited)
 	}
 	if running = without(ids, cancelled); err == nil {
 		_, err = s.updateIDs(ctx, running, `cancel=1`, ` AND state+0={running}`)
@@ -56,7 +56,7 @@ func (s *Store) cancel(ctx context.Context, ids []int64, reason, awaited string)
 
 // cancelLater requests the cancellation of those of the jobs that run, without touching their rows,
 // and returns them.
-func (s *Store) cancelLater(ctx context.Context, ids []int64) (running []int64, err error) {
+func (s Control) cancelLater(ctx context.Context, ids []int64) (running []int64, err error) {
 	if len(ids) == 0 {
 		return nil, nil
 	}
@@ -64,7 +64,7 @@ func (s *Store) cancelLater(ctx context.Context, ids []int64) (running []int64, 
 	if len(running) == 0 {
 		return nil, err
 	}
-	return running, s.insertEvents(ctx, `{cancel}`, running)
+	return running, s.Events().insertEvents(ctx, `{cancel}`, running)
 }
 
 // IfWriterIsSlow calls fn on SQLite unless done is called soon. There, the transaction of the worker
@@ -78,14 +78,14 @@ func (s *Store) IfWriterIsSlow(fn func()) (done func() bool) {
 
 // CancelMany cancels the newest jobs first, so that none starts because an older one has ended. It
 // calls stop with the jobs whose workers have to stop.
-func (s *Store) CancelMany(ctx context.Context, f Filter, stop func(ids []int64)) (int, error) {
+func (s Control) CancelMany(ctx context.Context, f Filter, stop func(ids []int64)) (int, error) {
 	sel, err := s.selectJobs(ctx, f, unfinished)
 	if err != nil {
 		return 0, err
 	}
 	selected := slices.Clone(sel.ids)
 	defer s.IfWriterIsSlow(func() { stop(selected) })()
-	defer s.settleEnded(ctx, selected)
+	defer s.Events().settleEnded(ctx, selected)
 	var running []int64
 	defer func() { stop(running) }()
 	sel.ifLocked = func(ids []int64) ([]int64, error) {
@@ -96,7 +96,7 @@ func (s *Store) CancelMany(ctx context.Context, f Filter, stop func(ids []int64)
 		return requested, err
 	}
 	return s.change(ctx, sel, func(tx *Store, ids []int64) (int, error) {
-		some, err := tx.cancel(ctx, ids, "", isAwaited)
+		some, err := tx.Control().cancel(ctx, ids, "", isAwaited)
 		running = append(running, some...)
 		return len(ids), err
 	})
@@ -104,7 +104,7 @@ func (s *Store) CancelMany(ctx context.Context, f Filter, stop func(ids []int64)
 
 // ApplyCancels moves the requests of cancelLater to the rows that have become free, and returns the
 // number of those rows.
-func (s *Store) ApplyCancels(ctx context.Context) (n int, err error) {
+func (s Control) ApplyCancels(ctx context.Context) (n int, err error) {
 	ids, err := s.ids(ctx, `SELECT job_id`+s.fromTopic(`{cancel}`, ``)+` LIMIT {batch}`)
 	if ids = distinct(ids); len(ids) == 0 {
 		return 0, err
@@ -122,10 +122,10 @@ func (s *Store) ApplyCancels(ctx context.Context) (n int, err error) {
 			events, jobs = append(events, r.Event), append(jobs, r.Job)
 		}
 		if err == nil {
-			_, err = tx.cancel(ctx, distinct(jobs), "", ``)
+			_, err = tx.Control().cancel(ctx, distinct(jobs), "", ``)
 		}
 		if err == nil {
-			n, err = tx.dropEvents(ctx, events)
+			n, err = tx.Events().dropEvents(ctx, events)
 		}
 		return err
 	})

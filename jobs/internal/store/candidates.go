@@ -13,7 +13,7 @@ const maxCandidates = 2000
 // candidates returns the IDs of all jobs that may match f, if only unfinished jobs can and the
 // indexes yield fewer than most. Otherwise it returns nil. Without it, a search for a few unfinished
 // jobs would read all finished ones. live restricts the search to unfinished jobs whatever f says.
-func (s *Store) candidates(ctx context.Context, f Filter, live bool, most int) ([]int64, error) {
+func (s Reports) candidates(ctx context.Context, f Filter, live bool, most int) ([]int64, error) {
 	states := f.States
 	if live {
 		states = []string{OutPending, OutRunning}
@@ -53,7 +53,7 @@ func (s *Store) candidates(ctx context.Context, f Filter, live bool, most int) (
 
 // keyScan returns the index and the condition that find the unfinished jobs with a key of f, or "".
 // The order keeps PostgreSQL from scanning the table.
-func (s *Store) keyScan(ctx context.Context, f Filter) (index, where string, err error) {
+func (s Reports) keyScan(ctx context.Context, f Filter) (index, where string, err error) {
 	column, key := s.ifMySQL(`live_key`, `unique_key`), f.UniqueKey
 	switch index = "unique"; {
 	case f.UniqueKey != "":

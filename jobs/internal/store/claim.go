@@ -30,7 +30,7 @@ type Claim struct {
 	OwnKindsOnly bool     // a hint that the queue has few jobs of other kinds
 	Suspect      *Suspect // the one job to claim, if not nil
 
-	// These apply only if [Store.IsPlain].
+	// These apply only if [Claims.IsPlain].
 	Others []Share // further tenants, without rate limits, to claim from
 	Floors []Floor // in order of priority; ignored if there are Others
 }
@@ -42,7 +42,7 @@ type Share struct {
 }
 
 // IsPlain reports whether a claim is one scan of a PostgreSQL index, to which others can be added.
-func (s *Store) IsPlain(c Claim) bool {
+func (s Claims) IsPlain(c Claim) bool {
 	return s.d == dialect.Postgres && c.ClusterLimit == 0 && !c.RateLimited && !c.TenantRate && c.Suspect == nil && !s.mergesKinds(c)
 }
 
@@ -55,7 +55,7 @@ type Claimed struct {
 }
 
 // claimedColumns are read by the UPDATE of a claim, or on MySQL before it.
-func (s *Store) claimedColumns() string {
+func (s Claims) claimedColumns() string {
 	return `id, attempt, uncounted, max_attempts, crashes, priority, COALESCE(due_us,0),
 	deadline_us, run_us, ` + s.ifMySQL(`{start}`, `started_us`) + `, queue, kind, args, COALESCE(metadata,''), COALESCE(schedule,''),
 	COALESCE(limit_key,''), COALESCE(order_key,''), errors, position`
@@ -72,21 +72,21 @@ const UntilAJobEnds time.Duration = -1
 
 // Claim claims jobs and returns them in the order in which they should start. If the queue's rate
 // limit is used up, wait is the time until it allows another job; see also UntilAJobEnds.
-func (s *Store) Claim(ctx context.Context, c Claim) (jobs []Claimed, wait time.Duration, err error) {
+func (s Claims) Claim(ctx context.Context, c Claim) (jobs []Claimed, wait time.Duration, err error) {
 	switch {
 	case c.ClusterLimit > 0 || c.RateLimited || c.Suspect != nil:
 		err = s.locked(ctx, queueLock+c.Queue, func(tx *Store) error {
-			jobs, wait, err = tx.claimWithinLimits(ctx, c)
+			jobs, wait, err = tx.Claims().claimWithinLimits(ctx, c)
 			return err
 		})
 	case c.TenantRate:
 		err = s.InTx(ctx, func(tx *Store) error {
-			jobs, wait, err = tx.claimAtRate(ctx, c)
+			jobs, wait, err = tx.Claims().claimAtRate(ctx, c)
 			return err
 		})
 	case s.d == dialect.MySQL:
 		err = s.InTx(ctx, func(tx *Store) error {
-			jobs, err = tx.claim(ctx, c)
+			jobs, err = tx.Claims().claim(ctx, c)
 			return err
 		})
 	default:
@@ -101,7 +101,7 @@ func (s *Store) Claim(ctx context.Context, c Claim) (jobs []Claimed, wait time.D
 	return jobs, wait, nil
 }
 
-func (s *Store) claimWithinLimits(ctx context.Context, c Claim) ([]Claimed, time.Duration, error) {
+func (s Claims) claimWithinLimits(ctx context.Context, c Claim) ([]Claimed, time.Duration, error) {
 	if c.ClusterLimit > 0 {
 		var running int
 		err := s.one(ctx, `SELECT count(*) FROM nines_jobs WHERE {runs} AND `+s.inQueue(c.Queue), nil, &running)
@@ -110,14 +110,14 @@ func (s *Store) claimWithinLimits(ctx context.Context, c Claim) ([]Claimed, time
 		}
 	}
 	if c.Suspect != nil {
-		if ok, err := s.suspectHasRoom(ctx, c.Suspect); err != nil || !ok {
+		if ok, err := s.Nodes().suspectHasRoom(ctx, c.Suspect); err != nil || !ok {
 			return nil, 0, err
 		}
 	}
 	return s.claimAtRate(ctx, c)
 }
 
-func (s *Store) claim(ctx context.Context, c Claim) ([]Claimed, error) {
+func (s Claims) claim(ctx context.Context, c Claim) ([]Claimed, error) {
 	if s.d != dialect.MySQL {
 		query, args := s.ClaimSQL(c)
 		return collect(ctx, s, (*Claimed).fields, query, args...)
@@ -139,7 +139,7 @@ func (s *Store) claim(ctx context.Context, c Claim) ([]Claimed, error) {
 
 // claimUpdate claims the rows that match where. The owner must have a row, or its death would go
 // unnoticed. The statement must not assign cancel, which the migration's triggers react to.
-func (s *Store) claimUpdate(c Claim, where string) string {
+func (s Claims) claimUpdate(c Claim, where string) string {
 	own := s.quote(queueLock + c.Queue)
 	rules := `paused+CASE name WHEN ` + own + ` THEN rate_max ELSE 0 END`
 	if c.RateLimited {
@@ -152,7 +152,7 @@ func (s *Store) claimUpdate(c Claim, where string) string {
 		AND COALESCE((SELECT max(` + rules + `) FROM nines_job_locks WHERE name IN (` + own + `,'` + queueLock + AllQueues + `')),0)=0`
 }
 
-func (s *Store) workerMax(kinds []Kind) string {
+func (s Claims) workerMax(kinds []Kind) string {
 	var cases strings.Builder
 	for _, k := range kinds {
 		if k.MaxAttempts != kinds[0].MaxAttempts {
@@ -168,7 +168,7 @@ func (s *Store) workerMax(kinds []Kind) string {
 const claimOrder = ` ORDER BY priority, run_us, id LIMIT `
 
 // ClaimSQL returns the statement of a claim, or on MySQL the statement that locks its jobs.
-func (s *Store) ClaimSQL(c Claim) (query string, args []any) {
+func (s Claims) ClaimSQL(c Claim) (query string, args []any) {
 	switch s.d {
 	case dialect.MySQL:
 		return `SELECT ` + s.claimedColumns() + s.pick(c, number(c.Limit)), nil
@@ -216,7 +216,7 @@ func (s *Store) ClaimSQL(c Claim) (query string, args []any) {
 }
 
 // pick selects and locks the jobs of a claim with one index scan.
-func (s *Store) pick(c Claim, limit string) string {
+func (s Claims) pick(c Claim, limit string) string {
 	if c.Suspect != nil {
 		return ` FROM nines_jobs WHERE id=` + number(c.Suspect.ID) + ` AND state={scheduled}
 			AND held={for_isolation} AND run_us<={start} LIMIT ` + limit + ` {lock}`
@@ -225,7 +225,7 @@ func (s *Store) pick(c Claim, limit string) string {
 }
 
 // pickIn is pick for the lane that an expression yields. Further conditions may follow that.
-func (s *Store) pickIn(c Claim, lane, limit string) string {
+func (s Claims) pickIn(c Claim, lane, limit string) string {
 	from := s.using("kind") + ` WHERE {kind_lane}=`
 	if c.OwnKindsOnly && len(c.Kinds) > 1 || !s.Indexed() {
 		from = s.using("claim") + ` WHERE {lane}=`
@@ -233,7 +233,7 @@ func (s *Store) pickIn(c Claim, lane, limit string) string {
 	return ` FROM ` + from + lane + ` AND kind IN (` + s.kindList(c.Kinds) + `)` + claimOrder + limit + ` {lock}`
 }
 
-func (s *Store) headOfKind(c Claim, kind, limit string) string {
+func (s Claims) headOfKind(c Claim, kind, limit string) string {
 	return ` FROM ` + s.using("kind") + ` WHERE {kind_lane}=` + s.quote(s.lane(c.Queue, c.Tenant)) +
 		` AND kind IN (` + kind + `)` + claimOrder + limit
 }
@@ -241,7 +241,7 @@ func (s *Store) headOfKind(c Claim, kind, limit string) string {
 // mergesKinds reports whether a claim has to skip other kinds by scanning once for each of its own.
 // It first finds each kind's share of the jobs, so that it locks no more than it claims. SQLite's
 // planner needs no such help.
-func (s *Store) mergesKinds(c Claim) bool {
+func (s Claims) mergesKinds(c Claim) bool {
 	return len(c.Kinds) > 1 && !c.OwnKindsOnly && c.Suspect == nil && s.Indexed()
 }
 
@@ -249,7 +249,7 @@ func sharesOf(heads, limit string) string {
 	return `SELECT kind, count(*) AS n FROM (SELECT kind FROM ` + heads + ` h` + claimOrder + limit + `) f GROUP BY kind`
 }
 
-func (s *Store) lockOnMySQL(ctx context.Context, c Claim) ([]Claimed, error) {
+func (s Claims) lockOnMySQL(ctx context.Context, c Claim) ([]Claimed, error) {
 	if !s.mergesKinds(c) {
 		query, _ := s.ClaimSQL(c)
 		return collect(ctx, s, (*Claimed).fields, query)

@@ -30,7 +30,7 @@ func ParseIDs(list string) (ids []int64) {
 
 // checkDependencies returns ErrNotFound for a dependency that does not exist. It skips the
 // application's transaction, whose snapshot may hide a job that does.
-func (s *Store) checkDependencies(ctx context.Context, after []int64) error {
+func (s Dependencies) checkDependencies(ctx context.Context, after []int64) error {
 	if _, ok := s.on.(callerTx); ok || len(after) == 0 {
 		return nil
 	}
@@ -49,7 +49,7 @@ type edge struct{ job, after int64 }
 func (e *edge) fields() []any { return []any{&e.job, &e.after} }
 
 // insertEdges inserts the missing rows of nines_job_waits or nines_job_edges.
-func (s *Store) insertEdges(ctx context.Context, table string, edges []edge) error {
+func (s Dependencies) insertEdges(ctx context.Context, table string, edges []edge) error {
 	for chunk := range slices.Chunk(edges, 10*batchSize) {
 		rows := make([]string, len(chunk))
 		for i, e := range chunk {
@@ -84,7 +84,7 @@ func (j dependent) edges() (edges []edge) {
 
 // Link takes a batch of the jobs that are held ForLinks to their dependencies and order keys, and
 // returns the number of changes.
-func (s *Store) Link(ctx context.Context) (n int, err error) {
+func (s Dependencies) Link(ctx context.Context) (n int, err error) {
 	// On MySQL, a locking scan would also lock index entries of jobs that other nodes are releasing.
 	unlinked, err := s.ids(ctx, `SELECT id`+fromUnlinked+` LIMIT {batch}`)
 	if len(unlinked) == 0 {
@@ -114,12 +114,12 @@ func (s *Store) Link(ctx context.Context) (n int, err error) {
 			c.Ended = append(c.Ended, e.after)
 		}
 		for _, table := range []string{`nines_job_waits`, `nines_job_edges`} {
-			if err := tx.insertEdges(ctx, table, edges); err != nil {
+			if err := tx.Dependencies().insertEdges(ctx, table, edges); err != nil {
 				return err
 			}
 		}
 		// A job whose key is free is thus written once.
-		if _, c.Orders, err = tx.admitOrdered(ctx, keys); err != nil {
+		if _, c.Orders, err = tx.Keys().admitOrdered(ctx, keys); err != nil {
 			return err
 		}
 		n = len(ids)
@@ -131,13 +131,13 @@ func (s *Store) Link(ctx context.Context) (n int, err error) {
 		return err
 	})
 	if err == nil {
-		_, _, err = s.Settle(ctx, c)
+		_, _, err = s.Events().Settle(ctx, c)
 	}
 	return n, err
 }
 
 // linkAll links all jobs, so that the deletion of their dependencies finds their edges.
-func (s *Store) linkAll(ctx context.Context) error {
+func (s Dependencies) linkAll(ctx context.Context) error {
 	for {
 		if n, err := s.Link(ctx); err != nil || n == 0 {
 			return err
@@ -158,7 +158,7 @@ func (l link) ended() bool {
 }
 
 // linksTo returns a batch of the links to some jobs.
-func (s *Store) linksTo(ctx context.Context, ids []int64, and string) ([]link, error) {
+func (s Dependencies) linksTo(ctx context.Context, ids []int64, and string) ([]link, error) {
 	if len(ids) == 0 {
 		return nil, nil
 	}
@@ -171,7 +171,7 @@ func (s *Store) linksTo(ctx context.Context, ids []int64, and string) ([]link, e
 
 // linksToEnded returns a batch of the links to those of the jobs that have ended or do not exist,
 // and those jobs.
-func (s *Store) linksToEnded(ctx context.Context, ids []int64) (links []link, ended []int64, err error) {
+func (s Dependencies) linksToEnded(ctx context.Context, ids []int64) (links []link, ended []int64, err error) {
 	awaited, err := s.ids(ctx, `SELECT after_id FROM nines_job_waits WHERE after_id IN (`+numbers(ids)+`) ORDER BY after_id LIMIT 1`)
 	if len(awaited) == 0 {
 		return nil, nil, err
@@ -195,7 +195,7 @@ type resolution struct {
 
 // resolve handles a batch of the links to those of the jobs that have ended. It leaves the links of
 // jobs that another transaction has locked.
-func (s *Store) resolve(ctx context.Context, ids []int64) (r resolution, err error) {
+func (s Dependencies) resolve(ctx context.Context, ids []int64) (r resolution, err error) {
 	links, ended, err := s.linksToEnded(ctx, ids)
 	if len(links) == 0 {
 		return r, err
@@ -208,7 +208,7 @@ func (s *Store) resolve(ctx context.Context, ids []int64) (r resolution, err err
 	}
 	jobs = distinct(jobs)
 	locked, err = s.WithFree(ctx, jobs, ending, func(tx *Store, free []int64) (err error) {
-		r, err = tx.applyLinks(ctx, ended, free)
+		r, err = tx.Dependencies().applyLinks(ctx, ended, free)
 		return err
 	})
 	if err != nil || len(locked) == len(jobs) {
@@ -226,23 +226,23 @@ func (s *Store) resolve(ctx context.Context, ids []int64) (r resolution, err err
 }
 
 // resolveWaiting is resolve for the jobs that are to be cancelled and have locked keys.
-func (s *Store) resolveWaiting(ctx context.Context, keys *KeyWaiter, ids []int64) (n int, err error) {
+func (s Dependencies) resolveWaiting(ctx context.Context, keys *KeyWaiter, ids []int64) (n int, err error) {
 	links, ended, err := s.linksToEnded(ctx, ids)
 	if err != nil {
 		return 0, err
 	}
 	links = slices.DeleteFunc(links, link.succeeded)
-	err = keys.Each(s, len(links), func(i int) error {
+	err = keys.Each(s.Store, len(links), func(i int) error {
 		var r resolution
 		locked, err := s.WithFree(ctx, []int64{links[i].job}, nil, func(tx *Store, free []int64) (err error) {
-			r, err = tx.applyLinks(ctx, ended, free)
+			r, err = tx.Dependencies().applyLinks(ctx, ended, free)
 			return err
 		})
 		if err != nil || len(locked) > 0 {
 			return err
 		}
 		n += r.links
-		return s.Defer(ctx, Changes{Orders: r.orders})
+		return s.Events().Defer(ctx, Changes{Orders: r.orders})
 	})
 	return n, err
 }
@@ -250,7 +250,7 @@ func (s *Store) resolveWaiting(ctx context.Context, keys *KeyWaiter, ids []int64
 const isLinked = ` AND state*1={blocked} AND held={for_jobs}`
 
 // applyLinks deletes the links from locked jobs to ended ones, and releases or cancels the former.
-func (s *Store) applyLinks(ctx context.Context, ended, locked []int64) (r resolution, err error) {
+func (s Dependencies) applyLinks(ctx context.Context, ended, locked []int64) (r resolution, err error) {
 	// A node of an earlier release deletes a job without its links.
 	links, err := s.linksTo(ctx, ended, ` AND (job_id+0 IN (`+numbers(append([]int64{0}, locked...))+`)
 		OR (SELECT 1 FROM nines_jobs WHERE id=job_id) IS NULL)`)
@@ -285,12 +285,12 @@ func (s *Store) applyLinks(ctx context.Context, ended, locked []int64) (r resolu
 		return r, err
 	}
 	for reason, ids := range failed {
-		cancelled, err := s.cancelWaiting(ctx, ids, reason, isLinked)
+		cancelled, err := s.Control().cancelWaiting(ctx, ids, reason, isLinked)
 		if err == nil {
-			err = s.announce(ctx, cancelled, ``)
+			err = s.Events().announce(ctx, cancelled, ``)
 		}
 		if err == nil {
-			err = s.reportFailures(ctx, cancelled, ``)
+			err = s.Events().reportFailures(ctx, cancelled, ``)
 		}
 		if err != nil {
 			return r, err
@@ -300,12 +300,12 @@ func (s *Store) applyLinks(ctx context.Context, ended, locked []int64) (r resolu
 		return r, err
 	}
 	r.links = len(obsolete)
-	return r, s.advanceBatches(ctx, edges)
+	return r, s.Batches().advanceBatches(ctx, edges)
 }
 
 // releaseDependents lets those of the jobs proceed that have no links left, and returns their order
 // keys.
-func (s *Store) releaseDependents(ctx context.Context, ids []int64) (orders []string, err error) {
+func (s Dependencies) releaseDependents(ctx context.Context, ids []int64) (orders []string, err error) {
 	if len(ids) == 0 {
 		return nil, nil
 	}
@@ -331,7 +331,7 @@ func (s *Store) releaseDependents(ctx context.Context, ids []int64) (orders []st
 
 // restoreDependencies makes jobs that have just been retried wait again for the dependencies that
 // they had passed. One that has been deleted counts only if it is known not to have succeeded.
-func (s *Store) restoreDependencies(ctx context.Context, ids []int64) error {
+func (s Dependencies) restoreDependencies(ctx context.Context, ids []int64) error {
 	if len(ids) == 0 {
 		return nil
 	}
@@ -349,41 +349,4 @@ func (s *Store) restoreDependencies(ctx context.Context, ids []int64) error {
 		}
 	}
 	return err
-}
-
-// deleteJobs deletes locked jobs. The edges that lead to them keep their outcomes. The edges from
-// a batch to its members, of which there can be millions, are left to PruneMembers.
-func (s *Store) deleteJobs(ctx context.Context, ids []int64) error {
-	list := `(` + numbers(ids) + `)`
-	// Earlier releases write only links. Inserting an edge that exists would race with the deletion
-	// of its job, and could leave it behind.
-	links, err := collect(ctx, s, (*edge).fields, `SELECT job_id, after_id FROM nines_job_waits w WHERE after_id IN `+list+`
-		AND (SELECT 1 FROM nines_job_edges e WHERE e.job_id=w.job_id AND e.after_id=w.after_id) IS NULL`)
-	if err == nil {
-		err = s.insertEdges(ctx, `nines_job_edges`, links)
-	}
-	var batches []int64
-	if err == nil {
-		batches, err = s.batchesAmong(ctx, ids)
-	}
-	for _, query := range []string{
-		`UPDATE nines_job_edges` + s.ifMySQL(` FORCE INDEX (nines_job_edges_after)`, ``) + `
-			SET last_outcome=(SELECT CASE WHEN state={done} THEN outcome ELSE 'missing' END FROM nines_jobs WHERE id=after_id)
-			WHERE after_id IN ` + list,
-		s.deleteFrom(`nines_job_edges`, `PRIMARY`) + `job_id IN ` + list + ` AND after_id<=0`,
-		s.deleteFrom(`nines_job_edges`, `PRIMARY`) + `job_id IN (` + numbers(append(without(ids, batches), 0)) + `)`,
-		s.deleteFrom(`nines_job_waits`, `PRIMARY`) + `job_id IN ` + list,
-		s.deleteFrom(`nines_jobs`, `PRIMARY`) + `id IN ` + list,
-	} {
-		if err == nil {
-			err = s.run(ctx, query)
-		}
-	}
-	if err == nil {
-		err = s.dropEventsOf(ctx, ids)
-	}
-	if err != nil {
-		return err
-	}
-	return s.insertEvents(ctx, `{deleted}`, batches)
 }

@@ -10,10 +10,10 @@ import (
 const failureHook = "failure hook"
 
 // WantFailures makes all nodes record final failures from now on.
-func (s *Store) WantFailures(ctx context.Context) error { return s.createLock(ctx, failureHook) }
+func (s Events) WantFailures(ctx context.Context) error { return s.createLock(ctx, failureHook) }
 
 // reportFailures records the final failure of those of the jobs that meet the conditions in and.
-func (s *Store) reportFailures(ctx context.Context, ids []int64, and string) error {
+func (s Events) reportFailures(ctx context.Context, ids []int64, and string) error {
 	if len(ids) == 0 {
 		return nil
 	}
@@ -27,7 +27,7 @@ type Failure struct{ Event, Job int64 }
 
 // TakeFailure returns a failure that is due, and hides it from other calls for the time of a lease.
 // It returns the zero Failure if there is none.
-func (s *Store) TakeFailure(ctx context.Context, lease time.Duration) (Failure, error) {
+func (s Events) TakeFailure(ctx context.Context, lease time.Duration) (Failure, error) {
 	for {
 		due, err := collect(ctx, s, func(f *Failure) []any { return []any{&f.Event, &f.Job} },
 			`SELECT id, job_id`+s.fromTopic(`{failed}`, ` AND due_us<={start}`)+` LIMIT 1`)
@@ -43,12 +43,12 @@ func (s *Store) TakeFailure(ctx context.Context, lease time.Duration) (Failure, 
 }
 
 // NextFailure returns the time at which the next failure is due, or Never.
-func (s *Store) NextFailure(ctx context.Context) (us int64, err error) {
+func (s Events) NextFailure(ctx context.Context) (us int64, err error) {
 	err = s.one(ctx, `SELECT COALESCE(min(due_us),{never}) FROM nines_job_events WHERE topic={failed}`, nil, &us)
 	return us, err
 }
 
 // DropFailure records that a failure has been handled.
-func (s *Store) DropFailure(ctx context.Context, f Failure) error {
+func (s Events) DropFailure(ctx context.Context, f Failure) error {
 	return s.run(ctx, `DELETE FROM nines_job_events WHERE id=?`, f.Event)
 }

@@ -25,7 +25,7 @@ func (s *Store) isRunning(owner string, attempt int64) string {
 // isRunningAny matches running attempts that have one owner and number. Listing their starts is much
 // cheaper than pairing them with the IDs. It also matches a job that has reused an ID, if another of
 // the attempts is from that job's claim; the caller must leave out such an ID.
-func (s *Store) isRunningAny(batch []Attempt, args []any) (string, []any) {
+func (s Attempts) isRunningAny(batch []Attempt, args []any) (string, []any) {
 	starts := make([]int64, len(batch))
 	for i, a := range batch {
 		starts[i] = a.StartedUS
@@ -40,7 +40,7 @@ func (s *Store) isRunningAny(batch []Attempt, args []any) (string, []any) {
 
 // CompleteSQL returns the statement that makes attempts with one owner and number succeed. It never
 // waits for a lock: it leaves out locked jobs, and on MySQL those with a unique key.
-func (s *Store) CompleteSQL(batch []Attempt) (string, []any) {
+func (s Attempts) CompleteSQL(batch []Attempt) (string, []any) {
 	where, args := s.hasID(jobsOf(batch))
 	and, args := s.isRunningAny(batch, args)
 	return s.updateFreeSQL(succeeded, where+and+s.ifMySQL(` AND live_key IS NULL`, ``), len(batch)), args
@@ -48,7 +48,7 @@ func (s *Store) CompleteSQL(batch []Attempt) (string, []any) {
 
 // completeFree runs CompleteSQL. MariaDB can refuse to wait in a plain UPDATE, which costs a quarter
 // less and almost always meets no lock.
-func (s *Store) completeFree(ctx context.Context, batch []Attempt) (int64, error) {
+func (s Attempts) completeFree(ctx context.Context, batch []Attempt) (int64, error) {
 	if s.mariaDB.Load() {
 		and, _ := s.isRunningAny(batch, nil)
 		n, err := s.exec(ctx, `SET STATEMENT innodb_lock_wait_timeout=0 FOR UPDATE {by_id} SET `+succeeded+
@@ -64,7 +64,7 @@ func (s *Store) completeFree(ctx context.Context, batch []Attempt) (int64, error
 // Complete makes attempts of one owner succeed. It returns those that are stale, and those whose
 // jobs another transaction has locked. None may have a checkpoint, or the ID of a job that the owner
 // has claimed since; see isRunningAny.
-func (s *Store) Complete(ctx context.Context, batch []Attempt) (stale, locked []Attempt, err error) {
+func (s Attempts) Complete(ctx context.Context, batch []Attempt) (stale, locked []Attempt, err error) {
 	for _, batch := range byNumber(batch) {
 		n, err := s.completeFree(ctx, batch)
 		if err != nil {
@@ -98,7 +98,7 @@ func (s *Store) Complete(ctx context.Context, batch []Attempt) (stale, locked []
 
 // attemptStates returns the attempts that are still running, and those that are not and have not
 // ended their jobs.
-func (s *Store) attemptStates(ctx context.Context, batch []Attempt) (running, stale []Attempt, err error) {
+func (s Attempts) attemptStates(ctx context.Context, batch []Attempt) (running, stale []Attempt, err error) {
 	states := map[Attempt]State{}
 	err = s.each(ctx, `SELECT id, attempt, COALESCE(owner,''), started_us, state FROM {by_id}
 		WHERE id IN (`+numbers(jobsOf(batch))+`)`, nil, func(rows *sql.Rows) error {
@@ -146,7 +146,7 @@ type Result struct {
 
 // Finish records a result and returns the outcome, or "" if the attempt was no longer running.
 // Call it within a transaction.
-func (s *Store) Finish(ctx context.Context, a Attempt, res Result) (string, error) {
+func (s Attempts) Finish(ctx context.Context, a Attempt, res Result) (string, error) {
 	const (
 		uncounted = `outcome=` + outcomeBefore + `, owner=NULL, uncounted=uncounted+1, deadline_us=0`
 		later     = `state={scheduled}, held=` + timeHold + `, crashes=0, run_us={now}+?, `
@@ -178,7 +178,7 @@ func (s *Store) Finish(ctx context.Context, a Attempt, res Result) (string, erro
 	}
 	switch n, err := s.exec(ctx, `UPDATE nines_jobs SET `+set+where, append(args, fence...)...); {
 	case n > 0 && (res.Outcome == OutFailed || res.Outcome == OutDiscarded):
-		return res.Outcome, s.reportFailures(ctx, []int64{a.ID}, ``)
+		return res.Outcome, s.Events().reportFailures(ctx, []int64{a.ID}, ``)
 	case n > 0 || err != nil:
 		return res.Outcome, err
 	case completes && a.Server != "": // it resumes at the checkpoint that has survived
@@ -195,7 +195,7 @@ func (s *Store) Finish(ctx context.Context, a Attempt, res Result) (string, erro
 
 // Release returns running jobs of an owner to their queues without counting the attempts. It skips
 // locked jobs.
-func (s *Store) Release(ctx context.Context, owner string, ids []int64) (n int, err error) {
+func (s Attempts) Release(ctx context.Context, owner string, ids []int64) (n int, err error) {
 	_, err = s.WithFree(ctx, ids, nil, func(tx *Store, free []int64) error {
 		n, err = tx.updateIDs(ctx, free, `held=`+holdBefore+`,
 			state=CASE WHEN cancel=1 THEN {done} ELSE `+stateBefore+` END,
@@ -203,12 +203,12 @@ func (s *Store) Release(ctx context.Context, owner string, ids []int64) (n int, 
 			owner=NULL, uncounted=uncounted+1, done_us={now}`,
 			` AND state+0={running} AND owner=`+s.quote(owner))
 		if err == nil {
-			err = tx.cancelSuperseded(ctx, free)
+			err = tx.Attempts().cancelSuperseded(ctx, free)
 		}
 		if err != nil {
 			return err
 		}
-		return tx.announce(ctx, free, ``)
+		return tx.Events().announce(ctx, free, ``)
 	})
 	return n, err
 }

@@ -57,7 +57,7 @@ func (r *row) tuple() string { return `(` + strings.Join(r.values, ", ") + `, ?,
 
 // options returns the columns of j other than kind and args. It names a column of the latest
 // migration only if j needs it, because EnqueueTx may run before that migration.
-func (s *Store) options(j *NewJob) (r row) {
+func (s Inserts) options(j *NewJob) (r row) {
 	r.add(blankColumns+`, outcome, deadline_us, error, done_us`, blankValues+`, 'pending', 0, '', 0`)
 	r.add(`queue, priority, max_attempts, unique_key, limit_key, limit_max`, marks(6),
 		s.lane(j.Queue, j.Tenant), j.Priority, j.MaxAttempts,
@@ -98,7 +98,7 @@ func (s *Store) options(j *NewJob) (r row) {
 
 // Insert inserts or replaces a job and returns its ID, or ErrDuplicate and the ID of the job that
 // has its unique key.
-func (s *Store) Insert(ctx context.Context, j NewJob) (id int64, err error) {
+func (s Inserts) Insert(ctx context.Context, j NewJob) (id int64, err error) {
 	if _, own := s.on.(beginner); !own {
 		return s.insert(ctx, j)
 	}
@@ -107,14 +107,14 @@ func (s *Store) Insert(ctx context.Context, j NewJob) (id int64, err error) {
 		within = s.InTx
 	}
 	for {
-		err = within(ctx, func(s *Store) (err error) { id, err = s.insert(ctx, j); return err })
+		err = within(ctx, func(tx *Store) (err error) { id, err = tx.Inserts().insert(ctx, j); return err })
 		if !s.deadlock(err) {
 			return id, err
 		}
 	}
 }
 
-func (s *Store) insert(ctx context.Context, j NewJob) (id int64, err error) {
+func (s Inserts) insert(ctx context.Context, j NewJob) (id int64, err error) {
 	if err := s.prepareInsert(ctx, &j); err != nil {
 		return 0, err
 	}
@@ -129,11 +129,11 @@ func (s *Store) insert(ctx context.Context, j NewJob) (id int64, err error) {
 	if err != nil {
 		return id, err
 	}
-	return id, s.insertEdges(ctx, `nines_job_edges`, j.edges(id))
+	return id, s.Dependencies().insertEdges(ctx, `nines_job_edges`, j.edges(id))
 }
 
 // prepareInsert takes the locks that j needs, and checks the jobs that it refers to.
-func (s *Store) prepareInsert(ctx context.Context, j *NewJob) error {
+func (s Inserts) prepareInsert(ctx context.Context, j *NewJob) error {
 	reads := j.UniquePeriod > 0 || j.WhileWaiting || j.Batch != 0
 	if _, ok := s.on.(callerTx); ok && reads && s.d == dialect.SQLite {
 		if err := s.run(ctx, takeWriteLock); err != nil {
@@ -141,14 +141,14 @@ func (s *Store) prepareInsert(ctx context.Context, j *NewJob) error {
 		}
 	}
 	if j.Batch != 0 {
-		if err := s.holdBatch(ctx, j.Batch); err != nil {
+		if err := s.Batches().holdBatch(ctx, j.Batch); err != nil {
 			return err
 		}
 	}
-	return s.checkDependencies(ctx, j.After)
+	return s.Dependencies().checkDependencies(ctx, j.After)
 }
 
-func (s *Store) insertOne(ctx context.Context, j NewJob) (id int64, err error) {
+func (s Inserts) insertOne(ctx context.Context, j NewJob) (id int64, err error) {
 	key := s.storedKey(j.UniqueKey)
 	if key != j.UniqueKey { // the first release stores the key as it is
 		query := s.selectLive() + ` AND CHAR_LENGTH(unique_key)=CHAR_LENGTH(?)`
@@ -167,7 +167,7 @@ func (s *Store) insertOne(ctx context.Context, j NewJob) (id int64, err error) {
 }
 
 // insertRow inserts a job, or returns sql.ErrNoRows if its unique key is taken.
-func (s *Store) insertRow(ctx context.Context, j NewJob) (id int64, err error) {
+func (s Inserts) insertRow(ctx context.Context, j NewJob) (id int64, err error) {
 	r := s.options(&j)
 	query, args := r.insert()+`VALUES `+r.tuple(), append(r.args, j.Kind, j.Args)
 	if s.d != dialect.MySQL {
@@ -186,7 +186,7 @@ func (s *Store) insertRow(ctx context.Context, j NewJob) (id int64, err error) {
 
 // takeKey calls write, which returns sql.ErrNoRows if the unique key of j is taken. It returns the
 // result of write, or ErrDuplicate and the job that has the key.
-func (s *Store) takeKey(ctx context.Context, j NewJob, write func() (int64, error)) (int64, error) {
+func (s Inserts) takeKey(ctx context.Context, j NewJob, write func() (int64, error)) (int64, error) {
 	for range 100 {
 		if id, err := write(); !errors.Is(err, sql.ErrNoRows) {
 			return id, err

@@ -15,10 +15,10 @@ const maxTuples, minArray, maxArray = 500, 20, 5000
 
 // InsertMany inserts runs of jobs that differ only in Kind and Args, in one transaction. If wantIDs
 // is set, it returns their IDs, and the indexes of those that are duplicates of existing jobs.
-func (s *Store) InsertMany(ctx context.Context, runs [][]NewJob, wantIDs bool) (ids []int64, duplicates map[int]bool, err error) {
+func (s Inserts) InsertMany(ctx context.Context, runs [][]NewJob, wantIDs bool) (ids []int64, duplicates map[int]bool, err error) {
 	wantIDs = wantIDs || slices.ContainsFunc(runs, func(run []NewJob) bool { return run[0].Batch != 0 })
 	err = s.inTxUntilNoDeadlock(ctx, func(tx *Store) error {
-		w := bulkWriter{Store: tx, wantIDs: wantIDs, duplicates: map[int]bool{}}
+		w := bulkWriter{Inserts: tx.Inserts(), wantIDs: wantIDs, duplicates: map[int]bool{}}
 		for _, run := range runs {
 			if err := w.writeRun(ctx, run); err != nil {
 				return err
@@ -34,14 +34,14 @@ func (s *Store) InsertMany(ctx context.Context, runs [][]NewJob, wantIDs bool) (
 				members = append(members, j.edges(ids[i])...)
 			}
 		}
-		return tx.insertEdges(ctx, `nines_job_edges`, members)
+		return tx.Dependencies().insertEdges(ctx, `nines_job_edges`, members)
 	})
 	return ids, duplicates, err
 }
 
 // bulkWriter inserts jobs in order, and lets those that set the same columns share a statement.
 type bulkWriter struct {
-	*Store
+	Inserts
 	wantIDs    bool
 	ids        []int64
 	duplicates map[int]bool

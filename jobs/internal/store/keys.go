@@ -21,7 +21,7 @@ const keySlots = 1 << 16
 
 // lockKeys locks keys of a family until the transaction ends. Call it once per transaction.
 // Earlier releases take an exclusive lock on the family's name, so it also shares that lock.
-func (s *Store) lockKeys(ctx context.Context, family string, keys []string) error {
+func (s Keys) lockKeys(ctx context.Context, family string, keys []string) error {
 	if s.d == dialect.SQLite { // it has one writer
 		return nil
 	}
@@ -59,8 +59,8 @@ type move struct {
 // admit makes the moves that plan returns for keys of a family. It returns the number of jobs that
 // it changed and the keys that have more work. It plans without a lock first, because most keys
 // have nothing to do.
-func (s *Store) admit(ctx context.Context, family string, keys []string,
-	plan func(s *Store, ctx context.Context, keys []string) ([]move, error)) (total int, left []string, err error) {
+func (s Keys) admit(ctx context.Context, family string, keys []string,
+	plan func(s Keys, ctx context.Context, keys []string) ([]move, error)) (total int, left []string, err error) {
 	for chunk := range slices.Chunk(distinct(keys), batchSize) {
 		moves, err := plan(s, ctx, chunk)
 		if err != nil {
@@ -75,12 +75,12 @@ func (s *Store) admit(ctx context.Context, family string, keys []string,
 		}
 		n := 0
 		err = s.inTxUntilNoDeadlock(ctx, func(tx *Store) error {
-			err := tx.lockKeys(ctx, family, active)
+			err := tx.Keys().lockKeys(ctx, family, active)
 			if err == nil {
-				moves, err = plan(tx, ctx, distinct(active))
+				moves, err = plan(tx.Keys(), ctx, distinct(active))
 			}
 			if err == nil {
-				n, again, err = tx.makeMoves(ctx, moves)
+				n, again, err = tx.Keys().makeMoves(ctx, moves)
 			}
 			return err
 		})
@@ -93,7 +93,7 @@ func (s *Store) admit(ctx context.Context, family string, keys []string,
 }
 
 // makeMoves sends one statement for each kind of change.
-func (s *Store) makeMoves(ctx context.Context, moves []move) (total int, left []string, err error) {
+func (s Keys) makeMoves(ctx context.Context, moves []move) (total int, left []string, err error) {
 	ids := map[change][]int64{}
 	for _, m := range moves {
 		ids[m.change] = append(ids[m.change], m.ids...)

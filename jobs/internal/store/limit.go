@@ -32,20 +32,20 @@ var (
 )
 
 // fromKey selects the unfinished jobs of a kind and of the key that an expression yields.
-func (s *Store) fromKey(kind, key string) string {
+func (s Keys) fromKey(kind, key string) string {
 	return ` FROM ` + s.using("key") + ` WHERE kind=` + s.quote(kind) + ` AND {live_key}=` + key + ` AND state<{done} AND `
 }
 
 // admitLimited makes as many jobs ready as their keys have room for; see admit. A job counts
 // against its limit until it ends or waits for a retry.
-func (s *Store) admitLimited(ctx context.Context, keys []LimitKey) (total int, left []LimitKey, err error) {
+func (s Keys) admitLimited(ctx context.Context, keys []LimitKey) (total int, left []LimitKey, err error) {
 	byKind := map[string][]string{}
 	for _, k := range keys {
 		byKind[k.Kind] = append(byKind[k.Kind], k.Key)
 	}
 	for kind, keys := range byKind {
 		p := limitPlanner{kind: kind}
-		n, again, failure := s.admit(ctx, limitFamily+kind, keys, func(s *Store, ctx context.Context, keys []string) ([]move, error) {
+		n, again, failure := s.admit(ctx, limitFamily+kind, keys, func(s Keys, ctx context.Context, keys []string) ([]move, error) {
 			return p.plan(ctx, s, keys, 8) // usually one job fits
 		})
 		for _, key := range again {
@@ -53,7 +53,7 @@ func (s *Store) admitLimited(ctx context.Context, keys []LimitKey) (total int, l
 		}
 		if total += n; failure == nil && p.parks { // a queue may have been resumed meanwhile
 			var rules QueueRules
-			if rules, failure = s.QueueRules(ctx); failure == nil && !maps.Equal(rules, p.rules) {
+			if rules, failure = s.Queues().QueueRules(ctx); failure == nil && !maps.Equal(rules, p.rules) {
 				failure = s.unparkAll(ctx)
 			}
 		}
@@ -82,8 +82,8 @@ func (j *limited) fields() []any { return []any{&j.id, &j.priority, &j.runUS, &j
 
 // plan reads a page of each key's waiting jobs, and a longer one if all of them move. It leaves
 // room for jobs that wait for isolation, which a busy key would otherwise starve.
-func (p *limitPlanner) plan(ctx context.Context, s *Store, keys []string, page int) (moves []move, err error) {
-	waiting, err := perKey(ctx, s, keys, (*limited).fields, func(key string) string {
+func (p *limitPlanner) plan(ctx context.Context, s Keys, keys []string, page int) (moves []move, err error) {
+	waiting, err := perKey(ctx, s.Store, keys, (*limited).fields, func(key string) string {
 		return limitedColumns + s.fromKey(p.kind, key) + `held={for_limit}` + claimOrder + s.limit(page)
 	})
 	if len(waiting) == 0 {
@@ -94,7 +94,7 @@ func (p *limitPlanner) plan(ctx context.Context, s *Store, keys []string, page i
 	if err != nil {
 		return nil, err
 	}
-	busy, err := perKey(ctx, s, keys, column[int], func(key string) string {
+	busy, err := perKey(ctx, s.Store, keys, column[int], func(key string) string {
 		return `SELECT (SELECT count(*)` + s.fromKey(p.kind, key) + countsAgainstLimit + `) +
 			(SELECT count(*)` + s.fromKey(p.kind, key) + `held={for_isolation} AND run_us<={now}` + s.notPaused(p.rules) + `) AS n`
 	})
@@ -135,22 +135,22 @@ func (p *limitPlanner) plan(ctx context.Context, s *Store, keys []string, page i
 }
 
 // mayBePaused returns the ready jobs of each key, if any queue is paused.
-func (p *limitPlanner) mayBePaused(ctx context.Context, s *Store, keys []string) (_ map[string][]limited, err error) {
+func (p *limitPlanner) mayBePaused(ctx context.Context, s Keys, keys []string) (_ map[string][]limited, err error) {
 	if p.rules == nil {
-		if p.rules, err = s.QueueRules(ctx); err != nil {
+		if p.rules, err = s.Queues().QueueRules(ctx); err != nil {
 			return nil, err
 		}
 	}
 	if !slices.ContainsFunc(slices.Collect(maps.Keys(p.rules)), p.rules.Paused) {
 		return nil, nil
 	}
-	return perKey(ctx, s, keys, (*limited).fields, func(key string) string {
+	return perKey(ctx, s.Store, keys, (*limited).fields, func(key string) string {
 		return limitedColumns + s.fromKey(p.kind, key) + `held={no_hold} AND state*1={ready}`
 	})
 }
 
 // notPaused returns the conditions that exclude the jobs of paused queues.
-func (s *Store) notPaused(rules QueueRules) string {
+func (s Keys) notPaused(rules QueueRules) string {
 	if rules[AllQueues].Paused {
 		return ` AND 1=0`
 	}
@@ -164,8 +164,8 @@ func (s *Store) notPaused(rules QueueRules) string {
 }
 
 // unpark returns those of the parked jobs to their keys whose queues are not paused.
-func (s *Store) unpark(ctx context.Context, jobs []heldJob) (int, error) {
-	rules, err := s.QueueRules(ctx)
+func (s Keys) unpark(ctx context.Context, jobs []heldJob) (int, error) {
+	rules, err := s.Queues().QueueRules(ctx)
 	if err != nil {
 		return 0, err
 	}
@@ -178,9 +178,9 @@ func (s *Store) unpark(ctx context.Context, jobs []heldJob) (int, error) {
 	return s.updateFree(ctx, ids, `held=`+timeHold, ` AND state*1={scheduled} AND held={for_queue}`)
 }
 
-func (s *Store) unparkAll(ctx context.Context) error {
+func (s Keys) unparkAll(ctx context.Context) error {
 	for at := (Cursor{}); ; {
-		if _, err := s.sweepHeld(ctx, &at, ForQueue, s.unpark); err != nil || at == (Cursor{}) {
+		if _, err := s.Sweeps().sweepHeld(ctx, &at, ForQueue, s.unpark); err != nil || at == (Cursor{}) {
 			return err
 		}
 	}

@@ -37,7 +37,7 @@ func (j *Job) fields() []any {
 }
 
 // Get returns a job, or ErrNotFound.
-func (s *Store) Get(ctx context.Context, id int64) (j Job, err error) {
+func (s Reports) Get(ctx context.Context, id int64) (j Job, err error) {
 	err = s.one(ctx, `SELECT `+jobColumns+`, position, errors FROM nines_jobs WHERE id=?`, []any{id},
 		append(j.fields(), &j.Position, &j.Errors)...)
 	return j, notFound(err)
@@ -58,7 +58,7 @@ type Filter struct {
 }
 
 // List returns one page of jobs, newest first. f.Before and f.Limit must be set.
-func (s *Store) List(ctx context.Context, f Filter) (_ []Job, err error) {
+func (s Reports) List(ctx context.Context, f Filter) (_ []Job, err error) {
 	if f.IDs == nil {
 		if f.IDs, err = s.candidates(ctx, f, false, maxCandidates); err != nil {
 			return nil, err
@@ -72,13 +72,13 @@ func (s *Store) List(ctx context.Context, f Filter) (_ []Job, err error) {
 }
 
 // StateOf returns a job's state and when it was created, or ErrNotFound.
-func (s *Store) StateOf(ctx context.Context, id int64) (j Job, err error) {
+func (s Reports) StateOf(ctx context.Context, id int64) (j Job, err error) {
 	err = s.one(ctx, `SELECT state, created_us FROM nines_jobs WHERE id=?`, []any{id}, &j.State, &j.CreatedUS)
 	return j, notFound(err)
 }
 
 // ListSQL returns the statement that reads a page.
-func (s *Store) ListSQL(f Filter) (query string, args []any, err error) {
+func (s Reports) ListSQL(f Filter) (query string, args []any, err error) {
 	where, args, err := s.where(f)
 	return `SELECT ` + jobColumns + ` FROM nines_jobs WHERE id<?` + where + ` ORDER BY id DESC LIMIT ` +
 		number(f.Limit), append([]any{f.Before}, args...), err
@@ -88,7 +88,7 @@ func (s *Store) ListSQL(f Filter) (query string, args []any, err error) {
 // query repeats it. A job that succeeds at once never has an entry there.
 const unusualOutcome = `outcome NOT IN ('pending','running','succeeded')`
 
-func (s *Store) where(f Filter) (string, []any, error) {
+func (s Reports) where(f Filter) (string, []any, error) {
 	var b strings.Builder
 	var args []any
 	for _, c := range []struct{ column, value string }{

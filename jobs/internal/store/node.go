@@ -17,7 +17,7 @@ type Node struct {
 }
 
 // Heartbeat writes a node's row and reports whether the row existed.
-func (s *Store) Heartbeat(ctx context.Context, n Node) (found bool, err error) {
+func (s Nodes) Heartbeat(ctx context.Context, n Node) (found bool, err error) {
 	args := []any{n.Name, flag(n.Scheduling), flag(n.Working), n.Queues, n.ID}
 	changed, err := s.exec(ctx, `UPDATE nines_job_nodes
 		SET beat=beat+1, seen_us={now}, node=?, scheduling=?, working=?, queues=? WHERE id=?`, args...)
@@ -29,8 +29,8 @@ func (s *Store) Heartbeat(ctx context.Context, n Node) (found bool, err error) {
 		VALUES (?,?,?,?,?,?,?,1,{now}`+s.ifMySQL(`,NULL`, ``)+`)`, append(args, n.Host, n.Kinds)...)
 }
 
-// Nodes returns all nodes.
-func (s *Store) Nodes(ctx context.Context) ([]Node, error) {
+// All returns all nodes.
+func (s Nodes) All(ctx context.Context) ([]Node, error) {
 	return collect(ctx, s, func(n *Node) []any {
 		return []any{&n.ID, &n.Name, &n.Host, &n.Kinds, &n.Queues, &n.Scheduling, &n.Working,
 			&n.Beat, &n.SeenUS, &n.AgeUS}
@@ -40,7 +40,7 @@ func (s *Store) Nodes(ctx context.Context) ([]Node, error) {
 
 // DeletePredecessors deletes the rows whose cluster ID is name, except the row of process id and
 // any that are locked. It reports whether such rows existed.
-func (s *Store) DeletePredecessors(ctx context.Context, name, id string) (bool, error) {
+func (s Nodes) DeletePredecessors(ctx context.Context, name, id string) (bool, error) {
 	// Deleting by name would lock the rows of all nodes on MySQL.
 	others, err := collect(ctx, s, column[string], `SELECT id FROM nines_job_nodes WHERE node=? AND id<>?`, name, id)
 	for _, other := range others {
@@ -51,22 +51,22 @@ func (s *Store) DeletePredecessors(ctx context.Context, name, id string) (bool, 
 }
 
 // Leave deletes a node's own row.
-func (s *Store) Leave(ctx context.Context, id string) error {
+func (s Nodes) Leave(ctx context.Context, id string) error {
 	return s.run(ctx, `DELETE FROM nines_job_nodes WHERE id=?`, id)
 }
 
 // Evict deletes a node's row unless it has sent a heartbeat after the given one, or is locked.
-func (s *Store) Evict(ctx context.Context, id string, beat int64) (bool, error) {
+func (s Nodes) Evict(ctx context.Context, id string, beat int64) (bool, error) {
 	n, err := s.deleteFree(ctx, `nines_job_nodes`, `id`, `id=`+s.quote(id), ` AND beat=`+number(beat))
 	return n > 0, err
 }
 
 // Owned returns the running jobs of a node.
-func (s *Store) Owned(ctx context.Context, owner string) ([]int64, error) {
+func (s Nodes) Owned(ctx context.Context, owner string) ([]int64, error) {
 	return s.ids(ctx, `SELECT id FROM nines_jobs WHERE {owner}=?`, owner)
 }
 
 // CancelRequests returns the running jobs of a node whose cancellation is requested.
-func (s *Store) CancelRequests(ctx context.Context, owner string) ([]int64, error) {
+func (s Nodes) CancelRequests(ctx context.Context, owner string) ([]int64, error) {
 	return s.ids(ctx, `SELECT id FROM nines_jobs WHERE {owner}=? AND `+cancelRequested, owner)
 }

@@ -30,14 +30,14 @@ var (
 )
 
 // admitOrdered passes on the turn of each key that is free; see admit.
-func (s *Store) admitOrdered(ctx context.Context, keys []string) (int, []string, error) {
-	return s.admit(ctx, "order", keys, func(s *Store, ctx context.Context, keys []string) ([]move, error) {
+func (s Keys) admitOrdered(ctx context.Context, keys []string) (int, []string, error) {
+	return s.admit(ctx, "order", keys, func(s Keys, ctx context.Context, keys []string) ([]move, error) {
 		return s.planOrdered(ctx, keys, 2)
 	})
 }
 
 // planOrdered reads the first jobs of each key, and more if all of them have ended.
-func (s *Store) planOrdered(ctx context.Context, keys []string, page int) (moves []move, err error) {
+func (s Keys) planOrdered(ctx context.Context, keys []string, page int) (moves []move, err error) {
 	type job struct {
 		id    int64
 		state State
@@ -48,7 +48,7 @@ func (s *Store) planOrdered(ctx context.Context, keys []string, page int) (moves
 	if s.d == dialect.Postgres {
 		id = `id+0` // as in the index; otherwise the planner may scan the primary key
 	}
-	lines, err := perKey(ctx, s, keys, func(j *job) []any { return []any{&j.id, &j.state, &j.turn, &j.wants} },
+	lines, err := perKey(ctx, s.Store, keys, func(j *job) []any { return []any{&j.id, &j.state, &j.turn, &j.wants} },
 		func(key string) string {
 			return `SELECT id, state, order_turn, ` + wantsTurn + ` AS wants FROM ` + s.using("order") + `
 				WHERE order_turn IN ({has_turn},{in_line}) AND order_key=` + key + `

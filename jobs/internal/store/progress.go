@@ -20,7 +20,7 @@ type Progress struct {
 }
 
 // SaveProgress stores an attempt's progress and reports whether the attempt is still running.
-func (s *Store) SaveProgress(ctx context.Context, a Attempt, p Progress) (running bool, err error) {
+func (s Attempts) SaveProgress(ctx context.Context, a Attempt, p Progress) (running bool, err error) {
 	err = s.one(ctx, `SELECT count(*) FROM {by_id}`+isAttempt, a.args(), &running)
 	if err != nil || !running {
 		return false, err
@@ -31,14 +31,14 @@ func (s *Store) SaveProgress(ctx context.Context, a Attempt, p Progress) (runnin
 }
 
 // KeepProgress writes an attempt's last progress to the job's row.
-func (s *Store) KeepProgress(ctx context.Context, a Attempt, p Progress) error {
+func (s Attempts) KeepProgress(ctx context.Context, a Attempt, p Progress) error {
 	return s.run(ctx, `UPDATE {by_id} SET progress=CASE WHEN state={done} THEN progress ELSE ? END, note=?`+ofClaim,
 		a.args(p.Percent, p.Note)...)
 }
 
 // PruneProgress deletes a batch of the progress rows of jobs that are not running, and reports
 // whether there may be more.
-func (s *Store) PruneProgress(ctx context.Context) (more bool, err error) {
+func (s Attempts) PruneProgress(ctx context.Context) (more bool, err error) {
 	n := 0
 	const ended = `COALESCE((SELECT state FROM nines_jobs WHERE id=job_id AND attempt=job_attempt),{done})<>{running}`
 	rows, err := collect(ctx, s, func(a *Attempt) []any { return []any{&a.ID, &a.Number} },

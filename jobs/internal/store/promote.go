@@ -27,7 +27,7 @@ const scanIdleFactor = 50
 
 // Pending reads a few index entries. Without the late indexes, finding blocked jobs takes a table
 // scan, so most calls then report none.
-func (s *Store) Pending(ctx context.Context) (p Pending, err error) {
+func (s Promotions) Pending(ctx context.Context) (p Pending, err error) {
 	fresh := `NULL`
 	began := time.Now()
 	if s.Indexed() || began.UnixNano() >= s.nextScan.Load() {
@@ -75,14 +75,14 @@ const selectDue = `SELECT id, queue, kind, COALESCE(limit_key,'')`
 
 func (j *dueJob) fields() []any { return []any{&j.id, &j.lane, &j.Kind, &j.Key} }
 
-func (s *Store) fromDue(hold string, now int64) string {
+func (s Promotions) fromDue(hold string, now int64) string {
 	return ` FROM ` + s.using("held") + ` WHERE {held}=` + hold + ` AND {waits_us}<=` + number(now) + ` ORDER BY {waits_us}`
 }
 
 // lockDue locks the oldest of the due jobs with a hold. If there are more, it also takes jobs of
 // the other queues and tenants, in equal shares, so that they do not wait for the whole burst. No
 // index finds those, so it searches only the newest 100,000 jobs, and for a tenth of the time.
-func (s *Store) lockDue(ctx context.Context, hold string, now int64, nextSearch *time.Time) ([]dueJob, error) {
+func (s Promotions) lockDue(ctx context.Context, hold string, now int64, nextSearch *time.Time) ([]dueJob, error) {
 	due, err := collect(ctx, s, (*dueJob).fields, selectDue+s.fromDue(hold, now)+` LIMIT {batch} {lock}`)
 	began := time.Now()
 	if len(due) < batchSize || began.Before(*nextSearch) {
@@ -99,14 +99,12 @@ func (s *Store) lockDue(ctx context.Context, hold string, now int64, nextSearch 
 	return append(due, others...), err
 }
 
-// Promoter makes due jobs ready. It is not safe for concurrent use.
-type Promoter struct {
-	nextSearch [2]time.Time // for each hold; see lockDue
-}
+// DueSearches has, for each hold, when Promote may next search the due jobs; see lockDue.
+type DueSearches [2]time.Time
 
 // Promote makes a batch of jobs ready that were due at now. It returns how many jobs it changed and
 // whether more may be due.
-func (p *Promoter) Promote(ctx context.Context, s *Store, now int64) (n int, more bool, err error) {
+func (s Promotions) Promote(ctx context.Context, now int64, searches *DueSearches) (n int, more bool, err error) {
 	var c Changes
 	err = s.inTxUntilNoDeadlock(ctx, func(tx *Store) error {
 		schedules, err := collect(ctx, tx, column[string], `SELECT COALESCE(schedule,'')`+s.fromDue(slotIsFree, now)+` LIMIT {batch}`)
@@ -115,7 +113,7 @@ func (p *Promoter) Promote(ctx context.Context, s *Store, now int64) (n int, mor
 		}
 		holds := []string{`{no_hold}`}
 		if len(schedules) > 0 {
-			names, err := tx.lockSchedules(ctx, distinct(schedules))
+			names, err := tx.Promotions().lockSchedules(ctx, distinct(schedules))
 			if err != nil {
 				return err
 			}
@@ -123,7 +121,7 @@ func (p *Promoter) Promote(ctx context.Context, s *Store, now int64) (n int, mor
 		}
 		var ids []int64
 		for i, hold := range holds {
-			due, err := tx.lockDue(ctx, hold, now, &p.nextSearch[i])
+			due, err := tx.Promotions().lockDue(ctx, hold, now, &searches[i])
 			if err != nil {
 				return err
 			}
@@ -137,14 +135,14 @@ func (p *Promoter) Promote(ctx context.Context, s *Store, now int64) (n int, mor
 		return err
 	})
 	if err == nil {
-		_, _, err = s.Settle(ctx, c)
+		_, _, err = s.Events().Settle(ctx, c)
 	}
 	return n, n >= batchSize, err
 }
 
 // lockSchedules keeps other transactions from starting a job of the schedules. It returns their
 // names as a list of literals.
-func (s *Store) lockSchedules(ctx context.Context, names []string) (list string, err error) {
+func (s Promotions) lockSchedules(ctx context.Context, names []string) (list string, err error) {
 	literals := make([]string, len(names))
 	for i, name := range names {
 		literals[i] = s.quote(name)

@@ -31,7 +31,7 @@ func Retentions(keep time.Duration, byOutcome map[string]time.Duration) []Retent
 
 // Prune deletes a batch of the jobs whose retention is over, and reports whether there may be more.
 // It keeps a job whose dependents have not seen its outcome.
-func (s *Store) Prune(ctx context.Context, r *Retention) (more bool, err error) {
+func (s Control) Prune(ctx context.Context, r *Retention) (more bool, err error) {
 	if r.and == "" || time.Now().After(r.expires) {
 		r.fromUS, r.expires = 0, time.Now().Add(time.Hour)
 	}
@@ -57,7 +57,7 @@ func (s *Store) Prune(ctx context.Context, r *Retention) (more bool, err error) 
 		return false, nil
 	}
 	if s.Indexed() {
-		if err := s.linkAll(ctx); err != nil {
+		if err := s.Dependencies().linkAll(ctx); err != nil {
 			return false, err
 		}
 	}
@@ -69,7 +69,44 @@ func (s *Store) Prune(ctx context.Context, r *Retention) (more bool, err error) 
 			return err
 		}
 		more = len(ids) == pruneBatch
-		return tx.deleteJobs(ctx, locked)
+		return tx.Control().deleteJobs(ctx, locked)
 	})
 	return more, err
+}
+
+// deleteJobs deletes locked jobs. The edges that lead to them keep their outcomes. The edges from
+// a batch to its members, of which there can be millions, are left to PruneMembers.
+func (s Control) deleteJobs(ctx context.Context, ids []int64) error {
+	list := `(` + numbers(ids) + `)`
+	// Earlier releases write only links. Inserting an edge that exists would race with the deletion
+	// of its job, and could leave it behind.
+	links, err := collect(ctx, s, (*edge).fields, `SELECT job_id, after_id FROM nines_job_waits w WHERE after_id IN `+list+`
+		AND (SELECT 1 FROM nines_job_edges e WHERE e.job_id=w.job_id AND e.after_id=w.after_id) IS NULL`)
+	if err == nil {
+		err = s.Dependencies().insertEdges(ctx, `nines_job_edges`, links)
+	}
+	var batches []int64
+	if err == nil {
+		batches, err = s.Batches().batchesAmong(ctx, ids)
+	}
+	for _, query := range []string{
+		`UPDATE nines_job_edges` + s.ifMySQL(` FORCE INDEX (nines_job_edges_after)`, ``) + `
+			SET last_outcome=(SELECT CASE WHEN state={done} THEN outcome ELSE 'missing' END FROM nines_jobs WHERE id=after_id)
+			WHERE after_id IN ` + list,
+		s.deleteFrom(`nines_job_edges`, `PRIMARY`) + `job_id IN ` + list + ` AND after_id<=0`,
+		s.deleteFrom(`nines_job_edges`, `PRIMARY`) + `job_id IN (` + numbers(append(without(ids, batches), 0)) + `)`,
+		s.deleteFrom(`nines_job_waits`, `PRIMARY`) + `job_id IN ` + list,
+		s.deleteFrom(`nines_jobs`, `PRIMARY`) + `id IN ` + list,
+	} {
+		if err == nil {
+			err = s.run(ctx, query)
+		}
+	}
+	if err == nil {
+		err = s.Events().dropEventsOf(ctx, ids)
+	}
+	if err != nil {
+		return err
+	}
+	return s.Events().insertEvents(ctx, `{deleted}`, batches)
 }

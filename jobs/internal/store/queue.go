@@ -43,7 +43,7 @@ func (r QueueRules) Paused(lane string) bool {
 }
 
 // QueueRules reads the rules.
-func (s *Store) QueueRules(ctx context.Context) (QueueRules, error) {
+func (s Queues) QueueRules(ctx context.Context) (QueueRules, error) {
 	all := QueueRules{}
 	err := s.each(ctx, `SELECT name, paused, rate_max, rate_us`+fromRules, nil, func(rows *sql.Rows) error {
 		var name string
@@ -57,18 +57,18 @@ func (s *Store) QueueRules(ctx context.Context) (QueueRules, error) {
 
 // PauseQueue pauses or resumes a queue, or all of them. The jobs of a paused queue then give up
 // their places under limit keys, and those of a resumed one compete for them again.
-func (s *Store) PauseQueue(ctx context.Context, queue string, on bool) error {
+func (s Queues) PauseQueue(ctx context.Context, queue string, on bool) error {
 	err := s.changeRules(ctx, func(tx *Store) error {
-		queues, err := tx.queuesToPause(ctx, queue, on)
+		queues, err := tx.Queues().queuesToPause(ctx, queue, on)
 		if err != nil {
 			return err
 		}
-		return tx.setPaused(ctx, queues, on)
+		return tx.Queues().setPaused(ctx, queues, on)
 	})
 	if err != nil {
 		return err
 	} else if !on {
-		return s.unparkAll(ctx)
+		return s.Keys().unparkAll(ctx)
 	}
 	and := ` AND limit_key IS NOT NULL`
 	if queue != AllQueues {
@@ -84,7 +84,7 @@ func (s *Store) PauseQueue(ctx context.Context, queue string, on bool) error {
 
 // queuesToPause returns the rows that PauseQueue has to change. Earlier releases read only a queue's
 // own row, so AllQueues also stands for each queue that a node serves.
-func (s *Store) queuesToPause(ctx context.Context, queue string, on bool) ([]string, error) {
+func (s Queues) queuesToPause(ctx context.Context, queue string, on bool) ([]string, error) {
 	rules, err := s.QueueRules(ctx)
 	switch {
 	case err != nil:
@@ -100,15 +100,15 @@ func (s *Store) queuesToPause(ctx context.Context, queue string, on bool) ([]str
 	return append(queues, AllQueues, "default"), err
 }
 
-func (s *Store) servedQueues(ctx context.Context) (queues []string, err error) {
-	nodes, err := s.Nodes(ctx)
+func (s Queues) servedQueues(ctx context.Context) (queues []string, err error) {
+	nodes, err := s.Nodes().All(ctx)
 	for _, n := range nodes {
 		queues = append(queues, strings.Fields(n.Queues)...)
 	}
 	return queues, err
 }
 
-func (s *Store) setPaused(ctx context.Context, queues []string, on bool) error {
+func (s Queues) setPaused(ctx context.Context, queues []string, on bool) error {
 	for _, queue := range distinct(queues) {
 		if err := s.setRule(ctx, queue, `paused=?`, flag(on)); err != nil {
 			return err
@@ -120,7 +120,7 @@ func (s *Store) setPaused(ctx context.Context, queues []string, on bool) error {
 // spreadPause repeats a pause of AllQueues for each queue that is served or has ready jobs, for the
 // nodes of earlier releases that start during it. If delayed is set, it also reads the next
 // scheduled jobs.
-func (s *Store) spreadPause(ctx context.Context, delayed bool) error {
+func (s Queues) spreadPause(ctx context.Context, delayed bool) error {
 	queues, err := s.servedQueues(ctx)
 	if err == nil && delayed {
 		var more []string
@@ -145,30 +145,30 @@ func (s *Store) spreadPause(ctx context.Context, delayed bool) error {
 		return err
 	}
 	return s.changeRules(ctx, func(tx *Store) error {
-		if rules, err := tx.QueueRules(ctx); err != nil || !rules[AllQueues].Paused {
+		if rules, err := tx.Queues().QueueRules(ctx); err != nil || !rules[AllQueues].Paused {
 			return err
 		}
-		return tx.setPaused(ctx, queues, true)
+		return tx.Queues().setPaused(ctx, queues, true)
 	})
 }
 
 // SetRate sets a queue's rate limit. Jobs that started under an earlier limit still count.
-func (s *Store) SetRate(ctx context.Context, queue string, most int, interval time.Duration) error {
+func (s Queues) SetRate(ctx context.Context, queue string, most int, interval time.Duration) error {
 	return s.changeRules(ctx, func(tx *Store) error {
-		return tx.setRule(ctx, queue, `rate_max=?, rate_us=?`, most, interval.Microseconds())
+		return tx.Queues().setRule(ctx, queue, `rate_max=?, rate_us=?`, most, interval.Microseconds())
 	})
 }
 
-func (s *Store) changeRules(ctx context.Context, fn func(tx *Store) error) error {
+func (s Queues) changeRules(ctx context.Context, fn func(tx *Store) error) error {
 	return s.locked(ctx, "rules", func(tx *Store) error {
 		if err := fn(tx); err != nil || s.d != dialect.MySQL {
 			return err
 		}
-		return tx.excludeOldWorkers(ctx)
+		return tx.Queues().excludeOldWorkers(ctx)
 	})
 }
 
-func (s *Store) setRule(ctx context.Context, queue, set string, args ...any) error {
+func (s Queues) setRule(ctx context.Context, queue, set string, args ...any) error {
 	if err := s.lock(ctx, queueLock+queue); err != nil {
 		return err
 	}
@@ -179,7 +179,7 @@ func (s *Store) setRule(ctx context.Context, queue, set string, args ...any) err
 const mysqlRowIsReferenced, mysqlRowIsReferenced2 = 1217, 1451
 
 // excludeOldWorkers maintains nines_job_legacy; see the MySQL migration.
-func (s *Store) excludeOldWorkers(ctx context.Context) error {
+func (s Queues) excludeOldWorkers(ctx context.Context) error {
 	rules, err := s.QueueRules(ctx)
 	if err != nil {
 		return err

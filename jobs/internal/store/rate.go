@@ -60,7 +60,7 @@ func (w *window) wait(now int64) time.Duration {
 }
 
 // saveWindow runs a statement whose only argument is the log, if that has changed.
-func (s *Store) saveWindow(ctx context.Context, w *window, query string) error {
+func (s Claims) saveWindow(ctx context.Context, w *window, query string) error {
 	log, err := json.Marshal(w.log)
 	if err != nil || w.most == 0 || string(log) == w.stored {
 		return err
@@ -69,7 +69,7 @@ func (s *Store) saveWindow(ctx context.Context, w *window, query string) error {
 }
 
 // lockWindows returns the windows of a claim's queue and tenant. One without a limit has most=0.
-func (s *Store) lockWindows(ctx context.Context, c Claim) (queue, tenant *window, now int64, err error) {
+func (s Claims) lockWindows(ctx context.Context, c Claim) (queue, tenant *window, now int64, err error) {
 	queue, tenant = &window{}, &window{}
 	if c.RateLimited {
 		err = s.one(ctx, `SELECT rate_max, rate_us, rate_log, {now} FROM nines_job_locks WHERE name=?`,
@@ -81,16 +81,16 @@ func (s *Store) lockWindows(ctx context.Context, c Claim) (queue, tenant *window
 	if err != nil || !c.TenantRate {
 		return queue, tenant, now, err
 	}
-	if err := s.lockTenant(ctx, c.Tenant); err != nil {
+	if err := s.Tenants().lockTenant(ctx, c.Tenant); err != nil {
 		return nil, nil, 0, err
 	}
-	windows, now, err := s.tenantWindows(ctx, []string{c.Tenant})
+	windows, now, err := s.Tenants().tenantWindows(ctx, []string{c.Tenant})
 	return queue, windows[c.Tenant], now, err
 }
 
 // claimAtRate claims as many jobs as the rate limits of the queue and the tenant allow. A queue
 // with a limit must be locked. wait is about the queue's limit only.
-func (s *Store) claimAtRate(ctx context.Context, c Claim) (jobs []Claimed, wait time.Duration, err error) {
+func (s Claims) claimAtRate(ctx context.Context, c Claim) (jobs []Claimed, wait time.Duration, err error) {
 	queue, tenant, now, err := s.lockWindows(ctx, c)
 	if err != nil {
 		return nil, 0, err

@@ -11,7 +11,7 @@ import (
 // that runs, or that would resume at a checkpoint, because either may be past the change that j is
 // about. Call it within a transaction: the lock on the waiting job keeps that job from starting
 // before the change is visible.
-func (s *Store) insertWhileWaiting(ctx context.Context, j NewJob) (int64, error) {
+func (s Inserts) insertWhileWaiting(ctx context.Context, j NewJob) (int64, error) {
 	if j.Delay > 0 {
 		now, err := s.Now(ctx)
 		if err != nil {
@@ -46,7 +46,7 @@ func (s *Store) insertWhileWaiting(ctx context.Context, j NewJob) (int64, error)
 			loser = id
 		}
 		if id, err = s.insertOne(ctx, j); err == nil && j.Replace && loser != 0 {
-			err = s.supersede(ctx, loser, j.UniqueKey) // only now, since the caller may commit after an error
+			err = s.Attempts().supersede(ctx, loser, j.UniqueKey) // only now, since the caller may commit after an error
 		}
 		if !errors.Is(err, ErrDuplicate) {
 			return id, err
@@ -57,7 +57,7 @@ func (s *Store) insertWhileWaiting(ctx context.Context, j NewJob) (int64, error)
 
 // replace gives a locked, waiting job the contents of j. Unless j has a time, a job that is due
 // keeps its place in the queue.
-func (s *Store) replace(ctx context.Context, id int64, j NewJob) error {
+func (s Inserts) replace(ctx context.Context, id int64, j NewJob) error {
 	runUS := `CASE WHEN run_us<{start} THEN run_us ELSE {start} END`
 	if latest := `created_us+` + number(j.MaxDelay.Microseconds()); j.MaxDelay > 0 {
 		runUS = fmt.Sprintf(`CASE WHEN %[1]s>%[2]d THEN %[2]d WHEN %[1]s>{start} THEN %[1]s ELSE %[3]s END`, latest, j.RunUS, runUS)
@@ -74,5 +74,5 @@ func (s *Store) replace(ctx context.Context, id int64, j NewJob) error {
 	if err != nil {
 		return err
 	}
-	return s.announce(ctx, []int64{id}, ` AND limit_key IS NOT NULL`) // it may have given up a place
+	return s.Events().announce(ctx, []int64{id}, ` AND limit_key IS NOT NULL`) // it may have given up a place
 }

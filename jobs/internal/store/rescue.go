@@ -28,7 +28,7 @@ func (o Orphan) KeptVerdict() (v Verdict, ok bool) {
 }
 
 // Orphans returns all orphans.
-func (s *Store) Orphans(ctx context.Context) ([]Orphan, error) {
+func (s Nodes) Orphans(ctx context.Context) ([]Orphan, error) {
 	return collect(ctx, s, func(o *Orphan) []any {
 		return []any{&o.ID, &o.Number, &o.Owner, &o.Kind, &o.Counted, &o.MaxAttempts, &o.WorkerMax, &o.Crashes, &o.kept}
 	}, `SELECT id, attempt, owner, kind, attempt-uncounted, max_attempts, worker_max, crashes,
@@ -53,7 +53,7 @@ const goneText = "the node that ran it is gone"
 // Rescue applies a verdict to those of the jobs that still have the owner and the attempt number,
 // and returns how many did. It skips locked rows, since a stalled worker may hold a transaction. On
 // MySQL it also skips a job that would end while its unique key is locked; see keyFree.
-func (s *Store) Rescue(ctx context.Context, owner string, attempt int64, ids []int64, v Verdict) (int, error) {
+func (s Nodes) Rescue(ctx context.Context, owner string, attempt int64, ids []int64, v Verdict) (int, error) {
 	if v.Failed {
 		return s.rescue(ctx, owner, attempt, ids, v, ` AND {key_free}`)
 	}
@@ -62,22 +62,22 @@ func (s *Store) Rescue(ctx context.Context, owner string, attempt int64, ids []i
 
 // KeepVerdict stores a verdict for those of the jobs that Rescue has skipped. The event is deleted
 // with its job.
-func (s *Store) KeepVerdict(ctx context.Context, owner string, attempt int64, ids []int64, v Verdict) error {
+func (s Nodes) KeepVerdict(ctx context.Context, owner string, attempt int64, ids []int64, v Verdict) error {
 	text, _ := json.Marshal(v) // it has only flags and numbers
 	return s.run(ctx, `INSERT INTO nines_job_events (topic, job_id, due_us, kind) SELECT {verdict}, id, attempt, `+
 		s.quote(string(text))+` FROM {by_id} WHERE id IN (`+numbers(ids)+`)`+s.isRunning(owner, attempt))
 }
 
 // RescueWaiting is Rescue for one job, but waits up to LockWait for its unique key; see keyFree.
-func (s *Store) RescueWaiting(ctx context.Context, a Attempt, v Verdict) (n int, err error) {
+func (s Nodes) RescueWaiting(ctx context.Context, a Attempt, v Verdict) (n int, err error) {
 	_, err = s.WithFree(ctx, []int64{a.ID}, nil, func(tx *Store, free []int64) error {
-		n, err = tx.rescue(ctx, a.Owner, a.Number, free, v, ``)
+		n, err = tx.Nodes().rescue(ctx, a.Owner, a.Number, free, v, ``)
 		return err
 	})
 	return n, err
 }
 
-func (s *Store) rescue(ctx context.Context, owner string, attempt int64, ids []int64, v Verdict, and string) (total int, err error) {
+func (s Nodes) rescue(ctx context.Context, owner string, attempt int64, ids []int64, v Verdict, and string) (total int, err error) {
 	state, outcome, more := `{ready}`, OutRetryable, ``
 	if v.Failed {
 		state, outcome = `{done}`, OutFailed
@@ -103,13 +103,13 @@ func (s *Store) rescue(ctx context.Context, owner string, attempt int64, ids []i
 				n, err = tx.updateIDs(ctx, locked, set, ``)
 			}
 			if err == nil {
-				err = tx.cancelSuperseded(ctx, locked)
+				err = tx.Attempts().cancelSuperseded(ctx, locked)
 			}
 			if err == nil {
-				err = tx.announce(ctx, locked, ` AND (state+0={done} OR limit_key IS NOT NULL)`)
+				err = tx.Events().announce(ctx, locked, ` AND (state+0={done} OR limit_key IS NOT NULL)`)
 			}
 			if err == nil && v.Failed {
-				err = tx.reportFailures(ctx, locked, ` AND cancel=0`)
+				err = tx.Events().reportFailures(ctx, locked, ` AND cancel=0`)
 			}
 			return err
 		})
@@ -132,7 +132,7 @@ type Suspect struct {
 }
 
 // Suspects returns due suspects of the given kinds and queues, the least suspicious first.
-func (s *Store) Suspects(ctx context.Context, queues []string, kinds []Kind) ([]Suspect, error) {
+func (s Nodes) Suspects(ctx context.Context, queues []string, kinds []Kind) ([]Suspect, error) {
 	if len(queues) == 0 {
 		return nil, nil
 	}
@@ -148,14 +148,14 @@ func (s *Store) Suspects(ctx context.Context, queues []string, kinds []Kind) ([]
 }
 
 // suspectHasRoom locks the limit key of a suspect, if it has one, and reports whether it has room.
-func (s *Store) suspectHasRoom(ctx context.Context, j *Suspect) (bool, error) {
+func (s Nodes) suspectHasRoom(ctx context.Context, j *Suspect) (bool, error) {
 	if j.key.Key == "" {
 		return true, nil
 	}
-	if err := s.lockKeys(ctx, limitFamily+j.key.Kind, []string{j.key.Key}); err != nil {
+	if err := s.Keys().lockKeys(ctx, limitFamily+j.key.Kind, []string{j.key.Key}); err != nil {
 		return false, err
 	}
 	var busy int
-	err := s.one(ctx, `SELECT count(*)`+s.fromKey(j.key.Kind, s.quote(j.key.Key))+countsAgainstLimit, nil, &busy)
+	err := s.one(ctx, `SELECT count(*)`+s.Keys().fromKey(j.key.Kind, s.quote(j.key.Key))+countsAgainstLimit, nil, &busy)
 	return busy < j.limitMax, err
 }

@@ -10,14 +10,14 @@ import (
 // RetryMany makes scheduled or finished jobs due, except superseded ones and those whose unique key
 // another live job has. Earlier attempts no longer count, but they keep their numbers, which fence
 // off their workers. It retries the oldest jobs first, which preserves order keys and dependencies.
-func (s *Store) RetryMany(ctx context.Context, f Filter) (int, error) {
+func (s Control) RetryMany(ctx context.Context, f Filter) (int, error) {
 	n, _, err := s.retrySelected(ctx, f, ` AND NOT `+s.isSuperseded())
 	return n, err
 }
 
 // Retry is RetryMany for one job, which may be superseded. It returns ErrDuplicate if the job's
 // unique key is taken.
-func (s *Store) Retry(ctx context.Context, f Filter) (int, error) {
+func (s Control) Retry(ctx context.Context, f Filter) (int, error) {
 	n, tried, err := s.retrySelected(ctx, f, ``)
 	if err == nil && tried && n == 0 {
 		err = ErrDuplicate
@@ -25,7 +25,7 @@ func (s *Store) Retry(ctx context.Context, f Filter) (int, error) {
 	return n, err
 }
 
-func (s *Store) retrySelected(ctx context.Context, f Filter, and string) (n int, tried bool, err error) {
+func (s Control) retrySelected(ctx context.Context, f Filter, and string) (n int, tried bool, err error) {
 	sel, err := s.selectJobs(ctx, f, `state+0 IN ({scheduled},{done})`+and)
 	if err != nil {
 		return 0, false, err
@@ -33,14 +33,14 @@ func (s *Store) retrySelected(ctx context.Context, f Filter, and string) (n int,
 	slices.Reverse(sel.ids)
 	n, err = s.change(ctx, sel, func(tx *Store, ids []int64) (int, error) {
 		tried = true
-		return tx.retry(ctx, ids)
+		return tx.Control().retry(ctx, ids)
 	})
 	return n, tried, err
 }
 
 // retry retries locked jobs. A finished job has to pass all of its rules again.
-func (s *Store) retry(ctx context.Context, ids []int64) (n int, err error) {
-	if err := s.restoreKeys(ctx, ids); err != nil {
+func (s Control) retry(ctx context.Context, ids []int64) (n int, err error) {
+	if err := s.Attempts().restoreKeys(ctx, ids); err != nil {
 		return 0, err
 	}
 	type job struct {
@@ -70,16 +70,16 @@ func (s *Store) retry(ctx context.Context, ids []int64) (n int, err error) {
 	if len(revived) == 0 {
 		return n, nil
 	}
-	if err = s.dropEventsOf(ctx, revived); err == nil {
-		revived, err = s.restoreBatches(ctx, revived)
+	if err = s.Events().dropEventsOf(ctx, revived); err == nil {
+		revived, err = s.Batches().restoreBatches(ctx, revived)
 	}
 	if err != nil {
 		return 0, err
 	}
-	return n, s.restoreDependencies(ctx, revived)
+	return n, s.Dependencies().restoreDependencies(ctx, revived)
 }
 
-func (s *Store) retryKeyed(ctx context.Context, id int64) (bool, error) {
+func (s Control) retryKeyed(ctx context.Context, id int64) (bool, error) {
 	// MySQL leaves the check to the index, because there a violation does not abort the
 	// transaction.
 	n, err := s.exec(ctx, `UPDATE nines_jobs SET `+retried+` WHERE id=?`+

@@ -25,19 +25,19 @@ func (c *Schedule) fields(now *int64) []any {
 		&c.NextUS, &c.Paused, now}
 }
 
-func (s *Store) scheduleValues(c *Schedule, more ...any) []any {
+func (s Schedules) scheduleValues(c *Schedule, more ...any) []any {
 	return append([]any{c.Spec, c.Zone, c.Kind, c.Queue, c.Args, c.CatchUp, c.Overlap,
 		orNull(s.storedKey(c.LimitKey)), c.LimitMax, c.Priority, c.MaxAttempts, c.CatchMax, c.JitterUS, c.DeadlineUS}, more...)
 }
 
 // Schedule returns a schedule and the current time, or ErrNotFound.
-func (s *Store) Schedule(ctx context.Context, name string) (c Schedule, now int64, err error) {
+func (s Schedules) Schedule(ctx context.Context, name string) (c Schedule, now int64, err error) {
 	err = s.one(ctx, selectSchedules+` WHERE name=?`, []any{name}, c.fields(&now)...)
 	return c, now, notFound(err)
 }
 
 // InsertSchedule inserts a schedule that is first due at next, unless its name exists.
-func (s *Store) InsertSchedule(ctx context.Context, c *Schedule, next int64) (bool, error) {
+func (s Schedules) InsertSchedule(ctx context.Context, c *Schedule, next int64) (bool, error) {
 	n, err := s.exec(ctx, `INSERT INTO nines_job_schedules (spec, zone, kind, queue, args, catch_up,
 		overlap, limit_key, limit_max, priority, max_attempts, catch_max, jitter_us, deadline_us,
 		next_us, name, paused, last_us) VALUES (`+marks(16)+`,0,0) `+
@@ -47,7 +47,7 @@ func (s *Store) InsertSchedule(ctx context.Context, c *Schedule, next int64) (bo
 }
 
 // UpdateSchedule replaces a schedule if it is still due at oldNext.
-func (s *Store) UpdateSchedule(ctx context.Context, c *Schedule, oldNext, next int64) (bool, error) {
+func (s Schedules) UpdateSchedule(ctx context.Context, c *Schedule, oldNext, next int64) (bool, error) {
 	n, err := s.exec(ctx, `UPDATE nines_job_schedules SET spec=?, zone=?, kind=?, queue=?, args=?,
 		catch_up=?, overlap=?, limit_key=?, limit_max=?, priority=?, max_attempts=?, catch_max=?,
 		jitter_us=?, deadline_us=?, next_us=? WHERE name=? AND next_us=?`, s.scheduleValues(c, next, c.Name, oldNext)...)
@@ -55,14 +55,14 @@ func (s *Store) UpdateSchedule(ctx context.Context, c *Schedule, oldNext, next i
 }
 
 // PauseSchedule pauses or resumes a schedule if it has not changed since c was read.
-func (s *Store) PauseSchedule(ctx context.Context, c *Schedule, on bool, next int64) (bool, error) {
+func (s Schedules) PauseSchedule(ctx context.Context, c *Schedule, on bool, next int64) (bool, error) {
 	n, err := s.exec(ctx, `UPDATE nines_job_schedules SET paused=?, next_us=?
 		WHERE name=? AND next_us=? AND paused=?`, flag(on), next, c.Name, c.NextUS, flag(c.Paused))
 	return n == 1, err
 }
 
 // DeleteSchedule deletes a schedule, cancels its waiting jobs, and reports whether it found either.
-func (s *Store) DeleteSchedule(ctx context.Context, name string) (found bool, err error) {
+func (s Schedules) DeleteSchedule(ctx context.Context, name string) (found bool, err error) {
 	err = s.inTxUntilNoDeadlock(ctx, func(tx *Store) error {
 		n, err := tx.exec(ctx, `DELETE FROM nines_job_schedules WHERE name=?`, name)
 		if err != nil {
@@ -75,7 +75,7 @@ func (s *Store) DeleteSchedule(ctx context.Context, name string) (found bool, er
 				chunk, err = tx.ids(ctx, `SELECT id FROM {by_id} WHERE id IN (`+numbers(chunk)+`) ORDER BY id {wait}`)
 			}
 			if err == nil {
-				_, err = tx.cancelWaiting(ctx, chunk, "its schedule was removed", ``)
+				_, err = tx.Control().cancelWaiting(ctx, chunk, "its schedule was removed", ``)
 			}
 		}
 		return err
@@ -85,7 +85,7 @@ func (s *Store) DeleteSchedule(ctx context.Context, name string) (found bool, er
 
 // RunNow inserts a job of a schedule, or returns ErrNotFound. The job has no due time, which could
 // collide with a slot.
-func (s *Store) RunNow(ctx context.Context, name string) error {
+func (s Schedules) RunNow(ctx context.Context, name string) error {
 	return s.Once(ctx, func(s *Store) error {
 		n, err := s.exec(ctx, `INSERT INTO nines_jobs (`+blankColumns+`, kind, queue, priority,
 			max_attempts, schedule, limit_key, limit_max, args, outcome, run_us, deadline_us, error, done_us,

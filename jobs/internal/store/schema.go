@@ -31,7 +31,7 @@ func (s *Store) Restricted() bool { return s.restricted.Load() }
 
 // Inspect reads the server's type, the default isolation level, the indexes and the privileges, on
 // which statements depend.
-func (s *Store) Inspect(ctx context.Context) error {
+func (s Schema) Inspect(ctx context.Context) error {
 	if s.d != dialect.SQLite {
 		err := s.run(ctx, `INSERT INTO nines_job_events (topic, job_id) SELECT topic, job_id FROM nines_job_events WHERE 1=0`)
 		s.restricted.Store(s.d.Permanent(err))
@@ -59,14 +59,14 @@ func (s *Store) Inspect(ctx context.Context) error {
 func (s *Store) Indexed() bool { return !s.unindexed.Load() }
 
 // RecheckIndexes looks for the missing indexes, which another process may have built.
-func (s *Store) RecheckIndexes(ctx context.Context) (err error) {
+func (s Schema) RecheckIndexes(ctx context.Context) (err error) {
 	if !s.Indexed() {
 		_, err = s.missingIndexes(ctx)
 	}
 	return err
 }
 
-func (s *Store) missingIndexes(ctx context.Context) ([]string, error) {
+func (s Schema) missingIndexes(ctx context.Context) ([]string, error) {
 	valid, err := collect(ctx, s, column[string], `SELECT relname FROM pg_index
 		JOIN pg_class c ON c.oid=indexrelid WHERE indrelid='nines_jobs'::regclass AND indisvalid`)
 	if err != nil {
@@ -78,12 +78,12 @@ func (s *Store) missingIndexes(ctx context.Context) ([]string, error) {
 	return missing, nil
 }
 
-func (s *Store) createIndex(name string) string {
+func (s Schema) createIndex(name string) string {
 	return s.Expand(`CREATE INDEX CONCURRENTLY IF NOT EXISTS ` + name + ` ON nines_jobs ` + lateIndexes[name])
 }
 
 // IndexSQL returns the statements of BuildIndexes, for an administrator to run.
-func (s *Store) IndexSQL() string {
+func (s Schema) IndexSQL() string {
 	var all []string
 	for _, name := range slices.Sorted(maps.Keys(lateIndexes)) {
 		all = append(all, s.createIndex(name))
@@ -93,7 +93,7 @@ func (s *Store) IndexSQL() string {
 
 // BuildIndexes builds the missing indexes without blocking writes. It does nothing if the user does
 // not own the table, or if it would have to wait for another build or an old snapshot.
-func (s *Store) BuildIndexes(ctx context.Context) error {
+func (s Schema) BuildIndexes(ctx context.Context) error {
 	for {
 		var free bool
 		err := s.one(ctx, `SELECT pg_has_role(relowner, 'USAGE')
@@ -115,7 +115,7 @@ func (s *Store) BuildIndexes(ctx context.Context) error {
 	}
 }
 
-func (s *Store) buildIndex(ctx context.Context, name string) error {
+func (s Schema) buildIndex(ctx context.Context, name string) error {
 	release, err := connbudget.Reserve(s.db)
 	if err != nil {
 		return err

@@ -52,23 +52,23 @@ func (c *Changes) Empty() bool { return len(c.Ended)+len(c.Limits)+len(c.Orders)
 // Settle releases or cancels the jobs that waited for the changes, and returns the number of its
 // own changes. It does a bounded amount of work for each batch of them and waits for no job's
 // row. If deferred is set, it has left work for Drain.
-func (s *Store) Settle(ctx context.Context, c Changes) (n int, deferred bool, err error) {
+func (s Events) Settle(ctx context.Context, c Changes) (n int, deferred bool, err error) {
 	var left Changes
 	for ended := range slices.Chunk(distinct(c.Ended), batchSize) {
-		r, err := s.resolve(ctx, ended)
+		r, err := s.Dependencies().resolve(ctx, ended)
 		if err != nil {
 			return n, false, err
 		}
 		n, c.Orders, left.Ended = n+r.links, append(c.Orders, r.orders...), append(left.Ended, r.left...)
 	}
-	m, orders, orderErr := s.admitOrdered(ctx, c.Orders)
-	k, limits, limitErr := s.admitLimited(ctx, c.Limits)
+	m, orders, orderErr := s.Keys().admitOrdered(ctx, c.Orders)
+	k, limits, limitErr := s.Keys().admitLimited(ctx, c.Limits)
 	left.Orders, left.Limits = orders, limits
 	return n + m + k, !left.Empty(), errors.Join(orderErr, limitErr, s.Defer(ctx, left))
 }
 
 // Defer leaves changes to Drain.
-func (s *Store) Defer(ctx context.Context, c Changes) error {
+func (s Events) Defer(ctx context.Context, c Changes) error {
 	var rows []string
 	for _, id := range c.Ended {
 		rows = append(rows, `({changed},`+number(id)+`,NULL,NULL,NULL)`)
@@ -93,7 +93,7 @@ const (
 )
 
 // announce leaves a change of jobs to Drain. It copies their keys, so it may precede a deletion.
-func (s *Store) announce(ctx context.Context, ids []int64, and string) error {
+func (s Events) announce(ctx context.Context, ids []int64, and string) error {
 	if len(ids) == 0 || s.Restricted() {
 		return nil
 	}
@@ -107,14 +107,14 @@ const isAwaited = ` AND (limit_key IS NOT NULL OR order_key IS NOT NULL
 	OR (SELECT 1 FROM nines_job_waits WHERE after_id=id LIMIT 1) IS NOT NULL)`
 
 // settleEnded is that call. The change has been made, so it leaves a failure to the sweeps.
-func (s *Store) settleEnded(ctx context.Context, ids []int64) {
+func (s Events) settleEnded(ctx context.Context, ids []int64) {
 	if !s.Restricted() {
 		_, _, _ = s.Settle(ctx, Changes{Ended: ids})
 	}
 }
 
 // insertEvents inserts an event of a topic for each job.
-func (s *Store) insertEvents(ctx context.Context, topic string, ids []int64) error {
+func (s Events) insertEvents(ctx context.Context, topic string, ids []int64) error {
 	if len(ids) == 0 {
 		return nil
 	}
@@ -130,7 +130,7 @@ func (s *Store) fromTopic(topic, and string) string {
 
 // Drain settles a batch of events. more reports that it should be called again at once; otherwise
 // the events that are left wait for locks. Several nodes may settle the same events.
-func (s *Store) Drain(ctx context.Context, keys *KeyWaiter) (n int, more bool, err error) {
+func (s Events) Drain(ctx context.Context, keys *KeyWaiter) (n int, more bool, err error) {
 	type event struct {
 		id, job int64
 		limit   LimitKey
@@ -152,7 +152,7 @@ func (s *Store) Drain(ctx context.Context, keys *KeyWaiter) (n int, more bool, e
 	}
 	n, deferred, err := s.Settle(ctx, c)
 	if err == nil && deferred && n == 0 && len(c.Ended) > 0 {
-		n, err = s.resolveWaiting(ctx, keys, c.Ended)
+		n, err = s.Dependencies().resolveWaiting(ctx, keys, c.Ended)
 	}
 	if err != nil {
 		return n, false, err
@@ -162,7 +162,7 @@ func (s *Store) Drain(ctx context.Context, keys *KeyWaiter) (n int, more bool, e
 }
 
 // dropEvents deletes those of the events that no other transaction is deleting.
-func (s *Store) dropEvents(ctx context.Context, ids []int64) (int, error) {
+func (s Events) dropEvents(ctx context.Context, ids []int64) (int, error) {
 	if len(ids) == 0 {
 		return 0, nil
 	}
@@ -170,7 +170,7 @@ func (s *Store) dropEvents(ctx context.Context, ids []int64) (int, error) {
 }
 
 // dropEventsOf deletes all events of jobs except their changes.
-func (s *Store) dropEventsOf(ctx context.Context, jobs []int64) error {
+func (s Events) dropEventsOf(ctx context.Context, jobs []int64) error {
 	ids, err := s.ids(ctx, `SELECT id FROM nines_job_events WHERE job_id IN (`+numbers(jobs)+`) AND topic+0<>{changed}`)
 	if err == nil {
 		_, err = s.dropEvents(ctx, ids)

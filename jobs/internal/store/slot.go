@@ -9,28 +9,28 @@ import (
 const scheduleIsDue = ` WHERE paused=0 AND next_us<={now}`
 
 // NextSlot returns the earliest due time of any schedule, or 0, and the current time.
-func (s *Store) NextSlot(ctx context.Context) (due, now int64, err error) {
+func (s Schedules) NextSlot(ctx context.Context) (due, now int64, err error) {
 	err = s.one(ctx, `SELECT COALESCE(min(next_us),0), {now} FROM nines_job_schedules WHERE paused=0`,
 		nil, &due, &now)
 	return due, now, err
 }
 
 // DueSchedules returns the names of the schedules that are due, the most overdue first.
-func (s *Store) DueSchedules(ctx context.Context) ([]string, error) {
+func (s Schedules) DueSchedules(ctx context.Context) ([]string, error) {
 	return collect(ctx, s, column[string],
 		`SELECT name FROM nines_job_schedules`+scheduleIsDue+` ORDER BY next_us, name`)
 }
 
 // EarliestWithSpec returns the unpaused schedule that is due first among those whose spec has the
 // prefix, and the current time. It returns ErrNotFound if there is none.
-func (s *Store) EarliestWithSpec(ctx context.Context, prefix string) (name string, due, now int64, err error) {
+func (s Schedules) EarliestWithSpec(ctx context.Context, prefix string) (name string, due, now int64, err error) {
 	err = s.one(ctx, `SELECT name, next_us, {now} FROM nines_job_schedules WHERE paused=0 AND spec LIKE ?
 		ORDER BY next_us LIMIT 1`, []any{prefix + "%"}, &name, &due, &now)
 	return name, due, now, notFound(err)
 }
 
 // LockDueSchedules locks up to limit due schedules, or only the named one if name is not empty.
-func (s *Store) LockDueSchedules(ctx context.Context, name string, limit int) (due []Schedule, now int64, err error) {
+func (s Schedules) LockDueSchedules(ctx context.Context, name string, limit int) (due []Schedule, now int64, err error) {
 	query, args := selectSchedules+scheduleIsDue, []any(nil)
 	if name != "" {
 		query, args = query+` AND name=?`, []any{name}
@@ -41,13 +41,13 @@ func (s *Store) LockDueSchedules(ctx context.Context, name string, limit int) (d
 }
 
 // CountLive returns the number of a schedule's jobs that have not finished.
-func (s *Store) CountLive(ctx context.Context, name string) (n int, err error) {
+func (s Schedules) CountLive(ctx context.Context, name string) (n int, err error) {
 	err = s.one(ctx, `SELECT count(*) FROM nines_jobs WHERE {live_of}=? AND state<{done}`, []any{name}, &n)
 	return n, err
 }
 
 // AdvanceSchedule moves a schedule's due time if it has not moved since c was read.
-func (s *Store) AdvanceSchedule(ctx context.Context, c *Schedule, next, last int64) (bool, error) {
+func (s Schedules) AdvanceSchedule(ctx context.Context, c *Schedule, next, last int64) (bool, error) {
 	n, err := s.exec(ctx, `UPDATE nines_job_schedules SET next_us=?, last_us=? WHERE name=? AND next_us=?`,
 		next, last, c.Name, c.NextUS)
 	return n == 1, err
@@ -62,7 +62,7 @@ type Slot struct {
 }
 
 // InsertSlots inserts the jobs of slots in order, except those that exist.
-func (s *Store) InsertSlots(ctx context.Context, c *Schedule, slots []Slot) error {
+func (s Schedules) InsertSlots(ctx context.Context, c *Schedule, slots []Slot) error {
 	for chunk := range slices.Chunk(slots, 1+(1<<20)/(len(c.Args)+4096)) { // about 1 MiB or 250 rows
 		var tuples []string
 		var args []any
@@ -93,17 +93,17 @@ func (s *Store) InsertSlots(ctx context.Context, c *Schedule, slots []Slot) erro
 
 // ReplaceLive cancels the live jobs of a schedule and returns those that are running. It skips a
 // waiting job whose row is locked, and the new slot waits for that job.
-func (s *Store) ReplaceLive(ctx context.Context, name string) (running []int64, err error) {
+func (s Schedules) ReplaceLive(ctx context.Context, name string) (running []int64, err error) {
 	ids, err := s.ids(ctx, `SELECT id FROM nines_jobs WHERE {live_of}=? AND state<{done} ORDER BY id`, name)
 	if err != nil {
 		return nil, err
 	}
 	free, locked, err := s.lockFree(ctx, ids, nil)
 	if err == nil {
-		running, err = s.cancel(ctx, free, "replaced by a newer slot", ``)
+		running, err = s.Control().cancel(ctx, free, "replaced by a newer slot", ``)
 	}
 	if err == nil {
-		locked, err = s.cancelLater(ctx, locked)
+		locked, err = s.Control().cancelLater(ctx, locked)
 	}
 	return append(running, locked...), err
 }

@@ -26,7 +26,7 @@ func floorRanges(floors []Floor) (c [4][]int64) {
 
 // OldSnapshot reports whether PostgreSQL has a snapshot that is older than the ends of n jobs, each
 // of which ended at least age ago. That includes the snapshots of standbys that send feedback.
-func (s *Store) OldSnapshot(ctx context.Context, n int, age time.Duration) (old bool, err error) {
+func (s Reports) OldSnapshot(ctx context.Context, n int, age time.Duration) (old bool, err error) {
 	if s.d != dialect.Postgres {
 		return false, nil
 	}

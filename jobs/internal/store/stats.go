@@ -19,7 +19,7 @@ func (c *Count) fields() []any {
 
 // Counts counts live jobs, up to limit of each state. If more are ready, it continues after the
 // queue and kind at which it stopped, so that a long backlog hides no other.
-func (s *Store) Counts(ctx context.Context, limit int) (all []Count, err error) {
+func (s Reports) Counts(ctx context.Context, limit int) (all []Count, err error) {
 	count := func(index, where string, args ...any) (n int64, err error) {
 		counts, err := collect(ctx, s, (*Count).fields, `SELECT state, outcome, kind, queue, count(*), {now}-min(run_us)
 			FROM (SELECT state, outcome, kind, queue, run_us FROM `+s.using(index)+`
@@ -80,7 +80,7 @@ type ScheduleStatus struct {
 }
 
 // ScheduleStatuses returns all schedules, sorted by name.
-func (s *Store) ScheduleStatuses(ctx context.Context) ([]ScheduleStatus, error) {
+func (s Reports) ScheduleStatuses(ctx context.Context) ([]ScheduleStatus, error) {
 	return collect(ctx, s, func(c *ScheduleStatus) []any {
 		return []any{&c.Name, &c.Spec, &c.Zone, &c.Kind, &c.Queue, &c.Paused, &c.NextUS, &c.LastUS, &c.LastOutcome}
 	}, `SELECT s.name, s.spec, s.zone, s.kind, s.queue, s.paused, s.next_us, s.last_us,
@@ -89,7 +89,7 @@ func (s *Store) ScheduleStatuses(ctx context.Context) ([]ScheduleStatus, error) 
 }
 
 // Scheduling counts the nodes that schedule, and the schedules that are more than grace overdue.
-func (s *Store) Scheduling(ctx context.Context, grace time.Duration) (schedulers, late int, err error) {
+func (s Reports) Scheduling(ctx context.Context, grace time.Duration) (schedulers, late int, err error) {
 	err = s.one(ctx, `SELECT (SELECT count(*) FROM nines_job_nodes WHERE scheduling=1),
 		(SELECT count(*) FROM nines_job_schedules WHERE paused=0 AND next_us<{now}-`+number(grace.Microseconds())+`)`,
 		nil, &schedulers, &late)

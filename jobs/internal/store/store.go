@@ -55,6 +55,7 @@ type RowScanner interface {
 type clock interface{ NowUS() int64 }
 
 // Store runs statements on a database. InTx and With give a Store that is bound to a transaction.
+// It has only what all statements share; parts.go lists the types that have the statements.
 type Store struct {
 	*database
 	on querier
@@ -176,8 +177,13 @@ func (s *Store) one(ctx context.Context, query string, args []any, dest ...any) 
 	return missing
 }
 
+// reader is a Store or one of its parts.
+type reader interface {
+	each(ctx context.Context, query string, args []any, scan func(*sql.Rows) error) error
+}
+
 // collect returns the rows of a query. fields returns the destinations of the columns.
-func collect[T any](ctx context.Context, s *Store, fields func(*T) []any, query string,
+func collect[T any](ctx context.Context, s reader, fields func(*T) []any, query string,
 	args ...any) (all []T, err error) {
 	var row T
 	dest := fields(&row)

@@ -23,7 +23,7 @@ func (s *Store) isSuperseded() string {
 }
 
 // supersede marks a locked job that has lost key.
-func (s *Store) supersede(ctx context.Context, id int64, key string) error {
+func (s Attempts) supersede(ctx context.Context, id int64, key string) error {
 	if s.Restricted() {
 		return nil
 	}
@@ -33,13 +33,13 @@ func (s *Store) supersede(ctx context.Context, id int64, key string) error {
 
 // cancelSuperseded cancels the superseded jobs among those that the transaction has just returned
 // to their queues.
-func (s *Store) cancelSuperseded(ctx context.Context, ids []int64) error {
-	_, err := s.cancelWaiting(ctx, ids, supersededText, ` AND `+s.isSuperseded())
+func (s Attempts) cancelSuperseded(ctx context.Context, ids []int64) error {
+	_, err := s.Control().cancelWaiting(ctx, ids, supersededText, ` AND `+s.isSuperseded())
 	return err
 }
 
 // cancelReason returns the error of a job that is cancelled after an attempt with the error last.
-func (s *Store) cancelReason(ctx context.Context, id int64, last string) (string, error) {
+func (s Attempts) cancelReason(ctx context.Context, id int64, last string) (string, error) {
 	superseded, err := s.ids(ctx, `SELECT id FROM {by_id} WHERE id=? AND `+s.isSuperseded(), id)
 	if len(superseded) == 0 {
 		return last, err
@@ -49,7 +49,7 @@ func (s *Store) cancelReason(ctx context.Context, id int64, last string) (string
 
 // restoreKeys gives finished, superseded jobs their keys back, so that a retry of one conflicts with
 // its successor and can be replaced in turn.
-func (s *Store) restoreKeys(ctx context.Context, ids []int64) error {
+func (s Attempts) restoreKeys(ctx context.Context, ids []int64) error {
 	if s.Restricted() {
 		return nil
 	}

@@ -24,8 +24,8 @@ const (
 	SweepPaused    Sweep = "paused" // the reverse: jobs that an earlier release might run; see spreadPause
 )
 
-// Sweeps returns the sweeps that have jobs to look at.
-func (s *Store) Sweeps(ctx context.Context, rules QueueRules) (all []Sweep, err error) {
+// Needed returns the sweeps that have jobs to look at.
+func (s Sweeps) Needed(ctx context.Context, rules QueueRules) (all []Sweep, err error) {
 	var needed [5]bool
 	err = s.one(ctx, `SELECT (SELECT min(after_id) FROM nines_job_waits) IS NOT NULL,
 		(SELECT 1 FROM `+s.using("held")+` WHERE {blocked_by}={for_batch} ORDER BY {waits_us} LIMIT 1) IS NOT NULL,
@@ -51,21 +51,21 @@ type Cursor struct {
 }
 
 // SweepPage repairs the page at a cursor, advances the cursor, and returns the number of changes.
-func (s *Store) SweepPage(ctx context.Context, sweep Sweep, at *Cursor) (int, error) {
+func (s Sweeps) SweepPage(ctx context.Context, sweep Sweep, at *Cursor) (int, error) {
 	var c Changes
 	var err error
 	switch sweep {
 	case SweepBatches:
-		return s.sweepHeld(ctx, at, ForBatch, s.rewatch)
+		return s.sweepHeld(ctx, at, ForBatch, s.Batches().rewatch)
 	case SweepPaused:
-		return 0, s.spreadPause(ctx, false)
+		return 0, s.Queues().spreadPause(ctx, false)
 	case SweepParked:
-		return s.sweepHeld(ctx, at, ForQueue, s.unpark)
+		return s.sweepHeld(ctx, at, ForQueue, s.Keys().unpark)
 	case SweepDependent:
-		c.Ended, err = nextPage(ctx, s, at, column[int64], func(id int64) Cursor { return Cursor{N: id} },
+		c.Ended, err = nextPage(ctx, s.Store, at, column[int64], func(id int64) Cursor { return Cursor{N: id} },
 			`SELECT after_id FROM nines_job_waits WHERE after_id>`+number(at.after())+` ORDER BY after_id`)
 	case SweepOrdered:
-		c.Orders, err = nextPage(ctx, s, at, column[string], func(key string) Cursor { return Cursor{Key: key} },
+		c.Orders, err = nextPage(ctx, s.Store, at, column[string], func(key string) Cursor { return Cursor{Key: key} },
 			`SELECT order_key FROM `+s.using("order")+` WHERE order_turn={in_line} AND order_key>? ORDER BY order_key`, at.Key)
 	case SweepLimited:
 		order, after, args := `kind, limit_key`, `limit_key IS NOT NULL AND (kind, limit_key)>(?,?)`, []any{at.Kind, at.Key}
@@ -75,14 +75,14 @@ func (s *Store) SweepPage(ctx context.Context, sweep Sweep, at *Cursor) (int, er
 				after, args = `live_limit IS NOT NULL`, nil // a tab sorts before the padded empty string
 			}
 		}
-		c.Limits, err = nextPage(ctx, s, at, func(k *LimitKey) []any { return []any{&k.Kind, &k.Key} },
+		c.Limits, err = nextPage(ctx, s.Store, at, func(k *LimitKey) []any { return []any{&k.Kind, &k.Key} },
 			func(k LimitKey) Cursor { return Cursor{Kind: k.Kind, Key: k.Key} },
 			`SELECT kind, {live_key} FROM `+s.using("key")+` WHERE state<{done} AND `+after+` ORDER BY `+order, args...)
 	}
 	if err != nil {
 		return 0, err
 	}
-	n, _, err := s.Settle(ctx, c)
+	n, _, err := s.Events().Settle(ctx, c)
 	return n, err
 }
 
@@ -112,7 +112,7 @@ type heldJob struct {
 }
 
 // sweepHeld calls fn with the next page of the jobs that have a hold.
-func (s *Store) sweepHeld(ctx context.Context, at *Cursor, hold Hold, fn func(context.Context, []heldJob) (int, error)) (int, error) {
+func (s Sweeps) sweepHeld(ctx context.Context, at *Cursor, hold Hold, fn func(context.Context, []heldJob) (int, error)) (int, error) {
 	where, order := `{held}=`, `{waits_us}, id`
 	if hold == ForBatch {
 		where = `{blocked_by}=`
@@ -125,7 +125,7 @@ func (s *Store) sweepHeld(ctx context.Context, at *Cursor, hold Hold, fn func(co
 	default:
 		where += fmt.Sprintf(` AND {waits_us}>=%[1]d AND ({waits_us}>%[1]d OR id>%[2]d)`, at.US, at.N)
 	}
-	page, err := nextPage(ctx, s, at, func(j *heldJob) []any { return []any{&j.id, &j.runUS, &j.queue} },
+	page, err := nextPage(ctx, s.Store, at, func(j *heldJob) []any { return []any{&j.id, &j.runUS, &j.queue} },
 		func(j heldJob) Cursor { return Cursor{US: j.runUS, N: j.id} },
 		`SELECT id, run_us, queue FROM `+s.using("held")+` WHERE `+where+` ORDER BY `+order)
 	if len(page) == 0 {
@@ -136,7 +136,7 @@ func (s *Store) sweepHeld(ctx context.Context, at *Cursor, hold Hold, fn func(co
 
 // SweepNext is SweepPage at the position that all nodes share, so that short-lived processes also
 // reach every page. It reports whether the pass has further pages.
-func (s *Store) SweepNext(ctx context.Context, sweep Sweep) (n int, more bool, err error) {
+func (s Sweeps) SweepNext(ctx context.Context, sweep Sweep) (n int, more bool, err error) {
 	var at Cursor
 	place, err := s.place(ctx, string(sweep))
 	if err != nil {

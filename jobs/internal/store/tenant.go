@@ -73,7 +73,7 @@ const lanePage = 32
 
 // Turns returns about n tenants of a queue in a circular order, beginning after last. whole reports
 // that there are no others. The circle always includes "".
-func (s *Store) Turns(ctx context.Context, queue, last string, kinds []Kind, n int) (turns []Turn, whole bool, err error) {
+func (s Tenants) Turns(ctx context.Context, queue, last string, kinds []Kind, n int) (turns []Turn, whole bool, err error) {
 	low, high := laneBounds(queue)
 	after := low
 	if last != "" {
@@ -111,12 +111,12 @@ func (s *Store) Turns(ctx context.Context, queue, last string, kinds []Kind, n i
 }
 
 // TurnsOf is Turns for the given tenants.
-func (s *Store) TurnsOf(ctx context.Context, queue string, tenants []string, kinds []Kind) ([]Turn, error) {
+func (s Tenants) TurnsOf(ctx context.Context, queue string, tenants []string, kinds []Kind) ([]Turn, error) {
 	turns, lanes := make([]Turn, len(tenants)), make([]string, len(tenants))
 	for i, tenant := range tenants {
 		lanes[i] = s.lane(queue, tenant)
 	}
-	ready, err := perKey(ctx, s, lanes, column[bool], func(lane string) string { return `SELECT ` + s.hasReady(lane, kinds) + ` AS ready` })
+	ready, err := perKey(ctx, s.Store, lanes, column[bool], func(lane string) string { return `SELECT ` + s.hasReady(lane, kinds) + ` AS ready` })
 	if err != nil {
 		return nil, err
 	}
@@ -127,14 +127,14 @@ func (s *Store) TurnsOf(ctx context.Context, queue string, tenants []string, kin
 }
 
 // NewestID returns the highest ID of any job, or 0.
-func (s *Store) NewestID(ctx context.Context) (id int64, err error) {
+func (s Tenants) NewestID(ctx context.Context) (id int64, err error) {
 	err = s.one(ctx, `SELECT COALESCE(max(id),0) FROM nines_jobs`, nil, &id)
 	return id, err
 }
 
 // NewTenants returns the tenants of a queue that have jobs after an ID, and the highest ID that it
 // has read. all is false if there were too many jobs to read.
-func (s *Store) NewTenants(ctx context.Context, queue string, after int64) (tenants []string, newest int64, all bool, err error) {
+func (s Tenants) NewTenants(ctx context.Context, queue string, after int64) (tenants []string, newest int64, all bool, err error) {
 	const page = 10 * batchSize
 	newest, jobs := after, 0
 	err = s.each(ctx, `SELECT queue, max(id), count(*) FROM (SELECT queue, id FROM {by_id} WHERE id>`+number(after)+`
@@ -153,7 +153,7 @@ func (s *Store) NewTenants(ctx context.Context, queue string, after int64) (tena
 }
 
 // hasReady is true if the lane that an expression yields may have a ready job of one of the kinds.
-func (s *Store) hasReady(lane string, kinds []Kind) string {
+func (s Tenants) hasReady(lane string, kinds []Kind) string {
 	if !s.Indexed() {
 		return `1=1`
 	}
@@ -170,7 +170,7 @@ type readyLane struct {
 func (l *readyLane) fields() []any { return []any{&l.name, &l.served} }
 
 // lanesBetween returns the first lanes between two bounds, and whether those are all.
-func (s *Store) lanesBetween(ctx context.Context, low, high string, kinds []Kind) (lanes []readyLane, end bool, err error) {
+func (s Tenants) lanesBetween(ctx context.Context, low, high string, kinds []Kind) (lanes []readyLane, end bool, err error) {
 	if s.d != dialect.MySQL { // each step skips the jobs of one lane
 		lanes, err = collect(ctx, s, (*readyLane).fields, `WITH RECURSIVE l(name, i) AS (SELECT CAST(`+s.quote(low)+` AS text), 0
 			UNION ALL SELECT (SELECT queue FROM nines_jobs WHERE {lane}>l.name AND queue<`+s.quote(high)+` ORDER BY queue LIMIT 1), i+1
@@ -199,17 +199,17 @@ func (s *Store) lanesBetween(ctx context.Context, low, high string, kinds []Kind
 const turnPlace = "turn "
 
 // LastTurn returns the tenant that SaveTurn has stored for a queue, or "".
-func (s *Store) LastTurn(ctx context.Context, queue string) (string, error) {
+func (s Tenants) LastTurn(ctx context.Context, queue string) (string, error) {
 	return s.place(ctx, turnPlace+queue)
 }
 
 // SaveTurn stores where the next process starts its rotation.
-func (s *Store) SaveTurn(ctx context.Context, queue, tenant string) error {
+func (s Tenants) SaveTurn(ctx context.Context, queue, tenant string) error {
 	return s.savePlace(ctx, turnPlace+queue, tenant)
 }
 
 // addRates fills in the rate limits.
-func (s *Store) addRates(ctx context.Context, turns []Turn) error {
+func (s Tenants) addRates(ctx context.Context, turns []Turn) error {
 	var tenants []string
 	for _, t := range turns {
 		if t.Tenant != "" && !t.Empty {
@@ -229,7 +229,7 @@ func (s *Store) addRates(ctx context.Context, turns []Turn) error {
 }
 
 // tenantWindows returns the window of each tenant, with the limit that applies to it.
-func (s *Store) tenantWindows(ctx context.Context, tenants []string) (all map[string]*window, now int64, err error) {
+func (s Tenants) tenantWindows(ctx context.Context, tenants []string) (all map[string]*window, now int64, err error) {
 	all = map[string]*window{AllTenants: {}}
 	names := []string{s.quote(AllTenants)}
 	for _, tenant := range tenants {
@@ -254,13 +254,13 @@ func (s *Store) tenantWindows(ctx context.Context, tenants []string) (all map[st
 }
 
 // lockTenant creates and locks a tenant's row.
-func (s *Store) lockTenant(ctx context.Context, tenant string) error {
+func (s Tenants) lockTenant(ctx context.Context, tenant string) error {
 	return s.run(ctx, `INSERT INTO nines_job_tenants (name) VALUES (`+s.quote(s.storedKey(tenant))+`) `+
 		s.ifMySQL(`ON DUPLICATE KEY UPDATE name=name`, `ON CONFLICT (name) DO UPDATE SET rate_max=0 WHERE false`))
 }
 
 // SetTenantRate sets a tenant's rate limit. Jobs that started under an earlier limit still count.
-func (s *Store) SetTenantRate(ctx context.Context, tenant string, most int, interval time.Duration) error {
+func (s Tenants) SetTenantRate(ctx context.Context, tenant string, most int, interval time.Duration) error {
 	return s.run(ctx, `INSERT INTO nines_job_tenants (name, rate_max, rate_us) VALUES (?,?,?) `+
 		s.ifMySQL(`ON DUPLICATE KEY UPDATE`, `ON CONFLICT (name) DO UPDATE SET`)+` rate_max=?, rate_us=?`,
 		s.storedKey(tenant), most, interval.Microseconds(), most, interval.Microseconds())
@@ -268,7 +268,7 @@ func (s *Store) SetTenantRate(ctx context.Context, tenant string, most int, inte
 
 // PruneTenants deletes a batch of the rows that have no limit of their own and no recent start, and
 // reports whether there may be more.
-func (s *Store) PruneTenants(ctx context.Context) (more bool, err error) {
+func (s Tenants) PruneTenants(ctx context.Context) (more bool, err error) {
 	names, err := collect(ctx, s, column[string],
 		`SELECT name FROM nines_job_tenants WHERE rate_max=0 AND expires_us<{start} LIMIT {batch}`)
 	if len(names) == 0 {

@@ -30,7 +30,7 @@ func PlainKey(stored string) string { return strings.TrimSuffix(stored, "\x00") 
 
 // findDuplicate returns the ID that a query selects with ErrDuplicate, or 0 and nil if it selects
 // none.
-func (s *Store) findDuplicate(ctx context.Context, query string, args ...any) (id int64, err error) {
+func (s Inserts) findDuplicate(ctx context.Context, query string, args ...any) (id int64, err error) {
 	if err = s.one(ctx, query, args, &id); errors.Is(err, sql.ErrNoRows) {
 		return 0, nil
 	}
@@ -38,9 +38,9 @@ func (s *Store) findDuplicate(ctx context.Context, query string, args ...any) (i
 }
 
 // current makes a query on MySQL see rows that are newer than the transaction's snapshot.
-func (s *Store) current(query string) string { return query + s.ifMySQL(` LOCK IN SHARE MODE`, ``) }
+func (s Inserts) current(query string) string { return query + s.ifMySQL(` LOCK IN SHARE MODE`, ``) }
 
-func (s *Store) selectLive() string {
+func (s Inserts) selectLive() string {
 	return `SELECT id FROM nines_jobs WHERE kind=? AND ` +
 		s.ifMySQL(`live_key=?`, `unique_key=? AND state<{done}`)
 }
@@ -49,7 +49,7 @@ const selectPeriod = `SELECT job_id FROM nines_job_periods WHERE name=?`
 
 // insertOncePerPeriod inserts j unless its period has had a job. The period is recorded in a table
 // of its own, because it may outlast the job's row. Call it within a transaction.
-func (s *Store) insertOncePerPeriod(ctx context.Context, j NewJob) (int64, error) {
+func (s Inserts) insertOncePerPeriod(ctx context.Context, j NewJob) (int64, error) {
 	now, err := s.Now(ctx)
 	if err != nil {
 		return 0, err
@@ -88,7 +88,7 @@ func (s *Store) insertOncePerPeriod(ctx context.Context, j NewJob) (int64, error
 
 // PrunePeriods deletes a batch of the periods that ended more than keep ago, and reports whether
 // there may be more.
-func (s *Store) PrunePeriods(ctx context.Context, keep time.Duration) (more bool, err error) {
+func (s Inserts) PrunePeriods(ctx context.Context, keep time.Duration) (more bool, err error) {
 	cutoff := `{start}-` + number(keep.Microseconds())
 	names, err := collect(ctx, s, column[string],
 		`SELECT name FROM nines_job_periods WHERE expires_us<`+cutoff+` LIMIT `+number(bulkBatch))

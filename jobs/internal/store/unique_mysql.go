@@ -14,7 +14,7 @@ import (
 
 // mayRewrite reports whether the user may update a column and delete rows, as the functions below
 // do. A program that only enqueues may have just SELECT and INSERT. It gets the plain INSERT.
-func (s *Store) mayRewrite(ctx context.Context, table, column string) (bool, error) {
+func (s Inserts) mayRewrite(ctx context.Context, table, column string) (bool, error) {
 	if _, known := s.rewritable.Load(table); known {
 		return true, nil
 	}
@@ -32,7 +32,7 @@ func (s *Store) mayRewrite(ctx context.Context, table, column string) (bool, err
 // insertViaPlaceholder inserts a job with a unique key in the caller's transaction. It inserts the
 // row with a placeholder that sorts just before the key, and then updates it to the key. If that
 // fails, the primary key is not locked, and the locked gap reaches back only to the placeholder.
-func (s *Store) insertViaPlaceholder(ctx context.Context, j NewJob) (int64, error) {
+func (s Inserts) insertViaPlaceholder(ctx context.Context, j NewJob) (int64, error) {
 	key, draft := s.storedKey(j.UniqueKey), j
 	draft.UniqueKey = placeholder(key, time.Now())
 	own, err := s.insertRow(ctx, draft)
@@ -70,7 +70,7 @@ func placeholder(key string, now time.Time) string {
 // insertPeriodFirst takes a period and then inserts its job. A duplicate thus fails on the primary
 // key of nines_job_periods, which locks only that row, before it has touched the index of unique
 // keys.
-func (s *Store) insertPeriodFirst(ctx context.Context, j NewJob, name string, expires int64) (int64, error) {
+func (s Inserts) insertPeriodFirst(ctx context.Context, j NewJob, name string, expires int64) (int64, error) {
 	err := s.run(ctx, `INSERT INTO nines_job_periods (name, job_id, expires_us) VALUES (?,0,?)`, name, expires)
 	if s.duplicateKey(err) {
 		if id, err := s.findDuplicate(ctx, s.current(selectPeriod), name); err != nil {
@@ -92,7 +92,7 @@ func (s *Store) insertPeriodFirst(ctx context.Context, j NewJob, name string, ex
 
 // undo deletes a row that a failed enqueue has written, because the caller may still commit. It
 // returns id and cause, unless the deletion fails: ErrDuplicate promises a usable transaction.
-func (s *Store) undo(ctx context.Context, id int64, cause error, query string, arg any) (int64, error) {
+func (s Inserts) undo(ctx context.Context, id int64, cause error, query string, arg any) (int64, error) {
 	if s.deadlock(cause) { // the server has rolled the transaction back
 		return id, cause
 	}

@@ -38,7 +38,9 @@ func TestInvalidateTags(t *testing.T) {
 		long := strings.Repeat("t", 1000)
 		invalidate := func() { require.NoError(t, a.InvalidateTags(t.Context(), "eve", long)) }
 		b.loadTagged("stale", invalidate, "bob", "eve")
-		b.loadTagged("stale too", invalidate, long)
+		require.NotContains(t, b.keys(), "stale")
+		b.loadTagged("stale", invalidate, long)
+		require.NotContains(t, b.keys(), "stale")
 		b.loadTagged("eve", invalidate, "bob") // a key is not a tag
 		b.loadTagged("4", func() { require.NoError(t, a.Invalidate(t.Context(), "bob")) }, "bob")
 		require.Equal(t, []string{"3", "4", "ann", "eve"}, b.keys())

@@ -6,49 +6,35 @@ import (
 	"io"
 	"net"
 	"net/http"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
-)
 
-// A responseKind says how a shutdown treats a response.
-type responseKind int
-
-const (
-	ordinary    responseKind = iota // is waited for
-	openEnded                       // may be a download, and is ended if it is silent at the cutoff
-	awaited                         // should become an event stream, and is ended if it stays silent
-	eventStream                     // is ended, because its client reconnects
+	"github.com/nines-go/nines/internal/inflight"
 )
 
 // A response is an http.ResponseWriter that observes whether the handler serves a stream. It has
 // the optional methods of the writers of net/http, since many frameworks assert them.
 type response struct {
 	http.ResponseWriter
-	ctx      context.Context
-	draining *atomic.Bool
-	method   string
-	// mayCut says that the client can repeat the request, and would notice a broken response. Over
-	// HTTP/1.0, a broken response looks like a complete one.
-	mayCut bool
+	ctx        context.Context
+	draining   *atomic.Bool
+	method     string
+	classifier inflight.Classifier
 
 	mu        sync.Mutex
-	started   bool         // the header has been written
-	kind      responseKind // so far
-	onFlush   responseKind // the kind that a flush reveals
-	writing   int          // calls in progress
-	active    bool         // a call has ended since the last check
-	released  bool         // the handler has returned or taken over the connection
-	truncated bool         // it was ended for its silence
+	started   bool          // the header has been written
+	kind      inflight.Kind // so far
+	onFlush   inflight.Kind // the kind that a flush reveals
+	writing   int           // calls in progress
+	active    bool          // a call has ended since the last check
+	released  bool          // the handler has returned or taken over the connection
+	truncated bool          // it was ended for its silence
 }
 
 func newResponse(ctx context.Context, w http.ResponseWriter, r *http.Request, draining *atomic.Bool) *response {
 	res := &response{ResponseWriter: w, ctx: ctx, draining: draining, method: r.Method}
-	res.mayCut = r.Method == http.MethodGet && r.ContentLength == 0 && r.ProtoAtLeast(1, 1)
-	if r.Method == http.MethodGet && r.Header.Get("Accept") == "text/event-stream" {
-		res.kind = awaited // the handler may wait for the first event before it writes the header
-	}
+	res.classifier, res.kind = inflight.Classify(r)
 	return res
 }
 
@@ -86,8 +72,8 @@ func (w *response) watch(interval time.Duration, cutoff time.Time, interrupt, ca
 		if done = w.released; !done {
 			interrupt()
 			w.truncated = silent >= idleChecks &&
-				(w.kind == awaited || w.kind == openEnded && time.Now().After(cutoff))
-			if done = w.truncated || w.kind == eventStream; done {
+				(w.kind == inflight.Awaited || w.kind == inflight.OpenEnded && time.Now().After(cutoff))
+			if done = w.truncated || w.kind == inflight.EventStream; done {
 				cancel()
 				// The handler may be blocked by a client that does not read.
 				_ = http.NewResponseController(w.ResponseWriter).SetWriteDeadline(time.Now().Add(2 * interval))
@@ -120,26 +106,12 @@ func (w *response) startLocked() {
 	if w.started || w.released {
 		return
 	}
-	w.started, w.kind = true, ordinary
+	w.started = true
 	header := w.Header()
 	if w.draining.Load() && w.method != http.MethodConnect {
 		header.Set("Connection", "close") // HTTP/2 sends GOAWAY instead
 	}
-	mediaType, _, _ := strings.Cut(header.Get("Content-Type"), ";")
-	mediaType = strings.ToLower(strings.TrimSpace(mediaType))
-	switch events := mediaType == "text/event-stream"; {
-	case header.Get("Content-Length") != "" || header.Get("Content-Disposition") != "":
-	case events && w.method == http.MethodGet:
-		w.kind, w.onFlush = eventStream, eventStream
-	case events || w.mayCut && mayStream(mediaType):
-		w.onFlush = openEnded
-	}
-}
-
-// mayStream reports whether endless responses commonly have the media type. Pages, exports and
-// archives are flushed too, but they end.
-func mayStream(mediaType string) bool {
-	return mediaType == "" || mediaType == "text/plain" || strings.Contains(mediaType, "json")
+	w.kind, w.onFlush = w.classifier.Kinds(header)
 }
 
 // beginWrite and endWrite enclose each call that may block on the client.

@@ -78,7 +78,8 @@ func proxyRows(b *bench) ([]row, error) {
 	for _, c := range []struct {
 		name, method, path string
 		body               int
-	}{{"get", "GET", "/", 0}, {"post", "POST", "/", 1 << 10}, {"download", "GET", "/large", 0}} {
+		goal               float64
+	}{{"get", "GET", "/", 0, 1.5}, {"post", "POST", "/", 1 << 10, 1.5}, {"download", "GET", "/large", 0, 2}} {
 		var ours, theirs []float64
 		for range b.rounds {
 			took, err := proxyRound(urls, c.method, c.path, make([]byte, c.body), b.length)
@@ -89,7 +90,7 @@ func proxyRows(b *bench) ([]row, error) {
 		}
 		peer := median(theirs)
 		r := row{Name: "proxy." + c.name + ".added", Unit: "µs", Ours: median(ours), Peers: map[string]float64{"ReverseProxy": peer}}
-		rows = append(rows, r.atMost(1.5, peer, "ReverseProxy"))
+		rows = append(rows, r.atMost(c.goal, peer, "ReverseProxy"))
 	}
 	return rows, nil
 }

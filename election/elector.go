@@ -27,8 +27,9 @@ type Elector struct {
 	events   chan core.Event
 	quit     chan struct{} // closed when the loop stops reading events
 
-	held    atomic.Pointer[heldLease] // nil unless this process leads; see validLease
-	willing atomic.Bool               // this process would lead if it were asked
+	held     atomic.Pointer[heldLease] // nil unless this process leads; see validLease
+	willing  atomic.Bool               // this process would lead if it were asked
+	draining atomic.Bool               // Drain has been called
 
 	mu      sync.Mutex
 	state   State
@@ -47,6 +48,7 @@ type Elector struct {
 	handlers       map[string]leaderFunc
 	preparations   int             // calls of BeforeLead
 	proxies        map[string]bool // the names of its proxies
+	drain          drainTimeouts
 }
 
 // heldLease is an immutable snapshot of this process's leadership, which IsLeader and Fence read
@@ -69,6 +71,7 @@ type span struct {
 	// Elector.mu guards the remaining fields.
 	prepared   int   // functions of BeforeLead that have succeeded in it
 	prepareErr error // the last error of one
+	drain      requestDrain
 }
 
 func newSpan(term uint64) *span {
@@ -147,8 +150,16 @@ func (e *Elector) Run(ctx context.Context) error {
 }
 
 // Shutdown hands the leadership to another node and stops the Elector. It waits until Run returns
-// or ctx ends. Call it before shutting down the cluster node.
+// or ctx ends. Call it before shutting down the cluster node. The requests of a Proxy first get up to
+// half of that time to finish, as in Drain.
 func (e *Elector) Shutdown(ctx context.Context) error {
+	drainCtx := ctx
+	if deadline, ok := ctx.Deadline(); ok {
+		var cancel context.CancelFunc
+		drainCtx, cancel = context.WithTimeout(ctx, time.Until(deadline)/2)
+		defer cancel()
+	}
+	_ = e.awaitRequests(drainCtx, func() bool { return true })
 	err := e.life.Stop(ctx)
 	if err == nil {
 		e.finish("closed") // Run may never have been called

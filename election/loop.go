@@ -192,7 +192,7 @@ func (l *loop) view() core.View {
 		x := core.Member{ID: id, Suspect: fate == "suspect" && id != v.Me}
 		switch {
 		case m.Tag(id, tagCandidate) == "no" || id == v.Me && (l.stopping || yields(m)):
-		case fate == "draining":
+		case fate == "draining" || id == v.Me && l.e.draining.Load():
 			draining = append(draining, i)
 		case m.Tag(id, tagPaused) != "":
 			paused = append(paused, i)
@@ -211,11 +211,10 @@ func (l *loop) view() core.View {
 			v.Members[i].Eligible = true
 		}
 	}
-	if !eligible && len(paused) == 0 {
-		// Draining members still accept requests, which may need a leader.
-		for _, i := range draining {
-			v.Members[i].Eligible = true
-		}
+	for _, i := range draining {
+		// Draining members still accept requests, which may need a leader or still run on it.
+		x := &v.Members[i]
+		x.Eligible = !eligible && len(paused) == 0 || x.ID == v.Me && l.e.holdForRequests()
 	}
 	if id := core.HolderID(l.m.Holder()); id != "" && id != v.Me {
 		if fate := m.Fate(id); fate == "dead" || fate == "left" {

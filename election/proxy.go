@@ -25,6 +25,10 @@ type ProxyOptions struct {
 	// Timeout is how long a request waits for a leader that accepts it. The default is twice
 	// Config.TTL, which covers a crash. It does not limit the request itself.
 	Timeout time.Duration
+	// DrainTimeout is how long a leader that drains or shuts down keeps leading so that its requests
+	// can finish. It does not wait for streams and upgraded connections. The default is 15 s, and a
+	// negative value hands over at once. With several proxies, the longest applies.
+	DrainTimeout time.Duration
 }
 
 // A Proxy is an http.Handler that has every request served by the leader. See [Elector.Proxy].
@@ -67,8 +71,8 @@ const (
 // Proxy returns a handler that makes a server active on the leader and standby on all other nodes.
 // On the leader it calls handler. On other nodes it forwards the request to the leader's handler
 // over the cluster's links, including streamed bodies, trailers and upgrades such as WebSockets.
-// The handler sees the client's address, host, headers and TLS state, but not the values that
-// middleware outside the proxy has put in the context. Call Proxy on every node, before Run.
+// The handler sees the client's address, host, headers, path values and TLS state, but not the
+// values that outer middleware has put in the context. Call Proxy on every node, before Run.
 //
 // The handler runs only while IsLeader is true, or in a handover before the successor leads. When
 // the leadership ends, the contexts of its requests end and its hijacked connections are closed. A
@@ -90,7 +94,10 @@ func (e *Elector) Proxy(handler http.Handler, opts *ProxyOptions) *Proxy {
 	case o.Timeout < 0:
 		panic(fmt.Sprintf("election: ProxyOptions.Timeout is %v: use a positive duration, or 0", o.Timeout))
 	}
+	timeout := cmp.Or(o.Timeout, 2*e.timeouts.lease)
 	e.mu.Lock()
+	e.drain.total = max(e.drain.total, cmp.Or(o.DrainTimeout, defaultDrainTimeout))
+	e.drain.pause = min(cmp.Or(e.drain.pause, timeout), timeout/3)
 	taken := e.proxies[o.Name]
 	if e.proxies == nil {
 		e.proxies = map[string]bool{}
@@ -101,7 +108,7 @@ func (e *Elector) Proxy(handler http.Handler, opts *ProxyOptions) *Proxy {
 		panic(fmt.Sprintf("election: a second Proxy named %q: give each its own ProxyOptions.Name", o.Name))
 	}
 	p := &Proxy{
-		elector: e, handler: handler, timeout: cmp.Or(o.Timeout, 2*e.timeouts.lease),
+		elector: e, handler: handler, timeout: timeout,
 		log: e.cfg.Logger.With("election", e.cfg.Name),
 		// An election's name has no spaces, so no other topic is the same.
 		streams: stream.New(e.cfg.Members, e.topic()+" proxy "+o.Name),
@@ -116,9 +123,8 @@ func (p *Proxy) run(stopped <-chan struct{}) {
 		Handler: http.HandlerFunc(p.serveForwarded), MaxHeaderBytes: maxForwardedHeader,
 		DisableGeneralOptionsHandler: true, ErrorLog: slog.NewLogLogger(p.log.Handler(), slog.LevelError),
 	}
-	server.ConnContext = func(_ context.Context, c net.Conn) context.Context {
-		conn := c.(*stream.Conn)
-		return context.WithValue(context.WithValue(conn.Context(), http.ServerContextKey, server), streamKey{}, conn)
+	server.ConnContext = func(ctx context.Context, c net.Conn) context.Context {
+		return context.WithValue(ctx, streamKey{}, c)
 	}
 	server.SetKeepAlivesEnabled(false) // The stream's end then travels with the response.
 	ctx, cancel := context.WithCancel(context.Background())
@@ -137,7 +143,7 @@ func (p *Proxy) run(stopped <-chan struct{}) {
 
 // ServeHTTP has the leader serve the request.
 func (p *Proxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	if p.serveAsLeader(w, r, 0) {
+	if p.serveAsLeader(w, r, sender{}) {
 		return
 	}
 	if r.Method == http.MethodConnect {
@@ -182,7 +188,7 @@ func (p *Proxy) deliver(w http.ResponseWriter, r *http.Request) error {
 		switch {
 		case done:
 			return ErrClosed
-		case p.serveAsLeader(w, r, 0):
+		case p.serveAsLeader(w, r, sender{}):
 			return nil
 		case s.LeaderID != "" && s.LeaderID != e.cfg.Members.ID():
 			if err = p.probe(r.Context(), s.LeaderID, deadline); err == nil {

@@ -3,6 +3,7 @@ package election
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -16,6 +17,8 @@ import (
 	"time"
 
 	"github.com/nines-go/nines/election/internal/stream"
+	"github.com/nines-go/nines/internal/backoff"
+	"github.com/nines-go/nines/internal/inflight"
 )
 
 const (
@@ -24,8 +27,8 @@ const (
 	chunkSize       = 128 << 10
 	// uploadLinger is how long a response waits for the read of a body that is no longer needed.
 	uploadLinger = 100 * time.Millisecond
-	// tunnelLinger is how long a client has to read the rest of an upgraded connection.
-	tunnelLinger = 5 * time.Second
+	// streamGrace is how long a response that may be endless can continue once its server stops.
+	streamGrace = 5 * time.Second
 )
 
 // A bufferedBody is the body of a request that has been read whole, and can be sent repeatedly.
@@ -86,7 +89,9 @@ func (p *Proxy) forward(w http.ResponseWriter, r *http.Request, s State) error {
 	x := &exchange{w: w, r: r, conn: p.streams.Dial(s.LeaderID), in: readers.Get().(*bufio.Reader)}
 	x.in.Reset(x)
 	defer x.close()
-	stop := context.AfterFunc(r.Context(), func() { _ = x.conn.Close() })
+	ctx, cancel := context.WithCancel(r.Context())
+	defer cancel()
+	stop := context.AfterFunc(ctx, func() { _ = x.conn.Close() })
 	defer stop()
 	res, err := x.roundTrip(s.Term)
 	if errors.Is(err, stream.ErrRefused) {
@@ -97,6 +102,7 @@ func (p *Proxy) forward(w http.ResponseWriter, r *http.Request, s State) error {
 		stop() // Like any hijacked connection, a tunnel outlives a timeout of its request.
 		err = x.tunnel(res)
 	} else if err == nil {
+		defer x.endWithServer(cancel)()
 		err = x.copyResponse(res)
 	}
 	if err == nil {
@@ -107,10 +113,10 @@ func (p *Proxy) forward(w http.ResponseWriter, r *http.Request, s State) error {
 		http.Error(w, "election: the request's body is too large", http.StatusRequestEntityTooLarge)
 		return nil
 	}
-	if r.Context().Err() == nil {
+	if ctx.Err() == nil {
 		p.failed.Add(1)
+		p.logFailure(r, "forwarded request failed", err)
 	}
-	p.logFailure(r, "forwarded request failed", err)
 	if x.started {
 		abort(r)
 	} else {
@@ -126,7 +132,7 @@ func (x *exchange) roundTrip(term uint64) (*http.Response, error) {
 	out := &http.Request{Method: r.Method, URL: &url.URL{Host: "leader"}, Header: make(http.Header, len(r.Header)+3)}
 	out.Header["User-Agent"] = nil // or Write adds its own
 	maps.Copy(out.Header, r.Header)
-	out.Header[originHeader] = []string{encodeOrigin(r, term)}
+	out.Header[originHeader] = []string{encodeOrigin(r, term) + extendedOrigin}
 	delete(out.Header, "Expect")
 	wire := &requestWriter{conn: x.conn}
 	if body, ok := r.Body.(*bufferedBody); ok && len(body.data) > 0 {
@@ -167,12 +173,17 @@ func (x *exchange) roundTrip(term uint64) (*http.Response, error) {
 	}
 }
 
-// Read reads from the leader. Before it waits, it flushes what has been written to the client, so a
+// await waits for data from the leader. It first flushes what has been written to the client, so a
 // stream is not delayed and an ordinary response takes one write.
-func (x *exchange) Read(p []byte) (int, error) {
+func (x *exchange) await() {
 	if x.dirty && x.conn.Buffered() == 0 {
 		x.flush()
 	}
+	x.conn.Wait()
+}
+
+func (x *exchange) Read(p []byte) (int, error) {
+	x.await()
 	return x.conn.Read(p)
 }
 
@@ -194,6 +205,7 @@ func copyHeader(to, from http.Header) {
 func (x *exchange) copyResponse(res *http.Response) error {
 	header := x.w.Header()
 	delete(res.Header, "Connection")
+	moveHeader(res.Header, lengthHeader, "Content-Length")
 	copyHeader(header, res.Header)
 	if _, ok := header["Content-Type"]; !ok {
 		header["Content-Type"] = nil // The leader has already had its chance to guess.
@@ -207,20 +219,9 @@ func (x *exchange) copyResponse(res *http.Response) error {
 	x.w.WriteHeader(res.StatusCode)
 	x.startUpload()
 
-	chunk := chunks.Get().(*[chunkSize]byte)
-	defer chunks.Put(chunk)
-	for end := false; !end; {
-		n, err := res.Body.Read(chunk[:])
-		if n > 0 {
-			x.dirty = true
-			if _, err := x.w.Write(chunk[:n]); err != nil {
-				return err
-			}
-		}
-		if end = err == io.EOF; err != nil && !end {
-			x.flush()
-			return err
-		}
+	if err := x.relay(x.w, res.Body); err != nil {
+		x.flush()
+		return err
 	}
 	// A short response would otherwise get a Content-Length, and lose its trailers. One that has a
 	// length is complete, and need not wait for the stream to be closed.
@@ -236,32 +237,52 @@ func (x *exchange) copyResponse(res *http.Response) error {
 	return nil
 }
 
-// tunnel copies an upgraded connection in both directions until either side closes it.
-func (x *exchange) tunnel(res *http.Response) error {
-	header := x.w.Header().Clone()
-	copyHeader(header, res.Header)
-	client, buf, err := http.NewResponseController(x.w).Hijack()
-	if err != nil {
-		return err
+// relay copies from, which reads x.in, until it ends. It holds no buffer while the leader is silent.
+func (x *exchange) relay(to io.Writer, from io.Reader) error {
+	for {
+		if x.in.Buffered() == 0 && from != http.NoBody {
+			x.await()
+		}
+		chunk := chunks.Get().(*[chunkSize]byte)
+		n, err := from.Read(chunk[:])
+		if n > 0 {
+			x.dirty = x.started
+			_, failed := to.Write(chunk[:n])
+			err = cmp.Or(failed, err)
+		}
+		if chunks.Put(chunk); err == io.EOF {
+			return nil
+		} else if err != nil {
+			return err
+		}
 	}
-	var wg sync.WaitGroup
-	defer wg.Wait()
-	defer x.conn.Close()
-	defer client.Close()
-	defer context.AfterFunc(x.conn.Context(), func() { _ = client.SetWriteDeadline(time.Now().Add(tunnelLinger)) })()
-	_, _ = buf.WriteString("HTTP/1.1 " + res.Status + "\r\n")
-	_ = header.Write(buf)
-	if _, _ = buf.WriteString("\r\n"); buf.Flush() != nil {
-		return nil // The client has left.
+}
+
+// endWithServer calls cancel when streamGrace has passed since the server began to stop, if the
+// leader says that the response may be endless. The leader's handler cannot learn of that shutdown.
+func (x *exchange) endWithServer(cancel func()) (stop func()) {
+	interrupt := inflight.Interrupt(x.r.Context())
+	if interrupt == nil {
+		return func() {}
 	}
-	wg.Go(func() {
-		// If the leader closed first, its last data may still be on the way to the client.
-		if _, _ = io.Copy(x.conn, struct{ io.Reader }{buf}); x.conn.Context().Err() == nil {
-			_ = x.conn.Close()
+	ctx, end := context.WithCancel(context.Background())
+	done := make(chan struct{})
+	stopWaiting := context.AfterFunc(interrupt, func() {
+		defer close(done)
+		for wait := streamGrace; backoff.Sleep(ctx, wait) == nil; wait = cutoffDelay {
+			if x.conn.Marked() {
+				cancel()
+				// A write may be blocked by a client that does not read.
+				_ = http.NewResponseController(x.w).SetWriteDeadline(time.Now().Add(cutoffDelay))
+				return
+			}
 		}
 	})
-	_, _ = io.Copy(client, struct{ io.Reader }{x.in})
-	return nil
+	return func() {
+		if end(); !stopWaiting() {
+			<-done
+		}
+	}
 }
 
 // startUpload lets the body be read, if it is streamed.
@@ -360,9 +381,7 @@ type requestWriter struct {
 
 // ReadFrom replaces that of the buffer, which flush must not change during the call.
 func (w *requestWriter) ReadFrom(r io.Reader) (int64, error) {
-	chunk := chunks.Get().(*[chunkSize]byte)
-	defer chunks.Put(chunk)
-	return io.CopyBuffer(struct{ io.Writer }{w}, r, chunk[:])
+	return io.Copy(struct{ io.Writer }{w}, r)
 }
 
 func (w *requestWriter) flush() error {

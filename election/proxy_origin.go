@@ -11,6 +11,7 @@ import (
 	"net/netip"
 	"net/url"
 	"strconv"
+	"strings"
 
 	"github.com/nines-go/nines/election/internal/stream"
 )
@@ -20,6 +21,14 @@ import (
 // format. The forwarding node always replaces it, and the leader reads it only from the cluster's
 // links, so a client cannot forge it.
 const originHeader = "Nines-Origin"
+
+const (
+	// extendedOrigin is appended to originHeader by a node that understands lengthHeader and a
+	// half-closed stream. The third release does not.
+	extendedOrigin = "&extended=1"
+	// lengthHeader replaces Content-Length in a response that may have trailers too.
+	lengthHeader = "Nines-Content-Length"
+)
 
 // originTLS is the part of a tls.ConnectionState that is forwarded. Its JSON is a wire format.
 type originTLS struct {
@@ -57,6 +66,10 @@ func encodeOrigin(r *http.Request, term uint64) string {
 	if r.ContentLength > 0 {
 		add("length", strconv.FormatInt(r.ContentLength, 10))
 	}
+	add("pattern", r.Pattern)
+	for _, name := range wildcards(r.Pattern) {
+		add("value."+url.QueryEscape(name), r.PathValue(name))
+	}
 	add("expect", r.Header.Get("Expect"))
 	if local, ok := r.Context().Value(http.LocalAddrContextKey).(net.Addr); ok {
 		add("local", local.String())
@@ -75,21 +88,36 @@ func encodeOrigin(r *http.Request, term uint64) string {
 	return string(b)
 }
 
-// restoreOrigin returns the request as the forwarding node received it, and the term that node knew.
+// wildcards returns the names in a pattern of http.ServeMux, or of a router that writes {name:regexp}.
+func wildcards(pattern string) (names []string) {
+	for _, rest := range strings.Split(pattern, "{")[1:] {
+		if end := strings.IndexAny(rest, "}.:$"); end > 0 {
+			names = append(names, rest[:end])
+		}
+	}
+	return names
+}
+
+// restoreOrigin returns the request as the forwarding node received it, and a description of that node.
 // The result shares the header of r.
-func restoreOrigin(r *http.Request) (_ *http.Request, term uint64, err error) {
+func restoreOrigin(r *http.Request) (_ *http.Request, from sender, err error) {
 	v, err := url.ParseQuery(r.Header.Get(originHeader))
 	if err != nil {
-		return nil, 0, err
+		return nil, from, err
 	}
-	if term, err = strconv.ParseUint(v.Get("term"), 10, 64); err != nil {
-		return nil, 0, err
+	if from.term, err = strconv.ParseUint(v.Get("term"), 10, 64); err != nil {
+		return nil, from, err
 	}
+	from.extended = v.Has("extended")
 	r = r.WithContext(context.WithValue(r.Context(), http.LocalAddrContextKey, parseAddr(v.Get("local"))))
 	r.RemoteAddr, r.Host, r.RequestURI = v.Get("remote"), v.Get("host"), v.Get("uri")
 	r.URL = &url.URL{
 		Scheme: v.Get("scheme"), Host: v.Get("urlhost"), Path: v.Get("path"), RawPath: v.Get("rawpath"),
 		RawQuery: v.Get("query"), ForceQuery: v.Has("forcequery"),
+	}
+	r.Pattern = v.Get("pattern")
+	for _, name := range wildcards(r.Pattern) {
+		r.SetPathValue(name, v.Get("value."+name))
 	}
 	if major, minor, ok := http.ParseHTTPVersion(v.Get("proto")); ok {
 		r.Proto, r.ProtoMajor, r.ProtoMinor = v.Get("proto"), major, minor
@@ -105,7 +133,7 @@ func restoreOrigin(r *http.Request) (_ *http.Request, term uint64, err error) {
 	if v.Has("tls") {
 		r.TLS, err = parseTLS(v.Get("tls"))
 	}
-	return r, term, err
+	return r, from, err
 }
 
 func parseTLS(encoded string) (*tls.ConnectionState, error) {

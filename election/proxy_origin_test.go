@@ -19,18 +19,19 @@ func TestOriginFormat(t *testing.T) {
 func FuzzOrigin(f *testing.F) {
 	f.Add(goldenOrigin)
 	f.Add("term=1&local=%5B%3A%3A1%5D%3A80&expect=100-continue")
-	restore := func(origin string) (*http.Request, uint64, error) {
+	f.Add("term=1&pattern=GET+/{a}/{b:[0-9]{2}}/{c...}/{$}&value.a=1&value.c=x/y" + extendedOrigin)
+	restore := func(origin string) (*http.Request, sender, error) {
 		r := httptest.NewRequest("GET", "/", nil)
 		r.Header.Set(originHeader, origin)
 		return restoreOrigin(r)
 	}
 	f.Fuzz(func(t *testing.T, origin string) {
-		first, term, err := restore(origin)
+		first, from, err := restore(origin)
 		if err != nil {
 			return
 		}
-		second, secondTerm, err := restore(encodeOrigin(first, term))
+		second, again, err := restore(encodeOrigin(first, from.term))
 		require.NoError(t, err)
-		require.Equal(t, encodeOrigin(first, term), encodeOrigin(second, secondTerm))
+		require.Equal(t, encodeOrigin(first, from.term), encodeOrigin(second, again.term))
 	})
 }

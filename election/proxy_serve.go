@@ -1,16 +1,18 @@
 package election
 
 import (
-	"bufio"
+	"cmp"
 	"context"
 	"io"
-	"net"
 	"net/http"
+	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/nines-go/nines/election/internal/stream"
 	"github.com/nines-go/nines/internal/backoff"
+	"github.com/nines-go/nines/internal/inflight"
 )
 
 // cutoffDelay is how long a handler may still write after its context has ended with the
@@ -20,21 +22,47 @@ const cutoffDelay = 500 * time.Millisecond
 // streamKey is the context key of the *stream.Conn that carries a forwarded request.
 type streamKey struct{}
 
+// A sender describes the node that forwarded a request. It is zero for a local request.
+type sender struct {
+	conn     *stream.Conn
+	term     uint64 // the leader must hold this term or a later one
+	extended bool   // see extendedOrigin
+}
+
 // serveForwarded serves a request of another node, or refuses it so that the node may try again.
 func (p *Proxy) serveForwarded(w http.ResponseWriter, r *http.Request) {
 	conn := r.Context().Value(streamKey{}).(*stream.Conn)
-	restored, term, err := restoreOrigin(r)
-	if err != nil {
+	// The context ends with the stream. That of net/http would also end when a read is interrupted.
+	ctx, cancel := context.WithCancel(context.WithoutCancel(r.Context()))
+	defer cancel()
+	defer context.AfterFunc(conn.Context(), cancel)()
+	if r = r.WithContext(ctx); r.ContentLength < 0 {
+		r.Body = streamedBody{r.Body, conn}
+	}
+	restored, from, err := restoreOrigin(r)
+	if from.conn = conn; err != nil {
 		p.logFailure(r, "forwarded request is malformed", err)
 		http.Error(w, "election: the forwarded request is malformed", http.StatusBadGateway)
-	} else if !p.serveAsLeader(w, restored, term) {
+	} else if !p.serveAsLeader(w, restored, from) {
 		conn.Refuse()
 	}
 }
 
-// serveAsLeader calls the handler and returns true if this node may do unfenced work in minTerm or
-// a later term. Like a call of Lead, the request delays a handover until it has returned.
-func (p *Proxy) serveAsLeader(w http.ResponseWriter, r *http.Request, minTerm uint64) bool {
+// A streamedBody is a request's body whose Close interrupts Read, as in HTTP/2. gRPC relies on that.
+type streamedBody struct {
+	io.ReadCloser
+	conn *stream.Conn
+}
+
+func (b streamedBody) Close() error {
+	_ = b.conn.SetReadDeadline(time.Unix(1, 0))
+	_ = b.ReadCloser.Close() // It fails if it tries to read the rest.
+	return nil
+}
+
+// serveAsLeader calls the handler and returns true if this node may do unfenced work. Like a call of
+// Lead, the request delays a handover until it has returned.
+func (p *Proxy) serveAsLeader(w http.ResponseWriter, r *http.Request, from sender) bool {
 	e := p.elector
 	lease := e.validLease()
 	if lease == nil {
@@ -42,21 +70,27 @@ func (p *Proxy) serveAsLeader(w http.ResponseWriter, r *http.Request, minTerm ui
 	}
 	e.mu.Lock()
 	s := e.unfenced
-	leads := e.spanActive(s) && e.preparedLocked(s) && s.term >= minTerm
-	if leads {
-		e.running++
+	var counter *int
+	if e.spanActive(s) && e.preparedLocked(s) && s.term >= from.term {
+		counter = s.drain.admit()
 	}
-	e.mu.Unlock()
-	if !leads {
+	if counter == nil {
+		e.mu.Unlock()
 		return false
 	}
-	defer p.leave(s)
+	e.running++
+	e.mu.Unlock()
 	p.served.Add(1)
 
 	ctx, cancel := context.WithCancelCause(r.Context())
+	res := &leaderResponse{ResponseWriter: w, proxy: p, span: s, request: r.WithContext(ctx), from: from, counter: counter}
+	defer res.uncount(1)
 	defer cancel(nil)
-	res := &leaderResponse{ResponseWriter: w, proxy: p, span: s, request: r.WithContext(ctx)}
 	defer res.release()
+	var kind inflight.Kind
+	if res.classifier, kind = inflight.Classify(r); kind != inflight.Ordinary {
+		res.uncount(0)
+	}
 	defer context.AfterFunc(s.ctx, func() {
 		if backoff.Sleep(ctx, p.handoverGrace(lease)) == nil {
 			res.interrupt(cancel)
@@ -73,14 +107,29 @@ func (p *Proxy) serveAsLeader(w http.ResponseWriter, r *http.Request, minTerm ui
 	return true
 }
 
-// leave undoes the count of serveAsLeader. The election's loop needs the count only after the span.
-func (p *Proxy) leave(s *span) {
-	e := p.elector
+// uncount stops a drain from waiting for the request, and subtracts from Elector.running. The
+// election's loop needs these counts only in a drain and after the span.
+func (w *leaderResponse) uncount(running int) {
+	e := w.proxy.elector
 	e.mu.Lock()
-	e.running--
-	e.mu.Unlock()
-	if s.ctx.Err() != nil {
+	defer e.mu.Unlock()
+	e.running -= running
+	if w.counter != nil {
+		*w.counter--
+		w.counter = nil
+	}
+	if w.span.ctx.Err() != nil || !w.span.drain.deadline.IsZero() {
 		e.wake()
+	}
+}
+
+// markStream notes that the response may be endless, so that neither node's shutdown waits for it.
+func (w *leaderResponse) markStream() {
+	if w.marked.Swap(true) {
+		return
+	}
+	if w.uncount(0); w.from.conn != nil {
+		w.from.conn.Mark()
 	}
 }
 
@@ -102,16 +151,21 @@ func (p *Proxy) handoverGrace(lease *heldLease) time.Duration {
 // optional methods of the writers of net/http, since many frameworks assert them.
 type leaderResponse struct {
 	http.ResponseWriter
-	proxy   *Proxy
-	span    *span
-	request *http.Request
+	proxy      *Proxy
+	span       *span
+	request    *http.Request
+	from       sender
+	classifier inflight.Classifier
+	counter    *int // in span.drain, or nil after uncount; Elector.mu guards it
+	marked     atomic.Bool
 
-	mu          sync.Mutex
-	started     bool // the header has been written
-	interrupted bool // the request's context has ended with the leadership
-	truncated   bool // the response may be incomplete because of that
-	cut         bool // writes fail
-	released    bool // the handler has returned or hijacked the connection
+	mu            sync.Mutex
+	started       bool // the header has been written
+	kind, onFlush inflight.Kind
+	interrupted   bool // the request's context has ended with the leadership
+	truncated     bool // the response may be incomplete because of that
+	cut           bool // writes fail
+	released      bool // the handler has returned or hijacked the connection
 }
 
 // interrupt cancels the request, and cuts its response off unless the handler returns in time.
@@ -134,8 +188,8 @@ func (w *leaderResponse) cutOff() {
 		return
 	}
 	w.cut, w.truncated = true, true
-	if conn, ok := w.request.Context().Value(streamKey{}).(*stream.Conn); ok {
-		_ = conn.Close()
+	if w.from.conn != nil {
+		_ = w.from.conn.Close()
 		return
 	}
 	// The handler may be blocked by a client that neither reads nor writes.
@@ -161,8 +215,19 @@ func (w *leaderResponse) finish() {
 		abort(w.request)
 	case w.interrupted && !w.started: // The default status of 200 would claim success.
 		http.Error(w.ResponseWriter, "election: the leadership ended during the request, which may have run", http.StatusBadGateway)
+	case w.bridgesHTTP2():
+		for name := range w.Header() {
+			if strings.HasPrefix(name, http.TrailerPrefix) {
+				w.Flush() // A short response would otherwise get a Content-Length.
+				break
+			}
+		}
 	}
 }
+
+// bridgesHTTP2 reports whether the response travels as HTTP/1.1 to a client of HTTP/2. That client
+// can receive trailers with any response, but HTTP/1.1 carries them only in a chunked one.
+func (w *leaderResponse) bridgesHTTP2() bool { return w.from.extended && w.request.ProtoMajor > 1 }
 
 // abort breaks the connection of a request, if it belongs to a server.
 func abort(r *http.Request) {
@@ -171,25 +236,55 @@ func abort(r *http.Request) {
 	}
 }
 
-// begin notes that the response has started. It returns an error if that was cut off.
-func (w *leaderResponse) begin() error {
+// begin notes that the response has started, and writes its header if status is not 0. It returns
+// an error if the response was cut off.
+func (w *leaderResponse) begin(status int, flush bool) error {
 	w.mu.Lock()
-	defer w.mu.Unlock()
-	if w.started = true; w.cut {
+	first, cut := !w.started && !w.released, w.cut
+	if w.started = true; first {
+		w.kind, w.onFlush = w.classifier.Kinds(w.Header())
+	}
+	endless := w.kind != inflight.Ordinary || flush && w.onFlush != inflight.Ordinary
+	w.mu.Unlock()
+	if endless {
+		w.markStream()
+	}
+	if first && w.bridgesHTTP2() && w.request.Method != http.MethodHead && moveHeader(w.Header(), "Content-Length", lengthHeader) {
+		defer moveHeader(w.Header(), lengthHeader, "Content-Length")
+		status = cmp.Or(status, http.StatusOK)
+	}
+	if status != 0 {
+		w.ResponseWriter.WriteHeader(status)
+	}
+	if cut {
 		return ErrNotLeader
 	}
 	return nil
 }
 
-func (w *leaderResponse) WriteHeader(status int) {
-	if status >= http.StatusOK {
-		_ = w.begin()
+// moveHeader renames a field, and reports whether it exists.
+func moveHeader(h http.Header, from, to string) bool {
+	values, ok := h[from]
+	if ok {
+		h[to] = values
+		delete(h, from)
 	}
-	w.ResponseWriter.WriteHeader(status)
+	return ok
+}
+
+func (w *leaderResponse) WriteHeader(status int) {
+	if status == http.StatusSwitchingProtocols {
+		w.markStream()
+	}
+	if status < http.StatusOK {
+		w.ResponseWriter.WriteHeader(status)
+	} else {
+		_ = w.begin(status, false)
+	}
 }
 
 func (w *leaderResponse) Write(p []byte) (int, error) {
-	if err := w.begin(); err != nil {
+	if err := w.begin(0, false); err != nil {
 		return 0, err
 	}
 	return w.ResponseWriter.Write(p)
@@ -197,7 +292,7 @@ func (w *leaderResponse) Write(p []byte) (int, error) {
 
 // ReadFrom lets net/http use sendfile.
 func (w *leaderResponse) ReadFrom(r io.Reader) (int64, error) {
-	if err := w.begin(); err != nil {
+	if err := w.begin(0, false); err != nil {
 		return 0, err
 	}
 	return io.Copy(w.ResponseWriter, r)
@@ -206,7 +301,7 @@ func (w *leaderResponse) ReadFrom(r io.Reader) (int64, error) {
 func (w *leaderResponse) Flush() { _ = w.FlushError() }
 
 func (w *leaderResponse) FlushError() error {
-	if err := w.begin(); err != nil {
+	if err := w.begin(0, true); err != nil {
 		return err
 	}
 	return http.NewResponseController(w.ResponseWriter).Flush()
@@ -220,39 +315,3 @@ func (w *leaderResponse) CloseNotify() <-chan bool {
 }
 
 func (w *leaderResponse) Unwrap() http.ResponseWriter { return w.ResponseWriter }
-
-// Hijack returns a connection that closes when the leadership ends, even if the handler has
-// returned by then.
-func (w *leaderResponse) Hijack() (net.Conn, *bufio.ReadWriter, error) {
-	conn, buf, err := http.NewResponseController(w.ResponseWriter).Hijack()
-	if err != nil {
-		return nil, nil, err
-	}
-	w.release()
-	interrupted := &w.proxy.interrupted
-	c := &leaderConn{Conn: conn, local: conn.LocalAddr(), remote: conn.RemoteAddr()}
-	if _, forwarded := conn.(*stream.Conn); forwarded {
-		c.local, _ = w.request.Context().Value(http.LocalAddrContextKey).(net.Addr)
-		c.remote = parseAddr(w.request.RemoteAddr)
-	}
-	c.stop = context.AfterFunc(w.span.ctx, func() {
-		interrupted.Add(1)
-		_ = conn.Close()
-	})
-	return c, buf, nil
-}
-
-// A leaderConn is a hijacked connection. It has the addresses of the client's own connection.
-type leaderConn struct {
-	net.Conn
-	local, remote net.Addr
-	stop          func() bool
-}
-
-func (c *leaderConn) LocalAddr() net.Addr  { return c.local }
-func (c *leaderConn) RemoteAddr() net.Addr { return c.remote }
-
-func (c *leaderConn) Close() error {
-	c.stop()
-	return c.Conn.Close()
-}

@@ -19,15 +19,17 @@ type Conn struct {
 
 	writing sync.Mutex // held during Write, so that frames are sent in order
 
-	mu       sync.Mutex
-	changed  sync.Cond
-	in       queue
-	received uint64 // bytes that have arrived
-	credited uint64 // bytes that were reported to the peer as read
-	written  uint64 // bytes that were given to the link
-	peerRead uint64 // bytes that the peer has reported as read
-	err      error  // why the stream ended, or nil
-	closed   bool
+	mu             sync.Mutex
+	changed        sync.Cond
+	in             queue
+	received       uint64 // bytes that have arrived
+	credited       uint64 // bytes that were reported to the peer as read
+	written        uint64 // bytes that were given to the link
+	peerRead       uint64 // bytes that the peer has reported as read
+	err            error  // why the stream ended, or nil
+	closed         bool
+	shut, peerShut bool // CloseWrite was called
+	marked         bool // the peer has called Mark
 
 	readDeadline, writeDeadline deadline
 }
@@ -50,6 +52,34 @@ func (c *Conn) Buffered() int {
 	return c.in.len
 }
 
+// Wait returns when Read would not block. It lets a reader wait without holding a buffer.
+func (c *Conn) Wait() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for c.in.len == 0 && c.err == nil && !c.peerShut && !c.readDeadline.passed() {
+		c.changed.Wait()
+	}
+}
+
+// Mark tells the peer that the stream may never end by itself.
+func (c *Conn) Mark() { _ = c.send(kindMark, 0, nil) }
+
+// Marked reports whether the peer has called Mark.
+func (c *Conn) Marked() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.marked
+}
+
+// send sends a frame, and fails the stream if it cannot.
+func (c *Conn) send(kind byte, number uint64, data []byte) error {
+	err := c.mux.send(c.ctx, c.key, kind, number, data)
+	if err != nil {
+		c.fail(err)
+	}
+	return err
+}
+
 // receive applies a frame of the peer.
 func (c *Conn) receive(kind byte, number uint64, data []byte) {
 	var err error
@@ -60,11 +90,15 @@ func (c *Conn) receive(kind byte, number uint64, data []byte) {
 		c.peerRead = max(c.peerRead, min(number, c.written))
 	case kind == kindRefuse:
 		err = ErrRefused
-	case kind != kindData && kind != kindClose:
+	case kind == kindMark:
+		c.marked = true
+	case kind != kindData && kind != kindClose && kind != kindShut:
 	case number != c.received || c.in.len+len(data) > window:
 		err = errLost
 	case kind == kindClose:
 		err = io.EOF
+	case kind == kindShut:
+		c.peerShut = true
 	default:
 		c.in.write(data)
 		c.received += uint64(len(data))
@@ -110,8 +144,8 @@ func (c *Conn) sendEnd(kind byte) {
 	}
 }
 
-// Read reads data. It returns io.EOF when the peer has closed the stream, and ErrRefused when it has
-// refused it.
+// Read reads data. It returns io.EOF when the peer has called Close or CloseWrite, and ErrRefused
+// when it has refused the stream.
 func (c *Conn) Read(p []byte) (n int, err error) {
 	c.mu.Lock()
 	for n == 0 && err == nil && len(p) > 0 {
@@ -122,6 +156,8 @@ func (c *Conn) Read(p []byte) (n int, err error) {
 			err = os.ErrDeadlineExceeded
 		case c.in.len > 0:
 			n = c.in.read(p)
+		case c.peerShut:
+			err = io.EOF
 		case c.err != nil:
 			err = c.err
 		default:
@@ -135,9 +171,7 @@ func (c *Conn) Read(p []byte) (n int, err error) {
 	}
 	c.mu.Unlock()
 	if credit {
-		if err := c.mux.send(c.ctx, c.key, kindCredit, read, nil); err != nil {
-			c.fail(err)
-		}
+		_ = c.send(kindCredit, read, nil)
 	}
 	return n, err
 }
@@ -152,8 +186,7 @@ func (c *Conn) Write(p []byte) (n int, err error) {
 		if err != nil {
 			return n, err
 		}
-		if err := c.mux.send(c.ctx, c.key, kindData, offset, p[n:n+size]); err != nil {
-			c.fail(err)
+		if err := c.send(kindData, offset, p[n:n+size]); err != nil {
 			return n, err
 		}
 		n += size
@@ -167,7 +200,7 @@ func (c *Conn) reserve(want int) (offset uint64, size int, err error) {
 	defer c.mu.Unlock()
 	for {
 		switch room := window - int(c.written-c.peerRead); {
-		case c.err != nil:
+		case c.err != nil || c.shut:
 			return 0, 0, net.ErrClosed
 		case c.writeDeadline.passed():
 			return 0, 0, os.ErrDeadlineExceeded
@@ -184,6 +217,20 @@ func (c *Conn) reserve(want int) (offset uint64, size int, err error) {
 func (c *Conn) Close() error {
 	c.closeWith(kindClose)
 	return nil
+}
+
+// CloseWrite makes the peer read io.EOF after what was written. This side can still read.
+func (c *Conn) CloseWrite() error {
+	c.mu.Lock()
+	c.shut = true
+	c.mu.Unlock()
+	c.changed.Broadcast() // interrupts Write
+	c.writing.Lock()
+	defer c.writing.Unlock()
+	if c.ctx.Err() != nil {
+		return net.ErrClosed
+	}
+	return c.send(kindShut, c.written, nil)
 }
 
 // Refuse is like Close, and tells the peer that nothing was done with the stream's data.

@@ -12,6 +12,10 @@
 //	credit  The number is how many bytes the sender has read. At most window bytes are unread.
 //	close   The sender neither reads nor writes any more. The number is how many bytes it wrote.
 //	refuse  Like close, and the sender has not acted on the stream's data.
+//	shut    The sender writes no more, but still reads. The number is how many bytes it wrote.
+//	mark    The stream may never end by itself.
+//
+// The third release has neither shut nor mark.
 //
 // Opening a stream costs no round trip. A stream fails if its link loses messages or its peer
 // leaves the cluster.
@@ -36,11 +40,15 @@ const (
 	kindCredit
 	kindClose
 	kindRefuse
+	kindShut
+	kindMark
 
 	fromDialer = 0x80
 	headerLen  = 17
-	maxData    = 32 << 10
-	window     = 256 << 10
+	// maxData leaves room for all headers in 32 KiB, so that a frame fills two TLS records and is a
+	// small allocation. The third release sends up to 32 KiB of data.
+	maxData = 32<<10 - 512
+	window  = 256 << 10
 
 	// controlTimeout bounds the wait for room in a link's queue, for a frame that ends a stream.
 	controlTimeout = 10 * time.Second

@@ -66,6 +66,31 @@ func newPair() (a, b *Mux) {
 	return New(ma, "topic"), New(mb, "topic")
 }
 
+// The frames are a wire format.
+func TestShutAndMark(t *testing.T) {
+	require.Equal(t, []int{5, 6}, []int{kindShut, kindMark})
+	a, b := newPair()
+	dialed, accepted := connect(t, a, b)
+	require.False(t, dialed.Marked())
+	accepted.(*Conn).Mark()
+	require.True(t, dialed.Marked())
+
+	_, err := dialed.Write([]byte("request"))
+	require.NoError(t, err)
+	require.NoError(t, dialed.CloseWrite())
+	_, err = dialed.Write([]byte("more"))
+	require.ErrorIs(t, err, net.ErrClosed)
+	got, err := io.ReadAll(accepted)
+	require.NoError(t, err)
+	require.Equal(t, "request", string(got))
+	_, err = accepted.Write([]byte("response"))
+	require.NoError(t, err)
+	require.NoError(t, accepted.Close())
+	got, err = io.ReadAll(dialed)
+	require.NoError(t, err)
+	require.Equal(t, "response", string(got))
+}
+
 func connect(t testing.TB, a, b *Mux) (dialed *Conn, accepted net.Conn) {
 	dialed = a.Dial("b")
 	var wg sync.WaitGroup

@@ -1,0 +1,211 @@
+package ha
+
+import (
+	"cmp"
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"sync"
+
+	"github.com/nines-go/nines"
+	"github.com/nines-go/nines/cluster"
+	"github.com/nines-go/nines/cluster/console"
+	"github.com/nines-go/nines/cluster/kv"
+	"github.com/nines-go/nines/dbrouter"
+	"github.com/nines-go/nines/filestore"
+	"github.com/nines-go/nines/internal/dialect"
+)
+
+// ErrStarted is wrapped by the error of a call that would create or start a part after Serve, Run
+// or Close has been called.
+var ErrStarted = errors.New("the App has started or is closed: make this call before Serve")
+
+// Options are the optional settings of Open.
+type Options struct {
+	// ClusterAddr is where this node listens for its peers on TCP and UDP, such as ":8074". Links
+	// then use the database only while TCP fails. By default the node opens no port, and a hop
+	// between nodes takes milliseconds instead of microseconds.
+	ClusterAddr string
+	// ClusterKey encrypts the traffic between nodes, and must be the same on all of them. Make one
+	// with "openssl rand -base64 32". By default the nodes share a random key through the database,
+	// so anyone who can read the database or a backup has it.
+	ClusterKey string
+	// Logger is the default logger of all parts. The default is slog.Default().
+	Logger *slog.Logger
+
+	// Cluster may change the Config of the node before Open uses it. If it leaves Keys empty and
+	// sets neither Single nor InsecureNoKeys, the key comes from the database.
+	Cluster func(*cluster.Config)
+	// Values may change the Config of [App.Values] before Open uses it.
+	Values func(*kv.Config)
+}
+
+// An App holds the parts of one process. Use Open to get one.
+type App struct {
+	db     *nines.DB
+	source any // the *nines.DB or the *dbrouter.Router, whichever reports the database's health
+	node   *cluster.Node
+	values *kv.Store
+	log    *slog.Logger
+
+	probes, page deferredHandler
+
+	// mu is held while a part is created, so that concurrent callers get the same one. That may
+	// take a query, but only before Run.
+	mu        sync.Mutex
+	started   bool
+	parts     []any            // all but the database
+	created   map[string]any   // the parts that the App has created, by name
+	borrowed  *filestore.Store // the part that the program closes, if any
+	errs      []error          // of the calls whose errors Run returns
+	console   *console.Config
+	ownHealth bool // the program mounts the probes
+}
+
+// Open prepares this process to join the cluster called name, which has at most 64 bytes. Give each
+// environment its own name. The database must be reachable. opts may be nil, and ctx bounds only
+// the call. The node joins when Serve or Run is called.
+//
+// Clusters on one database share the tables of their parts, so give each its own database or
+// schema. A SQLite database needs a file, and a busy timeout unless one connection is its only user.
+func Open[DB *sql.DB | *dbrouter.Router](ctx context.Context, db DB, name string, opts *Options) (*App, error) {
+	o := *cmp.Or(opts, new(Options))
+	a := &App{log: cmp.Or(o.Logger, slog.Default()), created: map[string]any{}}
+	var err error
+	switch {
+	case db == nil:
+		err = errors.New("db is nil: pass an open database")
+	case name == "":
+		err = errors.New("the name is empty: pass the name of the application, the same on all nodes")
+	default:
+		if err = a.connect(ctx, db); err == nil {
+			err = a.createNode(ctx, name, o)
+		}
+	}
+	if err != nil {
+		return nil, fmt.Errorf("ha: open: %w", err)
+	}
+	a.parts = []any{a.node, a.values}
+	return a, nil
+}
+
+func (a *App) connect(ctx context.Context, db any) (err error) {
+	if router, ok := db.(*dbrouter.Router); ok {
+		a.db, err = nines.WrapDB(ctx, router.Master().DB())
+		a.source = router
+	} else {
+		a.db, err = nines.WrapDB(ctx, db.(*sql.DB))
+		a.source = a.db
+	}
+	if err != nil || !a.isSQLite() {
+		return err
+	}
+	// The parts write and cancel queries in the background, which must not harm the program's own.
+	var timeout int
+	var file string
+	const query = `SELECT timeout, file FROM pragma_busy_timeout, pragma_database_list WHERE name = 'main'`
+	switch err := a.db.QueryRowContext(ctx, query).Scan(&timeout, &file); {
+	case err != nil:
+		return err
+	case file == "":
+		return errors.New("the SQLite database is in memory, where a canceled query can discard it: use a file")
+	case timeout == 0 && a.db.MaxOpenConns() != 1:
+		return errors.New("the SQLite pool has no busy timeout, so concurrent writes would fail: with " +
+			"modernc.org/sqlite, add ?_pragma=busy_timeout(10000)&_pragma=journal_mode(wal)&_txlock=immediate " +
+			"to the file's name, or open it with dbrouter.Open")
+	}
+	return nil
+}
+
+func (a *App) isSQLite() bool { return a.db.DriverName() == string(dialect.SQLite) }
+
+// createNode creates the values, and the node with the key that they hold.
+func (a *App) createNode(ctx context.Context, name string, o Options) (err error) {
+	links := &cluster.SQLLinks{DB: a.db, Only: o.ClusterAddr == ""}
+	cfg := cluster.Config{
+		ClusterName: name, Discovery: cluster.SQLDiscovery(a.db), BindAddr: o.ClusterAddr,
+		SQLLinks: links, Logger: a.log,
+	}
+	if o.ClusterKey != "" {
+		key, err := cluster.ParseKey(o.ClusterKey)
+		if err != nil {
+			return fmt.Errorf("Options.ClusterKey: %w", err)
+		}
+		cfg.Keys = [][]byte{key}
+	}
+	if o.Cluster != nil {
+		o.Cluster(&cfg)
+	}
+	if cfg.BindAddr != o.ClusterAddr && cfg.BindAddr != "" {
+		links.Only = false // the address would be ignored
+	}
+
+	values := kv.Config{DB: a.db, Logger: a.log}
+	if o.Values != nil {
+		o.Values(&values)
+	}
+	if a.values, err = kv.Open(ctx, values); err != nil {
+		return err
+	}
+	if len(cfg.Keys) == 0 && !cfg.Single && !cfg.InsecureNoKeys {
+		// The name is a stored format, which programs that are wired by hand use too.
+		key, err := a.values.Secret(ctx, "cluster", 32)
+		if err != nil {
+			return err
+		}
+		cfg.Keys = [][]byte{key}
+	}
+	a.node, err = cluster.New(cfg)
+	return err
+}
+
+// DB returns the master database, in the form that the Config of every part accepts.
+func (a *App) DB() *nines.DB { return a.db }
+
+// Node returns this process's node, for membership and messages.
+func (a *App) Node() *cluster.Node { return a.node }
+
+// Values returns the store for tokens, sessions and secrets that all nodes share.
+func (a *App) Values() *kv.Store { return a.values }
+
+// Parts returns the database and all parts so far, for monitoring.
+func (a *App) Parts() []any {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return slices.Concat([]any{a.source}, a.parts)
+}
+
+// Add has the App run, check and stop the program's own parts, such as a func(context.Context) error
+// or a configuration store. [nines.Config] describes what a part may be. The only error is
+// ErrStarted; Serve reports a value that is not a part.
+func (a *App) Add(parts ...any) error {
+	return a.setUp("Add", func() error {
+		a.parts = append(a.parts, parts...)
+		return nil
+	})
+}
+
+// setUp calls change with the lock held, unless the App has started.
+func (a *App) setUp(call string, change func() error) error {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	err := ErrStarted
+	if !a.started {
+		err = change()
+	}
+	if err != nil {
+		return fmt.Errorf("ha: %s: %w", call, err)
+	}
+	return nil
+}
+
+// report keeps an error for Run, or logs it if Run can no longer return it.
+func (a *App) report(err error) error {
+	if err != nil && a.setUp("", func() error { a.errs = append(a.errs, err); return nil }) != nil {
+		a.log.Error("ha: a call came too late and has no effect", "error", err)
+	}
+	return err
+}

@@ -1,0 +1,53 @@
+package ha
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/nines-go/nines/election"
+)
+
+// migrateTTL is how long a migration survives a stall of the database, and how long the next node
+// waits after a crash.
+const migrateTTL = 30 * time.Second
+
+// Migrate calls fn, which brings the application's schema up to date, while no other node runs its
+// own. Every node calls it at every start, so it must skip what is done, as migration tools do. It
+// may take any time. Migrate returns the error of fn.
+//
+// The context of fn ends with ctx, or if this node loses the database for 25 s, shortly before
+// another one may begin. SQLite cannot renew the lock during a write transaction, so fn continues
+// there: after a transaction of more than 30 s, another process that is starting may overlap with
+// the rest of fn.
+func (a *App) Migrate(ctx context.Context, fn func(context.Context) error) error {
+	if fn == nil {
+		return errors.New("ha: Migrate: the function is nil")
+	}
+	mutex, err := a.Mutex("migrate", &election.MutexOptions{TTL: migrateTTL})
+	if err != nil {
+		return fmt.Errorf("ha: Migrate: %w", err)
+	}
+	lock, err := mutex.TryLock(ctx)
+	if err != nil {
+		if errors.Is(err, election.ErrLocked) {
+			a.log.Info("ha: waiting for the migrations of another process", "lock", err)
+		}
+		if lock, err = mutex.Lock(ctx); err != nil {
+			return fmt.Errorf("ha: Migrate: %w", err)
+		}
+	}
+	defer lock.Unlock(ctx) // a failure only makes the next node wait for the TTL
+
+	work, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	if !a.isSQLite() {
+		defer context.AfterFunc(lock.Context(), func() { cancel(context.Cause(lock.Context())) })()
+	}
+	err = fn(work)
+	if err != nil && work.Err() != nil && ctx.Err() == nil {
+		return fmt.Errorf("ha: Migrate: the lock was lost: %w: %w", context.Cause(work), err)
+	}
+	return err
+}

@@ -1,0 +1,68 @@
+package ha_test
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/nines-go/nines/election"
+	"github.com/nines-go/nines/internal/bubble"
+	"github.com/nines-go/nines/internal/lab"
+	"github.com/nines-go/nines/internal/timing"
+)
+
+// Programs that are wired by hand take the mutex "migrate" too.
+func TestMigrateHoldsTheMutex(t *testing.T) {
+	for name, create := range map[string]func(testing.TB) (string, string){"sqlite": lab.SQLite, "postgres": lab.Database} {
+		t.Run(name, func(t *testing.T) {
+			driver, dsn := create(t)
+			ctx, app, failure := timing.Context(t), open(t, newPool(t, driver, dsn), nil), errors.New("failure")
+			other := must(open(t, newPool(t, driver, dsn), nil).Mutex("migrate", nil))
+			require.Equal(t, failure, app.Migrate(ctx, func(context.Context) error {
+				_, err := other.TryLock(ctx)
+				require.ErrorIs(t, err, election.ErrLocked)
+				return failure
+			}))
+			require.Empty(t, must(other.Owner(ctx)))
+			require.ErrorContains(t, app.Migrate(ctx, nil), "nil")
+		})
+	}
+}
+
+func TestMigrateWaitsForItsTurn(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		ctx, app, began := t.Context(), open(t, sqlitePool(t), nil), time.Now()
+		lock := must(must(app.Mutex("migrate", nil)).Lock(ctx))
+		time.AfterFunc(time.Minute, func() { lock.Unlock(ctx) })
+		var waited time.Duration
+		require.NoError(t, app.Migrate(ctx, func(context.Context) error { waited = time.Since(began); return nil }))
+		require.GreaterOrEqual(t, waited, time.Minute)
+	})
+}
+
+func TestLongMigrationOnSQLite(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		pool := sqlitePool(t)
+		require.NoError(t, open(t, pool, nil).Migrate(t.Context(), func(ctx context.Context) error {
+			tx := must(pool.BeginTx(ctx, nil))
+			must(tx.Exec(`CREATE TABLE events (id integer)`))
+			time.Sleep(10 * time.Minute)
+			return tx.Commit()
+		}))
+	})
+}
+
+func TestLosingTheLockEndsAMigration(t *testing.T) {
+	t.Parallel()
+	driver, dsn := lab.Database(t)
+	pool := newPool(t, driver, dsn)
+	err := open(t, pool, nil).Migrate(timing.Context(t), func(ctx context.Context) error {
+		must(pool.Exec(`DELETE FROM nines_lease_beats`))
+		<-ctx.Done()
+		return ctx.Err()
+	})
+	require.ErrorIs(t, err, election.ErrDeposed)
+}

@@ -1,0 +1,148 @@
+package ha
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/nines-go/nines/cluster/cache"
+	"github.com/nines-go/nines/cluster/ratelimit"
+	"github.com/nines-go/nines/election"
+	"github.com/nines-go/nines/filestore"
+	"github.com/nines-go/nines/filestore/sqlstore"
+	"github.com/nines-go/nines/jobs"
+	"github.com/nines-go/nines/wsfanout"
+	"github.com/nines-go/nines/wsfanout/outbox"
+)
+
+// part returns the part called name. The first call creates it from a copy of cfg, which may be nil.
+func part[C, P any](a *App, name string, cfg *C, create func(C) (P, error)) (P, error) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	var none P
+	switch p, exists := a.created[name].(P); {
+	case exists && cfg == nil:
+		return p, nil
+	case a.started:
+		return none, fmt.Errorf("ha: %s: %w", name, ErrStarted)
+	case exists:
+		return none, fmt.Errorf("ha: %s: the part exists already: configure it once, before any other "+
+			"call that uses it", name)
+	}
+	p, err := create(*cmp.Or(cfg, new(C)))
+	if err != nil {
+		return none, fmt.Errorf("ha: %s: %w", name, err)
+	}
+	a.created[name], a.parts = p, append(a.parts, p)
+	return p, nil
+}
+
+// Hub returns the hub, which delivers messages to subscribers on all nodes. To serve WebSockets
+// with it, set cfg.Authenticate. It keeps the cursors of devices in [App.Values].
+func (a *App) Hub(cfg *wsfanout.Config) (*wsfanout.Hub, error) {
+	return part(a, "Hub", cfg, func(c wsfanout.Config) (*wsfanout.Hub, error) {
+		c.Transport = cmp.Or[wsfanout.Transport](c.Transport, a.node)
+		c.Cursors = cmp.Or[wsfanout.CursorStore](c.Cursors, a.values)
+		c.Logger = cmp.Or(c.Logger, a.log)
+		return wsfanout.New(c)
+	})
+}
+
+// Outbox returns the outbox, which publishes to the hub when a transaction commits. To configure
+// the hub, call [App.Hub] first.
+func (a *App) Outbox(ctx context.Context, cfg *outbox.Config) (*outbox.Outbox, error) {
+	var hub *wsfanout.Hub
+	if cfg == nil || cfg.Hub == nil {
+		var err error
+		if hub, err = a.Hub(nil); err != nil {
+			return nil, err
+		}
+	}
+	return part(a, "Outbox", cfg, func(c outbox.Config) (*outbox.Outbox, error) {
+		c.DB, c.Hub, c.Logger = cmp.Or[outbox.DB](c.DB, a.db), cmp.Or(c.Hub, hub), cmp.Or(c.Logger, a.log)
+		return outbox.Open(ctx, c)
+	})
+}
+
+// Jobs returns the runner of background jobs. Its tables exist before the first request is served.
+// To enqueue in a transaction before Serve, call its Migrate method first.
+func (a *App) Jobs(cfg *jobs.Config) (*jobs.Runner, error) {
+	return part(a, "Jobs", cfg, func(c jobs.Config) (*jobs.Runner, error) {
+		c.DB, c.Cluster = cmp.Or[jobs.DB](c.DB, a.db), cmp.Or[jobs.Cluster](c.Cluster, a.node)
+		c.Logger = cmp.Or(c.Logger, a.log)
+		return jobs.New(c)
+	})
+}
+
+// Every calls fn once per interval in the whole cluster; see [jobs.Runner.Every]. To configure the
+// runner, call [App.Jobs] first. The result need not be checked: Serve fails with the same error.
+func (a *App) Every(name string, interval time.Duration, fn func(context.Context) error) error {
+	return a.schedule("Every", func(r *jobs.Runner) error { return r.Every(name, interval, fn) })
+}
+
+// Cron is like Every, with a cron expression such as "0 3 * * *"; see [jobs.Runner.Cron].
+func (a *App) Cron(name, expr string, fn func(context.Context) error) error {
+	return a.schedule("Cron", func(r *jobs.Runner) error { return r.Cron(name, expr, fn) })
+}
+
+func (a *App) schedule(call string, add func(*jobs.Runner) error) error {
+	runner, err := a.Jobs(nil)
+	if err == nil {
+		err = a.setUp(call, func() error { return add(runner) })
+	}
+	return a.report(err)
+}
+
+// Limiter returns the limiter, whose rate limits hold for all nodes together.
+func (a *App) Limiter(ctx context.Context, cfg *ratelimit.Config) (*ratelimit.Limiter, error) {
+	return part(a, "Limiter", cfg, func(c ratelimit.Config) (*ratelimit.Limiter, error) {
+		c.DB, c.Logger = cmp.Or[ratelimit.DB](c.DB, a.db), cmp.Or(c.Logger, a.log)
+		return ratelimit.Open(ctx, c)
+	})
+}
+
+// Elector returns the elector, which picks one node to run a loop or to serve for the others.
+func (a *App) Elector(cfg *election.Config) (*election.Elector, error) {
+	return part(a, "Elector", cfg, func(c election.Config) (*election.Elector, error) {
+		c.DB, c.Members = cmp.Or[election.DB](c.DB, a.db), cmp.Or[election.Membership](c.Members, a.node)
+		c.Logger = cmp.Or(c.Logger, a.log)
+		return election.New(c)
+	})
+}
+
+// Mutex returns the lock called name, which excludes all processes on the database. opts may be
+// nil. It may be called at any time. [App.Migrate] uses the name "migrate".
+func (a *App) Mutex(name string, opts *election.MutexOptions) (*election.Mutex, error) {
+	return election.NewMutexWithOptions(a.db, name, opts)
+}
+
+// Invalidator keeps one of the program's caches consistent on all nodes. Call it once for each
+// cache, with its Name and at least Flush. It always sets DeferAtStartup, so that startup code can
+// invalidate entries without waiting for Serve.
+func (a *App) Invalidator(cfg cache.InvalidatorConfig) (*cache.Invalidator, error) {
+	cfg.Node, cfg.DeferAtStartup = cmp.Or(cfg.Node, a.node), true
+	return part(a, fmt.Sprintf("Invalidator %q", cfg.Name), &cfg, cache.NewInvalidator)
+}
+
+// Files returns the file store that all nodes share. If store is nil, the first call keeps files in
+// the database, and later calls return the same store.
+//
+// Pass a store to use a bucket or a shared directory instead. The nodes then test that they read
+// each other's files, and a node that does not is unready; see [filestore.Proof].
+func (a *App) Files(ctx context.Context, store *filestore.Store) (*filestore.Store, error) {
+	var cfg *filestore.ProofConfig
+	if store != nil {
+		cfg = &filestore.ProofConfig{Store: store, Cluster: a.node, Logger: a.log}
+	}
+	return part(a, "Files", cfg, func(c filestore.ProofConfig) (*filestore.Store, error) {
+		if store == nil {
+			return sqlstore.Open(ctx, sqlstore.Config{DB: a.db, Logger: a.log})
+		}
+		proof, err := filestore.NewProof(c)
+		if err == nil {
+			a.parts, a.borrowed = append(a.parts, proof), store
+		}
+		return store, err
+	})
+}

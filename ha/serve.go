@@ -1,0 +1,138 @@
+package ha
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"os"
+	"os/signal"
+	"slices"
+	"syscall"
+	"time"
+
+	"github.com/nines-go/nines"
+	"github.com/nines-go/nines/cluster"
+	"github.com/nines-go/nines/filestore"
+	"github.com/nines-go/nines/internal/backoff"
+	"github.com/nines-go/nines/jobs"
+	"github.com/nines-go/nines/wsfanout/outbox"
+)
+
+// Serve takes the place of server.ListenAndServe. It runs the server and all parts until SIGINT or
+// SIGTERM arrives, ctx ends or a part fails, and then shuts down as [App.Run] does. A second signal
+// ends the process. server may be nil, for a process that only runs jobs.
+func (a *App) Serve(ctx context.Context, server *http.Server) error {
+	ctx, stop := signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM)
+	defer stop()
+	context.AfterFunc(ctx, stop)
+	return a.Run(ctx, nines.Config{Server: server})
+}
+
+// Run is [nines.Run] with the App's parts in addition to cfg.Parts. Use it instead of Serve for
+// several servers, your own listeners or other timeouts. It does not handle signals. It returns nil
+// after a clean shutdown.
+//
+// Each server answers /livez and /readyz ahead of its handler; see [App.Health].
+//
+// If cfg.DrainDelay is 0, a node that has peers keeps accepting requests for 5 s after it has become
+// unready, so that the load balancer can notice, or for a fifth of ShutdownTimeout if that is less.
+// A node without peers stops at once. A negative DrainDelay turns the wait off.
+func (a *App) Run(ctx context.Context, cfg nines.Config) error {
+	var probes bool
+	err := a.setUp("Run", func() error {
+		a.started, a.parts, probes = true, append(a.parts, cfg.Parts...), !a.ownHealth
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	// From here on, the App's parts and settings do not change.
+	if err := a.prepare(ctx); err != nil {
+		if errors.Is(err, ctx.Err()) {
+			err = nil // a shutdown, like any later one
+		}
+		return errors.Join(err, a.release())
+	}
+	cfg.Parts = slices.DeleteFunc(slices.Clone(a.parts), func(p any) bool {
+		return a.borrowed != nil && p == any(a.borrowed)
+	})
+	servers := slices.DeleteFunc(append([]*http.Server{cfg.Server}, cfg.Servers...),
+		func(s *http.Server) bool { return s == nil })
+	for _, server := range servers {
+		if probes {
+			server.Handler = a.withProbes(server.Handler)
+		}
+	}
+	if cfg.DrainDelay == 0 && len(servers) > 0 {
+		delay := min(cmp.Or(cfg.ShutdownTimeout/5, drainDelay), drainDelay)
+		cfg.Parts = append(cfg.Parts, handover{a.node, delay})
+	}
+	cfg.DrainDelay = max(cfg.DrainDelay, 0)
+	if err := nines.Run(ctx, cfg); err != nil {
+		_ = a.release() // an invalid cfg has started and closed nothing
+		return err
+	}
+	return nil
+}
+
+// prepare does what must precede the first request.
+func (a *App) prepare(ctx context.Context) error {
+	if err := errors.Join(a.errs...); err != nil {
+		return err
+	}
+	err := a.createHandlers(a.Parts())
+	if runner, ok := a.created["Jobs"].(*jobs.Runner); ok && err == nil {
+		err = runner.Migrate(ctx) // EnqueueTx cannot wait for the tables
+	}
+	if err != nil {
+		return fmt.Errorf("ha: %w", err)
+	}
+	return nil
+}
+
+// Close releases an App that will not be served, as in a command that only migrates or enqueues.
+// It does nothing once Serve, Run or Close has been called, so it may be deferred.
+func (a *App) Close() error {
+	if a.setUp("Close", func() error { a.started = true; return nil }) != nil {
+		return nil
+	}
+	return a.release()
+}
+
+// release stops the parts that may work in the background without having been run.
+func (a *App) release() error {
+	// After Run, a job that ignores its context may still be there.
+	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
+	defer cancel()
+	var errs []error
+	if runner, ok := a.created["Jobs"].(*jobs.Runner); ok {
+		errs = append(errs, runner.Shutdown(ctx))
+	}
+	if box, ok := a.created["Outbox"].(*outbox.Outbox); ok {
+		errs = append(errs, box.Shutdown(ctx))
+	}
+	if store, ok := a.created["Files"].(*filestore.Store); ok && store != a.borrowed {
+		errs = append(errs, store.Close())
+	}
+	return errors.Join(errs...)
+}
+
+const drainDelay = 5 * time.Second
+
+// A handover is a part that keeps the servers open while the load balancer moves to the peers.
+// Unlike nines.Config.DrainDelay, it decides at the shutdown whether there are any.
+type handover struct {
+	node  *cluster.Node
+	delay time.Duration
+}
+
+func (h handover) Drain(ctx context.Context) error {
+	if slices.ContainsFunc(h.node.Alive(), func(id string) bool { return id != h.node.ID() }) {
+		return backoff.Sleep(ctx, h.delay)
+	}
+	return nil
+}
+
+func (handover) Close() {}

@@ -1,0 +1,164 @@
+package ha_test
+
+import (
+	"context"
+	"errors"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/nines-go/nines"
+	"github.com/nines-go/nines/cluster/console"
+	"github.com/nines-go/nines/filestore/memstore"
+	"github.com/nines-go/nines/internal/bubble"
+	"github.com/nines-go/nines/internal/timing"
+)
+
+func TestServeReturnsUncheckedErrors(t *testing.T) {
+	app := open(t, sqlitePool(t), nil)
+	app.Every("fast", time.Millisecond, nothing)
+	app.Cron("odd", "at noon", nothing)
+	page := app.Console(console.Config{})
+	app.Console(console.Config{Authorize: console.Local})
+	app.Console(console.Config{Authorize: console.Local})
+	err := app.Serve(timing.Context(t), nil)
+	for _, want := range []string{`"fast"`, `"odd"`, "Config.Authorize is nil", "called before"} {
+		require.ErrorContains(t, err, want)
+	}
+	require.Equal(t, http.StatusServiceUnavailable, get(page, "/ha/", "").Code)
+}
+
+func TestAFailingPartEndsServe(t *testing.T) {
+	app, failure := open(t, sqlitePool(t), nil), errors.New("failure")
+	require.NoError(t, app.Add(func(context.Context) error { return failure }))
+	require.ErrorIs(t, app.Serve(timing.Context(t), nil), failure)
+}
+
+type welcome struct{}
+
+func (welcome) Kind() string { return "welcome" }
+
+func TestJobsHaveTablesBeforeAnyPartRuns(t *testing.T) {
+	ctx, app, done := timing.Context(t), open(t, sqlitePool(t), nil), errors.New("done")
+	runner := must(app.Jobs(nil))
+	require.NoError(t, app.Add(func(context.Context) error {
+		tx := must(app.DB().BeginTx(ctx, nil))
+		defer tx.Rollback()
+		if _, err := runner.EnqueueTx(ctx, tx, welcome{}, nil); err != nil {
+			return err
+		}
+		return done
+	}))
+	require.ErrorIs(t, app.Serve(ctx, nil), done)
+}
+
+// broken is a part whose check fails.
+type broken struct{}
+
+func (broken) Role() string                { return "search" }
+func (broken) Check(context.Context) error { return errors.New("host db7 is down") }
+func (broken) Close()                      {}
+
+var own = http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, "own") })
+
+func TestProbes(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		p := run(t, open(t, sqlitePool(t), nil), own, nines.Config{Parts: []any{broken{}}})
+		require.Equal(t, "ok\n", get(p, "/livez", "").Body.String())
+		for _, path := range []string{"/", "/healthz", "/api/readyz"} {
+			require.Equal(t, "own", get(p, path, "").Body.String())
+		}
+		remote := get(p, "/readyz", "")
+		require.Equal(t, http.StatusServiceUnavailable, remote.Code)
+		require.Contains(t, remote.Body.String(), "search: failed")
+
+		local, r := httptest.NewRecorder(), httptest.NewRequest("GET", "http://localhost/readyz", nil)
+		r.RemoteAddr = "127.0.0.1:1234"
+		p.ServeHTTP(local, r)
+		require.Contains(t, local.Body.String(), "host db7 is down")
+	})
+}
+
+func TestHealthReplacesTheRoutes(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		app := open(t, sqlitePool(t), nil)
+		health := app.Health()
+		require.Equal(t, http.StatusServiceUnavailable, get(health, "/probes/readyz", "").Code)
+		p := run(t, app, own, noDelay)
+		awaitCluster(t, app)
+		require.Equal(t, "own", get(p, "/readyz", "").Body.String())
+		require.Contains(t, get(health, "/probes/healthz?verbose", "").Body.String(), "database pool: ok")
+	})
+}
+
+func TestANodeWithAnotherFileStoreIsUnready(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		pool := sqlitePool(t)
+		for _, want := range []int{http.StatusOK, http.StatusServiceUnavailable} {
+			app := open(t, pool, nil)
+			must(app.Files(t.Context(), memstore.Open()))
+			p := run(t, app, own, noDelay)
+			time.Sleep(10 * time.Second)
+			require.Equal(t, want, get(p, "/readyz", "").Code)
+		}
+	})
+}
+
+func TestConsoleShowsLaterPartsAndPeersWithoutOne(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		pool := sqlitePool(t)
+		a, b := open(t, pool, nil), open(t, pool, nil)
+		page := a.Console(console.Config{Authorize: console.RequireToken("t")})
+		must(a.Limiter(t.Context(), nil))
+		require.NoError(t, b.Add(broken{}))
+		run(t, a, page, noDelay)
+		run(t, b, own, noDelay)
+		awaitCluster(t, a, b)
+		require.Equal(t, http.StatusUnauthorized, get(page, "/ha/status.json", "wrong").Code)
+		status := get(page, "/ha/status.json", "t").Body.String()
+		require.Contains(t, status, "rate limits")
+		require.Contains(t, status, "host db7 is down")
+	})
+}
+
+func TestDrainDelay(t *testing.T) {
+	for name, c := range map[string]struct {
+		cfg   nines.Config
+		peer  bool
+		delay time.Duration
+	}{
+		"alone":         {},
+		"with a peer":   {peer: true, delay: 5 * time.Second},
+		"short timeout": {nines.Config{ShutdownTimeout: 10 * time.Second}, true, 2 * time.Second},
+		"off":           {noDelay, true, 0},
+		"fixed":         {nines.Config{DrainDelay: 3 * time.Second}, false, 3 * time.Second},
+	} {
+		t.Run(name, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
+				pool := sqlitePool(t)
+				app := open(t, pool, nil)
+				p := run(t, app, own, c.cfg)
+				if c.peer {
+					peer := open(t, pool, nil)
+					run(t, peer, own, noDelay)
+					awaitCluster(t, app, peer)
+				} else {
+					awaitCluster(t, app)
+				}
+				require.Equal(t, http.StatusOK, get(p, "/readyz", "").Code)
+				began := time.Now()
+				p.signal()
+				if c.delay > 0 {
+					time.Sleep(time.Second)
+					require.Equal(t, http.StatusServiceUnavailable, get(p, "/readyz", "").Code)
+				}
+				<-p.listener.closed
+				require.Equal(t, c.delay, time.Since(began).Truncate(time.Second))
+			})
+		})
+	}
+}

@@ -14,24 +14,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/nines-go/nines/cluster/cache"
+	"github.com/nines-go/nines/internal/prom"
 )
-
-var counters = []struct {
-	name, help string
-	value      func(cache.InvalidatorStats) uint64
-}{
-	{"invalidations_sent_total", "Invalidations that this node began.", func(s cache.InvalidatorStats) uint64 { return s.Sent }},
-	{"invalidations_unconfirmed_total", "Invalidations of this node that returned an error.", func(s cache.InvalidatorStats) uint64 { return s.Unconfirmed }},
-	{"invalidations_received_total", "Invalidations from other nodes.", func(s cache.InvalidatorStats) uint64 { return s.Received }},
-	{"flushes_total", "Times that the whole cache was emptied.", func(s cache.InvalidatorStats) uint64 { return s.Flushes }},
-	{"discarded_loads_total", "Loads whose result was not cached because it may have been stale.", func(s cache.InvalidatorStats) uint64 { return s.Discarded }},
-}
-
-type collector struct {
-	source   *cache.Invalidator
-	counters []*prometheus.Desc
-	bypassed *prometheus.Desc
-}
 
 // NewInvalidatorCollector returns a collector for inv, and panics if inv is nil. It adds labels,
 // which may be nil, to every series. Collectors of different caches can share a registry.
@@ -41,32 +25,14 @@ func NewInvalidatorCollector(inv *cache.Invalidator, labels prometheus.Labels) p
 	}
 	all := prometheus.Labels{"cache": strings.ToValidUTF8(inv.Stats().Name, "\uFFFD")}
 	maps.Copy(all, labels)
-	desc := func(name, help string) *prometheus.Desc {
-		return prometheus.NewDesc("nines_cache_"+name, help, nil, all)
-	}
-	c := &collector{source: inv, bypassed: desc("bypassed", "1 while this node must not answer from the cache.")}
-	for _, m := range counters {
-		c.counters = append(c.counters, desc(m.name, m.help))
-	}
-	return c
+	return prom.New("nines_cache_", all, inv.Stats, metrics)
 }
 
-// Describe implements prometheus.Collector.
-func (c *collector) Describe(out chan<- *prometheus.Desc) {
-	for _, d := range c.counters {
-		out <- d
-	}
-	out <- c.bypassed
-}
-
-// Collect implements prometheus.Collector.
-func (c *collector) Collect(out chan<- prometheus.Metric) {
-	stats, bypassed := c.source.Stats(), 0.0
-	for i, m := range counters {
-		out <- prometheus.MustNewConstMetric(c.counters[i], prometheus.CounterValue, float64(m.value(stats)))
-	}
-	if stats.Bypassed {
-		bypassed = 1
-	}
-	out <- prometheus.MustNewConstMetric(c.bypassed, prometheus.GaugeValue, bypassed)
+func metrics(t *prom.Table, s cache.InvalidatorStats) {
+	t.Counter("invalidations_sent_total", "Invalidations that this node began.", float64(s.Sent))
+	t.Counter("invalidations_unconfirmed_total", "Invalidations of this node that returned an error.", float64(s.Unconfirmed))
+	t.Counter("invalidations_received_total", "Invalidations from other nodes.", float64(s.Received))
+	t.Counter("flushes_total", "Times that the whole cache was emptied.", float64(s.Flushes))
+	t.Counter("discarded_loads_total", "Loads whose result was not cached because it may have been stale.", float64(s.Discarded))
+	t.Gauge("bypassed", "1 while this node must not answer from the cache.", prom.Bool(s.Bypassed))
 }

@@ -12,12 +12,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/nines-go/nines/cluster/kv"
+	"github.com/nines-go/nines/internal/prom"
 )
-
-type collector struct {
-	store                                    *kv.Store
-	reads, misses, writes, failures, expired *prometheus.Desc
-}
 
 // NewCollector returns a collector of the metrics of store, which cover all of its namespaces. The
 // labels, which may be nil, are added to every metric. It panics if store is nil.
@@ -25,28 +21,13 @@ func NewCollector(store *kv.Store, labels prometheus.Labels) prometheus.Collecto
 	if store == nil {
 		panic("kvprom: NewCollector of a nil Store")
 	}
-	desc := func(name, help string) *prometheus.Desc {
-		return prometheus.NewDesc(prometheus.BuildFQName("nines", "kv", name), help, nil, labels)
-	}
-	return &collector{
-		store:    store,
-		reads:    desc("reads_total", "Calls of Get and Take."),
-		misses:   desc("misses_total", "Calls of Get and Take that found no value."),
-		writes:   desc("writes_total", "Calls of Set, Add, CompareAndSwap and Delete."),
-		failures: desc("failures_total", "Calls that failed in the database."),
-		expired:  desc("expired_total", "Expired values that this node deleted."),
-	}
+	return prom.New("nines_kv_", labels, store.Stats, metrics)
 }
 
-// Describe implements prometheus.Collector.
-func (c *collector) Describe(out chan<- *prometheus.Desc) { prometheus.DescribeByCollect(c, out) }
-
-// Collect implements prometheus.Collector.
-func (c *collector) Collect(out chan<- prometheus.Metric) {
-	s := c.store.Stats()
-	for desc, n := range map[*prometheus.Desc]int64{
-		c.reads: s.Reads, c.misses: s.Misses, c.writes: s.Writes, c.failures: s.Failures, c.expired: s.Expired,
-	} {
-		out <- prometheus.MustNewConstMetric(desc, prometheus.CounterValue, float64(n))
-	}
+func metrics(t *prom.Table, s kv.Stats) {
+	t.Counter("reads_total", "Calls of Get and Take.", float64(s.Reads))
+	t.Counter("misses_total", "Calls of Get and Take that found no value.", float64(s.Misses))
+	t.Counter("writes_total", "Calls of Set, Add, CompareAndSwap and Delete.", float64(s.Writes))
+	t.Counter("failures_total", "Calls that failed in the database.", float64(s.Failures))
+	t.Counter("expired_total", "Expired values that this node deleted.", float64(s.Expired))
 }

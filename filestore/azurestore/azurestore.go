@@ -25,6 +25,7 @@ import (
 	"github.com/Azure/azure-sdk-for-go/sdk/storage/azblob/service"
 
 	"github.com/nines-go/nines/filestore"
+	"github.com/nines-go/nines/filestore/internal/transfer"
 )
 
 // Config says where a store is and how to sign in. Without AccountKey and Credential, the store
@@ -150,7 +151,10 @@ func (d *driver) blob(key string) *blockblob.Client {
 }
 
 func (d *driver) Stat(ctx context.Context, key string) (filestore.Object, error) {
-	o, _, err := d.stat(ctx, key)
+	o, putID, err := d.stat(ctx, key)
+	if isMarker(o, putID) {
+		return filestore.Object{}, fs.ErrNotExist
+	}
 	return o, err
 }
 
@@ -168,10 +172,19 @@ func (d *driver) stat(ctx context.Context, key string) (_ filestore.Object, putI
 	return o, putID, nil
 }
 
+// stallTimeout is how long a download may make no progress. Tests lower it.
+var stallTimeout = 30 * time.Second
+
+func (d *driver) Get(ctx context.Context, key string, opts *filestore.GetOptions) (io.ReadCloser, filestore.Object, error) {
+	return transfer.Download(ctx, stallTimeout, func(ctx context.Context) (io.ReadCloser, filestore.Object, error) {
+		return d.get(ctx, key, opts)
+	})
+}
+
 // beyondAnyBlob is more bytes than a blob can have. It keeps extreme numbers out of requests.
 const beyondAnyBlob = 1 << 48
 
-func (d *driver) Get(ctx context.Context, key string, opts *filestore.GetOptions) (io.ReadCloser, filestore.Object, error) {
+func (d *driver) get(ctx context.Context, key string, opts *filestore.GetOptions) (io.ReadCloser, filestore.Object, error) {
 	part := blob.HTTPRange{Offset: min(opts.Offset, beyondAnyBlob), Count: min(opts.Length, beyondAnyBlob)}
 	r, err := d.blob(key).DownloadStream(ctx, &blob.DownloadStreamOptions{Range: part})
 	if bloberror.HasCode(err, bloberror.InvalidRange) {
@@ -198,11 +211,15 @@ func (d *driver) Get(ctx context.Context, key string, opts *filestore.GetOptions
 		return nil, filestore.Object{}, errors.New("the response lacks its length or range: " +
 			"check that no proxy changes it")
 	}
-	o, _ := object(key, r.Metadata, &container.BlobProperties{
+	o, putID := object(key, r.Metadata, &container.BlobProperties{
 		ContentLength: size, ETag: r.ETag, LastModified: r.LastModified,
 		ContentType: r.ContentType, CacheControl: r.CacheControl, ContentEncoding: r.ContentEncoding,
 		ContentDisposition: r.ContentDisposition, ContentLanguage: r.ContentLanguage,
 	})
+	if isMarker(o, putID) {
+		r.Body.Close()
+		return nil, filestore.Object{}, fs.ErrNotExist
+	}
 	return r.Body, o, nil
 }
 
@@ -243,6 +260,9 @@ func translate(ctx context.Context, err error) error {
 		return fmt.Errorf("%w: create the container, or correct Config.Container", cause)
 	case bloberror.InvalidBlockList:
 		return fmt.Errorf("%w: another write to the key has discarded this upload", filestore.ErrBusy)
+	case bloberror.InvalidBlobOrBlock:
+		return fmt.Errorf("%w: if another tool has left an unfinished upload to the key, "+
+			"write a small object there to discard it", cause)
 	case bloberror.InvalidURI, bloberror.InvalidResourceName, bloberror.OutOfRangeInput:
 		return fmt.Errorf("%w: %w", filestore.ErrInvalidKey, cause)
 	case bloberror.MD5Mismatch:

@@ -7,48 +7,31 @@ import (
 	"errors"
 	"io"
 	"io/fs"
-	"log"
 	"net/http"
 	"net/http/httptest"
-	"net/http/httputil"
-	"net/url"
 	"strings"
-	"sync/atomic"
 	"testing"
 
+	"github.com/Azure/azure-sdk-for-go/sdk/storage/azblob/blockblob"
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines/filestore"
-	"github.com/nines-go/nines/filestore/filestoretest"
+	"github.com/nines-go/nines/filestore/internal/cloudtest"
+	"github.com/nines-go/nines/filestore/memstore"
 	"github.com/nines-go/nines/internal/lab"
 )
 
 // emulator is Azurite behind a proxy that can change its responses.
 type emulator struct {
-	url  string
-	hook atomic.Pointer[func(*http.Response) error]
+	*cloudtest.Proxy
+	url string
 }
 
 func newEmulator(t *testing.T) *emulator {
-	e := &emulator{}
-	proxy := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: lab.Azurite(t)})
-	proxy.Transport, proxy.ErrorLog = &http.Transport{DisableCompression: true}, log.New(io.Discard, "", 0)
-	proxy.ModifyResponse = func(r *http.Response) error {
-		if hook := e.hook.Load(); hook != nil {
-			return (*hook)(r)
-		}
-		return nil
-	}
+	proxy := cloudtest.NewProxy(lab.Azurite(t))
 	server := httptest.NewServer(proxy)
 	t.Cleanup(server.Close)
-	e.url = server.URL
-	return e
-}
-
-// onResponse passes each response to hook. If that fails, the client gets status 502 instead.
-func (e *emulator) onResponse(t *testing.T, hook func(*http.Response) error) {
-	e.hook.Store(&hook)
-	t.Cleanup(func() { e.hook.Store(nil) })
+	return &emulator{proxy, server.URL}
 }
 
 // commits reports whether a response confirms that a blob is visible.
@@ -79,12 +62,13 @@ func (e *emulator) open(t *testing.T) *filestore.Store {
 
 func TestOnAzurite(t *testing.T) {
 	e := newEmulator(t)
+	cloudtest.Run(t, cloudtest.Suite{
+		Proxy: e.Proxy, Open: e.open, Block: blockSize, Commits: commits, LostSizes: []int{1, blockSize + 1},
+		SmallPages: func(t *testing.T) { cloudtest.Set(t, &pageSize, 2) }, StallTimeout: &stallTimeout,
+	})
 	for name, test := range map[string]func(*testing.T, *emulator){
-		"Conformance": func(t *testing.T, e *emulator) { filestoretest.Run(t, e.open) },
-		"Open":        testOpen, "Listing": testListing,
-		"LargeObjects": testLargeObjects, "OverlappingWrites": testOverlappingWrites,
-		"LostResponse": testLostResponse, "Throttling": testThrottling, "GzipRanges": testGzipRanges,
-		"InlineLinks": testInlineLinks, "UploadLinks": testUploadLinks,
+		"Open": testOpen, "OverlappingWrites": testOverlappingWrites, "UploadLinks": testUploadLinks,
+		"FolderMarkers": testFolderMarkers,
 	} {
 		t.Run(name, func(t *testing.T) { test(t, e) })
 	}
@@ -118,7 +102,7 @@ func testOpen(t *testing.T, e *emulator) {
 	_, err = s.SignedURL(t.Context(), "k", &filestore.SignOptions{Method: http.MethodPut})
 	require.ErrorIs(t, err, filestore.ErrReadOnly)
 
-	e.onResponse(t, func(r *http.Response) error { // imitates a Data Lake account
+	e.OnResponse(t, func(r *http.Response) error { // imitates a Data Lake account
 		r.Header.Set("X-Ms-Is-Hns-Enabled", "true")
 		return nil
 	})
@@ -143,7 +127,7 @@ func testOverlappingWrites(t *testing.T, e *emulator) {
 			_, err := s.WriteFile(ctx, "k", fast, nil)
 			require.NoError(t, err)
 		}), strings.NewReader("end")), opts)
-		requireContent(t, s, "k", fast)
+		cloudtest.RequireContent(t, s, "k", fast)
 		return err
 	}
 	require.ErrorIs(t, overtaken(&filestore.PutOptions{IfAbsent: true}), fs.ErrExist)
@@ -157,10 +141,10 @@ func testUploadLinks(t *testing.T, e *emulator) {
 	s := e.open(t)
 	link, err := s.SignedURL(t.Context(), `a\b`, &filestore.SignOptions{Method: http.MethodPut})
 	require.NoError(t, err)
-	resp, body := fetch(t, http.MethodPut, link, "text", http.Header{"X-Ms-Blob-Type": {"BlockBlob"}})
+	resp, body := cloudtest.Fetch(t, http.MethodPut, link, "text", http.Header{"X-Ms-Blob-Type": {"BlockBlob"}})
 	require.Equal(t, http.StatusCreated, resp.StatusCode, body)
-	requireContent(t, s, `a\b`, []byte("text"))
-	resp, _ = fetch(t, http.MethodGet, link, "", nil)
+	cloudtest.RequireContent(t, s, `a\b`, []byte("text"))
+	resp, _ = cloudtest.Fetch(t, http.MethodGet, link, "", nil)
 	require.Equal(t, http.StatusForbidden, resp.StatusCode)
 
 	for _, opts := range []filestore.SignOptions{{Size: 1}, {ContentType: "image/png"}, {Filename: "b"}} {
@@ -168,4 +152,39 @@ func testUploadLinks(t *testing.T, e *emulator) {
 		_, err := s.SignedURL(t.Context(), "a", &opts)
 		require.ErrorIs(t, err, errors.ErrUnsupported)
 	}
+}
+
+func testFolderMarkers(t *testing.T, e *emulator) {
+	ctx := t.Context()
+	d, err := newDriver(e.config(t))
+	require.NoError(t, err)
+	s := filestore.New(d)
+	defer s.Close()
+	for _, folder := range []string{"docs", "docs/2026", "docs/empty", "other"} {
+		_, err := d.blob(folder).UploadBuffer(ctx, nil, &blockblob.UploadBufferOptions{
+			Metadata: map[string]*string{"Hdi_isfolder": new("true")},
+		})
+		require.NoError(t, err)
+	}
+	_, err = s.WriteFile(ctx, "docs/2026/a.pdf", []byte("a"), nil)
+	require.NoError(t, err)
+	_, err = s.WriteFile(ctx, "own", nil, &filestore.PutOptions{Metadata: map[string]string{"hdi_isfolder": "true"}})
+	require.NoError(t, err)
+
+	backup := memstore.Open()
+	progress, err := filestore.Copy(ctx, s, backup, nil)
+	require.NoError(t, err)
+	require.EqualValues(t, 2, progress.Copied)
+	cloudtest.RequireContent(t, backup, "docs/2026/a.pdf", []byte("a"))
+	_, err = s.Stat(ctx, "docs")
+	require.ErrorIs(t, err, fs.ErrNotExist)
+	_, err = s.ReadFile(ctx, "docs")
+	require.ErrorIs(t, err, fs.ErrNotExist)
+
+	n, err := s.RemovePrefix(ctx, "docs")
+	require.NoError(t, err)
+	require.Equal(t, 1, n)
+	_, markers, _, err := d.page(ctx, "", "", nil)
+	require.NoError(t, err)
+	require.Equal(t, []string{"other"}, markers)
 }

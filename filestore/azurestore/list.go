@@ -2,7 +2,9 @@ package azurestore
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"io/fs"
 	"iter"
 	"slices"
 	"strings"
@@ -22,13 +24,13 @@ func (d *driver) List(ctx context.Context, prefix, delimiter string) iter.Seq2[f
 		var held []filestore.Object
 		var floor string // no later page has a smaller key
 		omitted := map[string]error{}
-		for marker, more := (*string)(nil), true; more; {
-			page, next, err := d.page(ctx, blobPrefix(prefix), delimiter, marker)
+		for token, more := (*string)(nil), true; more; {
+			page, _, next, err := d.page(ctx, blobPrefix(prefix), delimiter, token)
 			if err != nil {
 				yield(filestore.Object{}, translate(ctx, err))
 				return
 			}
-			marker, more = next, value(next) != ""
+			token, more = next, value(next) != ""
 			for _, o := range page {
 				name := o.Key
 				o.Key, floor = keyOf(name), max(floor, orderedPart(name))
@@ -64,24 +66,24 @@ func orderedPart(name string) string {
 	return name
 }
 
-// page makes one request. The Key of each entry is a blob name.
-func (d *driver) page(ctx context.Context, prefix, delimiter string, marker *string) (page []filestore.Object, next *string, _ error) {
+// page makes one request. The Key of each entry is a blob name, and so are the folders' markers.
+func (d *driver) page(ctx context.Context, prefix, delimiter string, token *string) (page []filestore.Object, markers []string, next *string, _ error) {
 	var blobs []*container.BlobItem
 	include := container.ListBlobsInclude{Metadata: true}
 	if delimiter == "" {
 		r, err := d.container.NewListBlobsFlatPager(&container.ListBlobsFlatOptions{
-			Prefix: &prefix, Marker: marker, MaxResults: &pageSize, Include: include,
+			Prefix: &prefix, Marker: token, MaxResults: &pageSize, Include: include,
 		}).NextPage(ctx)
 		if err != nil {
-			return nil, nil, err
+			return nil, nil, nil, err
 		}
 		blobs, next = value(r.Segment).BlobItems, r.NextMarker
 	} else {
 		r, err := d.container.NewListBlobsHierarchyPager(delimiter, &container.ListBlobsHierarchyOptions{
-			Prefix: &prefix, Marker: marker, MaxResults: &pageSize, Include: include,
+			Prefix: &prefix, Marker: token, MaxResults: &pageSize, Include: include,
 		}).NextPage(ctx)
 		if err != nil {
-			return nil, nil, err
+			return nil, nil, nil, err
 		}
 		blobs, next = value(r.Segment).BlobItems, r.NextMarker
 		for _, folder := range value(r.Segment).BlobPrefixes {
@@ -89,10 +91,40 @@ func (d *driver) page(ctx context.Context, prefix, delimiter string, marker *str
 		}
 	}
 	for _, b := range blobs {
-		o, _ := object(value(b.Name), b.Metadata, new(value(b.Properties)))
-		if o.Size > 0 || !strings.HasSuffix(o.Key, "/") { // Some tools mark a folder with such a blob.
+		if o, putID := object(value(b.Name), b.Metadata, new(value(b.Properties))); isMarker(o, putID) {
+			markers = append(markers, o.Key)
+		} else {
 			page = append(page, o)
 		}
 	}
-	return page, next, nil
+	return page, markers, next, nil
+}
+
+// isMarker reports whether a blob stands for a folder. BlobFuse, Hadoop and Data Lake accounts give
+// such a blob the folder's name and a flag. Other tools end its name with a slash.
+func isMarker(o filestore.Object, putID string) bool {
+	return o.Size == 0 && putID == "" &&
+		(strings.HasSuffix(o.Key, "/") || strings.EqualFold(o.Metadata["hdi_isfolder"], "true"))
+}
+
+// Prune deletes the markers of dir and of the folders below it, unless a file has appeared there.
+func (d *driver) Prune(ctx context.Context, dir string) error {
+	var all []string
+	if o, putID, _ := d.stat(ctx, dir); isMarker(o, putID) {
+		all = append(all, blobName(dir))
+	}
+	for token, more := (*string)(nil), true; more; {
+		files, markers, next, err := d.page(ctx, blobName(dir+"/"), "", token)
+		if err != nil || len(files) > 0 {
+			return translate(ctx, err)
+		}
+		all, token, more = append(all, markers...), next, value(next) != ""
+	}
+	for _, name := range slices.Backward(all) {
+		_, err := d.container.NewBlobClient(name).Delete(ctx, nil)
+		if err = translate(ctx, err); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return fmt.Errorf("folder marker %q: %w", name, err)
+		}
+	}
+	return nil
 }

@@ -18,6 +18,7 @@ import (
 	"github.com/Azure/azure-sdk-for-go/sdk/storage/azblob/blockblob"
 
 	"github.com/nines-go/nines/filestore"
+	"github.com/nines-go/nines/filestore/internal/expect"
 )
 
 const (
@@ -33,7 +34,7 @@ func (d *driver) Put(ctx context.Context, key string, r io.Reader, opts *filesto
 	if opts.Size > maxObject {
 		return filestore.Object{}, errTooLarge
 	}
-	u := &upload{blob: d.blob(key), id: rand.Text(), content: newContent(r, opts)}
+	u := &upload{blob: d.blob(key), id: rand.Text(), content: expect.NewReader(r, opts)}
 	if err := u.stage(ctx); err != nil {
 		return filestore.Object{}, err
 	}
@@ -65,7 +66,7 @@ func (d *driver) Put(ctx context.Context, key string, r io.Reader, opts *filesto
 type upload struct {
 	blob    *blockblob.Client
 	id      string
-	content *content
+	content *expect.Reader
 	buf     bytes.Buffer // one block; if there are no blocks, the whole content
 	blocks  []string     // IDs of the staged blocks
 }
@@ -73,7 +74,7 @@ type upload struct {
 // stage reads the whole content, and sends it as blocks unless it is smaller than one.
 func (u *upload) stage(ctx context.Context) error {
 	for {
-		ended, err := u.content.next(&u.buf, blockSize)
+		ended, err := u.content.Next(&u.buf, blockSize)
 		if err != nil || ended && (len(u.blocks) == 0 || u.buf.Len() == 0) {
 			return err
 		}
@@ -99,7 +100,7 @@ func (u *upload) body() (io.ReadSeekCloser, blob.TransferValidationType) {
 
 // commit makes the content visible and completes o.
 func (u *upload) commit(ctx context.Context, opts *filestore.PutOptions, o *filestore.Object) error {
-	o.Size, o.SHA256 = u.content.size, u.content.sum()
+	o.Size, o.SHA256 = u.content.Size, u.content.Sum()
 	meta := metadata(opts, o.SHA256, u.id)
 	match := &blob.ModifiedAccessConditions{}
 	if opts.IfAbsent {

@@ -4,8 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
-	"io/fs"
 	"net/http"
 	"net/url"
 	"path"
@@ -31,7 +29,7 @@ func (d *driver) SignedURL(ctx context.Context, key string, opts *filestore.Sign
 		v.Permissions = "cw"
 	} else {
 		v.Permissions = "r"
-		if v.ContentType, v.ContentDisposition, err = d.present(ctx, key, opts); err != nil {
+		if v.ContentType, v.ContentDisposition, err = media.Link(ctx, d, key, opts); err != nil {
 			return "", err
 		}
 	}
@@ -45,40 +43,6 @@ func (d *driver) SignedURL(ctx context.Context, key string, opts *filestore.Sign
 	}
 	link.Path, link.RawQuery = link.Path+"/"+v.BlobName, query.Encode()
 	return link.String(), nil
-}
-
-// present returns the headers that a download link overrides. The type is "" to keep the stored
-// one. An inline link always fixes the type, because the object may be replaced.
-func (d *driver) present(ctx context.Context, key string, opts *filestore.SignOptions) (contentType, disposition string, err error) {
-	kind := opts.ContentType
-	if kind == "" && opts.Inline {
-		if kind, err = d.typeOf(ctx, key, opts.Filename); err != nil {
-			return "", "", err
-		}
-	}
-	p := media.Present(kind, opts.Inline)
-	if kind != "" {
-		contentType = p.ContentType
-	}
-	return contentType, filestore.Disposition(opts.Filename, p.Inline), nil
-}
-
-// typeOf returns the stored or inferred type of an object, which need not exist, or "".
-func (d *driver) typeOf(ctx context.Context, key, downloadName string) (string, error) {
-	o, err := d.Stat(ctx, key)
-	if errors.Is(err, fs.ErrNotExist) {
-		return media.TypeOf(filestore.Object{Key: key}, downloadName), nil
-	}
-	if kind := media.TypeOf(o, downloadName); kind != "" || err != nil {
-		return kind, err
-	}
-	r, _, err := d.Get(ctx, key, &filestore.GetOptions{Length: media.SniffLen})
-	if err != nil {
-		return "", err
-	}
-	defer r.Close()
-	head, err := io.ReadAll(r)
-	return media.Sniff(head), err
 }
 
 const (

@@ -27,6 +27,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines/filestore"
+	"github.com/nines-go/nines/filestore/internal/cloudtest"
 	"github.com/nines-go/nines/internal/lab"
 )
 
@@ -71,7 +72,7 @@ func TestTokensOnAzurite(t *testing.T) {
 	s := filestore.New(d)
 	_, err = s.WriteFile(t.Context(), "k", []byte("text"), nil)
 	require.NoError(t, err)
-	requireContent(t, s, "k", []byte("text"))
+	cloudtest.RequireContent(t, s, "k", []byte("text"))
 
 	// This version of Azurite predates the SDK's format of such signatures, so no link is followed.
 	var keyResponse *http.Response

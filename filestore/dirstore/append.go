@@ -54,7 +54,7 @@ func (d *driver) Append(ctx context.Context, key string, r io.Reader, opts *file
 		if err := st.copyFrom(old); err != nil {
 			return err
 		}
-		if err := st.fill(ctx, r, h, opts.Size, nil); err != nil {
+		if err := st.fill(ctx, r, h, &filestore.PutOptions{Size: opts.Size}); err != nil {
 			return err
 		}
 		st.meta.HashState, err = h.(encoding.BinaryMarshaler).MarshalBinary()

@@ -39,7 +39,7 @@ func (d *driver) Put(ctx context.Context, key string, r io.Reader, opts *filesto
 		if err := st.create(st.vol.onOtherDevice(key)); err != nil {
 			return err
 		}
-		return st.fill(ctx, r, sha256.New(), opts.Size, opts.SHA256)
+		return st.fill(ctx, r, sha256.New(), opts)
 	})
 }
 

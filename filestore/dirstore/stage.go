@@ -2,10 +2,9 @@ package dirstore
 
 import (
 	"bufio"
-	"bytes"
+	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"hash"
 	"io"
 	"io/fs"
@@ -14,6 +13,7 @@ import (
 	"sync"
 
 	"github.com/nines-go/nines/filestore"
+	"github.com/nines-go/nines/filestore/internal/expect"
 )
 
 const putBuffer = 256 << 10
@@ -38,8 +38,8 @@ func (st *staged) create(beside bool) (err error) {
 	return err
 }
 
-// fill adds the bytes of r to the file and to h. It checks size and sum unless they are zero.
-func (st *staged) fill(ctx context.Context, r io.Reader, h hash.Hash, size int64, sum []byte) error {
+// fill adds the bytes of r to the file and to h. It checks them against want.
+func (st *staged) fill(ctx context.Context, r io.Reader, h hash.Hash, want *filestore.PutOptions) error {
 	buf := putBuffers.Get().(*bufio.Writer)
 	buf.Reset(&hashingWriter{ctx: ctx, file: st.file, hash: h})
 	n, err := io.Copy(buf, r)
@@ -49,15 +49,7 @@ func (st *staged) fill(ctx context.Context, r io.Reader, h hash.Hash, size int64
 	buf.Reset(nil)
 	putBuffers.Put(buf)
 	st.meta.SHA256 = h.Sum(nil)
-	switch {
-	case err != nil:
-		return err
-	case size != 0 && n != size:
-		return fmt.Errorf("%w: received %d bytes, expected %d", filestore.ErrCorrupt, n, size)
-	case len(sum) > 0 && !bytes.Equal(sum, st.meta.SHA256):
-		return fmt.Errorf("%w: the SHA-256 is %x", filestore.ErrCorrupt, st.meta.SHA256)
-	}
-	return nil
+	return cmp.Or(err, expect.Check(want, n, st.meta.SHA256))
 }
 
 // hashingWriter hashes and writes at the same time.

@@ -13,13 +13,9 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
-	"log"
 	"net/http"
 	"net/http/httptest"
-	"net/http/httputil"
-	"net/url"
 	"strings"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -27,34 +23,26 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines/filestore"
-	"github.com/nines-go/nines/filestore/filestoretest"
+	"github.com/nines-go/nines/filestore/internal/cloudtest"
 	"github.com/nines-go/nines/internal/lab"
 )
 
 // emulator is fake-gcs-server behind a proxy that can change its responses. The server lets anyone
 // in, so the proxy imitates the checks of tokens and signatures.
 type emulator struct {
-	url  string
-	key  *rsa.PrivateKey
-	hook atomic.Pointer[func(*http.Response) error]
+	*cloudtest.Proxy
+	url string
+	key *rsa.PrivateKey
 }
 
 func newEmulator(t *testing.T) *emulator {
 	t.Setenv("STORAGE_EMULATOR_HOST", "")
 	key, err := rsa.GenerateKey(rand.Reader, 1024)
 	require.NoError(t, err)
-	e := &emulator{key: key}
-	proxy := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: lab.FakeGCS(t)})
-	proxy.Transport, proxy.ErrorLog = &http.Transport{DisableCompression: true}, log.New(io.Discard, "", 0)
-	proxy.ModifyResponse = func(r *http.Response) error {
-		if hook := e.hook.Load(); hook != nil {
-			return (*hook)(r)
-		}
-		return nil
-	}
+	e := &emulator{Proxy: cloudtest.NewProxy(lab.FakeGCS(t)), key: key}
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Header.Get("Authorization") == "Bearer valid" || e.isSigned(r) {
-			proxy.ServeHTTP(w, r)
+			e.ServeHTTP(w, r)
 		} else {
 			w.WriteHeader(http.StatusForbidden)
 		}
@@ -82,12 +70,6 @@ func (e *emulator) isSigned(r *http.Request) bool {
 	return rsa.VerifyPKCS1v15(&e.key.PublicKey, crypto.SHA256, sum[:], signature) == nil
 }
 
-// onResponse passes each response to hook. If that fails, the client gets status 502 instead.
-func (e *emulator) onResponse(t *testing.T, hook func(*http.Response) error) {
-	e.hook.Store(&hook)
-	t.Cleanup(func() { e.hook.Store(nil) })
-}
-
 type token string
 
 func (t token) Token(context.Context) (*auth.Token, error) { return &auth.Token{Value: string(t)}, nil }
@@ -105,7 +87,7 @@ func (e *emulator) credentials(t *testing.T, bearer token) *auth.Credentials {
 // config creates a bucket.
 func (e *emulator) config(t *testing.T) Config {
 	cfg := Config{Bucket: strings.ToLower(rand.Text()), Endpoint: e.url, Credentials: e.credentials(t, "valid")}
-	resp, body := fetch(t, http.MethodPost, e.url+"/storage/v1/b", `{"name": "`+cfg.Bucket+`"}`,
+	resp, body := cloudtest.Fetch(t, http.MethodPost, e.url+"/storage/v1/b", `{"name": "`+cfg.Bucket+`"}`,
 		http.Header{"Authorization": {"Bearer valid"}})
 	require.Equal(t, http.StatusOK, resp.StatusCode, body)
 	return cfg
@@ -120,11 +102,14 @@ func (e *emulator) open(t *testing.T) *filestore.Store {
 
 func TestOnFakeGCS(t *testing.T) {
 	e := newEmulator(t)
+	cloudtest.Run(t, cloudtest.Suite{
+		Proxy: e.Proxy, Open: e.open, Block: chunkSize, StallTimeout: &stallTimeout,
+		Commits:    func(r *http.Response) bool { return r.Request.Method == http.MethodPost },
+		LostSizes:  []int{4}, // The emulator forgets a resumable upload as soon as it is complete.
+		SmallPages: func(t *testing.T) { cloudtest.Set(t, &pageSize, 2) },
+	})
 	for name, test := range map[string]func(*testing.T, *emulator){
-		"Conformance": func(t *testing.T, e *emulator) { filestoretest.Run(t, e.open) },
-		"Open":        testOpen, "Listing": testListing, "LargeObjects": testLargeObjects,
-		"LostResponse": testLostResponse, "Throttling": testThrottling, "GzipRanges": testGzipRanges,
-		"InlineLinks": testInlineLinks, "UploadLinks": testUploadLinks, "Damage": testDamage,
+		"Open": testOpen, "UploadLinks": testUploadLinks, "Damage": testDamage,
 		"StoredTypePrevails": testStoredTypePrevails,
 	} {
 		t.Run(name, func(t *testing.T) { test(t, e) })
@@ -163,7 +148,7 @@ func testUploadLinks(t *testing.T, e *emulator) {
 	require.NoError(t, err)
 	require.Contains(t, link, "X-Goog-Expires=604800&")
 	put := func(body, contentType, filename string) int {
-		resp, _ := fetch(t, http.MethodPut, link, body, http.Header{
+		resp, _ := cloudtest.Fetch(t, http.MethodPut, link, body, http.Header{
 			"Content-Type": {contentType}, "Content-Disposition": {filestore.Disposition(filename, false)},
 		})
 		return resp.StatusCode
@@ -181,7 +166,7 @@ func testDamage(t *testing.T, e *emulator) {
 	s := e.open(t)
 	_, err := s.WriteFile(t.Context(), "k", []byte("text"), nil)
 	require.NoError(t, err)
-	e.onResponse(t, func(r *http.Response) error {
+	e.OnResponse(t, func(r *http.Response) error {
 		if r.Header.Get("X-Goog-Hash") != "" {
 			r.Body.Close()
 			r.Body = io.NopCloser(strings.NewReader("tent"))
@@ -205,9 +190,9 @@ func testStoredTypePrevails(t *testing.T, e *emulator) {
 	}
 	early, photo, page := sign(""), sign("image/png"), sign("text/html")
 	for _, link := range []string{early, page} {
-		resp, _ := fetch(t, http.MethodGet, link, "", nil)
+		resp, _ := cloudtest.Fetch(t, http.MethodGet, link, "", nil)
 		require.Equal(t, "attachment; filename=k", resp.Header.Get("Content-Disposition"))
 	}
-	resp, _ := fetch(t, http.MethodGet, photo, "", nil)
+	resp, _ := cloudtest.Fetch(t, http.MethodGet, photo, "", nil)
 	require.Equal(t, http.StatusNotFound, resp.StatusCode, "a page has replaced the photo")
 }

@@ -8,18 +8,29 @@ import (
 	"net/http"
 	"net/http/httptrace"
 	"sync/atomic"
+	"time"
 
 	"cloud.google.com/go/storage"
 
 	"github.com/nines-go/nines/filestore"
+	"github.com/nines-go/nines/filestore/internal/transfer"
 )
 
 // maxRaces limits how often Get starts again because the object was replaced.
 const maxRaces = 100
 
-// Get makes two requests, because the SDK's reader lacks some attributes. The second names the
-// generation that the first found.
+// stallTimeout is how long a download may make no progress. Tests lower it.
+var stallTimeout = 30 * time.Second
+
 func (d *driver) Get(ctx context.Context, key string, opts *filestore.GetOptions) (io.ReadCloser, filestore.Object, error) {
+	return transfer.Download(ctx, stallTimeout, func(ctx context.Context) (io.ReadCloser, filestore.Object, error) {
+		return d.get(ctx, key, opts)
+	})
+}
+
+// get makes two requests, because the SDK's reader lacks some attributes. The second names the
+// generation that the first found.
+func (d *driver) get(ctx context.Context, key string, opts *filestore.GetOptions) (io.ReadCloser, filestore.Object, error) {
 	for range maxRaces {
 		attrs, err := d.bucket.Object(key).Attrs(ctx)
 		if err != nil {

@@ -15,6 +15,7 @@ import (
 	"cloud.google.com/go/storage"
 
 	"github.com/nines-go/nines/filestore"
+	"github.com/nines-go/nines/filestore/internal/expect"
 )
 
 const chunkSize = 8 << 20
@@ -31,7 +32,7 @@ func (d *driver) Put(ctx context.Context, key string, r io.Reader, opts *filesto
 		target = target.If(storage.Conditions{GenerationMatch: generation})
 	}
 	id := rand.Text()
-	attrs, err := upload(ctx, target, newContent(r, opts), id)
+	attrs, err := upload(ctx, target, r, opts, id)
 	if errors.Is(err, filestore.ErrPrecondition) && (opts.IfAbsent || opts.IfMatch != "") {
 		// The SDK repeats a request whose response was lost, so a Put can conflict with itself.
 		attrs, err = d.bucket.Object(key).Attrs(ctx)
@@ -51,10 +52,11 @@ func (d *driver) Put(ctx context.Context, key string, r io.Reader, opts *filesto
 	return object(attrs), nil
 }
 
-// upload writes an object, which becomes visible only after c has ended without an error.
-func upload(ctx context.Context, target *storage.ObjectHandle, c *content, id string) (*storage.ObjectAttrs, error) {
+// upload writes an object, which becomes visible only after r has ended without an error.
+func upload(ctx context.Context, target *storage.ObjectHandle, r io.Reader, opts *filestore.PutOptions, id string) (*storage.ObjectAttrs, error) {
 	var head bytes.Buffer
-	ended, err := c.next(&head, chunkSize)
+	c := expect.NewReader(r, opts)
+	ended, err := c.Next(&head, chunkSize)
 	if err != nil {
 		return nil, err
 	}
@@ -62,10 +64,10 @@ func upload(ctx context.Context, target *storage.ObjectHandle, c *content, id st
 	defer abandon()
 	w := target.Retryer(storage.WithErrorFunc(limitedRetries())).NewWriter(writing)
 	// The metadata is sent first, so it has the checksum of larger content only if that is given.
-	opts, sum := c.opts, c.opts.SHA256
+	sum := opts.SHA256
 	w.ChunkSize = chunkSize
 	if ended {
-		sum = c.sum()
+		sum = c.Sum()
 		w.ChunkSize = head.Len() + 1 // one request, and no larger buffer than it needs
 		w.CRC32C, w.SendCRC32C = crc32.Checksum(head.Bytes(), crc32.MakeTable(crc32.Castagnoli)), true
 	}
@@ -75,7 +77,7 @@ func upload(ctx context.Context, target *storage.ObjectHandle, c *content, id st
 	w.ContentEncoding, w.ContentLanguage = opts.ContentEncoding, opts.ContentLanguage
 	if _, err = io.Copy(w, io.MultiReader(&head, c)); err == nil {
 		err = w.Close()
-	} else if err == c.err {
+	} else if err == c.Err {
 		return nil, err
 	}
 	return w.Attrs(), translate(ctx, err)

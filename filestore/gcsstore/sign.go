@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"net/http"
 	"net/url"
@@ -62,7 +61,7 @@ func (d *driver) bindDownload(ctx context.Context, key string, opts *filestore.S
 	if opts.Inline {
 		o, err := d.Stat(ctx, key)
 		if err == nil && kind == "" {
-			kind, err = d.typeOf(ctx, o, opts.Filename)
+			kind, err = media.Infer(ctx, d, o, opts.Filename)
 		}
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return nil, err
@@ -77,18 +76,4 @@ func (d *driver) bindDownload(ctx context.Context, key string, opts *filestore.S
 		query.Set("response-content-type", media.Present(kind, inline).ContentType)
 	}
 	return query, nil
-}
-
-// typeOf returns the stored or inferred type of an object, or "".
-func (d *driver) typeOf(ctx context.Context, o filestore.Object, downloadName string) (string, error) {
-	if kind := media.TypeOf(o, downloadName); kind != "" {
-		return kind, nil
-	}
-	r, _, err := d.Get(ctx, o.Key, &filestore.GetOptions{Length: media.SniffLen})
-	if err != nil {
-		return "", err
-	}
-	defer r.Close()
-	head, err := io.ReadAll(r)
-	return media.Sniff(head), err
 }

@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/nines-go/nines/filestore"
+	"github.com/nines-go/nines/filestore/internal/expect"
 )
 
 // Open returns an empty store.
@@ -41,11 +42,8 @@ func (d *driver) Put(ctx context.Context, key string, r io.Reader, opts *filesto
 		return filestore.Object{}, err
 	}
 	sum := sha256.Sum256(content)
-	if opts.Size != 0 && opts.Size != int64(len(content)) {
-		return filestore.Object{}, fmt.Errorf("%w: received %d bytes, expected %d", filestore.ErrCorrupt, len(content), opts.Size)
-	}
-	if opts.SHA256 != nil && !bytes.Equal(opts.SHA256, sum[:]) {
-		return filestore.Object{}, fmt.Errorf("%w: the SHA-256 is %x", filestore.ErrCorrupt, sum)
+	if err := expect.Check(opts, int64(len(content)), sum[:]); err != nil {
+		return filestore.Object{}, err
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -14,6 +14,7 @@ import (
 	"github.com/minio/minio-go/v7"
 
 	"github.com/nines-go/nines/filestore"
+	"github.com/nines-go/nines/filestore/internal/expect"
 )
 
 // partsInFlight is the number of parts of one upload that are in memory, being read or sent.
@@ -70,7 +71,7 @@ func (d *driver) multipart(ctx context.Context, key string, opts *filestore.PutO
 		}
 	}()
 	n, sum, err := addParts(u)
-	if err = cmp.Or(err, checkExpected(opts, n, sum)); err != nil {
+	if err = cmp.Or(err, expect.Check(opts, n, sum)); err != nil {
 		return o, err
 	}
 	if err := d.guard(ctx, key, opts); err != nil {

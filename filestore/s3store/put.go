@@ -15,6 +15,7 @@ import (
 	"github.com/minio/minio-go/v7"
 
 	"github.com/nines-go/nines/filestore"
+	"github.com/nines-go/nines/filestore/internal/expect"
 	"github.com/nines-go/nines/internal/backoff"
 )
 
@@ -54,7 +55,7 @@ func (d *driver) Put(ctx context.Context, key string, r io.Reader, opts *filesto
 	if sum == nil {
 		return d.putParts(ctx, key, first, r, opts)
 	}
-	if err := checkExpected(opts, int64(len(first)), sum); err != nil {
+	if err := expect.Check(opts, int64(len(first)), sum); err != nil {
 		return filestore.Object{}, err
 	}
 	id := ""
@@ -80,17 +81,6 @@ func (d *driver) Put(ctx context.Context, key string, r io.Reader, opts *filesto
 	}
 	freeBuffer(first)
 	return stored(key, info, int64(len(first)), sum, opts), nil
-}
-
-// checkExpected returns ErrCorrupt if the content lacks the size or checksum given in opts.
-func checkExpected(opts *filestore.PutOptions, n int64, sum []byte) error {
-	switch {
-	case opts.Size != 0 && n != opts.Size:
-		return fmt.Errorf("%w: received %d bytes, expected %d", filestore.ErrCorrupt, n, opts.Size)
-	case opts.SHA256 != nil && !bytes.Equal(opts.SHA256, sum):
-		return fmt.Errorf("%w: the SHA-256 is %x", filestore.ErrCorrupt, sum)
-	}
-	return nil
 }
 
 func condition(put *minio.PutObjectOptions, opts *filestore.PutOptions) {

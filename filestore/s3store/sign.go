@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"maps"
 	"net/http"
@@ -68,39 +67,25 @@ func (d *driver) SignedURL(ctx context.Context, key string, opts *filestore.Sign
 	return u.String(), nil
 }
 
-// bindDownload returns the parameters that override the stored headers. A server sends no
-// Content-Security-Policy, so an inline link always fixes the type: the object may be replaced.
-func (d *driver) bindDownload(ctx context.Context, key string, opts *filestore.SignOptions) (_ url.Values, err error) {
-	kind := opts.ContentType
-	if kind == "" && opts.Inline {
-		if kind, err = d.typeOf(ctx, key, opts.Filename); err != nil {
-			return nil, err
-		}
-	}
-	p := media.Present(kind, opts.Inline)
-	query := url.Values{"response-content-disposition": {filestore.Disposition(opts.Filename, p.Inline)}}
+// bindDownload returns the parameters that override the stored headers.
+func (d *driver) bindDownload(ctx context.Context, key string, opts *filestore.SignOptions) (url.Values, error) {
+	kind, disposition, err := media.Link(ctx, deniedAsMissing{d}, key, opts)
+	query := url.Values{"response-content-disposition": {disposition}}
 	if kind != "" {
-		query.Set("response-content-type", p.ContentType)
+		query.Set("response-content-type", kind)
 	}
-	return query, nil
+	return query, err
 }
 
-// typeOf returns the stored or inferred type of an object, which need not exist, or "".
-func (d *driver) typeOf(ctx context.Context, key, downloadName string) (string, error) {
-	o, err := d.Stat(ctx, key)
-	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, ErrCredentials) && d.server().hidesMissing {
-		return media.TypeOf(filestore.Object{Key: key}, downloadName), nil
+// deniedAsMissing takes a refused Stat for a missing object if the server reports one that way.
+type deniedAsMissing struct{ *driver }
+
+func (d deniedAsMissing) Stat(ctx context.Context, key string) (filestore.Object, error) {
+	o, err := d.driver.Stat(ctx, key)
+	if errors.Is(err, ErrCredentials) && d.server().hidesMissing {
+		err = fs.ErrNotExist
 	}
-	if kind := media.TypeOf(o, downloadName); kind != "" || err != nil {
-		return kind, err
-	}
-	r, _, err := d.Get(ctx, key, &filestore.GetOptions{Length: media.SniffLen})
-	if err != nil {
-		return "", err
-	}
-	defer r.Close()
-	head, err := io.ReadAll(r)
-	return media.Sniff(head), err
+	return o, err
 }
 
 // bindUpload checks that key can be written and returns the headers to sign, or nil.

@@ -1,8 +1,9 @@
-package azurestore
+package cloudtest
 
 import (
 	"bytes"
 	"compress/gzip"
+	"context"
 	"crypto/sha256"
 	"errors"
 	"fmt"
@@ -16,11 +17,49 @@ import (
 	"sync/atomic"
 	"testing"
 	"testing/iotest"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines/filestore"
+	"github.com/nines-go/nines/filestore/filestoretest"
+	"github.com/nines-go/nines/internal/timing"
 )
+
+// Suite describes a driver on its emulator.
+type Suite struct {
+	*Proxy
+	Open func(*testing.T) *filestore.Store // returns an empty store
+	// Block is the size from which Put sends several requests.
+	Block int
+	// Commits reports whether a response confirms that an object is visible. An object of each of
+	// the LostSizes is written while that response is lost.
+	Commits   func(*http.Response) bool
+	LostSizes []int
+	// SmallPages makes the driver list two entries at a time until the test ends.
+	SmallPages func(*testing.T)
+	// StallTimeout is the driver's variable.
+	StallTimeout *time.Duration
+}
+
+// Run runs the conformance suite and the shared tests.
+func Run(t *testing.T, e Suite) {
+	t.Run("Conformance", func(t *testing.T) { filestoretest.Run(t, e.Open) })
+	for name, test := range map[string]func(*testing.T, Suite){
+		"Listing": testListing, "LargeObjects": testLargeObjects, "LostResponse": testLostResponse,
+		"Throttling": testThrottling, "GzipRanges": testGzipRanges, "InlineLinks": testInlineLinks,
+		"Stalls": testStalls,
+	} {
+		t.Run(name, func(t *testing.T) { test(t, e) })
+	}
+}
+
+// Set changes a variable until the test ends.
+func Set[T any](t *testing.T, variable *T, value T) {
+	old := *variable
+	*variable = value
+	t.Cleanup(func() { *variable = old })
+}
 
 func random(n int) []byte {
 	b := make([]byte, n)
@@ -28,7 +67,8 @@ func random(n int) []byte {
 	return b
 }
 
-func fetch(t *testing.T, method, link, body string, header http.Header) (*http.Response, string) {
+// Fetch sends a request, and returns the response and its body.
+func Fetch(t *testing.T, method, link, body string, header http.Header) (*http.Response, string) {
 	req, err := http.NewRequestWithContext(t.Context(), method, link, strings.NewReader(body))
 	require.NoError(t, err)
 	maps.Copy(req.Header, header)
@@ -40,17 +80,17 @@ func fetch(t *testing.T, method, link, body string, header http.Header) (*http.R
 	return resp, string(b)
 }
 
-func requireContent(t *testing.T, s *filestore.Store, key string, want []byte) {
+// RequireContent fails the test unless key has that content.
+func RequireContent(t *testing.T, s *filestore.Store, key string, want []byte) {
 	t.Helper()
 	got, err := s.ReadFile(t.Context(), key)
 	require.NoError(t, err)
 	require.True(t, bytes.Equal(want, got), "%q has other content", key)
 }
 
-func testListing(t *testing.T, e *emulator) {
-	s := e.open(t)
-	defer func(n int32) { pageSize = n }(pageSize)
-	pageSize = 2
+func testListing(t *testing.T, e Suite) {
+	s := e.Open(t)
+	e.SmallPages(t)
 	keys := []string{
 		"a", "a%2E", "a%5Cb", "a-", "a.", "a./b", "a.a", "a/b", "a/c", "a/d", "a0", "aB", `a\b`, `a\b/c`,
 		"ab", "\uff21", "\uff22", "\uff23", "😀", "😁", "😂",
@@ -61,7 +101,7 @@ func testListing(t *testing.T, e *emulator) {
 		require.NoError(t, err)
 	}
 	for _, key := range keys {
-		requireContent(t, s, key, []byte(key))
+		RequireContent(t, s, key, []byte(key))
 	}
 	for _, prefix := range []string{"", "a.", "a%", `a\`, "a./"} {
 		for _, delimiter := range []string{"", "/"} {
@@ -82,9 +122,9 @@ func testListing(t *testing.T, e *emulator) {
 	}
 }
 
-func testLargeObjects(t *testing.T, e *emulator) {
-	s, ctx := e.open(t), t.Context()
-	for _, size := range []int{blockSize - 1, blockSize, 2*blockSize + 1} {
+func testLargeObjects(t *testing.T, e Suite) {
+	s, ctx := e.Open(t), t.Context()
+	for _, size := range []int{e.Block - 1, e.Block, 2*e.Block + 1} {
 		key, b := fmt.Sprint(size), random(size)
 		sum := sha256.Sum256(b)
 		opts := &filestore.PutOptions{IfAbsent: true, SHA256: sum[:], Filename: "ä.bin"}
@@ -105,19 +145,19 @@ func testLargeObjects(t *testing.T, e *emulator) {
 		require.NoError(t, err)
 		require.Equal(t, o, stat)
 		require.Equal(t, sum[:], stat.SHA256)
-		requireContent(t, s, key, b)
+		RequireContent(t, s, key, b)
 		require.NoError(t, s.Delete(ctx, key))
 	}
 }
 
-func testLostResponse(t *testing.T, e *emulator) {
-	s := e.open(t)
-	for _, size := range []int{1, blockSize + 1} {
+func testLostResponse(t *testing.T, e Suite) {
+	s := e.Open(t)
+	for _, size := range e.LostSizes {
 		opts := &filestore.PutOptions{IfAbsent: true}
 		for range 2 {
 			var lost atomic.Bool
-			e.onResponse(t, func(r *http.Response) error {
-				if commits(r) && !lost.Swap(true) {
+			e.OnResponse(t, func(r *http.Response) error {
+				if e.Commits(r) && !lost.Swap(true) {
 					return errors.New("lost")
 				}
 				return nil
@@ -130,9 +170,9 @@ func testLostResponse(t *testing.T, e *emulator) {
 	}
 }
 
-func testThrottling(t *testing.T, e *emulator) {
-	s := e.open(t)
-	e.onResponse(t, func(r *http.Response) error {
+func testThrottling(t *testing.T, e Suite) {
+	s := e.Open(t)
+	e.OnResponse(t, func(r *http.Response) error {
 		r.Body.Close()
 		r.StatusCode, r.Header, r.Body = http.StatusServiceUnavailable, http.Header{}, http.NoBody
 		return nil
@@ -143,8 +183,8 @@ func testThrottling(t *testing.T, e *emulator) {
 	require.ErrorIs(t, err, filestore.ErrBusy)
 }
 
-func testGzipRanges(t *testing.T, e *emulator) {
-	s := e.open(t)
+func testGzipRanges(t *testing.T, e Suite) {
+	s := e.Open(t)
 	var packed bytes.Buffer
 	z := gzip.NewWriter(&packed)
 	_, err := z.Write(random(1 << 20))
@@ -154,7 +194,7 @@ func testGzipRanges(t *testing.T, e *emulator) {
 	require.NoError(t, err)
 
 	var fetched, cuts atomic.Int64
-	e.onResponse(t, func(r *http.Response) error {
+	e.OnResponse(t, func(r *http.Response) error {
 		if r.Request.Method == http.MethodGet && r.Header.Get("Content-Encoding") == "gzip" && r.ContentLength > 0 {
 			fetched.Add(r.ContentLength)
 			if r.ContentLength > 100_000 && cuts.Add(1) == 1 {
@@ -174,12 +214,43 @@ func testGzipRanges(t *testing.T, e *emulator) {
 	require.EqualValues(t, len(want), o.Size)
 	require.EqualValues(t, 1000, fetched.Load())
 
-	requireContent(t, s, "k", want)
+	RequireContent(t, s, "k", want)
 	require.EqualValues(t, 2, cuts.Load(), "the download was cut and resumed")
 }
 
-func testInlineLinks(t *testing.T, e *emulator) {
-	s := e.open(t)
+// The first download gets no response, and the next stops halfway.
+func testStalls(t *testing.T, e Suite) {
+	s, want := e.Open(t), random(1<<20)
+	_, err := s.WriteFile(t.Context(), "k", want, nil)
+	require.NoError(t, err)
+	Set(t, e.StallTimeout, time.Second)
+	var downloads atomic.Int64
+	e.OnResponse(t, func(r *http.Response) error {
+		if r.Request.Method != http.MethodGet || r.ContentLength < 100_000 {
+			return nil
+		}
+		never, w := io.Pipe()
+		context.AfterFunc(r.Request.Context(), func() { w.CloseWithError(context.Canceled) })
+		switch downloads.Add(1) {
+		case 1:
+			_, err := io.ReadAll(never)
+			return err
+		case 2:
+			r.Body = struct {
+				io.Reader
+				io.Closer
+			}{io.MultiReader(io.LimitReader(r.Body, 500_000), never), r.Body}
+		}
+		return nil
+	})
+	got, err := s.ReadFile(timing.Context(t), "k")
+	require.NoError(t, err)
+	require.True(t, bytes.Equal(want, got))
+	require.GreaterOrEqual(t, downloads.Load(), int64(3))
+}
+
+func testInlineLinks(t *testing.T, e Suite) {
+	s := e.Open(t)
 	for _, c := range []struct{ key, stored, content, wantType, wantDisposition string }{
 		{"page", "text/html", "<script>", "text/html", "attachment"},
 		{"drawing", "image/svg+xml", "<svg>", "image/svg+xml", "attachment"},
@@ -194,11 +265,11 @@ func testInlineLinks(t *testing.T, e *emulator) {
 		require.NoError(t, err)
 		link, err := s.SignedURL(t.Context(), c.key, &filestore.SignOptions{Inline: true, Filename: "a b+c"})
 		require.NoError(t, err)
-		resp, body := fetch(t, http.MethodGet, link, "", nil)
+		resp, body := Fetch(t, http.MethodGet, link, "", nil)
 		require.Equal(t, c.content, body, c.key)
 		require.Equal(t, c.wantType, resp.Header.Get("Content-Type"), c.key)
 		require.Equal(t, c.wantDisposition+`; filename="a b+c"`, resp.Header.Get("Content-Disposition"), c.key)
-		resp, _ = fetch(t, http.MethodPut, link, "other", nil)
+		resp, _ = Fetch(t, http.MethodPut, link, "other", nil)
 		require.GreaterOrEqual(t, resp.StatusCode, 400, "a download link allows no upload")
 	}
 }

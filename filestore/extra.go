@@ -117,7 +117,7 @@ func (c *copyJob) checkApart(ctx context.Context, fromPrefix, toPrefix string) e
 	if found {
 		err = errOverlap
 	}
-	return errors.Join(err, c.to.Delete(ctx, toPrefix+name))
+	return errors.Join(err, ignoreMissing(c.to.Delete(ctx, toPrefix+name)))
 }
 
 // deleteObstacles deletes the extras that can be in the way of the source's objects, and returns

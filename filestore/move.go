@@ -42,7 +42,16 @@ func (s *Store) Move(ctx context.Context, from, to string) error {
 	if _, err := s.copyConfirmed(ctx, from, to, src, old); err != nil {
 		return err
 	}
-	return s.Delete(ctx, from)
+	return ignoreMissing(s.Delete(ctx, from))
+}
+
+// ignoreMissing is for the deletion of an object that has just existed. If the response is lost, a
+// driver repeats the request and then finds no object.
+func ignoreMissing(err error) error {
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	return err
 }
 
 // moveWithSpare is a Move that is correct even if deleting from also deletes to.
@@ -61,7 +70,7 @@ func (s *Store) moveWithSpare(ctx context.Context, from, to string, src, old Obj
 		if _, err := s.copyConfirmed(ctx, key, to, spare, Object{}); err != nil {
 			return fmt.Errorf("filestore: move %q: the content is kept as %q: %w", from, key, err)
 		}
-		return errors.Join(deleteErr, s.Delete(ctx, key))
+		return errors.Join(ignoreMissing(deleteErr), ignoreMissing(s.Delete(ctx, key)))
 	}
 	// Cancellation must not leave the content under the spare key, so these steps outlive ctx.
 	done := make(chan error, 1)
@@ -101,12 +110,12 @@ func (s *Store) copyConfirmed(ctx context.Context, from, to string, src, old Obj
 }
 
 // current is Stat without the attribute cache of a network file system, which only opening a file
-// bypasses. A storage that copies by itself is an object store and has no such cache.
+// bypasses. An object store has no such cache, and opening a file there starts a download.
 func (s *Store) current(ctx context.Context, key string) (Object, error) {
-	if s.driver.Capabilities().Copy {
+	if s.isRemote() || s.driver.Capabilities().Copy {
 		return s.driver.Stat(ctx, key)
 	}
-	r, o, err := s.driver.Get(ctx, key, &GetOptions{})
+	r, o, err := s.driver.Get(ctx, key, &GetOptions{Length: 1})
 	if err != nil {
 		return Object{}, err
 	}

@@ -147,3 +147,43 @@ func TestMoveKeepsASourceThatWasReplaced(t *testing.T) {
 	require.ErrorIs(t, s.Move(t.Context(), "a", "b"), filestore.ErrPrecondition)
 	require.Equal(t, "newer", read(t, s, "a"))
 }
+
+// repeating imitates a driver whose deletions are repeated because their responses were lost.
+type repeating struct{ filestore.Driver }
+
+func (d repeating) Delete(ctx context.Context, key string) error {
+	_ = d.Driver.Delete(ctx, key)
+	return d.Driver.Delete(ctx, key)
+}
+
+func TestRepeatedDeletionsFailNoCall(t *testing.T) {
+	s := filestore.Wrap(memstore.Open(), func(d filestore.Driver) filestore.Driver { return repeating{d} })
+	write(t, s, "a")
+	require.NoError(t, s.Move(t.Context(), "a", "b"))
+	require.NoError(t, s.Move(t.Context(), "b", "B"), "with a spare copy")
+	require.NoError(t, s.Check(t.Context()))
+	keys, err := list(t, s, "", "")
+	require.NoError(t, err)
+	require.Equal(t, []string{"B"}, keys)
+}
+
+// downloads counts the requests for whole objects.
+type downloads struct {
+	filestore.Driver
+	whole *int
+}
+
+func (d downloads) Get(ctx context.Context, key string, o *filestore.GetOptions) (io.ReadCloser, filestore.Object, error) {
+	if o.Length == 0 {
+		*d.whole++
+	}
+	return d.Driver.Get(ctx, key, o)
+}
+
+func TestMoveDownloadsTheObjectOnce(t *testing.T) {
+	var whole int
+	s := filestore.Wrap(memstore.Open(), func(d filestore.Driver) filestore.Driver { return downloads{d, &whole} })
+	write(t, s, "a")
+	require.NoError(t, s.Move(t.Context(), "a", "b"))
+	require.Equal(t, 1, whole)
+}

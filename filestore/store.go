@@ -86,7 +86,7 @@ func (s *Store) end(op, key string, err error) error {
 }
 
 // Put atomically stores the content of r under key. It returns when ctx ends, even if r blocks; in
-// that case one call of r.Read may still be in progress.
+// that case one call of r.Read may still be in progress. Invalid options are fs.ErrInvalid.
 func (s *Store) Put(ctx context.Context, key string, r io.Reader, opts *PutOptions) (Object, error) {
 	if err := s.beginCreate(ctx, "put", key); err != nil {
 		return Object{}, err
@@ -95,7 +95,7 @@ func (s *Store) Put(ctx context.Context, key string, r io.Reader, opts *PutOptio
 		opts = &PutOptions{}
 	}
 	if err := opts.check(); err != nil {
-		return Object{}, fmt.Errorf("filestore: put %q: %w", key, err)
+		return Object{}, fmt.Errorf("filestore: put %q: %w: %w", key, fs.ErrInvalid, err)
 	}
 	if opts.Filename != "" {
 		opts = new(*opts)
@@ -201,7 +201,7 @@ func (s *Store) Check(ctx context.Context) error {
 		err = errors.New("the content read differs from the content written")
 	}
 	if delErr := s.driver.Delete(ctx, key); err == nil {
-		err = delErr
+		err = ignoreMissing(delErr)
 	}
 	if err != nil {
 		return storageFault(fmt.Errorf("the store cannot be read back: %w", err))

@@ -296,7 +296,9 @@ func (m *Mirror) Remove(ctx context.Context, id string) error {
 	}
 	current, o, err := m.readManifest(ctx, id)
 	if o.Key != "" { // A damaged manifest is deleted too.
-		err = m.cfg.Store.Delete(ctx, o.Key)
+		if err = m.cfg.Store.Delete(ctx, o.Key); errors.Is(err, fs.ErrNotExist) {
+			err = nil // The driver may have repeated a request whose response was lost.
+		}
 	}
 	if err != nil {
 		return fmt.Errorf("mirror: remove %s: %w", id, err)

@@ -6,6 +6,8 @@ import (
 	"errors"
 	"io"
 	"io/fs"
+
+	"github.com/nines-go/nines/filestore/internal/transfer"
 )
 
 const (
@@ -26,7 +28,7 @@ type File struct {
 	window int64 // the length that Read requests next, or 0 for the rest
 	lazy   bool  // it was opened without a download
 	closed bool
-	ahead  *readAhead
+	ahead  *transfer.ReadAhead
 }
 
 // Open opens an object and starts its download. ctx applies to all operations on the file. Reading
@@ -57,7 +59,7 @@ func (s *Store) open(ctx context.Context, key string, lazy bool) (_ *File, err e
 		_ = f.Close()
 		return nil, s.end("open", key, errors.New("the driver does not report its size"))
 	}
-	f.ahead = &readAhead{size: f.o.Size, fetch: f.fetch}
+	f.ahead = &transfer.ReadAhead{Size: f.o.Size, Fetch: f.fetch}
 	return f, nil
 }
 
@@ -227,14 +229,7 @@ func (f *File) ReadAt(b []byte, offset int64) (int, error) {
 	case f.ctx.Err() != nil:
 		return 0, f.ctx.Err()
 	}
-	n := int(min(int64(len(b)), f.o.Size-offset))
-	if err := f.ahead.read(b[:n], offset); err != nil {
-		return 0, err
-	}
-	if n < len(b) {
-		return n, io.EOF
-	}
-	return n, nil
+	return f.ahead.ReadAt(b, offset)
 }
 
 // fetch fills b from offset with one request.

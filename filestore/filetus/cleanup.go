@@ -1,6 +1,7 @@
 package filetus
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -78,14 +79,14 @@ func (h *Handler) settle(ctx context.Context, id string) error {
 		return nil
 	}
 	o, err := h.current(ctx, u.Key)
-	if err != nil {
+	if err = cmp.Or(err, u.inferJoined(ctx)); err != nil {
 		return err
 	}
 	if !u.isContentOf(o) && (u.Phase == joined || o != nil && o.Modified.After(u.saved)) {
 		return nil // The key has been written or deleted since, and that must stand.
 	}
 	select {
-	case result := <-h.finishing.DoChan(id, func() (any, error) { return nil, h.finish(ctx, id) }):
+	case result := <-h.finishing.DoChan(id, func() (any, error) { return nil, u.finish(ctx) }):
 		err = result.Err
 	case <-ctx.Done():
 		err = ctx.Err()

@@ -51,9 +51,9 @@ type Config struct {
 	OnRequest func(r *http.Request, u Upload) error
 	// OnValidate, if set, is called when all bytes have arrived, before anything is written to u.Key.
 	// It can refuse the file by returning the result of Reject. content is valid until it returns, and
-	// fetches from the store only the parts that are read. If reading fails, the result is ignored.
-	// Like OnComplete, it is called again after a failure, can run on two nodes at once, and can be
-	// called by Cleanup.
+	// fetches what is read, in pieces of up to 2 MiB. If reading fails, the result is ignored. Like
+	// OnComplete, it is called again after a failure, can run on two nodes at once, and can be called
+	// by Cleanup.
 	OnValidate func(ctx context.Context, u Upload, content *io.SectionReader) error
 	// OnComplete, if set, is called when the file is stored under u.Key. If it fails or the node
 	// dies, the client's next request or Cleanup calls it again. It can run on two nodes at once,

@@ -9,6 +9,7 @@ import (
 	"sync"
 
 	"github.com/nines-go/nines/filestore"
+	"github.com/nines-go/nines/filestore/internal/transfer"
 )
 
 // content is an io.ReaderAt for a sequence of parts. It keeps the last part open, so that reading in
@@ -21,7 +22,8 @@ type content struct {
 
 	mu   sync.Mutex
 	open io.ReadCloser // or nil
-	next int64         // the offset of open
+	next int64         // the offset after the last read
+	end  int64         // the offset at which open ends
 	err  error         // the first failure, which ends all reading
 }
 
@@ -55,24 +57,38 @@ func (c *content) ReadAt(b []byte, offset int64) (n int, err error) {
 	return n, c.err
 }
 
-// readPart fills b as far as the part at offset reaches.
+// readPart fills b as far as the part at offset reaches. After a seek it requests only those bytes.
 func (c *content) readPart(b []byte, offset int64) (n int, err error) {
 	i, _ := slices.BinarySearch(c.ends, offset+1)
 	part, left := c.parts[i], c.ends[i]-offset
+	b = b[:min(int64(len(b)), left)]
 	if c.open == nil || c.next != offset {
 		c.closePart()
-		c.open, _, err = c.store.Get(c.ctx, part.Key, &filestore.GetOptions{Offset: part.Size - left})
-		if err != nil {
+		opts := &filestore.GetOptions{Offset: part.Size - left, Length: left}
+		if c.next != offset {
+			opts.Length = int64(len(b))
+		}
+		if c.open, _, err = c.store.Get(c.ctx, part.Key, opts); err != nil {
 			return 0, err
 		}
+		c.end = offset + opts.Length
 	}
-	if n, err = io.ReadFull(c.open, b[:min(int64(len(b)), left)]); err != nil {
+	if n, err = io.ReadFull(c.open, b); err != nil {
 		return n, fmt.Errorf("filetus: read %q: %v", part.Key, err) // It must not look like io.EOF.
 	}
-	if c.next = offset + int64(n); c.next == c.ends[i] {
+	if c.next = offset + int64(n); c.next == c.end {
 		c.closePart()
 	}
 	return n, nil
+}
+
+// cached returns a reader for a caller that may seek often.
+func (c *content) cached() *io.SectionReader {
+	ahead := &transfer.ReadAhead{Size: c.size(), Fetch: func(b []byte, offset int64) error {
+		_, err := c.ReadAt(b, offset)
+		return err
+	}}
+	return io.NewSectionReader(ahead, 0, c.size())
 }
 
 func (c *content) closePart() {

@@ -4,8 +4,10 @@ import (
 	"cmp"
 	"context"
 	"crypto/rand"
+	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"maps"
 	"net/http"
 	"regexp"
@@ -84,7 +86,12 @@ func (u *upload) create(ctx context.Context, r *http.Request) error {
 	}
 	u.Layout = newLayout(&u.h.cfg, u.Size)
 	// With the attributes of the file, this write fails now if the store would refuse them later.
-	return u.write(ctx, u.state, u.attributes())
+	err := u.write(ctx, u.state, u.attributes())
+	if errors.Is(err, fs.ErrInvalid) {
+		u.h.cfg.Logger.WarnContext(ctx, "upload attributes are refused", "upload", u.ID, "err", err)
+		return Reject(http.StatusBadRequest, "the file cannot have this name, type or metadata")
+	}
+	return err
 }
 
 func (s dataStore) GetUpload(ctx context.Context, id string) (tusd.Upload, error) {
@@ -181,11 +188,12 @@ func (u *upload) awaitFinish(ctx context.Context) error {
 	} else if x.creates && u.Size > 0 {
 		timeout = time.After(postFinishTimeout + u.h.slack)
 	}
-	h, id := u.h, u.ID
+	h, id, view := u.h, u.ID, *u
+	u.fresh = false
 	finished := h.finishing.DoChan(id, func() (any, error) {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), max(h.cfg.TTL, time.Hour))
 		defer cancel()
-		return nil, h.publicError(ctx, id, h.finish(ctx, id))
+		return nil, h.publicError(ctx, id, view.finish(ctx))
 	})
 	select {
 	case result := <-finished:

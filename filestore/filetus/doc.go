@@ -53,8 +53,8 @@
 //
 // While the parts are joined, the store needs room for the file twice, or three times if it joins
 // them itself and progress is saved more often than once a part. The last request waits. If it
-// times out, joining continues; a retry on another node may repeat it. An upload can have 250,000
-// parts, and each request adds at least one.
+// times out, joining continues, and other nodes repeat it only if that node dies or hangs. An upload
+// can have 250,000 parts, and each request adds at least one.
 //
 // A file can be read under its key before OnComplete has accepted it, and what the application
 // writes to the key at the moment when the file is removed again can be lost. So can another upload,

@@ -22,18 +22,47 @@ var (
 		http.StatusBadRequest)
 )
 
-// finish takes an upload that has all its bytes through the remaining phases. If the upload is
-// rejected, finish withdraws its file and returns the rejection.
-//
-// Several nodes may do this at once. If OnComplete succeeds on one of them, that outweighs a
-// rejection or cancellation on another, because the application has then recorded the file.
-func (h *Handler) finish(ctx context.Context, id string) error {
-	u, err := h.load(ctx, id)
-	if err != nil {
-		return err
+// finish completes an upload that has all its bytes, or waits while another node does. If the upload
+// is rejected, finish withdraws its file and returns the rejection. It works on a copy of u.
+func (u upload) finish(ctx context.Context) error {
+	if !u.fresh {
+		now, err := u.h.loadUnleased(ctx, u.ID)
+		if err != nil {
+			return err
+		}
+		u = *now
 	}
 	if u.Offset != u.Size {
 		return tusd.ErrMismatchOffset
+	}
+	release := func() {}
+	if u.unconfirmed() {
+		release = u.holdLease(ctx)
+	}
+	err := u.complete(ctx)
+	if err != nil && u.unconfirmed() && (u.Finisher != "" || u.step() != u.stored) {
+		u.Finisher = ""
+		_ = u.advance(ctx, u.state) // Otherwise the lease expires, and steps are repeated.
+	}
+	if release(); err != nil {
+		return err
+	}
+	err = u.h.cfg.Store.RemoveParts(ctx, u.h.partsDir(u.ID))
+	if err = errors.Join(err, u.release(ctx)); err != nil {
+		u.h.cfg.Logger.WarnContext(ctx, "upload parts are left for cleanup", "upload", u.ID, "err", err)
+	}
+	return nil
+}
+
+// complete takes an upload through the remaining phases.
+//
+// Several nodes may do this at once. If OnComplete succeeds on one of them, that outweighs a
+// rejection or cancellation on another, because the application has then recorded the file.
+func (u *upload) complete(ctx context.Context) (err error) {
+	if !u.fresh {
+		if err := u.inferJoined(ctx); err != nil {
+			return err
+		}
 	}
 	for accepted := false; u.Phase < completed; {
 		var undecided bool
@@ -60,19 +89,15 @@ func (h *Handler) finish(ctx context.Context, id string) error {
 		}
 		if err != nil {
 			// The cause may be another node that was faster and has removed the parts.
-			now, loadErr := h.load(ctx, id)
+			now, loadErr := u.h.load(ctx, u.ID)
 			if loadErr != nil {
 				return loadErr
 			}
-			if now.step() == u.step() {
+			if now.stored == u.stored {
 				return err
 			}
-			u = now
+			*u = *now
 		}
-	}
-	err = h.cfg.Store.RemoveParts(ctx, h.partsDir(id))
-	if err = errors.Join(err, u.release(ctx)); err != nil {
-		h.cfg.Logger.WarnContext(ctx, "upload parts are left for cleanup", "upload", id, "err", err)
 	}
 	return nil
 }
@@ -132,7 +157,11 @@ func (u *upload) storeFile(ctx context.Context) (err error) {
 	case err != nil:
 		return u.damaged(ctx, err)
 	}
-	next := u.state
+	if u.Rejection == nil {
+		u.Phase = joined
+		return nil
+	}
+	next := u.state // Other nodes would withdraw the file again.
 	next.Phase, next.Rejection = joined, nil
 	return u.advance(ctx, next)
 }

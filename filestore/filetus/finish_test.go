@@ -42,6 +42,13 @@ func writeFile(t *testing.T, s *filestore.Store, content string) {
 
 func (c client) head(url string) int { return c.do("HEAD", url, nil).Code }
 
+// await repeats HEAD for as long as another node can hold the lease of a small upload.
+func (c client) await(url string) {
+	for began := time.Now(); c.head(url) == 423 && time.Since(began) < 2*time.Minute; {
+		time.Sleep(time.Second)
+	}
+}
+
 // expire lets all uploads become idle and cleans up.
 func (c client) expire() error {
 	time.Sleep(25 * time.Hour)
@@ -180,7 +187,7 @@ func TestNodeDiesAtEveryStepOfARejection(t *testing.T) {
 	}
 }
 
-// One node stalls at each of its steps in turn, while another rejects the upload.
+// One node stalls at each of its steps in turn, until another takes over and rejects the upload.
 func TestTwoNodesFinishOneUpload(t *testing.T) {
 	for _, verdict := range []error{errRejected, nil} {
 		for step, overtaken := int64(1), true; overtaken; step++ {
@@ -193,7 +200,7 @@ func TestTwoNodesFinishOneUpload(t *testing.T) {
 				var calls atomic.Int64
 				faults.Before(func(context.Context, string, string) error {
 					if calls.Add(1) == step {
-						fast.head(url)
+						fast.await(url)
 					}
 					return nil
 				})

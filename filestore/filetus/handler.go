@@ -2,6 +2,7 @@ package filetus
 
 import (
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"io"
@@ -20,6 +21,7 @@ import (
 // Handler is an http.Handler for tus uploads. It is safe for concurrent use.
 type Handler struct {
 	cfg       Config
+	id        string // names this node in leases
 	base      *url.URL
 	protocol  http.Handler
 	finishing singleflight.Group // by upload ID
@@ -36,7 +38,7 @@ func New(cfg Config) (*Handler, error) {
 	if err != nil {
 		return nil, err
 	}
-	h := &Handler{cfg: cfg, base: base, customPartSize: customPartSize}
+	h := &Handler{cfg: cfg, id: rand.Text(), base: base, customPartSize: customPartSize}
 	composer := tusd.NewStoreComposer()
 	composer.UseCore(dataStore{h})
 	composer.UseTerminater(dataStore{h})

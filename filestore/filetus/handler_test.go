@@ -168,6 +168,9 @@ func TestNodeDiesAtEveryStep(t *testing.T) {
 			})
 			url := survivor.create(10)
 			require.Contains(t, []int{204, 503}, newClient(t, cfg).patch(url, 0, text))
+			died := time.Now()
+			survivor.await(url)
+			require.Less(t, time.Since(died), 12*time.Second)
 			if n := survivor.offset(url); n < 10 {
 				require.Equal(t, 204, survivor.patch(url, n, text[n:]))
 			}

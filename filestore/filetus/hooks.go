@@ -4,7 +4,6 @@ import (
 	"context"
 	"crypto/rand"
 	"fmt"
-	"io"
 	"runtime/debug"
 
 	tusd "github.com/tus/tusd/v2/pkg/handler"
@@ -26,7 +25,7 @@ func (u *upload) validate(ctx context.Context) error {
 		return errDamaged
 	}
 	err = recovering("OnValidate", func() error {
-		return u.h.cfg.OnValidate(ctx, u.forHook(), io.NewSectionReader(c, 0, u.Size))
+		return u.h.cfg.OnValidate(ctx, u.forHook(), c.cached())
 	})
 	// A hook may take a failed read for a malformed file, or for a harmless one.
 	if readErr := c.close(); readErr != nil {
@@ -38,9 +37,8 @@ func (u *upload) validate(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	next := u.state
-	next.Validated = true
-	return u.advance(ctx, next)
+	u.Validated = true
+	return u.checkUnchanged(ctx)
 }
 
 // callOnComplete calls the hook, and leaves a record of the call unless it fails.
@@ -69,14 +67,32 @@ func (u *upload) undecided(ctx context.Context) (bool, error) {
 	if u.Rejection == nil || u.Rejection.Code != tusd.ErrNotFound.ErrorCode {
 		return false, nil
 	}
+	if called, err := u.called(ctx); !called {
+		return false, err
+	}
+	o, err := u.claimed(ctx)
+	return o != nil, err
+}
+
+// called reports whether there is a record of a call of OnComplete.
+func (u *upload) called(ctx context.Context) (bool, error) {
 	for _, err := range u.h.cfg.Store.List(ctx, u.h.partsDir(u.ID)+callPrefix, "") {
-		if err != nil {
-			return false, err
-		}
-		o, err := u.claimed(ctx)
-		return o != nil, err
+		return err == nil, err
 	}
 	return false, nil
+}
+
+// inferJoined recovers the phase of an upload whose node has died during or after OnComplete. The
+// file must not be stored again, because the application may have moved or replaced it.
+func (u *upload) inferJoined(ctx context.Context) error {
+	if !u.unconfirmed() || u.Phase == joined {
+		return nil
+	}
+	called, err := u.called(ctx)
+	if called {
+		u.Phase = joined
+	}
+	return err
 }
 
 // recovering turns a panic of a hook into an error, since no HTTP server is above it to recover.

@@ -216,3 +216,38 @@ func TestCancellationDuringOnCompleteThatFails(t *testing.T) {
 		time.Sleep(time.Minute) // tusd keeps the context of a request alive for some seconds.
 	})
 }
+
+func TestOnValidateMaySeekOften(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		s, file := memstore.Open(), noise(3<<20)
+		c := newDefaultClient(t, filetus.Config{
+			Store: s, MaxSize: 1 << 30, PartSize: 1 << 20,
+			OnValidate: func(_ context.Context, _ filetus.Upload, r *io.SectionReader) error {
+				before, b := s.Stats().Gets, make([]byte, 1000)
+				for i := range 300 {
+					offset := i * 1_000_003 % (len(file) - len(b))
+					_, err := r.ReadAt(b, int64(offset))
+					assert.NoError(t, err)
+					assert.Equal(t, file[offset:offset+len(b)], b)
+				}
+				assert.Less(t, s.Stats().Gets-before, int64(10))
+				return nil
+			},
+		})
+		require.Equal(t, 204, c.patch(c.create(len(file)), 0, string(file)))
+	})
+}
+
+func TestUnstorableAttributesAreRefused(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		for _, set := range []filetus.Upload{
+			{Metadata: map[string]string{"caption": "my cat "}}, {ContentType: "ä"}, {Filename: "\xff"},
+		} {
+			c := newClient(t, filetus.Config{Store: memstore.Open(), OnCreate: func(_ *http.Request, u *filetus.Upload) error {
+				u.Metadata, u.ContentType, u.Filename = set.Metadata, set.ContentType, set.Filename
+				return nil
+			}})
+			require.Equal(t, 400, c.do("POST", "/files", nil, "Upload-Length", "10").Code, set)
+		}
+	})
+}

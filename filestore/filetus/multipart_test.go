@@ -153,6 +153,7 @@ func TestNodeDiesAtEveryStepOfAJoinInTheStorage(t *testing.T) {
 			survivor := deciding(t, s, nil)
 			url := survivor.create(len(file))
 			require.Contains(t, []int{204, 503}, deciding(t, dying, nil).patch(url, 0, file))
+			survivor.await(url)
 			if n := survivor.offset(url); n < len(file) {
 				require.Equal(t, 204, survivor.patch(url, n, file[n:]))
 			}

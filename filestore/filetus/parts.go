@@ -48,7 +48,7 @@ func (u *upload) receive(ctx context.Context, src io.Reader, length int64) (err 
 			next, err = u.addPart(ctx, u.state, io.LimitReader(body, u.h.cfg.PartSize))
 		}
 		if errors.Is(err, errDamaged) { // Another request may have finished and removed the parts.
-			if now, err := u.h.load(ctx, u.ID); err != nil || now.step() != u.step() {
+			if now, err := u.h.load(ctx, u.ID); err != nil || now.stored != u.stored {
 				return cmp.Or[error](err, tusd.ErrMismatchOffset)
 			}
 		}

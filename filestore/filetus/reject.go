@@ -81,7 +81,7 @@ func (u *upload) joinReversibly(ctx context.Context) error {
 	for attempt := 1; ; attempt++ {
 		old, err := u.h.current(ctx, u.Key)
 		if err == nil {
-			err = u.keepEarlier(ctx, old, attempt > 1)
+			err = u.keepEarlier(ctx, old, attempt > 1 || u.fresh)
 		}
 		if err != nil {
 			return err
@@ -128,7 +128,7 @@ func (u *upload) joinOver(ctx context.Context, old *filestore.Object) (filestore
 
 // keepEarlier saves o, the file that the upload is about to replace, unless that is done already or
 // the upload has written o itself. A file with the upload's content and no claim is taken for the
-// work of a node that died, unless it is recent: it has appeared during this node's own join.
+// work of a node that died, unless it is recent: it has appeared during or before the first join.
 //
 // Each copy has a new name, because a slow node may be copying the upload's own file. The state
 // names the right one.

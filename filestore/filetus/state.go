@@ -49,6 +49,7 @@ type state struct {
 	Rejection    *rejection `json:"rejection,omitempty"`
 	Validated    bool       `json:"validated,omitempty"` // OnValidate has succeeded
 	Layout       *layout    `json:"layout,omitempty"`    // nil unless the storage can join the parts
+	Finisher     string     `json:"finisher,omitempty"`  // the first holder of the lease, until it fails
 }
 
 // step tells apart the states that an upload passes through.
@@ -68,12 +69,16 @@ func (s *state) unconfirmed() bool {
 	return s.Offset == s.Size && s.Phase < completed && s.Rejection == nil
 }
 
-// upload is one request's view of an upload.
+// upload is one request's view of an upload. Some services allow only one write a second to a key,
+// so the state can be ahead of the stored one by the steps that another node can repeat or infer:
+// Validated and the phase joined. They are saved with the next write, or when finishing fails.
 type upload struct {
 	state
 	h       *Handler
 	version string    // of the state object
 	saved   time.Time // when the state object was written, by the storage's clock
+	stored  step      // of the state object
+	fresh   bool      // this request has saved the last byte, so no node has begun to finish
 }
 
 func (h *Handler) folder(id string) string   { return h.cfg.Prefix + "/" + id + folderSuffix }
@@ -100,14 +105,14 @@ func (h *Handler) load(ctx context.Context, id string) (*upload, error) {
 	if json.Unmarshal(b, &u.state) != nil {
 		return nil, errDamaged
 	}
-	u.ClientMetadata = tusd.ParseMetadataHeader(u.Header)
+	u.ClientMetadata, u.stored = tusd.ParseMetadataHeader(u.Header), u.step()
 	return u, nil
 }
 
 // checkUnchanged returns ErrMismatchOffset if another request has taken the upload to another step.
 func (u *upload) checkUnchanged(ctx context.Context) error {
 	now, err := u.h.load(ctx, u.ID)
-	if err == nil && now.step() != u.step() {
+	if err == nil && now.stored != u.stored {
 		return tusd.ErrMismatchOffset
 	}
 	return err
@@ -130,13 +135,17 @@ func (u *upload) advance(ctx context.Context, next state) error {
 
 func (u *upload) write(ctx context.Context, next state, opts *filestore.PutOptions) error {
 	next.Updated = time.Now()
+	last := next.Offset == next.Size && (u.Offset != u.Size || u.Updated.IsZero())
+	if last { // An upload's own key holds no earlier file. If it does, keepEarlier notices.
+		next.Finisher, next.Prepared = u.h.id, u.h.cfg.OnComplete != nil && u.hasOwnKey()
+	}
 	b, err := json.Marshal(next)
 	if err != nil {
 		return err
 	}
 	o, err := u.h.cfg.Store.WriteFile(ctx, u.h.stateKey(u.ID), b, opts)
 	if err == nil {
-		u.state, u.version, u.saved = next, o.Version, o.Modified
+		u.state, u.stored, u.version, u.saved, u.fresh = next, next.step(), o.Version, o.Modified, last
 	}
 	return err
 }

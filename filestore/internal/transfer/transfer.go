@@ -1,4 +1,4 @@
-// Package transfer holds what the readers of this module's drivers can tell a Store.
+// Package transfer holds the parts of a download that the Store, its drivers and filetus share.
 package transfer
 
 import "io"

@@ -1,6 +1,7 @@
-package filestore
+package transfer
 
 import (
+	"io"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -10,15 +11,16 @@ const (
 	directReads = 3        // a caller that only looks at a header gets no read-ahead
 	minExtent   = 64 << 10 // bytes fetched for a random read
 	maxExtent   = 2 << 20  // bytes fetched at once for sequential reads
-	maxCached   = 8 << 20  // bytes that one File keeps
+	maxCached   = 8 << 20  // bytes that one ReadAhead keeps
 )
 
-// readAhead serves the many small reads of archive readers from a few large requests.
-type readAhead struct {
-	size  int64
-	fetch func(b []byte, offset int64) error
-	reads atomic.Int64
+// ReadAhead serves the many small reads of archive readers from a few large requests. It is safe for
+// concurrent use.
+type ReadAhead struct {
+	Size  int64                              // of the object
+	Fetch func(b []byte, offset int64) error // fills b with one request
 
+	reads   atomic.Int64
 	mu      sync.Mutex
 	extents []*extent // least recently used first
 }
@@ -29,31 +31,36 @@ type extent struct {
 	load       func() ([]byte, error)
 }
 
-// read fills b from offset. The range must lie within the object.
-func (r *readAhead) read(b []byte, offset int64) error {
-	if len(b) >= maxExtent || r.reads.Add(1) <= directReads {
-		return r.fetch(b, offset)
+// ReadAt implements io.ReaderAt for an offset within the object.
+func (r *ReadAhead) ReadAt(b []byte, offset int64) (n int, err error) {
+	if left := r.Size - offset; left < int64(len(b)) {
+		b, err = b[:left], io.EOF
 	}
-	for len(b) > 0 {
-		e := r.extentAt(offset, int64(len(b)))
+	if len(b) >= maxExtent || r.reads.Add(1) <= directReads {
+		if err := r.Fetch(b, offset); err != nil {
+			return 0, err
+		}
+		return len(b), err
+	}
+	for n < len(b) {
+		e := r.extentAt(offset+int64(n), int64(len(b)-n))
 		data, err := e.load()
 		if err != nil {
 			r.forget(e)
-			return err
+			return 0, err
 		}
-		n := copy(b, data[offset-e.start:])
-		b, offset = b[n:], offset+int64(n)
+		n += copy(b[n:], data[offset+int64(n)-e.start:])
 	}
-	return nil
+	return n, err
 }
 
 // extentAt returns an extent that contains offset. A new one is twice as long as the extent that it
 // continues. An object that fits into the cache is fetched in the largest extents from the start.
-func (r *readAhead) extentAt(offset, want int64) *extent {
+func (r *ReadAhead) extentAt(offset, want int64) *extent {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	unit := int64(minExtent)
-	if r.size <= maxCached {
+	if r.Size <= maxCached {
 		unit = maxExtent
 	}
 	start := offset - offset%unit
@@ -67,20 +74,20 @@ func (r *readAhead) extentAt(offset, want int64) *extent {
 			length = max(length, 2*(e.end-e.start))
 		}
 	}
-	length = min(length, maxExtent, r.size-start)
+	length = min(length, maxExtent, r.Size-start)
 	for cached+length > maxCached {
 		cached -= r.extents[0].end - r.extents[0].start
 		r.extents = slices.Delete(r.extents, 0, 1)
 	}
 	e := &extent{start, start + length, sync.OnceValues(func() ([]byte, error) {
 		data := make([]byte, length)
-		return data, r.fetch(data, start)
+		return data, r.Fetch(data, start)
 	})}
 	r.extents = append(r.extents, e)
 	return e
 }
 
-func (r *readAhead) forget(failed *extent) {
+func (r *ReadAhead) forget(failed *extent) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.extents = slices.DeleteFunc(r.extents, func(e *extent) bool { return e == failed })

@@ -5,6 +5,7 @@ import (
 	"sync"
 
 	"github.com/nines-go/nines/internal/lifecycle"
+	"github.com/nines-go/nines/internal/wake"
 )
 
 // runState tells the components of a Node how far Run has come, and tracks Run's goroutines. A Node
@@ -57,9 +58,4 @@ type wakeup chan struct{}
 func newWakeup() wakeup { return make(wakeup, 1) }
 
 // wake never blocks, so it may be called with locks held.
-func (w wakeup) wake() {
-	select {
-	case w <- struct{}{}:
-	default:
-	}
-}
+func (w wakeup) wake() { wake.Send(w) }

@@ -1,6 +1,10 @@
 package cluster
 
-import "sync"
+import (
+	"sync"
+
+	"github.com/nines-go/nines/internal/wake"
+)
 
 // Notify sends to c, without blocking, after each change of Alive, a Fate or a tag, until stop is
 // called. With a buffer of one, changes may be coalesced but none is missed.
@@ -34,9 +38,6 @@ func (ws *watchers) notify() {
 	ws.mu.Lock()
 	defer ws.mu.Unlock()
 	for w := range ws.all {
-		select {
-		case w.c <- struct{}{}:
-		default:
-		}
+		wake.Send(w.c)
 	}
 }

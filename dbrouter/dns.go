@@ -10,6 +10,7 @@ import (
 
 	"github.com/nines-go/nines/internal/backoff"
 	"github.com/nines-go/nines/internal/datasource"
+	"github.com/nines-go/nines/internal/wake"
 )
 
 // dnsWatcher resolves the host names of the master's data source during discovery, so that a
@@ -49,10 +50,7 @@ func (w *dnsWatcher) watch(ctx context.Context) {
 	for ctx.Err() == nil {
 		if found := w.resolve(ctx); found != nil && !slices.Equal(found, last) {
 			last = found
-			select {
-			case w.changed <- struct{}{}:
-			default:
-			}
+			wake.Send(w.changed)
 		}
 		interval := dnsInterval
 		if time.Since(began) > 10*time.Minute {

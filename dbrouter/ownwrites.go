@@ -10,6 +10,7 @@ import (
 	"github.com/nines-go/nines/dbrouter/internal/position"
 	"github.com/nines-go/nines/dbrouter/internal/sqlscan"
 	"github.com/nines-go/nines/internal/backoff"
+	"github.com/nines-go/nines/internal/wake"
 )
 
 // Reading the router's own writes
@@ -65,10 +66,7 @@ type receivedMark struct {
 func (w *writeLog) note() {
 	storeMax(&w.last, time.Now().UnixNano())
 	w.count.Add(1)
-	select {
-	case w.wake <- struct{}{}:
-	default:
-	}
+	wake.Send(w.wake)
 }
 
 // position returns the position of the newest successful mark, and whether that mark is from

@@ -16,6 +16,7 @@ import (
 	"github.com/nines-go/nines/dbrouter/internal/sqlconn"
 	"github.com/nines-go/nines/internal/dialect"
 	"github.com/nines-go/nines/internal/stretch"
+	"github.com/nines-go/nines/internal/wake"
 )
 
 // role is the part that a data source has in the layout, whatever its server reports.
@@ -187,12 +188,7 @@ func (s *source) wrap(field string, err error) error {
 }
 
 // requestProbe makes the monitor probe the source without waiting for its interval.
-func (s *source) requestProbe() {
-	select {
-	case s.kick <- struct{}{}:
-	default:
-	}
-}
+func (s *source) requestProbe() { wake.Send(s.kick) }
 
 // inRotation reports whether the source is healthy and has not been replaced.
 func (s *source) inRotation() bool {

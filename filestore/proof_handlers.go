@@ -8,6 +8,8 @@ import (
 	"io/fs"
 	"strings"
 	"time"
+
+	"github.com/nines-go/nines/internal/wake"
 )
 
 // handleProbe reads the probe file that a peer names and responds with its checksum. It reads only
@@ -28,7 +30,7 @@ func (p *Proof) handleProbe(ctx context.Context, from string, payload []byte) ([
 	}
 	p.mu.Unlock()
 	if unverified {
-		p.wakeUp()
+		wake.Send(p.wake)
 	}
 	b, err := p.cfg.Store.read(ctx, key)
 	if err == nil {
@@ -63,7 +65,7 @@ func (p *Proof) diagnoseReadError(ctx context.Context, err error) error {
 	p.mu.Lock()
 	p.lastIDCheck, p.lastWriteCheck = time.Time{}, time.Time{}
 	p.mu.Unlock()
-	p.wakeUp()
+	wake.Send(p.wake)
 	return err
 }
 
@@ -85,7 +87,7 @@ func (p *Proof) handleVerdict(_ context.Context, from string, payload []byte) ([
 		if payload[0] == verdictNotShared {
 			p.cfg.Logger.Error("another member reports that this node has a different file store", "member", from, "err", string(payload[1:]))
 		}
-		p.wakeUp()
+		wake.Send(p.wake)
 	}
 	return nil, nil
 }

@@ -59,14 +59,6 @@ func (p *Proof) announce() {
 	p.announced, p.announceFailed = err == nil, err != nil
 }
 
-// wakeUp makes Run start the next round without waiting for its tick.
-func (p *Proof) wakeUp() {
-	select {
-	case p.wake <- struct{}{}:
-	default:
-	}
-}
-
 // checkLocal tests this node's access to the store. It reads the store ID often, because that is
 // cheap and is where an empty mount point shows first. It calls Store.Check three times per
 // ProofConfig.Interval, which tests writing unless the store is read-only, or retains probes and

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/nines-go/nines/cluster"
+	"github.com/nines-go/nines/internal/wake"
 )
 
 // These are the topics on which Stores exchange requests. A Save has two phases:
@@ -66,7 +67,7 @@ func (s *Store[T]) Attach(n *cluster.Node) error {
 	s.detach = stops
 	s.mu.Unlock()
 	s.publishTags()
-	s.wakeRun()
+	wake.Send(s.wake)
 	if n.Tag(n.ID(), tagHash) == "" {
 		return errors.New("config: cannot set tags: the Node has stopped or already has 16")
 	}

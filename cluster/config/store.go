@@ -19,6 +19,7 @@ import (
 
 	"github.com/nines-go/nines/cluster"
 	"github.com/nines-go/nines/internal/lifecycle"
+	"github.com/nines-go/nines/internal/wake"
 )
 
 // Version identifies a saved configuration. Versions are ordered by Number and then by By, and the
@@ -325,7 +326,7 @@ func (s *Store[T]) install(st *state[T], why string) {
 	if changed := s.changed(old, st); len(changed) > 0 || st.Version != old.Version {
 		s.log.Info("configuration changed", "why", why, "version", st.Version.Number, "hash", st.fingerprint.hash, "settings", changed)
 	}
-	s.wakeRun()
+	wake.Send(s.wake)
 }
 
 // changed returns the names of the settings whose values differ between a and b.
@@ -343,11 +344,4 @@ func (s *Store[T]) changed(a, b *state[T]) []string {
 // same reports whether the setting is equal in two values of the configuration type.
 func (s *setting) same(a, b reflect.Value) bool {
 	return bytes.Equal(marshal(s.of(a).Interface()), marshal(s.of(b).Interface()))
-}
-
-func (s *Store[T]) wakeRun() {
-	select {
-	case s.wake <- struct{}{}:
-	default:
-	}
 }

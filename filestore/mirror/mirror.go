@@ -20,6 +20,7 @@ import (
 	"github.com/nines-go/nines/internal/health"
 	"github.com/nines-go/nines/internal/lifecycle"
 	"github.com/nines-go/nines/internal/nilcheck"
+	"github.com/nines-go/nines/internal/wake"
 )
 
 // How a mirror works
@@ -405,25 +406,14 @@ func (m *Mirror) handleRequest(_ context.Context, _ string, payload []byte) ([]b
 	if payload[0] == msgStatus {
 		return json.Marshal(m.List())
 	}
-	m.wakeUp()
+	wake.Send(m.wake)
 	return nil, nil
-}
-
-// wakeUp makes Run sync without waiting for its timer.
-func (m *Mirror) wakeUp() {
-	select {
-	case m.wake <- struct{}{}:
-	default:
-	}
 }
 
 // notifyLocked signals the channels that were passed to Notify.
 func (m *Mirror) notifyLocked() {
 	for c := range m.watchers {
-		select {
-		case c <- struct{}{}:
-		default:
-		}
+		wake.Send(c)
 	}
 }
 

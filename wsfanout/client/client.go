@@ -34,6 +34,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/nines-go/nines/internal/wake"
 	"github.com/nines-go/nines/wsfanout/internal/cursor"
 	"github.com/nines-go/nines/wsfanout/internal/follow"
 )
@@ -284,7 +285,7 @@ func (c *Client) Unsubscribe(ctx context.Context, name string) error {
 	delete(c.topics, name)
 	if s := c.session; s != nil && checkTopic(name) == nil {
 		s.unsubscribe = append(s.unsubscribe, name)
-		signal(s.wake)
+		wake.Send(s.wake)
 	}
 	return nil
 }

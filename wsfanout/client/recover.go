@@ -10,6 +10,7 @@ import (
 	"github.com/coder/websocket"
 
 	"github.com/nines-go/nines/internal/backoff"
+	"github.com/nines-go/nines/internal/wake"
 	"github.com/nines-go/nines/wsfanout/internal/frame"
 )
 
@@ -28,7 +29,7 @@ var errMoved = errors.New("client: returning to a WebSocket")
 func (c *Client) Wake() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	signal(c.woken)
+	wake.Send(c.woken)
 	s := c.session
 	// An older hub responds to a ping with an error frame, and only after the pending calls.
 	if s == nil || !s.hubTakesPings() && len(s.pending) > 0 {
@@ -70,13 +71,6 @@ func (w *watchdog) expectPong(on bool) {
 		w.timer.Reset(pongTimeout)
 	}
 	w.pinged = on
-}
-
-func signal(c chan<- struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
 }
 
 // sleep waits for d, a call of Wake or the end of ctx.

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/nines-go/nines/internal/wake"
 	"github.com/nines-go/nines/wsfanout/internal/frame"
 )
 
@@ -130,7 +131,7 @@ func (c *Client) enqueue(s *session, call *call) error {
 		s.calls = append(s.calls, call)
 	}
 	s.pending[call.ref] = call
-	signal(s.wake)
+	wake.Send(s.wake)
 	return nil
 }
 
@@ -140,14 +141,14 @@ func (s *session) removeLocked(ref uint64) *call {
 	if call != nil {
 		delete(s.pending, ref)
 		s.inFlight -= call.cost
-		signal(s.wake)
+		wake.Send(s.wake)
 	}
 	return call
 }
 
 func (s *session) sendUrgentLocked(f frame.Client) {
 	s.urgent = append(s.urgent, packet{b: frame.Marshal(f)})
-	signal(s.wake)
+	wake.Send(s.wake)
 }
 
 // nextCallLocked returns the oldest call that waits to be sent, if the hub has room for it.
@@ -179,7 +180,7 @@ func (c *Client) subscribeLocked(name string) {
 	}
 	c.topics[name].Request(s.ref)
 	s.subscribe = append(s.subscribe, name)
-	signal(s.wake)
+	wake.Send(s.wake)
 }
 
 // changesLocked returns the frames for all pending changes of subscriptions, each of at most limit

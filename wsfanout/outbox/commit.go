@@ -7,6 +7,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/nines-go/nines/internal/wake"
 )
 
 const (
@@ -22,7 +24,7 @@ type message struct{ topic, id string }
 
 // A commitTracker holds the messages that this process has written and not relayed yet.
 type commitTracker struct {
-	begun signal // a commit has begun
+	begun chan struct{} // a commit has begun
 
 	mu       sync.Mutex
 	expected map[message]time.Time // when the commit began; zero until then
@@ -51,7 +53,7 @@ func (c *commitTracker) begin(m message) {
 	defer c.mu.Unlock()
 	if _, ok := c.expected[m]; ok {
 		c.expected[m] = time.Now()
-		c.begun.notify()
+		wake.Send(c.begun)
 	}
 }
 
@@ -118,7 +120,7 @@ func (o *Outbox) followCommits(ctx context.Context) {
 			p := newPass(o, topics)
 			more, err := p.batch(ctx)
 			if more {
-				o.backlog.notify()
+				wake.Send(o.backlog)
 				o.commits.due(0)
 			}
 			if o.unrecorded() >= batchSize/8 { // Each poll reads those rows again.
@@ -135,15 +137,5 @@ func (o *Outbox) followCommits(ctx context.Context) {
 			polls = 0
 		case <-pause:
 		}
-	}
-}
-
-// A signal wakes one goroutine. Notifications that it has not received yet count as one.
-type signal chan struct{}
-
-func (s signal) notify() {
-	select {
-	case s <- struct{}{}:
-	default:
 	}
 }

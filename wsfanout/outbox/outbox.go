@@ -67,8 +67,8 @@ type Outbox struct {
 	sizes     sizeCheck
 	reads     sharedReads
 	life      lifecycle.Life
-	relayed   signal        // there are rows to record
-	backlog   signal        // poll should run at once
+	relayed   chan struct{} // there are rows to record
+	backlog   chan struct{} // poll should run at once
 	bulk      chan struct{} // holds a token while a large page is relayed
 	retried   atomic.Bool   // the rows that were too large for other hubs have been tried
 
@@ -109,10 +109,10 @@ func Open(ctx context.Context, cfg Config) (*Outbox, error) {
 	}
 	o := &Outbox{
 		cfg: cfg, timeouts: defaultTimeouts, table: t, upgrader: u,
-		relayed: make(signal, 1), backlog: make(signal, 1), bulk: make(chan struct{}, 1),
+		relayed: make(chan struct{}, 1), backlog: make(chan struct{}, 1), bulk: make(chan struct{}, 1),
 		rivals:   rivalWatch{table: t, hub: cfg.Hub},
 		majority: majorityTracker{transport: cfg.Hub.Transport(), known: map[string]time.Time{}},
-		commits:  commitTracker{begun: make(signal, 1), expected: map[message]time.Time{}},
+		commits:  commitTracker{begun: make(chan struct{}, 1), expected: map[message]time.Time{}},
 		sizes:    newSizeCheck(cfg.Hub), reads: sharedReads{reads: map[gapKey]*gapRead{}},
 		acked: map[rowKey]wsfanout.Position{}, refused: map[rowKey]error{},
 	}

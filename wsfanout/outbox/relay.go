@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/nines-go/nines/internal/backoff"
+	"github.com/nines-go/nines/internal/wake"
 )
 
 const (
@@ -135,7 +136,7 @@ func (o *Outbox) publish(ctx context.Context, r *row) error {
 	defer o.mu.Unlock()
 	o.acked[r.rowKey] = at
 	o.stats.Relayed++
-	o.relayed.notify()
+	wake.Send(o.relayed)
 	return nil
 }
 
@@ -144,7 +145,7 @@ func (o *Outbox) refuse(r row) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	o.refused[r.rowKey] = r.invalid
-	o.relayed.notify()
+	wake.Send(o.relayed)
 }
 
 // handled reports whether this process has relayed or refused a row, but not yet recorded that.

@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+
+	"github.com/nines-go/nines/internal/wake"
 )
 
 var errGone = errors.New("wsfanouttest: no such process")
@@ -164,10 +166,7 @@ func (n *Network) setPaused(t *Transport, on bool) {
 
 func (t *Transport) changed() {
 	for c := range t.notify {
-		select {
-		case c <- struct{}{}:
-		default:
-		}
+		wake.Send(c)
 	}
 }
 

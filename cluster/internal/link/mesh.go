@@ -9,6 +9,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/nines-go/nines/internal/wake"
 )
 
 // Mesh maintains the links of one process. Its methods are safe for concurrent use.
@@ -151,10 +153,7 @@ func (m *Mesh) queueEvent(fn func(string), id string) {
 	m.eventMu.Lock()
 	m.events = append(m.events, func() { fn(id) })
 	m.eventMu.Unlock()
-	select {
-	case m.eventWake <- struct{}{}:
-	default:
-	}
+	wake.Send(m.eventWake)
 }
 
 // dispatchEvents makes the calls that queueEvent has queued, until the Mesh has stopped.

@@ -4,6 +4,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/nines-go/nines/internal/wake"
 )
 
 // peer is the link to one process during one session. It owns the send queues and receive
@@ -95,12 +97,7 @@ func (p *peer) start() {
 	}
 }
 
-func (p *peer) wakeDialer() {
-	select {
-	case p.dialWake <- struct{}{}:
-	default:
-	}
-}
+func (p *peer) wakeDialer() { wake.Send(p.dialWake) }
 
 // finishReason says why a link is finished.
 type finishReason int

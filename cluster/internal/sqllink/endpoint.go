@@ -12,6 +12,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/nines-go/nines/internal/wake"
 )
 
 const (
@@ -149,13 +151,6 @@ func canonical(a netip.AddrPort) netip.AddrPort {
 	return netip.AddrPortFrom(a.Addr().Unmap().WithZone(""), a.Port())
 }
 
-func wake(c chan struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
-}
-
 // Hurry makes the writes of the next few milliseconds urgent. Without it, small writes to an
 // established stream are taken for heartbeats.
 func (e *Endpoint) Hurry() { e.hurriedAt.Store(int64(time.Since(e.started))) }
@@ -209,7 +204,7 @@ func (e *Endpoint) send(b []byte, to netip.AddrPort, urgent bool) {
 	if err == nil && (c.open || c.sent == 0) && len(c.loose) < maxLooseFrames {
 		c.loose = frame{frameDatagram, 0, b}.append(c.loose)
 		c.urgent = c.urgent || urgent
-		wake(e.work)
+		wake.Send(e.work)
 	}
 }
 
@@ -264,7 +259,7 @@ func (e *Endpoint) channelToLocked(to netip.AddrPort, mayOpen bool) (*channel, e
 		openingDue: true, streams: map[uint64]*stream{},
 	}
 	e.channels[c.in] = c
-	wake(e.work)
+	wake.Send(e.work)
 	return c, nil
 }
 

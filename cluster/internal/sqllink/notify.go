@@ -11,6 +11,7 @@ import (
 
 	"github.com/nines-go/nines/internal/backoff"
 	"github.com/nines-go/nines/internal/dialect"
+	"github.com/nines-go/nines/internal/wake"
 )
 
 // listenCheckInterval is how often a listening connection is tested.
@@ -116,7 +117,7 @@ func (l *listener) receive(ctx context.Context, notified chan struct{}, isCurren
 	for healthy := true; healthy && isCurrent(); {
 		period, cancel := context.WithTimeout(ctx, listenCheckInterval)
 		for period.Err() == nil && l.wait.Call([]reflect.Value{reflect.ValueOf(period)})[1].IsZero() {
-			wake(notified)
+			wake.Send(notified)
 		}
 		cancel()
 		check, cancel := context.WithTimeout(ctx, statementTimeout)

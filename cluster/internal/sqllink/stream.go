@@ -6,6 +6,8 @@ import (
 	"os"
 	"sync"
 	"time"
+
+	"github.com/nines-go/nines/internal/wake"
 )
 
 const (
@@ -69,7 +71,7 @@ func (s *stream) Write(b []byte) (n int, err error) {
 			s.out.Write(b[n : n+room])
 			n += room
 			s.c.urgent = s.c.urgent || urgent
-			wake(e.work)
+			wake.Send(e.work)
 		case !s.waitLocked(s.writeBy):
 			return n, os.ErrDeadlineExceeded
 		}
@@ -101,7 +103,7 @@ func (s *stream) update(fn func()) {
 // Close implements net.Conn. Bytes that have been written are still sent.
 func (s *stream) Close() error {
 	s.update(func() { s.closed, s.in = true, bytes.Buffer{} })
-	wake(s.e.work)
+	wake.Send(s.e.work)
 	return nil
 }
 

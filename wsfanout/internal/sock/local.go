@@ -7,6 +7,8 @@ import (
 	"os"
 	"slices"
 	"time"
+
+	"github.com/nines-go/nines/internal/wake"
 )
 
 // A local socket has no connection. Its owner gets the outgoing frames from Take and supplies the
@@ -42,13 +44,6 @@ func (p *Pool) NewLocal(ping bool) (*Socket, error) {
 		return nil, ErrStopped
 	}
 	return s, nil
-}
-
-func signal(c chan<- struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
 }
 
 // Take waits for outgoing frames of a local socket. They count as being written until the next
@@ -94,7 +89,7 @@ func (s *Socket) Put(b []byte) error {
 		return ErrBusy
 	}
 	s.local.inbox = append(s.local.inbox, b)
-	signal(s.local.arrived)
+	wake.Send(s.local.arrived)
 	return nil
 }
 

@@ -24,6 +24,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/nines-go/nines/internal/wake"
 )
 
 // CodeBehind is the close code for a client that reads too slowly.
@@ -164,7 +166,7 @@ func (p *Pool) Run(ctx context.Context) {
 func (p *Pool) Cork(on bool) {
 	if p.corked.Swap(on) && !on {
 		for _, h := range p.shards {
-			signal(h.wake)
+			wake.Send(h.wake)
 		}
 	}
 }

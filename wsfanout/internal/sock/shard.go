@@ -6,6 +6,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/nines-go/nines/internal/wake"
 )
 
 const (
@@ -92,7 +94,7 @@ func (h *shard) push(s *Socket, l Lane, needsList bool) (buf []*Frame) {
 	}
 	h.mu.Unlock()
 	if first {
-		signal(h.wake)
+		wake.Send(h.wake)
 	}
 	return buf
 }

@@ -9,6 +9,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/nines-go/nines/internal/wake"
 )
 
 // maxBlockingWrite is roughly how many bytes a blocking writer takes from the queue at once. It is
@@ -370,7 +372,7 @@ func (s *Socket) queueLocked(f *Frame, l Lane) {
 func (s *Socket) scheduleLocked(l Lane) {
 	if s.local != nil {
 		s.state = writing
-		signal(s.local.ready)
+		wake.Send(s.local.ready)
 		return
 	}
 	if s.raw == nil {

@@ -23,6 +23,7 @@ import (
 
 	"github.com/nines-go/nines/filestore"
 	"github.com/nines-go/nines/filestore/filestoretest"
+	"github.com/nines-go/nines/filestore/internal/fakecluster"
 	"github.com/nines-go/nines/filestore/internal/nastest"
 	"github.com/nines-go/nines/filestore/memstore"
 	"github.com/nines-go/nines/filestore/s3store"
@@ -151,14 +152,14 @@ func TestJoiningNodeWithTheWrongStoreIsUnready(t *testing.T) {
 			if name == "stale cache" { // The test shortens the time allowed for a stale cache.
 				stale = time.Duration(filestoretest.Chaos(1, 20)) * 500 * time.Millisecond
 			}
-			n := &net{members: map[string]*member{}}
+			n := new(fakecluster.Net)
 			store, open := stores(t)
-			first := startWith(t, n.join("a"), store, 0, timing.Timeout, stale)
+			first := startWith(t, n.Join("a"), store, 0, timing.Timeout, stale)
 			timing.Eventually(t, func() bool { return isHealthy(first) }, "healthy")
 			s, err := open()
 			require.NoError(t, err)
 			began := time.Now()
-			p := startWith(t, n.join("b"), s, 0, timing.Timeout, stale)
+			p := startWith(t, n.Join("b"), s, 0, timing.Timeout, stale)
 			var found error
 			timing.Eventually(t, func() bool {
 				found = p.Check(t.Context())
@@ -192,8 +193,8 @@ func decided(err error) bool {
 func TestNodesWithSeparateStoresAreNotBothReady(t *testing.T) {
 	t.Parallel()
 	for range filestoretest.Chaos(4, 100) {
-		n := &net{members: map[string]*member{}}
-		a, b := n.join("a"), n.join("b")
+		n := new(fakecluster.Net)
+		a, b := n.Join("a"), n.Join("b")
 		p, q := start(t, a, dir(t, nastest.Scratch(t))), start(t, b, dir(t, nastest.Scratch(t)))
 		timing.Eventually(t, func() bool {
 			first, second := p.Check(t.Context()), q.Check(t.Context())
@@ -211,7 +212,6 @@ func TestNodesWithSeparateStoresAreNotBothReady(t *testing.T) {
 // The storage of an established member disappears, becomes read-only or full, is replaced, or
 // hangs. That member warns, or becomes unready if its store is gone. The others stay ready.
 func TestStoreThatIsLostLater(t *testing.T) {
-	t.Parallel()
 	for name, harm := range map[string]func(nas *nastest.NAS){
 		"read-only": func(nas *nastest.NAS) {
 			nas.Fail(syscall.EROFS, nastest.Create, nastest.Mkdir, nastest.Rename, nastest.Unlink)
@@ -221,11 +221,10 @@ func TestStoreThatIsLostLater(t *testing.T) {
 		"gone":   func(nas *nastest.NAS) { nas.Fail(syscall.ENOENT, nastest.Open, nastest.Lookup, nastest.Create) },
 	} {
 		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			n := &net{members: map[string]*member{}}
+			n := new(fakecluster.Net)
 			path := nastest.Scratch(t)
 			nas := nastest.Mount(t, path, nastest.Options{})
-			a, b, c := start(t, n.join("a"), dir(t, path)), start(t, n.join("b"), dir(t, path)), start(t, n.join("c"), dir(t, nas.Dir))
+			a, b, c := start(t, n.Join("a"), dir(t, path)), start(t, n.Join("b"), dir(t, path)), start(t, n.Join("c"), dir(t, nas.Dir))
 			proven(t, n, a, b, c)
 			harm(nas)
 			timing.Eventually(t, func() bool { return !isHealthy(c) && isUnready(c) == (name == "gone") }, "noticed")
@@ -245,11 +244,11 @@ func TestStoreThatIsLostLater(t *testing.T) {
 // The disk is unmounted under a running node. The empty mount point must not become a new store.
 func TestProofFindsAnUnmountedDisk(t *testing.T) {
 	t.Parallel()
-	n := &net{members: map[string]*member{}}
+	n := new(fakecluster.Net)
 	path := nastest.Scratch(t)
-	first := start(t, n.join("a"), dir(t, path))
+	first := start(t, n.Join("a"), dir(t, path))
 	timing.Eventually(t, func() bool { return isHealthy(first) }, "healthy")
-	second := start(t, n.join("b"), dir(t, path))
+	second := start(t, n.Join("b"), dir(t, path))
 	timing.Eventually(t, func() bool { return isHealthy(second) }, "healthy")
 	// A rename is atomic, which matters because the store is in use.
 	require.NoError(t, os.Rename(filepath.Join(path, ".nines"), filepath.Join(nastest.Scratch(t), "unmounted")))
@@ -260,11 +259,11 @@ func TestProofFindsAnUnmountedDisk(t *testing.T) {
 // If established members disagree, the minority becomes unready.
 func TestMinorityWithAnotherStoreIsUnready(t *testing.T) {
 	t.Parallel()
-	n := &net{members: map[string]*member{}}
+	n := new(fakecluster.Net)
 	path, other := nastest.Scratch(t), filepath.Join(nastest.Scratch(t), "other")
-	a, b := start(t, n.join("a"), dir(t, path)), start(t, n.join("b"), dir(t, path))
+	a, b := start(t, n.Join("a"), dir(t, path)), start(t, n.Join("b"), dir(t, path))
 	store, moved := movable(dir(t, path))
-	c := start(t, n.join("c"), store)
+	c := start(t, n.Join("c"), store)
 	proven(t, n, a, b, c)
 	copyAll(t, path, other)
 	moved.Store(dir(t, other))
@@ -281,11 +280,11 @@ func TestMinorityWithAnotherStoreIsUnready(t *testing.T) {
 // If two established members disagree, neither has a majority, so both become unready.
 func TestBothSidesOfATieAreUnready(t *testing.T) {
 	t.Parallel()
-	n := &net{members: map[string]*member{}}
+	n := new(fakecluster.Net)
 	path, other := nastest.Scratch(t), filepath.Join(nastest.Scratch(t), "other")
-	a := start(t, n.join("a"), dir(t, path))
+	a := start(t, n.Join("a"), dir(t, path))
 	store, moved := movable(dir(t, path))
-	b := start(t, n.join("b"), store)
+	b := start(t, n.Join("b"), store)
 	proven(t, n, a, b)
 	copyAll(t, path, other)
 	moved.Store(dir(t, other))
@@ -296,11 +295,10 @@ func TestBothSidesOfATieAreUnready(t *testing.T) {
 
 // A hung storage is reported as a warning, although no call returns.
 func TestHungStore(t *testing.T) {
-	t.Parallel()
 	path := nastest.Scratch(t)
 	nas := nastest.Mount(t, path, nastest.Options{})
-	n := &net{members: map[string]*member{}}
-	p := startWith(t, n.join("a"), dir(t, nas.Dir), 100*time.Millisecond, 300*time.Millisecond, timing.Timeout)
+	n := new(fakecluster.Net)
+	p := startWith(t, n.Join("a"), dir(t, nas.Dir), 100*time.Millisecond, 300*time.Millisecond, timing.Timeout)
 	timing.Eventually(t, func() bool { return isHealthy(p) }, "healthy")
 	release := make(chan struct{})
 	defer close(release)
@@ -322,12 +320,14 @@ func TestHungStore(t *testing.T) {
 // Members join over separate slow mounts that cache, in the long form for three seconds. None is
 // ever reported as having the wrong store.
 func TestJoinsOverASlowMount(t *testing.T) {
-	t.Parallel()
 	source := nastest.Scratch(t)
 	const nodes = 3
 	var stores []*filestore.Store
-	for range nodes {
-		nas := nastest.Mount(t, source, nastest.Options{Cache: time.Duration(filestoretest.Chaos(300, 3000)) * time.Millisecond})
+	var mounts [nodes]*nastest.NAS
+	for i := range mounts { // Each starts a process, so they precede the hooks.
+		mounts[i] = nastest.Mount(t, source, nastest.Options{Cache: time.Duration(filestoretest.Chaos(300, 3000)) * time.Millisecond})
+	}
+	for _, nas := range mounts {
 		nas.SetHook(func(op nastest.Op, _ string) syscall.Errno {
 			if op == nastest.Open || op == nastest.Fsync || op == nastest.Rename {
 				<-time.After(time.Duration(rand.Int64N(int64(4 * time.Millisecond))))
@@ -336,15 +336,15 @@ func TestJoinsOverASlowMount(t *testing.T) {
 		})
 		stores = append(stores, dir(t, nas.Dir))
 	}
-	n := &net{members: map[string]*member{}}
-	first := startEvery(t, n.join("first"), stores[0], 0)
+	n := new(fakecluster.Net)
+	first := startEvery(t, n.Join("first"), stores[0], 0)
 	timing.Eventually(t, func() bool { return isHealthy(first) }, "healthy")
 	var slowest time.Duration
 	joins := filestoretest.Chaos(3, 1000)
 	for i := range joins {
 		id := fmt.Sprint("n", i)
 		began := time.Now()
-		p := startEvery(t, n.join(id), stores[1+i%(nodes-1)], 0)
+		p := startEvery(t, n.Join(id), stores[1+i%(nodes-1)], 0)
 		timing.Eventually(t, func() bool {
 			require.Zero(t, p.Stats().Wrong, "%v", p.Check(t.Context()))
 			require.Zero(t, first.Stats().Wrong, "%v", first.Check(t.Context()))
@@ -353,7 +353,7 @@ func TestJoinsOverASlowMount(t *testing.T) {
 		}, "healthy")
 
 		slowest = max(slowest, time.Since(began))
-		n.leave(id)
+		n.Leave(id)
 		require.NoError(t, p.Shutdown(t.Context()))
 	}
 	t.Logf("%d joins, no false alarm, the slowest took %s", joins, slowest)

@@ -2,9 +2,7 @@ package filestore_test
 
 import (
 	"context"
-	"errors"
 	"log/slog"
-	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -17,126 +15,31 @@ import (
 
 	"github.com/nines-go/nines/filestore"
 	"github.com/nines-go/nines/filestore/dirstore"
+	"github.com/nines-go/nines/filestore/internal/fakecluster"
 	"github.com/nines-go/nines/filestore/internal/nastest"
 	"github.com/nines-go/nines/filestore/memstore"
 	"github.com/nines-go/nines/internal/health"
 	"github.com/nines-go/nines/internal/timing"
 )
 
-type handler = func(ctx context.Context, from string, payload []byte) ([]byte, error)
-
-// net is a cluster in memory: tags, notifications and requests between its members.
-type net struct {
-	mu      sync.Mutex
-	members map[string]*member
-}
-
-type member struct {
-	net      *net
-	id       string
-	tags     map[string]string
-	handlers map[string]handler
-	notify   []chan<- struct{}
-	mute     bool // the member does not respond
-}
-
-func (n *net) join(id string) *member {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	m := &member{net: n, id: id, tags: map[string]string{}, handlers: map[string]handler{}}
-	n.members[id] = m
-	n.changedLocked()
-	return m
-}
-
-func (n *net) leave(id string) {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	delete(n.members, id)
-	n.changedLocked()
-}
-
-func (n *net) changedLocked() {
-	for _, m := range n.members {
-		for _, c := range m.notify {
-			select {
-			case c <- struct{}{}:
-			default:
-			}
-		}
-	}
-}
-
-func (m *member) ID() string { return m.id }
-
-func (m *member) Alive() []string {
-	m.net.mu.Lock()
-	defer m.net.mu.Unlock()
-	return slices.Sorted(maps.Keys(m.net.members))
-}
-
-func (m *member) Notify(c chan<- struct{}) func() {
-	m.net.mu.Lock()
-	defer m.net.mu.Unlock()
-	m.notify = append(m.notify, c)
-	return func() {}
-}
-
-func (m *member) Tag(id, key string) string {
-	m.net.mu.Lock()
-	defer m.net.mu.Unlock()
-	if other := m.net.members[id]; other != nil {
-		return other.tags[key]
-	}
-	return ""
-}
-
-func (m *member) SetTag(key, value string) error {
-	m.net.mu.Lock()
-	defer m.net.mu.Unlock()
-	m.tags[key] = value
-	m.net.changedLocked()
-	return nil
-}
-
-func (m *member) Handle(topic string, fn func(ctx context.Context, from string, payload []byte) ([]byte, error)) func() {
-	m.net.mu.Lock()
-	defer m.net.mu.Unlock()
-	m.handlers[topic] = fn
-	return func() {}
-}
-
-func (m *member) Request(ctx context.Context, to, topic string, payload []byte) ([]byte, error) {
-	m.net.mu.Lock()
-	var fn handler
-	if other := m.net.members[to]; other != nil && !other.mute {
-		fn = other.handlers[topic]
-	}
-	m.net.mu.Unlock()
-	if fn == nil {
-		return nil, errors.New("no answer")
-	}
-	return fn(ctx, m.id, payload)
-}
-
 // start runs a Proof whose timeouts are so long that a busy machine reaches none of them.
 // proof_timing_test.go tests the real timeouts with a fake clock.
-func start(t *testing.T, m *member, s *filestore.Store) *filestore.Proof {
+func start(t *testing.T, m *fakecluster.Member, s *filestore.Store) *filestore.Proof {
 	return startEvery(t, m, s, 100*time.Millisecond)
 }
 
-func startEvery(t *testing.T, m *member, s *filestore.Store, interval time.Duration) *filestore.Proof {
+func startEvery(t *testing.T, m *fakecluster.Member, s *filestore.Store, interval time.Duration) *filestore.Proof {
 	return startWith(t, m, s, interval, timing.Timeout, timing.Timeout)
 }
 
 // startWith sets how long the storage may hang and a cache may be stale.
-func startWith(t *testing.T, m *member, s *filestore.Store, interval, storage, caches time.Duration) *filestore.Proof {
+func startWith(t *testing.T, m *fakecluster.Member, s *filestore.Store, interval, storage, caches time.Duration) *filestore.Proof {
 	p := newProof(t, m, s, interval)
 	filestore.SetLimits(p, timing.Timeout, storage, caches)
 	return run(t, p)
 }
 
-func newProof(t *testing.T, m *member, s *filestore.Store, interval time.Duration) *filestore.Proof {
+func newProof(t *testing.T, m *fakecluster.Member, s *filestore.Store, interval time.Duration) *filestore.Proof {
 	p, err := filestore.NewProof(filestore.ProofConfig{Store: s, Cluster: m, Interval: interval, Logger: slog.New(slog.DiscardHandler)})
 	require.NoError(t, err)
 	require.Error(t, p.Check(t.Context()), "nothing is proven before the first probe")
@@ -166,21 +69,12 @@ func dir(t *testing.T, path string) *filestore.Store {
 
 // proven waits until every member is ready and, a moment later, has published that it is
 // established.
-func proven(t *testing.T, n *net, proofs ...*filestore.Proof) {
+func proven(t *testing.T, n *fakecluster.Net, proofs ...*filestore.Proof) {
 	t.Helper()
 	for _, p := range proofs {
 		timing.Eventually(t, func() bool { return isHealthy(p) }, "healthy")
 	}
-	timing.Eventually(t, func() bool {
-		n.mu.Lock()
-		defer n.mu.Unlock()
-		for _, m := range n.members {
-			if m.tags["filestore.proven"] == "" {
-				return false
-			}
-		}
-		return true
-	}, "known as proven")
+	timing.Eventually(t, func() bool { return n.AllTagged("filestore.proven") }, "known as proven")
 
 }
 
@@ -190,11 +84,11 @@ func isUnready(p *filestore.Proof) bool { return !health.Ready(p.Check(context.B
 
 func TestProofOfOneStore(t *testing.T) {
 	t.Parallel()
-	n := &net{members: map[string]*member{}}
+	n := new(fakecluster.Net)
 	path := nastest.Scratch(t)
 	var proofs []*filestore.Proof
 	for _, id := range []string{"a", "b", "c"} {
-		p := start(t, n.join(id), dir(t, path))
+		p := start(t, n.Join(id), dir(t, path))
 		timing.Eventually(t, func() bool { return isHealthy(p) }, "healthy")
 		proofs = append(proofs, p)
 	}
@@ -206,9 +100,7 @@ func TestProofOfOneStore(t *testing.T) {
 
 		require.Equal(t, proofs[0].Stats().StoreID, p.Stats().StoreID)
 	}
-	n.mu.Lock()
-	n.members["c"].mute = true
-	n.mu.Unlock()
+	n.Mute("c")
 	timing.Eventually(t, func() bool { return !isHealthy(proofs[0]) }, "a member that does not answer is a warning")
 	require.False(t, isUnready(proofs[0]))
 	for _, p := range proofs {
@@ -223,7 +115,7 @@ func TestProofOfOneStore(t *testing.T) {
 }
 
 func TestNewProofReportsAllConfigErrors(t *testing.T) {
-	var none *member
+	var none *fakecluster.Member
 	_, err := filestore.NewProof(filestore.ProofConfig{Cluster: none, Interval: time.Hour})
 	require.ErrorContains(t, err, "ProofConfig.Store")
 	require.ErrorContains(t, err, "ProofConfig.Cluster")
@@ -231,8 +123,8 @@ func TestNewProofReportsAllConfigErrors(t *testing.T) {
 }
 
 func TestProofShutdownBeforeRunAndTwice(t *testing.T) {
-	n := &net{members: map[string]*member{}}
-	p, err := filestore.NewProof(filestore.ProofConfig{Store: memstore.Open(), Cluster: n.join("a")})
+	n := new(fakecluster.Net)
+	p, err := filestore.NewProof(filestore.ProofConfig{Store: memstore.Open(), Cluster: n.Join("a")})
 	require.NoError(t, err)
 	require.NoError(t, p.Shutdown(t.Context()))
 	require.NoError(t, p.Shutdown(t.Context()))

@@ -18,12 +18,13 @@ import (
 
 	"github.com/nines-go/nines/filestore"
 	"github.com/nines-go/nines/filestore/filestoretest"
+	"github.com/nines-go/nines/filestore/internal/fakecluster"
 	"github.com/nines-go/nines/filestore/memstore"
 )
 
 // These tests check the timing of a Proof with a fake clock and the default intervals and timeouts.
 
-func startAsInUse(t *testing.T, m *member, s *filestore.Store, interval time.Duration) *filestore.Proof {
+func startAsInUse(t *testing.T, m *fakecluster.Member, s *filestore.Store, interval time.Duration) *filestore.Proof {
 	return run(t, newProof(t, m, s, interval))
 }
 
@@ -31,11 +32,11 @@ func startAsInUse(t *testing.T, m *member, s *filestore.Store, interval time.Dur
 // respond.
 func TestJoiningNodeIsReadyWithoutDelay(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n, s, began := &net{members: map[string]*member{}}, memstore.Open(), time.Now()
-		first := startAsInUse(t, n.join("a"), s, 0)
+		n, s, began := new(fakecluster.Net), memstore.Open(), time.Now()
+		first := startAsInUse(t, n.Join("a"), s, 0)
 		synctest.Wait()
 		require.True(t, first.Stats().Established)
-		b := n.join("b")
+		b := n.Join("b")
 		synctest.Wait() // By now, a has sent a probe that failed.
 		second := startAsInUse(t, b, s, 0)
 		synctest.Wait()
@@ -52,9 +53,9 @@ func TestJoiningNodeIsReadyWithoutDelay(t *testing.T) {
 // ends when the storage recovers.
 func TestStorageThatHangsIsAWarning(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n := &net{members: map[string]*member{}}
+		n := new(fakecluster.Net)
 		s, faults := filestoretest.NewFaults(memstore.Open())
-		p := startAsInUse(t, n.join("a"), s, 0)
+		p := startAsInUse(t, n.Join("a"), s, 0)
 		synctest.Wait()
 		require.NoError(t, p.Check(t.Context()))
 		release := make(chan struct{})
@@ -77,9 +78,9 @@ func TestStorageThatHangsIsAWarning(t *testing.T) {
 // A member whose storage stops taking writes warns within 11 s, even if it is alone.
 func TestMemberChecksItsOwnStorage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n := &net{members: map[string]*member{}}
+		n := new(fakecluster.Net)
 		s, faults := filestoretest.NewFaults(memstore.Open())
-		p := startAsInUse(t, n.join("a"), s, 0)
+		p := startAsInUse(t, n.Join("a"), s, 0)
 		synctest.Wait()
 		require.NoError(t, p.Check(t.Context()))
 		full := errors.New("full")
@@ -97,10 +98,10 @@ func TestMemberChecksItsOwnStorage(t *testing.T) {
 // members stay ready.
 func TestUnreadableProbeTriggersAStorageCheck(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n, shared := &net{members: map[string]*member{}}, memstore.Open()
+		n, shared := new(fakecluster.Net), memstore.Open()
 		s, faults := filestoretest.NewFaults(shared)
-		asking := startAsInUse(t, n.join("a"), shared, 2*time.Second)
-		asked := startAsInUse(t, n.join("b"), s, 10*time.Minute)
+		asking := startAsInUse(t, n.Join("a"), shared, 2*time.Second)
+		asked := startAsInUse(t, n.Join("b"), s, 10*time.Minute)
 		synctest.Wait()
 		require.NoError(t, asking.Check(t.Context()))
 		require.NoError(t, asked.Check(t.Context()))
@@ -121,10 +122,10 @@ func TestUnreadableProbeTriggersAStorageCheck(t *testing.T) {
 // ready.
 func TestAnotherStoreIsFoundAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n, began := &net{members: map[string]*member{}}, time.Now()
-		first := startAsInUse(t, n.join("a"), memstore.Open(), 0)
+		n, began := new(fakecluster.Net), time.Now()
+		first := startAsInUse(t, n.Join("a"), memstore.Open(), 0)
 		synctest.Wait()
-		second := startAsInUse(t, n.join("b"), memstore.Open(), 0)
+		second := startAsInUse(t, n.Join("b"), memstore.Open(), 0)
 		synctest.Wait()
 		require.ErrorIs(t, second.Check(t.Context()), filestore.ErrNotShared)
 		require.True(t, isUnready(second))
@@ -160,11 +161,11 @@ func (f *frozen) Get(ctx context.Context, key string, o *filestore.GetOptions) (
 // A joining node whose mount caches for too long is never ready, and learns why after ten seconds.
 func TestStaleCacheIsFoundAfterTenSeconds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n, shared := &net{members: map[string]*member{}}, memstore.Open()
-		first := startAsInUse(t, n.join("a"), shared, 0)
+		n, shared := new(fakecluster.Net), memstore.Open()
+		first := startAsInUse(t, n.Join("a"), shared, 0)
 		synctest.Wait()
 		stale := filestore.Wrap(shared, func(d filestore.Driver) filestore.Driver { return &frozen{Driver: d, read: map[string][]byte{}} })
-		second := startAsInUse(t, n.join("b"), stale, 0)
+		second := startAsInUse(t, n.Join("b"), stale, 0)
 		synctest.Wait()
 		for range 1000 {
 			require.True(t, isUnready(second))
@@ -182,9 +183,9 @@ func TestStaleCacheIsFoundAfterTenSeconds(t *testing.T) {
 // judged.
 func TestLateVisibleKeyIsProbedAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n, shared := &net{members: map[string]*member{}}, memstore.Open()
+		n, shared := new(fakecluster.Net), memstore.Open()
 		s, faults := filestoretest.NewFaults(shared)
-		asking := startAsInUse(t, n.join("a"), shared, 0)
+		asking := startAsInUse(t, n.Join("a"), shared, 0)
 		synctest.Wait()
 		late, wrong := 0, 0
 		faults.Before(func(_ context.Context, op, key string) error {
@@ -197,7 +198,7 @@ func TestLateVisibleKeyIsProbedAgain(t *testing.T) {
 			}
 			return nil
 		})
-		asked := startAsInUse(t, n.join("b"), s, 0)
+		asked := startAsInUse(t, n.Join("b"), s, 0)
 		synctest.Wait()
 		require.Greater(t, late, 1)
 		require.Zero(t, wrong)
@@ -210,10 +211,10 @@ func TestLateVisibleKeyIsProbedAgain(t *testing.T) {
 // until the overwrite is probed, or readiness would flicker and every probe would be logged.
 func TestStaleCacheStaysFoundBetweenProbes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n, shared := &net{members: map[string]*member{}}, memstore.Open()
+		n, shared := new(fakecluster.Net), memstore.Open()
 		var log strings.Builder
 		first, err := filestore.NewProof(filestore.ProofConfig{
-			Store: shared, Cluster: n.join("a"), Interval: time.Second, Logger: slog.New(slog.NewTextHandler(&log, nil)),
+			Store: shared, Cluster: n.Join("a"), Interval: time.Second, Logger: slog.New(slog.NewTextHandler(&log, nil)),
 		})
 		require.NoError(t, err)
 		run(t, first)
@@ -225,7 +226,7 @@ func TestStaleCacheStaysFoundBetweenProbes(t *testing.T) {
 			time.Sleep(20 * time.Millisecond)
 			return nil
 		})
-		second := startAsInUse(t, n.join("b"), slow, time.Second)
+		second := startAsInUse(t, n.Join("b"), slow, time.Second)
 		time.Sleep(5 * time.Second)
 		require.True(t, first.Stats().Established && second.Stats().Established)
 		caching.Store(true)
@@ -259,7 +260,7 @@ func (s *either) Get(ctx context.Context, key string, o *filestore.GetOptions) (
 // A read-only member sends no verdict, so the joining node has only its own evidence.
 func TestFailedRequestErasesNoEvidence(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n, original, copied := &net{members: map[string]*member{}}, memstore.Open(), memstore.Open()
+		n, original, copied := new(fakecluster.Net), memstore.Open(), memstore.Open()
 		for _, s := range []*filestore.Store{original, copied} {
 			filestore.Wrap(s, func(d filestore.Driver) filestore.Driver {
 				id := strings.NewReader(strings.Repeat("a", 32))
@@ -271,16 +272,16 @@ func TestFailedRequestErasesNoEvidence(t *testing.T) {
 		s, faults := filestoretest.NewFaults(filestore.Wrap(original, func(d filestore.Driver) filestore.Driver {
 			return withoutWrites{d}
 		}))
-		startAsInUse(t, n.join("a"), s, 0)
+		startAsInUse(t, n.Join("a"), s, 0)
 		synctest.Wait()
-		second := startAsInUse(t, n.join("b"), copied, 0)
+		second := startAsInUse(t, n.Join("b"), copied, 0)
 		time.Sleep(10 * time.Second)
 		require.ErrorIs(t, second.Check(t.Context()), filestore.ErrNotShared)
 		faults.Fail(errors.New("away"), "get")
 		time.Sleep(time.Minute)
 		require.ErrorIs(t, second.Check(t.Context()), filestore.ErrNotShared)
 		require.False(t, second.Stats().Established)
-		n.leave("a")
+		n.Leave("a")
 		synctest.Wait()
 		require.NoError(t, second.Check(t.Context()))
 	})
@@ -299,25 +300,23 @@ func (d withoutWrites) Capabilities() filestore.Capabilities {
 func TestUndecidedStaleCacheDelaysAJoinOnlyUntilATimeout(t *testing.T) {
 	for stale := range 2 {
 		synctest.Test(t, func(t *testing.T) {
-			n, shared := &net{members: map[string]*member{}}, memstore.Open()
+			n, shared := new(fakecluster.Net), memstore.Open()
 			stores := []*filestore.Store{shared, shared}
 			stores[stale] = filestore.Wrap(shared, func(d filestore.Driver) filestore.Driver {
 				return &frozen{Driver: d, read: map[string][]byte{}}
 			})
-			first := startAsInUse(t, n.join("a"), stores[0], 0)
+			first := startAsInUse(t, n.Join("a"), stores[0], 0)
 			synctest.Wait()
-			second := startAsInUse(t, n.join("b"), stores[1], 0)
+			second := startAsInUse(t, n.Join("b"), stores[1], 0)
 			time.Sleep(2 * time.Second)
 			require.NoError(t, first.Shutdown(t.Context()))
-			n.mu.Lock()
-			n.members["a"].mute = true
-			n.mu.Unlock()
+			n.Mute("a")
 			time.Sleep(10 * time.Second)
 			require.True(t, isUnready(second))
 			time.Sleep(4 * time.Second)
 			require.False(t, isUnready(second))
 			require.False(t, second.Stats().Established)
-			n.leave("a")
+			n.Leave("a")
 			time.Sleep(time.Second)
 			require.True(t, second.Stats().Established)
 		})
@@ -326,7 +325,7 @@ func TestUndecidedStaleCacheDelaysAJoinOnlyUntilATimeout(t *testing.T) {
 
 // fullTags is a member that has no room for the tag of an established node while full is set.
 type fullTags struct {
-	*member
+	*fakecluster.Member
 	full atomic.Bool
 }
 
@@ -334,12 +333,12 @@ func (m *fullTags) SetTag(key, value string) error {
 	if key == "filestore.proven" && m.full.Load() {
 		return errors.New("too many tags")
 	}
-	return m.member.SetTag(key, value)
+	return m.Member.SetTag(key, value)
 }
 
 func TestFailedAnnouncementIsRepeated(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := &fullTags{member: (&net{members: map[string]*member{}}).join("a")}
+		m := &fullTags{Member: new(fakecluster.Net).Join("a")}
 		m.full.Store(true)
 		var log strings.Builder
 		p, err := filestore.NewProof(filestore.ProofConfig{

@@ -10,15 +10,16 @@ import (
 
 	"github.com/nines-go/nines/filestore"
 	"github.com/nines-go/nines/filestore/filestoretest"
+	"github.com/nines-go/nines/filestore/internal/fakecluster"
 	"github.com/nines-go/nines/filestore/memstore"
 )
 
 func TestNodesThatStartDuringAStorageFaultAreReady(t *testing.T) {
 	for _, ops := range [][]string{{"put"}, nil} {
 		synctest.Test(t, func(t *testing.T) {
-			n := &net{members: map[string]*member{}}
+			n := new(fakecluster.Net)
 			s, faults := filestoretest.NewFaults(memstore.Open())
-			proofs := []*filestore.Proof{startAsInUse(t, n.join("a"), s, 0)}
+			proofs := []*filestore.Proof{startAsInUse(t, n.Join("a"), s, 0)}
 			synctest.Wait()
 			faults.Fail(filestore.ErrBusy, ops...)
 			stayReady := func() {
@@ -28,7 +29,7 @@ func TestNodesThatStartDuringAStorageFaultAreReady(t *testing.T) {
 				}
 			}
 			for _, id := range []string{"b", "c"} {
-				p := startAsInUse(t, n.join(id), s, 0)
+				p := startAsInUse(t, n.Join(id), s, 0)
 				stayReady()
 				require.ErrorIs(t, p.Check(t.Context()), filestore.ErrBusy)
 				require.True(t, p.Stats().StorageFailing)
@@ -49,15 +50,15 @@ func (readOnly) Capabilities() filestore.Capabilities { return filestore.Capabil
 
 func TestWrongStoreIsFoundWithoutWriting(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n, shared := &net{members: map[string]*member{}}, memstore.Open()
-		first := startAsInUse(t, n.join("a"), shared, 0)
+		n, shared := new(fakecluster.Net), memstore.Open()
+		first := startAsInUse(t, n.Join("a"), shared, 0)
 		synctest.Wait()
 		wrap := func(d filestore.Driver) filestore.Driver { return readOnly{d} }
-		reader := startAsInUse(t, n.join("b"), filestore.Wrap(shared, wrap), 0)
+		reader := startAsInUse(t, n.Join("b"), filestore.Wrap(shared, wrap), 0)
 		time.Sleep(5 * time.Second)
 		require.NoError(t, reader.Check(t.Context()))
 		other, faults := filestoretest.NewFaults(memstore.Open())
-		stray := startAsInUse(t, n.join("c"), filestore.Wrap(other, wrap), 0)
+		stray := startAsInUse(t, n.Join("c"), filestore.Wrap(other, wrap), 0)
 		synctest.Wait()
 		faults.Fail(filestore.ErrBusy) // A later fault does not make it the right store.
 		time.Sleep(time.Minute)

@@ -26,9 +26,7 @@ type childConfig struct {
 }
 
 func TestMain(m *testing.M) {
-	// A new process closes the files that it inherits, and that can wait for a mount whose hooks this
-	// process serves. Go cannot collect garbage meanwhile, so a test that starts a process can
-	// deadlock with any other that has a file open.
+	// The tests run one at a time, as nastest.NAS.SetHook requires.
 	flag.Parse()
 	_ = flag.Set("test.parallel", "1")
 	lab.RunChild("writer", runWriter)

@@ -14,29 +14,17 @@ import (
 
 	"github.com/nines-go/nines/filestore"
 	"github.com/nines-go/nines/filestore/filestoreprom"
+	"github.com/nines-go/nines/filestore/internal/fakecluster"
 	"github.com/nines-go/nines/filestore/memstore"
 	"github.com/nines-go/nines/filestore/mirror"
 	"github.com/nines-go/nines/internal/promtest"
 	"github.com/nines-go/nines/internal/timing"
 )
 
-// alone is a cluster of one.
-type alone struct{}
-
-func (alone) ID() string                    { return "a" }
-func (alone) Alive() []string               { return []string{"a"} }
-func (alone) Notify(chan<- struct{}) func() { return func() {} }
-func (alone) Tag(string, string) string     { return "" }
-func (alone) SetTag(string, string) error   { return nil }
-func (alone) Handle(string, func(context.Context, string, []byte) ([]byte, error)) func() {
-	return func() {}
-}
-func (alone) Request(context.Context, string, string, []byte) ([]byte, error) { return nil, nil }
-
 func newSources(t *testing.T) (*prometheus.Registry, *filestore.Store, *filestore.Proof, *mirror.Mirror) {
 	store := memstore.Open()
 	quiet := slog.New(slog.DiscardHandler)
-	proof, err := filestore.NewProof(filestore.ProofConfig{Store: store, Cluster: alone{}, Logger: quiet})
+	proof, err := filestore.NewProof(filestore.ProofConfig{Store: store, Cluster: new(fakecluster.Net).Join("a"), Logger: quiet})
 	require.NoError(t, err)
 	m, err := mirror.New(mirror.Config{Store: store, Dir: t.TempDir(), Logger: quiet})
 	require.NoError(t, err)

@@ -27,54 +27,13 @@ import (
 	"github.com/nines-go/nines/filestore"
 	"github.com/nines-go/nines/filestore/dirstore"
 	"github.com/nines-go/nines/filestore/filestoretest"
+	"github.com/nines-go/nines/filestore/internal/fakecluster"
 	"github.com/nines-go/nines/filestore/internal/nastest"
 	"github.com/nines-go/nines/filestore/memstore"
 	"github.com/nines-go/nines/filestore/mirror"
 	"github.com/nines-go/nines/internal/health"
 	"github.com/nines-go/nines/internal/timing"
 )
-
-type handler = func(ctx context.Context, from string, payload []byte) ([]byte, error)
-
-// cluster is an in-memory network. Requests to an absent member fail.
-type cluster struct {
-	mu       sync.Mutex
-	handlers map[string]handler
-}
-
-type node struct {
-	c  *cluster
-	id string
-}
-
-func (n node) ID() string { return n.id }
-
-func (n node) Alive() []string {
-	n.c.mu.Lock()
-	defer n.c.mu.Unlock()
-	return slices.Sorted(maps.Keys(n.c.handlers))
-}
-
-func (n node) Handle(_ string, fn func(ctx context.Context, from string, payload []byte) ([]byte, error)) func() {
-	n.c.mu.Lock()
-	defer n.c.mu.Unlock()
-	n.c.handlers[n.id] = fn
-	return func() {
-		n.c.mu.Lock()
-		defer n.c.mu.Unlock()
-		delete(n.c.handlers, n.id)
-	}
-}
-
-func (n node) Request(ctx context.Context, to, _ string, payload []byte) ([]byte, error) {
-	n.c.mu.Lock()
-	fn := n.c.handlers[to]
-	n.c.mu.Unlock()
-	if fn == nil {
-		return nil, errors.New("no answer")
-	}
-	return fn(ctx, n.id, payload)
-}
 
 func newMirror(t *testing.T, cfg mirror.Config) *mirror.Mirror {
 	cfg.Logger = slog.New(slog.DiscardHandler)
@@ -151,12 +110,12 @@ func TestChangesReachAllNodes(t *testing.T) {
 	t.Parallel()
 	for name, store := range map[string]*filestore.Store{"memory": memstore.Open(), "directory": open(t, nastest.Scratch(t))} {
 		t.Run(name, func(t *testing.T) {
-			c := &cluster{handlers: map[string]handler{}}
+			c := new(fakecluster.Net)
 			var all []*mirror.Mirror
 			dirs := []string{}
 			for i := range 3 {
 				dirs = append(dirs, filepath.Join(nastest.Scratch(t), "extensions"))
-				m, _ := start(t, mirror.Config{Store: store, Dir: dirs[i], Cluster: node{c, fmt.Sprint("n", i)}, Interval: time.Minute})
+				m, _ := start(t, mirror.Config{Store: store, Dir: dirs[i], Cluster: c.Join(fmt.Sprint("n", i)), Interval: time.Minute})
 				all = append(all, m)
 				timing.Eventually(t, func() bool { return m.Check(t.Context()) == nil }, "started")
 			}
@@ -212,12 +171,12 @@ func TestCatchUp(t *testing.T) {
 	t.Parallel()
 	store := memstore.Open()
 	broken, faults := filestoretest.NewFaults(store)
-	c := &cluster{handlers: map[string]handler{}}
-	first := newMirror(t, mirror.Config{Store: store, Dir: nastest.Scratch(t), Cluster: node{c, "a"}})
+	c := new(fakecluster.Net)
+	first := newMirror(t, mirror.Config{Store: store, Dir: nastest.Scratch(t), Cluster: c.Join("a")})
 	install(t, first, "kept", 1)
 	install(t, first, "removed", 1)
 	require.NoError(t, first.SetEnabled(t.Context(), "kept", true))
-	cfg := mirror.Config{Store: broken, Dir: nastest.Scratch(t), Cluster: node{c, "b"}, Interval: 100 * time.Millisecond}
+	cfg := mirror.Config{Store: broken, Dir: nastest.Scratch(t), Cluster: c.Join("b"), Interval: 100 * time.Millisecond}
 	second, stop := start(t, cfg)
 	timing.Eventually(t, func() bool { return has(second, "kept", "1", true) && has(second, "removed", "1", false) }, "both")
 	stop()
@@ -252,10 +211,10 @@ func TestReadersNeverSeeAPartialVersion(t *testing.T) {
 	t.Parallel()
 	store := memstore.Open()
 	dir := nastest.Scratch(t)
-	c := &cluster{handlers: map[string]handler{}}
-	writer := newMirror(t, mirror.Config{Store: store, Dir: nastest.Scratch(t), Cluster: node{c, "a"}})
+	c := new(fakecluster.Net)
+	writer := newMirror(t, mirror.Config{Store: store, Dir: nastest.Scratch(t), Cluster: c.Join("a")})
 	install(t, writer, "x", 0)
-	reader, _ := start(t, mirror.Config{Store: store, Dir: dir, Cluster: node{c, "b"}})
+	reader, _ := start(t, mirror.Config{Store: store, Dir: dir, Cluster: c.Join("b")})
 	timing.Eventually(t, func() bool { return has(reader, "x", "0", false) }, "there")
 	var looks atomic.Int64
 	done := make(chan struct{})
@@ -379,12 +338,13 @@ func TestUnsafeArchivesAreRefused(t *testing.T) {
 		}
 	}
 	// The archive is written to the store directly, bypassing Install.
-	c := &cluster{handlers: map[string]handler{}}
-	cfg.Dir, cfg.Cluster = filepath.Join(parent, "follower"), node{c, "follower"}
+	c := new(fakecluster.Net)
+	cfg.Dir, cfg.Cluster = filepath.Join(parent, "follower"), c.Join("follower")
 	follower, stop := start(t, cfg)
 	timing.Eventually(t, func() bool { return follower.Check(t.Context()) == nil }, "started")
+	other := c.Join("other")
 	look := func() { // Sync at once, as after another member's request.
-		_, err := node{c, "other"}.Request(t.Context(), "follower", "", []byte{1})
+		_, err := other.Request(t.Context(), "follower", "nines.mirror.extensions", []byte{1})
 		require.NoError(t, err)
 	}
 	for name, b := range evil {

@@ -171,12 +171,9 @@ func (c *handleConn) runRead(ctx context.Context, op *operation) error {
 
 // undefined reports whether err says that a table, column, type or function does not exist.
 func undefined(d dialect.Dialect, err error) bool {
-	var coded interface{ SQLState() string }
-	if errors.As(err, &coded) {
-		return slices.Contains([]string{"42P01", "42703", "42704", "42883"}, coded.SQLState())
-	}
 	code, _ := d.Code(err)
-	return d == dialect.MySQL && slices.Contains([]int{1146, 1054, 1305}, code)
+	return dialect.HasState(err, "42P01", "42703", "42704", "42883") ||
+		d == dialect.MySQL && slices.Contains([]int{1146, 1054, 1305}, code)
 }
 
 func (c *handleConn) runOnMaster(ctx context.Context, op *operation) error {

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/nines-go/nines/dbrouter/internal/sqlconn"
+	"github.com/nines-go/nines/internal/dialect"
 )
 
 // Check reports a replica once this many reads in a row have failed there, until one succeeds or
@@ -28,7 +29,7 @@ type failures struct {
 func (s *source) noteReadResult(err error) {
 	run := s.failures.Load()
 	if err != nil && err != sql.ErrNoRows {
-		if _, coded := s.dialect.Code(err); (coded || sqlState(err) != "") && !standbyRefusal(err) && !loginFailed(err) {
+		if _, coded := s.dialect.Code(err); (coded || dialect.State(err) != "") && !standbyRefusal(err) && !loginFailed(err) {
 			next := failures{1, err, time.Now()}
 			if run != nil {
 				next.count += run.count
@@ -48,16 +49,8 @@ func loginFailed(err error) bool {
 // standbyRefusal reports whether err may mean that only a PostgreSQL primary can run the query, as
 // for an unlogged table. These codes have other causes too, so the query is not remembered.
 func standbyRefusal(err error) bool {
-	state := sqlState(err)
+	state := dialect.State(err)
 	return (state == "0A000" || state == "55000") && !loginFailed(err)
-}
-
-func sqlState(err error) string {
-	var state interface{ SQLState() string }
-	if errors.As(err, &state) {
-		return state.SQLState()
-	}
-	return ""
 }
 
 // noteLoginError records a failed login.

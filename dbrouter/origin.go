@@ -77,7 +77,7 @@ var commitWord = regexp.MustCompile(`(?i)\bcommit\b`)
 // passed on from a query with a COMMIT of its own. Programs repeat a call after such a code unless
 // the error matches ErrUnknownOutcome.
 func markPartial(d dialect.Dialect, query string, err error) error {
-	s := sqlState(err)
+	s := dialect.State(err)
 	retriable := strings.HasPrefix(s, "08") && s != "08P01" || postgresFaults[s] == FaultConnection || postgresFaults[s] == FaultReadOnly
 	if retriable && commitWord.MatchString(query) && !statement.Atomic(d, query) {
 		return &partialError{err}

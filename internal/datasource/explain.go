@@ -52,9 +52,8 @@ func Explain(d dialect.Dialect, dsn string, err error) string {
 		return Scrub(err.Error(), dsn)
 	}
 	cause := "cannot connect"
-	var state interface{ SQLState() string }
-	if errors.As(err, &state) {
-		cause = "SQLSTATE " + state.SQLState()
+	if state := dialect.State(err); state != "" {
+		cause = "SQLSTATE " + state
 	} else if code, ok := d.Code(err); ok {
 		cause = fmt.Sprint("error ", code)
 	} else if errno, ok := errors.AsType[syscall.Errno](err); ok {

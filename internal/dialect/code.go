@@ -3,6 +3,7 @@ package dialect
 import (
 	"errors"
 	"reflect"
+	"slices"
 )
 
 // Code returns the number of a MySQL, MariaDB or SQLite error. The result ok is false if the error
@@ -21,6 +22,18 @@ func (d Dialect) Code(err error) (code int, ok bool) {
 	}
 	return 0, false
 }
+
+// State returns the SQLSTATE of a PostgreSQL error, or "" if err has none.
+func State(err error) string {
+	var coded interface{ SQLState() string }
+	if errors.As(err, &coded) {
+		return coded.SQLState()
+	}
+	return ""
+}
+
+// HasState reports whether err has one of these SQLSTATEs.
+func HasState(err error, states ...string) bool { return slices.Contains(states, State(err)) }
 
 // HasCode reports whether Code finds the given number in err.
 func (d Dialect) HasCode(err error, code int) bool {

@@ -1,7 +1,6 @@
 package dialect
 
 import (
-	"errors"
 	"slices"
 	"strings"
 	"time"
@@ -17,9 +16,8 @@ func (d Dialect) Permanent(err error) bool {
 		return false
 	}
 	text := err.Error()
-	var coded interface{ SQLState() string }
-	if d == Postgres && errors.As(err, &coded) && coded.SQLState() != "08P01" {
-		return permanentState(coded.SQLState(), text)
+	if state := State(err); d == Postgres && state != "" && state != "08P01" {
+		return permanentState(state, text)
 	}
 	switch code, ok := d.Code(err); {
 	case ok && d == MySQL:
@@ -78,8 +76,7 @@ var permanentTexts = []string{
 
 // refusesLogin reports whether a permanent error is about the user or the password.
 func (d Dialect) refusesLogin(err error) bool {
-	var coded interface{ SQLState() string }
-	if errors.As(err, &coded) && strings.HasPrefix(coded.SQLState(), "28") {
+	if strings.HasPrefix(State(err), "28") {
 		return true
 	}
 	code, _ := d.Code(err)

@@ -91,7 +91,7 @@ func (m *migrator) createLedger(ctx context.Context) error {
 	err := m.locked(ctx, create)
 	for range 5 {
 		code, _ := m.dialect.Code(err)
-		if code != mysqlDeadlock && !hasState(err, uniqueViolation, duplicateTable, duplicateObject) {
+		if code != mysqlDeadlock && !dialect.HasState(err, uniqueViolation, duplicateTable, duplicateObject) {
 			break
 		}
 		err = m.locked(ctx, create)

@@ -79,15 +79,15 @@ func (m *migrator) runPending(ctx context.Context, f *file, group []*statement) 
 	// been rolled back.
 	implicit := func(s *statement) bool { return !s.Explicit }
 	switch {
-	case len(group) == 1 && hasState(err, activeTransaction, invalidTermination):
+	case len(group) == 1 && dialect.HasState(err, activeTransaction, invalidTermination):
 		if err := m.checkForPooler(f, group[0]); err != nil {
 			return err
 		}
 		return m.runOutside(ctx, f, group[0])
-	case hasState(err, activeTransaction, invalidTermination, objectInUse, unsafeEnumValue) &&
+	case dialect.HasState(err, activeTransaction, invalidTermination, objectInUse, unsafeEnumValue) &&
 		slices.ContainsFunc(group[1:], implicit):
 		return m.runGroups(ctx, f, group, func(_, s *statement) bool { return s.Explicit })
-	case hasState(err, unsafeEnumValue) &&
+	case dialect.HasState(err, unsafeEnumValue) &&
 		slices.ContainsFunc(group[:len(group)-1], (*statement).AddsEnumValue):
 		return m.runGroups(ctx, f, group, func(s, _ *statement) bool { return !s.AddsEnumValue() })
 	}

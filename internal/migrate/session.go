@@ -60,14 +60,9 @@ const timeouts = `('lock_timeout', 'statement_timeout', 'transaction_timeout')`
 // denied reports whether err says that the user lacks a privilege.
 func (s *session) denied(err error) bool {
 	code, _ := s.dialect.Code(err)
-	return hasState(err, noPrivilege, noSchema) ||
+	return dialect.HasState(err, noPrivilege, noSchema) ||
 		s.dialect == dialect.MySQL && slices.Contains([]int{1044, 1142, 1143, 1227}, code) ||
 		s.dialect == dialect.SQLite && code&0xff == 8 // SQLITE_READONLY
-}
-
-func hasState(err error, states ...string) bool {
-	var coded interface{ SQLState() string }
-	return errors.As(err, &coded) && slices.Contains(states, coded.SQLState())
 }
 
 func (s *session) exec(ctx context.Context, query string, args ...any) error {
@@ -173,7 +168,7 @@ func (s *session) retry(ctx context.Context, fn func() error) error {
 	for n := 0; ; n++ {
 		err := fn()
 		delay := backoff.Delay(n, time.Millisecond, 100*time.Millisecond)
-		if s.yields && (hasState(err, lockNotAvailable, deadlockDetected) || s.dialect.HasCode(err, mysqlLockTimeout)) {
+		if s.yields && (dialect.HasState(err, lockNotAvailable, deadlockDetected) || s.dialect.HasCode(err, mysqlLockTimeout)) {
 			delay = backoff.Delay(yielded, time.Second, 20*time.Second) // each try stalls the table
 			yielded++
 		} else if !s.dialect.Busy(err) && !errors.Is(err, errBusy) {

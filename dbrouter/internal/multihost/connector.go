@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/nines-go/nines/dbrouter/internal/sqlconn"
+	"github.com/nines-go/nines/internal/dialect"
 )
 
 // A Connector connects to the hosts that a Survey does not consider silent.
@@ -71,10 +72,7 @@ func (c *Connector) Connect(ctx context.Context) (driver.Conn, error) {
 	}
 }
 
-func wrongPassword(err error) bool {
-	var e interface{ SQLState() string }
-	return errors.As(err, &e) && e.SQLState() == "28P01"
-}
+func wrongPassword(err error) bool { return dialect.HasState(err, "28P01") }
 
 // dial connects to a part of the list, or to all of it if dsn is empty. It closes the connection if
 // ctx ends before the result is received.

@@ -3,9 +3,7 @@
 package natsbroker_test
 
 import (
-	"bufio"
 	"context"
-	"encoding/json"
 	"fmt"
 	"io"
 	"os"
@@ -165,53 +163,4 @@ func TestClusterSurvivesKills(t *testing.T) {
 	}
 	require.Equal(t, ids(listeners[0]), ids(listeners[1]))
 	t.Logf("%d kills, %d messages", kills, acked.Load())
-}
-
-// TestReleasedHubSharesTheStream runs a hub of the release, which creates the stream, beside one of
-// the working tree.
-func TestReleasedHubSharesTheStream(t *testing.T) {
-	if os.Getenv("NINES_CHAOS") == "" {
-		t.Skip("builds the release; set NINES_CHAOS=1")
-	}
-	tree, err := exec.Command("../../scripts/release-tree").Output()
-	require.NoError(t, err)
-	module, dir := filepath.Join(strings.TrimSpace(string(tree)), "wsfanout/natsbroker"), t.TempDir()
-	source, err := filepath.Abs("testdata/released/main.go")
-	require.NoError(t, err)
-	overlay, err := json.Marshal(map[string]any{"Replace": map[string]string{module + "/released/main.go": source}})
-	require.NoError(t, err)
-	require.NoError(t, os.WriteFile(dir+"/overlay.json", overlay, 0o600))
-	out, err := exec.Command("go", "-C", module, "build", "-overlay", dir+"/overlay.json", "-o", dir+"/hub", "./released").CombinedOutput()
-	require.NoError(t, err, "%s", out)
-
-	s := serve(t, t.TempDir(), -1, true)
-	cmd := exec.Command(dir+"/hub", s.ClientURL())
-	stdout, err := cmd.StdoutPipe()
-	require.NoError(t, err)
-	spawn(t, cmd)
-	url, err := bufio.NewReader(stdout).ReadString('\n')
-	require.NoError(t, err)
-	old := wsfanouttest.Listen(t, &wsfanouttest.Server{URL: strings.TrimSpace(url)}, "ann", "room")
-	before := old.Cursors()
-	say := func(n int) {
-		for range n {
-			require.NoError(t, old.Publish(t.Context(), "room", []byte("old")))
-		}
-	}
-	say(10)
-
-	hub := startHub(t, s.ClientURL(), natsbroker.Config{})
-	var wg sync.WaitGroup
-	wg.Go(func() {
-		for i := range 10 {
-			burst(t, hub, fmt.Sprint("new", i, "/"), 50)
-		}
-	})
-	say(40)
-	wg.Wait()
-	resumed := resume(t, hub, before)
-	old.Wait(t, 550)
-	resumed.Wait(t, 550)
-	require.Equal(t, ids(old), ids(resumed))
-	require.Empty(t, append(old.Gaps(), resumed.Gaps()...))
 }

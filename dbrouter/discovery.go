@@ -23,8 +23,8 @@ import (
 //	conflict   set               ErrTwoMasters       fail
 //
 // A search starts (startDiscovery) when a call or a probe finds the master unavailable or
-// read-only, when its data source leads to a newly promoted server, or when a replica accepts
-// writes and FollowMaster is set. The search keeps probing three kinds of candidate:
+// read-only, when its data source leads to a newly promoted server or away from a silent one, or
+// when a replica accepts writes and FollowMaster is set. The search keeps probing three kinds of candidate:
 //
 //   - current: the master, on its probe connections;
 //   - redialed: the master's data source on new connections, which may reach another server
@@ -300,7 +300,7 @@ func (r *Router) evaluateCandidates(t *topology, lastKnown position.Position, cu
 		return nil, false
 	case to >= 0:
 		return r.switchMaster(t, t.layout.promote(claims[to].dsn), others[to].pool)
-	case current.writable && !t.master.promotedSinceOpen(current.pos):
+	case current.writable && !t.master.promotedSinceOpen(current.pos) && !t.master.strands(current.server):
 		return nil, allProbed // wait for the others, which may accept writes too
 	case redialed.writable:
 		return r.switchMaster(t, t.layout, redialed.pool)
@@ -347,7 +347,10 @@ func (r *Router) switchMaster(was *topology, l layout, pool *source) (adopted *s
 			s.mu.Lock()
 			s.deposed = true
 			s.mu.Unlock()
-		} else if !pool.lastProbe.Load().SameServer(&old.master.lastProbe.Load().Report) {
+		} else if master := pool.lastProbe.Load(); master.SameServer(&s.lastProbe.Load().Report) {
+			s.storeProbe(t.cfg, master)
+			defer s.requestProbe()
+		} else if !master.SameServer(&old.master.lastProbe.Load().Report) {
 			s.lastProbe.Store(unprobed) // the replica may not follow the new master
 			s.caughtUpTo.Store(0)
 			defer s.requestProbe()

@@ -21,8 +21,9 @@ var (
 	// together with the driver's error, when the connection is lost during the COMMIT of RunTx (but
 	// see Config.ConfirmCommits), during Master's Exec, NamedExec, Get or Select, or during a
 	// Reader's statement that writes. It also marks a call that was not retried because a part of
-	// it may have been committed.
-	ErrUnknownOutcome = errors.New("dbrouter: the connection was lost, the outcome is unknown")
+	// it may have been committed, and on PostgreSQL a write whose context ended while it committed,
+	// because a synchronous standby may lack it.
+	ErrUnknownOutcome = sqlconn.ErrUnknownOutcome
 
 	// ErrTwoMasters is returned by Open, Reconfigure and calls on the master if Config.FollowMaster
 	// is set, two different servers accept writes, and neither is known to be a former master.

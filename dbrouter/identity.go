@@ -71,6 +71,14 @@ func (ss *serverSet) probed(server string) (replaced bool) {
 	return changed && ss.split.Load() && !ss.balanced()
 }
 
+// leadsElsewhere reports whether a pooled connection is known to lead to another server than this
+// one, although the name is not balanced.
+func (ss *serverSet) leadsElsewhere(server string) bool {
+	ss.mu.Lock()
+	defer ss.mu.Unlock()
+	return server != "" && !ss.balanced() && (len(ss.conns) > 1 || len(ss.conns) == 1 && ss.conns[server] == 0)
+}
+
 // count changes the number of open connections to a server.
 func (ss *serverSet) count(server string, delta int) {
 	if server == "" {

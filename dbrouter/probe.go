@@ -71,6 +71,11 @@ func (s *source) probeOn(ctx context.Context, db *sql.DB, login, query time.Dura
 		rep, err = s.prober.Probe(ctx, conn, s.slack.Of(query))
 		return err
 	})
+	if errors.Is(err, context.DeadlineExceeded) {
+		s.wasSilent.Store(true)
+	} else if err == nil && !s.servers.leadsElsewhere(rep.Server) {
+		s.wasSilent.Store(false)
+	}
 	return rep, err
 }
 
@@ -81,17 +86,39 @@ func (r *Router) recordProbe(ctx context.Context, t *topology, s *source, rep pr
 		v = r.verifyPosition(ctx, t, s, rep)
 	}
 	switch replaced := s.servers.probed(rep.Server); {
-	case replaced && s.role == roleMaster && s.promotedSinceOpen(rep.Written):
+	case s.role == roleMaster && (replaced && s.promotedSinceOpen(rep.Written) || s.strands(rep.Server)):
 		// Discovery replaces the whole pool and changes the generation in one step. Dropping idle
 		// connections would move some writes first, while busy connections stay on the old master.
 		r.startDiscovery()
 	case replaced:
 		s.dropIdle(t.cfg) // the server has restarted, or the name has moved
 	}
-	if s.lastProbe.Swap(v).Server != v.Server {
+	s.storeProbe(t.cfg, v)
+	return v
+}
+
+// storeProbe makes v the source's last probe. If a replica has become the master, its data source may
+// now lead to another replica, but a promotion closes no connection.
+func (s *source) storeProbe(cfg *Config, v *probeResult) {
+	last := s.lastProbe.Swap(v)
+	if last.Server != v.Server {
 		s.caughtUpTo.Store(0)
 	}
-	return v
+	if s.isReplica() && v.isMaster && !last.isMaster && last != unprobed {
+		s.conns.Renew()
+		s.dropIdle(cfg)
+		s.dropMu.Lock()
+		defer s.dropMu.Unlock()
+		s.probePool.SetMaxIdleConns(-1)
+		s.probePool.SetMaxIdleConns(probeConns)
+	}
+}
+
+func (s *source) isReplica() bool { return s.role == roleReplica || s.role == roleSearch }
+
+// leadsToMaster reports whether the source is the master, or a replica's name for it.
+func (s *source) leadsToMaster() bool {
+	return s.role == roleMaster || s.isReplica() && s.lastProbe.Load().isMaster
 }
 
 func masterResult(rep probe.Report) *probeResult {

@@ -1,6 +1,7 @@
 package dbrouter
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -48,6 +49,9 @@ func (c *readCall) start(ctx context.Context, query string) {
 // choose sets the source of the first attempt, or refuses the call.
 func (c *readCall) choose(ctx context.Context, query string) {
 	c.chooseSource(ctx, query)
+	if c.rd.noMaster && c.s.role != roleMaster && c.s.leadsToMaster() {
+		c.s = cmp.Or(c.alternative(ctx, c.t), c.t.master)
+	}
 	if c.ownWrites {
 		c.requireOwnWrites(ctx)
 	}
@@ -230,18 +234,9 @@ func (c *readCall) retry(ctx context.Context, query string, err *error) bool {
 		}
 		return false
 	}
-	c.tried = append(c.tried, c.s)
 	t := r.top.Load()
-	var other *source
-	if rt := routeOf(ctx); rt != nil && rt.stale > 0 {
-		other = c.rd.chooseStale(ctx, t, rt.stale, c.tried)
-	} else if c.tr != nil {
-		other = c.tr.choose(ctx, c.rd, t, c.tried)
-	}
-	if other == nil {
-		other = t.nextSource(c.rd.search, c.tried)
-	}
-	if other == nil || contains(c.tried, other) || c.rd.noMaster && other.role == roleMaster ||
+	other := c.alternative(ctx, t)
+	if other == nil ||
 		!free && !r.budget.take(r.replica.turn.Load()+r.search.turn.Load()+r.reports.turn.Load(), 2*t.cfg.MaxOpenConns) {
 		if c.rd.noMaster && (c.hung || fault == FaultConnection || errors.Is(*err, errBehind)) {
 			c.refusal = fmt.Errorf("%w: %w", ErrNoReplica, *err)
@@ -253,6 +248,25 @@ func (c *readCall) retry(ctx context.Context, query string, err *error) bool {
 	c.requireOwnWrites(ctx)
 	c.s.counts.moved.Add(1)
 	return true
+}
+
+// alternative marks c.s as tried, and returns another source that may serve the call, or nil.
+func (c *readCall) alternative(ctx context.Context, t *topology) (other *source) {
+	for other = c.s; other == c.s || c.rd.noMaster && other.leadsToMaster(); {
+		c.tried, other = append(c.tried, other), nil
+		if rt := routeOf(ctx); rt != nil && rt.stale > 0 {
+			other = c.rd.chooseStale(ctx, t, rt.stale, c.tried)
+		} else if c.tr != nil {
+			other = c.tr.choose(ctx, c.rd, t, c.tried)
+		}
+		if other == nil {
+			other = t.nextSource(c.rd.search, c.tried)
+		}
+		if other == nil || contains(c.tried, other) {
+			return nil
+		}
+	}
+	return other
 }
 
 // contextEnded reports whether ctx has ended or is about to. A driver may notice a deadline a

@@ -104,12 +104,16 @@ func (r *Router) fence(t *topology, old *source) {
 // abandon probes the master of a retired topology while that drains, and cancels its calls if it is
 // found down. Otherwise they would wait for a dead machine, or in a pooler's queue, until their
 // deadlines, and could write to the old master if it came back.
-func (r *Router) abandon(old *topology) {
+//
+// Unless the new master has another data source, silence may be a stall of that very server, so the
+// old one counts as down only if its name has moved on.
+func (r *Router) abandon(old *topology, renamed bool) {
 	s := old.master
 	for misses := 0; ; {
 		next := time.After(reprobeTimeout)
-		_, err := s.probe(r.ctx)
-		down := err != nil && (errors.Is(err, context.DeadlineExceeded) || old.classify(err) == FaultConnection)
+		rep, err := s.probe(r.ctx)
+		down := err == nil && s.strands(rep.Server) ||
+			err != nil && renamed && (errors.Is(err, context.DeadlineExceeded) || old.classify(err) == FaultConnection)
 		// Closed pools mean that drain has finished.
 		if r.ctx.Err() != nil || err != nil && err.Error() == poolClosedText {
 			return
@@ -117,7 +121,7 @@ func (r *Router) abandon(old *topology) {
 		if misses++; !down {
 			misses = 0
 		}
-		if misses == s.maxTimeouts() || poolerLostServer(err) {
+		if misses == s.maxTimeouts() || renamed && poolerLostServer(err) {
 			break
 		}
 		if misses == 1 {

@@ -131,8 +131,8 @@ func (r *Router) install(t *topology) {
 			r.fence(t, s)
 		}
 		r.drain(s)
-		if s.role == roleMaster && t.layout.master != old.layout.master && t.dialect != dialect.SQLite {
-			r.spawn(func() { r.abandon(old) })
+		if s.role == roleMaster && t.dialect != dialect.SQLite {
+			r.spawn(func() { r.abandon(old, t.layout.master != old.layout.master) })
 		}
 	}
 }

@@ -64,6 +64,7 @@ type source struct {
 	loginErr       atomic.Pointer[error]    // why the last login failed, or nil
 	loggingIn      atomic.Bool              // retryMasterLogin is in flight
 	failures       atomic.Pointer[failures] // nil after a successful read
+	wasSilent      atomic.Bool              // a probe has timed out; cleared when all connections lead to a responsive server
 	loggedProblems []problem                // used by the monitor only
 
 	inFlight sqlconn.InFlight
@@ -211,6 +212,12 @@ func (s *source) promotedSinceOpen(p position.Position) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return p.IsWAL() && p.Outranks(s.initialPos)
+}
+
+// strands reports whether a response from server shows that the name has left a silent server, to
+// which pooled connections still lead. Calls on those would wait for ever.
+func (s *source) strands(server string) bool {
+	return s.wasSilent.Load() && s.servers.leadsElsewhere(server)
 }
 
 // exclude takes a source out of rotation before it is installed.

@@ -127,7 +127,7 @@ func collect(rows driver.Rows, err error) ([]row, error) {
 			} else if v != nil {
 				text = fmt.Sprint(v)
 			}
-			r[strings.ToLower(columns[i])] = text
+			r[strings.Clone(strings.ToLower(columns[i]))] = text // some drivers reuse the names
 		}
 		all = append(all, r)
 	}

@@ -212,12 +212,22 @@ func (p *Conn) ExecContext(ctx context.Context, query string, args []driver.Name
 		return nil, err
 	}
 	defer l.End()
-	if p.commits(ctx, query, true) {
+	return p.exec(ctx, query, func() (driver.Result, error) { return b.ExecContext(ctx, query, args) })
+}
+
+// exec sends a statement that returns no rows, after start.
+func (p *Conn) exec(ctx context.Context, query string, send func() (driver.Result, error)) (driver.Result, error) {
+	commits := p.commits(ctx, query, true)
+	if commits {
 		defer p.wrote()
 	}
 	var res driver.Result
-	if e := p.run(ctx, func() { res, err = b.ExecContext(ctx, query, args) }); e != nil {
+	var err error
+	if e := p.run(ctx, func() { res, err = send() }); e != nil {
 		return nil, p.auditResult(ctx, e)
+	}
+	if err == nil && commits {
+		err = p.confirm(ctx)
 	}
 	return res, p.auditResult(ctx, p.executed(ctx, query, err))
 }

@@ -18,6 +18,8 @@ var (
 	ErrEnded = errors.New("dbrouter: the call has ended")
 	// ErrMarker reports that Call.Marker failed, so that COMMIT was not sent.
 	ErrMarker = errors.New("the commit marker of ConfirmCommits was not written")
+	// ErrUnknownOutcome is dbrouter.ErrUnknownOutcome.
+	ErrUnknownOutcome = errors.New("dbrouter: the connection was lost, the outcome is unknown")
 
 	// errLost replaces driver.ErrBadConn where database/sql must not repeat the statement.
 	errLost     = errors.New("the connection was lost during the statement")
@@ -26,6 +28,16 @@ var (
 	errReplicaLock = errors.New("dbrouter: a lock on a replica would not exclude sessions on other servers: " +
 		"begin the transaction on the master, with dbrouter.UseMaster or Router.Master")
 )
+
+// An unconfirmedError is the result of a commit during which the context ended.
+type unconfirmedError struct{ cause error }
+
+func (e unconfirmedError) Error() string {
+	return "dbrouter: the write was interrupted while it committed, and a failover may lose it: " + e.cause.Error()
+}
+
+func (e unconfirmedError) Unwrap() error      { return e.cause }
+func (unconfirmedError) Is(target error) bool { return target == ErrUnknownOutcome }
 
 // DialError is a failure to connect, so no statement was sent. Its text contains no password.
 type DialError struct {

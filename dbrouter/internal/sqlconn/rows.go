@@ -7,6 +7,8 @@ import (
 	"database/sql/driver"
 	"io"
 	"reflect"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/nines-go/nines/internal/dialect"
@@ -143,7 +145,12 @@ func (r *guardedRows) Close() error {
 	defer r.conn.used(r.ctx)
 	r.conn.streaming = false
 	if !r.drains {
-		return r.conn.auditResult(r.ctx, r.base.Close())
+		ended := r.ctx.Err() != nil // and then the caller has been told
+		err := r.base.Close()
+		if err == nil && r.commits && !ended {
+			err = r.conn.confirm(r.ctx)
+		}
+		return r.conn.auditResult(r.ctx, err)
 	}
 	if err := r.drain(); err != nil {
 		return r.failed(err)
@@ -202,12 +209,14 @@ func (p *Conn) readAhead(ctx context.Context, st driver.Stmt, query string, args
 		defer close(r.finished)
 		r.base, err = p.send(ctx, st, query, args)
 		if err == nil {
-			r.columns = r.base.Columns()
+			r.columns = copyColumns(r.base)
 		}
 		close(answered)
 		if err == nil {
 			r.read()
-			r.closeErr = p.sent(ctx, r.base.Close())
+			if r.closeErr = p.sent(ctx, r.base.Close()); r.closeErr == nil && commits {
+				r.closeErr = p.confirm(ctx)
+			}
 		}
 	})
 	select {
@@ -229,6 +238,15 @@ func (p *Conn) readAhead(ctx context.Context, st driver.Stmt, query string, args
 	}
 	p.ahead = r
 	return r, nil
+}
+
+// copyColumns returns names that outlive the rows, whose memory some drivers reuse.
+func copyColumns(rows driver.Rows) []string {
+	names := slices.Clone(rows.Columns())
+	for i, name := range names {
+		names[i] = strings.Clone(name)
+	}
+	return names
 }
 
 // setAside frees the connection by receiving the rest of the rows, and reports whether it has. It
@@ -274,7 +292,9 @@ func (r *asyncRows) read() {
 	width := len(r.columns)
 	for {
 		it := item{row: make([]driver.Value, width)}
-		it.err = r.conn.sent(r.ctx, r.base.Next(it.row))
+		if it.err = r.conn.sent(r.ctx, r.base.Next(it.row)); it.err == io.EOF && r.commits {
+			it.err = cmp.Or(r.conn.confirm(r.ctx), io.EOF)
+		}
 		for i, v := range it.row {
 			if b, ok := v.([]byte); ok && it.err == nil {
 				it.row[i] = bytes.Clone(b) // the driver reuses its buffer
@@ -291,7 +311,7 @@ func (r *asyncRows) read() {
 		select {
 		case answer := <-r.next:
 			err := r.conn.sent(r.ctx, sets.NextResultSet())
-			r.columns = r.base.Columns()
+			r.columns = copyColumns(r.base)
 			width = len(r.columns)
 			answer <- err
 			if err != nil {

@@ -61,14 +61,7 @@ func (s *guardedStmt) ExecContext(ctx context.Context, args []driver.NamedValue)
 		s.conn.copyArgs(ctx, args)
 	}
 	defer l.End()
-	if s.conn.commits(ctx, s.query, true) {
-		defer s.conn.wrote()
-	}
-	var res driver.Result
-	if e := s.conn.run(ctx, func() { res, err = execStmt(ctx, s.base, args) }); e != nil {
-		return nil, s.conn.auditResult(ctx, e)
-	}
-	return res, s.conn.auditResult(ctx, s.conn.executed(ctx, s.query, err))
+	return s.conn.exec(ctx, s.query, func() (driver.Result, error) { return execStmt(ctx, s.base, args) })
 }
 
 func (s *guardedStmt) QueryContext(ctx context.Context, args []driver.NamedValue) (driver.Rows, error) {

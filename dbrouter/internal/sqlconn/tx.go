@@ -110,6 +110,9 @@ func (t *guardedTx) Commit() error {
 		} else if a != nil && t.conn.c.Dialect == dialect.MySQL {
 			a.checkWarnings(t.ctx, t.conn.base)
 		}
+		if err == nil && !t.readOnly && t.conn.c.Writes != nil {
+			return t.conn.confirm(t.ctx)
+		}
 		return err
 	})
 	// A COMMIT that was lost with its connection is no reason to start over, since it may have

@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/nines-go/nines/dbrouter/internal/statement"
+	"github.com/nines-go/nines/internal/dialect"
 )
 
 // WriteObserver is told about the writes on the connections of a pool.
@@ -26,6 +27,15 @@ func (p *Conn) commits(ctx context.Context, query string, exec bool) bool {
 	// After a COMMIT in the text, or DDL on MySQL, each statement commits by itself.
 	p.tx.left = p.tx.left || !statement.KeepsTx(p.c.Dialect, query)
 	return p.tx.left
+}
+
+// confirm returns an error if a commit that the driver has reported may be incomplete. When a
+// cancellation ends its wait for a synchronous standby, PostgreSQL reports success and only warns.
+func (p *Conn) confirm(ctx context.Context) error {
+	if p.c.Dialect != dialect.Postgres || ctx.Err() == nil {
+		return nil
+	}
+	return unconfirmedError{ctx.Err()}
 }
 
 func (p *Conn) wrote() {

@@ -19,6 +19,7 @@ func userCommands() []command {
 		changeUser("deactivate", "end a user's sessions on all servers and refuse new ones"),
 		changeUser("activate", "let a deactivated user sign in again"),
 		changeUser(resetPassword, "set a new password and end the user's sessions"),
+		changeUser("link", "give an account to the LDAP entry of the same name"),
 	}
 }
 

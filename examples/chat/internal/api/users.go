@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/http"
 
+	"github.com/nines-go/nines/examples/chat/internal/ldapdir"
 	"github.com/nines-go/nines/examples/chat/internal/store"
 )
 
@@ -39,7 +40,7 @@ func accountOf(u store.User) Account {
 // AccountChange is an operator's request to change a user.
 type AccountChange struct {
 	Name     string `json:"name"`
-	Action   string `json:"action"` // deactivate, activate or reset-password
+	Action   string `json:"action"` // deactivate, activate, reset-password or link
 	Password string `json:"password,omitempty"`
 }
 
@@ -97,8 +98,17 @@ func (s *API) ChangeAccount(w http.ResponseWriter, r *http.Request) {
 			return
 		}
 		ended, err = s.store.SetCredential(ctx, u.ID, hash)
+	case "link":
+		if s.LDAP == nil {
+			Fail(w, http.StatusConflict, "there is no directory to link to: set LdapSettings.Enable")
+			return
+		}
+		if u.ID, ended, err = s.LDAP.Link(ctx, u); errors.Is(err, ldapdir.ErrNoAccount) {
+			Fail(w, http.StatusConflict, err.Error())
+			return
+		}
 	default:
-		Fail(w, http.StatusBadRequest, "the action is not deactivate, activate or reset-password")
+		Fail(w, http.StatusBadRequest, "the action is not deactivate, activate, reset-password or link")
 		return
 	}
 	if err == nil {

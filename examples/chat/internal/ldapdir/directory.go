@@ -6,7 +6,10 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"sync"
 	"time"
+
+	"github.com/go-ldap/ldap/v3"
 
 	"github.com/nines-go/nines/examples/chat/internal/settings"
 	"github.com/nines-go/nines/examples/chat/internal/store"
@@ -39,6 +42,10 @@ type Directory struct {
 	store       *store.Store
 	accountName func(string) (string, error)
 	signIns     chan struct{}
+
+	checkMu  sync.Mutex
+	checked  time.Time
+	checkErr error
 }
 
 // New reads the certificate files, and opens no connection. accountName returns the spelling under
@@ -48,7 +55,7 @@ func New(c settings.LdapSettings, db *store.Store, accountName func(string) (str
 	if err != nil {
 		return nil, err
 	}
-	return &Directory{client, db, accountName, make(chan struct{}, maxSignIns)}, nil
+	return &Directory{client: client, store: db, accountName: accountName, signIns: make(chan struct{}, maxSignIns)}, nil
 }
 
 // SignIn checks a password and returns the user's account, which it creates if necessary. The login
@@ -73,6 +80,52 @@ func (d *Directory) SignIn(ctx context.Context, login, password string) (store.U
 	return u, err
 }
 
+// Link gives an account to the entry that has its name, and returns the account's new ID and its
+// ended sessions. The error wraps ErrNoAccount unless there is exactly one such entry that is free.
+func (d *Directory) Link(ctx context.Context, u store.User) (id string, ended []string, err error) {
+	var found []*ldap.Entry
+	err = d.client.session(ctx, func(conn *ldap.Conn) error {
+		result, err := conn.Search(d.client.request(d.client.UsernameAttribute + "=" + ldap.EscapeFilter(u.Name)))
+		if err == nil {
+			found = result.Entries
+		}
+		return err
+	})
+	if err != nil {
+		return "", nil, err
+	}
+	if len(found) != 1 {
+		return "", nil, fmt.Errorf("%w: %d entries have the name %q: check BaseDN and UserFilter",
+			ErrNoAccount, len(found), u.Name)
+	}
+	e := d.client.entryOf(found[0])
+	switch other, err := d.store.UserByID(ctx, e.id); {
+	case e.id == "":
+		return "", nil, fmt.Errorf("%w: its %s cannot be read", ErrNoAccount, d.client.IdAttribute)
+	case err == nil && other.ID != u.ID:
+		return "", nil, fmt.Errorf("%w: %s has the account %q already", ErrNoAccount, e.dn, other.Name)
+	case err != nil && !errors.Is(err, store.ErrNotFound):
+		return "", nil, err
+	}
+	ended, err = d.store.LinkAccount(ctx, u.ID, e.id)
+	return e.id, ended, err
+}
+
+// Check connects and binds as a sign-in does. It returns the last result if that is younger than
+// maxAge, because a directory may lock an account after many failed binds.
+func (d *Directory) Check(ctx context.Context, maxAge time.Duration) error {
+	d.checkMu.Lock()
+	defer d.checkMu.Unlock()
+	if time.Since(d.checked) >= maxAge {
+		err := d.client.session(ctx, func(*ldap.Conn) error { return nil })
+		if errors.Is(ctx.Err(), context.Canceled) {
+			return d.checkErr
+		}
+		d.checked, d.checkErr = time.Now(), err
+	}
+	return d.checkErr
+}
+
 // account returns the account of an entry, after creating it or undoing its removal.
 func (d *Directory) account(ctx context.Context, e entry) (store.User, error) {
 	if e.id == "" {
@@ -95,7 +148,8 @@ func (d *Directory) account(ctx context.Context, e entry) (store.User, error) {
 		u, err = d.store.UserByID(ctx, e.id)
 	}
 	if errors.Is(err, store.ErrNotFound) {
-		err = fmt.Errorf("%w: another account has its name", ErrNoAccount)
+		err = fmt.Errorf("%w: another account has its name; if both are one person's, an operator can run "+
+			"`chat user link NAME`", ErrNoAccount)
 	}
 	return u, err
 }

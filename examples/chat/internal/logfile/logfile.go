@@ -44,6 +44,7 @@ type File struct {
 	path string
 	wake chan struct{} // has a value while the queue may have records; Close closes it
 	done chan struct{} // closed when the writing goroutine has ended
+	seen fs.FileInfo   // what the writing goroutine last found at path, or nil
 
 	mu      sync.Mutex
 	queue   [][]byte
@@ -137,8 +138,8 @@ func (f *File) flush(out io.WriteCloser) {
 	}
 }
 
-// prepare makes out start a new file if the old one was deleted or moved. It refuses anything but
-// a regular file, because rotation would rename a directory or a device.
+// prepare makes out open the path again if the file there was deleted, moved or replaced. It refuses
+// anything but a regular file, because rotation would rename a directory or a device.
 func (f *File) prepare(out io.Closer) error {
 	info, err := os.Stat(f.path)
 	switch {
@@ -146,7 +147,10 @@ func (f *File) prepare(out io.Closer) error {
 		_ = out.Close() // The file is gone, and its errors with it.
 	case err == nil && !info.Mode().IsRegular():
 		return errors.New("it is not a regular file")
+	case err == nil && !os.SameFile(info, f.seen):
+		_ = out.Close()
 	}
+	f.seen = info
 	return nil
 }
 

@@ -51,6 +51,17 @@ func TestRotationKeepsTheNewestRecords(t *testing.T) {
 	require.Zero(t, f.Stats().Dropped)
 }
 
+func TestFollowsAFileThatWasReplaced(t *testing.T) {
+	t.Parallel()
+	path := filepath.Join(t.TempDir(), "chat.log")
+	f := open(t, path)
+	for i := range 3 { // as logrotate does with "create"
+		write(t, f, fmt.Sprintln(i))
+		require.NoError(t, os.Rename(path, fmt.Sprint(path, ".", i)))
+		require.NoError(t, os.WriteFile(path, nil, 0o600))
+	}
+}
+
 // unzip returns as much of a compressed file as can be read.
 func unzip(path string) string {
 	data, _ := os.ReadFile(path)

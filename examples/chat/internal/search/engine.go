@@ -145,6 +145,11 @@ func (e *engine) checkpoint(ctx context.Context) (checkpoint, error) {
 		}
 	}
 	err := e.call(ctx, http.MethodGet, "/_mapping", &indexes)
+	if len(indexes) == 1 { // The engine's own tools may have renamed it.
+		for _, index := range indexes {
+			return index.Mappings.Meta, err
+		}
+	}
 	return indexes[e.alias+"-1"].Mappings.Meta, err
 }
 

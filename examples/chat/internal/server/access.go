@@ -28,9 +28,14 @@ func isPageFile(name string) bool {
 	return name == "" || slices.Contains([]string{".js", ".css", ".svg"}, path.Ext(name))
 }
 
-// checkToken admits requests with ServiceSettings.AdminToken or a console session.
+// checkToken admits requests with ServiceSettings.AdminToken or a console session. A token that was
+// saved since the start counts too, because commands such as drain read it from the configuration.
 func (s *Server) checkToken(r *http.Request) error {
-	return console.RequireToken(s.cfg.ServiceSettings.AdminToken)(r)
+	err := console.RequireToken(s.cfg.ServiceSettings.AdminToken)(r)
+	if err != nil && console.RequireToken(s.config.Get().ServiceSettings.AdminToken)(r) == nil {
+		return nil
+	}
+	return err
 }
 
 // authorizeAdmin decides on a request below /admin/ha/. The admin token allows everything. Without

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"regexp"
 	"slices"
 	"strconv"
@@ -22,6 +23,10 @@ const (
 	metaAnchor = "anchor"
 )
 
+// anchorKey names an empty object with the metadata of the newest export file. It is read only if no
+// file is left, because an archiver has collected them.
+const anchorKey = "anchor"
+
 // exportKey tells exports from files that other programs put beside them.
 var exportKey = regexp.MustCompile(`^messages/(\d{19})(-\d{4})?\.(?:jsonl\.gz|csv)$`)
 
@@ -38,6 +43,7 @@ type archive struct {
 	starts      []int64            // N of each file, in ascending order
 	supplements map[int64][]string // their keys by N, in ascending order
 	current     *segment           // the one that was read last
+	collected   int64              // N of the next file, if there is none
 }
 
 // segment is the content of an export file and its supplements.
@@ -73,10 +79,21 @@ func openArchive(ctx context.Context, files *filestore.Store, format export.Form
 	return a, nil
 }
 
-// anchor returns the metadata of a file. The fingerprint is empty if the file has none.
-func (a *archive) anchor(ctx context.Context, start int64) (seq int64, fingerprint string, err error) {
-	o, err := a.files.Stat(ctx, a.keys[start][0])
-	if err != nil {
+// anchors returns the keys of the objects that may have an anchor, oldest first.
+func (a *archive) anchors() (keys []string) {
+	for _, start := range a.starts {
+		keys = append(keys, a.keys[start][0])
+	}
+	if len(keys) == 0 {
+		return []string{anchorKey}
+	}
+	return keys
+}
+
+// anchor returns the metadata of an object. The fingerprint is empty if it has none.
+func (a *archive) anchor(ctx context.Context, key string) (seq int64, fingerprint string, err error) {
+	o, err := a.files.Stat(ctx, key)
+	if err != nil && (key != anchorKey || !errors.Is(err, fs.ErrNotExist)) {
 		return 0, "", err
 	}
 	if seq, err = strconv.ParseInt(o.Metadata[metaLast], 10, 64); err != nil {
@@ -149,7 +166,7 @@ func (a *archive) add(ctx context.Context, list []store.Message) error {
 		s.add(records)
 		return nil
 	}
-	next := &segment{first: records[0], last: last, has: map[string]bool{}}
+	next := &segment{start: a.collected, first: records[0], last: last, has: map[string]bool{}}
 	if s != nil {
 		next.start = s.last.Seq
 	}
@@ -161,7 +178,8 @@ func (a *archive) add(ctx context.Context, list []store.Message) error {
 	next.add(records)
 	a.keys[next.start] = []string{key}
 	a.starts, a.current = append(a.starts, next.start), next
-	return nil
+	_, err := a.files.WriteFile(ctx, anchorKey, nil, &filestore.PutOptions{Metadata: meta})
+	return err
 }
 
 // write stores a file in the archive's format.

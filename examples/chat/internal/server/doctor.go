@@ -76,6 +76,7 @@ func (s *Server) examine(ctx context.Context) []Finding {
 	wg.Go(func() { s.examineCluster(ctx, d) })
 	wg.Go(func() { s.examineDatabases(ctx, d, len(s.node.Alive())) })
 	wg.Go(func() { s.examineFiles(ctx, d) })
+	wg.Go(func() { s.examineLDAP(ctx, d) })
 	wg.Wait()
 	s.examineSettings(d)
 	examineHost(d)

@@ -103,8 +103,8 @@ func (s *Server) openExportCursor(ctx context.Context) (*exportCursor, error) {
 		return nil, err
 	}
 	c := &exportCursor{store: s.store, archive: a}
-	for _, start := range slices.Backward(a.starts) {
-		seq, anchor, err := a.anchor(ctx, start)
+	for _, key := range slices.Backward(a.anchors()) {
+		seq, anchor, err := a.anchor(ctx, key)
 		if err != nil {
 			return nil, err
 		}
@@ -116,7 +116,7 @@ func (s *Server) openExportCursor(ctx context.Context) (*exportCursor, error) {
 			return nil, err
 		}
 		if err != nil || m.Seq == seq && export.Fingerprint(m) == anchor { // No earlier message is left, or it matches.
-			c.after = seq
+			c.after, a.collected = seq, seq
 			break
 		}
 	}

@@ -62,6 +62,14 @@ func TestExportAsCSV(t *testing.T) {
 	require.ElementsMatch(t, []string{"'=b", "c\nd", "e", "x", "y"}, export())
 	require.Len(t, export(), 5)
 	require.Equal(t, []string{"a"}, exportedIDs(t, h.exports))
+
+	// An archiver collects all files. The next one has only new messages, and a name of its own.
+	_, err = h.exports.RemovePrefix(t.Context(), "messages")
+	require.NoError(t, err)
+	require.Empty(t, export())
+	h.say(6, "z")
+	require.Equal(t, []string{"z"}, export())
+	require.FileExists(t, filepath.Join(cfg.FileSettings.Directory, "export/messages/0000000000000000005.csv"))
 }
 
 func TestUnknownExportFormat(t *testing.T) {

@@ -43,6 +43,37 @@ func (s *Server) addLDAPSync() error {
 	return s.work.Schedule("ldap-sync", jobs.Every(time.Duration(c.SyncIntervalMinutes)*time.Minute), ldapdir.Sync{}, nil)
 }
 
+const ldapRemedy = "check the directory and LdapSettings; its users cannot sign in meanwhile"
+
+// bindLDAP reports whether this server can use the directory, as of at most maxAge ago.
+func (s *Server) bindLDAP(ctx context.Context, maxAge time.Duration) error {
+	ctx, cancel := context.WithTimeout(ctx, s.opts.Slack.Of(3*time.Second))
+	defer cancel()
+	return s.api.LDAP.Check(ctx, maxAge)
+}
+
+// checkLDAP is the check of the card ldap.
+func (s *Server) checkLDAP(ctx context.Context) error {
+	if err := s.bindLDAP(ctx, time.Minute); err != nil {
+		return health.Warning(err, ldapRemedy)
+	}
+	if !s.cfg.LdapSettings.Syncs() {
+		return nil
+	}
+	return s.checkLDAPSync(ctx)
+}
+
+func (s *Server) examineLDAP(ctx context.Context, d *doctor) {
+	if !s.cfg.LdapSettings.Enable {
+		return
+	}
+	if err := s.bindLDAP(ctx, 0); err != nil {
+		d.add("settings", findingFail, ldapRemedy, "%v", err)
+	} else {
+		d.add("settings", findingOK, "", "the LDAP server accepts the bind")
+	}
+}
+
 // checkLDAPSync warns if the latest sync has failed, on whichever server it ran. Users who have
 // left may then still be signed in.
 func (s *Server) checkLDAPSync(ctx context.Context) error {

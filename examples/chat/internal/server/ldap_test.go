@@ -158,6 +158,31 @@ func TestLDAPSyncAndSignIn(t *testing.T) {
 		"ann": "removed", "ben": "active", "cid": "active", "dan": "deactivated", "eve": "active",
 	}, operator.states())
 	a.signInWith(http.StatusForbidden, "ann", "of ann")
+
+	// An operator links that entry, and one whose name a local account has.
+	eve := b.signInWith(http.StatusOK, "eve", "correct horse")
+	for _, name := range []string{"ann", "eve", "eve"} {
+		operator.changeUser(http.StatusOK, name, "link", "")
+		b.signInWith(http.StatusOK, name, "of "+name)
+	}
+	eve.must(http.StatusUnauthorized, "GET", "/api/v4/users/me", nil, nil)
+	b.signInWith(http.StatusUnauthorized, "eve", "correct horse")
+	operator.changeUser(http.StatusConflict, "cid", "link", "") // No entry has that name now.
+	operator.syncLDAP("5 users, 0 removed")
+}
+
+func TestWrongBindPasswordIsReported(t *testing.T) {
+	t.Parallel()
+	cfg := config(t.TempDir())
+	cfg.ServiceSettings.AdminToken, cfg.LdapSettings = operatorToken, startDirectory(t).settings
+	cfg.LdapSettings.BindPassword, cfg.LdapSettings.EnableSync = "wrong", new(false)
+	operator := operatorAt(start(t, cfg, server.Options{}))
+	for _, path := range []string{"/healthz?verbose", "/admin/ha/doctor.json"} {
+		timing.Eventually(t, func() bool {
+			_, text, _ := operator.do("GET", path, nil)
+			return strings.Contains(string(text), "BindPassword")
+		}, path)
+	}
 }
 
 func TestLDAPPartialReadRemovesNoOne(t *testing.T) {

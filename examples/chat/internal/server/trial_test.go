@@ -220,3 +220,22 @@ func TestConsoleKeepsAStoppedServerAbleToRejoin(t *testing.T) {
 	operator.saves(keys, []string{next, old})
 	operator.saves(keys, []string{next})
 }
+
+// The unit's ExecStop reads the token from the configuration.
+func TestSavedAdminTokenWorksBeforeTheRestart(t *testing.T) {
+	t.Parallel()
+	const saved = "another token of the operator"
+	s := startFrom(t, editable(t, config(t.TempDir())), server.Options{})
+	status := func() int {
+		r, err := http.NewRequestWithContext(t.Context(), "GET", s.url+"/admin/ha/users", nil)
+		require.NoError(t, err)
+		r.Header.Set("Authorization", "Bearer "+saved)
+		response, err := http.DefaultClient.Do(r)
+		require.NoError(t, err)
+		defer response.Body.Close()
+		return response.StatusCode
+	}
+	require.Equal(t, http.StatusUnauthorized, status())
+	operatorAt(s).saves("ServiceSettings.AdminToken", saved)
+	require.Equal(t, http.StatusOK, status())
+}

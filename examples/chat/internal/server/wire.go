@@ -186,8 +186,8 @@ func (s *Server) cards() []console.Card {
 	if x := s.search; x != nil {
 		cards = append(cards, console.Of("search", x.Stats, x.Check).WithReadiness(console.Advisory))
 	}
-	if s.cfg.LdapSettings.Syncs() {
-		cards = append(cards, console.Card{Name: "ldap", Check: s.checkLDAPSync, Readiness: console.Advisory})
+	if s.cfg.LdapSettings.Enable {
+		cards = append(cards, console.Card{Name: "ldap", Check: s.checkLDAP, Readiness: console.Advisory})
 	}
 	if f := s.logs.File; f != nil {
 		cards = append(cards, console.Of("log file", f.Stats, s.checkLogFile).WithReadiness(console.Advisory))

@@ -68,6 +68,19 @@ func (s *Store) SetCredential(ctx context.Context, id, credential string) (ended
 	})
 }
 
+// LinkAccount gives an account to the LDAP entry for which LDAPAccountID has returned entryID. A
+// deactivated account stays so. It ends and returns the account's sessions, which alone refer to its ID.
+func (s *Store) LinkAccount(ctx context.Context, id, entryID string) (ended []string, err error) {
+	err = s.turn(ctx, id, func(tx *sqlx.Tx, u User) error {
+		if ended, err = endSessions(ctx, tx, id, ""); err == nil {
+			_, err = tx.ExecContext(ctx, tx.Rebind(`UPDATE chat_users SET id=?, password=? WHERE id=?`),
+				entryID, strings.TrimSuffix(u.Password, u.Credential())+InLDAP, id)
+		}
+		return err
+	})
+	return ended, err
+}
+
 // SetActive activates or deactivates an account. It ends and returns the account's sessions, unless
 // nothing changes.
 func (s *Store) SetActive(ctx context.Context, id string, active bool) (ended []string, err error) {

@@ -162,9 +162,9 @@ func (n *NAS) serve(source string, opts Options) (stop func(), err error) {
 
 // SetHook makes h run before every later operation. A nil h removes the hook.
 //
-// While a hook is set and a file on the mount is open, no goroutine may start a process, so the test
-// must not run in parallel with others. A new process closes the files that it inherits, which waits
-// for the hook. Go cannot collect garbage until it has done so, and the hook may be waiting for that.
+// While a hook is set and a file on the mount is open, no goroutine may start a process, so the
+// test must not run in parallel with others. A new process closes the files that it inherits, which
+// waits for the hook. Go cannot collect garbage meanwhile, and the hook may be waiting for that.
 func (n *NAS) SetHook(h Hook) {
 	n.mu.Lock()
 	defer n.mu.Unlock()

@@ -21,9 +21,10 @@ const module = "github.com/nines-go/nines"
 // them.
 var products = []string{"cluster", "election", "dbrouter", "wsfanout", "filestore", "jobs"}
 
-// extras are the sub-packages whose dependencies links.txt also lists.
+// extras are the other packages whose dependencies links.txt also lists.
 var extras = []string{
 	"cluster/cache", "cluster/config", "cluster/console", "filestore/mirror", "filestore/s3store",
+	"filestore/sqlstore", "ha",
 }
 
 type pkg struct {
@@ -73,11 +74,20 @@ func TestProductsNeverImportEachOther(t *testing.T) {
 						t.Errorf("%s imports %s", path, dep)
 					}
 				}
-				if strings.HasPrefix(dep, module+"/examples/") || dep == "testing" && !strings.HasSuffix(path, "test") {
+				if of("ha", dep) || strings.HasPrefix(dep, module+"/examples/") || dep == "testing" && !strings.HasSuffix(path, "test") {
 					t.Errorf("%s imports %s", path, dep)
 				}
 			}
 		}
+	}
+}
+
+// minichat shows what an application needs, so it must work outside this module.
+func TestMinichatUsesOnlyPublicPackages(t *testing.T) {
+	imports := list(t)[module+"/examples/minichat"].Imports
+	require.Contains(t, imports, module+"/ha")
+	for _, dep := range imports {
+		require.NotContains(t, dep, "/internal/")
 	}
 }
 

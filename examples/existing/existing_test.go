@@ -9,6 +9,8 @@ import (
 	"net/http"
 	"os"
 	"os/exec"
+	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -24,32 +26,53 @@ import (
 	"github.com/nines-go/nines/internal/timing"
 )
 
-// TestConversion runs two processes of each program on one database, and kills one. Every behavior
-// must fail before the conversion and hold after it.
+// TestConversion runs two processes on one database, and kills the first. Every behavior must fail
+// before the conversion and hold after it, also if one of the two is wired without package ha.
 func TestConversion(t *testing.T) {
-	build := func(name string) func() (string, error) {
+	build := func(pkg string) func() (string, error) {
 		dir := t.TempDir()
-		return sync.OnceValues(func() (string, error) { return lab.Build(dir, "./"+name) })
+		return sync.OnceValues(func() (string, error) { return lab.Build(dir, pkg) })
 	}
-	before, after := build("before"), build("after")
+	before, after, byHand := build("./before"), build("./after"), buildByHand(t)
 	var wg sync.WaitGroup // The runs mostly wait, so they overlap whatever -parallel is.
-	run := func(name string, build func() (string, error), converted bool, clusterAddr string) {
+	run := func(name string, buildA, buildB func() (string, error), env ...string) {
 		wg.Go(func() {
 			t.Run(name, func(t *testing.T) {
 				dsn := lab.Postgres(t, 0).URL(0)
-				program, err := build()
+				a, err := buildA()
 				require.NoError(t, err)
-				scenario(t, program, dsn, clusterAddr, converted)
+				b, err := buildB()
+				require.NoError(t, err)
+				scenario(t, a, b, dsn, env, name != "before")
 			})
 		})
 	}
-	run("before", before, false, "")
-	run("after with a port", after, true, "127.0.0.1:0")
-	run("after without a port", after, true, "")
+	const port = "CLUSTER_ADDR=127.0.0.1:0"
+	run("before", before, before)
+	run("after with a port", after, after, port)
+	run("after without a port", after, after)
+	wg.Wait()
+	run("upgrade with a port and a key", byHand, after, port, "CLUSTER_KEY="+cluster.FormatKey(cluster.NewKey()))
+	run("rollback without settings", after, byHand)
 	wg.Wait()
 }
 
-func scenario(t *testing.T, program, dsn, clusterAddr string, converted bool) {
+// buildByHand returns a function that builds ./after with testdata/byhand.go as its main.go.
+func buildByHand(t *testing.T) func() (string, error) {
+	dir := t.TempDir()
+	overlay, program := filepath.Join(dir, "overlay.json"), filepath.Join(dir, "byhand")
+	require.NoError(t, os.WriteFile(overlay, []byte(`{"Replace": {"after/main.go": "testdata/byhand.go"}}`), 0o600))
+	return sync.OnceValues(func() (string, error) {
+		args := slices.Concat([]string{"build", "-buildvcs=false", "-ldflags=-w", "-overlay", overlay, "-o", program},
+			lab.BuildFlags(), []string{"./after"})
+		if out, err := exec.Command("go", args...).CombinedOutput(); err != nil {
+			return "", fmt.Errorf("%w: %s", err, out)
+		}
+		return program, nil
+	})
+}
+
+func scenario(t *testing.T, programA, programB, dsn string, settings []string, converted bool) {
 	expect := func(behavior string, holds bool) {
 		t.Helper()
 		t.Logf("%-5v %s", holds, behavior)
@@ -58,16 +81,14 @@ func scenario(t *testing.T, program, dsn, clusterAddr string, converted bool) {
 	db, err := sql.Open("pgx", dsn)
 	require.NoError(t, err)
 	defer db.Close()
-	env := []string{
-		"DB=" + dsn, "PASSWORD=right", "REPORT_INTERVAL=1s",
-		"CLUSTER_ADDR=" + clusterAddr, "CLUSTER_KEY=" + cluster.FormatKey(cluster.NewKey()),
-	}
+	env := append([]string{"DB=" + dsn, "PASSWORD=right", "REPORT_INTERVAL=1s", "CLUSTER_ADDR=", "CLUSTER_KEY="},
+		settings...)
 	began := time.Now()
-	a := start(t, program, env)
+	a := start(t, programA, env)
 	if !converted {
 		a.awaitReady() // Concurrent CREATE TABLE statements can fail.
 	}
-	b := start(t, program, env)
+	b := start(t, programB, env)
 	a.awaitReady()
 	b.awaitReady()
 

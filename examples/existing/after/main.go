@@ -8,20 +8,12 @@ import (
 	"log"
 	"net/http"
 	"os"
-	"os/signal"
-	"syscall"
 	"time"
 
 	_ "github.com/jackc/pgx/v5/stdlib"
 
-	"github.com/nines-go/nines"
-	"github.com/nines-go/nines/cluster"
 	"github.com/nines-go/nines/cluster/cache"
-	"github.com/nines-go/nines/cluster/kv"
-	"github.com/nines-go/nines/cluster/ratelimit"
-	"github.com/nines-go/nines/election"
-	"github.com/nines-go/nines/jobs"
-	"github.com/nines-go/nines/wsfanout"
+	"github.com/nines-go/nines/ha"
 	"github.com/nines-go/nines/wsfanout/outbox"
 )
 
@@ -31,46 +23,32 @@ CREATE TABLE IF NOT EXISTS statuses (name text PRIMARY KEY, status text NOT NULL
 CREATE TABLE IF NOT EXISTS reports (at timestamptz NOT NULL, messages bigint NOT NULL)`
 
 func main() {
-	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-	defer stop()
+	ctx := context.Background()
 	interval := must(time.ParseDuration(cmp.Or(os.Getenv("REPORT_INTERVAL"), "1m")))
 	s := &server{db: must(sql.Open("pgx", os.Getenv("DB"))), password: os.Getenv("PASSWORD")}
 	if s.password == "" {
 		log.Fatal("set PASSWORD to the password with which users sign in")
 	}
-	mux := s.routes()
 	web := &http.Server{
-		Addr: cmp.Or(os.Getenv("ADDR"), "localhost:8080"), Handler: mux, ReadHeaderTimeout: 5 * time.Second,
+		Addr: cmp.Or(os.Getenv("ADDR"), "localhost:8080"), Handler: s.routes(), ReadHeaderTimeout: 5 * time.Second,
 	}
 
-	db := must(nines.WrapDB(ctx, s.db))
-	mutex := must(election.NewMutexWithOptions(db, "migrate", &election.MutexOptions{TTL: 30 * time.Second}))
-	lock := must(mutex.Lock(ctx))
-	must(s.db.ExecContext(lock.Context(), schema))
-	check(lock.Unlock(ctx))
-
-	addr := os.Getenv("CLUSTER_ADDR") // Without it, the nodes talk through the database.
-	node := must(cluster.New(cluster.Config{
-		ClusterName: "notify",
-		Keys:        [][]byte{must(cluster.ParseKey(os.Getenv("CLUSTER_KEY")))},
-		Discovery:   cluster.SQLDiscovery(db),
-		BindAddr:    addr,
-		SQLLinks:    &cluster.SQLLinks{DB: db, Only: addr == ""},
+	// Both settings are optional. Without an address, the nodes talk through the database.
+	opts := &ha.Options{ClusterAddr: os.Getenv("CLUSTER_ADDR"), ClusterKey: os.Getenv("CLUSTER_KEY")}
+	app := must(ha.Open(ctx, s.db, "notify", opts))
+	check(app.Migrate(ctx, func(ctx context.Context) error {
+		_, err := s.db.ExecContext(ctx, schema)
+		return err
 	}))
-	values := must(kv.Open(ctx, kv.Config{DB: db}))
-	s.tickets = values.Namespace("tickets")
-	s.limiter = must(ratelimit.Open(ctx, ratelimit.Config{DB: db}))
-	s.hub = must(wsfanout.New(wsfanout.Config{Transport: node, Cursors: values}))
-	s.outbox = must(outbox.Open(ctx, outbox.Config{DB: db, Hub: s.hub, Retention: 30 * 24 * time.Hour}))
-	s.inv = must(cache.NewInvalidator(cache.InvalidatorConfig{
-		Node: node, Name: "statuses", Evict: func(user string) { s.statuses.Delete(user) }, Flush: s.statuses.Clear,
+	s.tickets = app.Values().Namespace("tickets")
+	s.limiter = must(app.Limiter(ctx, nil))
+	s.hub = must(app.Hub(nil))
+	s.outbox = must(app.Outbox(ctx, &outbox.Config{Retention: 30 * 24 * time.Hour}))
+	s.inv = must(app.Invalidator(cache.InvalidatorConfig{
+		Name: "statuses", Evict: func(user string) { s.statuses.Delete(user) }, Flush: s.statuses.Clear,
 	}))
-	runner := must(jobs.New(jobs.Config{DB: db, Cluster: node}))
-	check(runner.Every("report", interval, s.report))
-
-	parts := []any{db, node, values, s.limiter, s.hub, s.outbox, s.inv, runner}
-	mux.Handle("/readyz", nines.Health(parts))
-	check(nines.Run(ctx, nines.Config{Server: web, Parts: parts}))
+	app.Every("report", interval, s.report)
+	check(app.Serve(ctx, web))
 }
 
 func check(err error) {

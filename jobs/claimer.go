@@ -89,8 +89,9 @@ func (c *claimer) claim(req store.Claim) ([]store.Claimed, error) {
 	queue := req.Queue
 	rules, losses := c.promoter.queueRules()[queue], c.attempts.leaseLosses()
 	var floors *floors
-	if r := c.rotations[queue]; c.running && c.stats.latest().oldSnapshot && req.Tenant == "" && req.Others == nil && c.store.Claims().IsPlain(req) {
-		floors, req.Floors = &r.floors, r.floors.current()
+	if c.running && c.stats.latest().oldSnapshot && req.Tenant == "" && req.Others == nil && c.store.Claims().IsPlain(req) {
+		floors = &c.rotations[queue].floors
+		req.Floors = floors.current()
 	}
 	began := time.Now()
 	// The claim uses runCtx so that Shutdown does not interrupt it. An interrupted claim could
@@ -152,7 +153,11 @@ func (c *claimer) round(ctx context.Context) (time.Duration, error) {
 		if total += n; err != nil {
 			return 0, err
 		}
-		if r := c.rotations[queue]; r.more || n == claimBatch && free > n {
+		r := c.rotations[queue]
+		if r.floors.used { // it may have passed over a job
+			wait, r.floors.used = min(wait, time.Until(r.floors.rescanAt)), false
+		}
+		if r.more || n == claimBatch && free > n {
 			wait = 0
 		} else if r.wait > 0 {
 			wait = min(wait, r.wait)

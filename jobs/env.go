@@ -117,12 +117,10 @@ func (e *env) loop(ctx context.Context, op string, wakeup <-chan struct{}, fn fu
 		if wait <= 0 {
 			continue
 		}
-		t := time.NewTimer(wait)
 		select {
-		case <-t.C:
+		case <-time.After(wait):
 		case <-wakeup:
 		case <-ctx.Done():
 		}
-		t.Stop()
 	}
 }

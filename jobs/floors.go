@@ -20,6 +20,7 @@ const (
 type floors struct {
 	all      []store.Floor
 	rescanAt time.Time
+	used     bool // by the last claim
 }
 
 // current returns the floors for the next claim.
@@ -32,7 +33,7 @@ func (f *floors) current() []store.Floor {
 
 // advance records the result of a claim, and how long that took.
 func (f *floors) advance(req store.Claim, jobs []store.Claimed, took time.Duration) {
-	if req.Floors == nil {
+	if f.used = req.Floors != nil; !f.used {
 		f.rescanAt = time.Now().Add(min(100*took, time.Second))
 	}
 	for _, j := range jobs {

@@ -71,6 +71,7 @@ func TestRunBesideAnOldSnapshot(t *testing.T) {
 	b, snapshot := besideASnapshot(t, "postgres", 50_000)
 	var floored atomic.Bool
 	r := b.runner(func(cfg *jobs.Config) {
+		cfg.Poll = time.Hour
 		cfg.DB = &watched{DB: open(t, b.driver, b.dsn), see: func(query string) {
 			if strings.Contains(query, "(priority, run_us, id)>=") {
 				floored.Store(true)

@@ -2,6 +2,7 @@ package jobs
 
 import (
 	"context"
+	"slices"
 	"strconv"
 	"sync"
 	"sync/atomic"
@@ -41,8 +42,8 @@ func (n *notifier) listen() (stop func()) {
 	if c == nil {
 		return func() {}
 	}
-	changed := make(chan struct{}, 1)
-	stops := []func(){c.Notify(changed)}
+	// After a change, the other side of a partition may report this node dead; heartbeats refute that.
+	stops := []func(){c.Notify(n.wakeRescuer), c.Notify(n.wakeLiveness)}
 	for _, topic := range []string{topicWake, topicDue, topicTick} {
 		stops = append(stops, c.Handle(topic, func(context.Context, string, []byte) ([]byte, error) {
 			n.wakeLocal(topic)
@@ -55,25 +56,10 @@ func (n *notifier) listen() (stop func()) {
 		}
 		return nil, nil
 	}))
-	done := make(chan struct{})
-	var forwarder sync.WaitGroup
-	forwarder.Go(func() {
-		for {
-			select {
-			case <-changed:
-				n.wakeRescuer.send()
-				n.wakeLiveness.send() // the other side of a partition may now report this node dead
-			case <-done:
-				return
-			}
-		}
-	})
 	return func() {
 		for _, stop := range stops {
 			stop()
 		}
-		close(done)
-		forwarder.Wait()
 	}
 }
 
@@ -128,19 +114,13 @@ func (n *notifier) wakeAfterCommit() {
 // It returns when ctx ends.
 func (n *notifier) run(ctx context.Context) {
 	for {
-		var next time.Duration = time.Hour
 		n.mu.Lock()
-		kept := n.delayed[:0]
-		late := false
+		now, planned, next := time.Now(), len(n.delayed), time.Hour
+		n.delayed = slices.DeleteFunc(n.delayed, func(at time.Time) bool { return !at.After(now) })
 		for _, at := range n.delayed {
-			if left := time.Until(at); left <= 0 {
-				late = true
-			} else {
-				kept = append(kept, at)
-				next = min(next, left)
-			}
+			next = min(next, at.Sub(now))
 		}
-		n.delayed = kept
+		late := len(n.delayed) < planned
 		topics := n.topics
 		n.topics = nil
 		n.mu.Unlock()
@@ -155,15 +135,12 @@ func (n *notifier) run(ctx context.Context) {
 				return
 			}
 		}
-		t := time.NewTimer(next)
 		select {
-		case <-t.C:
+		case <-time.After(next):
 		case <-n.wakeup:
 		case <-ctx.Done():
-			t.Stop()
 			return
 		}
-		t.Stop()
 	}
 }
 

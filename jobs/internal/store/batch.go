@@ -5,6 +5,7 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 
 	"github.com/nines-go/nines/internal/dialect"
@@ -249,16 +250,7 @@ func (s Batches) Members(ctx context.Context, batch int64) (outcomes map[string]
 	if err != nil {
 		return nil, false, notFound(err)
 	}
-	outcomes = map[string]int64{}
-	err = s.each(ctx, `SELECT o, count(*) FROM (SELECT COALESCE((SELECT outcome FROM nines_jobs WHERE id=after_id),
-		last_outcome, 'missing') AS o FROM nines_job_edges WHERE job_id=? AND after_id>0) m GROUP BY o`,
-		[]any{batch}, func(rows *sql.Rows) error {
-			var outcome string
-			var n int64
-			err := rows.Scan(&outcome, &n)
-			outcomes[outcome] = n
-			return err
-		})
+	outcomes, err = s.FirstMembers(ctx, batch, math.MaxInt32)
 	return outcomes, open, err
 }
 

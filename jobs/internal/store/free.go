@@ -3,7 +3,6 @@ package store
 import (
 	"context"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/nines-go/nines/internal/dialect"
@@ -101,10 +100,18 @@ func (s *Store) deleteFree(ctx context.Context, table, key, where, and string) (
 		if n = len(keys); n == 0 {
 			return err
 		}
-		for i, k := range keys {
-			keys[i] = s.quote(k)
-		}
-		return tx.run(ctx, `DELETE `+s.ifMySQL(table, ``)+from+key+` IN (`+strings.Join(keys, ",")+`)`+and)
+		return tx.run(ctx, `DELETE `+s.ifMySQL(table, ``)+from+key+` IN (`+s.quoteAll(keys)+`)`+and)
 	})
 	return n, err
+}
+
+// pruneNames deletes a batch of the free rows that match where, from a table whose key is name, and
+// reports whether there may be more. recheck is where in a form that uses no index.
+func (s *Store) pruneNames(ctx context.Context, table, where, recheck string) (more bool, err error) {
+	names, err := collect(ctx, s, column[string], `SELECT name FROM `+table+` WHERE `+where+` LIMIT {batch}`)
+	if len(names) == 0 {
+		return false, err
+	}
+	n, err := s.deleteFree(ctx, table, `name`, `name IN (`+s.quoteAll(names)+`)`, ` AND `+recheck)
+	return len(names) == batchSize && n > 0, err
 }

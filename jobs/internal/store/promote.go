@@ -2,7 +2,6 @@ package store
 
 import (
 	"context"
-	"strings"
 	"time"
 )
 
@@ -143,11 +142,7 @@ func (s Promotions) Promote(ctx context.Context, now int64, searches *DueSearche
 // lockSchedules keeps other transactions from starting a job of the schedules. It returns their
 // names as a list of literals.
 func (s Promotions) lockSchedules(ctx context.Context, names []string) (list string, err error) {
-	literals := make([]string, len(names))
-	for i, name := range names {
-		literals[i] = s.quote(name)
-	}
-	if list = strings.Join(literals, ","); list != `''` {
+	if list = s.quoteAll(names); list != `''` {
 		_, err = collect(ctx, s, column[string], `SELECT name FROM nines_job_schedules WHERE name IN (`+list+`) ORDER BY name {wait}`)
 	}
 	return list, err

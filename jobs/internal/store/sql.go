@@ -120,6 +120,15 @@ func (s *Store) quote(name string) string {
 	return fmt.Sprintf(`CAST(X'%x' AS text)`, name)
 }
 
+// quoteAll returns a list of literals.
+func (s *Store) quoteAll(names []string) string {
+	literals := make([]string, len(names))
+	for i, name := range names {
+		literals[i] = s.quote(name)
+	}
+	return strings.Join(literals, ",")
+}
+
 // variable returns a PostgreSQL expression for a number or an array of numbers in text form. pgx
 // caches statements by their text, so it gets an argument; lib/pq is faster with a literal.
 func (s *Store) variable(value string, args []any) (string, []any) {

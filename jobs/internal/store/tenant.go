@@ -269,15 +269,5 @@ func (s Tenants) SetTenantRate(ctx context.Context, tenant string, most int, int
 // PruneTenants deletes a batch of the rows that have no limit of their own and no recent start, and
 // reports whether there may be more.
 func (s Tenants) PruneTenants(ctx context.Context) (more bool, err error) {
-	names, err := collect(ctx, s, column[string],
-		`SELECT name FROM nines_job_tenants WHERE rate_max=0 AND expires_us<{start} LIMIT {batch}`)
-	if len(names) == 0 {
-		return false, err
-	}
-	for i, name := range names {
-		names[i] = s.quote(name)
-	}
-	n, err := s.deleteFree(ctx, `nines_job_tenants`, `name`, `name IN (`+strings.Join(names, ",")+`)`,
-		` AND rate_max+0=0 AND expires_us+0<{start}`)
-	return len(names) == batchSize && n > 0, err
+	return s.pruneNames(ctx, `nines_job_tenants`, `rate_max=0 AND expires_us<{start}`, `rate_max+0=0 AND expires_us+0<{start}`)
 }

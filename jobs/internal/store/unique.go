@@ -90,15 +90,5 @@ func (s Inserts) insertOncePerPeriod(ctx context.Context, j NewJob) (int64, erro
 // there may be more.
 func (s Inserts) PrunePeriods(ctx context.Context, keep time.Duration) (more bool, err error) {
 	cutoff := `{start}-` + number(keep.Microseconds())
-	names, err := collect(ctx, s, column[string],
-		`SELECT name FROM nines_job_periods WHERE expires_us<`+cutoff+` LIMIT `+number(bulkBatch))
-	if len(names) == 0 {
-		return false, err
-	}
-	for i, name := range names {
-		names[i] = s.quote(name)
-	}
-	n, err := s.deleteFree(ctx, `nines_job_periods`, `name`, `name IN (`+strings.Join(names, ",")+`)`,
-		` AND expires_us+0<`+cutoff)
-	return len(names) == bulkBatch && n > 0, err
+	return s.pruneNames(ctx, `nines_job_periods`, `expires_us<`+cutoff, `expires_us+0<`+cutoff)
 }

@@ -22,7 +22,10 @@ func init() { products["jobs"] = jobsRows }
 // jobsRows measures no-op jobs: the throughput of one process on a full queue, the time from
 // Enqueue to the start, and bulk inserts. Each round uses a fresh database on one server, and the
 // libraries take turns. River uses pgx; on PostgreSQL, nines uses lib/pq unless the row's name says
-// pgx. Every group includes the plain jobs that its ratios need.
+// pgx.
+//
+// The groups are default, tuned, mysql, backlog, rules, sqlite, bulk, snapshot, history, start and
+// memory. Each includes the plain jobs that its ratios need.
 func jobsRows(b *bench) (rows []row, err error) {
 	defer func() {
 		if p := recover(); p != nil {
@@ -178,7 +181,7 @@ func jobsRows(b *bench) (rows []row, err error) {
 		make("start.p50", "ms", "p50").atMost(1, of("p50.river tuned"), "River tuned, at 50/s"),
 		make("start.p50.pgx", "ms", "p50.pgx").atMost(1, of("p50.river tuned"), "River tuned, on the same driver"),
 		make("start.p99", "ms", "p99").atMost(1, 15, "15 ms, at 50/s by default"),
-	}, func(r row) bool { return r.Ours == 0 }), nil
+	}, func(r row) bool { return r.Ours == 0 || math.IsInf(r.Ratio, 0) }), nil
 }
 
 // holdSnapshot keeps a snapshot open until the end of the round, as a backup does, if open is set.

@@ -17,8 +17,8 @@ const (
 // they have used up their rates or have only other kinds. While it lasts, the claimer visits only
 // the rest, and the tenants of the jobs that have been enqueued since.
 //
-// A job that becomes ready in another way has no new ID. The census therefore ends when this process
-// learns of such a change, and otherwise within a poll.
+// A job that becomes ready in another way has no new ID. The census therefore ends when this
+// process learns of such a change, and otherwise within a poll.
 type census struct {
 	opens    map[string]time.Time // when each tenant may run; nil if there is no census
 	newestID int64

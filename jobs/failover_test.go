@@ -150,7 +150,8 @@ func TestWaitNoticesThatItsJobWasLost(t *testing.T) {
 	require.ErrorIs(t, <-done, jobs.ErrNotFound)
 }
 
-// A trigger counts the statements, each of which is a round trip to a database that may be far away.
+// A trigger counts the statements, each of which is a round trip to a database that may be far
+// away.
 func TestCatchUpTakesFewStatements(t *testing.T) {
 	b := server(t)
 	b.exec(`CREATE SEQUENCE inserts;

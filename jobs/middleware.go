@@ -16,8 +16,8 @@ type EnqueueRequest struct {
 	Options EnqueueOptions
 	// ID is set by next to the ID of the job. It stays 0 in EnqueueMany and EnqueueManyTx.
 	ID int64
-	// Duplicate is set by EnqueueAll and EnqueueAllTx if ID is that of an existing job, which has the
-	// unique key.
+	// Duplicate is set by EnqueueAll and EnqueueAllTx if ID is that of an existing job, which has
+	// the unique key.
 	Duplicate bool
 }
 

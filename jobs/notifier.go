@@ -42,7 +42,8 @@ func (n *notifier) listen() (stop func()) {
 	if c == nil {
 		return func() {}
 	}
-	// After a change, the other side of a partition may report this node dead; heartbeats refute that.
+	// After a change, the other side of a partition may report this node dead; heartbeats refute
+	// that.
 	stops := []func(){c.Notify(n.wakeRescuer), c.Notify(n.wakeLiveness)}
 	for _, topic := range []string{topicWake, topicDue, topicTick} {
 		stops = append(stops, c.Handle(topic, func(context.Context, string, []byte) ([]byte, error) {

@@ -319,8 +319,8 @@ func (c *caller) closeBatch() {
 	}
 }
 
-// closeInACrowd closes a batch while overlapping transactions add members to it. Each rolls back once
-// the next has added its member, or if that has to wait.
+// closeInACrowd closes a batch while overlapping transactions add members to it. Each rolls back
+// once the next has added its member, or if that has to wait.
 func (c *caller) closeInACrowd(batch int64) {
 	var crowd sync.WaitGroup
 	defer crowd.Wait()

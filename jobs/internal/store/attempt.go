@@ -6,9 +6,9 @@ import (
 	"github.com/nines-go/nines/internal/dialect"
 )
 
-// Attempt identifies one claim of a job. Every write of a worker compares these fields, which fences
-// off a worker whose job was rescued. After a failover has lost commits, the ID, the number and the
-// owner can repeat, but not the time of the claim.
+// Attempt identifies one claim of a job. Every write of a worker compares these fields, which
+// fences off a worker whose job was rescued. After a failover has lost commits, the ID, the number
+// and the owner can repeat, but not the time of the claim.
 type Attempt struct {
 	ID, Number int64
 	Owner      string

@@ -25,8 +25,8 @@ var ErrBatchFinished = errors.New("jobs: the batch has finished or was cancelled
 
 const isClosedBatch = ` AND state*1={blocked} AND held={for_batch}`
 
-// batchGate returns the key of a batch's advisory lock. Batches share 1,024 keys, because the server
-// has room for only a few thousand locks.
+// batchGate returns the key of a batch's advisory lock. Batches share 1,024 keys, because the
+// server has room for only a few thousand locks.
 func batchGate(batch int64) string { return `1852402277,` + number(batch%1024) }
 
 // holdBatch keeps a batch from finishing until the transaction ends. A batch that has finished

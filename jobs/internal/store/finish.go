@@ -22,9 +22,9 @@ func (s *Store) isRunning(owner string, attempt int64) string {
 	return ` AND attempt=` + number(attempt) + ` AND owner=` + s.quote(owner) + ` AND state+0={running}`
 }
 
-// isRunningAny matches running attempts that have one owner and number. Listing their starts is much
-// cheaper than pairing them with the IDs. It also matches a job that has reused an ID, if another of
-// the attempts is from that job's claim; the caller must leave out such an ID.
+// isRunningAny matches running attempts that have one owner and number. Listing their starts is
+// much cheaper than pairing them with the IDs. It also matches a job that has reused an ID, if
+// another of the attempts is from that job's claim; the caller must leave out such an ID.
 func (s Attempts) isRunningAny(batch []Attempt, args []any) (string, []any) {
 	starts := make([]int64, len(batch))
 	for i, a := range batch {
@@ -62,8 +62,8 @@ func (s Attempts) completeFree(ctx context.Context, batch []Attempt) (int64, err
 }
 
 // Complete makes attempts of one owner succeed. It returns those that are stale, and those whose
-// jobs another transaction has locked. None may have a checkpoint, or the ID of a job that the owner
-// has claimed since; see isRunningAny.
+// jobs another transaction has locked. None may have a checkpoint, or the ID of a job that the
+// owner has claimed since; see isRunningAny.
 func (s Attempts) Complete(ctx context.Context, batch []Attempt) (stale, locked []Attempt, err error) {
 	for _, batch := range byNumber(batch) {
 		n, err := s.completeFree(ctx, batch)

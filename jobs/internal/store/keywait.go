@@ -7,8 +7,8 @@ import (
 	"github.com/nines-go/nines/internal/dialect"
 )
 
-// A KeyWaiter gives jobs a turn whose unique keys may never be free on MySQL; see keyFree. Each wait
-// delays the caller's other work, so it limits them. It is not safe for concurrent use.
+// A KeyWaiter gives jobs a turn whose unique keys may never be free on MySQL; see keyFree. Each
+// wait delays the caller's other work, so it limits them. It is not safe for concurrent use.
 type KeyWaiter struct {
 	Pause time.Duration // between two rounds of Each
 	next  time.Time

@@ -6,15 +6,15 @@ type (
 	Inserts      struct{ *Store } // writes new jobs and enforces their unique keys
 	Promotions   struct{ *Store } // finds waiting work and makes due jobs ready
 	Claims       struct{ *Store } // takes ready jobs within their rate and cluster limits
-	Tenants      struct{ *Store } // finds the tenants that have ready jobs, and stores their rate limits
-	Attempts     struct{ *Store } // writes the checkpoints, progress and results of running jobs
+	Tenants      struct{ *Store } // finds the tenants with ready jobs and stores their rates
+	Attempts     struct{ *Store } // writes checkpoints, progress and results
 	Nodes        struct{ *Store } // stores heartbeats and rescues the jobs of dead nodes
 	Queues       struct{ *Store } // stores the rules of queues
 	Schedules    struct{ *Store } // stores schedules and inserts their slots
 	Batches      struct{ *Store } // tracks the members of batches
 	Dependencies struct{ *Store } // links jobs to those that they wait for
 	Keys         struct{ *Store } // admits jobs under their order keys and limit keys
-	Events       struct{ *Store } // passes on the changes that waiting jobs and the failure hook need
+	Events       struct{ *Store } // passes on changes to waiting jobs and the failure hook
 	Sweeps       struct{ *Store } // repairs the waiting jobs that no event has released
 	Reports      struct{ *Store } // lists and counts jobs
 	Control      struct{ *Store } // cancels, retries and deletes jobs

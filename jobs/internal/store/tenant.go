@@ -116,7 +116,9 @@ func (s Tenants) TurnsOf(ctx context.Context, queue string, tenants []string, ki
 	for i, tenant := range tenants {
 		lanes[i] = s.lane(queue, tenant)
 	}
-	ready, err := perKey(ctx, s.Store, lanes, column[bool], func(lane string) string { return `SELECT ` + s.hasReady(lane, kinds) + ` AS ready` })
+	ready, err := perKey(ctx, s.Store, lanes, column[bool], func(lane string) string {
+		return `SELECT ` + s.hasReady(lane, kinds) + ` AS ready`
+	})
 	if err != nil {
 		return nil, err
 	}

@@ -69,8 +69,8 @@ func (e *Elector) holdForRequests() bool {
 
 // Drain lets a leader finish the requests of its proxies, and then hand over. It returns when they
 // have finished, after ProxyOptions.DrainTimeout, or at once if no other member could lead. If ctx
-// ends first, the handover begins and Drain returns the error of ctx. Afterwards this node leads only
-// if no other can. Without a Proxy, Drain does nothing.
+// ends first, the handover begins and Drain returns the error of ctx. Afterwards this node leads
+// only if no other can. Without a Proxy, Drain does nothing.
 //
 // nines.Run calls Drain, so that forwarded requests end before the parts that they use.
 func (e *Elector) Drain(ctx context.Context) error {
@@ -84,7 +84,7 @@ func (e *Elector) Drain(ctx context.Context) error {
 	return e.awaitRequests(ctx, func() bool { return len(e.successors()) > 0 })
 }
 
-// awaitRequests waits while needed returns true and the drain goes on. The end of ctx ends the drain.
+// awaitRequests waits while needed returns true and the drain goes on, which it ends with ctx.
 func (e *Elector) awaitRequests(ctx context.Context, needed func() bool) error {
 	defer e.wake()
 	for needed() && e.holdForRequests() {

@@ -88,7 +88,7 @@ func encodeOrigin(r *http.Request, term uint64) string {
 	return string(b)
 }
 
-// wildcards returns the names in a pattern of http.ServeMux, or of a router that writes {name:regexp}.
+// wildcards returns the names in a pattern of http.ServeMux, or in one with {name:regexp}.
 func wildcards(pattern string) (names []string) {
 	for _, rest := range strings.Split(pattern, "{")[1:] {
 		if end := strings.IndexAny(rest, "}.:$"); end > 0 {
@@ -98,7 +98,7 @@ func wildcards(pattern string) (names []string) {
 	return names
 }
 
-// restoreOrigin returns the request as the forwarding node received it, and a description of that node.
+// restoreOrigin returns the request as the forwarding node received it, and describes that node.
 // The result shares the header of r.
 func restoreOrigin(r *http.Request) (_ *http.Request, from sender, err error) {
 	v, err := url.ParseQuery(r.Header.Get(originHeader))

@@ -1,18 +1,16 @@
 package sqlstore
 
 import (
-	"bytes"
 	"context"
 	"crypto/rand"
-	"crypto/sha256"
 	"errors"
-	"fmt"
 	"io"
 	"io/fs"
 	"sync"
 	"time"
 
 	"github.com/nines-go/nines/filestore"
+	"github.com/nines-go/nines/filestore/internal/expect"
 	"github.com/nines-go/nines/internal/dialect"
 	"github.com/nines-go/nines/internal/expiring"
 )
@@ -60,20 +58,13 @@ type upload struct {
 // receive reads r to its end and checks it. A small file is then in u.content, and a large one in
 // the database.
 func (u *upload) receive(ctx context.Context, r io.Reader, buf []byte) error {
-	hash := sha256.New()
+	source := expect.NewReader(r, u.opts)
 	for n, ended := 0, false; !ended; {
-		for n < len(buf) && !ended {
-			// io.ReadFull would take a source's io.ErrUnexpectedEOF for a short last chunk.
-			read, err := r.Read(buf[n:])
-			if ended = err == io.EOF; err != nil && !ended {
-				return err
-			}
-			hash.Write(buf[n : n+read])
-			n, u.Size = n+read, u.Size+int64(read)
+		read, _ := io.ReadFull(source, buf[n:])
+		if ended = source.Err == io.EOF; source.Err != nil && !ended {
+			return source.Err
 		}
-		if want := u.opts.Size; want != 0 && (u.Size > want || ended && u.Size < want) {
-			return fmt.Errorf("%w: received %d bytes, expected %d", filestore.ErrCorrupt, u.Size, want)
-		}
+		n, u.Size = n+read, source.Size
 		if u.Size <= chunkSize {
 			u.content = buf[:n]
 			break
@@ -86,10 +77,7 @@ func (u *upload) receive(ctx context.Context, r io.Reader, buf []byte) error {
 			n = copy(buf, buf[size:n])
 		}
 	}
-	u.SHA256 = hash.Sum(nil)
-	if u.opts.SHA256 != nil && !bytes.Equal(u.opts.SHA256, u.SHA256) {
-		return fmt.Errorf("%w: the SHA-256 is %x", filestore.ErrCorrupt, u.SHA256)
-	}
+	u.SHA256 = source.Sum()
 	return nil
 }
 

@@ -38,22 +38,12 @@ func TestAFailingPartEndsServe(t *testing.T) {
 	require.ErrorIs(t, app.Serve(timing.Context(t), nil), failure)
 }
 
-type welcome struct{}
-
-func (welcome) Kind() string { return "welcome" }
-
+// An invalid part keeps the runner from starting, and thus from creating its tables by itself.
 func TestJobsHaveTablesBeforeAnyPartRuns(t *testing.T) {
-	ctx, app, done := timing.Context(t), open(t, sqlitePool(t), nil), errors.New("done")
-	runner := must(app.Jobs(nil))
-	require.NoError(t, app.Add(func(context.Context) error {
-		tx := must(app.DB().BeginTx(ctx, nil))
-		defer tx.Rollback()
-		if _, err := runner.EnqueueTx(ctx, tx, welcome{}, nil); err != nil {
-			return err
-		}
-		return done
-	}))
-	require.ErrorIs(t, app.Serve(ctx, nil), done)
+	app := open(t, sqlitePool(t), nil)
+	must(app.Jobs(nil))
+	require.ErrorContains(t, app.Run(timing.Context(t), nines.Config{Parts: []any{7}}), "is not a Service")
+	require.NoError(t, app.DB().QueryRow(`SELECT count(*) FROM nines_jobs`).Scan(new(int)))
 }
 
 // broken is a part whose check fails.

@@ -15,6 +15,7 @@ type Conn struct {
 	read, write operation
 
 	// write.mu guards these fields.
+	batch  *[]byte // collects the writes during Batch
 	noWait bool
 	kept   []byte // accepted by Write, but not yet by the kernel
 }
@@ -90,6 +91,33 @@ func (c *Conn) attemptRead(fd uintptr) bool {
 func (c *Conn) Write(b []byte) (int, error) {
 	c.write.mu.Lock()
 	defer c.write.mu.Unlock()
+	if c.batch != nil {
+		*c.batch = append(*c.batch, b...)
+		return len(b), nil
+	}
+	return c.writeLocked(b)
+}
+
+var batches = sync.Pool{New: func() any { return new([]byte) }}
+
+// Batch calls fn, and then sends all that it has written with one system call. TLS would make one
+// for each record of 16 KiB. Calls must not overlap.
+func (c *Conn) Batch(fn func() error) error {
+	batch := batches.Get().(*[]byte)
+	defer batches.Put(batch)
+	c.write.mu.Lock()
+	*batch, c.batch = (*batch)[:0], batch
+	c.write.mu.Unlock()
+	err := fn()
+	c.write.mu.Lock()
+	defer c.write.mu.Unlock()
+	if c.batch = nil; err == nil {
+		_, err = c.writeLocked(*batch)
+	}
+	return err
+}
+
+func (c *Conn) writeLocked(b []byte) (int, error) {
 	if err := c.flushLocked(); err != nil {
 		return 0, err
 	}

@@ -120,3 +120,22 @@ func TestSendWritesToAPipe(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, "text", string(got))
 }
+
+func TestBatchSendsAllOrNothing(t *testing.T) {
+	c, peer := pair(t)
+	write := func(text string, result error) error {
+		return c.Batch(func() error {
+			_, _ = io.WriteString(c, text)
+			_, _ = io.WriteString(c, text)
+			return result
+		})
+	}
+	require.NoError(t, write("a", nil))
+	require.ErrorIs(t, write("b", io.ErrClosedPipe), io.ErrClosedPipe)
+	_, err := io.WriteString(c, "c")
+	require.NoError(t, err)
+	require.NoError(t, c.Close())
+	got, err := io.ReadAll(peer)
+	require.NoError(t, err)
+	require.Equal(t, "aac", string(got))
+}

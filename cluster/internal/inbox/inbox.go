@@ -200,11 +200,16 @@ func (b *Inbox) find(from string, name []byte) *queue {
 
 // Deliver accepts a message without waiting for its queue. The sender's credit bounds the queue.
 func (b *Inbox) Deliver(name string, d Message) {
-	owned := len(d.Payload) > smallPayload
-	if owned {
-		d.Payload = clonePayload(d.Payload) // not under the lock
-	}
 	b.mu.Lock()
+	owned := len(d.Payload) > smallPayload
+	if t := b.topics[name]; t != nil && t.current.Load() != nil && t.current.Load().inline {
+		owned = false // an inline handler usually runs at once, and needs no copy
+	}
+	if owned {
+		b.mu.Unlock()
+		d.Payload = clonePayload(d.Payload) // not under the lock
+		b.mu.Lock()
+	}
 	t := b.topics[name]
 	switch {
 	case b.closed.Load():

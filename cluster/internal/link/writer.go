@@ -146,13 +146,21 @@ func (c *conn) send(bufs [][]byte, joined []byte) error {
 		}
 		return c.deflate.Flush()
 	}
-	if len(bufs) == 1 {
-		_, err := c.nc.Write(bufs[0])
-		return err
-	}
 	total := 0
 	for _, b := range bufs {
 		total += len(b)
+	}
+	if total > maxJoinedWrite && c.raw != nil && c.nc != net.Conn(c.raw) { // TLS
+		for _, b := range bufs {
+			if err := c.raw.Batch(func() error { _, err := c.nc.Write(b); return err }); err != nil {
+				return err
+			}
+		}
+		return nil
+	}
+	if len(bufs) == 1 {
+		_, err := c.nc.Write(bufs[0])
+		return err
 	}
 	if total <= maxJoinedWrite {
 		for _, b := range bufs {

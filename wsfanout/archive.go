@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/nines-go/nines/wsfanout/internal/archive"
+	"github.com/nines-go/nines/wsfanout/internal/delivery"
 	"github.com/nines-go/nines/wsfanout/internal/frame"
 )
 
@@ -15,7 +16,7 @@ func init() {
 // A clientPage is a page of history with the envelope of each message.
 type clientPage struct {
 	HistoryPage
-	envelopes []envelope
+	envelopes []delivery.Envelope
 }
 
 // prepend puts archived messages first, apart from those that the page has already.
@@ -25,12 +26,12 @@ func (p *clientPage) prepend(topic string, older []archive.Message) {
 		retained[m.ID] = true
 	}
 	var messages []Message
-	var envelopes []envelope
+	var envelopes []delivery.Envelope
 	for _, m := range older {
 		if !retained[m.ID] {
 			at := Position{Epoch: m.At.Epoch, Offset: m.At.Offset}
 			messages = append(messages, Message{ID: m.ID, Topic: topic, Position: at, Data: m.Data})
-			envelopes = append(envelopes, envelope{exceptUsers: m.ExceptUsers, exceptConns: m.ExceptConns})
+			envelopes = append(envelopes, delivery.Envelope{ExceptUsers: m.ExceptUsers, ExceptConns: m.ExceptConns})
 		}
 	}
 	p.Messages, p.envelopes = slices.Concat(messages, p.Messages), slices.Concat(envelopes, p.envelopes)

@@ -7,6 +7,7 @@ import (
 	"math"
 	"time"
 
+	"github.com/nines-go/nines/wsfanout/internal/delivery"
 	"github.com/nines-go/nines/wsfanout/internal/home"
 	"github.com/nines-go/nines/wsfanout/internal/relay"
 )
@@ -57,10 +58,10 @@ func newBrokerDriver(pr *protocol, id string) *brokerDriver {
 	bd := &brokerDriver{
 		Node: relay.New(relay.Config{
 			ID: id, Copies: b.Copies(), NodeBytes: int(min(pr.cfg.MaxMemory, math.MaxInt)),
-			Shards: shardCount, ShardOf: pr.shardIndex, Withheld: mayBeWithheld,
+			Shards: shardCount, ShardOf: pr.ShardIndex, Withheld: mayBeWithheld,
 		}),
 		clock: pr.clock, broker: b, log: pr.log, tasks: &pr.tasks, locks: pr, timeout: timeout,
-		pace: pr.delivery.throttlePeer, reads: make(chan struct{}, maxConcurrentBrokerReads),
+		pace: pr.delivery.ThrottlePeer, reads: make(chan struct{}, maxConcurrentBrokerReads),
 		sender:    brokerSender{broker: b, log: pr.log, tasks: &pr.tasks, timeout: timeout},
 		appenders: appenders{clock: pr.clock, tasks: &pr.tasks, idle: make(chan appendJob), timeout: timeout},
 	}
@@ -72,8 +73,8 @@ func newBrokerDriver(pr *protocol, id string) *brokerDriver {
 
 // mayBeWithheld reports whether some subscribers must not get a message, or it may be conflated.
 func mayBeWithheld(data []byte) bool {
-	e, err := decodeEnvelope(data)
-	return err != nil || len(e.exceptUsers) > 0 || len(e.exceptConns) > 0 || e.conflateKey != ""
+	e, err := delivery.DecodeEnvelope(data)
+	return err != nil || len(e.ExceptUsers) > 0 || len(e.ExceptConns) > 0 || e.ConflateKey != ""
 }
 
 // Tick runs the node's timeouts and ends the goroutines that have nothing to do.

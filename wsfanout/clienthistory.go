@@ -11,6 +11,7 @@ import (
 
 	"github.com/nines-go/nines/wsfanout/internal/archive"
 	"github.com/nines-go/nines/wsfanout/internal/cursor"
+	"github.com/nines-go/nines/wsfanout/internal/delivery"
 	"github.com/nines-go/nines/wsfanout/internal/frame"
 	"github.com/nines-go/nines/wsfanout/internal/sock"
 )
@@ -79,7 +80,7 @@ func (c *Conn) visiblePage(ctx context.Context, f *frame.Client) (HistoryPage, e
 	}
 	visible := page.Messages[:0]
 	for i, m := range page.Messages {
-		if !envelopes[i].excludes(c) {
+		if !envelopes[i].Excludes(&c.out) {
 			visible = append(visible, m)
 		}
 	}
@@ -109,7 +110,7 @@ func (c *Conn) authorizeHistory(ctx context.Context, topic string, earlier *gran
 
 // readPage returns the messages that f selects, and their envelopes. More and Next refer to the
 // direction in which the client pages.
-func (c *Conn) readPage(ctx context.Context, f *frame.Client) (HistoryPage, []envelope, error) {
+func (c *Conn) readPage(ctx context.Context, f *frame.Client) (HistoryPage, []delivery.Envelope, error) {
 	limit := cmp.Or(f.Limit, defaultHistoryLimit)
 	o := HistoryOptions{Limit: limit + 1, Newest: true} // the extra message shows that there are more
 	if f.After != nil {
@@ -162,7 +163,7 @@ func (c *Conn) readPage(ctx context.Context, f *frame.Client) (HistoryPage, []en
 func (c *Conn) waitUntilReleased(ctx context.Context) error {
 	for {
 		var held bool
-		if c.hub.delivery.withLock(func() { held = c.held }); !held {
+		if c.hub.delivery.WithLock(func() { held = c.out.Held }); !held {
 			return nil
 		}
 		select {
@@ -171,14 +172,6 @@ func (c *Conn) waitUntilReleased(ctx context.Context) error {
 			return ctx.Err()
 		}
 	}
-}
-
-// A recentStart is where a subscription begins that asks for a topic's last messages.
-type recentStart struct {
-	from   cursor.Position // the record before those messages, or unknownPosition for all records
-	offset uint64          // the offset of that record
-	epochs []string        // the epochs from there to the topic's end
-	older  []Message       // archived messages that precede the retained ones
 }
 
 var errNoHistory = errors.New("the last messages cannot be read")
@@ -214,7 +207,7 @@ func (c *Conn) findRecentStarts(ctx context.Context, all []wantedTopic, last map
 }
 
 // findRecentStart returns the start for the last n messages, or nil if the topic has none.
-func (c *Conn) findRecentStart(ctx context.Context, topic string, n int) (*recentStart, error) {
+func (c *Conn) findRecentStart(ctx context.Context, topic string, n int) (*delivery.RecentStart, error) {
 	page, envelopes, err := c.hub.readHistory(ctx, topic, HistoryOptions{Limit: n + 1, Newest: true})
 	if err != nil {
 		return nil, err
@@ -223,19 +216,19 @@ func (c *Conn) findRecentStart(ctx context.Context, topic string, n int) (*recen
 	if len(page.Messages) == 0 && len(older) == 0 {
 		return nil, nil
 	}
-	r := &recentStart{from: unknownPosition, offset: page.Next.Offset, epochs: []string{page.Next.Epoch}, older: older}
+	r := &delivery.RecentStart{From: unknownPosition, Offset: page.Next.Offset, Epochs: []string{page.Next.Epoch}, Older: forDelivery(older)}
 	if len(page.Messages) == 0 {
 		return r, nil
 	}
 	first := page.Messages[0].Position
-	if r.offset = first.Offset - 1; len(page.Messages) > n {
-		r.from.Offset, r.offset = first.Offset, first.Offset
-		r.from.Epoch, err = cursor.ParseTerm(first.Epoch)
+	if r.Offset = first.Offset - 1; len(page.Messages) > n {
+		r.From.Offset, r.Offset = first.Offset, first.Offset
+		r.From.Epoch, err = cursor.ParseTerm(first.Epoch)
 	}
 	for _, m := range page.Messages {
-		r.epochs = append(r.epochs, m.Position.Epoch)
+		r.Epochs = append(r.Epochs, m.Position.Epoch)
 	}
-	r.epochs = slices.Compact(r.epochs)
+	r.Epochs = slices.Compact(r.Epochs)
 	return r, err
 }
 
@@ -254,14 +247,9 @@ func (c *Conn) archivedBefore(ctx context.Context, topic string, p clientPage, n
 	retained := len(p.Messages)
 	p.prepend(topic, older.Messages)
 	for i, m := range p.Messages[:len(p.Messages)-retained] {
-		if !p.envelopes[i].excludes(c) {
+		if !p.envelopes[i].Excludes(&c.out) {
 			visible = append(visible, m)
 		}
 	}
 	return visible
-}
-
-// covers reports whether a subscription from r includes everything after p.
-func (r *recentStart) covers(p cursor.Position) bool {
-	return p.IsZero() || p.Offset >= r.offset && slices.Contains(r.epochs, p.Epoch.String())
 }

@@ -10,6 +10,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/nines-go/nines/internal/lifecycle"
+	"github.com/nines-go/nines/wsfanout/internal/delivery"
 )
 
 // SubscribeUser calls [Conn.Subscribe] for every current connection of the user, on all nodes. When
@@ -84,7 +85,7 @@ type commander struct {
 	log      *slog.Logger
 	life     *lifecycle.Life
 	proto    *protocol
-	delivery *delivery
+	delivery *localConns
 	revoker  *revoker
 	streams  *streamRegistry
 	calls    pendingCalls
@@ -101,7 +102,7 @@ func (cm *commander) commandUser(ctx context.Context, verb string, cmd *command)
 	case cmd.User == "" || !utf8.ValidString(cmd.User):
 		err = fmt.Errorf("user %q is empty or not UTF-8; for an anonymous visitor, use the methods of Conn", cmd.User)
 	case len(cmd.Topics) > cm.cfg.MaxTopics:
-		err = fmt.Errorf("%w: a connection has at most %d", errTooManyTopics, cm.cfg.MaxTopics)
+		err = fmt.Errorf("%w: a connection has at most %d", delivery.ErrTooManyTopics, cm.cfg.MaxTopics)
 	default:
 		if err = cm.proto.waitUntilReady(ctx); err == nil {
 			err = cm.broadcast(ctx, cmd)
@@ -128,7 +129,7 @@ func (cm *commander) execute(cmd *command) (wait func(context.Context) error, er
 		return nil, cm.streams.input(cmd.Conn, cmd.Seq, cmd.Data)
 	case opSend, opClose, opExists:
 		var c *Conn
-		cm.delivery.withLock(func() { c = cm.delivery.conns.byID[cmd.Conn] })
+		cm.delivery.WithLock(func() { c = cm.delivery.conns.byID[cmd.Conn] })
 		switch {
 		case c == nil || c.sock.Closing() || cmd.Op == opSend && c.kind == inProcess:
 			return nil, ErrNoConn
@@ -152,7 +153,7 @@ func (cm *commander) subscribeLocal(user string, topics []string) (wait func(con
 	}
 	var started []chan struct{}
 	d := cm.delivery
-	d.withLock(func() {
+	d.WithLock(func() {
 		for c := range d.conns.byUser[user] {
 			if c.kind == inProcess {
 				continue // A Subscription has one topic.
@@ -163,7 +164,7 @@ func (cm *commander) subscribeLocal(user string, topics []string) (wait func(con
 				}
 			}
 			err = cmp.Or(err, c.subscribeLocked(topics, opts))
-			started = append(started, d.startingLocked(c, topics)...)
+			started = append(started, d.StartingLocked(&c.out, topics)...)
 		}
 	})
 	if err != nil || len(started) == 0 {

@@ -231,16 +231,14 @@ type Config struct {
 }
 
 const (
-	tickInterval       = 100 * time.Millisecond
-	minRetryAfter      = 3 // in seconds; a 503 asks for up to twice as much
-	highWater          = 256 << 10
-	maxTopicLen        = 255
-	maxIDLen           = 255
-	maxMethodLen       = 255
-	maxPending         = 8 << 20 // bytes queued per socket; more than any one frame
-	minMemory          = 4 << 20
-	maxConcurrentFills = 8
-	maxQueuedSteps     = 256 // queue length above which producers wait for delivery
+	tickInterval  = 100 * time.Millisecond
+	minRetryAfter = 3 // in seconds; a 503 asks for up to twice as much
+	highWater     = 256 << 10
+	maxTopicLen   = 255
+	maxIDLen      = 255
+	maxMethodLen  = 255
+	maxPending    = 8 << 20 // bytes queued per socket; more than any one frame
+	minMemory     = 4 << 20
 )
 
 func (c *Config) authenticates() bool { return c.Authenticate != nil || c.AuthenticateFrame != nil }

@@ -10,7 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/nines-go/nines/wsfanout/internal/cursor"
+	"github.com/nines-go/nines/wsfanout/internal/delivery"
 	"github.com/nines-go/nines/wsfanout/internal/frame"
 	"github.com/nines-go/nines/wsfanout/internal/sock"
 )
@@ -51,23 +51,16 @@ type Conn struct {
 
 	refreshed atomic.Pointer[Identity]
 
-	closedAsSlow  atomic.Bool  // the hub has closed it because it read too slowly
-	awaitingDrain atomic.Bool  // a WhenDrained callback is registered
-	refreshes     atomic.Int32 // refresh frames that are waiting or being handled
+	refreshes atomic.Int32 // refresh frames that are waiting or being handled
 
 	// These fields change only while all of delivery is locked.
-	subs         map[string]*subscriber
-	pendingAuth  *pendingAuth
-	overdue      *subscriber // the last subscription for which Subscribe timed out
-	unregistered bool
-	held         bool // delivery is suspended for a reauthorization
-	lapsed       bool // delivery is suspended for a late refresh; see expiry.go
-	releasing    bool // a pause is ending; an expired position gives a gap, not a close
+	out         delivery.Client
+	pendingAuth *pendingAuth
+	overdue     *delivery.Subscriber // the last subscription for which Subscribe timed out
 
 	// These fields never change. They are here to fill padding.
-	kind      connKind
-	hasDevice bool // it is a Subscription with SubscribeOptions.Device
-	stays     bool // it is a Subscription without AsConn, so it is never sent to another node
+	kind  connKind
+	stays bool // it is a Subscription without AsConn, so it is never sent to another node
 
 	mu           sync.Mutex
 	serverTopics map[string]struct{} // subscribed by the server, so Authorize is skipped
@@ -127,9 +120,9 @@ func (c *Conn) Subscribe(ctx context.Context, topics ...string) error {
 	var err error
 	var started []chan struct{}
 	d, timeout := c.hub.delivery, c.hub.cfg.timeouts.start
-	d.withLock(func() {
-		err, started = c.subscribeLocked(topics, opts), d.startingLocked(c, topics)
-		if d.starting[c.overdue] != nil {
+	d.WithLock(func() {
+		err, started = c.subscribeLocked(topics, opts), d.StartingLocked(&c.out, topics)
+		if d.AwaitedLocked(c.overdue) {
 			timeout = 0
 		}
 	})
@@ -139,8 +132,8 @@ func (c *Conn) Subscribe(ctx context.Context, topics ...string) error {
 	limited, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	if !waitForAll(limited, started) {
-		d.withLock(func() {
-			if late := c.markLateLocked(topics); timeout > 0 && ctx.Err() == nil {
+		d.WithLock(func() {
+			if late := c.out.MarkLateLocked(topics); timeout > 0 && ctx.Err() == nil {
 				c.overdue = late
 			}
 		})
@@ -164,17 +157,12 @@ func (c *Conn) subscribeLocked(topics []string, opts []TopicOptions) error {
 		if c.pendingAuth != nil && c.pendingAuth.connecting && c.pendingAuth.removed[t] {
 			continue
 		}
-		if c.subs[t] == nil {
-			if err := c.hub.delivery.attachLocked(c, t, opts[i], cursor.Cursor{}, 0); err != nil {
-				return err
-			}
-			if s := c.subs[t]; s != nil {
-				s.start = &startPoint{marker: s.lastID}
-			}
+		if err := c.hub.delivery.AttachForServerLocked(&c.out, t, opts[i].forDelivery()); err != nil {
+			return err
 		}
-		if s := c.subs[t]; s != nil {
-			if s.authorizedAt = c.hub.now(); c.pendingAuth != nil && c.pendingAuth.connecting {
-				s.authorizedAt = c.pendingAuth.since
+		if s := c.out.Subs[t]; s != nil {
+			if s.AuthorizedAt = c.hub.now(); c.pendingAuth != nil && c.pendingAuth.connecting {
+				s.AuthorizedAt = c.pendingAuth.since
 			}
 			c.mu.Lock()
 			if c.serverTopics == nil {
@@ -193,7 +181,7 @@ func (c *Conn) Unsubscribe(ctx context.Context, topics ...string) error {
 	if c.hub.closed() {
 		return ErrClosed
 	}
-	c.hub.delivery.withLock(func() {
+	c.hub.delivery.WithLock(func() {
 		for _, t := range topics {
 			c.removeLocked(t, c.hub.now())
 		}
@@ -213,8 +201,8 @@ type pendingAuth struct {
 // withPendingAuth runs fn, which calls OnConnect or Authorize, with c.pendingAuth set.
 func (c *Conn) withPendingAuth(connecting bool, fn func()) {
 	d := c.hub.delivery
-	d.withLock(func() { c.pendingAuth = &pendingAuth{since: c.hub.now(), connecting: connecting} })
-	defer d.withLock(func() { c.pendingAuth = nil })
+	d.WithLock(func() { c.pendingAuth = &pendingAuth{since: c.hub.now(), connecting: connecting} })
+	defer d.WithLock(func() { c.pendingAuth = nil })
 	fn()
 }
 
@@ -228,15 +216,15 @@ func (c *Conn) removeLocked(topic string, at time.Duration) {
 		}
 		d.removed[topic] = true
 	}
-	s := c.subs[topic]
-	if s != nil && s.authorizedAt > at {
+	s := c.out.Subs[topic]
+	if s != nil && s.AuthorizedAt > at {
 		return
 	}
 	c.mu.Lock()
 	delete(c.serverTopics, topic)
 	c.mu.Unlock()
 	if s != nil {
-		c.hub.delivery.denyLocked(s, ByServer, frame.Unsubscribed, "unsubscribed by the server")
+		c.denyLocked(s, ByServer, frame.Unsubscribed, "unsubscribed by the server")
 	}
 }
 
@@ -261,8 +249,8 @@ func (c *Conn) sendDirect(data []byte) (wait func(context.Context) error, err er
 	}
 	f := sock.Text(frame.WithData(frame.Server{Type: frame.Direct}, data))
 	try := func() (held bool, err error) {
-		c.hub.delivery.withLock(func() {
-			if held = c.held && !c.sock.Closing(); !held && !c.sock.Send(f) {
+		c.hub.delivery.WithLock(func() {
+			if held = c.out.Held && !c.sock.Closing(); !held && !c.sock.Send(f) {
 				err = ErrNoConn
 			}
 		})
@@ -323,26 +311,11 @@ func (c *Conn) sendAway(code int, reason string) {
 	c.sock.Close(code, reason)
 }
 
-// paused reports whether delivery from the connection's topics is suspended.
-func (c *Conn) paused() bool {
-	return c.held || c.lapsed || c.pausesWithNode() && c.hub.admission.suspended.Load()
-}
-
 // pausesWithNode reports whether the connection stays on a node that is not serving, where a broker
 // would still bring it messages but the revocation of its user would not arrive.
 func (c *Conn) pausesWithNode() bool {
 	return c.stays && c.identity.User != "" && c.hub.cfg.Broker != nil
 }
-
-// catchUpAfterPauseLocked resumes delivery, unless the connection is still paused.
-func (c *Conn) catchUpAfterPauseLocked() {
-	c.releasing = true
-	c.hub.delivery.resumeLocked(c)
-	c.releasing = false
-}
-
-// hasPresence reports whether the connection's user counts as present in its topics.
-func (c *Conn) hasPresence() bool { return c.kind != inProcess || c.identity.User != "" }
 
 func (c *Conn) maxTopics() int {
 	if c.kind == eventSource {
@@ -374,7 +347,7 @@ func (c *Conn) register() (refusal, bool) {
 			Requests: h.cfg.MaxRequests, Queue: h.cfg.queueLimit(), History: frame.MaxHistory,
 		},
 	}))
-	h.delivery.withLock(func() {
+	h.delivery.WithLock(func() {
 		if refused = !c.stays && !h.admission.accepts(); refused {
 			return
 		}
@@ -411,13 +384,25 @@ func (c *Conn) register() (refusal, bool) {
 func (c *Conn) unregister() {
 	h := c.hub
 	c.expireAt(time.Time{})
-	h.delivery.withLock(func() {
-		c.unregistered = true
+	h.delivery.WithLock(func() {
+		c.out.Unregistered = true
 		h.delivery.conns.removeLocked(c)
-		for _, s := range c.subs {
-			h.delivery.detachLocked(s, ByDisconnect)
+		for _, s := range c.out.Subs {
+			c.detachLocked(s, ByDisconnect)
 		}
 	})
 	c.notifyDisconnect()
 	c.waitForHooks(context.Background())
+}
+
+// waitForAll reports whether all channels were closed before ctx ended.
+func waitForAll(ctx context.Context, started []chan struct{}) bool {
+	for _, done := range started {
+		select {
+		case <-done:
+		case <-ctx.Done():
+			return false
+		}
+	}
+	return true
 }

@@ -41,6 +41,3 @@ type ClientError struct {
 }
 
 func (e *ClientError) Error() string { return cmp.Or(e.Message, e.Code, "failed") }
-
-// errTooManyTopics is why a connection cannot be subscribed to another topic.
-var errTooManyTopics = errors.New("too many topics")

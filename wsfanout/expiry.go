@@ -27,11 +27,11 @@ func (c *Conn) expireAt(t time.Time) {
 }
 
 func (c *Conn) expire(t time.Time) {
-	c.hub.delivery.withLock(func() {
+	c.hub.delivery.WithLock(func() {
 		switch {
 		case !c.Identity().Expires.Equal(t): // A refresh came first.
-		case c.refreshes.Load() > 0 && !c.lapsed && !c.unregistered && c.hub.cfg.refreshes():
-			c.lapsed = true
+		case c.refreshes.Load() > 0 && !c.out.Lapsed && !c.out.Unregistered && c.hub.cfg.refreshes():
+			c.out.Lapsed = true
 			c.mu.Lock()
 			defer c.mu.Unlock()
 			c.expiry = time.AfterFunc(maxLapse, func() { c.expire(t) })
@@ -43,14 +43,14 @@ func (c *Conn) expire(t time.Time) {
 
 // endRefresh follows each refresh frame. It resumes or closes a connection that has lapsed.
 func (c *Conn) endRefresh() {
-	c.hub.delivery.withLock(func() {
+	c.hub.delivery.WithLock(func() {
 		switch c.refreshes.Add(-1); {
-		case !c.lapsed:
+		case !c.out.Lapsed:
 		case c.Identity().expired():
 			c.sock.Close(closeExpired, refusedExpired.cause)
 		default:
-			c.lapsed = false
-			c.catchUpAfterPauseLocked()
+			c.out.Lapsed = false
+			c.hub.delivery.CatchUpAfterPauseLocked(&c.out)
 		}
 	})
 }

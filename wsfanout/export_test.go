@@ -5,10 +5,11 @@ import (
 	"context"
 	"net"
 	"reflect"
-	"sync"
 	"time"
 
 	"github.com/nines-go/nines/wsfanout/internal/cursor"
+	"github.com/nines-go/nines/wsfanout/internal/delivery"
+	"github.com/nines-go/nines/wsfanout/internal/presence"
 	"github.com/nines-go/nines/wsfanout/internal/wire"
 )
 
@@ -37,21 +38,19 @@ func (h *Hub) HasLeft(id string) bool {
 }
 
 // SetPresenceDelay sets how long a disconnected user stays listed. Call it before Run.
-func (h *Hub) SetPresenceDelay(d time.Duration) { h.delivery.presence.Delay = d }
+func (h *Hub) SetPresenceDelay(d time.Duration) {
+	h.delivery.UpdatePresence(func(t *presence.Tracker) { t.Delay = d })
+}
 
 // Announced reports whether this hub leads a Told topic and has announced its users.
 func (h *Hub) Announced(topic string) (ok bool) {
-	h.delivery.withLock(func() {
-		ok = h.delivery.presence.Announced(topic)
-	})
+	h.delivery.UpdatePresence(func(t *presence.Tracker) { ok = t.Announced(topic) })
 	return ok
 }
 
 // PresentTopics returns the number of topics in which a user is present on this node.
 func (h *Hub) PresentTopics(user string) (n int) {
-	h.delivery.withLock(func() {
-		n = h.delivery.presence.Topics(user)
-	})
+	h.delivery.UpdatePresence(func(t *presence.Tracker) { n = t.Topics(user) })
 	return n
 }
 
@@ -72,7 +71,7 @@ func (h *Hub) Queued() (n int) {
 
 // SocketPending returns the largest number of bytes that one socket has queued.
 func (h *Hub) SocketPending() (n int) {
-	h.delivery.withLock(func() {
+	h.delivery.WithLock(func() {
 		for c := range h.delivery.conns.all {
 			n = max(n, c.sock.Pending())
 		}
@@ -81,16 +80,15 @@ func (h *Hub) SocketPending() (n int) {
 }
 
 // Stall holds up all deliveries until fn returns.
-func (h *Hub) Stall(fn func()) { h.delivery.withLock(fn) }
+func (h *Hub) Stall(fn func()) { h.delivery.WithLock(fn) }
 
 // WithOnlyShardOf runs fn while every lock of the protocol and of delivery is taken, except those
 // of the topic's shard.
 func (h *Hub) WithOnlyShardOf(topic string, fn func()) {
-	d := h.delivery
-	locks := []*sync.Mutex{&d.exec, &d.stepsMu}
+	locks := h.probe().LocksExcept(h.proto.ShardIndex(topic))
 	for i := range shardCount {
-		if i != h.proto.shardIndex(topic) {
-			locks = append(locks, &d.shards[i].exec, &d.shards[i].mu, &h.proto.mu[i].mu)
+		if i != h.proto.ShardIndex(topic) {
+			locks = append(locks, &h.proto.mu[i].mu)
 		}
 	}
 	for _, mu := range locks {
@@ -101,30 +99,17 @@ func (h *Hub) WithOnlyShardOf(topic string, fn func()) {
 }
 
 // HoldLater queues the step that holds all sockets, and does not run it.
-func (h *Hub) HoldLater() { h.delivery.enqueue(step{fn: h.proto.reauth.holdLocked}) }
+func (h *Hub) HoldLater() { h.delivery.Later(h.proto.reauth.holdLocked) }
 
 // Rewind moves the subscriptions of a topic back by one message, which leaves a hole before the
 // next.
 func (h *Hub) Rewind(topic string) {
-	h.delivery.withLock(func() {
-		for _, s := range h.delivery.topics[topic].subs {
-			s.pos.Offset--
-		}
-	})
+	h.delivery.WithLock(func() { h.probe().RewindLocked(topic) })
 }
 
 // Leftovers names the buffers that an idle hub should have released.
 func (h *Hub) Leftovers() (names []string) {
-	h.delivery.withLock(func() {
-		if h.delivery.frameCache.bytes > 0 {
-			names = append(names, "prepared frames")
-		}
-		for _, s := range h.delivery.attached {
-			if s.fills != nil {
-				names = append(names, "frames of a fill")
-			}
-		}
-	})
+	h.delivery.WithLock(func() { names = h.probe().LeftoversLocked() })
 	h.proto.mu.Lock()
 	defer h.proto.mu.Unlock()
 	for _, p := range h.proto.peers.byID {
@@ -139,11 +124,12 @@ func (h *Hub) Leftovers() (names []string) {
 
 // QueuedSteps returns the number of delivery steps that have not run.
 func (h *Hub) QueuedSteps() int {
-	return h.delivery.queued()
+	n, _ := h.probe().Queued()
+	return n
 }
 
 // MaxQueuedSteps is the number of queued steps above which producers wait.
-const MaxQueuedSteps = maxQueuedSteps
+const MaxQueuedSteps = delivery.MaxQueuedSteps
 
 // Simulate adds n subscribers to a topic that have a connection but no reader goroutine.
 func (h *Hub) Simulate(topic string, n int, conn func(i int) net.Conn) error {
@@ -157,11 +143,12 @@ func (h *Hub) Simulate(topic string, n int, conn func(i int) net.Conn) error {
 
 // SimulateUser adds one subscriber as Simulate does.
 func (h *Hub) SimulateUser(user, topic string, conn net.Conn) (err error) {
-	c := &Conn{hub: h, id: user, identity: Identity{User: user}, sock: h.pool.Adopt(conn), subs: map[string]*subscriber{}}
-	h.delivery.withLock(func() {
+	c := &Conn{hub: h, id: user, identity: Identity{User: user}, sock: h.pool.Adopt(conn)}
+	c.initDelivery()
+	h.delivery.WithLock(func() {
 		h.delivery.conns.all[c] = struct{}{}
 		h.delivery.conns.byUser[user] = map[*Conn]struct{}{c: {}}
-		err = h.delivery.attachLocked(c, topic, h.cfg.optionsOf(topic), cursor.Cursor{}, 0)
+		err = h.delivery.AttachLocked(&c.out, topic, h.cfg.optionsOf(topic).forDelivery(), cursor.Cursor{}, 0)
 	})
 	return err
 }
@@ -169,7 +156,7 @@ func (h *Hub) SimulateUser(user, topic string, conn net.Conn) (err error) {
 // SimulateFrame handles a frame from a simulated user. It returns when that is done.
 func (h *Hub) SimulateFrame(ctx context.Context, user, text string) {
 	var from *Conn
-	h.delivery.withLock(func() {
+	h.delivery.WithLock(func() {
 		for c := range h.delivery.conns.all {
 			if c.identity.User == user {
 				from = c
@@ -184,25 +171,25 @@ func (h *Hub) SimulateFrame(ctx context.Context, user, text string) {
 
 // OneTurn returns how many deliveries the first turn makes of the messages that fn publishes.
 func (h *Hub) OneTurn(fn func()) (n uint64) {
-	h.delivery.withLock(func() {
-		before := h.count.delivered.Load()
+	h.delivery.WithLock(func() {
+		before := h.delivery.Count.Delivered.Load()
 		fn()
-		h.delivery.drainLocked()
-		h.delivery.serveTurnLocked(h.delivery.nextBusy())
-		n = h.count.delivered.Load() - before
+		h.probe().TurnLocked()
+		n = h.delivery.Count.Delivered.Load() - before
 	})
 	return n
 }
 
 // Backlog returns the number of events in the queues of large topics.
 func (h *Hub) Backlog() int {
-	h.delivery.withLock(func() {}) // runs the queued steps
-	return int(h.delivery.backlog.Load())
+	h.delivery.WithLock(func() {}) // runs the queued steps
+	_, n := h.probe().Queued()
+	return n
 }
 
 // Lagging returns the number of connections whose sockets are full.
 func (h *Hub) Lagging() (n int) {
-	h.delivery.withLock(func() {
+	h.delivery.WithLock(func() {
 		for c := range h.delivery.conns.all {
 			if c.sock.Full() {
 				n++
@@ -214,7 +201,7 @@ func (h *Hub) Lagging() (n int) {
 
 // SocketsPending returns the number of sockets that have something to write.
 func (h *Hub) SocketsPending() (n int) {
-	h.delivery.withLock(func() {
+	h.delivery.WithLock(func() {
 		for c := range h.delivery.conns.all {
 			if c.sock.Pending() > 0 {
 				n++
@@ -226,10 +213,10 @@ func (h *Hub) SocketsPending() (n int) {
 
 // BehindNow returns the number of subscribers in stateBehind.
 func (h *Hub) BehindNow() (n int) {
-	h.delivery.withLock(func() {
+	h.delivery.WithLock(func() {
 		for c := range h.delivery.conns.all {
-			for _, s := range c.subs {
-				if s.state == stateBehind {
+			for _, s := range c.out.Subs {
+				if s.State() == "behind" {
 					n++
 				}
 			}
@@ -244,3 +231,5 @@ func (h *Hub) SimulatePause(d time.Duration) {
 	defer h.proto.mu.Unlock()
 	h.proto.pause.lastInput -= d
 }
+
+func (h *Hub) probe() delivery.Probe { return delivery.Probe{D: h.delivery.Delivery} }

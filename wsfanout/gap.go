@@ -2,15 +2,16 @@ package wsfanout
 
 import (
 	"context"
-	"errors"
-	"strconv"
-	"strings"
+	"log/slog"
 	"time"
+
+	"github.com/nines-go/nines/wsfanout/internal/delivery"
+	"github.com/nines-go/nines/wsfanout/internal/frame"
 )
 
 // ErrUnfilled is returned by FillGap if it cannot supply every missed message. The client
 // is told that the gap is unfilled, as for other errors, but the hub logs no warning.
-var ErrUnfilled = errors.New("wsfanout: gap cannot be filled")
+var ErrUnfilled = delivery.ErrUnfilled
 
 // A Gap describes messages that a client has missed and the hubs no longer have. After, Since and
 // Position come from the client's cursor, so do not base access decisions on them.
@@ -34,7 +35,7 @@ type fillFunc = func(context.Context, Gap) ([]Message, error)
 // Package outbox calls it.
 func (h *Hub) SetDefaultFillGap(fill func(context.Context, Gap) ([]Message, error)) {
 	if h.cfg.FillGap == nil && h.cfg.OnGap == nil {
-		h.delivery.withLock(func() { h.delivery.filler.fn = fill })
+		h.delivery.SetFill(adaptFill(h.log, fill))
 	}
 }
 
@@ -48,30 +49,30 @@ func (c *Config) fillFunc() fillFunc {
 	}
 }
 
-// startPrefix begins a start marker, which holds the time of a subscription. The marker takes the
-// place of the last message ID in a cursor until there is a message. No ID begins with NUL.
-const startPrefix = "\x00"
-
-func startMarker(t time.Time) string { return startPrefix + strconv.FormatInt(t.UnixMilli(), 10) }
-
-// lastMessageID returns the ID of the subscription's last message, or "".
-func (s *subscriber) lastMessageID() string {
-	if strings.HasPrefix(s.lastID, startPrefix) {
-		return ""
+// adaptFill returns fill, which may be nil, in the form that delivery calls.
+func adaptFill(log *slog.Logger, fill fillFunc) delivery.FillFunc {
+	if fill == nil {
+		return nil
 	}
-	return s.lastID
+	return func(ctx context.Context, g delivery.Gap) ([]delivery.Message, error) {
+		c := g.Owner.(connOwner)
+		var messages []Message
+		err := callRecovering(log, "OnGap", func() (err error) {
+			messages, err = fill(ctx, Gap{
+				Identity: c.Identity(), ConnID: c.id, Topic: g.Topic, Reason: g.Reason, After: g.After, Since: g.Since,
+				Position: Position{Epoch: g.Position.Epoch, Offset: g.Position.Offset},
+			})
+			return err
+		})
+		return forDelivery(messages), err
+	}
 }
 
-// gap describes a gap that begins at the subscription's position.
-func (s *subscriber) gap(reason string) Gap {
-	g := Gap{
-		Identity: s.conn.Identity(), ConnID: s.conn.id, Topic: s.topic.name, Reason: reason, After: s.lastMessageID(),
-		Position: Position{Epoch: s.pos.Epoch.String(), Offset: s.pos.Offset},
+func forDelivery(messages []Message) []delivery.Message {
+	out := make([]delivery.Message, len(messages))
+	for i, m := range messages {
+		at := frame.Position{Epoch: m.Position.Epoch, Offset: m.Position.Offset}
+		out[i] = delivery.Message{ID: m.ID, Position: at, Data: m.Data}
 	}
-	if text, ok := strings.CutPrefix(s.lastID, startPrefix); ok {
-		if ms, err := strconv.ParseInt(text, 10, 64); err == nil {
-			g.Since = time.UnixMilli(ms)
-		}
-	}
-	return g
+	return out
 }

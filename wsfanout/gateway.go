@@ -124,12 +124,12 @@ func (g gatewayConn) History(ctx context.Context, f frame.Client) ([]gateway.Mes
 // Presence discloses what the hub's own protocol would send to the client unasked.
 func (g gatewayConn) Presence(ctx context.Context, topic string) ([]string, string) {
 	code := frame.Forbidden
-	g.c.hub.delivery.withLock(func() {
-		switch s := g.c.subs[topic]; {
+	g.c.hub.delivery.WithLock(func() {
+		switch s := g.c.out.Subs[topic]; {
 		case s == nil:
-		case s.topic.opts.Presence != Told:
+		case !s.Told():
 			code = frame.Unsupported
-		case g.c.paused():
+		case g.c.out.Paused():
 			code = frame.Failed
 		default:
 			code = ""

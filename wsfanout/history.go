@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 
 	"github.com/nines-go/nines/wsfanout/internal/cursor"
+	"github.com/nines-go/nines/wsfanout/internal/delivery"
 	"github.com/nines-go/nines/wsfanout/internal/home"
 	"github.com/nines-go/nines/wsfanout/internal/wire"
 )
@@ -76,7 +77,7 @@ func (h *Hub) History(ctx context.Context, topic string, opts *HistoryOptions) (
 
 // readHistory is History, and also returns the envelope of each message. The messages share memory
 // with the retained records.
-func (h *Hub) readHistory(ctx context.Context, topic string, o HistoryOptions) (HistoryPage, []envelope, error) {
+func (h *Hub) readHistory(ctx context.Context, topic string, o HistoryOptions) (HistoryPage, []delivery.Envelope, error) {
 	r := historyReader{proto: &h.proto, topic: topic}
 	defer r.close()
 	page, envelopes, err := r.history(ctx, o)
@@ -183,7 +184,7 @@ func parseBound(field string, p Position) (cursor.Position, error) {
 	return cursor.Position{Epoch: epoch, Offset: p.Offset}, nil
 }
 
-func (r *historyReader) history(ctx context.Context, o HistoryOptions) (page HistoryPage, envelopes []envelope, err error) {
+func (r *historyReader) history(ctx context.Context, o HistoryOptions) (page HistoryPage, envelopes []delivery.Envelope, err error) {
 	if o.Limit < 0 {
 		return page, nil, fmt.Errorf("the Limit is %d: give a positive number, or 0 for all messages", o.Limit)
 	}
@@ -225,13 +226,13 @@ func (r *historyReader) history(ctx context.Context, o HistoryOptions) (page His
 	first, last := w.Select(a.Records)
 	for _, rec := range a.Records[first:last] {
 		page.Next = Position{Epoch: rec.Epoch.String(), Offset: rec.Offset}
-		e, err := decodeEnvelope(rec.Data)
+		e, err := delivery.DecodeEnvelope(rec.Data)
 		if rec.Kind != wire.Data || err != nil {
 			page.Gap = true
 			continue
 		}
 		envelopes = append(envelopes, e)
-		page.Messages = append(page.Messages, Message{ID: rec.ID, Topic: r.topic, Position: page.Next, Data: e.data})
+		page.Messages = append(page.Messages, Message{ID: rec.ID, Topic: r.topic, Position: page.Next, Data: e.Data})
 	}
 	newer := last < len(a.Records) || page.Next.Offset < end.Offset
 	page.More = newer && last > 0 && w.Limit > 0 && !w.Newest && page.Next.Offset+1 != w.Before

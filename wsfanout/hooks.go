@@ -2,6 +2,9 @@ package wsfanout
 
 import (
 	"context"
+	"errors"
+	"log/slog"
+	"runtime/debug"
 )
 
 // UnsubscribeReason says why a subscription ended.
@@ -106,4 +109,18 @@ func (c *Conn) waitForHooks(ctx context.Context) {
 		case <-ctx.Done():
 		}
 	}
+}
+
+var errPanic = errors.New("panic")
+
+// callRecovering calls fn, which runs the named callback of the application. It logs a panic and
+// returns errPanic for it.
+func callRecovering(log *slog.Logger, callback string, fn func() error) (err error) {
+	defer func() {
+		if p := recover(); p != nil {
+			log.Error("panic in a callback", "callback", callback, "panic", p, "stack", string(debug.Stack()))
+			err = errPanic
+		}
+	}()
+	return fn()
 }

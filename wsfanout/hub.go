@@ -7,6 +7,7 @@ import (
 
 	"github.com/nines-go/nines/internal/lifecycle"
 	"github.com/nines-go/nines/wsfanout/internal/archive"
+	"github.com/nines-go/nines/wsfanout/internal/delivery"
 	"github.com/nines-go/nines/wsfanout/internal/frame"
 	"github.com/nines-go/nines/wsfanout/internal/sock"
 )
@@ -26,7 +27,7 @@ type Hub struct {
 	pool      *sock.Pool                     // writes to the sockets and pings them
 	admission admission                      // applies the connection limits
 	streams   streamRegistry                 // finds event streams for their POST requests
-	delivery  *delivery                      // holds the connections and their subscriptions
+	delivery  *localConns                    // holds the connections and their subscriptions
 	proto     protocol                       // orders and replicates messages together with the other hubs
 	publisher publisher                      // holds the publishes in flight
 	revoker   revoker                        // applies and forwards revocations
@@ -49,7 +50,10 @@ func New(cfg Config) (*Hub, error) {
 		Ping: sock.Text(frame.Marshal(frame.Server{Type: frame.Ping})),
 	})
 	pr := &h.proto
-	h.delivery = newDelivery(pr, &h.cfg, &h.count, h.pool, &pr.tasks, h.life.Done())
+	h.delivery = newLocalConns(delivery.New(pr, delivery.Config{
+		Logger: h.log, Pool: h.pool, Spawn: pr.tasks.spawn, Done: h.life.Done(), MaxPresence: cfg.MaxPresence,
+		Fill: adaptFill(h.log, h.cfg.fillFunc()), NoStartMarkers: cfg.OnGap != nil,
+	}))
 	h.proto = protocol{
 		clock: h.clock, cfg: &h.cfg, log: h.log, life: &h.life, count: &h.count, delivery: h.delivery,
 	}

@@ -14,6 +14,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/nines-go/nines/wsfanout/internal/cursor"
+	"github.com/nines-go/nines/wsfanout/internal/delivery"
 	"github.com/nines-go/nines/wsfanout/internal/frame"
 	"github.com/nines-go/nines/wsfanout/internal/sock"
 )
@@ -118,10 +119,10 @@ func (c *Conn) runFrame(ctx context.Context, f *clientFrame) {
 	case frame.Subscribe:
 		c.withPendingAuth(false, func() { c.onSubscribe(ctx, &f.Client) })
 	case frame.Unsubscribe:
-		c.hub.delivery.withLock(func() {
+		c.hub.delivery.WithLock(func() {
 			for _, t := range f.Names {
-				if s := c.subs[t]; s != nil {
-					c.hub.delivery.detachLocked(s, ByClient)
+				if s := c.out.Subs[t]; s != nil {
+					c.detachLocked(s, ByClient)
 				}
 			}
 		})
@@ -189,8 +190,8 @@ type wantedTopic struct {
 	topic  string
 	opts   TopicOptions
 	at     cursor.Cursor
-	recent *recentStart // nil unless the client gets the topic's last messages
-	err    error        // from Authorize or the search for recent
+	recent *delivery.RecentStart // nil unless the client gets the topic's last messages
+	err    error                 // from Authorize or the search for recent
 }
 
 // onSubscribe handles a subscribe frame. It authorizes all topics without a lock, and then attaches
@@ -218,7 +219,7 @@ func (c *Conn) onSubscribe(ctx context.Context, f *frame.Client) {
 			}
 		}
 		c.findRecentStarts(ctx, all, f.Last)
-		c.hub.delivery.withLock(func() {
+		c.hub.delivery.WithLock(func() {
 			if attached = refreshed == c.refreshed.Load(); attached {
 				for i := range all {
 					c.attachOrDenyLocked(&all[i], f.Ref)
@@ -230,12 +231,12 @@ func (c *Conn) onSubscribe(ctx context.Context, f *frame.Client) {
 
 func (c *Conn) attachOrDenyLocked(w *wantedTopic, ref uint64) {
 	// The server may have subscribed the connection while Authorize ran.
-	if w.err != nil && (c.subs[w.topic] == nil || !c.subscribedByServer(w.topic) || errors.Is(w.err, errNoHistory)) {
+	if w.err != nil && (c.out.Subs[w.topic] == nil || !c.subscribedByServer(w.topic) || errors.Is(w.err, errNoHistory)) {
 		code, text := clientVisible(w.err)
 		c.deny(w.topic, ref, code, text)
-	} else if c.pendingAuth.removed[w.topic] && c.subs[w.topic] == nil {
+	} else if c.pendingAuth.removed[w.topic] && c.out.Subs[w.topic] == nil {
 		c.deny(w.topic, ref, frame.Unsubscribed, "unsubscribed by the server")
-	} else if err := c.hub.delivery.attachForClientLocked(c, w, ref); err != nil {
+	} else if err := c.hub.delivery.AttachForClientLocked(&c.out, w.topic, w.opts.forDelivery(), w.at, w.recent, ref); err != nil {
 		c.deny(w.topic, ref, frame.TooManyTopics, err.Error())
 	}
 }

@@ -13,6 +13,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/nines-go/nines/internal/inspect"
+	"github.com/nines-go/nines/wsfanout/internal/delivery"
 )
 
 // Inspect connects the Hub to the console. Programs have no use for its result.
@@ -51,7 +52,7 @@ func (h *Hub) Inspect() inspect.Part {
 // so an inspector locks it for at most scanStep entries at a time, and sorts without the lock.
 type inspector struct {
 	clock
-	delivery *delivery
+	delivery *localConns
 }
 
 const (
@@ -63,11 +64,11 @@ const (
 
 // scan calls visit, with all of delivery locked, for each entry of a map of delivery. Entries that
 // are added or removed meanwhile may be left out.
-func scan[K comparable, V any](d *delivery, m map[K]V, visit func(K, V)) {
+func scan[K comparable, V any](d *localConns, m map[K]V, visit func(K, V)) {
 	next, stop := iter.Pull2(maps.All(m))
 	defer stop()
 	for more := true; more; {
-		d.withLock(func() {
+		d.WithLock(func() {
 			for i := 0; more && i < scanStep; i++ {
 				var k K
 				var v V
@@ -95,18 +96,18 @@ func (in inspector) busiest(score func(topicRow) float64) func(context.Context, 
 			return strings.Compare(a.Topic, b.Topic)
 		}}
 		d, now := in.delivery, in.now()
-		visit := func(name string, t *localTopic) {
+		visit := func(name string, t *delivery.Topic) {
 			if t != nil && strings.Contains(name, r.Find) {
-				top.Add(topicRow{name, len(t.subs), t.traffic.sample(now)})
+				top.Add(topicRow{name, len(t.Subs), t.Rate(now)})
 			}
 		}
 		if r.Names == nil {
-			scan(d, d.topics, visit)
+			scan(d, d.Topics, visit)
 		}
 		for names := range slices.Chunk(r.Names, scanStep) {
-			d.withLock(func() {
+			d.WithLock(func() {
 				for _, name := range names {
-					visit(name, d.topics[name])
+					visit(name, d.Topics[name])
 				}
 			})
 		}
@@ -154,28 +155,24 @@ type connRow struct {
 func (in inspector) connections(_ context.Context, r inspect.Request) (inspect.Page, error) {
 	var conns []*Conn
 	var ofUser map[*Conn]struct{}
-	in.delivery.withLock(func() { ofUser = in.delivery.conns.byUser[r.Of] })
+	in.delivery.WithLock(func() { ofUser = in.delivery.conns.byUser[r.Of] })
 	scan(in.delivery, ofUser, func(c *Conn, _ struct{}) { conns = append(conns, c) })
 	return in.pageOf(conns, r, ""), nil
 }
 
 // subscribers lists the connections that subscribe to the topic r.Of.
 func (in inspector) subscribers(_ context.Context, r inspect.Request) (inspect.Page, error) {
-	var subs []*subscriber
-	in.delivery.withLock(func() {
-		if t := in.delivery.topics[r.Of]; t != nil {
-			subs = slices.Clone(t.subs)
+	var subs []*delivery.Subscriber
+	in.delivery.WithLock(func() {
+		if t := in.delivery.Topics[r.Of]; t != nil {
+			subs = slices.Clone(t.Subs)
 		}
 	})
 	conns := make([]*Conn, len(subs))
 	for i, s := range subs {
-		conns[i] = s.conn
+		conns[i] = s.Owner().(connOwner).Conn
 	}
 	return in.pageOf(conns, r, r.Of), nil
-}
-
-var stateNames = map[subscriberState]string{
-	stateAttaching: "starting", stateLive: "live", stateBehind: "behind", stateFilling: "filling a gap",
 }
 
 // pageOf returns a page of conns, in the order of their IDs, with their state in topic.
@@ -193,12 +190,12 @@ func (in inspector) pageOf(conns []*Conn, r inspect.Request, topic string) inspe
 			row.Since = in.start.Add(c.authStart)
 		}
 		topics := inspect.Top[string]{N: maxShownTopics, Compare: strings.Compare}
-		in.delivery.withLock(func() {
-			for name := range c.subs {
+		in.delivery.WithLock(func() {
+			for name := range c.out.Subs {
 				topics.Add(name)
 			}
-			if row.Subscriptions = len(c.subs); c.subs[topic] != nil {
-				row.State = stateNames[c.subs[topic].state]
+			if row.Subscriptions = len(c.out.Subs); c.out.Subs[topic] != nil {
+				row.State = c.out.Subs[topic].State()
 			}
 		})
 		row.Topics = topics.Values()

@@ -4,11 +4,11 @@ import (
 	"fmt"
 	"net/http"
 	"testing"
-	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines/internal/inspect"
+	"github.com/nines-go/nines/wsfanout/internal/delivery"
 )
 
 // crowdedHub returns a hub whose registry has n connections, each with its own user and topic, and
@@ -18,16 +18,15 @@ func crowdedHub(t testing.TB, n int) *Hub {
 	require.NoError(t, err)
 	socket, err := h.pool.NewLocal(false)
 	require.NoError(t, err)
+	_, err = h.proto.startEngine(t.Context(), nil)
+	require.NoError(t, err)
 	d := h.delivery
 	for i := range n {
-		c := &Conn{id: h.newConnID(), identity: Identity{User: fmt.Sprint("user", i)}, sock: socket, subs: map[string]*subscriber{}}
+		c := &Conn{hub: h, id: h.newConnID(), identity: Identity{User: fmt.Sprint("user", i)}, sock: socket}
+		c.initDelivery()
 		d.conns.addLocked(c)
 		for _, name := range []string{"all", c.identity.User} {
-			if d.topics[name] == nil {
-				d.topics[name] = &localTopic{name: name}
-			}
-			c.subs[name] = &subscriber{conn: c, topic: d.topics[name]}
-			d.topics[name].add(c.subs[name])
+			require.NoError(t, d.AttachForServerLocked(&c.out, name, delivery.Options{Hidden: true}))
 		}
 	}
 	return h
@@ -49,16 +48,6 @@ func TestInspectListsEveryEntryOnce(t *testing.T) {
 		}
 		require.Equal(t, n, rows, name)
 	}
-}
-
-func TestTopicRateIsMeasuredBetweenSamples(t *testing.T) {
-	traffic := topicTraffic{messages: 1000}
-	require.Zero(t, traffic.sample(time.Hour))
-	traffic.messages += 40
-	require.Zero(t, traffic.sample(time.Hour+time.Second))
-	require.EqualValues(t, 10, traffic.sample(time.Hour+4*time.Second))
-	require.EqualValues(t, 10, traffic.sample(time.Hour+5*time.Second))
-	require.Zero(t, traffic.sample(time.Hour+8*time.Second))
 }
 
 // BenchmarkInspect reads the console's lists from a node with 50,000 connections.

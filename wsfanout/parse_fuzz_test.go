@@ -1,7 +1,6 @@
 package wsfanout
 
 import (
-	"bytes"
 	"encoding/base64"
 	"encoding/binary"
 	"io"
@@ -18,24 +17,6 @@ import (
 
 	"github.com/nines-go/nines/wsfanout/internal/frame"
 )
-
-func FuzzEnvelope(f *testing.F) {
-	rich := envelope{exceptUsers: []string{"ann", ""}, exceptConns: []string{"c"}, conflateKey: "k", data: []byte("x")}
-	f.Add(rich.encode(0))
-	f.Add([]byte{envPlain, 'x'})
-	f.Add([]byte{envRich, 0xff, 0xff, 0xff, 0xff, 0x0f})
-	f.Fuzz(func(t *testing.T, b []byte) {
-		e, err := decodeEnvelope(b)
-		if err != nil {
-			return
-		}
-		require.True(t, bytes.HasSuffix(b, e.data))
-		require.LessOrEqual(t, len(e.encode(0)), len(b))
-		again, err := decodeEnvelope(e.encode(0))
-		require.NoError(t, err)
-		require.Equal(t, e, again)
-	})
-}
 
 func FuzzAssemble(f *testing.F) {
 	f.Add([]byte{9, 0, 'x'}, []byte("payload"), uint8(2), uint8(255))

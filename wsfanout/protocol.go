@@ -33,7 +33,7 @@ type protocol struct {
 	log        *slog.Logger
 	life       *lifecycle.Life
 	count      *counters
-	delivery   *delivery
+	delivery   *localConns
 	partitions int           // 0 for the protocol's 1,024; tests use fewer
 	ready      chan struct{} // closed when node is set
 	readers    historyReaders
@@ -179,10 +179,10 @@ func (pr *protocol) input(fn func()) {
 	pr.mu.Lock()
 	pr.inputLocked(fn)
 	pr.mu.Unlock()
-	pr.delivery.flush()
+	pr.delivery.Flush()
 }
 
-// inputLocked is input for the holder of the protocol lock, which must call delivery.flush after
+// inputLocked is input for the holder of the protocol lock, which must call delivery.Flush after
 // unlocking. It tells the engine of a pause of the process before it runs fn (R23).
 func (pr *protocol) inputLocked(fn func()) {
 	if pr.tasks.ctx != nil {
@@ -215,7 +215,7 @@ func (pr *protocol) inputLocked(fn func()) {
 func (pr *protocol) routeEventLocked(e home.Event) {
 	a, ok := e.(*home.Answer)
 	if !ok || a.Client&readerBit == 0 {
-		pr.delivery.enqueue(step{event: e})
+		pr.delivery.Enqueue(e)
 	} else if answer, ok := pr.readers.answers.LoadAndDelete(a.Client); ok {
 		answer.(chan *home.Answer) <- a
 	}
@@ -235,7 +235,7 @@ func (pr *protocol) updateView() {
 }
 
 func (pr *protocol) updatePresenceView() {
-	pr.delivery.updatePresence(func(t *presence.Tracker) {
+	pr.delivery.UpdatePresence(func(t *presence.Tracker) {
 		pr.mu.Lock()
 		alive := pr.peers.viewLocked().Alive
 		pr.mu.Unlock()
@@ -257,10 +257,7 @@ func (pr *protocol) reportBacklogLocked(p *peer) {
 // resyncLocked repeats the protocol's requests and the presence reports for a peer (R24).
 func (pr *protocol) resyncLocked(id string) {
 	pr.node.Resync(pr.now(), id)
-	pr.delivery.enqueue(step{fn: func() {
-		pr.delivery.presence.Resync(time.Now(), id)
-		pr.delivery.flushPresenceLocked()
-	}})
+	pr.delivery.ResyncPresence(id)
 }
 
 // beginDrain tells the peers that this node is draining, and starts the handover of its partitions.

@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 	"unicode/utf8"
 
+	"github.com/nines-go/nines/wsfanout/internal/delivery"
 	"github.com/nines-go/nines/wsfanout/internal/home"
 	"github.com/nines-go/nines/wsfanout/internal/wire"
 )
@@ -23,7 +24,7 @@ type publisher struct {
 	done     <-chan struct{} // closed when the hub has stopped
 	count    *counters
 	proto    *protocol
-	delivery *delivery
+	delivery *localConns
 	calls    sync.Pool // of *syncCall
 }
 
@@ -116,8 +117,8 @@ func (pb *publisher) encode(topic string, data []byte, o *PublishOptions) ([]byt
 		return nil, fmt.Errorf("wsfanout: publish: ID %q is not UTF-8 of at most %d bytes, or begins with NUL",
 			o.ID, maxIDLen)
 	}
-	e := envelope{exceptUsers: o.ExceptUsers, exceptConns: o.ExceptConns, conflateKey: o.ConflateKey, data: data}
-	raw := e.encode(generatedIDLen)
+	e := delivery.Envelope{ExceptUsers: o.ExceptUsers, ExceptConns: o.ExceptConns, ConflateKey: o.ConflateKey, Data: data}
+	raw := e.Encode(generatedIDLen)
 	if b := pb.cfg.Broker; len(raw) > pb.cfg.MaxMessage+64<<10 || b != nil && len(raw) > b.MaxData()-brokerHeader+1 {
 		return nil, fmt.Errorf("%w: %d bytes of ExceptUsers and ExceptConns", ErrTooLarge, len(raw)-len(data))
 	}
@@ -146,7 +147,7 @@ func (pb *publisher) submit(ctx context.Context, m home.Publish, c *publishCall)
 	if err := pb.proto.awaitReady(ctx); err != nil {
 		return err
 	}
-	pb.delivery.throttlePublisher(ctx, m.Topic)
+	pb.delivery.ThrottlePublisher(ctx, m.Topic)
 	s := pb.proto.shardOf(m.Topic)
 	for {
 		if ctx.Err() != nil { // The publishing connection may have been revoked during the wait.

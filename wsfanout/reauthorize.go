@@ -39,7 +39,7 @@ type reauthorizer struct {
 	log      *slog.Logger
 	tasks    *taskGroup
 	peers    *peers
-	delivery *delivery
+	delivery *localConns
 
 	mu *protocolLock // the protocol lock, which guards the fields below
 	// awaited maps each peer that has yet to respond to the number of the greeting that it must
@@ -55,7 +55,7 @@ func (r *reauthorizer) beginLocked(peers ...*peer) {
 	r.round++
 	if r.awaited == nil {
 		r.awaited, r.since = map[string]uint64{}, r.now()
-		r.delivery.enqueue(step{fn: r.holdLocked})
+		r.delivery.Later(r.holdLocked)
 	}
 	for _, p := range peers {
 		r.peers.greetLocked(p)
@@ -87,7 +87,7 @@ func (r *reauthorizer) servingLocked() {
 
 func (r *reauthorizer) holdLocked() {
 	for c := range r.delivery.conns.all {
-		c.held = true
+		c.out.Held = true
 	}
 }
 
@@ -118,7 +118,7 @@ func (r *reauthorizer) endWaitLocked() {
 	round, ask := r.round, r.askApp
 	r.tasks.spawnLocked(func(ctx context.Context) {
 		if !ask {
-			r.delivery.withLock(func() {
+			r.delivery.WithLock(func() {
 				for c := range r.delivery.conns.all {
 					r.releaseLocked(c, round)
 				}
@@ -137,9 +137,9 @@ func (r *reauthorizer) endWaitLocked() {
 // reauthorize checks all held connections with the application, maxConcurrentReauths at a time.
 func (r *reauthorizer) reauthorize(ctx context.Context) {
 	var held []*Conn
-	r.delivery.withLock(func() {
+	r.delivery.WithLock(func() {
 		for c := range r.delivery.conns.all {
-			if c.held {
+			if c.out.Held {
 				held = append(held, c)
 			}
 		}
@@ -184,16 +184,16 @@ func (r *reauthorizer) reauthorizeConn(ctx context.Context, c *Conn) {
 		}
 	}
 	var topics []string
-	r.delivery.withLock(func() { topics = slices.Sorted(maps.Keys(c.subs)) })
+	r.delivery.WithLock(func() { topics = slices.Sorted(maps.Keys(c.out.Subs)) })
 	for _, t := range topics {
 		switch r.retry(ctx, c, "Authorize", func() error { return c.authorize(ctx, c.Identity(), t) }) {
 		case authDenied:
-			r.delivery.withLock(func() { c.forbidLocked(t) })
+			r.delivery.WithLock(func() { c.forbidLocked(t) })
 		case authConnClosed:
 			return
 		}
 	}
-	r.delivery.withLock(func() { r.releaseLocked(c, round) })
+	r.delivery.WithLock(func() { r.releaseLocked(c, round) })
 }
 
 // releaseLocked resumes delivery to a held connection, unless a later round has begun. It requires
@@ -202,9 +202,9 @@ func (r *reauthorizer) releaseLocked(c *Conn, round uint64) {
 	r.mu.Lock()
 	superseded := r.awaited != nil || r.round != round
 	r.mu.Unlock()
-	if c.held && !superseded {
-		c.held = false
-		c.catchUpAfterPauseLocked()
+	if c.out.Held && !superseded {
+		c.out.Held = false
+		c.hub.delivery.CatchUpAfterPauseLocked(&c.out)
 	}
 }
 

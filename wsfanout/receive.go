@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/nines-go/nines/wsfanout/internal/delivery"
 	"github.com/nines-go/nines/wsfanout/internal/wire"
 )
 
@@ -13,7 +14,7 @@ import (
 // a peer at a time, in order.
 func (h *Hub) receive(ctx context.Context, from string, payload []byte) ([]byte, error) {
 	if len(payload) == 0 {
-		return nil, errEnvelope
+		return nil, delivery.ErrEnvelope
 	}
 	switch payload[0] {
 	case kindPiece:
@@ -45,7 +46,7 @@ func (h *Hub) dispatchControl(from string, c *control) {
 		h.delivery.conns.closeOlder(*c.Takeover)
 	}
 	if !c.Message.Empty() {
-		h.delivery.receivePresence(from, &c.Message)
+		h.receivePresence(from, &c.Message)
 	}
 }
 
@@ -77,7 +78,7 @@ func (pr *protocol) receiveControl(from string, c *control) {
 	}
 	changed = p.applyStatusLocked(c) || changed
 	pr.mu.Unlock()
-	pr.delivery.flush()
+	pr.delivery.Flush()
 	if changed {
 		pr.updateView()
 	}
@@ -97,7 +98,7 @@ func (pr *protocol) receiveFrame(from string, b []byte) error {
 		return err
 	}
 	pr.receiveMessages(from, messages)
-	pr.delivery.throttlePeer()
+	pr.delivery.ThrottlePeer()
 	return nil
 }
 

@@ -67,8 +67,8 @@ func (c *Conn) refresh(ctx context.Context, token string) error {
 	checked := map[string]bool{}
 	for {
 		var topics []string
-		h.delivery.withLock(func() {
-			topics = slices.DeleteFunc(slices.Sorted(maps.Keys(c.subs)), func(t string) bool { return checked[t] })
+		h.delivery.WithLock(func() {
+			topics = slices.DeleteFunc(slices.Sorted(maps.Keys(c.out.Subs)), func(t string) bool { return checked[t] })
 			switch {
 			case len(topics) > 0:
 			case h.revoker.revoked.matches(id, since):
@@ -96,8 +96,8 @@ func (c *Conn) refresh(ctx context.Context, token string) error {
 // forbidLocked ends subscriptions that Authorize no longer allows.
 func (c *Conn) forbidLocked(topics ...string) {
 	for _, t := range topics {
-		if s := c.subs[t]; s != nil && !c.subscribedByServer(t) {
-			c.hub.delivery.denyLocked(s, ByAuthorize, frame.Forbidden, "no longer authorized")
+		if s := c.out.Subs[t]; s != nil && !c.subscribedByServer(t) {
+			c.denyLocked(s, ByAuthorize, frame.Forbidden, "no longer authorized")
 		}
 	}
 }

@@ -107,7 +107,7 @@ type revoker struct {
 	clock
 	mu       *protocolLock // the protocol lock, for peers
 	peers    *peers
-	delivery *delivery
+	delivery *localConns
 	revoked  revocationLog
 }
 
@@ -123,7 +123,7 @@ func (r *revoker) revoke(sender string, all []revocation) {
 	}
 	r.mu.Unlock()
 	fresh := false
-	r.delivery.withLock(func() {
+	r.delivery.WithLock(func() {
 		for i := range all {
 			v := &all[i]
 			// This is late by the Ack's travel time, so it errs toward closing a connection.

@@ -49,7 +49,7 @@ func (h *Hub) Run(ctx context.Context) error {
 		h.admission.setAccept(true) // before Check can report that this node is ready
 		close(h.admission.started)
 		h.proto.tasks.wg.Go(func() { h.tick(ctx, changed) })
-		h.proto.tasks.wg.Go(func() { h.delivery.serveLarge(ctx) })
+		h.proto.tasks.wg.Go(func() { h.delivery.ServeLarge(ctx) })
 		graceful := false
 		select {
 		case <-ctx.Done():
@@ -97,10 +97,10 @@ func (h *Hub) tick(ctx context.Context, changed <-chan struct{}) {
 				h.proto.updateView()
 			}
 			h.proto.input(func() { h.proto.node.Tick(h.now()) })
-			h.delivery.updatePresence(func(t *presence.Tracker) { t.Tick(time.Now()) })
+			h.delivery.UpdatePresence(func(t *presence.Tracker) { t.Tick(time.Now()) })
 			h.proto.reauth.checkTimeout()
 		case <-slow.C:
-			h.delivery.do(func() { h.delivery.frameCache = frameCache{} })
+			h.delivery.DropFrames()
 			if n := h.Stats().EvictedIDs; n > evicted {
 				h.log.Warn("publish IDs were forgotten early, so a retry may appear twice; raise Config.MaxMemory", "ids", n-evicted)
 				evicted = n
@@ -118,13 +118,13 @@ func (h *Hub) followServing() {
 		return
 	}
 	held := false
-	h.delivery.withLock(func() {
+	h.delivery.WithLock(func() {
 		h.admission.suspended.Store(suspend)
 		for c := range h.delivery.conns.all {
 			if suspend && !c.stays {
 				c.sendAway(closeTryLater, reasonNotServing)
 			} else if !suspend && c.pausesWithNode() {
-				c.held, held = true, true
+				c.out.Held, held = true, true
 			}
 		}
 	})
@@ -187,7 +187,7 @@ func (h *Hub) drain(ctx context.Context) bool {
 // other nodes are not hit all at once.
 func (h *Hub) closeSockets(ctx context.Context) {
 	var conns []*Conn
-	h.delivery.withLock(func() {
+	h.delivery.WithLock(func() {
 		for c := range h.delivery.conns.all {
 			if !c.stays {
 				conns = append(conns, c)

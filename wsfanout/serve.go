@@ -368,9 +368,10 @@ func (ch *connHandler) open(ctx, values context.Context) {
 	}
 	c := &Conn{
 		hub: h, id: h.newConnID(), identity: ch.identity, sock: ch.sock, number: ch.number, authStart: ch.authStart,
-		values: values, kind: ch.kind, subs: map[string]*subscriber{},
+		values: values, kind: ch.kind,
 		frameRate: newTokenBucket(h.cfg.MaxPerSecond), byteRate: newTokenBucket(h.cfg.MaxBytesPerSecond),
 	}
+	c.initDelivery()
 	if ch.client != "" {
 		c.clientKey = clientKey(ch.identity.User, ch.client)
 	}

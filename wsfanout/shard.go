@@ -5,12 +5,13 @@ import (
 	"sync"
 	"time"
 
+	"github.com/nines-go/nines/wsfanout/internal/delivery"
 	"github.com/nines-go/nines/wsfanout/internal/home"
 	"github.com/nines-go/nines/wsfanout/internal/wire"
 )
 
 // shardCount is the number of groups of partitions that can publish and receive concurrently.
-const shardCount = 16
+const shardCount = delivery.Shards
 
 // protocolLock is the lock of the topic protocol, with one mutex per shard. Lock takes all of them
 // and gives access to all protocol state. The holder of one shard's mutex may read that state, and
@@ -42,11 +43,11 @@ type shard struct {
 	_ [128 - 64]byte // one mutex per pair of cache lines
 }
 
-func (pr *protocol) shardIndex(topic string) int {
+func (pr *protocol) ShardIndex(topic string) int {
 	return home.PartitionOf(topic, cmp.Or(pr.partitions, wire.Partitions)) % shardCount
 }
 
-func (pr *protocol) shardOf(topic string) *shard { return &pr.mu[pr.shardIndex(topic)] }
+func (pr *protocol) shardOf(topic string) *shard { return &pr.mu[pr.ShardIndex(topic)] }
 
 // lockShard locks a shard for an input. The engine must learn of a pause before any other input
 // (R23), and only the holder of the whole lock can tell it. If the last such input was a while ago,
@@ -73,10 +74,10 @@ func (pr *protocol) unlockShard(s *shard) {
 	for i := range out.Acks {
 		s.ackLocked(&out.Acks[i], pr.count)
 	}
-	sockets := &pr.delivery.shards[s.engine.Index()]
+	sockets := pr.delivery.Shard(s.engine.Index())
 	inShard, flush := false, len(out.Events) > 0
 	for _, e := range out.Events {
-		if pr.delivery.enqueueInShard(sockets, e) {
+		if pr.delivery.EnqueueInShard(sockets, e) {
 			inShard = true
 		} else {
 			pr.routeEventLocked(e)
@@ -96,10 +97,10 @@ func (pr *protocol) unlockShard(s *shard) {
 		})
 	}
 	if inShard {
-		pr.delivery.flushShard(sockets)
+		pr.delivery.FlushShard(sockets)
 	}
 	if flush {
-		pr.delivery.flush()
+		pr.delivery.Flush()
 	}
 }
 

@@ -3,7 +3,7 @@ package wsfanout
 import "sync/atomic"
 
 type counters struct {
-	published, acked, delivered, gaps, resumed, fresh, behind, refused, conflated, dropped atomic.Uint64
+	published, acked, refused atomic.Uint64
 }
 
 // Stats holds current sizes, and counters since New.
@@ -43,14 +43,15 @@ type Stats struct {
 
 // Stats returns a snapshot. It may be called at any time.
 func (h *Hub) Stats() Stats {
+	d := h.delivery.Count
 	s := Stats{
 		Conns:     int(h.admission.open.Load()),
-		Published: h.count.published.Load(), Acked: h.count.acked.Load(), Delivered: h.count.delivered.Load(),
-		Fresh: h.count.fresh.Load(), Resumed: h.count.resumed.Load(), Gaps: h.count.gaps.Load(),
-		Behind: h.count.behind.Load(), Refused: h.count.refused.Load(),
-		Conflated: h.count.conflated.Load(), Dropped: h.count.dropped.Load(), Compressed: h.pool.Deflations(),
+		Published: h.count.published.Load(), Acked: h.count.acked.Load(), Delivered: d.Delivered.Load(),
+		Fresh: d.Fresh.Load(), Resumed: d.Resumed.Load(), Gaps: d.Gaps.Load(),
+		Behind: d.Behind.Load(), Refused: h.count.refused.Load(),
+		Conflated: d.Conflated.Load(), Dropped: d.Dropped.Load(), Compressed: h.pool.Deflations(),
 	}
-	h.delivery.withLock(func() { s.Topics, s.Users = len(h.delivery.topics), len(h.delivery.conns.byUser) })
+	h.delivery.WithLock(func() { s.Topics, s.Users = len(h.delivery.Topics), len(h.delivery.conns.byUser) })
 	h.proto.mu.Lock()
 	defer h.proto.mu.Unlock()
 	if h.proto.node == nil {

@@ -127,12 +127,14 @@ func (h *Hub) subscribe(ctx context.Context, topic string, o *SubscribeOptions) 
 	}
 	c := &Conn{
 		hub: h, id: h.newConnID(), identity: o.Identity, sock: local, kind: inProcess, authStart: began,
-		subs: map[string]*subscriber{}, serverTopics: map[string]struct{}{topic: {}},
-		pendingAuth: &pendingAuth{since: began}, hasDevice: o.Device != "",
+		serverTopics: map[string]struct{}{topic: {}},
+		pendingAuth:  &pendingAuth{since: began},
 	}
 	// In a hub without connections of its own, a user's subscription takes their place.
 	asked, onlyKind := o.AsConn || o.Device != "", !h.cfg.authenticates()
 	c.stays = !asked && !onlyKind
+	c.initDelivery()
+	c.out.HasDevice = o.Device != ""
 	s := &Subscription{conn: c, limited: asked || h.cfg.setsConnLimits, topic: topic, interrupt: inflight.Interrupt(ctx)}
 	if o.Device != "" {
 		s.device = newDeviceCursor(c, o.Device, topic)
@@ -253,12 +255,12 @@ func (s *Subscription) request() {
 	s.state.Request(ref)
 	from := s.state.Cursor().Clone()
 	s.mu.Unlock()
-	h.delivery.withLock(func() {
+	h.delivery.WithLock(func() {
 		c := s.conn
 		if c.pendingAuth != nil && c.pendingAuth.removed[s.topic] {
 			c.sock.Close(closeRevoked, "unsubscribed by the server")
 		}
-		_ = h.delivery.attachLocked(c, s.topic, opts, from, ref) // one topic always fits
+		_ = h.delivery.AttachLocked(&c.out, s.topic, opts.forDelivery(), from, ref) // one topic always fits
 		c.pendingAuth = nil
 	})
 }

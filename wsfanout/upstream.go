@@ -7,8 +7,8 @@ import (
 	"github.com/nines-go/nines/wsfanout/internal/wire"
 )
 
-// leaderOf returns the term of the node that leads the topic, or zero.
-func (pr *protocol) leaderOf(topic string) cursor.Term {
+// LeaderOf returns the term of the node that leads the topic, or zero.
+func (pr *protocol) LeaderOf(topic string) cursor.Term {
 	pr.mu.Lock()
 	defer pr.mu.Unlock()
 	if pr.node == nil {
@@ -17,15 +17,15 @@ func (pr *protocol) leaderOf(topic string) cursor.Term {
 	return pr.node.LeaderTerm(topic)
 }
 
-func (pr *protocol) sendPresence(to string, m presence.Message) {
+func (pr *protocol) SendPresence(to string, m presence.Message) {
 	pr.mu.Lock()
 	defer pr.mu.Unlock()
 	pr.peers.peerLocked(to).push(nil, &control{Message: m})
 }
 
-// attach subscribes a client in the engine. It detaches the client's previous attachment only
+// Attach subscribes a client in the engine. It detaches the client's previous attachment only
 // afterwards, so that the node stays subscribed to the topic.
-func (pr *protocol) attach(id, replaces home.ClientID, topic string, from cursor.Cursor) {
+func (pr *protocol) Attach(id, replaces home.ClientID, topic string, from cursor.Cursor) {
 	pr.mu.Lock()
 	defer pr.mu.Unlock()
 	pr.inputLocked(func() {
@@ -36,23 +36,23 @@ func (pr *protocol) attach(id, replaces home.ClientID, topic string, from cursor
 	})
 }
 
-func (pr *protocol) detach(id home.ClientID, topic string) {
+func (pr *protocol) Detach(id home.ClientID, topic string) {
 	pr.mu.Lock()
 	defer pr.mu.Unlock()
 	pr.inputLocked(func() { pr.node.Detach(pr.now(), id, topic) })
 }
 
-// position returns the position of the last record in this node's ring of the topic.
-func (pr *protocol) position(topic string) (cursor.Position, bool) {
+// Position returns the position of the last record in this node's ring of the topic.
+func (pr *protocol) Position(topic string) (cursor.Position, bool) {
 	s := pr.shardOf(topic)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return pr.node.At(topic)
 }
 
-// since returns the records after a position: as many as buf has capacity for, or all if it has
+// Since returns the records after a position: as many as buf has capacity for, or all if it has
 // none. It returns false if the ring does not hold that position.
-func (pr *protocol) since(topic string, at cursor.Position, buf []*wire.Record) ([]*wire.Record, bool) {
+func (pr *protocol) Since(topic string, at cursor.Position, buf []*wire.Record) ([]*wire.Record, bool) {
 	s := pr.shardOf(topic)
 	s.mu.Lock()
 	defer s.mu.Unlock()

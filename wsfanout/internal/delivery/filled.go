@@ -1,10 +1,11 @@
-package wsfanout
+package delivery
 
 import (
 	"hash/maphash"
 	"time"
 
 	"github.com/nines-go/nines/wsfanout/internal/follow"
+	"github.com/nines-go/nines/wsfanout/internal/frame"
 	"github.com/nines-go/nines/wsfanout/internal/wire"
 )
 
@@ -33,8 +34,8 @@ type filledSet struct {
 
 type filledMessage struct {
 	at  time.Time
-	sum uint64   // a hash of the data
-	pos Position // if set, the message was published before the fill read it
+	sum uint64         // a hash of the data
+	pos frame.Position // if set, the message was published before the fill read it
 }
 
 // matches reports whether a later record with the message's ID is that message: it has the same
@@ -45,8 +46,8 @@ func (m filledMessage) matches(rec *wire.Record) bool {
 	if samePosition || m.pos.Epoch == "" && age < publishDelay {
 		return true
 	}
-	env, err := decodeEnvelope(rec.Data)
-	return err == nil && age < follow.RepeatWindow && maphash.Bytes(filledSeed, env.data) == m.sum
+	env, err := DecodeEnvelope(rec.Data)
+	return err == nil && age < follow.RepeatWindow && maphash.Bytes(filledSeed, env.Data) == m.sum
 }
 
 // add records the messages of a fill, during which the log grew from offset before to after.

@@ -1,10 +1,9 @@
-package wsfanout
+package delivery
 
 import (
 	"context"
 	"errors"
 	"log/slog"
-	"runtime/debug"
 	"slices"
 	"time"
 
@@ -18,6 +17,11 @@ import (
 // fillTimeout limits a call of FillGap. It also limits the wait for a call while calls fail.
 const fillTimeout = 30 * time.Second
 
+const (
+	maxConcurrentFills = 8
+	closeTryLater      = 1013
+)
+
 // A gapFiller queues the gaps that wait for the application's FillGap. Up to maxConcurrentFills
 // workers serve them in order. There is at most one current gap per subscription, so the limits on
 // subscriptions bound the queue.
@@ -26,7 +30,7 @@ type gapFiller struct {
 	frames fillFrames
 
 	// These fields change only while all of delivery is locked.
-	fn       fillFunc // nil if the hub does not fill gaps
+	fn       FillFunc // nil if the hub does not fill gaps
 	queue    []*pendingFill
 	pruneAt  int // the length at which obsolete gaps are removed from the queue
 	workers  int
@@ -35,7 +39,7 @@ type gapFiller struct {
 
 // A pendingFill is a gap that waits for FillGap.
 type pendingFill struct {
-	sub    *subscriber
+	sub    *Subscriber
 	id     home.ClientID // the subscriber's ID at the gap; if it changes, the gap is obsolete
 	gap    Gap
 	report frame.Server
@@ -46,13 +50,13 @@ type pendingFill struct {
 // returns, the subscriber gets report, then the returned messages, and then catches up from the
 // ring. If the hub does not fill gaps or is stopping, startFillLocked returns false and the caller
 // must send report.
-func (d *delivery) startFillLocked(s *subscriber, gap Gap, report frame.Server) bool {
+func (d *Delivery) startFillLocked(s *Subscriber, gap Gap, report frame.Server) bool {
 	f := &d.filler
-	if f.fn == nil || s.conn.kind == translated { // Its positions cannot describe a fill.
+	if f.fn == nil || s.conn.NoFills {
 		return false
 	}
 	if f.workers < maxConcurrentFills {
-		if !d.tasks.spawn(d.fillGaps) {
+		if !d.cfg.Spawn(d.fillGaps) {
 			return false
 		}
 		f.workers++
@@ -70,15 +74,15 @@ func (d *delivery) startFillLocked(s *subscriber, gap Gap, report frame.Server) 
 }
 
 // fillGaps is a worker. It returns when the queue is empty.
-func (d *delivery) fillGaps(ctx context.Context) {
+func (d *Delivery) fillGaps(ctx context.Context) {
 	for {
 		var p *pendingFill
-		var fill fillFunc
-		d.withLock(func() { p, fill = d.nextFillLocked(), d.filler.fn })
+		var fill FillFunc
+		d.WithLock(func() { p, fill = d.nextFillLocked(), d.filler.fn })
 		if p == nil {
 			return
 		}
-		before, _ := d.up.position(p.gap.Topic)
+		before, _ := d.up.Position(p.gap.Topic)
 		messages, err := d.filler.call(cursor.WithEnd(ctx, before), fill, p)
 		frames := d.filler.frames.encode(p.gap.Topic, messages)
 		d.do(func() {
@@ -92,7 +96,7 @@ func (d *delivery) fillGaps(ctx context.Context) {
 
 // nextFillLocked takes a gap from the queue, or ends the worker and returns nil. While FillGap only
 // fails or hangs, it reports the gaps that have waited for fillTimeout as unfilled.
-func (d *delivery) nextFillLocked() *pendingFill {
+func (d *Delivery) nextFillLocked() *pendingFill {
 	f := &d.filler
 	for len(f.queue) > 0 {
 		p := f.queue[0]
@@ -112,7 +116,7 @@ func (d *delivery) nextFillLocked() *pendingFill {
 
 // finishFillLocked sends the report of a gap and its messages. The log ended at before when FillGap
 // was called, and err is the error of that call.
-func (d *delivery) finishFillLocked(
+func (d *Delivery) finishFillLocked(
 	p *pendingFill, messages []Message, frames []*sock.Frame, err error, before cursor.Position,
 ) {
 	s, topic, report := p.sub, p.gap.Topic, p.report
@@ -120,15 +124,15 @@ func (d *delivery) finishFillLocked(
 		return
 	}
 	filled := err == nil
-	if !filled && s.conn.hasDevice && !errors.Is(err, ErrUnfilled) {
+	if !filled && s.conn.HasDevice && !errors.Is(err, ErrUnfilled) {
 		// The client cannot reload its state, and an Ack would move its cursor past the gap.
-		s.conn.sock.Close(closeTryLater, "the missed messages cannot be read now")
+		s.conn.Sock.Close(closeTryLater, "the missed messages cannot be read now")
 		return
 	}
 	if report.Filled = filled; filled {
 		report.Fills = len(messages)
 	}
-	after, _ := d.up.position(topic)
+	after, _ := d.up.Position(topic)
 	s.filled.add(messages, before.Offset, after.Offset)
 	if filled && follow.IsLoss(p.gap.Reason) {
 		// The client's last message may have been published again.
@@ -144,31 +148,17 @@ func (d *delivery) finishFillLocked(
 }
 
 // call runs fill for a gap and logs its failure.
-func (f *gapFiller) call(ctx context.Context, fill fillFunc, p *pendingFill) (messages []Message, err error) {
-	ctx, cancel := p.sub.conn.sock.Bind(ctx)
+func (f *gapFiller) call(ctx context.Context, fill FillFunc, p *pendingFill) (messages []Message, err error) {
+	ctx, cancel := p.sub.conn.Sock.Bind(ctx)
 	defer cancel()
 	if ctx.Err() != nil {
 		return nil, ctx.Err()
 	}
 	limited, stop := context.WithTimeout(ctx, fillTimeout)
 	defer stop()
-	err = callRecovering(f.log, "OnGap", func() error { messages, err = fill(limited, p.gap); return err })
+	messages, err = fill(limited, p.gap)
 	if err != nil && ctx.Err() == nil && !errors.Is(err, ErrUnfilled) {
-		f.log.Warn("gap not filled", "topic", p.gap.Topic, "user", p.gap.Identity.User, "error", err)
+		f.log.Warn("gap not filled", "topic", p.gap.Topic, "user", p.gap.Owner.User(), "error", err)
 	}
 	return messages, err
-}
-
-var errPanic = errors.New("panic")
-
-// callRecovering calls fn, which runs the named callback of the application. It logs a panic and
-// returns errPanic for it.
-func callRecovering(log *slog.Logger, callback string, fn func() error) (err error) {
-	defer func() {
-		if p := recover(); p != nil {
-			log.Error("panic in a callback", "callback", callback, "panic", p, "stack", string(debug.Stack()))
-			err = errPanic
-		}
-	}()
-	return fn()
 }

@@ -1,4 +1,4 @@
-package wsfanout
+package delivery
 
 import "time"
 
@@ -23,3 +23,6 @@ func (t *topicTraffic) sample(now time.Duration) float32 {
 	}
 	return t.rate
 }
+
+// Rate returns the topic's messages per second; see topicTraffic.sample.
+func (t *Topic) Rate(now time.Duration) float32 { return t.traffic.sample(now) }

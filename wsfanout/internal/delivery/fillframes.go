@@ -1,4 +1,4 @@
-package wsfanout
+package delivery
 
 import (
 	"bytes"

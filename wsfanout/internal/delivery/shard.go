@@ -1,4 +1,4 @@
-package wsfanout
+package delivery
 
 import (
 	"slices"
@@ -9,16 +9,16 @@ import (
 	"github.com/nines-go/nines/wsfanout/internal/wire"
 )
 
-// A deliveryShard delivers the messages of one shard's topics, concurrently with other shards. The
+// A Shard delivers the messages of one shard's topics, concurrently with other shards. The
 // holder of its exec may change those topics and their subscribers. It may only read the rest of
 // delivery and of a Conn, and it must not call upstream.
-type deliveryShard struct {
+type Shard struct {
 	mu     sync.Mutex
 	events []*home.Deliver // the queue; its events precede all of delivery.steps
 
 	exec   sync.Mutex
 	spare  []*home.Deliver  // an empty buffer that is swapped with events
-	large  []*localTopic    // topics with queued events, in the order of their turns
+	large  []*Topic         // topics with queued events, in the order of their turns
 	text   []byte           // scratch space for a frame
 	frames []*preparedFrame // scratch space for topicEvent.frames
 
@@ -33,10 +33,10 @@ func onlyMessages(e *home.Deliver) bool {
 		!slices.ContainsFunc(e.Records, func(r *wire.Record) bool { return r.Kind == wire.Gap })
 }
 
-// enqueueInShard adds an event to the queue of its shard, and the caller must then call flushShard.
+// EnqueueInShard adds an event to the queue of its shard, and the caller must then call FlushShard.
 // It returns false if the event must be a step: it needs all of delivery, or it would overtake a
 // step.
-func (d *delivery) enqueueInShard(s *deliveryShard, e home.Event) bool {
+func (d *Delivery) EnqueueInShard(s *Shard, e home.Event) bool {
 	deliver, _ := e.(*home.Deliver)
 	if !onlyMessages(deliver) {
 		return false
@@ -50,15 +50,15 @@ func (d *delivery) enqueueInShard(s *deliveryShard, e home.Event) bool {
 	return true
 }
 
-func (s *deliveryShard) queued() int {
+func (s *Shard) queued() int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return len(s.events)
 }
 
-// flushShard delivers the shard's events. It waits for other publishers, but not for the turns of a
+// FlushShard delivers the shard's events. It waits for other publishers, but not for the turns of a
 // large topic unless the queue is long.
-func (d *delivery) flushShard(s *deliveryShard) {
+func (d *Delivery) FlushShard(s *Shard) {
 	if !s.busy.Load() {
 		s.exec.Lock()
 		d.drainShardLocked(s)
@@ -71,7 +71,7 @@ func (d *delivery) flushShard(s *deliveryShard) {
 }
 
 // drainShardLocked delivers the events that are queued now. It requires s.exec.
-func (d *delivery) drainShardLocked(s *deliveryShard) {
+func (d *Delivery) drainShardLocked(s *Shard) {
 	s.mu.Lock()
 	events := s.events
 	s.events, s.spare = s.spare, nil
@@ -79,13 +79,13 @@ func (d *delivery) drainShardLocked(s *deliveryShard) {
 	for _, e := range events {
 		d.handleEventLocked(e.Topic, topicEvent{deliver: e})
 	}
-	if clear(events); cap(events) <= maxQueuedSteps {
+	if clear(events); cap(events) <= MaxQueuedSteps {
 		s.spare = events[:0]
 	}
 }
 
 // lockShards gives the holder of d.exec all of delivery. Until unlockShards, events become steps.
-func (d *delivery) lockShards() {
+func (d *Delivery) lockShards() {
 	d.pending.Add(1)
 	for i := range d.shards {
 		s := &d.shards[i]
@@ -94,9 +94,12 @@ func (d *delivery) lockShards() {
 	}
 }
 
-func (d *delivery) unlockShards() {
+func (d *Delivery) unlockShards() {
 	for i := range d.shards {
 		d.shards[i].exec.Unlock()
 	}
 	d.pending.Add(-1)
 }
+
+// Shard returns the shard with an index.
+func (d *Delivery) Shard(i int) *Shard { return &d.shards[i] }

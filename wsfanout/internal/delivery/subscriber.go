@@ -1,4 +1,4 @@
-package wsfanout
+package delivery
 
 import (
 	"fmt"
@@ -35,11 +35,11 @@ const (
 	stateFilling                          // waits for FillGap
 )
 
-// A subscriber is the subscription of one connection to one topic. The delivery shard of the topic
+// A Subscriber is the subscription of one connection to one topic. The delivery shard of the topic
 // guards it.
-type subscriber struct {
-	conn          *Conn
-	topic         *localTopic
+type Subscriber struct {
+	conn          *Client
+	topic         *Topic
 	state         subscriberState
 	ref           uint64          // the client's number for the request being answered
 	pos           cursor.Position // the last record queued for the socket, or the start
@@ -52,39 +52,36 @@ type subscriber struct {
 	reattached    bool            // the hub attached it again, unknown to the client
 	answered      bool            // the response to the client's request has been queued
 	hasRoster     bool            // the client has the current presence roster
-	index         int             // its index in topic.subs
+	index         int             // its index in topic.Subs
 	replay        bool            // it is behind because of a resume, a fill or a hold
 	slow          bool            // it is behind because the client reads too slowly
-	authorizedAt  time.Duration   // a removal from before this time does not end it
+	AuthorizedAt  time.Duration   // a removal from before this time does not end it
 	firstMissed   uint64          // the number of the first keptEphemeral it lacks, or 0
 }
 
-// attachLocked subscribes a connection to a topic from a cursor, or restarts its subscription from
+// AttachLocked subscribes a connection to a topic from a cursor, or restarts its subscription from
 // that cursor. The engine's answer arrives in handleAnswerLocked. ref is the client's number for
 // the request, or 0 if the server subscribes.
-func (d *delivery) attachLocked(c *Conn, topic string, opts TopicOptions, at cursor.Cursor, ref uint64) error {
-	if c.unregistered || c.subs[topic] == nil && c.sock.Closing() {
+func (d *Delivery) AttachLocked(c *Client, topic string, opts Options, at cursor.Cursor, ref uint64) error {
+	if c.Unregistered || c.Subs[topic] == nil && c.Sock.Closing() {
 		return nil
 	}
-	s := c.subs[topic]
+	s := c.Subs[topic]
 	if s == nil {
-		if len(c.subs) >= c.maxTopics() {
-			return fmt.Errorf("%w: at most %d", errTooManyTopics, c.maxTopics())
+		if len(c.Subs) >= c.Owner.MaxTopics() {
+			return fmt.Errorf("%w: at most %d", ErrTooManyTopics, c.Owner.MaxTopics())
 		}
-		t := d.topics[topic]
+		t := d.Topics[topic]
 		if t == nil {
-			t = &localTopic{name: topic, shard: &d.shards[d.up.shardIndex(topic)], opts: opts}
-			d.topics[topic] = t
+			t = &Topic{name: topic, shard: &d.shards[d.up.ShardIndex(topic)], opts: opts}
+			d.Topics[topic] = t
 		}
-		s = &subscriber{conn: c, topic: t}
-		if c.pendingAuth != nil {
-			s.authorizedAt = c.pendingAuth.since
-		}
-		c.subs[t.name] = s
+		s = &Subscriber{conn: c, topic: t}
+		c.Subs[t.name] = s
 		t.add(s)
-		c.notifySubscribe(t.name)
-		if t.opts.Presence != Hidden && c.hasPresence() {
-			d.presence.Join(time.Now(), topic, c.identity.User, t.opts.Presence == Told)
+		c.Owner.Subscribed(s)
+		if !t.opts.Hidden && c.hasPresence() {
+			d.presence.Join(time.Now(), topic, c.Owner.User(), t.opts.Told)
 			d.flushPresenceLocked()
 		}
 	}
@@ -101,51 +98,36 @@ func (d *delivery) attachLocked(c *Conn, topic string, opts TopicOptions, at cur
 	if ref != 0 {
 		s.hasRoster = false // A client that subscribes again needs the roster again.
 	}
-	d.up.attach(s.id, old, topic, at)
+	d.up.Attach(s.id, old, topic, at)
 	return nil
 }
 
 // newStartMarkerLocked returns the start marker for this moment, or "" if nothing would read it.
-func (d *delivery) newStartMarkerLocked() string {
-	if d.filler.fn == nil || d.cfg.OnGap != nil {
+func (d *Delivery) newStartMarkerLocked() string {
+	if d.filler.fn == nil || d.cfg.NoStartMarkers {
 		return ""
 	}
 	return startMarker(time.Now())
 }
 
-// detachLocked ends a subscription without telling the client.
-func (d *delivery) detachLocked(s *subscriber, why UnsubscribeReason) {
-	delete(s.conn.subs, s.topic.name)
+// DetachLocked ends a subscription without telling the client.
+func (d *Delivery) DetachLocked(s *Subscriber) {
+	delete(s.conn.Subs, s.topic.name)
 	delete(d.attached, s.id)
 	t := s.topic
 	t.remove(s)
 	d.startedLocked(s)
-	s.conn.notifyUnsubscribe(t.name, why)
 	if s.conn.hasPresence() {
-		d.presence.Leave(time.Now(), t.name, s.conn.identity.User)
+		d.presence.Leave(time.Now(), t.name, s.conn.Owner.User())
 	}
-	if len(t.subs) == 0 {
+	if len(t.Subs) == 0 {
 		d.dropTopicLocked(t)
 	}
-	d.up.detach(s.id, t.name)
-}
-
-// denyLocked ends a subscription and tells the client.
-func (d *delivery) denyLocked(s *subscriber, why UnsubscribeReason, code, text string) {
-	d.detachLocked(s, why)
-	if s.conn.kind == inProcess { // It has no other topic.
-		s.conn.sock.Close(closeRevoked, text)
-		return
-	}
-	f := frame.Server{Type: frame.Denied, Topic: s.topic.name, Code: code, Error: text}
-	if !s.answered {
-		f.Ref = s.ref // the client ignores anything but the response to its request
-	}
-	s.conn.send(f)
+	d.up.Detach(s.id, t.name)
 }
 
 // startedLocked wakes the callers that wait for a subscription to be in place.
-func (d *delivery) startedLocked(s *subscriber) {
+func (d *Delivery) startedLocked(s *Subscriber) {
 	if done := d.starting[s]; done != nil {
 		delete(d.starting, s)
 		close(done)
@@ -155,7 +137,7 @@ func (d *delivery) startedLocked(s *subscriber) {
 // handleAnswerLocked handles the engine's answer to Attach. It tells the client whether the
 // subscription is fresh, has resumed or begins with a gap, and sends the records that the answer
 // holds. After reattachLocked, the client is told only of a gap.
-func (d *delivery) handleAnswerLocked(a *home.Answer) {
+func (d *Delivery) handleAnswerLocked(a *home.Answer) {
 	s := d.attached[a.Client]
 	if s == nil {
 		return
@@ -180,15 +162,15 @@ func (d *delivery) handleAnswerLocked(a *home.Answer) {
 	case s.reattached:
 	case a.Kind == home.Fresh:
 		f.Kind, f.Start = frame.Fresh, s.lastID
-		if d.count.fresh.Add(1); len(older) > 0 {
+		if d.Count.Fresh.Add(1); len(older) > 0 {
 			d.sendOlderLocked(s, f, older)
 			return
 		}
-		c.sock.Send(sock.Text(frame.Marshal(f)))
+		c.Sock.Send(sock.Text(frame.Marshal(f)))
 	case a.Kind == home.Resumed:
 		f.Kind = frame.Resumed
-		d.count.resumed.Add(1)
-		c.sock.Send(sock.Text(frame.Marshal(f)))
+		d.Count.Resumed.Add(1)
+		c.Sock.Send(sock.Text(frame.Marshal(f)))
 	default:
 		f.Kind, f.Reason, f.After = frame.Lost, a.Reason, s.lastMessageID()
 		if d.reportGapLocked(s, f, a.Start); s.state == stateFilling {
@@ -197,7 +179,7 @@ func (d *delivery) handleAnswerLocked(a *home.Answer) {
 	}
 	s.state, s.answered = stateLive, true
 	d.sendRosterLocked(s)
-	if c.paused() {
+	if c.Paused() {
 		s.state = stateBehind // delivery resumes when the socket is released
 		d.awaitDrainLocked(s)
 		return
@@ -207,7 +189,7 @@ func (d *delivery) handleAnswerLocked(a *home.Answer) {
 }
 
 // deliverLocked delivers an event to one subscriber.
-func (d *delivery) deliverLocked(s *subscriber, e *topicEvent, lane sock.Lane) {
+func (d *Delivery) deliverLocked(s *Subscriber, e *topicEvent, lane sock.Lane) {
 	// A subscriber that has caught up from the ring is past the gap.
 	if g := e.deliver.Gap; g != nil && s.state == stateLive && s.pos == g.From {
 		d.reportGapLocked(s, frame.Server{Type: frame.Gap, Topic: s.topic.name, Reason: g.Reason, After: s.lastMessageID(),
@@ -231,7 +213,7 @@ func (d *delivery) deliverLocked(s *subscriber, e *topicEvent, lane sock.Lane) {
 
 // reattachLaterLocked is reattachLocked for the holder of one shard, which must not call upstream.
 // It suspends the subscriber and enqueues a step.
-func (d *delivery) reattachLaterLocked(s *subscriber) {
+func (d *Delivery) reattachLaterLocked(s *Subscriber) {
 	id := s.id
 	s.state = stateAttaching
 	d.enqueue(step{fn: func() {
@@ -243,7 +225,7 @@ func (d *delivery) reattachLaterLocked(s *subscriber) {
 
 // sendRecordsLocked queues records for a subscriber until its socket is full. The subscriber then
 // falls behind, and reads the rest from the ring later.
-func (d *delivery) sendRecordsLocked(s *subscriber, records []*wire.Record) {
+func (d *Delivery) sendRecordsLocked(s *Subscriber, records []*wire.Record) {
 	if s.conflates() && len(records) > 1 {
 		if !d.conflateLocked(s, records, s.topic.lane()) {
 			d.fallBehindLocked(s)
@@ -262,7 +244,7 @@ func (d *delivery) sendRecordsLocked(s *subscriber, records []*wire.Record) {
 
 // sendRecordLocked queues one record for a subscriber and advances its position. A record that the
 // subscriber must not get becomes a skip frame. It returns false if the socket is full or held.
-func (d *delivery) sendRecordLocked(s *subscriber, rec *wire.Record, p *preparedFrame, lane sock.Lane) bool {
+func (d *Delivery) sendRecordLocked(s *Subscriber, rec *wire.Record, p *preparedFrame, lane sock.Lane) bool {
 	if rec.Offset <= s.pos.Offset {
 		return true // The subscriber has already read it from the ring.
 	}
@@ -273,27 +255,27 @@ func (d *delivery) sendRecordLocked(s *subscriber, rec *wire.Record, p *prepared
 		d.reattachLocked(s)
 		return true
 	}
-	if c.paused() {
+	if c.Paused() {
 		return false
 	}
 	switch {
 	case rec.Kind == wire.Gap:
-		if c.sock.Full() {
+		if c.Sock.Full() {
 			return false
 		}
 		d.reportGapLocked(s, frame.Server{Type: frame.Gap, Topic: s.topic.name, Reason: string(rec.Data), After: s.lastMessageID(), ID: rec.ID, N: 1,
 			Epoch: rec.Epoch.String(), Offset: rec.Offset}, rec.Position)
 		return true
-	case p.env.excludes(c) || s.filled.repeats(rec):
-		if !c.sock.Offer(p.skipFrame(s.topic.name, rec), lane) {
+	case p.env.Excludes(c) || s.filled.repeats(rec):
+		if !c.Sock.Offer(p.skipFrame(s.topic.name, rec), lane) {
 			return false
 		}
 	default:
-		if !c.sock.Offer(&p.frame, lane) {
+		if !c.Sock.Offer(&p.frame, lane) {
 			return false
 		}
 		s.lastID = rec.ID
-		d.count.delivered.Add(1)
+		d.Count.Delivered.Add(1)
 	}
 	s.filled.passed(rec)
 	s.pos = rec.Position
@@ -301,10 +283,10 @@ func (d *delivery) sendRecordLocked(s *subscriber, rec *wire.Record, p *prepared
 }
 
 // reattachLocked resubscribes from the last queued record and keeps the IDs of earlier fills.
-func (d *delivery) reattachLocked(s *subscriber) {
+func (d *Delivery) reattachLocked(s *Subscriber) {
 	filled := s.filled
 	at := cursor.Cursor{Pos: s.pos, Seen: []cursor.Position{s.pos}, Last: s.lastID}
-	if err := d.attachLocked(s.conn, s.topic.name, s.topic.opts, at, s.ref); err != nil {
+	if err := d.AttachLocked(s.conn, s.topic.name, s.topic.opts, at, s.ref); err != nil {
 		// This cannot happen: only a new subscription can exceed MaxTopics.
 		d.log.Error("subscription lost", "topic", s.topic.name, "error", err)
 	}
@@ -312,26 +294,26 @@ func (d *delivery) reattachLocked(s *subscriber) {
 }
 
 // reportGapLocked reports a gap, after which the subscription continues at start.
-func (d *delivery) reportGapLocked(s *subscriber, f frame.Server, start cursor.Position) {
-	d.count.gaps.Add(1)
+func (d *Delivery) reportGapLocked(s *Subscriber, f frame.Server, start cursor.Position) {
+	d.Count.Gaps.Add(1)
 	gap := s.gap(f.Reason)
 	s.pos = start
 	if s.filled != nil && f.N == 0 && follow.IsLoss(f.Reason) {
 		s.filled.upTo = nil // Offsets from before the loss do not apply to the new log.
 	}
 	if !d.startFillLocked(s, gap, f) {
-		s.conn.sock.Send(sock.Text(frame.Marshal(f)))
+		s.conn.Sock.Send(sock.Text(frame.Marshal(f)))
 	}
 }
 
 // awaitDrainLocked arranges for the subscription to resume when its socket has drained.
-func (d *delivery) awaitDrainLocked(s *subscriber) {
+func (d *Delivery) awaitDrainLocked(s *Subscriber) {
 	c := s.conn
 	s.awaitingDrain = true
-	if c.paused() || c.awaitingDrain.Swap(true) {
+	if c.Paused() || c.awaitingDrain.Swap(true) {
 		return
 	}
-	c.sock.WhenDrained(func() {
+	c.Sock.WhenDrained(func() {
 		d.drained.Lock()
 		d.drained.conns = append(d.drained.conns, c)
 		d.drained.Unlock()
@@ -340,17 +322,17 @@ func (d *delivery) awaitDrainLocked(s *subscriber) {
 }
 
 // resumeLocked resumes the subscriptions of a drained socket.
-func (d *delivery) resumeLocked(c *Conn) {
+func (d *Delivery) resumeLocked(c *Client) {
 	c.awaitingDrain.Store(false)
-	if c.paused() || c.unregistered {
+	if c.Paused() || c.Unregistered {
 		return
 	}
-	for _, s := range c.subs {
+	for _, s := range c.Subs {
 		if s.state == stateBehind {
 			d.detectSlowLocked(s) // before any frame is queued, which resets Stalled
 		}
 	}
-	for _, s := range c.subs {
+	for _, s := range c.Subs {
 		if !s.awaitingDrain {
 			continue
 		}
@@ -368,20 +350,20 @@ func (d *delivery) resumeLocked(c *Conn) {
 // catchUpLocked sends a subscriber any pending fills and then records from the ring, until it is
 // live or its socket is full again. If its position has left the ring, the topic's SlowPolicy
 // decides what happens.
-func (d *delivery) catchUpLocked(s *subscriber) {
+func (d *Delivery) catchUpLocked(s *Subscriber) {
 	c := s.conn
-	if c.paused() {
+	if c.Paused() {
 		d.fallBehindLocked(s)
 		return
 	}
 	for len(s.fills) > 0 {
-		if !c.sock.Offer(s.fills[0], sock.Direct) {
+		if !c.Sock.Offer(s.fills[0], sock.Direct) {
 			s.state = stateBehind
 			d.awaitDrainLocked(s)
 			return
 		}
 		s.fills, s.answered = s.fills[1:], true
-		d.count.delivered.Add(1)
+		d.Count.Delivered.Add(1)
 	}
 	s.fills = nil // Even an empty slice would keep the frames in memory.
 	policy := s.policy()
@@ -394,7 +376,7 @@ func (d *delivery) catchUpLocked(s *subscriber) {
 		if s.conflates() {
 			buf = nil // Read all records at once, since later ones can replace earlier ones.
 		}
-		records, ok := d.up.since(s.topic.name, s.pos, buf)
+		records, ok := d.up.Since(s.topic.name, s.pos, buf)
 		switch {
 		case ok:
 			s.state = stateLive
@@ -407,7 +389,7 @@ func (d *delivery) catchUpLocked(s *subscriber) {
 			}
 		case policy == DropGap && !s.replay:
 			d.dropGapLocked(s)
-		case (policy == Resume || policy == Disconnect) && s.filled == nil && !c.releasing && c.kind != inProcess:
+		case (policy == Resume || policy == Disconnect) && s.filled == nil && !c.releasing && !c.InProcess:
 			// Its position has expired. The client gets a gap when it resumes.
 			d.closeSlowLocked(s)
 		default:
@@ -415,4 +397,26 @@ func (d *delivery) catchUpLocked(s *subscriber) {
 		}
 		return
 	}
+}
+
+// Owner returns the owner of the subscriber's connection.
+func (s *Subscriber) Owner() Owner { return s.conn.Owner }
+
+// Topic returns the name of the subscriber's topic.
+func (s *Subscriber) Topic() string { return s.topic.name }
+
+// Told reports whether the subscriber is notified of changes of presence.
+func (s *Subscriber) Told() bool { return s.topic.opts.Told }
+
+// State names the subscriber's state for operators.
+func (s *Subscriber) State() string {
+	return [...]string{"starting", "live", "behind", "filling a gap"}[s.state]
+}
+
+// PendingRef returns the number of the client's request if it has had no response, and otherwise 0.
+func (s *Subscriber) PendingRef() uint64 {
+	if s.answered {
+		return 0
+	}
+	return s.ref
 }

@@ -1,22 +1,22 @@
-package wsfanout
+package delivery
 
 import (
 	"encoding/binary"
 	"errors"
 )
 
-// An envelope is the data of a record: the application's message and the publish options that
+// An Envelope is the data of a record: the application's message and the publish options that
 // delivery needs. Hubs exchange it and brokers store it, so its format is fixed:
 //
 //	envPlain message
-//	envRich  list(exceptUsers) list(exceptConns) list(conflateKey) message
+//	envRich  list(ExceptUsers) list(ExceptConns) list(ConflateKey) message
 //
 // A list is a uvarint count followed by strings, each preceded by its length as a uvarint. The last
 // list has exactly one string.
-type envelope struct {
-	exceptUsers, exceptConns []string
-	conflateKey              string
-	data                     []byte
+type Envelope struct {
+	ExceptUsers, ExceptConns []string
+	ConflateKey              string
+	Data                     []byte
 }
 
 const (
@@ -24,31 +24,33 @@ const (
 	envRich  = 1
 )
 
-var errEnvelope = errors.New("wsfanout: malformed record")
+// ErrEnvelope reports data that no hub has encoded.
+var ErrEnvelope = errors.New("wsfanout: malformed record")
 
-// encode returns the encoded envelope. If it has no options, the slice has capacity for spare more
+// Encode returns the encoded envelope. If it has no options, the slice has capacity for spare more
 // bytes, so that a generated ID can share its allocation.
-func (e *envelope) encode(spare int) []byte {
-	if len(e.exceptUsers)+len(e.exceptConns) == 0 && e.conflateKey == "" {
-		return append(append(make([]byte, 0, 1+len(e.data)+spare), envPlain), e.data...)
+func (e *Envelope) Encode(spare int) []byte {
+	if len(e.ExceptUsers)+len(e.ExceptConns) == 0 && e.ConflateKey == "" {
+		return append(append(make([]byte, 0, 1+len(e.Data)+spare), envPlain), e.Data...)
 	}
 	b := []byte{envRich}
-	for _, list := range [][]string{e.exceptUsers, e.exceptConns, {e.conflateKey}} {
+	for _, list := range [][]string{e.ExceptUsers, e.ExceptConns, {e.ConflateKey}} {
 		b = binary.AppendUvarint(b, uint64(len(list)))
 		for _, s := range list {
 			b = binary.AppendUvarint(b, uint64(len(s)))
 			b = append(b, s...)
 		}
 	}
-	return append(b, e.data...)
+	return append(b, e.Data...)
 }
 
-func decodeEnvelope(b []byte) (e envelope, err error) {
+// DecodeEnvelope decodes the data of a record. The result shares memory with b.
+func DecodeEnvelope(b []byte) (e Envelope, err error) {
 	if len(b) == 0 || b[0] > envRich {
-		return e, errEnvelope
+		return e, ErrEnvelope
 	}
 	if b[0] == envPlain {
-		e.data = b[1:]
+		e.Data = b[1:]
 		return e, nil
 	}
 	b = b[1:]
@@ -56,22 +58,22 @@ func decodeEnvelope(b []byte) (e envelope, err error) {
 	for i := range lists {
 		n, b2, ok := uvarint(b)
 		if !ok {
-			return e, errEnvelope
+			return e, ErrEnvelope
 		}
 		b = b2
 		for range n {
 			l, b2, ok := uvarint(b)
 			if !ok {
-				return e, errEnvelope
+				return e, ErrEnvelope
 			}
 			lists[i] = append(lists[i], string(b2[:l]))
 			b = b2[l:]
 		}
 	}
 	if len(lists[2]) != 1 {
-		return e, errEnvelope
+		return e, ErrEnvelope
 	}
-	return envelope{exceptUsers: lists[0], exceptConns: lists[1], conflateKey: lists[2][0], data: b}, nil
+	return Envelope{ExceptUsers: lists[0], ExceptConns: lists[1], ConflateKey: lists[2][0], Data: b}, nil
 }
 
 // uvarint reads a count or a length and returns it with the rest of b. It rejects a value above the

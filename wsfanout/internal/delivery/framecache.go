@@ -1,4 +1,4 @@
-package wsfanout
+package delivery
 
 import (
 	"slices"
@@ -11,7 +11,7 @@ import (
 
 // A preparedFrame is the frame of a record, encoded once for all subscribers on this node.
 type preparedFrame struct {
-	env   envelope
+	env   Envelope
 	frame sock.Frame
 	skip  *sock.Frame
 }
@@ -25,11 +25,11 @@ func (p *preparedFrame) skipFrame(topic string, rec *wire.Record) *sock.Frame {
 	return p.skip
 }
 
-// excludes reports whether ExceptUsers or ExceptConns lists the connection.
-func (e *envelope) excludes(c *Conn) bool {
+// Excludes reports whether ExceptUsers or ExceptConns lists the connection.
+func (e *Envelope) Excludes(c *Client) bool {
 	// A Subscription without a user is not one of the anonymous visitors.
-	return len(e.exceptUsers) > 0 && slices.Contains(e.exceptUsers, c.identity.User) && (c.kind != inProcess || c.identity.User != "") ||
-		len(e.exceptConns) > 0 && slices.Contains(e.exceptConns, c.id)
+	return len(e.ExceptUsers) > 0 && slices.Contains(e.ExceptUsers, c.Owner.User()) && c.hasPresence() ||
+		len(e.ExceptConns) > 0 && slices.Contains(e.ExceptConns, c.Owner.ID())
 }
 
 // frameCache caches the frames of retained records, for subscribers that catch up at the same
@@ -50,8 +50,11 @@ const (
 	maxCachedFrames = 8192
 )
 
+// DropFrames empties the cache.
+func (d *Delivery) DropFrames() { d.do(func() { d.frameCache = frameCache{} }) }
+
 // prepareLocked returns the frame of a retained record, or nil for a gap.
-func (d *delivery) prepareLocked(t *localTopic, rec *wire.Record) *preparedFrame {
+func (d *Delivery) prepareLocked(t *Topic, rec *wire.Record) *preparedFrame {
 	if rec.Kind == wire.Gap || rec.Kind == wire.Ephemeral {
 		return d.encodeLocked(t, rec)
 	}
@@ -75,34 +78,34 @@ func (d *delivery) prepareLocked(t *localTopic, rec *wire.Record) *preparedFrame
 }
 
 // encodeLocked builds the frame of a record. It returns nil for a gap or an unreadable ephemeral.
-func (d *delivery) encodeLocked(t *localTopic, rec *wire.Record) *preparedFrame {
+func (d *Delivery) encodeLocked(t *Topic, rec *wire.Record) *preparedFrame {
 	if rec.Kind == wire.Gap {
 		return nil
 	}
-	env, err := decodeEnvelope(rec.Data)
+	env, err := DecodeEnvelope(rec.Data)
 	b := t.shard.text[:0]
 	if rec.Kind == wire.Ephemeral {
 		if err != nil {
 			return nil
 		}
-		b = frame.AppendMessage(b, frame.Ephemeral, t.name, "", 0, "", env.data)
+		b = frame.AppendMessage(b, frame.Ephemeral, t.name, "", 0, "", env.Data)
 	} else {
 		if err != nil {
 			d.log.Error("record cannot be read", "topic", t.name, "id", rec.ID, "error", err)
 		}
-		b = frame.AppendMessage(b, frame.Message, t.name, t.epochText(rec.Epoch), rec.Offset, rec.ID, env.data)
+		b = frame.AppendMessage(b, frame.Message, t.name, t.epochText(rec.Epoch), rec.Offset, rec.ID, env.Data)
 	}
 	if cap(b) <= 64<<10 {
 		t.shard.text = b
 	}
-	env.data = nil // the frame has a copy
+	env.Data = nil // the frame has a copy
 	p := &preparedFrame{env: env}
 	p.frame.SetText(b)
 	return p
 }
 
 // epochText returns epoch.String without allocating for each message.
-func (t *localTopic) epochText(epoch cursor.Term) string {
+func (t *Topic) epochText(epoch cursor.Term) string {
 	if epoch != t.epoch {
 		t.epoch, t.epochString = epoch, epoch.String()
 	}

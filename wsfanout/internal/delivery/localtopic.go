@@ -1,4 +1,4 @@
-package wsfanout
+package delivery
 
 import (
 	"context"
@@ -10,17 +10,17 @@ import (
 )
 
 // turnSize is how many subscribers are served in one turn, so that a large broadcast does not block
-// small topics. A topic with more subscribers is large. The worker, serveLarge, gives the large
+// small topics. A topic with more subscribers is large. The worker, ServeLarge, gives the large
 // topics their turns in rotation.
 const turnSize = 256
 
-// A localTopic is a topic with subscribers on this node. The exec of its shard guards it. The
+// A Topic is a topic with subscribers on this node. The exec of its shard guards it. The
 // events of a small topic are delivered at once, and those of a large one wait in its queue.
-type localTopic struct {
+type Topic struct {
 	name   string
-	shard  *deliveryShard
-	opts   TopicOptions
-	subs   []*subscriber
+	shard  *Shard
+	opts   Options
+	Subs   []*Subscriber
 	queue  []*topicEvent
 	served int  // subs[:served] have received queue[0]
 	listed bool // the topic is in shard.large
@@ -45,23 +45,23 @@ type topicEvent struct {
 
 // lane returns the writer lane for the topic's frames. Large topics use their own, so that a
 // broadcast does not delay small topics.
-func (t *localTopic) lane() sock.Lane {
-	if len(t.subs) > turnSize {
+func (t *Topic) lane() sock.Lane {
+	if len(t.Subs) > turnSize {
 		return sock.Bulk
 	}
 	return sock.Direct
 }
 
-func (t *localTopic) add(s *subscriber) {
-	s.index = len(t.subs)
-	t.subs = append(t.subs, s)
+func (t *Topic) add(s *Subscriber) {
+	s.index = len(t.Subs)
+	t.Subs = append(t.Subs, s)
 }
 
 // remove deletes a subscriber and keeps those that have received the current event in front.
-func (t *localTopic) remove(s *subscriber) {
+func (t *Topic) remove(s *Subscriber) {
 	move := func(to, from int) int {
-		t.subs[to] = t.subs[from]
-		t.subs[to].index = to
+		t.Subs[to] = t.Subs[from]
+		t.Subs[to].index = to
 		return from
 	}
 	i := s.index
@@ -69,20 +69,20 @@ func (t *localTopic) remove(s *subscriber) {
 		t.served--
 		i = move(i, t.served)
 	}
-	i = move(i, len(t.subs)-1)
-	t.subs[i] = nil
-	t.subs = t.subs[:i]
+	i = move(i, len(t.Subs)-1)
+	t.Subs[i] = nil
+	t.Subs = t.Subs[:i]
 }
 
 // handleEventLocked delivers an event of a small topic and queues one of a large topic.
-func (d *delivery) handleEventLocked(topic string, e topicEvent) {
-	t := d.topics[topic]
+func (d *Delivery) handleEventLocked(topic string, e topicEvent) {
+	t := d.Topics[topic]
 	switch {
 	case t == nil:
 		return
-	case len(t.queue) == 0 && (e.answer != nil || len(t.subs) <= turnSize):
+	case len(t.queue) == 0 && (e.answer != nil || len(t.Subs) <= turnSize):
 		e.frames = t.shard.frames[:0]
-		d.fanOutLocked(t, &e, 0, len(t.subs))
+		d.fanOutLocked(t, &e, 0, len(t.Subs))
 		clear(e.frames)
 		t.shard.frames = e.frames
 		return
@@ -101,7 +101,7 @@ func (d *delivery) handleEventLocked(topic string, e topicEvent) {
 	}
 }
 
-func (d *delivery) wakeWorker() {
+func (d *Delivery) wakeWorker() {
 	select {
 	case d.wakeLarge <- struct{}{}:
 	default:
@@ -111,17 +111,17 @@ func (d *delivery) wakeWorker() {
 // drainedConns lists the sockets that can take frames again.
 type drainedConns struct {
 	sync.Mutex
-	conns []*Conn
+	conns []*Client
 }
 
 // drainedPerTurn is how many drained connections are resumed in one turn.
 const drainedPerTurn = 4
 
 // serveDrained resumes some drained sockets and reports whether there were any.
-func (d *delivery) serveDrained() bool {
+func (d *Delivery) serveDrained() bool {
 	d.drained.Lock()
 	n := min(drainedPerTurn, len(d.drained.conns))
-	var some [drainedPerTurn]*Conn
+	var some [drainedPerTurn]*Client
 	copy(some[:], d.drained.conns[:n])
 	clear(d.drained.conns[:n])
 	if d.drained.conns = d.drained.conns[n:]; len(d.drained.conns) == 0 {
@@ -131,7 +131,7 @@ func (d *delivery) serveDrained() bool {
 	if n == 0 {
 		return false
 	}
-	d.withLock(func() {
+	d.WithLock(func() {
 		for _, c := range some[:n] {
 			d.resumeLocked(c)
 		}
@@ -139,9 +139,9 @@ func (d *delivery) serveDrained() bool {
 	return true
 }
 
-// fanOutLocked delivers an event to t.subs[from:to]. An answer goes only to the subscriber that it
+// fanOutLocked delivers an event to t.Subs[from:to]. An answer goes only to the subscriber that it
 // is for.
-func (d *delivery) fanOutLocked(t *localTopic, e *topicEvent, from, to int) {
+func (d *Delivery) fanOutLocked(t *Topic, e *topicEvent, from, to int) {
 	if e.answer != nil {
 		d.handleAnswerLocked(e.answer)
 		return
@@ -155,17 +155,17 @@ func (d *delivery) fanOutLocked(t *localTopic, e *topicEvent, from, to int) {
 		}
 	}
 	lane := t.lane()
-	for _, s := range t.subs[from:to] {
+	for _, s := range t.Subs[from:to] {
 		d.deliverLocked(s, e, lane)
 	}
 }
 
 // nextBusy returns the next shard in turn whose large topics have queued events, or nil.
-func (d *delivery) nextBusy() *deliveryShard {
+func (d *Delivery) nextBusy() *Shard {
 	first := int(d.nextTurn.Load())
-	for i := first; i < first+shardCount; i++ {
-		if s := &d.shards[i%shardCount]; s.busy.Load() {
-			d.nextTurn.Store(int64(i+1) % shardCount)
+	for i := first; i < first+Shards; i++ {
+		if s := &d.shards[i%Shards]; s.busy.Load() {
+			d.nextTurn.Store(int64(i+1) % Shards)
 			return s
 		}
 	}
@@ -174,7 +174,7 @@ func (d *delivery) nextBusy() *deliveryShard {
 
 // serveTurn gives the next large topic one turn and reports whether there was such a topic. It
 // locks all of delivery only if the topic's next event is an answer or contains a gap.
-func (d *delivery) serveTurn() bool {
+func (d *Delivery) serveTurn() bool {
 	s := d.nextBusy()
 	if s == nil {
 		return false
@@ -187,17 +187,17 @@ func (d *delivery) serveTurn() bool {
 	}
 	s.exec.Unlock()
 	if needsAll {
-		d.withLock(func() { d.serveTurnLocked(s) })
+		d.WithLock(func() { d.serveTurnLocked(s) })
 	}
-	d.flushShard(s) // new events and steps do not wait for the next turn
-	d.flush()
+	d.FlushShard(s) // new events and steps do not wait for the next turn
+	d.Flush()
 	return true
 }
 
 // serveTurnLocked delivers the oldest event of the shard's next large topic to up to turnSize
 // subscribers, or to fewer if the event has several records. If the topic has more to deliver, it
 // moves to the end of the rotation.
-func (d *delivery) serveTurnLocked(s *deliveryShard) {
+func (d *Delivery) serveTurnLocked(s *Shard) {
 	if len(s.large) == 0 {
 		return
 	}
@@ -209,14 +209,14 @@ func (d *delivery) serveTurnLocked(s *deliveryShard) {
 		if e.deliver != nil {
 			n = max(1, turnSize/max(1, len(e.deliver.Records)))
 		}
-		to := min(len(t.subs), t.served+n)
+		to := min(len(t.Subs), t.served+n)
 		if e.answer != nil {
-			to = len(t.subs)
+			to = len(t.Subs)
 		}
 		from := t.served
 		t.served = to
 		d.fanOutLocked(t, e, from, to)
-		if t.served >= len(t.subs) {
+		if t.served >= len(t.Subs) {
 			t.served = 0
 			t.queue[0] = nil
 			t.queue = t.queue[1:]
@@ -232,9 +232,9 @@ func (d *delivery) serveTurnLocked(s *deliveryShard) {
 	s.busy.Store(len(s.large) > 0)
 }
 
-// serveLarge is the worker goroutine. It alternates between the turns of large topics and resuming
+// ServeLarge is the worker goroutine. It alternates between the turns of large topics and resuming
 // drained connections until ctx ends.
-func (d *delivery) serveLarge(ctx context.Context) {
+func (d *Delivery) ServeLarge(ctx context.Context) {
 	for {
 		select {
 		case <-ctx.Done():
@@ -260,8 +260,8 @@ const (
 	maxBacklog    = 4096
 )
 
-// throttlePublisher blocks a publisher while the queue of its topic is full.
-func (d *delivery) throttlePublisher(ctx context.Context, topic string) {
+// ThrottlePublisher blocks a publisher while the queue of its topic is full.
+func (d *Delivery) ThrottlePublisher(ctx context.Context, topic string) {
 	for d.backlog.Load() > 0 {
 		space, full := d.fullTopics.Load(topic)
 		if !full {
@@ -277,15 +277,15 @@ func (d *delivery) throttlePublisher(ctx context.Context, topic string) {
 	}
 }
 
-// throttlePeer makes the goroutine that receives from a peer or the broker serve large topics while
+// ThrottlePeer makes the goroutine that receives from a peer or the broker serve large topics while
 // delivery lags far behind. That keeps it from receiving more.
-func (d *delivery) throttlePeer() {
+func (d *Delivery) ThrottlePeer() {
 	for d.backlog.Load() > maxBacklog && d.serveTurn() {
 	}
 }
 
 // unblockPublishersLocked unblocks the publishers of a topic whose queue has become short.
-func (d *delivery) unblockPublishersLocked(t *localTopic) {
+func (d *Delivery) unblockPublishersLocked(t *Topic) {
 	if t.full && len(t.queue) < maxTopicQueue/2 {
 		t.full = false
 		space, _ := d.fullTopics.LoadAndDelete(t.name)
@@ -294,8 +294,8 @@ func (d *delivery) unblockPublishersLocked(t *localTopic) {
 }
 
 // dropTopicLocked forgets a topic without subscribers.
-func (d *delivery) dropTopicLocked(t *localTopic) {
-	delete(d.topics, t.name)
+func (d *Delivery) dropTopicLocked(t *Topic) {
+	delete(d.Topics, t.name)
 	d.backlog.Add(int64(-len(t.queue)))
 	t.queue, t.served = nil, 0
 	d.unblockPublishersLocked(t)

@@ -1,4 +1,6 @@
-package wsfanout
+// Package delivery writes the records of the topic protocol to one node's sockets. It holds the
+// subscribers, their locks and the presence tracker, and reaches the protocol through [Upstream].
+package delivery
 
 import (
 	"context"
@@ -13,26 +15,48 @@ import (
 	"github.com/nines-go/nines/wsfanout/internal/wire"
 )
 
-// upstream is what delivery needs from the topic protocol. Its methods may take the protocol lock,
-// and may be called with delivery.exec held. They may enqueue steps but do not run them.
-type upstream interface {
-	attach(id, replaces home.ClientID, topic string, from cursor.Cursor)
-	detach(id home.ClientID, topic string)
-	position(topic string) (cursor.Position, bool)
-	since(topic string, at cursor.Position, buf []*wire.Record) ([]*wire.Record, bool)
-	leaderOf(topic string) cursor.Term
-	shardIndex(topic string) int
-	sendPresence(to string, m presence.Message)
+const (
+	// Shards is the number of groups of topics that deliver concurrently.
+	Shards = 16
+	// MaxQueuedSteps is the queue length above which producers wait for delivery.
+	MaxQueuedSteps = 256
+)
+
+// Config configures a Delivery.
+type Config struct {
+	Logger         *slog.Logger
+	Pool           *sock.Pool
+	Spawn          func(func(context.Context)) bool // starts a goroutine, unless the node is stopping
+	Done           <-chan struct{}                  // closed when the node has stopped
+	Fill           FillFunc                         // nil if gaps are not filled
+	NoStartMarkers bool                             // Fill ignores Gap.Since
+	MaxPresence    int
 }
 
-// delivery writes the records of the topic protocol to this node's sockets. It holds the
-// connections, their subscriptions and the presence tracker.
+// Counters are delivery's part of wsfanout.Stats.
+type Counters struct {
+	Delivered, Gaps, Resumed, Fresh, Behind, Conflated, Dropped atomic.Uint64
+}
+
+// Upstream is what delivery needs from the topic protocol. Its methods may take the protocol lock,
+// and may be called with delivery.exec held. They may enqueue steps but do not run them.
+type Upstream interface {
+	Attach(id, replaces home.ClientID, topic string, from cursor.Cursor)
+	Detach(id home.ClientID, topic string)
+	Position(topic string) (cursor.Position, bool)
+	Since(topic string, at cursor.Position, buf []*wire.Record) ([]*wire.Record, bool)
+	LeaderOf(topic string) cursor.Term
+	ShardIndex(topic string) int
+	SendPresence(to string, m presence.Message)
+}
+
+// A Delivery holds the subscriptions of one node.
 //
 // The protocol must not block on sockets, so it only enqueues its events here. The goroutine that
-// caused an event then releases the protocol lock and calls flush, which delivers the queue. There
+// caused an event then releases the protocol lock and calls Flush, which delivers the queue. There
 // are two kinds of queue:
 //
-//   - An ordinary message goes to the deliveryShard of its topic. Shards deliver concurrently.
+//   - An ordinary message goes to the Shard of its topic. Shards deliver concurrently.
 //   - Everything else, such as a subscription, a gap or a revocation, is a step. Steps run with
 //     "all of delivery locked", that is, with exec and the exec of every shard.
 //
@@ -40,18 +64,15 @@ type upstream interface {
 //
 // Methods that end in Locked require all of delivery locked. The exception is the delivery of a
 // message, from handleEventLocked and fanOutLocked down, which needs only the shard of its topic.
-type delivery struct {
-	up    upstream
-	cfg   *Config
+type Delivery struct {
+	up    Upstream
+	cfg   Config
 	log   *slog.Logger
-	count *counters
+	Count *Counters
 	pool  *sock.Pool
-	tasks *taskGroup
 	done  <-chan struct{} // closed when the node has stopped
 
-	runCtx context.Context // the context of Run; set before the first connection
-
-	shards   [shardCount]deliveryShard
+	shards   [Shards]Shard
 	nextTurn atomic.Int64 // the shard whose large topics are served next
 
 	pending atomic.Int64 // steps that have not run, plus one while all shards are locked
@@ -60,10 +81,9 @@ type delivery struct {
 
 	// These fields change only while all of delivery is locked.
 	exec       sync.Mutex
-	conns      connRegistry
-	starting   map[*subscriber]chan struct{} // closed when the subscription is in place
-	topics     map[string]*localTopic
-	attached   map[home.ClientID]*subscriber
+	starting   map[*Subscriber]chan struct{} // closed when the subscription is in place
+	Topics     map[string]*Topic
+	attached   map[home.ClientID]*Subscriber
 	nextID     home.ClientID
 	frameCache frameCache
 	filler     gapFiller
@@ -86,34 +106,35 @@ type step struct {
 	fn    func()
 }
 
-func newDelivery(
-	up upstream, cfg *Config, count *counters, pool *sock.Pool, tasks *taskGroup, done <-chan struct{},
-) *delivery {
-	return &delivery{
-		up: up, cfg: cfg, log: cfg.Logger, count: count, pool: pool, tasks: tasks, done: done,
-		filler: gapFiller{log: cfg.Logger, fn: cfg.fillFunc()},
-		conns: connRegistry{
-			all: map[*Conn]struct{}{}, byID: map[string]*Conn{}, byUser: map[string]map[*Conn]struct{}{},
-		},
-		starting:  map[*subscriber]chan struct{}{},
-		topics:    map[string]*localTopic{},
-		attached:  map[home.ClientID]*subscriber{},
+// New returns a Delivery. The caller must run ServeLarge.
+func New(up Upstream, cfg Config) *Delivery {
+	return &Delivery{
+		up: up, cfg: cfg, log: cfg.Logger, pool: cfg.Pool, done: cfg.Done,
+		filler: gapFiller{log: cfg.Logger, fn: cfg.Fill}, Count: new(Counters),
+		starting:  map[*Subscriber]chan struct{}{},
+		Topics:    map[string]*Topic{},
+		attached:  map[home.ClientID]*Subscriber{},
 		scratch:   make([]*wire.Record, 0, sock.MaxFrames),
-		presence:  presence.New(cfg.MaxPresence, up.leaderOf),
+		presence:  presence.New(cfg.MaxPresence, up.LeaderOf),
 		queries:   map[uint64]chan presence.Users{},
 		wakeLarge: make(chan struct{}, 1),
 	}
 }
 
-// enqueue adds a step. The caller must call flush after releasing its locks.
-func (d *delivery) enqueue(s step) {
+// Enqueue adds an event as a step. The caller must call Flush after releasing its locks.
+func (d *Delivery) Enqueue(e home.Event) { d.enqueue(step{event: e}) }
+
+// Later is like Enqueue for a function.
+func (d *Delivery) Later(fn func()) { d.enqueue(step{fn: fn}) }
+
+func (d *Delivery) enqueue(s step) {
 	d.stepsMu.Lock()
 	defer d.stepsMu.Unlock()
 	d.steps = append(d.steps, s)
 	d.pending.Add(1)
 }
 
-func (d *delivery) queued() int {
+func (d *Delivery) queued() int {
 	if d.pending.Load() == 0 {
 		return 0
 	}
@@ -123,24 +144,24 @@ func (d *delivery) queued() int {
 }
 
 // do runs fn as a step. It may return before fn has run.
-func (d *delivery) do(fn func()) {
+func (d *Delivery) do(fn func()) {
 	d.enqueue(step{fn: fn})
-	d.flush()
+	d.Flush()
 }
 
-// withLock runs fn with all of delivery locked, after all earlier steps and events.
-func (d *delivery) withLock(fn func()) {
+// WithLock runs fn with all of delivery locked, after all earlier steps and events.
+func (d *Delivery) WithLock(fn func()) {
 	d.exec.Lock()
 	d.lockShards()
 	d.drainLocked()
 	fn()
 	d.unlockShards()
 	d.exec.Unlock()
-	d.flush()
+	d.Flush()
 }
 
-// flush runs the queued steps, or leaves them to the holder of exec.
-func (d *delivery) flush() {
+// Flush runs the queued steps, or leaves them to the holder of exec.
+func (d *Delivery) Flush() {
 	for flushLock(&d.exec, d.queued()) {
 		if d.queued() > 0 { // Locking the shards for an empty queue would only delay them.
 			d.lockShards()
@@ -155,7 +176,7 @@ func (d *delivery) flush() {
 // if the queue is empty, or if another goroutine holds exec and will process it. If the queue is
 // long, flushLock waits instead, which slows publishers and peers down to the speed of delivery.
 func flushLock(exec *sync.Mutex, queued int) bool {
-	if queued > maxQueuedSteps {
+	if queued > MaxQueuedSteps {
 		exec.Lock()
 		return true
 	}
@@ -163,7 +184,7 @@ func flushLock(exec *sync.Mutex, queued int) bool {
 }
 
 // drainLocked runs the queued steps. Events of large topics only move to the topic's queue.
-func (d *delivery) drainLocked() {
+func (d *Delivery) drainLocked() {
 	for {
 		d.stepsMu.Lock()
 		steps := d.steps
@@ -184,7 +205,7 @@ func (d *delivery) drainLocked() {
 			}
 		}
 		d.pending.Add(int64(-len(steps)))
-		if clear(steps); cap(steps) <= 16*maxQueuedSteps {
+		if clear(steps); cap(steps) <= 16*MaxQueuedSteps {
 			d.spare = steps[:0]
 		}
 	}

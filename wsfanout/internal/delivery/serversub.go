@@ -1,8 +1,8 @@
-package wsfanout
+package delivery
 
 import (
 	"cmp"
-	"context"
+	"slices"
 
 	"github.com/nines-go/nines/wsfanout/internal/cursor"
 	"github.com/nines-go/nines/wsfanout/internal/frame"
@@ -22,20 +22,37 @@ type startPoint struct {
 	older   []Message       // with recent, the archived messages that are sent first
 }
 
-// attachForClientLocked serves a client's subscribe request. A request without a cursor begins at
+// AttachForServerLocked subscribes a connection at the topic's end, unless it is subscribed.
+func (d *Delivery) AttachForServerLocked(c *Client, topic string, opts Options) error {
+	if c.Subs[topic] != nil {
+		return nil
+	}
+	err := d.AttachLocked(c, topic, opts, cursor.Cursor{}, 0)
+	if s := c.Subs[topic]; s != nil {
+		s.start = &startPoint{marker: s.lastID}
+	}
+	return err
+}
+
+// AwaitedLocked reports whether a channel of StartingLocked is still open for s, which may be nil.
+func (d *Delivery) AwaitedLocked(s *Subscriber) bool { return d.starting[s] != nil }
+
+// AttachForClientLocked serves a client's subscribe request. A request without a cursor begins at
 // the start point of the server's subscription, if there is one. A request for the last messages
 // begins before those, unless that would skip any.
-func (d *delivery) attachForClientLocked(c *Conn, w *wantedTopic, ref uint64) error {
-	s, topic, opts, at := c.subs[w.topic], w.topic, w.opts, w.at
+func (d *Delivery) AttachForClientLocked(
+	c *Client, topic string, opts Options, at cursor.Cursor, r *RecentStart, ref uint64,
+) error {
+	s := c.Subs[topic]
 	var byServer startPoint
 	if s != nil && s.start != nil && at.IsZero() {
 		byServer = *s.start
 	}
-	if r := w.recent; r != nil && !byServer.late && r.covers(byServer.pos) && r.covers(at.Pos) {
-		err := d.attachLocked(c, topic, opts, cursor.Cursor{Pos: r.from}, ref)
-		if s = c.subs[topic]; s != nil {
+	if r != nil && !byServer.late && r.covers(byServer.pos) && r.covers(at.Pos) {
+		err := d.AttachLocked(c, topic, opts, cursor.Cursor{Pos: r.From}, ref)
+		if s = c.Subs[topic]; s != nil {
 			s.lastID = cmp.Or(byServer.marker, at.Last, d.newStartMarkerLocked())
-			s.start = &startPoint{marker: s.lastID, claimed: true, recent: true, older: r.older}
+			s.start = &startPoint{marker: s.lastID, claimed: true, recent: true, older: r.Older}
 		}
 		return err
 	}
@@ -43,16 +60,16 @@ func (d *delivery) attachForClientLocked(c *Conn, w *wantedTopic, ref uint64) er
 		s.start = nil
 	}
 	if s == nil || s.start == nil {
-		return d.attachLocked(c, topic, opts, at, ref)
+		return d.AttachLocked(c, topic, opts, at, ref)
 	}
-	err := d.attachLocked(c, topic, opts, cursor.Cursor{Pos: s.start.pos}, ref)
+	err := d.AttachLocked(c, topic, opts, cursor.Cursor{Pos: s.start.pos}, ref)
 	s.lastID, s.start.claimed = s.start.marker, true
 	return err
 }
 
 // applyStartPoint records the position of the leader's answer in s.start, and returns the answer as
 // the client must see it: a fresh subscription, or a gap if it started late.
-func (s *subscriber) applyStartPoint(a home.Answer) *home.Answer {
+func (s *Subscriber) applyStartPoint(a home.Answer) *home.Answer {
 	o := s.start
 	if o.claimed {
 		s.start = nil
@@ -69,11 +86,11 @@ func (s *subscriber) applyStartPoint(a home.Answer) *home.Answer {
 
 // sendOlderLocked starts a fresh subscription with archived messages, which are sent as fills that
 // have positions. A client that is cut off among them gets the rest as a filled gap.
-func (d *delivery) sendOlderLocked(s *subscriber, response frame.Server, older []Message) {
+func (d *Delivery) sendOlderLocked(s *Subscriber, response frame.Server, older []Message) {
 	response.Fills = len(older)
 	s.conn.send(response)
 	for _, m := range older {
-		b := frame.AppendMessage(nil, frame.Fill, m.Topic, m.Position.Epoch, m.Position.Offset, m.ID, m.Data)
+		b := frame.AppendMessage(nil, frame.Fill, s.topic.name, m.Position.Epoch, m.Position.Offset, m.ID, m.Data)
 		s.fills, s.lastID = append(s.fills, sock.Text(b)), m.ID
 	}
 	s.state, s.answered, s.filled = stateBehind, true, &filledSet{}
@@ -81,11 +98,11 @@ func (d *delivery) sendOlderLocked(s *subscriber, response frame.Server, older [
 	d.catchUpLocked(s)
 }
 
-// startingLocked returns a channel for each of the connection's subscriptions to the topics that
+// StartingLocked returns a channel for each of the connection's subscriptions to the topics that
 // waits for its leader. The channel is closed when the subscription is in place or has ended.
-func (d *delivery) startingLocked(c *Conn, topics []string) (started []chan struct{}) {
+func (d *Delivery) StartingLocked(c *Client, topics []string) (started []chan struct{}) {
 	for _, t := range topics {
-		if s := c.subs[t]; s != nil && s.state == stateAttaching {
+		if s := c.Subs[t]; s != nil && s.state == stateAttaching {
 			if d.starting[s] == nil {
 				d.starting[s] = make(chan struct{})
 			}
@@ -95,23 +112,11 @@ func (d *delivery) startingLocked(c *Conn, topics []string) (started []chan stru
 	return started
 }
 
-// waitForAll reports whether all channels were closed before ctx ended.
-func waitForAll(ctx context.Context, started []chan struct{}) bool {
-	for _, done := range started {
-		select {
-		case <-done:
-		case <-ctx.Done():
-			return false
-		}
-	}
-	return true
-}
-
-// markLateLocked makes those of the subscriptions that still have no position begin with a gap,
+// MarkLateLocked makes those of the subscriptions that still have no position begin with a gap,
 // and returns one of them, or nil.
-func (c *Conn) markLateLocked(topics []string) (late *subscriber) {
+func (c *Client) MarkLateLocked(topics []string) (late *Subscriber) {
 	for _, t := range topics {
-		if s := c.subs[t]; s != nil && s.state == stateAttaching && s.pos.IsZero() {
+		if s := c.Subs[t]; s != nil && s.state == stateAttaching && s.pos.IsZero() {
 			if s.start == nil { // The client made this subscription.
 				s.start = &startPoint{marker: s.lastID, claimed: true}
 			}
@@ -119,4 +124,17 @@ func (c *Conn) markLateLocked(topics []string) (late *subscriber) {
 		}
 	}
 	return late
+}
+
+// A RecentStart is where a subscription begins that asks for a topic's last messages.
+type RecentStart struct {
+	From   cursor.Position // the record before those messages, or an unknown one for all records
+	Offset uint64          // the offset of that record
+	Epochs []string        // the epochs from there to the topic's end
+	Older  []Message       // archived messages that precede the retained ones
+}
+
+// covers reports whether a subscription from r includes everything after p.
+func (r *RecentStart) covers(p cursor.Position) bool {
+	return p.IsZero() || p.Offset >= r.Offset && slices.Contains(r.Epochs, p.Epoch.String())
 }

@@ -112,7 +112,7 @@ func (t *Table) Retry(ctx context.Context, fn func(Querier) error) error {
 	var first time.Time
 	for n := 0; ; n++ {
 		err := fn(t.master)
-		if err == nil || !t.conflict(err) {
+		if err == nil || !t.Conflict(err) {
 			return err
 		}
 		if n == 0 {
@@ -147,8 +147,8 @@ func (t *Table) Transact(ctx context.Context, fn func(Querier) error) error {
 	})
 }
 
-// conflict reports whether err is a deadlock, a serialization failure or a locked SQLite file.
-func (t *Table) conflict(err error) bool {
+// Conflict reports whether err is a deadlock, a serialization failure or a locked SQLite file.
+func (t *Table) Conflict(err error) bool {
 	const mysqlDeadlock, mysqlRecordChanged = 1213, 1020
 	var coded interface{ SQLState() string }
 	if errors.As(err, &coded) {

@@ -1,4 +1,4 @@
-// Package expiringtest opens the databases on which packages kv and ratelimit are tested.
+// Package expiringtest opens the databases on which packages kv, ratelimit and sqlstore are tested.
 package expiringtest
 
 import (
@@ -12,7 +12,10 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines"
+	"github.com/nines-go/nines/internal/dialect"
+	"github.com/nines-go/nines/internal/expiring"
 	"github.com/nines-go/nines/internal/lab"
+	"github.com/nines-go/nines/internal/timing"
 )
 
 // Open opens a plain *sql.DB as an application does, and closes it at the end of the test.
@@ -71,6 +74,22 @@ func Each(t *testing.T, databases map[string]func(testing.TB) (string, string), 
 // Count returns the number of rows in a table.
 func Count(t testing.TB, db *nines.DB, table string) (n int) {
 	t.Helper()
-	require.NoError(t, db.QueryRow(`SELECT COUNT(*) FROM `+table).Scan(&n))
+	retry(t, db, func() error { return db.QueryRow(`SELECT COUNT(*) FROM ` + table).Scan(&n) })
 	return n
+}
+
+// Exec runs a statement that must succeed.
+func Exec(t testing.TB, db *nines.DB, query string) {
+	t.Helper()
+	retry(t, db, func() error { _, err := db.Exec(query); return err })
+}
+
+// retry repeats a statement that meets a sweeper. SQLite without a busy timeout refuses it, and
+// the servers may report a deadlock or a serialization failure.
+func retry(t testing.TB, db *nines.DB, statement func() error) {
+	t.Helper()
+	table := expiring.Table{Dialect: dialect.Dialect(db.DriverName())}
+	var err error
+	timing.Eventually(t, func() bool { err = statement(); return err == nil || !table.Conflict(err) })
+	require.NoError(t, err)
 }

@@ -114,8 +114,7 @@ func TestLimiter(t *testing.T) {
 		} {
 			t.Run(name, func(t *testing.T) { test(t, ns) })
 		}
-		_, err := db.Exec(`UPDATE nines_rate_limits SET expires_us=0`)
-		require.NoError(t, err)
+		expiringtest.Exec(t, db, `UPDATE nines_rate_limits SET expires_us=0`)
 		require.True(t, allow(t, ns[0], hourly("open", 1)).Allowed)
 		ended := int64(expiringtest.Count(t, db, "nines_rate_limits") - 1)
 		run(t, ns[0])

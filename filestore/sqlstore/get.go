@@ -73,7 +73,7 @@ func (d *download) Read(b []byte) (int, error) {
 }
 
 func (d *download) fetch() error {
-	_, _ = d.lease.renew(d.ctx, d.db) // A database that takes no writes can still serve the file.
+	_ = d.lease.renew(d.ctx, d.db) // A database that takes no writes can still serve the file.
 	n := d.pos / chunkSize
 	found, err := query(d.ctx, d.db, scanValue[[]byte],
 		`SELECT content FROM nines_file_chunks WHERE version=? AND n=?`, d.lease.version, n)

@@ -31,16 +31,15 @@ func (l *lease) create(ctx context.Context, db database, name string) error {
 	return err
 }
 
-// renew extends the lease if that is due. It reports lost if the lease has expired, or if the
-// version is published and needs none.
-func (l *lease) renew(ctx context.Context, db database) (lost bool, err error) {
+// renew extends the lease if that is due, unless it has expired or the version is published.
+func (l *lease) renew(ctx context.Context, db database) error {
 	if time.Since(l.renewed) < renewInterval {
-		return false, nil
+		return nil
 	}
 	l.renewed = time.Now()
-	held, err := db.exec(ctx, `UPDATE nines_file_versions SET expires_us={now}+?
+	_, err := db.exec(ctx, `UPDATE nines_file_versions SET expires_us={now}+?
 		WHERE version=? AND expires_us>{now}`, leaseTime.Microseconds(), l.version)
-	return !held, err
+	return err
 }
 
 // A sweeper deletes unused chunks. Any number of them may work on one database.

@@ -34,10 +34,6 @@ func (d *driver) Put(
 	if err == nil {
 		err = u.publish(ctx)
 	}
-	if errors.Is(err, errChunksLost) {
-		// Without a lease, no sweep would find the later chunks. This fails if the row still exists.
-		_ = u.lease.create(ctx, u.db, key)
-	}
 	if err != nil {
 		return filestore.Object{}, err // A statement may still be reading the buffer.
 	}
@@ -88,14 +84,16 @@ func (u *upload) writeChunk(ctx context.Context, content []byte) error {
 			return err
 		}
 	}
-	if lost, err := u.lease.renew(ctx, u.db); err != nil {
+	if err := u.lease.renew(ctx, u.db); err != nil {
 		return err
-	} else if lost {
+	}
+	// No sweep would find a chunk that was stored after a failover had lost the lease.
+	stored, err := u.db.exec(ctx, `INSERT INTO nines_file_chunks (version,n,content)
+		SELECT version,?,? FROM nines_file_versions WHERE version=? AND expires_us>{now}`,
+		u.chunks, content, u.lease.version)
+	if u.chunks++; err == nil && !stored {
 		return errChunksLost
 	}
-	_, err := u.db.exec(ctx, `INSERT INTO nines_file_chunks (version,n,content) VALUES (?,?,?)`,
-		[]byte(u.Version), u.chunks, content)
-	u.chunks++
 	return err
 }
 

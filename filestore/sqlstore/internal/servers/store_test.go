@@ -33,12 +33,6 @@ func open(t *testing.T, db *nines.DB) *filestore.Store {
 	return s
 }
 
-func exec(t *testing.T, db *nines.DB, query string) {
-	t.Helper()
-	_, err := db.ExecContext(t.Context(), query)
-	require.NoError(t, err)
-}
-
 func random(n int) []byte {
 	b := make([]byte, n)
 	rand.NewChaCha8([32]byte{byte(n)}).Read(b)
@@ -68,7 +62,7 @@ func sweepUntil(t *testing.T, db *nines.DB, from string, n int) {
 
 // expireLeases has the effect of an hour without activity.
 func expireLeases(t *testing.T, db *nines.DB) {
-	exec(t, db, `UPDATE nines_file_versions SET expires_us=1 WHERE expires_us IS NOT NULL`)
+	expiringtest.Exec(t, db, `UPDATE nines_file_versions SET expires_us=1 WHERE expires_us IS NOT NULL`)
 }
 
 // then is an empty reader that calls a function when it is reached.
@@ -81,7 +75,7 @@ func TestConformance(t *testing.T) {
 	expiringtest.Each(t, lab.Databases(), func(t *testing.T, db *nines.DB) {
 		filestoretest.Run(t, func(t *testing.T) *filestore.Store {
 			s := open(t, db)
-			exec(t, db, `DELETE FROM nines_files`)
+			expiringtest.Exec(t, db, `DELETE FROM nines_files`)
 			return s
 		})
 	})
@@ -152,7 +146,7 @@ func TestUploadThatLosesItsChunksChangesNothing(t *testing.T) {
 	t.Parallel()
 	for name, lose := range map[string]func(*testing.T, *nines.DB){
 		"expired lease": expireLeases,
-		"lost chunk":    func(t *testing.T, db *nines.DB) { exec(t, db, `DELETE FROM nines_file_chunks`) },
+		"lost chunk":    func(t *testing.T, db *nines.DB) { expiringtest.Exec(t, db, `DELETE FROM nines_file_chunks`) },
 		"swept": func(t *testing.T, db *nines.DB) {
 			expireLeases(t, db)
 			sweepUntil(t, db, `nines_file_versions`, 0)
@@ -170,6 +164,17 @@ func TestUploadThatLosesItsChunksChangesNothing(t *testing.T) {
 			sweepUntil(t, db, `nines_file_chunks`, 0)
 		})
 	}
+}
+
+// A failover loses the start of an upload, whose source goes on and then breaks.
+func TestNoChunkIsStoredWithoutALease(t *testing.T) {
+	t.Parallel()
+	db, half := expiringtest.SQLite(t), random(4*chunk)
+	failover := then(func() { expiringtest.Exec(t, db, `DELETE FROM nines_file_versions; DELETE FROM nines_file_chunks`) })
+	_, err := open(t, db).Put(t.Context(), "k",
+		io.MultiReader(bytes.NewReader(half), failover, bytes.NewReader(half), iotest.ErrReader(io.ErrClosedPipe)), nil)
+	require.Zero(t, expiringtest.Count(t, db, `nines_file_chunks`))
+	require.ErrorContains(t, err, "send the file again")
 }
 
 func TestListingSpansPages(t *testing.T) {

@@ -23,7 +23,7 @@
 //   - From 500 on, Allow takes tokens in batches of up to 2% of Max, and fewer for a key that the
 //     node uses rarely. A call can be refused while each other node holds part of a batch.
 //   - A node that was refused a key refuses it from memory until the limit allows a call, or
-//     for at most 1 s after a Reset.
+//     until it learns of a Reset.
 //
 // # Not guaranteed
 //

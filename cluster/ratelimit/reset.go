@@ -22,11 +22,14 @@ const (
 	readResetsSQL = `SELECT used FROM nines_rate_limits WHERE name=?`
 
 	resetInterval = time.Second
+	resetWait     = 50 * time.Millisecond // for which one query may delay the refusals
 )
 
 // Reset forgets the calls that count against the limits, for example to unlock an account. It takes
 // effect on this node at once, and on the others within a second. It costs one statement per limit
 // and one more. It returns an error if the database fails, and calling it again is safe.
+//
+// A node whose queries take over 50 ms may refuse the key until one more query has ended.
 func (l *Limiter) Reset(ctx context.Context, limits ...Limit) error {
 	for _, limit := range limits {
 		if err := limit.validate(); err != nil {
@@ -34,20 +37,23 @@ func (l *Limiter) Reset(ctx context.Context, limits ...Limit) error {
 		}
 	}
 	defer l.resets.seen.Add(1)
-	_, err := send(ctx, l.db, func(ctx context.Context, q expiring.Querier) (any, error) {
-		for _, limit := range limits {
-			name := limit.rule().name
-			if _, err := q.ExecContext(ctx, l.db.table.SQL(resetSQL), name[:]); err != nil {
-				return nil, err
-			}
+	exec := func(query string, args ...any) error {
+		_, err := send(ctx, l.db, func(ctx context.Context, q expiring.Querier) (any, error) {
+			return q.ExecContext(ctx, query, args...)
+		})
+		if err != nil {
+			return fmt.Errorf("ratelimit: reset: %w", err)
 		}
-		count := l.db.sql.countReset
-		return q.ExecContext(ctx, count.sql, count.args(map[string]any{"name": []byte(resetsRow)})...)
-	})
-	if err != nil {
-		return fmt.Errorf("ratelimit: reset: %w", err)
+		return nil
 	}
-	return nil
+	for _, limit := range limits {
+		name := limit.rule().name
+		if err := exec(l.db.table.SQL(resetSQL), name[:]); err != nil {
+			return err
+		}
+	}
+	count := l.db.sql.countReset
+	return exec(count.sql, count.args(map[string]any{"name": []byte(resetsRow)})...)
 }
 
 // A resetWatcher tells whether any limit has been reset, with at most one query per resetInterval.
@@ -58,8 +64,8 @@ type resetWatcher struct {
 	count atomic.Int64  // of resetsRow, when it was last read
 
 	mu   sync.Mutex
-	next time.Time     // when the next query is due
-	done chan struct{} // closed when the last query has ended
+	next time.Time       // when the next query is due
+	done <-chan struct{} // closed when the last query has ended, or has taken resetWait
 }
 
 // since reports whether w.seen has passed seen. It first reads the row if that is due.
@@ -69,8 +75,9 @@ func (w *resetWatcher) since(ctx context.Context, seen uint64) bool {
 	}
 	w.mu.Lock()
 	if now := time.Now(); !now.Before(w.next) {
-		w.next, w.done = now.Add(max(resetInterval, w.db.timeout)), make(chan struct{})
-		go w.poll(now, w.done)
+		waiting, done := context.WithTimeout(context.Background(), resetWait)
+		w.next, w.done = now.Add(max(resetInterval, w.db.timeout)), waiting.Done()
+		go w.poll(now, done)
 	}
 	done := w.done
 	w.mu.Unlock()
@@ -82,8 +89,8 @@ func (w *resetWatcher) since(ctx context.Context, seen uint64) bool {
 }
 
 // poll takes no slot, so that a flood of new keys does not delay the refusals.
-func (w *resetWatcher) poll(began time.Time, done chan<- struct{}) {
-	defer close(done)
+func (w *resetWatcher) poll(began time.Time, done func()) {
+	defer done()
 	count, ok := read(context.Background(), w.db, func(ctx context.Context, q expiring.Querier) (n int64, err error) {
 		_, err = expiring.ScanRow(ctx, q, w.db.table.SQL(readResetsSQL), []any{[]byte(resetsRow)}, &n)
 		return n, err

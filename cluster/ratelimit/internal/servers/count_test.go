@@ -1,6 +1,8 @@
 package servers_test
 
 import (
+	"context"
+	"database/sql"
 	"fmt"
 	"math"
 	"testing"
@@ -55,8 +57,7 @@ func TestCounts(t *testing.T) {
 		// The first call has stopped counting, but is still listed.
 		sliding := ratelimit.Limit{Key: "sliding", Max: 5, Interval: time.Hour, Cost: 2}
 		require.True(t, allow(t, ns[0], sliding).Allowed)
-		_, err := db.Exec(`UPDATE nines_rate_limits SET calls=REPLACE(calls, SUBSTR(calls, 1, 16), '1000000000000001')`)
-		require.NoError(t, err)
+		expiringtest.Exec(t, db, `UPDATE nines_rate_limits SET calls=REPLACE(calls, SUBSTR(calls, 1, 16), '1000000000000001')`)
 		require.True(t, allow(t, ns[1], sliding).Allowed)
 		require.Equal(t, 3, remaining(t, ns[0], sliding))
 		require.Zero(t, ns[0].Stats().Failures+ns[1].Stats().Failures)
@@ -133,5 +134,34 @@ func TestResetReachesOtherNodesInASecond(t *testing.T) {
 		alone := costing(hourly("alone", 5), 2)
 		require.Equal(t, 2, ns[:1].allow(t, 8, alone))
 		require.Equal(t, 1, remaining(t, ns[0], alone))
+	})
+}
+
+// A distantDB delays each statement by 600 ms.
+type distantDB struct{ *nines.DB }
+
+func (db distantDB) ExecContext(ctx context.Context, query string, args ...any) (sql.Result, error) {
+	time.Sleep(600 * time.Millisecond)
+	return db.DB.ExecContext(ctx, query, args...)
+}
+
+func (db distantDB) QueryContext(ctx context.Context, query string, args ...any) (*sql.Rows, error) {
+	time.Sleep(600 * time.Millisecond)
+	return db.DB.QueryContext(ctx, query, args...)
+}
+
+func TestRefusalAndResetOverASlowLink(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		defer time.Sleep(time.Second) // for the last query
+		l := open(t, 1, ratelimit.Config{DB: distantDB{expiringtest.SQLite(t)}, Timeout: time.Second})[0]
+		limit := hourly("locked", 1)
+		require.True(t, allow(t, l, limit).Allowed)
+		began := time.Now()
+		for range 10 {
+			require.False(t, allow(t, l, limit).Allowed)
+		}
+		assert.LessOrEqual(t, time.Since(began), 50*time.Millisecond, "refusals come from memory")
+		require.NoError(t, l.Reset(t.Context(), hourly("a", 1), hourly("b", 1), limit))
+		require.True(t, allow(t, l, limit).Allowed)
 	})
 }

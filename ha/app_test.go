@@ -26,6 +26,7 @@ import (
 	"github.com/nines-go/nines/filestore"
 	"github.com/nines-go/nines/filestore/dirstore"
 	"github.com/nines-go/nines/ha"
+	"github.com/nines-go/nines/internal/bubble"
 	"github.com/nines-go/nines/internal/lab"
 	"github.com/nines-go/nines/internal/stretch"
 	"github.com/nines-go/nines/internal/timing"
@@ -271,6 +272,7 @@ func TestAPartIsConfiguredOnce(t *testing.T) {
 
 	inv := must(app.Invalidator(cache.InvalidatorConfig{Name: "a", Flush: func() {}}))
 	require.NoError(t, inv.Invalidate(ctx, "key"), "startup code does not wait for the node")
+	defer app.Close() // reports that invalidation
 	must(app.Invalidator(cache.InvalidatorConfig{Name: "b", Flush: func() {}}))
 	_, err = app.Invalidator(cache.InvalidatorConfig{Name: "a", Flush: func() {}})
 	require.ErrorContains(t, err, `Invalidator "a": the part exists already`)
@@ -312,4 +314,13 @@ func TestOnlyItsOwnStoreIsClosed(t *testing.T) {
 			require.NoError(t, pool.Ping(), name)
 		}
 	}
+}
+
+func TestCloseReportsInvalidationsThatNoPeerGot(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) { // fails if a goroutine still waits for the node
+		app := open(t, sqlitePool(t), nil)
+		inv := must(app.Invalidator(cache.InvalidatorConfig{Name: "users", Flush: func() {}}))
+		require.NoError(t, inv.Invalidate(t.Context(), "ann"))
+		require.ErrorContains(t, app.Close(), `"users"`)
+	})
 }

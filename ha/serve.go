@@ -14,6 +14,7 @@ import (
 
 	"github.com/nines-go/nines"
 	"github.com/nines-go/nines/cluster"
+	"github.com/nines-go/nines/cluster/cache"
 	"github.com/nines-go/nines/filestore"
 	"github.com/nines-go/nines/internal/backoff"
 	"github.com/nines-go/nines/jobs"
@@ -94,11 +95,20 @@ func (a *App) prepare(ctx context.Context) error {
 
 // Close releases an App that will not be served, as in a command that only migrates or enqueues.
 // It does nothing once Serve, Run or Close has been called, so it may be deferred.
+//
+// Such an App never joins the cluster, so Close returns an error if it has invalidated a cache.
 func (a *App) Close() error {
 	if a.setUp("Close", func() error { a.started = true; return nil }) != nil {
 		return nil
 	}
-	return a.release()
+	errs := []error{a.release()}
+	for _, part := range a.created {
+		if inv, ok := part.(*cache.Invalidator); ok && inv.Stats().Sent > 0 {
+			errs = append(errs, fmt.Errorf("ha: Close: the invalidations of cache %q have reached no other "+
+				"node: enqueue a job that makes them", inv.Stats().Name))
+		}
+	}
+	return errors.Join(errs...)
 }
 
 // release stops the parts that may work in the background without having been run.
@@ -116,6 +126,7 @@ func (a *App) release() error {
 	if store, ok := a.created["Files"].(*filestore.Store); ok && store != a.borrowed {
 		errs = append(errs, store.Close())
 	}
+	errs = append(errs, a.node.Shutdown(ctx)) // deferred invalidations wait for it
 	return errors.Join(errs...)
 }
 

@@ -142,8 +142,14 @@ type drainHandler struct {
 	cancel   context.CancelFunc
 	stopOnce sync.Once
 	grace    time.Duration // set before stopping ends
-	cutoff   time.Time     // likewise; from then on, a silent response counts as a stream
+	cutoff   time.Time     // likewise; the last moment for ending a response that may be a stream
 }
+
+// A stopCause is the cause of a request's interrupt. Package election reads its cutoff.
+type stopCause struct{ cutoff time.Time }
+
+func (stopCause) Error() string       { return "the server is stopping" }
+func (c stopCause) Cutoff() time.Time { return c.cutoff }
 
 func newDrainHandler(next http.Handler, endSilent bool) *drainHandler {
 	if next == nil {
@@ -182,10 +188,8 @@ func (h *drainHandler) shutdown(ctx context.Context, server *http.Server) (err e
 	h.stopOnce.Do(func() {
 		deadline, _ := ctx.Deadline()
 		h.grace = max(min(streamGrace, time.Until(deadline)/(2*idleChecks)), time.Millisecond)
-		if !h.endSilent {
-			// A response is examined once in an interval, and Shutdown polls every 0.55 s at most.
-			h.cutoff = deadline.Add(-h.grace - 700*time.Millisecond)
-		}
+		// A response is examined once in an interval, and Shutdown polls every 0.55 s at most.
+		h.cutoff = deadline.Add(-h.grace - 700*time.Millisecond)
 		h.cancel()
 		err = server.Shutdown(ctx)
 	})
@@ -197,8 +201,14 @@ func (h *drainHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	defer cancel()
 	res := newResponse(ctx, w, r, &h.draining)
 	defer res.release()
-	interrupted, interrupt := context.WithCancel(context.Background())
-	defer context.AfterFunc(h.stopping, func() { res.watch(h.grace, h.cutoff, interrupt, cancel) })()
+	interrupted, interrupt := context.WithCancelCause(context.Background())
+	defer context.AfterFunc(h.stopping, func() {
+		silentCutoff := h.cutoff
+		if h.endSilent {
+			silentCutoff = time.Time{}
+		}
+		res.watch(h.grace, silentCutoff, func() { interrupt(stopCause{h.cutoff}) }, cancel)
+	})()
 
 	// The request is changed in place, because net/http stores trailers in the original and removes
 	// the temporary files of its MultipartForm.

@@ -10,6 +10,7 @@ import (
 	"maps"
 	"net/http"
 	"net/url"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -27,9 +28,11 @@ const (
 	chunkSize       = 128 << 10
 	// uploadLinger is how long a response waits for the read of a body that is no longer needed.
 	uploadLinger = 100 * time.Millisecond
-	// streamGrace is how long a response that may be endless can continue once its server stops.
+	// streamGrace is how long a sequence of JSON records can continue once its server stops.
 	streamGrace = 5 * time.Second
 )
+
+var jsonRecords = regexp.MustCompile(`(?i)ndjson|jsonl|json-seq|stream\+json`)
 
 // A bufferedBody is the body of a request that has been read whole, and can be sent repeatedly.
 type bufferedBody struct {
@@ -102,7 +105,7 @@ func (p *Proxy) forward(w http.ResponseWriter, r *http.Request, s State) error {
 		stop() // Like any hijacked connection, a tunnel outlives a timeout of its request.
 		err = x.tunnel(res)
 	} else if err == nil {
-		defer x.endWithServer(cancel)()
+		defer x.endWithServer(res, cancel)()
 		err = x.copyResponse(res)
 	}
 	if err == nil {
@@ -258,18 +261,26 @@ func (x *exchange) relay(to io.Writer, from io.Reader) error {
 	}
 }
 
-// endWithServer calls cancel when streamGrace has passed since the server began to stop, if the
-// leader says that the response may be endless. The leader's handler cannot learn of that shutdown.
-func (x *exchange) endWithServer(cancel func()) (stop func()) {
+// endWithServer calls cancel just before a server that stops would fail because of res, if the
+// leader says that res may be endless. The leader's handler cannot learn of that shutdown. A sequence
+// of JSON records is rarely a download, and gets at most streamGrace.
+func (x *exchange) endWithServer(res *http.Response, cancel func()) (stop func()) {
 	interrupt := inflight.Interrupt(x.r.Context())
 	if interrupt == nil {
 		return func() {}
 	}
 	ctx, end := context.WithCancel(context.Background())
-	done := make(chan struct{})
+	done, mediaType := make(chan struct{}), res.Header.Get("Content-Type")
 	stopWaiting := context.AfterFunc(interrupt, func() {
 		defer close(done)
-		for wait := streamGrace; backoff.Sleep(ctx, wait) == nil; wait = cutoffDelay {
+		wait := streamGrace
+		if cause, ok := context.Cause(interrupt).(interface{ Cutoff() time.Time }); ok {
+			wait = time.Until(cause.Cutoff())
+		}
+		if jsonRecords.MatchString(mediaType) {
+			wait = min(wait, streamGrace)
+		}
+		for ; backoff.Sleep(ctx, wait) == nil; wait = cutoffDelay {
 			if x.conn.Marked() {
 				cancel()
 				// A write may be blocked by a client that does not read.

@@ -24,7 +24,7 @@ import (
 )
 
 // A site is a process under nines.Run. Its handler takes the time in the query, and then responds
-// with the site's name. The paths /lines and /page flush a line five times a second meanwhile.
+// with the site's name. The paths /lines, /json and /page flush five lines a second meanwhile.
 type site struct {
 	*election.Elector
 	node   *cluster.Node
@@ -86,7 +86,7 @@ func inSites(t *testing.T, edit func(int, *election.Config, *election.ProxyOptio
 // work reports whether it has finished.
 func work(w http.ResponseWriter, r *http.Request) bool {
 	d, _ := time.ParseDuration(r.URL.RawQuery)
-	mediaType := map[string]string{"/lines": "application/x-ndjson", "/page": "text/html"}[r.URL.Path]
+	mediaType := map[string]string{"/lines": "application/x-ndjson", "/json": "application/json", "/page": "text/html"}[r.URL.Path]
 	for end := time.Now().Add(d); time.Now().Before(end); {
 		if mediaType != "" {
 			w.Header().Set("Content-Type", mediaType)
@@ -188,5 +188,23 @@ func TestStandbyEndsOnlyStreamsWhenItStops(t *testing.T) {
 		endless, export, page := standby.begin("/lines?1h"), standby.begin("/lines?4s"), standby.begin("/page?8s")
 		require.InDelta(t, 8.5, standby.stop().Seconds(), 1)
 		require.Equal(t, []string{"broken", "a", "a"}, []string{<-endless, <-export, <-page})
+	})
+}
+
+func TestStandbyWaitsForWhatMayBeADownload(t *testing.T) {
+	inSites(t, nil, func(t *testing.T, _, standby *site) {
+		endless, export := standby.begin("/json?1h"), standby.begin("/json?12s")
+		standby.stop()
+		require.Equal(t, []string{"broken", "a"}, []string{<-endless, <-export})
+	})
+}
+
+func TestStandbyEndsStreamsWithinAShortShutdown(t *testing.T) {
+	inSites(t, func(_ int, _ *election.Config, _ *election.ProxyOptions, run *nines.Config) {
+		run.ShutdownTimeout = 6 * time.Second
+	}, func(t *testing.T, _, standby *site) {
+		endless := standby.begin("/lines?1h")
+		standby.stop()
+		require.Equal(t, "broken", <-endless)
 	})
 }

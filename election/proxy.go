@@ -25,10 +25,6 @@ type ProxyOptions struct {
 	// Timeout is how long a request waits for a leader that accepts it. The default is twice
 	// Config.TTL, which covers a crash. It does not limit the request itself.
 	Timeout time.Duration
-	// DrainTimeout is how long a leader that drains or shuts down keeps leading so that its requests
-	// can finish. It does not wait for streams and upgraded connections. The default is 15 s, and a
-	// negative value hands over at once. With several proxies, the longest applies.
-	DrainTimeout time.Duration
 }
 
 // A Proxy is an http.Handler that has every request served by the leader. See [Elector.Proxy].
@@ -76,7 +72,8 @@ const (
 //
 // The handler runs only while IsLeader is true, or in a handover before the successor leads. When
 // the leadership ends, the contexts of its requests end and its hijacked connections are closed. A
-// node can lead again, so reload what the handler keeps in memory in [Elector.BeforeLead].
+// node can lead again, so reload what the handler keeps in memory in [Elector.BeforeLead]. Set
+// Config.DrainTimeout to let requests finish in a deploy.
 //
 // While no leader accepts a request, the request waits. After ProxyOptions.Timeout it gets status
 // 503, and has not run. A request that may have run is never sent again, whatever its method. If its
@@ -96,7 +93,7 @@ func (e *Elector) Proxy(handler http.Handler, opts *ProxyOptions) *Proxy {
 	}
 	timeout := cmp.Or(o.Timeout, 2*e.timeouts.lease)
 	e.mu.Lock()
-	e.drain.total = max(e.drain.total, cmp.Or(o.DrainTimeout, defaultDrainTimeout))
+	e.drain.total = max(e.cfg.DrainTimeout, 0)
 	e.drain.pause = min(cmp.Or(e.drain.pause, timeout), timeout/3)
 	taken := e.proxies[o.Name]
 	if e.proxies == nil {

@@ -102,11 +102,12 @@ func (a *App) Limiter(ctx context.Context, cfg *ratelimit.Config) (*ratelimit.Li
 	})
 }
 
-// Elector returns the elector, which picks one node to run a loop or to serve for the others.
+// Elector returns the elector, which picks one node to run a loop or to serve for the others. Its
+// DrainTimeout is 15 s by default, and a negative one turns that off.
 func (a *App) Elector(cfg *election.Config) (*election.Elector, error) {
 	return part(a, "Elector", cfg, func(c election.Config) (*election.Elector, error) {
 		c.DB, c.Members = cmp.Or[election.DB](c.DB, a.db), cmp.Or[election.Membership](c.Members, a.node)
-		c.Logger = cmp.Or(c.Logger, a.log)
+		c.DrainTimeout, c.Logger = cmp.Or(c.DrainTimeout, 15*time.Second), cmp.Or(c.Logger, a.log)
 		return election.New(c)
 	})
 }

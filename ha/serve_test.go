@@ -152,3 +152,23 @@ func TestDrainDelay(t *testing.T) {
 		})
 	}
 }
+
+func TestDeployFinishesAForwardedRequest(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		pool := sqlitePool(t)
+		var nodes []*process
+		slow := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			nodes[0].signal()
+			time.Sleep(8 * time.Second)
+			own(w, r)
+		})
+		for i := range 2 {
+			app := open(t, pool, nil)
+			elector := must(app.Elector(nil))
+			nodes = append(nodes, run(t, app, elector.Proxy(slow, nil), nines.Config{}))
+			time.Sleep(5 * time.Second)
+			require.Equal(t, i == 0, elector.IsLeader())
+		}
+		require.Equal(t, "own", get(nodes[1], "/", "").Body.String())
+	})
+}

@@ -33,7 +33,7 @@ type site struct {
 }
 
 // inSites runs fn in a bubble. edit may be nil, and is given the index of a site.
-func inSites(t *testing.T, edit func(int, *election.Config, *election.ProxyOptions, *nines.Config), fn func(t *testing.T, leader, standby *site)) {
+func inSites(t *testing.T, edit func(int, *election.Config, *nines.Config), fn func(t *testing.T, leader, standby *site)) {
 	bubble.Test(t, func(t *testing.T) {
 		t.Cleanup(outliveNodes)
 		network := clustertest.New(1)
@@ -46,9 +46,9 @@ func inSites(t *testing.T, edit func(int, *election.Config, *election.ProxyOptio
 			nodeConfig.Logger = quiet
 			node, err := cluster.New(nodeConfig)
 			require.NoError(t, err)
-			cfg, opts, run := election.Config{Members: node, DB: db, Logger: quiet}, election.ProxyOptions{}, nines.Config{}
+			cfg, run := election.Config{Members: node, DB: db, DrainTimeout: 15 * time.Second, Logger: quiet}, nines.Config{}
 			if edit != nil {
-				edit(i, &cfg, &opts, &run)
+				edit(i, &cfg, &run)
 			}
 			e, err := election.New(cfg)
 			require.NoError(t, err)
@@ -63,7 +63,7 @@ func inSites(t *testing.T, edit func(int, *election.Config, *election.ProxyOptio
 				}
 			})
 			listener, transport := listenInMemory(t)
-			run.Server, run.Listener, run.Parts = &http.Server{Handler: e.Proxy(handler, &opts)}, listener, []any{db, node, e, ownPart}
+			run.Server, run.Listener, run.Parts = &http.Server{Handler: e.Proxy(handler, nil)}, listener, []any{db, node, e, ownPart}
 			ctx, cancel := context.WithCancel(context.Background())
 			done := make(chan error)
 			go func() { done <- nines.Run(ctx, run) }()
@@ -151,17 +151,17 @@ func TestDrainOfTheLeaderIsBounded(t *testing.T) {
 		want          string
 		seconds       float64
 	}{
-		"default":          {path: "/?1h", want: "502", seconds: 15},
+		"default":          {path: "/?1h", want: "502"},
 		"DrainTimeout":     {path: "/?1h", drain: 4 * time.Second, want: "502", seconds: 4},
 		"disabled":         {path: "/?2s", drain: -1, want: "502"},
-		"ShutdownTimeout":  {path: "/?1h", total: 9 * time.Second, want: "502", seconds: 6},
-		"stream":           {path: "/lines?1h", want: "broken"},
-		"without database": {path: "/?5s", advisory: true, want: "a", seconds: 5},
-		"only candidate":   {path: "/?5s", onlyCandidate: true, want: "a", seconds: 5},
+		"ShutdownTimeout":  {path: "/?1h", drain: time.Minute, total: 9 * time.Second, want: "502", seconds: 6},
+		"stream":           {path: "/lines?1h", drain: time.Minute, want: "broken"},
+		"without database": {path: "/?5s", drain: time.Minute, advisory: true, want: "a", seconds: 5},
+		"only candidate":   {path: "/?5s", drain: time.Minute, onlyCandidate: true, want: "a", seconds: 5},
 	} {
 		t.Run(name, func(t *testing.T) {
-			inSites(t, func(i int, cfg *election.Config, opts *election.ProxyOptions, run *nines.Config) {
-				opts.DrainTimeout, run.ShutdownTimeout, cfg.NonCandidate = c.drain, c.total, c.onlyCandidate && i == 1
+			inSites(t, func(i int, cfg *election.Config, run *nines.Config) {
+				cfg.DrainTimeout, run.ShutdownTimeout, cfg.NonCandidate = c.drain, c.total, c.onlyCandidate && i == 1
 				if c.advisory {
 					cfg.DB = nil
 				}
@@ -200,7 +200,7 @@ func TestStandbyWaitsForWhatMayBeADownload(t *testing.T) {
 }
 
 func TestStandbyEndsStreamsWithinAShortShutdown(t *testing.T) {
-	inSites(t, func(_ int, _ *election.Config, _ *election.ProxyOptions, run *nines.Config) {
+	inSites(t, func(_ int, _ *election.Config, run *nines.Config) {
 		run.ShutdownTimeout = 6 * time.Second
 	}, func(t *testing.T, _, standby *site) {
 		endless := standby.begin("/lines?1h")

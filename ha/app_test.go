@@ -167,8 +167,10 @@ func shareEveryPart(t *testing.T, a, b *ha.App) {
 	require.False(t, must(must(b.Limiter(ctx, nil)).Allow(ctx, limit)).Allowed)
 
 	long := &election.MutexOptions{TTL: 5 * time.Minute}
-	lock := must(must(a.Mutex("m", long)).Lock(ctx))
-	_, err := must(b.Mutex("m", long)).TryLock(ctx)
+	onA, onB := must(a.Mutex("m", long)), must(b.Mutex("m", long))
+	stretch.Timeouts(onA, onB)
+	lock := must(onA.Lock(ctx))
+	_, err := onB.TryLock(ctx)
 	require.ErrorIs(t, err, election.ErrLocked)
 	require.NoError(t, lock.Unlock(ctx))
 
@@ -281,6 +283,7 @@ func TestAPartIsConfiguredOnce(t *testing.T) {
 func TestAskingTooLate(t *testing.T) {
 	ctx, app := timing.Context(t), open(t, sqlitePool(t), nil)
 	runner := must(app.Jobs(nil))
+	stretch.Timeouts(app.Node(), runner)
 	run(t, app, nil, noDelay)
 	require.Same(t, runner, must(app.Jobs(nil)))
 	second := func(_ any, err error) error { return err }

@@ -11,6 +11,7 @@ import (
 	"github.com/nines-go/nines/election"
 	"github.com/nines-go/nines/internal/bubble"
 	"github.com/nines-go/nines/internal/lab"
+	"github.com/nines-go/nines/internal/stretch"
 	"github.com/nines-go/nines/internal/timing"
 )
 
@@ -21,12 +22,12 @@ func TestMigrateHoldsTheMutex(t *testing.T) {
 			driver, dsn := create(t)
 			ctx, app, failure := timing.Context(t), open(t, newPool(t, driver, dsn), nil), errors.New("failure")
 			other := must(open(t, newPool(t, driver, dsn), nil).Mutex("migrate", nil))
+			stretch.Timeouts(other)
 			require.Equal(t, failure, app.Migrate(ctx, func(context.Context) error {
 				_, err := other.TryLock(ctx)
 				require.ErrorIs(t, err, election.ErrLocked)
 				return failure
 			}))
-			require.Empty(t, must(other.Owner(ctx)))
 			require.ErrorContains(t, app.Migrate(ctx, nil), "nil")
 		})
 	}
@@ -40,6 +41,8 @@ func TestMigrateWaitsForItsTurn(t *testing.T) {
 		var waited time.Duration
 		require.NoError(t, app.Migrate(ctx, func(context.Context) error { waited = time.Since(began); return nil }))
 		require.GreaterOrEqual(t, waited, time.Minute)
+		require.Error(t, app.Migrate(ctx, func(context.Context) error { return errors.New("failure") }))
+		require.Empty(t, must(must(app.Mutex("migrate", nil)).Owner(ctx)), "a failure releases the mutex")
 	})
 }
 

@@ -21,7 +21,8 @@
 //     most Max calls. The first call after it opens the next one.
 //   - A Max below 500 is exact: no call is refused before Max calls were allowed.
 //   - From 500 on, Allow takes tokens in batches of up to 2% of Max, and fewer for a key that the
-//     node uses rarely. A call can be refused while each other node holds part of a batch.
+//     node uses rarely. A call can be refused while each other node holds part of a batch, or
+//     while its own node holds less than its Cost.
 //   - A node that was refused a key refuses it from memory until the limit allows a call, or
 //     until it learns of a Reset.
 //

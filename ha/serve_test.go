@@ -2,6 +2,7 @@ package ha_test
 
 import (
 	"context"
+	"database/sql"
 	"errors"
 	"io"
 	"net/http"
@@ -12,8 +13,11 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines"
+	"github.com/nines-go/nines/cluster"
+	"github.com/nines-go/nines/cluster/clustertest"
 	"github.com/nines-go/nines/cluster/console"
 	"github.com/nines-go/nines/filestore/memstore"
+	"github.com/nines-go/nines/ha"
 	"github.com/nines-go/nines/internal/bubble"
 	"github.com/nines-go/nines/internal/timing"
 )
@@ -55,9 +59,15 @@ func (broken) Close()                      {}
 
 var own = http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, "own") })
 
+// openInBubble gives the node a simulated host. The real one's clock would make it take a stall of
+// the test for a pause, and become unready.
+func openInBubble(t *testing.T, pool *sql.DB) *ha.App {
+	return open(t, pool, &ha.Options{Cluster: func(c *cluster.Config) { c.Network = clustertest.New(1).Host("host") }})
+}
+
 func TestProbes(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		p := run(t, open(t, sqlitePool(t), nil), own, nines.Config{Parts: []any{broken{}}})
+		p := run(t, openInBubble(t, sqlitePool(t)), own, nines.Config{Parts: []any{broken{}}})
 		require.Equal(t, "ok\n", get(p, "/livez", "").Body.String())
 		for _, path := range []string{"/", "/healthz", "/api/readyz"} {
 			require.Equal(t, "own", get(p, path, "").Body.String())
@@ -75,7 +85,7 @@ func TestProbes(t *testing.T) {
 
 func TestHealthReplacesTheRoutes(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		app := open(t, sqlitePool(t), nil)
+		app := openInBubble(t, sqlitePool(t))
 		health := app.Health()
 		require.Equal(t, http.StatusServiceUnavailable, get(health, "/probes/readyz", "").Code)
 		p := run(t, app, own, noDelay)
@@ -89,7 +99,7 @@ func TestANodeWithAnotherFileStoreIsUnready(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		pool := sqlitePool(t)
 		for _, want := range []int{http.StatusOK, http.StatusServiceUnavailable} {
-			app := open(t, pool, nil)
+			app := openInBubble(t, pool)
 			must(app.Files(t.Context(), memstore.Open()))
 			p := run(t, app, own, noDelay)
 			time.Sleep(10 * time.Second)
@@ -101,7 +111,7 @@ func TestANodeWithAnotherFileStoreIsUnready(t *testing.T) {
 func TestConsoleShowsLaterPartsAndPeersWithoutOne(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		pool := sqlitePool(t)
-		a, b := open(t, pool, nil), open(t, pool, nil)
+		a, b := openInBubble(t, pool), openInBubble(t, pool)
 		page := a.Console(console.Config{Authorize: console.RequireToken("t")})
 		must(a.Limiter(t.Context(), nil))
 		require.NoError(t, b.Add(broken{}))
@@ -130,10 +140,10 @@ func TestDrainDelay(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			bubble.Test(t, func(t *testing.T) {
 				pool := sqlitePool(t)
-				app := open(t, pool, nil)
+				app := openInBubble(t, pool)
 				p := run(t, app, own, c.cfg)
 				if c.peer {
-					peer := open(t, pool, nil)
+					peer := openInBubble(t, pool)
 					run(t, peer, own, noDelay)
 					awaitCluster(t, app, peer)
 				} else {
@@ -163,7 +173,7 @@ func TestDeployFinishesAForwardedRequest(t *testing.T) {
 			own(w, r)
 		})
 		for i := range 2 {
-			app := open(t, pool, nil)
+			app := openInBubble(t, pool)
 			elector := must(app.Elector(nil))
 			nodes = append(nodes, run(t, app, elector.Proxy(slow, nil), nines.Config{}))
 			time.Sleep(5 * time.Second)

@@ -324,8 +324,8 @@ func (c *caller) closeBatch() {
 func (c *caller) closeInACrowd(batch int64) {
 	var crowd sync.WaitGroup
 	defer crowd.Wait()
-	join := func() (added, leave chan struct{}) {
-		added, leave = make(chan struct{}), make(chan struct{})
+	join := func() (<-chan struct{}, chan<- struct{}) {
+		added, leave := make(chan struct{}), make(chan struct{})
 		crowd.Go(func() {
 			_ = inTx(c.ctx, c.db, func(tx *sql.Tx) error {
 				_, _ = c.admin.EnqueueTx(c.ctx, tx, red{}, &options{Batch: batch}) // the batch may have finished

@@ -34,8 +34,8 @@ func (r *Runner) OpenBatchTx(ctx context.Context, tx Tx, callback Args, opts *En
 
 // CloseBatch lets a batch finish once its members have ended, or at once if it has none. Until then
 // the batch can still grow, and a running member can always add jobs. CloseBatch waits for the
-// transactions that are adding members, and later ones wait for it. Calling it again does nothing.
-// It returns ErrNotFound if there is no such batch.
+// transactions that are adding members, and later ones can wait behind it. Calling it again does
+// nothing. It returns ErrNotFound if there is no such batch.
 func (r *Runner) CloseBatch(ctx context.Context, batch int64) error {
 	if err := r.ensureTables(ctx); err != nil {
 		return err

@@ -21,10 +21,12 @@ func (b *testbed) waiting() int64 {
 		AND time>0 AND info IS NOT NULL`)
 }
 
+var batchChanges = map[string]func(*jobs.Runner, context.Context, int64) error{
+	"close": (*jobs.Runner).CloseBatch, "cancel": (*jobs.Runner).Cancel,
+}
+
 func TestMembersDoNotOvertakeAChangeOfTheirBatch(t *testing.T) {
-	for name, change := range map[string]func(*jobs.Runner, context.Context, int64) error{
-		"close": (*jobs.Runner).CloseBatch, "cancel": (*jobs.Runner).Cancel,
-	} {
+	for name, change := range batchChanges {
 		t.Run(name, func(t *testing.T) {
 			withRowLocks(t, false, func(t *testing.T, b *testbed) {
 				r, ctx := b.runner(nil), timing.Context(t)
@@ -142,4 +144,44 @@ func TestHugeBatchEndsAndIsDeletedInSteps(t *testing.T) {
 		b.stepOnce(r)
 		require.Zero(t, b.number(edges)+b.number(`SELECT count(*) FROM nines_job_events`))
 	})
+}
+
+func TestMemberRetriedBetweenTwoPagesHoldsUpItsBatch(t *testing.T) {
+	inBulk(t, func(t *testing.T, b *testbed) {
+		r, ctx := b.runner(nil), t.Context()
+		addNote(t, r, succeed, nil)
+		batch, err := r.OpenBatch(ctx, note{}, nil)
+		require.NoError(t, err)
+		in := &jobs.EnqueueOptions{Batch: batch, Queue: "unserved"}
+		first := b.put(r, "", in)
+		b.putMany(r, 2000, "", in)
+		b.exec(`UPDATE nines_jobs SET state=3, outcome='failed', done_us=run_us WHERE id>?`, batch)
+		last := b.put(r, "", in)
+		require.NoError(t, errors.Join(r.CloseBatch(ctx, batch), r.Retry(ctx, first), r.Cancel(ctx, last)))
+		require.Empty(t, b.stepOnce(r))
+		require.NoError(t, r.Cancel(ctx, first))
+		require.Equal(t, []int64{batch}, b.stepOnce(r))
+	})
+}
+
+// The transaction ends only after an enqueue on another connection, which no server can detect.
+func TestWaitingChangeOfABatchLetsMembersPass(t *testing.T) {
+	for name, change := range batchChanges {
+		t.Run(name, func(t *testing.T) {
+			withRowLocks(t, false, func(t *testing.T, b *testbed) {
+				r, ctx := b.runner(nil), timing.Context(t)
+				r.Store().BatchWait = time.Second
+				batch, err := r.OpenBatch(ctx, note{}, nil)
+				require.NoError(t, err)
+				tx, in := b.db().MustBeginTx(ctx, nil), &jobs.EnqueueOptions{Batch: batch}
+				_, err = r.EnqueueTx(ctx, tx, note{}, in)
+				require.NoError(t, err)
+				changed := make(chan error, 1)
+				go func() { changed <- change(r, ctx, batch) }()
+				timing.Eventually(t, func() bool { return b.waiting() == 1 }, "the change waits")
+				_, err = r.Enqueue(ctx, note{}, in)
+				require.NoError(t, errors.Join(err, tx.Commit(), <-changed))
+			})
+		})
+	}
 }

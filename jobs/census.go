@@ -10,7 +10,7 @@ import (
 
 const (
 	minCensus = 32     // the tenants that must be passed over for a census to pay
-	maxCensus = 10_000 // bounds its time and memory
+	maxCensus = 10_000 // bounds its memory
 )
 
 // census is the result of one lap over the tenants of a queue in which many cannot run, because
@@ -37,14 +37,14 @@ func (c *claimer) nextTurns(ctx context.Context, queue string, r *rotation, n in
 		}
 	}
 	s.opens = nil
-	turns, whole, err = c.store.Tenants().Turns(ctx, queue, r.last, c.kinds, n)
+	turns, whole, err = c.store.Tenants().Turns(ctx, queue, r.last, c.kinds, n, c.times.census)
 	if err != nil || whole || !c.running || 4*countOpen(turns) > len(turns) || time.Now().Before(s.next) {
 		return turns, whole, err
 	}
 	began, changes := time.Now(), c.changes.Load()
 	newestID, err := c.store.Tenants().NewestID(ctx)
 	if err == nil {
-		turns, whole, err = c.store.Tenants().Turns(ctx, queue, r.last, c.kinds, maxCensus)
+		turns, whole, err = c.store.Tenants().Turns(ctx, queue, r.last, c.kinds, maxCensus, c.times.census)
 	}
 	took := time.Since(began)
 	*s = census{

@@ -42,13 +42,14 @@ type times struct {
 	leave    time.Duration // the timeout for deleting this node's row at the end of Run or Step
 	lastTry  time.Duration // the timeout for a write that must not delay a stop or a failing call
 	progress time.Duration // how long Progress waits for the database
+	census   time.Duration // how long a census may keep the claimer from its other queues
 }
 
 var defaultTimes = times{
 	heartbeat: 3 * time.Second, lease: 15 * time.Second, leaseMargin: 2 * time.Second, watch: time.Second,
 	queryTimeout: 20 * time.Second, prune: 30 * time.Second,
 	fastHeartbeat: 200 * time.Millisecond, isolation: 3 * time.Second, stuck: 3 * time.Second,
-	record: 10 * time.Second, leave: 5 * time.Second, lastTry: time.Second,
+	record: 10 * time.Second, leave: 5 * time.Second, lastTry: time.Second, census: time.Second,
 	// The worker's own transaction may have the pool's last connection, or SQLite's write lock.
 	progress: time.Second,
 }
@@ -61,8 +62,8 @@ func init() {
 		t := &r.times
 		t.lease, t.queryTimeout, t.record = stretch.Timeout, stretch.Timeout, stretch.Timeout
 		t.leaseMargin, t.leave, t.lastTry = time.Minute, time.Minute, time.Minute
-		t.stuck, t.progress = time.Minute, time.Minute
-		r.store.IdleTimeout = stretch.Timeout
+		t.stuck, t.progress, t.census = time.Minute, time.Minute, time.Minute
+		r.store.IdleTimeout, r.store.BatchWait = stretch.Timeout, stretch.Timeout
 	})
 }
 

@@ -63,3 +63,6 @@ func (r *Runner) Register(ctx context.Context) error { _, err := r.schedules.flu
 
 // ReportError records the error of a background operation.
 func (r *Runner) ReportError(op string, err error) { r.reportError(op, err) }
+
+// SetCensusTimeout sets how long a census may take.
+func (r *Runner) SetCensusTimeout(d time.Duration) { r.times.census = d }

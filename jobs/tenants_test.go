@@ -127,8 +127,7 @@ func TestThrottledTenantsAreNotVisitedForEachClaim(t *testing.T) {
 			return nil
 		}, nil)
 		b.putForTenants(r, 100, note{Text: "throttled"})
-		b.exec(`INSERT INTO nines_job_tenants (name, rate_max, rate_us, rate_log) SELECT substr(queue,13), 1, 3600000000, ? FROM nines_jobs`,
-			fmt.Sprintf(`[{"t":%d,"n":1}]`, time.Now().UnixMicro()))
+		b.throttleAll()
 		b.putMany(r, 100, "plain", nil)
 		delayed := b.put(r, "retried", &jobs.EnqueueOptions{Tenant: "t0020 b", RunAt: time.Now().Add(time.Hour)})
 		b.run(r)
@@ -174,4 +173,38 @@ func TestOneClaimServesSeveralTenants(t *testing.T) {
 		require.EqualValues(t, 1, b.number(`SELECT count(DISTINCT started_us) FROM nines_jobs WHERE state=2`))
 		require.EqualValues(t, 2, b.number(`SELECT max(n) FROM (SELECT count(*) AS n FROM nines_jobs WHERE state=2 GROUP BY queue) t`))
 	})
+}
+
+// No queue is served during a census, so it must not take as long as a distant database makes it.
+func TestSlowCensusIsCutShort(t *testing.T) {
+	b := server(t)
+	var counting atomic.Bool
+	var pages atomic.Int64
+	read := make(chan int64, 1)
+	r := b.runner(func(cfg *jobs.Config) {
+		cfg.Queues = map[string]int{"default": 1}
+		cfg.DB = &watched{DB: open(t, b.driver, b.dsn), see: func(query string) {
+			switch {
+			case strings.Contains(query, "COALESCE(max(id),0)"):
+				counting.Store(pages.Load() == 0)
+			case strings.Contains(query, "WITH RECURSIVE l(name, i)") && counting.Load():
+				pages.Add(1)
+				time.Sleep(50 * time.Millisecond)
+			case strings.Contains(query, "rate_log") && strings.Contains(query, "'t0") && counting.Swap(false):
+				read <- pages.Load()
+			}
+		}}
+	})
+	r.SetCensusTimeout(100 * time.Millisecond)
+	addNote(t, r, succeed, nil)
+	b.putForTenants(r, 320, note{})
+	b.throttleAll()
+	b.run(r)
+	require.LessOrEqual(t, <-read, int64(2))
+}
+
+// throttleAll uses up the rates of the tenants, each of which must have one job.
+func (b *testbed) throttleAll() {
+	b.exec(`INSERT INTO nines_job_tenants (name, rate_max, rate_us, rate_log) SELECT substr(queue,13), 1, 3600000000, ? FROM nines_jobs`,
+		fmt.Sprintf(`[{"t":%d,"n":1}]`, time.Now().UnixMicro()))
 }

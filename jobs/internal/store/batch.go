@@ -25,9 +25,12 @@ var ErrBatchFinished = errors.New("jobs: the batch has finished or was cancelled
 
 const isClosedBatch = ` AND state*1={blocked} AND held={for_batch}`
 
+// advisoryClass is the first key of this package's advisory locks on PostgreSQL.
+const advisoryClass = `1852402277`
+
 // batchGate returns the key of a batch's advisory lock. Batches share 1,024 keys, because the
 // server has room for only a few thousand locks.
-func batchGate(batch int64) string { return `1852402277,` + number(batch%1024) }
+func batchGate(batch int64) string { return advisoryClass + `,` + number(batch%1024) }
 
 // holdBatch keeps a batch from finishing until the transaction ends. A batch that has finished
 // still accepts jobs while a member runs, as one does that was retried.
@@ -54,14 +57,36 @@ func (s Batches) holdBatch(ctx context.Context, batch int64) error {
 	return nil
 }
 
-// queueForBatch makes sure that the transaction's next lock on a callback waits only for the
-// transactions that are adding members now.
-func (s Batches) queueForBatch(ctx context.Context, batch int64) error {
-	if s.d != dialect.Postgres {
-		return nil
+// withBatch runs fn in a transaction whose lock on a callback waits only for the transactions that
+// are adding members now. Later ones wait behind it, and an open one may depend on them. A
+// transaction of the store's own therefore steps aside after BatchWait, which doubles each time.
+func (s Batches) withBatch(ctx context.Context, batch int64, fn func(tx *Store) error) error {
+	_, own := s.on.(beginner)
+	for wait := s.BatchWait; ; {
+		err := s.inTxWaiting(ctx, wait, func(tx *Store) error {
+			if s.d == dialect.Postgres {
+				queries := []string{`SET LOCAL lock_timeout=` + number(wait.Milliseconds()), `SELECT pg_advisory_xact_lock(` + batchGate(batch) + `)
+					WHERE NOT EXISTS (SELECT FROM nines_jobs WHERE id=` + number(batch) + ` {lock_to_update})`}
+				if !own {
+					queries = queries[1:]
+				}
+				for _, query := range queries {
+					if err := tx.run(ctx, query); err != nil {
+						return err
+					}
+				}
+			}
+			return fn(tx)
+		})
+		if own && (s.lockTimeout(err) || sqlState(err) == lockNotAvailable) {
+			if err := sleep(ctx, wait/3); err != nil {
+				return err
+			}
+			wait *= 2
+		} else if !own || !s.deadlock(err) {
+			return err
+		}
 	}
-	return s.run(ctx, `SELECT pg_advisory_xact_lock(`+batchGate(batch)+`)
-		WHERE NOT EXISTS (SELECT FROM nines_jobs WHERE id=`+number(batch)+` {lock_to_update})`)
 }
 
 // isBatch returns ErrNotFound unless a job is the callback of a batch.
@@ -82,10 +107,7 @@ func (j *NewJob) edges(id int64) (edges []edge) {
 
 // CloseBatch lets a batch finish when its members have, or returns ErrNotFound.
 func (s Batches) CloseBatch(ctx context.Context, batch int64) error {
-	return s.inTxUntilNoDeadlock(ctx, func(tx *Store) error {
-		if err := tx.Batches().queueForBatch(ctx, batch); err != nil {
-			return err
-		}
+	return s.withBatch(ctx, batch, func(tx *Store) error {
 		n, err := tx.updateIDs(ctx, []int64{batch}, `held={for_batch}`, ` AND state*1={blocked} AND held={for_members}`)
 		if err != nil {
 			return err
@@ -130,7 +152,7 @@ const memberPage = 2000
 // edge to 0 has, in last_outcome, the member that such a pass has reached.
 func (s Batches) advanceBatch(ctx context.Context, previous edge) error {
 	var reached string
-	err := s.one(ctx, `SELECT COALESCE(max(last_outcome),'') FROM nines_job_edges WHERE job_id=? AND after_id=0`,
+	err := s.one(ctx, `SELECT COALESCE((SELECT last_outcome FROM nines_job_edges WHERE job_id=? AND after_id=0 {wait}),'')`,
 		[]any{previous.job}, &reached)
 	after := max(previous.after, 0)
 	for inPass := after == 0 || reached == number(after); err == nil; after, inPass = 0, true {
@@ -225,6 +247,17 @@ func (s Batches) PruneMembers(ctx context.Context) (more bool, err error) {
 		return tx.Events().dropEventsOf(ctx, emptied)
 	})
 	return true, err
+}
+
+// restartPasses makes the batches of retried jobs forget which members they have seen ended; see
+// advanceBatch.
+func (s Batches) restartPasses(ctx context.Context, members []int64) error {
+	batches, err := s.ids(ctx, `SELECT job_id FROM nines_job_edges WHERE after_id IN (`+numbers(members)+`) AND job_id+0<after_id`)
+	if len(batches) == 0 {
+		return err
+	}
+	return s.run(ctx, `UPDATE nines_job_edges`+s.ifMySQL(` FORCE INDEX (PRIMARY)`, ``)+` SET last_outcome=NULL
+		WHERE job_id IN (`+numbers(distinct(batches))+`) AND after_id=0`)
 }
 
 // restoreBatches makes those of the retried jobs that are batches wait for their members again. It

@@ -107,22 +107,24 @@ func (s Control) change(ctx context.Context, sel selection, fn func(tx *Store, i
 		for _, batch := range batches {
 			var locked []int64
 			var n int
-			try := func(tx *Store) (err error) {
-				lock := `{lock}`
-				if batch[0] == callback {
-					if lock, err = `{wait}`, tx.Batches().queueForBatch(ctx, callback); err != nil {
-						return err
-					}
+			lock, within := `{lock}`, s.InTx
+			if batch[0] == callback {
+				lock = `{wait}`
+				within = func(ctx context.Context, fn func(*Store) error) error {
+					return s.Batches().withBatch(ctx, callback, fn)
 				}
+			}
+			try := func(tx *Store) (err error) {
+				n = 0
 				if locked, err = matching(tx, batch, `AND {key_free}`, lock); len(locked) > 0 {
 					n, err = fn(tx, locked)
 				}
 				return err
 			}
-			err := s.InTx(ctx, try)
+			err := within(ctx, try)
 			for s.duplicateKey(err) || s.deadlock(err) || s.lockTimeout(err) { // an enqueue raced for a lock
-				if n, err = 0, sleep(ctx, lockedPoll); err == nil {
-					err = s.InTx(ctx, try)
+				if err = sleep(ctx, lockedPoll); err == nil {
+					err = within(ctx, try)
 				}
 			}
 			if err != nil {

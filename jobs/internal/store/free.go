@@ -75,9 +75,7 @@ func (s *Store) WithFree(ctx context.Context, ids, ending []int64, fn func(tx *S
 	if s.d == dialect.SQLite { // it has no row locks
 		return nil, s.InTx(ctx, func(tx *Store) error { return fn(tx, ids) })
 	}
-	set := `, @nines_lock=@@innodb_lock_wait_timeout, innodb_lock_wait_timeout=` + number(LockWait/time.Second)
-	const restore = `, innodb_lock_wait_timeout=@nines_lock`
-	err = s.inTx(ctx, set, restore, func(tx *Store) (err error) {
+	err = s.inTxWaiting(ctx, LockWait, func(tx *Store) (err error) {
 		var free []int64
 		if free, locked, err = tx.lockFree(ctx, ids, ending); err != nil {
 			return err

@@ -71,6 +71,9 @@ func (s Control) retry(ctx context.Context, ids []int64) (n int, err error) {
 		return n, nil
 	}
 	if err = s.Events().dropEventsOf(ctx, revived); err == nil {
+		err = s.Batches().restartPasses(ctx, revived)
+	}
+	if err == nil {
 		revived, err = s.Batches().restoreBatches(ctx, revived)
 	}
 	if err != nil {

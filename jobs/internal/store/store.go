@@ -71,6 +71,8 @@ type database struct {
 	// IdleTimeout is how long the server waits for a process that stalls inside InTx, in whole
 	// seconds. Only tests change it.
 	IdleTimeout time.Duration
+	// BatchWait is how long withBatch waits at first, in whole seconds. Only tests change it.
+	BatchWait time.Duration
 
 	strict     atomic.Bool // PostgreSQL's default isolation level is above READ COMMITTED
 	unindexed  atomic.Bool // some of lateIndexes are missing
@@ -83,7 +85,7 @@ type database struct {
 
 // New returns a Store on db. It runs no statement.
 func New(db DB, d dialect.Dialect) *Store {
-	s := &Store{&database{db: db, d: d, libpq: db.DriverName() == "postgres", IdleTimeout: 5 * time.Second}, db}
+	s := &Store{&database{db: db, d: d, libpq: db.DriverName() == "postgres", BatchWait: 3 * time.Second, IdleTimeout: 5 * time.Second}, db}
 	if pool, ok := db.(interface{ Driver() driver.Driver }); ok && s.libpq {
 		s.libpq = fmt.Sprintf("%T", pool.Driver()) == "*pq.Driver" // nines.DB uses that name for any driver
 	}

@@ -72,8 +72,8 @@ func (t Turn) Open() bool { return !t.Empty && t.Wait == 0 }
 const lanePage = 32
 
 // Turns returns about n tenants of a queue in a circular order, beginning after last. whole reports
-// that there are no others. The circle always includes "".
-func (s Tenants) Turns(ctx context.Context, queue, last string, kinds []Kind, n int) (turns []Turn, whole bool, err error) {
+// that there are no others. The circle always includes "". After timeout it returns those it has.
+func (s Tenants) Turns(ctx context.Context, queue, last string, kinds []Kind, n int, timeout time.Duration) (turns []Turn, whole bool, err error) {
 	low, high := laneBounds(queue)
 	after := low
 	if last != "" {
@@ -85,7 +85,7 @@ func (s Tenants) Turns(ctx context.Context, queue, last string, kinds []Kind, n 
 			seen[t.Tenant], turns = true, append(turns, t)
 		}
 	}
-	for len(turns) < n && !whole {
+	for began := time.Now(); len(turns) < n && !whole && (turns == nil || time.Since(began) < timeout); {
 		lanes, end, err := s.lanesBetween(ctx, after, high, kinds)
 		if err != nil {
 			return nil, false, err

@@ -17,7 +17,7 @@ type beginner interface {
 	BeginTx(ctx context.Context, opts *sql.TxOptions) (*sql.Tx, error)
 }
 
-const serializationFailure = "40001"
+const serializationFailure, lockNotAvailable = "40001", "55P03"
 
 // takeWriteLock waits for SQLite's write lock. A transaction that reads first cannot write once
 // another process has written.
@@ -52,6 +52,12 @@ func (s *Store) inTxUntilNoDeadlock(ctx context.Context, fn func(tx *Store) erro
 			return err
 		}
 	}
+}
+
+// inTxWaiting is InTx with a bound, in whole seconds, on each wait for a lock of MySQL.
+func (s *Store) inTxWaiting(ctx context.Context, wait time.Duration, fn func(tx *Store) error) error {
+	set := `, @nines_lock=@@innodb_lock_wait_timeout, innodb_lock_wait_timeout=` + number(wait/time.Second)
+	return s.inTx(ctx, set, `, innodb_lock_wait_timeout=@nines_lock`, fn)
 }
 
 // inTx is InTx with further assignments that set and restore MySQL's session variables.

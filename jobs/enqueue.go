@@ -50,7 +50,7 @@ func (r *Runner) EnqueueManyTx(ctx context.Context, tx Tx, args []Args, opts *En
 // EnqueueAll is like EnqueueMany, but each job has its own options, and it returns the IDs in the
 // order of the jobs. It ignores EnqueueRequest.ID.
 //
-// A job may have a UniqueKey, which costs it a statement of its own. A duplicate is no error: its
+// A job may have a UniqueKey, which costs it statements of its own. A duplicate is no error: its
 // ID is that of the existing job, and EnqueueAll sets Duplicate in its element of all.
 func (r *Runner) EnqueueAll(ctx context.Context, all []EnqueueRequest) ([]int64, error) {
 	if err := r.ensureTables(ctx); err != nil {

@@ -2,12 +2,17 @@ package jobs_test
 
 import (
 	"context"
+	"errors"
+	"math/rand/v2"
+	"strconv"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/nines-go/nines/internal/timing"
 	"github.com/nines-go/nines/jobs"
+	"github.com/nines-go/nines/jobs/internal/store"
 )
 
 var newYear = time.Date(2027, 1, 1, 0, 0, 0, 0, time.UTC)
@@ -98,5 +103,54 @@ func TestEnqueueAllWithUniqueKeys(t *testing.T) {
 			require.NoError(t, err)
 			require.EqualValues(t, 2, info.Total)
 		}
+	})
+}
+
+func TestPruneReadsTheJobsThatItKeepsInPages(t *testing.T) {
+	inBulk(t, func(t *testing.T, b *testbed) {
+		r := b.runner(nil)
+		b.putMany(r, 5100, "", nil)
+		b.exec(`UPDATE nines_jobs SET state=3, outcome=CASE WHEN id=? THEN 'cancelled' ELSE 'failed' END, done_us=id`, b.put(r, "", nil))
+		cancelled := &store.Retentions(time.Hour, map[string]time.Duration{jobs.StateCancelled: time.Minute})[1]
+		for _, left := range []int64{5101, 5100} {
+			more, err := r.Store().Control().Prune(t.Context(), cancelled)
+			require.NoError(t, err)
+			require.Equal(t, left, b.number(`SELECT count(*) FROM nines_jobs`))
+			require.Equal(t, left == 5101, more)
+		}
+	})
+}
+
+func withKeys(keys ...int) (all []jobs.EnqueueRequest) {
+	for _, key := range keys {
+		all = append(all, jobs.EnqueueRequest{Args: note{N: key}, Options: jobs.EnqueueOptions{UniqueKey: strconv.Itoa(key)}})
+	}
+	return all
+}
+
+func TestEnqueueAllWithTheSameKeysInAnyOrder(t *testing.T) {
+	withRowLocks(t, false, func(t *testing.T, b *testbed) {
+		r, ctx, errs := b.runner(nil), timing.Context(t), make(chan error, 4)
+		for range cap(errs) {
+			go func() { _, err := r.EnqueueAll(ctx, withKeys(rand.Perm(100)...)); errs <- err }()
+		}
+		for range cap(errs) {
+			require.NoError(t, <-errs)
+		}
+		require.EqualValues(t, 100, b.number(`SELECT count(*) FROM nines_jobs`))
+	})
+}
+
+func TestDuplicateInEnqueueAllBlocksNoOtherEnqueue(t *testing.T) {
+	withRowLocks(t, true, func(t *testing.T, b *testbed) {
+		r, ctx, all := b.runner(nil), timing.Context(t), withKeys(1, 2)
+		ids, err := r.EnqueueAll(ctx, all)
+		require.NoError(t, err)
+		all[1].Options.Replace = true // which waits for the lock
+		lock, done := b.lockJob(ids[1]), make(chan error, 1)
+		go func() { _, err := r.EnqueueAll(ctx, all); done <- err }()
+		timing.Eventually(t, func() bool { return b.waiting() == 1 })
+		_, err = r.Enqueue(ctx, note{}, nil)
+		require.NoError(t, errors.Join(err, lock.Rollback(), <-done))
 	})
 }

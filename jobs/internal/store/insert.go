@@ -24,6 +24,7 @@ type NewJob struct {
 	WhileWaiting, Replace bool          // how a job that has the unique key is treated
 	Delay                 time.Duration // replaces RunUS, with WhileWaiting
 	MaxDelay              time.Duration // bounds Delay, from the creation of the job that is replaced
+	inBulk                bool          // the transaction goes on after a duplicate
 
 	Tenant     string
 	Batch      int64
@@ -156,7 +157,7 @@ func (s Inserts) insertOne(ctx context.Context, j NewJob) (id int64, err error) 
 			return id, err
 		}
 	}
-	if _, ok := s.on.(callerTx); ok && s.d == dialect.MySQL && key != "" {
+	if _, ok := s.on.(callerTx); (ok || j.inBulk) && s.d == dialect.MySQL && key != "" {
 		if may, err := s.mayRewrite(ctx, `nines_jobs`, `unique_key`); err != nil {
 			return 0, err
 		} else if may {

@@ -17,7 +17,15 @@ const maxTuples, minArray, maxArray = 500, 20, 5000
 // is set, it returns their IDs, and the indexes of those that are duplicates of existing jobs.
 func (s Inserts) InsertMany(ctx context.Context, runs [][]NewJob, wantIDs bool) (ids []int64, duplicates map[int]bool, err error) {
 	wantIDs = wantIDs || slices.ContainsFunc(runs, func(run []NewJob) bool { return run[0].Batch != 0 })
+	tries := 0
 	err = s.inTxUntilNoDeadlock(ctx, func(tx *Store) error {
+		// Calls that take the same keys in different orders would deadlock again and again, so they
+		// now take turns. MySQL makes progress by itself, as it aborts the smaller transaction.
+		if tries++; tries > 1 && s.d == dialect.Postgres {
+			if err := tx.run(ctx, `SELECT pg_advisory_xact_lock(`+advisoryClass+`,-1)`); err != nil {
+				return err
+			}
+		}
 		w := bulkWriter{Inserts: tx.Inserts(), wantIDs: wantIDs, duplicates: map[int]bool{}}
 		for _, run := range runs {
 			if err := w.writeRun(ctx, run); err != nil {
@@ -71,6 +79,7 @@ func (w *bulkWriter) writeSingly(ctx context.Context, run []NewJob) error {
 		return err
 	}
 	for _, j := range run {
+		j.inBulk = true
 		id, err := w.Insert(ctx, j)
 		if err != nil && !errors.Is(err, ErrDuplicate) {
 			return err

@@ -6,7 +6,8 @@ import (
 	"time"
 )
 
-const pruneBatch = 1000
+// One call of Prune deletes up to pruneBatch jobs, and passes over about prunePage others.
+const pruneBatch, prunePage = 1000, 5000
 
 // A Retention says how long some of the finished jobs are kept.
 type Retention struct {
@@ -41,6 +42,16 @@ func (s Control) Prune(ctx context.Context, r *Retention) (more bool, err error)
 	}
 	var ids []int64
 	cutoff := now - r.keep.Microseconds()
+	if r.and != "" {
+		end, err := s.ids(ctx, `SELECT {order_done} FROM `+s.using("done")+` WHERE {done_us}<`+number(cutoff)+`
+		AND {order_done}>=`+number(r.fromUS)+` ORDER BY {order_done} LIMIT 1 OFFSET `+s.limit(prunePage))
+		if err != nil {
+			return false, err
+		}
+		if more = len(end) > 0; more {
+			cutoff = end[0] + 1
+		}
+	}
 	oldest := cutoff
 	err = s.each(ctx, `SELECT id, done_us FROM `+s.using("done")+` WHERE {done_us}<`+number(cutoff)+`
 		AND {order_done}>=`+number(r.fromUS)+r.and+` ORDER BY {order_done} LIMIT `+s.limit(pruneBatch), nil,
@@ -53,8 +64,11 @@ func (s Control) Prune(ctx context.Context, r *Retention) (more bool, err error)
 	if err != nil {
 		return false, err
 	}
-	if r.fromUS = oldest; len(ids) == 0 {
-		return false, nil
+	if r.fromUS, more = oldest, more && len(ids) < pruneBatch; more {
+		r.fromUS = cutoff // a job that cannot be deleted yet must not hold up the later pages
+	}
+	if len(ids) == 0 {
+		return more, nil
 	}
 	if s.Indexed() {
 		if err := s.Dependencies().linkAll(ctx); err != nil {
@@ -68,7 +82,7 @@ func (s Control) Prune(ctx context.Context, r *Retention) (more bool, err error)
 		if err != nil || len(locked) == 0 {
 			return err
 		}
-		more = len(ids) == pruneBatch
+		more = more || len(ids) == pruneBatch
 		return tx.Control().deleteJobs(ctx, locked)
 	})
 	return more, err

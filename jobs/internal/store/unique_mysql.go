@@ -29,7 +29,7 @@ func (s Inserts) mayRewrite(ctx context.Context, table, column string) (bool, er
 	return true, nil
 }
 
-// insertViaPlaceholder inserts a job with a unique key in the caller's transaction. It inserts the
+// insertViaPlaceholder inserts a job with a unique key in a longer transaction. It inserts the
 // row with a placeholder that sorts just before the key, and then updates it to the key. If that
 // fails, the primary key is not locked, and the locked gap reaches back only to the placeholder.
 func (s Inserts) insertViaPlaceholder(ctx context.Context, j NewJob) (int64, error) {

@@ -36,7 +36,7 @@ const lateSlot = time.Minute
 //
 // The error is only a warning if no node schedules, slots are late, ready jobs have no worker, a
 // worker is stuck, the connection pool is too small, indexes are missing, or an old snapshot slows
-// PostgreSQL.
+// the database.
 func (r *Runner) Check(ctx context.Context) error {
 	if r.life.Closed() {
 		return ErrClosed
@@ -89,11 +89,10 @@ func (r *Runner) Check(ctx context.Context) error {
 	if err := r.liveness.reserved.Shortage(); err != nil && !resting {
 		warn(err.Error(), "raise MaxOpenConns: until then, long transactions delay heartbeats and can restart jobs")
 	}
-	if r.stats.latest().oldSnapshot {
-		if old, _ := r.store.Reports().OldSnapshot(ctx, 50_000, time.Minute); old {
-			warn("an old snapshot keeps the dead rows of more than 50,000 jobs, which slows tenants, keys, retries and statistics",
-				"let the backup or long transaction end, also on standbys with hot_standby_feedback; see backend_xmin in pg_stat_activity and xmin in pg_replication_slots")
-		}
+	if r.stats.latest().slowSnapshot {
+		warn("an old snapshot keeps the dead rows of more than 50,000 jobs, which slows the queues",
+			"let the backup or long transaction end; on PostgreSQL see backend_xmin in pg_stat_activity and xmin in "+
+				"pg_replication_slots, which include standbys, and on MySQL information_schema.innodb_trx")
 	}
 	if !r.store.Indexed() {
 		warn("nines_jobs lacks indexes, so long backlogs, order keys and dependencies are slow",

@@ -86,3 +86,29 @@ func TestRunBesideAnOldSnapshot(t *testing.T) {
 	require.NoError(t, snapshot.Rollback())
 	timing.Eventually(t, func() bool { return r.Check(t.Context()) == nil })
 }
+
+func TestOldSnapshotOnMySQL(t *testing.T) {
+	t.Parallel()
+	for name, start := range lab.MySQLClusters() {
+		if name != "mariadb" && !thorough {
+			continue
+		}
+		t.Run(name, func(t *testing.T) {
+			b := &testbed{t: t, driver: "mysql", dsn: start(t, 0).RootDSN(0)}
+			r := b.runner(nil)
+			old := func(n int) bool {
+				old, err := r.Store().Reports().OldSnapshot(t.Context(), n, 0)
+				require.NoError(t, err)
+				return old
+			}
+			b.putMany(r, 5, "", nil)
+			b.exec(`UPDATE nines_jobs SET state=3, done_us=1`)
+			defer b.hold(`SELECT count(*) FROM nines_jobs`).Rollback()
+			b.putMany(r, 5, "", nil)
+			b.exec(`UPDATE nines_jobs SET state=3, done_us=run_us+1000000 WHERE state<3`)
+			// InnoDB refreshes its list of transactions only after 100 ms without a reader.
+			timing.Eventually(t, func() bool { time.Sleep(150 * time.Millisecond); return old(5) })
+			require.False(t, old(6), "the others ended before the snapshot")
+		})
+	}
+}

@@ -1,12 +1,14 @@
 package jobs
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"strings"
 	"sync/atomic"
 	"time"
 
+	"github.com/nines-go/nines/internal/dialect"
 	"github.com/nines-go/nines/jobs/internal/store"
 )
 
@@ -27,7 +29,9 @@ type snapshot struct {
 	oldest                  time.Duration
 	schedules               []ScheduleInfo
 	nodes                   []NodeInfo
-	oldSnapshot             bool // of the database; see floors
+	oldSnapshot             bool      // of the database; see floors
+	slowSnapshot            bool      // it is old enough for Check to warn
+	snapshotSought          time.Time // on MySQL
 	at                      time.Time
 }
 
@@ -71,6 +75,21 @@ func (r *statsReader) refresh(ctx context.Context) (time.Duration, error) {
 	return min(max(10*time.Since(began), snapshotAge/2), 3*snapshotAge), err
 }
 
+// findOldSnapshot ignores errors, because the server may hide its sessions. Frequent readers keep
+// InnoDB from refreshing its list of transactions, so MySQL is asked only once a minute.
+func (r *statsReader) findOldSnapshot(ctx context.Context, s *snapshot) {
+	if r.dialect == dialect.MySQL {
+		last := r.latest()
+		if s.slowSnapshot, s.snapshotSought = last.slowSnapshot, cmp.Or(last.snapshotSought, s.at); s.at.Sub(s.snapshotSought) < time.Minute {
+			return
+		}
+		s.snapshotSought = s.at
+	} else if s.oldSnapshot, _ = r.store.Reports().OldSnapshot(ctx, floorAfter, 0); !s.oldSnapshot {
+		return
+	}
+	s.slowSnapshot, _ = r.store.Reports().OldSnapshot(ctx, 50_000, time.Minute)
+}
+
 func (r *statsReader) readSnapshot(ctx context.Context) error {
 	s := snapshot{
 		live: map[string]int64{}, backlog: map[string]int64{}, unserved: map[string]int64{},
@@ -90,7 +109,7 @@ func (r *statsReader) readSnapshot(ctx context.Context) error {
 			Kinds: strings.Fields(n.Kinds), Queues: strings.Fields(n.Queues), Seen: fromMicros(n.SeenUS),
 		})
 	}
-	s.oldSnapshot, _ = r.store.Reports().OldSnapshot(ctx, floorAfter, 0) // the server may hide its sessions
+	r.findOldSnapshot(ctx, &s)
 	counts, err := r.store.Reports().Counts(ctx, maxCounted)
 	if err != nil {
 		return err

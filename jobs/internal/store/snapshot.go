@@ -24,11 +24,23 @@ func floorRanges(floors []Floor) (c [4][]int64) {
 	return c
 }
 
-// OldSnapshot reports whether PostgreSQL has a snapshot that is older than the ends of n jobs, each
-// of which ended at least age ago. That includes the snapshots of standbys that send feedback.
+// OldSnapshot reports whether the server has a snapshot that is older than the ends of n jobs, each
+// of which ended at least age ago. That includes PostgreSQL's standbys that send feedback. MySQL
+// requires the PROCESS privilege.
 func (s Reports) OldSnapshot(ctx context.Context, n int, age time.Duration) (old bool, err error) {
-	if s.d != dialect.Postgres {
+	switch s.d {
+	case dialect.SQLite:
 		return false, nil
+	case dialect.MySQL:
+		var since int64
+		err = s.one(ctx, `SELECT {start}-COALESCE(TIMESTAMPDIFF(MICROSECOND, min(trx_started), CONVERT_TZ(UTC_TIMESTAMP(6),'+00:00','SYSTEM')),0)
+			FROM information_schema.innodb_trx WHERE trx_isolation_level='REPEATABLE READ'`, nil, &since)
+		if err != nil {
+			return false, err
+		}
+		nth, err := s.ids(ctx, `SELECT id FROM `+s.using("done")+` WHERE {done_us}>`+number(since)+`
+			AND {done_us}<={start}-`+number(age.Microseconds())+` LIMIT 1 OFFSET `+number(n-1))
+		return len(nth) > 0, err
 	}
 	newer := func(n int) string {
 		return `(SELECT age(xmin) FROM nines_jobs WHERE {done_us}<={start}-` + number(age.Microseconds()) + `

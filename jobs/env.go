@@ -8,6 +8,7 @@ import (
 	"github.com/nines-go/nines/internal/backoff"
 	"github.com/nines-go/nines/internal/dialect"
 	"github.com/nines-go/nines/internal/stretch"
+	"github.com/nines-go/nines/internal/wake"
 	"github.com/nines-go/nines/jobs/internal/store"
 )
 
@@ -85,12 +86,7 @@ type signal chan struct{}
 func newSignal() signal { return make(signal, 1) }
 
 // send never blocks.
-func (s signal) send() {
-	select {
-	case s <- struct{}{}:
-	default:
-	}
-}
+func (s signal) send() { wake.Send(s) }
 
 // loop calls fn until ctx ends. Between two calls it waits for the time that fn has returned, or
 // for wakeup. After an error, which it reports under the name op, it waits with backoff instead.

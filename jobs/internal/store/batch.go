@@ -78,7 +78,7 @@ func (s Batches) withBatch(ctx context.Context, batch int64, fn func(tx *Store) 
 			}
 			return fn(tx)
 		})
-		if own && (s.lockTimeout(err) || sqlState(err) == lockNotAvailable) {
+		if own && (s.lockTimeout(err) || dialect.State(err) == lockNotAvailable) {
 			if err := sleep(ctx, wait/3); err != nil {
 				return err
 			}

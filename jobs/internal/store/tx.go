@@ -30,7 +30,7 @@ func (s *Store) readCommitted(ctx context.Context, fn func(*Store) error) error 
 		return s.InTx(ctx, fn)
 	}
 	err := fn(s)
-	if _, own := s.on.(beginner); own && s.d == dialect.Postgres && sqlState(err) == serializationFailure {
+	if _, own := s.on.(beginner); own && s.d == dialect.Postgres && dialect.State(err) == serializationFailure {
 		s.strict.Store(true) // the default has changed since Inspect
 	}
 	return err
@@ -158,23 +158,14 @@ func (s *Store) liveConn(ctx context.Context) (*sql.Conn, error) {
 // one.
 const maxDeadConns = 200
 
-// sqlState returns the code of PostgreSQL's error, or "".
-func sqlState(err error) string {
-	var coded interface{ SQLState() string }
-	if errors.As(err, &coded) {
-		return coded.SQLState()
-	}
-	return ""
-}
-
 func (s *Store) duplicateKey(err error) bool {
-	return dialect.MySQL.HasCode(err, 1062) || sqlState(err) == "23505"
+	return dialect.MySQL.HasCode(err, 1062) || dialect.State(err) == "23505"
 }
 
 // deadlock reports whether the server rolled the transaction back to resolve a deadlock. On MySQL,
 // inserts that race for one unique key can cause that.
 func (s *Store) deadlock(err error) bool {
-	return s.d == dialect.MySQL && s.d.HasCode(err, 1213) || sqlState(err) == "40P01"
+	return s.d == dialect.MySQL && s.d.HasCode(err, 1213) || dialect.State(err) == "40P01"
 }
 
 func (s *Store) lockTimeout(err error) bool { return s.d == dialect.MySQL && s.d.HasCode(err, 1205) }
@@ -185,7 +176,7 @@ func (s *Store) markUnknownOutcome(err error, sent bool) error {
 	if err == nil || s.d == dialect.SQLite || errors.Is(err, ErrUnknownOutcome) || errors.Is(err, ErrDuplicate) || errors.Is(err, ErrNotFound) {
 		return err
 	}
-	if _, coded := s.d.Code(err); coded || sqlState(err) != "" {
+	if _, coded := s.d.Code(err); coded || dialect.State(err) != "" {
 		return err
 	}
 	var unsent interface{ SafeToRetry() bool }

@@ -52,8 +52,7 @@ func (d *detector) tick(elapsed time.Duration) {
 		for id := range d.roster.table.All() {
 			d.recordPathLocked(id)
 		}
-		d.roster.table.Excuse(outage)
-		d.roster.unreachable = outage && d.sql.cfg.Only
+		d.roster.control.SetOutage(outage)
 	}
 	toPing, toAsk := d.roster.table.Observe(time.Now(), elapsed, d.activity)
 	d.setHeartbeatRatesLocked()

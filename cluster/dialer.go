@@ -7,6 +7,8 @@ import (
 	"slices"
 	"sync/atomic"
 	"time"
+
+	"github.com/nines-go/nines/cluster/internal/control"
 )
 
 const (
@@ -171,7 +173,8 @@ func (d *dialer) nextInterval() time.Duration {
 // database that hangs does not block the dialer. While rows are contested, refreshSeeds also has
 // this node's row renewed.
 func (d *dialer) refreshSeeds(ctx context.Context) {
-	contested := d.roster.isSettled() && d.registry.rowsContested()
+	var contested bool
+	d.roster.withControl(func(m *control.Machine) { contested = d.roster.isSettled() && m.RowsContested(time.Now()) })
 	if contested {
 		d.registry.renewNow.wake()
 	}
@@ -210,7 +213,7 @@ func (d *dialer) startRound(ctx context.Context) {
 			delete(d.states, key)
 		}
 	}
-	d.registry.pruneDialFailures(current)
+	d.roster.withControl(func(m *control.Machine) { m.SetTargets(current) })
 	slices.SortStableFunc(d.targets, func(a, b target) int {
 		return d.states[a.key].started.Compare(d.states[b.key].started)
 	})
@@ -255,7 +258,10 @@ func (d *dialer) finishAttempt(res attemptResult) {
 	if state.last == nil || state.lastSeq < res.seq {
 		state.lastSeq, state.last = res.seq, &res
 	}
-	d.registry.recordDial(res)
+	if t := res.target; t.entry != nil {
+		f := control.DialFailure{Result: dialResult(res.err), Err: res.err, Seed: t.entry.ID == "", Alt: t.altKey}
+		d.roster.withControl(func(m *control.Machine) { m.Dialed(t.key, f, time.Now()) })
+	}
 	if res.err != nil && res.target.addr != "" {
 		d.joiner.transport.Ping(res.target.addr) // UDP may work although TCP does not
 	}
@@ -323,8 +329,8 @@ func (d *dialer) allAccountedFor() bool {
 // waiting for them, so Status can tell whether it is separated from other nodes.
 func (d *dialer) markAllSeedsTried() {
 	d.roster.mu.Lock()
-	already := d.roster.triedAllSeeds
-	d.roster.triedAllSeeds = true
+	already := d.roster.control.Started()
+	d.roster.control.FinishStart()
 	d.roster.mu.Unlock()
 	if !already {
 		d.roster.watchers.notify()

@@ -5,7 +5,6 @@ import (
 	"net"
 	"time"
 
-	"github.com/nines-go/nines/cluster/internal/membership"
 	"github.com/nines-go/nines/cluster/internal/seal"
 )
 
@@ -38,7 +37,7 @@ func (n *Node) SimulatePause(gap time.Duration) {
 func (n *Node) CreatedAt(at time.Time) {
 	n.roster.id = makeID(at.UnixMilli(), 0)
 	n.roster.self.ID = n.roster.id
-	n.roster.table = membership.New(n.roster.self, n.roster.cfg, time.Now())
+	n.roster.resetLocked()
 }
 
 // ParkedTopics counts the topics that wait for a handler.

@@ -42,7 +42,7 @@ type gossiper struct {
 func (n *Node) startGossip(w *transport.Transport) (err error) {
 	g := &gossiper{
 		run: &n.run, roster: &n.roster, meta: gossipMeta(byte(n.protocol), 1),
-		onDatagram: n.evidence.handleDatagram,
+		onDatagram: n.roster.handleDatagram,
 	}
 	c := gossipConfig(n.roster.timings, n.ID(), n.cfg.ClusterName, n.cfg.Compress, w, g, n.log)
 	c.Ping = &g.health

@@ -57,7 +57,7 @@ func (n *Node) baseStatus() Status {
 			m.Reasons = n.ownReasonsLocked(now)
 		} else {
 			m.Reasons = memberReasons(n.roster.table, e, now)
-			lastPong, ok := n.roster.pongs[e.ID]
+			lastPong, ok := n.roster.control.LastPong(e.ID)
 			overdue := now.Sub(e.First) > pongTimeout && (!ok || now.Sub(lastPong) > pongTimeout)
 			if e.Relay == "" && e.InView && e.Linked && overdue {
 				m.Reasons = append(m.Reasons, Reason{
@@ -87,7 +87,7 @@ func (n *Node) ownReasonsLocked(now time.Time) (reasons []Reason) {
 	}
 	if !n.roster.table.Settled() {
 		add(Red, true, CodeStarting, "this node is looking for the others", "wait: it takes at most 1.5 s after Run")
-	} else if !n.roster.triedAllSeeds && !n.cfg.Single {
+	} else if !n.roster.control.Started() && !n.cfg.Single {
 		add(Red, true, CodeStarting, "this node has not yet contacted every node in discovery", "wait: it takes at most 5 s after Run")
 	}
 	if n.roster.peakSize < n.cfg.MinMembers {

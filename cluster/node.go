@@ -5,6 +5,7 @@ import (
 	"os"
 	"time"
 
+	"github.com/nines-go/nines/cluster/internal/control"
 	"github.com/nines-go/nines/cluster/internal/inbox"
 	"github.com/nines-go/nines/cluster/internal/link"
 	"github.com/nines-go/nines/cluster/internal/membership"
@@ -29,7 +30,6 @@ type Node struct {
 	announcer announcer
 	registry  registry
 	joiner    joiner
-	evidence  evidence
 	arbiter   arbiter
 	events    eventLog
 	checks    customChecks
@@ -99,8 +99,9 @@ func (n *Node) initComponents() {
 		beforePublish: func(now time.Time) { n.arbiter.evaluateLocked(now) },
 		workNow:       newWakeup(), settled: make(chan struct{}),
 		table: membership.New(self, tableConfig, now), id: self.ID, self: self,
-		changed: map[string]struct{}{}, pongs: map[string]time.Time{}, rows: newDiscoveryRows(),
+		changed: map[string]struct{}{},
 	}
+	n.roster.control = control.New(cfg.controlConfig(timings), n.roster.table)
 	n.flags = flagTable{clock: pause.clock, watchers: &n.watchers, flags: map[string]flag{}}
 	n.messenger = messenger{
 		maxMessage: cfg.MaxMessage, log: n.log, run: &n.run, roster: &n.roster,
@@ -120,22 +121,31 @@ func (n *Node) initComponents() {
 		cfg: cfg, roster: &n.roster, registry: &n.registry, flags: &n.flags,
 		dns: newDNSCache(), onEvicted: n.recordEviction,
 	}
-	n.evidence = evidence{
-		cfg: cfg, roster: &n.roster, registry: &n.registry,
-		heard: map[string]heard{}, fitness: map[string]serving.Report{},
-	}
-	n.evidence.table, _ = cfg.Discovery.(serving.Table)
 	n.arbiter = arbiter{
-		cfg: cfg, log: n.log, roster: &n.roster, evidence: &n.evidence,
+		cfg: cfg, log: n.log, roster: &n.roster,
 		unable: n.unable, wasUnable: true, exchange: newWakeup(),
 	}
-	n.arbiter.verdict.Store(&verdict{authoritative: cfg.Single})
+	n.arbiter.verdict.Store(&control.Verdict{})
 	n.events = eventLog{log: n.log, recorded: map[string]recordedState{}}
 	n.hooks = newHookQueue()
 	if self.SQLLinks {
 		n.sql = &sqlPaths{Network: cfg.Network, cfg: *cfg.SQLLinks, roster: &n.roster, mute: map[string]time.Time{}}
 		cfg.Network = n.sql
 	}
+}
+
+func (c *Config) controlConfig(t timings) control.Config {
+	cfg := control.Config{
+		Timeouts: t.detector, PongValidity: maxPongAge(0), Worker: c.WorkerOnly,
+		SQLLinks: c.SQLLinks != nil, Portless: c.SQLLinks != nil && c.SQLLinks.Only,
+	}
+	switch c.Discovery.(type) {
+	case serving.Table:
+		cfg.Table = true
+	case *staticList, *dnsDiscovery:
+		cfg.Listing = true
+	}
+	return cfg
 }
 
 // ID returns the ID of this process, a UUID that sorts by start time. If this host's clock is

@@ -62,10 +62,9 @@ func (d *detector) pingNextBatch() {
 func (d *detector) handlePong(from string) {
 	d.roster.mu.Lock()
 	now := time.Now()
-	e, last := d.roster.table.Get(from), d.roster.pongs[from]
-	if e.ID != "" || d.roster.rows.listed[from] {
-		d.roster.pongs[from] = now
-	}
+	e := d.roster.table.Get(from)
+	last, _ := d.roster.control.LastPong(from)
+	d.roster.control.Pong(from, now)
 	d.roster.mu.Unlock()
 	if e.ID == "" || e.Linked {
 		return
@@ -83,6 +82,6 @@ func (d *detector) handlePong(from string) {
 func (r *roster) respondsToPings(id string) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	at, ok := r.pongs[id]
+	at, ok := r.control.LastPong(id)
 	return ok && time.Since(at) < maxPongAge(r.table.Len())
 }

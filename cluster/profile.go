@@ -87,5 +87,5 @@ func (n *Node) stretchTimeouts() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.pause.threshold, r.cfg.Stretched = t.pause, true
-	r.table = membership.New(r.self, r.cfg, time.Now())
+	r.resetLocked()
 }

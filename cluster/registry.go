@@ -8,6 +8,7 @@ import (
 	"math/rand/v2"
 	"time"
 
+	"github.com/nines-go/nines/cluster/internal/control"
 	"github.com/nines-go/nines/cluster/internal/membership"
 )
 
@@ -61,8 +62,12 @@ func (r *registry) list(ctx context.Context) ([]Entry, error) {
 	began := time.Now()
 	entries, err := r.cfg.Discovery.Seeds(ctx, r.cfg.ClusterName)
 	if err == nil {
-		r.roster.update(func(t *membership.Table, now time.Time) {
-			r.roster.rows.record(t, entries, !r.roster.triedAllSeeds, began, now)
+		rows := make([]control.Entry, len(entries))
+		for i, e := range entries {
+			rows[i] = control.Entry{ID: e.ID, Addr: e.addr(r.cfg.defaultPort()), Anonymous: !isID(e.ID), Renewed: e.LastPingAt}
+		}
+		r.roster.update(func(_ *membership.Table, now time.Time) {
+			r.roster.control.List(rows, began, now)
 		})
 	}
 	return entries, err
@@ -76,7 +81,7 @@ func (r *registry) admits(id string) bool {
 	known := func() bool {
 		r.roster.mu.Lock()
 		defer r.roster.mu.Unlock()
-		return !r.keepsRowsLocked() || r.roster.rows.listed[id] || r.roster.table.Get(id).ID != "" || id == r.roster.id
+		return !r.roster.control.KeepsRows() || r.roster.control.Knows(id)
 	}
 	if !known() {
 		// If the read fails, the process is refused and tries again. It must learn that before its
@@ -93,7 +98,7 @@ func (r *registry) admits(id string) bool {
 			r.roster.mu.Lock()
 			defer r.roster.mu.Unlock()
 			// The process serves once it is refused, so the verdict must count it before then.
-			r.roster.rows.unchecked[id] = time.Now()
+			r.roster.control.RefuseUnchecked(id, time.Now())
 			r.roster.beforePublish(time.Now())
 			return false
 		}
@@ -132,6 +137,7 @@ func (r *registry) recordResult(op int, err error) {
 	r.errs[op] = err
 	err = cmp.Or(r.errs[:]...)
 	r.err = err
+	r.roster.control.SetDiscoveryFailing(err != nil)
 	r.roster.mu.Unlock()
 	switch {
 	case err != nil && previous == nil:

@@ -3,45 +3,42 @@ package cluster
 import (
 	"context"
 	"encoding/json"
+	"slices"
 	"time"
 
+	"github.com/nines-go/nines/cluster/internal/control"
 	"github.com/nines-go/nines/internal/serving"
 )
-
-// exchangeInterval is the time between exchanges of reports while a split is suspected.
-const exchangeInterval = 400 * time.Millisecond
 
 // reporter sends a node's report to the processes that it has no link to, and collects theirs.
 type reporter struct {
 	run      *runState
 	roster   *roster
-	evidence *evidence
+	registry *registry
+	table    serving.Table // nil if Config.Discovery cannot store reports
 	arbiter  *arbiter
 	gossip   *gossiper
 	request  func(ctx context.Context, to, topic string, payload []byte) ([]byte, error)
 }
 
-// ownRow returns this node's row. Nodes of the second release yield to any size above that of their
-// own group, so the size follows the verdict once there is one.
-func (r *reporter) ownRow() serving.Row {
-	r.roster.mu.Lock()
-	defer r.roster.mu.Unlock()
-	row := serving.Row{ID: r.roster.id, Size: r.roster.table.GroupSize(), Report: r.roster.self.Serving}
-	switch v := r.arbiter.verdict.Load(); {
-	case v.passive:
-		row.Size = 0
-		r.evidence.activeSince = time.Time{}
-	case len(v.census.apart) > 0:
-		row.Size += len(v.census.apart)
-	}
+func (r *reporter) ownRow() (row serving.Row) {
+	r.roster.withControl(func(m *control.Machine) { row = m.SendRow() })
 	return row
+}
+
+// handleDatagram records the report of a member that has no link to this node.
+func (r *roster) handleDatagram(b []byte) {
+	var row serving.Row
+	if json.Unmarshal(b, &row) == nil && isID(row.ID) {
+		r.withControl(func(m *control.Machine) { m.Datagram(row, time.Now()) })
+	}
 }
 
 // sendDatagrams sends the node's row to each member that may be running but has no link.
 func (r *reporter) sendDatagrams() {
 	to := map[string]string{}
 	r.roster.mu.Lock()
-	r.evidence.pruneLocked(time.Now())
+	r.roster.control.Prune(time.Now())
 	for id, e := range r.roster.table.All() {
 		if id != r.roster.id && !e.Linked && !e.Left && !e.Dead && !e.Forgotten && e.Addr != "" {
 			to[id] = e.Addr
@@ -65,9 +62,9 @@ func (r *reporter) exchangeLoop(ctx context.Context) {
 		switch {
 		case r.run.life.Closed():
 			return // the row must not be written again after the leave
-		case r.arbiter.verdict.Load().census.split:
+		case r.arbiter.verdict.Load().Split():
 			r.exchange(ctx)
-			written, next = true, time.After(exchangeInterval)
+			written, next = true, time.After(control.ExchangeInterval)
 		case written:
 			if written = r.withdraw(ctx) != nil; written {
 				next = time.After(maxRetryInterval)
@@ -83,44 +80,27 @@ func (r *reporter) exchangeLoop(ctx context.Context) {
 }
 
 func (r *reporter) exchange(ctx context.Context) {
-	e, began := r.evidence, time.Now()
-	r.roster.mu.Lock()
-	e.started = began
-	r.roster.mu.Unlock()
-	var own serving.Row
-	var rows []serving.Row
-	err := e.registry.call(ctx, func(ctx context.Context) (err error) {
+	x := control.Exchange{Began: time.Now()}
+	r.roster.withControl(func(m *control.Machine) { m.BeginExchange(x.Began) })
+	x.Err = r.registry.call(ctx, func(ctx context.Context) (err error) {
 		if r.run.life.Closed() {
 			return ErrClosed
 		}
-		own, began = r.ownRow(), time.Now()
-		rows, err = e.table.ExchangeReports(ctx, e.cfg.ClusterName, own)
+		x.Own, x.Began = r.ownRow(), time.Now()
+		x.Rows, err = r.table.ExchangeReports(ctx, r.registry.cfg.ClusterName, x.Own)
 		return err
 	})
-	r.roster.mu.Lock()
-	defer r.roster.mu.Unlock()
-	now := time.Now()
-	if e.attempted, e.err = began, err; err == nil {
-		if e.read = began; !own.Report.Passive {
-			e.activeSince = began
-		}
-		e.forgetLeaversLocked(rows)
-		for _, row := range rows {
-			// The row is at most this old, however long the statement took.
-			e.recordLocked(row, false, began)
-		}
-	}
-	r.arbiter.evaluateLocked(now)
+	x.Rows = slices.DeleteFunc(x.Rows, func(row serving.Row) bool { return !isID(row.ID) })
+	r.roster.withControl(func(m *control.Machine) {
+		m.EndExchange(x)
+		r.arbiter.evaluateLocked(time.Now())
+	})
 }
 
 func (r *reporter) withdraw(ctx context.Context) error {
-	e := r.evidence
-	r.roster.mu.Lock()
-	e.activeSince = time.Time{}
-	clear(e.heard)
-	r.roster.mu.Unlock()
-	return e.registry.call(ctx, func(ctx context.Context) error {
-		return e.table.WithdrawReport(ctx, r.roster.selfID())
+	r.roster.withControl((*control.Machine).Withdraw)
+	return r.registry.call(ctx, func(ctx context.Context) error {
+		return r.table.WithdrawReport(ctx, r.roster.selfID())
 	})
 }
 
@@ -139,20 +119,12 @@ func (r *reporter) askFitness(ctx context.Context) {
 		r.run.spawn(func() {
 			ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 			defer cancel()
-			var f serving.Fitness
+			f := new(serving.Fitness)
 			b, err := r.request(ctx, id, serving.FitnessTopic, []byte("{}"))
-			if err == nil {
-				err = json.Unmarshal(b, &f)
+			if err != nil || json.Unmarshal(b, f) != nil {
+				f = nil
 			}
-			r.roster.mu.Lock()
-			defer r.roster.mu.Unlock()
-			if err != nil {
-				delete(r.evidence.fitness, id)
-				return
-			}
-			r.evidence.fitness[id] = serving.Report{
-				Checked: true, Unable: f.Unfit, Recent: serving.NewSet(f.Failing, serving.MaxFaults),
-			}
+			r.roster.withControl(func(m *control.Machine) { m.SetFitness(id, f) })
 		})
 	}
 }

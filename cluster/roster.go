@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/nines-go/nines/cluster/internal/control"
 	"github.com/nines-go/nines/cluster/internal/membership"
 )
 
@@ -43,24 +44,25 @@ type roster struct {
 
 	mu          sync.Mutex
 	table       *membership.Table
+	control     *control.Machine // reads table
 	id          string           // this node's ID; raiseID may change it once, during start-up
 	self        *membership.Info // shared with readers, so it is replaced and never modified
 	addr        string           // the advertised address
 	addrWarning string           // the reason why addr is probably wrong, if any
 	peakSize    int              // the largest size of the view so far
 
-	triedAllSeeds bool // the dialer has tried every address that discovery listed at start-up
-	unreachable   bool // this node has no port, and is in or just past an outage of its database
-
 	changed     map[string]struct{} // the members that have changed since the worker's last pass
 	selfChanged bool                // self has changed since the worker's last pass
 
 	paused        bool          // this process was paused, and has not recovered; see pause.go
 	unloggedPause time.Duration // the length of a pause that has not been logged yet
+}
 
-	// The table does not record this evidence about other processes.
-	pongs map[string]time.Time // when each one last responded to a UDP ping
-	rows  discoveryRows
+// withControl calls fn with the lock that guards the machine.
+func (r *roster) withControl(fn func(m *control.Machine)) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	fn(r.control)
 }
 
 func (r *roster) selfID() string {
@@ -228,6 +230,7 @@ func (r *roster) setAddr(adv advertised) {
 	r.addr, r.addrWarning = adv.String(), adv.Warn
 	r.self = r.self.Clone()
 	r.self.Addr = adv.String()
+	r.resetLocked()
 }
 
 // raiseID makes this node's ID greater than highest. It starts a new table, so it must be called
@@ -238,8 +241,11 @@ func (r *roster) raiseID(highest string) {
 	id := idAbove(r.id, highest)
 	r.self = r.self.Clone()
 	r.id, r.self.ID = id, id
-	r.table = membership.New(r.self, r.cfg, time.Now())
+	r.resetLocked()
 }
+
+// resetLocked empties the table, and applies the current self and cfg to it.
+func (r *roster) resetLocked() { *r.table = *membership.New(r.self, r.cfg, time.Now()) }
 
 // startDraining marks this node as draining, unless it is already.
 func (r *roster) startDraining() {
@@ -263,8 +269,7 @@ type changes struct {
 	returns uint64              // the number of times that a dead or failed member has returned
 }
 
-// takeChanges returns the changes since the last call. It also drops the ping results of processes
-// that neither the table nor discovery lists any more.
+// takeChanges returns the changes since the last call.
 func (r *roster) takeChanges() changes {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -277,10 +282,5 @@ func (r *roster) takeChanges() changes {
 		}
 	}
 	r.changed, r.selfChanged = map[string]struct{}{}, false
-	for id := range r.pongs {
-		if r.table.Get(id).ID == "" && !r.rows.listed[id] {
-			delete(r.pongs, id)
-		}
-	}
 	return c
 }

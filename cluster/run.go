@@ -8,6 +8,7 @@ import (
 
 	"github.com/nines-go/nines/cluster/internal/membership"
 	"github.com/nines-go/nines/cluster/internal/transport"
+	"github.com/nines-go/nines/internal/serving"
 )
 
 const (
@@ -133,9 +134,10 @@ func (n *Node) runCluster(ctx context.Context) error {
 	settle := time.AfterFunc(n.roster.timings.settle-time.Since(start), n.roster.settle)
 	defer settle.Stop()
 	n.reporter = &reporter{
-		run: &n.run, roster: &n.roster, evidence: &n.evidence, arbiter: &n.arbiter,
+		run: &n.run, roster: &n.roster, registry: &n.registry, arbiter: &n.arbiter,
 		gossip: n.gossip, request: n.Request,
 	}
+	n.reporter.table, _ = n.cfg.Discovery.(serving.Table)
 	n.run.spawn(func() { n.workLoop(ctx) })
 	n.run.spawn(func() { n.hooks.run(ctx, n.cfg.Hooks.MemberChanged) })
 	n.run.spawn(func() { n.tickLoop(ctx) })
@@ -143,7 +145,7 @@ func (n *Node) runCluster(ctx context.Context) error {
 	n.joiner.detector, n.joiner.gossip = n.detector, n.gossip
 	d := &dialer{cfg: &n.cfg, run: &n.run, roster: &n.roster, registry: &n.registry, joiner: &n.joiner}
 	n.run.spawn(func() { d.loop(ctx) })
-	if n.evidence.table != nil {
+	if n.reporter.table != nil {
 		n.run.spawn(func() { n.reporter.exchangeLoop(ctx) })
 	}
 

@@ -15,7 +15,7 @@ func init() {
 // node yields to running nodes that it cannot reach; Notify signals each change. A node that yields
 // is not ready, does not lead, closes its sockets, and neither relays the outbox nor answers from
 // its caches. See https://github.com/nines-go/nines/blob/main/docs/cluster.md#which-nodes-serve.
-func (n *Node) Serving() bool { return !n.arbiter.verdict.Load().yielding }
+func (n *Node) Serving() bool { return !n.arbiter.verdict.Load().Yielding }
 
 // Authoritative is stricter than Serving: it is also false while nodes that this one cannot reach
 // may be serving in its place, which it takes a few seconds to rule out. Use it for state of your

@@ -14,6 +14,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/nines-go/nines/cluster/internal/hostaddr"
 	"github.com/nines-go/nines/cluster/internal/link"
 	"github.com/nines-go/nines/cluster/internal/membership"
 	"github.com/nines-go/nines/cluster/internal/sqllink"
@@ -58,13 +59,13 @@ type sqlPaths struct {
 func placeholderAddress() advertised {
 	var random [8]byte
 	rand.Read(random[:])
-	ip := sqllink.Placeholder(random, DefaultPort).Addr()
+	ip := hostaddr.Placeholder(random, DefaultPort).Addr()
 	return advertised{Host: ip.String(), IP: ip.AsSlice(), Port: DefaultPort, From: "SQLLinks.Only"}
 }
 
 // publicAddr returns addr, or "" if it is the placeholder of a node without a port.
 func publicAddr(addr string) string {
-	if sqllink.IsPlaceholder(addr) {
+	if hostaddr.IsPlaceholder(addr) {
 		return ""
 	}
 	return addr
@@ -99,7 +100,7 @@ func (p *sqlPaths) mayRead(to netip.AddrPort) bool {
 			newest = e
 		}
 	}
-	if newest.Forgotten && !p.roster.rows.listed[newest.ID] {
+	if newest.Forgotten && !p.roster.control.Listed(newest.ID) {
 		return false
 	}
 	return newest.Info == nil || newest.Info.SQLLinks || !newest.InView
@@ -110,8 +111,8 @@ func (p *sqlPaths) runs(at netip.AddrPort) bool {
 	addr, now := at.String(), time.Now()
 	p.roster.mu.Lock()
 	defer p.roster.mu.Unlock()
-	for _, o := range p.roster.rows.outsiders {
-		if o.running(now) && o.entry.addr(DefaultPort) == addr {
+	for o := range p.roster.control.Outsiders(now) {
+		if o.Renews && o.Addr == addr {
 			return true
 		}
 	}
@@ -136,7 +137,7 @@ func tcpOnly(network Network) openFunc {
 }
 
 func (p *sqlPaths) dialTCP(ctx context.Context, addr string) (net.Conn, error) {
-	if p.cfg.Only || sqllink.IsPlaceholder(addr) {
+	if p.cfg.Only || hostaddr.IsPlaceholder(addr) {
 		return nil, errNoPort
 	}
 	return p.Network.Dial(ctx, addr)
@@ -154,7 +155,7 @@ func (p *sqlPaths) dialTable(ctx context.Context, addr string) (net.Conn, error)
 // attempt from before the end of an outage does not start a handshake that it has no time to finish.
 // With a port it keeps waiting, because the attempt lasts as long as its TCP dial hangs.
 func (p *sqlPaths) dialLink(ctx context.Context, addr string) (net.Conn, error) {
-	if p.cfg.Only || sqllink.IsPlaceholder(addr) {
+	if p.cfg.Only || hostaddr.IsPlaceholder(addr) {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, maxPeerWait)
 		defer cancel()
@@ -165,7 +166,7 @@ func (p *sqlPaths) dialLink(ctx context.Context, addr string) (net.Conn, error) 
 // Dial connects by TCP or through the table, whichever works. If both fail, it returns the error of
 // TCP, so that callers recognize a refusal.
 func (p *sqlPaths) Dial(ctx context.Context, addr string) (net.Conn, error) {
-	if p.cfg.Only || sqllink.IsPlaceholder(addr) {
+	if p.cfg.Only || hostaddr.IsPlaceholder(addr) {
 		return p.dialTable(ctx, addr)
 	}
 	ctx, cancel := context.WithCancel(ctx)

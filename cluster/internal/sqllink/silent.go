@@ -4,6 +4,8 @@ import (
 	"maps"
 	"net/netip"
 	"time"
+
+	"github.com/nines-go/nines/cluster/internal/hostaddr"
 )
 
 // maxOpeningPause limits the time for which no channel is opened to a silent process.
@@ -24,7 +26,7 @@ type silence struct {
 // add records that a process has not accepted a channel. The first failure causes no pause.
 func (s silentPeers) add(peer netip.AddrPort, now time.Time) {
 	maps.DeleteFunc(s, func(_ netip.AddrPort, old silence) bool { return now.Sub(old.retryAt) > maxOpeningPause })
-	if placeholders.Contains(peer.Addr()) {
+	if hostaddr.Placeholders.Contains(peer.Addr()) {
 		pause := s[peer].pause
 		s[peer] = silence{min(max(2*pause, 2*ackTimeout), maxOpeningPause), now.Add(pause)}
 	}

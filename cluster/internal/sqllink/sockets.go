@@ -6,24 +6,9 @@ import (
 	"net"
 	"net/netip"
 	"time"
+
+	"github.com/nines-go/nines/cluster/internal/hostaddr"
 )
-
-// placeholders is the prefix that RFC 6666 reserves for discarding traffic, so a process that dials
-// such an address reaches no host.
-var placeholders = netip.MustParsePrefix("100::/64")
-
-// Placeholder returns the address of a process without a port, given 64 random bits.
-func Placeholder(random [8]byte, port uint16) netip.AddrPort {
-	ip := placeholders.Addr().As16()
-	copy(ip[8:], random[:])
-	return netip.AddrPortFrom(netip.AddrFrom16(ip), port)
-}
-
-// IsPlaceholder reports whether addr, "IP:port", is a result of Placeholder.
-func IsPlaceholder(addr string) bool {
-	a, err := netip.ParseAddrPort(addr)
-	return err == nil && placeholders.Contains(a.Addr())
-}
 
 // Sockets returns a listener and a packet connection that combine the table with the given
 // sockets, which are nil if the process has no port. Closing either result closes its socket and
@@ -146,7 +131,7 @@ func (p *packetConn) WriteTo(b []byte, addr net.Addr) (int, error) {
 		return 0, err
 	}
 	_, viaTable := addr.(Addr)
-	if viaTable || p.socket == nil || placeholders.Contains(to.Addr()) || p.e.Connected(to) {
+	if viaTable || p.socket == nil || hostaddr.Placeholders.Contains(to.Addr()) || p.e.Connected(to) {
 		// With a socket, an Addr marks a test of whether the process is alive, or its response.
 		p.e.send(b, to, viaTable && p.socket != nil)
 		return len(b), nil

@@ -1,0 +1,93 @@
+package control
+
+import (
+	"maps"
+	"time"
+
+	"github.com/nines-go/nines/cluster/internal/membership"
+	"github.com/nines-go/nines/internal/serving"
+)
+
+// Config describes a node.
+type Config struct {
+	membership.Timeouts
+	PongValidity time.Duration // how long a response to a ping shows that datagrams arrive
+
+	Table    bool // discovery is a serving.Table
+	Listing  bool // discovery is a list of addresses, with which processes do not register
+	SQLLinks bool // the node can link through the database
+	Portless bool // it has no other links
+	Worker   bool // it takes no requests
+}
+
+// A Machine holds one node's evidence about the other processes, and its last verdict. It is not
+// safe for concurrent use.
+type Machine struct {
+	cfg     Config
+	members *membership.Table
+
+	rows    rows
+	reports reports
+	pongs   map[string]time.Time // when each process last responded to a ping
+
+	started bool // the node has tried every address that discovery listed at its start
+	outage  bool // its links are in or just past an outage of the database
+
+	verdict      *Verdict
+	served       bool      // the node has been in the serving group since it has started
+	passiveSince time.Time // zero unless the node is passive or yielding
+	doubtSince   time.Time // zero while the node has authority
+	disqualified time.Time // when the evidence last denied it authority
+}
+
+// New returns the Machine of the node that owns members.
+func New(cfg Config, members *membership.Table) *Machine {
+	return &Machine{
+		cfg: cfg, members: members, pongs: map[string]time.Time{},
+		verdict: &Verdict{Report: *members.Self().Info.Serving},
+		reports: reports{received: map[string]received{}, fitness: map[string]serving.Report{}},
+		rows: rows{
+			unchecked: map[string]time.Time{}, outsiders: map[string]*outsider{}, failures: map[string]DialFailure{},
+		},
+	}
+}
+
+func (m *Machine) id() string { return m.members.Self().ID }
+
+// FinishStart records that the node has tried every address that discovery listed at its start.
+func (m *Machine) FinishStart() { m.started = true }
+
+// Started reports whether FinishStart has been called.
+func (m *Machine) Started() bool { return m.started }
+
+// SetOutage records whether the node's links are in or just past an outage of the database.
+func (m *Machine) SetOutage(outage bool) {
+	m.outage = outage
+	m.members.Excuse(outage)
+}
+
+// Pong records the response of a process to a ping.
+func (m *Machine) Pong(id string, now time.Time) {
+	if m.Knows(id) {
+		m.pongs[id] = now
+	}
+}
+
+// LastPong returns the time of the last Pong of a process, if there was one.
+func (m *Machine) LastPong(id string) (at time.Time, ok bool) {
+	at, ok = m.pongs[id]
+	return at, ok
+}
+
+// Knows reports whether the member table or discovery lists a process.
+func (m *Machine) Knows(id string) bool { return m.members.Get(id).ID != "" || m.Listed(id) }
+
+// Prune drops the evidence about processes that are linked again or no longer known.
+func (m *Machine) Prune(now time.Time) {
+	maps.DeleteFunc(m.reports.received, func(id string, r received) bool {
+		p := m.members.Get(id)
+		return p.InView && p.Linked || p.Left || !m.Knows(id) && m.reports.age(r, p, now) >= serving.RowValidity
+	})
+	maps.DeleteFunc(m.reports.fitness, func(id string, _ serving.Report) bool { return !m.members.Get(id).InView })
+	maps.DeleteFunc(m.pongs, func(id string, _ time.Time) bool { return !m.Knows(id) })
+}

@@ -1,0 +1,164 @@
+package control
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/nines-go/nines/internal/serving"
+)
+
+const (
+	// yieldDelay is how long a node must lose the verdict before it yields, because the links of a
+	// healing partition return one by one.
+	yieldDelay = 1400 * time.Millisecond
+	// leaseMargin is how much sooner than its rowValidity the authority of a node that misses a
+	// member ends.
+	leaseMargin = time.Second
+	// epochDelay is how long a node may lack authority without starting a new epoch, unless it finds
+	// a running process outside its view.
+	epochDelay = 500 * time.Millisecond
+)
+
+// A Verdict is the result of Machine.Decide. It is never modified, so goroutines can share it.
+type Verdict struct {
+	Report     serving.Report // the node's own
+	Group      []string       // the serving group
+	Yielding   bool
+	Outclassed bool   // the node's faults make it unready
+	Epoch      uint64 // see serving.Arbiter
+
+	census        census
+	authoritative bool
+	leaseEnd      time.Time // the end of the authority; zero if it needs no lease
+}
+
+// Authoritative reports whether the node has authority. It reads the clock only for a lease.
+func (v *Verdict) Authoritative(now func() time.Time) bool {
+	return v.authoritative && (v.leaseEnd.IsZero() || now().Before(v.leaseEnd))
+}
+
+// Settled reports whether the node serves and misses no process.
+func (v *Verdict) Settled() bool { return !v.Report.Passive && !v.census.any(missing|awaited) }
+
+// Split reports whether the node must keep exchanging reports through the table.
+func (v *Verdict) Split() bool { return v.census.any(missing | needsReport) }
+
+// Contested reports whether the verdict may depend on the node's health.
+func (v *Verdict) Contested() bool { return v.Split() || v.census.faults || v.Report.Recent != "" }
+
+// Actions are what the owner must do after a verdict.
+type Actions struct {
+	Announce bool // send the new Verdict.Report to the members
+	Exchange bool // start an exchange through the table at once
+	Notify   bool // signal a change to the node's users
+}
+
+// Decide returns the verdict for the current evidence. checks are the results of the node's health
+// checks, and unable is set if it is not ready for a reason of its own.
+func (m *Machine) Decide(now time.Time, unable bool, checks []serving.Health) (*Verdict, Actions) {
+	self, last := m.id(), m.verdict
+	v := &Verdict{census: takeCensus(self, m.classify(now)), Epoch: last.Epoch, Report: m.describe(unable, checks)}
+	c, own := &v.census, &v.Report
+	if c.any(cutOff) && slices.ContainsFunc(checks, func(h serving.Health) bool { return h.Refused }) {
+		c.silent-- // the members that are cut off probably share the fault, so a tie is enough
+	}
+	own.Apart = serving.NewSet(c.apart, serving.MaxApart)
+	result := serving.Decide(append(c.running, serving.Process{ID: self, Report: *own}), c.silent)
+	v.Group, own.Passive = result.Group, !slices.Contains(result.Group, self)
+	v.Outclassed = own.Faults != "" && !own.Passive && !slices.Contains(result.Ready, self)
+
+	if !own.Passive {
+		m.passiveSince, m.served = time.Time{}, m.served || m.started
+	} else if m.passiveSince.IsZero() {
+		m.passiveSince = now
+	}
+	v.Yielding = own.Passive && (!m.served || now.Sub(m.passiveSince) >= yieldDelay)
+	m.grantAuthority(v, last, now)
+	m.advanceEpoch(v, last, now)
+	m.verdict = v
+	return v, Actions{
+		Announce: v.Report != last.Report,
+		Exchange: v.Report != last.Report || v.Split() && !last.Split(),
+		Notify:   v.Yielding != last.Yielding,
+	}
+}
+
+// describe returns the node's report, apart from what depends on the other processes.
+func (m *Machine) describe(unable bool, checks []serving.Health) serving.Report {
+	var faults, recent []string
+	for _, h := range checks {
+		unable, faults, recent = unable || h.Unable, append(faults, h.Faults...), append(recent, h.Recent...)
+	}
+	return serving.Report{
+		Worker: m.cfg.Worker, Checked: len(checks) > 0, Unable: unable || m.members.Self().Info.Draining,
+		Faults: serving.NewSet(faults, serving.MaxFaults), Recent: serving.NewSet(recent, serving.MaxFaults),
+	}
+}
+
+// grantAuthority sets the authority of v and its lease.
+func (m *Machine) grantAuthority(v, last *Verdict, now time.Time) {
+	c := &v.census
+	// A table settles a tie within seconds, and both sides agree on the oldest meanwhile.
+	majority := len(c.side) > len(c.others) ||
+		m.cfg.Table && len(c.side) == len(c.others) && slices.Min(c.side) < slices.Min(c.others)
+	v.authoritative = majority && !v.Report.Passive && !c.any(unconfirmed)
+	if c.any(missing) && m.cfg.Table {
+		v.leaseEnd = m.reports.leased.Add(rowValidity(m.cfg.Portless) - leaseMargin)
+		v.authoritative = v.authoritative && now.Before(v.leaseEnd)
+	}
+	if !v.authoritative {
+		m.disqualified = now
+	} else if !m.cfg.Table && c.any(missing) && !last.authoritative && now.Sub(m.disqualified) < reportValidity {
+		// While links return one by one, two majorities can share a member without knowing it.
+		v.authoritative, c.effects = false, c.effects|awaited
+	}
+}
+
+// advanceEpoch starts a new epoch if the node has authority, and others may have relied on its
+// absence.
+func (m *Machine) advanceEpoch(v, last *Verdict, now time.Time) {
+	expired := last.authoritative && !last.leaseEnd.IsZero() && !now.Before(last.leaseEnd)
+	switch {
+	case v.Report.Passive, expired, v.census.any(apart) && !last.census.any(apart):
+		m.doubtSince = now.Add(-epochDelay)
+	case !v.authoritative && m.doubtSince.IsZero():
+		m.doubtSince = now
+	}
+	if v.authoritative && !m.doubtSince.IsZero() {
+		if now.Sub(m.doubtSince) >= epochDelay {
+			v.Epoch++
+		}
+		m.doubtSince = time.Time{}
+	}
+}
+
+var errYielding = errors.New("this node is cut off from the nodes that serve; see Node.Check for the cause")
+
+// Exclusive reports whether a call of serving.Arbiter.AwaitExclusive that began at the given time
+// can return under the last verdict, and with which result.
+func (m *Machine) Exclusive(began time.Time) (done bool, err error) {
+	v, c := m.verdict, &m.verdict.census
+	switch {
+	case v.Yielding:
+		return true, errYielding
+	case v.Settled():
+		return true, nil
+	case m.cfg.Table && m.reports.attempted.Before(began):
+		return false, nil
+	case m.reports.err != nil:
+		return true, fmt.Errorf("members are missing, and discovery cannot tell whether they serve: %w", m.reports.err)
+	case v.Report.Passive || c.any(awaited):
+		return false, nil
+	case len(c.others) > len(c.side):
+		return true, fmt.Errorf("%d of %d members cannot be reached and may be serving; "+
+			"call Node.Forget for those that have ended", len(c.others), len(c.others)+len(c.side))
+	}
+	return true, nil
+}
+
+// ExchangeDue reports whether such a call needs another exchange through the table now.
+func (m *Machine) ExchangeDue(began, now time.Time) bool {
+	return m.reports.started.Before(began) || now.Sub(m.reports.started) > HurriedInterval
+}

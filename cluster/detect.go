@@ -52,7 +52,7 @@ func (d *detector) tick(elapsed time.Duration) {
 		for id := range d.roster.table.All() {
 			d.recordPathLocked(id)
 		}
-		d.roster.control.SetOutage(outage)
+		d.roster.control.SetOutage(outage, time.Now())
 	}
 	toPing, toAsk := d.roster.table.Observe(time.Now(), elapsed, d.activity)
 	d.setHeartbeatRatesLocked()

@@ -26,6 +26,9 @@ func (t *sqlTable) ExchangeReports(ctx context.Context, cluster string, own serv
 	if err := t.prepare(ctx); err != nil {
 		return nil, err
 	}
+	if own.ID == "" {
+		return t.readReports(ctx, cluster)
+	}
 	report, _ := json.Marshal(own.Report) // strings and booleans always encode
 	err := t.put(ctx, reportType, Entry{ID: own.ID + reportSuffix, Hostname: string(report), Port: clusterNumber(cluster)})
 	if err == nil {

@@ -87,7 +87,7 @@ func (n *Node) initComponents() {
 		ID: newID(), Name: cfg.NodeName, Version: cfg.Version, Schema: cfg.Schema,
 		Started: now.UnixMilli(), Revision: 1, Zone: cfg.Zone, ServicePort: cfg.ServicePort,
 		Keyless: len(cfg.Keys) == 0, SQLLinks: cfg.SQLLinks != nil && !cfg.Single, Tags: map[string]string{},
-		Serving: &serving.Report{Unable: true, Worker: cfg.WorkerOnly},
+		Serving: &serving.Report{Unable: true, Worker: cfg.WorkerOnly}, Dormancy: true,
 	}
 	tableConfig := membership.Config{
 		Timeouts: timings.detector, ForgetAfter: cfg.ForgetAfter, RequireLink: cfg.TLS != nil,

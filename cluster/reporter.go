@@ -21,11 +21,6 @@ type reporter struct {
 	request  func(ctx context.Context, to, topic string, payload []byte) ([]byte, error)
 }
 
-func (r *reporter) ownRow() (row serving.Row) {
-	r.roster.withControl(func(m *control.Machine) { row = m.SendRow() })
-	return row
-}
-
 // handleDatagram records the report of a member that has no link to this node.
 func (r *roster) handleDatagram(b []byte) {
 	var row serving.Row
@@ -48,7 +43,9 @@ func (r *reporter) sendDatagrams() {
 	if len(to) == 0 {
 		return
 	}
-	b, _ := json.Marshal(r.ownRow()) // strings and numbers always encode
+	var row serving.Row
+	r.roster.withControl(func(m *control.Machine) { row = m.SendRow() })
+	b, _ := json.Marshal(row) // strings and numbers always encode
 	for id, addr := range to {
 		r.gossip.send(id, addr, b)
 	}
@@ -81,18 +78,17 @@ func (r *reporter) exchangeLoop(ctx context.Context) {
 
 func (r *reporter) exchange(ctx context.Context) {
 	x := control.Exchange{Began: time.Now()}
-	r.roster.withControl(func(m *control.Machine) { m.BeginExchange(x.Began) })
 	x.Err = r.registry.call(ctx, func(ctx context.Context) (err error) {
 		if r.run.life.Closed() {
 			return ErrClosed
 		}
-		x.Own, x.Began = r.ownRow(), time.Now()
+		r.roster.withControl(func(m *control.Machine) { x = m.BeginExchange(time.Now()) })
 		x.Rows, err = r.table.ExchangeReports(ctx, r.registry.cfg.ClusterName, x.Own)
 		return err
 	})
 	x.Rows = slices.DeleteFunc(x.Rows, func(row serving.Row) bool { return !isID(row.ID) })
 	r.roster.withControl(func(m *control.Machine) {
-		m.EndExchange(x)
+		m.EndExchange(x, time.Now())
 		r.arbiter.evaluateLocked(time.Now())
 	})
 }

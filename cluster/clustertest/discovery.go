@@ -95,7 +95,9 @@ type report struct {
 
 func (b *memTable) ExchangeReports(ctx context.Context, name string, own serving.Row) (rows []serving.Row, err error) {
 	err = b.locked(ctx, func() error {
-		b.reports[own.ID] = report{own, name, time.Now()}
+		if own.ID != "" {
+			b.reports[own.ID] = report{own, name, time.Now()}
+		}
 		for _, r := range b.reports {
 			if r.Age = time.Since(r.written); r.cluster == name && r.Age < serving.RowValidity {
 				rows = append(rows, r.Row)

@@ -55,7 +55,8 @@ type Health struct {
 // A Table is a cluster.Discovery through which nodes that have no link can exchange their reports.
 // It must be the same storage for all nodes, with reads that see all completed writes.
 type Table interface {
-	// ExchangeReports stores own, and then returns the cluster's rows of at most RowValidity.
+	// ExchangeReports stores own, unless it is the zero Row, and then returns the cluster's rows of at
+	// most RowValidity.
 	ExchangeReports(ctx context.Context, cluster string, own Row) ([]Row, error)
 	// WithdrawReport deletes the row of a process. Deregister does so too.
 	WithdrawReport(ctx context.Context, id string) error

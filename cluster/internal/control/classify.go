@@ -40,6 +40,7 @@ func (m *Machine) classify(now time.Time) []process {
 			outside = append(outside, id)
 		}
 	}
+	alone := len(all) == 0
 	slices.Sort(outside)
 	for _, id := range slices.Compact(outside) {
 		if p := m.members.Get(id); p.Down() || !p.InView && !p.Left && !p.Linked {
@@ -54,7 +55,10 @@ func (m *Machine) classify(now time.Time) []process {
 		}
 	}
 	m.assume(all)
-	alone := !slices.ContainsFunc(all, func(p process) bool { return p.effects().any(counted) })
+	for i, p := range all {
+		// Datagrams may pass in one direction only, so their sender may not know that this node runs.
+		all[i].also |= uncertain.when(!m.cfg.Table && (p.state == rival || p.state == separated && !p.Passive))
+	}
 	return append(all, process{state: c.unseen(alone)})
 }
 
@@ -170,6 +174,9 @@ func (c *classifier) neverMet(p membership.Member, row *outsider) state {
 	case !row.initial || !row.onProbation(c.now) || c.members.WasMember(row.ID) || p.Dead,
 		row.Addr == own || result == Unlisted || result == WrongCluster:
 		return ended
+	case result == NoResponse && !row.connected && c.cfg.SQLLinks && hostaddr.IsPlaceholder(row.Addr) &&
+		c.now.Sub(latest(row.first, c.outageEnd)) >= max(rowValidity(true), 2*c.cfg.Fail):
+		return ended // A process without a port has no authority unless it reads the table of links.
 	case result == Refused && hostOf(row.Addr) == hostOf(own):
 		return restarted // It can also be a process in another network namespace.
 	}
@@ -196,9 +203,16 @@ func (c *classifier) down(p membership.Member) state {
 		return ended
 	case c.cfg.Table && !c.reports.read.After(noticed), c.now.Before(noticed):
 		return lost
+	case c.cfg.Table && p.Info.Dormancy && !c.presence.known(c.reports.read) &&
+		(!p.Dead || noticed.After(c.presence.left)):
+		return unaware
 	case p.Dead:
 		return ended
 	case c.cfg.Table:
+		r := c.reports.received[p.ID]
+		if p.Info.Dormancy && c.reports.read.Sub(latest(p.Since, r.written, r.datagram, c.presence.returned)) > dormantAfter {
+			return dormant
+		}
 		return absent
 	case c.KeepsRows() && c.rows.read.Sub(p.Since) > rowProbation:
 		return ended

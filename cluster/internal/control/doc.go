@@ -18,8 +18,9 @@
 //	               |                 | no report in the table              | no new report
 //	           preceding             v                                     v
 //	               |               absent <---------------------------- expiring
-//	               v                 | dead, replaced or forgotten
-//	             ended <-------------+
+//	               v                 | for 10 s
+//	             ended <--------- dormant
+//	                 replaced or forgotten; a dead member ends instead of being absent
 //
 // # This node
 //
@@ -39,6 +40,7 @@
 //
 // With a table, a node that misses a member has authority only while the table holds a recent row
 // of it that is not passive. A node that reads the table therefore sees every other node that can
-// have authority. Without a table, authority needs a majority of the members, which only one side
-// can have. The package's simulation checks this, and lists the exceptions.
+// have authority; presence.go explains when a node may stop writing. Without a table, authority needs
+// a majority of the members, which only one side can have. The package's simulation checks this, and
+// lists the exceptions.
 package control

@@ -26,12 +26,14 @@ type Machine struct {
 	cfg     Config
 	members *membership.Table
 
-	rows    rows
-	reports reports
-	pongs   map[string]time.Time // when each process last responded to a ping
+	rows     rows
+	reports  reports
+	presence presence
+	pongs    map[string]time.Time // when each process last responded to a ping
 
-	started bool // the node has tried every address that discovery listed at its start
-	outage  bool // its links are in or just past an outage of the database
+	started   bool      // the node has tried every address that discovery listed at its start
+	outage    bool      // its links are in or just past an outage of the database
+	outageEnd time.Time // when that was last so
 
 	verdict      *Verdict
 	served       bool      // the node has been in the serving group since it has started
@@ -61,8 +63,10 @@ func (m *Machine) FinishStart() { m.started = true }
 func (m *Machine) Started() bool { return m.started }
 
 // SetOutage records whether the node's links are in or just past an outage of the database.
-func (m *Machine) SetOutage(outage bool) {
-	m.outage = outage
+func (m *Machine) SetOutage(outage bool, now time.Time) {
+	if m.outage = outage; outage {
+		m.outageEnd = now
+	}
 	m.members.Excuse(outage)
 }
 

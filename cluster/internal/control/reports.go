@@ -72,8 +72,8 @@ func (rs *reports) age(r received, p membership.Member, now time.Time) time.Dura
 	return age
 }
 
-// SendRow returns the row that the owner sends or stores now. Nodes of the second release yield to
-// any size above that of their own group, so the size follows the verdict.
+// SendRow returns the row that the owner sends now. Nodes of the second release yield to any size
+// above that of their own group, so the size follows the verdict.
 func (m *Machine) SendRow() serving.Row {
 	v := m.verdict
 	row := serving.Row{ID: m.id(), Size: m.members.GroupSize() + len(v.census.apart), Report: &v.Report}
@@ -111,16 +111,23 @@ type Exchange struct {
 	Err   error
 }
 
-// BeginExchange records the start of an exchange through the table.
-func (m *Machine) BeginExchange(now time.Time) { m.reports.started = now }
+// BeginExchange starts an exchange through the table. Own is the zero Row if a read is enough.
+func (m *Machine) BeginExchange(now time.Time) Exchange {
+	m.reports.started = now
+	if !m.verdict.census.any(missing | needsReport) {
+		return Exchange{Began: now}
+	}
+	return Exchange{Began: now, Own: m.SendRow()}
+}
 
 // EndExchange records the result of an exchange.
-func (m *Machine) EndExchange(x Exchange) {
+func (m *Machine) EndExchange(x Exchange, now time.Time) {
 	rs := &m.reports
 	if rs.attempted, rs.err = x.Began, x.Err; x.Err != nil {
 		return
 	}
-	if rs.read = x.Began; !x.Own.Report.Passive {
+	m.presence.exchanged(x, now)
+	if rs.read = x.Began; x.Own.Report != nil && !x.Own.Report.Passive {
 		rs.leased = x.Began
 	}
 	// The side of a draining process stops counting it when it leaves, and both sides would yield if

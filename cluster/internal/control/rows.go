@@ -41,6 +41,7 @@ type outsider struct {
 	read       time.Time // when the last read began
 	initial    bool      // the row was there when this node started
 	recent     bool      // the row is not overdue for renewal
+	connected  bool      // its address has accepted a connection
 	validUntil time.Time // the time until which its last renewal proves that the process runs
 }
 
@@ -122,6 +123,13 @@ func (m *Machine) SetDiscoveryFailing(failing bool) { m.rows.failing = failing }
 
 // RefuseUnchecked records that the node refuses a process because it cannot read discovery.
 func (m *Machine) RefuseUnchecked(id string, now time.Time) { m.rows.unchecked[id] = now }
+
+// Connected records that the address in the row of a process has accepted a connection.
+func (m *Machine) Connected(id string) {
+	if o := m.rows.outsiders[id]; o != nil {
+		o.connected = true
+	}
+}
 
 // Dialed records the result of an attempt to reach an entry of discovery.
 func (m *Machine) Dialed(addr string, f DialFailure, now time.Time) {

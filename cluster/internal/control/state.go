@@ -20,6 +20,8 @@ const (
 	lost     // it has failed or died, and may not have noticed the separation yet
 	silent   // it has failed, and there is no table to show whether it runs
 	absent   // it has no row that gives authority, but may regain the database before its links
+	dormant  // it has been absent for long; see presence.go
+	unaware  // it may consider this node dormant, and so have authority without a row
 
 	// These processes run, but have no current report. See Machine.assume.
 	presumed // it counts as a member of a healthy group
@@ -43,6 +45,7 @@ const (
 	counted     effects = 1 << iota // its report goes to serving.Decide
 	apart                           // this node reports that the two have no link
 	missing                         // it may run without a link, so authority needs a lease
+	watched                         // the same, but a read of the table renews the lease
 	uncertain                       // it may belong to another side, and counts against a majority
 	awaited                         // it may have authority, and waiting will tell
 	unconfirmed                     // it may not wait for this node, which thus has no authority
@@ -63,6 +66,8 @@ var effectsOf = [...]effects{
 	lost:       missing | uncertain | awaited,
 	silent:     missing | uncertain | cutOff,
 	absent:     missing,
+	dormant:    watched,
+	unaware:    missing | uncertain | awaited,
 	presumed:   counted | missing | apart,
 	junior:     missing | uncertain,
 	preceding:  unconfirmed | awaited,
@@ -117,7 +122,8 @@ func takeCensus(self string, processes []process) census {
 			c.side = append(c.side, p.ID)
 		case e.any(apart):
 			c.apart = append(c.apart, p.ID)
-		case e.any(uncertain):
+		}
+		if e.any(uncertain) {
 			c.others = append(c.others, p.ID)
 		}
 		switch {

@@ -40,10 +40,10 @@ func (v *Verdict) Authoritative(now func() time.Time) bool {
 }
 
 // Settled reports whether the node serves and misses no process.
-func (v *Verdict) Settled() bool { return !v.Report.Passive && !v.census.any(missing|awaited) }
+func (v *Verdict) Settled() bool { return !v.Report.Passive && !v.census.any(missing|watched|awaited) }
 
 // Split reports whether the node must keep exchanging reports through the table.
-func (v *Verdict) Split() bool { return v.census.any(missing | needsReport) }
+func (v *Verdict) Split() bool { return v.census.any(missing | watched | needsReport) }
 
 // Contested reports whether the verdict may depend on the node's health.
 func (v *Verdict) Contested() bool { return v.Split() || v.census.faults || v.Report.Recent != "" }
@@ -59,6 +59,7 @@ type Actions struct {
 // checks, and unable is set if it is not ready for a reason of its own.
 func (m *Machine) Decide(now time.Time, unable bool, checks []serving.Health) (*Verdict, Actions) {
 	self, last := m.id(), m.verdict
+	m.presence.check(now)
 	v := &Verdict{census: takeCensus(self, m.classify(now)), Epoch: last.Epoch, Report: m.describe(unable, checks)}
 	c, own := &v.census, &v.Report
 	if c.any(cutOff) && slices.ContainsFunc(checks, func(h serving.Health) bool { return h.Refused }) {
@@ -77,10 +78,13 @@ func (m *Machine) Decide(now time.Time, unable bool, checks []serving.Health) (*
 	v.Yielding = own.Passive && (!m.served || now.Sub(m.passiveSince) >= yieldDelay)
 	m.grantAuthority(v, last, now)
 	m.advanceEpoch(v, last, now)
+	if !v.Split() && !c.any(unconfirmed) {
+		m.presence.linked(now)
+	}
 	m.verdict = v
 	return v, Actions{
 		Announce: v.Report != last.Report,
-		Exchange: v.Report != last.Report || v.Split() && !last.Split(),
+		Exchange: v.Report != last.Report || (c.effects &^ last.census.effects).any(missing|watched|needsReport),
 		Notify:   v.Yielding != last.Yielding,
 	}
 }
@@ -106,8 +110,10 @@ func (m *Machine) grantAuthority(v, last *Verdict, now time.Time) {
 	v.authoritative = majority && !v.Report.Passive && !c.any(unconfirmed)
 	if c.any(missing) && m.cfg.Table {
 		v.leaseEnd = m.reports.leased.Add(rowValidity(m.cfg.Portless) - leaseMargin)
-		v.authoritative = v.authoritative && now.Before(v.leaseEnd)
+	} else if c.any(watched) {
+		v.leaseEnd = m.reports.read.Add(readLease)
 	}
+	v.authoritative = v.authoritative && (v.leaseEnd.IsZero() || now.Before(v.leaseEnd))
 	if !v.authoritative {
 		m.disqualified = now
 	} else if !m.cfg.Table && c.any(missing) && !last.authoritative && now.Sub(m.disqualified) < reportValidity {

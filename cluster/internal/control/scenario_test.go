@@ -1,0 +1,65 @@
+package control
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+)
+
+func TestScenarioSurvivorOfAnUnconfirmedCrashStopsWriting(t *testing.T) {
+	for _, m := range []mode{table, portless} {
+		w := newWorld(1, m, 2)
+		w.awaitService(3 * time.Second)
+		w.nodes[0].paused = true
+		survivor := w.nodes[1]
+		w.run(13 * time.Second)
+		written, renewed, generation := survivor.written, survivor.renewed, survivor.generation()
+		w.run(30 * time.Second)
+		require.NoError(t, w.err)
+		require.Equal(t, written, survivor.written)
+		require.Equal(t, renewed, survivor.renewed)
+		require.True(t, survivor.usesCache())
+		require.Equal(t, generation, survivor.generation())
+	}
+}
+
+// Random faults seldom last long enough to reach this case.
+func TestScenarioDormantNodeRegainsTheDatabaseBeforeItsLinks(t *testing.T) {
+	for seed := range uint64(48) {
+		w := newWorld(seed, table, 2)
+		away, other := w.nodes[seed%2], w.nodes[1-seed%2]
+		away.released = seed%3 == 0
+		w.awaitService(3 * time.Second)
+		away.side, away.offline = 1, true
+		w.run(20 * time.Second)
+		away.offline, other.offline = false, seed%8 < 2
+		other.delay = time.Duration(seed/8) * 150 * time.Millisecond
+		w.run(10 * time.Second)
+		require.NoError(t, w.err)
+		require.Empty(t, w.excused)
+		require.NotEqual(t, away.usesCache(), other.usesCache(), "seed %d", seed)
+	}
+}
+
+func TestScenarioSuccessorWithoutAPortWaitsBriefly(t *testing.T) {
+	w := newWorld(1, portless, 1)
+	w.awaitService(3 * time.Second)
+	w.nodes[0].crashed = true
+	w.start()
+	w.awaitService(3100 * time.Millisecond)
+	require.NoError(t, w.err)
+}
+
+func TestScenarioStartWithoutTheDatabaseNeedsAPeerOrItsOwnRow(t *testing.T) {
+	for seed := range uint64(20) {
+		w := newWorld(seed, table, 1)
+		w.awaitService(3 * time.Second)
+		b, c := w.start(), w.start()
+		b.offline, c.offline = true, true
+		w.run(2 * time.Second)
+		for w.heal(); !b.rows.listsSelf && b.members.Len() == 1; w.run(time.Millisecond) {
+			require.False(t, b.usesCache(), "a report from another newcomer says nothing about the older nodes")
+		}
+	}
+}

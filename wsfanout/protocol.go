@@ -104,6 +104,9 @@ func (pr *protocol) startEngine(ctx context.Context, changed <-chan struct{}) (b
 			}
 		}
 		cfg.ID = t.ID()
+		if a, ok := t.(interface{ Authoritative() bool }); ok {
+			cfg.Sole = func() bool { return len(t.Alive()) == 1 && a.Authoritative() }
+		}
 	}
 	pr.mu.Lock()
 	defer pr.mu.Unlock()

@@ -68,7 +68,7 @@ type Config struct {
 	// publish is waiting (R27). The default is 256 KiB.
 	InstallBytes int
 	// Moves limits the planned moves that run at once, and likewise the backfill batches in flight.
-	// The default is 8.
+	// A partition of less than HotBytes counts as a fraction of a move. The default is 8.
 	Moves int
 	// IdleAge is how long an unused topic is kept. The default is 24 hours.
 	IdleAge time.Duration
@@ -76,6 +76,9 @@ type Config struct {
 	// SoloDelay is how long a node that sees no other member waits before it leads, unless all
 	// others are known to have ended. The default is 2 seconds.
 	SoloDelay time.Duration
+	// Sole reports whether the membership has established that no other node serves, which ends
+	// that wait. Only Tick calls it. It may be nil.
+	Sole func() bool
 	// Retry is the interval at which each partition is checked for the need to propose (R1).
 	// The default is 1 second.
 	Retry time.Duration

@@ -7,19 +7,23 @@ import (
 )
 
 // A planned move changes the leader or replica of a partition while both are still running, after a
-// node joins, drains or returns. At most Config.Moves run at once, so that few topics wait at a
-// time. A partition that has lost its leader or replica does not queue (R22).
+// node joins, drains or returns. Config.Moves limits them, so that no topic waits behind much
+// data. A partition that has lost its leader or replica does not queue (R22).
 
 // startMove proposes a term for a planned move, or queues the move if too many are running.
 func (p *partition) startMove() {
 	n := p.node
-	if !p.moving && n.activeMoves >= n.cfg.Moves {
+	if p.moveBytes == 0 && n.moveBytes >= n.cfg.Moves*n.cfg.HotBytes {
 		p.setMoveQueued(true)
 		return
 	}
-	if p.propose() && p.role != idle && !p.moving && !p.fullyReplicated() {
-		p.moving = true
-		n.activeMoves++
+	size := n.cfg.HotBytes
+	if p.role == leading && !p.copy.incomplete() { // otherwise the size is not known
+		size = min(size, 1+p.copy.snapshotSize(size))
+	}
+	if p.propose() && p.role != idle && p.moveBytes == 0 && !p.fullyReplicated() {
+		p.moveBytes = size
+		n.moveBytes += size
 	}
 }
 
@@ -36,9 +40,9 @@ func (p *partition) setMoveQueued(on bool) {
 
 // maybeEndMove frees the slot of a planned move that has completed or been abandoned.
 func (p *partition) maybeEndMove() {
-	if p.moving && (p.role == idle || p.fullyReplicated()) {
-		p.moving = false
-		p.node.activeMoves--
+	if p.moveBytes > 0 && (p.role == idle || p.fullyReplicated()) {
+		p.node.moveBytes -= p.moveBytes
+		p.moveBytes = 0
 	}
 }
 
@@ -51,7 +55,7 @@ func (p *partition) fullyReplicated() bool {
 // startQueuedMove takes one move from the queue and starts it if it is still needed. It reports
 // false if none is queued or too many are running.
 func (n *Node) startQueuedMove() bool {
-	if n.queuedMoves == 0 || n.activeMoves >= n.cfg.Moves {
+	if n.queuedMoves == 0 || n.moveBytes >= n.cfg.Moves*n.cfg.HotBytes {
 		return false
 	}
 	for i := range n.partitions {

@@ -29,7 +29,7 @@ type Node struct {
 	installBytes     int          // the sum of partition.installBytes (R27)
 	deferredInstalls []*partition // complete proposals that wait for installBytes to fall
 
-	activeMoves   int  // partitions with moving set
+	moveBytes     int  // the size of the planned moves in progress
 	queuedMoves   int  // partitions with moveQueued set
 	activeFetches int  // backfill batches in flight
 	mayFetch      bool // a waiting backfill may be able to start

@@ -72,7 +72,7 @@ type partition struct {
 	interrupted Term // records of this term may have been lost, so later ones are refused (R24)
 
 	fetch      *fetchBatch // the backfill batch in flight, or nil
-	moving     bool        // counted in Node.activeMoves
+	moveBytes  int         // its part of Node.moveBytes
 	moveQueued bool        // a planned move is waiting; counted in Node.queuedMoves
 
 	proposal *proposal    // set while preparing or installing

@@ -8,8 +8,12 @@ func (n *Node) tick() {
 		n.expireContacts()
 	}
 	n.checkFormats()
+	checkAll := n.endWaitAlone()
 	for i := range n.partitions {
 		p := &n.partitions[i]
+		if checkAll {
+			p.nextCheck = n.now
+		}
 		switch p.role {
 		case idle:
 			if p.nextCheck <= n.now && n.enabled(ruleTimer) {

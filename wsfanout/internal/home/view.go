@@ -72,6 +72,15 @@ func (n *Node) mustWaitAlone() bool {
 	return len(n.everSeen) == 0 || n.now < n.pausedUntil
 }
 
+// endWaitAlone ends that wait if Config.Sole allows it, and reports whether it has done so.
+func (n *Node) endWaitAlone() bool {
+	if n.cfg.Sole == nil || n.now < n.pausedUntil || !n.mustWaitAlone() || !n.cfg.Sole() {
+		return false
+	}
+	n.aloneSince = n.now - n.cfg.SoloDelay
+	return true
+}
+
 func (n *Node) setView(v View) {
 	if v.Fate != nil {
 		n.fateOf = v.Fate

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/nines-go/nines/cluster/internal/control"
+	"github.com/nines-go/nines/cluster/internal/slack"
 )
 
 const (
@@ -178,7 +179,7 @@ func (d *dialer) refreshSeeds(ctx context.Context) {
 	if contested {
 		d.registry.renewNow.wake()
 	}
-	due := contested || !d.roster.isSettled() || !d.allAccountedFor() ||
+	due := contested || !d.roster.isSettled() || !d.allAccountedFor() || d.registry.failure() != nil ||
 		time.Since(d.lastRead) > seedRefreshInterval-seedPollInterval/2
 	if d.readInFlight || !due {
 		return
@@ -230,7 +231,7 @@ func (d *dialer) startRound(ctx context.Context) {
 			state.connected.Store(false)
 		}
 		if state.inFlight > 0 && state.connected.Load() &&
-			now.Sub(state.started) < handshakeTimeoutFactor*d.roster.timings.dial {
+			now.Sub(state.started) < handshakeTimeoutFactor*d.roster.timings.dial+slack.Of(d.cfg.Network) {
 			continue // The target is reachable but slow, and more handshakes would slow it further.
 		}
 		state.connected.Store(false)
@@ -238,7 +239,12 @@ func (d *dialer) startRound(ctx context.Context) {
 		d.inFlight, state.inFlight, state.started = d.inFlight+1, state.inFlight+1, now
 		res := attemptResult{target: t, seq: d.lastSeq, pauses: d.pauses}
 		d.run.spawn(func() {
-			res.known, res.err = d.joiner.join(ctx, t, func() { state.connected.Store(true) })
+			res.known, res.err = d.joiner.join(ctx, t, func() {
+				state.connected.Store(true)
+				if t.entry != nil {
+					d.roster.withControl(func(m *control.Machine) { m.Connected(t.entry.ID) })
+				}
+			})
 			select {
 			case d.results <- res:
 			case <-ctx.Done():

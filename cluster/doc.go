@@ -1,6 +1,6 @@
 // Package cluster tells each process of a service which other processes are running, reports their
-// health, and carries ordered messages between them. It needs one port for TCP and UDP, and a
-// database, a DNS name or a list of addresses through which the nodes find each other.
+// health, and carries ordered messages between them. The nodes find each other through a database,
+// a DNS name or a list of addresses. They use one port for TCP and UDP, or none with [SQLLinks].
 //
 //	node, err := cluster.New(cluster.Config{
 //		ClusterName: "production",

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/nines-go/nines/cluster/internal/membership"
+	"github.com/nines-go/nines/cluster/internal/slack"
 	"github.com/nines-go/nines/cluster/internal/transport"
 )
 
@@ -69,7 +70,7 @@ func (j *joiner) chooseID(ctx context.Context, seeds []Entry) {
 // established.
 func (j *joiner) join(ctx context.Context, t target, onConnect func()) (known bool, err error) {
 	dialTimeout := j.roster.timings.dial
-	ctx, cancel := context.WithTimeout(ctx, attemptTimeoutFactor*dialTimeout)
+	ctx, cancel := context.WithTimeout(ctx, attemptTimeoutFactor*dialTimeout+slack.Of(j.cfg.Network))
 	defer cancel()
 	addr := t.addr
 	if addr == "" {
@@ -131,7 +132,7 @@ func (j *joiner) resolve(ctx context.Context, e Entry) (string, error) {
 // connection and ctx the rest, because the handshake may be slow on a busy machine. If onConnect is
 // not nil, it is called when the connection is established.
 func (j *joiner) sendJoinQuery(ctx context.Context, dialTimeout time.Duration, addr string, q joinQuery, onConnect func()) (resp joinResponse, err error) {
-	dialCtx, cancel := context.WithTimeout(ctx, dialTimeout)
+	dialCtx, cancel := context.WithTimeout(ctx, dialTimeout+slack.Of(j.cfg.Network)/roundTripsPerHandshake)
 	raw, err := j.cfg.Network.Dial(dialCtx, addr)
 	cancel()
 	if err != nil {

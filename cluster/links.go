@@ -22,7 +22,7 @@ func (n *Node) initLinks() error {
 		Self: n.ID(), Cluster: n.cfg.ClusterName, Logger: n.log, Retain: n.queueLimit,
 		Compress: n.cfg.Compress, Protocol: n.protocol, Stretched: n.roster.cfg.Stretched,
 		Dial: n.relayer.dialDirect, Relay: n.relayer.dial, Trusts: n.transport.Trusts,
-		Races: n.sql.serves, OnDatabaseWrite: n.sql.hurry,
+		Races: n.sql.serves, OnDatabaseWrite: n.sql.hurry, Network: n.cfg.Network,
 		OnFrame: n.handleControl, Taker: n.messenger.newReceiver,
 		Included: func(id string) bool {
 			n.roster.update(func(t *membership.Table, now time.Time) { t.Handshake(id, now) })

@@ -66,6 +66,9 @@ func (r *registry) list(ctx context.Context) ([]Entry, error) {
 		for i, e := range entries {
 			rows[i] = control.Entry{ID: e.ID, Addr: e.addr(r.cfg.defaultPort()), Anonymous: !isID(e.ID), Renewed: e.LastPingAt}
 		}
+		if r.failure() != nil {
+			r.renewNow.wake() // discovery is back, so a failed renewal need not wait for its backoff
+		}
 		r.roster.update(func(_ *membership.Table, now time.Time) {
 			r.roster.control.List(rows, began, now)
 		})

@@ -30,6 +30,8 @@ const (
 	idlePollInterval, statementsPerRoundTrip = 100 * time.Millisecond, 10
 	// maxPeerWait is how long a link's dial waits for a peer to read the table.
 	maxPeerWait = 2 * time.Second
+	// roundTripsPerHandshake divides the slack of a handshake into that of a dial.
+	roundTripsPerHandshake = 5
 	// muteMemory is how long the table is preferred for an address whose TCP connection was mute.
 	muteMemory = 10 * time.Second
 	// overloadSuspension is how long a fallback stays unused after it has exhausted its budget. The
@@ -157,7 +159,7 @@ func (p *sqlPaths) dialTable(ctx context.Context, addr string) (net.Conn, error)
 func (p *sqlPaths) dialLink(ctx context.Context, addr string) (net.Conn, error) {
 	if p.cfg.Only || hostaddr.IsPlaceholder(addr) {
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, maxPeerWait)
+		ctx, cancel = context.WithTimeout(ctx, maxPeerWait+p.HandshakeSlack()/roundTripsPerHandshake)
 		defer cancel()
 	}
 	return p.dialTable(ctx, addr)
@@ -256,6 +258,9 @@ func (p *sqlPaths) roundTrip() time.Duration {
 	slow := idlePollInterval + statementsPerRoundTrip*p.state().Latency
 	return min(max(tableRoundTrip, slow), p.roster.cfg.Fail)
 }
+
+// HandshakeSlack implements slack.Path.
+func (p *sqlPaths) HandshakeSlack() time.Duration { return p.endpoint.HandshakeSlack() }
 
 // hurry marks the next writes to the table as urgent. It accepts a nil receiver.
 func (p *sqlPaths) hurry() {

@@ -68,6 +68,9 @@ type Config struct {
 	// connection via ViaDatabase. It may be nil, and must not block.
 	OnDatabaseWrite func()
 
+	// Network may be a slack.Path. Handshakes that can use the database then get its slack.
+	Network any
+
 	// Trusts reports whether a connection may still be used. It is called at the end of each
 	// handshake, under the link's lock, and by CloseUntrusted. If it is nil, all connections are
 	// kept.

@@ -7,6 +7,8 @@ import (
 	"net"
 	"sync"
 	"time"
+
+	"github.com/nines-go/nines/cluster/internal/slack"
 )
 
 // A connection begins with four frames:
@@ -70,6 +72,9 @@ func (p *peer) mayDialLocked(kind route) bool {
 // dial makes one attempt to connect. It returns when the connection is established and running, or
 // when the attempt has failed or timed out.
 func (p *peer) dial(timeout time.Duration, kind route) error {
+	if kind == raced {
+		timeout += slack.Of(p.m.cfg.Network)
+	}
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
 	a := &attempt{began: time.Now(), outgoing: true, route: kind, stop: cancel, done: make(chan struct{})}
@@ -198,7 +203,7 @@ func (m *Mesh) AcceptVia(nc net.Conn, via string) error {
 // accept reads the dialer's HELLO, finds its peer and session, and completes the handshake unless
 // it must be refused.
 func (m *Mesh) accept(nc net.Conn, via string) (*conn, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), longAttemptTimeout)
+	ctx, cancel := context.WithTimeout(context.Background(), longAttemptTimeout+slack.Of(m.cfg.Network))
 	defer cancel()
 	stop := context.AfterFunc(ctx, func() { nc.Close() })
 	defer stop()

@@ -17,6 +17,8 @@ import (
 	"slices"
 	"sync/atomic"
 	"time"
+
+	"github.com/nines-go/nines/cluster/internal/slack"
 )
 
 // HandshakeTimeout bounds Client and Server.
@@ -91,7 +93,7 @@ func (s *Streams) Server(ctx context.Context, conn net.Conn) (net.Conn, error) {
 
 // runHandshake runs one side of the handshake within HandshakeTimeout, and closes conn on failure.
 func (s *Streams) runHandshake(ctx context.Context, conn net.Conn, do func(context.Context, net.Conn, [][]byte) (net.Conn, error)) (net.Conn, error) {
-	ctx, cancel := context.WithTimeout(ctx, HandshakeTimeout)
+	ctx, cancel := context.WithTimeout(ctx, HandshakeTimeout+slack.Of(conn))
 	defer cancel()
 	stop := context.AfterFunc(ctx, func() { conn.Close() })
 	out, err := do(ctx, conn, *s.keys.Load())

@@ -28,6 +28,9 @@ const (
 	hurryWindow = 10 * time.Millisecond
 	// latencyWindow is how long a slow step counts for State.Latency.
 	latencyWindow = time.Second
+	// A round trip takes the time of up to statementsPerRoundTrip statements, and a handshake that of
+	// statementsPerHandshake.
+	statementsPerRoundTrip, statementsPerHandshake = 8, 40
 	// closeTimeout is how long Close waits for the last rows to be written.
 	closeTimeout = 500 * time.Millisecond
 )
@@ -74,6 +77,7 @@ type Endpoint struct {
 
 	started   time.Time
 	hurriedAt atomic.Int64 // the time of the last Hurry since started
+	pace      atomic.Int64 // the shorter duration of the last two polls
 	listening atomic.Bool  // notifications arrive
 	counters  counters
 
@@ -159,6 +163,14 @@ func (e *Endpoint) hurried() bool {
 	return time.Since(e.started)-time.Duration(e.hurriedAt.Load()) < hurryWindow
 }
 
+// HandshakeSlack implements slack.Path.
+func (e *Endpoint) HandshakeSlack() time.Duration { return e.timeFor(statementsPerHandshake) }
+
+// timeFor returns how long a number of statements take at present.
+func (e *Endpoint) timeFor(statements int64) time.Duration {
+	return time.Duration(statements * e.pace.Load())
+}
+
 // Dial opens a stream to a process. It waits until that process is known to read the table, so it
 // is never refused.
 func (e *Endpoint) Dial(ctx context.Context, to netip.AddrPort) (net.Conn, error) {
@@ -166,7 +178,8 @@ func (e *Endpoint) Dial(ctx context.Context, to netip.AddrPort) (net.Conn, error
 		mayOpen := e.mayOpen(canonical(to))
 		e.mu.Lock()
 		c, err := e.channelToLocked(to, mayOpen)
-		if err == nil && c.responsive(time.Now()) && !e.stalledLocked(time.Now()) {
+		// Neither end is late while it is only as slow as the database.
+		if at := time.Now().Add(-e.timeFor(statementsPerRoundTrip)); err == nil && c.responsive(at) && !e.stalledLocked(at) {
 			s := c.addStream(e, c.nextStream)
 			c.nextStream += 2
 			s.openDue = true

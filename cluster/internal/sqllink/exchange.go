@@ -42,11 +42,12 @@ type exchanger struct {
 	fetched   int     // the bytes that the last poll has read
 
 	inserted, polled, deleted time.Time
-	active                    time.Time // when traffic last suggested that more rows will arrive
-	rested                    time.Time // the end of the pause after the last poll
-	pollDue                   bool      // a notification has arrived since the last poll
-	short                     bool      // the last insert left data waiting for the budget
-	logged                    bool      // the current stall has been logged
+	active                    time.Time     // when traffic last suggested that more rows will arrive
+	rested                    time.Time     // the end of the pause after the last poll
+	pollTime                  time.Duration // how long the last poll took
+	pollDue                   bool          // a notification has arrived since the last poll
+	short                     bool          // the last insert left data waiting for the budget
+	logged                    bool          // the current stall has been logged
 }
 
 // run exchanges rows until the Endpoint is closed.
@@ -312,6 +313,8 @@ func (x *exchanger) poll(ctx context.Context) error {
 	x.batch, x.fetched = nil, dataSize(rows)
 	slices.SortFunc(rows, func(a, b row) int { return cmp.Compare(a.seq, b.seq) })
 	now := time.Now()
+	e.pace.Store(int64(min(now.Sub(began), x.pollTime, statementTimeout)))
+	x.pollTime = now.Sub(began)
 	interrupted := now.Sub(x.polled) > time.Second // by a stall, or by a pause of this process
 	if x.polled, x.pollDue = began, false; len(rows) == 0 {
 		x.rested = now.Add(min(2*now.Sub(began), maxRest))

@@ -79,10 +79,13 @@ func (s *stream) Write(b []byte) (n int, err error) {
 	return n, nil
 }
 
-// waitLocked waits for a change of the stream, unless the deadline has passed.
+// HandshakeSlack implements slack.Path.
+func (s *stream) HandshakeSlack() time.Duration { return s.e.HandshakeSlack() }
+
+// waitLocked waits for a change of the stream, unless the deadline and the slack have passed.
 func (s *stream) waitLocked(deadline time.Time) bool {
 	if !deadline.IsZero() {
-		left := time.Until(deadline)
+		left := time.Until(deadline) + s.HandshakeSlack()
 		if left <= 0 {
 			return false
 		}

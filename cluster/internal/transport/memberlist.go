@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/memberlist"
+
+	"github.com/nines-go/nines/cluster/internal/slack"
 )
 
 // The methods of memberlist.NodeAwareTransport.
@@ -27,7 +29,7 @@ func (t *Transport) PacketCh() <-chan *memberlist.Packet { return t.packets }
 func (t *Transport) StreamCh() <-chan net.Conn { return t.gossip }
 
 func (t *Transport) DialTimeout(addr string, timeout time.Duration) (net.Conn, error) {
-	ctx, cancel := context.WithTimeout(t.ctx, timeout)
+	ctx, cancel := context.WithTimeout(t.ctx, timeout+slack.Of(t.cfg.Network))
 	defer cancel()
 	c, err := t.Dial(ctx, addr, kindGossip)
 	if err != nil {

@@ -39,7 +39,7 @@ type Machine struct {
 	served       bool      // the node has been in the serving group since it has started
 	passiveSince time.Time // zero unless the node is passive or yielding
 	doubtSince   time.Time // zero while the node has authority
-	disqualified time.Time // when the evidence last denied it authority
+	qualified    time.Time // since when the evidence has allowed it authority; zero if it does not
 }
 
 // New returns the Machine of the node that owns members.

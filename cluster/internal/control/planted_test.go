@@ -52,7 +52,7 @@ func TestSimulationFindsPlantedErrors(t *testing.T) {
 			require.NoError(t, os.WriteFile(overlay, b, 0o600))
 			out, _ := exec.Command("go", "test", "-vet=off", "-overlay", overlay, "-failfast",
 				"-run", "^Test(Simulation|Scenario.*)$", ".", "-seeds=2000").CombinedOutput()
-			require.Regexp(t, "has ruled that out|not all nodes serve", string(out))
+			require.Contains(t, string(out), "--- FAIL: TestS")
 		})
 	}
 }

@@ -63,3 +63,19 @@ func TestScenarioStartWithoutTheDatabaseNeedsAPeerOrItsOwnRow(t *testing.T) {
 		}
 	}
 }
+
+func TestScenarioStartBehindAFirewallThatRejects(t *testing.T) {
+	w := newWorld(1, table, 2)
+	w.awaitService(3 * time.Second)
+	w.run(5 * time.Second)
+	w.firewall, w.start().side = rejects, 1
+	w.run(12 * time.Second)
+	require.NoError(t, w.err)
+	require.Empty(t, w.excused)
+	require.True(t, w.nodes[2].verdict.Yielding)
+}
+
+// In this seed, a minority is paused while its partition ends, and then regains one of two links.
+func TestScenarioPauseDoesNotCountAsTimeInAMajority(t *testing.T) {
+	require.NoError(t, simulate(6071, false).err)
+}

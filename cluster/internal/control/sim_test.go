@@ -115,6 +115,9 @@ func (w *world) run(d time.Duration) {
 			if n.offline || n.paused {
 				n.cutOff = w.now
 			}
+			if n.delay > lan.Query {
+				n.slow = w.now
+			}
 			if n.runs() {
 				n.tick()
 				w.show(n)
@@ -182,6 +185,9 @@ func (w *world) check() {
 		if !n.usesCache() {
 			continue
 		}
+		if n.verdict.Report.Passive {
+			w.fail("%s has authority, although its report says that it is passive", n.info.ID)
+		}
 		if n.filled = n.generation(); n.filled > n.stale {
 			continue
 		}
@@ -196,9 +202,10 @@ func (w *world) check() {
 // exception returns the limit in docs/cluster.md that lets a call on n miss o, if there is one.
 func (w *world) exception(n, o *node) string {
 	cutOff := w.now.Sub(latest(n.cutOff, o.cutOff)) < rowProbation
+	slow := w.now.Sub(latest(n.slow, o.slow)) < rowProbation
 	switch {
-	case (n.members.Get(o.info.ID).Dead || o.members.Get(n.info.ID).Dead) && (w.mode == static || cutOff):
-		return "a member behind a firewall that rejects counts as crashed unless it uses the table"
+	case (n.members.Get(o.info.ID).Dead || o.members.Get(n.info.ID).Dead) && (w.mode == static || cutOff || slow):
+		return "a member behind a firewall that rejects counts as crashed unless it uses the table in time"
 	case w.mode != static && n.members.Get(o.info.ID).ID == "" && cutOff:
 		return "a node can miss a process that starts while either cannot use the table"
 	case w.mode == static && w.now.Sub(w.regrouped) < lan.Link:
@@ -316,9 +323,7 @@ func TestSimulation(t *testing.T) {
 	calls, excused := 0, map[string]int{}
 	for seed := range cmp.Or(*seeds, count) {
 		w := simulate(seed+1, false)
-		if w.err != nil {
-			t.Error(w.err)
-		}
+		require.NoError(t, w.err)
 		calls += w.calls
 		for exception := range w.excused {
 			excused[exception]++

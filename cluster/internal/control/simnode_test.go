@@ -29,6 +29,7 @@ type node struct {
 	crashed, paused, offline bool
 	delay                    time.Duration // of an exchange
 	cutOff                   time.Time     // when it was last paused or offline
+	slow                     time.Time     // when its exchanges last took longer than the others wait after a crash
 	side                     int
 	pausedAt                 time.Time
 	recovered                time.Time // the end of its last outage, including the time for recovery

@@ -1,6 +1,7 @@
 package control
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -115,8 +116,11 @@ func (m *Machine) grantAuthority(v, last *Verdict, now time.Time) {
 	}
 	v.authoritative = v.authoritative && (v.leaseEnd.IsZero() || now.Before(v.leaseEnd))
 	if !v.authoritative {
-		m.disqualified = now
-	} else if !m.cfg.Table && c.any(missing) && !last.authoritative && now.Sub(m.disqualified) < reportValidity {
+		m.qualified = time.Time{}
+		return
+	}
+	m.qualified = cmp.Or(m.qualified, now)
+	if !m.cfg.Table && c.any(missing) && !last.authoritative && now.Sub(m.qualified) < reportValidity {
 		// While links return one by one, two majorities can share a member without knowing it.
 		v.authoritative, c.effects = false, c.effects|awaited
 	}

@@ -3,7 +3,6 @@ package sqlstore
 import (
 	"bytes"
 	"context"
-	"database/sql"
 	"fmt"
 	"io"
 	"io/fs"
@@ -41,7 +40,7 @@ func (d *driver) Get(
 		end = start + min(opts.Length, end-start)
 	}
 	if r.Size > chunkSize {
-		return &download{ctx, d.db, newLease(r.Version), r.Size, start, end, nil, nil}, r.Object, nil
+		return &download{ctx, d.db, newLease(r.Version), r.Size, start, end, nil}, r.Object, nil
 	}
 	if int64(len(r.content)) != r.Size {
 		return nil, filestore.Object{}, fmt.Errorf("%w: the row has %d of %d bytes",
@@ -56,7 +55,7 @@ type download struct {
 	db             database
 	lease          lease
 	size, pos, end int64
-	chunk, unread  []byte // the current chunk, and its rest
+	unread         []byte // the rest of the current chunk
 }
 
 func (d *download) Read(b []byte) (int, error) {
@@ -75,13 +74,8 @@ func (d *download) Read(b []byte) (int, error) {
 
 func (d *download) fetch() error {
 	_ = d.lease.renew(d.ctx, d.db) // A database that takes no writes can still serve the file.
-	n, buf := d.pos/chunkSize, d.chunk[:0]
-	d.chunk = nil // A query that fails may still be writing to it.
-	scan := func(rows *sql.Rows) ([]byte, error) {
-		content, err := scanValue[sql.RawBytes](rows)
-		return append(buf, content...), err
-	}
-	found, err := query(d.ctx, d.db, scan,
+	n := d.pos / chunkSize
+	found, err := query(d.ctx, d.db, scanValue[[]byte],
 		`SELECT content FROM nines_file_chunks WHERE version=? AND n=?`, d.lease.version, n)
 	switch start := n * chunkSize; {
 	case err != nil:
@@ -91,7 +85,7 @@ func (d *download) fetch() error {
 	case int64(len(found[0])) != min(chunkSize, d.size-start):
 		return fmt.Errorf("%w: chunk %d has %d bytes", filestore.ErrCorrupt, n, len(found[0]))
 	default:
-		d.chunk, d.unread = found[0], found[0][d.pos-start : min(chunkSize, d.end-start)]
+		d.unread = found[0][d.pos-start : min(chunkSize, d.end-start)]
 		return nil
 	}
 }

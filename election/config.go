@@ -72,8 +72,9 @@ type Config struct {
 	// before it takes over. The default is 10 s.
 	StableFor time.Duration
 	// DrainTimeout is how long a leader that drains or shuts down keeps leading so that the requests
-	// of its proxies can finish, such as 15 s. It does not wait for streams and upgraded connections.
-	// If it is 0 or negative, the leader hands over at once.
+	// of its proxies can finish. It does not wait for streams and upgraded connections. The default
+	// of 5 s fits the 10 s that some platforms allow a process to stop. A negative value hands over
+	// at once.
 	DrainTimeout time.Duration
 	// Logger receives leadership changes and database errors. The default is slog.Default().
 	Logger *slog.Logger

@@ -7,7 +7,10 @@ import (
 	"github.com/nines-go/nines/internal/backoff"
 )
 
-const drainPollInterval = 10 * time.Millisecond
+const (
+	defaultDrainTimeout = 5 * time.Second
+	drainPollInterval   = 10 * time.Millisecond
+)
 
 // A requestDrain postpones the handover of a leader that drains or shuts down, until the ordinary
 // requests of its proxies have finished. It first waits for the early requests, which were in flight
@@ -23,7 +26,7 @@ type requestDrain struct {
 
 // drainTimeouts holds the bounds of a requestDrain.
 type drainTimeouts struct {
-	total time.Duration // 0 without a proxy or Config.DrainTimeout
+	total time.Duration // 0 without a proxy, or if Config.DrainTimeout is negative
 	pause time.Duration // well below the time for which a request waits for a leader
 }
 
@@ -67,7 +70,7 @@ func (e *Elector) holdForRequests() bool {
 // Drain lets a leader finish the requests of its proxies, and then hand over. It returns when they
 // have finished, after Config.DrainTimeout, or at once if no other member could lead. If ctx
 // ends first, the handover begins and Drain returns the error of ctx. Afterwards this node leads
-// only if no other can. Without a Proxy or that timeout, Drain does nothing.
+// only if no other can. Without a Proxy, or with a negative timeout, Drain does nothing.
 //
 // nines.Run calls Drain, so that forwarded requests end before the parts that they use.
 func (e *Elector) Drain(ctx context.Context) error {

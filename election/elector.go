@@ -150,8 +150,8 @@ func (e *Elector) Run(ctx context.Context) error {
 }
 
 // Shutdown hands the leadership to another node and stops the Elector. It waits until Run returns
-// or ctx ends. Call it before shutting down the cluster node. With Config.DrainTimeout, the requests
-// of a Proxy first get up to half of that time to finish, as in Drain.
+// or ctx ends. Call it before shutting down the cluster node. The requests of a Proxy first get up
+// to half of that time to finish, as in Drain.
 func (e *Elector) Shutdown(ctx context.Context) error {
 	drainCtx := ctx
 	if deadline, ok := ctx.Deadline(); ok {

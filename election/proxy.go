@@ -72,8 +72,8 @@ const (
 //
 // The handler runs only while IsLeader is true, or in a handover before the successor leads. When
 // the leadership ends, the contexts of its requests end and its hijacked connections are closed. A
-// node can lead again, so reload what the handler keeps in memory in [Elector.BeforeLead]. Set
-// Config.DrainTimeout to let requests finish in a deploy.
+// node can lead again, so reload what the handler keeps in memory in [Elector.BeforeLead].
+// In a deploy, requests first get Config.DrainTimeout to finish.
 //
 // While no leader accepts a request, the request waits. After ProxyOptions.Timeout it gets status
 // 503, and has not run. A request that may have run is never sent again, whatever its method. If its
@@ -93,7 +93,7 @@ func (e *Elector) Proxy(handler http.Handler, opts *ProxyOptions) *Proxy {
 	}
 	timeout := cmp.Or(o.Timeout, 2*e.timeouts.lease)
 	e.mu.Lock()
-	e.drain.total = max(e.cfg.DrainTimeout, 0)
+	e.drain.total = max(cmp.Or(e.cfg.DrainTimeout, defaultDrainTimeout), 0)
 	e.drain.pause = min(cmp.Or(e.drain.pause, timeout), timeout/3)
 	taken := e.proxies[o.Name]
 	if e.proxies == nil {

@@ -151,7 +151,7 @@ func TestDrainOfTheLeaderIsBounded(t *testing.T) {
 		want          string
 		seconds       float64
 	}{
-		"default":          {path: "/?1h", want: "502"},
+		"default":          {path: "/?1h", want: "502", seconds: 5},
 		"DrainTimeout":     {path: "/?1h", drain: 4 * time.Second, want: "502", seconds: 4},
 		"disabled":         {path: "/?2s", drain: -1, want: "502"},
 		"ShutdownTimeout":  {path: "/?1h", drain: time.Minute, total: 9 * time.Second, want: "502", seconds: 6},

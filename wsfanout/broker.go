@@ -1,10 +1,13 @@
 package wsfanout
 
-import "context"
+import (
+	"context"
+	"time"
+)
 
 // Broker stores the topics in place of the hubs. It keeps one log per topic, which all hubs append
 // to and follow. Its methods may be called concurrently and must return soon after ctx has ended.
-// Package natsbroker is an implementation, and wsfanouttest.RunBroker is the conformance suite.
+// Packages redisbroker and natsbroker implement it; wsfanouttest.RunBroker is the conformance suite.
 type Broker interface {
 	// Follow calls fn with each new entry of the topic's log, in order and one at a time, and with
 	// the data passed to Send. It may omit entries, but must then call onLoss after the last
@@ -40,9 +43,27 @@ type BatchAppender interface {
 	AppendBatch(ctx context.Context, store, topic string, ids []string, after uint64, data [][]byte) (n int, last uint64, err error)
 }
 
+// Sequencer is an optional interface of a Broker that assigns positions itself, so that writers on
+// several nodes never conflict. All hubs of a cluster must see it, so a wrapper must forward it.
+//
+// Each topic of a Sequencer is a store of its own: it has its own Log.ID, made of printable
+// characters, and its entries are numbered 1, 2, 3 and so on. A topic that may have lost its newest
+// entries gets a new ID. It then either begins again, or keeps the entries that it has and continues
+// with one whose Data is only the new ID.
+type Sequencer interface {
+	// AppendNext atomically appends an entry for each element of data, and returns their positions:
+	// Log.ID as Epoch, and the entry's number as Offset. An entry's Data is Log.ID followed by
+	// data[i]. ids[i] must be remembered for at least idTTL. For an ID that the topic remembers,
+	// nothing is appended and the first position is returned.
+	AppendNext(ctx context.Context, topic string, ids []string, data [][]byte, idTTL time.Duration) ([]Position, error)
+	// Check returns a problem that operators should know of, or nil. It must not block. Hub.Check
+	// reports the error as a warning.
+	Check(ctx context.Context) error
+}
+
 // Entry is an entry of a topic's log in a Broker.
 type Entry struct {
-	Number uint64 // positive, and higher than that of every earlier entry of any topic
+	Number uint64 // positive, and higher than that of every earlier entry of the store
 	Data   []byte // must not be modified
 }
 

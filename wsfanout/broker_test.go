@@ -85,9 +85,9 @@ func TestBroker(t *testing.T) {
 	})
 }
 
-func TestBrokerNeedsATransport(t *testing.T) {
+func TestBrokerConfigIsValidated(t *testing.T) {
 	_, err := wsfanout.New(wsfanout.Config{Authenticate: byUser, Broker: wsfanouttest.NewBroker(), MinCopies: 2, MinMembers: 2})
-	for _, want := range []string{"without a Transport", "MinCopies is 2 and the broker keeps 1", "MinMembers is 2 with a Broker"} {
+	for _, want := range []string{"MinCopies is 2 and the broker keeps 1", "MinMembers is 2 with a Broker"} {
 		require.ErrorContains(t, err, want)
 	}
 }

@@ -3,6 +3,7 @@ package wsfanout
 import (
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"math"
 	"time"
@@ -55,10 +56,11 @@ type brokerShard struct {
 
 func newBrokerDriver(pr *protocol, id string) *brokerDriver {
 	b, timeout := pr.cfg.Broker, pr.cfg.timeouts.broker
+	_, sequenced := b.(Sequencer)
 	bd := &brokerDriver{
 		Node: relay.New(relay.Config{
 			ID: id, Copies: b.Copies(), NodeBytes: int(min(pr.cfg.MaxMemory, math.MaxInt)),
-			Shards: shardCount, ShardOf: pr.ShardIndex, Withheld: mayBeWithheld,
+			Shards: shardCount, ShardOf: pr.ShardIndex, Withheld: mayBeWithheld, Sequenced: sequenced,
 		}),
 		clock: pr.clock, broker: b, log: pr.log, tasks: &pr.tasks, locks: pr, timeout: timeout,
 		pace: pr.delivery.ThrottlePeer, reads: make(chan struct{}, maxConcurrentBrokerReads),
@@ -199,6 +201,17 @@ func (bs *brokerShard) follow(ctx context.Context, key, topic string, fn func(En
 // appendBatch appends as many of the request's entries as the broker accepts in one round trip.
 func appendBatch(ctx context.Context, b Broker, a *relay.Request) relay.Result {
 	ids, data := a.Batch.IDs, a.Batch.Data
+	if s, ok := b.(Sequencer); ok {
+		all, err := s.AppendNext(ctx, a.Topic, ids, data, a.Batch.IDTTL)
+		if err == nil && len(all) != len(ids) {
+			err = fmt.Errorf("AppendNext returned %d positions for %d entries", len(all), len(ids))
+		}
+		r := relay.Result{Positions: make([]home.Position, len(all)), Err: err}
+		for i, at := range all {
+			r.Positions[i] = home.Position{Epoch: home.Term{Node: at.Epoch}, Offset: at.Offset}
+		}
+		return r
+	}
 	if batcher, ok := b.(BatchAppender); ok && len(ids) > 1 {
 		n, last, err := batcher.AppendBatch(ctx, a.Log, a.Topic, ids, a.After, data)
 		if n > 0 || err != nil {

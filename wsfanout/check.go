@@ -1,6 +1,7 @@
 package wsfanout
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -34,6 +35,31 @@ func (t *failoverTimer) observe(leaderless int, now time.Duration) bool {
 // Check returns nil if this node is serving. Its errors include a remedy. During a failover the
 // error is only a warning, because all nodes report it at once and a proxy must not drop them all.
 func (h *Hub) Check(ctx context.Context) error {
+	err := h.check()
+	if s, ok := h.cfg.Broker.(Sequencer); ok && err == nil {
+		if err := s.Check(ctx); err != nil {
+			return health.Warning(err, cmp.Or(health.Remedy(err), "check the broker's servers"))
+		}
+	}
+	return err
+}
+
+// brokerErrLocked returns why the hub cannot use its broker, or nil.
+func (pr *protocol) brokerErrLocked() error {
+	if pr.broker == nil {
+		return nil
+	}
+	err := pr.broker.Err()
+	if b := pr.peers.activeBus(); b != nil && err == nil {
+		err = b.Err()
+	}
+	if err == nil && pr.cfg.Transport == nil && !isClosed(pr.ready) {
+		err = errors.New("this hub has not joined yet")
+	}
+	return err
+}
+
+func (h *Hub) check() error {
 	if h.life.Closed() {
 		return ErrClosed
 	}
@@ -53,8 +79,8 @@ func (h *Hub) Check(ctx context.Context) error {
 		return health.Failure(errors.New("wsfanout: process was paused a moment ago"),
 			"wait; if it happens again, look for swapping or a throttled CPU")
 	}
-	if b := h.proto.broker; b != nil && b.Err() != nil {
-		return health.Failure(errors.New("wsfanout: the broker is failing: "+b.Err().Error()),
+	if err := h.proto.brokerErrLocked(); err != nil {
+		return health.Failure(errors.New("wsfanout: the broker is failing: "+err.Error()),
 			"check that its servers are running and reachable from this node")
 	}
 	stats := h.proto.node.Stats()

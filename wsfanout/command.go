@@ -79,6 +79,10 @@ type command struct {
 	Reconnect bool     `json:"reconnect,omitempty"`
 }
 
+func (c *command) removal() revocation {
+	return revocation{ID: c.Removal, User: c.User, Topics: c.Topics}
+}
+
 // A commander carries out commands on the nodes that hold their connections, this one included.
 type commander struct {
 	cfg      *Config
@@ -122,7 +126,7 @@ func (cm *commander) execute(cmd *command) (wait func(context.Context) error, er
 		return cm.subscribeLocal(cmd.User, cmd.Topics)
 	case opUnsubscribe:
 		if len(cmd.Topics) > 0 {
-			cm.revoker.revoke("", []revocation{{ID: cmd.Removal, User: cmd.User, Topics: cmd.Topics}})
+			cm.revoker.revoke("", []revocation{cmd.removal()})
 		}
 		return nil, nil
 	case opInput:

@@ -62,12 +62,12 @@ type Identity struct {
 // connection. AuthenticateFrame, OnConnect, Authorize, OnMessage, OnRequest and Refresh run one at
 // a time for each connection, with a context that ends when it closes; but see MaxRequests.
 type Config struct {
-	// Transport connects the hubs of a cluster. If it is nil, the hub works alone. Pass the
-	// *cluster.Node that election.Config takes as Members and jobs.Config as Cluster.
+	// Transport connects the hubs of a cluster. Without it or a Broker, the hub works alone. Pass
+	// the *cluster.Node that election.Config takes as Members and jobs.Config as Cluster.
 	Transport Transport
-	// Broker stores the topics in an external system instead of the hubs' memory. It requires a
-	// Transport, which still carries revocations, presence and operations on connections.
-	// MaxMessage is lowered to what the broker accepts.
+	// Broker stores the topics in an external system instead of the hubs' memory. Between hubs
+	// that no Transport connects, it also carries revocations, presence and operations on
+	// connections. MaxMessage is lowered to what the broker accepts.
 	Broker Broker
 	// Cursors stores the cursors of subscriptions that set SubscribeOptions.Device. All nodes must
 	// share it.
@@ -105,6 +105,9 @@ type Config struct {
 	// to. ErrForbidden closes the connection with 4003 or ends the subscription. Other errors are
 	// retried for 10 s, and then the connection is closed with 1013. If it is nil, identities stay
 	// valid.
+	//
+	// It is also called when a Broker that carries revocations has lost data. If it is nil, those
+	// connections are closed with 1013 instead, and so are all that the server has subscribed.
 	Reauthorize func(ctx context.Context, id Identity) error
 
 	// OnConnect is called once for each connection, before its first frame is handled. It may
@@ -254,6 +257,10 @@ func (c Config) validate() error {
 	if nilcheck.IsNilPointer(c.Transport) {
 		errs = append(errs, fmt.Errorf("Config.Transport is a nil %T: give a running one, or leave the field out for one node", c.Transport))
 	}
+	if nilcheck.IsNilPointer(c.Broker) {
+		errs = append(errs, fmt.Errorf("Config.Broker is a nil %T: give an open one, or leave the field out", c.Broker))
+		c.Broker = nil
+	}
 	if nilcheck.IsNilPointer(c.Cursors) {
 		errs = append(errs, fmt.Errorf("Config.Cursors is a nil %T: give an open store, or leave the field out", c.Cursors))
 	}
@@ -274,13 +281,10 @@ func (c Config) validate() error {
 	if c.MinCopies < 0 || c.MinCopies > 2 {
 		errs = append(errs, fmt.Errorf("MinCopies is %d: give 1 or 2", c.MinCopies))
 	}
-	if c.MinCopies == 2 && c.Transport == nil {
+	if c.MinCopies == 2 && c.Transport == nil && c.Broker == nil {
 		errs = append(errs, errors.New("MinCopies is 2 without a Transport: one node has one copy; set Transport or MinCopies 1"))
 	}
 	if c.Broker != nil {
-		if c.Transport == nil {
-			errs = append(errs, errors.New("Config.Broker without a Transport: revocations would not reach other nodes; set Transport, too"))
-		}
 		if n := c.Broker.Copies(); n < c.MinCopies {
 			errs = append(errs, fmt.Errorf("MinCopies is %d and the broker keeps %d: raise its replica count, or set MinCopies %d", c.MinCopies, n, n))
 		}

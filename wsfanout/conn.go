@@ -348,7 +348,7 @@ func (c *Conn) register() (refusal, bool) {
 		},
 	}))
 	h.delivery.WithLock(func() {
-		if refused = !c.stays && !h.admission.accepts(); refused {
+		if refused = !c.stays && !h.admission.accepts() || c.authStart < h.revoker.lostAt; refused {
 			return
 		}
 		if revoked = h.revoker.revoked.matches(c.identity, c.authStart); revoked {
@@ -373,7 +373,11 @@ func (c *Conn) register() (refusal, bool) {
 		old.sock.Close(closeReplaced, "replaced by a newer connection of this client")
 	}
 	if c.clientKey != "" && c.number > 1 {
-		h.proto.peers.broadcast(&control{Takeover: &takeover{Key: c.clientKey, Number: c.number}})
+		t := &takeover{Key: c.clientKey, Number: c.number}
+		h.proto.peers.broadcast(&control{Takeover: t})
+		if b := h.proto.peers.activeBus(); b != nil {
+			b.Broadcast(busMessage{Takeover: t}.encode())
+		}
 	}
 	c.expireAt(c.identity.Expires)
 	return refusal{}, true

@@ -1,5 +1,5 @@
 // Package wsfanout delivers messages to WebSocket and Server-Sent Events clients on all nodes of a
-// cluster, in one order per topic and without a broker.
+// cluster, in one order per topic, with or without a [Broker].
 //
 //	hub, err := wsfanout.New(wsfanout.Config{
 //		Transport: node, // a *cluster.Node; leave it out for a single process

@@ -28,8 +28,8 @@ var (
 	// ErrNoConn is returned by Send, SendConn and CloseConn if the connection has closed or is
 	// unknown.
 	ErrNoConn = errors.New("wsfanout: no such connection")
-	// ErrUnreachable is returned by SubscribeUser, UnsubscribeUser, Send, SendConn and CloseConn if
-	// the operation could not be confirmed.
+	// ErrUnreachable is returned by SubscribeUser, UnsubscribeUser, Send, SendConn, CloseConn and
+	// Revoke if the operation could not be confirmed.
 	ErrUnreachable = errors.New("wsfanout: not confirmed")
 )
 

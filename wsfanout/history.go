@@ -214,7 +214,7 @@ func (r *historyReader) history(ctx context.Context, o HistoryOptions) (page His
 	}
 	start := from
 	if limit := uint64(w.Limit); r.proto.mesh == nil && w.Newest && from == unknownPosition && before.IsZero() && end.Offset > limit {
-		// A broker's log has one epoch, and this node may have cached enough of its end.
+		// A broker's log rarely has several epochs, and this node may have cached enough of its end.
 		start = cursor.Position{Epoch: end.Epoch, Offset: end.Offset - limit}
 	}
 	a, err := r.attach(ctx, cursor.Cursor{Pos: start}, w)

@@ -22,7 +22,7 @@ type Hub struct {
 	count counters
 
 	// Hub connects these components and starts and stops them. None of them refers to the Hub; only
-	// a Conn and its connHandler do.
+	// a Conn, its connHandler and the busHandler do.
 	archive   atomic.Pointer[archive.Reader] // nil unless history continues into the outbox
 	pool      *sock.Pool                     // writes to the sockets and pings them
 	admission admission                      // applies the connection limits
@@ -95,5 +95,5 @@ func isClosed(c <-chan struct{}) bool {
 	}
 }
 
-// Transport returns Config.Transport, which is nil for a hub that runs alone.
+// Transport returns Config.Transport, which may be nil.
 func (h *Hub) Transport() Transport { return h.cfg.Transport }

@@ -3,9 +3,11 @@ package wsfanout
 import (
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/nines-go/nines/internal/lifecycle"
+	"github.com/nines-go/nines/wsfanout/internal/bus"
 	"github.com/nines-go/nines/wsfanout/internal/home"
 	"github.com/nines-go/nines/wsfanout/internal/wire"
 )
@@ -38,6 +40,8 @@ type peers struct {
 	pause    *pauseDetector
 	timeouts *timeouts
 	wire     wire.Version // the newest frame format; tests use older ones
+
+	bus atomic.Pointer[bus.Bus] // reaches the hubs that have no link; nil without a Broker
 
 	// Both callbacks run with the protocol lock. onRejoinLocked is called when a peer returns from
 	// an absence during which this node was cut off from the majority. onResyncLocked is called
@@ -106,7 +110,9 @@ func (ps *peers) otherHubs() (current, older []string) {
 	if !ps.started {
 		return nil, nil
 	}
-	for _, id := range ps.viewLocked().Alive {
+	linked := ps.viewLocked().Alive
+	current = ps.busOnly(linked)
+	for _, id := range linked {
 		switch {
 		case id == ps.self:
 		case ps.peerLocked(id).takesCommands:
@@ -161,6 +167,13 @@ func (ps *peers) viewLocked() home.View {
 		}
 	}
 	v.Settled = ps.settled
+	return v
+}
+
+// fullViewLocked is viewLocked with the hubs that only the bus reaches.
+func (ps *peers) fullViewLocked() home.View {
+	v := ps.viewLocked()
+	v.Alive = append(v.Alive, ps.busOnly(v.Alive)...)
 	return v
 }
 

@@ -35,7 +35,7 @@ type protocol struct {
 	count      *counters
 	delivery   *localConns
 	partitions int           // 0 for the protocol's 1,024; tests use fewer
-	ready      chan struct{} // closed when node is set
+	ready      chan struct{} // closed when node is set and the hub has joined its cluster
 	readers    historyReaders
 
 	// mu is the protocol lock. It guards the fields below, except where their types say otherwise.
@@ -86,7 +86,9 @@ func (pr *protocol) startEngine(ctx context.Context, changed <-chan struct{}) (b
 		NodeBytes: int(min(pr.cfg.MaxMemory, math.MaxInt)),
 		Format:    func(id string) wire.Version { return pr.peers.peerLocked(id).version() },
 	}
-	if t := pr.cfg.Transport; t == nil {
+	if t := pr.cfg.Transport; t == nil && pr.cfg.Broker != nil {
+		cfg.ID = "hub-" + rand.Text()[:12]
+	} else if t == nil {
 		cfg.ID = "solo-" + rand.Text()[:12]
 		// A hub without a transport has no peers to wait for.
 		cfg.SoloDelay, cfg.Retry = time.Nanosecond, tickInterval/2
@@ -131,7 +133,6 @@ func (pr *protocol) startEngine(ctx context.Context, changed <-chan struct{}) (b
 		pr.cfg.Node = pr.peers.self
 	}
 	pr.peers.started = true
-	close(pr.ready)
 	return true, nil
 }
 
@@ -228,7 +229,7 @@ func (pr *protocol) routeEventLocked(e home.Event) {
 // the presence tracker.
 func (pr *protocol) updateView() {
 	pr.input(func() {
-		view := pr.peers.viewLocked()
+		view := pr.peers.fullViewLocked()
 		for _, id := range pr.peers.lastAlive {
 			pr.peers.resumeLocked(pr.peers.peerLocked(id))
 		}
@@ -240,7 +241,7 @@ func (pr *protocol) updateView() {
 func (pr *protocol) updatePresenceView() {
 	pr.delivery.UpdatePresence(func(t *presence.Tracker) {
 		pr.mu.Lock()
-		alive := pr.peers.viewLocked().Alive
+		alive := pr.peers.fullViewLocked().Alive
 		pr.mu.Unlock()
 		t.SetView(time.Now(), pr.peers.self, alive)
 	})
@@ -268,7 +269,7 @@ func (pr *protocol) beginDrain() {
 	pr.input(func() {
 		pr.peers.broadcastLocked(&control{Drain: true})
 		if pr.cfg.Transport != nil {
-			pr.node.SetView(pr.now(), pr.peers.viewLocked())
+			pr.node.SetView(pr.now(), pr.peers.fullViewLocked())
 		}
 		pr.node.Drain(pr.now())
 	})

@@ -3,7 +3,10 @@ package wsfanout
 import (
 	"context"
 	"fmt"
+	"strings"
 	"unicode/utf8"
+
+	"github.com/nines-go/nines/wsfanout/internal/bus"
 )
 
 // A Position is the place of a message in its topic.
@@ -79,6 +82,9 @@ func (h *Hub) ValidateMessage(topic string, data []byte, opts *PublishOptions) e
 func checkTopic(topic string) error {
 	if topic == "" || len(topic) > maxTopicLen || !utf8.ValidString(topic) {
 		return fmt.Errorf("topic %q is not UTF-8 of 1 to %d bytes", topic, maxTopicLen)
+	}
+	if strings.HasPrefix(topic, bus.Prefix) {
+		return fmt.Errorf("topic %q begins with %q, which hubs use among themselves", topic, bus.Prefix)
 	}
 	return nil
 }

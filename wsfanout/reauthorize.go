@@ -66,6 +66,7 @@ func (r *reauthorizer) beginLocked(peers ...*peer) {
 // pausedLocked begins a round after this process was paused. It awaits all current peers, because
 // revocations that they sent during the pause may still be in flight.
 func (r *reauthorizer) pausedLocked() {
+	r.awaitJournalLocked()
 	var peers []*peer
 	for _, p := range r.peers.byID {
 		if p.runsHub && !p.left && !p.stopped && slices.Contains(r.peers.lastAlive, p.id) && p.id != r.peers.self {
@@ -76,6 +77,29 @@ func (r *reauthorizer) pausedLocked() {
 		r.beginLocked(peers...)
 		r.askApp = true
 	}
+}
+
+// journalKey stands in reauthorizer.awaited for the broker's journal of revocations.
+const journalKey = ""
+
+// awaitJournalLocked begins a round that awaits a read of the journal, if this hub depends on it.
+// That wait has no timeout: the hub is not ready meanwhile, and rarely has messages to deliver.
+func (r *reauthorizer) awaitJournalLocked() {
+	if b := r.peers.activeBus(); b != nil {
+		r.beginLocked()
+		r.delivery.Later(r.holdLocked) // also the connections that have come during the wait
+		r.awaited[journalKey] = b.Recheck()
+	}
+}
+
+// journalReadLocked handles a read of the journal like an Ack. The application is asked only if
+// revocations were lost.
+func (r *reauthorizer) journalReadLocked(check uint64, lost bool) {
+	if lost {
+		r.awaitJournalLocked()
+		r.askApp = true
+	}
+	r.receiveAckLocked(journalKey, check, true)
 }
 
 // servingLocked begins a round for the subscriptions that waited while this node was not serving.
@@ -107,7 +131,10 @@ func (r *reauthorizer) receiveAckLocked(id string, hello uint64, stalled bool) {
 func (r *reauthorizer) checkTimeout() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.awaited != nil && r.now()-r.since > peerResponseTimeout {
+	if r.awaited == nil || r.now()-r.since <= peerResponseTimeout {
+		return
+	}
+	if _, ok := r.awaited[journalKey]; !ok {
 		r.askApp = true
 		r.endWaitLocked()
 	}

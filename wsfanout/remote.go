@@ -97,6 +97,9 @@ func (cm *commander) broadcast(ctx context.Context, cmd *command) error {
 		})
 	}
 	err := cm.executeAndWait(ctx, cmd)
+	if cmd.Op == opUnsubscribe {
+		err = errors.Join(err, cm.revoker.record(ctx, cmd.removal()))
+	}
 	wg.Wait()
 	for _, id := range older {
 		errs = append(errs, fmt.Errorf("%w: node %s runs a release without this feature; upgrade it", ErrUnreachable, id))
@@ -152,7 +155,7 @@ func (cm *commander) call(ctx context.Context, to string, cmd *command) error {
 	defer poll.Stop()
 	for posted := false; ; {
 		if !posted {
-			posted = cm.cfg.Transport.Post(ctx, to, connsTopic, b) == nil
+			posted = cm.post(ctx, to, b) == nil
 		}
 		select {
 		case err := <-response:
@@ -167,6 +170,18 @@ func (cm *commander) call(ctx context.Context, to string, cmd *command) error {
 			}
 		}
 	}
+}
+
+// post sends an encoded commandMessage over the link to a hub, or else over the bus.
+func (cm *commander) post(ctx context.Context, to string, payload []byte) error {
+	cm.proto.mu.Lock()
+	b := cm.proto.peers.busToLocked(to)
+	cm.proto.mu.Unlock()
+	if b == nil {
+		return cm.cfg.Transport.Post(ctx, to, connsTopic, payload)
+	}
+	b.Post(to, busMessage{Call: payload}.encode())
+	return nil
 }
 
 // receiveCall handles a message of connsTopic. The commands of one peer are applied in order.
@@ -201,7 +216,7 @@ func (cm *commander) receiveCall(ctx context.Context, from string, payload []byt
 			}
 		}
 		b, _ := json.Marshal(response)
-		_ = cm.cfg.Transport.Post(ctx, from, connsTopic, b) // the caller times out
+		_ = cm.post(ctx, from, b) // the caller times out
 	})
 	return nil, nil
 }

@@ -3,6 +3,7 @@ package wsfanout
 import (
 	"context"
 	"crypto/rand"
+	"fmt"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -94,12 +95,23 @@ func (v *revocation) matches(id Identity, at time.Duration) bool {
 // the contexts of their running callbacks are canceled. A node that is unreachable applies the
 // revocation before it delivers anything from the others, if it returns within 24 hours; see
 // [Config.Reauthorize].
+//
+// If some hub has a Broker and no Transport, Revoke also waits until the broker has stored the
+// revocation. After 10 s the error wraps ErrUnreachable, and the hub keeps trying while it runs.
 func (h *Hub) Revoke(ctx context.Context, user, session string) error {
 	if h.closed() {
 		return ErrClosed
 	}
-	h.revoker.revoke("", []revocation{{ID: rand.Text(), User: user, Session: session}})
-	return nil
+	v := revocation{ID: rand.Text(), User: user, Session: session}
+	h.revoker.revoke("", []revocation{v})
+	ctx, cancel := context.WithTimeout(ctx, h.cfg.timeouts.command)
+	defer cancel()
+	if h.cfg.Broker != nil && h.cfg.Transport == nil {
+		if err := h.proto.waitUntilReady(ctx); err != nil {
+			return fmt.Errorf("wsfanout: revoke: %w", err)
+		}
+	}
+	return h.revoker.record(ctx, v)
 }
 
 // A revoker applies revocations to this node's connections, remembers them, and passes them on.
@@ -109,6 +121,43 @@ type revoker struct {
 	peers    *peers
 	delivery *localConns
 	revoked  revocationLog
+	lostAt   time.Duration // when the broker was last found to have lost some; guarded by delivery
+}
+
+// record stores a revocation of this hub in the broker, and waits for that if any hub depends on it.
+func (r *revoker) record(ctx context.Context, v revocation) error {
+	b := r.peers.bus.Load()
+	if b == nil {
+		return nil
+	}
+	stored := b.Record(busMessage{Revoked: &v}.encode())
+	if !b.Active() {
+		return nil
+	}
+	select {
+	case <-stored:
+		return nil
+	case <-r.peers.life.Done():
+		return ErrClosed
+	case <-ctx.Done():
+		return fmt.Errorf("%w: the broker has not stored the revocation: %w", ErrUnreachable, context.Cause(ctx))
+	}
+}
+
+// closeUnverifiable makes clients authenticate again after revocations were lost, unless the
+// application can be asked about them. It cannot about topics that bypass Authorize.
+func (r *revoker) closeUnverifiable(canAsk bool) {
+	r.delivery.WithLock(func() {
+		r.lostAt = r.now()
+		for c := range r.delivery.conns.all {
+			c.mu.Lock()
+			byServer := len(c.serverTopics) > 0
+			c.mu.Unlock()
+			if !canAsk || byServer || c.pendingAuth != nil {
+				c.sendAway(closeTryLater, "revocations were lost: reconnect")
+			}
+		}
+	})
 }
 
 // revoke applies new revocations and forwards them to all peers. They come from the peer sender, or

@@ -39,7 +39,8 @@ func (h *Hub) Run(ctx context.Context) error {
 		stopNotify = h.cfg.Transport.Notify(changed)
 	}
 	begun, err := h.proto.startEngine(ctx, changed)
-	if begun {
+	if begun && h.startBus(ctx) {
+		close(h.proto.ready)
 		if t := h.cfg.Transport; t != nil {
 			defer h.proto.watchLosses()()
 			defer t.Handle(connsTopic, h.commands.receiveCall)()
@@ -58,6 +59,7 @@ func (h *Hub) Run(ctx context.Context) error {
 		}
 		h.admission.setAccept(false)
 		h.proto.peers.announceStop(graceful)
+		h.proto.peers.leaveBus(ctx)
 	}
 	stopHandle()
 	stopNotify()

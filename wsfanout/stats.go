@@ -58,7 +58,7 @@ func (h *Hub) Stats() Stats {
 		return s
 	}
 	n := h.proto.node.Stats()
-	s.Settled, s.Homes, s.Solo, s.Orphans = h.proto.node.Settled(), n.Leading, n.Solo, n.Leaderless
+	s.Settled, s.Homes, s.Solo, s.Orphans = h.proto.node.Settled() && h.proto.brokerErrLocked() == nil, n.Leading, n.Solo, n.Leaderless
 	s.Publishing, s.RingBytes, s.Terms, s.Epochs, s.Repairs = n.Publishing, n.RingBytes, n.Terms, n.Epochs, n.Repairs
 	s.Asked, s.TopicBytes, s.IDBytes, s.EvictedIDs = n.Requests, n.TopicBytes, n.IDBytes, n.EvictedIDs
 	s.RingBytes += n.TopicBytes + n.IDBytes

@@ -20,6 +20,10 @@ func (pr *protocol) LeaderOf(topic string) cursor.Term {
 func (pr *protocol) SendPresence(to string, m presence.Message) {
 	pr.mu.Lock()
 	defer pr.mu.Unlock()
+	if b := pr.peers.busToLocked(to); b != nil {
+		b.Post(to, busMessage{Presence: &m}.encode())
+		return
+	}
 	pr.peers.peerLocked(to).push(nil, &control{Message: m})
 }
 

@@ -290,6 +290,30 @@ func RunBroker(t *testing.T, open func(t *testing.T) wsfanout.Broker) {
 			require.True(t, again, "the IDs of a batch are remembered")
 		}
 	})
+	t.Run("sequence", func(t *testing.T) {
+		b := open(t)
+		s, ok := b.(wsfanout.Sequencer)
+		if !ok {
+			return // the interface is optional
+		}
+		empty, err := b.Last(ctx, "a")
+		require.NoError(t, err)
+		appendTo(t, b, "b", "1", 0)
+		var offsets []uint64
+		for _, ids := range [][]string{{"1", "2", "1"}, {"2", "3", "1"}} {
+			all, err := s.AppendNext(ctx, "a", ids, [][]byte{[]byte("x"), []byte("\xff\x00"), nil}, time.Hour)
+			require.NoError(t, err)
+			for _, at := range all {
+				require.Equal(t, empty.ID, at.Epoch)
+				offsets = append(offsets, at.Offset)
+			}
+		}
+		require.Equal(t, []uint64{1, 2, 1, 2, 3, 1}, offsets)
+		l, err := b.Read(ctx, "a", 1)
+		require.NoError(t, err)
+		data := []byte(l.ID + "\xff\x00")
+		require.Equal(t, []wsfanout.Entry{{Number: 2, Data: data}, {Number: 3, Data: data}}, l.Entries)
+	})
 	t.Run("one winner", func(t *testing.T) {
 		b := open(t)
 		const writers, each = 4, 25

@@ -124,6 +124,25 @@ func (t *Tracker) Resync(now time.Time, node string) {
 	t.send(node, Message{Resend: true})
 }
 
+// Repair replaces all reports after this node has missed a view, in which other nodes may have led
+// its topics. Reports that their nodes do not repeat are dropped after Delay.
+func (t *Tracker) Repair(now time.Time) {
+	t.scanUntil = now.Add(t.Delay)
+	for _, l := range t.local {
+		l.reported = cursor.Term{}
+	}
+	reporters := set{}
+	for _, r := range t.rosters {
+		r.term = cursor.Term{}
+		for node := range r.nodes {
+			reporters[node] = true
+		}
+	}
+	for _, node := range reporters.without(set{t.self: true}) {
+		t.send(node, Message{Resend: true})
+	}
+}
+
 // Receive handles a message from another node.
 func (t *Tracker) Receive(now time.Time, from string, m *Message) {
 	for i := range m.Reports {

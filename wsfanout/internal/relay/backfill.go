@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/nines-go/nines/wsfanout/internal/home"
+	"github.com/nines-go/nines/wsfanout/internal/wire"
 )
 
 const (
@@ -74,14 +75,16 @@ func (t *topic) freeBytes() int {
 func (t *topic) prepend(entries []Entry) {
 	var older []*home.Record
 	var oldest home.Position
+	// The epoch before a gap record is unknown until its predecessor has been read.
+	anyEpoch := len(t.records) > 0 && t.records[0].Kind == wire.Gap
 	for _, e := range slices.Backward(entries) {
-		r, floor, err := decode(e.Data)
+		r, floor, err := t.decode(e)
 		if err != nil || r.Offset == 0 {
 			continue
 		}
-		if oldest = r.Position; oldest == t.base {
+		if oldest = r.Position; oldest == t.base || anyEpoch && oldest.Offset == t.base.Offset {
 			older = append(older, r)
-			t.base.Offset--
+			t.base, anyEpoch = home.Position{Epoch: r.Epoch, Offset: r.Offset - 1}, r.Kind == wire.Gap
 			t.floor, t.firstNumber = floor, e.Number
 		}
 	}

@@ -19,6 +19,8 @@
 // An epoch consists of the ID of the broker's store and the number of the store's newest entry when
 // the log was seen to be empty.
 //
+// A broker that assigns positions itself simplifies most of this; see sequenced.go.
+//
 // Each topic has two state machines: its feed (feed.go) reads the log for local
 // clients, and its writer (publish.go) appends to it. The broker takes the place of the partition
 // leader, so of the rules in docs/fanout-internals.md only those for clients apply (R19, R20).

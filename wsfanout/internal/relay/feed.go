@@ -20,7 +20,8 @@ import (
 // Invariants:
 //
 //   - At most one read is in flight, and no live entry is applied meanwhile.
-//   - The ring has no hole: its records run from base to the end in one epoch.
+//   - The ring has no hole: its records run from base to the end. Only a gap record begins
+//     another epoch.
 //   - Joined clients get every record that is appended to the end of the ring. If the ring
 //     restarts, they get a gap first.
 //   - Only the result of a read can restart the ring. A live entry that does not fit starts a read.
@@ -75,6 +76,9 @@ func (t *topic) startRead(a Request, apply func(*Log)) {
 		return
 	}
 	t.reading, t.retryAt = true, 0
+	if t.shard.cfg.Sequenced { // The read covers the live entries so far, which may be of a lost log.
+		t.highestNumber, t.buffered = 0, nil
+	}
 	t.readsStarted++
 	t.shard.stats.Requests++
 	t.shard.request(a, func(r *Result) {
@@ -92,7 +96,9 @@ func (t *topic) startRead(a Request, apply func(*Log)) {
 		t.buffered = nil
 		for i, e := range buffered {
 			if t.reading { // another read has started, so the rest stays buffered
-				t.buffered = append(t.buffered, buffered[i:]...)
+				if !t.shard.cfg.Sequenced {
+					t.buffered = append(t.buffered, buffered[i:]...)
+				}
 				break
 			}
 			t.applyLive(e)
@@ -122,7 +128,7 @@ func (t *topic) applyLog(l *Log) {
 			continue
 		}
 		t.lastNumber = e.Number
-		r, f, err := decode(e.Data)
+		r, f, err := t.decode(e)
 		if err != nil {
 			// The entry is from a newer hub. Skipping it leaves a hole, which is reported as a gap.
 			continue
@@ -136,6 +142,8 @@ func (t *topic) applyLog(l *Log) {
 		recs = append(recs, r)
 	}
 	switch {
+	case t.loaded && t.storeReplaced && t.shard.cfg.Sequenced && t.rejoin(recs):
+		return
 	case t.loaded && !t.storeReplaced && len(recs) == 0 && t.last().Offset > 0:
 		return
 	case t.loaded && !t.storeReplaced && len(recs) == 0 && t.base.Epoch.N+1 >= l.Oldest:
@@ -172,7 +180,7 @@ func gapReason(from, to home.Position) string {
 }
 
 func follows(at home.Position, r *home.Record) bool {
-	return r.Epoch == at.Epoch && r.Offset == at.Offset+1
+	return (r.Epoch == at.Epoch || r.Kind == wire.Gap) && r.Offset == at.Offset+1
 }
 
 // acceptNext reports whether a record follows the ring. If it is the log's first record, acceptNext
@@ -233,11 +241,11 @@ func (t *topic) applyLive(e Entry) {
 		}
 		return
 	}
-	r, floor, err := decode(e.Data)
+	r, floor, err := t.decode(e)
 	switch {
 	case e.Number <= t.lastNumber && err == nil && r.Epoch == t.last().Epoch && r.Offset <= t.last().Offset:
 		return
-	case e.Number <= t.lastNumber || err != nil || !t.acceptNext(r, floor, e.Number):
+	case e.Number <= t.lastNumber || err != nil || r.Kind == wire.Gap || t.storeReplaced || !t.acceptNext(r, floor, e.Number):
 		// There is a hole, or the entry is from another store.
 		t.read()
 		return

@@ -26,3 +26,14 @@ func FuzzRecord(f *testing.F) {
 		require.Equal(t, floor, floorAgain)
 	})
 }
+
+func FuzzSequenced(f *testing.F) {
+	f.Add([]byte("epoch\xff\x02iddata"))
+	f.Add([]byte("epoch"))
+	f.Fuzz(func(t *testing.T, b []byte) {
+		if r, err := decodeSequenced(Entry{Number: 7, Data: b}, "epoch"); err == nil {
+			require.Equal(t, string(b[:len(r.Epoch.Node)]), r.Epoch.Node)
+			require.Equal(t, r.Kind == wire.Gap, len(b) == len(r.Epoch.Node))
+		}
+	})
+}

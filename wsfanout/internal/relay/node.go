@@ -3,6 +3,7 @@ package relay
 import (
 	"errors"
 	"hash/fnv"
+	"maps"
 	"sync/atomic"
 	"time"
 
@@ -19,6 +20,9 @@ type Config struct {
 	Linger    time.Duration // how long a feed stays open without clients; default 10 s
 	Retry     time.Duration // the backoff after a failed request; default 200 ms
 	Uncertain time.Duration // the timeout of a publish; default 30 s
+
+	// Sequenced says that the broker assigns positions; see sequenced.go.
+	Sequenced bool
 
 	// Shards is the number of groups of topics that can run concurrently, and ShardOf returns the
 	// group of a topic. By default all topics are in one.
@@ -101,8 +105,9 @@ type Request struct {
 
 // A Batch holds consecutive entries of one topic and their publish IDs.
 type Batch struct {
-	IDs  []string
-	Data [][]byte
+	IDs   []string
+	Data  [][]byte
+	IDTTL time.Duration // with Config.Sequenced, how long the broker must remember IDs
 }
 
 // A Result is the broker's response to a request.
@@ -112,6 +117,8 @@ type Result struct {
 	Entry     Entry // Append: the number of the last of them; with Duplicate, also the stored data
 	Duplicate bool  // Append: the log already had the first ID, and Count is 1
 	Err       error
+
+	Positions []home.Position // Append with Config.Sequenced: one for each entry of the batch
 }
 
 // A Node is one hub's state for all topics, which it divides among shards. The hub serializes calls
@@ -124,8 +131,9 @@ type Result struct {
 type Node struct {
 	cfg     Config
 	shards  []Shard
-	members map[string]uint64 // the hubs in the view, with their value in joins
-	joins   map[string]uint64 // how often each hub has entered the view
+	members map[string]uint64    // the hubs in the view, with their value in joins
+	joins   map[string]uint64    // how often each hub has entered the view
+	leaders map[string]home.Term // caches LeaderTerm for these members
 
 	// All shards change these fields.
 	health   brokerHealth
@@ -201,13 +209,18 @@ func (n *Node) SetView(_ time.Duration, v home.View) {
 			members[id] = n.joins[id]
 		}
 	}
-	n.members = members
+	if !maps.Equal(n.members, members) {
+		n.members, n.leaders = members, map[string]home.Term{}
+	}
 }
 
 // LeaderTerm returns the hub that tracks the presence of a topic, chosen by rendezvous hashing. The
 // term's number changes whenever that hub rejoins the view.
 func (n *Node) LeaderTerm(topic string) home.Term {
-	var best home.Term
+	best, ok := n.leaders[topic]
+	if ok {
+		return best
+	}
 	var bestWeight uint64
 	for id, times := range n.members {
 		h := fnv.New64a()
@@ -218,8 +231,20 @@ func (n *Node) LeaderTerm(topic string) home.Term {
 			best, bestWeight = home.Term{N: times, Node: id}, w
 		}
 	}
+	// Presence asks for all its topics every few seconds, while delivery waits.
+	if len(n.members) >= minMembersToCache {
+		if len(n.leaders) >= maxCachedLeaders {
+			clear(n.leaders)
+		}
+		n.leaders[topic] = best
+	}
 	return best
 }
+
+const (
+	minMembersToCache = 8
+	maxCachedLeaders  = 1 << 18
+)
 
 // LeaderOf always reports false, because no hub assigns a topic's positions alone.
 func (n *Node) LeaderOf(string) (string, bool) { return "", false }

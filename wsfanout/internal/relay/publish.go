@@ -76,7 +76,9 @@ func (s *Shard) Publish(now time.Duration, p home.Publish) (home.Handle, error) 
 		s.out.Acks = append(s.out.Acks, home.Ack{Handle: h, Topic: p.Topic, ID: p.ID, Copies: 1})
 		return h, nil
 	}
-	s.listen()
+	if !s.cfg.Sequenced {
+		s.listen()
+	}
 	t := s.topicOf(p.Topic)
 	b := &publish{handle: h, Publish: p, started: s.now}
 	s.byHandle[h] = b
@@ -123,6 +125,10 @@ func (w *writer) advance(t *topic) {
 	}
 	if len(w.queue) == 0 || w.retryAt > s.now {
 		w.releaseTurn(t)
+		return
+	}
+	if s.cfg.Sequenced {
+		w.appendSequenced(t)
 		return
 	}
 	if len(w.queue) < w.batchTarget || !w.hasTurn(t) {

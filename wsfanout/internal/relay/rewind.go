@@ -21,7 +21,7 @@ import (
 func (t *topic) rewound(c *home.Cursor) (shown uint64, ok bool) {
 	last := t.last()
 	i := slices.IndexFunc(c.Seen, func(p home.Position) bool { return p.Epoch == last.Epoch })
-	if i < 0 {
+	if i < 0 || t.shard.cfg.Sequenced { // Such a broker notices every loss itself.
 		return 0, false
 	}
 	seen := c.Seen[i]

@@ -278,6 +278,9 @@ func (t *topic) serve() {
 			t.shard.stats.Gaps++
 			a.Kind, a.From, a.Start, a.Records = home.Gapped, c.cursor.Pos, t.base, slices.Clone(t.records)
 			a.Reason = gapReason(a.From, a.Start)
+			if n := shared(a.Records, pos); n > 0 && t.shard.cfg.Sequenced {
+				a.Reason, a.Start, a.Records = home.ReasonFork, a.Records[n-1].Position, a.Records[n:]
+			}
 		}
 		c.cursor = home.Cursor{}
 		joined = append(joined, id)

@@ -1,0 +1,202 @@
+package bus
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/nines-go/nines/internal/backoff"
+	"github.com/nines-go/nines/internal/wake"
+	"github.com/nines-go/nines/wsfanout/internal/relay"
+)
+
+const (
+	inboxTopic = Prefix + "inbox." // followed by a hub's ID
+
+	maxBacklog = 32 << 20 // bytes that may wait for one member
+	// suspectAfter missed pings, a hub pings all members, because several may have failed together.
+	suspectAfter = 2
+)
+
+// A packet is a message to an inbox. It is a ping, a part of a stream if it has Data, or else the
+// response to one of those.
+type packet struct {
+	From    string `json:"from"`
+	Version uint64 `json:"version"` // of the sender's list
+	Ping    bool   `json:"ping,omitempty"`
+	Session uint64 `json:"session,omitempty"` // counts the times that the stream has dropped data
+	Offset  int64  `json:"offset,omitempty"`  // of Data; in a response, of the next byte wanted
+	Data    []byte `json:"data,omitempty"`
+}
+
+// A stream is one direction between two hubs. Its bytes are messages that end with a newline.
+type stream struct {
+	session uint64
+	offset  int64  // the bytes acknowledged
+	buf     []byte // the sender's unacknowledged bytes, or the receiver's unfinished message
+}
+
+// restart drops the waiting messages. An empty one takes their place, to announce the new session.
+func (s *stream) restart() { *s = stream{session: s.session + 1, buf: []byte{'\n'}} }
+
+// A peer is never forgotten, because a hub that was removed from the list may continue its stream.
+type peer struct {
+	in    stream // only receive uses it
+	out   stream
+	acked chan struct{} // wakes transmit; nil unless that is running
+}
+
+// An inbox exchanges packets with single hubs.
+type inbox struct {
+	*env
+	members *members
+
+	mu     sync.Mutex
+	peers  map[string]*peer
+	silent map[string]int // by member, the pings since its last packet
+}
+
+// Post queues a message without newlines for a member, and does not block. If the message has to be
+// dropped, the member's handler gets a Reset before any later one.
+func (b *Bus) Post(to string, message []byte) {
+	in := &b.inbox
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	p := in.peerLocked(to)
+	if len(p.out.buf) > maxBacklog {
+		p.out.restart()
+	}
+	p.out.buf = append(append(p.out.buf, message...), '\n')
+	if p.acked == nil {
+		p.acked = make(chan struct{}, 1)
+		in.spawn(func(ctx context.Context) { in.transmit(ctx, to, p) })
+	}
+}
+
+func (in *inbox) peerLocked(id string) *peer {
+	if in.peers[id] == nil {
+		in.peers[id] = &peer{}
+	}
+	return in.peers[id]
+}
+
+func (in *inbox) sendTo(id string, p packet) {
+	p.From, p.Version = in.ID, in.members.current.Load().Version
+	in.send(inboxTopic+id, p)
+}
+
+// transmit sends a peer's stream, with one packet in flight, until it is empty or the peer is gone.
+// It drops messages that are stuck for long, whose senders have given up on them.
+func (in *inbox) transmit(ctx context.Context, to string, p *peer) {
+	for tries, since := 0, time.Now(); ctx.Err() == nil; {
+		limit := in.maxPayload()
+		in.mu.Lock()
+		s, acked, gone := &p.out, p.acked, !in.members.current.Load().has(to)
+		if len(s.buf) == 0 {
+			s.buf = nil
+		} else if gone || time.Since(since) > 2*in.Timeout {
+			s.restart()
+			since = time.Now()
+		}
+		if gone || s.buf == nil {
+			p.acked = nil
+			in.mu.Unlock()
+			return
+		}
+		in.sendTo(to, packet{Session: s.session, Offset: s.offset, Data: s.buf[:min(len(s.buf), limit)]})
+		in.mu.Unlock()
+		select {
+		case <-ctx.Done():
+		case <-acked:
+			tries, since = 0, time.Now()
+		case <-time.After(backoff.Delay(tries, interval/2, 2*interval)):
+			tries++
+		}
+	}
+}
+
+func (in *inbox) receive(e relay.Entry) {
+	var k packet
+	if json.Unmarshal(e.Data, &k) != nil || k.Offset < 0 {
+		return
+	}
+	in.mu.Lock()
+	delete(in.silent, k.From)
+	p := in.peerLocked(k.From)
+	if s, n := &p.out, k.Offset-p.out.offset; k.Data == nil && k.Session == s.session && n > 0 && n <= int64(len(s.buf)) {
+		s.offset, s.buf = k.Offset, s.buf[n:]
+		wake.Send(p.acked)
+	}
+	in.mu.Unlock()
+	// The sender's messages may rely on its list, so they wait until this hub has that too.
+	behind := k.Version > in.members.applied.Load()
+	if behind {
+		wake.Send(in.members.stale)
+	}
+	if k.Ping {
+		in.sendTo(k.From, packet{})
+	} else if k.Data != nil && !behind {
+		in.accept(&p.in, &k)
+	}
+}
+
+// accept adds the new bytes of a packet to a stream, and handles the messages that they complete.
+func (in *inbox) accept(s *stream, k *packet) {
+	if k.Session > s.session {
+		*s = stream{session: k.Session}
+		in.Handler.Reset(k.From)
+	}
+	if known := s.offset - k.Offset; k.Session == s.session && known >= 0 && known < int64(len(k.Data)) {
+		s.offset, s.buf = k.Offset+int64(len(k.Data)), append(s.buf, k.Data[known:]...)
+	}
+	in.sendTo(k.From, packet{Session: s.session, Offset: s.offset})
+	if end := bytes.LastIndexByte(s.buf, '\n'); end >= 0 {
+		for message := range bytes.SplitSeq(s.buf[:end], []byte{'\n'}) {
+			if len(message) > 0 {
+				in.Handler.Receive(k.From, message)
+			}
+		}
+		s.buf = bytes.Clone(s.buf[end+1:])
+	}
+}
+
+// watch removes failed members. Each hub pings only the next in the list, until that is silent.
+func (in *inbox) watch(ctx context.Context) {
+	for backoff.Sleep(ctx, interval) == nil {
+		if failed := in.ping(in.members.current.Load().ids); len(failed) > 0 {
+			limited, cancel := context.WithTimeout(ctx, in.Timeout)
+			_ = in.members.update(limited, failed) // The next round tries again.
+			cancel()
+		}
+	}
+}
+
+// ping sends a round of pings and returns the members that have missed too many. A round counts only
+// if this hub has received its own packet, so an outage of the broker removes no member.
+func (in *inbox) ping(ids []string) (failed []string) {
+	self := slices.Index(ids, in.ID)
+	if self < 0 || len(ids) == 1 {
+		return nil
+	}
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	before, next := in.silent, ids[(self+1)%len(ids)]
+	in.silent = map[string]int{in.ID: 1}
+	in.sendTo(in.ID, packet{})
+	if before[in.ID] > 0 {
+		return nil
+	}
+	for _, id := range ids {
+		if id == next || id != in.ID && (before[next] >= suspectAfter || before[id] > 0) {
+			in.silent[id] = before[id] + 1
+			in.sendTo(id, packet{Ping: true})
+			if time.Duration(before[id])*interval >= in.Timeout {
+				failed = append(failed, id)
+			}
+		}
+	}
+	return failed
+}

@@ -1,0 +1,243 @@
+package bus
+
+import (
+	"context"
+	"encoding/json"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/nines-go/nines/internal/backoff"
+	"github.com/nines-go/nines/internal/wake"
+	"github.com/nines-go/nines/wsfanout/internal/relay"
+)
+
+const (
+	journalTopic = Prefix + "journal"
+
+	passiveInterval = time.Minute            // between reads while the hub is not active
+	broadcastDelay  = 100 * time.Millisecond // broadcasts within this time share a message
+	maxQueuedPages  = 16
+	noticeOverhead  = 48 // bytes of JSON around a message
+)
+
+// A page is an entry of the journal, or a message to its followers.
+type page struct {
+	After   uint64   `json:"after,omitempty"`  // the number of the previous entry, so that a hole shows
+	Linked  bool     `json:"linked,omitempty"` // linked hubs get these notices over their links
+	Lost    bool     `json:"lost,omitempty"`   // the writer had to leave notices out
+	Notices []notice `json:"notices"`
+
+	size   int
+	stored chan struct{}
+}
+
+type notice struct {
+	Age     time.Duration   `json:"age,omitempty"`
+	Message json.RawMessage `json:"message"`
+
+	at time.Time
+}
+
+// add appends a message and reports true, unless the page would exceed limit bytes.
+func (p *page) add(message []byte, limit int) bool {
+	size := p.size + len(message) + noticeOverhead
+	if size <= limit {
+		p.size, p.Notices = size, append(p.Notices, notice{Message: message, at: time.Now()})
+	}
+	return size <= limit
+}
+
+// A journal writes notices and proves that this hub has handled all those of the others. Followed
+// entries are handled at once. The proof comes from reading, because following may omit entries.
+type journal struct {
+	*env
+	members       *members
+	stale, queued chan struct{} // wake watch and write
+	checks        atomic.Uint64 // counts the calls of Recheck
+	last          atomic.Uint64 // all entries up to this number have been handled
+
+	// Only the goroutine that reads uses these fields.
+	store  string
+	newest uint64 // Log.Newest of the latest read
+	lost   bool   // the handler has yet to learn of a loss
+
+	mu        sync.Mutex
+	queue     []*page
+	broadcast *page
+}
+
+// Record passes a JSON message to all hubs, including those that are unreachable now. The returned
+// channel is closed when the broker has stored it.
+func (b *Bus) Record(message []byte) <-chan struct{} {
+	j, limit := &b.journal, b.env.maxPayload()
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	if n := len(j.queue); n == 0 || !j.queue[n-1].add(message, limit) {
+		if n < maxQueuedPages {
+			j.queue = append(j.queue, &page{Linked: j.Linked, stored: make(chan struct{})})
+		}
+		if p := j.queue[len(j.queue)-1]; !p.add(message, limit) {
+			p.Lost = true
+		}
+	}
+	wake.Send(j.queued)
+	return j.queue[len(j.queue)-1].stored
+}
+
+// Broadcast passes a JSON message to all hubs. It may be lost.
+func (b *Bus) Broadcast(message []byte) {
+	j, limit := &b.journal, b.env.maxPayload()
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	if j.broadcast == nil {
+		j.broadcast = &page{Linked: j.Linked}
+		j.spawn(func(ctx context.Context) {
+			_ = backoff.Sleep(ctx, broadcastDelay)
+			j.mu.Lock()
+			defer j.mu.Unlock()
+			j.send(journalTopic, j.broadcast)
+			j.broadcast = nil
+		})
+	}
+	j.broadcast.add(message, limit)
+}
+
+// Recheck starts a read of the journal, and returns the number that Handler.Verified will reach.
+func (b *Bus) Recheck() uint64 {
+	defer wake.Send(b.journal.stale)
+	return b.journal.checks.Add(1)
+}
+
+func (j *journal) write(ctx context.Context) {
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-j.queued:
+		}
+		j.mu.Lock()
+		pages := j.queue
+		j.queue = nil
+		j.mu.Unlock()
+		for _, p := range pages {
+			if j.retry(ctx, func(ctx context.Context) error { return j.writePage(ctx, p) }) {
+				close(p.stored)
+			}
+		}
+	}
+}
+
+func (j *journal) writePage(ctx context.Context, p *page) error {
+	l, err := j.Broker.Last(ctx, journalTopic)
+	if err != nil {
+		return err
+	}
+	p.After = lastNumber(l, 0)
+	for i, n := range p.Notices {
+		p.Notices[i].Age = time.Since(n.at)
+	}
+	return j.append(ctx, journalTopic, l, p)
+}
+
+// handle passes the notices of an entry on. It returns the number of the previous entry, and
+// whether this one is complete.
+func (j *journal) handle(e relay.Entry) (after uint64, complete bool) {
+	var p page
+	if json.Unmarshal(e.Data, &p) != nil {
+		return 0, false
+	}
+	if !p.Linked || !j.Linked {
+		for _, n := range p.Notices {
+			j.Handler.Notice(n.Message, n.Age)
+		}
+	}
+	return p.After, !p.Lost
+}
+
+// receive handles a followed entry.
+func (j *journal) receive(e relay.Entry) {
+	after, complete := j.handle(e)
+	switch {
+	case e.Number == 0:
+	case complete && after == 0: // Only a read can tell whether an earlier log was discarded.
+		wake.Send(j.stale)
+	case complete && (j.last.CompareAndSwap(after, e.Number) || e.Number <= j.last.Load()):
+	default:
+		j.doubt()
+	}
+}
+
+func (j *journal) doubt() {
+	if j.members.active() {
+		j.Handler.Doubt()
+	}
+	wake.Send(j.stale)
+}
+
+// begin skips the notices from before this hub's start.
+func (j *journal) begin(ctx context.Context) error {
+	l, err := j.Broker.Last(ctx, journalTopic)
+	j.store, j.newest = l.ID, l.Newest
+	j.last.Store(lastNumber(l, 0))
+	return err
+}
+
+func (j *journal) watch(ctx context.Context) {
+	tick := time.NewTicker(interval)
+	defer tick.Stop()
+	for readAt := time.Now(); ; {
+		select {
+		case <-ctx.Done():
+			return
+		case <-j.stale:
+		case <-tick.C:
+			if !j.members.active() && time.Since(readAt) < passiveInterval {
+				continue
+			}
+		}
+		j.retry(ctx, func(ctx context.Context) error {
+			err := j.verify(ctx)
+			if err != nil {
+				j.doubt()
+			}
+			return err
+		})
+		readAt = time.Now()
+	}
+}
+
+// verify handles the entries that this hub lacks, and finds out whether any are gone.
+func (j *journal) verify(ctx context.Context) error {
+	check, last := j.checks.Load(), j.last.Load()
+	l, err := j.Broker.Read(ctx, journalTopic, last)
+	if err == nil && l.ID != j.store {
+		j.doubt()
+		j.lost, last = true, 0
+		l, err = j.Broker.Read(ctx, journalTopic, 0)
+	}
+	if err != nil {
+		return err
+	}
+	// A log that is empty or has begun again may have had entries that the broker has discarded.
+	discarded := l.Oldest > max(j.newest, last)+1
+	j.lost = j.lost || len(l.Entries) == 0 && discarded
+	for _, e := range l.Entries {
+		after, complete := j.handle(e)
+		j.lost = j.lost || !complete || after == 0 && discarded || after != 0 && after != last
+		last = e.Number
+	}
+	if l.ID != j.store || last > j.last.Load() {
+		j.last.Store(last)
+	}
+	j.store, j.newest = l.ID, l.Newest
+	if j.lost { // The list may be lost too, and it says whether this hub depends on the journal.
+		j.doubt()
+		if err := j.members.refresh(ctx); err != nil {
+			return err
+		}
+	}
+	j.Handler.Verified(check, j.lost && j.members.active())
+	j.lost = false
+	return nil
+}

@@ -1,0 +1,102 @@
+package bus
+
+import (
+	"context"
+	"encoding/json"
+	"maps"
+	"slices"
+	"sync/atomic"
+)
+
+const membersTopic = Prefix + "members"
+
+// A list is an entry of membersTopic. Only the last one counts.
+type list struct {
+	Version uint64          `json:"version"` // grows with each change, also after the broker lost data
+	Linked  map[string]bool `json:"linked"`  // has a key for each member
+
+	ids []string // those keys, sorted
+}
+
+func (l *list) has(id string) bool {
+	_, ok := l.Linked[id]
+	return ok
+}
+
+// members keeps this hub's copy of the list, and this hub in the list.
+type members struct {
+	*env
+	stale   chan struct{} // asks for a refresh
+	turn    chan struct{} // a mutex for update whose wait can be canceled
+	current atomic.Pointer[list]
+	applied atomic.Uint64 // the version that the handler has finished with
+	leaving atomic.Bool
+}
+
+// Members returns the sorted IDs of the members, which the caller must not modify.
+func (b *Bus) Members() []string { return b.members.current.Load().ids }
+
+// Leave removes this hub from the members. If ctx ends first, the others remove it later.
+func (b *Bus) Leave(ctx context.Context) {
+	if b.members.leaving.Store(true); b.Active() {
+		b.env.retry(ctx, b.members.refresh)
+	}
+}
+
+func (m *members) active() bool { return !m.Linked || len(m.current.Load().ids) > 0 }
+
+func (m *members) watch(ctx context.Context) {
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-m.stale:
+			m.retry(ctx, m.refresh)
+		}
+	}
+}
+
+func (m *members) refresh(ctx context.Context) error { return m.update(ctx, nil) }
+
+// update reads the list, and writes it if it is wrong about this hub or has one of the failed.
+func (m *members) update(ctx context.Context, failed []string) error {
+	select {
+	case m.turn <- struct{}{}:
+		defer func() { <-m.turn }()
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	log, err := m.Broker.Last(ctx, membersTopic)
+	if err != nil {
+		return err
+	}
+	var stored list
+	for _, e := range log.Entries {
+		_ = json.Unmarshal(e.Data, &stored) // A damaged list is replaced like a lost one.
+	}
+	known, next := m.current.Load(), &list{Version: stored.Version, Linked: map[string]bool{m.ID: m.Linked}}
+	maps.Copy(next.Linked, stored.Linked)
+	lost := stored.Version < known.Version
+	if lost {
+		maps.Copy(next.Linked, known.Linked)
+	}
+	maps.DeleteFunc(next.Linked, func(id string, _ bool) bool {
+		return slices.Contains(failed, id) || id == m.ID && m.leaving.Load()
+	})
+	if !slices.Contains(slices.Collect(maps.Values(next.Linked)), false) {
+		clear(next.Linked)
+	}
+	if lost || !maps.Equal(next.Linked, stored.Linked) {
+		next.Version = max(stored.Version, known.Version) + 1
+		if err := m.append(ctx, membersTopic, log, next); err != nil {
+			return err
+		}
+	}
+	if next.Version != known.Version || !maps.Equal(next.Linked, known.Linked) {
+		next.ids = slices.Sorted(maps.Keys(next.Linked))
+		m.current.Store(next)
+		m.Handler.MembersChanged(next.Version != known.Version+1)
+		m.applied.Store(next.Version)
+	}
+	return nil
+}

@@ -1,0 +1,283 @@
+package wsfanout_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/nines-go/nines/internal/bubble"
+	"github.com/nines-go/nines/internal/timing"
+	"github.com/nines-go/nines/wsfanout"
+	"github.com/nines-go/nines/wsfanout/client"
+	"github.com/nines-go/nines/wsfanout/internal/bus"
+	"github.com/nines-go/nines/wsfanout/internal/frame"
+	"github.com/nines-go/nines/wsfanout/wsfanouttest"
+)
+
+// A brokerPort is one hub's access to a broker, with faults in the topics of the bus.
+type brokerPort struct {
+	wsfanout.Broker
+	cut      atomic.Bool  // nothing arrives, and reads fail
+	lossy    atomic.Bool  // every third message that was sent to this hub is dropped
+	received atomic.Int64 // messages
+}
+
+func (p *brokerPort) fails(topic string) bool {
+	return p.cut.Load() && strings.HasPrefix(topic, bus.Prefix)
+}
+
+func (p *brokerPort) MaxData() int { return 16 << 10 }
+
+func (p *brokerPort) Follow(ctx context.Context, topic string, fn func(wsfanout.Entry), onLoss func()) (func(), error) {
+	return p.Broker.Follow(ctx, topic, func(e wsfanout.Entry) {
+		if drop := p.received.Add(1)%3 == 0 && e.Number == 0 && p.lossy.Load(); !drop && !p.fails(topic) {
+			fn(e)
+		}
+	}, onLoss)
+}
+
+func (p *brokerPort) Read(ctx context.Context, topic string, after uint64) (wsfanout.Log, error) {
+	if p.fails(topic) {
+		return wsfanout.Log{}, errors.New("cut off")
+	}
+	return p.Broker.Read(ctx, topic, after)
+}
+
+// meshless is a cluster of hubs on one broker.
+type meshless struct {
+	broker *wsfanouttest.Broker
+	ports  []*brokerPort
+	all    []*server
+}
+
+func inMeshless(t *testing.T, n int, cfg wsfanout.Config, fn func(*testing.T, *meshless)) {
+	bubble.Test(t, func(t *testing.T) {
+		m := &meshless{broker: wsfanouttest.NewBroker()}
+		for range n {
+			m.add(t, cfg)
+		}
+		fn(t, m)
+	})
+}
+
+func (m *meshless) add(t *testing.T, cfg wsfanout.Config) *server {
+	port := &brokerPort{Broker: m.broker}
+	cfg.Broker = port
+	s := start(t, cfg)
+	timing.Eventually(t, func() bool { return s.hub.Stats().Settled })
+	m.ports, m.all = append(m.ports, port), append(m.all, s)
+	synctest.Wait()
+	return s
+}
+
+var manyRooms = strings.Fields("a b c d e f g h i j k l m n o p")
+
+func joinRooms(t *testing.T, s *server, user string) {
+	listen(t, client.Config{URLs: []string{s.url(user)}, Topics: manyRooms}).subscribed(t, uint64(len(manyRooms)))
+}
+
+func (c *tape) closeCode() int {
+	synctest.Wait()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.code
+}
+
+// requireOperations acts from one hub on the connections of another.
+func requireOperations(t *testing.T, from, to *server) {
+	t.Helper()
+	ctx := t.Context()
+	c, _, err := dial(t, to.url("eve"), nil)
+	require.NoError(t, err)
+	id := c.next("hello")["conn"].(string)
+	require.NoError(t, from.hub.SubscribeUser(ctx, "eve", "news"))
+	c.next("subscribed")
+	large := strings.Repeat("x", 15_000) // more than one packet
+	require.NoError(t, from.hub.SendConn(ctx, id, []byte(`"`+large+`"`)))
+	require.Equal(t, large, c.next(frame.Direct)["data"])
+	require.NoError(t, from.hub.UnsubscribeUser(ctx, "eve", "news"))
+	c.next("denied")
+	require.NoError(t, from.hub.Revoke(ctx, "eve", ""))
+	require.Equal(t, 4003, c.closed())
+	require.ErrorIs(t, from.hub.CloseConn(ctx, id, nil), wsfanout.ErrNoConn)
+	time.Sleep(time.Millisecond) // A connection from the instant of a revocation is revoked.
+}
+
+func TestMeshlessOperationsSurviveLostPackets(t *testing.T) {
+	inMeshless(t, 2, wsfanout.Config{}, func(t *testing.T, m *meshless) {
+		m.ports[0].lossy.Store(true)
+		requireOperations(t, m.all[0], m.all[1])
+		requireOperations(t, m.all[1], m.all[0])
+		_, err := m.all[0].hub.Publish(t.Context(), bus.Prefix+"journal", nil, nil)
+		require.ErrorContains(t, err, "hubs use among themselves")
+	})
+}
+
+func TestMeshlessNewerConnectionReplacesTheOlder(t *testing.T) {
+	inMeshless(t, 2, wsfanout.Config{}, func(t *testing.T, m *meshless) {
+		older, _, err := dial(t, m.all[0].url("ann")+"&client=c&count=1", nil)
+		require.NoError(t, err)
+		_, _, err = dial(t, m.all[1].url("ann")+"&client=c&count=2", nil)
+		require.NoError(t, err)
+		require.Equal(t, 4009, older.closed())
+	})
+}
+
+func TestMeshlessCrashesLeaveNoGhosts(t *testing.T) {
+	inMeshless(t, 8, wsfanout.Config{}, func(t *testing.T, m *meshless) {
+		users := strings.Fields("0 1 2 3 4 5 6 7")
+		for i, s := range m.all {
+			joinRooms(t, s, users[i])
+		}
+		m.all[0].present(t, manyRooms, users...)
+		for _, s := range m.all[1:] {
+			s.kill()
+		}
+		began := time.Now()
+		require.NoError(t, m.all[0].hub.SubscribeUser(t.Context(), "0", "news"))
+		m.all[0].present(t, manyRooms, "0")
+		require.Less(t, time.Since(began), 10*time.Second)
+	})
+}
+
+func TestMeshlessPresenceRecovers(t *testing.T) {
+	for name, fault := range map[string]func(*meshless) (end func()){
+		"outage": func(m *meshless) func() { m.broker.Break(); return m.broker.Mend },
+		"cut off": func(m *meshless) func() {
+			m.ports[1].cut.Store(true)
+			return func() { m.ports[1].cut.Store(false) }
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inMeshless(t, 3, wsfanout.Config{}, func(t *testing.T, m *meshless) {
+				joinRooms(t, m.all[1], "ann")
+				bob := listen(t, client.Config{URLs: []string{m.all[2].url("bob")}, Topics: manyRooms})
+				m.all[0].present(t, manyRooms, "ann", "bob")
+				end := fault(m)
+				bob.Close()
+				time.Sleep(time.Minute)
+				end()
+				for _, s := range m.all {
+					s.present(t, manyRooms, "ann")
+				}
+			})
+		})
+	}
+}
+
+func TestMeshlessHubCatchesUpBeforeItDelivers(t *testing.T) {
+	inMeshless(t, 2, wsfanout.Config{}, func(t *testing.T, m *meshless) {
+		ann, bob := record(t, m.all[1], "ann"), record(t, m.all[1], "bob")
+		m.ports[1].cut.Store(true)
+		require.NoError(t, m.all[0].hub.Revoke(t.Context(), "ann", ""))
+		time.Sleep(10 * time.Second)
+		require.ErrorContains(t, m.all[1].hub.Check(t.Context()), "cut off")
+		publish(t, m.all[0], "room", "secret")
+		synctest.Wait()
+		m.ports[1].cut.Store(false)
+		time.Sleep(2 * time.Second)
+		require.Equal(t, 4003, ann.closeCode())
+		require.Empty(t, ann.ids(frame.Message))
+		require.Equal(t, []string{"secret"}, bob.ids(frame.Message))
+		require.Zero(t, bob.closeCode())
+	})
+}
+
+func TestMeshlessHubNoticesALostRevocation(t *testing.T) {
+	reauthorize := func(_ context.Context, id wsfanout.Identity) error {
+		return map[string]error{"ann": wsfanout.ErrForbidden}[id.User]
+	}
+	for want, cfg := range map[[2]int]wsfanout.Config{{1013, 1013}: {}, {4003, 0}: {Reauthorize: reauthorize}} {
+		for kept := range 2 {
+			inMeshless(t, 2, cfg, func(t *testing.T, m *meshless) {
+				ann, bob := record(t, m.all[1], "ann"), record(t, m.all[1], "bob")
+				informed := record(t, m.all[0], "bob")
+				m.ports[1].cut.Store(true)
+				require.NoError(t, m.all[0].hub.Revoke(t.Context(), "ann", ""))
+				require.NoError(t, m.all[0].hub.Revoke(t.Context(), "eve", ""))
+				time.Sleep(2 * time.Second)
+				m.broker.Forget(kept)
+				m.ports[1].cut.Store(false)
+				time.Sleep(3 * time.Second)
+				require.Equal(t, want, [2]int{ann.closeCode(), bob.closeCode()})
+				require.Zero(t, informed.closeCode())
+			})
+		}
+	}
+}
+
+func TestMeshlessRevokeOutlastsAnOutage(t *testing.T) {
+	inMeshless(t, 4, wsfanout.Config{}, func(t *testing.T, m *meshless) {
+		m.broker.Break()
+		var wg sync.WaitGroup
+		var tapes []*tape
+		errs := make([]error, len(m.all))
+		for i, s := range m.all {
+			tapes = append(tapes, record(t, m.all[0], fmt.Sprint(i)))
+			wg.Go(func() { errs[i] = s.hub.Revoke(t.Context(), fmt.Sprint(i), "") })
+		}
+		wg.Wait()
+		m.broker.Mend()
+		time.Sleep(3 * time.Second)
+		for i, c := range tapes {
+			require.ErrorIs(t, errs[i], wsfanout.ErrUnreachable)
+			require.Equal(t, 4003, c.closeCode())
+		}
+	})
+}
+
+func TestMeshlessNodeByNode(t *testing.T) {
+	inMeshless(t, 0, wsfanout.Config{}, func(t *testing.T, m *meshless) {
+		net := wsfanouttest.NewNetwork()
+		t.Cleanup(net.Close)
+		users := []string{"A", "B", "C"}
+		for _, name := range users {
+			joinRooms(t, m.add(t, wsfanout.Config{Transport: net.Join(name)}), name)
+		}
+		for i, name := range users {
+			require.NoError(t, m.all[i].hub.Shutdown(t.Context()))
+			joinRooms(t, m.add(t, wsfanout.Config{}), name)
+			for _, from := range m.all[i+1:] {
+				from.present(t, manyRooms, users...)
+				for _, to := range m.all[i+1:] {
+					requireOperations(t, from, to)
+				}
+			}
+		}
+	})
+}
+
+func TestMeshlessTrafficDoesNotGrowWithTheCluster(t *testing.T) {
+	var idle, query []int64
+	for _, n := range []int{3, 20} {
+		inMeshless(t, n, wsfanout.Config{}, func(t *testing.T, m *meshless) {
+			received := func(during func()) (sum int64) {
+				for _, p := range m.ports {
+					p.received.Store(0)
+				}
+				during()
+				synctest.Wait()
+				for _, p := range m.ports {
+					sum += p.received.Load()
+				}
+				return sum
+			}
+			time.Sleep(5*time.Second + time.Microsecond)
+			idle = append(idle, received(func() { time.Sleep(5 * time.Second) })/int64(n))
+			query = append(query, received(func() {
+				_, err := m.all[0].hub.Presence(t.Context(), "room")
+				require.NoError(t, err)
+			}))
+		})
+	}
+	require.Equal(t, []int64{15, 15}, idle)
+	require.LessOrEqual(t, max(query[0], query[1]), int64(4), "a request, a response and their acknowledgements")
+}

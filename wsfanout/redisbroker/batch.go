@@ -1,0 +1,247 @@
+package redisbroker
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"runtime"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+
+	"github.com/nines-go/nines/internal/backoff"
+)
+
+const (
+	// A request counts with its data and keyWeight for each key. maxBatch thus keeps a script, which
+	// blocks the server, to a few milliseconds.
+	keyWeight = 1 << 10
+	maxBatch  = 512 * keyWeight
+	// maxSendQueue is the weight of waiting ephemeral messages above which they are dropped.
+	maxSendQueue = 64 << 20
+	// replicaTimeout is below go-redis's default read timeout.
+	replicaTimeout = time.Second
+)
+
+// A batcher lets concurrent requests share a round trip and, outside a cluster, a call of the script.
+type batcher struct {
+	*servers
+	writes recentWrites
+
+	mu    sync.Mutex
+	lanes map[laneKey]*lane
+}
+
+// Each master and operation has a lane, so a failed master or a wait for replicas delays no other.
+type laneKey struct {
+	master *redis.Client
+	op     *operation
+}
+
+// A lane has one batch in flight. It exists, with its goroutine, until it has been idle for a while.
+type lane struct {
+	queue  []*request
+	weight int
+	wake   chan struct{}
+}
+
+type request struct {
+	keys, args []any // the first key is the log
+	weight     int
+	abandoned  <-chan struct{}
+	done       chan struct{} // closed when the fields below are set; nil for opSend
+	reply      any
+	err        error
+}
+
+// do carries out a request. While its slot is moving, it waits for the move to end: following an
+// ASK redirection could separate a log from its IDs and its channel.
+func (b *batcher) do(ctx context.Context, op *operation, keys []any, args ...any) (any, error) {
+	for try := 0; ; try++ {
+		r := &request{keys: keys, args: args, abandoned: ctx.Done(), done: make(chan struct{})}
+		if err := b.enqueue(ctx, op, r); err != nil {
+			return nil, err
+		}
+		select {
+		case <-r.done:
+		case <-ctx.Done():
+			return nil, ctx.Err()
+		}
+		if b.cluster == nil || !isRedirection(r.err) || backoff.Sleep(ctx, backoff.Delay(try, 5*time.Millisecond, repairInterval)) != nil {
+			return r.reply, r.err
+		}
+	}
+}
+
+func isRedirection(err error) bool {
+	return err != nil && (redis.HasErrorPrefix(err, "MOVED") || redis.HasErrorPrefix(err, "ASK") || redis.HasErrorPrefix(err, "TRYAGAIN"))
+}
+
+func (b *batcher) enqueue(ctx context.Context, op *operation, r *request) error {
+	master, err := b.masterOf(ctx, r.keys[0].(string))
+	if err != nil {
+		return err
+	}
+	r.weight = len(r.keys) * keyWeight
+	for _, arg := range r.args {
+		data, _ := arg.([]byte)
+		r.weight += len(data)
+	}
+	key := laneKey{master, op}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	l := b.lanes[key]
+	if l == nil {
+		created := &lane{wake: make(chan struct{}, 1)}
+		if !b.spawn(func() { b.run(key, created) }) {
+			return errClosed
+		}
+		l = created
+		b.lanes[key] = l
+	}
+	if op == opSend && l.weight > maxSendQueue {
+		return errors.New("the server does not keep up")
+	}
+	l.queue, l.weight = append(l.queue, r), l.weight+r.weight
+	select {
+	case l.wake <- struct{}{}:
+	default:
+	}
+	return nil
+}
+
+// take appends the next batch of a lane. If there is none and retire is set, it removes the lane.
+func (b *batcher) take(batch []*request, key laneKey, retire bool) []*request {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	l, n := b.lanes[key], 0
+	for weight := 0; n < len(l.queue) && weight < maxBatch; n++ {
+		r := l.queue[n]
+		l.weight -= r.weight
+		select {
+		case <-r.abandoned:
+		default:
+			batch, weight = append(batch, r), weight+r.weight
+		}
+	}
+	if l.queue = slices.Delete(l.queue, 0, n); len(batch) == 0 && retire {
+		delete(b.lanes, key)
+	}
+	return batch
+}
+
+func (b *batcher) run(key laneKey, l *lane) {
+	idle := time.NewTimer(0)
+	defer idle.Stop()
+	var batch []*request
+	for retire := false; ; {
+		runtime.Gosched() // lets the callers that are ready to run join the batch
+		clear(batch)
+		if batch = b.take(batch[:0], key, retire); len(batch) == 0 {
+			if retire {
+				return
+			}
+			idle.Reset(requestTimeout)
+			select {
+			case <-l.wake:
+			case <-idle.C:
+				retire = true
+			case <-b.ctx.Done():
+				retire = true
+			}
+			continue
+		}
+		retire = false
+		ctx, cancel := context.WithTimeout(b.ctx, requestTimeout)
+		var err error
+		if key.op == opSend {
+			err = publish(ctx, key.master, batch)
+		} else {
+			err = b.evaluate(ctx, key, batch)
+		}
+		if cancel(); err != nil {
+			b.reload()
+		}
+	}
+}
+
+func publish(ctx context.Context, master *redis.Client, batch []*request) error {
+	pipe := master.Pipeline()
+	for _, r := range batch {
+		pipe.Do(ctx, "spublish", r.keys[0], r.args[0])
+	}
+	_, err := pipe.Exec(ctx)
+	return err
+}
+
+// evaluate carries out a batch, ends its requests, and returns the first error.
+func (b *batcher) evaluate(ctx context.Context, key laneKey, batch []*request) error {
+	perCall := len(batch)
+	if b.cluster != nil {
+		perCall = 1 // A script may use only one slot.
+	}
+	calls, err := b.pipeline(ctx, key, batch, perCall)
+	if slices.ContainsFunc(calls, lacksScript) {
+		if err = key.op.script.Load(ctx, key.master).Err(); err == nil {
+			calls, err = b.pipeline(ctx, key, batch, perCall) // Every operation may be repeated.
+		}
+	}
+	var first error
+	now := time.Now()
+	for i, r := range batch {
+		call := calls[i/perCall].(*redis.Cmd)
+		r.reply, _ = element[any](call.Val(), i%perCall)
+		if r.err = call.Err(); err != nil && !isRedirection(r.err) {
+			r.err = err
+		}
+		if server, ok := element[string](call.Val(), perCall); ok {
+			b.writes.note(write{key.master, server, r.keys[0].(string)}, key.op.stores, now)
+		}
+		if first == nil {
+			first = r.err
+		}
+		close(r.done)
+	}
+	return first
+}
+
+func lacksScript(call redis.Cmder) bool {
+	return call.Err() != nil && redis.HasErrorPrefix(call.Err(), "NOSCRIPT")
+}
+
+// pipeline calls the script for each perCall requests. Its error concerns all of them.
+func (b *batcher) pipeline(ctx context.Context, key laneKey, batch []*request, perCall int) ([]redis.Cmder, error) {
+	pipe := key.master.Pipeline()
+	for group := range slices.Chunk(batch, perCall) {
+		args := append(make([]any, 0, 7+5*len(group)), "evalsha", key.op.script.Hash(), nil)
+		for _, r := range group {
+			args = append(args, r.keys...)
+		}
+		args[2] = len(args) - 3
+		args = append(args, key.op.name, b.TTL.Milliseconds(), b.MaxPerTopic, rand.Uint64())
+		for _, r := range group {
+			args = append(args, r.args...)
+		}
+		pipe.Do(ctx, args...)
+	}
+	var wait *redis.Cmd // It covers the writes of its connection, which a pipeline keeps.
+	if key.op.stores && b.WaitReplicas > 0 {
+		wait = pipe.Do(ctx, "wait", b.WaitReplicas, replicaTimeout.Milliseconds())
+	}
+	calls, err := pipe.Exec(ctx)
+	// If no connection could be set up, only Exec has the error.
+	if err != nil && !slices.ContainsFunc(calls, func(c redis.Cmder) bool { return c.Err() != nil }) {
+		return calls, err
+	}
+	if wait == nil {
+		return calls, nil
+	}
+	n, err := wait.Int()
+	if err == nil && n < b.WaitReplicas {
+		err = fmt.Errorf("%d of %d replicas confirmed the write: restore them, or lower Config.WaitReplicas", n, b.WaitReplicas)
+	}
+	return calls, err
+}

@@ -1,0 +1,162 @@
+package redisbroker
+
+import (
+	"context"
+	_ "embed"
+	"errors"
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+	"unsafe"
+
+	"github.com/redis/go-redis/v9"
+
+	"github.com/nines-go/nines/wsfanout"
+)
+
+//go:embed log.lua
+var logSource string
+
+// An operation is a kind of request. Those of log.lua are described there.
+type operation struct {
+	name   string
+	script *redis.Script // nil for opSend
+	stores bool          // Config.WaitReplicas applies
+}
+
+// A full server refuses only new messages. Hubs can still read, join and revoke.
+var (
+	evenIfFull = redis.NewScript("#!lua flags=allow-oom\n" + logSource)
+
+	opSequence = &operation{"sequence", redis.NewScript("#!lua\n" + logSource), true}
+	opAppend   = &operation{"append", evenIfFull, true}
+	opRead     = &operation{"read", evenIfFull, false}
+	opDoubt    = &operation{"doubt", evenIfFull, false}
+	opSend     = &operation{}
+	opProbe    = &operation{script: redis.NewScript(`#!lua flags=allow-oom
+		for needed in string.gmatch('info,time,lindex K 0,lset K 0 0,rpush K 0,rpop K,llen K,lrange K 0 0,' ..
+			'ltrim K 0 0,del K,pexpire K 0,set K 0,spublish K 0,ssubscribe K,sunsubscribe K', '[^,]+') do
+			local words = {}
+			for word in string.gmatch(needed, '%S+') do
+				words[#words + 1] = word == 'K' and KEYS[1] or word
+			end
+			if not redis.acl_check_cmd(unpack(words)) then
+				return redis.error_reply('NOPERM the ACL forbids ' .. table.concat(words, ' '))
+			end
+		end
+		return {1}`)}
+)
+
+const epochLen = 20
+
+var errReply = errors.New("unexpected reply")
+
+// element returns an element of an array in a reply, or zero if it has none of that type.
+func element[T any](reply any, i int) (v T, ok bool) {
+	if array, _ := reply.([]any); i < len(array) {
+		v, ok = array[i].(T)
+	}
+	return v, ok
+}
+
+// AppendNext implements wsfanout.Sequencer.
+func (b *Broker) AppendNext(
+	ctx context.Context, topic string, ids []string, data [][]byte, idTTL time.Duration,
+) ([]wsfanout.Position, error) {
+	key, n := b.servers.key(topic), len(ids)
+	if len(data) != n || n == 0 {
+		return nil, fmt.Errorf("redisbroker: append to %q: %d IDs for %d entries", topic, n, len(data))
+	}
+	all := make([]any, 2*n+3)
+	keys, args := all[:n+1], all[n+1:]
+	keys[0], args[0], args[1] = key, n, max(1, idTTL.Milliseconds())
+	for i, id := range ids {
+		keys[1+i], args[2+i] = key+":"+id, data[i]
+	}
+	reply, err := b.requests.do(ctx, opSequence, keys, args...)
+	text, _ := reply.(string)
+	positions := parsePositions(text, b.Copies())
+	if err == nil && len(positions) != n {
+		err = errReply
+	}
+	if err != nil {
+		return nil, fmt.Errorf("redisbroker: append to %q: %w", topic, err)
+	}
+	return positions, nil
+}
+
+// parsePositions leaves out what it cannot parse.
+func parsePositions(text string, copies int) (all []wsfanout.Position) {
+	for p := range strings.SplitSeq(text, " ") {
+		if offset, err := strconv.ParseUint(p[min(len(p), 2*epochLen):], 10, 64); err == nil {
+			all = append(all, wsfanout.Position{Epoch: p[epochLen : 2*epochLen], Offset: offset, Copies: copies})
+		}
+	}
+	return all
+}
+
+// Append implements wsfanout.Broker.
+func (b *Broker) Append(ctx context.Context, store, topic, id string, after uint64, data []byte) (wsfanout.Entry, bool, error) {
+	key := b.servers.key(topic)
+	reply, err := b.requests.do(ctx, opAppend, []any{key, key + ":" + id}, store, after, duplicateWindow.Milliseconds(), data)
+	if err != nil {
+		return wsfanout.Entry{}, false, fmt.Errorf("redisbroker: append to %q: %w", topic, err)
+	}
+	number, ok := element[int64](reply, 0)
+	if !ok {
+		return wsfanout.Entry{}, false, wsfanout.ErrMoved
+	}
+	first, again := element[string](reply, 1)
+	if again {
+		data = []byte(first)
+	}
+	return wsfanout.Entry{Number: uint64(number), Data: data}, again, nil
+}
+
+// Read implements wsfanout.Broker. It creates a log that does not exist, to give it an ID.
+func (b *Broker) Read(ctx context.Context, topic string, after uint64) (wsfanout.Log, error) {
+	return b.read(ctx, topic, after)
+}
+
+// Last implements wsfanout.Broker.
+func (b *Broker) Last(ctx context.Context, topic string) (wsfanout.Log, error) {
+	return b.read(ctx, topic, -1)
+}
+
+func (b *Broker) read(ctx context.Context, topic string, after any) (wsfanout.Log, error) {
+	reply, err := b.requests.do(ctx, opRead, []any{b.servers.key(topic)}, after)
+	id, ok := element[string](reply, 0)
+	if err == nil && !ok {
+		err = errReply
+	}
+	if err != nil {
+		return wsfanout.Log{}, fmt.Errorf("redisbroker: read %q: %w", topic, err)
+	}
+	base, _ := element[int64](reply, 1)
+	last, _ := element[int64](reply, 2)
+	entries, _ := element[[]any](reply, 3)
+	l := wsfanout.Log{ID: id, Oldest: uint64(base) + 1, Newest: uint64(last)}
+	for i, e := range entries {
+		data, _ := e.(string)
+		l.Entries = append(l.Entries, wsfanout.Entry{Number: l.Newest - uint64(len(entries)-1-i), Data: []byte(data)})
+	}
+	return l, nil
+}
+
+// Send implements wsfanout.Broker. It returns when the data is queued.
+func (b *Broker) Send(ctx context.Context, topic string, data []byte) error {
+	r := &request{keys: []any{b.servers.key(topic)}, args: []any{append([]byte("0 "), data...)}}
+	if err := b.requests.enqueue(ctx, opSend, r); err != nil {
+		return fmt.Errorf("redisbroker: send to %q: %w", topic, err)
+	}
+	return nil
+}
+
+// parseEntry parses a message of a channel: the entry's number, a space and its data.
+func parseEntry(payload string) (wsfanout.Entry, bool) {
+	text, data, ok := strings.Cut(payload, " ")
+	number, err := strconv.ParseUint(text, 10, 64)
+	// The data of an Entry is never modified, so it needs no copy.
+	return wsfanout.Entry{Number: number, Data: unsafe.Slice(unsafe.StringData(data), len(data))}, ok && err == nil
+}

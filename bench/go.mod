@@ -8,6 +8,8 @@ replace github.com/nines-go/nines => ..
 
 replace github.com/nines-go/nines/wsfanout/natsbroker => ../wsfanout/natsbroker
 
+replace github.com/nines-go/nines/wsfanout/redisbroker => ../wsfanout/redisbroker
+
 replace github.com/nines-go/nines/wsfanout/wscentrifuge => ../wsfanout/wscentrifuge
 
 require (
@@ -26,7 +28,9 @@ require (
 	github.com/nats-io/nats.go v1.55.0
 	github.com/nines-go/nines v1.999.0
 	github.com/nines-go/nines/wsfanout/natsbroker v0.0.0-00010101000000-000000000000
+	github.com/nines-go/nines/wsfanout/redisbroker v0.0.0-00010101000000-000000000000
 	github.com/nines-go/nines/wsfanout/wscentrifuge v0.0.0-00010101000000-000000000000
+	github.com/redis/go-redis/v9 v9.24.1
 	github.com/riverqueue/river v0.51.2
 	github.com/riverqueue/river/riverdriver v0.51.2
 	github.com/riverqueue/river/riverdriver/riverpgxv5 v0.51.2
@@ -122,6 +126,7 @@ require (
 	go.opentelemetry.io/otel/sdk v1.46.0 // indirect
 	go.opentelemetry.io/otel/sdk/metric v1.46.0 // indirect
 	go.opentelemetry.io/otel/trace v1.46.0 // indirect
+	go.uber.org/atomic v1.12.0 // indirect
 	go.uber.org/multierr v1.11.0 // indirect
 	go.yaml.in/yaml/v3 v3.0.5 // indirect
 	golang.org/x/crypto v0.59.0 // indirect

@@ -17,9 +17,12 @@ const (
 	fanoutBytes   = 128
 	fanoutHistory = 50 // messages that a topic retains
 
-	redis    = "centrifuge+redis" // one unencrypted server; "+replica" adds TLS and a replica
-	coreNATS = "centrifuge+nats"  // one unencrypted server, and no history
-	oursNATS = "ours+nats"        // through natsbroker
+	redis     = "centrifuge+redis" // one unencrypted server; "+replica" adds TLS and a replica
+	coreNATS  = "centrifuge+nats"  // one unencrypted server, and no history
+	oursNATS  = "ours+nats"        // through natsbroker
+	oursRedis = "ours+redis"       // through redisbroker
+
+	maxNodes = 100
 )
 
 // A layout says where the clients and publishers of a cluster are.
@@ -80,6 +83,7 @@ func fanoutRows(b *bench) (all []row, err error) {
 		{"wscentrifuge", fanoutTranslated},
 		{"user", fanoutUsers}, {"user", fanoutEphemeral}, {"user", fanoutEverywhere},
 		{"room", fanoutRoom}, {"nodes", fanoutNodes}, {"million", fanoutFaults},
+		{"redis", fanoutRedis}, {"redis-nodes", fanoutRedisNodes}, {"redis-idle", fanoutRedisIdle},
 	} {
 		if len(b.groups) == 0 || slices.Contains(b.groups, g.name) {
 			rows, failed := g.rows(b)

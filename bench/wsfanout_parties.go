@@ -53,14 +53,14 @@ func hubConfig() wsfanout.Config {
 }
 
 // oursFanout encrypts its links, and in a cluster a publish fails unless it is on two nodes. Its
-// budget is so small that the rings are trimmed all the time. With "+nats", NATS keeps the topics.
+// budget is so small that the rings are trimmed all the time. With a broker, it has no links.
 func oursFanout(job fanoutJob) (*party, error) {
 	const perMessage = fanoutBytes + 123 // with the ID and the overhead that MaxBytes counts
 	cfg := hubConfig()
 	cfg.MaxMemory = 24 << 20
 	cfg.Topic = func(string) wsfanout.TopicOptions { return wsfanout.TopicOptions{MaxBytes: fanoutHistory * perMessage} }
 	var seed string
-	if job.Nodes > 1 {
+	if job.Nodes > 1 && job.Broker == "" {
 		node, err := linkNode(fanoutKeys, job.Seed)
 		if err != nil {
 			return nil, err
@@ -72,7 +72,13 @@ func oursFanout(job fanoutJob) (*party, error) {
 		if err != nil {
 			return nil, err
 		}
-		cfg.Broker, cfg.MinCopies = broker, 1
+		cfg.Broker = broker
+	} else if job.has("redis") {
+		broker, err := openRedis(job)
+		if err != nil {
+			return nil, err
+		}
+		cfg.Broker, cfg.MaxMemory = broker, 4<<20 // The rings are only a cache, which the warm-up must fill.
 	}
 	hub, err := wsfanout.New(cfg)
 	if err != nil {
@@ -102,7 +108,7 @@ func oursFanout(job fanoutJob) (*party, error) {
 		ready: func() bool {
 			s := hub.Stats()
 			return hub.Check(ctx) == nil && s.Settled && (s.Homes > 0 || cfg.Broker != nil) &&
-				(job.Nodes == 1 || len(cfg.Transport.Alive()) == job.Nodes)
+				(cfg.Transport == nil || len(cfg.Transport.Alive()) == job.Nodes)
 		},
 		seed: seed,
 	}, nil

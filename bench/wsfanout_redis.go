@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"crypto/ecdsa"
 	"crypto/elliptic"
 	"crypto/rand"
@@ -15,7 +16,90 @@ import (
 	"path/filepath"
 	"strings"
 	"time"
+
+	goredis "github.com/redis/go-redis/v9"
+
+	"github.com/nines-go/nines/wsfanout/redisbroker"
 )
+
+// openRedis connects a node of ours to Redis. Unlike centrifuge in these rows, it also remembers the
+// ID of every message.
+func openRedis(job fanoutJob) (*redisbroker.Broker, error) {
+	client := goredis.NewClient(&goredis.Options{Addr: job.Broker})
+	return redisbroker.Open(context.Background(), redisbroker.Config{Client: client, MaxPerTopic: fanoutHistory})
+}
+
+// fanoutRedis is a topic for each client on three nodes, with one publisher and with three.
+func fanoutRedis(b *bench) (rows []row, _ error) {
+	for _, r := range []struct{ name, load string }{{"deliveries", "full"}, {"everywhere", "everywhere"}} {
+		job, loads := b.plan(3, r.load)
+		got, err := b.fanout(job, []string{redis, redis + "+batch", oursRedis}, nil, loads)
+		if err != nil {
+			return rows, err
+		}
+		got = got.against(oursRedis, redis, redis+"+batch")
+		rows = append(rows, got.faster("three.redis."+r.name, r.load+".rate", 1.2))
+	}
+	return rows, nil
+}
+
+// fanoutRedisNodes is fanoutNodes for redisbroker.
+func fanoutRedisNodes(b *bench) (rows []row, _ error) {
+	for _, nodes := range []int{3, 12, 48} {
+		job, loads := b.plan(nodes, "deep")
+		got, err := b.fanout(job, []string{redis, oursRedis}, nil, loads)
+		if err != nil {
+			return rows, err
+		}
+		got = got.against(oursRedis, redis)
+		cpu := got.row(fmt.Sprint("nodes.redis.cpu.", nodes), "s/M", "deep.cpu")
+		if nodes == 48 {
+			cpu = cpu.atMost(1, cpu.Peers[redis], redis)
+		}
+		rows = append(rows, cpu, got.row(fmt.Sprint("nodes.redis.server.", nodes), "s/M", "deep.broker"))
+	}
+	return rows, nil
+}
+
+// fanoutRedisIdle is the traffic between Redis and one hub without clients, in both directions.
+func fanoutRedisIdle(*bench) ([]row, error) {
+	few, err := idleRedisTraffic(3)
+	if err != nil {
+		return nil, err
+	}
+	many, err := idleRedisTraffic(maxNodes)
+	if err != nil {
+		return nil, err
+	}
+	return []row{
+		{Name: "fanout.nodes.redis.idle.3", Unit: "B/s", Ours: few},
+		row{Name: "fanout.nodes.redis.idle.100", Unit: "B/s", Ours: many}.atMost(1.5, few, "3 hubs"),
+	}, nil
+}
+
+func idleRedisTraffic(nodes int) (float64, error) {
+	const length = 4 * time.Second
+	var r fanoutRig
+	defer r.end()
+	job := fanoutJob{Party: oursRedis, Nodes: nodes, Topics: 1}
+	if err := r.startServers(&job); err != nil {
+		return 0, err
+	}
+	client := goredis.NewClient(&goredis.Options{Addr: job.Broker})
+	defer client.Close()
+	var bytes [2]float64
+	for i := range bytes {
+		time.Sleep(length)
+		// A script returns only the sum, so that the measurement adds little to it.
+		n, err := client.Eval(context.Background(), `local stats = redis.call('INFO', 'stats')
+			return stats:match('total_net_input_bytes:(%d+)') + stats:match('total_net_output_bytes:(%d+)')`, nil).Int64()
+		if err != nil {
+			return 0, err
+		}
+		bytes[i] = float64(n)
+	}
+	return (bytes[1] - bytes[0]) / length.Seconds() / float64(nodes), nil
+}
 
 // brokerTLS is the client's configuration for a replicated broker, whose certificate is made for
 // one run.

@@ -12,7 +12,7 @@ import (
 
 // tuneParties are the parties that -party accepts.
 var tuneParties = []string{
-	"ours", oursNATS, oursNATS + "+replica", redis, redis + "+batch", redis + "+replica", coreNATS, coreNATS + "+batch",
+	"ours", oursRedis, oursNATS, oursNATS + "+replica", redis, redis + "+batch", redis + "+replica", coreNATS, coreNATS + "+batch",
 }
 
 // tuneFigures are the figures of measure that tune prints, in their order.
@@ -25,8 +25,8 @@ func tune(w io.Writer, steps *bufio.Scanner, party string, nodes int, names []st
 	if !slices.Contains(tuneParties, party) {
 		return fmt.Errorf("-party %q is unknown; use %s", party, strings.Join(tuneParties, ", "))
 	}
-	if nodes < 2 || nodes >= fanoutFlow {
-		return fmt.Errorf("-nodes is %d; give 2 to %d", nodes, fanoutFlow-1)
+	if nodes < 2 || nodes > maxNodes {
+		return fmt.Errorf("-nodes is %d; give 2 to %d", nodes, maxNodes)
 	}
 	if length <= 0 || length > time.Minute {
 		return fmt.Errorf("-length is %v; give a positive duration of at most 1m", length)
@@ -34,6 +34,9 @@ func tune(w io.Writer, steps *bufio.Scanner, party string, nodes int, names []st
 	for _, name := range names {
 		if _, ok := clusterLoads[name]; !ok {
 			return fmt.Errorf("load %q is unknown; use %s", name, strings.Join(slices.Sorted(maps.Keys(clusterLoads)), ", "))
+		}
+		if clusterLoads[name].layout.everywhere && nodes >= fanoutFlow {
+			return fmt.Errorf("-nodes is %d; give at most %d for load %q", nodes, fanoutFlow-1, name)
 		}
 	}
 	b := &bench{length: length}

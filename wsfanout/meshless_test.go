@@ -161,12 +161,17 @@ func TestMeshlessPresenceRecovers(t *testing.T) {
 				joinRooms(t, m.all[1], "ann")
 				bob := listen(t, client.Config{URLs: []string{m.all[2].url("bob")}, Topics: manyRooms})
 				m.all[0].present(t, manyRooms, "ann", "bob")
+				time.Sleep(time.Minute)
 				end := fault(m)
 				bob.Close()
+				// This hub's report is dropped, because it cannot be sent for long.
+				for _, topic := range manyRooms {
+					require.NoError(t, m.all[2].hub.SimulateUser("cat", topic, &tape{}))
+				}
 				time.Sleep(time.Minute)
 				end()
 				for _, s := range m.all {
-					s.present(t, manyRooms, "ann")
+					s.present(t, manyRooms, "ann", "cat")
 				}
 			})
 		})

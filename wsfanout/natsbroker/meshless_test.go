@@ -29,6 +29,8 @@ func TestHubsWithoutATransport(t *testing.T) {
 	js, _ := stream(t, url)
 	require.NoError(t, js.DeleteStream(ctx, "NINES"))
 	timing.Eventually(t, func() bool { return ann.Stats().Connects > 1 }, "a revocation may be lost")
-	require.NoError(t, other.Hub.Revoke(ctx, "ann", ""))
-	timing.Eventually(t, func() bool { return all[0].Hub.Stats().Conns == 0 })
+	timing.Eventually(t, func() bool { // The client may be reconnecting.
+		require.NoError(t, other.Hub.Revoke(ctx, "ann", ""))
+		return all[0].Hub.Stats().Conns == 0
+	})
 }

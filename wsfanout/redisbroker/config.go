@@ -43,9 +43,9 @@ func (c *Config) validate() error {
 	if c.TTL != 0 && c.TTL < duplicateWindow {
 		errs = append(errs, fmt.Errorf("Config.TTL is %v: give at least %v, the window in which duplicates are detected", c.TTL, duplicateWindow))
 	}
-	for name, n := range map[string]int{"MaxPerTopic": c.MaxPerTopic, "WaitReplicas": c.WaitReplicas} {
+	for name, n := range map[string]int{"Config.MaxPerTopic": c.MaxPerTopic, "Config.WaitReplicas": c.WaitReplicas} {
 		if n < 0 {
-			errs = append(errs, fmt.Errorf("Config.%s is %d: leave it 0 for the default or give a positive number", name, n))
+			errs = append(errs, fmt.Errorf("%s is %d: leave it 0 for the default or give a positive number", name, n))
 		}
 	}
 	if err := errors.Join(errs...); err != nil {

@@ -15,6 +15,7 @@ import (
 	"github.com/nines-go/nines/internal/lab"
 	"github.com/nines-go/nines/internal/timing"
 	"github.com/nines-go/nines/wsfanout"
+	"github.com/nines-go/nines/wsfanout/internal/bus"
 	"github.com/nines-go/nines/wsfanout/redisbroker"
 	"github.com/nines-go/nines/wsfanout/wsfanouttest"
 )
@@ -47,7 +48,16 @@ func runHubProcess(addr string) error {
 
 func TestHundredHubs(t *testing.T) {
 	timing.OnlyLong(t)
-	const hubs, sockets, topics, killed = 100, 10_000, 1000, 10
+	killHubsAndRedis(t, 100, 10_000)
+}
+
+func TestTenHubs(t *testing.T) {
+	onlyWithAllEngines(t)
+	killHubsAndRedis(t, 10, 200)
+}
+
+func killHubsAndRedis(t *testing.T, hubs, sockets int) {
+	topics, killed := sockets/10, hubs/10
 	server, l := lab.Redis(t, "redis"), newLedger()
 	var children []*lab.Child
 	var urls []string
@@ -67,13 +77,13 @@ func TestHundredHubs(t *testing.T) {
 	hub := wsfanouttest.Start(t, wsfanout.Config{
 		Broker: open(t, redisbroker.Config{Client: dial(t, server.Addr())}), Logger: slog.New(slog.DiscardHandler),
 	}).Hub
-	l.write(t, 3*time.Second, hub)
+	l.write(t, time.Duration(topics)*3*time.Millisecond, hub)
 	l.progress(t, "the start")
 
 	for _, c := range children[:killed] {
 		c.Kill()
 	}
-	l.progress(t, "killing ten hubs")
+	l.progress(t, "killing a tenth of the hubs")
 	l.with(func() { require.Zero(t, l.gaps) })
 	admin(t, server, "save")
 	for round := range 2 {
@@ -82,6 +92,7 @@ func TestHundredHubs(t *testing.T) {
 		children[killed+round].Kill()
 		server.Start(t)
 		l.progress(t, "restarting Redis from an old snapshot and killing a hub")
+		t.Logf("members: %.15s", admin(t, server, "lindex", "nines:{"+bus.Prefix+"members}", -1).Val())
 	}
 	admin(t, server, "flushall")
 	l.progress(t, "a flush")

@@ -25,6 +25,7 @@ type ledger struct {
 	positions      map[string]string // the ID at each position
 	readers        []*reader
 	faults         []string
+	subscriptions  int
 	messages, gaps int
 	missed         int // messages that a client did not get, after a gap
 }
@@ -56,8 +57,8 @@ func (l *ledger) listen(t *testing.T, topic string, urls ...string) {
 	r := &reader{topic: topic}
 	l.with(func() { l.readers = append(l.readers, r) })
 	c, err := client.Dial(t.Context(), client.Config{
-		URLs: urls, Topics: []string{topic}, Transport: client.WebSocket,
-		OnSubscribed: func(client.Subscribed) { l.with(func() { r.subscribed = true }) },
+		URLs: urls, Topics: []string{topic}, Transport: client.WebSocket, MaxRetry: 5 * time.Second,
+		OnSubscribed: func(client.Subscribed) { l.with(func() { r.subscribed = true; l.subscriptions++ }) },
 		OnGap:        func(client.Gap) { l.with(func() { r.gap = true; l.gaps++ }) },
 		OnMessage: func(m client.Message) {
 			l.mu.Lock()
@@ -113,7 +114,8 @@ func (l *ledger) progress(t *testing.T, after string) {
 	l.with(func() { before = maps.Clone(l.acked) })
 	l.await(t, func(r *reader) bool { return r.last > before[r.topic]+1 })
 	l.with(func() {
-		t.Logf("%v after %s: %d deliveries, %d gaps, %d missed in gaps", time.Since(began).Round(time.Millisecond), after, l.messages, l.gaps, l.missed)
+		t.Logf("%v after %s: %d subscriptions, %d deliveries, %d gaps, %d missed in gaps",
+			time.Since(began).Round(time.Millisecond), after, l.subscriptions, l.messages, l.gaps, l.missed)
 		require.Empty(t, l.faults)
 	})
 }

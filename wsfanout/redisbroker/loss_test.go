@@ -119,8 +119,10 @@ func TestHubsFindEachOtherAfterAFlush(t *testing.T) {
 		timing.Eventually(t, func() bool { return ann.Stats().Connects > 1 }, "a revocation may be lost")
 		other := hubOn(t, server.Addr()).Hub
 		timing.Eventually(t, func() bool { n, _ := other.PresenceCount(t.Context(), "room"); return n == 1 })
-		require.NoError(t, other.Revoke(t.Context(), "ann", ""))
-		timing.Eventually(t, func() bool { return s.Hub.Stats().Conns == 0 })
+		timing.Eventually(t, func() bool { // The client may be reconnecting.
+			require.NoError(t, other.Revoke(t.Context(), "ann", ""))
+			return s.Hub.Stats().Conns == 0
+		})
 	})
 }
 
@@ -147,8 +149,9 @@ func TestOutboxFillsWhatRedisLost(t *testing.T) {
 	sees(t, ann, "a")
 	cursors := ann.Cursors()
 	want := []string{"a"}
-	for i, lose := range []func(){func() { server.Kill(); server.Start(t) }, func() { admin(t, server, "flushall") }} {
-		admin(t, server, "save")
+	admin(t, server, "save")
+	restart := func() { server.Kill(); server.Start(t) }
+	for i, lose := range []func(){restart, restart, func() { admin(t, server, "flushall") }} {
 		for j := range 6 {
 			if j == 4 {
 				lose()

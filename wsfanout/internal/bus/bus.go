@@ -43,7 +43,8 @@ type Broker interface {
 
 // A Handler receives the events of a Bus. Its methods may run concurrently and may call the Bus.
 type Handler interface {
-	// MembersChanged follows a change of Members. If skipped is set, this hub has missed a list.
+	// MembersChanged follows a change of Members. If skipped is set, a hub may have joined and left, or
+	// left and joined, since the previous call.
 	MembersChanged(skipped bool)
 	// Receive gets the messages of Post, once and in order for each sender.
 	Receive(from string, message []byte)

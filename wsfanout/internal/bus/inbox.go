@@ -17,8 +17,8 @@ const (
 	inboxTopic = Prefix + "inbox." // followed by a hub's ID
 
 	maxBacklog = 32 << 20 // bytes that may wait for one member
-	// suspectAfter missed pings, a hub pings all members, because several may have failed together.
-	suspectAfter = 2
+	// Hubs may fail together, so each one that is silent extends the pings by this many members.
+	lookahead = 4
 )
 
 // A packet is a message to an inbox. It is a ping, a part of a stream if it has Data, or else the
@@ -112,7 +112,7 @@ func (in *inbox) transmit(ctx context.Context, to string, p *peer) {
 		case <-ctx.Done():
 		case <-acked:
 			tries, since = 0, time.Now()
-		case <-time.After(backoff.Delay(tries, interval/2, 2*interval)):
+		case <-time.After(backoff.Delay(tries, interval/2, 4*interval)):
 			tries++
 		}
 	}
@@ -183,19 +183,21 @@ func (in *inbox) ping(ids []string) (failed []string) {
 	}
 	in.mu.Lock()
 	defer in.mu.Unlock()
-	before, next := in.silent, ids[(self+1)%len(ids)]
+	before := in.silent
 	in.silent = map[string]int{in.ID: 1}
 	in.sendTo(in.ID, packet{})
 	if before[in.ID] > 0 {
 		return nil
 	}
-	for _, id := range ids {
-		if id == next || id != in.ID && (before[next] >= suspectAfter || before[id] > 0) {
-			in.silent[id] = before[id] + 1
-			in.sendTo(id, packet{Ping: true})
-			if time.Duration(before[id])*interval >= in.Timeout {
-				failed = append(failed, id)
-			}
+	for i, reach := 1, 1; i <= reach && i < len(ids); i++ {
+		id := ids[(self+i)%len(ids)]
+		in.silent[id] = before[id] + 1
+		in.sendTo(id, packet{Ping: true})
+		if before[id] > 0 {
+			reach += lookahead
+		}
+		if time.Duration(before[id])*interval >= in.Timeout {
+			failed = append(failed, id)
 		}
 	}
 	return failed

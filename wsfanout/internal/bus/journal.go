@@ -15,8 +15,8 @@ import (
 const (
 	journalTopic = Prefix + "journal"
 
-	passiveInterval = time.Minute            // between reads while the hub is not active
-	broadcastDelay  = 100 * time.Millisecond // broadcasts within this time share a message
+	passiveInterval = time.Minute           // between reads while the hub is not active
+	broadcastDelay  = 25 * time.Millisecond // for each member, so a hub receives at most 40 pages a second
 	maxQueuedPages  = 16
 	noticeOverhead  = 48 // bytes of JSON around a message
 )
@@ -93,7 +93,7 @@ func (b *Bus) Broadcast(message []byte) {
 	if j.broadcast == nil {
 		j.broadcast = &page{Linked: j.Linked}
 		j.spawn(func(ctx context.Context) {
-			_ = backoff.Sleep(ctx, broadcastDelay)
+			_ = backoff.Sleep(ctx, broadcastDelay*time.Duration(len(b.Members())))
 			j.mu.Lock()
 			defer j.mu.Unlock()
 			j.send(journalTopic, j.broadcast)

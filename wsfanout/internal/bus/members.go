@@ -12,7 +12,7 @@ const membersTopic = Prefix + "members"
 
 // A list is an entry of membersTopic. Only the last one counts.
 type list struct {
-	Version uint64          `json:"version"` // grows with each change, also after the broker lost data
+	Version uint64          `json:"version"` // counts joins and removals, also after the broker lost data
 	Linked  map[string]bool `json:"linked"`  // has a key for each member
 
 	ids []string // those keys, sorted
@@ -21,6 +21,17 @@ type list struct {
 func (l *list) has(id string) bool {
 	_, ok := l.Linked[id]
 	return ok
+}
+
+// changesFrom returns the number of hubs that are in only one of two lists.
+func (l *list) changesFrom(old *list) uint64 {
+	n := len(l.Linked) + len(old.Linked)
+	for id := range l.Linked {
+		if old.has(id) {
+			n -= 2
+		}
+	}
+	return uint64(n)
 }
 
 // members keeps this hub's copy of the list, and this hub in the list.
@@ -74,12 +85,13 @@ func (m *members) update(ctx context.Context, failed []string) error {
 	for _, e := range log.Entries {
 		_ = json.Unmarshal(e.Data, &stored) // A damaged list is replaced like a lost one.
 	}
-	known, next := m.current.Load(), &list{Version: stored.Version, Linked: map[string]bool{m.ID: m.Linked}}
-	maps.Copy(next.Linked, stored.Linked)
+	known := m.current.Load()
 	lost := stored.Version < known.Version
-	if lost {
-		maps.Copy(next.Linked, known.Linked)
+	if lost { // A hub that has joined since the loss adds itself again.
+		stored = *known
 	}
+	next := &list{Version: stored.Version, Linked: map[string]bool{m.ID: m.Linked}}
+	maps.Copy(next.Linked, stored.Linked)
 	maps.DeleteFunc(next.Linked, func(id string, _ bool) bool {
 		return slices.Contains(failed, id) || id == m.ID && m.leaving.Load()
 	})
@@ -87,7 +99,7 @@ func (m *members) update(ctx context.Context, failed []string) error {
 		clear(next.Linked)
 	}
 	if lost || !maps.Equal(next.Linked, stored.Linked) {
-		next.Version = max(stored.Version, known.Version) + 1
+		next.Version += next.changesFrom(&stored)
 		if err := m.append(ctx, membersTopic, log, next); err != nil {
 			return err
 		}
@@ -95,7 +107,7 @@ func (m *members) update(ctx context.Context, failed []string) error {
 	if next.Version != known.Version || !maps.Equal(next.Linked, known.Linked) {
 		next.ids = slices.Sorted(maps.Keys(next.Linked))
 		m.current.Store(next)
-		m.Handler.MembersChanged(next.Version != known.Version+1)
+		m.Handler.MembersChanged(next.Version != known.Version+next.changesFrom(known))
 		m.applied.Store(next.Version)
 	}
 	return nil

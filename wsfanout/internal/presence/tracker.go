@@ -81,6 +81,7 @@ type Tracker struct {
 	view       map[string]bool    // nodes whose reports count
 	scanUntil  time.Time          // until then every tick checks for new leaders
 	scanned    time.Time
+	repairAt   time.Time // zero unless a Repair is pending
 }
 
 // New returns a Tracker that announces only the count of a topic with more than maxNames users.
@@ -126,8 +127,11 @@ func (t *Tracker) Resync(now time.Time, node string) {
 
 // Repair replaces all reports after this node has missed a view, in which other nodes may have led
 // its topics. Reports that their nodes do not repeat are dropped after Delay.
-func (t *Tracker) Repair(now time.Time) {
-	t.scanUntil = now.Add(t.Delay)
+// It begins after Delay without another call, so that it adds no load while members come and go.
+func (t *Tracker) Repair(now time.Time) { t.repairAt = now.Add(t.Delay) }
+
+func (t *Tracker) repair(now time.Time) {
+	t.repairAt, t.scanUntil = time.Time{}, now.Add(t.Delay)
 	for _, l := range t.local {
 		l.reported = cursor.Term{}
 	}
@@ -195,6 +199,9 @@ func (t *Tracker) respond(q *Users) *Users {
 // Tick expires departed users, reports to new leaders and announces changes.
 func (t *Tracker) Tick(now time.Time) {
 	t.expire(now)
+	if !t.repairAt.IsZero() && !now.Before(t.repairAt) {
+		t.repair(now)
+	}
 	if now.Before(t.scanUntil) || now.Sub(t.scanned) >= scanInterval {
 		t.scanned = now
 		for topic, l := range t.local {

@@ -170,7 +170,7 @@ func (t *topic) holds(at home.Position) bool {
 		return t.records[at.Offset-t.base.Offset-1].Position == at
 	case at.Offset == 0 && t.storeReplaced:
 		return false
-	case at.Offset == 0:
+	case at.Offset == 0 && !t.shard.cfg.Sequenced:
 		// at.Epoch.N is the broker's newest entry at a moment when the topic was empty. If that is
 		// before the floor, a whole log may have been written and discarded since. If it is after
 		// this log began, the position belongs to a later log.

@@ -17,6 +17,7 @@ import (
 	"github.com/nines-go/nines/dbrouter"
 	"github.com/nines-go/nines/filestore"
 	"github.com/nines-go/nines/internal/dialect"
+	"github.com/nines-go/nines/wsfanout"
 )
 
 // ErrStarted is wrapped by the error of a call that would create or start a part after Serve, Run
@@ -33,6 +34,10 @@ type Options struct {
 	// with "openssl rand -base64 32". By default the nodes share a random key through the database,
 	// so anyone who can read the database or a backup has it.
 	ClusterKey string
+	// Broker carries the traffic of [App.Hub] in place of the links between nodes, which the other
+	// parts still use. It comes from package redisbroker or natsbroker. Close it after Serve or Run.
+	// Hubs with a broker exchange no messages with those that have none.
+	Broker wsfanout.Broker
 	// Logger is the default logger of all parts. The default is slog.Default().
 	Logger *slog.Logger
 
@@ -49,6 +54,7 @@ type App struct {
 	source any // the *nines.DB or the *dbrouter.Router, whichever reports the database's health
 	node   *cluster.Node
 	values *kv.Store
+	broker wsfanout.Broker
 	log    *slog.Logger
 
 	probes, page deferredHandler
@@ -73,7 +79,7 @@ type App struct {
 // schema. A SQLite database needs a file, and a busy timeout unless one connection is its only user.
 func Open[DB *sql.DB | *dbrouter.Router](ctx context.Context, db DB, name string, opts *Options) (*App, error) {
 	o := *cmp.Or(opts, new(Options))
-	a := &App{log: cmp.Or(o.Logger, slog.Default()), created: map[string]any{}}
+	a := &App{broker: o.Broker, log: cmp.Or(o.Logger, slog.Default()), created: map[string]any{}}
 	var err error
 	switch {
 	case db == nil:

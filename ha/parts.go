@@ -42,7 +42,12 @@ func part[C, P any](a *App, name string, cfg *C, create func(C) (P, error)) (P, 
 // with it, set cfg.Authenticate. It keeps the cursors of devices in [App.Values].
 func (a *App) Hub(cfg *wsfanout.Config) (*wsfanout.Hub, error) {
 	return part(a, "Hub", cfg, func(c wsfanout.Config) (*wsfanout.Hub, error) {
-		c.Transport = cmp.Or[wsfanout.Transport](c.Transport, a.node)
+		if c.Broker == nil {
+			c.Broker = a.broker
+		}
+		if c.Broker == nil && c.Transport == nil {
+			c.Transport = a.node
+		}
 		c.Cursors = cmp.Or[wsfanout.CursorStore](c.Cursors, a.values)
 		c.Logger = cmp.Or(c.Logger, a.log)
 		return wsfanout.New(c)

@@ -34,12 +34,18 @@ func guide(t *testing.T) string {
 	return string(text)
 }
 
-var reasonCode = regexp.MustCompile(`(?m)^\tCode\w+ += "(\w+)"`)
+var reasonCode = regexp.MustCompile(`(?m)^(?:\t|const )Code\w+ += "(\w+)"`)
 
 // Every reason that a server can give for its colour is in the guide's table, and no other.
 func TestGuideKnowsEveryReason(t *testing.T) {
-	source, err := os.ReadFile("../../cluster/status.go")
+	files, err := filepath.Glob("../../cluster/*.go")
 	require.NoError(t, err)
+	var source []byte
+	for _, file := range files {
+		text, err := os.ReadFile(file)
+		require.NoError(t, err)
+		source = append(source, text...)
+	}
 	codes := func(pattern *regexp.Regexp, text string) (codes []string) {
 		for _, m := range pattern.FindAllStringSubmatch(text, -1) {
 			codes = append(codes, m[1])

@@ -19,7 +19,7 @@ func mallocs() uint64 {
 }
 
 // usage returns the processor time and the resident bytes of running processes together. The time
-// is the scheduler's for each thread: that of a whole process is told in steps of 10 ms.
+// is the scheduler's for each thread: that of a whole process is counted in steps of 10 ms.
 func usage(children ...*child) (cpu time.Duration, rss float64, err error) {
 	scan := func(path string, into ...any) error {
 		b, err := os.ReadFile(path)

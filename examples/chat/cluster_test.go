@@ -314,7 +314,7 @@ func TestThreeServers(t *testing.T) {
 	require.Equal(t, 0, code, "%s%s", out, stderr)
 	require.NotContains(t, out, "node3")
 
-	// Of a server that does not run, the doctor tells what it would meet.
+	// For a server that does not run, the doctor reports the problems that it would have.
 	code, out, stderr = run(t, nil, "doctor", "-config", servers[0].file)
 	require.Less(t, code, 2, "%s%s", out, stderr)
 	require.Contains(t, stderr, "what a server with "+servers[0].file+" would meet here")

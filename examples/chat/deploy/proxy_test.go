@@ -81,7 +81,7 @@ func (f *fleet) calls() *calls {
 				code, err := f.get("http://" + proxyAddr + "/api/v4/config")
 				c.mu.Lock()
 				c.n++
-				if c.quick[i]++; time.Since(begun) > 900*time.Millisecond { // the proxies' own patience is a second
+				if c.quick[i]++; time.Since(begun) > 900*time.Millisecond { // the proxies' own timeout is a second
 					c.quick[i], c.waited = 0, time.Now()
 				}
 				if err != nil || code != http.StatusOK {

@@ -12,7 +12,7 @@ import (
 	"github.com/nines-go/nines/examples/chat/internal/api"
 )
 
-// deadlines notes what a connection is told.
+// deadlines records the deadlines that are set on a connection.
 type deadlines struct {
 	http.ResponseWriter
 	read, write time.Time

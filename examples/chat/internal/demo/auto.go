@@ -20,7 +20,7 @@ const (
 
 // faults are the faults that the script injects even if its duration has passed.
 type faults struct {
-	homes     int        // kills of a node that is the home of a busy topic
+	homes     int        // kills of a node that leads a busy topic's partition
 	leaders   int        // kills of the leader
 	databases [][]string // commands for database servers; see databaseFaults
 }
@@ -189,7 +189,7 @@ func (s *script) round(ctx context.Context) error {
 }
 
 // choose picks the next node to kill. In every second round it is the leader, until enough leaders
-// were killed. Otherwise it is the home of each room in turn.
+// were killed. Otherwise it is the partition leader of each room in turn.
 func (s *script) choose(ctx context.Context, topics []string) (victim *process, id string, homes []string, leads bool, err error) {
 	views := s.c.views(ctx, topics...)
 	topic := topics[s.victims%len(topics)]

@@ -11,7 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// judge keeps what publishers were told and what subscribers were shown, and says at the end what
+// judge records the results of publishes and what subscribers received, and says at the end what
 // broke a promise. It knows that forks and losses are allowed where they are reported: what it asks
 // for is that nothing happens silently.
 type judge struct {
@@ -209,7 +209,7 @@ func (j *judge) missing(w *watcher, note func(kind, format string, args ...any))
 }
 
 // compare looks for messages that two subscribers saw in different orders, although one of them was
-// told of no gap since.
+// notified of no gap since.
 func (j *judge) compare(a, b *watcher, note func(kind, format string, args ...any)) {
 	for _, x := range segments(a) {
 		for _, y := range segments(b) {
@@ -265,7 +265,7 @@ func segments(w *watcher) (list []segment) {
 	return list
 }
 
-// The judge is not blind, and not too strict.
+// The judge detects violations and accepts correct histories.
 func TestJudge(t *testing.T) {
 	for _, c := range []struct {
 		name string

@@ -131,7 +131,7 @@ func TestProxyLetsServersEnd(t *testing.T) {
 	})
 }
 
-// While no node takes work, for a moment, nobody is told so; when it lasts, the answer is the
+// While no node takes work, for a moment, no request fails; when it lasts, the response is the
 // node's own.
 func TestProxyWaitsForANode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -385,7 +385,7 @@ func TestAboveItsBoundsTheServerSaysComeLater(t *testing.T) {
 			res.Body.Close()
 		}
 	}()
-	_, err = feed.Write(make([]byte, 16<<20)) // more than is under way at once: the server reads it
+	_, err = feed.Write(make([]byte, 16<<20)) // more than is in flight at once: the server reads it
 	require.NoError(t, err)
 	other := newPerson(t, s.url)
 	require.Eventually(t, func() bool {

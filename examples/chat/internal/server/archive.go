@@ -27,7 +27,7 @@ const (
 // file is left, because an archiver has collected them.
 const anchorKey = "anchor"
 
-// exportKey tells exports from files that other programs put beside them.
+// exportKey distinguishes exports from files that other programs put beside them.
 var exportKey = regexp.MustCompile(`^messages/(\d{19})(-\d{4})?\.(?:jsonl\.gz|csv)$`)
 
 // archive is a listing of the export files, which are the only record of what has been exported.

@@ -119,7 +119,7 @@ func (s *Server) examineAll(ctx context.Context) []Finding {
 	return all
 }
 
-// examineCluster dials the port of every other server, and tells what the node has found out about
+// examineCluster dials the port of every other server, and reports what the node has learned about
 // datagrams and clocks.
 func (s *Server) examineCluster(ctx context.Context, d *doctor) {
 	if !s.cfg.ClusterSettings.Enable {
@@ -166,7 +166,7 @@ func (s *Server) examineCluster(ctx context.Context, d *doctor) {
 	}
 }
 
-// examineDatabases tells how each data source answers, and the settings of the master on which
+// examineDatabases reports how each data source responds, and the settings of the master on which
 // promises of this program depend. servers are how many there are.
 func (s *Server) examineDatabases(ctx context.Context, d *doctor, servers int) {
 	for _, src := range s.db.Stats().Sources {
@@ -260,7 +260,7 @@ func (s *Server) examineSettings(d *doctor) {
 	}
 }
 
-// examineFiles tells whether all servers see the same files, and how much room there is.
+// examineFiles reports whether all servers see the same files, and how much room there is.
 func (s *Server) examineFiles(ctx context.Context, d *doctor) {
 	if err := s.proof.Check(ctx); err != nil {
 		level, remedy := findingFail, "let FileSettings of all servers name the same storage"
@@ -277,7 +277,7 @@ func (s *Server) examineFiles(ctx context.Context, d *doctor) {
 	s.examineRoom(d)
 }
 
-// examineRoom tells how much a local directory can still take.
+// examineRoom reports the free space of a local directory.
 func (s *Server) examineRoom(d *doctor) {
 	f := s.cfg.FileSettings
 	if f.DriverName != "local" {
@@ -312,7 +312,7 @@ var kernel = []struct {
 	{"net.ipv4.tcp_slow_start_after_idle", func(n int) bool { return n == 0 }, "0"},
 }
 
-// examineHost tells the limits of this process and of its kernel.
+// examineHost reports the limits of this process and of its kernel.
 func examineHost(d *doctor) {
 	if limit, limited := openFileLimit(); limited {
 		d.warnIf(limit < wantedFiles, "limits", fmt.Sprintf("set LimitNOFILE=%d in the systemd unit, or nofile in limits.conf", wantedFiles),

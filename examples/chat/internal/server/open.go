@@ -104,7 +104,7 @@ func portRemedy(err error) string {
 	return "choose an address of this host"
 }
 
-// tryGossip takes the cluster's port and gives it back, so that a taken one is told before anything
+// tryGossip binds and releases the cluster's port, so that a conflict is reported before anything
 // is created.
 func (s *Server) tryGossip(ctx context.Context) error {
 	c := s.cfg.ClusterSettings
@@ -128,7 +128,7 @@ func (s *Server) tryGossip(ctx context.Context) error {
 	return fmt.Errorf("ClusterSettings.GossipPort %d (BindAddress %q) cannot be listened on (%v): %s", c.GossipPort, c.BindAddress, settings.Cause(err), portRemedy(err))
 }
 
-// tryNames resolves the names that the other servers are to be told, so that a wrong one is told
+// tryNames resolves the names that this server will advertise, so that a wrong one is reported
 // before anything is created.
 func (s *Server) tryNames(ctx context.Context) error {
 	c := s.cfg.ClusterSettings

@@ -12,7 +12,7 @@ import (
 	"github.com/nines-go/nines/examples/chat/internal/settings"
 )
 
-// Preflight tells what a server with this configuration would meet on this machine, without being
+// Preflight lists what a server with this configuration would meet on this machine, without being
 // one: it changes no table and no upload. An error is one of the configuration itself.
 func Preflight(ctx context.Context, src settings.Source) ([]Finding, error) {
 	log := slog.New(slog.DiscardHandler)

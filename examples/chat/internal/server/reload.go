@@ -79,7 +79,7 @@ func (s *Server) follow(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		}
-		_ = s.apply(ctx) // the card tells it, and the log
+		_ = s.apply(ctx) // the card and the log report a failure
 	}
 }
 

@@ -29,7 +29,7 @@ func bucketSettings(s *lab.S3Server) settings.FileSettings {
 	return f
 }
 
-// Each setting reaches the store, and what is wrong is told by its setting's name. No secret is in
+// Each setting reaches the store, and an error names the setting that caused it. No secret is in
 // the log or in an error.
 func TestFilesInABucket(t *testing.T) {
 	t.Parallel()

@@ -55,7 +55,7 @@ func (s *Store) Session(ctx context.Context, token string) (Session, error) {
 	return session(m.GetContext, ctx, m.Rebind(sessionQuery), token)
 }
 
-// SessionWithoutMaster finds it on a replica, which may not have heard of its end. For reading
+// SessionWithoutMaster finds it on a replica, which may not have applied its deletion. For reading
 // while there is no master.
 func (s *Store) SessionWithoutMaster(ctx context.Context, token string) (Session, error) {
 	return session(s.db.Replica().GetContext, ctx, s.db.Master().Rebind(sessionQuery), token)

@@ -96,7 +96,7 @@ func (s *Store) Beat(ctx context.Context, tx *sql.Tx, node string) error {
 	return err
 }
 
-// Heartbeat tells how often Beat was committed, where and when last.
+// Heartbeat reports how often Beat was committed, where and when last.
 func (s *Store) Heartbeat(ctx context.Context) (runs int64, node string, at time.Time, err error) {
 	var row struct {
 		Runs int64

@@ -21,7 +21,7 @@ async function at(url, options = {}, webSockets = true) {
   const page = await context.newPage();
   page.setDefaultTimeout(90000);
   page.on("pageerror", (e) => { console.error(`page: ${e}`); process.exitCode = 1; });
-  page.on("console", (m) => { // a policy that is not kept tells so here
+  page.on("console", (m) => { // policy violations are reported here
     if (/Content Security Policy/.test(m.text())) { console.error(m.text()); process.exitCode = 1; }
   });
   await page.goto(url);

@@ -99,7 +99,7 @@ function state(s, detail) {
     else leave("You have been signed out.");
   } else if (s === "waiting") {
     status("Reconnecting… what you write is kept and sent.");
-    call("GET", "/api/v4/users/me").catch(() => {}); // a browser does not tell why a socket was refused
+    call("GET", "/api/v4/users/me").catch(() => {}); // a browser does not report why a socket was refused
   }
   draw();
 }
@@ -134,7 +134,7 @@ function take(m) {
   draw();
 }
 
-// own takes what only this user's pages are told: a direct room, or what another one has read.
+// own handles what only this user's pages receive: a direct room, or what another one has read.
 function own(data) {
   if (data.type === "read") {
     if (rooms.get(data.room)?.seen(data.seq) === false) listRooms();

@@ -75,7 +75,7 @@ function attachment(key) {
   named.then((real) => (img.alt = real));
   let tries = 0;
   img.addEventListener("error", async () => {
-    const answer = await fetch(src).catch(() => null); // a picture does not tell why it did not come
+    const answer = await fetch(src).catch(() => null); // an image does not report why it failed to load
     if (answer?.status === 404) link.replaceWith(chip());
     else setTimeout(() => (img.src = `${src}?try=${tries}`), Math.min(300 * 2 ** tries++, 30000)); // the server may be busy, or another one by then
   });

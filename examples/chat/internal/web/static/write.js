@@ -5,7 +5,7 @@ import { upload } from "./api.js";
 const $ = (id) => document.getElementById(id);
 const text = $("text"), log = $("log");
 let room = null, send = null, typing = null, failed = null;
-let told = 0; // when others were last told that somebody types
+let told = 0; // when the last typing notification was sent
 const sending = new Set(); // names of files
 
 const fit = () => {

@@ -52,16 +52,20 @@ type request struct {
 	keys, args []any // the first key is the log
 	weight     int
 	abandoned  <-chan struct{}
-	done       chan struct{} // closed when the fields below are set; nil for opSend
+	done       chan struct{} // signaled when the fields below are set; nil for opSend
 	reply      any
 	err        error
 }
+
+// requests holds finished requests. An abandoned one may still be in a batch, and is not reused.
+var requests = sync.Pool{New: func() any { return &request{done: make(chan struct{}, 1)} }}
 
 // do carries out a request. While its slot is moving, it waits for the move to end: following an
 // ASK redirection could separate a log from its IDs and its channel.
 func (b *batcher) do(ctx context.Context, op *operation, keys []any, args ...any) (any, error) {
 	for try := 0; ; try++ {
-		r := &request{keys: keys, args: args, abandoned: ctx.Done(), done: make(chan struct{})}
+		r := requests.Get().(*request)
+		r.keys, r.args, r.abandoned = keys, args, ctx.Done()
 		if err := b.enqueue(ctx, op, r); err != nil {
 			return nil, err
 		}
@@ -70,8 +74,12 @@ func (b *batcher) do(ctx context.Context, op *operation, keys []any, args ...any
 		case <-ctx.Done():
 			return nil, ctx.Err()
 		}
-		if b.cluster == nil || !isRedirection(r.err) || backoff.Sleep(ctx, backoff.Delay(try, 5*time.Millisecond, repairInterval)) != nil {
-			return r.reply, r.err
+		reply, err := r.reply, r.err
+		*r = request{done: r.done}
+		requests.Put(r)
+		if b.cluster == nil || !isRedirection(err) ||
+			backoff.Sleep(ctx, backoff.Delay(try, 5*time.Millisecond, repairInterval)) != nil {
+			return reply, err
 		}
 	}
 }
@@ -203,7 +211,7 @@ func (b *batcher) evaluate(ctx context.Context, key laneKey, batch []*request) e
 		if first == nil {
 			first = r.err
 		}
-		close(r.done)
+		r.done <- struct{}{}
 	}
 	return first
 }

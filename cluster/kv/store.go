@@ -10,9 +10,11 @@ import (
 	"io/fs"
 	"log/slog"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
+	"github.com/nines-go/nines/internal/backoff"
 	"github.com/nines-go/nines/internal/expiring"
 	"github.com/nines-go/nines/internal/health"
 	"github.com/nines-go/nines/internal/migrate"
@@ -68,6 +70,10 @@ type shared struct {
 	sql     statements
 	sweeper *expiring.Sweeper
 
+	issued    issuedSecrets
+	interval  time.Duration         // of restoreSecrets
+	secretErr atomic.Pointer[error] // its last finding
+
 	reads, misses, writes, failures atomic.Int64
 }
 
@@ -85,7 +91,9 @@ func Open(ctx context.Context, cfg Config) (*Store, error) {
 		return nil, fmt.Errorf("kv: open: %w", err)
 	}
 	sweeper := expiring.NewSweeper(table, cfg.SweepInterval, cmp.Or(cfg.Logger, slog.Default()))
-	return &Store{shared: &shared{table: table, sql: newStatements(table), sweeper: sweeper}}, nil
+	return &Store{shared: &shared{
+		table: table, sql: newStatements(table), sweeper: sweeper, interval: min(cfg.SweepInterval, secretInterval),
+	}}, nil
 }
 
 // Namespace returns a Store whose keys and secrets are separate from those of s and of its other
@@ -123,15 +131,20 @@ func (s *Store) WithTx(tx Tx) *Store {
 // then returns nil. Any number of nodes may run it. The other methods work without Run, and so also
 // during a shutdown.
 func (s *Store) Run(ctx context.Context) error {
-	s.sweeper.Run(ctx)
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	wg.Go(func() { s.sweeper.Run(ctx) })
+	for backoff.Sleep(ctx, s.interval) == nil {
+		s.restoreSecrets(ctx)
+	}
 	return nil
 }
 
 // Role returns "values", the name of the Store's card on the console.
 func (s *Store) Role() string { return "values" }
 
-// Check returns a warning if the table cannot be read or expired values are not being deleted. A
-// warning leaves the node ready, because another node would do no better.
+// Check returns a warning if the table cannot be read, expired values are not being deleted or a
+// secret has changed. A warning leaves the node ready, because another node would do no better.
 func (s *Store) Check(ctx context.Context) error {
 	_, err := expiring.Within(ctx, 5*time.Second, func(ctx context.Context) (bool, error) {
 		return false, s.table.Retry(ctx, func(q expiring.Querier) error {
@@ -141,6 +154,9 @@ func (s *Store) Check(ctx context.Context) error {
 	})
 	if err != nil {
 		return health.Warning(fmt.Errorf("kv: cannot read shared values: %w", err), "check the database")
+	}
+	if err := s.secretErr.Load(); err != nil && *err != nil {
+		return *err
 	}
 	return s.sweeper.Check()
 }

@@ -2,8 +2,6 @@ package kv
 
 import (
 	"context"
-	"crypto/rand"
-	"errors"
 	"fmt"
 	"io/fs"
 	"time"
@@ -77,34 +75,6 @@ func (s *Store) Delete(ctx context.Context, key string) error {
 		return changes(ctx, q, s.sql.delete, s.name(key))
 	})
 	return err
-}
-
-// Secret returns size random bytes, from 1 to 1,024, that are the same for every caller with that
-// name on all nodes. The first call creates them, and they never expire. No other method can read
-// or change a secret; to replace one, use a new name. Secret fails on a Store from WithTx, because
-// a rollback would discard a secret that is already in use.
-func (s *Store) Secret(ctx context.Context, name string, size int) ([]byte, error) {
-	switch {
-	case size < 1 || size > 1024:
-		return nil, fmt.Errorf("kv: secret %q: the size is %d: use 1 to 1,024 bytes, such as 32", name, size)
-	case s.tx != nil:
-		return nil, fmt.Errorf("kv: secret %q: call Secret outside the transaction", name)
-	}
-	secrets := *s
-	secrets.namespace = "secret" + s.namespace // no call of Namespace gives this
-	secret, err := secrets.Get(ctx, name)
-	if errors.Is(err, ErrNotFound) {
-		secret = make([]byte, size)
-		rand.Read(secret)
-		if _, err = secrets.Add(ctx, name, secret, 0); err == nil {
-			secret, err = secrets.Get(ctx, name)
-		}
-	}
-	if err == nil && len(secret) != size {
-		return nil, fmt.Errorf("kv: secret %q has %d bytes, not %d: use that size or a new name",
-			name, len(secret), size)
-	}
-	return secret, err
 }
 
 // name returns the primary key of the row of key.

@@ -82,6 +82,8 @@ type Outbox struct {
 	rivalErr error // set while another hub relays from the table
 	cleanErr error // the result of the last deletion of expired rows
 	asideErr error // names the first rows that are set aside
+
+	oldSnapshot bool // see watchSnapshots
 }
 
 // Open creates or updates the table, and makes the outbox fill the hub's gaps. An update that

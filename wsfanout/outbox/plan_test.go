@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines/internal/lab"
+	"github.com/nines-go/nines/internal/timing"
 )
 
 // work returns the rows or pages that the database examines for a query. SQLite does not count
@@ -116,4 +117,28 @@ func TestUpgradeGivesWayToALongTransaction(t *testing.T) {
 	require.NoError(t, backup.Commit())
 	require.NoError(t, tb.upgrade(t.Context(), time.Minute))
 	require.True(t, tb.current.Load())
+}
+
+func TestCheckNamesAnOldSnapshot(t *testing.T) {
+	t.Parallel()
+	// A snapshot's age depends on the transactions of the whole server.
+	db := sqlx.MustOpen("postgres", lab.Postgres(t, 0).DSN(0))
+	defer db.Close()
+	tb, err := openTable(t.Context(), db)
+	require.NoError(t, err)
+	o := &Outbox{table: tb, running: true}
+	o.timeouts.step = timing.Timeout
+	checkAfter := func(relayed int) error {
+		db.MustExec(`INSERT INTO nines_outbox (topic, message_id, created_at, sent_at)
+			SELECT 't', 'm', 1, n FROM generate_series(1, $1::int) n`, relayed)
+		o.watchSnapshots(t.Context())
+		return o.Check(t.Context())
+	}
+	backup := db.MustBegin()
+	defer backup.Rollback()
+	backup.MustExec(`SET TRANSACTION ISOLATION LEVEL REPEATABLE READ; SELECT * FROM nines_outbox`)
+	require.NoError(t, checkAfter(maxKeptEntries-1))
+	require.ErrorContains(t, checkAfter(1), "old snapshot")
+	require.NoError(t, backup.Commit())
+	timing.EventuallySucceeds(t, func() error { return checkAfter(0) })
 }

@@ -49,6 +49,7 @@ func (o *Outbox) Run(ctx context.Context) error {
 	wg.Go(func() { every(work, time.Second, o.measure) })
 	wg.Go(func() { every(work, time.Second, o.watchRivals) })
 	wg.Go(func() { every(work, min(time.Minute, o.cfg.Retention), o.clean) })
+	wg.Go(func() { every(work, time.Minute, o.watchSnapshots) })
 	wg.Go(func() { every(work, 2*time.Second, o.cleanAfterFailure) })
 	select {
 	case <-ctx.Done():

@@ -249,7 +249,7 @@ func (op *operation) track(ctx context.Context, s *source) context.Context {
 	case s.dialect == dialect.SQLite:
 		return ctx
 	case op.kind == opBegin:
-		op.call = s.inFlight.Lease(ctx)
+		op.call = s.inFlight.Track(ctx)
 	default:
 		op.call = s.inFlight.Begin(ctx)
 	}
@@ -327,7 +327,7 @@ func (c *handleConn) runPinned(ctx context.Context, t *topology, op *operation) 
 	}
 	if err != nil && !contextEnded(ctx) {
 		fault := c.report(err)
-		if fault == FaultConnection && c.tx == nil && c.mayWrite(op) && !unsent(t.dialect, op.Query, FaultConnection, err) {
+		if fault == FaultConnection && c.tx == nil && c.mayWrite(op) && !repeatable(t.dialect, op.Query, FaultConnection, err) {
 			err = unknownOutcome(err)
 		} else if fault == FaultNone && c.tx == nil {
 			err = markPartial(t.dialect, op.Query, err)

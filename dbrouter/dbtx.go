@@ -124,10 +124,10 @@ func (tx *handleTx) canRestart(t *topology, op *operation, err error) bool {
 	switch fault := t.masterFault(err); {
 	case tx.call.Aborted() != nil:
 		return false
-	case fault == FaultReadOnly && t.dialect == dialect.Postgres && statement.KeepsTx(t.dialect, op.Query):
+	case fault == FaultReadOnly && t.dialect == dialect.Postgres && statement.Scan(t.dialect, op.Query).Has(statement.KeepsTx):
 		return true // on MySQL, a part of it may have written to a table without transactions
 	case fault == FaultReadOnly, fault == FaultConnection:
-		return unsent(t.dialect, op.Query, fault, err)
+		return repeatable(t.dialect, op.Query, fault, err)
 	}
 	return false
 }

@@ -2,14 +2,12 @@ package dbrouter
 
 import (
 	"context"
-	"database/sql/driver"
 	"errors"
 	"fmt"
 	"regexp"
 	"strings"
 
 	"github.com/nines-go/nines/dbrouter/internal/sqlconn"
-	"github.com/nines-go/nines/dbrouter/internal/statement"
 	"github.com/nines-go/nines/internal/dialect"
 )
 
@@ -189,40 +187,6 @@ func (e *partialError) Error() string {
 
 func (e *partialError) Unwrap() error        { return e.err }
 func (e *partialError) Is(target error) bool { return target == ErrUnknownOutcome }
-
-// unsent reports whether a query that failed with a fault has certainly done nothing. A refusal by
-// the server proves that only for an atomic query: others may have committed before it.
-func unsent(d dialect.Dialect, query string, f Fault, err error) bool {
-	var dial *sqlconn.DialError
-	var state interface{ SQLState() string }
-	switch {
-	case sqlconn.FromProgram(err):
-		return false
-	case errors.As(err, &dial), errors.Is(err, errHung):
-		return true
-	case f == FaultReadOnly:
-		return statement.Atomic(d, query)
-	case errors.Is(err, driver.ErrBadConn):
-		return d != dialect.MySQL || statement.Atomic(d, query) // see sqlconn.Conn.executed
-	case errors.As(err, &state):
-		refused := state.SQLState() == "57P03" || poolerLostServer(err) ||
-			stateFault(err) == FaultConnection && strings.Contains(err.Error(), "query_wait_timeout")
-		return refused && (!namesRoutine(state) || statement.Atomic(d, query))
-	}
-	return pgxSafeToRetry(err)
-}
-
-// poolerLostServer reports whether err is PgBouncer's notice that it cannot connect to its server.
-func poolerLostServer(err error) bool {
-	return stateFault(err) == FaultConnection && (strings.Contains(sqlconn.DriverText(err), "server login") || strings.Contains(sqlconn.DriverText(err), "connect failed"))
-}
-
-// pgxSafeToRetry reports whether pgx guarantees that it sent nothing. "conn closed" does not count,
-// because pgx also calls that error safe when it occurs while waiting for the response.
-func pgxSafeToRetry(err error) bool {
-	var s interface{ SafeToRetry() bool }
-	return errors.As(err, &s) && s.SafeToRetry() && !strings.HasSuffix(err.Error(), "conn closed")
-}
 
 // poolClosedText is the text of database/sql's unexported error for a closed pool. A call that
 // fails with it has not begun.

@@ -68,7 +68,7 @@ const (
 // only reads and is within maxResends. Beginning a transaction or taking a connection has no
 // effect.
 func (c *masterCall) canRetry(f Fault, err error) bool {
-	if c.result == resultTx || c.result == resultConn || unsent(c.t.dialect, c.query, f, err) {
+	if c.result == resultTx || c.result == resultConn || repeatable(c.t.dialect, c.query, f, err) {
 		return true
 	}
 	c.resends++
@@ -114,9 +114,9 @@ func (c *masterCall) startAttempt(ctx context.Context) context.Context {
 	case c.t.dialect == dialect.SQLite:
 		return ctx
 	case c.result == resultRows:
-		c.call = c.s.inFlight.LeaseRows(ctx)
+		c.call = c.s.inFlight.TrackRows(ctx)
 	case c.result == resultTx:
-		c.call = c.s.inFlight.Lease(ctx)
+		c.call = c.s.inFlight.Track(ctx)
 	default:
 		c.call = c.s.inFlight.Begin(ctx)
 	}
@@ -235,7 +235,7 @@ func (c *masterCall) hadNoEffect(ctx context.Context, err error) bool {
 // be had during an outage: the session could use no replica.
 func (r *Router) failedWithoutEffect(ctx context.Context, t *topology, query string, err error) bool {
 	fault, unknown := t.masterFault(err), errors.Is(err, ErrUnknownOutcome)
-	if !unknown && (errors.Is(err, t.masterErr) || unsent(t.dialect, query, fault, err)) {
+	if !unknown && (errors.Is(err, t.masterErr) || repeatable(t.dialect, query, fault, err)) {
 		return true
 	}
 	noResponse := unknown || fault == FaultConnection || contextEnded(ctx) && !errors.Is(err, sql.ErrNoRows)

@@ -79,7 +79,7 @@ var commitWord = regexp.MustCompile(`(?i)\bcommit\b`)
 func markPartial(d dialect.Dialect, query string, err error) error {
 	s := dialect.State(err)
 	retriable := strings.HasPrefix(s, "08") && s != "08P01" || postgresFaults[s] == FaultConnection || postgresFaults[s] == FaultReadOnly
-	if retriable && commitWord.MatchString(query) && !statement.Atomic(d, query) {
+	if retriable && commitWord.MatchString(query) && !statement.Scan(d, query).Has(statement.Atomic) {
 		return &partialError{err}
 	}
 	return err

@@ -229,7 +229,7 @@ func (c *readCall) retry(ctx context.Context, query string, err *error) bool {
 		return false
 	}
 	if c.s == c.t.master {
-		if fault == FaultConnection && r.classes.NeedsMaster(query) && !unsent(c.t.dialect, query, fault, *err) {
+		if fault == FaultConnection && r.classes.NeedsMaster(query) && !repeatable(c.t.dialect, query, fault, *err) {
 			*err = unknownOutcome(*err)
 		}
 		return false

@@ -52,9 +52,9 @@ func (c *readCall) startAttempt(ctx context.Context, res resultKind) context.Con
 	case c.s.role == roleMaster || c.s.role == roleRead:
 		return ctx
 	case res == resultRows:
-		c.call = c.s.inFlight.LeaseRows(ctx)
+		c.call = c.s.inFlight.TrackRows(ctx)
 	case res == resultTx:
-		c.call = c.s.inFlight.Lease(ctx)
+		c.call = c.s.inFlight.Track(ctx)
 	default:
 		c.call = c.s.inFlight.Begin(ctx)
 	}

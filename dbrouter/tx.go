@@ -134,10 +134,10 @@ func (r *Router) attemptTx(ctx context.Context, x transaction) (fault Fault, err
 	defer r.MarkWritten(ctx) // after the commit or rollback
 	if rc != nil {
 		rc.table = cmp.Or(r.top.Load().receipts, t.receipts) // BEGIN may have waited for another configuration
-		sqlconn.LeaseOf(txCtx).Marker = rc.table.Write(string(t.dialect), rc.id, rc.number)
+		sqlconn.Tracked(txCtx).Marker = rc.table.Write(string(t.dialect), rc.id, rc.number)
 	}
 	audit := &sqlconn.Audit{Failed: failures.record}
-	if l := sqlconn.LeaseOf(txCtx); l != nil {
+	if l := sqlconn.Tracked(txCtx); l != nil {
 		l.Audit.Store(audit)
 	}
 	defer func() { // also when fn panics

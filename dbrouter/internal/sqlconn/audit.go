@@ -38,18 +38,18 @@ func (a *Audit) Skip() { a.unneeded.Store(true) }
 func (a *Audit) Clean() bool { return !a.suspect.Load() && !a.persisted.Load() }
 
 // audit returns the audit of the connection's transaction, or nil.
-func (p *Conn) audit() *Audit {
-	if p.tx == nil || p.tx.lease == nil {
+func (c *Conn) audit() *Audit {
+	if c.tx == nil || c.tx.call == nil {
 		return nil
 	}
-	return p.tx.lease.Audit.Load()
+	return c.tx.call.Audit.Load()
 }
 
 // auditResult reports the error of a call to the audit of the connection's transaction, and returns
 // it.
-func (p *Conn) auditResult(ctx context.Context, err error) error {
-	if err != nil && err != driver.ErrSkip && !p.dropped {
-		if a := p.audit(); a != nil {
+func (c *Conn) auditResult(ctx context.Context, err error) error {
+	if err != nil && err != driver.ErrSkip && !c.dropped {
+		if a := c.audit(); a != nil {
 			a.Failed(ctx, err)
 		}
 	}
@@ -57,29 +57,22 @@ func (p *Conn) auditResult(ctx context.Context, err error) error {
 }
 
 // auditRowsResult is like auditResult for the result of advancing rows, where io.EOF is no failure.
-func (p *Conn) auditRowsResult(ctx context.Context, err error) error {
+func (c *Conn) auditRowsResult(ctx context.Context, err error) error {
 	if err == io.EOF {
 		return err
 	}
-	return p.auditResult(ctx, err)
+	return c.auditResult(ctx, err)
 }
 
 // auditStatement is called before query is executed.
-func (p *Conn) auditStatement(ctx context.Context, query string) {
-	a, d := p.audit(), p.c.Dialect
+func (c *Conn) auditStatement(ctx context.Context, query string) {
+	a, d := c.audit(), c.pool.Dialect
 	switch {
 	case a == nil:
-	case a.deadlocked.Load() && !statement.Cleanup(d, query):
+	case a.deadlocked.Load() && !c.is(query, statement.Cleanup):
 		a.persisted.Store(true)
-	case !statement.KeepsTx(d, query) && !a.suspect.Swap(true) && d == dialect.MySQL:
-		_ = p.call(ctx, false, func() { a.counters = committingCounters(ctx, p.base) })
-	}
-}
-
-// auditError is called when a statement has failed on MySQL.
-func (p *Conn) auditError(err error) {
-	if a := p.audit(); a != nil && dialect.MySQL.HasCode(err, 1213) {
-		a.deadlocked.Store(true)
+	case !c.is(query, statement.KeepsTx) && !a.suspect.Swap(true) && d == dialect.MySQL:
+		_ = c.call(ctx, false, func() { a.counters = committingCounters(ctx, c.base) })
 	}
 }
 

@@ -50,32 +50,32 @@ func (b *Borrowed) Release() {
 
 // Unwrap returns the driver's own connection.
 func (b *Borrowed) Unwrap() driver.Conn {
-	if p, ok := b.conn.(*Conn); ok {
-		return p.Unwrap()
+	if c, ok := b.conn.(*Conn); ok {
+		return c.Unwrap()
 	}
 	return b.conn
 }
 
 // Raw is like [Conn.Raw].
 func (b *Borrowed) Raw(ctx context.Context, fn func(conn any) error) error {
-	if p, ok := b.conn.(*Conn); ok {
-		return p.Raw(ctx, fn)
+	if c, ok := b.conn.(*Conn); ok {
+		return c.Raw(ctx, fn)
 	}
 	return fn(b.conn)
 }
 
 // Guard returns the connection's guard, or nil.
 func (b *Borrowed) Guard() Guard {
-	if p, ok := b.conn.(*Conn); ok {
-		return p.guard
+	if c, ok := b.conn.(*Conn); ok {
+		return c.guard
 	}
 	return nil
 }
 
 // Ping checks the connection if the driver can.
 func (b *Borrowed) Ping(ctx context.Context) error {
-	if p, ok := b.conn.(driver.Pinger); ok {
-		return p.Ping(ctx)
+	if c, ok := b.conn.(driver.Pinger); ok {
+		return c.Ping(ctx)
 	}
 	return nil
 }

@@ -4,8 +4,6 @@ import (
 	"bytes"
 	"context"
 	"database/sql/driver"
-	"errors"
-	"io"
 	"sync/atomic"
 	"time"
 
@@ -31,7 +29,7 @@ const grace = 100 * time.Millisecond
 //     context. Each statement of a transaction is therefore tracked as a Call.
 type Conn struct {
 	base      driver.Conn
-	c         *Connector
+	pool      *Connector
 	guard     Guard       // or nil
 	abandoned atomic.Bool // base belongs to a goroutine whose caller has returned
 	rows      atomic.Bool // rows are open that another statement would disturb
@@ -53,58 +51,59 @@ type Conn struct {
 	session      string    // MySQL's response to sessionQuery, or ""
 	waitingSince time.Time // see startWait
 
+	facts lastFacts
 	stmts map[*sharedStmt]*guardedStmt
 	swept uint64 // stmtsClosed at the last sweep
 }
 
 // admit consults the guard, except within a transaction.
-func (p *Conn) admit(ctx context.Context) error {
-	if p.guard == nil || p.tx != nil {
+func (c *Conn) admit(ctx context.Context) error {
+	if c.guard == nil || c.tx != nil {
 		return nil
 	}
-	return p.guard.Admit(withoutLease(ctx))
+	return c.guard.Admit(untracked(ctx))
 }
 
 // run calls fn and abandons it if it outlasts ctx by more than grace. After an error, the caller
 // must not read the variables that fn sets.
-func (p *Conn) run(ctx context.Context, fn func()) error { return p.call(ctx, p.c.Blocks, fn) }
+func (c *Conn) run(ctx context.Context, fn func()) error { return c.call(ctx, c.pool.Blocks, fn) }
 
 // call is like run. blocks says whether fn may keep waiting after ctx has ended.
-func (p *Conn) call(ctx context.Context, blocks bool, fn func()) error {
-	if p.abandoned.Load() {
+func (c *Conn) call(ctx context.Context, blocks bool, fn func()) error {
+	if c.abandoned.Load() {
 		return driver.ErrBadConn
 	}
-	if p.busy(ctx) {
+	if c.busy(ctx) {
 		return errRowsOpen
 	}
 	if ctx.Done() == nil || !blocks {
 		fn()
-		p.used(ctx)
+		c.used(ctx)
 		return nil
 	}
 	finished := make(chan struct{})
-	p.c.blocked.Go(func() { fn(); close(finished) })
-	return p.await(ctx, finished)
+	c.pool.blocked.Go(func() { fn(); close(finished) })
+	return c.await(ctx, finished)
 }
 
 // busy reports whether open rows keep the connection from running another statement.
-func (p *Conn) busy(ctx context.Context) bool {
-	if p.ahead != nil && p.ahead.setAside(ctx) {
-		p.ahead = nil
+func (c *Conn) busy(ctx context.Context) bool {
+	if c.ahead != nil && c.ahead.setAside(ctx) {
+		c.ahead = nil
 	}
-	return p.ahead != nil || p.rows.Load()
+	return c.ahead != nil || c.rows.Load()
 }
 
 // used discards the connection if ctx ended during a call. pgx closes such a connection but only
 // reports that on its next use, and several of those in a row would look like a dead server.
-func (p *Conn) used(ctx context.Context) {
+func (c *Conn) used(ctx context.Context) {
 	if ctx.Err() != nil {
-		p.discard = true
+		c.discard = true
 	}
 }
 
 // await waits for a goroutine that uses the connection.
-func (p *Conn) await(ctx context.Context, finished <-chan struct{}) error {
+func (c *Conn) await(ctx context.Context, finished <-chan struct{}) error {
 	select {
 	case <-finished:
 		return nil
@@ -117,80 +116,80 @@ func (p *Conn) await(ctx context.Context, finished <-chan struct{}) error {
 		return nil
 	case <-t.C:
 	}
-	p.abandon(finished)
+	c.abandon(finished)
 	return ctx.Err()
 }
 
-func (p *Conn) abandon(finished <-chan struct{}) {
-	if !p.abandoned.Swap(true) {
-		p.c.abandoned.Add(1)
-		p.c.blocked.Go(func() { <-finished; p.base.Close(); p.c.abandoned.Add(-1) })
+func (c *Conn) abandon(finished <-chan struct{}) {
+	if !c.abandoned.Swap(true) {
+		c.pool.abandoned.Add(1)
+		c.pool.blocked.Go(func() { <-finished; c.base.Close(); c.pool.abandoned.Add(-1) })
 	}
 }
 
-func (p *Conn) Close() error {
-	if p.guard != nil {
-		p.guard.Close()
-		p.guard = nil
+func (c *Conn) Close() error {
+	if c.guard != nil {
+		c.guard.Close()
+		c.guard = nil
 	}
-	if p.abandoned.Load() {
+	if c.abandoned.Load() {
 		return nil
 	}
-	return p.base.Close()
+	return c.base.Close()
 }
 
 // Unwrap returns the driver's own connection.
-func (p *Conn) Unwrap() driver.Conn {
-	p.exposed = true
-	return p.base
+func (c *Conn) Unwrap() driver.Conn {
+	c.exposed = true
+	return c.base
 }
 
-func (p *Conn) Prepare(query string) (driver.Stmt, error) {
-	return p.PrepareContext(context.Background(), query)
+func (c *Conn) Prepare(query string) (driver.Stmt, error) {
+	return c.PrepareContext(context.Background(), query)
 }
 
-func (p *Conn) PrepareContext(ctx context.Context, query string) (driver.Stmt, error) {
-	if p.c.Dialect == dialect.Postgres && p.tx != nil && statement.Copy(query) { // lib/pq starts it here
-		if err := p.limitOnServer(ctx); err != nil {
-			return nil, p.auditResult(ctx, err)
+func (c *Conn) PrepareContext(ctx context.Context, query string) (driver.Stmt, error) {
+	if c.tx != nil && c.is(query, statement.Copy) { // lib/pq starts it here
+		if err := c.limitOnServer(ctx); err != nil {
+			return nil, c.auditResult(ctx, err)
 		}
 	}
-	ctx, l := p.track(ctx, 0)
-	defer l.End()
+	ctx, tracked := c.track(ctx, 0)
+	defer tracked.End()
 	var st driver.Stmt
 	var err error
-	if e := p.run(ctx, func() { st, err = prepare(ctx, p.base, query) }); e != nil {
-		return nil, p.auditResult(ctx, e)
+	if e := c.run(ctx, func() { st, err = prepare(ctx, c.base, query) }); e != nil {
+		return nil, c.auditResult(ctx, e)
 	}
-	if err != nil && p.c.Dialect == dialect.MySQL {
-		err = p.attribute(ctx, query, err)
+	if err != nil && c.pool.Dialect == dialect.MySQL {
+		err = c.attribute(ctx, query, err)
 	}
 	if err != nil {
-		return nil, p.auditResult(ctx, p.unsent(ctx, err))
+		return nil, c.auditResult(ctx, c.unsent(ctx, err))
 	}
-	return &guardedStmt{base: st, conn: p, query: query}, nil
+	return &guardedStmt{base: st, conn: c, query: query}, nil
 }
 
-func (p *Conn) Ping(ctx context.Context) error {
-	b, ok := p.base.(driver.Pinger)
+func (c *Conn) Ping(ctx context.Context) error {
+	b, ok := c.base.(driver.Pinger)
 	if !ok {
 		return nil
 	}
 	var err error
-	if e := p.run(ctx, func() { err = b.Ping(ctx) }); e != nil {
+	if e := c.run(ctx, func() { err = b.Ping(ctx) }); e != nil {
 		return e
 	}
 	return err
 }
 
 // Exec serves programs that use driver.Execer in sql.Conn.Raw, as go-sql-driver/mysql advises.
-func (p *Conn) Exec(query string, args []driver.Value) (driver.Result, error) {
-	return p.ExecContext(context.Background(), query, Named(args))
+func (c *Conn) Exec(query string, args []driver.Value) (driver.Result, error) {
+	return c.ExecContext(context.Background(), query, Named(args))
 }
 
 // Query is the counterpart of Exec for driver.Queryer.
-func (p *Conn) Query(query string, args []driver.Value) (driver.Rows, error) {
-	return p.QueryContext(context.Background(), query, Named(args))
+func (c *Conn) Query(query string, args []driver.Value) (driver.Rows, error) {
+	return c.QueryContext(context.Background(), query, Named(args))
 }
 
 // Named returns positional arguments in the form that the methods with a context take.
@@ -202,138 +201,92 @@ func Named(args []driver.Value) []driver.NamedValue {
 	return named
 }
 
-func (p *Conn) ExecContext(ctx context.Context, query string, args []driver.NamedValue) (driver.Result, error) {
-	b, ok := execerOf(p.base)
+func (c *Conn) ExecContext(ctx context.Context, query string, args []driver.NamedValue) (driver.Result, error) {
+	b, ok := execerOf(c.base)
 	if !ok {
 		return nil, driver.ErrSkip
 	}
-	ctx, l, err := p.start(ctx, query, args)
+	ctx, tracked, err := c.start(ctx, query, args)
 	if err != nil {
 		return nil, err
 	}
-	defer l.End()
-	return p.exec(ctx, query, func() (driver.Result, error) { return b.ExecContext(ctx, query, args) })
+	defer tracked.End()
+	return c.exec(ctx, query, func() (driver.Result, error) { return b.ExecContext(ctx, query, args) })
 }
 
 // exec sends a statement that returns no rows, after start.
-func (p *Conn) exec(ctx context.Context, query string, send func() (driver.Result, error)) (driver.Result, error) {
-	commits := p.commits(ctx, query, true)
+func (c *Conn) exec(ctx context.Context, query string, send func() (driver.Result, error)) (driver.Result, error) {
+	commits := c.commits(ctx, query, true)
 	if commits {
-		defer p.wrote()
+		defer c.wrote()
 	}
 	var res driver.Result
 	var err error
-	if e := p.run(ctx, func() { res, err = send() }); e != nil {
-		return nil, p.auditResult(ctx, e)
+	if e := c.run(ctx, func() { res, err = send() }); e != nil {
+		return nil, c.auditResult(ctx, e)
 	}
 	if err == nil && commits {
-		err = p.confirm(ctx)
+		err = c.confirm(ctx)
 	}
-	return res, p.auditResult(ctx, p.executed(ctx, query, err))
+	return res, c.auditResult(ctx, c.executed(ctx, query, err))
 }
 
-func (p *Conn) QueryContext(ctx context.Context, query string, args []driver.NamedValue) (driver.Rows, error) {
-	if _, ok := queryerOf(p.base); !ok {
+func (c *Conn) QueryContext(ctx context.Context, query string, args []driver.NamedValue) (driver.Rows, error) {
+	if _, ok := queryerOf(c.base); !ok {
 		return nil, driver.ErrSkip
 	}
-	return p.query(ctx, nil, query, args)
+	return c.query(ctx, nil, query, args)
 }
 
 // start is called before a statement is sent. Its results are those of track.
-func (p *Conn) start(ctx context.Context, query string, args []driver.NamedValue) (_ context.Context, l *Call, err error) {
-	p.noteSession(query, args)
-	if p.c.Replica && p.c.classes.NeedsMaster(query) && sqlscan.Locks(p.c.Dialect, query) {
+func (c *Conn) start(ctx context.Context, query string, args []driver.NamedValue) (_ context.Context, tracked *Call, err error) {
+	c.noteSession(query, args)
+	if c.pool.Replica && c.pool.classes.NeedsMaster(query) && sqlscan.Locks(c.pool.Dialect, query) {
 		return nil, nil, errReplicaLock
 	}
-	if err := p.admit(ctx); err != nil {
+	if err := c.admit(ctx); err != nil {
 		return nil, nil, err
 	}
 	var timeout time.Duration
-	if p.limited {
-		if timeout, err = p.limit(ctx, query); err != nil {
-			return nil, nil, p.auditResult(ctx, err)
+	if c.limited {
+		if timeout, err = c.limit(ctx, query); err != nil {
+			return nil, nil, c.auditResult(ctx, err)
 		}
 	}
-	ctx, l = p.track(ctx, timeout)
-	p.auditStatement(ctx, query)
-	p.copyArgs(ctx, args)
-	p.startWait()
-	return ctx, l, nil
+	ctx, tracked = c.track(ctx, timeout)
+	c.auditStatement(ctx, query)
+	c.copyArgs(ctx, args)
+	c.startWait()
+	return ctx, tracked, nil
 }
 
 // track returns the context for a statement. In a transaction, or if timeout shortens the deadline,
 // that is a new Call, which must be ended with the statement.
-func (p *Conn) track(ctx context.Context, timeout time.Duration) (context.Context, *Call) {
+func (c *Conn) track(ctx context.Context, timeout time.Duration) (context.Context, *Call) {
 	var stop context.CancelFunc
 	if timeout > 0 {
 		if at, ok := ctx.Deadline(); !ok || time.Until(at) > timeout {
 			ctx, stop = context.WithTimeout(ctx, timeout)
 		}
 	}
-	if p.tx == nil && stop == nil || p.c.InFlight == nil {
+	if c.tx == nil && stop == nil || c.pool.InFlight == nil {
 		return ctx, nil
 	}
-	l := p.c.InFlight.Lease(ctx)
-	l.stop = stop
-	if p.tx != nil {
-		if cause := p.tx.lease.Aborted(); cause != nil {
-			l.cancel(cause)
+	tracked := c.pool.InFlight.Track(ctx)
+	tracked.stop = stop
+	if c.tx != nil {
+		if cause := c.tx.call.Aborted(); cause != nil {
+			tracked.cancel(cause)
 		}
 	}
-	return l, l
+	return tracked, tracked
 }
 
 // noteSession notes a statement that may have changed the session, in a transaction on a replica.
-func (p *Conn) noteSession(query string, args []driver.NamedValue) {
-	if p.tx != nil && p.c.ChangesSession != nil && !p.discard {
-		p.discard = p.c.ChangesSession(query, args)
+func (c *Conn) noteSession(query string, args []driver.NamedValue) {
+	if c.tx != nil && c.pool.ChangesSession != nil && !c.discard {
+		c.discard = c.pool.ChangesSession(query, args)
 	}
-}
-
-// executed returns the error to report for query. With rejectReadOnly, the MySQL driver turns a
-// refusal into driver.ErrBadConn, on which database/sql would repeat a partly committed query.
-func (p *Conn) executed(ctx context.Context, query string, err error) error {
-	switch {
-	case err == nil:
-		return p.silentTimeout(ctx, query)
-	case err == driver.ErrBadConn && p.streaming:
-		return errRowsOpen // pgx reports a busy connection as a bad one
-	case err == driver.ErrSkip || p.c.Dialect != dialect.MySQL:
-		return p.sent(ctx, err)
-	}
-	if err = p.attribute(ctx, query, err); FromProgram(err) {
-		return err
-	}
-	p.auditError(err)
-	p.timeout.expiry.failed(err)
-	if p.tx == nil && p.c.ChangesSession == nil && errors.Is(err, driver.ErrBadConn) && !statement.Atomic(dialect.MySQL, query) {
-		p.discard = true
-		return errLost
-	}
-	return p.interrupted(ctx, query, err)
-}
-
-// sent returns the error to report for a statement that may have reached the server.
-func (p *Conn) sent(ctx context.Context, err error) error {
-	if !p.c.AtMostOnce || err == nil || err == io.EOF || FromProgram(err) || !Lost(err) && !p.c.Disconnected(err) {
-		return err
-	}
-	p.c.lostAt.Store(time.Now().UnixNano())
-	switch {
-	case !errors.Is(err, driver.ErrBadConn):
-		return err
-	case ctx.Err() != nil:
-		return ctx.Err()
-	}
-	return errLost
-}
-
-// unsent returns the error to report for a call that database/sql may safely repeat.
-func (p *Conn) unsent(ctx context.Context, err error) error {
-	if p.c.AtMostOnce && err != nil && ctx.Err() == nil && Lost(err) {
-		return driver.ErrBadConn
-	}
-	return err
 }
 
 // idle is how long a connection may be unused before it is pinged. A statement that is sent on a
@@ -341,53 +294,53 @@ func (p *Conn) unsent(ctx context.Context, err error) error {
 const idle = time.Second
 
 // ResetSession is called before the connection is used again.
-func (p *Conn) ResetSession(ctx context.Context) error {
-	if p.abandoned.Load() || p.discard || p.renewals != p.c.renewals.Load() {
+func (c *Conn) ResetSession(ctx context.Context) error {
+	if c.abandoned.Load() || c.discard || c.renewals != c.pool.renewals.Load() {
 		return driver.ErrBadConn
 	}
-	if b, ok := p.base.(driver.SessionResetter); ok {
+	if b, ok := c.base.(driver.SessionResetter); ok {
 		if err := b.ResetSession(ctx); err != nil {
 			return err
 		}
 	}
-	if p.sweep(ctx) != nil || p.resetTimeout(ctx) != nil {
+	if c.sweep(ctx) != nil || c.resetTimeout(ctx) != nil {
 		return driver.ErrBadConn
 	}
-	if !p.c.AtMostOnce {
+	if !c.pool.AtMostOnce {
 		return nil
 	}
 	now := time.Now().UnixNano()
-	if now-p.checked > int64(idle) || p.checked <= p.c.lostAt.Load() { // connections often fail together
-		if p.Ping(ctx) != nil {
+	if now-c.checked > int64(idle) || c.checked <= c.pool.lostAt.Load() { // connections often fail together
+		if c.Ping(ctx) != nil {
 			return driver.ErrBadConn
 		}
 	}
-	p.checked = now
+	c.checked = now
 	return nil
 }
 
-func (p *Conn) IsValid() bool {
-	if p.exposed {
-		p.exposed = false
-		p.wrote()
+func (c *Conn) IsValid() bool {
+	if c.exposed {
+		c.exposed = false
+		c.wrote()
 	}
-	if p.abandoned.Load() || p.discard {
+	if c.abandoned.Load() || c.discard {
 		return false
 	}
-	b, ok := p.base.(driver.Validator)
+	b, ok := c.base.(driver.Validator)
 	return !ok || b.IsValid()
 }
 
-func (p *Conn) CheckNamedValue(v *driver.NamedValue) error {
-	if b, ok := p.base.(driver.NamedValueChecker); ok {
+func (c *Conn) CheckNamedValue(v *driver.NamedValue) error {
+	if b, ok := c.base.(driver.NamedValueChecker); ok {
 		return b.CheckNamedValue(v)
 	}
 	return driver.ErrSkip
 }
 
 // copyArgs copies the arguments that the caller could modify after abandoning the call.
-func (p *Conn) copyArgs(ctx context.Context, args []driver.NamedValue) {
-	if ctx.Done() == nil || !p.c.Blocks {
+func (c *Conn) copyArgs(ctx context.Context, args []driver.NamedValue) {
+	if ctx.Done() == nil || !c.pool.Blocks {
 		return
 	}
 	for i, a := range args {

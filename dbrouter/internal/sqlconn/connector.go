@@ -1,5 +1,3 @@
-// Package sqlconn wraps the connections of a database/sql driver so that calls end with their
-// context, can be canceled together, and are never sent twice when they may have written.
 package sqlconn
 
 import (
@@ -119,7 +117,7 @@ func (c *Connector) Connect(ctx context.Context) (driver.Conn, error) {
 }
 
 func (c *Connector) connect(ctx context.Context) (driver.Conn, error) {
-	ctx, cancel := context.WithTimeout(WithTimeout(withoutLease(ctx), 0), DialTimeout)
+	ctx, cancel := context.WithTimeout(WithTimeout(untracked(ctx), 0), DialTimeout)
 	defer cancel()
 	began := time.Now()
 	conn, err := c.dial(ctx)
@@ -138,9 +136,9 @@ func (c *Connector) connect(ctx context.Context) (driver.Conn, error) {
 			}
 		}
 	}
-	if p, ok := conn.(*Conn); ok && c.InFlight != nil {
-		if err := p.init(ctx, login); err != nil {
-			_ = p.Close()
+	if wrapped, ok := conn.(*Conn); ok && c.InFlight != nil {
+		if err := wrapped.init(ctx, login); err != nil {
+			_ = wrapped.Close()
 			return nil, err
 		}
 	}
@@ -148,23 +146,23 @@ func (c *Connector) connect(ctx context.Context) (driver.Conn, error) {
 }
 
 // init prepares a new connection of a pool.
-func (p *Conn) init(ctx context.Context, login time.Duration) (err error) {
-	if !p.c.Pooler {
-		if err := p.initTimeout(ctx); err != nil {
+func (c *Conn) init(ctx context.Context, login time.Duration) (err error) {
+	if !c.pool.Pooler {
+		if err := c.initTimeout(ctx); err != nil {
 			return err
 		}
-		if p.c.Dialect == dialect.MySQL {
-			p.session, _ = queryValue(ctx, p, sessionQuery+"CONNECTION_ID()") // a proxy may refuse
+		if c.pool.Dialect == dialect.MySQL {
+			c.session, _ = queryValue(ctx, c, sessionQuery+"CONNECTION_ID()") // a proxy may refuse
 		}
 	}
-	if p.c.Connected != nil {
-		guard, err := p.c.Connected(ctx, p, login)
+	if c.pool.Connected != nil {
+		guard, err := c.pool.Connected(ctx, c, login)
 		if err != nil {
 			return err
 		}
-		p.guard = guard
+		c.guard = guard
 	}
-	p.limited, p.renewals = true, p.c.renewals.Load()
+	c.limited, c.renewals = true, c.pool.renewals.Load()
 	return ctx.Err()
 }
 
@@ -174,7 +172,7 @@ func (c *Connector) dial(ctx context.Context) (driver.Conn, error) {
 		if err != nil || c.InFlight == nil {
 			return conn, err
 		}
-		return &Conn{base: conn, c: c, checked: time.Now().UnixNano()}, nil
+		return &Conn{base: conn, pool: c, checked: time.Now().UnixNano()}, nil
 	}
 	if c.Abandoned() >= c.MaxAbandoned {
 		return nil, ErrHung
@@ -207,7 +205,7 @@ func (c *Connector) dial(ctx context.Context) (driver.Conn, error) {
 		if r.err != nil {
 			return nil, r.err
 		}
-		return &Conn{base: r.conn, c: c, checked: time.Now().UnixNano()}, nil
+		return &Conn{base: r.conn, pool: c, checked: time.Now().UnixNano()}, nil
 	case <-ctx.Done():
 		c.abandoned.Add(1)
 		close(left)

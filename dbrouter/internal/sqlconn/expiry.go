@@ -47,34 +47,34 @@ func (e *expiry) expired(ctx context.Context, conn driver.Conn) bool {
 
 // silentTimeout is called after a statement has succeeded and its results have been read. It
 // returns an error if the server's timeout has cut the statement short.
-func (p *Conn) silentTimeout(ctx context.Context, query string) error {
-	e := &p.timeout.expiry
+func (c *Conn) silentTimeout(ctx context.Context, query string) error {
+	e := &c.timeout.expiry
 	if !e.due() {
 		return nil
 	}
 	timeout := e.timeout
 	e.timeout = 0
-	ctx, cancel := context.WithTimeout(withoutLease(ctx), p.c.AliveTimeout())
+	ctx, cancel := context.WithTimeout(untracked(ctx), c.pool.AliveTimeout())
 	defer cancel()
-	if !e.expired(ctx, p.base) || !sqlscan.EndsSilently(query) {
+	if !e.expired(ctx, c.base) || !sqlscan.EndsSilently(query) {
 		return nil
 	}
-	p.discard = true // the session may have been granted a lock at the last moment
+	c.discard = true // the session may have been granted a lock at the last moment
 	return fmt.Errorf("dbrouter: the server's %s of %v has interrupted the statement; "+
-		"allow more time with dbrouter.WithQueryTimeout: %w", p.timeout.variable, timeout, context.DeadlineExceeded)
+		"allow more time with dbrouter.WithQueryTimeout: %w", c.timeout.variable, timeout, context.DeadlineExceeded)
 }
 
 // checkRows lets a query that the timeout has cut short fail before it returns rows, since a caller
 // that only wants a lock may never read them. Results that are too large are checked by Close.
-func (p *Conn) checkRows(ctx context.Context, query string, rows driver.Rows) (driver.Rows, error) {
-	if !p.timeout.expiry.due() {
+func (c *Conn) checkRows(ctx context.Context, query string, rows driver.Rows) (driver.Rows, error) {
+	if !c.timeout.expiry.due() {
 		return rows, nil
 	}
 	buffered := &Rows{columnTypes: columnTypes{rows}}
 	_ = buffered.Prefetch() // the rows report the error
 	if buffered.end == io.EOF && !buffered.HasNextResultSet() {
 		_ = rows.Close() // the driver allows no other query before that, and keeps the column types
-		if err := p.silentTimeout(ctx, query); err != nil {
+		if err := c.silentTimeout(ctx, query); err != nil {
 			return nil, err
 		}
 	}

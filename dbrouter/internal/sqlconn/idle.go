@@ -18,14 +18,14 @@ func WithIdleTimeout(ctx context.Context, d time.Duration) context.Context {
 
 // idleStatements returns the statement that applies the idle timeout of ctx to a transaction, and
 // the one that must follow the transaction. Either may be empty.
-func (p *Conn) idleStatements(ctx context.Context) (set, restore string) {
+func (c *Conn) idleStatements(ctx context.Context) (set, restore string) {
 	d, _ := ctx.Value(idleKey{}).(time.Duration)
 	ms := min(max(d.Milliseconds(), 1), math.MaxInt32)
 	switch {
 	case d <= 0:
-	case p.c.Dialect == dialect.Postgres:
+	case c.pool.Dialect == dialect.Postgres:
 		set = fmt.Sprintf("SET LOCAL idle_in_transaction_session_timeout = %d", ms)
-	case p.c.Dialect == dialect.MySQL && !p.c.Pooler: // the timeout exists only for the session
+	case c.pool.Dialect == dialect.MySQL && !c.pool.Pooler: // the timeout exists only for the session
 		set = fmt.Sprintf("SET @nines_tx_idle = @@wait_timeout, wait_timeout = %d", (ms+999)/1000)
 		restore = "SET wait_timeout = @nines_tx_idle"
 	}

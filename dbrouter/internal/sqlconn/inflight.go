@@ -22,12 +22,12 @@ type Call struct {
 	// Audit, if set, records the failures of the call's transaction and what it left behind.
 	Audit atomic.Pointer[Audit]
 
-	set    *InFlight
-	cancel context.CancelCauseFunc
-	detach func() bool        // if not nil, End calls it instead of cancel
-	leased bool               // the call's rows or transaction end it
-	stop   context.CancelFunc // releases the call's own deadline, or nil
-	outer  *Call              // ends with this call, or nil
+	set     *InFlight
+	cancel  context.CancelCauseFunc
+	detach  func() bool        // if not nil, End calls it instead of cancel
+	tracked bool               // the call's rows or transaction end it
+	stop    context.CancelFunc // releases the call's own deadline, or nil
+	outer   *Call              // ends with this call, or nil
 
 	returnedRows atomic.Bool // see Done
 
@@ -46,17 +46,17 @@ func (f *InFlight) Begin(ctx context.Context) *Call {
 	return c
 }
 
-// Lease starts a call that ends with the transaction that is begun with it.
-func (f *InFlight) Lease(ctx context.Context) *Call {
+// Track starts a call that ends with the transaction that is begun with it.
+func (f *InFlight) Track(ctx context.Context) *Call {
 	c := f.Begin(ctx)
-	c.leased = true
+	c.tracked = true
 	return c
 }
 
-// LeaseRows starts a call that ends when its rows are closed. Ending it does not cancel it, because
+// TrackRows starts a call that ends when its rows are closed. Ending it does not cancel it, because
 // sql.Rows.Err would report that for rows that were closed early.
-func (f *InFlight) LeaseRows(ctx context.Context) *Call {
-	c := f.Lease(context.WithoutCancel(ctx))
+func (f *InFlight) TrackRows(ctx context.Context) *Call {
+	c := f.Track(context.WithoutCancel(ctx))
 	forward := func() { c.cancel(context.Cause(ctx)) }
 	c.Context, c.detach = detached{c.Context, ctx}, context.AfterFunc(ctx, forward)
 	if ctx.Err() != nil {
@@ -127,16 +127,16 @@ func (c *Call) End() (aborted error) {
 	return aborted
 }
 
-// LeaseOf returns ctx if it came from Lease or LeaseRows, and nil otherwise.
-func LeaseOf(ctx context.Context) *Call {
-	if c, ok := ctx.(*Call); ok && c.leased {
+// Tracked returns ctx if it came from Track or TrackRows, and nil otherwise.
+func Tracked(ctx context.Context) *Call {
+	if c, ok := ctx.(*Call); ok && c.tracked {
 		return c
 	}
 	return nil
 }
 
-// withoutLease returns a context for an auxiliary query, whose rows must not end the call.
-func withoutLease(ctx context.Context) context.Context {
+// untracked returns a context for an auxiliary query, whose rows must not end the call.
+func untracked(ctx context.Context) context.Context {
 	if c, ok := ctx.(*Call); ok {
 		return c.Context
 	}

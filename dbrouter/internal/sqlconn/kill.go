@@ -22,40 +22,40 @@ func readTimeoutOf(dsn string) time.Duration {
 }
 
 // startWait notes that the driver is about to wait for the server.
-func (p *Conn) startWait() {
-	if p.c.readTimeout > 0 {
-		p.waitingSince = time.Now()
+func (c *Conn) startWait() {
+	if c.pool.readTimeout > 0 {
+		c.waitingSince = time.Now()
 	}
 }
 
 // interrupted returns the error to report for a failed MySQL statement, and ends the statement on
 // the server if the client gave up on it. The driver only closes the socket, so a write would
 // continue and commit later. It also reports its own readTimeout like a dead server.
-func (p *Conn) interrupted(ctx context.Context, query string, err error) error {
+func (c *Conn) interrupted(ctx context.Context, query string, err error) error {
 	if ctx.Err() != nil {
-		if p.session != "" && !p.onlyReads(query) {
-			p.kill(context.Background(), grace/2)
+		if c.session != "" && !c.onlyReads(query) {
+			c.kill(context.Background(), grace/2)
 		}
 		return err
 	}
-	limit := p.c.readTimeout
-	if limit <= 0 || time.Since(p.waitingSince) < limit || !Lost(err) || !p.kill(ctx, p.c.AliveTimeout()) {
+	limit := c.pool.readTimeout
+	if limit <= 0 || time.Since(c.waitingSince) < limit || !Lost(err) || !c.kill(ctx, c.pool.AliveTimeout()) {
 		return err
 	}
 	err = fmt.Errorf("dbrouter: the statement outlasted the data source's readTimeout of %v (%w): %w",
 		limit, err, context.DeadlineExceeded)
-	if p.tx == nil && p.c.UnknownOutcome != nil && !p.onlyReads(query) {
-		return p.c.UnknownOutcome(err)
+	if c.tx == nil && c.pool.UnknownOutcome != nil && !c.onlyReads(query) {
+		return c.pool.UnknownOutcome(err)
 	}
 	return err
 }
 
 // kill ends the connection's session in the background. It reports whether the server responded
 // within wait and still had the session.
-func (p *Conn) kill(ctx context.Context, wait time.Duration) bool {
-	session, done := p.session, make(chan bool, 1)
-	p.session, p.discard = "", true
-	p.c.blocked.Go(func() { done <- p.c.kill(session) })
+func (c *Conn) kill(ctx context.Context, wait time.Duration) bool {
+	session, done := c.session, make(chan bool, 1)
+	c.session, c.discard = "", true
+	c.pool.blocked.Go(func() { done <- c.pool.kill(session) })
 	select {
 	case found := <-done:
 		return found

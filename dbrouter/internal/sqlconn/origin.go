@@ -25,7 +25,7 @@ func FromProgram(err error) bool {
 		return true
 	}
 	text := err.Error()
-	return slices.ContainsFunc(programPrefixes, func(p string) bool { return strings.HasPrefix(text, p) })
+	return slices.ContainsFunc(programPrefixes, func(s string) bool { return strings.HasPrefix(text, s) })
 }
 
 // inputError is a failure to read the program's file or io.Reader for LOAD DATA LOCAL.
@@ -50,19 +50,19 @@ const galeraNotReady = 1047
 
 // attribute marks the error of a MySQL statement if it only resembles a connection failure. The
 // protocol does not say whether an error ends the session, so attribute asks the session.
-func (p *Conn) attribute(ctx context.Context, query string, err error) error {
-	code, coded := p.c.Dialect.Code(err)
+func (c *Conn) attribute(ctx context.Context, query string, err error) error {
+	code, coded := c.pool.Dialect.Code(err)
 	switch {
-	case coded && p.c.Disconnected(err) && p.survives(ctx, code == galeraNotReady):
+	case coded && c.pool.Disconnected(err) && c.survives(ctx, code == galeraNotReady):
 		return &relayedError{err}
-	case !coded && containsFold(query, "infile") && Lost(err) && !p.abandoned.Load():
+	case !coded && containsFold(query, "infile") && Lost(err) && !c.abandoned.Load():
 		// The driver closes a connection when its I/O fails, or in older releases returns
 		// ErrBadConn. From v1.10.2 on, it also closes the connection when the input fails.
-		if conn, ok := p.base.(driver.Validator); ok && conn.IsValid() && err != driver.ErrBadConn {
+		if conn, ok := c.base.(driver.Validator); ok && conn.IsValid() && err != driver.ErrBadConn {
 			return &inputError{err}
 		}
 		if failedRead(err) {
-			p.dropped = true
+			c.dropped = true
 			return &inputError{err}
 		}
 	}
@@ -82,18 +82,18 @@ func failedRead(err error) bool {
 // survives reports whether the connection still leads to its session on the server. A response
 // alone would not show that, because a proxy may have replaced the session.
 // With unlessGalera, a session on a Galera node does not count.
-func (p *Conn) survives(ctx context.Context, unlessGalera bool) bool {
-	if p.session == "" || p.abandoned.Load() || ctx.Err() != nil {
+func (c *Conn) survives(ctx context.Context, unlessGalera bool) bool {
+	if c.session == "" || c.abandoned.Load() || ctx.Err() != nil {
 		return false
 	}
-	ctx, cancel := context.WithTimeout(withoutLease(ctx), p.c.AliveTimeout())
+	ctx, cancel := context.WithTimeout(untracked(ctx), c.pool.AliveTimeout())
 	defer cancel()
-	session, err := queryValue(ctx, p.base, sessionQuery+"CONNECTION_ID()")
+	session, err := queryValue(ctx, c.base, sessionQuery+"CONNECTION_ID()")
 	galera := false
 	if err == nil && unlessGalera {
-		err = eachPair(ctx, p.base, "SHOW VARIABLES LIKE 'wsrep_on'", func(_, on string) { galera = on == "ON" })
+		err = eachPair(ctx, c.base, "SHOW VARIABLES LIKE 'wsrep_on'", func(_, on string) { galera = on == "ON" })
 	}
-	return err == nil && session == p.session && !galera
+	return err == nil && session == c.session && !galera
 }
 
 // containsFold reports whether s contains word in any case. word starts with a lower-case letter.

@@ -56,19 +56,19 @@ func (st *Stmt) Close() {
 }
 
 // sweep frees the connection's copies of closed statements.
-func (p *Conn) sweep(ctx context.Context) error {
+func (c *Conn) sweep(ctx context.Context) error {
 	closed := stmtsClosed.Load()
-	if closed == p.swept {
+	if closed == c.swept {
 		return nil
 	}
-	p.swept = closed
-	for shared, st := range p.stmts {
+	c.swept = closed
+	for shared, st := range c.stmts {
 		if shared.users.Load() > 0 {
 			continue
 		}
-		delete(p.stmts, shared)
+		delete(c.stmts, shared)
 		var err error
-		if p.call(ctx, true, func() { err = st.base.Close() }) != nil || err != nil {
+		if c.call(ctx, true, func() { err = st.base.Close() }) != nil || err != nil {
 			return driver.ErrBadConn
 		}
 	}
@@ -78,13 +78,13 @@ func (p *Conn) sweep(ctx context.Context) error {
 // Prepare prepares st on the connection. A private copy lasts until CloseStmt or Release. It suits
 // statements that depend on the session or have state of their own, such as lib/pq's COPY.
 func (b *Borrowed) Prepare(ctx context.Context, st *Stmt, private bool) (driver.Stmt, error) {
-	p, wrapped := b.conn.(*Conn)
+	c, wrapped := b.conn.(*Conn)
 	private = private || !wrapped
 	if found := b.private[st]; found != nil {
 		return found, nil
 	}
-	if !private && p.stmts[st.shared] != nil {
-		return p.stmts[st.shared], nil
+	if !private && c.stmts[st.shared] != nil {
+		return c.stmts[st.shared], nil
 	}
 	prepared, err := prepare(ctx, b.conn, st.shared.query)
 	switch {
@@ -95,10 +95,10 @@ func (b *Borrowed) Prepare(ctx context.Context, st *Stmt, private bool) (driver.
 		}
 		b.private[st] = prepared
 	default:
-		if p.stmts == nil {
-			p.stmts = map[*sharedStmt]*guardedStmt{}
+		if c.stmts == nil {
+			c.stmts = map[*sharedStmt]*guardedStmt{}
 		}
-		p.stmts[st.shared] = prepared.(*guardedStmt)
+		c.stmts[st.shared] = prepared.(*guardedStmt)
 	}
 	return prepared, err
 }

@@ -14,41 +14,41 @@ import (
 	"github.com/nines-go/nines/internal/dialect"
 )
 
-// query runs a query, through st unless that is nil. Closing the rows ends a leased Call.
-func (p *Conn) query(ctx context.Context, st driver.Stmt, query string, args []driver.NamedValue) (rows driver.Rows, err error) {
-	if p.abandoned.Load() {
-		return nil, p.auditResult(ctx, driver.ErrBadConn)
+// query runs a query, through st unless that is nil. Closing the rows ends a tracked Call.
+func (c *Conn) query(ctx context.Context, st driver.Stmt, query string, args []driver.NamedValue) (rows driver.Rows, err error) {
+	if c.abandoned.Load() {
+		return nil, c.auditResult(ctx, driver.ErrBadConn)
 	}
-	if p.busy(ctx) {
+	if c.busy(ctx) {
 		return nil, errRowsOpen
 	}
 	call, _ := ctx.(*Call)
-	unwatched := call != nil && !call.leased && p.tx == nil
+	unwatched := call != nil && !call.tracked && c.tx == nil
 	if unwatched {
 		ctx = call.Context
 	}
-	sending, l, err := p.start(ctx, query, args)
+	sending, tracked, err := c.start(ctx, query, args)
 	if err != nil {
 		return nil, err
 	}
-	commits := p.commits(sending, query, false)
+	commits := c.commits(sending, query, false)
 	if commits {
-		defer p.wrote() // and again when the rows are closed, since it may commit after the last one
+		defer c.wrote() // and again when the rows are closed, since it may commit after the last one
 	}
-	if p.c.Blocks && (sending.Done() != nil || p.c.AtMostOnce) {
-		rows, err = p.readAhead(sending, st, query, args, commits)
-	} else if rows, err = p.send(sending, st, query, args); err == nil {
-		rows, err = p.guardRows(sending, query, rows, commits)
+	if c.pool.Blocks && (sending.Done() != nil || c.pool.AtMostOnce) {
+		rows, err = c.readAhead(sending, st, query, args, commits)
+	} else if rows, err = c.send(sending, st, query, args); err == nil {
+		rows, err = c.guardRows(sending, query, rows, commits)
 	} else {
-		err = p.executed(sending, query, err)
+		err = c.executed(sending, query, err)
 	}
-	if p.auditResult(sending, err) != nil {
-		p.used(sending)
-		l.End()
+	if c.auditResult(sending, err) != nil {
+		c.used(sending)
+		tracked.End()
 		return nil, err
 	}
-	if l != nil && p.tx == nil {
-		l.outer = LeaseOf(ctx)
+	if tracked != nil && c.tx == nil {
+		tracked.outer = Tracked(ctx)
 	}
 	if unwatched {
 		call.returnedRows.Store(true)
@@ -56,11 +56,11 @@ func (p *Conn) query(ctx context.Context, st driver.Stmt, query string, args []d
 	return rows, nil
 }
 
-func (p *Conn) send(ctx context.Context, st driver.Stmt, query string, args []driver.NamedValue) (driver.Rows, error) {
+func (c *Conn) send(ctx context.Context, st driver.Stmt, query string, args []driver.NamedValue) (driver.Rows, error) {
 	if st != nil {
 		return queryStmt(ctx, st, args)
 	}
-	q, _ := queryerOf(p.base)
+	q, _ := queryerOf(c.base)
 	return q.QueryContext(ctx, query, args)
 }
 
@@ -75,25 +75,25 @@ type guardedRows struct {
 	commits bool // see Conn.commits
 }
 
-func (p *Conn) guardRows(ctx context.Context, query string, rows driver.Rows, commits bool) (_ driver.Rows, err error) {
-	if p.c.Dialect == dialect.Postgres && !hasResult(rows) {
+func (c *Conn) guardRows(ctx context.Context, query string, rows driver.Rows, commits bool) (_ driver.Rows, err error) {
+	if c.pool.Dialect == dialect.Postgres && !hasResult(rows) {
 		rows = noRows{rows}
 	}
-	drains := p.c.Dialect == dialect.MySQL
+	drains := c.pool.Dialect == dialect.MySQL
 	if drains && len(rows.Columns()) == 0 {
 		// There is nothing to read, but the driver would drop the connection at the next statement
 		// if the rows were still open.
 		_ = rows.Close()
-		drains, err = false, p.silentTimeout(ctx, query)
+		drains, err = false, c.silentTimeout(ctx, query)
 	} else {
-		rows, err = p.checkRows(ctx, query, rows)
+		rows, err = c.checkRows(ctx, query, rows)
 	}
 	if err != nil {
 		return nil, err
 	}
-	p.rows.Store(drains)
-	p.streaming = p.c.Dialect == dialect.Postgres
-	return (&guardedRows{columnTypes{rows}, p, ctx, query, drains, false, commits}).forDriver(), nil
+	c.rows.Store(drains)
+	c.streaming = c.pool.Dialect == dialect.Postgres
+	return (&guardedRows{columnTypes{rows}, c, ctx, query, drains, false, commits}).forDriver(), nil
 }
 
 func (r *guardedRows) Columns() []string { return r.base.Columns() }
@@ -111,17 +111,15 @@ func (r *guardedRows) failed(err error) error {
 	if err == nil {
 		return nil
 	}
-	p := r.conn
-	p.streaming = false
-	if err != io.EOF && p.c.Dialect == dialect.MySQL {
-		if _, coded := dialect.MySQL.Code(err); coded && p.c.Disconnected(err) {
+	c := r.conn
+	c.streaming = false
+	if err != io.EOF && c.pool.Dialect == dialect.MySQL {
+		if _, coded := dialect.MySQL.Code(err); coded && c.pool.Disconnected(err) {
 			_ = r.drain() // attribute needs the connection
 		}
-		p.auditError(err)
-		p.timeout.expiry.failed(err)
-		err = p.interrupted(r.ctx, r.query, p.attribute(r.ctx, r.query, err))
+		err = c.mysqlFailure(r.ctx, r.query, err)
 	}
-	return p.auditRowsResult(r.ctx, err)
+	return c.auditRowsResult(r.ctx, err)
 }
 
 func (r *guardedRows) HasNextResultSet() bool {
@@ -141,7 +139,7 @@ func (r *guardedRows) Close() error {
 	if r.commits {
 		defer r.conn.wrote()
 	}
-	defer LeaseOf(r.ctx).End()
+	defer Tracked(r.ctx).End()
 	defer r.conn.used(r.ctx)
 	r.conn.streaming = false
 	if !r.drains {
@@ -200,22 +198,22 @@ type asyncRows struct {
 }
 
 // readAhead starts a query and the goroutine that reads its rows.
-func (p *Conn) readAhead(ctx context.Context, st driver.Stmt, query string, args []driver.NamedValue, commits bool) (driver.Rows, error) {
-	r := &asyncRows{conn: p, ctx: ctx, commits: commits, items: make(chan item, readAheadRows),
+func (c *Conn) readAhead(ctx context.Context, st driver.Stmt, query string, args []driver.NamedValue, commits bool) (driver.Rows, error) {
+	r := &asyncRows{conn: c, ctx: ctx, commits: commits, items: make(chan item, readAheadRows),
 		next: make(chan chan error), stop: make(chan struct{}), finished: make(chan struct{})}
 	var err error
 	answered := make(chan struct{})
-	p.c.blocked.Go(func() {
+	c.pool.blocked.Go(func() {
 		defer close(r.finished)
-		r.base, err = p.send(ctx, st, query, args)
+		r.base, err = c.send(ctx, st, query, args)
 		if err == nil {
 			r.columns = copyColumns(r.base)
 		}
 		close(answered)
 		if err == nil {
 			r.read()
-			if r.closeErr = p.sent(ctx, r.base.Close()); r.closeErr == nil && commits {
-				r.closeErr = p.confirm(ctx)
+			if r.closeErr = c.sent(ctx, r.base.Close()); r.closeErr == nil && commits {
+				r.closeErr = c.confirm(ctx)
 			}
 		}
 	})
@@ -228,15 +226,15 @@ func (p *Conn) readAhead(ctx context.Context, st driver.Stmt, query string, args
 		case <-answered:
 		case <-t.C:
 			close(r.stop)
-			p.abandon(r.finished)
+			c.abandon(r.finished)
 			return nil, ctx.Err()
 		}
 	}
 	if err != nil {
 		<-r.finished
-		return nil, p.sent(ctx, err)
+		return nil, c.sent(ctx, err)
 	}
-	p.ahead = r
+	c.ahead = r
 	return r, nil
 }
 
@@ -369,7 +367,7 @@ func (r *asyncRows) Close() error {
 	if r.commits {
 		defer r.conn.wrote()
 	}
-	defer LeaseOf(r.ctx).End()
+	defer Tracked(r.ctx).End()
 	select {
 	case <-r.stop:
 	default:

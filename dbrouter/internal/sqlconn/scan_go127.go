@@ -46,7 +46,7 @@ var scalarTypes = []string{
 // canBuffer reports whether the rows can be read with Next without losing a way to scan them.
 // go-sql-driver/mysql scans columns only to save allocations.
 func (r *Rows) canBuffer() bool {
-	if rows, ok := r.base.(scanningRows); !ok || rows.conn.c.Dialect == dialect.MySQL {
+	if rows, ok := r.base.(scanningRows); !ok || rows.conn.pool.Dialect == dialect.MySQL {
 		return true
 	}
 	for i := range r.base.Columns() {

@@ -22,7 +22,7 @@ func (s *guardedStmt) Close() error {
 	if s.conn.abandoned.Load() {
 		return nil
 	}
-	if !s.conn.c.Blocks {
+	if !s.conn.pool.Blocks {
 		return s.base.Close()
 	}
 	// lib/pq waits for a response, and database/sql passes no context.
@@ -47,20 +47,20 @@ func (s *guardedStmt) Query(args []driver.Value) (driver.Rows, error) {
 }
 
 func (s *guardedStmt) ExecContext(ctx context.Context, args []driver.NamedValue) (driver.Result, error) {
-	var l *Call
+	var tracked *Call
 	var err error
 	if _, ok := s.base.(driver.StmtExecContext); ok || s.conn.tx == nil {
-		if ctx, l, err = s.conn.start(ctx, s.query, args); err != nil {
+		if ctx, tracked, err = s.conn.start(ctx, s.query, args); err != nil {
 			return nil, err
 		}
 	} else { // lib/pq's COPY buffers its rows, and allows no other statement until it ends
 		if len(args) == 0 {
-			ctx, l = s.conn.track(ctx, 0)
+			ctx, tracked = s.conn.track(ctx, 0)
 		}
 		s.conn.auditStatement(ctx, s.query)
 		s.conn.copyArgs(ctx, args)
 	}
-	defer l.End()
+	defer tracked.End()
 	return s.conn.exec(ctx, s.query, func() (driver.Result, error) { return execStmt(ctx, s.base, args) })
 }
 

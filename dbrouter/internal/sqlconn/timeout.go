@@ -51,15 +51,15 @@ type serverTimeout struct {
 
 // initTimeout lowers the session's statement timeout to Options.Timeout. It keeps a lower value
 // that comes from the server, the role or the data source.
-func (p *Conn) initTimeout(ctx context.Context) (err error) {
-	t := &p.timeout
-	if p.c.Dialect == dialect.Postgres {
+func (c *Conn) initTimeout(ctx context.Context) (err error) {
+	t := &c.timeout
+	if c.pool.Dialect == dialect.Postgres {
 		var value string
-		value, err = queryValue(ctx, p, ShowTimeout)
+		value, err = queryValue(ctx, c, ShowTimeout)
 		t.variable = postgresTimeout
 		t.normal, _ = time.ParseDuration(strings.Replace(value, "min", "m", 1))
 	} else {
-		err = eachPair(ctx, p, "SHOW SESSION VARIABLES LIKE 'max_%_time'", func(name, value string) {
+		err = eachPair(ctx, c, "SHOW SESSION VARIABLES LIKE 'max_%_time'", func(name, value string) {
 			if unit, ok := map[string]string{mariaDBTimeout: "s", mysqlTimeout: "ms"}[name]; ok {
 				t.variable = name
 				t.normal, _ = time.ParseDuration(value + unit)
@@ -69,25 +69,25 @@ func (p *Conn) initTimeout(ctx context.Context) (err error) {
 	if err != nil && Lost(err) {
 		return err
 	}
-	if t.variable == "" || p.c.Timeout <= 0 || t.normal > 0 && t.normal <= p.c.Timeout {
+	if t.variable == "" || c.pool.Timeout <= 0 || t.normal > 0 && t.normal <= c.pool.Timeout {
 		return nil
 	}
-	t.normal = p.c.Timeout
-	return p.setTimeout(ctx, t.normal)
+	t.normal = c.pool.Timeout
+	return c.setTimeout(ctx, t.normal)
 }
 
-func (p *Conn) setTimeout(ctx context.Context, d time.Duration) error {
+func (c *Conn) setTimeout(ctx context.Context, d time.Duration) error {
 	var ms int64
 	if d > 0 {
 		ms = min(max(d.Milliseconds(), 1), math.MaxInt32)
 	}
 	value := strconv.FormatInt(ms, 10)
-	if p.timeout.variable == mariaDBTimeout {
+	if c.timeout.variable == mariaDBTimeout {
 		value = fmt.Sprintf("%d.%03d", ms/1000, ms%1000)
 	}
-	set := "SET " + p.timeout.variable + " = " + value
+	set := "SET " + c.timeout.variable + " = " + value
 	var err error
-	if e := p.run(ctx, func() { err = execute(ctx, p.base, set) }); e != nil {
+	if e := c.run(ctx, func() { err = execute(ctx, c.base, set) }); e != nil {
 		return e
 	}
 	return err
@@ -95,10 +95,10 @@ func (p *Conn) setTimeout(ctx context.Context, d time.Duration) error {
 
 // limit applies the timeout for query. It raises or restores the server's timeout as needed, and
 // returns the duration that the client must enforce, if that is positive.
-func (p *Conn) limit(ctx context.Context, query string) (time.Duration, error) {
-	t, d := &p.timeout, TimeoutOf(ctx)
-	if d == 0 && p.tx != nil {
-		d = TimeoutOf(p.tx.ctx)
+func (c *Conn) limit(ctx context.Context, query string) (time.Duration, error) {
+	t, d := &c.timeout, TimeoutOf(ctx)
+	if d == 0 && c.tx != nil {
+		d = TimeoutOf(c.tx.ctx)
 	}
 	want := t.normal
 	if t.normal > 0 && (d < 0 || d > t.normal) {
@@ -106,54 +106,54 @@ func (p *Conn) limit(ctx context.Context, query string) (time.Duration, error) {
 	}
 	if t.changed && t.current != want {
 		// An aborted transaction refuses SET, but must still get its ROLLBACK TO SAVEPOINT.
-		if err := p.setTimeout(ctx, want); err == nil {
+		if err := c.setTimeout(ctx, want); err == nil {
 			t.current = want
 		} else if Lost(err) || ctx.Err() != nil {
 			return 0, cmp.Or(ctx.Err(), driver.ErrBadConn)
 		}
 	}
-	if p.c.Dialect == dialect.MySQL {
+	if c.pool.Dialect == dialect.MySQL {
 		t.expiry.start(want)
 	}
-	if t.changed && (statement.Cleanup(p.c.Dialect, query) || !statement.KeepsTx(p.c.Dialect, query)) {
+	if t.changed && (c.is(query, statement.Cleanup) || !c.is(query, statement.KeepsTx)) {
 		t.current = 0
 	}
 	switch {
 	case d != 0, t.variable == postgresTimeout, t.variable == mariaDBTimeout:
 		return d, nil
-	case t.variable == mysqlTimeout && p.onlyReads(query), statement.DDL(p.c.Dialect, query):
+	case t.variable == mysqlTimeout && c.onlyReads(query), c.is(query, statement.DDL):
 		return 0, nil // schema migrations run on a connection or in a transaction, and may take long
-	case t.variable == mysqlTimeout && p.c.Timeout > 0:
-		return p.c.Timeout + grace, nil // the session survives if the server ends a SELECT first
+	case t.variable == mysqlTimeout && c.pool.Timeout > 0:
+		return c.pool.Timeout + grace, nil // the session survives if the server ends a SELECT first
 	}
-	return p.c.Timeout, nil
+	return c.pool.Timeout, nil
 }
 
 // limitOnServer applies the timeout for work that the client cannot time, such as COPY. Unlike
 // limit, it also lowers the server's timeout.
-func (p *Conn) limitOnServer(ctx context.Context) error {
-	t := &p.timeout
-	if !p.limited || t.variable == "" {
+func (c *Conn) limitOnServer(ctx context.Context) error {
+	t := &c.timeout
+	if !c.limited || t.variable == "" {
 		return nil
 	}
-	d, err := p.limit(ctx, "")
-	if err != nil || TimeoutOf(ctx) <= 0 && (p.tx == nil || TimeoutOf(p.tx.ctx) <= 0) || t.current == d {
+	d, err := c.limit(ctx, "")
+	if err != nil || TimeoutOf(ctx) <= 0 && (c.tx == nil || TimeoutOf(c.tx.ctx) <= 0) || t.current == d {
 		return err
 	}
 	t.changed, t.current = true, d
-	return p.setTimeout(ctx, d)
+	return c.setTimeout(ctx, d)
 }
 
 // resetTimeout restores the server's timeout before the connection is reused.
-func (p *Conn) resetTimeout(ctx context.Context) error {
-	t := &p.timeout
+func (c *Conn) resetTimeout(ctx context.Context) error {
+	t := &c.timeout
 	if !t.changed || t.current != 0 && t.current == TimeoutOf(ctx) {
 		return nil
 	}
 	t.changed, t.current = false, 0
-	return p.setTimeout(ctx, t.normal)
+	return c.setTimeout(ctx, t.normal)
 }
 
-func (p *Conn) onlyReads(query string) bool {
-	return p.c.classes.Classify(query) < sqlscan.Doubtful
+func (c *Conn) onlyReads(query string) bool {
+	return c.pool.classes.Classify(query) < sqlscan.Doubtful
 }

@@ -10,52 +10,52 @@ import (
 	"github.com/nines-go/nines/internal/dialect"
 )
 
-func (p *Conn) Begin() (driver.Tx, error) {
-	return p.BeginTx(context.Background(), driver.TxOptions{})
+func (c *Conn) Begin() (driver.Tx, error) {
+	return c.BeginTx(context.Background(), driver.TxOptions{})
 }
 
-func (p *Conn) BeginTx(ctx context.Context, opts driver.TxOptions) (driver.Tx, error) {
-	if !p.c.AdmitInTx {
-		if err := p.admit(ctx); err != nil {
+func (c *Conn) BeginTx(ctx context.Context, opts driver.TxOptions) (driver.Tx, error) {
+	if !c.pool.AdmitInTx {
+		if err := c.admit(ctx); err != nil {
 			return nil, err
 		}
 	}
 	var tx driver.Tx
 	var err error
-	if e := p.run(ctx, func() { tx, err = begin(ctx, p.base, opts) }); e != nil {
+	if e := c.run(ctx, func() { tx, err = begin(ctx, c.base, opts) }); e != nil {
 		return nil, e
 	}
 	if err != nil {
-		return nil, p.unsent(ctx, err)
+		return nil, c.unsent(ctx, err)
 	}
-	p.tx = &guardedTx{base: tx, conn: p, ctx: ctx, readOnly: opts.ReadOnly}
-	tx = p.tx
-	if p.c.Blocks && p.c.AtMostOnce && !opts.ReadOnly {
-		if e := p.run(ctx, func() { err = obeyReadOnly(ctx, p.base) }); e != nil {
+	c.tx = &guardedTx{base: tx, conn: c, ctx: ctx, readOnly: opts.ReadOnly}
+	tx = c.tx
+	if c.pool.Blocks && c.pool.AtMostOnce && !opts.ReadOnly {
+		if e := c.run(ctx, func() { err = obeyReadOnly(ctx, c.base) }); e != nil {
 			return nil, e
 		}
 		if err != nil {
 			_ = tx.Rollback()
-			return nil, p.unsent(ctx, err)
+			return nil, c.unsent(ctx, err)
 		}
 	}
-	if set, restore := p.idleStatements(ctx); set != "" {
-		if e := p.run(ctx, func() { err = execute(ctx, p.base, set) }); e != nil {
+	if set, restore := c.idleStatements(ctx); set != "" {
+		if e := c.run(ctx, func() { err = execute(ctx, c.base, set) }); e != nil {
 			return nil, e
 		}
 		if err != nil {
 			_ = tx.Rollback()
-			return nil, p.unsent(ctx, err)
+			return nil, c.unsent(ctx, err)
 		}
-		p.tx.restore = restore
+		c.tx.restore = restore
 	}
-	if p.c.AdmitInTx && p.guard != nil {
-		if err := p.guard.Admit(withoutLease(ctx)); err != nil {
+	if c.pool.AdmitInTx && c.guard != nil {
+		if err := c.guard.Admit(untracked(ctx)); err != nil {
 			_ = tx.Rollback()
 			return nil, err
 		}
 	}
-	p.tx.lease = LeaseOf(ctx)
+	c.tx.call = Tracked(ctx)
 	return tx, nil
 }
 
@@ -79,10 +79,10 @@ func obeyReadOnly(ctx context.Context, conn driver.Conn) error {
 }
 
 type guardedTx struct {
-	base  driver.Tx
-	conn  *Conn
-	ctx   context.Context // from BeginTx, since database/sql gives none to Commit and Rollback
-	lease *Call           // or nil
+	base driver.Tx
+	conn *Conn
+	ctx  context.Context // from BeginTx, since database/sql gives none to Commit and Rollback
+	call *Call           // or nil
 
 	readOnly bool
 	left     bool   // a statement may have ended the transaction on the server
@@ -94,8 +94,8 @@ func (t *guardedTx) Commit() error {
 	if !t.readOnly {
 		defer t.conn.wrote()
 	}
-	if t.lease != nil && t.lease.Marker != "" {
-		if err := execute(t.ctx, t.conn, t.lease.Marker); err != nil {
+	if t.call != nil && t.call.Marker != "" {
+		if err := execute(t.ctx, t.conn, t.call.Marker); err != nil {
 			if t.Rollback() != nil {
 				t.conn.discard = true
 			}
@@ -107,27 +107,27 @@ func (t *guardedTx) Commit() error {
 		err := t.base.Commit()
 		if a != nil && err == nil {
 			a.persisted.Store(true) // in case the callback has called Commit itself
-		} else if a != nil && t.conn.c.Dialect == dialect.MySQL {
+		} else if a != nil && t.conn.pool.Dialect == dialect.MySQL {
 			a.checkWarnings(t.ctx, t.conn.base)
 		}
-		if err == nil && !t.readOnly && t.conn.c.Writes != nil {
+		if err == nil && !t.readOnly && t.conn.pool.Writes != nil {
 			return t.conn.confirm(t.ctx)
 		}
 		return err
 	})
 	// A COMMIT that was lost with its connection is no reason to start over, since it may have
 	// arrived.
-	if a != nil && err != nil && !Lost(err) && !t.conn.c.Disconnected(err) {
+	if a != nil && err != nil && !Lost(err) && !t.conn.pool.Disconnected(err) {
 		a.Failed(t.ctx, err)
 	}
 	return err
 }
 
 func (t *guardedTx) Rollback() error {
-	if !t.readOnly && t.conn.c.Dialect == dialect.MySQL {
+	if !t.readOnly && t.conn.pool.Dialect == dialect.MySQL {
 		defer t.conn.wrote() // a table without transactions keeps its changes
 	}
-	if a := t.conn.audit(); a != nil && !a.unneeded.Load() && t.conn.c.Dialect == dialect.MySQL {
+	if a := t.conn.audit(); a != nil && !a.unneeded.Load() && t.conn.pool.Dialect == dialect.MySQL {
 		return t.end(func() error { return a.rollback(t.ctx, t.conn.base, t.base) })
 	}
 	return t.end(t.base.Rollback)
@@ -135,9 +135,9 @@ func (t *guardedTx) Rollback() error {
 
 func (t *guardedTx) end(fn func() error) error {
 	t.conn.tx, t.conn.timeout.current = nil, 0
-	defer t.lease.End()
+	defer t.call.End()
 	var err, unrestored error
-	if e := t.conn.call(t.ctx, t.conn.c.Blocks || t.conn.c.Dialect == dialect.MySQL, func() {
+	if e := t.conn.call(t.ctx, t.conn.pool.Blocks || t.conn.pool.Dialect == dialect.MySQL, func() {
 		if err = fn(); t.restore != "" {
 			unrestored = execute(t.ctx, t.conn.base, t.restore)
 		}

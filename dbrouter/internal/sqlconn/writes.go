@@ -17,38 +17,38 @@ type WriteObserver interface {
 
 // commits reports whether the observer must be told when a statement ends. It is called before the
 // statement is sent.
-func (p *Conn) commits(ctx context.Context, query string, exec bool) bool {
-	if p.c.Writes == nil || !p.limited || !exec && !p.c.Writes.MayWrite(ctx, query) {
+func (c *Conn) commits(ctx context.Context, query string, exec bool) bool {
+	if c.pool.Writes == nil || !c.limited || !exec && !c.pool.Writes.MayWrite(ctx, query) {
 		return false
 	}
-	if p.tx == nil {
+	if c.tx == nil {
 		return true
 	}
 	// After a COMMIT in the text, or DDL on MySQL, each statement commits by itself.
-	p.tx.left = p.tx.left || !statement.KeepsTx(p.c.Dialect, query)
-	return p.tx.left
+	c.tx.left = c.tx.left || !c.is(query, statement.KeepsTx)
+	return c.tx.left
 }
 
 // confirm returns an error if a commit that the driver has reported may be incomplete. When a
 // cancellation ends its wait for a synchronous standby, PostgreSQL reports success and only warns.
-func (p *Conn) confirm(ctx context.Context) error {
-	if p.c.Dialect != dialect.Postgres || ctx.Err() == nil {
+func (c *Conn) confirm(ctx context.Context) error {
+	if c.pool.Dialect != dialect.Postgres || ctx.Err() == nil {
 		return nil
 	}
 	return unconfirmedError{ctx.Err()}
 }
 
-func (p *Conn) wrote() {
-	if p.c.Writes != nil {
-		p.c.Writes.Wrote()
+func (c *Conn) wrote() {
+	if c.pool.Writes != nil {
+		c.pool.Writes.Wrote()
 	}
 }
 
 // Raw calls fn with the driver's own connection, and applies the timeout of ctx on the server.
-func (p *Conn) Raw(ctx context.Context, fn func(conn any) error) error {
-	if err := p.limitOnServer(ctx); err != nil {
+func (c *Conn) Raw(ctx context.Context, fn func(conn any) error) error {
+	if err := c.limitOnServer(ctx); err != nil {
 		return err
 	}
-	defer p.wrote()
-	return fn(p.base)
+	defer c.wrote()
+	return fn(c.base)
 }

@@ -9,44 +9,63 @@ import (
 	"github.com/nines-go/nines/internal/sqltoken"
 )
 
-// Atomic reports whether query, sent outside a transaction, commits either completely or not at
-// all.
-func Atomic(d dialect.Dialect, query string) bool {
-	return holds(d, query, func(heads []head) bool {
-		switch {
-		case d == dialect.MySQL:
-			return len(heads) == 1 && (!heads[0].endsTx(d) ||
-				heads[0].is("create", "alter", "drop", "truncate", "rename", "grant", "revoke"))
-		case len(heads) == 1:
-			return !heads[0].is("call", "do")
+// Facts is a set of properties of a query.
+type Facts uint8
+
+// The properties.
+const (
+	Atomic  Facts = 1 << iota // outside a transaction, it commits either completely or not at all
+	KeepsTx                   // inside a transaction, it is certain to leave that open
+	DDL                       // it starts with a statement that changes or maintains the schema
+	Copy                      // it is PostgreSQL's COPY
+	Cleanup                   // it only undoes or diagnoses a failed statement
+)
+
+// Has reports whether the set contains a property.
+func (f Facts) Has(property Facts) bool { return f&property != 0 }
+
+// Scan returns what holds for every well-formed reading of query, and nothing if there is none.
+// Session settings decide between which quotes a backslash escapes, so there can be several.
+func Scan(d dialect.Dialect, query string) (facts Facts) {
+	common := ^Facts(0)
+	for _, escaping := range sqltoken.EscapeModes(d, query) {
+		if heads, wellFormed := split(d, query, escaping); wellFormed {
+			common &= factsOf(d, heads)
+			facts = common
 		}
-		// PostgreSQL runs several statements in one transaction, in which procedures cannot commit.
-		return d == dialect.Postgres && !anyEndsTx(d, heads)
-	})
+	}
+	return facts
 }
 
-// KeepsTx reports whether query, sent inside a transaction, is certain to leave it open.
-func KeepsTx(d dialect.Dialect, query string) bool {
-	return holds(d, query, func(heads []head) bool { return !anyEndsTx(d, heads) })
+func factsOf(d dialect.Dialect, heads []head) (facts Facts) {
+	if atomic(d, heads) {
+		facts |= Atomic
+	}
+	if !anyEndsTx(d, heads) {
+		facts |= KeepsTx
+	}
+	switch {
+	case len(heads) > 0 && heads[0].is("create", "alter", "drop", "rename", "optimize"):
+		facts |= DDL
+	case len(heads) != 1:
+	case d == dialect.Postgres && heads[0].is("copy"):
+		facts |= Copy
+	case heads[0].is("rollback", "release", "show"):
+		facts |= Cleanup
+	}
+	return facts
 }
 
-// DDL reports whether query starts with a statement that changes or maintains the schema.
-func DDL(d dialect.Dialect, query string) bool {
-	return holds(d, query, func(heads []head) bool {
-		return len(heads) > 0 && heads[0].is("create", "alter", "drop", "rename", "optimize")
-	})
-}
-
-// Copy reports whether query is PostgreSQL's COPY.
-func Copy(query string) bool {
-	return holds(dialect.Postgres, query, func(heads []head) bool { return len(heads) == 1 && heads[0].is("copy") })
-}
-
-// Cleanup reports whether query only undoes or diagnoses a failed statement.
-func Cleanup(d dialect.Dialect, query string) bool {
-	return holds(d, query, func(heads []head) bool {
-		return len(heads) == 1 && heads[0].is("rollback", "release", "show")
-	})
+func atomic(d dialect.Dialect, heads []head) bool {
+	switch {
+	case d == dialect.MySQL:
+		return len(heads) == 1 && (!heads[0].endsTx(d) ||
+			heads[0].is("create", "alter", "drop", "truncate", "rename", "grant", "revoke"))
+	case len(heads) == 1:
+		return !heads[0].is("call", "do")
+	}
+	// PostgreSQL runs several statements in one transaction, in which procedures cannot commit.
+	return d == dialect.Postgres && !anyEndsTx(d, heads)
 }
 
 // head holds the first words of a statement in lower case.
@@ -79,17 +98,4 @@ func (h head) endsTx(d dialect.Dialect) bool {
 	}
 	return !h.is("select", "insert", "update", "delete", "replace", "with", "values", "table", "do",
 		"show", "explain", "describe", "desc", "savepoint", "release", "signal", "use")
-}
-
-// holds reports whether ok accepts every well-formed reading of query, and there is one. Session
-// settings decide between which quotes a backslash escapes, so there can be several readings.
-func holds(d dialect.Dialect, query string, ok func([]head) bool) (readable bool) {
-	for _, escaping := range sqltoken.EscapeModes(d, query) {
-		heads, wellFormed := split(d, query, escaping)
-		if wellFormed && !ok(heads) {
-			return false
-		}
-		readable = readable || wellFormed
-	}
-	return readable
 }

@@ -41,7 +41,7 @@ func TestClassification(t *testing.T) {
 		{pg, "ROLLBACK; DELETE FROM a", false, false},
 		{pg, "SELECT 'open; SELECT 1", false, false},
 	} {
-		assert.Equal(t, c.atomic, statement.Atomic(c.d, c.query), "Atomic: %s", c.query)
-		assert.Equal(t, c.keeps, statement.KeepsTx(c.d, c.query), "KeepsTx: %s", c.query)
+		assert.Equal(t, c.atomic, statement.Scan(c.d, c.query).Has(statement.Atomic), "Atomic: %s", c.query)
+		assert.Equal(t, c.keeps, statement.Scan(c.d, c.query).Has(statement.KeepsTx), "KeepsTx: %s", c.query)
 	}
 }

@@ -1,0 +1,67 @@
+package sqlconn
+
+import (
+	"context"
+	"database/sql/driver"
+	"errors"
+	"io"
+	"time"
+
+	"github.com/nines-go/nines/dbrouter/internal/statement"
+	"github.com/nines-go/nines/internal/dialect"
+)
+
+// executed returns the error to report for query, given the result of the driver.
+func (c *Conn) executed(ctx context.Context, query string, err error) error {
+	switch {
+	case err == nil:
+		return c.silentTimeout(ctx, query)
+	case err == driver.ErrBadConn && c.streaming:
+		return errRowsOpen // pgx reports a busy connection as a bad one
+	case err == driver.ErrSkip || c.pool.Dialect != dialect.MySQL:
+		return c.sent(ctx, err)
+	}
+	return c.mysqlFailure(ctx, query, err)
+}
+
+// mysqlFailure returns the error to report for a MySQL statement or its rows. With rejectReadOnly,
+// the driver turns a refusal into driver.ErrBadConn, on which database/sql would repeat a partly
+// committed query.
+func (c *Conn) mysqlFailure(ctx context.Context, query string, err error) error {
+	if err = c.attribute(ctx, query, err); FromProgram(err) {
+		return err
+	}
+	if a := c.audit(); a != nil && dialect.MySQL.HasCode(err, 1213) {
+		a.deadlocked.Store(true)
+	}
+	c.timeout.expiry.failed(err)
+	if c.tx == nil && c.pool.ChangesSession == nil && errors.Is(err, driver.ErrBadConn) &&
+		!c.is(query, statement.Atomic) {
+		c.discard = true
+		return errLost
+	}
+	return c.interrupted(ctx, query, err)
+}
+
+// sent returns the error to report for a statement that may have reached the server.
+func (c *Conn) sent(ctx context.Context, err error) error {
+	if !c.pool.AtMostOnce || err == nil || err == io.EOF || FromProgram(err) || !Lost(err) && !c.pool.Disconnected(err) {
+		return err
+	}
+	c.pool.lostAt.Store(time.Now().UnixNano())
+	switch {
+	case !errors.Is(err, driver.ErrBadConn):
+		return err
+	case ctx.Err() != nil:
+		return ctx.Err()
+	}
+	return errLost
+}
+
+// unsent returns the error to report for a call that database/sql may safely repeat.
+func (c *Conn) unsent(ctx context.Context, err error) error {
+	if c.pool.AtMostOnce && err != nil && ctx.Err() == nil && Lost(err) {
+		return driver.ErrBadConn
+	}
+	return err
+}

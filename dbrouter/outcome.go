@@ -1,0 +1,73 @@
+package dbrouter
+
+import (
+	"database/sql/driver"
+	"errors"
+	"strings"
+
+	"github.com/nines-go/nines/dbrouter/internal/sqlconn"
+	"github.com/nines-go/nines/dbrouter/internal/statement"
+	"github.com/nines-go/nines/internal/dialect"
+)
+
+// An outcome says what became of a statement that failed.
+type outcome int
+
+const (
+	outcomeUnknown      outcome = iota // all or a part of it may have been committed
+	outcomeNotSent                     // it has not reached a server
+	outcomeRejected                    // a server or a pooler has refused to run it, and another one may accept it
+	outcomeProgramFault                // the statement, a Valuer or a Scanner is wrong, and would fail anywhere
+)
+
+// outcomeOf returns the outcome of a statement whose error has the fault f. A refusal proves that
+// nothing was done only if the statement is atomic: others may have committed before it.
+func outcomeOf(d dialect.Dialect, facts statement.Facts, f Fault, err error) outcome {
+	refused := outcomeUnknown
+	if facts.Has(statement.Atomic) {
+		refused = outcomeRejected
+	}
+	var dial *sqlconn.DialError
+	var state interface{ SQLState() string }
+	hasState := errors.As(err, &state)
+	_, hasCode := d.Code(err)
+	switch {
+	case sqlconn.FromProgram(err):
+		return outcomeProgramFault
+	case errors.As(err, &dial), errors.Is(err, errHung):
+		return outcomeNotSent
+	case f == FaultReadOnly:
+		return refused
+	case errors.Is(err, driver.ErrBadConn) && d == dialect.MySQL:
+		return refused // With rejectReadOnly, the driver reports a refusal in this way.
+	case errors.Is(err, driver.ErrBadConn), !hasState && pgxSafeToRetry(err):
+		return outcomeNotSent // sqlconn hides ErrBadConn once a statement has been sent.
+	case hasState && (state.SQLState() == "57P03" || poolerLostServer(err) ||
+		stateFault(err) == FaultConnection && strings.Contains(err.Error(), "query_wait_timeout")):
+		if namesRoutine(state) {
+			return refused
+		}
+		return outcomeRejected // A pooler refuses the whole text.
+	case f == FaultNone && (hasState || hasCode):
+		return outcomeProgramFault
+	}
+	return outcomeUnknown
+}
+
+// repeatable reports whether a query that failed has certainly done nothing, and may yet succeed.
+func repeatable(d dialect.Dialect, query string, f Fault, err error) bool {
+	o := outcomeOf(d, statement.Scan(d, query), f, err)
+	return o == outcomeNotSent || o == outcomeRejected
+}
+
+// poolerLostServer reports whether err is PgBouncer's notice that it cannot connect to its server.
+func poolerLostServer(err error) bool {
+	return stateFault(err) == FaultConnection && (strings.Contains(sqlconn.DriverText(err), "server login") || strings.Contains(sqlconn.DriverText(err), "connect failed"))
+}
+
+// pgxSafeToRetry reports whether pgx guarantees that it sent nothing. "conn closed" does not count,
+// because pgx also calls that error safe when it occurs while waiting for the response.
+func pgxSafeToRetry(err error) bool {
+	var s interface{ SafeToRetry() bool }
+	return errors.As(err, &s) && s.SafeToRetry() && !strings.HasSuffix(err.Error(), "conn closed")
+}

@@ -1,0 +1,46 @@
+package dbrouter
+
+import (
+	"context"
+	"database/sql/driver"
+	"fmt"
+	"io"
+	"testing"
+
+	"github.com/go-sql-driver/mysql"
+	"github.com/lib/pq"
+	"github.com/stretchr/testify/assert"
+
+	"github.com/nines-go/nines/dbrouter/internal/statement"
+	"github.com/nines-go/nines/internal/dialect"
+)
+
+func TestOutcomeOfAnError(t *testing.T) {
+	const my, pg = dialect.MySQL, dialect.Postgres
+	for _, c := range []struct {
+		d             dialect.Dialect
+		err           error
+		atomic, other outcome
+	}{
+		{pg, errHung, outcomeNotSent, outcomeNotSent},
+		{pg, driver.ErrBadConn, outcomeNotSent, outcomeNotSent},
+		{my, driver.ErrBadConn, outcomeRejected, outcomeUnknown},
+		{pg, &pq.Error{Code: "25006", Routine: "PreventCommandIfReadOnly"}, outcomeRejected, outcomeUnknown},
+		{my, &mysql.MySQLError{Number: 1290, Message: "--read-only"}, outcomeRejected, outcomeUnknown},
+		{pg, &pq.Error{Code: "57P03", Routine: "exec_stmt_raise"}, outcomeRejected, outcomeUnknown},
+		{pg, &pq.Error{Code: "08P01", Message: "query_wait_timeout"}, outcomeRejected, outcomeRejected},
+		{pg, &pq.Error{Code: "08P01", Message: "server login has been failing"}, outcomeRejected, outcomeRejected},
+		{pg, &pq.Error{Code: "08P01", Message: "server conn crashed?"}, outcomeUnknown, outcomeUnknown},
+		{pg, &pq.Error{Code: "57P01", Routine: "ProcessInterrupts"}, outcomeUnknown, outcomeUnknown},
+		{pg, io.ErrUnexpectedEOF, outcomeUnknown, outcomeUnknown},
+		{pg, context.DeadlineExceeded, outcomeUnknown, outcomeUnknown},
+		{my, mysql.ErrInvalidConn, outcomeUnknown, outcomeUnknown},
+		{pg, &pq.Error{Code: "42601", Routine: "scanner_yyerror"}, outcomeProgramFault, outcomeProgramFault},
+		{my, &mysql.MySQLError{Number: 1290, Message: "--secure-file-priv"}, outcomeProgramFault, outcomeProgramFault},
+		{pg, fmt.Errorf("sql: Scan error on column 0: %w", driver.ErrBadConn), outcomeProgramFault, outcomeProgramFault},
+	} {
+		fault := classify(new(Config), c.d, c.err)
+		assert.Equal(t, c.atomic, outcomeOf(c.d, statement.Atomic, fault, c.err), "atomic: %#v", c.err)
+		assert.Equal(t, c.other, outcomeOf(c.d, 0, fault, c.err), "not atomic: %#v", c.err)
+	}
+}

@@ -93,7 +93,7 @@ func (n *node) recordLookup() {
 	var l history.Lookup
 	at := n.now()
 	if body, err := n.fetch("http://" + addr(n.host) + workloadPort + "/entry"); err == nil && json.Unmarshal(body, &l) == nil {
-		l.At, l.Node = at, n.i+1
+		l.At, l.Until, l.Node = at, n.now(), n.i+1
 		n.record(func(h *history.History) { h.Lookups = append(h.Lookups, l) })
 	}
 }

@@ -4,6 +4,7 @@ package soak
 
 import (
 	"context"
+	"database/sql"
 	"fmt"
 	"os"
 	"slices"
@@ -100,13 +101,16 @@ var faults = []fault{
 			in.signal(syscall.SIGHUP)
 		}
 	}},
-	{"database failover", ofDatabase, func(in *injection) func() {
-		old := in.db.crash()
-		in.db.promote()
-		return func() {
-			in.db.Rebuild(old, in.db.master())
-			in.db.reopen(old)
+	{"database failover", ofDatabase, func(in *injection) func() { return in.db.replace(in.db.crash()) }},
+	{"lossy failover", ofDatabase, loseCommits},
+	{"long snapshot", ofDatabase, func(in *injection) func() {
+		in.length *= 3
+		backup, err := in.db.admin[in.db.master()].BeginTx(in.t.Context(), &sql.TxOptions{Isolation: sql.LevelRepeatableRead})
+		require.NoError(in.t, err)
+		for _, table := range []string{"nines_jobs", "nines_outbox", "chat_messages"} {
+			require.NoError(in.t, backup.QueryRow(`SELECT count(*) FROM `+table).Scan(new(int)))
 		}
+		return func() { require.NoError(in.t, backup.Commit()) }
 	}},
 	{"database outage", ofDatabase, func(in *injection) func() {
 		in.length *= 2
@@ -202,6 +206,21 @@ func loseZone(in *injection) func() {
 			n.start()
 		}
 	}
+}
+
+// loseCommits fails over to a replica that lacks the last two seconds of commits.
+func loseCommits(in *injection) func() {
+	in.Loss = &history.Loss{From: in.now()}
+	in.db.desynchronize()
+	<-time.After(2 * time.Second)
+	old := in.db.crash()
+	in.Loss.Until = in.now()
+	for _, i := range in.db.replicas() {
+		var version int
+		require.NoError(in.t, in.db.admin[i].QueryRow(`SELECT version FROM soak_entry`).Scan(&version))
+		in.Loss.Version = max(in.Loss.Version, version)
+	}
+	return in.db.replace(old)
 }
 
 func poisonNodes(in *injection) func() {

@@ -126,7 +126,8 @@ func (r *rig) none(rows string) func() error {
 	}
 }
 
-// readEffects adds the rows of the schedule and of the leaders to the history.
+// readEffects adds the rows of the schedule and of the leaders to the history, and marks the posts
+// and uploads that have no row.
 func (r *rig) readEffects(h *history.History) {
 	each := func(query string, row func(), dest ...any) {
 		rows, err := r.db.admin[r.db.master()].Query(query)
@@ -142,4 +143,12 @@ func (r *rig) readEffects(h *history.History) {
 	each(`SELECT due FROM soak_slots`, func() { h.Slots = append(h.Slots, due) }, &due)
 	var w history.Write
 	each(`SELECT term, node FROM soak_writes ORDER BY id`, func() { h.Writes = append(h.Writes, w) }, &w.Term, &w.Node)
+	var key string
+	stored := map[string]bool{}
+	each(`SELECT CONCAT(client, ' ', number) FROM chat_messages`, func() { stored[key] = true }, &key)
+	each(`SELECT name FROM chat_files`, func() { stored[key] = true }, &key)
+	for i, op := range h.Ops {
+		h.Ops[i].NoRow = op.Kind == history.Post && !stored[fmt.Sprint(op.Client, " ", op.Number)] ||
+			op.Kind == history.Upload && !stored[op.Key]
+	}
 }

@@ -51,7 +51,7 @@ func TestSoak(t *testing.T) {
 	budget, hold, rooms := *length, history.MaxStall+2*time.Second, 5
 	if !long {
 		budget, hold, rooms = 40*time.Second, 3*time.Second, 2
-		*only = cmp.Or(*only, "SIG|REJECT|failover|full|zone")
+		*only = cmp.Or(*only, "SIG|REJECT|database failover|full|zone")
 	}
 	selected, err := regexp.Compile(*only)
 	require.NoError(t, err, "-faults")

@@ -58,6 +58,7 @@ type servers interface {
 	Resume(i int)
 	PauseReplay(i int)
 	ResumeReplay(i int)
+	StopShipping(primary int)
 	Promote(i int)
 	Follow(i, primary int)
 	Rebuild(i, primary int)
@@ -121,6 +122,17 @@ func (d *database) synchronize(i int) {
 	}
 }
 
+// desynchronize lets the primary acknowledge commits that no replica receives.
+func (d *database) desynchronize() {
+	if d.driver == "mysql" {
+		d.Exec(d.master(), `SET GLOBAL rpl_semi_sync_source_enabled = 0`)
+	} else {
+		d.Exec(d.master(), `ALTER SYSTEM RESET synchronous_standby_names`)
+		d.Exec(d.master(), `SELECT pg_reload_conf()`)
+	}
+	d.StopShipping(d.master())
+}
+
 func (d *database) master() int { return int(d.primary.Load()) }
 
 func (d *database) replicas() []int {
@@ -140,8 +152,8 @@ func (d *database) reopen(i int) {
 	d.gates[i].open()
 }
 
-// promote replaces the killed primary with the replica that has received more.
-func (d *database) promote() {
+// replace promotes the replica that has received more from the killed primary.
+func (d *database) replace(old int) (rebuild func()) {
 	position := `SELECT greatest(pg_last_wal_receive_lsn(), pg_last_wal_replay_lsn())`
 	covered := `SELECT $1::pg_lsn <= $2::pg_lsn`
 	if d.driver == "mysql" {
@@ -162,6 +174,10 @@ func (d *database) promote() {
 	d.synchronize(best)
 	d.Promote(best)
 	d.Follow(other, best)
+	return func() {
+		d.Rebuild(old, d.master())
+		d.reopen(old)
+	}
 }
 
 // A store is MinIO behind a proxy that can imitate a full disk.

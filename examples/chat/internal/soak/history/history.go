@@ -4,7 +4,10 @@
 // offsets from the start of the run.
 package history
 
-import "time"
+import (
+	"slices"
+	"time"
+)
 
 // The kinds of operation.
 const (
@@ -60,10 +63,17 @@ type Fault struct {
 	Isolated []int `json:",omitempty"`
 	Healed   time.Duration
 	// Either means that Nodes are a pair that is cut in two. One of them must stay ready.
-	Either bool `json:",omitempty"`
+	Either bool  `json:",omitempty"`
+	Loss   *Loss `json:",omitempty"`
 
 	Refused    int           // requests above the capacity that got status 503
 	RefusalP99 time.Duration // how long they waited for it
+}
+
+// A Loss is a period whose commits a failover may have lost.
+type Loss struct {
+	From, Until time.Duration
+	Version     int // of the cached entry, as it survived
 }
 
 // An Op is an operation that a client repeated until it succeeded or the run ended.
@@ -78,6 +88,7 @@ type Op struct {
 	Found  bool   `json:",omitempty"` // whether a read returned that post
 	Key    string `json:",omitempty"` // of a file
 	Sum    string `json:",omitempty"` // of its content; empty if a download found no file
+	NoRow  bool   `json:",omitempty"` // the database lacks the post or upload at the end
 }
 
 // A Subscriber follows one topic from before the first post until after the last.
@@ -119,6 +130,7 @@ type Ready struct {
 // A Lookup is one node's answer to a request for the cached entry.
 type Lookup struct {
 	At      time.Duration // when the request was sent
+	Until   time.Duration // when the response arrived
 	Node    int
 	Version int
 	Cached  bool // the node did not ask the database
@@ -139,6 +151,16 @@ type Sample struct {
 // Memory is the gauge of the largest resident size of any node, in bytes. Other gauges come from a
 // node that is never restarted, and from the database.
 const Memory = "resident bytes"
+
+// undone reports whether the database had lost the commit of op by the time t. That takes both a
+// lossy failover during which op ran, and the database's own word that its effect is missing.
+func (h *History) undone(op Op, t time.Duration) bool {
+	return slices.ContainsFunc(h.Faults, func(f Fault) bool {
+		l := f.Loss
+		return l != nil && op.End >= l.From && op.Start <= l.Until && t >= l.Until &&
+			(op.NoRow || op.Kind == Revoke && op.Number > l.Version)
+	})
+}
 
 // faultAt returns the fault that was in effect at t, or from which the cluster was recovering.
 func (h *History) faultAt(t time.Duration) *Fault {

@@ -54,6 +54,7 @@ func sound() *History {
 
 func TestPlantedViolationsAreFound(t *testing.T) {
 	events := func(h *History) *[]Event { return &h.Subscribers[0].Events }
+	lose := func(h *History, from, until time.Duration) { h.Faults[0].Loss = &Loss{From: from, Until: until} }
 	lateAfter := func(h *History, gap Event) {
 		e := *events(h)
 		e[1].At = e[2].At
@@ -88,6 +89,21 @@ func TestPlantedViolationsAreFound(t *testing.T) {
 		{"split", func(h *History) { h.Ready[2].Until = 99 * s }},
 		{"unready", func(h *History) { h.Unready = append(h.Unready, Unready{At: 96 * s, Until: 96 * s, Node: 1}) }},
 		{"unready", func(h *History) { h.Unready = append(h.Unready, Unready{At: 75 * s, Until: 75 * s, Node: 1}) }},
+		{"lost row", func(h *History) { h.Ops[2].NoRow = true }},
+		{"lost row", func(h *History) { lose(h, 10*s, 11*s); h.Ops[2].NoRow = true }},
+		{"lost", func(h *History) { lose(h, 11*s, 13*s); *events(h) = (*events(h))[:2] }},
+		{"", func(h *History) {
+			lose(h, 11*s, 13*s)
+			h.Ops[2].NoRow, h.Ops[3].Found, *events(h) = true, false, (*events(h))[:2]
+		}},
+		{"stale read", func(h *History) { lose(h, 11*s, 14*s); h.Ops[2].NoRow, h.Ops[3].Found = true, false }},
+		{"", func(h *History) { lose(h, 39*s, 41*s); h.Ops[4].NoRow, h.Ops[5].Sum = true, "" }},
+		{"torn file", func(h *History) { lose(h, 39*s, 41*s); h.Ops[4].NoRow, h.Ops[5].Sum = true, "y" }},
+		{"", func(h *History) { lose(h, 71*s, 73*s); h.Lookups[1] = Lookup{At: 74 * s, Until: 74 * s} }},
+		{"stale entry", func(h *History) {
+			lose(h, 71*s, 73*s)
+			h.Faults[0].Loss.Version, h.Lookups[1] = 1, Lookup{At: 74 * s, Until: 74 * s}
+		}},
 		{"torn file", func(h *History) { h.Ops[5].Sum = "y" }},
 		{"lost file", func(h *History) { h.Ops[5].Sum = "" }},
 		{"interleaved terms", func(h *History) { h.Writes = append(h.Writes, Write{1, "x"}) }},

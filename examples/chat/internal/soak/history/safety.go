@@ -57,7 +57,8 @@ func (v *Verdict) checkMessages(h *History) {
 		}
 		v.Delivered += len(seen)
 		for _, op := range h.Ops {
-			if op.Kind != Post || !op.OK || op.Topic != s.Topic || seen[post{op.Client, op.Number}] {
+			if op.Kind != Post || !op.OK || op.Topic != s.Topic || seen[post{op.Client, op.Number}] ||
+				h.undone(op, h.Length) {
 				continue
 			}
 			// The gap is due before the client's next delivered post.
@@ -97,7 +98,9 @@ func (v *Verdict) checkLookups(h *History) {
 		if l.Cached {
 			v.CacheHits++
 		}
-		if i := slices.IndexFunc(revocations, func(op Op) bool { return op.End < l.At && op.Number > l.Version }); i >= 0 {
+		if i := slices.IndexFunc(revocations, func(op Op) bool {
+			return op.End < l.At && op.Number > l.Version && !h.undone(op, l.Until)
+		}); i >= 0 {
 			v.violate("stale entry", "node %d served version %d at %v, which was revoked at %v",
 				l.Node, l.Version, l.At, revocations[i].End)
 		}
@@ -105,20 +108,29 @@ func (v *Verdict) checkLookups(h *History) {
 }
 
 func (v *Verdict) checkReadsAndFiles(h *History) {
-	stored := map[string]string{}
+	stored, posts := map[string]Op{}, map[post]Op{}
 	for _, op := range h.Ops {
 		if op.Kind == Upload && op.OK {
-			stored[op.Key] = op.Sum
+			stored[op.Key] = op
+		} else if op.Kind == Post {
+			posts[post{op.Client, op.Number}] = op
+		}
+		if op.OK && h.undone(op, h.Length) {
+			v.Undone++
+		} else if op.OK && op.NoRow {
+			v.violate("lost row", "the %s of %s from %v is not in the database", op.Kind, op.Client, op.Start)
 		}
 	}
 	for _, op := range h.Ops {
 		switch {
 		case !op.OK:
+		case op.Kind == Read && h.undone(posts[post{op.Client, op.Number}], op.End):
+		case op.Kind == Download && op.Sum == "" && h.undone(stored[op.Key], op.End):
 		case op.Kind == Read && !op.Found:
 			v.violate("stale read", "%s did not find its post %d at %v", op.Client, op.Number, op.End)
 		case op.Kind == Download && op.Sum == "":
 			v.violate("lost file", "%s was missing at %v", op.Key, op.End)
-		case op.Kind == Download && op.Sum != stored[op.Key]:
+		case op.Kind == Download && op.Sum != stored[op.Key].Sum:
 			v.violate("torn file", "%s had other content at %v", op.Key, op.End)
 		}
 	}

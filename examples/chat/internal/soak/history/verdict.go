@@ -17,6 +17,7 @@ type Verdict struct {
 	Delivered  int `json:"delivered"`
 	Gaps       int `json:"gaps"`
 	Skipped    int `json:"skipped"` // deliveries that never came; each needs an unfilled gap
+	Undone     int `json:"undone"`  // acknowledged writes that a lossy failover took back
 	Terms      int `json:"terms"`
 	Slots      int `json:"slots"`
 

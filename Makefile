@@ -45,6 +45,7 @@ test-system: setup
 
 test-engines:
 	NINES_ENGINES=all ./scripts/setup
+	./scripts/setup-patroni
 	./scripts/test engines newest toolchain
 
 check:

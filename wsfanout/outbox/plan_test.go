@@ -142,3 +142,27 @@ func TestCheckNamesAnOldSnapshot(t *testing.T) {
 	require.NoError(t, backup.Commit())
 	timing.EventuallySucceeds(t, func() error { return checkAfter(0) })
 }
+
+func TestOldSnapshotOnMySQL(t *testing.T) {
+	t.Parallel()
+	db := sqlx.MustOpen("mysql", lab.MariaDB(t, 0).RootDSN(0))
+	defer db.Close()
+	tb, err := openTable(t.Context(), db)
+	require.NoError(t, err)
+	backup := db.MustBegin()
+	defer backup.Rollback()
+	backup.MustExec(`SELECT * FROM nines_outbox`)
+	// InnoDB refreshes its list of transactions only after 100 ms without a reader.
+	old := func(n int) bool {
+		db.MustExec(`DO SLEEP(0.15)`)
+		old, err := tb.oldSnapshot(t.Context(), n, 0)
+		require.NoError(t, err)
+		return old
+	}
+	require.False(t, old(1))
+	now, err := tb.clock(t.Context())
+	require.NoError(t, err)
+	db.MustExec(`INSERT INTO nines_outbox (topic, message_id, created_at, sent_at) VALUES ('t','a',1,1), ('t','b',1,?)`, now)
+	timing.Eventually(t, func() bool { return old(1) })
+	require.False(t, old(2), "the other row is older than the snapshot")
+}

@@ -22,11 +22,27 @@ func (o *Outbox) watchSnapshots(ctx context.Context) {
 	o.oldSnapshot = old
 }
 
-// oldSnapshot reports whether PostgreSQL has a snapshot from before n rows that were relayed at least
-// age ago. That includes the snapshots of standbys that send feedback.
+// oldSnapshot reports whether the server has a snapshot from before n rows that were relayed at
+// least age ago. That includes PostgreSQL's standbys that send feedback. MySQL requires the PROCESS
+// privilege.
 func (t table) oldSnapshot(ctx context.Context, n int, age time.Duration) (old bool, err error) {
-	if t.dialect != dialect.Postgres {
+	switch t.dialect {
+	case dialect.SQLite:
 		return false, nil
+	case dialect.MySQL:
+		var open int64 // for how many microseconds
+		err = t.get(ctx, `SELECT COALESCE(TIMESTAMPDIFF(MICROSECOND, MIN(trx_started),
+			CONVERT_TZ(UTC_TIMESTAMP(6),'+00:00','SYSTEM')),0)
+			FROM information_schema.innodb_trx WHERE trx_isolation_level='REPEATABLE READ'`, &open)
+		if err != nil || open <= age.Microseconds() {
+			return false, err
+		}
+		now, err := t.clock(ctx)
+		if err == nil {
+			err = t.get(ctx, fmt.Sprintf(`SELECT COUNT(*) FROM (SELECT id FROM %s WHERE sent_at>%d AND sent_at<=%d
+				LIMIT 1 OFFSET %d) t`, t.using("nines_outbox_sent"), now-open, now-age.Microseconds(), n-1), &old)
+		}
+		return old, err
 	}
 	newer := func(offset int) string {
 		return fmt.Sprintf(`(SELECT age(xmin) FROM nines_outbox

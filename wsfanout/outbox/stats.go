@@ -93,9 +93,8 @@ func rootCause(err error) (text string) {
 
 // Check returns an error if messages are not being relayed or have waited for more than 10 s, if
 // a hub that runs alone shares the table with another one, if expired messages cannot be deleted,
-// if rows are set aside, of which it names the first ten, or if an old snapshot slows the relay on
-// PostgreSQL. The error is a warning that does not affect readiness, because all nodes share the
-// table.
+// if rows are set aside, of which it names the first ten, or if an old snapshot slows the relay.
+// The error is a warning that does not affect readiness, because all nodes share the table.
 func (o *Outbox) Check(context.Context) error {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -119,7 +118,7 @@ func (o *Outbox) Check(context.Context) error {
 			"correct the rows of nines_outbox with sent_at<0 and set sent_at to 0, or delete them")
 	case o.oldSnapshot:
 		return warning(fmt.Errorf("an old snapshot makes each batch read more than %d relayed rows", maxKeptEntries),
-			"let the backup or long transaction end; see backend_xmin in pg_stat_activity and xmin in pg_replication_slots")
+			"let the backup or long transaction end; see pg_stat_activity and pg_replication_slots, or innodb_trx")
 	}
 	return nil
 }

@@ -128,6 +128,9 @@ func (a *App) Mutex(name string, opts *election.MutexOptions) (*election.Mutex, 
 // invalidate entries without waiting for Serve.
 func (a *App) Invalidator(cfg cache.InvalidatorConfig) (*cache.Invalidator, error) {
 	cfg.Node, cfg.DeferAtStartup = cmp.Or(cfg.Node, a.node), true
+	if cfg.DB == nil {
+		cfg.DB = a.db
+	}
 	return part(a, fmt.Sprintf("Invalidator %q", cfg.Name), &cfg, cache.NewInvalidator)
 }
 

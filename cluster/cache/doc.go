@@ -43,6 +43,7 @@
 //	Load fails                     all waiting callers get the error, which is not cached
 //	a member dies                  Invalidate waits for about 1 s, in case it still runs
 //	a member hangs or is cut off   Invalidate waits until it has stopped using its cache
+//	a failover loses commits       the cache is emptied if DB is set; otherwise TTL applies
 //	the Node yields                Get loads every time, and Invalidate fails
 //	a member is missing, and       Get loads every time, and Invalidate fails
 //	  discovery fails too
@@ -53,10 +54,10 @@
 //
 // # Lifecycle and concurrency
 //
-// A Cache is safe for concurrent use, and has no goroutine except for DeferAtStartup. Load runs on
-// the caller's goroutine, and may use other caches or other keys of this one. Values are shared, so
-// callers must not modify them. If two Caches on one Node have the same Name, only the newer
-// receives invalidations.
+// A Cache is safe for concurrent use, and has no goroutine except for DeferAtStartup and DB. Load
+// runs on the caller's goroutine, and may use other caches or other keys of this one. Values are
+// shared, so callers must not modify them. If two Caches on one Node have the same Name, only the
+// newer receives invalidations.
 //
 // # Limits
 //

@@ -40,6 +40,9 @@ type InvalidatorConfig struct {
 	// the Invalidate methods then return nil without waiting. The other nodes empty their caches
 	// when the Node has joined, and not at all if it never does.
 	DeferAtStartup bool
+	// DB is the master of the database that the entries come from. If it is set, the cache is emptied
+	// about a second after a failover, which may have lost commits. That costs one query a second.
+	DB cluster.DB
 }
 
 // An Invalidator keeps a cache that the application already has consistent on all nodes. A read
@@ -56,6 +59,7 @@ type Invalidator struct {
 
 	running  atomic.Bool // Run has been called
 	deferred sync.Once   // starts sendDeferred
+	watched  sync.Once   // starts watchDatabase
 
 	sent, unconfirmed, received, flushes, discarded atomic.Uint64
 
@@ -69,7 +73,7 @@ type Invalidator struct {
 // NewInvalidator returns an Invalidator that is registered with the Node. Call it on every node
 // before the Node runs, and add the result to the parts of nines.Run.
 func NewInvalidator(cfg InvalidatorConfig) (*Invalidator, error) {
-	errs := checkIdentity(cfg.Node, cfg.Name)
+	errs := append(checkIdentity(cfg.Node, cfg.Name), checkDB(cfg.DB)...)
 	if cfg.Flush == nil {
 		errs = append(errs, errors.New("cache: Flush is nil; set it to the function that empties the cache"))
 	}
@@ -150,6 +154,9 @@ func (inv *Invalidator) Usable() bool {
 		inv.mu.Lock()
 		defer inv.mu.Unlock()
 		inv.view.update(func() { inv.applyLocked(invalidation{all: true}) })
+		if inv.cfg.DB != nil && inv.view.usable.Load() {
+			inv.watched.Do(func() { go inv.watchDatabase() })
+		}
 	}
 	return authoritative && inv.view.usable.Load() && !inv.closed.Load()
 }

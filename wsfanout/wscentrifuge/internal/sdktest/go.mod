@@ -10,7 +10,7 @@ replace (
 require (
 	github.com/centrifugal/centrifuge-go v0.12.1
 	github.com/golang-jwt/jwt/v5 v5.4.0
-	github.com/nines-go/nines v0.0.0-20261227123635-e98745444e89
+	github.com/nines-go/nines v0.0.0-20261227205245-4ba99144a41e
 	github.com/nines-go/nines/wsfanout/wscentrifuge v0.0.0-00010101000000-000000000000
 	github.com/stretchr/testify v1.12.1
 )

@@ -44,7 +44,7 @@ func TestGoSDK(t *testing.T) {
 				l.add("lost", name)
 			}
 		})
-		require.NoError(t, errors.Join(client.Connect(), room.Subscribe()))
+		require.NoError(t, errors.Join(room.Subscribe(), client.Connect()))
 	}
 	l.requireEverything(t, c, "json", "protobuf")
 
@@ -61,8 +61,11 @@ func TestGoSDK(t *testing.T) {
 const page = `<!doctype html><meta charset="utf-8"><title>test</title>
 <script src="/sdk/centrifuge.js"></script><script>const Plain = Centrifuge;</script>
 <script src="/sdk/centrifuge.protobuf.js"></script><script>
-let reported = Promise.resolve();
-const report = (kind, entry) => (reported = reported.then(() => fetch("/log", { method: "POST", body: JSON.stringify([kind, entry]) })));
+const entries = {};
+const report = (kind, entry) => (entries[kind] ??= []).push(entry);
+// Each request has the whole log, because Chromium aborts requests when a network interface changes.
+const upload = () => fetch("/log", { method: "POST", body: JSON.stringify(entries) }).finally(() => setTimeout(upload, 50));
+upload();
 const text = (data) => (data instanceof Uint8Array ? new TextDecoder().decode(data) : String(data));
 for (const [name, SDK] of [["json", Plain], ["protobuf", Centrifuge]]) {
   const client = new SDK("ws://" + location.host + "/connection/websocket", { token: name, minReconnectDelay: 20, maxReconnectDelay: 300 });
@@ -87,9 +90,11 @@ func TestJavaScriptSDKInChromium(t *testing.T) {
 	c.mux.HandleFunc("/{$}", func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, page) })
 	c.mux.Handle("/sdk/", http.StripPrefix("/sdk", http.FileServer(http.Dir(sdk))))
 	c.mux.HandleFunc("/log", func(_ http.ResponseWriter, r *http.Request) {
-		var entry [2]string
-		if json.NewDecoder(r.Body).Decode(&entry) == nil {
-			l.add(entry[0], entry[1])
+		var entries map[string][]string
+		if json.NewDecoder(r.Body).Decode(&entries) == nil {
+			l.mu.Lock()
+			defer l.mu.Unlock()
+			l.entries = entries
 		}
 	})
 	profile, err := os.MkdirTemp("", "nines-chromium") // Chromium may still write there when the test ends.

@@ -26,9 +26,10 @@ const (
 
 // A channel is a subscription. The mutex of its session guards it.
 type channel struct {
-	name      string
-	id        uint32 // of the subscribe command; 0 for a subscription by the server
-	joinLeave bool
+	name        string
+	id          uint32 // of the subscribe command; 0 for a subscription by the server
+	joinLeave   bool
+	mustRecover bool // see flagMustRecover
 
 	state    channelState
 	ref      uint64                    // of the latest request to the hub
@@ -96,6 +97,8 @@ func (s *session) deniedLocked(c *channel, ev *event) *sock.Frame {
 		return s.unsubscribed(c, unsubscribeByServer, ev.Error)
 	case c.id != 0:
 		return s.encoding.frame(refusal(c.id, ev.Code, ev.Error))
+	case ev.Code == frame.Failed: // An SDK forgets a channel that the reply to connect leaves out.
+		return sock.Closing(disconnectServerError, "a subscription could not be authorized")
 	}
 	return nil
 }
@@ -147,6 +150,10 @@ func (s *session) replayLocked(c *channel, ev *event) *sock.Frame {
 func (s *session) announceLocked(c *channel) *sock.Frame {
 	c.settle()
 	result := c.result
+	if c.mustRecover && !result.Recovered {
+		delete(s.channels, c.name)
+		return s.encoding.frame(failure(c.id, errorUnrecoverable, "unrecoverable position"))
+	}
 	result.Epoch, result.Offset = c.pos.Epoch, c.pos.Offset-uint64(len(result.Publications))
 	if !s.connected {
 		c.state = withheld
@@ -162,7 +169,14 @@ func (s *session) announceLocked(c *channel) *sock.Frame {
 
 func (s *session) liveEventLocked(c *channel, ev *event) *sock.Frame {
 	switch {
-	case ev.Type == frame.Message && ev.Epoch == c.pos.Epoch, ev.Type == frame.Ephemeral:
+	case ev.Type == frame.Message && ev.Epoch == c.pos.Epoch:
+		c.pos.Offset = ev.Offset
+		return ev.push(s.encoding)
+	case ev.Type == frame.Ephemeral && c.id == 0 && s.encoding == protobuf:
+		// Without an offset, centrifuge-js 5.7 would next recover from offset 0.
+		pub := &protocol.Publication{Offset: c.pos.Offset, Data: ev.data}
+		return s.encoding.frame(push(&protocol.Push{Channel: c.name, Pub: pub}))
+	case ev.Type == frame.Ephemeral:
 		return ev.push(s.encoding)
 	case ev.Type == frame.Message, ev.Type == frame.Gap:
 		return s.interruptLocked(c)

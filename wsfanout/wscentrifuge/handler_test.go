@@ -117,7 +117,9 @@ func TestTokensExpire(t *testing.T) {
 		require.True(t, result.Expires && result.Pong)
 		require.EqualValues(t, 15, result.Ttl)
 		time.Sleep(15 * time.Second)
-		require.EqualValues(t, 30, c.call(`"refresh":{"token":"ann 40s"}`).Refresh.Ttl)
+		refreshed := c.call(`"refresh":{"token":"ann 40s"}`).Refresh
+		require.EqualValues(t, 30, refreshed.Ttl)
+		require.Equal(t, result.Client, refreshed.Client)
 		began := time.Now()
 		ping, err := c.read()
 		require.NoError(t, err)

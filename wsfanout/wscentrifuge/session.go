@@ -19,6 +19,7 @@ type session struct {
 	encoding encoding
 
 	mu         sync.Mutex
+	client     string // the connection's ID
 	connectID  uint32
 	connecting bool                    // a connect command has been run
 	greeting   *protocol.ConnectResult // the reply to connect, from the hub's hello until it is sent
@@ -64,6 +65,7 @@ func (s *session) Translate(f *sock.Frame) *sock.Frame {
 	case frame.Hello:
 		// The hub may ping a fifth of its interval late.
 		ping := uint32((ev.Ping*6/5 + 999) / 1000)
+		s.client = ev.Conn
 		s.greeting = &protocol.ConnectResult{Client: ev.Conn, Version: ev.Version, Ping: ping, Pong: true}
 		if ev.Expires > 0 {
 			s.expires = time.Now().Add(time.Duration(ev.Expires) * time.Millisecond)
@@ -103,7 +105,7 @@ func (s *session) doneLocked(ev *event) *sock.Frame {
 	case ev.Code != "":
 		reply = refusal(command.Id, ev.Code, ev.Error)
 	case command.Refresh != nil:
-		reply.Refresh = &protocol.RefreshResult{Expires: ev.Expires > 0}
+		reply.Refresh = &protocol.RefreshResult{Client: s.client, Expires: ev.Expires > 0}
 		if ev.Expires > 0 {
 			reply.Refresh.Ttl = refreshAfter(time.Duration(ev.Expires) * time.Millisecond)
 		}

@@ -12,6 +12,10 @@ import (
 // answerTimeout bounds a wait for a topic's leader. An SDK has given up by then.
 const answerTimeout = 30 * time.Second
 
+// flagMustRecover in a subscribe command asks for an error in place of a failed recovery. An SDK
+// with the option getState sets it, and reloads the app's state only after that error.
+const flagMustRecover = 2
+
 // await waits until the hub has settled a request. Otherwise it closes the socket and returns false.
 func (r request) await(c *channel) bool {
 	var answered chan struct{}
@@ -47,8 +51,9 @@ func (r request) connect() {
 	var requests []frame.Client
 	r.locked(func() {
 		for name, sub := range connect.Subs {
-			if c := r.channels[name]; c != nil && sub.GetRecover() {
-				c.result = newResult(true)
+			if sub.GetRecover() {
+				// The hub denies it unless OnConnect has subscribed again or Authorize allows it.
+				c := &channel{name: name, result: newResult(true)}
 				recovering = append(recovering, c)
 				requests = append(requests, r.requestLocked(c, frame.Position{Epoch: sub.Epoch, Offset: sub.Offset}))
 			}
@@ -101,7 +106,18 @@ func (r request) subscribe() {
 	if sub.Recover {
 		from = frame.Position{Epoch: sub.Epoch, Offset: sub.Offset}
 	}
-	c := &channel{name: sub.Channel, id: r.command.Id, joinLeave: sub.JoinLeave, result: newResult(sub.Recover)}
+	c := &channel{
+		name: sub.Channel, id: r.command.Id, joinLeave: sub.JoinLeave, result: newResult(sub.Recover),
+		mustRecover: sub.Recover && sub.Flag&flagMustRecover != 0,
+	}
+	if c.mustRecover && from.Epoch == "" { // The app knows only the offset.
+		end, code := r.conn.Position(r.ctx, c.name)
+		if code != "" {
+			r.reply(refusal(0, code, ""))
+			return
+		}
+		from.Epoch = end.Epoch
+	}
 	var old *channel
 	var f frame.Client
 	r.locked(func() {
@@ -114,9 +130,12 @@ func (r request) subscribe() {
 		return
 	}
 	r.conn.Handle(r.ctx, f)
-	var denied bool
-	if r.locked(func() { denied = r.channels[c.name] == nil }); denied && old != nil {
-		// The hub still has the subscription that was interrupted.
+	if c.mustRecover && !r.await(c) {
+		return
+	}
+	var refused bool
+	if r.locked(func() { refused = r.channels[c.name] == nil }); refused && (old != nil || c.mustRecover) {
+		// The hub still has the subscription that was interrupted or has not recovered.
 		r.conn.Handle(r.ctx, frame.Client{Type: frame.Unsubscribe, Names: []string{c.name}})
 	}
 }

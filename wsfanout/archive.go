@@ -37,6 +37,21 @@ func (p *clientPage) prepend(topic string, older []archive.Message) {
 	p.Messages, p.envelopes = slices.Concat(messages, p.Messages), slices.Concat(envelopes, p.envelopes)
 }
 
+// hasHole reports whether a record after the page's first message was lost.
+func (p *clientPage) hasHole() bool {
+	n := uint64(len(p.Messages))
+	return n > 0 && p.Messages[0].Position.Offset+n <= p.Next.Offset
+}
+
+// startsBy reports whether an archived message is within the page or after it.
+func (p *clientPage) startsBy(m archive.Message) bool {
+	if len(p.Messages) == 0 {
+		return m.At.Epoch == p.Next.Epoch && m.At.Offset > p.Next.Offset
+	}
+	return m.At.Offset >= p.Messages[0].Position.Offset &&
+		slices.ContainsFunc(p.Messages, func(r Message) bool { return r.Position.Epoch == m.At.Epoch })
+}
+
 // readArchive returns an empty page if the hub has no archive.
 func (h *Hub) readArchive(ctx context.Context, q archive.Query) (archive.Page, error) {
 	if read := h.archive.Load(); read != nil {
@@ -61,7 +76,11 @@ func (h *Hub) olderThan(
 
 // extend continues a page into the archive, if the retained messages have ended before the range
 // that o selects.
-func (h *Hub) extend(ctx context.Context, topic string, o HistoryOptions, p *clientPage) error {
+//
+// A translated client pages by offset alone, and a restart reuses offsets. It therefore reads the
+// archive only backwards, and gets the messages of other epochs without an offset.
+func (c *Conn) extend(ctx context.Context, topic string, o HistoryOptions, p *clientPage) error {
+	h := c.hub
 	switch {
 	case o.Newest && len(p.Messages) < o.Limit:
 		older, err := h.olderThan(ctx, topic, p.HistoryPage, o.Before, o.Limit-len(p.Messages))
@@ -69,18 +88,27 @@ func (h *Hub) extend(ctx context.Context, topic string, o HistoryOptions, p *cli
 			p.More = true // The next page reports the error.
 			return nil
 		}
+		for i, m := range older.Messages {
+			if c.kind == translated && m.At.Epoch != p.Next.Epoch {
+				older.Messages[i].At.Offset = 0
+			}
+		}
 		if !p.Gap || older.Found {
+			p.Gap, p.More = p.Gap && p.hasHole(), older.More
 			p.prepend(topic, older.Messages)
-			p.Gap, p.More = p.Gap && len(p.Messages) == 0 && !older.Found, older.More
 		}
 		return err
-	case !o.Newest && (p.Gap || o.After.Epoch == ""):
+	case !o.Newest && c.kind != translated && (p.Gap || o.After.Epoch == ""):
 		from := frame.Position{Epoch: o.After.Epoch, Offset: o.After.Offset}
 		older, err := h.readArchive(ctx, archive.Query{Topic: topic, From: from, Limit: o.Limit})
 		if err != nil || from.Epoch != "" && !older.Found {
 			return err
 		}
-		if p.Gap = false; older.More {
+		if i := slices.IndexFunc(older.Messages, p.startsBy); i >= 0 {
+			older.Messages, older.More = older.Messages[:i], false
+		}
+		// Without archived messages, a page from the oldest message keeps its gap.
+		if p.Gap = p.Gap && (p.hasHole() || !older.Found && len(older.Messages) == 0); older.More {
 			last := older.Messages[len(older.Messages)-1].At
 			*p = clientPage{HistoryPage: HistoryPage{More: true, Next: Position{Epoch: last.Epoch, Offset: last.Offset}}}
 		}

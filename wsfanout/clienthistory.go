@@ -123,7 +123,7 @@ func (c *Conn) readPage(ctx context.Context, f *frame.Client) (HistoryPage, []de
 	page, envelopes, err := c.hub.readHistory(limited, f.Topic, o)
 	if err == nil {
 		extended := clientPage{page, envelopes}
-		err = c.hub.extend(limited, f.Topic, o, &extended)
+		err = c.extend(limited, f.Topic, o, &extended)
 		page, envelopes = extended.HistoryPage, extended.envelopes
 	}
 	if err != nil {

@@ -10,10 +10,20 @@ import (
 	"github.com/nines-go/nines/wsfanout/internal/frame"
 )
 
+// maxHistoryReads bounds the database connections that the clients' history calls take from the
+// application.
+const maxHistoryReads = 4
+
 // history is the hub's archive.Reader.
 func (o *Outbox) history(ctx context.Context, q archive.Query) (page archive.Page, err error) {
 	if o.cfg.Topics != nil && !o.cfg.Topics(q.Topic) {
 		return page, nil
+	}
+	select {
+	case o.readers <- struct{}{}:
+		defer func() { <-o.readers }()
+	case <-ctx.Done():
+		return page, fmt.Errorf("outbox: history: waiting for other reads: %w", ctx.Err())
 	}
 	rows, found, err := o.table.beside(ctx, q)
 	if err != nil {

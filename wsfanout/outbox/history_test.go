@@ -2,6 +2,7 @@ package outbox_test
 
 import (
 	"slices"
+	"sync/atomic"
 	"testing"
 
 	"github.com/jmoiron/sqlx"
@@ -89,6 +90,59 @@ func TestHistoryOutlivesARestart(t *testing.T) {
 			require.ErrorContains(t, err, "no position")
 		})
 	}
+}
+
+// The table also has rows that are newer than the hub's page, which must not come before it.
+func TestHistoryKeepsTheOrderOfRetainedMessages(t *testing.T) {
+	t.Parallel()
+	ctx, db := timing.Context(t), sqlx.MustOpen(lab.Database(t))
+	defer db.Close()
+	plain(t, db).deliver("room", "old")
+	n := open(t, db, outbox.Config{History: true}, wsfanout.Config{})
+	l := n.listen("other")
+	for _, id := range []string{"a", "b", "c"} {
+		_, err := n.Hub.Publish(ctx, "room", nil, &wsfanout.PublishOptions{ID: id})
+		require.NoError(t, err)
+	}
+	n.deliver("room", "d", "e")
+	for _, limit := range []int{1, 2, 3, 100} {
+		var got []string
+		for page := (client.HistoryPage{More: true}); page.More; {
+			var err error
+			page, err = l.History(ctx, "room", &client.HistoryOptions{Limit: limit, After: &page.Next})
+			require.NoError(t, err)
+			require.False(t, page.Gap)
+			got = append(got, idsOf(page.Messages)...)
+		}
+		require.Equal(t, []string{"old", "a", "b", "c", "d", "e"}, got, limit)
+	}
+}
+
+// Clients that read history from a stalled database must not take all of the application's connections.
+func TestHistoryTakesFewConnections(t *testing.T) {
+	t.Parallel()
+	ctx, db := timing.Context(t), sqlx.MustOpen(lab.Database(t))
+	defer db.Close()
+	var calls atomic.Int64
+	n := open(t, db, outbox.Config{History: true, Topics: func(string) bool { calls.Add(1); return true }}, wsfanout.Config{})
+	db.SetMaxOpenConns(1)
+	held, err := db.Conn(ctx)
+	require.NoError(t, err)
+	results := make(chan error, 20)
+	for i := range cap(results) {
+		l := n.listen("other")
+		go func() {
+			_, err := l.History(ctx, "room", nil)
+			results <- err
+		}()
+		timing.Eventually(t, func() bool { return calls.Load() > int64(i) })
+	}
+	waiting := db.Stats().WaitCount
+	require.NoError(t, held.Close())
+	for range cap(results) {
+		require.NoError(t, <-results)
+	}
+	require.LessOrEqual(t, waiting, int64(4))
 }
 
 func idsOf(messages []client.Message) (ids []string) {

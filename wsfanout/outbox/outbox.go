@@ -70,6 +70,7 @@ type Outbox struct {
 	relayed   chan struct{} // there are rows to record
 	backlog   chan struct{} // poll should run at once
 	bulk      chan struct{} // holds a token while a large page is relayed
+	readers   chan struct{} // holds a token for each read of history
 	retried   atomic.Bool   // the rows that were too large for other hubs have been tried
 
 	mu       sync.Mutex
@@ -121,6 +122,7 @@ func Open(ctx context.Context, cfg Config) (*Outbox, error) {
 	o.watermark.table = t
 	cfg.Hub.SetDefaultFillGap(o.FillGap)
 	if cfg.History {
+		o.readers = make(chan struct{}, maxHistoryReads)
 		archive.Attach(cfg.Hub, o.history)
 	}
 	return o, nil

@@ -163,7 +163,8 @@ func (r request) history() {
 		f.After = &since
 	}
 	var page []gateway.Message
-	gap := !since.Valid()
+	// Paging back from offset 0 means from an archived message, whose position the client lacks.
+	gap := !since.Valid() || h.Reverse && since.Epoch != "" && since.Offset == 0
 	if f.Limit != 0 && !gap {
 		page, gap, code = r.conn.History(r.ctx, f)
 	}

@@ -19,7 +19,7 @@ import (
 )
 
 // A cluster is three hubs, linked in memory, behind one TCP address that leads to the oldest. Each
-// client is subscribed to "inbox" by the server.
+// user but "guest" is subscribed to "inbox" by the server.
 type cluster struct {
 	t      *testing.T
 	net    *wsfanouttest.Network
@@ -72,7 +72,12 @@ func (c *cluster) add() {
 		AuthenticateFrame: func(_ context.Context, token []byte) (wsfanout.Identity, error) {
 			return wsfanout.Identity{User: string(token)}, nil
 		},
-		OnConnect: func(ctx context.Context, conn *wsfanout.Conn) error { return conn.Subscribe(ctx, "inbox") },
+		OnConnect: func(ctx context.Context, conn *wsfanout.Conn) error {
+			if conn.Identity().User == "guest" {
+				return nil
+			}
+			return conn.Subscribe(ctx, "inbox")
+		},
 		OnRequest: func(_ context.Context, _ *wsfanout.Conn, _ string, data []byte) ([]byte, error) { return data, nil },
 	}), transport}
 	c.mu.Lock()
@@ -150,11 +155,11 @@ func (l *log) get(kind string) []string {
 
 // requireEverything takes the cluster through replaceAll, once each client has subscribed.
 func (l *log) requireEverything(t *testing.T, c *cluster, clients ...string) {
-	timing.Eventually(t, func() bool { return len(l.get("ready")) >= len(clients) })
 	var kinds []string
 	for _, name := range clients {
 		kinds = append(kinds, name+" room", name+" inbox")
 	}
+	timing.Eventually(t, func() bool { return len(l.get("ready")) >= len(kinds) })
 	want := c.replaceAll(func(n int) bool {
 		for _, kind := range kinds {
 			if len(l.get(kind)) < n && len(l.get("lost")) == 0 {

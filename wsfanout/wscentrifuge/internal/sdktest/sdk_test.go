@@ -28,13 +28,22 @@ func TestGoSDK(t *testing.T) {
 	for name, create := range map[string]func(string, centrifuge.Config) *centrifuge.Client{
 		"json": centrifuge.NewJsonClient, "protobuf": centrifuge.NewProtobufClient,
 	} {
-		client := create(url, centrifuge.Config{
-			Token: name, EnableCompression: true, ReadTimeout: timing.Timeout, WriteTimeout: timing.Timeout,
-			HandshakeTimeout: timing.Timeout, MaxReconnectDelay: 300 * time.Millisecond,
-		})
-		defer client.Close()
+		newClient := func(user string) *centrifuge.Client {
+			client := create(url, centrifuge.Config{
+				Token: user, EnableCompression: true, ReadTimeout: timing.Timeout, WriteTimeout: timing.Timeout,
+				HandshakeTimeout: timing.Timeout, MaxServerPingDelay: timing.Timeout,
+				MaxReconnectDelay: 300 * time.Millisecond,
+			})
+			t.Cleanup(client.Close)
+			return client
+		}
+		// centrifuge-go 0.12 has a data race when its connection ends during a subscribe command. A
+		// failover of both topics would cause that, so each has its own connection.
+		inbox, client := newClient(name), newClient("guest")
 		clients[name] = client
-		client.OnPublication(func(e centrifuge.ServerPublicationEvent) { l.add(name+" inbox", string(e.Data)) })
+		inbox.OnPublication(func(e centrifuge.ServerPublicationEvent) { l.add(name+" inbox", string(e.Data)) })
+		inboxReady := sync.OnceFunc(func() { l.add("ready", name) })
+		inbox.OnSubscribed(func(centrifuge.ServerSubscribedEvent) { inboxReady() })
 		room, err := client.NewSubscription("room")
 		require.NoError(t, err)
 		room.OnPublication(func(e centrifuge.PublicationEvent) { l.add(name+" room", string(e.Data)) })
@@ -44,7 +53,7 @@ func TestGoSDK(t *testing.T) {
 				l.add("lost", name)
 			}
 		})
-		require.NoError(t, errors.Join(room.Subscribe(), client.Connect()))
+		require.NoError(t, errors.Join(room.Subscribe(), client.Connect(), inbox.Connect()))
 	}
 	l.requireEverything(t, c, "json", "protobuf")
 
@@ -70,6 +79,7 @@ const text = (data) => (data instanceof Uint8Array ? new TextDecoder().decode(da
 for (const [name, SDK] of [["json", Plain], ["protobuf", Centrifuge]]) {
   const client = new SDK("ws://" + location.host + "/connection/websocket", { token: name, minReconnectDelay: 20, maxReconnectDelay: 300 });
   client.on("publication", (ctx) => report(name + " inbox", text(ctx.data)));
+  client.once("subscribed", () => report("ready", name));
   client.on("disconnected", (ctx) => report("lost", name + " " + ctx.code));
   const room = client.newSubscription("room");
   room.on("publication", (ctx) => report(name + " room", text(ctx.data)));

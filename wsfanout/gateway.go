@@ -122,7 +122,7 @@ func (g gatewayConn) History(ctx context.Context, f frame.Client) ([]gateway.Mes
 }
 
 // Presence discloses what the hub's own protocol would send to the client unasked.
-func (g gatewayConn) Presence(ctx context.Context, topic string) ([]string, string) {
+func (g gatewayConn) Presence(ctx context.Context, topic string, names bool) ([]string, int, string) {
 	code := frame.Forbidden
 	g.c.hub.delivery.WithLock(func() {
 		switch s := g.c.out.Subs[topic]; {
@@ -136,8 +136,11 @@ func (g gatewayConn) Presence(ctx context.Context, topic string) ([]string, stri
 		}
 	})
 	if code != "" {
-		return nil, code
+		return nil, 0, code
+	}
+	if n, err := g.c.hub.PresenceCount(ctx, topic); err != nil || !names || n > g.c.hub.cfg.MaxPresence {
+		return nil, n, codeOf(err)
 	}
 	users, err := g.c.hub.Presence(ctx, topic)
-	return users, codeOf(err)
+	return users, len(users), codeOf(err)
 }

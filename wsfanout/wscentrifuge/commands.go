@@ -125,12 +125,14 @@ func (r request) publish() {
 
 func (r request) presence() {
 	name := r.command.GetPresence().GetChannel() + r.command.GetPresenceStats().GetChannel()
-	switch users, code := r.conn.Presence(r.ctx, name); {
+	switch users, count, code := r.conn.Presence(r.ctx, name, r.command.Presence != nil); {
 	case code != "":
 		r.reply(refusal(0, code, ""))
 	case r.command.Presence == nil:
-		n := uint32(len(users))
+		n := uint32(count)
 		r.reply(&protocol.Reply{PresenceStats: &protocol.PresenceStatsResult{NumClients: n, NumUsers: n}})
+	case len(users) < count:
+		r.reply(failure(0, errorLimitExceeded, "too many users to list: ask for the presence stats"))
 	default:
 		result := &protocol.PresenceResult{Presence: map[string]*protocol.ClientInfo{}}
 		for _, user := range users {

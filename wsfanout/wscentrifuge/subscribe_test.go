@@ -129,7 +129,7 @@ func TestSubscriptionsByTheServer(t *testing.T) {
 
 func TestHistoryAndPresence(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		n := start(t, wsfanout.Config{Topic: func(topic string) wsfanout.TopicOptions {
+		n := start(t, wsfanout.Config{MaxPresence: 2, Topic: func(topic string) wsfanout.TopicOptions {
 			if topic == "room" {
 				return wsfanout.TopicOptions{Presence: wsfanout.Told}
 			}
@@ -162,5 +162,11 @@ func TestHistoryAndPresence(t *testing.T) {
 		}
 		require.Equal(t, "bob", c.call(`"presence":{"channel":"room"}`).Presence.Presence["bob"].User)
 		require.EqualValues(t, 2, c.call(`"presence_stats":{"channel":"room"}`).PresenceStats.NumUsers)
+
+		c = n.connect(t, "cid")
+		c.subscribe("room")
+		time.Sleep(time.Second)
+		require.EqualValues(t, 106, c.call(`"presence":{"channel":"room"}`).Error.GetCode())
+		require.EqualValues(t, 3, c.call(`"presence_stats":{"channel":"room"}`).PresenceStats.NumUsers)
 	})
 }

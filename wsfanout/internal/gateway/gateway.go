@@ -56,8 +56,9 @@ type Conn interface {
 	// History returns the messages that a history frame selects, oldest first, and reports whether
 	// some are missing.
 	History(ctx context.Context, f frame.Client) (page []Message, gap bool, code string)
-	// Presence returns the users of a topic whose presence the client is entitled to.
-	Presence(ctx context.Context, topic string) (users []string, code string)
+	// Presence counts the users of a topic whose presence the client is entitled to. With names, it
+	// also lists them, unless they exceed the hub's MaxPresence.
+	Presence(ctx context.Context, topic string, names bool) (users []string, count int, code string)
 }
 
 // A Message is a retained message.

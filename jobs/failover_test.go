@@ -96,6 +96,41 @@ func TestJobResumesAtTheCheckpointThatSurvivedAFailover(t *testing.T) {
 	}
 }
 
+// The Runner sees nothing between the removal of one schedule and a failover that loses nothing.
+// The next failover loses another schedule.
+func TestLostScheduleReturnsAndRemovedOneDoesNot(t *testing.T) {
+	t.Parallel()
+	pg, db := lab.Postgres(t, 2), &switchable{}
+	on := func(i int) *testbed { return &testbed{t: t, driver: "postgres", dsn: pg.DSN(i)} }
+	b := on(0)
+	db.Store(b.db())
+	r := b.runner(func(cfg *jobs.Config) { cfg.DB = db })
+	add := func(name string, want int64) {
+		const mark = `SELECT COALESCE(max(beat)>>32,0) FROM nines_job_nodes`
+		before := b.number(mark)
+		require.NoError(t, r.Schedule(name, jobs.Every(time.Hour), note{}, nil))
+		timing.Eventually(t, func() bool {
+			return b.number(`SELECT count(*) FROM nines_job_schedules`) == want && b.number(mark) > before
+		}, name)
+	}
+	b.run(r)
+	timing.EventuallySucceeds(t, func() error { return r.Check(t.Context()) })
+	add("removed", 1)
+	pg.Replayed()
+	pg.Promote(1)
+	pg.Promote(2)
+	for i := range 2 {
+		require.NoError(t, on(i+1).runner(nil).Unschedule(t.Context(), "removed"))
+	}
+	b = on(1)
+	db.Store(b.db())
+	add("lost", 1)
+	b = on(2)
+	db.Store(b.db())
+	add("later", 2)
+	require.Zero(t, b.number(`SELECT count(*) FROM nines_job_schedules WHERE name='removed'`))
+}
+
 func TestRolledBackCheckpointIsNoLoss(t *testing.T) {
 	withRowLocks(t, false, func(t *testing.T, b *testbed) {
 		r := b.runner(nil)

@@ -83,7 +83,8 @@ const never = store.Never
 
 // Schedule registers a recurring job with the given arguments. It may be called before or during
 // Run, which stores the schedule in the background and replaces a stored one of the same name. A
-// slot that is already due still runs. The schedule stays in the database until Unschedule.
+// slot that is already due still runs. The schedule stays in the database until Unschedule. If
+// a failover loses it, Run stores it again within about 3 s.
 //
 // Registering a name twice on one Runner is an error, unless the database shows that the schedule
 // was removed in between. Use SetSchedule to change a schedule at run time.

@@ -24,9 +24,16 @@ type scheduleService struct {
 	slots      atomic.Int64 // Stats.Slots
 }
 
-// registerLoop stores the schedules that Runner.Schedule adds, until ctx ends.
+// registerLoop stores the schedules that Runner.Schedule adds, and again if the database loses
+// them, until ctx ends.
 func (s *scheduleService) registerLoop(ctx context.Context) {
-	s.loop(ctx, "register schedules", s.wakeRegister, s.flush)
+	s.loop(ctx, "register schedules", s.wakeRegister, func(ctx context.Context) (time.Duration, error) {
+		wrote, err := s.scheduler.Restore(ctx, s.id)
+		if wrote {
+			s.notifier.wake(topicTick)
+		}
+		return s.times.heartbeat, err
+	})
 }
 
 // scheduleLoop inserts due slots while this process leads, or always if there is no Leader. It
@@ -80,8 +87,7 @@ func (s *scheduleService) announce(inserted int, replaced []int64) {
 	s.notifier.sendCancels(replaced)
 }
 
-// flush stores the registered schedules that this process has not stored yet. It needs no polling,
-// because Runner.Schedule wakes it.
+// flush stores the registered schedules that this process has not stored yet.
 func (s *scheduleService) flush(ctx context.Context) (time.Duration, error) {
 	wrote, err := s.scheduler.Flush(ctx)
 	if wrote {

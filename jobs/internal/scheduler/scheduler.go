@@ -42,6 +42,7 @@ type Scheduler struct {
 
 	lastTickFailed atomic.Bool   // the last tick failed; see tickSeparately
 	writing        chan struct{} // serializes this process's changes to schedules
+	witness        witness       // guarded by writing
 
 	mu      sync.Mutex
 	entries map[string]*Entry
@@ -54,6 +55,7 @@ func New(st *store.Store, log *slog.Logger, poll time.Duration, ticked func(int,
 	return &Scheduler{
 		store: st, log: log, poll: poll, ticked: ticked, writing: make(chan struct{}, 1),
 		entries: map[string]*Entry{}, pending: map[string]*Entry{},
+		witness: witness{stored: map[string]*Entry{}},
 	}
 }
 
@@ -78,6 +80,7 @@ func (s *Scheduler) markStored(name string, e *Entry) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	delete(s.pending, name)
+	delete(s.witness.stored, name)
 	if s.entries[name] = e; e == nil {
 		delete(s.entries, name)
 	}
@@ -135,19 +138,26 @@ func (s *Scheduler) Enabled(ctx context.Context, name string) bool {
 // Flush writes the pending schedules and reports whether it wrote any.
 func (s *Scheduler) Flush(ctx context.Context) (wrote bool, err error) {
 	err = s.serialized(ctx, func() error {
-		s.mu.Lock()
-		pending := maps.Clone(s.pending)
-		s.mu.Unlock()
-		for name, e := range pending {
-			if err := s.write(ctx, &e.Schedule); err != nil {
-				return fmt.Errorf("schedule %q: %w", name, err)
-			}
-			s.markStored(name, e)
-			wrote = true
-		}
-		return nil
+		wrote, err = s.flush(ctx)
+		return err
 	})
 	return wrote, err
+}
+
+func (s *Scheduler) flush(ctx context.Context) (wrote bool, err error) {
+	s.mu.Lock()
+	pending := maps.Clone(s.pending)
+	s.mu.Unlock()
+	for name, e := range pending {
+		if err := s.write(ctx, &e.Schedule); err != nil {
+			return wrote, fmt.Errorf("schedule %q: %w", name, err)
+		}
+		s.markStored(name, e)
+		s.witness.stored[name] = e
+		s.witness.mark += markStep
+		wrote = true
+	}
+	return wrote, nil
 }
 
 // Remove deletes a schedule, or returns store.ErrNotFound.

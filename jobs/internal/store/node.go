@@ -12,7 +12,7 @@ type Node struct {
 	Host                string
 	Kinds, Queues       string // separated by spaces
 	Scheduling, Working bool
-	Beat                int64 // the heartbeat counter
+	Beat                int64 // the heartbeat counter; see also RaiseBeat
 	SeenUS, AgeUS       int64 // the time and the age of the last heartbeat
 }
 
@@ -27,6 +27,22 @@ func (s Nodes) Heartbeat(ctx context.Context, n Node) (found bool, err error) {
 	return false, s.run(ctx, `INSERT INTO nines_job_nodes
 		(node, scheduling, working, queues, id, host, kinds, beat, seen_us`+s.ifMySQL(`, legacy`, ``)+`)
 		VALUES (?,?,?,?,?,?,?,1,{now}`+s.ifMySQL(`,NULL`, ``)+`)`, append(args, n.Host, n.Kinds)...)
+}
+
+// Beat returns the result of Attempts.Server and a node's heartbeat counter, or 0 if it has no row.
+// On SQLite it returns neither.
+func (s Nodes) Beat(ctx context.Context, id string) (server string, beat int64, err error) {
+	if serverSQL[s.d] != "" {
+		err = s.one(ctx, `SELECT `+serverSQL[s.d]+`, COALESCE(MAX(beat),0) FROM nines_job_nodes WHERE id=?`,
+			[]any{id}, &server, &beat)
+	}
+	return server, beat, err
+}
+
+// RaiseBeat advances a node's heartbeat counter to beat, unless the server has changed.
+func (s Nodes) RaiseBeat(ctx context.Context, id, server string, beat int64) error {
+	return s.run(ctx, `UPDATE nines_job_nodes SET beat=? WHERE id=? AND beat<? AND `+serverSQL[s.d]+`=?`,
+		beat, id, beat, server)
 }
 
 // All returns all nodes.

@@ -36,6 +36,27 @@ func (s Schedules) Schedule(ctx context.Context, name string) (c Schedule, now i
 	return c, now, notFound(err)
 }
 
+// Missing returns those of the names that no schedule has.
+func (s Schedules) Missing(ctx context.Context, names []string) (missing []string, err error) {
+	for chunk := range slices.Chunk(names, batchSize) {
+		var args []any
+		for _, name := range chunk {
+			args = append(args, name)
+		}
+		found, err := collect(ctx, s, column[string],
+			`SELECT name FROM nines_job_schedules WHERE name IN (`+marks(len(args))+`)`, args...)
+		if err != nil {
+			return nil, err
+		}
+		for _, name := range chunk {
+			if !slices.Contains(found, name) {
+				missing = append(missing, name)
+			}
+		}
+	}
+	return missing, nil
+}
+
 // InsertSchedule inserts a schedule that is first due at next, unless its name exists.
 func (s Schedules) InsertSchedule(ctx context.Context, c *Schedule, next int64) (bool, error) {
 	n, err := s.exec(ctx, `INSERT INTO nines_job_schedules (spec, zone, kind, queue, args, catch_up,

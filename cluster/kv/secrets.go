@@ -24,8 +24,9 @@ const (
 // or change a secret; to replace one, use a new name. Secret fails on a Store from WithTx, because
 // a rollback would discard a secret that is already in use.
 //
-// If a failover or a restore loses one of the first 32 secrets that this process has read, Run
-// stores it again within 10 s. Check warns if another process has created a different one first.
+// If a failover loses one of the first 32 secrets that this process has read, Run stores it again
+// within 10 s. A row that is deleted by hand stays deleted, unless the server changes or restarts
+// within that time. Check warns if the table lacks such a secret or has a different one.
 func (s *Store) Secret(ctx context.Context, name string, size int) ([]byte, error) {
 	switch {
 	case size < 1 || size > 1024:
@@ -34,7 +35,16 @@ func (s *Store) Secret(ctx context.Context, name string, size int) ([]byte, erro
 		return nil, fmt.Errorf("kv: secret %q: call Secret outside the transaction", name)
 	}
 	id := secretID{"secret" + s.namespace, name} // no call of Namespace gives this
-	secret, err := s.ensureSecret(ctx, id, size)
+	var server string
+	if s.issued.accepts(id) {
+		server, _ = s.server(ctx) // After a failure, Run asks again.
+	}
+	secret, err := s.readSecret(ctx, id)
+	if errors.Is(err, ErrNotFound) {
+		secret = make([]byte, size)
+		rand.Read(secret)
+		secret, err = s.addSecret(ctx, id, secret)
+	}
 	switch {
 	case err != nil:
 		return nil, err
@@ -42,67 +52,116 @@ func (s *Store) Secret(ctx context.Context, name string, size int) ([]byte, erro
 		return nil, fmt.Errorf("kv: secret %q has %d bytes, not %d: use that size or a new name",
 			name, len(secret), size)
 	}
-	s.issued.add(id, secret)
+	s.issued.add(id, issuedSecret{bytes.Clone(secret), server})
 	return secret, nil
 }
 
-// ensureSecret returns the stored secret. If there is none, it first stores the one that this
-// process uses, or else a new one.
-func (s *Store) ensureSecret(ctx context.Context, id secretID, size int) ([]byte, error) {
-	secrets := *s
-	secrets.namespace = id.namespace
-	secret, err := secrets.Get(ctx, id.name)
+// readSecret returns the stored secret, after storing it again if a failover has lost it.
+func (s *Store) readSecret(ctx context.Context, id secretID) ([]byte, error) {
+	secret, err := (&Store{shared: s.shared, namespace: id.namespace}).Get(ctx, id.name)
 	if !errors.Is(err, ErrNotFound) {
 		return secret, err
 	}
-	if secret = s.issued.all()[id]; secret == nil {
-		secret = make([]byte, size)
-		rand.Read(secret)
+	if used := s.issued.all()[id]; used.server != "" {
+		if server, err := s.server(ctx); err != nil {
+			return nil, err
+		} else if server != used.server {
+			return s.addSecret(ctx, id, used.value)
+		}
 	}
+	return nil, err
+}
+
+// addSecret stores a secret unless there is one, and returns the stored one.
+func (s *Store) addSecret(ctx context.Context, id secretID, secret []byte) ([]byte, error) {
+	secrets := &Store{shared: s.shared, namespace: id.namespace}
 	if _, err := secrets.Add(ctx, id.name, secret, 0); err != nil {
 		return nil, err
 	}
 	return secrets.Get(ctx, id.name)
 }
 
+// server identifies the database server. It returns "" on SQLite.
+func (s *Store) server(ctx context.Context) (string, error) {
+	query := s.table.Dialect.ServerQuery()
+	if query == "" {
+		return "", nil
+	}
+	return expiring.Within(ctx, secretInterval, func(ctx context.Context) (server string, err error) {
+		err = s.table.Retry(ctx, func(q expiring.Querier) error {
+			_, err := expiring.ScanRow(ctx, q, query, nil, &server)
+			return err
+		})
+		return server, err
+	})
+}
+
 // restoreSecrets compares the secrets in use with the table. Check reports an outage by itself.
 func (s *Store) restoreSecrets(ctx context.Context) {
+	issued := s.issued.all()
+	if len(issued) == 0 {
+		return
+	}
+	server, err := s.server(ctx)
+	if err != nil {
+		return
+	}
 	var conflict error
-	for id, used := range s.issued.all() {
+	for id, used := range issued {
 		stored, err := expiring.Within(ctx, secretInterval, func(ctx context.Context) ([]byte, error) {
-			return (&Store{shared: s.shared}).ensureSecret(ctx, id, len(used))
+			return s.readSecret(ctx, id)
 		})
-		if err != nil {
+		if err != nil && !errors.Is(err, ErrNotFound) {
 			return
 		}
-		if !bytes.Equal(stored, used) {
-			conflict = health.Warning(fmt.Errorf("kv: the database has lost the secret %q that this process uses, "+
-				"and now has another", id.name), "restart this process")
+		if used.server = server; !bytes.Equal(stored, used.value) {
+			used.server = ""
+			conflict = health.Warning(fmt.Errorf("kv: the database no longer has the secret %q that this process uses",
+				id.name), "restart this process")
 		}
+		s.issued.update(id, used)
 	}
 	s.secretErr.Store(&conflict)
 }
 
 type secretID struct{ namespace, name string }
 
+type issuedSecret struct {
+	value  []byte
+	server string // the last one that had it, or "" if it must not be stored again
+}
+
 // issuedSecrets are the secrets that the program may still use. It is safe for concurrent use.
 type issuedSecrets struct {
 	mu      sync.Mutex
-	secrets map[secretID][]byte
+	secrets map[secretID]issuedSecret
 }
 
-func (i *issuedSecrets) add(id secretID, secret []byte) {
+// accepts reports whether add would keep a secret.
+func (i *issuedSecrets) accepts(id secretID) bool {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	return i.secrets[id].value == nil && len(i.secrets) < maxIssued
+}
+
+func (i *issuedSecrets) add(id secretID, secret issuedSecret) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	if i.secrets == nil {
-		i.secrets = map[secretID][]byte{}
+		i.secrets = map[secretID]issuedSecret{}
 	}
-	if i.secrets[id] == nil && len(i.secrets) < maxIssued {
-		i.secrets[id] = bytes.Clone(secret)
+	if i.secrets[id].value == nil && len(i.secrets) < maxIssued {
+		i.secrets[id] = secret
 	}
 }
 
-func (i *issuedSecrets) all() map[secretID][]byte {
+func (i *issuedSecrets) update(id secretID, secret issuedSecret) {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	i.secrets[id] = secret
+}
+
+func (i *issuedSecrets) all() map[secretID]issuedSecret {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	return maps.Clone(i.secrets)

@@ -10,11 +10,8 @@ import (
 	"github.com/nines-go/nines/internal/nilcheck"
 )
 
-// serverQueries return a text that changes with a failover, and on PostgreSQL also with a restart.
-var serverQueries = map[dialect.Dialect]string{
-	dialect.Postgres: `SELECT extract(epoch FROM pg_postmaster_start_time())::text`,
-	dialect.MySQL:    `SELECT CONCAT_WS(' ', @@server_id, @@hostname, @@port)`,
-}
+// serverMemory is after how many responses of others a server counts as gone.
+const serverMemory = 30
 
 // serverTimeout keeps a lost server from hiding its successor.
 const serverTimeout = 3 * time.Second
@@ -37,13 +34,36 @@ func checkDB(db cluster.DB) []error {
 // It returns when the Invalidator is closed or the Node has stopped.
 func (inv *Invalidator) watchDatabase() {
 	d, _ := dialect.Of(inv.cfg.DB.DriverName())
-	query, last := serverQueries[d], ""
+	query, servers := d.ServerQuery(), recentServers{ages: map[string]int{}}
 	for ; query != "" && !inv.closed.Load() && inv.cfg.Node.Alive() != nil; time.Sleep(watchInterval) {
-		if server := askServer(inv.cfg.DB, query); server != "" && server != last && !inv.closed.Load() {
-			last = server
+		if server := askServer(inv.cfg.DB, query); server != "" && servers.changed(server) && !inv.closed.Load() {
 			inv.apply(invalidation{all: true})
 		}
 	}
+}
+
+// recentServers keeps a pooler that spreads queries over several servers from looking like a
+// failover every second.
+type recentServers struct {
+	ages     map[string]int // responses since each server's last
+	returned bool           // a known server has followed another since the last change
+}
+
+// changed records a response, and reports whether it shows a failover. The return of a known server
+// counts only once another is gone.
+func (r *recentServers) changed(server string) bool {
+	age, known := r.ages[server]
+	r.returned = r.returned || age > 0
+	changed := !known
+	delete(r.ages, server)
+	for other := range r.ages {
+		if r.ages[other]++; r.ages[other] == serverMemory {
+			delete(r.ages, other)
+			changed = changed || r.returned
+		}
+	}
+	r.ages[server], r.returned = 0, r.returned && !changed
+	return changed
 }
 
 // askServer returns "" if the query fails, so that the entries stay in use during an outage.

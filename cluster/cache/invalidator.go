@@ -42,6 +42,7 @@ type InvalidatorConfig struct {
 	DeferAtStartup bool
 	// DB is the master of the database that the entries come from. If it is set, the cache is emptied
 	// about a second after a failover, which may have lost commits. That costs one query a second.
+	// A return to a server that responded in the last 30 s takes that long to notice.
 	DB cluster.DB
 }
 

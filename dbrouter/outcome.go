@@ -56,7 +56,10 @@ func outcomeOf(d dialect.Dialect, facts statement.Facts, f Fault, err error) out
 
 // repeatable reports whether a query that failed has certainly done nothing, and may yet succeed.
 func repeatable(d dialect.Dialect, query string, f Fault, err error) bool {
-	o := outcomeOf(d, statement.Scan(d, query), f, err)
+	o := outcomeOf(d, statement.Atomic, f, err)
+	if o == outcomeRejected { // Only this outcome depends on the text.
+		o = outcomeOf(d, statement.Scan(d, query), f, err)
+	}
 	return o == outcomeNotSent || o == outcomeRejected
 }
 

@@ -2,9 +2,11 @@ package dbrouter
 
 import (
 	"context"
+	"database/sql"
 	"database/sql/driver"
 	"fmt"
 	"io"
+	"strings"
 	"testing"
 
 	"github.com/go-sql-driver/mysql"
@@ -43,4 +45,12 @@ func TestOutcomeOfAnError(t *testing.T) {
 		assert.Equal(t, c.atomic, outcomeOf(c.d, statement.Atomic, fault, c.err), "atomic: %#v", c.err)
 		assert.Equal(t, c.other, outcomeOf(c.d, 0, fault, c.err), "not atomic: %#v", c.err)
 	}
+}
+
+// A session asks this about every query that finds no row.
+func TestOrdinaryErrorNeedsNoScan(t *testing.T) {
+	allocs := func(query string) float64 {
+		return testing.AllocsPerRun(100, func() { repeatable(dialect.Postgres, query, FaultNone, sql.ErrNoRows) })
+	}
+	assert.Less(t, allocs(strings.Repeat("SELECT 1;", 1000)), allocs("")+500)
 }

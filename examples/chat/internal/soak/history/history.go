@@ -158,7 +158,14 @@ func (h *History) undone(op Op, t time.Duration) bool {
 	return slices.ContainsFunc(h.Faults, func(f Fault) bool {
 		l := f.Loss
 		return l != nil && op.End >= l.From && op.Start <= l.Until && t >= l.Until &&
-			(op.NoRow || op.Kind == Revoke && op.Number > l.Version)
+			(op.NoRow || op.Kind == Revoke && op.Number > l.Version && !h.repeated(op, l))
+	})
+}
+
+// repeated reports whether a revocation outlasted a loss, and the new master then had its version.
+func (h *History) repeated(op Op, loss *Loss) bool {
+	return op.End > loss.Until && slices.ContainsFunc(h.Lookups, func(l Lookup) bool {
+		return l.At > op.End && !l.Cached && l.Version == op.Number
 	})
 }
 

@@ -104,6 +104,10 @@ func TestPlantedViolationsAreFound(t *testing.T) {
 			lose(h, 71*s, 73*s)
 			h.Faults[0].Loss.Version, h.Lookups[1] = 1, Lookup{At: 74 * s, Until: 74 * s}
 		}},
+		{"stale entry", func(h *History) { // The revocation was repeated on the new master.
+			lose(h, 70*s, 72*s)
+			h.Lookups[0] = Lookup{At: 75 * s, Until: 75 * s, Cached: true}
+		}},
 		{"torn file", func(h *History) { h.Ops[5].Sum = "y" }},
 		{"lost file", func(h *History) { h.Ops[5].Sum = "" }},
 		{"interleaved terms", func(h *History) { h.Writes = append(h.Writes, Write{1, "x"}) }},

@@ -25,13 +25,16 @@ type Access struct {
 	rooms    *cache.Cache[store.Room]    // they never change
 }
 
-// NewAccess returns an Access whose caches are invalidated through node.
-func NewAccess(node *cluster.Node, db *store.Store) (*Access, error) {
-	sessions, err := cache.New(cache.Config[store.Session]{Node: node, Name: "sessions", Load: db.Session, TTL: sessionTTL})
+// NewAccess returns an Access whose caches are invalidated through node, and emptied after a
+// failover of master.
+func NewAccess(node *cluster.Node, master cluster.DB, db *store.Store) (*Access, error) {
+	sessions, err := cache.New(cache.Config[store.Session]{
+		Node: node, DB: master, Name: "sessions", Load: db.Session, TTL: sessionTTL,
+	})
 	if err != nil {
 		return nil, err
 	}
-	rooms, err := cache.New(cache.Config[store.Room]{Node: node, Name: "rooms", Load: db.Room})
+	rooms, err := cache.New(cache.Config[store.Room]{Node: node, DB: master, Name: "rooms", Load: db.Room})
 	return &Access{db, sessions, rooms}, err
 }
 

@@ -42,7 +42,7 @@ func (s *Server) wire(ctx context.Context, addr net.Addr) (err error) {
 	if err != nil {
 		return err
 	}
-	access, err := api.NewAccess(s.node, s.store)
+	access, err := api.NewAccess(s.node, master, s.store)
 	if err != nil {
 		return err
 	}

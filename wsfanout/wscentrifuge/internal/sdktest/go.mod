@@ -2,6 +2,8 @@ module github.com/nines-go/nines/wsfanout/wscentrifuge/internal/sdktest
 
 go 1.26.0
 
+// The root module is required at a version above any that wscentrifuge may require, so that
+// scripts/pin-modules does not outdate this file.
 replace (
 	github.com/nines-go/nines => ../../../..
 	github.com/nines-go/nines/wsfanout/wscentrifuge => ../..
@@ -10,7 +12,7 @@ replace (
 require (
 	github.com/centrifugal/centrifuge-go v0.12.1
 	github.com/golang-jwt/jwt/v5 v5.4.0
-	github.com/nines-go/nines v0.0.0-20261227205245-4ba99144a41e
+	github.com/nines-go/nines v1.999.0
 	github.com/nines-go/nines/wsfanout/wscentrifuge v0.0.0-00010101000000-000000000000
 	github.com/stretchr/testify v1.12.1
 )

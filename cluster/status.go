@@ -114,7 +114,7 @@ const (
 	CodeDatagrams   = "datagrams"    // a member responds on TCP but not on UDP
 	CodeSeed        = "seed"         // a seed from a static list or DNS does not respond
 	CodeStore       = "store"        // a member has another file store
-	CodeIsolated    = "isolated"     // this node has no link to a larger group of members
+	CodeIsolated    = "isolated"     // this node yields to members to which it has no link
 	CodeEvicted     = "evicted"      // see ErrEvicted
 	CodeMinMembers  = "min_members"  // the cluster has not reached Config.MinMembers
 	CodeNobodyLeads = "nobody_leads" // no member is a candidate for leadership

@@ -210,7 +210,7 @@ func (c *classifier) down(p membership.Member) state {
 		return ended
 	case c.cfg.Table:
 		r := c.reports.received[p.ID]
-		if p.Info.Dormancy && c.reports.read.Sub(latest(p.Since, r.written, r.datagram, c.presence.returned)) > dormantAfter {
+		if p.Info.Dormancy && c.reports.read.Sub(latest(p.Since, r.datagram, c.reports.quiet)) > dormantAfter {
 			return dormant
 		}
 		return absent

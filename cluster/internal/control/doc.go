@@ -18,7 +18,7 @@
 //	               |                 | no report in the table              | no new report
 //	           preceding             v                                     v
 //	               |               absent <---------------------------- expiring
-//	               v                 | for 10 s
+//	               v                 | for 12 s
 //	             ended <--------- dormant
 //	                 replaced or forgotten; a dead member ends instead of being absent
 //

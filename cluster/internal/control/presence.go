@@ -11,10 +11,10 @@ import (
 // authority for readLease. In return, a node that may have been absent for so long writes its row,
 // and waits readLease before it concludes anything from the lack of theirs.
 const (
-	dormantAfter = 10 * time.Second
+	dormantAfter = 12 * time.Second
 	readLease    = 2 * time.Second
-	// absentAfter is less than serving.RowValidity, after which the others may have forgotten a row.
-	absentAfter = 5 * time.Second
+	// absentAfter exceeds two exchanges that nearly time out, so a slow database is no absence.
+	absentAfter = dormantAfter - time.Second
 )
 
 // presence tracks whether the other nodes may consider this one dormant.

@@ -45,6 +45,8 @@ type reports struct {
 	err       error     // its result
 	read      time.Time // the last one that succeeded
 	leased    time.Time // the same, or zero if this node's row may be passive or missing
+
+	quiet time.Time // since when the reads show that no process without a link has written a row
 }
 
 // received is the latest report of a process to which the node has no link.
@@ -127,6 +129,9 @@ func (m *Machine) EndExchange(x Exchange, now time.Time) {
 		return
 	}
 	m.presence.exchanged(x, now)
+	if now.Sub(rs.read) >= serving.RowValidity {
+		rs.quiet = now // a row may have come and gone between the two reads
+	}
 	if rs.read = x.Began; x.Own.Report != nil && !x.Own.Report.Passive {
 		rs.leased = x.Began
 	}
@@ -140,7 +145,7 @@ func (m *Machine) EndExchange(x Exchange, now time.Time) {
 		if r := rs.received[row.ID]; m.unlinked(row.ID) {
 			// The row is at most this old, however long the statement took.
 			r.report, r.written = cmp.Or(row.Report, r.report), x.Began.Add(-row.Age)
-			rs.received[row.ID] = r
+			rs.received[row.ID], rs.quiet = r, latest(rs.quiet, now.Add(-row.Age))
 		}
 	}
 }

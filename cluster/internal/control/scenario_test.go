@@ -13,7 +13,7 @@ func TestScenarioSurvivorOfAnUnconfirmedCrashStopsWriting(t *testing.T) {
 		w.awaitService(3 * time.Second)
 		w.nodes[0].paused = true
 		survivor := w.nodes[1]
-		w.run(13 * time.Second)
+		w.run(15 * time.Second)
 		written, renewed, generation := survivor.written, survivor.renewed, survivor.generation()
 		w.run(30 * time.Second)
 		require.NoError(t, w.err)
@@ -78,4 +78,38 @@ func TestScenarioStartBehindAFirewallThatRejects(t *testing.T) {
 // In this seed, a minority is paused while its partition ends, and then regains one of two links.
 func TestScenarioPauseDoesNotCountAsTimeInAMajority(t *testing.T) {
 	require.NoError(t, simulate(6071, false).err)
+}
+
+func TestScenarioSlowExchangesAreNoAbsence(t *testing.T) {
+	for _, delay := range []time.Duration{2500 * time.Millisecond, 4900 * time.Millisecond} {
+		w := newWorld(1, table, 2)
+		w.awaitService(3 * time.Second)
+		survivor, began := w.nodes[0], w.now
+		survivor.delay, w.nodes[1].paused = delay, true
+		w.run(3 * delay)
+		for range 300 {
+			w.run(time.Millisecond)
+			done, err := survivor.Exclusive(began)
+			require.NoError(t, err)
+			require.True(t, done, "at %v, after %v", delay, w.now.Sub(began))
+		}
+		require.NoError(t, w.err)
+	}
+}
+
+// The absence ends around the time at which the other node stops writing.
+func TestScenarioReturnAtTheStartOfDormancy(t *testing.T) {
+	for seed := range uint64(240) {
+		w := newWorld(seed, table, 2)
+		away, other := w.nodes[seed%2], w.nodes[1-seed%2]
+		w.awaitService(3 * time.Second)
+		away.side = 1
+		w.run(time.Duration(w.rand.IntN(2)) * 5 * time.Second)
+		away.offline, other.delay = true, time.Duration(w.rand.IntN(8))*100*time.Millisecond
+		w.run(dormantAfter + time.Duration(w.rand.IntN(6000)-3000)*time.Millisecond)
+		away.offline, other.offline = false, w.rand.IntN(2) == 0
+		w.run(4 * time.Second)
+		require.NoError(t, w.err)
+		require.Empty(t, w.excused)
+	}
 }

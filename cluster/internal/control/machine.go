@@ -32,6 +32,7 @@ type Machine struct {
 	pongs    map[string]time.Time // when each process last responded to a ping
 
 	started   bool      // the node has tried every address that discovery listed at its start
+	startedAt time.Time // the first verdict since then
 	outage    bool      // its links are in or just past an outage of the database
 	outageEnd time.Time // when that was last so
 

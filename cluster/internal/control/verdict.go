@@ -20,6 +20,8 @@ const (
 	// epochDelay is how long a node may lack authority without starting a new epoch, unless it finds
 	// a running process outside its view.
 	epochDelay = 500 * time.Millisecond
+	// searchTime is how long after its start a node without a table expects to find its first peer.
+	searchTime = 2 * time.Second
 )
 
 // A Verdict is the result of Machine.Decide. It is never modified, so goroutines can share it.
@@ -28,6 +30,7 @@ type Verdict struct {
 	Group      []string       // the serving group
 	Yielding   bool
 	Outclassed bool   // the node's faults make it unready
+	Searching  bool   // the node is new and alone, and no table shows whether others run
 	Epoch      uint64 // see serving.Arbiter
 
 	census        census
@@ -77,6 +80,10 @@ func (m *Machine) Decide(now time.Time, unable bool, checks []serving.Health) (*
 		m.passiveSince = now
 	}
 	v.Yielding = own.Passive && (!m.served || now.Sub(m.passiveSince) >= yieldDelay)
+	if m.started {
+		m.startedAt = cmp.Or(m.startedAt, now)
+	}
+	v.Searching = !m.cfg.Table && m.members.Len() == 1 && (!m.started || now.Sub(m.startedAt) < searchTime)
 	m.grantAuthority(v, last, now)
 	m.advanceEpoch(v, last, now)
 	if !v.Split() && !c.any(unconfirmed) {

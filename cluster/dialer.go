@@ -18,7 +18,8 @@ const (
 	urgentWindow = time.Minute
 	// urgentInterval limits the time between rounds while dialer.urgent is set.
 	urgentInterval = 800 * time.Millisecond
-	// startupInterval limits the time between rounds until the view has settled, and after a pause.
+	// startupInterval limits the time between rounds until the view has settled, while a new node
+	// searches for its first peer, and after a pause.
 	startupInterval = 100 * time.Millisecond
 	// maxAttemptsPerTarget limits the concurrent attempts for one target. It is above 1 so that an
 	// attempt that hangs in a partition does not delay the next.
@@ -160,9 +161,10 @@ func (d *dialer) loop(ctx context.Context) {
 
 // nextInterval returns the time until the next round, with jitter.
 func (d *dialer) nextInterval() time.Duration {
-	interval := d.cfg.RetryInterval
+	interval, searching := d.cfg.RetryInterval, false
+	d.roster.withControl(func(m *control.Machine) { searching = m.Searching() })
 	switch {
-	case !d.roster.isSettled() || d.roster.isPaused():
+	case searching || !d.roster.isSettled() || d.roster.isPaused():
 		interval = min(interval, startupInterval)
 	case d.urgent:
 		interval = min(interval, urgentInterval)

@@ -63,6 +63,9 @@ func (m *Machine) FinishStart() { m.started = true }
 // Started reports whether FinishStart has been called.
 func (m *Machine) Started() bool { return m.started }
 
+// Searching returns Verdict.Searching of the last verdict.
+func (m *Machine) Searching() bool { return m.verdict.Searching }
+
 // SetOutage records whether the node's links are in or just past an outage of the database.
 func (m *Machine) SetOutage(outage bool, now time.Time) {
 	if m.outage = outage; outage {

@@ -97,7 +97,7 @@ func TestScenarioSlowExchangesAreNoAbsence(t *testing.T) {
 	}
 }
 
-// The absence ends around the time at which the other node stops writing.
+// The absence ends around the time at which the other node stops writing, or its row expires.
 func TestScenarioReturnAtTheStartOfDormancy(t *testing.T) {
 	for seed := range uint64(240) {
 		w := newWorld(seed, table, 2)
@@ -106,7 +106,7 @@ func TestScenarioReturnAtTheStartOfDormancy(t *testing.T) {
 		away.side = 1
 		w.run(time.Duration(w.rand.IntN(2)) * 5 * time.Second)
 		away.offline, other.delay = true, time.Duration(w.rand.IntN(8))*100*time.Millisecond
-		w.run(dormantAfter + time.Duration(w.rand.IntN(6000)-3000)*time.Millisecond)
+		w.run(dormantAfter + time.Duration(w.rand.IntN(12000)-3000)*time.Millisecond)
 		away.offline, other.offline = false, w.rand.IntN(2) == 0
 		w.run(4 * time.Second)
 		require.NoError(t, w.err)

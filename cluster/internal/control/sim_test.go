@@ -206,7 +206,8 @@ func (w *world) exception(n, o *node) string {
 	switch {
 	case (n.members.Get(o.info.ID).Dead || o.members.Get(n.info.ID).Dead) && (w.mode == static || cutOff || slow):
 		return "a member behind a firewall that rejects counts as crashed unless it uses the table in time"
-	case w.mode != static && n.members.Get(o.info.ID).ID == "" && cutOff:
+	case w.mode != static && n.members.Get(o.info.ID).ID == "" && cutOff &&
+		(!o.born.Before(n.born) || o.members.Get(n.info.ID).ID == "" && w.now.Sub(o.cutOff) < rowProbation):
 		return "a node can miss a process that starts while either cannot use the table"
 	case w.mode == static && w.now.Sub(w.regrouped) < lan.Link:
 		return "without a table, two sides can count the same member while a partition changes"

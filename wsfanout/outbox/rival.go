@@ -57,7 +57,8 @@ func (w *rivalWatch) poll(ctx context.Context) error {
 		return true, err
 	})
 	for row := range relayed {
-		if at, err := w.hub.Position(ctx, row[0]); err == nil && at.Epoch != row[1] {
+		// A topic without a home is in a broker, whose failover also changes the epoch.
+		if at, err := w.hub.Position(ctx, row[0]); err == nil && at.Epoch != row[1] && w.hub.Home(row[0]) != "" {
 			w.seen = time.Now()
 			break
 		}

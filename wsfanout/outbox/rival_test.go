@@ -51,3 +51,17 @@ func TestReportOfASecondRelayEndsWithThePartition(t *testing.T) {
 		})
 	}
 }
+
+func TestLossInABrokerIsNoSignOfASecondRelay(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		db, broker := sqlite(t), wsfanouttest.NewBroker()
+		a := open(t, db, outbox.Config{}, wsfanout.Config{Broker: broker}).run()
+		for range 10 {
+			topic := rand.Text()
+			a.deliver(topic, "lost")
+			broker.Forget(0)
+			time.Sleep(3 * time.Second)
+			require.NoError(t, a.Check(t.Context()))
+		}
+	})
+}

@@ -90,6 +90,8 @@ func TestBrokerConfigIsValidated(t *testing.T) {
 	for _, want := range []string{"MinCopies is 2 and the broker keeps 1", "MinMembers is 2 with a Broker"} {
 		require.ErrorContains(t, err, want)
 	}
+	_, err = wsfanout.New(wsfanout.Config{Bridge: true})
+	require.ErrorContains(t, err, "Bridge without a Broker")
 }
 
 func TestBrokerPathTakesNoHubWideLock(t *testing.T) {

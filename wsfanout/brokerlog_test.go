@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -17,7 +16,6 @@ import (
 	"github.com/nines-go/nines/internal/timing"
 	"github.com/nines-go/nines/wsfanout"
 	"github.com/nines-go/nines/wsfanout/client"
-	"github.com/nines-go/nines/wsfanout/internal/bus"
 	"github.com/nines-go/nines/wsfanout/wsfanouttest"
 )
 
@@ -29,14 +27,12 @@ type watchedBroker struct {
 }
 
 func (b *watchedBroker) Last(ctx context.Context, topic string) (wsfanout.Log, error) {
-	if !strings.HasPrefix(topic, bus.Prefix) {
-		b.lasts.Add(1)
-	}
+	b.lasts.Add(1)
 	return b.Broker.Last(ctx, topic)
 }
 
 func (b *watchedBroker) Read(ctx context.Context, topic string, after uint64) (wsfanout.Log, error) {
-	if after == 0 && !strings.HasPrefix(topic, bus.Prefix) {
+	if after == 0 {
 		if b.wholeReads.Add(1); b.tooLong.Load() {
 			<-ctx.Done()
 			return wsfanout.Log{}, ctx.Err()

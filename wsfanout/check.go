@@ -50,10 +50,10 @@ func (pr *protocol) brokerErrLocked() error {
 		return nil
 	}
 	err := pr.broker.Err()
-	if b := pr.peers.activeBus(); b != nil && err == nil {
+	if b := pr.peers.bus; b != nil && err == nil {
 		err = b.Err()
 	}
-	if err == nil && pr.cfg.Transport == nil && !isClosed(pr.ready) {
+	if err == nil && pr.peers.bus != nil && !isClosed(pr.ready) {
 		err = errors.New("this hub has not joined yet")
 	}
 	return err

@@ -27,7 +27,7 @@ var badLimit = fmt.Sprintf("the number of messages must be from 1 to %d", frame.
 func (c *Conn) onHistory(ctx context.Context, f *frame.Client) {
 	done := frame.Server{Type: frame.Done, Topic: f.Topic, Ref: f.Ref}
 	switch {
-	case checkTopic(f.Topic) != nil:
+	case c.hub.cfg.checkTopic(f.Topic) != nil:
 		done.Code, done.Error = frame.BadTopic, "malformed topic"
 	case f.Limit < 0 || f.Limit > frame.MaxHistory:
 		done.Code, done.Error = frame.BadLimit, badLimit

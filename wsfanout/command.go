@@ -98,7 +98,7 @@ type commander struct {
 // commandUser validates a command for all connections of a user and broadcasts it. The verb names
 // the operation in errors.
 func (cm *commander) commandUser(ctx context.Context, verb string, cmd *command) error {
-	err := checkTopics(cmd.Topics)
+	err := cm.cfg.checkTopics(cmd.Topics)
 	switch {
 	case isClosed(cm.life.Done()):
 		return ErrClosed

@@ -65,10 +65,14 @@ type Config struct {
 	// Transport connects the hubs of a cluster. Without it or a Broker, the hub works alone. Pass
 	// the *cluster.Node that election.Config takes as Members and jobs.Config as Cluster.
 	Transport Transport
-	// Broker stores the topics in an external system instead of the hubs' memory. Between hubs
-	// that no Transport connects, it also carries revocations, presence and operations on
+	// Broker stores the topics in an external system instead of the hubs' memory. Without a
+	// Transport or with Bridge, it also carries revocations, presence and operations on
 	// connections. MaxMessage is lowered to what the broker accepts.
 	Broker Broker
+	// Bridge lets a hub with a Broker and a Transport work with hubs that have only the Broker.
+	// Without it, the two kinds share messages, but miss each other's revocations, presence and
+	// operations on connections.
+	Bridge bool
 	// Cursors stores the cursors of subscriptions that set SubscribeOptions.Device. All nodes must
 	// share it.
 	Cursors CursorStore
@@ -277,6 +281,9 @@ func (c Config) validate() error {
 	}
 	if c.OnGap != nil && c.FillGap != nil {
 		errs = append(errs, errors.New("Config has both OnGap and FillGap: set only FillGap"))
+	}
+	if c.Bridge && c.Broker == nil {
+		errs = append(errs, errors.New("Config.Bridge without a Broker: set Broker too, or leave Bridge out"))
 	}
 	if c.MinCopies < 0 || c.MinCopies > 2 {
 		errs = append(errs, fmt.Errorf("MinCopies is %d: give 1 or 2", c.MinCopies))

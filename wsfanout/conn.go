@@ -113,7 +113,7 @@ func (c *Conn) Subscribe(ctx context.Context, topics ...string) error {
 	if c.hub.closed() {
 		return ErrClosed
 	}
-	if err := checkTopics(topics); err != nil {
+	if err := c.hub.cfg.checkTopics(topics); err != nil {
 		return fmt.Errorf("wsfanout: subscribe: %w", err)
 	}
 	opts := c.hub.cfg.optionsOfAll(topics)
@@ -141,9 +141,9 @@ func (c *Conn) Subscribe(ctx context.Context, topics ...string) error {
 	return nil
 }
 
-func checkTopics(topics []string) error {
+func (c *Config) checkTopics(topics []string) error {
 	for _, t := range topics {
-		if err := checkTopic(t); err != nil {
+		if err := c.checkTopic(t); err != nil {
 			return err
 		}
 	}
@@ -375,7 +375,7 @@ func (c *Conn) register() (refusal, bool) {
 	if c.clientKey != "" && c.number > 1 {
 		t := &takeover{Key: c.clientKey, Number: c.number}
 		h.proto.peers.broadcast(&control{Takeover: t})
-		if b := h.proto.peers.activeBus(); b != nil {
+		if b := h.proto.peers.bus; b != nil {
 			b.Broadcast(busMessage{Takeover: t}.encode())
 		}
 	}

@@ -100,7 +100,7 @@ func codeOf(err error) (code string) {
 }
 
 func (g gatewayConn) Position(ctx context.Context, topic string) (frame.Position, string) {
-	if checkTopic(topic) != nil {
+	if g.c.hub.cfg.checkTopic(topic) != nil {
 		return frame.Position{}, frame.BadTopic
 	}
 	if _, err := g.c.authorizeHistory(ctx, topic, nil); err != nil {

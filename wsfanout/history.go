@@ -153,7 +153,7 @@ func (r *historyReader) close() {
 // position brings this node's subscription to the topic up to date with the leader and returns the
 // position of the last record.
 func (r *historyReader) position(ctx context.Context) (cursor.Position, error) {
-	if err := checkTopic(r.topic); err != nil {
+	if err := r.proto.cfg.checkTopic(r.topic); err != nil {
 		return cursor.Position{}, err
 	}
 	if err := r.proto.awaitReady(ctx); err != nil {

@@ -58,6 +58,7 @@ func New(cfg Config) (*Hub, error) {
 		clock: h.clock, cfg: &h.cfg, log: h.log, life: &h.life, count: &h.count, delivery: h.delivery,
 	}
 	pr.connect(&h.revoker.revoked)
+	pr.peers.bus = h.newBus()
 	h.admission = admission{mu: &pr.mu, started: make(chan struct{})}
 	h.publisher = publisher{
 		cfg: &h.cfg, done: h.life.Done(), count: &h.count, proto: pr, delivery: h.delivery,

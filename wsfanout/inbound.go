@@ -200,7 +200,7 @@ type wantedTopic struct {
 func (c *Conn) onSubscribe(ctx context.Context, f *frame.Client) {
 	var all []wantedTopic
 	for _, t := range slices.Sorted(maps.Keys(f.Topics)) {
-		if err := checkTopic(t); err != nil {
+		if err := c.hub.cfg.checkTopic(t); err != nil {
 			c.deny(t, f.Ref, frame.BadTopic, "malformed topic")
 		} else if at, err := cursor.Parse(f.Topics[t]); err != nil {
 			c.deny(t, f.Ref, frame.BadCursor, "malformed cursor")
@@ -287,7 +287,7 @@ func (c *Conn) onPublish(ctx context.Context, f *clientFrame) {
 		return
 	case c.hub.cfg.OnMessage == nil:
 		done.Code, done.Error = clientVisible(ErrForbidden)
-	case checkTopic(f.Topic) != nil:
+	case c.hub.cfg.checkTopic(f.Topic) != nil:
 		done.Code, done.Error = frame.BadTopic, "malformed topic"
 	case len(f.ID) > frame.MaxID || strings.Contains(f.ID, "\x00"):
 		done.Code, done.Error = frame.BadID, fmt.Sprintf("the ID must have at most %d bytes and no NUL", frame.MaxID)

@@ -12,8 +12,7 @@ import (
 	"github.com/nines-go/nines/wsfanout/internal/relay"
 )
 
-// A busMessage is what a hub sends through the broker to hubs to which it has no link. Its JSON is
-// wire format.
+// A busMessage is what a hub sends through the broker to other hubs. Its JSON is wire format.
 type busMessage struct {
 	Presence *presence.Message `json:"presence,omitempty"`
 	Call     json.RawMessage   `json:"call,omitempty"` // a commandMessage
@@ -26,21 +25,25 @@ func (m busMessage) encode() []byte {
 	return b
 }
 
-// startBus starts the bus of a hub with a Broker. A hub without a transport cannot serve before it
-// has joined, so startBus then waits for that. It returns false if the hub stops first.
+// usesBus reports whether the broker carries more than the application's topics.
+func (c *Config) usesBus() bool { return c.Broker != nil && (c.Transport == nil || c.Bridge) }
+
+// newBus returns the hub's bus, or nil if it uses none.
+func (h *Hub) newBus() *bus.Bus {
+	if !h.cfg.usesBus() {
+		return nil
+	}
+	return bus.New(bus.Config{Broker: busBroker{h.cfg.Broker}, Handler: busHandler{h}})
+}
+
+// startBus starts the bus, if any, and waits until the hub has joined, because it would miss
+// revocations before that. It returns false if the hub stops first.
 func (h *Hub) startBus(ctx context.Context) bool {
-	if h.cfg.Broker == nil {
+	b := h.proto.peers.bus
+	if b == nil {
 		return true
 	}
-	b := bus.New(bus.Config{
-		ID: h.proto.peers.self, Linked: h.cfg.Transport != nil, Timeout: h.cfg.timeouts.broker,
-		Broker: busBroker{h.cfg.Broker}, Handler: busHandler{h},
-	})
-	h.proto.peers.bus.Store(b)
-	h.proto.tasks.spawn(b.Run)
-	if h.cfg.Transport != nil {
-		return true
-	}
+	h.proto.tasks.spawn(func(ctx context.Context) { b.Run(ctx, h.proto.peers.self, h.cfg.timeouts.broker) })
 	select {
 	case <-b.Ready():
 		return true
@@ -52,36 +55,29 @@ func (h *Hub) startBus(ctx context.Context) bool {
 
 // leaveBus saves the other hubs the wait for this one's failure. It does nothing at a hard stop.
 func (ps *peers) leaveBus(ctx context.Context) {
-	if b := ps.bus.Load(); b != nil {
+	if b := ps.bus; b != nil {
 		ctx, cancel := context.WithTimeout(ctx, ps.timeouts.drain/5)
 		defer cancel()
 		b.Leave(ctx)
 	}
 }
 
-// activeBus returns the bus if some hub of the cluster has no transport, and otherwise nil.
-func (ps *peers) activeBus() *bus.Bus {
-	if b := ps.bus.Load(); b != nil && b.Active() {
-		return b
-	}
-	return nil
-}
-
 // busOnly returns the members of the bus that are not among the linked hubs.
 func (ps *peers) busOnly(linked []string) []string {
-	b := ps.activeBus()
+	b := ps.bus
 	if b == nil {
 		return nil
 	}
 	return slices.DeleteFunc(slices.Clone(b.Members()), func(id string) bool { return slices.Contains(linked, id) })
 }
 
-// busToLocked returns the bus if it is the way to a hub, and nil if the transport is.
+// busToLocked returns the bus if it is the way to a hub, and nil if the transport is. The bus is
+// preferred, because a hub joins it before it handles its links.
 func (ps *peers) busToLocked(id string) *bus.Bus {
-	if slices.Contains(ps.lastAlive, id) {
+	if ps.bus == nil || slices.Contains(ps.lastAlive, id) && !slices.Contains(ps.bus.Members(), id) {
 		return nil
 	}
-	return ps.activeBus()
+	return ps.bus
 }
 
 // busHandler passes the events of the bus to the hub's components.

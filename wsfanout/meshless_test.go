@@ -247,9 +247,15 @@ func TestMeshlessNodeByNode(t *testing.T) {
 		for _, name := range users {
 			joinRooms(t, m.add(t, wsfanout.Config{Transport: net.Join(name)}), name)
 		}
-		for i, name := range users {
+		// The hubs get Bridge, lose their Transport, and then go the same way back.
+		for i := range 4 * len(users) {
+			step, name := i/len(users), users[i%len(users)]
 			require.NoError(t, m.all[i].hub.Shutdown(t.Context()))
-			joinRooms(t, m.add(t, wsfanout.Config{}), name)
+			cfg := wsfanout.Config{Bridge: step < 3}
+			if step != 1 {
+				cfg.Transport = net.Join(fmt.Sprint(name, step))
+			}
+			joinRooms(t, m.add(t, cfg), name)
 			for _, from := range m.all[i+1:] {
 				from.present(t, manyRooms, users...)
 				for _, to := range m.all[i+1:] {
@@ -285,4 +291,50 @@ func TestMeshlessTrafficDoesNotGrowWithTheCluster(t *testing.T) {
 	}
 	require.Equal(t, []int64{15, 15}, idle)
 	require.LessOrEqual(t, max(query[0], query[1]), int64(4), "a request, a response and their acknowledgements")
+}
+
+func TestHubWithATransportLeavesTheBrokerToTheApplication(t *testing.T) {
+	inMeshless(t, 0, wsfanout.Config{}, func(t *testing.T, m *meshless) {
+		net := wsfanouttest.NewNetwork()
+		t.Cleanup(net.Close)
+		linked := m.add(t, wsfanout.Config{Transport: net.Join("A")})
+		require.NoError(t, linked.hub.Revoke(t.Context(), "ann", "secret"))
+		time.Sleep(time.Second)
+		l, err := m.broker.Last(t.Context(), "any")
+		require.NoError(t, err)
+		require.Zero(t, l.Newest, "entries in the broker")
+		for _, s := range []*server{linked, start(t, wsfanout.Config{})} {
+			publish(t, s, bus.Prefix+"journal", "a")
+		}
+	})
+}
+
+func TestMeshlessRevokeOutlastsAnOutageAtTheStart(t *testing.T) {
+	inMeshless(t, 1, wsfanout.Config{}, func(t *testing.T, m *meshless) {
+		ann := record(t, m.all[0], "ann")
+		m.broker.Break()
+		hub, err := wsfanout.New(wsfanout.Config{Broker: m.broker})
+		require.NoError(t, err)
+		go hub.Run(t.Context())
+		err = hub.Revoke(t.Context(), "ann", "")
+		m.broker.Mend()
+		time.Sleep(5 * time.Second)
+		require.Equal(t, 4003, ann.closeCode())
+		require.ErrorIs(t, err, wsfanout.ErrUnreachable)
+	})
+}
+
+func TestMeshlessHubIsFoundAfterTheListHasExpired(t *testing.T) {
+	inMeshless(t, 1, wsfanout.Config{}, func(t *testing.T, m *meshless) {
+		net := wsfanouttest.NewNetwork()
+		t.Cleanup(net.Close)
+		time.Sleep(2 * time.Second)
+		m.broker.Forget(0)
+		linked := m.add(t, wsfanout.Config{Transport: net.Join("A"), Bridge: true})
+		time.Sleep(time.Second)
+		joinRooms(t, m.all[0], "ann")
+		linked.present(t, manyRooms, "ann")
+		requireOperations(t, linked, m.all[0])
+		requireOperations(t, m.all[0], linked)
+	})
 }

@@ -3,7 +3,6 @@ package wsfanout
 import (
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/nines-go/nines/internal/lifecycle"
@@ -41,7 +40,7 @@ type peers struct {
 	timeouts *timeouts
 	wire     wire.Version // the newest frame format; tests use older ones
 
-	bus atomic.Pointer[bus.Bus] // reaches the hubs that have no link; nil without a Broker
+	bus *bus.Bus // reaches the hubs that have no link; nil unless Config.usesBus
 
 	// Both callbacks run with the protocol lock. onRejoinLocked is called when a peer returns from
 	// an absence during which this node was cut off from the majority. onResyncLocked is called

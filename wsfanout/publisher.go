@@ -107,7 +107,7 @@ func (pb *publisher) prepare(topic string, data []byte, opts *PublishOptions) (h
 
 // encode validates a message and returns the data of its record.
 func (pb *publisher) encode(topic string, data []byte, o *PublishOptions) ([]byte, error) {
-	if err := checkTopic(topic); err != nil {
+	if err := pb.cfg.checkTopic(topic); err != nil {
 		return nil, fmt.Errorf("wsfanout: publish: %w", err)
 	}
 	if len(data) > pb.cfg.MaxMessage {

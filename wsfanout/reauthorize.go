@@ -85,7 +85,7 @@ const journalKey = ""
 // awaitJournalLocked begins a round that awaits a read of the journal, if this hub depends on it.
 // That wait has no timeout: the hub is not ready meanwhile, and rarely has messages to deliver.
 func (r *reauthorizer) awaitJournalLocked() {
-	if b := r.peers.activeBus(); b != nil {
+	if b := r.peers.bus; b != nil {
 		r.beginLocked()
 		r.delivery.Later(r.holdLocked) // also the connections that have come during the wait
 		r.awaited[journalKey] = b.Recheck()

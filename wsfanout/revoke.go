@@ -96,8 +96,8 @@ func (v *revocation) matches(id Identity, at time.Duration) bool {
 // revocation before it delivers anything from the others, if it returns within 24 hours; see
 // [Config.Reauthorize].
 //
-// If some hub has a Broker and no Transport, Revoke also waits until the broker has stored the
-// revocation. After 10 s the error wraps ErrUnreachable, and the hub keeps trying while it runs.
+// If [Config.Broker] carries revocations, Revoke also waits until the broker has stored this one.
+// After 10 s the error wraps ErrUnreachable, and the hub keeps trying while it runs.
 func (h *Hub) Revoke(ctx context.Context, user, session string) error {
 	if h.closed() {
 		return ErrClosed
@@ -106,11 +106,6 @@ func (h *Hub) Revoke(ctx context.Context, user, session string) error {
 	h.revoker.revoke("", []revocation{v})
 	ctx, cancel := context.WithTimeout(ctx, h.cfg.timeouts.command)
 	defer cancel()
-	if h.cfg.Broker != nil && h.cfg.Transport == nil {
-		if err := h.proto.waitUntilReady(ctx); err != nil {
-			return fmt.Errorf("wsfanout: revoke: %w", err)
-		}
-	}
 	return h.revoker.record(ctx, v)
 }
 
@@ -124,18 +119,14 @@ type revoker struct {
 	lostAt   time.Duration // when the broker was last found to have lost some; guarded by delivery
 }
 
-// record stores a revocation of this hub in the broker, and waits for that if any hub depends on it.
+// record stores a revocation of this hub in the broker, if the hub uses the bus.
 func (r *revoker) record(ctx context.Context, v revocation) error {
-	b := r.peers.bus.Load()
+	b := r.peers.bus
 	if b == nil {
 		return nil
 	}
-	stored := b.Record(busMessage{Revoked: &v}.encode())
-	if !b.Active() {
-		return nil
-	}
 	select {
-	case <-stored:
+	case <-b.Record(busMessage{Revoked: &v}.encode()):
 		return nil
 	case <-r.peers.life.Done():
 		return ErrClosed

@@ -108,7 +108,7 @@ func (h *Hub) Subscribe(ctx context.Context, topic string, opts *SubscribeOption
 
 func (h *Hub) subscribe(ctx context.Context, topic string, o *SubscribeOptions) (*Subscription, error) {
 	began := h.now()
-	if err := checkTopic(topic); err != nil {
+	if err := h.cfg.checkTopic(topic); err != nil {
 		return nil, err
 	}
 	from, err := cursor.Parse(o.Cursor)

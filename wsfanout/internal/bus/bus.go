@@ -6,9 +6,6 @@
 //
 // It needs only the required methods of a broker, and an idle hub's traffic does not depend on the
 // number of hubs. All entries are JSON, and hubs of every version share them.
-//
-// A hub that also has a transport is "linked". It is a member only while some member is not linked,
-// which lets a cluster drop or gain its links one node at a time.
 package bus
 
 import (
@@ -61,11 +58,8 @@ type Handler interface {
 
 // Config configures a Bus.
 type Config struct {
-	ID      string // unique to this start of the process
-	Linked  bool
 	Broker  Broker
 	Handler Handler
-	Timeout time.Duration // for a request, and the silence after which a member is removed
 }
 
 // A Bus is one hub's end of the bus. It is safe for concurrent use.
@@ -80,6 +74,9 @@ type Bus struct {
 // env is what the parts of a Bus share.
 type env struct {
 	Config
+	// Run sets these two fields.
+	ID      string        // unique to this start of the process
+	Timeout time.Duration // for a request, and the silence after which a member is removed
 
 	mu  sync.Mutex
 	ctx context.Context // nil unless Run is running
@@ -87,7 +84,7 @@ type env struct {
 	wg  sync.WaitGroup
 }
 
-// New returns a Bus that does nothing until Run is called.
+// New returns a Bus that only queues the messages of Record until Run is called.
 func New(cfg Config) *Bus {
 	b := &Bus{env: env{Config: cfg}, ready: make(chan struct{})}
 	b.members = members{env: &b.env, stale: make(chan struct{}, 1), turn: make(chan struct{}, 1)}
@@ -98,10 +95,10 @@ func New(cfg Config) *Bus {
 }
 
 // Run joins the members and serves until ctx ends. It retries whatever the broker refuses.
-func (b *Bus) Run(ctx context.Context) {
+func (b *Bus) Run(ctx context.Context, id string, timeout time.Duration) {
 	e := &b.env
 	e.mu.Lock()
-	e.ctx = ctx
+	e.ctx, e.ID, e.Timeout = ctx, id, timeout
 	e.mu.Unlock()
 	changed := func() { wake.Send(b.members.stale) }
 	defer e.follow(ctx, inboxTopic+e.ID, b.inbox.receive, func() {})()
@@ -122,9 +119,6 @@ func (b *Bus) Run(ctx context.Context) {
 
 // Ready is closed when the hub has joined. It misses no notice that is recorded afterwards.
 func (b *Bus) Ready() <-chan struct{} { return b.ready }
-
-// Active reports whether this hub depends on the bus, because it or another member is not linked.
-func (b *Bus) Active() bool { return b.members.active() }
 
 // Err returns the error of the latest request for the members or the journal.
 func (b *Bus) Err() error {

@@ -15,17 +15,15 @@ import (
 const (
 	journalTopic = Prefix + "journal"
 
-	passiveInterval = time.Minute           // between reads while the hub is not active
-	broadcastDelay  = 25 * time.Millisecond // for each member, so a hub receives at most 40 pages a second
-	maxQueuedPages  = 16
-	noticeOverhead  = 48 // bytes of JSON around a message
+	broadcastDelay = 25 * time.Millisecond // for each member, so a hub receives at most 40 pages a second
+	maxQueuedPages = 16
+	noticeOverhead = 48 // bytes of JSON around a message
 )
 
 // A page is an entry of the journal, or a message to its followers.
 type page struct {
-	After   uint64   `json:"after,omitempty"`  // the number of the previous entry, so that a hole shows
-	Linked  bool     `json:"linked,omitempty"` // linked hubs get these notices over their links
-	Lost    bool     `json:"lost,omitempty"`   // the writer had to leave notices out
+	After   uint64   `json:"after,omitempty"` // the number of the previous entry, so that a hole shows
+	Lost    bool     `json:"lost,omitempty"`  // the writer had to leave notices out
 	Notices []notice `json:"notices"`
 
 	size   int
@@ -75,7 +73,7 @@ func (b *Bus) Record(message []byte) <-chan struct{} {
 	defer j.mu.Unlock()
 	if n := len(j.queue); n == 0 || !j.queue[n-1].add(message, limit) {
 		if n < maxQueuedPages {
-			j.queue = append(j.queue, &page{Linked: j.Linked, stored: make(chan struct{})})
+			j.queue = append(j.queue, &page{stored: make(chan struct{})})
 		}
 		if p := j.queue[len(j.queue)-1]; !p.add(message, limit) {
 			p.Lost = true
@@ -91,7 +89,7 @@ func (b *Bus) Broadcast(message []byte) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	if j.broadcast == nil {
-		j.broadcast = &page{Linked: j.Linked}
+		j.broadcast = &page{}
 		j.spawn(func(ctx context.Context) {
 			_ = backoff.Sleep(ctx, broadcastDelay*time.Duration(len(b.Members())))
 			j.mu.Lock()
@@ -147,10 +145,8 @@ func (j *journal) handle(e relay.Entry) (after uint64, complete bool) {
 	if json.Unmarshal(e.Data, &p) != nil {
 		return 0, false
 	}
-	if !p.Linked || !j.Linked {
-		for _, n := range p.Notices {
-			j.Handler.Notice(n.Message, n.Age)
-		}
+	for _, n := range p.Notices {
+		j.Handler.Notice(n.Message, n.Age)
 	}
 	return p.After, !p.Lost
 }
@@ -169,9 +165,7 @@ func (j *journal) receive(e relay.Entry) {
 }
 
 func (j *journal) doubt() {
-	if j.members.active() {
-		j.Handler.Doubt()
-	}
+	j.Handler.Doubt()
 	wake.Send(j.stale)
 }
 
@@ -186,15 +180,12 @@ func (j *journal) begin(ctx context.Context) error {
 func (j *journal) watch(ctx context.Context) {
 	tick := time.NewTicker(interval)
 	defer tick.Stop()
-	for readAt := time.Now(); ; {
+	for {
 		select {
 		case <-ctx.Done():
 			return
 		case <-j.stale:
 		case <-tick.C:
-			if !j.members.active() && time.Since(readAt) < passiveInterval {
-				continue
-			}
 		}
 		j.retry(ctx, func(ctx context.Context) error {
 			err := j.verify(ctx)
@@ -203,7 +194,6 @@ func (j *journal) watch(ctx context.Context) {
 			}
 			return err
 		})
-		readAt = time.Now()
 	}
 }
 
@@ -231,13 +221,13 @@ func (j *journal) verify(ctx context.Context) error {
 		j.last.Store(last)
 	}
 	j.store, j.newest = l.ID, l.Newest
-	if j.lost { // The list may be lost too, and it says whether this hub depends on the journal.
+	if j.lost { // The list may be lost too.
 		j.doubt()
 		if err := j.members.refresh(ctx); err != nil {
 			return err
 		}
 	}
-	j.Handler.Verified(check, j.lost && j.members.active())
+	j.Handler.Verified(check, j.lost)
 	j.lost = false
 	return nil
 }

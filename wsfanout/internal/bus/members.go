@@ -13,20 +13,17 @@ const membersTopic = Prefix + "members"
 // A list is an entry of membersTopic. Only the last one counts.
 type list struct {
 	Version uint64          `json:"version"` // counts joins and removals, also after the broker lost data
-	Linked  map[string]bool `json:"linked"`  // has a key for each member
+	Members map[string]bool `json:"members"`
 
-	ids []string // those keys, sorted
+	ids []string // the keys of Members, sorted
 }
 
-func (l *list) has(id string) bool {
-	_, ok := l.Linked[id]
-	return ok
-}
+func (l *list) has(id string) bool { return l.Members[id] }
 
 // changesFrom returns the number of hubs that are in only one of two lists.
 func (l *list) changesFrom(old *list) uint64 {
-	n := len(l.Linked) + len(old.Linked)
-	for id := range l.Linked {
+	n := len(l.Members) + len(old.Members)
+	for id := range l.Members {
 		if old.has(id) {
 			n -= 2
 		}
@@ -49,12 +46,9 @@ func (b *Bus) Members() []string { return b.members.current.Load().ids }
 
 // Leave removes this hub from the members. If ctx ends first, the others remove it later.
 func (b *Bus) Leave(ctx context.Context) {
-	if b.members.leaving.Store(true); b.Active() {
-		b.env.retry(ctx, b.members.refresh)
-	}
+	b.members.leaving.Store(true)
+	b.env.retry(ctx, b.members.refresh)
 }
-
-func (m *members) active() bool { return !m.Linked || len(m.current.Load().ids) > 0 }
 
 func (m *members) watch(ctx context.Context) {
 	for {
@@ -90,22 +84,19 @@ func (m *members) update(ctx context.Context, failed []string) error {
 	if lost { // A hub that has joined since the loss adds itself again.
 		stored = *known
 	}
-	next := &list{Version: stored.Version, Linked: map[string]bool{m.ID: m.Linked}}
-	maps.Copy(next.Linked, stored.Linked)
-	maps.DeleteFunc(next.Linked, func(id string, _ bool) bool {
+	next := &list{Version: stored.Version, Members: map[string]bool{m.ID: true}}
+	maps.Copy(next.Members, stored.Members)
+	maps.DeleteFunc(next.Members, func(id string, _ bool) bool {
 		return slices.Contains(failed, id) || id == m.ID && m.leaving.Load()
 	})
-	if !slices.Contains(slices.Collect(maps.Values(next.Linked)), false) {
-		clear(next.Linked)
-	}
-	if lost || !maps.Equal(next.Linked, stored.Linked) {
+	if lost || !maps.Equal(next.Members, stored.Members) {
 		next.Version += next.changesFrom(&stored)
 		if err := m.append(ctx, membersTopic, log, next); err != nil {
 			return err
 		}
 	}
-	if next.Version != known.Version || !maps.Equal(next.Linked, known.Linked) {
-		next.ids = slices.Sorted(maps.Keys(next.Linked))
+	if next.Version != known.Version || !maps.Equal(next.Members, known.Members) {
+		next.ids = slices.Sorted(maps.Keys(next.Members))
 		m.current.Store(next)
 		m.Handler.MembersChanged(next.Version != known.Version+next.changesFrom(known))
 		m.applied.Store(next.Version)

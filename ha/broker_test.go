@@ -40,3 +40,13 @@ func TestBrokerConnectsHubsWithoutLinks(t *testing.T) {
 		require.Equal(t, "hello", string(e.Data))
 	})
 }
+
+// Such a hub may run beside hubs that were wired by hand, which send revocations only over links.
+func TestBrokerInTheHubsConfigKeepsTheLinks(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		app := open(t, sqlitePool(t), nil)
+		hub, err := app.Hub(&wsfanout.Config{Broker: wsfanouttest.NewBroker()})
+		require.NoError(t, err)
+		require.Same(t, app.Node(), hub.Transport())
+	})
+}

@@ -45,7 +45,7 @@ func (a *App) Hub(cfg *wsfanout.Config) (*wsfanout.Hub, error) {
 		if c.Broker == nil {
 			c.Broker = a.broker
 		}
-		if c.Broker == nil && c.Transport == nil {
+		if c.Transport == nil && (a.broker == nil || c.Bridge) {
 			c.Transport = a.node
 		}
 		c.Cursors = cmp.Or[wsfanout.CursorStore](c.Cursors, a.values)

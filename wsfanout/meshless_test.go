@@ -27,6 +27,7 @@ type brokerPort struct {
 	wsfanout.Broker
 	cut      atomic.Bool  // nothing arrives, and reads fail
 	lossy    atomic.Bool  // every third message that was sent to this hub is dropped
+	distant  atomic.Bool  // appends take 100 ms
 	received atomic.Int64 // messages
 }
 
@@ -49,6 +50,13 @@ func (p *brokerPort) Read(ctx context.Context, topic string, after uint64) (wsfa
 		return wsfanout.Log{}, errors.New("cut off")
 	}
 	return p.Broker.Read(ctx, topic, after)
+}
+
+func (p *brokerPort) Append(ctx context.Context, store, topic, id string, after uint64, data []byte) (wsfanout.Entry, bool, error) {
+	if p.distant.Load() {
+		time.Sleep(100 * time.Millisecond)
+	}
+	return p.Broker.Append(ctx, store, topic, id, after, data)
 }
 
 // meshless is a cluster of hubs on one broker.
@@ -236,6 +244,21 @@ func TestMeshlessRevokeOutlastsAnOutage(t *testing.T) {
 			require.ErrorIs(t, errs[i], wsfanout.ErrUnreachable)
 			require.Equal(t, 4003, c.closeCode())
 		}
+	})
+}
+
+func TestMeshlessBusyHubDoesNotStarveDistantOnes(t *testing.T) {
+	inMeshless(t, 4, wsfanout.Config{}, func(t *testing.T, m *meshless) {
+		results := make(chan error, 3)
+		for i, s := range m.all[1:] {
+			m.ports[1+i].distant.Store(true)
+			go func() { results <- s.hub.Revoke(t.Context(), "ann", "") }()
+		}
+		for len(results) < cap(results) {
+			require.NoError(t, m.all[0].hub.Revoke(t.Context(), "bob", ""))
+			time.Sleep(30 * time.Millisecond)
+		}
+		require.NoError(t, errors.Join(<-results, <-results, <-results))
 	})
 }
 

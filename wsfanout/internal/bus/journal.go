@@ -3,6 +3,7 @@ package bus
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -22,9 +23,10 @@ const (
 
 // A page is an entry of the journal, or a message to its followers.
 type page struct {
-	After   uint64   `json:"after,omitempty"` // the number of the previous entry, so that a hole shows
-	Lost    bool     `json:"lost,omitempty"`  // the writer had to leave notices out
-	Notices []notice `json:"notices"`
+	After   uint64        `json:"after,omitempty"`  // the number of the previous entry, so that a hole shows
+	Lost    bool          `json:"lost,omitempty"`   // the writer had to leave notices out
+	Waited  time.Duration `json:"waited,omitempty"` // set by a writer that has made a claim
+	Notices []notice      `json:"notices"`
 
 	size   int
 	stored chan struct{}
@@ -54,6 +56,7 @@ type journal struct {
 	stale, queued chan struct{} // wake watch and write
 	checks        atomic.Uint64 // counts the calls of Recheck
 	last          atomic.Uint64 // all entries up to this number have been handled
+	claim         claim
 
 	// Only the goroutine that reads uses these fields.
 	store  string
@@ -119,14 +122,18 @@ func (j *journal) write(ctx context.Context) {
 		j.queue = nil
 		j.mu.Unlock()
 		for _, p := range pages {
-			if j.retry(ctx, func(ctx context.Context) error { return j.writePage(ctx, p) }) {
+			began := time.Now()
+			if j.retry(ctx, func(ctx context.Context) error { return j.writePage(ctx, p, began) }) {
 				close(p.stored)
 			}
 		}
 	}
 }
 
-func (j *journal) writePage(ctx context.Context, p *page) error {
+func (j *journal) writePage(ctx context.Context, p *page, began time.Time) error {
+	if j.claim.precedes(began) {
+		return relay.ErrMoved
+	}
 	l, err := j.Broker.Last(ctx, journalTopic)
 	if err != nil {
 		return err
@@ -135,7 +142,13 @@ func (j *journal) writePage(ctx context.Context, p *page) error {
 	for i, n := range p.Notices {
 		p.Notices[i].Age = time.Since(n.at)
 	}
-	return j.append(ctx, journalTopic, l, p)
+	err = j.append(ctx, journalTopic, l, p)
+	// A hub whose appends fail for another reason must not hold up the others.
+	if errors.Is(err, relay.ErrMoved) && time.Since(began) > claimAfter {
+		p.Waited = time.Since(began)
+		j.send(journalTopic, page{Waited: p.Waited})
+	}
+	return err
 }
 
 // handle passes the notices of an entry on. It returns the number of the previous entry, and
@@ -144,6 +157,9 @@ func (j *journal) handle(e relay.Entry) (after uint64, complete bool) {
 	var p page
 	if json.Unmarshal(e.Data, &p) != nil {
 		return 0, false
+	}
+	if p.Waited > 0 {
+		j.claim.observe(p.Waited, e.Number != 0)
 	}
 	for _, n := range p.Notices {
 		j.Handler.Notice(n.Message, n.Age)

@@ -52,6 +52,12 @@ func (a *arbiter) Authority() (epoch uint64, ok bool) {
 	return v.Epoch, a.cfg.Single || v.Authoritative(time.Now)
 }
 
+// Sole implements serving.Arbiter.
+func (a *arbiter) Sole() bool {
+	_, ok := a.Authority()
+	return ok && !a.verdict.Load().Searching && len(a.roster.alive()) == 1
+}
+
 func (a *arbiter) evaluate() *control.Verdict {
 	a.roster.mu.Lock()
 	defer a.roster.mu.Unlock()

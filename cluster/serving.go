@@ -23,7 +23,7 @@ func (n *Node) Serving() bool { return !n.arbiter.verdict.Load().Yielding }
 // passes to the other side, it can be true on both for a moment. It does not block.
 func (n *Node) Authoritative() bool {
 	_, ok := n.arbiter.Authority()
-	return ok && !n.arbiter.verdict.Load().Searching
+	return ok
 }
 
 // unable reports whether this node is not ready for a lasting reason other than the serving rule.

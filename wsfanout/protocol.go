@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/nines-go/nines/internal/lifecycle"
+	"github.com/nines-go/nines/internal/serving"
 	"github.com/nines-go/nines/wsfanout/internal/home"
 	"github.com/nines-go/nines/wsfanout/internal/presence"
 	"github.com/nines-go/nines/wsfanout/internal/wire"
@@ -106,8 +107,8 @@ func (pr *protocol) startEngine(ctx context.Context, changed <-chan struct{}) (b
 			}
 		}
 		cfg.ID = t.ID()
-		if a, ok := t.(interface{ Authoritative() bool }); ok {
-			cfg.Sole = func() bool { return len(t.Alive()) == 1 && a.Authoritative() }
+		if a := serving.Of(t); a != nil {
+			cfg.Sole = a.Sole
 		}
 	}
 	pr.mu.Lock()

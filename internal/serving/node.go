@@ -26,6 +26,10 @@ type Arbiter interface {
 	// other nodes may have stopped waiting for it.
 	Authority() (epoch uint64, ok bool)
 
+	// Sole reports whether the node has authority, is the only member, and has had the time to find
+	// others. It does not block.
+	Sole() bool
+
 	// AwaitExclusive waits until no process outside the node's view has authority in an epoch that
 	// began before the call. It returns an error if the node yields or cannot establish that.
 	AwaitExclusive(ctx context.Context) error

@@ -1,6 +1,6 @@
 // Package filestore stores files under keys, with the same behavior in a shared directory
-// (dirstore), an S3 bucket (s3store) or memory (memstore). The modules azurestore and gcsstore add
-// Azure Blob Storage and Google Cloud Storage.
+// (dirstore), an S3 bucket (s3store), the database (sqlstore) or memory (memstore). The modules
+// azurestore and gcsstore add Azure Blob Storage and Google Cloud Storage.
 //
 //	store, err := dirstore.Open(ctx, dirstore.Config{Dir: "/mnt/nas/app"})
 //	if err != nil {

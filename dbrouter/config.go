@@ -83,9 +83,9 @@ type Config struct {
 
 	// FollowMaster makes the router follow a failover. If the master is unavailable or read-only
 	// and exactly one other server accepts writes, the two swap roles, typically within 50 ms of
-	// the promotion. The router never promotes a server. While two servers accept writes, calls on
-	// the master fail with ErrTwoMasters. Replicas must be read-only on the server (read_only=1 on
-	// MySQL and MariaDB), or RoleQuery must identify them.
+	// the promotion. The router never promotes a server. While two servers accept writes and neither
+	// is a former master, calls on the master fail with ErrTwoMasters. Replicas must be read-only on
+	// the server (read_only=1 on MySQL and MariaDB), or RoleQuery must identify them.
 	FollowMaster bool
 
 	// MasterWait is how long unsent calls and RunTx wait while the master refuses connections or is

@@ -2,6 +2,7 @@ package dbrouter
 
 import (
 	"context"
+	"database/sql/driver"
 	"sync"
 	"testing"
 	"time"
@@ -113,4 +114,10 @@ func (r *Router) RestoreTimeouts(t *testing.T, i int) {
 			return s.state.last.Sent.After(began)
 		}, "the source is probed")
 	}
+}
+
+// WithProbeConn calls fn with a probe connection of the first replica, as a probe does.
+func (r *Router) WithProbeConn(ctx context.Context, fn func(driver.Conn)) error {
+	s := r.top.Load().sources()[1]
+	return s.withConn(ctx, s.probePool, timing.Timeout, func(c driver.Conn) error { fn(c); return nil })
 }

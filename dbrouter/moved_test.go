@@ -10,6 +10,7 @@ import (
 	"time"
 	"unsafe"
 
+	"github.com/jackc/pgx/v5/stdlib"
 	"github.com/lib/pq"
 	"github.com/stretchr/testify/require"
 
@@ -92,10 +93,15 @@ func TestRoleComesFromTheServer(t *testing.T) {
 	})
 	reportsRunOn(r, 1)
 	c.Replayed()
-	c.Kill(0)
-	c.Promote(1)
-	c.Follow(2, 1)
-	timing.Eventually(t, func() bool { got, _ := port(ctx, r.Reports()); return got == portOf(c.Addr(2)) })
+	var busy *stdlib.Conn
+	require.NoError(t, r.WithProbeConn(ctx, func(conn driver.Conn) {
+		busy = conn.(*stdlib.Conn)
+		c.Kill(0)
+		c.Promote(1)
+		c.Follow(2, 1)
+		timing.Eventually(t, func() bool { got, _ := port(ctx, r.Reports()); return got == portOf(c.Addr(2)) })
+	}))
+	require.True(t, busy.Conn().IsClosed(), "a probe in flight must not lead later ones back to the master")
 	reportsRunOn(r, 2)
 }
 

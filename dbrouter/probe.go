@@ -39,6 +39,7 @@ func (s *source) loginTimeout(queryTimeout time.Duration) time.Duration {
 // withConn calls fn with a connection of db, and again if that one turns out to be dead.
 func (s *source) withConn(ctx context.Context, db *sql.DB, login time.Duration, fn func(driver.Conn) error) error {
 	for try := 0; ; try++ {
+		renewals := s.renewals.Load()
 		dial, cancel := context.WithTimeout(ctx, s.slack.Of(login))
 		conn, err := db.Conn(dial)
 		if err != nil && contextEnded(dial) {
@@ -54,11 +55,32 @@ func (s *source) withConn(ctx context.Context, db *sql.DB, login time.Duration, 
 			}
 			return nil
 		})
-		_ = conn.Close()
+		s.release(conn, renewals)
 		if try == probeConns || !errors.Is(err, driver.ErrBadConn) {
 			return err
 		}
 	}
+}
+
+// release returns a probe's connection to its pool, unless renew has been called while it was out.
+func (s *source) release(conn *sql.Conn, renewals uint64) {
+	s.renewMu.RLock()
+	defer s.renewMu.RUnlock()
+	if s.renewals.Load() != renewals {
+		_ = conn.Raw(func(any) error { return driver.ErrBadConn })
+	}
+	_ = conn.Close()
+}
+
+// renew keeps all open connections, idle or busy, from being used again.
+func (s *source) renew(cfg *Config) {
+	s.conns.Renew()
+	s.dropIdle(cfg)
+	s.renewMu.Lock()
+	defer s.renewMu.Unlock()
+	s.probePool.SetMaxIdleConns(-1)
+	s.renewals.Add(1) // only now, because a probe that reads it must not find an old connection
+	s.probePool.SetMaxIdleConns(probeConns)
 }
 
 // probe queries the source's identity, role and position, with the usual timeouts.
@@ -90,6 +112,8 @@ func (r *Router) recordProbe(ctx context.Context, t *topology, s *source, rep pr
 		// Discovery replaces the whole pool and changes the generation in one step. Dropping idle
 		// connections would move some writes first, while busy connections stay on the old master.
 		r.startDiscovery()
+	case replaced && s.isReplica():
+		s.renew(t.cfg) // a busy connection may lead to a server that has been promoted
 	case replaced:
 		s.dropIdle(t.cfg) // the server has restarted, or the name has moved
 	}
@@ -105,12 +129,7 @@ func (s *source) storeProbe(cfg *Config, v *probeResult) {
 		s.caughtUpTo.Store(0)
 	}
 	if s.isReplica() && v.isMaster && !last.isMaster && last != unprobed {
-		s.conns.Renew()
-		s.dropIdle(cfg)
-		s.dropMu.Lock()
-		defer s.dropMu.Unlock()
-		s.probePool.SetMaxIdleConns(-1)
-		s.probePool.SetMaxIdleConns(probeConns)
+		s.renew(cfg)
 	}
 }
 

@@ -68,8 +68,10 @@ type source struct {
 	loggedProblems []problem                // used by the monitor only
 
 	inFlight sqlconn.InFlight
-	dropMu   sync.Mutex // serializes dropIdle
-	counts   *counts    // shared with the sources that this one replaces
+	dropMu   sync.Mutex    // serializes dropIdle
+	renewMu  sync.RWMutex  // orders renew and release
+	renewals atomic.Uint64 // calls of renew
+	counts   *counts       // shared with the sources that this one replaces
 
 	mu         sync.Mutex // guards the fields below
 	state      state

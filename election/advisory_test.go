@@ -3,6 +3,7 @@ package election_test
 import (
 	"context"
 	"fmt"
+	"runtime"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -12,6 +13,7 @@ import (
 	"github.com/nines-go/nines/election"
 	"github.com/nines-go/nines/election/electiontest"
 	"github.com/nines-go/nines/internal/bubble"
+	"github.com/nines-go/nines/internal/timing"
 )
 
 // Without a database the lowest ID leads, the next one follows it, and each side of a partition has
@@ -103,4 +105,16 @@ func TestQuorum(t *testing.T) {
 			require.NoError(t, n.Shutdown(context.Background()))
 		}
 	})
+}
+
+// The test polls without a pause, so that it can see the moment at which leadership is published.
+func TestStateAgreesAsSoonAsIsLeaderIsTrue(t *testing.T) {
+	for range 50 {
+		a := start(t, electiontest.New(), "a", nil, nil)
+		for ctx := timing.Context(t); !a.IsLeader(); runtime.Gosched() {
+			require.NoError(t, ctx.Err())
+		}
+		require.Equal(t, "a", a.State().LeaderID)
+		a.stop()
+	}
 }

@@ -358,7 +358,6 @@ func (l *loop) publish(now core.Now, s core.Status) {
 	if s.HeldTerm != 0 {
 		t = &heldLease{term: s.HeldTerm, holder: s.Holder, validFrom: s.ValidFrom, advisory: l.advisory != nil, unfenced: s.Unfenced}
 	}
-	e.held.Store(t)
 	e.willing.Store(l.m.Willing(now) && !l.stopping)
 	state := State{LeaderID: s.LeaderID, Term: s.Term, Known: s.Known, Leading: s.HeldTerm != 0 && s.Unfenced, Reason: s.Reason}
 	holding := s.HeldTerm
@@ -366,6 +365,7 @@ func (l *loop) publish(now core.Now, s core.Status) {
 		holding = s.Term
 	}
 	e.mu.Lock()
+	e.held.Store(t) // under the lock, so that a caller who sees IsLeader also sees the new state
 	before := e.state
 	changed := l.updateSpansLocked(s)
 	if e.setStateLocked(state); e.state != before || holding != e.unreleasedTerm {

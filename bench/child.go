@@ -11,40 +11,40 @@ import (
 )
 
 // Each party of a measurement is a process of its own: this program, started again with a role. A
-// child says on its standard output where it can be reached, works, says its result or answers
-// questions, and ends when its standard input does.
+// child prints its address on its standard output, works, prints its result or responds to
+// requests, and ends when its standard input does.
 
 const childArg = "-child"
 
-// roles are the functions that a child may run, by name. say prints a line for the parent.
-var roles = map[string]func(arg string, say func(any)) error{}
+// roles are the functions that a child may run, by name. emit prints a line for the parent.
+var roles = map[string]func(arg string, emit func(any)) error{}
 
 // addRole registers a role whose argument is a J.
-func addRole[J any](name string, fn func(job J, say func(any)) error) {
-	roles[name] = func(arg string, say func(any)) error {
+func addRole[J any](name string, fn func(job J, emit func(any)) error) {
+	roles[name] = func(arg string, emit func(any)) error {
 		var job J
 		if err := json.Unmarshal([]byte(arg), &job); err != nil {
 			return err
 		}
-		return fn(job, say)
+		return fn(job, emit)
 	}
 }
 
-// questions are the lines of a child's standard input.
-var questions = make(chan string)
+// requests are the lines of a child's standard input.
+var requests = make(chan string)
 
-// answer says what fn makes of each question of the parent, until it fails.
-func answer[Q, A any](say func(any), fn func(Q) (A, error)) error {
+// serveRequests responds to each request of the parent with the result of fn, until it fails.
+func serveRequests[Q, A any](emit func(any), fn func(Q) (A, error)) error {
 	for {
 		var q Q
-		if err := json.Unmarshal([]byte(<-questions), &q); err != nil {
+		if err := json.Unmarshal([]byte(<-requests), &q); err != nil {
 			return err
 		}
 		a, err := fn(q)
 		if err != nil {
 			return err
 		}
-		say(a)
+		emit(a)
 	}
 }
 
@@ -52,7 +52,7 @@ type child struct {
 	cmd     *exec.Cmd
 	in      io.WriteCloser
 	out     *bufio.Scanner
-	timeout time.Duration // of hear
+	timeout time.Duration // of receive
 }
 
 func runChild(args []string) int {
@@ -62,18 +62,18 @@ func runChild(args []string) int {
 	}
 	go func() {
 		for in := bufio.NewScanner(os.Stdin); in.Scan(); {
-			questions <- in.Text()
+			requests <- in.Text()
 		}
 		os.Exit(0) // the parent is gone
 	}()
-	say := func(v any) {
+	emit := func(v any) {
 		line, err := json.Marshal(v)
 		if err != nil {
 			panic(err)
 		}
 		fmt.Println(string(line))
 	}
-	if err := roles[args[0]](args[1], say); err != nil {
+	if err := roles[args[0]](args[1], emit); err != nil {
 		fmt.Fprintf(os.Stderr, "bench: %s: %v\n", args[0], err)
 		return 1
 	}
@@ -108,22 +108,22 @@ func startProgram(path string, args ...string) (c *child, err error) {
 	return c, c.cmd.Start()
 }
 
-// hear reads the next line of the child into v.
-func (c *child) hear(v any) error {
+// receive reads the next line of the child into v.
+func (c *child) receive(v any) error {
 	stuck := time.AfterFunc(c.timeout, func() { c.cmd.Process.Kill() })
 	defer stuck.Stop()
 	if !c.out.Scan() {
-		return fmt.Errorf("%s ended without an answer", c.cmd.Args[1:])
+		return fmt.Errorf("%s ended without a response", c.cmd.Args[1:])
 	}
 	return json.Unmarshal(c.out.Bytes(), v)
 }
 
-// ask puts a question to the child and reads the answer into v.
-func (c *child) ask(question, v any) error {
-	if err := json.NewEncoder(c.in).Encode(question); err != nil {
+// call sends a request to the child and reads the response into v.
+func (c *child) call(request, v any) error {
+	if err := json.NewEncoder(c.in).Encode(request); err != nil {
 		return err
 	}
-	return c.hear(v)
+	return c.receive(v)
 }
 
 // end ends the child.
@@ -139,7 +139,7 @@ func (c *child) cpu() time.Duration {
 	return c.cmd.ProcessState.UserTime() + c.cmd.ProcessState.SystemTime()
 }
 
-// await asks done at an interval until it says yes or fails, for half a minute at most.
+// await polls done until it returns true or fails, for half a minute at most.
 func await(what string, interval time.Duration, done func() (bool, error)) error {
 	for deadline := time.Now().Add(30 * time.Second); time.Now().Before(deadline); time.Sleep(interval) {
 		if ok, err := done(); ok || err != nil {

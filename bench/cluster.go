@@ -93,7 +93,7 @@ func (c *idleCluster) each(what string, ok func(clusterView) bool) error {
 	for _, n := range c.nodes {
 		if err := await(what, 20*time.Millisecond, func() (bool, error) {
 			var v clusterView
-			err := n.ask(nil, &v)
+			err := n.call(nil, &v)
 			return err == nil && ok(v), err
 		}); err != nil {
 			return err
@@ -179,7 +179,7 @@ func (c *idleCluster) kill() (took time.Duration, err error) {
 	c.nodes[0].cmd.Process.Kill()
 	c.nodes[0].end()
 	c.nodes = c.nodes[1:]
-	time.Sleep(50 * time.Millisecond) // asking would disturb
+	time.Sleep(50 * time.Millisecond) // polling would disturb
 	err = c.each("the death to be known", func(v clusterView) bool {
 		took = max(took, v.Death.Sub(began))
 		return v.Death.After(began)

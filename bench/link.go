@@ -116,7 +116,7 @@ func linkMeasure(kind string, job linkJob) (r linkResult, err error) {
 		}
 		defer server.end()
 		children = append(children, server)
-		if err := server.hear(&job.Addr); err != nil {
+		if err := server.receive(&job.Addr); err != nil {
 			return r, err
 		}
 	}
@@ -126,7 +126,7 @@ func linkMeasure(kind string, job linkJob) (r linkResult, err error) {
 	}
 	defer receiver.end()
 	children = append(children, receiver)
-	if err := receiver.hear(&job.Addr); err != nil {
+	if err := receiver.receive(&job.Addr); err != nil {
 		return r, err
 	}
 	sender, err := start("link.sender."+kind, job)
@@ -135,7 +135,7 @@ func linkMeasure(kind string, job linkJob) (r linkResult, err error) {
 	}
 	defer sender.end()
 	children = append(children, sender)
-	err = receiver.hear(&r)
+	err = receiver.receive(&r)
 	return r, err
 }
 

@@ -30,7 +30,7 @@ func (grpcBytes) Unmarshal(data mem.BufferSlice, v any) error {
 }
 
 func init() {
-	addRole("link.receiver.grpc", func(job linkJob, say func(any)) error {
+	addRole("link.receiver.grpc", func(job linkJob, emit func(any)) error {
 		l, err := net.Listen("tcp", "127.0.0.1:0")
 		if err != nil {
 			return err
@@ -47,8 +47,8 @@ func init() {
 		}
 		go grpc.NewServer(grpc.UnknownServiceHandler(receive), grpc.ForceServerCodecV2(grpcBytes{}), grpc.ReadBufferSize(128<<10),
 			grpc.StaticStreamWindowSize(grpcWindow), grpc.StaticConnWindowSize(grpcWindow)).Serve(l)
-		say(l.Addr().String())
-		say(m.result())
+		emit(l.Addr().String())
+		emit(m.result())
 		rest()
 		return nil
 	})

@@ -12,12 +12,12 @@ import (
 // Nothing is acknowledged, kept, counted or bounded by the receiver.
 
 func init() {
-	addRole("link.receiver.limit", func(job linkJob, say func(any)) error {
+	addRole("link.receiver.limit", func(job linkJob, emit func(any)) error {
 		l, err := net.Listen("tcp", "127.0.0.1:0")
 		if err != nil {
 			return err
 		}
-		say(l.Addr().String())
+		emit(l.Addr().String())
 		c, err := l.Accept()
 		if err != nil {
 			return err
@@ -37,10 +37,10 @@ func init() {
 			m.take(b[4:])
 			r.Discard(n)
 		}
-		say(m.result())
+		emit(m.result())
 		return nil
 	})
-	addRole("link.sender.limit", func(job linkJob, say func(any)) error {
+	addRole("link.sender.limit", func(job linkJob, emit func(any)) error {
 		c, err := net.Dial("tcp", job.Addr)
 		if err != nil {
 			return err

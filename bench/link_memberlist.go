@@ -27,18 +27,18 @@ func linkMemberlist(name string, take func([]byte)) (*memberlist.Memberlist, err
 }
 
 func init() {
-	addRole("link.receiver.memberlist", func(job linkJob, say func(any)) error {
+	addRole("link.receiver.memberlist", func(job linkJob, emit func(any)) error {
 		m := newLinkMeter(job)
 		l, err := linkMemberlist("receiver", m.take)
 		if err != nil {
 			return err
 		}
-		say(l.LocalNode().Address())
-		say(m.result())
+		emit(l.LocalNode().Address())
+		emit(m.result())
 		rest()
 		return nil
 	})
-	addRole("link.sender.memberlist", func(job linkJob, say func(any)) error {
+	addRole("link.sender.memberlist", func(job linkJob, emit func(any)) error {
 		l, err := linkMemberlist("sender", func([]byte) {})
 		if err != nil {
 			return err

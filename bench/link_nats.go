@@ -26,16 +26,16 @@ func runNATS(opts *server.Options) (*server.Server, error) {
 }
 
 func init() {
-	addRole("link.server.nats", func(job linkJob, say func(any)) error {
+	addRole("link.server.nats", func(job linkJob, emit func(any)) error {
 		s, err := runNATS(&server.Options{})
 		if err != nil {
 			return err
 		}
-		say(s.ClientURL())
+		emit(s.ClientURL())
 		rest()
 		return nil
 	})
-	addRole("link.receiver.nats", func(job linkJob, say func(any)) error {
+	addRole("link.receiver.nats", func(job linkJob, emit func(any)) error {
 		nc, err := nats.Connect(job.Addr)
 		if err != nil {
 			return err
@@ -51,12 +51,12 @@ func init() {
 		if err := nc.Flush(); err != nil {
 			return err
 		}
-		say(job.Addr)
-		say(m.result())
+		emit(job.Addr)
+		emit(m.result())
 		rest()
 		return nil
 	})
-	addRole("link.sender.nats", func(job linkJob, say func(any)) error {
+	addRole("link.sender.nats", func(job linkJob, emit func(any)) error {
 		nc, err := nats.Connect(job.Addr)
 		if err != nil {
 			return err

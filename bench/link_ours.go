@@ -18,7 +18,7 @@ const linkTopic = "bench"
 
 func init() {
 	for kind, keys := range map[string][][]byte{"ours": nil, "ours-keys": {bytes.Repeat([]byte{7}, 32)}} {
-		addRole("link.receiver."+kind, func(job linkJob, say func(any)) error {
+		addRole("link.receiver."+kind, func(job linkJob, emit func(any)) error {
 			n, err := linkNode(keys, "")
 			if err != nil {
 				return err
@@ -28,12 +28,12 @@ func init() {
 				m.take(payload)
 				return nil, nil
 			})
-			say(n.Addr())
-			say(m.result())
+			emit(n.Addr())
+			emit(m.result())
 			rest()
 			return nil
 		})
-		addRole("link.sender."+kind, func(job linkJob, say func(any)) error {
+		addRole("link.sender."+kind, func(job linkJob, emit func(any)) error {
 			n, err := linkNode(keys, job.Addr)
 			if err != nil {
 				return err

@@ -104,7 +104,7 @@ func measureSQLLinks(b *bench, kind, mode string) (f sqlLinkFigures, err error) 
 		results, errs := make([]sqlLinkResult, len(nodes)), make([]error, len(nodes))
 		var wg sync.WaitGroup
 		for i, n := range nodes {
-			wg.Go(func() { errs[i] = n.ask(load, &results[i]) })
+			wg.Go(func() { errs[i] = n.call(load, &results[i]) })
 		}
 		wg.Wait()
 		err = errors.Join(err, errors.Join(errs...))
@@ -135,7 +135,7 @@ func measureSQLLinks(b *bench, kind, mode string) (f sqlLinkFigures, err error) 
 	return f, err
 }
 
-func runSQLLinkNode(job sqlLinkJob, say func(any)) error {
+func runSQLLinkNode(job sqlLinkJob, emit func(any)) error {
 	ctx := context.Background()
 	db, err := sqlx.Open(job.Driver, job.DSN)
 	if err != nil {
@@ -174,7 +174,7 @@ func runSQLLinkNode(job sqlLinkJob, say func(any)) error {
 		}
 		go p.receive(s)
 	}
-	return answer(say, p.apply)
+	return serveRequests(emit, p.apply)
 }
 
 // sqlLinkPublisher publishes and receives on one node. A message starts with the publisher's index

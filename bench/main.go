@@ -170,14 +170,14 @@ func runProduct(job productJob) ([]row, error) {
 		c.timeout = 10 * time.Minute
 	}
 	var r productResult
-	if err = c.hear(&r); r.Err != "" {
+	if err = c.receive(&r); r.Err != "" {
 		err = errors.New(r.Err)
 	}
 	return r.Rows, err
 }
 
 func init() {
-	addRole("product", func(job productJob, say func(any)) error {
+	addRole("product", func(job productJob, emit func(any)) error {
 		b := &bench{quick: job.Quick, rounds: 5, length: 3 * time.Second}
 		if job.Groups != "" {
 			b.groups = strings.Split(job.Groups, ",")
@@ -190,7 +190,7 @@ func init() {
 		if err != nil {
 			r.Err = err.Error()
 		}
-		say(r)
+		emit(r)
 		return nil
 	})
 }

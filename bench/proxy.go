@@ -28,7 +28,7 @@ type proxyAddrs struct {
 
 func init() {
 	products["proxy"] = proxyRows
-	addRole("proxy.node", func(leader proxyAddrs, say func(any)) error {
+	addRole("proxy.node", func(leader proxyAddrs, emit func(any)) error {
 		node, err := linkNode([][]byte{bytes.Repeat([]byte{7}, 32)}, leader.Node)
 		if err != nil {
 			return err
@@ -55,7 +55,7 @@ func init() {
 			}
 			handler = httputil.NewSingleHostReverseProxy(target)
 		}
-		say(proxyAddrs{node.Addr(), httptest.NewServer(handler).URL, httptest.NewServer(proxy).URL})
+		emit(proxyAddrs{node.Addr(), httptest.NewServer(handler).URL, httptest.NewServer(proxy).URL})
 		rest()
 		return nil
 	})
@@ -69,7 +69,7 @@ func proxyRows(b *bench) ([]row, error) {
 			return nil, err
 		}
 		defer c.end()
-		if err := c.hear(&addrs[i+1]); err != nil {
+		if err := c.receive(&addrs[i+1]); err != nil {
 			return nil, err
 		}
 	}

@@ -10,7 +10,7 @@ import (
 )
 
 // centrifugeFanout keeps a history, as without it nothing can be resumed; over NATS it cannot. No
-// one setting is its best in every row, so there are several, told by the words of the party's
+// one setting is its best in every row, so there are several, selected by the words of the party's
 // name: "batch" collects writes for a moment, "lean" for longer and with the least memory.
 func centrifugeFanout(job fanoutJob) (*party, error) {
 	node, err := centrifuge.New(centrifuge.Config{LogLevel: centrifuge.LogLevelNone})

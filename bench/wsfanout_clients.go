@@ -18,14 +18,14 @@ import (
 
 func init() { addRole("fanout.clients", fanoutClients) }
 
-// fanoutWait asks the clients to answer when they have had so many deliveries in all.
+// fanoutWait queries the clients to respond when they have had so many deliveries in all.
 type fanoutWait struct {
 	Owed  int64
 	Timed bool // whether to take the latency of those that follow
 }
 
-// fanoutLatency is their answer: milliseconds from before the publish to the client, since the last
-// question.
+// fanoutLatency is their response: milliseconds from before the publish to the client, since the
+// last question.
 type fanoutLatency struct{ P50, P99 float64 }
 
 // audience is what the clients, plain readers of frames, have had.
@@ -37,7 +37,7 @@ type audience struct {
 	ms []float64
 }
 
-func fanoutClients(job fanoutJob, say func(any)) error {
+func fanoutClients(job fanoutJob, emit func(any)) error {
 	a := &audience{counts: make([]atomic.Int64, job.Clients)}
 	topics, addrs := job.topics(), job.Addrs
 	if len(addrs) > 1 && !job.Everywhere {
@@ -57,7 +57,7 @@ func fanoutClients(job fanoutJob, say func(any)) error {
 		publishers = append(publishers, w)
 	}
 	go a.report(io.MultiWriter(publishers...))
-	return answer(say, a.wait)
+	return serveRequests(emit, a.wait)
 }
 
 func (a *audience) read(r *bufio.Reader, count *atomic.Int64) {
@@ -91,13 +91,13 @@ func (a *audience) progress() (least, all int64) {
 	return least, all
 }
 
-// report tells how far the slowest client is, but only news: hearing it costs the node processor
+// report sends the slowest client's progress only when it changes: receiving it costs the node CPU
 // time, which is measured.
 func (a *audience) report(w io.Writer) {
-	var told int64
+	var reported int64
 	for range time.Tick(time.Millisecond) {
-		if least, _ := a.progress(); least > told {
-			told = least
+		if least, _ := a.progress(); least > reported {
+			reported = least
 			if binary.Write(w, binary.BigEndian, least) != nil {
 				return
 			}

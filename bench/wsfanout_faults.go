@@ -37,7 +37,7 @@ type faultState struct {
 	SlowestMS float64 // of the probes that have been stopped
 }
 
-func faultNode(job fanoutJob, say func(any)) error {
+func faultNode(job fanoutJob, emit func(any)) error {
 	node, err := linkNode(fanoutKeys, job.Seed)
 	if err != nil {
 		return err
@@ -51,7 +51,7 @@ func faultNode(job fanoutJob, say func(any)) error {
 	go hub.Run(context.Background())
 	empty := liveHeap()
 	var stop func() (time.Duration, error)
-	return answer(say, func(step faultStep) (s faultState, err error) {
+	return serveRequests(emit, func(step faultStep) (s faultState, err error) {
 		switch {
 		case step.Fill:
 			err = fillTopics(hub)
@@ -128,7 +128,7 @@ func fanoutFaults(*bench) ([]row, error) {
 			return nil, err
 		}
 		defer n.end()
-		if err := n.ask(faultStep{}, &s); err != nil {
+		if err := n.call(faultStep{}, &s); err != nil {
 			return nil, err
 		}
 		nodes, job.Seed = append(nodes, n), s.Seed
@@ -138,7 +138,7 @@ func fanoutFaults(*bench) ([]row, error) {
 		return await("the hubs to settle", 100*time.Millisecond, func() (bool, error) {
 			calm++
 			for i, n := range nodes {
-				if err := n.ask(faultStep{Probing: probing && i == 0}, &s); err != nil {
+				if err := n.call(faultStep{Probing: probing && i == 0}, &s); err != nil {
 					return false, err
 				}
 				if !s.Settled || s.Members != len(nodes) {
@@ -151,13 +151,13 @@ func fanoutFaults(*bench) ([]row, error) {
 	var before, probed, after faultState
 	for _, step := range []func() error{
 		func() error { return settle(false, nodes...) },
-		func() error { return nodes[0].ask(faultStep{Fill: true}, &s) },
-		func() error { return nodes[0].ask(faultStep{Heap: true}, &before) },
+		func() error { return nodes[0].call(faultStep{Fill: true}, &s) },
+		func() error { return nodes[0].call(faultStep{Heap: true}, &before) },
 		func() error { return settle(true, nodes...) },
 		nodes[2].cmd.Process.Kill,
 		func() error { return settle(true, nodes[:2]...) },
-		func() error { return nodes[0].ask(faultStep{}, &probed) },
-		func() error { return nodes[0].ask(faultStep{Heap: true}, &after) },
+		func() error { return nodes[0].call(faultStep{}, &probed) },
+		func() error { return nodes[0].call(faultStep{Heap: true}, &after) },
 	} {
 		if err := step(); err != nil {
 			return nil, err

@@ -35,7 +35,7 @@ type natsJob struct {
 	Index  int      // of this server in Routes
 }
 
-func natsServer(job natsJob, say func(any)) error {
+func natsServer(job natsJob, emit func(any)) error {
 	opts := &server.Options{ServerName: fmt.Sprint("s", job.Index), JetStream: job.Dir != "", StoreDir: job.Dir}
 	if len(job.Routes) > 0 {
 		cert, err := tls.LoadX509KeyPair(job.Keys, job.Keys)
@@ -55,7 +55,7 @@ func natsServer(job natsJob, say func(any)) error {
 	if err != nil {
 		return err
 	}
-	return answer(say, func(load fanoutLoad) (fanoutState, error) {
+	return serveRequests(emit, func(load fanoutLoad) (fanoutState, error) {
 		return fanoutState{Addr: s.ClientURL(), Ready: len(job.Routes) == 0 || s.JetStreamIsCurrent()}, load.profile()
 	})
 }
@@ -96,7 +96,7 @@ func (r *fanoutRig) startNATS(job fanoutJob) (urls []string, err error) {
 	for _, c := range r.brokers {
 		var s fanoutState
 		if err := await("NATS", 20*time.Millisecond, func() (bool, error) {
-			err := c.ask(fanoutLoad{}, &s)
+			err := c.call(fanoutLoad{}, &s)
 			return s.Ready, err
 		}); err != nil {
 			return nil, err
@@ -117,7 +117,7 @@ func openBroker(job fanoutJob) (b *natsbroker.Broker, err error) {
 		return nil, err
 	}
 	cfg := natsbroker.Config{Conn: conn, Memory: true, Replicas: job.natsServers(), MaxPerTopic: fanoutHistory}
-	// A new cluster refuses a stream until its leader has heard from all servers.
+	// A new cluster refuses a stream until its leader has contact with all servers.
 	if late := await("the stream", 100*time.Millisecond, func() (bool, error) {
 		ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 		defer cancel()

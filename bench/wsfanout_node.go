@@ -30,7 +30,7 @@ type fanoutLoad struct {
 	EndProfile bool
 }
 
-// fanoutState is what a node answers.
+// fanoutState is a node's response.
 type fanoutState struct {
 	Addr, Seed string
 	Ready      bool
@@ -39,7 +39,7 @@ type fanoutState struct {
 	Mallocs    uint64
 }
 
-func fanoutNode(job fanoutJob, say func(any)) error {
+func fanoutNode(job fanoutJob, emit func(any)) error {
 	p, err := parties[job.library()].make(job)
 	if err != nil {
 		return err
@@ -57,7 +57,7 @@ func fanoutNode(job fanoutJob, say func(any)) error {
 		return err
 	}
 	go http.Serve(l, mux)
-	return answer(say, func(load fanoutLoad) (fanoutState, error) {
+	return serveRequests(emit, func(load fanoutLoad) (fanoutState, error) {
 		err := errors.Join(load.profile(), pub.run(load))
 		return fanoutState{
 			Addr: l.Addr().String(), Seed: p.seed, Ready: p.ready == nil || p.ready(), Joined: p.joined(),
@@ -95,7 +95,7 @@ type publisher struct {
 	slowest atomic.Int64 // messages that every client has
 }
 
-// follow serves the one long request in which the clients tell how far the slowest is.
+// follow serves the one long request in which the clients report the slowest one's progress.
 func (p *publisher) follow(_ http.ResponseWriter, r *http.Request) {
 	var n int64
 	for binary.Read(r.Body, binary.BigEndian, &n) == nil {

@@ -162,7 +162,7 @@ func (r *fanoutRig) runRedis(secure *tls.Config, ready string, args ...string) (
 			conn = tls.Client(conn, secure)
 		}
 		fmt.Fprint(conn, "INFO replication\r\nQUIT\r\n")
-		info, _ := io.ReadAll(conn) // a failure shows as a missing answer
+		info, _ := io.ReadAll(conn) // a failure shows as a missing response
 		return strings.Contains(string(info), ready), nil
 	})
 }

@@ -99,7 +99,7 @@ func (r *fanoutRig) startServers(job *fanoutJob) (err error) {
 		}
 		r.nodes = append(r.nodes, n)
 		var s fanoutState
-		if err := n.ask(fanoutLoad{}, &s); err != nil {
+		if err := n.call(fanoutLoad{}, &s); err != nil {
 			return err
 		}
 		job.Addrs, job.Seed = append(job.Addrs, s.Addr), cmp.Or(job.Seed, s.Seed)
@@ -116,7 +116,7 @@ func (r *fanoutRig) startClients(job fanoutJob) (float64, error) {
 	if r.clients, err = start("fanout.clients", job); err != nil {
 		return 0, err
 	}
-	if err := r.clients.ask(fanoutWait{}, new(fanoutLatency)); err != nil {
+	if err := r.clients.call(fanoutWait{}, new(fanoutLatency)); err != nil {
 		return 0, err
 	}
 	if err := r.settle(job.Clients); err != nil {
@@ -139,7 +139,7 @@ func (r *fanoutRig) state() (fanoutState, error) {
 	all := fanoutState{Ready: true}
 	for _, n := range r.nodes {
 		var s fanoutState
-		if err := n.ask(fanoutLoad{}, &s); err != nil {
+		if err := n.call(fanoutLoad{}, &s); err != nil {
 			return all, err
 		}
 		all.Ready = all.Ready && s.Ready
@@ -163,10 +163,10 @@ func (r *fanoutRig) profile(job fanoutJob, l namedLoad) (map[string]float64, err
 	}
 	for i, n := range profiled {
 		name := fmt.Sprintf("%s-%dn-%dc-%dt-%s-%d.pprof", job.Party, job.Nodes, job.Clients, job.Topics, l.name, i)
-		if err := n.ask(fanoutLoad{Profile: filepath.Join(dir, name)}, new(fanoutState)); err != nil {
+		if err := n.call(fanoutLoad{Profile: filepath.Join(dir, name)}, new(fanoutState)); err != nil {
 			return nil, err
 		}
-		defer n.ask(fanoutLoad{EndProfile: true}, new(fanoutState))
+		defer n.call(fanoutLoad{EndProfile: true}, new(fanoutState))
 	}
 	return r.measure(l.load, job.origins())
 }
@@ -180,7 +180,7 @@ func (r *fanoutRig) measure(load fanoutLoad, origins int) (map[string]float64, e
 		return nil, err
 	}
 	var latency fanoutLatency
-	if err := r.clients.ask(fanoutWait{Owed: before.Owed, Timed: load.Rate > 0}, &latency); err != nil {
+	if err := r.clients.call(fanoutWait{Owed: before.Owed, Timed: load.Rate > 0}, &latency); err != nil {
 		return nil, err
 	}
 	idle, err := r.work()
@@ -193,7 +193,7 @@ func (r *fanoutRig) measure(load fanoutLoad, origins int) (map[string]float64, e
 	if err != nil {
 		return nil, err
 	}
-	if err := r.clients.ask(fanoutWait{Owed: owed}, &latency); err != nil {
+	if err := r.clients.call(fanoutWait{Owed: owed}, &latency); err != nil {
 		return nil, err
 	}
 	took := time.Since(began)
@@ -223,7 +223,7 @@ func publishOn(nodes []*child, load fanoutLoad) (owed int64, _ error) {
 	states, errs := make([]fanoutState, len(nodes)), make([]error, len(nodes))
 	var wg sync.WaitGroup
 	for i, n := range nodes {
-		wg.Go(func() { errs[i] = n.ask(load, &states[i]) })
+		wg.Go(func() { errs[i] = n.call(load, &states[i]) })
 	}
 	wg.Wait()
 	for _, s := range states {

@@ -1,5 +1,5 @@
 // Command idlenode is a node with keys and default settings that joins those at its arguments. It
-// answers each line of its standard input with what it knows, and ends when that does. It is a
+// responds to each line of its standard input with its view, and ends when that does. It is a
 // program of its own so that its memory has nothing of the peers in it.
 package main
 

@@ -97,7 +97,7 @@ func newMachines(t *testing.T, n int, env ...string) *machines {
 		m.install(name, []byte(m.replace.Replace(string(text))))
 	}
 	m.install("systemctl", fmt.Appendf(nil, "#!/bin/sh\necho \"$*\" >%[1]s/request && read -r answer <%[1]s/reply && [ \"$answer\" = ok ] || { echo \"$answer\" >&2; exit 1; }\n", m.dir))
-	m.env = testenv.With(append(env, "PATH="+m.dir+"/bin:"+os.Getenv("PATH"), "NINES_SERVICESETTINGS_LISTENADDRESS="+m.addrs[0])...) // commands ask node1
+	m.env = testenv.With(append(env, "PATH="+m.dir+"/bin:"+os.Getenv("PATH"), "NINES_SERVICESETTINGS_LISTENADDRESS="+m.addrs[0])...) // commands call node1
 	done := make(chan struct{})
 	go m.listen(done)
 	t.Cleanup(func() {
@@ -116,7 +116,7 @@ func (m *machines) install(name string, program []byte) {
 	require.NoError(m.t, os.WriteFile(filepath.Join(m.dir, "bin", name), program, 0o755))
 }
 
-// listen carries out what systemctl is asked for, until an empty request.
+// listen carries out the requests to systemctl, until an empty request.
 func (m *machines) listen(done chan struct{}) {
 	defer close(done)
 	for {
@@ -124,11 +124,11 @@ func (m *machines) listen(done chan struct{}) {
 		if err != nil || len(request) == 0 {
 			return
 		}
-		answer := "ok"
+		response := "ok"
 		if err := m.systemctl(strings.Fields(string(request))); err != nil {
-			answer = err.Error()
+			response = err.Error()
 		}
-		if os.WriteFile(filepath.Join(m.dir, "reply"), []byte(answer+"\n"), 0) != nil {
+		if os.WriteFile(filepath.Join(m.dir, "reply"), []byte(response+"\n"), 0) != nil {
 			return
 		}
 	}

@@ -83,11 +83,11 @@ func dispatch(ctx context.Context, called string, c command, args []string) int 
 	if i := slices.IndexFunc(c.sub, func(s command) bool { return s.name == word }); i >= 0 {
 		return dispatch(ctx, called+" "+word, c.sub[i], args[1:])
 	}
-	asks := slices.Contains([]string{"help", "-h", "-help", "--help"}, word)
+	wantsHelp := slices.Contains([]string{"help", "-h", "-help", "--help"}, word)
 	switch {
-	case c.run != nil && (len(c.sub) == 0 || word == "" || strings.HasPrefix(word, "-") && !asks):
+	case c.run != nil && (len(c.sub) == 0 || word == "" || strings.HasPrefix(word, "-") && !wantsHelp):
 		return c.run(ctx, args, os.Stdout)
-	case asks:
+	case wantsHelp:
 		usage(os.Stdout, called, c)
 		return exitDone
 	case word != "":

@@ -255,7 +255,7 @@ func TestServeCanBeStoppedWhileItOpens(t *testing.T) {
 	cmd := exec.Command(chat, "serve", "-config", writeConfig(t, cfg))
 	cmd.Env = testenv.With()
 	require.NoError(t, cmd.Start())
-	c, err := silent.Accept() // it asks the database: the signal is handled by now
+	c, err := silent.Accept() // it queries the database: the signal is handled by now
 	require.NoError(t, err)
 	defer c.Close()
 	require.NoError(t, cmd.Process.Signal(syscall.SIGTERM))

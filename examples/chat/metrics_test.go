@@ -81,7 +81,7 @@ func startPrometheus(t *testing.T, servers ...*process) *prometheus {
 	return &prometheus{t: t, url: "http://" + addr}
 }
 
-// get decodes what is under data in an answer of the API.
+// get decodes what is under data in a response of the API.
 func (p *prometheus) get(path string, data any) error {
 	res, err := http.Get(p.url + path)
 	if err != nil {
@@ -92,17 +92,17 @@ func (p *prometheus) get(path string, data any) error {
 	if err != nil {
 		return err
 	}
-	var answer struct {
+	var response struct {
 		Status, Error string
 		Data          json.RawMessage
 	}
-	if err := json.Unmarshal(text, &answer); err != nil {
+	if err := json.Unmarshal(text, &response); err != nil {
 		return fmt.Errorf("%s: %s", res.Status, text)
 	}
-	if answer.Status != "success" {
-		return fmt.Errorf("%s", answer.Error)
+	if response.Status != "success" {
+		return fmt.Errorf("%s", response.Error)
 	}
-	return json.Unmarshal(answer.Data, data)
+	return json.Unmarshal(response.Data, data)
 }
 
 // has waits until a query has a result.
@@ -118,7 +118,7 @@ func (p *prometheus) has(query string) {
 
 var metric = regexp.MustCompile(`\b(nines|chat|process)_[a-z_]+\b`)
 
-// TestDashboardAndAlertsHaveFigures lets a real Prometheus ask two servers with a replica and a
+// TestDashboardAndAlertsHaveFigures lets a real Prometheus scrape two servers with a replica and a
 // search replica: every panel shows something, and every figure that an alert looks at is there.
 func TestDashboardAndAlertsHaveFigures(t *testing.T) {
 	t.Parallel()
@@ -183,7 +183,7 @@ func TestDashboardAndAlertsHaveFigures(t *testing.T) {
 	require.NotEmpty(t, seen)
 }
 
-// notThroughAProxy asks for metrics as a proxy would.
+// notThroughAProxy requests metrics as a proxy would.
 func notThroughAProxy(t *testing.T, server *process) {
 	t.Helper()
 	req, err := http.NewRequest("GET", server.url+"/metrics", nil)

@@ -112,9 +112,9 @@ func diffConfig(ctx context.Context, args []string, out io.Writer) int {
 	values := map[string][]config.Setting{}
 	var order []string
 	for _, n := range doc.Nodes {
-		a, asked := all.Nodes[n.ID]
+		a, queried := all.Nodes[n.ID]
 		switch {
-		case !asked, len(files) > 0 && n.ID != doc.Node:
+		case !queried, len(files) > 0 && n.ID != doc.Node:
 		case a.Error != "":
 			code = complain(fmt.Errorf("%s did not send its settings: %s", n.Name, a.Error))
 		default:

@@ -12,8 +12,8 @@ import (
 	"github.com/nines-go/nines/cluster/console"
 )
 
-// told is what one server says on one card.
-type told struct {
+// cardReport is the state of one card on one server.
+type cardReport struct {
 	Node  string          `json:"node"`
 	ID    string          `json:"id"`
 	State string          `json:"state"`
@@ -35,9 +35,9 @@ func table(ctx context.Context, args []string, out io.Writer, name, card string,
 		return failed(err)
 	}
 	if *asJSON {
-		list := []told{}
+		list := []cardReport{}
 		for _, n := range doc.Nodes {
-			t := told{Node: n.Name, ID: n.ID, State: n.State, Level: n.Level, Error: n.Error}
+			t := cardReport{Node: n.Name, ID: n.ID, State: n.State, Level: n.Level, Error: n.Error}
 			for _, c := range n.Cards {
 				if c.Name == card {
 					t.Level, t.Error, t.Stats = c.Level, c.Error, c.Stats

@@ -10,5 +10,5 @@
 //	kubernetes.yaml             likewise; an API server admits it at the restricted level, but no pod has been run
 //	backup.sh, restore.sh       database, files and configuration; GUIDE.md has them before each change
 //	prometheus.yaml, alerts.yaml, grafana.json
-//	                            figures: a real Prometheus asks real servers in the tests, and every panel and alert finds what it looks for
+//	                            figures: a real Prometheus scrapes real servers in the tests, and every panel and alert finds what it looks for
 package deploy

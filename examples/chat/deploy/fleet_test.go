@@ -237,7 +237,7 @@ func proxyURLs(hosts ...int) (urls []string) {
 	return urls
 }
 
-// proxy starts a program on a proxy's host and waits until it answers.
+// proxy starts a program on a proxy's host and waits until it responds.
 func (f *fleet) proxy(host int, name string, args ...string) (kill func()) {
 	f.t.Helper()
 	cmd := f.Command(host, program(f.t, name), args...)

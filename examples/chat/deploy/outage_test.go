@@ -18,8 +18,8 @@ import (
 	"github.com/nines-go/nines/internal/timing"
 )
 
-// Every server answers a write late and with 503 while the master is down. The proxies must pass
-// that answer on, and keep the servers in rotation.
+// Every server responds to a write late and with 503 while the master is down. The proxies must
+// pass that response on, and keep the servers in rotation.
 func TestReadsContinueWhileWritesFail(t *testing.T) {
 	t.Parallel()
 	program(t, "nginx")

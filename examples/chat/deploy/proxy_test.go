@@ -53,7 +53,8 @@ func haproxy(f *fleet, host int) {
 	f.proxy(host, "haproxy", "-f", file, "-db")
 }
 
-// calls are what 8 clients ask through the proxy, one after the other, each on a new connection.
+// calls are the requests of 8 clients through the proxy, one after the other, each on a new
+// connection.
 type calls struct {
 	ended   chan struct{}
 	clients sync.WaitGroup
@@ -119,8 +120,8 @@ func (f *fleet) serves() {
 			return false
 		}
 		defer res.Body.Close()
-		var answer struct{ Node string }
-		return json.NewDecoder(res.Body).Decode(&answer) == nil && answer.Node == "node1"
+		var response struct{ Node string }
+		return json.NewDecoder(res.Body).Decode(&response) == nil && response.Node == "node1"
 	}),
 
 		"the proxy leaves the first server out")

@@ -62,8 +62,8 @@ func (a *Access) sessionOf(ctx context.Context, token string) (store.Session, er
 	if token == "" {
 		return store.Session{}, errNoSession
 	}
-	asking, cancel := context.WithTimeout(ctx, a.store.Slack.Of(masterWait))
-	session, err := a.sessions.Get(asking, token)
+	limited, cancel := context.WithTimeout(ctx, a.store.Slack.Of(masterWait))
+	session, err := a.sessions.Get(limited, token)
 	cancel()
 	if err != nil && !errors.Is(err, store.ErrNotFound) && ctx.Err() == nil {
 		session, err = a.store.SessionWithoutMaster(ctx, token) // signed-in users can still read

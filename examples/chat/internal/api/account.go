@@ -286,7 +286,7 @@ func (s *API) demoLogin(w http.ResponseWriter, r *http.Request) {
 
 // clientConfig responds with the user and the limits that a page needs at its start.
 func (s *API) clientConfig(w http.ResponseWriter, r *http.Request) {
-	answer := struct {
+	response := struct {
 		Demo        bool        `json:"demo"`
 		Version     string      `json:"version"`
 		MaxFileSize int64       `json:"max_file_size"`
@@ -295,12 +295,12 @@ func (s *API) clientConfig(w http.ResponseWriter, r *http.Request) {
 	session, err := s.Access.session(r)
 	switch {
 	case err == nil:
-		answer.User = &session.User
+		response.User = &session.User
 	case !errors.Is(err, errNoSession):
 		s.Broken(w, r, err)
 		return
 	}
-	Reply(w, http.StatusOK, answer)
+	Reply(w, http.StatusOK, response)
 }
 
 func (s *API) me(w http.ResponseWriter, _ *http.Request, user store.User) {

@@ -36,7 +36,7 @@ func (s *API) FollowExtensions(ctx context.Context) error {
 		before := s.inPages.Swap(now)
 		if before != nil && before.State != now.State {
 			// Pages spread their requests over this many milliseconds.
-			s.tell(ctx, roomsTopic, uuid.NewString(), map[string]any{"type": "extensions", "state": now.State, "within": 100 + s.Hub.Stats().Conns})
+			s.notify(ctx, roomsTopic, uuid.NewString(), map[string]any{"type": "extensions", "state": now.State, "within": 100 + s.Hub.Stats().Conns})
 		}
 		select {
 		case <-changed:

@@ -104,7 +104,7 @@ func (s *API) post(w http.ResponseWriter, r *http.Request, user store.User) {
 		s.Broken(w, r, err)
 		return
 	}
-	answer := postReply{ID: m.ID, Seq: m.Seq, At: m.At}
+	response := postReply{ID: m.ID, Seq: m.Seq, At: m.At}
 	code := http.StatusCreated
 	if !added {
 		s.stats.repeats.Add(1)
@@ -122,11 +122,11 @@ func (s *API) post(w http.ResponseWriter, r *http.Request, user store.User) {
 			s.Broken(w, r, err)
 			return
 		}
-		answer.Epoch, answer.Offset, answer.Copies, answer.Home = pos.Epoch, pos.Offset, pos.Copies, s.Hub.Home(roomPrefix+m.Room)
+		response.Epoch, response.Offset, response.Copies, response.Home = pos.Epoch, pos.Offset, pos.Copies, s.Hub.Home(roomPrefix+m.Room)
 	}
 	s.stats.posts.Add(1)
 	s.wrote(w, r)
-	Reply(w, code, answer)
+	Reply(w, code, response)
 }
 
 // mayPost counts a message against the user's rate limit, or responds with 429.

@@ -40,7 +40,7 @@ func (s *API) inSession(fn http.HandlerFunc) http.HandlerFunc {
 			next.ServeHTTP(w, r)
 			return
 		}
-		// A read gets no new token, even if it asks the master. If that master failed soon
+		// A read gets no new token, even if it queries the master. If that master failed soon
 		// afterwards, no replica might ever satisfy the token.
 		ctx := dbrouter.WithToken(r.Context(), r.Header.Get(dbrouter.TokenHeader))
 		if noToken == nil {

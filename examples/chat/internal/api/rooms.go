@@ -51,13 +51,13 @@ func (s *API) createRoom(w http.ResponseWriter, r *http.Request, user store.User
 		s.Broken(w, r, err)
 		return
 	}
-	s.tell(r.Context(), roomsTopic, room.ID, room)
+	s.notify(r.Context(), roomsTopic, room.ID, room)
 	s.wrote(w, r)
 	Reply(w, http.StatusCreated, room)
 }
 
-// tell publishes a change that pages would also see when they next list the rooms.
-func (s *API) tell(ctx context.Context, topic, id string, what any) {
+// notify publishes a change that pages would also see when they next list the rooms.
+func (s *API) notify(ctx context.Context, topic, id string, what any) {
 	data, err := json.Marshal(what)
 	if err == nil {
 		_, err = s.publish(ctx, topic, data, id)
@@ -94,7 +94,7 @@ func (s *API) createDirect(w http.ResponseWriter, r *http.Request, user store.Us
 		return
 	}
 	for _, name := range []string{user.Name, other.Name} {
-		s.tell(r.Context(), userPrefix+name, room.ID, room.For(name))
+		s.notify(r.Context(), userPrefix+name, room.ID, room.For(name))
 	}
 	s.wrote(w, r)
 	Reply(w, http.StatusCreated, room.For(user.Name))
@@ -183,13 +183,13 @@ func (s *API) presence(w http.ResponseWriter, r *http.Request, user store.User) 
 		s.Broken(w, r, err)
 		return
 	}
-	answer := struct {
+	response := struct {
 		Count int           `json:"count"`
 		Users []presentUser `json:"users"`
 	}{len(here), []presentUser{}}
 	for _, name := range here[:min(len(here), presentNames)] {
 		_, found := slices.BinarySearch(awake, name)
-		answer.Users = append(answer.Users, presentUser{name, !found && len(awake) > 0})
+		response.Users = append(response.Users, presentUser{name, !found && len(awake) > 0})
 	}
-	Reply(w, http.StatusOK, answer)
+	Reply(w, http.StatusOK, response)
 }

@@ -20,12 +20,12 @@ const (
 
 // faults are the faults that the script injects even if its duration has passed.
 type faults struct {
-	homes     int        // kills of a node that leads a busy topic's partition
-	leaders   int        // kills of the leader
-	databases [][]string // commands for database servers; see databaseFaults
+	partitionLeaders int        // kills of a node that leads a busy topic's partition
+	leaders          int        // kills of the leader
+	databases        [][]string // commands for database servers; see databaseFaults
 }
 
-var allFaults = faults{homes: 3, leaders: 1, databases: databaseFaults}
+var allFaults = faults{partitionLeaders: 3, leaders: 1, databases: databaseFaults}
 
 // verdict is the last line of output. Its field order is part of the contract.
 type verdict struct {
@@ -108,7 +108,7 @@ func (s *script) run(ctx context.Context, l loadOptions) error {
 	fmt.Printf("%d nodes, %s, %d rooms, %d sockets, %d messages/s for %s\n", len(s.c.nodes), s.c.storage(), l.rooms, l.sockets, l.rate, l.duration)
 	fmt.Println("console:", s.c.consoleURL())
 	end := time.Now().Add(l.duration)
-	for time.Now().Before(end) || s.v.HomesKilled < s.wants.homes || s.v.LeadersKilled < s.wants.leaders || s.v.Databases < len(s.wants.databases) {
+	for time.Now().Before(end) || s.v.HomesKilled < s.wants.partitionLeaders || s.v.LeadersKilled < s.wants.leaders || s.v.Databases < len(s.wants.databases) {
 		if time.Now().After(end.Add(overtime)) {
 			return fmt.Errorf("only %d homes and %d leaders were killed within %s", s.v.HomesKilled, s.v.LeadersKilled, l.duration+overtime)
 		}
@@ -136,8 +136,8 @@ func (s *script) round(ctx context.Context) error {
 		return err
 	}
 	topics := s.load.topics()
-	victim, id, homes, leads, err := s.choose(ctx, topics)
-	for end := time.Now().Add(startTimeout); err != nil && time.Now().Before(end); victim, id, homes, leads, err = s.choose(ctx, topics) {
+	victim, id, led, leads, err := s.choose(ctx, topics)
+	for end := time.Now().Add(startTimeout); err != nil && time.Now().Before(end); victim, id, led, leads, err = s.choose(ctx, topics) {
 		// On a busy machine, the leader may just have lost its lease.
 		if err := backoff.Sleep(ctx, 50*time.Millisecond); err != nil {
 			return err
@@ -151,14 +151,14 @@ func (s *script) round(ctx context.Context) error {
 	if err := victim.kill(); err != nil {
 		return err
 	}
-	first := s.load.firstAck(homes, time.Now())
-	if len(homes) > 0 {
+	first := s.load.firstAck(led, time.Now())
+	if len(led) > 0 {
 		s.v.HomesKilled++
 	}
 	if leads {
 		s.v.LeadersKilled++
 	}
-	if len(homes) > 0 {
+	if len(led) > 0 {
 		select {
 		case at := <-first:
 			s.failovers = append(s.failovers, at.Sub(killed))
@@ -173,7 +173,7 @@ func (s *script) round(ctx context.Context) error {
 	}
 	settled := time.Since(killed)
 	s.noteLeader(ctx)
-	what := fmt.Sprintf("home of %d of %d rooms", len(homes), len(topics))
+	what := fmt.Sprintf("home of %d of %d rooms", len(led), len(topics))
 	if leads {
 		what += " and leader"
 	}
@@ -190,7 +190,7 @@ func (s *script) round(ctx context.Context) error {
 
 // choose picks the next node to kill. In every second round it is the leader, until enough leaders
 // were killed. Otherwise it is the partition leader of each room in turn.
-func (s *script) choose(ctx context.Context, topics []string) (victim *process, id string, homes []string, leads bool, err error) {
+func (s *script) choose(ctx context.Context, topics []string) (victim *process, id string, led []string, leads bool, err error) {
 	views := s.c.views(ctx, topics...)
 	topic := topics[s.victims%len(topics)]
 	leader := s.v.LeadersKilled < s.wants.leaders && s.victims%2 == 1
@@ -199,11 +199,11 @@ func (s *script) choose(ctx context.Context, topics []string) (victim *process, 
 			victim, id, leads = p, v.ID, v.Leader == v.ID
 			for _, t := range topics {
 				if v.Home[t] == v.ID {
-					homes = append(homes, t)
+					led = append(led, t)
 				}
 			}
-			slices.Sort(homes)
-			return victim, id, homes, leads, nil
+			slices.Sort(led)
+			return victim, id, led, leads, nil
 		}
 	}
 	return nil, "", nil, false, fmt.Errorf("no running node says that it is the home of %s, or that it leads", topic)
@@ -238,7 +238,7 @@ func (s *script) judge() {
 	v.Reconnect = medianAndP99{P50: quantile(reconnects, 0.5), P99: quantile(reconnects, 0.99)}
 	v.OK = v.Published > 0 && v.Acknowledged == v.Published && v.Delivered > 0 &&
 		v.Lost == 0 && v.Duplicates == 0 && v.Disordered == 0 && v.GapsReported == 0 &&
-		v.Databases == len(s.wants.databases) && v.HomesKilled >= s.wants.homes && v.LeadersKilled >= s.wants.leaders
+		v.Databases == len(s.wants.databases) && v.HomesKilled >= s.wants.partitionLeaders && v.LeadersKilled >= s.wants.leaders
 }
 
 // quantile returns the q-quantile by nearest rank, in milliseconds.

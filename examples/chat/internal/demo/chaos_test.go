@@ -222,7 +222,7 @@ func (s *storm) key(line string) error {
 
 // mend ends what is left of all faults.
 func (s *storm) mend() {
-	for end := time.Now().Add(chaosPatience); time.Now().Before(end); s.sleep(20 * time.Millisecond) {
+	for end := time.Now().Add(chaosTimeout); time.Now().Before(end); s.sleep(20 * time.Millisecond) {
 		whole := true
 		for i, state := range s.c.States() {
 			back := map[string]string{"paused": "z", "cut": "p", "killed": "r", "ended": "r"}[state]
@@ -244,14 +244,14 @@ func (s *storm) mend() {
 // settle waits until everybody agrees again.
 func (s *storm) settle() {
 	why, begun := "not asked", time.Now()
-	for end := time.Now().Add(chaosPatience); why != "" && time.Now().Before(end); s.sleep(20 * time.Millisecond) {
+	for end := time.Now().Add(chaosTimeout); why != "" && time.Now().Before(end); s.sleep(20 * time.Millisecond) {
 		if why = s.c.Settled(s.t.Context()); why != "" {
 			s.mend() // an evicted process is started again
 		}
 	}
 	s.note("settled after %s: %q", time.Since(begun).Round(time.Millisecond), why)
 	if why != "" {
-		s.load.fault("settle: %s, %s after the last fault", why, chaosPatience)
+		s.load.fault("settle: %s, %s after the last fault", why, chaosTimeout)
 	}
 }
 
@@ -296,7 +296,7 @@ func (s *storm) keep(faults []string) {
 	}
 	slices.SortFunc(all, func(a, b *sent) int { return a.first.Compare(b.first) })
 	for _, m := range all {
-		fmt.Fprintf(&b, "sent %s %s room %s acked %t %s:%d copies %d home %s\n", m.first.Format("15:04:05.000"), m.id, m.room, m.acked, m.epoch, m.offset, m.copies, m.home)
+		fmt.Fprintf(&b, "sent %s %s room %s acked %t %s:%d copies %d home %s\n", m.first.Format("15:04:05.000"), m.id, m.room, m.acked, m.epoch, m.offset, m.copies, m.leader)
 	}
 	for _, w := range j.watchers {
 		for _, e := range w.events {

@@ -29,7 +29,7 @@ type sent struct {
 	epoch    string
 	offset   uint64
 	copies   int
-	home     string
+	leader   string
 }
 
 // shown is one event at a subscriber: a message of the log, one that filled a gap, the report of a
@@ -62,11 +62,11 @@ func (j *judge) publishes(id, room string) {
 	j.sent[id] = &sent{id: id, room: room, first: time.Now()}
 }
 
-func (j *judge) acked(id, epoch string, offset uint64, copies int, home string) {
+func (j *judge) acked(id, epoch string, offset uint64, copies int, leader string) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	m := j.sent[id]
-	m.acked, m.epoch, m.offset, m.copies, m.home = true, epoch, offset, copies, home
+	m.acked, m.epoch, m.offset, m.copies, m.leader = true, epoch, offset, copies, leader
 }
 
 func (j *judge) watch(name, room string) *watcher {
@@ -164,7 +164,7 @@ func (j *judge) verdict() (faults []string) {
 			if last.id != "" && e.offset <= last.offset {
 				note("backwards", "%s saw %s:%d after %s:%d", w.name, e.epoch, e.offset, last.epoch, last.offset)
 			}
-			if e.number <= numbers[e.from] && !told(w, e.at) { // what was on its way to the other side of a fork arrives at its end
+			if e.number <= numbers[e.from] && !gotGap(w, e.at) { // what was on its way to the other side of a fork arrives at its end
 				note("order", "%s saw number %d of %s after %d", w.name, e.number, e.from, numbers[e.from])
 			}
 			last, numbers[e.from] = e, e.number
@@ -200,10 +200,10 @@ func (j *judge) missing(w *watcher, note func(kind, format string, args ...any))
 	for _, m := range j.sent {
 		switch {
 		case !m.acked || m.room != w.room || had[m.id] || !m.first.After(w.since) || !m.first.After(report):
-		case m.copies < 2 && j.dead[m.home]: // nobody else knew of it
+		case m.copies < 2 && j.dead[m.leader]: // nobody else knew of it
 		default:
 			note("lost", "%s never saw %s (%s:%d, %d copies, sent %s, home %s) and was told of no gap after it",
-				w.name, m.id, m.epoch, m.offset, m.copies, m.first.Format("15:04:05.000"), m.home)
+				w.name, m.id, m.epoch, m.offset, m.copies, m.first.Format("15:04:05.000"), m.leader)
 		}
 	}
 }
@@ -228,7 +228,7 @@ func (j *judge) compare(a, b *watcher, note func(kind, format string, args ...an
 					if f := j.sent[e.id].first; f.After(later) {
 						later = f
 					}
-					if (x.final && y.final) || !told(a, later) || !told(b, later) {
+					if (x.final && y.final) || !gotGap(a, later) || !gotGap(b, later) {
 						note("crossed", "%s saw %s before %s, %s saw them the other way round", b.name, last.id, e.id, a.name)
 					}
 				}
@@ -240,7 +240,7 @@ func (j *judge) compare(a, b *watcher, note func(kind, format string, args ...an
 	}
 }
 
-func told(w *watcher, since time.Time) bool {
+func gotGap(w *watcher, since time.Time) bool {
 	return slices.ContainsFunc(w.events, func(e shown) bool { return e.id == "" && e.at.After(since) })
 }
 

@@ -25,7 +25,7 @@ const (
 	chaosPublishers = 8
 	chaosWatchers   = 12
 	chaosRoamers    = 3 // of the watchers: they leave and come back with their cursor
-	chaosPatience   = 90 * time.Second
+	chaosTimeout    = 90 * time.Second
 )
 
 // chaosLoad is publishers and subscribers behind the proxy, whose reports go to a judge.
@@ -47,7 +47,7 @@ type chaosLoad struct {
 	mu     sync.Mutex
 	faults []string
 	retry  int
-	last   map[string]int // tries that did not succeed, by what was answered
+	last   map[string]int // tries that did not succeed, by response
 }
 
 func (l *chaosLoad) fault(format string, args ...any) {
@@ -73,7 +73,7 @@ func startChaosLoad(t *testing.T, base string, rate int, rng *rand.Rand) *chaosL
 			require.NoError(t, err)
 			_, err = l.try("/api/v4/rooms", body, &room)
 			return err == nil
-		}, chaosPatience, 50*time.Millisecond)
+		}, chaosTimeout, 50*time.Millisecond)
 		l.rooms = append(l.rooms, room.ID)
 	}
 	for i := range chaosWatchers {
@@ -102,22 +102,22 @@ func startChaosLoad(t *testing.T, base string, rate int, rng *rand.Rand) *chaosL
 func (l *chaosLoad) publish(name, room string, n int) string {
 	id := fmt.Sprintf("%s-%d-%d", name, n, time.Now().UnixNano())
 	l.judge.publishes(id, room)
-	var answer struct {
+	var response struct {
 		Epoch, Home string
 		Offset      uint64
 		Copies      int
 	}
-	err := l.call("/api/v4/posts", map[string]any{"room": room, "id": id, "client": name, "n": n, "text": id}, &answer)
+	err := l.call("/api/v4/posts", map[string]any{"room": room, "id": id, "client": name, "n": n, "text": id}, &response)
 	switch {
 	case err == nil:
-		l.judge.acked(id, answer.Epoch, answer.Offset, answer.Copies, answer.Home)
+		l.judge.acked(id, response.Epoch, response.Offset, response.Copies, response.Home)
 	case l.ctx.Err() == nil:
 		l.fault("publish: %s was not acknowledged: %v", id, err)
 	}
 	return id
 }
 
-// call repeats a request until it is answered, for longer than any fault lasts. Only answers that
+// call repeats a request until it gets a response, for longer than any fault lasts. Only those that
 // promise a later success are repeated.
 func (l *chaosLoad) call(path string, in, out any) error {
 	body, err := json.Marshal(in)
@@ -126,7 +126,7 @@ func (l *chaosLoad) call(path string, in, out any) error {
 	}
 	for begun, pause := time.Now(), 10*time.Millisecond; ; pause = min(2*pause, 200*time.Millisecond) {
 		again, err := l.try(path, body, out)
-		if err == nil || !again || time.Since(begun) > chaosPatience {
+		if err == nil || !again || time.Since(begun) > chaosTimeout {
 			return err
 		}
 		l.mu.Lock()
@@ -156,17 +156,17 @@ func (l *chaosLoad) try(path string, body []byte, out any) (again bool, err erro
 		return true, err
 	}
 	defer res.Body.Close()
-	answer, err := io.ReadAll(io.LimitReader(res.Body, 1<<20))
+	response, err := io.ReadAll(io.LimitReader(res.Body, 1<<20))
 	switch {
 	case err != nil:
 		return true, err
 	case res.StatusCode >= 300:
 		return res.StatusCode == http.StatusServiceUnavailable || res.StatusCode == http.StatusBadGateway,
-			fmt.Errorf("%s: %s: %s", path, res.Status, bytes.TrimSpace(answer))
+			fmt.Errorf("%s: %s: %s", path, res.Status, bytes.TrimSpace(response))
 	case out == nil:
 		return false, nil
 	}
-	return false, json.Unmarshal(answer, out)
+	return false, json.Unmarshal(response, out)
 }
 
 // watch subscribes, and returns when that is confirmed. A roamer closes its client now and then and
@@ -223,7 +223,7 @@ func (l *chaosLoad) watch(name, room string, roams bool, rng *rand.Rand) {
 	})
 	select {
 	case <-confirmed:
-	case <-time.After(chaosPatience):
+	case <-time.After(chaosTimeout):
 		require.Fail(l.t, "not subscribed", name)
 	}
 	if !roams {
@@ -272,7 +272,7 @@ func (l *chaosLoad) finish() {
 		last[room] = l.publish(fmt.Sprintf("last%d", i), room, 1)
 	}
 	why := "not asked"
-	for end := time.Now().Add(chaosPatience); why != "" && time.Now().Before(end); {
+	for end := time.Now().Add(chaosTimeout); why != "" && time.Now().Before(end); {
 		why = l.behind(last)
 		select {
 		case <-time.After(20 * time.Millisecond):

@@ -47,16 +47,16 @@ func launch(t *testing.T) *demo.Cluster {
 	return c
 }
 
-// patience is how long a test waits for what takes moments: the machine may be busy.
-const patience = 3 * time.Minute
+// waitTimeout bounds a test's waits. It is long because the machine may be busy.
+const waitTimeout = 3 * time.Minute
 
-// until asks again and again until there is nothing to complain of.
-func until(t *testing.T, ask func() (fault string)) {
+// until polls check until it reports no fault.
+func until(t *testing.T, check func() (fault string)) {
 	t.Helper()
-	fault := ask()
+	fault := check()
 	tick := time.NewTicker(50 * time.Millisecond)
 	defer tick.Stop()
-	for end := time.Now().Add(patience); fault != "" && time.Now().Before(end); fault = ask() {
+	for end := time.Now().Add(waitTimeout); fault != "" && time.Now().Before(end); fault = check() {
 		<-tick.C
 	}
 	require.Empty(t, fault)
@@ -67,7 +67,7 @@ func settled(t *testing.T, c *demo.Cluster) {
 	until(t, func() string { return c.Settled(t.Context()) })
 }
 
-// Every key of the demo, on real processes: what is broken heals, and the proxy answers all the
+// Every key of the demo, on real processes: what is broken heals, and the proxy responds all the
 // time.
 func TestKeys(t *testing.T) {
 	t.Parallel()

@@ -78,7 +78,7 @@ func (c *Cluster) States() (states []string) {
 	return states
 }
 
-// State returns the state of node i, counted from 1, and the ID of its process where it answers.
+// State returns the state of node i, counted from 1, and the ID of its process where it responds.
 func (c *Cluster) State(i int) (state, id string) {
 	p := c.c.nodes[i-1]
 	state, _ = p.current()
@@ -135,7 +135,7 @@ func (c *Cluster) S3() (*minio.Client, error) { return c.c.s3.client() }
 func Auto(ctx context.Context, whole bool, args ...string) error {
 	wants, long, rate := allFaults, 30*time.Second, 100
 	if !whole {
-		wants, long, rate = faults{homes: 1, leaders: 1, databases: databaseFaults[2:]}, time.Second, 40
+		wants, long, rate = faults{partitionLeaders: 1, leaders: 1, databases: databaseFaults[2:]}, time.Second, 40
 	}
 	o := options{nodes: 3, addr: host + ":0", db: "sqlite", files: "local"}
 	for _, a := range args {

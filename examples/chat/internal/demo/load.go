@@ -157,17 +157,17 @@ func (l *load) try(ctx context.Context, path string, in, out any) (retry bool, e
 		return true, err
 	}
 	defer res.Body.Close()
-	answer, err := io.ReadAll(io.LimitReader(res.Body, 1<<20))
+	response, err := io.ReadAll(io.LimitReader(res.Body, 1<<20))
 	if err != nil {
 		return true, err
 	}
 	if res.StatusCode >= 300 {
-		return res.StatusCode >= 500 || res.StatusCode == http.StatusTooManyRequests, fmt.Errorf("%s answered %s: %s", path, res.Status, bytes.TrimSpace(answer))
+		return res.StatusCode >= 500 || res.StatusCode == http.StatusTooManyRequests, fmt.Errorf("%s answered %s: %s", path, res.Status, bytes.TrimSpace(response))
 	}
 	if out == nil {
 		return false, nil
 	}
-	return false, json.Unmarshal(answer, out)
+	return false, json.Unmarshal(response, out)
 }
 
 // publish sends numbered messages to a room, one at a time. It retries each with the same ID until

@@ -24,11 +24,11 @@ func (l *load) storeFile(ctx context.Context) error {
 		content[i] = byte(rand.Uint32())
 	}
 	var stored struct{ Key string }
-	answer, err := l.repeat(ctx, http.MethodPost, "/api/v4/files?name=load.bin", content)
+	response, err := l.repeat(ctx, http.MethodPost, "/api/v4/files?name=load.bin", content)
 	if err != nil {
 		return err
 	}
-	if err := json.Unmarshal(answer, &stored); err != nil {
+	if err := json.Unmarshal(response, &stored); err != nil {
 		return err
 	}
 	l.files[stored.Key] = content
@@ -49,9 +49,9 @@ func (l *load) repeat(ctx context.Context, method, path string, body []byte) ([]
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	for {
-		answer, err := l.exchange(ctx, method, path, body)
+		response, err := l.exchange(ctx, method, path, body)
 		if err == nil {
-			return answer, nil
+			return response, nil
 		}
 		if backoff.Sleep(ctx, 50*time.Millisecond) != nil {
 			return nil, err
@@ -69,9 +69,9 @@ func (l *load) exchange(ctx context.Context, method, path string, body []byte) (
 		return nil, err
 	}
 	defer res.Body.Close()
-	answer, err := io.ReadAll(res.Body)
+	response, err := io.ReadAll(res.Body)
 	if err == nil && res.StatusCode >= 300 {
-		err = fmt.Errorf("%s %s answered %s: %.200s", method, path, res.Status, answer)
+		err = fmt.Errorf("%s %s answered %s: %.200s", method, path, res.Status, response)
 	}
-	return answer, err
+	return response, err
 }

@@ -200,11 +200,11 @@ func (p *process) stop(ctx context.Context) error {
 			return err
 		}
 	}
-	ask := func(*os.Process) error { // Windows has no SIGTERM
+	terminate := func(*os.Process) error { // Windows has no SIGTERM
 		_, err := fmt.Fprintln(p.stdin, "stop")
 		return err
 	}
-	if err := p.signal(ask, "stopping"); err != nil {
+	if err := p.signal(terminate, "stopping"); err != nil {
 		return err
 	}
 	p.mu.Lock()
@@ -244,7 +244,7 @@ type state struct {
 
 var stateClient = &http.Client{Timeout: 5 * time.Second, Transport: &http.Transport{DisableKeepAlives: true}}
 
-// queryState queries the node's state, including the homes of the given topics.
+// queryState queries the node's state, including the partition leaders of the given topics.
 func (p *process) queryState(ctx context.Context, topics ...string) (state, error) {
 	q := url.Values{"topic": topics}
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+p.addr+"/demo/state?"+q.Encode(), nil)

@@ -223,11 +223,11 @@ func (b *backend) watch(ctx context.Context, log *slog.Logger) {
 	defer tick.Stop()
 	missed := 0
 	for {
-		answered, ready := b.probeOnce(ctx)
+		responded, ready := b.probeOnce(ctx)
 		if was := b.ready.Swap(ready); was != ready {
 			log.Debug("node changed", "addr", b.addr, "ready", ready)
 		}
-		if missed++; answered {
+		if missed++; responded {
 			missed = 0
 		}
 		if missed >= b.maxMissedProbes { // The node is paused or cut off, so its clients must move.
@@ -241,7 +241,7 @@ func (b *backend) watch(ctx context.Context, log *slog.Logger) {
 	}
 }
 
-func (b *backend) probeOnce(ctx context.Context) (answered, ready bool) {
+func (b *backend) probeOnce(ctx context.Context) (responded, ready bool) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+b.addr+"/api/v4/system/ping", nil)
 	if err != nil {
 		return false, false
@@ -258,7 +258,7 @@ func (b *backend) probeOnce(ctx context.Context) (answered, ready bool) {
 	return true, res.StatusCode == http.StatusOK
 }
 
-// trackedConn is a connection to a node that can be closed when the node stops answering.
+// trackedConn is a connection to a node that can be closed when the node stops responding.
 type trackedConn struct {
 	net.Conn
 	backend *backend

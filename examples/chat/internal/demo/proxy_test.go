@@ -101,7 +101,7 @@ func newHost(i int) *host {
 	return &host{name: fmt.Sprintf("node%d:80", i+1), conns: make(chan net.Conn), ended: make(chan struct{})}
 }
 
-// A server that ends takes no connections any more while it still answers: what it was asked before
+// A server that ends takes no connections any more while it still responds: what it received before
 // is not cut off.
 func TestProxyLetsServersEnd(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -206,7 +206,7 @@ func leaves(t *testing.T, cut bool) {
 		wg.Go(func() { name := call("/stream"); ends <- end{name, time.Now()} })
 		synctest.Wait()
 	}
-	if !cut { // one probe that is not answered is forgiven: the machine may be busy
+	if !cut { // one probe without a response is tolerated: the machine may be busy
 		mend := hosts["node1:80"].stop(false)
 		time.Sleep(800 * time.Millisecond)
 		mend()
@@ -216,9 +216,9 @@ func leaves(t *testing.T, cut bool) {
 	begun := time.Now()
 	mend := hosts["node1:80"].stop(cut)
 	for range 9 {
-		asked := time.Now()
+		sent := time.Now()
 		require.NotEqual(t, "node1:80", call("/name"))
-		require.LessOrEqual(t, time.Since(asked), 2*time.Second)
+		require.LessOrEqual(t, time.Since(sent), 2*time.Second)
 	}
 	first := <-ends
 	require.Equal(t, "node1:80", first.name, "its clients must go elsewhere")

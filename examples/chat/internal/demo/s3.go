@@ -65,7 +65,7 @@ func newObjects(dir string) (*objects, error) {
 	return o, nil
 }
 
-// start returns when the server answers and has the bucket.
+// start returns when the server responds and has the bucket.
 func (o *objects) start(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, engine.StartTimeout)
 	defer cancel()

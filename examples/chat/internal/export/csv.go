@@ -37,7 +37,7 @@ func encodeCSV(list []store.Message) ([]byte, error) {
 
 // blank matches what an importer may drop from the start of a cell: quotes, white space and
 // invisible characters. sign matches the start of a formula, after any apostrophes, so that the
-// apostrophes that inert adds can be told from those of the text.
+// apostrophes that inert adds differ from those of the text.
 const (
 	blank = `(?:"|[^\pL\pM\pN\pP\pS])`
 	sign  = `'*[-=+@＝＋－＠]`

@@ -76,7 +76,7 @@ func (s *Server) admin(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch err := s.authorizeAdmin(r); {
 		case err != nil && hasToken:
-			s.askForToken(w, r)
+			s.challenge(w, r)
 		case err != nil:
 			api.Fail(w, http.StatusForbidden, err.Error())
 		case hasToken && s.checkToken(r) != nil && !isPageFile(routeName(r)):
@@ -88,10 +88,10 @@ func (s *Server) admin(next http.Handler) http.Handler {
 	})
 }
 
-// askForToken responds to a request that authorizeAdmin refused. The console, which repeats the
+// challenge responds to a request that authorizeAdmin refused. The console, which repeats the
 // check, serves the sign-in form. Some scripts send their password only after a Basic challenge. A
 // browser, known by its Accept-Language, gets none, because it would open a dialog over the form.
-func (s *Server) askForToken(w http.ResponseWriter, r *http.Request) {
+func (s *Server) challenge(w http.ResponseWriter, r *http.Request) {
 	browser := r.Header.Get("Accept-Language") != ""
 	if name := routeName(r); name == "session" || isPageFile(name) && browser {
 		s.page.ServeHTTP(w, r)

@@ -16,7 +16,7 @@ import (
 // adminHandler is the console, and what the operator's commands ask for beside it.
 func (s *Server) adminHandler() http.Handler {
 	cluster.HandleJSON(s.node, doctorTopic, func(ctx context.Context, _ string, _ struct{}) ([]Finding, error) { return s.examine(ctx), nil })
-	cluster.HandleJSON(s.node, mastersTopic, s.answerMasters)
+	cluster.HandleJSON(s.node, mastersTopic, s.reportMasters)
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /admin/ha/doctor.json", func(w http.ResponseWriter, r *http.Request) { api.Reply(w, http.StatusOK, s.examineAll(r.Context())) })
 	mux.HandleFunc("GET /admin/ha/jobs.json", s.jobHistory)

@@ -60,7 +60,7 @@ func TestChat(t *testing.T) {
 	ann.must(http.StatusConflict, "POST", "/api/v4/rooms", map[string]string{"name": "Plans for May"}, nil)
 	require.Eventually(t, func() bool { return len(benSocket.got()) == 1 && benSocket.got()[0].Topic == "rooms" }, long, poll)
 
-	// A repeat is answered in the same way and appears once.
+	// A repeat gets the same response and appears once.
 	var first, again taken
 	ann.must(http.StatusCreated, "POST", "/api/v4/posts", map[string]any{"room": "lobby", "id": "a-1", "text": "hello ben", "client": "c", "n": 1}, &first)
 	ann.must(http.StatusOK, "POST", "/api/v4/posts", map[string]any{"room": "lobby", "id": "a-1", "text": "hello ben", "client": "c", "n": 1}, &again)
@@ -92,15 +92,15 @@ func TestChat(t *testing.T) {
 
 	// Who has no page in use is away; with nobody in use nothing is known.
 	here := func(p *person) string {
-		var answer struct {
+		var response struct {
 			Count int
 			Users []struct {
 				Username string
 				Away     bool
 			}
 		}
-		p.must(http.StatusOK, "GET", "/api/v4/rooms/lobby/presence", nil, &answer)
-		return fmt.Sprint(answer.Count, answer.Users)
+		p.must(http.StatusOK, "GET", "/api/v4/rooms/lobby/presence", nil, &response)
+		return fmt.Sprint(response.Count, response.Users)
 	}
 	require.Eventually(t, func() bool { return here(ann) == "2 [{ann false} {ben false}]" }, long, poll)
 	ben.connect("awake")

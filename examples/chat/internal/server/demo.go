@@ -16,7 +16,7 @@ type demoState struct {
 	Leading bool              `json:"leading"`
 	Alive   []string          `json:"alive"`
 	Settled bool              `json:"settled"`
-	Unready string            `json:"unready"` // why it takes no work; asked only when Settled
+	Unready string            `json:"unready"` // why it takes no work; checked only when Settled
 	Home    map[string]string `json:"home"`    // topic → node ID, for each ?topic=
 }
 

@@ -91,7 +91,7 @@ func (d *doctor) sorted() []Finding {
 	return d.list
 }
 
-// examineAll asks every server, so that ports and clocks are seen from both sides.
+// examineAll queries every server, so that ports and clocks are seen from both sides.
 func (s *Server) examineAll(ctx context.Context) []Finding {
 	ctx, cancel := context.WithTimeout(ctx, doctorTimeout)
 	defer cancel()
@@ -181,7 +181,7 @@ func (s *Server) examineDatabases(ctx context.Context, d *doctor, servers int) {
 	}
 	c := s.config.Get().SqlSettings
 	need := max(1, servers)*(c.MaxOpenConns+2) + 3 // the probes, and who looks after the database
-	ask := func(query string) (string, bool) {
+	show := func(query string) (string, bool) {
 		var value string
 		if err := s.db.Master().GetContext(ctx, &value, query); err != nil {
 			d.add("database", findingWarn, "let the user of SqlSettings.DataSource ask for it", "%q cannot be asked: %v", query, err)
@@ -190,7 +190,7 @@ func (s *Server) examineDatabases(ctx context.Context, d *doctor, servers int) {
 		return value, true
 	}
 	room := func(query string) {
-		if text, ok := ask(query); ok {
+		if text, ok := show(query); ok {
 			n, _ := strconv.Atoi(text)
 			d.warnIf(n < need, "database", fmt.Sprintf("set max_connections to %d or more, or MaxOpenConns lower", need),
 				"max_connections is %d, and all servers together may need %d", n, need)
@@ -200,15 +200,15 @@ func (s *Server) examineDatabases(ctx context.Context, d *doctor, servers int) {
 	case "postgres":
 		room(`SHOW max_connections`)
 		examinePromotion(ctx, d, c)
-		if v, ok := ask(`SHOW fsync`); ok && v != "on" {
+		if v, ok := show(`SHOW fsync`); ok && v != "on" {
 			d.add("database", findingFail, "set fsync to on", "fsync is %s: a power cut can destroy the database", v)
 		}
-		if v, ok := ask(`SHOW synchronous_commit`); ok {
+		if v, ok := show(`SHOW synchronous_commit`); ok {
 			d.warnIf(v == "off", "database", "set synchronous_commit to on", "synchronous_commit is %s: accepted messages survive a crash of the master only with another value than off", v)
 		}
 	case "mysql":
 		room(`SELECT @@max_connections`)
-		if v, ok := ask(`SELECT @@innodb_flush_log_at_trx_commit`); ok {
+		if v, ok := show(`SELECT @@innodb_flush_log_at_trx_commit`); ok {
 			d.warnIf(v != "1", "database", "set innodb_flush_log_at_trx_commit to 1", "innodb_flush_log_at_trx_commit is %s: accepted messages survive a crash of the master only with 1", v)
 		}
 	}

@@ -59,11 +59,11 @@ func TestConsoleSavesSettingsOnAllServers(t *testing.T) {
 			Nodes map[string]struct{ Value []any }
 		}
 		operator.must(http.StatusOK, "GET", "/admin/ha/settings.json", nil, &all)
-		answered := 0
+		responded := 0
 		for _, n := range all.Nodes {
-			answered += min(len(n.Value), 1)
+			responded += min(len(n.Value), 1)
 		}
-		return answered == 2
+		return responded == 2
 	})
 	ann := signUp(t, servers[1].url, "ann")
 	const upload, size = "/api/v4/files?name=a.txt", "FileSettings.MaxFileSize"

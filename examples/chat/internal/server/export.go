@@ -26,7 +26,7 @@ func (messageExport) Kind() string { return "export" }
 
 // refuseExportFormat fails for a format that this server does not write, unless exports were
 // enabled on this database before. Earlier releases ignored the format, and their files must keep
-// working. It runs before the tables are created, when package jobs cannot be asked yet.
+// working. It runs before the tables are created, when package jobs cannot be queried yet.
 func (s *Server) refuseExportFormat(ctx context.Context) error {
 	refusal := s.cfg.MessageExportSettings.CheckFormat()
 	if refusal == nil {

@@ -31,7 +31,7 @@ type extensionFigures struct {
 }
 
 func (s *Server) extensionCard() console.Card {
-	const ask = "its ID"
+	const prompt = "its ID"
 	turn := func(on bool) func(context.Context, string) error {
 		return func(ctx context.Context, id string) error {
 			return notInstalled(s.extensions.SetEnabled(ctx, id, on), id)
@@ -44,9 +44,9 @@ func (s *Server) extensionCard() console.Card {
 		}
 		return f
 	}, s.extensions.Check,
-		console.Action{Name: "enable", Ask: ask, Run: turn(true)},
-		console.Action{Name: "disable", Ask: ask, Run: turn(false)},
-		console.Action{Name: "remove", Ask: ask, Run: func(ctx context.Context, id string) error { return notInstalled(s.extensions.Remove(ctx, id), id) }})
+		console.Action{Name: "enable", Ask: prompt, Run: turn(true)},
+		console.Action{Name: "disable", Ask: prompt, Run: turn(false)},
+		console.Action{Name: "remove", Ask: prompt, Run: func(ctx context.Context, id string) error { return notInstalled(s.extensions.Remove(ctx, id), id) }})
 }
 
 // notInstalled says in a sentence that an extension is not there.

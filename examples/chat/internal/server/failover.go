@@ -30,7 +30,7 @@ func (s *Server) failOver(ctx context.Context, arg string) error {
 	if !c.FollowMaster {
 		return errors.New("SqlSettings.FollowMaster is false: set it and reload, so that the servers follow the new master")
 	}
-	// The flag is set before the other servers are asked, so of two failovers at least one sees the
+	// The flag is set before the other servers are polled, so of two failovers at least one sees the
 	// other.
 	if !s.failingOver.CompareAndSwap(false, true) {
 		return errFailingOver
@@ -51,7 +51,7 @@ func (s *Server) failOver(ctx context.Context, arg string) error {
 		switch {
 		case !slices.Contains(candidates, p.source):
 		case p.mayBeMaster(): // It has come back since noMaster asked.
-			return masterAnswers([]string{p.String()})
+			return masterResponds([]string{p.String()})
 		case !strings.Contains(dbrouter.Redact(p.source), arg):
 		case p.err != nil:
 			errs = append(errs, fmt.Errorf("%s: %w", dbrouter.Redact(p.source), p.err))
@@ -70,7 +70,7 @@ func (s *Server) failOver(ctx context.Context, arg string) error {
 	return nil
 }
 
-func masterAnswers(masters []string) error {
+func masterResponds(masters []string) error {
 	return fmt.Errorf("the master %s still answers: stop it first (pg_ctl stop -m fast), and nothing is lost; "+
 		"if it is frozen, kill it or turn its machine off; "+
 		"if you are sure that it is stopped and only a proxy answers, run pg_ctl promote on a replica",
@@ -92,7 +92,7 @@ func (s *Server) noMaster(ctx context.Context) error {
 			case err != nil:
 				errs[i] = fmt.Errorf("a server did not report whether it reaches the master: %w", err)
 			case len(masters) > 0:
-				errs[i] = masterAnswers(masters)
+				errs[i] = masterResponds(masters)
 			}
 		})
 	}
@@ -100,8 +100,8 @@ func (s *Server) noMaster(ctx context.Context) error {
 	return cmp.Or(errs...) // The others usually see the same.
 }
 
-// answerMasters responds to noMaster.
-func (s *Server) answerMasters(ctx context.Context, from string, _ struct{}) ([]string, error) {
+// reportMasters responds to noMaster.
+func (s *Server) reportMasters(ctx context.Context, from string, _ struct{}) ([]string, error) {
 	if from != s.node.ID() && s.failingOver.Load() {
 		return nil, errFailingOver
 	}

@@ -45,10 +45,10 @@ func TestFailOver(t *testing.T) {
 func (p *person) failOver() (fault string) { return p.failOverTo("") }
 
 func (p *person) failOverTo(replica string) (fault string) {
-	var answer struct{ Results map[string]string }
+	var response struct{ Results map[string]string }
 	action := map[string]string{"card": "database", "action": "fail over", "arg": replica}
-	p.must(http.StatusOK, "POST", "/admin/ha/action", action, &answer)
-	for _, fault = range answer.Results {
+	p.must(http.StatusOK, "POST", "/admin/ha/action", action, &response)
+	for _, fault = range response.Results {
 	}
 	return fault
 }

@@ -32,9 +32,9 @@ func (p *person) put(name, kind, body string) (code int, key string) {
 	res, err := p.http.Do(req)
 	require.NoError(p.t, err)
 	defer res.Body.Close()
-	var answer struct{ Key string }
-	require.NoError(p.t, json.NewDecoder(res.Body).Decode(&answer))
-	return res.StatusCode, answer.Key
+	var response struct{ Key string }
+	require.NoError(p.t, json.NewDecoder(res.Body).Decode(&response))
+	return res.StatusCode, response.Key
 }
 
 // TestFilesBelongToRooms has somebody try to read what is not his.
@@ -64,7 +64,7 @@ func TestFilesBelongToRooms(t *testing.T) {
 	may(eve, 404)
 
 	// Parts, and nothing that comes again unchanged.
-	ask := func(header, value string) (*http.Response, string) {
+	get := func(header, value string) (*http.Response, string) {
 		req, err := http.NewRequest("GET", s.url+"/api/v4/files/"+key, http.NoBody)
 		require.NoError(t, err)
 		req.Header.Set(header, value)
@@ -75,14 +75,14 @@ func TestFilesBelongToRooms(t *testing.T) {
 		require.NoError(t, err)
 		return res, string(text)
 	}
-	res, text := ask("Range", "bytes=9-")
+	res, text := get("Range", "bytes=9-")
 	require.Equal(t, http.StatusPartialContent, res.StatusCode)
 	require.Equal(t, "for ben", text)
 	require.Equal(t, "application/pdf", res.Header.Get("Content-Type"))
 	require.Contains(t, res.Header.Get("Content-Disposition"), "attachment")
-	res, _ = ask("If-None-Match", res.Header.Get("Etag"))
+	res, _ = get("If-None-Match", res.Header.Get("Etag"))
 	require.Equal(t, http.StatusNotModified, res.StatusCode)
-	res, _ = ask("Range", "bytes=999-")
+	res, _ = get("Range", "bytes=999-")
 	require.Equal(t, http.StatusRequestedRangeNotSatisfiable, res.StatusCode)
 }
 

@@ -178,7 +178,7 @@ func (p *person) do(method, path string, in any) (*http.Response, []byte, error)
 	return res, text, err
 }
 
-// must calls, requires the status and decodes the answer.
+// must calls, requires the status and decodes the response.
 func (p *person) must(code int, method, path string, in, out any) {
 	p.t.Helper()
 	res, text, err := p.do(method, path, in)

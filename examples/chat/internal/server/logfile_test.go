@@ -55,7 +55,7 @@ func TestUnwritableLogFileIsOnlyAWarning(t *testing.T) {
 	operator.must(http.StatusOK, "GET", "/readyz", nil, nil)
 }
 
-func TestLogFileTellsWhyTheServerDidNotStart(t *testing.T) {
+func TestLogFileReportsWhyTheServerDidNotStart(t *testing.T) {
 	t.Parallel()
 	cfg, dir := config(t.TempDir()), t.TempDir()
 	cfg.ClusterSettings.NodeName, cfg.FileSettings.Directory = "node1", write(t, "not a directory")

@@ -103,7 +103,7 @@ func TestDirectMessages(t *testing.T) {
 	t.Parallel()
 	a, b := two(t, nil)
 	ann, ben, eve := signUp(t, a.url, "ann"), signUp(t, b.url, "ben"), signUp(t, a.url, "eve")
-	told := ben.connect("user:ben")
+	inbox := ben.connect("user:ben")
 	var with struct {
 		ID, Name string
 		Direct   bool
@@ -113,8 +113,8 @@ func TestDirectMessages(t *testing.T) {
 	ann.must(http.StatusCreated, "POST", "/api/v4/directs", login("Ben", ""), &with)
 	require.Equal(t, "ben", with.Name)
 	require.True(t, with.Direct)
-	require.Eventually(t, func() bool { return len(told.got()) == 1 }, long, poll)
-	require.JSONEq(t, fmt.Sprintf(`{"id":%q,"name":"ann","direct":true}`, with.ID), string(told.got()[0].Data))
+	require.Eventually(t, func() bool { return len(inbox.got()) == 1 }, long, poll)
+	require.JSONEq(t, fmt.Sprintf(`{"id":%q,"name":"ann","direct":true}`, with.ID), string(inbox.got()[0].Data))
 	room := with.ID
 	ben.must(http.StatusCreated, "POST", "/api/v4/directs", login("ann", ""), &with)
 	require.Equal(t, room, with.ID, "it is one room")
@@ -259,7 +259,7 @@ func (p *person) denied(topic string) string {
 	}
 }
 
-// TestReadingGoesOnWithoutMaster asks a server that has not seen the session before.
+// TestReadingGoesOnWithoutMaster calls a server that has not seen the session before.
 func TestReadingGoesOnWithoutMaster(t *testing.T) {
 	t.Parallel()
 	db := lab.Postgres(t, 1)

@@ -25,7 +25,7 @@ func TestAPoolThatIsFull(t *testing.T) {
 	driver, source := lab.Database(t)
 	dir := t.TempDir()
 	path := filepath.Join(dir, "config.json")
-	patience := func(seconds int) {
+	setQueryTimeout := func(seconds int) {
 		text, err := json.Marshal(map[string]map[string]any{
 			"ServiceSettings": {"ListenAddress": "127.0.0.1:0"}, "FileSettings": {"Directory": dir},
 			"SqlSettings": {"DriverName": driver, "DataSource": source, "MaxOpenConns": 4, "QueryTimeout": seconds},
@@ -33,14 +33,14 @@ func TestAPoolThatIsFull(t *testing.T) {
 		require.NoError(t, err)
 		require.NoError(t, os.WriteFile(path, text, 0o600))
 	}
-	patience(120)
+	setQueryTimeout(120)
 	s := startFrom(t, settings.Source{Path: path}, server.Options{Demo: true})
 	ann := signUp(t, s.url, "ann")
-	patience(1)
+	setQueryTimeout(1)
 	require.Eventually(t, func() bool {
-		var answer struct{ Results map[string]string }
-		ann.must(http.StatusOK, "POST", "/admin/ha/action", map[string]string{"card": "configuration", "action": "reload"}, &answer)
-		for _, fault := range answer.Results {
+		var response struct{ Results map[string]string }
+		ann.must(http.StatusOK, "POST", "/admin/ha/action", map[string]string{"card": "configuration", "action": "reload"}, &response)
+		for _, fault := range response.Results {
 			return fault == ""
 		}
 		return false
@@ -54,14 +54,16 @@ func TestAPoolThatIsFull(t *testing.T) {
 	_, err = lock.Exec(`LOCK TABLE chat_messages IN ACCESS EXCLUSIVE MODE`)
 	require.NoError(t, err)
 	s.slack.Set(false)
-	answers := make([]*http.Response, 12)
+	responses := make([]*http.Response, 12)
 	var wg sync.WaitGroup
-	for i := range answers {
-		wg.Go(func() { answers[i], _, _ = ann.do("POST", "/api/v4/posts", post("lobby", fmt.Sprint("m", i), "hello")) })
+	for i := range responses {
+		wg.Go(func() {
+			responses[i], _, _ = ann.do("POST", "/api/v4/posts", post("lobby", fmt.Sprint("m", i), "hello"))
+		})
 	}
 	wg.Wait()
 	require.NoError(t, lock.Rollback())
-	for _, res := range answers {
+	for _, res := range responses {
 		require.NotNil(t, res)
 		require.Equal(t, http.StatusServiceUnavailable, res.StatusCode)
 		require.NotEmpty(t, res.Header.Get("Retry-After"))

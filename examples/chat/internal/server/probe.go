@@ -101,8 +101,8 @@ func streamingFromMaster(probes []probe) (names []string) {
 }
 
 // probeDialer records whether a server may be there. It decides below the driver, so that every
-// kind of answer counts alike: a refused login, a pooler's error, a TLS failure, or the silence of
-// a frozen server that can wake up and take writes.
+// kind of response counts alike: a refused login, a pooler's error, a TLS failure, or the silence
+// of a frozen server that can wake up and take writes.
 type probeDialer struct {
 	deadline time.Time   // for connecting and for all traffic
 	absent   atomic.Bool // an attempt showed that nothing listens

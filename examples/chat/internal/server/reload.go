@@ -51,7 +51,7 @@ func (c liveConfig) Check(ctx context.Context) error {
 func (c liveConfig) Secrets() []string { return settings.Secrets(c.Store) }
 
 // applyInterval is how often a configuration is tried again that a part could not follow: a new
-// master that does not answer yet.
+// master that does not respond yet.
 const applyInterval = 5 * time.Second
 
 // follow has all parts follow the configuration, whoever changed it, until ctx ends.

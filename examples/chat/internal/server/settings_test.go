@@ -64,10 +64,10 @@ func TestReload(t *testing.T) {
 		return public.MaxFileSize
 	}
 	reload := func() (fault string) {
-		var answer struct{ Results map[string]string }
-		ann.must(http.StatusOK, "POST", "/admin/ha/action", map[string]string{"card": "configuration", "action": "reload"}, &answer)
-		require.Len(t, answer.Results, 1)
-		for _, fault = range answer.Results {
+		var response struct{ Results map[string]string }
+		ann.must(http.StatusOK, "POST", "/admin/ha/action", map[string]string{"card": "configuration", "action": "reload"}, &response)
+		require.Len(t, response.Results, 1)
+		for _, fault = range response.Results {
 		}
 		return fault
 	}

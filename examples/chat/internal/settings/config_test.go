@@ -162,7 +162,7 @@ func TestOpenRefuses(t *testing.T) {
 	require.ErrorContains(t, err, "cannot be read")
 }
 
-func TestOpenTellsAllFaults(t *testing.T) {
+func TestOpenReportsAllFaults(t *testing.T) {
 	_, _, err := open(write(t, `{"ClusterSettings":{"GosipPort":1,"Enabel":true},"SqlSettings":{"QueryTimeout":"soon"}}`), "NINES_FILESETTINGS_DIRECTRY=x")
 	require.Error(t, err)
 	require.Len(t, strings.Split(err.Error(), "\n"), 4)

@@ -43,7 +43,7 @@ type user struct {
 
 func (r *rig) signUp(name string) *user {
 	jar, _ := cookiejar.New(nil)
-	u := &user{rig: r, name: name, browser: &http.Client{Jar: jar, Timeout: patience, Transport: r.transport()}}
+	u := &user{rig: r, name: name, browser: &http.Client{Jar: jar, Timeout: waitTimeout, Transport: r.transport()}}
 	defer func() { u.browser.Timeout = requestTimeout }() // hashing a password is slow on a busy machine
 	r.t.Cleanup(u.browser.CloseIdleConnections)
 	account := map[string]string{"username": name, "password": "correct horse"}
@@ -94,7 +94,7 @@ func (u *user) call(path string, in, out any) error {
 // repeat calls try until it succeeds, and records the operation.
 func (u *user) repeat(op history.Op, try func(op *history.Op) error) bool {
 	op.Client, op.Start = u.name, u.now()
-	for u.now()-op.Start < patience && u.t.Context().Err() == nil {
+	for u.now()-op.Start < waitTimeout && u.t.Context().Err() == nil {
 		if op.OK = try(&op) == nil; op.OK {
 			break
 		}
@@ -188,7 +188,7 @@ func (u *user) subscribe() {
 	})
 	require.NoError(u.t, err)
 	u.t.Cleanup(func() { _ = c.Close() })
-	require.Eventually(u.t, func() bool { return c.Stats().Fresh > 0 }, patience, 10*time.Millisecond)
+	require.Eventually(u.t, func() bool { return c.Stats().Fresh > 0 }, waitTimeout, 10*time.Millisecond)
 }
 
 // A load is two users in each room, who post, read and subscribe, and one user with files.

@@ -36,8 +36,8 @@ const (
 )
 
 const (
-	adminToken = "a-token-for-the-soak-test-only"
-	patience   = 2 * time.Minute
+	adminToken  = "a-token-for-the-soak-test-only"
+	waitTimeout = 2 * time.Minute
 )
 
 // addr returns the address of a host. Those of the first three nodes are in the shipped haproxy.cfg.
@@ -146,7 +146,7 @@ func (r *rig) launch(host int, dir, logName, program string, args ...string) *ex
 func await(check func() error) (err error) {
 	tick := time.NewTicker(100 * time.Millisecond)
 	defer tick.Stop()
-	for deadline := time.Now().Add(patience); time.Now().Before(deadline); <-tick.C {
+	for deadline := time.Now().Add(waitTimeout); time.Now().Before(deadline); <-tick.C {
 		if err = check(); err == nil {
 			break
 		}

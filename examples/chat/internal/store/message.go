@@ -25,7 +25,7 @@ type Message struct {
 const columns = `seq, id, room, user_name, client, number, text, file, created_at`
 
 // AddMessage stores m unless its ID is there, and returns what is stored. The same message again is
-// harmless; another one with the same ID is answered with ErrConflict, and one whose file the user
+// harmless; another one with the same ID fails with ErrConflict, and one whose file the user
 // has not uploaded with ErrNoFile. For a new message, publish runs in the same transaction unless
 // it is nil.
 func (s *Store) AddMessage(

@@ -79,7 +79,7 @@ func (s *Store) Rooms(ctx context.Context, user string) ([]Listed, error) {
 	return rooms, s.countUnread(ctx, rooms, user)
 }
 
-// countUnread asks for many rooms at once, and reads at most MaxUnread messages of each.
+// countUnread queries many rooms at once, and reads at most MaxUnread messages of each.
 func (s *Store) countUnread(ctx context.Context, rooms []Listed, user string) error {
 	var behind []*Listed
 	for i := range rooms {
@@ -138,7 +138,7 @@ func (s *Store) Room(ctx context.Context, id string) (Room, error) {
 	return r, err
 }
 
-// CreateRoom adds a room, or answers ErrTaken; ErrFull when there are MaxRooms, or the user has
+// CreateRoom adds a room, or returns ErrTaken; ErrFull when there are MaxRooms, or the user has
 // made most of them.
 func (s *Store) CreateRoom(ctx context.Context, name string, by User, most int) (Room, error) {
 	r := Room{ID: uuid.NewString(), Name: name}

@@ -106,7 +106,7 @@ type Event struct {
 	Filled bool   `json:",omitempty"` // the gap promises that the missed posts follow
 }
 
-// An Exit is the end of a process that was not told to end.
+// An Exit is the end of a process that the test did not stop.
 type Exit struct {
 	At     time.Duration
 	Node   int
@@ -127,13 +127,13 @@ type Ready struct {
 	Node      int
 }
 
-// A Lookup is one node's answer to a request for the cached entry.
+// A Lookup is one node's response to a request for the cached entry.
 type Lookup struct {
 	At      time.Duration // when the request was sent
 	Until   time.Duration // when the response arrived
 	Node    int
 	Version int
-	Cached  bool // the node did not ask the database
+	Cached  bool // the node did not query the database
 }
 
 // A Write is a row that a leader committed under its term.

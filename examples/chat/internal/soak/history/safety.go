@@ -25,7 +25,7 @@ func (h *History) reported(s *Subscriber, from, to time.Duration, unfilled bool)
 }
 
 // checkMessages verifies each subscriber's events. A client posts only after its previous post was
-// acknowledged, so its numbers must arrive in order. A late post is excused by a gap that follows
+// acknowledged, so its numbers must arrive in order. A late post is justified by a gap that follows
 // it, or by an unfilled gap since it was sent, because the subscriber has then reloaded its state.
 func (v *Verdict) checkMessages(h *History) {
 	sent := map[post]time.Duration{}
@@ -89,7 +89,7 @@ func (v *Verdict) checkMaskedGaps(h *History) {
 	}
 }
 
-// checkLookups verifies that no node, ready or not, answered with a version of the entry whose
+// checkLookups verifies that no node, ready or not, responded with a version of the entry whose
 // revocation had been acknowledged before the request.
 func (v *Verdict) checkLookups(h *History) {
 	revocations := slices.DeleteFunc(slices.Clone(h.Ops), func(op Op) bool { return op.Kind != Revoke || !op.OK })

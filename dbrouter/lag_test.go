@@ -3,6 +3,7 @@ package dbrouter_test
 import (
 	"errors"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -46,12 +47,17 @@ func testLag(t *testing.T, s *setup) {
 		require.Greater(t, st.Lag, int64(lagBytes))
 	}
 	t.Logf("%s: out with %d bytes, %v", s.name, st.Lag, st.LagTime.Round(time.Millisecond))
-	timing.Eventually(t, func() bool { i, err := s.serves(ctx, r.Replica()); return err == nil && i == 2 }, "the other one serves")
-	together(func(int) {
-		i, err := s.serves(ctx, r.Replica())
-		assert.NoError(t, err)
-		assert.NotEqual(t, 1, i)
-	})
+	timing.Eventually(t, func() bool { // The other replica may lag for a moment too.
+		var elsewhere atomic.Bool
+		together(func(int) {
+			for range 4 {
+				if i, err := s.serves(ctx, r.Replica()); assert.NoError(t, err) && i != 2 {
+					elsewhere.Store(true)
+				}
+			}
+		})
+		return !elsewhere.Load()
+	}, "the other one serves every read")
 
 	s.PauseReplay(2)
 	s.grow(t, r)

@@ -3,6 +3,7 @@ package dbrouter_test
 import (
 	"context"
 	"database/sql/driver"
+	"errors"
 	"fmt"
 	"net"
 	"strings"
@@ -148,11 +149,9 @@ func TestCanceledWaitForAStandbyIsAnUnknownOutcome(t *testing.T) {
 			cancel()
 			err := <-ended
 			require.ErrorIs(t, err, context.Canceled, name)
-			if name != "query" { // database/sql reports the context's own error for rows.
-				require.ErrorIs(t, err, dbrouter.ErrUnknownOutcome, name)
-			}
-			return true
-		})
+			// The error is only the context's for rows, and if the router gave up on a late response.
+			return name == "query" || errors.Is(err, dbrouter.ErrUnknownOutcome)
+		}, "the outcome of %s is unknown", name)
 	}
 }
 

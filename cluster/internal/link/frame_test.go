@@ -203,5 +203,6 @@ func TestStaleDialKeepsTheConnection(t *testing.T) {
 	}
 	require.ErrorContains(t, z("", 0), "refused", "sent before z knew the connection that is up")
 	require.True(t, a.Up("z"))
-	require.NoError(t, z("a", number), "sent by a z that has known it and takes it for lost")
+	// This z has known the connection and takes it for lost. It is refused until a's dial returns.
+	timing.EventuallySucceeds(t, func() error { return z("a", number) })
 }

@@ -222,14 +222,17 @@ func lacksScript(call redis.Cmder) bool {
 
 // pipeline calls the script for each perCall requests. Its error concerns all of them.
 func (b *batcher) pipeline(ctx context.Context, key laneKey, batch []*request, perCall int) ([]redis.Cmder, error) {
-	pipe := key.master.Pipeline()
+	pipe, keep := key.master.Pipeline(), b.MaxPerTopic
+	if key.op == opAppend { // Hubs store revocations with it, and one that misses any closes its connections.
+		keep = max(keep, defaultMaxPerTopic)
+	}
 	for group := range slices.Chunk(batch, perCall) {
 		args := append(make([]any, 0, 7+5*len(group)), "evalsha", key.op.script.Hash(), nil)
 		for _, r := range group {
 			args = append(args, r.keys...)
 		}
 		args[2] = len(args) - 3
-		args = append(args, key.op.name, b.TTL.Milliseconds(), b.MaxPerTopic, rand.Uint64())
+		args = append(args, key.op.name, b.TTL.Milliseconds(), keep, rand.Uint64())
 		for _, r := range group {
 			args = append(args, r.args...)
 		}

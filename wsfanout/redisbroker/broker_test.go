@@ -1,17 +1,20 @@
 package redisbroker_test
 
 import (
+	"bytes"
 	"context"
 	"crypto/rand"
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/pem"
 	"fmt"
+	"net"
 	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"regexp"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -22,6 +25,7 @@ import (
 	"github.com/nines-go/nines/internal/lab"
 	"github.com/nines-go/nines/internal/timing"
 	"github.com/nines-go/nines/wsfanout"
+	"github.com/nines-go/nines/wsfanout/internal/bus"
 	"github.com/nines-go/nines/wsfanout/redisbroker"
 	"github.com/nines-go/nines/wsfanout/wsfanouttest"
 )
@@ -124,4 +128,47 @@ func TestWaitReplicas(t *testing.T) {
 			require.ErrorContains(t, err, "0 of 1 replicas")
 		}
 	})
+}
+
+func TestShortRetentionKeepsRevocations(t *testing.T) {
+	t.Parallel()
+	cfg := redisbroker.Config{Client: dial(t, lab.Redis(t, "redis").Addr()), MaxPerTopic: 1}
+	hub := startHub(t, cfg).Hub
+	for range 5 {
+		require.NoError(t, hub.Revoke(t.Context(), "ann", ""))
+	}
+	l, err := open(t, cfg).Read(t.Context(), bus.Prefix+"journal", 0)
+	require.NoError(t, err)
+	require.GreaterOrEqual(t, len(l.Entries), 5)
+}
+
+// A slowConn calls wait before it sends a request for the topic "large".
+type slowConn struct {
+	net.Conn
+	wait func()
+}
+
+func (c slowConn) Write(b []byte) (int, error) {
+	if bytes.Contains(b, []byte("{large}")) {
+		c.wait()
+	}
+	return c.Conn.Write(b)
+}
+
+func TestLongReadDelaysNoRevocationOrSubscription(t *testing.T) {
+	t.Parallel()
+	var reading atomic.Bool
+	b := open(t, redisbroker.Config{Client: closing(t, redis.NewClient(&redis.Options{
+		Addr: lab.Redis(t, "redis").Addr(), ReadTimeout: timing.Timeout,
+		Dialer: func(_ context.Context, network, addr string) (net.Conn, error) {
+			c, err := net.Dial(network, addr)
+			return slowConn{c, func() { reading.Store(true); <-t.Context().Done() }}, err
+		},
+	}))})
+	go b.Read(t.Context(), "large", 0)
+	timing.Eventually(t, reading.Load)
+	_, err := b.Read(timing.Context(t), bus.Prefix+"journal", 0)
+	require.NoError(t, err)
+	_, err = b.Last(timing.Context(t), "room")
+	require.NoError(t, err)
 }

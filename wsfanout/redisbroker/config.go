@@ -28,6 +28,8 @@ type Config struct {
 	WaitReplicas int
 }
 
+const defaultMaxPerTopic = 1000
+
 // duplicateWindow is how long Append recognizes an ID.
 const duplicateWindow = 5 * time.Minute
 
@@ -55,7 +57,7 @@ func (c *Config) validate() error {
 }
 
 func (c *Config) setDefaults() {
-	c.Prefix, c.TTL, c.MaxPerTopic = cmp.Or(c.Prefix, "nines:"), cmp.Or(c.TTL, time.Hour), cmp.Or(c.MaxPerTopic, 1000)
+	c.Prefix, c.TTL, c.MaxPerTopic = cmp.Or(c.Prefix, "nines:"), cmp.Or(c.TTL, time.Hour), cmp.Or(c.MaxPerTopic, defaultMaxPerTopic)
 }
 
 var escaper = strings.NewReplacer("%", "%25", "}", "%7D")

@@ -32,6 +32,7 @@ var (
 	opSequence = &operation{"sequence", redis.NewScript("#!lua\n" + logSource), true}
 	opAppend   = &operation{"append", evenIfFull, true}
 	opRead     = &operation{"read", evenIfFull, false}
+	opPeek     = &operation{"read", evenIfFull, false} // must not wait behind the read of a large log
 	opDoubt    = &operation{"doubt", evenIfFull, false}
 	opSend     = &operation{}
 	opProbe    = &operation{script: redis.NewScript(`#!lua flags=allow-oom
@@ -49,6 +50,10 @@ var (
 )
 
 const epochLen = 20
+
+// hubTopics begins the topics that hubs use among themselves. A hub that cannot read its
+// revocations there holds all delivery.
+const hubTopics = "\x7fwsfanout."
 
 var errReply = errors.New("unexpected reply")
 
@@ -116,16 +121,19 @@ func (b *Broker) Append(ctx context.Context, store, topic, id string, after uint
 
 // Read implements wsfanout.Broker. It creates a log that does not exist, to give it an ID.
 func (b *Broker) Read(ctx context.Context, topic string, after uint64) (wsfanout.Log, error) {
-	return b.read(ctx, topic, after)
+	if strings.HasPrefix(topic, hubTopics) {
+		return b.read(ctx, opPeek, topic, after)
+	}
+	return b.read(ctx, opRead, topic, after)
 }
 
 // Last implements wsfanout.Broker.
 func (b *Broker) Last(ctx context.Context, topic string) (wsfanout.Log, error) {
-	return b.read(ctx, topic, -1)
+	return b.read(ctx, opPeek, topic, -1)
 }
 
-func (b *Broker) read(ctx context.Context, topic string, after any) (wsfanout.Log, error) {
-	reply, err := b.requests.do(ctx, opRead, []any{b.servers.key(topic)}, after)
+func (b *Broker) read(ctx context.Context, op *operation, topic string, after any) (wsfanout.Log, error) {
+	reply, err := b.requests.do(ctx, op, []any{b.servers.key(topic)}, after)
 	id, ok := element[string](reply, 0)
 	if err == nil && !ok {
 		err = errReply

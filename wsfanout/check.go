@@ -36,6 +36,9 @@ func (t *failoverTimer) observe(leaderless int, now time.Duration) bool {
 // error is only a warning, because all nodes report it at once and a proxy must not drop them all.
 func (h *Hub) Check(ctx context.Context) error {
 	err := h.check()
+	if err == nil && h.unlinked.Found() {
+		return errNoBridge
+	}
 	if s, ok := h.cfg.Broker.(Sequencer); ok && err == nil {
 		if err := s.Check(ctx); err != nil {
 			return health.Warning(err, cmp.Or(health.Remedy(err), "check the broker's servers"))

@@ -7,6 +7,7 @@ import (
 
 	"github.com/nines-go/nines/internal/lifecycle"
 	"github.com/nines-go/nines/wsfanout/internal/archive"
+	"github.com/nines-go/nines/wsfanout/internal/bus"
 	"github.com/nines-go/nines/wsfanout/internal/delivery"
 	"github.com/nines-go/nines/wsfanout/internal/frame"
 	"github.com/nines-go/nines/wsfanout/internal/sock"
@@ -34,6 +35,7 @@ type Hub struct {
 	commands  commander                      // acts on connections of any node
 
 	failover          failoverTimer // for Check; guarded by the protocol lock
+	unlinked          bus.Detector  // for Check
 	refusals          refusalLimiter
 	loggedHeldRequest atomic.Bool // ServeHTTP has logged that it keeps requests open
 }

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/nines-go/nines/internal/health"
 	"github.com/nines-go/nines/wsfanout/internal/bus"
 	"github.com/nines-go/nines/wsfanout/internal/presence"
 	"github.com/nines-go/nines/wsfanout/internal/relay"
@@ -33,7 +34,7 @@ func (h *Hub) newBus() *bus.Bus {
 	if !h.cfg.usesBus() {
 		return nil
 	}
-	return bus.New(bus.Config{Broker: busBroker{h.cfg.Broker}, Handler: busHandler{h}})
+	return bus.New(bus.Config{Broker: busBroker{h.cfg.Broker}, Handler: busHandler{h}, Unlinked: h.cfg.Transport == nil})
 }
 
 // startBus starts the bus, if any, and waits until the hub has joined, because it would miss
@@ -41,6 +42,9 @@ func (h *Hub) newBus() *bus.Bus {
 func (h *Hub) startBus(ctx context.Context) bool {
 	b := h.proto.peers.bus
 	if b == nil {
+		if h.cfg.Broker != nil {
+			h.proto.tasks.spawn(h.detectUnlinked)
+		}
 		return true
 	}
 	h.proto.tasks.spawn(func(ctx context.Context) { b.Run(ctx, h.proto.peers.self, h.cfg.timeouts.broker) })
@@ -51,6 +55,16 @@ func (h *Hub) startBus(ctx context.Context) bool {
 	case <-h.life.Stopping():
 	}
 	return false
+}
+
+var errNoBridge = health.Warning(
+	errors.New("wsfanout: this hub shares no revocations or presence with the hubs on its broker that have no Transport"),
+	"set Config.Bridge on every hub that has a Transport")
+
+func (h *Hub) detectUnlinked(ctx context.Context) {
+	h.unlinked.Run(ctx, busBroker{h.cfg.Broker}, h.cfg.timeouts.broker, func() {
+		h.log.Warn("revocations are being missed; set Config.Bridge", "error", errNoBridge)
+	})
 }
 
 // leaveBus saves the other hubs the wait for this one's failure. It does nothing at a hard stop.

@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines/internal/bubble"
+	"github.com/nines-go/nines/internal/health"
 	"github.com/nines-go/nines/internal/timing"
 	"github.com/nines-go/nines/wsfanout"
 	"github.com/nines-go/nines/wsfanout/client"
@@ -28,6 +29,7 @@ type brokerPort struct {
 	cut      atomic.Bool  // nothing arrives, and reads fail
 	lossy    atomic.Bool  // every third message that was sent to this hub is dropped
 	distant  atomic.Bool  // appends take 100 ms
+	slowRead atomic.Bool  // reads take 100 ms to reach the broker
 	received atomic.Int64 // messages
 }
 
@@ -48,6 +50,9 @@ func (p *brokerPort) Follow(ctx context.Context, topic string, fn func(wsfanout.
 func (p *brokerPort) Read(ctx context.Context, topic string, after uint64) (wsfanout.Log, error) {
 	if p.fails(topic) {
 		return wsfanout.Log{}, errors.New("cut off")
+	}
+	if p.slowRead.Load() {
+		time.Sleep(100 * time.Millisecond)
 	}
 	return p.Broker.Read(ctx, topic, after)
 }
@@ -359,5 +364,45 @@ func TestMeshlessHubIsFoundAfterTheListHasExpired(t *testing.T) {
 		linked.present(t, manyRooms, "ann")
 		requireOperations(t, linked, m.all[0])
 		requireOperations(t, m.all[0], linked)
+	})
+}
+
+func TestCheckWarnsOfAMissingBridge(t *testing.T) {
+	inMeshless(t, 0, wsfanout.Config{}, func(t *testing.T, m *meshless) {
+		net := wsfanouttest.NewNetwork()
+		t.Cleanup(net.Close)
+		linked := m.add(t, wsfanout.Config{Transport: net.Join("A")})
+		bridge := m.add(t, wsfanout.Config{Transport: net.Join("B"), Bridge: true})
+		time.Sleep(15 * time.Second)
+		require.NoError(t, linked.hub.Check(t.Context()))
+
+		unlinked := m.add(t, wsfanout.Config{})
+		for range 4 {
+			err := linked.hub.Check(t.Context())
+			require.ErrorContains(t, err, "revocations")
+			require.True(t, health.IsWarning(err))
+			require.Contains(t, health.Remedy(err), "Bridge")
+			require.NoError(t, bridge.hub.Check(t.Context()))
+			time.Sleep(15 * time.Second)
+		}
+		unlinked.kill()
+		time.Sleep(31 * time.Second)
+		require.NoError(t, linked.hub.Check(t.Context()))
+	})
+}
+
+// The broker discards revocations while a read is on its way, but the hub has followed them all.
+func TestMeshlessBurstOfRevocationsClosesNoOtherConnection(t *testing.T) {
+	inMeshless(t, 2, wsfanout.Config{}, func(t *testing.T, m *meshless) {
+		bob := record(t, m.all[1], "bob")
+		require.NoError(t, m.all[0].hub.Revoke(t.Context(), "ann", ""))
+		synctest.Wait()
+		m.ports[1].slowRead.Store(true)
+		for range 100 {
+			require.NoError(t, m.all[0].hub.Revoke(t.Context(), "ann", ""))
+			time.Sleep(15 * time.Millisecond)
+			m.broker.Forget(2)
+		}
+		require.Zero(t, bob.closeCode())
 	})
 }

@@ -58,8 +58,9 @@ type Handler interface {
 
 // Config configures a Bus.
 type Config struct {
-	Broker  Broker
-	Handler Handler
+	Broker   Broker
+	Handler  Handler
+	Unlinked bool // only the bus reaches this hub; see Detector
 }
 
 // A Bus is one hub's end of the bus. It is safe for concurrent use.
@@ -106,7 +107,7 @@ func (b *Bus) Run(ctx context.Context, id string, timeout time.Duration) {
 	defer e.follow(ctx, journalTopic, b.journal.receive, b.journal.doubt)()
 	if e.retry(ctx, b.journal.begin) && e.retry(ctx, b.members.refresh) {
 		close(b.ready)
-		for _, loop := range []func(context.Context){b.members.watch, b.journal.watch, b.journal.write, b.inbox.watch} {
+		for _, loop := range []func(context.Context){b.members.watch, b.journal.watch, b.journal.write, b.inbox.watch, e.sendBeacons} {
 			e.spawn(loop)
 		}
 	}

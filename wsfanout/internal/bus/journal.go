@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -224,6 +225,10 @@ func (j *journal) verify(ctx context.Context) error {
 	}
 	if err != nil {
 		return err
+	}
+	if l.ID == j.store { // Entries that were followed during the read may be discarded already.
+		last = max(last, j.last.Load())
+		l.Entries = slices.DeleteFunc(l.Entries, func(e relay.Entry) bool { return e.Number <= last })
 	}
 	// A log that is empty or has begun again may have had entries that the broker has discarded.
 	discarded := l.Oldest > max(j.newest, last)+1

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -31,6 +32,7 @@ func serve(t testing.TB, dir string, port int, jetstream bool) *server.Server {
 func serveWith(t testing.TB, opts *server.Options) *server.Server {
 	t.Helper()
 	opts.Host, opts.NoSigs, opts.NoLog = "127.0.0.1", true, true
+	opts.AuthTimeout = timing.Timeout.Seconds()
 	// Each stream reserves 1 GiB of these limits, whose defaults depend on the machine's free disk
 	// space and memory. The server ignores the first unless both are set.
 	opts.JetStreamMaxStore, opts.JetStreamMaxMemory = cmp.Or(opts.JetStreamMaxStore, 1<<40), cmp.Or(opts.JetStreamMaxMemory, 1<<40)
@@ -116,7 +118,9 @@ func TestServerRestarts(t *testing.T) {
 	s.WaitForShutdown()
 	talking := make(chan error, 1)
 	go func() { talking <- publish(20, 40) }()
-	require.Eventually(t, func() bool { return nodes[0].Hub.Check(t.Context()) != nil }, timing.Timeout, 10*time.Millisecond)
+	timing.Eventually(t, func() bool { // A pause of the process fails the check too.
+		return strings.Contains(fmt.Sprint(nodes[0].Hub.Check(t.Context())), "the broker is failing")
+	})
 	serve(t, dir, port, true)
 	require.NoError(t, <-talking)
 	for _, l := range []*wsfanouttest.Listener{ann, bob} {
@@ -141,7 +145,7 @@ func TestStreamDeleted(t *testing.T) {
 	ann.Wait(t, 1)
 	js, err := jetstream.New(nc)
 	require.NoError(t, err)
-	require.NoError(t, js.DeleteStream(t.Context(), "NINES"))
+	require.NoError(t, js.DeleteStream(timing.Context(t), "NINES"))
 	_, err = node.Hub.Publish(t.Context(), "room", []byte("2"), nil)
 	require.NoError(t, err)
 	require.Equal(t, "2", string(ann.Wait(t, 2)[1].Data))

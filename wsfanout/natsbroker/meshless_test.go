@@ -1,12 +1,14 @@
 package natsbroker_test
 
 import (
+	"errors"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines/internal/timing"
 	"github.com/nines-go/nines/wsfanout"
+	"github.com/nines-go/nines/wsfanout/client"
 	"github.com/nines-go/nines/wsfanout/internal/hubtest"
 	"github.com/nines-go/nines/wsfanout/natsbroker"
 	"github.com/nines-go/nines/wsfanout/wsfanouttest"
@@ -31,6 +33,6 @@ func TestHubsWithoutATransport(t *testing.T) {
 	timing.Eventually(t, func() bool { return ann.Stats().Connects > 1 }, "a revocation may be lost")
 	timing.Eventually(t, func() bool { // The client may be reconnecting.
 		require.NoError(t, other.Hub.Revoke(ctx, "ann", ""))
-		return all[0].Hub.Stats().Conns == 0
+		return errors.Is(ann.Err(), client.ErrRefused)
 	})
 }

@@ -20,12 +20,13 @@ import (
 
 func connectInProcess(t *testing.T, opts *server.Options, options ...nats.Option) *nats.Conn {
 	opts.DontListen, opts.NoSigs, opts.NoLog = true, true, true
+	opts.AuthTimeout = timing.Timeout.Seconds()
 	s, err := server.NewServer(opts)
 	require.NoError(t, err)
 	s.Start()
 	t.Cleanup(s.Shutdown)
 	require.True(t, s.ReadyForConnections(timing.Timeout))
-	nc, err := nats.Connect("", append(options, nats.InProcessServer(s))...)
+	nc, err := nats.Connect("", append(options, nats.InProcessServer(s), nats.Timeout(timing.Timeout))...)
 	require.NoError(t, err)
 	t.Cleanup(nc.Close)
 	return nc

@@ -87,7 +87,7 @@ func ids(l *wsfanouttest.Listener) (ids []string) {
 
 func stream(t testing.TB, url string) (jetstream.JetStream, *jetstream.StreamInfo) {
 	t.Helper()
-	js, err := jetstream.New(dial(t, url))
+	js, err := jetstream.New(dial(t, url), jetstream.WithDefaultTimeout(timing.Timeout))
 	require.NoError(t, err)
 	s, err := js.Stream(t.Context(), "NINES")
 	require.NoError(t, err)

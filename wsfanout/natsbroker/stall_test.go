@@ -5,7 +5,6 @@ import (
 	"net"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	"github.com/nats-io/nats-server/v2/server"
 	"github.com/nats-io/nats.go"
@@ -57,15 +56,17 @@ func TestPublishDoesNotWaitForABlockedWrite(t *testing.T) {
 	go nc.Flush()
 	timing.Eventually(t, d.blocked.Load, "a write blocks")
 
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
 	results := make(chan error, 2)
 	go func() {
 		_, err := s.Hub.Publish(t.Context(), "room", []byte("typing"), &wsfanout.PublishOptions{Ephemeral: true})
 		results <- err
-		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
-		defer cancel()
 		_, err = s.Hub.Publish(ctx, "room", []byte("hello"), nil)
 		results <- err
 	}()
+	timing.Eventually(t, func() bool { return s.Hub.Stats().Published == 2 }, "the second message is in flight")
+	cancel()
 	timing.Eventually(t, func() bool { return len(results) == 2 }, "both calls return")
 	require.NoError(t, <-results)
 	require.ErrorIs(t, <-results, wsfanout.ErrUncertain)

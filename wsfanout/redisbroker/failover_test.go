@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines/internal/lab"
+	"github.com/nines-go/nines/internal/timing"
 	"github.com/nines-go/nines/wsfanout"
 	"github.com/nines-go/nines/wsfanout/redisbroker"
 )
@@ -46,7 +47,9 @@ func TestSentinel(t *testing.T) {
 			"sentinel down-after-milliseconds main 2000", "sentinel failover-timeout main 5000")
 		awaitReply(t, sentinel, "master-link-status:ok", 1, "sentinel", "replicas", "main")
 		connect := func() *redis.Client {
-			return closing(t, redis.NewFailoverClient(&redis.FailoverOptions{MasterName: "main", SentinelAddrs: []string{sentinel.Addr()}}))
+			return closing(t, redis.NewFailoverClient(&redis.FailoverOptions{
+				MasterName: "main", SentinelAddrs: []string{sentinel.Addr()}, ReadTimeout: timing.Timeout,
+			}))
 		}
 		conform(t, connect())
 		l := load(t, func() redisbroker.Config { return redisbroker.Config{Client: connect(), WaitReplicas: 1} })
@@ -108,7 +111,9 @@ func TestCluster(t *testing.T) {
 	eachKind(t, func(t *testing.T, kind string) {
 		all := startCluster(t, kind)
 		connect := func() *redis.ClusterClient {
-			return closing(t, redis.NewClusterClient(&redis.ClusterOptions{Addrs: []string{all[0].Addr(), all[5].Addr()}}))
+			return closing(t, redis.NewClusterClient(&redis.ClusterOptions{
+				Addrs: []string{all[0].Addr(), all[5].Addr()}, ReadTimeout: timing.Timeout,
+			}))
 		}
 		conform(t, connect())
 		l := load(t, func() redisbroker.Config { return redisbroker.Config{Client: connect()} })

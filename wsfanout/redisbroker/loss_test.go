@@ -1,6 +1,7 @@
 package redisbroker_test
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -14,6 +15,7 @@ import (
 	"github.com/nines-go/nines/internal/stretch"
 	"github.com/nines-go/nines/internal/timing"
 	"github.com/nines-go/nines/wsfanout"
+	"github.com/nines-go/nines/wsfanout/client"
 	"github.com/nines-go/nines/wsfanout/internal/hubtest"
 	"github.com/nines-go/nines/wsfanout/outbox"
 	"github.com/nines-go/nines/wsfanout/redisbroker"
@@ -121,7 +123,7 @@ func TestHubsFindEachOtherAfterAFlush(t *testing.T) {
 		timing.Eventually(t, func() bool { n, _ := other.PresenceCount(t.Context(), "room"); return n == 1 })
 		timing.Eventually(t, func() bool { // The client may be reconnecting.
 			require.NoError(t, other.Revoke(t.Context(), "ann", ""))
-			return s.Hub.Stats().Conns == 0
+			return errors.Is(ann.Err(), client.ErrRefused)
 		})
 	})
 }

@@ -124,7 +124,7 @@ func (c *cluster) replaceAll(received func(n int) bool) (want []string) {
 		c.publish()
 		c.add()
 		c.publish()
-		timing.Eventually(c.t, func() bool { return received(c.sent) }, "round", round)
+		timing.Eventually(c.t, func() bool { return received(c.sent) }, "round %d", round)
 	}
 	for i := range c.sent {
 		want = append(want, fmt.Sprint(i))

@@ -406,3 +406,12 @@ func TestMeshlessBurstOfRevocationsClosesNoOtherConnection(t *testing.T) {
 		require.Zero(t, bob.closeCode())
 	})
 }
+
+func TestMeshlessPresenceNamesTheBrokersFailure(t *testing.T) {
+	inMeshless(t, 2, wsfanout.Config{}, func(t *testing.T, m *meshless) {
+		m.broker.Break()
+		_, first := m.all[0].hub.Presence(t.Context(), "room")
+		_, second := m.all[1].hub.Presence(t.Context(), "room") // One of the two collects this topic.
+		require.ErrorContains(t, errors.Join(first, second), "the broker is unreachable")
+	})
+}

@@ -3,6 +3,7 @@ package wsfanout
 import (
 	"context"
 	"errors"
+	"fmt"
 	"time"
 
 	"github.com/nines-go/nines/wsfanout/internal/presence"
@@ -31,6 +32,11 @@ func (h *Hub) queryPresence(ctx context.Context, topic string, countOnly bool) (
 	users, err := h.delivery.QueryPresence(ctx, topic, countOnly)
 	if h.closed() {
 		return presence.Users{}, ErrClosed
+	}
+	if b := h.proto.peers.bus; b != nil && errors.Is(err, errNoLeader) {
+		if cause := b.Err(); cause != nil {
+			err = fmt.Errorf("wsfanout: presence: the broker is failing; retry when it is back: %w", cause)
+		}
 	}
 	return users, err
 }

@@ -139,7 +139,7 @@ func (p *partition) backfill() {
 			c.dropSources(l, lost)
 		}
 	}
-	if !p.inActivePair() || !n.enabled(ruleBackfill) {
+	if !p.inActivePair() {
 		return
 	}
 	if (n.activeFetches >= n.cfg.Moves || len(n.deferredInstalls) > 0) && (p.leader == nil || len(p.leader.held) == 0) {
@@ -312,7 +312,7 @@ func (c *copyLog) topicIncomplete(topic string) bool {
 // holdSub delays a subscription for up to Config.Hold if its topic is being backfilled (R22), and
 // reports whether it did.
 func (p *partition) holdSub(from string, m *wire.Sub) bool {
-	if !p.copy.topicIncomplete(m.Topic) || !p.node.enabled(ruleHold) {
+	if !p.copy.topicIncomplete(m.Topic) {
 		return false
 	}
 	p.leader.held = append(p.leader.held, heldSub{from, m, p.shard.now + p.node.cfg.Hold})
@@ -327,7 +327,7 @@ func (p *partition) serveHeldSubs() {
 	}
 	var wait, ready []heldSub
 	for _, h := range p.leader.held {
-		_, v := p.copy.match(h.sub.Topic, h.sub.Cursor.Pos, (*topicLog).committed, true)
+		_, v := p.copy.match(h.sub.Topic, h.sub.Cursor.Pos, (*topicLog).committed)
 		if p.copy.topicIncomplete(h.sub.Topic) && v == trimmed && h.deadline > p.node.now {
 			wait = append(wait, h)
 		} else {

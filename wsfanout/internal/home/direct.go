@@ -45,7 +45,7 @@ func (p *partition) offersDirect(topic string) bool {
 func (p *partition) repeatDirect() {
 	n := p.node
 	for i, pending := range p.publishes.all() {
-		if pending.directUntil != 0 && pending.directUntil <= n.now && n.enabled(ruleDirectRepeated) {
+		if pending.directUntil != 0 && pending.directUntil <= n.now {
 			n.directAfter = n.now + n.cfg.Uncertain
 			p.sendPublish(i)
 		}

@@ -146,7 +146,6 @@ func (e *edge) subscribe() {
 
 // onSubOK completes a subscription and passes the leader's records or gap to the local clients.
 func (p *partition) onSubOK(m *wire.SubOK) {
-	n := p.node
 	e := p.shard.edges[m.Topic]
 	if e == nil {
 		return
@@ -155,7 +154,7 @@ func (p *partition) onSubOK(m *wire.SubOK) {
 		e.onReplay(m)
 		return
 	}
-	if e.state != subscribing || n.enabled(ruleExactTerm) && (m.Term != e.term || m.Request != e.request) {
+	if e.state != subscribing || m.Term != e.term || m.Request != e.request {
 		return
 	}
 	e.state = subscribed
@@ -335,12 +334,11 @@ func (e *edge) repair() {
 
 // onLive delivers a record to the local clients if it follows the edge's position (R17).
 func (p *partition) onLive(m *wire.Live) {
-	n := p.node
 	e := p.shard.edges[m.Topic]
 	if e == nil {
 		return
 	}
-	if n.enabled(ruleSameTerm) && (e.state != subscribed || m.Term != e.term) {
+	if e.state != subscribed || m.Term != e.term {
 		return
 	}
 	r := m.Record
@@ -354,7 +352,7 @@ func (p *partition) onLive(m *wire.Live) {
 	if m.Term == e.term && r.Offset <= e.cur.Pos.Offset {
 		return // This node took the record from REP, and the leader did not learn of that (R29).
 	}
-	if n.enabled(rulePredecessor) && (r.Offset != e.cur.Pos.Offset+1 || m.Prev != e.cur.Pos.Epoch) {
+	if r.Offset != e.cur.Pos.Offset+1 || m.Prev != e.cur.Pos.Epoch {
 		e.repair()
 		return
 	}

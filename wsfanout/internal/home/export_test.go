@@ -6,13 +6,6 @@ import (
 	"github.com/nines-go/nines/wsfanout/internal/wire"
 )
 
-// Without disables rules on a node.
-func (n *Node) Without(rules ...Rule) {
-	for _, r := range rules {
-		n.disabledRules |= 1 << r
-	}
-}
-
 // Order sets the rendezvous order of all partitions.
 func (n *Node) Order(ids ...string) { n.testOrder = ids }
 
@@ -24,48 +17,6 @@ func Rank(part int, nodes []string, self string) (first, second string) {
 	}
 	return rank(part, nodes, hashes, self)
 }
-
-// Rule is the name of a rule for tests.
-type Rule = rule
-
-// These are the rules that can be disabled.
-const (
-	RuleReplicateFirst  = ruleReplicateFirst
-	RuleToken           = ruleToken
-	RuleFence           = ruleFence
-	RuleNackStops       = ruleNackStops
-	RuleTokenLeaves     = ruleTokenLeaves
-	RuleOneStep         = ruleOneStep
-	RuleWindowCopied    = ruleWindowCopied
-	RuleConfirm         = ruleConfirm
-	RuleExactTerm       = ruleExactTerm
-	RuleEmptyPosition   = ruleEmptyPosition
-	RuleEpochCompared   = ruleEpochCompared
-	RuleSameTerm        = ruleSameTerm
-	RuleNewerRequest    = ruleNewerRequest
-	RuleReturn          = ruleReturn
-	RuleOrphansKept     = ruleOrphansKept
-	RulePairCheck       = rulePairCheck
-	RuleClosure         = ruleClosure
-	RuleContact         = ruleContact
-	RuleLeftCounts      = ruleLeftCounts
-	RuleOffer           = ruleOffer
-	RuleTimer           = ruleTimer
-	RuleReplicaGone     = ruleReplicaGone
-	RuleLatePromise     = ruleLatePromise
-	RuleActivationCheck = ruleActivationCheck
-	RulePredecessor     = rulePredecessor
-	RuleGapRecord       = ruleGapRecord
-	RuleBackfill        = ruleBackfill
-	RuleHold            = ruleHold
-	RuleSourceKept      = ruleSourceKept
-	RuleWithhold        = ruleWithhold
-	RuleInOrder         = ruleInOrder
-	RuleDirectRepeated  = ruleDirectRepeated
-	RuleAckedIsRead     = ruleAckedIsRead
-	RuleUnsure          = ruleUnsure
-	RuleDescent         = ruleDescent
-)
 
 // A PartState is the state of a partition, for tests.
 type PartState struct {

@@ -36,8 +36,7 @@ type leaderState struct {
 	withheld        map[string]bool  // edges that were dropped and must subscribe again (R17)
 	returns         []returnRequest  // in order of arrival
 	held            []heldSub
-	replicaComplete bool     // the replica has finished its backfill
-	testDelayed     []func() // registrations that wait for a tick, if ruleOneStep is disabled
+	replicaComplete bool // the replica has finished its backfill
 }
 
 func newLeaderState() *leaderState {
@@ -102,7 +101,7 @@ func (p *partition) onPub(from string, m *wire.Pub) {
 		return
 	}
 	s := c.session(from)
-	if !p.leader.inOrder(from, m) && n.enabled(ruleInOrder) || m.Generated && s.finished(m) {
+	if !p.leader.inOrder(from, m) || m.Generated && s.finished(m) {
 		return
 	}
 	at, known := c.ids.find(windowID{m.Topic, m.ID})
@@ -199,7 +198,7 @@ func (p *partition) replicate(m *wire.Rep, origin string) Position {
 	l, stored := p.appendRecord(m)
 	p.leader.unacked.push(unackedRecord{log: l, offset: m.Record.Offset, stored: stored, origin: origin, direct: m.AckTo != ""})
 	p.send(p.replica, m)
-	if p.replica == "" || !p.node.enabled(ruleReplicateFirst) {
+	if p.replica == "" {
 		p.commit(&wire.RepAck{Topic: l.name, Offset: m.Record.Offset})
 	}
 	return m.Record.Position
@@ -207,29 +206,17 @@ func (p *partition) replicate(m *wire.Rep, origin string) Position {
 
 // onRep appends a record on the replica, unless its term has been fenced off (R13).
 func (p *partition) onRep(from string, m *wire.Rep) {
-	n := p.node
-	fenced := p.copy == nil || p.copy.term != m.Term || p.promised.Term != m.Term || p.interrupted == m.Term
-	if !n.enabled(ruleFence) {
-		fenced = p.copy == nil
-	}
-	if fenced {
+	if p.copy == nil || p.copy.term != m.Term || p.promised.Term != m.Term || p.interrupted == m.Term {
 		p.send(from, &wire.Nack{Header: p.header(), Refused: m.Term, Promised: p.highestPromised()})
 		return
 	}
 	c, now := p.copy, p.shard.now
-	if !n.enabled(ruleFence) {
-		if l := c.topics.get(m.Topic); l != nil && m.Record.Offset <= l.last() && m.Prev.Offset < l.last() {
-			return
-		}
-	}
 	// The record counts as committed: once acknowledged here, it may be acknowledged to the origin.
 	l := c.topicAfter(m.Topic, m.Prev, now)
 	l.append(m.Record, now, &c.used)
 	l.uncommitted = 0
 	c.length++
-	if n.enabled(ruleWindowCopied) {
-		c.rememberID(l, m, now)
-	}
+	c.rememberID(l, m, now)
 	p.noteAppend(l, m.Record, &c.used)
 	ack := p.shard.pool.RepAcks.New()
 	*ack = wire.RepAck{Header: p.header(), Term: m.Term, Topic: l.name, Offset: m.Record.Offset}
@@ -293,7 +280,7 @@ func (p *partition) sendLive(topic string, prev Term, r *Record, served string) 
 		if x.node == served {
 			return false
 		}
-		if n := p.node; (!n.isMember(x.node) || n.slowPeers[x.node]) && n.enabled(ruleWithhold) {
+		if n := p.node; !n.isMember(x.node) || n.slowPeers[x.node] {
 			p.leader.withheld[x.node] = true
 			return true
 		}
@@ -327,7 +314,7 @@ func (p *partition) onReturn(from string, m *wire.Return) {
 		// The sender's copy is a prefix of this log, even if some of its topics are forgotten here.
 		tips = tips[:own]
 	}
-	if p.copy.descendsFrom(m.Delegated) && p.node.enabled(ruleDescent) {
+	if p.copy.descendsFrom(m.Delegated) {
 		tips = slices.Concat(tips[:own-m.Unsure], tips[own:])
 	}
 	for _, t := range tips {
@@ -351,7 +338,7 @@ func (p *partition) confirmReturns() {
 		return
 	}
 	p.leader.returns = slices.DeleteFunc(p.leader.returns, func(r returnRequest) bool {
-		if p.copy.needsSource(r.from) && p.node.enabled(ruleSourceKept) {
+		if p.copy.needsSource(r.from) {
 			return false // The backfill still needs the sender's copy.
 		}
 		for topic, o := range r.gapOffsets {
@@ -362,13 +349,4 @@ func (p *partition) confirmReturns() {
 		p.send(r.from, &wire.ReturnOK{Header: p.header(), Term: p.term})
 		return true
 	})
-}
-
-// loseReplica continues the term without a replica. That is unsafe, and happens only if a test has
-// disabled a rule.
-func (p *partition) loseReplica() {
-	p.replica = ""
-	for _, l := range p.copy.topics.all {
-		p.commit(&wire.RepAck{Topic: l.name, Offset: l.last()})
-	}
 }

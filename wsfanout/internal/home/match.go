@@ -12,16 +12,15 @@ const (
 
 // match looks for a position in a topic's log, up to the offset that limit returns (R15). If the
 // position is present, start is this log's form of it, which differs from p if p is the start of
-// the topic in an earlier epoch. compare is false only if a test has disabled ruleEpochCompared.
-func (c *copyLog) match(topic string, p Position, limit func(*topicLog) uint64, compare bool) (start Position, v matchResult) {
+// the topic in an earlier epoch.
+func (c *copyLog) match(topic string, p Position, limit func(*topicLog) uint64) (start Position, v matchResult) {
 	l := c.topics.get(topic)
 	if l == nil {
 		l = &topicLog{epochs: &epochs{floor: c.floorEpoch}, first: c.floor, startOffset: c.floor}
 	}
-	same := func(a, b Term) bool { return a == b || !compare }
 	if l.neverWritten() {
 		switch {
-		case p.Offset == l.first && (c.matchesStart(l, p.Epoch, c.epoch()) || !compare):
+		case p.Offset == l.first && c.matchesStart(l, p.Epoch, c.epoch()):
 			return Position{Epoch: c.epoch(), Offset: p.Offset}, present
 		case p.Offset < l.first && c.hasEpoch(p.Epoch):
 			return Position{}, trimmed
@@ -32,12 +31,12 @@ func (c *copyLog) match(topic string, p Position, limit func(*topicLog) uint64, 
 	case p.Offset > limit(l):
 		return Position{}, absent
 	case p.Offset > l.first:
-		if at := l.at(p.Offset); same(at.Epoch, p.Epoch) {
+		if at := l.at(p.Offset); at.Epoch == p.Epoch {
 			return at, present
 		}
 		return Position{}, absent
 	case p.Offset == l.first:
-		if same(l.base().Epoch, p.Epoch) || p.Offset == l.startOffset && c.matchesStart(l, p.Epoch, l.epochs.start) {
+		if l.base().Epoch == p.Epoch || p.Offset == l.startOffset && c.matchesStart(l, p.Epoch, l.epochs.start) {
 			return l.base(), present
 		}
 		return Position{}, absent
@@ -78,6 +77,6 @@ func (c *copyLog) contains(t wire.Tip) bool {
 	if l := c.topics.get(t.Topic); l == nil || l.neverWritten() || t.At.Offset <= l.startOffset {
 		return false
 	}
-	_, v := c.match(t.Topic, t.At, (*topicLog).last, true)
+	_, v := c.match(t.Topic, t.At, (*topicLog).last)
 	return v != absent
 }

@@ -10,11 +10,10 @@ import (
 // the calls that may run concurrently. The now arguments are readings of a monotonic clock, of
 // which only differences matter.
 type Node struct {
-	cfg           Config
-	disabledRules uint64   // a bit for each rule that a test has disabled
-	testOrder     []string // replaces the rendezvous order in tests
-	now           time.Duration
-	partitions    []partition
+	cfg        Config
+	testOrder  []string // replaces the rendezvous order in tests
+	now        time.Duration
+	partitions []partition
 
 	view
 	draining       bool

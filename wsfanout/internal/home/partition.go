@@ -172,9 +172,9 @@ func tipSet(tips []wire.Tip) map[wire.Tip]bool {
 // lacks become orphans (R4, R7), and so do the unsure ones unless c descends from their term (R31).
 func (p *partition) replaceCopy(c *copyLog) {
 	if old := p.copy; old != nil {
-		if c.descendsFrom(old.delegated) && p.node.enabled(ruleDescent) {
+		if c.descendsFrom(old.delegated) {
 			c.delegated = old.delegated // They may be uncommitted in c too.
-		} else if p.node.enabled(ruleUnsure) {
+		} else {
 			p.orphans = withTips(p.orphans, c.missing(old.unsureTips()))
 		}
 		if !c.extends(old.term, old.length) {

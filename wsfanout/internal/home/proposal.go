@@ -51,10 +51,10 @@ func (p *partition) maybePropose() {
 		switch {
 		case gone:
 			p.propose()
-		case n.enabled(ruleOffer) && p.offered.Compare(t.Term) >= 0:
+		case p.offered.Compare(t.Term) >= 0:
 			p.startMove()
 		}
-	case gone && !t.Term.IsZero() && n.enabled(ruleOffer):
+	case gone && !t.Term.IsZero():
 		p.send(p.first, &wire.Offer{Header: p.header(), Highest: t})
 	}
 }
@@ -104,12 +104,10 @@ func (q *proposal) addTerms(terms []wire.TermInfo) {
 func (p *partition) collectPromises() {
 	n, prop := p.node, p.proposal
 	required := n.members
-	if n.enabled(ruleClosure) {
-		if beyond := n.foreignMembers(prop); len(beyond) > 0 {
-			required = slices.Concat(n.members, beyond)
-			slices.Sort(required)
-			required = slices.Compact(required)
-		}
+	if beyond := n.foreignMembers(prop); len(beyond) > 0 {
+		required = slices.Concat(n.members, beyond)
+		slices.Sort(required)
+		required = slices.Compact(required)
 	}
 	complete, answered := true, 0
 	for _, id := range required {
@@ -172,12 +170,7 @@ func (p *partition) onPrepare(from string, m *wire.Prepare) {
 	p.recordTerm(wire.TermInfo{Term: m.Term, Replica: m.Replica, ReplicaKnown: true})
 	if p.copy != nil {
 		resp.Copy = p.snapshot(from, nil)
-		if !n.enabled(ruleWindowCopied) {
-			resp.Copy.IDs, resp.Copy.Sessions = wire.IDList{}, nil
-		}
-		if n.enabled(ruleTokenLeaves) {
-			p.copy.token = false
-		}
+		p.copy.token = false
 	}
 	p.sendWant()
 	p.send(from, resp)
@@ -202,7 +195,7 @@ func (p *partition) highestPromised() wire.TermInfo {
 func (p *partition) onPromise(from string, m *wire.Promise) {
 	n := p.node
 	current := p.role == preparing && m.Term == p.term
-	late := m.Term.Node == n.cfg.ID && m.Term != p.term && (p.role == preparing || p.role == idle) && n.enabled(ruleLatePromise)
+	late := m.Term.Node == n.cfg.ID && m.Term != p.term && (p.role == preparing || p.role == idle)
 	if !current && !late {
 		return
 	}
@@ -238,10 +231,6 @@ func (p *partition) onViewUpdate(from string, m *wire.ViewUpdate) {
 // onNack ends this node's term if a peer has refused it (R9).
 func (p *partition) onNack(m *wire.Nack) {
 	if p.role == idle || m.Refused != p.term {
-		return
-	}
-	if p.role == leading && !p.node.enabled(ruleNackStops) {
-		p.loseReplica()
 		return
 	}
 	p.stepDown()
@@ -298,17 +287,13 @@ func (p *partition) checkPlacement(offer bool) {
 	n := p.node
 	switch {
 	case p.replica != "" && !n.isMember(p.replica):
-		if n.enabled(ruleReplicaGone) {
-			p.propose()
-		} else if p.role == leading {
-			p.loseReplica()
-		}
+		p.propose()
 	case p.role != leading:
 	case p.first == n.cfg.ID:
-		if p.replica != p.second && n.enabled(ruleReplicaGone) {
+		if p.replica != p.second {
 			p.startMove()
 		}
-	case offer && n.enabled(ruleOffer):
+	case offer:
 		p.send(p.first, &wire.Offer{Header: p.header(), Highest: wire.TermInfo{Term: p.term, Replica: p.replica, ReplicaKnown: true}})
 	}
 }

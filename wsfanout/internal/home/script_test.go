@@ -50,9 +50,9 @@ func TestGolden(t *testing.T) {
 	}
 }
 
-func runScript(t *testing.T, file string, off ...home.Rule) {
-	got, want := playScript(t, file, off...)
-	if *update && len(off) == 0 {
+func runScript(t *testing.T, file string) {
+	got, want := playScript(t, file)
+	if *update {
 		require.NoError(t, os.WriteFile(file, []byte(got), 0o644))
 		return
 	}
@@ -60,10 +60,10 @@ func runScript(t *testing.T, file string, off ...home.Rule) {
 }
 
 // playScript runs a script and returns its text with the actual output and with the recorded one.
-func playScript(t testing.TB, file string, off ...home.Rule) (got, want string) {
+func playScript(t testing.TB, file string) (got, want string) {
 	text, err := os.ReadFile(file)
 	require.NoError(t, err)
-	s := &stage{t: t, nodes: map[string]*home.Node{}, queues: map[[2]string][]home.Message{}, clients: map[string]*actor{}, off: off}
+	s := &stage{t: t, nodes: map[string]*home.Node{}, queues: map[[2]string][]home.Message{}, clients: map[string]*actor{}}
 	var out strings.Builder
 	expected := false
 	sc := bufio.NewScanner(strings.NewReader(string(text)))
@@ -100,7 +100,6 @@ type stage struct {
 	byConn  map[string]map[home.ClientID]*actor
 	conns   home.ClientID
 	lines   []string
-	off     []home.Rule
 	hush    bool
 	cfg     home.Config
 	all     bool // partitions, in their own order
@@ -245,7 +244,6 @@ func (s *stage) start(id string) {
 	n, err := home.New(cfg)
 	require.NoError(s.t, err)
 	n.Order(s.order...)
-	n.Without(s.off...)
 	s.nodes[id] = n
 	if s.fates == nil {
 		s.fates, s.byConn = map[string]map[string]home.Fate{}, map[string]map[home.ClientID]*actor{}

@@ -50,7 +50,6 @@ type simConfig struct {
 	topics            int
 	messages          int
 	clients           int
-	off               []home.Rule
 	slowLinks         float64       // share of messages that are slow
 	slowReads         time.Duration // how far a client may lag behind its node
 	faults            func(s *sim)
@@ -234,7 +233,6 @@ func (s *sim) start(settle time.Duration) *process {
 	if err != nil {
 		panic(err)
 	}
-	n.Without(s.cfg.off...)
 	p := &process{id: id, n: n, acks: map[home.Handle]*message{}, conns: map[home.ClientID]*subscriber{}, checked: map[termTopic]home.TopicMark{}}
 	if p.wire = wire.Newest; s.cfg.mixed {
 		p.wire = min(wire.V1+wire.Version(s.rng.IntN(4)), wire.Newest)

@@ -27,13 +27,12 @@ type registration struct {
 	request uint64
 }
 
-// set registers an edge. An older request never replaces a newer one (R17), unless a test has
-// disabled that rule and newer is false.
-func (i *edgeSet) set(node string, request uint64, newer bool) {
+// set registers an edge. An older request never replaces a newer one (R17).
+func (i *edgeSet) set(node string, request uint64) {
 	k, ok := slices.BinarySearchFunc(i.nodes, node, func(r registration, s string) int { return strings.Compare(r.node, s) })
 	if !ok {
 		i.nodes = slices.Insert(i.nodes, k, registration{node, request})
-	} else if request > i.nodes[k].request || !newer {
+	} else if request > i.nodes[k].request {
 		i.nodes[k].request = request
 	}
 }
@@ -53,8 +52,7 @@ type unconfirmedSub struct {
 
 // onSub responds to a subscription, after confirming with the replica if necessary (R16).
 func (p *partition) onSub(from string, m *wire.Sub) {
-	n := p.node
-	if p.role != leading || m.Term != p.term && n.enabled(ruleExactTerm) {
+	if p.role != leading || m.Term != p.term {
 		if m.Term.Compare(p.active.Term) < 0 {
 			p.send(from, &wire.Active{Header: p.header(), Term: p.active.Term, Replica: p.active.Replica})
 		}
@@ -76,17 +74,17 @@ func (p *partition) respondOrHold(from string, m *wire.Sub, confirmed bool) bool
 // (R16). Unless waited is set, it may instead hold the subscription for the backfill. It does
 // nothing and reports false if the replica must confirm the term first and confirmed is not set.
 func (p *partition) respond(from string, m *wire.Sub, confirmed, waited bool) bool {
-	n, c := p.node, p.copy
-	confirmed = confirmed || p.replica == "" || !n.enabled(ruleConfirm)
+	c := p.copy
+	confirmed = confirmed || p.replica == ""
 	l := c.topics.get(m.Topic)
-	if !confirmed && (p.leader.needsConfirm || c.unsure(l) && n.enabled(ruleAckedIsRead)) {
+	if !confirmed && (p.leader.needsConfirm || c.unsure(l)) {
 		return false
 	}
 	resp := &wire.SubOK{Header: p.header(), Term: m.Term, Request: m.Request, Topic: m.Topic, ReplayOnly: m.ReplayOnly}
 	if l != nil {
 		p.trimBeforeRead(l, &c.used)
 	}
-	at, v := c.match(m.Topic, m.Cursor.Pos, (*topicLog).committed, n.enabled(ruleEpochCompared))
+	at, v := c.match(m.Topic, m.Cursor.Pos, (*topicLog).committed)
 	empty := m.Cursor.IsZero()
 	if v != present && !empty && !confirmed {
 		return false
@@ -99,9 +97,6 @@ func (p *partition) respond(from string, m *wire.Sub, confirmed, waited bool) bo
 	switch {
 	case empty:
 		resp.Answer, resp.Start = wire.Fresh, c.position(l, l.committed())
-		if l.neverWritten() && !n.enabled(ruleEmptyPosition) {
-			resp.Start = Position{}
-		}
 	case v == present:
 		resp.Answer, resp.Start = wire.Resumed, at
 	default:
@@ -122,19 +117,12 @@ func (p *partition) respond(from string, m *wire.Sub, confirmed, waited bool) bo
 		resp.Records = l.after(resp.Start.Offset, l.committed(), p.shard.now)
 	}
 	if !m.ReplayOnly {
-		register := func() {
-			i := p.leader.edges[m.Topic]
-			if i == nil {
-				i = &edgeSet{}
-				p.leader.edges[m.Topic] = i
-			}
-			i.set(from, m.Request, n.enabled(ruleNewerRequest))
+		i := p.leader.edges[m.Topic]
+		if i == nil {
+			i = &edgeSet{}
+			p.leader.edges[m.Topic] = i
 		}
-		if n.enabled(ruleOneStep) {
-			register()
-		} else {
-			p.leader.testDelayed = append(p.leader.testDelayed, register)
-		}
+		i.set(from, m.Request)
 	}
 	p.send(from, resp)
 	return true

@@ -33,11 +33,10 @@ func (p *partition) install() {
 	c := p.copy
 	c.descend()
 	verified := p.isVerified()
-	// The second condition matters only if a test has disabled ruleToken.
-	if !(c.token && verified) && !(!n.enabled(ruleToken) && len(c.lineage) > 0) {
+	if !c.token || !verified {
 		c.beginEpoch(p.term, verified)
 		p.shard.stats.Epochs++
-		if !verified && n.enabled(ruleGapRecord) {
+		if !verified {
 			for _, l := range c.topics.all {
 				p.appendRecord(p.newGap(l.name, ReasonUnverified+":"+p.term.String(), ReasonUnverified))
 			}
@@ -47,9 +46,6 @@ func (p *partition) install() {
 		if _, ok := c.ids.fork(t.Topic, t.At); !ok {
 			p.appendRecord(p.newGap(t.Topic, forkID(t.At), ReasonFork))
 		}
-	}
-	if !n.enabled(ruleOrphansKept) {
-		p.orphans = nil
 	}
 	// Any responder with a copy may have the older records that this copy lacks (R22).
 	for _, id := range slices.Sorted(maps.Keys(p.proposal.responses)) {
@@ -74,9 +70,6 @@ func (p *partition) install() {
 	}
 	copied := p.snapshot(p.replica, known)
 	copied.Token = false
-	if !n.enabled(ruleWindowCopied) {
-		copied.IDs, copied.Sessions = wire.IDList{}, nil
-	}
 	p.send(p.replica, &wire.Install{Header: p.header(), Term: p.term, Copy: copied})
 }
 
@@ -85,15 +78,12 @@ func (p *partition) install() {
 // replica has left gracefully.
 func (p *partition) isVerified() bool {
 	n := p.node
-	if !n.enabled(rulePairCheck) {
-		return true
-	}
 	for _, t := range p.proposal.terms {
 		if t.Term == p.term || t.Term.Compare(p.copy.term) <= 0 || p.proposal.responses[t.Term.Node] != nil {
 			continue
 		}
 		if t.ReplicaKnown && t.Replica != "" {
-			if p.proposal.responses[t.Replica] != nil || (t.ReplicaLeft || n.leftGracefully[t.Replica]) && n.enabled(ruleLeftCounts) {
+			if p.proposal.responses[t.Replica] != nil || t.ReplicaLeft || n.leftGracefully[t.Replica] {
 				continue
 			}
 		}
@@ -148,7 +138,7 @@ func (p *partition) activate() {
 		}
 	}
 	p.followLeader(wire.TermInfo{Term: p.term, Replica: p.replica, ReplicaKnown: true})
-	p.checkPlacement(n.enabled(ruleActivationCheck))
+	p.checkPlacement(true)
 	if p.role == leading {
 		p.backfill()
 		p.maybeEndMove()
@@ -200,19 +190,10 @@ func (p *partition) sendReturn() {
 	if !(outside && p.copy != nil) && len(p.orphans) == 0 {
 		return
 	}
-	if !n.enabled(ruleReturn) {
-		p.orphans = nil
-		if outside && p.promised.Term.Compare(p.active.Term) <= 0 {
-			p.setCopy(nil)
-		}
-		return
-	}
 	r := &pendingReturn{term: p.active.Term, tips: slices.Clone(p.orphans), copy: p.copy}
 	m := &wire.Return{Header: p.header(), Term: p.active.Term, Tips: r.tips}
 	if outside && p.copy != nil {
-		if n.enabled(ruleUnsure) {
-			m.Tips = withTips(m.Tips, p.copy.unsureTips())
-		}
+		m.Tips = withTips(m.Tips, p.copy.unsureTips())
 		m.Unsure, m.Delegated = len(m.Tips)-len(r.tips), p.copy.delegated
 		m.Tips = withTips(m.Tips, p.copy.tips())
 		m.Own, m.CopyTerm, m.Length = len(m.Tips)-len(r.tips)-m.Unsure, p.copy.term, p.copy.length

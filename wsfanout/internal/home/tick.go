@@ -16,7 +16,7 @@ func (n *Node) tick() {
 		}
 		switch p.role {
 		case idle:
-			if p.nextCheck <= n.now && n.enabled(ruleTimer) {
+			if p.nextCheck <= n.now {
 				p.maybePropose()
 			}
 		case preparing:
@@ -26,12 +26,6 @@ func (n *Node) tick() {
 				p.nextCheck = n.now + n.cfg.Retry
 				p.checkPlacement(false)
 			}
-		}
-		if p.leader != nil && len(p.leader.testDelayed) > 0 {
-			for _, f := range p.leader.testDelayed {
-				f()
-			}
-			p.leader.testDelayed = nil
 		}
 		if p.fetch != nil || p.copy.backfillPending() {
 			p.backfill()

@@ -115,7 +115,7 @@ func (n *Node) setView(v View) {
 // noteContact counts a process as a member although the membership does not list it yet (R3). by is
 // "" if the process itself sent a message, and otherwise the proposer that named it as its replica.
 func (n *Node) noteContact(id, by string) {
-	if id == n.cfg.ID || n.isGone(id) || !n.enabled(ruleContact) {
+	if id == n.cfg.ID || n.isGone(id) {
 		return
 	}
 	_, ok := n.contacts[id]

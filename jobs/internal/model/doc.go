@@ -8,6 +8,7 @@
 //   - TestConcurrent lets callers and running Runners race, and then checks the recorded history.
 //     A seed repeats the mix of calls but not their timing.
 //   - TestPlanted and TestPlantedInHistory break each rule on purpose and expect its name back.
+//   - TestRandomRunsFindErrorsInTheSource expects the first two to fail on a patched store.
 //
 // The repair sweep is disabled unless a process can die between two statements, so a job that only
 // the sweep would release counts as stuck.

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/assert"
@@ -27,9 +28,9 @@ func TestCheckRecoversWithoutRun(t *testing.T) {
 		return nil
 	})
 	require.ErrorIs(t, m.SetEnabled(t.Context(), "weather", true), errDown)
-	require.ErrorIs(t, m.Check(t.Context()), errDown)
+	require.ErrorIs(t, m.Check(timing.Context(t)), errDown)
 	faults.Heal()
-	require.NoError(t, m.Check(t.Context()))
+	require.NoError(t, m.Check(timing.Context(t)))
 	require.True(t, has(m, "weather", "1", true))
 }
 
@@ -49,7 +50,7 @@ func TestCheckDoesNotWaitForAnotherSync(t *testing.T) {
 	require.ErrorIs(t, m.SetEnabled(t.Context(), "weather", true), errDown)
 	checked := make(chan error, 1)
 	onSync(sync.OnceValue(func() error {
-		go func() { checked <- m.Check(t.Context()) }()
+		go func() { checked <- m.Check(timing.Context(t)) }()
 		select {
 		case err := <-checked:
 			assert.ErrorIs(t, err, errDown)
@@ -59,4 +60,22 @@ func TestCheckDoesNotWaitForAnotherSync(t *testing.T) {
 		return nil
 	}))
 	require.NoError(t, m.SetEnabled(t.Context(), "weather", true))
+}
+
+// A scrape of the metrics calls Check without a deadline.
+func TestCheckReturnsWhileTheStoreHangs(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		store, faults := filestoretest.NewFaults(memstore.Open())
+		m, errDown := newMirror(t, mirror.Config{Store: store, Dir: t.TempDir()}), errors.New("down")
+		install(t, m, "weather", 1)
+		faults.Fail(errDown, "list")
+		require.ErrorIs(t, m.SetEnabled(t.Context(), "weather", true), errDown)
+		faults.Before(func(ctx context.Context, _, _ string) error {
+			<-ctx.Done()
+			return ctx.Err()
+		})
+		began := time.Now()
+		require.ErrorIs(t, m.Check(context.Background()), errDown)
+		require.LessOrEqual(t, time.Since(began), 5*time.Second)
+	})
 }

@@ -303,12 +303,18 @@ func (m *Mirror) Notify(c chan<- struct{}) (stop func()) {
 }
 
 // Check returns nil if this node is in sync with the store, and a warning otherwise. Before Run,
-// it first repeats a sync that has failed, since nothing else would.
+// it first repeats a sync that has failed, since nothing else would. If ctx has no deadline, it
+// gives that sync 5 s.
 func (m *Mirror) Check(ctx context.Context) error {
 	if m.life.Closed() {
 		return ErrClosed
 	}
 	if !m.started.Load() && m.isFailing() && m.syncMu.TryLock() { // Another sync may outlast ctx.
+		if _, ok := ctx.Deadline(); !ok {
+			var cancel context.CancelFunc
+			ctx, cancel = context.WithTimeout(ctx, requestTimeout)
+			defer cancel()
+		}
 		_ = m.syncLocked(ctx) // It records its result.
 		m.syncMu.Unlock()
 	}

@@ -71,8 +71,11 @@ const (
 	// backoff doubles with each further failure, up to maxRetryInterval.
 	retryInterval    = 500 * time.Millisecond
 	maxRetryInterval = 5 * time.Second
-	maxIDInterval    = 5 * time.Second // longest time between two reads of the store ID
-	removeTimeout    = 2 * time.Second // for deleting a probe file
+	// outageInterval limits that backoff to two ticks while probes are inconclusive, unless the
+	// storage retains them.
+	outageInterval = retryInterval * 3 / 2
+	maxIDInterval  = 5 * time.Second // longest time between two reads of the store ID
+	removeTimeout  = 2 * time.Second // for deleting a probe file
 )
 
 // timeouts holds the time limits of a Proof. A joining node measures firstResponse and verdict from

@@ -192,10 +192,13 @@ func (p *Proof) duePeersLocked(alive []string) []string {
 			peer = &peerState{firstSeen: time.Now()}
 			p.peers[id] = peer
 		}
-		interval := p.cfg.Interval
+		interval, retains := p.cfg.Interval, p.cfg.Store.Capabilities().RetainsProbes
 		if !peer.shared {
 			interval = min(interval, maxRetryInterval, (retryInterval<<min(peer.failures, 8))/2)
-		} else if p.cfg.Store.Capabilities().RetainsProbes {
+			if !peer.notShared && !retains {
+				interval = min(interval, outageInterval)
+			}
+		} else if retains {
 			interval = retainedInterval
 		}
 		if peer.probeNow || time.Since(peer.lastProbe) >= interval {

@@ -354,3 +354,24 @@ func TestFailedAnnouncementIsRepeated(t *testing.T) {
 		require.Equal(t, 1, strings.Count(log.String(), "too many tags"))
 	})
 }
+
+func TestWarningEndsWithinASecondOfAPeersOutage(t *testing.T) {
+	for extra := range 10 {
+		synctest.Test(t, func(t *testing.T) {
+			n, shared := new(fakecluster.Net), memstore.Open()
+			s, faults := filestoretest.NewFaults(shared)
+			asking := startAsInUse(t, n.Join("a"), shared, 0)
+			startAsInUse(t, n.Join("b"), s, 10*time.Minute) // Its own probes would prompt those of a.
+			synctest.Wait()
+			faults.Before(func(context.Context, string, string) error {
+				time.Sleep(10 * time.Millisecond)
+				return errors.New("away")
+			})
+			time.Sleep(time.Minute + time.Duration(extra)*time.Second/2 + 100*time.Millisecond)
+			require.Error(t, asking.Check(t.Context()))
+			faults.Heal()
+			time.Sleep(time.Second)
+			require.NoError(t, asking.Check(t.Context()))
+		})
+	}
+}

@@ -55,6 +55,27 @@ func TestMembersDoNotOvertakeAChangeOfTheirBatch(t *testing.T) {
 	}
 }
 
+// Otherwise nothing could stop a batch whose members add more members.
+func TestCancelledBatchRefusesARunningMember(t *testing.T) {
+	forEach(t, func(t *testing.T, b *testbed) {
+		r := b.runner(nil)
+		batch, err := r.OpenBatch(t.Context(), note{}, nil)
+		require.NoError(t, err)
+		in := &jobs.EnqueueOptions{Batch: batch}
+		addNote(t, r, func(ctx context.Context, job *jobs.Job[note]) error {
+			if job.Args.Text == "page" {
+				if err = r.Cancel(ctx, batch); err == nil {
+					_, err = r.Enqueue(ctx, note{}, in)
+				}
+			}
+			return nil
+		}, nil)
+		b.put(r, "page", in)
+		b.stepOnce(r)
+		require.ErrorIs(t, err, jobs.ErrBatchFinished)
+	})
+}
+
 func TestRetriedMemberCanAddJobs(t *testing.T) {
 	forEach(t, func(t *testing.T, b *testbed) {
 		r, ctx := b.runner(nil), t.Context()

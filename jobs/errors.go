@@ -30,7 +30,7 @@ var (
 	// the first release runs jobs. Nothing has changed; call again once those nodes are upgraded.
 	ErrOldWorkers = store.ErrOldWorkers
 	// ErrBatchFinished is returned by the enqueue calls for an EnqueueOptions.Batch whose callback
-	// has been released or cancelled, unless one of its members is running.
+	// has been cancelled, or has been released and has no running member.
 	ErrBatchFinished = store.ErrBatchFinished
 	// ErrCancelled is the cause of a worker's context after Cancel.
 	ErrCancelled = errors.New("jobs: cancelled on request")

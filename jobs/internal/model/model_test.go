@@ -105,8 +105,10 @@ func (j *job) complete() bool {
 	return j.callback && !j.open && !slices.ContainsFunc(j.members, (*job).unfinished)
 }
 
-// active reports whether a member of the batch j is running, and may thus add jobs.
-func (j *job) active() bool { return slices.ContainsFunc(j.members, (*job).running) }
+// active reports whether a member of the batch j is running and may add jobs.
+func (j *job) active() bool {
+	return j.state != jobs.StateCancelled && slices.ContainsFunc(j.members, (*job).running)
+}
 
 // window has the starts of a queue or a tenant.
 type window struct {

@@ -33,17 +33,20 @@ const advisoryClass = `1852402277`
 func batchGate(batch int64) string { return advisoryClass + `,` + number(batch%1024) }
 
 // holdBatch keeps a batch from finishing until the transaction ends. A batch that has finished
-// still accepts jobs while a member runs, as one does that was retried.
+// still accepts jobs while a member runs, as one does that was retried. A cancelled one does not.
 func (s Batches) holdBatch(ctx context.Context, batch int64) error {
 	var state State
 	var hold Hold
-	gate := ``
+	var outcome, gate string
 	if s.d == dialect.Postgres {
 		gate = ` AND (SELECT 1 FROM pg_advisory_xact_lock_shared(` + batchGate(batch) + `))=1`
 	}
-	err := notFound(s.one(ctx, `SELECT state, held FROM {by_id} WHERE id=?`+gate+` {share}`, []any{batch}, &state, &hold))
+	err := notFound(s.one(ctx, `SELECT state, held, outcome FROM {by_id} WHERE id=?`+gate+` {share}`,
+		[]any{batch}, &state, &hold, &outcome))
 	if err == nil && (state != Blocked || hold != ForMembers && hold != ForBatch) {
-		if err = s.isBatch(ctx, batch); err == nil {
+		if err = s.isBatch(ctx, batch); err == nil && outcome == OutCancelled {
+			err = ErrBatchFinished
+		} else if err == nil {
 			err = s.one(ctx, `SELECT id FROM `+s.using("owner")+` WHERE {runs}
 				AND (SELECT 1 FROM nines_job_edges WHERE job_id=? AND after_id=id)=1`+s.ownerOrder()+` LIMIT 1`, []any{batch}, new(int64))
 		}

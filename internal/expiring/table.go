@@ -150,12 +150,8 @@ func (t *Table) Transact(ctx context.Context, fn func(Querier) error) error {
 // Conflict reports whether err is a deadlock, a serialization failure or a locked SQLite file.
 func (t *Table) Conflict(err error) bool {
 	const mysqlDeadlock, mysqlRecordChanged = 1213, 1020
-	var coded interface{ SQLState() string }
-	if errors.As(err, &coded) {
-		return coded.SQLState() == "40001" || coded.SQLState() == "40P01"
-	}
 	code, _ := t.Dialect.Code(err)
-	return t.Dialect.Busy(err) ||
+	return dialect.HasState(err, "40001", "40P01") || t.Dialect.Busy(err) ||
 		t.Dialect == dialect.MySQL && (code == mysqlDeadlock || code == mysqlRecordChanged)
 }
 

@@ -153,6 +153,6 @@ func (s *Store) batchJoin(match string) string {
 // and MariaDB before 10.6 do not understand a batch.
 func isSyntaxError(err error) bool {
 	const parseError, notSupported = 1064, 1235
-	return err != nil && (sqlState(err) == "42601" ||
+	return err != nil && (dialect.State(err) == "42601" ||
 		dialect.MySQL.HasCode(err, parseError) || dialect.MySQL.HasCode(err, notSupported))
 }

@@ -1,7 +1,6 @@
 package lease
 
 import (
-	"errors"
 	"strconv"
 	"strings"
 	"time"
@@ -34,19 +33,10 @@ func (s *Store) identity() string {
 	}
 }
 
-// sqlState returns the SQLSTATE of a PostgreSQL error, or "".
-func sqlState(err error) string {
-	var state interface{ SQLState() string }
-	if errors.As(err, &state) {
-		return state.SQLState()
-	}
-	return ""
-}
-
 // unavailable reports whether PostgreSQL may have refused a function as missing, forbidden or
 // disabled.
 func unavailable(err error) bool {
-	switch sqlState(err) {
+	switch dialect.State(err) {
 	case "42883", "42501", "55000", "0A000", "P0001", "XX000":
 		return true
 	}
@@ -138,7 +128,7 @@ func (s *Store) ignoreDup(insert string) string {
 
 // isLockTimeout reports whether err means that a wait for a lock timed out.
 func isLockTimeout(err error) bool {
-	if state := sqlState(err); state != "" {
+	if state := dialect.State(err); state != "" {
 		return state == "55P03"
 	}
 	return dialect.SQLite.Busy(err) || dialect.MySQL.HasCode(err, 1205)
@@ -147,7 +137,7 @@ func isLockTimeout(err error) bool {
 // NoTable reports whether err means that the lease tables do not exist, as in a new or replaced
 // database.
 func NoTable(err error) bool {
-	if state := sqlState(err); state != "" {
+	if state := dialect.State(err); state != "" {
 		return state == "42P01"
 	}
 	if code, ok := dialect.MySQL.Code(err); ok {

@@ -279,5 +279,5 @@ func (l *Lock) waitBriefly(ctx context.Context, c *sql.Conn, keys []any) (bool, 
 // and network failures.
 func Refused(err error) bool {
 	_, coded := dialect.MySQL.Code(err)
-	return coded || sqlState(err) != ""
+	return coded || dialect.State(err) != ""
 }

@@ -49,33 +49,26 @@ func newPauseDetector(threshold time.Duration, network Network) *pauseDetector {
 func (p *pauseDetector) reset() { p.last.Store(int64(p.clock())) }
 
 // check returns the length of the current interval if it has reached the threshold, and 0
-// otherwise. Each pause is returned to only one of several concurrent callers.
-func (p *pauseDetector) check() time.Duration {
+// otherwise. It starts a new interval after a pause, or if restart is set. The caller holds the
+// roster's lock, so that no goroutine finds the new interval before the paused state.
+func (p *pauseDetector) check(restart bool) time.Duration {
 	now := int64(p.clock())
-	last := p.last.Load()
-	gap := time.Duration(now - last)
-	if gap < p.threshold {
-		return 0
+	gap := time.Duration(now - p.last.Load())
+	if restart || gap >= p.threshold {
+		p.last.Store(now)
 	}
-	if !p.last.CompareAndSwap(last, now) {
+	if gap < p.threshold {
 		return 0
 	}
 	p.count.Add(1)
 	return gap
 }
 
-// tick is like check, but always starts a new interval.
-func (p *pauseDetector) tick() time.Duration {
-	gap := p.check()
-	p.reset()
-	return gap
-}
-
 // tickPause checks for a pause and starts the next interval of the check. It also logs a pause that
 // another goroutine has detected under the lock.
 func (r *roster) tickPause() {
-	gap := r.pause.tick()
 	r.mu.Lock()
+	gap := r.pause.check(true)
 	if gap > 0 {
 		r.enterPausedLocked(gap)
 	}
@@ -83,13 +76,12 @@ func (r *roster) tickPause() {
 	r.mu.Unlock()
 	if gap > 0 {
 		r.log.Warn("this process was paused; it is not ready until a peer has acknowledged it again", "pause", gap.Round(time.Millisecond))
-		r.watchers.notify()
 	}
 }
 
 // checkPauseLocked enters the paused state if this process has just resumed from a pause.
 func (r *roster) checkPauseLocked() {
-	if gap := r.pause.check(); gap > 0 {
+	if gap := r.pause.check(false); gap > 0 {
 		r.enterPausedLocked(gap)
 	}
 }
@@ -105,6 +97,7 @@ func (r *roster) enterPausedLocked(gap time.Duration) {
 	r.paused = true
 	r.changeSelfLocked(func(in *membership.Info) { in.Tags[TagPaused] = now.UTC().Format(time.RFC3339Nano) })
 	r.dialNow.wake()
+	r.watchers.notify()
 	r.unloggedPause = gap // tickPause logs it outside the lock
 }
 

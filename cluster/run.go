@@ -231,6 +231,7 @@ func (n *Node) Shutdown(ctx context.Context) error {
 			n.log.Warn("dropping messages that peers have not acknowledged", "err", err)
 		}
 	}
+	defer n.watchers.notify() // Run may never have been called
 	if err := n.run.life.Stop(ctx); err != nil {
 		return fmt.Errorf("cluster: shutdown: %w", err)
 	}

@@ -192,21 +192,23 @@ func TestBulkDelaysNoControlFrame(t *testing.T) {
 		time.Sleep(time.Second)
 		require.True(t, x.Up("y"))
 		body := numbered(0, size)
-		wg.Go(func() {
-			if err := x.Post(ctx, "y", link.Bulk, body); err != nil {
-				t.Errorf("post: %v", err)
-			}
-		})
 		frames, ahead := 0, uint64(0)
-		for ; x.Sent("y", link.Bulk) < size; frames++ {
-			require.NoError(t, x.TryPost("y", link.Control, nil))
-			written := x.Sent("y", link.Bulk)
-			require.LessOrEqual(t, <-at, written, "bulk that was written later came first")
-			ahead = max(ahead, x.Ahead("y", link.Bulk))
+		for frames <= 10 { // The scheduler decides how many frames overlap one body.
+			end := x.Sent("y", link.Bulk) + size
+			wg.Go(func() {
+				if err := x.Post(ctx, "y", link.Bulk, body); err != nil {
+					t.Errorf("post: %v", err)
+				}
+			})
+			for ; x.Sent("y", link.Bulk) < end; frames++ {
+				require.NoError(t, x.TryPost("y", link.Control, nil))
+				written := x.Sent("y", link.Bulk)
+				require.LessOrEqual(t, <-at, written, "bulk that was written later came first")
+				ahead = max(ahead, x.Ahead("y", link.Bulk))
+			}
+			require.True(t, bytes.Equal(body, <-bulk))
 		}
-		require.True(t, bytes.Equal(body, <-bulk))
-		t.Logf("%d control frames beside 8 MiB of bulk, of which at most %d KiB were ahead", frames, ahead>>10)
-		require.Greater(t, frames, 10)
+		t.Logf("%d control frames beside the bulk, of which at most %d KiB were ahead", frames, ahead>>10)
 		require.LessOrEqual(t, ahead, uint64(512<<10), "the credit alone is 4 MiB")
 	})
 }

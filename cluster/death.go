@@ -72,12 +72,18 @@ func (d *detector) witness(peer, id string) {
 	d.run.spawn(func() {
 		ctx, cancel := context.WithTimeout(d.run.ctx, d.timeout)
 		defer cancel()
-		// An Info is the only control message that every release acknowledges.
-		info := d.roster.member(d.roster.selfID()).Info
-		if _, err := d.messenger.roundTrip(ctx, id, laneControl, kindInfo, "", info.Encode()); err == nil {
+		if d.roundTrip(ctx, id) == nil {
 			d.sendProbe(peer, probe{Running: id})
 		}
 	})
+}
+
+// roundTrip waits until a member has acknowledged a new message.
+func (d *detector) roundTrip(ctx context.Context, id string) error {
+	// An Info is the only control message that every release acknowledges.
+	info := d.roster.member(d.roster.selfID()).Info
+	_, err := d.messenger.roundTrip(ctx, id, laneControl, kindInfo, "", info.Encode())
+	return err
 }
 
 // announceDeath reports a death to the peers, except those that would treat it as final.

@@ -145,6 +145,9 @@ func (n *Node) runCluster(ctx context.Context) error {
 	n.joiner.detector, n.joiner.gossip = n.detector, n.gossip
 	d := &dialer{cfg: &n.cfg, run: &n.run, roster: &n.roster, registry: &n.registry, joiner: &n.joiner}
 	n.run.spawn(func() { d.loop(ctx) })
+	if n.sql != nil {
+		n.run.spawn(func() { recovery{n.detector, &n.registry}.run(ctx) })
+	}
 	if n.reporter.table != nil {
 		n.run.spawn(func() { n.reporter.exchangeLoop(ctx) })
 	}

@@ -69,6 +69,7 @@ type Endpoint struct {
 	datagrams chan datagram
 	work      chan struct{} // wakes the exchange loop, because a channel has something to send
 	notified  chan struct{} // makes the exchange loop poll
+	resumed   chan struct{} // see Resumed
 	closing   chan struct{} // closed by Close
 	flushed   chan struct{} // closed when the exchange loop has returned
 	cancel    context.CancelFunc
@@ -89,6 +90,7 @@ type Endpoint struct {
 	garbage   []span        // rows to delete, besides those that open channels have read
 	budget    budget
 	busySince time.Time // when the statements began that have not succeeded yet
+	stallEnd  time.Time // the end of the last stall
 	recovery  time.Time // the end of the time for recovery from the last stall
 	err       error     // the result of the last statements
 
@@ -120,7 +122,7 @@ func Start(cfg Config) *Endpoint {
 		cfg: cfg, mailbox: mailbox(cfg.Cluster, cfg.Addr),
 		bufferSize: min(max(cfg.BytesPerSecond/32, 4<<10), 256<<10),
 		accepted:   make(chan net.Conn, 64), datagrams: make(chan datagram, 1024),
-		work: make(chan struct{}, 1), notified: make(chan struct{}, 1),
+		work: make(chan struct{}, 1), notified: make(chan struct{}, 1), resumed: make(chan struct{}, 1),
 		closing: make(chan struct{}), flushed: make(chan struct{}), cancel: cancel,
 		started: now.Add(-hurryWindow), channels: map[int64]*channel{}, opened: make(chan struct{}),
 		silent: silentPeers{},
@@ -319,6 +321,18 @@ func (e *Endpoint) suspendedLocked(now time.Time) bool {
 
 func (e *Endpoint) stalledLocked(now time.Time) bool {
 	return !e.busySince.IsZero() && now.Sub(e.busySince) > e.cfg.StallAfter
+}
+
+// Resumed returns a channel that receives after each stall.
+func (e *Endpoint) Resumed() <-chan struct{} { return e.resumed }
+
+// EndRecovery ends the time for recovery, unless there has been a stall since the given time.
+func (e *Endpoint) EndRecovery(since time.Time) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if !e.stallEnd.After(since) && !e.stalledLocked(time.Now()) {
+		e.recovery = time.Time{}
+	}
 }
 
 // State describes an Endpoint.

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/nines-go/nines/internal/backoff"
+	"github.com/nines-go/nines/internal/wake"
 )
 
 // An idle process makes at most one insert and one poll in each idleInterval, and one delete in
@@ -104,7 +105,9 @@ func (x *exchanger) end(err error) {
 	took := now.Sub(e.busySince)
 	if e.err = err; err == nil {
 		if e.busySince = (time.Time{}); took > e.cfg.StallAfter {
+			e.stallEnd = now
 			e.signalLocked()
+			wake.Send(e.resumed)
 		}
 		if took >= e.slowest || now.Sub(e.slowestAt) > latencyWindow {
 			e.slowest, e.slowestAt = took, now

@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/nines-go/nines/cluster/internal/hostaddr"
 	"github.com/nines-go/nines/cluster/internal/membership"
 	"github.com/nines-go/nines/cluster/internal/slack"
 	"github.com/nines-go/nines/cluster/internal/transport"
@@ -83,7 +84,13 @@ func (j *joiner) join(ctx context.Context, t target, onConnect func()) (known bo
 	}
 	start := time.Now()
 	q := joinQuery{ID: j.roster.selfID(), ByRow: t.entry != nil && t.entry.ID != ""}
-	resp, err := j.sendJoinQuery(ctx, dialTimeout, addr, q, onConnect)
+	stopLinking := func() {}
+	resp, err := j.sendJoinQuery(ctx, dialTimeout, addr, q, func() {
+		if onConnect(); q.ByRow && hostaddr.IsPlaceholder(addr) {
+			stopLinking = j.linkEarly(t.entry.ID)
+		}
+	})
+	defer stopLinking()
 	if err != nil {
 		return false, err
 	}
@@ -114,6 +121,21 @@ func (j *joiner) join(ctx context.Context, t target, onConnect func()) (known bo
 		j.flags.merge(resp.Flags)
 	}
 	return known, nil
+}
+
+// linkEarly dials a process without a port beside the query and the exchanges of gossip, because
+// round trips through the table are slow. It has responded there, so it does not run on a copy of the
+// database. stop ends the dials unless the process has become a member.
+func (j *joiner) linkEarly(id string) (stop func()) {
+	unlessKnown := func(fn func(id string)) {
+		j.roster.mu.Lock()
+		defer j.roster.mu.Unlock()
+		if j.roster.table.Get(id).ID == "" {
+			fn(id)
+		}
+	}
+	unlessKnown(j.detector.mesh.Connect)
+	return func() { unlessKnown(j.detector.mesh.Cancel) }
 }
 
 // errSelf is the result of an attempt that has reached this node itself.

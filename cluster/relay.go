@@ -12,6 +12,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/nines-go/nines/cluster/internal/hostaddr"
 	"github.com/nines-go/nines/cluster/internal/link"
 	"github.com/nines-go/nines/cluster/internal/transport"
 )
@@ -76,6 +77,11 @@ func (r *relayer) connect(ctx context.Context, open openFunc, addr string, heade
 func (r *relayer) connectMember(ctx context.Context, open openFunc, id string, header ...byte) (net.Conn, error) {
 	r.roster.mu.Lock()
 	addr := r.roster.table.Get(id).Addr
+	for o := range r.roster.control.Outsiders(time.Now()) {
+		if addr == "" && o.ID == id && hostaddr.IsPlaceholder(o.Addr) {
+			addr = o.Addr // see joiner.linkEarly
+		}
+	}
 	known := addr != "" && addr != r.roster.addr && !r.roster.table.Superseded(id)
 	r.roster.mu.Unlock()
 	if !known {

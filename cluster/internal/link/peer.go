@@ -24,6 +24,7 @@ type peer struct {
 	delivering sync.WaitGroup // lane goroutines and connections that may still deliver payloads
 
 	in                [lanes]inLane
+	canceled          atomic.Bool   // see Mesh.Cancel
 	finished          atomic.Bool   // set under mu, by finish
 	postTopicDisabled atomic.Bool   // see Mesh.DisablePostTopic
 	done              chan struct{} // closed when finished is set

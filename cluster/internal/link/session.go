@@ -73,6 +73,14 @@ func (m *Mesh) Remove(id string) {
 	delete(m.sessions, id)
 }
 
+// Cancel undoes Connect for a process that has never been linked. Unlike Remove, it reports no loss.
+func (m *Mesh) Cancel(id string) {
+	if p := m.peer(id); p != nil {
+		p.canceled.Store(true)
+	}
+	m.Remove(id)
+}
+
 // drop implements Mesh.Drop. It does nothing if the link is already suspended, or if the peer is
 // legacy and its link is up.
 func (p *peer) drop() {
@@ -132,7 +140,7 @@ func (m *Mesh) endSession(p *peer, next uint64, replace bool) {
 			m.cfg.OnReset(p.id, next)
 		}
 		p.delivering.Wait()
-		if m.cfg.OnLoss != nil {
+		if m.cfg.OnLoss != nil && !p.canceled.Load() {
 			m.cfg.OnLoss(p.id, next)
 		}
 	})

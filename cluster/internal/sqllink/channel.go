@@ -33,7 +33,8 @@ type channel struct {
 	in, out int64 // the values of the channel column of the peer's rows and of this side's
 	mailbox int64 // the peer's mailbox if this side opens the channel, and 0 otherwise
 	created time.Time
-	used    time.Time // when the last row was sent or read
+	used    time.Time     // when the last row was sent or read
+	pace    time.Duration // of the peer's statements
 
 	openingDue bool // the opening row has not been sent yet
 	open       bool // a row from the peer has arrived
@@ -133,7 +134,7 @@ func (c *channel) receive(e *Endpoint, r row, now time.Time) (flags byte, err er
 		return 0, err
 	}
 	progress := !c.open
-	c.read, c.used, c.open = r.seq, now, true
+	c.read, c.used, c.open, c.pace = r.seq, now, true, paceOf(m.flags)
 	for ; len(c.unacked) > 0 && c.unacked[0].seq <= m.ack; progress = true {
 		c.inFlight, c.unacked = c.inFlight-c.unacked[0].size, c.unacked[1:]
 	}

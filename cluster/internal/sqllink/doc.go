@@ -15,7 +15,7 @@
 //	(none) ----------------> opening -------------------------> open ------> closed
 //
 // A row holds an acknowledgement and frames of any number of streams and datagrams (row.go). The
-// reader deletes it within a second. A channel is closed, and its streams with it, in these cases:
+// reader deletes it within seconds. A channel is closed, and its streams with it, in these cases:
 //
 //   - A row is missing, because a restart has emptied the table or a failover has rewound it.
 //   - The peer acknowledges nothing for ackTimeout while this process can use the database.

@@ -78,7 +78,7 @@ type Endpoint struct {
 
 	started   time.Time
 	hurriedAt atomic.Int64 // the time of the last Hurry since started
-	pace      atomic.Int64 // the shorter duration of the last two polls
+	pace      atomic.Int64 // how long a statement takes here or at the slowest peer
 	listening atomic.Bool  // notifications arrive
 	counters  counters
 

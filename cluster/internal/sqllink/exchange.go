@@ -16,11 +16,14 @@ import (
 // each deleteInterval. That is 21 statements a second.
 const (
 	idleInterval   = 100 * time.Millisecond
-	deleteInterval = time.Second
+	deleteInterval = 4 * time.Second
 	// busyInterval separates urgent inserts, and polls under traffic.
 	busyInterval = 3 * time.Millisecond
 	// maxRest limits the pause after a slow poll that has found nothing.
 	maxRest = 25 * time.Millisecond
+	// If statements take longer than slowPace, the loop waits up to maxResponseWait for the responses
+	// to a few rows. They would otherwise wait for a futile poll, or be split over two inserts.
+	slowPace, maxResponseWait = 8 * time.Millisecond, 10 * time.Millisecond
 	// budgetInterval separates the inserts while data waits for the budget.
 	budgetInterval = 20 * time.Millisecond
 	// maxBatch limits the bytes of stream data in one insert. It is also the number of bytes read
@@ -46,6 +49,7 @@ type exchanger struct {
 	active                    time.Time     // when traffic last suggested that more rows will arrive
 	rested                    time.Time     // the end of the pause after the last poll
 	pollTime                  time.Duration // how long the last poll took
+	pace                      time.Duration // the shorter duration of the last two polls
 	pollDue                   bool          // a notification has arrived since the last poll
 	short                     bool          // the last insert left data waiting for the budget
 	logged                    bool          // the current stall has been logged
@@ -187,7 +191,11 @@ func (x *exchanger) step(ctx context.Context) error {
 	if x.batch == nil && time.Now().Before(pollAt) {
 		return nil
 	}
-	return x.poll(ctx)
+	err := x.poll(ctx)
+	if err == nil && x.pace > slowPace && x.fetched > 0 && x.fetched <= maxLiteralBytes {
+		time.Sleep(min(x.pace/8, maxResponseWait))
+	}
+	return err
 }
 
 // prepare creates the table and starts the goroutines that need it.
@@ -238,9 +246,9 @@ func (x *exchanger) collect(now time.Time) {
 			c.openingDue, c.waiting = false, now
 			x.batch = append(x.batch, row{c.mailbox, c.out, encodeOpening(e.cfg.Addr)})
 		}
-		var flags byte
+		flags := paceFlags(x.pace)
 		if c.urgent {
-			flags = flagUrgent
+			flags |= flagUrgent
 			if listening {
 				flags |= flagNotified
 			}
@@ -316,8 +324,7 @@ func (x *exchanger) poll(ctx context.Context) error {
 	x.batch, x.fetched = nil, dataSize(rows)
 	slices.SortFunc(rows, func(a, b row) int { return cmp.Compare(a.seq, b.seq) })
 	now := time.Now()
-	e.pace.Store(int64(min(now.Sub(began), x.pollTime, statementTimeout)))
-	x.pollTime = now.Sub(began)
+	x.pace, x.pollTime = min(now.Sub(began), x.pollTime, statementTimeout), now.Sub(began)
 	interrupted := now.Sub(x.polled) > time.Second // by a stall, or by a pause of this process
 	if x.polled, x.pollDue = began, false; len(rows) == 0 {
 		x.rested = now.Add(min(2*now.Sub(began), maxRest))
@@ -330,7 +337,9 @@ func (x *exchanger) poll(ctx context.Context) error {
 	for _, r := range rows {
 		x.receiveLocked(r, now)
 	}
+	pace := x.pace
 	for _, c := range e.channels {
+		pace = max(pace, c.pace)
 		switch waiting := !c.waiting.IsZero(); {
 		case waiting && interrupted && c.open:
 			c.waiting = now
@@ -343,6 +352,7 @@ func (x *exchanger) poll(ctx context.Context) error {
 			e.closeChannelLocked(c, net.ErrClosed)
 		}
 	}
+	e.pace.Store(int64(min(pace, statementTimeout)))
 	return nil
 }
 

@@ -4,7 +4,9 @@ import (
 	"crypto/sha256"
 	"encoding/binary"
 	"errors"
+	"math/bits"
 	"net/netip"
+	"time"
 )
 
 // row is one row of the table.
@@ -45,6 +47,13 @@ const (
 	flagNotified             // the sender has also sent a notification
 	flagLast                 // the sender has closed the channel
 )
+
+// The upper half of the flags is the number of bits in the milliseconds that the sender's statements
+// take. The third release leaves it 0.
+func paceFlags(pace time.Duration) byte { return byte(bits.Len64(uint64(pace.Milliseconds()))) << 4 }
+
+// paceOf reverses paceFlags, rounding down.
+func paceOf(flags byte) time.Duration { return time.Duration(1<<(flags>>4)/2) * time.Millisecond }
 
 const (
 	frameOpen = iota

@@ -1,6 +1,7 @@
 package tests
 
 import (
+	"bytes"
 	"fmt"
 	"sync"
 	"testing"
@@ -10,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines/cluster"
+	"github.com/nines-go/nines/internal/timing"
 )
 
 func TestNodeJoinsThroughASlowDatabase(t *testing.T) {
@@ -23,6 +25,43 @@ func TestNodeJoinsThroughASlowDatabase(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestNodeJoinsInAFewRoundTrips(t *testing.T) {
+	t.Parallel()
+	const slow = 600 * time.Millisecond
+	for _, delays := range [][2]time.Duration{{slow / 3, slow / 3}, {0, slow}, {slow, 0}} {
+		simulate(t, cluster.SQLLinks{Only: true}, func(g *group, _ named) {
+			var began time.Time
+			for i, name := range names(2) {
+				began = time.Now()
+				g.add(name, func(c *cluster.Config) {
+					c.Profile = cluster.WAN
+					c.SQLLinks.DB.(*faultyDB).delay.Store(int64(delays[i]))
+				})
+				g.await(true, g.nodes...)
+			}
+			require.Less(g.t, time.Since(began), 45*max(delays[0], delays[1]), delays)
+		})
+	}
+}
+
+func TestFailedJoinLeavesNoLinkAndReportsNoLoss(t *testing.T) {
+	t.Parallel()
+	simulate(t, cluster.SQLLinks{Only: true}, func(g *group, _ named) {
+		keyed := func(b byte) func(*cluster.Config) {
+			return func(c *cluster.Config) {
+				c.Keys, c.InsecureNoKeys = [][]byte{bytes.Repeat([]byte{b}, cluster.KeySize)}, false
+			}
+		}
+		a := g.add("a", keyed(1))
+		g.await(true, a)
+		b := g.add("b", keyed(2))
+		b.HandleLoss("echo", func(string, uint64) { g.t.Error("a loss was reported") })
+		time.Sleep(2 * time.Second)
+		a.kill()
+		timing.Eventually(g.t, func() bool { return len(b.Stats().Peers) == 0 })
+	})
 }
 
 func TestHubLeavesInAFewRoundTrips(t *testing.T) {

@@ -130,7 +130,7 @@ type Config struct {
 	// be equal on all nodes.
 	MaxMessage int
 
-	// Profile selects the timeouts of failure detection: LAN (the default), Local or WAN.
+	// Profile selects the timeouts of failure detection: LAN (the default), Local, WAN or Economy.
 	Profile Profile
 
 	Network Network      // nil means the host's network
@@ -159,6 +159,10 @@ const (
 	LAN   Profile = iota // for one data center or region
 	Local                // like LAN with faster gossip, for one machine and for tests
 	WAN                  // for round trips of up to 300 ms
+
+	// Economy has the timeouts of WAN, and uses them to leave an idle database alone. While all members
+	// have it, SQLLinks poll twice a second, so the first message after an idle time can take 0.5 s.
+	Economy
 )
 
 // Hooks are optional callbacks. They run one at a time on a separate goroutine, so a slow hook
@@ -226,8 +230,8 @@ func (c *Config) validate() error {
 	if c.MaxMessage < 0 || c.MaxMessage > DefaultMaxMessage {
 		bad("MaxMessage %d is out of range; use 1 to %d, or 0 for the default", c.MaxMessage, DefaultMaxMessage)
 	}
-	if c.Profile < LAN || c.Profile > WAN {
-		bad("Profile %d is not known; use LAN, Local or WAN", c.Profile)
+	if c.Profile < LAN || c.Profile > Economy {
+		bad("Profile %d is not known; use LAN, Local, WAN or Economy", c.Profile)
 	}
 	if c.Network != nil && nilcheck.IsNil(c.Network) {
 		bad("Network is a nil %T; leave it nil for the host's network", c.Network)

@@ -8,6 +8,7 @@ import (
 
 	"github.com/nines-go/nines/cluster/internal/link"
 	"github.com/nines-go/nines/cluster/internal/membership"
+	"github.com/nines-go/nines/cluster/internal/sqllink"
 	"github.com/nines-go/nines/cluster/internal/transport"
 )
 
@@ -49,9 +50,14 @@ func (d *detector) tick(elapsed time.Duration) {
 	outage := d.sql.state().Recovering
 	d.roster.mu.Lock()
 	if d.sql != nil {
-		for id := range d.roster.table.All() {
+		poll := d.roster.timings.tablePoll
+		for id, e := range d.roster.table.All() {
 			d.recordPathLocked(id)
+			if membership.Present(e.State) && (e.Info == nil || !e.Info.Economy) {
+				poll = sqllink.IdleInterval
+			}
 		}
+		d.sql.endpoint.SetIdleInterval(poll)
 		d.roster.control.SetOutage(outage, time.Now())
 	}
 	toPing, toAsk := d.roster.table.Observe(time.Now(), elapsed, d.activity)

@@ -23,7 +23,8 @@ func (n *Node) initLinks() error {
 		Compress: n.cfg.Compress, Protocol: n.protocol, Stretched: n.roster.cfg.Stretched,
 		Dial: n.relayer.dialDirect, Relay: n.relayer.dial, Trusts: n.transport.Trusts,
 		Races: n.sql.serves, OnDatabaseWrite: n.sql.hurry, Network: n.cfg.Network,
-		OnFrame: n.handleControl, Taker: n.messenger.newReceiver,
+		DatabaseBeat: n.roster.timings.tableBeat,
+		OnFrame:      n.handleControl, Taker: n.messenger.newReceiver,
 		Included: func(id string) bool {
 			n.roster.update(func(t *membership.Table, now time.Time) { t.Handshake(id, now) })
 			return !n.roster.member(id).Excluded

@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/nines-go/nines/cluster/internal/membership"
+	"github.com/nines-go/nines/cluster/internal/sqllink"
 	"github.com/nines-go/nines/internal/stretch"
 )
 
@@ -30,6 +31,8 @@ type timings struct {
 	flushStall time.Duration
 	// tableStall is how long statements may fail or hang before the table of SQLLinks is stalled.
 	tableStall time.Duration
+	// tablePoll separates the polls of an idle table. tableBeat is link.Config.DatabaseBeat.
+	tablePoll, tableBeat time.Duration
 
 	detector membership.Timeouts
 }
@@ -58,7 +61,7 @@ func (p Profile) timings() timings {
 	case Local:
 		t.gossipInterval, t.streamTimeout = 100*time.Millisecond, 2*time.Second
 		t.pause = 480 * time.Millisecond
-	case WAN:
+	case WAN, Economy:
 		t.probeInterval, t.probeTimeout = 1200*time.Millisecond, 800*time.Millisecond
 		t.pause, t.streamTimeout = 4800*time.Millisecond, 10*time.Second
 		t.idQuery, t.dial = time.Second, 3*time.Second
@@ -67,7 +70,11 @@ func (p Profile) timings() timings {
 			Agree: 2500 * time.Millisecond, Fail: 5 * time.Second, Link: 15 * time.Second,
 		}
 	}
-	t.tableStall = t.detector.Ping
+	t.tableStall, t.tablePoll = t.detector.Ping, sqllink.IdleInterval
+	if p == Economy {
+		t.tablePoll, t.tableBeat, t.detector.Ping = 500*time.Millisecond, time.Second, 2*time.Second
+		t.probeInterval, t.probeTimeout = 5*time.Second, 3*time.Second
+	}
 	return t
 }
 

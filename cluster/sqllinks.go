@@ -4,6 +4,7 @@ import (
 	"context"
 	"database/sql"
 	"io/fs"
+	"time"
 
 	"github.com/nines-go/nines/cluster/internal/sqllink"
 	"github.com/nines-go/nines/internal/dialect"
@@ -39,6 +40,11 @@ type SQLLinks struct {
 	// above which this node writes only 32 KiB a second. The default is 1 GiB, and the minimum
 	// 1 MiB.
 	MaxTableBytes int64
+
+	// UnreadyAfter makes a node with Only unready once it has been unable to use the table for this
+	// long, which must be at least 1 s. The node cannot tell whether the others share the outage, so the
+	// oldest member that takes requests stays ready in any case. By default, all stay ready.
+	UnreadyAfter time.Duration
 }
 
 // The defaults and minimums of the limits of SQLLinks.
@@ -69,6 +75,9 @@ func (l *SQLLinks) validate(discovery Discovery, bad func(string, ...any)) {
 	}
 	if n := l.MaxTableBytes; n != 0 && n < minLinkTableSize {
 		bad("SQLLinks.MaxTableBytes %d is too small; use at least %d, or 0 for the default of 1 GiB", n, minLinkTableSize)
+	}
+	if d := l.UnreadyAfter; d != 0 && d < stallReportDelay {
+		bad("SQLLinks.UnreadyAfter %v is too short; use at least %v, or 0 to stay ready", d, stallReportDelay)
 	}
 	switch discovery.(type) {
 	case *staticList, *dnsDiscovery:

@@ -27,7 +27,7 @@ const (
 	// is fast.
 	tableRoundTrip = 350 * time.Millisecond
 	// Otherwise it is the peer's interval between polls, plus a bound on the statements of both nodes.
-	idlePollInterval, statementsPerRoundTrip = 100 * time.Millisecond, 10
+	statementsPerRoundTrip = 10
 	// maxPeerWait is how long a link's dial waits for a peer to read the table.
 	maxPeerWait = 2 * time.Second
 	// roundTripsPerHandshake divides the slack of a handshake into that of a dial.
@@ -177,7 +177,7 @@ func (p *sqlPaths) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	tcp := route{dial: func(ctx context.Context) (net.Conn, string, error) {
 		c, err := p.Network.Dial(ctx, addr)
 		if tcpErr = err; err != nil {
-			time.AfterFunc(tableRoundTrip, cancel)
+			time.AfterFunc(tableRoundTrip+p.pollDelay(), cancel)
 			return nil, "", err
 		}
 		return &watchedConn{Conn: c, onMute: func() { p.recordMute(addr) }}, "", nil
@@ -189,7 +189,7 @@ func (p *sqlPaths) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	first, second := tcp, table
 	if p.prefersTable(addr) {
 		first, second = table, tcp
-		second.delay = tableRoundTrip
+		second.delay = tableRoundTrip + p.pollDelay()
 	} else {
 		second.delay = tcpHeadStart
 	}
@@ -255,8 +255,14 @@ func (c *watchedConn) Close() error {
 // roundTrip returns the time in which an idle peer responds through the table at the database's
 // present speed. It is at most the silence after which a member fails.
 func (p *sqlPaths) roundTrip() time.Duration {
-	slow := idlePollInterval + statementsPerRoundTrip*p.state().Latency
-	return min(max(tableRoundTrip, slow), p.roster.cfg.Fail)
+	slow := sqllink.IdleInterval + statementsPerRoundTrip*p.state().Latency
+	return min(max(tableRoundTrip, slow)+p.pollDelay(), p.roster.cfg.Fail)
+}
+
+// pollDelay returns the time that the profile's rare polls add to a round trip through an idle table:
+// the waits for an insert and for a poll at either end.
+func (p *sqlPaths) pollDelay() time.Duration {
+	return 3 * (p.roster.timings.tablePoll - sqllink.IdleInterval)
 }
 
 // HandshakeSlack implements slack.Path.
@@ -277,6 +283,21 @@ func (p *sqlPaths) state() sqllink.State {
 	return p.endpoint.State()
 }
 
+// olderServes reports whether an older member took requests when this node last heard of it. The
+// oldest such member therefore stays ready in an outage that all nodes share.
+func (p *sqlPaths) olderServes() bool {
+	p.roster.mu.Lock()
+	defer p.roster.mu.Unlock()
+	for id, e := range p.roster.table.All() {
+		if id < p.roster.id && e.InView && e.Info != nil && e.Info.Serving != nil && !e.Info.Draining {
+			if r := e.Info.Serving; !r.Worker && !r.Unable && !r.Passive && r.Faults == "" {
+				return true
+			}
+		}
+	}
+	return false
+}
+
 // reasons returns the health findings about the link to a member, or about the table if the member
 // is this node.
 func (p *sqlPaths) reasons(m Member) (reasons []Reason) {
@@ -295,6 +316,9 @@ func (p *sqlPaths) reasons(m Member) (reasons []Reason) {
 		add(fmt.Sprintf("links have been unable to use the database for %v: %v",
 			s.Stalled.Round(time.Second), cmp.Or(s.Err, errors.New("it does not respond"))),
 			"check the database, and that its user may read, insert into and delete from the table nines_links")
+		if after := p.cfg.UnreadyAfter; after > 0 && s.Stalled >= after && p.cfg.Only && p.olderServes() {
+			reasons[0].Level, reasons[0].NotReady = Red, true
+		}
 	}
 	if s.TooLarge {
 		add("the table nines_links exceeds SQLLinks.MaxTableBytes, so links through it are slowed down",

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
+	"time"
 )
 
 // Lane is one of the three streams of a link. Payloads of one lane keep their order, but may
@@ -115,6 +116,10 @@ type Config struct {
 	// Protocol is the highest protocol version to speak, from OldestProtocol to the constant
 	// Protocol, which is the default. Tests of rolling upgrades lower it.
 	Protocol uint16
+
+	// DatabaseBeat lengthens the beat of a connection through the database, if it is not 0. It must
+	// divide five seconds.
+	DatabaseBeat time.Duration
 
 	// Stretched is for tests. A connection is then never late or silent, and a direct dial does not
 	// time out.

@@ -26,6 +26,7 @@ type heartbeat struct {
 func (m *Mesh) runHeartbeats(ctx context.Context) {
 	ticker := time.NewTicker(beatInterval)
 	defer ticker.Stop()
+	every := max(1, int(m.cfg.DatabaseBeat/beatInterval))
 	for n := 1; ; n++ {
 		select {
 		case <-ctx.Done():
@@ -35,7 +36,8 @@ func (m *Mesh) runHeartbeats(ctx context.Context) {
 		for _, p := range *m.peers.Load() {
 			p.mu.Lock()
 			c := p.conn
-			wake := c != nil && c.beatLocked(n%relaxedBeats == 0) && c.pingLocked()
+			wake := c != nil && (c.via != ViaDatabase || n%every == 0) &&
+				c.beatLocked(n%relaxedBeats == 0) && c.pingLocked()
 			p.mu.Unlock()
 			c.signal(wake)
 		}

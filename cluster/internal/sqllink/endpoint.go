@@ -94,6 +94,8 @@ type Endpoint struct {
 	recovery  time.Time // the end of the time for recovery from the last stall
 	err       error     // the result of the last statements
 
+	idleInterval time.Duration
+
 	slowest   time.Duration // the longest successful step of about the last latencyWindow
 	slowestAt time.Time
 }
@@ -125,7 +127,7 @@ func Start(cfg Config) *Endpoint {
 		work: make(chan struct{}, 1), notified: make(chan struct{}, 1), resumed: make(chan struct{}, 1),
 		closing: make(chan struct{}), flushed: make(chan struct{}), cancel: cancel,
 		started: now.Add(-hurryWindow), channels: map[int64]*channel{}, opened: make(chan struct{}),
-		silent: silentPeers{},
+		silent: silentPeers{}, idleInterval: IdleInterval,
 		budget: budget{rate: cfg.BytesPerSecond, hold: cmp.Or(cfg.Suspension, exhaustedAfter)},
 	}
 	e.wg.Go(func() {
@@ -155,6 +157,13 @@ func (e *Endpoint) Close() {
 
 func canonical(a netip.AddrPort) netip.AddrPort {
 	return netip.AddrPortFrom(a.Addr().Unmap().WithZone(""), a.Port())
+}
+
+// SetIdleInterval replaces IdleInterval, from the next poll on.
+func (e *Endpoint) SetIdleInterval(d time.Duration) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.idleInterval = d
 }
 
 // Hurry makes the writes of the next few milliseconds urgent. Without it, small writes to an

@@ -9,13 +9,19 @@ import (
 	"time"
 
 	"github.com/nines-go/nines/internal/backoff"
+	"github.com/nines-go/nines/internal/dialect"
 	"github.com/nines-go/nines/internal/wake"
 )
 
-// An idle process makes at most one insert and one poll in each idleInterval, and one delete in
-// each deleteInterval. That is 21 statements a second.
+// An idle process makes at most one insert and one poll in each IdleInterval, which are one statement
+// on PostgreSQL, and one delete in each deleteInterval.
 const (
-	idleInterval   = 100 * time.Millisecond
+	IdleInterval = 100 * time.Millisecond // the default; see Endpoint.SetIdleInterval
+	// rampTime is how long after the last traffic the polls have slowed down to that interval.
+	rampTime = 200 * time.Millisecond
+	// maxCarriedRows limits the rows that a poll inserts with pgx, which prepares a statement for each
+	// combination of their sizes.
+	maxCarriedRows = 4
 	deleteInterval = 4 * time.Second
 	// busyInterval separates urgent inserts, and polls under traffic.
 	busyInterval = 3 * time.Millisecond
@@ -139,25 +145,32 @@ func (x *exchanger) end(err error) {
 // with the time since the last traffic, and with the time that a futile poll takes, so that polls
 // leave room for other statements on a busy database.
 func (x *exchanger) schedule(now time.Time) (insertAt, pollAt time.Time) {
-	pollAt = x.polled.Add(min(max(now.Sub(x.active)/3, busyInterval), idleInterval))
+	x.e.mu.Lock()
+	defer x.e.mu.Unlock()
+	idle := x.e.idleInterval
+	// A peer announces a new channel. One that cannot still gets its response in time, if the database
+	// is fast.
+	if len(x.e.channels) == 0 && x.e.listening.Load() && x.pollTime < slowPace {
+		idle = max(idle, 2*IdleInterval)
+	}
+	quiet := min(max(x.polled.Sub(x.active), 0), rampTime)
+	pollAt = x.polled.Add(max(quiet*idle/rampTime, busyInterval))
 	if x.pollDue {
 		pollAt = x.polled.Add(busyInterval)
 	} else if x.rested.After(pollAt) {
 		pollAt = x.rested
 	}
-	x.e.mu.Lock()
-	defer x.e.mu.Unlock()
 	due, urgent := len(x.e.lastRows) > 0, false
 	for _, c := range x.e.channels {
 		if c.due(now) {
-			due, urgent = true, urgent || c.urgent
+			due, urgent = true, urgent || c.urgent || c.openingDue
 		}
 	}
 	switch {
 	case !due:
 		return now.Add(time.Hour), pollAt
-	case !urgent:
-		return x.inserted.Add(idleInterval), pollAt
+	case !urgent: // with the next poll
+		return slices.MaxFunc([]time.Time{x.inserted.Add(idle / 2), pollAt}, time.Time.Compare), pollAt
 	case x.short:
 		return x.inserted.Add(budgetInterval), pollAt
 	}
@@ -176,9 +189,10 @@ func (x *exchanger) step(ctx context.Context) error {
 	if x.batch == nil && !now.Before(insertAt) {
 		x.collect(now)
 	}
-	// With lib/pq, a poll carries the batch, so neither waits for the other. pgx would have to
-	// prepare a statement for each combination of their sizes.
-	if !x.table.libpq || x.notify != nil {
+	// On PostgreSQL, a poll can carry the batch, so neither waits for the other.
+	carried := x.table.libpq ||
+		x.table.dialect == dialect.Postgres && len(x.batch) <= maxCarriedRows && !now.Before(pollAt)
+	if !carried || x.notify != nil {
 		if err := x.insert(ctx); err != nil {
 			return err
 		}
@@ -245,6 +259,9 @@ func (x *exchanger) collect(now time.Time) {
 		if c.openingDue {
 			c.openingDue, c.waiting = false, now
 			x.batch = append(x.batch, row{c.mailbox, c.out, encodeOpening(e.cfg.Addr)})
+			if listening {
+				x.notify = append(x.notify, c.mailbox)
+			}
 		}
 		flags := paceFlags(x.pace)
 		if c.urgent {

@@ -237,6 +237,7 @@ func TestBadSettingsAreRefused(t *testing.T) {
 		"SQLLinks.DB is nil":         {DB: (*sql.DB)(nil)},
 		`"oracle" is not known`:      {DB: named{db.DB, "oracle"}},
 		"MaxBytesPerSecond -1":       {DB: db, MaxBytesPerSecond: -1},
+		"UnreadyAfter 5ns":           {DB: db, UnreadyAfter: 5},
 		"MaxTableBytes 5":            {DB: db, MaxTableBytes: 5},
 		"Discovery cannot list them": {DB: db, Only: true},
 	} {

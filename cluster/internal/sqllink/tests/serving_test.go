@@ -59,3 +59,29 @@ func TestRestartWithoutPortsDoesNotYieldToCrashedProcesses(t *testing.T) {
 		require.True(g.t, a.ready())
 	})
 }
+
+func TestUnreadyAfterSparesTheOldestNodeThatTakesRequests(t *testing.T) {
+	t.Parallel()
+	simulate(t, cluster.SQLLinks{Only: true, UnreadyAfter: 2 * time.Second}, func(g *group, _ named) {
+		g.await(true, g.add("worker", func(c *cluster.Config) { c.WorkerOnly = true }))
+		a := g.start("a")[1]
+		b := g.start("b")[2]
+		for _, cutOff := range [][]*node{{b}, g.nodes} {
+			time.Sleep(time.Second)
+			for _, n := range cutOff {
+				n.db.down.Store(true)
+			}
+			time.Sleep(1500 * time.Millisecond)
+			require.True(g.t, b.ready())
+			for range 6 {
+				time.Sleep(time.Second)
+				require.True(g.t, a.ready())
+				require.False(g.t, b.ready())
+			}
+			for _, n := range cutOff {
+				n.db.down.Store(false)
+			}
+			g.await(true, g.nodes...)
+		}
+	})
+}

@@ -1,3 +1,3 @@
-// Package failover tests all parts together on a database that fails over under Patroni, or that is
-// restored from a backup. It has only tests.
+// Package failover tests all parts together on a database that fails over under Patroni, that is
+// restored from a backup, or that is down or idle in simulated time. It has only tests.
 package failover

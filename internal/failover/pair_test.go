@@ -5,6 +5,7 @@ import (
 	"crypto/rand"
 	"errors"
 	"log/slog"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -64,7 +65,11 @@ func (p *pair) startNode(t *testing.T, cfg dbrouter.Config, clusterAddr string) 
 		return err
 	})
 	t.Cleanup(func() { router.Close() })
-	n := &node{App: must(ha.Open(ctx, router, "test", &ha.Options{ClusterAddr: clusterAddr, Logger: cfg.Logger}))}
+	return p.startParts(t, must(ha.Open(ctx, router, "test", &ha.Options{ClusterAddr: clusterAddr, Logger: cfg.Logger})))
+}
+
+func (p *pair) startParts(t *testing.T, app *ha.App) *node {
+	ctx, n := timing.Context(t), &node{App: app}
 	n.invalidator = must(n.Invalidator(cache.InvalidatorConfig{
 		Name: "values", Flush: n.cached.Clear, Evict: func(key string) { n.cached.Delete(key) },
 	}))
@@ -88,10 +93,14 @@ func (p *pair) startNode(t *testing.T, cfg dbrouter.Config, clusterAddr string) 
 			return nil
 		})
 	}))
-	var running sync.WaitGroup
-	running.Go(func() { assert.NoError(t, n.Run(t.Context(), nines.Config{ShutdownTimeout: timing.Timeout})) })
-	t.Cleanup(running.Wait)
+	run(t, app)
 	return n
+}
+
+func run(t *testing.T, app *ha.App) {
+	var running sync.WaitGroup
+	running.Go(func() { assert.NoError(t, app.Run(t.Context(), nines.Config{ShutdownTimeout: timing.Timeout})) })
+	t.Cleanup(running.Wait)
 }
 
 // cachedValue reads a shared value through the node's cache.
@@ -190,11 +199,14 @@ func (p *pair) probes() map[string]func(ctx context.Context, key string) error {
 func errorOf[T any](_ T, err error) error { return err }
 
 // awaitParts waits until every part works, and returns how long each took.
-func (p *pair) awaitParts(t *testing.T) map[string]time.Duration {
+func (p *pair) awaitParts(t *testing.T, except ...string) map[string]time.Duration {
 	began, took := time.Now(), map[string]time.Duration{}
 	var mu sync.Mutex
 	var wg sync.WaitGroup
 	for part, probe := range p.probes() {
+		if slices.Contains(except, part) {
+			continue
+		}
 		wg.Go(func() {
 			var err error
 			for ctx := timing.Context(t); ctx.Err() == nil; _ = backoff.Sleep(ctx, 100*time.Millisecond) {

@@ -118,7 +118,10 @@ func (c *claimer) claim(req store.Claim) ([]store.Claimed, error) {
 }
 
 // run claims jobs until ctx ends.
-func (c *claimer) run(ctx context.Context) { c.loop(ctx, "claim", c.wakeup, c.round) }
+func (c *claimer) run(ctx context.Context) {
+	idle := func(wait time.Duration) bool { return wait == c.poll && c.idle.covers(wait) }
+	c.loopUnless(ctx, "claim", c.wakeup, idle, c.round)
+}
 
 // round claims jobs for the free workers of all queues. It returns the time until the next round.
 func (c *claimer) round(ctx context.Context) (time.Duration, error) {

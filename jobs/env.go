@@ -23,6 +23,7 @@ type env struct {
 	poll     time.Duration // Config.Poll
 	times    times
 	dbErrors errorLog
+	idle     idleness
 }
 
 // times holds the intervals and timeouts of the services. Only tests change them.
@@ -91,6 +92,14 @@ func (s signal) send() { wake.Send(s) }
 // loop calls fn until ctx ends. Between two calls it waits for the time that fn has returned, or
 // for wakeup. After an error, which it reports under the name op, it waits with backoff instead.
 func (e *env) loop(ctx context.Context, op string, wakeup <-chan struct{}, fn func(ctx context.Context) (time.Duration, error)) {
+	e.loopUnless(ctx, op, wakeup, func(time.Duration) bool { return false }, fn)
+}
+
+// loopUnless is like loop, but repeats a wait that has run out for as long as skip returns true.
+func (e *env) loopUnless(
+	ctx context.Context, op string, wakeup <-chan struct{}, skip func(wait time.Duration) bool,
+	fn func(ctx context.Context) (time.Duration, error),
+) {
 	failed := 0
 	for ctx.Err() == nil {
 		round, stop := context.WithTimeout(ctx, e.times.queryTimeout)
@@ -111,13 +120,15 @@ func (e *env) loop(ctx context.Context, op string, wakeup <-chan struct{}, fn fu
 			e.dbErrors.clear(op)
 		}
 		failed = 0
-		if wait <= 0 {
-			continue
-		}
-		select {
-		case <-time.After(wait):
-		case <-wakeup:
-		case <-ctx.Done():
+		for waiting := wait > 0; waiting; {
+			select {
+			case <-time.After(wait):
+				waiting = skip(wait)
+			case <-wakeup:
+				waiting = false
+			case <-ctx.Done():
+				return
+			}
 		}
 	}
 }

@@ -66,3 +66,6 @@ func (r *Runner) ReportError(op string, err error) { r.reportError(op, err) }
 
 // SetCensusTimeout sets how long a census may take.
 func (r *Runner) SetCensusTimeout(d time.Duration) { r.times.census = d }
+
+// Idle reports whether the services leave out their polls.
+func (r *Runner) Idle() bool { return r.idle.covers(r.poll) }

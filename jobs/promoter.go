@@ -15,6 +15,7 @@ import (
 // for the claimer. Every Runner has one.
 type promoter struct {
 	*env
+	attempts    *attemptSet
 	notifier    *notifier
 	sweeper     *sweeper
 	wakeup      signal
@@ -24,6 +25,8 @@ type promoter struct {
 	last     store.Pending
 	keys     store.KeyWaiter
 	searches store.DueSearches
+	running  bool      // in Run, as opposed to Step
+	tested   time.Time // when it last tested for idleness
 
 	// Other goroutines use these.
 	rules       atomic.Pointer[store.QueueRules]
@@ -36,6 +39,7 @@ const lockedPoll = 100 * time.Millisecond
 
 // run promotes jobs until ctx ends.
 func (p *promoter) run(ctx context.Context) {
+	p.running = true
 	p.loop(ctx, "promote", p.wakeup, p.promote)
 	p.independent.Store(false) // jobs still end during the drain, and no pass will follow
 }
@@ -49,7 +53,15 @@ func (p *promoter) queueRules() store.QueueRules {
 
 // observe reads what is waiting, and passes the rules on to the claimer.
 func (p *promoter) observe(ctx context.Context) error {
-	pending, err := p.store.Promotions().Pending(ctx)
+	began := time.Now()
+	testIdle := p.running && !p.attempts.hasRunning() && (p.last.Idle || began.Sub(p.tested) >= p.poll)
+	if testIdle {
+		p.tested = began
+	}
+	pending, err := p.store.Promotions().Pending(ctx, testIdle)
+	if idle := err == nil && pending.Idle && !pending.Suspects; p.idle.record(idle, began) && !idle {
+		p.wakeClaimer.send()
+	}
 	var rules store.QueueRules
 	if err == nil && pending.Rules {
 		rules, err = p.store.Queues().QueueRules(ctx)
@@ -98,8 +110,11 @@ func (p *promoter) promote(ctx context.Context) (time.Duration, error) {
 		n, more, err := p.store.Promotions().Promote(ctx, pending.Now, &p.searches)
 		did(n, more || n > 0 && pending.Rules, err) // the jobs of a paused queue may have left events
 	}
-	n, next, err := p.sweeper.step(ctx, p.queueRules())
-	did(n, n > 0, err)
+	if !pending.Idle || changed > 0 || p.queueRules()[store.AllQueues].Paused {
+		n, next, err := p.sweeper.step(ctx, p.queueRules())
+		did(n, n > 0, err)
+		wait = min(wait, next)
+	}
 	if changed > 0 || pending.Due || pending.Unlinked || pending.Changes {
 		p.notifier.changes.Add(1)
 		p.wakeClaimer.send() // another node may have been faster
@@ -107,7 +122,7 @@ func (p *promoter) promote(ctx context.Context) (time.Duration, error) {
 	if changed > 0 {
 		p.notifier.broadcast(topicWake)
 	}
-	return min(wait, next), errors.Join(errs...)
+	return wait, errors.Join(errs...)
 }
 
 // untilDue returns the time from now to due, which are in microseconds. The result is at least 0

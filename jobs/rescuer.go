@@ -69,7 +69,9 @@ func (r *rescuer) round(ctx context.Context) (time.Duration, error) {
 	if r.cluster != nil {
 		alive = r.cluster.Alive()
 	}
+	idle := r.idle.covers(r.times.watch)
 	if alive != nil && !r.predecessorsDeleted {
+		idle = false
 		// A cluster has one member with each ID, so any other row with this node's ID belongs to a
 		// process that has ended. Its jobs need not wait for the lease.
 		found, err := r.store.Nodes().DeletePredecessors(ctx, r.nodeName(), r.id)
@@ -89,6 +91,9 @@ func (r *rescuer) round(ctx context.Context) (time.Duration, error) {
 	wait := r.times.watch
 	if unconfirmed {
 		wait = min(wait, r.times.fastHeartbeat/2)
+	}
+	if idle && len(dead) == 0 {
+		return wait, r.pollCancels(ctx)
 	}
 	return wait, errors.Join(r.evict(ctx, dead), r.rescue(ctx), r.pollCancels(ctx))
 }

@@ -56,7 +56,7 @@ func (r *Runner) wire() {
 	sweeper := &sweeper{env: r.env, passes: map[store.Sweep]*store.Cursor{}}
 	r.promoter = &promoter{
 		env: r.env, notifier: r.notifier, sweeper: sweeper, wakeup: promote, wakeClaimer: claim,
-		keys: store.KeyWaiter{Pause: 2 * time.Second},
+		attempts: r.attempts, keys: store.KeyWaiter{Pause: 2 * time.Second},
 	}
 	r.liveness = &liveness{
 		env: r.env, host: host, workers: r.workers, attempts: r.attempts,

@@ -24,14 +24,18 @@ const (
 	SweepPaused    Sweep = "paused" // the reverse: jobs that an earlier release might run; see spreadPause
 )
 
+// conditions returns, for each sweep but SweepPaused, whether it has jobs to look at.
+func (s Sweeps) conditions() string {
+	return `(SELECT min(after_id) FROM nines_job_waits) IS NOT NULL,
+		(SELECT 1 FROM ` + s.using("held") + ` WHERE {blocked_by}={for_batch} ORDER BY {waits_us} LIMIT 1) IS NOT NULL,
+		(SELECT 1 FROM ` + s.using("order") + ` WHERE order_turn={in_line} ORDER BY order_key LIMIT 1) IS NOT NULL,
+		` + firstDue(`{for_limit}`) + `<{never}, ` + firstDue(`{for_queue}`) + `<{never}`
+}
+
 // Needed returns the sweeps that have jobs to look at.
 func (s Sweeps) Needed(ctx context.Context, rules QueueRules) (all []Sweep, err error) {
 	var needed [5]bool
-	err = s.one(ctx, `SELECT (SELECT min(after_id) FROM nines_job_waits) IS NOT NULL,
-		(SELECT 1 FROM `+s.using("held")+` WHERE {blocked_by}={for_batch} ORDER BY {waits_us} LIMIT 1) IS NOT NULL,
-		(SELECT 1 FROM `+s.using("order")+` WHERE order_turn={in_line} ORDER BY order_key LIMIT 1) IS NOT NULL,
-		`+firstDue(`{for_limit}`)+`<{never}, `+firstDue(`{for_queue}`)+`<{never}`,
-		nil, &needed[0], &needed[1], &needed[2], &needed[3], &needed[4])
+	err = s.one(ctx, `SELECT `+s.conditions(), nil, &needed[0], &needed[1], &needed[2], &needed[3], &needed[4])
 	for i, sweep := range []Sweep{SweepDependent, SweepBatches, SweepOrdered, SweepLimited, SweepParked} {
 		if needed[i] {
 			all = append(all, sweep)

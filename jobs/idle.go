@@ -1,0 +1,25 @@
+package jobs
+
+import (
+	"sync/atomic"
+	"time"
+)
+
+// idleness is the promoter's finding that no job is ready or running. The other services then leave
+// out their own polls, so that an idle Runner looks for work with one statement. The finding expires,
+// so they do not depend on a promoter that hangs.
+type idleness struct{ at atomic.Pointer[time.Time] }
+
+// record stores the result of a query that began at the given time, and returns the previous one.
+func (i *idleness) record(idle bool, began time.Time) (was bool) {
+	if !idle {
+		return i.at.Swap(nil) != nil
+	}
+	return i.at.Swap(&began) != nil
+}
+
+// covers reports whether the finding is recent enough to replace a poll with the given interval.
+func (i *idleness) covers(interval time.Duration) bool {
+	at := i.at.Load()
+	return at != nil && time.Since(*at)-interval < interval/4
+}

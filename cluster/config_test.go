@@ -62,7 +62,7 @@ var faults = []fault{
 	{"OverrideHostname", func(c *cluster.Config) { c.OverrideHostname = "::" }, []string{`OverrideHostname "::" is not the address of a single host`, "name the one that peers reach"}},
 	{"RetryInterval", func(c *cluster.Config) { c.RetryInterval = -1 }, []string{"RetryInterval -1ns is negative", "use 0 for the default"}},
 	{"MaxMessage", func(c *cluster.Config) { c.MaxMessage = 1 << 40 }, []string{"MaxMessage 1099511627776 is out of range", "use 1 to 67108864"}},
-	{"Profile", func(c *cluster.Config) { c.Profile = 9 }, []string{"Profile 9 is not known", "use LAN, Local or WAN"}},
+	{"Profile", func(c *cluster.Config) { c.Profile = 9 }, []string{"Profile 9 is not known", "use LAN, Local, WAN or Economy"}},
 	{"Network", func(c *cluster.Config) { c.Network = (*typedNilNetwork)(nil) }, []string{"Network is a nil *cluster_test.typedNilNetwork", "leave it nil"}},
 }
 

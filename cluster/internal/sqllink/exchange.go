@@ -197,7 +197,8 @@ func (x *exchanger) step(ctx context.Context) error {
 			return err
 		}
 	}
-	if x.garbage != nil || x.undeleted >= maxBatch || now.Sub(x.deleted) >= deleteInterval {
+	if since := now.Sub(x.deleted); x.garbage != nil || x.undeleted >= maxBatch || since >= deleteInterval ||
+		x.undeleted > maxLiteralBytes && since >= time.Second {
 		if err := x.delete(ctx); err != nil {
 			return err
 		}

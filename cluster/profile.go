@@ -74,6 +74,8 @@ func (p Profile) timings() timings {
 	if p == Economy {
 		t.tablePoll, t.tableBeat, t.detector.Ping = 500*time.Millisecond, time.Second, 2*time.Second
 		t.probeInterval, t.probeTimeout = 5*time.Second, 3*time.Second
+		// The peers count the silence from the last heartbeat, which may precede a pause by that much.
+		t.pause -= t.tableBeat + t.tablePoll
 	}
 	return t
 }

@@ -158,9 +158,11 @@ func (p *peer) dialLoop() {
 		}
 		probing := p.connLost && !p.deathReported && failures < deathProbes
 		// After a refusal, first find out whether the peer has died. A crash should not cause relay
-		// handshakes at once.
+		// handshakes at once. Neither should a process that has just started, and has closed the
+		// connection because all members dial it together.
+		busy := p.stats.connections == 0 && !timedOut
 		tryRelay := p.m.cfg.Relay != nil && !races && p.wanted && !p.dialNow &&
-			(refused == 0 || failures > deathRefusals)
+			(refused == 0 && !busy || failures > deathRefusals)
 		raceNext := races && route == direct && p.wanted // the probes do not delay the first race
 		p.mu.Unlock()
 		if failures == 1 || failures%64 == 0 {

@@ -124,8 +124,8 @@ func (j *joiner) join(ctx context.Context, t target, onConnect func()) (known bo
 }
 
 // linkEarly dials a process without a port beside the query and the exchanges of gossip, because
-// round trips through the table are slow. It has responded there, so it does not run on a copy of the
-// database. stop ends the dials unless the process has become a member.
+// round trips through the table are slow. It has responded there, so it does not run on a copy of
+// the database. stop ends the dials unless the process has become a member.
 func (j *joiner) linkEarly(id string) (stop func()) {
 	unlessKnown := func(fn func(id string)) {
 		j.roster.mu.Lock()

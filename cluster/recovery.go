@@ -42,7 +42,8 @@ func (r recovery) run(ctx context.Context) {
 
 // peersRespond makes two round trips to each member behind the table. Rows that have waited in the
 // table prove nothing. After the first round trip, this node has responded to the member's
-// heartbeats. After the second, the member has read those responses, so it waits for this node again.
+// heartbeats. After the second, the member has read those responses, so it waits for this node
+// again.
 func (r recovery) peersRespond(ctx context.Context) bool {
 	d := r.detector
 	ctx, cancel := context.WithTimeout(ctx, handshakeTimeoutFactor*d.timeout)

@@ -42,8 +42,8 @@ type SQLLinks struct {
 	MaxTableBytes int64
 
 	// UnreadyAfter makes a node with Only unready once it has been unable to use the table for this
-	// long, which must be at least 1 s. The node cannot tell whether the others share the outage, so the
-	// oldest member that takes requests stays ready in any case. By default, all stay ready.
+	// long, which must be at least 1 s. The node cannot tell whether the others share the outage, so
+	// the oldest member that takes requests stays ready in any case. By default, all stay ready.
 	UnreadyAfter time.Duration
 }
 

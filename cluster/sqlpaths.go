@@ -259,8 +259,8 @@ func (p *sqlPaths) roundTrip() time.Duration {
 	return min(max(tableRoundTrip, slow)+p.pollDelay(), p.roster.cfg.Fail)
 }
 
-// pollDelay returns the time that the profile's rare polls add to a round trip through an idle table:
-// the waits for an insert and for a poll at either end.
+// pollDelay returns the time that the profile's rare polls add to a round trip through an idle
+// table: the waits for an insert and for a poll at either end.
 func (p *sqlPaths) pollDelay() time.Duration {
 	return 3 * (p.roster.timings.tablePoll - sqllink.IdleInterval)
 }

@@ -6,8 +6,8 @@ import (
 )
 
 // idleness is the promoter's finding that no job is ready or running. The other services then leave
-// out their own polls, so that an idle Runner looks for work with one statement. The finding expires,
-// so they do not depend on a promoter that hangs.
+// out their own polls, so that an idle Runner looks for work with one statement. The finding
+// expires, so they do not depend on a promoter that hangs.
 type idleness struct{ at atomic.Pointer[time.Time] }
 
 // record stores the result of a query that began at the given time, and returns the previous one.

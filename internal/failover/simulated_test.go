@@ -78,8 +78,8 @@ func (c connection) QueryContext(ctx context.Context, query string, args []drive
 	return c.statements.QueryContext(context.WithoutCancel(ctx), query, args)
 }
 
-// simulate runs fn in simulated time. open returns an App whose links are "tcp", "fallback", "sql" or
-// "economy".
+// simulate runs fn in simulated time. open returns an App whose links are "tcp", "fallback", "sql"
+// or "economy".
 func simulate(t *testing.T, links string, fn func(t *testing.T, db *database, open func(name string) *ha.App)) {
 	bubble.Test(t, func(t *testing.T) {
 		t.Cleanup(func() { time.Sleep(10 * time.Second) }) // gossip's timers outlive Run

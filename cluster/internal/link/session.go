@@ -73,7 +73,8 @@ func (m *Mesh) Remove(id string) {
 	delete(m.sessions, id)
 }
 
-// Cancel undoes Connect for a process that has never been linked. Unlike Remove, it reports no loss.
+// Cancel undoes Connect for a process that has never been linked. Unlike Remove, it reports no
+// loss.
 func (m *Mesh) Cancel(id string) {
 	if p := m.peer(id); p != nil {
 		p.canceled.Store(true)

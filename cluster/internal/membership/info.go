@@ -22,7 +22,7 @@ type Info struct {
 	Keyless           bool              `json:",omitempty"`
 	SQLLinks          bool              `json:",omitempty"` // it reads the table of links
 	Dormancy          bool              `json:",omitempty"` // others may stop writing reports while it is absent
-	Economy           bool              `json:",omitempty"` // its timeouts allow for rare polls of the table of links
+	Economy           bool              `json:",omitempty"` // its timeouts allow for rare polls
 	Tags              map[string]string `json:",omitempty"`
 	Dead              []string          `json:",omitempty"` // members that the sender considers dead
 	Gone              map[string]int64  `json:",omitempty"` // seconds since each graceful leave

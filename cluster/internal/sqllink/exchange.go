@@ -13,8 +13,8 @@ import (
 	"github.com/nines-go/nines/internal/wake"
 )
 
-// An idle process makes at most one insert and one poll in each IdleInterval, which are one statement
-// on PostgreSQL, and one delete in each deleteInterval.
+// An idle process makes at most one insert and one poll in each IdleInterval, which are one
+// statement on PostgreSQL, and one delete in each deleteInterval.
 const (
 	IdleInterval = 100 * time.Millisecond // the default; see Endpoint.SetIdleInterval
 	// rampTime is how long after the last traffic the polls have slowed down to that interval.

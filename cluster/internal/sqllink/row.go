@@ -48,8 +48,8 @@ const (
 	flagLast                 // the sender has closed the channel
 )
 
-// The upper half of the flags is the number of bits in the milliseconds that the sender's statements
-// take. The third release leaves it 0.
+// The upper half of the flags is the number of bits in the milliseconds that the sender's
+// statements take. The third release leaves it 0.
 func paceFlags(pace time.Duration) byte { return byte(bits.Len64(uint64(pace.Milliseconds()))) << 4 }
 
 // paceOf reverses paceFlags, rounding down.

@@ -41,7 +41,7 @@ func TestNodeJoinsInAFewRoundTrips(t *testing.T) {
 				})
 				g.await(true, g.nodes...)
 			}
-			require.Less(g.t, time.Since(began), 45*max(delays[0], delays[1]), delays)
+			require.Less(g.t, time.Since(began), 35*max(delays[0], delays[1]), delays)
 		})
 	}
 }

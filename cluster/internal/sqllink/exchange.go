@@ -23,6 +23,8 @@ const (
 	// combination of their sizes.
 	maxCarriedRows = 4
 	deleteInterval = 4 * time.Second
+	// maxIdleBytes is the number of bytes read above which they are deleted every second.
+	maxIdleBytes = 2 << 10
 	// busyInterval separates urgent inserts, and polls under traffic.
 	busyInterval = 3 * time.Millisecond
 	// maxRest limits the pause after a slow poll that has found nothing.
@@ -198,7 +200,7 @@ func (x *exchanger) step(ctx context.Context) error {
 		}
 	}
 	if since := now.Sub(x.deleted); x.garbage != nil || x.undeleted >= maxBatch || since >= deleteInterval ||
-		x.undeleted > maxLiteralBytes && since >= time.Second {
+		x.undeleted > maxIdleBytes && since >= time.Second {
 		if err := x.delete(ctx); err != nil {
 			return err
 		}

@@ -11,7 +11,7 @@ func TestTickFindsAPauseBeforeAnyReadingOfTheClock(t *testing.T) {
 	for before := range 4 {
 		n, err := New(Config{Single: true})
 		require.NoError(t, err)
-		r, readings := n.roster, 0
+		r, readings := &n.roster, 0
 		r.pause.last.Store(0)
 		r.pause.clock = func() time.Duration {
 			require.False(t, r.mu.TryLock(), "another goroutine could see neither the gap nor the paused state")

@@ -146,6 +146,7 @@ func TestLargeTopicIsServedInTurns(t *testing.T) {
 		require.EqualValues(t, 256+1, s.hub.OneTurn(func() {
 			publish(t, s, "large", "for many")
 			publish(t, s, "room", "for one")
+			synctest.Wait() // the acknowledgement can precede the message
 		}))
 		synctest.Wait()
 		require.EqualValues(t, 600+1, s.hub.Stats().Delivered)

@@ -26,6 +26,7 @@ func (s *stopped) Boottime() time.Duration { return time.Since(s.began) + time.D
 func TestAfterAPauseNothingOldIsShown(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		net := clustertest.New(1)
+		net.Delay(time.Millisecond, time.Millisecond) // no peer responds until the test sleeps
 		defer linger()
 		db := newTruth()
 		other := serve(t, net.Config("a"), db.load, 0)

@@ -58,8 +58,9 @@ func requireLinksWork(t *testing.T, db named) {
 // listeners counts the sessions whose last statement is LISTEN, or the ping that tests them.
 const listeners = `SELECT count(*) FROM pg_stat_activity WHERE datname=current_database() AND query ~ '^(LISTEN|-- ping)'`
 
+// This test is not parallel, because the simulations would leave it only a share of one processor,
+// and the timeouts of the table are not stretched.
 func TestOnServers(t *testing.T) {
-	t.Parallel()
 	tests := map[string]func(*testing.T){
 		"pgx": func(t *testing.T) {
 			_, dsn := lab.Database(t)
@@ -154,13 +155,15 @@ func testSpaceIsReused(t *testing.T) {
 	db := open(t, "pgx", s.DSN(0))
 	_, a, b := startPair(t, db, cluster.SQLLinks{DB: db, MaxTableBytes: limit})
 	const vacuums = `SELECT vacuum_count FROM pg_stat_user_tables WHERE relname='nines_links'`
+	requireEcho(t, a, b, 1)
+	reconnections := a.Stats().Reconnections // the dials of the join may have crossed
 	for range 6 {
 		before := number(t, db, vacuums)
 		requireEcho(t, a, b, limit/4)
 		timing.Eventually(t, func() bool { return number(t, db, vacuums) > before })
 	}
 	require.Less(t, number(t, db, `SELECT pg_total_relation_size('nines_links')`), int64(3*limit))
-	require.Zero(t, a.Stats().Reconnections)
+	require.Equal(t, reconnections, a.Stats().Reconnections)
 }
 
 // holdSnapshot begins a transaction, and sends messages until a notices the size of the table.

@@ -163,7 +163,7 @@ func (inv *Invalidator) Usable() bool {
 }
 
 // BeginLoad guards against a load that reads a value just before it changes, and would cache it
-// just after its invalidation. Call it before reading the value of key from the database. Then pass
+// just after its invalidation. Call it before reading the value of key from the master. Then pass
 // a function that stores the value to keep, which calls it unless key was invalidated meanwhile or
 // the cache is not usable. That function has the same restrictions as those of InvalidatorConfig.
 //

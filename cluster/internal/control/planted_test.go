@@ -1,16 +1,9 @@
 package control
 
 import (
-	"encoding/json"
-	"os"
-	"os/exec"
-	"path/filepath"
-	"strings"
 	"testing"
 
-	"github.com/stretchr/testify/require"
-
-	"github.com/nines-go/nines/internal/timing"
+	"github.com/nines-go/nines/internal/mutant"
 )
 
 // planted lists an error for each rule, as a replacement in the source.
@@ -27,6 +20,7 @@ var planted = []struct{ name, file, old, new string }{
 	{"rival not awaited", "state.go", "missing | apart | awaited", "missing | apart"},
 	{"lease not awaited", "classify.go", "out.state = expiring;", "out.state = absent;"},
 	{"no time to notice", "classify.go", "return lost", "return ended"},
+	{"death taken as proven", "classify.go", "case p.Forgotten ||", "case p.Dead || p.Forgotten ||"},
 	{"predecessor ignored", "classify.go", "return preceding", "return ended"},
 	{"dormant ignored", "classify.go", "return dormant", "return ended"},
 	{"readers not awaited", "classify.go", "return unaware", "return absent"},
@@ -40,20 +34,8 @@ var planted = []struct{ name, file, old, new string }{
 func TestSimulationFindsPlantedErrors(t *testing.T) {
 	for _, p := range planted {
 		t.Run(p.name, func(t *testing.T) {
-			source, err := os.ReadFile(p.file)
-			require.NoError(t, err)
-			require.Equal(t, 1, strings.Count(string(source), p.old))
-			if !timing.Long() {
-				return
-			}
-			dir := t.TempDir()
-			patched, overlay := filepath.Join(dir, p.file), filepath.Join(dir, "overlay.json")
-			require.NoError(t, os.WriteFile(patched, []byte(strings.Replace(string(source), p.old, p.new, 1)), 0o600))
-			b, _ := json.Marshal(map[string]any{"Replace": map[string]string{p.file: patched}})
-			require.NoError(t, os.WriteFile(overlay, b, 0o600))
-			out, _ := exec.Command("go", "test", "-vet=off", "-overlay", overlay, "-failfast",
-				"-run", "^Test(Simulation|Scenario.*)$", ".", "-seeds=2000").CombinedOutput()
-			require.Contains(t, string(out), "--- FAIL: TestS")
+			mutant.Test(t, mutant.Patch{{p.file, p.old, p.new}}, "--- FAIL: TestS",
+				"-run", "^Test(Simulation|Scenario.*)$", "-seeds=2000")
 		})
 	}
 }

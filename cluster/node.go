@@ -88,7 +88,7 @@ func (n *Node) initComponents() {
 		Started: now.UnixMilli(), Revision: 1, Zone: cfg.Zone, ServicePort: cfg.ServicePort,
 		Keyless: len(cfg.Keys) == 0, SQLLinks: cfg.SQLLinks != nil && !cfg.Single, Tags: map[string]string{},
 		Serving: &serving.Report{Unable: true, Worker: cfg.WorkerOnly}, Dormancy: true,
-		Economy: cfg.Profile == Economy,
+		Economy: cfg.Profile == Economy, FailMillis: int32(timings.detector.Fail.Milliseconds()),
 	}
 	tableConfig := membership.Config{
 		Timeouts: timings.detector, ForgetAfter: cfg.ForgetAfter, RequireLink: cfg.TLS != nil,

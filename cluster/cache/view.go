@@ -80,6 +80,26 @@ func (v *view) broadcast(ctx context.Context, payload []byte) error {
 	if err := settled.Wait(ctx, v.node); err != nil {
 		return err
 	}
+	// A failed member that returns meanwhile ends AwaitExclusive, but may not have read its queue yet.
+	var done sync.Map
+	for {
+		absences := v.node.Absences()
+		err := v.requestMembers(ctx, payload, &done)
+		if err == nil {
+			err = v.arbiter.AwaitExclusive(ctx)
+		}
+		if err != nil || v.node.Absences() == absences {
+			return err
+		}
+	}
+}
+
+// errFailed is the result of requestMember for a member that is declared failed.
+var errFailed = errors.New("the member has failed")
+
+// requestMembers calls requestMember for the members that are not in done, and adds those for which
+// it succeeds.
+func (v *view) requestMembers(ctx context.Context, payload []byte, done *sync.Map) error {
 	n := v.node
 	var mu sync.Mutex
 	failed := map[string]error{}
@@ -95,11 +115,13 @@ func (v *view) broadcast(ctx context.Context, payload []byte) error {
 		case cluster.FateLeft, cluster.FateDead:
 			continue
 		}
-		if m.ID == n.ID() {
+		if _, ok := done.Load(m.ID); ok || m.ID == n.ID() {
 			continue
 		}
 		wg.Go(func() {
-			if err := v.requestMember(ctx, m.ID, payload); err != nil {
+			if err := v.requestMember(ctx, m.ID, payload); err == nil {
+				done.Store(m.ID, true)
+			} else if err != errFailed {
 				mu.Lock()
 				failed[m.ID] = err
 				mu.Unlock()
@@ -115,11 +137,11 @@ func (v *view) broadcast(ctx context.Context, payload []byte) error {
 	if len(failed) > 0 {
 		return &cluster.PeersError{Failed: failed}
 	}
-	return v.arbiter.AwaitExclusive(ctx)
+	return nil
 }
 
 // requestMember sends an invalidation to one member and waits until it is applied. It also returns
-// nil if the member has gone, has no such cache, or is declared failed.
+// nil if the member has gone or has no such cache.
 func (v *view) requestMember(ctx context.Context, id string, payload []byte) error {
 	n := v.node
 	changed := make(chan struct{}, 1)
@@ -138,14 +160,16 @@ func (v *view) requestMember(ctx context.Context, id string, payload []byte) err
 		select {
 		case err := <-done:
 			switch {
-			case err == nil, errors.Is(err, cluster.ErrNoMember), errors.Is(err, cluster.ErrNoHandler), n.Fate(id) == cluster.FateFailed:
-				return nil // a failed member empties its cache when it returns
+			case err == nil, errors.Is(err, cluster.ErrNoMember), errors.Is(err, cluster.ErrNoHandler):
+				return nil
+			case n.Fate(id) == cluster.FateFailed:
+				return errFailed // it empties its cache when it returns
 			}
 			return err
 		case <-changed:
 			if n.Fate(id) == cluster.FateFailed {
 				cancel(nil) // a request that was queued is still delivered
-				return nil
+				return errFailed
 			}
 		}
 	}

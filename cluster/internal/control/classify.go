@@ -198,6 +198,8 @@ func (c *classifier) down(p membership.Member) state {
 	if p.Dead {
 		noticed = noticed.Add(c.cfg.Query)
 	}
+	// A member with a slower profile takes longer, also to count a stall as a pause.
+	noticed = noticed.Add(max(0, time.Duration(p.Info.FailMillis)*time.Millisecond-c.cfg.Fail))
 	switch {
 	case p.Forgotten || p.Info.Draining || c.replaced[p.ID]:
 		return ended

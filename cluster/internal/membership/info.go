@@ -23,6 +23,7 @@ type Info struct {
 	SQLLinks          bool              `json:",omitempty"` // it reads the table of links
 	Dormancy          bool              `json:",omitempty"` // others may stop writing reports while it is absent
 	Economy           bool              `json:",omitempty"` // its timeouts allow for rare polls
+	FailMillis        int32             `json:",omitempty"` // its Timeouts.Fail
 	Tags              map[string]string `json:",omitempty"`
 	Dead              []string          `json:",omitempty"` // members that the sender considers dead
 	Gone              map[string]int64  `json:",omitempty"` // seconds since each graceful leave

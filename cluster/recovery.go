@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"context"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -30,7 +31,12 @@ func (r recovery) run(ctx context.Context) {
 		case <-table.Resumed():
 		}
 		for s := table.State(); s.Recovering && s.Stalled == 0; s = table.State() {
-			if began := time.Now(); r.peersRespond(ctx) && r.nobodyOutside(ctx) {
+			for _, id := range r.peers() {
+				r.detector.mesh.Redial(id, time.Time{})
+			}
+			// The round trips come last, because all pairs of nodes make them, and because they must
+			// include a process that joins during the read.
+			if began := time.Now(); r.nobodyOutside(ctx) && r.peersRespond(ctx) {
 				table.EndRecovery(began)
 			}
 			if backoff.Sleep(ctx, recoveryInterval) != nil {
@@ -49,18 +55,21 @@ func (r recovery) peersRespond(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, handshakeTimeoutFactor*d.timeout)
 	defer cancel()
 	var failed atomic.Bool
-	view := d.roster.alive()
-	forEachConcurrently(view, func(id string) {
-		if d.roster.member(id).Database {
-			d.mesh.Redial(id, time.Time{})
-			for range 2 {
-				if d.roundTrip(ctx, id) != nil {
-					failed.Store(true)
-				}
+	failed.Store(d.roster.alive() == nil)
+	forEachConcurrently(r.peers(), func(id string) {
+		for range 2 {
+			if d.roundTrip(ctx, id) != nil {
+				failed.Store(true)
 			}
 		}
 	})
-	return view != nil && !failed.Load()
+	return !failed.Load()
+}
+
+// peers returns the members of the view that are behind the table.
+func (r recovery) peers() []string {
+	roster := r.detector.roster
+	return slices.DeleteFunc(roster.alive(), func(id string) bool { return !roster.member(id).Database })
 }
 
 // nobodyOutside reads discovery, and reports whether no process outside the view may be running.

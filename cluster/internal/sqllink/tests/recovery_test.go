@@ -67,3 +67,22 @@ func TestNodeHasNoAuthorityUntilItMeetsOneThatStartedDuringItsOutage(t *testing.
 		require.True(g.t, b.Fate(a.ID()) != "" || !b.Authoritative())
 	})
 }
+
+// Round trips between all pairs of nodes would burden a database that has only just returned.
+func TestRecoveryMakesNoRoundTripsWhileItCannotEnd(t *testing.T) {
+	t.Parallel()
+	simulate(t, cluster.SQLLinks{Only: true}, func(g *group, _ named) {
+		a := g.start("a", "b")[0]
+		g.net.FailDiscovery(errDown)
+		for _, down := range []bool{true, false} {
+			for _, n := range g.nodes {
+				n.db.down.Store(down)
+			}
+			time.Sleep(2500 * time.Millisecond)
+		}
+		before := a.Stats().SQLStatements
+		time.Sleep(2 * time.Second)
+		require.False(g.t, a.Authoritative())
+		require.Less(g.t, a.Stats().SQLStatements-before, uint64(2*45))
+	})
+}

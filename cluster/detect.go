@@ -51,6 +51,9 @@ func (d *detector) tick(elapsed time.Duration) {
 	d.roster.mu.Lock()
 	if d.sql != nil {
 		poll := d.roster.timings.tablePoll
+		if outage || d.roster.self.Serving.Apart != "" {
+			poll = sqllink.IdleInterval // one side yields unless the link returns soon
+		}
 		for id, e := range d.roster.table.All() {
 			d.recordPathLocked(id)
 			if membership.Present(e.State) && (e.Info == nil || !e.Info.Economy) {

@@ -159,11 +159,14 @@ func canonical(a netip.AddrPort) netip.AddrPort {
 	return netip.AddrPortFrom(a.Addr().Unmap().WithZone(""), a.Port())
 }
 
-// SetIdleInterval replaces IdleInterval, from the next poll on.
+// SetIdleInterval replaces IdleInterval.
 func (e *Endpoint) SetIdleInterval(d time.Duration) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	e.idleInterval = d
+	if e.idleInterval != d {
+		e.idleInterval = d
+		wake.Send(e.work)
+	}
 }
 
 // Hurry makes the writes of the next few milliseconds urgent. Without it, small writes to an

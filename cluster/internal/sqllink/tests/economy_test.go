@@ -1,12 +1,14 @@
 package tests
 
 import (
+	"context"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines/cluster"
+	"github.com/nines-go/nines/internal/serving"
 	"github.com/nines-go/nines/internal/timing"
 )
 
@@ -76,4 +78,44 @@ func TestEconomyFallbackBridgesAFault(t *testing.T) {
 			})
 		})
 	}
+}
+
+// The older node's report arrives before its link, and the other one yields if the link is late.
+func TestEconomyNodeDoesNotYieldToOneThatReturns(t *testing.T) {
+	t.Parallel()
+	simulate(t, cluster.SQLLinks{Only: true}, func(g *group, _ named) {
+		for _, name := range names(2) {
+			g.add(name, func(c *cluster.Config) {
+				economy(c)
+				c.Discovery = faultyReports{c.Discovery, c.Discovery.(serving.Table), c.SQLLinks.DB.(*faultyDB)}
+			})
+			g.await(true, g.nodes...)
+		}
+		a, b := g.nodes[0], g.nodes[1]
+		for i := range time.Duration(12) {
+			time.Sleep(2 * time.Second)
+			a.db.down.Store(true)
+			time.Sleep(7*time.Second + i*430*time.Millisecond)
+			require.Equal(g.t, cluster.FateFailed, b.Fate(a.ID()))
+			a.db.down.Store(false)
+			timing.Eventually(g.t, func() bool {
+				require.True(g.t, b.Serving())
+				return b.Fate(a.ID()) == cluster.FateAlive
+			})
+		}
+	})
+}
+
+// faultyReports is a Discovery whose exchanges of reports share the outages of a database.
+type faultyReports struct {
+	cluster.Discovery
+	serving.Table
+	db *faultyDB
+}
+
+func (d faultyReports) ExchangeReports(ctx context.Context, name string, own serving.Row) ([]serving.Row, error) {
+	if d.db.down.Load() {
+		return nil, errDown
+	}
+	return d.Table.ExchangeReports(ctx, name, own)
 }

@@ -54,7 +54,8 @@ func (p *promoter) queueRules() store.QueueRules {
 // observe reads what is waiting, and passes the rules on to the claimer.
 func (p *promoter) observe(ctx context.Context) error {
 	began := time.Now()
-	testIdle := p.running && !p.attempts.hasRunning() && (p.last.Idle || began.Sub(p.tested) >= p.poll)
+	// Beside an old snapshot the test is a long scan, so wake-ups do not repeat it.
+	testIdle := p.running && !p.attempts.hasRunning() && began.Sub(p.tested) >= p.poll
 	if testIdle {
 		p.tested = began
 	}

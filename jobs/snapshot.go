@@ -36,9 +36,8 @@ type snapshot struct {
 }
 
 const (
-	snapshotAge     = 2 * time.Second
-	idleSnapshotAge = 5 * time.Second // while no job is ready or running
-	maxCounted      = 10_000          // bounds the rows that are read to count a backlog
+	snapshotAge = 2 * time.Second
+	maxCounted  = 10_000 // bounds the rows that are read to count a backlog
 )
 
 // latest returns the last snapshot, which is empty before the first read.
@@ -56,12 +55,7 @@ func (r *statsReader) invalidate() {
 
 // run refreshes the snapshot until ctx ends.
 func (r *statsReader) run(ctx context.Context) {
-	idle := func(time.Duration) bool {
-		s := r.latest()
-		return r.idle.covers(snapshotAge) && len(s.backlog) == 0 && s.live[store.OutRunning] == 0 &&
-			time.Since(s.at) < idleSnapshotAge
-	}
-	r.loopUnless(ctx, "read statistics", r.wakeup, idle, func(ctx context.Context) (time.Duration, error) {
+	r.loop(ctx, "read statistics", r.wakeup, func(ctx context.Context) (time.Duration, error) {
 		if r.liveness.currentLease().renewed.IsZero() {
 			return r.times.watch, nil // without this node's row, its own queues would seem unserved
 		}

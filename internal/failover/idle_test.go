@@ -31,7 +31,7 @@ func runIdle(t *testing.T, app *ha.App) *ha.App {
 
 // With -v, the test lists the statements a second.
 func TestIdlePairMakesFewStatements(t *testing.T) {
-	for links, limit := range map[string]float64{"tcp": 18, "fallback": 38, "sql": 68, "economy": 35} {
+	for links, limit := range map[string]float64{"tcp": 23, "fallback": 43, "sql": 75, "economy": 45} {
 		simulate(t, links, func(t *testing.T, db *database, open func(string) *ha.App) {
 			const seconds = 10
 			runIdle(t, open("a"))

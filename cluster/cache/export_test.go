@@ -6,3 +6,6 @@ import "context"
 func (c *Cache[V]) Ask(ctx context.Context, id string) error {
 	return c.inv.view.requestMember(ctx, id, invalidation{all: true}.encode())
 }
+
+// ErrFailed says that a member was skipped because it has failed.
+var ErrFailed = errFailed

@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines/cluster"
+	"github.com/nines-go/nines/cluster/cache"
 	"github.com/nines-go/nines/cluster/clustertest"
 	"github.com/nines-go/nines/internal/bubble"
 	"github.com/nines-go/nines/internal/timing"
@@ -91,7 +92,7 @@ func TestInvalidateSkipsAMemberThatJustFailed(t *testing.T) {
 		net.CutPair("a", "b")
 		time.Sleep(5 * time.Second)
 		at := time.Now()
-		require.NoError(t, a.Ask(timing.Context(t), b.ID()))
+		require.ErrorIs(t, a.Ask(timing.Context(t), b.ID()), cache.ErrFailed)
 		require.Zero(t, time.Since(at))
 	})
 }

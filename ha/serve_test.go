@@ -62,6 +62,7 @@ var own = http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { io.Wri
 // openInBubble gives the node a simulated host. The real one's clock would make it take a stall of
 // the test for a pause, and become unready.
 func openInBubble(t *testing.T, pool *sql.DB) *ha.App {
+	t.Cleanup(func() { time.Sleep(10 * time.Second) }) // gossip's timers outlive Run
 	return open(t, pool, &ha.Options{Cluster: func(c *cluster.Config) { c.Network = clustertest.New(1).Host("host") }})
 }
 

@@ -25,7 +25,8 @@
 // # Guarantees
 //
 //   - Parts start and stop in the order of their dependencies, as in [nines.Run].
-//   - A node is unready while it starts, while it drains, and if it alone has lost the database.
+//   - A node is unready while it starts and while it drains. With Options.ClusterAddr, it is also
+//     unready if it alone has lost the database; without, see [cluster.SQLLinks.UnreadyAfter].
 //   - The console admits no request unless the program says who may see it.
 //   - The tables, the key and the messages are those of a program that wires the packages by hand.
 //     Such a program can move to this package one node at a time.

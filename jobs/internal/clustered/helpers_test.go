@@ -59,6 +59,7 @@ type testbed struct {
 
 func newTestbed(t *testing.T, engine string) *testbed {
 	db := dbtest.Get(t, engine)
+	db.Altered() // a killed process leaves a lease that would outlast the next test
 	return &testbed{t, db.Driver, db.DSN, open(t, db.Driver, db.DSN)}
 }
 

@@ -1,6 +1,7 @@
 package failover
 
 import (
+	"database/sql"
 	"flag"
 	"fmt"
 	"regexp"
@@ -37,6 +38,22 @@ func route(c *lab.PatroniCluster, name, database string) dbrouter.Config {
 	return cfg
 }
 
+// awaitHAProxy waits until HAProxy has excluded the standbys. It takes every server for healthy
+// until its first check, and uses them in turn.
+func awaitHAProxy(t *testing.T, c *lab.PatroniCluster) {
+	db := must(sql.Open("pgx", route(c, "haproxy", "postgres").DataSource))
+	defer db.Close()
+	db.SetMaxIdleConns(0)
+	timing.EventuallySucceeds(t, func() error {
+		for range 2 * len(c.Servers) {
+			if _, err := db.ExecContext(timing.Context(t), "SELECT txid_current()"); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+}
+
 // Each combination of a route and a kind of link has its own database and nodes, and all go through
 // the same failovers. The logged times count from the first write that the new primary accepts.
 func TestEveryPartSurvivesPatroni(t *testing.T) {
@@ -46,6 +63,7 @@ func TestEveryPartSurvivesPatroni(t *testing.T) {
 	selected, err := regexp.Compile(*only)
 	require.NoError(t, err, "-pairs")
 	c, pairs := lab.Patroni(t), map[string]*pair{}
+	awaitHAProxy(t, c)
 	for _, via := range []string{"follow", "hosts", "haproxy", "pgbouncer"} {
 		for links, addr := range map[string]string{"tcp": "127.0.0.1:0", "sql": ""} {
 			if name := via + "_" + links; selected.MatchString(name) {

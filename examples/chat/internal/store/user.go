@@ -18,7 +18,7 @@ type User struct {
 	Password string `db:"password" json:"-"` // see Credential; empty: no password signs in, or it was not read
 }
 
-// CreateUser adds an account, or returns ErrTaken. What was said before counts as read.
+// CreateUser adds an account, or returns ErrTaken. Earlier messages count as read.
 func (s *Store) CreateUser(ctx context.Context, name, password string) (User, error) {
 	u := User{ID: uuid.NewString(), Name: name, Password: password}
 	ok, err := s.insert(ctx, `chat_users (id, name, password, created_at, seen) VALUES (?,?,?,?,(SELECT COALESCE(MAX(seq), 0) FROM chat_messages))`,

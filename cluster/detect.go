@@ -135,20 +135,24 @@ func (d *detector) testOtherLinks(late string) {
 func (d *detector) handleProbe(from string, p probe) {
 	d.roster.mu.Lock()
 	var quiet map[string]int
-	var untested []string
+	var silent, late []string
 	if ids := p.Ask[:min(len(p.Ask), maxReportedIDs)]; len(ids) > 0 {
-		quiet, untested = d.roster.table.HandleSilenceQuery(ids), d.roster.table.TestLinks(ids, time.Now())
+		quiet, silent = d.roster.table.HandleSilenceQuery(ids), d.roster.table.TestLinks(ids, time.Now())
 		d.setHeartbeatRatesLocked()
 	}
 	if p.Late != "" {
-		untested = append(untested, d.roster.table.TestLinks([]string{p.Late}, time.Now())...)
+		late = d.roster.table.TestLinks([]string{p.Late}, time.Now())
 	}
 	d.roster.table.ReportSilence(from, p.Quiet)
 	d.roster.mu.Unlock()
 	if len(quiet) > 0 {
 		d.sendProbe(from, probe{Quiet: quiet})
 	}
-	for _, id := range untested {
+	for _, id := range silent {
+		// The fault may be at the peer's end, and the member may not be watching that link.
+		d.testLink(id, probe{Late: from})
+	}
+	for _, id := range late {
 		d.testLink(id, probe{})
 	}
 	if p.Absent {

@@ -93,12 +93,15 @@ func TestMemberBehindAnMTUBlackHoleStaysFailed(t *testing.T) {
 
 func TestOneStalledLinkMakesTheOtherMembersTestTheirs(t *testing.T) {
 	for name, mtu := range map[string]int64{"a tunnel": 1400, "just below the size of a handshake": 4000} {
-		t.Run(name, func(t *testing.T) {
-			inCluster(t, 3, func(t *testing.T, g *group) {
-				_, bad := addNarrow(g, mtu)
-				require.NoError(t, bad.TryPost(g.nodes[0].ID(), "large", make([]byte, 16<<10)))
-				g.within(7*time.Second, func() bool { return agreed(g.nodes[:3]) && !bad.ready() })
+		// One of the three is not a neighbor of the narrow host, and so rarely pings it.
+		for i, receiver := range hosts(3) {
+			t.Run(name+" to "+receiver, func(t *testing.T) {
+				inCluster(t, 3, func(t *testing.T, g *group) {
+					_, bad := addNarrow(g, mtu)
+					require.NoError(t, bad.TryPost(g.nodes[i].ID(), "large", make([]byte, 16<<10)))
+					g.within(7*time.Second, func() bool { return agreed(g.nodes[:3]) && !bad.ready() })
+				})
 			})
-		})
+		}
 	}
 }

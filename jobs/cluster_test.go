@@ -245,7 +245,10 @@ func testEvictedNode(t *testing.T, b *testbed, completing bool) {
 		<-gate
 		return nil
 	}, nil)
+	// c deletes its predecessor's row once its failure detector has read a view that includes a.
+	b.exec(`INSERT INTO nines_job_nodes (id, node, host, beat, seen_us, scheduling, working) VALUES ('old','c','',1,0,0,0)`)
 	b.run(c)
+	timing.Eventually(t, func() bool { return b.number(`SELECT count(*) FROM nines_job_nodes WHERE id='old'`) == 0 }, "c has a view")
 	timing.Eventually(t, func() bool { return b.number(`SELECT count(*) FROM nines_job_nodes`) == 2 }, "c is registered")
 	timing.Eventually(t, func() bool { return len(c.Stats().Nodes) == 2 }, "c has seen a")
 	w.lose("a")

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/fstest"
 	"time"
@@ -39,14 +40,17 @@ func TestHeartbeatsPassAFullPool(t *testing.T) {
 	db.SetMaxOpenConns(3)
 	r := b.runner(func(cfg *jobs.Config) { cfg.DB = db })
 	r.SetHeartbeat(20 * time.Millisecond)
+	var begun atomic.Int64
 	addNote(t, r, func(ctx context.Context, _ *jobs.Job[note]) error {
 		_, err := db.BeginTx(ctx, nil)
+		begun.Add(1)
 		return errors.Join(err, awaitCancel(ctx))
 	}, nil)
 	for range 3 {
 		b.put(r, "", nil)
 	}
 	b.run(r)
+	timing.Eventually(t, func() bool { return begun.Load() >= 2 }, "workers hold two connections")
 	timing.Eventually(t, func() bool { return len(r.Stats().Running) == 3 && db.Stats().InUse == 3 }, "the pool is full")
 	b.awaitBeats(r, 10)
 	require.ErrorContains(t, checkWithin(r), "raise MaxOpenConns")

@@ -70,6 +70,7 @@ func TestLockedJobDelaysNoOtherResult(t *testing.T) {
 		}
 		b.run(r)
 		b.reaches(12, `state=2`)
+		timing.EventuallySucceeds(t, func() error { return r.Check(t.Context()) })
 		tx := b.lockJob(locked[0])
 		for _, id := range locked[1:] {
 			tx.MustExec(b.q(`UPDATE nines_jobs SET note='locked' WHERE id=?`), id)

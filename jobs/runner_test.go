@@ -112,6 +112,7 @@ func TestRaceRunAndShutdown(t *testing.T) {
 			r, err := jobs.New(jobs.Config{DB: work, Poll: 10 * time.Millisecond, Logger: logger(t), Cluster: (&fakeCluster{}).join("x")})
 			require.NoError(t, err)
 			stretch.Timeouts(r)
+			r.SetFastHeartbeat(timing.Timeout) // Shutdown waits this long for a heartbeat in flight
 			addNote(t, r, func(ctx context.Context, job *jobs.Job[note]) error { return nil }, nil)
 			require.NoError(t, r.Schedule("s", jobs.Every(time.Second), note{}, nil))
 			ctx, cancel := context.WithCancel(context.Background())

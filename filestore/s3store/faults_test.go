@@ -89,9 +89,7 @@ func TestOpenReportsTheCause(t *testing.T) {
 		web.Close()
 		wg.Wait()
 	})
-	closed, err := net.Listen("tcp", "127.0.0.1:0")
-	require.NoError(t, err)
-	require.NoError(t, closed.Close())
+	closed := fmt.Sprint("127.0.0.1:", lab.FreePort(t))
 	noNames := withoutNames(t)
 	for name, c := range map[string]struct {
 		change func(*s3store.Config)
@@ -100,7 +98,7 @@ func TestOpenReportsTheCause(t *testing.T) {
 		"wrong secret":   {func(c *s3store.Config) { c.SecretKey = "wrong" }, s3store.ErrCredentials},
 		"wrong key":      {func(c *s3store.Config) { c.AccessKey = "wrong" }, s3store.ErrCredentials},
 		"no bucket":      {func(c *s3store.Config) { c.Bucket = "missing" }, s3store.ErrBucket},
-		"nobody listens": {func(c *s3store.Config) { c.Endpoint = closed.Addr().String() }, s3store.ErrUnreachable},
+		"nobody listens": {func(c *s3store.Config) { c.Endpoint = closed }, s3store.ErrUnreachable},
 		"silence":        {func(c *s3store.Config) { c.Endpoint = silent.Addr().String() }, s3store.ErrUnreachable},
 		"no such host":   {func(c *s3store.Config) { c.Endpoint, c.Transport = "nothing.invalid:1", noNames }, s3store.ErrUnreachable},
 		"TLS":            {func(c *s3store.Config) { c.NoTLS = false }, s3store.ErrUnreachable},

@@ -22,13 +22,13 @@ func TestChatRollingUpgradeWithSQLLinks(t *testing.T) { testRollingUpgrade(t, si
 
 func testRollingUpgrade(t *testing.T, from []*version, links string) {
 	t.Parallel()
-	databases := lab.Databases()
+	latest := from[len(from)-1]
 	// The protocols between nodes are the same on every database, and the test is slow.
 	if !lab.AllEngines() {
-		from, databases = from[len(from)-1:], map[string]database{"postgres": lab.Database}
+		from = []*version{latest}
 	}
 	for _, old := range from {
-		for name, open := range databases {
+		for name, open := range forProtocols(old == latest && lab.AllEngines()) {
 			t.Run(old.name+"/"+name, func(t *testing.T) {
 				for range 3 {
 					if rollingUpgrade(newChat(t, old, 3, open, links)) {

@@ -5,9 +5,10 @@
 // testdata/fixture. scripts/release-tree lists the releases and provides their source. The nested
 // modules filetus and natsbroker have tests of the same kind in their internal/upgrade.
 //
-// The stored data of every release is checked in every SQL dialect and kind of file store. By
-// default, the slow tests of mixed clusters run on a selection of releases and databases. With
-// NINES_ENGINES=all, the tests run with every release on every engine that package lab can start.
+// The stored data of every release is checked in every SQL dialect and kind of file store, and with
+// NINES_ENGINES=all on every engine that package lab can start. Tests of the protocols between
+// versions run with every release on PostgreSQL, and with one release in each dialect. Without that
+// setting, the slow rolling upgrades of the chat start only from the latest release, on PostgreSQL.
 //
 // Most stored formats are covered by four steps of the fixture, each in its own process:
 //

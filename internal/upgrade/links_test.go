@@ -36,6 +36,6 @@ func TestLinksTable(t *testing.T) {
 		onEachDatabase(t, since(t, 3), func(s scenario) { pair(s, s.old, current) })
 	})
 	t.Run("current first", func(t *testing.T) {
-		onEachDatabase(t, since(t, 3), func(s scenario) { pair(s, current, s.old) })
+		onDatabases(t, since(t, 3), forProtocols, func(s scenario) { pair(s, current, s.old) })
 	})
 }

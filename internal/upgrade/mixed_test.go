@@ -20,6 +20,10 @@ func TestPeers(t *testing.T) {
 				continue
 			}
 			for _, order := range bothDirections(old) {
+				// A release that leads has created the table of members, which is a stored format.
+				if order.first == current && forProtocols(old.number == 1)[name] == nil {
+					continue
+				}
 				t.Run(name+"/"+order.first.name+" leads", func(t *testing.T) {
 					onDatabase(t, old, open, func(s scenario) {
 						leader := s.start(order.first, "peers/lead")

@@ -55,10 +55,26 @@ func selected[T any](servers map[string]T, oldest bool) map[string]T {
 	return servers
 }
 
+// forProtocols returns the databases for a test of how two versions work together, if other tests
+// open its tables on every server. One release runs in each SQL dialect, and the rest on PostgreSQL.
+func forProtocols(eachDialect bool) map[string]database {
+	if !eachDialect {
+		return map[string]database{"postgres": lab.Database}
+	}
+	return selected(map[string]database{
+		"sqlite": lab.SQLite, "postgres": lab.Database, "mariadb": lab.MySQL, "mysql8": lab.MySQL8,
+	}, false)
+}
+
 func onEachDatabase(t *testing.T, releases []*version, test func(scenario)) {
+	all := func(oldest bool) map[string]database { return selected(lab.Databases(), oldest) }
+	onDatabases(t, releases, all, test)
+}
+
+func onDatabases(t *testing.T, releases []*version, choose func(oldest bool) map[string]database, test func(scenario)) {
 	t.Parallel()
 	withEach(t, releases, func(t *testing.T, old *version) {
-		for name, open := range selected(lab.Databases(), old == releases[0]) {
+		for name, open := range choose(old == releases[0]) {
 			t.Run(name, func(t *testing.T) { onDatabase(t, old, open, test) })
 		}
 	})

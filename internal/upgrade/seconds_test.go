@@ -22,7 +22,7 @@ func (follower) LeadFenced(ctx context.Context, _ func(context.Context, uint64) 
 
 // A release is the leader. It inserts the slots that it can read, and the working tree the others.
 func TestSchedulesWithSecondsUnderAReleasedLeader(t *testing.T) {
-	onEachDatabase(t, releases(t), func(s scenario) {
+	onDatabases(t, releases(t), forProtocols, func(s scenario) {
 		t, ctx := s.t, s.t.Context()
 		old := s.start(s.old, "jobs/serve")
 		old.awaitLine("started")

@@ -21,6 +21,7 @@ import (
 
 	"github.com/nines-go/nines/examples/chat/internal/testenv"
 	"github.com/nines-go/nines/internal/lab"
+	"github.com/nines-go/nines/internal/timing"
 	"github.com/nines-go/nines/wsfanout/client"
 )
 
@@ -258,7 +259,12 @@ func TestThreeServers(t *testing.T) {
 		}
 	}
 	require.Eventually(t, alive(3), long, 50*time.Millisecond)
-	code, out, stderr := run(t, nil, "status", "-url", servers[0].url, "-expect", "3")
+	var code int
+	var out, stderr string
+	timing.Poll(long, func() bool { // The other parts may become healthy after the hubs.
+		code, out, stderr = run(t, nil, "status", "-url", servers[0].url, "-expect", "3")
+		return code == 0 && strings.Contains(out, "leader")
+	})
 	require.Equal(t, 0, code, "%s%s", out, stderr)
 	require.Contains(t, out, "leader")
 	require.Contains(t, out, "node3")

@@ -149,9 +149,10 @@ func (f *fleet) get(url string) (int, error) {
 // signUp makes a user through the proxy and returns its cookie.
 func (f *fleet) signUp() string {
 	f.t.Helper()
-	body := fmt.Sprintf(`{"username":"user%d","password":"correct horse"}`, rand.Uint32())
 	var res *http.Response
 	require.Eventually(f.t, func() bool {
+		// An attempt that the proxy has cut off may have taken its name.
+		body := fmt.Sprintf(`{"username":"user%d","password":"correct horse"}`, rand.Uint32())
 		var err error
 		if res, err = f.http.Post("http://"+proxyAddr+"/api/v4/users", "application/json", strings.NewReader(body)); err != nil {
 			return false

@@ -2,6 +2,7 @@ package server_test
 
 import (
 	"database/sql"
+	"fmt"
 	"net"
 	"net/http"
 	"strings"
@@ -14,6 +15,7 @@ import (
 	"github.com/nines-go/nines/examples/chat/internal/server"
 	"github.com/nines-go/nines/internal/faultnet"
 	"github.com/nines-go/nines/internal/lab"
+	"github.com/nines-go/nines/internal/timing"
 )
 
 // TestFailOver presses the button while the master runs, which is refused, and after it was lost:
@@ -26,12 +28,11 @@ func TestFailOver(t *testing.T) {
 	s := start(t, cfg, server.Options{Demo: true})
 	ann := signUp(t, s.url, "ann")
 	ann.must(http.StatusCreated, "POST", "/api/v4/posts", post("lobby", "before", "before"), nil)
-	press := ann.failOver
-	require.Contains(t, press(), "still answers: stop it first")
+	require.Contains(t, ann.failOver(), "still answers: stop it first")
 
 	db.Replayed()
 	db.Kill(0)
-	require.Empty(t, press())
+	require.Empty(t, ann.failOverAfterAKill())
 	require.Eventually(t, func() bool {
 		res, _, err := ann.do("POST", "/api/v4/posts", post("lobby", "after", "after"))
 		return err == nil && (res.StatusCode == http.StatusCreated || res.StatusCode == http.StatusOK)
@@ -43,6 +44,15 @@ func TestFailOver(t *testing.T) {
 
 // failOver presses the button and returns the error, if any.
 func (p *person) failOver() (fault string) { return p.failOverTo("") }
+
+// failOverAfterAKill is failOver, but waits for the replicas to notice the end of their streams.
+func (p *person) failOverAfterAKill() (fault string) {
+	timing.Eventually(p.t, func() bool {
+		fault = p.failOver()
+		return !strings.Contains(fault, "still streams to")
+	}, "the master no longer streams")
+	return fault
+}
 
 func (p *person) failOverTo(replica string) (fault string) {
 	var response struct{ Results map[string]string }
@@ -62,7 +72,7 @@ func TestFailOverRefusesUnlessTheMasterIsGone(t *testing.T) {
 		GRANT EXECUTE ON FUNCTION pg_promote TO chat`)
 	db.Replayed()
 	url := func(i int) string { return strings.Replace(db.URL(i), "app:", "chat:", 1) }
-	way, err := net.Listen("tcp", "127.0.0.1:0")
+	way, err := net.Listen("tcp", fmt.Sprint("127.0.0.1:", lab.FreePort(t)))
 	require.NoError(t, err)
 	proxy := faultnet.NewProxy(way, db.Addr(0))
 	t.Cleanup(proxy.Close)
@@ -90,7 +100,7 @@ func TestFailOverRefusesUnlessTheMasterIsGone(t *testing.T) {
 	require.Contains(t, ann.failOver(), "still answers", "the kernel of a frozen server accepts connections")
 	s.slack.Set(true)
 	frozen.Close()
-	require.Empty(t, ann.failOver(), "one replica streams from the other, which is no sign of a master")
+	require.Empty(t, ann.failOverAfterAKill(), "one replica streams from the other, which is no sign of a master")
 }
 
 // Operators choose different replicas at the same moment, on one server and on two.
@@ -116,7 +126,7 @@ func TestConcurrentFailOversLeaveOneMaster(t *testing.T) {
 		wg.Go(func() { t.Log(newPerson(t, servers[choice.server].url).failOverTo(db.Addr(choice.replica))) })
 	}
 	wg.Wait()
-	newPerson(t, servers[0].url).failOver() // All of them may have been refused.
+	newPerson(t, servers[0].url).failOverAfterAKill() // All of them may have been refused.
 	masters := 0
 	for replica := 1; replica <= 2; replica++ {
 		conn, err := sql.Open("postgres", db.URL(replica))

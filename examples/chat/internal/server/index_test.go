@@ -20,6 +20,7 @@ func TestFilesAreFoundByTheirWords(t *testing.T) {
 	cfg := config(t.TempDir())
 	s := start(t, cfg, server.Options{Demo: true})
 	ann, ben := signUp(t, s.url, "ann"), signUp(t, s.url, "ben")
+	ann.pauseIndexing()
 	db, err := sql.Open("sqlite", cfg.SqlSettings.DataSource)
 	require.NoError(t, err)
 	defer db.Close()

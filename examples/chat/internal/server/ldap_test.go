@@ -288,6 +288,7 @@ func TestLDAPNewIDsRemoveNoOne(t *testing.T) {
 	s := start(t, cfg, server.Options{Demo: true})
 	newPerson(t, s.url).syncLDAP("3 users")
 	s.stop()
+	s.done <- <-s.done // Until it has ended, it could run the next job with its own settings.
 	d.addUser("dan")
 	cfg.LdapSettings.IdAttribute = "cn"
 	operator := newPerson(t, start(t, cfg, server.Options{Demo: true}).url)

@@ -136,6 +136,7 @@ func TestPartsProvideCardsActionsAndSettings(t *testing.T) {
 	_, body := get(t, a.page.URL+"/ha/settings.json")
 	require.Contains(t, body, "Service.Title")
 
+	timing.Eventually(t, a.leader.IsLeader, "the node leads") // Readiness does not wait for that.
 	for _, press := range []string{
 		`{"card":"database","action":"recycle connections"}`, `{"card":"leader","action":"resign"}`,
 		`{"card":"configuration","action":"reload"}`, `{"card":"jobs","action":"pause queue","arg":"mail"}`,

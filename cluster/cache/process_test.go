@@ -66,8 +66,8 @@ func witness(s *server, bad func(string), seen *atomic.Int64) {
 	})
 }
 
-// runChild is the member that gets stopped. It prints "up", then each stale value that it finds,
-// and finally the number of events that it saw.
+// runChild is the member that gets stopped. It prints "up", then "active" after its first event and
+// each stale value that it finds, and finally the number of events that it saw.
 func runChild(cc childConfig) error {
 	key, err := cluster.ParseKey(cc.Key)
 	if err != nil {
@@ -95,7 +95,11 @@ func runChild(cc childConfig) error {
 	}
 	fmt.Println("up")
 	go func() { _, _ = io.Copy(io.Discard, os.Stdin); cancel() }()
+	reportActive := sync.OnceFunc(func() { fmt.Println("active") })
 	for i := 0; ctx.Err() == nil; i++ { // keep the cache full until standard input ends
+		if seen.Load() > 0 {
+			reportActive()
+		}
 		_, _ = c.Get(ctx, fmt.Sprint(i%raceKeys))
 		if i%4 == 0 { // the links want to run too
 			<-time.After(time.Millisecond)
@@ -148,9 +152,12 @@ func TestNoNodeShowsAnEventWithTheOldValue(t *testing.T) {
 	}
 	witness(cut, report, &seenCut)
 	childCfg := childConfig{Key: cluster.FormatKey(key), Seed: well[0].Addr(), Truth: well[0].ID()}
+	var childActive atomic.Bool
 	stopped := lab.StartChild(t, "member", childCfg, &lab.ChildOptions{OnLine: func(line string) {
 		if strings.HasPrefix(line, "old:") {
 			report(line)
+		} else if line == "active" {
+			childActive.Store(true)
 		}
 	}})
 	stopped.AwaitLine(t, "up")
@@ -192,6 +199,13 @@ func TestNoNodeShowsAnEventWithTheOldValue(t *testing.T) {
 	var turned, done atomic.Int64 // finished faults and started rounds
 	pause := func(d time.Duration) { _ = backoff.Sleep(ctx, d) }
 	others.Go(func() {
+		timing.Poll(timing.Timeout, func() bool { // The assertions at the end report a timeout.
+			active := childActive.Load() && seen.Load() > 0 && seenCut.Load() > 0
+			for _, s := range append([]*server{cut}, well...) {
+				active = active && s.Cache.Stats().Hits > 0
+			}
+			return active || ctx.Err() != nil
+		})
 		for range faults {
 			pause(300 * time.Millisecond)
 			network.Cut()

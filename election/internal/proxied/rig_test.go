@@ -75,7 +75,11 @@ func startProxyNode(
 	nodeConfig.Logger = quiet
 	node, err := cluster.New(nodeConfig)
 	require.NoError(t, err)
-	e, err := election.New(election.Config{Members: node, DB: db, TTL: cmp.Or(ttl, time.Second), Logger: quiet})
+	cfg := election.Config{Members: node, DB: db, TTL: cmp.Or(ttl, time.Second), Logger: quiet}
+	if ttl == steady {
+		cfg.StableFor = stretch.Timeout // The node with the lower ID may join second.
+	}
+	e, err := election.New(cfg)
 	require.NoError(t, err)
 	if ttl == steady {
 		stretch.Timeouts(node, e)

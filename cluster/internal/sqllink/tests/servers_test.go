@@ -142,8 +142,9 @@ func testBackupOnAStandby(t *testing.T) {
 			`SELECT count(*) FROM pg_class WHERE relname='nines_links' AND relfilenode<>oid`) > 0
 	})
 	awaitReplay()
+	duringBackup := a.finding()
 	require.NoError(t, dump.Commit(), "the backup was canceled")
-	require.Contains(t, a.finding(), "MaxTableBytes")
+	require.Contains(t, duringBackup, "MaxTableBytes")
 
 	// The files keep their size, but their space is free again.
 	timing.Eventually(t, func() bool { return a.finding() == "" })
@@ -154,6 +155,8 @@ func testSpaceIsReused(t *testing.T) {
 	s := lab.Postgres(t, 0) // on a shared server, the snapshots of other tests could be in the way
 	db := open(t, "pgx", s.DSN(0))
 	_, a, b := startPair(t, db, cluster.SQLLinks{DB: db, MaxTableBytes: limit})
+	// The nodes skip their vacuum while autovacuum has the table.
+	s.Exec(0, `ALTER TABLE nines_links SET (autovacuum_enabled=false, toast.autovacuum_enabled=false)`)
 	const vacuums = `SELECT vacuum_count FROM pg_stat_user_tables WHERE relname='nines_links'`
 	requireEcho(t, a, b, 1)
 	reconnections := a.Stats().Reconnections // the dials of the join may have crossed

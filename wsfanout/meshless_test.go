@@ -27,10 +27,24 @@ import (
 type brokerPort struct {
 	wsfanout.Broker
 	cut      atomic.Bool  // nothing arrives, and reads fail
-	lossy    atomic.Bool  // every third message that was sent to this hub is dropped
+	lossy    atomic.Bool  // every third packet of each kind that was sent to this hub is dropped
 	distant  atomic.Bool  // appends take 100 ms
 	slowRead atomic.Bool  // reads take 100 ms to reach the broker
 	received atomic.Int64 // messages
+
+	data, acks, others atomic.Int64 // packets while lossy is set
+}
+
+// drops counts each kind of packet separately. A single count can fall in step with the traffic
+// and drop every acknowledgement, so that the sender rightly gives up.
+func (p *brokerPort) drops(e wsfanout.Entry) bool {
+	count := &p.others
+	if packet := string(e.Data); strings.Contains(packet, `"data"`) {
+		count = &p.data
+	} else if strings.Contains(packet, `"offset"`) {
+		count = &p.acks
+	}
+	return e.Number == 0 && p.lossy.Load() && count.Add(1)%3 == 0
 }
 
 func (p *brokerPort) fails(topic string) bool {
@@ -41,7 +55,8 @@ func (p *brokerPort) MaxData() int { return 16 << 10 }
 
 func (p *brokerPort) Follow(ctx context.Context, topic string, fn func(wsfanout.Entry), onLoss func()) (func(), error) {
 	return p.Broker.Follow(ctx, topic, func(e wsfanout.Entry) {
-		if drop := p.received.Add(1)%3 == 0 && e.Number == 0 && p.lossy.Load(); !drop && !p.fails(topic) {
+		p.received.Add(1)
+		if !p.drops(e) && !p.fails(topic) {
 			fn(e)
 		}
 	}, onLoss)

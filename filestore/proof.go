@@ -237,8 +237,9 @@ func (p *Proof) Run(ctx context.Context) error {
 	defer p.life.Finish()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	defer p.cfg.Cluster.Handle(probeTopic, p.handleProbe)()
+	// A peer sends its verdict as soon as a probe has succeeded, so that handler comes first.
 	defer p.cfg.Cluster.Handle(verdictTopic, p.handleVerdict)()
+	defer p.cfg.Cluster.Handle(probeTopic, p.handleProbe)()
 	defer p.cfg.Cluster.Notify(p.wake)()
 	tick := time.NewTicker(min(retryInterval, p.cfg.Interval))
 	defer tick.Stop()

@@ -375,3 +375,24 @@ func TestWarningEndsWithinASecondOfAPeersOutage(t *testing.T) {
 		})
 	}
 }
+
+// slowStarter pauses after it has registered each handler.
+type slowStarter struct{ *fakecluster.Member }
+
+func (m slowStarter) Handle(topic string, fn func(context.Context, string, []byte) ([]byte, error)) func() {
+	defer time.Sleep(time.Millisecond)
+	return m.Member.Handle(topic, fn)
+}
+
+func TestProbeOfAStartingMemberLeavesNoWarning(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n, s := new(fakecluster.Net), memstore.Open()
+		starting, err := filestore.NewProof(filestore.ProofConfig{Store: s, Cluster: slowStarter{n.Join("b")}})
+		require.NoError(t, err)
+		run(t, starting)
+		synctest.Wait()
+		p := startAsInUse(t, n.Join("a"), s, 0)
+		time.Sleep(10 * time.Millisecond)
+		require.NoError(t, p.Check(t.Context()))
+	})
+}

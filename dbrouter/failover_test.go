@@ -146,9 +146,7 @@ func testFailOver(t *testing.T, s *setup) {
 	short, cancel := context.WithTimeout(ctx, 300*time.Millisecond)
 	defer cancel()
 	require.Error(t, r.RunTx(short, nil, func(tx *sqlx.Tx) error { _, err := tx.ExecContext(short, insert(1002, 1)); return err }), "a commit on a master that is read only")
-	s.Replayed()
-	s.Promote(1)
-	s.Follow(2, 1)
+	s.PromoteWith(1, 2)
 	cfg.DataSource, cfg.DataSourceReplicas = s.dsn(1), []string{s.dsn(2)}
 	require.NoError(t, r.Reconfigure(ctx, cfg))
 	w.some(t)

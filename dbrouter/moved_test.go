@@ -93,13 +93,13 @@ func TestRoleComesFromTheServer(t *testing.T) {
 		DataSourceReplicas: []string{hosts + "target_session_attrs=standby"},
 	})
 	reportsRunOn(r, 1)
+	c.Follow(2, 1) // Otherwise it could get ahead of the next master.
 	c.Replayed()
 	var busy *stdlib.Conn
 	require.NoError(t, r.WithProbeConn(ctx, func(conn driver.Conn) {
 		busy = conn.(*stdlib.Conn)
 		c.Kill(0)
 		c.Promote(1)
-		c.Follow(2, 1)
 		timing.Eventually(t, func() bool { got, _ := port(ctx, r.Reports()); return got == portOf(c.Addr(2)) })
 	}))
 	require.True(t, busy.Conn().IsClosed(), "a probe in flight must not lead later ones back to the master")

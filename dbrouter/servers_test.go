@@ -31,7 +31,7 @@ type servers interface {
 	Kill(i int)
 	Start(i int)
 	Promote(i int)
-	Follow(i, primary int)
+	PromoteWith(i, follower int)
 	PauseReplay(i int)
 	ResumeReplay(i int)
 	SetReadOnly(i int, on bool)

@@ -199,9 +199,7 @@ func testPromotedReplica(t *testing.T, s *setup, advance string) {
 	cfg := s.quick(s.dsn(0), s.dsn(1), s.dsn(2))
 	r := open(t, cfg)
 	checkPasses(t, r)
-	s.Replayed()
-	s.Promote(1)
-	s.Follow(2, 1)
+	s.PromoteWith(1, 2)
 	for range 10 {
 		s.Exec(1, advance)
 	}

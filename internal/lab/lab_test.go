@@ -85,10 +85,10 @@ func postgresFaults(t *testing.T, start func(testing.TB, int) *lab.PostgresClust
 	c.SetReadOnly(0, true)
 	_, err = dbs[0].ExecContext(t.Context(), "INSERT INTO a VALUES (2)")
 	require.ErrorContains(t, err, "read-only")
-	c.Promote(1)
+	c.PromoteWith(1, 2)
+	c.Exec(0, "CHECKPOINT") // The old primary's log grows beyond the promotion.
 	_, err = dbs[1].ExecContext(t.Context(), "INSERT INTO a VALUES (2)")
 	require.NoError(t, err)
-	c.Follow(2, 1)
 	require.Eventually(t, counts(2, 2), time.Minute, 5*time.Millisecond)
 	c.SetReadOnly(0, false)
 }

@@ -162,6 +162,15 @@ func (c *MySQLCluster) Promote(i int) {
 	c.nodes[i].readOnly = false
 }
 
+// PromoteWith promotes replica i beside server 0, once it has caught up, and moves the replica
+// follower to it.
+func (c *MySQLCluster) PromoteWith(i, follower int) {
+	c.t.Helper()
+	c.Replayed()
+	c.Promote(i)
+	c.Follow(follower, i)
+}
+
 // Follow makes server i a read-only replica of primary. Server i must have no transaction that
 // primary lacks.
 func (c *MySQLCluster) Follow(i, primary int) {

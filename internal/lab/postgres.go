@@ -178,6 +178,17 @@ func (c *PostgresCluster) Promote(i int) {
 	must(c.t, i, c.admin(i).Promote)
 }
 
+// PromoteWith promotes standby i beside server 0, once it has caught up, and moves the standby
+// follower to it. The follower moves first: even an idle primary writes to its log, and a standby
+// that has replayed beyond the promotion cannot switch to the new timeline.
+func (c *PostgresCluster) PromoteWith(i, follower int) {
+	c.t.Helper()
+	c.Follow(follower, i)
+	c.Replayed()
+	c.Promote(i)
+	c.until(i, "SELECT count(*) > 0 FROM pg_stat_replication WHERE flush_lsn >= pg_current_wal_flush_lsn()")
+}
+
 // Follow makes standby i stream from server primary.
 //
 // After a failover on a busy machine, a standby can stay disconnected for 15 s, during which

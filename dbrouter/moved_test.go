@@ -93,7 +93,7 @@ func TestRoleComesFromTheServer(t *testing.T) {
 		DataSourceReplicas: []string{hosts + "target_session_attrs=standby"},
 	})
 	reportsRunOn(r, 1)
-	c.Follow(2, 1) // Otherwise it could get ahead of the next master.
+	c.Follow(2, 1) // Otherwise standby 2 could get ahead of the next master.
 	c.Replayed()
 	var busy *stdlib.Conn
 	require.NoError(t, r.WithProbeConn(ctx, func(conn driver.Conn) {

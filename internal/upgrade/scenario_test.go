@@ -61,9 +61,9 @@ func forProtocols(eachDialect bool) map[string]database {
 	if !eachDialect {
 		return map[string]database{"postgres": lab.Database}
 	}
-	return selected(map[string]database{
+	return map[string]database{
 		"sqlite": lab.SQLite, "postgres": lab.Database, "mariadb": lab.MySQL, "mysql8": lab.MySQL8,
-	}, false)
+	}
 }
 
 func onEachDatabase(t *testing.T, releases []*version, test func(scenario)) {

@@ -131,7 +131,9 @@ func (n *Node) noteContact(id, by string) {
 	if n.fateOf(id) == Unknown {
 		n.contacts[id] = n.now + unknownContactTTL
 	}
-	n.updateMembers()
+	if !ok { // A contact sends a message for each partition, and updateMembers visits them all.
+		n.updateMembers()
+	}
 }
 
 // viewFor returns the view to report to a proposer. It omits contacts that only this proposer has

@@ -103,6 +103,10 @@ func (n *Node) Receive(now time.Duration, from string, messages []Message) {
 		n.handle(from, m)
 		n.runPending()
 	}
+	if len(n.introducedBy) > 0 {
+		n.expireContacts()
+		n.runPending()
+	}
 }
 
 // handle dispatches one message, from a peer or from this node itself.

@@ -145,18 +145,14 @@ func (n *Node) viewFor(proposer string) []string {
 	return slices.DeleteFunc(slices.Clone(n.members), func(id string) bool { return n.introducedBy[id] == proposer && n.fateOf(id) == Unknown })
 }
 
-// dropWithdrawnContacts drops the contacts that only from has named and that are missing from its
-// latest view.
+// dropWithdrawnContacts ends the contacts that only from has named and that are missing from its
+// latest view. They leave the view at the end of the frame, because one frame can name and withdraw
+// a contact once for each partition.
 func (n *Node) dropWithdrawnContacts(from string, view []string) {
-	before := len(n.introducedBy)
 	for id, by := range n.introducedBy {
 		if by == from && n.fateOf(id) == Unknown && !slices.Contains(view, id) {
-			delete(n.introducedBy, id)
-			delete(n.contacts, id)
+			n.contacts[id] = n.now
 		}
-	}
-	if len(n.introducedBy) != before {
-		n.updateMembers()
 	}
 }
 

@@ -2,6 +2,7 @@ package relay_test
 
 import (
 	"math"
+	"runtime"
 	"testing"
 	"time"
 
@@ -239,4 +240,23 @@ func TestTopicIsForgottenAfterAFailedOpen(t *testing.T) {
 	s.shard().HandleResponse(0, new(s.ask(relay.Open)), &relay.Result{Err: errDown})
 	s.n.Tick(time.Minute)
 	require.Zero(t, s.n.Stats().Topics)
+}
+
+func TestClientsComeAndGoWithoutCopyingTheOthers(t *testing.T) {
+	const clients = 5000
+	s := &script{t, relay.New(relay.Config{ID: "node"})}
+	s.n.Attach(0, 1, "topic", home.Cursor{})
+	require.Empty(t, s.answer(s.ask(relay.Open), relay.Log{}))
+	require.Len(t, s.answer(s.ask(relay.Tail), logOf(1, 2)), 1)
+	var before, after runtime.MemStats
+	runtime.ReadMemStats(&before)
+	for id := range home.ClientID(clients) {
+		s.n.Attach(0, 2+id, "topic", home.Cursor{})
+	}
+	require.Len(t, s.n.Take().Events, clients)
+	for id := range home.ClientID(clients) {
+		s.n.Detach(0, 2+id, "topic")
+	}
+	runtime.ReadMemStats(&after)
+	require.Less(t, (after.TotalAlloc-before.TotalAlloc)/clients, uint64(4<<10), "bytes per client")
 }

@@ -112,20 +112,11 @@ func (n *Node) Detach(now time.Duration, id home.ClientID, name string) {
 	delete(t.clients, id)
 	delete(t.muted, id)
 	is := func(x home.ClientID) bool { return x == id }
-	t.waiting, t.joined = slices.DeleteFunc(t.waiting, is), without(t.joined, id)
+	t.waiting, t.joined = slices.DeleteFunc(t.waiting, is), slices.DeleteFunc(t.joined, is)
 	if len(t.clients) == 0 {
 		t.closeAt = s.now + s.cfg.Linger
 		t.scheduleTicks()
 	}
-}
-
-// without returns list without id. It never modifies list, because events share it.
-func without(list []home.ClientID, id home.ClientID) []home.ClientID {
-	i := slices.Index(list, id)
-	if i < 0 {
-		return list
-	}
-	return append(slices.Clone(list[:i]), list[i+1:]...)
 }
 
 // Since returns the records after a position for a client that fell behind; see home.Node.
@@ -250,7 +241,6 @@ func (t *topic) serve() {
 	}
 	var left []home.ClientID
 	older := false
-	joined := slices.Clone(t.joined)
 	for _, id := range t.waiting {
 		c := t.clients[id]
 		a := &home.Answer{Client: id, Topic: t.name, Start: t.last()}
@@ -283,10 +273,10 @@ func (t *topic) serve() {
 			}
 		}
 		c.cursor = home.Cursor{}
-		joined = append(joined, id)
+		t.joined = append(t.joined, id)
 		t.shard.out.Events = append(t.shard.out.Events, a)
 	}
-	t.waiting, t.joined = left, joined
+	t.waiting = left
 	if older {
 		t.backfill()
 	} else if len(left) > 0 {

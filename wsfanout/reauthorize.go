@@ -152,7 +152,7 @@ func (r *reauthorizer) endWaitLocked() {
 			})
 			return
 		}
-		r.reauthorize(ctx)
+		r.reauthorize(ctx, round)
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		if r.round == round {
@@ -162,7 +162,8 @@ func (r *reauthorizer) endWaitLocked() {
 }
 
 // reauthorize checks all held connections with the application, maxConcurrentReauths at a time.
-func (r *reauthorizer) reauthorize(ctx context.Context) {
+// It leaves the rest to a later round once that has begun.
+func (r *reauthorizer) reauthorize(ctx context.Context, round uint64) {
 	var held []*Conn
 	r.delivery.WithLock(func() {
 		for c := range r.delivery.conns.all {
@@ -187,6 +188,12 @@ func (r *reauthorizer) reauthorize(ctx context.Context) {
 		})
 	}
 	for _, c := range held {
+		r.mu.Lock()
+		superseded := r.round != round
+		r.mu.Unlock()
+		if superseded {
+			break
+		}
 		next <- c
 	}
 	close(next)

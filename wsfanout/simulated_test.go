@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/binary"
 	"encoding/json"
+	"fmt"
 	"log/slog"
 	"net"
 	"slices"
@@ -217,6 +218,35 @@ func TestStaleReauthorizationReleasesNoConnection(t *testing.T) {
 		require.Empty(t, eve.ids(frame.Message))
 		require.Empty(t, eve.of(frame.Ephemeral))
 		require.Equal(t, 4003, eve.code)
+	})
+}
+
+// Peers return one by one, and each return begins a round. Their checks must not add up, because
+// they usually query the database.
+func TestALaterReauthorizationEndsTheEarlierOne(t *testing.T) {
+	var checking atomic.Int32
+	inPair(t, wsfanout.Config{Reauthorize: func(context.Context, wsfanout.Identity) error {
+		checking.Add(1)
+		defer checking.Add(-1)
+		time.Sleep(5 * time.Second)
+		return nil
+	}}, func(t *testing.T, g *group) {
+		var tapes []*tape
+		for i := range 200 {
+			tapes = append(tapes, record(t, g.all[1], fmt.Sprint("user", i)))
+		}
+		for range 3 {
+			g.cutOff(t, 1)()
+			time.Sleep(time.Second)
+		}
+		time.Sleep(12 * time.Second)
+		synctest.Wait()
+		require.EqualValues(t, 16, checking.Load())
+		publish(t, g.all[0], "room", "hello")
+		time.Sleep(time.Minute)
+		for _, c := range tapes {
+			require.Len(t, c.ids(frame.Message), 1)
+		}
 	})
 }
 

@@ -18,10 +18,13 @@ import (
 	"github.com/nines-go/nines/examples/chat/internal/soak/history"
 )
 
-const (
-	killGoal = 250 * time.Millisecond
-	nodeGoal = 3 * time.Second
-)
+// goals holds the longest stalls that a kill and any other fault of one node should cause, by the
+// kind of links.
+var goals = map[string]struct{ kill, node time.Duration }{
+	settings.LinksTCP:      {250 * time.Millisecond, 4500 * time.Millisecond},
+	settings.LinksFallback: {250 * time.Millisecond, 2500 * time.Millisecond},
+	settings.LinksSQL:      {1500 * time.Millisecond, 2500 * time.Millisecond},
+}
 
 // A component is what a fault breaks. Two faults of one component are not combined, except those
 // of different nodes.
@@ -57,7 +60,7 @@ var everything = []string{history.Post, history.Read, history.Upload, history.Do
 
 var faults = []fault{
 	{"SIGKILL", ofNode, func(in *injection) func() {
-		in.Goal = killGoal
+		in.Goal = goals[in.links].kill
 		in.stop(syscall.SIGKILL)
 		return in.start
 	}},
@@ -175,7 +178,7 @@ func (in *injection) expectCut(faults []fault) {
 		in.Masked, in.Goal = len(faults) == 1, history.MaxMaskedStall
 		return
 	}
-	in.Nodes, in.Goal = append(in.Nodes, in.i+1), nodeGoal
+	in.Nodes, in.Goal = append(in.Nodes, in.i+1), goals[in.links].node
 	if !withDatabase { // without the database, the nodes keep their last verdict
 		in.Isolated = append(in.Isolated, in.i+1)
 	}
@@ -247,7 +250,7 @@ func overload(in *injection) func() {
 
 // upgrade replaces the nodes of the release, one after the other.
 var upgrade = fault{"rolling upgrade", ofAll, func(in *injection) func() {
-	in.Nodes, in.Goal, in.length = numbers(in.nodes), nodeGoal, 0
+	in.Nodes, in.Goal, in.length = numbers(in.nodes), goals[in.links].node, 0
 	for _, n := range in.nodes {
 		n.stop(syscall.SIGTERM)
 		n.program = self

@@ -167,7 +167,7 @@ func (r *rig) inject(l *load, rng *rand.Rand, hold time.Duration, faults ...faul
 		in.cut = slices.ContainsFunc(faults, func(f fault) bool { return f.of == ofLinks })
 		switch f.of {
 		case ofNode:
-			in.Nodes, in.Goal = append(in.Nodes, in.i+1), nodeGoal
+			in.Nodes, in.Goal = append(in.Nodes, in.i+1), goals[in.links].node
 		case ofLinks:
 			in.expectCut(faults)
 		}

@@ -17,7 +17,7 @@ const (
 	// MaxSplit is how long both sides of a partition may be ready.
 	MaxSplit = 6 * time.Second
 
-	greenGoal  = 5 * time.Second
+	greenGoal  = 3 * time.Second
 	maxRefusal = time.Second
 	maxMemory  = 512 << 20
 	warmUp     = 10 * time.Minute // retained messages and IDs reach their steady size in 5 minutes

@@ -84,6 +84,10 @@ func TestPartition(t *testing.T) {
 	require.False(t, all(), "the cut did not cut")
 	networks[2].Heal()
 	require.Eventually(t, all, long, poll, "somebody is not shown what the other side said")
+	// The shutdown has a real timeout, which the rest of the healing must not use up.
+	require.Eventually(t, func() bool {
+		return !slices.ContainsFunc(servers, func(s *running) bool { return !s.settled(3) })
+	}, long, poll)
 
 	// Apart from what the table filled in again, nothing came twice.
 	for _, b := range sockets {

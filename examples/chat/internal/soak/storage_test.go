@@ -168,7 +168,12 @@ func (d *database) replace(old int) (rebuild func()) {
 	require.NoError(d.t, d.admin[other].QueryRow(position).Scan(&ofOther))
 	require.NoError(d.t, d.admin[best].QueryRow(covered, strings.Trim(ofOther, ","), strings.Trim(ofBest, ",")).Scan(&right))
 	if !right {
-		best, other = other, best
+		best, other, ofBest = other, best, ofOther
+	}
+	if d.driver == "mysql" {
+		// On a semisynchronous source, the applier's commits wait for a replica too, and this
+		// server has none yet.
+		d.Exec(best, `DO WAIT_FOR_EXECUTED_GTID_SET('`+strings.Trim(ofBest, ",")+`')`)
 	}
 	d.primary.Store(int32(best))
 	d.synchronize(best)

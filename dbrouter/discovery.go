@@ -51,8 +51,9 @@ import (
 
 // discovery is one search for a master that accepts writes.
 type discovery struct {
-	since time.Time
-	done  chan struct{} // closed when the search ends
+	since   time.Time
+	done    chan struct{} // closed when the search ends
+	vacancy vacancy
 }
 
 const (
@@ -71,13 +72,14 @@ const (
 	maxPoolerRedials = 5
 )
 
-// startDiscovery starts a search for a master, unless one is running.
-func (r *Router) startDiscovery() {
+// startDiscovery starts a search for a master, unless one is running. It returns the search, or nil
+// if there can be none.
+func (r *Router) startDiscovery() *discovery {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	t := r.top.Load()
 	if t == nil || t.closed || t.dialect == dialect.SQLite || r.discovery != nil {
-		return
+		return r.discovery
 	}
 	d := &discovery{since: time.Now(), done: make(chan struct{})}
 	r.discovery = d
@@ -88,6 +90,7 @@ func (r *Router) startDiscovery() {
 		r.discovery = nil
 		close(d.done)
 	})
+	return d
 }
 
 // discoveryStatus returns when the running search began, and a channel that is closed when it ends.
@@ -109,6 +112,7 @@ type candidate struct {
 	redial     bool    // each probe uses a new connection
 	probing    bool
 	probeStart time.Time // when the last probe began
+	asOf       time.Time // the same for the last result, unless that was a first timeout
 	probed     bool
 	timeouts   int // consecutive probes that timed out
 	err        error
@@ -142,7 +146,9 @@ func (cand *candidate) record(c claim, err error) {
 	} else if cand.timeouts++; cand.writable && cand.timeouts < cand.pool.maxTimeouts() {
 		return
 	}
-	cand.claim = c
+	if cand.claim = c; cand.timeouts != 1 {
+		cand.asOf = cand.probeStart
+	}
 }
 
 // candidateResult is the outcome of one probe of a candidate.
@@ -265,6 +271,7 @@ func (r *Router) discoverMaster(d *discovery) {
 			if adopted, done = r.evaluateCandidates(t, lastKnown, current, redialed, others, &conflict); done {
 				return
 			}
+			d.vacancy.update(current, redialed, others)
 		}
 	}
 }

@@ -50,6 +50,8 @@
 //     session's guarantees depend on the reported lag being accurate to 2 s.
 //   - A write that fails with [ErrUnknownOutcome] may have been committed.
 //   - A failover to an asynchronous replica can lose the last commits.
+//   - A demoted master can serve reads until the router finds its successor. Only new connections
+//     without a pooler wait for that, and for at most 2 s.
 //   - The router does not keep other clients away from an old master. Fence it before promoting.
 //
 // # Failures

@@ -114,10 +114,14 @@ func (s *source) connected(ctx context.Context, conn driver.Conn, login time.Dur
 	s.loginTime.Store(int64(login))
 	g := &connGuard{s: s, conn: conn}
 	if !s.pooler {
-		var err error
-		if g.server, err = s.prober.Identify(ctx, conn, sqlconn.DialTimeout); err != nil {
+		server, readOnly, err := s.prober.Identify(ctx, conn, sqlconn.DialTimeout)
+		if r := s.router.Load(); err == nil && readOnly && s.role == roleMaster && r != nil {
+			err = r.awaitSuccessor(ctx, s)
+		}
+		if err != nil {
 			return nil, err
 		}
+		g.server = server
 		s.servers.responded(g.server)
 		s.servers.count(g.server, 1)
 	}
@@ -166,7 +170,7 @@ func (g *connGuard) verify(ctx context.Context, r *Router, need requirement, pre
 		return g.server, nil
 	}
 	if server = g.server; server == "" {
-		if server, err = s.prober.Identify(ctx, g.conn, sqlconn.DialTimeout); err != nil {
+		if server, _, err = s.prober.Identify(ctx, g.conn, sqlconn.DialTimeout); err != nil {
 			return "", err
 		}
 		s.servers.responded(server)

@@ -142,7 +142,7 @@ func (c *masterCall) retry(ctx context.Context, err *error) bool {
 		return false
 	}
 	r := c.m.r
-	if (*err).Error() == poolClosedText {
+	if sqlconn.DriverText(*err) == poolClosedText {
 		if c.s.retired.Load() && c.poolRetries < 10 {
 			c.poolRetries++
 			c.t = r.top.Load()

@@ -178,7 +178,7 @@ func (c *readCall) retry(ctx context.Context, query string, err *error) bool {
 		return false
 	}
 	r := c.rd.r
-	if (*err).Error() == poolClosedText {
+	if sqlconn.DriverText(*err) == poolClosedText {
 		if c.s.retired.Load() && c.poolRetries < 10 {
 			c.poolRetries++
 			c.releaseExtra()

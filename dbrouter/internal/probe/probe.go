@@ -51,12 +51,18 @@ func (p *Prober) roleQuery() string {
 	return queries.MySQLRole
 }
 
-// Identify returns the Report.Server of the server behind conn. It fails only if the server is
-// unavailable.
-func (p *Prober) Identify(ctx context.Context, conn driver.Conn, timeout time.Duration) (string, error) {
+// Identify returns the Report.Server of the server behind conn and, for a master, Report.ReadOnly.
+// It fails only if the server is unavailable.
+func (p *Prober) Identify(ctx context.Context, conn driver.Conn, timeout time.Duration) (server string, readOnly bool, err error) {
 	r := &run{Prober: p, conn: conn, timeout: timeout}
 	v, _ := r.row(ctx, p.roleQuery())
-	return v["server"], r.failure
+	readOnly = v.flag("read_only") || v.flag("innodb_read_only")
+	if p.Master && p.RoleQuery != "" {
+		if replica, err := r.customRole(ctx); err == nil {
+			readOnly = replica
+		}
+	}
+	return v["server"], readOnly, r.failure
 }
 
 // Probe describes the server behind conn, usually with one query. The timeout applies to each

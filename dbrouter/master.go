@@ -385,7 +385,7 @@ func (m *Master) QueryRowContext(ctx context.Context, query string, args ...any)
 		}
 		return row.Err()
 	})
-	if err != nil && (row == nil || row.Err() == nil || row.Err().Error() == poolClosedText || errors.Is(err, ErrUnknownOutcome)) {
+	if err != nil && (row == nil || row.Err() == nil || sqlconn.DriverText(row.Err()) == poolClosedText || errors.Is(err, ErrUnknownOutcome)) {
 		row = m.r.top.Load().master.db.QueryRowContext(failedContext{ctx, err}, query, args...)
 	}
 	return row
@@ -400,7 +400,7 @@ func (m *Master) QueryRowxContext(ctx context.Context, query string, args ...any
 		}
 		return row.Err()
 	})
-	if err != nil && (row == nil || row.Err() == nil || row.Err().Error() == poolClosedText || errors.Is(err, ErrUnknownOutcome)) {
+	if err != nil && (row == nil || row.Err() == nil || sqlconn.DriverText(row.Err()) == poolClosedText || errors.Is(err, ErrUnknownOutcome)) {
 		row = m.r.top.Load().master.db.QueryRowxContext(failedContext{ctx, err}, query, args...)
 	}
 	return row

@@ -121,3 +121,6 @@ func (r *Router) WithProbeConn(ctx context.Context, fn func(driver.Conn)) error 
 	s := r.top.Load().sources()[1]
 	return s.withConn(ctx, s.probePool, timing.Timeout, func(c driver.Conn) error { fn(c); return nil })
 }
+
+// ForgetWrites makes a router that has just been opened count no write.
+func (r *Router) ForgetWrites() { r.writes.count.Store(0) }

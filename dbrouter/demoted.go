@@ -36,6 +36,12 @@ func (r *Router) awaitSuccessor(ctx context.Context, s *source) error {
 	return ctx.Err()
 }
 
+type pingKey struct{}
+
+// forPing marks the context of a ping, which does not wait for a failover. A connection that it
+// opens runs awaitSuccessor before its first statement instead.
+func forPing(ctx context.Context) context.Context { return context.WithValue(ctx, pingKey{}, true) }
+
 // A vacancy is a search's evidence that the master has no successor.
 type vacancy struct {
 	asOf atomic.Pointer[time.Time] // when the oldest of its probes began; nil without evidence

@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/jmoiron/sqlx"
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines/dbrouter"
@@ -91,4 +92,53 @@ func TestFormerMasterServesNoReadDuringTheSearch(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestPingDoesNotWaitForASuccessor(t *testing.T) {
+	for _, name := range []string{"Master", "DB"} {
+		t.Run(name, func(t *testing.T) {
+			pooled := func(cfg *dbrouter.Config) {
+				unaware(cfg)
+				cfg.MaxIdleConns, cfg.ConnMaxLifetime = 4, time.Minute
+			}
+			fake(t, 2, pooled, func(t *testing.T, c *dbroutertest.Cluster, r *dbrouter.Router) {
+				ping, query := r.Master().PingContext, r.Master().QueryContext
+				if name == "DB" {
+					ping, query = r.DB().PingContext, r.DB().QueryContext
+				}
+				time.Sleep(2 * time.Minute) // The first connections expire.
+				c.Server(0).Kill()
+				c.Server(1).Promote()
+				c.Server(1).SlowDials(100 * time.Millisecond)
+				c.Server(0).Follow()
+				c.Server(0).Start()
+				began := time.Now()
+				require.NoError(t, ping(t.Context()))
+				require.Zero(t, time.Since(began))
+
+				rows, err := query(dbrouter.UseMaster(t.Context()), "SELECT 1")
+				require.NoError(t, err)
+				defer rows.Close()
+				var s []served
+				require.NoError(t, sqlx.StructScan(rows, &s))
+				require.Equal(t, 1, s[0].Server, "the ping's connection served the read")
+			})
+		})
+	}
+}
+
+func TestMasterThatRoleQueryCallsAReplicaServesNoRead(t *testing.T) {
+	script(t, func(t *testing.T, s *scripted, cfg dbrouter.Config) {
+		s.returns(0, false)
+		s.returns(1, true)
+		unaware(&cfg)
+		cfg.RoleQuery = customQuery
+		r := openWithTimeouts(t, cfg)
+		s.Server(1).Promote() // Both accept writes, so only the query tells them apart.
+		s.returns(0, true)
+		s.returns(1, false)
+		var got served
+		require.NoError(t, r.Master().GetContext(t.Context(), &got, "SELECT 1"))
+		require.Equal(t, 1, got.Server)
+	})
 }

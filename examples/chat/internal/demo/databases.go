@@ -11,6 +11,10 @@ import (
 	"github.com/nines-go/nines/internal/engine"
 )
 
+// databasesTimeout bounds an operation that waits for servers several times. A new replica, for
+// example, is copied, starts and catches up.
+const databasesTimeout = 3 * engine.StartTimeout
+
 // databases is a primary, a replica and a search replica. The demo acts as their operator and
 // decides which is which. A write is acknowledged when a replica has it, as long as one runs.
 type databases struct {
@@ -80,7 +84,7 @@ func (p *databases) primaryFile() string { return filepath.Join(p.dir, "primary"
 
 // start runs the primary and two fresh replicas of it.
 func (p *databases) start(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, 3*engine.StartTimeout)
+	ctx, cancel := context.WithTimeout(ctx, databasesTimeout)
 	defer cancel()
 	if err := p.system.startPrimary(ctx, p.servers[p.primary]); err != nil {
 		return err

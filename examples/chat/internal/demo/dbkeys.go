@@ -4,8 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-
-	"github.com/nines-go/nines/internal/engine"
 )
 
 // key applies a keyboard command to server i, counted from 1, and describes its new state.
@@ -13,7 +11,7 @@ func (p *databases) key(ctx context.Context, verb string, i int) (string, error)
 	if i < 1 || i > len(p.servers) {
 		return "", fmt.Errorf("there is no database db%d: give db1 to db%d", i, len(p.servers))
 	}
-	ctx, cancel := context.WithTimeout(ctx, engine.StartTimeout)
+	ctx, cancel := context.WithTimeout(ctx, databasesTimeout)
 	defer cancel()
 	d := p.servers[i-1]
 	var err error

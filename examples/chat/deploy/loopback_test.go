@@ -45,6 +45,9 @@ func serve(t *testing.T, cmd *exec.Cmd, addr string) {
 	t.Cleanup(func() {
 		_ = cmd.Process.Kill()
 		<-ended
+		if bytes.Contains(out.Bytes(), []byte("DATA RACE")) {
+			t.Errorf("%s has a data race", cmd)
+		}
 		if t.Failed() {
 			t.Logf("%s:\n%s", cmd, &out)
 		}
@@ -57,9 +60,7 @@ func serve(t *testing.T, cmd *exec.Cmd, addr string) {
 		}
 		res, err := http.Get("http://" + addr + "/readyz")
 		return err == nil && res.Body.Close() == nil && res.StatusCode == http.StatusOK
-	}),
-
-		"%s is not ready", cmd)
+	}), "%s is not ready", cmd)
 }
 
 var (

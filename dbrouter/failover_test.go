@@ -311,7 +311,8 @@ func (h handover) run(t *testing.T, s *setup, confirm bool) timing.Times {
 	var at time.Time
 	var told sync.WaitGroup
 	told.Go(func() { // Promote returns later than the server accepts writes
-		assert.Eventually(t, func() bool { _, err := next.Exec(insert(1000, 0)); return err == nil }, timing.Timeout, time.Millisecond)
+		interval := time.Duration(rounds(20, 1)) * time.Millisecond
+		assert.Eventually(t, func() bool { _, err := next.Exec(insert(1000, 0)); return err == nil }, timing.Timeout, interval)
 		at = time.Now()
 		if h.discovery == "Reconfigure" {
 			cfg.DataSource, cfg.DataSourceReplicas = s.dsn(1), nil

@@ -323,7 +323,12 @@ func (e *postgresEngine) database(t testing.TB) (driver, dsn string) {
 		})
 	}
 	// A database cannot be copied while it has a session, and template0 accepts none.
-	if err := exec("CREATE DATABASE " + name + " TEMPLATE template0"); err != nil {
+	create := "CREATE DATABASE " + name + " TEMPLATE template0"
+	version, _ := os.ReadFile(filepath.Join(at.Dir, "PG_VERSION"))
+	if major, _ := strconv.Atoi(strings.TrimSpace(string(version))); major >= 15 {
+		create += " STRATEGY FILE_COPY" // The default also writes every page to the log.
+	}
+	if err := exec(create); err != nil {
 		t.Fatalf("lab: create a database: %v", err)
 	}
 	t.Cleanup(func() {

@@ -78,7 +78,7 @@ func (p *postgres) pid() int {
 func (p *postgres) stop() {
 	_ = syscall.Kill(p.pid(), syscall.SIGQUIT)
 	signalAll(p.dir, syscall.SIGCONT)
-	for deadline := time.Now().Add(5 * time.Second); time.Now().Before(deadline) && !gone(p.dir); {
+	for deadline := time.Now().Add(5 * time.Second); time.Now().Before(deadline) && len(inside(p.dir)) > 0; {
 		<-time.After(5 * time.Millisecond)
 	}
 	p.kill()

@@ -31,6 +31,7 @@ func TestConformance(t *testing.T) {
 				return func() jobs.DB {
 					db, err := sqlx.Open(driver, dsn)
 					require.NoError(t, err)
+					db.SetMaxIdleConns(10) // a new session is costly for PostgreSQL
 					if driver == "sqlite" {
 						db.SetMaxOpenConns(1)
 					}

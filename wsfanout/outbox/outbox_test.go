@@ -130,7 +130,11 @@ func TestOnEveryDatabase(t *testing.T) {
 		t.Run(engine, func(t *testing.T) {
 			t.Parallel()
 			driver, dsn := create(t)
+			if driver == "sqlite" {
+				dsn += "&_pragma=synchronous(off)"
+			}
 			db := sqlx.MustOpen(driver, dsn)
+			db.SetMaxIdleConns(10) // a new session is costly for PostgreSQL
 			defer db.Close()
 			for name, test := range map[string]func(*testing.T, *sqlx.DB){
 				"commit and rollback": testCommitAndRollback, "late commit": testLateCommit,

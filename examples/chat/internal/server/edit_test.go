@@ -45,6 +45,7 @@ func TestConsoleSavesSettingsOnAllServers(t *testing.T) {
 	c := &cfg.ClusterSettings
 	c.Enable, c.ClusterName, c.BindAddress = true, "test", "127.0.0.1:0"
 	c.EncryptionKeys = []string{cluster.FormatKey(cluster.NewKey())}
+	copyTables(t, cfg)
 	var paths []string
 	var servers []*running
 	for i := range 2 {

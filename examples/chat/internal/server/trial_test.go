@@ -24,6 +24,7 @@ import (
 
 // editable returns the source of a server whose console can save settings.
 func editable(t *testing.T, cfg settings.Config) settings.Source {
+	copyTables(t, cfg)
 	cfg.ServiceSettings.AdminToken, cfg.ClusterSettings.ReadOnlyConfig = operatorToken, false
 	return settings.Source{Default: &cfg, Path: write(t, "{}")}
 }
@@ -50,6 +51,9 @@ const masterSetting = "SqlSettings.DataSource"
 
 func TestConsoleTriesTheMaster(t *testing.T) {
 	for name, database := range lab.Databases() {
+		if name == "mysql8" && !lab.AllEngines() {
+			continue // MariaDB has the same dialect.
+		}
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			cfg := config(t.TempDir())

@@ -1,6 +1,6 @@
-# make test          install the test servers, then test every package; RACE=1 adds the race detector
-# make test-stalls   make test five times, while each test process is stopped for 3 s in every 10 s
-# make test-system   test whole programs: browsers, proxies, upgrades, a short soak, the documentation
+# make test          install the test servers, then test the library; RACE=1 adds the race detector
+# make test-stalls   make test and the integration tests five times, with each test stopped for 3 s in every 10 s
+# make test-system   integration tests, then whole programs: browsers, proxies, upgrades, a short soak, the documentation
 # make test-engines  test on every supported server, and with the newest dependencies and Go release
 # make check         formatting, modules, linters, API compatibility, cross-compilation
 # make bench         ours beside the limit and the peers, one run
@@ -21,8 +21,9 @@ DB ?= postgres
 LINKS ?= tcp
 NODES ?= 5
 RATE ?= 4
-# Without this, each process with the race detector sleeps for a second when it exits.
-export GORACE ?= atexit_sleep_ms=0
+# By default, a process with the race detector sleeps for a second when it exits, and a race in a
+# child that a test kills goes unnoticed.
+export GORACE ?= atexit_sleep_ms=0 halt_on_error=1
 MODULES = $$(git ls-files '*/go.mod' | grep -v ^bench/ | xargs -n1 dirname)
 
 .PHONY: test test-stalls test-system test-engines check bench chaos soak fuzz setup
@@ -37,11 +38,11 @@ test:
 test-stalls:
 	./scripts/setup packages
 	runs=$$(seq $(RUNS)) && for run in $$runs; do \
-		echo "run $$run of $(RUNS)" && TESTFLAGS="-exec=\"'$(CURDIR)/scripts/stall'\" $$TESTFLAGS" ./scripts/test packages || exit 1; \
+		echo "run $$run of $(RUNS)" && TESTFLAGS="-exec=\"'$(CURDIR)/scripts/stall'\" $$TESTFLAGS" ./scripts/test packages integration || exit 1; \
 	done
 
 test-system: setup
-	./scripts/test system
+	./scripts/test integration system
 
 test-engines:
 	NINES_ENGINES=all ./scripts/setup

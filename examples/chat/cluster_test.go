@@ -224,9 +224,9 @@ func (u *user) has(n int) bool {
 
 // TestThreeServers posts on one server and listens on the others, kills the server that a listener
 // is on in the middle of the stream, and stops another one gently, drained before: everybody is
-// shown every message once and in the same order, without a gap.
+// shown every message once and in the same order, without a gap. It is not parallel, because the
+// servers give each other only two seconds to respond to a command.
 func TestThreeServers(t *testing.T) {
-	t.Parallel()
 	dir := t.TempDir()
 	var servers []*process
 	for i := range 3 {

@@ -133,7 +133,7 @@ func (c *handleConn) query(ctx context.Context, req sqlconn.Request) (driver.Row
 func (c *handleConn) Ping(ctx context.Context) error {
 	op := operation{kind: opPing, Request: sqlconn.Request{Query: "ping"}}
 	defer op.end()
-	return c.run(forPing(ctx), &op)
+	return c.run(ctx, &op)
 }
 
 // bind binds the connection to the master, unless it is in a transaction.

@@ -17,6 +17,9 @@ const successorWait = 4 * probeTimeout
 // If discovery replaces the pool, the connection fails as if that were closed, and its call moves
 // to the new one. If discovery finds no successor, the connection may serve reads.
 func (r *Router) awaitSuccessor(ctx context.Context, s *source) error {
+	if ctx.Value(pingKey{}) != nil {
+		return errPingOnly
+	}
 	if limit := min(successorWait, r.top.Load().cfg.MasterWait); limit > 0 && !s.retired.Load() {
 		wait, cancel := context.WithTimeout(ctx, limit)
 		defer cancel()
@@ -38,9 +41,17 @@ func (r *Router) awaitSuccessor(ctx context.Context, s *source) error {
 
 type pingKey struct{}
 
-// forPing marks the context of a ping, which does not wait for a failover. A connection that it
-// opens runs awaitSuccessor before its first statement instead.
-func forPing(ctx context.Context) context.Context { return context.WithValue(ctx, pingKey{}, true) }
+// errPingOnly ends a ping's dial to a read-only server, which has responded by then.
+var errPingOnly = errors.New("dbrouter: the server is read-only")
+
+// pingNow pings s without waiting in awaitSuccessor, and pools no connection that skipped that wait.
+func (s *source) pingNow(ctx context.Context) error {
+	err := s.db.PingContext(context.WithValue(ctx, pingKey{}, true))
+	if errors.Is(err, errPingOnly) {
+		return nil
+	}
+	return err
+}
 
 // A vacancy is a search's evidence that the master has no successor.
 type vacancy struct {

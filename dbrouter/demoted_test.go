@@ -3,10 +3,11 @@ package dbrouter_test
 import (
 	"context"
 	"database/sql"
+	"database/sql/driver"
+	"fmt"
 	"testing"
 	"time"
 
-	"github.com/jmoiron/sqlx"
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines/dbrouter"
@@ -94,37 +95,72 @@ func TestFormerMasterServesNoReadDuringTheSearch(t *testing.T) {
 	}
 }
 
-func TestPingDoesNotWaitForASuccessor(t *testing.T) {
-	for _, name := range []string{"Master", "DB"} {
-		t.Run(name, func(t *testing.T) {
-			pooled := func(cfg *dbrouter.Config) {
-				unaware(cfg)
-				cfg.MaxIdleConns, cfg.ConnMaxLifetime = 4, time.Minute
-			}
-			fake(t, 2, pooled, func(t *testing.T, c *dbroutertest.Cluster, r *dbrouter.Router) {
-				ping, query := r.Master().PingContext, r.Master().QueryContext
-				if name == "DB" {
-					ping, query = r.DB().PingContext, r.DB().QueryContext
-				}
-				time.Sleep(2 * time.Minute) // The first connections expire.
-				c.Server(0).Kill()
-				c.Server(1).Promote()
-				c.Server(1).SlowDials(100 * time.Millisecond)
-				c.Server(0).Follow()
-				c.Server(0).Start()
-				began := time.Now()
-				require.NoError(t, ping(t.Context()))
-				require.Zero(t, time.Since(began))
-
-				rows, err := query(dbrouter.UseMaster(t.Context()), "SELECT 1")
-				require.NoError(t, err)
-				defer rows.Close()
-				var s []served
-				require.NoError(t, sqlx.StructScan(rows, &s))
-				require.Equal(t, 1, s[0].Server, "the ping's connection served the read")
-			})
-		})
+func afterMissedFailover(t *testing.T, fn func(*testing.T, *dbrouter.Router)) {
+	pooled := func(cfg *dbrouter.Config) {
+		unaware(cfg)
+		cfg.MaxIdleConns, cfg.ConnMaxLifetime = 4, time.Minute
 	}
+	fake(t, 2, pooled, func(t *testing.T, c *dbroutertest.Cluster, r *dbrouter.Router) {
+		time.Sleep(2 * time.Minute) // The first connections expire.
+		c.Server(0).Kill()
+		c.Server(1).Promote()
+		c.Server(1).SlowDials(100 * time.Millisecond)
+		c.Server(0).Follow()
+		c.Server(0).Start()
+		fn(t, r)
+	})
+}
+
+func TestRawAfterAPingReadsFromTheSuccessor(t *testing.T) {
+	afterMissedFailover(t, func(t *testing.T, r *dbrouter.Router) {
+		require.NoError(t, r.Master().PingContext(t.Context()))
+		conn, err := r.DB().Conn(t.Context())
+		require.NoError(t, err)
+		defer conn.Close()
+		row := make([]driver.Value, 2)
+		require.NoError(t, dbrouter.Raw(t.Context(), conn, func(c any) error {
+			rows, err := c.(driver.QueryerContext).QueryContext(t.Context(), "SELECT 1", nil)
+			if err != nil {
+				return err
+			}
+			defer rows.Close()
+			return rows.Next(row)
+		}))
+		require.EqualValues(t, 1, row[0])
+	})
+}
+
+func TestConnAfterAPingReachesTheSuccessor(t *testing.T) {
+	afterMissedFailover(t, func(t *testing.T, r *dbrouter.Router) {
+		require.NoError(t, r.Master().PingContext(t.Context()))
+		conn, err := r.Master().Connx(t.Context())
+		require.NoError(t, err)
+		defer conn.Close()
+		var s served
+		require.NoError(t, conn.GetContext(t.Context(), &s, "SELECT 1"))
+		require.Equal(t, 1, s.Server)
+	})
+}
+
+func TestPingedConnReachesTheSuccessor(t *testing.T) {
+	afterMissedFailover(t, func(t *testing.T, r *dbrouter.Router) {
+		conn, err := r.DB().Conn(t.Context())
+		require.NoError(t, err)
+		defer conn.Close()
+		require.NoError(t, conn.PingContext(t.Context()))
+		var s served
+		require.NoError(t, conn.QueryRowContext(t.Context(), "SELECT 1").Scan(&s.Server, &s.Writes))
+		require.Equal(t, 1, s.Server)
+	})
+}
+
+func TestPingDoesNotWaitForASuccessor(t *testing.T) {
+	afterMissedFailover(t, func(t *testing.T, r *dbrouter.Router) {
+		began := time.Now()
+		require.NoError(t, r.Master().PingContext(t.Context()))
+		require.Zero(t, time.Since(began))
+		require.NotContains(t, fmt.Sprint(r.Check(t.Context())), "the server is read-only")
+	})
 }
 
 func TestMasterThatRoleQueryCallsAReplicaServesNoRead(t *testing.T) {

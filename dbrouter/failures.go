@@ -54,7 +54,11 @@ func standbyRefusal(err error) bool {
 }
 
 // noteLoginError records a failed login.
-func (s *source) noteLoginError(err error) { s.loginErr.Store(&err) }
+func (s *source) noteLoginError(err error) {
+	if !errors.Is(err, errPingOnly) {
+		s.loginErr.Store(&err)
+	}
+}
 
 // retryLogin logs in again if the last login failed. The probes keep their connections, so they do
 // not notice a changed password.

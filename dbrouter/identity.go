@@ -1,7 +1,6 @@
 package dbrouter
 
 import (
-	"cmp"
 	"context"
 	"database/sql/driver"
 	"errors"
@@ -108,8 +107,6 @@ type connGuard struct {
 	server   string      // empty if unknown, as it always is behind a pooler
 	need     requirement // set while a read that must see the router's writes holds the connection
 	querying bool        // the guard's own query is in flight
-	// unconfirmed is set if a ping opened the connection, and awaitSuccessor is still due.
-	unconfirmed bool
 }
 
 // connected identifies the server behind a new pooled connection.
@@ -119,9 +116,7 @@ func (s *source) connected(ctx context.Context, conn driver.Conn, login time.Dur
 	if !s.pooler {
 		server, readOnly, err := s.prober.Identify(ctx, conn, sqlconn.DialTimeout)
 		if r := s.router.Load(); err == nil && readOnly && s.role == roleMaster && r != nil {
-			if g.unconfirmed = ctx.Value(pingKey{}) != nil; !g.unconfirmed {
-				err = r.awaitSuccessor(ctx, s)
-			}
+			err = r.awaitSuccessor(ctx, s)
 		}
 		if err != nil {
 			return nil, err
@@ -138,12 +133,6 @@ func (g *connGuard) Close() { g.s.servers.count(g.server, -1) }
 
 // Admit returns errBehind unless the server has everything that a read with ctx must see.
 func (g *connGuard) Admit(ctx context.Context) error {
-	if g.unconfirmed {
-		if g.s.router.Load().awaitSuccessor(ctx, g.s) != nil {
-			return cmp.Or(ctx.Err(), driver.ErrBadConn)
-		}
-		g.unconfirmed = false
-	}
 	if g.s.role == roleMaster || g.querying {
 		return nil
 	}

@@ -283,7 +283,7 @@ func (m *Master) PingContext(ctx context.Context) error {
 	defer cancel()
 	for {
 		c.s = c.t.master
-		err := c.s.db.PingContext(forPing(ctx))
+		err := c.s.pingNow(ctx)
 		if !c.retry(ctx, &err) {
 			return c.end(ctx, "ping", nil, err)
 		}

@@ -35,8 +35,7 @@ test:
 	./scripts/setup packages
 	./scripts/test packages
 
-test-stalls:
-	./scripts/setup packages
+test-stalls: setup
 	runs=$$(seq $(RUNS)) && for run in $$runs; do \
 		echo "run $$run of $(RUNS)" && TESTFLAGS="-exec=\"'$(CURDIR)/scripts/stall'\" $$TESTFLAGS" ./scripts/test packages integration || exit 1; \
 	done

@@ -37,7 +37,7 @@ func TestTheTestScript(t *testing.T) {
 	bin := t.TempDir()
 	writeFile(t, filepath.Join(bin, "go"), imitatedGo)
 	run := func(fail string) (string, error) {
-		cmd := exec.CommandContext(t.Context(), "../../scripts/test", "packages", "system")
+		cmd := exec.CommandContext(t.Context(), "../../scripts/test", "packages", "integration", "system")
 		cmd.Env = append(os.Environ(), "PATH="+bin+":"+os.Getenv("PATH")+":/last", "REAL_GO="+realGo,
 			"FAIL="+fail, "RACE=1", `TESTFLAGS=-run 'TestA|TestB/a b' -skip C|D*`)
 		out, err := cmd.CombinedOutput()
@@ -50,6 +50,9 @@ func TestTheTestScript(t *testing.T) {
 		if strings.HasPrefix(line, "[") {
 			require.Contains(t, line, "[-run][TestA|TestB/a b][-skip][C|D*]")
 			require.Contains(t, line, ":/last:/usr/sbin]", "an ordinary user must find PgBouncer")
+			if !strings.Contains(line, "[./internal/serving]") { // the command of the simulations
+				require.Contains(t, line, "[-race]")
+			}
 		}
 	}
 

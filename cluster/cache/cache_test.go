@@ -2,6 +2,7 @@ package cache_test
 
 import (
 	"context"
+	"database/sql"
 	"errors"
 	"fmt"
 	"io"
@@ -12,6 +13,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/jmoiron/sqlx"
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines/cluster"
@@ -116,6 +118,13 @@ func TestNewReportsAllConfigErrors(t *testing.T) {
 	for _, field := range []string{"Node", "Name", "Load", "TTL", "Max"} {
 		require.ErrorContains(t, err, "cache: "+field)
 	}
+}
+
+func TestNewRefusesAnUnusableDB(t *testing.T) {
+	_, err := cache.New(cache.Config[int]{DB: (*sqlx.DB)(nil)})
+	require.ErrorContains(t, err, "cache: DB is a nil *sqlx.DB; open the database first")
+	_, err = cache.New(cache.Config[int]{DB: sqlx.NewDb(new(sql.DB), "oracle")})
+	require.Regexp(t, `cache: DB: .*"oracle"`, err)
 }
 
 // One node writes and invalidates while all nodes read continuously, so that loads of the old value

@@ -96,3 +96,15 @@ func TestInvalidateSkipsAMemberThatJustFailed(t *testing.T) {
 		require.Zero(t, time.Since(at))
 	})
 }
+
+func TestInvalidateEndsWhenItsNodeStops(t *testing.T) {
+	inPair(t, func(t *testing.T, net *clustertest.Network, _ *truth, a, _ *server) {
+		net.Pause("b")
+		defer net.Resume("b")
+		result := make(chan error, 1)
+		go func() { result <- a.Invalidate(t.Context(), "k") }()
+		synctest.Wait()
+		a.end()
+		require.ErrorIs(t, <-result, cluster.ErrClosed)
+	})
+}

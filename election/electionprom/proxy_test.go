@@ -28,3 +28,7 @@ func TestProxyMetrics(t *testing.T) {
 		require.Contains(t, promtest.Scrape(t, r), "nines_election_proxy_"+line+"\n")
 	}
 }
+
+func TestNilProxyPanicsBeforeTheFirstScrape(t *testing.T) {
+	require.PanicsWithValue(t, "electionprom: NewProxyCollector of a nil Proxy", func() { electionprom.NewProxyCollector(nil, nil) })
+}

@@ -32,3 +32,7 @@ func TestCollector(t *testing.T) {
 	}
 	promtest.Lint(t, registry)
 }
+
+func TestNilStorePanicsBeforeTheFirstScrape(t *testing.T) {
+	require.PanicsWithValue(t, "kvprom: NewCollector of a nil Store", func() { kvprom.NewCollector(nil, nil) })
+}

@@ -38,3 +38,7 @@ func TestCollector(t *testing.T) {
 	}
 	promtest.Lint(t, registry)
 }
+
+func TestNilLimiterPanicsBeforeTheFirstScrape(t *testing.T) {
+	require.PanicsWithValue(t, "ratelimitprom: NewCollector of a nil Limiter", func() { ratelimitprom.NewCollector(nil, nil) })
+}

@@ -90,6 +90,9 @@ func rollingUpgrade(c *chat) (conclusive bool) {
 		load.verify(subscribers)
 		data.carryOn(c)
 	}
+	for _, s := range subscribers {
+		_ = s.cmd.Process.Kill() // verify may have stopped it.
+	}
 	c.stop(c.nodes...)
 	return conclusive
 }

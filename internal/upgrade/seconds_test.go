@@ -34,8 +34,10 @@ func TestSchedulesWithSecondsUnderAReleasedLeader(t *testing.T) {
 		var ticks atomic.Int64
 		require.NoError(t, r.Every("ticker", time.Second, func(context.Context) error { ticks.Add(1); return nil }))
 		specs := map[string]string{"readable": "* * * * * *", "unreadable": "1-59 * * * * *"}
+		// By default, a late leader would skip a slot and log the schedule's name.
+		opts := &jobs.ScheduleOptions{TimeZone: "UTC", CatchUp: jobs.All(1000), Overlap: jobs.OverlapAllow}
 		for name, expr := range specs {
-			require.NoError(t, r.SetSchedule(ctx, name, jobs.Cron(expr), command{}, &jobs.ScheduleOptions{TimeZone: "UTC"}))
+			require.NoError(t, r.SetSchedule(ctx, name, jobs.Cron(expr), command{}, opts))
 		}
 		done := make(chan error)
 		go func() { done <- r.Run(ctx) }()

@@ -71,7 +71,7 @@ var program = sync.OnceValues(func() (string, error) {
 		cmd := exec.Command("go", args...)
 		cmd.Dir, cmd.Stderr = dir, &stderr
 		if dir != "" {
-			cmd.Env = append(os.Environ(), "GOFLAGS=-buildvcs=false -trimpath") // It has its own go.mod.
+			cmd.Env = append(os.Environ(), "GOWORK=off", "GOFLAGS=-buildvcs=false -trimpath") // It has its own go.mod.
 		}
 		out, err := cmd.Output()
 		if err != nil {

@@ -8,6 +8,7 @@ import (
 	"sync"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -97,6 +98,9 @@ func TestFullLoad(t *testing.T) {
 			mu.Unlock()
 			if !taken || isClosed(done) {
 				return
+			}
+			if n >= 15 { // Stay within the user's limit on posts, however long the clients take.
+				time.Sleep(time.Second)
 			}
 		}
 	}

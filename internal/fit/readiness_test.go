@@ -58,6 +58,7 @@ func TestOnlyANodeThatAloneLosesTheDatabaseIsUnready(t *testing.T) {
 
 	for _, cfg := range []*cluster.Config{nil, {Single: true}} {
 		get, cut := start(cfg)
+		get("healthz?verbose") // waits for a check in flight
 		cut()
 		w := get("healthz?verbose")
 		require.Contains(t, w.Body.String(), "database pool: ")

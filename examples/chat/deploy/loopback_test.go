@@ -107,10 +107,12 @@ func localNginx(t *testing.T, conf string) string {
 }
 
 // localHaproxy runs a configuration that binds port 80 on a free port, and returns its address.
+// A slow server passes its health checks. TestHaproxy tests their real timeout.
 func localHaproxy(t *testing.T, conf string) string {
 	t.Helper()
 	addr, dir := freeAddr(t), t.TempDir()
-	conf = strings.NewReplacer("bind :80", "bind "+addr, "/run/haproxy/admin.sock", dir+"/s").Replace(conf)
+	conf = strings.NewReplacer("bind :80", "bind "+addr, "/run/haproxy/admin.sock", dir+"/s",
+		"timeout check 600ms", "timeout check 2m").Replace(conf)
 	file := filepath.Join(dir, "haproxy.cfg")
 	require.NoError(t, os.WriteFile(file, []byte(conf), 0o600))
 	serve(t, exec.Command(program(t, "haproxy"), "-f", file, "-db"), addr)

@@ -28,11 +28,12 @@ func TestReadsContinueWhileWritesFail(t *testing.T) {
 	// A server without peers is not ready during the outage, so it gets one.
 	nodes, _ := startUpstreams(t, "127.0.0.1:8065 127.0.0.2:8065", keygen(""), "NINES_SQLSETTINGS_DRIVERNAME=postgres",
 		"NINES_SQLSETTINGS_DATASOURCE="+db.URL(0), "NINES_SQLSETTINGS_DATASOURCEREPLICAS="+db.URL(1),
-		"NINES_SQLSETTINGS_QUERYTIMEOUT=3")
+		"NINES_SQLSETTINGS_QUERYTIMEOUT=6")
 	node, _, _ := strings.Cut(nodes, " ")
-	// One server stands for all three. The wait for a read is shortened like QueryTimeout.
+	// One server stands for all three. The wait for a read is shortened like QueryTimeout, but still
+	// exceeds the two seconds for which a session lookup waits for the master.
 	conf := upstreamAddr.ReplaceAllString(read(t, "nginx.conf"), node)
-	conf = regexp.MustCompile(`proxy_read_timeout +10s`).ReplaceAllString(conf, "proxy_read_timeout 2s")
+	conf = regexp.MustCompile(`proxy_read_timeout +10s`).ReplaceAllString(conf, "proxy_read_timeout 5s")
 	proxies := []string{localNginx(t, conf), localHaproxy(t, upstreamAddr.ReplaceAllString(read(t, "haproxy.cfg"), node))}
 
 	jar, err := cookiejar.New(nil)

@@ -161,7 +161,7 @@ func TestBrowser(t *testing.T) {
 	require.NoError(t, err)
 	_, err = os.Stat(playwright)
 	lab.Need(t, "playwright-core (scripts/setup)", err)
-	t.Parallel()
+	// The test runs alone, because the proxy cuts the requests of a node that is slow.
 	c := launch(t)
 	cmd := exec.CommandContext(t.Context(), "node", "testdata/browser.mjs")
 	cmd.Env = append(os.Environ(), "CHROMIUM="+chromium, "URL="+c.URL(), "CONSOLE="+c.ConsoleURL(), "NODES=3", "PLAYWRIGHT="+playwright)

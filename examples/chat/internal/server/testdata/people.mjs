@@ -103,7 +103,10 @@ try {
   await ada.click("#rooms li:first-child button");
   await shown(ada, "Well, ¯\\_(ツ)_/¯");
   await ada.locator("#log .dice", { hasText: /^🎲 \d \+ \d = \d+$/ }).waitFor();
-  assert.equal(await ada.locator("#log .dice").evaluate((e) => getComputedStyle(e).fontWeight), "700");
+  await ada.waitForFunction(() => { // the stylesheet may arrive after the script
+    const dice = document.querySelector("#log .dice");
+    return dice && getComputedStyle(dice).fontWeight === "700";
+  }, null, patience);
   await press("remove");
   await ada.locator("#log .dice").waitFor({ state: "detached" });
   await ada.locator("#rooms li", { hasText: "Plans" }).locator("button").click();
@@ -175,6 +178,8 @@ try {
   const phone = await at(second);
   await sign(phone, "ada", "correct horse");
   await connected(phone);
+  await phone.getByRole("link", { name: "отчёт (1).pdf" }).waitFor();
+  await phone.waitForFunction(() => document.querySelector("#log img")?.naturalWidth === 840, null, patience);
   await ada.click("#me");
   for (const [id, text] of [["now", "correct horse"], ["new", "a better horse"], ["again", "a better horse"]]) await ada.fill(`#password-${id}`, text);
   await ada.click("#settings-form [type=submit]");

@@ -186,13 +186,16 @@ func (c *handleConn) runOnMaster(ctx context.Context, op *operation) error {
 	switch {
 	case op.kind == opPing:
 		w.result, w.waitDeadline = resultConn, time.Now() // a ping does not wait for a master
+		ctx = context.WithValue(ctx, pingKey{}, true)
 	case !op.executes():
 		w.result = resultConn
 	}
 	for {
 		_, err := w.pool(ctx)
 		if err == nil {
-			if err = c.attempt(ctx, w.t, w.s, op); err != nil {
+			if err = c.attempt(ctx, w.t, w.s, op); errors.Is(err, errPingOnly) {
+				err = nil // The next statement binds the connection.
+			} else if err != nil {
 				w.call = op.call
 			}
 		}

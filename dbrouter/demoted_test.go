@@ -117,6 +117,7 @@ func TestRawAfterAPingReadsFromTheSuccessor(t *testing.T) {
 		conn, err := r.DB().Conn(t.Context())
 		require.NoError(t, err)
 		defer conn.Close()
+		require.NoError(t, conn.PingContext(t.Context()))
 		row := make([]driver.Value, 2)
 		require.NoError(t, dbrouter.Raw(t.Context(), conn, func(c any) error {
 			rows, err := c.(driver.QueryerContext).QueryContext(t.Context(), "SELECT 1", nil)
@@ -155,12 +156,20 @@ func TestPingedConnReachesTheSuccessor(t *testing.T) {
 }
 
 func TestPingDoesNotWaitForASuccessor(t *testing.T) {
-	afterMissedFailover(t, func(t *testing.T, r *dbrouter.Router) {
-		began := time.Now()
-		require.NoError(t, r.Master().PingContext(t.Context()))
-		require.Zero(t, time.Since(began))
-		require.NotContains(t, fmt.Sprint(r.Check(t.Context())), "the server is read-only")
-	})
+	for _, name := range []string{"Master", "DB"} {
+		t.Run(name, func(t *testing.T) {
+			afterMissedFailover(t, func(t *testing.T, r *dbrouter.Router) {
+				ping := r.Master().PingContext
+				if name == "DB" {
+					ping = r.DB().PingContext
+				}
+				began := time.Now()
+				require.NoError(t, ping(t.Context()))
+				require.Zero(t, time.Since(began))
+				require.NotContains(t, fmt.Sprint(r.Check(t.Context())), "the server is read-only")
+			})
+		})
+	}
 }
 
 func TestMasterThatRoleQueryCallsAReplicaServesNoRead(t *testing.T) {

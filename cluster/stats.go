@@ -20,7 +20,7 @@ type Stats struct {
 	Unhandled     uint64 // messages dropped because their topic had no handler
 	Refused       uint64 // unauthenticated connections and datagrams
 	TurnedAway    uint64 // the part of Refused that exceeded the connection limits
-	Forged        uint64 // the part of Refused that is forged, replayed or foreign datagrams
+	Forged        uint64 // the part of Refused that is forged, replayed, foreign or late datagrams
 	Sent          uint64 // messages and responses sent
 	Received      uint64 // messages and responses received
 	SentBytes     uint64

@@ -368,6 +368,7 @@ func signing(t *testing.T, s *filestore.Store) {
 		req, err := http.NewRequestWithContext(ctx, method, url, strings.NewReader(body))
 		require.NoError(t, err)
 		req.Header = header
+		req.Close = true // A later PUT would fail on an idle connection that the server closes.
 		answer, err := http.DefaultClient.Do(req)
 		require.NoError(t, err)
 		defer answer.Body.Close()

@@ -16,6 +16,7 @@ func fetch(t *testing.T, link string) http.Header {
 	t.Helper()
 	r, err := http.NewRequestWithContext(t.Context(), http.MethodGet, link, nil)
 	require.NoError(t, err)
+	r.Close = true // A later PUT would fail on an idle connection that the server closes.
 	res, err := http.DefaultClient.Do(r)
 	require.NoError(t, err)
 	defer res.Body.Close()

@@ -222,7 +222,7 @@ func (c *PatroniCluster) replacePrimary() {
 
 // post sends JSON to the server. Any status but 200 is also an error.
 func (s *server) post(path, body string) (status int, err error) {
-	res, err := http.Post("http://"+s.addr()+path, "application/json", strings.NewReader(body))
+	res, err := unpooled.Post("http://"+s.addr()+path, "application/json", strings.NewReader(body))
 	if err != nil {
 		return 0, err
 	}

@@ -11,6 +11,10 @@ import (
 	"time"
 )
 
+// unpooled dials for every request. A server may be closing an idle connection just as it is reused,
+// and net/http does not repeat a PUT or a POST after that.
+var unpooled = &http.Client{Transport: &http.Transport{DisableKeepAlives: true}}
+
 // put creates a bucket or an object with a request signed by AWS Signature Version 4. The path must
 // need no escaping. An S3 client would do this too, but every module that this package imports ends
 // up in the go.sum of the library's users.
@@ -40,8 +44,7 @@ func (s *S3Server) put(ctx context.Context, path, body string) error {
 	req.Header.Set("X-Amz-Content-Sha256", hash(body))
 	req.Header.Set("Authorization", fmt.Sprintf("%s Credential=%s/%s, SignedHeaders=%s, Signature=%x",
 		algorithm, s.AccessKey, scope, signed, signature))
-	req.Close = true // tests kill and restart the server
-	res, err := http.DefaultClient.Do(req)
+	res, err := unpooled.Do(req)
 	if err != nil {
 		return err
 	}

@@ -20,8 +20,9 @@ var (
 	// see Config.ConfirmCommits), during Master's Exec, NamedExec, Get or Select, or during a
 	// Reader's statement that writes. It also marks a call that was not retried because a part of
 	// it may have been committed, and on PostgreSQL a write whose context ended while it committed,
-	// because a synchronous standby may lack it. A write that fails with only its context's error
-	// may have been committed too, as in database/sql.
+	// because a synchronous standby may lack it. A write that fails with only its context's error,
+	// or with the server's report of the cancellation, may have been committed too, as in
+	// database/sql.
 	ErrUnknownOutcome = sqlconn.ErrUnknownOutcome
 
 	// ErrTwoMasters is returned by Open, Reconfigure and calls on the master if Config.FollowMaster

@@ -16,6 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines/dbrouter"
+	"github.com/nines-go/nines/internal/dialect"
 	"github.com/nines-go/nines/internal/faultnet"
 	"github.com/nines-go/nines/internal/lab"
 	"github.com/nines-go/nines/internal/timing"
@@ -153,6 +154,36 @@ func TestCanceledWaitForAStandbyIsAnUnknownOutcome(t *testing.T) {
 			return name == "query" || errors.Is(err, dbrouter.ErrUnknownOutcome)
 		}, "the outcome of %s is unknown", name)
 	}
+}
+
+// PostgreSQL can act on a cancellation after it has committed, for example when it logs the slow
+// COMMIT. The client then gets the same error as for this one, which is canceled before it commits.
+func TestCanceledCommitIsAnUnknownOutcome(t *testing.T) {
+	t.Parallel()
+	driver, dsn := lab.Database(t)
+	db := open(t, dbrouter.Config{DriverName: driver, DataSource: dsn, QueryTimeout: -1}).DB()
+	_, err := db.Exec(`CREATE TABLE a (v int);
+		CREATE FUNCTION hang() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM pg_sleep(3600); END';
+		CREATE CONSTRAINT TRIGGER hang AFTER INSERT ON a INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION hang()`)
+	require.NoError(t, err)
+	timing.Eventually(t, func() bool {
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		tx, err := db.BeginTx(ctx, nil)
+		require.NoError(t, err)
+		var pid int
+		require.NoError(t, tx.QueryRow("INSERT INTO a VALUES (1) RETURNING pg_backend_pid()").Scan(&pid))
+		ended := make(chan error, 1)
+		go func() { ended <- tx.Commit() }()
+		timing.EventuallySucceeds(t, func() error {
+			return db.QueryRow("SELECT pid FROM pg_stat_activity WHERE pid = $1 AND wait_event = 'PgSleep'", pid).Scan(&pid)
+		})
+		cancel()
+		err = <-ended
+		require.ErrorIs(t, err, context.Canceled)
+		// The error is only the context's if the router gave up on a late response.
+		return errors.Is(err, dbrouter.ErrUnknownOutcome) && dialect.HasState(err, "57014")
+	})
 }
 
 // recycler imitates a driver that overwrites the column names of a result when it is closed.

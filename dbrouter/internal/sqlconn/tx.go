@@ -110,8 +110,8 @@ func (t *guardedTx) Commit() error {
 		} else if a != nil && t.conn.pool.Dialect == dialect.MySQL {
 			a.checkWarnings(t.ctx, t.conn.base)
 		}
-		if err == nil && !t.readOnly && t.conn.pool.Writes != nil {
-			return t.conn.confirm(t.ctx)
+		if !t.readOnly && t.conn.pool.Writes != nil {
+			return t.conn.confirmCommit(t.ctx, err)
 		}
 		return err
 	})

@@ -2,6 +2,7 @@ package sqlconn
 
 import (
 	"context"
+	"fmt"
 
 	"github.com/nines-go/nines/dbrouter/internal/statement"
 	"github.com/nines-go/nines/internal/dialect"
@@ -36,6 +37,21 @@ func (c *Conn) confirm(ctx context.Context) error {
 		return nil
 	}
 	return unconfirmedError{ctx.Err()}
+}
+
+// queryCanceled is the SQLSTATE of a statement that PostgreSQL has canceled.
+const queryCanceled = "57014"
+
+// confirmCommit is like confirm for the driver's result of a COMMIT. PostgreSQL may act on a
+// cancellation only after it has committed, so that error does not prove a rollback.
+func (c *Conn) confirmCommit(ctx context.Context, err error) error {
+	switch unconfirmed := c.confirm(ctx); {
+	case err == nil:
+		return unconfirmed
+	case unconfirmed != nil && dialect.HasState(err, queryCanceled):
+		return fmt.Errorf("%w: %w", unconfirmed, err)
+	}
+	return err
 }
 
 func (c *Conn) wrote() {

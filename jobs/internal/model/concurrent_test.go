@@ -311,7 +311,8 @@ func (c *caller) closeBatch() {
 		}
 	})
 	for _, id := range open {
-		if c.uses("crowd", 0.7) {
+		// SQLite's transactions cannot overlap, and it grants its one lock in no order.
+		if c.uses("crowd", 0.7) && c.db.DriverName() != "sqlite" {
 			c.closeInACrowd(id)
 		} else {
 			must(c.admin.CloseBatch(c.ctx, id))

@@ -34,7 +34,7 @@ var mariadbFlavor = flavor{
 	Flavor:      engine.MariaDBFlavor,
 	installer:   "mariadb-install-db",
 	installArgs: []string{"--auth-root-authentication-method=normal", "--skip-test-db"},
-	serverArgs:  []string{"--slave-net-timeout=5", "--performance-schema=off"},
+	serverArgs:  []string{"--slave-net-timeout=5", "--performance-schema=off", "--innodb-sync-spin-loops=0"},
 	monitor:     "REPLICATION CLIENT, REPLICA MONITOR",
 }
 

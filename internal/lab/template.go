@@ -57,5 +57,6 @@ func template(name, program, recipe string, fill func(data string) error) (strin
 	return made, os.Rename(made+".new", made)
 }
 
-// clone copies a directory tree with its owners.
-func clone(from, to string) error { return run(nil, "cp", "-a", from, to) }
+// clone copies a directory tree with its owners. Runs of zeros become holes: they are most of a new
+// server's files, and would take memory in /dev/shm.
+func clone(from, to string) error { return run(nil, "cp", "-a", "--sparse=always", from, to) }

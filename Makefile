@@ -26,14 +26,20 @@ RATE ?= 4
 export GORACE ?= atexit_sleep_ms=0 halt_on_error=1
 MODULES = $$(git ls-files '*/go.mod' | grep -v ^bench/ | xargs -n1 dirname)
 
-.PHONY: test test-stalls test-system test-engines check bench chaos soak fuzz setup
+.PHONY: test test-stalls test-system test-engines check bench chaos soak fuzz setup setup-packages compile
 
 setup:
 	./scripts/setup
 
 test:
-	./scripts/setup packages
+	@$(MAKE) --no-print-directory -j2 setup-packages compile
 	./scripts/test packages
+
+setup-packages:
+	./scripts/setup packages
+
+compile:
+	./scripts/test compile
 
 test-stalls: setup
 	runs=$$(seq $(RUNS)) && for run in $$runs; do \

@@ -21,9 +21,10 @@ func writeFile(t *testing.T, name, text string) {
 	require.NoError(t, os.WriteFile(name, []byte(text), 0o700))
 }
 
-// imitatedGo prints the arguments of "go -C DIR test", and fails if they contain $FAIL. It passes
-// other commands on.
+// imitatedGo prints the arguments of "go -C DIR test", and fails if they contain $FAIL. It compiles
+// nothing, and passes other commands on.
 const imitatedGo = `#!/bin/sh
+case "$*" in list*" -export "*) exit ;; esac
 [ "$3" = test ] || exec "$REAL_GO" "$@"
 printf '[%s]' "$@" "PATH=$PATH"
 echo

@@ -181,8 +181,12 @@ func TestCanceledCommitIsAnUnknownOutcome(t *testing.T) {
 		cancel()
 		err = <-ended
 		require.ErrorIs(t, err, context.Canceled)
-		// The error is only the context's if the router gave up on a late response.
-		return errors.Is(err, dbrouter.ErrUnknownOutcome) && dialect.HasState(err, "57014")
+		if dialect.State(err) == "" {
+			return false // The response came too late for the router, so the case has not occurred.
+		}
+		require.Equal(t, "57014", dialect.State(err))
+		require.ErrorIs(t, err, dbrouter.ErrUnknownOutcome)
+		return true
 	})
 }
 

@@ -111,7 +111,7 @@ func (s *Store) transact(ctx context.Context, on beginner, opts *sql.TxOptions, 
 		return err
 	}
 	if err := tx.Commit(); err != nil {
-		return s.markUnknownOutcome(err, true)
+		return s.markUnknownOutcome(ctx, err, true)
 	}
 	return nil
 }
@@ -131,9 +131,9 @@ func (s *Store) Once(ctx context.Context, fn func(*Store) error) error {
 			return err
 		}
 		defer conn.Close()
-		return s.markUnknownOutcome(fn(s.bind(conn)), true)
+		return s.markUnknownOutcome(ctx, fn(s.bind(conn)), true)
 	}
-	return s.markUnknownOutcome(fn(s), false)
+	return s.markUnknownOutcome(ctx, fn(s), false)
 }
 
 // liveConn returns a connection that is not known to be dead, so that a database restart does not
@@ -171,12 +171,14 @@ func (s *Store) deadlock(err error) bool {
 func (s *Store) lockTimeout(err error) bool { return s.d == dialect.MySQL && s.d.HasCode(err, 1205) }
 
 // markUnknownOutcome adds ErrUnknownOutcome to the error of a statement that may have been sent,
-// unless the error is the server's response.
-func (s *Store) markUnknownOutcome(err error, sent bool) error {
+// unless the error is the server's response. The response to a cancellation does not count, because
+// PostgreSQL may act on one after it has committed.
+func (s *Store) markUnknownOutcome(ctx context.Context, err error, sent bool) error {
 	if err == nil || s.d == dialect.SQLite || errors.Is(err, ErrUnknownOutcome) || errors.Is(err, ErrDuplicate) || errors.Is(err, ErrNotFound) {
 		return err
 	}
-	if _, coded := s.d.Code(err); coded || dialect.State(err) != "" {
+	canceled := ctx.Err() != nil && dialect.State(err) == "57014"
+	if _, coded := s.d.Code(err); !canceled && (coded || dialect.State(err) != "") {
 		return err
 	}
 	var unsent interface{ SafeToRetry() bool }

@@ -31,8 +31,9 @@ MODULES = $$(git ls-files '*/go.mod' | grep -v ^bench/ | xargs -n1 dirname)
 setup:
 	./scripts/setup
 
+# The library compiles while the servers are installed.
 test:
-	@$(MAKE) --no-print-directory -j2 setup-packages compile
+	@$(MAKE) --no-print-directory $(if $(filter -j%,$(MAKEFLAGS)),,-j2) setup-packages compile
 	./scripts/test packages
 
 setup-packages:

@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines/internal/bubble"
+	"github.com/nines-go/nines/internal/buildflags"
 	"github.com/nines-go/nines/internal/dialect"
 	"github.com/nines-go/nines/internal/lab"
 	"github.com/nines-go/nines/internal/migrate"
@@ -95,9 +96,7 @@ func inTurn(t *testing.T, fn func(t *testing.T, b *testbed)) {
 func inBulk(t *testing.T, fn func(t *testing.T, b *testbed)) {
 	t.Parallel()
 	onEngines(t, slices.DeleteFunc(slices.Clone(databases), func(engine string) bool {
-		return engine == "sqlite" && !thorough && slices.ContainsFunc(lab.BuildFlags(), func(flag string) bool {
-			return strings.HasPrefix(flag, "-race")
-		})
+		return engine == "sqlite" && !thorough && buildflags.Race()
 	}), fn)
 }
 

@@ -22,6 +22,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines/cluster"
+	"github.com/nines-go/nines/internal/buildflags"
 	"github.com/nines-go/nines/internal/lab"
 	"github.com/nines-go/nines/internal/timing"
 )
@@ -64,7 +65,7 @@ func buildByHand(t *testing.T) func() (string, error) {
 	require.NoError(t, os.WriteFile(overlay, []byte(`{"Replace": {"after/main.go": "testdata/byhand.go"}}`), 0o600))
 	return sync.OnceValues(func() (string, error) {
 		args := slices.Concat([]string{"build", "-buildvcs=false", "-ldflags=-w", "-overlay", overlay, "-o", program},
-			lab.BuildFlags(), []string{"./after"})
+			buildflags.Same(), []string{"./after"})
 		if out, err := exec.Command("go", args...).CombinedOutput(); err != nil {
 			return "", fmt.Errorf("%w: %s", err, out)
 		}

@@ -14,6 +14,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/nines-go/nines/internal/buildflags"
 	"github.com/nines-go/nines/internal/lab"
 )
 
@@ -56,7 +57,7 @@ func loadIndex(t *testing.T, wanted map[string]bool) index {
 			}
 		}
 		if len(compile) > 0 {
-			args := slices.Concat([]string{"-export"}, lab.BuildFlags(), compile)
+			args := slices.Concat([]string{"-export"}, buildflags.Same(), compile)
 			for _, row := range goList(t, dir, "{{.ImportPath}} {{.Export}}", args...) {
 				exports[row[0]] = strings.Join(row[1:], " ")
 			}

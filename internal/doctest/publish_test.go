@@ -15,7 +15,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/nines-go/nines/internal/lab"
+	"github.com/nines-go/nines/internal/buildflags"
 )
 
 // content reads the files of the module, by path.
@@ -88,7 +88,7 @@ func userEnv(t *testing.T) []string {
 	})
 	// This downloads the modules that only go mod tidy needs. Its verdict is for make check.
 	_ = exec.Command("go", "-C", root, "mod", "tidy", "-diff").Run()
-	flags := append(lab.BuildFlags(), "-modcacherw", "-buildvcs=false", "-ldflags=-w")
+	flags := append(buildflags.Same(), "-modcacherw", "-buildvcs=false", "-ldflags=-w")
 	return append(os.Environ(), "GOWORK=off", "GOSUMDB=off", "GOFLAGS="+strings.Join(flags, " "),
 		"GOPROXY=file://"+proxy+",file://"+downloads)
 }

@@ -15,6 +15,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/nines-go/nines/internal/buildflags"
 	"github.com/nines-go/nines/internal/lab"
 	"github.com/nines-go/nines/internal/upgrade/release"
 )
@@ -114,7 +115,7 @@ func (v *version) build(build func(path string, sources ...string) error, fixtur
 // buildCurrent uses the flags of the test binary, so that it shares the build cache.
 func buildCurrent(path string, sources ...string) error {
 	args := []string{"build", "-C", current.source, "-buildvcs=false", "-ldflags=-w", "-o", path}
-	cmd := exec.Command("go", slices.Concat(args, lab.BuildFlags(), sources)...)
+	cmd := exec.Command("go", slices.Concat(args, buildflags.Same(), sources)...)
 	cmd.Env = append(os.Environ(), "GOWORK=off")
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return fmt.Errorf("%s: %w\n%s", cmd, err, out)

@@ -16,6 +16,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/nines-go/nines/internal/buildflags"
 	"github.com/nines-go/nines/internal/lab"
 )
 
@@ -71,7 +72,8 @@ var program = sync.OnceValues(func() (string, error) {
 		cmd := exec.Command("go", args...)
 		cmd.Dir, cmd.Stderr = dir, &stderr
 		if dir != "" {
-			cmd.Env = append(os.Environ(), "GOWORK=off", "GOFLAGS=-buildvcs=false -trimpath") // It has its own go.mod.
+			flags := append(buildflags.WithoutRace(), "-buildvcs=false", "-trimpath")
+			cmd.Env = append(os.Environ(), "GOWORK=off", "GOFLAGS="+strings.Join(flags, " ")) // It has its own go.mod.
 		}
 		out, err := cmd.Output()
 		if err != nil {

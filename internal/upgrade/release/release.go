@@ -1,5 +1,5 @@
 // Package release builds programs from the source of earlier releases, for the upgrade tests of
-// every module. It uses only the standard library, so that it adds no requirement to a module.
+// every module. It has no outside dependency, so that it adds no requirement to a module.
 package release
 
 import (
@@ -8,8 +8,11 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
+
+	"github.com/nines-go/nines/internal/buildflags"
 )
 
 // A Tree is the source of a release.
@@ -52,7 +55,7 @@ func (r Tree) Has(module string) bool {
 func (r Tree) Build(module, path string, sources ...string) error {
 	// With -trimpath, the trees share the build cache for the packages that they have in common.
 	args := []string{"build", "-trimpath", "-buildvcs=false", "-ldflags=-w", "-o", path}
-	cmd := exec.Command("go", append(args, sources...)...)
+	cmd := exec.Command("go", slices.Concat(args, buildflags.WithoutRace(), sources)...)
 	cmd.Dir = filepath.Join(r.Dir, module)
 	cmd.Env = append(cmd.Environ(), "GOWORK=off", "GOFLAGS=")
 	_, err := output(cmd)

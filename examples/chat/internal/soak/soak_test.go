@@ -23,6 +23,7 @@ import (
 
 	"github.com/nines-go/nines/examples/chat/internal/settings"
 	"github.com/nines-go/nines/examples/chat/internal/soak/history"
+	"github.com/nines-go/nines/internal/buildflags"
 	"github.com/nines-go/nines/internal/lab"
 )
 
@@ -202,8 +203,9 @@ func buildRelease(t *testing.T) string {
 	tree, err := exec.Command("../../../../scripts/release-tree").Output()
 	lab.Need(t, "the source of the release", err)
 	program := filepath.Join(t.TempDir(), "chat")
-	out, err := exec.Command("go", "build", "-C", strings.TrimSpace(string(tree)), "-trimpath", "-buildvcs=false",
-		"-o", program, "./examples/chat").CombinedOutput()
+	args := append([]string{"build", "-C", strings.TrimSpace(string(tree)), "-trimpath", "-buildvcs=false", "-o", program},
+		buildflags.WithoutRace()...)
+	out, err := exec.Command("go", append(args, "./examples/chat")...).CombinedOutput()
 	require.NoError(t, err, "%s", out)
 	return program
 }

@@ -6,14 +6,17 @@ cat >/dev/null
 inside() {
 	find /proc/[0-9]*/cwd -maxdepth 0 -lname "$1/*" 2>/dev/null | cut -d/ -f3
 }
+postmasters=
 for f in "$1"/*/*/postmaster.pid; do
 	[ -f "$f" ] || continue
 	read -r pid <"$f"
-	case "$(readlink "/proc/$pid/cwd" 2>/dev/null)" in "$1"/*) kill -QUIT "$pid" ;; esac
+	case "$(readlink "/proc/$pid/cwd" 2>/dev/null)" in "$1"/*) kill -QUIT "$pid" && postmasters="$postmasters $pid" ;; esac
 done
 for p in $(inside "$1"); do kill -CONT "$p"; done
 n=0
-while [ -n "$(inside "$1")" ] && [ $n -lt 20 ]; do sleep 0.1; n=$((n+1)); done
+for pid in $postmasters; do
+	while [ -e "/proc/$pid/cwd" ] && [ $n -lt 40 ]; do sleep 0.05; n=$((n+1)); done
+done
 n=0
 while [ -n "$(inside "$1")" ] && [ $n -lt 100 ]; do
 	for p in $(inside "$1"); do kill -KILL "$p"; done

@@ -26,6 +26,7 @@ import (
 type DB struct {
 	Driver, DSN string
 	altered     bool
+	cleaner     *sqlx.DB // one session, which is kept because a new one has to load the catalog
 }
 
 // Altered keeps the database from later tests. A test calls it if it changes more than rows, except
@@ -73,6 +74,12 @@ func Get(t testing.TB, engine string) *DB {
 		db = &DB{}
 		db.Driver, db.DSN = lab.Databases()[engine](lasting{t})
 		db.migrate(t)
+		dsn := db.DSN
+		if db.Driver == "mysql" {
+			dsn += "?multiStatements=true"
+		}
+		db.cleaner = sqlx.MustOpen(db.Driver, dsn)
+		lasting{t}.Cleanup(func() { _ = db.cleaner.Close() })
 	}
 	t.Cleanup(func() {
 		if db.altered || t.Failed() {
@@ -114,20 +121,19 @@ func sqlite(t testing.TB) *DB {
 // empty ends all sessions, whose last statements may still be running, and deletes all rows. It
 // truncates nines_jobs, because deleted index entries would affect plans and gap locks.
 func (db *DB) empty(t testing.TB) {
-	dsn, others, kill := db.DSN, `SELECT pid FROM pg_stat_activity
+	others, kill := `SELECT pid FROM pg_stat_activity
 		WHERE datname=current_database() AND pid<>pg_backend_pid() AND backend_type='client backend'`,
 		`SELECT pg_terminate_backend(%d)`
 	script := `TRUNCATE nines_jobs RESTART IDENTITY;`
 	if db.Driver == "mysql" {
-		dsn, kill = dsn+"?multiStatements=true", `KILL %d`
+		kill = `KILL %d`
 		others = `SELECT id FROM information_schema.processlist WHERE db=DATABASE() AND id<>CONNECTION_ID()`
 		script = `TRUNCATE nines_jobs; INSERT IGNORE INTO nines_job_legacy VALUES (1,0), (1,1);`
 	}
 	for table := range strings.FieldsSeq("edges events keys locks nodes periods progress schedules sweeps tenants waits") {
 		script += `DELETE FROM nines_job_` + table + `;`
 	}
-	pool := sqlx.MustOpen(db.Driver, dsn)
-	defer pool.Close()
+	pool := db.cleaner
 	timing.Eventually(t, func() bool {
 		var sessions []int64
 		require.NoError(t, pool.Select(&sessions, others))

@@ -478,3 +478,25 @@ func TestLoadsAreShared(t *testing.T) {
 		require.Equal(t, <-got+1, v)
 	})
 }
+
+func TestNilValuesAreCached(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		n, err := cluster.New(cluster.Config{Single: true, Logger: quiet})
+		require.NoError(t, err)
+		values := map[string]any{"interface": nil, "pointer": (*int)(nil)}
+		c, err := cache.New(cache.Config[any]{Node: n, Name: "nil", Load: func(_ context.Context, key string) (any, error) {
+			return values[key], nil
+		}})
+		require.NoError(t, err)
+		go func() { _ = n.Run(t.Context()) }()
+		require.NoError(t, n.WaitReady(t.Context()))
+		for key, want := range values {
+			for range 2 {
+				got, err := c.Get(t.Context(), key)
+				require.NoError(t, err)
+				require.Equal(t, want, got)
+			}
+		}
+		require.EqualValues(t, len(values), c.Stats().Loads)
+	})
+}

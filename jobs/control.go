@@ -26,7 +26,7 @@ func (r *Runner) cancel(ctx context.Context, f store.Filter) (int, error) {
 // unique key back and runs with its old arguments.
 //
 // It returns ErrNotFound for an unknown job, ErrDuplicate if another unfinished job has its unique
-// key, and ErrUnknownOutcome if the connection was lost before the response.
+// key, and ErrUnknownOutcome if the connection or the context ended before the response.
 func (r *Runner) Retry(ctx context.Context, id int64) error {
 	return r.changeOne(ctx, "retry", id, r.store.Control().Retry)
 }

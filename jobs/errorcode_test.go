@@ -3,7 +3,9 @@ package jobs_test
 import (
 	"context"
 	"testing"
+	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines/internal/timing"
@@ -31,15 +33,19 @@ func TestCanceledWriteIsAnUnknownOutcome(t *testing.T) {
 	t.Parallel()
 	b := newTestbed(t, "postgres")
 	r := b.runner(nil)
+	require.NoError(t, r.SetSchedule(t.Context(), "old", jobs.Every(time.Hour), note{}, nil))
 	b.exec(`CREATE FUNCTION hang() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM pg_sleep(3600); END';
-		CREATE CONSTRAINT TRIGGER hang AFTER INSERT ON nines_jobs INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION hang()`)
+		CREATE CONSTRAINT TRIGGER hang AFTER INSERT ON nines_jobs INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION hang();
+		CREATE CONSTRAINT TRIGGER hang AFTER INSERT OR UPDATE ON nines_job_schedules INITIALLY DEFERRED
+			FOR EACH ROW EXECUTE FUNCTION hang();
+		CREATE CONSTRAINT TRIGGER hang AFTER INSERT ON nines_job_tenants INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION hang()`)
 	const hanging = ` FROM pg_stat_activity WHERE datname=current_database() AND wait_event='PgSleep'`
-	interrupted := func(opts *jobs.EnqueueOptions, byCaller bool) error {
+	interrupted := func(write func(context.Context) error, byCaller bool) error {
 		timing.Eventually(t, func() bool { return b.number(`SELECT count(*)`+hanging) == 0 })
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
 		ended := make(chan error, 1)
-		go func() { _, err := r.Enqueue(ctx, note{}, opts); ended <- err }()
+		go func() { ended <- write(ctx) }()
 		timing.Eventually(t, func() bool { return b.number(`SELECT count(*)`+hanging) == 1 })
 		if byCaller {
 			cancel()
@@ -48,10 +54,25 @@ func TestCanceledWriteIsAnUnknownOutcome(t *testing.T) {
 		}
 		return <-ended
 	}
-	for _, opts := range []*jobs.EnqueueOptions{nil, {UniqueKey: "k", Replace: true}} {
-		require.ErrorIs(t, interrupted(opts, true), jobs.ErrUnknownOutcome)
+	enqueue := func(opts *jobs.EnqueueOptions) func(context.Context) error {
+		return func(ctx context.Context) error { _, err := r.Enqueue(ctx, note{}, opts); return err }
 	}
-	err := interrupted(nil, false)
+	schedule := func(name string) func(context.Context) error {
+		return func(ctx context.Context) error { return r.SetSchedule(ctx, name, jobs.Every(time.Minute), note{}, nil) }
+	}
+	for name, write := range map[string]func(context.Context) error{
+		"enqueue":          enqueue(nil),
+		"replace":          enqueue(&jobs.EnqueueOptions{UniqueKey: "k", Replace: true}),
+		"new schedule":     schedule("new"),
+		"changed schedule": schedule("old"),
+		"paused schedule":  func(ctx context.Context) error { return r.PauseSchedule(ctx, "old", true) },
+		"tenant's rate": func(ctx context.Context) error {
+			return r.SetTenantRateLimit(ctx, "a", jobs.RateLimit{Max: 1, Interval: time.Minute})
+		},
+	} {
+		assert.ErrorIs(t, interrupted(write, true), jobs.ErrUnknownOutcome, name)
+	}
+	err := interrupted(enqueue(nil), false)
 	require.ErrorContains(t, err, "canceling statement")
 	require.NotErrorIs(t, err, jobs.ErrUnknownOutcome, "the server's own limits give this error too")
 }

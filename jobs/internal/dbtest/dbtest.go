@@ -83,6 +83,7 @@ func Get(t testing.TB, engine string) *DB {
 	}
 	t.Cleanup(func() {
 		if db.altered || t.Failed() {
+			_ = db.cleaner.Close()
 			return
 		}
 		db.empty(t)

@@ -1,5 +1,6 @@
 # Waits until standard input closes, kills every process whose working directory is below $1, and
-# removes $1. It first sends SIGQUIT to each postmaster, because a killed one leaks its shared memory.
+# removes $1. It first sends SIGQUIT to each postmaster, because a killed one leaves its shared memory
+# segment, whose ID is in the seventh line of its pid file.
 case $1 in */nines-lab-*) ;; *) echo "guard: \"$1\" is not a directory of servers" >&2 && exit 2 ;; esac
 trap '' INT TERM HUP QUIT
 cat >/dev/null
@@ -21,5 +22,8 @@ n=0
 while [ -n "$(inside "$1")" ] && [ $n -lt 100 ]; do
 	for p in $(inside "$1"); do kill -KILL "$p"; done
 	sleep 0.1; n=$((n+1))
+done
+for f in "$1"/*/*/postmaster.pid; do
+	[ -f "$f" ] && ipcrm -m "$(sed -n '7s/.* //p' "$f")"
 done
 rm -rf "$1"

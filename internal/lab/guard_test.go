@@ -5,7 +5,9 @@ import (
 	"net"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -25,7 +27,13 @@ func TestNothingOutlivesTheTestProcess(t *testing.T) {
 		select {}
 	}
 	lab.NeedPostgres(t)
-	cmd := exec.Command(os.Args[0], "-test.run", "^"+t.Name()+"$", "-test.v")
+	t.Run("process", func(t *testing.T) { killTestProcess(t, false) })
+	t.Run("process group", func(t *testing.T) { killTestProcess(t, true) })
+}
+
+func killTestProcess(t *testing.T, withGroup bool) {
+	cmd := exec.Command(os.Args[0], "-test.run", "^TestNothingOutlivesTheTestProcess$", "-test.v")
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: withGroup}
 	cmd.Env = append(os.Environ(), childEnv+"=1")
 	out, err := cmd.StdoutPipe()
 	require.NoError(t, err)
@@ -40,7 +48,14 @@ func TestNothingOutlivesTheTestProcess(t *testing.T) {
 	conn, err := net.Dial("tcp", addr)
 	require.NoError(t, err)
 	conn.Close()
-	require.NoError(t, cmd.Process.Kill())
+	pidFile, err := os.ReadFile(filepath.Join(dir, "0", "postmaster.pid"))
+	require.NoError(t, err)
+	keyAndID := strings.Fields(strings.Split(string(pidFile), "\n")[6])
+	target := cmd.Process.Pid
+	if withGroup {
+		target = -target
+	}
+	require.NoError(t, syscall.Kill(target, syscall.SIGKILL))
 	_ = cmd.Wait()
 	require.Eventually(t, func() bool {
 		_, err := os.Stat(dir)
@@ -48,6 +63,9 @@ func TestNothingOutlivesTheTestProcess(t *testing.T) {
 	}, time.Minute, 20*time.Millisecond)
 	_, err = net.Dial("tcp", addr)
 	require.Error(t, err)
+	segments, err := os.ReadFile("/proc/sysvipc/shm")
+	require.NoError(t, err)
+	require.NotRegexp(t, `(?m)^ *`+keyAndID[0]+` +`+keyAndID[1]+` `, string(segments))
 }
 
 func TestOnlyTheProcessesOfAServerAreListed(t *testing.T) {

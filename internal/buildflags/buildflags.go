@@ -1,8 +1,9 @@
 // Package buildflags gives tests that build programs the flags with which the go command reuses
-// what it compiled for the test binary. It knows the flags that scripts/test passes.
+// what it compiled for the test binary.
 package buildflags
 
 import (
+	"os"
 	"runtime/debug"
 	"slices"
 	"strings"
@@ -14,14 +15,11 @@ func Same() (flags []string) {
 	if !ok {
 		return nil
 	}
+	// A binary records only its last -gcflags, so scripts/test lists all of them, one on each line.
+	flags = strings.FieldsFunc(os.Getenv("LAB_GCFLAGS"), func(r rune) bool { return r == '\n' })
 	for _, s := range info.Settings {
-		switch {
-		// A binary records only its last -gcflags, from which the earlier ones follow.
-		case s.Key == "-gcflags" && strings.HasSuffix(s.Value, "-dwarf=false"):
-			flags = append(flags, "-gcflags=all=-dwarf=false")
-		case s.Key == "-gcflags" && strings.HasSuffix(s.Value, "=-race=false"):
-			flags = append(flags, "-gcflags=golang.org/x/crypto/blowfish=-race=false", "-gcflags="+s.Value)
-		case s.Key == "-gcflags", s.Key == "-race", s.Key == "-trimpath":
+		switch s.Key {
+		case "-race", "-gcflags", "-trimpath":
 			flags = append(flags, s.Key+"="+s.Value)
 		}
 	}

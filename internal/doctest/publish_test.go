@@ -89,6 +89,6 @@ func userEnv(t *testing.T) []string {
 	// This downloads the modules that only go mod tidy needs. Its verdict is for make check.
 	_ = exec.Command("go", "-C", root, "mod", "tidy", "-diff").Run()
 	flags := append(buildflags.Same(), "-modcacherw", "-buildvcs=false", "-ldflags=-w")
-	return append(os.Environ(), "GOWORK=off", "GOSUMDB=off", "GOFLAGS="+strings.Join(flags, " "),
+	return append(os.Environ(), "GOWORK=off", "GOSUMDB=off", "GOFLAGS='"+strings.Join(flags, "' '")+"'",
 		"GOPROXY=file://"+proxy+",file://"+downloads)
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/nines-go/nines/internal/buildflags"
 	"github.com/nines-go/nines/internal/lab"
 )
 
@@ -26,8 +27,8 @@ func TestJobsWithPgx(t *testing.T) {
 	require.NoError(t, err)
 	require.NoError(t, os.WriteFile(overlay, replace, 0o600))
 
-	cmd := exec.CommandContext(t.Context(), "go", "test", "-trimpath", "-vet=off", "-count=1", "-v",
-		"-overlay", overlay, "-run", "/^pgx")
+	args := []string{"test", "-trimpath", "-vet=off", "-count=1", "-v", "-overlay", overlay, "-run", "/^pgx"}
+	cmd := exec.CommandContext(t.Context(), "go", append(args, buildflags.WithoutRace()...)...)
 	cmd.Dir = ".."
 	out, err := cmd.CombinedOutput()
 	require.NoError(t, err, "%s", out)

@@ -72,8 +72,7 @@ var program = sync.OnceValues(func() (string, error) {
 		cmd := exec.Command("go", args...)
 		cmd.Dir, cmd.Stderr = dir, &stderr
 		if dir != "" {
-			flags := append(buildflags.WithoutRace(), "-buildvcs=false", "-trimpath")
-			cmd.Env = append(os.Environ(), "GOWORK=off", "GOFLAGS="+strings.Join(flags, " ")) // It has its own go.mod.
+			cmd.Env = append(os.Environ(), "GOWORK=off", "GOFLAGS=-buildvcs=false -trimpath") // It has its own go.mod.
 		}
 		out, err := cmd.Output()
 		if err != nil {
@@ -87,8 +86,9 @@ var program = sync.OnceValues(func() (string, error) {
 	}
 	// The run that links the program uses a temporary copy, and the next one uses the cache.
 	var path string
+	run := slices.Concat([]string{"run", "-exec=echo"}, buildflags.WithoutRace(), []string{"."})
 	for range 2 {
-		path, err = goCommand(filepath.Join(root, "filestore/internal/nastest/fusefs"), "run", "-exec=echo", ".")
+		path, err = goCommand(filepath.Join(root, "filestore/internal/nastest/fusefs"), run...)
 		if err != nil {
 			return "", err
 		}

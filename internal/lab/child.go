@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"syscall"
 	"testing"
 
 	"github.com/nines-go/nines/internal/timing"
@@ -163,8 +164,13 @@ func (c *Child) AwaitLine(t testing.TB, prefix string) (rest string) {
 	return rest
 }
 
-// Signal sends sig to the process. It does nothing if the process has exited.
-func (c *Child) Signal(sig os.Signal) { _ = c.cmd.Process.Signal(sig) }
+// Signal sends sig to the process. It does nothing if the process has exited. With SIGSTOP, it waits
+// until the process has stopped.
+func (c *Child) Signal(sig os.Signal) {
+	if c.cmd.Process.Signal(sig) == nil && sig == syscall.SIGSTOP {
+		suspend(c.cmd.Process.Pid)
+	}
+}
 
 // Kill kills the process and waits until it has exited.
 func (c *Child) Kill() {

@@ -11,3 +11,6 @@ func (c *PostgresCluster) Dir() string { return c.dir }
 
 // StopPostgres ends the server that runs in dir.
 func StopPostgres(dir string) { (&postgres{server: server{dir: dir}}).stop() }
+
+// Dir is the folder of a cluster.
+func (c *MySQLCluster) Dir() string { return c.dir }

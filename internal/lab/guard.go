@@ -115,7 +115,11 @@ func signalAll(dir string, sig syscall.Signal) {
 		for _, pid := range inside(dir) {
 			if !seen[pid] {
 				seen[pid], again = true, true
-				_ = syscall.Kill(pid, sig)
+				if sig == syscall.SIGSTOP {
+					suspend(pid)
+				} else {
+					_ = syscall.Kill(pid, sig)
+				}
 			}
 		}
 	}

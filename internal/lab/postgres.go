@@ -154,7 +154,7 @@ func (c *PostgresCluster) Addr(i int) string { return c.nodes[i].addr() }
 // no response.
 func (c *PostgresCluster) Pause(i int) {
 	n := c.nodes[i]
-	_ = syscall.Kill(n.pid(), syscall.SIGSTOP) // The postmaster is first, so that it cannot fork.
+	suspend(n.pid()) // The postmaster is first, so that it cannot fork.
 	signalAll(n.dir, syscall.SIGSTOP)
 }
 

@@ -115,7 +115,8 @@ func testTimedOutWriteEnds(t *testing.T, e engine) {
 	blocker := e.bare.MustBegin()
 	defer blocker.Rollback()
 	blocker.MustExec("UPDATE t SET v = 0")
-	update := e.bare.Rebind("UPDATE t SET v = v + ?")
+	// While a statement with such a character runs, MySQL 9 fails to read information_schema.PROCESSLIST.
+	update := e.bare.Rebind("UPDATE t SET v = v + ? WHERE '😀' <> ''")
 	results := make(chan error, 3)
 	go func() { _, err := r.Master().ExecContext(ctx, update, 1); results <- err }()
 	go func() { results <- r.Master().QueryRowContext(ctx, update, 10).Err() }()
@@ -125,8 +126,10 @@ func testTimedOutWriteEnds(t *testing.T, e engine) {
 	running := e.pick(
 		"SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND wait_event_type = 'Lock'",
 		"SELECT count(*) FROM information_schema.PROCESSLIST WHERE DB = DATABASE() AND INFO LIKE 'UPDATE%'")
-	require.Eventually(t, func() bool { return len(results) == 3 && queryInt(ctx, t, e.bare, running) == 0 },
-		30*time.Second, 20*time.Millisecond, "the statements end before InnoDB's lock timeout")
+	require.Eventually(t, func() bool {
+		var n int
+		return len(results) == 3 && e.bare.Get(&n, running) == nil && n == 0
+	}, 30*time.Second, 20*time.Millisecond, "the statements end before InnoDB's lock timeout")
 	for range 3 {
 		require.Error(t, <-results)
 	}

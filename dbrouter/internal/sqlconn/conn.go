@@ -48,7 +48,7 @@ type Conn struct {
 
 	limited      bool // statement timeouts apply: the connection is a pool's, and is set up
 	timeout      serverTimeout
-	session      string    // MySQL's response to sessionQuery, or ""
+	session      string    // the result of describeSession, or ""
 	waitingSince time.Time // see startWait
 
 	facts lastFacts

@@ -152,7 +152,7 @@ func (c *Conn) init(ctx context.Context, login time.Duration) (err error) {
 			return err
 		}
 		if c.pool.Dialect == dialect.MySQL {
-			c.session, _ = queryValue(ctx, c, sessionQuery+"CONNECTION_ID()") // a proxy may refuse
+			c.session, _ = describeSession(ctx, c, "CONNECTION_ID()") // a proxy may refuse
 		}
 	}
 	if c.pool.Connected != nil {

@@ -2,16 +2,29 @@ package sqlconn
 
 import (
 	"context"
+	"database/sql/driver"
 	"fmt"
 	"net/url"
 	"strings"
 	"time"
+
+	"github.com/nines-go/nines/internal/dialect"
 )
 
-// sessionQuery describes a MySQL session by more than its number, because a new connection may
+// describeSession describes a MySQL session by more than its number, because a new connection may
 // reach another server, or the same one after a restart, where the number belongs to someone else.
-const sessionQuery = "SELECT CONCAT_WS(' ', ID, HOST, USER, @@hostname, @@port) " +
-	"FROM information_schema.PROCESSLIST WHERE ID = "
+// id is an SQL expression.
+func describeSession(ctx context.Context, conn driver.Conn, id string) (string, error) {
+	const query = "SELECT CONCAT_WS(' ', ID, HOST, USER, @@hostname, @@port) FROM %s WHERE ID = %s"
+	session, err := queryValue(ctx, conn, fmt.Sprintf(query, "information_schema.PROCESSLIST", id))
+	// MySQL 9 fails to read that table while any session of the user runs a statement with binary
+	// data or a four-byte character. The other table is empty if the Performance Schema is off.
+	const cannotConvertString = 3854
+	if dialect.MySQL.HasCode(err, cannotConvertString) {
+		return queryValue(ctx, conn, fmt.Sprintf(query, "performance_schema.processlist", id))
+	}
+	return session, err
+}
 
 // readTimeoutOf returns the readTimeout parameter of a MySQL data source, or zero.
 func readTimeoutOf(dsn string) time.Duration {
@@ -85,7 +98,7 @@ func (c *Connector) kill(session string) bool {
 		return execute(ctx, conn, "DO 0") == nil
 	}
 	id, _, _ := strings.Cut(session, " ")
-	if found, _ := queryValue(ctx, conn, sessionQuery+id); found != session {
+	if found, _ := describeSession(ctx, conn, id); found != session {
 		return false
 	}
 	_ = execute(ctx, conn, "KILL "+id) // the session may have just ended by itself

@@ -88,7 +88,7 @@ func (c *Conn) survives(ctx context.Context, unlessGalera bool) bool {
 	}
 	ctx, cancel := context.WithTimeout(untracked(ctx), c.pool.AliveTimeout())
 	defer cancel()
-	session, err := queryValue(ctx, c.base, sessionQuery+"CONNECTION_ID()")
+	session, err := describeSession(ctx, c.base, "CONNECTION_ID()")
 	galera := false
 	if err == nil && unlessGalera {
 		err = eachPair(ctx, c.base, "SHOW VARIABLES LIKE 'wsrep_on'", func(_, on string) { galera = on == "ON" })

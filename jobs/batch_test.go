@@ -8,6 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/nines-go/nines/internal/lab"
 	"github.com/nines-go/nines/internal/timing"
 	"github.com/nines-go/nines/jobs"
 )
@@ -17,8 +18,8 @@ func (b *testbed) waiting() int64 {
 	if b.postgres() {
 		return b.number(`SELECT count(*) FROM pg_stat_activity WHERE datname=current_database() AND wait_event_type='Lock'`)
 	}
-	return b.number(`SELECT count(*) FROM information_schema.processlist WHERE db=DATABASE() AND id<>CONNECTION_ID()
-		AND time>0 AND info IS NOT NULL`)
+	return b.number(`SELECT count(*) FROM ` + lab.ProcessList + ` WHERE db=DATABASE() AND id<>CONNECTION_ID()
+		AND time>0 AND command IN ('Query', 'Execute')`)
 }
 
 var batchChanges = map[string]func(*jobs.Runner, context.Context, int64) error{

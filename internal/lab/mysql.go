@@ -340,6 +340,10 @@ func (e *mysqlEngine) database(t testing.TB) (driver, dsn string) {
 	return "mysql", shared.dsn("app", name)
 }
 
+// ProcessList names the table of sessions on both MySQL and MariaDB. MySQL 9 fails to read the one
+// in information_schema while any statement with binary data or a four-byte character runs.
+const ProcessList = "/*!80022 performance_schema.processlist */ /*M! information_schema.processlist */"
+
 // drop drops a database. It first kills the connections that use it, whose locks would block that.
 func (m *mysqld) drop(ctx context.Context, name string) error {
 	db, err := sql.Open("mysql", m.admin().DSN)
@@ -347,7 +351,7 @@ func (m *mysqld) drop(ctx context.Context, name string) error {
 		return err
 	}
 	defer db.Close()
-	rows, err := db.QueryContext(ctx, "SELECT id FROM information_schema.processlist WHERE db = ?", name)
+	rows, err := db.QueryContext(ctx, "SELECT id FROM "+ProcessList+" WHERE db = ?", name)
 	if err != nil {
 		return err
 	}

@@ -128,7 +128,7 @@ func (db *DB) empty(t testing.TB) {
 	script := `TRUNCATE nines_jobs RESTART IDENTITY;`
 	if db.Driver == "mysql" {
 		kill = `KILL %d`
-		others = `SELECT id FROM information_schema.processlist WHERE db=DATABASE() AND id<>CONNECTION_ID()`
+		others = `SELECT id FROM ` + lab.ProcessList + ` WHERE db=DATABASE() AND id<>CONNECTION_ID()`
 		script = `TRUNCATE nines_jobs; INSERT IGNORE INTO nines_job_legacy VALUES (1,0), (1,1);`
 	}
 	for table := range strings.FieldsSeq("edges events keys locks nodes periods progress schedules sweeps tenants waits") {

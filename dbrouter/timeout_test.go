@@ -115,7 +115,8 @@ func testTimedOutWriteEnds(t *testing.T, e engine) {
 	blocker := e.bare.MustBegin()
 	defer blocker.Rollback()
 	blocker.MustExec("UPDATE t SET v = 0")
-	// While a statement with such a character runs, MySQL 9 fails to read information_schema.PROCESSLIST.
+	// While a statement with a four-byte character runs, MySQL 9 fails to read
+	// information_schema.PROCESSLIST.
 	update := e.bare.Rebind("UPDATE t SET v = v + ? WHERE '😀' <> ''")
 	results := make(chan error, 3)
 	go func() { _, err := r.Master().ExecContext(ctx, update, 1); results <- err }()

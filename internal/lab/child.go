@@ -164,8 +164,8 @@ func (c *Child) AwaitLine(t testing.TB, prefix string) (rest string) {
 	return rest
 }
 
-// Signal sends sig to the process. It does nothing if the process has exited. With SIGSTOP, it waits
-// until the process has stopped.
+// Signal sends sig to the process. It does nothing if the process has exited. With SIGSTOP, it
+// waits until the process has stopped.
 func (c *Child) Signal(sig os.Signal) {
 	if c.cmd.Process.Signal(sig) == nil && sig == syscall.SIGSTOP {
 		suspend(c.cmd.Process.Pid)

@@ -11,8 +11,8 @@ import (
 )
 
 // suspend stops a process with SIGSTOP, and waits until it has stopped or exited. The kernel stops
-// the threads only when one of them runs and takes the signal. Until then, the others can respond to
-// requests.
+// the threads only when one of them runs and takes the signal. Until then, the others can respond
+// to requests.
 func suspend(pid int) {
 	for deadline := time.Now().Add(timeout); time.Now().Before(deadline); <-time.After(time.Millisecond) {
 		if syscall.Kill(pid, syscall.SIGSTOP) != nil {

@@ -59,7 +59,7 @@ func TestScenarioStartWithoutTheDatabaseNeedsAPeerOrItsOwnRow(t *testing.T) {
 		b.offline, c.offline = true, true
 		w.run(2 * time.Second)
 		for w.heal(); !b.rows.listsSelf && b.members.Len() == 1; w.run(time.Millisecond) {
-			require.NoError(t, w.err) // Time stands still after a failure.
+			require.NoError(t, w.err) // After a failure, w.run does not advance the simulated clock.
 			require.False(t, b.usesCache(), "a report from another newcomer says nothing about the older nodes")
 		}
 		require.NoError(t, w.err)

@@ -59,27 +59,27 @@ func (s Schedules) Missing(ctx context.Context, names []string) (missing []strin
 
 // InsertSchedule inserts a schedule that is first due at next, unless its name exists.
 func (s Schedules) InsertSchedule(ctx context.Context, c *Schedule, next int64) (bool, error) {
-	n, err := s.exec(ctx, `INSERT INTO nines_job_schedules (spec, zone, kind, queue, args, catch_up,
+	n, err := s.execIdempotent(ctx, `INSERT INTO nines_job_schedules (spec, zone, kind, queue, args, catch_up,
 		overlap, limit_key, limit_max, priority, max_attempts, catch_max, jitter_us, deadline_us,
 		next_us, name, paused, last_us) VALUES (`+marks(16)+`,0,0) `+
 		s.ifMySQL(`ON DUPLICATE KEY UPDATE name=VALUES(name)`, `ON CONFLICT (name) DO NOTHING`),
 		s.scheduleValues(c, next, c.Name)...)
-	return n == 1, s.markUnknownOutcome(ctx, err, false)
+	return n == 1, err
 }
 
 // UpdateSchedule replaces a schedule if it is still due at oldNext.
 func (s Schedules) UpdateSchedule(ctx context.Context, c *Schedule, oldNext, next int64) (bool, error) {
-	n, err := s.exec(ctx, `UPDATE nines_job_schedules SET spec=?, zone=?, kind=?, queue=?, args=?,
+	n, err := s.execIdempotent(ctx, `UPDATE nines_job_schedules SET spec=?, zone=?, kind=?, queue=?, args=?,
 		catch_up=?, overlap=?, limit_key=?, limit_max=?, priority=?, max_attempts=?, catch_max=?,
 		jitter_us=?, deadline_us=?, next_us=? WHERE name=? AND next_us=?`, s.scheduleValues(c, next, c.Name, oldNext)...)
-	return n == 1, s.markUnknownOutcome(ctx, err, false)
+	return n == 1, err
 }
 
 // PauseSchedule pauses or resumes a schedule if it has not changed since c was read.
 func (s Schedules) PauseSchedule(ctx context.Context, c *Schedule, on bool, next int64) (bool, error) {
-	n, err := s.exec(ctx, `UPDATE nines_job_schedules SET paused=?, next_us=?
+	n, err := s.execIdempotent(ctx, `UPDATE nines_job_schedules SET paused=?, next_us=?
 		WHERE name=? AND next_us=? AND paused=?`, flag(on), next, c.Name, c.NextUS, flag(c.Paused))
-	return n == 1, s.markUnknownOutcome(ctx, err, false)
+	return n == 1, err
 }
 
 // DeleteSchedule deletes a schedule, cancels its waiting jobs, and reports whether it found either.

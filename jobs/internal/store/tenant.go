@@ -263,10 +263,10 @@ func (s Tenants) lockTenant(ctx context.Context, tenant string) error {
 
 // SetTenantRate sets a tenant's rate limit. Jobs that started under an earlier limit still count.
 func (s Tenants) SetTenantRate(ctx context.Context, tenant string, most int, interval time.Duration) error {
-	err := s.run(ctx, `INSERT INTO nines_job_tenants (name, rate_max, rate_us) VALUES (?,?,?) `+
+	_, err := s.execIdempotent(ctx, `INSERT INTO nines_job_tenants (name, rate_max, rate_us) VALUES (?,?,?) `+
 		s.ifMySQL(`ON DUPLICATE KEY UPDATE`, `ON CONFLICT (name) DO UPDATE SET`)+` rate_max=?, rate_us=?`,
 		s.storedKey(tenant), most, interval.Microseconds(), most, interval.Microseconds())
-	return s.markUnknownOutcome(ctx, err, false)
+	return err
 }
 
 // PruneTenants deletes a batch of the rows that have no limit of their own and no recent start, and

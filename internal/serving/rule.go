@@ -48,7 +48,7 @@ func Decide(processes []Process, silent int) Verdict {
 		if grouped[seed] {
 			continue
 		}
-		group := []candidate{all[seed]}
+		group := append(make([]candidate, 0, len(all)), all[seed])
 		for i, c := range all {
 			if i != seed && !slices.ContainsFunc(group, c.apartFrom) {
 				group, grouped[i] = append(group, c), true
@@ -73,16 +73,20 @@ func Decide(processes []Process, silent int) Verdict {
 // candidate is a process with the result of the rule's first step.
 type candidate struct {
 	Process
-	digest Set
+	digest Set // empty if no process misses a link
 	fit    bool
 }
 
 // rank returns the processes in the order in which they join a group.
 func rank(processes []Process) []candidate {
 	all := make([]candidate, len(processes))
+	split := slices.ContainsFunc(processes, func(p Process) bool { return p.Apart != "" })
 	for i, p := range processes {
 		outclassed := p.Faults != "" && slices.ContainsFunc(processes, p.worseThan)
-		all[i] = candidate{p, digest(p.ID), !p.Unable && !outclassed}
+		all[i] = candidate{Process: p, fit: !p.Unable && !outclassed}
+		if split {
+			all[i].digest = digest(p.ID)
+		}
 	}
 	slices.SortFunc(all, func(a, b candidate) int {
 		return cmp.Or(b.fitForRequests()-a.fitForRequests(), count(b.fit)-count(a.fit), cmp.Compare(a.ID, b.ID))

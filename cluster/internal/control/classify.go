@@ -29,7 +29,7 @@ type classifier struct {
 // classify returns every other process of which the node knows.
 func (m *Machine) classify(now time.Time) []process {
 	c, self := classifier{Machine: m, now: now}, m.id()
-	var all []process
+	all := make([]process, 0, m.members.Len())
 	outside := slices.AppendSeq(slices.Collect(maps.Keys(m.rows.outsiders)), maps.Keys(m.reports.received))
 	for id, p := range m.members.All() {
 		switch {

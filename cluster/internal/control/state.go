@@ -109,7 +109,8 @@ type census struct {
 }
 
 func takeCensus(self string, processes []process) census {
-	c := census{side: []string{self}}
+	n := len(processes) + 1
+	c := census{side: append(make([]string, 0, n), self), running: make([]serving.Process, 0, n)}
 	for _, p := range processes {
 		e := p.effects()
 		c.effects |= e

@@ -280,8 +280,15 @@ func (c *PostgresCluster) until(i int, query string) {
 
 // postgresTemplate returns the data directory that every server starts from. It has the empty
 // database "app". All clusters therefore have the same system identifier.
+//
+// To be quick to copy, it has an almost empty log and no template0. Instead, template1 accepts no
+// sessions, which would keep CREATE DATABASE from copying it.
 func postgresTemplate(install engine.PostgresInstall) (string, error) {
-	const create = `echo "CREATE DATABASE app" | "$0" --single -F -c exit_on_error=on -D "$1" postgres`
+	const create = `echo "ALTER DATABASE template0 IS_TEMPLATE false ALLOW_CONNECTIONS true
+		ALTER DATABASE template0 RENAME TO app
+		GRANT TEMPORARY ON DATABASE app TO PUBLIC
+		ALTER DATABASE template1 ALLOW_CONNECTIONS false
+		SELECT pg_switch_wal()" | "$0" --single -F -c exit_on_error=on -c wal_recycle=off -D "$1" postgres`
 	program, recipe := install.Program("postgres"), fmt.Sprint(install.InitCommand(""), create)
 	return template("postgres", program, recipe, func(data string) error {
 		if err := run(postgresUser(), install.InitCommand(data)...); err != nil {
@@ -322,8 +329,7 @@ func (e *postgresEngine) database(t testing.TB) (driver, dsn string) {
 			return err
 		})
 	}
-	// A database cannot be copied while it has a session, and template0 accepts none.
-	create := "CREATE DATABASE " + name + " TEMPLATE template0"
+	create := "CREATE DATABASE " + name
 	version, _ := os.ReadFile(filepath.Join(at.Dir, "PG_VERSION"))
 	if major, _ := strconv.Atoi(strings.TrimSpace(string(version))); major >= 15 {
 		create += " STRATEGY FILE_COPY" // The default also writes every page to the log.

@@ -61,24 +61,28 @@ func (p *postgres) pidFile() []string {
 	return strings.Split(string(b), "\n")
 }
 
-// pid returns the postmaster's process ID, or an ID that no process can have if it is not running.
+// noProcess is an ID that no process can have.
+const noProcess = 1 << 30
+
+// pid returns the postmaster's process ID, or noProcess if it is not running.
 func (p *postgres) pid() int {
 	pid, err := strconv.Atoi(strings.TrimSpace(p.pidFile()[0]))
 	if err != nil {
-		return 1 << 30
+		return noProcess
 	}
 	cwd, err := os.Readlink(fmt.Sprintf("/proc/%d/cwd", pid))
 	if err != nil || cwd != p.dir {
-		return 1 << 30
+		return noProcess
 	}
 	return pid
 }
 
-// stop shuts the server down immediately, in a way that releases its shared memory.
+// stop shuts the server down immediately, in a way that releases its shared memory. The postmaster
+// removes its pid file last.
 func (p *postgres) stop() {
 	_ = syscall.Kill(p.pid(), syscall.SIGQUIT)
 	signalAll(p.dir, syscall.SIGCONT)
-	for deadline := time.Now().Add(5 * time.Second); time.Now().Before(deadline) && len(inside(p.dir)) > 0; {
+	for deadline := time.Now().Add(5 * time.Second); time.Now().Before(deadline) && p.pid() != noProcess; {
 		<-time.After(5 * time.Millisecond)
 	}
 	p.kill()

@@ -23,7 +23,7 @@ func (p *postgres) stopShipping(t testing.TB) {
 		}
 		process := fmt.Sprint("SELECT count(*) > 0 FROM pg_stat_activity WHERE pid = ", pid)
 		if err := wait(func(ctx context.Context) error {
-			_ = syscall.Kill(pid, syscall.SIGSTOP)
+			suspend(pid)
 			err := admin.Assert(ctx, process+" AND wait_event = 'WalSenderMain'")
 			if err != nil {
 				_ = syscall.Kill(pid, syscall.SIGCONT)

@@ -72,7 +72,11 @@ func (f then) Read([]byte) (int, error) { f(); return 0, io.EOF }
 
 func TestConformance(t *testing.T) {
 	t.Parallel()
-	expiringtest.Each(t, lab.Databases(), func(t *testing.T, db *nines.DB) {
+	databases := lab.Databases()
+	if !lab.AllEngines() {
+		clear(databases) // Each adds one of every dialect, and TestLargeFiles uses the others.
+	}
+	expiringtest.Each(t, databases, func(t *testing.T, db *nines.DB) {
 		filestoretest.Run(t, func(t *testing.T) *filestore.Store {
 			s := open(t, db)
 			expiringtest.Exec(t, db, `DELETE FROM nines_files`)

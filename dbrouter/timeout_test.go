@@ -126,7 +126,8 @@ func testTimedOutWriteEnds(t *testing.T, e engine) {
 	}()
 	running := e.pick(
 		"SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND wait_event_type = 'Lock'",
-		"SELECT count(*) FROM information_schema.PROCESSLIST WHERE DB = DATABASE() AND INFO LIKE 'UPDATE%'")
+		"SELECT count(*) FROM "+lab.ProcessList+
+			" WHERE db = DATABASE() AND command IN ('Query', 'Execute') AND id <> CONNECTION_ID()")
 	require.Eventually(t, func() bool {
 		var n int
 		return len(results) == 3 && e.bare.Get(&n, running) == nil && n == 0

@@ -61,10 +61,10 @@ func (r *Run) Within(what string, times Times, q float64, bound time.Duration) {
 
 // Best calls measure until one run meets all its bounds, and fails the test if none does. Retrying
 // is sound because a busy machine can only make a run slower. It makes three attempts if Long is
-// true, and otherwise five.
+// true, and otherwise one, which should check no bound.
 func Best(t testing.TB, measure func(r *Run)) {
 	t.Helper()
-	runs := 5
+	runs := 1
 	if Long() {
 		runs = 3
 	}

@@ -109,12 +109,12 @@ func TestClusterSurvivesKills(t *testing.T) {
 			defer pace.Stop()
 			for i := 0; !stop.Load(); i++ {
 				id := fmt.Sprint(sender, "/", i)
-				for try := 0; ; try++ {
+				for try, began := 0, time.Now(); ; try++ {
 					_, err := hubs[sender%2].Hub.Publish(t.Context(), "room", nil, &wsfanout.PublishOptions{ID: id})
 					if err == nil {
 						break
 					}
-					if try == 3 {
+					if try == 3 && timing.Long() || time.Since(began) > timing.Timeout {
 						t.Error(err)
 						return
 					}

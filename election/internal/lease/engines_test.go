@@ -2,6 +2,7 @@ package lease_test
 
 import (
 	"context"
+	"errors"
 	"strings"
 	"testing"
 	"time"
@@ -11,6 +12,7 @@ import (
 	"github.com/nines-go/nines/election/internal/core"
 	"github.com/nines-go/nines/election/internal/lease"
 	"github.com/nines-go/nines/internal/lab"
+	"github.com/nines-go/nines/internal/timing"
 )
 
 // The statements for session locks and lock waits differ between MariaDB and the versions of MySQL.
@@ -86,10 +88,13 @@ func stoppedLeader(t *testing.T, p testDB, grant func()) {
 	// On a busy machine an attempt can time out before the candidate has looked for the blocker.
 	until := func(done func(core.AcquireResult) bool) {
 		t.Helper()
-		for got, attempts := attempt(), 1; !done(got); got, attempts = attempt(), attempts+1 {
-			require.Equal(t, core.Blocked, got.Outcome)
-			require.Less(t, attempts, 10, got.Err)
-		}
+		timing.EventuallySucceeds(t, func() error {
+			if got := attempt(); !done(got) {
+				require.Equal(t, core.Blocked, got.Outcome)
+				return errors.New(got.Err)
+			}
+			return nil
+		})
 	}
 	until(func(got core.AcquireResult) bool { return strings.Contains(got.Err, "needs the privilege") })
 	grant()

@@ -1,6 +1,6 @@
-# make test          install the test servers, then test the library; RACE=1 adds the race detector
+# make test          install the test servers, then test the root module; RACE=1 adds the race detector
 # make test-stalls   make test and the integration tests five times, with each test stopped for 3 s in every 10 s
-# make test-system   integration tests, then whole programs: browsers, proxies, upgrades, a short soak, the documentation
+# make test-system   nested modules and integration tests, then whole programs: browsers, proxies, upgrades, a short soak, the documentation
 # make test-engines  test on every supported server, and with the newest dependencies and Go release
 # make check         formatting, modules, linters, API compatibility, cross-compilation
 # make bench         ours beside the limit and the peers, one run

@@ -75,6 +75,17 @@ func testOwnWrites(t *testing.T, s *setup) {
 			})
 		},
 	}
+	if s.pooler { // It keeps a client on one server session only within a transaction.
+		writes["prepared"] = func() error {
+			return r.RunTx(ctx, nil, func(tx *sqlx.Tx) error {
+				st, err := tx.Prepare(add)
+				require.NoError(t, err)
+				defer st.Close()
+				_, err = st.Exec()
+				return err
+			})
+		}
+	}
 	count := func() (n, server int) {
 		require.NoError(t, db.QueryRow("SELECT count(*), "+s.port+" FROM mine").Scan(&n, &server))
 		return n, s.at(server)

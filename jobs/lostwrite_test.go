@@ -19,7 +19,10 @@ import (
 )
 
 // crashingDialer imitates a server that dies after it commits a write, before it responds.
-type crashingDialer struct{ armed, down atomic.Bool }
+type crashingDialer struct {
+	armed, down atomic.Bool
+	refusal     error // of dials while it is down; if nil, the server is back at once
+}
 
 func (d *crashingDialer) DialTimeout(network, addr string, _ time.Duration) (net.Conn, error) {
 	return d.Dial(network, addr)
@@ -27,7 +30,11 @@ func (d *crashingDialer) DialTimeout(network, addr string, _ time.Duration) (net
 
 func (d *crashingDialer) Dial(network, addr string) (net.Conn, error) {
 	if d.down.Load() {
-		return nil, &net.OpError{Op: "dial", Net: network, Err: syscall.ECONNREFUSED}
+		if d.refusal != nil {
+			return nil, d.refusal
+		}
+		d.armed.Store(false)
+		d.down.Store(false)
 	}
 	conn, err := net.Dial(network, addr)
 	if err != nil {
@@ -60,7 +67,7 @@ func TestCrashAfterACommitIsAnUnknownOutcome(t *testing.T) {
 	ctx, b := t.Context(), newTestbed(t, "postgres")
 	connector, err := pq.NewConnector(b.dsn)
 	require.NoError(t, err)
-	var d crashingDialer
+	d := crashingDialer{refusal: &net.OpError{Op: "dial", Err: syscall.ECONNREFUSED}}
 	connector.Dialer(&d)
 	db := sqlx.NewDb(sql.OpenDB(connector), "postgres")
 	defer db.Close()
@@ -87,4 +94,17 @@ func TestCrashAfterACommitIsAnUnknownOutcome(t *testing.T) {
 	unknown(r.Retry(ctx, id))
 	_, err = r.Enqueue(ctx, note{}, nil)
 	unknown(err)
+
+	d.down.Store(true)
+	err = r.SetTenantRateLimit(ctx, "a", rate)
+	assert.ErrorIs(t, err, syscall.ECONNREFUSED)
+	assert.NotErrorIs(t, err, jobs.ErrUnknownOutcome, "nothing was sent")
+	d.down.Store(false)
+
+	d.refusal = &pq.Error{Code: "57P03", Message: "the database system is in recovery mode"}
+	unknown(r.SetTenantRateLimit(ctx, "a", rate))
+
+	d.refusal = nil
+	assert.NoError(t, r.SetSchedule(ctx, "s", jobs.Every(time.Hour), note{}, nil), "it is repeated")
+	assert.False(t, d.armed.Load(), "a response was lost")
 }

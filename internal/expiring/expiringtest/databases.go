@@ -39,7 +39,7 @@ func SQLite(t testing.TB) *nines.DB {
 }
 
 // Each runs a parallel subtest on each of lab's databases, and on the driver settings that change
-// how statements behave. Three that resemble others run only with lab.AllEngines.
+// how statements behave. Two that resemble others run only with lab.AllEngines.
 func Each(t *testing.T, databases map[string]func(testing.TB) (string, string), test func(*testing.T, *nines.DB)) {
 	databases["pgx, serializable"] = func(t testing.TB) (string, string) {
 		_, dsn := lab.Database(t)
@@ -59,7 +59,6 @@ func Each(t *testing.T, databases map[string]func(testing.TB) (string, string), 
 		return driver, file + "?_pragma=synchronous(off)"
 	}
 	if !lab.AllEngines() {
-		delete(databases, "sqlite")
 		delete(databases, "mariadb")
 		delete(databases, "pgx, simple protocol")
 	}

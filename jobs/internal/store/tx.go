@@ -123,7 +123,9 @@ func (s *Store) Once(ctx context.Context, fn func(*Store) error) error {
 	if s.strict.Load() {
 		return s.InTx(ctx, fn)
 	}
-	if s.resends() {
+	// nines.DB has the method of routed even without a router, and the name "postgres" for any
+	// driver.
+	if _, ok := s.db.(routed); s.d == dialect.Postgres && (!ok || s.db.DriverName() == "postgres") {
 		conn, err := s.liveConn(ctx)
 		if err != nil {
 			return err
@@ -134,19 +136,18 @@ func (s *Store) Once(ctx context.Context, fn func(*Store) error) error {
 	return s.markUnknownOutcome(ctx, fn(s), false)
 }
 
-// resends reports whether database/sql may repeat a statement that the server has received.
-func (s *Store) resends() bool {
-	// nines.DB has the method of routed even without a router, and the name "postgres" for any
-	// driver.
-	_, ok := s.db.(routed)
-	return s.d == dialect.Postgres && (!ok || s.db.DriverName() == "postgres")
-}
-
-// execIdempotent is exec for an application's write that may be sent twice. The error is that of
-// the last attempt, so even a failed dial does not show that nothing was written.
-func (s *Store) execIdempotent(ctx context.Context, query string, args ...any) (int64, error) {
-	n, err := s.exec(ctx, query, args...)
-	return n, s.markUnknownOutcome(ctx, err, s.resends())
+// execIdempotent is exec for an application's write that may be sent twice. It repeats the write in
+// the place of database/sql, which would return only the last error and so hide an unknown outcome.
+func (s *Store) execIdempotent(ctx context.Context, query string, args ...any) (n int64, err error) {
+	write := func(s *Store) (err error) {
+		n, err = s.exec(ctx, query, args...)
+		return err
+	}
+	err = s.Once(ctx, write)
+	if errors.Is(err, ErrUnknownOutcome) && errors.Is(err, driver.ErrBadConn) && write(s) == nil {
+		return n, nil
+	}
+	return n, err
 }
 
 // liveConn returns a connection that is not known to be dead, so that a database restart does not

@@ -70,6 +70,23 @@ func publish(t *testing.T, proxy string) (version string) {
 	return version
 }
 
+// downloadForTidy downloads the modules that only go mod tidy needs. An application can select older
+// versions of them than the root module does, because its module graph is pruned.
+func downloadForTidy(t *testing.T) {
+	tree, err := filepath.Abs(root)
+	require.NoError(t, err)
+	app := t.TempDir()
+	for name, text := range map[string]string{
+		"go.mod": fmt.Sprintf("module app\ngo 1.26.0\nrequire %[1]s v0.0.0\nreplace %[1]s => %[2]q\n", module, tree),
+		"app.go": fmt.Sprintf("package app\nimport _ %q\n", module+"/ha"),
+	} {
+		require.NoError(t, os.WriteFile(filepath.Join(app, name), []byte(text), 0o600))
+	}
+	for _, dir := range []string{tree, app} {
+		_ = exec.Command("go", "-C", dir, "mod", "tidy", "-diff").Run() // It fails if there is a difference.
+	}
+}
+
 // userEnv returns an environment in which the go command finds the working tree as a published
 // module. Its dependencies come from the module cache, so their compiled packages are reused.
 func userEnv(t *testing.T) []string {
@@ -86,8 +103,7 @@ func userEnv(t *testing.T) []string {
 			require.NoError(t, os.Remove(file))
 		}
 	})
-	// This downloads the modules that only go mod tidy needs. Its verdict is for make check.
-	_ = exec.Command("go", "-C", root, "mod", "tidy", "-diff").Run()
+	downloadForTidy(t)
 	flags := append(buildflags.Same(), "-modcacherw", "-buildvcs=false", "-ldflags=-w")
 	return append(os.Environ(), "GOWORK=off", "GOSUMDB=off", "GOFLAGS='"+strings.Join(flags, "' '")+"'",
 		"GOPROXY=file://"+proxy+",file://"+downloads)

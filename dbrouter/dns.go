@@ -38,7 +38,9 @@ func watchDNS(ctx context.Context, wg *sync.WaitGroup, dsn string) *dnsWatcher {
 			w.names = append(w.names, name)
 		}
 	}
-	if len(w.names) > 0 {
+	// A simulated host has no address. If a synctest bubble made the process's first lookup, the
+	// resolver's state would belong to it, and any lookup outside it would crash.
+	if len(w.names) > 0 && !datasource.IsSimulated(dsn) {
 		wg.Go(func() { w.watch(ctx) })
 	}
 	return w

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -17,6 +18,7 @@ import (
 	"github.com/nines-go/nines/dbrouter"
 	"github.com/nines-go/nines/dbrouter/dbrouterprom"
 	"github.com/nines-go/nines/dbrouter/dbroutertest"
+	"github.com/nines-go/nines/internal/bubble"
 	"github.com/nines-go/nines/internal/promtest"
 	"github.com/nines-go/nines/internal/stretch"
 	"github.com/nines-go/nines/internal/timing"
@@ -80,7 +82,9 @@ nines_dbrouter_pool_connections{database="main",role="replica",source="db1:5432/
 	require.PanicsWithValue(t, "dbrouterprom: NewCollector of a nil Source", func() { dbrouterprom.NewCollector(nil, nil) })
 }
 
-func TestEventsChangeTheMetrics(t *testing.T) {
+func TestEventsChangeTheMetrics(t *testing.T) { bubble.Test(t, testEvents) }
+
+func testEvents(t *testing.T) {
 	c, router := start(t, 1)
 	r := registry(t, router, nil)
 	timing.Eventually(t, func() bool {
@@ -89,25 +93,13 @@ func TestEventsChangeTheMetrics(t *testing.T) {
 	})
 	require.NotContains(t, promtest.Scrape(t, r), "secret")
 	const replica = `{role="replica",source="server1:5432/test"}`
-	awaitReplica := func(up string) {
-		timing.Eventually(t, func() bool {
-			return strings.Contains(promtest.Scrape(t, r), "nines_dbrouter_source_up"+replica+" "+up)
-		})
-	}
-	// Only a read counts as a failure, so the kill is repeated if a probe notices it first.
-	for attempt := 1; ; attempt++ {
-		c.Server(1).Kill()
-		for range 200 { // a replica that has just returned gets only a share of the reads
-			_ = router.Replica().GetContext(t.Context(), &struct{ Server, Writes int }{}, "SELECT 1")
-		}
-		awaitReplica("0")
-		if !strings.Contains(promtest.Scrape(t, r), "nines_dbrouter_source_failed_total"+replica+" 0\n") {
-			break
-		}
-		require.Less(t, attempt, 100, "no read failed on the replica")
-		c.Server(1).Start()
-		awaitReplica("1")
-	}
+	synctest.Wait() // Only a read counts as a failure, so no probe may notice the kill first.
+	c.Server(1).Kill()
+	require.NoError(t, router.Replica().GetContext(t.Context(), &struct{ Server, Writes int }{}, "SELECT 1"))
+	timing.Eventually(t, func() bool {
+		return strings.Contains(promtest.Scrape(t, r), "nines_dbrouter_source_up"+replica+" 0")
+	})
+	require.Contains(t, promtest.Scrape(t, r), "nines_dbrouter_source_failed_total"+replica+" 1\n")
 	c.Server(0).Kill()
 	timing.Eventually(t, func() bool { return strings.Contains(promtest.Scrape(t, r), "nines_dbrouter_ready 0\n") })
 	c.Server(0).Start()

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/nines-go/nines/dbrouter"
+	"github.com/nines-go/nines/internal/datasource"
 )
 
 // Cluster simulates a master, server 0, and its replicas. By default replicas apply writes at once.
@@ -42,9 +43,7 @@ func (c *Cluster) Config() dbrouter.Config {
 }
 
 // DSN is the data source of server i.
-func (c *Cluster) DSN(i int) string {
-	return fmt.Sprintf("host=server%d password=secret dbname=test", i)
-}
+func (c *Cluster) DSN(i int) string { return datasource.Simulated(i) }
 
 // Connector implements dbrouter.Config.Connector.
 func (c *Cluster) Connector(dataSource string) (driver.Connector, error) {

@@ -28,3 +28,13 @@ func FuzzRedact(f *testing.F) {
 		}
 	})
 }
+
+func FuzzIsSimulated(f *testing.F) {
+	f.Add(0, " port=5432")
+	f.Add(12, "ing")
+	f.Fuzz(func(t *testing.T, i int, extra string) {
+		dsn := datasource.Simulated(i)
+		require.Equal(t, extra == "", datasource.IsSimulated(dsn+extra))
+		require.Equal(t, extra == "", datasource.IsSimulated(extra+dsn))
+	})
+}

@@ -5,8 +5,6 @@ import (
 	"database/sql"
 	"database/sql/driver"
 	"errors"
-	"fmt"
-	"net"
 	"time"
 
 	"github.com/nines-go/nines/internal/dialect"
@@ -17,7 +15,7 @@ type beginner interface {
 	BeginTx(ctx context.Context, opts *sql.TxOptions) (*sql.Tx, error)
 }
 
-const serializationFailure, lockNotAvailable = "40001", "55P03"
+const serializationFailure, lockNotAvailable, readOnly = "40001", "55P03", "25006"
 
 // takeWriteLock waits for SQLite's write lock. A transaction that reads first cannot write once
 // another process has written.
@@ -116,62 +114,6 @@ func (s *Store) transact(ctx context.Context, on beginner, opts *sql.TxOptions, 
 	return nil
 }
 
-// Once runs statements that must not be sent twice. lib/pq, and pgx in its simple protocol, report
-// a bad connection even after sending a statement, and database/sql then repeats it. It does not
-// repeat statements of a transaction or of a single connection, and dbrouter repeats none.
-func (s *Store) Once(ctx context.Context, fn func(*Store) error) error {
-	if s.strict.Load() {
-		return s.InTx(ctx, fn)
-	}
-	// nines.DB has the method of routed even without a router, and the name "postgres" for any
-	// driver.
-	if _, ok := s.db.(routed); s.d == dialect.Postgres && (!ok || s.db.DriverName() == "postgres") {
-		conn, err := s.liveConn(ctx)
-		if err != nil {
-			return err
-		}
-		defer conn.Close()
-		return s.markUnknownOutcome(ctx, fn(s.bind(conn)), true)
-	}
-	return s.markUnknownOutcome(ctx, fn(s), false)
-}
-
-// execIdempotent is exec for an application's write that may be sent twice. It repeats the write in
-// the place of database/sql, which would return only the last error and so hide an unknown outcome.
-func (s *Store) execIdempotent(ctx context.Context, query string, args ...any) (n int64, err error) {
-	write := func(s *Store) (err error) {
-		n, err = s.exec(ctx, query, args...)
-		return err
-	}
-	err = s.Once(ctx, write)
-	if errors.Is(err, ErrUnknownOutcome) && errors.Is(err, driver.ErrBadConn) && write(s) == nil {
-		return n, nil
-	}
-	return n, err
-}
-
-// liveConn returns a connection that is not known to be dead, so that a database restart does not
-// give the next writes an unknown outcome. pgx checks idle connections itself, but lib/pq does not.
-func (s *Store) liveConn(ctx context.Context) (*sql.Conn, error) {
-	for tries := 1; ; tries++ {
-		conn, err := s.db.Conn(ctx)
-		if err != nil || s.db.DriverName() != "postgres" {
-			return conn, err
-		}
-		if err = conn.PingContext(ctx); err == nil {
-			return conn, nil
-		}
-		_ = conn.Close()
-		if !errors.Is(err, driver.ErrBadConn) || tries == maxDeadConns {
-			return nil, err
-		}
-	}
-}
-
-// maxDeadConns is more than the idle connections of any reasonable pool. Each failed ping closes
-// one.
-const maxDeadConns = 200
-
 func (s *Store) duplicateKey(err error) bool {
 	return dialect.MySQL.HasCode(err, 1062) || dialect.State(err) == "23505"
 }
@@ -183,25 +125,6 @@ func (s *Store) deadlock(err error) bool {
 }
 
 func (s *Store) lockTimeout(err error) bool { return s.d == dialect.MySQL && s.d.HasCode(err, 1205) }
-
-// markUnknownOutcome adds ErrUnknownOutcome to the error of a statement that may have been sent,
-// unless the error is the server's response. The response to a cancellation does not count, because
-// PostgreSQL may act on one after it has committed.
-func (s *Store) markUnknownOutcome(ctx context.Context, err error, sent bool) error {
-	if err == nil || s.d == dialect.SQLite || errors.Is(err, ErrUnknownOutcome) || errors.Is(err, ErrDuplicate) || errors.Is(err, ErrNotFound) {
-		return err
-	}
-	canceled := ctx.Err() != nil && dialect.State(err) == "57014"
-	if _, coded := s.d.Code(err); !canceled && (coded || dialect.State(err) != "") {
-		return err
-	}
-	var unsent interface{ SafeToRetry() bool }
-	var network *net.OpError
-	if !sent && (errors.Is(err, driver.ErrBadConn) || errors.As(err, &unsent) && unsent.SafeToRetry() || errors.As(err, &network) && network.Op == "dial") {
-		return err
-	}
-	return fmt.Errorf("%w: %w", ErrUnknownOutcome, err)
-}
 
 // locked runs fn in a transaction that holds the lock on a name.
 func (s *Store) locked(ctx context.Context, name string, fn func(tx *Store) error) error {

@@ -1,0 +1,129 @@
+package store
+
+import (
+	"context"
+	"database/sql"
+	"database/sql/driver"
+	"errors"
+	"fmt"
+	"net"
+	"strings"
+
+	"github.com/nines-go/nines/internal/dialect"
+)
+
+// Once runs statements that must not be sent twice. lib/pq, and pgx in its simple protocol, report
+// a bad connection even after sending a statement, and database/sql then repeats it. It does not
+// repeat statements of a transaction or of a single connection, and dbrouter repeats none.
+func (s *Store) Once(ctx context.Context, fn func(*Store) error) error {
+	if s.strict.Load() {
+		return s.InTx(ctx, fn)
+	}
+	// nines.DB has the method of routed even without a router, and the name "postgres" for any
+	// driver.
+	if _, ok := s.db.(routed); s.d == dialect.Postgres && (!ok || s.db.DriverName() == "postgres") {
+		// Only the router's pool waits for the next master in a switchover.
+		if err := s.onLiveConn(ctx, fn); dialect.State(err) != readOnly || !s.hasRouter(ctx) {
+			return err
+		}
+	}
+	return s.markUnknownOutcome(ctx, fn(s), false)
+}
+
+func (s *Store) onLiveConn(ctx context.Context, fn func(*Store) error) error {
+	conn, err := s.liveConn(ctx)
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+	return s.markUnknownOutcome(ctx, fn(s.bind(conn)), true)
+}
+
+// hasRouter reports whether the database is a dbrouter.Master, or wraps a handle of a router.
+func (s *Store) hasRouter(ctx context.Context) (ok bool) {
+	if _, ok := s.db.(interface {
+		routed
+		DB() *sql.DB
+	}); ok {
+		return true
+	}
+	if conn, err := s.db.Conn(ctx); err == nil {
+		defer conn.Close()
+		_ = conn.Raw(func(c any) error { _, ok = c.(routed); return nil })
+	}
+	return ok
+}
+
+// execIdempotent is exec for an application's write that may be sent twice. It repeats the write in
+// the place of database/sql, which would return only the last error and so hide an unknown outcome.
+func (s *Store) execIdempotent(ctx context.Context, query string, args ...any) (n int64, err error) {
+	write := func(s *Store) (err error) {
+		n, err = s.exec(ctx, query, args...)
+		return err
+	}
+	if s.hasRouter(ctx) {
+		err = write(s)
+		return n, s.markUnknownOutcome(ctx, err, false)
+	}
+	err = s.Once(ctx, write)
+	if errors.Is(err, ErrUnknownOutcome) && errors.Is(err, driver.ErrBadConn) && write(s) == nil {
+		return n, nil
+	}
+	return n, err
+}
+
+// liveConn returns a connection that is not known to be dead, so that a database restart does not
+// give the next writes an unknown outcome. pgx checks idle connections itself, but lib/pq does not.
+func (s *Store) liveConn(ctx context.Context) (*sql.Conn, error) {
+	for tries := 1; ; tries++ {
+		conn, err := s.db.Conn(ctx)
+		if err != nil || s.db.DriverName() != "postgres" {
+			return conn, err
+		}
+		if err = conn.PingContext(ctx); err == nil {
+			return conn, nil
+		}
+		_ = conn.Close()
+		if !errors.Is(err, driver.ErrBadConn) || tries == maxDeadConns {
+			return nil, err
+		}
+	}
+}
+
+// maxDeadConns is more than the idle connections of any reasonable pool. Each failed ping closes
+// one.
+const maxDeadConns = 200
+
+// markUnknownOutcome adds ErrUnknownOutcome to the error of a statement that may have been sent,
+// unless the server has refused it.
+func (s *Store) markUnknownOutcome(ctx context.Context, err error, sent bool) error {
+	if err == nil || s.d == dialect.SQLite || errors.Is(err, ErrUnknownOutcome) || errors.Is(err, ErrDuplicate) || errors.Is(err, ErrNotFound) {
+		return err
+	}
+	if s.refused(ctx, err) {
+		return err
+	}
+	var unsent interface{ SafeToRetry() bool }
+	var network *net.OpError
+	if !sent && (errors.Is(err, driver.ErrBadConn) || errors.As(err, &unsent) && unsent.SafeToRetry() || errors.As(err, &network) && network.Op == "dial") {
+		return err
+	}
+	return fmt.Errorf("%w: %w", ErrUnknownOutcome, err)
+}
+
+// refused reports whether err is a response that shows that a write had no effect. A session can be
+// ended or canceled after its commit, and a pooler reports the loss of its server with a code too.
+func (s *Store) refused(ctx context.Context, err error) bool {
+	if code, ok := s.d.Code(err); ok {
+		// A shutdown, a killed connection, and the two codes of a lost server that proxies pass on.
+		return code != 1053 && code != 1927 && code != 2006 && code != 2013
+	}
+	switch state := dialect.State(err); state {
+	case "", "57P01", "57P02": // no response, or a shutdown
+		return false
+	case "57014":
+		return ctx.Err() == nil
+	default:
+		return !strings.HasPrefix(state, "08")
+	}
+}

@@ -74,7 +74,7 @@ func TestConformance(t *testing.T) {
 	t.Parallel()
 	databases := lab.Databases()
 	if !lab.AllEngines() {
-		clear(databases) // Each adds one of every dialect.
+		delete(databases, "sqlite") // Each adds SQLite with stricter settings.
 	}
 	expiringtest.Each(t, databases, func(t *testing.T, db *nines.DB) {
 		filestoretest.Run(t, func(t *testing.T) *filestore.Store {

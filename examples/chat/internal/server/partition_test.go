@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -81,7 +82,10 @@ func TestPartition(t *testing.T) {
 			say(s, text)
 		}
 	}
-	require.False(t, all(), "the cut did not cut")
+	// A gap can be filled from the table at any time, but nothing else crosses the cut.
+	for _, m := range sockets[2].got() {
+		require.False(t, !m.Filled && strings.HasPrefix(m.ID, "side0"), "%s crossed the cut", m.ID)
+	}
 	networks[2].Heal()
 	require.Eventually(t, all, long, poll, "somebody is not shown what the other side said")
 	// The shutdown has a real timeout, which the rest of the healing must not use up.

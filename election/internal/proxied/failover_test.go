@@ -60,7 +60,9 @@ func TestProxyDuringHandovers(t *testing.T) {
 			}
 		})
 	}
-	for range 6 {
+	// A handover can be so quick that no request meets it.
+	waited := func() uint64 { return a.proxy.Stats().Waited + b.proxy.Stats().Waited }
+	for n, limit := 0, timing.Context(t); n < 6 || waited() == 0 && limit.Err() == nil; n++ {
 		before := done.Load()
 		timing.Eventually(t, func() bool { return done.Load() > before+20 && a.IsLeader() })
 		timing.Eventually(t, func() bool { return a.TransferTo(timing.Context(t), b.node.ID()) == nil })
@@ -72,7 +74,7 @@ func TestProxyDuringHandovers(t *testing.T) {
 	for path, n := range runs {
 		require.Equal(t, 1, n, path)
 	}
-	require.Positive(t, a.proxy.Stats().Waited+b.proxy.Stats().Waited)
+	require.Positive(t, waited())
 }
 
 func TestProxyEndsStreamsOfADeposedLeader(t *testing.T) {

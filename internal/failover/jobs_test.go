@@ -3,6 +3,7 @@ package failover
 import (
 	"database/sql"
 	"log/slog"
+	"maps"
 	"testing"
 	"time"
 
@@ -29,13 +30,17 @@ func openRouter(t *testing.T, driver, dsn string, pooler bool) *dbrouter.Router 
 	return router
 }
 
-// writesOn returns writes that each consist of one statement, and change a row.
-func writesOn(t *testing.T, db jobs.DB) map[string]func() error {
-	ctx := t.Context()
+func newRunner(t *testing.T, db jobs.DB) *jobs.Runner {
 	r, err := jobs.New(jobs.Config{DB: db})
 	require.NoError(t, err)
 	stretch.Timeouts(r)
-	require.NoError(t, r.Migrate(ctx))
+	require.NoError(t, r.Migrate(t.Context()))
+	return r
+}
+
+// writesOn returns writes that each consist of one statement, and change a row.
+func writesOn(t *testing.T, r *jobs.Runner) map[string]func() error {
+	ctx := t.Context()
 	require.NoError(t, r.SetSchedule(ctx, t.Name(), jobs.Every(time.Hour), task{}, nil))
 	return map[string]func() error{
 		"SetSchedule":   func() error { return r.SetSchedule(ctx, t.Name(), jobs.Every(time.Minute), task{}, nil) },
@@ -48,29 +53,71 @@ func writesOn(t *testing.T, db jobs.DB) map[string]func() error {
 	}
 }
 
+// transactionsOn returns writes that need a transaction. Each can be called once, in any order.
+func transactionsOn(t *testing.T, r *jobs.Runner) map[string]func() error {
+	ctx, name := t.Context(), t.Name()
+	batch := must(r.OpenBatch(ctx, task{}, nil))
+	waiting, canceled := must(r.Enqueue(ctx, task{}, nil)), must(r.Enqueue(ctx, task{}, nil))
+	require.NoError(t, r.Cancel(ctx, canceled))
+	require.NoError(t, r.SetSchedule(ctx, "removed", jobs.Every(time.Hour), task{}, nil))
+	replace := &jobs.EnqueueOptions{UniqueKey: name, Replace: true}
+	return map[string]func() error{
+		"Replace":     func() error { return errorOf(r.Enqueue(ctx, task{}, replace)) },
+		"EnqueueMany": func() error { return errorOf(r.EnqueueMany(ctx, []jobs.Args{task{}, task{}}, nil)) },
+		"OpenBatch":   func() error { return errorOf(r.OpenBatch(ctx, task{}, nil)) },
+		"CloseBatch":  func() error { return r.CloseBatch(ctx, batch) },
+		"Cancel":      func() error { return r.Cancel(ctx, waiting) },
+		"Retry":       func() error { return r.Retry(ctx, canceled) },
+		"Unschedule":  func() error { return r.Unschedule(ctx, "removed") },
+		"PauseQueue":  func() error { return r.PauseQueue(ctx, "paused", true) },
+	}
+}
+
 func TestWritesOfJobsWaitForAWritableMaster(t *testing.T) {
 	t.Parallel()
-	c := lab.Postgres(t, 0)
-	for _, driver := range []string{"postgres", "pgx"} {
-		for _, handle := range []string{"Master", "WrapDB"} {
-			for _, name := range []string{"SetSchedule", "PauseSchedule", "SetTenantRateLimit", "Enqueue", "RunNow"} {
-				t.Run(driver+"-"+handle+"-"+name, func(t *testing.T) {
-					router := openRouter(t, driver, c.DSN(0), false)
-					var db jobs.DB = router.Master()
-					if handle == "WrapDB" {
-						db = must(nines.WrapDB(t.Context(), router.Master().DB()))
-					}
-					write := writesOn(t, db)[name]
-					c.SetReadOnly(0, true)
-					done := make(chan error, 1)
-					go func() { done <- write() }()
-					timing.Eventually(t, func() bool { return len(done) > 0 || router.Check(t.Context()) != nil })
-					c.SetReadOnly(0, false)
-					assert.NoError(t, <-done)
-				})
+	t.Run("postgres", func(t *testing.T) {
+		t.Parallel()
+		c := lab.Postgres(t, 0)
+		t.Run("pq", func(t *testing.T) { testWritesWait(t, "postgres", c.DSN(0), c.SetReadOnly) })
+		t.Run("pgx", func(t *testing.T) { testWritesWait(t, "pgx", c.DSN(0), c.SetReadOnly) })
+		t.Run("strict", func(t *testing.T) {
+			testWritesWait(t, "postgres", c.DSN(0)+" default_transaction_isolation=serializable", c.SetReadOnly)
+		})
+	})
+	t.Run("mariadb", func(t *testing.T) {
+		t.Parallel()
+		c := lab.MariaDB(t, 0)
+		testWritesWait(t, "mysql", c.DSN(0), c.SetReadOnly)
+	})
+}
+
+func testWritesWait(t *testing.T, driver, dsn string, setReadOnly func(server int, on bool)) {
+	router := openRouter(t, driver, dsn, false)
+	hasMaster := func() bool { return router.Stats().MasterSought.IsZero() }
+	wrapped := must(nines.WrapDB(t.Context(), router.Master().DB()))
+	for name, db := range map[string]jobs.DB{"Master": router.Master(), "WrapDB": wrapped} {
+		t.Run(name, func(t *testing.T) {
+			r := newRunner(t, db)
+			writes := writesOn(t, r)
+			maps.Copy(writes, transactionsOn(t, r))
+			before := countJobs(t, router.Master())
+			for name, write := range writes {
+				timing.Eventually(t, hasMaster)
+				setReadOnly(0, true)
+				done := make(chan error, 1)
+				go func() { done <- write() }()
+				timing.Eventually(t, func() bool { return len(done) > 0 || !hasMaster() })
+				setReadOnly(0, false)
+				assert.NoError(t, <-done, name)
 			}
-		}
+			assert.Equal(t, before+6, countJobs(t, router.Master()), "each job is inserted once")
+		})
 	}
+}
+
+func countJobs(t *testing.T, db sqlx.QueryerContext) (n int) {
+	require.NoError(t, sqlx.GetContext(t.Context(), db, &n, "SELECT count(*) FROM nines_jobs"))
+	return n
 }
 
 // PgBouncer reports the loss of its server with an SQLSTATE, which is not a response to the write.
@@ -93,14 +140,10 @@ func TestServerLostBehindPgBouncerIsAnUnknownOutcome(t *testing.T) {
 	defer pool.Close()
 	for name, db := range map[string]jobs.DB{"pool": pool, "router": openRouter(t, "pgx", pgx, true).Master()} {
 		t.Run(name, func(t *testing.T) {
-			writes := writesOn(t, db)
+			writes := writesOn(t, newRunner(t, db))
 			standby("absent")
 			defer standby("")
-			count := func() (n int) {
-				require.NoError(t, direct.Get(&n, "SELECT count(*) FROM nines_jobs"))
-				return n
-			}
-			before := count()
+			before := countJobs(t, direct)
 			for name, write := range writes {
 				done := make(chan error, 1)
 				go func() { done <- write() }()
@@ -115,7 +158,7 @@ func TestServerLostBehindPgBouncerIsAnUnknownOutcome(t *testing.T) {
 					assert.ErrorIs(t, err, jobs.ErrUnknownOutcome, name)
 				}
 			}
-			require.Equal(t, before+2, count(), "the jobs were committed")
+			require.Equal(t, before+2, countJobs(t, direct), "the jobs were committed")
 		})
 	}
 }

@@ -65,8 +65,9 @@ func (s Batches) holdBatch(ctx context.Context, batch int64) error {
 // transaction of the store's own therefore steps aside after BatchWait, which doubles each time.
 func (s Batches) withBatch(ctx context.Context, batch int64, fn func(tx *Store) error) error {
 	_, own := s.on.(beginner)
-	for wait := s.BatchWait; ; {
-		err := s.inTxWaiting(ctx, wait, func(tx *Store) error {
+	wait := s.BatchWait
+	transact := func() error {
+		return s.inTxWaiting(ctx, wait, func(tx *Store) error {
 			if s.d == dialect.Postgres {
 				queries := []string{`SET LOCAL lock_timeout=` + number(wait.Milliseconds()), `SELECT pg_advisory_xact_lock(` + batchGate(batch) + `)
 					WHERE NOT EXISTS (SELECT FROM nines_jobs WHERE id=` + number(batch) + ` {lock_to_update})`}
@@ -81,6 +82,9 @@ func (s Batches) withBatch(ctx context.Context, batch int64, fn func(tx *Store) 
 			}
 			return fn(tx)
 		})
+	}
+	for {
+		err := s.acrossSwitchover(ctx, transact)
 		if own && (s.lockTimeout(err) || dialect.State(err) == lockNotAvailable) {
 			if err := sleep(ctx, wait/3); err != nil {
 				return err

@@ -107,7 +107,7 @@ func (s Control) change(ctx context.Context, sel selection, fn func(tx *Store, i
 		for _, batch := range batches {
 			var locked []int64
 			var n int
-			lock, within := `{lock}`, s.InTx
+			lock, within := `{lock}`, s.inRepeatableTx
 			if batch[0] == callback {
 				lock = `{wait}`
 				within = func(ctx context.Context, fn func(*Store) error) error {
@@ -147,10 +147,15 @@ func (s Control) change(ctx context.Context, sel selection, fn func(tx *Store, i
 		var changed []int64
 		err := keys.Each(s.Store, len(skipped), func(i int) error {
 			n := 0
-			locked, err := s.WithFree(ctx, skipped[i:i+1], nil, func(tx *Store, free []int64) (err error) {
-				if free, err = matching(tx, free, ``, ``); len(free) > 0 {
-					n, err = fn(tx, free)
-				}
+			var locked []int64
+			err := s.acrossSwitchover(ctx, func() (err error) {
+				n = 0
+				locked, err = s.WithFree(ctx, skipped[i:i+1], nil, func(tx *Store, free []int64) (err error) {
+					if free, err = matching(tx, free, ``, ``); len(free) > 0 {
+						n, err = fn(tx, free)
+					}
+					return err
+				})
 				return err
 			})
 			if err == nil && len(locked) == 0 {

@@ -17,13 +17,13 @@ import (
 // repeat statements of a transaction or of a single connection, and dbrouter repeats none.
 func (s *Store) Once(ctx context.Context, fn func(*Store) error) error {
 	if s.strict.Load() {
-		return s.InTx(ctx, fn)
+		return s.inRepeatableTx(ctx, fn)
 	}
 	// nines.DB has the method of routed even without a router, and the name "postgres" for any
 	// driver.
 	if _, ok := s.db.(routed); s.d == dialect.Postgres && (!ok || s.db.DriverName() == "postgres") {
 		// Only the router's pool waits for the next master in a switchover.
-		if err := s.onLiveConn(ctx, fn); dialect.State(err) != readOnly || !s.hasRouter(ctx) {
+		if err := s.onLiveConn(ctx, fn); !s.demoted(err) || !s.hasRouter(ctx) {
 			return err
 		}
 	}

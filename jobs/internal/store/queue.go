@@ -76,7 +76,7 @@ func (s Queues) PauseQueue(ctx context.Context, queue string, on bool) error {
 	} else if err := s.spreadPause(ctx, true); err != nil {
 		return err
 	}
-	return s.InTx(ctx, func(tx *Store) error {
+	return s.inRepeatableTx(ctx, func(tx *Store) error {
 		return tx.run(ctx, insertChanged+selectChanged+s.using("claim")+` WHERE {lane}>''`+and+
 			` UNION ALL `+selectChanged+s.using("held")+` WHERE {held}={for_isolation}`+and)
 	})
@@ -160,7 +160,10 @@ func (s Queues) SetRate(ctx context.Context, queue string, most int, interval ti
 }
 
 func (s Queues) changeRules(ctx context.Context, fn func(tx *Store) error) error {
-	return s.locked(ctx, "rules", func(tx *Store) error {
+	return s.inRepeatableTx(ctx, func(tx *Store) error {
+		if err := tx.lock(ctx, "rules"); err != nil {
+			return err
+		}
 		if err := fn(tx); err != nil || s.d != dialect.MySQL {
 			return err
 		}

@@ -1,0 +1,49 @@
+package store
+
+import (
+	"context"
+	"errors"
+
+	"github.com/nines-go/nines/internal/dialect"
+)
+
+// maxSwitchovers bounds the repeats of one transaction, in case a data source leads to writable and
+// read-only servers in turn.
+const maxSwitchovers = 3
+
+// inRepeatableTx is InTx for a fn that may run again much later; see acrossSwitchover.
+func (s *Store) inRepeatableTx(ctx context.Context, fn func(tx *Store) error) error {
+	return s.acrossSwitchover(ctx, func() error { return s.InTx(ctx, fn) })
+}
+
+// acrossSwitchover runs a transaction, and repeats it on the next master if a demoted one refuses
+// it. dbrouter does that itself only when the first statement is refused, and ours sets a timeout.
+// A transaction whose premises expire, such as a rescue, must not be repeated.
+func (s *Store) acrossSwitchover(ctx context.Context, transact func() error) error {
+	err := transact()
+	for range maxSwitchovers {
+		if _, pool := s.on.(DB); !pool || !s.demoted(err) || !s.hasRouter(ctx) || !s.awaitMaster(ctx) {
+			break
+		}
+		err = transact()
+	}
+	return err
+}
+
+// awaitMaster sends a write that changes nothing, which the router holds for up to its MasterWait.
+// It reports whether a master may be available. The role need not be allowed to make that write.
+func (s *Store) awaitMaster(ctx context.Context) bool {
+	_, err := s.db.ExecContext(ctx, `UPDATE nines_jobs SET note=note WHERE 1=0`)
+	return ctx.Err() == nil && (err == nil || s.refused(ctx, err) && !s.demoted(err))
+}
+
+// demoted reports whether a write had no effect because the server is read-only.
+func (s *Store) demoted(err error) bool {
+	if err == nil || errors.Is(err, ErrUnknownOutcome) {
+		return false
+	}
+	if code, _ := s.d.Code(err); s.d == dialect.MySQL {
+		return code == 1290 || code == 1792 || code == 1836 || code == 1874
+	}
+	return dialect.State(err) == readOnly
+}

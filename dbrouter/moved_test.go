@@ -75,7 +75,7 @@ func TestRoleComesFromTheServer(t *testing.T) {
 		t.Helper()
 		for range 10 {
 			got, err := port(ctx, r.Reports())
-			require.NoError(t, err)
+			require.NoError(t, err, "%+v", r.Stats())
 			require.Equal(t, portOf(c.Addr(i)), got)
 		}
 	}
@@ -99,9 +99,17 @@ func TestRoleComesFromTheServer(t *testing.T) {
 	var busy *stdlib.Conn
 	require.NoError(t, r.WithProbeConn(ctx, func(conn driver.Conn) {
 		busy = conn.(*stdlib.Conn)
+		generation := r.Master().Generation()
 		c.Kill(0)
 		c.Promote(1)
-		timing.Eventually(t, func() bool { got, _ := port(ctx, r.Reports()); return got == portOf(c.Addr(2)) })
+		// A read that overlaps the switch can reach standby 2 before a probe has, and the router
+		// refuses further reports until then.
+		timing.Eventually(t, func() bool { return r.Master().Generation() != generation })
+		timing.Eventually(t, func() bool {
+			got, _ := port(ctx, r.Reports())
+			replica := r.Stats().Sources[1]
+			return got == portOf(c.Addr(2)) && replica.Healthy && replica.Standby
+		})
 	}))
 	require.True(t, busy.Conn().IsClosed(), "a probe in flight must not lead later ones back to the master")
 	reportsRunOn(r, 2)

@@ -69,8 +69,24 @@ func transactionsOn(t *testing.T, r *jobs.Runner) map[string]func() error {
 		"Cancel":      func() error { return r.Cancel(ctx, waiting) },
 		"Retry":       func() error { return r.Retry(ctx, canceled) },
 		"Unschedule":  func() error { return r.Unschedule(ctx, "removed") },
-		"PauseQueue":  func() error { return r.PauseQueue(ctx, "paused", true) },
+		"SetRateLimit": func() error {
+			return r.SetRateLimit(ctx, "limited", jobs.RateLimit{Max: 1, Interval: time.Minute})
+		},
+		"PauseQueue": func() error { return r.PauseQueue(ctx, "paused", true) },
 	}
+}
+
+// deletionWithDependent returns a DeleteMany that first has to settle a dependent of an ended job.
+func deletionWithDependent(t *testing.T, r *jobs.Runner, db sqlx.QueryerContext) func() error {
+	ctx := t.Context()
+	require.NoError(t, r.SetSchedule(ctx, "ended", jobs.Every(time.Hour), task{}, nil))
+	require.NoError(t, r.RunNow(ctx, "ended"))
+	var id int64
+	require.NoError(t, sqlx.GetContext(ctx, db, &id, "SELECT max(id) FROM nines_jobs"))
+	must(r.Enqueue(ctx, task{}, &jobs.EnqueueOptions{After: jobs.After(id)}))
+	must(r.DeleteMany(ctx, jobs.Filter{Kind: "none"})) // links the dependent
+	require.NoError(t, r.Unschedule(ctx, "ended"))
+	return func() error { return errorOf(r.DeleteMany(ctx, jobs.Filter{IDs: []int64{id}})) }
 }
 
 func TestWritesOfJobsWaitForAWritableMaster(t *testing.T) {
@@ -94,6 +110,15 @@ func TestWritesOfJobsWaitForAWritableMaster(t *testing.T) {
 func testWritesWait(t *testing.T, driver, dsn string, setReadOnly func(server int, on bool)) {
 	router := openRouter(t, driver, dsn, false)
 	hasMaster := func() bool { return router.Stats().MasterSought.IsZero() }
+	whileDemoted := func(t *testing.T, write func() error) error {
+		timing.Eventually(t, hasMaster)
+		setReadOnly(0, true)
+		done := make(chan error, 1)
+		go func() { done <- write() }()
+		timing.Eventually(t, func() bool { return len(done) > 0 || !hasMaster() })
+		setReadOnly(0, false)
+		return <-done
+	}
 	wrapped := must(nines.WrapDB(t.Context(), router.Master().DB()))
 	for name, db := range map[string]jobs.DB{"Master": router.Master(), "WrapDB": wrapped} {
 		t.Run(name, func(t *testing.T) {
@@ -102,15 +127,10 @@ func testWritesWait(t *testing.T, driver, dsn string, setReadOnly func(server in
 			maps.Copy(writes, transactionsOn(t, r))
 			before := countJobs(t, router.Master())
 			for name, write := range writes {
-				timing.Eventually(t, hasMaster)
-				setReadOnly(0, true)
-				done := make(chan error, 1)
-				go func() { done <- write() }()
-				timing.Eventually(t, func() bool { return len(done) > 0 || !hasMaster() })
-				setReadOnly(0, false)
-				assert.NoError(t, <-done, name)
+				assert.NoError(t, whileDemoted(t, write), name)
 			}
 			assert.Equal(t, before+6, countJobs(t, router.Master()), "each job is inserted once")
+			assert.NoError(t, whileDemoted(t, deletionWithDependent(t, r, router.Master())))
 		})
 	}
 }

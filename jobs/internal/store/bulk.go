@@ -193,12 +193,16 @@ func sleep(ctx context.Context, d time.Duration) error {
 // DeleteMany deletes the selected jobs that are not running.
 func (s Control) DeleteMany(ctx context.Context, f Filter) (int, error) {
 	sel, err := s.selectJobs(ctx, f, `state+0<>{running}`)
-	if err == nil {
-		err = s.Dependencies().linkAll(ctx)
+	if err != nil {
+		return 0, err
 	}
-	if err == nil { // nodes of earlier releases cannot read the outcome of a deleted job
-		_, _, err = s.Events().Settle(ctx, Changes{Ended: sel.ids})
-	}
+	err = s.acrossSwitchover(ctx, func() error {
+		err := s.Dependencies().linkAll(ctx)
+		if err == nil { // nodes of earlier releases cannot read the outcome of a deleted job
+			_, _, err = s.Events().Settle(ctx, Changes{Ended: sel.ids})
+		}
+		return err
+	})
 	if err != nil {
 		return 0, err
 	}

@@ -64,7 +64,7 @@ func (s Control) cancelLater(ctx context.Context, ids []int64) (running []int64,
 	if len(running) == 0 {
 		return nil, err
 	}
-	return running, s.Events().insertEvents(ctx, `{cancel}`, running)
+	return running, s.acrossSwitchover(ctx, func() error { return s.Events().insertEvents(ctx, `{cancel}`, running) })
 }
 
 // IfWriterIsSlow calls fn on SQLite unless done is called soon. There, the transaction of the worker

@@ -18,7 +18,7 @@ const maxTuples, minArray, maxArray = 500, 20, 5000
 func (s Inserts) InsertMany(ctx context.Context, runs [][]NewJob, wantIDs bool) (ids []int64, duplicates map[int]bool, err error) {
 	wantIDs = wantIDs || slices.ContainsFunc(runs, func(run []NewJob) bool { return run[0].Batch != 0 })
 	tries := 0
-	err = s.inTxUntilNoDeadlock(ctx, func(tx *Store) error {
+	insert := func(tx *Store) error {
 		// Calls that take the same keys in different orders would deadlock again and again, so they
 		// now take turns. MySQL makes progress by itself, as it aborts the smaller transaction.
 		if tries++; tries > 1 && s.d == dialect.Postgres {
@@ -43,6 +43,10 @@ func (s Inserts) InsertMany(ctx context.Context, runs [][]NewJob, wantIDs bool) 
 			}
 		}
 		return tx.Dependencies().insertEdges(ctx, `nines_job_edges`, members)
+	}
+	err = s.acrossSwitchover(ctx, func() error {
+		tries = 0
+		return s.inTxUntilNoDeadlock(ctx, insert)
 	})
 	return ids, duplicates, err
 }

@@ -62,7 +62,7 @@ func (s *Store) execIdempotent(ctx context.Context, query string, args ...any) (
 		return err
 	}
 	if s.hasRouter(ctx) {
-		err = write(s)
+		err = s.acrossSwitchover(ctx, func() error { return write(s) })
 		return n, s.markUnknownOutcome(ctx, err, false)
 	}
 	err = s.Once(ctx, write)

@@ -58,6 +58,10 @@ func (s Queues) QueueRules(ctx context.Context) (QueueRules, error) {
 // PauseQueue pauses or resumes a queue, or all of them. The jobs of a paused queue then give up
 // their places under limit keys, and those of a resumed one compete for them again.
 func (s Queues) PauseQueue(ctx context.Context, queue string, on bool) error {
+	return s.acrossSwitchover(ctx, func() error { return s.pauseQueue(ctx, queue, on) })
+}
+
+func (s Queues) pauseQueue(ctx context.Context, queue string, on bool) error {
 	err := s.changeRules(ctx, func(tx *Store) error {
 		queues, err := tx.Queues().queuesToPause(ctx, queue, on)
 		if err != nil {
@@ -76,7 +80,7 @@ func (s Queues) PauseQueue(ctx context.Context, queue string, on bool) error {
 	} else if err := s.spreadPause(ctx, true); err != nil {
 		return err
 	}
-	return s.inRepeatableTx(ctx, func(tx *Store) error {
+	return s.InTx(ctx, func(tx *Store) error {
 		return tx.run(ctx, insertChanged+selectChanged+s.using("claim")+` WHERE {lane}>''`+and+
 			` UNION ALL `+selectChanged+s.using("held")+` WHERE {held}={for_isolation}`+and)
 	})
@@ -154,16 +158,14 @@ func (s Queues) spreadPause(ctx context.Context, delayed bool) error {
 
 // SetRate sets a queue's rate limit. Jobs that started under an earlier limit still count.
 func (s Queues) SetRate(ctx context.Context, queue string, most int, interval time.Duration) error {
-	return s.changeRules(ctx, func(tx *Store) error {
+	set := func(tx *Store) error {
 		return tx.Queues().setRule(ctx, queue, `rate_max=?, rate_us=?`, most, interval.Microseconds())
-	})
+	}
+	return s.acrossSwitchover(ctx, func() error { return s.changeRules(ctx, set) })
 }
 
 func (s Queues) changeRules(ctx context.Context, fn func(tx *Store) error) error {
-	return s.inRepeatableTx(ctx, func(tx *Store) error {
-		if err := tx.lock(ctx, "rules"); err != nil {
-			return err
-		}
+	return s.locked(ctx, "rules", func(tx *Store) error {
 		if err := fn(tx); err != nil || s.d != dialect.MySQL {
 			return err
 		}

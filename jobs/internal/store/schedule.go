@@ -84,7 +84,7 @@ func (s Schedules) PauseSchedule(ctx context.Context, c *Schedule, on bool, next
 
 // DeleteSchedule deletes a schedule, cancels its waiting jobs, and reports whether it found either.
 func (s Schedules) DeleteSchedule(ctx context.Context, name string) (found bool, err error) {
-	err = s.inTxUntilNoDeadlock(ctx, func(tx *Store) error {
+	remove := func(tx *Store) error {
 		n, err := tx.exec(ctx, `DELETE FROM nines_job_schedules WHERE name=?`, name)
 		if err != nil {
 			return err
@@ -100,7 +100,8 @@ func (s Schedules) DeleteSchedule(ctx context.Context, name string) (found bool,
 			}
 		}
 		return err
-	})
+	}
+	err = s.acrossSwitchover(ctx, func() error { return s.inTxUntilNoDeadlock(ctx, remove) })
 	return found, err
 }
 

@@ -18,7 +18,9 @@ func (s *Store) inRepeatableTx(ctx context.Context, fn func(tx *Store) error) er
 
 // acrossSwitchover runs a transaction, and repeats it on the next master if a demoted one refuses
 // it. dbrouter does that itself only when the first statement is refused, and ours sets a timeout.
-// A transaction whose premises expire, such as a rescue, must not be repeated.
+//
+// It is meant for the application's calls. Background work must see the refusal, because its
+// premises expire: a node that could not send a heartbeat must not be evicted afterwards.
 func (s *Store) acrossSwitchover(ctx context.Context, transact func() error) error {
 	err := transact()
 	for range maxSwitchovers {

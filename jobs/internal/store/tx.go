@@ -25,7 +25,7 @@ const takeWriteLock = `UPDATE nines_jobs SET note=note WHERE 0`
 // transaction only on PostgreSQL with a stricter default.
 func (s *Store) readCommitted(ctx context.Context, fn func(*Store) error) error {
 	if s.strict.Load() {
-		return s.inRepeatableTx(ctx, fn)
+		return s.InTx(ctx, fn)
 	}
 	err := fn(s)
 	if _, own := s.on.(beginner); own && s.d == dialect.Postgres && dialect.State(err) == serializationFailure {
@@ -41,11 +41,11 @@ func (s *Store) InTx(ctx context.Context, fn func(tx *Store) error) error {
 	return s.inTx(ctx, ``, ``, fn)
 }
 
-// inTxUntilNoDeadlock is inRepeatableTx, but also starts its own transaction over after a deadlock.
+// inTxUntilNoDeadlock is InTx, but starts over after a deadlock if the transaction is its own.
 // InnoDB locks index entries beside those that a statement needs, so lock order cannot rule one out.
 func (s *Store) inTxUntilNoDeadlock(ctx context.Context, fn func(tx *Store) error) error {
 	for {
-		err := s.inRepeatableTx(ctx, fn)
+		err := s.InTx(ctx, fn)
 		if _, own := s.on.(beginner); !own || !s.deadlock(err) {
 			return err
 		}

@@ -7,7 +7,7 @@ replace github.com/nines-go/nines => ../..
 
 require (
 	github.com/jmoiron/sqlx v1.4.0
-	github.com/nines-go/nines v0.0.0-20261229144932-f9f38f5ff982
+	github.com/nines-go/nines v0.0.0-20261229192850-102e70886505
 	github.com/redis/go-redis/v9 v9.7.3
 	github.com/stretchr/testify v1.11.1
 )

@@ -107,7 +107,7 @@ func (s Control) change(ctx context.Context, sel selection, fn func(tx *Store, i
 		for _, batch := range batches {
 			var locked []int64
 			var n int
-			lock, within := `{lock}`, s.inRepeatableTx
+			lock, within := `{lock}`, s.inTxAcrossSwitchover
 			if batch[0] == callback {
 				lock = `{wait}`
 				within = func(ctx context.Context, fn func(*Store) error) error {

@@ -105,7 +105,7 @@ func (s Inserts) Insert(ctx context.Context, j NewJob) (id int64, err error) {
 	}
 	within := s.Once
 	if j.UniquePeriod > 0 || j.WhileWaiting || j.Batch != 0 || j.OpensBatch {
-		within = s.inRepeatableTx
+		within = s.inTxAcrossSwitchover
 	}
 	for {
 		err = within(ctx, func(tx *Store) (err error) { id, err = tx.Inserts().insert(ctx, j); return err })

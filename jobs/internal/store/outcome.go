@@ -17,7 +17,7 @@ import (
 // repeat statements of a transaction or of a single connection, and dbrouter repeats none.
 func (s *Store) Once(ctx context.Context, fn func(*Store) error) error {
 	if s.strict.Load() {
-		return s.inRepeatableTx(ctx, fn)
+		return s.inTxAcrossSwitchover(ctx, fn)
 	}
 	// nines.DB has the method of routed even without a router, and the name "postgres" for any
 	// driver.

@@ -11,8 +11,8 @@ import (
 // read-only servers in turn.
 const maxSwitchovers = 3
 
-// inRepeatableTx is InTx for a fn that may run again much later; see acrossSwitchover.
-func (s *Store) inRepeatableTx(ctx context.Context, fn func(tx *Store) error) error {
+// inTxAcrossSwitchover is InTx for a fn that may run again much later, on the next master.
+func (s *Store) inTxAcrossSwitchover(ctx context.Context, fn func(tx *Store) error) error {
 	return s.acrossSwitchover(ctx, func() error { return s.InTx(ctx, fn) })
 }
 

@@ -239,7 +239,7 @@ func (c *handleConn) attempt(ctx context.Context, t *topology, s *source, op *op
 		if c.held != nil && fault == FaultConnection && s.dialect != dialect.SQLite {
 			c.held.Discard()
 		}
-		if op.call.End() != nil || fault != FaultNone && fault != FaultRetry {
+		if op.call.End() != nil || fault != FaultNone && fault != FaultRetry || refusesSerializable(err) {
 			c.release()
 		}
 	}

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/nines-go/nines/dbrouter/internal/sqlconn"
 	"github.com/nines-go/nines/dbrouter/internal/statement"
 	"github.com/nines-go/nines/internal/dialect"
 )
@@ -68,7 +69,18 @@ func (t *topology) masterFault(err error) Fault {
 	if f == FaultReadOnly && raised(err) && (t.cfg.Classify == nil || t.cfg.Classify(err) == FaultNone) {
 		return FaultNone
 	}
+	if f == FaultNone && refusesSerializable(err) {
+		return FaultReadOnly
+	}
 	return f
+}
+
+// refusesSerializable reports whether a PostgreSQL standby has refused that isolation level. The
+// code has other causes and the text is translated, so the routine that checks the setting decides.
+func refusesSerializable(err error) bool {
+	var state interface{ SQLState() string }
+	return !sqlconn.FromProgram(err) && errors.As(err, &state) && state.SQLState() == "0A000" &&
+		textField(state, "Routine") == "call_enum_check_hook"
 }
 
 var commitWord = regexp.MustCompile(`(?i)\bcommit\b`)

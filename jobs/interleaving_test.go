@@ -15,6 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines/internal/faultnet"
+	"github.com/nines-go/nines/internal/lab"
 	"github.com/nines-go/nines/internal/stretch"
 	"github.com/nines-go/nines/internal/timing"
 	"github.com/nines-go/nines/jobs"
@@ -72,6 +73,30 @@ func TestCancelRacesWithStateChanges(t *testing.T) {
 			b.exec(`DELETE FROM nines_jobs`)
 		}
 	})
+}
+
+// Another call retries the job after a deadlock has rolled the first attempt of Retry back.
+func TestRepeatedRetryIsNoDuplicate(t *testing.T) {
+	t.Parallel()
+	b := &testbed{t: t}
+	b.driver, b.dsn = lab.Database(t) // no other test may inherit the trigger
+	db := &hookedDB{DB: open(t, b.driver, b.dsn), before: func() {}}
+	r, other := b.runner(func(cfg *jobs.Config) { cfg.DB = db }), b.runner(nil)
+	id := b.put(r, "", nil)
+	require.NoError(t, r.Cancel(t.Context(), id))
+	b.exec(`CREATE SEQUENCE updates`)
+	b.exec(`CREATE FUNCTION imitate_deadlock() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+		IF nextval('updates')=1 THEN RAISE deadlock_detected; END IF; RETURN NEW; END $$`)
+	b.exec(`CREATE TRIGGER once BEFORE UPDATE ON nines_jobs FOR EACH ROW EXECUTE FUNCTION imitate_deadlock()`)
+	overtaken := false
+	db.before = func() {
+		if !overtaken && b.number(`SELECT count(*) FROM updates WHERE is_called`) > 0 {
+			overtaken = true
+			require.NoError(t, other.Retry(t.Context(), id))
+		}
+	}
+	require.NoError(t, r.Retry(t.Context(), id))
+	require.True(t, overtaken)
 }
 
 // lateClaimDB delays the response to a claim.

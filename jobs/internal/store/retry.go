@@ -18,24 +18,25 @@ func (s Control) RetryMany(ctx context.Context, f Filter) (int, error) {
 // Retry is RetryMany for one job, which may be superseded. It returns ErrDuplicate if the job's
 // unique key is taken.
 func (s Control) Retry(ctx context.Context, f Filter) (int, error) {
-	n, tried, err := s.retrySelected(ctx, f, ``)
-	if err == nil && tried && n == 0 {
+	n, keyTaken, err := s.retrySelected(ctx, f, ``)
+	if err == nil && keyTaken && n == 0 {
 		err = ErrDuplicate
 	}
 	return n, err
 }
 
-func (s Control) retrySelected(ctx context.Context, f Filter, and string) (n int, tried bool, err error) {
+func (s Control) retrySelected(ctx context.Context, f Filter, and string) (n int, keyTaken bool, err error) {
 	sel, err := s.selectJobs(ctx, f, `state+0 IN ({scheduled},{done})`+and)
 	if err != nil {
 		return 0, false, err
 	}
 	slices.Reverse(sel.ids)
 	n, err = s.change(ctx, sel, func(tx *Store, ids []int64) (int, error) {
-		tried = true
-		return tx.Control().retry(ctx, ids)
+		n, err := tx.Control().retry(ctx, ids)
+		keyTaken = err == nil && n < len(ids)
+		return n, err
 	})
-	return n, tried, err
+	return n, keyTaken, err
 }
 
 // retry retries locked jobs. A finished job has to pass all of its rules again.

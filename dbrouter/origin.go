@@ -69,18 +69,28 @@ func (t *topology) masterFault(err error) Fault {
 	if f == FaultReadOnly && raised(err) && (t.cfg.Classify == nil || t.cfg.Classify(err) == FaultNone) {
 		return FaultNone
 	}
-	if f == FaultNone && refusesSerializable(err) {
+	if f == FaultNone && refusesSetting(err, "call_enum_check_hook") {
+		return FaultReadOnly // a standby has refused the serializable level
+	}
+	return f
+}
+
+// beginFault is like masterFault for an error of BEGIN. lib/pq sends BEGIN READ WRITE, which a
+// standby refuses. After another statement, the same error can be about any Boolean setting.
+func (t *topology) beginFault(err error) Fault {
+	f := t.masterFault(err)
+	if f == FaultNone && refusesSetting(err, "call_bool_check_hook") {
 		return FaultReadOnly
 	}
 	return f
 }
 
-// refusesSerializable reports whether a PostgreSQL standby has refused that isolation level. The
-// code has other causes and the text is translated, so the routine that checks the setting decides.
-func refusesSerializable(err error) bool {
+// refusesSetting reports whether the given routine of PostgreSQL has refused a setting as
+// unsupported. The code has other causes and the text is translated, so the routine decides.
+func refusesSetting(err error, routine string) bool {
 	var state interface{ SQLState() string }
-	return !sqlconn.FromProgram(err) && errors.As(err, &state) && state.SQLState() == "0A000" &&
-		textField(state, "Routine") == "call_enum_check_hook"
+	return !sqlconn.FromProgram(err) && !loginFailed(err) && errors.As(err, &state) &&
+		state.SQLState() == "0A000" && textField(state, "Routine") == routine
 }
 
 var commitWord = regexp.MustCompile(`(?i)\bcommit\b`)

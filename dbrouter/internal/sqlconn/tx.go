@@ -22,7 +22,7 @@ func (c *Conn) BeginTx(ctx context.Context, opts driver.TxOptions) (driver.Tx, e
 	}
 	var tx driver.Tx
 	var err error
-	if e := c.run(ctx, func() { tx, err = c.beginOnAnyRole(ctx, opts) }); e != nil {
+	if e := c.run(ctx, func() { tx, err = begin(ctx, c.base, opts) }); e != nil {
 		return nil, e
 	}
 	if err != nil {
@@ -57,18 +57,6 @@ func (c *Conn) BeginTx(ctx context.Context, opts driver.TxOptions) (driver.Tx, e
 	}
 	c.tx.call = Tracked(ctx)
 	return tx, nil
-}
-
-// beginOnAnyRole begins a transaction, which is read-only on a standby. That is what a plain BEGIN
-// does, and the first write then reveals the demotion. lib/pq sends BEGIN READ WRITE instead, which
-// a standby refuses as an unsupported feature.
-func (c *Conn) beginOnAnyRole(ctx context.Context, opts driver.TxOptions) (driver.Tx, error) {
-	tx, err := begin(ctx, c.base, opts)
-	if err != nil && c.pool.Blocks && !opts.ReadOnly && dialect.State(err) == "0A000" {
-		opts.ReadOnly = true
-		return begin(ctx, c.base, opts)
-	}
-	return tx, err
 }
 
 // obeyReadOnly makes a new transaction read-only if that is the server's default. SHOW takes no

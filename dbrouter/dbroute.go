@@ -187,8 +187,6 @@ func (c *handleConn) runOnMaster(ctx context.Context, op *operation) error {
 	case op.kind == opPing:
 		w.result, w.waitDeadline = resultConn, time.Now() // a ping does not wait for a master
 		ctx = context.WithValue(ctx, pingKey{}, true)
-	case op.kind == opBegin:
-		w.result = resultTx
 	case !op.executes():
 		w.result = resultConn
 	}
@@ -241,19 +239,11 @@ func (c *handleConn) attempt(ctx context.Context, t *topology, s *source, op *op
 		if c.held != nil && fault == FaultConnection && s.dialect != dialect.SQLite {
 			c.held.Discard()
 		}
-		if op.call.End() != nil || fault != FaultNone && fault != FaultRetry || op.fault(t, err) == FaultReadOnly {
+		if op.call.End() != nil || fault != FaultNone && fault != FaultRetry {
 			c.release()
 		}
 	}
 	return err
-}
-
-// fault classifies an error that op has returned on the master.
-func (op *operation) fault(t *topology, err error) Fault {
-	if op.kind == opBegin {
-		return t.beginFault(err)
-	}
-	return t.masterFault(err)
 }
 
 // track returns a context that the router cancels if s hangs or is replaced as the master.
@@ -339,7 +329,7 @@ func (c *handleConn) runPinned(ctx context.Context, t *topology, op *operation) 
 		tr.noteRead(c.source)
 	}
 	if err != nil && !contextEnded(ctx) {
-		fault := c.reportAs(op.fault(t, err), err)
+		fault := c.report(err)
 		if fault == FaultConnection && c.tx == nil && c.mayWrite(op) && !repeatable(t.dialect, op.Query, FaultConnection, err) {
 			err = unknownOutcome(err)
 		} else if fault == FaultNone && c.tx == nil {
@@ -355,12 +345,8 @@ func (c *handleConn) runPinned(ctx context.Context, t *topology, op *operation) 
 // report tells the router if an error on a pinned connection means that its source has failed or
 // has been demoted. A program that writes only in transactions gives no other sign of that.
 func (c *handleConn) report(err error) Fault {
-	return c.reportAs(c.h.r.top.Load().masterFault(err), err)
-}
-
-// reportAs is like report for an error that has been classified.
-func (c *handleConn) reportAs(fault Fault, err error) Fault {
 	t := c.h.r.top.Load()
+	fault := t.masterFault(err)
 	demoted := fault == FaultReadOnly && (c.tx == nil || !c.tx.readOnly)
 	if c.held == nil || t.dialect == dialect.SQLite || !demoted && fault != FaultConnection {
 		return fault

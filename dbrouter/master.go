@@ -156,9 +156,6 @@ func (c *masterCall) retry(ctx context.Context, err *error) bool {
 		return false
 	}
 	fault := c.t.masterFault(*err)
-	if c.result == resultTx {
-		fault = c.t.beginFault(*err)
-	}
 	if aborted != nil {
 		if c.canRetry(fault, *err) {
 			c.t = r.top.Load()

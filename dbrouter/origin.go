@@ -11,7 +11,6 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/nines-go/nines/dbrouter/internal/sqlconn"
 	"github.com/nines-go/nines/dbrouter/internal/statement"
 	"github.com/nines-go/nines/internal/dialect"
 )
@@ -69,28 +68,20 @@ func (t *topology) masterFault(err error) Fault {
 	if f == FaultReadOnly && raised(err) && (t.cfg.Classify == nil || t.cfg.Classify(err) == FaultNone) {
 		return FaultNone
 	}
-	if f == FaultNone && refusesSetting(err, "call_enum_check_hook") {
-		return FaultReadOnly // a standby has refused the serializable level
-	}
 	return f
 }
 
-// beginFault is like masterFault for an error of BEGIN. lib/pq sends BEGIN READ WRITE, which a
-// standby refuses. After another statement, the same error can be about any Boolean setting.
+// beginFault is like masterFault for the BEGIN of RunTx. A PostgreSQL standby refuses lib/pq's READ
+// WRITE and the serializable level as unsupported settings. The text is translated, so the routine
+// decides. BeginTx does not wait after that error, because programs recognize a standby by it.
 func (t *topology) beginFault(err error) Fault {
 	f := t.masterFault(err)
-	if f == FaultNone && refusesSetting(err, "call_bool_check_hook") {
+	var state interface{ SQLState() string }
+	if f == FaultNone && standbyRefusal(err) && errors.As(err, &state) &&
+		strings.HasSuffix(textField(state, "Routine"), "_check_hook") {
 		return FaultReadOnly
 	}
 	return f
-}
-
-// refusesSetting reports whether the given routine of PostgreSQL has refused a setting as
-// unsupported. The code has other causes and the text is translated, so the routine decides.
-func refusesSetting(err error, routine string) bool {
-	var state interface{ SQLState() string }
-	return !sqlconn.FromProgram(err) && !loginFailed(err) && errors.As(err, &state) &&
-		state.SQLState() == "0A000" && textField(state, "Routine") == routine
 }
 
 var commitWord = regexp.MustCompile(`(?i)\bcommit\b`)

@@ -129,7 +129,8 @@ func (r *Router) attemptTx(ctx context.Context, x transaction) (fault Fault, err
 	}
 	failed := func(err error) (Fault, error) { return failedWith(t.masterFault(err), err) }
 	if err != nil {
-		return failed(fmt.Errorf("dbrouter: run tx: begin: %w", err))
+		err = fmt.Errorf("dbrouter: run tx: begin: %w", err)
+		return failedWith(t.beginFault(err), err)
 	}
 	defer r.MarkWritten(ctx) // after the commit or rollback
 	if rc != nil {

@@ -47,5 +47,7 @@ func (s *Store) demoted(err error) bool {
 	if code, _ := s.d.Code(err); s.d == dialect.MySQL {
 		return code == 1290 || code == 1792 || code == 1836 || code == 1874
 	}
-	return dialect.State(err) == readOnly
+	// A standby refuses lib/pq's BEGIN READ WRITE as unsupported. With another cause, that code has
+	// rolled the transaction back as well, and only costs the repeats.
+	return dialect.HasState(err, readOnly, "0A000")
 }

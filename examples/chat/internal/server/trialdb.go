@@ -67,7 +67,6 @@ func (t trial) databases(ctx context.Context) error {
 // tryMaster examines DataSource without the replicas, which must not stand in for a mistake.
 func (t trial) tryMaster(ctx context.Context, cfg dbrouter.Config) error {
 	cfg.FollowMaster, cfg.DataSourceReplicas, cfg.DataSourceSearchReplicas = false, nil, nil
-	cfg.MasterWait = -1 // Nobody is about to promote a replica that was named by mistake.
 	db, err := dbrouter.Open(ctx, cfg)
 	if err != nil {
 		return &databaseError{err}

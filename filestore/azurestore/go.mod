@@ -9,7 +9,7 @@ require (
 	github.com/Azure/azure-sdk-for-go/sdk/azcore v1.23.1
 	github.com/Azure/azure-sdk-for-go/sdk/azidentity v1.14.1
 	github.com/Azure/azure-sdk-for-go/sdk/storage/azblob v1.8.0
-	github.com/nines-go/nines v0.0.0-20261230020159-cbc1899f2046
+	github.com/nines-go/nines v0.0.0-20261230042358-9f43969ed7b3
 	github.com/stretchr/testify v1.12.1
 )
 

@@ -38,6 +38,14 @@ var guard = sync.OnceValues(func() (*guarded, error) {
 	if s, err := os.Stat("/dev/shm"); err == nil && s.IsDir() && os.Getenv("NINES_DISK") == "" {
 		base = "/dev/shm"
 	}
+	// Processes are found by their working directories, which /proc gives in canonical form.
+	base, err := filepath.Abs(base)
+	if err != nil {
+		return nil, err
+	}
+	if base, err = filepath.EvalSymlinks(base); err != nil {
+		return nil, err
+	}
 	root, err := os.MkdirTemp(base, rootPrefix)
 	if err != nil {
 		return nil, err

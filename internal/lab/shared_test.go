@@ -6,13 +6,16 @@ import (
 	"net"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"regexp"
 	"strings"
+	"syscall"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines/internal/lab"
+	"github.com/nines-go/nines/internal/timing"
 )
 
 // Two test processes start at once and a third follows when they have ended.
@@ -45,6 +48,41 @@ func TestProcessesOfARunShareAServer(t *testing.T) {
 	require.Empty(t, lab.Inside(dir))
 	_, err := net.Dial("tcp", "127.0.0.1:"+port)
 	require.Error(t, err)
+}
+
+// The guard finds servers by the paths in /proc, which hold no links.
+func TestDirectoriesAreCanonical(t *testing.T) {
+	t.Parallel()
+	lab.Need(t, "/proc", exec.Command("test", "-d", "/proc/self").Run())
+	if os.Getenv(childEnv) != "" {
+		for _, dir := range []string{os.Getenv("LAB_SHARED"), lab.Dir(t)} {
+			canonical, err := filepath.EvalSymlinks(dir)
+			require.NoError(t, err)
+			require.Equal(t, canonical, dir)
+		}
+		return
+	}
+	link := filepath.Join(t.TempDir(), "link")
+	require.NoError(t, os.Symlink(lab.Dir(t), link))
+	cmd := exec.Command("../../scripts/share-servers", os.Args[0], "-test.run=^"+t.Name()+"$")
+	cmd.Env = append(os.Environ(), childEnv+"=1", "LAB_SHARED=", "NINES_DISK=1", "TMPDIR="+link+"/")
+	out, err := cmd.CombinedOutput()
+	require.NoError(t, err, "%s", out)
+}
+
+func TestTerminatedRunLeavesNoProcess(t *testing.T) {
+	t.Parallel()
+	lab.Need(t, "/proc", exec.Command("test", "-d", "/proc/self").Run())
+	_, err := exec.LookPath("pgrep")
+	lab.Need(t, "pgrep", err)
+	dir := lab.Dir(t)
+	cmd := exec.Command("../../scripts/share-servers", "sh", "-c", `cd "$0"; sleep 600; sleep 600`, dir)
+	cmd.Env = append(os.Environ(), "LAB_SHARED=")
+	require.NoError(t, cmd.Start())
+	timing.Eventually(t, func() bool { return len(lab.Inside(dir)) == 2 }, "sh has started sleep")
+	require.NoError(t, cmd.Process.Signal(syscall.SIGTERM))
+	timing.Eventually(t, func() bool { return len(lab.Inside(dir)) == 0 }, "both have ended")
+	require.Error(t, cmd.Wait())
 }
 
 func TestSharedServerIsReplacedAfterACrash(t *testing.T) {

@@ -42,10 +42,16 @@ setup-packages:
 compile:
 	./scripts/test compile
 
+# Each run is a command of its own, because a shell's loop would not pass on a signal from make.
+define stalled_run
+	@echo "run $(run) of $(RUNS)"
+	@TESTFLAGS="-exec=\"'$(CURDIR)/scripts/stall'\" $$TESTFLAGS" exec ./scripts/test packages integration
+
+endef
+
 test-stalls: setup
-	runs=$$(seq $(RUNS)) && for run in $$runs; do \
-		echo "run $$run of $(RUNS)" && TESTFLAGS="-exec=\"'$(CURDIR)/scripts/stall'\" $$TESTFLAGS" ./scripts/test packages integration || exit 1; \
-	done
+	@[ '$(RUNS)' -gt 0 ] || { echo 'RUNS is "$(RUNS)": set it to a positive number' >&2 && exit 2; }
+	$(foreach run,$(shell seq $(RUNS)),$(stalled_run))
 
 test-system: setup
 	./scripts/test integration system

@@ -26,8 +26,7 @@ func writeFile(t *testing.T, name, text string) {
 const imitatedGo = `#!/bin/sh
 case "$*" in list*" -export "*) exit ;; esac
 [ "$3" = test ] || exec "$REAL_GO" "$@"
-printf '[%s]' "$@" "PATH=$PATH"
-echo
+echo "$(printf '[%s]' "$@" "PATH=$PATH")"
 case "$*" in *"$FAIL"*) exit 1 ;; esac
 `
 
@@ -49,17 +48,34 @@ func TestTheTestScript(t *testing.T) {
 	require.NoError(t, err, out)
 	for line := range strings.Lines(out) {
 		if strings.HasPrefix(line, "[") {
-			require.Contains(t, line, "[-run][TestA|TestB/a b][-skip][C|D*]")
+			require.Contains(t, line, "[-run][TestA|TestB/a b]")
+			skip := "[-skip=C|D*]"
+			if strings.Contains(line, "[-o]") { // the suites that leave browsers to "system"
+				skip = "[-skip=Browser$|C|D*]"
+			}
+			require.Contains(t, line[strings.LastIndex(line, "[-skip"):], skip, "the last one counts")
 			require.Contains(t, line, ":/last:/usr/sbin]", "an ordinary user must find PgBouncer")
 			if !strings.Contains(line, "[./internal/serving]") { // the command of the simulations
 				require.Contains(t, line, "[-race]")
+			} else {
+				require.NotContains(t, line, "[-race]")
+				require.Contains(t, line, "[./internal/rawio]", "-race excludes its system calls")
 			}
 		}
 	}
+	require.Equal(t, 2, strings.Count(out, "[./internal/rawio]"))
 
 	failed, err := run("./dbrouter ./jobs")
 	require.Error(t, err, "the first run of go test has failed")
 	require.Equal(t, strings.Count(out, "[test]"), strings.Count(failed, "[test]"))
+}
+
+func TestTheTestScriptNeedsASuite(t *testing.T) {
+	for _, suites := range [][]string{nil, {"pakages"}} {
+		out, err := exec.Command("../../scripts/test", suites...).CombinedOutput()
+		require.Error(t, err)
+		require.Contains(t, string(out), "packages")
+	}
 }
 
 // The module proxy of this test is a directory.

@@ -219,9 +219,7 @@ func TestMigrationsHaveEveryDialect(t *testing.T) {
 
 // The local time 02:30 occurs twice on the night when daylight saving time ends.
 func TestSQLDiscoveryAtTheEndOfDaylightSaving(t *testing.T) {
-	if !lab.AllEngines() {
-		t.Skip("starts a server of its own; set NINES_ENGINES=all")
-	}
+	lab.NeedAllEngines(t)                        // It starts a server of its own.
 	t.Setenv("TZ", "CET-1CEST,M3.5.0,M10.5.0/3") // for the server
 	db := sqlx.MustOpen("mysql", lab.MySQL8Cluster(t, 0).RootDSN(0))
 	defer db.Close()

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/nines-go/nines/internal/skip"
 )
 
 // usage returns the CPU time and the resident memory of a process.
@@ -29,8 +31,9 @@ func usage(t *testing.T, pid int) (cpu time.Duration, rss int) {
 // This test only logs the cost of an idle node, which depends on the machine and on the race
 // detector. It therefore runs only with NINES_CHAOS.
 func TestIdleNodeOfFive(t *testing.T) {
-	if _, err := os.Stat("/proc/self/stat"); err != nil || !chaos {
-		t.Skip("this measurement needs /proc and NINES_CHAOS=1")
+	skip.UnlessLong(t)
+	if _, err := os.Stat("/proc/self/stat"); err != nil {
+		skip.Because(t, "/proc is not available")
 	}
 	var children []*child
 	for seed := "127.0.0.1:1"; len(children) < 5; seed = children[0].last().Addr {

@@ -15,6 +15,7 @@ import (
 
 	"github.com/nines-go/nines/cluster"
 	"github.com/nines-go/nines/internal/lab"
+	"github.com/nines-go/nines/internal/skip"
 	"github.com/nines-go/nines/internal/timing"
 )
 
@@ -94,7 +95,7 @@ func TestRestartedProcess(t *testing.T) {
 
 // Small requests overtake a transfer of 50 MB, on real sockets and with encryption.
 func TestBulkDelaysNothing(t *testing.T) {
-	timing.OnlyLong(t)
+	skip.UnlessLong(t)
 	ctx := timing.Context(t)
 	nodes := group(t, 2, nil)
 	arrived := make(chan struct{}, 1)
@@ -269,7 +270,7 @@ func stoppedProcess(t *testing.T, f *lab.Fabric, children []*child) {
 // Two nodes share a database but cannot reach each other. Both are red, the blocked port is named,
 // and the younger node is never ready.
 func TestUnreachableNodesOnOneDatabase(t *testing.T) {
-	timing.OnlyLong(t) // TestUnreachablePortIsNamed is its simulated form
+	skip.UnlessLong(t) // TestUnreachablePortIsNamed is its simulated form
 	t.Parallel()
 	f := lab.NewFabric(t, hostAddr(0), hostAddr(1))
 	_, dsn := lab.SQLite(t)

@@ -60,8 +60,8 @@ func readsContinueAfter(t *testing.T, r *dbrouter.Router, name string, call func
 }
 
 func TestCallWithoutEffectLeavesTheSessionOnReplicas(t *testing.T) {
-	if !lab.AllEngines() && !timing.Long() {
-		t.Skip("TestPrimaryAndStandby has PostgreSQL; make test-engines runs the other servers")
+	if !timing.Long() {
+		lab.NeedAllEngines(t) // TestPrimaryAndStandby has PostgreSQL.
 	}
 	t.Parallel()
 	setups(t, 1, testCallWithoutEffect)

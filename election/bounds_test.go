@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines/internal/lab"
+	"github.com/nines-go/nines/internal/skip"
 	"github.com/nines-go/nines/internal/timing"
 )
 
@@ -77,7 +78,7 @@ func promisedBounds(t *testing.T) {
 // Failover works without session locks and without a cluster that reports deaths.
 // TestSQLiteFailover shows the same in simulated time.
 func TestFailoverByLeaseAlone(t *testing.T) {
-	timing.OnlyLong(t)
+	skip.UnlessLong(t)
 	t.Parallel()
 	const ttl = 3 * time.Second
 	driver, dsn := lab.SQLite(t)

@@ -19,6 +19,7 @@ import (
 
 	"github.com/nines-go/nines/election"
 	"github.com/nines-go/nines/internal/lab"
+	"github.com/nines-go/nines/internal/skip"
 	"github.com/nines-go/nines/internal/stretch"
 	"github.com/nines-go/nines/internal/timing"
 )
@@ -273,7 +274,7 @@ func TestMutexesOnImitatedServerWithoutBatches(t *testing.T) {
 }
 
 func TestMutexesBehindPgBouncer(t *testing.T) {
-	timing.OnlyLong(t)
+	skip.UnlessLong(t)
 	dsn := lab.PgBouncer(t, lab.Postgres(t, 0)).DSN(0)
 	for driver, option := range map[string]string{"postgres": " binary_parameters=yes", "pgx": " default_query_exec_mode=exec"} {
 		db := openPostgres(t, driver, dsn+option)
@@ -284,7 +285,7 @@ func TestMutexesBehindPgBouncer(t *testing.T) {
 }
 
 func TestTenThousandMutexesAreKept(t *testing.T) {
-	timing.OnlyLong(t)
+	skip.UnlessLong(t)
 	onEveryServer(t, func(t *testing.T, driver, dsn string) {
 		const count = 10_000
 		workers := 60

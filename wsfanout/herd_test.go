@@ -22,6 +22,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines/internal/bubble"
+	"github.com/nines-go/nines/internal/skip"
 	"github.com/nines-go/nines/internal/timing"
 	"github.com/nines-go/nines/wsfanout"
 	"github.com/nines-go/nines/wsfanout/client"
@@ -286,7 +287,7 @@ func (bell) Close() error                     { return nil }
 // waits for less than half the writes of one broadcast. That depends on the scheduler, so make test
 // has only TestLargeTopicIsServedInTurns.
 func TestLargeTopicDoesNotDelayASmallOne(t *testing.T) {
-	timing.OnlyLong(t)
+	skip.UnlessLong(t)
 	const members = 50_000
 	s := startLive(t, wsfanout.Config{})
 	settled(t, s)

@@ -24,6 +24,7 @@ import (
 	"github.com/nines-go/nines/examples/chat/internal/demo"
 	"github.com/nines-go/nines/examples/chat/internal/testenv"
 	"github.com/nines-go/nines/internal/lab"
+	"github.com/nines-go/nines/internal/skip"
 	"github.com/nines-go/nines/internal/timing"
 )
 
@@ -316,7 +317,7 @@ func (c *crowd) leave(t *testing.T) (sent int) {
 // TestGuide follows the guide while people write and a thousand pages read, restores a backup, and
 // loses the master. It is one of the long tests.
 func TestGuide(t *testing.T) {
-	timing.OnlyLong(t)
+	skip.UnlessLong(t)
 	db := lab.Postgres(t, 1)
 	db.Exec(0, "CREATE DATABASE restored")
 	m := newMachines(t, 4, "DB="+db.URL(0))

@@ -22,6 +22,7 @@ import (
 	"github.com/nines-go/nines/filestore/filehttp"
 	"github.com/nines-go/nines/filestore/internal/nastest"
 	"github.com/nines-go/nines/internal/lab"
+	"github.com/nines-go/nines/internal/skip"
 )
 
 // runTraced runs the steps whose system calls are counted. A call on a marker precedes each step.
@@ -76,7 +77,7 @@ type calls map[string]int
 
 func trace(t *testing.T, dir string) map[string]calls {
 	if runtime.GOOS != "linux" {
-		t.Skip("it counts the system calls of Linux")
+		skip.Because(t, "the system calls of Linux are not available")
 	}
 	strace, err := exec.LookPath("strace")
 	lab.Need(t, "strace", err)

@@ -175,9 +175,7 @@ func TestConformanceObjectReplacesAnEmptiedFolder(t *testing.T) {
 }
 
 func TestConformanceListOfSeveralPages(t *testing.T) {
-	if !lab.AllEngines() {
-		t.Skip("it writes thousands of objects: run make test-engines")
-	}
+	lab.NeedAllEngines(t) // It writes thousands of objects.
 	t.Parallel()
 	onEachServer(t, func(t *testing.T, _ string, server *lab.S3Server) {
 		cfg := config(t, server)

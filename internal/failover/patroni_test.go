@@ -57,9 +57,7 @@ func awaitHAProxy(t *testing.T, c *lab.PatroniCluster) {
 // Each combination of a route and a kind of link has its own database and nodes, and all go through
 // the same failovers. The logged times count from the first write that the new primary accepts.
 func TestEveryPartSurvivesPatroni(t *testing.T) {
-	if !lab.AllEngines() {
-		t.Skip("make test-engines runs this test")
-	}
+	lab.NeedAllEngines(t)
 	selected, err := regexp.Compile(*only)
 	require.NoError(t, err, "-pairs")
 	c, pairs := lab.Patroni(t), map[string]*pair{}

@@ -53,9 +53,7 @@ func firstMigration(all fs.FS) fs.FS {
 }
 
 func TestBackupsRestoreAsTheGuideSays(t *testing.T) {
-	if !lab.AllEngines() {
-		t.Skip("make test-engines runs this test")
-	}
+	lab.NeedAllEngines(t)
 	for _, server := range []struct {
 		create        func(testing.TB) (driver, dsn string)
 		dump, restore string

@@ -14,14 +14,6 @@ import (
 // chaos.
 func Long() bool { return os.Getenv("NINES_CHAOS") != "" }
 
-// OnlyLong skips a test that has no short form.
-func OnlyLong(t testing.TB) {
-	t.Helper()
-	if !Long() {
-		t.Skip("it needs the machine for itself: make chaos runs it")
-	}
-}
-
 // Times are repeated measurements, in any order.
 type Times []time.Duration
 

@@ -16,9 +16,7 @@ import (
 // TestJobsWithPgx runs the pgx subtests of package jobs, which must not import the driver itself.
 // An overlay adds the import.
 func TestJobsWithPgx(t *testing.T) {
-	if !lab.AllEngines() {
-		t.Skip("set NINES_ENGINES=all; package jobstest runs the conformance suite with pgx")
-	}
+	lab.NeedAllEngines(t) // Package jobstest runs the conformance suite with pgx.
 	dir := t.TempDir()
 	source, overlay := filepath.Join(dir, "pgx.go"), filepath.Join(dir, "overlay.json")
 	const text = `package jobs_test; import _ "github.com/jackc/pgx/v5/stdlib"`

@@ -15,9 +15,7 @@ import (
 )
 
 func onlyWithAllEngines(t *testing.T) {
-	if !lab.AllEngines() {
-		t.Skip("runs in make test-engines")
-	}
+	lab.NeedAllEngines(t)
 }
 
 const loadedTopics = 12

@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines/internal/lab"
+	"github.com/nines-go/nines/internal/skip"
 	"github.com/nines-go/nines/internal/timing"
 	"github.com/nines-go/nines/wsfanout"
 	"github.com/nines-go/nines/wsfanout/internal/bus"
@@ -47,7 +48,7 @@ func runHubProcess(addr string) error {
 }
 
 func TestHundredHubs(t *testing.T) {
-	timing.OnlyLong(t)
+	skip.UnlessLong(t)
 	killHubsAndRedis(t, 100, 10_000)
 }
 

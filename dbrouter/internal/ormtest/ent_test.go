@@ -14,9 +14,7 @@ import (
 // TestGeneratedEntClient generates a client in a copy of this module, and runs TestORMs with it.
 // The generator and ent's migration engine take too long to compile for the short form.
 func TestGeneratedEntClient(t *testing.T) {
-	if !lab.AllEngines() {
-		t.Skip("set NINES_ENGINES=all to run ent's generator")
-	}
+	lab.NeedAllEngines(t)
 	root, err := filepath.Abs("../../..")
 	require.NoError(t, err)
 	dir := t.TempDir()

@@ -59,9 +59,7 @@ func trusting(t *testing.T, file, from string) *http.Client {
 
 // The shipped Caddyfile serves the chat over TLS, and its pages survive the death of a server.
 func TestCaddyInABrowser(t *testing.T) {
-	if !lab.AllEngines() {
-		t.Skip("needs NINES_ENGINES=all")
-	}
+	lab.NeedAllEngines(t)
 	pages, token, dir := pagesCommand(t), keygen(""), t.TempDir()
 	conf, pids := startUpstreams(t, read(t, "Caddyfile"), token, "NINES_SERVICESETTINGS_TRUSTEDPROXIES=127.0.0.1")
 	httpPort, httpsPort := lab.FreePort(t), lab.FreePort(t)

@@ -89,9 +89,7 @@ func (s *apiServer) create(t *testing.T, o object) string {
 }
 
 func TestKubernetesAdmitsTheManifestAsRestricted(t *testing.T) {
-	if !lab.AllEngines() {
-		t.Skip("needs NINES_ENGINES=all")
-	}
+	lab.NeedAllEngines(t)
 	s := startAPIServer(t)
 	require.Empty(t, s.create(t, object{"apiVersion": "v1", "kind": "Namespace", "metadata": object{
 		"name":   "chat",

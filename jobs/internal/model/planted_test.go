@@ -8,6 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/nines-go/nines/internal/skip"
 	"github.com/nines-go/nines/internal/timing"
 	"github.com/nines-go/nines/jobs"
 )
@@ -190,7 +191,7 @@ func TestPlanted(t *testing.T) {
 
 // The random actions reach each rule without a script.
 func TestPlantedAtRandom(t *testing.T) {
-	timing.OnlyLong(t)
+	skip.UnlessLong(t)
 	for _, c := range plants {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()

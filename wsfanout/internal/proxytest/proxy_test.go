@@ -166,9 +166,7 @@ func start(t *testing.T, dir, program string, args ...string) {
 }
 
 func TestPagesSurviveAKill(t *testing.T) {
-	if !lab.AllEngines() {
-		t.Skip("needs NINES_ENGINES=all")
-	}
+	lab.NeedAllEngines(t)
 	for _, p := range proxies {
 		t.Run(p.Name, func(t *testing.T) { testKill(t, p) })
 	}

@@ -43,7 +43,7 @@ func pick[T any](short, long T) T {
 func onlyFull(t *testing.T) {
 	t.Helper()
 	if !full() {
-		t.Skip("it runs with NINES_CHAOS=1 or NINES_ENGINES=all")
+		lab.NeedAllEngines(t)
 	}
 }
 

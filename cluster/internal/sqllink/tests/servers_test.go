@@ -13,6 +13,7 @@ import (
 	"github.com/nines-go/nines/dbrouter"
 	"github.com/nines-go/nines/internal/lab"
 	"github.com/nines-go/nines/internal/migrate"
+	"github.com/nines-go/nines/internal/skip"
 	"github.com/nines-go/nines/internal/timing"
 )
 
@@ -185,7 +186,7 @@ func holdSnapshot(t *testing.T, db named, a, b *node) *sql.Tx {
 // The node must notice the table's size, and must resume when the snapshot ends. MySQL takes many
 // seconds to update the size. testBackupOnAStandby covers PostgreSQL, and the next test SQLite.
 func TestOldSnapshotSlowsTheWriterDown(t *testing.T) {
-	timing.OnlyLong(t)
+	skip.UnlessLong(t)
 	tests := map[string]func(*testing.T){}
 	for name, create := range lab.Databases() {
 		if strings.HasPrefix(name, "postgres") {

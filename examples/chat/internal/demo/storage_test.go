@@ -119,9 +119,7 @@ func hideEngines(t *testing.T, except map[string]string) {
 }
 
 func TestDirectoryKeepsItsObjectStore(t *testing.T) {
-	if !lab.AllEngines() {
-		t.Skip("it needs versitygw: make test-engines runs it")
-	}
+	lab.NeedAllEngines(t) // It needs versitygw.
 	versitygw, preferred := need(t, engine.Versitygw), need(t, engine.MinIO)
 	dir := t.TempDir()
 	hideEngines(t, map[string]string{"versitygw": versitygw.Path})

@@ -152,9 +152,7 @@ func (r *searchRig) indexed() string {
 }
 
 func TestSearchEngine(t *testing.T) {
-	if !lab.AllEngines() {
-		t.Skip("OpenSearch is used only with NINES_ENGINES=all")
-	}
+	lab.NeedAllEngines(t)
 	engine := lab.OpenSearch(t)
 	for name, database := range lab.Databases() {
 		t.Run(name, func(t *testing.T) { testSearchEngine(t, newSearchRig(t, engine, database)) })

@@ -3,7 +3,6 @@ package upgrade_test
 import (
 	"encoding/json"
 	"fmt"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -17,6 +16,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/nines-go/nines/internal/skip"
 	"github.com/nines-go/nines/internal/upgrade/release"
 	"github.com/nines-go/nines/wsfanout"
 	"github.com/nines-go/nines/wsfanout/client"
@@ -55,14 +55,8 @@ func burst(prefix string) (messages []message) {
 func TestStreamOfReleases(t *testing.T) {
 	source, err := filepath.Abs("testdata/hub/main.go")
 	require.NoError(t, err)
-	// This is what lab.Need does. Package lab would add the SQL drivers to this module.
 	trees, err := release.List()
-	if testing.Short() {
-		t.Skip("the source of the releases is not used with -short")
-	} else if err != nil && os.Getenv("CI") != "true" {
-		t.Skipf("the source of the releases is not available: %v", err)
-	}
-	require.NoError(t, err)
+	skip.IfMissing(t, "the source of the releases", err)
 	for _, tree := range trees {
 		t.Run(tree.Name, func(t *testing.T) {
 			program := filepath.Join(t.TempDir(), "hub")

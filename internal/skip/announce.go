@@ -1,4 +1,4 @@
-package lab
+package skip
 
 import (
 	"fmt"

@@ -3,9 +3,11 @@
 # segment, whose ID is in the seventh line of its pid file.
 case $1 in */nines-lab-*) ;; *) echo "guard: \"$1\" is not a directory of servers" >&2 && exit 2 ;; esac
 trap '' INT TERM HUP QUIT
+# find takes a pattern. It must never be empty, because that would match every process.
+escaped=$(printf %s "$1" | sed 's/[][*?\\]/\\&/g') || escaped=
 cat >/dev/null
 inside() {
-	find /proc/[0-9]*/cwd -maxdepth 0 -lname "$1/*" 2>/dev/null | cut -d/ -f3
+	find /proc/[0-9]*/cwd -maxdepth 0 -lname "${escaped:-$1}/*" 2>/dev/null | cut -d/ -f3
 }
 postmasters=
 for f in "$1"/*/*/postmaster.pid; do

@@ -85,6 +85,23 @@ func TestTerminatedRunLeavesNoProcess(t *testing.T) {
 	require.Error(t, cmd.Wait())
 }
 
+// The command and the script get the signal together, as from Ctrl-C, and either may act first.
+func TestRunEndsWhenItsGroupIsSignaled(t *testing.T) {
+	t.Parallel()
+	lab.Need(t, "/proc", exec.Command("test", "-d", "/proc/self").Run())
+	for range 20 {
+		ctx, dir := timing.Context(t), lab.Dir(t)
+		cmd := exec.CommandContext(ctx, "../../scripts/share-servers", "sh", "-c", `cd "$0"; exec sleep 600`, dir)
+		cmd.Env = append(os.Environ(), "LAB_SHARED=")
+		cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+		require.NoError(t, cmd.Start())
+		timing.Eventually(t, func() bool { return len(lab.Inside(dir)) == 1 }, "the command has started")
+		require.NoError(t, syscall.Kill(-cmd.Process.Pid, syscall.SIGTERM))
+		require.Error(t, cmd.Wait())
+		require.NoError(t, ctx.Err(), "the script hung")
+	}
+}
+
 func TestSharedServerIsReplacedAfterACrash(t *testing.T) {
 	t.Parallel()
 	lab.NeedPostgres(t)

@@ -10,7 +10,9 @@
 
 export GOFLAGS ?=
 export RACE ?=
-export TESTFLAGS ?=
+# A $ belongs to a pattern, so make must not expand it.
+override TESTFLAGS := $(value TESTFLAGS)
+export TESTFLAGS
 STATICCHECK = honnef.co/go/tools/cmd/staticcheck@v0.8.2
 PACKAGES ?= ./...
 RUNS ?= 5

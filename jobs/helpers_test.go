@@ -18,6 +18,7 @@ import (
 	"github.com/nines-go/nines/internal/dialect"
 	"github.com/nines-go/nines/internal/lab"
 	"github.com/nines-go/nines/internal/migrate"
+	"github.com/nines-go/nines/internal/skip"
 	"github.com/nines-go/nines/internal/stretch"
 	"github.com/nines-go/nines/internal/timing"
 	"github.com/nines-go/nines/jobs"
@@ -64,7 +65,7 @@ func newTestbed(t *testing.T, engine string) *testbed {
 // every user's go.sum, so TestJobsWithPgx in package jobspgx links it and runs the skipped tests.
 func needPgx(t testing.TB) {
 	if !slices.Contains(sql.Drivers(), "pgx") {
-		t.Skip("runs in package jobspgx")
+		skip.As(t, "Test* (the pgx cases)", "left to make test-engines")
 	}
 }
 

@@ -42,7 +42,13 @@ func UnlessLong(t testing.TB) {
 // Because skips the test, and lists it under the reason.
 func Because(t testing.TB, reason string) {
 	t.Helper()
-	if err := record(reason, t.Name()); err != nil {
+	As(t, t.Name(), reason)
+}
+
+// As is like Because, but lists the test under a name that many tests may share.
+func As(t testing.TB, name, reason string) {
+	t.Helper()
+	if err := record(reason, name); err != nil {
 		t.Errorf("cannot record that the test is skipped: %v", err)
 	}
 	t.Skip(reason)

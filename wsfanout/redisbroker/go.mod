@@ -7,7 +7,7 @@ replace github.com/nines-go/nines => ../..
 
 require (
 	github.com/jmoiron/sqlx v1.4.0
-	github.com/nines-go/nines v0.0.0-20261230074357-654445ee77c5
+	github.com/nines-go/nines v0.0.0-20261230075537-b2fad35b1083
 	github.com/redis/go-redis/v9 v9.7.3
 	github.com/stretchr/testify v1.11.1
 )

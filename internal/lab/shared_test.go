@@ -92,13 +92,14 @@ func TestRunEndsWhenItsGroupIsSignaled(t *testing.T) {
 	for range 20 {
 		ctx, dir := timing.Context(t), lab.Dir(t)
 		cmd := exec.CommandContext(ctx, "../../scripts/share-servers", "sh", "-c", `cd "$0"; exec sleep 600`, dir)
-		cmd.Env = append(os.Environ(), "LAB_SHARED=")
+		cmd.Env = append(os.Environ(), "LAB_SHARED=", "NINES_DISK=1", "TMPDIR="+dir)
 		cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 		require.NoError(t, cmd.Start())
 		timing.Eventually(t, func() bool { return len(lab.Inside(dir)) == 1 }, "the command has started")
 		require.NoError(t, syscall.Kill(-cmd.Process.Pid, syscall.SIGTERM))
 		require.Error(t, cmd.Wait())
 		require.NoError(t, ctx.Err(), "the script hung")
+		timing.Eventually(t, func() bool { return os.Remove(dir) == nil }, "the guard has cleaned up")
 	}
 }
 

@@ -28,7 +28,8 @@ type Handler struct {
 
 	customPartSize bool // the application has set Config.PartSize
 
-	slack time.Duration // added to the timeouts of requests; zero except in tests
+	slack      time.Duration // added to the timeouts of requests; zero except in tests
+	leaseSlack time.Duration // likewise, added to the timers that renew a lease or give it up
 }
 
 // New validates cfg and returns a Handler. It does not access the store.

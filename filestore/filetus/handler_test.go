@@ -55,6 +55,7 @@ func newDefaultClient(t *testing.T, cfg filetus.Config) client {
 	require.NoError(t, err)
 	if time.Since(started) >= 0 { // Simulated time begins in the year 2000, and has no stalls.
 		filetus.Stretch(h)
+		filetus.StretchLeases(h)
 	}
 	return client{h, t}
 }

@@ -40,13 +40,14 @@ type keyLock struct {
 	folder string // has the tickets of the key
 	holder string // begins the names of the tickets that share the lock
 	ticket string
+	slack  time.Duration // Handler.leaseSlack
 }
 
 // withKeyLock calls fn while no other upload changes the key.
 func (u *upload) withKeyLock(ctx context.Context, change string, fn func(context.Context) error) error {
 	sum := sha256.Sum256([]byte(strings.ToLower(u.Key))) // The store may ignore case.
 	l := &keyLock{
-		store: u.h.cfg.Store, holder: u.ID + "-" + change + "-",
+		store: u.h.cfg.Store, holder: u.ID + "-" + change + "-", slack: u.h.leaseSlack,
 		folder: fmt.Sprintf("%s/%s%x/", u.h.cfg.Prefix, locksFolder, sum),
 	}
 	// The backoff has no fixed limit, or a crowd of uploads would only ever see each other's tickets.
@@ -96,7 +97,7 @@ func (l *keyLock) try(ctx context.Context) (free bool, err error) {
 // hold renews the ticket, which was written after since, while it calls fn. If that fails, the
 // context of fn ends well before the ticket expires.
 func (l *keyLock) hold(ctx context.Context, since time.Time, fn func(context.Context) error) error {
-	const trusted = lockLease * 2 / 3
+	trusted := lockLease*2/3 + l.slack
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	expiry := time.AfterFunc(trusted-time.Since(since), cancel)
@@ -110,7 +111,7 @@ func (l *keyLock) hold(ctx context.Context, since time.Time, fn func(context.Con
 			select {
 			case <-done:
 				return
-			case <-time.After(lockLease / 10):
+			case <-time.After(lockLease/10 + l.slack):
 			}
 			began := time.Now()
 			if _, err := l.store.WriteFile(ctx, l.ticket, []byte(strconv.Itoa(n)), nil); err == nil {

@@ -65,7 +65,7 @@ func (u *upload) holdLease(ctx context.Context) (release func()) {
 	}
 	var renewals sync.WaitGroup
 	renewals.Go(func() {
-		for backoff.Sleep(renewing, leaseRenewal) == nil {
+		for backoff.Sleep(renewing, leaseRenewal+u.h.leaseSlack) == nil {
 			renew()
 		}
 	})

@@ -14,6 +14,10 @@ function open(c) {
   const page = new EventTarget(), event = (/** @type {object} */ e) => print({ Client: c.Client, Event: e });
   globalThis.addEventListener = page.addEventListener.bind(page); // each client has its own page
   let tokens = 0;
+  // The client's periodic check takes a stall of the machine for sleep, and sends a ping that no
+  // scenario has asked for. Scenarios use the command "wake" instead.
+  const { setInterval } = globalThis;
+  globalThis.setInterval = (/** @type {() => void} */ fn) => setInterval(fn, 3600000);
   const live = connect(c.URL, {
     transport: c.Transport || "auto", minRetry: c.Retry, maxRetry: c.Retry, token: () => String(++tokens),
     onmessage: (m) => event({ Kind: "message", ...messageOf(m) }),
@@ -25,6 +29,7 @@ function open(c) {
       if (s === "waiting" && detail?.wait) event({ Kind: "backoff" });
     },
   });
+  globalThis.setInterval = setInterval;
   clients.set(c.Client, { live, page });
   return live.ready();
 }

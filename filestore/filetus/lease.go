@@ -63,9 +63,10 @@ func (u *upload) holdLease(ctx context.Context) (release func()) {
 	if !u.fresh {
 		renew()
 	}
+	interval := leaseRenewal + u.h.leaseSlack
 	var renewals sync.WaitGroup
 	renewals.Go(func() {
-		for backoff.Sleep(renewing, leaseRenewal+u.h.leaseSlack) == nil {
+		for backoff.Sleep(renewing, interval) == nil {
 			renew()
 		}
 	})

@@ -118,7 +118,7 @@ func (b *testbed) awaitBeats(r *jobs.Runner, n int64) {
 }
 
 func TestFalseDeathReportCostsNoJob(t *testing.T) {
-	simulated(t, func(t *testing.T, b *testbed) {
+	simulatedOnAny(t, func(t *testing.T, b *testbed) {
 		w := &fakeCluster{}
 		a := b.runner(func(cfg *jobs.Config) { cfg.Cluster = w.join("a") })
 		a.SetFastHeartbeat(50 * time.Millisecond)

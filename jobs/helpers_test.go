@@ -114,12 +114,26 @@ func onAny(t *testing.T, fn func(t *testing.T, b *testbed)) {
 // simulated runs fn on all databases in simulated time, which stands still while a statement is in
 // flight. The database's clock is the real one, so no job may wait for its time.
 func simulated(t *testing.T, fn func(t *testing.T, b *testbed)) {
-	inTurn(t, func(t *testing.T, b *testbed) {
+	inTurn(t, inBubble(fn))
+}
+
+// simulatedOnAny is like simulated for logic that no dialect affects. It runs fn on SQLite, or on
+// all databases if the run is thorough.
+func simulatedOnAny(t *testing.T, fn func(t *testing.T, b *testbed)) {
+	if thorough {
+		simulated(t, fn)
+	} else {
+		inBubble(fn)(t, newTestbed(t, "sqlite"))
+	}
+}
+
+func inBubble(fn func(t *testing.T, b *testbed)) func(*testing.T, *testbed) {
+	return func(t *testing.T, b *testbed) {
 		bubble.Test(t, func(t *testing.T) {
 			b.t = t
 			fn(t, b)
 		})
-	})
+	}
 }
 
 // testbed is a database for one test. Its methods create Runners and query the tables.

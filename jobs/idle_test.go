@@ -35,7 +35,7 @@ func TestIdleRunnerFindsUnannouncedWorkWithinAPoll(t *testing.T) {
 
 // Beside an old snapshot, the test for idleness reads every job that has run since.
 func TestWakeUpsDoNotRepeatTheTestForIdleness(t *testing.T) {
-	simulated(t, func(t *testing.T, b *testbed) {
+	simulatedOnAny(t, func(t *testing.T, b *testbed) {
 		var tests atomic.Int64
 		r := b.runner(func(cfg *jobs.Config) {
 			cfg.Poll, cfg.DB = time.Second, &watched{b.db(), func(query string) {
@@ -54,7 +54,7 @@ func TestWakeUpsDoNotRepeatTheTestForIdleness(t *testing.T) {
 }
 
 func TestIdleRunnerCountsJobsEveryTwoSeconds(t *testing.T) {
-	simulated(t, func(t *testing.T, b *testbed) {
+	simulatedOnAny(t, func(t *testing.T, b *testbed) {
 		r, other := b.runner(nil), b.runner(nil)
 		defer b.run(r)()
 		for n := range 4 {

@@ -3,6 +3,7 @@ package jobstest_test
 import (
 	"maps"
 	"os"
+	"path"
 	"slices"
 	"testing"
 
@@ -11,12 +12,21 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines/internal/lab"
+	"github.com/nines-go/nines/internal/skip"
+	"github.com/nines-go/nines/internal/timing"
 	"github.com/nines-go/nines/jobs"
 	"github.com/nines-go/nines/jobs/internal/dbtest"
 	"github.com/nines-go/nines/jobs/jobstest"
 )
 
 func TestMain(m *testing.M) { os.Exit(dbtest.Run(m)) }
+
+// withoutOwnSQL names cases that test decisions of the Runner, with statements that other cases
+// send and check too. In make test they run only on SQLite.
+var withoutOwnSQL = []string{
+	"ChangedRule", "DeadlineAfterStart", "Enabled", "JitterLeavesTimeToStart", "RetryPolicy",
+	"SetConcurrency", "TimeZone", "Verdicts",
+}
 
 func TestConformance(t *testing.T) {
 	engines := []string{"sqlite", "pgx", "mariadb"} // the tests of package jobs use lib/pq
@@ -27,6 +37,10 @@ func TestConformance(t *testing.T) {
 		t.Run(engine, func(t *testing.T) {
 			t.Parallel()
 			jobstest.Run(t, func(t testing.TB) func() jobs.DB {
+				if engine != "sqlite" && !lab.AllEngines() && !timing.Long() &&
+					slices.Contains(withoutOwnSQL, path.Base(t.Name())) {
+					skip.As(t, "TestConformance (some cases)", "left to make test-engines")
+				}
 				driver, dsn := database(t, engine)
 				return func() jobs.DB {
 					db, err := sqlx.Open(driver, dsn)

@@ -33,11 +33,7 @@ func engines(t *testing.T, withSQLite bool, fn func(t *testing.T, e engine)) {
 // driverEngines is like engines for a test that depends on the driver, but not on the server. It
 // includes MySQL 8 only with all engines.
 func driverEngines(t *testing.T, withSQLite bool, fn func(t *testing.T, e engine)) {
-	all := lab.Databases()
-	if !lab.AllEngines() {
-		delete(all, "mysql8")
-	}
-	enginesOf(t, all, withSQLite, fn)
+	enginesOf(t, lab.Dialects(), withSQLite, fn)
 }
 
 func enginesOf(t *testing.T, all map[string]func(testing.TB) (string, string), withSQLite bool, fn func(t *testing.T, e engine)) {

@@ -82,7 +82,7 @@ func TestFailoverByLeaseAlone(t *testing.T) {
 	t.Parallel()
 	const ttl = 3 * time.Second
 	driver, dsn := lab.SQLite(t)
-	h := newProcessGroup(t, driver, dsn+noSync, true, func(s *childSpec) { s.TTL = ttl })
+	h := newProcessGroup(t, driver, dsn, true, func(s *childSpec) { s.TTL = ttl })
 	name, term := h.startAll()
 	timing.Best(t, func(run *timing.Run) {
 		var took timing.Times

@@ -23,9 +23,6 @@ import (
 	"github.com/nines-go/nines/internal/timing"
 )
 
-// noSync keeps a busy disk out of tests of leases.
-const noSync = "&_pragma=synchronous(off)"
-
 // validity returns how long a holder may act after a renewal.
 func validity(ttl time.Duration) time.Duration { return ttl - ttl/6 }
 
@@ -40,7 +37,7 @@ func logger(t *testing.T) *slog.Logger {
 
 // openSQLite opens a pool of one write connection on a file, as dbrouter does.
 func openSQLite(t *testing.T, dsn string) *sqlx.DB {
-	db, err := sqlx.Open("sqlite", dsn+noSync)
+	db, err := sqlx.Open("sqlite", dsn)
 	require.NoError(t, err)
 	db.SetMaxOpenConns(1)
 	t.Cleanup(func() { db.Close() })

@@ -36,7 +36,7 @@ var portInDSN = regexp.MustCompile(`(port=|127\.0\.0\.1:)(\d+)`)
 // open returns a pool that reaches the database through the proxy. SQLite is opened directly.
 func (d *distance) open(t *testing.T, driver, dsn string) *sqlx.DB {
 	if driver == "sqlite" {
-		return openPostgres(t, driver, dsn+noSync)
+		return openPostgres(t, driver, dsn)
 	}
 	target := "127.0.0.1:" + portInDSN.FindStringSubmatch(dsn)[2]
 	l, err := net.Listen("tcp", "127.0.0.1:0")

@@ -16,6 +16,7 @@ import (
 func openPostgres(t *testing.T, driver, dsn string) *sqlx.DB {
 	db, err := sqlx.Open(driver, dsn)
 	require.NoError(t, err)
+	db.SetMaxIdleConns(10) // a new session is costly for PostgreSQL
 	t.Cleanup(func() { db.Close() })
 	return db
 }

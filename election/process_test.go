@@ -296,10 +296,7 @@ func onProcessGroups(t *testing.T, usual string, edit func(s *childSpec), fn fun
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			driver, dsn := open(t)
-			switch driver {
-			case "sqlite":
-				dsn += noSync
-			case "mysql":
+			if driver == "mysql" {
 				dsn += "&idle_transaction_timeout=3"
 			}
 			fn(t, newProcessGroup(t, driver, dsn, false, edit))
@@ -320,7 +317,7 @@ func rounds(few, all int) int {
 func TestResumedProcessFindsItsContextEnded(t *testing.T) {
 	t.Parallel()
 	driver, dsn := lab.SQLite(t)
-	h := newProcessGroup(t, driver, dsn+noSync, true, func(s *childSpec) { s.Spin, s.Members, s.TTL = true, []string{"a"}, time.Second })
+	h := newProcessGroup(t, driver, dsn, true, func(s *childSpec) { s.Spin, s.Members, s.TTL = true, []string{"a"}, time.Second })
 	h.start("a")
 	said := func(what string) int {
 		text, _ := os.ReadFile(filepath.Join(h.dir, "log.a"))

@@ -46,6 +46,7 @@ func nothing(context.Context) error { return nil }
 
 func newPool(t *testing.T, driver, dsn string) *sql.DB {
 	pool := must(sql.Open(driver, dsn))
+	pool.SetMaxIdleConns(10) // a new session is costly for PostgreSQL
 	t.Cleanup(func() { pool.Close() })
 	return pool
 }
@@ -53,7 +54,7 @@ func newPool(t *testing.T, driver, dsn string) *sql.DB {
 // sqlitePool has one connection, so that it also works in simulated time.
 func sqlitePool(t *testing.T) *sql.DB {
 	driver, dsn := lab.SQLite(t)
-	pool := newPool(t, driver, dsn+"&_pragma=synchronous(off)")
+	pool := newPool(t, driver, dsn)
 	pool.SetMaxOpenConns(1)
 	return pool
 }

@@ -240,6 +240,7 @@ func TestListsInTheDatabase(t *testing.T) {
 			t.Parallel()
 			ctx, pool := t.Context(), must(sql.Open(open(t)))
 			defer pool.Close()
+			pool.SetMaxIdleConns(10) // a new session is costly for PostgreSQL
 			db, node := must(nines.WrapDB(ctx, pool)), single(t)
 			work := must(jobs.New(jobs.Config{DB: db, Logger: quiet}))
 			leader := must(election.New(election.Config{Members: node, DB: db, Logger: quiet}))

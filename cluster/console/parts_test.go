@@ -51,7 +51,7 @@ type site struct {
 
 func newSite(t *testing.T) site {
 	driver, dsn := lab.SQLite(t)
-	db := dbrouter.Config{DriverName: driver, DataSource: dsn + "&_pragma=synchronous(off)", Logger: quiet}
+	db := dbrouter.Config{DriverName: driver, DataSource: dsn, Logger: quiet}
 	return site{db: db, files: t.TempDir(), keys: [][]byte{cluster.NewKey()}}
 }
 

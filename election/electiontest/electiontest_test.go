@@ -99,6 +99,7 @@ func TestDatabases(t *testing.T) {
 				db, err := sqlx.Open(driver, dsn)
 				require.NoError(t, err)
 				db.SetMaxOpenConns(4)
+				db.SetMaxIdleConns(4)
 				t.Cleanup(func() { db.Close() })
 				if driver == "sqlite" {
 					db.SetMaxOpenConns(1)

@@ -84,7 +84,7 @@ func simulate(t *testing.T, links string, fn func(t *testing.T, db *database, op
 	bubble.Test(t, func(t *testing.T) {
 		t.Cleanup(func() { time.Sleep(10 * time.Second) }) // gossip's timers outlive Run
 		_, dsn := lab.SQLite(t)
-		db := &database{dsn: dsn + "&_pragma=synchronous(off)", counts: map[string]int{}}
+		db := &database{dsn: dsn, counts: map[string]int{}}
 		pool, network := sql.OpenDB(db), clustertest.New(1)
 		pool.SetMaxOpenConns(1)
 		t.Cleanup(func() { pool.Close() })

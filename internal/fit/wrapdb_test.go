@@ -37,11 +37,7 @@ type ping struct{}
 func (ping) Kind() string { return "ping" }
 
 func TestWrapDB(t *testing.T) {
-	databases := lab.Databases()
-	if !lab.AllEngines() {
-		delete(databases, "mysql8")
-	}
-	for name, open := range databases {
+	for name, open := range lab.Dialects() {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			driverName, dsn := open(t)

@@ -72,7 +72,7 @@ func startSystem(t *testing.T, seed uint64, size int) *system {
 	})
 	for i := range size {
 		m := &member{system: s, host: string(rune('a' + i))}
-		m.db = sqlx.MustOpen(name, dsn+"&_pragma=synchronous(off)")
+		m.db = sqlx.MustOpen(name, dsn)
 		m.db.SetMaxIdleConns(10)
 		m.db.MustExec(schema)
 		s.members = append(s.members, m)

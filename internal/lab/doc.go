@@ -16,8 +16,9 @@
 // If a server is not installed, [Need] skips the test, or fails it when CI=true. With go test
 // -short, every test that needs a server is skipped.
 //
-// Tests that must hold on every engine range over a matrix: Databases, ObjectStores, MySQLClusters
-// or PostgresClusters. NINES_ENGINES=all adds MySQL 9, PostgreSQL 18, versitygw and SeaweedFS.
+// Tests that must hold on every engine range over a matrix: Databases, Dialects, ObjectStores,
+// MySQLClusters or PostgresClusters. NINES_ENGINES=all adds MySQL 9, PostgreSQL 18, versitygw and
+// SeaweedFS.
 //
 //	for name, open := range lab.Databases() {
 //		t.Run(name, func(t *testing.T) { driver, dsn := open(t); … })

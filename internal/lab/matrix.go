@@ -28,6 +28,16 @@ func Databases() map[string]func(testing.TB) (driver, dsn string) {
 	return m
 }
 
+// Dialects is like Databases, but MariaDB stands for MySQL 8 unless AllEngines is true. It is for a
+// test whose statements other tests run and check on both.
+func Dialects() map[string]func(testing.TB) (driver, dsn string) {
+	m := Databases()
+	if !AllEngines() {
+		delete(m, "mysql8")
+	}
+	return m
+}
+
 // ObjectStores returns, by name, functions like SharedS3: minio, and with AllEngines also
 // versitygw and seaweedfs. The tests share these servers and must not stop them.
 func ObjectStores() map[string]func(testing.TB) *S3Server {

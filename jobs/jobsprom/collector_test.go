@@ -26,7 +26,7 @@ func (mail) Kind() string { return "mail" }
 
 func runner(t *testing.T) *jobs.Runner {
 	driver, dsn := lab.SQLite(t)
-	db, err := sqlx.Open(driver, dsn+"&_pragma=synchronous(off)")
+	db, err := sqlx.Open(driver, dsn)
 	require.NoError(t, err)
 	db.SetMaxOpenConns(1)
 	t.Cleanup(func() { db.Close() })

@@ -18,7 +18,7 @@ import (
 
 func TestHistoryOutlivesARestart(t *testing.T) {
 	t.Parallel()
-	for engine, create := range dialects() {
+	for engine, create := range lab.Dialects() {
 		t.Run(engine, func(t *testing.T) {
 			t.Parallel()
 			ctx, db := timing.Context(t), sqlx.MustOpen(create(t))

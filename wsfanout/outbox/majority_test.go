@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines/internal/bubble"
+	"github.com/nines-go/nines/internal/lab"
 	"github.com/nines-go/nines/internal/timing"
 	"github.com/nines-go/nines/wsfanout"
 	"github.com/nines-go/nines/wsfanout/internal/hubtest"
@@ -159,7 +160,7 @@ func TestNodeThatYieldsLeavesRowsToTheOthers(t *testing.T) {
 
 func TestSecondRelayWithoutALinkIsReported(t *testing.T) {
 	t.Parallel()
-	for name, database := range dialects() {
+	for name, database := range lab.Dialects() {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			db := sqlx.MustOpen(database(t))

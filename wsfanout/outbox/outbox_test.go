@@ -106,22 +106,15 @@ func numbered(prefix string, n int) (ids []string) {
 	return ids
 }
 
-// dialects is lab.Databases with one engine for each dialect, unless all engines are asked for.
-func dialects() map[string]func(testing.TB) (driver, dsn string) {
-	all := lab.Databases()
-	if !lab.AllEngines() {
-		delete(all, "mysql8")
-	}
-	return all
-}
-
-// onlyOn names the engines of the scenarios that move much data. Under make test-engines, they run
-// on all.
+// onlyOn names the engines of the scenarios that move much data, or whose statements other scenarios
+// run on all engines. Under make test-engines, they run on all.
 var onlyOn = map[string][]string{
 	"turns":         {"sqlite", "postgres", "mariadb"},
 	"blocked page":  {"sqlite", "postgres", "mariadb"},
 	"racing relays": {"sqlite", "postgres", "mariadb"},
 	"bounded reads": {"mariadb"},
+	"late commit":   {"sqlite", "postgres", "mariadb"},
+	"unrecorded":    {"sqlite", "postgres", "mariadb"},
 }
 
 func TestOnEveryDatabase(t *testing.T) {
@@ -130,9 +123,6 @@ func TestOnEveryDatabase(t *testing.T) {
 		t.Run(engine, func(t *testing.T) {
 			t.Parallel()
 			driver, dsn := create(t)
-			if driver == "sqlite" {
-				dsn += "&_pragma=synchronous(off)"
-			}
 			db := sqlx.MustOpen(driver, dsn)
 			db.SetMaxIdleConns(10) // a new session is costly for PostgreSQL
 			defer db.Close()

@@ -57,7 +57,7 @@ func withoutDDL(t *testing.T, db *sqlx.DB, dsn string) string {
 
 func TestWorksWithTheFirstMigrationAlone(t *testing.T) {
 	t.Parallel()
-	for name, create := range dialects() {
+	for name, create := range lab.Dialects() {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			driver, dsn := create(t)

@@ -40,8 +40,7 @@ func onDatabases(t *testing.T, fn func(t *testing.T, p testDB)) {
 func sqliteAt(t *testing.T) testDB {
 	_, dsn := lab.SQLite(t)
 	return prepare(t, testDB{d: dialect.SQLite, open: func() *sqlx.DB {
-		// keep a busy disk out of the test
-		db, err := sqlx.Open("sqlite", dsn+"&_pragma=synchronous(off)")
+		db, err := sqlx.Open("sqlite", dsn)
 		require.NoError(t, err)
 		db.SetMaxOpenConns(1)
 		t.Cleanup(func() { db.Close() })

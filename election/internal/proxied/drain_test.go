@@ -41,7 +41,7 @@ func inSites(t *testing.T, edit func(int, *election.Config, *nines.Config), fn f
 		var sites []*site
 		var active [2]atomic.Int32
 		for i, name := range []string{"a", "b"} {
-			db := sqlx.MustOpen(driver, dsn+"&_pragma=synchronous(off)")
+			db := sqlx.MustOpen(driver, dsn)
 			nodeConfig := network.Config(name)
 			nodeConfig.Logger = quiet
 			node, err := cluster.New(nodeConfig)

@@ -52,7 +52,7 @@ func startProxies(
 	driver, dsn := lab.SQLite(t)
 	var nodes []*proxyNode
 	for _, name := range []string{"a", "b"} {
-		db := sqlx.MustOpen(driver, dsn+"&_pragma=synchronous(off)")
+		db := sqlx.MustOpen(driver, dsn)
 		db.SetMaxOpenConns(1)
 		t.Cleanup(func() { db.Close() })
 		nodes = append(nodes, startProxyNode(t, network, name, db, ttl, handler))

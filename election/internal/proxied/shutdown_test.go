@@ -41,7 +41,7 @@ func TestProxyDuringShutdown(t *testing.T) {
 				var stops []context.CancelFunc
 				var client http.Client
 				for i, name := range []string{"a", "b"} {
-					db := sqlx.MustOpen(driver, dsn+"&_pragma=synchronous(off)")
+					db := sqlx.MustOpen(driver, dsn)
 					cfg := network.Config(name)
 					cfg.Logger = quiet
 					node, err := cluster.New(cfg)

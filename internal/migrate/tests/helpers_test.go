@@ -37,20 +37,13 @@ func connect(t *testing.T, driver, dsn string) database {
 
 func fresh(t *testing.T, create func(testing.TB) (string, string)) database {
 	driver, dsn := create(t)
-	if driver == "sqlite" {
-		dsn += "&_pragma=synchronous(off)"
-	}
 	return connect(t, driver, dsn)
 }
 
 // onEachDatabase runs a test on each dialect, in parallel with other tests. MariaDB stands for MySQL
 // unless all engines are asked for.
 func onEachDatabase(t *testing.T, test func(*testing.T, database)) {
-	engines := lab.Databases()
-	if !lab.AllEngines() {
-		delete(engines, "mysql8")
-	}
-	onEngines(t, engines, test)
+	onEngines(t, lab.Dialects(), test)
 }
 
 func onEngines(t *testing.T, engines map[string]func(testing.TB) (string, string), test func(*testing.T, database)) {

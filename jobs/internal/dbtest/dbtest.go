@@ -100,10 +100,10 @@ func (db *DB) migrate(t testing.TB) {
 	require.NoError(t, migrate.Apply(context.Background(), pool, "jobs", jobs.Migrations()))
 }
 
-// sqlite returns a copy of a migrated file. It does not wait for the disk.
+// sqlite returns a copy of a migrated file.
 func sqlite(t testing.TB) *DB {
 	driver, dsn := lab.SQLite(t)
-	db := &DB{Driver: driver, DSN: dsn + "&_pragma=synchronous(off)"}
+	db := &DB{Driver: driver, DSN: dsn}
 	escaped, _, _ := strings.Cut(strings.TrimPrefix(dsn, "file:"), "?")
 	path, err := url.PathUnescape(escaped)
 	require.NoError(t, err)

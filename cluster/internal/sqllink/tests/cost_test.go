@@ -113,7 +113,7 @@ func TestProcessesThatWereSilentToEachOtherMeetPromptly(t *testing.T) {
 	t.Parallel()
 	simulate(t, cluster.SQLLinks{Only: true}, func(g *group, master named) {
 		driver, dsn := lab.SQLite(g.t)
-		db := &strayDB{DB: master, old: open(g.t, driver, dsn+"&_pragma=synchronous(off)")}
+		db := &strayDB{DB: master, old: open(g.t, driver, dsn)}
 		require.NoError(g.t, migrate.Apply(g.t.Context(), db.old, "cluster_links", cluster.SQLLinksMigrations()))
 		a, b := g.add("a", nil), g.add("b", func(c *cluster.Config) { c.SQLLinks.DB = db })
 		g.await(true, a, b)

@@ -107,6 +107,7 @@ func (db named) DriverName() string { return db.driver }
 func open(t *testing.T, driver, dsn string) named {
 	db, err := sql.Open(driver, dsn)
 	require.NoError(t, err)
+	db.SetMaxIdleConns(10) // a new session is costly for PostgreSQL
 	t.Cleanup(func() { db.Close() })
 	return named{db, driver}
 }
@@ -120,7 +121,7 @@ func simulate(t *testing.T, links cluster.SQLLinks, fn func(g *group, db named))
 	bubble.Test(t, func(t *testing.T) {
 		t.Cleanup(func() { time.Sleep(10 * time.Second) }) // gossip's timers outlive Run
 		driver, dsn := lab.SQLite(t)
-		db := open(t, driver, dsn+"&_pragma=synchronous(off)")
+		db := open(t, driver, dsn)
 		db.SetMaxOpenConns(1)
 		links.DB = &faultyDB{DB: db}
 		fn(newGroup(t, links), db)

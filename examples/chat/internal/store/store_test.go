@@ -23,9 +23,6 @@ import (
 func open(t *testing.T, fresh func(testing.TB) (driver, dsn string)) (*dbrouter.Router, *store.Store) {
 	var cfg dbrouter.Config
 	cfg.DriverName, cfg.DataSource = fresh(t)
-	if cfg.DriverName == "sqlite" {
-		cfg.DataSource += "&_pragma=synchronous(off)"
-	}
 	stretch.Timeouts(&cfg)
 	db, err := dbrouter.Open(t.Context(), cfg)
 	require.NoError(t, err)

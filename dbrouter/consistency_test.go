@@ -28,7 +28,7 @@ import (
 const maxWorkers = 16
 
 // workers is the number of concurrent clients. Each needs its own connections, which are costly.
-var workers = rounds(6, maxWorkers)
+var workers = rounds(4, maxWorkers)
 
 // ownReads counts the reads that were stale and those that a replica served.
 type ownReads struct{ reads, stale, replica atomic.Int64 }
@@ -301,6 +301,7 @@ func testMonotonic(t *testing.T, s *setup) {
 	s.Exec(0, "CREATE TABLE clock (v int)")
 	s.Exec(0, "INSERT INTO clock VALUES (0)")
 	s.Replayed()
+	requireReadOnMasterCounts(t, s, r)
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	var wg sync.WaitGroup
@@ -309,6 +310,7 @@ func testMonotonic(t *testing.T, s *setup) {
 	wg.Go(func() {
 		for ctx.Err() == nil {
 			_, _ = r.Master().ExecContext(ctx, "UPDATE clock SET v = v + 1")
+			pace()
 		}
 	})
 	var back, unshown, seen atomic.Int64
@@ -335,6 +337,7 @@ func testMonotonic(t *testing.T, s *setup) {
 					}
 					last = now.V
 					seen.Add(1)
+					pace()
 					if i == 5 { // continue the session from its token
 						token, err := session.Token(ctx)
 						if err != nil {
@@ -351,7 +354,7 @@ func testMonotonic(t *testing.T, s *setup) {
 		for i := 1; i <= 2; i++ {
 			s.PauseReplay(i)
 			was := seen.Load()
-			timing.Eventually(t, func() bool { return seen.Load() > was+int64(5*workers) }, "reads go on")
+			timing.Eventually(t, func() bool { return seen.Load() > was+int64(10*workers) }, "reads go on")
 			s.ResumeReplay(i)
 		}
 	}
@@ -359,6 +362,24 @@ func testMonotonic(t *testing.T, s *setup) {
 	readers.Wait()
 	require.Zero(t, back.Load(), "reads that went back in time, of %d", seen.Load())
 	t.Logf("%d reads of sessions on two tiers, one of which lags: none went back, %d missed a commit that the master was about to show", seen.Load(), unshown.Load())
+}
+
+// requireReadOnMasterCounts checks that a session which has read another client's write on the
+// master does not move to a replica that lacks it.
+func requireReadOnMasterCounts(t *testing.T, s *setup, r *dbrouter.Router) {
+	timing.Eventually(t, func() bool {
+		i, err := s.serves(t.Context(), r.Replica())
+		return err == nil && i == 1
+	}, "the replica serves reads")
+	s.PauseReplay(1)
+	defer s.ResumeReplay(1)
+	s.Exec(0, "UPDATE clock SET v = 1")
+	session, _ := dbrouter.WithSession(t.Context())
+	for _, ctx := range []context.Context{dbrouter.UseMaster(session), session} {
+		var v int
+		require.NoError(t, r.Replica().GetContext(ctx, &v, "SELECT v FROM clock"))
+		require.Equal(t, 1, v)
+	}
 }
 
 // An invalid or foreign token sends reads to the master, without an error.

@@ -131,6 +131,14 @@ func together(fn func(worker int)) {
 	wg.Wait()
 }
 
+// pace slows down a loop that runs while the test waits for something else. At full speed, it would
+// take the processor from the servers that the test waits for. The long form does not slow down.
+func pace() {
+	if !timing.Long() {
+		<-time.After(5 * time.Millisecond)
+	}
+}
+
 // manualDeadline is a context whose deadline passes when the channel is closed.
 type manualDeadline chan struct{}
 

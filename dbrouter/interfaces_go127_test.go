@@ -13,11 +13,12 @@ import (
 
 	"github.com/nines-go/nines/dbrouter"
 	"github.com/nines-go/nines/internal/lab"
+	"github.com/nines-go/nines/internal/skip"
 )
 
 func TestColumnScannerIsForwarded(t *testing.T) {
 	if _, ok := any(&stdlib.Rows{}).(driver.RowsColumnScanner); !ok {
-		t.Skip("this release of pgx does not scan columns")
+		skip.Because(t, "this release of pgx does not scan columns")
 	}
 	_, dsn := lab.Database(t)
 	r := open(t, dbrouter.Config{DriverName: "pgx", DataSource: dsn})

@@ -110,7 +110,11 @@ func TestNothingIsPinned(t *testing.T) {
 		timing.Eventually(t, func() bool { n := settle(); <-time.After(20 * time.Millisecond); return settle() <= n }, "quiet")
 		before := settle()
 		for name, step := range steps {
-			together(func(int) { step(ctx) })
+			var wg sync.WaitGroup
+			for range max(workers, 6) { // With fewer calls, a leak would stay within the slack below.
+				wg.Go(func() { step(ctx) })
+			}
+			wg.Wait()
 			timing.Eventually(t, idle, name+": connections are back")
 		}
 		timing.Eventually(t, func() bool { return r.CallsInFlight() == 0 }, "calls that have ended are forgotten")

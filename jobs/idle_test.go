@@ -54,7 +54,7 @@ func TestWakeUpsDoNotRepeatTheTestForIdleness(t *testing.T) {
 }
 
 func TestIdleRunnerCountsJobsEveryTwoSeconds(t *testing.T) {
-	simulatedOnAny(t, func(t *testing.T, b *testbed) {
+	simulated(t, func(t *testing.T, b *testbed) {
 		r, other := b.runner(nil), b.runner(nil)
 		defer b.run(r)()
 		for n := range 4 {

@@ -113,7 +113,6 @@ var onlyOn = map[string][]string{
 	"blocked page":  {"sqlite", "postgres", "mariadb"},
 	"racing relays": {"sqlite", "postgres", "mariadb"},
 	"bounded reads": {"mariadb"},
-	"late commit":   {"sqlite", "postgres", "mariadb"},
 	"unrecorded":    {"sqlite", "postgres", "mariadb"},
 }
 

@@ -29,7 +29,7 @@ func Databases() map[string]func(testing.TB) (driver, dsn string) {
 }
 
 // Dialects is like Databases, but MariaDB stands for MySQL 8 unless AllEngines is true. It is for a
-// test whose statements other tests run and check on both.
+// test whose result depends on the SQL dialect, but not on a server's query plans or locks.
 func Dialects() map[string]func(testing.TB) (driver, dsn string) {
 	m := Databases()
 	if !AllEngines() {

@@ -50,10 +50,7 @@ func (p *person) cannotSave(name string, value any, reason string) (response str
 const masterSetting = "SqlSettings.DataSource"
 
 func TestConsoleTriesTheMaster(t *testing.T) {
-	for name, database := range lab.Databases() {
-		if name == "mysql8" && !lab.AllEngines() {
-			continue // MariaDB has the same dialect.
-		}
+	for name, database := range lab.Dialects() {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			cfg := config(t.TempDir())

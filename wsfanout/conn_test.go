@@ -64,12 +64,13 @@ func (r *raw) read() (map[string]any, error) {
 // next returns the next frame of a type, and skips others.
 func (r *raw) next(typ string) map[string]any {
 	r.t.Helper()
-	for {
+	for began := time.Now(); ; {
 		m, err := r.read()
 		require.NoError(r.t, err)
 		if m["type"] == typ {
 			return m
 		}
+		require.Less(r.t, time.Since(began), timing.Timeout, "no %q frame arrived; the last was %v", typ, m)
 	}
 }
 

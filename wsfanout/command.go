@@ -21,6 +21,9 @@ import (
 // on later connections. A node that the cluster has declared failed misses the call. If another
 // node does not confirm within 10 s, or runs a release without this feature, the error wraps
 // ErrUnreachable and names it. The remaining nodes have then applied the call.
+//
+// When this hub starts or a node joins, the call waits up to 3 s to learn which nodes run a hub. A
+// node that has not responded by then misses the call.
 func (h *Hub) SubscribeUser(ctx context.Context, user string, topics ...string) error {
 	return h.commands.commandUser(ctx, "subscribe", &command{Op: opSubscribe, User: user, Topics: topics})
 }

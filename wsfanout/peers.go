@@ -102,25 +102,32 @@ func (ps *peers) broadcastLocked(c *control) {
 	}
 }
 
-// otherHubs returns the other hubs in the view: those that handle connsTopic, and older ones.
-func (ps *peers) otherHubs() (current, older []string) {
+// otherHubs returns the other hubs: those that handle connsTopic, and older ones. The awaited
+// members may be either or run no hub. They still have time to respond to their first greeting, and
+// may already hold connections.
+func (ps *peers) otherHubs() (current, older, awaited []string) {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
 	if !ps.started {
-		return nil, nil
+		return nil, nil, nil
 	}
-	linked := ps.viewLocked().Alive
-	current = ps.busOnly(linked)
-	for _, id := range linked {
-		switch {
-		case id == ps.self:
-		case ps.peerLocked(id).takesCommands:
+	onBus := ps.busOnly(ps.viewLocked().Alive)
+	current = slices.Clone(onBus)
+	for _, id := range ps.lastAlive {
+		if id == ps.self || slices.Contains(onBus, id) {
+			continue
+		}
+		switch p := ps.peerLocked(id); {
+		case p.left || p.stopped:
+		case p.takesCommands:
 			current = append(current, id)
-		default:
+		case p.ackReceivedAt == 0 && ps.now()-p.firstSeen < ps.timeouts.hello:
+			awaited = append(awaited, id)
+		case p.runsHub:
 			older = append(older, id)
 		}
 	}
-	return current, older
+	return current, older, awaited
 }
 
 // viewLocked returns the membership for the topic protocol: this process and the members that run a

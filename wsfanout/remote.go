@@ -79,19 +79,34 @@ func (c *pendingCalls) end(id uint64, err error) {
 	}
 }
 
-// errLeftView ends a call to a peer that has failed or left.
-var errLeftView = errors.New("it has left the cluster")
+var (
+	errLeftView = errors.New("it has left the cluster") // ends a call to a peer that has failed or left
+	errNoHub    = errors.New("it runs no hub")
+	errOlderHub = errors.New("runs a release without this feature; upgrade it")
+)
+
+func unreachable(node string, cause error) error {
+	return fmt.Errorf("%w: node %s: %w", ErrUnreachable, node, cause)
+}
 
 // broadcast carries out a command on every node.
 func (cm *commander) broadcast(ctx context.Context, cmd *command) error {
 	ctx, cancel := context.WithTimeout(ctx, cm.cfg.timeouts.command)
 	defer cancel()
-	current, older := cm.proto.peers.otherHubs()
-	errs := make([]error, len(current))
+	current, older, awaited := cm.proto.peers.otherHubs()
+	all := slices.Concat(current, older, awaited)
+	errs := make([]error, len(all))
 	var wg sync.WaitGroup
-	for i, id := range current {
+	for i, id := range all {
 		wg.Go(func() {
-			if err := cm.call(ctx, id, cmd); !errors.Is(err, errLeftView) {
+			var err error
+			if i >= len(current) {
+				err = cm.awaitHub(ctx, id)
+			}
+			if err == nil {
+				err = cm.call(ctx, id, cmd)
+			}
+			if !errors.Is(err, errLeftView) && !errors.Is(err, errNoHub) {
 				errs[i] = err
 			}
 		})
@@ -101,10 +116,28 @@ func (cm *commander) broadcast(ctx context.Context, cmd *command) error {
 		err = errors.Join(err, cm.revoker.record(ctx, cmd.removal()))
 	}
 	wg.Wait()
-	for _, id := range older {
-		errs = append(errs, fmt.Errorf("%w: node %s runs a release without this feature; upgrade it", ErrUnreachable, id))
-	}
 	return errors.Join(append(errs, err)...)
+}
+
+// awaitHub waits until it is known whether a member takes commands, and returns nil if it does.
+func (cm *commander) awaitHub(ctx context.Context, id string) error {
+	for {
+		switch current, older, awaited := cm.proto.peers.otherHubs(); {
+		case slices.Contains(current, id):
+			return nil
+		case slices.Contains(older, id):
+			return fmt.Errorf("%w: node %s %w", ErrUnreachable, id, errOlderHub)
+		case !slices.Contains(awaited, id):
+			return errNoHub
+		}
+		select {
+		case <-ctx.Done():
+			return unreachable(id, context.Cause(ctx))
+		case <-cm.life.Done():
+			return ErrClosed
+		case <-time.After(tickInterval):
+		}
+	}
 }
 
 // commandConn carries out a command on the node that holds cmd.Conn.
@@ -121,12 +154,20 @@ func (cm *commander) commandConn(ctx context.Context, cmd *command) error {
 	if owns(cm.proto.peers.self) {
 		return cm.executeAndWait(ctx, cmd)
 	}
-	current, _ := cm.proto.peers.otherHubs()
-	i := slices.IndexFunc(current, owns)
+	current, _, awaited := cm.proto.peers.otherHubs()
+	all := slices.Concat(current, awaited)
+	i := slices.IndexFunc(all, owns)
 	if i < 0 || len(cmd.Conn) > maxIDLen {
 		return ErrNoConn
 	}
-	return cm.call(ctx, current[i], cmd)
+	if i >= len(current) {
+		if err := cm.awaitHub(ctx, all[i]); errors.Is(err, errNoHub) || errors.Is(err, errOlderHub) {
+			return ErrNoConn
+		} else if err != nil {
+			return err
+		}
+	}
+	return cm.call(ctx, all[i], cmd)
 }
 
 func (cm *commander) executeAndWait(ctx context.Context, cmd *command) error {
@@ -139,7 +180,7 @@ func (cm *commander) executeAndWait(ctx context.Context, cmd *command) error {
 
 // knowsNode reports whether the node of a connection ID is this one or a peer that takes commands.
 func (cm *commander) knowsNode(connID string) bool {
-	current, _ := cm.proto.peers.otherHubs()
+	current, _, _ := cm.proto.peers.otherHubs()
 	return slices.ContainsFunc(append(current, cm.proto.peers.self), func(id string) bool { return onNode(connID, id) })
 }
 
@@ -150,7 +191,6 @@ func (cm *commander) call(ctx context.Context, to string, cmd *command) error {
 	id, response := cm.calls.begin()
 	defer cm.calls.end(id, nil)
 	b, _ := json.Marshal(commandMessage{ID: id, Command: cmd}) // strings and numbers always encode
-	unreachable := func(cause error) error { return fmt.Errorf("%w: node %s: %w", ErrUnreachable, to, cause) }
 	poll := time.NewTicker(tickInterval)
 	defer poll.Stop()
 	for posted := false; ; {
@@ -161,12 +201,12 @@ func (cm *commander) call(ctx context.Context, to string, cmd *command) error {
 		case err := <-response:
 			return err
 		case <-ctx.Done():
-			return unreachable(context.Cause(ctx))
+			return unreachable(to, context.Cause(ctx))
 		case <-cm.life.Done():
 			return ErrClosed
 		case <-poll.C:
-			if current, _ := cm.proto.peers.otherHubs(); !slices.Contains(current, to) {
-				return unreachable(errLeftView)
+			if current, _, _ := cm.proto.peers.otherHubs(); !slices.Contains(current, to) {
+				return unreachable(to, errLeftView)
 			}
 		}
 	}

@@ -47,6 +47,8 @@ func (h *Hub) Run(ctx context.Context) error {
 			stopHandle = t.Handle(transportTopic, h.receive)
 		}
 		h.followServing()
+		// The peers may have concluded that this node runs no hub, and would pass its clients over.
+		h.proto.peers.greetMembers()
 		h.admission.setAccept(true) // before Check can report that this node is ready
 		close(h.admission.started)
 		h.proto.tasks.wg.Go(func() { h.tick(ctx, changed) })

@@ -1,0 +1,100 @@
+package wsfanout_test
+
+import (
+	"context"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/nines-go/nines/internal/bubble"
+	"github.com/nines-go/nines/wsfanout"
+	"github.com/nines-go/nines/wsfanout/internal/frame"
+	"github.com/nines-go/nines/wsfanout/wsfanouttest"
+)
+
+// A hub takes connections and calls before it has exchanged greetings with the others.
+func TestCommandsReachAHubThatHasJustStarted(t *testing.T) {
+	commands := map[string]func(t *testing.T, from *wsfanout.Hub, c *raw, id string){
+		"SubscribeUser": func(t *testing.T, from *wsfanout.Hub, c *raw, _ string) {
+			require.NoError(t, from.SubscribeUser(t.Context(), "ann", "news"))
+			c.next(frame.Subscribed)
+		},
+		"SendConn": func(t *testing.T, from *wsfanout.Hub, c *raw, id string) {
+			require.NoError(t, from.SendConn(t.Context(), id, []byte(`"hi"`)))
+			require.Equal(t, "hi", c.next(frame.Direct)["data"])
+		},
+	}
+	for name, join := range map[string]struct {
+		hubAfter  time.Duration // from the node's joining to its hub's start
+		linkAfter time.Duration // from that start until the link carries messages
+	}{
+		"at once":   {},
+		"slow link": {linkAfter: time.Second},
+		"late hub":  {hubAfter: 10 * time.Second},
+	} {
+		for op, command := range commands {
+			for caller, role := range []string{"to", "from"} {
+				t.Run(name+"/"+op+" "+role+" it", func(t *testing.T) {
+					bubble.Test(t, func(t *testing.T) {
+						net, broker := wsfanouttest.NewNetwork(), wsfanouttest.NewBroker()
+						t.Cleanup(net.Close)
+						hubs := []*server{start(t, wsfanout.Config{Transport: net.Join("A"), Broker: broker})}
+						time.Sleep(5*time.Second + time.Millisecond)
+						node := net.Join("B")
+						time.Sleep(join.hubAfter)
+						if join.linkAfter > 0 {
+							net.Pause(node)
+							time.AfterFunc(join.linkAfter, func() { net.Resume(node) })
+						}
+						hubs = append(hubs, start(t, wsfanout.Config{Transport: node, Broker: broker}))
+						synctest.Wait()
+						c, _, err := dial(t, hubs[1-caller].url("ann"), nil)
+						require.NoError(t, err)
+						command(t, hubs[caller].hub, c, c.next(frame.Hello)["conn"].(string))
+					})
+				})
+			}
+		}
+	}
+}
+
+func TestNewMemberWithoutAHubDelaysOnlyTheResultOfACommand(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		g := startGroup(t, 2, wsfanout.Config{})
+		from, c := g.all[0].hub, connectRaw(t, g.all[1].url("ann"))
+		require.NoError(t, from.SubscribeUser(t.Context(), "ann", "news"))
+		g.net.Join("worker")
+		began := time.Now()
+
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		err := from.SubscribeUser(ctx, "bob", "news")
+		require.ErrorIs(t, err, wsfanout.ErrUnreachable)
+		require.ErrorContains(t, err, "worker")
+
+		result := make(chan error, 1)
+		go func() { result <- from.UnsubscribeUser(t.Context(), "ann", "news") }()
+		c.next(frame.Denied)
+		require.Equal(t, time.Second, time.Since(began))
+		require.NoError(t, <-result)
+		require.Less(t, time.Since(began), 3200*time.Millisecond)
+
+		began = time.Now()
+		require.NoError(t, from.UnsubscribeUser(t.Context(), "ann", "news"))
+		require.Zero(t, time.Since(began))
+	})
+}
+
+func TestCommandNamesAnOlderHubThatHasJustStarted(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		g := startGroup(t, 1, wsfanout.Config{})
+		start(t, wsfanout.Config{Transport: olderRelease{g.net.Join("old")}})
+		began := time.Now()
+		err := g.all[0].hub.UnsubscribeUser(t.Context(), "ann", "news")
+		require.ErrorIs(t, err, wsfanout.ErrUnreachable)
+		require.ErrorContains(t, err, "upgrade it")
+		require.Less(t, time.Since(began), time.Second)
+	})
+}

@@ -5,6 +5,10 @@ import "time"
 // A clock measures monotonic time since New. Its readings are never compared with another node's.
 type clock struct{ start time.Time }
 
+// newClock returns a clock that never reads 0, which stands for "never". In simulated time, a hub
+// can exchange greetings in the instant of its creation.
+func newClock() clock { return clock{time.Now().Add(-time.Nanosecond)} }
+
 func (c clock) now() time.Duration { return time.Since(c.start) }
 
 // A pauseDetector notices that the process was not scheduled for a while, as during a SIGSTOP or

@@ -22,8 +22,9 @@ import (
 // node does not confirm within 10 s, or runs a release without this feature, the error wraps
 // ErrUnreachable and names it. The remaining nodes have then applied the call.
 //
-// When this hub starts or a node joins, the call waits up to 3 s to learn which nodes run a hub. A
-// node that has not responded by then misses the call.
+// For up to 3 s after this hub starts or a node joins, the call also waits to learn which nodes run
+// a hub, but for no more than half of the time that ctx has left. A node that has not responded by
+// then may miss the call.
 func (h *Hub) SubscribeUser(ctx context.Context, user string, topics ...string) error {
 	return h.commands.commandUser(ctx, "subscribe", &command{Op: opSubscribe, User: user, Topics: topics})
 }
@@ -43,7 +44,8 @@ func (h *Hub) UnsubscribeUser(ctx context.Context, user string, topics ...string
 // SendConn calls [Conn.Send] for the connection with this ID, on whichever node it is. It returns
 // ErrNoConn if there is no such connection, or if it is on a node of a release without this
 // feature. If the node does not respond within 10 s, the error wraps ErrUnreachable, and the
-// message may or may not have been queued.
+// message may or may not have been queued. For a node that this hub has never heard from, the
+// shorter wait of [Hub.SubscribeUser] applies.
 func (h *Hub) SendConn(ctx context.Context, connID string, data []byte) error {
 	if err := h.checkDirect(data); err != nil {
 		return err
@@ -96,6 +98,7 @@ type commander struct {
 	revoker  *revoker
 	streams  *streamRegistry
 	calls    pendingCalls
+	held     heldCalls
 }
 
 // commandUser validates a command for all connections of a user and broadcasts it. The verb names

@@ -3,7 +3,6 @@ package wsfanout
 import (
 	"log/slog"
 	"sync/atomic"
-	"time"
 
 	"github.com/nines-go/nines/internal/lifecycle"
 	"github.com/nines-go/nines/wsfanout/internal/archive"
@@ -46,7 +45,7 @@ func New(cfg Config) (*Hub, error) {
 		return nil, err
 	}
 	cfg.setDefaults()
-	h := &Hub{clock: clock{time.Now()}, cfg: cfg, log: cfg.Logger}
+	h := &Hub{clock: newClock(), cfg: cfg, log: cfg.Logger}
 	h.pool = sock.NewPool(sock.Config{
 		MaxPending: maxPending, HighWater: highWater, Compress: cfg.Compress, ReadLimit: cfg.MaxFrame, PingInterval: cfg.PingInterval,
 		Ping: sock.Text(frame.Marshal(frame.Server{Type: frame.Ping})),

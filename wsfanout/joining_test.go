@@ -68,11 +68,9 @@ func TestNewMemberWithoutAHubDelaysOnlyTheResultOfACommand(t *testing.T) {
 		g.net.Join("worker")
 		began := time.Now()
 
-		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
 		defer cancel()
-		err := from.SubscribeUser(ctx, "bob", "news")
-		require.ErrorIs(t, err, wsfanout.ErrUnreachable)
-		require.ErrorContains(t, err, "worker")
+		require.NoError(t, from.SubscribeUser(ctx, "bob", "news"))
 
 		result := make(chan error, 1)
 		go func() { result <- from.UnsubscribeUser(t.Context(), "ann", "news") }()
@@ -96,5 +94,75 @@ func TestCommandNamesAnOlderHubThatHasJustStarted(t *testing.T) {
 		require.ErrorIs(t, err, wsfanout.ErrUnreachable)
 		require.ErrorContains(t, err, "upgrade it")
 		require.Less(t, time.Since(began), time.Second)
+	})
+}
+
+func TestRemovalFollowsASubscriptionToAHubThatHasJustStarted(t *testing.T) {
+	const ms = time.Millisecond
+	for name, c := range map[string]struct{ link, gap, timeout time.Duration }{
+		"slow link":         {1510 * ms, 1025 * ms, time.Minute},
+		"fast link":         {ms, 10 * ms, time.Minute},
+		"impatient removal": {1510 * ms, 25 * ms, 50 * ms},
+	} {
+		t.Run(name, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
+				net, broker := wsfanouttest.NewNetwork(), wsfanouttest.NewBroker()
+				t.Cleanup(net.Close)
+				a := start(t, wsfanout.Config{Transport: net.Join("A"), Broker: broker})
+				time.Sleep(5 * time.Second)
+				node := net.Join("B")
+				net.Pause(node)
+				b := start(t, wsfanout.Config{Transport: node, Broker: broker})
+				synctest.Wait()
+				ann := record(t, b, "ann")
+				time.AfterFunc(c.link, func() { net.Resume(node) })
+
+				added := make(chan error, 1)
+				go func() { added <- a.hub.SubscribeUser(t.Context(), "ann", "secret") }()
+				time.Sleep(c.gap)
+				ctx, cancel := context.WithTimeout(t.Context(), c.timeout)
+				defer cancel()
+				require.NoError(t, a.hub.UnsubscribeUser(ctx, "ann", "secret"))
+				require.NoError(t, <-added)
+				time.Sleep(time.Second)
+				publish(t, a, "secret", "hidden")
+				publish(t, a, "room", "shown")
+				time.Sleep(time.Second)
+				require.Equal(t, []string{"shown"}, ann.ids(frame.Message))
+			})
+		})
+	}
+}
+
+func TestHubThatStopsBeforeAnyResponseIsNotAwaited(t *testing.T) {
+	for _, after := range []time.Duration{10 * time.Millisecond, 150 * time.Millisecond} {
+		bubble.Test(t, func(t *testing.T) {
+			g := startGroup(t, 2, wsfanout.Config{})
+			node := g.net.Join("B")
+			time.Sleep(5 * time.Second)
+			g.net.Pause(node)
+			brief := start(t, wsfanout.Config{Transport: node})
+			time.Sleep(after)
+			require.NoError(t, brief.hub.Shutdown(t.Context()))
+			g.net.Resume(node)
+			time.Sleep(time.Second)
+			require.NoError(t, g.all[0].hub.SubscribeUser(t.Context(), "ann", "news"))
+		})
+	}
+}
+
+// A new hub learns of recent removals while its call is held.
+func TestEarlierRemovalDoesNotCancelANewHubsSubscription(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		g := startGroup(t, 1, wsfanout.Config{})
+		ann := connectRaw(t, g.all[0].url("ann"))
+		require.NoError(t, g.all[0].hub.UnsubscribeUser(t.Context(), "ann", "news"))
+		time.Sleep(2 * time.Second)
+		node := g.net.Join("B")
+		g.net.Pause(node)
+		time.AfterFunc(500*time.Millisecond, func() { g.net.Resume(node) })
+		b := start(t, wsfanout.Config{Transport: node})
+		require.NoError(t, b.hub.SubscribeUser(t.Context(), "ann", "news"))
+		ann.next(frame.Subscribed)
 	})
 }

@@ -251,8 +251,10 @@ func (ps *peers) announceStop(graceful bool) {
 	frame := (&control{Left: graceful, Stopped: !graceful}).encode()
 	ps.mu.Lock()
 	var peers []*peer
-	for _, id := range ps.viewLocked().Alive {
-		if p := ps.byID[id]; id != ps.self && p != nil {
+	ps.viewLocked() // updates lastAlive
+	for _, id := range ps.lastAlive {
+		// A member that has been greeted counts on this hub, even if its response has not arrived.
+		if p := ps.byID[id]; id != ps.self && p != nil && !p.left && !p.stopped && (p.runsHub || p.lastHello > 0) {
 			peers = append(peers, p)
 		}
 	}

@@ -38,6 +38,11 @@ type commandMessage struct {
 	Error   string   `json:"error,omitempty"`
 }
 
+func (m commandMessage) encode() []byte {
+	b, _ := json.Marshal(m) // strings and numbers always encode
+	return b
+}
+
 // remoteErrors are the errors that errors.Is still recognizes when they come from another node.
 var remoteErrors = map[string]error{
 	"no_conn": ErrNoConn, "unreachable": ErrUnreachable, "too_large": ErrTooLarge, "busy": sock.ErrBusy,
@@ -79,14 +84,28 @@ func (c *pendingCalls) end(id uint64, err error) {
 	}
 }
 
+// The reasons why a node takes no commands.
 var (
-	errLeftView = errors.New("it has left the cluster") // ends a call to a peer that has failed or left
-	errNoHub    = errors.New("it runs no hub")
+	errNoHub    = errors.New("it has left the cluster, or its hub is not known to run")
 	errOlderHub = errors.New("runs a release without this feature; upgrade it")
+	errAwaited  = errors.New("it has yet to respond to its first greeting")
 )
 
 func unreachable(node string, cause error) error {
 	return fmt.Errorf("%w: node %s: %w", ErrUnreachable, node, cause)
+}
+
+// hubState returns nil if a node takes commands, and otherwise one of the reasons above.
+func (cm *commander) hubState(id string) error {
+	switch current, older, awaited := cm.proto.peers.otherHubs(); {
+	case slices.Contains(current, id):
+		return nil
+	case slices.Contains(older, id):
+		return errOlderHub
+	case slices.Contains(awaited, id):
+		return errAwaited
+	}
+	return errNoHub
 }
 
 // broadcast carries out a command on every node.
@@ -94,19 +113,12 @@ func (cm *commander) broadcast(ctx context.Context, cmd *command) error {
 	ctx, cancel := context.WithTimeout(ctx, cm.cfg.timeouts.command)
 	defer cancel()
 	current, older, awaited := cm.proto.peers.otherHubs()
-	all := slices.Concat(current, older, awaited)
+	all := slices.Concat(current, awaited)
 	errs := make([]error, len(all))
 	var wg sync.WaitGroup
 	for i, id := range all {
 		wg.Go(func() {
-			var err error
-			if i >= len(current) {
-				err = cm.awaitHub(ctx, id)
-			}
-			if err == nil {
-				err = cm.call(ctx, id, cmd)
-			}
-			if !errors.Is(err, errLeftView) && !errors.Is(err, errNoHub) {
+			if err := cm.call(ctx, id, cmd, i >= len(current)); !errors.Is(err, errNoHub) {
 				errs[i] = err
 			}
 		})
@@ -116,28 +128,10 @@ func (cm *commander) broadcast(ctx context.Context, cmd *command) error {
 		err = errors.Join(err, cm.revoker.record(ctx, cmd.removal()))
 	}
 	wg.Wait()
-	return errors.Join(append(errs, err)...)
-}
-
-// awaitHub waits until it is known whether a member takes commands, and returns nil if it does.
-func (cm *commander) awaitHub(ctx context.Context, id string) error {
-	for {
-		switch current, older, awaited := cm.proto.peers.otherHubs(); {
-		case slices.Contains(current, id):
-			return nil
-		case slices.Contains(older, id):
-			return fmt.Errorf("%w: node %s %w", ErrUnreachable, id, errOlderHub)
-		case !slices.Contains(awaited, id):
-			return errNoHub
-		}
-		select {
-		case <-ctx.Done():
-			return unreachable(id, context.Cause(ctx))
-		case <-cm.life.Done():
-			return ErrClosed
-		case <-time.After(tickInterval):
-		}
+	for _, id := range older {
+		errs = append(errs, fmt.Errorf("%w: node %s %w", ErrUnreachable, id, errOlderHub))
 	}
+	return errors.Join(append(errs, err)...)
 }
 
 // commandConn carries out a command on the node that holds cmd.Conn.
@@ -160,14 +154,11 @@ func (cm *commander) commandConn(ctx context.Context, cmd *command) error {
 	if i < 0 || len(cmd.Conn) > maxIDLen {
 		return ErrNoConn
 	}
-	if i >= len(current) {
-		if err := cm.awaitHub(ctx, all[i]); errors.Is(err, errNoHub) || errors.Is(err, errOlderHub) {
-			return ErrNoConn
-		} else if err != nil {
-			return err
-		}
+	err := cm.call(ctx, all[i], cmd, i >= len(current))
+	if errors.Is(err, errOlderHub) {
+		return ErrNoConn
 	}
-	return cm.call(ctx, all[i], cmd)
+	return err
 }
 
 func (cm *commander) executeAndWait(ctx context.Context, cmd *command) error {
@@ -186,14 +177,21 @@ func (cm *commander) knowsNode(connID string) bool {
 
 func onNode(connID, node string) bool { return strings.HasPrefix(connID, nodeTag(node)) }
 
-// call sends a command to a peer and waits for the response.
-func (cm *commander) call(ctx context.Context, to string, cmd *command) error {
+// call sends a command to a peer and waits for the response. The command is held back while the
+// peer is awaited (see peers.otherHubs).
+func (cm *commander) call(ctx context.Context, to string, cmd *command, awaited bool) error {
 	id, response := cm.calls.begin()
 	defer cm.calls.end(id, nil)
-	b, _ := json.Marshal(commandMessage{ID: id, Command: cmd}) // strings and numbers always encode
+	b := commandMessage{ID: id, Command: cmd}.encode()
+	posted := cm.hold(to, id, cmd, awaited)
+	// A member that runs no hub never responds, and must not make a short call fail.
+	var patience <-chan time.Time
+	if deadline, ok := ctx.Deadline(); ok && awaited {
+		patience = time.After(time.Until(deadline) / 2)
+	}
 	poll := time.NewTicker(tickInterval)
 	defer poll.Stop()
-	for posted := false; ; {
+	for {
 		if !posted {
 			posted = cm.post(ctx, to, b) == nil
 		}
@@ -204,9 +202,13 @@ func (cm *commander) call(ctx context.Context, to string, cmd *command) error {
 			return unreachable(to, context.Cause(ctx))
 		case <-cm.life.Done():
 			return ErrClosed
+		case <-patience:
+			if cm.hubState(to) == errAwaited {
+				return unreachable(to, errNoHub)
+			}
 		case <-poll.C:
-			if current, _, _ := cm.proto.peers.otherHubs(); !slices.Contains(current, to) {
-				return unreachable(to, errLeftView)
+			if err := cm.hubState(to); err != nil && err != errAwaited {
+				return unreachable(to, err)
 			}
 		}
 	}
@@ -255,8 +257,7 @@ func (cm *commander) receiveCall(ctx context.Context, from string, payload []byt
 				response.Code = code
 			}
 		}
-		b, _ := json.Marshal(response)
-		_ = cm.post(ctx, from, b) // the caller times out
+		_ = cm.post(ctx, from, response.encode()) // the caller times out
 	})
 	return nil, nil
 }

@@ -84,6 +84,25 @@ func (r *revocationLog) matches(id Identity, at time.Duration) bool {
 	return slices.ContainsFunc(r.byUser[id.User], func(v *revocation) bool { return v.matches(id, at) })
 }
 
+// removedSince returns the topics of a user's removals that have a higher number and did not take
+// effect before the given time.
+func (r *revocationLog) removedSince(user string, number uint64, at time.Duration) map[string]bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	topics := map[string]bool{}
+	for _, v := range slices.Backward(r.removals) {
+		if v.number <= number {
+			break
+		}
+		if v.User == user && v.at >= at {
+			for _, t := range v.Topics {
+				topics[t] = true
+			}
+		}
+	}
+	return topics
+}
+
 func (v *revocation) matches(id Identity, at time.Duration) bool {
 	return v.User == id.User && (v.Session == "" || v.Session == id.Session) && at <= v.at
 }

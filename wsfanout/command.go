@@ -24,7 +24,7 @@ import (
 //
 // For up to 3 s after this hub starts or a node joins, the call also waits to learn which nodes run
 // a hub, but for no more than half of the time that ctx has left. A node that has not responded by
-// then may miss the call.
+// then misses the call.
 func (h *Hub) SubscribeUser(ctx context.Context, user string, topics ...string) error {
 	return h.commands.commandUser(ctx, "subscribe", &command{Op: opSubscribe, User: user, Topics: topics})
 }
@@ -44,8 +44,8 @@ func (h *Hub) UnsubscribeUser(ctx context.Context, user string, topics ...string
 // SendConn calls [Conn.Send] for the connection with this ID, on whichever node it is. It returns
 // ErrNoConn if there is no such connection, or if it is on a node of a release without this
 // feature. If the node does not respond within 10 s, the error wraps ErrUnreachable, and the
-// message may or may not have been queued. For a node that this hub has never heard from, the
-// shorter wait of [Hub.SubscribeUser] applies.
+// message may or may not have been queued. A node that this hub has never heard from gets the
+// shorter wait of [Hub.SubscribeUser], and then the error is ErrNoConn.
 func (h *Hub) SendConn(ctx context.Context, connID string, data []byte) error {
 	if err := h.checkDirect(data); err != nil {
 		return err

@@ -12,15 +12,15 @@ import (
 // heldPollInterval is how often a hub with held calls checks whether their member has responded.
 const heldPollInterval = tickInterval / 5
 
-// heldCalls keeps the calls to members that have yet to respond to their first greeting. It stands
-// in for the transport's queue: calls keep their order, and are sent even if their callers have
-// stopped waiting.
+// heldCalls keeps the calls to members that have yet to respond to their first greeting. The calls
+// keep their order. One whose caller has returned is dropped, as it could undo a later removal.
 type heldCalls struct {
 	mu     sync.Mutex
 	byNode map[string][]heldCall // has a key while a goroutine sends that node's calls
 }
 
 type heldCall struct {
+	ctx   context.Context // ends when the caller returns
 	id    uint64
 	cmd   command // shares no memory with the caller
 	began time.Duration
@@ -58,8 +58,8 @@ func (h *heldCalls) next(node string) (heldCall, bool) {
 }
 
 // hold takes over the sending of a call and returns true, unless the caller may post it at once.
-func (cm *commander) hold(to string, id uint64, cmd *command, awaited bool) bool {
-	queued, first := cm.held.add(to, heldCall{id, *cmd, cm.proto.now(), cm.revoker.revoked.number.Load()}, awaited)
+func (cm *commander) hold(ctx context.Context, to string, id uint64, cmd *command, awaited bool) bool {
+	queued, first := cm.held.add(to, heldCall{ctx, id, *cmd, cm.proto.now(), cm.revoker.revoked.number.Load()}, awaited)
 	if first {
 		cm.proto.tasks.spawn(func(ctx context.Context) { cm.sendHeld(ctx, to) })
 	}
@@ -75,23 +75,28 @@ func (cm *commander) sendHeld(ctx context.Context, to string) {
 		}
 	}
 	for c, ok := cm.held.next(to); ok; c, ok = cm.held.next(to) {
-		err := cm.hubState(to)
-		if err == nil {
-			err = cm.postHeld(ctx, to, c)
-		}
-		if err != nil {
+		if err := cm.hubState(to); err != nil {
 			cm.calls.end(c.id, unreachable(to, err))
+		} else {
+			cm.postHeld(ctx, to, c)
 		}
 	}
 }
 
-func (cm *commander) postHeld(ctx context.Context, to string, c heldCall) error {
-	// Removals travel with the greeting, so later ones have arrived already and must not be undone.
-	if c.cmd.Op == opSubscribe {
-		removed := cm.revoker.revoked.removedSince(c.cmd.User, c.known, c.began)
-		c.cmd.Topics = slices.DeleteFunc(c.cmd.Topics, func(t string) bool { return removed[t] })
-	}
-	ctx, cancel := context.WithTimeout(ctx, cm.cfg.timeouts.command)
+// postHeld tries to post a call until its caller returns or running ends.
+func (cm *commander) postHeld(running context.Context, to string, c heldCall) {
+	ctx, cancel := context.WithCancel(c.ctx)
 	defer cancel()
-	return cm.post(ctx, to, commandMessage{ID: c.id, Command: &c.cmd}.encode())
+	defer context.AfterFunc(running, cancel)()
+	for ctx.Err() == nil {
+		// Removals travel with the greeting, so later ones have arrived and must not be undone.
+		if c.cmd.Op == opSubscribe {
+			removed := cm.revoker.revoked.removedSince(c.cmd.User, c.known, c.began)
+			c.cmd.Topics = slices.DeleteFunc(c.cmd.Topics, func(t string) bool { return removed[t] })
+		}
+		if cm.post(ctx, to, commandMessage{ID: c.id, Command: &c.cmd}.encode()) == nil {
+			return
+		}
+		_ = backoff.Sleep(ctx, tickInterval)
+	}
 }

@@ -2,6 +2,7 @@ package wsfanout_test
 
 import (
 	"context"
+	"errors"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -164,5 +165,62 @@ func TestEarlierRemovalDoesNotCancelANewHubsSubscription(t *testing.T) {
 		b := start(t, wsfanout.Config{Transport: node})
 		require.NoError(t, b.hub.SubscribeUser(t.Context(), "ann", "news"))
 		ann.next(frame.Subscribed)
+	})
+}
+
+// A subscription that arrived after its call had returned could undo a removal on any node.
+func TestHeldCallEndsWithItsCaller(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		g := startGroup(t, 1, wsfanout.Config{})
+		a, node := g.all[0], g.net.Join("B")
+		g.net.Pause(node)
+		b := start(t, wsfanout.Config{Transport: node})
+		synctest.Wait()
+		ann := connectRaw(t, b.url("ann"))
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		require.NoError(t, a.hub.SubscribeUser(ctx, "ann", "secret"))
+		g.net.Resume(node)
+		settled(t, a, b)
+		time.Sleep(time.Second)
+		require.NoError(t, a.hub.SubscribeUser(t.Context(), "ann", "news"))
+		require.Equal(t, "news", ann.next(frame.Subscribed)["topic"])
+	})
+}
+
+// refusesCommands imitates a transport that fails to post commands for a while.
+type refusesCommands struct {
+	*wsfanouttest.Transport
+	until time.Time
+}
+
+func (r refusesCommands) Post(ctx context.Context, to, topic string, payload []byte) error {
+	if topic == "wsfanout.conns" && time.Now().Before(r.until) {
+		return errors.New("refused")
+	}
+	return r.Transport.Post(ctx, to, topic, payload)
+}
+
+func TestHeldCallIsPostedAgain(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		g := startGroup(t, 1, wsfanout.Config{})
+		ann, node := connectRaw(t, g.all[0].url("ann")), g.net.Join("B")
+		g.net.Pause(node)
+		time.AfterFunc(time.Second, func() { g.net.Resume(node) })
+		b := start(t, wsfanout.Config{Transport: refusesCommands{node, time.Now().Add(2 * time.Second)}})
+		require.NoError(t, b.hub.SubscribeUser(t.Context(), "ann", "news"))
+		ann.next(frame.Subscribed)
+	})
+}
+
+func TestNewHubFindsNoConnectionOnANodeWhoseHubHasStopped(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		g := startGroup(t, 1, wsfanout.Config{})
+		c, _, err := dial(t, g.all[0].url("ann"), nil)
+		require.NoError(t, err)
+		id := c.next(frame.Hello)["conn"].(string)
+		require.NoError(t, g.all[0].hub.Shutdown(t.Context()))
+		b := start(t, wsfanout.Config{Transport: g.net.Join("B")})
+		require.ErrorIs(t, b.hub.SendConn(t.Context(), id, []byte("1")), wsfanout.ErrNoConn)
 	})
 }

@@ -154,8 +154,9 @@ func (cm *commander) commandConn(ctx context.Context, cmd *command) error {
 	if i < 0 || len(cmd.Conn) > maxIDLen {
 		return ErrNoConn
 	}
-	err := cm.call(ctx, all[i], cmd, i >= len(current))
-	if errors.Is(err, errOlderHub) {
+	held := i >= len(current)
+	err := cm.call(ctx, all[i], cmd, held)
+	if held && (errors.Is(err, errOlderHub) || errors.Is(err, errNoHub)) {
 		return ErrNoConn
 	}
 	return err
@@ -183,7 +184,9 @@ func (cm *commander) call(ctx context.Context, to string, cmd *command, awaited 
 	id, response := cm.calls.begin()
 	defer cm.calls.end(id, nil)
 	b := commandMessage{ID: id, Command: cmd}.encode()
-	posted := cm.hold(to, id, cmd, awaited)
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	posted := cm.hold(ctx, to, id, cmd, awaited)
 	// A member that runs no hub never responds, and must not make a short call fail.
 	var patience <-chan time.Time
 	if deadline, ok := ctx.Deadline(); ok && awaited {

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
 	"unicode/utf8"
 
 	"github.com/nines-go/nines/internal/lifecycle"
@@ -86,6 +87,12 @@ type command struct {
 
 func (c *command) removal() revocation {
 	return revocation{ID: c.Removal, User: c.User, Topics: c.Topics}
+}
+
+// without returns a copy of c that lacks the given topics.
+func (c command) without(topics map[string]bool) *command {
+	c.Topics = slices.DeleteFunc(slices.Clone(c.Topics), func(t string) bool { return topics[t] })
+	return &c
 }
 
 // A commander carries out commands on the nodes that hold their connections, this one included.

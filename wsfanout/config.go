@@ -62,7 +62,8 @@ type Identity struct {
 // a time for each connection, with a context that ends when it closes; but see MaxRequests.
 type Config struct {
 	// Transport connects the hubs of a cluster. Without it or a Broker, the hub works alone. Pass
-	// the *cluster.Node that election.Config takes as Members and jobs.Config as Cluster.
+	// the *cluster.Node that election.Config takes as Members and jobs.Config as Cluster. A node runs
+	// one hub in its life, because the other hubs take that hub's stop as final.
 	Transport Transport
 	// Broker stores the topics in an external system instead of the hubs' memory. Without a
 	// Transport or with Bridge, it also carries revocations, presence and operations on

@@ -92,6 +92,9 @@ var (
 )
 
 func unreachable(node string, cause error) error {
+	if cause == errOlderHub {
+		return fmt.Errorf("%w: node %s %w", ErrUnreachable, node, cause)
+	}
 	return fmt.Errorf("%w: node %s: %w", ErrUnreachable, node, cause)
 }
 
@@ -129,7 +132,7 @@ func (cm *commander) broadcast(ctx context.Context, cmd *command) error {
 	}
 	wg.Wait()
 	for _, id := range older {
-		errs = append(errs, fmt.Errorf("%w: node %s %w", ErrUnreachable, id, errOlderHub))
+		errs = append(errs, unreachable(id, errOlderHub))
 	}
 	return errors.Join(append(errs, err)...)
 }
@@ -154,12 +157,7 @@ func (cm *commander) commandConn(ctx context.Context, cmd *command) error {
 	if i < 0 || len(cmd.Conn) > maxIDLen {
 		return ErrNoConn
 	}
-	held := i >= len(current)
-	err := cm.call(ctx, all[i], cmd, held)
-	if held && (errors.Is(err, errOlderHub) || errors.Is(err, errNoHub)) {
-		return ErrNoConn
-	}
-	return err
+	return cm.call(ctx, all[i], cmd, i >= len(current))
 }
 
 func (cm *commander) executeAndWait(ctx context.Context, cmd *command) error {
@@ -179,25 +177,38 @@ func (cm *commander) knowsNode(connID string) bool {
 func onNode(connID, node string) bool { return strings.HasPrefix(connID, nodeTag(node)) }
 
 // call sends a command to a peer and waits for the response. The command is held back while the
-// peer is awaited (see peers.otherHubs).
+// peer is awaited (see peers.otherHubs), and behind other held calls.
 func (cm *commander) call(ctx context.Context, to string, cmd *command, awaited bool) error {
 	id, response := cm.calls.begin()
 	defer cm.calls.end(id, nil)
-	b := commandMessage{ID: id, Command: cmd}.encode()
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	posted := cm.hold(ctx, to, id, cmd, awaited)
-	// A member that runs no hub never responds, and must not make a short call fail.
-	var patience <-chan time.Time
-	if deadline, ok := ctx.Deadline(); ok && awaited {
-		patience = time.After(time.Until(deadline) / 2)
+	began, known := cm.proto.now(), cm.revoker.revoked.number.Load()
+	turn, leave := cm.held.join(to, awaited)
+	var b []byte
+	try := func() bool {
+		// Removals travel with the greeting, so later ones have arrived and must not be undone.
+		if turn != nil && cmd.Op == opSubscribe {
+			cmd, b = cmd.without(cm.revoker.revoked.removedSince(cmd.User, known, began)), nil
+		}
+		if b == nil {
+			b = commandMessage{ID: id, Command: cmd}.encode()
+		}
+		return cm.post(ctx, to, b) == nil
+	}
+	posted := false
+	if turn == nil {
+		posted = try()
+	} else {
+		// A command gets one attempt in its turn, because the transport may never accept it.
+		err := cm.waitForTurn(ctx, to, turn, awaited)
+		posted = err == nil && try()
+		leave()
+		if err != nil {
+			return notSent(to, cmd, err)
+		}
 	}
 	poll := time.NewTicker(tickInterval)
 	defer poll.Stop()
 	for {
-		if !posted {
-			posted = cm.post(ctx, to, b) == nil
-		}
 		select {
 		case err := <-response:
 			return err
@@ -205,16 +216,24 @@ func (cm *commander) call(ctx context.Context, to string, cmd *command, awaited 
 			return unreachable(to, context.Cause(ctx))
 		case <-cm.life.Done():
 			return ErrClosed
-		case <-patience:
-			if cm.hubState(to) == errAwaited {
-				return unreachable(to, errNoHub)
-			}
 		case <-poll.C:
 			if err := cm.hubState(to); err != nil && err != errAwaited {
 				return unreachable(to, err)
 			}
+			posted = posted || try()
 		}
 	}
+}
+
+// notSent returns the result of a held call that ended before its command was posted.
+func notSent(to string, cmd *command, cause error) error {
+	switch {
+	case cause == ErrClosed:
+		return cause
+	case cmd.Conn != "" && (cause == errNoHub || cause == errOlderHub):
+		return ErrNoConn
+	}
+	return unreachable(to, cause)
 }
 
 // post sends an encoded commandMessage over the link to a hub, or else over the bus.

@@ -49,6 +49,20 @@ func (h *heldCalls) join(node string, awaited bool) (turn <-chan struct{}, leave
 	}
 }
 
+// inTurn calls post at once, or when a held call has its turn. If it does not call post, it returns
+// the cause of ctx or the reason why the node takes no commands.
+func (cm *commander) inTurn(ctx context.Context, to string, awaited bool, post func(held bool)) error {
+	turn, leave := cm.held.join(to, awaited)
+	if turn != nil {
+		defer leave()
+		if err := cm.waitForTurn(ctx, to, turn, awaited); err != nil {
+			return err
+		}
+	}
+	post(turn != nil)
+	return nil
+}
+
 // waitForTurn returns nil once a held call has its turn and the node takes commands. Only the call
 // that has its turn polls, because hubState takes the protocol lock.
 func (cm *commander) waitForTurn(ctx context.Context, to string, turn <-chan struct{}, awaited bool) error {
@@ -61,8 +75,6 @@ func (cm *commander) waitForTurn(ctx context.Context, to string, turn <-chan str
 		select {
 		case <-ctx.Done():
 			return context.Cause(ctx)
-		case <-cm.life.Done():
-			return ErrClosed
 		case <-patience:
 			if err := cm.hubState(to); err == errAwaited {
 				return errNoHub

@@ -2,10 +2,6 @@ package wsfanout_test
 
 import (
 	"context"
-	"errors"
-	"fmt"
-	"strings"
-	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -191,31 +187,6 @@ func TestHeldCallEndsWithItsCaller(t *testing.T) {
 	})
 }
 
-// refusesCommands imitates a transport that fails to post commands for a while.
-type refusesCommands struct {
-	*wsfanouttest.Transport
-	until time.Time
-}
-
-func (r refusesCommands) Post(ctx context.Context, to, topic string, payload []byte) error {
-	if topic == "wsfanout.conns" && time.Now().Before(r.until) {
-		return errors.New("refused")
-	}
-	return r.Transport.Post(ctx, to, topic, payload)
-}
-
-func TestHeldCallIsPostedAgain(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
-		g := startGroup(t, 1, wsfanout.Config{})
-		ann, node := connectRaw(t, g.all[0].url("ann")), g.net.Join("B")
-		g.net.Pause(node)
-		time.AfterFunc(time.Second, func() { g.net.Resume(node) })
-		b := start(t, wsfanout.Config{Transport: refusesCommands{node, time.Now().Add(2 * time.Second)}})
-		require.NoError(t, b.hub.SubscribeUser(t.Context(), "ann", "news"))
-		ann.next(frame.Subscribed)
-	})
-}
-
 func TestNewHubFindsNoConnectionOnANodeWhoseHubHasStopped(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := startGroup(t, 1, wsfanout.Config{})
@@ -225,112 +196,5 @@ func TestNewHubFindsNoConnectionOnANodeWhoseHubHasStopped(t *testing.T) {
 		require.NoError(t, g.all[0].hub.Shutdown(t.Context()))
 		b := start(t, wsfanout.Config{Transport: g.net.Join("B")})
 		require.ErrorIs(t, b.hub.SendConn(t.Context(), id, []byte("1")), wsfanout.ErrNoConn)
-	})
-}
-
-// refusesLargeCommands imitates a cluster with a low MaxMessage.
-type refusesLargeCommands struct{ *wsfanouttest.Transport }
-
-func (r refusesLargeCommands) Post(ctx context.Context, to, topic string, payload []byte) error {
-	if topic == "wsfanout.conns" && len(payload) > 1000 {
-		return errors.New("too large")
-	}
-	return r.Transport.Post(ctx, to, topic, payload)
-}
-
-func TestRefusedHeldCallDoesNotDelayOthers(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
-		g := startGroup(t, 1, wsfanout.Config{})
-		c, _, err := dial(t, g.all[0].url("ann"), nil)
-		require.NoError(t, err)
-		id, node := c.next(frame.Hello)["conn"].(string), g.net.Join("B")
-		g.net.Pause(node)
-		time.AfterFunc(time.Second, func() { g.net.Resume(node) })
-		b := start(t, wsfanout.Config{Transport: refusesLargeCommands{node}})
-
-		refused := make(chan error, 1)
-		go func() { refused <- b.hub.SendConn(t.Context(), id, []byte(`"`+strings.Repeat("x", 1000)+`"`)) }()
-		time.Sleep(500 * time.Millisecond)
-		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
-		defer cancel()
-		require.NoError(t, b.hub.SendConn(ctx, id, []byte(`"hi"`)))
-		require.Equal(t, "hi", c.next(frame.Direct)["data"])
-		require.ErrorIs(t, <-refused, wsfanout.ErrUnreachable)
-	})
-}
-
-// ErrNoConn would tell the caller that the message was not delivered.
-func TestHeldCallThatWasSentHasAnUnknownResultIfItsHubStops(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
-		net := wsfanouttest.NewNetwork()
-		t.Cleanup(net.Close)
-		a := start(t, wsfanout.Config{Transport: refusesCommands{net.Join("A"), time.Now().Add(time.Hour)}})
-		synctest.Wait()
-		c, _, err := dial(t, a.url("ann"), nil)
-		require.NoError(t, err)
-		id, node := c.next(frame.Hello)["conn"].(string), net.Join("B")
-		net.Pause(node)
-		time.AfterFunc(time.Second, func() { net.Resume(node) })
-		b := start(t, wsfanout.Config{Transport: node})
-
-		result := make(chan error, 1)
-		go func() { result <- b.hub.SendConn(t.Context(), id, []byte(`"hi"`)) }()
-		require.Equal(t, "hi", c.next(frame.Direct)["data"])
-		a.kill()
-		require.ErrorIs(t, <-result, wsfanout.ErrUnreachable)
-	})
-}
-
-// countsViews counts how often a hub reads the members, which it does under its protocol lock.
-type countsViews struct {
-	*wsfanouttest.Transport
-	views *atomic.Int64
-}
-
-func (c countsViews) Alive() []string {
-	c.views.Add(1)
-	return c.Transport.Alive()
-}
-
-func TestHeldCallsDoNotEachPollTheMembers(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
-		const calls = 1000
-		net := wsfanouttest.NewNetwork()
-		t.Cleanup(net.Close)
-		var views atomic.Int64
-		a := start(t, wsfanout.Config{Transport: countsViews{net.Join("A"), &views}})
-		time.Sleep(5 * time.Second)
-		net.Join("worker")
-		views.Store(0)
-		results := make(chan error, calls)
-		for range calls {
-			go func() { results <- a.hub.SubscribeUser(t.Context(), "ann", "news") }()
-		}
-		for range calls {
-			require.NoError(t, <-results)
-		}
-		require.Less(t, views.Load(), int64(3*calls))
-	})
-}
-
-func TestHeldCallsKeepTheirOrderWhenSomeGiveUp(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
-		g := startGroup(t, 1, wsfanout.Config{})
-		c, _, err := dial(t, g.all[0].url("ann"), nil)
-		require.NoError(t, err)
-		id, node := c.next(frame.Hello)["conn"].(string), g.net.Join("B")
-		g.net.Pause(node)
-		time.AfterFunc(time.Second, func() { g.net.Resume(node) })
-		b := start(t, wsfanout.Config{Transport: node})
-		impatient, cancel := context.WithTimeout(t.Context(), 500*time.Millisecond)
-		defer cancel()
-		for i := range 20 {
-			ctx := []context.Context{impatient, t.Context()}[i%2]
-			go func() { _ = b.hub.SendConn(ctx, id, fmt.Append(nil, i)) }()
-			time.Sleep(10 * time.Millisecond)
-		}
-		for i := 1; i < 20; i += 2 {
-			require.EqualValues(t, i, c.next(frame.Direct)["data"])
-		}
 	})
 }

@@ -91,8 +91,12 @@ var (
 	errAwaited  = errors.New("it has yet to respond to its first greeting")
 )
 
-func unreachable(node string, cause error) error {
-	if cause == errOlderHub {
+// callError returns the error for a call that a node has not confirmed.
+func callError(node string, cause error) error {
+	switch cause {
+	case ErrClosed:
+		return cause
+	case errOlderHub:
 		return fmt.Errorf("%w: node %s %w", ErrUnreachable, node, cause)
 	}
 	return fmt.Errorf("%w: node %s: %w", ErrUnreachable, node, cause)
@@ -132,7 +136,7 @@ func (cm *commander) broadcast(ctx context.Context, cmd *command) error {
 	}
 	wg.Wait()
 	for _, id := range older {
-		errs = append(errs, unreachable(id, errOlderHub))
+		errs = append(errs, callError(id, errOlderHub))
 	}
 	return errors.Join(append(errs, err)...)
 }
@@ -177,34 +181,34 @@ func (cm *commander) knowsNode(connID string) bool {
 func onNode(connID, node string) bool { return strings.HasPrefix(connID, nodeTag(node)) }
 
 // call sends a command to a peer and waits for the response. The command is held back while the
-// peer is awaited (see peers.otherHubs), and behind other held calls.
+// peer is awaited (see peers.otherHubs), and behind other held calls. Later commands can overtake
+// one that the transport has refused.
 func (cm *commander) call(ctx context.Context, to string, cmd *command, awaited bool) error {
 	id, response := cm.calls.begin()
 	defer cm.calls.end(id, nil)
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	defer context.AfterFunc(cm.proto.tasks.ctx, func() { cancel(ErrClosed) })()
+
 	began, known := cm.proto.now(), cm.revoker.revoked.number.Load()
-	turn, leave := cm.held.join(to, awaited)
 	var b []byte
-	try := func() bool {
-		// Removals travel with the greeting, so later ones have arrived and must not be undone.
-		if turn != nil && cmd.Op == opSubscribe {
+	posted := false
+	try := func(delayed bool) {
+		// A later removal may have overtaken a delayed subscription, and must not be undone.
+		if delayed && cmd.Op == opSubscribe {
 			cmd, b = cmd.without(cm.revoker.revoked.removedSince(cmd.User, known, began)), nil
 		}
 		if b == nil {
 			b = commandMessage{ID: id, Command: cmd}.encode()
 		}
-		return cm.post(ctx, to, b) == nil
+		posted = cm.post(ctx, to, b) == nil
 	}
-	posted := false
-	if turn == nil {
-		posted = try()
-	} else {
-		// A command gets one attempt in its turn, because the transport may never accept it.
-		err := cm.waitForTurn(ctx, to, turn, awaited)
-		posted = err == nil && try()
-		leave()
-		if err != nil {
-			return notSent(to, cmd, err)
+	// A command gets one attempt in its turn, because the transport may never accept it.
+	if err := cm.inTurn(ctx, to, awaited, try); err != nil {
+		if cmd.Conn != "" && (err == errNoHub || err == errOlderHub) {
+			return ErrNoConn
 		}
+		return callError(to, err)
 	}
 	poll := time.NewTicker(tickInterval)
 	defer poll.Stop()
@@ -213,27 +217,16 @@ func (cm *commander) call(ctx context.Context, to string, cmd *command, awaited 
 		case err := <-response:
 			return err
 		case <-ctx.Done():
-			return unreachable(to, context.Cause(ctx))
-		case <-cm.life.Done():
-			return ErrClosed
+			return callError(to, context.Cause(ctx))
 		case <-poll.C:
 			if err := cm.hubState(to); err != nil && err != errAwaited {
-				return unreachable(to, err)
+				return callError(to, err)
 			}
-			posted = posted || try()
+			if !posted {
+				try(true)
+			}
 		}
 	}
-}
-
-// notSent returns the result of a held call that ended before its command was posted.
-func notSent(to string, cmd *command, cause error) error {
-	switch {
-	case cause == ErrClosed:
-		return cause
-	case cmd.Conn != "" && (cause == errNoHub || cause == errOlderHub):
-		return ErrNoConn
-	}
-	return unreachable(to, cause)
 }
 
 // post sends an encoded commandMessage over the link to a hub, or else over the bus.

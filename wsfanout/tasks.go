@@ -8,7 +8,7 @@ import (
 // A taskGroup runs the goroutines that Run waits for, apart from those of sockets.
 type taskGroup struct {
 	mu  *protocolLock
-	ctx context.Context // the context of Run, or nil before Run; guarded by mu
+	ctx context.Context // the context of Run, or nil before Run; set once, under mu
 	wg  sync.WaitGroup
 }
 

@@ -128,24 +128,48 @@ func TestHubsFindEachOtherAfterAFlush(t *testing.T) {
 	})
 }
 
+// hubWithOutbox starts a hub, and returns a function that publishes an ID through its outbox.
+func hubWithOutbox(t *testing.T, server *lab.RedisServer, db *sqlx.DB) (*wsfanouttest.Server, func(id string)) {
+	s, ctx := hubOn(t, server.Addr()), t.Context()
+	box, err := outbox.Open(ctx, outbox.Config{DB: db, Hub: s.Hub})
+	require.NoError(t, err)
+	stretch.Timeouts(box)
+	return s, func(id string) {
+		tx := db.MustBegin()
+		require.NoError(t, box.Publish(ctx, tx, "room", []byte(id), &wsfanout.PublishOptions{ID: id}))
+		require.NoError(t, tx.Commit())
+		require.NoError(t, box.Flush(ctx))
+	}
+}
+
+// The log might have continued on another master while the client read this one.
+func TestClientThatHasALostMessageIsToldToReload(t *testing.T) {
+	t.Parallel()
+	server, db := lab.Redis(t, "redis"), closing(t, sqlx.MustOpen(lab.SQLite(t)))
+	s, commit := hubWithOutbox(t, server, db)
+	ann := wsfanouttest.Listen(t, s, "ann", "room")
+	commit("kept")
+	admin(t, server, "save")
+	commit("lost")
+	sees(t, ann, "kept", "lost")
+	cursors := ann.Cursors()
+	commit("missed")
+	server.Kill()
+	server.Start(t)
+	commit("next")
+
+	other, _ := hubWithOutbox(t, server, db)
+	back := resume(t, other, cursors)
+	sees(t, back, "next")
+	gap := back.Gaps()[0]
+	require.Equal(t, "fork", gap.Reason)
+	require.False(t, gap.Filled)
+}
+
 func TestOutboxFillsWhatRedisLost(t *testing.T) {
 	t.Parallel()
-	server, ctx := lab.Redis(t, "redis"), t.Context()
-	db := sqlx.MustOpen(lab.SQLite(t))
-	t.Cleanup(func() { db.Close() })
-	start := func() (*wsfanouttest.Server, func(id string)) {
-		s := hubOn(t, server.Addr())
-		box, err := outbox.Open(ctx, outbox.Config{DB: db, Hub: s.Hub})
-		require.NoError(t, err)
-		stretch.Timeouts(box)
-		return s, func(id string) {
-			tx := db.MustBegin()
-			require.NoError(t, box.Publish(ctx, tx, "room", []byte(id), &wsfanout.PublishOptions{ID: id}))
-			require.NoError(t, tx.Commit())
-			require.NoError(t, box.Flush(ctx))
-		}
-	}
-	s, commit := start()
+	server, db := lab.Redis(t, "redis"), closing(t, sqlx.MustOpen(lab.SQLite(t)))
+	s, commit := hubWithOutbox(t, server, db)
 	ann := wsfanouttest.Listen(t, s, "ann", "room")
 	commit("a")
 	sees(t, ann, "a")
@@ -156,12 +180,15 @@ func TestOutboxFillsWhatRedisLost(t *testing.T) {
 	for i, lose := range []func(){restart, restart, func() { admin(t, server, "flushall") }} {
 		for j := range 6 {
 			if j == 4 {
+				if i == 0 { // The first loss is a fork for ann, so what she has missed is not filled.
+					sees(t, ann, want...)
+				}
 				lose()
 			}
 			want = append(want, fmt.Sprint(i, j))
 			commit(fmt.Sprint(i, j))
 		}
-		other, _ := start()
+		other, _ := hubWithOutbox(t, server, db)
 		sees(t, resume(t, other, cursors), want[1:]...)
 		sees(t, ann, want...)
 	}

@@ -3,6 +3,7 @@ package redisbroker_test
 import (
 	"context"
 	"fmt"
+	"io"
 	"os"
 	"strings"
 	"testing"
@@ -39,7 +40,7 @@ func eachKind(t *testing.T, test func(t *testing.T, kind string)) {
 	}
 }
 
-func closing[C redis.UniversalClient](t *testing.T, c C) C {
+func closing[C io.Closer](t *testing.T, c C) C {
 	t.Cleanup(func() { c.Close() })
 	return c
 }

@@ -159,11 +159,15 @@ func TestClientThatHasALostMessageIsToldToReload(t *testing.T) {
 	commit("next")
 
 	other, _ := hubWithOutbox(t, server, db)
-	back := resume(t, other, cursors)
-	sees(t, back, "next")
-	gap := back.Gaps()[0]
-	require.Equal(t, "fork", gap.Reason)
-	require.False(t, gap.Filled)
+	for name, l := range map[string]*wsfanouttest.Listener{"connected": ann, "resumed": resume(t, other, cursors)} {
+		// If the hub doubts a write, a second gap follows, and the outbox fills that one.
+		timing.Eventually(t, func() bool {
+			return slices.ContainsFunc(l.Messages(), func(m client.Message) bool { return m.ID == "next" })
+		}, name)
+		require.NotEmpty(t, l.Gaps(), name)
+		require.Equal(t, "fork", l.Gaps()[0].Reason, name)
+		require.False(t, l.Gaps()[0].Filled, name)
+	}
 }
 
 func TestOutboxFillsWhatRedisLost(t *testing.T) {

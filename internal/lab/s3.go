@@ -174,8 +174,18 @@ func (s *S3Server) Objects() string { return filepath.Join(s.dir, "objects") }
 // Bucket creates an empty bucket for the duration of the test and returns its name.
 func (s *S3Server) Bucket() string {
 	s.t.Helper()
-	name := uniqueName("bucket")
-	if err := s.put(context.Background(), "/"+name, ""); err != nil {
+	var name string
+	create := func(ctx context.Context) error {
+		name = uniqueName("bucket")
+		return s.put(ctx, "/"+name, "")
+	}
+	run := withTimeout
+	if s.engine == seaweedFS {
+		// When one client abandons a request, SeaweedFS can fail all that are in progress. A failed
+		// request may still have made its bucket, so each attempt has a new name.
+		run = wait
+	}
+	if err := run(create); err != nil {
 		s.t.Fatalf("lab: make a bucket: %v", err)
 	}
 	if s.engine != seaweedFS { // its buckets are not directories, and go with the server

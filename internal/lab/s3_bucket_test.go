@@ -6,6 +6,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/minio/minio-go/v7"
+	"github.com/minio/minio-go/v7/pkg/credentials"
 	"github.com/stretchr/testify/require"
 )
 
@@ -23,9 +25,20 @@ func TestBucketsAreMadeBesideAbandonedRequests(t *testing.T) {
 			cancel()
 		}
 	})
-	buckets := map[string]bool{}
+	var buckets []string
 	for range 200 {
-		buckets[s.Bucket()] = true
+		buckets = append(buckets, s.Bucket())
 	}
-	require.Len(t, buckets, 200)
+	stop()
+	others.Wait()
+
+	client, err := minio.New(s.Endpoint(), &minio.Options{Creds: credentials.NewStaticV4(s.AccessKey, s.SecretKey, "")})
+	require.NoError(t, err)
+	listed, err := client.ListBuckets(t.Context())
+	require.NoError(t, err)
+	var names []string
+	for _, b := range listed {
+		names = append(names, b.Name)
+	}
+	require.Subset(t, names, buckets)
 }

@@ -89,6 +89,8 @@ func TestTerminatedRunLeavesNoProcess(t *testing.T) {
 func TestRunEndsWhenItsGroupIsSignaled(t *testing.T) {
 	t.Parallel()
 	lab.Need(t, "/proc", exec.Command("test", "-d", "/proc/self").Run())
+	_, err := exec.LookPath("setsid")
+	lab.Need(t, "setsid", err)
 	for range 20 {
 		ctx, dir := timing.Context(t), lab.Dir(t)
 		cmd := exec.CommandContext(ctx, "../../scripts/share-servers", "sh", "-c", `cd "$0"; exec sleep 600`, dir)

@@ -160,10 +160,19 @@ func TestClientThatHasALostMessageIsToldToReload(t *testing.T) {
 
 	other, _ := hubWithOutbox(t, server, db)
 	for name, l := range map[string]*wsfanouttest.Listener{"connected": ann, "resumed": resume(t, other, cursors)} {
-		// If the hub doubts a write, a second gap follows, and the outbox fills that one.
+		var ids []string
 		timing.Eventually(t, func() bool {
-			return slices.ContainsFunc(l.Messages(), func(m client.Message) bool { return m.ID == "next" })
+			ids = nil
+			for _, m := range l.Messages() {
+				ids = append(ids, m.ID)
+			}
+			return slices.Contains(ids, "next")
 		}, name)
+		if l == ann {
+			ids = ids[2:]
+		}
+		// If the hub doubts a write, a second gap follows, and the outbox fills that one.
+		require.Contains(t, []string{"next", "missed next"}, strings.Join(ids, " "), name)
 		require.NotEmpty(t, l.Gaps(), name)
 		require.Equal(t, "fork", l.Gaps()[0].Reason, name)
 		require.False(t, l.Gaps()[0].Filled, name)

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/nines-go/nines/internal/connbudget"
 	"github.com/nines-go/nines/internal/dialect"
 	"github.com/nines-go/nines/internal/health"
 	"github.com/nines-go/nines/internal/readiness"
@@ -33,6 +34,9 @@ type routed interface {
 // WrapDB asks the server whether it is PostgreSQL, MySQL, MariaDB or SQLite, so the driver may have
 // any name or be wrapped, as for tracing. The database must be reachable. If db comes from package
 // dbrouter, WrapDB sends no query, and the result always uses the master.
+//
+// A db that keeps no idle connections may hide another pool's limit, as the result of pgx's
+// stdlib.OpenDBFromPool does. WrapDB then briefly takes up to eight connections to find that limit.
 func WrapDB(ctx context.Context, db *sql.DB) (*DB, error) {
 	if db == nil {
 		return nil, errors.New("nines: wrap database: db is nil: pass an open database")
@@ -41,7 +45,6 @@ func WrapDB(ctx context.Context, db *sql.DB) (*DB, error) {
 	if err != nil {
 		return nil, fmt.Errorf("nines: wrap database: %w", err)
 	}
-	defer conn.Close()
 	w := &DB{DB: db}
 	_ = conn.Raw(func(c any) error { w.router, _ = c.(routed); return nil })
 	if w.router != nil {
@@ -50,8 +53,12 @@ func WrapDB(ctx context.Context, db *sql.DB) (*DB, error) {
 	} else {
 		w.dialect, err = dialect.Detect(ctx, conn)
 	}
+	conn.Close()
 	if err != nil {
 		return nil, fmt.Errorf("nines: wrap database: %w", err)
+	}
+	if w.router == nil && w.dialect != dialect.SQLite {
+		connbudget.Measure(ctx, w) // before the application's load begins
 	}
 	return w, nil
 }

@@ -3,6 +3,7 @@
 package connbudget
 
 import (
+	"context"
 	"database/sql"
 	"fmt"
 	"reflect"
@@ -31,8 +32,17 @@ func Key(db any) any {
 	return new(int)
 }
 
-// Size returns the most connections that db opens, or 0 if that is unlimited or unknown.
+// Size returns the most connections that db opens, or 0 if that is unlimited or unknown. For a
+// pool that hides its limit, it returns the number that Measure has found.
 func Size(db any) int {
+	stated, measured := statedSize(db), measuredSize(Key(db))
+	if measured > 0 && (stated == 0 || measured < stated) {
+		return measured
+	}
+	return stated
+}
+
+func statedSize(db any) int {
 	switch db := db.(type) {
 	case interface{ MaxOpenConns() int }:
 		return db.MaxOpenConns()
@@ -43,14 +53,28 @@ func Size(db any) int {
 }
 
 // Reserve records that the caller keeps one connection of db until it calls release. It fails if
-// that would leave no connection for other work. It does not open a connection.
+// that would leave no connection for other work. It calls Measure, and otherwise opens none.
 func Reserve(db any) (release func(), err error) {
-	key, size := Key(db), Size(db)
+	key := Key(db)
+	for {
+		mu.Lock()
+		want := max(ample, reserved[key]+2)
+		mu.Unlock()
+		if !measure(context.Background(), db, want) {
+			break
+		}
+	}
+	stated := statedSize(db)
 	mu.Lock()
 	defer mu.Unlock()
-	if n := reserved[key] + 1; size > 0 && n >= size {
+	switch n, measured := reserved[key]+1, measuredSizeLocked(key); {
+	case stated > 0 && n >= stated:
 		return nil, fmt.Errorf("the connection pool is too small: MaxOpenConns is %d, and reserving "+
-			"%d for leases and heartbeats would leave no connection for queries", size, n)
+			"%d for leases and heartbeats would leave no connection for queries", stated, n)
+	case measured > 0 && n >= measured:
+		return nil, fmt.Errorf("the connection pool is too small: it gave only %d connections at once, "+
+			"and reserving %d for leases and heartbeats could leave none for queries; for a pgxpool, "+
+			"raise pool_max_conns", measured, n)
 	}
 	reserved[key]++
 	return sync.OnceFunc(func() {

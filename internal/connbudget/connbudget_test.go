@@ -5,16 +5,14 @@ import (
 	"testing"
 
 	"github.com/jmoiron/sqlx"
-	_ "github.com/lib/pq"
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines/internal/connbudget"
 )
 
 func TestHandlesOfOnePoolShareItsBudget(t *testing.T) {
-	db, err := sql.Open("postgres", "") // never connects
-	require.NoError(t, err)
-	defer db.Close()
+	db, _ := newPool(t, 100)
+	db.SetMaxIdleConns(2)
 	db.SetMaxOpenConns(2)
 	release, err := connbudget.Reserve(sqlx.NewDb(db, "postgres"))
 	require.NoError(t, err)

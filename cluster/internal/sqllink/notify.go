@@ -28,7 +28,7 @@ func (t *table) listen(ctx context.Context, mailbox int64, listening *atomic.Boo
 	if t.dialect != dialect.Postgres {
 		return
 	}
-	release := t.reserve()
+	release := t.reserve(ctx)
 	if release == nil {
 		return
 	}

@@ -19,13 +19,17 @@ const (
 
 // reserve claims a connection of the pool for as long as the Endpoint runs. It returns nil if the
 // pool is small, or does not report its size.
-func (t *table) reserve() (release func()) {
+func (t *table) reserve(ctx context.Context) (release func()) {
 	switch t.pool.(type) {
 	case interface{ MaxOpenConns() int }, interface{ Stats() sql.DBStats }:
 	default:
 		return nil
 	}
-	if size := connbudget.Size(t.pool); t.dialect == dialect.SQLite || size > 0 && size < minPoolSize {
+	if t.dialect == dialect.SQLite {
+		return nil
+	}
+	connbudget.Measure(ctx, t.pool)
+	if size := connbudget.Size(t.pool); ctx.Err() != nil || size > 0 && size < minPoolSize {
 		return nil
 	}
 	release, _ = connbudget.Reserve(t.pool)
@@ -44,7 +48,7 @@ type session struct {
 func (s *session) run(ctx context.Context, st *statement) ([]row, error) {
 	t := s.table
 	if s.release == nil {
-		s.release = t.reserve()
+		s.release = t.reserve(ctx)
 	}
 	if s.release == nil {
 		return abandonable(ctx, statementTimeout, func(ctx context.Context) ([]row, error) { return t.run(ctx, t.db, st) })

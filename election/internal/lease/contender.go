@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/nines-go/nines/election/internal/core"
+	"github.com/nines-go/nines/internal/connbudget"
 	"github.com/nines-go/nines/internal/dialect"
 )
 
@@ -127,6 +128,9 @@ func (c *Contender) Try(ctx context.Context) (g *Grant, err error) {
 			c.pin.returnToPool()
 		}
 	}()
+	if c.pin.Pinned {
+		connbudget.Measure(ctx, c.DB) // later, it would use up a part of the lease
+	}
 	c.yieldToRenewals(ctx)
 	short, cancel := context.WithTimeout(ctx, c.Timeout(baseTTL))
 	defer cancel()

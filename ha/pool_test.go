@@ -1,0 +1,51 @@
+package ha_test
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgxpool"
+	"github.com/jackc/pgx/v5/stdlib"
+	"github.com/stretchr/testify/require"
+
+	"github.com/nines-go/nines/election"
+	"github.com/nines-go/nines/internal/lab"
+	"github.com/nines-go/nines/internal/stretch"
+	"github.com/nines-go/nines/internal/timing"
+)
+
+// A pgxpool has four connections by default, which its *sql.DB does not report.
+func TestSmallPgxpoolStillServesTheApplication(t *testing.T) {
+	for _, size := range []int32{2, 4, 6} {
+		t.Run(fmt.Sprint(size), func(t *testing.T) {
+			t.Parallel()
+			ctx := timing.Context(t)
+			_, dsn := lab.Database(t)
+			cfg := must(pgxpool.ParseConfig(dsn))
+			cfg.MaxConns = size
+			pool := must(pgxpool.NewWithConfig(ctx, cfg))
+			t.Cleanup(pool.Close)
+
+			app, ticked := open(t, stdlib.OpenDBFromPool(pool), nil), make(chan struct{})
+			tick := sync.OnceFunc(func() { close(ticked) })
+			require.NoError(t, app.Every("tick", time.Second, func(context.Context) error { tick(); return nil }))
+			elector, mutex := must(app.Elector(nil)), must(app.Mutex("m", &election.MutexOptions{TTL: 5 * time.Minute}))
+			stretch.Timeouts(app.Node(), must(app.Jobs(nil)), elector, mutex)
+			run(t, app, nil, noDelay)
+			timing.Eventually(t, elector.IsLeader, "the node leads")
+			lock, err := mutex.Lock(ctx)
+			require.NoError(t, err)
+			defer lock.Unlock(ctx)
+			select {
+			case <-ticked:
+			case <-ctx.Done():
+				t.Fatal("the schedule does not run")
+			}
+			_, err = pool.Exec(ctx, "SELECT 1")
+			require.NoError(t, err)
+		})
+	}
+}

@@ -1,0 +1,187 @@
+package connbudget
+
+import (
+	"context"
+	"database/sql"
+	"runtime"
+	"time"
+	"weak"
+)
+
+const (
+	// ample is the size up to which a pool is measured at first. All parts together fit in it.
+	ample = 8
+	// firstWait is how long a connection may take before the pool is suspected to be full. It takes
+	// fullRounds such waits in a row, each twice as long as the last, to confirm that.
+	firstWait, fullRounds = 50 * time.Millisecond, 4
+	// inspectTimeout limits the wait for the first connection, and countTimeout that for the others.
+	inspectTimeout, countTimeout = time.Second, 30 * time.Second
+	// retryInterval is how long a count stands that an error has cut short.
+	retryInterval = 10 * time.Second
+)
+
+// A hiddenLimit is what is known about the pool behind a *sql.DB. The result of pgx's
+// stdlib.OpenDBFromPool reports no limit, although it takes every connection from a pgxpool that
+// has one. Such a *sql.DB is recognized by keeping no idle connection.
+type hiddenLimit struct {
+	size    int  // the most connections that were taken at once; 0 if no limit is hidden or known
+	final   bool // size cannot grow
+	retryAt time.Time
+	running chan struct{} // closed when the measurement in flight ends; nil if there is none
+}
+
+var hidden = map[weak.Pointer[sql.DB]]*hiddenLimit{} // guarded by mu
+
+func hiddenLimitLocked(pool *sql.DB) *hiddenLimit {
+	key := weak.Make(pool)
+	if hidden[key] == nil {
+		hidden[key] = new(hiddenLimit)
+		runtime.AddCleanup(pool, func(key weak.Pointer[sql.DB]) {
+			mu.Lock()
+			defer mu.Unlock()
+			delete(hidden, key)
+		}, key)
+	}
+	return hidden[key]
+}
+
+// Measure finds a limit that db hides, for Size and Reserve. That takes most of a second, once, if
+// the limit is small. Connections that stay in use meanwhile are not counted, so call it early and
+// without holding one. If ctx ends first, the measurement continues in the background.
+func Measure(ctx context.Context, db any) { measure(ctx, db, ample) }
+
+// measure finds out whether db has want connections, and reports whether it has learned of more.
+func measure(ctx context.Context, db any, want int) (grew bool) {
+	pool, ok := Key(db).(*sql.DB)
+	if !ok || pool == nil {
+		return false
+	}
+	stats, stated := pool.Stats(), statedSize(db)
+	if stated != stats.MaxOpenConnections { // a handle of dbrouter reports the pool behind it
+		return false
+	}
+	if stated > 0 {
+		want = min(want, stated)
+	}
+	mu.Lock()
+	h := hiddenLimitLocked(pool)
+	before := h.size
+	switch {
+	case h.running != nil || h.final || h.size >= want || time.Now().Before(h.retryAt):
+	case h.size == 0 && stats.Idle > 0:
+		h.final = true
+	case stated == 0 || stats.InUse < stated:
+		h.running = make(chan struct{})
+		go h.run(pool, want)
+	}
+	running := h.running
+	mu.Unlock()
+	if running != nil {
+		select {
+		case <-running:
+		case <-ctx.Done():
+		}
+	}
+	return measuredSize(pool) > before
+}
+
+// measuredSize returns the number of connections that the pool behind key is known to have, or 0.
+func measuredSize(key any) int {
+	mu.Lock()
+	defer mu.Unlock()
+	return measuredSizeLocked(key)
+}
+
+func measuredSizeLocked(key any) int {
+	if pool, ok := key.(*sql.DB); ok && pool != nil {
+		return hiddenLimitLocked(pool).size
+	}
+	return 0
+}
+
+func (h *hiddenLimit) run(pool *sql.DB, want int) {
+	size := 0
+	keeps, err := keepsIdle(pool)
+	if err == nil && !keeps {
+		size, err = count(pool, want)
+	}
+	mu.Lock()
+	defer mu.Unlock()
+	h.size, h.final = max(h.size, size), err == nil && size < want
+	if err != nil && size > 0 {
+		h.retryAt = time.Now().Add(retryInterval)
+	}
+	close(h.running)
+	h.running = nil
+}
+
+// keepsIdle reports whether pool keeps a connection that is returned to it.
+func keepsIdle(pool *sql.DB) (bool, error) {
+	ctx, cancel := context.WithTimeout(context.Background(), inspectTimeout)
+	defer cancel()
+	got := <-take(ctx, pool)
+	if got.err != nil {
+		return false, got.err
+	}
+	before := pool.Stats()
+	got.conn.Close()
+	after := pool.Stats()
+	return after.Idle > 0 || after.MaxIdleClosed == before.MaxIdleClosed, nil
+}
+
+// count takes connections until it has want of them or the pool is full, and returns their number.
+//
+// If a connection is late, count returns one of its own. A full pool passes that one on at once,
+// whereas a slow connect continues and lengthens the next wait. The application's calls get their
+// turn in each such round.
+func count(pool *sql.DB, want int) (most int, err error) {
+	ctx, cancel := context.WithTimeout(context.Background(), countTimeout)
+	defer cancel()
+	var held []*sql.Conn
+	defer func() {
+		for _, conn := range held {
+			conn.Close()
+		}
+	}()
+	for wait, rounds := firstWait, 0; most < want && rounds < fullRounds; {
+		var got taken
+		began, next := time.Now(), take(ctx, pool)
+		select {
+		case got = <-next:
+		case <-time.After(wait):
+			if len(held) > 0 {
+				held[0].Close()
+				held = held[1:]
+			}
+			got = <-next
+			wait, rounds = wait+time.Since(began), rounds+1
+		}
+		if got.err != nil {
+			return most, got.err
+		}
+		if held = append(held, got.conn); len(held) > most {
+			most, rounds = len(held), 0
+			wait = max(firstWait, 2*time.Since(began))
+		}
+	}
+	return most, nil
+}
+
+type taken struct {
+	conn *sql.Conn
+	err  error
+}
+
+// take sends a connection of pool, or an error once ctx ends, even if the driver ignores ctx.
+func take(ctx context.Context, pool *sql.DB) <-chan taken {
+	result := make(chan taken, 1)
+	stop := context.AfterFunc(ctx, func() { result <- taken{err: ctx.Err()} })
+	go func() {
+		if conn, err := pool.Conn(ctx); stop() {
+			result <- taken{conn, err}
+		} else if err == nil {
+			conn.Close()
+		}
+	}()
+	return result
+}

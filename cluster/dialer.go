@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/nines-go/nines/cluster/internal/control"
+	"github.com/nines-go/nines/cluster/internal/hostaddr"
 	"github.com/nines-go/nines/cluster/internal/slack"
 )
 
@@ -46,12 +47,12 @@ const (
 //
 // The results also drive the node's readiness (see updateReadiness):
 //
-//   - The view settles when every target has failed or has this node as a member.
+//   - The view settles when every target has failed or has this node as a member; see firstView.
 //   - The node stops reporting CodeStarting when every target has been tried.
 //   - After a pause, the node recovers when a target confirms that it is still a member.
 //
-// Only the goroutine of loop uses the fields, apart from the channels and
-// targetState.connected.
+// Only the goroutine of loop uses the fields, apart from the channels and the atomic fields of
+// targetState.
 type dialer struct {
 	cfg      *Config
 	run      *runState
@@ -62,6 +63,7 @@ type dialer struct {
 	results chan attemptResult
 	reads   chan seedRead
 
+	first        firstView
 	started      time.Time
 	entries      []Entry // the result of the last successful read of discovery
 	haveEntries  bool    // a read has succeeded
@@ -88,9 +90,10 @@ type target struct {
 type targetState struct {
 	inFlight  int
 	started   time.Time
-	connected atomic.Bool    // the newest attempt has established its TCP connection
-	lastSeq   uint64         // the sequence number of last
-	last      *attemptResult // the result of the newest attempt that has finished
+	connected atomic.Bool               // the newest attempt has established its TCP connection
+	responded atomic.Pointer[time.Time] // when a process without a port last responded
+	lastSeq   uint64                    // the sequence number of last
+	last      *attemptResult            // the result of the newest attempt that has finished
 }
 
 // attemptResult is the outcome of one attempt to join a target.
@@ -112,10 +115,7 @@ type seedRead struct {
 func (d *dialer) loop(ctx context.Context) {
 	// Reading only after registering ensures that, of two nodes that start together, the later one
 	// finds the other's entry.
-	select {
-	case <-d.registry.registered:
-	case <-d.roster.settled:
-	case <-ctx.Done():
+	if d.awaitRegistration(ctx); ctx.Err() != nil {
 		return
 	}
 	ctx, cancel := context.WithCancel(ctx)
@@ -127,6 +127,7 @@ func (d *dialer) loop(ctx context.Context) {
 	defer next.Stop()
 	poll := time.NewTicker(seedPollInterval)
 	defer poll.Stop()
+	due := time.After(time.Until(d.first.due))
 	for {
 		startRound := true
 		select {
@@ -136,11 +137,16 @@ func (d *dialer) loop(ctx context.Context) {
 			return
 		case read := <-d.reads:
 			d.readInFlight = false
+			if !d.haveEntries {
+				d.first.listed, d.first.readTime = time.Now(), time.Since(d.lastRead)
+			}
 			if read.err == nil {
 				d.entries, d.haveEntries = read.entries, true
 			}
 		case res := <-d.results:
 			d.finishAttempt(res)
+			startRound = false
+		case <-due:
 			startRound = false
 		case <-d.roster.dialNow:
 		case <-next.C:
@@ -243,6 +249,9 @@ func (d *dialer) startRound(ctx context.Context) {
 		d.run.spawn(func() {
 			res.known, res.err = d.joiner.join(ctx, t, func() {
 				state.connected.Store(true)
+				if hostaddr.IsPlaceholder(t.addr) { // unlike TCP, the table connects to no frozen process
+					state.responded.Store(new(time.Now()))
+				}
 				if t.entry != nil {
 					d.roster.withControl(func(m *control.Machine) { m.Connected(t.entry.ID) })
 				}
@@ -274,7 +283,8 @@ func (d *dialer) finishAttempt(res attemptResult) {
 		d.joiner.transport.Ping(res.target.addr) // UDP may work although TCP does not
 	}
 	if res.known {
-		d.handleAcknowledgement(res.pauses)
+		d.roster.leavePaused(res.pauses)
+		d.first.acknowledged = true
 	}
 }
 
@@ -282,7 +292,8 @@ func (d *dialer) finishAttempt(res attemptResult) {
 // the start-up phase and ends the paused state, each when its condition holds.
 func (d *dialer) updateReadiness() {
 	// resolved means that every target has failed or has this node as a member. alone also requires
-	// that each failure shows that no other node of this cluster is at that address.
+	// that each failure shows that no other node of this cluster is at that address. tried means
+	// that every target has a result or is known to the cluster.
 	resolved, alone := d.haveEntries, d.haveEntries
 	tried := d.haveEntries
 	for _, t := range d.targets {
@@ -294,7 +305,7 @@ func (d *dialer) updateReadiness() {
 			alone = false
 		}
 	}
-	if resolved && !d.roster.isSettled() && d.registry.failure() == nil {
+	if !d.roster.isSettled() && d.maySettle(resolved, tried) {
 		d.roster.settle()
 	}
 	if tried || time.Since(d.started) > d.roster.timings.firstRound ||
@@ -342,24 +353,5 @@ func (d *dialer) markAllSeedsTried() {
 	d.roster.mu.Unlock()
 	if !already {
 		d.roster.watchers.notify()
-	}
-}
-
-// handleAcknowledgement handles a target's confirmation that this node is a member. It ends the
-// paused state, and settles the view unless gossip lists processes that have yet to enter the view.
-// pauses is the pause count when the attempt began.
-func (d *dialer) handleAcknowledgement(pauses int64) {
-	d.roster.leavePaused(pauses)
-	if d.roster.isSettled() {
-		return
-	}
-	d.roster.mu.Lock()
-	waiting := false
-	for _, e := range d.roster.table.All() {
-		waiting = waiting || e.InGossip && !e.InView && !e.Down() && !e.Left
-	}
-	d.roster.mu.Unlock()
-	if !waiting { // otherwise a later round or the timer of Run settles the view
-		d.roster.settle()
 	}
 }

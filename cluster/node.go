@@ -116,7 +116,7 @@ func (n *Node) initComponents() {
 	}
 	n.registry = registry{
 		cfg: cfg, log: n.log, run: &n.run, roster: &n.roster,
-		sem: make(chan struct{}, 1), registered: make(chan struct{}), renewNow: newWakeup(),
+		sem: make(chan struct{}, 1), registered: make(chan struct{}), attempted: newWakeup(), renewNow: newWakeup(),
 	}
 	n.joiner = joiner{
 		cfg: cfg, roster: &n.roster, registry: &n.registry, flags: &n.flags,

@@ -19,7 +19,7 @@ type timings struct {
 	idQuery time.Duration
 	// dial is the timeout for connecting to a peer.
 	dial time.Duration
-	// settle is the time from Run until the view settles in any case.
+	// settle is the time from Run until the view settles, unless the database is slow.
 	settle time.Duration
 	// firstRound is the longest time for which untried targets keep the node from being ready.
 	firstRound time.Duration

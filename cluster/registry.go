@@ -22,6 +22,7 @@ type registry struct {
 
 	sem        chan struct{} // a semaphore that allows one call of Config.Discovery at a time
 	registered chan struct{} // closed when discovery has accepted this node's entry
+	attempted  wakeup        // receives a value after each attempt to register or renew
 	renewNow   wakeup        // renews this node's entry at once
 
 	// roster.mu guards these, because Status evaluates them together with the member table.
@@ -171,6 +172,7 @@ func (r *registry) keepRegistered(ctx context.Context, adv advertised) {
 			}
 			return r.cfg.Discovery.Register(ctx, e)
 		})
+		r.recordResult(opWrite, err)
 		wait := heartbeatInterval*9/10 + rand.N(heartbeatInterval/5)
 		if err != nil {
 			wait = min(time.Duration(failures+1)*time.Second, maxRetryInterval)
@@ -181,7 +183,7 @@ func (r *registry) keepRegistered(ctx context.Context, adv advertised) {
 			}
 			registered, failures = true, 0
 		}
-		r.recordResult(opWrite, err)
+		r.attempted.wake()
 		select {
 		case <-ctx.Done():
 			return

@@ -131,8 +131,6 @@ func (n *Node) runCluster(ctx context.Context) error {
 		n.log.Warn("this node runs without keys: anyone who reaches its port can join; set Keys")
 	}
 
-	settle := time.AfterFunc(n.roster.timings.settle-time.Since(start), n.roster.settle)
-	defer settle.Stop()
 	n.reporter = &reporter{
 		run: &n.run, roster: &n.roster, registry: &n.registry, arbiter: &n.arbiter,
 		gossip: n.gossip, request: n.Request,
@@ -144,6 +142,7 @@ func (n *Node) runCluster(ctx context.Context) error {
 	n.run.spawn(func() { n.registry.keepRegistered(ctx, adv) })
 	n.joiner.detector, n.joiner.gossip = n.detector, n.gossip
 	d := &dialer{cfg: &n.cfg, run: &n.run, roster: &n.roster, registry: &n.registry, joiner: &n.joiner}
+	d.first.due = start.Add(n.roster.timings.settle)
 	n.run.spawn(func() { d.loop(ctx) })
 	if n.sql != nil {
 		n.run.spawn(func() { recovery{n.detector, &n.registry}.run(ctx) })

@@ -1,0 +1,107 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/nines-go/nines/cluster/internal/control"
+	"github.com/nines-go/nines/cluster/internal/slack"
+	"github.com/nines-go/nines/internal/serving"
+)
+
+const (
+	// readsPerJoin is the time that a listed process gets to respond, in reads of discovery. It
+	// reads discovery itself before it admits this node, after the calls that are queued there.
+	readsPerJoin = 10
+	// maxSettleDelay limits how long a slow database postpones the first view.
+	maxSettleDelay = time.Minute
+)
+
+// firstView holds what the dialer needs to decide when the view settles. A node that settles
+// without a running member acts as the other side of a partition: its hub, for example, starts the
+// cluster's topics again. So timings.settle passes without effect while the database is only slow.
+type firstView struct {
+	due          time.Time // timings.settle after the start of Run
+	listed       time.Time // when the dialer first read discovery
+	readTime     time.Duration
+	acknowledged bool // a target has this node as a member
+}
+
+// discoversInDatabase reports whether discovery is a table of the database.
+func (d *dialer) discoversInDatabase() bool {
+	_, ok := d.cfg.Discovery.(serving.Table)
+	return ok
+}
+
+// awaitRegistration waits until this node is registered. If that fails, it settles the view when
+// that is due.
+func (d *dialer) awaitRegistration(ctx context.Context) {
+	if d.discoversInDatabase() {
+		select {
+		case <-d.registry.attempted:
+		case <-time.After(d.roster.timings.discovery): // a driver may outlast its context
+		case <-ctx.Done():
+		}
+	}
+	select {
+	case <-d.registry.registered:
+	case <-time.After(time.Until(d.first.due)):
+	case <-ctx.Done():
+		return
+	}
+	select {
+	case <-d.registry.registered:
+	default:
+		d.roster.settle()
+	}
+}
+
+// maySettle reports whether the first view is as complete as it can be. The arguments are those
+// that updateReadiness describes.
+func (d *dialer) maySettle(resolved, tried bool) bool {
+	overdue, works := time.Since(d.first.due), d.registry.failure() == nil
+	if d.discoversInDatabase() && overdue < maxSettleDelay {
+		reading := !d.haveEntries && works && time.Since(d.started) < d.roster.timings.discovery
+		if reading || slices.ContainsFunc(d.targets, d.mayStillJoin) {
+			return false
+		}
+	}
+	// An acknowledgement alone is not enough, because its sender may be starting too.
+	return overdue >= 0 || resolved && works || d.first.acknowledged && tried && !d.gossipIsAhead()
+}
+
+// mayStillJoin reports whether a listed process is missing from the view, and the speed of the
+// database can explain that.
+func (d *dialer) mayStillJoin(t target) bool {
+	if t.entry == nil || t.entry.ID == "" {
+		return false
+	}
+	m := d.roster.member(t.entry.ID)
+	if m.InView || m.Left {
+		return false
+	}
+	state := d.states[t.key]
+	if res := state.last; res != nil && res.err != nil && dialResult(res.err) != control.NoResponse &&
+		!errors.Is(res.err, errUnlisted) { // its read of discovery may have timed out
+		return false
+	}
+	handshake := slack.Of(d.cfg.Network)
+	if at := state.responded.Load(); at != nil { // it may count as failed until its link is up
+		return time.Since(*at) < attemptTimeoutFactor*d.roster.timings.dial+handshake
+	}
+	return !m.Down() && time.Since(d.first.listed) < readsPerJoin*d.first.readTime+handshake
+}
+
+// gossipIsAhead reports whether gossip lists processes that have yet to enter the view.
+func (d *dialer) gossipIsAhead() bool {
+	d.roster.mu.Lock()
+	defer d.roster.mu.Unlock()
+	for _, e := range d.roster.table.All() {
+		if e.InGossip && !e.InView && !e.Down() && !e.Left {
+			return true
+		}
+	}
+	return false
+}

@@ -17,10 +17,16 @@ const (
 // floors lets the claims of a queue begin where the last ones ended while the database has an old
 // snapshot; see [store.Floor]. A job can still become ready behind a floor, so at least once a
 // second a claim scans from the start.
+//
+// Such a job often has a successor, as in the line of a limit key, where the delays would add up.
+// Any node may release that, so the claimer goes by what it finds: the pause between two scans is
+// an eighth of the time since one found a job behind a floor. A line thus loses about that share of
+// its rate. The pause is no shorter than a scan, which leaves other claims half of the time.
 type floors struct {
 	all      []store.Floor
 	rescanAt time.Time
-	used     bool // by the last claim
+	missedAt time.Time // when a scan last found a job behind a floor
+	used     bool      // by the last claim
 }
 
 // current returns the floors for the next claim.
@@ -31,10 +37,20 @@ func (f *floors) current() []store.Floor {
 	return nil
 }
 
+// hides reports whether a claim that uses the floors would pass over a job.
+func (f *floors) hides(j store.Claimed) bool {
+	return slices.ContainsFunc(f.all, func(floor store.Floor) bool {
+		return floor.Priority == j.Priority && cmp.Or(cmp.Compare(j.RunUS, floor.RunUS), cmp.Compare(j.ID, floor.ID)) < 0
+	})
+}
+
 // advance records the result of a claim, and how long that took.
 func (f *floors) advance(req store.Claim, jobs []store.Claimed, took time.Duration) {
 	if f.used = req.Floors != nil; !f.used {
-		f.rescanAt = time.Now().Add(min(100*took, time.Second))
+		if slices.ContainsFunc(jobs, f.hides) {
+			f.missedAt = time.Now()
+		}
+		f.rescanAt = time.Now().Add(min(max(time.Since(f.missedAt)/8, took), 100*took, time.Second))
 	}
 	for _, j := range jobs {
 		floor := store.Floor{Priority: j.Priority, RunUS: min(j.RunUS, j.Now-floorLag.Microseconds()), ID: j.ID}

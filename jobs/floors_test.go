@@ -112,3 +112,59 @@ func TestOldSnapshotOnMySQL(t *testing.T) {
 		})
 	}
 }
+
+// Each job of a line becomes ready behind the floor, which other jobs keep raising.
+func TestLineBehindTheFloorKeepsItsRate(t *testing.T) {
+	const length, work, scan = 20, 100 * time.Millisecond, 10 * time.Millisecond
+	b, _ := besideASnapshot(t, "postgres", 3000)
+	for name, limited := range map[string]bool{"limit key": true, "enqueued by another node": false} {
+		t.Run(name, func(t *testing.T) {
+			opts := &jobs.EnqueueOptions{RunAt: time.Now().Add(-time.Hour)}
+			inBubble(func(t *testing.T, b *testbed) {
+				var floored, scans, ended atomic.Int64
+				other := b.runner(nil)
+				r := b.runner(func(cfg *jobs.Config) {
+					cfg.DB = &watched{DB: open(t, b.driver, b.dsn), see: func(query string) {
+						if strings.Contains(query, "(priority, run_us, id)>=") {
+							floored.Add(1)
+						} else if strings.Contains(query, "attempt=attempt+1") {
+							scans.Add(1)
+							time.Sleep(scan)
+						}
+					}}
+				})
+				addNote(t, r, func(ctx context.Context, job *jobs.Job[note]) (err error) {
+					if job.Args.Text == name {
+						if time.Sleep(work); ended.Add(1) < length && !limited {
+							_, err = other.Enqueue(ctx, job.Args, opts)
+						}
+					}
+					return err
+				}, nil)
+				defer b.run(r)()
+				traffic := func(d time.Duration) {
+					for range d / (work / 4) {
+						b.put(r, "", nil)
+						time.Sleep(work / 4)
+					}
+				}
+				time.Sleep(3 * time.Second)
+				traffic(work)
+				require.Positive(t, floored.Load())
+				if limited {
+					opts.LimitKey, opts.LimitMax = "k", 1
+					b.putMany(other, length, name, opts)
+				} else {
+					b.put(other, name, opts)
+				}
+				traffic(time.Second + length*work*3/2)
+				require.EqualValues(t, length, ended.Load())
+
+				time.Sleep(10 * time.Second)
+				scans.Store(0)
+				traffic(time.Second)
+				require.LessOrEqual(t, scans.Load(), int64(2), "scans are rare again")
+			})(t, &testbed{driver: b.driver, dsn: b.dsn})
+		})
+	}
+}

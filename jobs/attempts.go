@@ -17,6 +17,8 @@ type attemptSet struct {
 	// busy counts the occupied workers of each queue. A worker is free as soon as the completer has
 	// its result, which is before the attempt leaves running.
 	busy map[string]int
+	// busyDedicated has the kinds whose dedicated workers are occupied; see worker.dedicated.
+	busyDedicated map[string]bool
 	// losses counts how often this process has lost its lease. A job that was claimed before the
 	// last loss may be running on another node.
 	losses int
@@ -38,17 +40,31 @@ func (s *attemptSet) add(e *execution, lossesBeforeClaim int) {
 		earlier.cancel(ErrStale)
 	}
 	s.running[e.id] = e
-	s.busy[e.queue]++
+	if e.dedicated = e.worker.dedicated && e.queue == defaultQueue && !s.busyDedicated[e.kind]; e.dedicated {
+		s.busyDedicated[e.kind] = true
+	} else {
+		s.busy[e.queue]++
+	}
 	if s.losses != lossesBeforeClaim {
 		e.cancel(errLeaseExpired)
 	}
 }
 
-// release makes room for another attempt in a queue.
-func (s *attemptSet) release(queue string) {
+// release frees the worker of an attempt.
+func (s *attemptSet) release(e *execution) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.busy[queue]--
+	if e.dedicated {
+		delete(s.busyDedicated, e.kind)
+	} else {
+		s.busy[e.queue]--
+	}
+}
+
+func (s *attemptSet) dedicatedIsFree(kind string) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return !s.busyDedicated[kind]
 }
 
 // remove drops an attempt whose result is recorded or abandoned. It keeps a newer attempt at the

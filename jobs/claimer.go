@@ -40,8 +40,10 @@ type claimer struct {
 	rotations      map[string]*rotation // by queue
 	tenantQueues   *sync.Map            // see Runner
 	queueFull      bool                 // the limits of its queue refused the last claim
+	usedDedicated  bool                 // a claimed job has taken no worker of its queue
 	unknownOutcome bool                 // the last claim failed, but it may have committed
 	nextLostCheck  time.Time            // when to look for lost claims even without a failure
+	calls          overtaking
 	isolation
 }
 
@@ -86,11 +88,17 @@ func (c *claimer) request(queue string, turn store.Turn, limit int) store.Claim 
 
 // claim claims jobs and starts them.
 func (c *claimer) claim(req store.Claim) ([]store.Claimed, error) {
+	if c.running && c.stats.latest().oldSnapshot && req.Tenant == "" && req.Others == nil && c.store.Claims().IsPlain(req) {
+		return c.claimAbove(&c.rotations[req.Queue].floors, req)
+	}
+	return c.claimAbove(nil, req)
+}
+
+// claimAbove is claim with the given floors, which may be nil.
+func (c *claimer) claimAbove(floors *floors, req store.Claim) ([]store.Claimed, error) {
 	queue := req.Queue
 	rules, losses := c.promoter.queueRules()[queue], c.attempts.leaseLosses()
-	var floors *floors
-	if c.running && c.stats.latest().oldSnapshot && req.Tenant == "" && req.Others == nil && c.store.Claims().IsPlain(req) {
-		floors = &c.rotations[queue].floors
+	if floors != nil {
 		req.Floors = floors.current()
 	}
 	began := time.Now()
@@ -112,6 +120,7 @@ func (c *claimer) claim(req store.Claim) ([]store.Claimed, error) {
 		contexts[i], attempts[i] = c.executor.begin(c.runCtx, &jobs[i], losses)
 	}
 	for i, e := range attempts {
+		c.usedDedicated = c.usedDedicated || e.dedicated
 		c.start(contexts[i], e)
 	}
 	return jobs, err
@@ -147,20 +156,32 @@ func (c *claimer) round(ctx context.Context) (time.Duration, error) {
 	queues, _ := c.workers.serves()
 	backlog := slices.ContainsFunc(queues, func(queue string) bool { return c.attempts.freeWorkers(queue) == 0 })
 	began := time.Now()
-	for _, queue := range c.openQueues() {
+	blocked, err := c.overtake(ctx)
+	if err != nil {
+		return 0, err
+	}
+	open := c.openQueues()
+	if blocked {
+		open, backlog = slices.DeleteFunc(open, func(queue string) bool { return queue == defaultQueue }), true
+	}
+	for _, queue := range open {
 		free := c.attempts.freeWorkers(queue)
 		if free == 0 { // SetConcurrency has just lowered it
 			continue
 		}
+		c.usedDedicated, c.queueFull = false, false
 		n, err := c.claimInTurn(ctx, queue, min(free, claimBatch))
 		if total += n; err != nil {
 			return 0, err
+		}
+		if queue == defaultQueue {
+			c.noteClaims(n, min(free, claimBatch))
 		}
 		r := c.rotations[queue]
 		if r.floors.used { // it may have passed over a job
 			wait, r.floors.used = min(wait, time.Until(r.floors.rescanAt)), false
 		}
-		if r.more || n == claimBatch && free > n {
+		if r.more || n == claimBatch && free > n || n == free && c.usedDedicated {
 			wait = 0
 		} else if r.wait > 0 {
 			wait = min(wait, r.wait)
@@ -170,6 +191,10 @@ func (c *claimer) round(ctx context.Context) (time.Duration, error) {
 		backlog = backlog || n > 1 || n == min(free, claimBatch) || c.clusterLimits[queue] > 0
 	}
 	c.executor.backlog.Store(backlog)
+	if !slices.Contains(open, defaultQueue) || c.isThrottled(defaultQueue) {
+		c.calls.behind = c.servesCalls()
+	}
+	wait = min(wait, c.untilProbe())
 	for _, t := range c.throttled {
 		if t.wait > began.Sub(t.since) {
 			wait = min(wait, t.left())

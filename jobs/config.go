@@ -68,7 +68,8 @@ type Config struct {
 	// cluster has no scheduler while this process leads.
 	NoScheduler bool
 	// Queues lists the queues that this process serves, and how many jobs of each it runs at once,
-	// up to 10,000. nil is {"default": 100}. [Runner.SetConcurrency] changes it later.
+	// up to 10,000. nil is {"default": 100}. [Runner.SetConcurrency] changes it later. Each
+	// function of [Runner.Every] and [Runner.Cron] has one more worker of its own.
 	Queues map[string]int
 	// ClusterLimits is how many jobs of a queue all nodes together run at once, from 1 to
 	// 1,000,000. Each node applies its own value, so configure all alike. A row lock serializes the

@@ -26,6 +26,10 @@ func (a everyArgs) Kind() string { return everyPrefix + a.name }
 // call that a crash or a shutdown interrupts is repeated. The context of fn ends after an hour, or
 // after the interval if that is longer.
 //
+// During Run, each name has a worker of its own beyond Config.Queues, so a call waits neither for a
+// backlog nor for busy workers. A pause, rate limit or cluster limit of the queue still applies.
+// Under such a limit, calls take turns with the queue's other jobs.
+//
 // Every registers a schedule of that name and a worker of the kind "every:" + name, in the queue
 // "default". The schedule stays in the database until Unschedule. For other settings, use
 // [AddWorker] and [Runner.Schedule].
@@ -75,6 +79,7 @@ func (r *Runner) scheduleFunc(call, name string, spec Spec, zone string, fn func
 	noRetry := RetryFunc(func(int, error) (time.Duration, bool) { return 0, false })
 	w := newWorker(WorkerOptions{Timeout: timeout, MaxAttempts: 3, RetryPolicy: noRetry},
 		func(ctx context.Context, _ *execution) error { return fn(ctx) })
+	w.dedicated = true
 	if err := r.addWorker(call, args.Kind(), w); err != nil {
 		return err
 	}

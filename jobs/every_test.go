@@ -3,6 +3,7 @@ package jobs_test
 import (
 	"context"
 	"errors"
+	"strconv"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -12,6 +13,7 @@ import (
 
 	"github.com/nines-go/nines/internal/timing"
 	"github.com/nines-go/nines/jobs"
+	"github.com/nines-go/nines/jobs/internal/store"
 )
 
 func TestEveryReplacesATicker(t *testing.T) {
@@ -103,4 +105,144 @@ func TestEveryRejectsBadInput(t *testing.T) {
 		require.ErrorContains(t, err, want)
 	}
 	require.Len(t, r.Stats().Kinds, 1, "a refused call must register nothing")
+}
+
+// tickers registers functions that run only for RunNow and makeDue. They count their calls, and the
+// one named "slow" does not return.
+func (b *testbed) tickers(r *jobs.Runner) (quick, slow *atomic.Int64) {
+	quick, slow = new(atomic.Int64), new(atomic.Int64)
+	require.NoError(b.t, r.Every("quick", 9000*time.Hour, func(context.Context) error { quick.Add(1); return nil }))
+	require.NoError(b.t, r.Cron("slow", "0 0 29 2 *", func(ctx context.Context) error { slow.Add(1); return awaitCancel(ctx) }))
+	return quick, slow
+}
+
+func (b *testbed) makeDue(schedule string) {
+	b.exec(`UPDATE nines_job_schedules SET next_us=next_us-? WHERE name=?`, (9000 * time.Hour).Microseconds(), schedule)
+}
+
+func TestEveryRunsWhileAllWorkersAreBusy(t *testing.T) {
+	simulated(t, func(t *testing.T, b *testbed) {
+		r, other := b.runner(func(cfg *jobs.Config) { cfg.Queues = map[string]int{"default": 2} }), b.runner(nil)
+		var busy atomic.Int64
+		addNote(t, r, func(ctx context.Context, _ *jobs.Job[note]) error { busy.Add(1); return awaitCancel(ctx) }, nil)
+		quick, slow := b.tickers(r)
+		expect := func(calls int64, why string) {
+			t.Helper()
+			time.Sleep(3 * poll)
+			require.Equal(t, []int64{calls, 1, 2}, []int64{quick.Load(), slow.Load(), busy.Load()}, why)
+		}
+		require.NoError(t, r.RunNow(t.Context(), "slow"))
+		b.putMany(r, 5, "", &jobs.EnqueueOptions{Priority: 1})
+		defer b.run(r)()
+		expect(0, "a call takes no worker from the queue")
+
+		b.putMany(r, 5, "", &jobs.EnqueueOptions{Priority: -1_000_000})
+		require.NoError(t, r.RunNow(t.Context(), "slow"))
+		b.makeDue("quick")
+		expect(1, "each function has one worker")
+
+		require.NoError(t, other.PauseQueue(t.Context(), "", true))
+		require.NoError(t, other.RunNow(t.Context(), "quick"))
+		expect(1, "the queue is paused")
+		require.NoError(t, other.PauseQueue(t.Context(), "", false))
+		expect(2, "the queue is resumed")
+
+		require.NoError(t, r.SetConcurrency("", 0))
+		require.NoError(t, other.RunNow(t.Context(), "quick"))
+		expect(2, "the queue is not served")
+		b.exec(`UPDATE nines_jobs SET state=0, crashes=2, held=? WHERE schedule='quick' AND state=1`, int(store.ForIsolation))
+		require.NoError(t, r.SetConcurrency("", 2))
+		time.Sleep(3 * time.Second)
+		expect(3, "the call is a suspect")
+	})
+}
+
+func TestEveryRunsBesideBusyWorkersWithoutTheLateIndexes(t *testing.T) {
+	b := server(t)
+	b.exec(`DROP INDEX nines_jobs_kind, nines_jobs_held, nines_jobs_order, nines_jobs_outcome`)
+	r := b.runner(func(cfg *jobs.Config) { cfg.Queues = map[string]int{"default": 1} })
+	r.NeverIndex()
+	addNote(t, r, func(ctx context.Context, _ *jobs.Job[note]) error { return awaitCancel(ctx) }, nil)
+	quick, _ := b.tickers(r)
+	b.run(r)
+	b.awaitState(r, b.put(r, "", nil), "running")
+	require.NoError(t, r.RunNow(t.Context(), "quick"))
+	timing.Eventually(t, func() bool { return quick.Load() == 1 })
+	require.False(t, r.Store().Indexed())
+}
+
+func TestEveryPassesABacklog(t *testing.T) {
+	for _, backlog := range []string{"urgent", "tenants", "cluster limit", "rate limit"} {
+		t.Run(backlog, func(t *testing.T) {
+			simulatedOnAny(t, func(t *testing.T, b *testbed) {
+				r := b.runner(func(cfg *jobs.Config) {
+					cfg.DB = localClock{b.db()}
+					switch backlog {
+					case "urgent", "tenants":
+						cfg.Queues = map[string]int{"default": 1}
+					case "cluster limit":
+						cfg.ClusterLimits = map[string]int{"default": 1}
+					}
+				})
+				const work = 310 * time.Millisecond
+				if backlog == "rate limit" {
+					require.NoError(t, r.SetRateLimit(t.Context(), "", jobs.RateLimit{Max: 1, Interval: work}))
+				}
+				var calls atomic.Int64
+				addNote(t, r, func(context.Context, *jobs.Job[note]) error { time.Sleep(work); return nil }, nil)
+				require.NoError(t, r.Every("tick", time.Second, func(context.Context) error { calls.Add(1); return nil }))
+				for i := range 30 {
+					opts := &jobs.EnqueueOptions{Priority: -1_000_000}
+					if backlog == "tenants" {
+						opts.Tenant = strconv.Itoa(i)
+					}
+					b.put(r, "", opts)
+				}
+				defer b.run(r)()
+				time.Sleep(5900 * time.Millisecond)
+				require.EqualValues(t, 5, calls.Load())
+			})
+		})
+	}
+}
+
+// localClock gives a database the simulated time.
+type localClock struct{ jobs.DB }
+
+func (localClock) NowUS() int64 { return time.Now().UnixMicro() }
+
+func TestEverySharesARateLimitWithOtherJobs(t *testing.T) {
+	simulatedOnAny(t, func(t *testing.T, b *testbed) {
+		r := b.runner(func(cfg *jobs.Config) { cfg.DB = localClock{b.db()} })
+		require.NoError(t, r.SetRateLimit(t.Context(), "", jobs.RateLimit{Max: 1, Interval: 2 * time.Second}))
+		var calls, others atomic.Int64
+		addNote(t, r, func(context.Context, *jobs.Job[note]) error { others.Add(1); return nil }, nil)
+		require.NoError(t, r.Every("tick", time.Second, func(context.Context) error { calls.Add(1); return nil }))
+		b.putMany(r, 10, "", nil)
+		defer b.run(r)()
+		time.Sleep(11 * time.Second)
+		require.Equal(t, []int64{3, 3}, []int64{calls.Load(), others.Load()})
+	})
+}
+
+func TestEveryCostsNoQueryWithoutABacklog(t *testing.T) {
+	simulatedOnAny(t, func(t *testing.T, b *testbed) {
+		var probes, calls atomic.Int64
+		r := b.runner(func(cfg *jobs.Config) {
+			cfg.Queues = map[string]int{"default": 2}
+			cfg.DB = localClock{&watched{b.db(), func(query string) {
+				if strings.Contains(query, "first_ready") {
+					probes.Add(1)
+				}
+			}}}
+		})
+		addNote(t, r, func(ctx context.Context, _ *jobs.Job[note]) error { return awaitCancel(ctx) }, nil)
+		require.NoError(t, r.Every("tick", time.Second, func(context.Context) error { calls.Add(1); return nil }))
+		defer b.run(r)()
+		time.Sleep(3500 * time.Millisecond)
+		require.Equal(t, []int64{3, 0}, []int64{calls.Load(), probes.Load()})
+		b.putMany(r, 2, "", nil)
+		time.Sleep(time.Second)
+		require.Positive(t, probes.Load())
+	})
 }

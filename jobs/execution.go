@@ -33,6 +33,7 @@ type execution struct {
 	startedUS    int64
 	errorHistory string // the column errors; see history.go
 	args         string
+	dedicated    bool // it occupies the dedicated worker of its kind, and none of its queue
 	began        time.Time
 	startDelay   time.Duration // how long the job was due before the claim
 	cancel       context.CancelCauseFunc

@@ -119,7 +119,7 @@ func (x *executor) submit(res result) {
 	res.e.returned.Store(true)
 	res.e.mu.Unlock()
 	x.results <- res
-	x.attempts.release(res.e.queue)
+	x.attempts.release(res.e)
 	if x.backlog.Load() {
 		x.wakeClaimer.send()
 	}

@@ -38,7 +38,7 @@ func (c *claimer) isolate(ctx context.Context) (wait bool, err error) {
 		c.suspectStarted = n.recentSuspect
 		return c.suspectStarted, nil
 	}
-	suspects, err := c.store.Nodes().Suspects(ctx, c.openQueues(), c.kinds)
+	suspects, err := c.dueSuspects(ctx)
 	suspects = slices.DeleteFunc(suspects, func(s store.Suspect) bool {
 		return n.worst > unsuspected && max(n.worst, suspicionOf(s.Crashes)) == repeatSuspect
 	})
@@ -56,6 +56,17 @@ func (c *claimer) isolate(ctx context.Context) (wait bool, err error) {
 		c.notBefore = time.Now().Add(min(c.poll, time.Second))
 	}
 	return c.suspectStarted, err
+}
+
+// dueSuspects returns suspects for which this process has a free worker.
+func (c *claimer) dueSuspects(ctx context.Context) ([]store.Suspect, error) {
+	open, kinds := c.openQueues(), c.startableCalls()
+	suspects, err := c.store.Nodes().Suspects(ctx, open, c.kinds)
+	if err != nil || len(kinds) == 0 || slices.Contains(open, defaultQueue) || c.isThrottled(defaultQueue) {
+		return suspects, err
+	}
+	calls, err := c.store.Nodes().Suspects(ctx, []string{defaultQueue}, kinds)
+	return append(calls, suspects...), err
 }
 
 // claimSuspect starts the first of the suspects that its limits allow.

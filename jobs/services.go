@@ -40,6 +40,7 @@ func (r *Runner) wire() {
 
 	r.attempts = &attemptSet{
 		env: r.env, workers: r.workers, running: map[int64]*execution{}, busy: map[string]int{},
+		busyDedicated: map[string]bool{},
 	}
 	r.notifier = &notifier{
 		env: r.env, attempts: r.attempts, wakeup: newSignal(), wakeClaimer: claim,
@@ -96,6 +97,9 @@ func (r *Runner) newClaimer(runCtx context.Context, start func(context.Context, 
 	for _, kind := range kinds {
 		most := min(r.workers.of(kind).opts.MaxAttempts, math.MaxInt32)
 		c.kinds = append(c.kinds, store.Kind{Name: kind, MaxAttempts: most})
+		if r.workers.of(kind).dedicated {
+			c.calls.kinds = append(c.calls.kinds, c.kinds[len(c.kinds)-1])
+		}
 	}
 	return c
 }

@@ -32,6 +32,8 @@ type worker struct {
 	opts    WorkerOptions
 	timeout error // the cause of a context that has reached opts.Timeout
 	run     func(ctx context.Context, e *execution) error
+	// dedicated lets one job of the kind run beyond the default queue's concurrency.
+	dedicated bool
 
 	mu    sync.Mutex
 	stats KindStats

@@ -101,6 +101,25 @@ func (s Claims) Claim(ctx context.Context, c Claim) (jobs []Claimed, wait time.D
 	return jobs, wait, nil
 }
 
+// ReadyKinds returns those of the kinds that have a ready job without a tenant in a queue.
+func (s Claims) ReadyKinds(ctx context.Context, queue string, kinds []Kind) ([]Kind, error) {
+	if len(kinds) == 0 {
+		return nil, nil
+	}
+	names := make([]string, len(kinds))
+	for i, k := range kinds {
+		names[i] = k.Name
+	}
+	found, err := perKey(ctx, s.Store, names, column[int64], func(kind string) string {
+		if !s.Indexed() { // finds only the jobs of schedules, rather than read the whole queue
+			return `SELECT id AS first_ready FROM nines_jobs WHERE {live_of}>'' AND state<{done}
+				AND state*1={ready} AND queue=` + s.quote(queue) + ` AND kind=` + kind + ` LIMIT 1`
+		}
+		return `SELECT id AS first_ready` + s.headOfKind(Claim{Queue: queue}, kind, s.limit(1))
+	})
+	return slices.DeleteFunc(slices.Clone(kinds), func(k Kind) bool { return found[k.Name] == nil }), err
+}
+
 func (s Claims) claimWithinLimits(ctx context.Context, c Claim) ([]Claimed, time.Duration, error) {
 	if c.ClusterLimit > 0 {
 		var running int

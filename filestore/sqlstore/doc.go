@@ -19,5 +19,10 @@
 // version is gone, Read returns [filestore.ErrPrecondition]. A Put whose source pauses for that long
 // fails and changes nothing.
 //
+// A Put that fails deletes its chunks. It waits up to 10 s for that unless its context has ended,
+// and so does Close. If the database refuses, the store keeps trying while it is open. A Put that
+// fails during its final commit may have stored the file, so its chunks are treated like those of
+// a writer that crashed.
+//
 // The store makes no signed links. Package filehttp serves files with links of its own.
 package sqlstore

@@ -51,7 +51,7 @@ type sweeper struct {
 func (s sweeper) run(ctx context.Context) {
 	for {
 		if err := s.sweep(ctx); err != nil && ctx.Err() == nil {
-			s.log.Warn("cannot delete unused chunks of files", "table", "nines_file_chunks", "error", err)
+			s.warn(err)
 		}
 		if backoff.Sleep(ctx, backoff.Delay(0, sweepInterval, sweepInterval)) != nil {
 			return
@@ -59,30 +59,42 @@ func (s sweeper) run(ctx context.Context) {
 	}
 }
 
+func (s sweeper) warn(err error) {
+	s.log.Warn("cannot delete unused chunks of files", "table", "nines_file_chunks", "error", err)
+}
+
+// isNamed is the condition that a file names a row of nines_file_versions.
+const isNamed = `EXISTS (SELECT 1 FROM nines_files f
+	WHERE f.name=nines_file_versions.name AND f.version=nines_file_versions.version)`
+
 // sweep starts the leases of the versions that were replaced or deleted, and removes those whose
-// lease has expired. A version that has lost its name never gets one again.
+// lease has expired. It clears the expiry of a version whose row in nines_files was restored.
 func (s sweeper) sweep(ctx context.Context) error {
-	type unused struct {
-		version []byte
-		expired bool
+	type due struct {
+		version       []byte
+		leased, named bool
 	}
-	scan := func(rows *sql.Rows) (u unused, err error) {
-		err = rows.Scan(&u.version, &u.expired)
-		return u, err
+	scan := func(rows *sql.Rows) (d due, err error) {
+		err = rows.Scan(&d.version, &d.leased, &d.named)
+		return d, err
 	}
 	for {
-		page, err := query(ctx, s.db, scan, `SELECT version,expires_us IS NOT NULL
-			FROM nines_file_versions v WHERE expires_us<={now} OR expires_us IS NULL AND NOT EXISTS
-			(SELECT 1 FROM nines_files f WHERE f.name=v.name AND f.version=v.version) LIMIT 1000`)
+		page, err := query(ctx, s.db, scan, `SELECT version,expires_us IS NOT NULL,`+isNamed+`
+			FROM nines_file_versions
+			WHERE expires_us<={now} OR (expires_us IS NOT NULL)=(`+isNamed+`) LIMIT 1000`)
 		if err != nil || len(page) == 0 {
 			return err
 		}
-		for _, u := range page {
-			if u.expired {
-				err = s.remove(ctx, u.version)
-			} else {
+		for _, d := range page {
+			switch {
+			case d.named:
+				_, err = s.db.exec(ctx,
+					`UPDATE nines_file_versions SET expires_us=NULL WHERE version=?`, d.version)
+			case d.leased:
+				err = s.remove(ctx, d.version)
+			default:
 				_, err = s.db.exec(ctx, `UPDATE nines_file_versions SET expires_us={now}+?
-					WHERE version=? AND expires_us IS NULL`, leaseTime.Microseconds(), u.version)
+					WHERE version=? AND expires_us IS NULL`, leaseTime.Microseconds(), d.version)
 			}
 			if err != nil {
 				return err
@@ -91,27 +103,32 @@ func (s sweeper) sweep(ctx context.Context) error {
 	}
 }
 
-// remove deletes an expired version. It first makes the expiry negative, so that nothing can renew
-// or publish the version, even if the clock is set back.
+// remove deletes an expired version, unless a file names it. It first makes the expiry negative, so
+// that nothing can renew or publish the version, even if the clock is set back.
 func (s sweeper) remove(ctx context.Context, version []byte) error {
 	ended, err := s.db.exec(ctx, `UPDATE nines_file_versions SET expires_us=-1-ABS(expires_us)
-		WHERE version=? AND expires_us<={now}`, version)
+		WHERE version=? AND expires_us<={now} AND NOT `+isNamed, version)
 	if err != nil || !ended {
 		return err
 	}
+	if err := s.deleteChunks(ctx, version, sweepBatch); err != nil {
+		return err
+	}
+	_, err = s.db.exec(ctx, `DELETE FROM nines_file_versions WHERE version=?`, version)
+	return err
+}
+
+// deleteChunks deletes all chunks of a version, at most batch in one statement.
+func (s sweeper) deleteChunks(ctx context.Context, version []byte, batch int64) error {
 	for {
 		began := time.Now()
 		first, err := query(ctx, s.db, scanValue[int64],
 			`SELECT n FROM nines_file_chunks WHERE version=? ORDER BY n LIMIT 1`, version)
-		if err != nil {
-			return err
-		}
-		if len(first) == 0 {
-			_, err = s.db.exec(ctx, `DELETE FROM nines_file_versions WHERE version=?`, version)
+		if err != nil || len(first) == 0 {
 			return err
 		}
 		_, err = s.db.exec(ctx, `DELETE FROM nines_file_chunks WHERE version=? AND n<?`,
-			version, first[0]+sweepBatch)
+			version, first[0]+batch)
 		if err != nil {
 			return err
 		}

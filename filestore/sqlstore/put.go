@@ -7,6 +7,7 @@ import (
 	"io"
 	"io/fs"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/nines-go/nines/filestore"
@@ -35,6 +36,9 @@ func (d *driver) Put(
 		err = u.publish(ctx)
 	}
 	if err != nil {
+		if u.chunks > 0 && !u.mayCommit.Load() {
+			d.discard(ctx, u.lease.version)
+		}
 		return filestore.Object{}, err // A statement may still be reading the buffer.
 	}
 	buffers.Put(buf)
@@ -49,6 +53,10 @@ type upload struct {
 	opts   *filestore.PutOptions
 	chunks int64 // written so far
 	lease  lease
+
+	// mayCommit says that the transaction of publish has reached its commit, which can take effect
+	// in spite of an error. If it is false after publish has returned, nothing is ever published.
+	mayCommit atomic.Bool
 }
 
 // receive reads r to its end and checks it. A small file is then in u.content, and a large one in
@@ -112,6 +120,7 @@ func (u *upload) publish(ctx context.Context) error {
 	}
 	_, err := expiring.Within(ctx, statementTimeout, func(ctx context.Context) (bool, error) {
 		return true, u.db.Transact(ctx, func(q expiring.Querier) error {
+			u.mayCommit.Store(false) // Transact repeats only a transaction that had no effect.
 			complete, err := u.db.affects(ctx, q, `UPDATE nines_file_versions SET expires_us=NULL
 				WHERE version=? AND expires_us>{now}
 				AND (SELECT COUNT(*) FROM nines_file_chunks WHERE version=?)=?`,
@@ -122,12 +131,20 @@ func (u *upload) publish(ctx context.Context) error {
 				return errChunksLost
 			}
 			written, err := u.writeRow(ctx, q)
-			if err == nil && !written {
+			if err != nil {
+				return err
+			} else if !written {
 				return conflict
 			}
-			return err
+			u.mayCommit.Store(true)
+			return ctx.Err() // If Put has already read mayCommit, Within has ended ctx.
 		})
 	})
+	// SQLite writes at the commit, and rolls back if the disk is full.
+	const sqliteFull = 13
+	if u.db.Dialect == dialect.SQLite && u.db.Dialect.HasCode(err, sqliteFull) {
+		u.mayCommit.Store(false)
+	}
 	return err
 }
 

@@ -58,15 +58,31 @@ func Open(ctx context.Context, cfg Config) (*filestore.Store, error) {
 		return nil, fmt.Errorf("sqlstore: open: %w", err)
 	}
 	d := &driver{db: database{table}}
-	ctx, d.stop = context.WithCancel(context.WithoutCancel(ctx))
-	d.sweeping.Go(func() { sweeper{d.db, cmp.Or(cfg.Logger, slog.Default())}.run(ctx) })
+	d.sweeper = sweeper{d.db, cmp.Or(cfg.Logger, slog.Default())}
+	d.open, d.stop = context.WithCancel(context.WithoutCancel(ctx))
+	d.spawn(func() { d.sweeper.run(d.open) })
 	return filestore.New(d), nil
 }
 
 type driver struct {
-	db       database
-	stop     context.CancelFunc
-	sweeping sync.WaitGroup
+	db      database
+	sweeper sweeper
+	open    context.Context // ends when Close is called
+
+	mu    sync.Mutex // orders stop and the start of a task
+	stop  context.CancelFunc
+	tasks sync.WaitGroup
+}
+
+// spawn runs task in a goroutine. Close waits for it, unless Close was called first.
+func (d *driver) spawn(task func()) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.open.Err() == nil {
+		d.tasks.Go(task)
+	} else {
+		go task()
+	}
 }
 
 func (d *driver) Delete(ctx context.Context, key string) error {
@@ -90,7 +106,9 @@ func (*driver) Capabilities() filestore.Capabilities {
 func (*driver) String() string { return "table nines_files of the database" }
 
 func (d *driver) Close() error {
+	d.mu.Lock()
 	d.stop()
-	d.sweeping.Wait()
+	d.mu.Unlock()
+	d.tasks.Wait()
 	return nil
 }

@@ -57,7 +57,7 @@ func requireContent(t *testing.T, s *filestore.Store, key string, want []byte) {
 func sweepUntil(t *testing.T, db *nines.DB, from string, n int) {
 	t.Helper()
 	defer open(t, db).Close()
-	timing.Eventually(t, func() bool { return expiringtest.Count(t, db, from) == n }, from)
+	awaitRows(t, db, from, n)
 }
 
 // expireLeases has the effect of an hour without activity.

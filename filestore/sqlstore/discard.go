@@ -1,0 +1,42 @@
+package sqlstore
+
+import (
+	"context"
+	"time"
+
+	"github.com/nines-go/nines/internal/backoff"
+)
+
+// discardWait is how long Put and Close wait for the chunks of a failed upload to be deleted.
+const discardWait = 10 * time.Second
+
+// discard deletes the chunks of a version that was never published and never will be. It returns
+// after the first attempt, after discardWait or when ctx ends, and continues in the background.
+//
+// The lease is left to expire. A full database may be unable to update it, and the sweep needs it
+// to find a chunk whose canceled INSERT commits late.
+func (d *driver) discard(ctx context.Context, version []byte) {
+	waiting, stopWaiting := context.WithTimeout(ctx, discardWait)
+	defer stopWaiting()
+	d.spawn(func() {
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(d.open), leaseTime)
+		defer cancel()
+		defer context.AfterFunc(d.open, func() {
+			_ = backoff.Sleep(ctx, discardWait)
+			cancel()
+		})()
+		err := d.sweeper.deleteChunks(ctx, version, sweepBatch)
+		if err != nil {
+			d.sweeper.warn(err)
+		}
+		stopWaiting()
+		for n := 0; err != nil && ctx.Err() == nil; n++ {
+			if backoff.Sleep(d.open, backoff.Delay(n, time.Second, time.Minute)) != nil {
+				return
+			}
+			// The log of a full database may have no room for a batch.
+			err = d.sweeper.deleteChunks(ctx, version, 1)
+		}
+	})
+	<-waiting.Done()
+}

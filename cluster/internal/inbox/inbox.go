@@ -11,6 +11,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/nines-go/nines/internal/serving"
 )
 
 // Handler processes one message. It must copy the payload to keep it after returning.
@@ -89,12 +91,23 @@ type parking struct {
 	bytes int
 }
 
-// New returns an empty Inbox.
+// New returns an Inbox that handles only serving.HandlersTopic.
 func New(cfg Config) *Inbox {
-	return &Inbox{
+	b := &Inbox{
 		cfg: cfg, topics: map[string]*topic{}, queues: map[queueKey]*queue{},
 		parked: map[string]*parking{}, warned: map[string]bool{},
 	}
+	b.Handle(serving.HandlersTopic, b.reportHandler)
+	return b
+}
+
+func (b *Inbox) reportHandler(_ context.Context, _ string, name []byte) ([]byte, error) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if t := b.topics[string(name)]; t == nil || t.current.Load() == nil {
+		return []byte(serving.NoHandler), nil
+	}
+	return nil, nil
 }
 
 // Start must be called before the first delivery. Handlers receive ctx and run on goroutines

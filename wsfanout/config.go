@@ -19,18 +19,20 @@ import (
 // Transport carries frames between hubs; *cluster.Node satisfies it. Between two processes, frames
 // arrive in order and without loss while neither considers the other dead or failed.
 //
-// A Transport may have three more methods, which a wrapper around a *cluster.Node should forward:
+// A Transport may have four more methods, which a wrapper around a *cluster.Node should forward:
 //
 //	HandleLoss(topic string, fn func(peer string, session uint64)) (stop func())
 //	Zone(id string) string
 //	Serving() bool
+//	Request(ctx context.Context, to, topic string, payload []byte) ([]byte, error)
 //
 // HandleLoss calls fn on both ends of a link that lost frames, before any later frame is handled.
 // Without it, the hub assumes a loss whenever a member returns. Zone names the failure domain of a
 // member; the hub then keeps the two copies of a topic in different zones. While Serving is false,
 // the hub closes its connections and refuses new ones, so that clients move to other nodes. Notify
 // must signal each change of Serving. A hub that finds itself alone waits 2 s for others before it
-// accepts publishes, unless its Transport is a *cluster.Node that has ruled them out.
+// accepts publishes, unless its Transport is a *cluster.Node that has ruled them out. With Request,
+// the hub asks a new member whether it runs a hub; see [Hub.SubscribeUser].
 type Transport interface {
 	ID() string            // unique to this start of the process
 	Alive() []string       // the members, including this process; nil until discovery has finished

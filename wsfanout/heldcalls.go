@@ -5,6 +5,8 @@ import (
 	"context"
 	"sync"
 	"time"
+
+	"github.com/nines-go/nines/internal/serving"
 )
 
 // heldPollInterval is how often the oldest held call checks whether its member has responded.
@@ -63,10 +65,34 @@ func (cm *commander) inTurn(ctx context.Context, to string, awaited bool, post f
 	return nil
 }
 
+// probe returns a channel that is closed if a member reports that it runs no hub. A hub handles
+// transportTopic before it accepts connections, so the member then has none. The result holds only
+// for calls that began earlier, because a hub may start at any time.
+func (cm *commander) probe(ctx context.Context, to string) <-chan struct{} {
+	t, ok := cm.cfg.Transport.(interface {
+		Request(ctx context.Context, to, topic string, payload []byte) ([]byte, error)
+	})
+	if !ok {
+		return nil
+	}
+	noHub := make(chan struct{})
+	go func() {
+		response, err := t.Request(ctx, to, serving.HandlersTopic, []byte(transportTopic))
+		if err == nil && string(response) == serving.NoHandler {
+			close(noHub)
+		}
+	}()
+	return noHub
+}
+
 // waitForTurn returns nil once a held call has its turn and the node takes commands. Only the call
 // that has its turn polls, because hubState takes the protocol lock.
 func (cm *commander) waitForTurn(ctx context.Context, to string, turn <-chan struct{}, awaited bool) error {
-	// A member that runs no hub never responds, and must not make a short call fail.
+	var noHub <-chan struct{}
+	if awaited {
+		noHub = cm.probe(ctx, to)
+	}
+	// A member that cannot report that it runs no hub must not make a short call fail.
 	var patience, poll <-chan time.Time
 	if deadline, ok := ctx.Deadline(); ok && awaited {
 		patience = time.After(time.Until(deadline) / 2)
@@ -75,6 +101,8 @@ func (cm *commander) waitForTurn(ctx context.Context, to string, turn <-chan str
 		select {
 		case <-ctx.Done():
 			return context.Cause(ctx)
+		case <-noHub:
+			return errNoHub
 		case <-patience:
 			if err := cm.hubState(to); err == errAwaited {
 				return errNoHub

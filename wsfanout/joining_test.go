@@ -60,6 +60,7 @@ func TestCommandsReachAHubThatHasJustStarted(t *testing.T) {
 	}
 }
 
+// This transport has no Request method, so the member cannot report that it runs no hub.
 func TestNewMemberWithoutAHubDelaysOnlyTheResultOfACommand(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := startGroup(t, 2, wsfanout.Config{})

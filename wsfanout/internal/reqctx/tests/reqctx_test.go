@@ -2,12 +2,17 @@ package tests_test
 
 import (
 	"context"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"os/signal"
 	"reflect"
 	"runtime"
 	"testing"
 	"time"
 	"weak"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines/dbrouter"
@@ -31,6 +36,32 @@ func TestDetachAcceptsValuesOfOtherNinesPackages(t *testing.T) {
 			require.NotNil(t, detached)
 		})
 	}
+}
+
+// If a Go release changed one of these contexts, or added a value to those of a request, sockets
+// would keep their requests open.
+func TestPrivateFieldsOfContextsAreReadable(t *testing.T) {
+	type key struct{}
+	check := func(ctx context.Context) {
+		detached, obstacle := reqctx.Detach(context.WithValue(ctx, key{}, 7))
+		if assert.Empty(t, obstacle, "adapt Detach to this Go release") {
+			assert.Equal(t, 7, detached.Value(key{}))
+			assert.True(t, ctx.Value(http.ServerContextKey) == detached.Value(http.ServerContextKey))
+		}
+	}
+	ctx, stop := signal.NotifyContext(context.TODO(), os.Interrupt)
+	defer stop()
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Hour)
+	defer cancel()
+	check(ctx)
+
+	server := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+		check(r.Context())
+	}))
+	defer server.Close()
+	res, err := server.Client().Get(server.URL)
+	require.NoError(t, err)
+	res.Body.Close()
 }
 
 func TestDetachRefusesUnknownPointers(t *testing.T) {

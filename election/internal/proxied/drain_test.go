@@ -174,6 +174,24 @@ func TestDrainOfTheLeaderIsBounded(t *testing.T) {
 	}
 }
 
+// As in release 0.1.1, a request then gets a sixth of the TTL, and no time without a database.
+func TestNegativeDrainTimeoutHandsOverBesideALongPoll(t *testing.T) {
+	for advisory, seconds := range map[bool]float64{false: 0.5, true: 0} {
+		inSites(t, func(_ int, cfg *election.Config, _ *nines.Config) {
+			if cfg.DrainTimeout = -1; advisory {
+				cfg.DB = nil
+			}
+		}, func(t *testing.T, leader, standby *site) {
+			poll := standby.begin("/?1h")
+			began := time.Now()
+			require.NoError(t, leader.Shutdown(t.Context()))
+			require.Equal(t, "b", standby.get("/"))
+			require.InDelta(t, seconds, time.Since(began).Seconds(), 0.1)
+			require.Equal(t, "502", <-poll)
+		})
+	}
+}
+
 func TestDrainingOnlyTheNodeFinishesRequests(t *testing.T) {
 	inSites(t, nil, func(t *testing.T, leader, standby *site) {
 		result := standby.begin("/?5s")

@@ -3,12 +3,16 @@ package servers
 import (
 	"bytes"
 	"context"
+	"encoding/binary"
 	"io"
 	"io/fs"
+	"net"
 	"net/http"
 	"testing"
 	"testing/iotest"
 
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/stdlib"
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines"
@@ -95,19 +99,37 @@ func TestChunksOfAFailedPutAreDeletedWhenTheDatabaseRecovers(t *testing.T) {
 	awaitRows(t, db, `nines_file_chunks`, 0)
 }
 
+// losesCancelRequests is a connection to PostgreSQL that breaks instead of canceling a statement.
+type losesCancelRequests struct{ net.Conn }
+
+func (c losesCancelRequests) Write(b []byte) (int, error) {
+	const cancelRequest = 80877102
+	if len(b) >= 8 && binary.BigEndian.Uint32(b[4:]) == cancelRequest {
+		return 0, net.ErrClosed
+	}
+	return c.Conn.Write(b)
+}
+
+func openWithoutCancelRequests(t *testing.T) *nines.DB {
+	_, dsn := lab.Database(t)
+	cfg, err := pgx.ParseConfig(dsn)
+	require.NoError(t, err)
+	cfg.DialFunc = func(ctx context.Context, network, addr string) (net.Conn, error) {
+		conn, err := new(net.Dialer).DialContext(ctx, network, addr)
+		return losesCancelRequests{conn}, err
+	}
+	return expiringtest.Open(t, "pgx", stdlib.RegisterConnConfig(cfg))
+}
+
 // A trigger holds the publication, in its last statement or in its commit, until Put has returned.
 func TestPutThatIsCanceledWhileItPublishes(t *testing.T) {
 	t.Parallel()
 	for _, when := range []string{"IMMEDIATE", "DEFERRED"} {
 		t.Run(when, func(t *testing.T) {
-			driver, dsn := lab.Database(t)
-			db, content := expiringtest.Open(t, driver, dsn), random(chunk+1)
+			db, content := openWithoutCancelRequests(t), random(chunk+1)
 			s := open(t, db)
 			expiringtest.Exec(t, db, `CREATE FUNCTION hold() RETURNS trigger LANGUAGE plpgsql AS $$
-				BEGIN LOOP
-					BEGIN PERFORM pg_advisory_xact_lock(1); RETURN NULL;
-					EXCEPTION WHEN query_canceled THEN PERFORM pg_advisory_xact_lock(2); END;
-				END LOOP; END $$;
+				BEGIN PERFORM pg_advisory_xact_lock(1); RETURN NULL; END $$;
 				CREATE CONSTRAINT TRIGGER hold AFTER INSERT ON nines_files INITIALLY `+when+`
 				FOR EACH ROW EXECUTE FUNCTION hold()`)
 			const locks = `pg_locks l JOIN pg_database d ON d.oid=l.database
@@ -126,7 +148,6 @@ func TestPutThatIsCanceledWhileItPublishes(t *testing.T) {
 			cancel()
 			require.Error(t, <-result)
 			require.NoError(t, s.Close())
-			awaitRows(t, db, locks+` AND objid=2`, 1) // The trigger has ignored the cancellation.
 			require.NoError(t, gate.Rollback())
 			awaitRows(t, db, locks, 0)
 

@@ -17,15 +17,32 @@ type labTB struct {
 	ends []func()
 }
 
-func (t *labTB) Helper()                     {}
-func (t *labTB) Context() context.Context    { return context.Background() }
-func (t *labTB) Cleanup(fn func())           { t.ends = append(t.ends, fn) }
-func (t *labTB) Logf(f string, args ...any)  { fmt.Fprintf(os.Stderr, f+"\n", args...) }
-func (t *labTB) Skipf(f string, args ...any) { panic(fmt.Errorf(f, args...)) }
-func (t *labTB) Fatalf(f string, args ...any) {
-	panic(fmt.Errorf(f, args...))
+func (t *labTB) Helper()                    {}
+func (t *labTB) Context() context.Context   { return context.Background() }
+func (t *labTB) Cleanup(fn func())          { t.ends = append(t.ends, fn) }
+func (t *labTB) Name() string               { return "bench" }
+func (t *labTB) Log(args ...any)            { fmt.Fprintln(os.Stderr, args...) }
+func (t *labTB) Logf(f string, args ...any) { fmt.Fprintf(os.Stderr, f+"\n", args...) }
+func (t *labTB) Skip(args ...any)           { t.Skipf("%s", fmt.Sprint(args...)) }
+func (t *labTB) Skipf(f string, args ...any) {
+	t.Fatalf(f+": install it with NINES_ENGINES=all make setup", args...)
 }
+func (t *labTB) Fatalf(f string, args ...any) { panic(labError{fmt.Errorf(f, args...)}) }
 func (t *labTB) Errorf(f string, args ...any) { t.Logf(f, args...) }
+
+// A labError is the panic with which a labTB ends a measurement.
+type labError struct{ error }
+
+// recoverLab turns a labError into *err. It must be deferred.
+func recoverLab(err *error) {
+	switch v := recover().(type) {
+	case nil:
+	case labError:
+		*err = v.error
+	default:
+		panic(v)
+	}
+}
 
 func (t *labTB) TempDir() string {
 	base := os.TempDir()

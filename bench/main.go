@@ -185,7 +185,7 @@ func init() {
 		if b.quick {
 			b.rounds, b.length = 3, 750*time.Millisecond
 		}
-		rows, err := products[job.Name](b)
+		rows, err := b.measureProduct(products[job.Name])
 		r := productResult{Rows: rows}
 		if err != nil {
 			r.Err = err.Error()
@@ -193,6 +193,11 @@ func init() {
 		emit(r)
 		return nil
 	})
+}
+
+func (b *bench) measureProduct(product func(*bench) ([]row, error)) (rows []row, err error) {
+	defer recoverLab(&err)
+	return product(b)
 }
 
 func table(rows []row) {

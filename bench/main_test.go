@@ -2,15 +2,23 @@ package main
 
 import (
 	"errors"
+	"flag"
 	"os"
 	"strings"
 	"testing"
+
+	"github.com/nines-go/nines/internal/lab"
 )
 
 func TestMain(m *testing.M) {
 	products["panics"] = func(*bench) ([]row, error) { panic("on purpose") }
 	products["half"] = func(*bench) ([]row, error) { return []row{{Name: "first"}}, errors.New("no second") }
+	products["serverless"] = func(*bench) ([]row, error) {
+		lab.Need(&labTB{}, "MySQL", errors.New("no mysqld"))
+		return nil, nil
+	}
 	if len(os.Args) > 1 && os.Args[1] == childArg {
+		_ = flag.CommandLine.Parse(nil) // package lab reads -short
 		os.Exit(runChild(os.Args[2:]))
 	}
 	m.Run()
@@ -30,6 +38,16 @@ func TestFailureLosesNoOtherRows(t *testing.T) {
 	}
 	if rows, err := runProduct(productJob{Name: "half"}); len(rows) != 1 || err == nil {
 		t.Error(rows, err)
+	}
+}
+
+func TestMissingServerIsNamed(t *testing.T) {
+	t.Setenv("LAB_SKIPPED", os.DevNull)
+	for _, ci := range []string{"", "true"} {
+		t.Setenv("CI", ci)
+		if _, err := runProduct(productJob{Name: "serverless"}); err == nil || !strings.HasPrefix(err.Error(), "MySQL is ") {
+			t.Errorf("CI=%s: %v", ci, err)
+		}
 	}
 }
 

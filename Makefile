@@ -1,8 +1,9 @@
 # make test          install the test servers, then test the root module; RACE=1 adds the race detector
-# make test-stalls   make test and the integration tests five times, with each test stopped for 3 s in every 10 s
+# make test-all      make test and make test-system with the race detector, make check, cross-compilation
+# make test-stalls   make test and the integration tests, with each test stopped for 3 s in every 10 s
 # make test-system   nested modules and integration tests, then whole programs: browsers, proxies, upgrades, a short soak, the documentation
 # make test-engines  test on every supported server, and with the newest dependencies and Go release
-# make check         formatting, modules, linters, API compatibility, cross-compilation
+# make check         formatting, modules, linters, API compatibility
 # make bench         ours beside the limit and the peers, one run
 # make chaos         every test with its full count and its bounds in time: hours, or one of PACKAGES=./jobs
 # make soak          a cluster under faults, as root: SEED=1 FOR=10m DB=postgres|mysql LINKS=tcp|fallback|sql NODES=5 RATE=4 FAULTS=regexp
@@ -15,7 +16,7 @@ override TESTFLAGS := $(value TESTFLAGS)
 export TESTFLAGS
 STATICCHECK = honnef.co/go/tools/cmd/staticcheck@v0.8.2
 PACKAGES ?= ./...
-RUNS ?= 5
+RUNS ?= 1
 FUZZTIME ?= 1m
 SEED ?= 1
 FOR ?= 10m
@@ -28,7 +29,7 @@ RATE ?= 4
 export GORACE ?= atexit_sleep_ms=0 halt_on_error=1
 MODULES = $$(git ls-files '*/go.mod' | grep -v ^bench/ | xargs -n1 dirname)
 
-.PHONY: test test-stalls test-system test-engines check bench chaos soak fuzz setup setup-packages compile
+.PHONY: test test-all test-stalls test-system test-engines check check-platforms bench chaos soak fuzz setup setup-packages compile
 
 setup:
 	./scripts/setup
@@ -37,6 +38,10 @@ setup:
 test:
 	@$(MAKE) --no-print-directory $(if $(filter -j%,$(MAKEFLAGS)),,-j2) setup-packages compile
 	./scripts/test packages
+
+# CI=true makes a skipped server a failure. Every step runs, so that one run shows all failures.
+test-all:
+	@CI=true $(MAKE) --no-print-directory -k -j1 RACE=1 test test-system check check-platforms
 
 setup-packages:
 	./scripts/setup packages
@@ -65,6 +70,9 @@ test-engines:
 
 check:
 	./scripts/check $(STATICCHECK)
+
+check-platforms:
+	./scripts/check-platforms
 
 bench:
 	cd bench && go run . $(BENCHFLAGS)

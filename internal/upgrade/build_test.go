@@ -25,6 +25,7 @@ type version struct {
 	name, source  string
 	number        int // of a release, from 1
 	chat, fixture string
+	stretchedChat string // empty before the fourth release
 }
 
 var (
@@ -108,6 +109,13 @@ func (v *version) build(build func(path string, sources ...string) error, fixtur
 	v.fixture, v.chat = filepath.Join(binDir, v.name+"-fixture"), filepath.Join(binDir, v.name+"-chat")
 	if err := build(v.fixture, fixture...); err != nil {
 		return err
+	}
+	if v == current || v.number >= 4 {
+		v.stretchedChat = v.chat + "-stretched"
+		source := filepath.Join(current.source, "examples/chat/testdata/stretched/main.go")
+		if err := build(v.stretchedChat, source); err != nil {
+			return err
+		}
 	}
 	return build(v.chat, "./examples/chat")
 }

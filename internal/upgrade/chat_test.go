@@ -43,8 +43,11 @@ func testRollingUpgrade(t *testing.T, from []*version, links string) {
 }
 
 // rollingUpgrade returns false if the run proves nothing. The hub tolerates one failure at a time,
-// so a gap is correct if an overloaded machine stalls a node while another is being replaced.
+// so a gap is correct if an overloaded machine stalls a node while another is being replaced. That
+// applies only to the first three releases, whose timeouts cannot be stretched. With a later one,
+// every gap fails the test.
 func rollingUpgrade(c *chat) (conclusive bool) {
+	c.stretched = c.old.stretchedChat != ""
 	c.start(c.old, c.nodes...)
 	data := writeChatData(c)
 	data.check(c, c.nodes[0])
@@ -85,7 +88,7 @@ func rollingUpgrade(c *chat) (conclusive bool) {
 		subscribers = append(subscribers, c.subscribe(c.old, language, data.ann, cursor))
 	}
 	load.awaitDelivery(subscribers)
-	conclusive = !slices.ContainsFunc(subscribers, hasGap) || !c.stalled()
+	conclusive = c.stretched || !slices.ContainsFunc(subscribers, hasGap) || !c.stalled()
 	if conclusive {
 		load.verify(subscribers)
 		data.carryOn(c)

@@ -30,6 +30,8 @@ type chat struct {
 	links   string
 	nodes   []*node
 	started []*process // every server process so far
+
+	stretched bool // The servers' failure timeouts do not expire.
 }
 
 // node keeps its ports and its configuration file when its process is replaced.
@@ -79,7 +81,11 @@ func newChat(t *testing.T, old *version, nodes int, open database, links string)
 func (c *chat) start(v *version, nodes ...*node) {
 	c.t.Helper()
 	for _, n := range nodes {
-		n.process = v.start(c.t, c.dir, n.name, v.chat, "serve", "-config", n.config)
+		command := []string{v.chat, "serve", "-config", n.config}
+		if c.stretched {
+			command = []string{v.stretchedChat, n.config}
+		}
+		n.process = v.start(c.t, c.dir, n.name, command...)
 		c.started = append(c.started, n.process)
 		n.process.await("readiness", func() bool {
 			res, err := n.send("", "GET /api/v4/system/ping", nil)

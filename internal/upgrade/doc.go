@@ -2,8 +2,10 @@
 // that a release has stored, runs beside its nodes and serves its clients.
 //
 // The tests build two programs from each source tree: the chat server, and the application in
-// testdata/fixture. scripts/release-tree lists the releases and provides their source. The nested
-// modules filetus and natsbroker have tests of the same kind in their internal/upgrade.
+// testdata/fixture. From the fourth release on, rolling upgrades run the chat with stretched
+// timeouts, from examples/chat/testdata/stretched. scripts/release-tree lists the releases and
+// provides their source. The nested modules filetus, natsbroker and redisbroker have tests of the
+// same kind in their internal/upgrade.
 //
 // The stored data of every release is checked in every SQL dialect and kind of file store, and with
 // NINES_ENGINES=all on every engine that package lab can start. Tests of the protocols between

@@ -4,6 +4,7 @@ package release
 
 import (
 	"bytes"
+	"encoding/json"
 	"fmt"
 	"os"
 	"os/exec"
@@ -20,6 +21,8 @@ type Tree struct {
 	Name   string // the abbreviated commit
 	Number int    // 1 for the first release
 	Dir    string // the root of the source
+
+	workingTree string
 }
 
 // List returns every release that scripts/release-tree lists, oldest first. It fails if the
@@ -37,7 +40,7 @@ var extract = sync.OnceValues(func() ([]Tree, error) {
 	}
 	var trees []Tree
 	for i, dir := range strings.Split(dirs, "\n") {
-		trees = append(trees, Tree{Name: filepath.Base(dir)[:7], Number: i + 1, Dir: dir})
+		trees = append(trees, Tree{Name: filepath.Base(dir)[:7], Number: i + 1, Dir: dir, workingTree: root})
 	}
 	return trees, nil
 })
@@ -49,17 +52,42 @@ func (r Tree) Has(module string) bool {
 }
 
 // Build builds a program against the release's module in a directory such as "." and writes it to
-// path. The sources are a package of that module, or absolute names of files in any one directory.
+// path. The sources are a package of that module, or absolute names of files in one directory of
+// the working tree. Such files are compiled as if they were at the same place in the release, so
+// they can import its internal packages.
 //
 // The race detector is left out, because a race in a release cannot be fixed any more.
 func (r Tree) Build(module, path string, sources ...string) error {
+	overlay := path + ".overlay.json"
+	sources, err := r.writeOverlay(overlay, sources)
+	if err != nil {
+		return err
+	}
 	// With -trimpath, the trees share the build cache for the packages that they have in common.
-	args := []string{"build", "-trimpath", "-buildvcs=false", "-ldflags=-w", "-o", path}
+	args := []string{"build", "-trimpath", "-buildvcs=false", "-ldflags=-w", "-overlay", overlay, "-o", path}
 	cmd := exec.Command("go", slices.Concat(args, buildflags.WithoutRace(), sources)...)
 	cmd.Dir = filepath.Join(r.Dir, module)
 	cmd.Env = append(cmd.Environ(), "GOWORK=off", "GOFLAGS=")
-	_, err := output(cmd)
+	_, err = output(cmd)
 	return err
+}
+
+// writeOverlay writes a file for go build -overlay, and returns the sources' names in the release.
+func (r Tree) writeOverlay(path string, sources []string) (names []string, err error) {
+	replace := map[string]string{}
+	for _, source := range sources {
+		name := source
+		if rest, ok := strings.CutPrefix(source, r.workingTree); ok {
+			name = filepath.Join(r.Dir, rest)
+			replace[name] = source
+		}
+		names = append(names, name)
+	}
+	text, err := json.Marshal(map[string]any{"Replace": replace})
+	if err != nil {
+		return nil, err
+	}
+	return names, os.WriteFile(path, text, 0o600)
 }
 
 func output(cmd *exec.Cmd) (string, error) {

@@ -1,0 +1,26 @@
+// This program is "chat serve" with failure timeouts that a stall of the machine does not reach. Its
+// argument is the configuration file. Package internal/upgrade compiles it against the working tree
+// and every release from the fourth on.
+package main
+
+import (
+	"context"
+	"log"
+	"os"
+	"os/signal"
+	"syscall"
+
+	"github.com/nines-go/nines/examples/chat/internal/server"
+	"github.com/nines-go/nines/examples/chat/internal/settings"
+	"github.com/nines-go/nines/internal/stretch"
+)
+
+func main() {
+	ctx, opts := context.Background(), server.Options{Slack: new(stretch.Slack)}
+	opts.Slack.Set(true)
+	term, stop := signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM)
+	defer stop()
+	if err := server.Run(ctx, term.Done(), settings.Source{Path: os.Args[1]}, opts); err != nil {
+		log.Fatal(err)
+	}
+}

@@ -22,7 +22,7 @@ func TestSQLLinksBesideARelease(t *testing.T) {
 
 // Nodes of two versions talk through the table alone, whichever of them has created it.
 func TestLinksTable(t *testing.T) {
-	pair := func(s scenario, creator, other *version) {
+	inBothOrders(t, since(t, 3), func(s scenario, creator, other *version) {
 		first := s.start(creator, "links/only")
 		first.awaitLine("ready")
 		second := s.start(other, "links/only")
@@ -30,12 +30,5 @@ func TestLinksTable(t *testing.T) {
 		second.awaitLine("joined")
 		second.wait()
 		first.wait()
-	}
-	t.Parallel()
-	t.Run("release first", func(t *testing.T) {
-		onEachDatabase(t, since(t, 3), func(s scenario) { pair(s, s.old, current) })
-	})
-	t.Run("current first", func(t *testing.T) {
-		onDatabases(t, since(t, 3), forProtocols, func(s scenario) { pair(s, current, s.old) })
 	})
 }

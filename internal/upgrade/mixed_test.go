@@ -10,6 +10,62 @@ func bothDirections(old *version) []struct{ first, second *version } {
 	return []struct{ first, second *version }{{old, current}, {current, old}}
 }
 
+// inBothOrders runs a test with the release as the first version, and with the working tree. Each
+// run has its own database.
+func inBothOrders(t *testing.T, releases []*version, test func(s scenario, first, second *version)) {
+	t.Parallel()
+	t.Run("release first", func(t *testing.T) {
+		onEachDatabase(t, releases, func(s scenario) { test(s, s.old, current) })
+	})
+	t.Run("current first", func(t *testing.T) {
+		onDatabases(t, releases, forProtocols, func(s scenario) { test(s, current, s.old) })
+	})
+}
+
+// A node of package ha joins one of the other version, and continues its work when that has left.
+func TestApp(t *testing.T) {
+	inBothOrders(t, since(t, 4), func(s scenario, first, second *version) {
+		founder := s.start(first, "app/found")
+		founder.awaitLine("ready")
+		successor := s.start(second, "app/succeed")
+		successor.awaitLine("joined")
+		founder.wait()
+		successor.wait()
+	})
+}
+
+// One version replaces a file in SQL while the other reads it. Sweeps delete only unused chunks.
+func TestChunks(t *testing.T) {
+	inBothOrders(t, since(t, 4), func(s scenario, first, second *version) {
+		reader := s.start(first, "chunks/write")
+		reader.awaitLine("reading")
+		s.run(second, "chunks/update")
+		reader.wait()
+		s.run(second, "chunks/sweep")
+		s.run(first, "chunks/sweep")
+	})
+}
+
+// A running job that the other version has replaced is cancelled instead of running again.
+func TestSupersededJob(t *testing.T) {
+	inBothOrders(t, since(t, 4), func(s scenario, first, second *version) {
+		worker := s.start(first, "superseded/work")
+		worker.awaitLine("running")
+		s.run(second, "superseded/replace")
+		worker.wait()
+	})
+}
+
+// A limiter forgets a refusal when the other version resets the limit.
+func TestRateLimitReset(t *testing.T) {
+	inBothOrders(t, since(t, 4), func(s scenario, first, second *version) {
+		limiter := s.start(first, "limits/exhaust")
+		limiter.awaitLine("refused")
+		s.run(second, "limits/reset")
+		limiter.wait()
+	})
+}
+
 // Nodes of two versions share flags, configuration, a leader, a mutex and job queues.
 func TestPeers(t *testing.T) {
 	t.Parallel()

@@ -10,6 +10,9 @@ func TestObjects(t *testing.T)    { onEachFileStore(t, releases(t), roundTrip("o
 func TestAttributes(t *testing.T) { onEachFileStore(t, since(t, 2), roundTrip("attributes")) }
 func TestMirror(t *testing.T)     { onEachFileStore(t, releases(t), roundTrip("mirror")) }
 
+func TestObjectsInSQL(t *testing.T)    { onEachDatabase(t, since(t, 4), roundTrip("objects")) }
+func TestAttributesInSQL(t *testing.T) { onEachDatabase(t, since(t, 4), roundTrip("attributes")) }
+
 // A release ignores the journal of Copy, and its writes to the target do not mislead the journal.
 func TestCopies(t *testing.T) {
 	onEachFileStore(t, releases(t), func(s scenario) {

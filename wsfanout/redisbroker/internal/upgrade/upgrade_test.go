@@ -1,0 +1,209 @@
+package upgrade_test
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/redis/go-redis/v9"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/nines-go/nines/internal/faultnet"
+	"github.com/nines-go/nines/internal/lab"
+	"github.com/nines-go/nines/internal/timing"
+	"github.com/nines-go/nines/internal/upgrade/release"
+	"github.com/nines-go/nines/wsfanout"
+	"github.com/nines-go/nines/wsfanout/client"
+	"github.com/nines-go/nines/wsfanout/internal/hubtest"
+	"github.com/nines-go/nines/wsfanout/redisbroker"
+	"github.com/nines-go/nines/wsfanout/wsfanouttest"
+)
+
+const (
+	module = "wsfanout/redisbroker"
+	topic  = "größer 🎲 {100%}" // has the characters that are escaped in a key
+)
+
+// A command revokes if it has a User, and publishes otherwise.
+type command struct {
+	Topic, ID     string
+	Data          []byte
+	ExceptUsers   []string
+	User, Session string
+}
+
+func plain(id string) command { return command{Topic: topic, ID: id, Data: []byte(id)} }
+
+// stored has messages of every shape.
+var stored = []command{
+	{Topic: topic, ID: `it's "größer" \ 🎲`, Data: []byte("text")},
+	{Topic: topic, ID: "binary", Data: []byte("\x00\xff\xfe")},
+	{Topic: topic, ID: "empty"},
+	{Topic: topic, ID: "large", Data: []byte(strings.Repeat("large", 20_000))},
+	{Topic: topic, ID: "not for ann", Data: []byte("secret"), ExceptUsers: []string{"ann"}},
+}
+
+// batch is enough messages for a hub to append several in one call.
+const batch = 30
+
+func burst(prefix string, n int) (messages []command) {
+	for i := range n {
+		messages = append(messages, plain(fmt.Sprint(prefix, i)))
+	}
+	return messages
+}
+
+func TestRedisOfReleases(t *testing.T) {
+	source, err := filepath.Abs("testdata/hub/main.go")
+	require.NoError(t, err)
+	trees, err := release.List()
+	lab.Need(t, "the source of the releases", err)
+	for _, tree := range trees {
+		if !tree.Has(module) {
+			continue
+		}
+		t.Run(tree.Name, func(t *testing.T) {
+			program := filepath.Join(t.TempDir(), "hub")
+			require.NoError(t, tree.Build(module, program, source))
+			startOld := starterOf(program)
+			t.Run("topic", func(t *testing.T) { testTopic(t, startOld) })
+			t.Run("release revokes", func(t *testing.T) { testRevocations(t, startOld, startCurrent) })
+			t.Run("current revokes", func(t *testing.T) { testRevocations(t, startCurrent, startOld) })
+		})
+	}
+}
+
+func testTopic(t *testing.T, startOld starter) {
+	addr := lab.Redis(t, "redis").Addr()
+	old := startOld(t, addr)
+	for i := range 13 { // Above 1,250 entries, the log is trimmed and its header counts the removed.
+		old.run(burst(fmt.Sprint("early ", i, " "), 100)...)
+	}
+	witness := old.listen(t, "user=ben", nil)
+	old.run(plain("seen"))
+	witness.Wait(t, 1)
+	cursors := witness.Cursors()
+	for _, m := range stored {
+		old.run(m)
+	}
+	old.run(burst("stored ", batch)...)
+	written := witness.Wait(t, 1+len(stored)+batch)[1:]
+	for i, m := range stored {
+		require.Equal(t, []string{m.ID, string(m.Data)}, []string{written[i].ID, string(written[i].Data)})
+	}
+
+	// Only Redis survives. The messages keep their epochs and offsets, which Centrifuge clients store.
+	require.NoError(t, witness.Close())
+	old.kill()
+	current := startCurrent(t, addr)
+	ann, ben := current.listen(t, "user=ann", cursors), current.listen(t, "user=ben", cursors)
+	require.Equal(t, written, ben.Wait(t, len(written)))
+	forAnn := slices.DeleteFunc(slices.Clone(written), func(m client.Message) bool { return m.ID == "not for ann" })
+	require.Equal(t, forAnn, ann.Wait(t, len(forAnn)))
+
+	// Redis still knows the release's IDs, and the topic continues where it ended.
+	current.run(stored[0])
+	current.run(plain("next"))
+	last, next := written[len(written)-1], ben.Wait(t, len(written)+1)[len(written)]
+	require.Equal(t, []any{"next", last.Epoch, last.Offset + 1}, []any{next.ID, next.Epoch, next.Offset})
+
+	// Old hubs keep running during an upgrade, so both versions append at once.
+	old = startOld(t, addr)
+	onOld := old.listen(t, "user=ben", cursors)
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	wg.Go(func() { current.run(burst("current ", batch)...) })
+	old.run(append(burst("old ", batch), plain("next"))...)
+	wg.Wait()
+	old.run(plain("last"))
+	total := len(written) + 2*batch + 2
+	all := ben.Wait(t, total)
+	require.Equal(t, "last", all[total-1].ID)
+	require.Equal(t, all, onOld.Wait(t, total))
+	require.Empty(t, slices.Concat(ann.Gaps(), ben.Gaps(), onOld.Gaps()))
+}
+
+func testRevocations(t *testing.T, startWriter, startReader starter) {
+	addr := lab.Redis(t, "redis").Addr()
+	proxy, err := faultnet.ListenProxy(addr)
+	require.NoError(t, err)
+	t.Cleanup(proxy.Close)
+	writer, reader := startWriter(t, addr), startReader(t, proxy.Addr())
+	ann := reader.listen(t, "user=ann", nil)
+	phone, laptop := reader.listen(t, "user=ben&session=phone", nil), reader.listen(t, "user=ben&session=laptop", nil)
+	writer.run(command{User: "ann"})
+	timing.Eventually(t, func() bool { return errors.Is(ann.Err(), client.ErrRefused) }, "a live revocation")
+
+	// The reader has no subscription and the writer crashes, so only the stored revocation remains.
+	proxy.Cut()
+	require.NoError(t, dial(t, addr).ClientKillByFilter(t.Context(), "TYPE", "pubsub").Err())
+	writer.run(command{User: "ben", Session: "phone"})
+	writer.kill()
+	proxy.Heal()
+	timing.Eventually(t, func() bool { return errors.Is(phone.Err(), client.ErrRefused) }, "a stored revocation")
+	reader.run(plain("for the other session"))
+	laptop.Wait(t, 1)
+}
+
+// A hub is of a release or of the working tree.
+type hub struct {
+	url  string
+	run  func(...command) // concurrently
+	kill func()
+}
+
+// A starter starts a hub on the Redis server at addr.
+type starter func(t *testing.T, addr string) hub
+
+func starterOf(program string) starter {
+	return func(t *testing.T, addr string) hub {
+		p := release.Start(t, program, addr)
+		return hub{url: p.ReadLine(), kill: p.Kill, run: func(commands ...command) {
+			line, err := json.Marshal(commands)
+			require.NoError(t, err)
+			require.Equal(t, "done", p.Ask(string(line)))
+		}}
+	}
+}
+
+func startCurrent(t *testing.T, addr string) hub {
+	broker, err := redisbroker.Open(t.Context(), redisbroker.Config{Client: dial(t, addr)})
+	require.NoError(t, err)
+	t.Cleanup(func() { require.NoError(t, broker.Close()) })
+	s := hubtest.Start(t, wsfanout.Config{Broker: broker})
+	return hub{url: s.URL, kill: s.Kill, run: func(commands ...command) {
+		ctx := timing.Context(t)
+		var wg sync.WaitGroup
+		for _, c := range commands {
+			wg.Go(func() {
+				if c.User != "" {
+					assert.NoError(t, s.Hub.Revoke(ctx, c.User, c.Session))
+				} else {
+					_, err := s.Hub.Publish(ctx, c.Topic, c.Data, &wsfanout.PublishOptions{ID: c.ID, ExceptUsers: c.ExceptUsers})
+					assert.NoError(t, err)
+				}
+			})
+		}
+		wg.Wait()
+	}}
+}
+
+func (h hub) listen(t *testing.T, query string, cursors map[string]string) *wsfanouttest.Listener {
+	cfg := client.Config{URLs: []string{h.url + "/?" + query}, Cursors: cursors}
+	if cursors == nil {
+		cfg.Topics = []string{topic}
+	}
+	return wsfanouttest.ListenWith(t, cfg)
+}
+
+func dial(t *testing.T, addr string) *redis.Client {
+	c := redis.NewClient(&redis.Options{Addr: addr, DialTimeout: timing.Timeout, ReadTimeout: timing.Timeout})
+	t.Cleanup(func() { c.Close() })
+	return c
+}

@@ -4,7 +4,6 @@ import (
 	"database/sql"
 	"testing"
 
-	"github.com/jmoiron/sqlx"
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines/internal/connbudget"
@@ -14,7 +13,7 @@ func TestHandlesOfOnePoolShareItsBudget(t *testing.T) {
 	db, _ := newPool(t, 100)
 	db.SetMaxIdleConns(2)
 	db.SetMaxOpenConns(2)
-	release, err := connbudget.Reserve(sqlx.NewDb(db, "postgres"))
+	release, err := connbudget.Reserve(&struct{ *sql.DB }{db}) // the shape of *sqlx.DB
 	require.NoError(t, err)
 	other := struct {
 		*sql.DB

@@ -137,9 +137,6 @@ func (d *dialer) loop(ctx context.Context) {
 			return
 		case read := <-d.reads:
 			d.readInFlight = false
-			if !d.haveEntries {
-				d.first.listed, d.first.readTime = time.Now(), time.Since(d.lastRead)
-			}
 			if read.err == nil {
 				d.entries, d.haveEntries = read.entries, true
 			}

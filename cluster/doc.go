@@ -65,9 +65,10 @@
 //     cannot carry messages.
 //   - Views merge after connectivity returns.
 //   - Alive is nil until the node has contacted its peers, for at most 1.5 s after Run starts. With
-//     SQLDiscovery, a slow database extends that by up to a minute, so that the first view lacks no
-//     running member, and a silent one by about 5 s. Of two processes that start together, the one
-//     that registers later finds the other first.
+//     SQLDiscovery, a first view without a running member would lose messages. The node therefore
+//     waits about 5 s more for a silent database or a silent listed process, and up to a minute for
+//     one that responds slowly. Of two processes that start together, the one that registers later
+//     finds the other first.
 //   - A joining member's tags are known when it enters Alive, unless its link takes more than
 //     500 ms. With TLS it always needs a link first. A node that is ready knows the flags.
 //   - A graceful leave is known for 24 hours, also to nodes that missed it or started later.

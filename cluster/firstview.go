@@ -2,7 +2,6 @@ package cluster
 
 import (
 	"context"
-	"errors"
 	"slices"
 	"time"
 
@@ -11,38 +10,35 @@ import (
 	"github.com/nines-go/nines/internal/serving"
 )
 
-const (
-	// readsPerJoin is the time that a listed process gets to respond, in reads of discovery. It
-	// reads discovery itself before it admits this node, after the calls that are queued there.
-	readsPerJoin = 10
-	// maxSettleDelay limits how long a slow database postpones the first view.
-	maxSettleDelay = time.Minute
-)
+// maxSettleDelay limits how long a slow database postpones the first view.
+const maxSettleDelay = time.Minute
 
 // firstView holds what the dialer needs to decide when the view settles. A node that settles
 // without a running member acts as the other side of a partition: its hub, for example, starts the
 // cluster's topics again. So timings.settle passes without effect while the database is only slow.
 type firstView struct {
 	due          time.Time // timings.settle after the start of Run
-	listed       time.Time // when the dialer first read discovery
-	readTime     time.Duration
-	acknowledged bool // a target has this node as a member
+	acknowledged bool      // a target has this node as a member
 }
 
 // discoversInDatabase reports whether discovery is a table of the database.
 func (d *dialer) discoversInDatabase() bool {
 	_, ok := d.cfg.Discovery.(serving.Table)
-	return ok
+	return ok || d.cfg.SQLLinks != nil && d.cfg.SQLLinks.Only // it may be wrapped
 }
 
 // awaitRegistration waits until this node is registered. If that fails, it settles the view when
 // that is due.
 func (d *dialer) awaitRegistration(ctx context.Context) {
 	if d.discoversInDatabase() {
-		select {
-		case <-d.registry.attempted:
-		case <-time.After(d.roster.timings.discovery): // a driver may outlast its context
-		case <-ctx.Done():
+		timeout, cancel := context.WithTimeout(ctx, d.roster.timings.discovery)
+		defer cancel()
+		for range 2 { // a busy database may refuse one connection
+			select {
+			case <-d.registry.registered:
+			case <-d.registry.attempted:
+			case <-timeout.Done():
+			}
 		}
 	}
 	select {
@@ -63,7 +59,7 @@ func (d *dialer) awaitRegistration(ctx context.Context) {
 func (d *dialer) maySettle(resolved, tried bool) bool {
 	overdue, works := time.Since(d.first.due), d.registry.failure() == nil
 	if d.discoversInDatabase() && overdue < maxSettleDelay {
-		reading := !d.haveEntries && works && time.Since(d.started) < d.roster.timings.discovery
+		reading := !d.haveEntries && time.Since(d.started) < d.roster.timings.discovery
 		if reading || slices.ContainsFunc(d.targets, d.mayStillJoin) {
 			return false
 		}
@@ -83,15 +79,19 @@ func (d *dialer) mayStillJoin(t target) bool {
 		return false
 	}
 	state := d.states[t.key]
-	if res := state.last; res != nil && res.err != nil && dialResult(res.err) != control.NoResponse &&
-		!errors.Is(res.err, errUnlisted) { // its read of discovery may have timed out
+	if res := state.last; res != nil && res.err != nil && dialResult(res.err) != control.NoResponse {
 		return false
 	}
 	handshake := slack.Of(d.cfg.Network)
 	if at := state.responded.Load(); at != nil { // it may count as failed until its link is up
 		return time.Since(*at) < attemptTimeoutFactor*d.roster.timings.dial+handshake
 	}
-	return !m.Down() && time.Since(d.first.listed) < readsPerJoin*d.first.readTime+handshake
+	if m.Down() || !m.InGossip && d.hasBeenMember(t.entry) {
+		return false
+	}
+	// The first attempt may have begun before the speed of the database was known.
+	waited := time.Since(d.started)
+	return state.last == nil && waited < d.roster.timings.firstRound || waited < handshake/2
 }
 
 // gossipIsAhead reports whether gossip lists processes that have yet to enter the view.

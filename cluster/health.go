@@ -86,7 +86,7 @@ func (n *Node) ownReasonsLocked(now time.Time) (reasons []Reason) {
 		reasons = append(reasons, Reason{Code: code, Text: text, Remedy: remedy, Level: level, NotReady: notReady})
 	}
 	if !n.roster.table.Settled() {
-		add(Red, true, CodeStarting, "this node is looking for the others", "wait: it takes at most 1.5 s after Run, unless the database is slow")
+		add(Red, true, CodeStarting, "this node is looking for the others", "wait: it takes at most 1.5 s after Run, unless the database or a peer is slow")
 	} else if !n.roster.control.Started() && !n.cfg.Single {
 		add(Red, true, CodeStarting, "this node has not yet contacted every node in discovery", "wait: it takes at most 5 s after Run")
 	}

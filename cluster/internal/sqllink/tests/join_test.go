@@ -67,3 +67,34 @@ func TestCrashedPeerOrFailingDatabaseDoesNotPostponeTheFirstView(t *testing.T) {
 		})
 	}
 }
+
+func TestFirstViewOutlastsARefusedRegistration(t *testing.T) {
+	t.Parallel()
+	simulate(t, cluster.SQLLinks{}, func(g *group, _ named) {
+		a := g.add("a", throughDatabase("only", 0))
+		g.await(true, a)
+		b := g.add("b", func(c *cluster.Config) {
+			throughDatabase("only", 200*time.Millisecond)(c)
+			c.Discovery = struct{ cluster.Discovery }{c.Discovery}
+			c.SQLLinks.DB.(*faultyDB).mute.Store(true)
+		})
+		time.Sleep(1200 * time.Millisecond)
+		b.db.mute.Store(false)
+		timing.Eventually(g.t, func() bool { return b.Alive() != nil })
+		require.Contains(g.t, b.Alive(), a.ID())
+	})
+}
+
+func TestCrashedPeerCostsFewStatementsOfASlowDatabase(t *testing.T) {
+	t.Parallel()
+	simulate(t, cluster.SQLLinks{}, func(g *group, _ named) {
+		const delay = 200 * time.Millisecond
+		a := g.add("a", throughDatabase("only", 0))
+		g.await(true, a)
+		a.db.down.Store(true)
+		a.kill()
+		b := g.add("b", throughDatabase("only", delay))
+		time.Sleep(35 * delay)
+		require.Equal(g.t, []string{b.ID()}, b.Alive())
+	})
+}

@@ -5,6 +5,7 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/nines-go/nines/internal/connbudget"
 	"github.com/nines-go/nines/internal/dialect"
@@ -58,7 +59,14 @@ func WrapDB(ctx context.Context, db *sql.DB) (*DB, error) {
 		return nil, fmt.Errorf("nines: wrap database: %w", err)
 	}
 	if w.router == nil && w.dialect != dialect.SQLite {
-		connbudget.Measure(ctx, w) // before the application's load begins
+		// The result is best before the application's load begins, but must not use up ctx.
+		wait := time.Second
+		if deadline, ok := ctx.Deadline(); ok {
+			wait = min(wait, time.Until(deadline)/4)
+		}
+		ctx, cancel := context.WithTimeout(ctx, wait)
+		defer cancel()
+		connbudget.Measure(ctx, w)
 	}
 	return w, nil
 }

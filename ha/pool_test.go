@@ -44,6 +44,9 @@ func TestSmallPgxpoolStillServesTheApplication(t *testing.T) {
 			case <-ctx.Done():
 				t.Fatal("the schedule does not run")
 			}
+			listener, err := pool.Acquire(ctx) // the application may keep one too
+			require.NoError(t, err)
+			defer listener.Release()
 			_, err = pool.Exec(ctx, "SELECT 1")
 			require.NoError(t, err)
 		})

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"reflect"
 	"sync"
+	"time"
 )
 
 var (
@@ -67,21 +68,29 @@ func Reserve(db any) (release func(), err error) {
 	stated := statedSize(db)
 	mu.Lock()
 	defer mu.Unlock()
-	switch n, measured := reserved[key]+1, measuredSizeLocked(key); {
+	switch n, h := reserved[key]+1, hiddenLimitLocked(key); {
 	case stated > 0 && n >= stated:
 		return nil, fmt.Errorf("the connection pool is too small: MaxOpenConns is %d, and reserving "+
 			"%d for leases and heartbeats would leave no connection for queries", stated, n)
-	case measured > 0 && n >= measured:
+	case h.size > 0 && n+h.setAside(stated) >= h.size:
+		if h.running == nil && time.Now().After(h.retryAt) {
+			h.startLocked(key.(*sql.DB), max(ample, n+1))
+		}
 		return nil, fmt.Errorf("the connection pool is too small: it gave only %d connections at once, "+
-			"and reserving %d for leases and heartbeats could leave none for queries; for a pgxpool, "+
-			"raise pool_max_conns", measured, n)
+			"which leaves too few for both heartbeats and queries; for a pgxpool, raise pool_max_conns", h.size)
 	}
+	return addLocked(key, func() {}), nil
+}
+
+// addLocked counts a reservation. Its release calls undoLocked.
+func addLocked(key any, undoLocked func()) (release func()) {
 	reserved[key]++
 	return sync.OnceFunc(func() {
 		mu.Lock()
 		defer mu.Unlock()
+		undoLocked()
 		if reserved[key]--; reserved[key] == 0 {
 			delete(reserved, key)
 		}
-	}), nil
+	})
 }

@@ -16,8 +16,9 @@ const (
 	firstWait, fullRounds = 50 * time.Millisecond, 4
 	// inspectTimeout limits the wait for the first connection, and countTimeout that for the others.
 	inspectTimeout, countTimeout = time.Second, 30 * time.Second
-	// retryInterval is how long a count stands that an error has cut short.
-	retryInterval = 10 * time.Second
+	// A pool that seemed full may only have been busy. While it refuses reservations, it is measured
+	// again after firstRetry, and then at intervals that grow by retryFactor.
+	firstRetry, retryFactor = 5 * time.Second, 10
 )
 
 // A hiddenLimit is what is known about the pool behind a *sql.DB. The result of pgx's
@@ -25,14 +26,22 @@ const (
 // has one. Such a *sql.DB is recognized by keeping no idle connection.
 type hiddenLimit struct {
 	size    int  // the most connections that were taken at once; 0 if no limit is hidden or known
-	final   bool // size cannot grow
+	settled bool // the pool hides no limit, or the last measurement has reached it
+	backoff time.Duration
 	retryAt time.Time
 	running chan struct{} // closed when the measurement in flight ends; nil if there is none
+
+	hasLinks, linksReserved bool // see ExpectLinks and ReserveForLinks
 }
 
 var hidden = map[weak.Pointer[sql.DB]]*hiddenLimit{} // guarded by mu
 
-func hiddenLimitLocked(pool *sql.DB) *hiddenLimit {
+// hiddenLimitLocked returns the entry for a result of Key. Only that of a *sql.DB is kept.
+func hiddenLimitLocked(db any) *hiddenLimit {
+	pool, _ := db.(*sql.DB)
+	if pool == nil {
+		return new(hiddenLimit)
+	}
 	key := weak.Make(pool)
 	if hidden[key] == nil {
 		hidden[key] = new(hiddenLimit)
@@ -66,13 +75,16 @@ func measure(ctx context.Context, db any, want int) (grew bool) {
 	mu.Lock()
 	h := hiddenLimitLocked(pool)
 	before := h.size
+	if h.settled || h.size >= want {
+		mu.Unlock()
+		return false
+	}
 	switch {
-	case h.running != nil || h.final || h.size >= want || time.Now().Before(h.retryAt):
+	case h.running != nil:
 	case h.size == 0 && stats.Idle > 0:
-		h.final = true
+		h.settled = true
 	case stated == 0 || stats.InUse < stated:
-		h.running = make(chan struct{})
-		go h.run(pool, want)
+		h.startLocked(pool, want)
 	}
 	running := h.running
 	mu.Unlock()
@@ -89,14 +101,12 @@ func measure(ctx context.Context, db any, want int) (grew bool) {
 func measuredSize(key any) int {
 	mu.Lock()
 	defer mu.Unlock()
-	return measuredSizeLocked(key)
+	return hiddenLimitLocked(key).size
 }
 
-func measuredSizeLocked(key any) int {
-	if pool, ok := key.(*sql.DB); ok && pool != nil {
-		return hiddenLimitLocked(pool).size
-	}
-	return 0
+func (h *hiddenLimit) startLocked(pool *sql.DB, want int) {
+	h.running = make(chan struct{})
+	go h.run(pool, want)
 }
 
 func (h *hiddenLimit) run(pool *sql.DB, want int) {
@@ -107,9 +117,12 @@ func (h *hiddenLimit) run(pool *sql.DB, want int) {
 	}
 	mu.Lock()
 	defer mu.Unlock()
-	h.size, h.final = max(h.size, size), err == nil && size < want
-	if err != nil && size > 0 {
-		h.retryAt = time.Now().Add(retryInterval)
+	if err == nil || size > 0 {
+		h.size, h.settled = max(h.size, size), size < want
+	}
+	if h.settled {
+		h.backoff = max(firstRetry, retryFactor*h.backoff)
+		h.retryAt = time.Now().Add(h.backoff)
 	}
 	close(h.running)
 	h.running = nil

@@ -96,11 +96,46 @@ func TestHiddenLimitIsMeasuredOnceAndNotDuringAnOutage(t *testing.T) {
 		inner.down.Store(false)
 		require.Equal(t, 3, reserveAll(t, db))
 		before := inner.connects.Load()
-		time.Sleep(time.Hour)
 		_, err := connbudget.Reserve(db)
 		require.ErrorContains(t, err, "pool_max_conns")
 		require.Equal(t, before, inner.connects.Load())
 	})
+}
+
+func TestPoolThatWasBusyIsMeasuredAgain(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		db, inner := newPool(t, 8)
+		for range 7 {
+			inner.slots <- struct{}{}
+		}
+		require.Zero(t, reserveAll(t, db))
+		for range 7 {
+			<-inner.slots
+		}
+		time.Sleep(6 * time.Second)
+		require.Zero(t, reserveAll(t, db), "a heartbeat does not wait for the measurement")
+		synctest.Wait()
+		require.Equal(t, 7, reserveAll(t, db))
+	})
+}
+
+func TestLinksGetAConnectionOfASmallPoolInAnyOrder(t *testing.T) {
+	for _, linksFirst := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			db, _ := newPool(t, 4)
+			connbudget.ExpectLinks(db)
+			connbudget.Measure(t.Context(), db)
+			others := 0
+			if !linksFirst {
+				others = reserveAll(t, db)
+			}
+			release := connbudget.ReserveForLinks(db)
+			require.NotNil(t, release)
+			defer release()
+			require.Nil(t, connbudget.ReserveForLinks(db))
+			require.Equal(t, 1, others+reserveAll(t, db))
+		})
+	}
 }
 
 func TestOrdinaryPoolIsNotMeasured(t *testing.T) {

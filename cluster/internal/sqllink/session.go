@@ -51,6 +51,9 @@ func (s *session) run(ctx context.Context, st *statement) ([]row, error) {
 		s.release = t.reserve(ctx)
 	}
 	if s.release == nil {
+		s.release = connbudget.ReserveForLinks(t.pool)
+	}
+	if s.release == nil {
 		return abandonable(ctx, statementTimeout, func(ctx context.Context) ([]row, error) { return t.run(ctx, t.db, st) })
 	}
 	if generation := t.generation(); s.conn == nil || generation != s.generation {

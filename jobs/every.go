@@ -24,7 +24,8 @@ func (a everyArgs) Kind() string { return everyPrefix + a.name }
 // Calls do not overlap, and after downtime one call makes up for those that were missed. An error
 // or a panic is recorded as a failed job and not retried, since the next call follows anyway. A
 // call that a crash or a shutdown interrupts is repeated. The context of fn ends after an hour, or
-// after the interval if that is longer.
+// after the interval if that is longer. The extra call of [Runner.RunNow] can overlap one that runs on
+// another node.
 //
 // During Run, each name has a worker of its own beyond Config.Queues, so a call waits neither for a
 // backlog nor for busy workers. A pause, rate limit or cluster limit of the queue still applies.
@@ -77,8 +78,17 @@ func (r *Runner) scheduleFunc(call, name string, spec Spec, zone string, fn func
 	}
 	// The further attempts are for crashes, about which the policy is not asked.
 	noRetry := RetryFunc(func(int, error) (time.Duration, bool) { return 0, false })
+	busy := make(chan struct{}, 1) // the job of a RunNow may be claimed beside a running call
 	w := newWorker(WorkerOptions{Timeout: timeout, MaxAttempts: 3, RetryPolicy: noRetry},
-		func(ctx context.Context, _ *execution) error { return fn(ctx) })
+		func(ctx context.Context, _ *execution) error {
+			select {
+			case busy <- struct{}{}:
+				defer func() { <-busy }()
+				return fn(ctx)
+			case <-ctx.Done():
+				return ctx.Err()
+			}
+		})
 	w.dedicated = true
 	if err := r.addWorker(call, args.Kind(), w); err != nil {
 		return err

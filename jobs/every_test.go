@@ -246,3 +246,44 @@ func TestEveryCostsNoQueryWithoutABacklog(t *testing.T) {
 		require.Positive(t, probes.Load())
 	})
 }
+
+func TestCallsThatAreDueTogetherShareAClaim(t *testing.T) {
+	simulated(t, func(t *testing.T, b *testbed) {
+		var claims, calls atomic.Int64
+		r := b.runner(func(cfg *jobs.Config) {
+			cfg.Queues = map[string]int{"default": 1}
+			cfg.DB = &watched{b.db(), func(query string) {
+				if strings.Contains(query, "attempt=attempt+1") {
+					claims.Add(1)
+				}
+			}}
+		})
+		addNote(t, r, func(ctx context.Context, _ *jobs.Job[note]) error { return awaitCancel(ctx) }, nil)
+		b.put(r, "", &jobs.EnqueueOptions{Priority: -1})
+		for i := range 20 {
+			name := strconv.Itoa(i)
+			require.NoError(t, r.Cron(name, "0 0 29 2 *", func(context.Context) error { calls.Add(1); return nil }))
+			require.NoError(t, r.RunNow(t.Context(), name))
+		}
+		defer b.run(r)()
+		time.Sleep(3 * poll)
+		require.EqualValues(t, 20, calls.Load())
+		require.LessOrEqual(t, claims.Load(), int64(2))
+	})
+}
+
+func TestRunNowWaitsForTheRunningCall(t *testing.T) {
+	simulatedOnAny(t, func(t *testing.T, b *testbed) {
+		r, end := b.runner(nil), make(chan struct{})
+		var calls atomic.Int64
+		require.NoError(t, r.Cron("slow", "0 0 29 2 *", func(context.Context) error { calls.Add(1); <-end; return nil }))
+		require.NoError(t, r.RunNow(t.Context(), "slow"))
+		require.NoError(t, r.RunNow(t.Context(), "slow"))
+		defer b.run(r)()
+		time.Sleep(3 * poll)
+		together := calls.Load()
+		close(end)
+		time.Sleep(poll)
+		require.Equal(t, []int64{1, 2}, []int64{together, calls.Load()})
+	})
+}

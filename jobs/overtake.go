@@ -2,7 +2,6 @@ package jobs
 
 import (
 	"context"
-	"slices"
 	"time"
 
 	"github.com/nines-go/nines/jobs/internal/store"
@@ -14,11 +13,11 @@ const minProbeGap = 100 * time.Millisecond
 // overtaking is the claimer's state for starting calls, the jobs of Runner.Every and Runner.Cron,
 // ahead of a backlog. They are ordinary rows of the default queue, which every release can run, and
 // ordinary claims take them while that queue keeps up. Only otherwise does the claimer search for
-// them, and claim each for the dedicated worker of its kind.
+// them, and claim them for the dedicated workers of their kinds.
 type overtaking struct {
-	kinds    []store.Kind // those with a dedicated worker
-	behind   bool         // ordinary claims may have left a ready job since the last search
-	ready    []store.Kind // found by that search, and not claimed yet
+	kinds    []store.Kind     // those with a dedicated worker
+	behind   bool             // ordinary claims may have left a ready job since the last search
+	ready    map[string]int64 // by kind, the job that it has found and not claimed yet
 	probedAt time.Time
 	changes  int64 // notifier.changes at that time; new slots raise it
 	// yield gives other jobs the next start that the queue's rate or cluster limit allows. Frequent
@@ -62,7 +61,7 @@ func (c *claimer) overtake(ctx context.Context) (blocked bool, err error) {
 	o := &c.calls
 	if c.untilProbe() <= 0 {
 		o.probedAt, o.changes = time.Now(), c.changes.Load()
-		if o.ready, err = c.store.Claims().ReadyKinds(ctx, defaultQueue, c.startableCalls()); err != nil {
+		if o.ready, err = c.store.Claims().FirstReady(ctx, defaultQueue, c.startableCalls()); err != nil {
 			return false, err
 		}
 		o.behind = false
@@ -70,25 +69,34 @@ func (c *claimer) overtake(ctx context.Context) (blocked bool, err error) {
 	if o.yield && c.attempts.freeWorkers(defaultQueue) > 0 {
 		return false, nil
 	}
-	for ; len(o.ready) > 0 && ctx.Err() == nil; o.ready = o.ready[1:] {
-		if !slices.Contains(c.startableCalls(), o.ready[0]) {
-			continue
+	for len(o.ready) > 0 && ctx.Err() == nil {
+		req := c.request(defaultQueue, store.Turn{}, 0)
+		req.Kinds = c.startableCalls()
+		for _, kind := range req.Kinds {
+			if id, ok := o.ready[kind.Name]; ok {
+				req.IDs = append(req.IDs, id)
+			}
+		}
+		if req.Limit = len(req.IDs); req.Limit == 0 {
+			break
 		}
 		if c.isThrottled(defaultQueue) {
 			return true, nil
 		}
-		req := c.request(defaultQueue, store.Turn{}, 1)
-		req.Kinds = o.ready[:1]
-		jobs, err := c.claimAbove(nil, req)
-		if err != nil {
-			o.ready = o.ready[1:] // a claim that keeps failing must not stop the others
-			return false, err
-		} else if c.queueFull {
+		var jobs []store.Claimed
+		if jobs, err = c.claimAbove(nil, req); c.queueFull {
 			return true, nil
 		}
-		o.yield = o.yield || len(jobs) > 0 && (req.RateLimited || req.ClusterLimit > 0)
+		if len(jobs) == 0 || !req.RateLimited && req.ClusterLimit == 0 {
+			break // other nodes have the rest
+		}
+		o.yield = true
+		for _, job := range jobs {
+			delete(o.ready, job.Kind)
+		}
 	}
-	return false, nil
+	o.ready = nil
+	return false, err
 }
 
 // noteClaims records the ordinary claims of one round in the default queue, which have started n

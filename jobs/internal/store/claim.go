@@ -29,6 +29,7 @@ type Claim struct {
 	TenantRate   bool     // the tenant may have a rate limit
 	OwnKindsOnly bool     // a hint that the queue has few jobs of other kinds
 	Suspect      *Suspect // the one job to claim, if not nil
+	IDs          []int64  // the only jobs to claim, if not nil
 
 	// These apply only if [Claims.IsPlain].
 	Others []Share // further tenants, without rate limits, to claim from
@@ -101,8 +102,8 @@ func (s Claims) Claim(ctx context.Context, c Claim) (jobs []Claimed, wait time.D
 	return jobs, wait, nil
 }
 
-// ReadyKinds returns those of the kinds that have a ready job without a tenant in a queue.
-func (s Claims) ReadyKinds(ctx context.Context, queue string, kinds []Kind) ([]Kind, error) {
+// FirstReady returns, by kind, the ID of a ready job without a tenant in a queue.
+func (s Claims) FirstReady(ctx context.Context, queue string, kinds []Kind) (map[string]int64, error) {
 	if len(kinds) == 0 {
 		return nil, nil
 	}
@@ -117,7 +118,11 @@ func (s Claims) ReadyKinds(ctx context.Context, queue string, kinds []Kind) ([]K
 		}
 		return `SELECT id AS first_ready` + s.headOfKind(Claim{Queue: queue}, kind, s.limit(1))
 	})
-	return slices.DeleteFunc(slices.Clone(kinds), func(k Kind) bool { return found[k.Name] == nil }), err
+	first := map[string]int64{}
+	for kind, ids := range found {
+		first[kind] = ids[0]
+	}
+	return first, err
 }
 
 func (s Claims) claimWithinLimits(ctx context.Context, c Claim) ([]Claimed, time.Duration, error) {
@@ -240,6 +245,10 @@ func (s Claims) pick(c Claim, limit string) string {
 		return ` FROM nines_jobs WHERE id=` + number(c.Suspect.ID) + ` AND state={scheduled}
 			AND held={for_isolation} AND run_us<={start} LIMIT ` + limit + ` {lock}`
 	}
+	if c.IDs != nil {
+		return ` FROM {by_id} WHERE id IN (` + numbers(c.IDs) + `) AND state*1={ready}
+			AND kind IN (` + s.kindList(c.Kinds) + `)` + claimOrder + limit + ` {lock}`
+	}
 	return s.pickIn(c, s.quote(s.lane(c.Queue, c.Tenant)), limit)
 }
 
@@ -261,7 +270,7 @@ func (s Claims) headOfKind(c Claim, kind, limit string) string {
 // It first finds each kind's share of the jobs, so that it locks no more than it claims. SQLite's
 // planner needs no such help.
 func (s Claims) mergesKinds(c Claim) bool {
-	return len(c.Kinds) > 1 && !c.OwnKindsOnly && c.Suspect == nil && s.Indexed()
+	return len(c.Kinds) > 1 && !c.OwnKindsOnly && c.Suspect == nil && c.IDs == nil && s.Indexed()
 }
 
 func sharesOf(heads, limit string) string {

@@ -7,8 +7,11 @@ import (
 	"github.com/nines-go/nines/internal/backoff"
 )
 
-// discardWait is how long Put and Close wait for the chunks of a failed upload to be deleted.
+// discardWait is how long Put waits for the chunks of a failed upload to be deleted.
 const discardWait = 10 * time.Second
+
+// Close waits for that in closeSteps steps, so that a stall of the process uses up only one.
+const closeSteps, closeStep = 10, 100 * time.Millisecond
 
 // discard deletes the chunks of a version that was never published and never will be. It returns
 // after the first attempt, after discardWait or when ctx ends, and continues in the background.
@@ -22,7 +25,9 @@ func (d *driver) discard(ctx context.Context, version []byte) {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(d.open), leaseTime)
 		defer cancel()
 		defer context.AfterFunc(d.open, func() {
-			_ = backoff.Sleep(ctx, discardWait)
+			for range closeSteps {
+				_ = backoff.Sleep(ctx, closeStep)
+			}
 			cancel()
 		})()
 		err := d.sweeper.deleteChunks(ctx, version, sweepBatch)

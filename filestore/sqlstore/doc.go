@@ -20,7 +20,7 @@
 // fails and changes nothing.
 //
 // A Put that fails deletes its chunks. It waits up to 10 s for that unless its context has ended,
-// and so does Close. If the database refuses, the store keeps trying while it is open. A Put that
+// and Close up to 1 s. If the database refuses, the store keeps trying while it is open. A Put that
 // fails during its final commit may have stored the file, so its chunks are treated like those of
 // a writer that crashed.
 //

@@ -23,7 +23,8 @@ type Handler = func(ctx context.Context, from string, payload []byte) ([]byte, e
 // Dropped messages are counted in Stats.Unhandled. If a topic has several handlers, the newest is
 // used. After the last one is stopped, messages are dropped at once.
 //
-// Handle panics if fn is nil or the topic is empty or longer than MaxTopic.
+// Handle panics if fn is nil or the topic is empty or longer than MaxTopic. Avoid topics that begin
+// with "nines.", which the library uses.
 func (n *Node) Handle(topic string, fn func(ctx context.Context, from string, payload []byte) ([]byte, error)) (stop func()) {
 	checkHandle("Handle", topic, fn != nil)
 	return n.messenger.inbox.Handle(topic, fn)

@@ -24,8 +24,8 @@ func (a everyArgs) Kind() string { return everyPrefix + a.name }
 // Calls do not overlap, and after downtime one call makes up for those that were missed. An error
 // or a panic is recorded as a failed job and not retried, since the next call follows anyway. A
 // call that a crash or a shutdown interrupts is repeated. The context of fn ends after an hour, or
-// after the interval if that is longer. The extra call of [Runner.RunNow] can overlap one that runs on
-// another node.
+// after the interval if that is longer. The extra call of [Runner.RunNow] can overlap one that runs
+// on another node.
 //
 // During Run, each name has a worker of its own beyond Config.Queues, so a call waits neither for a
 // backlog nor for busy workers. A pause, rate limit or cluster limit of the queue still applies.

@@ -14,6 +14,8 @@ const (
 	// firstWait is how long a connection may take before the pool is suspected to be full. It takes
 	// fullRounds such waits in a row, each twice as long as the last, to confirm that.
 	firstWait, fullRounds = 50 * time.Millisecond, 4
+	// maxWait limits those waits, during which the application may get no connection.
+	maxWait = 2 * time.Second
 	// inspectTimeout limits the wait for the first connection, and countTimeout that for the others.
 	inspectTimeout, countTimeout = time.Second, 30 * time.Second
 	// A pool that seemed full may only have been busy. While it refuses reservations, it is measured
@@ -145,28 +147,31 @@ func keepsIdle(pool *sql.DB) (bool, error) {
 // count takes connections until it has want of them or the pool is full, and returns their number.
 //
 // If a connection is late, count returns one of its own. A full pool passes that one on at once,
-// whereas a slow connect continues and lengthens the next wait. The application's calls get their
-// turn in each such round.
+// whereas a slow connect continues and lengthens the next wait. If it is still late, count
+// returns all, because another caller may have taken that one and keep it.
 func count(pool *sql.DB, want int) (most int, err error) {
 	ctx, cancel := context.WithTimeout(context.Background(), countTimeout)
 	defer cancel()
 	var held []*sql.Conn
-	defer func() {
-		for _, conn := range held {
-			conn.Close()
+	keep := func(n int) {
+		for ; len(held) > max(n, 0); held = held[1:] {
+			held[0].Close()
 		}
-	}()
+	}
+	defer keep(0)
 	for wait, rounds := firstWait, 0; most < want && rounds < fullRounds; {
 		var got taken
 		began, next := time.Now(), take(ctx, pool)
 		select {
 		case got = <-next:
-		case <-time.After(wait):
-			if len(held) > 0 {
-				held[0].Close()
-				held = held[1:]
+		case <-time.After(min(wait, maxWait)):
+			keep(len(held) - 1)
+			select {
+			case got = <-next:
+			case <-time.After(firstWait):
+				keep(0)
+				got = <-next
 			}
-			got = <-next
 			wait, rounds = wait+time.Since(began), rounds+1
 		}
 		if got.err != nil {

@@ -138,6 +138,25 @@ func TestLinksGetAConnectionOfASmallPoolInAnyOrder(t *testing.T) {
 	}
 }
 
+func TestMeasurementYieldsToACallerThatKeepsItsConnection(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		db, inner := newPool(t, 4)
+		go connbudget.Measure(t.Context(), db)
+		synctest.Wait()
+		require.Len(t, inner.slots, 4)
+		began := time.Now()
+		for range 3 {
+			conn, err := db.Conn(t.Context())
+			require.NoError(t, err)
+			defer conn.Close()
+		}
+		waited := time.Since(began)
+		connbudget.Measure(t.Context(), db)
+		require.Less(t, waited, time.Second)
+		require.Equal(t, 4, connbudget.Size(db))
+	})
+}
+
 func TestOrdinaryPoolIsNotMeasured(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		db, inner := newPool(t, 100)

@@ -3,12 +3,10 @@ package ha
 import (
 	"context"
 	"slices"
-	"time"
 
 	"github.com/nines-go/nines/cluster"
 	"github.com/nines-go/nines/filestore"
 	"github.com/nines-go/nines/filestore/sqlstore"
-	"github.com/nines-go/nines/internal/serving"
 )
 
 // Files returns the file store that all nodes share. If store is nil, the first call keeps files in
@@ -24,9 +22,8 @@ func (a *App) Files(ctx context.Context, store *filestore.Store) (*filestore.Sto
 	}
 	return part(a, "Files", cfg, func(c filestore.ProofConfig) (_ *filestore.Store, err error) {
 		if c.Logger = a.log; store == nil {
-			members := fileMembers{a.node}
-			c.Cluster = members
-			c.Store, err = sqlstore.Open(ctx, sqlstore.Config{DB: a.db, Logger: a.log, Retention: members})
+			c.Cluster = fileMembers{a.node}
+			c.Store, err = sqlstore.Open(ctx, sqlstore.Config{DB: a.db, Logger: a.log})
 			if err != nil {
 				return nil, err
 			}
@@ -51,20 +48,6 @@ func (m fileMembers) Alive() []string {
 
 // SetTag leaves all tags to the program. A member with another store still probes this one.
 func (fileMembers) SetTag(_, _ string) error { return nil }
-
-// Keep reports whether a member may be reading files without pinning them, because it is stalled or
-// runs a release up to 0.1.2. Either fails the request.
-func (m fileMembers) Keep(ctx context.Context) bool {
-	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
-	defer cancel()
-	replies := m.Gather(ctx, serving.HandlersTopic, []byte(serving.HandlersTopic))
-	for _, reply := range replies {
-		if reply.Err != nil {
-			return true
-		}
-	}
-	return len(replies) == 0
-}
 
 // StoreIDMayChange tells the proof to leave the nodes ready if the table is emptied or restored.
 func (fileMembers) StoreIDMayChange() {}

@@ -1,7 +1,6 @@
 package ha_test
 
 import (
-	"context"
 	"database/sql"
 	"strconv"
 	"testing"
@@ -10,12 +9,10 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines"
-	"github.com/nines-go/nines/cluster"
 	"github.com/nines-go/nines/filestore"
 	"github.com/nines-go/nines/filestore/memstore"
 	"github.com/nines-go/nines/filestore/sqlstore"
 	"github.com/nines-go/nines/internal/bubble"
-	"github.com/nines-go/nines/internal/serving"
 )
 
 type fileNode struct {
@@ -82,16 +79,11 @@ func TestDefaultStoreToleratesNodesWithoutAProofAndAnEmptiedTable(t *testing.T) 
 	})
 }
 
-func TestOnlyAnOldNodeKeepsDeletedContent(t *testing.T) {
+func TestDefaultStoreFreesDeletedContent(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		t.Cleanup(func() { time.Sleep(time.Minute) }) // A probe of memberlist outlives its node.
 		ctx, pool := t.Context(), sqlitePool(t)
-		worker := open(t, pool, nil) // It never calls Files, and at first imitates release 0.1.2.
-		run(t, worker, nil, noDelay)
 		files := startWithFiles(t, pool, nil).files
-		upgrade := worker.Node().Handle(serving.HandlersTopic, func(context.Context, string, []byte) ([]byte, error) {
-			return nil, cluster.ErrNoHandler
-		})
 		version := must(files.WriteFile(ctx, "k", make([]byte, 1<<20), nil)).Version
 		for n := 2; n < 70; n++ { // The file now counts as 35 MiB.
 			must(pool.Exec(`INSERT INTO nines_file_chunks VALUES (?,?,'x')`, []byte(version), n))
@@ -102,8 +94,6 @@ func TestOnlyAnOldNodeKeepsDeletedContent(t *testing.T) {
 			require.NoError(t, pool.QueryRow(`SELECT count(*) FROM nines_file_chunks`).Scan(&n))
 			return n
 		}
-		require.Equal(t, 70, chunks())
-		upgrade()
 		require.Zero(t, chunks())
 	})
 }

@@ -13,6 +13,18 @@ const discardWait = 10 * time.Second
 // Close waits for that in closeSteps steps, so that a stall of the process uses up only one.
 const closeSteps, closeStep = 10, 100 * time.Millisecond
 
+// cleanupContext returns a context that ends after leaseTime, or a second after Close is called.
+func (d *driver) cleanupContext() (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(d.open), leaseTime)
+	stop := context.AfterFunc(d.open, func() {
+		for range closeSteps {
+			_ = backoff.Sleep(ctx, closeStep)
+		}
+		cancel()
+	})
+	return ctx, func() { stop(); cancel() }
+}
+
 // discard deletes the chunks of a version that was never published and never will be. It returns
 // after the first attempt, after discardWait or when ctx ends, and continues in the background.
 //
@@ -22,14 +34,8 @@ func (d *driver) discard(ctx context.Context, version []byte) {
 	waiting, stopWaiting := context.WithTimeout(ctx, discardWait)
 	defer stopWaiting()
 	d.spawn(func() {
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(d.open), leaseTime)
+		ctx, cancel := d.cleanupContext()
 		defer cancel()
-		defer context.AfterFunc(d.open, func() {
-			for range closeSteps {
-				_ = backoff.Sleep(ctx, closeStep)
-			}
-			cancel()
-		})()
 		err := d.sweeper.deleteChunks(ctx, version, sweepBatch)
 		if err != nil {
 			d.sweeper.warn(err)

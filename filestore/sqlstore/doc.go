@@ -19,10 +19,16 @@
 // version is gone, Read returns [filestore.ErrPrecondition]. A Put whose source pauses for that long
 // fails and changes nothing.
 //
-// Config.Retention can shorten that hour. If the content that one open store has replaced or deleted
-// exceeds both 32 MiB and a quarter of the files' size, the store then deletes the oldest within
-// seconds, except for versions that are being read. A reader records its version in the database
-// after 250 ms. If it cannot do so within 3 s of the replacement, it may get ErrPrecondition.
+// Content that no download needs goes sooner if there is much of it. When what one open store has
+// replaced or deleted exceeds both 32 MiB and a quarter of the files' size, the store deletes the
+// oldest within seconds. Downloads of files in chunks therefore record themselves in the database:
+// those that begin within a second share two small writes, for which Get waits at most 250 ms, and a
+// longer download adds two more. A download whose record the database refuses or loses may get
+// ErrPrecondition, unless the stores that write set Config.KeepUnused.
+//
+// Nothing goes sooner for about an hour after a store of release 0.1.2 was open on the database,
+// after a process died at the start of a download, or after the first use of tables that another
+// tool created.
 //
 // A Put that fails deletes its chunks. It waits up to 10 s for that unless its context has ended,
 // and Close up to 1 s. If the database refuses, the store keeps trying while it is open. A Put that

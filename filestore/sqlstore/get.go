@@ -9,6 +9,7 @@ import (
 	"io/fs"
 	"iter"
 	"strings"
+	"time"
 
 	"github.com/nines-go/nines/filestore"
 )
@@ -29,10 +30,25 @@ func (d *driver) find(ctx context.Context, key, content string) (row, error) {
 	return rows[0], nil
 }
 
+// findHeld reads a row with its content. If the file is in chunks, it joins a hold.
+func (d *driver) findHeld(ctx context.Context, key string) (r row, leaveHold func(), err error) {
+	began := time.Now()
+	if r, err = d.find(ctx, key, "content"); r.Size <= chunkSize {
+		return r, nil, err
+	}
+	leaveHold = d.holder.join(ctx)
+	if time.Since(began) > trimDelay/2 { // The hold may have come too late for that version.
+		if r, err = d.find(ctx, key, "content"); r.Size <= chunkSize {
+			leaveHold()
+		}
+	}
+	return r, leaveHold, err
+}
+
 func (d *driver) Get(
 	ctx context.Context, key string, opts *filestore.GetOptions,
 ) (io.ReadCloser, filestore.Object, error) {
-	r, err := d.find(ctx, key, "content")
+	r, leaveHold, err := d.findHeld(ctx, key)
 	if err != nil {
 		return nil, filestore.Object{}, err
 	}
@@ -43,10 +59,8 @@ func (d *driver) Get(
 	if r.Size > chunkSize {
 		reading, unpin := context.WithCancel(ctx)
 		pin := newLease(r.Version + rand.Text()[:6])
-		d.spawn(func() {
-			defer context.AfterFunc(d.open, unpin)()
-			d.pin(reading, pin, key)
-		})
+		context.AfterFunc(reading, leaveHold)
+		d.spawn(func() { d.pin(reading, pin, key, leaveHold) })
 		return &download{ctx, d.db, key, newLease(r.Version), pin, unpin, r.Size, start, end, nil}, r.Object, nil
 	}
 	if int64(len(r.content)) != r.Size {

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/nines-go/nines/internal/backoff"
-	"github.com/nines-go/nines/internal/connbudget"
 )
 
 const (
@@ -54,18 +53,17 @@ func (l *lease) renewPin(ctx context.Context, db database, name string) {
 	}
 }
 
-// pin keeps the trimmers of all nodes from a version until reading ends. A pin is a lease without
-// chunks, whose version is the pinned one with a random suffix. It expires if its process dies.
-func (d *driver) pin(reading context.Context, pin lease, key string) {
-	if backoff.Sleep(reading, pinDelay) != nil {
-		return
-	}
-	ctx := connbudget.Housekeeping(d.open)
-	for n := 0; reading.Err() == nil && pin.create(ctx, d.db, key) != nil; n++ {
-		_ = backoff.Sleep(reading, backoff.Delay(n, pinDelay, time.Minute))
-	}
-	<-reading.Done()
-	_, _ = d.db.exec(ctx, `DELETE FROM nines_file_versions WHERE version=?`, pin.version)
+func (l *lease) delete(ctx context.Context, db database) error {
+	_, err := db.exec(ctx, `DELETE FROM nines_file_versions WHERE version=?`, l.version)
+	return err
+}
+
+// hasLease reports whether a lease whose version extends prefix meets an SQL condition.
+func (db database) hasLease(ctx context.Context, prefix, condition string, args ...any) (bool, error) {
+	found, err := query(ctx, db, scanValue[int],
+		`SELECT 1 FROM nines_file_versions WHERE `+condition+` AND version>? AND version<? LIMIT 1`,
+		append(args, []byte(prefix), []byte(prefix+"~"))...)
+	return len(found) > 0, err
 }
 
 // A sweeper deletes unused chunks. Any number of them may work on one database.
@@ -82,6 +80,8 @@ func (s sweeper) run(ctx context.Context) {
 		if backoff.Sleep(ctx, backoff.Delay(0, sweepInterval, sweepInterval)) != nil {
 			return
 		}
+		// The quarantine should be over before a trimmer needs it. The sweep reports a failing database.
+		_, _ = canary{s.db}.survives(ctx)
 	}
 }
 
@@ -107,7 +107,7 @@ func (s sweeper) sweep(ctx context.Context) error {
 	for {
 		page, err := query(ctx, s.db, scan, `SELECT version,expires_us IS NOT NULL,`+isNamed+`
 			FROM nines_file_versions
-			WHERE expires_us<={now} OR (expires_us IS NOT NULL)=(`+isNamed+`) LIMIT 1000`)
+			WHERE expires_us<={now} AND expires_us<>0 OR (expires_us IS NOT NULL)=(`+isNamed+`) LIMIT 1000`)
 		if err != nil || len(page) == 0 {
 			return err
 		}

@@ -44,9 +44,9 @@ type Config struct {
 	// WarnSize is the total size of the files, in bytes, above which Store.Check returns a warning.
 	// The default is 5 GiB, and a negative value turns the warning off.
 	WarnSize int64
-	// Retention decides whether replaced and deleted content stays for its hour, however much room it
-	// takes. Downloads on release 0.1.2 rely on that. If it is nil, the content always stays.
-	Retention interface{ Keep(context.Context) bool }
+	// KeepUnused leaves the content that this store replaces or deletes in the database for an hour,
+	// even if it takes much room and no download needs it.
+	KeepUnused bool
 }
 
 //go:embed migrations
@@ -72,7 +72,11 @@ func Open(ctx context.Context, cfg Config) (*filestore.Store, error) {
 	background := database{Table: table, bulk: d.db.bulk, background: true}
 	d.sweeper = sweeper{background, cmp.Or(cfg.Logger, slog.Default())}
 	d.meter = &meter{db: background, warnSize: cmp.Or(cfg.WarnSize, 5<<30), changed: make(chan struct{}, 1)}
-	d.trimmer = &trimmer{sweeper: d.sweeper, meter: d.meter, retention: cfg.Retention}
+	d.trimmer = &trimmer{sweeper: d.sweeper, meter: d.meter, keep: cfg.KeepUnused}
+	d.holder = &holder{driver: d}
+	if table.Created {
+		_ = canary{d.db}.place(connbudget.Housekeeping(ctx)) // A missing canary is replaced later.
+	}
 	d.open, d.stop = context.WithCancel(context.WithoutCancel(ctx))
 	d.spawn(func() { d.sweeper.run(d.open) })
 	d.spawn(func() { d.meter.run(d.open) })
@@ -85,6 +89,7 @@ type driver struct {
 	db      database
 	sweeper sweeper
 	trimmer *trimmer
+	holder  *holder
 	signer  filestore.Signer
 	open    context.Context // ends when Close is called
 

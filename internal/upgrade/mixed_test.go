@@ -1,6 +1,7 @@
 package upgrade_test
 
 import (
+	"sync"
 	"testing"
 
 	"github.com/nines-go/nines/internal/lab"
@@ -43,6 +44,25 @@ func TestChunks(t *testing.T) {
 		reader.wait()
 		s.run(second, "chunks/sweep")
 		s.run(first, "chunks/sweep")
+	})
+}
+
+// A release's download outlasts the early deletion of unused content, whoever created the tables.
+func TestChunksOfAnOldReader(t *testing.T) {
+	inBothOrders(t, since(t, 4), func(s scenario, first, _ *version) {
+		startReader := sync.OnceValue(func() func() {
+			reader := s.start(s.old, "chunks/write")
+			reader.awaitLine("reading")
+			return func() { reader.wait() }
+		})
+		if first == s.old {
+			startReader()
+		}
+		writer := s.start(current, "chunks/churn")
+		writer.awaitLine("open")
+		finishReading := startReader()
+		writer.wait()
+		finishReading()
 	})
 }
 

@@ -169,7 +169,7 @@ func TestSweepKeepsAFileWhoseRowWasRestored(t *testing.T) {
 		write(t, s, "k", content)
 		require.NoError(t, s.Close())
 		expiringtest.Exec(t, db, `CREATE TABLE saved AS SELECT * FROM nines_files`)
-		const leases = `nines_file_versions WHERE expires_us IS NOT NULL`
+		const leases = versionsOfFiles + ` AND expires_us IS NOT NULL`
 		for _, expired := range []bool{true, false} {
 			expiringtest.Exec(t, db, `DELETE FROM nines_files`)
 			sweepUntil(t, db, leases, 1)
@@ -194,10 +194,10 @@ func TestSweepKeepsAFileThatIsRestoredWhileItRuns(t *testing.T) {
 	require.NoError(t, s.Close())
 	expiringtest.Exec(t, db, `CREATE TABLE saved AS SELECT * FROM nines_files;
 		DELETE FROM nines_files;
-		UPDATE nines_file_versions SET expires_us=1;
+		UPDATE nines_file_versions SET expires_us=1 WHERE expires_us IS NULL;
 		CREATE TRIGGER restore AFTER DELETE ON nines_file_versions
 		BEGIN INSERT INTO nines_files SELECT * FROM saved WHERE name<>old.name; END`)
-	sweepUntil(t, db, `nines_file_versions WHERE expires_us IS NOT NULL`, 0)
+	sweepUntil(t, db, versionsOfFiles+` AND expires_us IS NOT NULL`, 0)
 	require.Equal(t, 2, expiringtest.Count(t, db, `nines_file_chunks`))
 }
 

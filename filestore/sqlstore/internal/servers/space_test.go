@@ -29,10 +29,16 @@ import (
 	"github.com/nines-go/nines/internal/timing"
 )
 
+const (
+	versionsOfFiles = `nines_file_versions WHERE length(version) IN (26,32)`
+	pins            = `nines_file_versions WHERE length(version)=32`
+)
+
 func openWith(t *testing.T, cfg sqlstore.Config) *filestore.Store {
-	s, err := sqlstore.Open(t.Context(), cfg)
+	s, err := sqlstore.Open(timing.Context(t), cfg)
 	require.NoError(t, err)
 	t.Cleanup(func() { s.Close() })
+	time.Sleep(time.Millisecond) // In simulated time, this lets the first sweep end.
 	return s
 }
 
@@ -62,15 +68,15 @@ func writeHuge(t *testing.T, s *filestore.Store, db *nines.DB, key string) {
 func TestOldVersionsGoEarlyUnlessTheyAreRead(t *testing.T) {
 	t.Parallel()
 	expiringtest.Each(t, lab.Dialects(), func(t *testing.T, db *nines.DB) {
-		s, ctx := openWith(t, sqlstore.Config{DB: db, Retention: new(retention)}), t.Context()
+		s, ctx := open(t, db), t.Context()
 		writeHuge(t, s, db, "read")
 		writeHuge(t, s, db, "replaced")
 		r, _, err := open(t, db).Get(ctx, "read", nil)
 		require.NoError(t, err)
-		awaitRows(t, db, `nines_file_versions`, 3) // with the pin
+		awaitRows(t, db, pins, 1)
 		require.NoError(t, s.Delete(ctx, "read"))
 		write(t, s, "replaced", []byte("small"))
-		awaitRows(t, db, `nines_file_versions`, 2)
+		awaitRows(t, db, versionsOfFiles, 2) // "read" and its pin
 
 		measured := open(t, db)
 		timing.Eventually(t, func() bool { return measured.Stats().StoredBytes == 5 }, "the size")
@@ -78,20 +84,14 @@ func TestOldVersionsGoEarlyUnlessTheyAreRead(t *testing.T) {
 		got, err := io.ReadAll(r)
 		require.NoError(t, errors.Join(err, r.Close()))
 		require.True(t, bytes.Equal(random(2*chunk), got))
-		awaitRows(t, db, `nines_file_versions`, 0)
+		awaitRows(t, db, `nines_file_versions WHERE COALESCE(expires_us,1)<>0`, 0)
 		require.Zero(t, expiringtest.Count(t, db, `nines_file_chunks`))
 	})
 }
 
-type retention struct{ atomic.Bool }
-
-func (r *retention) Keep(context.Context) bool { return r.Load() }
-
 func TestWhatIsNotDeletedEarly(t *testing.T) {
 	simulate(t, func(t *testing.T, db *nines.DB) {
-		keep := new(retention)
-		keep.Store(true)
-		s := openWith(t, sqlstore.Config{DB: db, Retention: keep})
+		s := open(t, db)
 		requireChunks := func(n int, why string) {
 			time.Sleep(time.Minute)
 			require.Equal(t, n, expiringtest.Count(t, db, `nines_file_chunks`), why)
@@ -102,9 +102,8 @@ func TestWhatIsNotDeletedEarly(t *testing.T) {
 		writeHuge(t, s, db, "log")
 		_, err := s.Append(t.Context(), "log", strings.NewReader("x"), nil)
 		require.NoError(t, err)
-		requireChunks(143, "Retention")
+		requireChunks(73, "a file, and what the store did not delete")
 		require.NoError(t, s.Delete(t.Context(), "log"))
-		keep.Store(false)
 		requireChunks(73, "what the store did not delete, and what fits the allowance")
 	})
 }
@@ -217,13 +216,13 @@ func TestSignedLinks(t *testing.T) {
 func TestPinLastsFromProgressToTheEnd(t *testing.T) {
 	for _, loss := range []string{`DELETE FROM nines_file_versions`, `UPDATE nines_file_versions SET expires_us=1`} {
 		simulate(t, func(t *testing.T, db *nines.DB) {
-			s := openWith(t, sqlstore.Config{DB: db, Retention: new(retention)})
+			s := open(t, db)
 			writeHuge(t, s, db, "k")
 			r, _, err := s.Get(t.Context(), "k", nil)
 			require.NoError(t, err)
 			defer r.Close()
 			time.Sleep(6 * time.Minute)
-			expiringtest.Exec(t, db, loss+` WHERE expires_us IS NOT NULL`)
+			expiringtest.Exec(t, db, loss+` WHERE expires_us>0`)
 			_, err = r.Read(make([]byte, 1))
 			require.NoError(t, errors.Join(err, s.Delete(t.Context(), "k")))
 			time.Sleep(time.Minute)
@@ -233,15 +232,4 @@ func TestPinLastsFromProgressToTheEnd(t *testing.T) {
 			require.Zero(t, expiringtest.Count(t, db, `nines_file_chunks`), "before Close")
 		})
 	}
-}
-
-// A download of release 0.1.2 pins nothing.
-func TestOldVersionsStayByDefault(t *testing.T) {
-	simulate(t, func(t *testing.T, db *nines.DB) {
-		s := open(t, db)
-		writeHuge(t, s, db, "k")
-		require.NoError(t, s.Delete(t.Context(), "k"))
-		time.Sleep(time.Minute)
-		require.Equal(t, 70, expiringtest.Count(t, db, `nines_file_chunks`))
-	})
 }

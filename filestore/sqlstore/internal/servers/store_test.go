@@ -27,10 +27,7 @@ const chunk = 512 << 10
 
 func open(t *testing.T, db *nines.DB) *filestore.Store {
 	t.Helper()
-	s, err := sqlstore.Open(timing.Context(t), sqlstore.Config{DB: db})
-	require.NoError(t, err)
-	t.Cleanup(func() { s.Close() })
-	return s
+	return openWith(t, sqlstore.Config{DB: db})
 }
 
 func random(n int) []byte {
@@ -132,7 +129,7 @@ func TestReaderOfADeletedFile(t *testing.T) {
 	r, _, err := s.Get(t.Context(), "k", nil)
 	require.NoError(t, err)
 	defer r.Close()
-	awaitRows(t, db, `nines_file_versions`, 2) // with the reader's pin
+	awaitRows(t, db, pins, 1)
 	require.NoError(t, s.Delete(t.Context(), "k"))
 
 	sweepUntil(t, db, `nines_file_versions WHERE expires_us IS NULL`, 0)

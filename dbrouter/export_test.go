@@ -139,3 +139,8 @@ func (r *Router) WitnessBarrier(t *testing.T, i int) func() {
 		}
 	}
 }
+
+// ClosesIdle exports closesIdle for the master.
+func (r *Router) ClosesIdle(ctx context.Context, d time.Duration) bool {
+	return r.top.Load().master.closesIdle(ctx, d)
+}

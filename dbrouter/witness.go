@@ -121,6 +121,7 @@ func (r *Router) watchConns(ctx context.Context, s *source) {
 			continue
 		}
 		err := w.ping(ctx, s)
+		idle := time.Since(checked)
 		if err != nil {
 			o = w.takeOutage(o)
 		}
@@ -128,6 +129,7 @@ func (r *Router) watchConns(ctx context.Context, s *source) {
 		lost := err == errSilent || err != nil && !w.fragile && o.last.Sub(o.first) >= longOutage
 		if lost && err != errSilent {
 			_ = backoff.Sleep(ctx, witnessProbes*probeTimeout) // the time that a silent ping gives the pool
+			lost = !s.closesIdle(ctx, idle)
 		}
 		// A response on a connection from before the outage shows that only idle ones were lost.
 		before := s.conns.Survivor(o.last)
@@ -144,6 +146,16 @@ func (r *Router) watchConns(ctx context.Context, s *source) {
 		w.open(ctx, s)
 		checked = time.Now()
 	}
+}
+
+// closesIdle reports whether the server is known to close a connection that is idle for d.
+func (s *source) closesIdle(ctx context.Context, d time.Duration) bool {
+	var limit time.Duration
+	_ = s.withConn(ctx, s.probePool, s.loginTimeout(probeTimeout), func(conn driver.Conn) (err error) {
+		limit, err = s.prober.IdleTimeout(ctx, conn, s.slack.Of(probeTimeout))
+		return err
+	})
+	return limit > 0 && limit < d+time.Second // The server began to count a little earlier.
 }
 
 // open connects unless the witness is open. On a server that is nearly full, the probes come first.

@@ -254,3 +254,42 @@ func TestWitnessLeavesTheLastConnectionToTheProgram(t *testing.T) {
 	r.WitnessBarrier(t, 0)()
 	timing.EventuallySucceeds(t, func() error { _, err := r.DB().ExecContext(t.Context(), "SELECT 1"); return err })
 }
+
+// The server closes the witness during the stall, and no other connection responds in time.
+func TestLoneTransactionSurvivesAStallBeyondTheIdleTimeout(t *testing.T) {
+	lab.NeedAllEngines(t) // The stall takes 15 s.
+	t.Parallel()
+	c := lab.Postgres(t, 0)
+	r := open(t, dbrouter.Config{
+		DriverName: "postgres", DataSource: c.DSN(0) + " idle_session_timeout=12000", QueryTimeout: -1,
+	})
+	judged := r.WitnessBarrier(t, 0)
+	judged()
+	r.RestoreTimeouts(t, 0)
+	tx, err := r.DB().BeginTx(t.Context(), nil)
+	require.NoError(t, err)
+	defer tx.Rollback()
+	c.Pause(0)
+	time.Sleep(15 * time.Second)
+	c.Resume(0)
+	judged()
+	require.NoError(t, tx.Commit())
+}
+
+func TestIdleTimeoutIsReadFromTheServer(t *testing.T) {
+	t.Parallel()
+	drivers(t, func(t *testing.T, driver, dsn string) {
+		limited := dsn + " idle_session_timeout=600000"
+		if driver == "mysql" {
+			c, err := mysql.ParseDSN(dsn)
+			require.NoError(t, err)
+			c.Params = map[string]string{"wait_timeout": "600"}
+			limited = c.FormatDSN()
+		}
+		for _, source := range []string{dsn, limited} {
+			r := open(t, dbrouter.Config{DriverName: driver, DataSource: source})
+			require.False(t, r.ClosesIdle(t.Context(), 9*time.Minute))
+			require.Equal(t, source == limited, r.ClosesIdle(t.Context(), 11*time.Minute))
+		}
+	})
+}

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/nines-go/nines/internal/backoff"
+	"github.com/nines-go/nines/internal/connbudget"
 	"github.com/nines-go/nines/internal/dialect"
 	"github.com/nines-go/nines/internal/expiring"
 )
@@ -60,11 +61,31 @@ func (db database) exec(ctx context.Context, query string, args ...any) (bool, e
 		ctx, done := db.admit(ctx)
 		defer done()
 		err = db.Retry(ctx, func(q expiring.Querier) error {
+			if db.Dialect == dialect.SQLite && connbudget.IsHousekeeping(ctx) {
+				conn, err := q.(connbudget.DB).Conn(ctx)
+				if err != nil {
+					return err
+				}
+				defer conn.Close()
+				defer shortenBusyTimeout(ctx, conn)()
+				q = conn
+			}
 			changed, err = db.affects(ctx, q, query, args...)
 			return err
 		})
 		return changed, err
 	})
+}
+
+// shortenBusyTimeout leaves the waiting to Retry. A write that waits inside SQLite keeps its
+// connection, and without WAL locks out readers, although the lock's owner may be reading a file.
+func shortenBusyTimeout(ctx context.Context, conn *sql.Conn) (restore func()) {
+	ctx, millis := context.WithoutCancel(ctx), "0"
+	if conn.QueryRowContext(ctx, `PRAGMA busy_timeout`).Scan(&millis) != nil || millis == "0" {
+		return func() {}
+	}
+	_, _ = conn.ExecContext(ctx, `PRAGMA busy_timeout=5`)
+	return func() { _, _ = conn.ExecContext(ctx, `PRAGMA busy_timeout=`+millis) }
 }
 
 // A write changes the database under a condition, and reports whether that held.

@@ -124,6 +124,14 @@ func (o observed) QueryContext(ctx context.Context, query string, args ...any) (
 	return o.DB.QueryContext(ctx, query, args...)
 }
 
+// On SQLite, each housekeeping write takes a connection first.
+func (o observed) Conn(ctx context.Context) (*sql.Conn, error) {
+	if connbudget.IsHousekeeping(ctx) {
+		o.before(ctx, "a write")
+	}
+	return o.DB.Conn(ctx)
+}
+
 func TestBulkWritesLeaveSQLiteFreeHalfOfTheTime(t *testing.T) {
 	simulate(t, func(t *testing.T, db *nines.DB) {
 		s := openWith(t, sqlstore.Config{DB: observed{db, func(_ context.Context, query string) {

@@ -1,0 +1,42 @@
+package servers
+
+import (
+	"path/filepath"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/nines-go/nines"
+	"github.com/nines-go/nines/internal/expiring/expiringtest"
+	"github.com/nines-go/nines/internal/timing"
+)
+
+// patientSQLite waits ten minutes for a lock, and begins transactions without one.
+func patientSQLite(t *testing.T, journal string) *nines.DB {
+	return expiringtest.Open(t, "sqlite", filepath.Join(t.TempDir(), "db")+
+		"?_pragma=busy_timeout(600000)&_pragma=synchronous(off)&_pragma=journal_mode("+journal+")")
+}
+
+// A write that waits keeps its connection. With a rollback journal, it also locks out new readers.
+func TestDownloadInsideATransactionOfSQLite(t *testing.T) {
+	t.Parallel()
+	for journal, statement := range map[string]string{
+		"wal": `CREATE TABLE orders (n)`, "delete": `SELECT COUNT(*) FROM nines_files`,
+	} {
+		t.Run(journal, func(t *testing.T) {
+			t.Parallel()
+			db := patientSQLite(t, journal)
+			db.SetMaxOpenConns(2)
+			s := open(t, db)
+			write(t, s, "k", random(chunk+1))
+			tx, err := db.Begin()
+			require.NoError(t, err)
+			defer tx.Rollback()
+			_, err = tx.Exec(statement)
+			require.NoError(t, err)
+			_, err = s.ReadFile(timing.Context(t), "k")
+			require.NoError(t, err)
+			require.Equal(t, 1, expiringtest.Count(t, db, `pragma_busy_timeout WHERE timeout=600000`))
+		})
+	}
+}

@@ -60,7 +60,7 @@ func (d *driver) Get(
 		reading, unpin := context.WithCancel(ctx)
 		pin := newLease(r.Version + rand.Text()[:6])
 		context.AfterFunc(reading, leaveHold)
-		d.spawn(func() { d.pin(reading, pin, key, leaveHold) })
+		d.spawn(func() { d.holder.pin(reading, pin, key, leaveHold) })
 		return &download{ctx, d.db, key, newLease(r.Version), pin, unpin, r.Size, start, end, nil}, r.Object, nil
 	}
 	if int64(len(r.content)) != r.Size {
@@ -97,7 +97,9 @@ func (d *download) Read(b []byte) (int, error) {
 
 func (d *download) fetch() error {
 	_ = d.lease.renew(d.ctx, d.db) // A database that takes no writes can still serve the file.
-	d.pin.renewPin(d.ctx, d.db, d.key)
+	if time.Since(d.pin.renewed) >= renewInterval && !d.pin.extend(d.ctx, d.db) {
+		_ = d.pin.create(d.ctx, d.db, d.key) // It has expired, or a failover has lost it.
+	}
 	n := d.pos / chunkSize
 	found, err := query(d.ctx, d.db, scanValue[[]byte],
 		`SELECT content FROM nines_file_chunks WHERE version=? AND n=?`, d.lease.version, n)

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/nines-go/nines/internal/backoff"
-	"github.com/nines-go/nines/internal/connbudget"
 )
 
 const (
@@ -25,9 +24,10 @@ type hold struct {
 	downloads atomic.Int64
 }
 
-// A holder places the holds of one store.
+// A holder places the holds and pins of one store.
 type holder struct {
 	*driver
+	turn    chan struct{} // has a value while retry is writing
 	joining sync.Mutex
 	current *hold // takes new downloads
 }
@@ -55,7 +55,6 @@ func (r *holder) join(ctx context.Context) (leave func()) {
 func (r *holder) keep(h *hold, reportPlaced func()) {
 	ctx, cancel := r.cleanupContext()
 	defer cancel()
-	ctx = connbudget.Housekeeping(ctx)
 	row := newMark(holdPrefix)
 	written := row.create(ctx, r.db, holdPrefix) == nil
 	reportPlaced()
@@ -63,16 +62,32 @@ func (r *holder) keep(h *hold, reportPlaced func()) {
 	r.joining.Lock()
 	r.current = nil
 	r.joining.Unlock()
-	for h.downloads.Load() > 0 {
-		if backoff.Sleep(ctx, closeStep) != nil {
-			return
+	for h.downloads.Load() > 0 && backoff.Sleep(ctx, closeStep) == nil {
+	}
+	r.release(ctx, row, written)
+}
+
+// retry calls write until it reports success or ctx ends. Writes run one at a time, so that they
+// do not fill the pool if they hang.
+func (r *holder) retry(ctx context.Context, write func() bool) {
+	for n, done := 0, false; !done && ctx.Err() == nil; n++ {
+		select {
+		case <-ctx.Done():
+		case r.turn <- struct{}{}:
+			done = write()
+			if <-r.turn; !done {
+				_ = backoff.Sleep(ctx, backoff.Delay(n, holdWait, time.Minute))
+			}
 		}
 	}
-	for n := 0; row.delete(ctx, r.db) != nil && written; n++ {
-		if backoff.Sleep(r.open, backoff.Delay(n, time.Second, time.Minute)) != nil {
-			return
-		}
-	}
+}
+
+// release deletes a hold or a pin unless ctx has ended. It tries once if the row may not exist.
+func (r *holder) release(ctx context.Context, row lease, written bool) {
+	r.retry(ctx, func() bool {
+		_, err := r.db.exec(ctx, `DELETE FROM nines_file_versions WHERE version=?`, row.version)
+		return err == nil || !written || r.open.Err() != nil
+	})
 }
 
 // newMark returns a lease for a row that stands for no content. No version starts with "!".
@@ -80,21 +95,21 @@ func newMark(prefix string) lease { return newLease(prefix + rand.Text()[:16]) }
 
 // pin keeps the trimmers of all nodes from one version until reading ends, and then needs no hold.
 // A pin is a lease without chunks, whose version is the pinned one with a random suffix.
-func (d *driver) pin(reading context.Context, pin lease, key string, leaveHold func()) {
+func (r *holder) pin(reading context.Context, pin lease, key string, leaveHold func()) {
 	reading, cancel := context.WithCancel(reading)
 	defer cancel()
-	defer context.AfterFunc(d.open, cancel)()
-	if backoff.Sleep(reading, pinDelay) != nil {
-		return
+	defer context.AfterFunc(r.open, cancel)()
+	_ = backoff.Sleep(reading, pinDelay)
+	var tried, written bool
+	r.retry(reading, func() bool {
+		// An INSERT that reports an error may have taken effect.
+		tried, written = true, pin.create(r.open, r.db, key) == nil || pin.extend(r.open, r.db)
+		return written
+	})
+	if written {
+		leaveHold()
 	}
-	ctx := connbudget.Housekeeping(d.open)
-	for n := 0; reading.Err() == nil; n++ {
-		if pin.create(ctx, d.db, key) == nil {
-			leaveHold()
-			break
-		}
-		_ = backoff.Sleep(reading, backoff.Delay(n, holdWait, time.Minute))
+	if <-reading.Done(); tried {
+		r.release(r.open, pin, written)
 	}
-	<-reading.Done()
-	_ = pin.delete(ctx, d.db)
 }

@@ -42,20 +42,12 @@ func (l *lease) renew(ctx context.Context, db database) error {
 	return err
 }
 
-// renewPin is like renew, but also restores a pin that has expired or was lost in a failover.
-func (l *lease) renewPin(ctx context.Context, db database, name string) {
-	if time.Since(l.renewed) >= renewInterval {
-		l.renewed = time.Now()
-		if found, err := db.exec(ctx, `UPDATE nines_file_versions SET expires_us={now}+? WHERE version=?`,
-			leaseTime.Microseconds(), l.version); err == nil && !found {
-			_ = l.create(ctx, db, name)
-		}
-	}
-}
-
-func (l *lease) delete(ctx context.Context, db database) error {
-	_, err := db.exec(ctx, `DELETE FROM nines_file_versions WHERE version=?`, l.version)
-	return err
+// extend renews a lease even if it has expired, and reports whether that succeeded.
+func (l *lease) extend(ctx context.Context, db database) bool {
+	l.renewed = time.Now()
+	found, _ := db.exec(ctx, `UPDATE nines_file_versions SET expires_us={now}+? WHERE version=?`,
+		leaseTime.Microseconds(), l.version)
+	return found
 }
 
 // hasLease reports whether a lease whose version extends prefix meets an SQL condition.

@@ -73,11 +73,11 @@ func Open(ctx context.Context, cfg Config) (*filestore.Store, error) {
 	d.sweeper = sweeper{background, cmp.Or(cfg.Logger, slog.Default())}
 	d.meter = &meter{db: background, warnSize: cmp.Or(cfg.WarnSize, 5<<30), changed: make(chan struct{}, 1)}
 	d.trimmer = &trimmer{sweeper: d.sweeper, meter: d.meter, keep: cfg.KeepUnused}
-	d.holder = &holder{driver: d}
+	d.holder = &holder{driver: d, turn: make(chan struct{}, 1)}
 	if table.Created {
 		_ = canary{d.db}.place(connbudget.Housekeeping(ctx)) // A missing canary is replaced later.
 	}
-	d.open, d.stop = context.WithCancel(context.WithoutCancel(ctx))
+	d.open, d.stop = context.WithCancel(connbudget.Housekeeping(context.WithoutCancel(ctx)))
 	d.spawn(func() { d.sweeper.run(d.open) })
 	d.spawn(func() { d.meter.run(d.open) })
 	d.spawn(func() { d.trimmer.run(d.open) })
@@ -91,7 +91,7 @@ type driver struct {
 	trimmer *trimmer
 	holder  *holder
 	signer  filestore.Signer
-	open    context.Context // ends when Close is called
+	open    context.Context // is housekeeping, and ends when Close is called
 
 	mu    sync.Mutex // orders stop and the start of a task
 	stop  context.CancelFunc

@@ -1,12 +1,17 @@
 package servers
 
 import (
+	"context"
 	"path/filepath"
+	"strings"
+	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines"
+	"github.com/nines-go/nines/filestore/sqlstore"
 	"github.com/nines-go/nines/internal/expiring/expiringtest"
 	"github.com/nines-go/nines/internal/timing"
 )
@@ -39,4 +44,25 @@ func TestDownloadInsideATransactionOfSQLite(t *testing.T) {
 			require.Equal(t, 1, expiringtest.Count(t, db, `pragma_busy_timeout WHERE timeout=600000`))
 		})
 	}
+}
+
+// Writes hang during a backup that locks all tables, or while a synchronous replica is missing.
+func TestDownloadsLeaveThePoolFreeWhileWritesHang(t *testing.T) {
+	simulate(t, func(t *testing.T, db *nines.DB) {
+		var hanging atomic.Int64
+		write(t, open(t, db), "k", random(chunk+1))
+		s := openWith(t, sqlstore.Config{DB: observed{db, func(ctx context.Context, query string) {
+			if !strings.HasPrefix(query, "SELECT") {
+				hanging.Add(1)
+				<-ctx.Done()
+			}
+		}}})
+		for range 20 {
+			r, _, err := s.Get(t.Context(), "k", nil)
+			require.NoError(t, err)
+			defer r.Close()
+		}
+		time.Sleep(time.Minute)
+		require.EqualValues(t, 2, hanging.Load())
+	})
 }

@@ -134,3 +134,25 @@ func TestKeepUnused(t *testing.T) {
 		require.Equal(t, 70, chunksAMinuteLater(t, db))
 	})
 }
+
+// The triggers store the pin but report an error, as a lost reply does, and then refuse to delete.
+func TestPinOutlivesItsHoldButNotItsDownloadInSpiteOfErrors(t *testing.T) {
+	simulate(t, func(t *testing.T, db *nines.DB) {
+		s := open(t, db)
+		writeHuge(t, s, db, "read")
+		writeHuge(t, s, db, "other")
+		expiringtest.Exec(t, db, `CREATE TRIGGER lost AFTER INSERT ON nines_file_versions
+			WHEN length(new.version)=32 BEGIN SELECT RAISE(FAIL,'lost reply'); END`)
+		r, _, err := s.Get(t.Context(), "read", nil)
+		require.NoError(t, err)
+		require.NoError(t, s.Delete(t.Context(), "read"))
+		require.NoError(t, s.Delete(t.Context(), "other"))
+		require.Equal(t, 70, chunksAMinuteLater(t, db))
+		expiringtest.Exec(t, db, `CREATE TRIGGER outage BEFORE DELETE ON nines_file_versions
+			BEGIN SELECT RAISE(ABORT,'outage'); END`)
+		require.NoError(t, r.Close())
+		time.Sleep(time.Second)
+		expiringtest.Exec(t, db, `DROP TRIGGER outage`)
+		require.Zero(t, chunksAMinuteLater(t, db))
+	})
+}

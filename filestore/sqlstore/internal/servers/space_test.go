@@ -68,10 +68,11 @@ func writeHuge(t *testing.T, s *filestore.Store, db *nines.DB, key string) {
 func TestOldVersionsGoEarlyUnlessTheyAreRead(t *testing.T) {
 	t.Parallel()
 	expiringtest.Each(t, lab.Dialects(), func(t *testing.T, db *nines.DB) {
-		s, ctx := open(t, db), t.Context()
+		// The stores open first, because a version that their sweep finds unused stays for its hour.
+		s, reader, ctx := open(t, db), open(t, db), t.Context()
 		writeHuge(t, s, db, "read")
 		writeHuge(t, s, db, "replaced")
-		r, _, err := open(t, db).Get(ctx, "read", nil)
+		r, _, err := reader.Get(ctx, "read", nil)
 		require.NoError(t, err)
 		awaitRows(t, db, pins, 1)
 		require.NoError(t, s.Delete(ctx, "read"))

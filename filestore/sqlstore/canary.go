@@ -1,6 +1,9 @@
 package sqlstore
 
-import "context"
+import (
+	"context"
+	"slices"
+)
 
 const canaryPrefix, quarantinePrefix = "!canary", "!quarantine"
 
@@ -20,13 +23,10 @@ func (c canary) place(ctx context.Context) error {
 
 // survives reports whether a canary has outlived its quarantine. It replaces one that is missing.
 func (c canary) survives(ctx context.Context) (bool, error) {
-	alive, err := c.db.hasLease(ctx, canaryPrefix, "expires_us=0")
-	if err != nil {
-		return false, err
-	}
-	if alive {
-		young, err := c.db.hasLease(ctx, quarantinePrefix, "expires_us>{now}")
-		return err == nil && !young, err
+	marks, err := query(ctx, c.db, scanValue[string], `SELECT name FROM nines_file_versions
+		WHERE version<? AND (expires_us=0 OR expires_us>{now})`, []byte("!~"))
+	if err != nil || slices.Contains(marks, canaryPrefix) {
+		return err == nil && !slices.Contains(marks, quarantinePrefix), err
 	}
 	quarantine := newMark(quarantinePrefix)
 	if err := quarantine.create(ctx, c.db, quarantinePrefix); err != nil {

@@ -36,7 +36,7 @@ func (d *driver) discard(ctx context.Context, version []byte) {
 	d.spawn(func() {
 		ctx, cancel := d.cleanupContext()
 		defer cancel()
-		err := d.sweeper.deleteChunks(ctx, version, sweepBatch)
+		err := d.sweeper.deleteChunks(ctx, sweepBatch, version)
 		if err != nil {
 			d.sweeper.warn(err)
 		}
@@ -46,7 +46,7 @@ func (d *driver) discard(ctx context.Context, version []byte) {
 				return
 			}
 			// The log of a full database may have no room for a batch.
-			err = d.sweeper.deleteChunks(ctx, version, 1)
+			err = d.sweeper.deleteChunks(ctx, 1, version)
 		}
 	})
 	<-waiting.Done()

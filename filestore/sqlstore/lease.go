@@ -4,6 +4,7 @@ import (
 	"context"
 	"database/sql"
 	"log/slog"
+	"strings"
 	"time"
 
 	"github.com/nines-go/nines/internal/backoff"
@@ -48,14 +49,6 @@ func (l *lease) extend(ctx context.Context, db database) bool {
 	found, _ := db.exec(ctx, `UPDATE nines_file_versions SET expires_us={now}+? WHERE version=?`,
 		leaseTime.Microseconds(), l.version)
 	return found
-}
-
-// hasLease reports whether a lease whose version extends prefix meets an SQL condition.
-func (db database) hasLease(ctx context.Context, prefix, condition string, args ...any) (bool, error) {
-	found, err := query(ctx, db, scanValue[int],
-		`SELECT 1 FROM nines_file_versions WHERE `+condition+` AND version>? AND version<? LIMIT 1`,
-		append(args, []byte(prefix), []byte(prefix+"~"))...)
-	return len(found) > 0, err
 }
 
 // A sweeper deletes unused chunks. Any number of them may work on one database.
@@ -109,7 +102,7 @@ func (s sweeper) sweep(ctx context.Context) error {
 				_, err = s.db.exec(ctx,
 					`UPDATE nines_file_versions SET expires_us=NULL WHERE version=?`, d.version)
 			case d.leased:
-				err = s.remove(ctx, d.version, "expires_us<={now}")
+				err = s.remove(ctx, "expires_us<={now}", d.version)
 			default:
 				_, err = s.db.exec(ctx, `UPDATE nines_file_versions SET expires_us={now}+?
 					WHERE version=? AND expires_us IS NULL`, leaseTime.Microseconds(), d.version)
@@ -121,33 +114,42 @@ func (s sweeper) sweep(ctx context.Context) error {
 	}
 }
 
-// remove deletes a version if an SQL condition holds and no file names it. It first makes the expiry
-// negative, so that nothing can renew or publish the version, even if the clock is set back.
-func (s sweeper) remove(ctx context.Context, version []byte, condition string) error {
-	ended, err := s.db.exec(ctx, `UPDATE nines_file_versions SET expires_us=-1-ABS(COALESCE(expires_us,0))
-		WHERE version=? AND `+condition+` AND NOT `+isNamed, version)
-	if err != nil || !ended {
+// among returns the condition that a row has one of versions, which are the next arguments.
+func among(versions []any) string {
+	return `version IN (?` + strings.Repeat(",?", len(versions)-1) + `)`
+}
+
+// remove deletes each version for which an SQL condition holds and that no file names. It first
+// makes the expiry negative, so that nothing can renew or publish it, even if the clock is set back.
+func (s sweeper) remove(ctx context.Context, condition string, versions ...any) error {
+	found, err := s.db.exec(ctx, `UPDATE nines_file_versions SET expires_us=-1-ABS(COALESCE(expires_us,0))
+		WHERE `+among(versions)+` AND `+condition+` AND NOT `+isNamed, versions...)
+	if err != nil || !found {
 		return err
 	}
-	if err := s.deleteChunks(ctx, version, sweepBatch); err != nil {
+	ended, err := query(ctx, s.db, scanValue[any], `SELECT version FROM nines_file_versions
+		WHERE expires_us<0 AND `+among(versions)+` AND NOT `+isNamed, versions...)
+	if err != nil || len(ended) == 0 {
 		return err
 	}
-	_, err = s.db.exec(ctx, `DELETE FROM nines_file_versions WHERE version=?`, version)
+	if err = s.deleteChunks(ctx, sweepBatch, ended...); err == nil {
+		_, err = s.db.exec(ctx, `DELETE FROM nines_file_versions WHERE `+among(ended), ended...)
+	}
 	return err
 }
 
-// deleteChunks deletes all chunks of a version, at most batch in one statement.
-func (s sweeper) deleteChunks(ctx context.Context, version []byte, batch int64) error {
+// deleteChunks deletes all chunks of versions, at most batch of each in one statement.
+func (s sweeper) deleteChunks(ctx context.Context, batch int64, versions ...any) error {
 	for {
 		began := time.Now()
 		first, err := query(ctx, s.db, scanValue[int64],
-			`SELECT n FROM nines_file_chunks WHERE version=? ORDER BY n LIMIT 1`, version)
+			`SELECT n FROM nines_file_chunks WHERE `+among(versions)+` ORDER BY n LIMIT 1`, versions...)
 		if err != nil || len(first) == 0 {
 			return err
 		}
 		_, err = s.db.paced(ctx, chunkSize, func() (bool, error) {
-			return s.db.exec(ctx, `DELETE FROM nines_file_chunks WHERE version=? AND n<?`,
-				version, first[0]+batch)
+			return s.db.exec(ctx, `DELETE FROM nines_file_chunks WHERE n<? AND `+among(versions),
+				append([]any{first[0] + batch}, versions...)...)
 		})
 		if err != nil {
 			return err

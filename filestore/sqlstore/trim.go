@@ -30,7 +30,7 @@ type trimmer struct {
 type oldVersion struct {
 	version, key string
 	chunks       int64
-	found, due   time.Time
+	found        time.Time
 	foundMicros  int64 // by the database's clock
 }
 
@@ -64,7 +64,7 @@ func (t *trimmer) collect(ctx context.Context) error {
 		return nil
 	}
 	found, err := query(ctx, t.db, func(rows *sql.Rows) (v oldVersion, err error) {
-		v.found, v.due = time.Now(), time.Now().Add(trimDelay)
+		v.found = time.Now()
 		err = rows.Scan(&v.version, &v.key, &v.chunks, &v.foundMicros)
 		return v, err
 	}, `SELECT version,name,`+chunkCount+`,{now}
@@ -87,34 +87,49 @@ func (t *trimmer) trim(ctx context.Context) error {
 	for _, v := range t.old {
 		excess += v.chunks
 	}
-	for i, v := range t.old {
-		if excess <= 0 || time.Now().Before(v.due) {
-			continue
-		}
-		// Holds come first, because a download has its pin before it leaves its hold.
-		if held, err := t.held(ctx, v); held || err != nil {
-			return cmp.Or(err, backoff.Sleep(ctx, min(time.Since(v.found)/20, 10*time.Second)))
-		}
-		t.old[i].due = time.Now().Add(trimDelay)
-		pinned, err := t.db.hasLease(ctx, v.version, "expires_us>{now}")
-		if err == nil && !pinned {
-			if err = t.remove(ctx, []byte(v.version), "1=1"); err == nil {
-				excess, t.old[i].chunks = excess-v.chunks, 0
-				wake.Send(t.meter.changed)
+	if excess <= 0 || time.Since(t.old[0].found) < trimDelay {
+		return nil
+	}
+	free, err := t.unneeded(ctx)
+	if len(free) == 0 {
+		return cmp.Or(err, backoff.Sleep(ctx, min(time.Since(t.old[0].found)/20, trimDelay)))
+	}
+	defer wake.Send(t.meter.changed)
+	// Small versions go in batches, because one trimmer must keep up with many writers.
+	var batch []any
+	for i, chunks := 0, int64(0); i < len(free) && excess > 0; i++ {
+		batch, chunks = append(batch, []byte(free[i].version)), chunks+free[i].chunks
+		if chunks >= min(sweepBatch, excess) || i == len(free)-1 {
+			if err := t.remove(ctx, "1=1", batch...); err != nil {
+				return err
 			}
-		}
-		if err != nil {
-			return err
+			for _, v := range free[i+1-len(batch) : i+1] {
+				v.chunks = 0
+			}
+			excess, batch, chunks = excess-chunks, nil, 0
 		}
 	}
 	return nil
 }
 
-// held reports whether a download without a pin may need v, or any version that was found later.
-func (t *trimmer) held(ctx context.Context, v oldVersion) (bool, error) {
+// unneeded returns the old versions that no download needs now or can need later.
+func (t *trimmer) unneeded(ctx context.Context) (free []*oldVersion, _ error) {
+	began := time.Now()
 	if safe, err := (canary{t.db}).survives(ctx); !safe {
-		return true, err
+		return nil, err
 	}
-	return t.db.hasLease(ctx, holdPrefix, "expires_us>{now} AND expires_us<=?",
-		v.foundMicros+(trimDelay+leaseTime).Microseconds())
+	// Holds come first, because a download has its pin before it leaves its hold.
+	holds, holdErr := query(ctx, t.db, scanValue[int64], `SELECT expires_us FROM nines_file_versions
+		WHERE version<? AND name=? AND expires_us>{now} ORDER BY 1`, []byte("!~"), []byte(holdPrefix))
+	// A version has 26 bytes, and its pins have a suffix.
+	pins, err := query(ctx, t.db, scanValue[string], `SELECT DISTINCT SUBSTR(version,1,26)
+		FROM nines_file_versions WHERE LENGTH(version)>26 AND expires_us>{now}`)
+	err = cmp.Or(holdErr, err)
+	for i, v := range t.old {
+		held := len(holds) > 0 && holds[0] <= v.foundMicros+(trimDelay+leaseTime).Microseconds()
+		if err == nil && !held && began.Sub(v.found) >= trimDelay && !slices.Contains(pins, v.version) {
+			free = append(free, &t.old[i])
+		}
+	}
+	return free, err
 }

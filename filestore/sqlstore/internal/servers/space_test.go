@@ -242,3 +242,29 @@ func TestPinLastsFromProgressToTheEnd(t *testing.T) {
 		})
 	}
 }
+
+// deleteMany deletes n files that count as two chunks each.
+func deleteMany(t *testing.T, s *filestore.Store, db *nines.DB, n int) {
+	expiringtest.Exec(t, db, fmt.Sprintf(`WITH RECURSIVE s(i) AS (SELECT 1 UNION SELECT i+1 FROM s WHERE i<%d)
+		INSERT INTO nines_files SELECT CAST(i AS blob),CAST(printf('%%026d',i) AS blob),0,'',0,'',NULL FROM s;
+		INSERT INTO nines_file_versions SELECT version,name,NULL FROM nines_files;
+		INSERT INTO nines_file_chunks SELECT version,n,'x' FROM nines_files,(SELECT 0 n UNION SELECT 1)`, n))
+	for i := range n {
+		require.NoError(t, s.Delete(t.Context(), fmt.Sprint(i+1)))
+	}
+}
+
+// One goroutine deletes what all of a store's writers replace, with seven statements for each file.
+func TestDeletionTakesFarFewerStatementsThanWriting(t *testing.T) {
+	simulate(t, func(t *testing.T, db *nines.DB) {
+		var statements atomic.Int64
+		s := openWith(t, sqlstore.Config{DB: observed{db, func(context.Context, string) { statements.Add(1) }}})
+		deleteMany(t, s, db, 200)
+		statements.Store(0)
+		time.Sleep(2 * time.Second)
+		expiringtest.Exec(t, db, `INSERT INTO nines_files
+			SELECT name,version,0,'',0,'',NULL FROM nines_file_versions WHERE name=CAST(5 AS blob)`)
+		require.Equal(t, 64+2, chunksAMinuteLater(t, db), "32 MiB and the restored file")
+		require.Less(t, statements.Load(), int64(100))
+	})
+}

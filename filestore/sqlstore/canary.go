@@ -7,9 +7,9 @@ import (
 
 const canaryPrefix, quarantinePrefix = "!canary", "!quarantine"
 
-// A canary detects stores of release 0.1.2, whose downloads have no hold or pin. It is a row of
-// nines_file_versions with an expiry of zero. Our sweep leaves it alone, but such a store deletes it
-// when it opens, and then at least once per sweepInterval.
+// A canary detects stores whose downloads have no hold or pin: those of release 0.1.2, and those
+// with Config.KeepUnused. It is a row of nines_file_versions with an expiry of zero. Only such a
+// store deletes it, when it opens and then at least once per sweepInterval.
 //
 // A new canary proves nothing yet, unless the tables are new too. It therefore comes with a
 // quarantine, which is a lease that nobody renews.

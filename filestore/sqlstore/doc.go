@@ -23,14 +23,15 @@
 // replaced or deleted exceeds both 32 MiB and a quarter of the files' size, the store deletes the
 // oldest within seconds. Downloads of files in chunks therefore record themselves in the database:
 // those that begin within a second share two small writes, for which Get waits at most 250 ms, and a
-// longer download adds two more. A download whose record the database refuses, delays by seconds or
-// loses may get ErrPrecondition, unless the stores that write set Config.KeepUnused. Set it if any
-// reader's database user may not write. On SQLite, a transaction that queries, then downloads such a
-// file and then writes must lock at its start (_txlock=immediate).
+// longer download adds two more. In a SQLite pool of several connections, only the longer download
+// writes. A transaction there that reads before it writes needs _txlock=immediate, as it does beside
+// any other writer. If a record is lost or is seconds late, another store may delete the version, and
+// Read returns ErrPrecondition. Config.KeepUnused turns all of this off; set it on the writers if a
+// reader's database user may not write.
 //
 // Nothing goes sooner for about an hour after a store of release 0.1.2 was open on the database,
 // after a process ended without Close within two seconds of starting a download, or after the first
-// use of tables that another tool created.
+// use of tables that another tool created. Writers that saturate the database outrun the deletion.
 //
 // A Put that fails deletes its chunks. It waits up to 10 s for that unless its context has ended,
 // and Close up to 1 s. If the database refuses, the store keeps trying while it is open. A Put that

@@ -58,9 +58,13 @@ func (d *driver) Get(
 	}
 	if r.Size > chunkSize {
 		reading, unpin := context.WithCancel(ctx)
-		pin := newLease(r.Version + rand.Text()[:6])
-		context.AfterFunc(reading, leaveHold)
-		d.spawn(func() { d.holder.pin(reading, pin, key, leaveHold) })
+		var pin lease
+		if !d.sweeper.keep {
+			pin = newLease(r.Version + rand.Text()[:6])
+			d.trimmer.reading.Store(reading, r.Version)
+			context.AfterFunc(reading, func() { leaveHold(); d.trimmer.reading.Delete(reading) })
+			d.spawn(func() { d.holder.pin(reading, pin, key, leaveHold) })
+		}
 		return &download{ctx, d.db, key, newLease(r.Version), pin, unpin, r.Size, start, end, nil}, r.Object, nil
 	}
 	if int64(len(r.content)) != r.Size {
@@ -97,7 +101,7 @@ func (d *download) Read(b []byte) (int, error) {
 
 func (d *download) fetch() error {
 	_ = d.lease.renew(d.ctx, d.db) // A database that takes no writes can still serve the file.
-	if time.Since(d.pin.renewed) >= renewInterval && !d.pin.extend(d.ctx, d.db) {
+	if d.pin.version != nil && time.Since(d.pin.renewed) >= renewInterval && !d.pin.extend(d.ctx, d.db) {
 		_ = d.pin.create(d.ctx, d.db, d.key) // It has expired, or a failover has lost it.
 	}
 	n := d.pos / chunkSize

@@ -27,6 +27,7 @@ type hold struct {
 // A holder places the holds and pins of one store.
 type holder struct {
 	*driver
+	off     bool          // join places no holds
 	turn    chan struct{} // has a value while retry is writing
 	joining sync.Mutex
 	current *hold // takes new downloads
@@ -34,6 +35,9 @@ type holder struct {
 
 // join adds a download to the current hold, and waits until that is placed.
 func (r *holder) join(ctx context.Context) (leave func()) {
+	if r.off {
+		return func() {}
+	}
 	r.joining.Lock()
 	h := r.current
 	if h == nil {

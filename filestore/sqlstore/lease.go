@@ -53,8 +53,9 @@ func (l *lease) extend(ctx context.Context, db database) bool {
 
 // A sweeper deletes unused chunks. Any number of them may work on one database.
 type sweeper struct {
-	db  database
-	log *slog.Logger
+	db   database
+	log  *slog.Logger
+	keep bool // Config.KeepUnused
 }
 
 func (s sweeper) run(ctx context.Context) {
@@ -65,8 +66,9 @@ func (s sweeper) run(ctx context.Context) {
 		if backoff.Sleep(ctx, backoff.Delay(0, sweepInterval, sweepInterval)) != nil {
 			return
 		}
-		// The quarantine should be over before a trimmer needs it. The sweep reports a failing database.
-		_, _ = canary{s.db}.survives(ctx)
+		if !s.keep { // The quarantine should be over before a trimmer needs it.
+			_, _ = canary{s.db}.survives(ctx) // The sweep reports a failing database.
+		}
 	}
 }
 
@@ -89,10 +91,14 @@ func (s sweeper) sweep(ctx context.Context) error {
 		err = rows.Scan(&d.version, &d.leased, &d.named)
 		return d, err
 	}
+	expired := "expires_us<={now}"
+	if !s.keep {
+		expired += " AND expires_us<>0" // not a canary
+	}
 	for {
 		page, err := query(ctx, s.db, scan, `SELECT version,expires_us IS NOT NULL,`+isNamed+`
 			FROM nines_file_versions
-			WHERE expires_us<={now} AND expires_us<>0 OR (expires_us IS NOT NULL)=(`+isNamed+`) LIMIT 1000`)
+			WHERE `+expired+` OR (expires_us IS NOT NULL)=(`+isNamed+`) LIMIT 1000`)
 		if err != nil || len(page) == 0 {
 			return err
 		}

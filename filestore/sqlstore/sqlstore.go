@@ -14,6 +14,7 @@ import (
 
 	"github.com/nines-go/nines/filestore"
 	"github.com/nines-go/nines/internal/connbudget"
+	"github.com/nines-go/nines/internal/dialect"
 	"github.com/nines-go/nines/internal/expiring"
 	"github.com/nines-go/nines/internal/migrate"
 	"github.com/nines-go/nines/internal/nilcheck"
@@ -44,8 +45,8 @@ type Config struct {
 	// WarnSize is the total size of the files, in bytes, above which Store.Check returns a warning.
 	// The default is 5 GiB, and a negative value turns the warning off.
 	WarnSize int64
-	// KeepUnused leaves the content that this store replaces or deletes in the database for an hour,
-	// even if it takes much room and no download needs it.
+	// KeepUnused makes all stores on the database keep replaced and deleted content for its hour,
+	// however much room it takes. The downloads of this store then need no records.
 	KeepUnused bool
 }
 
@@ -70,11 +71,13 @@ func Open(ctx context.Context, cfg Config) (*filestore.Store, error) {
 	d := &driver{db: database{Table: table, bulk: make(chan time.Time, 1)}, signer: cfg.Signer}
 	d.db.bulk <- time.Time{}
 	background := database{Table: table, bulk: d.db.bulk, background: true}
-	d.sweeper = sweeper{background, cmp.Or(cfg.Logger, slog.Default())}
+	d.sweeper = sweeper{background, cmp.Or(cfg.Logger, slog.Default()), cfg.KeepUnused}
 	d.meter = &meter{db: background, warnSize: cmp.Or(cfg.WarnSize, 5<<30), changed: make(chan struct{}, 1)}
-	d.trimmer = &trimmer{sweeper: d.sweeper, meter: d.meter, keep: cfg.KeepUnused}
+	d.trimmer = &trimmer{sweeper: d.sweeper, meter: d.meter}
 	d.holder = &holder{driver: d, turn: make(chan struct{}, 1)}
-	if table.Created {
+	// On SQLite, a write on another connection fails a transaction that has read but not yet written.
+	d.holder.off = cfg.KeepUnused || table.Dialect == dialect.SQLite && connbudget.Size(cfg.DB) != 1
+	if table.Created && !cfg.KeepUnused {
 		_ = canary{d.db}.place(connbudget.Housekeeping(ctx)) // A missing canary is replaced later.
 	}
 	d.open, d.stop = context.WithCancel(connbudget.Housekeeping(context.WithoutCancel(ctx)))

@@ -22,7 +22,7 @@ const (
 type trimmer struct {
 	sweeper
 	meter   *meter
-	keep    bool         // Config.KeepUnused
+	reading sync.Map     // the version of each download of this store, by its context
 	changed sync.Map     // the set of keys that collect has yet to look at
 	old     []oldVersion // oldest first
 }
@@ -125,6 +125,9 @@ func (t *trimmer) unneeded(ctx context.Context) (free []*oldVersion, _ error) {
 	pins, err := query(ctx, t.db, scanValue[string], `SELECT DISTINCT SUBSTR(version,1,26)
 		FROM nines_file_versions WHERE LENGTH(version)>26 AND expires_us>{now}`)
 	err = cmp.Or(holdErr, err)
+	for _, version := range t.reading.Range {
+		pins = append(pins, version.(string))
+	}
 	for i, v := range t.old {
 		held := len(holds) > 0 && holds[0] <= v.foundMicros+(trimDelay+leaseTime).Microseconds()
 		if err == nil && !held && began.Sub(v.found) >= trimDelay && !slices.Contains(pins, v.version) {

@@ -2,6 +2,7 @@ package servers
 
 import (
 	"context"
+	"io"
 	"path/filepath"
 	"strings"
 	"sync/atomic"
@@ -12,6 +13,7 @@ import (
 
 	"github.com/nines-go/nines"
 	"github.com/nines-go/nines/filestore/sqlstore"
+	"github.com/nines-go/nines/internal/bubble"
 	"github.com/nines-go/nines/internal/expiring/expiringtest"
 	"github.com/nines-go/nines/internal/timing"
 )
@@ -39,7 +41,11 @@ func TestDownloadInsideATransactionOfSQLite(t *testing.T) {
 			defer tx.Rollback()
 			_, err = tx.Exec(statement)
 			require.NoError(t, err)
-			_, err = s.ReadFile(timing.Context(t), "k")
+			r, _, err := s.Get(timing.Context(t), "k", nil)
+			require.NoError(t, err)
+			defer r.Close()
+			time.Sleep(1200 * time.Millisecond) // The store begins to write a pin.
+			_, err = io.ReadAll(r)
 			require.NoError(t, err)
 			require.Equal(t, 1, expiringtest.Count(t, db, `pragma_busy_timeout WHERE timeout=600000`))
 		})
@@ -64,5 +70,38 @@ func TestDownloadsLeaveThePoolFreeWhileWritesHang(t *testing.T) {
 		}
 		time.Sleep(time.Minute)
 		require.EqualValues(t, 2, hanging.Load())
+	})
+}
+
+// SQLite refuses the first write of a transaction if another connection has written since it read.
+func TestDownloadLeavesADeferredTransactionAbleToWrite(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		db := patientSQLite(t, "wal")
+		s := open(t, db)
+		write(t, s, "k", random(chunk+1))
+		requireContent(t, s, "k", random(chunk+1))
+		tx, err := db.Begin()
+		require.NoError(t, err)
+		defer tx.Rollback()
+		require.NoError(t, tx.QueryRow(`SELECT COUNT(*) FROM nines_files`).Scan(new(int)))
+		time.Sleep(2 * time.Second)
+		requireContent(t, s, "k", random(chunk+1))
+		_, err = tx.Exec(`CREATE TABLE orders (n)`)
+		require.NoError(t, err)
+	})
+}
+
+func TestStoreKeepsWhatItReadsWithoutAnyRecord(t *testing.T) {
+	simulate(t, func(t *testing.T, db *nines.DB) {
+		s := open(t, db)
+		writeHuge(t, s, db, "k")
+		expiringtest.Exec(t, db, `CREATE TRIGGER no_room BEFORE INSERT ON nines_file_versions
+			BEGIN SELECT RAISE(ABORT,'full'); END`)
+		r, _, err := s.Get(t.Context(), "k", nil)
+		require.NoError(t, err)
+		require.NoError(t, s.Delete(t.Context(), "k"))
+		require.Equal(t, 70, chunksAMinuteLater(t, db))
+		require.NoError(t, r.Close())
+		require.Zero(t, chunksAMinuteLater(t, db))
 	})
 }

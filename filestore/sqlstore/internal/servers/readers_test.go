@@ -128,10 +128,17 @@ func TestOldVersionsStayUntilAnHourAfterAnOldRelease(t *testing.T) {
 
 func TestKeepUnused(t *testing.T) {
 	simulate(t, func(t *testing.T, db *nines.DB) {
-		s := openWith(t, sqlstore.Config{DB: db, KeepUnused: true})
-		writeHuge(t, s, db, "k")
-		require.NoError(t, s.Delete(t.Context(), "k"))
-		require.Equal(t, 70, chunksAMinuteLater(t, db))
+		other, s := open(t, db), openWith(t, sqlstore.Config{DB: db, KeepUnused: true})
+		writeHuge(t, s, db, "a")
+		writeHuge(t, s, db, "b")
+		r, _, err := s.Get(t.Context(), "a", nil)
+		require.NoError(t, err)
+		defer r.Close()
+		time.Sleep(20 * time.Second)
+		require.Equal(t, 2, expiringtest.Count(t, db, `nines_file_versions`), "no canary, hold or pin")
+		require.NoError(t, other.Delete(t.Context(), "a"))
+		require.NoError(t, s.Delete(t.Context(), "b"))
+		require.Equal(t, 140, chunksAMinuteLater(t, db))
 	})
 }
 
@@ -143,7 +150,7 @@ func TestPinOutlivesItsHoldButNotItsDownloadInSpiteOfErrors(t *testing.T) {
 		writeHuge(t, s, db, "other")
 		expiringtest.Exec(t, db, `CREATE TRIGGER lost AFTER INSERT ON nines_file_versions
 			WHEN length(new.version)=32 BEGIN SELECT RAISE(FAIL,'lost reply'); END`)
-		r, _, err := s.Get(t.Context(), "read", nil)
+		r, _, err := open(t, db).Get(t.Context(), "read", nil)
 		require.NoError(t, err)
 		require.NoError(t, s.Delete(t.Context(), "read"))
 		require.NoError(t, s.Delete(t.Context(), "other"))

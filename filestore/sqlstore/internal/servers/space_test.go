@@ -227,7 +227,7 @@ func TestPinLastsFromProgressToTheEnd(t *testing.T) {
 		simulate(t, func(t *testing.T, db *nines.DB) {
 			s := open(t, db)
 			writeHuge(t, s, db, "k")
-			r, _, err := s.Get(t.Context(), "k", nil)
+			r, _, err := open(t, db).Get(t.Context(), "k", nil)
 			require.NoError(t, err)
 			defer r.Close()
 			time.Sleep(6 * time.Minute)

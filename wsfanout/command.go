@@ -23,10 +23,11 @@ import (
 // node does not confirm within 10 s, or runs a release without this feature, the error wraps
 // ErrUnreachable and names it. The remaining nodes have then applied the call.
 //
-// For up to 3 s after this hub starts or a node joins, the call also asks the unknown nodes whether
-// they run a hub, which takes one round trip. It waits for a silent node until those 3 s end, but
-// for no more than half of the time that ctx has left, and that node then misses the call. A node
-// without a hub is silent if it runs release 0.1.2 or older, or if the [Transport] lacks Request.
+// For 3 s after this hub starts or a node joins, or longer on slow links through the database, the
+// call also asks the unknown nodes whether they run a hub, which takes one round trip. It waits for
+// a silent node until that time ends, but for no more than half of the time that ctx has left, and
+// that node then misses the call. A node without a hub is silent if it runs release 0.1.2 or older,
+// or if the [Transport] lacks Request.
 func (h *Hub) SubscribeUser(ctx context.Context, user string, topics ...string) error {
 	return h.commands.commandUser(ctx, "subscribe", &command{Op: opSubscribe, User: user, Topics: topics})
 }

@@ -137,7 +137,7 @@ func (s *source) problems(t *topology) (all []problem) {
 	switch {
 	case v.isMaster:
 	case v.lacksPosition() && !measured:
-		add("make positions available or set LagQuery; see Topologies in docs/dbrouter.md",
+		add("make positions available or set LagQuery; see docs/topologies.md",
 			"its position and lag are unknown, so MaxLag is not enforced, reads may go back in time, "+
 				"and sessions read from the master after a write: %v", v.posErr)
 	case v.minPos != nil && v.minPos.Timeline() < master.Timeline():

@@ -64,8 +64,9 @@ func (d *dialer) maySettle(resolved, tried bool) bool {
 			return false
 		}
 	}
-	// An acknowledgement alone is not enough, because its sender may be starting too.
-	return overdue >= 0 || resolved && works || d.first.acknowledged && tried && !d.gossipIsAhead()
+	// An acknowledgement alone is not enough: its sender may be starting too, and enters the view
+	// only when its link is up.
+	return overdue >= 0 || (resolved && works || d.first.acknowledged && tried) && !d.gossipIsAhead()
 }
 
 // mayStillJoin reports whether a listed process is missing from the view, and the speed of the

@@ -3,6 +3,7 @@ package wsfanout_test
 import (
 	"context"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"net"
 	"net/rpc"
@@ -381,11 +382,12 @@ func (f *fleet) finish(ws ...*watcher) {
 			return true
 		})
 		w.mu.Lock()
-		require.Empty(f.t, w.faults[:min(len(w.faults), 5)], "client %d", k)
+		faults, next := w.faults, maps.Clone(w.next)
+		w.mu.Unlock() // A failure closes the client, whose callbacks need the lock.
+		require.Empty(f.t, faults[:min(len(faults), 5)], "client %d", k)
 		for i := range f.topics {
-			require.Equal(f.t, f.db.count(topicName(i)), w.next[topicName(i)], "client %d, topic %d, complete %v", k, i, ok)
+			require.Equal(f.t, f.db.count(topicName(i)), next[topicName(i)], "client %d, topic %d, complete %v", k, i, ok)
 		}
-		w.mu.Unlock()
 	}
 }
 

@@ -74,7 +74,7 @@ func connectionsAreReplaced(t *testing.T, e engine, dsn string, reset bool) {
 		}
 	}
 	timing.Eventually(t, func() bool { s := session(); return s != before && s != "" || moved() }, "it has a new session")
-	require.False(t, moved())
+	require.False(t, moved(), "%+v", []election.Stats{a.Stats(), nodes[1].Stats(), nodes[2].Stats()})
 	require.Equal(t, term, a.State().Term)
 	require.Equal(t, reset, a.Stats().LockLosses > 0 || ended.Load() > 0, "whether the session was lost")
 	require.Zero(t, nodes[1].Stats().Revokes+nodes[2].Stats().Revokes)

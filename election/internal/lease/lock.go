@@ -55,7 +55,8 @@ var (
 // lockSQL holds the statements of one dialect. All except session take the lock's two keys.
 type lockSQL struct {
 	try     string // takes the leader's lock without waiting
-	probe   string // takes a follower's lock without waiting
+	probe   string // takes a follower's lock without waiting; PostgreSQL only
+	owner   string // returns the session number of the lock's owner, or NULL; MySQL only
 	wait    string // takes a follower's lock with a timeout; MySQL only
 	unlock  string // frees the lock that probe or wait took
 	session string // returns the server identity and the session number
@@ -75,7 +76,7 @@ func (l *Lock) statements() lockSQL {
 	const name = `CONCAT('nines.',?,'.',?)`
 	return lockSQL{
 		try:     `SELECT GET_LOCK(` + name + `,0)=1`,
-		probe:   `SELECT GET_LOCK(` + name + `,0)=1`,
+		owner:   `SELECT IS_USED_LOCK(` + name + `)`,
 		wait:    `SELECT GET_LOCK(` + name + `,2)=1`,
 		unlock:  `SELECT RELEASE_LOCK(` + name + `)=1`,
 		session: `SELECT ` + l.Store.identity() + `, CONNECTION_ID()`,
@@ -234,13 +235,11 @@ func (l *Lock) wait(ctx context.Context, c *sql.Conn, term uint64, session strin
 		return err
 	}
 	stmts := l.statements()
-	free, err := queryBool(ctx, c, stmts.probe, keys...)
-	if err == nil && free {
+	held, err := l.heldBy(ctx, c, session, keys)
+	if err == nil && !held {
 		// The session ended before the wait began, as when all connections are reset at once. Give
 		// a holder that is still alive the time to update the row.
-		if _, err = queryBool(ctx, c, stmts.unlock, keys...); err == nil {
-			err = backoff.Sleep(ctx, l.Store.Timeout(holderReportTime))
-		}
+		err = backoff.Sleep(ctx, l.Store.Timeout(holderReportTime))
 	}
 	if err != nil {
 		return err
@@ -259,6 +258,22 @@ func (l *Lock) wait(ctx context.Context, c *sql.Conn, term uint64, session strin
 		err = errSessionChanged
 	}
 	return err
+}
+
+// heldBy reports whether the leader's session has the lock. MySQL has no shared locks, so one that
+// is taken may be another follower's.
+func (l *Lock) heldBy(ctx context.Context, c *sql.Conn, session string, keys []any) (bool, error) {
+	stmts := l.statements()
+	if l.Store.Dialect == dialect.MySQL {
+		var owner sql.NullString
+		err := c.QueryRowContext(ctx, stmts.owner, keys...).Scan(&owner)
+		return session == core.SessionServer(session)+"#"+owner.String, err
+	}
+	free, err := queryBool(ctx, c, stmts.probe, keys...)
+	if err == nil && free {
+		_, err = queryBool(ctx, c, stmts.unlock, keys...)
+	}
+	return !free, err
 }
 
 // waitBriefly waits for the lock for at most two seconds and reports whether it got it.

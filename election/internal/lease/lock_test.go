@@ -96,3 +96,30 @@ func TestHolderNoticesASilentSession(t *testing.T) {
 func newLock(s *lease.Store) *lease.Lock {
 	return lease.NewLock(s, func() time.Duration { return 100 * time.Millisecond })
 }
+
+// After a reset of all connections, another follower has MySQL's exclusive lock for a moment. Its
+// release must not cut short the time that the holder gets to report its new session.
+func TestAFollowersLockIsNotTakenForTheHolders(t *testing.T) {
+	t.Parallel()
+	p, ctx := mariadbAt(t, ""), timing.Context(t)
+	other, waiter := newLock(p.store(time.Second)), newLock(p.store(time.Second))
+	defer waiter.Close()
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	holding, release := context.WithCancel(ctx)
+	defer release()
+	taken := make(chan string, 1)
+	wg.Go(func() {
+		defer close(taken)
+		_ = other.Hold(holding, 7, func(session string) { taken <- session }, func() {})
+	})
+	ended := <-taken + "000"
+	// A server that has just started makes Wait fail at once.
+	timing.Eventually(t, func() bool {
+		short, cancel := context.WithTimeout(ctx, 450*time.Millisecond)
+		defer cancel()
+		defer time.AfterFunc(200*time.Millisecond, release).Stop()
+		require.Error(t, waiter.Wait(short, 7, ended))
+		return short.Err() != nil
+	})
+}

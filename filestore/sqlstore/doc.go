@@ -22,12 +22,14 @@
 // Content that no download needs goes sooner if there is much of it. When what one open store has
 // replaced or deleted exceeds both 32 MiB and a quarter of the files' size, the store deletes the
 // oldest within seconds. Downloads of files in chunks therefore record themselves in the database:
-// those that begin within a second share two small writes, for which Get waits at most 250 ms, and a
-// longer download adds two more. In a SQLite pool of several connections, only the longer download
-// writes. A transaction there that reads before it writes needs _txlock=immediate, as it does beside
-// any other writer. If a record is lost or is seconds late, another store may delete the version, and
-// Read returns ErrPrecondition. Config.KeepUnused turns all of this off; set it on the writers if a
-// reader's database user may not write.
+// those that begin within a second share two small writes, for which Get waits at most 250 ms, and
+// a longer download adds two more.
+//
+// In a SQLite pool of several connections, only the longer download writes. A transaction there
+// that reads before it writes needs _txlock=immediate, as it does beside any other writer. If a
+// record is lost or is seconds late, another store may delete the version, and Read returns
+// ErrPrecondition. Config.KeepUnused turns all of this off; set it on the writers if a reader's
+// database user may not write.
 //
 // Nothing goes sooner for about an hour after a store of release 0.1.2 was open on the database,
 // after a process ended without Close within two seconds of starting a download, or after the first

@@ -16,7 +16,7 @@ const (
 	pinDelay   = time.Second            // A shorter download needs only its hold.
 )
 
-// A hold keeps the trimmers of all nodes from every version that loses its name from now on. It
+// A hold prevents the early deletion of every version that is replaced or deleted from now on. It
 // protects the downloads that a store begins within pinDelay, until each has ended or has a pin,
 // even if the process stalls. It is a lease without chunks, so it expires if the process dies.
 type hold struct {
@@ -97,7 +97,7 @@ func (r *holder) release(ctx context.Context, row lease, written bool) {
 // newMark returns a lease for a row that stands for no content. No version starts with "!".
 func newMark(prefix string) lease { return newLease(prefix + rand.Text()[:16]) }
 
-// pin keeps the trimmers of all nodes from one version until reading ends, and then needs no hold.
+// pin prevents the early deletion of one version until reading ends, in place of the hold.
 // A pin is a lease without chunks, whose version is the pinned one with a random suffix.
 func (r *holder) pin(reading context.Context, pin lease, key string, leaveHold func()) {
 	reading, cancel := context.WithCancel(reading)

@@ -47,7 +47,8 @@ func TestChunks(t *testing.T) {
 	})
 }
 
-// A release's download outlasts the early deletion of unused content, whoever created the tables.
+// Early deletion keeps the content that an old release is reading, regardless of which version
+// created the tables.
 func TestChunksOfAnOldReader(t *testing.T) {
 	inBothOrders(t, since(t, 4), func(s scenario, first, _ *version) {
 		startReader := sync.OnceValue(func() func() {

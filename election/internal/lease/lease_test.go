@@ -17,6 +17,7 @@ import (
 	"github.com/nines-go/nines/election"
 	"github.com/nines-go/nines/election/internal/core"
 	"github.com/nines-go/nines/election/internal/lease"
+	"github.com/nines-go/nines/internal/connbudget"
 	"github.com/nines-go/nines/internal/dialect"
 	"github.com/nines-go/nines/internal/lab"
 	"github.com/nines-go/nines/internal/migrate"
@@ -393,6 +394,17 @@ func TestEscalate(t *testing.T) {
 func escalate(t *testing.T, p testDB) {
 	s, db := p.store(time.Second), p.open()
 	defer s.Close()
+	// Beside another part, consecutive calls of the Store alternate between two connections.
+	s.DB.(*sqlx.DB).SetMaxOpenConns(16)
+	other := connbudget.Join(s.DB, 0)
+	defer other.Close()
+	first, err := s.Share().Take(timing.Context(t))
+	require.NoError(t, err)
+	second, err := other.Take(timing.Context(t))
+	require.NoError(t, err)
+	first.Release()
+	second.Release()
+
 	term := take(t, s, "a/1")
 	tx, err := db.Begin()
 	require.NoError(t, err)
@@ -400,11 +412,17 @@ func escalate(t *testing.T, p testDB) {
 	ok, err := s.Fence(t.Context(), tx, term, "a/1")
 	require.NoError(t, err)
 	require.True(t, ok)
+	if p.d == dialect.Postgres { // only the candidate may end the transaction
+		_, err = tx.Exec(`SET LOCAL idle_in_transaction_session_timeout=0`)
+		require.NoError(t, err)
+	}
 	row, err := s.Poll(t.Context())
 	require.NoError(t, err)
-	stop := s.Escalate(t.Context())
-	takeOver(t, s, row)
-	stop()
+	timing.Eventually(t, func() bool {
+		got := s.Take(t.Context(), core.Acquire{Row: row, Holder: "b/1", Escalate: true}, still)
+		require.Contains(t, []core.Outcome{core.Granted, core.Blocked}, got.Outcome, got.Err)
+		return got.Outcome == core.Granted
+	}, "the takeover succeeds")
 	require.Error(t, tx.Commit())
 }
 

@@ -13,6 +13,7 @@ import (
 	"context"
 	"database/sql"
 	"errors"
+	"fmt"
 	"strconv"
 	"strings"
 	"sync/atomic"
@@ -230,7 +231,12 @@ var errRowChanged = errors.New("the lease is held")
 // the previous one and at least the database's clock in milliseconds (rule Number). The error is
 // set for the outcomes Blocked, Unknown and Failed.
 func (s *Store) Acquire(ctx context.Context, o core.Row, holder string, clock func() core.Now) (AcquireResult, error) {
-	began := clock()
+	return s.attempt(ctx, core.Acquire{Row: o, Holder: holder}, clock)
+}
+
+// attempt is like Acquire. With a.Escalate, it also ends the sessions that block it.
+func (s *Store) attempt(ctx context.Context, a core.Acquire, clock func() core.Now) (AcquireResult, error) {
+	o, began := a.Row, clock()
 	got, err := withNumberedConn(ctx, s.pin, func(c *sql.Conn, n uint64) (AcquireResult, error) {
 		run, _, err := s.serverRun(ctx, c, n)
 		if err != nil {
@@ -239,7 +245,7 @@ func (s *Store) Acquire(ctx context.Context, o core.Row, holder string, clock fu
 		if o.Conn != 0 && o.Conn != run {
 			return AcquireResult{Outcome: core.Lost}, nil // the server may have restarted since o was read
 		}
-		return s.acquire(ctx, c, o, holder, clock)
+		return s.acquire(ctx, c, a, clock)
 	})
 	if errors.Is(err, errStuck) { // the abandoned call may still commit
 		got = AcquireResult{Outcome: core.Unknown, Identity: o.Identity, Sent: began}
@@ -251,10 +257,16 @@ func (s *Store) Acquire(ctx context.Context, o core.Row, holder string, clock fu
 	return got, err
 }
 
-func (s *Store) acquire(ctx context.Context, c *sql.Conn, o core.Row, holder string, clock func() core.Now) (AcquireResult, error) {
+func (s *Store) acquire(ctx context.Context, c *sql.Conn, a core.Acquire, clock func() core.Now) (AcquireResult, error) {
+	o, holder := a.Row, a.Holder
 	got := AcquireResult{Outcome: core.Failed}
 	sent := false
+	var unblockErr error
 	err := s.inTxTrackingCommit(ctx, c, func() error {
+		if a.Escalate && s.Dialect != dialect.SQLite {
+			stop := s.escalate(ctx, c)
+			defer func() { unblockErr = stop() }()
+		}
 		var row core.Row
 		var us int64
 		q := s.bind(`SELECT term, holder, beat, ` + s.identity() + `, ` + s.now() +
@@ -299,6 +311,9 @@ func (s *Store) acquire(ctx context.Context, c *sql.Conn, o core.Row, holder str
 		got.Outcome = core.Unknown
 	case isLockTimeout(err):
 		got.Outcome = core.Blocked
+		if unblockErr != nil {
+			err = fmt.Errorf("%w; cannot end the transaction that blocks the takeover: %w", err, unblockErr)
+		}
 		if !errors.Is(err, errDirty) { // keep the connection, and with it the observations
 			got.blockedErr = err
 			return got, nil

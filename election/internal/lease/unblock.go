@@ -13,6 +13,9 @@ import (
 	"github.com/nines-go/nines/internal/dialect"
 )
 
+// unblockInterval allows several attempts within the second that an acquisition waits for a lock.
+const unblockInterval = 100 * time.Millisecond
+
 // Unblock ends the sessions that session pid is waiting for. It briefly borrows another connection.
 // On PostgreSQL it can end sessions of the same role. MariaDB and MySQL need the privileges that
 // blockers names.
@@ -73,18 +76,6 @@ func blockers(ctx context.Context, c *sql.Conn, pid int64) (*sql.Rows, error) {
 	return rows, nil
 }
 
-// PID returns the session number of the lease's connection.
-func (s *Store) PID(ctx context.Context) (int64, error) {
-	q := `SELECT pg_backend_pid()`
-	if s.Dialect == dialect.MySQL {
-		q = `SELECT CONNECTION_ID()`
-	}
-	return withConn(ctx, s.pin, func(c *sql.Conn) (pid int64, err error) {
-		err = c.QueryRowContext(ctx, q).Scan(&pid)
-		return pid, err
-	})
-}
-
 // Take carries out an Acquire action. With a.Escalate, it ends the sessions that block it.
 func (s *Store) Take(ctx context.Context, a core.Acquire, clock func() core.Now) core.AcquireResult {
 	ev, _ := s.takeWithError(ctx, a, clock)
@@ -93,14 +84,7 @@ func (s *Store) Take(ctx context.Context, a core.Acquire, clock func() core.Now)
 
 // takeWithError is like Take, and also returns the error whose text is in the result.
 func (s *Store) takeWithError(ctx context.Context, a core.Acquire, clock func() core.Now) (core.AcquireResult, error) {
-	stop := func() error { return nil }
-	if a.Escalate {
-		stop = s.Escalate(ctx)
-	}
-	got, err := s.Acquire(ctx, a.Row, a.Holder, clock)
-	if failure := stop(); failure != nil && got.Outcome == core.Blocked {
-		err = fmt.Errorf("%w; cannot end the transaction that blocks the takeover: %w", err, failure)
-	}
+	got, err := s.attempt(ctx, a, clock)
 	ev := core.AcquireResult{Outcome: got.Outcome, Term: got.Term, Identity: got.Identity, Sent: got.Sent}
 	if err != nil {
 		ev.Err = err.Error()
@@ -108,15 +92,18 @@ func (s *Store) takeWithError(ctx context.Context, a core.Acquire, clock func() 
 	return ev, err
 }
 
-// Escalate starts to end the sessions that block the next Acquire, every 100 ms until stop is
-// called. stop returns the error of the last attempt that finished. Without a pinned connection the
-// session to unblock is unknown, and Escalate does nothing.
-func (s *Store) Escalate(ctx context.Context) (stop func() error) {
-	if !s.pin.Pinned {
-		return func() error { return nil }
+// escalate starts to end the sessions that block the open transaction on c, every unblockInterval
+// until stop is called. stop returns the error of the last attempt that finished.
+//
+// The caller must call stop before that transaction ends. Outside it, the session may serve another
+// part or, behind a pooler, another client, whose blockers must be left alone.
+func (s *Store) escalate(ctx context.Context, c *sql.Conn) (stop func() error) {
+	q := `SELECT pg_backend_pid()`
+	if s.Dialect == dialect.MySQL {
+		q = `SELECT CONNECTION_ID()`
 	}
-	pid, err := s.PID(ctx)
-	if err != nil {
+	var pid int64
+	if err := c.QueryRowContext(ctx, q).Scan(&pid); err != nil {
 		return func() error { return err }
 	}
 	ctx, cancel := context.WithCancel(ctx)
@@ -124,7 +111,7 @@ func (s *Store) Escalate(ctx context.Context) (stop func() error) {
 	last.Store(new(error))
 	var wg sync.WaitGroup
 	wg.Go(func() {
-		for backoff.Sleep(ctx, 100*time.Millisecond) == nil {
+		for backoff.Sleep(ctx, unblockInterval) == nil {
 			if err := s.Unblock(ctx, pid); ctx.Err() == nil {
 				last.Store(&err)
 			}

@@ -2,6 +2,8 @@ package tests
 
 import (
 	"fmt"
+	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -146,20 +148,44 @@ func TestNoCallWaitsForANodeThatLacksThePart(t *testing.T) {
 	})
 }
 
+// slowStatement is so long that its node counts the database as stalled.
+const slowStatement = 1100 * time.Millisecond
+
+// timeToFail starts four nodes, slows the last one down, and cuts the one at index lost off from the
+// database. It returns how long the first one takes to fail that member.
+//
+// The indexes are places on the ring of IDs, where each node watches its neighbors. That is not
+// always the order of the starts, because a node may take a higher ID when it joins.
+func (g *group) timeToFail(lost int) time.Duration {
+	ring := slices.SortedFunc(slices.Values(g.start(names(4)...)), func(a, b *node) int {
+		return strings.Compare(a.ID(), b.ID())
+	})
+	observer, slow := ring[0], ring[3]
+	for d := slowStatement / 8; d <= slowStatement; d *= 2 {
+		slow.db.delay.Store(int64(d))
+		time.Sleep(5 * d)
+	}
+	ring[lost].db.down.Store(true)
+	began := time.Now()
+	timing.Eventually(g.t, func() bool { return observer.Fate(ring[lost].ID()) == cluster.FateFailed })
+	require.EqualValues(g.t, 1, observer.Stats().Events[cluster.EventFailed])
+	return time.Since(began)
+}
+
 func TestSlowMemberDoesNotLengthenTheTimeoutOfAnother(t *testing.T) {
 	t.Parallel()
 	simulate(t, cluster.SQLLinks{Only: true}, func(g *group, _ named) {
-		const delay = 1100 * time.Millisecond
-		nodes := g.start(names(4)...)
-		a, lost, slow := nodes[0], nodes[1], nodes[3]
-		for d := delay / 8; d <= delay; d *= 2 {
-			slow.db.delay.Store(int64(d))
-			time.Sleep(5 * d)
-		}
-		lost.db.down.Store(true)
-		began := time.Now()
-		timing.Eventually(g.t, func() bool { return a.Fate(lost.ID()) == cluster.FateFailed })
-		require.Less(g.t, time.Since(began), 2*time.Second+4*delay, "only the slow member's agreement takes longer")
-		require.EqualValues(g.t, 1, a.Stats().Events[cluster.EventFailed])
+		require.Less(g.t, g.timeToFail(1), 2*time.Second+4*slowStatement, "only the slow member's agreement takes longer")
+	})
+}
+
+// A stalled node does not count the silence of the members that it watches, which may share its
+// stall. It never agrees with their failure, so the others wait until their links have timed out.
+func TestNeighborOfAStalledMemberFailsWithItsLink(t *testing.T) {
+	t.Parallel()
+	simulate(t, cluster.SQLLinks{Only: true}, func(g *group, _ named) {
+		// The link's timeout is 2.15 s plus eight round trips of 1.2 s. The observer does not watch
+		// this member, so it starts to count a little later.
+		require.Less(g.t, g.timeToFail(2), 13*time.Second)
 	})
 }

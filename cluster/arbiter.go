@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/nines-go/nines/cluster/internal/control"
+	"github.com/nines-go/nines/cluster/internal/inbox"
 	"github.com/nines-go/nines/cluster/internal/membership"
 	"github.com/nines-go/nines/internal/serving"
 )
@@ -19,6 +20,7 @@ type arbiter struct {
 	cfg      *Config
 	log      *slog.Logger
 	roster   *roster
+	inbox    *inbox.Inbox
 	unable   func() bool // see Node.unable; it takes roster.mu
 	exchange wakeup      // starts an exchange of reports at once
 	unlinked bool
@@ -44,6 +46,43 @@ func (a *arbiter) Single() bool { return a.cfg.Single }
 // Unlink and Unlinked implement serving.Arbiter.
 func (a *arbiter) Unlink()        { a.unlinked = true }
 func (a *arbiter) Unlinked() bool { return a.unlinked }
+
+// InferWorker implements serving.Arbiter.
+func (a *arbiter) InferWorker() {
+	a.roster.mu.Lock()
+	defer a.roster.mu.Unlock()
+	if a.cfg.WorkerOnly {
+		return
+	}
+	a.roster.control.InferWorker()
+	a.roster.changeSelfLocked(func(in *membership.Info) {
+		report := *in.Serving
+		report.Worker, report.Inferred = true, true
+		in.Serving = &report
+	})
+}
+
+// IsWorker implements serving.Arbiter.
+func (a *arbiter) IsWorker(id string) bool {
+	a.roster.mu.Lock()
+	defer a.roster.mu.Unlock()
+	in := a.roster.table.Get(id).Info
+	if in == nil || in.Serving == nil {
+		return false
+	}
+	if in.Serving.Inferred {
+		return !a.roster.self.Serving.Inferred
+	}
+	return in.Serving.Worker
+}
+
+// HandleFallback implements serving.Arbiter.
+func (a *arbiter) HandleFallback(topic string, fn Handler) (stop func()) {
+	return a.inbox.HandleFallback(topic, fn)
+}
+
+// Handles implements serving.Arbiter.
+func (a *arbiter) Handles(topic string) bool { return a.inbox.Handles(topic) }
 
 // WarnIfNotRun implements serving.Arbiter.
 func (a *arbiter) WarnIfNotRun() func() { return a.roster.run.life.WarnIfNotRun(a.log, "node") }

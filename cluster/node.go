@@ -123,7 +123,7 @@ func (n *Node) initComponents() {
 		dns: newDNSCache(), onEvicted: n.recordEviction,
 	}
 	n.arbiter = arbiter{
-		cfg: cfg, log: n.log, roster: &n.roster,
+		cfg: cfg, log: n.log, roster: &n.roster, inbox: n.messenger.inbox,
 		unable: n.unable, wasUnable: true, exchange: newWakeup(),
 	}
 	n.arbiter.verdict.Store(&control.Verdict{})

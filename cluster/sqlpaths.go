@@ -283,13 +283,16 @@ func (p *sqlPaths) state() sqllink.State {
 }
 
 // olderServes reports whether an older member took requests when this node last heard of it. The
-// oldest such member therefore stays ready in an outage that all nodes share.
+// oldest such member therefore stays ready in an outage that all nodes share. An inferred worker may
+// run its own server, so it counts unless this node is a web node.
 func (p *sqlPaths) olderServes() bool {
 	p.roster.mu.Lock()
 	defer p.roster.mu.Unlock()
 	for id, e := range p.roster.table.All() {
 		if id < p.roster.id && e.InView && e.Info != nil && e.Info.Serving != nil && !e.Info.Draining {
-			if r := e.Info.Serving; !r.Worker && !r.Unable && !r.Passive && r.Faults == "" {
+			r := e.Info.Serving
+			replaces := !r.Worker || r.Inferred && p.roster.self.Serving.Worker
+			if replaces && !r.Unable && !r.Passive && r.Faults == "" {
 				return true
 			}
 		}

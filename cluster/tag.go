@@ -62,8 +62,12 @@ func (r *roster) setTag(key, value string) error {
 		if _, ok := r.self.Tags[TagPaused]; ok {
 			count--
 		}
+		if count >= maxTags && r.self.Tags[serving.FilesTag] != "" {
+			r.changeSelfLocked(func(in *membership.Info) { delete(in.Tags, serving.FilesTag) })
+			count--
+		}
 		for spare := range r.self.Tags {
-			if count >= maxTags && strings.HasPrefix(spare, serving.ProxyTag) {
+			if count >= maxTags && key != serving.FilesTag && strings.HasPrefix(spare, serving.ProxyTag) {
 				r.changeSelfLocked(func(in *membership.Info) { delete(in.Tags, spare) })
 				count--
 			}

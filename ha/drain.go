@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/nines-go/nines/internal/inspect"
+	"github.com/nines-go/nines/internal/serving"
 )
 
 // A drainer is the console's card with the action of "nines drain". It stops no part, because a load
@@ -19,11 +20,16 @@ func (d drainer) Inspect() inspect.Part {
 	return inspect.Part{Actions: []inspect.Action{{Name: "drain", Run: d.drain}}}
 }
 
+// drain refuses the last node in service. A worker can take the place only of another worker.
 func (d drainer) drain(ctx context.Context, _ string) error {
 	node := d.app.node
-	serves := func(id string) bool { return id != node.ID() && node.Fate(id) == "alive" }
+	isWorker := serving.Of(node).IsWorker
+	serves := func(id string) bool {
+		return id != node.ID() && node.Fate(id) == "alive" && (!isWorker(id) || isWorker(node.ID()))
+	}
 	if d.app.noLinks() || slices.ContainsFunc(node.Alive(), serves) { // without links, peers are unknown
 		return node.Drain(ctx)
 	}
-	return errors.New("no other node is in service: start one first, or stop this one with SIGTERM")
+	return errors.New("no other node is in service (workers do not count): start one first, " +
+		"or stop this one with SIGTERM")
 }

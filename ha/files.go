@@ -2,11 +2,13 @@ package ha
 
 import (
 	"context"
+	"errors"
 	"slices"
 
 	"github.com/nines-go/nines/cluster"
 	"github.com/nines-go/nines/filestore"
 	"github.com/nines-go/nines/filestore/sqlstore"
+	"github.com/nines-go/nines/internal/serving"
 )
 
 // Files returns the file store that all nodes share. If store is nil, the first call keeps files in
@@ -14,19 +16,22 @@ import (
 // directory or your own [sqlstore.Config] instead.
 //
 // The nodes test that they read each other's files, and a node that does not is unready; see
-// [filestore.Proof]. A store that you pass uses two of the node's tags.
+// [filestore.Proof]. A store that you pass uses two of the node's tags. A node can prove only one
+// store, so the default store is not tested if the program runs a Proof of its own.
 func (a *App) Files(ctx context.Context, store *filestore.Store) (*filestore.Store, error) {
 	var cfg *filestore.ProofConfig
 	if store != nil {
 		cfg = &filestore.ProofConfig{Store: store, Cluster: a.node}
 	}
 	return part(a, "Files", cfg, func(c filestore.ProofConfig) (_ *filestore.Store, err error) {
-		if c.Logger = a.log; store == nil {
+		c.Logger = a.log
+		if store == nil {
 			c.Cluster = fileMembers{a.node}
 			c.Store, err = sqlstore.Open(ctx, sqlstore.Config{DB: a.db, Logger: a.log})
 			if err != nil {
 				return nil, err
 			}
+			_ = a.node.SetTag(serving.FilesTag, "database") // the program may need all tags
 		}
 		proof, err := filestore.NewProof(c)
 		if err == nil {
@@ -36,13 +41,37 @@ func (a *App) Files(ctx context.Context, store *filestore.Store) (*filestore.Sto
 	})
 }
 
+// Every filestore.Proof uses this tag and this topic, which are wire format.
+const (
+	storeIDTag = "filestore.id"
+	probeTopic = "nines.filestore.probe"
+)
+
 // fileMembers is the cluster as the default store sees it. It has only the members that were passed
 // a store. The others share the database, whose faults must not look like different stores.
 type fileMembers struct{ *cluster.Node }
 
 func (m fileMembers) Alive() []string {
 	return slices.DeleteFunc(m.Node.Alive(), func(id string) bool {
-		return id != m.ID() && m.Tag(id, "filestore.id") == ""
+		return id != m.ID() && (m.Tag(id, storeIDTag) == "" || m.concernsSecondStore(id))
+	})
+}
+
+// concernsSecondStore reports whether the probes between this node and a member belong to a Proof
+// that the program runs beside the default store, on either of them.
+func (m fileMembers) concernsSecondStore(id string) bool {
+	// A Proof has its handler before it sets its tag, and the tag remains after it has stopped.
+	here := serving.Of(m.Node).Handles(probeTopic) || m.Tag(m.ID(), storeIDTag) != ""
+	return here || m.Tag(id, serving.FilesTag) != ""
+}
+
+// Handle leaves the requests about a second store to the program's Proof, or else refuses them.
+func (m fileMembers) Handle(topic string, fn cluster.Handler) (stop func()) {
+	return serving.Of(m.Node).HandleFallback(topic, func(ctx context.Context, from string, payload []byte) ([]byte, error) {
+		if m.concernsSecondStore(from) {
+			return nil, errors.New("it runs no Proof of this store")
+		}
+		return fn(ctx, from, payload)
 	})
 }
 

@@ -25,7 +25,11 @@ import (
 
 // Serve takes the place of server.ListenAndServe. It runs the server and all parts until SIGINT or
 // SIGTERM arrives, ctx ends or a part fails, and then shuts down as [App.Run] does. A second signal
-// ends the process. server may be nil, for a process that only runs jobs.
+// ends the process.
+//
+// server may be nil, for a process that only runs jobs. Such a worker does not count as a web node
+// for readiness, "nines drain" or "nines status". A worker that has a server for its probes or
+// metrics sets cluster.Config.WorkerOnly instead.
 func (a *App) Serve(ctx context.Context, server *http.Server) error {
 	ctx, stop := signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM)
 	defer stop()
@@ -64,6 +68,9 @@ func (a *App) Run(ctx context.Context, cfg nines.Config) error {
 	})
 	servers := slices.DeleteFunc(append([]*http.Server{cfg.Server}, cfg.Servers...),
 		func(s *http.Server) bool { return s == nil })
+	if len(servers) == 0 {
+		serving.Of(a.node).InferWorker()
+	}
 	for _, server := range servers {
 		if probes {
 			server.Handler = a.withProbes(server.Handler)

@@ -45,6 +45,7 @@ type NodeStatus struct {
 	ClockOffset float64           `json:"clock_offset_seconds"`
 	Draining    bool              `json:"draining"`
 	Tags        map[string]string `json:"tags,omitempty"`
+	Worker      bool              `json:"worker,omitempty"` // it takes no requests from clients
 
 	// The member reports these itself. If it does not respond, they are empty and Error says why.
 	Cards    []CardStatus `json:"cards"`

@@ -167,6 +167,7 @@ func (h *Handler) status(ctx context.Context) Status {
 	for _, m := range n.Status().Members {
 		out := nodeStatusOf(m, redact)
 		out.Self = m.Member.ID == self
+		out.Worker = serving.Of(n).IsWorker(m.Member.ID)
 		if a, asked := results[m.Member.ID]; asked {
 			out.merge(a)
 		}

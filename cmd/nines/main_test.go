@@ -129,6 +129,23 @@ func TestRollingDeploy(t *testing.T) {
 	expect(t, 0, "forget", "web2")
 }
 
+func TestWorkersAreNotWebNodes(t *testing.T) {
+	c := hatest.Start(t, 3, func(_ context.Context, app *ha.App) (http.Handler, error) {
+		page := app.Console(console.Config{Authorize: console.RequireToken("secret"), AllowActions: true})
+		if app.Node().Self().Name != "node0" {
+			return nil, nil
+		}
+		return page, nil
+	}, nil)
+	t.Setenv("NINES_URL", c.Nodes[0].URL)
+	t.Setenv("NINES_TOKEN", "secret")
+	await(t, 0, "status", "-expect", "1")
+	require.Contains(t, expect(t, 2, "status", "-expect", "2"), "workers do not count")
+	require.Contains(t, expect(t, 1, "drain", "node0"), "no other node is in service")
+	expect(t, 0, "drain", "node1")
+	expect(t, 0, "drain", "node2")
+}
+
 func TestDrainNeedsOneNode(t *testing.T) {
 	c := start(t, "web")
 	id := c.Nodes[1].App().Node().ID()

@@ -13,6 +13,7 @@ import (
 	"github.com/nines-go/nines"
 	"github.com/nines-go/nines/cluster"
 	"github.com/nines-go/nines/ha"
+	"github.com/nines-go/nines/internal/serving"
 	"github.com/nines-go/nines/internal/stretch"
 )
 
@@ -48,6 +49,9 @@ func startProcess(c *Cluster, name string, addr net.Addr) (*process, error) {
 	handler, err := c.setUp(alive, p.app)
 	if err != nil {
 		return nil, err
+	}
+	if handler == nil { // the server below only answers the probes
+		serving.Of(p.app.Node()).InferWorker()
 	}
 	cfg := nines.Config{Listener: p.listener, DrainDelay: -1, Server: &http.Server{
 		Handler:     cmp.Or(handler, http.NotFoundHandler()),

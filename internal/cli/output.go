@@ -96,9 +96,11 @@ func (p *Program) Status(ctx context.Context, args []string, out io.Writer) int 
 		p.Complain(err)
 		return ExitUnreachable
 	}
-	alive := 0
+	alive, note := 0, ""
 	for _, n := range doc.Nodes {
-		if n.State == "alive" {
+		if n.Worker {
+			note = " (workers do not count)"
+		} else if n.State == "alive" {
 			alive++
 		}
 	}
@@ -112,7 +114,7 @@ func (p *Program) Status(ctx context.Context, args []string, out io.Writer) int 
 	}
 	fmt.Fprintf(out, "%s: %s\n", strings.ToUpper(doc.Verdict.Level), oneLine(doc.Verdict.Text))
 	if alive < *expect {
-		fmt.Fprintf(out, "RED: %d servers are alive and %d are expected: start the others\n", alive, *expect)
+		fmt.Fprintf(out, "RED: %d servers are alive and %d are expected%s: start the others\n", alive, *expect, note)
 	}
 	PrintTable(out, nodeRows(doc))
 	return code

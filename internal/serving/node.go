@@ -22,6 +22,20 @@ type Arbiter interface {
 	// Unlinked reports whether Unlink has been called.
 	Unlinked() bool
 
+	// InferWorker records that the node's App has no server; see Report.Inferred. Call it before Run.
+	InferWorker()
+
+	// IsWorker reports whether a member takes no requests, for a caller that is handling one. If this
+	// node is an inferred worker, the program evidently runs its own servers, and so IsWorker is true
+	// only for declared workers.
+	IsWorker(id string) bool
+
+	// HandleFallback is like Node.Handle, but fn is used only while the topic has no other handler.
+	HandleFallback(topic string, fn func(ctx context.Context, from string, payload []byte) ([]byte, error)) (stop func())
+
+	// Handles reports whether the topic has a handler that is not a fallback.
+	Handles(topic string) bool
+
 	// WarnIfNotRun is that of the node's lifecycle.Life.
 	WarnIfNotRun() (stop func())
 

@@ -20,6 +20,11 @@ type Report struct {
 	Unable  bool `json:"u,omitempty"` // it is not ready, whatever the state of the others
 	Checked bool `json:"c,omitempty"` // it has health checks, so an empty Recent is evidence
 
+	// Inferred is set together with Worker if the program has not declared that role, but has given
+	// its App no server. It may still run a server of its own, so the process is not compared with
+	// declared workers. Nodes up to release 0.1.3 ignore the field.
+	Inferred bool `json:"i,omitempty"`
+
 	// Passive promises that the node does not use its caches, and will empty them and withdraw this
 	// report before it does so again. Decide ignores it.
 	Passive bool `json:"p,omitempty"`
@@ -31,6 +36,11 @@ type Report struct {
 	Recent Set `json:"r,omitempty"`
 	// Apart are the running processes to which the node has no link, by ID.
 	Apart Set `json:"a,omitempty"`
+}
+
+// SameRole reports whether both processes are web nodes, inferred workers or declared workers.
+func (r Report) SameRole(other Report) bool {
+	return r.Worker == other.Worker && r.Inferred == other.Inferred
 }
 
 // A Set is a set of names, stored as their sorted digests of digestSize characters each.

@@ -32,7 +32,8 @@ type Verdict struct {
 //  2. Groups are grown from the processes by adding each one that is linked to all members so far,
 //     fit ones first.
 //  3. The group with the most fit processes that take requests serves. Ties go to the group with
-//     the most fit processes, and then to the one with the oldest process.
+//     the most fit inferred workers, then to the one with the most fit processes, and then to the
+//     one with the oldest process.
 //  4. The fit members of that group are ready.
 //
 // silent is the number of members whose state is unknown. They may all be healthy, so a process
@@ -89,7 +90,8 @@ func rank(processes []Process) []candidate {
 		}
 	}
 	slices.SortFunc(all, func(a, b candidate) int {
-		return cmp.Or(b.fitForRequests()-a.fitForRequests(), count(b.fit)-count(a.fit), cmp.Compare(a.ID, b.ID))
+		return cmp.Or(b.fitForRequests()-a.fitForRequests(), b.fitInferred()-a.fitInferred(),
+			count(b.fit)-count(a.fit), cmp.Compare(a.ID, b.ID))
 	})
 	return all
 }
@@ -97,7 +99,7 @@ func rank(processes []Process) []candidate {
 // worseThan reports whether other has the same role, is able to serve, and has only a part of the
 // faults of p. A process without checks cannot show that it is better.
 func (p Process) worseThan(other Process) bool {
-	return other.Worker == p.Worker && other.Checked && !other.Unable &&
+	return p.SameRole(other.Report) && other.Checked && !other.Unable &&
 		p.Faults.exceeds(other.Recent) && p.Faults.exceeds(other.Faults)
 }
 
@@ -107,19 +109,23 @@ func (c candidate) apartFrom(other candidate) bool {
 }
 
 func (c candidate) fitForRequests() int { return count(c.fit && !c.Worker) }
+func (c candidate) fitInferred() int    { return count(c.fit && c.Inferred) }
 
 // compareGroups returns a positive number if group a should serve rather than b.
 func compareGroups(a, b []candidate) int {
-	score := func(group []candidate) (web, fit int, oldest string) {
+	score := func(group []candidate) (web, inferred, fit int, oldest string) {
 		oldest = group[0].ID
 		for _, c := range group {
-			web, fit, oldest = web+c.fitForRequests(), fit+count(c.fit), min(oldest, c.ID)
+			web += c.fitForRequests()
+			inferred += c.fitInferred()
+			fit += count(c.fit)
+			oldest = min(oldest, c.ID)
 		}
-		return web, fit, oldest
+		return web, inferred, fit, oldest
 	}
-	webA, fitA, oldestA := score(a)
-	webB, fitB, oldestB := score(b)
-	return cmp.Or(webA-webB, fitA-fitB, cmp.Compare(oldestB, oldestA))
+	webA, inferredA, fitA, oldestA := score(a)
+	webB, inferredB, fitB, oldestB := score(b)
+	return cmp.Or(webA-webB, inferredA-inferredB, fitA-fitB, cmp.Compare(oldestB, oldestA))
 }
 
 func count(b bool) int {

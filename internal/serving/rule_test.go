@@ -117,6 +117,13 @@ func TestDecide(t *testing.T) {
 			all:  []Process{{"a", Report{Worker: true}}, {"b", Report{Worker: true}}, {"c", Report{Apart: set("a", "b")}}},
 			want: Verdict{[]string{"c"}, []string{"c"}},
 		},
+		"inferred workers before declared ones": {
+			all: []Process{
+				{"a", Report{Worker: true}}, {"b", Report{Worker: true}},
+				{"c", Report{Worker: true, Inferred: true, Apart: set("a", "b")}},
+			},
+			want: Verdict{[]string{"c"}, []string{"c"}},
+		},
 		"a recovery is not an advantage at once": {
 			all:  []Process{{"a", failing}, {"b", Report{Checked: true, Recent: set("db")}}},
 			want: Verdict{[]string{"a", "b"}, []string{"a", "b"}},
@@ -144,7 +151,7 @@ func TestLargestReportFitsInARow(t *testing.T) {
 		names = append(names, fmt.Sprint(i))
 	}
 	faults := NewSet(names, MaxFaults)
-	b, err := json.Marshal(Report{true, true, true, true, faults, faults, NewSet(names, MaxApart)})
+	b, err := json.Marshal(Report{true, true, true, true, true, faults, faults, NewSet(names, MaxApart)})
 	require.NoError(t, err)
 	require.LessOrEqual(t, len(b), 512)
 }

@@ -240,7 +240,9 @@ func (m *Machine) assume(all []process) {
 	for i, p := range all {
 		if p.state == presumed || p.state == junior {
 			all[i].state = presumed
-			all[i].Report = serving.Report{Worker: p.Worker, Unable: p.Unable, Apart: serving.NewSet(side, len(side))}
+			all[i].Report = serving.Report{
+				Worker: p.Worker, Inferred: p.Inferred, Unable: p.Unable, Apart: serving.NewSet(side, len(side)),
+			}
 		}
 	}
 }

@@ -23,8 +23,9 @@ type Config struct {
 // A Machine holds one node's evidence about the other processes, and its last verdict. It is not
 // safe for concurrent use.
 type Machine struct {
-	cfg     Config
-	members *membership.Table
+	cfg      Config
+	members  *membership.Table
+	inferred bool // see serving.Report.Inferred
 
 	rows     rows
 	reports  reports
@@ -56,6 +57,9 @@ func New(cfg Config, members *membership.Table) *Machine {
 }
 
 func (m *Machine) id() string { return m.members.Self().ID }
+
+// InferWorker makes the node an inferred worker; see serving.Report.
+func (m *Machine) InferWorker() { m.cfg.Worker, m.inferred = true, true }
 
 // FinishStart records that the node has tried every address that discovery listed at its start.
 func (m *Machine) FinishStart() { m.started = true }

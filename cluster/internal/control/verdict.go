@@ -104,7 +104,8 @@ func (m *Machine) describe(unable bool, checks []serving.Health) serving.Report 
 		unable, faults, recent = unable || h.Unable, append(faults, h.Faults...), append(recent, h.Recent...)
 	}
 	return serving.Report{
-		Worker: m.cfg.Worker, Checked: len(checks) > 0, Unable: unable || m.members.Self().Info.Draining,
+		Worker: m.cfg.Worker, Inferred: m.inferred,
+		Checked: len(checks) > 0, Unable: unable || m.members.Self().Info.Draining,
 		Faults: serving.NewSet(faults, serving.MaxFaults), Recent: serving.NewSet(recent, serving.MaxFaults),
 	}
 }

@@ -86,8 +86,9 @@ type topic struct {
 }
 
 type registration struct {
-	fn     Handler
-	inline bool // runs in Deliver
+	fn       Handler
+	inline   bool // runs in Deliver
+	fallback bool // yields to every other handler
 }
 
 type parking struct {
@@ -152,6 +153,19 @@ func (b *Inbox) HandleInline(topic string, fn Handler) (stop func()) {
 	return b.register(topic, &registration{fn: fn, inline: true})
 }
 
+// HandleFallback is like Handle, but fn is used only while the topic has no other handler.
+func (b *Inbox) HandleFallback(topic string, fn Handler) (stop func()) {
+	return b.register(topic, &registration{fn: fn, fallback: true})
+}
+
+// Handles reports whether a topic has a handler that is not a fallback.
+func (b *Inbox) Handles(name string) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	t := b.topics[name]
+	return t != nil && len(t.handlers) > 0 && !t.current.Load().fallback
+}
+
 func (b *Inbox) register(name string, r *registration) (stop func()) {
 	b.mu.Lock()
 	t := b.topics[name]
@@ -159,8 +173,12 @@ func (b *Inbox) register(name string, r *registration) (stop func()) {
 		t = &topic{name: name}
 		b.topics[name] = t
 	}
-	t.handlers = append(t.handlers, r)
-	t.current.Store(r)
+	if r.fallback {
+		t.handlers = append([]*registration{r}, t.handlers...)
+	} else {
+		t.handlers = append(t.handlers, r)
+	}
+	t.current.Store(t.handlers[len(t.handlers)-1])
 	if p := b.parked[name]; p != nil {
 		delete(b.parked, name)
 		b.parkedBytes -= p.bytes

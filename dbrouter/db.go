@@ -53,6 +53,10 @@ type searchKey struct{}
 // UseSearch returns a context whose reads through [Router.DB] or [Reader.DB] go where those of
 // [Router.Search] go. [UseMaster] takes precedence.
 func UseSearch(ctx context.Context) context.Context {
+	rt := routeOf(ctx)
+	if rt != nil && rt.current { // A cache's Load has chosen the search replicas itself.
+		ctx = withRoute(ctx, func(rt *route) { rt.current = false })
+	}
 	return context.WithValue(ctx, searchKey{}, true)
 }
 

@@ -141,7 +141,8 @@ func (c *handleConn) runRead(ctx context.Context, op *operation) error {
 		query = "SELECT"
 	}
 	rt := routeOf(ctx)
-	read := readCall{rd: rd, ownWrites: !c.h.ofReader() && (rt == nil || rt.session == nil && rt.stale == 0)}
+	read := readCall{rd: rd, automatic: !c.h.ofReader()}
+	read.ownWrites = read.automatic && (rt == nil || rt.session == nil && rt.stale == 0)
 	read.start(ctx, query)
 	defer read.release()
 	if c.held != nil && rt == nil && !read.ownWrites && read.t.serves(c.source, rd.search) {

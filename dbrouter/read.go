@@ -27,6 +27,7 @@ type readCall struct {
 	extra       bool          // the call is counted in Router.extraReads
 	began       time.Time
 
+	automatic bool        // the read comes from Router.DB, so the program has not asked for a Reader
 	ownWrites bool        // the read must see the router's writes; see ownwrites.go
 	need      requirement // what that takes of the replica s; zero if nothing
 }
@@ -116,7 +117,7 @@ func (c *readCall) chooseByContext(ctx context.Context, rt *route, query string)
 		c.toMaster()
 	case rt.stale > 0:
 		c.s = c.rd.chooseStale(ctx, c.t, rt.stale, nil)
-	case rt.current && !c.rd.noMaster && c.t.hasReplicas() && c.masterAvailable(ctx):
+	case rt.current && c.automatic && c.t.hasReplicas() && c.masterAvailable(ctx):
 		c.s = c.t.read
 	case c.tr != nil:
 		c.s = c.tr.choose(ctx, c.rd, c.t, nil)

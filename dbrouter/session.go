@@ -17,7 +17,7 @@ import (
 // stays valid after its request has ended.
 type route struct {
 	master  bool
-	current bool          // reads prefer the master while it is available, unless stale is set
+	current bool          // Router.DB prefers the master while it is available, unless stale is set
 	safe    bool          // see ReplicaSafe
 	stale   time.Duration // the age of data that reads accept; 0 unless Stale was called
 	session *Session

@@ -33,5 +33,13 @@ func BenchmarkGet(b *testing.B) {
 				require.NoError(b, r.Replica().GetContext(ctx, &v, "SELECT 1"))
 			}
 		})
+		b.Run(driver+"/transaction", func(b *testing.B) {
+			for b.Loop() {
+				tx, err := r.DB().Begin()
+				require.NoError(b, err)
+				require.NoError(b, tx.QueryRow("SELECT 1").Scan(&v))
+				require.NoError(b, tx.Commit())
+			}
+		})
 	}
 }

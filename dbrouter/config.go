@@ -53,7 +53,9 @@ type Config struct {
 	// QueryTimeout bounds each statement. The default is 30 s, and a negative value means no limit.
 	// Get, Select, Exec and NamedExec get it as a deadline unless the context has an earlier one.
 	// Other queries and transactions rely on the server's statement timeout, which the router sets
-	// on each connection (SQLite has none). [WithQueryTimeout] overrides it for single calls.
+	// on each connection (SQLite has none). If the server stays silent for 3 s longer, the router
+	// closes the connection, also during a ping, BEGIN or COMMIT. The guide has the exceptions.
+	// [WithQueryTimeout] overrides it for single calls.
 	QueryTimeout time.Duration
 
 	// MonitorInterval is the time between probes of a data source: 1 s by default, at least 5 ms.

@@ -2,7 +2,6 @@ package dbrouter
 
 import (
 	"context"
-	"database/sql"
 	"database/sql/driver"
 	"sync"
 	"testing"
@@ -118,29 +117,10 @@ func (r *Router) RestoreTimeouts(t *testing.T, i int) {
 }
 
 // WithProbeConn calls fn with a probe connection of the first replica, as a probe does.
-func (r *Router) WithProbeConn(t *testing.T, ctx context.Context, fn func(driver.Conn)) error {
+func (r *Router) WithProbeConn(ctx context.Context, fn func(driver.Conn)) error {
 	s := r.top.Load().sources()[1]
-	pool := sql.OpenDB(s.witness.connector) // the monitor needs the only connection of probePool
-	t.Cleanup(func() { pool.Close() })
-	return s.withConn(ctx, pool, timing.Timeout, func(c driver.Conn) error { fn(c); return nil })
+	return s.withConn(ctx, s.probePool, timing.Timeout, func(c driver.Conn) error { fn(c); return nil })
 }
 
 // ForgetWrites makes a router that has just been opened count no write.
 func (r *Router) ForgetWrites() { r.writes.count.Store(0) }
-
-// WitnessBarrier returns a function that waits until the witness of the present source i is open
-// and has dealt with all outages so far.
-func (r *Router) WitnessBarrier(t *testing.T, i int) func() {
-	s := r.top.Load().sources()[i]
-	return func() {
-		for range 2 {
-			timing.EventuallySucceeds(t, func() error { _, err := s.probe(t.Context()); return err })
-			timing.Eventually(t, func() bool { return len(s.witness.responded) == 0 })
-		}
-	}
-}
-
-// ClosesIdle exports closesIdle for the master.
-func (r *Router) ClosesIdle(ctx context.Context, d time.Duration) bool {
-	return r.top.Load().master.closesIdle(ctx, d)
-}

@@ -52,9 +52,27 @@ func standbyRefusal(err error) bool {
 	return dialect.Is(err, dialect.NeedsPrimary) && !loginFailed(err)
 }
 
+// noteSilence reacts to a pooled connection that has not responded in time.
+func (s *source) noteSilence() {
+	r := s.router.Load()
+	if r != nil {
+		r.log(r.top.Load()).Warn("closing a connection that does not respond", "role", string(s.role), "source", s.name)
+	}
+	s.suspectConns()
+}
+
+// suspectConns closes the idle connections, so that each need not cost a call its timeout. The
+// silence of one connection proves nothing about the others, so calls in flight go on.
+func (s *source) suspectConns() {
+	s.conns.ForgetAbandoned()
+	r := s.router.Load()
+	if r != nil && !s.retired.Load() { // A retired source keeps no idle connections.
+		s.dropIdle(r.top.Load().cfg)
+	}
+}
+
 // noteLoginError records a failed login.
 func (s *source) noteLoginError(err error) {
-	s.witness.noteRefusal(err)
 	if !errors.Is(err, errPingOnly) {
 		s.loginErr.Store(&err)
 	}

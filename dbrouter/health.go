@@ -48,7 +48,7 @@ const (
 	probesToRecover  = 2                      // good probes that bring a source back
 	// the weight of a source with its whole share of reads
 	fullWeight = 8
-	probeConns = 2 // see limitProbeConns
+	probeConns = 2 // one for the monitor, one for sessions
 	// probe connections that may be stuck on a frozen server
 	maxStuckProbes = 8
 )

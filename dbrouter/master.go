@@ -156,6 +156,13 @@ func (c *masterCall) retry(ctx context.Context, err *error) bool {
 		return false
 	}
 	fault := c.t.masterFault(*err)
+	if aborted == sqlconn.ErrSilent && (c.result == resultTx || c.result == resultConn) {
+		c.resends++ // canRetry does not bound these calls, and the next connection may be silent too.
+		if c.resends > maxResends {
+			*err = aborted
+			return false
+		}
+	}
 	if aborted != nil {
 		if c.canRetry(fault, *err) {
 			c.t = r.top.Load()

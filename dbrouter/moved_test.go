@@ -97,7 +97,7 @@ func TestRoleComesFromTheServer(t *testing.T) {
 	c.Follow(2, 1) // Otherwise standby 2 could get ahead of the next master.
 	c.Replayed()
 	var busy *stdlib.Conn
-	require.NoError(t, r.WithProbeConn(t, ctx, func(conn driver.Conn) {
+	require.NoError(t, r.WithProbeConn(ctx, func(conn driver.Conn) {
 		busy = conn.(*stdlib.Conn)
 		generation := r.Master().Generation()
 		c.Kill(0)

@@ -83,36 +83,20 @@ func (s *source) renew(cfg *Config) {
 	s.probePool.SetMaxIdleConns(probeConns)
 }
 
-// limitProbeConns leaves one of probeConns to the witness, except after a probe has failed with err.
-// A probe that is still stuck from an outage must not hold up the others.
-func (s *source) limitProbeConns(err error) {
-	s.renewMu.Lock() // SetMaxOpenConns can call SetMaxIdleConns; see dropIdle
-	defer s.renewMu.Unlock()
-	if err != nil {
-		s.probePool.SetMaxOpenConns(probeConns)
-	} else if s.probePool.Stats().InUse == 0 {
-		s.probePool.SetMaxOpenConns(probeConns - 1)
-	}
-}
-
 // probe queries the source's identity, role and position, with the usual timeouts.
 func (s *source) probe(ctx context.Context) (probe.Report, error) {
 	return s.probeOn(ctx, s.probePool, s.loginTimeout(probeTimeout), probeTimeout)
 }
 
 func (s *source) probeOn(ctx context.Context, db *sql.DB, login, query time.Duration) (rep probe.Report, err error) {
-	began := time.Now()
 	err = s.withConn(ctx, db, login, func(conn driver.Conn) (err error) {
 		rep, err = s.prober.Probe(ctx, conn, s.slack.Of(query))
 		return err
 	})
-	s.witness.noteProbe(began, err)
-	s.limitProbeConns(err)
 	if errors.Is(err, context.DeadlineExceeded) {
 		s.wasSilent.Store(true)
-		s.conns.Suspect()
-	} else if err == nil && !s.servers.leadsElsewhere(rep.Server) {
-		s.wasSilent.Store(false)
+	} else if err == nil && !s.servers.leadsElsewhere(rep.Server) && s.wasSilent.Swap(false) {
+		s.suspectConns() // The server responds again, but perhaps only on new connections.
 	}
 	return rep, err
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"time"
 
+	"github.com/nines-go/nines/dbrouter/internal/sqlconn"
 	"github.com/nines-go/nines/internal/dialect"
 )
 
@@ -14,9 +15,9 @@ var (
 	errAbandoned = errors.New("dbrouter: the master stopped responding and was replaced")
 )
 
-// masterReplaced reports whether cause means that the master or the way to it was replaced.
-func masterReplaced(cause error) bool {
-	return cause == errFenced || cause == errAbandoned || cause == errSilent
+// masterLost reports whether cause means that the master or the way to it is gone.
+func masterLost(cause error) bool {
+	return cause == errFenced || cause == errAbandoned || cause == sqlconn.ErrSilent
 }
 
 // drain stops monitoring a retired source, and closes its pools once no connection is in use or

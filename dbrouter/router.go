@@ -69,7 +69,6 @@ func Open(ctx context.Context, cfg Config) (*Router, error) {
 	if !t.master.inRotation() {
 		r.startDiscovery()
 	}
-	t.awaitWitness()
 	return r, nil
 }
 
@@ -124,9 +123,6 @@ func (r *Router) install(t *topology) {
 				var ctx context.Context
 				ctx, s.stop = context.WithCancel(connbudget.Housekeeping(r.ctx))
 				r.wg.Go(func() { r.monitor(ctx, s) })
-				var watch context.Context
-				watch, s.unwatch = context.WithCancel(connbudget.Housekeeping(r.ctx))
-				r.wg.Go(func() { r.watchConns(watch, s) })
 			}
 		}
 	}

@@ -44,7 +44,6 @@ type source struct {
 	probePool *sql.DB            // separate from db, so that a full pool cannot look like a dead server
 	kick      chan struct{}      // wakes the monitor; see requestProbe
 	stop      context.CancelFunc // stops the monitor; nil until the source is installed
-	unwatch   context.CancelFunc // stops watchConns; set with stop
 	retired   atomic.Bool        // the source was replaced, so calls that find db closed must retry
 
 	pooler bool
@@ -54,7 +53,6 @@ type source struct {
 	prober    probe.Prober
 	probes    probeGroup
 	servers   serverSet
-	witness   *witness
 	lastProbe atomic.Pointer[probeResult] // never nil
 	// caughtUpTo is the time, in Unix nanoseconds, up to which the server has the master's commits
 	// according to its reported lag. It is zero if no lag was reported.
@@ -135,6 +133,8 @@ func newSource(cfg *Config, d dialect.Dialect, r role, field, dsn string) (*sour
 	s.conns = c
 	if d != dialect.SQLite {
 		c.InFlight, c.Connected, c.Refused = &s.inFlight, s.connected, s.noteLoginError
+		c.Margin = func() time.Duration { return s.slack.Of(responseMargin) }
+		c.Silent = s.noteSilence
 	}
 	if r == roleMaster && d != dialect.SQLite { // also without replicas, which Reconfigure may add
 		c.Writes = writeObserver{s}
@@ -155,7 +155,6 @@ func newSource(cfg *Config, d dialect.Dialect, r role, field, dsn string) (*sour
 	if err != nil {
 		return nil, errors.Join(s.wrap(field, err), s.db.Close())
 	}
-	s.witness = newWitness(p.Options)
 	s.probePool = sql.OpenDB(timedConnector{p, &s.loginTime})
 	s.probePool.SetMaxOpenConns(probeConns)
 	if cfg.ConnMaxLifetime > 0 { // probes follow a name that has moved, as the pool does
@@ -258,7 +257,6 @@ func (s *source) warm(ctx context.Context, n int) error {
 func (s *source) close() error {
 	if s.stop != nil {
 		s.stop()
-		s.unwatch()
 	}
 	return errors.Join(s.db.Close(), s.probePool.Close())
 }

@@ -8,6 +8,10 @@ import (
 	"github.com/nines-go/nines/dbrouter/internal/sqlconn"
 )
 
+// responseMargin is how long after its timeout a call still waits for a response. It lets a working
+// server report the timeout itself, which keeps the session and leaves no doubt about the outcome.
+const responseMargin = 3 * time.Second
+
 // WithQueryTimeout returns a context whose statements have the timeout d instead of
 // Config.QueryTimeout. A negative d means no timeout, and zero restores the default. It applies to
 // all handles, and to each statement of a transaction that is begun with the context (on SQLite,

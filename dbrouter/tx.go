@@ -113,7 +113,7 @@ func (r *Router) attemptTx(ctx context.Context, x transaction) (fault Fault, err
 	readOnly := x.opts != nil && x.opts.ReadOnly
 	failures := &txFailures{t: t, readOnly: readOnly}
 	failedWith := func(f Fault, err error) (Fault, error) {
-		if txCtx != nil && masterReplaced(context.Cause(txCtx)) {
+		if txCtx != nil && masterLost(context.Cause(txCtx)) {
 			f = FaultConnection
 		}
 		switch {
@@ -165,7 +165,7 @@ func (r *Router) attemptTx(ctx context.Context, x transaction) (fault Fault, err
 	if lost := failures.cause(nil); lost != nil { // fn has ignored it
 		return failed(fmt.Errorf("dbrouter: run tx: %w", lost))
 	}
-	if err = context.Cause(txCtx); masterReplaced(err) {
+	if err = context.Cause(txCtx); masterLost(err) {
 		return failed(err)
 	}
 	if err = tx.Commit(); err == nil {

@@ -148,8 +148,6 @@ func (c *conn) QueryContext(ctx context.Context, query string, args []driver.Nam
 		return &rows{columns: []string{"aurora", "subscriber"}, values: [][]driver.Value{{false, false}}}, nil
 	case queries.ReadOnlyByDefault: // no transaction overrides SetReadOnly here
 		return &rows{columns: []string{"default_transaction_read_only"}, values: [][]driver.Value{{"off"}}}, nil
-	case queries.PostgresIdleTimeout:
-		return &rows{columns: []string{"setting"}, values: [][]driver.Value{{"0"}}}, nil
 	case queries.Identity:
 		return &rows{columns: []string{"system_identifier"}, values: [][]driver.Value{{int64(42)}}}, nil
 	}

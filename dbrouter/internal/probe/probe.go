@@ -186,19 +186,6 @@ func (r *run) customRole(ctx context.Context) (replica bool, err error) {
 	return false, fmt.Errorf("the query returned %.40q instead of 'master' or 'replica'", text)
 }
 
-// IdleTimeout returns the time after which the server closes an idle connection, or 0 for never.
-func (p *Prober) IdleTimeout(ctx context.Context, conn driver.Conn, timeout time.Duration) (time.Duration, error) {
-	query := queries.MySQLIdleTimeout
-	if p.Dialect == dialect.Postgres {
-		query = queries.PostgresIdleTimeout
-	}
-	text, err := (&run{Prober: p, conn: conn, timeout: timeout}).value(ctx, query)
-	if err != nil {
-		return 0, err
-	}
-	return time.ParseDuration(text + "ms")
-}
-
 // MeasuresLag reports whether there is a query for Lag to run on the server that rep describes.
 func (p *Prober) MeasuresLag(rep *Report) bool { return p.LagQuery != "" || rep.aurora }
 

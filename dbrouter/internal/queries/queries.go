@@ -71,12 +71,6 @@ const (
 	MasterStatus  = `SHOW MASTER STATUS` // before MySQL 8.2
 )
 
-// These return the milliseconds after which the server closes an idle connection, or 0 for never.
-const (
-	PostgresIdleTimeout = `SELECT setting FROM pg_settings WHERE name='idle_session_timeout'`
-	MySQLIdleTimeout    = `SELECT @@wait_timeout*1000`
-)
-
 // Ping succeeds on any server that runs queries.
 const Ping = `SELECT 1`
 

@@ -3,7 +3,6 @@ package sqlconn
 import (
 	"context"
 	"database/sql/driver"
-	"errors"
 	"io"
 	"maps"
 	"regexp"
@@ -49,9 +48,7 @@ func (c *Conn) audit() *Audit {
 // auditResult reports the error of a call to the audit of the connection's transaction, and returns
 // it.
 func (c *Conn) auditResult(ctx context.Context, err error) error {
-	if err != nil && c.dead() && errors.Is(err, context.Canceled) {
-		err = errLost // DeclareDead has canceled the call
-	}
+	err = c.explainSilence(err)
 	if err != nil && err != driver.ErrSkip && !c.dropped {
 		if a := c.audit(); a != nil {
 			a.Failed(ctx, err)

@@ -30,7 +30,8 @@ const grace = 100 * time.Millisecond
 type Conn struct {
 	base      driver.Conn
 	pool      *Connector
-	opened    time.Time
+	stuck     *atomic.Int64 // Connector.abandoned when the connection was opened
+	watchdog  watchdog
 	guard     Guard       // or nil
 	abandoned atomic.Bool // base belongs to a goroutine whose caller has returned
 	rows      atomic.Bool // rows are open that another statement would disturb
@@ -49,6 +50,7 @@ type Conn struct {
 
 	limited      bool // statement timeouts apply: the connection is a pool's, and is set up
 	timeout      serverTimeout
+	overrides    overrides
 	session      string    // the result of describeSession, or ""
 	waitingSince time.Time // see startWait
 
@@ -62,7 +64,15 @@ func (c *Conn) admit(ctx context.Context) error {
 	if c.guard == nil || c.tx != nil {
 		return nil
 	}
-	return c.guard.Admit(untracked(ctx))
+	return c.askGuard(ctx)
+}
+
+// askGuard calls Guard.Admit, whose own queries are known to leave the server's timeout alone.
+func (c *Conn) askGuard(ctx context.Context) error {
+	before := c.overrides
+	err := c.guard.Admit(untracked(ctx))
+	c.overrides = before
+	return err
 }
 
 // run calls fn and abandons it if it outlasts ctx by more than grace. After an error, the caller
@@ -123,9 +133,9 @@ func (c *Conn) await(ctx context.Context, finished <-chan struct{}) error {
 
 func (c *Conn) abandon(finished <-chan struct{}) {
 	if !c.abandoned.Swap(true) {
-		count := c.pool.abandoned.Load()
+		count := c.stuck
 		if c.dead() {
-			count = new(atomic.Int64)
+			count = new(atomic.Int64) // It must not keep the pool from dialing.
 		}
 		count.Add(1)
 		c.pool.blocked.Go(func() { <-finished; c.base.Close(); count.Add(-1) })
@@ -133,6 +143,7 @@ func (c *Conn) abandon(finished <-chan struct{}) {
 }
 
 func (c *Conn) Close() error {
+	c.watchdog.stop()
 	if c.guard != nil {
 		c.guard.Close()
 		c.guard = nil
@@ -146,6 +157,7 @@ func (c *Conn) Close() error {
 // Unwrap returns the driver's own connection.
 func (c *Conn) Unwrap() driver.Conn {
 	c.exposed = true
+	c.overrides.note(statement.SetsTimeout)
 	return c.base
 }
 
@@ -164,6 +176,8 @@ func (c *Conn) PrepareContext(ctx context.Context, query string) (driver.Stmt, e
 		return nil, c.auditResult(ctx, err)
 	}
 	defer tracked.End()
+	w, _ := c.planStatement(ctx, query, nil)
+	defer c.unwatch(c.watch(w))
 	var st driver.Stmt
 	if e := c.run(ctx, func() { st, err = prepare(ctx, c.base, query) }); e != nil {
 		return nil, c.auditResult(ctx, e)
@@ -187,10 +201,11 @@ func (c *Conn) Ping(ctx context.Context) error {
 		return err
 	}
 	defer tracked.End()
+	defer c.unwatch(c.watch(waitOf(ctx, c.responseTimeout(ctx))))
 	if e := c.run(ctx, func() { err = b.Ping(ctx) }); e != nil {
-		return e
+		return c.explainSilence(e)
 	}
-	return err
+	return c.explainSilence(err)
 }
 
 // Exec serves programs that use driver.Execer in sql.Conn.Raw, as go-sql-driver/mysql advises.
@@ -222,11 +237,14 @@ func (c *Conn) ExecContext(ctx context.Context, query string, args []driver.Name
 		return nil, err
 	}
 	defer tracked.End()
-	return c.exec(ctx, query, func() (driver.Result, error) { return b.ExecContext(ctx, query, args) })
+	return c.exec(ctx, query, args, func() (driver.Result, error) { return b.ExecContext(ctx, query, args) })
 }
 
 // exec sends a statement that returns no rows, after start.
-func (c *Conn) exec(ctx context.Context, query string, send func() (driver.Result, error)) (driver.Result, error) {
+func (c *Conn) exec(ctx context.Context, query string, args []driver.NamedValue,
+	send func() (driver.Result, error)) (driver.Result, error) {
+	w, timing := c.planStatement(ctx, query, args)
+	defer c.unwatch(c.watch(w))
 	commits := c.commits(ctx, query, true)
 	if commits {
 		defer c.wrote(ctx)
@@ -236,8 +254,8 @@ func (c *Conn) exec(ctx context.Context, query string, send func() (driver.Resul
 	if e := c.run(ctx, func() { res, err = send() }); e != nil {
 		return nil, c.auditResult(ctx, e)
 	}
-	if call, ok := ctx.(*Call); ok && err == nil && call.conn.Load() == c { // not a buffered row of COPY
-		c.noteResponse()
+	if err != driver.ErrSkip {
+		c.overrides.note(timing)
 	}
 	if err == nil && commits {
 		err = c.confirm(ctx)
@@ -254,8 +272,8 @@ func (c *Conn) QueryContext(ctx context.Context, query string, args []driver.Nam
 
 // start is called before a statement is sent. Its results are those of track.
 func (c *Conn) start(ctx context.Context, query string, args []driver.NamedValue) (_ context.Context, tracked *Call, err error) {
-	if err := c.bind(ctx); err != nil {
-		return nil, nil, c.auditResult(ctx, err)
+	if c.dead() {
+		return nil, nil, c.auditResult(ctx, driver.ErrBadConn)
 	}
 	c.noteSession(query, args)
 	if c.pool.Replica && c.pool.classes.NeedsMaster(query) && sqlscan.Locks(c.pool.Dialect, query) {
@@ -282,6 +300,9 @@ func (c *Conn) start(ctx context.Context, query string, args []driver.NamedValue
 // track returns the context for a statement. In a transaction, on a sql.Conn, or if timeout shortens
 // the deadline, that is a new Call, which must be ended with the statement.
 func (c *Conn) track(ctx context.Context, timeout time.Duration) (context.Context, *Call, error) {
+	if c.dead() {
+		return ctx, nil, driver.ErrBadConn
+	}
 	var stop context.CancelFunc
 	if timeout > 0 {
 		if at, ok := ctx.Deadline(); !ok || time.Until(at) > timeout {
@@ -289,7 +310,7 @@ func (c *Conn) track(ctx context.Context, timeout time.Duration) (context.Contex
 		}
 	}
 	if _, routed := ctx.(*Call); c.tx == nil && stop == nil && (routed || !c.limited) || c.pool.InFlight == nil {
-		return ctx, nil, c.bind(ctx)
+		return ctx, nil, nil
 	}
 	tracked := c.pool.InFlight.Track(ctx)
 	tracked.stop = stop
@@ -297,10 +318,6 @@ func (c *Conn) track(ctx context.Context, timeout time.Duration) (context.Contex
 		if cause := c.tx.call.Aborted(); cause != nil {
 			tracked.cancel(cause)
 		}
-	}
-	if err := c.bind(tracked); err != nil {
-		tracked.End()
-		return ctx, nil, err
 	}
 	return tracked, tracked, nil
 }
@@ -318,27 +335,42 @@ const idle = time.Second
 
 // ResetSession is called before the connection is used again.
 func (c *Conn) ResetSession(ctx context.Context) error {
-	if c.abandoned.Load() || c.discard || c.renewals != c.pool.renewals.Load() || c.bind(ctx) != nil {
+	if c.abandoned.Load() || c.discard || c.renewals != c.pool.renewals.Load() || c.dead() {
 		return driver.ErrBadConn
 	}
+	began := time.Now()
+	stale := began.UnixNano()-c.checked > int64(idle) ||
+		c.checked <= c.pool.lostAt.Load() // connections often fail together
+	if c.limited && (stale || c.timeout.changed || c.overrides.recheck) {
+		// A round trip is likely. With a Call of its own, its failure lets the program's call go on
+		// with another connection.
+		call := c.pool.InFlight.Begin(ctx)
+		defer call.End()
+		ctx = call
+	}
+	defer c.unwatch(c.watch(waitOf(ctx, c.configuredTimeout(ctx))))
+	err := c.reset(ctx, stale)
+	if err == nil {
+		c.checked = began.UnixNano()
+	} else if c.limited && !c.dead() && time.Since(began) > c.pool.Margin() {
+		c.pool.Silent() // The call's deadline came before the watchdog.
+	}
+	return err
+}
+
+// reset does the part of ResetSession that may wait for the server. pgx sends a ping of its own.
+func (c *Conn) reset(ctx context.Context, stale bool) error {
 	if b, ok := c.base.(driver.SessionResetter); ok {
 		if err := b.ResetSession(ctx); err != nil {
 			return err
 		}
 	}
-	if c.sweep(ctx) != nil || c.resetTimeout(ctx) != nil {
+	if c.sweep(ctx) != nil || c.resetTimeout(ctx) != nil || c.resetOverrides(ctx) != nil {
 		return driver.ErrBadConn
 	}
-	if !c.pool.AtMostOnce {
-		return nil
+	if c.pool.AtMostOnce && stale && c.Ping(ctx) != nil || c.dead() {
+		return driver.ErrBadConn
 	}
-	now := time.Now().UnixNano()
-	if now-c.checked > int64(idle) || c.checked <= c.pool.lostAt.Load() { // connections often fail together
-		if c.Ping(ctx) != nil {
-			return driver.ErrBadConn
-		}
-	}
-	c.checked = now
 	return nil
 }
 

@@ -24,6 +24,10 @@ type Options struct {
 	Setup [][]string
 	// Timeout is the default statement timeout, if it is positive. It requires InFlight.
 	Timeout time.Duration
+	// Margin returns how long after its timeout a call still waits for a response.
+	Margin func() time.Duration
+	// Silent is called when a connection has not responded in time. InFlight requires it and Margin.
+	Silent func()
 	// AliveTimeout returns the timeout of the queries that look for the cause of a failure.
 	AliveTimeout func() time.Duration
 	// Pooler says that server sessions are shared, so they must be neither changed nor killed.
@@ -75,12 +79,10 @@ type Connector struct {
 	readTimeout time.Duration // of the MySQL driver, or zero
 	killing     chan struct{} // a semaphore for kill
 
-	lostAt     atomic.Int64                 // when a connection last failed during a statement, in Unix nanoseconds
-	blocked    sync.WaitGroup               // never waited for, since that could mean waiting for a frozen server
-	abandoned  atomic.Pointer[atomic.Int64] // replaced by DeclareDead
-	deadBefore atomic.Pointer[time.Time]
-	survivor   atomic.Pointer[time.Time] // see Survivor
-	renewals   atomic.Uint64
+	lostAt    atomic.Int64                 // when a connection last failed during a statement, in Unix nanoseconds
+	blocked   sync.WaitGroup               // never waited for, since that could mean waiting for a frozen server
+	abandoned atomic.Pointer[atomic.Int64] // replaced by ForgetAbandoned
+	renewals  atomic.Uint64
 }
 
 // NewConnector returns a Connector. It does no I/O.
@@ -95,6 +97,10 @@ func NewConnector(opts Options) *Connector {
 
 // Abandoned returns the number of connections that are stuck in calls whose callers have returned.
 func (c *Connector) Abandoned() int { return int(c.abandoned.Load().Load()) }
+
+// ForgetAbandoned stops counting the connections that are open now towards MaxAbandoned, even if
+// they get stuck later. Dead connections must not keep the pool from a server that responds again.
+func (c *Connector) ForgetAbandoned() { c.abandoned.Store(new(atomic.Int64)) }
 
 // Renew keeps the connections that are open now from being used again. It requires InFlight.
 func (c *Connector) Renew() { c.renewals.Add(1) }
@@ -175,7 +181,7 @@ func (c *Connector) dial(ctx context.Context) (driver.Conn, error) {
 		if err != nil || c.InFlight == nil {
 			return conn, err
 		}
-		return &Conn{base: conn, pool: c, opened: time.Now(), checked: time.Now().UnixNano()}, nil
+		return &Conn{base: conn, pool: c, stuck: c.abandoned.Load(), checked: time.Now().UnixNano()}, nil
 	}
 	if c.Abandoned() >= c.MaxAbandoned {
 		return nil, ErrHung
@@ -209,7 +215,7 @@ func (c *Connector) dial(ctx context.Context) (driver.Conn, error) {
 		if r.err != nil {
 			return nil, r.err
 		}
-		return &Conn{base: r.conn, pool: c, opened: time.Now(), checked: time.Now().UnixNano()}, nil
+		return &Conn{base: r.conn, pool: c, stuck: c.abandoned.Load(), checked: time.Now().UnixNano()}, nil
 	case <-ctx.Done():
 		abandoned.Add(1)
 		close(left)

@@ -14,6 +14,8 @@ import (
 var (
 	// ErrHung reports that the data source has stopped responding.
 	ErrHung = errors.New("dbrouter: the data source does not respond")
+	// ErrSilent is the cause of a Call whose response was overdue. Its statement may have run.
+	ErrSilent = errors.New("dbrouter: the server has not responded within the query timeout")
 	// ErrEnded is the cause of a Call that ended without being canceled.
 	ErrEnded = errors.New("dbrouter: the call has ended")
 	// ErrMarker reports that Call.Marker failed, so that COMMIT was not sent.
@@ -57,7 +59,7 @@ func DriverText(err error) string {
 }
 
 var connectionErrors = []error{
-	ErrHung, errLost, driver.ErrBadConn, io.EOF, io.ErrUnexpectedEOF, net.ErrClosed,
+	ErrHung, ErrSilent, errLost, driver.ErrBadConn, io.EOF, io.ErrUnexpectedEOF, net.ErrClosed,
 	syscall.ECONNREFUSED, syscall.ECONNRESET, syscall.ECONNABORTED, syscall.EPIPE,
 	syscall.ETIMEDOUT, syscall.EHOSTUNREACH, syscall.ENETUNREACH,
 }

@@ -29,12 +29,11 @@ type Call struct {
 	stop    context.CancelFunc // releases the call's own deadline, or nil
 	outer   *Call              // ends with this call, or nil
 
-	returnedRows atomic.Bool          // see Done
-	conn         atomic.Pointer[Conn] // see Conn.bind
+	returnedRows atomic.Bool // see Done
 
 	// Guarded by set.mu.
 	index   int   // in set.calls; -1 after End
-	aborted error // the cause given to CancelAll
+	aborted error // the cause given to CancelAll or abort
 }
 
 // Begin starts a call that the caller must end, after closing its rows.
@@ -67,17 +66,24 @@ func (f *InFlight) TrackRows(ctx context.Context) *Call {
 }
 
 // CancelAll cancels the calls that are in flight now.
-func (f *InFlight) CancelAll(cause error) { f.cancelIf(cause, func(*Call) bool { return true }) }
-
-func (f *InFlight) cancelIf(cause error, match func(*Call) bool) {
+func (f *InFlight) CancelAll(cause error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for _, c := range f.calls {
-		if match(c) {
-			c.aborted = cause
-			c.cancel(cause)
-		}
+		c.aborted = cause
+		c.cancel(cause)
 	}
+}
+
+// abort is like CancelAll for one call. c may be nil.
+func (c *Call) abort(cause error) {
+	if c == nil {
+		return
+	}
+	c.set.mu.Lock()
+	defer c.set.mu.Unlock()
+	c.aborted = cause
+	c.cancel(cause)
 }
 
 // Len returns the number of calls in flight.
@@ -97,7 +103,7 @@ func (c *Call) Done() <-chan struct{} {
 	return c.Context.Done()
 }
 
-// Aborted returns the cause with which CancelAll canceled the call, or nil. c may be nil.
+// Aborted returns the cause with which the router canceled the call, or nil. c may be nil.
 func (c *Call) Aborted() error {
 	if c == nil {
 		return nil

@@ -28,6 +28,8 @@ func (c *Conn) query(ctx context.Context, st driver.Stmt, query string, args []d
 	if err != nil {
 		return nil, err
 	}
+	w, timing := c.planStatement(sending, query, args)
+	defer c.unwatch(c.watch(w))
 	if unwatched && tracked == nil {
 		sending = call.Context
 	}
@@ -36,18 +38,20 @@ func (c *Conn) query(ctx context.Context, st driver.Stmt, query string, args []d
 		defer c.wrote(ctx) // and again when the rows are closed, since it may commit after the last one
 	}
 	if c.pool.Blocks && (sending.Done() != nil || c.pool.AtMostOnce) {
-		rows, err = c.readAhead(sending, st, query, args, commits)
+		rows, err = c.readAhead(sending, st, query, args, commits, w)
 	} else if rows, err = c.send(sending, st, query, args); err == nil {
-		rows, err = c.guardRows(sending, query, rows, commits)
+		rows, err = c.guardRows(sending, query, rows, commits, w)
 	} else {
 		err = c.executed(sending, query, err)
+	}
+	if err != driver.ErrSkip {
+		c.overrides.note(timing)
 	}
 	if err = c.auditResult(sending, err); err != nil {
 		c.used(sending)
 		tracked.End()
 		return nil, err
 	}
-	c.noteResponse()
 	if tracked != nil && c.tx == nil {
 		tracked.outer = Tracked(ctx)
 	}
@@ -70,13 +74,14 @@ type guardedRows struct {
 	columnTypes
 	conn    *Conn
 	ctx     context.Context // the context of the query
+	wait    wait
 	query   string
 	drains  bool // Close waits for the rest of the rows, whatever the context says
 	drained bool
 	commits bool // see Conn.commits
 }
 
-func (c *Conn) guardRows(ctx context.Context, query string, rows driver.Rows, commits bool) (_ driver.Rows, err error) {
+func (c *Conn) guardRows(ctx context.Context, query string, rows driver.Rows, commits bool, w wait) (_ driver.Rows, err error) {
 	if c.pool.Dialect == dialect.Postgres && !hasResult(rows) {
 		rows = noRows{rows}
 	}
@@ -94,7 +99,7 @@ func (c *Conn) guardRows(ctx context.Context, query string, rows driver.Rows, co
 	}
 	c.rows.Store(drains)
 	c.streaming = c.pool.Dialect == dialect.Postgres
-	return (&guardedRows{columnTypes{rows}, c, ctx, query, drains, false, commits}).forDriver(), nil
+	return (&guardedRows{columnTypes{rows}, c, ctx, w, query, drains, false, commits}).forDriver(), nil
 }
 
 func (r *guardedRows) Columns() []string { return r.base.Columns() }
@@ -104,6 +109,7 @@ func (r *guardedRows) Next(dest []driver.Value) error {
 		return r.failed(err)
 	}
 	r.conn.startWait()
+	defer r.conn.unwatch(r.conn.watch(r.wait))
 	return r.failed(r.base.Next(dest))
 }
 
@@ -131,6 +137,7 @@ func (r *guardedRows) HasNextResultSet() bool {
 func (r *guardedRows) NextResultSet() error {
 	if sets, ok := r.base.(driver.RowsNextResultSet); ok {
 		r.conn.startWait()
+		defer r.conn.unwatch(r.conn.watch(r.wait))
 		return r.failed(sets.NextResultSet())
 	}
 	return io.EOF
@@ -142,6 +149,7 @@ func (r *guardedRows) Close() error {
 	}
 	defer Tracked(r.ctx).End()
 	defer r.conn.used(r.ctx)
+	defer r.conn.unwatch(r.conn.watch(r.wait))
 	r.conn.streaming = false
 	if !r.drains {
 		ended := r.ctx.Err() != nil // and then the caller has been told
@@ -187,6 +195,7 @@ type asyncRows struct {
 	columnTypes
 	conn     *Conn
 	ctx      context.Context // the context of the query
+	wait     wait
 	columns  []string
 	items    chan item
 	next     chan chan error // asks for the next result set
@@ -199,8 +208,8 @@ type asyncRows struct {
 }
 
 // readAhead starts a query and the goroutine that reads its rows.
-func (c *Conn) readAhead(ctx context.Context, st driver.Stmt, query string, args []driver.NamedValue, commits bool) (driver.Rows, error) {
-	r := &asyncRows{conn: c, ctx: ctx, commits: commits, items: make(chan item, readAheadRows),
+func (c *Conn) readAhead(ctx context.Context, st driver.Stmt, query string, args []driver.NamedValue, commits bool, w wait) (driver.Rows, error) {
+	r := &asyncRows{conn: c, ctx: ctx, wait: w, commits: commits, items: make(chan item, readAheadRows),
 		next: make(chan chan error), stop: make(chan struct{}), finished: make(chan struct{})}
 	var err error
 	answered := make(chan struct{})
@@ -251,6 +260,7 @@ func copyColumns(rows driver.Rows) []string {
 // setAside frees the connection by receiving the rest of the rows, and reports whether it has. It
 // gives up if more than readAheadRows remain, so the result does not depend on timing.
 func (r *asyncRows) setAside(ctx context.Context) bool {
+	defer r.conn.unwatch(r.conn.watch(r.wait))
 	for {
 		items, finished := r.items, r.finished
 		newest := r.last
@@ -344,6 +354,7 @@ func (r *asyncRows) receive(dest []driver.Value) error {
 		return it.err
 	default:
 	}
+	defer r.conn.unwatch(r.conn.watch(r.wait))
 	select {
 	case it := <-r.items:
 		r.last = it
@@ -374,6 +385,7 @@ func (r *asyncRows) Close() error {
 	default:
 		close(r.stop)
 	}
+	defer r.conn.unwatch(r.conn.watch(r.wait))
 	// Without a response in time, the goroutine keeps the connection.
 	err := r.conn.await(r.ctx, r.finished)
 	if r.conn.ahead == r {
@@ -391,18 +403,19 @@ func (r *asyncRows) NextResultSet() error {
 	if !r.last.more {
 		return io.EOF
 	}
+	defer r.conn.unwatch(r.conn.watch(r.wait))
 	answer := make(chan error, 1)
 	select {
 	case r.next <- answer:
 	case <-r.ctx.Done():
-		return r.ctx.Err()
+		return r.conn.explainSilence(r.ctx.Err())
 	}
 	select {
 	case err := <-answer:
 		r.last = item{}
 		return r.conn.auditRowsResult(r.ctx, err)
 	case <-r.ctx.Done():
-		return r.ctx.Err()
+		return r.conn.explainSilence(r.ctx.Err())
 	}
 }
 

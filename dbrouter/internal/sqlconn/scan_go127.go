@@ -30,6 +30,7 @@ func (r scanningRows) NextRow() error {
 		return r.failed(err)
 	}
 	r.conn.startWait()
+	defer r.conn.unwatch(r.conn.watch(r.wait))
 	return r.failed(r.scanner.NextRow())
 }
 

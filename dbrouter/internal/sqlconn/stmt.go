@@ -30,6 +30,8 @@ func (s *guardedStmt) Close() error {
 	defer cancel()
 	if s.conn.tx != nil {
 		ctx = s.conn.tx.ctx
+		w, _ := s.conn.planStatement(ctx, s.query, nil)
+		defer s.conn.unwatch(s.conn.watch(w))
 	}
 	var err error
 	if e := s.conn.run(ctx, func() { err = s.base.Close() }); e != nil {
@@ -63,7 +65,7 @@ func (s *guardedStmt) ExecContext(ctx context.Context, args []driver.NamedValue)
 		s.conn.copyArgs(ctx, args)
 	}
 	defer tracked.End()
-	return s.conn.exec(ctx, s.query, func() (driver.Result, error) { return execStmt(ctx, s.base, args) })
+	return s.conn.exec(ctx, s.query, args, func() (driver.Result, error) { return execStmt(ctx, s.base, args) })
 }
 
 func (s *guardedStmt) QueryContext(ctx context.Context, args []driver.NamedValue) (driver.Rows, error) {

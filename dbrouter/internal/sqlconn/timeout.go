@@ -53,19 +53,7 @@ type serverTimeout struct {
 // that comes from the server, the role or the data source.
 func (c *Conn) initTimeout(ctx context.Context) (err error) {
 	t := &c.timeout
-	if c.pool.Dialect == dialect.Postgres {
-		var value string
-		value, err = queryValue(ctx, c, ShowTimeout)
-		t.variable = postgresTimeout
-		t.normal, _ = time.ParseDuration(strings.Replace(value, "min", "m", 1))
-	} else {
-		err = eachPair(ctx, c, "SHOW SESSION VARIABLES LIKE 'max_%_time'", func(name, value string) {
-			if unit, ok := map[string]string{mariaDBTimeout: "s", mysqlTimeout: "ms"}[name]; ok {
-				t.variable = name
-				t.normal, _ = time.ParseDuration(value + unit)
-			}
-		})
-	}
+	t.variable, t.normal, err = c.showTimeout(ctx)
 	if err != nil && Lost(err) {
 		return err
 	}
@@ -74,6 +62,32 @@ func (c *Conn) initTimeout(ctx context.Context) (err error) {
 	}
 	t.normal = c.pool.Timeout
 	return c.setTimeout(ctx, t.normal)
+}
+
+// showTimeout returns the name and the value of the session's statement timeout.
+func (c *Conn) showTimeout(ctx context.Context) (string, time.Duration, error) {
+	var variable, duration string
+	var err error
+	abandoned := c.run(ctx, func() {
+		if c.pool.Dialect == dialect.Postgres {
+			variable = postgresTimeout
+			duration, err = queryValue(ctx, c.base, ShowTimeout)
+			return
+		}
+		err = eachPair(ctx, c.base, "SHOW SESSION VARIABLES LIKE 'max_%_time'", func(name, value string) {
+			switch name {
+			case mariaDBTimeout:
+				variable, duration = name, value+"s"
+			case mysqlTimeout:
+				variable, duration = name, value+"ms"
+			}
+		})
+	})
+	if abandoned != nil {
+		return "", 0, abandoned
+	}
+	d, _ := time.ParseDuration(strings.Replace(duration, "min", "m", 1))
+	return variable, d, err
 }
 
 func (c *Conn) setTimeout(ctx context.Context, d time.Duration) error {
@@ -86,20 +100,31 @@ func (c *Conn) setTimeout(ctx context.Context, d time.Duration) error {
 		value = fmt.Sprintf("%d.%03d", ms/1000, ms%1000)
 	}
 	set := "SET " + c.timeout.variable + " = " + value
-	var err error
+	ctx, tracked, err := c.track(ctx, 0)
+	if err != nil {
+		return err
+	}
+	defer tracked.End()
+	defer c.unwatch(c.watch(waitOf(ctx, c.responseTimeout(ctx))))
 	if e := c.run(ctx, func() { err = execute(ctx, c.base, set) }); e != nil {
 		return e
 	}
 	return err
 }
 
+// callTimeout returns the duration that WithTimeout has given to a call or else to its transaction.
+func (c *Conn) callTimeout(ctx context.Context) time.Duration {
+	d := TimeoutOf(ctx)
+	if d == 0 && c.tx != nil {
+		return TimeoutOf(c.tx.ctx)
+	}
+	return d
+}
+
 // limit applies the timeout for query. It raises or restores the server's timeout as needed, and
 // returns the duration that the client must enforce, if that is positive.
 func (c *Conn) limit(ctx context.Context, query string) (time.Duration, error) {
-	t, d := &c.timeout, TimeoutOf(ctx)
-	if d == 0 && c.tx != nil {
-		d = TimeoutOf(c.tx.ctx)
-	}
+	t, d := &c.timeout, c.callTimeout(ctx)
 	want := t.normal
 	if t.normal > 0 && (d < 0 || d > t.normal) {
 		want, t.changed = d, true

@@ -5,6 +5,7 @@ import (
 	"context"
 	"database/sql/driver"
 	"fmt"
+	"time"
 
 	"github.com/nines-go/nines/dbrouter/internal/queries"
 	"github.com/nines-go/nines/internal/dialect"
@@ -15,9 +16,20 @@ func (c *Conn) Begin() (driver.Tx, error) {
 }
 
 func (c *Conn) BeginTx(ctx context.Context, opts driver.TxOptions) (driver.Tx, error) {
-	if err := c.bind(ctx); err != nil {
+	ctx, tracked, err := c.track(ctx, 0)
+	if err != nil {
 		return nil, err
 	}
+	defer c.unwatch(c.watch(waitOf(ctx, c.responseTimeout(ctx))))
+	tx, err := c.beginTx(ctx, opts)
+	if err != nil {
+		tracked.End()
+	}
+	return tx, c.explainSilence(err)
+}
+
+// beginTx sends BEGIN and sets the transaction up.
+func (c *Conn) beginTx(ctx context.Context, opts driver.TxOptions) (driver.Tx, error) {
 	if !c.pool.AdmitInTx {
 		if err := c.admit(ctx); err != nil {
 			return nil, err
@@ -53,7 +65,7 @@ func (c *Conn) BeginTx(ctx context.Context, opts driver.TxOptions) (driver.Tx, e
 		c.tx.restore = restore
 	}
 	if c.pool.AdmitInTx && c.guard != nil {
-		if err := c.guard.Admit(untracked(ctx)); err != nil {
+		if err := c.askGuard(ctx); err != nil {
 			_ = tx.Rollback()
 			return nil, err
 		}
@@ -87,6 +99,7 @@ type guardedTx struct {
 	ctx  context.Context // from BeginTx, since database/sql gives none to Commit and Rollback
 	call *Call           // or nil
 
+	timeout  time.Duration // the longest response timeout of its statements
 	readOnly bool
 	left     bool   // a statement may have ended the transaction on the server
 	restore  string // a statement that resets the session afterwards, or ""
@@ -139,16 +152,17 @@ func (t *guardedTx) Rollback() error {
 func (t *guardedTx) end(fn func() error) error {
 	t.conn.tx, t.conn.timeout.current = nil, 0
 	defer t.call.End()
+	defer t.conn.unwatch(t.conn.watch(t.endWait()))
 	var err, unrestored error
 	if e := t.conn.call(t.ctx, t.conn.pool.Blocks || t.conn.pool.Dialect == dialect.MySQL, func() {
 		if err = fn(); t.restore != "" {
 			unrestored = execute(t.ctx, t.conn.base, t.restore)
 		}
 	}); e != nil {
-		return e
+		return t.conn.explainSilence(e)
 	}
 	if unrestored != nil {
 		t.conn.discard = true
 	}
-	return err
+	return t.conn.explainSilence(err)
 }

@@ -1,0 +1,139 @@
+package statement
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/nines-go/nines/internal/dialect"
+	"github.com/nines-go/nines/internal/sqltoken"
+)
+
+// Timing says how a query relates to the server's statement timeout.
+type Timing int
+
+// The timings.
+const (
+	Timed       Timing = iota // it is one statement, which the timeout ends
+	Untimed                   // it may outlast the timeout, or change it for the work that follows
+	SetsTimeout               // it may also change the timeout for the rest of the session
+)
+
+var (
+	timeoutNames = []string{"statement_timeout", "max_statement_time", "max_execution_time"}
+
+	// These start the statements that a server times as a whole, or that never take long.
+	timedVerbs = []string{"select", "insert", "update", "delete", "with", "merge", "replace", "values",
+		"table", "set", "savepoint", "release", "rollback", "begin", "start"}
+	timedPostgresVerbs = []string{"show", "lock", "declare", "fetch", "move", "close", "notify", "listen"}
+)
+
+// TimingOf returns the timing of query, and Untimed if in doubt. It cannot see what a stored
+// function does. It runs for every statement, so it avoids allocations.
+func TimingOf(d dialect.Dialect, query string) Timing {
+	verb, rest := firstWord(d, query)
+	second, _ := firstWord(d, rest)
+	postgres, single := d == dialect.Postgres, isSingle(d, query)
+	switch {
+	case NamesTimeout(query):
+		if postgres && single && oneOf(verb, "set") && oneOf(second, "local") {
+			return Untimed
+		}
+		return SetsTimeout
+	case oneOf(verb, "reset", "discard") && oneOf(second, "all"):
+		return SetsTimeout
+	case !single, postgres && setsComputedName(query), oneOf(verb, "set") && oneOf(second, "statement"):
+		return Untimed
+	case oneOf(verb, timedVerbs...), postgres && oneOf(verb, timedPostgresVerbs...):
+		return Timed
+	}
+	return Untimed
+}
+
+// IsSelect reports whether query starts with SELECT.
+func IsSelect(d dialect.Dialect, query string) bool {
+	verb, _ := firstWord(d, query)
+	return oneOf(verb, "select")
+}
+
+// NamesTimeout reports whether text contains the name of a statement timeout. Strings and comments
+// count, because set_config and optimizer hints take the name there.
+func NamesTimeout(text string) bool {
+	return slices.ContainsFunc(timeoutNames, func(name string) bool {
+		_, found := afterName(text, name)
+		return found
+	})
+}
+
+// setsComputedName reports whether query calls set_config with a name that is not a literal.
+func setsComputedName(query string) bool {
+	for {
+		rest, found := afterName(query, "set_config")
+		if !found {
+			return false
+		}
+		query = strings.TrimLeft(rest, "( \t\r\n")
+		if !strings.HasPrefix(query, "'") {
+			return true
+		}
+	}
+}
+
+// afterName returns what follows the first occurrence of name in text, in any case. The name must
+// contain an underscore, which has no case and can therefore be searched for quickly.
+func afterName(text, name string) (rest string, found bool) {
+	underscore := strings.IndexByte(name, '_')
+	for start := 0; start+len(name) <= len(text); start++ {
+		skip := strings.IndexByte(text[start+underscore:], '_')
+		if skip < 0 {
+			break
+		}
+		start += skip
+		end := start + len(name)
+		if end <= len(text) && strings.EqualFold(text[start:end], name) {
+			return text[end:], true
+		}
+	}
+	return "", false
+}
+
+// firstWord skips comments and opening parentheses. The word is empty if anything else precedes it.
+func firstWord(d dialect.Dialect, text string) (word, rest string) {
+	for text != "" {
+		kind, n := sqltoken.Syntax{Dialect: d}.Next(text)
+		if kind == sqltoken.Word {
+			return text[:n], text[n:]
+		}
+		if !isBlank(kind) && text[0] != '(' {
+			break
+		}
+		text = text[n:]
+	}
+	return "", ""
+}
+
+// isSingle reports whether query is certain to have at most one statement.
+func isSingle(d dialect.Dialect, query string) bool {
+	if !strings.Contains(strings.TrimRight(query, "; \t\r\n"), ";") {
+		return true
+	}
+	for _, escaping := range sqltoken.EscapeModes(d, query) {
+		ended := false
+		for rest := query; rest != ""; {
+			kind, n := sqltoken.Syntax{Dialect: d, Escapes: escaping}.Next(rest)
+			if kind == sqltoken.Executable || kind == sqltoken.Unterminated || ended && !isBlank(kind) {
+				return false
+			}
+			ended = ended || rest[0] == ';'
+			rest = rest[n:]
+		}
+	}
+	return true
+}
+
+func isBlank(kind sqltoken.Kind) bool {
+	return kind == sqltoken.Space || kind == sqltoken.LineComment || kind == sqltoken.BlockComment
+}
+
+func oneOf(word string, words ...string) bool {
+	return slices.ContainsFunc(words, func(w string) bool { return strings.EqualFold(word, w) })
+}

@@ -26,6 +26,7 @@ type version struct {
 	number        int // of a release, from 1
 	chat, fixture string
 	stretchedChat string // empty before the fourth release
+	command       string // cmd/nines; empty before the fifth release
 }
 
 var (
@@ -114,6 +115,12 @@ func (v *version) build(build func(path string, sources ...string) error, fixtur
 		v.stretchedChat = v.chat + "-stretched"
 		source := filepath.Join(current.source, "examples/chat/testdata/stretched/main.go")
 		if err := build(v.stretchedChat, source); err != nil {
+			return err
+		}
+	}
+	if v == current || v.number >= 5 {
+		v.command = filepath.Join(binDir, v.name+"-nines")
+		if err := build(v.command, "./cmd/nines"); err != nil {
 			return err
 		}
 	}

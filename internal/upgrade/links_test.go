@@ -32,3 +32,13 @@ func TestLinksTable(t *testing.T) {
 		first.wait()
 	})
 }
+
+// Nodes with ha.Options.NoLinks share jobs, files and values with those of the other version.
+func TestNoLinks(t *testing.T) {
+	inBothOrders(t, since(t, 5), func(s scenario, first, second *version) {
+		worker := s.start(first, "unlinked/work")
+		worker.awaitLine("ready")
+		s.run(second, "unlinked/enqueue")
+		worker.wait()
+	})
+}

@@ -2,35 +2,78 @@ package sqlstore
 
 import (
 	"context"
-	"slices"
+	"crypto/rand"
+	"strings"
+	"time"
+
+	"github.com/nines-go/nines/internal/connbudget"
 )
 
-const canaryPrefix, quarantinePrefix = "!canary", "!quarantine"
+const (
+	// canaryName starts the version of a canary. The rest is random, so that a dump can be loaded
+	// into tables that already have one.
+	canaryName = "!appends"
 
-// A canary detects stores whose downloads have no hold or pin: those of release 0.1.2, and those
-// with Config.KeepUnused. It is a row of nines_file_versions with an expiry of zero. Only such a
-// store deletes it, when it opens and then at least once per sweepInterval.
+	// trimmerCanary starts the version of the canary of release 0.1.3, which has an expiry of zero.
+	// That release deletes replaced content early once such a row has survived for an hour, and
+	// spares only the downloads that it has recorded itself.
+	trimmerCanary = "!canary"
+
+	// canaryTimeout bounds the delay of Open on a database whose writes hang.
+	canaryTimeout = 5 * time.Second
+)
+
+// A canary detects the stores that need appends to keep the shorter version: those of releases
+// 0.1.2 and 0.1.3, which cannot follow a link, and those with Config.KeepUnused.
 //
-// A new canary proves nothing yet, unless the tables are new too. It therefore comes with a
-// quarantine, which is a lease that nobody renews.
-type canary struct{ db database }
-
-func (c canary) place(ctx context.Context) error {
-	_, err := c.db.exec(ctx, `INSERT INTO nines_file_versions (version,name,expires_us) VALUES (?,?,0)`,
-		newMark(canaryPrefix).version, []byte(canaryPrefix))
-	return err
+// It is a row of nines_file_versions that expired when it was placed. Only those stores delete it,
+// when they open and then at least once per sweepInterval.
+type canary struct {
+	db   database
+	keep bool // Config.KeepUnused
 }
 
-// survives reports whether a canary has outlived its quarantine. It replaces one that is missing.
+// tend places the canary if it is missing, and deletes the canaries that are meant to detect this
+// store. It writes only if one of these is due. The canary of new tables counts as old at once,
+// because no other store can have been reading them.
+//
+// Errors are ignored: the user may lack the right to write, and the sweep reports other failures.
+func (c canary) tend(ctx context.Context, newTables bool) {
+	ctx = connbudget.Housekeeping(ctx)
+	// No file's version starts with "!".
+	versions, err := query(ctx, c.db, scanValue[string],
+		`SELECT version FROM nines_file_versions WHERE version<?`, []byte("!~"))
+	if err != nil {
+		return
+	}
+	exists := false
+	for _, version := range versions {
+		isCanary := strings.HasPrefix(version, canaryName)
+		exists = exists || isCanary
+		if isCanary && c.keep || strings.HasPrefix(version, trimmerCanary) {
+			_, _ = c.db.exec(ctx, `DELETE FROM nines_file_versions WHERE version=?`, []byte(version))
+		}
+	}
+	switch {
+	case c.keep:
+	case newTables:
+		c.place(ctx, "1")
+	case !exists:
+		c.place(ctx, "{now}")
+	}
+}
+
+// place inserts a canary whose expiry is an SQL expression.
+func (c canary) place(ctx context.Context, expiry string) {
+	_, _ = c.db.exec(ctx, `INSERT INTO nines_file_versions (version,name,expires_us)
+		VALUES (?,?,`+expiry+`)`, []byte(canaryName+rand.Text()[:16]), []byte(canaryName))
+}
+
+// survives reports whether a canary is older than leaseTime. A negative expiry means that a sweep
+// is deleting it.
 func (c canary) survives(ctx context.Context) (bool, error) {
-	marks, err := query(ctx, c.db, scanValue[string], `SELECT name FROM nines_file_versions
-		WHERE version<? AND (expires_us=0 OR expires_us>{now})`, []byte("!~"))
-	if err != nil || slices.Contains(marks, canaryPrefix) {
-		return err == nil && !slices.Contains(marks, quarantinePrefix), err
-	}
-	quarantine := newMark(quarantinePrefix)
-	if err := quarantine.create(ctx, c.db, quarantinePrefix); err != nil {
-		return false, err
-	}
-	return false, c.place(ctx)
+	found, err := query(ctx, c.db, scanValue[int], `SELECT 1 FROM nines_file_versions
+		WHERE version BETWEEN ? AND ? AND expires_us>0 AND expires_us<={now}-?`,
+		[]byte(canaryName), []byte(canaryName+"~"), leaseTime.Microseconds())
+	return len(found) > 0, err
 }

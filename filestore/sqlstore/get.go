@@ -3,24 +3,22 @@ package sqlstore
 import (
 	"bytes"
 	"context"
-	"crypto/rand"
 	"fmt"
 	"io"
 	"io/fs"
 	"iter"
 	"strings"
-	"time"
 
 	"github.com/nines-go/nines/filestore"
 )
 
 func (d *driver) Stat(ctx context.Context, key string) (filestore.Object, error) {
-	r, err := d.find(ctx, key, "NULL")
+	r, err := d.db.find(ctx, key, "NULL")
 	return r.Object, err
 }
 
-func (d *driver) find(ctx context.Context, key, content string) (row, error) {
-	rows, err := query(ctx, d.db, scanRow, selectRows+content+` FROM nines_files WHERE name=?`, []byte(key))
+func (db database) find(ctx context.Context, key, content string) (row, error) {
+	rows, err := query(ctx, db, scanRow, selectRows+content+` FROM nines_files WHERE name=?`, []byte(key))
 	switch {
 	case err != nil:
 		return row{}, err
@@ -30,25 +28,10 @@ func (d *driver) find(ctx context.Context, key, content string) (row, error) {
 	return rows[0], nil
 }
 
-// findHeld reads a row with its content. If the file is in chunks, it joins a hold.
-func (d *driver) findHeld(ctx context.Context, key string) (r row, leaveHold func(), err error) {
-	began := time.Now()
-	if r, err = d.find(ctx, key, "content"); r.Size <= chunkSize {
-		return r, nil, err
-	}
-	leaveHold = d.holder.join(ctx)
-	if time.Since(began) > trimDelay/2 { // The hold may have come too late for that version.
-		if r, err = d.find(ctx, key, "content"); r.Size <= chunkSize {
-			leaveHold()
-		}
-	}
-	return r, leaveHold, err
-}
-
 func (d *driver) Get(
 	ctx context.Context, key string, opts *filestore.GetOptions,
 ) (io.ReadCloser, filestore.Object, error) {
-	r, leaveHold, err := d.findHeld(ctx, key)
+	r, err := d.db.find(ctx, key, "content")
 	if err != nil {
 		return nil, filestore.Object{}, err
 	}
@@ -57,15 +40,11 @@ func (d *driver) Get(
 		end = start + min(opts.Length, end-start)
 	}
 	if r.Size > chunkSize {
-		reading, unpin := context.WithCancel(ctx)
-		var pin lease
-		if !d.sweeper.keep {
-			pin = newLease(r.Version + rand.Text()[:6])
-			d.trimmer.reading.Store(reading, r.Version)
-			context.AfterFunc(reading, func() { leaveHold(); d.trimmer.reading.Delete(reading) })
-			d.spawn(func() { d.holder.pin(reading, pin, key, leaveHold) })
+		body := &download{
+			ctx: ctx, db: d.db, version: r.Version, lease: newLease(r.Version),
+			size: r.Size, pos: start, end: end,
 		}
-		return &download{ctx, d.db, key, newLease(r.Version), pin, unpin, r.Size, start, end, nil}, r.Object, nil
+		return io.NopCloser(body), r.Object, nil
 	}
 	if int64(len(r.content)) != r.Size {
 		return nil, filestore.Object{}, fmt.Errorf("%w: the row has %d of %d bytes",
@@ -78,9 +57,8 @@ func (d *driver) Get(
 type download struct {
 	ctx            context.Context
 	db             database
-	key            string
-	lease, pin     lease
-	unpin          func()
+	version        string // that Get returned
+	lease          lease  // of that version, or of a longer one that has its content now
 	size, pos, end int64
 	unread         []byte // the rest of the current chunk
 }
@@ -100,30 +78,44 @@ func (d *download) Read(b []byte) (int, error) {
 }
 
 func (d *download) fetch() error {
-	_ = d.lease.renew(d.ctx, d.db) // A database that takes no writes can still serve the file.
-	if d.pin.version != nil && time.Since(d.pin.renewed) >= renewInterval && !d.pin.extend(d.ctx, d.db) {
-		_ = d.pin.create(d.ctx, d.db, d.key) // It has expired, or a failover has lost it.
-	}
 	n := d.pos / chunkSize
-	found, err := query(d.ctx, d.db, scanValue[[]byte],
-		`SELECT content FROM nines_file_chunks WHERE version=? AND n=?`, d.lease.version, n)
-	switch start := n * chunkSize; {
-	case err != nil:
+	content, err := d.readChunk(n)
+	if err != nil {
 		return err
-	case len(found) == 0:
-		return fmt.Errorf("%w: this version of the file is no longer stored", filestore.ErrPrecondition)
-	case int64(len(found[0])) != min(chunkSize, d.size-start):
-		return fmt.Errorf("%w: chunk %d has %d bytes", filestore.ErrCorrupt, n, len(found[0]))
-	default:
-		d.unread = found[0][d.pos-start : min(chunkSize, d.end-start)]
-		if start+chunkSize >= d.end {
-			d.unpin()
-		}
-		return nil
 	}
+	start := n * chunkSize
+	got, want := int64(len(content)), min(chunkSize, d.size-start)
+	if got < want || got > want && string(d.lease.version) == d.version {
+		return fmt.Errorf("%w: chunk %d has %d bytes", filestore.ErrCorrupt, n, got)
+	}
+	d.unread = content[d.pos-start : min(chunkSize, d.end-start)]
+	_ = d.lease.renew(d.ctx, d.db) // A database that takes no writes can still serve the file.
+	return nil
 }
 
-func (d *download) Close() error { d.unpin(); return nil }
+// readChunk returns chunk n. If an append has deleted it, the download moves to the longer version.
+func (d *download) readChunk(n int64) ([]byte, error) {
+	found, err := query(d.ctx, d.db, scanValue[[]byte],
+		`SELECT content FROM nines_file_chunks WHERE version=? AND n=?`, d.lease.version, n)
+	if err != nil {
+		return nil, err
+	}
+	if len(found) > 0 {
+		return found[0], nil
+	}
+	c, err := followLinks(d.ctx, d.db, d.lease.version, n)
+	if err == nil && c.content == nil { // A failover may have lost the append that it had followed.
+		c, err = followLinks(d.ctx, d.db, []byte(d.version), n)
+	}
+	if err != nil {
+		return nil, err
+	}
+	if c.content == nil {
+		return nil, fmt.Errorf("%w: this version of the file is no longer stored", filestore.ErrPrecondition)
+	}
+	d.lease.version = c.version
+	return c.content, nil
+}
 
 func (d *driver) List(ctx context.Context, prefix, delimiter string) iter.Seq2[filestore.Object, error] {
 	return d.ListAfter(ctx, prefix, delimiter, "")

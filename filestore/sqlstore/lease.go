@@ -4,7 +4,6 @@ import (
 	"context"
 	"database/sql"
 	"log/slog"
-	"strings"
 	"time"
 
 	"github.com/nines-go/nines/internal/backoff"
@@ -43,14 +42,6 @@ func (l *lease) renew(ctx context.Context, db database) error {
 	return err
 }
 
-// extend renews a lease even if it has expired, and reports whether that succeeded.
-func (l *lease) extend(ctx context.Context, db database) bool {
-	l.renewed = time.Now()
-	found, _ := db.exec(ctx, `UPDATE nines_file_versions SET expires_us={now}+? WHERE version=?`,
-		leaseTime.Microseconds(), l.version)
-	return found
-}
-
 // A sweeper deletes unused chunks. Any number of them may work on one database.
 type sweeper struct {
 	db   database
@@ -66,9 +57,7 @@ func (s sweeper) run(ctx context.Context) {
 		if backoff.Sleep(ctx, backoff.Delay(0, sweepInterval, sweepInterval)) != nil {
 			return
 		}
-		if !s.keep { // The quarantine should be over before a trimmer needs it.
-			_, _ = canary{s.db}.survives(ctx) // The sweep reports a failing database.
-		}
+		canary{s.db, s.keep}.tend(ctx, false)
 	}
 }
 
@@ -91,14 +80,13 @@ func (s sweeper) sweep(ctx context.Context) error {
 		err = rows.Scan(&d.version, &d.leased, &d.named)
 		return d, err
 	}
-	expired := "expires_us<={now}"
-	if !s.keep {
-		expired += " AND expires_us<>0" // not a canary
-	}
+	// The canaries look expired. That of release 0.1.3 has an expiry of zero.
+	const expired = `expires_us<0 OR expires_us>0 AND expires_us<={now} AND version NOT BETWEEN ? AND ?`
 	for {
 		page, err := query(ctx, s.db, scan, `SELECT version,expires_us IS NOT NULL,`+isNamed+`
 			FROM nines_file_versions
-			WHERE `+expired+` OR (expires_us IS NOT NULL)=(`+isNamed+`) LIMIT 1000`)
+			WHERE `+expired+` OR (expires_us IS NOT NULL)=(`+isNamed+`) LIMIT 1000`,
+			[]byte(canaryName), []byte(canaryName+"~"))
 		if err != nil || len(page) == 0 {
 			return err
 		}
@@ -108,7 +96,7 @@ func (s sweeper) sweep(ctx context.Context) error {
 				_, err = s.db.exec(ctx,
 					`UPDATE nines_file_versions SET expires_us=NULL WHERE version=?`, d.version)
 			case d.leased:
-				err = s.remove(ctx, "expires_us<={now}", d.version)
+				err = s.remove(ctx, d.version)
 			default:
 				_, err = s.db.exec(ctx, `UPDATE nines_file_versions SET expires_us={now}+?
 					WHERE version=? AND expires_us IS NULL`, leaseTime.Microseconds(), d.version)
@@ -120,42 +108,33 @@ func (s sweeper) sweep(ctx context.Context) error {
 	}
 }
 
-// among returns the condition that a row has one of versions, which are the next arguments.
-func among(versions []any) string {
-	return `version IN (?` + strings.Repeat(",?", len(versions)-1) + `)`
-}
-
-// remove deletes each version for which an SQL condition holds and that no file names. It first
-// makes the expiry negative, so that nothing can renew or publish it, even if the clock is set back.
-func (s sweeper) remove(ctx context.Context, condition string, versions ...any) error {
-	found, err := s.db.exec(ctx, `UPDATE nines_file_versions SET expires_us=-1-ABS(COALESCE(expires_us,0))
-		WHERE `+among(versions)+` AND `+condition+` AND NOT `+isNamed, versions...)
-	if err != nil || !found {
+// remove deletes a version if it has expired and no file names it. It first makes the expiry
+// negative, so that nothing can renew or publish the version, even if the clock is set back.
+func (s sweeper) remove(ctx context.Context, version []byte) error {
+	ended, err := s.db.exec(ctx, `UPDATE nines_file_versions SET expires_us=-1-ABS(expires_us)
+		WHERE version=? AND expires_us<={now} AND NOT `+isNamed, version)
+	if err != nil || !ended {
 		return err
 	}
-	ended, err := query(ctx, s.db, scanValue[any], `SELECT version FROM nines_file_versions
-		WHERE expires_us<0 AND `+among(versions)+` AND NOT `+isNamed, versions...)
-	if err != nil || len(ended) == 0 {
-		return err
-	}
-	if err = s.deleteChunks(ctx, sweepBatch, ended...); err == nil {
-		_, err = s.db.exec(ctx, `DELETE FROM nines_file_versions WHERE `+among(ended), ended...)
+	err = s.deleteChunks(ctx, sweepBatch, version)
+	if err == nil {
+		_, err = s.db.exec(ctx, `DELETE FROM nines_file_versions WHERE version=?`, version)
 	}
 	return err
 }
 
-// deleteChunks deletes all chunks of versions, at most batch of each in one statement.
-func (s sweeper) deleteChunks(ctx context.Context, batch int64, versions ...any) error {
+// deleteChunks deletes all chunks of a version, at most batch in one statement.
+func (s sweeper) deleteChunks(ctx context.Context, batch int64, version []byte) error {
 	for {
 		began := time.Now()
 		first, err := query(ctx, s.db, scanValue[int64],
-			`SELECT n FROM nines_file_chunks WHERE `+among(versions)+` ORDER BY n LIMIT 1`, versions...)
+			`SELECT n FROM nines_file_chunks WHERE version=? ORDER BY n LIMIT 1`, version)
 		if err != nil || len(first) == 0 {
 			return err
 		}
 		_, err = s.db.paced(ctx, chunkSize, func() (bool, error) {
-			return s.db.exec(ctx, `DELETE FROM nines_file_chunks WHERE n<? AND `+among(versions),
-				append([]any{first[0] + batch}, versions...)...)
+			return s.db.exec(ctx, `DELETE FROM nines_file_chunks WHERE version=? AND n<?`,
+				version, first[0]+batch)
 		})
 		if err != nil {
 			return err

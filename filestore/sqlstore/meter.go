@@ -12,6 +12,10 @@ import (
 	"github.com/nines-go/nines/internal/health"
 )
 
+// meterDelay keeps a measurement away from the statements that follow the caller's change. On SQLite
+// without WAL, it would lock them out.
+const meterDelay = time.Second / 2
+
 // A meter measures the store after this process has changed it, and once per sweepInterval.
 type meter struct {
 	db       database
@@ -41,6 +45,7 @@ func (m *meter) run(ctx context.Context) {
 		select {
 		case <-ctx.Done():
 		case <-m.changed:
+			_ = backoff.Sleep(ctx, meterDelay)
 		case <-time.After(sweepInterval - time.Since(began)):
 		}
 	}

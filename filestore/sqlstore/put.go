@@ -34,7 +34,7 @@ func (d *driver) Put(
 	err := u.receive(ctx, r, buf[:])
 	if err == nil {
 		err = u.publish(ctx)
-		d.noteChange(ctx, key)
+		defer d.noteChange(ctx)
 	}
 	if err != nil {
 		if u.chunks > 0 && !u.mayCommit.Load() {
@@ -44,6 +44,12 @@ func (d *driver) Put(
 	}
 	buffers.Put(buf)
 	u.Modified = time.Now()
+	if u.old != nil && u.old.isPrefix() {
+		err = d.freePredecessor(ctx, u.old, u.Version)
+		if err != nil && ctx.Err() == nil {
+			d.sweeper.warn(err) // The file is stored, so the caller must not repeat the append.
+		}
+	}
 	return u.Object, nil
 }
 
@@ -54,6 +60,7 @@ type upload struct {
 	opts   *filestore.PutOptions
 	chunks int64 // written so far
 	lease  lease
+	old    *predecessor // nil if the upload cannot be an append to a file in chunks
 
 	// mayCommit says that the transaction of publish has reached its commit, which can take effect
 	// in spite of an error. If it is false after publish has returned, nothing is ever published.
@@ -88,13 +95,20 @@ func (u *upload) receive(ctx context.Context, r io.Reader, buf []byte) error {
 
 func (u *upload) writeChunk(ctx context.Context, content []byte) error {
 	if u.chunks == 0 {
-		u.lease = newLease(u.Version)
+		old, err := findPredecessor(ctx, u.db, u.Key, u.opts.IfMatch)
+		if err != nil {
+			return err
+		}
+		u.old, u.lease = old, newLease(u.Version)
 		if err := u.lease.create(ctx, u.db, u.Key); err != nil {
 			return err
 		}
 	}
 	if err := u.lease.renew(ctx, u.db); err != nil {
 		return err
+	}
+	if u.old != nil {
+		u.old.compare(content)
 	}
 	// No sweep would find a chunk that was stored after a failover had lost the lease.
 	stored, err := u.db.paced(ctx, len(content), func() (bool, error) {

@@ -14,10 +14,10 @@ import (
 
 	"github.com/nines-go/nines/filestore"
 	"github.com/nines-go/nines/internal/connbudget"
-	"github.com/nines-go/nines/internal/dialect"
 	"github.com/nines-go/nines/internal/expiring"
 	"github.com/nines-go/nines/internal/migrate"
 	"github.com/nines-go/nines/internal/nilcheck"
+	"github.com/nines-go/nines/internal/wake"
 )
 
 const (
@@ -45,8 +45,9 @@ type Config struct {
 	// WarnSize is the total size of the files, in bytes, above which Store.Check returns a warning.
 	// The default is 5 GiB, and a negative value turns the warning off.
 	WarnSize int64
-	// KeepUnused makes all stores on the database keep replaced and deleted content for its hour,
-	// however much room it takes. The downloads of this store then need no records.
+	// KeepUnused makes all stores on the database keep the version from before each append for an
+	// hour, like other replaced content, however much room that takes. It affects the other stores
+	// only if this store's database user may write.
 	KeepUnused bool
 }
 
@@ -73,17 +74,14 @@ func Open(ctx context.Context, cfg Config) (*filestore.Store, error) {
 	background := database{Table: table, bulk: d.db.bulk, background: true}
 	d.sweeper = sweeper{background, cmp.Or(cfg.Logger, slog.Default()), cfg.KeepUnused}
 	d.meter = &meter{db: background, warnSize: cmp.Or(cfg.WarnSize, 5<<30), changed: make(chan struct{}, 1)}
-	d.trimmer = &trimmer{sweeper: d.sweeper, meter: d.meter}
-	d.holder = &holder{driver: d, turn: make(chan struct{}, 1)}
-	// On SQLite, a write on another connection fails a transaction that has read but not yet written.
-	d.holder.off = cfg.KeepUnused || table.Dialect == dialect.SQLite && connbudget.Size(cfg.DB) != 1
-	if table.Created && !cfg.KeepUnused {
-		_ = canary{d.db}.place(connbudget.Housekeeping(ctx)) // A missing canary is replaced later.
-	}
+	d.canary = canary{d.db, cfg.KeepUnused}
+	// Other stores must know of this one before its first download.
+	tending, cancel := context.WithTimeout(ctx, canaryTimeout)
+	defer cancel()
+	d.canary.tend(tending, table.Created)
 	d.open, d.stop = context.WithCancel(connbudget.Housekeeping(context.WithoutCancel(ctx)))
 	d.spawn(func() { d.sweeper.run(d.open) })
 	d.spawn(func() { d.meter.run(d.open) })
-	d.spawn(func() { d.trimmer.run(d.open) })
 	return filestore.New(d), nil
 }
 
@@ -91,8 +89,7 @@ type driver struct {
 	*meter
 	db      database
 	sweeper sweeper
-	trimmer *trimmer
-	holder  *holder
+	canary  canary
 	signer  filestore.Signer
 	open    context.Context // is housekeeping, and ends when Close is called
 
@@ -119,14 +116,14 @@ func (d *driver) Delete(ctx context.Context, key string) error {
 	if err == nil && !deleted {
 		return fs.ErrNotExist
 	}
-	d.noteChange(ctx, key)
+	d.noteChange(ctx)
 	return err
 }
 
-// noteChange tells the trimmer that key may have left a version behind, which probes never do.
-func (d *driver) noteChange(ctx context.Context, key string) {
+// noteChange requests a new measurement, unless the change was a probe.
+func (d *driver) noteChange(ctx context.Context) {
 	if !connbudget.IsHousekeeping(ctx) {
-		d.trimmer.changed.Store(key, nil)
+		wake.Send(d.meter.changed)
 	}
 }
 

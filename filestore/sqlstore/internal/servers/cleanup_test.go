@@ -201,6 +201,16 @@ func TestSweepKeepsAFileThatIsRestoredWhileItRuns(t *testing.T) {
 	require.Equal(t, 2, expiringtest.Count(t, db, `nines_file_chunks`))
 }
 
+func TestDumpLoadsIntoTablesThatAStoreHasOpened(t *testing.T) {
+	simulate(t, func(t *testing.T, db *nines.DB) {
+		open(t, db)
+		expiringtest.Exec(t, db, `CREATE TABLE dump AS SELECT * FROM nines_file_versions;
+			DELETE FROM nines_file_versions`)
+		open(t, db)
+		expiringtest.Exec(t, db, `INSERT INTO nines_file_versions SELECT * FROM dump`)
+	})
+}
+
 // awaitRows waits until from selects n rows.
 func awaitRows(t *testing.T, db *nines.DB, from string, n int) {
 	t.Helper()

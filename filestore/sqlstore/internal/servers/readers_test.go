@@ -5,161 +5,88 @@ import (
 	"context"
 	"io"
 	"strings"
-	"sync/atomic"
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines"
+	"github.com/nines-go/nines/filestore"
 	"github.com/nines-go/nines/filestore/sqlstore"
 	"github.com/nines-go/nines/internal/expiring/expiringtest"
 )
 
-func chunksAMinuteLater(t *testing.T, db *nines.DB) int {
-	time.Sleep(time.Minute)
-	return expiringtest.Count(t, db, `nines_file_chunks`)
+// get begins a download of the key "k".
+func get(t *testing.T, s *filestore.Store, opts *filestore.GetOptions) io.Reader {
+	t.Helper()
+	r, _, err := s.Get(t.Context(), "k", opts)
+	require.NoError(t, err)
+	t.Cleanup(func() { r.Close() })
+	return r
 }
 
-func TestAppendsTakeRoomInProportion(t *testing.T) {
+func requireRest(t *testing.T, r io.Reader, want []byte) {
+	t.Helper()
+	got, err := io.ReadAll(r)
+	require.NoError(t, err)
+	require.True(t, bytes.Equal(want, got), "read %d bytes, want %d", len(got), len(want))
+}
+
+func isRead(query string) bool {
+	return strings.HasPrefix(query, "SELECT") || strings.HasPrefix(query, "WITH")
+}
+
+func TestReaderWritesNothingInItsFirstMinutes(t *testing.T) {
 	simulate(t, func(t *testing.T, db *nines.DB) {
-		s, content := open(t, db), random(13*chunk)
+		s, content := open(t, db), random(chunk+1)
+		write(t, s, "k", content)
+		r := get(t, openWith(t, sqlstore.Config{DB: observed{db, func(_ context.Context, query string) {
+			assert.True(t, isRead(query), query)
+		}}}), nil)
+		extend(t, s, "more")
 		write(t, s, "k", nil)
-		for i := range 13 {
-			_, err := s.Append(t.Context(), "k", bytes.NewReader(content[i*chunk:][:chunk]), nil)
-			require.NoError(t, err)
-		}
-		require.LessOrEqual(t, chunksAMinuteLater(t, db), 13+64, "the file and 32 MiB")
-		requireContent(t, s, "k", content)
+		time.Sleep(4 * time.Minute)
+		requireRest(t, r, content)
 	})
 }
 
-// The reader's statements stall from the moment that Get has returned.
-func TestStalledReaderKeepsItsVersion(t *testing.T) {
-	simulate(t, func(t *testing.T, db *nines.DB) {
-		var stalled atomic.Bool
-		s := open(t, db)
-		writeHuge(t, s, db, "k")
-		r, _, err := openWith(t, sqlstore.Config{DB: observed{db, func(ctx context.Context, _ string) {
-			for stalled.Load() && ctx.Err() == nil {
-				time.Sleep(time.Second)
+func TestSlowReaderKeepsItsVersion(t *testing.T) {
+	for _, appends := range []int{0, 2} {
+		simulate(t, func(t *testing.T, db *nines.DB) {
+			s, content := open(t, db), random(3*chunk)
+			write(t, s, "k", content)
+			r := get(t, s, nil)
+			for range appends {
+				extend(t, s, "more")
 			}
-		}}}).Get(t.Context(), "k", nil)
-		require.NoError(t, err)
-		defer r.Close()
-		stalled.Store(true)
-		require.NoError(t, s.Delete(t.Context(), "k"))
-		require.Equal(t, 70, chunksAMinuteLater(t, db))
-		stalled.Store(false)
-		require.Equal(t, 70, chunksAMinuteLater(t, db))
-		_, err = io.ReadAll(r)
-		require.NoError(t, err)
-		require.Zero(t, chunksAMinuteLater(t, db))
-	})
-}
-
-func TestShortDownloadsShareTwoWrites(t *testing.T) {
-	simulate(t, func(t *testing.T, db *nines.DB) {
-		var writes atomic.Int64
-		content := random(chunk + 1)
-		write(t, open(t, db), "k", content)
-		s := openWith(t, sqlstore.Config{DB: observed{db, func(_ context.Context, query string) {
-			if !strings.HasPrefix(query, "SELECT") {
-				writes.Add(1)
+			require.NoError(t, s.Delete(t.Context(), "k"))
+			write(t, s, "k", random(chunk+1))
+			for n := range 3 {
+				pass(t, db, 45*time.Minute)
+				requireRest(t, io.LimitReader(r, chunk), content[n*chunk:][:chunk])
 			}
-		}}})
-		for range 10 {
-			requireContent(t, s, "k", content)
-		}
-		require.NoError(t, s.Close())
-		require.EqualValues(t, 2, writes.Load())
-		require.Zero(t, expiringtest.Count(t, db, `nines_file_versions WHERE expires_us>0`), "after Close")
-	})
+			pass(t, db, 65*time.Minute)
+			require.Equal(t, 1, expiringtest.Count(t, db, versionsOfFiles))
+			require.Equal(t, 2, countChunks(t, db))
+		})
+	}
 }
 
+// Writes hang during a backup that locks all tables, or while a synchronous replica is missing.
 func TestDownloadsGoOnWhileWritesHang(t *testing.T) {
 	simulate(t, func(t *testing.T, db *nines.DB) {
 		content := random(chunk + 1)
-		write(t, open(t, db), "k", content)
+		write(t, openWith(t, sqlstore.Config{DB: db, KeepUnused: true}), "k", content)
+		began := time.Now()
 		s := openWith(t, sqlstore.Config{DB: observed{db, func(ctx context.Context, query string) {
-			if !strings.HasPrefix(query, "SELECT") {
+			if !isRead(query) {
 				<-ctx.Done()
 			}
 		}}})
-		began := time.Now()
-		for range 10 {
-			requireContent(t, s, "k", content)
-		}
-		require.Equal(t, 250*time.Millisecond, time.Since(began))
-	})
-}
-
-func TestLaterHoldsDoNotKeepAVersion(t *testing.T) {
-	simulate(t, func(t *testing.T, db *nines.DB) {
-		s := open(t, db)
-		write(t, s, "other", random(chunk+1))
-		writeHuge(t, s, db, "k")
-		reader := open(t, db)
-		r, _, err := reader.Get(t.Context(), "other", nil)
-		require.NoError(t, err)
-		defer r.Close()
-		require.NoError(t, reader.Close()) // The hold stays, because its download is still open.
-		require.NoError(t, s.Delete(t.Context(), "k"))
-		require.Equal(t, 72, chunksAMinuteLater(t, db))
-		expiringtest.Exec(t, db, `UPDATE nines_file_versions SET expires_us=expires_us+600000000 WHERE expires_us>0`)
-		require.Equal(t, 2, chunksAMinuteLater(t, db))
-	})
-}
-
-// The test imitates the sweep of release 0.1.2. Package upgrade runs the real one.
-func TestOldVersionsStayUntilAnHourAfterAnOldRelease(t *testing.T) {
-	simulate(t, func(t *testing.T, db *nines.DB) {
-		s := open(t, db)
-		writeHuge(t, s, db, "k")
-		require.NoError(t, s.Delete(t.Context(), "k"))
-		for range 2 {
-			expiringtest.Exec(t, db, `DELETE FROM nines_file_versions WHERE expires_us<=1`)
-			require.Equal(t, 70, chunksAMinuteLater(t, db))
-			expiringtest.Exec(t, db, `UPDATE nines_file_versions SET expires_us=1 WHERE expires_us>0`)
-		}
-		require.Zero(t, chunksAMinuteLater(t, db))
-	})
-}
-
-func TestKeepUnused(t *testing.T) {
-	simulate(t, func(t *testing.T, db *nines.DB) {
-		other, s := open(t, db), openWith(t, sqlstore.Config{DB: db, KeepUnused: true})
-		writeHuge(t, s, db, "a")
-		writeHuge(t, s, db, "b")
-		r, _, err := s.Get(t.Context(), "a", nil)
-		require.NoError(t, err)
-		defer r.Close()
-		time.Sleep(20 * time.Second)
-		require.Equal(t, 2, expiringtest.Count(t, db, `nines_file_versions`), "no canary, hold or pin")
-		require.NoError(t, other.Delete(t.Context(), "a"))
-		require.NoError(t, s.Delete(t.Context(), "b"))
-		require.Equal(t, 140, chunksAMinuteLater(t, db))
-	})
-}
-
-// The triggers store the pin but report an error, as a lost reply does, and then refuse to delete.
-func TestPinOutlivesItsHoldButNotItsDownloadInSpiteOfErrors(t *testing.T) {
-	simulate(t, func(t *testing.T, db *nines.DB) {
-		s := open(t, db)
-		writeHuge(t, s, db, "read")
-		writeHuge(t, s, db, "other")
-		expiringtest.Exec(t, db, `CREATE TRIGGER lost AFTER INSERT ON nines_file_versions
-			WHEN length(new.version)=32 BEGIN SELECT RAISE(FAIL,'lost reply'); END`)
-		r, _, err := open(t, db).Get(t.Context(), "read", nil)
-		require.NoError(t, err)
-		require.NoError(t, s.Delete(t.Context(), "read"))
-		require.NoError(t, s.Delete(t.Context(), "other"))
-		require.Equal(t, 70, chunksAMinuteLater(t, db))
-		expiringtest.Exec(t, db, `CREATE TRIGGER outage BEFORE DELETE ON nines_file_versions
-			BEGIN SELECT RAISE(ABORT,'outage'); END`)
-		require.NoError(t, r.Close())
-		time.Sleep(time.Second)
-		expiringtest.Exec(t, db, `DROP TRIGGER outage`)
-		require.Zero(t, chunksAMinuteLater(t, db))
+		require.Less(t, time.Since(began), 6*time.Second, "Open tries to place the canary")
+		began = time.Now()
+		requireContent(t, s, "k", content)
+		require.Zero(t, time.Since(began))
 	})
 }

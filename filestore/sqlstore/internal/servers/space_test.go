@@ -1,12 +1,10 @@
 package servers
 
 import (
-	"bytes"
 	"context"
 	"database/sql"
 	"errors"
 	"fmt"
-	"io"
 	"net/http/httptest"
 	"strings"
 	"sync"
@@ -29,10 +27,8 @@ import (
 	"github.com/nines-go/nines/internal/timing"
 )
 
-const (
-	versionsOfFiles = `nines_file_versions WHERE length(version) IN (26,32)`
-	pins            = `nines_file_versions WHERE length(version)=32`
-)
+// versionsOfFiles leaves out the canary.
+const versionsOfFiles = `nines_file_versions WHERE length(version)=26`
 
 func openWith(t *testing.T, cfg sqlstore.Config) *filestore.Store {
 	s, err := sqlstore.Open(timing.Context(t), cfg)
@@ -65,48 +61,45 @@ func writeHuge(t *testing.T, s *filestore.Store, db *nines.DB, key string) {
 	expiringtest.Exec(t, db, `INSERT INTO nines_file_chunks SELECT `+literal+`,n,'x' FROM (`+strings.Join(rows, " UNION ")+`) s`)
 }
 
-func TestOldVersionsGoEarlyUnlessTheyAreRead(t *testing.T) {
+func TestStatsCountUnusedContent(t *testing.T) {
 	t.Parallel()
 	expiringtest.Each(t, lab.Dialects(), func(t *testing.T, db *nines.DB) {
-		// The stores open first, because a version that their sweep finds unused stays for its hour.
-		s, reader, ctx := open(t, db), open(t, db), t.Context()
-		writeHuge(t, s, db, "read")
-		writeHuge(t, s, db, "replaced")
-		r, _, err := reader.Get(ctx, "read", nil)
-		require.NoError(t, err)
-		awaitRows(t, db, pins, 1)
-		require.NoError(t, s.Delete(ctx, "read"))
-		write(t, s, "replaced", []byte("small"))
-		awaitRows(t, db, versionsOfFiles, 2) // "read" and its pin
-
+		s := open(t, db)
+		writeHuge(t, s, db, "k")
+		write(t, s, "k", []byte("small"))
 		measured := open(t, db)
 		timing.Eventually(t, func() bool { return measured.Stats().StoredBytes == 5 }, "the size")
 		require.EqualValues(t, 70*chunk, measured.Stats().UnusedBytes)
-		got, err := io.ReadAll(r)
-		require.NoError(t, errors.Join(err, r.Close()))
-		require.True(t, bytes.Equal(random(2*chunk), got))
-		awaitRows(t, db, `nines_file_versions WHERE COALESCE(expires_us,1)<>0`, 0)
-		require.Zero(t, expiringtest.Count(t, db, `nines_file_chunks`))
 	})
 }
 
-func TestWhatIsNotDeletedEarly(t *testing.T) {
+func TestReplacedAndDeletedContentKeepsItsHour(t *testing.T) {
 	simulate(t, func(t *testing.T, db *nines.DB) {
 		s := open(t, db)
-		requireChunks := func(n int, why string) {
-			time.Sleep(time.Minute)
-			require.Equal(t, n, expiringtest.Count(t, db, `nines_file_chunks`), why)
-		}
-		writeHuge(t, s, db, "being restored")
-		requireChunks(70, "a file")
-		expiringtest.Exec(t, db, `DELETE FROM nines_files`)
-		writeHuge(t, s, db, "log")
-		_, err := s.Append(t.Context(), "log", strings.NewReader("x"), nil)
-		require.NoError(t, err)
-		requireChunks(73, "a file, and what the store did not delete")
-		require.NoError(t, s.Delete(t.Context(), "log"))
-		requireChunks(73, "what the store did not delete, and what fits the allowance")
+		writeHuge(t, s, db, "replaced")
+		writeHuge(t, s, db, "deleted")
+		write(t, s, "replaced", nil)
+		require.NoError(t, s.Delete(t.Context(), "deleted"))
+		time.Sleep(time.Minute)
+		pass(t, db, 55*time.Minute)
+		require.Equal(t, 140, countChunks(t, db))
+		pass(t, db, 10*time.Minute)
+		require.Zero(t, countChunks(t, db))
 	})
+}
+
+func countChunks(t *testing.T, db *nines.DB) int {
+	return expiringtest.Count(t, db, `nines_file_chunks`)
+}
+
+// pass lets simulated time pass between two sweeps. It also ages the leases, because the database
+// has the real clock.
+func pass(t *testing.T, db *nines.DB, d time.Duration) {
+	require.NoError(t, open(t, db).Close())
+	time.Sleep(d)
+	expiringtest.Exec(t, db, fmt.Sprintf(`UPDATE nines_file_versions SET expires_us=expires_us-%d
+		WHERE expires_us>1`, d.Microseconds()))
+	require.NoError(t, open(t, db).Close())
 }
 
 // observed calls before ahead of each statement outside a transaction.
@@ -219,52 +212,4 @@ func TestSignedLinks(t *testing.T) {
 	}
 	send("PUT", "content")
 	require.Equal(t, "content", send("GET", ""))
-}
-
-// A pin is lost in a failover, or expires while its reader pauses on a file that is still current.
-func TestPinLastsFromProgressToTheEnd(t *testing.T) {
-	for _, loss := range []string{`DELETE FROM nines_file_versions`, `UPDATE nines_file_versions SET expires_us=1`} {
-		simulate(t, func(t *testing.T, db *nines.DB) {
-			s := open(t, db)
-			writeHuge(t, s, db, "k")
-			r, _, err := open(t, db).Get(t.Context(), "k", nil)
-			require.NoError(t, err)
-			defer r.Close()
-			time.Sleep(6 * time.Minute)
-			expiringtest.Exec(t, db, loss+` WHERE expires_us>0`)
-			_, err = r.Read(make([]byte, 1))
-			require.NoError(t, errors.Join(err, s.Delete(t.Context(), "k")))
-			time.Sleep(time.Minute)
-			_, err = io.ReadAll(r)
-			require.NoError(t, err)
-			time.Sleep(time.Minute)
-			require.Zero(t, expiringtest.Count(t, db, `nines_file_chunks`), "before Close")
-		})
-	}
-}
-
-// deleteMany deletes n files that count as two chunks each.
-func deleteMany(t *testing.T, s *filestore.Store, db *nines.DB, n int) {
-	expiringtest.Exec(t, db, fmt.Sprintf(`WITH RECURSIVE s(i) AS (SELECT 1 UNION SELECT i+1 FROM s WHERE i<%d)
-		INSERT INTO nines_files SELECT CAST(i AS blob),CAST(printf('%%026d',i) AS blob),0,'',0,'',NULL FROM s;
-		INSERT INTO nines_file_versions SELECT version,name,NULL FROM nines_files;
-		INSERT INTO nines_file_chunks SELECT version,n,'x' FROM nines_files,(SELECT 0 n UNION SELECT 1)`, n))
-	for i := range n {
-		require.NoError(t, s.Delete(t.Context(), fmt.Sprint(i+1)))
-	}
-}
-
-// One goroutine deletes what all of a store's writers replace, with seven statements for each file.
-func TestDeletionTakesFarFewerStatementsThanWriting(t *testing.T) {
-	simulate(t, func(t *testing.T, db *nines.DB) {
-		var statements atomic.Int64
-		s := openWith(t, sqlstore.Config{DB: observed{db, func(context.Context, string) { statements.Add(1) }}})
-		deleteMany(t, s, db, 200)
-		statements.Store(0)
-		time.Sleep(2 * time.Second)
-		expiringtest.Exec(t, db, `INSERT INTO nines_files
-			SELECT name,version,0,'',0,'',NULL FROM nines_file_versions WHERE name=CAST(5 AS blob)`)
-		require.Equal(t, 64+2, chunksAMinuteLater(t, db), "32 MiB and the restored file")
-		require.Less(t, statements.Load(), int64(100))
-	})
 }

@@ -115,7 +115,7 @@ func TestLargeFiles(t *testing.T) {
 		// The chunks of replaced versions and failed writes go, and the file's own stay.
 		sweepUntil(t, db, `nines_file_versions WHERE expires_us IS NULL`, 1)
 		expireLeases(t, db)
-		sweepUntil(t, db, `nines_file_versions`, 1)
+		sweepUntil(t, db, versionsOfFiles, 1)
 		require.Equal(t, 3, expiringtest.Count(t, db, `nines_file_chunks`))
 		requireContent(t, s, "k", content)
 	})
@@ -129,7 +129,6 @@ func TestReaderOfADeletedFile(t *testing.T) {
 	r, _, err := s.Get(t.Context(), "k", nil)
 	require.NoError(t, err)
 	defer r.Close()
-	awaitRows(t, db, pins, 1)
 	require.NoError(t, s.Delete(t.Context(), "k"))
 
 	sweepUntil(t, db, `nines_file_versions WHERE expires_us IS NULL`, 0)
@@ -139,7 +138,7 @@ func TestReaderOfADeletedFile(t *testing.T) {
 	require.True(t, bytes.Equal(content[:len(got)], got))
 
 	expireLeases(t, db)
-	sweepUntil(t, db, `nines_file_versions`, 0)
+	sweepUntil(t, db, versionsOfFiles, 0)
 	_, err = io.ReadAll(r)
 	require.ErrorIs(t, err, filestore.ErrPrecondition)
 }
@@ -151,7 +150,7 @@ func TestUploadThatLosesItsChunksChangesNothing(t *testing.T) {
 		"lost chunk":    func(t *testing.T, db *nines.DB) { expiringtest.Exec(t, db, `DELETE FROM nines_file_chunks`) },
 		"swept": func(t *testing.T, db *nines.DB) {
 			expireLeases(t, db)
-			sweepUntil(t, db, `nines_file_versions`, 0)
+			sweepUntil(t, db, versionsOfFiles, 0)
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

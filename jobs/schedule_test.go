@@ -2,6 +2,7 @@ package jobs_test
 
 import (
 	"context"
+	"fmt"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -170,5 +171,34 @@ func TestExistingSlotIsNotDuplicated(t *testing.T) {
 			require.EqualValues(t, 1, b.number(`SELECT count(*) FROM nines_jobs WHERE due_us=?`, slot))
 			require.Greater(t, b.number(`SELECT next_us FROM nines_job_schedules`), slot)
 		}
+	})
+}
+
+// addDueSchedules stores n hourly schedules whose names begin with prefix, and makes them overdue.
+func (b *testbed) addDueSchedules(r *jobs.Runner, prefix string, n int, ago time.Duration) {
+	for i := range n {
+		require.NoError(b.t, r.Schedule(fmt.Sprint(prefix, i), jobs.Every(time.Hour), note{}, nil))
+	}
+	require.NoError(b.t, r.Register(b.t.Context()))
+	b.exec(`UPDATE nines_job_schedules SET next_us=? WHERE name LIKE ?`,
+		time.Now().Add(-ago).Truncate(time.Hour).UnixMicro(), prefix+"%")
+}
+
+func TestNoScheduleStarves(t *testing.T) {
+	const batch = 100 // the schedules that one Tick advances
+	forEach(t, func(t *testing.T, b *testbed) {
+		r := b.runner(func(cfg *jobs.Config) { cfg.NoWorkers = true })
+		tickServes := func(name, why string) {
+			_, err := r.Tick(t.Context())
+			require.NoError(t, err)
+			require.Positive(t, b.number(`SELECT count(*) FROM nines_jobs WHERE schedule=?`, name), why)
+		}
+		b.addDueSchedules(r, "check", batch, 0)
+		b.addDueSchedules(r, "send", 1, 2*time.Hour)
+		tickServes("send0", "the most overdue schedule comes first")
+
+		b.exec(`UPDATE nines_job_schedules SET zone='Unknown/Zone', next_us=1`)
+		b.addDueSchedules(r, "audit", 1, 0)
+		tickServes("audit0", "schedules that this node cannot parse do not fill the batch")
 	})
 }

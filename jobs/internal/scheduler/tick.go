@@ -105,18 +105,15 @@ func (s *Scheduler) advanceDue(ctx context.Context, name string, limit int) (mov
 	var replaced []int64
 	err = s.store.InTx(ctx, func(tx *store.Store) error {
 		inserted, replaced, moved = 0, nil, false
-		rows, now, err := tx.Schedules().LockDueSchedules(ctx, name, limit)
+		rows, err := s.lockDue(ctx, tx, name, limit)
 		if err != nil {
 			return err
 		}
 		written := 0
 		for i := 0; i < len(rows) && written < tickRows; i++ { // the rest stay due
-			n, rowsOf, cancelled, err := s.advance(ctx, tx, &rows[i], now)
+			n, rowsOf, cancelled, err := s.advance(ctx, tx, rows[i])
 			written += rowsOf
-			switch {
-			case errors.Is(err, errRule):
-				continue
-			case err != nil:
+			if err != nil {
 				return err
 			}
 			moved = true
@@ -135,19 +132,45 @@ func (s *Scheduler) advanceDue(ctx context.Context, name string, limit int) (mov
 	return moved, nil
 }
 
-var errRule = errors.New("the row is not understood")
+// dueSchedule is a locked schedule with its parsed rule.
+type dueSchedule struct {
+	row  *store.Schedule
+	rule cron.Rule
+	loc  *time.Location
+	now  time.Time // the database's time when the row was read
+}
+
+// lockDue locks and returns up to limit due schedules. It reads past those that this process cannot
+// parse, as for lack of a time zone, because they stay the most overdue and would fill every batch.
+func (s *Scheduler) lockDue(ctx context.Context, tx *store.Store, name string, limit int) ([]dueSchedule, error) {
+	var due []dueSchedule
+	for offset := 0; len(due) < limit; offset += limit {
+		rows, now, err := tx.Schedules().LockDueSchedules(ctx, name, offset, limit)
+		if err != nil {
+			return nil, err
+		}
+		for i := range rows {
+			rule, loc, err := ruleOf(&rows[i])
+			if err != nil {
+				s.log.Error("jobs: cannot parse a stored schedule", "schedule", rows[i].Name, "error", err)
+				continue
+			}
+			due = append(due, dueSchedule{&rows[i], rule, loc, time.UnixMicro(now)})
+		}
+		if len(rows) < limit {
+			break
+		}
+	}
+	return due[:min(len(due), limit)], nil
+}
 
 // advance inserts the due slots of one schedule and moves its next due time by compare-and-set.
 // Together with the unique index on slots, that keeps concurrent schedulers from losing or
 // duplicating a slot.
-func (s *Scheduler) advance(ctx context.Context, tx *store.Store, c *store.Schedule, now int64) (inserted, written int, replaced []int64, err error) {
-	rule, loc, err := ruleOf(c)
-	if err != nil {
-		s.log.Error("jobs: cannot parse a stored schedule", "schedule", c.Name, "error", err)
-		return 0, 0, nil, errRule
-	}
+func (s *Scheduler) advance(ctx context.Context, tx *store.Store, due dueSchedule) (inserted, written int, replaced []int64, err error) {
+	c := due.row
 	policy := catchUp{skip: c.CatchUp == CatchUpSkip, n: int(c.CatchMax)}
-	p := planSlots(rule, loc, policy, time.Duration(c.DeadlineUS)*time.Microsecond, time.UnixMicro(c.NextUS), time.UnixMicro(now))
+	p := planSlots(due.rule, due.loc, policy, time.Duration(c.DeadlineUS)*time.Microsecond, time.UnixMicro(c.NextUS), due.now)
 	if missed := p.passed + len(p.skipped); missed > 0 {
 		s.log.Warn("jobs: skipped missed slots", "schedule", c.Name, "missed", missed, "unrecorded", p.passed, "andMore", p.more)
 	}

@@ -29,14 +29,16 @@ func (s Schedules) EarliestWithSpec(ctx context.Context, prefix string) (name st
 	return name, due, now, notFound(err)
 }
 
-// LockDueSchedules locks up to limit due schedules, or only the named one if name is not empty.
-func (s Schedules) LockDueSchedules(ctx context.Context, name string, limit int) (due []Schedule, now int64, err error) {
+// LockDueSchedules locks a page of the due schedules, or only the named one if name is not empty.
+// The most overdue come first, so that all are equally late when the scheduler is behind. It skips
+// locked rows, so it need not follow the order by name in which others lock them.
+func (s Schedules) LockDueSchedules(ctx context.Context, name string, offset, limit int) (due []Schedule, now int64, err error) {
 	query, args := selectSchedules+scheduleIsDue, []any(nil)
 	if name != "" {
 		query, args = query+` AND name=?`, []any{name}
 	}
 	due, err = collect(ctx, s, func(c *Schedule) []any { return c.fields(&now) },
-		query+` ORDER BY name LIMIT `+number(limit)+` {lock}`, args...)
+		query+` ORDER BY next_us, name LIMIT `+number(limit)+` OFFSET `+number(offset)+` {lock}`, args...)
 	return due, now, err
 }
 

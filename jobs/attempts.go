@@ -11,6 +11,8 @@ import (
 type attemptSet struct {
 	*env
 	workers *workerSet
+	// noDedicated is Config.NoDedicatedWorkers: every attempt occupies a worker of its queue.
+	noDedicated bool
 
 	mu      sync.Mutex
 	running map[int64]*execution // by job ID
@@ -40,7 +42,8 @@ func (s *attemptSet) add(e *execution, lossesBeforeClaim int) {
 		earlier.cancel(ErrStale)
 	}
 	s.running[e.id] = e
-	if e.dedicated = e.worker.dedicated && e.queue == defaultQueue && !s.busyDedicated[e.kind]; e.dedicated {
+	e.dedicated = e.worker.dedicated && !s.noDedicated && e.queue == defaultQueue && !s.busyDedicated[e.kind]
+	if e.dedicated {
 		s.busyDedicated[e.kind] = true
 	} else {
 		s.busy[e.queue]++
@@ -65,6 +68,19 @@ func (s *attemptSet) dedicatedIsFree(kind string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return !s.busyDedicated[kind]
+}
+
+// runningKinds returns the kinds of the attempts whose workers have not returned.
+func (s *attemptSet) runningKinds() map[string]bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	kinds := map[string]bool{}
+	for _, e := range s.running {
+		if !e.returned.Load() {
+			kinds[e.kind] = true
+		}
+	}
+	return kinds
 }
 
 // remove drops an attempt whose result is recorded or abandoned. It keeps a newer attempt at the

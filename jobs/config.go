@@ -69,8 +69,14 @@ type Config struct {
 	NoScheduler bool
 	// Queues lists the queues that this process serves, and how many jobs of each it runs at once,
 	// up to 10,000. nil is {"default": 100}. [Runner.SetConcurrency] changes it later. Each
-	// function of [Runner.Every] and [Runner.Cron] has one more worker of its own.
+	// function of [Runner.Every] and [Runner.Cron] has one more worker of its own, unless
+	// NoDedicatedWorkers is set.
 	Queues map[string]int
+	// NoDedicatedWorkers makes the calls of [Runner.Every] and [Runner.Cron] use the workers of the
+	// queue "default", so that its number in Queues bounds them too. A call then takes the next
+	// free worker, ahead of the backlog, and so can be delayed by long jobs. Between two calls of
+	// one function the backlog gets a turn, so that slow calls cannot starve it.
+	NoDedicatedWorkers bool
 	// ClusterLimits is how many jobs of a queue all nodes together run at once, from 1 to
 	// 1,000,000. Each node applies its own value, so configure all alike. A row lock serializes the
 	// claims of such a queue, which lowers throughput.

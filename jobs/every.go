@@ -28,7 +28,8 @@ func (a everyArgs) Kind() string { return everyPrefix + a.name }
 // on another node.
 //
 // During Run, each name has a worker of its own beyond Config.Queues, so a call waits neither for a
-// backlog nor for busy workers. A pause, rate limit or cluster limit of the queue still applies.
+// backlog nor for busy workers. Set Config.NoDedicatedWorkers to keep calls within the queue's
+// number of workers instead. A pause, rate limit or cluster limit of the queue always applies.
 // Under such a limit, calls take turns with the queue's other jobs.
 //
 // Every registers a schedule of that name and a worker of the kind "every:" + name, in the queue
@@ -98,4 +99,14 @@ func (r *Runner) scheduleFunc(call, name string, spec Spec, zone string, fn func
 		r.workers.change(func(v *workerView) { delete(v.byKind, args.Kind()) })
 	}
 	return err
+}
+
+// warnOfDedicatedWorkers logs a warning if calls can run beside the only worker of their queue. A
+// program with one worker probably relies on running one job at a time.
+func (r *Runner) warnOfDedicatedWorkers(functions int) {
+	if functions > 0 && !r.cfg.NoDedicatedWorkers && r.workers.limits()[defaultQueue] == 1 {
+		r.log.Warn("jobs: the queue has one worker, but the functions of Every and Cron run beside it",
+			"queue", defaultQueue, "functions", functions,
+			"remedy", "to run one job at a time, set jobs.Config.NoDedicatedWorkers")
+	}
 }

@@ -2,6 +2,7 @@ package jobs
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"github.com/nines-go/nines/jobs/internal/store"
@@ -23,6 +24,22 @@ type overtaking struct {
 	// yield gives other jobs the next start that the queue's rate or cluster limit allows. Frequent
 	// calls would otherwise take them all.
 	yield bool
+
+	// shared says that the calls use the workers of the queue; see Config.NoDedicatedWorkers.
+	shared bool
+	// passed then has the kinds that have passed the backlog since its last turn. Each may do so
+	// once, because slow calls would otherwise keep all workers.
+	passed map[string]bool
+}
+
+// searchAgain makes the next search for calls due at once.
+func (o *overtaking) searchAgain() {
+	o.ready, o.behind, o.probedAt = nil, true, time.Time{}
+}
+
+// callsLackWorkers reports whether calls need a worker of the queue, and none is free.
+func (c *claimer) callsLackWorkers() bool {
+	return c.calls.shared && c.attempts.freeWorkers(defaultQueue) == 0
 }
 
 // servesCalls reports whether this process serves the queue of the calls, and that is not paused.
@@ -30,10 +47,16 @@ func (c *claimer) servesCalls() bool {
 	return c.workers.limits()[defaultQueue] > 0 && !c.promoter.queueRules().Paused(defaultQueue)
 }
 
-// startableCalls returns the kinds whose dedicated workers are free and may serve their queue.
+// startableCalls returns the kinds that have a free worker and may pass the backlog.
 func (c *claimer) startableCalls() (kinds []store.Kind) {
-	if !c.servesCalls() {
+	if !c.servesCalls() || c.callsLackWorkers() {
 		return nil
+	}
+	if c.calls.shared {
+		running := c.attempts.runningKinds() // A second call would only wait for the first.
+		return slices.DeleteFunc(slices.Clone(c.calls.kinds), func(kind store.Kind) bool {
+			return running[kind.Name] || c.calls.passed[kind.Name]
+		})
 	}
 	for _, kind := range c.calls.kinds {
 		if c.attempts.dedicatedIsFree(kind.Name) {
@@ -46,7 +69,7 @@ func (c *claimer) startableCalls() (kinds []store.Kind) {
 // untilProbe returns the time until the next search for calls, or a poll if none is needed.
 func (c *claimer) untilProbe() time.Duration {
 	o, gap := &c.calls, c.poll
-	if !o.behind || len(o.kinds) == 0 || len(o.ready) > 0 {
+	if !o.behind || len(o.kinds) == 0 || len(o.ready) > 0 || c.callsLackWorkers() {
 		return c.poll
 	}
 	if o.changes != c.changes.Load() {
@@ -55,10 +78,13 @@ func (c *claimer) untilProbe() time.Duration {
 	return gap - time.Since(o.probedAt)
 }
 
-// overtake starts the calls that wait behind a backlog. blocked reports that one waits for the
-// queue's rate or cluster limit, so that no other job may take the next start.
+// overtake starts the calls that wait behind a backlog. blocked reports that one may be waiting for
+// a worker or a limit of the queue, so that no other job may take the next start.
 func (c *claimer) overtake(ctx context.Context) (blocked bool, err error) {
 	o := &c.calls
+	if c.callsLackWorkers() {
+		return true, nil
+	}
 	if c.untilProbe() <= 0 {
 		o.probedAt, o.changes = time.Now(), c.changes.Load()
 		if o.ready, err = c.store.Claims().FirstReady(ctx, defaultQueue, c.startableCalls()); err != nil {
@@ -77,7 +103,11 @@ func (c *claimer) overtake(ctx context.Context) (blocked bool, err error) {
 				req.IDs = append(req.IDs, id)
 			}
 		}
-		if req.Limit = len(req.IDs); req.Limit == 0 {
+		req.Limit = len(req.IDs)
+		if o.shared {
+			req.Limit = min(req.Limit, c.attempts.freeWorkers(defaultQueue))
+		}
+		if req.Limit == 0 {
 			break
 		}
 		if c.isThrottled(defaultQueue) {
@@ -86,6 +116,13 @@ func (c *claimer) overtake(ctx context.Context) (blocked bool, err error) {
 		var jobs []store.Claimed
 		if jobs, err = c.claimAbove(nil, req); c.queueFull {
 			return true, nil
+		}
+		if o.shared && len(jobs) > 0 {
+			for _, job := range jobs {
+				o.passed[job.Kind] = true
+			}
+			o.searchAgain() // The result would be outdated when the next worker is free.
+			return true, err
 		}
 		if len(jobs) == 0 || !req.RateLimited && req.ClusterLimit == 0 {
 			break // other nodes have the rest
@@ -106,6 +143,10 @@ func (c *claimer) noteClaims(n, limit int) {
 	// A claim does not say whether a cluster limit has cut it short.
 	o.behind = o.behind || n == limit || c.queueFull || c.rotations[defaultQueue].more ||
 		n > 0 && c.clusterLimits[defaultQueue] > 0
+	if len(o.passed) > 0 && (n > 0 || !c.queueFull) {
+		clear(o.passed)
+		o.searchAgain()
+	}
 	if o.yield && (n > 0 || !c.queueFull) {
 		o.yield = false
 		c.wakeup.send()

@@ -159,6 +159,7 @@ func (r *Runner) Run(ctx context.Context) error {
 			})
 		})
 		c.running = true
+		r.warnOfDedicatedWorkers(len(c.calls.kinds))
 		producers.Go(func() { c.run(acceptCtx) })
 	}
 	if r.cluster != nil {

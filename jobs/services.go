@@ -41,7 +41,7 @@ func (r *Runner) wire() {
 
 	r.attempts = &attemptSet{
 		env: r.env, workers: r.workers, running: map[int64]*execution{}, busy: map[string]int{},
-		busyDedicated: map[string]bool{},
+		busyDedicated: map[string]bool{}, noDedicated: r.cfg.NoDedicatedWorkers,
 	}
 	r.notifier = &notifier{
 		env: r.env, attempts: r.attempts, wakeup: newSignal(), wakeClaimer: claim,
@@ -102,6 +102,10 @@ func (r *Runner) newClaimer(runCtx context.Context, start func(context.Context, 
 		if r.workers.of(kind).dedicated {
 			c.calls.kinds = append(c.calls.kinds, c.kinds[len(c.kinds)-1])
 		}
+	}
+	if r.cfg.NoDedicatedWorkers && len(c.calls.kinds) > 0 {
+		c.calls.shared, c.calls.passed = true, map[string]bool{}
+		c.calls.searchAgain() // A backlog may be waiting already.
 	}
 	return c
 }

@@ -32,7 +32,8 @@ type worker struct {
 	opts    WorkerOptions
 	timeout error // the cause of a context that has reached opts.Timeout
 	run     func(ctx context.Context, e *execution) error
-	// dedicated lets one job of the kind run beyond the default queue's concurrency.
+	// dedicated lets one job of the kind run beyond the default queue's concurrency. With
+	// Config.NoDedicatedWorkers, it only lets that job pass the backlog.
 	dedicated bool
 
 	mu    sync.Mutex

@@ -98,6 +98,10 @@ type Config struct {
 	// identity stays until it expires. If Refresh is nil, AuthenticateFrame is used; without both,
 	// clients reconnect instead.
 	//
+	// OnConnect is not called again, and the subscriptions that the server has made stay. If they
+	// depend on the token, return an error other than ErrForbidden for one that changes them. The
+	// client then reconnects when the old identity expires.
+	//
 	// If the credentials expire while a refresh waits for another callback, the connection stays
 	// open for up to five minutes, and the messages of its topics wait for the result. The context
 	// ends at the expiry, but lasts at least 10 s.

@@ -3,14 +3,18 @@ package sdktest
 // This recipe accepts the HMAC tokens that an application issues for Centrifugo. Copy it, and use it so:
 //
 //	tokens := centrifugoTokens(secret)
-//	hub, err := wsfanout.New(wsfanout.Config{AuthenticateFrame: tokens.login, OnConnect: subscribeClaimed})
+//	hub, err := wsfanout.New(wsfanout.Config{
+//		AuthenticateFrame: tokens.login, Refresh: tokens.refresh, OnConnect: subscribeClaimed,
+//	})
 //	endpoint := wscentrifuge.Config{VerifyToken: tokens.grant, ConnInfo: claimedInfo}.Handler(hub)
 //
 // If other services share the secret, also check Audience and Issuer in parse.
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
+	"errors"
 	"maps"
 	"slices"
 	"time"
@@ -62,6 +66,23 @@ func (secret centrifugoTokens) login(_ context.Context, token []byte) (wsfanout.
 		err = wsfanout.ErrForbidden
 	}
 	return wsfanout.Identity{User: c.Subject, Expires: expires, Data: c}, err
+}
+
+// refresh refuses a token that changes a claim which is read only when connecting. The connection
+// then ends when its old token expires, and the client reconnects with the new claims. If you read
+// other claims in OnConnect or ConnInfo, compare them here too.
+func (secret centrifugoTokens) refresh(ctx context.Context, old wsfanout.Identity, token string) (wsfanout.Identity, error) {
+	id, err := secret.login(ctx, []byte(token))
+	if err != nil || id.User != old.User { // The hub refuses another user.
+		return id, err
+	}
+	set := func(channels []string) []string { return slices.Compact(slices.Sorted(slices.Values(channels))) }
+	before, after := old.Data.(centrifugoClaims), id.Data.(centrifugoClaims)
+	if !slices.Equal(set(before.Channels), set(after.Channels)) || !bytes.Equal(before.Info, after.Info) {
+		// ErrForbidden would make the client give up.
+		return id, errors.New("the token's channels or info have changed, so the client must reconnect")
+	}
+	return id, nil
 }
 
 func (secret centrifugoTokens) grant(_ context.Context, _ wsfanout.Identity, token string) (wscentrifuge.Grant, error) {

@@ -132,7 +132,7 @@ func TestCentrifugoRecipe(t *testing.T) {
 	}
 
 	hub := hubtest.Start(t, wsfanout.Config{
-		AuthenticateFrame: tokens.login, OnConnect: subscribeClaimed,
+		AuthenticateFrame: tokens.login, Refresh: tokens.refresh, OnConnect: subscribeClaimed,
 		Topic: func(string) wsfanout.TopicOptions { return wsfanout.TopicOptions{Presence: wsfanout.Told} },
 	}).Hub
 	server := httptest.NewServer(wscentrifuge.Config{VerifyToken: tokens.grant, ConnInfo: claimedInfo}.Handler(hub))

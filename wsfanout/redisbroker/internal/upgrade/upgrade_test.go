@@ -64,7 +64,7 @@ func TestRedisOfReleases(t *testing.T) {
 	require.NoError(t, err)
 	trees, err := release.List()
 	lab.Need(t, "the source of the releases", err)
-	for _, tree := range trees {
+	for i, tree := range trees {
 		if !tree.Has(module) {
 			continue
 		}
@@ -77,6 +77,13 @@ func TestRedisOfReleases(t *testing.T) {
 			t.Run("current revokes", func(t *testing.T) { testRevocations(t, startCurrent, startOld) })
 			t.Run("unseen release dies", func(t *testing.T) { testUnseenWriter(t, startOld, true) })
 			t.Run("unseen release returns", func(t *testing.T) { testUnseenWriter(t, startOld, false) })
+			if i+1 < firstWithLineage {
+				return
+			}
+			t.Run("limits", func(t *testing.T) { testLimits(t, startOld) })
+			t.Run("lineage", func(t *testing.T) { testLineage(t, startOld) })
+			t.Run("members", func(t *testing.T) { testMembers(t, startOld) })
+			t.Run("roll call", func(t *testing.T) { testRollCall(t, startOld) })
 		})
 	}
 }
@@ -209,11 +216,15 @@ func starterOf(program string) starter {
 	}
 }
 
-func startCurrent(t *testing.T, addr string) hub {
+func openBroker(t *testing.T, addr string) *redisbroker.Broker {
 	broker, err := redisbroker.Open(t.Context(), redisbroker.Config{Client: dial(t, addr)})
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, broker.Close()) })
-	s := hubtest.Start(t, wsfanout.Config{Broker: broker, Topic: func(string) wsfanout.TopicOptions {
+	return broker
+}
+
+func startCurrent(t *testing.T, addr string) hub {
+	s := hubtest.Start(t, wsfanout.Config{Broker: openBroker(t, addr), Topic: func(string) wsfanout.TopicOptions {
 		return wsfanout.TopicOptions{MaxBytes: 8 << 20} // A limit extends the header.
 	}})
 	return hub{url: s.URL, kill: s.Kill, run: func(commands ...command) {

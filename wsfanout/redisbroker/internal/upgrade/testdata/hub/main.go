@@ -37,6 +37,12 @@ type command struct {
 	User, Session string
 }
 
+// limits has the topics whose logs record the sizes and expiry times of their entries.
+var limits = map[string]wsfanout.TopicOptions{
+	"bytes": {MaxBytes: 32_000, MaxAge: time.Hour},
+	"age":   {MaxAge: time.Second},
+}
+
 func main() {
 	ctx := context.Background()
 	rdb := redis.NewClient(&redis.Options{Addr: os.Args[1], DialTimeout: time.Minute, ReadTimeout: time.Minute})
@@ -44,6 +50,7 @@ func main() {
 		Broker:       must(redisbroker.Open(ctx, redisbroker.Config{Client: rdb})),
 		Authenticate: wsfanouttest.ByUser,
 		Authorize:    func(context.Context, wsfanout.Identity, string) error { return nil },
+		Topic:        func(topic string) wsfanout.TopicOptions { return limits[topic] },
 	}))
 	stretch.Timeouts(hub)
 	go func() { log.Fatal(hub.Run(ctx)) }()

@@ -1,0 +1,153 @@
+package upgrade_test
+
+import (
+	"encoding/json"
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/nines-go/nines/internal/lab"
+	"github.com/nines-go/nines/internal/timing"
+	"github.com/nines-go/nines/wsfanout"
+	"github.com/nines-go/nines/wsfanout/internal/bus"
+	"github.com/nines-go/nines/wsfanout/internal/hint"
+	"github.com/nines-go/nines/wsfanout/internal/hubtest"
+	"github.com/nines-go/nines/wsfanout/wsfanouttest"
+)
+
+// firstWithLineage is the number of the first release that stores limits and a lineage in the
+// header of a log, and that takes part in roll calls. The tests of this file need that.
+const firstWithLineage = 5
+
+// Each version enforces a topic's limits on the entries that the other has recorded.
+func testLimits(t *testing.T, startOld starter) {
+	// One round of messages fits the limit that testdata/hub sets, and two do not. Entries are
+	// removed in groups of an eighth of the limit, and each has some overhead.
+	const round, size, maxBytes, fewest, most = 20, 1000, 32_000, 26, 32
+	addr := lab.Redis(t, "redis").Addr()
+	broker, old := openBroker(t, addr), startOld(t, addr)
+	publishOld := func(topic string) {
+		for range round {
+			old.run(command{Topic: topic, Data: make([]byte, size)})
+		}
+	}
+	retained := func(topic string) int {
+		log, err := broker.Read(timing.Context(t), topic, 0)
+		require.NoError(t, err)
+		return len(log.Entries)
+	}
+	requireTrimmed := func() {
+		t.Helper()
+		require.GreaterOrEqual(t, retained("bytes"), fewest)
+		require.LessOrEqual(t, retained("bytes"), most)
+	}
+	publishOld("bytes")
+	publishOld("age")
+	old.kill()
+	timing.Eventually(t, func() bool { return retained("age") == 1 }, "only the newest entry outlasts MaxAge")
+	require.Equal(t, round, retained("bytes"))
+
+	current := hubtest.Start(t, wsfanout.Config{Broker: openBroker(t, addr), Topic: func(string) wsfanout.TopicOptions {
+		return wsfanout.TopicOptions{MaxBytes: maxBytes}
+	}})
+	for range round {
+		_, err := current.Hub.Publish(timing.Context(t), "bytes", make([]byte, size), nil)
+		require.NoError(t, err)
+	}
+	requireTrimmed()
+
+	old = startOld(t, addr)
+	publishOld("bytes")
+	requireTrimmed()
+}
+
+// The release records a restart and a backup, which fills every fixed field of the header.
+func testLineage(t *testing.T, startOld starter) {
+	const key = "nines:{room}"
+	const epochSize, extensionStart, extensionEnd = 20, 96, 164 // see log.lua
+	server := lab.Redis(t, "redis", "enable-debug-command yes")
+	admin := dial(t, server.Addr())
+	element := func(index int64) string {
+		value, err := admin.LIndex(t.Context(), key, index).Result()
+		require.NoError(t, err)
+		return value
+	}
+	// A backup changes the replication ID in the same way.
+	backUp := func() { require.NoError(t, admin.Do(t.Context(), "debug", "change-repl-id").Err()) }
+	message := command{Topic: "room"}
+
+	old := startOld(t, server.Addr())
+	old.run(message, message, message)
+	firstEpoch := element(-1)[:epochSize]
+	require.NoError(t, admin.Save(t.Context()).Err())
+	server.Kill()
+	server.Start(t)
+	old.run(message)
+	backUp()
+	old.run(message)
+	old.kill()
+	secondEpoch, header := element(-1)[:epochSize], element(0)
+
+	startCurrent(t, server.Addr()).run(message)
+	require.NotEqual(t, header, element(0), "the hub's limit makes it write the header")
+	require.Equal(t, header[extensionStart:extensionEnd], element(0)[extensionStart:extensionEnd])
+
+	backUp()
+	var lineage hint.Lineage
+	log, err := openBroker(t, server.Addr()).Last(hint.WithLineage(timing.Context(t), &lineage), "room")
+	require.NoError(t, err)
+	require.Equal(t, secondEpoch, log.ID, "the server is the process that the release has recorded")
+	require.Equal(t, hint.Lineage{Reported: true, Previous: firstEpoch, Newest: 3}, lineage)
+}
+
+// Neither version takes the other's list of members for one that version 0.1.2 has written.
+func testMembers(t *testing.T, startOld starter) {
+	addr := lab.Redis(t, "redis").Addr()
+	broker := openBroker(t, addr)
+	for i, start := range []starter{startOld, startOld, startCurrent, startOld} {
+		start(t, addr)
+		var list struct{ Version, Legacy int }
+		timing.Eventually(t, func() bool {
+			log, err := broker.Last(timing.Context(t), bus.Prefix+"members")
+			require.NoError(t, err)
+			for _, entry := range log.Entries {
+				require.NoError(t, json.Unmarshal(entry.Data, &list))
+			}
+			return list.Version > i
+		})
+		require.Equal(t, 1, list.Legacy)
+	}
+}
+
+// Both versions respond to each other's roll call, so a restart of Redis disconnects no client.
+func testRollCall(t *testing.T, startOld starter) {
+	// A roll call has a fixed timeout, so an attempt that a stall has made longer is repeated.
+	const rollCallTimeout = 3 * time.Second
+	timing.Eventually(t, func() bool {
+		server, began := lab.Redis(t, "redis"), time.Now()
+		hubs := []hub{startOld(t, server.Addr()), startCurrent(t, server.Addr())}
+		var staying, revoked []*wsfanouttest.Listener
+		for i, h := range hubs {
+			staying = append(staying, h.listen(t, "user=ann", nil))
+			revoked = append(revoked, h.listen(t, fmt.Sprint("user=eve", i), nil))
+			h.run(command{User: "ben"}) // This returns when the other hub knows this one.
+		}
+		require.NoError(t, dial(t, server.Addr()).Save(t.Context()).Err())
+		server.Kill()
+		server.Start(t)
+		for i, eve := range revoked {
+			hubs[1-i].run(command{User: fmt.Sprint("eve", i)})
+			timing.Eventually(t, func() bool { return eve.Err() != nil || eve.Stats().Connects > 1 })
+		}
+		hubs[0].run(plain("after the roll call"))
+		spared := true
+		for _, ann := range staying {
+			ann.Wait(t, 1)
+			spared = spared && ann.Stats().Connects == 1
+		}
+		require.True(t, spared || time.Since(began) > rollCallTimeout)
+		return spared
+	})
+}

@@ -14,7 +14,7 @@ func Housekeeping(ctx context.Context) context.Context {
 // IsHousekeeping reports whether ctx derives from Housekeeping.
 func IsHousekeeping(ctx context.Context) bool { return ctx.Value(housekeepingKey{}) != nil }
 
-// PreferMaster returns a context whose reads go to the master while that is available, unless
-// dbrouter.Stale is applied to it. Package dbrouter replaces it during initialization, so that
-// callers need not import that package.
+// PreferMaster returns a context whose reads through Router.DB go to the master while that is
+// available, unless dbrouter.Stale or UseSearch is applied to it. Package dbrouter replaces it during
+// initialization, so that callers need not import that package.
 var PreferMaster = func(ctx context.Context) context.Context { return ctx }

@@ -1,6 +1,7 @@
 package ha_test
 
 import (
+	"bytes"
 	"database/sql"
 	"strconv"
 	"testing"
@@ -79,22 +80,22 @@ func TestDefaultStoreToleratesNodesWithoutAProofAndAnEmptiedTable(t *testing.T) 
 	})
 }
 
-func TestDefaultStoreFreesDeletedContent(t *testing.T) {
+func TestDefaultStoreFreesAppendedCopiesAndKeepsDeletedContent(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		t.Cleanup(func() { time.Sleep(time.Minute) }) // A probe of memberlist outlives its node.
 		ctx, pool := t.Context(), sqlitePool(t)
 		files := startWithFiles(t, pool, nil).files
-		version := must(files.WriteFile(ctx, "k", make([]byte, 1<<20), nil)).Version
-		for n := 2; n < 70; n++ { // The file now counts as 35 MiB.
-			must(pool.Exec(`INSERT INTO nines_file_chunks VALUES (?,?,'x')`, []byte(version), n))
-		}
-		require.NoError(t, files.Delete(ctx, "k"))
-		chunks := func() (n int) {
-			time.Sleep(12 * time.Second)
-			require.NoError(t, pool.QueryRow(`SELECT count(*) FROM nines_file_chunks`).Scan(&n))
+		stored := func() (n int) {
+			require.NoError(t, pool.QueryRow(`SELECT sum(length(content)) FROM nines_file_chunks`).Scan(&n))
 			return n
 		}
-		require.Zero(t, chunks())
+		part := make([]byte, 1<<20)
+		must(files.WriteFile(ctx, "k", part, nil))
+		must(files.Append(ctx, "k", bytes.NewReader(part), nil))
+		require.Equal(t, 2*len(part), stored())
+		require.NoError(t, files.Delete(ctx, "k"))
+		time.Sleep(12 * time.Second)
+		require.Equal(t, 2*len(part), stored())
 	})
 }
 

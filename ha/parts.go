@@ -91,10 +91,10 @@ func (a *App) Jobs(cfg *jobs.Config) (*jobs.Runner, error) {
 	})
 }
 
-// Every calls fn once per interval in the whole cluster, also while other jobs occupy all workers;
-// see [jobs.Runner.Every]. To configure the runner, call [App.Jobs] first. The result need not be
-// checked: Serve fails with the same error. To handle an error and go on, as for a schedule that a
-// user has entered, call the method of [App.Jobs] instead.
+// Every calls fn once per interval in the whole cluster, by default also while other jobs occupy all
+// workers; see [jobs.Runner.Every]. To configure the runner, call [App.Jobs] first. The result need
+// not be checked: Serve fails with the same error. To handle an error and go on, as for a schedule
+// that a user has entered, call the method of [App.Jobs] instead.
 func (a *App) Every(name string, interval time.Duration, fn func(context.Context) error) error {
 	return a.schedule("Every", func(r *jobs.Runner) error { return r.Every(name, interval, fn) })
 }

@@ -17,7 +17,6 @@ import (
 	"github.com/nines-go/nines/election"
 	"github.com/nines-go/nines/election/internal/core"
 	"github.com/nines-go/nines/election/internal/lease"
-	"github.com/nines-go/nines/internal/connbudget"
 	"github.com/nines-go/nines/internal/dialect"
 	"github.com/nines-go/nines/internal/lab"
 	"github.com/nines-go/nines/internal/migrate"
@@ -394,17 +393,7 @@ func TestEscalate(t *testing.T) {
 func escalate(t *testing.T, p testDB) {
 	s, db := p.store(time.Second), p.open()
 	defer s.Close()
-	// Beside another part, consecutive calls of the Store alternate between two connections.
-	s.DB.(*sqlx.DB).SetMaxOpenConns(16)
-	other := connbudget.Join(s.DB, 0)
-	defer other.Close()
-	first, err := s.Share().Take(timing.Context(t))
-	require.NoError(t, err)
-	second, err := other.Take(timing.Context(t))
-	require.NoError(t, err)
-	first.Release()
-	second.Release()
-
+	shareTwoConnections(t, s)
 	term := take(t, s, "a/1")
 	tx, err := db.Begin()
 	require.NoError(t, err)

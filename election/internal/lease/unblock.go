@@ -16,17 +16,23 @@ import (
 // unblockInterval allows several attempts within the second that an acquisition waits for a lock.
 const unblockInterval = 100 * time.Millisecond
 
-// Unblock ends the sessions that session pid is waiting for. It briefly borrows another connection.
-// On PostgreSQL it can end sessions of the same role. MariaDB and MySQL need the privileges that
-// blockers names.
-func (s *Store) Unblock(ctx context.Context, pid int64) error {
-	c, err := s.DB.Conn(ctx)
-	if err != nil {
-		return err
-	}
-	defer c.Close()
+// unblock ends the sessions that session pid is waiting for. It prefers a connection for heartbeats,
+// because the requests that wait for a stalled leader's locks may have filled the pool.
+func (s *Store) unblock(ctx context.Context, pid int64) error {
+	_, err := withConn(ctx, &Pin{DB: s.DB, share: s.pin.share}, func(c *sql.Conn) (struct{}, error) {
+		// ctx ends with every attempt to acquire, and a canceled statement would cost the connection.
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), s.Timeout(time.Second))
+		defer cancel()
+		return struct{}{}, s.endBlockers(ctx, c, pid)
+	})
+	return err
+}
+
+// endBlockers runs the statements of unblock. On PostgreSQL it can end sessions of the same role.
+// MariaDB and MySQL need the privileges that blockers names.
+func (s *Store) endBlockers(ctx context.Context, c *sql.Conn, pid int64) error {
 	if s.Dialect == dialect.Postgres {
-		_, err = c.ExecContext(ctx, `SELECT pg_terminate_backend(b) FROM unnest(pg_blocking_pids($1)) b`, int32(pid))
+		_, err := c.ExecContext(ctx, `SELECT pg_terminate_backend(b) FROM unnest(pg_blocking_pids($1)) b`, int32(pid))
 		return err
 	}
 	rows, err := blockers(ctx, c, pid)
@@ -112,7 +118,7 @@ func (s *Store) escalate(ctx context.Context, c *sql.Conn) (stop func() error) {
 	var wg sync.WaitGroup
 	wg.Go(func() {
 		for backoff.Sleep(ctx, unblockInterval) == nil {
-			if err := s.Unblock(ctx, pid); ctx.Err() == nil {
+			if err := s.unblock(ctx, pid); ctx.Err() == nil {
 				last.Store(&err)
 			}
 		}

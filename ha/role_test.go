@@ -55,21 +55,41 @@ func TestSharedFaultLeavesWebNodesReadyBesideAWorker(t *testing.T) {
 						nodes = append(nodes, run(t, app, nil, noDelay))
 					}
 				}
-				settle := func() (ready [3]bool) {
-					for range 8 {
-						time.Sleep(time.Second)
-						for i, n := range nodes {
-							ready[i] = get(n, "/readyz", "").Code == http.StatusOK
-						}
-					}
-					return ready
-				}
-				require.Equal(t, [3]bool{true, true, true}, settle())
+				require.Equal(t, []int{200, 200, 200}, settledStatus(nodes...))
 				first.down.Store(true)
-				require.Equal(t, [3]bool{true, false, true}, settle())
+				require.Equal(t, []int{200, 503, 200}, settledStatus(nodes...))
 				second.down.Store(true)
-				require.Equal(t, [3]bool{true, true, true}, settle())
+				require.Equal(t, []int{200, 200, 200}, settledStatus(nodes...))
 			})
 		})
 	}
+}
+
+// settledStatus probes the nodes as a load balancer would, and returns the last status of each.
+func settledStatus(nodes ...http.Handler) []int {
+	codes := make([]int, len(nodes))
+	for range 8 {
+		time.Sleep(time.Second)
+		for i, n := range nodes {
+			codes[i] = get(n, "/readyz", "").Code
+		}
+	}
+	return codes
+}
+
+// The broken node mounts Health on a server of its own. Its peer reports itself as a web node, as
+// every node of release 0.1.3 does during an upgrade.
+func TestNodeWithoutAServerIsUnreadyWithAFaultOfItsOwn(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		t.Cleanup(func() { time.Sleep(time.Minute) }) // A probe of memberlist outlives its node.
+		pool := sqlitePool(t)
+		healthy, broken := open(t, pool, nil), open(t, pool, nil)
+		var failing dependency
+		require.NoError(t, healthy.Add(new(dependency)))
+		require.NoError(t, broken.Add(&failing))
+		nodes := []http.Handler{run(t, healthy, nil, noDelay), runWithoutServer(t, broken)}
+		require.Equal(t, []int{200, 200}, settledStatus(nodes...))
+		failing.down.Store(true)
+		require.Equal(t, []int{200, 503}, settledStatus(nodes...))
+	})
 }

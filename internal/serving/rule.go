@@ -34,7 +34,8 @@ type Verdict struct {
 //  3. The group with the most fit processes that take requests serves. Ties go to the group with
 //     the most fit inferred workers, then to the one with the most fit processes, and then to the
 //     one with the oldest process.
-//  4. The fit members of that group are ready.
+//  4. The fit members of that group are ready, except for an inferred worker in whose place a web
+//     node would serve better.
 //
 // silent is the number of members whose state is unknown. They may all be healthy, so a process
 // with faults is ready only in a group that outnumbers them.
@@ -62,7 +63,7 @@ func Decide(processes []Process, silent int) Verdict {
 	var v Verdict
 	for _, c := range best {
 		v.Group = append(v.Group, c.ID)
-		if c.fit && (c.Faults == "" || len(best) > silent) {
+		if c.fit && (c.Faults == "" || len(best) > silent && !slices.ContainsFunc(processes, c.yieldsToWebNode)) {
 			v.Ready = append(v.Ready, c.ID)
 		}
 	}
@@ -96,10 +97,22 @@ func rank(processes []Process) []candidate {
 	return all
 }
 
-// worseThan reports whether other has the same role, is able to serve, and has only a part of the
-// faults of p. A process without checks cannot show that it is better.
+// worseThan reports whether other has the same role and is healthier.
 func (p Process) worseThan(other Process) bool {
-	return p.SameRole(other.Report) && other.Checked && !other.Unable &&
+	return p.SameRole(other.Report) && p.lessHealthy(other)
+}
+
+// yieldsToWebNode reports whether p is an inferred worker, which may take requests after all, and
+// other is a healthier web node. That does not make p unfit, because nodes that ignore
+// Report.Inferred must choose the same group.
+func (p Process) yieldsToWebNode(other Process) bool {
+	return p.Inferred && !other.Worker && p.lessHealthy(other)
+}
+
+// lessHealthy reports whether other is able to serve, and has only a part of the faults of p. A
+// process without checks cannot show that it is better.
+func (p Process) lessHealthy(other Process) bool {
+	return other.Checked && !other.Unable &&
 		p.Faults.exceeds(other.Recent) && p.Faults.exceeds(other.Faults)
 }
 

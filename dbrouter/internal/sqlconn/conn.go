@@ -333,6 +333,10 @@ func (c *Conn) noteSession(query string, args []driver.NamedValue) {
 // dead connection would have an unknown outcome.
 const idle = time.Second
 
+// silentPing is how long a failed ping must have waited for the other idle connections to be closed.
+// It is below the usual deadlines of programs, and far above a round trip.
+const silentPing = 500 * time.Millisecond
+
 // ResetSession is called before the connection is used again.
 func (c *Conn) ResetSession(ctx context.Context) error {
 	if c.abandoned.Load() || c.discard || c.renewals != c.pool.renewals.Load() || c.dead() {
@@ -352,7 +356,7 @@ func (c *Conn) ResetSession(ctx context.Context) error {
 	err := c.reset(ctx, stale)
 	if err == nil {
 		c.checked = began.UnixNano()
-	} else if c.limited && !c.dead() && time.Since(began) > c.pool.Margin() {
+	} else if c.limited && !c.dead() && time.Since(began) > silentPing {
 		c.pool.Silent() // The call's deadline came before the watchdog.
 	}
 	return err

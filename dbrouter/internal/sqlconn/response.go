@@ -20,7 +20,7 @@ type overrides struct {
 
 // note records the timing of a statement that has been sent.
 func (o *overrides) note(timing statement.Timing) {
-	o.possible = o.possible || timing != statement.Timed
+	o.possible = o.possible || timing == statement.Untimed || timing == statement.SetsTimeout
 	o.recheck = o.recheck || timing == statement.SetsTimeout
 }
 
@@ -52,6 +52,9 @@ func (c *Conn) planStatement(ctx context.Context, query string, args []driver.Na
 		timing = statement.SetsTimeout
 	}
 	if timing != statement.Timed {
+		if c.tx != nil {
+			c.tx.timeout = unlimited
+		}
 		return wait{}, timing
 	}
 	w := waitOf(ctx, c.responseTimeout(ctx))

@@ -14,6 +14,7 @@ type Timing int
 // The timings.
 const (
 	Timed       Timing = iota // it is one statement, which the timeout ends
+	Lengthy                   // it may outlast the timeout, but does not change it
 	Untimed                   // it may outlast the timeout, or change it for the work that follows
 	SetsTimeout               // it may also change the timeout for the rest of the session
 )
@@ -25,6 +26,8 @@ var (
 	timedVerbs = []string{"select", "insert", "update", "delete", "with", "merge", "replace", "values",
 		"table", "set", "savepoint", "release", "rollback", "begin", "start"}
 	timedPostgresVerbs = []string{"show", "lock", "declare", "fetch", "move", "close", "notify", "listen"}
+	// These start the utility statements that have no reason to change a setting.
+	lengthyVerbs = []string{"create", "alter", "drop", "truncate", "analyze", "vacuum", "show", "describe"}
 )
 
 // TimingOf returns the timing of query, and Untimed if in doubt. It cannot see what a stored
@@ -45,6 +48,8 @@ func TimingOf(d dialect.Dialect, query string) Timing {
 		return Untimed
 	case oneOf(verb, timedVerbs...), postgres && oneOf(verb, timedPostgresVerbs...):
 		return Timed
+	case oneOf(verb, lengthyVerbs...):
+		return Lengthy
 	}
 	return Untimed
 }

@@ -104,7 +104,8 @@ func (r *Runner) scheduleFunc(call, name string, spec Spec, zone string, fn func
 // warnOfDedicatedWorkers logs a warning if calls can run beside the only worker of their queue. A
 // program with one worker probably relies on running one job at a time.
 func (r *Runner) warnOfDedicatedWorkers(functions int) {
-	if functions > 0 && !r.cfg.NoDedicatedWorkers && r.workers.limits()[defaultQueue] == 1 {
+	serial := r.cfg.NoDedicatedWorkers || r.cfg.ClusterLimits[defaultQueue] == 1
+	if functions > 0 && !serial && r.workers.limits()[defaultQueue] == 1 {
 		r.log.Warn("jobs: the queue has one worker, but the functions of Every and Cron run beside it",
 			"queue", defaultQueue, "functions", functions,
 			"remedy", "to run one job at a time, set jobs.Config.NoDedicatedWorkers")

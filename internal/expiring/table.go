@@ -144,7 +144,11 @@ func (t *Table) Transact(ctx context.Context, fn func(Querier) error) error {
 		if err := fn(tx); err != nil {
 			return err
 		}
-		return tx.Commit()
+		err = tx.Commit()
+		if err != nil {
+			t.Dialect.AfterFailedCommit(ctx, conn)
+		}
+		return err
 	})
 }
 

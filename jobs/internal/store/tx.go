@@ -66,12 +66,10 @@ func (s *Store) inTx(ctx context.Context, set, restore string, fn func(tx *Store
 	switch {
 	case !ok:
 		return fn(s) // s is bound to a transaction
-	case s.d == dialect.SQLite:
-		return s.transact(ctx, on, nil, takeWriteLock, fn)
 	case s.d == dialect.Postgres:
 		return s.transact(ctx, on, readCommitted, `SET LOCAL idle_in_transaction_session_timeout='`+idle+`s'`, fn)
 	}
-	// MySQL has the timeout only for the session, so the connection needs its own value back.
+	// The other dialects may have to clean the connection up after the transaction.
 	conn, ok := on.(*sql.Conn)
 	if !ok {
 		var err error
@@ -80,6 +78,10 @@ func (s *Store) inTx(ctx context.Context, set, restore string, fn func(tx *Store
 		}
 		defer conn.Close()
 	}
+	if s.d == dialect.SQLite {
+		return s.transact(ctx, conn, nil, takeWriteLock, fn)
+	}
+	// MySQL has the timeout only for the session, so the connection needs its own value back.
 	began := false
 	defer func() {
 		restored := began && ctx.Err() == nil
@@ -109,6 +111,9 @@ func (s *Store) transact(ctx context.Context, on beginner, opts *sql.TxOptions, 
 		return err
 	}
 	if err := tx.Commit(); err != nil {
+		if conn, ok := on.(*sql.Conn); ok {
+			s.d.AfterFailedCommit(ctx, conn)
+		}
 		return s.markUnknownOutcome(ctx, err, true)
 	}
 	return nil

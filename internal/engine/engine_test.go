@@ -39,7 +39,7 @@ func TestFindChecksTheVersion(t *testing.T) {
 // micromamba imitates "micromamba create -q -y -p PREFIX". If INTERRUPT is set, it fails after it
 // has written the programs.
 const micromamba = `mkdir "$5" "$5/bin" || exit
-for name in mysqld minio; do
+for name in mysqld mysqldump minio; do
 	printf '#!/bin/sh\necho x Ver 8.4.0 version 1' >"$5/bin/$name" && chmod +x "$5/bin/$name"
 done
 [ -z "$INTERRUPT" ]

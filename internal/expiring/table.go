@@ -146,7 +146,7 @@ func (t *Table) Transact(ctx context.Context, fn func(Querier) error) error {
 		}
 		err = tx.Commit()
 		if err != nil {
-			t.Dialect.AfterFailedCommit(ctx, conn)
+			t.Dialect.AfterFailedCommit(ctx, conn, err)
 		}
 		return err
 	})

@@ -112,7 +112,7 @@ func (s *Store) transact(ctx context.Context, on beginner, opts *sql.TxOptions, 
 	}
 	if err := tx.Commit(); err != nil {
 		if conn, ok := on.(*sql.Conn); ok {
-			s.d.AfterFailedCommit(ctx, conn)
+			s.d.AfterFailedCommit(ctx, conn, err)
 		}
 		return s.markUnknownOutcome(ctx, err, true)
 	}

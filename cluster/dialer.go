@@ -115,7 +115,8 @@ type seedRead struct {
 func (d *dialer) loop(ctx context.Context) {
 	// Reading only after registering ensures that, of two nodes that start together, the later one
 	// finds the other's entry.
-	if d.awaitRegistration(ctx); ctx.Err() != nil {
+	d.awaitRegistration(ctx)
+	if ctx.Err() != nil {
 		return
 	}
 	ctx, cancel := context.WithCancel(ctx)

@@ -86,7 +86,8 @@ func (j *joiner) join(ctx context.Context, t target, onConnect func()) (known bo
 	q := joinQuery{ID: j.roster.selfID(), ByRow: t.entry != nil && t.entry.ID != ""}
 	stopLinking := func() {}
 	resp, err := j.sendJoinQuery(ctx, dialTimeout, addr, q, func() {
-		if onConnect(); q.ByRow && hostaddr.IsPlaceholder(addr) {
+		onConnect()
+		if q.ByRow && hostaddr.IsPlaceholder(addr) {
 			stopLinking = j.linkEarly(t.entry.ID)
 		}
 	})

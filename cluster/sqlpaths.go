@@ -175,7 +175,8 @@ func (p *sqlPaths) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	var tcpErr error
 	tcp := route{dial: func(ctx context.Context) (net.Conn, string, error) {
 		c, err := p.Network.Dial(ctx, addr)
-		if tcpErr = err; err != nil {
+		tcpErr = err
+		if err != nil {
 			time.AfterFunc(tableRoundTrip+p.pollDelay(), cancel)
 			return nil, "", err
 		}

@@ -96,7 +96,10 @@ func (c *handleConn) run(ctx context.Context, op *operation) (err error) {
 		if !c.used {
 			c.release()
 		}
-	} else if c.used = true; c.held != nil && c.source.role == roleMaster {
+		return final(err)
+	}
+	c.used = true
+	if c.held != nil && c.source.role == roleMaster {
 		c.bound = !c.h.ofReader() || op.class == sqlscan.Write
 		c.wrote = !op.onlyReads()
 	}
@@ -310,7 +313,8 @@ func (c *handleConn) runPinned(ctx context.Context, t *topology, op *operation) 
 	err := c.perform(ctx, op)
 	if tx := c.tx; tx != nil && tx.untouched {
 		if err != nil && !contextEnded(ctx) && tx.canRestart(t, op, err) {
-			if err = tx.restart(ctx, op, err); tx.failed != nil {
+			err = tx.restart(ctx, op, err)
+			if tx.failed != nil {
 				return err
 			}
 		}

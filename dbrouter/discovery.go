@@ -146,7 +146,8 @@ func (cand *candidate) record(c claim, err error) {
 	} else if cand.timeouts++; cand.writable && cand.timeouts < cand.pool.maxTimeouts() {
 		return
 	}
-	if cand.claim = c; cand.timeouts != 1 {
+	cand.claim = c
+	if cand.timeouts != 1 {
 		cand.asOf = cand.probeStart
 	}
 }

@@ -55,7 +55,8 @@ func (h *history) add(rep *probe.Report) {
 	if rep.MidRecord && !replayable.Covers(rep.Written) { // use the last known end of a flushed record
 		replayable = nil
 		for _, s := range h.samples {
-			if replayable = replayable.Merge(s.replayable); rep.Sendable.Covers(s.written) {
+			replayable = replayable.Merge(s.replayable)
+			if rep.Sendable.Covers(s.written) {
 				replayable = replayable.Merge(s.written)
 			}
 		}

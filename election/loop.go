@@ -378,10 +378,12 @@ func (l *loop) publish(now core.Now, s core.Status) {
 	e.held.Store(t) // under the lock, so that a caller who sees IsLeader also sees the new state
 	before := e.state
 	changed := l.updateSpansLocked(s)
-	if e.setStateLocked(state); e.state != before || holding != e.unreleasedTerm {
+	e.setStateLocked(state)
+	if e.state != before || holding != e.unreleasedTerm {
 		changed = true
 	}
-	if e.unreleasedTerm, e.fault = holding, l.m.Fault(); t != nil && !t.advisory {
+	e.unreleasedTerm, e.fault = holding, l.m.Fault()
+	if t != nil && !t.advisory {
 		e.scheduleExpiryLocked(e.timeouts.validity() - now.ElapsedAsHolder(t.validFrom))
 	}
 	if changed {
@@ -390,7 +392,8 @@ func (l *loop) publish(now core.Now, s core.Status) {
 	e.mu.Unlock()
 	l.logChanges(before, state)
 	if a := (announcement{s.HeldTerm, s.RowNamesLock}); a != l.announced && l.advisory == nil {
-		if l.announced = a; s.HeldTerm != 0 {
+		l.announced = a
+		if s.HeldTerm != 0 {
 			l.announceLeadership()
 		}
 	}
@@ -450,7 +453,8 @@ func (l *loop) logChanges(before, now State) {
 		log.Info("leadership changed", name, "leader", now.LeaderID, "term", now.Term, "leading", now.Leading, "reason", now.Reason)
 	}
 	if f := l.m.Fault(); f != l.loggedFault {
-		if l.loggedFault = f; f != "" {
+		l.loggedFault = f
+		if f != "" {
 			log.Warn("election database failed", name, "error", strings.TrimSpace(f))
 		} else {
 			log.Info("election database recovered", name)

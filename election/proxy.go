@@ -213,7 +213,8 @@ func (p *Proxy) deliver(w http.ResponseWriter, r *http.Request) error {
 		case <-r.Context().Done():
 		}
 		p.waiting.Add(-1)
-		if timer.Stop(); r.Context().Err() != nil {
+		timer.Stop()
+		if r.Context().Err() != nil {
 			return r.Context().Err()
 		}
 	}

@@ -55,7 +55,8 @@ func bufferSmallBody(r *http.Request) (*http.Request, error) {
 		return r, err
 	}
 	copied := *r
-	if copied.ContentLength = int64(buf.Len()); buf.Len() > maxBufferedBody {
+	copied.ContentLength = int64(buf.Len())
+	if buf.Len() > maxBufferedBody {
 		copied.ContentLength, copied.Body = -1, io.NopCloser(io.MultiReader(&buf, r.Body))
 		return &copied, nil
 	}
@@ -253,7 +254,8 @@ func (x *exchange) relay(to io.Writer, from io.Reader) error {
 			_, failed := to.Write(chunk[:n])
 			err = cmp.Or(failed, err)
 		}
-		if chunks.Put(chunk); err == io.EOF {
+		chunks.Put(chunk)
+		if err == io.EOF {
 			return nil
 		} else if err != nil {
 			return err
@@ -290,7 +292,8 @@ func (x *exchange) endWithServer(res *http.Response, cancel func()) (stop func()
 		}
 	})
 	return func() {
-		if end(); !stopWaiting() {
+		end()
+		if !stopWaiting() {
 			<-done
 		}
 	}

@@ -79,7 +79,8 @@ func (x *exchange) tunnel(res *http.Response) error {
 	defer context.AfterFunc(open, func() { _ = client.SetWriteDeadline(time.Now().Add(tunnelLinger)) })()
 	_, _ = buf.WriteString("HTTP/1.1 " + res.Status + "\r\n")
 	_ = header.Write(buf)
-	if _, _ = buf.WriteString("\r\n"); buf.Flush() != nil {
+	_, _ = buf.WriteString("\r\n")
+	if buf.Flush() != nil {
 		return nil // The client has left.
 	}
 	sending, sent := context.WithCancel(open)

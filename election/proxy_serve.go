@@ -40,7 +40,8 @@ func (p *Proxy) serveForwarded(w http.ResponseWriter, r *http.Request) {
 		r.Body = streamedBody{r.Body, conn}
 	}
 	restored, from, err := restoreOrigin(r)
-	if from.conn = conn; err != nil {
+	from.conn = conn
+	if err != nil {
 		p.logFailure(r, "forwarded request is malformed", err)
 		http.Error(w, "election: the forwarded request is malformed", http.StatusBadGateway)
 	} else if !p.serveAsLeader(w, restored, from) {
@@ -128,7 +129,8 @@ func (w *leaderResponse) markStream() {
 	if w.marked.Swap(true) {
 		return
 	}
-	if w.uncount(0); w.from.conn != nil {
+	w.uncount(0)
+	if w.from.conn != nil {
 		w.from.conn.Mark()
 	}
 }
@@ -241,7 +243,8 @@ func abort(r *http.Request) {
 func (w *leaderResponse) begin(status int, flush bool) error {
 	w.mu.Lock()
 	first, cut := !w.started && !w.released, w.cut
-	if w.started = true; first {
+	w.started = true
+	if first {
 		w.kind, w.onFlush = w.classifier.Kinds(w.Header())
 	}
 	endless := w.kind != inflight.Ordinary || flush && w.onFlush != inflight.Ordinary

@@ -63,11 +63,13 @@ func (l *loop) count(ev core.Event) {
 			fault = ev.Err
 		}
 	case core.RenewResult:
-		if fault = ev.Err; ev.Outcome == core.Granted {
+		fault = ev.Err
+		if ev.Outcome == core.Granted {
 			st.Renewals++
 		}
 	case core.RevokeResult:
-		if fault = ev.Err; ev.Done {
+		fault = ev.Err
+		if ev.Done {
 			st.Revokes++
 		}
 	case core.ReleaseResult:

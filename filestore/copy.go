@@ -169,7 +169,8 @@ func (c *copyJob) work(ctx context.Context) error {
 	var extrasErr error // It prevents deletions, but not the copy.
 	listsBoth := !c.verify && c.opts.Keys == nil
 	if listsBoth {
-		if extras, extrasErr = c.findExtras(ctx); c.opts.DryRun {
+		extras, extrasErr = c.findExtras(ctx)
+		if c.opts.DryRun {
 			extras = nil
 		}
 	}

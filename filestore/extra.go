@@ -38,7 +38,10 @@ func (c *copyJob) findExtras(ctx context.Context) (keys []string, err error) {
 		}
 		if source.Key == o.Key {
 			kept++
-		} else if c.extra.Add(1); c.opts.Delete {
+			continue
+		}
+		c.extra.Add(1)
+		if c.opts.Delete {
 			keys = append(keys, o.Key)
 			lookalikes[fingerprintOf(o)] = append(lookalikes[fingerprintOf(o)], o.Key)
 		}

@@ -96,7 +96,8 @@ func (j *journal) note(ctx context.Context, source, target Object, equal bool) {
 	key, pair := journalKey(source.Key), pairOf(source, target)
 	j.mu.Lock()
 	j.changed = j.changed || (j.entries[key].pair == pair) != equal
-	if delete(j.entries, key); equal {
+	delete(j.entries, key)
+	if equal {
 		j.entries[key] = journalEntry{pair, true}
 	}
 	due := !j.saveAt.IsZero() && time.Now().After(j.saveAt)

@@ -79,7 +79,8 @@ func (s *Store) JoinParts(ctx context.Context, key string, parts []Object, opts 
 	if err = errors.Join(err, full.check()); err != nil {
 		return Object{}, fmt.Errorf("filestore: join %q: %w", key, err)
 	}
-	if full.Size = size; full.Filename != "" {
+	full.Size = size
+	if full.Filename != "" {
 		inline := strings.HasPrefix(full.ContentDisposition, "inline")
 		full.ContentDisposition = Disposition(full.Filename, inline)
 	}

@@ -86,7 +86,8 @@ func (r *reader) Read(b []byte) (int, error) {
 		if r.version == "" || r.pos >= r.end || errors.Is(err, ErrPrecondition) || errors.Is(err, ErrCorrupt) {
 			return n, err
 		}
-		if r.cut = err; n > 0 {
+		r.cut = err
+		if n > 0 {
 			return n, nil
 		}
 	}
@@ -114,7 +115,8 @@ func (r *reader) resume(cause error) error {
 		body, o, err := r.driver.Get(r.ctx, r.key, &GetOptions{Offset: r.pos, Length: r.end - r.pos})
 		switch {
 		case err == nil && o.Version == r.version && o.Size == r.size:
-			if r.start = r.pos; !r.replace(body) {
+			r.start = r.pos
+			if !r.replace(body) {
 				return errors.Join(cause, body.Close())
 			}
 			return nil
@@ -199,7 +201,8 @@ func (r *reader) send(w io.Writer, limit int64) (sent int64, err error) {
 	for canSend && canReceive && r.cut == nil && sent < limit && r.pos < r.end && r.ctx.Err() == nil {
 		n, err := sender.Send(to, min(limit-sent, r.end-r.pos, sendChunk))
 		r.advance(n)
-		if sent += n; err != nil && err != errors.ErrUnsupported {
+		sent += n
+		if err != nil && err != errors.ErrUnsupported {
 			return sent, err
 		}
 		if n == 0 { // Read finds out why.

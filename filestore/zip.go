@@ -90,7 +90,8 @@ func (s *Store) openEntry(ctx context.Context, prefix, key string) (io.ReadClose
 	r, o, err := s.getChecked(ctx, key)
 	if err == nil && o.RecordedSHA256 != nil { // An entry cannot be taken back, so check it first.
 		_, err = io.Copy(io.Discard, r)
-		if r.Close(); err == nil {
+		r.Close()
+		if err == nil {
 			r, o, err = s.getChecked(ctx, key)
 		}
 	}

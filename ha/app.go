@@ -140,7 +140,8 @@ func (a *App) connect(ctx context.Context, db any, wait time.Duration) (err erro
 	if a.db, err = nines.WrapDB(ctx, pool); err != nil {
 		return err
 	}
-	if a.source = cmp.Or[any](a.source, a.db); a.isSQLite() {
+	a.source = cmp.Or[any](a.source, a.db)
+	if a.isSQLite() {
 		return a.checkSQLite(ctx)
 	}
 	settings, err := dbsettings.Read(ctx, a.db, dialect.Dialect(a.db.DriverName()))

@@ -69,7 +69,8 @@ func (a *announcer) announce(ctx context.Context, j newJob) {
 	queues, kinds := a.attempts.workers.serves()
 	if slices.Contains(kinds, j.kind) && slices.Contains(queues, j.queue) {
 		free := a.attempts.freeWorkers(j.queue)
-		if a.notifier.wakeLocal(topicWake); free > 0 {
+		a.notifier.wakeLocal(topicWake)
+		if free > 0 {
 			_ = backoff.Sleep(ctx, headStart)
 		}
 	}

@@ -207,7 +207,8 @@ func (s *attemptSet) findStuck() (stuck []*execution) {
 		if e.overrun.since.IsZero() || now.Sub(e.overrun.since) < s.times.stuck || e.returned.Load() {
 			continue
 		}
-		if stuck = append(stuck, e); !e.overrun.reported {
+		stuck = append(stuck, e)
+		if !e.overrun.reported {
 			e.overrun.reported, fresh = true, append(fresh, e)
 		}
 	}

@@ -112,7 +112,8 @@ func (c *claimer) claimAbove(floors *floors, req store.Claim) ([]store.Claimed, 
 		floors.advance(req, jobs, time.Since(began))
 	}
 	c.unknownOutcome, c.queueFull = err != nil, wait != 0 && len(jobs) == 0
-	if delete(c.throttled, queue); wait > 0 {
+	delete(c.throttled, queue)
+	if wait > 0 {
 		c.throttled[queue] = throttle{rules, time.Now(), wait}
 	}
 	// All attempts are registered before any can end, as the recorder's use of isCurrent requires.
@@ -173,7 +174,8 @@ func (c *claimer) round(ctx context.Context) (time.Duration, error) {
 		}
 		c.usedDedicated, c.queueFull = false, false
 		n, err := c.claimInTurn(ctx, queue, min(free, claimBatch))
-		if total += n; err != nil {
+		total += n
+		if err != nil {
 			return 0, err
 		}
 		if queue == defaultQueue {

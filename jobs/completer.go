@@ -64,7 +64,8 @@ func (c *completer) record(batch []result) {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.postponed = append(c.postponed, locked...); !c.active {
+	c.postponed = append(c.postponed, locked...)
+	if !c.active {
 		c.active = true
 		c.retrier.Go(c.retryPostponed)
 	}
@@ -114,7 +115,8 @@ func (c *completer) retryPostponed() {
 		last := c.graceExpired()
 		_ = keys.Each(c.store, len(left), func(i int) error {
 			res := left[i]
-			if res.waitForKey = true; c.mayWait() && len(c.recorder.record(c.runCtx, []result{res})) == 0 {
+			res.waitForKey = true
+			if c.mayWait() && len(c.recorder.record(c.runCtx, []result{res})) == 0 {
 				left[i].e = nil
 			}
 			return nil

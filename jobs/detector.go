@@ -75,7 +75,8 @@ func (d *failureDetector) findDead(nodes []store.Node, alive []string, own lease
 		expired := min(now.Sub(rec.since), now.Sub(own.steadySince)) >= t.lease
 		// After a database failure, the other node may still be reconnecting.
 		if p := rec.report; p != nil && now.Sub(own.lastFailure) > t.heartbeatTimeout() {
-			if unconfirmed = true; now.Sub(p.lastCheck) >= t.fastHeartbeat/2 {
+			unconfirmed = true
+			if now.Sub(p.lastCheck) >= t.fastHeartbeat/2 {
 				p.checks, p.lastCheck = p.checks+1, now
 			}
 			expired = expired || p.checks >= reportChecks

@@ -89,7 +89,8 @@ func (r *Runner) checkUsable(tx Tx) error {
 func requests(opts *EnqueueOptions, args ...Args) []*EnqueueRequest {
 	values, batch := make([]EnqueueRequest, len(args)), make([]*EnqueueRequest, len(args))
 	for i := range args {
-		if values[i].Args = args[i]; opts != nil {
+		values[i].Args = args[i]
+		if opts != nil {
 			values[i].Options = *opts
 		}
 		batch[i] = &values[i]
@@ -106,7 +107,8 @@ func (r *Runner) enqueue(ctx context.Context, s *store.Store, args Args, opts *E
 			return err
 		}
 		row := in.row()
-		if row.OpensBatch = opensBatch; opensBatch && (row.UniqueKey+row.OrderKey != "" || row.After != nil) {
+		row.OpensBatch = opensBatch
+		if opensBatch && (row.UniqueKey+row.OrderKey != "" || row.After != nil) {
 			return errors.New("jobs: the callback of a batch has a UniqueKey, an OrderKey or After: leave those out")
 		}
 		id, err := s.Inserts().Insert(ctx, row)

@@ -84,7 +84,8 @@ func (l *liveness) renew(sent time.Time, evicted bool) {
 		l.wakeStats.send()
 	}
 	if now.Sub(own.renewed) > l.times.heartbeatTimeout() {
-		if own.steadySince = now; !own.renewed.IsZero() {
+		own.steadySince = now
+		if !own.renewed.IsZero() {
 			own.lastFailure = now
 		}
 	}

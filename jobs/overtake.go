@@ -114,7 +114,8 @@ func (c *claimer) overtake(ctx context.Context) (blocked bool, err error) {
 			return true, nil
 		}
 		var jobs []store.Claimed
-		if jobs, err = c.claimAbove(nil, req); c.queueFull {
+		jobs, err = c.claimAbove(nil, req)
+		if c.queueFull {
 			return true, nil
 		}
 		if o.shared && len(jobs) > 0 {

@@ -91,7 +91,8 @@ func (p *promoter) promote(ctx context.Context) (time.Duration, error) {
 	wait, changed := min(p.poll, untilDue(pending.Now, pending.NextUS)), 0
 	var errs []error
 	did := func(n int, again bool, err error) {
-		if changed, errs = changed+n, append(errs, err); again {
+		changed, errs = changed+n, append(errs, err)
+		if again {
 			wait = 0
 		}
 	}

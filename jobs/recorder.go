@@ -90,7 +90,8 @@ func (r *recorder) record(runCtx context.Context, batch []result) (locked []resu
 		r.attempts.remove(e)
 		promote = promote || e.schedule != "" || outcome == store.OutPending || outcome == store.OutRetryable || outcome == store.OutSnoozed
 		freedClusterSlot = freedClusterSlot || r.clusterLimits[e.queue] > 0
-		if changes.Add(store.LimitKey{Kind: e.kind, Key: e.limitKey}, e.orderKey); !r.promoter.independent.Load() {
+		changes.Add(store.LimitKey{Kind: e.kind, Key: e.limitKey}, e.orderKey)
+		if !r.promoter.independent.Load() {
 			changes.Ended = append(changes.Ended, e.id)
 		}
 		if outcome == store.OutFailed || outcome == store.OutDiscarded {
@@ -229,7 +230,8 @@ func (r *recorder) recordInTx(ctx context.Context, batch []result, outcomes []st
 				continue
 			}
 		}
-		if ids = append(ids, res.e.id); res.endsJob() && !res.waitForKey {
+		ids = append(ids, res.e.id)
+		if res.endsJob() && !res.waitForKey {
 			ending = append(ending, res.e.id)
 		}
 	}

@@ -83,7 +83,8 @@ func (r *rescuer) round(ctx context.Context) (time.Duration, error) {
 		if err != nil {
 			return 0, err
 		}
-		if r.predecessorsDeleted = true; found {
+		r.predecessorsDeleted = true
+		if found {
 			r.sweeper.hurry()
 			r.log.Info("jobs: rescuing the jobs of this node's previous process", "node", r.nodeName())
 		}

@@ -41,7 +41,8 @@ func (res *result) applyPolicy(cause error) {
 	}
 	failure := guard(func() error {
 		delay, retry := policy.NextRetry(res.e.counted(), cause)
-		if res.delay = max(delay, 0); !retry {
+		res.delay = max(delay, 0)
+		if !retry {
 			res.outcome = store.OutFailed
 		}
 		return nil

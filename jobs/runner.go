@@ -187,7 +187,8 @@ func (r *Runner) Run(ctx context.Context) error {
 	r.executor.progressWrites.Wait()
 	stopSupport()
 	support.Wait()
-	if r.leave(ctx); r.cluster != nil {
+	r.leave(ctx)
+	if r.cluster != nil {
 		r.cluster.TryBroadcast(topicWake, nil) // the notifier may have stopped before its last message
 	}
 	return nil

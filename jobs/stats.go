@@ -145,7 +145,8 @@ func (r *Runner) Stats() Stats {
 	}
 	var queues []string
 	r.mu.Lock()
-	if s.Kinds = r.workers.stats(); r.mode != modeIdle {
+	s.Kinds = r.workers.stats()
+	if r.mode != modeIdle {
 		queues, _ = r.workers.serves()
 	}
 	r.mu.Unlock()

@@ -158,7 +158,8 @@ func (r *Runner) stepRound(ctx context.Context, c *claimer) (err error) {
 	for _, queue := range open {
 		for again := true; again && r.attempts.freeWorkers(queue) > 0; { // see SetConcurrency
 			n, err := c.claimInTurn(ctx, queue, 1)
-			if ran += n; err != nil {
+			ran += n
+			if err != nil {
 				return err
 			}
 			rotation := c.rotations[queue]

@@ -50,7 +50,8 @@ func (c *claimer) claimInTurn(ctx context.Context, queue string, limit int) (int
 	if err != nil {
 		return 0, err
 	}
-	if r.probedAt = time.Now(); !r.resumed && len(turns) > 1 {
+	r.probedAt = time.Now()
+	if !r.resumed && len(turns) > 1 {
 		if r.last, err = c.store.Tenants().LastTurn(ctx, queue); err != nil {
 			return 0, err
 		}
@@ -88,7 +89,8 @@ func (c *claimer) claimShares(queue string, r *rotation, turns []store.Turn, lim
 					err = c.claimTogether(queue, turns[i:], limit-total, left, claimed)
 				}
 				share := claimed[turn.Tenant]
-				if n, total, left = share.jobs, total+share.jobs, left-1; err != nil || c.queueFull { // the tenant keeps its turn
+				n, total, left = share.jobs, total+share.jobs, left-1
+				if err != nil || c.queueFull { // the tenant keeps its turn
 					return total, false, err
 				}
 				if n == share.limit {
@@ -98,7 +100,8 @@ func (c *claimer) claimShares(queue string, r *rotation, turns []store.Turn, lim
 				r.wait = turn.Wait
 			}
 			if first {
-				if r.last = turn.Tenant; turn.Tenant == "" {
+				r.last = turn.Tenant
+				if turn.Tenant == "" {
 					r.laps++
 				}
 			}

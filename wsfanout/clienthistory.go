@@ -54,7 +54,8 @@ func (c *Conn) sendHistory(ctx context.Context, f *frame.Client, done *frame.Ser
 		return err
 	}
 	for _, m := range page.Messages {
-		if c.waitForDrain(ctx); ctx.Err() != nil {
+		c.waitForDrain(ctx)
+		if ctx.Err() != nil {
 			return ctx.Err()
 		}
 		item := frame.Server{Type: frame.Item, Ref: f.Ref, Epoch: m.Position.Epoch, Offset: m.Position.Offset, ID: m.ID}
@@ -143,7 +144,8 @@ func (c *Conn) readPage(ctx context.Context, f *frame.Client) (HistoryPage, []de
 		size += len(m.Data)
 	}
 	for to-from > limit || size > maxPageBytes {
-		if page.More = true; o.Newest {
+		page.More = true
+		if o.Newest {
 			size -= len(all[from].Data)
 			from++
 		} else {
@@ -163,7 +165,8 @@ func (c *Conn) readPage(ctx context.Context, f *frame.Client) (HistoryPage, []de
 func (c *Conn) waitUntilReleased(ctx context.Context) error {
 	for {
 		var held bool
-		if c.hub.delivery.WithLock(func() { held = c.out.Held }); !held {
+		c.hub.delivery.WithLock(func() { held = c.out.Held })
+		if !held {
 			return nil
 		}
 		select {
@@ -221,7 +224,8 @@ func (c *Conn) findRecentStart(ctx context.Context, topic string, n int) (*deliv
 		return r, nil
 	}
 	first := page.Messages[0].Position
-	if r.Offset = first.Offset - 1; len(page.Messages) > n {
+	r.Offset = first.Offset - 1
+	if len(page.Messages) > n {
 		r.From.Offset, r.Offset = first.Offset, first.Offset
 		r.From.Epoch, err = cursor.ParseTerm(first.Epoch)
 	}

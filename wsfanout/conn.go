@@ -162,7 +162,8 @@ func (c *Conn) subscribeLocked(topics []string, opts []TopicOptions) error {
 			return err
 		}
 		if s := c.out.Subs[t]; s != nil {
-			if s.AuthorizedAt = c.hub.now(); c.pendingAuth != nil && c.pendingAuth.connecting {
+			s.AuthorizedAt = c.hub.now()
+			if c.pendingAuth != nil && c.pendingAuth.connecting {
 				s.AuthorizedAt = c.pendingAuth.since
 			}
 			c.mu.Lock()

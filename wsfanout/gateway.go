@@ -60,7 +60,8 @@ func (c *Config) authenticateToken(ctx context.Context, r *http.Request, token s
 	if c.Authenticate == nil {
 		return c.AuthenticateFrame(ctx, []byte(token))
 	}
-	if r = r.Clone(ctx); token != "" {
+	r = r.Clone(ctx)
+	if token != "" {
 		r.Header.Set("Authorization", "Bearer "+token)
 	}
 	id, err := c.Authenticate(r)
@@ -122,7 +123,8 @@ func (g gatewayConn) Authorize(ctx context.Context, topic string) string {
 func (g gatewayConn) Expire(topic string, at time.Time) {
 	c, state := g.c, g.c.gateway
 	c.hub.delivery.WithLock(func() {
-		if state.cancelExpiryLocked(topic); at.IsZero() || c.out.Subs[topic] == nil {
+		state.cancelExpiryLocked(topic)
+		if at.IsZero() || c.out.Subs[topic] == nil {
 			return
 		}
 		if state.expiries == nil {

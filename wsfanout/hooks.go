@@ -77,7 +77,8 @@ func (c *Conn) runHooks() {
 		c.mu.Lock()
 		q := c.hooks
 		batch := q.pending
-		if q.pending = nil; len(batch) == 0 {
+		q.pending = nil
+		if len(batch) == 0 {
 			c.hooks = nil
 			c.mu.Unlock()
 			close(q.done)

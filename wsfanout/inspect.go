@@ -194,7 +194,8 @@ func (in inspector) pageOf(conns []*Conn, r inspect.Request, topic string) inspe
 			for name := range c.out.Subs {
 				topics.Add(name)
 			}
-			if row.Subscriptions = len(c.out.Subs); c.out.Subs[topic] != nil {
+			row.Subscriptions = len(c.out.Subs)
+			if c.out.Subs[topic] != nil {
 				row.State = c.out.Subs[topic].State()
 			}
 		})

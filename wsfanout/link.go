@@ -97,7 +97,8 @@ func (p *peer) queue(messages []wire.Message, c *control) (fellBehind bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	n := len(p.items)
-	if p.queueRevocations(); len(p.items) > n {
+	p.queueRevocations()
+	if len(p.items) > n {
 		revocations := append([]linkItem(nil), p.items[n:]...)
 		p.items = p.items[:n]
 		p.endFrame()
@@ -317,7 +318,8 @@ func (p *peer) sendBulk(ctx context.Context) {
 	for {
 		p.mu.Lock()
 		frames := p.bulk
-		if p.bulk = nil; len(frames) == 0 {
+		p.bulk = nil
+		if len(frames) == 0 {
 			p.bulkRunning = false
 			p.mu.Unlock()
 			return

@@ -98,7 +98,8 @@ func (ps *peers) busToLocked(id string) *bus.Bus {
 type busHandler struct{ *Hub }
 
 func (h busHandler) MembersChanged(skipped bool) {
-	if h.proto.updateView(); skipped {
+	h.proto.updateView()
+	if skipped {
 		h.delivery.UpdatePresence(func(t *presence.Tracker) { t.Repair(time.Now()) })
 	}
 }

@@ -99,7 +99,8 @@ func (h *Hub) PublishBatch(ctx context.Context, batch []Publication) ([]PublishR
 			w.finish()
 		}
 	}
-	if w.finish(); !w.wait(ctx) {
+	w.finish()
+	if !w.wait(ctx) {
 		h.publisher.abandon(calls, context.Cause(ctx))
 	}
 	results := make([]PublishResult, len(batch))

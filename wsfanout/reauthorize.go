@@ -104,7 +104,8 @@ func (r *reauthorizer) journalReadLocked(check uint64, lost bool) {
 
 // servingLocked begins a round for the subscriptions that waited while this node was not serving.
 func (r *reauthorizer) servingLocked() {
-	if r.pausedLocked(); r.awaited == nil {
+	r.pausedLocked()
+	if r.awaited == nil {
 		r.beginLocked() // There is no peer, so checkTimeout ends the wait.
 	}
 }
@@ -120,7 +121,8 @@ func (r *reauthorizer) holdLocked() {
 func (r *reauthorizer) receiveAckLocked(id string, hello uint64, stalled bool) {
 	if n, ok := r.awaited[id]; ok && hello >= n {
 		r.askApp = r.askApp || !stalled
-		if delete(r.awaited, id); len(r.awaited) == 0 {
+		delete(r.awaited, id)
+		if len(r.awaited) == 0 {
 			r.endWaitLocked()
 		}
 	}

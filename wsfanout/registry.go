@@ -43,7 +43,8 @@ func (r *connRegistry) addLocked(c *Conn) (older *Conn, added bool) {
 func (r *connRegistry) removeLocked(c *Conn) {
 	delete(r.all, c)
 	delete(r.byID, c.id)
-	if delete(r.byUser[c.identity.User], c); len(r.byUser[c.identity.User]) == 0 {
+	delete(r.byUser[c.identity.User], c)
+	if len(r.byUser[c.identity.User]) == 0 {
 		delete(r.byUser, c.identity.User)
 	}
 	if c.clientKey != "" {

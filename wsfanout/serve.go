@@ -118,7 +118,8 @@ func (ch *connHandler) serveWebSocket(w http.ResponseWriter, r *http.Request, q 
 			ch.end()
 		}
 	}()
-	if ch.trial = q.Get("probe") == frame.Trial; !ch.admit(w, r, q) {
+	ch.trial = q.Get("probe") == frame.Trial
+	if !ch.admit(w, r, q) {
 		return
 	}
 	var err error
@@ -172,7 +173,8 @@ func (ch *connHandler) admit(w http.ResponseWriter, r *http.Request, q url.Value
 		ch.addr = new(addr)
 	}
 	if h.cfg.Authenticate != nil && ch.gateway == nil {
-		if ch.token = nil; !ch.authenticate(w, r) {
+		ch.token = nil
+		if !ch.authenticate(w, r) {
 			return false
 		}
 		if !ch.acquireUserSlot() {
@@ -300,7 +302,8 @@ func (ch *connHandler) begin(values context.Context) (running <-chan struct{}) {
 	}
 	deadline := time.Now().Add(ch.hub.cfg.timeouts.auth)
 	first := ch.token
-	if ch.token = nil; first == nil {
+	ch.token = nil
+	if first == nil {
 		var ok bool
 		if first, ok = ch.readFirst(deadline); !ok {
 			return nil

@@ -163,7 +163,8 @@ func (s *Subscription) start(ctx context.Context, from cursor.Cursor) (err error
 	}
 	s.state = follow.From(from.Clone())
 	s.request()
-	if s.frames, err = s.conn.sock.Take(ctx); s.conn.sock.Closing() {
+	s.frames, err = s.conn.sock.Take(ctx)
+	if s.conn.sock.Closing() {
 		return s.endError()
 	} else if err != nil {
 		return err

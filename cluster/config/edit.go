@@ -54,7 +54,8 @@ func (e editor[T]) Apply(ctx context.Context, edit inspect.Edit) (out inspect.Ou
 		return out, inspect.ErrConflict
 	}
 	values, changes, err := s.schema.parseEdit(reflect.ValueOf(base.values).Elem(), edit)
-	if out.Changes = changes; err != nil || len(changes) == 0 { // a Save of no change copies the whole file
+	out.Changes = changes
+	if err != nil || len(changes) == 0 { // a Save of no change copies the whole file
 		return out, err
 	}
 	assign := func(c *T) error {
@@ -181,7 +182,8 @@ func (s *setting) parseEdited(text string, old reflect.Value) (value reflect.Val
 	}
 	// Normalizing keeps conflicting keys from being lost in the tree. It cannot decode placeholders.
 	n := normalized(parseNode(raw), s.typ, s.name)
-	if raw = n.out; len(n.conflicts) > 0 {
+	raw = n.out
+	if len(n.conflicts) > 0 {
 		return value, errSetTwice("a key of " + s.name)
 	} else if n.unitless && string(raw) != string(marshal(old.Interface())) {
 		return value, errNoUnit(s.name)

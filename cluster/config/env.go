@@ -126,7 +126,8 @@ func (s *setting) fromText(text, source string) (json.RawMessage, error) {
 		u, _ := reflect.TypeAssert[encoding.TextUnmarshaler](reflect.New(t))
 		v, err = u, u.UnmarshalText([]byte(text))
 	case t.Kind() == reflect.String:
-		if v = text; !strings.Contains(text, "\n") {
+		v = text
+		if !strings.Contains(text, "\n") {
 			v = strings.TrimSuffix(text, "\r") // left by an environment file with CRLF line ends
 		}
 	case t.Kind() == reflect.Bool:

@@ -129,7 +129,8 @@ func child(t reflect.Type, key string) (string, reflect.Type) {
 			if name = cmp.Or(name, f.Name); !f.IsExported() || !strings.EqualFold(name, key) {
 				continue
 			}
-			if found, typ = name, f.Type; strings.Contains(options, "string") {
+			found, typ = name, f.Type
+			if strings.Contains(options, "string") {
 				typ = anyType // a quoted number must stay quoted
 			}
 			if name == key {

@@ -57,7 +57,8 @@ func (n node) fields(canonical func(string) string) (fields []node, conflicts []
 	}
 	for _, name := range names {
 		field, ok := merge(byName[name])
-		if fields = append(fields, field); !ok {
+		fields = append(fields, field)
+		if !ok {
 			conflicts = append(conflicts, name)
 		}
 	}

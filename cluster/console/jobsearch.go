@@ -55,7 +55,8 @@ func parseJobFilter(query url.Values) (jobFilter, error) {
 	}
 	if query.Has("limit") {
 		limit := number("limit", query.Get("limit"))
-		if f.Limit = int(limit); limit > maxJobPage {
+		f.Limit = int(limit)
+		if limit > maxJobPage {
 			errs = append(errs, fmt.Errorf("limit is %d: ask for at most %d jobs", limit, maxJobPage))
 		}
 	}

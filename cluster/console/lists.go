@@ -140,7 +140,8 @@ func (h *Handler) serveList(w http.ResponseWriter, r *http.Request) {
 		node = h.cfg.Node.ID()
 	}
 	// A node that lacks the part cannot tell whether its list is private.
-	if q.MayAct = mayAct && !h.cfg.ProtectData; mayAct {
+	q.MayAct = mayAct && !h.cfg.ProtectData
+	if mayAct {
 		h.log.Info("list read", "card", q.Card, "list", q.List, "of", h.redactor().text(q.Of), "client", r.RemoteAddr)
 	}
 	read := func(q listQuery) map[string]nodeResult[nodePage] { return h.readList(r.Context(), node, q) }

@@ -57,7 +57,8 @@ func ranked(rows map[string]mergedRow, list string) []string {
 	for name, row := range rows {
 		for _, value := range row {
 			var l load
-			if _ = json.Unmarshal(value, &l); list != topicRanking+"rate" { // a malformed row ranks last
+			_ = json.Unmarshal(value, &l)
+			if list != topicRanking+"rate" { // a malformed row ranks last
 				l.Rate = 0
 			}
 			loads[name] = load{loads[name].Subscribers + l.Subscribers, max(loads[name].Rate, l.Rate)}

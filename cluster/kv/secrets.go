@@ -116,7 +116,8 @@ func (s *Store) restoreSecrets(ctx context.Context) {
 		if err != nil && !errors.Is(err, ErrNotFound) {
 			return
 		}
-		if used.server = server; !bytes.Equal(stored, used.value) {
+		used.server = server
+		if !bytes.Equal(stored, used.value) {
 			used.server = ""
 			conflict = health.Warning(fmt.Errorf("kv: the database no longer has the secret %q that this process uses",
 				id.name), "restart this process")

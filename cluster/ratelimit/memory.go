@@ -118,7 +118,8 @@ func (e *entry) decideAlone(c call, now time.Duration) decision {
 // refusal returns how long the call is known to be refused, or 0.
 func (e *entry) refusal(c call, now time.Duration) (wait time.Duration) {
 	if now < e.ownEnd && e.used > c.max-c.cost {
-		if wait = e.ownEnd - now; e.used-e.pending <= c.max-c.cost {
+		wait = e.ownEnd - now
+		if e.used-e.pending <= c.max-c.cost {
 			wait = min(wait, firstRecheck)
 		}
 	}

@@ -56,7 +56,8 @@ func newStatement(t *expiring.Table, text string) (s statement) {
 		integer = "CAST(? AS SIGNED)"
 	}
 	s.sql = t.SQL(parameter.ReplaceAllStringFunc(text, func(name string) string {
-		if s.params = append(s.params, name[1:]); name == "@name" {
+		s.params = append(s.params, name[1:])
+		if name == "@name" {
 			return "?"
 		}
 		return integer

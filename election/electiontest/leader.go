@@ -74,7 +74,8 @@ func (l *Leader) Revoke(leader string) {
 func (l *Leader) Wait() { l.callbacks.Wait() }
 
 func (l *Leader) setLocked(s election.State) {
-	if s.Since = l.state.Since; s.LeaderID != l.state.LeaderID || s.Term != l.state.Term {
+	s.Since = l.state.Since
+	if s.LeaderID != l.state.LeaderID || s.Term != l.state.Term {
 		s.Since = time.Now().Round(0)
 	}
 	l.state = s

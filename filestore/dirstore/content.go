@@ -70,7 +70,8 @@ func (c *fileReader) Read(b []byte) (int, error) {
 	if len(c.rest) == 0 && c.sequential && len(b) < smallRead {
 		c.tryReadAhead()
 	}
-	if c.sequential = true; len(c.rest) == 0 {
+	c.sequential = true
+	if len(c.rest) == 0 {
 		n, err := tryRead(c.conn, b, c.pos, c.memory)
 		if !errors.Is(err, errWouldBlock) {
 			return c.advance(n, err)

@@ -61,7 +61,8 @@ func (d *volume) openCached(key string) (opened, error) {
 	if !ok {
 		if d.mayBeSpare(fi) {
 			again, now, err := d.tryOpen(key)
-			if again.Close(); err != nil || version(now) != version(fi) {
+			again.Close()
+			if err != nil || version(now) != version(fi) {
 				return opened{}, errors.Join(errWouldBlock, f.Close())
 			}
 		}

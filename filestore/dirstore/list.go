@@ -177,7 +177,8 @@ func (w *walk) window(win *window) bool {
 		for ; i < win.len() && len(names) < n && !win.isFolder(i); i++ {
 			names = append(names, win.name(i))
 		}
-		if w.files += len(names); !w.yieldFiles(win.folder, names) {
+		w.files += len(names)
+		if !w.yieldFiles(win.folder, names) {
 			return false
 		}
 	}

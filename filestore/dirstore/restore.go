@@ -112,7 +112,8 @@ func (d *volume) records(key string) (records []record, costly bool, err error) 
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return nil, false, err
 		}
-		if r.meta = parse(key, b); r.lastSum() == nil {
+		r.meta = parse(key, b)
+		if r.lastSum() == nil {
 			continue
 		}
 		if pending, err := d.isPending(r); err != nil {

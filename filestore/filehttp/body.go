@@ -120,7 +120,8 @@ func (b *body) sendSection(w io.Writer, n int64) (written int64, ok bool) {
 	}
 	to := &client{w: w}
 	written, err := io.Copy(to, b.section)
-	if b.pos += written; err == nil && written < n {
+	b.pos += written
+	if err == nil && written < n {
 		err = io.ErrUnexpectedEOF
 	}
 	if !to.failed {

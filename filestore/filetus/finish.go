@@ -44,7 +44,8 @@ func (u upload) finish(ctx context.Context) error {
 		u.Finisher = ""
 		_ = u.advance(ctx, u.state) // Otherwise the lease expires, and steps are repeated.
 	}
-	if release(); err != nil {
+	release()
+	if err != nil {
 		return err
 	}
 	err = u.h.cfg.Store.RemoveParts(ctx, u.h.partsDir(u.ID))
@@ -83,7 +84,8 @@ func (u *upload) complete(ctx context.Context) (err error) {
 			err = u.advance(ctx, next)
 		default:
 			err = u.callOnComplete(ctx)
-			if accepted = err == nil; isFinal(err) {
+			accepted = err == nil
+			if isFinal(err) {
 				err = u.reject(ctx, err)
 			}
 		}

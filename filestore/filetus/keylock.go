@@ -63,7 +63,8 @@ func (u *upload) withKeyLock(ctx context.Context, change string, fn func(context
 			}
 			return err
 		}
-		if l.release(ctx); err != nil {
+		l.release(ctx)
+		if err != nil {
 			return err
 		}
 		select {

@@ -72,7 +72,8 @@ func (u *upload) holdLease(ctx context.Context) (release func()) {
 	})
 	return func() {
 		stop()
-		if renewals.Wait(); written {
+		renewals.Wait()
+		if written {
 			_ = store.Delete(ctx, key)
 		}
 	}

@@ -108,7 +108,8 @@ func (u *upload) joinReversibly(ctx context.Context) error {
 // which may be nil. Without a conditional write, it compares just before the file is committed.
 func (u *upload) joinOver(ctx context.Context, old *filestore.Object) (filestore.Object, error) {
 	opts, can := u.attributes(), u.h.cfg.Store.Capabilities()
-	if opts.IfAbsent = old == nil && can.IfAbsent; old != nil && can.IfMatch {
+	opts.IfAbsent = old == nil && can.IfAbsent
+	if old != nil && can.IfMatch {
 		opts.IfMatch = old.Version
 	}
 	if opts.IfAbsent || opts.IfMatch != "" {

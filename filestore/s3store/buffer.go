@@ -25,7 +25,8 @@ func newBuffer(n int64) []byte {
 	class.Lock()
 	for last := len(class.free) - 1; last >= 0; last-- {
 		b := class.free[last].Value()
-		if class.free = class.free[:last]; b != nil && int64(cap(*b)) >= n {
+		class.free = class.free[:last]
+		if b != nil && int64(cap(*b)) >= n {
 			class.Unlock()
 			return (*b)[:n]
 		}

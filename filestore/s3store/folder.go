@@ -50,7 +50,8 @@ func (d *driver) withFolderContents(ctx context.Context, prefix string, all entr
 					return
 				}
 			}
-			if previous = i.Key; !yield(i) {
+			previous = i.Key
+			if !yield(i) {
 				return
 			}
 		}

@@ -42,7 +42,8 @@ func (d *driver) headStored(ctx context.Context, key string, plain minio.ObjectI
 	var opts minio.StatObjectOptions
 	opts.Set("Accept-Encoding", "gzip")
 	i, err := d.core.StatObject(ctx, d.cfg.Bucket, d.key(key), opts)
-	if i.Key = d.key(key); err != nil || i.Size >= 0 {
+	i.Key = d.key(key)
+	if err != nil || i.Size >= 0 {
 		return i, d.translateError(ctx, err)
 	}
 	name := d.storedName(key)
@@ -91,7 +92,8 @@ func (d *driver) Get(ctx context.Context, key string, opts *filestore.GetOptions
 		}
 		info.Key = d.key(key)
 		start, size, err := extentOf(header.Get("Content-Range"), info.Size)
-		if info.Size = size; err == nil && size < 0 {
+		info.Size = size
+		if err == nil && size < 0 {
 			var stored filestore.Object
 			stored, err = d.Stat(ctx, key)
 			if err == nil && (stored.Version != info.ETag || stored.ContentEncoding != encodingOf(info)) {

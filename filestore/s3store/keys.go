@@ -208,7 +208,8 @@ func (k *keySource) reject(state keyState) error {
 func (k *keySource) close() {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if k.cancel(); k.timer != nil {
+	k.cancel()
+	if k.timer != nil {
 		k.timer.Stop()
 	}
 }

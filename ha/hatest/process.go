@@ -86,7 +86,8 @@ func (p *process) checkReady(ctx context.Context) error {
 	}
 	w, r := httptest.NewRecorder(), httptest.NewRequestWithContext(ctx, "GET", "http://localhost/readyz", nil)
 	r.RemoteAddr = "127.0.0.1:1"
-	if p.app.Health().ServeHTTP(w, r); w.Code != http.StatusOK {
+	p.app.Health().ServeHTTP(w, r)
+	if w.Code != http.StatusOK {
 		return fmt.Errorf("%s is not ready: %s", p.name, w.Body)
 	}
 	return nil

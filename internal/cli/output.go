@@ -196,7 +196,8 @@ func (p *Program) Table(ctx context.Context, args []string, out io.Writer, name,
 	all := [][]any{head}
 	for _, n := range doc.Nodes {
 		own := rows(doc, n)
-		if all = append(all, own...); !p.Legacy && len(own) == 0 && n.Ready == nil && len(n.Cards) == 0 && n.State != "left" {
+		all = append(all, own...)
+		if !p.Legacy && len(own) == 0 && n.Ready == nil && len(n.Cards) == 0 && n.State != "left" {
 			p.Complain(fmt.Errorf("%s did not respond: %s", cmp.Or(n.Name, n.ID), oneLine(cmp.Or(n.Error, "its state is "+n.State))))
 		}
 	}

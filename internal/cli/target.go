@@ -149,7 +149,8 @@ func (p *Program) findNode(doc console.Status, node string) (string, error) {
 	var alive []string
 	for _, n := range doc.Nodes {
 		if n.ID == node || n.Name == node {
-			if id = cmp.Or(id, n.ID); n.State == "alive" {
+			id = cmp.Or(id, n.ID)
+			if n.State == "alive" {
 				id, alive = n.ID, append(alive, n.ID)
 			}
 		}

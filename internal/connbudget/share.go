@@ -102,7 +102,8 @@ func (s *Share) Reserve(ctx context.Context) error {
 	switch s.shortage = nil; {
 	case b.slots > 0:
 	case !spare || size > 0 && size < s.minSize:
-		if s.shortage = errNoSpare; due {
+		s.shortage = errNoSpare
+		if due {
 			s.nextProbe = time.Now().Add(probeRetry)
 		}
 	default:
@@ -206,7 +207,8 @@ func (s *Share) grow(ctx context.Context, late bool) <-chan error {
 		defer cancel()
 		c, err := s.borrow(ctx)
 		mu.Lock()
-		if s.opened, b.opening = nil, b.opening-1; err == nil {
+		s.opened, b.opening = nil, b.opening-1
+		if err == nil {
 			c.budget, b.kept, s.blocked = b, b.kept+1, false
 			defer c.offer()
 		} else if b.failedAt = time.Now(); b.kept == 0 && ctx.Err() != context.DeadlineExceeded {

@@ -29,7 +29,8 @@ func OpenSearch(t testing.TB) string {
 		if err != nil {
 			return err
 		}
-		if res.Body.Close(); res.StatusCode != http.StatusOK {
+		res.Body.Close()
+		if res.StatusCode != http.StatusOK {
 			return errors.New(res.Status)
 		}
 		return nil

@@ -206,7 +206,8 @@ func (c *PostgresCluster) Follow(i, primary int) {
 			err := engine.Retry(attempt, func(ctx context.Context) error {
 				return c.admin(primary).Assert(ctx, connected+" AND state IN ('catchup', 'streaming')")
 			})
-			if cancel(); err == nil || ctx.Err() != nil {
+			cancel()
+			if err == nil || ctx.Err() != nil {
 				return err
 			}
 			c.t.Logf("lab: standby %d has not connected within %v: %s", i, patience, c.nodes[i].log())

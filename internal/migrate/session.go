@@ -135,7 +135,8 @@ func (s *session) leave(ctx context.Context) {
 	for _, query := range s.cleanup {
 		err = errors.Join(err, s.exec(ctx, query))
 	}
-	if s.cleanup = nil; err != nil {
+	s.cleanup = nil
+	if err != nil {
 		s.discard()
 	}
 }

@@ -111,7 +111,8 @@ func (c *Conn) Batch(fn func() error) error {
 	err := fn()
 	c.write.mu.Lock()
 	defer c.write.mu.Unlock()
-	if c.batch = nil; err == nil {
+	c.batch = nil
+	if err == nil {
 		_, err = c.writeLocked(*batch)
 	}
 	return err

@@ -63,7 +63,8 @@ func Best(t testing.TB, measure func(r *Run)) {
 	var r Run
 	for range runs {
 		r = Run{t: t}
-		if measure(&r); len(r.missed) == 0 {
+		measure(&r)
+		if len(r.missed) == 0 {
 			return
 		}
 	}

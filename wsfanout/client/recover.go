@@ -51,7 +51,8 @@ type watchdog struct {
 func (w *watchdog) beginRead(silence time.Duration) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.reading = true; w.pinged {
+	w.reading = true
+	if w.pinged {
 		silence = min(silence, pongTimeout)
 	}
 	w.timer.Reset(silence)
@@ -97,7 +98,8 @@ func isFault(err error) bool {
 func (c *Client) trialLoop(ctx context.Context, s *session) {
 	for works := false; !works; works = c.tryWebSocket(ctx, s.base) {
 		c.trials++
-		if c.sleep(ctx, fullJitter(c.trials, c.cfg.MinRetry, min(c.cfg.MaxRetry, maxTrialBackoff))); ctx.Err() != nil {
+		c.sleep(ctx, fullJitter(c.trials, c.cfg.MinRetry, min(c.cfg.MaxRetry, maxTrialBackoff)))
+		if ctx.Err() != nil {
 			return
 		}
 	}

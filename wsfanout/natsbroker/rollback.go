@@ -122,7 +122,8 @@ func (b *Broker) verify(ctx context.Context, periodic bool) error {
 	}
 	now := progress{seq: info.State.LastSeq, time: info.State.LastTime.UnixNano()}
 	for _, m := range pinned {
-		if now.verified = m.Seq; now == lastVerified {
+		now.verified = m.Seq
+		if now == lastVerified {
 			continue // an idle stream costs no further request
 		}
 		lost, err := b.lost(ctx, info, m)
@@ -138,7 +139,8 @@ func (b *Broker) verify(ctx context.Context, periodic bool) error {
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.cleared, w.lastVerified = suspected, now; w.suspected == suspected {
+	w.cleared, w.lastVerified = suspected, now
+	if w.suspected == suspected {
 		w.pinned = nil
 	}
 	return nil

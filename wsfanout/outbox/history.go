@@ -29,7 +29,8 @@ func (o *Outbox) history(ctx context.Context, q archive.Query) (page archive.Pag
 	if err != nil {
 		return page, fmt.Errorf("outbox: history: %w", err)
 	}
-	if rows = inLogOrder(rows); q.Back {
+	rows = inLogOrder(rows)
+	if q.Back {
 		slices.Reverse(rows)
 	}
 	var keys []rowKey
@@ -40,7 +41,8 @@ func (o *Outbox) history(ctx context.Context, q archive.Query) (page archive.Pag
 		}
 		keys = append(keys, r.rowKey)
 	}
-	if page.Found, page.More = found, len(keys) < len(rows); len(keys) == 0 {
+	page.Found, page.More = found, len(keys) < len(rows)
+	if len(keys) == 0 {
 		return page, nil
 	}
 	rows, err = o.table.scanBulk(ctx, `SELECT `+columns(anySize)+` FROM `+o.table.byID+` WHERE `+hasKey(keys)+

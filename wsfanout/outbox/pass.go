@@ -64,7 +64,8 @@ func (p *relayPass) batch(ctx context.Context) (more bool, err error) {
 		return false, err
 	}
 	rows, more = p.turns.choose(l, rows, p.skips)
-	if more = more || partial; !slices.ContainsFunc(rows, func(r row) bool { return !r.loaded }) {
+	more = more || partial
+	if !slices.ContainsFunc(rows, func(r row) bool { return !r.loaded }) {
 		return p.publish(fresh, rows) || more, nil
 	}
 	for len(rows) > 0 {

@@ -51,7 +51,8 @@ func (w *rivalWatch) poll(ctx context.Context) error {
 		var topic, epoch string
 		var sent, created int64
 		err := rows.Scan(&topic, &epoch, &sent, &created)
-		if w.checked = max(w.checked, sent); created >= w.aloneSince {
+		w.checked = max(w.checked, sent)
+		if created >= w.aloneSince {
 			relayed[[2]string{topic, epoch}] = true
 		}
 		return true, err

@@ -45,7 +45,8 @@ func (t table) upgrade(ctx context.Context, patience time.Duration) error {
 		}
 	}).Stop()
 	err := migrate.Apply(ctx, t.db, "outbox", Migrations())
-	if t.current.Store(err == nil); err != nil {
+	t.current.Store(err == nil)
+	if err != nil {
 		return cmp.Or(context.Cause(ctx), err)
 	}
 	return nil

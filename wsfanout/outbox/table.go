@@ -211,7 +211,8 @@ func (t table) scan(ctx context.Context, q string, args ...any) ([]row, error) {
 		r.size += r.dataSize
 		r.loaded = r.size == 0 || len(raw)+len(r.data) > 0
 		var o options
-		if o, r.invalid = decodeOptions(raw); r.opts.ID == "" {
+		o, r.invalid = decodeOptions(raw)
+		if r.opts.ID == "" {
 			r.invalid = errors.New("message_id is empty: leave the column out, or give an ID")
 		}
 		r.opts.ConflateKey, r.opts.ExceptUsers, r.opts.ExceptConns = o.ConflateKey, o.ExceptUsers, o.ExceptConns

@@ -45,7 +45,8 @@ func (s *scheduler) next(ctx context.Context, t table, except []string) (listing
 		first = slices.DeleteFunc(first, func(topic string) bool { return topic >= s.from })
 		turn = append(turn, first[:min(len(first), turnTopics-len(turn))]...)
 	}
-	if s.from = ""; len(turn) == turnTopics {
+	s.from = ""
+	if len(turn) == turnTopics {
 		s.from = turn[len(turn)-1] + "\x00"
 	}
 	turn = slices.DeleteFunc(turn, func(topic string) bool { return slices.Contains(except, topic) })
@@ -78,7 +79,8 @@ func (s *scheduler) choose(l listing, rows []row, skip func(row) bool) (batch []
 	listed, kept := map[string]int{}, map[string]int{}
 	for _, r := range rows {
 		listed[r.topic]++
-		if full = full || listed[r.topic] == l.quota; !skip(r) {
+		full = full || listed[r.topic] == l.quota
+		if !skip(r) {
 			r.rank = kept[r.topic]
 			kept[r.topic]++
 			batch = append(batch, r)

@@ -136,7 +136,8 @@ func (b *batcher) take(batch []*request, key laneKey, retire bool) []*request {
 			batch, weight = append(batch, r), weight+r.weight
 		}
 	}
-	if l.queue = slices.Delete(l.queue, 0, n); len(batch) == 0 && retire {
+	l.queue = slices.Delete(l.queue, 0, n)
+	if len(batch) == 0 && retire {
 		delete(b.lanes, key)
 	}
 	return batch
@@ -171,7 +172,8 @@ func (b *batcher) run(key laneKey, l *lane) {
 		} else {
 			err = b.evaluate(ctx, key, batch)
 		}
-		if cancel(); err != nil {
+		cancel()
+		if err != nil {
 			b.reload()
 		}
 	}

@@ -79,7 +79,8 @@ func (cs *channels) remove(name string, f *follower) {
 	c := cs.byName[name]
 	c.followers = slices.DeleteFunc(slices.Clone(c.followers), func(g *follower) bool { return g == f })
 	if len(c.followers) == 0 {
-		if delete(cs.byName, name); c.session != nil {
+		delete(cs.byName, name)
+		if c.session != nil {
 			c.session.request(name, false)
 		}
 	}
@@ -91,7 +92,8 @@ func (cs *channels) subscribe(ctx context.Context, name string) {
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
 	c := cs.byName[name]
-	if cs.broken = cs.broken || err != nil; err != nil || c == nil || c.session != nil && c.session.master == master {
+	cs.broken = cs.broken || err != nil
+	if err != nil || c == nil || c.session != nil && c.session.master == master {
 		return
 	}
 	if c.session != nil {

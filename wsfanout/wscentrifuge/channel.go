@@ -128,7 +128,8 @@ func (s *session) unsubscribed(c *channel, code uint32, reason string) *sock.Fra
 func (s *session) respondedLocked(c *channel, ev *event) *sock.Frame {
 	if c.result == nil { // The session has asked again for the records that it has missed.
 		c.settle()
-		if c.state = live; ev.Kind != frame.Resumed {
+		c.state = live
+		if ev.Kind != frame.Resumed {
 			return s.interruptLocked(c)
 		}
 		return nil
@@ -175,7 +176,8 @@ func (s *session) announceLocked(c *channel) *sock.Frame {
 		c.state = withheld
 		return nil
 	}
-	if c.state, c.result = live, nil; c.id != 0 {
+	c.state, c.result = live, nil
+	if c.id != 0 {
 		c.late = time.Since(c.asked) > 3*time.Second // SDKs wait 5 s, including the network's delay.
 		result.Expires, result.Ttl = c.token.ttl()
 		return s.encoding.frame(&protocol.Reply{Id: c.id, Subscribe: result})
@@ -217,7 +219,8 @@ func (s *session) liveEventLocked(c *channel, ev *event) *sock.Frame {
 // interruptLocked makes the client recover from its position. An SDK renews a subscription by the
 // server only by reconnecting. So does centrifuge-dart before 0.19.1 with any subscription.
 func (s *session) interruptLocked(c *channel) *sock.Frame {
-	if c.state = interrupted; c.id == 0 {
+	c.state = interrupted
+	if c.id == 0 {
 		return sock.Closing(disconnectInsufficientState, "insufficient state")
 	}
 	wait, conn := answerTimeout, s.conn

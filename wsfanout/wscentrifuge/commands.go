@@ -37,7 +37,8 @@ func (s *session) Calls(message []byte) iter.Seq[gateway.Call] {
 			if run != nil {
 				call.Run = func(ctx context.Context, conn gateway.Conn) { run(request{s, ctx, conn, command, now}) }
 			}
-			if rest -= call.Size; !yield(call) {
+			rest -= call.Size
+			if !yield(call) {
 				return
 			}
 		}
@@ -115,7 +116,8 @@ func (r request) locked(fn func()) {
 // forward passes the command to the hub, whose done frame becomes the reply.
 func (r request) forward(f frame.Client) {
 	r.locked(func() {
-		if f.Ref = r.newRefLocked(); r.pending == nil {
+		f.Ref = r.newRefLocked()
+		if r.pending == nil {
 			r.pending = map[uint64]*protocol.Command{}
 		}
 		r.pending[f.Ref] = r.command

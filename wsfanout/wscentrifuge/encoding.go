@@ -33,7 +33,8 @@ func (e encoding) commands(message []byte) iter.Seq[*protocol.Command] {
 	return func(yield func(*protocol.Command) bool) {
 		var decoder protocol.CommandDecoder = protocol.NewProtobufCommandDecoder(message)
 		if e == jsonLines {
-			if decoder = protocol.NewJSONCommandDecoder(message); !utf8.Valid(message) {
+			decoder = protocol.NewJSONCommandDecoder(message)
+			if !utf8.Valid(message) {
 				yield(nil)
 				return
 			}

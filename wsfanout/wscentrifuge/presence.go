@@ -60,7 +60,8 @@ func (m member) info(e encoding) *protocol.ClientInfo {
 
 func (s *session) presenceEventLocked(c *channel, ev *event) *sock.Frame {
 	toldAt := c.toldAt
-	if c.toldAt = time.Now().UnixMicro(); !ev.Full {
+	c.toldAt = time.Now().UnixMicro()
+	if !ev.Full {
 		p := &ev.pushes[s.encoding]
 		p.once.Do(func() { p.frame = s.changes(c.name, s.members(ev.Join), s.members(ev.Leave)) })
 		return p.frame

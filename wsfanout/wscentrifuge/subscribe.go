@@ -19,7 +19,8 @@ const flagMustRecover = 2
 // await waits until the hub has settled a request. Otherwise it closes the socket and returns false.
 func (r request) await(c *channel) bool {
 	var answered chan struct{}
-	if r.locked(func() { answered = c.answered }); answered == nil {
+	r.locked(func() { answered = c.answered })
+	if answered == nil {
 		return true
 	}
 	select {
@@ -135,7 +136,8 @@ func (r request) subscribe() {
 		return
 	}
 	var refused bool
-	if r.locked(func() { refused = r.channels[c.name] == nil }); refused && (old != nil || c.mustRecover) {
+	r.locked(func() { refused = r.channels[c.name] == nil })
+	if refused && (old != nil || c.mustRecover) {
 		// The hub still has the subscription that was replaced or has not recovered.
 		r.conn.Handle(r.ctx, frame.Client{Type: frame.Unsubscribe, Names: []string{c.name}})
 	}
@@ -145,7 +147,8 @@ func (r request) subscribe() {
 func (r request) unsubscribe() {
 	name := r.command.Unsubscribe.Channel
 	var c *channel
-	if r.locked(func() { c = r.channels[name] }); c != nil && !r.await(c) {
+	r.locked(func() { c = r.channels[name] })
+	if c != nil && !r.await(c) {
 		return
 	}
 	r.conn.Handle(r.ctx, frame.Client{Type: frame.Unsubscribe, Names: []string{name}})

@@ -84,7 +84,8 @@ func (s *session) Authorizer(ctx context.Context, name string) func(context.Cont
 		} else if g.User != id.User || g.Channel != name {
 			return fmt.Errorf("%w: the token is for another user or channel", wsfanout.ErrForbidden)
 		}
-		if t.verified.Store(&g); g.expired() {
+		t.verified.Store(&g)
+		if g.expired() {
 			return fmt.Errorf("%w: the token has expired", wsfanout.ErrForbidden)
 		}
 		return checkInfo("Grant.Info", g.Info)

@@ -73,7 +73,8 @@ func (c *classifier) member(p membership.Member) process {
 	s, outdated := linked, p.Unresponsive() >= c.cfg.Query || c.now.Sub(p.Since) < healthValidity
 	switch r := c.reports.received[p.ID]; {
 	case c.isSeparated(p, r):
-		if s = separated; r.report != nil {
+		s = separated
+		if r.report != nil {
 			report, outdated = *r.report, r.outdated(c.now)
 		}
 	case p.State == membership.Suspect || p.Unresponsive() >= c.cfg.Query:
@@ -124,7 +125,8 @@ func (c *classifier) outsider(id string, p membership.Member) process {
 
 	switch {
 	case age < reportValidity && r.report != nil:
-		if out.state = rival; out.Passive {
+		out.state = rival
+		if out.Passive {
 			out.state = yielded
 		}
 		if r.outdated(c.now) {
@@ -133,7 +135,8 @@ func (c *classifier) outsider(id string, p membership.Member) process {
 	case age < reportValidity: // a node of the second release, which yields only to a larger size
 		out.state = presumed
 	case age < rowValidity(hostaddr.IsPlaceholder(addr)) && c.cfg.Table:
-		if out.state = expiring; out.Passive {
+		out.state = expiring
+		if out.Passive {
 			out.state = absent
 		}
 	case !usesTable && c.seemsToRun(p, row):

@@ -125,14 +125,16 @@ func (m *Machine) BeginExchange(now time.Time) Exchange {
 // EndExchange records the result of an exchange.
 func (m *Machine) EndExchange(x Exchange, now time.Time) {
 	rs := &m.reports
-	if rs.attempted, rs.err = x.Began, x.Err; x.Err != nil {
+	rs.attempted, rs.err = x.Began, x.Err
+	if x.Err != nil {
 		return
 	}
 	m.presence.exchanged(x, now)
 	if now.Sub(rs.read) >= serving.RowValidity {
 		rs.quiet = now // a row may have come and gone between the two reads
 	}
-	if rs.read = x.Began; x.Own.Report != nil && !x.Own.Report.Passive {
+	rs.read = x.Began
+	if x.Own.Report != nil && !x.Own.Report.Passive {
 		rs.leased = x.Began
 	}
 	// The side of a draining process stops counting it when it leaves, and both sides would yield if

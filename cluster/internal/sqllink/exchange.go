@@ -84,7 +84,8 @@ func (x *exchanger) run(ctx context.Context) {
 		}
 		x.begin()
 		err := x.step(ctx)
-		if x.end(err); err == nil {
+		x.end(err)
+		if err == nil {
 			failures = 0
 			insertAt, pollAt := x.schedule(time.Now())
 			timer.Reset(min(time.Until(insertAt), time.Until(pollAt)))
@@ -121,7 +122,8 @@ func (x *exchanger) end(err error) {
 	e.mu.Lock()
 	took := now.Sub(e.busySince)
 	if e.err = err; err == nil {
-		if e.busySince = (time.Time{}); took > e.cfg.StallAfter {
+		e.busySince = (time.Time{})
+		if took > e.cfg.StallAfter {
 			e.stallEnd = now
 			e.signalLocked()
 			wake.Send(e.resumed)
@@ -320,7 +322,8 @@ func (x *exchanger) poll(ctx context.Context) error {
 	now := time.Now()
 	x.pace, x.pollTime = min(now.Sub(began), x.pollTime, statementTimeout), now.Sub(began)
 	interrupted := now.Sub(x.polled) > time.Second // by a stall, or by a pause of this process
-	if x.polled, x.pollDue = began, false; len(rows) == 0 {
+	x.polled, x.pollDue = began, false
+	if len(rows) == 0 {
 		x.rested = now.Add(min(2*now.Sub(began), maxRest))
 	}
 	e.mu.Lock()
@@ -372,7 +375,8 @@ func (x *exchanger) receiveLocked(r row, now time.Time) {
 // receiveLocked passes a new row to its channel, and returns the row's flags.
 func (e *Endpoint) receiveLocked(c *channel, r row, now time.Time) (flags byte) {
 	wasResponsive := c.responsive(now)
-	if e.undeleted.Add(int64(len(r.data))); len(r.data) >= bulkBytes {
+	e.undeleted.Add(int64(len(r.data)))
+	if len(r.data) >= bulkBytes {
 		e.bulkAt = now
 	}
 	flags, err := c.receive(e, r, now)

@@ -218,7 +218,8 @@ type cursor struct{ channel, after int64 }
 // the same statement can insert rows. Without parameters, lib/pq receives data in hexadecimal.
 func (t *table) poll(cursors []cursor, size int, inserted []row, notify []notification) *statement {
 	s := t.statement(size + dataSize(inserted))
-	if s.query = true; notify != nil {
+	s.query = true
+	if notify != nil {
 		t.addBatch(s, inserted)
 	} else if len(inserted) > 0 {
 		t.addInsert(s.add(`WITH inserted AS (`), inserted).add(`) `)

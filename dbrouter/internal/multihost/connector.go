@@ -56,7 +56,8 @@ func (c *Connector) Connect(ctx context.Context) (driver.Conn, error) {
 		}
 		select {
 		case r := <-results:
-			if delete(pending, r.dsn); r.err == nil || len(pending) == 0 && (dialed[""] || !wrongPassword(r.err)) {
+			delete(pending, r.dsn)
+			if r.err == nil || len(pending) == 0 && (dialed[""] || !wrongPassword(r.err)) {
 				return r.conn, r.err
 			}
 			refusal = r.err

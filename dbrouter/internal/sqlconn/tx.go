@@ -155,7 +155,8 @@ func (t *guardedTx) end(fn func() error) error {
 	defer t.conn.unwatch(t.conn.watch(t.endWait()))
 	var err, unrestored error
 	if e := t.conn.call(t.ctx, t.conn.pool.Blocks || t.conn.pool.Dialect == dialect.MySQL, func() {
-		if err = fn(); t.restore != "" {
+		err = fn()
+		if t.restore != "" {
 			unrestored = execute(t.ctx, t.conn.base, t.restore)
 		}
 	}); e != nil {

@@ -101,7 +101,8 @@ func (g *Grant) Release(ctx context.Context) error { return g.renewer.release(ct
 func (g *Grant) Close() {
 	g.renewer.remove(g)
 	idle := false
-	if renewers.leave(renewerKey{g.pool, g.shared}, func() { idle = true }); idle {
+	renewers.leave(renewerKey{g.pool, g.shared}, func() { idle = true })
+	if idle {
 		g.renewer.wait()
 	}
 	if g.shared == nil {

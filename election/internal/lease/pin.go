@@ -177,7 +177,8 @@ func discard(c *sql.Conn, bad bool) {
 func (p *Pin) close() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.closed = true; p.share != nil {
+	p.closed = true
+	if p.share != nil {
 		p.share.Close()
 	}
 }

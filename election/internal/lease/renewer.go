@@ -86,7 +86,8 @@ func (w *renewer) add(r *renewal) {
 func (w *renewer) remove(g *Grant) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if delete(w.renewals, g); len(w.renewals) == 0 && w.running {
+	delete(w.renewals, g)
+	if len(w.renewals) == 0 && w.running {
 		w.wakeLocked()
 	}
 }

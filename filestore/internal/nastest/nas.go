@@ -170,7 +170,8 @@ func (n *NAS) serve(source string, opts Options) (stop func(), err error) {
 func (n *NAS) SetHook(h Hook) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if n.hook = h; h != nil { // Until this file exists, the program saves itself the calls.
+	n.hook = h
+	if h != nil { // Until this file exists, the program saves itself the calls.
 		if err := os.WriteFile(n.Dir+".hooked", nil, 0o600); err != nil {
 			panic(err)
 		}

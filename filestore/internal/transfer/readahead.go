@@ -70,7 +70,8 @@ func (r *ReadAhead) extentAt(offset, want int64) *extent {
 			r.extents = append(slices.Delete(r.extents, i, i+1), e)
 			return e
 		}
-		if cached += e.end - e.start; e.end == start {
+		cached += e.end - e.start
+		if e.end == start {
 			length = max(length, 2*(e.end-e.start))
 		}
 	}

@@ -26,7 +26,8 @@ func Download[T any](ctx context.Context, timeout time.Duration, open func(conte
 			d.body = body
 			return d, attributes, nil
 		}
-		if d.cancel(nil); err != errStalled {
+		d.cancel(nil)
+		if err != errStalled {
 			return nil, none, err
 		}
 	}
@@ -43,7 +44,8 @@ type download struct {
 
 // endWait stops the timer, and returns errStalled if the timer has caused err.
 func (d *download) endWait(err error) error {
-	if d.timer.Stop(); err != nil && err != io.EOF && context.Cause(d.ctx) == errStalled {
+	d.timer.Stop()
+	if err != nil && err != io.EOF && context.Cause(d.ctx) == errStalled {
 		return errStalled
 	}
 	return err

@@ -171,7 +171,8 @@ func (s Batches) advanceBatch(ctx context.Context, previous edge) error {
 			[]any{previous.job, after}, &members, &last, &next)
 		mark := ""
 		if next == 0 && members == memberPage {
-			if next = last; inPass {
+			next = last
+			if inPass {
 				mark = number(last)
 			}
 		}
@@ -210,7 +211,8 @@ func (s Batches) rewatch(ctx context.Context, batches []heldJob) (n int, err err
 	}
 	err = s.inTxUntilNoDeadlock(ctx, func(tx *Store) error {
 		free, _, err := tx.lockFree(ctx, ids, nil)
-		if n = len(free); err != nil {
+		n = len(free)
+		if err != nil {
 			return err
 		}
 		return tx.Batches().advanceBatches(ctx, edgesToZero(free))

@@ -74,7 +74,8 @@ func (s Control) selectAmong(ctx context.Context, sel *selection, ids []int64, f
 	slices.Reverse(ids)
 	for chunk := range slices.Chunk(ids, 10*bulkBatch) {
 		page, err := s.ids(ctx, `SELECT id FROM {by_id} WHERE id IN (`+numbers(chunk)+`)`+sel.and+` ORDER BY id DESC`, sel.args...)
-		if sel.ids = append(sel.ids, page...); err != nil {
+		sel.ids = append(sel.ids, page...)
+		if err != nil {
 			return err
 		}
 		if f.Limit > 0 && len(sel.ids) >= f.Limit {
@@ -170,7 +171,8 @@ func (s Control) change(ctx context.Context, sel selection, fn func(tx *Store, i
 			// Members that add jobs may never leave their callback free, so one of those waits.
 			callbacks, err := s.ids(ctx, `SELECT id FROM {by_id} WHERE id IN (`+numbers(left[:min(len(left), bulkBatch)])+`)
 				AND state*1={blocked} AND held IN ({for_members},{for_batch})`)
-			if callback = cmp.Or(callbacks...); err != nil {
+			callback = cmp.Or(callbacks...)
+			if err != nil {
 				return total, err
 			}
 			if err := sleep(ctx, lockedPoll); err != nil {

@@ -26,7 +26,8 @@ func (s Control) cancelWaiting(ctx context.Context, ids []int64, reason, and str
 		return nil, err
 	}
 	for _, j := range jobs {
-		if cancelled = append(cancelled, j.id); s.Restricted() {
+		cancelled = append(cancelled, j.id)
+		if s.Restricted() {
 			continue
 		}
 		if err := s.Dependencies().insertEdges(ctx, `nines_job_edges`, j.edges()); err != nil { // Link will not see it
@@ -48,7 +49,8 @@ func (s Control) cancel(ctx context.Context, ids []int64, reason, awaited string
 	if err == nil {
 		err = s.Events().announce(ctx, cancelled, awaited)
 	}
-	if running = without(ids, cancelled); err == nil {
+	running = without(ids, cancelled)
+	if err == nil {
 		_, err = s.updateIDs(ctx, running, `cancel=1`, ` AND state+0={running}`)
 	}
 	return running, err

@@ -103,7 +103,8 @@ func (s Dependencies) Link(ctx context.Context) (n int, err error) {
 		var keys []string
 		var edges []edge
 		for _, j := range jobs {
-			if ids, edges = append(ids, j.id), append(edges, j.edges()...); j.after == "" && j.order != "" {
+			ids, edges = append(ids, j.id), append(edges, j.edges()...)
+			if j.after == "" && j.order != "" {
 				keys = append(keys, j.order)
 			}
 			if len(edges) >= 10*batchSize {
@@ -202,7 +203,8 @@ func (s Dependencies) resolve(ctx context.Context, ids []int64) (r resolution, e
 	}
 	var jobs, ending, locked []int64
 	for _, l := range links {
-		if jobs = append(jobs, l.job); !l.succeeded() {
+		jobs = append(jobs, l.job)
+		if !l.succeeded() {
 			ending = append(ending, l.job)
 		}
 	}

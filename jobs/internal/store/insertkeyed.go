@@ -16,7 +16,8 @@ func (j *NewJob) kindAndKey() [2]string { return [2]string{j.Kind, j.UniqueKey} 
 
 // add reports whether j needs a row in the statement, which it does not if it repeats a key.
 func (r *keyedRows) add(j *NewJob) bool {
-	if r.jobs = append(r.jobs, j); j.UniqueKey == "" {
+	r.jobs = append(r.jobs, j)
+	if j.UniqueKey == "" {
 		return true
 	}
 	if r.seen == nil {
@@ -74,7 +75,8 @@ func (w *bulkWriter) resolveKeys(ctx context.Context, omitted []*NewJob, places 
 		return err
 	}
 	for i, id := range ParseIDs(list) {
-		if err = ErrDuplicate; id == 0 {
+		err = ErrDuplicate
+		if id == 0 {
 			id, err = w.insertOne(ctx, *omitted[i])
 		}
 		if err != nil && !errors.Is(err, ErrDuplicate) {

@@ -145,7 +145,8 @@ func (w *bulkWriter) writeArrays(ctx context.Context, run []NewJob) error {
 // spaced IDs.
 func (w *bulkWriter) write(ctx context.Context, query string, args []any, n int64) error {
 	rows := w.keys
-	if w.keys = (keyedRows{}); len(rows.seen) > 0 {
+	w.keys = (keyedRows{})
+	if len(rows.seen) > 0 {
 		return w.writeKeyed(ctx, query, args, rows.jobs)
 	}
 	if !w.wantIDs {

@@ -100,7 +100,8 @@ func (s Keys) makeMoves(ctx context.Context, moves []move) (total int, left []st
 	}
 	for c, ids := range ids {
 		n, err := s.updateFree(ctx, ids, c.set, c.and)
-		if total += n; err != nil {
+		total += n
+		if err != nil {
 			return 0, nil, err
 		}
 		for _, m := range moves {

@@ -51,7 +51,8 @@ func (s Keys) admitLimited(ctx context.Context, keys []LimitKey) (total int, lef
 		for _, key := range again {
 			left = append(left, LimitKey{kind, key})
 		}
-		if total += n; failure == nil && p.parks { // a queue may have been resumed meanwhile
+		total += n
+		if failure == nil && p.parks { // a queue may have been resumed meanwhile
 			var rules QueueRules
 			if rules, failure = s.Queues().QueueRules(ctx); failure == nil && !maps.Equal(rules, p.rules) {
 				failure = s.unparkAll(ctx)
@@ -118,7 +119,8 @@ func (p *limitPlanner) plan(ctx context.Context, s Keys, keys []string, page int
 			}
 		}
 		m := given
-		if m.again = len(given.ids) == page; len(parked.ids) > 0 {
+		m.again = len(given.ids) == page
+		if len(parked.ids) > 0 {
 			m, p.parks = parked, true
 		}
 		if len(m.ids) >= page && page < batchSize {

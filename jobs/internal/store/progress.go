@@ -46,7 +46,8 @@ func (s Attempts) PruneProgress(ctx context.Context) (more bool, err error) {
 	for attempt, group := range byNumber(rows) {
 		deleted, err := s.deleteFree(ctx, `nines_job_progress`,
 			`job_id`, `job_id IN (`+numbers(jobsOf(group))+`)`, ` AND job_attempt=`+number(attempt))
-		if n += deleted; err != nil {
+		n += deleted
+		if err != nil {
 			return false, err
 		}
 	}

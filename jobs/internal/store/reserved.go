@@ -57,7 +57,8 @@ func (r *Reserved) Do(ctx context.Context, fn func(*Store) error) error {
 			conn.Release()
 			return err
 		}
-		if conn.Discard(); again || !conn.Reused || ctx.Err() != nil {
+		conn.Discard()
+		if again || !conn.Reused || ctx.Err() != nil {
 			return err
 		}
 	}

@@ -64,7 +64,8 @@ func (s Control) retry(ctx context.Context, ids []int64) (n int, err error) {
 				return 0, err
 			}
 		}
-		if n += flag(ok); ok && j.done {
+		n += flag(ok)
+		if ok && j.done {
 			revived = append(revived, j.id)
 		}
 	}

@@ -145,7 +145,8 @@ func (s Events) Drain(ctx context.Context, keys *KeyWaiter) (n int, more bool, e
 	var c Changes
 	var ids []int64
 	for _, e := range events {
-		if ids = append(ids, e.id); e.job != 0 {
+		ids = append(ids, e.id)
+		if e.job != 0 {
 			c.Ended = append(c.Ended, e.job)
 		}
 		c.Add(e.limit, e.order)

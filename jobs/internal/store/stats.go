@@ -26,7 +26,8 @@ func (s Reports) Counts(ctx context.Context, limit int) (all []Count, err error)
 				WHERE `+where+` LIMIT `+s.limit(limit)+`) page
 			GROUP BY queue, kind, state, outcome ORDER BY queue, kind`, args...)
 		for _, c := range counts {
-			if n += c.Jobs; c.State != Done {
+			n += c.Jobs
+			if c.State != Done {
 				all = append(all, c)
 			}
 		}

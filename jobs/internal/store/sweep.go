@@ -75,7 +75,8 @@ func (s Sweeps) SweepPage(ctx context.Context, sweep Sweep, at *Cursor) (int, er
 		order, after, args := `kind, limit_key`, `limit_key IS NOT NULL AND (kind, limit_key)>(?,?)`, []any{at.Kind, at.Key}
 		if s.d == dialect.MySQL {
 			order, after = `live_limit, kind`, `(live_limit>? OR live_limit=? AND kind>?)`
-			if args = []any{at.Key, at.Key, at.Kind}; *at == (Cursor{}) {
+			args = []any{at.Key, at.Key, at.Kind}
+			if *at == (Cursor{}) {
 				after, args = `live_limit IS NOT NULL`, nil // a tab sorts before the padded empty string
 			}
 		}
@@ -150,7 +151,8 @@ func (s Sweeps) SweepNext(ctx context.Context, sweep Sweep) (n int, more bool, e
 		at = Cursor{}
 	}
 	before := at
-	if n, err = s.SweepPage(ctx, sweep, &at); at != before {
+	n, err = s.SweepPage(ctx, sweep, &at)
+	if at != before {
 		text, _ := json.Marshal(at) // it has only strings and a number
 		err = errors.Join(err, s.savePlace(ctx, string(sweep), string(text)))
 	}

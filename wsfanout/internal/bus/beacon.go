@@ -40,7 +40,8 @@ func (d *Detector) Run(ctx context.Context, b Broker, timeout time.Duration, onF
 	for n := 0; ctx.Err() == nil; n++ {
 		limited, cancel := context.WithTimeout(ctx, timeout)
 		stop, err := b.Follow(limited, beaconTopic, receive, func() {})
-		if cancel(); err == nil {
+		cancel()
+		if err == nil {
 			<-ctx.Done()
 			stop()
 		}

@@ -121,7 +121,8 @@ func (id EventID) pack(names bool, maxLast int) (b []byte, complete bool) {
 	text := func(s string) { b = append(binary.AppendUvarint(b, uint64(len(s))), s...) }
 	position := func(p Position) {
 		k := slices.Index(nodes, p.Epoch.Node) + 1
-		if b = binary.AppendUvarint(b, uint64(k)); k == 0 {
+		b = binary.AppendUvarint(b, uint64(k))
+		if k == 0 {
 			nodes = append(nodes, p.Epoch.Node)
 			text(p.Epoch.Node)
 		}
@@ -235,7 +236,8 @@ func unpack(b []byte) (id EventID, err error) {
 		} else if flags&hasSeen != 0 {
 			t.Cursor.Seen = []Position{position()}
 		}
-		if t.Cursor.Last = text(); t.Cursor.IsZero() || t.Name == "" && t.ByServer {
+		t.Cursor.Last = text()
+		if t.Cursor.IsZero() || t.Name == "" && t.ByServer {
 			err = errText
 		}
 		id.Topics = append(id.Topics, t)

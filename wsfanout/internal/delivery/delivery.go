@@ -205,7 +205,8 @@ func (d *Delivery) drainLocked() {
 			}
 		}
 		d.pending.Add(int64(-len(steps)))
-		if clear(steps); cap(steps) <= 16*MaxQueuedSteps {
+		clear(steps)
+		if cap(steps) <= 16*MaxQueuedSteps {
 			d.spare = steps[:0]
 		}
 	}

@@ -92,7 +92,8 @@ func (f *filledSet) passed(rec *wire.Record) {
 	if rec.Offset >= f.end {
 		f.upTo = nil
 	}
-	if delete(f.later, rec.ID); f.later != nil && time.Since(f.at) > follow.RepeatWindow {
+	delete(f.later, rec.ID)
+	if f.later != nil && time.Since(f.at) > follow.RepeatWindow {
 		f.later = nil
 	}
 }

@@ -129,7 +129,8 @@ func (d *Delivery) finishFillLocked(
 		s.conn.Sock.Close(closeTryLater, "the missed messages cannot be read now")
 		return
 	}
-	if report.Filled = filled; filled {
+	report.Filled = filled
+	if filled {
 		report.Fills = len(messages)
 	}
 	after, _ := d.up.Position(topic)

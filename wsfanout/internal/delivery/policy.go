@@ -68,7 +68,8 @@ func (d *Delivery) detectSlowLocked(s *Subscriber) {
 		s.replay = true
 	case s.slow || s.replay || s.policy() == Resume:
 	case s.conn.Sock.Stalled():
-		if s.slow = true; s.policy() == Disconnect {
+		s.slow = true
+		if s.policy() == Disconnect {
 			d.closeSlowLocked(s)
 		}
 	}

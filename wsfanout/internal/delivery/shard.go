@@ -79,7 +79,8 @@ func (d *Delivery) drainShardLocked(s *Shard) {
 	for _, e := range events {
 		d.handleEventLocked(e.Topic, topicEvent{deliver: e})
 	}
-	if clear(events); cap(events) <= MaxQueuedSteps {
+	clear(events)
+	if cap(events) <= MaxQueuedSteps {
 		s.spare = events[:0]
 	}
 }

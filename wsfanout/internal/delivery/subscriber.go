@@ -97,7 +97,8 @@ func (d *Delivery) AttachLocked(c *Client, topic string, opts Options, at cursor
 	d.attached[s.id] = s
 	s.state, s.ref, s.lastID, s.filled, s.fills = stateAttaching, ref, at.Last, nil, nil
 	s.reattached, s.answered, s.replay, s.slow = false, false, true, false
-	if s.pos = at.Pos; at.IsZero() {
+	s.pos = at.Pos
+	if at.IsZero() {
 		s.lastID = d.newStartMarkerLocked()
 	}
 	if ref != 0 {
@@ -165,13 +166,15 @@ func (d *Delivery) handleAnswerLocked(a *home.Answer) {
 	switch {
 	case a.Kind == home.Gapped && s.reattached:
 		f = frame.Server{Type: frame.Gap, Topic: a.Topic, Reason: a.Reason, After: s.lastMessageID(), Epoch: f.Epoch, Offset: f.Offset}
-		if d.reportGapLocked(s, f, a.Start); s.state == stateFilling {
+		d.reportGapLocked(s, f, a.Start)
+		if s.state == stateFilling {
 			return
 		}
 	case s.reattached:
 	case a.Kind == home.Fresh:
 		f.Kind, f.Start = frame.Fresh, s.lastID
-		if d.Count.Fresh.Add(1); len(older) > 0 {
+		d.Count.Fresh.Add(1)
+		if len(older) > 0 {
 			d.sendOlderLocked(s, f, older)
 			return
 		}
@@ -182,7 +185,8 @@ func (d *Delivery) handleAnswerLocked(a *home.Answer) {
 		c.Sock.Send(sock.Text(frame.Marshal(f)))
 	default:
 		f.Kind, f.Reason, f.After = frame.Lost, a.Reason, s.lastMessageID()
-		if d.reportGapLocked(s, f, a.Start); s.state == stateFilling {
+		d.reportGapLocked(s, f, a.Start)
+		if s.state == stateFilling {
 			return
 		}
 	}

@@ -207,7 +207,8 @@ func (n *Node) evict() {
 	visits := 0
 	more := func() bool { return u.total() > n.cfg.NodeBytes || u.total() > target && visits < maxVisits }
 	change := func(p *partition, fn func()) {
-		if visits += len(p.edges); p.copy != nil {
+		visits += len(p.edges)
+		if p.copy != nil {
 			visits += len(p.copy.topics.all)
 		}
 		u.add(p.usage(), -1)

@@ -91,7 +91,8 @@ func (p *partition) sendPublish(i int) {
 	pubs := p.publishes.all()
 	pending := pubs[i]
 	pending.maybeAppended = pending.maybeAppended || pending.inFlight
-	if pending.inFlight, pending.directUntil = false, 0; !p.node.isMember(p.active.Term.Node) {
+	pending.inFlight, pending.directUntil = false, 0
+	if !p.node.isMember(p.active.Term.Node) {
 		return
 	}
 	pending.inFlight, pending.refused = true, false

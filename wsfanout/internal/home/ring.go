@@ -197,7 +197,8 @@ func (l *topicLog) before(end uint64, size int) uint64 {
 		}
 		for {
 			n, _ := recordInfo(c.data)
-			if c.data, c.count = c.data[n:], c.count-1; c.bytes() < size {
+			c.data, c.count = c.data[n:], c.count-1
+			if c.bytes() < size {
 				return offset
 			}
 			offset++

@@ -192,7 +192,8 @@ func (t *Tracker) Query(id uint64, topic string, countOnly bool) {
 func (t *Tracker) respond(q *Users) *Users {
 	u := &Users{Topic: q.Topic, QueryID: q.QueryID, NotLeader: t.leader(q.Topic).Node != t.self}
 	if r := t.rosters[q.Topic]; r != nil && !u.NotLeader {
-		if u.Count = len(r.count); !q.CountOnly {
+		u.Count = len(r.count)
+		if !q.CountOnly {
 			u.Join = slices.Sorted(maps.Keys(r.count))
 		}
 	}
@@ -206,12 +207,14 @@ func (t *Tracker) Tick(now time.Time) {
 		t.repair(now)
 	}
 	if now.Before(t.scanUntil) || now.Sub(t.scanned) >= scanInterval {
-		if t.scanned = now; t.samples.refresh(t.leader) || t.rescan {
+		t.scanned = now
+		if t.samples.refresh(t.leader) || t.rescan {
 			t.scan(now)
 		}
 	}
 	for topic, r := range t.pending {
-		if t.announce(now, r); r.complete && !r.changed && len(r.missing)+len(r.needAll) == 0 {
+		t.announce(now, r)
+		if r.complete && !r.changed && len(r.missing)+len(r.needAll) == 0 {
 			delete(t.pending, topic)
 		}
 	}

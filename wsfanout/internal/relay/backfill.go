@@ -67,7 +67,8 @@ func (t *topic) readFrom(offset, count uint64) Request {
 // backfill requests the log from an offset on. No read may be in flight.
 func (t *topic) backfill(from uint64) {
 	b := &t.older
-	if b.until = t.shard.now + backfillTTL; t.lastGoodRead == t.readsStarted && t.shard.now >= b.nextTry {
+	b.until = t.shard.now + backfillTTL
+	if t.lastGoodRead == t.readsStarted && t.shard.now >= b.nextTry {
 		b.tries, b.nextTry = b.tries+1, t.shard.now+backfillTryInterval
 	}
 	t.startRead(t.readFrom(from, 0), func(l *Log) {
@@ -75,7 +76,8 @@ func (t *topic) backfill(from uint64) {
 		if l.ID == t.storeID {
 			discarded := b.discarded
 			b.serving = true
-			if t.prepend(l.Entries); t.base.Offset+1 == from {
+			t.prepend(l.Entries)
+			if t.base.Offset+1 == from {
 				b.discarded = discarded // The broker may have more.
 			} else {
 				b.lastRead = t.readsStarted

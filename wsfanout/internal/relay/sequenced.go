@@ -49,7 +49,8 @@ func decodeSequenced(e Entry, likely string) (*home.Record, error) {
 		return r, nil
 	}
 	d := decoder{b: rest}
-	if r.ID = d.text(); d.bad {
+	r.ID = d.text()
+	if d.bad {
 		return nil, errEntry
 	}
 	r.Data = d.b
@@ -75,7 +76,8 @@ func (w *writer) appendSequenced(t *topic) {
 	// tailKnown only keeps the topic for Config.Linger, which saves creating it again.
 	w.inFlight, w.tailKnown, w.lastRequest = true, true, t.shard.now
 	t.shard.request(Request{Kind: Append, Topic: t.name, Batch: b}, func(r *Result) {
-		if w.inFlight = false; r.Err != nil {
+		w.inFlight = false
+		if r.Err != nil {
 			w.backOff(t)
 			return
 		}

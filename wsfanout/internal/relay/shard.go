@@ -85,7 +85,8 @@ func (s *Shard) tick(now time.Duration) {
 	due := s.ticking
 	s.ticking = nil
 	for _, t := range due {
-		if t.tick(); t.ticking {
+		t.tick()
+		if t.ticking {
 			s.ticking = append(s.ticking, t)
 		}
 	}

@@ -50,12 +50,14 @@ func (e *encoder) symbol(s string) {
 		}
 		e.index[strings.Clone(s)] = uint64(len(e.index) + 1) // s may be borrowed
 	}
-	if e.uint(k); k == 0 {
+	e.uint(k)
+	if k == 0 {
 		e.text(s)
 	}
 }
 func (e *encoder) optionalSymbol(s string) {
-	if e.bool(s != ""); s != "" {
+	e.bool(s != "")
+	if s != "" {
 		e.symbol(s)
 	}
 }

@@ -261,7 +261,8 @@ func (e *encoder) idsV1(c *Copy) {
 	e.uint(uint64(n))
 	for i, left := 0, stored; left > 0; left-- {
 		var id ID
-		if id, i = c.IDs.At(i); left <= maxV1IDs {
+		id, i = c.IDs.At(i)
+		if left <= maxV1IDs {
 			e.id(id.Topic, id.ID, id.At)
 		}
 	}

@@ -61,7 +61,8 @@ func takeWindow(c *Cursor) Window {
 	d := decoder{b: []byte(text)}
 	w := Window{Limit: d.int(), Before: d.uint()}
 	w.Newest = len(d.b) > 0
-	if c.Last = ""; d.bad {
+	c.Last = ""
+	if d.bad {
 		return Window{}
 	}
 	return w

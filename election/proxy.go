@@ -5,16 +5,16 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
-	"net"
 	"net/http"
 	"sync"
 	"sync/atomic"
 	"time"
 
-	"github.com/nines-go/nines/election/internal/stream"
 	"github.com/nines-go/nines/internal/backoff"
+	"github.com/nines-go/nines/internal/linkhttp"
 	"github.com/nines-go/nines/internal/nilcheck"
+	"github.com/nines-go/nines/internal/serving"
+	"github.com/nines-go/nines/internal/stream"
 )
 
 // ProxyOptions are the options of Elector.Proxy.
@@ -32,14 +32,13 @@ type Proxy struct {
 	elector *Elector
 	handler http.Handler
 	timeout time.Duration
-	log     *slog.Logger
+	client  linkhttp.Client
 	streams *stream.Mux
 
-	probed   atomic.Pointer[string] // the last leader that was found to have this proxy
-	loggedAt atomic.Int64           // when a failure was last logged, in Unix seconds
+	probed atomic.Pointer[string] // the last leader that was found to have this proxy
 
-	served, forwarded, waited, rejected, failed, interrupted atomic.Uint64
-	waiting                                                  atomic.Int64
+	served, waited, rejected, interrupted atomic.Uint64
+	waiting                               atomic.Int64
 }
 
 // ProxyStats is a snapshot of a Proxy. Counters start at Elector.Proxy.
@@ -59,9 +58,6 @@ const (
 	maxProxyName = 100
 	// probeTimeout exceeds the second for which a cluster node waits for a missing handler.
 	probeTimeout = 2 * time.Second
-	// maxForwardedHeader only guards against faults. The server that the client connects to applies
-	// the application's limit.
-	maxForwardedHeader = 64 << 20
 )
 
 // Proxy returns a handler that makes a server active on the leader and standby on all other nodes.
@@ -106,11 +102,14 @@ func (e *Elector) Proxy(handler http.Handler, opts *ProxyOptions) *Proxy {
 	}
 	p := &Proxy{
 		elector: e, handler: handler, timeout: timeout,
-		log: e.cfg.Logger.With("election", e.cfg.Name),
+		client: linkhttp.Client{
+			Prefix: "election", Peer: "leader",
+			Log: &linkhttp.Log{Logger: e.cfg.Logger.With("election", e.cfg.Name)},
+		},
 		// An election's name has no spaces, so no other topic is the same.
 		streams: stream.New(e.cfg.Members, e.topic()+" proxy "+o.Name),
 	}
-	if m, ok := e.cfg.Members.(interface{ SetProxied(bool) }); ok {
+	if m, ok := e.cfg.Members.(serving.ProxyAnnouncer); ok {
 		m.SetProxied(true) // package ha keeps the members without a proxy from leading
 	}
 	go p.run(e.life.Done())
@@ -119,22 +118,15 @@ func (e *Elector) Proxy(handler http.Handler, opts *ProxyOptions) *Proxy {
 
 // run serves the requests of other nodes until the Elector has stopped.
 func (p *Proxy) run(stopped <-chan struct{}) {
-	server := &http.Server{
-		Handler: http.HandlerFunc(p.serveForwarded), MaxHeaderBytes: maxForwardedHeader,
-		DisableGeneralOptionsHandler: true, ErrorLog: slog.NewLogLogger(p.log.Handler(), slog.LevelError),
-	}
-	server.ConnContext = func(ctx context.Context, c net.Conn) context.Context {
-		return context.WithValue(ctx, streamKey{}, c)
-	}
-	server.SetKeepAlivesEnabled(false) // The stream's end then travels with the response.
+	server, listener := linkhttp.NewServer(p.streams, p.client.Prefix, p.client.Log, p.serveForwarded)
 	ctx, cancel := context.WithCancel(context.Background())
 	var wg sync.WaitGroup
-	wg.Go(func() { _ = server.Serve(p.streams) })
+	wg.Go(func() { _ = server.Serve(listener) })
 	wg.Go(func() { p.streams.Run(ctx) })
 	<-stopped
 	_ = p.streams.Close()
 	// The last responses, in both directions, get a moment to pass.
-	for deadline := time.Now().Add(2 * cutoffDelay); p.streams.Len() > 0 && time.Now().Before(deadline); {
+	for deadline := time.Now().Add(2 * linkhttp.CutoffDelay); p.streams.Len() > 0 && time.Now().Before(deadline); {
 		time.Sleep(10 * time.Millisecond)
 	}
 	cancel()
@@ -143,20 +135,11 @@ func (p *Proxy) run(stopped <-chan struct{}) {
 
 // ServeHTTP has the leader serve the request.
 func (p *Proxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	if p.serveAsLeader(w, r, sender{}) {
+	if p.serveAsLeader(w, r, linkhttp.Sender{}) {
 		return
 	}
-	if r.Method == http.MethodConnect {
-		http.Error(w, "election: a CONNECT request cannot be forwarded to the leader", http.StatusNotImplemented)
-		return
-	}
-	r, err := bufferSmallBody(r)
-	if err != nil {
-		status := http.StatusBadRequest
-		if _, ok := errors.AsType[*http.MaxBytesError](err); ok {
-			status = http.StatusRequestEntityTooLarge
-		}
-		http.Error(w, "election: cannot read the request's body", status)
+	r = p.client.Prepare(w, r)
+	if r == nil {
 		return
 	}
 	if err := p.deliver(w, r); err != nil {
@@ -167,7 +150,7 @@ func (p *Proxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		if errors.Is(err, errNoProxy) {
 			text = "election: " + errNoProxy.Error()
 		}
-		p.logFailure(r, "request rejected, because no leader accepts it", err)
+		p.client.Log.Failure(r, "request rejected, because no leader accepts it", err)
 		w.Header().Set("Retry-After", "1")
 		http.Error(w, text, http.StatusServiceUnavailable)
 	}
@@ -188,11 +171,11 @@ func (p *Proxy) deliver(w http.ResponseWriter, r *http.Request) error {
 		switch {
 		case done:
 			return ErrClosed
-		case p.serveAsLeader(w, r, sender{}):
+		case p.serveAsLeader(w, r, linkhttp.Sender{}):
 			return nil
 		case s.LeaderID != "" && s.LeaderID != e.cfg.Members.ID():
 			if err = p.probe(r.Context(), s.LeaderID, deadline); err == nil {
-				err = p.forward(w, r, s)
+				err = p.client.Forward(w, r, p.streams.Dial(s.LeaderID), s.Term)
 			}
 			if err == nil || errors.Is(err, errNoProxy) && e.State().LeaderID == s.LeaderID {
 				return err
@@ -249,20 +232,12 @@ func (p *Proxy) probe(ctx context.Context, leader string, deadline time.Time) er
 	return fmt.Errorf("leader %s: %w", leader, err)
 }
 
-// logFailure logs at most one failure in ten seconds, and none that the client has caused.
-func (p *Proxy) logFailure(r *http.Request, msg string, err error) {
-	last, now := p.loggedAt.Load(), time.Now().Unix()
-	if r.Context().Err() == nil && now-last >= 10 && p.loggedAt.CompareAndSwap(last, now) {
-		p.log.Warn(msg, "error", err)
-	}
-}
-
 // Stats returns a snapshot.
 func (p *Proxy) Stats() ProxyStats {
 	return ProxyStats{
 		Waiting: int(p.waiting.Load()), Streams: p.streams.Len(),
-		Served: p.served.Load(), Forwarded: p.forwarded.Load(), Waited: p.waited.Load(),
-		Rejected: p.rejected.Load(), Failed: p.failed.Load(), Interrupted: p.interrupted.Load(),
+		Served: p.served.Load(), Forwarded: p.client.Forwarded.Load(), Waited: p.waited.Load(),
+		Rejected: p.rejected.Load(), Failed: p.client.Failed.Load(), Interrupted: p.interrupted.Load(),
 	}
 }
 

@@ -1,69 +1,28 @@
 package election
 
 import (
-	"cmp"
 	"context"
 	"io"
 	"net/http"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
 
-	"github.com/nines-go/nines/election/internal/stream"
 	"github.com/nines-go/nines/internal/backoff"
 	"github.com/nines-go/nines/internal/inflight"
+	"github.com/nines-go/nines/internal/linkhttp"
 )
 
-// cutoffDelay is how long a handler may still write after its context has ended with the
-// leadership, so that it can report the outcome.
-const cutoffDelay = 500 * time.Millisecond
-
-// streamKey is the context key of the *stream.Conn that carries a forwarded request.
-type streamKey struct{}
-
-// A sender describes the node that forwarded a request. It is zero for a local request.
-type sender struct {
-	conn     *stream.Conn
-	term     uint64 // the leader must hold this term or a later one
-	extended bool   // see extendedOrigin
-}
-
 // serveForwarded serves a request of another node, or refuses it so that the node may try again.
-func (p *Proxy) serveForwarded(w http.ResponseWriter, r *http.Request) {
-	conn := r.Context().Value(streamKey{}).(*stream.Conn)
-	// The context ends with the stream. That of net/http would also end when a read is interrupted.
-	ctx, cancel := context.WithCancel(context.WithoutCancel(r.Context()))
-	defer cancel()
-	defer context.AfterFunc(conn.Context(), cancel)()
-	if r = r.WithContext(ctx); r.ContentLength < 0 {
-		r.Body = streamedBody{r.Body, conn}
+func (p *Proxy) serveForwarded(w http.ResponseWriter, r *http.Request, from linkhttp.Sender) {
+	if !p.serveAsLeader(w, r, from) {
+		from.Conn.Refuse()
 	}
-	restored, from, err := restoreOrigin(r)
-	from.conn = conn
-	if err != nil {
-		p.logFailure(r, "forwarded request is malformed", err)
-		http.Error(w, "election: the forwarded request is malformed", http.StatusBadGateway)
-	} else if !p.serveAsLeader(w, restored, from) {
-		conn.Refuse()
-	}
-}
-
-// A streamedBody is a request's body whose Close interrupts Read, as in HTTP/2. gRPC relies on that.
-type streamedBody struct {
-	io.ReadCloser
-	conn *stream.Conn
-}
-
-func (b streamedBody) Close() error {
-	_ = b.conn.SetReadDeadline(time.Unix(1, 0))
-	_ = b.ReadCloser.Close() // It fails if it tries to read the rest.
-	return nil
 }
 
 // serveAsLeader calls the handler and returns true if this node may do unfenced work. Like a call of
 // Lead, the request delays a handover until it has returned.
-func (p *Proxy) serveAsLeader(w http.ResponseWriter, r *http.Request, from sender) bool {
+func (p *Proxy) serveAsLeader(w http.ResponseWriter, r *http.Request, from linkhttp.Sender) bool {
 	e := p.elector
 	lease := e.validLease()
 	if lease == nil {
@@ -72,7 +31,7 @@ func (p *Proxy) serveAsLeader(w http.ResponseWriter, r *http.Request, from sende
 	e.mu.Lock()
 	s := e.unfenced
 	var counter *int
-	if e.spanActive(s) && e.preparedLocked(s) && s.term >= from.term {
+	if e.spanActive(s) && e.preparedLocked(s) && s.term >= from.Term {
 		counter = s.drain.admit()
 	}
 	if counter == nil {
@@ -97,12 +56,7 @@ func (p *Proxy) serveAsLeader(w http.ResponseWriter, r *http.Request, from sende
 			res.interrupt(cancel)
 		}
 	})()
-	defer func() {
-		// The server removes the temporary files only of the request that it created.
-		if form := res.request.MultipartForm; form != nil && form != r.MultipartForm {
-			_ = form.RemoveAll()
-		}
-	}()
+	defer linkhttp.RemoveForm(res.request, r)
 	p.handler.ServeHTTP(res, res.request)
 	res.finish()
 	return true
@@ -130,8 +84,8 @@ func (w *leaderResponse) markStream() {
 		return
 	}
 	w.uncount(0)
-	if w.from.conn != nil {
-		w.from.conn.Mark()
+	if w.from.Conn != nil {
+		w.from.Conn.Mark()
 	}
 }
 
@@ -156,7 +110,7 @@ type leaderResponse struct {
 	proxy      *Proxy
 	span       *span
 	request    *http.Request
-	from       sender
+	from       linkhttp.Sender
 	classifier inflight.Classifier
 	counter    *int // in span.drain, or nil after uncount; Elector.mu guards it
 	marked     atomic.Bool
@@ -180,7 +134,7 @@ func (w *leaderResponse) interrupt(cancel context.CancelCauseFunc) {
 	}
 	w.proxy.interrupted.Add(1)
 	w.interrupted, w.truncated = true, w.started
-	time.AfterFunc(cutoffDelay, w.cutOff)
+	time.AfterFunc(linkhttp.CutoffDelay, w.cutOff)
 }
 
 func (w *leaderResponse) cutOff() {
@@ -190,8 +144,8 @@ func (w *leaderResponse) cutOff() {
 		return
 	}
 	w.cut, w.truncated = true, true
-	if w.from.conn != nil {
-		_ = w.from.conn.Close()
+	if w.from.Conn != nil {
+		_ = w.from.Conn.Close()
 		return
 	}
 	// The handler may be blocked by a client that neither reads nor writes.
@@ -214,27 +168,11 @@ func (w *leaderResponse) finish() {
 	switch {
 	case hijacked:
 	case w.truncated:
-		abort(w.request)
+		linkhttp.Abort(w.request)
 	case w.interrupted && !w.started: // The default status of 200 would claim success.
 		http.Error(w.ResponseWriter, "election: the leadership ended during the request, which may have run", http.StatusBadGateway)
-	case w.bridgesHTTP2():
-		for name := range w.Header() {
-			if strings.HasPrefix(name, http.TrailerPrefix) {
-				w.Flush() // A short response would otherwise get a Content-Length.
-				break
-			}
-		}
-	}
-}
-
-// bridgesHTTP2 reports whether the response travels as HTTP/1.1 to a client of HTTP/2. That client
-// can receive trailers with any response, but HTTP/1.1 carries them only in a chunked one.
-func (w *leaderResponse) bridgesHTTP2() bool { return w.from.extended && w.request.ProtoMajor > 1 }
-
-// abort breaks the connection of a request, if it belongs to a server.
-func abort(r *http.Request) {
-	if r.Context().Value(http.ServerContextKey) != nil {
-		panic(http.ErrAbortHandler)
+	case w.from.NeedsFlush(w.Header(), w.request):
+		w.Flush()
 	}
 }
 
@@ -252,27 +190,15 @@ func (w *leaderResponse) begin(status int, flush bool) error {
 	if endless {
 		w.markStream()
 	}
-	if first && w.bridgesHTTP2() && w.request.Method != http.MethodHead && moveHeader(w.Header(), "Content-Length", lengthHeader) {
-		defer moveHeader(w.Header(), lengthHeader, "Content-Length")
-		status = cmp.Or(status, http.StatusOK)
-	}
-	if status != 0 {
+	if first {
+		w.from.Begin(w.ResponseWriter, w.request, status)
+	} else if status != 0 {
 		w.ResponseWriter.WriteHeader(status)
 	}
 	if cut {
 		return ErrNotLeader
 	}
 	return nil
-}
-
-// moveHeader renames a field, and reports whether it exists.
-func moveHeader(h http.Header, from, to string) bool {
-	values, ok := h[from]
-	if ok {
-		h[to] = values
-		delete(h, from)
-	}
-	return ok
 }
 
 func (w *leaderResponse) WriteHeader(status int) {

@@ -120,6 +120,9 @@ func (a *App) Limiter(ctx context.Context, cfg *ratelimit.Config) (*ratelimit.Li
 	})
 }
 
+// Elector.Proxy finds this method by a type assertion.
+var _ serving.ProxyAnnouncer = candidates{}
+
 // Elector returns the elector, which picks one node to run a loop or to serve for the others. Its
 // DrainTimeout is 15 s by default, and a negative one turns that off.
 //

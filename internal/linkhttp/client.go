@@ -1,4 +1,4 @@
-package election
+package linkhttp
 
 import (
 	"bufio"
@@ -17,9 +17,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/nines-go/nines/election/internal/stream"
 	"github.com/nines-go/nines/internal/backoff"
 	"github.com/nines-go/nines/internal/inflight"
+	"github.com/nines-go/nines/internal/stream"
 )
 
 const (
@@ -69,9 +69,9 @@ func bufferSmallBody(r *http.Request) (*http.Request, error) {
 // An exchange is one attempt to forward a request, as HTTP/1.1 on a stream of its own. There are no
 // idle connections that could be stale, and nothing here retries.
 //
-// The leader may refuse the stream, and the request must then be intact for the next attempt. A
+// The peer may refuse the stream, and the request must then be intact for the next attempt. A
 // body that is not buffered is therefore sent with "Expect: 100-continue", and is not read before
-// the leader's handler reads it or responds.
+// the peer's handler reads it or responds.
 type exchange struct {
 	w       http.ResponseWriter
 	r       *http.Request
@@ -87,21 +87,51 @@ var (
 	chunks  = sync.Pool{New: func() any { return new([chunkSize]byte) }}
 )
 
-// forward sends the request to the leader and writes the response. It returns an error only if the
-// leader refused the request, which has then not run.
-func (p *Proxy) forward(w http.ResponseWriter, r *http.Request, s State) error {
-	x := &exchange{w: w, r: r, conn: p.streams.Dial(s.LeaderID), in: readers.Get().(*bufio.Reader)}
+// A Client forwards requests. Set its first three fields before the first one.
+type Client struct {
+	Prefix string // begins the text of an error response, as in "election"
+	Peer   string // names the other node in such a text, as in "peer"
+	Log    *Log
+
+	Forwarded atomic.Uint64 // requests that were sent and not refused
+	Failed    atomic.Uint64 // those whose response was lost or cut
+}
+
+// Prepare returns r in the form that Forward takes, which may have consumed the body of r. If the
+// request cannot be forwarded, Prepare writes the response and returns nil.
+func (c *Client) Prepare(w http.ResponseWriter, r *http.Request) *http.Request {
+	if r.Method == http.MethodConnect {
+		http.Error(w, c.Prefix+": a CONNECT request cannot be forwarded to the "+c.Peer, http.StatusNotImplemented)
+		return nil
+	}
+	r, err := bufferSmallBody(r)
+	if err != nil {
+		status := http.StatusBadRequest
+		if _, ok := errors.AsType[*http.MaxBytesError](err); ok {
+			status = http.StatusRequestEntityTooLarge
+		}
+		http.Error(w, c.Prefix+": cannot read the request's body", status)
+		return nil
+	}
+	return r
+}
+
+// Forward sends the request on a new stream, writes the response and closes the stream. It returns
+// an error only if the peer refused the request, which has then not run and is intact. The peer
+// receives term as Sender.Term.
+func (c *Client) Forward(w http.ResponseWriter, r *http.Request, conn *stream.Conn, term uint64) error {
+	x := &exchange{w: w, r: r, conn: conn, in: readers.Get().(*bufio.Reader)}
 	x.in.Reset(x)
 	defer x.close()
 	ctx, cancel := context.WithCancel(r.Context())
 	defer cancel()
 	stop := context.AfterFunc(ctx, func() { _ = x.conn.Close() })
 	defer stop()
-	res, err := x.roundTrip(s.Term)
+	res, err := x.roundTrip(term)
 	if errors.Is(err, stream.ErrRefused) {
 		return err
 	}
-	p.forwarded.Add(1)
+	c.Forwarded.Add(1)
 	if err == nil && res.StatusCode == http.StatusSwitchingProtocols {
 		stop() // Like any hijacked connection, a tunnel outlives a timeout of its request.
 		err = x.tunnel(res)
@@ -114,18 +144,18 @@ func (p *Proxy) forward(w http.ResponseWriter, r *http.Request, s State) error {
 	}
 	if x.upload != nil && x.upload.tooLarge.Load() && !x.started {
 		x.closeAfterUpload()
-		http.Error(w, "election: the request's body is too large", http.StatusRequestEntityTooLarge)
+		http.Error(w, c.Prefix+": the request's body is too large", http.StatusRequestEntityTooLarge)
 		return nil
 	}
 	if ctx.Err() == nil {
-		p.failed.Add(1)
-		p.logFailure(r, "forwarded request failed", err)
+		c.Failed.Add(1)
+		c.Log.Failure(r, "forwarded request failed", err)
 	}
 	if x.started {
-		abort(r)
+		Abort(r)
 	} else {
 		x.closeAfterUpload()
-		http.Error(w, "election: the leader's response was lost; the request may have run", http.StatusBadGateway)
+		http.Error(w, c.Prefix+": the "+c.Peer+"'s response was lost; the request may have run", http.StatusBadGateway)
 	}
 	return nil
 }
@@ -177,7 +207,7 @@ func (x *exchange) roundTrip(term uint64) (*http.Response, error) {
 	}
 }
 
-// await waits for data from the leader. It first flushes what has been written to the client, so a
+// await waits for data from the peer. It first flushes what has been written to the client, so a
 // stream is not delayed and an ordinary response takes one write.
 func (x *exchange) await() {
 	if x.dirty && x.conn.Buffered() == 0 {
@@ -196,7 +226,7 @@ func (x *exchange) flush() {
 	_ = http.NewResponseController(x.w).Flush() // The next Write reports a failure.
 }
 
-// copyHeader adds the leader's header fields to those of outer middleware, as a local handler would.
+// copyHeader adds the peer's header fields to those of outer middleware, as a local handler would.
 func copyHeader(to, from http.Header) {
 	for name, values := range from {
 		if name == "Set-Cookie" || name == "Vary" {
@@ -212,7 +242,7 @@ func (x *exchange) copyResponse(res *http.Response) error {
 	moveHeader(res.Header, lengthHeader, "Content-Length")
 	copyHeader(header, res.Header)
 	if _, ok := header["Content-Type"]; !ok {
-		header["Content-Type"] = nil // The leader has already had its chance to guess.
+		header["Content-Type"] = nil // The peer has already had its chance to guess.
 	}
 	announced := slices.Sorted(maps.Keys(res.Trailer))
 	if len(announced) > 0 {
@@ -241,7 +271,7 @@ func (x *exchange) copyResponse(res *http.Response) error {
 	return nil
 }
 
-// relay copies from, which reads x.in, until it ends. It holds no buffer while the leader is silent.
+// relay copies from, which reads x.in, until it ends. It holds no buffer while the peer is silent.
 func (x *exchange) relay(to io.Writer, from io.Reader) error {
 	for {
 		if x.in.Buffered() == 0 && from != http.NoBody {
@@ -264,7 +294,7 @@ func (x *exchange) relay(to io.Writer, from io.Reader) error {
 }
 
 // endWithServer calls cancel just before a server that stops would fail because of res, if the
-// leader says that res may be endless. The leader's handler cannot learn of that shutdown. A sequence
+// peer says that res may be endless. The peer's handler cannot learn of that shutdown. A sequence
 // of JSON records is rarely a download, and gets at most streamGrace.
 func (x *exchange) endWithServer(res *http.Response, cancel func()) (stop func()) {
 	interrupt := inflight.Interrupt(x.r.Context())
@@ -282,11 +312,11 @@ func (x *exchange) endWithServer(res *http.Response, cancel func()) (stop func()
 		if jsonRecords.MatchString(mediaType) {
 			wait = min(wait, streamGrace)
 		}
-		for ; backoff.Sleep(ctx, wait) == nil; wait = cutoffDelay {
+		for ; backoff.Sleep(ctx, wait) == nil; wait = CutoffDelay {
 			if x.conn.Marked() {
 				cancel()
 				// A write may be blocked by a client that does not read.
-				_ = http.NewResponseController(x.w).SetWriteDeadline(time.Now().Add(cutoffDelay))
+				_ = http.NewResponseController(x.w).SetWriteDeadline(time.Now().Add(CutoffDelay))
 				return
 			}
 		}
@@ -340,7 +370,7 @@ func (x *exchange) close() {
 	}
 }
 
-// An upload streams a request's body to the leader, beside the response.
+// An upload streams a request's body to the peer, beside the response.
 type upload struct {
 	body     io.Reader
 	wire     *requestWriter
@@ -358,7 +388,7 @@ func (u *upload) send(out *http.Request) {
 		err = u.wire.flush()
 	}
 	if err != nil && u.wire.conn.Context().Err() == nil {
-		_ = u.wire.conn.Close() // The client's body is broken, and the leader must not wait for it.
+		_ = u.wire.conn.Close() // The client's body is broken, and the peer must not wait for it.
 	}
 }
 

@@ -1,4 +1,4 @@
-package election
+package linkhttp
 
 import (
 	"context"
@@ -13,12 +13,12 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/nines-go/nines/election/internal/stream"
+	"github.com/nines-go/nines/internal/stream"
 )
 
 // originHeader carries what HTTP/1.1 would lose or reject of a forwarded request, such as a path
 // that http.StripPrefix has left without a slash. It has the form of a query string, and is a wire
-// format. The forwarding node always replaces it, and the leader reads it only from the cluster's
+// format. The forwarding node always replaces it, and the peer reads it only from the cluster's
 // links, so a client cannot forge it.
 const originHeader = "Nines-Origin"
 
@@ -43,7 +43,7 @@ type originTLS struct {
 	Chains   [][][]byte `json:"chains,omitempty"`
 }
 
-// encodeOrigin returns the value of originHeader. The leader must hold term or a later one.
+// encodeOrigin returns the value of originHeader. See Sender for term.
 func encodeOrigin(r *http.Request, term uint64) string {
 	b := strconv.AppendUint(append(make([]byte, 0, 256), "term="...), term, 10)
 	add := func(key, value string) {
@@ -69,6 +69,9 @@ func encodeOrigin(r *http.Request, term uint64) string {
 	add("pattern", r.Pattern)
 	for _, name := range wildcards(r.Pattern) {
 		add("value."+url.QueryEscape(name), r.PathValue(name))
+	}
+	for _, stop := range routeOf(r.Context()) {
+		add("via", stop)
 	}
 	add("expect", r.Header.Get("Expect"))
 	if local, ok := r.Context().Value(http.LocalAddrContextKey).(net.Addr); ok {
@@ -100,16 +103,20 @@ func wildcards(pattern string) (names []string) {
 
 // restoreOrigin returns the request as the forwarding node received it, and describes that node.
 // The result shares the header of r.
-func restoreOrigin(r *http.Request) (_ *http.Request, from sender, err error) {
+func restoreOrigin(r *http.Request) (_ *http.Request, from Sender, err error) {
 	v, err := url.ParseQuery(r.Header.Get(originHeader))
 	if err != nil {
 		return nil, from, err
 	}
-	if from.term, err = strconv.ParseUint(v.Get("term"), 10, 64); err != nil {
+	if from.Term, err = strconv.ParseUint(v.Get("term"), 10, 64); err != nil {
 		return nil, from, err
 	}
 	from.extended = v.Has("extended")
-	r = r.WithContext(context.WithValue(r.Context(), http.LocalAddrContextKey, parseAddr(v.Get("local"))))
+	ctx := context.WithValue(r.Context(), http.LocalAddrContextKey, parseAddr(v.Get("local")))
+	if v.Has("via") {
+		ctx = context.WithValue(ctx, routeKey{}, v["via"])
+	}
+	r = r.WithContext(ctx)
 	r.RemoteAddr, r.Host, r.RequestURI = v.Get("remote"), v.Get("host"), v.Get("uri")
 	r.URL = &url.URL{
 		Scheme: v.Get("scheme"), Host: v.Get("urlhost"), Path: v.Get("path"), RawPath: v.Get("rawpath"),

@@ -1,4 +1,4 @@
-package election
+package linkhttp
 
 import (
 	"net/http"
@@ -20,7 +20,8 @@ func FuzzOrigin(f *testing.F) {
 	f.Add(goldenOrigin)
 	f.Add("term=1&local=%5B%3A%3A1%5D%3A80&expect=100-continue")
 	f.Add("term=1&pattern=GET+/{a}/{b:[0-9]{2}}/{c...}/{$}&value.a=1&value.c=x/y" + extendedOrigin)
-	restore := func(origin string) (*http.Request, sender, error) {
+	f.Add("term=0&via=a+1&via=&via=b+2")
+	restore := func(origin string) (*http.Request, Sender, error) {
 		r := httptest.NewRequest("GET", "/", nil)
 		r.Header.Set(originHeader, origin)
 		return restoreOrigin(r)
@@ -30,8 +31,8 @@ func FuzzOrigin(f *testing.F) {
 		if err != nil {
 			return
 		}
-		second, again, err := restore(encodeOrigin(first, from.term))
+		second, again, err := restore(encodeOrigin(first, from.Term))
 		require.NoError(t, err)
-		require.Equal(t, encodeOrigin(first, from.term), encodeOrigin(second, again.term))
+		require.Equal(t, encodeOrigin(first, from.Term), encodeOrigin(second, again.Term))
 	})
 }

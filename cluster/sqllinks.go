@@ -45,6 +45,14 @@ type SQLLinks struct {
 	// long, which must be at least 1 s. The node cannot tell whether the others share the outage, so
 	// the oldest member that takes requests stays ready in any case. By default, all stay ready.
 	UnreadyAfter time.Duration
+
+	// Listener receives PostgreSQL's notifications on a connection outside DB, which saves the polls
+	// for each message. Get one from package pqlisten, which also describes the method. Without it,
+	// only a DB that uses pgx without a pooler gets notifications. While a Listener gets none, the
+	// node polls and its status is amber.
+	Listener interface {
+		Listen(ctx context.Context, channel string, ready func(), notified func(payload string)) error
+	}
 }
 
 // The defaults and minimums of the limits of SQLLinks.
@@ -54,7 +62,7 @@ const (
 )
 
 // CodeSQLLinks is the Reason.Code of the findings about SQLLinks: a link has fallen back to the
-// table, the table cannot be used, or one of its limits is reached.
+// table, the table cannot be used, one of its limits is reached, or the Listener does not work.
 const CodeSQLLinks = "sql_links"
 
 // SQLLinksMigrations returns the schema of the table of SQLLinks, in the form of [Migrations]. Its
@@ -66,9 +74,14 @@ func (l *SQLLinks) validate(discovery Discovery, bad func(string, ...any)) {
 	if nilcheck.IsNil(l.DB) {
 		bad("SQLLinks.DB is nil; open the database before New")
 	} else if db, ok := l.DB.(DB); ok {
-		if _, err := dialect.Of(db.DriverName()); err != nil {
+		if d, err := dialect.Of(db.DriverName()); err != nil {
 			bad("SQLLinks.DB: %v", err)
+		} else if l.Listener != nil && d != dialect.Postgres {
+			bad("SQLLinks.Listener needs PostgreSQL, but the database is %s; leave it out", d)
 		}
+	}
+	if l.Listener != nil && nilcheck.IsNil(l.Listener) {
+		bad("SQLLinks.Listener is a nil %T; get one from pqlisten.New, or leave it out", l.Listener)
 	}
 	if n := l.MaxBytesPerSecond; n != 0 && n < minLinkBudget {
 		bad("SQLLinks.MaxBytesPerSecond %d is too small; use at least %d, or 0 for the default of 8 MiB", n, minLinkBudget)

@@ -37,6 +37,12 @@ type Options struct {
 	// with "openssl rand -base64 32". By default the nodes share a random key through the database,
 	// so anyone who can read the database or a backup has it.
 	ClusterKey string
+	// Listener receives PostgreSQL's notifications for the links, which otherwise poll if the driver is
+	// lib/pq or the pool connects through PgBouncer. It comes from package pqlisten, and takes one
+	// connection outside the pool. See [cluster.SQLLinks].
+	Listener interface {
+		Listen(ctx context.Context, channel string, ready func(), notified func(payload string)) error
+	}
 	// Broker carries the traffic of [App.Hub] in place of the links between nodes, which the other
 	// parts still use. It comes from package redisbroker or natsbroker. Close it after Serve or Run.
 	// Hubs with a broker exchange no messages with those that have none.
@@ -174,7 +180,7 @@ func (a *App) isSQLite() bool { return a.db.DriverName() == string(dialect.SQLit
 
 // createNode creates the values, and the node with the key that they hold.
 func (a *App) createNode(ctx context.Context, name string, o Options) (err error) {
-	links := &cluster.SQLLinks{DB: a.db, Only: o.ClusterAddr == ""}
+	links := &cluster.SQLLinks{DB: a.db, Only: o.ClusterAddr == "", Listener: o.Listener}
 	discovery := cluster.SQLDiscovery(a.db)
 	cfg := cluster.Config{
 		ClusterName: name, Discovery: discovery, BindAddr: o.ClusterAddr,

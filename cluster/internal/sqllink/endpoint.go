@@ -37,12 +37,14 @@ const (
 	closeTimeout = 500 * time.Millisecond
 )
 
-// Config configures an Endpoint. All fields but Portless and Suspension are required.
+// Config configures an Endpoint. All fields but Listener, Portless and Suspension are required.
 type Config struct {
 	DB      DB
 	Cluster string
 	Addr    netip.AddrPort // the address under which the peers know this process
 	Logger  *slog.Logger
+
+	Listener Listener // replaces the listening connection from DB
 
 	Portless bool // the table is the only path to this process
 
@@ -87,6 +89,8 @@ type Endpoint struct {
 	undeleted atomic.Int64 // the bytes read since the last delete
 	counters  counters
 
+	probe atomic.Pointer[probe] // for the next poll, or nil
+
 	mu        sync.Mutex
 	channels  map[int64]*channel // by channel.in
 	silent    silentPeers
@@ -100,6 +104,7 @@ type Endpoint struct {
 	err       error     // the result of the last statements
 
 	idleInterval time.Duration
+	listenerErr  error     // see State
 	pushedAt     time.Time // when a push last brought a new row
 	bulkAt       time.Time // when a row of at least bulkBytes last arrived
 
@@ -391,6 +396,8 @@ type State struct {
 	Exhausted  bool // data has kept waiting for the budget
 	TooLarge   bool // the table exceeds Config.MaxTableBytes
 	Listening  bool // PostgreSQL notifies this process of urgent rows
+	// ListenerErr is the reason why Config.Listener gets no notifications, or nil.
+	ListenerErr error
 
 	Statements, WrittenBytes, Errors uint64
 }
@@ -402,7 +409,7 @@ func (e *Endpoint) State() State {
 	now := time.Now()
 	s := State{
 		Recovering: now.Before(e.recovery), Exhausted: now.Before(e.budget.exhaustedUntil),
-		TooLarge: e.budget.trickle, Listening: e.listening.Load(),
+		TooLarge: e.budget.trickle, Listening: e.listening.Load(), ListenerErr: e.listenerErr,
 		Statements: e.counters.statements.Load(), WrittenBytes: e.counters.writtenBytes.Load(),
 		Errors: e.counters.errors.Load(),
 	}

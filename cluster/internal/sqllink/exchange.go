@@ -163,7 +163,7 @@ func (x *exchanger) step(ctx context.Context) error {
 		x.collect(now)
 	}
 	// On PostgreSQL, a poll can carry the batch, so neither waits for the other.
-	carried := x.table.libpq ||
+	carried := x.table.libpq && x.notify == nil ||
 		x.table.dialect == dialect.Postgres && (len(x.batch) <= maxCarriedRows || x.notify != nil) && !now.Before(pollAt)
 	if !carried {
 		if err := x.insert(ctx); err != nil {
@@ -198,7 +198,11 @@ func (x *exchanger) prepare(ctx context.Context) error {
 	}
 	x.table, x.conn = t, session{table: t}
 	e.wg.Go(func() { (&janitor{table: t, limit: e.cfg.MaxTableBytes, log: e.cfg.Logger}).run(ctx, e.setTooLarge) })
-	e.wg.Go(func() { t.listen(ctx, e.mailbox, e.setListening, e.handleNotification) })
+	if e.cfg.Listener != nil {
+		e.wg.Go(func() { e.runListener(ctx, t.dialect) })
+	} else {
+		e.wg.Go(func() { t.listen(ctx, e.mailbox, e.setListening, e.handleNotification) })
+	}
 	return nil
 }
 
@@ -312,8 +316,15 @@ func (x *exchanger) poll(ctx context.Context) error {
 		cursors = append(cursors, cursor{c.in, c.read})
 	}
 	e.mu.Unlock()
+	notify, probe := x.notify, e.probe.Swap(nil)
+	if probe != nil { // It is not repeated, so a server that refuses it fails only one poll.
+		notify = append(slices.Clip(notify), probe.notification)
+	}
 	began := time.Now()
-	rows, err := x.conn.run(ctx, x.table.poll(cursors, x.fetched, x.batch, x.notify))
+	rows, err := x.conn.run(ctx, x.table.poll(cursors, x.fetched, x.batch, notify))
+	if probe != nil {
+		probe.sent <- err
+	}
 	if err != nil {
 		return err
 	}

@@ -3,6 +3,7 @@ package sqllink
 import (
 	"context"
 	"database/sql"
+	"database/sql/driver"
 	"errors"
 	"fmt"
 	"reflect"
@@ -86,6 +87,12 @@ func (t *table) subscribe(ctx context.Context, conn *sql.Conn, mailbox int64) (*
 	var l listener
 	var session interface{ PID() uint32 }
 	if err := conn.Raw(func(driverConn any) error {
+		if routed, ok := driverConn.(interface{ Unwrap() driver.Conn }); ok { // as in package dbrouter
+			driverConn = routed.Unwrap()
+		}
+		if driverConn == nil {
+			return driver.ErrBadConn // the router has no master at present
+		}
 		c := callGetter(reflect.ValueOf(connbudget.Unwrap(driverConn)).MethodByName("Conn"))
 		if l.conn, _ = c.(pgxConn); l.conn != nil {
 			l.wait = reflect.ValueOf(c).MethodByName("WaitForNotification")

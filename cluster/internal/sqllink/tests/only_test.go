@@ -11,6 +11,7 @@ import (
 
 	"github.com/nines-go/nines/cluster"
 	"github.com/nines-go/nines/cluster/internal/sqllink"
+	"github.com/nines-go/nines/cluster/pqlisten"
 	"github.com/nines-go/nines/internal/timing"
 )
 
@@ -236,6 +237,8 @@ func TestBadSettingsAreRefused(t *testing.T) {
 	for want, links := range map[string]cluster.SQLLinks{
 		"SQLLinks.DB is nil":         {DB: (*sql.DB)(nil)},
 		`"oracle" is not known`:      {DB: named{db.DB, "oracle"}},
+		"Listener needs PostgreSQL":  {DB: db, Listener: new(pqlisten.Listener)},
+		"Listener is a nil":          {DB: db, Listener: (*pqlisten.Listener)(nil)},
 		"MaxBytesPerSecond -1":       {DB: db, MaxBytesPerSecond: -1},
 		"UnreadyAfter 5ns":           {DB: db, UnreadyAfter: 5},
 		"MaxTableBytes 5":            {DB: db, MaxTableBytes: 5},

@@ -77,6 +77,7 @@ func publicAddr(addr string) string {
 func (p *sqlPaths) open(cluster string, adv advertised, log *slog.Logger, ln net.Listener, pc net.PacketConn) (net.Listener, net.PacketConn) {
 	cfg := sqllink.Config{
 		DB: p.cfg.DB, Cluster: cluster, Logger: log, MayOpen: p.mayRead, Runs: p.runs, Portless: p.cfg.Only,
+		Listener:       p.cfg.Listener,
 		StallAfter:     p.roster.timings.tableStall,
 		Addr:           (&net.TCPAddr{IP: adv.IP, Port: adv.Port}).AddrPort(),
 		BytesPerSecond: cmp.Or(p.cfg.MaxBytesPerSecond, defaultLinkBudget),
@@ -322,6 +323,10 @@ func (p *sqlPaths) reasons(m Member) (reasons []Reason) {
 		if after := p.cfg.UnreadyAfter; after > 0 && s.Stalled >= after && p.cfg.Only && p.olderServes() {
 			reasons[0].Level, reasons[0].NotReady = Red, true
 		}
+	}
+	if s.ListenerErr != nil && s.Stalled == 0 {
+		add(fmt.Sprintf("links poll, which is slower, because their Listener gets no notifications: %v", s.ListenerErr),
+			"give the Listener a data source that reaches the same database on the current master, without a pooler")
 	}
 	if s.TooLarge {
 		add("the table nines_links exceeds SQLLinks.MaxTableBytes, so links through it are slowed down",

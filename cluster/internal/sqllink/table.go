@@ -165,8 +165,7 @@ func dataSize(rows []row) (size int) {
 	return size
 }
 
-// insert adds rows, and notifies mailboxes if the driver is pgx. It may be repeated after an unknown
-// outcome.
+// insert adds rows, and notifies mailboxes. It may be repeated after an unknown outcome.
 func (t *table) insert(rows []row, notify []notification) *statement {
 	s := t.statement(dataSize(rows))
 	if len(notify) == 0 {
@@ -175,15 +174,20 @@ func (t *table) insert(rows []row, notify []notification) *statement {
 	return addNotifications(t.addBatch(s, rows).add(`SELECT `), notify)
 }
 
-// addBatch begins a statement for pgx with an insert whose text is the same for any number of rows.
+// addBatch begins a statement with an insert. For pgx, its text is the same for any number of rows.
 func (t *table) addBatch(s *statement, rows []row) *statement {
+	if len(rows) == 0 {
+		return s
+	}
+	if s.literals {
+		return t.addInsert(s.add(`WITH inserted AS (`), rows).add(`) `)
+	}
 	var keys []byte
 	data := make([]byte, 0, dataSize(rows))
 	for i, r := range rows {
 		keys = fmt.Appendf(keys, "%s%d:%d:%d:%d", separator(i, " "), r.channel, r.seq, len(data)+1, len(r.data))
 		data = append(data, r.data...)
 	}
-	s.literals = false
 	return s.add(`WITH inserted AS (INSERT INTO nines_links (channel, seq, createat, data) `+
 		`SELECT split_part(k,':',1)::bigint, split_part(k,':',2)::bigint, `+t.now()+
 		`, substr(?::bytea, split_part(k,':',3)::int, split_part(k,':',4)::int) `+
@@ -192,6 +196,12 @@ func (t *table) addBatch(s *statement, rows []row) *statement {
 
 // addNotifications adds an expression that sends notifications, and whose value is 0.
 func addNotifications(s *statement, notify []notification) *statement {
+	if s.literals { // The server plans each such statement, and this form costs it less.
+		for _, n := range notify { // A payload has only the characters of base64.
+			s.add(`length(pg_notify('` + notificationChannel(n.mailbox) + `','` + n.payload + `')::text)+`)
+		}
+		return s.add(`0`)
+	}
 	list := make([]string, len(notify))
 	for i, n := range notify {
 		list[i] = notificationChannel(n.mailbox) + ":" + n.payload

@@ -72,7 +72,8 @@ type Service interface {
 //     DrainDelay. The program's own parts drain in the order of the list, and overlap only in the
 //     last third of the step's time. From here on, or from an earlier call of the node's Drain,
 //     /readyz fails and each response closes its connection.
-//  2. It ends streams, and stops the servers after the other requests in flight.
+//  2. It ends streams, and stops the servers after the other requests in flight. That includes the
+//     requests that a forwarder has received from other nodes.
 //  3. It stops the application's own services and functions, last in the list first.
 //  4. It stops jobs, outbox, hub, elector, file proof, configuration and cluster node, in that
 //     order.
@@ -119,6 +120,7 @@ func Run(ctx context.Context, cfg Config) error {
 	if err := listen(endpoints); err != nil {
 		fail(err) // a process that cannot listen does not join the cluster
 	} else {
+		parts = append(linkServerParts(cfg, parts), parts...)
 		parts = append(serverParts(endpoints, parts, cfg.EndSilentStreams), parts...)
 		for _, p := range parts {
 			p.start(context.WithoutCancel(ctx), fail)

@@ -1,0 +1,15 @@
+package nines
+
+import "github.com/nines-go/nines/internal/serving"
+
+// linkServerParts returns a server's part for each forwarder in cfg.Parts.
+func linkServerParts(cfg Config, others []*part) (parts []*part) {
+	for _, value := range cfg.Parts {
+		if source, ok := value.(serving.LinkServer); ok {
+			handler := newDrainHandler(source.Handler(), cfg.EndSilentStreams)
+			server, listener := source.NewServer(handler)
+			parts = append(parts, endpoint{server, listener}.part(handler, others))
+		}
+	}
+	return parts
+}

@@ -1,0 +1,145 @@
+package forward
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/nines-go/nines/cluster"
+	"github.com/nines-go/nines/internal/backoff"
+)
+
+const (
+	// reachTimeout exceeds the time in which every profile declares a silent member failed.
+	reachTimeout = 10 * time.Second
+	// reachInterval is how often a waiting request looks at the state of its node.
+	reachInterval = 20 * time.Millisecond
+)
+
+// send forwards a request to another node. If it returns an error, the request has not run and
+// nothing has been written.
+func (f *Forwarder) send(w http.ResponseWriter, r *http.Request, id string) error {
+	if uuid.Validate(id) != nil {
+		return fmt.Errorf("%w: %.40q is not the ID of a node", ErrNoNode, id)
+	}
+	if err := f.absence(id); err != nil {
+		return err
+	}
+	if !f.admit(&f.outgoing) {
+		return errLimit
+	}
+	defer f.outgoing.Add(-1)
+	prepared := f.client.Prepare(w, r)
+	if prepared == nil {
+		return nil
+	}
+	err := f.deliver(w, prepared, id)
+	if err != nil {
+		r.Body = prepared.Body // Prepare may have read the original.
+	}
+	return err
+}
+
+func (f *Forwarder) deliver(w http.ResponseWriter, r *http.Request, id string) error {
+	if err := f.reach(r.Context(), id); err != nil {
+		return err
+	}
+	conn := f.streams.Dial(id)
+	// The end of a node fails only the streams that exist by then, so this check follows Dial.
+	if err := f.absence(id); err != nil || f.node.Fate(id) == cluster.FateFailed {
+		_ = conn.Close()
+		return cmp.Or(err, errUnreachable)
+	}
+	if f.client.Forward(w, r, conn, 0) != nil {
+		return fmt.Errorf("%w: %s has stopped its servers", ErrNoNode, id)
+	}
+	return nil
+}
+
+// absence returns an error if waiting for the node is of no use.
+func (f *Forwarder) absence(id string) error {
+	if f.life.Closed() {
+		return errNotRunning
+	}
+	fate := f.node.Fate(id)
+	if fate == "" {
+		if f.node.Alive() == nil {
+			return nil // This node is still learning who the members are.
+		}
+		fate = f.node.Fate(id) // The view may have settled since the first call.
+	}
+	switch {
+	case fate == cluster.FateAlive || fate == cluster.FateDraining || fate == cluster.FateSuspect:
+		return nil
+	case fate != cluster.FateLeft && !f.node.Serving():
+		return errUnreachable // This node is the one that is cut off, and others may reach the target.
+	case (fate == cluster.FateFailed || fate == "") && !f.node.Authoritative():
+		return nil // It takes a few seconds to learn which of the two is cut off.
+	case fate == "":
+		return fmt.Errorf("%w: %s is not a member", ErrNoNode, id)
+	}
+	return fmt.Errorf("%w: the state of %s is %s", ErrNoNode, id, fate)
+}
+
+// reach returns nil once the node is known to have this forwarder and its link is thought to be up.
+// A request is not sent before that, because nobody could then tell whether it has run.
+func (f *Forwarder) reach(ctx context.Context, id string) error {
+	_, known := f.probed.Load(id)
+	if fate := f.node.Fate(id); known && (fate == cluster.FateAlive || fate == cluster.FateDraining) {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, reachTimeout)
+	defer cancel()
+	probed := make(chan error, 1)
+	go func() { probed <- f.probe(ctx, id) }()
+	ticker := time.NewTicker(reachInterval)
+	defer ticker.Stop()
+	for {
+		select {
+		case err := <-probed:
+			return err
+		case <-ticker.C:
+			// The probe itself would wait for a failed member to return.
+			if err := f.absence(id); err != nil {
+				return err
+			}
+		}
+	}
+}
+
+// probe asks the node whether it has this forwarder, until it responds or ctx ends.
+func (f *Forwarder) probe(ctx context.Context, id string) error {
+	for !f.running.Load() { // nines.Run starts the servers and the parts at the same time.
+		if backoff.Sleep(ctx, reachInterval) != nil {
+			return errNotRunning
+		}
+	}
+	for {
+		err := f.streams.Probe(ctx, id)
+		switch {
+		case err == nil:
+			f.remember(id)
+			return nil
+		case errors.Is(err, cluster.ErrNoHandler):
+			return fmt.Errorf("%w: %s has no forwarder named %q", ErrNoNode, id, f.name)
+		case backoff.Sleep(ctx, reachInterval) != nil:
+			return errUnreachable
+		}
+	}
+}
+
+// remember notes that a node has this forwarder, which holds for the life of its ID. It forgets the
+// nodes that are gone.
+func (f *Forwarder) remember(id string) {
+	for other := range f.probed.Range {
+		if f.absence(other.(string)) != nil {
+			f.probed.Delete(other)
+		}
+	}
+	f.probed.Store(id, nil)
+}

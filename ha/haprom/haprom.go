@@ -22,6 +22,8 @@ import (
 	"github.com/nines-go/nines/cluster/cache"
 	"github.com/nines-go/nines/cluster/cache/cacheprom"
 	"github.com/nines-go/nines/cluster/clusterprom"
+	"github.com/nines-go/nines/cluster/forward"
+	"github.com/nines-go/nines/cluster/forward/forwardprom"
 	"github.com/nines-go/nines/cluster/kv"
 	"github.com/nines-go/nines/cluster/kv/kvprom"
 	"github.com/nines-go/nines/cluster/ratelimit"
@@ -34,6 +36,7 @@ import (
 	"github.com/nines-go/nines/filestore/filestoreprom"
 	"github.com/nines-go/nines/ha"
 	"github.com/nines-go/nines/internal/nilcheck"
+	"github.com/nines-go/nines/internal/serving"
 	"github.com/nines-go/nines/jobs"
 	"github.com/nines-go/nines/jobs/jobsprom"
 	"github.com/nines-go/nines/wsfanout"
@@ -50,8 +53,9 @@ func Handler(app *ha.App) http.Handler {
 }
 
 // NewCollector returns a collector of the parts that app has at each scrape, including the library's
-// parts that were passed to App.Add. It covers every invalidator, and the first part of each other
-// type. The labels, which may be nil, are added to every metric. It panics if app is nil.
+// parts that were passed to App.Add. It covers every invalidator and forwarder, and the first part
+// of each other type. The labels, which may be nil, are added to every metric. It panics if app is
+// nil.
 func NewCollector(app *ha.App, labels prometheus.Labels) prometheus.Collector {
 	if app == nil {
 		panic("haprom: NewCollector of a nil App")
@@ -75,8 +79,11 @@ func (c *collector) Collect(out chan<- prometheus.Metric) {
 			continue
 		}
 		kind := fmt.Sprintf("%T", part)
-		if inv, ok := part.(*cache.Invalidator); ok {
-			kind += inv.Stats().Name
+		switch part := part.(type) {
+		case *cache.Invalidator:
+			kind += part.Stats().Name
+		case serving.ForwarderPart[*forward.Forwarder]:
+			kind += part.Stats().Name
 		}
 		if collector := collectorOf(part, c.labels); collector != nil && !seen[kind] {
 			seen[kind] = true
@@ -100,6 +107,8 @@ func collectorOf(part any, labels prometheus.Labels) prometheus.Collector {
 		return ratelimitprom.NewCollector(part, labels)
 	case *cache.Invalidator:
 		return cacheprom.NewInvalidatorCollector(part, labels)
+	case serving.ForwarderPart[*forward.Forwarder]:
+		return forwardprom.NewCollector(part.Forwarder(), labels)
 	case *election.Elector:
 		return electionprom.NewCollector(part, labels)
 	case *wsfanout.Hub:

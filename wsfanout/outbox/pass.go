@@ -16,7 +16,7 @@ const bulkBytes = pageBytes / 4
 
 // A relayPass publishes the pending rows of some topics, or of all. Any number of passes may run at
 // once: a snapshot that contains a row also contains every unsent row that committed before it, and
-// each pass publishes a topic's rows one at a time. A topic that fails does not hold up the others.
+// each pass publishes a topic's rows in order. A topic that fails does not hold up the others.
 type relayPass struct {
 	o     *Outbox
 	turns scheduler
@@ -168,18 +168,4 @@ func (p *relayPass) publish(ctx context.Context, rows []row) (cutOff bool) {
 	}
 	wg.Wait()
 	return cutOff
-}
-
-func (p *relayPass) publishInOrder(ctx context.Context, rows []row) error {
-	for _, r := range rows {
-		if r.invalid == nil {
-			if err := p.o.publish(ctx, &r); err != nil {
-				return fmt.Errorf("row %d of topic %q: %w", r.id, r.topic, err)
-			}
-		}
-		if r.invalid != nil {
-			p.refuse(r)
-		}
-	}
-	return nil
 }

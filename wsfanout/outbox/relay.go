@@ -137,30 +137,6 @@ func (o *Outbox) recordRelayed(ctx context.Context) {
 	}
 }
 
-// publish hands a row to the hub and remembers its position. If the row can never be published,
-// it sets r.invalid instead.
-func (o *Outbox) publish(ctx context.Context, r *row) error {
-	at, err := o.cfg.Hub.Publish(ctx, r.topic, r.data, &r.opts)
-	if err != nil {
-		refusal := o.cfg.Hub.ValidateMessage(r.topic, r.data, &r.opts)
-		if refusal == nil || o.sizes.mayPass(*r, refusal) {
-			return err
-		}
-		r.invalid = refusal
-		return nil
-	}
-	if minority, _ := o.majority.minority(); minority {
-		return errCutOff
-	}
-	o.commits.forget(message{r.topic, r.opts.ID})
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	o.acked[r.rowKey] = at
-	o.stats.Relayed++
-	wake.Send(o.relayed)
-	return nil
-}
-
 // refuse remembers that a row must be set aside.
 func (o *Outbox) refuse(r row) {
 	o.mu.Lock()

@@ -1,0 +1,86 @@
+package outbox
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/nines-go/nines/internal/wake"
+	"github.com/nines-go/nines/wsfanout"
+)
+
+// maxInFlight bounds the bytes of a topic's rows that a pass publishes together. The slowest link
+// carries them within timeouts.step, so a pass does not give up on rows that are only queued.
+const maxInFlight = 8 * minRate
+
+// publishInOrder publishes the rows of one topic, and sets aside those that can never be published.
+// It stops at the first row that fails for another reason.
+func (p *relayPass) publishInOrder(ctx context.Context, rows []row) error {
+	var ready []row
+	size := 0
+	for _, r := range rows {
+		temporary := false
+		if r.invalid == nil {
+			r.invalid = p.o.cfg.Hub.ValidateMessage(r.topic, r.data, &r.opts)
+			temporary = p.o.sizes.mayPass(r, r.invalid)
+		}
+		if temporary || size+r.size > maxInFlight {
+			if err := p.o.publish(ctx, ready); err != nil {
+				return err
+			}
+			ready, size = ready[:0], 0
+		}
+		switch {
+		case temporary:
+			return rowError(r, r.invalid)
+		case r.invalid != nil:
+			p.refuse(r)
+		default:
+			ready, size = append(ready, r), size+r.size
+		}
+	}
+	return p.o.publish(ctx, ready)
+}
+
+// publish hands valid rows of one topic to the hub, and remembers their positions.
+//
+// No row overtakes one that fails. The hub appends a batch in order and retries it across the
+// failure of a node, and when ctx ends it gives up all remaining rows at once. Those stay pending,
+// and the hub recognizes the IDs of any that it had appended.
+func (o *Outbox) publish(ctx context.Context, rows []row) error {
+	if len(rows) == 0 {
+		return nil
+	}
+	batch := make([]wsfanout.Publication, len(rows))
+	for i, r := range rows {
+		batch[i] = wsfanout.Publication{Topic: r.topic, Data: r.data, Options: r.opts}
+	}
+	results, err := o.cfg.Hub.PublishBatch(ctx, batch)
+	if len(results) == 0 {
+		return rowError(rows[0], err)
+	}
+	minority, _ := o.majority.minority()
+	for i, result := range results {
+		if result.Err != nil {
+			return rowError(rows[i], result.Err)
+		}
+		if minority {
+			return errCutOff
+		}
+		o.acknowledge(rows[i], result.Position)
+	}
+	return nil
+}
+
+// acknowledge remembers the position of a row until it is recorded.
+func (o *Outbox) acknowledge(r row, at wsfanout.Position) {
+	o.commits.forget(message{r.topic, r.opts.ID})
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.acked[r.rowKey] = at
+	o.stats.Relayed++
+	wake.Send(o.relayed)
+}
+
+func rowError(r row, err error) error {
+	return fmt.Errorf("row %d of topic %q: %w", r.id, r.topic, err)
+}

@@ -185,8 +185,8 @@ func (b *testbed) addDueSchedules(r *jobs.Runner, prefix string, n int, ago time
 }
 
 func TestNoScheduleStarves(t *testing.T) {
-	const batch = 100 // the schedules that one Tick advances
-	forEach(t, func(t *testing.T, b *testbed) {
+	const batch = 500 // the schedules that one Tick advances
+	inBulk(t, func(t *testing.T, b *testbed) {
 		r := b.runner(func(cfg *jobs.Config) { cfg.NoWorkers = true })
 		tickServes := func(name, why string) {
 			_, err := r.Tick(t.Context())

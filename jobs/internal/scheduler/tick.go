@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"time"
 
 	"github.com/nines-go/nines/jobs/internal/cron"
@@ -12,7 +11,7 @@ import (
 )
 
 const (
-	tickBatch = 100 // schedules in one transaction
+	tickBatch = 500 // schedules in one transaction
 	tickRows  = 500 // a transaction takes no further schedule after this many slots
 )
 
@@ -106,21 +105,12 @@ func (s *Scheduler) advanceDue(ctx context.Context, name string, limit int) (mov
 	err = s.store.InTx(ctx, func(tx *store.Store) error {
 		inserted, replaced, moved = 0, nil, false
 		rows, err := s.lockDue(ctx, tx, name, limit)
-		if err != nil {
+		if err != nil || len(rows) == 0 {
 			return err
 		}
-		written := 0
-		for i := 0; i < len(rows) && written < tickRows; i++ { // the rest stay due
-			n, rowsOf, cancelled, err := s.advance(ctx, tx, rows[i])
-			written += rowsOf
-			if err != nil {
-				return err
-			}
-			moved = true
-			inserted += n
-			replaced = append(replaced, cancelled...)
-		}
-		return nil
+		moved = true
+		inserted, replaced, err = s.advance(ctx, tx, rows)
+		return err
 	})
 	if errors.Is(err, errTaken) {
 		return true, nil
@@ -162,67 +152,4 @@ func (s *Scheduler) lockDue(ctx context.Context, tx *store.Store, name string, l
 		}
 	}
 	return due[:min(len(due), limit)], nil
-}
-
-// advance inserts the due slots of one schedule and moves its next due time by compare-and-set.
-// Together with the unique index on slots, that keeps concurrent schedulers from losing or
-// duplicating a slot.
-func (s *Scheduler) advance(ctx context.Context, tx *store.Store, due dueSchedule) (inserted, written int, replaced []int64, err error) {
-	c := due.row
-	policy := catchUp{skip: c.CatchUp == CatchUpSkip, n: int(c.CatchMax)}
-	p := planSlots(due.rule, due.loc, policy, time.Duration(c.DeadlineUS)*time.Microsecond, time.UnixMicro(c.NextUS), due.now)
-	if missed := p.passed + len(p.skipped); missed > 0 {
-		s.log.Warn("jobs: skipped missed slots", "schedule", c.Name, "missed", missed, "unrecorded", p.passed, "andMore", p.more)
-	}
-	written = len(p.skipped) + len(p.run)
-	slots := slotsAt(c, p.skipped, store.Slot{Skipped: "missed"})
-	held := false
-	if len(p.run) > 0 && c.Overlap != OverlapAllow {
-		live, err := tx.Schedules().CountLive(ctx, c.Name)
-		if err != nil {
-			return 0, 0, nil, err
-		}
-		switch {
-		case live > 0 && c.Overlap == OverlapSkip:
-			slots = append(slots, slotsAt(c, p.run, store.Slot{Skipped: "the one before it has not finished"})...)
-			p.run = nil
-		case live > 0 && c.Overlap == OverlapReplace:
-			if replaced, err = tx.Schedules().ReplaceLive(ctx, c.Name); err != nil {
-				return 0, 0, nil, err
-			}
-			held = true
-		default:
-			held = live > 0 || len(p.run) > 1
-		}
-	}
-	if err := tx.Schedules().InsertSlots(ctx, c, append(slots, slotsAt(c, p.run, store.Slot{Held: held})...)); err != nil {
-		return 0, 0, nil, err
-	}
-	last := c.NextUS
-	for _, at := range append(p.skipped, p.run...) {
-		last = max(last, at.UnixMicro())
-	}
-	ok, err := tx.Schedules().AdvanceSchedule(ctx, c, slotUS(p.next), last)
-	if err == nil && !ok {
-		err = errTaken
-	}
-	return len(p.run), written, replaced, err
-}
-
-// slotsAt returns a copy of slot for each due time.
-func slotsAt(c *store.Schedule, times []time.Time, slot store.Slot) (slots []store.Slot) {
-	for _, at := range times {
-		slot.DueUS, slot.RunUS = at.UnixMicro(), at.UnixMicro()
-		jitter := c.JitterUS
-		if c.DeadlineUS > 0 {
-			slot.DeadlineUS = slot.DueUS + c.DeadlineUS
-			timeToStart := min(c.DeadlineUS/2, time.Minute.Microseconds())
-			jitter = min(jitter, c.DeadlineUS-timeToStart)
-		}
-		if jitter > 0 {
-			slot.RunUS += rand.Int64N(jitter)
-		}
-		slots = append(slots, slot)
-	}
-	return slots
 }

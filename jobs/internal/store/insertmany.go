@@ -5,6 +5,7 @@ import (
 	"errors"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/nines-go/nines/internal/dialect"
 )
@@ -57,6 +58,7 @@ type bulkWriter struct {
 	wantIDs    bool
 	ids        []int64
 	duplicates map[int]bool
+	denied     bool // mayRewrite has returned false
 
 	// The statement that flush will send.
 	insert string
@@ -66,9 +68,14 @@ type bulkWriter struct {
 }
 
 func (w *bulkWriter) writeRun(ctx context.Context, run []NewJob) error {
-	// A job with an order key must keep its place, which resolveKeys cannot promise.
-	if j := &run[0]; j.UniqueKey != "" && (w.d != dialect.Postgres || j.WhileWaiting || j.UniquePeriod > 0 || j.OrderKey != "") {
-		return w.writeSingly(ctx, run)
+	if run[0].UniqueKey != "" {
+		shares, err := w.sharesKeys(ctx, run)
+		if err != nil {
+			return err
+		}
+		if !shares {
+			return w.writeSingly(ctx, run)
+		}
 	}
 	if err := w.prepareInsert(ctx, &run[0]); err != nil {
 		return err
@@ -105,8 +112,12 @@ func (w *bulkWriter) add(ctx context.Context, run []NewJob) error {
 			}
 		}
 		if j := &run[i]; w.keys.add(j) {
+			key := j.UniqueKey
+			if key != "" && w.d == dialect.MySQL {
+				key = placeholder(key, time.Now())
+			}
 			w.insert, w.tuples = insert, append(w.tuples, tuple)
-			w.args = append(append(w.args, r.args...), j.Kind, j.Args, orNull(j.UniqueKey))
+			w.args = append(append(w.args, r.args...), j.Kind, j.Args, orNull(key))
 		}
 	}
 	return nil
@@ -141,11 +152,13 @@ func (w *bulkWriter) writeArrays(ctx context.Context, run []NewJob) error {
 	return err
 }
 
-// write inserts n jobs. On MySQL and SQLite, a statement with a known number of rows gets evenly
-// spaced IDs.
+// write inserts n jobs.
 func (w *bulkWriter) write(ctx context.Context, query string, args []any, n int64) error {
 	rows := w.keys
-	w.keys = (keyedRows{})
+	w.keys = keyedRows{}
+	if len(rows.seen) > 0 && w.d == dialect.MySQL {
+		return w.writeViaPlaceholders(ctx, query, args, n, rows.jobs)
+	}
 	if len(rows.seen) > 0 {
 		return w.writeKeyed(ctx, query, args, rows.jobs)
 	}
@@ -158,9 +171,17 @@ func (w *bulkWriter) write(ctx context.Context, query string, args []any, n int6
 		w.ids = append(w.ids, ParseIDs(list)...)
 		return err
 	}
+	ids, err := w.insertSpaced(ctx, query, args, n)
+	w.ids = append(w.ids, ids...)
+	return err
+}
+
+// insertSpaced inserts n jobs on MySQL or SQLite and returns their IDs. There, a statement with a
+// known number of rows gets evenly spaced IDs.
+func (w *bulkWriter) insertSpaced(ctx context.Context, query string, args []any, n int64) (ids []int64, err error) {
 	res, err := w.on.ExecContext(ctx, w.Expand(query), args...)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	id, err := res.LastInsertId()
 	step := int64(1)
@@ -170,7 +191,7 @@ func (w *bulkWriter) write(ctx context.Context, query string, args []any, n int6
 		err = w.one(ctx, `SELECT @@auto_increment_increment`, nil, &step)
 	}
 	for i := range n {
-		w.ids = append(w.ids, id+i*step)
+		ids = append(ids, id+i*step)
 	}
-	return err
+	return ids, err
 }

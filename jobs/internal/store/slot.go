@@ -4,6 +4,8 @@ import (
 	"context"
 	"slices"
 	"strings"
+
+	"github.com/nines-go/nines/internal/dialect"
 )
 
 const scheduleIsDue = ` WHERE paused=0 AND next_us<={now}`
@@ -42,50 +44,129 @@ func (s Schedules) LockDueSchedules(ctx context.Context, name string, offset, li
 	return due, now, err
 }
 
-// CountLive returns the number of a schedule's jobs that have not finished.
-func (s Schedules) CountLive(ctx context.Context, name string) (n int, err error) {
-	err = s.one(ctx, `SELECT count(*) FROM nines_jobs WHERE {live_of}=? AND state<{done}`, []any{name}, &n)
-	return n, err
+// WithLiveJobs returns those of the named schedules that have a job that has not finished.
+func (s Schedules) WithLiveJobs(ctx context.Context, names []string) ([]string, error) {
+	if len(names) == 0 {
+		return nil, nil
+	}
+	from, args := s.liveJobsOf(names)
+	return collect(ctx, s, column[string], `SELECT DISTINCT {live_of}`+from, args...)
 }
 
-// AdvanceSchedule moves a schedule's due time if it has not moved since c was read.
-func (s Schedules) AdvanceSchedule(ctx context.Context, c *Schedule, next, last int64) (bool, error) {
-	n, err := s.exec(ctx, `UPDATE nines_job_schedules SET next_us=?, last_us=? WHERE name=? AND next_us=?`,
-		next, last, c.Name, c.NextUS)
-	return n == 1, err
+// liveJobsOf returns a FROM and WHERE clause for the unfinished jobs of schedules. PostgreSQL does not
+// infer from an array that the partial index applies, so the clause repeats its condition.
+func (s Schedules) liveJobsOf(names []string) (string, []any) {
+	var args []any
+	for _, name := range names {
+		args = append(args, name)
+	}
+	among := ` IN (` + marks(len(args)) + `)`
+	if s.d == dialect.Postgres {
+		among, args = `=ANY(CAST(? AS text[]))`, columnArrays(args, 1)
+	}
+	return ` FROM ` + s.using("live") + ` WHERE {live_of}` + among + ` AND {live_of} IS NOT NULL AND state<{done}`, args
+}
+
+// An Advance moves the due time of a schedule to NextUS. LastUS is its newest slot.
+type Advance struct {
+	Schedule       *Schedule
+	NextUS, LastUS int64
+}
+
+// AdvanceSchedules moves the due times that have not moved since their schedules were read, and
+// reports whether that was all of them. The list must not be empty.
+func (s Schedules) AdvanceSchedules(ctx context.Context, all []Advance) (bool, error) {
+	build := s.advanceWithCases
+	if s.d == dialect.Postgres {
+		build = advanceWithArrays
+	}
+	query, args := build(all)
+	n, err := s.exec(ctx, query, args...)
+	return n == int64(len(all)), err
+}
+
+func advanceWithArrays(all []Advance) (string, []any) {
+	var values []any
+	for _, a := range all {
+		values = append(values, a.Schedule.Name, a.Schedule.NextUS, a.NextUS, a.LastUS)
+	}
+	rows, args := unnest(`text bigint bigint bigint`, values)
+	return `UPDATE nines_job_schedules s SET next_us=v.next_us, last_us=v.last_us
+		FROM ` + rows + ` AS v(name, old_us, next_us, last_us) WHERE s.name=v.name AND s.next_us=v.old_us`, args
+}
+
+func (s Schedules) advanceWithCases(all []Advance) (string, []any) {
+	var names []any
+	var old, next, last strings.Builder
+	for _, a := range all {
+		names = append(names, a.Schedule.Name)
+		old.WriteString(` WHEN ? THEN ` + number(a.Schedule.NextUS))
+		next.WriteString(` WHEN ? THEN ` + number(a.NextUS))
+		last.WriteString(` WHEN ? THEN ` + number(a.LastUS))
+	}
+	// MySQL would wait for the rows of other schedulers if it scanned a small table.
+	query := `UPDATE nines_job_schedules` + s.ifMySQL(` FORCE INDEX (PRIMARY)`, ``) + `
+		SET next_us=CASE name` + next.String() + ` END, last_us=CASE name` + last.String() + ` END
+		WHERE name IN (` + marks(len(names)) + `) AND next_us=CASE name` + old.String() + ` END`
+	return query, slices.Concat(names, names, names, names)
 }
 
 // Slot is one due time of a schedule.
 type Slot struct {
+	Schedule *Schedule
+
 	DueUS, RunUS, DeadlineUS int64
 
 	Skipped string // why the slot does not run, if it does not
 	Held    bool   // it waits for the schedule's older jobs
 }
 
-// InsertSlots inserts the jobs of slots in order, except those that exist.
-func (s Schedules) InsertSlots(ctx context.Context, c *Schedule, slots []Slot) error {
-	for chunk := range slices.Chunk(slots, 1+(1<<20)/(len(c.Args)+4096)) { // about 1 MiB or 250 rows
+// A statement inserts slots until it has maxSlotBytes. Each counts with its arguments and
+// slotOverhead, which limits a statement to about 250 rows.
+const maxSlotBytes, slotOverhead = 1 << 20, 4 << 10
+
+// These are the columns of Slot.values, and their types on PostgreSQL.
+const (
+	slotColumns = `kind, queue, schedule, limit_key, args, outcome, error,
+		priority, max_attempts, limit_max, state, held, due_us, run_us, deadline_us, done_us`
+	slotTypes = `text text text text text text text
+		int int int int int bigint bigint bigint bigint`
+)
+
+func (slot Slot) values(now int64) []any {
+	c := slot.Schedule
+	state, outcome, done, hold := Scheduled, OutPending, int64(0), NoHold
+	switch {
+	case slot.Skipped != "":
+		state, outcome, done = Done, OutSkipped, now
+	case slot.Held:
+		hold = ForSlot
+	case c.LimitKey == "" && slot.RunUS <= now:
+		state = Ready
+	}
+	return []any{c.Kind, c.Queue, c.Name, orNull(c.LimitKey), c.Args, outcome, slot.Skipped,
+		c.Priority, c.MaxAttempts, c.LimitMax, int(state), int(hold), slot.DueUS, slot.RunUS, slot.DeadlineUS, done}
+}
+
+// InsertSlots inserts the jobs of slots in order, except those that exist. now is the database's time
+// when their schedules were read.
+func (s Schedules) InsertSlots(ctx context.Context, slots []Slot, now int64) error {
+	for len(slots) > 0 {
 		var tuples []string
 		var args []any
-		for _, slot := range chunk {
-			state, outcome, done, hold := `{scheduled}`, OutPending, `0`, NoHold
-			switch {
-			case slot.Skipped != "":
-				state, outcome, done = `{done}`, OutSkipped, `{now}`
-			case slot.Held:
-				hold = ForSlot
-			case c.LimitKey == "":
-				state = strings.Replace(readyIfDue, `?`, number(slot.RunUS), 1)
-			}
-			tuples = append(tuples, `(`+marks(14)+`,`+state+`,`+done+`,`+blankValues+`)`)
-			args = append(args, c.Kind, c.Queue, outcome, c.Priority, slot.RunUS, slot.DeadlineUS, c.MaxAttempts, c.Name,
-				slot.DueUS, int(hold), orNull(c.LimitKey), c.LimitMax, c.Args, slot.Skipped)
+		for size := 0; len(slots) > 0 && size < maxSlotBytes; slots = slots[1:] {
+			size += len(slots[0].Schedule.Args) + slotOverhead
+			values := slots[0].values(now)
+			tuples = append(tuples, `(`+marks(len(values))+`, `+blankValues+`)`)
+			args = append(args, values...)
 		}
-		err := s.run(ctx, `INSERT INTO nines_jobs (kind, queue, outcome, priority, run_us, deadline_us,
-			max_attempts, schedule, due_us, held, limit_key, limit_max, args, error, state, done_us, `+
-			blankColumns+`) VALUES `+strings.Join(tuples, ",")+s.ifMySQL(` ON DUPLICATE KEY UPDATE id=id`,
-			` ON CONFLICT (schedule, due_us) WHERE schedule IS NOT NULL DO NOTHING`), args...)
+		rows := `VALUES ` + strings.Join(tuples, ",")
+		if s.d == dialect.Postgres {
+			rows, args = unnest(slotTypes, args)
+			rows = `SELECT *, ` + blankValues + ` FROM ` + rows
+		}
+		err := s.run(ctx, `INSERT INTO nines_jobs (`+slotColumns+`, `+blankColumns+`) `+rows+
+			s.ifMySQL(` ON DUPLICATE KEY UPDATE id=id`, ` ON CONFLICT (schedule, due_us) WHERE schedule IS NOT NULL DO NOTHING`), args...)
 		if err != nil {
 			return err
 		}
@@ -93,14 +174,18 @@ func (s Schedules) InsertSlots(ctx context.Context, c *Schedule, slots []Slot) e
 	return nil
 }
 
-// ReplaceLive cancels the live jobs of a schedule and returns those that are running. It skips a
+// ReplaceLive cancels the live jobs of schedules and returns those that are running. It skips a
 // waiting job whose row is locked, and the new slot waits for that job.
-func (s Schedules) ReplaceLive(ctx context.Context, name string) (running []int64, err error) {
-	ids, err := s.ids(ctx, `SELECT id FROM nines_jobs WHERE {live_of}=? AND state<{done} ORDER BY id`, name)
+func (s Schedules) ReplaceLive(ctx context.Context, names []string) (running []int64, err error) {
+	if len(names) == 0 {
+		return nil, nil
+	}
+	from, args := s.liveJobsOf(names)
+	ids, err := s.ids(ctx, `SELECT id`+from, args...)
 	if err != nil {
 		return nil, err
 	}
-	free, locked, err := s.lockFree(ctx, ids, nil)
+	free, locked, err := s.lockFree(ctx, distinct(ids), nil)
 	if err == nil {
 		running, err = s.Control().cancel(ctx, free, "replaced by a newer slot", ``)
 	}

@@ -204,15 +204,51 @@ func flag(on bool) int {
 	return 0
 }
 
+// unnest returns a PostgreSQL table expression and its arguments. values holds one row after another,
+// whose columns have the types in a list separated by spaces. The text is the same for any number of
+// rows, because pgx keeps a prepared statement on the server for each text.
+func unnest(types string, values []any) (string, []any) {
+	var casts []string
+	for name := range strings.FieldsSeq(types) {
+		casts = append(casts, `CAST(? AS `+name+`[])`)
+	}
+	return `unnest(` + strings.Join(casts, ", ") + `)`, columnArrays(values, len(casts))
+}
+
+// columnArrays turns one or more rows of the given width into a PostgreSQL array for each column.
+func columnArrays(values []any, width int) (arrays []any) {
+	for first := range width {
+		var array textArray
+		for i := first; i < len(values); i += width {
+			if values[i] == nil {
+				array.addNull()
+			} else {
+				array.add(fmt.Sprint(values[i]))
+			}
+		}
+		arrays = append(arrays, array.end())
+	}
+	return arrays
+}
+
 // textArray builds the text form of a PostgreSQL array, which every driver accepts.
 type textArray struct{ b strings.Builder }
 
-func (a *textArray) add(text string) {
+func (a *textArray) separate() {
 	if a.b.Len() == 0 {
 		a.b.WriteByte('{')
 	} else {
 		a.b.WriteByte(',')
 	}
+}
+
+func (a *textArray) addNull() {
+	a.separate()
+	a.b.WriteString("NULL")
+}
+
+func (a *textArray) add(text string) {
+	a.separate()
 	a.b.WriteByte('"')
 	_, _ = arrayEscapes.WriteString(&a.b, text)
 	a.b.WriteByte('"')

@@ -33,7 +33,7 @@
 // # Statements
 //
 // One goroutine makes all inserts, polls and deletes (exchange.go), for all channels together.
-// Heartbeats wait for up to IdleInterval at either end. Urgent data is inserted at once, and makes
+// Heartbeats wait for one or two polls at either end. Urgent data is inserted at once, and makes
 // both ends poll quickly for a while, unless PostgreSQL can notify them. A busy database delays each
 // hop by a few statements, so a statement takes one round trip unless it carries much data.
 //

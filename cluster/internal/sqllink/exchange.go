@@ -24,8 +24,8 @@ const (
 	maxCarriedRows = 4
 	deleteInterval = 4 * time.Second
 	// maxIdleBytes is the number of bytes read above which they are deleted every second, unless the
-	// database is slow.
-	maxIdleBytes = 2 << 10
+	// database is slow. The heartbeats of five nodes take about two seconds to reach it.
+	maxIdleBytes = 4 << 10
 	// busyInterval separates urgent inserts, and polls under traffic.
 	busyInterval = 3 * time.Millisecond
 	// maxRest limits the pause after a slow poll that has found nothing.

@@ -18,8 +18,9 @@ func (x *exchanger) schedule(now time.Time) (insertAt, pollAt time.Time) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	// A fallback must respond sooner, because its silence can confirm a death.
-	pushed := e.cfg.Portless && e.idleInterval == IdleInterval && e.pushedLocked(now) &&
+	quiet := e.cfg.Portless && e.idleInterval == IdleInterval &&
 		now.Sub(e.bulkAt) >= bulkTime && now.Sub(x.active) >= rampTime
+	pushed := quiet && e.pushedLocked(now)
 	pollAt = x.nextPollLocked(pushed)
 	due, urgent, wrote := len(e.lastRows) > 0, false, x.inserted
 	for _, c := range e.channels {
@@ -36,6 +37,9 @@ func (x *exchanger) schedule(now time.Time) (insertAt, pollAt time.Time) {
 	case !urgent && pushed:
 		pollAt = earlier(pollAt, wrote.Add(heartbeatInterval))
 		return pollAt, pollAt
+	case !urgent && quiet && e.timeFor(1) < slowPace:
+		// Every second poll is often enough for heartbeats, unless slow statements delay them further.
+		return later(wrote.Add(heartbeatInterval-IdleInterval), pollAt), pollAt
 	case !urgent: // with the next poll
 		return later(x.inserted.Add(e.idleInterval/2), pollAt), pollAt
 	case x.short:

@@ -22,7 +22,7 @@ func TestIdleNodesAreGreenAndQuiet(t *testing.T) {
 		time.Sleep(3 * time.Second)
 		before := nodes[0].Stats()
 		time.Sleep(5 * time.Second)
-		require.LessOrEqual(g.t, nodes[0].Stats().SQLStatements-before.SQLStatements, uint64(5*30))
+		require.LessOrEqual(g.t, nodes[0].Stats().SQLStatements-before.SQLStatements, uint64(5*17))
 		require.Less(g.t, number(g.t, db, `SELECT count(*) FROM nines_links`), int64(200))
 		for _, n := range nodes {
 			require.Empty(g.t, n.Status().Reasons)

@@ -8,6 +8,7 @@ import (
 	"runtime"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/redis/go-redis/v9"
@@ -30,7 +31,8 @@ const (
 type batcher struct {
 	*servers
 	writes recentWrites
-	fenced bool // Open has found that scripts may not call INFO; see createFence
+	fenced bool        // Open has found that scripts may not call INFO; see createFence
+	full   atomic.Bool // a server has been full since the last round of trimIfFull
 
 	mu    sync.Mutex
 	lanes map[laneKey]*lane
@@ -210,6 +212,9 @@ func (b *batcher) evaluate(ctx context.Context, key laneKey, batch []*request) e
 		}
 		if server, ok := element[string](call.Val(), perCall); ok {
 			b.writes.note(write{key.master, server, r.keys[0].(string)}, key.op.stores, now)
+		}
+		if r.err != nil && redis.HasErrorPrefix(r.err, "OOM") {
+			b.full.Store(true)
 		}
 		if first == nil {
 			first = r.err

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -104,6 +105,7 @@ func Open(ctx context.Context, cfg Config) (*Broker, error) {
 	b.checkPolicy(ctx)
 	s.every(checkInterval, b.checkPolicy)
 	s.every(auditInterval, b.requests.audit)
+	s.every(trimInterval, b.trimIfFull)
 	s.every(repairInterval, b.channels.repair)
 	s.every(cfg.TTL/4, b.channels.keepLogs)
 	if s.cluster != nil {
@@ -143,10 +145,16 @@ func (b *Broker) Close() error {
 func (b *Broker) Check(context.Context) error { return *b.warning.Load() }
 
 // checkPolicy reads INFO, because hosted services often disable CONFIG. All keys of a Broker
-// expire, so the volatile policies evict them too.
+// expire, so the volatile policies evict them too. It also notes a server that has no room for the
+// largest message, because a hub that only follows topics gets no refusal.
 func (b *Broker) checkPolicy(ctx context.Context) {
 	check := func(ctx context.Context, master *redis.Client) error {
 		info := master.InfoMap(ctx, "memory").Val()["Memory"] // Requests report an unreachable server.
+		used, _ := strconv.ParseInt(info["used_memory"], 10, 64)
+		limit, _ := strconv.ParseInt(info["maxmemory"], 10, 64)
+		if limit > 0 && used+int64(b.MaxData()) > limit {
+			b.requests.full.Store(true)
+		}
 		if policy := info["maxmemory_policy"]; info["maxmemory"] != "0" && strings.Contains(policy, "-") {
 			return evictionError(policy)
 		}

@@ -43,6 +43,16 @@ func (r *recentWrites) note(w write, stored bool, now time.Time) {
 	}
 }
 
+// keys returns the logs of the remembered writes, possibly with repeats.
+func (r *recentWrites) keys() (keys []string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for w := range r.last {
+		keys = append(keys, w.key)
+	}
+	return keys
+}
+
 // due returns copies of last and servers. They can be large, so it does that only once in
 // checkInterval unless a server has changed within that time.
 func (r *recentWrites) due(now time.Time) (map[write]time.Time, map[*redis.Client]string) {

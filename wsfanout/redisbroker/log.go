@@ -36,6 +36,7 @@ var (
 	opPeek     = &operation{"read", evenIfFull, false} // must not wait behind the read of a large log
 	opLast     = &operation{"last", evenIfFull, false}
 	opDoubt    = &operation{"doubt", evenIfFull, false}
+	opTrim     = &operation{"trim", evenIfFull, false}
 	opTrial    = &operation{"trial", evenIfFull, false}
 	opSend     = &operation{}
 	opProbe    = &operation{script: redis.NewScript(`#!lua flags=allow-oom

@@ -243,6 +243,18 @@ function operations.doubt()
   return 1
 end
 
+-- Key: the log. It opens only a log that has expired entries, because opening one creates it or
+-- extends its life.
+function operations.trim()
+  local oldest = sub(call('LINDEX', key, '0') or '', 165)
+  if oldest ~= '' and select(3, decode(GROUP, oldest)) <= now and call('LLEN', key) > 2 then
+    open()
+    enforce()
+  end
+  k = k + 1
+  return 1
+end
+
 -- Keys: a log and an ID, on which it uses every command, and which it then removes.
 function operations.trial()
   push(KEYS[k + 1], 60000, '')
@@ -254,10 +266,12 @@ function operations.trial()
   return 1
 end
 
-local operation, replies = operations[ARGV[1]], {}
+local operation, replies, opens = operations[ARGV[1]], {}, ARGV[1] ~= 'trim'
 while KEYS[k] do
   key = KEYS[k]
-  open()
+  if opens then
+    open()
+  end
   replies[#replies + 1] = operation()
 end
 replies[#replies + 1] = server

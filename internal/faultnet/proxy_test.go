@@ -67,3 +67,40 @@ func TestClosedProxyEndsBothSidesDuringACut(t *testing.T) {
 	require.ErrorIs(t, readByte(client, timing.Timeout), io.EOF)
 	require.ErrorIs(t, readByte(server, timing.Timeout), io.EOF)
 }
+
+func TestSilencedProxyForwardsOnlyNewConnections(t *testing.T) {
+	p, client, server := proxied(t)
+	p.Silence()
+	require.ErrorIs(t, readByte(server, timing.Timeout), io.EOF)
+	require.ErrorIs(t, readByte(client, 50*time.Millisecond), os.ErrDeadlineExceeded)
+
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	require.NoError(t, err)
+	defer l.Close()
+	p.SetTarget(l.Addr().String())
+	second, err := net.Dial("tcp", p.Addr())
+	require.NoError(t, err)
+	defer second.Close()
+	server, err = l.Accept()
+	require.NoError(t, err)
+	defer server.Close()
+	_, err = server.Write([]byte("x"))
+	require.NoError(t, err)
+	require.NoError(t, readByte(second, timing.Timeout))
+
+	p.Disconnect()
+	for _, c := range []net.Conn{client, second, server} {
+		require.ErrorIs(t, readByte(c, timing.Timeout), io.EOF)
+	}
+}
+
+func TestProxyDelaysData(t *testing.T) {
+	const delay = 20 * time.Millisecond
+	p, client, server := proxied(t)
+	p.SetDelay(delay)
+	began := time.Now()
+	_, err := server.Write([]byte("x"))
+	require.NoError(t, err)
+	require.NoError(t, readByte(client, timing.Timeout))
+	require.GreaterOrEqual(t, time.Since(began), delay)
+}

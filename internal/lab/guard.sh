@@ -28,4 +28,7 @@ done
 for f in "$1"/*/*/postmaster.pid; do
 	[ -f "$f" ] && ipcrm -m "$(sed -n '7s/.* //p' "$f")"
 done
+for f in "$1"/*/*/own-disk; do
+	[ -f "$f" ] && umount -l "${f%/*}"
+done
 rm -rf "$1"

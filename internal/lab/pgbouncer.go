@@ -23,6 +23,12 @@ type Bouncer struct {
 // Any further loopback ports, such as those of proxies, are numbered after the servers of c.
 func PgBouncer(t testing.TB, c *PostgresCluster, ports ...int) *Bouncer {
 	t.Helper()
+	return PgBouncerAs(t, c, "app", ports...)
+}
+
+// PgBouncerAs is like PgBouncer, but logs in to the servers as the given user.
+func PgBouncerAs(t testing.TB, c *PostgresCluster, user string, ports ...int) *Bouncer {
+	t.Helper()
 	Need(t, "PgBouncer", bouncerMissing())
 	dir, err := folder("bouncer")
 	if err != nil {
@@ -44,10 +50,10 @@ func PgBouncer(t testing.TB, c *PostgresCluster, ports ...int) *Bouncer {
 		var conf strings.Builder
 		fmt.Fprintln(&conf, "[databases]")
 		for i, n := range c.nodes {
-			fmt.Fprintf(&conf, "app%d = host=127.0.0.1 port=%d dbname=app user=app\n", i, n.port)
+			fmt.Fprintf(&conf, "app%d = host=127.0.0.1 port=%d dbname=app user=%s\n", i, n.port, user)
 		}
 		for i, port := range ports {
-			fmt.Fprintf(&conf, "app%d = host=127.0.0.1 port=%d dbname=app user=app\n", c.Len()+i, port)
+			fmt.Fprintf(&conf, "app%d = host=127.0.0.1 port=%d dbname=app user=%s\n", c.Len()+i, port, user)
 		}
 		fmt.Fprintf(&conf, "[pgbouncer]\nlisten_addr = 127.0.0.1\nlisten_port = %d\nunix_socket_dir =\nauth_type = any\npool_mode = transaction\n"+
 			"default_pool_size = 20\nmax_client_conn = 1000\nserver_login_retry = 1\nignore_startup_parameters = extra_float_digits\n", port)
@@ -75,6 +81,9 @@ func PgBouncer(t testing.TB, c *PostgresCluster, ports ...int) *Bouncer {
 	}
 	return b
 }
+
+// Addr is the host:port on which the pooler listens.
+func (b *Bouncer) Addr() string { return b.addr() }
 
 // DSN is the data source that reaches server i through the pooler, for lib/pq and pgx.
 func (b *Bouncer) DSN(i int) string {

@@ -150,6 +150,9 @@ func (c *PostgresCluster) URL(i int) string {
 // Addr is the host:port on which server i listens.
 func (c *PostgresCluster) Addr(i int) string { return c.nodes[i].addr() }
 
+// Program is the path of a program of the servers' version, such as pg_dump.
+func (c *PostgresCluster) Program(name string) string { return c.nodes[0].install.Program(name) }
+
 // Pause stops every process of server i as if its machine had frozen: connections stay open and get
 // no response.
 func (c *PostgresCluster) Pause(i int) {

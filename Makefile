@@ -1,12 +1,15 @@
 # make test          install the test servers, then test the root module; RACE=1 adds the race detector
 # make test-all      make test and make test-system with the race detector, make check, cross-compilation
 # make test-stalls   make test and the integration tests, with each test stopped for 3 s in every 10 s
-# make test-system   nested modules and integration tests, then whole programs: browsers, proxies, upgrades, a short soak, the documentation
+# make test-system   nested modules and integration tests, then whole programs: browsers, proxies, upgrades, a short soak, one drill, the documentation
 # make test-engines  test on every supported server, and with the newest dependencies and Go release
 # make check         formatting, modules, linters, API compatibility
 # make bench         ours beside the limit and the peers, one run
 # make chaos         every test with its full count and its bounds in time: hours, or one of PACKAGES=./jobs
 # make soak          a cluster under faults, as root: SEED=1 FOR=10m DB=postgres|mysql LINKS=tcp|fallback|sql NODES=5 RATE=4 FAULTS=regexp
+# make drills        every part through every event, on every setup, as root: CELLS=regexp PARALLEL=4 SEED=1 RELEASE=current COMPARE=1
+# make drills-proof  the cells that must find the known faults of release 0.1.3
+# make drills-matrix merge the latest results of the drills into the picture in docs
 # make fuzz          every fuzz target for a minute
 
 export GOFLAGS ?=
@@ -14,6 +17,8 @@ export RACE ?=
 # A $ belongs to a pattern, so make must not expand it.
 override TESTFLAGS := $(value TESTFLAGS)
 export TESTFLAGS
+override CELLS := $(value CELLS)
+export CELLS
 STATICCHECK = honnef.co/go/tools/cmd/staticcheck@v0.8.2
 PACKAGES ?= ./...
 RUNS ?= 1
@@ -24,12 +29,15 @@ DB ?= postgres
 LINKS ?= tcp
 NODES ?= 5
 RATE ?= 4
+PARALLEL ?= 4
+RELEASE ?= current
+COMPARE ?= 1
 # By default, a process with the race detector sleeps for a second when it exits, and a race in a
 # child that a test kills goes unnoticed.
 export GORACE ?= atexit_sleep_ms=0 halt_on_error=1
 MODULES = $$(git ls-files '*/go.mod' | grep -v ^bench/ | xargs -n1 dirname)
 
-.PHONY: test test-all test-stalls test-system test-engines check check-platforms bench chaos soak fuzz setup setup-packages compile
+.PHONY: test test-all test-stalls test-system test-engines check check-platforms bench chaos soak drills drills-proof drills-matrix fuzz setup setup-packages compile
 
 setup:
 	./scripts/setup
@@ -91,6 +99,19 @@ soak: setup
 	@rm -rf '$(soak_dir)' && go test -c -trimpath -o '$(soak_dir)/soak.test' ./examples/chat/internal/soak
 	@cd examples/chat/internal/soak && CI=true '$(soak_dir)/soak.test' -test.v -out '$(soak_dir)' \
 		-seed $(SEED) -for $(FOR) -db $(DB) -links $(LINKS) -nodes $(NODES) -rate $(RATE) -faults '$(FAULTS)'
+
+# Without a package as its argument, go test prints each verdict at once. Debian has PgBouncer in /usr/sbin.
+run_drills = CI=true PATH="$$PATH:/usr/sbin" go -C internal/drills test -trimpath -vet=off -timeout=3h \
+	-parallel=$(PARALLEL) -seed=$(SEED) -out='$(CURDIR)/.cache/drills'
+
+drills: setup
+	@$(run_drills) -run='^TestDrills$$' -cells="$$CELLS" -release=$(RELEASE) -compare=$(COMPARE)
+
+drills-proof: setup
+	@$(run_drills) -run='^TestKnownFaultsAreFound$$' -proof
+
+drills-matrix:
+	@$(run_drills) -run='^TestMatrixIsCurrent$$' -update
 
 fuzz:
 	./scripts/fuzz $(FUZZTIME)

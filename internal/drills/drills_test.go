@@ -1,0 +1,157 @@
+package drills
+
+import (
+	"encoding/json"
+	"flag"
+	"fmt"
+	"io"
+	"log"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/go-sql-driver/mysql"
+	"github.com/stretchr/testify/require"
+
+	"github.com/nines-go/nines/internal/drills/laws"
+	"github.com/nines-go/nines/internal/drills/matrix"
+	"github.com/nines-go/nines/internal/lab"
+)
+
+// The flag -parallel of go test sets how many cells run at once.
+var (
+	pattern = flag.String("cells", `^pq/full-pool\+stall-4s$`, "a pattern for the cells, whose names are setup/event")
+	seed    = flag.Uint64("seed", 1, "chooses the pairs of events")
+	version = flag.String("release", current, "the library's version: current, previous or a release's commit")
+	compare = flag.Bool("compare", false, "repeat each failed cell on the previous release")
+	out     = flag.String("out", "", "the directory for logs, histories and results; by default a temporary one")
+)
+
+func TestMain(m *testing.M) {
+	_ = mysql.SetLogger(log.New(io.Discard, "", 0)) // The events break the rig's connections too.
+	m.Run()
+}
+
+// A cell is one entry of the matrix.
+type cell struct {
+	setup setup
+	event event
+}
+
+func (c cell) name() string { return c.setup.name + "/" + c.event.name }
+
+func groupsWithPairs() []eventGroup {
+	return append(slices.Clone(eventGroups), eventGroup{fmt.Sprint("Pairs of seed ", *seed), pairs(*seed)})
+}
+
+func allCells() (cells []cell) {
+	for _, group := range groupsWithPairs() {
+		for _, e := range group.events {
+			for _, s := range setups {
+				if s.gets(e) {
+					cells = append(cells, cell{s, e})
+				}
+			}
+		}
+	}
+	return cells
+}
+
+func TestDrills(t *testing.T) {
+	lab.Need(t, "database servers", nil)
+	selected, err := regexp.Compile(*pattern)
+	require.NoError(t, err, "CELLS must be a regular expression")
+	cells := slices.DeleteFunc(allCells(), func(c cell) bool { return !selected.MatchString(c.name()) })
+	if len(cells) == 0 {
+		t.Fatalf("no cell of seed %d matches %q: use names from docs/reliability.md, such as mysql/dump", *seed, *pattern)
+	}
+	fmt.Printf("%d cells, seed %d\n", len(cells), *seed)
+	b := &builder{dir: t.TempDir()}
+	for _, c := range cells {
+		t.Run(c.name(), func(t *testing.T) {
+			t.Parallel()
+			o := c.run(t, b, *version)
+			fmt.Printf("%-40s %s\n", c.name(), o.summary())
+			if len(o.violations) == 0 {
+				return
+			}
+			t.Errorf("\n%s\nLogs: %s\nRepeat: make drills SEED=%d RELEASE=%s CELLS='^%s$'",
+				o.report(), o.dir, *seed, *version, regexp.QuoteMeta(c.name()))
+			if *compare && *version == current {
+				t.Logf("On the previous release: %s", c.run(t, b, previous).summary())
+			}
+		})
+	}
+}
+
+// An outcome is the result of one run of a cell.
+type outcome struct {
+	dir        string
+	history    *laws.History // nil if the cell could not be run
+	violations []laws.Violation
+}
+
+// run runs the cell in a subtest, at whose end its servers stop. It replaces the cell's files.
+func (c cell) run(t *testing.T, b *builder, version string) (o outcome) {
+	o.dir = filepath.Join(*out, version, c.name())
+	if *out == "" {
+		o.dir = t.TempDir()
+	}
+	require.NoError(t, os.RemoveAll(o.dir))
+	require.NoError(t, os.MkdirAll(o.dir, 0o755))
+	t.Run(version, func(t *testing.T) {
+		r := &rig{t: t, setup: c.setup, builder: b, dir: o.dir, version: version}
+		o.history = r.run(c.event)
+	})
+	var result matrix.Result
+	if o.history != nil {
+		o.violations = o.history.Judge()
+		result = matrix.NewResult(o.broken(), o.history.Stalls())
+		writeJSON(t, filepath.Join(o.dir, "history.json"), o.history)
+		require.NoError(t, os.WriteFile(filepath.Join(o.dir, "report.txt"), []byte(o.report()), 0o644))
+	}
+	writeJSON(t, filepath.Join(o.dir, "result.json"), result)
+	return o
+}
+
+func (o outcome) broken() (names []string) {
+	for _, v := range o.violations {
+		names = append(names, v.Law)
+	}
+	return slices.Compact(names)
+}
+
+func (o outcome) summary() string {
+	switch {
+	case o.history == nil:
+		return "could not be run"
+	case len(o.violations) > 0:
+		return "FAILED: " + strings.Join(o.broken(), ", ")
+	}
+	return fmt.Sprintf("passed in %.0f s", o.history.End.Seconds())
+}
+
+// report returns the first violations of each law, and the timeline.
+func (o outcome) report() string {
+	const maxPerLaw = 12
+	var text strings.Builder
+	count := map[string]int{}
+	for _, v := range o.violations {
+		count[v.Law]++
+		if count[v.Law] <= maxPerLaw {
+			fmt.Fprintln(&text, v)
+		} else if count[v.Law] == maxPerLaw+1 {
+			fmt.Fprintf(&text, "%s: further violations are left out\n", v.Law)
+		}
+	}
+	return text.String() + "\n" + o.history.Timeline()
+}
+
+func writeJSON(t *testing.T, path string, value any) {
+	text, err := json.Marshal(value)
+	require.NoError(t, err)
+	require.NoError(t, os.WriteFile(path, text, 0o644))
+}

@@ -1,0 +1,156 @@
+package drills
+
+import (
+	"math/rand/v2"
+	"slices"
+	"time"
+
+	"github.com/nines-go/nines/internal/drills/laws"
+)
+
+// An event is something that happens to a running cluster.
+type event struct {
+	name string
+	// run begins the event, calls hold, and ends the event. hold waits for length, or runs the second
+	// event of a pair.
+	run    func(r *rig, hold func())
+	length time.Duration
+
+	prepare  func(r *rig) // runs before the nodes start; may be nil
+	standbys int
+	special  bool // it needs a server that the plain setups lack
+}
+
+const (
+	brief  = 4 * time.Second  // outlasts a lease
+	medium = 10 * time.Second // outlasts the timeout of a background statement
+	long   = 20 * time.Second // outlasts laws.Bound, so the checks must report it
+)
+
+// An eventGroup is a section of the matrix.
+type eventGroup struct {
+	title  string
+	events []event
+}
+
+var eventGroups = []eventGroup{
+	{"Maintenance", []event{
+		{name: "dump", run: defaultDump, length: long},
+		{name: "documented-dump", run: documentedDump, length: brief},
+		{name: "restore", run: restore},
+		{name: "export", run: export, length: medium},
+		{name: "read-lock", run: readLock, length: long},
+		{name: "alter", run: alterJobTable, length: long},
+		{name: "vacuum", run: vacuum},
+		{name: "read-only", run: readOnly, length: long},
+		{name: "password", run: changePassword, length: brief, prepare: requirePassword},
+	}},
+	{"Connections", []event{
+		{name: "idle-timeout", run: idleTimeout, length: long, prepare: setIdleTimeout},
+		{name: "short-lifetime", run: shortLifetime, length: brief, prepare: setShortLifetime},
+		{name: "killed-sessions", run: killSessions, length: brief},
+		{name: "silence", run: silence, length: medium, prepare: setRequestTimeout},
+		{name: "full-server", run: fullServer, length: medium},
+		{name: "full-pooler", run: fullPooler, length: medium, special: true},
+		{name: "full-pool", run: fullPool, length: long},
+		{name: "slow-link", run: slowLink, length: medium},
+	}},
+	{"Servers", []event{
+		{name: "stall-4s", run: stall, length: brief},
+		{name: "stall-20s", run: stall, length: long},
+		{name: "restart", run: restart, length: brief},
+		{name: "switchover", run: switchover, standbys: 1},
+		{name: "full-disk", run: fullDisk, length: medium, prepare: useOwnDisk},
+		{name: "service-down", run: serviceDown, length: medium},
+		{name: "replica-stall", run: stallReplica, length: medium, special: true},
+		{name: "redis-restart", run: restartRedis, length: long, special: true},
+	}},
+	{"Nodes", []event{
+		{name: "kill", run: onLeader(kill), length: brief},
+		{name: "kill-in-fence", run: inFence(kill, rigTimeout), length: brief},
+		{name: "kill-in-mutex", run: inMutex(kill), length: brief},
+		{name: "freeze", run: onLeader(freeze), length: brief},
+		{name: "freeze-in-fence", run: inFence(freeze, 0), length: brief},
+		{name: "freeze-in-mutex", run: inMutex(freeze), length: brief},
+		{name: "cut", run: onLeader(cut), length: long},
+		// A takeover can succeed by the chance of which connection it gets.
+		{name: "cut-in-fence", run: repeated(3, inFence(cut, rigTimeout)), length: brief},
+		{name: "cut-in-mutex", run: inMutex(cut), length: brief},
+		{name: "deploy", run: rollTo(current), prepare: startOn(previous)},
+		{name: "rollback", run: rollTo(previous), prepare: startOn(current)},
+	}},
+}
+
+var (
+	// everything is what a fault ends if it breaks connections.
+	everything = slices.Concat(laws.Statements, laws.Calls)
+	// newWork is what a fault ends if it refuses writes or logins, but leaves sessions alone.
+	newWork = slices.Concat([]string{"queries", "order", "commit"}, laws.Calls)
+)
+
+func repeated(times int, run func(*rig, func())) func(*rig, func()) {
+	return func(r *rig, hold func()) {
+		run(r, hold)
+		for i := 1; i < times && r.settle() && !r.hasBroken(laws.Back); i++ {
+			run(r, hold)
+		}
+	}
+}
+
+func (r *rig) hasBroken(law string) bool {
+	return slices.ContainsFunc(r.snapshot().Judge(), func(v laws.Violation) bool { return v.Law == law })
+}
+
+// The second event of a pair happens during the first. These lists leave out the events that would
+// end the other one, as a restart ends a lock.
+var (
+	firstOfPair = []string{
+		"dump", "documented-dump", "read-lock", "alter", "read-only", "short-lifetime", "full-server",
+		"full-pool", "slow-link", "service-down",
+	}
+	secondOfPair = []string{"killed-sessions", "stall-4s", "freeze", "cut"}
+)
+
+// randomPairs is how many pairs the seed adds. Each runs on every plain setup.
+const randomPairs = 3
+
+func pairs(seed uint64) []event {
+	chosen := []event{pair("full-pool", "stall-4s")}
+	random := rand.New(rand.NewPCG(seed, 0))
+	for len(chosen) <= randomPairs {
+		next := pair(firstOfPair[random.IntN(len(firstOfPair))], secondOfPair[random.IntN(len(secondOfPair))])
+		if !slices.ContainsFunc(chosen, func(e event) bool { return e.name == next.name }) {
+			chosen = append(chosen, next)
+		}
+	}
+	return chosen
+}
+
+// pair combines two events. The first lasts until all that it does not block has recovered from the
+// second.
+func pair(firstName, secondName string) event {
+	const lead = 2 * time.Second // lets the first event take effect
+	first, second := eventNamed(firstName), eventNamed(secondName)
+	return event{
+		name: firstName + "+" + secondName, length: lead + brief, prepare: first.prepare,
+		run: func(r *rig, _ func()) {
+			first.run(r, func() {
+				r.wait(lead)
+				second.run(r, func() { r.wait(brief) })
+				r.wait(lead) // A lease from before the second event must not pass for a recovery.
+				r.settle()
+			})
+		},
+	}
+}
+
+func eventNamed(name string) event {
+	for _, group := range eventGroups {
+		for _, e := range group.events {
+			if e.name == name {
+				return e
+			}
+		}
+	}
+	panic("drills: there is no event " + name)
+}

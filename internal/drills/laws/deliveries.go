@@ -1,0 +1,76 @@
+package laws
+
+import (
+	"fmt"
+	"slices"
+	"time"
+)
+
+// A route is a way to publish, and the operation under which a subscriber records its messages.
+type route struct{ send, receive string }
+
+var routes = []route{{"publish", "messages"}, {"commit", "outbox"}}
+
+func topic(r Record) string {
+	if r.Op == "commit" || r.Op == "outbox" {
+		return "outbox"
+	}
+	return sender(r)
+}
+
+// gapSince reports whether a node's subscriber was told of an unfilled gap in the topic of a message,
+// after that was sent.
+func (h *History) gapSince(node string, message Record) bool {
+	return slices.ContainsFunc(h.Select("gap", node), func(gap Record) bool {
+		return gap.Name == topic(message) && gap.End >= message.Start
+	})
+}
+
+// judgeDeliveries requires that each subscriber gets a topic's messages once and in order, or is told
+// of a gap. A gap needs a worse fault than the stop of one node.
+func (h *History) judgeDeliveries(violate report) {
+	for _, route := range routes {
+		acknowledged := map[string]time.Duration{}
+		for _, r := range h.successes(route.send, "") {
+			acknowledged[r.Name] = r.End
+		}
+		for _, node := range h.Web {
+			seen, lastSent := map[string]bool{}, map[string]time.Duration{}
+			for _, r := range h.Select(route.receive, node) {
+				ack, known := acknowledged[r.Name]
+				late := known && ack < lastSent[topic(r)]
+				if (seen[r.Name] || late) && r.Start >= h.Start && !h.gapSince(node, r) {
+					violate(r.End, "message %s reached %s twice or out of order", r.Name, node)
+				}
+				seen[r.Name], lastSent[topic(r)] = true, max(lastSent[topic(r)], r.Start)
+			}
+		}
+	}
+	for _, gap := range h.Select("gap", "") {
+		divided := h.anyFault(func(f Fault) bool {
+			return f.Start <= gap.End && (slices.Contains(f.Blocks, "messages") || f.Stops && f.Node == "")
+		})
+		if gap.End >= h.Start && !divided {
+			violate(gap.End, "%s reported a gap in topic %s, although at most one node had failed: %s",
+				gap.Node, gap.Name, gap.Err)
+		}
+	}
+}
+
+func (h *History) undelivered(until time.Duration) (missing []Record) {
+	for _, route := range routes {
+		for _, node := range h.Web {
+			received := map[string]bool{}
+			for _, r := range h.Select(route.receive, node) {
+				received[r.Name] = true
+			}
+			for _, r := range h.successes(route.send, "") {
+				if h.Start <= r.Start && r.Start <= until && !received[r.Name] && !h.gapSince(node, r) {
+					r.Err = fmt.Sprintf("message %s of topic %s has not reached %s", r.Name, topic(r), node)
+					missing = append(missing, r)
+				}
+			}
+		}
+	}
+	return missing
+}

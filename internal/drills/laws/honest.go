@@ -1,0 +1,96 @@
+package laws
+
+import (
+	"maps"
+	"slices"
+	"strings"
+	"time"
+)
+
+// checkWindow is how long before Bound a failed check still counts as the report of a stall. The
+// checks are only sampled, and a sample can take seconds.
+const checkWindow = 3 * time.Second
+
+func (h *History) judgeHonest(violate report) {
+	for _, t := range h.tracks() {
+		stopped := func(f Fault) bool { return f.Stops && f.concerns(t.node) }
+		for _, s := range h.stalls(t, stopped) {
+			if s.length() > Bound && h.concealed(t, h.withDemand(t, s)) {
+				violate(s.from, "%v made no progress for %s, but the check %q passed",
+					t, seconds(s.length()), strings.Join(t.checks, " and "))
+			}
+		}
+	}
+	for _, r := range h.FailingChecks(0) {
+		violate(r.End, "the check %q on %s has not passed again: %s", r.Name, r.Node, r.Err)
+	}
+	for _, node := range h.Web {
+		h.judgeReadiness(node, violate)
+	}
+}
+
+// withDemand returns the part of a stall in which the operation had work.
+func (h *History) withDemand(t track, s span) span {
+	if t.demand == "" {
+		return s
+	}
+	for _, r := range h.successes(t.demand, "") {
+		local := r.Node == t.node
+		if t.op == "jobs" && !local || t.op == "messages" && local {
+			continue
+		}
+		if r.Start >= s.from {
+			return span{r.End, s.to}
+		}
+	}
+	return span{s.to, s.to}
+}
+
+// concealed reports whether the checks of a track kept passing once a stall had lasted for Bound.
+func (h *History) concealed(t track, s span) (passed bool) {
+	for _, r := range h.Select("check", t.node) {
+		if !slices.Contains(t.checks, r.Name) || r.End < s.from+Bound-checkWindow || r.End > s.to {
+			continue
+		}
+		if failed(r) {
+			return false
+		}
+		passed = passed || r.Start >= s.from+Bound
+	}
+	return passed
+}
+
+// FailingChecks returns the latest result of each check that has not passed since the given time and
+// the end of the last fault.
+func (h *History) FailingChecks(since time.Duration) (failing []Record) {
+	since = max(since, h.lastEnd())
+	latest, passed := map[string]Record{}, map[string]bool{}
+	for _, r := range h.Select("check", "") {
+		key := r.Node + " " + r.Name
+		if r.Start >= since {
+			latest[key], passed[key] = r, passed[key] || !failed(r)
+		}
+	}
+	for _, key := range slices.Sorted(maps.Keys(latest)) {
+		if !passed[key] {
+			failing = append(failing, latest[key])
+		}
+	}
+	return failing
+}
+
+// judgeReadiness requires that a load balancer, which acts on two failed probes in a row, keeps a web
+// node unless that node has had a fault of its own.
+func (h *History) judgeReadiness(node string, violate report) {
+	probes := h.Select("ready", node)
+	for i := 1; i < len(probes); i++ {
+		first, second := probes[i-1], probes[i]
+		own := h.anyFault(func(f Fault) bool {
+			return (f.Node == node || f.Node == "" && f.Stops) && f.overlaps(first.Start-Bound, second.End)
+		})
+		if failed(first) && failed(second) && first.Start >= h.Start && !own {
+			violate(first.End, "%s was unready without a fault of its own: %s", node, second.Err)
+			return
+		}
+	}
+}

@@ -1,0 +1,111 @@
+package laws
+
+import "fmt"
+
+// judgeSafe checks the guarantees of the package comments. No fault excuses a violation.
+func (h *History) judgeSafe(violate report) {
+	for _, r := range h.Records {
+		if r.Wrong != "" {
+			violate(r.End, "%s on %s: %s", r.Op, r.Node, r.Wrong)
+		}
+	}
+	h.judgeLedger(violate)
+	h.judgeReads(violate)
+	h.judgeOnce(violate)
+	h.judgeDeliveries(violate)
+	if h.Stuck() {
+		return // That breaks the second law, and the work that still waits is not known to be lost.
+	}
+	for _, r := range h.Unfinished() {
+		violate(r.End, "%s", r.Err)
+	}
+}
+
+// judgeLedger requires that effects happen once, that acknowledged ones last, and that terms do not
+// interleave.
+func (h *History) judgeLedger(violate report) {
+	rows, terms := map[Row]bool{}, map[string]int64{}
+	for _, row := range h.Ledger {
+		key := Row{Kind: row.Kind, Name: row.Name}
+		// database/sql itself repeats a plain statement if the driver reports a bad connection.
+		if rows[key] && (row.Kind != "queries" || h.Spares("queries", sender(Record{Name: row.Name}), 0, h.End)) {
+			violate(h.End, "%s %s took effect twice", row.Kind, row.Name)
+		}
+		if last := terms[row.Kind]; row.Term < last || row.Kind == "mutex" && row.Term == last {
+			violate(h.End, "%s %s was written with term %d after term %d", row.Kind, row.Name, row.Term, last)
+		}
+		rows[key], terms[row.Kind] = true, max(terms[row.Kind], row.Term)
+	}
+	for _, op := range []string{"queries", "commit", "jobs", "schedule", "fenced", "mutex"} {
+		for _, r := range h.successes(op, "") {
+			if !rows[Row{Kind: op, Name: r.Name}] {
+				violate(r.End, "%s %s was acknowledged, but its row is missing", op, r.Name)
+			}
+		}
+	}
+	for _, r := range h.Select("outbox", "") {
+		if !rows[Row{Kind: "commit", Name: r.Name}] {
+			violate(r.End, "message %s reached %s, but was never committed", r.Name, r.Node)
+		}
+	}
+}
+
+// judgeReads requires that no call sees a term, value or cache entry that was outdated when it began.
+func (h *History) judgeReads(violate report) {
+	for _, rule := range []struct {
+		read, write, text string
+		floor             func(write Record) int64
+	}{
+		{"leader", "leader", "led after a later leader had begun", func(w Record) int64 { return w.Value }},
+		{"lookup", "cache", "returned an invalidated entry", func(w Record) int64 { return int64(w.Start) }},
+		{"values", "values", "read an outdated value", func(w Record) int64 {
+			if w.Name == "swapped" {
+				return w.Value + 1
+			}
+			return w.Value
+		}},
+	} {
+		writes := h.successes(rule.write, "")
+		for _, read := range h.successes(rule.read, "") {
+			for _, write := range writes {
+				if write.End < read.Start && read.Value < rule.floor(write) {
+					violate(read.End, "%s %s; see %s at %s", read.Node, rule.text, write.Node, seconds(write.End))
+					break
+				}
+			}
+		}
+	}
+}
+
+// judgeOnce requires that a swap, a limited call and a forwarded request each happen at most once.
+func (h *History) judgeOnce(violate report) {
+	seen := map[string]bool{}
+	for _, r := range h.Records {
+		if r.Name == "swapped" || r.Name == "allowed" || r.Op == "proxied" || r.Op == "forwarded" {
+			key := fmt.Sprintf("%s %s %d", r.Op, r.Name, r.Value)
+			if seen[key] {
+				violate(r.End, "%q happened twice", key)
+			}
+			seen[key] = true
+		}
+	}
+}
+
+// Unfinished returns the jobs and messages that were acknowledged by the end of the last fault, and
+// have not arrived. The Err of each record says what is missing.
+func (h *History) Unfinished() (missing []Record) {
+	until := h.lastEnd()
+	done := map[string]bool{}
+	for _, row := range h.Ledger {
+		if row.Kind == "jobs" {
+			done[row.Name] = true
+		}
+	}
+	for _, r := range h.successes("enqueue", "") {
+		if r.Start <= until && !done[r.Name] {
+			r.Err = fmt.Sprintf("job %s was enqueued, but has not run", r.Name)
+			missing = append(missing, r)
+		}
+	}
+	return append(missing, h.undelivered(until)...)
+}

@@ -1,0 +1,202 @@
+package drills
+
+import (
+	"encoding/json"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"sync/atomic"
+	"syscall"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/nines-go/nines/internal/drills/laws"
+	"github.com/nines-go/nines/internal/faultnet"
+	"github.com/nines-go/nines/internal/lab"
+	"github.com/nines-go/nines/wsfanout/client"
+)
+
+// programConfig is the argument of the program.
+type programConfig struct {
+	Name        string
+	Addr        string // of the HTTP server; empty for the worker
+	ClusterAddr string
+	Redis       string
+
+	Driver, Pool               string
+	DSN, ReplicaDSN, ReaderDSN string
+	Pooler, Listener           bool
+	MaxConns                   int
+	Lifetime, IdleTime         time.Duration // of a connection
+
+	Epoch    time.Time     // from which the records count
+	Interval time.Duration // between two calls of a part
+	Bursts   bool          // call all parts at the same moment
+	Timeout  time.Duration // of a call; 0 for none
+}
+
+// A node is the place of one process, which events may replace.
+type node struct {
+	*process
+	rig               *rig
+	name              string
+	addr, clusterAddr string
+	link              *faultnet.Proxy // its path to the database; nil with SQLite
+}
+
+type process struct {
+	cmd      *exec.Cmd
+	commands *json.Encoder
+	stopping atomic.Bool   // its exit is expected
+	exited   chan struct{} // closed when all its records have been read
+}
+
+func (r *rig) newNode(name string) *node {
+	n := &node{rig: r, name: name}
+	if slices.Contains(webNames, name) {
+		n.addr = fmt.Sprint("127.0.0.1:", lab.FreePort(r.t))
+	}
+	if r.setup.tcp {
+		n.clusterAddr = fmt.Sprint("127.0.0.1:", lab.FreePort(r.t))
+	}
+	if r.db.isSQLite() {
+		return n
+	}
+	target := r.db.Addr(0)
+	if len(r.db.poolers) > 0 {
+		target = r.db.poolers[0].Addr()
+	}
+	var err error
+	n.link, err = faultnet.ListenProxy(target)
+	require.NoError(r.t, err)
+	r.t.Cleanup(n.link.Close)
+	return n
+}
+
+func (n *node) config() programConfig {
+	cfg, db := n.rig.config, n.rig.db
+	cfg.Name, cfg.Addr, cfg.ClusterAddr = n.name, n.addr, n.clusterAddr
+	cfg.DSN, cfg.ReaderDSN = db.file, db.readerSource()
+	if n.link != nil {
+		cfg.DSN = db.appSource(n.link.Addr())
+	}
+	if n.rig.setup.replica {
+		cfg.ReplicaDSN = db.appSource(db.Addr(1))
+	}
+	return cfg
+}
+
+// start runs a new process, with the rig's present version.
+func (n *node) start() {
+	r, t := n.rig, n.rig.t
+	if !isAtLeast(t, r.version, firstWithForwarder) {
+		r.update(func(h *laws.History) { h.Lacks = []string{"forward"} })
+	}
+	argument, err := json.Marshal(n.config())
+	require.NoError(t, err)
+	log, err := os.OpenFile(filepath.Join(r.dir, n.name+".log"), os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o644)
+	require.NoError(t, err)
+	defer log.Close()
+	cmd := exec.Command(r.builder.program(t, r.version, r.setup), string(argument))
+	cmd.Stderr = log
+	cmd.Dir = lab.Dir(t) // There, even a frozen process is killed if the drills are interrupted.
+	// Linux can share the cores among sessions, and each backend of PostgreSQL has its own. In the
+	// session of the drills, the nodes would starve whenever the servers are busy.
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
+	// Threads that look for work would cost more than the program's light load.
+	cmd.Env = append(cmd.Environ(), "GOMAXPROCS=1", "GOGC=400")
+	stdin, err := cmd.StdinPipe()
+	require.NoError(t, err)
+	stdout, err := cmd.StdoutPipe()
+	require.NoError(t, err)
+	require.NoError(t, cmd.Start())
+	p := &process{cmd: cmd, commands: json.NewEncoder(stdin), exited: make(chan struct{})}
+	n.process = p
+	t.Cleanup(p.kill)
+	go func() {
+		defer close(p.exited)
+		for records := json.NewDecoder(stdout); ; {
+			var record laws.Record
+			if records.Decode(&record) != nil {
+				break
+			}
+			r.add(record)
+		}
+		_ = cmd.Wait()
+		if !p.stopping.Load() || cmd.ProcessState.ExitCode() > 0 {
+			r.add(laws.Record{Node: n.name, Op: "exit", End: r.now(), Err: cmd.ProcessState.String()})
+		}
+	}()
+}
+
+func (p *process) signal(s syscall.Signal) { _ = p.cmd.Process.Signal(s) }
+
+func (p *process) kill() {
+	p.stopping.Store(true)
+	p.signal(syscall.SIGKILL)
+	<-p.exited
+}
+
+// shutDown stops the process as a supervisor does. One that overruns its grace period gets SIGQUIT,
+// which logs its goroutines and counts as a failed exit.
+func (p *process) shutDown() {
+	const gracePeriod = 30 * time.Second
+	p.stopping.Store(true)
+	p.signal(syscall.SIGTERM)
+	defer time.AfterFunc(gracePeriod, func() { p.signal(syscall.SIGQUIT) }).Stop()
+	<-p.exited
+}
+
+// begin has the process begin a piece of long work, and waits until that is in flight. The result lets
+// the work finish.
+func (n *node) begin(op string, statement time.Duration) (finish func()) {
+	r, p, since := n.rig, n.process, n.rig.now()
+	require.NoError(r.t, p.commands.Encode(map[string]any{"Op": op, "Length": statement}))
+	var outcome laws.Record
+	r.await(rigTimeout, func(h *laws.History) bool {
+		return slices.ContainsFunc(h.Records, func(record laws.Record) bool {
+			outcome = record
+			return record.Node == n.name && record.Start >= since && (record.Op == op || record.Op == "begun" && record.Name == op)
+		})
+	})
+	require.True(r.t, outcome.Op == "begun", "%s has not begun on %s: %+v", op, n.name, outcome)
+	if slices.Contains(laws.Statements, op) {
+		r.longWork = append(r.longWork, laws.Record{Node: n.name, Op: op, Start: since})
+	}
+	return func() { _ = p.commands.Encode(map[string]any{"Op": op, "Finish": true}) } // It may be dead.
+}
+
+// subscribe connects a WebSocket to the node, which resumes there whenever it has lost its connection.
+// The Start of a message's record is the time at which it was sent.
+func (n *node) subscribe() error {
+	r := n.rig
+	c, err := client.Dial(r.t.Context(), client.Config{
+		URLs: []string{"ws://" + n.addr + "/ws"}, Transport: client.WebSocket,
+		Topics:   append([]string{"outbox"}, nodeNames...),
+		MinRetry: pollInterval, MaxRetry: 2 * pollInterval,
+		OnMessage: func(m client.Message) {
+			record := laws.Record{Node: n.name, Op: "messages", End: r.now(), Name: strings.Trim(string(m.Data), `"`)}
+			if m.Topic == "outbox" {
+				record.Op = "outbox"
+			}
+			_, sent, _ := strings.Cut(record.Name, "-")
+			nanoseconds, _ := strconv.ParseInt(sent, 10, 64)
+			record.Start = time.Duration(nanoseconds)
+			r.add(record)
+		},
+		OnGap: func(gap client.Gap) {
+			if !gap.Filled {
+				r.add(laws.Record{Node: n.name, Op: "gap", End: r.now(), Name: gap.Topic, Err: gap.Reason})
+			}
+		},
+	})
+	if err == nil {
+		r.t.Cleanup(func() { c.Close() })
+	}
+	return err
+}

@@ -1,0 +1,224 @@
+package drills
+
+import (
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/nines-go/nines/internal/drills/laws"
+	"github.com/nines-go/nines/internal/lab"
+)
+
+const (
+	// rigTimeout bounds the waits that no law is about. It only detects hangs.
+	rigTimeout   = time.Minute
+	pollInterval = 250 * time.Millisecond
+)
+
+var (
+	nodeNames = []string{"web1", "web2", "worker"}
+	webNames  = nodeNames[:2]
+)
+
+// A rig is the servers and processes of one cell, and their history.
+type rig struct {
+	t       *testing.T
+	setup   setup
+	builder *builder
+	dir     string        // for logs
+	version string        // of the next process that starts
+	config  programConfig // what all nodes have in common
+
+	db       *database
+	disk     *lab.Disk
+	redis    *lab.RedisServer
+	nodes    []*node
+	longWork []laws.Record // that has begun
+
+	mu      sync.Mutex
+	history laws.History
+}
+
+// run takes a new cluster through an event, and returns its history.
+func (r *rig) run(e event) *laws.History {
+	r.startServers(e)
+	r.startNodes()
+	// Events strike the leader, so the long work is on the other web node.
+	bystander := r.nodes[0]
+	if bystander == r.leader() {
+		bystander = r.nodes[1]
+	}
+	finishers := []func(){
+		bystander.begin("download", 0),
+		bystander.begin("transaction", 0),
+		bystander.begin("statement", e.length+2*time.Second),
+	}
+	e.run(r, func() { r.wait(e.length) })
+	r.settle()
+	for _, finish := range finishers {
+		finish()
+	}
+	return r.conclude()
+}
+
+func (r *rig) startServers(e event) {
+	s, replicas := r.setup, e.standbys
+	if s.replica {
+		replicas++
+	}
+	r.builder.program(r.t, r.version, s)
+	r.db = startDatabase(r.t, s, replicas)
+	r.config = programConfig{
+		Driver: s.driver, Pool: s.pool, Pooler: s.poolers > 0, Listener: s.listener,
+		MaxConns: poolSize, Interval: time.Second,
+	}
+	r.history = laws.History{Nodes: nodeNames, Web: webNames, MaxSessions: len(nodeNames) * (poolSize + s.extraConns)}
+	if s.redis {
+		r.redis = lab.Redis(r.t, "redis")
+		r.config.Redis = r.redis.Addr()
+	}
+	if e.prepare != nil {
+		e.prepare(r)
+	}
+}
+
+// startNodes starts all nodes at once, and waits until every part works and passes its check.
+func (r *rig) startNodes() {
+	r.config.Epoch = time.Now().Round(0) // The processes share only the wall clock.
+	r.history.Epoch = r.config.Epoch
+	for _, name := range nodeNames {
+		n := r.newNode(name)
+		r.nodes = append(r.nodes, n)
+		n.start()
+	}
+	formed := func(condition func(*laws.History) bool) {
+		if !r.await(rigTimeout, condition) {
+			h := r.snapshot()
+			r.t.Fatalf("the cluster has not formed; see the logs in %s\n%s", r.dir, h.Timeline())
+		}
+	}
+	for _, n := range r.nodes[:len(webNames)] {
+		formed(func(h *laws.History) bool { return len(h.Select("ready", n.name)) > 0 && n.subscribe() == nil })
+	}
+	formed(func(h *laws.History) bool {
+		return len(h.Stalled(0, true)) == 0 && len(h.FailingChecks(h.End-r.config.Interval)) == 0
+	})
+	r.update(func(h *laws.History) { h.Start = r.now() })
+	if !r.db.isSQLite() {
+		go r.countSessions()
+	}
+}
+
+func (r *rig) countSessions() {
+	for ; r.t.Context().Err() == nil; r.wait(time.Second) {
+		if ids, err := r.db.sessions(); err == nil {
+			r.add(laws.Record{Op: "sessions", End: r.now(), Value: int64(len(ids))})
+		}
+	}
+}
+
+// settle waits until every operation that no fault blocks has worked again, or has broken the law.
+// It reports whether all have worked.
+func (r *rig) settle() bool {
+	since := r.now()
+	r.await(rigTimeout, func(h *laws.History) bool { return len(h.Stalled(since, false)) == 0 })
+	return len(r.snapshot().Stalled(since, true)) == 0
+}
+
+// conclude waits for the checks and for the work in flight, and returns the complete history.
+func (r *rig) conclude() (final *laws.History) {
+	hanging := func(h *laws.History) []laws.Record {
+		return slices.DeleteFunc(slices.Clone(r.longWork), func(w laws.Record) bool {
+			return len(h.Select(w.Op, w.Node)) > 0 || !h.Spares(w.Op, w.Node, w.Start, h.End)
+		})
+	}
+	r.await(laws.Bound, func(h *laws.History) bool { return len(h.FailingChecks(0))+len(hanging(h)) == 0 })
+	// A job may first wait for its lease to expire, and then for its backoff.
+	r.await(2*laws.Bound, func(h *laws.History) bool {
+		final, h.Ledger = h, r.readLedger()
+		return len(h.Unfinished()) == 0 || h.Stuck()
+	})
+	for _, w := range hanging(final) {
+		w.End, w.Err = final.End, "it has not returned"
+		final.Records = append(final.Records, w)
+	}
+	return final
+}
+
+func (r *rig) readLedger() (ledger []laws.Row) {
+	rows, err := r.db.admin.Load().Query("SELECT kind, name, term FROM ledger ORDER BY id")
+	require.NoError(r.t, err)
+	defer rows.Close()
+	for rows.Next() {
+		var row laws.Row
+		require.NoError(r.t, rows.Scan(&row.Kind, &row.Name, &row.Term))
+		ledger = append(ledger, row)
+	}
+	require.NoError(r.t, rows.Err())
+	return ledger
+}
+
+// fault records that a fault begins now. The result records its end.
+func (r *rig) fault(f laws.Fault) (end func()) {
+	var i int
+	f.Start, f.End = r.now(), laws.Ongoing
+	r.update(func(h *laws.History) { i, h.Faults = len(h.Faults), append(h.Faults, f) })
+	return func() { r.update(func(h *laws.History) { h.Faults[i].End = r.now() }) }
+}
+
+// outage is like fault, for one that keeps all nodes from writing. It also ends the given operations.
+func (r *rig) outage(name string, ends ...string) (end func()) {
+	return r.fault(laws.Fault{Name: name, Blocks: r.setup.needDatabase(), Ends: ends})
+}
+
+// leader returns the node that has led last.
+func (r *rig) leader() *node {
+	records := r.snapshot().Select("leader", "")
+	return r.nodes[slices.Index(nodeNames, records[len(records)-1].Node)]
+}
+
+func (r *rig) add(record laws.Record) {
+	// Behind a pooler, the elector always warns that it has no session lock. That reports no stall.
+	if r.setup.poolers > 0 && record.Op == "check" && record.Name == "leader" && strings.Contains(record.Err, "pooler") {
+		record.Err = ""
+	}
+	r.update(func(h *laws.History) { h.Records = append(h.Records, record) })
+}
+
+func (r *rig) update(fn func(*laws.History)) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	fn(&r.history)
+}
+
+// snapshot returns the history until now.
+func (r *rig) snapshot() *laws.History {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	h := r.history
+	h.End, h.Faults, h.Records = r.now(), slices.Clone(h.Faults), slices.Clip(h.Records)
+	return &h
+}
+
+// await reports whether the history meets a condition within the timeout.
+func (r *rig) await(timeout time.Duration, condition func(*laws.History) bool) bool {
+	for deadline := r.now() + timeout; !condition(r.snapshot()); r.wait(pollInterval) {
+		if r.now() > deadline {
+			return false
+		}
+	}
+	return true
+}
+
+func (r *rig) wait(d time.Duration) {
+	select {
+	case <-time.After(d):
+	case <-r.t.Context().Done():
+	}
+}
+
+func (r *rig) now() time.Duration { return time.Since(r.config.Epoch) }

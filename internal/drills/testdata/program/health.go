@@ -1,0 +1,79 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"regexp"
+	"strings"
+	"sync/atomic"
+)
+
+// A service is something that only the web nodes use, such as a directory of users.
+type service struct{ down atomic.Bool }
+
+func (*service) Role() string { return "service" }
+func (*service) Close() error { return nil }
+
+func (s *service) Check(context.Context) error {
+	if s.down.Load() {
+		return errors.New("the service is down")
+	}
+	return nil
+}
+
+// checkLine matches the first line of a check's result. A message can have further lines.
+var checkLine = regexp.MustCompile(`(?m)^(cluster|database|database pool|values|rate limits|cache.*?|storage|files|` +
+	`jobs|sockets|outbox|leader|forward.*?|service): (.*)$`)
+
+// addHealth records what a load balancer and an operator would see.
+func (p *program) addHealth(context.Context) {
+	health := p.app.Health()
+	p.mux.Handle("/readyz", health)
+	if p.isWeb() {
+		check(p.app.Add(&p.service))
+	}
+	p.onWebNodes("ready", func(ctx context.Context, _ *record) error {
+		_, err := p.get(ctx, "/readyz")
+		return err
+	})
+	p.onEveryNode("health", func(ctx context.Context, r *record) error {
+		// The worker has no server, so the handler is called directly.
+		request := httptest.NewRequestWithContext(ctx, "GET", "http://127.0.0.1/healthz?verbose", nil)
+		request.RemoteAddr = "127.0.0.1:1"
+		response := httptest.NewRecorder()
+		health.ServeHTTP(response, request)
+		for _, line := range checkLine.FindAllStringSubmatch(response.Body.String(), -1) {
+			result := record{Op: "check", Start: r.Start, Name: line[1]}
+			if line[2] != "ok" {
+				result.Err = line[2]
+			}
+			p.write(result)
+		}
+		_ = p.record("check", func(r *record) error {
+			r.Name = "mutex"
+			return p.mutex.Check(ctx)
+		})
+		return nil
+	})
+}
+
+// Without idle connections, the client never repeats a request by itself.
+var client = &http.Client{Transport: &http.Transport{DisableKeepAlives: true}}
+
+// get sends a request to this node's own server.
+func (p *program) get(ctx context.Context, path string) (string, error) {
+	response, err := client.Do(must(http.NewRequestWithContext(ctx, "GET", "http://"+p.Addr+path, nil)))
+	if err != nil {
+		return "", err
+	}
+	defer response.Body.Close()
+	body, err := io.ReadAll(response.Body)
+	if response.StatusCode != http.StatusOK {
+		return "", fmt.Errorf("%s: %s", response.Status, strings.TrimSpace(string(body)))
+	}
+	return string(body), err
+}

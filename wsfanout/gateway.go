@@ -98,6 +98,14 @@ func (g *gatewayState) submit(ctx context.Context, c *Conn, message []byte) {
 	}
 }
 
+// topicContext returns the context in which a topic is authorized.
+func (g *gatewayState) topicContext(ctx context.Context, topic string) context.Context {
+	if s, ok := g.Session.(gateway.TopicContexter); ok {
+		return s.TopicContext(ctx, topic)
+	}
+	return ctx
+}
+
 // gatewayConn implements gateway.Conn.
 type gatewayConn struct{ c *Conn }
 
@@ -147,6 +155,10 @@ func (g *gatewayState) cancelExpiryLocked(topic string) {
 		g.expiries[topic].Stop()
 		delete(g.expiries, topic)
 	}
+}
+
+func (g gatewayConn) RenameMember(topic string, rename func(old string) string) {
+	g.c.hub.delivery.WithLock(func() { g.c.hub.delivery.RenameMemberLocked(&g.c.out, topic, rename) })
 }
 
 func (g gatewayConn) Position(ctx context.Context, topic string) (frame.Position, string) {

@@ -249,6 +249,7 @@ func (c *Conn) deny(topic string, ref uint64, code, text string) {
 func (c *Conn) authorize(ctx context.Context, id Identity, topic string) error {
 	check := c.hub.cfg.Authorize
 	if g := c.gateway; g != nil && g.ext != nil {
+		ctx = g.topicContext(ctx, topic)
 		if own := g.ext.Authorizer(ctx, topic); own != nil {
 			check = own
 		}

@@ -156,8 +156,11 @@ export interface Options<Topics = AnyTopics> extends Events<Topics> {
   last?: number;
   /** Topics to resume, as returned by cursors(). */
   cursors?: Record<string, string>;
-  /** Returns a bearer token, before each connection and before the credentials expire. */
-  token?(context: { reason: "connect" | "refresh" }): string | Promise<string>;
+  /**
+   * Returns a bearer token, before each connection and before the credentials expire. Pass signal to
+   * fetch. It aborts after 15 s, so that a request without a response does not hold up the next one.
+   */
+  token?(context: { reason: "connect" | "refresh"; signal: AbortSignal }): string | Promise<string>;
   /**
    * Returns the first frame of a connection, for AuthenticateFrame. Ignored if there is a token.
    */

@@ -46,6 +46,17 @@ const MAX_TRIAL_BACKOFF = 60000;
 const MAX_HISTORY = 1000;
 const CALL_OVERHEAD = 256; // bytes that a call counts for the hub's queue, besides its size
 
+/**
+ * Returns the argument of the option token. The signal is created on demand, because some runtimes
+ * lack AbortSignal.timeout. It is not enumerable, so an app can send the object to its server.
+ * @param {"connect" | "refresh"} reason
+ */
+function tokenRequest(reason) {
+  /** @type {AbortSignal | undefined} */ let signal;
+  const request = { reason, get signal() { return (signal ??= AbortSignal.timeout(CONNECT_TIMEOUT)); } };
+  return Object.defineProperty(request, "signal", { enumerable: false });
+}
+
 let lastCount = 0; // of the connections with an ID from the page
 
 const utf8 = (/** @type {string} */ s) => new TextEncoder().encode(s);
@@ -673,7 +684,7 @@ class Client {
 
   async refresh() {
     const attempt = this.#attempt, { token, first } = this.#o;
-    const fresh = await (token ? token({ reason: "refresh" }) : first?.());
+    const fresh = await (token ? token(tokenRequest("refresh")) : first?.());
     if (attempt !== this.#attempt) throw new ClientError("not_connected", "not connected");
     const f = await this.#call({ type: "refresh", token: fresh }).catch((e) => {
       if (token && e.code === "unsupported") this.#token = fresh; // for middleware
@@ -826,7 +837,7 @@ class Client {
 
   async #credentials() {
     const { token, first } = this.#o;
-    const bearer = token && (await token({ reason: "connect" }));
+    const bearer = token && (await token(tokenRequest("connect")));
     return { bearer, greeting: bearer || !first ? undefined : await first() };
   }
 
@@ -851,7 +862,7 @@ class Client {
   }
 
   async #renewToken() {
-    if (this.#o.token) this.#token = await this.#o.token({ reason: "refresh" });
+    if (this.#o.token) this.#token = await this.#o.token(tokenRequest("refresh"));
     return !!this.#o.token;
   }
 

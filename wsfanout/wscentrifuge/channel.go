@@ -1,6 +1,7 @@
 package wscentrifuge
 
 import (
+	"slices"
 	"time"
 
 	"github.com/centrifugal/protocol"
@@ -26,6 +27,7 @@ const (
 	withheld                        // the result waits for the reply to connect
 	live                            // the client has the result, and gets messages
 	interrupted                     // the client has been told to subscribe again
+	expired                         // likewise, but the hub has ended the subscription
 )
 
 // A channel is a subscription. The mutex of its session guards it.
@@ -34,6 +36,7 @@ type channel struct {
 	id          uint32    // of the subscribe command; 0 for a subscription by the server
 	asked       time.Time // when that command arrived
 	mustRecover bool      // see flagMustRecover
+	data        []byte    // see SubscribeData
 
 	state    channelState
 	token    *token                    // nil if the hub's Authorize decides
@@ -66,7 +69,7 @@ func (s *session) requestLocked(c *channel, from frame.Position) frame.Client {
 
 // replaceable reports whether another subscribe command is a retry, which error 105 would end.
 func (c *channel) replaceable() bool {
-	return c.state == interrupted || c.id != 0 && (c.result != nil || c.late)
+	return c.state == interrupted || c.state == expired || c.id != 0 && (c.result != nil || c.late)
 }
 
 func (c *channel) settle() {
@@ -78,12 +81,12 @@ func (c *channel) settle() {
 
 func (s *session) topicEventLocked(ev *event) *sock.Frame {
 	c := s.channels[ev.Topic]
-	if c == nil && ev.Type == frame.Subscribed && ev.Ref == 0 { // The server has subscribed.
+	if (c == nil || c.state == expired) && ev.Type == frame.Subscribed && ev.Ref == 0 { // The server has subscribed.
 		c = &channel{name: ev.Topic, result: newResult(false)}
 		s.channels[c.name] = c
 	}
 	switch {
-	case c == nil:
+	case c == nil, c.state == expired:
 	case c.state == requested && (ev.Ref != c.ref || ev.Type != frame.Subscribed && ev.Type != frame.Denied):
 		// The frame belongs to an earlier subscription.
 	case ev.Type == frame.Denied:
@@ -103,14 +106,22 @@ func (s *session) topicEventLocked(ev *event) *sock.Frame {
 	return nil
 }
 
+// replacesExpiredToken names the SDKs that subscribe again after unsubscribeExpired.
+// They may wait for a token for any length of time.
+var replacesExpiredToken = map[string]bool{"js": true, "swift": true, "java": true, "go": true, "python": true}
+
 func (s *session) deniedLocked(c *channel, ev *event) *sock.Frame {
 	delete(s.channels, c.name)
 	c.settle()
 	switch {
-	case c.result == nil && ev.Code == gateway.Expired:
-		return s.unsubscribed(c, unsubscribeExpired, ev.Error)
+	case c.result == nil && (ev.Code == gateway.Expired || ev.Code == frame.Forbidden && c.token.grant().expired()):
+		if !replacesExpiredToken[s.hello.Name] {
+			s.channels[c.name] = &channel{name: c.name, state: expired}
+			s.expectSubscribeLocked(s.channels[c.name])
+		}
+		return s.encoding.frame(c.unsubscribed(unsubscribeExpired, ev.Error))
 	case c.result == nil:
-		return s.unsubscribed(c, unsubscribeByServer, ev.Error)
+		return s.encoding.frame(c.unsubscribed(unsubscribeByServer, ev.Error))
 	case c.id != 0:
 		return s.encoding.frame(c.token.refusal(c.id, ev.Code, ev.Error))
 	case ev.Code == frame.Failed: // An SDK forgets a channel that the reply to connect leaves out.
@@ -119,10 +130,8 @@ func (s *session) deniedLocked(c *channel, ev *event) *sock.Frame {
 	return nil
 }
 
-func (s *session) unsubscribed(c *channel, code uint32, reason string) *sock.Frame {
-	return s.encoding.frame(push(&protocol.Push{
-		Channel: c.name, Unsubscribe: &protocol.Unsubscribe{Code: code, Reason: reason},
-	}))
+func (c *channel) unsubscribed(code uint32, reason string) *protocol.Reply {
+	return push(&protocol.Push{Channel: c.name, Unsubscribe: &protocol.Unsubscribe{Code: code, Reason: reason}})
 }
 
 func (s *session) respondedLocked(c *channel, ev *event) *sock.Frame {
@@ -202,6 +211,11 @@ func (s *session) liveEventLocked(c *channel, ev *event) *sock.Frame {
 	case ev.Type == frame.Message && c.id == 0 && takesNewEpoch[s.hello.Name]:
 		c.pos = frame.Position{Epoch: ev.Epoch, Offset: ev.Offset}
 		return s.encoding.frame(c.subscribed(ev.Offset-1), push(&protocol.Push{Channel: c.name, Pub: ev.publication(s.encoding)}))
+	case ev.Type == frame.Message && c.id == 0 && slices.Contains(s.cfg.Resubscribe, s.hello.Name):
+		// The pushes share one WebSocket message, so a lost connection cannot separate them.
+		c.pos = frame.Position{Epoch: ev.Epoch, Offset: ev.Offset}
+		return s.encoding.frame(c.unsubscribed(unsubscribeByServer, "new epoch"), c.subscribed(ev.Offset-1),
+			push(&protocol.Push{Channel: c.name, Pub: ev.publication(s.encoding)}))
 	case ev.Type == frame.Ephemeral && c.id == 0 && s.encoding == protobuf:
 		// Without an offset, centrifuge-js 5.7 would next recover from offset 0.
 		pub := &protocol.Publication{Offset: c.pos.Offset, Data: ev.data}
@@ -217,12 +231,19 @@ func (s *session) liveEventLocked(c *channel, ev *event) *sock.Frame {
 }
 
 // interruptLocked makes the client recover from its position. An SDK renews a subscription by the
-// server only by reconnecting. So does centrifuge-dart before 0.19.1 with any subscription.
+// server only by reconnecting.
 func (s *session) interruptLocked(c *channel) *sock.Frame {
 	c.state = interrupted
 	if c.id == 0 {
 		return sock.Closing(disconnectInsufficientState, "insufficient state")
 	}
+	s.expectSubscribeLocked(c)
+	return s.encoding.frame(c.unsubscribed(unsubscribeInsufficientState, "insufficient state"))
+}
+
+// expectSubscribeLocked makes the client reconnect unless it soon replaces or ends c. Before 0.19.1,
+// centrifuge-dart subscribes again only on a new connection, and an app can give it any name.
+func (s *session) expectSubscribeLocked(c *channel) {
 	wait, conn := answerTimeout, s.conn
 	if s.hello.Name == "dart" {
 		wait = 2 * time.Second
@@ -235,5 +256,4 @@ func (s *session) interruptLocked(c *channel) *sock.Frame {
 			conn.Close(disconnectInsufficientState, "insufficient state")
 		}
 	})
-	return s.unsubscribed(c, unsubscribeInsufficientState, "insufficient state")
 }

@@ -23,6 +23,14 @@ type Config struct {
 	// it. It is called once for each connection, and returns what other subscribers see of it. That
 	// may be nil. With more than 1 KiB, the connection is refused.
 	ConnInfo func(id wsfanout.Identity) []byte
+	// Resubscribe lists the names of clients, such as "go", that stay connected when the topic of a
+	// server-side subscription gets a new leader. They get an "unsubscribed" event and at once a
+	// "subscribed" event, and miss no message. Other clients reconnect once for each such topic,
+	// except that those named js, dart, swift or java need neither.
+	//
+	// Do not list an app that takes the first event for a lasting removal. Nor list one that uses
+	// centrifuge-python, which would stay unsubscribed.
+	Resubscribe []string
 }
 
 // Handler returns a WebSocket endpoint of the hub. It panics if hub is nil.
@@ -59,6 +67,28 @@ func ConnectData(ctx context.Context) (data []byte, header http.Header) {
 
 func (s *session) Context(ctx context.Context) context.Context {
 	return context.WithValue(ctx, connectKey{}, s.hello)
+}
+
+type dataKey struct{}
+
+// SubscribeData returns the data that a client has sent with its subscription to a channel. The
+// context must be that of the hub's Authorize or of Config.VerifyToken; otherwise the result is
+// empty. Later checks of the same subscription get the same data. The client chooses it freely.
+func SubscribeData(ctx context.Context) []byte {
+	data, _ := ctx.Value(dataKey{}).([]byte)
+	return slices.Clone(data)
+}
+
+var _ gateway.TopicContexter = (*session)(nil)
+
+// TopicContext adds the data of the channel's subscription, unless ctx has that of a new one.
+func (s *session) TopicContext(ctx context.Context, name string) context.Context {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if c := s.channels[name]; c != nil && ctx.Value(dataKey{}) == nil {
+		return context.WithValue(ctx, dataKey{}, c.data)
+	}
+	return ctx
 }
 
 func encodingOf(r *http.Request) encoding {

@@ -1,6 +1,7 @@
 package wscentrifuge
 
 import (
+	"bytes"
 	"encoding/json"
 	"fmt"
 	"slices"
@@ -43,6 +44,21 @@ func (s *session) Member(topic string) string {
 	return string(frame.Marshal(member{s.client, s.user, time.Now().UnixMicro(), s.info, info}))
 }
 
+// updateInfo makes a channel's presence show the info of a refreshed token.
+func (r request) updateInfo(name string, info []byte) {
+	r.conn.RenameMember(name, func(old string) string {
+		m := r.members([]string{old})[0]
+		m.ChanInfo = info
+		return string(frame.Marshal(m))
+	})
+}
+
+// updates reports whether m is the same subscription as other, with different info.
+func (m member) updates(other member) bool {
+	return m.Joined != 0 && m.Joined == other.Joined && m.Client == other.Client &&
+		!bytes.Equal(m.ChanInfo, other.ChanInfo)
+}
+
 // members decodes names from the hub's presence. A user counts as one client.
 func (s *session) members(names []string) []member {
 	all := make([]member, len(names))
@@ -76,13 +92,20 @@ func (s *session) presenceEventLocked(c *channel, ev *event) *sock.Frame {
 	return s.changes(c.name, slices.DeleteFunc(all, func(m member) bool { return m.Joined < since }), nil)
 }
 
-// changes puts leaves first, because a connection that has subscribed again is in both lists.
+// changes puts leaves first, because a connection that has subscribed again is in both lists. One
+// that has only changed its info gets no event.
 func (s *session) changes(name string, joined, left []member) *sock.Frame {
 	var pushes []*protocol.Reply
 	for _, m := range left {
+		if slices.ContainsFunc(joined, m.updates) {
+			continue
+		}
 		pushes = append(pushes, push(&protocol.Push{Channel: name, Leave: &protocol.Leave{Info: m.info(s.encoding)}}))
 	}
 	for _, m := range joined {
+		if slices.ContainsFunc(left, m.updates) {
+			continue
+		}
 		pushes = append(pushes, push(&protocol.Push{Channel: name, Join: &protocol.Join{Info: m.info(s.encoding)}}))
 	}
 	return s.encoding.frame(pushes...)

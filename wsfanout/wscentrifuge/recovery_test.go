@@ -12,6 +12,7 @@ import (
 
 	"github.com/nines-go/nines/internal/bubble"
 	"github.com/nines-go/nines/wsfanout"
+	"github.com/nines-go/nines/wsfanout/wscentrifuge"
 	"github.com/nines-go/nines/wsfanout/wsfanouttest"
 )
 
@@ -145,5 +146,24 @@ func TestRecoveryOfManySubscriptionsByTheServer(t *testing.T) {
 		for _, topic := range topics {
 			require.Equal(t, []string{"1", "2", "3"}, got[topic])
 		}
+	})
+}
+
+func TestResubscribeKeepsTheConnection(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		p := startPair(t, wsfanout.Config{})
+		n := p.survivor.with(t, wscentrifuge.Config{Resubscribe: []string{"go"}})
+		c, unlisted := n.dial(t), n.connect(t, "ann")
+		c.call(`"connect":{"token":"ann","name":"go"}`)
+		require.NoError(t, n.Hub.SubscribeUser(t.Context(), "ann", p.topic))
+		c.next()
+		unlisted.next()
+		p.crash()
+		n.publish(t, p.topic, 1, 2)
+		unlisted.requireClosed(3010)
+		require.NotNil(t, c.next().Push.Unsubscribe)
+		at := c.next().Push.Subscribe
+		c.receive(1, 2)
+		require.True(t, n.dial(t).call(reconnect, p.topic, at.Epoch, at.Offset+2).Connect.Subs[p.topic].Recovered)
 	})
 }

@@ -1,6 +1,8 @@
 package wscentrifuge
 
 import (
+	"context"
+	"slices"
 	"time"
 
 	"github.com/centrifugal/protocol"
@@ -94,8 +96,8 @@ func (r request) handleAll(frames []frame.Client) {
 
 func (r request) subscribe() {
 	sub := r.command.Subscribe
-	if sub.Token != "" && r.cfg.VerifyToken == nil || len(sub.Data) > 0 || sub.Tf != nil || sub.Type != 0 {
-		r.unsupported("a token, data, filter or type in a subscription")
+	if sub.Token != "" && r.cfg.VerifyToken == nil || sub.Tf != nil || sub.Type != 0 {
+		r.unsupported("a token, filter or type in a subscription")
 		return
 	}
 	var from frame.Position
@@ -104,8 +106,9 @@ func (r request) subscribe() {
 	}
 	c := &channel{
 		name: sub.Channel, id: r.command.Id, asked: r.received, result: newResult(sub.Recover),
-		mustRecover: sub.Recover && sub.Flag&flagMustRecover != 0,
+		mustRecover: sub.Recover && sub.Flag&flagMustRecover != 0, data: slices.Clone(sub.Data),
 	}
+	r.ctx = context.WithValue(r.ctx, dataKey{}, c.data)
 	if r.cfg.VerifyToken != nil {
 		r.ctx, c.token = withToken(r.ctx, sub.Token)
 	}

@@ -18,9 +18,14 @@ type Grant struct {
 	Channel string    // must equal the subscription's channel
 	Expires time.Time // when the subscription ends unless the client refreshes it; zero for never
 	Info    []byte    // shown beside Config.ConnInfo in this channel; at most 1 KiB
+	// UseBy is the time from which the token can no longer start or refresh a subscription. It does
+	// not end one. Zero means that only Expires applies.
+	UseBy time.Time
 }
 
-func (g Grant) expired() bool { return !g.Expires.IsZero() && !time.Now().Before(g.Expires) }
+func (g Grant) expired() bool { return passed(g.Expires) }
+
+func passed(t time.Time) bool { return !t.IsZero() && !time.Now().Before(t) }
 
 // A token is a subscription token. Its methods accept nil, which stands for none.
 type token struct {
@@ -52,7 +57,8 @@ func (t *token) ttl() (expires bool, seconds uint32) {
 	return false, 0
 }
 
-// refusal is like the function, but makes the SDK replace a token that has expired.
+// refusal returns the error reply for a code of package frame. If the token has expired, the reply
+// makes the SDK fetch a new one.
 func (t *token) refusal(id uint32, code, message string) *protocol.Reply {
 	if code == gateway.Expired || t.grant().expired() {
 		return &protocol.Reply{Id: id, Error: &protocol.Error{Code: errorTokenExpired, Message: "token expired", Temporary: true}}
@@ -84,6 +90,11 @@ func (s *session) Authorizer(ctx context.Context, name string) func(context.Cont
 		} else if g.User != id.User || g.Channel != name {
 			return fmt.Errorf("%w: the token is for another user or channel", wsfanout.ErrForbidden)
 		}
+		// UseBy no longer matters for a token that was valid when the client presented it.
+		earlier := t.verified.Load()
+		if passed(g.UseBy) && (earlier == nil || earlier.expired()) {
+			g.Expires = g.UseBy
+		}
 		t.verified.Store(&g)
 		if g.expired() {
 			return fmt.Errorf("%w: the token has expired", wsfanout.ErrForbidden)
@@ -109,6 +120,7 @@ func (r request) refreshToken() {
 			}
 		})
 		r.conn.Expire(name, t.grant().Expires)
+		r.updateInfo(name, t.grant().Info)
 		expires, ttl := t.ttl()
 		r.reply(&protocol.Reply{SubRefresh: &protocol.SubRefreshResult{Expires: expires, Ttl: ttl}})
 	}

@@ -101,3 +101,94 @@ func TestConnectDataStaysOutOfTheRequest(t *testing.T) {
 		require.Zero(t, len(data)+len(header))
 	})
 }
+
+func TestUseByLimitsOnlyThePresentation(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		grant := wscentrifuge.Grant{User: "ann", Channel: "room", UseBy: time.Now().Add(time.Minute)}
+		n := startWithTokens(t).with(t, wscentrifuge.Config{
+			VerifyToken: func(context.Context, wsfanout.Identity, string) (wscentrifuge.Grant, error) { return grant, nil },
+		})
+		time.Sleep(time.Until(grant.UseBy) - time.Second)
+		c := n.connect(t, "ann")
+		require.False(t, c.call(withToken, "t").Subscribe.Expires)
+		time.Sleep(2 * time.Second)
+		require.NotNil(t, c.call(`"refresh":{"token":"ann"}`).Refresh)
+		require.NotNil(t, c.call(`"history":{"channel":"room"}`).History)
+		require.EqualValues(t, 109, c.call(`"sub_refresh":{"channel":"room","token":"t"}`).Error.GetCode())
+		require.EqualValues(t, 109, n.connect(t, "ann").call(withToken, "t").Error.GetCode())
+		n.publish(t, "room", 1, 1)
+		c.receive(1, 1)
+
+		grant.Expires = time.Now() // The program can still shorten a grant.
+		c.send(`"refresh":{"token":"ann"}`)
+		require.EqualValues(t, 2501, c.next().Push.Unsubscribe.Code)
+	})
+}
+
+func TestExpiredTokenByKindOfClient(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		n := startWithTokens(t)
+		expire := func(sdk string) *client {
+			c := n.dial(t)
+			c.call(`"connect":{"token":"ann","name":%q}`, sdk)
+			c.call(withToken, "room:ann 1s")
+			require.EqualValues(t, 2501, c.next().Push.Unsubscribe.Code)
+			return c
+		}
+		js, newDart := expire("js"), expire("dart")
+		require.NotNil(t, newDart.call(withToken, "room:ann").Subscribe)
+		expire("dart").requireClosed(3010)
+		expire("app").requireClosed(3010)
+		require.NotNil(t, js.call(withToken, "room:ann").Subscribe)
+		n.publish(t, "room", 1, 1)
+		newDart.receive(1, 1)
+	})
+}
+
+func TestRefreshedTokenUpdatesPresence(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		p := startPair(t, wsfanout.Config{
+			Topic: func(string) wsfanout.TopicOptions { return wsfanout.TopicOptions{Presence: wsfanout.Told} },
+		})
+		c := p.survivor.with(t, wscentrifuge.Config{
+			ConnInfo: func(wsfanout.Identity) []byte { return nil },
+			VerifyToken: func(_ context.Context, _ wsfanout.Identity, token string) (wscentrifuge.Grant, error) {
+				return wscentrifuge.Grant{User: "ann", Channel: p.topic, Info: []byte(token)}, nil
+			},
+		}).connect(t, "ann")
+		c.call(`"subscribe":{"channel":%q,"token":"1"}`, p.topic)
+		id := c.next().Push.Join.Info.Client
+		for _, info := range []string{"2", "2", "1"} {
+			c.call(`"sub_refresh":{"channel":%q,"token":%q}`, p.topic, info)
+			time.Sleep(10 * time.Second)
+			// The call fails if a join or leave event precedes its reply.
+			require.Equal(t, info, string(c.call(`"presence":{"channel":%q}`, p.topic).Presence.Presence[id].ChanInfo))
+			require.EqualValues(t, 1, c.call(`"presence_stats":{"channel":%q}`, p.topic).PresenceStats.NumClients)
+		}
+	})
+}
+
+func TestSubscribeDataReachesEveryCheck(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		authorize := func(ctx context.Context, _ wsfanout.Identity, _ string) error {
+			if string(wscentrifuge.SubscribeData(ctx)) != `{"pin":7}` {
+				return wsfanout.ErrForbidden
+			}
+			return nil
+		}
+		n := start(t, wsfanout.Config{Authorize: authorize}).with(t, wscentrifuge.Config{
+			VerifyToken: func(ctx context.Context, id wsfanout.Identity, _ string) (wscentrifuge.Grant, error) {
+				return wscentrifuge.Grant{User: "ann", Channel: "room"}, authorize(ctx, id, "room")
+			},
+		})
+		for _, token := range []string{"", "t"} {
+			c := n.connect(t, "ann")
+			require.EqualValues(t, 103, c.call(withToken, token).Error.GetCode())
+			require.NotNil(t, c.call(`"subscribe":{"channel":"room","token":%q,"data":{"pin":7}}`, token).Subscribe)
+			require.EqualValues(t, 103, c.call(`"history":{"channel":"hall"}`).Error.GetCode())
+			require.NotNil(t, c.call(`"refresh":{"token":"ann"}`).Refresh)
+			require.NotNil(t, c.call(`"history":{"channel":"room"}`).History)
+		}
+		require.Empty(t, wscentrifuge.SubscribeData(t.Context()))
+	})
+}

@@ -18,6 +18,21 @@ func (d *Delivery) UpdatePresence(input func(*presence.Tracker)) {
 	})
 }
 
+// RenameMemberLocked replaces the name under which a topic lists a connection, if it does.
+func (d *Delivery) RenameMemberLocked(c *Client, topic string, rename func(old string) string) {
+	if c.PerConn == nil || c.PerConn.ByTopic[topic] == "" {
+		return
+	}
+	old := c.PerConn.ByTopic[topic]
+	name := rename(old)
+	if name == old {
+		return
+	}
+	c.PerConn.ByTopic[topic] = name
+	d.presence.Rename(time.Now(), presence.ConnsOf(topic), old, name)
+	d.flushPresenceLocked()
+}
+
 // flushPresenceLocked passes the tracker's output on to peers, waiting queries and subscribers.
 func (d *Delivery) flushPresenceLocked() {
 	out := d.presence.Take()

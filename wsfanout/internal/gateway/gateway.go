@@ -44,6 +44,12 @@ type Extension[ID any] interface {
 	Authorizer(ctx context.Context, topic string) func(context.Context, ID, string) error
 }
 
+// A TopicContexter is a Session that passes values to the authorization of a topic. Its method is
+// not part of Extension, which the Sessions of earlier releases must still implement.
+type TopicContexter interface {
+	TopicContext(ctx context.Context, topic string) context.Context
+}
+
 // Expired is the code of the denied frame that Conn.Expire causes.
 const Expired = "expired"
 
@@ -71,6 +77,9 @@ type Conn interface {
 	Authorize(ctx context.Context, topic string) (code string)
 	// Expire replaces the time at which the client's subscription ends. Zero means never.
 	Expire(topic string, at time.Time)
+	// RenameMember replaces the name that Extension.Member has given, if there is one. rename must
+	// not block or call the hub.
+	RenameMember(topic string, rename func(old string) string)
 	// Position returns the end of a topic that the client may read. Like the next two methods, it
 	// returns a code of package frame if it fails.
 	Position(ctx context.Context, topic string) (end frame.Position, code string)

@@ -58,6 +58,17 @@ func (t *Tracker) Leave(now time.Time, topic, user string) {
 	}
 }
 
+// Rename replaces the name of a connection that has joined a topic of ConnsOf, in a single change.
+func (t *Tracker) Rename(now time.Time, topic, old, name string) {
+	l := t.local[topic]
+	if l == nil {
+		return
+	}
+	delete(l.sockets, old)
+	l.sockets[name] = 1
+	t.report(now, l, Users{Topic: topic, Join: []string{name}, Leave: []string{old}})
+}
+
 // Topics returns the number of topics in which a user is present on this node.
 func (t *Tracker) Topics(user string) (n int) {
 	for _, l := range t.local {

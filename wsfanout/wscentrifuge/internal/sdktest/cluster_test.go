@@ -15,6 +15,7 @@ import (
 	"github.com/nines-go/nines/wsfanout"
 	"github.com/nines-go/nines/wsfanout/internal/hubtest"
 	"github.com/nines-go/nines/wsfanout/wscentrifuge"
+	"github.com/nines-go/nines/wsfanout/wscentrifuge/centrifugojwt"
 	"github.com/nines-go/nines/wsfanout/wsfanouttest"
 )
 
@@ -26,6 +27,7 @@ type cluster struct {
 	server *httptest.Server
 	mux    *http.ServeMux
 	sent   int
+	tokens *centrifugojwt.Verifier // if set, only tokens give access
 
 	mu      sync.Mutex
 	nodes   []node // oldest first
@@ -37,14 +39,19 @@ type node struct {
 	transport *wsfanouttest.Transport
 }
 
-func newCluster(t *testing.T) *cluster {
-	c := &cluster{t: t, net: wsfanouttest.NewNetwork(), mux: http.NewServeMux()}
+func newCluster(t *testing.T, tokens *centrifugojwt.Verifier) *cluster {
+	c := &cluster{t: t, tokens: tokens, net: wsfanouttest.NewNetwork(), mux: http.NewServeMux()}
 	t.Cleanup(c.net.Close)
 	for range 3 {
 		c.add()
 	}
+	var endpoint wscentrifuge.Config
+	if tokens != nil {
+		endpoint = tokens.Endpoint()
+		endpoint.Resubscribe = []string{"go", "app"}
+	}
 	c.mux.HandleFunc("/connection/websocket", func(w http.ResponseWriter, r *http.Request) {
-		wscentrifuge.Handler(c.node(0).Hub).ServeHTTP(w, r)
+		endpoint.Handler(c.node(0).Hub).ServeHTTP(w, r)
 	})
 	c.server = httptest.NewUnstartedServer(c.mux)
 	c.server.Config.ConnState = func(conn net.Conn, state http.ConnState) {
@@ -67,7 +74,7 @@ func (c *cluster) node(i int) node {
 
 func (c *cluster) add() {
 	transport := c.net.Join(fmt.Sprint("node", c.sent, "-", len(c.nodes)))
-	added := node{hubtest.Start(c.t, wsfanout.Config{
+	cfg := wsfanout.Config{
 		Transport: transport, Compress: true,
 		AuthenticateFrame: func(_ context.Context, token []byte) (wsfanout.Identity, error) {
 			return wsfanout.Identity{User: string(token)}, nil
@@ -79,7 +86,13 @@ func (c *cluster) add() {
 			return conn.Subscribe(ctx, "inbox")
 		},
 		OnRequest: func(_ context.Context, _ *wsfanout.Conn, _ string, data []byte) ([]byte, error) { return data, nil },
-	}), transport}
+	}
+	if c.tokens != nil {
+		cfg.AuthenticateFrame, cfg.OnConnect = nil, nil
+		cfg.Authorize = func(context.Context, wsfanout.Identity, string) error { return wsfanout.ErrForbidden }
+		require.NoError(c.t, c.tokens.Configure(&cfg))
+	}
+	added := node{hubtest.Start(c.t, cfg), transport}
 	c.mu.Lock()
 	c.nodes = append(c.nodes, added)
 	var all []*wsfanouttest.Server

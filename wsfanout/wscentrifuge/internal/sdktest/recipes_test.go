@@ -19,7 +19,6 @@ import (
 	"github.com/nines-go/nines/internal/timing"
 	"github.com/nines-go/nines/wsfanout"
 	"github.com/nines-go/nines/wsfanout/internal/hubtest"
-	"github.com/nines-go/nines/wsfanout/wscentrifuge"
 )
 
 // The guide has the next two functions verbatim.
@@ -35,7 +34,7 @@ func byJWT(secret []byte) func(context.Context, []byte) (wsfanout.Identity, erro
 		_, err := jwt.ParseWithClaims(string(token), &claims, key,
 			jwt.WithValidMethods([]string{"HS256"}), jwt.WithoutClaimsValidation())
 		early := claims.NotBefore != nil && time.Now().Before(claims.NotBefore.Time)
-		if err != nil || early || claims.ExpiresAt == nil || claims.Channel != "" {
+		if err != nil || len(secret) == 0 || early || claims.ExpiresAt == nil || claims.Channel != "" {
 			return wsfanout.Identity{}, wsfanout.ErrForbidden
 		}
 		return wsfanout.Identity{User: claims.Subject, Expires: claims.ExpiresAt.Time}, nil
@@ -109,33 +108,19 @@ func TestPublishRecipe(t *testing.T) {
 	require.Len(t, page.Messages, 1)
 }
 
-func TestCentrifugoRecipe(t *testing.T) {
+func TestPresenceShowsTheInfoOfTokens(t *testing.T) {
 	type claims = jwt.MapClaims
-	tokens, later := centrifugoTokens("a secret of at least thirty-two bytes"), time.Now().Add(time.Hour).Unix()
+	later := time.Now().Add(time.Hour).Unix()
 	sign := func(c claims) string {
-		c["sub"] = "ann"
-		token, err := jwt.NewWithClaims(jwt.SigningMethodHS256, c).SignedString([]byte(tokens))
+		token, err := tokenOfAnn(c)
 		require.NoError(t, err)
 		return token
 	}
-	for _, token := range []string{"", sign(claims{}) + "A", sign(claims{"channel": "room"}), sign(claims{"nbf": later})} {
-		_, err := tokens.login(t.Context(), []byte(token))
-		require.Error(t, err)
-	}
-	for want, c := range map[int64]claims{
-		later: {"exp": later}, later + 1: {"exp": later, "expire_at": later + 1},
-		1: {"exp": 1, "expire_at": later}, time.Time{}.Unix(): {"exp": later, "expire_at": 0},
-	} {
-		id, err := tokens.login(t.Context(), []byte(sign(c)))
-		require.NoError(t, err)
-		require.Equal(t, want, id.Expires.Unix())
-	}
-
-	hub := hubtest.Start(t, wsfanout.Config{
-		AuthenticateFrame: tokens.login, Refresh: tokens.refresh, OnConnect: subscribeClaimed,
+	tokens, cfg := newVerifier(t), wsfanout.Config{
 		Topic: func(string) wsfanout.TopicOptions { return wsfanout.TopicOptions{Presence: wsfanout.Told} },
-	}).Hub
-	server := httptest.NewServer(wscentrifuge.Config{VerifyToken: tokens.grant, ConnInfo: claimedInfo}.Handler(hub))
+	}
+	require.NoError(t, tokens.Configure(&cfg))
+	server := httptest.NewServer(tokens.Endpoint().Handler(hubtest.Start(t, cfg).Hub))
 	defer server.Close()
 	client := centrifuge.NewProtobufClient("ws"+server.URL[len("http"):], centrifuge.Config{
 		Token:       sign(claims{"channels": []string{"inbox"}, "info": 7}),

@@ -4,7 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"io"
+	"fmt"
 	"net/http"
 	"os"
 	"os/exec"
@@ -22,7 +22,7 @@ import (
 )
 
 func TestGoSDK(t *testing.T) {
-	c, l := newCluster(t), new(log)
+	c, l := newCluster(t, nil), new(log)
 	url := strings.Replace(c.server.URL, "http", "ws", 1) + "/connection/websocket"
 	clients := map[string]*centrifuge.Client{}
 	for name, create := range map[string]func(string, centrifuge.Config) *centrifuge.Client{
@@ -77,11 +77,11 @@ const upload = () => fetch("/log", { method: "POST", body: JSON.stringify(entrie
 upload();
 const text = (data) => (data instanceof Uint8Array ? new TextDecoder().decode(data) : String(data));
 for (const [name, SDK] of [["json", Plain], ["protobuf", Centrifuge]]) {
-  const client = new SDK("ws://" + location.host + "/connection/websocket", { token: name, minReconnectDelay: 20, maxReconnectDelay: 300 });
+  const client = new SDK("ws://" + location.host + "/connection/websocket", { ...%s, minReconnectDelay: 20, maxReconnectDelay: 300 });
   client.on("publication", (ctx) => report(name + " inbox", text(ctx.data)));
   client.once("subscribed", () => report("ready", name));
   client.on("disconnected", (ctx) => report("lost", name + " " + ctx.code));
-  const room = client.newSubscription("room");
+  const room = client.newSubscription("room", %s);
   room.on("publication", (ctx) => report(name + " room", text(ctx.data)));
   room.once("subscribed", () => report("ready", name));
   room.on("subscribed", (ctx) => ctx.wasRecovering && !ctx.recovered && report("lost", name));
@@ -91,13 +91,19 @@ for (const [name, SDK] of [["json", Plain], ["protobuf", Centrifuge]]) {
 </script>`
 
 func TestJavaScriptSDKInChromium(t *testing.T) {
+	c := newCluster(t, nil)
+	openPage(t, c, `{ token: name }`, `{}`).requireEverything(t, c, "json", "protobuf")
+}
+
+// openPage runs page until the test ends, with options for its clients and their subscriptions.
+func openPage(t *testing.T, c *cluster, client, subscription string) *log {
 	const sdk = "../../../../.cache/centrifuge/node_modules/centrifuge/dist"
 	chromium, noChromium := exec.LookPath("chromium")
 	_, noSDK := os.Stat(sdk)
 	lab.Need(t, "Chromium and centrifuge-js (scripts/setup)", errors.Join(noChromium, noSDK))
 
-	c, l := newCluster(t), new(log)
-	c.mux.HandleFunc("/{$}", func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, page) })
+	l := new(log)
+	c.mux.HandleFunc("/{$}", func(w http.ResponseWriter, _ *http.Request) { _, _ = fmt.Fprintf(w, page, client, subscription) })
 	c.mux.Handle("/sdk/", http.StripPrefix("/sdk", http.FileServer(http.Dir(sdk))))
 	c.mux.HandleFunc("/log", func(_ http.ResponseWriter, r *http.Request) {
 		var entries map[string][]string
@@ -109,7 +115,7 @@ func TestJavaScriptSDKInChromium(t *testing.T) {
 	})
 	profile, err := os.MkdirTemp("", "nines-chromium") // Chromium may still write there when the test ends.
 	require.NoError(t, err)
-	defer os.RemoveAll(profile)
+	t.Cleanup(func() { os.RemoveAll(profile) })
 	ctx, cancel := context.WithCancel(t.Context())
 	cmd := exec.CommandContext(ctx, chromium, "--headless", "--no-sandbox", "--disable-gpu", "--disable-dev-shm-usage",
 		"--no-first-run", "--disable-background-networking", "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1",
@@ -117,6 +123,6 @@ func TestJavaScriptSDKInChromium(t *testing.T) {
 		"--user-data-dir="+profile, c.server.URL)
 	cmd.WaitDelay = wsfanouttest.Patience
 	require.NoError(t, cmd.Start())
-	defer func() { cancel(); _ = cmd.Wait() }()
-	l.requireEverything(t, c, "json", "protobuf")
+	t.Cleanup(func() { cancel(); _ = cmd.Wait() })
+	return l
 }

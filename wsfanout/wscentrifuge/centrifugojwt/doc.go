@@ -1,0 +1,23 @@
+// Package centrifugojwt accepts the JSON Web Tokens that an application issues for Centrifugo:
+//
+//	tokens, err := centrifugojwt.New(centrifugojwt.Config{Secret: secret})
+//	...
+//	var cfg wsfanout.Config
+//	err = tokens.Configure(&cfg)
+//	...
+//	hub, err := wsfanout.New(cfg)
+//	...
+//	mux.Handle("GET /connection/websocket", tokens.Endpoint().Handler(hub))
+//
+// The [guide] lists the claims, and the differences from Centrifugo.
+//
+// # Guarantees
+//
+//   - A token with the claim "channel" never authenticates a connection, and a token without it never
+//     authorizes a subscription.
+//   - The configured key decides which algorithms are valid, whatever a token's header says.
+//   - A channel that a refreshed token has dropped ends when the previous token's access does, unless
+//     the hub's Authorize allows the channel.
+//
+// [guide]: https://github.com/nines-go/nines/blob/main/docs/centrifuge.md#centrifugos-tokens
+package centrifugojwt

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
+	"sync"
 	"testing"
 	"time"
 
@@ -26,6 +27,10 @@ type Options struct {
 	App *ha.Options
 	// Timeout bounds each wait for the nodes. The default is a minute.
 	Timeout time.Duration
+	// StartTogether makes Start set up and run all nodes at the same time, as in a first deploy. That
+	// can reveal a race, such as two nodes that both create the first user. The setUp function must
+	// then be safe for concurrent use, and return its errors instead of calling t.Fatal.
+	StartTogether bool
 }
 
 // A Cluster is a set of nodes on one database. Use Start to get one.
@@ -35,7 +40,7 @@ type Cluster struct {
 
 	t     testing.TB
 	opts  Options
-	ids   []string // of all processes so far
+	apps  []*ha.App // of all processes so far
 	setUp func(context.Context, *ha.App) (http.Handler, error)
 }
 
@@ -44,7 +49,10 @@ type Cluster struct {
 //
 // It calls setUp for one node after another, and again at each restart. That function does what
 // the program does between ha.Open and Serve, and returns the handler, or nil for a worker. Its
-// context ends with the node, and app.DB() is the node's pool.
+// context ends with the node, and app.DB() is the node's pool. See also Options.StartTogether.
+//
+// When the test ends, each node shuts down. After half a second, its running jobs are canceled and
+// its WebSockets are cut.
 func Start(t testing.TB, n int, setUp func(ctx context.Context, app *ha.App) (http.Handler, error), opts *Options) *Cluster {
 	t.Helper()
 	c := &Cluster{t: t, opts: *cmp.Or(opts, new(Options)), setUp: setUp}
@@ -60,12 +68,41 @@ func Start(t testing.TB, n int, setUp func(ctx context.Context, app *ha.App) (ht
 		c.opts.DriverName, c.opts.DataSource = temporarySQLite(t)
 	}
 	for i := range n {
-		node := newNode(c, fmt.Sprint("node", i))
-		c.Nodes = append(c.Nodes, node)
-		node.start()
+		c.Nodes = append(c.Nodes, newNode(c, fmt.Sprint("node", i)))
+	}
+	if c.opts.StartTogether {
+		c.startTogether()
+	} else {
+		for _, node := range c.Nodes {
+			node.start()
+		}
 	}
 	c.awaitReady("Start")
 	return c
+}
+
+// startTogether opens all Apps first, so that the calls of setUp begin at the same moment.
+func (c *Cluster) startTogether() {
+	c.t.Helper()
+	var processes []*process
+	for _, n := range c.Nodes {
+		processes = append(processes, n.open())
+	}
+	errs := make([]error, len(processes))
+	var setUps sync.WaitGroup
+	for i, n := range c.Nodes {
+		errs[i] = errors.New("setUp has not returned") // as after t.Fatal
+		setUps.Go(func() { errs[i] = n.run(processes[i]) })
+	}
+	setUps.Wait()
+	for i, n := range c.Nodes {
+		if errs[i] == nil {
+			n.stopAtEnd(processes[i])
+		}
+	}
+	for i, n := range c.Nodes {
+		c.check("start "+n.name, errs[i])
+	}
 }
 
 // RunSchedule runs the schedule of that name now, on any node, and waits until its job has ended.
@@ -104,8 +141,9 @@ func runSchedule(ctx context.Context, runner *jobs.Runner, name string) error {
 }
 
 // WaitIdle waits until no job is due, running or awaiting a retry, and the outbox has passed all
-// committed messages to the hub. It does not wait for jobs that are enqueued for a later time. A
-// job that has failed for good does not fail the test.
+// committed messages to the hub. It does not wait for jobs that are enqueued for a later time, for
+// those that follow them through After, OrderKey or a batch, or for the callback of an open batch.
+// A job that has failed for good does not fail the test.
 func (c *Cluster) WaitIdle() {
 	c.t.Helper()
 	running, runners := c.running(), partsOf[*jobs.Runner](c)
@@ -131,18 +169,6 @@ func (c *Cluster) WaitIdle() {
 		}
 		return err
 	})
-}
-
-// checkJobs returns the highest ID of all jobs, or an error for one that WaitIdle must wait for.
-func checkJobs(ctx context.Context, runner *jobs.Runner) (newest int64, _ error) {
-	for job, err := range runner.List(ctx, jobs.Filter{}) {
-		later := job.State == jobs.StatePending && job.RunAt.After(job.Created) && job.RunAt.After(time.Now())
-		if err != nil || job.Finished.IsZero() && !later {
-			return 0, cmp.Or(err, describe(job))
-		}
-		newest = max(newest, job.ID)
-	}
-	return newest, nil
 }
 
 func describe(job jobs.Info) error {
@@ -190,7 +216,10 @@ func (c *Cluster) checkView(p *process) error {
 	}
 	slices.Sort(ids)
 	alive := p.app.Node().Alive()
-	if slices.ContainsFunc(alive, func(id string) bool { return !slices.Contains(c.ids, id) }) {
+	isStranger := func(id string) bool { // A node's ID can change until it has joined.
+		return !slices.ContainsFunc(c.apps, func(app *ha.App) bool { return app.Node().ID() == id })
+	}
+	if slices.ContainsFunc(alive, isStranger) {
 		c.t.Fatalf("hatest: %s has joined the nodes of another test: give each test a database of its own", p.name)
 	}
 	if !p.single && !slices.Equal(alive, ids) {

@@ -87,12 +87,41 @@ func (n *Node) Restart() {
 func (n *Node) start() {
 	c := n.cluster
 	c.t.Helper()
-	p, err := startProcess(c, n.name, n.addr)
-	c.check("start "+n.name, err)
-	n.process.Store(p)
-	c.ids = append(c.ids, p.app.Node().ID())
-	c.t.Cleanup(func() { n.stop(p) }) // runs before the cleanups of setUp
+	p := n.open()
+	c.check("start "+n.name, n.run(p))
+	n.stopAtEnd(p)
 	c.await("start "+n.name, func(context.Context) error { return c.checkView(p) })
+}
+
+func (n *Node) open() *process {
+	c := n.cluster
+	c.t.Helper()
+	p, err := openProcess(c, n.name, n.addr)
+	c.check("start "+n.name, err)
+	c.apps = append(c.apps, p.app)
+	return p
+}
+
+// run sets p up, and makes it the node's process.
+func (n *Node) run(p *process) error {
+	handler, err := n.cluster.setUp(p.alive, p.app)
+	if err != nil {
+		return err
+	}
+	p.serve(handler)
+	n.process.Store(p)
+	return nil
+}
+
+// endGrace is how long jobs and WebSockets may delay a node's shutdown at the end of a test.
+const endGrace = 500 * time.Millisecond
+
+// stopAtEnd stops p when the test ends, before the cleanups of setUp run.
+func (n *Node) stopAtEnd(p *process) {
+	n.cluster.t.Cleanup(func() {
+		defer time.AfterFunc(endGrace, p.hurry).Stop()
+		n.stop(p)
+	})
 }
 
 // stop waits for the end of p, which may have crashed or stopped before.

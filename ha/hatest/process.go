@@ -15,22 +15,25 @@ import (
 	"github.com/nines-go/nines/ha"
 	"github.com/nines-go/nines/internal/serving"
 	"github.com/nines-go/nines/internal/stretch"
+	"github.com/nines-go/nines/jobs"
 )
 
 // A process is one run of a Node. Its database, connections and log all depend on one context, so
 // that a crash cuts them off at the same moment.
 type process struct {
-	name     string
-	app      *ha.App
-	single   bool // see cluster.Config.Single
-	listener *listener
-	kill     context.CancelCauseFunc
-	shutDown context.CancelFunc
-	ended    context.Context // ends when Run has returned
-	err      error           // of Run
+	name       string
+	app        *ha.App
+	single     bool // see cluster.Config.Single
+	listener   *listener
+	alive      context.Context    // ends with kill
+	cutSockets context.CancelFunc // closes the hijacked connections
+	kill       context.CancelCauseFunc
+	shutDown   context.CancelFunc
+	ended      context.Context // ends when Run has returned
+	err        error           // of Run
 }
 
-func startProcess(c *Cluster, name string, addr net.Addr) (*process, error) {
+func openProcess(c *Cluster, name string, addr net.Addr) (*process, error) {
 	alive, kill := context.WithCancelCause(context.Background())
 	c.t.Cleanup(func() { kill(nil) })
 	pool, err := openPool(alive, c.opts.DriverName, c.opts.DataSource)
@@ -40,28 +43,47 @@ func startProcess(c *Cluster, name string, addr net.Addr) (*process, error) {
 	c.t.Cleanup(func() { pool.Close() })
 	context.AfterFunc(alive, func() { pool.Close() })
 
-	p := &process{name: name, kill: kill, listener: newListener(alive, addr)}
+	p := &process{name: name, alive: alive, kill: kill, listener: newListener(alive, addr)}
 	if p.app, err = ha.Open(alive, pool, "hatest", p.options(c.opts.App, mortalWriter{alive, c.t.Output()})); err != nil {
 		return nil, err
 	}
 	c.t.Cleanup(func() { p.app.Close() })
 	stretch.Timeouts(p.app.Node())
-	handler, err := c.setUp(alive, p.app)
-	if err != nil {
-		return nil, err
-	}
+	return p, nil
+}
+
+// serve runs the App in the background.
+func (p *process) serve(handler http.Handler) {
+	sockets, cutSockets := context.WithCancel(p.alive)
+	p.cutSockets = cutSockets
 	if handler == nil { // the server below only answers the probes
 		serving.Of(p.app.Node()).InferWorker()
 	}
 	cfg := nines.Config{Listener: p.listener, DrainDelay: -1, Server: &http.Server{
 		Handler:     cmp.Or(handler, http.NotFoundHandler()),
-		BaseContext: func(net.Listener) context.Context { return alive },
+		BaseContext: func(net.Listener) context.Context { return p.alive },
+		ConnState: func(conn net.Conn, state http.ConnState) {
+			if state == http.StateHijacked {
+				context.AfterFunc(sockets, func() { conn.Close() })
+			}
+		},
 	}}
-	running, shutDown := context.WithCancel(alive)
+	running, shutDown := context.WithCancel(p.alive)
 	ended, end := context.WithCancel(context.Background())
 	p.shutDown, p.ended = shutDown, ended
 	go func() { defer end(); p.err = p.app.Run(running, cfg) }()
-	return p, nil
+}
+
+// hurry ends a shutdown's waits for WebSockets and jobs.
+func (p *process) hurry() {
+	p.cutSockets()
+	overdue, cancel := context.WithCancel(context.Background())
+	cancel()
+	for _, part := range p.app.Parts() {
+		if runner, ok := part.(*jobs.Runner); ok && len(runner.Stats().Running) > 0 {
+			_ = runner.Shutdown(overdue) // The App's own call reports a job that does not return.
+		}
+	}
 }
 
 func (p *process) options(given *ha.Options, log io.Writer) *ha.Options {

@@ -72,7 +72,10 @@ func (l *eventLog) record(e membership.Member, m Member) {
 		return
 	}
 	l.recorded[e.ID] = next
-	args := []any{"member", m.Name, "id", m.ID, "addr", m.Addr}
+	args := []any{"member", m.Name, "id", m.ID}
+	if m.Addr != "" {
+		args = append(args, "addr", m.Addr)
+	}
 	switch {
 	case next.state == prev.state && next.state == FateAlive:
 		l.add(EventUpdated, m)

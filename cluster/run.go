@@ -123,7 +123,13 @@ func (n *Node) runCluster(ctx context.Context) error {
 	defer n.gossip.list.Shutdown()
 	n.messenger.fastPath.Store(n.mesh)
 	close(n.run.running)
-	n.log.Info("node runs", "id", n.ID(), "cluster", n.cfg.ClusterName, "addr", adv.String(), "from", adv.From)
+	attrs := []any{"id", n.ID(), "cluster", n.cfg.ClusterName}
+	if addr := publicAddr(adv.String()); addr != "" {
+		attrs = append(attrs, "addr", addr, "from", adv.From)
+	} else {
+		attrs = append(attrs, "links", "database")
+	}
+	n.log.Info("node runs", attrs...)
 	if adv.Warn != "" {
 		n.log.Warn(adv.Warn)
 	}

@@ -183,6 +183,7 @@ func (h *Handler) status(ctx context.Context) Status {
 		if doc.Verdict.Level == "green" {
 			doc.Verdict.Text = "This node is healthy"
 		}
+		// "nines wait" recognizes this sentence.
 		doc.Verdict.Text += ". Without links, it cannot see the other nodes, their sockets or their logs"
 	}
 	return doc

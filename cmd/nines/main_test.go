@@ -99,11 +99,14 @@ func TestSchema(t *testing.T) {
 	require.Contains(t, expect(t, 2, "schema", "oracle"), "use postgres")
 }
 
-// The loop has the steps of the script in docs/operations.md.
+// internal/upgrade runs the script of docs/operations.md itself.
 func TestRollingDeploy(t *testing.T) {
 	names := []string{"web1", "web2"}
 	c := start(t, names...)
 	for i, name := range names {
+		old := strings.TrimSpace(expect(t, 0, "wait", "-expect", "2", name))
+		require.Equal(t, c.Nodes[i].App().Node().ID(), old)
+		require.Contains(t, await(t, 1, "wait", "-expect", "2", "-within", "300ms", "-replaced", old), "old process")
 		require.Equal(t, name+": done\n", expect(t, 0, "drain", name))
 		res, err := http.Get(c.Nodes[i].URL + "/readyz")
 		require.NoError(t, err)
@@ -111,7 +114,16 @@ func TestRollingDeploy(t *testing.T) {
 		require.Equal(t, http.StatusServiceUnavailable, res.StatusCode)
 		require.Contains(t, await(t, 1, "status"), "draining")
 		require.Contains(t, expect(t, 1, "drain", names[1-i]), "no other node is in service")
+		c.Nodes[i].Stop()
+		waited := make(chan string, 1) // In the first round, the console's own node is down.
+		go func() {
+			_, out := run(t, "wait", "-expect", "2", "-replaced", old, name)
+			waited <- out
+		}()
+		code, _ := run(t, "wait", "-expect", "2", "-within", "300ms")
+		require.NotZero(t, code)
 		c.Nodes[i].Restart()
+		require.Equal(t, c.Nodes[i].App().Node().ID()+"\n", <-waited)
 		await(t, 0, "status", "-expect", "2")
 	}
 	expect(t, 2, "status", "-expect", "3")
@@ -129,6 +141,30 @@ func TestRollingDeploy(t *testing.T) {
 	expect(t, 0, "forget", "web2")
 }
 
+func TestWaitSaysWhyItFails(t *testing.T) {
+	var broken atomic.Bool
+	card := console.Card{Name: "license", Readiness: console.Required, Check: func(context.Context) error {
+		if broken.Load() {
+			return errors.New("it has run out")
+		}
+		return nil
+	}}
+	c := hatest.Start(t, 1, func(_ context.Context, app *ha.App) (http.Handler, error) {
+		return app.Console(console.Config{Authorize: console.RequireToken("secret"), Cards: []console.Card{card}}), nil
+	}, nil)
+	t.Setenv("NINES_URL", c.Nodes[0].URL)
+	t.Setenv("NINES_TOKEN", "wrong")
+	require.Contains(t, expect(t, 1, "wait", "-expect=1"), "NINES_TOKEN")
+	t.Setenv("NINES_TOKEN", "secret")
+	for _, mistake := range []string{"", "-expect=0", "-within=0", "-replaced=", "-replaced=node0"} {
+		expect(t, 2, "wait", "-expect=1", mistake)
+	}
+	broken.Store(true)
+	require.Regexp(t, "node0 is not ready: .*license: it has run out", await(t, 1, "wait", "-expect=1", "-within=300ms"))
+	c.Nodes[0].Stop()
+	require.Contains(t, expect(t, 3, "wait", "-expect=1", "-within=100ms"), "NINES_URL")
+}
+
 func TestWorkersAreNotWebNodes(t *testing.T) {
 	c := hatest.Start(t, 3, func(_ context.Context, app *ha.App) (http.Handler, error) {
 		page := app.Console(console.Config{Authorize: console.RequireToken("secret"), AllowActions: true})
@@ -142,6 +178,7 @@ func TestWorkersAreNotWebNodes(t *testing.T) {
 	await(t, 0, "status", "-expect", "1")
 	require.Contains(t, expect(t, 2, "status", "-expect", "2"), "workers do not count")
 	require.Contains(t, expect(t, 1, "drain", "node0"), "no other node is in service")
+	require.Regexp(t, `ROLE\nnode0 [^w]*\nnode1 .* worker\n`, await(t, 0, "status"))
 	expect(t, 0, "drain", "node1")
 	expect(t, 0, "drain", "node2")
 }
@@ -180,6 +217,13 @@ func TestJobs(t *testing.T) {
 	require.Contains(t, expect(t, 1, "jobs", "list", "-state", "broken"), "is not a job state")
 	expect(t, 0, "jobs", "pause", "report")
 	expect(t, 0, "jobs", "pause-queue", "default")
+	for _, command := range []string{"status", "jobs"} {
+		timing.Eventually(t, func() bool {
+			_, out := run(t, command)
+			return strings.Contains(out, `Queue "default" is paused.`)
+		})
+	}
+	require.Contains(t, expect(t, 0, "help"), "jobs retry")
 	expect(t, 0, "jobs", "resume-queue", "default")
 
 	for range maxPage + 2 {
@@ -221,6 +265,8 @@ func TestDrainWithoutLinks(t *testing.T) {
 	node := hatest.Start(t, 1, func(_ context.Context, app *ha.App) (http.Handler, error) {
 		return app.Console(console.Config{Authorize: console.Local, AllowActions: true}), nil
 	}, &hatest.Options{App: &ha.Options{NoLinks: true}}).Nodes[0]
+	require.Contains(t, expect(t, 1, "wait", "-url", node.URL, "-expect", "2"), "-expect 1 and its own -url")
+	expect(t, 0, "wait", "-url", node.URL, "-expect", "1", "node0")
 	expect(t, 0, "drain", "-url", node.URL, node.App().Node().ID())
 	require.True(t, node.App().Node().Self().Draining)
 }

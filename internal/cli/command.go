@@ -67,7 +67,7 @@ func (p *Program) dispatch(ctx context.Context, called string, c Command, args [
 	case c.Run != nil && (len(c.Sub) == 0 || word == "" || strings.HasPrefix(word, "-") && !wantsHelp):
 		return c.Run(ctx, args, p.terminal(os.Stdout))
 	case wantsHelp:
-		usage(os.Stdout, called, c)
+		p.usage(os.Stdout, called, c)
 		return ExitDone
 	case word != "":
 		fmt.Fprintf(os.Stderr, "%s: there is no command %q", called, word)
@@ -76,7 +76,7 @@ func (p *Program) dispatch(ctx context.Context, called string, c Command, args [
 		}
 		fmt.Fprintln(os.Stderr)
 	}
-	usage(os.Stderr, called, c)
+	p.usage(os.Stderr, called, c)
 	return ExitUsage
 }
 
@@ -87,13 +87,23 @@ func names(list []Command) (names []string) {
 	return names
 }
 
-func usage(w io.Writer, called string, c Command) {
+func (p *Program) usage(w io.Writer, called string, c Command) {
 	fmt.Fprintf(w, "usage: %s COMMAND [flags]\n\n", called)
-	width := 9
+	var listed []Command
 	for _, s := range c.Sub {
+		listed = append(listed, s)
+		if p.Legacy {
+			continue
+		}
+		for _, action := range s.Sub {
+			listed = append(listed, Command{Name: s.Name + " " + action.Name, Summary: action.Summary})
+		}
+	}
+	width := 9
+	for _, s := range listed {
 		width = max(width, len(s.Name))
 	}
-	for _, s := range c.Sub {
+	for _, s := range listed {
 		fmt.Fprintf(w, "  %-*s %s\n", width, s.Name, s.Summary)
 	}
 	if c.Run != nil {

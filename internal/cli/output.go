@@ -7,6 +7,8 @@ import (
 	"flag"
 	"fmt"
 	"io"
+	"maps"
+	"slices"
 	"strings"
 	"text/tabwriter"
 	"time"
@@ -116,12 +118,13 @@ func (p *Program) Status(ctx context.Context, args []string, out io.Writer) int 
 	if alive < *expect {
 		fmt.Fprintf(out, "RED: %d servers are alive and %d are expected%s: start the others\n", alive, *expect, note)
 	}
-	PrintTable(out, nodeRows(doc))
+	PrintTable(out, p.nodeRows(doc))
+	p.printPausedQueues(out, doc)
 	return code
 }
 
 // nodeRows is a table of the servers, its head first.
-func nodeRows(doc console.Status) [][]any {
+func (p *Program) nodeRows(doc console.Status) [][]any {
 	rows := [][]any{{"NAME", "ADDRESS", "STATE", "LEADER", "VERSION", "CONFIG", "SOCKETS", "UPTIME", "REASON"}}
 	for _, n := range doc.Nodes {
 		var election struct{ State struct{ Leading bool } }
@@ -137,24 +140,87 @@ func nodeRows(doc console.Status) [][]any {
 		if n.Stats("sockets", &hub) {
 			conns = fmt.Sprint(hub.Conns)
 		}
-		var reasons []string
-		if n.Error != "" {
-			reasons = append(reasons, n.Error)
-		}
-		for _, r := range n.Reasons {
-			reasons = append(reasons, r.Text)
-		}
-		for _, c := range n.Cards {
-			if c.Level != "green" {
-				reasons = append(reasons, c.Name+": "+c.Error)
-			}
-		}
 		if n.State == "alive" && !n.Started.IsZero() {
 			uptime = time.Since(n.Started).Round(time.Second).String()
 		}
-		rows = append(rows, []any{n.Name, n.Addr, n.State, leads, n.Version, hash, conns, uptime, strings.Join(reasons, "; ")})
+		name := n.Name
+		if !p.Legacy {
+			name = p.label(doc, n)
+		}
+		rows = append(rows, []any{name, n.Addr, n.State, leads, n.Version, hash, conns, uptime, problems(n)})
+	}
+	if p.Legacy {
+		return rows
+	}
+	return withoutEmptyColumns(withRoles(rows, doc.Nodes))
+}
+
+// withRoles inserts a column that marks workers before the last one, whose texts are long.
+func withRoles(rows [][]any, nodes []console.NodeStatus) [][]any {
+	at := len(rows[0]) - 1
+	rows[0] = slices.Insert(rows[0], at, "ROLE")
+	for i, n := range nodes {
+		var role any = ""
+		if n.Worker {
+			role = "worker"
+		}
+		rows[i+1] = slices.Insert(rows[i+1], at, role)
 	}
 	return rows
+}
+
+// withoutEmptyColumns removes the columns that have only a heading.
+func withoutEmptyColumns(rows [][]any) [][]any {
+	kept := make([][]any, len(rows))
+	for column := range rows[0] {
+		if slices.ContainsFunc(rows[1:], func(row []any) bool { return row[column] != "" }) {
+			for i, row := range rows {
+				kept[i] = append(kept[i], row[column])
+			}
+		}
+	}
+	return kept
+}
+
+// problems returns everything that is wrong with a node, or "".
+func problems(n console.NodeStatus) string {
+	var reasons []string
+	if n.Error != "" {
+		reasons = append(reasons, n.Error)
+	}
+	for _, r := range n.Reasons {
+		reasons = append(reasons, r.Text)
+	}
+	for _, c := range n.Cards {
+		if c.Level != "green" {
+			reasons = append(reasons, c.Name+": "+c.Error)
+		}
+	}
+	return strings.Join(reasons, "; ")
+}
+
+// printPausedQueues names the paused queues, according to the node that has read them last.
+func (p *Program) printPausedQueues(out io.Writer, doc console.Status) {
+	type jobStats struct {
+		AsOf   time.Time `json:"as_of"`
+		Queues map[string]struct{ Paused bool }
+	}
+	var latest jobStats
+	for _, n := range doc.Nodes {
+		var stats jobStats
+		if !p.Legacy && n.Stats("jobs", &stats) && stats.AsOf.After(latest.AsOf) {
+			latest = stats
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(latest.Queues)) {
+		switch {
+		case !latest.Queues[name].Paused:
+		case name == "*":
+			fmt.Fprintln(out, `All queues ("*") are paused.`)
+		default:
+			fmt.Fprintf(out, "Queue %q is paused.\n", name)
+		}
+	}
 }
 
 // cardReport is the state of one card on one server.
@@ -169,6 +235,24 @@ type cardReport struct {
 
 // Table prints one card of all servers: as JSON, or as the rows that a server is worth.
 func (p *Program) Table(ctx context.Context, args []string, out io.Writer, name, card string, head []any, rows func(doc console.Status, n console.NodeStatus) [][]any) int {
+	return p.report(ctx, args, out, name, card, func(doc console.Status) {
+		all := [][]any{head}
+		for _, n := range doc.Nodes {
+			own := rows(doc, n)
+			all = append(all, own...)
+			if !p.Legacy && len(own) == 0 && n.Ready == nil && len(n.Cards) == 0 && n.State != "left" {
+				p.Complain(fmt.Errorf("%s did not respond: %s", p.label(doc, n), oneLine(cmp.Or(n.Error, "its state is "+n.State))))
+			}
+		}
+		PrintTable(out, all)
+		if card == "jobs" {
+			p.printPausedQueues(out, doc)
+		}
+	})
+}
+
+// report runs a command that prints one card of all servers as JSON, or else calls printText.
+func (p *Program) report(ctx context.Context, args []string, out io.Writer, name, card string, printText func(console.Status)) int {
 	flags := flag.NewFlagSet(name, flag.ContinueOnError)
 	c := p.NewTarget(flags)
 	asJSON := flags.Bool("json", false, "print all metrics as JSON")
@@ -193,24 +277,13 @@ func (p *Program) Table(ctx context.Context, args []string, out io.Writer, name,
 		WriteJSON(out, list)
 		return ExitDone
 	}
-	all := [][]any{head}
-	for _, n := range doc.Nodes {
-		own := rows(doc, n)
-		all = append(all, own...)
-		if !p.Legacy && len(own) == 0 && n.Ready == nil && len(n.Cards) == 0 && n.State != "left" {
-			p.Complain(fmt.Errorf("%s did not respond: %s", cmp.Or(n.Name, n.ID), oneLine(cmp.Or(n.Error, "its state is "+n.State))))
-		}
-	}
-	PrintTable(out, all)
+	printText(doc)
 	return ExitDone
 }
 
 // Nodes is the command that lists the nodes.
 func (p *Program) Nodes(ctx context.Context, args []string, out io.Writer) int {
-	head := nodeRows(console.Status{})[0]
-	return p.Table(ctx, args, out, "nodes", "", head, func(_ console.Status, n console.NodeStatus) [][]any {
-		return nodeRows(console.Status{Nodes: []console.NodeStatus{n}})[1:]
-	})
+	return p.report(ctx, args, out, "nodes", "", func(doc console.Status) { PrintTable(out, p.nodeRows(doc)) })
 }
 
 // Schedules is the command that lists the schedules.

@@ -148,7 +148,7 @@ func (p *Program) findNode(doc console.Status, node string) (string, error) {
 	var id string
 	var alive []string
 	for _, n := range doc.Nodes {
-		if n.ID == node || n.Name == node {
+		if isCalled(n, node) {
 			id = cmp.Or(id, n.ID)
 			if n.State == "alive" {
 				id, alive = n.ID, append(alive, n.ID)
@@ -157,7 +157,7 @@ func (p *Program) findNode(doc console.Status, node string) (string, error) {
 	}
 	switch {
 	case id == "":
-		return "", fmt.Errorf("there is no server %q: %s", node, p.suggest(node, slices.Sorted(maps.Values(NodeNames(doc)))))
+		return "", fmt.Errorf("there is no server %q: %s", node, p.suggest(node, slices.Sorted(maps.Values(p.labels(doc)))))
 	case len(alive) > 1 && !p.Legacy:
 		return "", fmt.Errorf("several servers are called %q: use one of the IDs %s", node, strings.Join(alive, ", "))
 	}
@@ -172,18 +172,9 @@ func (p *Program) suggest(name string, names []string) string {
 	return nearest.Remedy(name, names)
 }
 
-// NodeNames returns the names of the servers by ID.
-func NodeNames(doc console.Status) map[string]string {
-	names := map[string]string{}
-	for _, n := range doc.Nodes {
-		names[n.ID] = cmp.Or(n.Name, n.ID)
-	}
-	return names
-}
-
 // printResults prints each server's result of an action and returns the exit status.
 func (t *Target) printResults(out io.Writer, doc console.Status, results map[string]string) int {
-	code, names := ExitDone, NodeNames(doc)
+	code, names := ExitDone, t.program.labels(doc)
 	byName := func(a, b string) int { return strings.Compare(names[a]+a, names[b]+b) }
 	for _, id := range slices.SortedFunc(maps.Keys(results), byName) {
 		if results[id] != "" {
@@ -215,6 +206,9 @@ func (p *Program) Forget(ctx context.Context, args []string, out io.Writer) int 
 	for _, n := range doc.Nodes {
 		if n.State == "dead" || n.State == "failed" {
 			down[n.Name], down[n.ID] = n.ID, n.ID
+			if isCalled(n, rest[0]) {
+				down[rest[0]] = n.ID
+			}
 		}
 	}
 	id, ok := down[rest[0]]

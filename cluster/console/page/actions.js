@@ -1,7 +1,7 @@
 // Confirming and running actions, and reporting their results.
 import { $, button, el, field, onClick } from "./dom.js";
 import { request } from "./session.js";
-import { isDown, leaderID, nodeName, status } from "./status.js";
+import { drainCard, isDown, leaderID, nodeName, status } from "./status.js";
 
 /**
  * Asks for confirmation.
@@ -78,6 +78,11 @@ onClick("button[data-card]", async ({ dataset: { card, action = "" } }) => {
   const node = choose ? card === "leader" && leaderID() || self : "";
   const choice = await confirm(`${card}: ${name}${every ? " on every node" : ""}?`, { ask, node });
   if (choice) await runOnNodes(name, "action", { card, action: name, ...choice });
+});
+
+onClick("button[data-drain]", async ({ dataset: { drain: node = "" } }) => {
+  const question = `Drain ${nodeName(node)}? It stays unready until it restarts.`;
+  if (await confirm(question, { verb: "Drain" })) await runOnNodes("drain", "action", { card: drainCard, action: "drain", node });
 });
 
 onClick("button[data-forget]", async ({ dataset: { forget: node = "" } }) => {

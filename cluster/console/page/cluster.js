@@ -2,7 +2,7 @@
 import { $, button, el, morph } from "./dom.js";
 import { ago, badge, clock, definitions, lamp, problem, span } from "./format.js";
 import { request } from "./session.js";
-import { leaderID, nodeName, problemsOf, status } from "./status.js";
+import { drainCard, leaderID, nodeName, problemsOf, status } from "./status.js";
 
 /** @param {import("./status.js").Member} node */
 function memberPanel(node) {
@@ -13,6 +13,7 @@ function memberPanel(node) {
   return el("article", { class: `panel ${node.level}`, "data-key": node.id, "aria-label": `${name}, ${node.level}` },
     el("h3", {}, lamp(node.level), name,
       node.id === leaderID() && badge("leader", "mine"),
+      node.worker && badge("worker"),
       node.self && badge("this node"),
       badge(node.draining ? "draining" : node.state),
       node.ready === false && badge("not ready", "bad")),
@@ -26,6 +27,8 @@ function memberPanel(node) {
       ["round trips", links?.join(", ")], ["links through the database", overSQL?.join(", ")],
       ["log level", node.log_level], ["ID", node.id],
     ]),
+    status.allow_actions && !node.draining && node.cards.some((card) => card.name === drainCard) &&
+      el("div", { class: "actions" }, button("Drain", { "data-drain": node.id })),
     status.allow_actions && ["dead", "failed"].includes(node.state) &&
       el("div", { class: "actions" }, button("Forget", { "data-forget": node.id })));
 }
@@ -36,6 +39,15 @@ export const renderMembers = () => morph($("members"), status.nodes.map(memberPa
 const levels = { joined: "green", back: "green", dead: "red", failed: "red", suspect: "amber", paused: "amber" };
 
 /** @typedef {{at: string, kind: string, id: string, name: string, cause?: string, by: string[]}} MemberEvent */
+
+/**
+ * Names the member of an event, which the status may no longer list.
+ * @param {MemberEvent} event
+ */
+function subjectOf({ id, name }) {
+  if (!name || status.nodes.some((n) => n.id === id)) return nodeName(id);
+  return status.nodes.some((n) => n.name === name) ? `${name}#${id.slice(-4)}` : name;
+}
 
 export async function loadEvents() {
   /** @type {Record<string, {value?: MemberEvent[]}>} */
@@ -55,6 +67,6 @@ export async function loadEvents() {
   morph($("events"), events.length === 0 ? [el("li", {}, "There are no events yet.")] : events.map((e) => el("li", {},
     el("time", { datetime: e.at, title: e.at }, clock(e.at)),
     levels[e.kind] && lamp(levels[e.kind]),
-    el("span", { class: "what" }, `${e.name || nodeName(e.id)} ${e.kind}${e.cause ? `: ${e.cause}` : ""}`),
+    el("span", { class: "what" }, `${subjectOf(e)} ${e.kind}${e.cause ? `: ${e.cause}` : ""}`),
     el("span", { class: "by" }, `seen by ${e.by.sort().join(", ")}`))));
 }

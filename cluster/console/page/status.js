@@ -27,6 +27,7 @@
  * @property {string} last_seen
  * @property {number} clock_offset_seconds
  * @property {boolean} draining
+ * @property {boolean} [worker]
  * @property {Record<string, string>} [tags]
  * @property {Card[]} cards
  * @property {{peer: string, up: boolean, rtt_seconds: number, database?: boolean}[]} [links]
@@ -55,20 +56,21 @@ export function setStatus(next) {
 }
 
 /**
- * Returns the name of a node, with its port, address or ID if another node has the same name.
+ * Returns the name of a node, with its port or the end of its ID if another node has the same name.
+ * The command nines shows and accepts the same names.
  * @param {string} id
  */
 export function nodeName(id) {
   const node = status.nodes.find((n) => n.id === id);
   if (!node?.name) return `${id.slice(0, 13)}…`;
-  if (!node.addr) { // it links only through the database
-    return status.nodes.some((n) => n !== node && n.name === node.name) ? `${node.name} (${id.slice(-4)})` : node.name;
-  }
-  const namesakes = status.nodes.filter((n) => n.name === node.name && n.addr !== node.addr);
+  const namesakes = status.nodes.filter((n) => n !== node && n.name === node.name && (isDown(node) || !isDown(n)));
   if (namesakes.length === 0) return node.name;
-  const port = node.addr.slice(node.addr.lastIndexOf(":"));
-  return namesakes.some((n) => n.addr.endsWith(port)) ? `${node.name} (${node.addr})` : node.name + port;
+  const port = node.addr.slice(node.addr.lastIndexOf(":")); // empty if it links only through the database
+  return namesakes.some((n) => n.addr.endsWith(port)) ? `${node.name}#${id.slice(-4)}` : node.name + port;
 }
+
+/** The card of package ha that has only the action "drain". It appears as a button of each member. */
+export const drainCard = "ha.App";
 
 /** @param {Member} node */
 export const isDown = (node) => ["dead", "failed", "left"].includes(node.state);

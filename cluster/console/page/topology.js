@@ -55,6 +55,7 @@ function nodeBox(node) {
   return el("article", { class: `box ${node.level}`, "data-key": node.id, "aria-label": `${name}, ${node.level}` },
     el("h3", {}, lamp(node.level), el("a", { href: "#cluster", title: `${name} ${node.addr}` }, name)),
     el("p", {}, node.id === leaderID() && !isDown(node) && badge("leader", "mine"),
+      node.worker && badge("worker"),
       state !== "alive" ? badge(state, "bad") : node.ready === false && badge("not ready", "bad"),
       ...details.map((text) => text && el("span", {}, text))));
 }

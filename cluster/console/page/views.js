@@ -10,7 +10,7 @@ import { loadLogs } from "./logs.js";
 import { renderOverview } from "./overview.js";
 import { loadSettings } from "./settings.js";
 import { sockets } from "./sockets.js";
-import { roleOf, status, worst } from "./status.js";
+import { drainCard, roleOf, status, worst } from "./status.js";
 
 /**
  * @typedef {object} Section the content of a view besides its cards
@@ -54,7 +54,7 @@ let visit = 0;
 let settling = 0; // until then, an action may still take effect, so each status is followed by a poll
 
 export function renderView() {
-  const cards = status.nodes.flatMap((node) => node.cards);
+  const cards = status.nodes.flatMap((node) => node.cards).filter((card) => card.name !== drainCard);
   const extra = [...sections.keys()].filter(sectionOf);
   const views = [...new Set(["overview", "cluster", ...cards.map((card) => viewOf(card.name)), ...extra])];
   const view = views.find((v) => addressOf(v) === location.hash.split("?")[0]) ?? "overview";

@@ -36,6 +36,8 @@ type operation struct {
 	rows   *sqlconn.Rows
 	result driver.Result
 	tx     driver.Tx
+
+	movable bool // the attempt belongs in source.movable
 }
 
 // scope holds the contexts of an operation. Its rows or transaction take them over.
@@ -155,7 +157,7 @@ func (c *handleConn) runRead(ctx context.Context, op *operation) error {
 		if read.s.role == roleMaster {
 			return c.runOnMaster(ctx, op)
 		}
-		op.need = read.need
+		op.need, op.movable = read.need, read.movable()
 		err := c.attempt(ctx, read.t, read.s, op)
 		read.hung = err != nil && op.call.Aborted() != nil
 		if err != nil && op.executes() && read.t.classify(err) == FaultReadOnly {
@@ -176,7 +178,7 @@ func (c *handleConn) runOnMaster(ctx context.Context, op *operation) error {
 	if c.h.reader != nil && c.h.reader.noMaster {
 		return c.h.r.top.Load().noReplica()
 	}
-	op.need = requirement{}
+	op.need, op.movable = requirement{}, false
 	w := c.h.r.master.begin(ctx, resultNone, op.Query)
 	w.onlyReads = op.onlyReads() || op.kind == opPrepare
 	switch {
@@ -210,6 +212,10 @@ func (c *handleConn) attempt(ctx context.Context, t *topology, s *source, op *op
 		c.release()
 	}
 	ctx = op.track(ctx, s)
+	if op.call != nil && op.movable {
+		s.movable.Add(op.call)
+		defer s.movable.Remove(op.call)
+	}
 	// Like database/sql, try two pooled connections and then a new one.
 	for try := range 3 {
 		if try == 2 {

@@ -106,10 +106,14 @@ func (r *Router) checkHealth(ctx context.Context, s *source) time.Duration {
 	case err == nil:
 	case timedOut && s.countTimeout() < s.maxTimeouts():
 		return 0 // probe again at once, since this process may have been starved
-	case timedOut || t.classify(err) == FaultConnection:
+	case timedOut && t.toleratesSilence(s):
+		r.markDown(t, s, err, false)
+		s.movable.CancelAll(errHung)
+		return next
+	case timedOut || t.classifyOn(s, err) == FaultConnection:
 		r.markDown(t, s, err, true)
 		return next
-	case t.classify(err) == FaultBusy, t.classify(err) == FaultRetry:
+	case t.classifyOn(s, err) == FaultBusy, t.classify(err) == FaultRetry:
 		s.noteError(err) // the server is busy but alive
 		if loginFailed(err) {
 			s.noteLoginError(err)
@@ -123,7 +127,7 @@ func (r *Router) checkHealth(ctx context.Context, s *source) time.Duration {
 	unfit := r.assess(ctx, t, s, rep)
 	if s.role == roleMaster {
 		r.retryMasterLogin(ctx, s)
-	} else if err := s.retryLogin(ctx); err != nil && t.classify(err) != FaultBusy {
+	} else if err := s.retryLogin(ctx); err != nil && t.classifyOn(s, err) != FaultBusy {
 		unfit = err
 	}
 	if ctx.Err() != nil {

@@ -210,7 +210,7 @@ func (c *readCall) retry(ctx context.Context, query string, err *error) bool {
 		}
 		return false
 	}
-	fault := c.t.classify(*err)
+	fault := c.t.classifyOn(c.s, *err)
 	if fault != FaultReadOnly {
 		c.s.noteReadResult(*err)
 	}

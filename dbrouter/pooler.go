@@ -1,0 +1,42 @@
+package dbrouter
+
+import (
+	"regexp"
+
+	"github.com/nines-go/nines/dbrouter/internal/sqlconn"
+	"github.com/nines-go/nines/internal/dialect"
+)
+
+// poolerFull matches PgBouncer's refusals at max_client_conn, and at its limits for a database and a
+// user. All of its errors have the same code.
+var poolerFull = regexp.MustCompile(`no more connections allowed|client connections exceeded`)
+
+// classifyOn is like classify for an error of s. A replica whose pooler is full is only busy. For
+// the master that stays a connection failure, after which a write waits and tries again.
+func (t *topology) classifyOn(s *source, err error) Fault {
+	fault := t.classify(err)
+	full := fault == FaultConnection && s.isReplica() && loginFailed(err) &&
+		dialect.State(err) == "08P01" && poolerFull.MatchString(sqlconn.DriverText(err))
+	if full && (t.cfg.Classify == nil || t.cfg.Classify(err) == FaultNone) {
+		return FaultBusy
+	}
+	return fault
+}
+
+// toleratesSilence reports whether work on s goes on when its probes time out. Behind a pooler, the
+// probes may only be queued behind that very work. If the server is frozen, QueryTimeout ends it.
+func (t *topology) toleratesSilence(s *source) bool {
+	return t.cfg.Pooler && t.cfg.QueryTimeout > 0 && s.isReplica()
+}
+
+// movable reports whether the next attempt belongs in source.movable.
+func (c *readCall) movable() bool {
+	if !c.t.toleratesSilence(c.s) {
+		return false
+	}
+	if !c.rd.noMaster {
+		return true
+	}
+	other := c.t.nextSource(c.rd.search, append([]*source{c.s}, c.tried...))
+	return other != nil && !other.leadsToMaster()
+}

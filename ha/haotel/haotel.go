@@ -52,11 +52,12 @@ func Jobs(cfg *jobs.Config, opts *Options) *jobs.Config {
 }
 
 // SpanFilter is an [otelsql.SpanFilter] that omits the library's polls, heartbeats and health
-// checks. It keeps the program's statements, also those outside any span.
+// checks, and the statements that claim a job and record its result. It keeps the program's
+// statements, also those outside any span.
 func SpanFilter(ctx context.Context, method otelsql.Method, _ string, _ []driver.NamedValue) bool {
 	// database/sql opens some connections with a context of its own, which says nothing of the caller.
 	unowned := method == otelsql.MethodConnectorConnect && !trace.SpanContextFromContext(ctx).IsValid()
-	return !unowned && !connbudget.IsHousekeeping(ctx)
+	return !unowned && !connbudget.IsUntraced(ctx)
 }
 
 type middleware struct {

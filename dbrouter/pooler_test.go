@@ -1,7 +1,8 @@
 package dbrouter_test
 
 import (
-	"strings"
+	"database/sql"
+	"errors"
 	"sync"
 	"testing"
 
@@ -13,37 +14,42 @@ import (
 	"github.com/nines-go/nines/internal/timing"
 )
 
-// openBehindPooler returns a router whose replica has a PgBouncer, and a function that changes a
-// setting of that pooler.
-func openBehindPooler(t *testing.T, s *setup, c *lab.PostgresCluster) (*dbrouter.Router, func(setting string)) {
-	b := lab.PgBouncer(t, c)
-	admin := dbrouter.Direct("postgres", strings.Replace(b.DSN(0), "app0", "pgbouncer", 1))
-	t.Cleanup(func() { admin.Close() })
-	cfg := s.quick(s.DSN(0), b.DSN(1)+" default_query_exec_mode=exec")
+// openBehindPooler returns a router whose replica has a PgBouncer with a setting.
+func openBehindPooler(t *testing.T, s *setup, c *lab.PostgresCluster, setting string) *dbrouter.Router {
+	cfg := s.quick(s.DSN(0), lab.PgBouncerWith(t, c, setting).DSN(1)+" default_query_exec_mode=exec")
 	cfg.Pooler, cfg.QueryTimeout = true, timing.Timeout
-	return open(t, cfg), func(setting string) { admin.MustExec("SET " + setting) }
+	return open(t, cfg)
+}
+
+// beginRead returns a transaction that lasts until the test ends, and the number of its server.
+func (s *setup) beginRead(t *testing.T, r *dbrouter.Router) (*sql.Tx, int) {
+	tx := must(r.Replica().DB().BeginTx(t.Context(), nil))
+	t.Cleanup(func() { tx.Rollback() })
+	var port int
+	require.NoError(t, tx.QueryRow("SELECT "+s.port).Scan(&port))
+	return tx, s.at(port)
 }
 
 func testPoolerRefusesLogins(t *testing.T, s *setup, c *lab.PostgresCluster) {
-	r, set := openBehindPooler(t, s, c)
-	ctx := timing.Context(t)
-	tx := must(r.Replica().DB().BeginTx(ctx, nil))
-	defer tx.Rollback()
-	set("max_client_conn = 1")
-	require.Equal(t, 0, must(s.serves(ctx, r.Replica())), "the refused read moves to the master")
+	r := openBehindPooler(t, s, c, "max_client_conn = 5")
+	first, server := s.beginRead(t, r)
+	for server == 1 { // The refused transaction moves to the master.
+		_, server = s.beginRead(t, r)
+	}
 	require.True(t, r.Stats().Sources[1].Healthy)
-	require.NoError(t, tx.Commit())
-	require.Equal(t, 1, must(s.serves(ctx, r.Replica())))
+	require.NoError(t, first.Commit())
+	require.Equal(t, 1, must(s.serves(timing.Context(t), r.Replica())))
 }
 
-// The program's own work takes all of the pooler's connections, so that probes time out.
+// The program's own transaction takes the pooler's only connection, so that probes time out.
 func testPoolerQueuesProbes(t *testing.T, s *setup, c *lab.PostgresCluster) {
-	r, set := openBehindPooler(t, s, c)
-	ctx := timing.Context(t)
-	tx := must(r.Replica().DB().BeginTx(ctx, nil))
-	defer tx.Rollback()
+	r, ctx := openBehindPooler(t, s, c, "default_pool_size = 1"), timing.Context(t)
 	r.RestoreTimeouts(t, 1)
-	set("default_pool_size = 1")
+	tx, server := s.beginRead(t, r)
+	for server != 1 { // A stall has taken the replica out of rotation.
+		require.NoError(t, errors.Join(tx.Rollback(), ctx.Err()))
+		tx, server = s.beginRead(t, r)
+	}
 	var readers sync.WaitGroup
 	for _, read := range []func() (int, error){
 		func() (int, error) { return s.serves(ctx, r.Replica()) },
@@ -54,10 +60,8 @@ func testPoolerQueuesProbes(t *testing.T, s *setup, c *lab.PostgresCluster) {
 	} {
 		readers.Go(func() { // The read that waits in the pooler's queue moves to the master.
 			server, err := read()
-			for err == nil && server == 1 {
-				server, err = read()
-			}
 			assert.NoError(t, err)
+			assert.Equal(t, 0, server)
 		})
 	}
 	readers.Wait()

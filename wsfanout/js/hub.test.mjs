@@ -119,7 +119,7 @@ for (const transport of ["websocket", "sse"]) {
       const real = setTimeout;
       t.mock.method(globalThis, "setTimeout", (fn, ms, ...args) => real(fn, ms > 1800e3 && ms < 3600e3 ? 0 : ms, ...args));
       const reasons = [];
-      const token = async ({ reason }) => (reasons.push(reason), reason === "connect" ? "brief" : "ann");
+      const token = async ({ reason, signal }) => (signal.throwIfAborted(), reasons.push(reason), reason === "connect" ? "brief" : "ann");
       const client = open(t, "/ws", { transport, token });
       await next(client, "frame", (raw) => JSON.parse(raw).type === "done");
       assert.deepEqual(reasons.slice(-2), ["connect", "refresh"]);

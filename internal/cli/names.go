@@ -33,7 +33,7 @@ func isCalled(n console.NodeStatus, name string) bool {
 }
 
 // label returns a name that no other node of doc has. A node that runs keeps its plain name beside
-// namesakes that are down. The function nodeName of the console's page follows the same rule.
+// namesakes that have left. The function nodeName of the console's page follows the same rule.
 func (p *Program) label(doc console.Status, n console.NodeStatus) string {
 	label := cmp.Or(n.Name, n.ID)
 	if p.Legacy || n.Name == "" {
@@ -41,7 +41,7 @@ func (p *Program) label(doc console.Status, n console.NodeStatus) string {
 	}
 	for _, other := range doc.Nodes {
 		switch {
-		case other.ID == n.ID || other.Name != n.Name || isDown(other) && !isDown(n):
+		case other.ID == n.ID || other.Name != n.Name || other.State == "left" && !isDown(n):
 		case n.Addr == "" || nameWithPort(other) == nameWithPort(n):
 			return nameWithID(n)
 		default:

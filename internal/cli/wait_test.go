@@ -45,7 +45,7 @@ func TestGoal(t *testing.T) {
 
 func TestEachLabelFindsItsNode(t *testing.T) {
 	p, doc := new(Program), console.Status{Nodes: []console.NodeStatus{
-		{ID: "00001", Name: "a", State: "alive"}, {ID: "00002", Name: "a", State: "dead"},
+		{ID: "00001", Name: "a", State: "alive"}, {ID: "00002", Name: "a", State: "left"},
 		{ID: "00003", Name: "b", State: "alive"}, {ID: "00004", Name: "b", State: "alive", Addr: "[::1]:1"},
 		{ID: "00005", Name: "b", State: "alive", Addr: "x:2"}, {ID: "00006", Name: "b", State: "alive", Addr: "y:2"},
 	}}

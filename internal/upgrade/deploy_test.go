@@ -19,7 +19,7 @@ import (
 )
 
 // The manual's script replaces the web nodes of a release, beside a worker. It uses the console of
-// web1, which is down for a while. The pools are unlimited, so there is also a standing warning.
+// web1, which is down for a while. The cluster is amber meanwhile, because the versions differ.
 func TestDeployScript(t *testing.T) {
 	t.Parallel()
 	manual, err := os.ReadFile(filepath.Join(current.source, "docs", "operations.md"))

@@ -63,7 +63,7 @@ export function setStatus(next) {
 export function nodeName(id) {
   const node = status.nodes.find((n) => n.id === id);
   if (!node?.name) return `${id.slice(0, 13)}…`;
-  const namesakes = status.nodes.filter((n) => n !== node && n.name === node.name && (isDown(node) || !isDown(n)));
+  const namesakes = status.nodes.filter((n) => n !== node && n.name === node.name && (isDown(node) || n.state !== "left"));
   if (namesakes.length === 0) return node.name;
   const port = node.addr.slice(node.addr.lastIndexOf(":")); // empty if it links only through the database
   return namesakes.some((n) => n.addr.endsWith(port)) ? `${node.name}#${id.slice(-4)}` : node.name + port;

@@ -7,6 +7,7 @@ import (
 	"flag"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"time"
 
@@ -122,7 +123,7 @@ func (g goal) check(doc console.Status) (id string, _ error) {
 	ready := 0
 	for _, n := range doc.Nodes {
 		label := g.program.label(doc, n)
-		if why := g.blockedBy(n); why != "" {
+		if why := g.blockedBy(doc, n); why != "" {
 			obstacles = append(obstacles, fmt.Errorf("%s %s", label, why))
 		}
 		if n.State != "alive" || n.Draining || n.Ready == nil || !*n.Ready {
@@ -153,7 +154,7 @@ func (g goal) check(doc console.Status) (id string, _ error) {
 }
 
 // blockedBy says why a node holds up the deploy however many others are ready, or returns "".
-func (g goal) blockedBy(n console.NodeStatus) string {
+func (g goal) blockedBy(doc console.Status, n console.NodeStatus) string {
 	switch {
 	case isDown(n):
 		return ""
@@ -166,9 +167,19 @@ func (g goal) blockedBy(n console.NodeStatus) string {
 	for _, card := range n.Cards {
 		var hub struct{ Settled *bool }
 		role, _, _ := strings.Cut(card.Name, " ") // a second hub is "sockets 2"
-		if role == "sockets" && n.Stats(card.Name, &hub) && hub.Settled != nil && !*hub.Settled {
-			return "is waiting for copies of retained messages, or for its broker"
+		if role == "sockets" && n.Stats(card.Name, &hub) && hub.Settled != nil && !*hub.Settled &&
+			hasPartitions(doc, card.Name) {
+			return "is waiting for retained messages to be copied"
 		}
 	}
 	return ""
+}
+
+// hasPartitions reports whether the hubs of a card keep messages themselves. A hub with a broker has
+// nothing to copy, and is unsettled whenever a client is subscribing.
+func hasPartitions(doc console.Status, card string) bool {
+	return slices.ContainsFunc(doc.Nodes, func(n console.NodeStatus) bool {
+		var hub struct{ Homes, Orphans int }
+		return n.Stats(card, &hub) && hub.Homes+hub.Orphans > 0
+	})
 }

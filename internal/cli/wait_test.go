@@ -11,7 +11,8 @@ import (
 
 func TestGoal(t *testing.T) {
 	type node = console.NodeStatus
-	copying := []console.CardStatus{{Name: "sockets", Stats: []byte(`{"settled":false}`)}}
+	copying := []console.CardStatus{{Name: "sockets", Stats: []byte(`{"settled":false,"homes":512}`)}}
+	brokered := []console.CardStatus{{Name: "sockets", Stats: []byte(`{"settled":false}`)}}
 	for _, c := range []struct {
 		obstacle string
 		change   func(web, worker *node)
@@ -20,13 +21,14 @@ func TestGoal(t *testing.T) {
 		{"", func(_, worker *node) { worker.Ready = new(false) }},
 		{"", func(_, worker *node) { worker.ID, worker.State, worker.Ready = "old", "dead", nil }},
 		{"", func(_, worker *node) { worker.Ready, worker.Error = nil, cluster.ErrNoHandler.Error() }},
+		{"", func(web, _ *node) { web.Cards = brokered }},
 		{"0 of 1 web nodes", func(web, _ *node) { web.Ready = new(false) }},
 		{"0 of 1 web nodes", func(web, _ *node) { web.Draining = true }},
 		{"web is still the old process", func(web, _ *node) { web.ID = "old" }},
 		{`no node "web"`, func(web, worker *node) { web.Ready, worker.Worker = new(false), false }},
 		{"several nodes", func(_, worker *node) { worker.Name = "web" }},
 		{"worker does not respond", func(_, worker *node) { worker.Ready = nil }},
-		{"worker is waiting for copies", func(_, worker *node) { worker.Cards = copying }},
+		{"worker is waiting for retained", func(_, worker *node) { worker.Cards = copying }},
 	} {
 		nodes := []node{
 			{ID: "new", Name: "web", State: "alive", Ready: new(true)},

@@ -11,22 +11,14 @@ import (
 	"github.com/nines-go/nines/internal/dialect"
 	"github.com/nines-go/nines/internal/health"
 	"github.com/nines-go/nines/internal/readiness"
+	"github.com/nines-go/nines/internal/serving"
 )
 
 // DB is a *sql.DB that satisfies jobs.DB, election.DB and cluster.DB. Use WrapDB to get one.
 type DB struct {
 	*sql.DB
 	dialect dialect.Dialect
-	router  routed // nil for an ordinary pool
-}
-
-// routed is the driver connection of a handle from package dbrouter. Its methods stay valid after
-// the connection is closed.
-type routed interface {
-	DriverName() string
-	Generation() uint64
-	MaxOpenConns() int
-	MasterDB() *sql.DB
+	router  serving.RoutedConn // nil for an ordinary pool
 }
 
 // WrapDB adapts a plain *sql.DB for jobs, election and cluster.SQLDiscovery. A *sqlx.DB or a
@@ -47,7 +39,7 @@ func WrapDB(ctx context.Context, db *sql.DB) (*DB, error) {
 		return nil, fmt.Errorf("nines: wrap database: %w", err)
 	}
 	w := &DB{DB: db}
-	_ = conn.Raw(func(c any) error { w.router, _ = c.(routed); return nil })
+	_ = conn.Raw(func(c any) error { w.router, _ = c.(serving.RoutedConn); return nil })
 	if w.router != nil {
 		w.DB = w.router.MasterDB()
 		w.dialect, err = dialect.Of(w.router.DriverName())
@@ -89,8 +81,9 @@ func (db *DB) Check(ctx context.Context) error {
 	}
 	ctx, done := connbudget.Background(ctx, db)
 	defer done()
+	pool := connbudget.Pool{DB: db, Dialect: db.dialect, Part: "check"}
 	// A proxy may respond to a ping by itself.
-	if err := db.QueryRowContext(ctx, "SELECT 1").Scan(new(int)); err != nil {
+	if err := connbudget.QueryRow(ctx, pool, "SELECT 1").Scan(new(int)); err != nil {
 		return health.Failure(fmt.Errorf("nines: database: %w", err),
 			"check that this host can reach the database, and that the pool has a free connection")
 	}

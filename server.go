@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/nines-go/nines/internal/inflight"
+	"github.com/nines-go/nines/internal/serving"
 )
 
 const (
@@ -150,6 +151,8 @@ type stopCause struct{ cutoff time.Time }
 
 func (stopCause) Error() string       { return "the server is stopping" }
 func (c stopCause) Cutoff() time.Time { return c.cutoff }
+
+var _ serving.StopCause = stopCause{}
 
 func newDrainHandler(next http.Handler, endSilent bool) *drainHandler {
 	if next == nil {

@@ -3,6 +3,7 @@ package cluster
 import (
 	"context"
 	"crypto/sha256"
+	"database/sql"
 	"encoding/binary"
 	"encoding/json"
 	"fmt"
@@ -52,7 +53,7 @@ func clusterNumber(name string) int {
 func (t *sqlTable) put(ctx context.Context, rowType string, e Entry) error {
 	// MySQL counts only changed rows, and gossipport makes sure that there is a change.
 	update := `UPDATE ClusterDiscovery SET hostname=?, port=?, gossipport=1-gossipport, lastpingat=` + t.now() + ` WHERE id=?`
-	res, err := t.db.ExecContext(ctx, t.d.Rebind(update), e.Hostname, e.Port, e.ID)
+	res, err := t.pool().ExecContext(ctx, t.d.Rebind(update), e.Hostname, e.Port, e.ID)
 	if err != nil {
 		return err
 	}
@@ -67,19 +68,14 @@ func (t *sqlTable) readReports(ctx context.Context, cluster string) ([]serving.R
 	query := `SELECT id, hostname, port, ` + t.now() + `-lastpingat FROM ClusterDiscovery
 		WHERE (type=? AND port=? OR type=? AND hostname=?)
 		AND lastpingat>` + t.now() + `-? AND lastpingat<` + t.now() + `+1000 ORDER BY id`
-	rows, err := t.db.QueryContext(ctx, t.d.Rebind(query),
-		reportType, clusterNumber(cluster), groupType, cluster, serving.RowValidity.Milliseconds())
-	if err != nil {
-		return nil, err
-	}
-	defer rows.Close()
+	args := []any{reportType, clusterNumber(cluster), groupType, cluster, serving.RowValidity.Milliseconds()}
 	var found []serving.Row
-	for rows.Next() {
+	err := connbudget.Query(ctx, t.pool(), t.d.Rebind(query), args, func(rows *sql.Rows) error {
 		var row serving.Row
 		var text string
 		var age int64
 		if err := rows.Scan(&row.ID, &text, &row.Size, &age); err != nil {
-			return nil, err
+			return err
 		}
 		row.Age = time.Duration(max(age, 0)) * time.Millisecond
 		if id, ok := strings.CutSuffix(row.ID, reportSuffix); ok && json.Unmarshal([]byte(text), &row.Report) == nil {
@@ -88,8 +84,9 @@ func (t *sqlTable) readReports(ctx context.Context, cluster string) ([]serving.R
 			row.ID = strings.TrimSuffix(row.ID, groupSuffix)
 		}
 		found = append(found, row)
-	}
-	return found, rows.Err()
+		return nil
+	})
+	return found, err
 }
 
 // WithdrawReport implements serving.Table.
@@ -102,7 +99,7 @@ func (t *sqlTable) delete(ctx context.Context, a, b, c string) error {
 	ctx = connbudget.Housekeeping(ctx)
 	err := t.prepare(ctx)
 	if err == nil {
-		_, err = t.db.ExecContext(ctx, t.d.Rebind(`DELETE FROM ClusterDiscovery WHERE id IN (?,?,?)`), a, b, c)
+		_, err = t.pool().ExecContext(ctx, t.d.Rebind(`DELETE FROM ClusterDiscovery WHERE id IN (?,?,?)`), a, b, c)
 	}
 	if err != nil {
 		return fmt.Errorf("cluster: discovery table: %w", err)

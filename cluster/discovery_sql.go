@@ -75,12 +75,18 @@ func (t *sqlTable) prepare(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := migrate.Apply(ctx, t.db, "cluster", Migrations()); err != nil {
+	_, err = connbudget.Await(ctx, 0, func(ctx context.Context) (struct{}, error) {
+		return struct{}{}, migrate.Apply(ctx, t.db, "cluster", Migrations())
+	})
+	if err != nil {
 		return err
 	}
 	t.d, t.ready = d, true
 	return nil
 }
+
+// pool returns the handle for statements. It is valid after prepare.
+func (t *sqlTable) pool() connbudget.Pool { return connbudget.Pool{DB: t.db, Dialect: t.d, Part: t} }
 
 // now returns an SQL expression for the database's clock in Unix milliseconds.
 func (t *sqlTable) now() string {
@@ -99,7 +105,7 @@ func (t *sqlTable) Register(ctx context.Context, e Entry) error {
 	if err := t.prepare(ctx); err != nil {
 		return fmt.Errorf("cluster: discovery table: %w", err)
 	}
-	if _, err := t.db.ExecContext(ctx, t.d.Rebind(`DELETE FROM ClusterDiscovery WHERE id=?`), e.ID); err != nil {
+	if _, err := t.pool().ExecContext(ctx, t.d.Rebind(`DELETE FROM ClusterDiscovery WHERE id=?`), e.ID); err != nil {
 		return fmt.Errorf("cluster: discovery table: %w", err)
 	}
 	if err := t.insert(ctx, entryType, e); err != nil {
@@ -111,7 +117,7 @@ func (t *sqlTable) Register(ctx context.Context, e Entry) error {
 func (t *sqlTable) insert(ctx context.Context, rowType string, e Entry) error {
 	query := `INSERT INTO ClusterDiscovery (id, type, clustername, hostname, gossipport, port, createat, lastpingat)
 		VALUES (?,?,?,?,?,?,` + t.now() + `,` + t.now() + `)`
-	_, err := t.db.ExecContext(ctx, t.d.Rebind(query), e.ID, rowType, e.ClusterName, e.Hostname, e.GossipPort, e.Port)
+	_, err := t.pool().ExecContext(ctx, t.d.Rebind(query), e.ID, rowType, e.ClusterName, e.Hostname, e.GossipPort, e.Port)
 	return err
 }
 
@@ -120,7 +126,7 @@ func (t *sqlTable) Heartbeat(ctx context.Context, id string) error {
 	if err := t.prepare(ctx); err != nil {
 		return fmt.Errorf("cluster: discovery table: %w", err)
 	}
-	res, err := t.db.ExecContext(ctx, t.d.Rebind(`UPDATE ClusterDiscovery SET lastpingat=`+t.now()+` WHERE id=?`), id)
+	res, err := t.pool().ExecContext(ctx, t.d.Rebind(`UPDATE ClusterDiscovery SET lastpingat=`+t.now()+` WHERE id=?`), id)
 	if err != nil {
 		return fmt.Errorf("cluster: discovery table: %w", err)
 	}
@@ -131,19 +137,18 @@ func (t *sqlTable) Heartbeat(ctx context.Context, id string) error {
 			return errors.Join(errors.New("cluster: the row of this process is gone from ClusterDiscovery"), err)
 		}
 	}
-	if _, err := t.db.ExecContext(ctx, t.d.Rebind(`DELETE FROM ClusterDiscovery WHERE type IN (?,?,?) AND lastpingat<`+t.now()+`-?`), entryType, groupType, reportType, staleAfter.Milliseconds()); err != nil {
+	if _, err := t.pool().ExecContext(ctx, t.d.Rebind(`DELETE FROM ClusterDiscovery WHERE type IN (?,?,?) AND lastpingat<`+t.now()+`-?`), entryType, groupType, reportType, staleAfter.Milliseconds()); err != nil {
 		return fmt.Errorf("cluster: discovery table: %w", err)
 	}
 	return nil
 }
 
 func (t *sqlTable) has(ctx context.Context, id string) (bool, error) {
-	rows, err := t.db.QueryContext(ctx, t.d.Rebind(`SELECT id FROM ClusterDiscovery WHERE id=?`), id)
-	if err != nil {
+	err := connbudget.QueryRow(ctx, t.pool(), t.d.Rebind(`SELECT id FROM ClusterDiscovery WHERE id=?`), id).Scan(&id)
+	if err != nil && !errors.Is(err, sql.ErrNoRows) {
 		return false, fmt.Errorf("cluster: discovery table: %w", err)
 	}
-	defer rows.Close()
-	return rows.Next(), rows.Err()
+	return err == nil, nil
 }
 
 func (t *sqlTable) Seeds(ctx context.Context, clusterName string) ([]Entry, error) {
@@ -152,23 +157,20 @@ func (t *sqlTable) Seeds(ctx context.Context, clusterName string) ([]Entry, erro
 		return nil, fmt.Errorf("cluster: discovery table: %w", err)
 	}
 	defer connbudget.AdmitNext(ctx, t.db)()
-	rows, err := t.db.QueryContext(ctx, t.d.Rebind(`SELECT id, type, clustername, hostname, gossipport, port, createat, lastpingat FROM ClusterDiscovery WHERE type=? AND clustername=? AND lastpingat>`+t.now()+`-? ORDER BY lastpingat DESC, id`),
-		entryType, clusterName, staleAfter.Milliseconds())
-	if err != nil {
-		return nil, fmt.Errorf("cluster: discovery table: %w", err)
-	}
-	defer rows.Close()
+	query := t.d.Rebind(`SELECT id, type, clustername, hostname, gossipport, port, createat, lastpingat FROM ClusterDiscovery WHERE type=? AND clustername=? AND lastpingat>` + t.now() + `-? ORDER BY lastpingat DESC, id`)
+	args := []any{entryType, clusterName, staleAfter.Milliseconds()}
 	var entries []Entry
-	for rows.Next() {
+	err := connbudget.Query(ctx, t.pool(), query, args, func(rows *sql.Rows) error {
 		var e Entry
 		var created, pinged int64
 		if err := rows.Scan(&e.ID, &e.Type, &e.ClusterName, &e.Hostname, &e.GossipPort, &e.Port, &created, &pinged); err != nil {
-			return nil, fmt.Errorf("cluster: discovery table: %w", err)
+			return err
 		}
 		e.CreateAt, e.LastPingAt = time.UnixMilli(created), time.UnixMilli(pinged)
 		entries = append(entries, e)
-	}
-	if err := rows.Err(); err != nil {
+		return nil
+	})
+	if err != nil {
 		return nil, fmt.Errorf("cluster: discovery table: %w", err)
 	}
 	return entries, nil

@@ -35,3 +35,10 @@ func (n *Node) unable() bool {
 	}
 	return false
 }
+
+// The other blocks find these methods without importing this package.
+var (
+	_ serving.Yielder   = (*Node)(nil)
+	_ serving.Zoner     = (*Node)(nil)
+	_ serving.Requester = (*Node)(nil)
+)

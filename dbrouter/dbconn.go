@@ -8,6 +8,7 @@ import (
 
 	"github.com/nines-go/nines/dbrouter/internal/sqlconn"
 	"github.com/nines-go/nines/dbrouter/internal/sqlscan"
+	"github.com/nines-go/nines/internal/serving"
 )
 
 // handleConn is a connection of a handle, as database/sql sees it. It holds a real connection only
@@ -227,3 +228,9 @@ func (s *handleStmt) Close() error {
 	}
 	return s.c.held.CloseStmt(s.prepared)
 }
+
+// The other blocks recognize a router by these methods.
+var (
+	_ serving.RoutedConn   = (*handleConn)(nil)
+	_ serving.RoutedMaster = (*Master)(nil)
+)

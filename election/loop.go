@@ -12,6 +12,7 @@ import (
 	"github.com/nines-go/nines/election/internal/lease"
 	"github.com/nines-go/nines/internal/connbudget"
 	"github.com/nines-go/nines/internal/duty"
+	"github.com/nines-go/nines/internal/serving"
 )
 
 const (
@@ -241,7 +242,7 @@ func (l *loop) view() core.View {
 
 // yields reports whether this node is on the side of a partition that does not serve.
 func yields(m Membership) bool {
-	s, ok := m.(interface{ Serving() bool })
+	s, ok := m.(serving.Yielder)
 	return ok && !s.Serving()
 }
 

@@ -5,7 +5,7 @@ import (
 	"embed"
 	"io/fs"
 
-	"github.com/nines-go/nines/election/internal/lease"
+	"github.com/nines-go/nines/internal/connbudget"
 	"github.com/nines-go/nines/internal/migrate"
 )
 
@@ -20,7 +20,8 @@ func Migrations() fs.FS { return migrate.Builtin(migrations) }
 // applyMigrations creates the lease tables. It returns soon after ctx ends even if the driver
 // hangs.
 func applyMigrations(ctx context.Context, db DB) error {
-	return lease.Bounded(ctx, func(ctx context.Context) error {
-		return migrate.Apply(ctx, db, "election", Migrations())
+	_, err := connbudget.Await(ctx, 0, func(ctx context.Context) (struct{}, error) {
+		return struct{}{}, migrate.Apply(ctx, db, "election", Migrations())
 	})
+	return err
 }

@@ -10,6 +10,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/nines-go/nines/internal/serving"
 )
 
 // runRound checks this node's own storage, probes the peers that are due, and then establishes the
@@ -115,7 +117,7 @@ func (p *Proof) checkStoreID(ctx context.Context, alive []string) error {
 	p.mu.Lock()
 	known := p.storeID
 	p.mu.Unlock()
-	if _, ok := p.cfg.Cluster.(interface{ StoreIDMayChange() }); ok {
+	if _, ok := p.cfg.Cluster.(serving.ChangingStore); ok {
 		known, alive = "", nil // The default store of package ha is no mount, so only probes judge it.
 	}
 	b, err := p.cfg.Store.read(ctx, storeIDKey)

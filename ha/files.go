@@ -80,3 +80,5 @@ func (fileMembers) SetTag(_, _ string) error { return nil }
 
 // StoreIDMayChange tells the proof to leave the nodes ready if the table is emptied or restored.
 func (fileMembers) StoreIDMayChange() {}
+
+var _ serving.ChangingStore = fileMembers{}

@@ -66,9 +66,6 @@ func (r *Runner) Check(ctx context.Context) error {
 	if err == nil && resting && len(r.stats.latest().unserved) > 0 {
 		err = r.stats.readSnapshot(ctx)
 	}
-	if err == nil {
-		err = ctx.Err() // lib/pq waits for a frozen server, and can succeed long after the deadline
-	}
 	if err = r.explainTimeout(err); err != nil {
 		return &CheckError{text: fmt.Sprintf("query the database: %v", err), remedy: "check that the master database is reachable", err: err}
 	}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/nines-go/nines/internal/backoff"
+	"github.com/nines-go/nines/internal/connbudget"
 	"github.com/nines-go/nines/jobs/internal/store"
 )
 
@@ -105,7 +106,7 @@ func (c *claimer) claimAbove(floors *floors, req store.Claim) ([]store.Claimed, 
 	began := time.Now()
 	// The claim uses runCtx so that Shutdown does not interrupt it. An interrupted claim could
 	// commit and leave its jobs without a worker.
-	ctx, cancel := context.WithTimeout(c.runCtx, c.times.queryTimeout)
+	ctx, cancel := context.WithTimeout(connbudget.WithTask(c.runCtx, "claim"), c.times.queryTimeout)
 	jobs, wait, err := c.store.Claims().Claim(ctx, req)
 	cancel()
 	if floors != nil {

@@ -142,7 +142,7 @@ func (l *liveness) run(ctx context.Context, registered bool) {
 		l.awaitNextHeartbeat(ctx)
 	}
 	for failed := 0; ctx.Err() == nil; {
-		// Cancelling a statement closes its connection, so a heartbeat gets a moment to finish.
+		// A heartbeat gets a moment to finish, so that the row is not deleted beside it.
 		beatCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), l.times.heartbeatTimeout())
 		unlink := context.AfterFunc(ctx, func() { _ = backoff.Sleep(beatCtx, l.times.fastHeartbeat); cancel() })
 		err := l.heartbeat(beatCtx, registered)

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/nines-go/nines/internal/backoff"
+	"github.com/nines-go/nines/internal/connbudget"
 	"github.com/nines-go/nines/jobs/internal/store"
 )
 
@@ -113,7 +114,7 @@ func (r *recorder) record(runCtx context.Context, batch []result) (locked []resu
 	}
 	if !changes.Empty() {
 		ctx, stop := context.WithTimeout(runCtx, r.times.record) // after a hard stop, settle only defers
-		if err := r.promoter.settle(ctx, changes); err != nil && runCtx.Err() == nil {
+		if err := r.promoter.settle(connbudget.WithTask(ctx, "settle"), changes); err != nil && runCtx.Err() == nil {
 			r.reportError("release the next jobs", err)
 		}
 		stop()
@@ -135,7 +136,7 @@ func (r *recorder) retry(runCtx context.Context, op string, fn func(ctx context.
 		if runCtx.Err() != nil {
 			ctx, stop = context.WithTimeout(context.WithoutCancel(runCtx), r.times.lastTry)
 		}
-		err := fn(ctx)
+		err := fn(connbudget.WithTask(ctx, op))
 		stop()
 		if err == nil {
 			return

@@ -69,9 +69,7 @@ func (cm *commander) inTurn(ctx context.Context, to string, awaited bool, post f
 // transportTopic before it accepts connections, so the member then has none. The result holds only
 // for calls that began earlier, because a hub may start at any time.
 func (cm *commander) probe(ctx context.Context, to string) <-chan struct{} {
-	t, ok := cm.cfg.Transport.(interface {
-		Request(ctx context.Context, to, topic string, payload []byte) ([]byte, error)
-	})
+	t, ok := cm.cfg.Transport.(serving.Requester)
 	if !ok {
 		return nil
 	}

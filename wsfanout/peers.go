@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/nines-go/nines/internal/lifecycle"
+	"github.com/nines-go/nines/internal/serving"
 	"github.com/nines-go/nines/wsfanout/internal/bus"
 	"github.com/nines-go/nines/wsfanout/internal/home"
 	"github.com/nines-go/nines/wsfanout/internal/wire"
@@ -149,7 +150,7 @@ func (ps *peers) viewLocked() home.View {
 	ps.trackAbsencesLocked(ps.lastAlive, alive)
 	ps.lastAlive = alive
 	v := home.View{Settled: alive != nil, Alive: []string{ps.self}, Fate: ps.fateLocked}
-	if t, ok := t.(interface{ Zone(id string) string }); ok {
+	if t, ok := t.(serving.Zoner); ok {
 		v.Zone = t.Zone
 	}
 	for _, id := range alive {

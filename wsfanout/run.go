@@ -147,8 +147,8 @@ func (h *Hub) announceLocked() {
 // followLatency gives members behind a slow database longer to respond to a greeting, and reports
 // whether that time has changed. A hub that overlooked them would start their topics again.
 func (h *Hub) followLatency() (changed bool) {
-	node, ok := serving.Of(h.cfg.Transport).(interface{ Slack() time.Duration })
-	if !ok {
+	node := serving.Of(h.cfg.Transport)
+	if node == nil {
 		return false
 	}
 	hello, t := h.cfg.timeouts.hello+2*node.Slack(), h.proto.peers.timeouts
@@ -163,7 +163,7 @@ func (h *Hub) followLatency() (changed bool) {
 // followServing closes all connections when the transport's node stops serving, and refuses new
 // ones until it serves again. Its clients would otherwise miss what the serving nodes publish.
 func (h *Hub) followServing() {
-	t, ok := h.cfg.Transport.(interface{ Serving() bool })
+	t, ok := h.cfg.Transport.(serving.Yielder)
 	suspend := ok && !t.Serving()
 	if suspend == h.admission.suspended.Load() {
 		return

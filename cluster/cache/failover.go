@@ -35,9 +35,10 @@ func checkDB(db cluster.DB) []error {
 // It returns when the Invalidator is closed or the Node has stopped.
 func (inv *Invalidator) watchDatabase() {
 	d, _ := dialect.Of(inv.cfg.DB.DriverName())
+	pool := connbudget.Pool{DB: inv.cfg.DB, Dialect: d, Part: "cache"}
 	query, servers := d.ServerQuery(), recentServers{ages: map[string]int{}}
 	for ; query != "" && !inv.closed.Load() && inv.cfg.Node.Alive() != nil; time.Sleep(watchInterval) {
-		if server := askServer(inv.cfg.DB, query); server != "" && servers.changed(server) && !inv.closed.Load() {
+		if server := askServer(pool, query); server != "" && servers.changed(server) && !inv.closed.Load() {
 			inv.apply(invalidation{all: true})
 		}
 	}
@@ -68,19 +69,12 @@ func (r *recentServers) changed(server string) bool {
 }
 
 // askServer returns "" if the query fails, so that the entries stay in use during an outage.
-func askServer(db cluster.DB, query string) string {
+func askServer(pool connbudget.Pool, query string) string {
 	ctx, cancel := context.WithTimeout(context.Background(), serverTimeout)
 	defer cancel()
-	ctx, done := connbudget.Background(ctx, db)
+	ctx, done := connbudget.Background(ctx, pool.DB)
 	defer done()
-	rows, err := db.QueryContext(ctx, query)
-	if err != nil {
-		return ""
-	}
-	defer rows.Close()
 	var server string
-	if rows.Next() {
-		_ = rows.Scan(&server)
-	}
+	_ = connbudget.QueryRow(ctx, pool, query).Scan(&server)
 	return server
 }

@@ -88,7 +88,7 @@ func (s *Store) server(ctx context.Context) (string, error) {
 	if query == "" {
 		return "", nil
 	}
-	return expiring.Within(ctx, secretInterval, func(ctx context.Context) (server string, err error) {
+	return connbudget.Await(ctx, secretInterval, func(ctx context.Context) (server string, err error) {
 		err = s.table.Retry(ctx, func(q expiring.Querier) error {
 			_, err := expiring.ScanRow(ctx, q, query, nil, &server)
 			return err
@@ -110,7 +110,7 @@ func (s *Store) restoreSecrets(ctx context.Context) {
 	}
 	var conflict error
 	for id, used := range issued {
-		stored, err := expiring.Within(ctx, secretInterval, func(ctx context.Context) ([]byte, error) {
+		stored, err := connbudget.Await(ctx, secretInterval, func(ctx context.Context) ([]byte, error) {
 			return s.readSecret(ctx, id)
 		})
 		if err != nil && !errors.Is(err, ErrNotFound) {

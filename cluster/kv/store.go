@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/nines-go/nines/internal/backoff"
+	"github.com/nines-go/nines/internal/connbudget"
 	"github.com/nines-go/nines/internal/expiring"
 	"github.com/nines-go/nines/internal/health"
 	"github.com/nines-go/nines/internal/migrate"
@@ -146,7 +147,7 @@ func (s *Store) Role() string { return "values" }
 // Check returns a warning if the table cannot be read, expired values are not being deleted or a
 // secret has changed. A warning leaves the node ready, because another node would do no better.
 func (s *Store) Check(ctx context.Context) error {
-	_, err := expiring.Within(ctx, 5*time.Second, func(ctx context.Context) (bool, error) {
+	_, err := connbudget.Await(ctx, 5*time.Second, func(ctx context.Context) (bool, error) {
 		ctx, done := s.table.Background(ctx)
 		defer done()
 		return false, s.table.Retry(ctx, func(q expiring.Querier) error {

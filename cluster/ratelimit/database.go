@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/nines-go/nines/internal/backoff"
+	"github.com/nines-go/nines/internal/connbudget"
 	"github.com/nines-go/nines/internal/dialect"
 	"github.com/nines-go/nines/internal/expiring"
 )
@@ -127,7 +128,7 @@ func read[T any](ctx context.Context, d *database, op operation[T]) (T, bool) {
 }
 
 func send[T any](ctx context.Context, d *database, op operation[T]) (T, error) {
-	return expiring.Within(ctx, d.timeout, func(ctx context.Context) (v T, err error) {
+	return connbudget.Await(ctx, d.timeout, func(ctx context.Context) (v T, err error) {
 		err = d.table.Retry(ctx, func(q expiring.Querier) (err error) {
 			v, err = op(ctx, q)
 			return err
@@ -168,7 +169,7 @@ func (d *database) watch(ctx context.Context) {
 			case <-d.failed:
 			case <-ctx.Done():
 			}
-		} else if _, err := send(ctx, d, probe); ctx.Err() == nil {
+		} else if _, err := send(connbudget.WithTask(ctx, "probe"), d, probe); ctx.Err() == nil {
 			d.report(err)
 		}
 	}

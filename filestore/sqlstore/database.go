@@ -57,12 +57,12 @@ func (db database) affects(
 
 // exec runs a statement on its own and reports whether it changed a row.
 func (db database) exec(ctx context.Context, query string, args ...any) (bool, error) {
-	return expiring.Within(ctx, statementTimeout, func(ctx context.Context) (changed bool, err error) {
+	return connbudget.Await(ctx, statementTimeout, func(ctx context.Context) (changed bool, err error) {
 		ctx, done := db.admit(ctx)
 		defer done()
 		err = db.Retry(ctx, func(q expiring.Querier) error {
 			if db.Dialect == dialect.SQLite && connbudget.IsHousekeeping(ctx) {
-				conn, err := q.(connbudget.DB).Conn(ctx)
+				conn, err := q.(connbudget.Pool).DB.Conn(ctx)
 				if err != nil {
 					return err
 				}
@@ -93,7 +93,7 @@ type write func(context.Context, expiring.Querier) (bool, error)
 
 // decide runs a write of one statement. It returns false only if the write had no effect.
 func (db database) decide(ctx context.Context, w write) (bool, error) {
-	return expiring.Within(ctx, statementTimeout, func(ctx context.Context) (bool, error) {
+	return connbudget.Await(ctx, statementTimeout, func(ctx context.Context) (bool, error) {
 		return db.Decide(ctx, func(q expiring.Querier) (bool, error) { return w(ctx, q) })
 	})
 }
@@ -102,23 +102,18 @@ func (db database) decide(ctx context.Context, w write) (bool, error) {
 func query[T any](
 	ctx context.Context, db database, scan func(*sql.Rows) (T, error), query string, args ...any,
 ) ([]T, error) {
-	return expiring.Within(ctx, statementTimeout, func(ctx context.Context) (all []T, err error) {
+	return connbudget.Await(ctx, statementTimeout, func(ctx context.Context) (all []T, err error) {
 		ctx, done := db.admit(ctx)
 		defer done()
 		err = db.Retry(ctx, func(q expiring.Querier) error {
-			rows, err := q.QueryContext(ctx, db.SQL(query), args...)
-			if err != nil {
-				return err
-			}
-			defer rows.Close()
-			for all = nil; rows.Next(); {
+			all = nil
+			return connbudget.Query(ctx, q, db.SQL(query), args, func(rows *sql.Rows) error {
 				v, err := scan(rows)
-				if err != nil {
-					return err
+				if err == nil {
+					all = append(all, v)
 				}
-				all = append(all, v)
-			}
-			return rows.Err()
+				return err
+			})
 		})
 		return all, err
 	})

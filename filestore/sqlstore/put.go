@@ -12,6 +12,7 @@ import (
 
 	"github.com/nines-go/nines/filestore"
 	"github.com/nines-go/nines/filestore/internal/expect"
+	"github.com/nines-go/nines/internal/connbudget"
 	"github.com/nines-go/nines/internal/dialect"
 	"github.com/nines-go/nines/internal/expiring"
 )
@@ -137,7 +138,7 @@ func (u *upload) publish(ctx context.Context) error {
 		}
 		return err
 	}
-	_, err := expiring.Within(ctx, statementTimeout, func(ctx context.Context) (bool, error) {
+	_, err := connbudget.Await(ctx, statementTimeout, func(ctx context.Context) (bool, error) {
 		return true, u.db.Transact(ctx, func(q expiring.Querier) error {
 			u.mayCommit.Store(false) // Transact repeats only a transaction that had no effect.
 			complete, err := u.db.affects(ctx, q, `UPDATE nines_file_versions SET expires_us=NULL
@@ -156,7 +157,7 @@ func (u *upload) publish(ctx context.Context) error {
 				return conflict
 			}
 			u.mayCommit.Store(true)
-			return ctx.Err() // If Put has already read mayCommit, Within has ended ctx.
+			return ctx.Err() // If Put has already read mayCommit, Await has ended ctx.
 		})
 	})
 	// SQLite writes at the commit, and rolls back if the disk is full.

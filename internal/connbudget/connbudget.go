@@ -5,6 +5,20 @@
 //   - Work that needs a session of its own, such as a lock or a listener, calls Reserve.
 //
 // No reservation takes the application's last connection.
+//
+// # Late statements
+//
+// Every background statement runs on a Conn, from a Pool or a Share, and follows one rule:
+//
+//  1. The caller stops waiting at its deadline, whatever the driver does. The outcome is unknown,
+//     the result is ignored, and the rest of the transaction is not sent.
+//  2. The connection is parked, and serves again if the statement returns. It is closed at once
+//     only if that costs neither a reservation nor a session; see Conn.giveUp.
+//  3. The caller may try one replacement beside it; see Pool.awaitRoom.
+//  4. A parked connection is closed when the server responds on another one and is not running
+//     the statement; see budget.probe. That also finds the cause that errors name.
+//  5. MySQL ends its own waits for tables; see LimitLockWait.
+//  6. A first statement that finds its connection closed is repeated; see Pool.Try.
 package connbudget
 
 import (
@@ -34,6 +48,7 @@ type budget struct {
 	turns    chan struct{} // has a value for each background statement in flight
 	passed   chan struct{} // passes a turn on to AdmitNext
 	lane
+	parking
 }
 
 // budgetOf returns the budget of db. The caller must call its unref method.
@@ -45,6 +60,8 @@ func budgetOf(db any) *budget {
 	if b == nil {
 		b = &budget{key: key, turns: make(chan struct{}, maxBackground), passed: make(chan struct{})}
 		b.idle = make(chan *Conn, maxKept)
+		b.left = make(chan struct{})
+		b.silence, b.reportSilence = context.WithCancel(context.Background())
 		budgets[key] = b
 	}
 	b.refs++
@@ -58,7 +75,7 @@ func (b *budget) unref() {
 }
 
 func (b *budget) unrefLocked() {
-	if b.refs--; b.refs == 0 {
+	if b.refs--; b.refs == 0 && budgets[b.key] == b {
 		delete(budgets, b.key)
 	}
 }

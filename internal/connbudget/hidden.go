@@ -132,12 +132,12 @@ func (h *hiddenLimit) run(pool *sql.DB, want int) {
 func keepsIdle(pool *sql.DB) (bool, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), inspectTimeout)
 	defer cancel()
-	got := <-take(ctx, pool)
-	if got.err != nil {
-		return false, got.err
+	conn, err := Connect(ctx, pool)
+	if err != nil {
+		return false, err
 	}
 	before := pool.Stats()
-	got.conn.Close()
+	conn.Close()
 	after := pool.Stats()
 	return after.Idle > 0 || after.MaxIdleClosed == before.MaxIdleClosed, nil
 }
@@ -159,7 +159,11 @@ func count(pool *sql.DB, want int) (most int, err error) {
 	defer keep(0)
 	for wait, rounds := firstWait, 0; most < want && rounds < fullRounds; {
 		var got taken
-		began, next := time.Now(), take(ctx, pool)
+		began, next := time.Now(), make(chan taken, 1)
+		go func() {
+			conn, err := Connect(ctx, pool)
+			next <- taken{conn, err}
+		}()
 		select {
 		case got = <-next:
 		case <-time.After(min(wait, maxWait)):
@@ -186,18 +190,4 @@ func count(pool *sql.DB, want int) (most int, err error) {
 type taken struct {
 	conn *sql.Conn
 	err  error
-}
-
-// take sends a connection of pool, or an error once ctx ends, even if the driver ignores ctx.
-func take(ctx context.Context, pool DB) <-chan taken {
-	result := make(chan taken, 1)
-	stop := context.AfterFunc(ctx, func() { result <- taken{err: ctx.Err()} })
-	go func() {
-		if conn, err := pool.Conn(ctx); stop() {
-			result <- taken{conn, err}
-		} else if err == nil {
-			conn.Close()
-		}
-	}()
-	return result
 }

@@ -18,3 +18,12 @@ func IsHousekeeping(ctx context.Context) bool { return ctx.Value(housekeepingKey
 // available, unless dbrouter.Stale or UseSearch is applied to it. Package dbrouter replaces it during
 // initialization, so that callers need not import that package.
 var PreferMaster = func(ctx context.Context) context.Context { return ctx }
+
+type taskKey struct{}
+
+// WithTask returns a context for the statements of one background loop. They follow the rule for
+// late statements even if they are not housekeeping, and hold back no other loop of their part. The
+// context must not be passed to the program's callbacks.
+func WithTask(ctx context.Context, name string) context.Context {
+	return context.WithValue(ctx, taskKey{}, name)
+}

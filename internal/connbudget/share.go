@@ -3,7 +3,10 @@ package connbudget
 import (
 	"context"
 	"errors"
+	"slices"
 	"time"
+
+	"github.com/nines-go/nines/internal/dialect"
 )
 
 const (
@@ -22,6 +25,7 @@ var errNoSpare = errors.New("the connection pool is too small: it has no connect
 // borrows a connection. It is safe for concurrent use.
 type Share struct {
 	db      DB
+	pool    Pool
 	budget  *budget
 	minSize int
 	ctx     context.Context // ends at Close
@@ -31,13 +35,13 @@ type Share struct {
 	shortage  error
 	nextProbe time.Time
 	opened    chan error // receives the result of the request to the pool that is in flight, if any
-	blocked   bool       // its statement has hung and cost a connection, which is not replaced yet
 }
 
 // Join returns a Share, which takes no connection before its first use. If minSize is not 0 and db
 // is smaller or does not report its size, the Share uses only what other parts have reserved.
-func Join(db DB, minSize int) *Share {
+func Join(db DB, d dialect.Dialect, minSize int) *Share {
 	s := &Share{db: db, budget: budgetOf(db), minSize: minSize}
+	s.pool = Pool{DB: db, Dialect: d, Part: s, budget: s.budget}
 	s.ctx, s.cancel = context.WithCancel(Housekeeping(context.Background()))
 	mu.Lock()
 	defer mu.Unlock()
@@ -45,7 +49,8 @@ func Join(db DB, minSize int) *Share {
 	return s
 }
 
-// Close ends the Share. The last one returns the lane's connections to the pool.
+// Close ends the Share. The last one returns the lane's connections to the pool, and closes those
+// that are parked.
 func (s *Share) Close() {
 	mu.Lock()
 	defer mu.Unlock()
@@ -57,13 +62,18 @@ func (s *Share) Close() {
 	if b.shares--; b.slots > b.maxSlots() {
 		b.slots, b.reserved = b.slots-1, b.reserved-1
 	}
+	for _, p := range slices.Clone(b.parked) {
+		if b.shares == 0 && p.conn.inLane {
+			b.abortLocked(p)
+		}
+	}
 	b.unrefLocked()
 	for b.kept > b.slots {
 		select {
 		case c := <-b.idle:
 			b.kept--
 			mu.Unlock()
-			c.Close()
+			c.close()
 			mu.Lock()
 		default:
 			return
@@ -119,22 +129,31 @@ func (s *Share) Reserve(ctx context.Context) error {
 
 // hasTwo tests whether a pool that does not report its size gives two connections at once.
 func hasTwo(ctx context.Context, db DB) (bool, error) {
-	first := <-take(ctx, db)
-	if first.err != nil {
-		return false, first.err
+	first, err := Connect(ctx, db)
+	if err != nil {
+		return false, err
 	}
-	defer first.conn.Close()
+	defer first.Close()
 	ctx, cancel := context.WithTimeout(ctx, inspectTimeout)
 	defer cancel()
-	second := <-take(ctx, db)
-	return second.err == nil && second.conn.Close() == nil, nil
+	second, err := Connect(ctx, db)
+	return err == nil && second.Close() == nil, nil
+}
+
+// Do is like Pool.Do, with a connection from Take.
+func (s *Share) Do(ctx context.Context, fn func(*Conn) error) error {
+	c, err := s.pool.try(ctx, s.Take, fn)
+	if c != nil {
+		c.End(err)
+	}
+	return err
 }
 
 // Take returns a connection for a few short statements, which the caller must release or discard.
 // It returns when ctx ends, even if the driver does not.
 func (s *Share) Take(ctx context.Context) (*Conn, error) {
 	if s.Reserve(ctx) != nil {
-		return s.borrow(ctx)
+		return s.pool.borrow(ctx)
 	}
 	b := s.budget
 	mu.Lock()
@@ -152,8 +171,8 @@ func (s *Share) Take(ctx context.Context) (*Conn, error) {
 		case err := <-s.grow(ctx, late):
 			return nil, err
 		case c := <-s.usable():
-			if c.generation >= Generation(s.db) {
-				c.user, c.takenAt = s, time.Now()
+			if !c.Replaced() {
+				c.pool, c.takenAt = s.pool, time.Now()
 				return c, nil
 			}
 			c.Discard()
@@ -165,24 +184,21 @@ func (s *Share) Take(ctx context.Context) (*Conn, error) {
 	}
 }
 
-// usable returns the idle connections, or nil while s is blocked. Its retries would otherwise lose
-// one connection after another to a full pool, and a locked table would stop all parts.
+// usable returns the idle connections, or nil while s is blocked.
 func (s *Share) usable() <-chan *Conn {
 	mu.Lock()
 	defer mu.Unlock()
-	if s.blocked = s.blocked && s.budget.kept < s.budget.slots; s.blocked {
+	if s.blockedLocked() {
 		return nil
 	}
 	return s.budget.idle
 }
 
-func (s *Share) borrow(ctx context.Context) (*Conn, error) {
-	generation := Generation(s.db)
-	got := <-take(ctx, s.db)
-	if got.err != nil {
-		return nil, got.err
-	}
-	return &Conn{Conn: got.conn, Number: lastNumber.Add(1), db: s.db, generation: generation}, nil
+// blockedLocked reports whether s has parked a connection that the lane has not replaced yet. Its
+// retry must not take another, or a locked table beside a full pool would stop all parts.
+func (s *Share) blockedLocked() bool {
+	b := s.budget
+	return b.kept < b.slots && slices.ContainsFunc(b.parked, func(p *parked) bool { return p.task.part == s })
 }
 
 // grow asks the pool for a connection if the lane has too few, or if the caller is late. The request
@@ -192,7 +208,7 @@ func (s *Share) grow(ctx context.Context, late bool) <-chan error {
 	mu.Lock()
 	defer mu.Unlock()
 	b := s.budget
-	needed := b.kept+b.opening < b.slots || late && (len(b.idle) == 0 || s.blocked)
+	needed := b.kept+b.opening < b.slots || late && (len(b.idle) == 0 || s.blockedLocked())
 	if s.opened != nil || !needed || b.kept > 0 && time.Since(b.failedAt) < openRetry {
 		return s.opened
 	}
@@ -205,14 +221,17 @@ func (s *Share) grow(ctx context.Context, late bool) <-chan error {
 	go func() {
 		ctx, cancel := context.WithTimeout(s.ctx, timeout)
 		defer cancel()
-		c, err := s.borrow(ctx)
+		c, err := s.pool.borrow(ctx)
 		mu.Lock()
 		s.opened, b.opening = nil, b.opening-1
 		if err == nil {
-			c.budget, b.kept, s.blocked = b, b.kept+1, false
+			c.inLane, b.kept = true, b.kept+1
 			defer c.offer()
-		} else if b.failedAt = time.Now(); b.kept == 0 && ctx.Err() != context.DeadlineExceeded {
-			opened <- err
+		} else {
+			b.failedAt = time.Now()
+			if b.kept == 0 && ctx.Err() != context.DeadlineExceeded {
+				opened <- err
+			}
 		}
 		mu.Unlock()
 	}()

@@ -15,10 +15,11 @@ import (
 
 	"github.com/nines-go/nines/internal/backoff"
 	"github.com/nines-go/nines/internal/connbudget"
+	"github.com/nines-go/nines/internal/dialect"
 )
 
 func join(t *testing.T, db connbudget.DB) *connbudget.Share {
-	s := connbudget.Join(db, 0)
+	s := connbudget.Join(db, dialect.Postgres, 0)
 	t.Cleanup(s.Close)
 	return s
 }
@@ -96,7 +97,7 @@ func TestLaneLosesNoConnection(t *testing.T) {
 			var wg sync.WaitGroup
 			for seed := range uint64(4) {
 				wg.Go(func() {
-					random, s := rand.New(rand.NewPCG(seed, 0)), connbudget.Join(db, 0)
+					random, s := rand.New(rand.NewPCG(seed, 0)), connbudget.Join(db, dialect.Postgres, 0)
 					defer s.Close()
 					for range 200 {
 						c, err := s.Take(t.Context())
@@ -155,7 +156,8 @@ func TestLockedTableInAFullPoolStopsOnlyItsOwnParts(t *testing.T) {
 	for _, c := range []struct{ limit, blocked int }{{6, 1}, {8, 1}, {20, 3}} {
 		t.Run(fmt.Sprint(c), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				db, _ := plainPool(t, c.limit)
+				db, server := newServer(t, c.limit)
+				server.set(&server.locked, true)
 				var shares []*connbudget.Share
 				for i := range 2 + c.blocked {
 					shares = append(shares, join(t, db))
@@ -164,9 +166,8 @@ func TestLockedTableInAFullPoolStopsOnlyItsOwnParts(t *testing.T) {
 				fill(t, db)
 				for _, s := range shares[2:] {
 					go func() {
-						for conn, err := s.Take(t.Context()); err == nil; conn, err = s.Take(t.Context()) {
-							_ = backoff.Sleep(t.Context(), time.Second) // the statement times out
-							conn.Discard()
+						for t.Context().Err() == nil {
+							_ = write(t, s, time.Second)
 						}
 					}()
 				}

@@ -97,7 +97,7 @@ func (s *Sweeper) deleteBatch(ctx context.Context) (int64, error) {
 	defer done()
 	t := s.table
 	query := t.SQL(fmt.Sprintf(sweepSQL[t.Dialect], t.name, sweepBatch))
-	return Within(ctx, sweepTimeout, func(ctx context.Context) (n int64, err error) {
+	return connbudget.Await(ctx, sweepTimeout, func(ctx context.Context) (n int64, err error) {
 		err = t.Retry(ctx, func(q Querier) error {
 			result, err := q.ExecContext(ctx, query)
 			if err == nil {
@@ -107,28 +107,6 @@ func (s *Sweeper) deleteBatch(ctx context.Context) (int64, error) {
 		})
 		return n, err
 	})
-}
-
-// Within returns the result of fn, or an error as soon as the timeout passes or ctx ends. It does
-// not wait for fn then, because lib/pq ignores the context while its server is unreachable.
-func Within[T any](
-	ctx context.Context, timeout time.Duration, fn func(context.Context) (T, error),
-) (T, error) {
-	ctx, cancel := context.WithTimeout(ctx, timeout)
-	defer cancel()
-	var value, zero T
-	done := make(chan error, 1)
-	go func() {
-		var err error
-		value, err = fn(ctx)
-		done <- err
-	}()
-	select {
-	case err := <-done:
-		return value, err
-	case <-ctx.Done():
-		return zero, ctx.Err()
-	}
 }
 
 // Deleted returns the number of rows that s has deleted.

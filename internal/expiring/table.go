@@ -13,15 +13,14 @@ import (
 	"time"
 
 	"github.com/nines-go/nines/internal/backoff"
+	"github.com/nines-go/nines/internal/connbudget"
 	"github.com/nines-go/nines/internal/dialect"
 	"github.com/nines-go/nines/internal/migrate"
+	"github.com/nines-go/nines/internal/serving"
 )
 
 // Querier is a pool or a connection.
-type Querier interface {
-	ExecContext(ctx context.Context, query string, args ...any) (sql.Result, error)
-	QueryContext(ctx context.Context, query string, args ...any) (*sql.Rows, error)
-}
+type Querier = connbudget.Querier
 
 // DB is the database as the application passes it.
 type DB interface {
@@ -68,17 +67,14 @@ func (m onMaster) DriverName() string { return string(m.dialect) }
 // inspect recognizes MariaDB and dbrouter. A router's handle may send reads to a replica, however
 // the application has wrapped it, so it is replaced by the handle of the master.
 func (t *Table) inspect(ctx context.Context) error {
-	_, t.routed = t.master.(interface {
-		Generation() uint64
-		DB() *sql.DB
-	})
+	_, t.routed = t.master.(serving.RoutedMaster)
 	conn, err := t.master.Conn(ctx)
 	if err != nil {
 		return err
 	}
 	defer conn.Close()
 	err = conn.Raw(func(c any) error {
-		if router, ok := c.(interface{ MasterDB() *sql.DB }); ok {
+		if router, ok := c.(serving.RoutedConn); ok {
 			t.master, t.routed = router.MasterDB(), true
 		}
 		return nil
@@ -112,7 +108,7 @@ const conflictTimeout = 10 * time.Second
 func (t *Table) Retry(ctx context.Context, fn func(Querier) error) error {
 	var first time.Time
 	for n := 0; ; n++ {
-		err := fn(t.master)
+		err := fn(connbudget.Pool{DB: t.master, Dialect: t.Dialect, Part: t.name})
 		if err == nil || !t.Conflict(err) {
 			return err
 		}
@@ -141,7 +137,7 @@ func (t *Table) Transact(ctx context.Context, fn func(Querier) error) error {
 			return err
 		}
 		defer tx.Rollback()
-		if err := fn(tx); err != nil {
+		if err := fn(connbudget.Limited(tx, t.Dialect)); err != nil {
 			return err
 		}
 		err = tx.Commit()
@@ -197,16 +193,9 @@ func (t *Table) Decide(ctx context.Context, fn func(Querier) (bool, error)) (won
 // ScanRow runs a query and reports whether it returned a row. It reads the result to its end,
 // because a statement that writes can still fail when it commits.
 func ScanRow(ctx context.Context, q Querier, query string, args []any, dest ...any) (bool, error) {
-	rows, err := q.QueryContext(ctx, query, args...)
-	if err != nil {
-		return false, err
+	err := connbudget.QueryRow(ctx, q, query, args...).Scan(dest...)
+	if err == sql.ErrNoRows {
+		return false, nil
 	}
-	defer rows.Close()
-	found := false
-	for ; rows.Next(); found = true {
-		if err := rows.Scan(dest...); err != nil {
-			return false, err
-		}
-	}
-	return found, rows.Err()
+	return err == nil, err
 }

@@ -19,6 +19,7 @@ import (
 
 	"github.com/nines-go/nines/internal/backoff"
 	"github.com/nines-go/nines/internal/inflight"
+	"github.com/nines-go/nines/internal/serving"
 	"github.com/nines-go/nines/internal/stream"
 )
 
@@ -306,7 +307,7 @@ func (x *exchange) endWithServer(res *http.Response, cancel func()) (stop func()
 	stopWaiting := context.AfterFunc(interrupt, func() {
 		defer close(done)
 		wait := streamGrace
-		if cause, ok := context.Cause(interrupt).(interface{ Cutoff() time.Time }); ok {
+		if cause, ok := context.Cause(interrupt).(serving.StopCause); ok {
 			wait = time.Until(cause.Cutoff())
 		}
 		if jsonRecords.MatchString(mediaType) {

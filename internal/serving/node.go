@@ -43,6 +43,9 @@ type Arbiter interface {
 	// not block.
 	Crashes() uint64
 
+	// Slack returns the extra time that a member's response may need because the database is slow.
+	Slack() time.Duration
+
 	// Outclassed reports whether the node's failing checks make it unready.
 	Outclassed() bool
 

@@ -121,25 +121,23 @@ func openTable(ctx context.Context, db DB) (table, error) {
 	return t, migrate.Apply(ctx, db, "outbox", migrate.Builtin(firstMigration))
 }
 
+// withConn calls fn with a borrowed connection. Late statements hold back only those of the same kind.
+func (t table) withConn(ctx context.Context, kind string, fn func(*connbudget.Conn) error) error {
+	defer connbudget.Admit(ctx, t.db)()
+	return connbudget.Pool{DB: t.db, Dialect: t.dialect, Part: "outbox " + kind}.Do(ctx, fn)
+}
+
 // query calls scan for each row until it returns false or an error.
 func (t table) query(ctx context.Context, q string, args []any, scan func(*sql.Rows) (bool, error)) error {
-	defer connbudget.Admit(ctx, t.db)()
-	conn, err := t.db.Conn(ctx)
-	if err != nil {
-		return err
-	}
-	defer conn.Close()
-	rows, err := conn.QueryContext(ctx, t.dialect.Rebind(q), args...)
-	if err != nil {
-		return err
-	}
-	defer rows.Close()
-	for rows.Next() {
-		if more, err := scan(rows); err != nil || !more {
+	return t.withConn(ctx, "read", func(conn *connbudget.Conn) error {
+		more := true
+		return connbudget.Query(ctx, conn, t.dialect.Rebind(q), args, func(rows *sql.Rows) (err error) {
+			if more {
+				more, err = scan(rows)
+			}
 			return err
-		}
-	}
-	return rows.Err()
+		})
+	})
 }
 
 func (t table) get(ctx context.Context, q string, dest ...any) error {
@@ -149,21 +147,17 @@ func (t table) get(ctx context.Context, q string, dest ...any) error {
 // exec runs an idempotent statement. It tries again because nodes race for the same rows, which
 // can end in a deadlock or a serialization failure.
 func (t table) exec(ctx context.Context, q string, args ...any) error {
-	defer connbudget.Admit(ctx, t.db)()
-	conn, err := t.db.Conn(ctx)
-	if err != nil {
-		return err
-	}
-	defer conn.Close()
-	var first error
-	for range 3 {
-		if _, err = conn.ExecContext(ctx, t.dialect.Rebind(q), args...); err == nil {
-			return nil
-		} else if first == nil {
-			first = err
+	return t.withConn(ctx, "write", func(conn *connbudget.Conn) error {
+		var first error
+		for range 3 {
+			if _, err := conn.ExecContext(ctx, t.dialect.Rebind(q), args...); err == nil {
+				return nil
+			} else if first == nil {
+				first = err
+			}
 		}
-	}
-	return first
+		return first
+	})
 }
 
 // literal writes names as hexadecimal constants. A query without arguments takes one round trip.

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/nines-go/nines/internal/backoff"
+	"github.com/nines-go/nines/internal/connbudget"
 	"github.com/nines-go/nines/internal/dialect"
 	"github.com/nines-go/nines/internal/wake"
 )
@@ -190,7 +191,7 @@ func (x *exchanger) step(ctx context.Context) error {
 // prepare creates the table and starts the goroutines that need it.
 func (x *exchanger) prepare(ctx context.Context) error {
 	e := x.e
-	t, err := abandonable(ctx, migrateTimeout, func(ctx context.Context) (*table, error) {
+	t, err := connbudget.Await(ctx, migrateTimeout, func(ctx context.Context) (*table, error) {
 		return openTable(ctx, e.cfg.DB, &e.counters)
 	})
 	if err != nil {

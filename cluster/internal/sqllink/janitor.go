@@ -48,7 +48,7 @@ func (j *janitor) run(ctx context.Context, report func(tooLarge bool)) {
 		now, total := time.Now(), j.table.counters.writtenBytes.Load()
 		if now.Sub(swept) >= sweepInterval {
 			swept = now
-			if _, err := abandonable(ctx, janitorTimeout, j.sweep); err != nil {
+			if _, err := connbudget.Await(ctx, janitorTimeout, j.sweep); err != nil {
 				j.log.Debug("old rows of links were not deleted", "err", err)
 			}
 		}
@@ -78,14 +78,14 @@ func (j *janitor) sweep(ctx context.Context) (spans []span, err error) {
 	defer connbudget.Admit(ctx, t.db)()
 	query := fmt.Sprintf(`SELECT channel, MIN(seq), MAX(seq) FROM nines_links WHERE createat<%s-%d `+
 		`GROUP BY channel, CASE WHEN channel<0 THEN seq END LIMIT %d`, t.now(), maxRowAge/time.Second, maxChannels)
-	err = t.query(ctx, t.db, query, nil, func(r *sql.Rows) error {
+	err = t.query(ctx, t.pool("janitor"), query, nil, func(r *sql.Rows) error {
 		var s span
 		err := r.Scan(&s.channel, &s.first, &s.last)
 		spans = append(spans, s)
 		return err
 	})
 	if err == nil && len(spans) > 0 {
-		_, err = t.run(ctx, t.db, t.delete(spans))
+		_, err = t.run(ctx, t.pool("janitor"), t.delete(spans))
 	}
 	return spans, err
 }
@@ -96,22 +96,22 @@ func (j *janitor) sweep(ctx context.Context) (spans []span, err error) {
 func (j *janitor) measure(ctx context.Context, vacuum bool) (int64, error) {
 	t := j.table
 	if !vacuum {
-		size, err := abandonable(ctx, janitorTimeout, t.size)
+		size, err := connbudget.Await(ctx, janitorTimeout, t.size)
 		if err != nil || t.dialect != dialect.Postgres || size <= j.limit || time.Now().Before(j.vacuumAt) {
 			return size, err
 		}
 	}
 	began := time.Now()
 	j.vacuumed = t.counters.writtenBytes.Load()
-	_, err := abandonable(ctx, janitorTimeout, func(ctx context.Context) (struct{}, error) {
-		return struct{}{}, t.exec(ctx, t.db, `VACUUM (SKIP_LOCKED, TRUNCATE false) nines_links`)
+	_, err := connbudget.Await(ctx, janitorTimeout, func(ctx context.Context) (struct{}, error) {
+		return struct{}{}, t.exec(ctx, t.pool("janitor"), `VACUUM (SKIP_LOCKED, TRUNCATE false) nines_links`)
 	})
 	if err != nil {
 		j.log.Debug("the table of links was not vacuumed", "err", err)
 	}
 	// Beside an old snapshot, each vacuum reads all deleted rows in vain.
 	j.vacuumAt = time.Now().Add(4 * time.Since(began))
-	return abandonable(ctx, janitorTimeout, t.size)
+	return connbudget.Await(ctx, janitorTimeout, t.size)
 }
 
 // usedBytes measures the table and its TOAST table on PostgreSQL, whose files never shrink. It counts
@@ -127,26 +127,27 @@ func (t *table) size(ctx context.Context) (size int64, err error) {
 		return t.query(ctx, q, query, nil, func(r *sql.Rows) error { return r.Scan(dest...) })
 	}
 	if t.dialect == dialect.Postgres {
-		err = scan(t.db, usedBytes, &size)
+		err = scan(t.pool("janitor"), usedBytes, &size)
 		return size, err
 	}
-	conn, err := t.db.Conn(ctx)
-	if err != nil {
-		return 0, err
-	}
-	defer conn.Close()
-	if t.dialect == dialect.SQLite {
-		var busy, pages, checkpointed int64
-		if err = scan(conn, `PRAGMA wal_checkpoint(PASSIVE)`, &busy, &pages, &checkpointed); err == nil {
-			err = scan(conn, `PRAGMA page_size`, &size)
+	err = t.pool("janitor").Do(ctx, func(conn *connbudget.Conn) error {
+		if t.dialect == dialect.SQLite {
+			var busy, pages, checkpointed int64
+			err := scan(conn, `PRAGMA wal_checkpoint(PASSIVE)`, &busy, &pages, &checkpointed)
+			if err == nil {
+				err = scan(conn, `PRAGMA page_size`, &size)
+			}
+			size *= pages - checkpointed
+			return err
 		}
-		return size * (pages - checkpointed), err
-	}
-	// MySQL would return a value that is up to a day old. MariaDB has no such cache.
-	if t.exec(ctx, conn, `SET SESSION information_schema_stats_expiry=0`) == nil {
-		defer t.exec(ctx, conn, `SET SESSION information_schema_stats_expiry=DEFAULT`)
-	}
-	err = scan(conn, `SELECT COALESCE(data_length,0) FROM information_schema.tables `+
-		`WHERE table_schema=DATABASE() AND table_name='nines_links'`, &size)
+		// MySQL would return a value that is up to a day old. MariaDB has no such cache.
+		if t.exec(ctx, conn, `SET SESSION information_schema_stats_expiry=0`) == nil || conn.Late() {
+			defer conn.Cleanup(ctx, func(ctx context.Context, conn *sql.Conn) error {
+				return t.exec(ctx, conn, `SET SESSION information_schema_stats_expiry=DEFAULT`)
+			})
+		}
+		return scan(conn, `SELECT COALESCE(data_length,0) FROM information_schema.tables `+
+			`WHERE table_schema=DATABASE() AND table_name='nines_links'`, &size)
+	})
 	return size, err
 }

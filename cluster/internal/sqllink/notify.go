@@ -45,7 +45,7 @@ func (t *table) listen(ctx context.Context, mailbox int64, listening func(bool),
 		conn, err := t.connect(ctx)
 		if err == nil {
 			var l *listener
-			l, err = abandonable(ctx, statementTimeout, func(ctx context.Context) (*listener, error) {
+			l, err = connbudget.Await(ctx, statementTimeout, func(ctx context.Context) (*listener, error) {
 				return t.subscribe(ctx, conn, mailbox)
 			})
 			if errors.Is(err, errCannotListen) {

@@ -37,48 +37,37 @@ type session struct {
 	share *connbudget.Share // nil before the first statement, and if none is kept
 }
 
-func (s *session) run(ctx context.Context, st *statement) ([]row, error) {
+func (s *session) run(ctx context.Context, st *statement) (rows []row, err error) {
 	t := s.table
 	if t.dialect == dialect.SQLite || !connbudget.Sized(t.db) {
-		return abandonable(ctx, statementTimeout, func(ctx context.Context) ([]row, error) { return t.run(ctx, t.db, st) })
+		return connbudget.Await(ctx, statementTimeout, func(ctx context.Context) ([]row, error) {
+			return t.run(ctx, t.pool("exchange"), st)
+		})
 	}
 	if s.share == nil {
-		s.share = connbudget.Join(t.db, minSharedSize)
+		s.share = connbudget.Join(t.db, t.dialect, minSharedSize)
 	}
 	wait, cancel := context.WithTimeout(ctx, statementTimeout)
 	defer cancel()
-	conn, err := s.share.Take(wait)
-	if err != nil {
-		return nil, err
-	}
-	rows, err := abandonable(ctx, statementTimeout, func(ctx context.Context) ([]row, error) { return t.run(ctx, conn.Conn, st) })
-	if !connbudget.Survives(err) {
-		go conn.Discard() // it waits for an abandoned statement
-	} else {
-		conn.Release()
-	}
+	err = s.share.Do(wait, func(conn *connbudget.Conn) (err error) {
+		ctx, cancel := context.WithTimeout(ctx, statementTimeout)
+		defer cancel()
+		rows, err = t.run(ctx, conn, st)
+		return err
+	})
 	return rows, err
+}
+
+// pool returns the handle for the statements of a loop that borrows its connections.
+func (t *table) pool(loop string) connbudget.Pool {
+	return connbudget.Pool{DB: t.db, Dialect: t.dialect, Part: loop}
 }
 
 // connect takes a connection from the pool.
 func (t *table) connect(ctx context.Context) (*sql.Conn, error) {
-	taken, gaveUp := make(chan *sql.Conn, 1), make(chan bool, 1)
-	_, err := abandonable(ctx, statementTimeout, func(ctx context.Context) (struct{}, error) {
-		conn, err := t.db.Conn(ctx)
-		if err == nil {
-			taken <- conn
-			go func() {
-				if <-gaveUp {
-					conn.Close()
-				}
-			}()
-		}
-		return struct{}{}, err
-	})
-	if gaveUp <- err != nil; err != nil {
-		return nil, err
-	}
-	return <-taken, nil
+	ctx, cancel := context.WithTimeout(ctx, statementTimeout)
+	defer cancel()
+	return connbudget.Connect(ctx, t.db)
 }
 
 func (s *session) close() {

@@ -5,7 +5,6 @@ import (
 	"database/sql"
 	"database/sql/driver"
 	"encoding/hex"
-	"errors"
 	"fmt"
 	"strconv"
 	"strings"
@@ -14,6 +13,7 @@ import (
 	"github.com/nines-go/nines/internal/connbudget"
 	"github.com/nines-go/nines/internal/dialect"
 	"github.com/nines-go/nines/internal/migrate"
+	"github.com/nines-go/nines/internal/serving"
 )
 
 const (
@@ -63,18 +63,9 @@ func openTable(ctx context.Context, db DB, counters *counters) (t *table, err er
 func (t *table) DriverName() string                          { return string(t.dialect) }
 func (t *table) Conn(ctx context.Context) (*sql.Conn, error) { return t.db.Conn(ctx) }
 
-// routed is the driver connection of a handle from package dbrouter. Its methods stay valid after
-// the connection is closed.
-type routed interface {
-	DriverName() string
-	MasterDB() *sql.DB
-	MaxOpenConns() int
-	Generation() uint64
-}
-
 type routedDB struct {
 	*sql.DB
-	routed
+	serving.RoutedConn
 }
 
 // identify finds the dialect of a plain pool. If that is a handle of package dbrouter, which may
@@ -85,8 +76,8 @@ func (t *table) identify(ctx context.Context) error {
 		return err
 	}
 	defer conn.Close()
-	var router routed
-	_ = conn.Raw(func(c any) error { router, _ = c.(routed); return nil })
+	var router serving.RoutedConn
+	_ = conn.Raw(func(c any) error { router, _ = c.(serving.RoutedConn); return nil })
 	if router == nil {
 		t.dialect, err = dialect.Detect(ctx, conn)
 		return err
@@ -275,40 +266,5 @@ func (t *table) exec(ctx context.Context, q querier, text string, args ...any) e
 // query calls scan for each row of a query's result.
 func (t *table) query(ctx context.Context, q querier, text string, args []any, scan func(*sql.Rows) error) error {
 	t.counters.statements.Add(1)
-	rows, err := q.QueryContext(ctx, text, args...)
-	if err != nil {
-		return err
-	}
-	defer rows.Close()
-	for rows.Next() {
-		if err := scan(rows); err != nil {
-			return err
-		}
-	}
-	return rows.Err()
-}
-
-// abandonable calls fn on another goroutine, and stops waiting for it after the timeout or when ctx
-// ends. Some drivers ignore the end of a context while the server is frozen or cut off.
-func abandonable[T any](ctx context.Context, timeout time.Duration, fn func(context.Context) (T, error)) (value T, err error) {
-	ctx, cancel := context.WithTimeout(ctx, timeout)
-	defer cancel()
-	type result struct {
-		value T
-		err   error
-	}
-	done := make(chan result, 1)
-	go func() {
-		value, err := fn(ctx)
-		done <- result{value, err}
-	}()
-	select {
-	case r := <-done:
-		return r.value, r.err
-	case <-ctx.Done():
-		if err = ctx.Err(); errors.Is(err, context.DeadlineExceeded) {
-			err = fmt.Errorf("the database has not responded within %v", timeout)
-		}
-		return value, err
-	}
+	return connbudget.Query(ctx, q, text, args, scan)
 }

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"slices"
 
+	"github.com/nines-go/nines/internal/connbudget"
 	"github.com/nines-go/nines/internal/dialect"
 )
 
@@ -77,7 +78,7 @@ func (s *Store) releaseAll(ctx context.Context, grants []*Grant, single bool) ([
 func (s *Store) updateAll(ctx context.Context, batch []batchRow, set, condition string) ([]outcome, error) {
 	encoded, _ := json.Marshal(batch) // strings and numbers always encode
 	match := `b.name=h.n AND b.holder=h.h AND b.term=h.t` + condition
-	return write(ctx, s, func(c *sql.Conn) ([]outcome, error) {
+	return write(ctx, s, func(c *connbudget.Conn) ([]outcome, error) {
 		n, err := affected(c.ExecContext(ctx, s.batchUpdate(set, match), string(encoded)))
 		if err != nil {
 			return nil, err
@@ -89,24 +90,21 @@ func (s *Store) updateAll(ctx context.Context, batch []batchRow, set, condition 
 	})
 }
 
-func (s *Store) readOutcomes(ctx context.Context, c *sql.Conn, batch []batchRow, encoded, match string) ([]outcome, error) {
-	rows, err := c.QueryContext(ctx, `SELECT h.h, b.lock_session=h.s FROM `+s.batchJoin(match), encoded)
-	if err != nil {
-		return nil, err
-	}
-	defer rows.Close()
+func (s *Store) readOutcomes(ctx context.Context, c *connbudget.Conn, batch []batchRow, encoded, match string) ([]outcome, error) {
 	byHolder := make(map[string]outcome, len(batch))
-	for rows.Next() {
+	query := `SELECT h.h, b.lock_session=h.s FROM ` + s.batchJoin(match)
+	err := connbudget.Query(ctx, c, query, []any{encoded}, func(rows *sql.Rows) error {
 		var holder string
 		var stamped bool
 		if err := rows.Scan(&holder, &stamped); err != nil {
-			return nil, err
+			return err
 		}
 		if byHolder[holder] = skipped; stamped {
 			byHolder[holder] = written
 		}
-	}
-	if err := rows.Err(); err != nil {
+		return nil
+	})
+	if err != nil {
 		return nil, err
 	}
 	outcomes := make([]outcome, len(batch))

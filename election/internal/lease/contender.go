@@ -68,7 +68,7 @@ func parseHolder(holder string) (owner string, ttl time.Duration) {
 // Owner returns the owner of the mutex, or "" if it is free or has expired by the database's clock.
 func (c *Contender) Owner(ctx context.Context) (string, error) {
 	defer c.pin.returnToPool()
-	holder, err := withConn(ctx, c.pin, func(conn *sql.Conn) (holder string, err error) {
+	holder, err := withConn(ctx, c.pin, func(conn *connbudget.Conn) (holder string, err error) {
 		q := c.bind(`SELECT holder FROM nines_lease_beats WHERE name=? AND expires_us>=` + c.now())
 		err = conn.QueryRowContext(ctx, q, c.Name).Scan(&holder)
 		if err != nil && (errors.Is(err, sql.ErrNoRows) || NoTable(err)) {

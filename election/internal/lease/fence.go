@@ -6,6 +6,7 @@ import (
 	"errors"
 	"time"
 
+	"github.com/nines-go/nines/internal/connbudget"
 	"github.com/nines-go/nines/internal/dialect"
 )
 
@@ -46,14 +47,14 @@ func (s *Store) Superseded(ctx context.Context, err error, term uint64) bool {
 	// Cancellation by the caller must not cost the lease its connection.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), s.Timeout(2*time.Second))
 	defer cancel()
-	current, err := withConn(ctx, s.pin, func(c *sql.Conn) (bool, error) {
+	current, err := withConn(ctx, s.pin, func(c *connbudget.Conn) (bool, error) {
 		q := s.bind(`SELECT 1 FROM nines_lease_terms WHERE name=? AND term=?`)
 		return found(c.QueryRowContext(ctx, q, s.Name, term))
 	})
 	return err == nil && !current
 }
 
-func found(row *sql.Row) (bool, error) {
+func found(row interface{ Scan(...any) error }) (bool, error) {
 	var one int
 	err := row.Scan(&one)
 	if errors.Is(err, sql.ErrNoRows) {

@@ -56,12 +56,13 @@ func (c *Contender) shareConn(g *Grant) {
 		if err != nil {
 			return nil, err
 		}
+		c.pin.reserve()
 		return &renewalConn{pin: c.pin, release: release}, nil
 	})
 	switch {
 	case g.shared == nil:
 		c.pin.returnToPool()
-		c.pin = &Pin{DB: c.DB}
+		c.pin = &Pin{pool: c.pin.pool}
 	case g.shared.pin != c.pin:
 		c.pin.returnToPool()
 		c.pin = g.shared.pin

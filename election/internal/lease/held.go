@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/nines-go/nines/internal/connbudget"
 	"github.com/nines-go/nines/internal/dialect"
 )
 
@@ -27,22 +28,18 @@ func ListHeld(ctx context.Context, db DB, d dialect.Dialect, after, find string,
 	pattern := mutexPrefix + "%" + strings.NewReplacer("!", "!!", "%", "!%", "_", "!_").Replace(find) + "%"
 	q := s.bind(`SELECT name, term, holder FROM nines_lease_beats WHERE name LIKE ? ESCAPE '!' AND ` + name +
 		`>? AND holder LIKE '%/%' AND expires_us>=` + s.now() + ` ORDER BY ` + name + ` LIMIT ?`)
-	return withConn(ctx, s.pin, func(c *sql.Conn) (all []Held, err error) {
-		rows, err := c.QueryContext(ctx, q, pattern, mutexPrefix+after, limit)
-		if err != nil {
-			return nil, err
-		}
-		defer rows.Close()
-		for rows.Next() {
+	return withConn(ctx, s.pin, func(c *connbudget.Conn) (all []Held, err error) {
+		err = connbudget.Query(ctx, c, q, []any{pattern, mutexPrefix + after, limit}, func(rows *sql.Rows) error {
 			var h Held
 			var holder string
 			if err := rows.Scan(&h.Name, &h.Term, &holder); err != nil {
-				return nil, err
+				return err
 			}
 			h.Name = h.Name[len(mutexPrefix):]
 			h.Owner, h.TTL = parseHolder(holder)
 			all = append(all, h)
-		}
-		return all, rows.Err()
+			return nil
+		})
+		return all, err
 	})
 }

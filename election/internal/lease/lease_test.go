@@ -355,12 +355,9 @@ func TestStoppedInTheMiddleOfAnAcquire(t *testing.T) {
 				go func() {
 					defer close(done)
 					defer stopped.Close()
-					looks := 0
 					got, _ = stopped.Acquire(context.Background(), row, "a/1", func() core.Now {
-						if looks++; looks == 2 {
-							close(inside)
-							<-goOn
-						}
+						close(inside)
+						<-goOn
 						return core.Now{}
 					})
 				}()

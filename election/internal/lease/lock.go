@@ -30,7 +30,7 @@ type Lock struct {
 
 // NewLock returns the session lock of a lease. It uses its own connection.
 func NewLock(s *Store, checkInterval func() time.Duration) *Lock {
-	return &Lock{Store: s, CheckInterval: checkInterval, pin: Pin{DB: s.DB, Pinned: true}}
+	return &Lock{Store: s, CheckInterval: checkInterval, pin: Pin{pool: s.pin.pool, Pinned: true, session: true}}
 }
 
 // Supported reports whether the dialect has session locks.
@@ -85,7 +85,7 @@ func (l *Lock) statements() lockSQL {
 
 // keys returns the name of a term's lock. The result must never change between releases: a node
 // that used a different name than the holder would find the lock free.
-func (l *Lock) keys(ctx context.Context, c *sql.Conn, term uint64) ([]any, error) {
+func (l *Lock) keys(ctx context.Context, c *connbudget.Conn, term uint64) ([]any, error) {
 	if l.Store.Dialect != dialect.Postgres {
 		// MySQL 9.6 has no MD5 function. The server still supplies the bytes, in its own encoding.
 		const query = `SELECT CAST(CONCAT(DATABASE(),'/',?) AS BINARY)`
@@ -101,7 +101,7 @@ func (l *Lock) keys(ctx context.Context, c *sql.Conn, term uint64) ([]any, error
 }
 
 // session returns "<server identity>#<session number>" for the session that serves c.
-func (l *Lock) session(ctx context.Context, c *sql.Conn) (string, error) {
+func (l *Lock) session(ctx context.Context, c *connbudget.Conn) (string, error) {
 	var id string
 	var pid int64
 	err := c.QueryRowContext(ctx, l.statements().session).Scan(&id, &pid)
@@ -112,17 +112,16 @@ func (l *Lock) session(ctx context.Context, c *sql.Conn) (string, error) {
 // between c and the lease's connection. Two direct connections have different, constant sessions,
 // while a pooler usually hands the session that was freed last to the next client. If this test
 // misses a pooler, the later checks in checkSession and wait can still detect it.
-func (l *Lock) dedicatedSession(ctx context.Context, c *sql.Conn) (string, error) {
+func (l *Lock) dedicatedSession(ctx context.Context, c *connbudget.Conn) (string, error) {
 	first := ""
-	// Cancelling a statement would close the lease's connection, which other parts use too.
-	leaseCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), l.Store.Timeout(2*time.Second))
+	leaseCtx, cancel := context.WithTimeout(ctx, l.Store.Timeout(2*time.Second))
 	defer cancel()
 	for range 3 {
 		lockSession, err := l.session(ctx, c)
 		if err != nil {
 			return "", err
 		}
-		leaseSession, err := withConn(leaseCtx, l.Store.pin, func(c *sql.Conn) (string, error) { return l.session(leaseCtx, c) })
+		leaseSession, err := withConn(leaseCtx, l.Store.pin, func(c *connbudget.Conn) (string, error) { return l.session(leaseCtx, c) })
 		if err != nil {
 			return "", err
 		}
@@ -136,7 +135,7 @@ func (l *Lock) dedicatedSession(ctx context.Context, c *sql.Conn) (string, error
 	return first, nil
 }
 
-func queryBool(ctx context.Context, c *sql.Conn, query string, args ...any) (bool, error) {
+func queryBool(ctx context.Context, c *connbudget.Conn, query string, args ...any) (bool, error) {
 	var yes sql.NullBool
 	err := c.QueryRowContext(ctx, query, args...).Scan(&yes)
 	return yes.Bool, err
@@ -151,7 +150,7 @@ func (l *Lock) Hold(ctx context.Context, term uint64, onTaken func(session strin
 	gen := connbudget.Generation(l.Store.DB)
 	short, cancel := context.WithTimeout(ctx, l.Store.Timeout(lockSetupTimeout))
 	defer cancel()
-	session, err := withConn(short, &l.pin, func(c *sql.Conn) (string, error) {
+	session, err := withConn(short, &l.pin, func(c *connbudget.Conn) (string, error) {
 		ctx := short
 		session, err := l.dedicatedSession(ctx, c)
 		if err != nil {
@@ -189,11 +188,11 @@ func (l *Lock) Hold(ctx context.Context, term uint64, onTaken func(session strin
 }
 
 // checkSession verifies that the connection is alive and still served by session. It returns within
-// 300 ms, including driverGrace.
+// 300 ms, which is well within holderReportTime.
 func (l *Lock) checkSession(ctx context.Context, session string) error {
-	ctx, cancel := context.WithTimeout(ctx, l.Store.Timeout(300*time.Millisecond-driverGrace))
+	ctx, cancel := context.WithTimeout(ctx, l.Store.Timeout(300*time.Millisecond))
 	defer cancel()
-	now, err := withConn(ctx, &l.pin, func(c *sql.Conn) (string, error) { return l.session(ctx, c) })
+	now, err := withConn(ctx, &l.pin, func(c *connbudget.Conn) (string, error) { return l.session(ctx, c) })
 	if err == nil && now != session && core.SessionServer(now) == core.SessionServer(session) {
 		return ErrPooler
 	}
@@ -210,11 +209,11 @@ const holderReportTime = 500 * time.Millisecond
 // Wait returns nil once the given session has ended, which it infers from obtaining the lock of the
 // term. It frees the lock at once, so that all other waiters obtain it too.
 func (l *Lock) Wait(ctx context.Context, term uint64, session string) error {
-	_, err := withConn(ctx, &l.pin, func(c *sql.Conn) (struct{}, error) { return struct{}{}, l.wait(ctx, c, term, session) })
+	_, err := withConn(ctx, &l.pin, func(c *connbudget.Conn) (struct{}, error) { return struct{}{}, l.wait(ctx, c, term, session) })
 	return err
 }
 
-func (l *Lock) wait(ctx context.Context, c *sql.Conn, term uint64, session string) error {
+func (l *Lock) wait(ctx context.Context, c *connbudget.Conn, term uint64, session string) error {
 	mine, err := l.dedicatedSession(ctx, c)
 	if err != nil {
 		return err
@@ -262,7 +261,7 @@ func (l *Lock) wait(ctx context.Context, c *sql.Conn, term uint64, session strin
 
 // heldBy reports whether the leader's session has the lock. MySQL has no shared locks, so one that
 // is taken may be another follower's.
-func (l *Lock) heldBy(ctx context.Context, c *sql.Conn, session string, keys []any) (bool, error) {
+func (l *Lock) heldBy(ctx context.Context, c *connbudget.Conn, session string, keys []any) (bool, error) {
 	stmts := l.statements()
 	if l.Store.Dialect == dialect.MySQL {
 		var owner sql.NullString
@@ -277,7 +276,7 @@ func (l *Lock) heldBy(ctx context.Context, c *sql.Conn, session string, keys []a
 }
 
 // waitBriefly waits for the lock for at most two seconds and reports whether it got it.
-func (l *Lock) waitBriefly(ctx context.Context, c *sql.Conn, keys []any) (bool, error) {
+func (l *Lock) waitBriefly(ctx context.Context, c *connbudget.Conn, keys []any) (bool, error) {
 	if l.Store.Dialect != dialect.Postgres {
 		return queryBool(ctx, c, l.statements().wait, keys...)
 	}

@@ -208,6 +208,9 @@ func (w *renewer) write(ctx context.Context, grants []*Grant, update batchFunc) 
 	ctx, cancel := statementContext(ctx, grants)
 	defer cancel()
 	single := others == 0 || w.batchSize == 1
+	if single { // A wait for this row must not hold back the mutexes that are acquired later.
+		ctx = connbudget.WithTask(ctx, first.Store.Name)
+	}
 	results, err := update(first.Store, ctx, grants, single)
 	if !single && isSyntaxError(err) {
 		slog.Warn("election: this database cannot renew mutexes in batches, so hold few at a time", "error", err)

@@ -65,7 +65,7 @@ type Store struct {
 func New(db DB, d dialect.Dialect, name string, ttl time.Duration) *Store {
 	return &Store{
 		DB: db, Dialect: d, Name: name, TTL: ttl, warmUp: ttl,
-		pin: &Pin{DB: db, Pinned: d != dialect.SQLite},
+		pin: &Pin{pool: connbudget.Pool{DB: db, Dialect: d, Part: name}, Pinned: d != dialect.SQLite},
 	}
 }
 
@@ -79,7 +79,7 @@ func (s *Store) Unpin() { s.pin.Pinned = false }
 func (s *Store) Share() *connbudget.Share {
 	s.pin.mu.Lock()
 	defer s.pin.mu.Unlock()
-	s.pin.share = connbudget.Join(s.DB, 0)
+	s.pin.share = connbudget.Join(s.DB, s.Dialect, 0)
 	return s.pin.share
 }
 
@@ -102,9 +102,9 @@ type observation struct {
 }
 
 func (s *Store) observe(ctx context.Context) (observation, error) {
-	return withNumberedConn(ctx, s.pin, func(c *sql.Conn, n uint64) (observation, error) {
-		if share := s.pin.share; share != nil && share.Shortage() == nil && n > s.probedConn.Load() {
-			s.probedConn.Store(n)
+	return withConn(ctx, s.pin, func(c *connbudget.Conn) (observation, error) {
+		if share := s.pin.share; share != nil && share.Shortage() == nil && c.Number > s.probedConn.Load() {
+			s.probedConn.Store(c.Number)
 			s.noWAL.Store(false) // it may be another server
 		}
 		row, err := s.readOrCreateRow(ctx, c)
@@ -113,7 +113,7 @@ func (s *Store) observe(ctx context.Context) (observation, error) {
 			s.noWAL.Store(err == nil)
 		}
 		if err == nil {
-			row.Conn, row.JustRestarted, err = s.serverRun(ctx, c, n)
+			row.Conn, row.JustRestarted, err = s.serverRun(ctx, c)
 		}
 		return row, err
 	})
@@ -121,13 +121,13 @@ func (s *Store) observe(ctx context.Context) (observation, error) {
 
 // serverRun returns Row.Conn and Row.JustRestarted. run changes when a MySQL server restarts, which
 // its identity does not show. A restart matters only while a grant of the previous run can still be
-// valid, so run changes when a new connection, whose number is n, finds the server fresh. A mutex
+// valid, so run changes when a new connection finds the server fresh. A mutex
 // borrows a connection for each reading, so its run changes only together with fresh.
-func (s *Store) serverRun(ctx context.Context, c *sql.Conn, n uint64) (run uint64, fresh bool, err error) {
+func (s *Store) serverRun(ctx context.Context, c *connbudget.Conn) (run uint64, fresh bool, err error) {
 	if s.Dialect != dialect.MySQL {
 		return 0, false, nil
 	}
-	if n > s.warmConn.Load() {
+	if n := c.Number; n > s.warmConn.Load() {
 		if fresh, err = s.recentlyStarted(ctx, c); fresh {
 			s.freshConn.Store(max(n, s.freshConn.Load()))
 		} else if err == nil {
@@ -146,7 +146,7 @@ func (s *Store) serverRun(ctx context.Context, c *sql.Conn, n uint64) (run uint6
 // recentlyStarted reports whether a MySQL server has been up for less than warmUp plus one second.
 // Its previous run may have lost a grant, and only the uptime shows that there was such a run.
 // Until then, a lease that looks free must be observed for a TTL like any other.
-func (s *Store) recentlyStarted(ctx context.Context, c *sql.Conn) (bool, error) {
+func (s *Store) recentlyStarted(ctx context.Context, c *connbudget.Conn) (bool, error) {
 	var name, text string
 	if err := c.QueryRowContext(ctx, `SHOW GLOBAL STATUS LIKE 'Uptime'`).Scan(&name, &text); err != nil {
 		return false, err
@@ -156,7 +156,7 @@ func (s *Store) recentlyStarted(ctx context.Context, c *sql.Conn) (bool, error) 
 	return err != nil || time.Duration(seconds)*time.Second < s.warmUp+time.Second, nil
 }
 
-func (s *Store) readOrCreateRow(ctx context.Context, c *sql.Conn) (observation, error) {
+func (s *Store) readOrCreateRow(ctx context.Context, c *connbudget.Conn) (observation, error) {
 	row, err := s.readRow(ctx, c)
 	if errors.Is(err, sql.ErrNoRows) {
 		if err = s.create(ctx, c); err == nil {
@@ -166,7 +166,7 @@ func (s *Store) readOrCreateRow(ctx context.Context, c *sql.Conn) (observation, 
 	return row, err
 }
 
-func (s *Store) readRow(ctx context.Context, c *sql.Conn) (r observation, err error) {
+func (s *Store) readRow(ctx context.Context, c *connbudget.Conn) (r observation, err error) {
 	var strict bool
 	q := s.bind(`SELECT term, holder, beat, server, lock_session, ` + s.identity() +
 		`, expires_us<` + s.now() + `, ` + s.strictIsolation() + ` FROM nines_lease_beats WHERE name=?`)
@@ -180,7 +180,7 @@ func (s *Store) readRow(ctx context.Context, c *sql.Conn) (r observation, err er
 
 // create inserts the row as released. The row of a mutex inherits the term and the server of those
 // that were swept, since it may be one of them. Any other row can be acquired at once.
-func (s *Store) create(ctx context.Context, c *sql.Conn) error {
+func (s *Store) create(ctx context.Context, c *connbudget.Conn) error {
 	var id string
 	if err := c.QueryRowContext(ctx, `SELECT `+s.identity()).Scan(&id); err != nil {
 		return err
@@ -208,7 +208,7 @@ func (s *Store) create(ctx context.Context, c *sql.Conn) error {
 
 var errStandby = errors.New("the database takes no writes: it is a standby")
 
-func (s *Store) insertBeat(ctx context.Context, c *sql.Conn, name string, term int64, server string) (int64, error) {
+func (s *Store) insertBeat(ctx context.Context, c *connbudget.Conn, name string, term int64, server string) (int64, error) {
 	return affected(c.ExecContext(ctx, s.bind(s.ignoreDup(`INSERT INTO nines_lease_beats
 		(name, term, holder, beat, server, lock_session, expires_us) VALUES (?, ?, '', 0, ?, '', 0)`)),
 		name, term, server))
@@ -236,9 +236,9 @@ func (s *Store) Acquire(ctx context.Context, o core.Row, holder string, clock fu
 
 // attempt is like Acquire. With a.Escalate, it also ends the sessions that block it.
 func (s *Store) attempt(ctx context.Context, a core.Acquire, clock func() core.Now) (AcquireResult, error) {
-	o, began := a.Row, clock()
-	got, err := withNumberedConn(ctx, s.pin, func(c *sql.Conn, n uint64) (AcquireResult, error) {
-		run, _, err := s.serverRun(ctx, c, n)
+	o := a.Row
+	got, err := withConn(ctx, s.pin, func(c *connbudget.Conn) (AcquireResult, error) {
+		run, _, err := s.serverRun(ctx, c)
 		if err != nil {
 			return AcquireResult{}, err
 		}
@@ -247,9 +247,7 @@ func (s *Store) attempt(ctx context.Context, a core.Acquire, clock func() core.N
 		}
 		return s.acquire(ctx, c, a, clock)
 	})
-	if errors.Is(err, errStuck) { // the abandoned call may still commit
-		got = AcquireResult{Outcome: core.Unknown, Identity: o.Identity, Sent: began}
-	} else if got.Outcome == "" {
+	if got.Outcome == "" {
 		got.Outcome = core.Failed // the transaction never began
 	} else if err == nil {
 		err = got.blockedErr
@@ -257,7 +255,7 @@ func (s *Store) attempt(ctx context.Context, a core.Acquire, clock func() core.N
 	return got, err
 }
 
-func (s *Store) acquire(ctx context.Context, c *sql.Conn, a core.Acquire, clock func() core.Now) (AcquireResult, error) {
+func (s *Store) acquire(ctx context.Context, c *connbudget.Conn, a core.Acquire, clock func() core.Now) (AcquireResult, error) {
 	o, holder := a.Row, a.Holder
 	got := AcquireResult{Outcome: core.Failed}
 	sent := false
@@ -304,7 +302,7 @@ func (s *Store) acquire(ctx context.Context, c *sql.Conn, a core.Acquire, clock 
 	switch {
 	case err == nil:
 		got.Outcome = core.Granted
-	case (errors.Is(err, errRowChanged) || errors.Is(err, sql.ErrNoRows)) && !errors.Is(err, errDirty):
+	case errors.Is(err, errRowChanged) || errors.Is(err, sql.ErrNoRows):
 		got.Outcome = core.Lost
 		return got, nil
 	case sent:
@@ -314,7 +312,7 @@ func (s *Store) acquire(ctx context.Context, c *sql.Conn, a core.Acquire, clock 
 		if unblockErr != nil {
 			err = fmt.Errorf("%w; cannot end the transaction that blocks the takeover: %w", err, unblockErr)
 		}
-		if !errors.Is(err, errDirty) { // keep the connection, and with it the observations
+		if c.Usable() { // keep the connection, and with it the observations
 			got.blockedErr = err
 			return got, nil
 		}
@@ -325,23 +323,23 @@ func (s *Store) acquire(ctx context.Context, c *sql.Conn, a core.Acquire, clock 
 // Renew increments the beat and stores the lock session. ok is false if the row does not name
 // holder and term.
 func (s *Store) Renew(ctx context.Context, term uint64, holder, lock string) (identity string, ok bool, err error) {
-	identity, err = write(ctx, s, func(c *sql.Conn) (string, error) { return s.renew(ctx, c, term, holder, lock) })
+	identity, err = write(ctx, s, func(c *connbudget.Conn) (string, error) { return s.renew(ctx, c, term, holder, lock) })
 	return identity, identity != "", err
 }
 
 // renew returns the identity of the server, or "" if no row matched.
-func (s *Store) renew(ctx context.Context, tx Tx, term uint64, holder, lock string) (identity string, err error) {
+func (s *Store) renew(ctx context.Context, c *connbudget.Conn, term uint64, holder, lock string) (identity string, err error) {
 	set := `UPDATE nines_lease_beats SET beat=` + s.nextBeat() + `, server=` + s.identity() +
 		`, lock_session=?, expires_us=` + s.now() + `+? WHERE name=? AND holder=? AND term=?`
 	args := []any{lock, s.TTL.Microseconds(), s.Name, holder, term}
 	if s.Dialect != dialect.MySQL {
-		err := tx.QueryRowContext(ctx, s.bind(set+` RETURNING server`), args...).Scan(&identity)
+		err := c.QueryRowContext(ctx, s.bind(set+` RETURNING server`), args...).Scan(&identity)
 		if errors.Is(err, sql.ErrNoRows) {
 			return "", nil
 		}
 		return identity, err
 	}
-	res, err := tx.ExecContext(ctx, set, args...)
+	res, err := c.ExecContext(ctx, set, args...)
 	if err != nil {
 		return "", err
 	}
@@ -349,7 +347,7 @@ func (s *Store) renew(ctx context.Context, tx Tx, term uint64, holder, lock stri
 	if err != nil || beat == 0 {
 		return "", err
 	}
-	err = tx.QueryRowContext(ctx, `SELECT `+s.identity()).Scan(&identity)
+	err = c.QueryRowContext(ctx, `SELECT `+s.identity()).Scan(&identity)
 	return identity, err
 }
 
@@ -357,7 +355,7 @@ func (s *Store) renew(ctx context.Context, tx Tx, term uint64, holder, lock stri
 // the current server run accepted the last write, because a promoted replica may lack a later grant
 // to another process.
 func (s *Store) Release(ctx context.Context, term uint64, holder, mark string) error {
-	_, err := write(ctx, s, func(c *sql.Conn) (sql.Result, error) {
+	_, err := write(ctx, s, func(c *connbudget.Conn) (sql.Result, error) {
 		return c.ExecContext(ctx, s.bind(`UPDATE nines_lease_beats SET holder=?, lock_session='', `+
 			`beat=beat+1, expires_us=0 WHERE name=? AND term=? AND holder=? AND server=`+s.identity()),
 			mark, s.Name, term, holder)
@@ -369,7 +367,7 @@ func (s *Store) Release(ctx context.Context, term uint64, holder, mark string) e
 // renewals fail from then on, and so do its fences, except on MySQL, where they fail once the next
 // term has begun.
 func (s *Store) Revoke(ctx context.Context, o core.Row) (done bool, err error) {
-	return write(ctx, s, func(c *sql.Conn) (bool, error) {
+	return write(ctx, s, func(c *connbudget.Conn) (bool, error) {
 		n, err := affected(c.ExecContext(ctx, s.bind(`UPDATE nines_lease_beats SET holder='`+core.Revoked+
 			`', server=`+s.identity()+`, lock_session='', beat=beat+1, expires_us=0 `+
 			`WHERE name=? AND term=? AND holder=? AND beat=?`),
@@ -387,13 +385,9 @@ func affected(res sql.Result, err error) (int64, error) {
 
 func (s *Store) bind(q string) string { return s.Dialect.Rebind(q) }
 
-// errDirty reports that a connection may still have an open transaction or the session settings for
-// one, so it must not be reused.
-var errDirty = errors.New("the transaction could not be ended cleanly")
-
 // write runs a single write with the semantics of READ COMMITTED, whatever the session's default.
-func write[T any](ctx context.Context, s *Store, fn func(c *sql.Conn) (T, error)) (T, error) {
-	return withConn(ctx, s.pin, func(c *sql.Conn) (v T, err error) {
+func write[T any](ctx context.Context, s *Store, fn func(c *connbudget.Conn) (T, error)) (T, error) {
+	return withConn(ctx, s.pin, func(c *connbudget.Conn) (v T, err error) {
 		if !s.strict.Load() {
 			return fn(c)
 		}
@@ -405,7 +399,7 @@ func write[T any](ctx context.Context, s *Store, fn func(c *sql.Conn) (T, error)
 }
 
 // inTx runs fn between BEGIN and COMMIT on c.
-func (s *Store) inTx(ctx context.Context, c *sql.Conn, fn func() error) error {
+func (s *Store) inTx(ctx context.Context, c *connbudget.Conn, fn func() error) error {
 	var sent bool
 	return s.inTxTrackingCommit(ctx, c, fn, &sent)
 }
@@ -413,18 +407,17 @@ func (s *Store) inTx(ctx context.Context, c *sql.Conn, fn func() error) error {
 // inTxTrackingCommit is like inTx, and sets *sent just before it sends COMMIT. After that, an error
 // does not show whether the transaction committed. sql.Tx is not used because, if its context ends
 // during Commit, it does not reveal whether COMMIT was sent.
-func (s *Store) inTxTrackingCommit(ctx context.Context, c *sql.Conn, fn func() error, sent *bool) (err error) {
+func (s *Store) inTxTrackingCommit(ctx context.Context, c *connbudget.Conn, fn func() error, sent *bool) (err error) {
 	set, restore := s.txTimeouts()
 	_, err = c.ExecContext(ctx, s.begin())
 	if err == nil && set != "" {
 		_, err = c.ExecContext(ctx, set)
-	}
-	if err == nil && restore != "" {
-		defer func() {
-			if _, rerr := c.ExecContext(ctx, restore); rerr != nil {
-				err = errors.Join(err, errDirty, rerr)
-			}
-		}()
+		if restore != "" && (err == nil || c.Late()) {
+			defer c.Cleanup(ctx, func(ctx context.Context, c *sql.Conn) error {
+				_, err := c.ExecContext(ctx, restore)
+				return err
+			})
+		}
 	}
 	if err == nil {
 		err = fn()
@@ -432,17 +425,18 @@ func (s *Store) inTxTrackingCommit(ctx context.Context, c *sql.Conn, fn func() e
 	if err == nil {
 		*sent = true
 		if _, err = c.ExecContext(ctx, `COMMIT`); err == nil {
-			// PostgreSQL reports success with a warning if its wait for a synchronous standby is
-			// cancelled.
-			return ctx.Err()
+			return nil
 		}
 	}
-	back, cancel := context.WithTimeout(context.WithoutCancel(ctx), s.Timeout(time.Second))
-	defer cancel()
-	// Roll back even if BEGIN failed. A cancelled BEGIN may have taken effect, and on SQLite it
-	// would block all writers.
-	if _, rerr := c.ExecContext(back, `ROLLBACK`); rerr != nil && !strings.Contains(rerr.Error(), "no transaction is active") {
-		return errors.Join(err, errDirty, rerr)
+	// A late BEGIN may take effect too, and on SQLite it would block all writers.
+	c.Cleanup(ctx, rollback)
+	return err
+}
+
+func rollback(ctx context.Context, c *sql.Conn) error {
+	_, err := c.ExecContext(ctx, `ROLLBACK`)
+	if err != nil && strings.Contains(err.Error(), "no transaction is active") {
+		return nil
 	}
 	return err
 }

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"time"
 
+	"github.com/nines-go/nines/internal/connbudget"
 	"github.com/nines-go/nines/internal/dialect"
 )
 
@@ -23,7 +24,7 @@ const (
 // sweep deletes the rows of unused mutexes if that is due. The caller must be entitled to acquire a
 // mutex on the given server.
 func (s *Store) sweep(ctx context.Context, server string) error {
-	_, err := withConn(ctx, s.pin, func(c *sql.Conn) (none struct{}, err error) {
+	_, err := withConn(ctx, s.pin, func(c *connbudget.Conn) (none struct{}, err error) {
 		floor, err := s.beginSweep(ctx, c, server)
 		if floor == 0 || err != nil {
 			return none, err
@@ -38,7 +39,7 @@ func (s *Store) sweep(ctx context.Context, server string) error {
 }
 
 // beginSweep returns the highest term that may be deleted, or 0 if the caller need not sweep.
-func (s *Store) beginSweep(ctx context.Context, c *sql.Conn, server string) (floor int64, err error) {
+func (s *Store) beginSweep(ctx context.Context, c *connbudget.Conn, server string) (floor int64, err error) {
 	var beat, due, now int64
 	var last string
 	q := `SELECT term, beat, server, expires_us, ` + s.now() + ` FROM nines_lease_beats WHERE name=?`
@@ -67,32 +68,29 @@ func (s *Store) beginSweep(ctx context.Context, c *sql.Conn, server string) (flo
 
 // unused returns, by name, the mutexes up to the term floor that could be taken at once. It leaves
 // out rows that were never acquired, since their creator is about to do that.
-func (s *Store) unused(ctx context.Context, c *sql.Conn, floor int64) (map[string]observation, error) {
+func (s *Store) unused(ctx context.Context, c *connbudget.Conn, floor int64) (map[string]observation, error) {
 	now := time.Now()
-	rows, err := c.QueryContext(ctx, s.bind(`SELECT name, term, holder, beat, lock_session
+	query := s.bind(`SELECT name, term, holder, beat, lock_session
 		FROM nines_lease_beats WHERE substr(name,1,?)=? AND name<>? AND term<=? AND beat>0
-		AND (holder='' OR lock_session<>'') AND expires_us<`+s.now()+` LIMIT ?`),
-		len(mutexPrefix), mutexPrefix, s.Name, floor, sweepBatch)
-	if err != nil {
-		return nil, err
-	}
-	defer rows.Close()
+		AND (holder='' OR lock_session<>'') AND expires_us<` + s.now() + ` LIMIT ?`)
+	args := []any{len(mutexPrefix), mutexPrefix, s.Name, floor, sweepBatch}
 	unused := map[string]observation{}
-	for rows.Next() {
+	err := connbudget.Query(ctx, c, query, args, func(rows *sql.Rows) error {
 		name, o := "", observation{expired: true}
 		if err := rows.Scan(&name, &o.Term, &o.Holder, &o.Beat, &o.LockSession); err != nil {
-			return nil, err
+			return err
 		}
 		if wait, _ := o.requiredSilence(now); wait == 0 {
 			unused[name] = o
 		}
-	}
-	return unused, rows.Err()
+		return nil
+	})
+	return unused, err
 }
 
 // deleteUnused skips the rows that have changed or that a fenced transaction still locks. It
 // addresses one row at a time, because MySQL would lock every row that a scan passes.
-func (s *Store) deleteUnused(ctx context.Context, c *sql.Conn, unused map[string]observation) error {
+func (s *Store) deleteUnused(ctx context.Context, c *connbudget.Conn, unused map[string]observation) error {
 	lock := `SELECT 1 FROM nines_lease_beats b JOIN nines_lease_terms t ON t.name=b.name
 		WHERE b.name=? AND b.term=? AND b.beat=?`
 	if s.Dialect != dialect.SQLite {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/nines-go/nines/election/internal/core"
 	"github.com/nines-go/nines/internal/backoff"
+	"github.com/nines-go/nines/internal/connbudget"
 	"github.com/nines-go/nines/internal/dialect"
 )
 
@@ -19,36 +20,19 @@ const unblockInterval = 100 * time.Millisecond
 // unblock ends the sessions that session pid is waiting for. It prefers a connection for heartbeats,
 // because the requests that wait for a stalled leader's locks may have filled the pool.
 func (s *Store) unblock(ctx context.Context, pid int64) error {
-	_, err := withConn(ctx, &Pin{DB: s.DB, share: s.pin.share}, func(c *sql.Conn) (struct{}, error) {
-		// ctx ends with every attempt to acquire, and a canceled statement would cost the connection.
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), s.Timeout(time.Second))
-		defer cancel()
-		return struct{}{}, s.endBlockers(ctx, c, pid)
-	})
-	return err
+	pin := &Pin{pool: s.pin.pool, share: s.pin.share}
+	return pin.do(ctx, func(c *connbudget.Conn) error { return s.endBlockers(ctx, c, pid) })
 }
 
 // endBlockers runs the statements of unblock. On PostgreSQL it can end sessions of the same role.
 // MariaDB and MySQL need the privileges that blockers names.
-func (s *Store) endBlockers(ctx context.Context, c *sql.Conn, pid int64) error {
+func (s *Store) endBlockers(ctx context.Context, c *connbudget.Conn, pid int64) error {
 	if s.Dialect == dialect.Postgres {
 		_, err := c.ExecContext(ctx, `SELECT pg_terminate_backend(b) FROM unnest(pg_blocking_pids($1)) b`, int32(pid))
 		return err
 	}
-	rows, err := blockers(ctx, c, pid)
+	ids, err := blockers(ctx, c, pid)
 	if err != nil {
-		return err
-	}
-	defer rows.Close()
-	var ids []int64
-	for rows.Next() {
-		var id int64
-		if err := rows.Scan(&id); err != nil {
-			return err
-		}
-		ids = append(ids, id)
-	}
-	if err := rows.Err(); err != nil {
 		return err
 	}
 	for _, id := range ids {
@@ -60,26 +44,30 @@ func (s *Store) endBlockers(ctx context.Context, c *sql.Conn, pid int64) error {
 }
 
 // blockers lists the sessions that session pid waits for on MariaDB or MySQL.
-func blockers(ctx context.Context, c *sql.Conn, pid int64) (*sql.Rows, error) {
+func blockers(ctx context.Context, c *connbudget.Conn, pid int64) (ids []int64, err error) {
+	scan := func(rows *sql.Rows) error {
+		ids = append(ids, 0)
+		return rows.Scan(&ids[len(ids)-1])
+	}
 	const unknownTable = 1109
 	privilege := "PROCESS"
-	rows, err := c.QueryContext(ctx, `SELECT DISTINCT b.trx_mysql_thread_id
+	err = connbudget.Query(ctx, c, `SELECT DISTINCT b.trx_mysql_thread_id
 		FROM information_schema.INNODB_LOCK_WAITS w
 		JOIN information_schema.INNODB_TRX b ON b.trx_id=w.blocking_trx_id
 		JOIN information_schema.INNODB_TRX r ON r.trx_id=w.requesting_trx_id
-		WHERE r.trx_mysql_thread_id=?`, pid)
+		WHERE r.trx_mysql_thread_id=?`, []any{pid}, scan)
 	if dialect.MySQL.HasCode(err, unknownTable) { // MySQL 8 and later
 		privilege = "SELECT on performance_schema.data_lock_waits and performance_schema.threads"
-		rows, err = c.QueryContext(ctx, `SELECT DISTINCT b.processlist_id
+		err = connbudget.Query(ctx, c, `SELECT DISTINCT b.processlist_id
 			FROM performance_schema.data_lock_waits w
 			JOIN performance_schema.threads b ON b.thread_id=w.blocking_thread_id
 			JOIN performance_schema.threads r ON r.thread_id=w.requesting_thread_id
-			WHERE r.processlist_id=? AND b.processlist_id<>r.processlist_id`, pid)
+			WHERE r.processlist_id=? AND b.processlist_id<>r.processlist_id`, []any{pid}, scan)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("finding it needs the privilege %s: %w", privilege, err)
 	}
-	return rows, nil
+	return ids, nil
 }
 
 // Take carries out an Acquire action. With a.Escalate, it ends the sessions that block it.
@@ -103,7 +91,7 @@ func (s *Store) takeWithError(ctx context.Context, a core.Acquire, clock func() 
 //
 // The caller must call stop before that transaction ends. Outside it, the session may serve another
 // part or, behind a pooler, another client, whose blockers must be left alone.
-func (s *Store) escalate(ctx context.Context, c *sql.Conn) (stop func() error) {
+func (s *Store) escalate(ctx context.Context, c *connbudget.Conn) (stop func() error) {
 	q := `SELECT pg_backend_pid()`
 	if s.Dialect == dialect.MySQL {
 		q = `SELECT CONNECTION_ID()`
@@ -125,7 +113,7 @@ func (s *Store) escalate(ctx context.Context, c *sql.Conn) (stop func() error) {
 	})
 	return func() error {
 		cancel()
-		_ = Bounded(ctx, func(context.Context) error { wg.Wait(); return nil })
+		wg.Wait()
 		return *last.Load()
 	}
 }
@@ -138,13 +126,13 @@ func (s *Store) Advice(ctx context.Context) string {
 	if s.Dialect != dialect.MySQL {
 		return ""
 	}
-	seconds, err := withConn(ctx, s.pin, func(c *sql.Conn) (seconds int64, err error) {
+	seconds, err := withConn(ctx, s.pin, func(c *connbudget.Conn) (seconds int64, err error) {
 		err = c.QueryRowContext(ctx, `SELECT @@idle_transaction_timeout`).Scan(&seconds)
 		return seconds, err
 	})
 	switch {
 	case s.Dialect.HasCode(err, 1193): // unknown system variable
-		if visible, _ := withConn(ctx, s.pin, func(c *sql.Conn) (bool, error) {
+		if visible, _ := withConn(ctx, s.pin, func(c *connbudget.Conn) (bool, error) {
 			// The threads table is empty if performance_schema is off.
 			visible, _ := queryBool(ctx, c, `SELECT count(*) > 0 FROM performance_schema.threads
 				LEFT JOIN performance_schema.data_lock_waits ON FALSE`)

@@ -19,7 +19,7 @@ const poolSize = 16
 // heartbeats, and consecutive calls of s alternate between them.
 func shareTwoConnections(t *testing.T, s *lease.Store) {
 	s.DB.(*sqlx.DB).SetMaxOpenConns(poolSize)
-	other := connbudget.Join(s.DB, 0)
+	other := connbudget.Join(s.DB, s.Dialect, 0)
 	t.Cleanup(other.Close)
 	first, err := s.Share().Take(timing.Context(t))
 	require.NoError(t, err)

@@ -181,7 +181,7 @@ func (s Inserts) insertRow(ctx context.Context, j NewJob) (id int64, err error) 
 		err = s.one(ctx, query+` RETURNING id`, args, &id)
 		return id, err
 	}
-	res, err := s.on.ExecContext(ctx, s.Expand(query), args...)
+	res, err := s.target().ExecContext(ctx, s.Expand(query), args...)
 	if j.UniqueKey != "" && s.duplicateKey(err) {
 		return 0, sql.ErrNoRows
 	} else if err != nil {

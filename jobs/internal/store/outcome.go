@@ -9,6 +9,7 @@ import (
 	"net"
 
 	"github.com/nines-go/nines/internal/dialect"
+	"github.com/nines-go/nines/internal/serving"
 )
 
 // Once runs statements that must not be sent twice. lib/pq, and pgx in its simple protocol, report
@@ -40,15 +41,12 @@ func (s *Store) onLiveConn(ctx context.Context, fn func(*Store) error) error {
 
 // hasRouter reports whether the database is a dbrouter.Master, or wraps a handle of a router.
 func (s *Store) hasRouter(ctx context.Context) (ok bool) {
-	if _, ok := s.db.(interface {
-		routed
-		DB() *sql.DB
-	}); ok {
+	if _, ok := s.db.(serving.RoutedMaster); ok {
 		return true
 	}
 	if conn, err := s.db.Conn(ctx); err == nil {
 		defer conn.Close()
-		_ = conn.Raw(func(c any) error { _, ok = c.(routed); return nil })
+		_ = conn.Raw(func(c any) error { _, ok = c.(serving.RoutedConn); return nil })
 	}
 	return ok
 }

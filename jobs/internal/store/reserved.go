@@ -3,7 +3,6 @@ package store
 import (
 	"context"
 	"database/sql"
-	"database/sql/driver"
 	"errors"
 	"sync/atomic"
 
@@ -44,24 +43,18 @@ func (r *Reserved) Do(ctx context.Context, fn func(*Store) error) error {
 		return fn(r.s)
 	}
 	if r.share.Load() == nil {
-		r.share.Store(connbudget.Join(r.s.db, 0))
+		r.share.Store(connbudget.Join(r.s.db, r.s.d, 0))
 	}
-	for again := false; ; again = true {
-		conn, err := r.share.Load().Take(ctx)
-		if err != nil {
-			return err
-		}
-		err = fn(r.s.bind(conn.Conn))
-		if r.s.d == dialect.SQLite && !errors.Is(err, driver.ErrBadConn) && !errors.Is(err, sql.ErrConnDone) ||
-			connbudget.Survives(err) {
-			conn.Release()
-			return err
-		}
-		conn.Discard()
-		if again || !conn.Reused || ctx.Err() != nil {
-			return err
-		}
+	again := false
+	call := func(conn *connbudget.Conn) error {
+		err := fn(r.s.bind(conn))
+		again = conn.Reused && r.s.d != dialect.SQLite && !connbudget.Survives(err)
+		return err
 	}
+	if err := r.share.Load().Do(ctx, call); !again || ctx.Err() != nil {
+		return err
+	}
+	return r.share.Load().Do(ctx, call)
 }
 
 // Close gives up the connection. A later Do takes a new one.
@@ -69,6 +62,21 @@ func (r *Reserved) Close() {
 	if share := r.share.Swap(nil); share != nil {
 		share.Close()
 	}
+}
+
+func (s *Store) pool() connbudget.Pool {
+	return connbudget.Pool{DB: s.db, Dialect: s.d, Part: s.database}
+}
+
+// target returns s.on with the treatment of late statements that suits it.
+func (s *Store) target() querier {
+	switch s.on.(type) {
+	case DB:
+		return s.pool()
+	case *sql.Conn, *sql.Tx:
+		return connbudget.Limited(s.on, s.d)
+	}
+	return s.on
 }
 
 // admit waits until a background statement may use the pool, unless s has a connection already.

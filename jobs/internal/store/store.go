@@ -14,6 +14,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/nines-go/nines/internal/connbudget"
 	"github.com/nines-go/nines/internal/dialect"
 )
 
@@ -118,7 +119,7 @@ func (s *Store) Now(ctx context.Context) (now int64, err error) {
 // that matches and keeps its values.
 func (s *Store) exec(ctx context.Context, query string, args ...any) (n int64, err error) {
 	err = s.readCommitted(ctx, func(s *Store) error {
-		res, err := s.on.ExecContext(ctx, s.Expand(query), args...)
+		res, err := s.target().ExecContext(ctx, s.Expand(query), args...)
 		if err == nil {
 			n, err = res.RowsAffected()
 		}
@@ -146,17 +147,7 @@ func (s *Store) run(ctx context.Context, query string, args ...any) error {
 // each runs a query and calls scan for each row.
 func (s *Store) each(ctx context.Context, query string, args []any, scan func(*sql.Rows) error) error {
 	return s.readCommitted(ctx, func(s *Store) error {
-		rows, err := s.on.QueryContext(ctx, s.Expand(query), args...)
-		if err != nil {
-			return err
-		}
-		defer rows.Close()
-		for rows.Next() {
-			if err := scan(rows); err != nil {
-				return err
-			}
-		}
-		return rows.Err()
+		return connbudget.Query(ctx, s.target(), s.Expand(query), args, scan)
 	})
 }
 

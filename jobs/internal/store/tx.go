@@ -7,6 +7,7 @@ import (
 	"errors"
 	"time"
 
+	"github.com/nines-go/nines/internal/connbudget"
 	"github.com/nines-go/nines/internal/dialect"
 )
 
@@ -60,6 +61,9 @@ func (s *Store) inTxWaiting(ctx context.Context, wait time.Duration, fn func(tx 
 // inTx is InTx with further assignments that set and restore MySQL's session variables.
 func (s *Store) inTx(ctx context.Context, set, restore string, fn func(tx *Store) error) error {
 	defer s.admit(ctx)()
+	if _, pool := s.on.(DB); pool && s.pool().Governs(ctx) {
+		return s.pool().Do(ctx, func(c *connbudget.Conn) error { return s.bind(c).inTx(ctx, set, restore, fn) })
+	}
 	on, ok := s.on.(beginner)
 	readCommitted := &sql.TxOptions{Isolation: sql.LevelReadCommitted}
 	idle := number(s.IdleTimeout / time.Second)
@@ -70,36 +74,58 @@ func (s *Store) inTx(ctx context.Context, set, restore string, fn func(tx *Store
 		return s.transact(ctx, on, readCommitted, `SET LOCAL idle_in_transaction_session_timeout='`+idle+`s'`, fn)
 	}
 	// The other dialects may have to clean the connection up after the transaction.
-	conn, ok := on.(*sql.Conn)
-	if !ok {
-		var err error
-		if conn, err = s.db.Conn(ctx); err != nil {
+	if _, pool := on.(DB); pool {
+		conn, err := s.db.Conn(ctx)
+		if err != nil {
 			return err
 		}
 		defer conn.Close()
+		on = conn
 	}
 	if s.d == dialect.SQLite {
-		return s.transact(ctx, conn, nil, takeWriteLock, fn)
+		return s.transact(ctx, on, nil, takeWriteLock, fn)
 	}
 	// MySQL has the timeout only for the session, so the connection needs its own value back.
 	began := false
-	defer func() {
-		restored := began && ctx.Err() == nil
-		if restored {
-			_, err := conn.ExecContext(ctx, `SET wait_timeout=@nines_idle`+restore)
-			restored = err == nil
+	defer cleanUp(ctx, on, func(ctx context.Context, conn *sql.Conn) error {
+		if !began || ctx.Err() != nil {
+			return driver.ErrBadConn
 		}
-		if !restored {
+		_, err := conn.ExecContext(ctx, `SET wait_timeout=@nines_idle`+restore)
+		return err
+	})
+	return s.transact(ctx, on, readCommitted, `SET @nines_idle=@@wait_timeout, wait_timeout=`+idle+set,
+		func(tx *Store) error { began = true; return fn(tx) })
+}
+
+// cleanUp calls fn if on is a connection, and closes its session if fn fails.
+func cleanUp(ctx context.Context, on beginner, fn func(context.Context, *sql.Conn) error) {
+	switch conn := on.(type) {
+	case *connbudget.Conn:
+		conn.Cleanup(ctx, fn)
+	case *sql.Conn:
+		if fn(ctx, conn) != nil {
 			_ = conn.Raw(func(any) error { return driver.ErrBadConn })
 		}
-	}()
-	return s.transact(ctx, conn, readCommitted, `SET @nines_idle=@@wait_timeout, wait_timeout=`+idle+set,
-		func(tx *Store) error { began = true; return fn(tx) })
+	}
+}
+
+// transaction is a *sql.Tx, or a *connbudget.Tx for background work.
+type transaction interface {
+	querier
+	driver.Tx
+}
+
+func begin(ctx context.Context, on beginner, opts *sql.TxOptions) (transaction, error) {
+	if conn, ok := on.(*connbudget.Conn); ok {
+		return conn.Begin(ctx, opts)
+	}
+	return on.BeginTx(ctx, opts)
 }
 
 // transact runs the statement first, and then fn, in one transaction.
 func (s *Store) transact(ctx context.Context, on beginner, opts *sql.TxOptions, first string, fn func(*Store) error) error {
-	tx, err := on.BeginTx(ctx, opts)
+	tx, err := begin(ctx, on, opts)
 	if err != nil {
 		return err
 	}
@@ -111,9 +137,10 @@ func (s *Store) transact(ctx context.Context, on beginner, opts *sql.TxOptions, 
 		return err
 	}
 	if err := tx.Commit(); err != nil {
-		if conn, ok := on.(*sql.Conn); ok {
+		cleanUp(ctx, on, func(ctx context.Context, conn *sql.Conn) error {
 			s.d.AfterFailedCommit(ctx, conn, err)
-		}
+			return nil
+		})
 		return s.markUnknownOutcome(ctx, err, true)
 	}
 	return nil

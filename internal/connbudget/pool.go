@@ -1,0 +1,144 @@
+package connbudget
+
+import (
+	"context"
+	"database/sql"
+	"fmt"
+	"sync/atomic"
+
+	"github.com/nines-go/nines/internal/dialect"
+)
+
+// A Pool is one part's handle of a connection pool. It is a Querier if DB is one. Its background
+// statements then follow the rule for late statements, and those of the program go straight to DB.
+type Pool struct {
+	DB      DB
+	Dialect dialect.Dialect
+	// Part is a comparable value that identifies the part. Its late statements hold back only its own.
+	Part any
+
+	budget *budget // that of a Share, since a DB that cannot be compared has no lasting Key
+}
+
+// ref returns the budget of the pool. The caller must call its unref method.
+func (p Pool) ref() *budget {
+	if p.budget == nil {
+		return budgetOf(p.DB)
+	}
+	mu.Lock()
+	defer mu.Unlock()
+	p.budget.refs++
+	return p.budget
+}
+
+// A task is a series of statements that are likely to wait for the same lock.
+type task struct{ part, name any }
+
+func (p Pool) task(ctx context.Context) task { return task{p.Part, ctx.Value(taskKey{})} }
+
+// Governs reports whether a statement with ctx is background work that needs a Conn. SQLite has
+// neither a network nor sessions, so it needs none.
+func (p Pool) Governs(ctx context.Context) bool {
+	return p.Dialect != dialect.SQLite && (IsHousekeeping(ctx) || ctx.Value(taskKey{}) != nil)
+}
+
+// ExecContext runs a statement.
+func (p Pool) ExecContext(ctx context.Context, query string, args ...any) (res sql.Result, err error) {
+	if !p.Governs(ctx) {
+		return p.DB.(Querier).ExecContext(ctx, LimitLockWait(ctx, p.Dialect, query), args...)
+	}
+	if ctx.Value(taskKey{}) == nil {
+		ctx = WithTask(ctx, "write") // Most locks let the part's reads pass.
+	}
+	err = p.Do(ctx, func(c *Conn) (err error) {
+		res, err = c.ExecContext(ctx, query, args...)
+		return err
+	})
+	return res, err
+}
+
+// QueryContext runs a query of the program. Background work calls Query.
+func (p Pool) QueryContext(ctx context.Context, query string, args ...any) (*sql.Rows, error) {
+	return p.DB.(Querier).QueryContext(ctx, LimitLockWait(ctx, p.Dialect, query), args...)
+}
+
+// Do calls fn with a borrowed connection, as Try does, and releases that.
+func (p Pool) Do(ctx context.Context, fn func(*Conn) error) error {
+	c, err := p.Try(ctx, fn)
+	if c != nil {
+		c.Release()
+	}
+	return err
+}
+
+// Try calls fn with a borrowed connection, which it returns even if fn fails. If the first statement
+// of fn finds the connection closed, Try calls fn again with another one, as database/sql would.
+func (p Pool) Try(ctx context.Context, fn func(*Conn) error) (*Conn, error) {
+	return p.try(ctx, p.borrow, fn)
+}
+
+// closedRetries is how often database/sql repeats a statement after a closed connection. Its last
+// try uses a new one, which a Conn gets only once all idle ones are gone, so their number is added.
+const closedRetries = 2
+
+func (p Pool) try(ctx context.Context, take func(context.Context) (*Conn, error), fn func(*Conn) error) (*Conn, error) {
+	if err := p.awaitRoom(ctx); err != nil {
+		return nil, err
+	}
+	for n, retries := 0, closedRetries; ; n++ {
+		c, err := take(ctx)
+		if err != nil {
+			return nil, p.explain(err)
+		}
+		c.used, c.unsent = false, false
+		err = fn(c)
+		if err == nil || !c.unsent || n == retries {
+			return c, err
+		}
+		if n == 0 {
+			retries += stats(p.DB).Idle
+		}
+		c.Discard()
+	}
+}
+
+var lastNumber atomic.Uint64
+
+// borrow takes a connection from the pool. That can be late too, because pgx pings an idle one.
+func (p Pool) borrow(ctx context.Context) (*Conn, error) {
+	b, generation := p.ref(), Generation(p.DB)
+	waiting, stop := b.untilSilence(ctx)
+	defer stop()
+	conn, err := Connect(waiting, p.DB)
+	if err != nil {
+		if waiting.Err() != nil && ctx.Err() == nil {
+			err = b.lateError(ctx)
+		}
+		b.unref()
+		return nil, err
+	}
+	c := &Conn{Conn: conn, Number: lastNumber.Add(1), pool: p, budget: b, generation: generation}
+	if p.Dialect == dialect.Postgres {
+		c.socket = socketOf(conn)
+	}
+	return c, nil
+}
+
+// explain adds the cause to a timeout that passed before the statement had a connection.
+func (p Pool) explain(err error) error {
+	if err != context.DeadlineExceeded {
+		return err
+	}
+	if s := stats(p.DB); s.MaxOpenConnections > 0 && s.InUse >= s.MaxOpenConnections {
+		return fmt.Errorf("the connection pool is full: %w", err)
+	}
+	return fmt.Errorf("the pool is full, or the database has not responded to a new connection: %w", err)
+}
+
+// stats returns the zero value if db reports none.
+func stats(db DB) sql.DBStats {
+	if db, ok := db.(interface{ Stats() sql.DBStats }); ok {
+		return db.Stats()
+	}
+	return sql.DBStats{}
+}

@@ -1,0 +1,224 @@
+package connbudget
+
+import (
+	"context"
+	"database/sql"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/nines-go/nines/internal/dialect"
+)
+
+const (
+	// probeInterval separates two probes. It is also the time that a response may still be in transit.
+	probeInterval = 500 * time.Millisecond
+	// probeTimeout bounds a statement that waits for no lock, and flushTimeout a new connection.
+	probeTimeout, flushTimeout = time.Second, 3 * time.Second
+	// listedAfter is the age from which activitySQL lists a statement, plus a margin.
+	listedAfter = 1500 * time.Millisecond
+
+	// While no probe gets a response, a connection stays parked for shortPark. The probe may need its
+	// place in the pool. One that would be costly to lose stays for longPark; see expire.
+	shortPark, longPark = 5 * time.Second, 3 * time.Minute
+
+	// matchLength is how much of a statement's text identifies it in the server's list.
+	matchLength = 150
+)
+
+// activitySQL lists the statements that have run for a second or wait for a lock, and says whether
+// they do the latter. A user needs no privilege to see its own.
+var activitySQL = map[dialect.Dialect]string{
+	dialect.Postgres: `SELECT query, COALESCE(wait_event_type='Lock',false) FROM pg_stat_activity
+		WHERE datname=current_database() AND state='active'
+		AND (wait_event_type='Lock' OR query_start<now()-interval '1s')`,
+	dialect.MySQL: `SELECT LEFT(info,1000), COALESCE(state LIKE 'Waiting for%lock',0)
+		FROM information_schema.processlist
+		WHERE db=DATABASE() AND info IS NOT NULL AND (time>0 OR state LIKE 'Waiting for%lock')`,
+}
+
+// activity is the response to activitySQL.
+type activity struct {
+	queries []string // in lower case
+	locked  bool     // a statement on one of the library's tables waits for a lock
+}
+
+// runs reports whether the server may be running query. MySQL can show values for placeholders.
+func (a activity) runs(query string) bool {
+	start, _, _ := strings.Cut(strings.ToLower(query[:min(len(query), matchLength)]), "?")
+	start = strings.TrimSpace(start)
+	return start != "" && slices.ContainsFunc(a.queries, func(q string) bool { return strings.Contains(q, start) })
+}
+
+// readActivity reports whether the server has responded. One that refuses the query lists nothing.
+func readActivity(ctx context.Context, c *Conn) (a activity, ok bool) {
+	scan := func(rows *sql.Rows) error {
+		var query string
+		var locked bool
+		err := rows.Scan(&query, &locked)
+		query = strings.ToLower(query)
+		a.queries = append(a.queries, query)
+		a.locked = a.locked || locked && (strings.Contains(query, "nines_") || strings.Contains(query, "clusterdiscovery"))
+		return err
+	}
+	d := c.pool.Dialect
+	refused := func(err error) bool { return d.Responded(err) && !dialect.Is(err, dialect.Disconnect) }
+	err := Query(ctx, c, activitySQL[d], nil, scan)
+	if d == dialect.MySQL && refused(err) {
+		// MySQL 9 cannot read the first table while a statement has binary data. The second one is
+		// empty if the performance schema is off.
+		err = Query(ctx, c, strings.Replace(activitySQL[d], "information_schema", "performance_schema", 1), nil, scan)
+	}
+	if ok = err == nil || refused(err); ok {
+		err = nil
+	}
+	c.End(err)
+	return a, ok
+}
+
+// scheduleProbe starts to probe the server, once and then for as long as a connection is parked.
+func (b *budget) scheduleProbe(pool Pool) {
+	mu.Lock()
+	defer mu.Unlock()
+	if b.probing {
+		return
+	}
+	pool.Part = "probe"
+	b.probing, b.refs = true, b.refs+1
+	needed := len(b.parked) == 0 // The late statement was canceled, and its retry needs a cause.
+	time.AfterFunc(probeInterval, func() {
+		defer b.unref()
+		if needed || len(b.parkedNow()) > 0 {
+			b.probe(pool)
+		}
+		mu.Lock()
+		b.probing = false
+		mu.Unlock()
+		if len(b.parkedNow()) > 0 {
+			b.scheduleProbe(pool)
+		}
+	})
+}
+
+func (b *budget) parkedNow() []*parked {
+	mu.Lock()
+	defer mu.Unlock()
+	return slices.Clone(b.parked)
+}
+
+// probe asks the server, on another connection, whether it runs the late statements. Their silence
+// alone cannot tell a dead connection from a lock or a stall.
+func (b *budget) probe(pool Pool) {
+	ctx := Housekeeping(context.Background())
+	suspects := slices.DeleteFunc(b.parkedNow(), func(p *parked) bool { return time.Since(p.call.sent) < listedAfter })
+	seen, poolWorks := askPool(ctx, pool)
+	responded := poolWorks
+	if !responded {
+		seen, responded = b.askLane(ctx, pool)
+	}
+	silent := false
+	if responded {
+		// PostgreSQL ends a statement on request, so parking only pays while the pool is full.
+		silent = b.judge(suspects, seen, poolWorks && pool.Dialect == dialect.Postgres)
+	} else {
+		b.expire()
+	}
+	if silent || !poolWorks {
+		flushIdle(ctx, pool)
+	}
+	if silent {
+		mu.Lock()
+		defer mu.Unlock()
+		b.reportSilence()
+		b.silence, b.reportSilence = context.WithCancel(context.Background())
+	}
+}
+
+func askPool(ctx context.Context, pool Pool) (activity, bool) {
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+	defer cancel()
+	c, err := pool.borrow(ctx)
+	if err != nil {
+		return activity{}, false
+	}
+	c.NoPark = true
+	return readActivity(ctx, c)
+}
+
+// askLane is for a pool that is full.
+func (b *budget) askLane(ctx context.Context, pool Pool) (activity, bool) {
+	select {
+	case c := <-b.idle:
+		ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+		defer cancel()
+		c.pool, c.takenAt = pool, time.Now()
+		return readActivity(ctx, c)
+	case <-time.After(probeInterval):
+		return activity{}, false
+	}
+}
+
+// judge closes the connections whose statements the server does not run, and reports whether there
+// were any. With all set, it closes the others too.
+func (b *budget) judge(suspects []*parked, seen activity, all bool) (silent bool) {
+	if len(suspects) > 0 {
+		time.Sleep(probeInterval)
+	}
+	mu.Lock()
+	defer mu.Unlock()
+	if seen.locked {
+		b.cause, b.causeAt = causeLock, time.Now()
+	}
+	for _, p := range suspects {
+		p.running, p.since = seen.runs(p.call.query), time.Now()
+		if p.running && !all {
+			continue
+		}
+		if b.abortLocked(p) && !p.running {
+			silent, b.cause, b.causeAt = true, causeSilence, time.Now()
+		}
+	}
+	return silent
+}
+
+// expire closes connections about which the server has long said nothing. It spares for longer the
+// newest one of each reservation, those whose sessions were seen waiting, and those of a lane on
+// which the next probe can run.
+func (b *budget) expire() {
+	mu.Lock()
+	defer mu.Unlock()
+	spared := map[string]bool{"": true}
+	for _, p := range slices.Backward(slices.Clone(b.parked)) {
+		limit := shortPark
+		if p.running || !spared[p.reservation] || p.conn.inLane && b.kept > 0 {
+			limit, spared[p.reservation] = longPark, true
+		}
+		if time.Since(p.since) > limit {
+			b.abortLocked(p)
+		}
+	}
+}
+
+// flushIdle tries all idle connections of the pool and a further one at once, and closes those that
+// do not respond. Each would otherwise cost another statement its whole timeout.
+func flushIdle(ctx context.Context, pool Pool) {
+	ctx, cancel := context.WithTimeout(ctx, flushTimeout)
+	defer cancel()
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	s := stats(pool.DB)
+	for range max(s.Idle+1, measuredSize(Key(pool.DB))) {
+		wg.Go(func() {
+			c, err := pool.borrow(ctx)
+			if err != nil {
+				return
+			}
+			defer c.Release()
+			c.NoPark = true
+			if _, err := c.ExecContext(ctx, `SELECT 1`); err == nil {
+				time.AfterFunc(probeTimeout, cancel)
+			}
+		})
+	}
+}

@@ -26,9 +26,12 @@ func (s *Store) unblock(ctx context.Context, pid int64) error {
 
 // endBlockers runs the statements of unblock. On PostgreSQL it can end sessions of the same role.
 // MariaDB and MySQL need the privileges that blockers names.
+//
+// Only a wait for a row counts. A fence locks no table, so whoever does is a dump or a migration.
 func (s *Store) endBlockers(ctx context.Context, c *connbudget.Conn, pid int64) error {
 	if s.Dialect == dialect.Postgres {
-		_, err := c.ExecContext(ctx, `SELECT pg_terminate_backend(b) FROM unnest(pg_blocking_pids($1)) b`, int32(pid))
+		_, err := c.ExecContext(ctx, `SELECT pg_terminate_backend(b) FROM unnest(pg_blocking_pids($1)) b
+			WHERE EXISTS (SELECT FROM pg_locks WHERE pid=$1 AND NOT granted AND locktype IN ('transactionid','tuple'))`, int32(pid))
 		return err
 	}
 	ids, err := blockers(ctx, c, pid)

@@ -62,3 +62,20 @@ func TestEscalateBesideAFullPool(t *testing.T) {
 		return got.Outcome == core.Granted
 	}, "the takeover succeeds")
 }
+
+func TestEscalateSparesAMigration(t *testing.T) {
+	t.Parallel()
+	p := postgresAt(t)
+	s := p.store(time.Second)
+	defer s.Close()
+	take(t, s, "a/1")
+	row, err := s.Poll(timing.Context(t))
+	require.NoError(t, err)
+	migration := p.open().MustBegin()
+	defer migration.Rollback()
+	migration.MustExec(`LOCK TABLE nines_lease_terms`)
+
+	got := s.Take(timing.Context(t), core.Acquire{Row: row, Holder: "b/1", Escalate: true}, still)
+	require.Equal(t, core.Blocked, got.Outcome)
+	require.NoError(t, migration.Commit())
+}

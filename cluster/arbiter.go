@@ -24,6 +24,7 @@ type arbiter struct {
 	unable   func() bool // see Node.unable; it takes roster.mu
 	exchange wakeup      // starts an exchange of reports at once
 	unlinked bool
+	sql      *sqlPaths // nil without Config.SQLLinks
 
 	verdict atomic.Pointer[control.Verdict] // never nil; written under roster.mu
 
@@ -104,6 +105,15 @@ func (a *arbiter) Authority() (epoch uint64, ok bool) {
 func (a *arbiter) Sole() bool {
 	_, ok := a.Authority()
 	return ok && !a.verdict.Load().Searching && len(a.roster.alive()) == 1
+}
+
+// LinksStalled implements serving.Arbiter.
+func (a *arbiter) LinksStalled() (time.Duration, error) {
+	if a.sql == nil || !a.sql.cfg.Only || len(a.roster.alive()) < 2 {
+		return 0, nil
+	}
+	s := a.sql.state()
+	return s.Stalled, s.Err
 }
 
 // Slack returns the most that a slow database adds to the failure timeout of a member of the view.

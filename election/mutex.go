@@ -35,6 +35,7 @@ type Mutex struct {
 	minTimeout time.Duration // see lease.Store.MinTimeout
 
 	degraded *atomic.Pointer[finding] // nil if all is well
+	attempts health.Progress
 }
 
 // A finding is the result of Mutex.Check until it expires. Only an attempt to lock can renew it, and
@@ -123,7 +124,7 @@ func (m *Mutex) Lock(ctx context.Context) (*Lock, error) { return m.lock(ctx, tr
 func (m *Mutex) TryLock(ctx context.Context) (*Lock, error) { return m.lock(ctx, false) }
 
 // Owner returns the MutexOptions.Owner of the current holder, or "" if the mutex is free or its
-// lease has expired. The result is for diagnostics: it may be outdated by the time it is returned.
+// lease has expired. The result is for diagnostics and routing: it may be outdated by the time it is returned.
 func (m *Mutex) Owner(ctx context.Context) (string, error) {
 	owner, err := m.contender(clock{}).Owner(ctx)
 	if err != nil {
@@ -134,13 +135,14 @@ func (m *Mutex) Owner(ctx context.Context) (string, error) {
 
 // Check returns an error if the database failed in the last attempt to take the mutex, for 5 s after
 // that attempt. For a minute after an acquisition, it returns a warning if the connection pool was
-// too small, or the rows of unused mutexes could not be deleted. The error has the methods of
-// Elector.Check's. Check does no I/O.
+// too small, or the rows of unused mutexes could not be deleted. It also warns if a lock in the
+// database has blocked all attempts for 10 s. The error has the methods of Elector.Check's. Check
+// does no I/O.
 func (m *Mutex) Check(context.Context) error {
 	if f := m.degraded.Load(); f != nil && time.Now().Before(f.expires) {
 		return f.err
 	}
-	return nil
+	return m.attempts.Check(fmt.Sprintf("election: mutex %q: no attempt", m.name))
 }
 
 func (m *Mutex) contender(c clock) *lease.Contender {
@@ -194,6 +196,18 @@ func (m *Mutex) noteAttempt(err error) {
 	m.degraded.Store(&finding{health.Failure(err, remedy), time.Now().Add(failureTTL)})
 }
 
+// try makes one attempt. A mutex that another holds counts as working.
+func (m *Mutex) try(ctx context.Context, c *lease.Contender) (*lease.Grant, error) {
+	m.attempts.Begin()
+	g, err := c.Try(ctx)
+	if held, ok := errors.AsType[*lease.HeldError](err); ok && !held.Blocked {
+		m.attempts.End(nil)
+	} else {
+		m.attempts.End(err)
+	}
+	return g, err
+}
+
 // acquire polls until it has the mutex, or until an error that the caller must see. Without wait, a
 // held mutex is such an error.
 func (m *Mutex) acquire(ctx context.Context, c *lease.Contender, wait bool) (*lease.Grant, error) {
@@ -209,7 +223,7 @@ func (m *Mutex) acquire(ctx context.Context, c *lease.Contender, wait bool) (*le
 	var nextLog time.Time
 	migrations := 0
 	for try := 0; ; try++ {
-		g, err := c.Try(ctx)
+		g, err := m.try(ctx, c)
 		if g != nil {
 			return g, nil
 		}

@@ -1,6 +1,7 @@
 package jobs
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -9,6 +10,7 @@ import (
 	"time"
 
 	"github.com/nines-go/nines/internal/connbudget"
+	"github.com/nines-go/nines/internal/health"
 )
 
 // CheckError describes the problems that Check found.
@@ -38,7 +40,8 @@ const lateSlot = time.Minute
 //
 // The error is only a warning if no node schedules, slots are late, ready jobs have no worker, a
 // worker is stuck, the connection pool is too small or lets the workers exceed the server's limit,
-// indexes are missing, or an old snapshot slows the database.
+// indexes are missing, an old snapshot slows the database, or claims, schedules or enqueues have
+// made no progress for 10 s.
 func (r *Runner) Check(ctx context.Context) error {
 	if r.life.Closed() {
 		return ErrClosed
@@ -71,6 +74,10 @@ func (r *Runner) Check(ctx context.Context) error {
 	}
 	var texts, remedies []string
 	warn := func(text, remedy string) { texts, remedies = append(texts, text), append(remedies, remedy) }
+	stalled := cmp.Or(r.claiming.Check("no claim"), r.ticking.Check("no round of the scheduler"), r.enqueuing.Check("no enqueue"))
+	if stalled != nil {
+		warn(stalled.Error(), health.Remedy(stalled))
+	}
 	if schedulers == 0 {
 		warn("no node schedules: recurring jobs do not start",
 			"let a process without NoScheduler lead: set NonCandidate where NoScheduler is set, and see that there is a leader")

@@ -133,7 +133,7 @@ func (c *claimer) claimAbove(floors *floors, req store.Claim) ([]store.Claimed, 
 // run claims jobs until ctx ends.
 func (c *claimer) run(ctx context.Context) {
 	idle := func(wait time.Duration) bool { return wait == c.poll && c.idle.covers(wait) }
-	c.loopUnless(ctx, "claim", c.wakeup, idle, c.round)
+	c.loopUnless(ctx, "claim", c.wakeup, idle, tracked(&c.claiming, c.round))
 }
 
 // round claims jobs for the free workers of all queues. It returns the time until the next round.

@@ -112,7 +112,13 @@ func (r *Runner) enqueue(ctx context.Context, s *store.Store, args Args, opts *E
 		if opensBatch && (row.UniqueKey+row.OrderKey != "" || row.After != nil) {
 			return errors.New("jobs: the callback of a batch has a UniqueKey, an OrderKey or After: leave those out")
 		}
+		r.enqueuing.Begin()
 		id, err := s.Inserts().Insert(ctx, row)
+		if errors.Is(err, ErrDuplicate) || errors.Is(err, ErrNotFound) {
+			r.enqueuing.End(nil)
+		} else {
+			r.enqueuing.End(err)
+		}
 		if err == nil {
 			if !r.announcer.follow(id, row, s != r.store) {
 				r.enqueued(ctx, s, []store.NewJob{row})

@@ -9,6 +9,7 @@ import (
 	"github.com/nines-go/nines/internal/connbudget"
 	"github.com/nines-go/nines/internal/dialect"
 	"github.com/nines-go/nines/internal/duty"
+	"github.com/nines-go/nines/internal/health"
 	"github.com/nines-go/nines/internal/stretch"
 	"github.com/nines-go/nines/internal/wake"
 	"github.com/nines-go/nines/jobs/internal/store"
@@ -27,6 +28,9 @@ type env struct {
 	dbErrors errorLog
 	idle     idleness
 	duty     duty.Duty // the polls for schedules, dead nodes and statistics
+
+	// A locked table lets the heartbeats and the query of Check pass, so Check also reads these.
+	claiming, ticking, enqueuing health.Progress
 }
 
 // times holds the intervals and timeouts of the services. Only tests change them.
@@ -96,6 +100,16 @@ func (s signal) send() { wake.Send(s) }
 // for wakeup. After an error, which it reports under the name op, it waits with backoff instead.
 func (e *env) loop(ctx context.Context, op string, wakeup <-chan struct{}, fn func(ctx context.Context) (time.Duration, error)) {
 	e.loopUnless(ctx, op, wakeup, func(time.Duration) bool { return false }, fn)
+}
+
+// tracked returns a loop's function that records its results in p.
+func tracked(p *health.Progress, fn func(context.Context) (time.Duration, error)) func(context.Context) (time.Duration, error) {
+	return func(ctx context.Context) (time.Duration, error) {
+		p.Begin()
+		wait, err := fn(ctx)
+		p.End(err)
+		return wait, err
+	}
 }
 
 // maxRest is the longest that a Runner leaves a poll to an older member.

@@ -47,7 +47,7 @@ func (s *scheduleService) scheduleLoop(ctx context.Context) {
 			s.scheduling.Store(false)
 			s.wakeLiveness.send()
 		}()
-		s.sharedLoop(ctx, "schedule", s.wakeTick, s.scheduler.NothingDueWithin, s.tick)
+		s.sharedLoop(ctx, "schedule", s.wakeTick, s.scheduler.NothingDueWithin, tracked(&s.ticking, s.tick))
 		return ctx.Err()
 	}
 	if s.leader == nil {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/nines-go/nines/internal/health"
+	"github.com/nines-go/nines/internal/serving"
 )
 
 // failoverTimeout is how long partitions may lack a leader before a node reports that it is not
@@ -44,7 +45,22 @@ func (h *Hub) Check(ctx context.Context) error {
 			return health.Warning(err, cmp.Or(health.Remedy(err), "check the broker's servers"))
 		}
 	}
-	return err
+	return cmp.Or(err, h.checkLinks())
+}
+
+// checkLinks warns if messages wait for the database. The members then stay in the view, so every
+// partition still has its leader.
+func (h *Hub) checkLinks() error {
+	node := serving.Of(h.cfg.Transport)
+	if node == nil {
+		return nil
+	}
+	stalled, err := node.LinksStalled()
+	if stalled < health.StallAfter {
+		return nil
+	}
+	return health.Warning(fmt.Errorf("wsfanout: the links to the other nodes cannot use the database: %w",
+		cmp.Or(err, errors.New("it does not respond"))), "check the database and the cluster's status")
 }
 
 // brokerErrLocked returns why the hub cannot use its broker, or nil.

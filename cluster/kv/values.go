@@ -151,5 +151,8 @@ func (s *Store) write(ctx context.Context, op string, p policy, key string, valu
 		us = forever
 	}
 	s.writes.Add(1)
-	return s.run(ctx, op, p, func(q expiring.Querier) (bool, error) { return fn(q, us) })
+	s.writing.Begin()
+	ok, err := s.run(ctx, op, p, func(q expiring.Querier) (bool, error) { return fn(q, us) })
+	s.writing.End(err)
+	return ok, err
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/nines-go/nines/internal/connbudget"
 	"github.com/nines-go/nines/internal/dialect"
 	"github.com/nines-go/nines/internal/expiring"
+	"github.com/nines-go/nines/internal/health"
 )
 
 // database runs statements on the master, and repeats those that fail on a conflict. Its methods
@@ -17,6 +18,7 @@ type database struct {
 	*expiring.Table
 	background bool           // exec and query are housekeeping, and wait for their turn
 	bulk       chan time.Time // holds the time at which the next bulk write may begin
+	writing    *health.Progress
 }
 
 func (db database) admit(ctx context.Context) (_ context.Context, done func()) {
@@ -55,9 +57,19 @@ func (db database) affects(
 	return n > 0, err
 }
 
+// awaitWrite runs a write for at most statementTimeout. Store.Check reports those of the program if
+// they make no progress.
+func (db database) awaitWrite(ctx context.Context, fn func(context.Context) (bool, error)) (ok bool, err error) {
+	if !db.background {
+		db.writing.Begin()
+		defer func() { db.writing.End(err) }()
+	}
+	return connbudget.Await(ctx, statementTimeout, fn)
+}
+
 // exec runs a statement on its own and reports whether it changed a row.
 func (db database) exec(ctx context.Context, query string, args ...any) (bool, error) {
-	return connbudget.Await(ctx, statementTimeout, func(ctx context.Context) (changed bool, err error) {
+	return db.awaitWrite(ctx, func(ctx context.Context) (changed bool, err error) {
 		ctx, done := db.admit(ctx)
 		defer done()
 		err = db.Retry(ctx, func(q expiring.Querier) error {
@@ -93,7 +105,7 @@ type write func(context.Context, expiring.Querier) (bool, error)
 
 // decide runs a write of one statement. It returns false only if the write had no effect.
 func (db database) decide(ctx context.Context, w write) (bool, error) {
-	return connbudget.Await(ctx, statementTimeout, func(ctx context.Context) (bool, error) {
+	return db.awaitWrite(ctx, func(ctx context.Context) (bool, error) {
 		return db.Decide(ctx, func(q expiring.Querier) (bool, error) { return w(ctx, q) })
 	})
 }

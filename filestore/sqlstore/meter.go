@@ -1,6 +1,7 @@
 package sqlstore
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
 	"fmt"
@@ -57,5 +58,6 @@ func (m *meter) Usage() usage.Reading {
 		r.Warning = health.Warning(fmt.Errorf("sqlstore: the database holds %d MiB of files", r.Stored>>20),
 			"move them to a bucket or a directory with filestore.Copy, or raise sqlstore.Config.WarnSize")
 	}
+	r.Warning = cmp.Or(m.db.writing.Check("sqlstore: no write"), r.Warning)
 	return r
 }

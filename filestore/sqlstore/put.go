@@ -12,7 +12,6 @@ import (
 
 	"github.com/nines-go/nines/filestore"
 	"github.com/nines-go/nines/filestore/internal/expect"
-	"github.com/nines-go/nines/internal/connbudget"
 	"github.com/nines-go/nines/internal/dialect"
 	"github.com/nines-go/nines/internal/expiring"
 )
@@ -138,7 +137,7 @@ func (u *upload) publish(ctx context.Context) error {
 		}
 		return err
 	}
-	_, err := connbudget.Await(ctx, statementTimeout, func(ctx context.Context) (bool, error) {
+	_, err := u.db.awaitWrite(ctx, func(ctx context.Context) (bool, error) {
 		return true, u.db.Transact(ctx, func(q expiring.Querier) error {
 			u.mayCommit.Store(false) // Transact repeats only a transaction that had no effect.
 			complete, err := u.db.affects(ctx, q, `UPDATE nines_file_versions SET expires_us=NULL
@@ -157,7 +156,7 @@ func (u *upload) publish(ctx context.Context) error {
 				return conflict
 			}
 			u.mayCommit.Store(true)
-			return ctx.Err() // If Put has already read mayCommit, Await has ended ctx.
+			return ctx.Err() // If Put has already read mayCommit, awaitWrite has ended ctx.
 		})
 	})
 	// SQLite writes at the commit, and rolls back if the disk is full.

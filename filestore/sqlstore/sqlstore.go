@@ -15,6 +15,7 @@ import (
 	"github.com/nines-go/nines/filestore"
 	"github.com/nines-go/nines/internal/connbudget"
 	"github.com/nines-go/nines/internal/expiring"
+	"github.com/nines-go/nines/internal/health"
 	"github.com/nines-go/nines/internal/migrate"
 	"github.com/nines-go/nines/internal/nilcheck"
 	"github.com/nines-go/nines/internal/wake"
@@ -69,9 +70,9 @@ func Open(ctx context.Context, cfg Config) (*filestore.Store, error) {
 	if err != nil {
 		return nil, fmt.Errorf("sqlstore: open: %w", err)
 	}
-	d := &driver{db: database{Table: table, bulk: make(chan time.Time, 1)}, signer: cfg.Signer}
+	d := &driver{db: database{Table: table, bulk: make(chan time.Time, 1), writing: new(health.Progress)}, signer: cfg.Signer}
 	d.db.bulk <- time.Time{}
-	background := database{Table: table, bulk: d.db.bulk, background: true}
+	background := database{Table: table, bulk: d.db.bulk, writing: d.db.writing, background: true}
 	d.sweeper = sweeper{background, cmp.Or(cfg.Logger, slog.Default()), cfg.KeepUnused}
 	d.meter = &meter{db: background, warnSize: cmp.Or(cfg.WarnSize, 5<<30), changed: make(chan struct{}, 1)}
 	d.canary = canary{d.db, cfg.KeepUnused}

@@ -46,6 +46,10 @@ type Arbiter interface {
 	// Slack returns the extra time that a member's response may need because the database is slow.
 	Slack() time.Duration
 
+	// LinksStalled returns how long the links have been unable to use the database, and the last error
+	// if there is one. It returns 0 unless the node has peers and no other path to them.
+	LinksStalled() (time.Duration, error)
+
 	// Outclassed reports whether the node's failing checks make it unready.
 	Outclassed() bool
 

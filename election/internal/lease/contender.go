@@ -97,7 +97,11 @@ func (c *Contender) Queue(ctx context.Context) (leave func(), err error) {
 }
 
 // HeldError reports that a mutex is in use.
-type HeldError struct{ reason string }
+type HeldError struct {
+	reason string
+	// Blocked is set if the lease is free, but a lock in the database has prevented taking it.
+	Blocked bool
+}
 
 func (e *HeldError) Error() string { return e.reason }
 
@@ -154,7 +158,7 @@ func (c *Contender) Try(ctx context.Context) (g *Grant, err error) {
 		return c.take(ctx)
 	}
 	if owner, _ := parseHolder(o.Holder); owner != "" && (valid || renewed) {
-		return nil, &HeldError{fmt.Sprintf("held by %q", owner)}
+		return nil, &HeldError{reason: fmt.Sprintf("held by %q", owner)}
 	}
 	return nil, nil
 }
@@ -176,7 +180,10 @@ func (c *Contender) take(ctx context.Context) (*Grant, error) {
 			c.blocked = true
 			return nil, nil
 		}
-		return nil, &HeldError{"a transaction of the previous holder is still open: " + got.Err}
+		return nil, &HeldError{
+			reason:  "a transaction of the previous holder is still open, or the table is locked: " + got.Err,
+			Blocked: true,
+		}
 	}
 	return nil, err
 }

@@ -28,7 +28,7 @@ func countWakeups(w *fakeCluster) *atomic.Int64 {
 type commitBlindDB struct{ *sqlx.DB }
 
 func (db commitBlindDB) QueryContext(ctx context.Context, query string, args ...any) (*sql.Rows, error) {
-	if strings.HasPrefix(query, "SELECT EXISTS (SELECT 1 FROM nines_jobs WHERE id=") {
+	if strings.Contains(query, " EXISTS (SELECT 1 FROM nines_jobs WHERE id=") {
 		return nil, errors.New("too many connections")
 	}
 	return db.DB.QueryContext(ctx, query, args...)

@@ -4,6 +4,8 @@ import (
 	"context"
 	"database/sql"
 	"fmt"
+	"reflect"
+	"slices"
 	"sync/atomic"
 
 	"github.com/nines-go/nines/internal/dialect"
@@ -50,11 +52,26 @@ func (p Pool) ExecContext(ctx context.Context, query string, args ...any) (res s
 	if ctx.Value(taskKey{}) == nil {
 		ctx = WithTask(ctx, "write") // Most locks let the part's reads pass.
 	}
-	err = p.Do(ctx, func(c *Conn) (err error) {
-		res, err = c.ExecContext(ctx, query, args...)
+	err = p.single(ctx, func(c *Conn, on Querier) (err error) {
+		res, err = c.exec(ctx, on, query, args)
 		return err
 	})
 	return res, err
+}
+
+// plainPools are the types whose ExecContext and QueryContext add nothing to those of their
+// connections. Most of them import this package, so it knows only their names.
+var plainPools = []string{"*sql.DB", "*sqlx.DB", "*nines.DB", "*dbrouter.Master", "sqllink.routedDB"}
+
+// single calls fn, which sends one statement to on. A type of the program may trace or change its
+// statements, so it receives them itself. There is then no connection to park.
+func (p Pool) single(ctx context.Context, fn func(c *Conn, on Querier) error) error {
+	if slices.Contains(plainPools, reflect.TypeOf(p.DB).String()) {
+		return p.Do(ctx, func(c *Conn) error { return fn(c, c.Conn) })
+	}
+	c := &Conn{NoPark: true, pool: p, budget: p.ref()}
+	defer c.budget.unref()
+	return fn(c, p.DB.(Querier))
 }
 
 // QueryContext runs a query of the program. Background work calls Query.

@@ -27,7 +27,7 @@ func Query(ctx context.Context, q Querier, query string, args []any, scan func(*
 		return q.conn.query(ctx, q.Tx, query, args, scan)
 	case Pool:
 		if q.Governs(ctx) {
-			return q.Do(ctx, func(c *Conn) error { return Query(ctx, c, query, args, scan) })
+			return q.single(ctx, func(c *Conn, on Querier) error { return c.query(ctx, on, query, args, scan) })
 		}
 	}
 	rows, err := q.QueryContext(ctx, query, args...)

@@ -25,7 +25,7 @@ func (db *countingDB) count(query string, args []any) {
 	if strings.Contains(query, "nines_links") && len(args) > 0 {
 		db.withArgs.Add(1)
 	}
-	if strings.Contains(query, "INSERT INTO nines_links") {
+	if strings.Contains(query, "INTO nines_links") {
 		if db.inserts.Add(1); !strings.Contains(query, "SELECT") {
 			db.insertsAlone.Add(1)
 		}

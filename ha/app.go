@@ -62,7 +62,8 @@ type Options struct {
 
 	// WaitForDatabase is how long Open waits for a database that is unreachable or read-only, as when
 	// it starts late or a proxy still points at a standby. An error that waiting cannot cure, such as
-	// a wrong password, ends the wait. By default Open does not wait.
+	// a wrong password, ends the wait. By default Open does not wait. A router also needs
+	// dbrouter.Config.OpenWithoutMaster, or dbrouter.Open fails before this wait begins.
 	WaitForDatabase time.Duration
 	// MigrateTTL is how long [App.Migrate] waits after a process has exited or crashed inside it, from
 	// 1 s to 5 min. The default is 30 s. A migration is canceled if the database stalls for five

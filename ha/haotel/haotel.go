@@ -56,8 +56,9 @@ func Jobs(cfg *jobs.Config, opts *Options) *jobs.Config {
 // statements, also those outside any span.
 func SpanFilter(ctx context.Context, method otelsql.Method, _ string, _ []driver.NamedValue) bool {
 	// database/sql opens some connections with a context of its own, which says nothing of the caller.
-	unowned := method == otelsql.MethodConnectorConnect && !trace.SpanContextFromContext(ctx).IsValid()
-	return !unowned && !connbudget.IsUntraced(ctx)
+	background := method == otelsql.MethodConnectorConnect || connbudget.HasTask(ctx)
+	unowned := background && !trace.SpanContextFromContext(ctx).IsValid()
+	return !unowned && !connbudget.IsHousekeeping(ctx)
 }
 
 type middleware struct {

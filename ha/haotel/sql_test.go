@@ -4,6 +4,7 @@ import (
 	"context"
 	"database/sql"
 	"database/sql/driver"
+	"fmt"
 	"io"
 	"log/slog"
 	"net/http/httptest"
@@ -22,7 +23,9 @@ import (
 	"github.com/nines-go/nines/ha"
 	"github.com/nines-go/nines/ha/haotel"
 	"github.com/nines-go/nines/internal/lab"
+	"github.com/nines-go/nines/internal/stretch"
 	"github.com/nines-go/nines/internal/timing"
+	"github.com/nines-go/nines/jobs"
 )
 
 func must[T any](v T, err error) T {
@@ -113,4 +116,43 @@ func TestLinksListenUnderOtelsql(t *testing.T) {
 	serve(t, pool)
 	serve(t, pool)
 	timing.Eventually(t, listens.Load)
+}
+
+func TestJobStartsOnlyItsOwnTrace(t *testing.T) {
+	for name, create := range lab.Dialects() {
+		t.Run(name, func(t *testing.T) {
+			spans, provider := record()
+			driverName, dsn := create(t)
+			pool := must(otelsql.Open(driverName, dsn, otelsql.WithTracerProvider(provider),
+				otelsql.WithSpanOptions(otelsql.SpanOptions{SpanFilter: haotel.SpanFilter})))
+			t.Cleanup(func() { pool.Close() })
+			ctx, _ := provider.Tracer("app").Start(timing.Context(t), "request")
+			app := must(ha.Open(ctx, pool, "shop", &ha.Options{NoLinks: true, Logger: slog.New(slog.DiscardHandler)}))
+			runner := must(app.Jobs(haotel.Jobs(nil, &haotel.Options{TracerProvider: provider})))
+			stretch.Timeouts(runner)
+			require.NoError(t, jobs.AddWorker(runner, func(ctx context.Context, job *jobs.Job[welcome]) error {
+				if job.Attempt == 1 {
+					return io.ErrUnexpectedEOF
+				}
+				return pool.QueryRowContext(ctx, "SELECT 42").Scan(new(int))
+			}, &jobs.WorkerOptions{Backoff: time.Millisecond}))
+			var running sync.WaitGroup
+			running.Go(func() { _ = app.Run(t.Context(), nines.Config{}) })
+			t.Cleanup(running.Wait)
+
+			for range 2 { // The first round includes the startup.
+				spans.Reset()
+				first := must(runner.Enqueue(ctx, welcome{}, nil))
+				must(runner.Wait(ctx, must(runner.Enqueue(ctx, welcome{}, &jobs.EnqueueOptions{After: jobs.After(first)}))))
+			}
+			var all strings.Builder
+			for _, span := range spans.Started() {
+				fmt.Fprint(&all, span.Attributes())
+				if !span.Parent().IsValid() {
+					require.Equal(t, "process welcome", span.Name(), span.Attributes())
+				}
+			}
+			require.Contains(t, all.String(), "SELECT 42")
+		})
+	}
 }

@@ -27,3 +27,8 @@ type taskKey struct{}
 func WithTask(ctx context.Context, name string) context.Context {
 	return context.WithValue(ctx, taskKey{}, name)
 }
+
+// HasTask reports whether ctx derives from WithTask. The claim of a job has a task, but is not
+// housekeeping: a router must count it as a write, so that the worker reads from no replica that
+// lacks the job's data.
+func HasTask(ctx context.Context) bool { return ctx.Value(taskKey{}) != nil }

@@ -41,7 +41,7 @@ func (p Pool) task(ctx context.Context) task { return task{p.Part, ctx.Value(tas
 // Governs reports whether a statement with ctx is background work that needs a Conn. SQLite has
 // neither a network nor sessions, so it needs none.
 func (p Pool) Governs(ctx context.Context) bool {
-	return p.Dialect != dialect.SQLite && (IsHousekeeping(ctx) || ctx.Value(taskKey{}) != nil)
+	return p.Dialect != dialect.SQLite && (IsHousekeeping(ctx) || HasTask(ctx))
 }
 
 // ExecContext runs a statement.
@@ -49,7 +49,7 @@ func (p Pool) ExecContext(ctx context.Context, query string, args ...any) (res s
 	if !p.Governs(ctx) {
 		return p.DB.(Querier).ExecContext(ctx, LimitLockWait(ctx, p.Dialect, query), args...)
 	}
-	if ctx.Value(taskKey{}) == nil {
+	if !HasTask(ctx) {
 		ctx = WithTask(ctx, "write") // Most locks let the part's reads pass.
 	}
 	err = p.single(ctx, func(c *Conn, on Querier) (err error) {

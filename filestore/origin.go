@@ -13,6 +13,10 @@ const (
 
 	// fewExtras is the number of deletions below which their share says nothing about the source.
 	fewExtras = 5
+	// An unknown source may delete unknownRatio objects for each that the target keeps. The recorded
+	// source is known to be the right store, so it may delete recordedRatio for each that it has: a
+	// cleanup rarely removes more than nine tenths of a store, whereas a missing mount does.
+	unknownRatio, recordedRatio = 3, 9
 )
 
 var errWrongSource = errors.New("check that the source is mounted and is the right store; " +
@@ -57,9 +61,9 @@ func (o origin) checkDeletion(deleted, kept, listed int64) error {
 	var tooMany bool
 	switch o.recorded {
 	case "":
-		tooMany = deleted >= fewExtras && deleted > 3*kept
+		tooMany = deleted >= fewExtras && deleted > unknownRatio*kept
 	case o.id: // A folder inside it may still be unmounted.
-		tooMany = deleted >= fewExtras && deleted > 9*listed
+		tooMany = deleted >= fewExtras && deleted > recordedRatio*listed
 	default:
 		tooMany = deleted >= kept
 	}

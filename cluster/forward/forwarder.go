@@ -42,7 +42,7 @@ type Forwarder struct {
 	client  linkhttp.Client
 	life    lifecycle.Life
 	running atomic.Bool
-	probed  sync.Map // the set of the IDs of nodes that are known to have this forwarder
+	peers   sync.Map // the peerState by node ID
 
 	limit, outgoing, incoming atomic.Int64
 	served, noNode, rejected  atomic.Uint64

@@ -21,6 +21,14 @@ const (
 	reachInterval = 20 * time.Millisecond
 )
 
+// A peerState is what a node that has this forwarder last said.
+type peerState int
+
+const (
+	accepting peerState = iota // it has responded to a probe
+	stopped                    // it has refused a request
+)
+
 // send forwards a request to another node. If it returns an error, the request has not run and
 // nothing has been written.
 func (f *Forwarder) send(w http.ResponseWriter, r *http.Request, id string) error {
@@ -56,9 +64,14 @@ func (f *Forwarder) deliver(w http.ResponseWriter, r *http.Request, id string) e
 		return cmp.Or(err, errUnreachable)
 	}
 	if f.client.Forward(w, r, conn, 0) != nil {
-		return fmt.Errorf("%w: %s has stopped its servers", ErrNoNode, id)
+		f.peers.Store(id, stopped)
+		return stoppedError(id)
 	}
 	return nil
+}
+
+func stoppedError(id string) error {
+	return fmt.Errorf("%w: %s has stopped its servers", ErrNoNode, id)
 }
 
 // absence returns an error if waiting for the node is of no use.
@@ -89,8 +102,11 @@ func (f *Forwarder) absence(id string) error {
 // reach returns nil once the node is known to have this forwarder and its link is thought to be up.
 // A request is not sent before that, because nobody could then tell whether it has run.
 func (f *Forwarder) reach(ctx context.Context, id string) error {
-	_, known := f.probed.Load(id)
-	if fate := f.node.Fate(id); known && (fate == cluster.FateAlive || fate == cluster.FateDraining) {
+	state, known := f.peers.Load(id)
+	switch fate := f.node.Fate(id); {
+	case state == stopped && fate == cluster.FateDraining:
+		return stoppedError(id) // It is about to leave, and another refusal might not arrive.
+	case known && (fate == cluster.FateAlive || fate == cluster.FateDraining):
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, reachTimeout)
@@ -136,10 +152,10 @@ func (f *Forwarder) probe(ctx context.Context, id string) error {
 // remember notes that a node has this forwarder, which holds for the life of its ID. It forgets the
 // nodes that are gone.
 func (f *Forwarder) remember(id string) {
-	for other := range f.probed.Range {
+	for other := range f.peers.Range {
 		if f.absence(other.(string)) != nil {
-			f.probed.Delete(other)
+			f.peers.Delete(other)
 		}
 	}
-	f.probed.Store(id, nil)
+	f.peers.LoadOrStore(id, accepting)
 }

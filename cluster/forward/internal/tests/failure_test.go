@@ -109,6 +109,22 @@ func TestDrainingNodeServesUntilItsServersStop(t *testing.T) {
 	})
 }
 
+// A request that is sent in a node's last moment gets no refusal any more, and would end with 502.
+func TestStoppedNodeGetsNoFurtherRequests(t *testing.T) {
+	simulate(t, func(t *testing.T, g *rig) {
+		g.handle = func(_ *node, w http.ResponseWriter, r *http.Request) {
+			w.(http.Flusher).Flush()
+			<-r.Context().Done()
+		}
+		g.b.cancel(nil)
+		g.get(g.a, g.b) // The shutdown waits for this one.
+		time.Sleep(drainDelay + time.Second)
+		g.requireNoNode(g.b.ID(), "stopped its servers")
+		g.links.CutPair("a", "b")
+		g.requireNoNode(g.b.ID(), "stopped its servers")
+	})
+}
+
 // A request that arrives just as the server stops either runs or is known not to have run.
 func TestRequestsAtTheMomentOfAStop(t *testing.T) {
 	simulate(t, func(t *testing.T, g *rig) {

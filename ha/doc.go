@@ -22,6 +22,8 @@
 // and that the App knows: the database, the node and the logger. Later calls with nil return the
 // same part. A later call with a Config is an error, because the Config could have no effect.
 //
+// [App.Forwarder] and [App.Invalidator] create one part for each name.
+//
 // # Guarantees
 //
 //   - Parts start and stop in the order of their dependencies, as in [nines.Run].

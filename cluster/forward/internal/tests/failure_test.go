@@ -4,14 +4,13 @@ import (
 	"io"
 	"net/http"
 	"strings"
-	"sync"
-	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/nines-go/nines/cluster"
+	"github.com/nines-go/nines/internal/stream"
 )
 
 // requireNoNode checks that Serve fails at once, writes nothing and leaves the body intact.
@@ -125,28 +124,20 @@ func TestStoppedNodeGetsNoFurtherRequests(t *testing.T) {
 	})
 }
 
-// A request that arrives just as the server stops either runs or is known not to have run.
-func TestRequestsAtTheMomentOfAStop(t *testing.T) {
+// A server that stops drops a request whose header it is still reading. The sender must learn that
+// the request has not run.
+func TestRequestAtTheMomentOfAStop(t *testing.T) {
 	simulate(t, func(t *testing.T, g *rig) {
-		g.handle = func(*node, http.ResponseWriter, *http.Request) { time.Sleep(time.Second) }
-		var wg sync.WaitGroup
-		var ran, refused atomic.Uint64
-		const requests = 200
+		streams := stream.New(g.start("d", "other").Node, "nines.forward.test") // The topic is wire format.
 		g.b.cancel(nil)
-		for i := range requests {
-			wg.Go(func() {
-				time.Sleep(drainDelay + time.Duration(i%4-2)*time.Millisecond)
-				switch g.get(g.a, g.b).StatusCode {
-				case http.StatusOK:
-					ran.Add(1)
-				case http.StatusNotFound:
-					refused.Add(1)
-				}
-			})
-		}
-		wg.Wait()
-		require.Equal(t, ran.Load(), g.b.stats().Served)
-		require.EqualValues(t, requests, ran.Load()+refused.Load())
+		time.Sleep(drainDelay - time.Second)
+		conn := streams.Dial(g.b.ID())
+		must(io.WriteString(conn, "GET / HTTP/1.1\r\n"))
+		time.Sleep(2 * time.Second)
+		must(io.WriteString(conn, "Host: b\r\nNines-Origin: term=0\r\n\r\n"))
+		_, err := io.ReadAll(conn)
+		require.ErrorIs(t, err, stream.ErrRefused)
+		require.Zero(t, g.b.stats().Served)
 	})
 }
 

@@ -6,6 +6,7 @@ import (
 	"database/sql/driver"
 	"fmt"
 	"log/slog"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -16,21 +17,36 @@ import (
 	"github.com/riverqueue/river/riverdriver/riverpgxv5"
 
 	"github.com/nines-go/nines"
+	"github.com/nines-go/nines/cluster/pqlisten"
+	"github.com/nines-go/nines/dbrouter"
 	"github.com/nines-go/nines/ha"
+	"github.com/nines-go/nines/internal/lab"
 	"github.com/nines-go/nines/wsfanout"
 )
 
-func init() { products["ha"] = haRows }
+func init() {
+	products["ha"] = haRows
+	groupsOf["ha"] = []string{"notified", "polled"}
+}
 
 const haNodes, haTopics, haSettle = 5, 16, 6 * time.Second
+
+const countSessions = `SELECT count(*) FROM pg_stat_activity WHERE datname=current_database() AND backend_type='client backend'`
 
 // A databaseCost is what a cluster costs its database.
 type databaseCost struct{ idle, connections, perMessage, delivery float64 }
 
 // haRows measures package ha with its defaults, a hub, an outbox, a schedule and an elector. The
 // nodes share this process, and each has its own pool.
-func haRows(*bench) (rows []row, err error) {
-	for _, kind := range []string{"pgx", "postgres", "mysql", "sqlite"} {
+//
+// The group notified has the setups that get notifications, and polled those that do not.
+func haRows(b *bench) ([]row, error) {
+	setups := []string{"pgx", "pgx.router", "postgres.listener", "postgres.listener.router", "postgres.listener.pgbouncer"}
+	if b.group == "polled" {
+		setups = []string{"postgres", "mysql", "sqlite"}
+	}
+	var pgxDelivery float64
+	for _, kind := range setups {
 		c, name := haCost(kind, haNodes), "ha."+kind
 		idle := row{Name: name + ".idle", Unit: "statements/s", Ours: c.idle}
 		conns := row{Name: name + ".connections", Unit: "connections", Ours: c.connections}
@@ -40,12 +56,15 @@ func haRows(*bench) (rows []row, err error) {
 			river, notify := riverCost(), notifyCost()
 			idle.Peers, conns.Peers = map[string]float64{"river": river.idle}, map[string]float64{"river": river.connections}
 			message.Limit, delivery.Limit = notify.perMessage, notify.delivery
-			idle, conns, message = idle.atMost(1, 100, "100"), conns.atMost(1, 22, "22"), message.atMost(6, message.Limit, "NOTIFY")
-			rows = append(rows, row{Name: name + ".idle.alone", Unit: idle.Unit, Ours: haCost(kind, 1).idle}.atMost(1, 25, "25"))
+			idle, conns, message = idle.atMost(1, 90, "90"), conns.atMost(1, 22, "22"), message.atMost(6, message.Limit, "NOTIFY")
+			b.report(row{Name: name + ".idle.alone", Unit: idle.Unit, Ours: haCost(kind, 1).idle}.atMost(1, 25, "25"))
+			pgxDelivery = c.delivery
+		} else if b.group == "notified" {
+			idle, message, delivery = idle.atMost(1, 95, "95"), message.atMost(1, 6, "6"), delivery.atMost(1.5, pgxDelivery, "plain pgx")
 		}
-		rows = append(rows, idle, conns, message, delivery)
+		b.report(idle, conns, message, delivery)
 	}
-	return rows, nil
+	return nil, nil
 }
 
 // got returns v, or ends the measurement with err.
@@ -56,32 +75,64 @@ func got[T any](v T, err error) T {
 	return v
 }
 
-func haCost(kind string, nodes int) (c databaseCost) {
-	t, count := &labTB{}, new(statementCount)
-	defer t.end()
+// startApps runs nodes on a new database until t ends. setup is a kind of database, followed by any
+// of ".listener", ".router" and ".pgbouncer".
+func startApps(t *labTB, setup string, nodes int, count *statementCount) (_ context.Context, apps []*ha.App) {
+	kind, _, _ := strings.Cut(setup, ".")
 	name, dsn := t.database(kind)
+	direct := dsn
+	if strings.Contains(setup, ".pgbouncer") {
+		server := lab.Postgres(t, 0)
+		direct, dsn = server.DSN(0), lab.PgBouncer(t, server).DSN(0)+" binary_parameters=yes"
+	}
+	opts := &ha.Options{Logger: slog.New(slog.DiscardHandler)}
+	if strings.Contains(setup, ".listener") {
+		opts.Listener = got(pqlisten.New(direct))
+	}
 	var running sync.WaitGroup
-	defer running.Wait()
-	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
-	defer cancel()
-	var apps []*ha.App
-	var subs []*wsfanout.Subscription
+	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Minute)
+	defer t.Cleanup(func() { cancel(); running.Wait() }) // It must run before the pools close.
 	for range nodes {
-		pool := count.open(name, dsn)
-		t.Cleanup(func() { pool.Close() })
-		app := got(ha.Open(ctx, pool, "bench", &ha.Options{Logger: slog.New(slog.DiscardHandler)}))
+		var app *ha.App
+		if strings.Contains(setup, ".router") {
+			router := got(dbrouter.Open(ctx, dbrouter.Config{
+				DriverName: name, DataSource: dsn, Logger: opts.Logger,
+				Connector: func(dsn string) (driver.Connector, error) { return count.connector(name, dsn), nil },
+			}))
+			t.Cleanup(func() { router.Close() })
+			app = got(ha.Open(ctx, router, "bench", opts))
+		} else {
+			pool := count.open(name, dsn)
+			t.Cleanup(func() { pool.Close() })
+			app = got(ha.Open(ctx, pool, "bench", opts))
+		}
 		got(app.Outbox(ctx, nil))
 		got(app.Elector(nil))
 		got(0, app.Every("report", 24*time.Hour, func(context.Context) error { return nil }))
-		running.Go(func() { _ = app.Run(ctx, nines.Config{}) }) // Subscribe fails if the node does not run
-		for range haTopics {
-			subs = append(subs, got(got(app.Hub(nil)).Subscribe(ctx, fmt.Sprint("user", len(subs)), nil)))
-		}
+		running.Go(func() { _ = app.Run(ctx, nines.Config{}) })
+		got(got(app.Hub(nil)).Subscribe(ctx, "started", nil)).Close() // This waits until the node runs.
 		apps = append(apps, app)
 	}
+	return ctx, apps
+}
+
+func haCost(setup string, nodes int) (c databaseCost) {
+	t, count := &labTB{}, new(statementCount)
+	var running sync.WaitGroup
+	defer running.Wait()
+	defer t.end()
+	ctx, apps := startApps(t, setup, nodes, count)
+	var subs []*wsfanout.Subscription
+	for i := range nodes * haTopics {
+		subs = append(subs, got(got(apps[i/haTopics].Hub(nil)).Subscribe(ctx, fmt.Sprint("user", i), nil)))
+	}
 	c.idle = count.idleRate()
-	for _, app := range apps {
-		c.connections += float64(app.DB().Stats().OpenConnections)
+	if apps[0].DB().DriverName() == "postgres" { // The pools know nothing of listeners and a router's probes.
+		got(0, apps[0].DB().QueryRow(countSessions).Scan(&c.connections))
+	} else {
+		for _, app := range apps {
+			c.connections += float64(app.DB().Stats().OpenConnections)
+		}
 	}
 	c.perMessage, c.delivery = count.messages(c.idle, func(i int) {
 		topic := (i+1)%nodes*haTopics + i/nodes%haTopics
@@ -108,8 +159,8 @@ func riverCost() (c databaseCost) {
 		defer client.Stop(ctx)
 	}
 	c.idle = count.idleRate()
-	got(0, db.Get(&c.connections, `SELECT count(*)-1 FROM pg_stat_activity
-		WHERE datname=current_database() AND backend_type='client backend'`))
+	got(0, db.Get(&c.connections, countSessions))
+	c.connections-- // that of this query
 	return c
 }
 
@@ -152,15 +203,17 @@ func (n *statementCount) messages(idle float64, deliver func(i int)) (statements
 	return (float64(n.Load()-before) - idle*time.Since(began).Seconds()) / float64(len(times)), median(times)
 }
 
-func (n *statementCount) open(name, dsn string) *sql.DB {
+func (n *statementCount) open(name, dsn string) *sql.DB { return sql.OpenDB(n.connector(name, dsn)) }
+
+func (n *statementCount) connector(name, dsn string) driver.Connector {
 	if name == "pgx" { // a wrapper would hide its notifications
 		cfg := got(pgx.ParseConfig(dsn))
 		cfg.Tracer = n
-		return stdlib.OpenDB(*cfg)
+		return stdlib.GetConnector(*cfg)
 	}
 	plain := got(sql.Open(name, dsn))
 	defer plain.Close()
-	return sql.OpenDB(counted{count: n, driver: plain.Driver(), dsn: dsn})
+	return counted{count: n, driver: plain.Driver(), dsn: dsn}
 }
 
 func (n *statementCount) TraceQueryEnd(context.Context, *pgx.Conn, pgx.TraceQueryEndData) {}

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"cmp"
 	"context"
 	"database/sql"
 	"fmt"
@@ -17,21 +16,32 @@ type (
 	sqlTx = *sql.Tx
 )
 
-func init() { products["jobs"] = jobsRows }
+func init() {
+	products["jobs"] = jobsRows
+	groupsOf["jobs"] = []string{
+		"default", "tuned", "mysql", "backlog", "rules", "sqlite", "bulk", "unique", "unique-mysql", "schedules",
+		"snapshot", "history", "start", "memory",
+	}
+}
 
 // jobsRows measures no-op jobs: the throughput of one process on a full queue, the time from
 // Enqueue to the start, and bulk inserts. Each round uses a fresh database on one server, and the
 // libraries take turns. River uses pgx; on PostgreSQL, nines uses lib/pq unless the row's name says
 // pgx.
 //
-// The groups are default, tuned, mysql, backlog, rules, sqlite, bulk, unique, snapshot, history,
-// start and memory. Each includes the plain jobs that its ratios need.
+// Each group includes the plain jobs that its ratios need.
 func jobsRows(b *bench) (rows []row, err error) {
 	defer func() {
 		if p := recover(); p != nil {
 			err = fmt.Errorf("%v", p)
 		}
 	}()
+	switch b.group {
+	case "schedules":
+		return scheduleRows(b)
+	case "unique-mysql":
+		return mysqlKeyRows(b)
+	}
 	n, few, finished := 50_000, 4_000, 1_000_000
 	if b.quick {
 		n, few = 20_000, 2_000
@@ -40,7 +50,7 @@ func jobsRows(b *bench) (rows []row, err error) {
 	figures := map[string][]float64{}
 	add := func(name string, v float64) { figures[name] = append(figures[name], v) }
 	round := func(group string, fn func(t *labTB)) {
-		if len(b.groups) > 0 && !slices.Contains(b.groups, group) {
+		if group != b.group {
 			return
 		}
 		t := &labTB{}
@@ -52,7 +62,9 @@ func jobsRows(b *bench) (rows []row, err error) {
 		return oursWork(db, queues, n)
 	}
 	for i := range b.rounds {
-		round(cmp.Or(b.groups...), func(t *labTB) { add("default.ours", ours(t, "postgres", nil, n)) })
+		for _, group := range []string{"default", "mysql", "backlog", "rules", "history"} {
+			round(group, func(t *labTB) { add("default.ours", ours(t, "postgres", nil, n)) })
+		}
 		if i == 0 || !b.quick { // its fetch cooldown decides, so it hardly varies
 			round("default", func(t *labTB) {
 				add("default.river", riverPostgres(t, func(r riverBench[pgxTx]) float64 { return r.work(false, few) }))

@@ -3,7 +3,6 @@ package main
 import (
 	"context"
 	"fmt"
-	"runtime"
 	"time"
 
 	"github.com/jmoiron/sqlx"
@@ -81,17 +80,11 @@ func oursMemory(db *sqlx.DB, keys int) float64 {
 	if err != nil {
 		panic(err)
 	}
-	live := func() float64 {
-		var m runtime.MemStats
-		runtime.GC()
-		runtime.ReadMemStats(&m)
-		return float64(m.HeapAlloc) / (1 << 20)
-	}
-	before, most := live(), 0.0
+	before, most := heapMiB(), 0.0
 	defer oursRun(r)()
 	for range 50 {
 		time.Sleep(100 * time.Millisecond)
-		most = max(most, live()-before)
+		most = max(most, heapMiB()-before)
 	}
 	if r.Stats().Succeeded == 0 {
 		panic("no job ran beside a million keys")

@@ -7,7 +7,7 @@
 // It prints one JSON object for each row and then a table. "ours" is what a user of the package
 // gets, "limit" a program without our packages that does the bare work, "peers" the alternatives at
 // the settings that their documentation calls best. Figures are medians of five rounds; with -quick
-// of three, and of one for slower peers. A product that fails is named at the end and costs the
+// of three, and of one for slower peers. A group that fails is named at the end and costs the
 // others nothing. The second form measures one party of fanout once, for tuning; see README.md.
 //
 // It runs on Linux, in its own directory, and needs the go command, the servers of make
@@ -33,10 +33,14 @@ import (
 // they have.
 var products = map[string]func(*bench) ([]row, error){"link": linkRows}
 
+// groupsOf has the names that -groups takes, for the products that are measured in groups.
+var groupsOf = map[string][]string{}
+
 // bench is what a product's rows are measured with.
 type bench struct {
 	quick  bool
-	groups []string // of a product's rows; empty is all
+	group  string            // the one to measure, if the product has groups
+	report func(rows ...row) // prints rows at once, which the product then does not return
 	rounds int
 	length time.Duration // of one measurement
 }
@@ -88,10 +92,13 @@ func main() {
 	if len(os.Args) > 1 && os.Args[1] == childArg {
 		os.Exit(runChild(os.Args[2:]))
 	}
-	quick := flag.Bool("quick", false, "shorter measurements, all rows in about 25 minutes")
+	quick := flag.Bool("quick", false, "shorter measurements, all rows in about half an hour")
 	only := flag.String("only", "", "comma-separated products; empty is all")
-	groups := flag.String("groups", "", "comma-separated groups; empty is all. Of fanout: 1000, 5000, wscentrifuge, user, room, nodes, million, redis, redis-nodes, redis-idle, redis-resume. "+
-		"Of jobs: default, tuned, mysql, backlog, rules, sqlite, bulk, unique, snapshot, history, start, memory")
+	groupHelp := "comma-separated groups; empty is all"
+	for _, name := range slices.Sorted(maps.Keys(groupsOf)) {
+		groupHelp += "\nof " + name + ": " + strings.Join(groupsOf[name], ", ")
+	}
+	groups := flag.String("groups", "", groupHelp)
 	party := flag.String("party", "", "measure only this party of fanout, once: "+strings.Join(tuneParties, ", "))
 	nodes := flag.Int("nodes", 3, "with -party, the number of nodes")
 	loads := flag.String("loads", "full", "with -party, comma-separated loads: "+strings.Join(slices.Sorted(maps.Keys(clusterLoads)), ", "))
@@ -115,78 +122,112 @@ func main() {
 }
 
 func run(quick bool, only, groups string) error {
-	known := slices.Sorted(maps.Keys(products))
-	names := known
-	if only != "" {
-		names = strings.Split(only, ",")
+	jobs, err := selectJobs(quick, only, groups)
+	if err != nil {
+		return err
 	}
-	for _, name := range names {
-		if products[name] == nil {
-			return fmt.Errorf("-only %q is unknown; use %s", name, strings.Join(known, ", "))
-		}
+	limit := time.Hour
+	if quick {
+		limit = 10 * time.Minute
 	}
 	var all []row
 	var errs []error
 	out := json.NewEncoder(os.Stdout)
 	out.SetEscapeHTML(false)
-	for _, name := range names {
-		began := time.Now()
-		rows, err := runProduct(productJob{Name: name, Quick: quick, Groups: groups})
+	for _, job := range jobs {
+		name, began, before := strings.TrimSpace(job.Name+" "+job.Group), time.Now(), len(all)
+		err := runProduct(job, limit, func(r row) {
+			all = append(all, r)
+			errs = append(errs, out.Encode(r))
+		})
 		if err != nil {
 			errs = append(errs, fmt.Errorf("%s: %w", name, err))
 		}
-		for _, r := range rows {
-			errs = append(errs, out.Encode(r))
-		}
-		fmt.Fprintf(os.Stderr, "bench: %s: %d rows in %v\n", name, len(rows), time.Since(began).Round(time.Second))
-		all = append(all, rows...)
+		fmt.Fprintf(os.Stderr, "bench: %s: %d rows in %v\n", name, len(all)-before, time.Since(began).Round(time.Second))
 	}
 	fmt.Println()
 	table(all)
 	return errors.Join(errs...)
 }
 
-type productJob struct {
-	Name   string
-	Quick  bool
-	Groups string
+// selectJobs returns a job for each selected group, and for each selected product that has none.
+func selectJobs(quick bool, only, groups string) (jobs []productJob, _ error) {
+	known := slices.Sorted(maps.Keys(products))
+	names := known
+	if only != "" {
+		names = strings.Split(only, ",")
+	}
+	wanted := strings.FieldsFunc(groups, func(c rune) bool { return c == ',' })
+	for _, name := range names {
+		if products[name] == nil {
+			return nil, fmt.Errorf("-only %q is unknown; use %s", name, strings.Join(known, ", "))
+		}
+		if groupsOf[name] == nil {
+			jobs = append(jobs, productJob{Name: name, Quick: quick})
+		}
+		for _, group := range groupsOf[name] {
+			if len(wanted) == 0 || slices.Contains(wanted, group) {
+				jobs = append(jobs, productJob{Name: name, Quick: quick, Group: group})
+			}
+		}
+	}
+	for _, group := range wanted {
+		if !slices.ContainsFunc(jobs, func(job productJob) bool { return job.Group == group }) {
+			return nil, fmt.Errorf("-groups %q is unknown for these products; -help lists the groups", group)
+		}
+	}
+	return jobs, nil
 }
 
+type productJob struct {
+	Name  string
+	Quick bool
+	Group string
+}
+
+// productResult is one of the responses to a productJob. The last has Done.
 type productResult struct {
 	Rows []row
+	Done bool
 	Err  string
 }
 
 // runProduct measures in a process of its own: neither its panics nor its heap and servers reach
-// the next product.
-func runProduct(job productJob) ([]row, error) {
+// the next group. It calls report with each row as that finishes, and ends the process after limit.
+func runProduct(job productJob, limit time.Duration, report func(row)) error {
 	c, err := start("product", job)
 	if err != nil {
-		return nil, err
+		return err
 	}
 	defer c.end()
-	c.timeout = time.Hour
-	if job.Quick {
-		c.timeout = 10 * time.Minute
+	deadline := time.Now().Add(limit)
+	for {
+		c.timeout = time.Until(deadline)
+		var result productResult
+		err := c.receive(&result)
+		for _, r := range result.Rows {
+			report(r)
+		}
+		switch {
+		case err != nil && time.Now().After(deadline):
+			return fmt.Errorf("it has not finished within %v; run it on an idle machine", limit)
+		case result.Err != "":
+			return errors.New(result.Err)
+		case err != nil || result.Done:
+			return err
+		}
 	}
-	var r productResult
-	if err = c.receive(&r); r.Err != "" {
-		err = errors.New(r.Err)
-	}
-	return r.Rows, err
 }
 
 func init() {
 	addRole("product", func(job productJob, emit func(any)) error {
-		b := &bench{quick: job.Quick, rounds: 5, length: 3 * time.Second}
-		if job.Groups != "" {
-			b.groups = strings.Split(job.Groups, ",")
-		}
+		b := &bench{quick: job.Quick, group: job.Group, rounds: 5, length: 3 * time.Second}
+		b.report = func(rows ...row) { emit(productResult{Rows: rows}) }
 		if b.quick {
 			b.rounds, b.length = 3, 750*time.Millisecond
 		}
 		rows, err := b.measureProduct(products[job.Name])
-		r := productResult{Rows: rows}
+		r := productResult{Rows: rows, Done: true}
 		if err != nil {
 			r.Err = err.Error()
 		}

@@ -6,12 +6,17 @@ import (
 	"os"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/nines-go/nines/internal/lab"
 )
 
 func TestMain(m *testing.M) {
-	products["panics"] = func(*bench) ([]row, error) { panic("on purpose") }
+	products["panics"] = func(b *bench) ([]row, error) {
+		b.report(row{Name: "first"})
+		panic("on purpose")
+	}
+	products["hangs"] = func(*bench) ([]row, error) { select {} }
 	products["half"] = func(*bench) ([]row, error) { return []row{{Name: "first"}}, errors.New("no second") }
 	products["serverless"] = func(*bench) ([]row, error) {
 		lab.Need(&labTB{}, "MySQL", errors.New("no mysqld"))
@@ -36,8 +41,24 @@ func TestFailureLosesNoOtherRows(t *testing.T) {
 	if err := run(true, "panics,half", ""); err == nil || !strings.Contains(err.Error(), "panics: ") || !strings.Contains(err.Error(), "half: no second") {
 		t.Error(err)
 	}
-	if rows, err := runProduct(productJob{Name: "half"}); len(rows) != 1 || err == nil {
-		t.Error(rows, err)
+	for _, name := range []string{"half", "panics"} {
+		rows := 0
+		err := runProduct(productJob{Name: name}, time.Hour, func(row) { rows++ })
+		if rows != 1 || err == nil {
+			t.Error(name, rows, err)
+		}
+	}
+}
+
+func TestEachGroupHasItsOwnLimit(t *testing.T) {
+	if jobs, err := selectJobs(true, "fanout,link", "user,room"); len(jobs) != 3 {
+		t.Error(jobs, err)
+	}
+	if _, err := selectJobs(true, "fanout", "bulk"); err == nil {
+		t.Error("a group of another product is accepted")
+	}
+	if err := runProduct(productJob{Name: "hangs"}, time.Millisecond, nil); err == nil || !strings.Contains(err.Error(), "within 1ms") {
+		t.Error(err)
 	}
 }
 
@@ -45,7 +66,7 @@ func TestMissingServerIsNamed(t *testing.T) {
 	t.Setenv("LAB_SKIPPED", os.DevNull)
 	for _, ci := range []string{"", "true"} {
 		t.Setenv("CI", ci)
-		if _, err := runProduct(productJob{Name: "serverless"}); err == nil || !strings.HasPrefix(err.Error(), "MySQL is ") {
+		if err := runProduct(productJob{Name: "serverless"}, time.Hour, nil); err == nil || !strings.HasPrefix(err.Error(), "MySQL is ") {
 			t.Errorf("CI=%s: %v", ci, err)
 		}
 	}

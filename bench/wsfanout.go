@@ -71,26 +71,34 @@ func (b *bench) plan(nodes int, names ...string) (fanoutJob, []namedLoad) {
 	return fanoutJob{Nodes: nodes, Clients: clusterClients, Topics: l.topics, Everywhere: l.everywhere}, loads
 }
 
-func init() { products["fanout"] = fanoutRows }
+func init() {
+	products["fanout"] = fanoutRows
+	for _, g := range fanoutGroups {
+		groupsOf["fanout"] = slices.Compact(append(groupsOf["fanout"], g.name))
+	}
+}
 
-func fanoutRows(b *bench) (all []row, err error) {
-	for _, g := range []struct {
-		name string
-		rows func(*bench) ([]row, error)
-	}{
-		{"1000", func(b *bench) ([]row, error) { return fanoutAlone(b, 1000, 2) }},
-		{"5000", func(b *bench) ([]row, error) { return fanoutAlone(b, 5000, 3) }},
-		{"wscentrifuge", fanoutTranslated},
-		{"user", fanoutUsers}, {"user", fanoutEphemeral}, {"user", fanoutEverywhere},
-		{"room", fanoutRoom}, {"nodes", fanoutNodes}, {"million", fanoutFaults},
-		{"redis", fanoutRedis}, {"redis-nodes", fanoutRedisNodes}, {"redis-idle", fanoutRedisIdle}, {"redis-resume", fanoutResume},
-	} {
-		if len(b.groups) == 0 || slices.Contains(b.groups, g.name) {
+var fanoutGroups = []struct {
+	name string
+	rows func(*bench) ([]row, error)
+}{
+	{"1000", func(b *bench) ([]row, error) { return fanoutAlone(b, 1000, 2) }},
+	{"5000", func(b *bench) ([]row, error) { return fanoutAlone(b, 5000, 3) }},
+	{"wscentrifuge", fanoutTranslated},
+	{"user", fanoutUsers}, {"user", fanoutEphemeral}, {"user", fanoutEverywhere},
+	{"room", fanoutRoom}, {"nodes", fanoutNodes}, {"million", fanoutFaults},
+	{"redis", fanoutRedis}, {"redis-nodes", fanoutRedisNodes}, {"redis-idle", fanoutRedisIdle}, {"redis-resume", fanoutResume},
+}
+
+func fanoutRows(b *bench) (_ []row, err error) {
+	for _, g := range fanoutGroups {
+		if g.name == b.group {
 			rows, failed := g.rows(b)
-			all, err = append(all, rows...), errors.Join(err, failed)
+			b.report(rows...)
+			err = errors.Join(err, failed)
 		}
 	}
-	return all, err
+	return nil, err
 }
 
 func (b *bench) warm(publishers int) namedLoad {

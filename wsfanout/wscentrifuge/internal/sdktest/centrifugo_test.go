@@ -2,27 +2,24 @@ package sdktest
 
 // This example serves the clients of an application that issues HMAC tokens for Centrifugo:
 //
-//	hub, endpoint, err := centrifugoServer(secret)
+//	var features wscentrifuge.Config
+//	hub, features, err := centrifugoHub(secret, wsfanout.Config{})
+//	endpoint := features.Handler(hub)
 
 import (
-	"net/http"
-
 	"github.com/nines-go/nines/wsfanout"
+	"github.com/nines-go/nines/wsfanout/wscentrifuge"
 	"github.com/nines-go/nines/wsfanout/wscentrifuge/centrifugojwt"
 )
 
-func centrifugoServer(secret []byte) (*wsfanout.Hub, http.Handler, error) {
+func centrifugoHub(secret []byte, cfg wsfanout.Config) (*wsfanout.Hub, wscentrifuge.Config, error) {
 	tokens, err := centrifugojwt.New(centrifugojwt.Config{Secret: secret})
 	if err != nil {
-		return nil, nil, err
+		return nil, wscentrifuge.Config{}, err
 	}
-	var cfg wsfanout.Config
 	if err := tokens.Configure(&cfg); err != nil {
-		return nil, nil, err
+		return nil, wscentrifuge.Config{}, err
 	}
 	hub, err := wsfanout.New(cfg)
-	if err != nil {
-		return nil, nil, err
-	}
-	return hub, tokens.Endpoint().Handler(hub), nil
+	return hub, tokens.Endpoint(), err
 }

@@ -13,16 +13,17 @@ import (
 
 	"github.com/nines-go/nines/internal/stretch"
 	"github.com/nines-go/nines/internal/timing"
+	"github.com/nines-go/nines/wsfanout"
 )
 
 func TestClientGetsTheChannelsOfItsRefreshedToken(t *testing.T) {
-	hub, endpoint, err := centrifugoServer(secret)
+	hub, features, err := centrifugoHub(secret, wsfanout.Config{})
 	require.NoError(t, err)
 	stretch.Timeouts(hub)
 	var running sync.WaitGroup
 	running.Go(func() { _ = hub.Run(t.Context()) })
 	t.Cleanup(running.Wait)
-	server := httptest.NewServer(endpoint)
+	server := httptest.NewServer(features.Handler(hub))
 	defer server.Close()
 	var inOldTeam, inNewTeam atomic.Bool
 	client := centrifuge.NewProtobufClient("ws"+server.URL[len("http"):], centrifuge.Config{

@@ -16,8 +16,11 @@ func setIdleTimeout(r *rig) {
 }
 
 func idleTimeout(r *rig, hold func()) {
-	f := laws.Fault{Name: "idle timeout"}
+	// A statement can cross the server's notice on the wire. A connection that was closed earlier gives
+	// driver.ErrBadConn instead, which is no reason to fail.
+	f := laws.Fault{Name: "idle timeout", Errors: []string{"SQLSTATE 57P05"}}
 	if !r.db.isPostgres() {
+		f.Errors = []string{"commands out of sync", "invalid connection"}
 		f.Ends = []string{"transaction"} // wait_timeout also applies inside one.
 	}
 	defer r.fault(f)()

@@ -155,20 +155,29 @@ func (p *process) shutDown() {
 // begin has the process begin a piece of long work, and waits until that is in flight. The result lets
 // the work finish.
 func (n *node) begin(op string, statement time.Duration) (finish func()) {
+	finish, err := n.tryToBegin(op, statement)
+	require.NoError(n.rig.t, err)
+	return finish
+}
+
+func (n *node) tryToBegin(op string, statement time.Duration) (finish func(), err error) {
 	r, p, since := n.rig, n.process, n.rig.now()
 	require.NoError(r.t, p.commands.Encode(map[string]any{"Op": op, "Length": statement}))
 	var outcome laws.Record
-	r.await(rigTimeout, func(h *laws.History) bool {
+	responded := r.await(rigTimeout, func(h *laws.History) bool {
 		return slices.ContainsFunc(h.Records, func(record laws.Record) bool {
 			outcome = record
 			return record.Node == n.name && record.Start >= since && (record.Op == op || record.Op == "begun" && record.Name == op)
 		})
 	})
-	require.True(r.t, outcome.Op == "begun", "%s has not begun on %s: %+v", op, n.name, outcome)
+	require.True(r.t, responded, "%s has not begun on %s", op, n.name)
+	if outcome.Op == op {
+		return nil, fmt.Errorf("%s has not begun on %s: %s", op, n.name, outcome.Err)
+	}
 	if slices.Contains(laws.Statements, op) {
 		r.longWork = append(r.longWork, laws.Record{Node: n.name, Op: op, Start: since})
 	}
-	return func() { _ = p.commands.Encode(map[string]any{"Op": op, "Finish": true}) } // It may be dead.
+	return func() { _ = p.commands.Encode(map[string]any{"Op": op, "Finish": true}) }, nil // It may be dead.
 }
 
 // subscribe connects a WebSocket to the node, which resumes there whenever it has lost its connection.

@@ -105,7 +105,7 @@ func (r *rig) startNodes() {
 		formed(func(h *laws.History) bool { return len(h.Select("ready", n.name)) > 0 && n.subscribe() == nil })
 	}
 	formed(func(h *laws.History) bool {
-		return len(h.Stalled(0, true)) == 0 && len(h.FailingChecks(h.End-r.config.Interval)) == 0
+		return len(h.Stalled(0, true)) == 0 && len(h.FailingChecks()) == 0
 	})
 	r.update(func(h *laws.History) { h.Start = r.now() })
 	if !r.db.isSQLite() {
@@ -136,7 +136,7 @@ func (r *rig) conclude() (final *laws.History) {
 			return len(h.Select(w.Op, w.Node)) > 0 || !h.Spares(w.Op, w.Node, w.Start, h.End)
 		})
 	}
-	r.await(laws.Bound, func(h *laws.History) bool { return len(h.FailingChecks(0))+len(hanging(h)) == 0 })
+	r.await(laws.Bound, func(h *laws.History) bool { return len(h.FailingChecks())+len(hanging(h)) == 0 })
 	// A job may first wait for its lease to expire, and then for its backoff.
 	r.await(2*laws.Bound, func(h *laws.History) bool {
 		final, h.Ledger = h, r.readLedger()

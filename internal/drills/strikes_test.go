@@ -5,6 +5,8 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/nines-go/nines/internal/drills/laws"
 )
 
@@ -49,8 +51,16 @@ func onLeader(s strike) func(*rig, func()) {
 // inFence strikes the leader inside a fenced transaction, which runs a statement of the given length.
 func inFence(s strike, statement time.Duration) func(*rig, func()) {
 	return func(r *rig, hold func()) {
-		n := r.leader()
-		defer n.begin("hold fence", statement)()
+		var n *node
+		var finish func()
+		var err error
+		r.await(rigTimeout, func(*laws.History) bool { // The leader may be handing over to an older node.
+			n = r.leader()
+			finish, err = n.tryToBegin("hold fence", statement)
+			return err == nil
+		})
+		require.NoError(r.t, err)
+		defer finish()
 		r.wait(pollInterval) // lets the statement reach the server
 		s.untilTakeover(n, hold)
 	}
@@ -88,5 +98,9 @@ func (r *rig) replaceNodes() {
 		n.start()
 		end()
 		r.settle()
+		// Like the manual's script, wait until the hub has copied its messages to the new process.
+		r.await(laws.Bound, func(h *laws.History) bool {
+			return !slices.ContainsFunc(h.FailingChecks(), func(c laws.Record) bool { return c.Name == "sockets" })
+		})
 	}
 }

@@ -37,14 +37,16 @@ func moveToDisk(t testing.TB, dir string, kill func()) *Disk {
 	if err := errors.Join(os.Rename(dir, saved), os.Mkdir(dir, 0o700)); err != nil {
 		t.Fatalf("lab: %v", err)
 	}
-	Need(t, "the right to mount", run(nil, "mount", "-t", "tmpfs", "-o", "size=256m", "nines-lab", dir))
+	Need(t, "the right to mount", run(nil, "mount", "-t", "tmpfs", "-o", "size=320m", "nines-lab", dir))
 	t.Cleanup(func() {
 		kill()
 		_ = run(nil, "umount", "-l", dir)
 	})
+	// With holes in its files, a server could not even overwrite a page on a full disk.
+	err := run(nil, "cp", "-a", "--sparse=never", saved+"/.", dir)
 	// guard.sh unmounts a directory that has this file.
 	marker := filepath.Join(dir, "own-disk")
-	if err := errors.Join(os.WriteFile(marker, nil, 0o644), clone(saved+"/.", dir), os.RemoveAll(saved)); err != nil {
+	if err := errors.Join(err, os.WriteFile(marker, nil, 0o644), os.RemoveAll(saved)); err != nil {
 		t.Fatalf("lab: %v", err)
 	}
 	return &Disk{t, filepath.Join(dir, "filler")}

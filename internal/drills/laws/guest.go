@@ -2,6 +2,7 @@ package laws
 
 import (
 	"slices"
+	"strings"
 	"time"
 )
 
@@ -34,11 +35,17 @@ func (h *History) judgeGuest(violate report) {
 	}
 	for _, op := range slices.Concat(Statements, Calls) {
 		for _, r := range h.Select(op, "") {
-			if failed(r) && r.End >= h.Start && h.Spares(op, r.Node, r.Start, r.End) {
+			if failed(r) && r.End >= h.Start && h.Spares(op, r.Node, r.Start, r.End) && !h.namesFault(r.Err) {
 				violate(r.End, "%s on %s failed, although the event spared it: %s", op, r.Node, r.Err)
 			}
 		}
 	}
+}
+
+func (h *History) namesFault(message string) bool {
+	return h.anyFault(func(f Fault) bool {
+		return slices.ContainsFunc(f.Errors, func(text string) bool { return strings.Contains(message, text) })
+	})
 }
 
 // Spares reports whether no fault gives an operation a reason to fail between two times. A pool hands

@@ -62,6 +62,7 @@ type Fault struct {
 	Node       string   // empty if all nodes share it
 	Blocks     []string // the operations that need what it takes, and so may wait or fail
 	Ends       []string // the operations whose statements it ends or refuses
+	Errors     []string // texts by which a driver says that this fault has ended a statement in flight
 	Stops      bool     // the process does not run
 }
 

@@ -21,7 +21,7 @@ func (h *History) judgeHonest(violate report) {
 			}
 		}
 	}
-	for _, r := range h.FailingChecks(0) {
+	for _, r := range h.staleAlarms() {
 		violate(r.End, "the check %q on %s has not passed again: %s", r.Name, r.Node, r.Err)
 	}
 	for _, node := range h.Web {
@@ -60,23 +60,28 @@ func (h *History) concealed(t track, s span) (passed bool) {
 	return passed
 }
 
-// FailingChecks returns the latest result of each check that has not passed since the given time and
-// the end of the last fault.
-func (h *History) FailingChecks(since time.Duration) (failing []Record) {
-	since = max(since, h.lastEnd())
-	latest, passed := map[string]Record{}, map[string]bool{}
+// FailingChecks returns the latest result of each check, if that is a failure.
+func (h *History) FailingChecks() (failing []Record) {
+	latest := map[string]Record{}
 	for _, r := range h.Select("check", "") {
-		key := r.Node + " " + r.Name
-		if r.Start >= since {
-			latest[key], passed[key] = r, passed[key] || !failed(r)
-		}
+		latest[r.Node+" "+r.Name] = r
 	}
 	for _, key := range slices.Sorted(maps.Keys(latest)) {
-		if !passed[key] {
+		if failed(latest[key]) {
 			failing = append(failing, latest[key])
 		}
 	}
 	return failing
+}
+
+// staleAlarms returns the failing checks that have failed ever since the last fault, or for Bound.
+func (h *History) staleAlarms() []Record {
+	since := max(h.lastEnd(), h.End-Bound)
+	return slices.DeleteFunc(h.FailingChecks(), func(alarm Record) bool {
+		return slices.ContainsFunc(h.successes("check", alarm.Node), func(r Record) bool {
+			return r.Name == alarm.Name && r.Start >= since
+		})
+	})
 }
 
 // judgeReadiness requires that a load balancer, which acts on two failed probes in a row, keeps a web

@@ -34,10 +34,11 @@ var operations = []operation{
 	{op: "jobs", part: "jobs", scope: eachNode, checks: []string{"jobs"}, demand: "enqueue"},
 	{op: "schedule", part: "schedules", scope: anyNode, checks: []string{"jobs"}},
 	{op: "leader", part: "leader", scope: anyNode, checks: []string{"leader"}},
-	{op: "fenced", part: "fenced writes", scope: anyNode}, // So is this.
+	{op: "fenced", part: "fenced writes", scope: anyNode}, // This is a transaction of the application.
 	{op: "proxy", part: "proxy", checks: []string{"leader"}},
 	{op: "forward", part: "forwarder", checks: []string{"forwarder", "cluster"}},
-	{op: "mutex", part: "mutex", checks: []string{"mutex"}},
+	{op: "trylock", part: "mutex", checks: []string{"mutex"}},
+	{op: "mutex", part: "mutex"}, // This waits for the transactions of other holders.
 	{op: "values", part: "values", checks: []string{"values"}},
 	{op: "limits", part: "rate limits", checks: []string{"rate limits"}},
 	{op: "cache", part: "cache", checks: []string{"cluster"}}, // An invalidation waits only for the links.

@@ -76,3 +76,22 @@ func (r Results) Save(file string) error {
 	}
 	return os.WriteFile(file, []byte("{\n"+strings.Join(lines, ",\n")+"\n}\n"), 0o644)
 }
+
+func (r Result) passed() bool { return len(r.Broken) == 0 && len(r.Stalls) > 0 }
+
+// Summary counts the cells by their verdicts.
+func (r Results) Summary() string {
+	var passed, failed int
+	for _, result := range r {
+		if result.passed() {
+			passed++
+		} else if len(result.Broken) > 0 {
+			failed++
+		}
+	}
+	text := fmt.Sprintf("%d of %d cells pass", passed, len(r))
+	if missing := len(r) - passed - failed; missing > 0 {
+		text += fmt.Sprintf(", and %d (?) lack a result", missing)
+	}
+	return text
+}

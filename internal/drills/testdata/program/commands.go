@@ -13,6 +13,7 @@ import (
 
 	"github.com/nines-go/nines"
 	"github.com/nines-go/nines/dbrouter"
+	"github.com/nines-go/nines/election"
 	"github.com/nines-go/nines/filestore"
 	"github.com/nines-go/nines/filestore/sqlstore"
 )
@@ -163,7 +164,11 @@ func (p *program) flood(ctx context.Context, r run) error {
 
 // holdFence stays in a fenced transaction. It then tries to write, whatever has happened meanwhile.
 func (p *program) holdFence(ctx context.Context, r run) error {
-	return p.writeFenced(ctx, r.Name, p.elector.State().Term, func(tx *sql.Tx) {
+	state := p.elector.State()
+	if !state.Leading {
+		return election.ErrNotLeader
+	}
+	return p.writeFenced(ctx, r.Name, state.Term, func(tx *sql.Tx) {
 		r.begun()
 		_ = p.sleepOnServer(ctx, tx, r.length)
 		<-r.finish.Done()

@@ -55,7 +55,7 @@ func (p *program) addHealth(context.Context) {
 		}
 		_ = p.record("check", func(r *record) error {
 			r.Name = "mutex"
-			return p.mutex.Check(ctx)
+			return p.ownMutex.Check(ctx)
 		})
 		return nil
 	})

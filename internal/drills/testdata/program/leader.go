@@ -68,20 +68,22 @@ func (p *program) writeFenced(ctx context.Context, name string, term uint64, pau
 	})
 }
 
+// addMutex takes one mutex that no other node wants, and writes under another that they share.
 func (p *program) addMutex(context.Context) {
+	p.ownMutex = must(p.app.Mutex(p.Name, nil))
+	p.onWebNodes("trylock", func(ctx context.Context, _ *record) error {
+		lock, err := p.ownMutex.TryLock(ctx)
+		if errors.Is(err, election.ErrLocked) {
+			return nil // An earlier Unlock has failed, and its lock has yet to expire.
+		}
+		if err != nil {
+			return err
+		}
+		return lock.Unlock(ctx)
+	})
 	p.mutex = must(p.app.Mutex("import", nil))
 	p.onWebNodes("mutex", func(ctx context.Context, r *record) error {
-		var lock *election.Lock
-		err := p.record("trylock", func(*record) (err error) {
-			lock, err = p.mutex.TryLock(ctx)
-			if errors.Is(err, election.ErrLocked) {
-				return nil
-			}
-			return err
-		})
-		if err == nil && lock == nil {
-			lock, err = p.mutex.Lock(ctx)
-		}
+		lock, err := p.mutex.Lock(ctx)
 		if err != nil {
 			return err
 		}

@@ -41,9 +41,9 @@ type program struct {
 	mux    *http.ServeMux
 	probes []probe
 
-	elector *election.Elector
-	mutex   *election.Mutex
-	files   *filestore.Store
+	elector         *election.Elector
+	mutex, ownMutex *election.Mutex
+	files           *filestore.Store
 
 	output  sync.Mutex
 	service service

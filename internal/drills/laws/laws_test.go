@@ -1,0 +1,136 @@
+package laws
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+)
+
+const s = time.Second
+
+// healthy returns a minute in which every operation succeeds each second, around a harmless fault.
+func healthy() *History {
+	h := &History{
+		End: 60 * s, Nodes: []string{"a", "b"}, Web: []string{"a", "b"}, MaxSessions: 10,
+		Faults: []Fault{{Name: "event", Start: 10 * s, End: 30 * s}},
+	}
+	for at := s; at < h.End; at += s {
+		h.add(at, Record{Op: "sessions", Value: 10})
+		for _, node := range h.Nodes {
+			name := fmt.Sprintf("%s-%d", node, at/s)
+			for _, o := range operations {
+				receivers := []string{node}
+				if o.op == "messages" || o.op == "outbox" {
+					receivers = h.Web
+				}
+				for _, receiver := range receivers {
+					h.add(at, Record{Node: receiver, Op: o.op, Name: name, Value: 2})
+				}
+				h.Ledger = append(h.Ledger, Row{o.op, name, int64(len(h.Ledger))})
+			}
+			h.add(at, Record{Node: node, Op: "check", Name: "values"})
+		}
+	}
+	return h
+}
+
+func (h *History) add(at time.Duration, records ...Record) {
+	for _, r := range records {
+		r.Start, r.End = at, at
+		h.Records = append(h.Records, r)
+	}
+}
+
+// change applies fn to the records of an operation between two times.
+func (h *History) change(op string, from, to time.Duration, fn func(*Record)) {
+	for i, r := range h.Records {
+		if r.Op == op && from <= r.End && r.End <= to {
+			fn(&h.Records[i])
+		}
+	}
+}
+
+func fail(r *Record) { r.Err = "failed" }
+func drop(r *Record) { r.Op = "" }
+
+func TestLaws(t *testing.T) {
+	addRow := func(row Row) func(*History) { return func(h *History) { h.Ledger = append(h.Ledger, row) } }
+	add := func(records ...Record) func(*History) { return func(h *History) { h.add(20*s, records...) } }
+	change := func(op string, from, to time.Duration, fn func(*Record)) func(*History) {
+		return func(h *History) { h.change(op, from, to, fn) }
+	}
+	blocks := func(op string) func(*History) { return func(h *History) { h.Faults[0].Blocks = []string{op} } }
+	ends := func(op string) func(*History) { return func(h *History) { h.Faults[0].Ends = []string{op} } }
+	stopsOneNode := func(h *History) { h.Faults[0].Node, h.Faults[0].Stops = "a", true }
+	exceed := func(r *Record) { r.Value++ }
+	allowed := Record{Op: "limits", Name: "allowed"}
+	type steps = []func(*History)
+
+	for name, c := range map[string]struct {
+		want  string // a pattern for every violation, or empty if there is none
+		steps steps
+	}{
+		"healthy":           {},
+		"wrong content":     {"safe.*torn", steps{add(Record{Op: "files", Wrong: "torn"})}},
+		"repeated job":      {"safe.*twice", steps{addRow(Row{"jobs", "a-1", 1e6})}},
+		"deposed writer":    {"safe.*term 1 after", steps{addRow(Row{"fenced", "late", 1})}},
+		"lost write":        {"safe.*missing", steps{add(Record{Op: "queries", Name: "lost"})}},
+		"lost job":          {"safe.*not run", steps{add(Record{Op: "enqueue", Name: "lost"})}},
+		"two leaders":       {"safe.*later leader", steps{add(Record{Op: "leader", Value: 1})}},
+		"stale cache":       {"safe.*invalidated", steps{add(Record{Op: "lookup", Value: int64(18 * s)})}},
+		"stale value":       {"safe.*outdated", steps{add(Record{Op: "values", Value: 1})}},
+		"exceeded limit":    {"safe.*twice", steps{add(allowed, allowed)}},
+		"undone message":    {"safe.*never committed", steps{add(Record{Node: "a", Op: "outbox", Name: "undone"})}},
+		"repeated message":  {"safe.*twice", steps{add(Record{Node: "a", Op: "messages", Name: "b-59"})}},
+		"lost message":      {"safe.*not reached", steps{change("messages", 20*s, 20*s, drop)}},
+		"reordered message": {"safe.*order", steps{func(h *History) { slices.Reverse(h.Records) }}},
+		"gap after a kill":  {"safe.*gap", steps{stopsOneNode, add(Record{Node: "b", Op: "gap"})}},
+		"gap in an outage":  {"", steps{blocks("messages"), add(Record{Node: "b", Op: "gap"})}},
+
+		"back in time": {"", steps{blocks("leader"), change("leader", 10*s, 44*s, drop)}},
+		"back late":    {"back.*16.0 s", steps{blocks("leader"), change("leader", 10*s, 45*s, drop)}},
+		"no takeover":  {"back.*leader", steps{stopsOneNode, change("leader", 10*s, 30*s, drop)}},
+		"exit":         {"back.*exited", steps{add(Record{Op: "exit"})}},
+
+		"replaced session":    {"", steps{change("sessions", 20*s, 21*s, exceed)}},
+		"leaked session":      {"guest.*11 sessions", steps{change("sessions", 20*s, 22*s, exceed)}},
+		"delayed query fails": {"guest.*queries", steps{blocks("queries"), change("queries", 20*s, 20*s, fail)}},
+		"refused query fails": {"", steps{ends("queries"), change("queries", 20*s, 20*s, fail)}},
+		"later query fails":   {"guest.*queries", steps{ends("queries"), change("queries", 50*s, 50*s, fail)}},
+
+		"concealed stall": {"honest.*values", steps{blocks("values"), change("values", 10*s, 30*s, drop)}},
+		"reported stall": {"", steps{
+			blocks("values"), change("values", 10*s, 30*s, drop), change("check", 20*s, 35*s, fail),
+		}},
+		"lasting alarm": {"honest.*not passed again", steps{change("check", 20*s, 60*s, fail)}},
+		"all unready":   {"honest.*unready", steps{change("ready", 20*s, 21*s, fail)}},
+		"peer unready":  {"honest.* b was unready", steps{stopsOneNode, change("ready", 20*s, 21*s, fail)}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			h := healthy()
+			for _, step := range c.steps {
+				step(h)
+			}
+			violations := h.Judge()
+			require.Equal(t, c.want == "", len(violations) == 0, "%v\n%s", violations, h.Timeline())
+			for _, v := range violations {
+				require.Regexp(t, c.want, v.String())
+			}
+		})
+	}
+}
+
+func TestStallsLeaveOutTheTargetOfAFault(t *testing.T) {
+	h := healthy()
+	h.change("files", 11*s, 29*s, func(r *Record) {
+		if r.Node == "a" || r.End < 13*s {
+			drop(r)
+		}
+	})
+	require.Equal(t, 20*s, h.Stalls()["files"])
+	h.Faults[0].Node = "a"
+	require.Equal(t, 3*s, h.Stalls()["files"])
+}

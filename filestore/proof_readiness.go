@@ -46,7 +46,7 @@ func (p *Proof) Check(context.Context) error {
 			warning = health.Warning(peer.err, "see why that member does not respond")
 		}
 	}
-	return cmp.Or(fault, warning)
+	return cmp.Or(fault, warning, p.cfg.Store.usage().Stalled)
 }
 
 // establishLocked ends the joining state if the node has the right store, disagrees with no peer

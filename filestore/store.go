@@ -192,7 +192,7 @@ func (s *Store) Capabilities() Capabilities { return s.driver.Capabilities() }
 func (s *Store) Check(ctx context.Context) error {
 	if p := s.proof.Load(); p != nil && s.inDatabase() && !s.closed.Load() {
 		if stats := p.Stats(); stats.Ready && !stats.StorageFailing {
-			return s.usage().Warning
+			return cmp.Or(s.usage().Stalled, s.usage().Warning)
 		}
 	}
 	return cmp.Or(s.checkStorage(connbudget.Housekeeping(ctx)), s.usage().Warning)

@@ -1,7 +1,6 @@
 package sqlstore
 
 import (
-	"cmp"
 	"context"
 	"database/sql"
 	"fmt"
@@ -58,6 +57,6 @@ func (m *meter) Usage() usage.Reading {
 		r.Warning = health.Warning(fmt.Errorf("sqlstore: the database holds %d MiB of files", r.Stored>>20),
 			"move them to a bucket or a directory with filestore.Copy, or raise sqlstore.Config.WarnSize")
 	}
-	r.Warning = cmp.Or(m.db.writing.Check("sqlstore: no write"), r.Warning)
+	r.Stalled = m.db.writing.Check("sqlstore: no write")
 	return r
 }

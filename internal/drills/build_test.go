@@ -50,7 +50,8 @@ func (b *builder) program(t *testing.T, version string, s setup) string {
 	return path
 }
 
-// sourcesFor returns the program's files. One whose name ends in _since6.go needs the sixth release.
+// sourcesFor returns the program's files. One whose name ends in _since6.go needs the sixth
+// release.
 func sourcesFor(t *testing.T, version string) []string {
 	dir, err := filepath.Abs("testdata/program")
 	require.NoError(t, err)

@@ -8,16 +8,16 @@ import (
 	"github.com/nines-go/nines/internal/drills/laws"
 )
 
-// setIdleTimeout has the server close idle sessions, and the program work in bursts that are further
-// apart. Each burst therefore meets closed connections.
+// setIdleTimeout has the server close idle sessions, and the program work in bursts that are
+// further apart. Each burst therefore meets closed connections.
 func setIdleTimeout(r *rig) {
 	r.config.Interval, r.config.Bursts = 2700*time.Millisecond, true
 	r.db.exec(r.db.either("ALTER ROLE drill SET idle_session_timeout = 1300", "SET GLOBAL wait_timeout = 2"))
 }
 
 func idleTimeout(r *rig, hold func()) {
-	// A statement can cross the server's notice on the wire. A connection that was closed earlier gives
-	// driver.ErrBadConn instead, which is no reason to fail.
+	// A statement can cross the server's notice on the wire. A connection that was closed earlier
+	// gives driver.ErrBadConn instead, which is no reason to fail.
 	f := laws.Fault{Name: "idle timeout", Errors: []string{"SQLSTATE 57P05"}}
 	if !r.db.isPostgres() {
 		f.Errors = []string{"commands out of sync", "invalid connection"}
@@ -47,13 +47,14 @@ func killSessions(r *rig, hold func()) {
 	hold()
 }
 
-// setRequestTimeout lets the program give up on a call. Otherwise it never does, so that every session
-// that is left behind on the server, and every statement that is canceled, is the library's doing.
+// setRequestTimeout lets the program give up on a call. Otherwise it never does, so that every
+// session that is left behind on the server, and every statement that is canceled, is the library's
+// doing.
 func setRequestTimeout(r *rig) {
 	r.config.Timeout = 3 * time.Second
 	if r.setup.driver == "postgres" {
-		// lib/pq never returns from a silent connection, so the program's own queries would lose every
-		// idle one for good, and with them the pool.
+		// lib/pq never returns from a silent connection, so the program's own queries would lose
+		// every idle one for good, and with them the pool.
 		r.config.IdleTime = time.Second
 	}
 }
@@ -83,8 +84,8 @@ func fullServer(r *rig, hold func()) {
 	exec(limit + "500")
 }
 
-// fullPooler has another program take every server connection of the first pooler. If there is a second
-// one, new connections reach that.
+// fullPooler has another program take every server connection of the first pooler. If there is a
+// second one, new connections reach that.
 func fullPooler(r *rig, hold func()) {
 	const clients = 25 // more than the pooler's 20 connections
 	defer r.outage("full pooler")()

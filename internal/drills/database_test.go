@@ -55,6 +55,9 @@ func startDatabase(t *testing.T, s setup, replicas int) *database {
 		d.administer(0)
 		d.exec("CREATE ROLE drill LOGIN", "ALTER DATABASE app OWNER TO drill",
 			"CREATE ROLE reader LOGIN IN ROLE pg_read_all_data")
+		if s.replica {
+			d.exec("GRANT pg_monitor TO drill")
+		}
 		for range s.poolers {
 			d.poolers = append(d.poolers, lab.PgBouncerAs(t, cluster, appUser))
 		}

@@ -6,7 +6,7 @@
 // processes of the program in testdata. Package laws judges every cell by the same four laws, and
 // package matrix draws the results. docs/reliability.md describes the method.
 //
-// To add a setup or an event, add an entry to the table in setups_test.go or events_test.go. An event
-// asserts nothing. It states as a laws.Fault what it takes away, and that must follow from the event
-// alone, never from what the library is seen to do.
+// To add a setup or an event, add an entry to the table in setups_test.go or events_test.go. An
+// event asserts nothing. It states as a laws.Fault what it takes away, and that must follow from
+// the event alone, never from what the library is seen to do.
 package drills

@@ -11,8 +11,8 @@ import (
 // An event is something that happens to a running cluster.
 type event struct {
 	name string
-	// run begins the event, calls hold, and ends the event. hold waits for length, or runs the second
-	// event of a pair.
+	// run begins the event, calls hold, and ends the event. hold waits for length, or runs the
+	// second event of a pair.
 	run    func(r *rig, hold func())
 	length time.Duration
 

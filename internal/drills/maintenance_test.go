@@ -43,8 +43,8 @@ func (d *database) client(programs map[string]string, options string) *exec.Cmd 
 	return cmd
 }
 
-// dump takes a dump, and calls hold in the middle of it. The file of the program's download is larger
-// than a pipe, so the client waits there with its locks, as if the database were large.
+// dump takes a dump, and calls hold in the middle of it. The file of the program's download is
+// larger than a pipe, so the client waits there with its locks, as if the database were large.
 func (d *database) dump(options string, hold func()) *bytes.Buffer {
 	const preamble = 64 << 10 // more than a client writes before it has its locks
 	cmd := d.client(dumpPrograms, options)
@@ -128,8 +128,8 @@ func readLock(r *rig, hold func()) {
 	hold()
 }
 
-// alterBehindTransaction has ALTER TABLE wait for an open transaction, so that every later statement
-// on the table waits too.
+// alterBehindTransaction has ALTER TABLE wait for an open transaction, so that every later
+// statement on the table waits too.
 func (d *database) alterBehindTransaction(table string, hold func()) {
 	exec := d.session()
 	exec("BEGIN", "SELECT count(*) FROM "+table)

@@ -152,8 +152,8 @@ func (p *process) shutDown() {
 	<-p.exited
 }
 
-// begin has the process begin a piece of long work, and waits until that is in flight. The result lets
-// the work finish.
+// begin has the process begin a piece of long work, and waits until that is in flight. The result
+// lets the work finish.
 func (n *node) begin(op string, statement time.Duration) (finish func()) {
 	finish, err := n.tryToBegin(op, statement)
 	require.NoError(n.rig.t, err)
@@ -180,8 +180,8 @@ func (n *node) tryToBegin(op string, statement time.Duration) (finish func(), er
 	return func() { _ = p.commands.Encode(map[string]any{"Op": op, "Finish": true}) }, nil // It may be dead.
 }
 
-// subscribe connects a WebSocket to the node, which resumes there whenever it has lost its connection.
-// The Start of a message's record is the time at which it was sent.
+// subscribe connects a WebSocket to the node, which resumes there whenever it has lost its
+// connection. The Start of a message's record is the time at which it was sent.
 func (n *node) subscribe() error {
 	r := n.rig
 	c, err := client.Dial(r.t.Context(), client.Config{

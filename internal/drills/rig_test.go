@@ -170,7 +170,8 @@ func (r *rig) fault(f laws.Fault) (end func()) {
 	return func() { r.update(func(h *laws.History) { h.Faults[i].End = r.now() }) }
 }
 
-// outage is like fault, for one that keeps all nodes from writing. It also ends the given operations.
+// outage is like fault, for one that keeps all nodes from writing. It also ends the given
+// operations.
 func (r *rig) outage(name string, ends ...string) (end func()) {
 	return r.fault(laws.Fault{Name: name, Blocks: r.setup.needDatabase(), Ends: ends})
 }

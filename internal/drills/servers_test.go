@@ -49,7 +49,8 @@ func fullDisk(r *rig, hold func()) {
 	defer r.outage("full disk", everything...)()
 	r.disk.Fill()
 	if r.db.isPostgres() {
-		// The light load would take an hour to fill the present segment of the log. The server may exit.
+		// The light load would take an hour to fill the present segment of the log. The server may
+		// exit.
 		_, _ = r.db.admin.Load().Exec("SELECT pg_switch_wal()")
 	}
 	hold()

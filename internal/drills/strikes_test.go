@@ -48,7 +48,8 @@ func onLeader(s strike) func(*rig, func()) {
 	return func(r *rig, hold func()) { s.untilTakeover(r.leader(), hold) }
 }
 
-// inFence strikes the leader inside a fenced transaction, which runs a statement of the given length.
+// inFence strikes the leader inside a fenced transaction, which runs a statement of the given
+// length.
 func inFence(s strike, statement time.Duration) func(*rig, func()) {
 	return func(r *rig, hold func()) {
 		var n *node

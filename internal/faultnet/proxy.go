@@ -9,8 +9,8 @@ import (
 )
 
 // A Proxy forwards TCP connections to a server and can fail in several ways: Cut holds all traffic
-// until Heal, Sever and Silence end only the server's side, and Disconnect and Close end both sides.
-// It is safe for concurrent use.
+// until Heal, Sever and Silence end only the server's side, and Disconnect and Close end both
+// sides. It is safe for concurrent use.
 type Proxy struct {
 	listener net.Listener
 	network  *Network

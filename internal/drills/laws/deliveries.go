@@ -18,16 +18,16 @@ func topic(r Record) string {
 	return sender(r)
 }
 
-// gapSince reports whether a node's subscriber was told of an unfilled gap in the topic of a message,
-// after that was sent.
+// gapSince reports whether a node's subscriber was told of an unfilled gap in the topic of a
+// message, after that was sent.
 func (h *History) gapSince(node string, message Record) bool {
 	return slices.ContainsFunc(h.Select("gap", node), func(gap Record) bool {
 		return gap.Name == topic(message) && gap.End >= message.Start
 	})
 }
 
-// judgeDeliveries requires that each subscriber gets a topic's messages once and in order, or is told
-// of a gap. A gap needs a worse fault than the stop of one node.
+// judgeDeliveries requires that each subscriber gets a topic's messages once and in order, or is
+// told of a gap. A gap needs a worse fault than the stop of one node.
 func (h *History) judgeDeliveries(violate report) {
 	for _, route := range routes {
 		acknowledged := map[string]time.Duration{}

@@ -14,8 +14,8 @@ var (
 	Calls = []string{"values", "limits", "files", "enqueue", "trylock"}
 )
 
-// sessionSamples is how many samples in a row must be too high. A server lists a session for a moment
-// after its client has replaced it.
+// sessionSamples is how many samples in a row must be too high. A server lists a session for a
+// moment after its client has replaced it.
 const sessionSamples = 3
 
 func (h *History) judgeGuest(violate report) {
@@ -48,8 +48,8 @@ func (h *History) namesFault(message string) bool {
 	})
 }
 
-// Spares reports whether no fault gives an operation a reason to fail between two times. A pool hands
-// out broken connections after a fault too, so the reason lasts for another Bound.
+// Spares reports whether no fault gives an operation a reason to fail between two times. A pool
+// hands out broken connections after a fault too, so the reason lasts for another Bound.
 func (h *History) Spares(op, node string, from, to time.Duration) bool {
 	return !h.anyFault(func(f Fault) bool {
 		hit := slices.Contains(f.Ends, op) || slices.Contains(Calls, op) && slices.Contains(f.Blocks, op)

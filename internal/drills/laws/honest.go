@@ -84,8 +84,8 @@ func (h *History) staleAlarms() []Record {
 	})
 }
 
-// judgeReadiness requires that a load balancer, which acts on two failed probes in a row, keeps a web
-// node unless that node has had a fault of its own.
+// judgeReadiness requires that a load balancer, which acts on two failed probes in a row, keeps a
+// web node unless that node has had a fault of its own.
 func (h *History) judgeReadiness(node string, violate report) {
 	probes := h.Select("ready", node)
 	for i := 1; i < len(probes); i++ {

@@ -99,7 +99,10 @@ func TestLaws(t *testing.T) {
 		"leaked session":      {"guest.*11 sessions", steps{change("sessions", 20*s, 22*s, exceed)}},
 		"delayed query fails": {"guest.*queries", steps{blocks("queries"), change("queries", 20*s, 20*s, fail)}},
 		"refused query fails": {"", steps{ends("queries"), change("queries", 20*s, 20*s, fail)}},
-		"later query fails":   {"guest.*queries", steps{ends("queries"), change("queries", 50*s, 50*s, fail)}},
+		"query names the fault": {"", steps{
+			func(h *History) { h.Faults[0].Errors = []string{"failed"} }, change("queries", 20*s, 20*s, fail),
+		}},
+		"later query fails": {"guest.*queries", steps{ends("queries"), change("queries", 50*s, 50*s, fail)}},
 
 		"concealed stall": {"honest.*values", steps{blocks("values"), change("values", 10*s, 30*s, drop)}},
 		"reported stall": {"", steps{

@@ -121,13 +121,14 @@ func (h *History) stalls(t track, excuses func(Fault) bool) (spans []span) {
 	return spans
 }
 
-// Stalls returns the longest time that each part went without a success, or took to deliver a message.
-// It leaves out a node that was itself the target of a fault, from that fault until its recovery.
+// Stalls returns the longest time that each part went without a success, or took to deliver a
+// message. It leaves out a node that was itself the target of a fault, until Bound after that
+// fault.
 func (h *History) Stalls() map[string]time.Duration {
 	longest := map[string]time.Duration{}
 	note := func(t track, s span, source string) {
 		targeted := h.anyFault(func(f Fault) bool {
-			return f.Node != "" && (f.Node == t.node || f.Node == source) && f.overlaps(s.from, s.to)
+			return f.Node != "" && (f.Node == t.node || f.Node == source) && f.overlaps(s.from-Bound, s.to)
 		})
 		if t.part != "" && s.from >= h.Start && !targeted {
 			longest[t.part] = max(longest[t.part], s.length())

@@ -50,7 +50,8 @@ func (h *History) judgeLedger(violate report) {
 	}
 }
 
-// judgeReads requires that no call sees a term, value or cache entry that was outdated when it began.
+// judgeReads requires that no call sees a term, value or cache entry that was outdated when it
+// began.
 func (h *History) judgeReads(violate report) {
 	for _, rule := range []struct {
 		read, write, text string

@@ -61,8 +61,8 @@ func (c *canvas) header(x int, title string, columns []string) {
 	}
 }
 
-// SVG draws a row for each event. Its left panel has the verdict on each setup, and its right one the
-// longest stall of each part on any setup.
+// SVG draws a row for each event. Its left panel has the verdict on each setup, and its right one
+// the longest stall of each part on any setup.
 func (r Results) SVG(l Layout) []byte {
 	var c canvas
 	left := margin + labelWidth

@@ -64,7 +64,8 @@ func read[T any](file string, ifMissing T) (value T, err error) {
 	return value, nil
 }
 
-// Save writes the results as JSON with one cell on each line, so that a diff shows what was repeated.
+// Save writes the results as JSON with one cell on each line, so that a diff shows what was
+// repeated.
 func (r Results) Save(file string) error {
 	var lines []string
 	for _, cell := range slices.Sorted(maps.Keys(r)) {

@@ -49,7 +49,8 @@ var works = map[string]func(*program, context.Context, run) error{
 	"lose service": (*program).loseService,
 }
 
-// readCommands reads standard input. It exits when that closes, so that no node outlives the drills.
+// readCommands reads standard input. It exits when that closes, so that no node outlives the
+// drills.
 func readCommands() <-chan command {
 	commands := make(chan command, 2*len(works))
 	go func() {
@@ -77,7 +78,8 @@ func (p *program) obey(ctx context.Context, commands <-chan command) {
 	}
 }
 
-// longTransaction reads, waits and writes. On SQLite it only reads, because a writer stops all others.
+// longTransaction reads, waits and writes. On SQLite it only reads, because a writer stops all
+// others.
 func (p *program) longTransaction(ctx context.Context, r run) error {
 	readOnly := p.Driver == "sqlite"
 	tx, err := p.db.BeginTx(ctx, &sql.TxOptions{ReadOnly: readOnly})
@@ -144,7 +146,8 @@ func (p *program) download(ctx context.Context, r run, from *filestore.Store, si
 	return err
 }
 
-// flood keeps more requests in flight than the pool has connections. The drills have locked their table.
+// flood keeps more requests in flight than the pool has connections. The drills have locked their
+// table.
 func (p *program) flood(ctx context.Context, r run) error {
 	var requests sync.WaitGroup
 	for range 2 * p.MaxConns {

@@ -51,8 +51,8 @@ func (p *program) recordRequests(op string) http.Handler {
 	})
 }
 
-// writeFenced adds a row to the ledger behind the leader's fence, so the row's ID must be lower than
-// those of later terms. If pause is not nil, it is called between the fence and the write.
+// writeFenced adds a row to the ledger behind the leader's fence, so the row's ID must be lower
+// than those of later terms. If pause is not nil, it is called between the fence and the write.
 func (p *program) writeFenced(ctx context.Context, name string, term uint64, pause func(*sql.Tx)) error {
 	return p.inTx(ctx, func(tx *sql.Tx) error {
 		if err := p.elector.Fence(ctx, tx, term); err != nil {

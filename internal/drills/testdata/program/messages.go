@@ -10,8 +10,8 @@ import (
 	"github.com/nines-go/nines/wsfanout"
 )
 
-// addMessages publishes to a topic of this node's, and through the outbox to a shared one. The drills
-// subscribe to all of them over WebSockets.
+// addMessages publishes to a topic of this node's, and through the outbox to a shared one. The
+// drills subscribe to all of them over WebSockets.
 func (p *program) addMessages(ctx context.Context) {
 	hub := must(p.app.Hub(&wsfanout.Config{
 		Authenticate: func(*http.Request) (wsfanout.Identity, error) { return wsfanout.Identity{User: "reader"}, nil },

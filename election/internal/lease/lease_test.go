@@ -402,6 +402,9 @@ func escalate(t *testing.T, p testDB) {
 		_, err = tx.Exec(`SET LOCAL idle_in_transaction_session_timeout=0`)
 		require.NoError(t, err)
 	}
+	reader := db.MustBegin()
+	defer reader.Rollback()
+	reader.MustExec(`SELECT count(*) FROM nines_lease_terms`)
 	row, err := s.Poll(t.Context())
 	require.NoError(t, err)
 	timing.Eventually(t, func() bool {
@@ -410,6 +413,7 @@ func escalate(t *testing.T, p testDB) {
 		return got.Outcome == core.Granted
 	}, "the takeover succeeds")
 	require.Error(t, tx.Commit())
+	require.NoError(t, reader.Commit(), "a transaction that blocks nothing is spared")
 }
 
 // Golden scenario 5: the overlapping fenced transactions of a live leader could block a takeover

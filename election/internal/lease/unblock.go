@@ -47,6 +47,9 @@ func (s *Store) endBlockers(ctx context.Context, c *connbudget.Conn, pid int64) 
 }
 
 // blockers lists the sessions that session pid waits for on MariaDB or MySQL.
+//
+// MariaDB gives the ID 0 to every transaction that has not written, which includes a fresh fence. Of
+// those, only the ones that lock rows in this database can be meant. A dump or a report locks none.
 func blockers(ctx context.Context, c *connbudget.Conn, pid int64) (ids []int64, err error) {
 	scan := func(rows *sql.Rows) error {
 		ids = append(ids, 0)
@@ -58,7 +61,8 @@ func blockers(ctx context.Context, c *connbudget.Conn, pid int64) (ids []int64, 
 		FROM information_schema.INNODB_LOCK_WAITS w
 		JOIN information_schema.INNODB_TRX b ON b.trx_id=w.blocking_trx_id
 		JOIN information_schema.INNODB_TRX r ON r.trx_id=w.requesting_trx_id
-		WHERE r.trx_mysql_thread_id=?`, []any{pid}, scan)
+		JOIN information_schema.PROCESSLIST p ON p.id=b.trx_mysql_thread_id
+		WHERE r.trx_mysql_thread_id=? AND (b.trx_id<>0 OR b.trx_rows_locked>0 AND p.db=DATABASE())`, []any{pid}, scan)
 	if dialect.MySQL.HasCode(err, unknownTable) { // MySQL 8 and later
 		privilege = "SELECT on performance_schema.data_lock_waits and performance_schema.threads"
 		err = connbudget.Query(ctx, c, `SELECT DISTINCT b.processlist_id

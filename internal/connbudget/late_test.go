@@ -182,3 +182,38 @@ func TestLimitLockWait(t *testing.T) {
 		require.Equal(t, update, connbudget.LimitLockWait(within(t, time.Hour), dialect.MySQL, update))
 	})
 }
+
+// The Close method of a pgxpool waits for all its connections.
+func TestNothingStaysParkedForAnEndedReservation(t *testing.T) {
+	t.Run("mutex", func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
+			db, s := newServer(t, 16)
+			release, err := connbudget.Reserve(db)
+			require.NoError(t, err)
+			err = connbudget.Pool{DB: db, Dialect: dialect.Postgres}.Do(t.Context(), func(c *connbudget.Conn) error {
+				c.Home = (*connbudget.Conn).Release
+				s.set(&s.stalled, true)
+				_, err := c.ExecContext(within(t, time.Second), update)
+				return err
+			})
+			require.Error(t, err)
+			release()
+			db.Close()
+			time.Sleep(time.Second)
+			require.Zero(t, db.Stats().InUse)
+		})
+	})
+	t.Run("lane", func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
+			db, s := newServer(t, 16)
+			share := connbudget.Join(db, dialect.Postgres, 0)
+			take(t, share).Release()
+			s.set(&s.stalled, true)
+			time.AfterFunc(time.Second/2, share.Close)
+			require.Error(t, write(t, share, time.Second))
+			db.Close()
+			time.Sleep(time.Second)
+			require.Zero(t, db.Stats().InUse)
+		})
+	})
+}

@@ -46,11 +46,12 @@ func Query(ctx context.Context, q Querier, query string, args []any, scan func(*
 func (c *Conn) query(ctx context.Context, on Querier, query string, args []any, scan func(*sql.Rows) error) error {
 	query = LimitLockWait(ctx, c.pool.Dialect, query)
 	var scanning sync.Mutex
-	wanted := true
+	wanted, scanned := true, false
 	defer func() {
 		scanning.Lock()
 		defer scanning.Unlock()
 		wanted = false
+		c.unsent = c.unsent && !scanned // lib/pq reports a bad connection even after some rows.
 	}()
 	return c.run(ctx, newCall(ctx, query), func(ctx context.Context) error {
 		return Query(ctx, on, query, args, func(rows *sql.Rows) error {
@@ -59,6 +60,7 @@ func (c *Conn) query(ctx context.Context, on Querier, query string, args []any, 
 			if !wanted {
 				return nil
 			}
+			scanned = true
 			return scan(rows)
 		})
 	})

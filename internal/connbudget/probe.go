@@ -28,12 +28,12 @@ const (
 )
 
 // activitySQL lists the statements that have run for a second or wait for a lock, and says whether
-// they do the latter. A user needs no privilege to see its own.
+// they do the latter and whether the server is MariaDB. A user needs no privilege to see its own.
 var activitySQL = map[dialect.Dialect]string{
-	dialect.Postgres: `SELECT query, COALESCE(wait_event_type='Lock',false) FROM pg_stat_activity
+	dialect.Postgres: `SELECT query, COALESCE(wait_event_type='Lock',false), false FROM pg_stat_activity
 		WHERE datname=current_database() AND state='active'
 		AND (wait_event_type='Lock' OR query_start<now()-interval '1s')`,
-	dialect.MySQL: `SELECT LEFT(info,1000), COALESCE(state LIKE 'Waiting for%lock',0)
+	dialect.MySQL: `SELECT LEFT(info,1000), COALESCE(state LIKE 'Waiting for%lock',0), VERSION() LIKE '%MariaDB%'
 		FROM information_schema.processlist
 		WHERE db=DATABASE() AND info IS NOT NULL AND (time>0 OR state LIKE 'Waiting for%lock')`,
 }
@@ -42,23 +42,30 @@ var activitySQL = map[dialect.Dialect]string{
 type activity struct {
 	queries []string // in lower case
 	locked  bool     // a statement on one of the library's tables waits for a lock
+
+	// closable are the queries that wait for a table on MariaDB. It ignores LimitLockWait, and ends
+	// such a wait when the client has gone.
+	closable []string
 }
 
-// runs reports whether the server may be running query. MySQL can show values for placeholders.
-func (a activity) runs(query string) bool {
+// listed reports whether query may be in a list of the server. MySQL can show values for placeholders.
+func listed(list []string, query string) bool {
 	start, _, _ := strings.Cut(strings.ToLower(query[:min(len(query), matchLength)]), "?")
 	start = strings.TrimSpace(start)
-	return start != "" && slices.ContainsFunc(a.queries, func(q string) bool { return strings.Contains(q, start) })
+	return start != "" && slices.ContainsFunc(list, func(q string) bool { return strings.Contains(q, start) })
 }
 
 // readActivity reports whether the server has responded. One that refuses the query lists nothing.
 func readActivity(ctx context.Context, c *Conn) (a activity, ok bool) {
 	scan := func(rows *sql.Rows) error {
 		var query string
-		var locked bool
-		err := rows.Scan(&query, &locked)
+		var locked, mariaDB bool
+		err := rows.Scan(&query, &locked, &mariaDB)
 		query = strings.ToLower(query)
 		a.queries = append(a.queries, query)
+		if locked && mariaDB {
+			a.closable = append(a.closable, query)
+		}
 		a.locked = a.locked || locked && (strings.Contains(query, "nines_") || strings.Contains(query, "clusterdiscovery"))
 		return err
 	}
@@ -160,7 +167,7 @@ func (b *budget) askLane(ctx context.Context, pool Pool) (activity, bool) {
 }
 
 // judge closes the connections whose statements the server does not run, and reports whether there
-// were any. With all set, it closes the others too.
+// were any. It also closes the borrowed ones that are closable, and with all set, every other.
 func (b *budget) judge(suspects []*parked, seen activity, all bool) (silent bool) {
 	if len(suspects) > 0 {
 		time.Sleep(probeInterval)
@@ -171,8 +178,9 @@ func (b *budget) judge(suspects []*parked, seen activity, all bool) (silent bool
 		b.cause, b.causeAt = causeLock, time.Now()
 	}
 	for _, p := range suspects {
-		p.running, p.since = seen.runs(p.call.query), time.Now()
-		if p.running && !all {
+		p.running, p.since = listed(seen.queries, p.call.query), time.Now()
+		closable := all || p.reservation == "" && listed(seen.closable, p.call.query)
+		if p.running && !closable {
 			continue
 		}
 		if b.abortLocked(p) && !p.running {

@@ -107,7 +107,7 @@ func (c *Conn) giveUp(ctx context.Context, k *call) {
 	switch {
 	case c.NoPark || c.pool.Dialect == dialect.SQLite:
 		c.abort(k)
-	case c.inLane || c.Home != nil || timedOut && c.pool.Dialect == dialect.MySQL:
+	case c.reserved() || timedOut && c.pool.Dialect == dialect.MySQL:
 		k.parked = c.budget.park(c, k, c.pool.task(ctx))
 	default:
 		c.abort(k)
@@ -115,6 +115,13 @@ func (c *Conn) giveUp(ctx context.Context, k *call) {
 			c.budget.scheduleProbe(c.pool)
 		}
 	}
+}
+
+// reserved reports whether c serves a reservation. A statement can outlast the last Share of its lane.
+func (c *Conn) reserved() bool {
+	mu.Lock()
+	defer mu.Unlock()
+	return c.Home != nil || c.inLane && c.budget.shares > 0
 }
 
 // abort makes the driver end a late call.

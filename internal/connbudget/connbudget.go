@@ -148,7 +148,9 @@ func Reserve(db any) (release func(), err error) {
 	return sync.OnceFunc(func() {
 		mu.Lock()
 		defer mu.Unlock()
-		b.reserved--
+		if b.reserved--; b.reserved == b.slots {
+			b.abortHomelessLocked()
+		}
 		b.unrefLocked()
 	}), nil
 }

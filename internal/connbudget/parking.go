@@ -90,6 +90,21 @@ func (b *budget) abortLocked(p *parked) bool {
 	return true
 }
 
+// abortHomelessLocked closes the connections that were parked for a Home, once no reservation but
+// the lane's is left. The Close method of a pgxpool would wait for them. On MySQL they stay, like
+// borrowed ones.
+func (b *budget) abortHomelessLocked() {
+	for _, p := range slices.Clone(b.parked) {
+		if p.reservation != "home" {
+			continue
+		}
+		p.reservation = ""
+		if p.conn.pool.Dialect != dialect.MySQL {
+			b.abortLocked(p)
+		}
+	}
+}
+
 func (b *budget) removeLocked(p *parked) bool {
 	i := slices.Index(b.parked, p)
 	if i < 0 {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"database/sql"
 	"sync"
+	"sync/atomic"
 
 	"github.com/nines-go/nines/internal/connbudget"
 )
@@ -15,6 +16,10 @@ type Pin struct {
 
 	pool    connbudget.Pool
 	session bool // the connection holds a session lock
+
+	// These let adopt serve a call that holds mu while it waits for the pool.
+	returned  atomic.Pointer[connbudget.Conn]
+	interrupt atomic.Pointer[context.CancelFunc]
 
 	mu          sync.Mutex
 	share       *connbudget.Share
@@ -62,7 +67,7 @@ func (p *Pin) do(ctx context.Context, fn func(*connbudget.Conn) error) (err erro
 	}
 	if c != nil {
 		err = call(c)
-	} else if c, err = p.pool.Try(ctx, call); c == nil {
+	} else if c, err = p.try(ctx, call); c == nil {
 		return err
 	}
 	switch {
@@ -78,6 +83,21 @@ func (p *Pin) do(ctx context.Context, fn func(*connbudget.Conn) error) (err erro
 	return err
 }
 
+// try is Pool.Try, but uses a parked connection if that returns before the pool gives one.
+func (p *Pin) try(ctx context.Context, call func(*connbudget.Conn) error) (c *connbudget.Conn, err error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	p.interrupt.Store(&cancel)
+	if p.returned.Load() == nil {
+		c, err = p.pool.Try(ctx, call)
+	}
+	if c != nil || p.returned.Load() == nil {
+		return c, err
+	}
+	c = p.returned.Swap(nil)
+	return c, call(c)
+}
+
 // reserve makes p keep its connection through a late statement.
 func (p *Pin) reserve() {
 	p.mu.Lock()
@@ -87,8 +107,18 @@ func (p *Pin) reserve() {
 
 // adopt takes back a connection that was parked, unless p has found a replacement.
 func (p *Pin) adopt(c *connbudget.Conn) {
+	if c.Replaced() || !p.returned.CompareAndSwap(nil, c) {
+		c.Release()
+		return
+	}
+	if interrupt := p.interrupt.Load(); interrupt != nil {
+		(*interrupt)()
+	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	if !p.returned.CompareAndSwap(c, nil) {
+		return // A call has taken it.
+	}
 	if p.conn == nil && !p.closed {
 		p.conn = c
 	} else {

@@ -112,13 +112,14 @@ func (r *Runner) enqueue(ctx context.Context, s *store.Store, args Args, opts *E
 		if opensBatch && (row.UniqueKey+row.OrderKey != "" || row.After != nil) {
 			return errors.New("jobs: the callback of a batch has a UniqueKey, an OrderKey or After: leave those out")
 		}
-		r.enqueuing.Begin()
-		id, err := s.Inserts().Insert(ctx, row)
-		if errors.Is(err, ErrDuplicate) || errors.Is(err, ErrNotFound) {
-			r.enqueuing.End(nil)
-		} else {
-			r.enqueuing.End(err)
-		}
+		var id int64
+		r.enqueuing.Track(func() error {
+			id, err = s.Inserts().Insert(ctx, row)
+			if errors.Is(err, ErrDuplicate) || errors.Is(err, ErrNotFound) {
+				return nil
+			}
+			return err
+		})
 		if err == nil {
 			if !r.announcer.follow(id, row, s != r.store) {
 				r.enqueued(ctx, s, []store.NewJob{row})

@@ -151,8 +151,11 @@ func (s *Store) write(ctx context.Context, op string, p policy, key string, valu
 		us = forever
 	}
 	s.writes.Add(1)
-	s.writing.Begin()
-	ok, err := s.run(ctx, op, p, func(q expiring.Querier) (bool, error) { return fn(q, us) })
-	s.writing.End(err)
+	var ok bool
+	var err error
+	s.writing.Track(func() error {
+		ok, err = s.run(ctx, op, p, func(q expiring.Querier) (bool, error) { return fn(q, us) })
+		return err
+	})
 	return ok, err
 }

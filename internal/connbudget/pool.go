@@ -63,10 +63,13 @@ func (p Pool) ExecContext(ctx context.Context, query string, args ...any) (res s
 // connections. Most of them import this package, so it knows only their names.
 var plainPools = []string{"*sql.DB", "*sqlx.DB", "*nines.DB", "*dbrouter.Master", "sqllink.routedDB"}
 
-// single calls fn, which sends one statement to on. A type of the program may trace or change its
-// statements, so it receives them itself. There is then no connection to park.
+// Wrapped reports whether DB has a type of the program, which may trace or change what passes it.
+func (p Pool) Wrapped() bool { return !slices.Contains(plainPools, reflect.TypeOf(p.DB).String()) }
+
+// single calls fn, which sends one statement to on. A DB that is Wrapped receives it itself, and
+// there is then no connection to park.
 func (p Pool) single(ctx context.Context, fn func(c *Conn, on Querier) error) error {
-	if slices.Contains(plainPools, reflect.TypeOf(p.DB).String()) {
+	if !p.Wrapped() {
 		return p.Do(ctx, func(c *Conn) error { return fn(c, c.Conn) })
 	}
 	c := &Conn{NoPark: true, pool: p, budget: p.ref()}

@@ -31,8 +31,8 @@ const (
 // they do the latter and whether the server is MariaDB. A user needs no privilege to see its own.
 var activitySQL = map[dialect.Dialect]string{
 	dialect.Postgres: `SELECT query, COALESCE(wait_event_type='Lock',false), false FROM pg_stat_activity
-		WHERE datname=current_database() AND state='active'
-		AND (wait_event_type='Lock' OR query_start<now()-interval '1s')`,
+		WHERE datname=current_database() AND (state='disabled' AND pid=pg_backend_pid() OR state='active'
+		AND (wait_event_type='Lock' OR query_start<now()-interval '1s'))`,
 	dialect.MySQL: `SELECT LEFT(info,1000), COALESCE(state LIKE 'Waiting for%lock',0), VERSION() LIKE '%MariaDB%'
 		FROM information_schema.processlist
 		WHERE db=DATABASE() AND info IS NOT NULL AND (time>0 OR state LIKE 'Waiting for%lock')`,
@@ -42,6 +42,7 @@ var activitySQL = map[dialect.Dialect]string{
 type activity struct {
 	queries []string // in lower case
 	locked  bool     // a statement on one of the library's tables waits for a lock
+	hidden  bool     // the server does not show its statements
 
 	// closable are the queries that wait for a table on MariaDB. It ignores LimitLockWait, and ends
 	// such a wait when the client has gone.
@@ -63,6 +64,7 @@ func readActivity(ctx context.Context, c *Conn) (a activity, ok bool) {
 		err := rows.Scan(&query, &locked, &mariaDB)
 		query = strings.ToLower(query)
 		a.queries = append(a.queries, query)
+		a.hidden = a.hidden || query == "" // as without track_activities
 		if locked && mariaDB {
 			a.closable = append(a.closable, query)
 		}
@@ -78,7 +80,7 @@ func readActivity(ctx context.Context, c *Conn) (a activity, ok bool) {
 		err = Query(ctx, c, strings.Replace(activitySQL[d], "information_schema", "performance_schema", 1), nil, scan)
 	}
 	if ok = err == nil || refused(err); ok {
-		err = nil
+		a.hidden, err = a.hidden || err != nil, nil
 	}
 	c.End(err)
 	return a, ok
@@ -183,7 +185,7 @@ func (b *budget) judge(suspects []*parked, seen activity, all bool) (silent bool
 		if p.running && !closable {
 			continue
 		}
-		if b.abortLocked(p) && !p.running {
+		if b.abortLocked(p) && !p.running && !seen.hidden {
 			silent, b.cause, b.causeAt = true, causeSilence, time.Now()
 		}
 	}

@@ -28,6 +28,14 @@ type Progress struct {
 	failedAt time.Time
 }
 
+// Track calls fn and records its result. A panic counts as a cancellation.
+func (p *Progress) Track(fn func() error) {
+	err := context.Canceled
+	p.Begin()
+	defer func() { p.End(err) }()
+	err = fn()
+}
+
 // Begin records the start of a call. The caller must call End.
 func (p *Progress) Begin() {
 	p.mu.Lock()

@@ -28,10 +28,13 @@ func (s *Store) unblock(ctx context.Context, pid int64) error {
 // MariaDB and MySQL need the privileges that blockers names.
 //
 // Only a wait for a row counts. A fence locks no table, so whoever does is a dump or a migration.
+// The session must also still be acquiring, because a late statement can run after a pooler has
+// passed it on.
 func (s *Store) endBlockers(ctx context.Context, c *connbudget.Conn, pid int64) error {
 	if s.Dialect == dialect.Postgres {
 		_, err := c.ExecContext(ctx, `SELECT pg_terminate_backend(b) FROM unnest(pg_blocking_pids($1)) b
-			WHERE EXISTS (SELECT FROM pg_locks WHERE pid=$1 AND NOT granted AND locktype IN ('transactionid','tuple'))`, int32(pid))
+			WHERE EXISTS (SELECT FROM pg_locks WHERE pid=$1 AND NOT granted AND locktype IN ('transactionid','tuple'))
+			AND EXISTS (SELECT FROM pg_locks WHERE pid=$1 AND relation='nines_lease_beats'::regclass AND mode='RowShareLock')`, int32(pid))
 		return err
 	}
 	ids, err := blockers(ctx, c, pid)

@@ -61,7 +61,9 @@ func (s *Store) inTxWaiting(ctx context.Context, wait time.Duration, fn func(tx 
 // inTx is InTx with further assignments that set and restore MySQL's session variables.
 func (s *Store) inTx(ctx context.Context, set, restore string, fn func(tx *Store) error) error {
 	defer s.admit(ctx)()
-	if _, pool := s.on.(DB); pool && s.pool().Governs(ctx) {
+	// On PostgreSQL, a wrapper of the program begins the transaction itself.
+	wrapped := s.d == dialect.Postgres && s.pool().Wrapped()
+	if _, pool := s.on.(DB); pool && !wrapped && s.pool().Governs(ctx) {
 		return s.pool().Do(ctx, func(c *connbudget.Conn) error { return s.bind(c).inTx(ctx, set, restore, fn) })
 	}
 	on, ok := s.on.(beginner)

@@ -2,6 +2,7 @@ package relay
 
 import (
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/nines-go/nines/wsfanout/internal/home"
@@ -128,6 +129,7 @@ func (w *writer) advance(t *topic) {
 		return
 	}
 	if s.cfg.Sequenced {
+		w.dropCanceled()
 		w.appendSequenced(t)
 		return
 	}
@@ -142,8 +144,15 @@ func (w *writer) advance(t *topic) {
 		s.request(Request{Kind: Tail, Topic: t.name, Urgent: true}, func(r *Result) { w.onTail(t, r) })
 		return
 	}
+	w.dropCanceled()
 	a := Request{Kind: Append, Topic: t.name, Log: w.storeID, After: w.tailNumber, Batch: w.batch()}
 	s.request(a, func(r *Result) { w.onAppend(t, r) })
+}
+
+// dropCanceled removes the canceled messages before an append. One that waits behind another
+// caller's message would otherwise be stored, although earlier ones of its own caller were not.
+func (w *writer) dropCanceled() {
+	w.queue = slices.DeleteFunc(w.queue, func(p *publish) bool { return p.canceled })
 }
 
 // batch encodes the head of the queue as the entries that follow the tail.

@@ -96,3 +96,40 @@ func testRowsInFlight(t *testing.T, victim int, abandoned bool) {
 	survivor.deliver("room", "end")
 	receives(t, subscriber, append(ids, "end")...)
 }
+
+// firstFormat makes its hub announce no frame format, as the first release does.
+type firstFormat struct{ *wsfanouttest.Transport }
+
+func withoutFormat(payload []byte) []byte {
+	return bytes.Replace(payload, []byte(`"wire":`), []byte(`"none":`), 1)
+}
+
+func (f firstFormat) Post(ctx context.Context, to, topic string, payload []byte) error {
+	return f.Transport.Post(ctx, to, topic, withoutFormat(payload))
+}
+
+func (f firstFormat) TryPost(to, topic string, payload []byte) error {
+	return f.Transport.TryPost(to, topic, withoutFormat(payload))
+}
+
+// A hub of the first release cannot tell that it has missed a row, and would append the later ones.
+func TestRowsWaitForEachOtherBesideTheFirstRelease(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		db, network := sqlite(t), wsfanouttest.NewNetwork()
+		t.Cleanup(network.Close)
+		link, old := &breakingTransport{Transport: network.Join("a")}, firstFormat{network.Join("b")}
+		hubs := hubtest.StartAll(t, wsfanout.Config{Transport: link}, wsfanout.Config{Transport: old})
+		wsfanouttest.Settled(t, hubs[0].Server, hubs[1].Server)
+		relay := openOn(t, db, outbox.Config{}, hubs[0])
+		relay.commit("room", "early", "middle", "last row")
+
+		link.armed.Store(true)
+		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
+		defer cancel()
+		require.Error(t, relay.Flush(ctx))
+		hubs[0].Kill()
+		hubs[1].Kill()
+		require.True(t, link.broken.Load())
+		require.False(t, link.lostLast.Load(), "a row was sent before the previous one was acknowledged")
+	})
+}

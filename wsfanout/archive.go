@@ -11,6 +11,10 @@ import (
 
 func init() {
 	archive.Attach = func(hub any, r archive.Reader) { hub.(*Hub).archive.Store(&r) }
+	archive.KeepsOrder = func(hub any) bool {
+		h := hub.(*Hub)
+		return h.cfg.Broker != nil || h.proto.peers.allNumberPublishes()
+	}
 }
 
 // A clientPage is a page of history with the envelope of each message.

@@ -131,6 +131,20 @@ func (ps *peers) otherHubs() (current, older, awaited []string) {
 	return current, older, awaited
 }
 
+// allNumberPublishes reports whether all other hubs are known to read the sequence numbers that keep
+// publishes in order. Those of the first release do not.
+func (ps *peers) allNumberPublishes() bool {
+	ps.mu.Lock()
+	defer ps.mu.Unlock()
+	if ps.transport != nil && !ps.settled {
+		return false
+	}
+	return !slices.ContainsFunc(ps.lastAlive, func(id string) bool {
+		p := ps.byID[id]
+		return id != ps.self && p != nil && p.runsHub && !p.left && !p.stopped && p.version() == wire.V1
+	})
+}
+
 // viewLocked returns the membership for the topic protocol: this process and the members that run a
 // hub. The view is settled once every member has responded to a greeting or has had timeouts.hello
 // to do so, and then stays settled.

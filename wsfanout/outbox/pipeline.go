@@ -6,6 +6,7 @@ import (
 
 	"github.com/nines-go/nines/internal/wake"
 	"github.com/nines-go/nines/wsfanout"
+	"github.com/nines-go/nines/wsfanout/internal/archive"
 )
 
 // maxInFlight bounds the bytes of a topic's rows that a pass publishes together. The slowest link
@@ -17,13 +18,14 @@ const maxInFlight = 8 * minRate
 func (p *relayPass) publishInOrder(ctx context.Context, rows []row) error {
 	var ready []row
 	size := 0
+	singly := len(rows) > 1 && !archive.KeepsOrder(p.o.cfg.Hub)
 	for _, r := range rows {
 		temporary := false
 		if r.invalid == nil {
 			r.invalid = p.o.cfg.Hub.ValidateMessage(r.topic, r.data, &r.opts)
 			temporary = p.o.sizes.mayPass(r, r.invalid)
 		}
-		if temporary || size+r.size > maxInFlight {
+		if singly || temporary || size+r.size > maxInFlight {
 			if err := p.o.publish(ctx, ready); err != nil {
 				return err
 			}

@@ -38,3 +38,7 @@ const MaxBytes = 4 << 20
 
 // Attach gives a *wsfanout.Hub its Reader. Package wsfanout sets it.
 var Attach func(hub any, r Reader)
+
+// KeepsOrder reports whether a *wsfanout.Hub keeps the order of a batch when a node fails. If not, a
+// store must publish its messages one at a time. Package wsfanout sets it.
+var KeepsOrder func(hub any) bool

@@ -14,6 +14,9 @@ import (
 // arrays, which cost it far less than rows of arguments.
 const maxTuples, minArray, maxArray = 500, 20, 5000
 
+// maxTupleBytes bounds the Args of several tuples, so that they fit MySQL's max_allowed_packet.
+const maxTupleBytes = 1 << 20
+
 // InsertMany inserts runs of jobs that differ only in Kind, Args and UniqueKey, in one transaction.
 // If wantIDs is set, as it must be with keys, it returns their IDs and the indexes of duplicates.
 func (s Inserts) InsertMany(ctx context.Context, runs [][]NewJob, wantIDs bool) (ids []int64, duplicates map[int]bool, err error) {
@@ -64,6 +67,7 @@ type bulkWriter struct {
 	insert string
 	tuples []string
 	args   []any
+	size   int // the bytes of the jobs' Args
 	keys   keyedRows
 }
 
@@ -106,7 +110,7 @@ func (w *bulkWriter) add(ctx context.Context, run []NewJob) error {
 	r := w.options(&run[0])
 	insert, tuple := r.insert(), r.tuple()
 	for i := range run {
-		if insert != w.insert || len(w.tuples) == maxTuples {
+		if insert != w.insert || len(w.tuples) == maxTuples || w.size+len(run[i].Args) > maxTupleBytes {
 			if err := w.flush(ctx); err != nil {
 				return err
 			}
@@ -118,6 +122,7 @@ func (w *bulkWriter) add(ctx context.Context, run []NewJob) error {
 			}
 			w.insert, w.tuples = insert, append(w.tuples, tuple)
 			w.args = append(append(w.args, r.args...), j.Kind, j.Args, orNull(key))
+			w.size += len(j.Args)
 		}
 	}
 	return nil
@@ -125,7 +130,8 @@ func (w *bulkWriter) add(ctx context.Context, run []NewJob) error {
 
 func (w *bulkWriter) flush(ctx context.Context) error {
 	tuples, args := w.tuples, w.args
-	if w.tuples, w.args = nil, nil; len(tuples) == 0 {
+	w.tuples, w.args, w.size = nil, nil, 0
+	if len(tuples) == 0 {
 		return nil
 	}
 	return w.write(ctx, w.insert+`VALUES `+strings.Join(tuples, ","), args, int64(len(tuples)))

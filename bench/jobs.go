@@ -19,7 +19,7 @@ type (
 func init() {
 	products["jobs"] = jobsRows
 	groupsOf["jobs"] = []string{
-		"default", "tuned", "mysql", "backlog", "rules", "sqlite", "bulk", "unique", "unique-mysql", "schedules",
+		"default", "tuned", "mysql", "backlog", "rules", "sqlite", "bulk", "unique", "schedules",
 		"snapshot", "history", "start", "memory",
 	}
 }
@@ -36,11 +36,8 @@ func jobsRows(b *bench) (rows []row, err error) {
 			err = fmt.Errorf("%v", p)
 		}
 	}()
-	switch b.group {
-	case "schedules":
+	if b.group == "schedules" {
 		return scheduleRows(b)
-	case "unique-mysql":
-		return mysqlKeyRows(b)
 	}
 	n, few, finished := 50_000, 4_000, 1_000_000
 	if b.quick {

@@ -70,16 +70,3 @@ func (c distantConn) Write(b []byte) (int, error) {
 	time.Sleep(time.Duration(c.delay.Load()))
 	return c.Conn.Write(b)
 }
-
-// mysqlKeyRows counts the statements of EnqueueAll for 1,000 new unique keys on MySQL.
-func mysqlKeyRows(*bench) ([]row, error) {
-	t, count := &labTB{}, new(statementCount)
-	defer t.end()
-	db := sqlx.NewDb(count.open(t.database("mysql")), "mysql")
-	defer db.Close()
-	r := oursRunner(db, nil, nil)
-	got(0, r.Migrate(context.Background()))
-	count.Store(0)
-	oursFillUnique(r, 1000)
-	return []row{row{Name: "jobs.bulk.unique.mysql", Unit: "statements", Ours: float64(count.Load())}.atMost(1, 20, "20")}, nil
-}

@@ -52,9 +52,8 @@ func (r *Runner) EnqueueManyTx(ctx context.Context, tx Tx, args []Args, opts *En
 // order of the jobs. It ignores EnqueueRequest.ID.
 //
 // A job may have a UniqueKey. A duplicate is no error: its ID is that of the existing job, and
-// EnqueueAll sets Duplicate in its element of all. Such jobs share statements, unless they have an
-// OrderKey or an option that modifies UniqueKey, or the database is SQLite. On MySQL and MariaDB,
-// each duplicate takes its own, and so does each key in EnqueueAllTx.
+// EnqueueAll sets Duplicate in its element of all. On PostgreSQL such jobs share statements, unless
+// they have an OrderKey or an option that modifies UniqueKey. Otherwise each takes its own.
 func (r *Runner) EnqueueAll(ctx context.Context, all []EnqueueRequest) ([]int64, error) {
 	if err := r.ensureTables(ctx); err != nil {
 		return nil, err

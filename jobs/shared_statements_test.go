@@ -51,27 +51,3 @@ func TestSchedulesThatAreDueTogetherShareStatements(t *testing.T) {
 		}
 	})
 }
-
-func TestMySQLUniqueKeysShareStatements(t *testing.T) {
-	withRowLocks(t, true, func(t *testing.T, b *testbed) {
-		r, statements := b.countingRunner()
-		all := make([]jobs.EnqueueRequest, 1000)
-		for i := range all {
-			all[i].Args, all[i].Options.UniqueKey = note{N: i}, fmt.Sprint("kéy-", i)
-		}
-		all[3].Options.UniqueKey, all[5].Options.UniqueKey = "", "kéy-4"
-		taken := b.put(r, "", &all[7].Options)
-		var ids []int64
-		require.LessOrEqual(t, statements(func() {
-			var err error
-			ids, err = r.EnqueueAll(t.Context(), all)
-			require.NoError(t, err)
-		}), 20)
-		require.Equal(t, []int64{ids[4], taken}, []int64{ids[5], ids[7]})
-		require.EqualValues(t, len(all)-1, b.number(`SELECT count(*) FROM nines_jobs`))
-		for _, i := range []int{0, 3, 4, 5, 6, 7, 8, 500, 501, 999} {
-			require.Equal(t, i == 5 || i == 7, all[i].Duplicate, i)
-			require.Equal(t, ids[i], b.number(`SELECT id FROM nines_jobs WHERE COALESCE(unique_key,'')=?`, all[i].Options.UniqueKey))
-		}
-	})
-}

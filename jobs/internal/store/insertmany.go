@@ -5,7 +5,6 @@ import (
 	"errors"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/nines-go/nines/internal/dialect"
 )
@@ -13,9 +12,6 @@ import (
 // These bound the jobs in one statement. A run of at least minArray jobs goes to PostgreSQL as
 // arrays, which cost it far less than rows of arguments.
 const maxTuples, minArray, maxArray = 500, 20, 5000
-
-// maxTupleBytes bounds the Args of several tuples, so that they fit MySQL's max_allowed_packet.
-const maxTupleBytes = 1 << 20
 
 // InsertMany inserts runs of jobs that differ only in Kind, Args and UniqueKey, in one transaction.
 // If wantIDs is set, as it must be with keys, it returns their IDs and the indexes of duplicates.
@@ -61,25 +57,18 @@ type bulkWriter struct {
 	wantIDs    bool
 	ids        []int64
 	duplicates map[int]bool
-	denied     bool // mayRewrite has returned false
 
 	// The statement that flush will send.
 	insert string
 	tuples []string
 	args   []any
-	size   int // the bytes of the jobs' Args
 	keys   keyedRows
 }
 
 func (w *bulkWriter) writeRun(ctx context.Context, run []NewJob) error {
-	if run[0].UniqueKey != "" {
-		shares, err := w.sharesKeys(ctx, run)
-		if err != nil {
-			return err
-		}
-		if !shares {
-			return w.writeSingly(ctx, run)
-		}
+	// A job with an order key must keep its place, which resolveKeys cannot promise.
+	if j := &run[0]; j.UniqueKey != "" && (w.d != dialect.Postgres || j.WhileWaiting || j.UniquePeriod > 0 || j.OrderKey != "") {
+		return w.writeSingly(ctx, run)
 	}
 	if err := w.prepareInsert(ctx, &run[0]); err != nil {
 		return err
@@ -110,19 +99,14 @@ func (w *bulkWriter) add(ctx context.Context, run []NewJob) error {
 	r := w.options(&run[0])
 	insert, tuple := r.insert(), r.tuple()
 	for i := range run {
-		if insert != w.insert || len(w.tuples) == maxTuples || w.size+len(run[i].Args) > maxTupleBytes {
+		if insert != w.insert || len(w.tuples) == maxTuples {
 			if err := w.flush(ctx); err != nil {
 				return err
 			}
 		}
 		if j := &run[i]; w.keys.add(j) {
-			key := j.UniqueKey
-			if key != "" && w.d == dialect.MySQL {
-				key = placeholder(key, time.Now())
-			}
 			w.insert, w.tuples = insert, append(w.tuples, tuple)
-			w.args = append(append(w.args, r.args...), j.Kind, j.Args, orNull(key))
-			w.size += len(j.Args)
+			w.args = append(append(w.args, r.args...), j.Kind, j.Args, orNull(j.UniqueKey))
 		}
 	}
 	return nil
@@ -130,8 +114,7 @@ func (w *bulkWriter) add(ctx context.Context, run []NewJob) error {
 
 func (w *bulkWriter) flush(ctx context.Context) error {
 	tuples, args := w.tuples, w.args
-	w.tuples, w.args, w.size = nil, nil, 0
-	if len(tuples) == 0 {
+	if w.tuples, w.args = nil, nil; len(tuples) == 0 {
 		return nil
 	}
 	return w.write(ctx, w.insert+`VALUES `+strings.Join(tuples, ","), args, int64(len(tuples)))
@@ -158,13 +141,11 @@ func (w *bulkWriter) writeArrays(ctx context.Context, run []NewJob) error {
 	return err
 }
 
-// write inserts n jobs.
+// write inserts n jobs. On MySQL and SQLite, a statement with a known number of rows gets evenly
+// spaced IDs.
 func (w *bulkWriter) write(ctx context.Context, query string, args []any, n int64) error {
 	rows := w.keys
-	w.keys = keyedRows{}
-	if len(rows.seen) > 0 && w.d == dialect.MySQL {
-		return w.writeViaPlaceholders(ctx, query, args, n, rows.jobs)
-	}
+	w.keys = (keyedRows{})
 	if len(rows.seen) > 0 {
 		return w.writeKeyed(ctx, query, args, rows.jobs)
 	}
@@ -177,17 +158,9 @@ func (w *bulkWriter) write(ctx context.Context, query string, args []any, n int6
 		w.ids = append(w.ids, ParseIDs(list)...)
 		return err
 	}
-	ids, err := w.insertSpaced(ctx, query, args, n)
-	w.ids = append(w.ids, ids...)
-	return err
-}
-
-// insertSpaced inserts n jobs on MySQL or SQLite and returns their IDs. There, a statement with a
-// known number of rows gets evenly spaced IDs.
-func (w *bulkWriter) insertSpaced(ctx context.Context, query string, args []any, n int64) (ids []int64, err error) {
 	res, err := w.on.ExecContext(ctx, w.Expand(query), args...)
 	if err != nil {
-		return nil, err
+		return err
 	}
 	id, err := res.LastInsertId()
 	step := int64(1)
@@ -197,7 +170,7 @@ func (w *bulkWriter) insertSpaced(ctx context.Context, query string, args []any,
 		err = w.one(ctx, `SELECT @@auto_increment_increment`, nil, &step)
 	}
 	for i := range n {
-		ids = append(ids, id+i*step)
+		w.ids = append(w.ids, id+i*step)
 	}
-	return ids, err
+	return err
 }

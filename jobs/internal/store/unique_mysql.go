@@ -35,18 +35,12 @@ func (s Inserts) mayRewrite(ctx context.Context, table, column string) (bool, er
 // row with a placeholder that sorts just before the key, and then updates it to the key. If that
 // fails, the primary key is not locked, and the locked gap reaches back only to the placeholder.
 func (s Inserts) insertViaPlaceholder(ctx context.Context, j NewJob) (int64, error) {
-	draft := j
-	draft.UniqueKey = placeholder(s.storedKey(j.UniqueKey), time.Now())
+	key, draft := s.storedKey(j.UniqueKey), j
+	draft.UniqueKey = placeholder(key, time.Now())
 	own, err := s.insertRow(ctx, draft)
 	if err != nil {
 		return 0, err
 	}
-	return s.replacePlaceholder(ctx, j, own)
-}
-
-// replacePlaceholder gives the row own the key of j. If another job has that, it deletes the row.
-func (s Inserts) replacePlaceholder(ctx context.Context, j NewJob, own int64) (int64, error) {
-	key := s.storedKey(j.UniqueKey)
 	id, err := s.takeKey(ctx, j, func() (int64, error) {
 		err := s.run(ctx, `UPDATE nines_jobs SET unique_key=? WHERE id=?`, key, own)
 		if s.duplicateKey(err) {

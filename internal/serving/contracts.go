@@ -10,9 +10,9 @@ import (
 // assertion. The interfaces of this package name those methods, and the block that has them asserts
 // that at compile time.
 //
-// Four functions cross the blocks in the same way. Each is a typed variable that one package sets
+// Some functions cross the blocks in the same way. Each is a typed variable that one package sets
 // during initialization: Of and duty.Of (cluster), connbudget.PreferMaster (dbrouter) and
-// archive.Attach (wsfanout).
+// those of package archive (wsfanout).
 
 // A Yielder is a node that stops serving on the losing side of a partition.
 type Yielder interface{ Serving() bool }

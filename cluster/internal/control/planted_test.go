@@ -21,7 +21,7 @@ var planted = []struct{ name, file, old, new string }{
 	{"failed read ignored", "verdict.go", "m.reports.err != nil", "false"},
 	{"minority succeeds", "verdict.go", "len(c.others) > len(c.side)", "false"},
 	{"rival not awaited", "state.go", "missing | apart | awaited", "missing | apart"},
-	{"lease not awaited", "classify.go", "out.state = expiring;", "out.state = absent;"},
+	{"lease not awaited", "classify.go", "out.state = expiring\n", "out.state = absent\n"},
 	{"no time to notice", "classify.go", "return lost", "return ended"},
 	{"death taken as proven", "classify.go", "case p.Forgotten ||", "case p.Dead || p.Forgotten ||"},
 	{"predecessor ignored", "classify.go", "return preceding", "return ended"},

@@ -14,7 +14,7 @@ const s = time.Second
 // healthy returns a minute in which every operation succeeds each second, around a harmless fault.
 func healthy() *History {
 	h := &History{
-		End: 60 * s, Nodes: []string{"a", "b"}, Web: []string{"a", "b"}, MaxSessions: 10,
+		Settled: 50 * s, End: 60 * s, Nodes: []string{"a", "b"}, Web: []string{"a", "b"}, MaxSessions: 10,
 		Faults: []Fault{{Name: "event", Start: 10 * s, End: 30 * s}},
 	}
 	for at := s; at < h.End; at += s {
@@ -89,6 +89,12 @@ func TestLaws(t *testing.T) {
 		"reordered message": {"safe.*order", steps{func(h *History) { slices.Reverse(h.Records) }}},
 		"gap after a kill":  {"safe.*gap", steps{stopsOneNode, add(Record{Node: "b", Op: "gap"})}},
 		"gap in an outage":  {"", steps{blocks("messages"), add(Record{Node: "b", Op: "gap"})}},
+
+		"message lost in the recovery": {"safe.*not reached", steps{change("messages", 40*s, 40*s, drop)}},
+		"job lost in the recovery": {"safe.*not run", steps{
+			func(h *History) { h.add(40*s, Record{Op: "enqueue", Name: "lost"}) },
+		}},
+		"message in flight at the end": {"", steps{change("messages", 59*s, 59*s, drop)}},
 
 		"back in time": {"", steps{blocks("leader"), change("leader", 10*s, 44*s, drop)}},
 		"back late":    {"back.*16.0 s", steps{blocks("leader"), change("leader", 10*s, 45*s, drop)}},

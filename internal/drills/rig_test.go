@@ -59,6 +59,7 @@ func (r *rig) run(e event) *laws.History {
 	}
 	e.run(r, func() { r.wait(e.length) })
 	r.settle()
+	r.update(func(h *laws.History) { h.Settled = r.now() })
 	for _, finish := range finishers {
 		finish()
 	}

@@ -92,10 +92,10 @@ func (h *History) judgeOnce(violate report) {
 	}
 }
 
-// Unfinished returns the jobs and messages that were acknowledged by the end of the last fault, and
+// Unfinished returns the jobs and messages that were acknowledged by the end of the recovery, and
 // have not arrived. The Err of each record says what is missing.
 func (h *History) Unfinished() (missing []Record) {
-	until := h.lastEnd()
+	until := max(h.lastEnd(), h.Settled)
 	done := map[string]bool{}
 	for _, row := range h.Ledger {
 		if row.Kind == "jobs" {

@@ -80,7 +80,7 @@ func TestDrills(t *testing.T) {
 			}
 			t.Errorf("\n%s\nLogs: %s\nRepeat: make drills SEED=%d RELEASE=%s CELLS='^%s$'",
 				o.report(), o.dir, *seed, *version, regexp.QuoteMeta(c.name()))
-			if *compare && *version == current {
+			if *compare && *version == current && !c.event.mixed {
 				t.Logf("On the previous release: %s", c.run(t, b, previous).summary())
 			}
 		})

@@ -19,6 +19,7 @@ type event struct {
 	prepare  func(r *rig) // runs before the nodes start; may be nil
 	standbys int
 	special  bool // it needs a server that the plain setups lack
+	mixed    bool // it runs both releases, so there is no run on the previous one to compare with
 }
 
 const (
@@ -76,8 +77,8 @@ var eventGroups = []eventGroup{
 		// A takeover can succeed by the chance of which connection it gets.
 		{name: "cut-in-fence", run: repeated(3, inFence(cut, rigTimeout)), length: brief},
 		{name: "cut-in-mutex", run: inMutex(cut), length: brief},
-		{name: "deploy", run: rollTo(current), prepare: startOn(previous)},
-		{name: "rollback", run: rollTo(previous), prepare: startOn(current)},
+		{name: "deploy", run: rollTo(current), prepare: startOn(previous), mixed: true},
+		{name: "rollback", run: rollTo(previous), prepare: startOn(current), mixed: true},
 	}},
 }
 

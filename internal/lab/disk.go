@@ -1,17 +1,21 @@
 package lab
 
 import (
+	"context"
 	"errors"
 	"os"
 	"path/filepath"
+	"sync"
 	"syscall"
 	"testing"
+	"time"
 )
 
 // A Disk is a small file system that holds the data of one server.
 type Disk struct {
 	t      testing.TB
 	filler string
+	stop   func() // ends the work of Fill
 }
 
 // OwnDisk restarts server i on a Disk. It needs the right to mount.
@@ -49,25 +53,43 @@ func moveToDisk(t testing.TB, dir string, kill func()) *Disk {
 	if err := errors.Join(err, os.WriteFile(marker, nil, 0o644), os.RemoveAll(saved)); err != nil {
 		t.Fatalf("lab: %v", err)
 	}
-	return &Disk{t, filepath.Join(dir, "filler")}
+	return &Disk{t: t, filler: filepath.Join(dir, "filler")}
 }
 
-// Fill takes all free space.
+// Fill takes all free space, and until Free also any that the server releases. PostgreSQL releases
+// enough in its crash recovery to work on.
 func (d *Disk) Fill() {
 	d.t.Helper()
 	file, err := os.Create(d.filler)
-	for block := make([]byte, 1<<20); err == nil; {
+	block := make([]byte, 1<<20)
+	for err == nil {
 		_, err = file.Write(block)
 	}
-	_ = file.Close()
 	if !errors.Is(err, syscall.ENOSPC) {
+		_ = file.Close()
 		d.t.Fatalf("lab: fill a disk: %v", err)
+	}
+	const refillInterval = 100 * time.Millisecond
+	ctx, cancel := context.WithCancel(d.t.Context())
+	var refill sync.WaitGroup
+	refill.Go(func() {
+		defer file.Close()
+		for ctx.Err() == nil {
+			if _, err := file.Write(block); err != nil {
+				<-time.After(refillInterval)
+			}
+		}
+	})
+	d.stop = func() {
+		cancel()
+		refill.Wait()
 	}
 }
 
 // Free returns the space that Fill has taken.
 func (d *Disk) Free() {
 	d.t.Helper()
+	d.stop()
 	if err := os.Remove(d.filler); err != nil {
 		d.t.Fatalf("lab: %v", err)
 	}
